@@ -32,6 +32,7 @@ func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
 	if !b.backingUp.CompareAndSwap(false, true) {
 		return nil, 0, snapshot.ErrBackupRunning
 	}
+
 	root := b.path(datadir.OutgoingDir, "backup")
 	release := sync.OnceFunc(func() {
 		if err := b.disk.RemoveAll(root); err != nil {
@@ -39,6 +40,7 @@ func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
 		}
 		b.backingUp.Store(false)
 	})
+
 	b.snapshots.mu.Lock() // keeps segment files and log entries from being removed
 	m, err := b.take(b.snapshotSource(root, b.node.SnapshotMeta))
 	b.snapshots.mu.Unlock()
@@ -52,6 +54,7 @@ func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
 		release()
 		return nil, 0, fmt.Errorf("take a snapshot: %w", err)
 	}
+
 	return &backupStream{ReadCloser: stream, release: release}, snapshot.StreamSize(m), nil
 }
 
@@ -60,12 +63,14 @@ func (b *Broker) sendVerified(snap snapshot.Info) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	verified := ""
 	return snapshot.Send(b.disk, snap, func(f snapshot.File) error {
 		// A segment's index comes first in the stream, and is verified with the segment.
 		if path, isIndex := strings.CutSuffix(f.Path, ".idx"); isIndex {
 			f, _ = snap.Manifest.File(path + ".seg")
 		}
+
 		file, isSegment := snap.Manifest.Segment(b.disk, snap.Dir, f)
 		if !isSegment {
 			return b.repairer.VerifyStateFile(b.running, f.In(b.disk, snap.Dir))
@@ -73,6 +78,7 @@ func (b *Broker) sendVerified(snap snapshot.Info) (io.ReadCloser, error) {
 		if file.Path == verified {
 			return nil
 		}
+
 		verified = file.Path
 		return b.repairer.RepairSegment(b.running, file, removed[file.Queue].Keeps).Err
 	})
@@ -119,9 +125,11 @@ func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Man
 	} else if !errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
+
 	if err := datadir.CheckEmpty(dir); err != nil {
 		return nil, err
 	}
+
 	lock, err := datadir.AcquireLock(dir)
 	if err != nil {
 		return nil, err
@@ -130,6 +138,7 @@ func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Man
 	if err := datadir.CheckEmpty(dir); err != nil {
 		return nil, errors.Join(err, lock.Release())
 	}
+
 	if m, err = newUnpacker(vfs.Default, dir).unpackBackup(ctx, backup); err == nil {
 		_ = datadir.Restrict(dir) // the node that opens dir tries again, and logs a failure
 	} else {
@@ -154,10 +163,12 @@ func (b *Broker) unpackBackup(ctx context.Context, backup io.Reader) (*snapshot.
 	if err := b.unpackSnapshot(&snap, b.path(datadir.StateDir), b.path(datadir.SegmentsDir)); err != nil {
 		return nil, err
 	}
+
 	m := snap.Manifest
 	if err := b.verifyData(ctx, m); err != nil {
 		return nil, fmt.Errorf("verify the data in the backup: %w", err)
 	}
+
 	if err := datadir.CreateSubdirs(b.disk, dir, m.ClusterID); err != nil {
 		return nil, err
 	}
@@ -177,12 +188,14 @@ func (b *Broker) verifyData(ctx context.Context, m *snapshot.Manifest) (err erro
 	if applied := b.state.Applied(); applied != m.Applied {
 		return fmt.Errorf("the state is at entry %d, expected %d", applied, m.Applied)
 	}
+
 	if err := guardStateOpen(b.path(datadir.StateDir), b.state.Recover); err != nil {
 		return err
 	}
 	if _, err := b.state.ScanReplicated(func(_, _ []byte) {}); err != nil {
 		return err
 	}
+
 	return b.state.Read(func(r *state.Reader) error {
 		for _, id := range r.QueueIDs() {
 			if err := b.segments.Verify(ctx, id, r.Removed(id)); err != nil {

@@ -75,6 +75,7 @@ func TestRestoreRejectsDamagedBackup(t *testing.T) {
 	for i := range uint64(3) {
 		mustPush(t, b, "orders", "p", 10*i, 10)
 	}
+
 	intact := readBackup(t, b)
 	for i := 0; i < len(intact); i += 7 {
 		flipped := slices.Clone(intact)
@@ -85,6 +86,7 @@ func TestRestoreRejectsDamagedBackup(t *testing.T) {
 			}
 		}
 	}
+
 	_, err := Restore(t.Context(), t.TempDir(), bytes.NewReader(intact))
 	must(t, err)
 
@@ -95,6 +97,7 @@ func TestRestoreRejectsDamagedBackup(t *testing.T) {
 	content, err := os.ReadFile(files[0])
 	must(t, err)
 	must(t, os.WriteFile(files[0], bytes.Replace(content, []byte(`"pad"`), []byte(`"bad"`), 1), 0o644))
+
 	must(t, b.takeSnapshot())
 	info := snapshot.Describe(b.disk, b.path(datadir.SnapshotsDir), b.snapshots.newest.Load())
 	stream, err := snapshot.Send(b.disk, info,

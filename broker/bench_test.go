@@ -19,10 +19,12 @@ func BenchmarkPush(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	var id atomic.Uint64
 	b.SetBytes(records * 256)
 	b.SetParallelism(64)
 	b.ResetTimer()
+
 	b.RunParallel(func(pb *testing.PB) {
 		payload := make([]byte, 256)
 		for pb.Next() {
@@ -32,6 +34,7 @@ func BenchmarkPush(b *testing.B) {
 				m.TxID, m.Payload = nil, payload
 				block = segment.AppendMessage(block, m)
 			}
+
 			p := command.Push{Tenant: tenant, Queues: []command.PushQueue{{Name: "q"}},
 				Appends: []command.PushAppend{{Partition: "p", Count: records, Block: block}}}
 			if _, err := node.Propose(b.Context(), command.KindPush, p.Append(nil)); err != nil {
@@ -40,5 +43,6 @@ func BenchmarkPush(b *testing.B) {
 			}
 		}
 	})
+
 	b.ReportMetric(float64(b.N*records)/b.Elapsed().Seconds(), "records/s")
 }

@@ -75,6 +75,7 @@ func (b *binder) Bind(ctx context.Context, req sinkstate.BindRequest) (sinkstate
 	if err := b.announce(ctx, req); err != nil {
 		return sinkstate.Binding{}, fmt.Errorf("announce the settings of the sink: %w", err)
 	}
+
 	spec := req.Spec
 	for ctx.Err() == nil {
 		var registered sinkstate.Registrations
@@ -87,6 +88,7 @@ func (b *binder) Bind(ctx context.Context, req sinkstate.BindRequest) (sinkstate
 			}
 			return cmp.Or(err, b.checkRecovery(spec)) // before announce, the state may have been older
 		})
+
 		switch r, found := registered.Match(spec); {
 		case err != nil:
 		case b.isDefault() && !registered.Covers(spec):
@@ -131,15 +133,18 @@ func (b *binder) update(ctx context.Context, r sinkstate.Registration, req sinks
 	if req.Starting && b.isDefault() && otherTimes {
 		return b.broker.RegisterSink(ctx, record.DefaultTenant, req.Spec)
 	}
+
 	if len(r.Endpoints) < 2 {
 		return nil
 	}
+
 	// An endpoint may be a copy of the bucket, which falls behind as soon as nobody writes to it. So
 	// a node that returns to an unused endpoint has to check it again.
 	nodes, err := b.broker.announcements(b.tenant, r)
 	used := slices.DeleteFunc(slices.Clone(r.Endpoints), func(endpoint string) bool {
 		return !slices.ContainsFunc(nodes, func(a announcement) bool { return a.Endpoint == endpoint })
 	})
+
 	switch {
 	case err != nil || len(used) == 0:
 		return err
@@ -160,15 +165,18 @@ func (b *binder) recheckEndpoint(ctx context.Context, r sinkstate.Registration, 
 		return nil
 	}
 	b.recheckedAt.Store(int64(now))
+
 	queue, pointer, err := b.newestManifest(r)
 	if _, recent := pointer.Recent.First(now); err != nil || !recent { // a lifecycle rule may remove old windows
 		return err
 	}
+
 	checkCtx, cancel := context.WithTimeout(ctx, req.TTL/3) // the announcement must not expire meanwhile
 	defer cancel()
 	if served, err := req.Serves(checkCtx, queue, pointer); served || err != nil {
 		return nil //nolint:nilerr // The sink's probes report a bucket that fails.
 	}
+
 	isOwn := func(endpoint string) bool { return endpoint == req.Spec.Endpoint }
 	return b.setEndpoints(ctx, r, slices.DeleteFunc(slices.Clone(r.Endpoints), isOwn))
 }
@@ -216,15 +224,18 @@ func (b *binder) resolve(ctx context.Context, r sinkstate.Registration, req sink
 	if err != nil {
 		return err
 	}
+
 	if committed && spec.Name != r.Name {
 		return r.RefuseName()
 	}
+
 	var reason string
 	if committed && spec.Lake == r.Lake {
 		if reason, err = b.addEndpoint(ctx, r, req); reason == "" {
 			return err
 		}
 	}
+
 	if committed && spec.Location() == r.Location() {
 		return sinkstate.Refusal(reason) + refuseReturn(r)
 	}
@@ -233,6 +244,7 @@ func (b *binder) resolve(ctx context.Context, r sinkstate.Registration, req sink
 			"this node; or, to change the lake, give every node the new settings and run `queen sink move %s`",
 			reason, r.Name)
 	}
+
 	target, err := b.broker.agreedSettings(b.tenant, r)
 	if err != nil {
 		return err
@@ -261,6 +273,7 @@ func (b *binder) addEndpoint(ctx context.Context, r sinkstate.Registration, req 
 	if pointer.K == 0 {
 		return "the lake has no manifest yet that would show that both endpoints are one store; ", nil
 	}
+
 	switch served, err := req.Serves(ctx, queue, pointer); {
 	case err != nil:
 		return "", sinkstate.Refusef("check the endpoint and the credentials, because this node cannot read "+
@@ -294,12 +307,14 @@ func (b *Broker) agreedSettings(tenant [16]byte, r sinkstate.Registration) (anno
 	if len(nodes) == 0 {
 		return announcement{}, sinkstate.Refusef("no node runs sink %q: start the nodes with the new settings", r.Name)
 	}
+
 	var described []string
 	agreed := true
 	for _, a := range nodes {
 		described = append(described, fmt.Sprintf("%s has sink %q with %s", a.Instance, a.Name, a.Describe()))
 		agreed = agreed && a.Name == nodes[0].Name && a.Lake == nodes[0].Lake && !r.Accepts(a.Name, a.Location)
 	}
+
 	if !agreed {
 		return announcement{}, sinkstate.Refusef("the lake and the name change only when all running nodes have "+
 			"the new settings (%s): restart each node that has the wrong settings", strings.Join(described, "; "))

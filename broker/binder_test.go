@@ -256,6 +256,7 @@ func TestCorrectionBeforeTheFirstCommitKeepsStartAndLosses(t *testing.T) {
 			f.push(2)
 			f.retainAfter(2 * testWait)
 			f.push(3)
+
 			must(t, f.write(old, "start", []byte(`{"start":"earliest","wait":0}`)))
 			f.open(old, 1)
 			f.push(4)
@@ -276,6 +277,7 @@ func TestCorrectionBeforeTheFirstCommitKeepsStartAndLosses(t *testing.T) {
 			if err != nil || len(listing.Appends) != 1 || fmt.Sprint(listing.Lost) != "[{p 1 2}]" {
 				t.Errorf("the open window is %+v, %v", listing, err)
 			}
+
 			f.expect(binding.Name, 0, "[{p 1 2} {p 6 9}]")
 			if registered, _ := f.b.registrations(uuid.MustParse(f.tenant)); len(registered) != 1 {
 				t.Errorf("registered: %+v", registered)
@@ -391,18 +393,22 @@ func TestRemirror(t *testing.T) {
 	remirror := func(dryRun bool) (sinkadmin.RemirrorResponse, error) {
 		return f.b.Remirror(t.Context(), f.tenant, sinkadmin.RemirrorRequest{Queue: "q", DryRun: dryRun})
 	}
+
 	_, err := remirror(false)
 	requireText(t, err, "has committed no window")
+
 	f.push(2)
 	f.commitWindow(binding, 2)
 	if resp, err := remirror(true); err != nil || resp.Again != 2 || resp.OnlyInLake != 0 || f.pointer("s").Paused {
 		t.Fatalf("%+v, %v", resp, err)
 	}
+
 	f.retainAfter(2 * time.Second)
 	f.push(3)
 	f.commitWindow(binding, 3)
 	f.push(4)
 	f.open(binding, 3)
+
 	f.put("iceberg:s:q", `{"queue":"q","location":"l","lastVersion":2,"published":{"version":2,"k":2}}`)
 	lease := sinkapi.Op{Kind: sinkapi.OpPut, Key: "s3:s:q:lease", Value: []byte(`{}`), TTL: 30 * time.Second}
 	_, _, err = f.b.KV(f.tenant).Batch(t.Context(), []sinkapi.Op{lease})
@@ -415,6 +421,7 @@ func TestRemirror(t *testing.T) {
 	if resp, err = remirror(false); err != nil || resp.UncountedWindows != 3 { // changes nothing
 		t.Errorf("during the pause: %+v, %v", resp, err)
 	}
+
 	table, _ := sinkstate.ParseTable(f.entry("iceberg:s:q").Value)
 	if p := f.pointer("s"); p.K != 3 || !p.Paused || table.Published.Version != 0 || table.LastVersion != 2 {
 		t.Errorf("the pointer is %+v, and the table %+v", p, table)
@@ -422,6 +429,7 @@ func TestRemirror(t *testing.T) {
 	if ttl := f.entry(lease.Key).TTL.Round(time.Second); ttl != lease.TTL+sinkapi.RequestDeadline {
 		t.Errorf("the queue can be claimed in %v", ttl)
 	}
+
 	// The records count as unread again: retention waits for them, and then lists them as lost.
 	f.retainAfter(5*time.Minute + testWait/2)
 	f.expect("s", 7, "[]")

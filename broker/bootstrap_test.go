@@ -32,21 +32,26 @@ func TestWipedVoterDoesNotVoteUntilCaughtUp(t *testing.T) {
 		c.waitReady(1, 2, 3)
 		c.push(1, "p", 0, 1, 10)
 		c.waitSameAppends(1, 1, 2, 3)
+
 		c.stop(3)
 		for n := range 10 {
 			c.push(1, "p", uint64(n+1), 1, 10)
 		}
 		c.waitSameAppends(11, 1, 2)
+
 		c.stop(1)
 		c.stop(2)
 		delete(c.disks, 2)
 		delete(c.wals, 2)
+
 		c.start(2, false)
 		c.start(3, false)
 		c.requireNoLeader(2, 3)
+
 		c.start(1, false)
 		c.waitReady(1, 2, 3)
 		c.waitSameAppends(11, 1, 2, 3)
+
 		c.stop(1) // node 2 must be a full voter again
 		c.push(2, "p", 100, 1, 10)
 		c.waitSameAppends(12, 2, 3)
@@ -65,23 +70,29 @@ func TestVoterWithUnflushedStateDoesNotBootstrapAgain(t *testing.T) {
 			c.start(id, false)
 		}
 		c.waitReady(1, 2, 3)
+
 		disk, wal := c.disks[3].CrashClone(vfs.CrashCloneCfg{}), c.wals[3].CrashClone(0, nil, nil)
 		c.stop(3)
 		c.disks[3], c.wals[3] = disk, wal
+
 		for n := range 10 {
 			c.push(1, "p", uint64(n), 1, 10)
 		}
 		c.waitSameAppends(10, 1, 2)
+
 		c.stop(1)
 		c.stop(2)
 		delete(c.disks, 2)
 		delete(c.wals, 2)
+
 		c.start(3, false)
 		if _, known := c.nodes[3].State().ClusterID(); known {
 			t.Fatal("setup: the state was already flushed")
 		}
+
 		c.start(2, false)
 		c.requireNoLeader(2, 3)
+
 		c.start(1, false)
 		c.waitReady(1, 2, 3)
 		c.waitSameAppends(10, 1, 2, 3)
@@ -95,6 +106,7 @@ func TestUndecodableForwardedCommandIsRejected(t *testing.T) {
 		c := startCluster(t, 3) // a fatal error of a node fails the test
 		defer c.stopAll()
 		c.waitReady(1, 2, 3)
+
 		body := pushBody("orders", "p", 0, 1, 10)
 		for id := 1; id <= 3; id++ {
 			if c.nodes[id].Node().IsLeader() {
@@ -113,6 +125,7 @@ func TestUndecodableForwardedCommandIsRejected(t *testing.T) {
 				}
 			}
 		}
+
 		time.Sleep(time.Second)
 		c.push(1, "p", 1, 1, 10)
 		c.waitSameAppends(1, 1, 2, 3)
@@ -137,15 +150,18 @@ func TestWipedSoleInitialVoterRejoins(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := startGrownCluster(t)
 			defer c.stopAll()
+
 			for n := range 10 {
 				c.push(1+n%3, "p", uint64(n), 1, 10)
 			}
 			c.waitSameAppends(10, 1, 2, 3)
 			clusterID, _ := c.nodes[2].State().ClusterID()
+
 			c.stop(1)
 			delete(c.disks, 1)
 			delete(c.wals, 1)
 			time.Sleep(10 * time.Second)
+
 			if dialFails {
 				c.configure = func(_ int, opts *Options) {
 					opts.Cluster.Dial = func(context.Context, string) (net.Conn, error) {
@@ -153,6 +169,7 @@ func TestWipedSoleInitialVoterRejoins(t *testing.T) {
 					}
 				}
 			}
+
 			c.start(1, false)
 			time.Sleep(30 * time.Second)
 			if caughtUp := c.nodes[1].Status().CaughtUp; caughtUp == dialFails {
@@ -161,6 +178,7 @@ func TestWipedSoleInitialVoterRejoins(t *testing.T) {
 			if got, _ := c.nodes[1].State().ClusterID(); got != clusterID {
 				t.Fatalf("node 1 bootstrapped cluster %x, the others are in %x", got, clusterID)
 			}
+
 			c.push(2, "p", 100, 1, 10)
 			c.waitSameAppends(11, 1, 2, 3)
 		})
@@ -174,25 +192,31 @@ func TestVoterWithoutClusterIDDoesNotBootstrapAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
+
 		stopped := c.stopNodeDuringBootstrap()
 		left := slices.DeleteFunc([]int{1, 2, 3}, func(id int) bool { return id == stopped })
 		kept, wiped := left[0], left[1]
 		c.waitReady(left...)
+
 		for n := range 10 {
 			c.push(kept, "p", uint64(n), 1, 10)
 		}
 		c.waitSameAppends(10, left...)
+
 		c.stop(kept)
 		c.stop(wiped)
 		delete(c.disks, wiped)
 		delete(c.wals, wiped)
+
 		c.start(stopped, false)
 		if _, known := c.nodes[stopped].State().ClusterID(); known {
 			t.Fatal("setup: the stopped node already knows the cluster ID")
 		}
+
 		c.start(wiped, false)
 		c.requireNoLeader(stopped, wiped)
 		c.requireFinding(wiped, raftnode.FindingJoining, fmt.Sprintf("node %d has data", stopped))
+
 		c.start(kept, false)
 		c.waitReady(1, 2, 3)
 		c.waitSameAppends(10, 1, 2, 3)
@@ -208,6 +232,7 @@ func TestReplacedNodeIsReadyOnlyOnceItCanVote(t *testing.T) {
 			c.start(id, false)
 		}
 		c.waitReady(1, 2, 3)
+
 		for round := range 9 {
 			id := 1 + round%3
 			time.Sleep(time.Duration(round) * 70 * time.Millisecond) // varies the phase of the leader's retries
@@ -216,6 +241,7 @@ func TestReplacedNodeIsReadyOnlyOnceItCanVote(t *testing.T) {
 			delete(c.wals, id)
 			c.start(id, false)
 			c.waitReady(id)
+
 			c.stop(id)
 			if !c.canVote(id) {
 				t.Fatalf("round %d: the replaced node %d was ready, but cannot vote", round, id)
@@ -266,6 +292,7 @@ func (c *testCluster) stopNodeDuringBootstrap() (stopped int) {
 		}
 		<-allMayVote
 	}
+
 	isolated := make(chan int, 1)
 	c.configure = func(id int, opts *Options) {
 		isolateFirstFollower := func() {
@@ -276,15 +303,18 @@ func (c *testCluster) stopNodeDuringBootstrap() (stopped int) {
 		}
 		observeStore(opts, waitForOthers, isolateFirstFollower)
 	}
+
 	for id := 1; id <= 3; id++ {
 		c.start(id, false)
 	}
 	c.configure = nil
+
 	select {
 	case stopped = <-isolated:
 	case <-time.After(surveyTime):
 		c.t.Fatal("setup: no follower got an entry")
 	}
+
 	synctest.Wait()
 	c.stop(stopped)
 	c.isolate(stopped, false)
@@ -322,9 +352,11 @@ func TestVoterThatHasOnlyASnapshotDoesNotStart(t *testing.T) {
 		c.push(2, "p", 0, 1, 10)
 		c.takeSnapshots()
 		c.push(2, "p", 1, 1, 10)
+
 		c.stop(2)
 		c.wals[2] = crashwal.New(nil)
 		must(t, c.disks[2].RemoveAll("/data/"+datadir.StateDir))
+
 		b, err := New(c.options(2, false))
 		must(t, err)
 		if err = b.Open(t.Context()); err == nil {

@@ -45,6 +45,7 @@ func TestContinuedDeletesReportEachRecordOnce(t *testing.T) {
 				a.delete(a.randomQueue())
 			}
 		}
+
 		for a.retain() {
 		}
 		a.finish()
@@ -54,6 +55,7 @@ func TestContinuedDeletesReportEachRecordOnce(t *testing.T) {
 			t.Fatalf("seed %d", seed)
 		}
 	}
+
 	if postponed == 0 {
 		t.Error("setup: no listing had to wait for a delete")
 	}
@@ -80,10 +82,12 @@ func TestListingWaitsForAContinuedDelete(t *testing.T) {
 		l := a.sinks[0]
 		a.putStart(l, `{"start":"earliest","wait":0}`)
 		a.apply(command.KindPush, pushToPartitions(a.tenant(), l.queue, partitions))
+
 		a.deleteLimit = command.DefaultMaxAppends
 		a.delete(l.queue)
 		a.push(l.queue)
 		a.putSinkEntry(l, "intent", fmt.Sprintf(`{"k":1,"tStart":0,"tEnd":%d}`, a.run.Now()))
+
 		id := mustFind(a, l)
 		listed := make(chan record.Listing, 1)
 		go func() {
@@ -93,6 +97,7 @@ func TestListingWaitsForAContinuedDelete(t *testing.T) {
 			}
 			listed <- list
 		}()
+
 		retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: []record.QueueID{1}}
 		for range 4 {
 			synctest.Wait()
@@ -112,12 +117,14 @@ func TestQueuesTakeTurnsAtRetention(t *testing.T) {
 	commandsLeft := map[record.QueueID]int{1: 3, 2: 0, 3: 2, 4: 0}
 	var line retentionLine
 	line.add(1, 2, 3, 4)
+
 	var turns []record.QueueID
 	for len(line.queues) > 0 {
 		front := line.front()
 		if !slices.IsSorted(front) {
 			t.Fatalf("queues of a command: %v", front)
 		}
+
 		var result state.RetainResult
 		for _, id := range front {
 			turns = append(turns, id)
@@ -129,6 +136,7 @@ func TestQueuesTakeTurnsAtRetention(t *testing.T) {
 		}
 		line.advance(front, result)
 	}
+
 	if want := []record.QueueID{1, 2, 3, 4, 1, 3, 1, 3, 1}; !slices.Equal(turns, want) {
 		t.Errorf("turns %v, want %v", turns, want)
 	}

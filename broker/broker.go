@@ -176,12 +176,14 @@ func New(opts Options) (*Broker, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
 	}
+
 	b := &Broker{opts: opts, disk: opts.FS, wakeFlush: make(chan struct{}, 1), ready: make(chan struct{})}
 	b.running, b.stop = context.WithCancel(context.Background())
 	b.started = make(chan struct{})
 	b.watchdog.timeout = stallTimeout
 	b.watchdog.log = opts.Log
 	b.watchdog.current = func() state.Activity { return b.state.Applying() }
+
 	if b.disk == nil {
 		b.disk = vfs.Default
 		abs, err := filepath.Abs(opts.Dir) // a later change of the working directory must not move the files
@@ -190,6 +192,7 @@ func New(opts Options) (*Broker, error) {
 		}
 		b.opts.Dir = abs
 	}
+
 	if opts.Rand == nil {
 		b.opts.Rand = rand.Reader
 	}
@@ -205,6 +208,7 @@ func New(opts Options) (*Broker, error) {
 	if opts.EraseDeadline == 0 {
 		b.opts.EraseDeadline = defaultEraseDeadline
 	}
+
 	b.damage = repair.NewDamageList(b.disk, b.opts.Dir, opts.Log)
 	b.space = diskspace.New(diskspace.Options{
 		FS:      b.disk,
@@ -235,6 +239,7 @@ func (b *Broker) open(ctx context.Context) error {
 	if err := datadir.Create(b.disk, dir); err != nil {
 		return err
 	}
+
 	if b.opts.FS == nil {
 		l, err := datadir.AcquireLock(dir)
 		if err != nil {
@@ -245,10 +250,12 @@ func (b *Broker) open(ctx context.Context) error {
 			b.opts.Log.Warn().Err(err).Msg("other users of this machine may be able to read the data directory")
 		}
 	}
+
 	if err := b.space.ReleaseBallastIfNeeded(); err != nil {
 		return err
 	}
 	b.space.Check()
+
 	clusterID, err := datadir.LoadOrCreateClusterID(b.disk, dir, b.opts.Rand, b.opts.Cluster != nil)
 	if err != nil {
 		return err
@@ -259,18 +266,21 @@ func (b *Broker) open(ctx context.Context) error {
 	if err := b.startRaft(ctx, clusterID); err != nil {
 		return err
 	}
+
 	loopCtx := b.running
 	b.damage.Load()
 	if b.suspension != nil {
 		b.loops.Go(func() { b.suspendedLoop(loopCtx, clusterID) })
 		return nil
 	}
+
 	if b.opts.Cluster != nil {
 		b.loops.Go(func() { b.awaitCluster(loopCtx, clusterID) })
 		b.loops.Go(func() { b.space.WatchPeers(loopCtx, b.node, b.state) })
 	} else if err := b.bootstrapSingleNode(ctx, clusterID); err != nil {
 		return err
 	}
+
 	b.space.Check()
 	b.loops.Go(func() { b.flushLoop(loopCtx) })
 	b.loops.Go(func() { b.compactLoop(loopCtx) })
@@ -282,6 +292,7 @@ func (b *Broker) open(ctx context.Context) error {
 	b.loops.Go(func() { b.timerLoop(loopCtx) })
 	b.loops.Go(func() { b.expiryLoop(loopCtx) })
 	b.loops.Go(func() { b.cleanupLoop(loopCtx) })
+
 	if b.opts.Cluster != nil {
 		b.loops.Go(func() { b.defaultRetentionLoop(loopCtx) })
 	}
@@ -351,6 +362,7 @@ func (b *Broker) Close() error {
 			errs = append(errs, b.node.Close())
 		}
 		errs = append(errs, b.closePeerPort())
+
 		b.serving.Lock()
 		defer b.serving.Unlock()
 		if b.logStore != nil {
@@ -362,6 +374,7 @@ func (b *Broker) Close() error {
 		if b.segments != nil {
 			errs = append(errs, b.segments.Close())
 		}
+
 		errs = append(errs, b.lock.Release())
 		b.closeErr = errors.Join(errs...)
 	})
@@ -377,11 +390,13 @@ func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (a
 		return nil, err
 	}
 	defer release()
+
 	select {
 	case <-b.ready:
 	default:
 		return nil, raftnode.ErrNoLeader
 	}
+
 	response, err := b.node.Propose(ctx, kind, body)
 	if err == nil {
 		b.logLostRecords(response)

@@ -27,20 +27,24 @@ func TestRestartKeepsEverything(t *testing.T) {
 	if second.TS <= first.TS {
 		t.Errorf("timestamps %d, %d do not increase", first.TS, second.TS)
 	}
+
 	clusterID, known := b.State().ClusterID()
 	if !known {
 		t.Fatal("cluster has no ID")
 	}
+
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.Close(); err != nil {
 		t.Errorf("second close: %v", err)
 	}
+
 	b = startBroker(t, diskOptions(t, dir))
 	if again, _ := b.State().ClusterID(); again != clusterID {
 		t.Errorf("cluster ID changed from %x to %x", clusterID, again)
 	}
+
 	dup := mustPush(t, b, "orders", "a", 0, 3)
 	if dup.Appends[0].Base != -1 || len(dup.Appends[0].Duplicates) != 3 {
 		t.Errorf("the same records again: %+v", dup.Appends[0])
@@ -71,6 +75,7 @@ func TestDataOfTwoClustersIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := os.Rename(filepath.Join(one, "FORMAT"), filepath.Join(two, "FORMAT")); err != nil {
 		t.Fatal(err)
 	}
@@ -81,12 +86,14 @@ func TestDataOfTwoClustersIsRejected(t *testing.T) {
 	if err := b.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "cluster ID mismatch") {
 		t.Errorf("another FORMAT: %v", err)
 	}
+
 	// Without its raft log, the state is ahead of the log. Open must fail, because new entries
 	// would be skipped as already applied.
 	b, err = New(diskOptions(t, one))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.RemoveAll(filepath.Join(one, "raft")); err != nil {
 		t.Fatal(err)
 	}
@@ -173,6 +180,7 @@ func TestListingCoversExactlyTheOpenWindow(t *testing.T) {
 	if _, err := f.log.Listing(ctx, f.queue.ID, "lake", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
 		t.Errorf("listing without an intent: %v", err)
 	}
+
 	f.put(t, "start", `{"start":"latest", "t":`+micros(f.timestamps[1])+`}`)
 	f.put(t, "intent", `{"k":1,"tStart":0,"tEnd":`+micros(f.timestamps[3])+`}`)
 	list, err := f.log.Listing(ctx, f.queue.ID, "lake", 1)
@@ -185,6 +193,7 @@ func TestListingCoversExactlyTheOpenWindow(t *testing.T) {
 		list.Partitions[list.Appends[1].Partition].Name != "p0" {
 		t.Errorf("partitions %v", list.Partitions)
 	}
+
 	var weight int64
 	for _, n := range []uint64{10, 11, 20, 21} {
 		weight += int64(record.Weight(len("tx-10"), len("p1"), len(testMessage(n, 10).Payload)))
@@ -193,18 +202,22 @@ func TestListingCoversExactlyTheOpenWindow(t *testing.T) {
 		list.MaxTS != f.timestamps[2] {
 		t.Errorf("wrong totals: %+v", list)
 	}
+
 	if _, err := f.log.Listing(ctx, f.queue.ID, "other sink", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
 		t.Errorf("listing for another sink: %v", err)
 	}
+
 	f.put(t, "committed", `{"k":1,"tEnd":"`+f.timestamps[3].ISO()+`"}`)
 	if _, err := f.log.Listing(ctx, f.queue.ID, "lake", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
 		t.Errorf("listing of a committed window: %v", err)
 	}
+
 	f.put(t, "intent", `{"k":2,"tStart":0,"tEnd":`+micros(f.timestamps[4]+1)+`}`)
 	if list, err = f.log.Listing(ctx, f.queue.ID, "lake", 2); err != nil || list.Start != f.timestamps[3] ||
 		len(list.Appends) != 2 {
 		t.Fatalf("window 2: %+v, %v", list, err)
 	}
+
 	var payloads [][]byte
 	err = f.log.Bodies(ctx, &list, list.Appends, func(_ int, body record.Body) error {
 		for r, err := range body.Records() {
@@ -238,6 +251,7 @@ func TestOtherTenantsSeeNothing(t *testing.T) {
 	b := startBroker(t, diskOptions(t, t.TempDir()))
 	mustPush(t, b, "orders", "p", 0, 1)
 	mine, _ := b.Queues(record.DefaultTenant, "lake").Find("orders")
+
 	for _, tenant := range []string{"00000000-0000-0000-0000-000000000002", "no uuid"} {
 		if list := b.Queues(tenant, "lake").List(); len(list) != 0 {
 			t.Errorf("%s: queues %v", tenant, list)
@@ -245,6 +259,7 @@ func TestOtherTenantsSeeNothing(t *testing.T) {
 		if _, ok := b.Queues(tenant, "lake").Find("orders"); ok {
 			t.Errorf("%s: found a queue", tenant)
 		}
+
 		log := b.Log(tenant)
 		if changed, _, _ := log.ChangedQueues(t.Context(), 0); len(changed) != 0 {
 			t.Errorf("%s: changed queues %v", tenant, changed)
@@ -254,12 +269,14 @@ func TestOtherTenantsSeeNothing(t *testing.T) {
 				t.Errorf("%s: read a header", tenant)
 			}
 		}
+
 		discard := func(int, record.Body) error { return nil }
 		err := log.Bodies(t.Context(), &record.Listing{Queue: mine.ID}, make([]record.Append, 1), discard)
 		if err == nil {
 			t.Errorf("%s: read a body", tenant)
 		}
 	}
+
 	if _, _, err := b.KV("no uuid").Batch(t.Context(), nil); err == nil {
 		t.Error("Batch succeeded for a tenant that is not a UUID")
 	}

@@ -32,17 +32,20 @@ func (b *Broker) cleanupLoop(ctx context.Context) {
 		missedSince: b.state.Now(),
 		deadLetters: make(map[record.QueueID]removedLetters),
 	}
+
 	for ctx.Err() == nil {
 		more := b.node.IsLeader() && b.cleanUp(ctx, &cursor, removals)
 		removals.writeIfDue()
 		if more {
 			continue
 		}
+
 		select {
 		case <-time.After(cleanupInterval):
 		case <-ctx.Done():
 		}
 	}
+
 	removals.writeDeadLetters()
 }
 
@@ -106,6 +109,7 @@ func (l *removalLog) writeMissed() (total int) {
 		l.missedSince = r.SafeTime()
 		return nil
 	})
+
 	for _, g := range groups {
 		withQueue(l.log.Warn(), g.Queue).Str("group", g.Group).Int64("missed_total", g.Messages).
 			Msg("consumer group missed messages: they were removed or given up before they were completed")
@@ -128,6 +132,7 @@ func (l *removalLog) writeDeadLetters() (queues int) {
 		}
 		withQueue(l.log.Info(), removed.queue).Int("dead_letters", removed.count).Msg("old dead letters removed")
 	}
+
 	if others > 0 {
 		l.log.Info().Int("queues", queues-maxRemovalLines).Int("dead_letters", others).
 			Msg("old dead letters removed from more queues")

@@ -23,10 +23,12 @@ func TestRemovalsAreLoggedWithoutAFlood(t *testing.T) {
 		c.start(1, false)
 		defer c.stopAll()
 		c.waitReady(1)
+
 		b := c.nodes[1]
 		push, err := command.DecodePush(pushBody("q", "p", 0, 1, 10))
 		must(t, err)
 		tenant := push.Tenant
+
 		configure := command.Configure{Tenant: tenant, Queue: "q", Options: []command.Option{
 			{Number: command.OptMaxWaitTimeSeconds, Type: command.TypeInt, Int: 1},
 			{Number: command.OptGroupIdleSeconds, Type: command.TypeInt, Int: 30},
@@ -43,6 +45,7 @@ func TestRemovalsAreLoggedWithoutAFlood(t *testing.T) {
 			pop.Lease = consume.LeaseID{byte(i + 1)}
 			response, err := b.Propose(t.Context(), command.KindPop, pop.Append(nil))
 			must(t, err)
+
 			claim := response.(*state.PopResult).Claims[0]
 			acks := []consume.Ack{{Offset: claim.From, Status: consume.DeadLetter}}
 			cursor := command.CursorAcks{Group: "g", Partition: claim.Partition.ID, Acks: acks}
@@ -50,6 +53,7 @@ func TestRemovalsAreLoggedWithoutAFlood(t *testing.T) {
 			c.propose(1, command.KindAck, ack.Append(nil))
 			time.Sleep(5 * time.Second)
 		}
+
 		for _, text := range []string{
 			`"queue":"q","group":"stray","idle_seconds":30,"missed_total":`,
 			`"queue":"q","group":"stray","missed_total":`,

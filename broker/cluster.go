@@ -117,6 +117,7 @@ const readyPollInterval = 50 * time.Millisecond
 func (b *Broker) awaitCluster(ctx context.Context, clusterID [16]byte) {
 	tick := time.NewTicker(readyPollInterval)
 	defer tick.Stop()
+
 	for {
 		appliedID, known := b.state.ClusterID()
 		select {
@@ -132,6 +133,7 @@ func (b *Broker) awaitCluster(ctx context.Context, clusterID [16]byte) {
 			b.tryBootstrap(ctx)
 		default:
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

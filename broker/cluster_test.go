@@ -41,10 +41,12 @@ func testReplication(t *testing.T, configure func(id int, opts *Options)) {
 		}
 		defer c.stopAll()
 		c.waitReady(1, 2, 3)
+
 		push := func(id int, n uint64) { t.Helper(); c.push(id, "p", n, 3, 10) }
 		for i := range 30 {
 			push(1+i%3, uint64(i))
 		}
+
 		checkConverged := func() {
 			t.Helper()
 			time.Sleep(time.Second)
@@ -55,6 +57,7 @@ func testReplication(t *testing.T, configure func(id int, opts *Options)) {
 					t.Errorf("node %d has %q, node 1 %q", id, got, want)
 				}
 			}
+
 			clusterID, known := c.nodes[1].State().ClusterID()
 			for id := 1; id <= 3; id++ {
 				text, err := datadir.ReadSmallFile(c.disks[id], "/data/"+datadir.FormatFile)
@@ -66,6 +69,7 @@ func testReplication(t *testing.T, configure func(id int, opts *Options)) {
 			}
 		}
 		checkConverged()
+
 		for id := 1; id <= 3; id++ {
 			c.stop(id)
 			push(1+id%3, uint64(100+id))
@@ -73,6 +77,7 @@ func testReplication(t *testing.T, configure func(id int, opts *Options)) {
 			c.waitReady(id)
 			checkConverged()
 		}
+
 		c.stopAll()
 		for id := 1; id <= 3; id++ {
 			c.start(id, false)
@@ -93,10 +98,12 @@ func TestDeleteStopsWaitingForTheSinkWithoutALeader(t *testing.T) {
 		}
 		defer c.stopAll()
 		c.waitReady(1, 2, 3)
+
 		b := c.nodes[1]
 		spec := sinkapi.SinkSpec{Name: "s", Lake: "s3://lake/queen", All: true, Start: "earliest"}
 		must(t, b.RegisterSink(t.Context(), record.DefaultTenant, spec))
 		c.push(1, "p", 0, 1, 10)
+
 		done := make(chan error, 1)
 		go func() {
 			tenant := uuid.MustParse(record.DefaultTenant)
@@ -104,6 +111,7 @@ func TestDeleteStopsWaitingForTheSinkWithoutALeader(t *testing.T) {
 			done <- err
 		}()
 		time.Sleep(time.Second) // the delete now waits for the sink, which does not run
+
 		c.stop(2)
 		c.stop(3)
 		if err := <-done; !errors.Is(err, raftnode.ErrNoLeader) {
@@ -119,6 +127,7 @@ func TestLaggingFollowerCatchesUpFromSnapshot(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		c.waitReady(1, 2, 3)
+
 		n := uint64(0)
 		push := func(count int) {
 			t.Helper()
@@ -127,6 +136,7 @@ func TestLaggingFollowerCatchesUpFromSnapshot(t *testing.T) {
 				n += 4
 			}
 		}
+
 		push(40)
 		c.stop(3)
 		push(60)
@@ -140,15 +150,18 @@ func TestLaggingFollowerCatchesUpFromSnapshot(t *testing.T) {
 			}
 		}
 		push(10)
+
 		c.start(3, false)
 		c.installSnapshot(3, false)
 		push(5)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
+
 		want := c.appends(1, "orders")
 		if got := c.appends(3, "orders"); !slices.Equal(got, want) || len(want) != 115 {
 			t.Errorf("node 3 has %d appends, node 1 %d, 115 were pushed", len(got), len(want))
 		}
+
 		c.stop(3) // an ordinary restart needs no further snapshot
 		c.start(3, false)
 		c.waitReady(3)
@@ -158,6 +171,7 @@ func TestLaggingFollowerCatchesUpFromSnapshot(t *testing.T) {
 		if got, want := c.appends(3, "orders"), c.appends(1, "orders"); !slices.Equal(got, want) || len(want) != 116 {
 			t.Errorf("after another start node 3 has %d appends, node 1 %d", len(got), len(want))
 		}
+
 		c.requireSameState("after another start", 1, 2, 3)
 		if len(c.restarts) > 0 {
 			t.Errorf("node %d asks for another restart", <-c.restarts)
@@ -175,6 +189,7 @@ func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 			nodes: map[int]*Broker{}, restarts: make(chan int, 10),
 		}
 		defer c.stopAll()
+
 		singleNode := memoryOptions(c.disks[1], c.wals[1], func(err error) { t.Error("fatal:", err) })
 		b, err := New(singleNode)
 		if err == nil {
@@ -183,6 +198,7 @@ func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for i := range 50 {
 			mustPush(t, b, "orders", "p", uint64(i), 1)
 		}
@@ -192,9 +208,11 @@ func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		c.initialVoters = []peer.Member{testMember(1)}
 		c.start(1, false)
 		c.waitReady(1)
+
 		change := func(by int, want string, ch raftnode.Change) {
 			t.Helper()
 			m, err := c.nodes[by].Node().ChangeMembership(t.Context(), ch)
@@ -207,6 +225,7 @@ func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 				m, err = c.nodes[by].Node().ChangeMembership(t.Context(), ch)
 			}
+
 			switch {
 			case err == nil && want == "":
 			case errors.As(err, &changeErr) && changeErr.Code == want:
@@ -214,37 +233,44 @@ func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 				t.Fatalf("%+v: %+v, %v, want %q", ch, m, err, want)
 			}
 		}
+
 		time.Sleep(time.Second) // node 1 adds its address to the membership
 		for _, id := range []int{2, 3} {
 			c.start(id, true)
 			add := raftnode.Change{
 				Op: raftnode.OpAdd, IDs: []int{id}, Raft: testMember(id).Raft, HTTP: testMember(id).HTTP,
 			}
+
 			bad := add
 			bad.Raft = "nowhere"
 			change(1, "bad_request", bad)
 			change(1, "not_a_learner", raftnode.Change{Op: raftnode.OpPromote, IDs: []int{id}})
 			change(1, "", add)
 			change(1, "", add)
+
 			c.installSnapshot(id, true)
 			time.Sleep(2 * time.Second)
 			change(id, "", raftnode.Change{Op: raftnode.OpPromote, IDs: []int{id}}) // sent to the learner itself
 			change(1, "already_voter", add)
 		}
+
 		mustPush(t, c.nodes[3], "orders", "p", 100, 1)
 		time.Sleep(time.Second)
 		change(2, "", raftnode.Change{Op: raftnode.OpRemove, IDs: []int{1}})
 		time.Sleep(5 * time.Second)
 		c.stop(1)
+
 		mustPush(t, c.nodes[2], "orders", "p", 101, 1)
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if got, want := c.appends(2, "orders"), c.appends(3, "orders"); !slices.Equal(got, want) || len(got) != 52 {
 			t.Errorf("node 2 has %d appends, node 3 %d, 52 were pushed", len(got), len(want))
 		}
+
 		change(3, "", raftnode.Change{Op: raftnode.OpVoters, IDs: []int{2}})
 		change(2, "last_voter", raftnode.Change{Op: raftnode.OpRemove, IDs: []int{2}})
 		change(2, "not_a_member", raftnode.Change{Op: raftnode.OpVoters, IDs: []int{2, 9}})
+
 		c.stop(3)
 		time.Sleep(5 * time.Second)
 		change(2, "learner_behind", raftnode.Change{Op: raftnode.OpPromote, IDs: []int{3}})

@@ -74,6 +74,7 @@ func buildDataDirs(t *testing.T) map[string]dataDir {
 	b := startBroker(t, smallFileOptions(live, zerolog.Nop(), func(err error) { t.Error("fatal:", err) }))
 	want := expectedData{pushes: make(map[uint64]ackedPush), entries: make(map[string]string)}
 	var mu sync.Mutex
+
 	for round := range 4 { // the last round is not flushed
 		var group errgroup.Group
 		for w := range 4 {
@@ -88,6 +89,7 @@ func buildDataDirs(t *testing.T) map[string]dataDir {
 					if err != nil {
 						return err
 					}
+
 					a.ts, a.base = r.TS, r.Appends[0].Base
 					mu.Lock()
 					want.pushes[a.first] = a
@@ -99,10 +101,12 @@ func buildDataDirs(t *testing.T) map[string]dataDir {
 		if err := group.Wait(); err != nil {
 			t.Fatal(err)
 		}
+
 		for i := range workloadEntries {
 			if i%4 > round {
 				continue // some KV entries are written once, some are overwritten
 			}
+
 			key, value := fmt.Sprint("doc", i), fmt.Sprintf(`{"doc":%d,"round":%d,"pad":"%0200d"}`, i, round, i)
 			op := sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: []byte(value), Forever: true}
 			_, conflict, err := b.KV(record.DefaultTenant).Batch(t.Context(), []sinkapi.Op{op})
@@ -111,12 +115,14 @@ func buildDataDirs(t *testing.T) map[string]dataDir {
 			}
 			want.entries[key] = value
 		}
+
 		if round < 3 { // one round takes a snapshot, so that the log is truncated
 			if err := [3]func() error{b.flush, b.takeSnapshot, b.flush}[round](); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+
 	copyWhenIdle(t, b, live, killed)
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
@@ -155,6 +161,7 @@ func fileKind(path string) string {
 		}
 		return "snapshots/" + fileKind(parts[2])
 	}
+
 	switch ext := filepath.Ext(name); {
 	case path == "FORMAT", path == "raft/FORMAT", path == "segments/FORMAT", path == "raft/meta", path == "raft/acked":
 		return path
@@ -188,10 +195,12 @@ func rangesByKind(t *testing.T, dir string) map[string][]byteRange {
 		if err != nil || e.IsDir() {
 			return err
 		}
+
 		text, err := os.ReadFile(filepath.Join(dir, path))
 		if err != nil || len(text) == 0 { // lock files and pebble's marker files are empty
 			return err
 		}
+
 		kind := fileKind(path)
 		switch end := int64(len(bytes.TrimRight(text, "\x00"))); kind {
 		case "raft/acked":
@@ -206,6 +215,7 @@ func rangesByKind(t *testing.T, dir string) map[string][]byteRange {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// The end of the newest raft log file may be torn, so that file counts as a separate kind. Its
 	// last 120 written bytes are another kind.
 	logs := kinds["raft/*.wal"]
@@ -214,6 +224,7 @@ func rangesByKind(t *testing.T, dir string) map[string][]byteRange {
 	for newest > 0 && logs[newest].to == 0 {
 		newest--
 	}
+
 	kinds["raft/*.wal, newest"] = logs[newest:][:1]
 	last := logs[newest]
 	kinds["raft/*.wal, last bytes"] = []byteRange{{path: last.path, from: max(0, last.to-120), to: last.to}}
@@ -258,10 +269,12 @@ func TestCorruptionIsDetected(t *testing.T) {
 		flips = n
 	}
 	flips = min(flips, rounds.Of(flips, 1))
+
 	rng := rand.New(rand.NewPCG(testSeed(t), 7))
 	var table strings.Builder
 	fmt.Fprintf(&table, "\n%-32s %7s %12s %16s %16s\n",
 		"kind", "flips", "intact", "startup error", "read error")
+
 	dirs := buildDataDirs(t)
 	dirs["no state"] = withoutState(t, dirs["killed"])
 	for _, variant := range []string{"closed", "killed", "no state"} {
@@ -269,6 +282,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 		if v, err := openWithFlippedBit(t.TempDir(), f, "FORMAT", 0, 0); v != dataIntact || err != nil {
 			t.Fatalf("%s, without corruption: %v", variant, err)
 		}
+
 		kinds := rangesByKind(t, f.dir)
 		for _, kind := range slices.Sorted(maps.Keys(kinds)) {
 			if strings.Contains(kind, "unknown") {
@@ -277,10 +291,12 @@ func TestCorruptionIsDetected(t *testing.T) {
 			if variant == "no state" && !strings.HasPrefix(kind, datadir.SnapshotsDir) {
 				continue // already covered by "killed"
 			}
+
 			var count [numOutcomes]int
 			var mu sync.Mutex
 			var group errgroup.Group
 			group.SetLimit(8)
+
 			for range flips {
 				path, at, mask := pickBit(rng, kinds[kind])
 				group.Go(func() error {
@@ -297,6 +313,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 			if err := group.Wait(); err != nil {
 				t.Fatal(err)
 			}
+
 			fmt.Fprintf(&table, "%-32s %7d %12d %16d %16d\n",
 				variant+": "+kind, flips, count[dataIntact], count[failedAtStartup], count[failedAtRead])
 		}
@@ -311,6 +328,7 @@ func openWithFlippedBit(dir string, f dataDir, path string, at int64, mask byte)
 	if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(f.dir))); err != nil {
 		return dataIntact, err
 	}
+
 	name := filepath.Join(dir, path)
 	text, err := os.ReadFile(name)
 	if err != nil {
@@ -320,6 +338,7 @@ func openWithFlippedBit(dir string, f dataDir, path string, at int64, mask byte)
 	if err := os.WriteFile(name, text, 0o600); err != nil {
 		return dataIntact, err
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	var fatal firstError
@@ -328,12 +347,14 @@ func openWithFlippedBit(dir string, f dataDir, path string, at int64, mask byte)
 	if err != nil {
 		return dataIntact, err
 	}
+
 	if err := b.Open(ctx); err != nil {
 		if strings.Contains(err.Error(), "\n") {
 			return failedAtStartup, fmt.Errorf("multi-line startup error: %w", err)
 		}
 		return failedAtStartup, checkErrorNamesFile(err, path)
 	}
+
 	err = verifyAll(ctx, b, f.want)
 	err = errors.Join(err, b.Close(), fatal.get())
 	var wrong *wrongDataError
@@ -427,6 +448,7 @@ func verifyKV(b *Broker, want map[string]string) error {
 	if err != nil {
 		return err
 	}
+
 	return b.State().Read(func(r *state.Reader) error {
 		for key, value := range want {
 			entry, found, err := r.Document(tenant, sinkNamespace, key)
@@ -437,6 +459,7 @@ func verifyKV(b *Broker, want map[string]string) error {
 				return wrongDataf("KV entry %s is %q (%v), want %q", key, entry.Value, found, value)
 			}
 		}
+
 		entries, more, err := r.Documents(tenant, sinkNamespace, "", 1000)
 		if err == nil && (more || len(entries) != len(want)) {
 			return wrongDataf("%d KV entries are listed, more %v, want %d", len(entries), more, len(want))
@@ -453,6 +476,7 @@ func verifyDedup(ctx context.Context, b *Broker, want map[uint64]ackedPush) erro
 		a := want[first]
 		next[a.queue+a.partition] = max(next[a.queue+a.partition], a.base+int64(a.count))
 	}
+
 	var group errgroup.Group
 	for _, a := range want {
 		group.Go(func() error {
@@ -460,6 +484,7 @@ func verifyDedup(ctx context.Context, b *Broker, want map[uint64]ackedPush) erro
 			if err != nil {
 				return err
 			}
+
 			got := r.Appends[0]
 			if got.Base != -1 || len(got.Duplicates) != a.count {
 				return wrongDataf("repeated push of %+v returned %+v", a, got)
@@ -475,6 +500,7 @@ func verifyDedup(ctx context.Context, b *Broker, want map[uint64]ackedPush) erro
 	if err := group.Wait(); err != nil {
 		return err
 	}
+
 	r, err := push(ctx, b, "q1", "p1", 77_000_000, 1, 10)
 	if err == nil && r.Appends[0].Base != next["q1p1"] {
 		return wrongDataf("a new record is at offset %d, want %d", r.Appends[0].Base, next["q1p1"])

@@ -192,6 +192,7 @@ func TestDamageOnAllNodesIsRepaired(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := startFilledCluster(t, interval)
 					want := c.allSegments(1)
+
 					if stopped {
 						c.stopAll()
 					}
@@ -201,6 +202,7 @@ func TestDamageOnAllNodesIsRepaired(t *testing.T) {
 							c.start(id, false)
 						}
 					}
+
 					c.run(2*interval + 10*time.Second)
 					c.requireIntact(want)
 					c.pushRange(40, 1)
@@ -228,22 +230,26 @@ func TestUnreachablePeerIsNotABadCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startFilledCluster(t, 0)
 		want := c.allSegments(1)
+
 		c.stop(3)
 		c.flipBit(1, segmentFile(1), inBody)
 		c.flipBit(2, segmentFile(1), inBody)
 		_ = c.readAll(1)
 		time.Sleep(20 * time.Second)
+
 		for id := 1; id <= 2; id++ {
 			c.requireDamage(id, raftnode.RemedyCopy, "waiting for a copy from node 3")
 			if lost, err := c.nodes[id].repairer.Unrecoverable(t.Context(), 1, true); err == nil {
 				t.Errorf("node %d would give up %d appends", id, len(lost))
 			}
 		}
+
 		c.stop(1)
 		c.start(1, false)
 		if len(c.nodes[1].Status().Damage) == 0 {
 			t.Error("a restart has cleared the damage")
 		}
+
 		c.start(3, false)
 		c.run(30 * time.Second)
 		c.requireIntact(want)
@@ -257,6 +263,7 @@ func TestRecordsWithoutAGoodCopyAreNamed(t *testing.T) {
 			for id := 1; id <= 3; id++ {
 				c.flipBit(id, segmentFile(1), at)
 			}
+
 			leader := c.leader()
 			_ = c.readAll(1)
 			time.Sleep(20 * time.Second)
@@ -266,6 +273,7 @@ func TestRecordsWithoutAGoodCopyAreNamed(t *testing.T) {
 					t.Errorf("node %d would give up %+v, %v", id, lost, err)
 				}
 			}
+
 			if c.leader() != leader {
 				t.Error("the leadership has moved to another damaged node")
 			}
@@ -299,18 +307,21 @@ func TestBackupIsRepairedOrFails(t *testing.T) {
 		c := startFilledCluster(t, 0)
 		want := c.allSegments(1)
 		intact := c.readFile(1, segmentFile(2))
+
 		backup := func() ([]byte, error) {
 			stream, _, err := c.nodes[1].Backup()
 			must(t, err)
 			defer stream.Close()
 			return io.ReadAll(stream)
 		}
+
 		c.flipBit(1, segmentFile(2), inBody)
 		stream, err := backup()
 		if err != nil || !bytes.Contains(stream, intact) {
 			t.Errorf("the backup has the damage: %v", err)
 		}
 		c.requireIntact(want)
+
 		for id := 1; id <= 3; id++ {
 			c.flipBit(id, segmentFile(2), inBody)
 		}
@@ -348,6 +359,7 @@ func TestDamagedLogEntryDoesNotKeepAFollowerBehind(t *testing.T) {
 		missed := c.nodes[1].Status().LastLog + 10
 		c.pushRange(40, 20)
 		c.stopAll()
+
 		c.configure = func(id int, opts *Options) {
 			open := opts.OpenStore
 			opts.TrailingLogBytes = 0
@@ -359,6 +371,7 @@ func TestDamagedLogEntryDoesNotKeepAFollowerBehind(t *testing.T) {
 				return corruptStore{Store: store, Index: missed}, err
 			}
 		}
+
 		for id := 1; id <= 3; id++ {
 			c.start(id, false)
 		}
@@ -559,20 +572,24 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 			for id := 1; id <= 3; id++ {
 				damage(c, id)
 			}
+
 			c.nodes[1].repairer.CheckFile(t.Context(), strings.TrimPrefix(segmentFile(2), "/data/"))
 			_ = c.readAll(1)
 			time.Sleep(10 * time.Second)
+
 			c.stopAll()
 			for id := 1; id <= 3; id++ {
 				c.start(id, false)
 			}
 			c.waitReady(1, 2, 3)
+
 			leader := c.nodes[c.leader()] // is ahead of the nodes that it asks
 			req := sinkadmin.GiveUpRequest{Queue: "orders", Force: true}
 			resp, err := leader.GiveUp(t.Context(), record.DefaultTenant, req)
 			if err != nil || resp.Records != 4 {
 				t.Fatalf("gave up %+v, %v", resp, err)
 			}
+
 			time.Sleep(3 * repair.RetryInterval)
 			must(t, c.readAll(3))
 			c.requireIntact(c.allSegments(1))
@@ -584,17 +601,20 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 func TestScrubReportsLogFilesThatWouldPreventAStart(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, diskOptions(t, t.TempDir()))
+
 	obstacle := filepath.Join(b.opts.Dir, datadir.RaftDir, "meta"+durable.TempExt)
 	must(t, os.MkdirAll(filepath.Join(obstacle, "in the way"), 0o700))
 	b.repairer.CheckFile(t.Context(), datadir.RaftDir)
 	if d := b.Status().Damage; len(d) != 1 || d[0].File != datadir.RaftDir || d[0].Remedy != raftnode.RemedyNewDisk {
 		t.Errorf("the status reports %v", d)
 	}
+
 	must(t, os.RemoveAll(obstacle))
 	b.repairer.CheckFile(t.Context(), datadir.RaftDir)
 	if d := b.Status().Damage; len(d) > 0 {
 		t.Errorf("the status still reports %v", d)
 	}
+
 	logs, err := filepath.Glob(filepath.Join(b.opts.Dir, datadir.RaftDir, "*.wal"))
 	must(t, errors.Join(err, os.Remove(logs[0])))
 	b.repairer.CheckFile(t.Context(), datadir.RaftDir)
@@ -652,6 +672,7 @@ func TestRecordsAfterTheSnapshotAreRebuiltFromTheLog(t *testing.T) {
 				must(t, b.takeSnapshot())
 			}
 		}
+
 		id := segment.ID{Queue: 1, Seg: 1}
 		second, _, err := b.segments.View(1).First(1, 0, 1)
 		must(t, err)
@@ -673,6 +694,7 @@ func TestRecordsAfterTheSnapshotAreRebuiltFromTheLog(t *testing.T) {
 			must(t, err)
 			report = fmt.Sprint(b.Open(t.Context()))
 		}
+
 		if advised := strings.Contains(report, repair.ErrRebuild.Error()); advised != (c.snapshotAfter < 2) {
 			t.Fatalf("%+v: %s", c, report)
 		} else if advised {
@@ -694,6 +716,7 @@ func TestGiveUpIsRefusedWhileAnyNodeCanBeRebuilt(t *testing.T) {
 		}
 		_ = c.readAll(1)
 		time.Sleep(20 * time.Second)
+
 		req := sinkadmin.GiveUpRequest{Queue: "orders"}
 		expectRefusal := func(node string) {
 			t.Helper()
@@ -702,9 +725,11 @@ func TestGiveUpIsRefusedWhileAnyNodeCanBeRebuilt(t *testing.T) {
 				t.Fatalf("the give-up has ended with %v, want %q", err, want)
 			}
 		}
+
 		expectRefusal("node 1")
 		must(t, errors.Join(c.nodes[1].takeSnapshot(), c.nodes[2].takeSnapshot()))
 		expectRefusal("node 3")
+
 		must(t, c.nodes[3].takeSnapshot())
 		time.Sleep(2 * repair.RetryInterval)
 		c.requireDamage(1, raftnode.RemedyGiveUp, `offsets 0 to 3 of partition "p0"`)
@@ -792,10 +817,12 @@ func TestSegmentWhoseReadsKeepFailingIsReported(t *testing.T) {
 			h, _, _ := view.Find(1, 0)
 			_ = view.Read(t.Context(), []record.Header{h}, nil)
 		}()
+
 		time.Sleep(50 * time.Second)
 		if !c.nodes[1].Status().DiskSlow {
 			t.Error("a read that hangs is not reported")
 		}
+
 		time.Sleep(30 * time.Second)
 		c.requireDamage(1, raftnode.RemedyNewDisk, "still unreadable after a repair")
 		if c.nodes[1].Status().DiskSlow {

@@ -132,12 +132,14 @@ func TestShorterWaitForASinkNeedsAMajorityOfTheVoters(t *testing.T) {
 		}
 		defer c.stopAll()
 		c.waitReady(1, 2, 3)
+
 		restart := func(id int, wait record.Micros) {
 			c.stop(id)
 			waits[id] = wait
 			c.start(id, false)
 			c.waitReady(id)
 		}
+
 		requireBinding := func(step string, id int, want record.Micros) {
 			t.Helper()
 			spec := sinkapi.SinkSpec{Name: "lake", Endpoint: "http://s3", Lake: "s3://b/p", All: true, Wait: waits[id]}
@@ -148,14 +150,17 @@ func TestShorterWaitForASinkNeedsAMajorityOfTheVoters(t *testing.T) {
 				t.Fatalf("%s: retention waits for %d µs, want %d: %v", step, binding.Wait, want, err)
 			}
 		}
+
 		requireBinding("the odd node registers first", 3, usual)
 		c.stop(1)
 		restart(3, short)
 		requireBinding("one voter is down", 3, usual)
+
 		waits[1] = 0
 		c.start(1, false)
 		c.waitReady(1)
 		requireBinding("one voter has no sink", 3, usual)
+
 		restart(1, short)
 		requireBinding("two of three", 1, short)
 		restart(2, long)

@@ -77,6 +77,7 @@ func TestFullFollowerStopsPushesButNotDeletes(t *testing.T) {
 		defer c.stopAll()
 		leader, follower, small := c.roles()
 		must(t, c.tryPush(leader, 10))
+
 		// The other follower gets no space reports from the small node. So the leader has to reject
 		// the pushes that this follower forwards.
 		c.net.Cut(testMember(follower).Raft, testMember(small).Raft, true)
@@ -87,6 +88,7 @@ func TestFullFollowerStopsPushesButNotDeletes(t *testing.T) {
 		if log := c.logs[leader].String(); !strings.Contains(log, `"level":"error","node":"`+strconv.Itoa(small)) {
 			t.Errorf("the leader's log does not name node %d:\n%s", small, log)
 		}
+
 		tenant, err := parseTenantID(record.DefaultTenant)
 		must(t, err)
 		create := &command.Configure{Tenant: tenant, Queue: "new"}

@@ -62,6 +62,7 @@ func ackCursors(a consume.Ack) []command.CursorAcks {
 func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 	tenant, err := parseTenantID(record.DefaultTenant)
 	must(t, err)
+
 	pop := func(queue, group string) []byte {
 		claim := consume.Pop{Group: group, Batch: 1, Partitions: 1}
 		return command.Pop{Tenant: tenant, Queue: queue, Pop: claim}.Append(nil)
@@ -81,6 +82,7 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 		return parts.Append(nil)
 	}
 	configure := func(queue string) []byte { return (&command.Configure{Tenant: tenant, Queue: queue}).Append(nil) }
+
 	synctest.Test(t, func(t *testing.T) {
 		opts, disk := reportingOptions(t)
 		b := startBroker(t, opts)
@@ -89,6 +91,7 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 		must(t, err)
 		_, err = b.Propose(t.Context(), command.KindKV, kafkaPut("offset", 1, 0))
 		must(t, err)
+
 		disk.setFree(b, testReserve-1)
 		for _, c := range []struct {
 			name   string
@@ -141,6 +144,7 @@ func TestCommandsInFlightMustFitAboveTheReserve(t *testing.T) {
 		opts, disk := reportingOptions(t)
 		b := startBroker(t, opts)
 		disk.setFree(b, testReserve+200<<20)
+
 		ack := command.Ack{Cursors: ackCursors(consume.Ack{Status: consume.DeadLetter})}.Append(nil)
 		admitted := make(chan func(), 10)
 		refused := make(chan error, 10)
@@ -153,15 +157,18 @@ func TestCommandsInFlightMustFitAboveTheReserve(t *testing.T) {
 				}
 			}()
 		}
+
 		synctest.Wait()
 		if len(admitted) != 2 {
 			t.Fatalf("%d acks of 64 MiB were admitted to half of 200 MiB, want 2", len(admitted))
 		}
+
 		(<-admitted)()
 		synctest.Wait()
 		if len(admitted) != 2 {
 			t.Fatalf("%d acks are in flight after one has ended, want 2", len(admitted))
 		}
+
 		disk.setFree(b, testReserve-1)
 		for range 7 {
 			if err := <-refused; !errors.Is(err, raftlog.ErrDiskFull) {
@@ -207,12 +214,14 @@ func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
 		_, err := push(context.Background(), b, "q", "p", 0, 8, lowSpaceSnapshotBytes/7)
 		must(t, err)
 		must(t, b.takeSnapshot())
+
 		newest := func() uint64 {
 			b.snapshots.mu.Lock()
 			defer b.snapshots.mu.Unlock()
 			return b.snapshots.index()
 		}
 		before := newest()
+
 		tenant, _ := parseTenantID(record.DefaultTenant)
 		_, err = b.Propose(t.Context(), command.KindDelete, command.Delete{Tenant: tenant, Queue: "q"}.Append(nil))
 		must(t, err)

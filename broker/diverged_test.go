@@ -32,6 +32,7 @@ func TestNodeStopsIfTheLeaderHasAnotherHistory(t *testing.T) {
 func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter int) {
 	c := startCluster(t, 3)
 	defer c.stopAll()
+
 	restart := func(ids ...int) {
 		c.stopAll()
 		for _, id := range ids {
@@ -39,16 +40,19 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 		}
 		c.waitReady(ids...)
 	}
+
 	c.waitReady(1, 2, 3)
 	c.pushRange(0, 5)
 	c.waitSameAppends(5, 1, 2, 3)
 	c.stopAll()
+
 	disks, wals := map[int]*crashdisk.FS{}, map[int]*crashwal.FS{}
 	for id := 1; id <= 2; id++ {
 		random := rand.New(rand.NewPCG(1, 1))
 		disks[id] = c.disks[id].CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: random})
 		wals[id] = c.wals[id].CrashClone(100, random, nil)
 	}
+
 	restart(1, 2, 3)
 	c.pushRange(5, 100)
 	for range restartsBefore {
@@ -68,6 +72,7 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 			stopped.Store(int64(id))
 		}
 	}
+
 	for id := 1; id <= 2; id++ {
 		c.disks[id], c.wals[id] = disks[id], wals[id]
 	}
@@ -76,6 +81,7 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 	}
 	c.pushRange(1000, 1)
 	c.waitSameAppends(6, 1, 2)
+
 	c.start(3, false)
 	for range 30 {
 		time.Sleep(time.Second)
@@ -88,12 +94,14 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 			c.start(id, false)
 		}
 	}
+
 	if err := fatal.get(); !errors.Is(err, raftlog.ErrDiverged) {
 		for id := 1; id <= 3; id++ {
 			t.Logf("node %d: %+v", id, c.nodes[id].Status())
 		}
 		t.Fatalf("the first node has stopped with %v", err)
 	}
+
 	c.stop(2)
 	for _, id := range []int{1, 3} {
 		if _, err := push(t.Context(), c.nodes[id], "orders", "p", 1<<20, 1, 10); err == nil {
@@ -113,6 +121,7 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 	if err := b.Open(t.Context()); !errors.Is(err, raftlog.ErrDiverged) {
 		t.Errorf("node %d starts again: %v", id, errors.Join(err, b.Close()))
 	}
+
 	c.configure = func(_ int, opts *Options) { opts.ForceRecover = true }
 	restart(id)
 	c.waitSameAppends(map[int]int{1: 6, 2: 6, 3: 105}[id], id)

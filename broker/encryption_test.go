@@ -23,6 +23,7 @@ func pushEncrypted(t testing.TB, b *Broker, k *encryption.Key, queue string, pay
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	a := command.PushAppend{Partition: "p", Flags: record.FlagEncrypted, Count: len(payloads)}
 	for i, p := range payloads {
 		stored := k.Encrypt(nil, []byte(p), [encryption.IVBytes]byte{byte(i)}, new(encryption.Scratch))
@@ -32,6 +33,7 @@ func pushEncrypted(t testing.TB, b *Broker, k *encryption.Key, queue string, pay
 		Tenant: tenant, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{a},
 		Key: uint64(k.Fingerprint()),
 	}
+
 	response, err := b.Propose(t.Context(), command.KindPush, p.Append(nil))
 	if err != nil {
 		t.Fatal(err)
@@ -47,11 +49,13 @@ func readPayloads(t testing.TB, b *Broker, queue string) (out []string) {
 	if !ok {
 		t.Fatalf("no queue %q", queue)
 	}
+
 	log := b.Log(record.DefaultTenant)
 	for h, err := range log.Headers(t.Context(), info.ID, record.Beginning, log.SafeTime()+1) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		list := segment.NewListing(info.ID, []record.Header{h})
 		err := log.Bodies(t.Context(), &list, list.Appends, func(_ int, body record.Body) error {
 			for r, err := range body.Records() {
@@ -79,6 +83,7 @@ func TestEncryptedPayloadsNeedTheKeyAfterRestart(t *testing.T) {
 		opts.Key = k
 		return opts
 	}
+
 	b := startBroker(t, with(key))
 	pushEncrypted(t, b, key, "orders", `{"secret":"hunter2"}`, `"hunter2"`)
 	if r := pushEncrypted(t, b, encryptiontest.Key(t, encryptiontest.OtherKeyHex), "orders", `"of another"`); !r.Stale {
@@ -88,6 +93,7 @@ func TestEncryptedPayloadsNeedTheKeyAfterRestart(t *testing.T) {
 	if err := b.state.Flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, k := range []*encryption.Key{key, nil, encryptiontest.Key(t, encryptiontest.OtherKeyHex), key} {
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
@@ -98,12 +104,14 @@ func TestEncryptedPayloadsNeedTheKeyAfterRestart(t *testing.T) {
 			(!decrypted && !strings.HasPrefix(got, `!{"encrypted":"`)) {
 			t.Errorf("with key %v: %s", k, got)
 		}
+
 		for queue, want := range map[string]string{"orders": key.String(), "plain": ""} {
 			if info, _ := b.Queues(record.DefaultTenant, "lake").Find(queue); info.Key != want {
 				t.Errorf("with key %v: queue %s has key %q, want %q", k, queue, info.Key, want)
 			}
 		}
 	}
+
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -41,6 +41,7 @@ func (b *Broker) erasureLoop(ctx context.Context) {
 			return
 		case <-time.After(wait):
 		}
+
 		wait = erasureCheckInterval
 		err := e.runIfDue(ctx)
 		switch {
@@ -78,6 +79,7 @@ func (e *eraser) runIfDue(ctx context.Context) error {
 		}
 		return err
 	})
+
 	switch {
 	case err != nil:
 		return err
@@ -91,6 +93,7 @@ func (e *eraser) runIfDue(ctx context.Context) error {
 			return err
 		}
 	}
+
 	e.removed = removed
 	return b.state.SetLastErasure(now)
 }
@@ -104,6 +107,7 @@ func (e *eraser) run(ctx context.Context, keepFrom uint64) error {
 	case b.backingUp.Load(): // its snapshot may need the records; a backup that begins later does not
 		return errors.New("a backup is running")
 	}
+
 	if err := b.state.CompactPayloads(ctx); err != nil {
 		return err
 	}
@@ -111,6 +115,7 @@ func (e *eraser) run(ctx context.Context, keepFrom uint64) error {
 		return err
 	}
 	b.node.RotateLog()
+
 	for id, removed := range e.removed {
 		b.snapshots.mu.Lock() // keeps the files from being removed
 		err := b.segments.Erase(ctx, id, removed)

@@ -222,10 +222,12 @@ func TestSegmentsAreTheSameOnAllNodes(t *testing.T) {
 		}
 		defer c.stopAll()
 		c.waitReady(1, 2, 3)
+
 		configure := command.Configure{Tenant: uuid.MustParse(record.DefaultTenant), Queue: "orders"}
 		configure.Options = []command.Option{intOption(command.OptMaxWaitTimeSeconds, 10)}
 		c.propose(1, command.KindConfigure, configure.Append(nil))
 		time.Sleep(45 * time.Second)
+
 		c.stop(3)
 		for n := range uint64(2) {
 			c.push(1, "p", n, 1, 10)
@@ -234,14 +236,17 @@ func TestSegmentsAreTheSameOnAllNodes(t *testing.T) {
 		if c.nodes[1].snapshots.index() == 0 {
 			t.Fatal("there was no erasure while node 3 was down")
 		}
+
 		c.push(1, "p", 2, 1, 10)
 		configure.Options = []command.Option{intOption(command.OptMaxWaitTimeSeconds, 0)}
 		c.propose(1, command.KindConfigure, configure.Append(nil))
+
 		c.start(3, false)
 		time.Sleep(30 * time.Second)
 		if len(c.restarts) > 0 {
 			t.Fatal("node 3 needed a snapshot, although it was down for less than the time between two erasures")
 		}
+
 		c.requireSameState("after catching up", 1, 2, 3)
 		want := c.segmentFiles(1, "orders")
 		for id := 2; id <= 3; id++ {

@@ -114,6 +114,7 @@ func (m *timeModel) check(when string, known []timedRecord) {
 				searches = append(searches, service.EventTimeSearch{Queue: "q", Partition: fmt.Sprint(p), From: from})
 			}
 		}
+
 		must(m.t, m.call.FindEventTimes(searches))
 		for _, e := range searches {
 			var want timedRecord

@@ -31,18 +31,21 @@ type stateMachine struct {
 func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 	before := m.Unflushed()
 	written := m.Written()
+
 	start := m.broker.opts.Now()
 	m.broker.watchdog.begin(index)
 	results, err := m.State.Apply(index, entry)
 	took := m.broker.opts.Now().Sub(start)
 	m.broker.watchdog.end(took)
 	m.broker.applyTime.Add(int64(took))
+
 	after := m.Unflushed()
 	wake := after/wakeFlushBytes != before/wakeFlushBytes
 	if m.Written()/diskCheckBytes != written/diskCheckBytes {
 		m.broker.space.Check()
 		wake = wake || m.broker.space.Full() // to truncate the raft log as soon as possible
 	}
+
 	for _, result := range results {
 		if r, ok := result.(state.GiveUpResult); ok {
 			m.broker.gaveUp.Add(r.Records)
@@ -50,6 +53,7 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 			wake = true
 		}
 	}
+
 	if wake {
 		select {
 		case m.broker.wakeFlush <- struct{}{}:
@@ -67,6 +71,7 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 func (b *Broker) flushLoop(ctx context.Context) {
 	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
+
 	var flushedPushes uint64
 	for ticks := 0; ; {
 		due := false
@@ -84,6 +89,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 		case <-b.wakeFlush:
 			due = b.state.Unflushed() >= flushBytes
 		}
+
 		// A start from an earlier state or snapshot could need the appends that were given up. Until an
 		// operator has done so, the snapshot stays, because the log after it may have the last good copy.
 		due = b.mustFlush.Swap(false) || due
@@ -92,6 +98,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 			b.snapshots.forced = true
 			b.snapshots.mu.Unlock()
 		}
+
 		done := b.watchDiskWork()
 		b.space.Check()
 		if b.failure.Load() == nil && due {
@@ -106,11 +113,13 @@ func (b *Broker) flushLoop(ctx context.Context) {
 				b.fatal(fmt.Errorf("flush: %w", err))
 			}
 		}
+
 		if b.failure.Load() == nil && ticked {
 			if err := b.reclaim(); err != nil {
 				b.fatal(fmt.Errorf("remove obsolete segment files: %w", err))
 			}
 		}
+
 		b.trySnapshot(ticked)
 		b.expireOffers()
 		b.space.Check()
@@ -127,12 +136,14 @@ func (b *Broker) flushLoop(ctx context.Context) {
 func (b *Broker) compactLoop(ctx context.Context) {
 	tick := time.NewTicker(compactInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		if b.failure.Load() != nil {
 			return
 		}
@@ -157,6 +168,7 @@ func flushDue(unflushed int64, ticks int, urgent, busy bool) bool {
 func (b *Broker) reclaim() error {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
+
 	if err := b.segments.Remove(b.pendingRemovals); err != nil {
 		return err
 	}
@@ -166,6 +178,7 @@ func (b *Broker) reclaim() error {
 			return err
 		}
 	}
+
 	removals, err := b.state.Reclaim()
 	b.pendingRemovals = removals
 	return err

@@ -82,12 +82,14 @@ func (c *testCluster) addWaitingNodes(via, appends int) {
 	c.t.Helper()
 	time.Sleep(surveyTime)
 	c.requireVoters(via, via)
+
 	f := c.requireFinding(via, raftnode.FindingNotAdded, "")
 	for _, id := range f.Nodes { // once a node is added, the others may name that member instead
 		if got := c.requireFinding(id, raftnode.FindingNotMember, "").Via; got != via {
 			c.t.Errorf("node %d names node %d as a member", id, got)
 		}
 	}
+
 	for _, m := range f.Add {
 		id, _ := strconv.Atoi(m.ID)
 		c.changeMembers(via, raftnode.Change{Op: raftnode.OpAdd, IDs: []int{id}, Raft: m.Raft, HTTP: m.HTTP})
@@ -96,6 +98,7 @@ func (c *testCluster) addWaitingNodes(via, appends int) {
 		}
 		c.waitReady(id)
 	}
+
 	c.changeMembers(via, raftnode.Change{Op: raftnode.OpPromote, IDs: f.Nodes})
 	c.requireVoters(via, 1, 2, 3)
 	c.waitSameAppends(appends, 1, 2, 3)
@@ -158,6 +161,7 @@ func TestNodeThatMissedTheFirstElectionWaitsForBothOthers(t *testing.T) {
 				defer c.stopAll()
 				c.formWithoutNode3()
 				c.push(1, "p", 0, 1, 10)
+
 				c.stop(2)
 				c.isolate(3, false)
 				c.requireWaiting(3)
@@ -179,6 +183,7 @@ func (c *testCluster) formWithoutNode3() {
 			c.isolate(3, true)
 		}
 	}
+
 	c.configure = func(id int, opts *Options) {
 		observeStore(opts, isolateBeforeElection, func() {})
 		dial := opts.Cluster.Dial
@@ -189,6 +194,7 @@ func (c *testCluster) formWithoutNode3() {
 			return dial(ctx, to)
 		}
 	}
+
 	for id := 1; id <= 3; id++ {
 		c.start(id, false)
 	}
@@ -214,6 +220,7 @@ func TestMistakeOfOneNodeIsRepairedByCorrectingIt(t *testing.T) {
 			defer c.stopAll()
 			c.start(1, false)
 			c.start(2, false)
+
 			c.configure = func(_ int, opts *Options) {
 				opts.Cluster.InitialVoters = slices.Clone(c.initialVoters)
 				test.mistake(opts.Cluster)
@@ -221,10 +228,12 @@ func TestMistakeOfOneNodeIsRepairedByCorrectingIt(t *testing.T) {
 			c.start(3, false)
 			c.requireWaiting(1, 2)
 			c.requireFinding(1, raftnode.FindingForming, test.want)
+
 			c.configure = nil
 			c.stop(3)
 			c.start(3, false)
 			c.waitReady(1, 2, 3)
+
 			for id, b := range c.nodes {
 				for i, m := range b.Node().Membership().Members {
 					if m.Raft != testMember(i+1).Raft {
@@ -243,12 +252,14 @@ func TestWipedMajorityWaitsForTheSurvivor(t *testing.T) {
 		c.pushRange(0, 3)
 		c.waitSameAppends(3, 1, 2, 3)
 		c.waitReady(1, 2, 3)
+
 		c.stopAll()
 		for _, id := range []int{1, 2} {
 			c.wipe(id)
 			c.start(id, false)
 		}
 		c.requireWaiting(1, 2)
+
 		c.start(3, false)
 		c.requireWaiting(1, 2, 3)
 		for id := 1; id <= 3; id++ {
@@ -257,6 +268,7 @@ func TestWipedMajorityWaitsForTheSurvivor(t *testing.T) {
 				t.Errorf("node %d: %+v", id, f)
 			}
 		}
+
 		c.stop(3)
 		c.configure = func(id int, opts *Options) { opts.ForceRecover = id == 3 }
 		c.start(3, false)
@@ -271,15 +283,18 @@ func TestNodeThatCannotVoteDoesNotPreventARecovery(t *testing.T) {
 		defer c.stopAll()
 		c.waitReady(1, 2, 3)
 		c.stopAll()
+
 		c.wipe(1)
 		store, err := memoryOptions(c.disks[2], c.wals[2], nil).OpenStore("/data/raft")
 		must(t, err)
 		must(t, errors.Join(store.SetUint64([]byte("Fresh"), 1), store.Close()))
+
 		for id := 1; id <= 3; id++ {
 			c.start(id, false)
 		}
 		c.requireWaiting(1, 2, 3)
 		survivor := c.requireFinding(2, raftnode.FindingDisksLost, "").Via
+
 		c.stop(survivor)
 		c.configure = func(_ int, opts *Options) { opts.ForceRecover = true }
 		c.start(survivor, false)
@@ -329,6 +344,7 @@ func TestNodeWithDataGrowsInAnyOrderOfStarting(t *testing.T) {
 					c := newCluster(t, 3)
 					defer c.stopAll()
 					prepare(c)
+
 					for _, id := range order {
 						c.start(id, false)
 						time.Sleep(10 * time.Second)
@@ -346,6 +362,7 @@ func TestRestoredNodeWaitsAcrossRestartsUntilItsPeersAreEmpty(t *testing.T) {
 		defer c.stopAll()
 		c.restoreTo(1, backupOfOneAppend(t))
 		c.start(2, false)
+
 		for range 2 {
 			c.start(1, false)
 			c.requireWaiting(1, 2)
@@ -353,9 +370,11 @@ func TestRestoredNodeWaitsAcrossRestartsUntilItsPeersAreEmpty(t *testing.T) {
 			c.requireFinding(2, raftnode.FindingJoining, "node 1 was restored")
 			c.stop(1)
 		}
+
 		c.start(3, false)
 		c.start(1, false)
 		c.waitReady(1)
+
 		c.stopAll() // from now on, node 1 needs no peer
 		c.start(1, false)
 		c.waitReady(1)
@@ -369,22 +388,27 @@ func TestRestoredNodeDoesNotSplitALiveCluster(t *testing.T) {
 		c.pushRange(0, 1)
 		c.waitSameAppends(1, 1, 2, 3)
 		c.waitReady(1, 2, 3)
+
 		c.restoreTo(1, readBackup(t, c.nodes[1]))
 		c.push(2, "p", 100, 1, 10)
 		term := c.nodes[2].Status().Term
+
 		c.start(1, false)
 		c.requireWaiting(1)
 		c.requireFinding(1, raftnode.FindingOtherCluster, "node 2 belongs to another cluster")
 		c.requireFinding(2, raftnode.FindingOtherCluster, "node 1 belongs to another cluster")
+
 		c.stop(1)
 		c.configure = func(_ int, opts *Options) { opts.Cluster.InitialVoters = []peer.Member{testMember(1)} }
 		c.start(1, false)
 		c.requireWaiting(1) // the live cluster keeps calling this address
 		c.configure = nil
+
 		c.push(3, "p", 101, 1, 10)
 		if got := c.nodes[2].Status().Term; got != term {
 			t.Errorf("the live cluster went from term %d to %d", term, got)
 		}
+
 		c.wipe(1)
 		c.start(1, false)
 		c.requireNoFindings()
@@ -402,6 +426,7 @@ func TestListedPeerOfAnotherClusterIsReportedOnBothSides(t *testing.T) {
 		c.start(2, false)
 		c.waitReady(1, 2)
 		c.configure = nil
+
 		for _, stopped := range []int{1, 2} {
 			if c.nodes[1] != nil {
 				c.stop(1)
@@ -410,6 +435,7 @@ func TestListedPeerOfAnotherClusterIsReportedOnBothSides(t *testing.T) {
 			time.Sleep(surveyTime)
 			c.requireFinding(1, raftnode.FindingOtherCluster, "node 2 belongs to another cluster")
 			c.requireFinding(2, raftnode.FindingOtherCluster, "node 1 of another cluster")
+
 			c.stop(stopped)
 			if stopped == 2 { // node 1 was the later one to start, so it does not serve
 				c.requireFinding(1, raftnode.FindingRival, "node 2")
@@ -432,10 +458,12 @@ func TestSoleVoterDoesNotServeBesideAnotherCluster(t *testing.T) {
 				c := startCluster(t, 3)
 				defer c.stopAll()
 				c.waitReady(1, 2, 3)
+
 				prepare(c)
 				fatal := func(err error) { t.Error("fatal:", err) }
 				alone := startBroker(t, memoryOptions(c.disks[1], c.wals[1], fatal))
 				must(t, alone.Close())
+
 				requireHeld := func(reason string) {
 					t.Helper()
 					select {
@@ -446,6 +474,7 @@ func TestSoleVoterDoesNotServeBesideAnotherCluster(t *testing.T) {
 					c.requireWaiting(1)
 					c.requireFinding(1, raftnode.FindingRival, reason)
 				}
+
 				c.configure = func(_ int, opts *Options) {
 					opts.Cluster.Dial = func(context.Context, string) (net.Conn, error) {
 						silent, _ := net.Pipe() // as a peer that hangs, or that waits for a TLS handshake
@@ -454,17 +483,21 @@ func TestSoleVoterDoesNotServeBesideAnotherCluster(t *testing.T) {
 				}
 				c.start(1, false)
 				requireHeld("hangs or has other QUEEN_RAFT_TLS_* settings")
+
 				c.stop(1)
 				c.configure = func(_ int, opts *Options) { opts.Cluster.Token = "typo" }
 				c.start(1, false)
 				requireHeld("node 2 has rejected this node")
+
 				c.stop(1)
 				c.configure = nil
 				c.start(1, false)
 				requireHeld("node 2 has answered that it belongs to another cluster")
+
 				c.stop(2)
 				c.stop(3)
 				requireHeld("node 3 has answered") // they may only be restarting
+
 				for _, id := range []int{2, 3} {
 					c.wipe(id)
 					c.start(id, false)
@@ -500,8 +533,10 @@ func TestLearnerIsRecoveredIfTheOnlyVoterLosesItsDisk(t *testing.T) {
 		c.pushRange(0, 1)
 		c.waitSameAppends(1, 1, 2, 3)
 		c.waitReady(1, 2, 3)
+
 		c.changeMembers(1, raftnode.Change{Op: raftnode.OpVoters, IDs: []int{1}})
 		time.Sleep(surveyTime)
+
 		c.stop(3)
 		c.wipe(1)
 		c.start(1, false)
@@ -510,6 +545,7 @@ func TestLearnerIsRecoveredIfTheOnlyVoterLosesItsDisk(t *testing.T) {
 		if via := c.requireFinding(2, raftnode.FindingDisksLost, "").Via; via != 2 {
 			t.Fatalf("the survivor is node %d", via)
 		}
+
 		c.stop(2)
 		c.configure = func(id int, opts *Options) { opts.ForceRecover = id == 2 }
 		c.start(2, false)
@@ -526,6 +562,7 @@ func TestRestoredNodeTakesNoEntriesFromANodeWithoutID(t *testing.T) {
 		defer c.stopAll()
 		c.restoreTo(1, backupOfOneAppend(t))
 		c.start(1, false)
+
 		node2 := peer.NewDialer(peer.Options{
 			Self: testMember(2), Token: "secret", Dial: c.net.Dialer(testMember(2).Raft),
 			ClusterID: func() [16]byte { return [16]byte{} }, Now: time.Now,

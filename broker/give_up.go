@@ -22,6 +22,7 @@ func (b *Broker) GiveUp(
 	if err != nil {
 		return resp, err
 	}
+
 	resp = sinkadmin.GiveUpResponse{Queue: req.Queue, DryRun: req.DryRun, Ranges: []sinkadmin.GivenUpRange{}}
 	var commands []command.GiveUp
 	for _, id := range queues {
@@ -35,10 +36,12 @@ func (b *Broker) GiveUp(
 			resp.Ranges = append(resp.Ranges, ranges...)
 		}
 	}
+
 	if req.Records != 0 && req.Records != resp.Records {
 		return resp, sinkstate.Refusef("the number of unreadable records is now %d, not %d, so nothing was given up: "+
 			"try again", resp.Records, req.Records)
 	}
+
 	for i := 0; i < len(commands) && !req.DryRun && err == nil; i++ {
 		err = refusalOf(b.Propose(ctx, command.KindGiveUp, commands[i].Append(nil)))
 	}
@@ -54,6 +57,7 @@ func (b *Broker) queuesNamed(ctx context.Context, tenant, name string) (queues [
 	if err := b.barrier(ctx); err != nil {
 		return nil, err
 	}
+
 	err = b.state.Read(func(r *state.Reader) error {
 		queues = r.QueuesNamed(id, name)
 		return nil
@@ -73,6 +77,7 @@ func (b *Broker) planGiveUp(
 		// The operator needs the reason, which is usually a member that cannot be asked.
 		return nil, nil, fmt.Errorf("%w: %w", sinkstate.Refusal("nothing was given up"), err)
 	}
+
 	err = b.state.Read(func(r *state.Reader) error {
 		var found []retention.Append
 		for _, h := range headers {
@@ -83,6 +88,7 @@ func (b *Broker) planGiveUp(
 		if len(found) == 0 {
 			return nil
 		}
+
 		appends = appends.With(found)
 		for _, run := range appends.Merged() {
 			name, _ := r.PartitionName(queue, run.Partition)

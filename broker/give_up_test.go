@@ -25,6 +25,7 @@ func (f *sinkFixture) damage(text []byte) {
 	f.t.Helper()
 	paths, err := filepath.Glob(filepath.Join(f.dir, "segments", "*", "*"))
 	must(f.t, err)
+
 	for _, path := range paths {
 		data, err := os.ReadFile(path)
 		must(f.t, err)
@@ -33,12 +34,14 @@ func (f *sinkFixture) damage(text []byte) {
 			must(f.t, err)
 			_, err = file.WriteAt([]byte{data[at] ^ 1}, int64(at))
 			must(f.t, errors.Join(err, file.Close()))
+
 			for _, path := range f.b.repairer.AllFiles() { // as the scrub would
 				f.b.repairer.CheckFile(f.t.Context(), path)
 			}
 			return
 		}
 	}
+
 	f.t.Fatalf("no segment has %q", text)
 }
 
@@ -145,6 +148,7 @@ func TestGiveUpInAnOpenWindowWaitsForLateRequests(t *testing.T) {
 		if deleted {
 			f.delete()
 		}
+
 		f.giveUp(false, "[{p 2 5}]")
 		f.expectTally("s", 4)
 		for range sinkapi.RequestDeadline / time.Second {
@@ -155,6 +159,7 @@ func TestGiveUpInAnOpenWindowWaitsForLateRequests(t *testing.T) {
 			f.clock.elapsed.Add(int64(time.Second))
 			f.propose(command.KindTick, nil)
 		}
+
 		f.clock.elapsed.Add(int64(time.Second))
 		f.propose(command.KindTick, nil)
 		f.expectWindow("s", 4, "[{p 2 5}]")

@@ -39,6 +39,7 @@ func (s *replicatedKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.R
 	if s.tenantErr != nil {
 		return nil, nil, s.tenantErr
 	}
+
 	batch, err := toKVOps(ops)
 	if err != nil {
 		return nil, nil, err
@@ -46,6 +47,7 @@ func (s *replicatedKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.R
 	if s.fence != nil {
 		batch = append(batch, *s.fence)
 	}
+
 	response, err := s.propose(ctx, command.KindKV, command.KV{Tenant: s.tenant, Ops: batch}.Append(nil))
 	if err != nil {
 		return nil, nil, fmt.Errorf("kv batch: %w", err)
@@ -54,12 +56,14 @@ func (s *replicatedKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.R
 	if !ok || (out.Conflict == nil && len(out.Results) != len(batch)) {
 		return nil, nil, fmt.Errorf("kv batch: %w: unexpected result of type %T", sinkapi.ErrOutcomeUnknown, response)
 	}
+
 	if l := out.Conflict; l != nil {
 		if l.FailedIndex == len(ops) {
 			return nil, nil, errFenced
 		}
 		return nil, &sinkapi.Conflict{Index: l.FailedIndex, Reason: l.Reason, Version: l.Version, Value: l.Value}, nil
 	}
+
 	results := make([]sinkapi.Result, len(ops))
 	for i, r := range out.Results[:len(ops)] {
 		results[i] = toSinkResult(ops[i], r)
@@ -76,6 +80,7 @@ func toKVOps(ops []sinkapi.Op) ([]kv.Op, error) {
 		if !known {
 			return nil, fmt.Errorf("kv batch: operation %d: unknown kind %q", i, op.Kind)
 		}
+
 		kvOp := kv.Op{
 			Kind:     kind,
 			NS:       sinkNamespace,
@@ -89,12 +94,14 @@ func toKVOps(ops []sinkapi.Op) ([]kv.Op, error) {
 		if op.After != "" {
 			kvOp.After = &op.After
 		}
+
 		if op.TTL != 0 {
 			if op.TTL < 0 || op.TTL%time.Second != 0 {
 				return nil, fmt.Errorf("kv batch: operation %d: TTL %s must be positive whole seconds", i, op.TTL)
 			}
 			kvOp.TTL = record.Micros(op.TTL / time.Microsecond)
 		}
+
 		if kind == kv.Put || kind == kv.PutIfAbsent {
 			var text bytes.Buffer
 			text.Grow(len(op.Value))
@@ -105,6 +112,7 @@ func toKVOps(ops []sinkapi.Op) ([]kv.Op, error) {
 		}
 		out[i] = kvOp
 	}
+
 	if err := kv.Validate(out); err != nil {
 		return nil, fmt.Errorf("kv batch: %w", err)
 	}
@@ -160,11 +168,13 @@ func (l *localKV) Entries(ctx context.Context, keys []string) ([]sinkstate.LiveE
 	if l.tenantErr != nil {
 		return nil, l.tenantErr
 	}
+
 	var out []sinkstate.LiveEntry
 	for len(keys) > 0 {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
+
 		batch := keys[:min(len(keys), entriesPerLock)]
 		keys = keys[len(batch):]
 		err := l.state.Read(func(r *state.Reader) error {

@@ -50,11 +50,13 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 		{Kind: kv.GetMany, Entries: []kv.Entry{{Key: "a", Value: []byte(`4`), Version: 6}}, Missing: []string{"b"}},
 		{Kind: kv.GetPrefix, Entries: []kv.Entry{{Key: "s3:x", Value: []byte(`5`), Version: 7}}, Truncated: true},
 	}}
+
 	var seen command.KV
 	got, conflict, err := stubKV(&seen, out, nil).Batch(t.Context(), ops)
 	if err != nil || conflict != nil {
 		t.Fatal(conflict, err)
 	}
+
 	want := []sinkapi.Result{
 		{Applied: true, Entry: sinkapi.Entry{Key: "lease", Value: []byte(`{}`), Version: 9}},
 		{Reason: "exists", Entry: sinkapi.Entry{Key: "start", Value: []byte(`1`), Version: 3}},
@@ -66,6 +68,7 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("results\n%+v, want\n%+v", got, want)
 	}
+
 	first := seen.Ops[0]
 	if len(seen.Ops) != 6 || first.NS != "queen-s3" || string(first.Value) != `{"a":1.50,"b":"<x>"}` ||
 		first.TTL != 30_000_000 || *first.Expect != 5 || !first.Required {
@@ -98,6 +101,7 @@ func TestBatchErrors(t *testing.T) {
 	if _, _, err := stubKV(&seen, "what", nil).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("result of the wrong type: got %v, want ErrOutcomeUnknown", err)
 	}
+
 	bad := map[string]sinkapi.Op{
 		"unknown kind":  {Kind: "append", Key: "a"},
 		"whole seconds": {Kind: sinkapi.OpPut, Key: "a", Value: []byte(`1`), TTL: 1500 * time.Millisecond},
@@ -120,6 +124,7 @@ func TestBatchErrors(t *testing.T) {
 func TestLocalKVReturnsAppliedEntries(t *testing.T) {
 	b := startBroker(t, diskOptions(t, t.TempDir()))
 	store, local := b.KV(record.DefaultTenant), b.LocalKV(record.DefaultTenant)
+
 	put := func(key string, ttl time.Duration) {
 		t.Helper()
 		_, conflict, err := store.Batch(t.Context(), []sinkapi.Op{
@@ -129,6 +134,7 @@ func TestLocalKVReturnsAppliedEntries(t *testing.T) {
 			t.Fatal(conflict, err)
 		}
 	}
+
 	put("s3:a", 30*time.Second)
 	put("s3:b", 0)
 	put("t", 0)
@@ -138,10 +144,12 @@ func TestLocalKVReturnsAppliedEntries(t *testing.T) {
 		entries[1].TTL > 30*time.Second || string(entries[1].Value) != `{"a":1}` || entries[1].Version == 0 {
 		t.Errorf("%+v, %v", entries, err)
 	}
+
 	entries, err = local.Prefix(t.Context(), "s3:")
 	if err != nil || len(entries) != 2 || entries[0].Key != "s3:a" || entries[1].Key != "s3:b" {
 		t.Errorf("%+v, %v", entries, err)
 	}
+
 	results, _, err := store.Batch(t.Context(), []sinkapi.Op{
 		{Kind: sinkapi.OpGetPrefix, Key: "s3:", Limit: 10, After: "s3:a"},
 	})

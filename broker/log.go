@@ -70,12 +70,14 @@ func (l *tenantLog) Headers(
 		if state.IsPlaceholder(queue) {
 			return
 		}
+
 		var view segment.View
 		var live []retention.Span
 		err := l.state.Read(func(r *state.Reader) error {
 			if _, err := l.lookupQueue(r, queue); err != nil {
 				return err
 			}
+
 			// A hidden queue is deleted, and can be read only through a window that was already
 			// open.
 			if !r.IsHidden(queue) {
@@ -88,6 +90,7 @@ func (l *tenantLog) Headers(
 			yield(record.Header{}, err)
 			return
 		}
+
 		n := 0
 		for _, span := range live {
 			for h, err := range view.Headers(span.From, span.To) {
@@ -128,6 +131,7 @@ func (l *tenantLog) Listing(ctx context.Context, queue record.QueueID, sink stri
 			return entry.Value, err
 		}, "s3:"+sink+":"+record.EscapeName(name)+":", k)
 	}
+
 	list, err := l.listWindow(ctx, queue, sink, k, record.Beginning, bounds)
 	if err != nil {
 		return record.Listing{}, fmt.Errorf("list window %d of queue %d: %w", k, queue, err)
@@ -159,6 +163,7 @@ func (l *tenantLog) listWindow(
 		if err != nil {
 			return false, err
 		}
+
 		start, end, err = bounds(r, name)
 		if err == nil {
 			err = l.checkListable(r, queue, sink, name)
@@ -166,6 +171,7 @@ func (l *tenantLog) listWindow(
 		if err != nil {
 			return false, err
 		}
+
 		view = r.Segments(queue).Without(r.Removed(queue).GivenUp)
 		live = r.Removed(queue).Live(start, end)
 		more, err = lost.ReadPage(r, l.tenant, sink, name, lostFrom, end)
@@ -177,6 +183,7 @@ func (l *tenantLog) listWindow(
 	if err != nil {
 		return record.Listing{}, err
 	}
+
 	list, err := view.ListSpans(ctx, live)
 	if err != nil {
 		return record.Listing{}, err
@@ -185,6 +192,7 @@ func (l *tenantLog) listWindow(
 	list.Start = start
 	list.End = end
 	list.Lost = lost.Ranges()
+
 	err = l.fillPartitionNames(queue, list.Partitions)
 	// Unless the window is still open, a listed partition may have been removed meanwhile.
 	if errors.Is(err, record.ErrCorrupt) && !l.isStillLive(queue, live) {
@@ -219,6 +227,7 @@ func (l *tenantLog) readPages(ctx context.Context, read func(*state.Reader) (mor
 			}
 			return err
 		})
+
 		switch {
 		case changed != nil:
 			select {
@@ -308,12 +317,14 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 	if state.IsPlaceholder(queue) {
 		return nil, nil
 	}
+
 	var out []sinkapi.Position
 	var after record.PartitionID
 	for more := true; more; {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
+
 		var page []state.Partition
 		var view segment.View
 		var clusterID [16]byte
@@ -325,6 +336,7 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 				// Allocate once: a growing slice temporarily takes twice the memory.
 				out = make([]sinkapi.Position, 0, r.PartitionCount(queue))
 			}
+
 			page, more = r.Partitions(queue, after, record.Beginning, partitionsPerLock)
 			view = r.Segments(queue)
 			clusterID = r.ClusterID()
@@ -333,6 +345,7 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 		if err != nil {
 			return nil, fmt.Errorf("positions of queue %d: %w", queue, err)
 		}
+
 		for _, p := range page {
 			after = p.ID
 			// A partition is created by its first record, so this partition has no record before
@@ -340,6 +353,7 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 			if p.Created >= at {
 				continue
 			}
+
 			offset, err := offsetAt(view, p, at)
 			if err != nil {
 				return nil, fmt.Errorf("position of queue %d, partition %q: %w", queue, p.Name, err)
@@ -351,6 +365,7 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 			})
 		}
 	}
+
 	slices.SortFunc(out, func(a, b sinkapi.Position) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
 }

@@ -19,6 +19,7 @@ func TestPositionsAreStable(t *testing.T) {
 	opts := diskOptions(t, dir)
 	opts.SealBytes = 4 << 10
 	b := startBroker(t, opts)
+
 	positionsAt := map[record.Micros]string{}
 	read := func(at record.Micros) string {
 		t.Helper()
@@ -30,18 +31,21 @@ func TestPositionsAreStable(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var out strings.Builder
 		for _, p := range all {
 			fmt.Fprintf(&out, "%s %d %x|", p.Name, p.Offset, p.ID)
 		}
 		return out.String()
 	}
+
 	next := uint64(0)
 	push := func(partition string, n int) *state.PushResult {
 		t.Helper()
 		next += uint64(n)
 		return mustPush(t, b, "orders", partition, next-uint64(n), n)
 	}
+
 	push("b", 3)
 	var last record.Micros
 	for i := range 40 {
@@ -51,6 +55,7 @@ func TestPositionsAreStable(t *testing.T) {
 			positionsAt[at] = read(at)
 		}
 	}
+
 	clusterID, _ := b.State().ClusterID()
 	final := positionsAt[last+1]
 	if want := fmt.Sprintf("a 32 %x|b 38 %x|p", state.UUIDBytes(clusterID, state.KindPartition, 2),
@@ -60,6 +65,7 @@ func TestPositionsAreStable(t *testing.T) {
 	if got := read(record.Beginning); got != "" {
 		t.Errorf("at the beginning: %s", got)
 	}
+
 	for range 2 {
 		for at, want := range positionsAt {
 			if got := read(at); got != want {
@@ -71,6 +77,7 @@ func TestPositionsAreStable(t *testing.T) {
 		}
 		b = startBroker(t, opts)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := b.Log(record.DefaultTenant).Positions(ctx, 1, 5); !errors.Is(err, context.Canceled) {

@@ -104,6 +104,7 @@ func (c *crashRecorder) capture(where string, wanted bool) {
 	if !c.enabled || !wanted {
 		return
 	}
+
 	// When pebble opens, it creates a manifest, then a marker file that points at the manifest, and
 	// only then syncs the directory. pebble assumes that a crash cannot keep the marker and lose
 	// the manifest, but a 50% image could do that. So until the first acknowledged push, and while
@@ -114,6 +115,7 @@ func (c *crashRecorder) capture(where string, wanted bool) {
 	}
 	percent := []int{0, 100, 0, 50}[c.rng.IntN(2+2*partial)]
 	image := crashImage{name: fmt.Sprintf("crash %d, keeping %d%% of unsynced data: %s", len(c.images), percent, where)}
+
 	// Copy the acks before the disks, so that every push in image.acks was acknowledged before the
 	// simulated crash.
 	image.acks = slices.Clone(c.acks)
@@ -142,6 +144,7 @@ func TestAcknowledgedPushesSurvivePowerLoss(t *testing.T) {
 	t.Parallel()
 	c := newCrashRecorder(testSeed(t))
 	b := startBroker(t, memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) { t.Error("fatal:", err) }))
+
 	const callers, pushes = 4, 25
 	var group errgroup.Group
 	for w := range callers {
@@ -153,6 +156,7 @@ func TestAcknowledgedPushesSurvivePowerLoss(t *testing.T) {
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	c.mu.Lock()
 	c.enabled = false
 	images := c.images
@@ -161,6 +165,7 @@ func TestAcknowledgedPushesSurvivePowerLoss(t *testing.T) {
 	if len(images) < 100 || len(c.acks) != callers*pushes {
 		t.Errorf("setup: only %d crash images and %d acknowledged pushes", len(images), len(c.acks))
 	}
+
 	images = slices.DeleteFunc(images, func(crashImage) bool { return c.rng.IntN(rounds.Of(1, 10)) != 0 })
 	var check errgroup.Group
 	check.SetLimit(4)
@@ -190,6 +195,7 @@ func pushWorker(ctx context.Context, b *Broker, c *crashRecorder, w, pushes int)
 		if err != nil {
 			return err
 		}
+
 		a.ts, a.base = r.TS, r.Appends[0].Base
 		c.recordAck(a)
 		if w == 0 && i%6 == 5 {
@@ -205,6 +211,7 @@ func pushWorker(ctx context.Context, b *Broker, c *crashRecorder, w, pushes int)
 func verifyCrashImage(image crashImage) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
+
 	fatal := make(chan error, 1)
 	opts := memoryOptions(image.disk, image.wal, func(err error) {
 		select {
@@ -214,6 +221,7 @@ func verifyCrashImage(image crashImage) (err error) {
 	})
 	var lines lockedBuffer
 	opts.Log = zerolog.New(&lines)
+
 	b, err := New(opts)
 	if err != nil {
 		return err
@@ -229,6 +237,7 @@ func verifyCrashImage(image crashImage) (err error) {
 			err = closeErr
 		}
 	}()
+
 	stored, err := readAll(ctx, b)
 	if err != nil {
 		return err
@@ -241,6 +250,7 @@ func verifyCrashImage(image crashImage) (err error) {
 			return fmt.Errorf("push acknowledged as %+v is stored as %+v", a, got)
 		}
 	}
+
 	if _, err := push(ctx, b, "q0", "p0", 99_000_000, 1, 10); err != nil {
 		return fmt.Errorf("push after recovery: %w", err)
 	}
@@ -259,6 +269,7 @@ func readAll(ctx context.Context, b *Broker) (map[uint64]ackedPush, error) {
 	stored := make(map[uint64]ackedPush)
 	timestamps := make(map[record.Micros]bool)
 	log := b.Log(record.DefaultTenant)
+
 	for _, q := range b.Queues(record.DefaultTenant, "lake").List() {
 		var hs []record.Header
 		for h, err := range log.Headers(ctx, q.ID, record.Beginning, 1<<62) {
@@ -271,6 +282,7 @@ func readAll(ctx context.Context, b *Broker) (map[uint64]ackedPush, error) {
 			timestamps[h.TS] = true
 			hs = append(hs, h)
 		}
+
 		next := make(map[record.PartitionID]int64)
 		list := segment.NewListing(q.ID, hs)
 		err := log.Bodies(ctx, &list, list.Appends, func(_ int, body record.Body) error {
@@ -286,10 +298,12 @@ func readAll(ctx context.Context, b *Broker) (map[uint64]ackedPush, error) {
 		if err != nil {
 			return nil, fmt.Errorf("bodies of %s: %w", q.Name, err)
 		}
+
 		if err := addPartitionNames(b, q.ID, hs, stored); err != nil {
 			return nil, err
 		}
 	}
+
 	// List has no error: it is empty if the state has failed, which a background read can cause.
 	return stored, b.State().Read(func(*state.Reader) error { return nil })
 }
@@ -302,6 +316,7 @@ func readAppend(body record.Body) (ackedPush, error) {
 		if err != nil {
 			return a, err
 		}
+
 		var n uint64
 		if _, err := fmt.Sscanf(string(r.TxID), "tx-%d", &n); err != nil {
 			return a, fmt.Errorf("transaction id %q: %w", r.TxID, err)
@@ -309,6 +324,7 @@ func readAppend(body record.Body) (ackedPush, error) {
 		if i == 0 {
 			a.first = n
 		}
+
 		payloadOK := bytes.Equal(r.Payload, testMessage(n, 300).Payload) ||
 			bytes.Equal(r.Payload, testMessage(n, 10).Payload)
 		if n != a.first+i || r.Offset != h.Base+int64(i) || !payloadOK {
@@ -316,6 +332,7 @@ func readAppend(body record.Body) (ackedPush, error) {
 		}
 		i++
 	}
+
 	if i != uint64(h.Count) {
 		return a, fmt.Errorf("append of %d records gave %d", h.Count, i)
 	}
@@ -354,6 +371,7 @@ func (c *crashRecorder) verifyImages(t *testing.T, minimum int) {
 	if len(c.images) < minimum {
 		t.Errorf("setup: only %d crash images", len(c.images))
 	}
+
 	var check errgroup.Group
 	check.SetLimit(4)
 	for _, image := range rounds.Every(5, c.images) {
@@ -365,6 +383,7 @@ func (c *crashRecorder) verifyImages(t *testing.T, minimum int) {
 			if err := verifyCrashImage(image); err != nil {
 				t.Errorf("%s: %v", image.name, err)
 			}
+
 			err := lost.disk.RemoveAll("/data/" + datadir.StateDir)
 			if err == nil {
 				err = verifyCrashImage(lost)

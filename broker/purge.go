@@ -36,6 +36,7 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 	if err != nil {
 		return false, err
 	}
+
 	var kind command.Kind
 	for range purgeMaxCommands {
 		var names []kv.Name
@@ -46,6 +47,7 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 				return false, err
 			}
 		}
+
 		var body []byte
 		err = b.state.Read(func(r *state.Reader) (err error) {
 			kind, body, err = nextPurgeCommand(r, tenant, names)
@@ -54,6 +56,7 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 		if err != nil || body == nil {
 			return err == nil, err
 		}
+
 		if _, err := b.Propose(ctx, kind, body); err != nil {
 			return false, err
 		}
@@ -75,18 +78,21 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind c
 	if len(unregister) > 0 {
 		return command.KindKV, command.KV{Tenant: state.RegistrationTenant, Ops: unregister}.Append(nil), nil
 	}
+
 	if len(names) > 0 {
 		// A KV delete ignores expired entries, so an expire command has to remove them.
 		expire, err := r.ExpireAmong(tenant, names)
 		if err != nil || len(expire.Documents) > 0 {
 			return command.KindExpire, expire.Append(nil), err
 		}
+
 		ops := make([]kv.Op, len(names))
 		for i, name := range names {
 			ops[i] = kv.Op{Kind: kv.Delete, NS: name.NS, Key: name.Key}
 		}
 		return command.KindKV, command.KV{Tenant: tenant, Ops: ops}.Append(nil), nil
 	}
+
 	if queues := r.Queues(tenant); len(queues) > 0 {
 		return command.KindDelete, command.Delete{Tenant: tenant, Queue: queues[0].Name}.Append(nil), nil
 	}
@@ -94,10 +100,12 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind c
 		retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: hidden[:1]}
 		return command.KindRetain, retain.Append(nil), nil
 	}
+
 	tallies, err := r.PurgeTalliesOps(tenant)
 	if err != nil || len(tallies) > 0 {
 		return command.KindKV, command.KV{Tenant: state.RegistrationTenant, Ops: tallies}.Append(nil), err
 	}
+
 	// Only the ranges of lost records can be left now, and only the commit of a window removes such
 	// ranges. So write an intent and a commit pointer that cover all the ranges. The next command
 	// deletes both entries again.
@@ -105,12 +113,14 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind c
 	if key == "" {
 		return 0, nil, nil
 	}
+
 	end := r.SafeTime() + 1
 	intent, intentErr := sinkapi.MarshalEntry(sinkapi.Intent{K: 1, End: end})
 	pointer, pointerErr := sinkapi.Pointer{K: 1, End: end}.Encode()
 	if err := errors.Join(intentErr, pointerErr); err != nil {
 		return 0, nil, err
 	}
+
 	intentKey := strings.TrimSuffix(key, "committed") + "intent"
 	ops := []kv.Op{
 		{Kind: kv.Put, NS: sinkNamespace, Key: intentKey, Value: intent, Forever: true},

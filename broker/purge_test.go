@@ -17,6 +17,7 @@ func TestPurgeTenantLeavesNothing(t *testing.T) {
 	const neighbor = "00000000-0000-0000-0000-000000000002"
 	tenant, err := parseTenantID(record.DefaultTenant)
 	must(t, err)
+
 	write := func(tenant string, op sinkapi.Op) {
 		t.Helper()
 		_, _, err := b.KV(tenant).Batch(t.Context(), []sinkapi.Op{op})
@@ -25,6 +26,7 @@ func TestPurgeTenantLeavesNothing(t *testing.T) {
 	put := func(key, value string) sinkapi.Op {
 		return sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: []byte(value), Forever: true}
 	}
+
 	expect := func(want string) {
 		t.Helper()
 		must(t, b.State().Read(func(r *state.Reader) error {
@@ -49,6 +51,7 @@ func TestPurgeTenantLeavesNothing(t *testing.T) {
 	mustPush(t, b, "a/b", "p", 1, 2)
 	_, err = b.Propose(t.Context(), command.KindDelete, command.Delete{Tenant: tenant, Queue: "a/b"}.Append(nil))
 	must(t, err)
+
 	for i := range purgeMaxCommands {
 		mustPush(t, b, fmt.Sprint(i), "p", 0, 1)
 	}
@@ -60,6 +63,7 @@ func TestPurgeTenantLeavesNothing(t *testing.T) {
 		t.Errorf("with a lease: %v", err)
 	}
 	expect("32 queues, 1 hidden, 4 entries, 2 lost")
+
 	write(record.DefaultTenant, sinkapi.Op{Kind: sinkapi.OpDelete, Key: base + "lease"})
 	for _, want := range []bool{false, true, true} {
 		if done, err := b.PurgeTenant(t.Context(), tenant); done != want || err != nil {

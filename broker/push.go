@@ -37,6 +37,7 @@ func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payl
 	case len(payloads) == 0 || len(payloads) > command.MaxAppends:
 		return 0, fmt.Errorf("a push needs 1 to %d payloads, not %d", command.MaxAppends, len(payloads))
 	}
+
 	records := command.PushAppend{Partition: partition, Count: len(payloads)}
 	for i, payload := range payloads {
 		value, err := jsontext.Scan(payload)
@@ -46,6 +47,7 @@ func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payl
 		if value.HasLineBreaks {
 			records.Flags |= record.FlagLineBreaks
 		}
+
 		id, err := uuid.NewV7()
 		if err != nil {
 			return 0, fmt.Errorf("message id: %w", err)
@@ -53,6 +55,7 @@ func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payl
 		records.Times.Add(value.Text)
 		records.Block = segment.AppendMessage(records.Block, segment.Message{ID: id, Payload: value.Text})
 	}
+
 	// Without the version of the queue's configuration, the push is stale if the queue is encrypted.
 	cmd := command.Push{
 		Tenant: tenantID, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{records},
@@ -61,6 +64,7 @@ func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payl
 	if err != nil {
 		return 0, err
 	}
+
 	result := applied.(*state.PushResult)
 	if result.Stale {
 		return 0, fmt.Errorf("queue %q has encryptionEnabled, so nothing was stored: push over HTTP", queue)

@@ -18,6 +18,7 @@ func TestPushStoresValidPayloadsAndNothingElse(t *testing.T) {
 	configure := command.Configure{Tenant: tenant, Queue: "secret", Options: encrypt}
 	_, err := b.Propose(t.Context(), command.KindConfigure, configure.Append(nil))
 	must(t, err)
+
 	for _, c := range []struct{ queue, partition, payload, want string }{
 		{"q", "p", "{", "payload 2 is not JSON"},
 		{"q", "p", "", "payload 2 is not JSON"},
@@ -32,12 +33,14 @@ func TestPushStoresValidPayloadsAndNothingElse(t *testing.T) {
 			t.Errorf("%q: the push has ended with %v", c, err)
 		}
 	}
+
 	for want := range int64(2) {
 		offset, err := b.Push(t.Context(), record.DefaultTenant, "q", "p", []byte(" [1,\n2.0] "))
 		if offset != want || err != nil {
 			t.Fatalf("got the offset %d (%v), want %d", offset, err, want)
 		}
 	}
+
 	queue, _ := b.Queues(record.DefaultTenant, "s").Find("q")
 	view := b.segments.View(queue.ID)
 	var h record.Header

@@ -50,6 +50,7 @@ func findForSink(r *state.Reader, tenant [16]byte, sink, name string) (sinkapi.Q
 	if exists {
 		return toQueueInfo(r, meta), true, nil
 	}
+
 	losses := r.Losses(tenant, sink, name)
 	if losses.Records == 0 {
 		return sinkapi.QueueInfo{}, false, nil
@@ -73,6 +74,7 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 	if q.tenantErr != nil {
 		return nil
 	}
+
 	var list []sinkapi.QueueInfo
 	err := q.state.Read(func(r *state.Reader) error {
 		queues := r.Queues(q.tenant)
@@ -80,6 +82,7 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 		for _, meta := range queues {
 			list = append(list, toQueueInfo(r, meta))
 		}
+
 		var deleted []string
 		for _, l := range r.DeletedWithLosses(q.tenant, q.sink) {
 			deleted = append(deleted, l.Queue)
@@ -88,6 +91,7 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 		for _, meta := range hidden {
 			deleted = append(deleted, meta.Name)
 		}
+
 		slices.Sort(deleted)
 		for _, name := range slices.Compact(deleted) {
 			if _, recreated := r.Queue(q.tenant, name); recreated {
@@ -131,17 +135,20 @@ func (q *tenantQueues) Urgent() (urgent []sinkstate.UrgentQueue) {
 		}
 		return nil
 	})
+
 	_ = q.state.ScanDocuments(q.tenant, sinkNamespace, flushPrefix, func(r *state.Reader, entry kv.Entry) error {
 		var request flushRequest
 		if json.Unmarshal(entry.Value, &request) != nil {
 			return nil
 		}
+
 		var queues []*state.QueueConfig
 		if request.Queue == "" {
 			queues = r.Queues(q.tenant)
 		} else if queue, exists := r.Queue(q.tenant, request.Queue); exists {
 			queues = append(queues, queue)
 		}
+
 		for _, queue := range queues {
 			// If the guard has already passed the queue's last record, the window can close at once.
 			last, _ := r.LastTimestamp(queue.ID)
@@ -209,6 +216,7 @@ func (q *tenantQueues) Completeness(name string) (sinkstate.Completeness, error)
 	if !found {
 		return sinkstate.Completeness{}, cmp.Or(q.tenantErr, err)
 	}
+
 	c, found, err := q.state.Completeness(q.tenant, registration, name)
 	if !found {
 		return sinkstate.Completeness{}, err

@@ -88,6 +88,7 @@ func (b *Broker) recoverIfRequested(ctx context.Context, storedID [16]byte) erro
 	if err != nil {
 		return fmt.Errorf("recover cluster: %w", err)
 	}
+
 	if b.opts.ForceRecover {
 		return durable.WriteFile(b.disk, b.opts.Dir, datadir.RecoveryFile, []byte(recoveryDone))
 	}
@@ -108,6 +109,7 @@ func (b *Broker) forceRecover(ctx context.Context, storedID [16]byte) error {
 			Msg("ignoring QUEEN_RAFT_FORCE_RECOVER because the data directory has nothing to recover")
 		return nil
 	}
+
 	if err := b.checkQuorumLost(ctx, storedID); err != nil {
 		return err
 	}
@@ -125,6 +127,7 @@ func (b *Broker) checkQuorumLost(ctx context.Context, storedID [16]byte) error {
 	if err != nil || b.opts.Cluster == nil {
 		return err
 	}
+
 	var others []string
 	needed := len(voters)/2 + 1
 	for _, m := range voters {
@@ -132,6 +135,7 @@ func (b *Broker) checkQuorumLost(ctx context.Context, storedID [16]byte) error {
 			needed--
 			continue
 		}
+
 		canVote, err := raftnode.CanVote(ctx, peer.NewDialer(b.peerOptions(storedID)), m)
 		if peer.IsRejected(err) {
 			return fmt.Errorf("QUEEN_RAFT_FORCE_RECOVER is set, but node %s is running, so the quorum may not be "+
@@ -141,6 +145,7 @@ func (b *Broker) checkQuorumLost(ctx context.Context, storedID [16]byte) error {
 			others = append(others, m.ID)
 		}
 	}
+
 	if len(others) > 0 && len(others) >= needed {
 		return fmt.Errorf("QUEEN_RAFT_FORCE_RECOVER is set, but the quorum is not lost (running voters: %s): "+
 			"unset it, or stop the other nodes for good", strings.Join(others, ", "))
@@ -168,6 +173,7 @@ func (b *Broker) recoverCluster() error {
 	if _, err := io.ReadFull(b.opts.Rand, id[:]); err != nil {
 		return fmt.Errorf("generate recovery ID: %w", err)
 	}
+
 	err := b.recovery().Run(id, func(meta raftnode.SnapshotMeta) error {
 		m, err := snapshot.Take(b.snapshotSource(b.path(datadir.SnapshotsDir),
 			func(uint64) (raftnode.SnapshotMeta, error) { return meta, nil }))
@@ -181,6 +187,7 @@ func (b *Broker) recoverCluster() error {
 	if err != nil {
 		return err
 	}
+
 	b.opts.Log.Warn().Uint64("entry", b.state.Applied()).Hex("recovery_id", id[:]).
 		Msg("cluster recovered: this node is its only member; other nodes must join with empty data directories")
 	return nil
@@ -195,12 +202,14 @@ func (b *Broker) Confirm(ctx context.Context, answer sinkadmin.Answer) (resp sin
 		return resp, sinkstate.Refusef("answer %.64q is neither %q nor %q",
 			answer, sinkadmin.AnswerOriginalStopped, sinkadmin.AnswerCopy)
 	}
+
 	confirm := command.Confirm{Copy: answer == sinkadmin.AnswerCopy}
 	result, err := b.Propose(ctx, command.KindConfirm, confirm.Append(nil))
 	if err := refusalOf(result, err); err != nil {
 		return resp, err
 	}
 	resp, _ = result.(sinkadmin.ConfirmResponse)
+
 	for {
 		changed := b.state.Changed()
 		if b.state.Recovery().Removal == nil {

@@ -32,10 +32,12 @@ func TestOldMajorityCannotReachRecoveredNode(t *testing.T) {
 		c.waitReady(1, 2, 3)
 		c.pushRange(0, 3)
 		time.Sleep(time.Second)
+
 		c.stopAll()
 		c.configure = func(id int, opts *Options) { opts.ForceRecover = id == 1 }
 		c.start(1, false)
 		c.pushRange(3, 1)
+
 		for round := range uint64(3) {
 			c.start(2, false)
 			c.start(3, false)
@@ -44,6 +46,7 @@ func TestOldMajorityCannotReachRecoveredNode(t *testing.T) {
 			c.stop(2)
 			c.stop(3)
 		}
+
 		c.requireVoters(1, 1)
 		c.pushRange(4, 1)
 		c.waitSameAppends(5, 1)
@@ -63,11 +66,13 @@ func TestForceRecoverActsOnlyWhenNewlySet(t *testing.T) {
 			c.start(id, false)
 		}
 		c.pushRange(0, 3)
+
 		for _, force = range []bool{true, false} {
 			c.stopAll()
 			c.start(1, false)
 			c.requireVoters(1, 1, 2, 3)
 		}
+
 		c.stop(1)
 		force = true
 		c.start(1, false)
@@ -84,6 +89,7 @@ func TestPowerLossDuringRecoveryLosesNothing(t *testing.T) {
 	b := startBroker(t, opts)
 	must(t, pushAndRecord(t.Context(), b, c, 0, 12))
 	must(t, b.Close())
+
 	// pebble is about to open, and cannot survive losing only a part of its unsynced files.
 	c.allOrNothing = func() bool { return true }
 	c.captureEveryWrite(true)
@@ -93,6 +99,7 @@ func TestPowerLossDuringRecoveryLosesNothing(t *testing.T) {
 	if _, recovered := b.State().RecoveryID(); !recovered {
 		t.Error("there was no recovery")
 	}
+
 	must(t, b.Close())
 	c.verifyImages(t, 60)
 }
@@ -105,17 +112,20 @@ func TestRecoveredClusterIsUnconfirmedOnEveryNodeUntilItIsAnswered(t *testing.T)
 		c.waitReady(1, 2, 3)
 		original, own := specOf("default e queen"), specOf("default e drill")
 		must(t, c.nodes[1].RegisterSink(t.Context(), record.DefaultTenant, original))
+
 		c.stopAll()
 		c.configure = func(id int, opts *Options) { opts.ForceRecover = id == 1 }
 		c.start(1, false)
 		c.stop(1)
 		c.start(1, false)
 		c.waitReady(1)
+
 		c.start(4, true)
 		c.changeMembers(1, raftnode.Change{
 			Op: raftnode.OpAdd, IDs: []int{4}, Raft: testMember(4).Raft, HTTP: testMember(4).HTTP,
 		})
 		c.installSnapshot(4, true)
+
 		bind := func(id int, spec sinkapi.SinkSpec) error {
 			req := sinkstate.BindRequest{Spec: spec, Instance: "node", TTL: time.Minute, Starting: true}
 			_, err := c.nodes[id].Binder(record.DefaultTenant).Bind(t.Context(), req)

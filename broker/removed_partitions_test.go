@@ -65,6 +65,7 @@ func TestRemovalDuringAPreviewIsNotCorruption(t *testing.T) {
 			f.retainAfter(time.Minute)
 			mustPush(t, f.b, "q", "a", 1, 1)
 			mustPush(t, f.b, "q", "b", 2, 1)
+
 			ctx := &hookContext{Context: t.Context(), hook: func() { remove(f) }}
 			_, err := f.b.Log(record.DefaultTenant).Preview(ctx, 1, "s", 2, start, f.b.state.Now()+1)
 			if !errors.Is(err, record.ErrStaleRef) {
@@ -97,12 +98,14 @@ func TestMergingLostRangesDoesNotChangeAnOpenWindow(t *testing.T) {
 		must(t, err)
 		return &list
 	}
+
 	lose("a", 100_001)
 	end := f.b.state.Now() + 1
 	preview := listed(log.Preview(t.Context(), 1, "s", 2, start, end))
 	if want := []record.Range{{From: 0, To: 100_000}}; !slices.Equal(preview.Lost, want) {
 		t.Fatalf("the preview lists %v, want %v", preview.Lost, want)
 	}
+
 	f.put("s3:s:q:intent", `{"k":2,"tStart":%d,"tEnd":%d}`, start, end)
 	lose("b", 2)
 	nextEnd := f.b.state.Now() + 1

@@ -29,6 +29,7 @@ func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Info, snapsho
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for i := range found {
 		f := &found[i]
 		if f.Err == nil {
@@ -36,6 +37,7 @@ func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Info, snapsho
 			b.base = raftlog.Base{Index: f.Index, Term: f.Manifest.Term}
 			return f, snapshotErrs, nil
 		}
+
 		b.snapshots.forced = true
 		b.opts.Log.Error().Err(f.Err).Str("snapshot", f.Dir).
 			Msg("ignoring corrupt snapshot; a new one will be taken")
@@ -65,6 +67,7 @@ func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) 
 	if err := b.unload(); err != nil {
 		return err
 	}
+
 	cannotRestore := func(err error) error {
 		return fmt.Errorf("%w; cannot restore snapshot %s: %w", reason, snap.Dir, err)
 	}
@@ -72,6 +75,7 @@ func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) 
 	if err != nil {
 		return cannotRestore(err)
 	}
+
 	old, err := state.ReadPosition(b.disk, b.path(datadir.StateDir))
 	if err == nil && old.Applied > last {
 		return cannotRestore(fmt.Errorf("the raft log ends at entry %d but the state had applied entry %d: "+
@@ -80,6 +84,7 @@ func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) 
 	if err := b.verifySnapshot(snap, 0); err != nil {
 		return cannotRestore(err)
 	}
+
 	b.opts.Log.Warn().AnErr("why", reason).Str("snapshot", snap.Dir).Uint64("last_entry", last).
 		Msg("restoring state and segments from snapshot, then replaying the raft log")
 	if err := durable.WriteFile(b.disk, b.opts.Dir, datadir.RestoreFile, []byte(snap.Name+"\n")); err != nil {
@@ -102,6 +107,7 @@ func (b *Broker) verifySnapshot(snap *snapshot.Info, minTime record.Micros) (err
 	if err := b.unpackSnapshot(snap, statePath, segmentsPath); err != nil {
 		return err
 	}
+
 	segs, err := segment.Open(segment.Options{
 		FS:         b.disk,
 		Dir:        segmentsPath,
@@ -111,6 +117,7 @@ func (b *Broker) verifySnapshot(snap *snapshot.Info, minTime record.Micros) (err
 	if err != nil {
 		return err
 	}
+
 	err = guardStateOpen(statePath, func() error {
 		s, err := state.Load(state.Options{
 			FS:                b.disk,
@@ -126,6 +133,7 @@ func (b *Broker) verifySnapshot(snap *snapshot.Info, minTime record.Micros) (err
 		if err := s.Close(); err != nil {
 			return err
 		}
+
 		if applied != snap.Index {
 			return fmt.Errorf("%s: snapshot state is at unexpected entry %d", snap.Dir, applied)
 		}
@@ -159,6 +167,7 @@ func (b *Broker) installSnapshot(snap *snapshot.Info) error {
 	if err := b.unpackSnapshot(snap, b.path(datadir.StateDir), segmentsPath); err != nil {
 		return err
 	}
+
 	text, err := datadir.ReadSmallFile(b.disk, b.path(datadir.FormatFile))
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
@@ -166,6 +175,7 @@ func (b *Broker) installSnapshot(snap *snapshot.Info) error {
 	if err := durable.WriteFile(b.disk, segmentsPath, datadir.FormatFile, []byte(text)); err != nil {
 		return err
 	}
+
 	if err := b.disk.RemoveAll(b.path(datadir.ReceivingFile)); err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
@@ -203,10 +213,12 @@ func (b *Broker) finishRestore(clusterID [16]byte) error {
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
+
 	found, err := snapshot.Find(b.disk, b.path(datadir.SnapshotsDir), clusterID)
 	if err != nil {
 		return err
 	}
+
 	for i := range found {
 		local := found[i].Name + "\n"
 		received := found[i].Name + "\n" + fromLeader + "\n"
@@ -217,6 +229,7 @@ func (b *Broker) finishRestore(clusterID [16]byte) error {
 			return fmt.Errorf("%s: cannot resume restore because the snapshot is corrupt, "+
 				"restore the directory from a backup: %w", path, err)
 		}
+
 		b.opts.Log.Warn().Str("snapshot", found[i].Dir).Bool("from_leader", text == received).
 			Msg("restoring state and segments from snapshot: resuming a pending restore")
 		if text == received {
@@ -226,6 +239,7 @@ func (b *Broker) finishRestore(clusterID [16]byte) error {
 		}
 		return b.installSnapshot(&found[i])
 	}
+
 	// RESTORE was written but the received snapshot was never renamed into place, so nothing has
 	// changed yet.
 	if strings.HasSuffix(text, "\n"+fromLeader+"\n") {
@@ -234,6 +248,7 @@ func (b *Broker) finishRestore(clusterID [16]byte) error {
 		}
 		return durable.SyncDir(b.disk, b.opts.Dir)
 	}
+
 	return fmt.Errorf("%s refers to missing snapshot %q: restore the directory from a backup",
 		path, strings.TrimSuffix(text, "\n"))
 }

@@ -23,6 +23,7 @@ const retentionInterval = 5 * time.Second
 func (b *Broker) retentionLoop(ctx context.Context) {
 	tick := time.NewTicker(retentionInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -30,6 +31,7 @@ func (b *Broker) retentionLoop(ctx context.Context) {
 		case <-tick.C:
 		case <-b.state.DeleteDue():
 		}
+
 		if b.failure.Load() != nil {
 			return
 		}
@@ -56,6 +58,7 @@ func (b *Broker) enforceRetention(ctx context.Context) error {
 			}
 			searched = b.opts.Now()
 		}
+
 		err := b.state.Read(func(r *state.Reader) error {
 			line.add(r.UnfinishedDeletes()...)
 			return nil
@@ -63,6 +66,7 @@ func (b *Broker) enforceRetention(ctx context.Context) error {
 		if err != nil || len(line.queues) == 0 {
 			return err
 		}
+
 		retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: line.front()}
 		response, err := b.Propose(ctx, command.KindRetain, retain.Append(nil))
 		if err != nil && (isRetriable(err) || ctx.Err() != nil) {
@@ -180,6 +184,7 @@ func (b *Broker) logLostRecords(response any) {
 		removed = a.RetainResult
 		isDelete = true
 	}
+
 	for _, q := range removed {
 		cause := "retention"
 		if isDelete || q.Deleted {
@@ -206,6 +211,7 @@ func (b *Broker) SyncDefaultRetention(ctx context.Context) error {
 	if !found {
 		return nil
 	}
+
 	want := state.DefaultRetention(agreed)
 	var have state.DefaultRetention
 	err := b.state.Read(func(r *state.Reader) (err error) {
@@ -215,6 +221,7 @@ func (b *Broker) SyncDefaultRetention(ctx context.Context) error {
 	if err != nil || have == want {
 		return err
 	}
+
 	b.opts.Log.Warn().Int64("seconds", want.Seconds).Int64("bytes", want.Bytes).
 		Int64("old_seconds", have.Seconds).Int64("old_bytes", have.Bytes).
 		Msg("changing the default retention of new queues")
@@ -230,6 +237,7 @@ func (b *Broker) defaultRetentionLoop(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
+
 	for {
 		select {
 		case <-time.After(defaultRetentionInterval):

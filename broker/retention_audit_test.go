@@ -173,6 +173,7 @@ func (a *retentionAudit) step() {
 	if a.rng.IntN(60) == 0 {
 		a.now += 3600_000_000 // after an hour, transaction IDs move from memory to disk
 	}
+
 	switch a.rng.IntN(20) {
 	case 0:
 		a.configure()
@@ -352,10 +353,12 @@ func (a *retentionAudit) listWindow(l *modelSink) {
 		a.postponed++
 		return
 	}
+
 	list, err := a.log().Listing(a.t.Context(), info.ID, l.sink, l.k+1)
 	if err != nil {
 		a.t.Fatal(err)
 	}
+
 	now := &windowContents{Lost: list.Lost}
 	visit := func(i int, b record.Body) error {
 		for rec, err := range b.Records() {
@@ -375,6 +378,7 @@ func (a *retentionAudit) listWindow(l *modelSink) {
 		a.t.Errorf("open window %d of %s, %s: %v", l.k+1, l.sink, l.queue, err)
 		return
 	}
+
 	if l.firstListing == nil {
 		l.firstListing = now
 	}
@@ -388,6 +392,7 @@ func (a *retentionAudit) commit(l *modelSink) {
 	if l.firstListing == nil {
 		a.t.Fatalf("window %d of %s, %s is committed and was never listed", l.k+1, l.sink, l.queue)
 	}
+
 	a.putSinkEntry(l, "committed", fmt.Sprintf(`{"k":%d,"tEnd":"%s"}`, l.k+1, l.end.ISO()))
 	for _, key := range l.firstListing.Records {
 		l.committed[key]++
@@ -400,6 +405,7 @@ func (a *retentionAudit) commit(l *modelSink) {
 			l.lost++
 		}
 	}
+
 	l.k++
 	l.position = l.end
 	l.end = 0
@@ -419,6 +425,7 @@ func (a *retentionAudit) finish() {
 			a.push(l.queue)
 		}
 	}
+
 	for _, l := range a.sinks {
 		if !l.started {
 			continue
@@ -435,6 +442,7 @@ func (a *retentionAudit) finish() {
 			a.apply(command.KindTick, nil)
 			a.openWindow(l, a.run.Now())
 		}
+
 		a.listWindow(l)
 		a.commit(l)
 		if l.lost != l.reportedLost {

@@ -30,6 +30,7 @@ func TestEachRecordIsCommittedOrReportedLostOnce(t *testing.T) {
 			t.Fatalf("seed %d", seed)
 		}
 	}
+
 	if minRecords := seeds * 50; lost < minRecords || objects < minRecords {
 		t.Errorf("setup: too few records: %d in objects, %d lost", objects, lost)
 	}
@@ -71,6 +72,7 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 			a.apply(command.KindConfigure,
 				command.Configure{Tenant: a.tenant(), Queue: l.queue, Options: tc.options}.Append(nil))
 			l.position = record.Beginning
+
 			// first is the time of the first record of the next window. closed is when the intent
 			// of the open window was written.
 			var first, closed record.Micros
@@ -84,6 +86,7 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 				if first == 0 {
 					first = a.now
 				}
+
 				switch {
 				case l.end == 0 && a.now-first >= 5*minute:
 					closed, first = a.now, 0
@@ -95,9 +98,11 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 				for a.retain() {
 				}
 			}
+
 			if (a.lost > 0) != tc.loses || a.objects == 0 {
 				t.Errorf("%d records in objects, %d lost", a.objects, a.lost)
 			}
+
 			for _, other := range a.sinks[1:] {
 				other.started = false
 			}
@@ -134,17 +139,20 @@ func TestDeletedQueueIsVisibleOnlyToSinkWithOpenWindow(t *testing.T) {
 	for _, l := range []*modelSink{owner, other} {
 		a.putStart(l, `{"start":"earliest","wait":0}`)
 	}
+
 	a.now += 1_000_000
 	a.apply(command.KindTick, nil)
 	info, _ := a.find(owner.sink, owner.queue)
 	a.openWindow(owner, a.run.Now())
 	a.listWindow(owner)
+
 	a.apply(command.KindDelete, command.Delete{Tenant: a.tenant(), Queue: owner.queue}.Append(nil))
 	a.crash()
 	a.putSinkEntry(other, "intent", fmt.Sprintf(`{"k":1,"tStart":0,"tEnd":%d}`, owner.end))
 	if _, err := a.log().Listing(t.Context(), info.ID, other.sink, 1); !errors.Is(err, errNoQueue) {
 		t.Errorf("another sink listing the deleted queue: got %v, want errNoQueue", err)
 	}
+
 	if got := a.queueNames(owner.sink); !slices.Equal(got, []string{owner.queue}) {
 		t.Errorf("queues of the sink with the open window: %q", got)
 	}
@@ -152,12 +160,14 @@ func TestDeletedQueueIsVisibleOnlyToSinkWithOpenWindow(t *testing.T) {
 	if found, ok := a.find(other.sink, owner.queue); !ok || found.ID == info.ID {
 		t.Errorf("another sink finds %+v, %v, want a placeholder", found, ok)
 	}
+
 	a.push(owner.queue) // recreates the queue
 	for _, sink := range []string{owner.sink, other.sink} {
 		if got := a.queueNames(sink); !slices.Equal(got, []string{owner.queue}) {
 			t.Errorf("queues of sink %s after recreation: %q", sink, got)
 		}
 	}
+
 	a.listWindow(owner)
 	a.commit(owner)
 	if found, _ := a.find(owner.sink, owner.queue); found.ID == info.ID {
@@ -166,6 +176,7 @@ func TestDeletedQueueIsVisibleOnlyToSinkWithOpenWindow(t *testing.T) {
 	if owner.lost > 0 || len(owner.committed) == 0 {
 		t.Errorf("%d records lost, %d in objects", owner.lost, len(owner.committed))
 	}
+
 	list, err := a.log().Listing(t.Context(), mustFind(a, other), other.sink, 1)
 	if err != nil || list.Records != 0 || len(list.Lost) == 0 {
 		t.Errorf("other sink: %d records, lost %v, %v; want only lost records", list.Records, list.Lost, err)

@@ -39,9 +39,11 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// The registration has no Wait, so only the queues with a start entry are held.
 	spec := sinkapi.SinkSpec{Name: "lake", Lake: "s3://lake/queen", All: true, Start: "earliest"}
 	must(t, b.RegisterSink(t.Context(), record.DefaultTenant, spec))
+
 	const numQueues = 150 // more than two batches
 	// The entries come before the records, because the broker's own retention may run at any time.
 	var starts []sinkapi.Op
@@ -56,6 +58,7 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for i := range numQueues {
 		name := fmt.Sprintf("q%03d", i)
 		c := command.Configure{
@@ -68,6 +71,7 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 		}
 		mustPush(t, b, name, "p", uint64(i), 1)
 	}
+
 	clockOffset.Store(int64(9 * time.Second))
 	if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {
 		t.Fatal(err)
@@ -75,6 +79,7 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 	if err := b.enforceRetention(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	err = b.State().Read(func(r *state.Reader) error {
 		for i, meta := range r.Queues(tenant) {
 			if p, _ := r.Partition(meta.ID, "p"); (p.Start == p.Next) != (i == numQueues-1) {

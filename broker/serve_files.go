@@ -54,6 +54,7 @@ type offers struct {
 func (b *Broker) serveFile(ctx context.Context, kind string, args url.Values) ([]byte, error) {
 	b.serving.RLock()
 	defer b.serving.RUnlock()
+
 	var req raftnode.FileRequest
 	switch err := json.Unmarshal([]byte(args.Get("request")), &req); {
 	case b.running.Err() != nil:
@@ -63,6 +64,7 @@ func (b *Broker) serveFile(ctx context.Context, kind string, args url.Values) ([
 	case req.Off < 0 || req.Length < 0:
 		return nil, fmt.Errorf("invalid range: %d bytes at %d", req.Length, req.Off)
 	}
+
 	switch kind {
 	case raftnode.FileOffer:
 		return b.serveOffer(req.From)
@@ -92,12 +94,14 @@ func (b *Broker) serveOffer(to string) ([]byte, error) {
 	if b.suspension != nil || b.failure.Load() != nil {
 		return nil, errors.New("the node has no complete data")
 	}
+
 	b.snapshots.mu.Lock() // keeps segment files and log entries from being removed
 	defer b.snapshots.mu.Unlock()
 	root := b.path(datadir.OutgoingDir, to)
 	if err := b.withdrawOffers(func(o *offer) bool { return filepath.Dir(o.Dir) == root }); err != nil {
 		return nil, err
 	}
+
 	m, err := b.take(b.snapshotSource(root, b.node.SnapshotMeta))
 	if err != nil {
 		return nil, fmt.Errorf("take a snapshot: %w", err)
@@ -106,6 +110,7 @@ func (b *Broker) serveOffer(to string) ([]byte, error) {
 		return nil, errors.New("the node has no data yet")
 	}
 	b.node.KeepLogFor(to, m.Applied)
+
 	b.offers.mu.Lock()
 	defer b.offers.mu.Unlock()
 	if b.offers.byNode == nil {
@@ -143,6 +148,7 @@ func (b *Broker) withdrawOffers(match func(*offer) bool) error {
 		}
 	}
 	b.offers.mu.Unlock()
+
 	var errs []error
 	for _, dir := range dirs {
 		errs = append(errs, b.disk.RemoveAll(dir))
@@ -155,6 +161,7 @@ func (b *Broker) withdrawOffers(match func(*offer) bool) error {
 func (b *Broker) expireOffers() {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
+
 	err := b.withdrawOffers(func(o *offer) bool {
 		if b.opts.Now().Sub(o.usedAt).Abs() > offerIdleTime {
 			return true
@@ -196,6 +203,7 @@ func (b *Broker) serveSegment(req raftnode.FileRequest) ([]byte, error) {
 		file, _ := b.segments.View(req.Queue).File(req.Seg)
 		end = file.Length
 	}
+
 	part, err := b.readPart(path, req, end)
 	wrote := b.suspension == nil && end >= req.Off+req.Length // so missing bytes are damage
 	if err == nil && int64(len(part)) < req.Length && applied < req.Applied && !wrote {

@@ -73,6 +73,7 @@ func startSickCluster(t *testing.T) (c *sickCluster, leader int, followers [2]in
 			return laggyConn{Conn: conn, isLaggy: isLaggy}, nil
 		}
 	}
+
 	for id := 1; id <= 3; id++ {
 		c.start(id, false)
 	}
@@ -84,6 +85,7 @@ func startSickCluster(t *testing.T) (c *sickCluster, leader int, followers [2]in
 		c.stopAll()
 		time.Sleep(time.Second) // raft does not wait for a heartbeat that is being handled
 	})
+
 	c.waitReady(1, 2, 3)
 	time.Sleep(2 * time.Second)
 	for !c.nodes[leader%3+1].Node().IsLeader() {
@@ -121,16 +123,19 @@ func TestNodeWithAHungDiskStopsIfTheOthersCanGoOn(t *testing.T) {
 				if role == "follower" {
 					sick, others[0] = others[0], sick
 				}
+
 				c.setDelay(hung, sick)
 				time.Sleep(14 * time.Second)
 				c.expectRunning(1, 2, 3)
 				if !c.nodes[sick].Status().Stalled {
 					t.Error("the node does not report the stall")
 				}
+
 				time.Sleep(2 * time.Second)
 				if err := c.fatal[sick].get(); err == nil || !strings.Contains(err.Error(), "repair or replace") {
 					t.Errorf("the node has stopped with %v", err)
 				}
+
 				time.Sleep(5 * time.Second) // the node is not closed, as that would wait for the disk
 				for _, id := range others {
 					mustPush(t, c.nodes[id], "orders", "p", 0, 1)
@@ -155,10 +160,12 @@ func TestNodeWithAHungDiskWaitsIfTheClusterNeedsIt(t *testing.T) {
 					c.stop(followers[0])
 					c.setDelay(hung, leader)
 				}
+
 				time.Sleep(time.Minute)
 				if !c.nodes[leader].Status().Stalled {
 					t.Error("the leader does not report the stall")
 				}
+
 				c.setDelay(0, 1, 2, 3)
 				c.push(followers[1], "p", 0, 1, 10)
 				time.Sleep(10 * time.Second)
@@ -197,6 +204,7 @@ func TestLeaderWhoseWritesJustMeetTheDeadlineHandsOver(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 			}
+
 			for range 60 {
 				start := time.Now()
 				c.push(followers[0], "p", 0, 1, 10)
@@ -205,6 +213,7 @@ func TestLeaderWhoseWritesJustMeetTheDeadlineHandsOver(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 			}
+
 			if !c.nodes[leader].Status().DiskSlow {
 				t.Error("the former leader does not report its disk")
 			}
@@ -267,6 +276,7 @@ func TestLeaderThatNobodyCanReachHandsOver(t *testing.T) {
 		if c.nodes[followers[0]].Status().CaughtUp || !c.nodes[leader].Node().IsLeader() {
 			t.Error("one follower that cannot reach the leader must only be not ready")
 		}
+
 		c.net.Cut(fmt.Sprint("from-", followers[1]), testMember(leader).Raft, true)
 		time.Sleep(20 * time.Second)
 		for range 40 {
@@ -278,6 +288,7 @@ func TestLeaderThatNobodyCanReachHandsOver(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
+
 		if c.nodes[leader].Status().CaughtUp {
 			t.Error("the former leader is still ready")
 		}

@@ -25,11 +25,13 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp 
 		return resp, sinkstate.Refusef("mode %q is neither %q nor %q",
 			req.Mode, sinkadmin.MoveContinue, sinkadmin.MoveAgain)
 	}
+
 	tenant := uuid.MustParse(record.DefaultTenant)
 	registered, r, err := b.findSink(ctx, tenant, req.Sink)
 	if err != nil {
 		return resp, err
 	}
+
 	target, err := b.agreedSettings(tenant, r)
 	switch {
 	case err != nil:
@@ -44,11 +46,13 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp 
 	if _, err := registered.Rebind(r.Name, r.Name, target.Location); err != nil {
 		return resp, err
 	}
+
 	resp = sinkadmin.MoveResponse{DryRun: req.DryRun, From: r.Location(), To: target.Location}
 	var rewinds []string
 	if resp.Queues, rewinds, err = b.planMove(ctx, r, req.Mode); err != nil || req.DryRun {
 		return resp, err
 	}
+
 	// The queues are paused first, so that none continues in the new lake before its turn.
 	for _, queue := range rewinds {
 		c := command.Rewind{Tenant: tenant, Sink: r.Name, Queue: queue, Moving: true}
@@ -73,6 +77,7 @@ func (b *Broker) planMove(
 	if err != nil || mode == sinkadmin.MoveContinue {
 		return queues, nil, err
 	}
+
 	for i, q := range queues {
 		var exists, covered bool
 		err := b.state.Read(func(rd *state.Reader) (err error) {
@@ -83,6 +88,7 @@ func (b *Broker) planMove(
 		if err != nil {
 			return nil, nil, err
 		}
+
 		// A deleted queue only continues: its open window and its losses go to the new lake.
 		if !covered || !exists {
 			continue
@@ -109,6 +115,7 @@ func (b *Broker) Remirror(
 	if err != nil {
 		return resp, err
 	}
+
 	resp = sinkadmin.RemirrorResponse{
 		DryRun:      req.DryRun,
 		Sink:        r.Name,
@@ -117,6 +124,7 @@ func (b *Broker) Remirror(
 	if resp.QueueContents, err = b.countRewind(ctx, id, r, req.Queue); err != nil || req.DryRun {
 		return resp, err
 	}
+
 	c := command.Rewind{Tenant: id, Sink: r.Name, Queue: req.Queue}
 	return resp, refusalOf(b.Propose(ctx, command.KindRewind, c.Append(nil)))
 }
@@ -132,6 +140,7 @@ func (b *Broker) findSink(
 	if registered, err = b.registrations(tenant); err != nil {
 		return nil, found, err
 	}
+
 	if name == "" && len(registered) == 1 {
 		name = registered[0].Name
 	}
@@ -174,6 +183,7 @@ func (b *Broker) countRewind(
 	if err != nil {
 		return sinkadmin.QueueContents{}, err
 	}
+
 	series := before.SeriesIn(r.Location())
 	contents := contentsOf(queue, before, r.Location())
 	for h, err := range b.Log(uuid.UUID(tenant).String()).Headers(ctx, id, after.End, before.End) {

@@ -32,12 +32,14 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.S
 	if err := b.barrier(ctx); err != nil {
 		return err
 	}
+
 	registered, err := b.registrations(id)
 	current, found := registered.Match(spec)
 	if !found || spec.Wait < current.Wait {
 		agreed := b.node.MajoritySinkWait(ctx, spec.Name, cmp.Or(current.Wait, sinkapi.DefaultWait))
 		spec.Wait = max(spec.Wait, agreed)
 	}
+
 	if err == nil && !found {
 		// Commit pointers outlive a registration, and are still valid only for their own lake.
 		var last sinkapi.Pointer
@@ -50,6 +52,7 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.S
 	if err != nil {
 		return err
 	}
+
 	var refusal error
 	add := func(rs sinkstate.Registrations, now record.Micros) sinkstate.Registrations {
 		if refusal = b.state.Recovery().CheckRegistration(spec); refusal != nil {
@@ -106,6 +109,7 @@ func (b *Broker) changeRegistrations(
 	if err := b.barrier(ctx); err != nil {
 		return err
 	}
+
 	for {
 		var ops []kv.Op
 		err := b.state.Read(func(r *state.Reader) (err error) {
@@ -117,6 +121,7 @@ func (b *Broker) changeRegistrations(
 		if err != nil || len(ops) == 0 {
 			return err
 		}
+
 		batch := command.KV{Tenant: state.RegistrationTenant, Ops: ops}
 		result, err := b.Propose(ctx, command.KindKV, batch.Append(nil))
 		if outcome, ok := result.(*kv.Outcome); !ok || outcome.Conflict == nil {
@@ -154,10 +159,12 @@ func (b *Broker) FlushSinks(
 	if err := b.barrier(ctx); err != nil {
 		return resp, err
 	}
+
 	resp.Through = b.state.Now() + 1
 	if req.Through > 0 {
 		resp.Through = min(resp.Through, req.Through)
 	}
+
 	store := replicatedKV{propose: b.Propose, tenant: tenant}
 	for {
 		var ops []sinkapi.Op
@@ -183,6 +190,7 @@ func clientFlushOps(r *state.Reader, tenant [16]byte, request flushRequest) ([]s
 	if err != nil || len(registered) == 0 || (!exists && request.Queue != "") || len(key) > kv.MaxKey {
 		return nil, err
 	}
+
 	entry, found, err := r.Document(tenant, sinkNamespace, key)
 	if err != nil {
 		return nil, err
@@ -194,6 +202,7 @@ func clientFlushOps(r *state.Reader, tenant [16]byte, request flushRequest) ([]s
 		}
 		request = stored
 	}
+
 	value, err := sinkapi.MarshalEntry(request)
 	return []sinkapi.Op{{
 		Kind: sinkapi.OpPut, Key: key, Value: value, TTL: sinkadmin.FlushLifetime,
@@ -220,6 +229,7 @@ func (b *Broker) PrepareDelete(
 	if err := b.barrier(ctx); err != nil {
 		return nil, err
 	}
+
 	var all []pendingFlush
 	err = b.state.Read(func(r *state.Reader) error {
 		for _, name := range names {
@@ -231,12 +241,14 @@ func (b *Broker) PrepareDelete(
 		}
 		return nil
 	})
+
 	if err == nil {
 		err = b.awaitFlushes(ctx, tenant, all, wait)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	err = b.state.Read(func(r *state.Reader) error {
 		for _, f := range all {
 			if f.isGone(r, tenant) {
@@ -263,6 +275,7 @@ func (f pendingFlush) isGone(r *state.Reader, tenant [16]byte) bool {
 func (b *Broker) awaitFlushes(ctx context.Context, tenant [16]byte, all []pendingFlush, wait time.Duration) error {
 	timeout := time.NewTimer(wait)
 	defer timeout.Stop()
+
 	var pending []pendingFlush
 	for _, f := range all {
 		done, err := b.checkFlush(tenant, f)
@@ -276,6 +289,7 @@ func (b *Broker) awaitFlushes(ctx context.Context, tenant [16]byte, all []pendin
 	if err := b.requestFlushes(ctx, tenant, pending, wait); err != nil {
 		return err
 	}
+
 	for len(pending) > 0 {
 		done, err := b.checkFlush(tenant, pending[0])
 		if err != nil {
@@ -285,6 +299,7 @@ func (b *Broker) awaitFlushes(ctx context.Context, tenant [16]byte, all []pendin
 			pending = pending[1:]
 			continue
 		}
+
 		select {
 		case <-time.After(flushPollInterval):
 		case <-timeout.C:
@@ -319,12 +334,14 @@ func (b *Broker) requestFlushes(ctx context.Context, tenant [16]byte, all []pend
 			// The name is too long for a KV key, so no sink can mirror the queue either.
 			continue
 		}
+
 		value, err := sinkapi.MarshalEntry(f.flushRequest)
 		if err != nil {
 			return err
 		}
 		ops = append(ops, sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: value, TTL: ttl})
 	}
+
 	if len(ops) == 0 {
 		return nil
 	}
@@ -346,12 +363,14 @@ func (b *Broker) AcknowledgeLosses(
 	if err != nil {
 		return resp, err
 	}
+
 	tallies = slices.DeleteFunc(tallies, func(t state.LossTally) bool { return t.Last > through })
 	for batch := range slices.Chunk(tallies, kv.MaxOps) {
 		deletes := command.KV{Tenant: state.RegistrationTenant}
 		for _, t := range batch {
 			deletes.Ops = append(deletes.Ops, t.AcknowledgeOp())
 		}
+
 		result, err := b.Propose(ctx, command.KindKV, deletes.Append(nil))
 		if err != nil {
 			return resp, err
@@ -368,6 +387,7 @@ func (b *Broker) AcknowledgeLosses(
 	if tallies, err = b.state.SinkLossTallies(tenant, sink); err != nil {
 		return resp, err
 	}
+
 	resp.Remaining = []sinkadmin.Loss{}
 	var last record.Micros
 	for _, t := range tallies {

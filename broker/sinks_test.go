@@ -185,12 +185,14 @@ func TestDeletedQueueIsFoundUntilItsLossesAreListed(t *testing.T) {
 	if got := fmt.Sprint(f.delete().RetainResult[0].Lost); got != "[{s 3}]" {
 		t.Errorf("the delete reports %s", got)
 	}
+
 	f.restart()
 	queues := f.b.Queues(record.DefaultTenant, "s")
 	placeholder, found := queues.Find("q")
 	if !found || len(queues.List()) != 1 || len(queues.Urgent()) != 1 {
 		t.Fatalf("found: %v, listed: %+v, urgent: %+v", found, queues.List(), queues.Urgent())
 	}
+
 	f.put("s3:s:q:start", `{"start":"earliest"}`)
 	f.put("s3:s:q:intent", `{"k":1,"tStart":0,"tEnd":%d}`, f.b.state.Now())
 	log := f.b.Log(record.DefaultTenant)
@@ -205,6 +207,7 @@ func TestDeletedQueueIsFoundUntilItsLossesAreListed(t *testing.T) {
 	if _, err := log.Listing(t.Context(), placeholder.ID, "s", 1); err == nil {
 		t.Error("the placeholder is listed although the name has a queue")
 	}
+
 	f.commit("s", 1)
 	f.delete()
 	if info, found := queues.Find("q"); found {
@@ -242,21 +245,25 @@ func TestFlushRequestsNeverGoBackAndExpire(t *testing.T) {
 			f.propose(command.KindTick, nil)
 		}
 	}
+
 	f.register("s", "latest")
 	f.push(1)
 	first := flush(sinkadmin.FlushRequest{})
 	f.push(1)
 	second := flush(sinkadmin.FlushRequest{Through: math.MaxInt64})
 	f.push(1)
+
 	tick(15)
 	if got := flush(sinkadmin.FlushRequest{Through: first}); got != first {
 		t.Errorf("a repeated flush covers up to %d, want %d", got, first)
 	}
+
 	flush(sinkadmin.FlushRequest{Queue: "unknown"})
 	tick(15)
 	if got := queues.Urgent(); len(got) != 1 || got[0] != (sinkstate.UrgentQueue{Name: "q", FlushThrough: second - 1}) {
 		t.Errorf("the sink finds %+v, want q through %d", got, second-1)
 	}
+
 	tick(6)
 	if got := queues.Urgent(); len(got) != 0 {
 		t.Errorf("the sink still finds %+v", got)

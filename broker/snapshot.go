@@ -61,6 +61,7 @@ func (s *snapshotState) index() uint64 {
 func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
+
 	// While space is low, retry sooner: the raft log could fill the disk within the usual minute.
 	if b.snapshots.logHeld && b.space.Low() {
 		b.snapshots.delayTicks = min(b.snapshots.delayTicks, 1)
@@ -71,6 +72,7 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 		}
 		return false, nil
 	}
+
 	maxLog := b.opts.SnapshotBytes
 	logBytes := b.node.LogBytes(b.snapshots.index())
 	maxPinned := int64(maxPinnedBytes)
@@ -82,6 +84,7 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	if b.snapshots.forced || b.snapshots.logHeld || logBytes >= maxLog || b.node.UnreadableEntry() > 0 {
 		return true, nil
 	}
+
 	newest := b.snapshots.newest.Load()
 	if newest == nil || !tick {
 		return false, nil
@@ -119,6 +122,7 @@ func (b *Broker) takeSnapshot() error {
 	if err := b.replaceSnapshot(); err != nil || b.snapshots.index() == 0 {
 		return err
 	}
+
 	if index := b.node.UnreadableEntry(); index > 0 {
 		b.opts.Log.Error().Uint64("entry", index).Msg("damaged entry found in the raft log, truncating the log past it")
 	}
@@ -151,12 +155,14 @@ func (b *Broker) replaceSnapshot() error {
 	if err != nil {
 		return fmt.Errorf("take a snapshot: %w", err)
 	}
+
 	if m != nil {
 		b.snapshots.newest.Store(m)
 		b.snapshots.forced = false
 		b.snapshots.pinnedTicks = 0
 		b.opts.Log.Info().Uint64("entry", m.Applied).Int("files", len(m.Files)).Msg("snapshot taken")
 	}
+
 	if b.snapshots.index() == 0 {
 		return nil
 	}

@@ -46,6 +46,7 @@ func TestPowerLossDuringSnapshotLosesNothing(t *testing.T) {
 	c := newCrashRecorder(testSeed(t))
 	c.captureEveryWrite(false)
 	b := startBroker(t, memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) { t.Error("fatal:", err) }))
+
 	for round := range 2 {
 		must(t, pushAndRecord(t.Context(), b, c, round*40, round*40+40))
 		c.captureEveryWrite(true)
@@ -59,6 +60,7 @@ func TestPowerLossDuringSnapshotLosesNothing(t *testing.T) {
 				round, first, b.snapshots.index())
 		}
 	}
+
 	must(t, b.Close())
 	c.verifyImages(t, 100)
 }
@@ -81,10 +83,12 @@ func TestPowerLossDuringRestoreLosesNothing(t *testing.T) {
 			must(t, b.takeSnapshot())
 			must(t, pushAndRecord(t.Context(), b, c, 40, 60))
 			must(t, b.Close())
+
 			for _, part := range missing {
 				must(t, c.disk.RemoveAll("/data/"+part))
 			}
 			must(t, durable.SyncDir(c.disk, "/data"))
+
 			started := false
 			// pebble opens the state once the RESTORE file is gone. While it opens, it cannot
 			// survive losing only a part of its unsynced files.
@@ -93,6 +97,7 @@ func TestPowerLossDuringRestoreLosesNothing(t *testing.T) {
 				started = started || err == nil
 				return started && err != nil
 			}
+
 			c.captureEveryWrite(true)
 			b, err := New(memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) { t.Error("fatal:", err) }))
 			must(t, err)

@@ -32,6 +32,7 @@ func TestPowerLossWhileReceivingSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
+
 		recorder := newCrashRecorder(3)
 		recorder.captureEveryWrite(false)
 		c.disks[3], c.wals[3] = recorder.disk, recorder.wal
@@ -43,11 +44,13 @@ func TestPowerLossWhileReceivingSnapshot(t *testing.T) {
 		for id := 1; id <= 3; id++ {
 			c.start(id, false)
 		}
+
 		c.makeNode3Lag()
 		recorder.captureEveryWrite(true)
 		c.catchUpNode3("without a power loss")
 		recorder.captureEveryWrite(false)
 		c.stop(3)
+
 		want := c.appends(1, "orders")
 		old, suspended, restored := 0, 0, 0
 		images := sampleCrashImages(recorder.images)
@@ -55,6 +58,7 @@ func TestPowerLossWhileReceivingSnapshot(t *testing.T) {
 			c.disks[3], c.wals[3] = m.disk, m.wal
 			c.isolate(3, true)
 			c.start(3, false)
+
 			got := c.appends(3, "orders")
 			if n := len(got); c.nodes[3].Status().Suspended != "" {
 				suspended++
@@ -68,10 +72,12 @@ func TestPowerLossWhileReceivingSnapshot(t *testing.T) {
 			if !slices.Equal(got, want[:len(got)]) {
 				t.Errorf("%s: node 3 starts with the wrong appends", m.name)
 			}
+
 			c.isolate(3, false)
 			c.catchUpNode3(m.name)
 			c.stop(3)
 		}
+
 		t.Logf("%d of %d crash points: %d with the old state, %d suspended, %d with the new state",
 			len(images), len(recorder.images), old, suspended, restored)
 		if old == 0 || suspended < 10 || restored < 10 {
@@ -109,6 +115,7 @@ func TestStartsWithEmptyLogAfterSnapshot(t *testing.T) {
 		c.restartOnRequest(3, false)
 		<-c.restarts
 		c.stopAll()
+
 		startIsolated := func(stage string) {
 			t.Helper()
 			c.start(3, false)
@@ -120,11 +127,13 @@ func TestStartsWithEmptyLogAfterSnapshot(t *testing.T) {
 			}
 			c.stop(3)
 		}
+
 		startIsolated("from the snapshot")
 		startIsolated("once more")
 		c.start(1, false)
 		c.start(2, false)
 		c.catchUpNode3("with the others")
+
 		// The log of the other nodes may start after node 3's snapshot, so node 3 may need another
 		// snapshot.
 		c.push(1, "p0", 9000, 1, 10)
@@ -143,12 +152,14 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
+
 		start := time.Now()
 		var clockOffset atomic.Int64
 		c.configure = func(_ int, opts *Options) {
 			opts.Elapsed = func() time.Duration { return time.Since(start) }
 			opts.Now = func() time.Time { return start.Add(time.Since(start) + time.Duration(clockOffset.Load())) }
 		}
+
 		for id := 1; id <= 3; id++ {
 			c.start(id, false)
 		}
@@ -157,11 +168,14 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c.pushRange(0, 10)
 		c.requireSameState("three nodes", 1, 2, 3)
+
 		c.stop(3)
 		const numIDs = 70_000 // more than fit in memory
 		c.push(1, "many", 1<<20, numIDs, 1)
+
 		pushHeld := func(first uint64) {
 			t.Helper()
 			if _, err := push(t.Context(), c.nodes[1], "held", "p", first, 5, 10); err != nil {
@@ -176,6 +190,7 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 		id := c.queueID(1, "held")
 		c.propose(2, command.KindDelete, command.Delete{Tenant: tenant, Queue: "held"}.Append(nil))
 		pushHeld(10)
+
 		time.Sleep(20 * time.Second) // the others no longer wait for node 3
 		c.takeSnapshots()
 		c.pushRange(10, 10)
@@ -185,17 +200,20 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 		}
 		c.requireSameState("with a snapshot", 1, 2, 3)
 		c.requireSameListing(id, 5)
+
 		again, err := push(t.Context(), c.nodes[3], "orders", "many", 1<<20, 1000, 1)
 		if err != nil || len(again.Appends[0].Duplicates) != 1000 {
 			t.Errorf("pushed again: %+v, %v", again, err)
 		}
 		c.pushRange(5, 15) // the newest IDs are only in memory
 		c.requireSameState("after duplicate pushes", 1, 2, 3)
+
 		c.stop(3)
 		c.start(3, false)
 		c.waitReady(3)
 		c.pushRange(5, 15)
 		c.requireSameState("after another restart", 1, 2, 3)
+
 		// Once the node accepts this clock jump, transaction IDs move to disk and the sink lease
 		// expires.
 		clockOffset.Store(int64(2 * time.Hour))
@@ -207,6 +225,7 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 			c.push(1+n, "many", uint64(1<<20+numIDs+n), 1, 1)
 		}
 		c.requireSameState("after the window is committed", 1, 2, 3)
+
 		if c.queueID(3, "held") == id {
 			t.Error("queue was not recreated")
 		}

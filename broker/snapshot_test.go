@@ -56,6 +56,7 @@ func newSnapshotFixture(t *testing.T) snapshotFixture {
 		want: expectedData{pushes: make(map[uint64]ackedPush)},
 	}}
 	f.oldState = filepath.Join(t.TempDir(), "state")
+
 	b := startBroker(t, smallFileOptions(f.dir, zerolog.Nop(), func(err error) { t.Error("fatal:", err) }))
 	pushWorkload(t, b, f.want, 0, 40)
 	if err := b.Close(); err != nil {
@@ -64,6 +65,7 @@ func newSnapshotFixture(t *testing.T) snapshotFixture {
 	if err := os.CopyFS(f.oldState, os.DirFS(f.path(datadir.StateDir))); err != nil {
 		t.Fatal(err)
 	}
+
 	b = startBroker(t, smallFileOptions(f.dir, zerolog.Nop(), func(err error) { t.Error("fatal:", err) }))
 	pushWorkload(t, b, f.want, 40, 120)
 	if err := b.takeSnapshot(); err != nil {
@@ -73,6 +75,7 @@ func newSnapshotFixture(t *testing.T) snapshotFixture {
 	if first := b.Status().FirstLog; first != f.index {
 		t.Fatalf("the log begins at entry %d, the snapshot is at %d", first, f.index)
 	}
+
 	pushWorkload(t, b, f.want, 120, 160)
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
@@ -93,11 +96,13 @@ func (f snapshotFixture) reopen(t *testing.T, repush bool) (string, error) {
 	if err := b.Open(t.Context()); err != nil {
 		return lines.String(), err
 	}
+
 	for _, unfinished := range []string{"new", "trial"} {
 		if _, err := os.Stat(f.path(datadir.SnapshotsDir, unfinished)); err == nil {
 			t.Errorf("snapshots/%s is still there", unfinished)
 		}
 	}
+
 	err = verifyRecords(t.Context(), b, f.want.pushes)
 	if repush {
 		err = errors.Join(err, verifyDedup(t.Context(), b, f.want.pushes))
@@ -105,6 +110,7 @@ func (f snapshotFixture) reopen(t *testing.T, repush bool) (string, error) {
 	if err := b.takeSnapshot(); err != nil {
 		t.Error(err)
 	}
+
 	if _, err := os.Stat(f.path(datadir.RestoreFile)); err == nil {
 		t.Error("RESTORE is still there")
 	}
@@ -153,6 +159,7 @@ func TestMissingDataIsRestoredFromSnapshot(t *testing.T) {
 			must(t, os.MkdirAll(f.path(datadir.SnapshotsDir, "trial", "state"), 0o700))
 		}, false},
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -165,6 +172,7 @@ func TestMissingDataIsRestoredFromSnapshot(t *testing.T) {
 			if got := strings.Contains(lines, "restoring state and segments"); got != cases[name].replaced {
 				t.Errorf("restored = %v, want %v", got, cases[name].replaced)
 			}
+
 			if lines, err := f.reopen(t, true); err != nil || strings.Contains(lines, "restoring state and segments") {
 				t.Errorf("next startup: %v, %s", err, lines)
 			}
@@ -268,11 +276,13 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 			return filepath.Base(names[0])
 		},
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := newSnapshotFixture(t)
 			file := cases[name](t, f)
+
 			aside := filepath.Join(t.TempDir(), "state")
 			must(t, os.Rename(f.path(datadir.StateDir), aside)) // now the snapshot is needed
 			before := listFiles(t, f.dir)
@@ -284,6 +294,7 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 			if after := listFiles(t, f.dir); after != before {
 				t.Errorf("failed startup changed the directory from\n%s\nto\n%s", before, after)
 			}
+
 			must(t, os.Rename(aside, f.path(datadir.StateDir))) // now it is not needed
 			lines, err := f.reopen(t, false)
 			if err != nil || !strings.Contains(lines, "ignoring corrupt snapshot") ||
@@ -311,8 +322,10 @@ func TestSnapshotIsVerifiedBeforeRestore(t *testing.T) {
 		must(t, os.Remove(name))
 		must(t, os.WriteFile(name, make([]byte, info.Size()), 0o600))
 	}
+
 	must(t, os.RemoveAll(f.path(datadir.StateDir)))
 	must(t, os.CopyFS(f.path(datadir.StateDir), os.DirFS(f.oldState)))
+
 	before := listFiles(t, f.dir)
 	if _, err := f.reopen(t, false); err == nil || strings.Contains(err.Error(), "\n") ||
 		!strings.Contains(err.Error(), ".sst") || !strings.Contains(err.Error(), f.snapshotPath()) {
@@ -344,6 +357,7 @@ func TestSnapshotsBoundTheLog(t *testing.T) {
 	opts := smallFileOptions(dir, zerolog.Nop(), func(err error) { t.Error("fatal:", err) })
 	opts.SnapshotBytes = 4 * smallWALFileBytes
 	b := startBroker(t, opts)
+
 	want := expectedData{pushes: make(map[uint64]ackedPush)}
 	for n := 0; b.Node().LogBytes(0) < opts.SnapshotBytes; n++ {
 		if due, err := b.snapshotDue(true); due || err != nil {
@@ -351,21 +365,25 @@ func TestSnapshotsBoundTheLog(t *testing.T) {
 		}
 		pushWorkload(t, b, want, n, n+1)
 	}
+
 	must(t, b.Close())
 	b = startBroker(t, opts)
 	if due, err := b.snapshotDue(true); !due || err != nil {
 		t.Fatalf("after a restart: due %v, %v, with %d bytes", due, err, b.Node().LogBytes(0))
 	}
+
 	b.trySnapshot(true)
 	// The snapshot's own entry stays. It may be in a full file, which exceeds the limit by its last append.
 	if left := b.Node().LogBytes(0); left >= 2*smallWALFileBytes {
 		t.Errorf("%d bytes of the log are left", left)
 	}
+
 	must(t, b.Close())
 	// The files are removed in the background, so check after Close.
 	if names, err := filepath.Glob(filepath.Join(dir, datadir.RaftDir, "*.wal")); err != nil || len(names) > 2 {
 		t.Errorf("files of the log: %v, %v", names, err)
 	}
+
 	b = startBroker(t, opts)
 	must(t, verifyAll(t.Context(), b, want))
 	must(t, b.Close())

@@ -128,6 +128,7 @@ func TestSenderAbortsTransferToUnreachableReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := startSlowTransfer(t)
 		defer c.stopAll()
+
 		c.isolate(3, true)
 		time.Sleep(11 * time.Second)
 		c.push(from, "p", 9000, 1, 10)
@@ -135,11 +136,13 @@ func TestSenderAbortsTransferToUnreachableReceiver(t *testing.T) {
 		if s := c.nodes[from].Status(); s.FirstLog+5 < s.Applied || !c.isSendingSnapshot(from) {
 			t.Errorf("during the transfer, the log begins at entry %d of %d", s.FirstLog, s.Applied)
 		}
+
 		for startTime := time.Now(); c.isSendingSnapshot(from); time.Sleep(50 * time.Millisecond) {
 			if time.Since(startTime) > time.Minute {
 				t.Fatal("still sending the snapshot a minute after the receiver became unreachable")
 			}
 		}
+
 		c.push(from, "p", 10_000, 1, 10)
 		on.Store(false)
 		c.isolate(3, false)
@@ -184,11 +187,13 @@ func startCountingCluster(t *testing.T, trail int64, wrap func(net.Conn) net.Con
 			return conn, err
 		}
 	}
+
 	for id := 1; id <= 3; id++ {
 		c.start(id, false)
 	}
 	t.Cleanup(c.stopAll)
 	c.waitReady(1, 2, 3)
+
 	for n := range 120 {
 		if n == 95 {
 			c.waitSameAppends(95, 1, 2, 3)
@@ -197,6 +202,7 @@ func startCountingCluster(t *testing.T, trail int64, wrap func(net.Conn) net.Con
 		}
 		c.push(1, "p", uint64(n*4), 4, largeAppendBytes/4)
 	}
+
 	time.Sleep(20 * time.Second) // the others no longer wait for node 3
 	c.takeSnapshots()
 	bytes.Store(0)
@@ -215,6 +221,7 @@ func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
 					c.flipBit(3, segmentFile(2), inBody)
 					c.installSnapshot(3, false)
 				}
+
 				c.waitReady(3)
 				c.waitSameAppends(120, 1, 2, 3)
 				// The damaged append costs one response.
@@ -235,12 +242,14 @@ func TestDownloadContinuesAfterARestart(t *testing.T) {
 		c, bytes := startCountingCluster(t, -1, func(conn net.Conn) net.Conn {
 			return throttledConn{Conn: conn, enabled: &slow}
 		})
+
 		slow.Store(true)
 		c.start(3, false)
 		c.restartOnRequest(3, false)
 		for c.readFile(3, "/data/snapshots/incoming/segments/0000000000000001-0000000b.idx") == nil {
 			time.Sleep(time.Second)
 		}
+
 		c.stop(3)
 		slow.Store(false)
 		bytes.Store(0)
@@ -260,20 +269,24 @@ func TestReceiverFirstDropsExpiredSegments(t *testing.T) {
 		c := startSpaceCluster(t)
 		defer c.stopAll()
 		c.makeNode3Lag()
+
 		tenant, err := parseTenantID(record.DefaultTenant)
 		must(t, err)
 		c.propose(1, command.KindDelete, command.Delete{Tenant: tenant, Queue: "orders"}.Append(nil))
 		c.pushRange(0, 10)
 		time.Sleep(time.Minute)
+
 		c.space[3].free.Store(2 << 10)
 		c.start(3, false)
 		c.restartOnRequest(3, false)
 		time.Sleep(10 * time.Second)
+
 		c.stop(3)
 		c.start(3, false)
 		if s := c.nodes[3].Status(); c.readFile(3, segmentFile(1)) != nil || s.Suspended == "" || s.LastLog == 0 {
 			t.Errorf("node 3 has kept an expired segment, is not suspended, or has lost its log: %+v", s)
 		}
+
 		c.space[3].free.Store(roomyDisk)
 		c.catchUpNode3("with more room")
 	})
@@ -285,6 +298,7 @@ func TestTrailingLogGivesWayWhenTheDiskIsLow(t *testing.T) {
 		defer c.stopAll()
 		b := c.nodes[1]
 		b.opts.TrailingLogBytes = 0
+
 		for n := range 50 {
 			c.push(1, "p", uint64(n*4), 4, 25_000)
 		}
@@ -292,6 +306,7 @@ func TestTrailingLogGivesWayWhenTheDiskIsLow(t *testing.T) {
 		if first := b.Status().FirstLog; first != 1 {
 			t.Errorf("with a roomy disk, the log begins at entry %d", first)
 		}
+
 		c.space[1].free.Store(testReserve + diskspace.LowMargin - 1)
 		time.Sleep(2 * flushInterval)
 		if size := b.Node().LogBytes(0); size > 2*largeAppendBytes {

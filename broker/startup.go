@@ -36,6 +36,7 @@ func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 	if err := datadir.CheckSubdirClusterIDs(b.disk, b.opts.Dir, clusterID); err != nil {
 		return err
 	}
+
 	snap, snapshotErrs, err := b.findSnapshots(clusterID)
 	if err != nil {
 		return err
@@ -45,6 +46,7 @@ func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 	} else if receiving {
 		return b.loadSuspended(clusterID, repair.ErrReceiving)
 	}
+
 	loadErr := b.load(clusterID)
 	if loadErr != nil && (snap == nil || !errors.Is(loadErr, segment.ErrShort)) {
 		return withSnapshotErrors(b.loadSuspended(clusterID, loadErr), snapshotErrs)
@@ -52,6 +54,7 @@ func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 	if err := b.openLogIfExists(); err != nil {
 		return err
 	}
+
 	if snap != nil && (loadErr != nil || b.state.Applied() < snap.Index) {
 		if err := b.restore(snap, loadErr, clusterID); err != nil {
 			return withSnapshotErrors(err, snapshotErrs)
@@ -85,6 +88,7 @@ func (b *Broker) load(clusterID [16]byte) error {
 	if err != nil {
 		return fmt.Errorf("choose segment generation: %w", err)
 	}
+
 	b.segments, err = segment.Open(segment.Options{
 		FS:         watchedFS{FS: b.disk, broker: b},
 		Dir:        b.path(datadir.SegmentsDir),
@@ -99,6 +103,7 @@ func (b *Broker) load(clusterID [16]byte) error {
 	if err != nil {
 		return fmt.Errorf("open segments: %w", err)
 	}
+
 	dir := b.path(datadir.StateDir)
 	err = guardStateOpen(dir, func() error {
 		b.state, err = state.Load(state.Options{
@@ -117,6 +122,7 @@ func (b *Broker) load(clusterID [16]byte) error {
 	if err != nil {
 		return err
 	}
+
 	// Check now, before raft could apply the log of another cluster.
 	return b.checkStateClusterID(clusterID)
 }
@@ -173,6 +179,7 @@ func (b *Broker) validateLog() error {
 	if err != nil || last > 0 {
 		return err
 	}
+
 	queues, err := b.segments.Queues()
 	// A state without log entries comes from a snapshot that a leader sent.
 	if err != nil || b.state.Applied() > 0 {
@@ -183,6 +190,7 @@ func (b *Broker) validateLog() error {
 			"restore the directory from a backup",
 			b.opts.Dir, datadir.SegmentsDir, len(queues), datadir.RaftDir, datadir.StateDir)
 	}
+
 	b.opts.Log.Info().Str("dir", b.opts.Dir).Msg("data directory is empty, starting a new log")
 	return nil
 }
@@ -205,6 +213,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 	if err := datadir.UpgradeFormat(b.disk, b.opts.Dir); err != nil {
 		return err
 	}
+
 	if b.logStore == nil {
 		if err := b.openLog(); err != nil {
 			return err
@@ -216,10 +225,12 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 	if err := b.disk.RemoveAll(b.path(datadir.OutgoingDir)); err != nil {
 		return fmt.Errorf("remove the snapshots of interrupted transfers: %w", err)
 	}
+
 	cluster, err := b.openPeerPort(clusterID)
 	if err != nil {
 		return err
 	}
+
 	cache := int64(-1) // a single node has no followers that read the log back
 	if cluster != nil {
 		cache = 0
@@ -251,6 +262,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		CacheBytes:   cache,
 		WriteTimeout: b.opts.WriteTimeout,
 	}, stateMachine{State: b.state, broker: b})
+
 	if err == nil {
 		b.repairer = b.newRepairer()
 		close(b.started)
@@ -271,6 +283,7 @@ func (b *Broker) recoverState(ctx context.Context, clusterID [16]byte) error {
 		}
 		return nil
 	}
+
 	if err := snapshot.Clean(b.disk, b.path(datadir.SnapshotsDir), ""); err != nil {
 		return err
 	}

@@ -36,6 +36,7 @@ func buildTwoClusters(t *testing.T) map[string][2]dataDir {
 	for which := range 2 {
 		live, killed := filepath.Join(t.TempDir(), "live"), filepath.Join(t.TempDir(), "killed")
 		b := startBroker(t, smallFileOptions(live, zerolog.Nop(), func(err error) { t.Error("fatal:", err) }))
+
 		want := expectedData{pushes: make(map[uint64]ackedPush)}
 		for n := range 40 {
 			a := ackedPush{queue: fmt.Sprint("q", n%2), partition: "p", first: uint64(n) * 1000, count: recordsPerPush}
@@ -48,6 +49,7 @@ func buildTwoClusters(t *testing.T) map[string][2]dataDir {
 				}
 			}
 		}
+
 		copyWhenIdle(t, b, live, killed)
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
@@ -69,10 +71,12 @@ func assembleDataDir(dir string, pair [2]dataDir, from map[string]int) error {
 	if err := os.WriteFile(filepath.Join(dir, datadir.LockFile), nil, 0o600); err != nil {
 		return err
 	}
+
 	for part, which := range from {
 		if which == partMissing {
 			continue
 		}
+
 		source := filepath.Join(pair[which-partMine].dir, part)
 		if part == datadir.FormatFile {
 			text, err := os.ReadFile(source)
@@ -112,6 +116,7 @@ func openOrFailCleanly(dir string, want map[uint64]ackedPush) (startupErr string
 	if err != nil {
 		return "", err
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var fatal firstError
@@ -119,6 +124,7 @@ func openOrFailCleanly(dir string, want map[uint64]ackedPush) (startupErr string
 	if err != nil {
 		return "", err
 	}
+
 	if err := b.Open(ctx); err != nil {
 		after, walkErr := fingerprint(dir)
 		switch {
@@ -132,6 +138,7 @@ func openOrFailCleanly(dir string, want map[uint64]ackedPush) (startupErr string
 		}
 		return err.Error(), nil
 	}
+
 	err = verifyRecords(ctx, b, want)
 	if err == nil {
 		_, err = push(ctx, b, "q0", "p", 77_000_000, 1, 10)
@@ -153,11 +160,13 @@ func TestMixedDataDirRecoversOrFailsUnchanged(t *testing.T) {
 				from[parts[i]] = k % 3
 				name += " " + parts[i] + []string{" missing", "", " of another cluster"}[k%3] + ","
 			}
+
 			group.Go(func() error {
 				dir := t.TempDir()
 				if err := assembleDataDir(dir, pair, from); err != nil {
 					return err
 				}
+
 				owner := from[datadir.FormatFile]
 				same := func(part string, orMissing bool) bool {
 					return from[part] == owner || (orMissing && from[part] == partMissing)
@@ -171,6 +180,7 @@ func TestMixedDataDirRecoversOrFailsUnchanged(t *testing.T) {
 				if recoverable && !none {
 					want = pair[owner-partMine].want.pushes
 				}
+
 				startupErr, err := openOrFailCleanly(dir, want)
 				switch {
 				case err != nil:
@@ -181,6 +191,7 @@ func TestMixedDataDirRecoversOrFailsUnchanged(t *testing.T) {
 				return nil
 			})
 		}
+
 		if err := group.Wait(); err != nil {
 			t.Fatal(err)
 		}
@@ -194,6 +205,7 @@ func TestMissingOrForeignFilesAreDetected(t *testing.T) {
 	replace := func(dir, part, by string) error {
 		return errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.CopyFS(filepath.Join(dir, part), os.DirFS(by)))
 	}
+
 	for name, c := range map[string]struct {
 		change func(dir string) error
 		want   string // substring of the startup error; "" if startup must succeed
@@ -230,6 +242,7 @@ func TestMissingOrForeignFilesAreDetected(t *testing.T) {
 		if err := c.change(dir); err != nil {
 			t.Fatal(err)
 		}
+
 		startupErr, err := openOrFailCleanly(dir, pair[0].want.pushes)
 		if err != nil || (startupErr == "") != (c.want == "") || !strings.Contains(startupErr, c.want) {
 			t.Errorf("%s: startup error %q, %v", name, startupErr, err)
@@ -247,6 +260,7 @@ func TestSegmentsWithoutLogAreNeverRemoved(t *testing.T) {
 	if err := assembleDataDir(dir, pair, parts); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 {
 		startupErr, err := openOrFailCleanly(dir, nil)
 		if err != nil ||
@@ -254,6 +268,7 @@ func TestSegmentsWithoutLogAreNeverRemoved(t *testing.T) {
 			t.Errorf("%q, %v", startupErr, err)
 		}
 	}
+
 	var lines lockedBuffer
 	b := startBroker(t, smallFileOptions(t.TempDir(), zerolog.New(&lines), func(err error) { t.Error(err) }))
 	mustPush(t, b, "q", "p", 0, 1)

@@ -81,6 +81,7 @@ func (b *Broker) loadSuspended(clusterID [16]byte, cause error) error {
 	default:
 		return cause
 	}
+
 	b.suspension = s
 	if err := b.unload(); err != nil {
 		return err
@@ -109,6 +110,7 @@ func (b *Broker) loadReceivingMark() (receiving bool, _ error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
+
 	var base raftlog.Base
 	if err == nil {
 		_, err = fmt.Sscanf(text, "%d %d\n", &base.Index, &base.Term)
@@ -116,6 +118,7 @@ func (b *Broker) loadReceivingMark() (receiving bool, _ error) {
 	if err != nil {
 		return false, fmt.Errorf("%s: %w", path, err)
 	}
+
 	if base.Index > b.base.Index {
 		b.base = base
 	}
@@ -158,6 +161,7 @@ func (b *Broker) suspendedLoop(ctx context.Context, clusterID [16]byte) {
 	if s.damaged != nil && b.damage.Has(repair.SegmentPath(*s.damaged)) {
 		downloadAt = downloadAt.Add(minSuspension)
 	}
+
 	for delay := minSuspendedRetry; ; delay = min(2*delay, maxSuspendedRetry) {
 		err := repair.ErrNoCopy
 		if s.damaged != nil { // a repair needs no leader, so it comes first
@@ -170,6 +174,7 @@ func (b *Broker) suspendedLoop(ctx context.Context, clusterID [16]byte) {
 			(errors.Is(err, repair.ErrNoCopy) && !b.opts.Now().Before(downloadAt)) {
 			err = b.download(ctx, d, clusterID)
 		}
+
 		switch last := s.lastErr.Swap(&err); {
 		case ctx.Err() != nil:
 			return
@@ -184,6 +189,7 @@ func (b *Broker) suspendedLoop(ctx context.Context, clusterID [16]byte) {
 		case last == nil || (*last).Error() != err.Error():
 			b.opts.Log.Warn().Err(err).Msg("cannot complete this node's data yet, retrying")
 		}
+
 		b.space.Check()
 		select {
 		case <-time.After(delay):
@@ -199,6 +205,7 @@ func (b *Broker) download(ctx context.Context, d *snapshot.Download, clusterID [
 	if err != nil {
 		return err
 	}
+
 	b.opts.Log.Info().Uint64("entry", m.Applied).Uint64("applied", b.state.Applied()).
 		Msg("receiving snapshot from leader")
 	if err := d.Compare(ctx, m, from); err != nil {
@@ -207,6 +214,7 @@ func (b *Broker) download(ctx context.Context, d *snapshot.Download, clusterID [
 	if err := b.markReceiving(); err != nil {
 		return err
 	}
+
 	snap, err := d.Fetch(ctx, m, from)
 	if err != nil {
 		return err
@@ -215,6 +223,7 @@ func (b *Broker) download(ctx context.Context, d *snapshot.Download, clusterID [
 		return err
 	}
 	b.damage.Replace(d.Damaged)
+
 	// RESTORE is written before the snapshot is renamed into place. Otherwise a startup after a crash would
 	// mistake the snapshot for a local one, and expect the raft log to continue from its index.
 	text := []byte(snap.Name + "\n" + fromLeader + "\n")
@@ -224,6 +233,7 @@ func (b *Broker) download(ctx context.Context, d *snapshot.Download, clusterID [
 	if err := snapshot.Commit(b.disk, snap); err != nil { // startup ignores a RESTORE whose snapshot is missing
 		return err
 	}
+
 	b.opts.Log.Warn().Str("snapshot", snap.Name).Int64("bytes", d.Fetched).
 		Msg("snapshot received, restarting the broker to install it")
 	return nil
@@ -235,6 +245,7 @@ func (b *Broker) askForOffer(ctx context.Context, clusterID [16]byte) (*sender, 
 	if !hasLeader {
 		return nil, nil, errNoLeaderKnown
 	}
+
 	var got offerResponse
 	text, err := b.node.FetchFile(ctx, members[0], raftnode.FileOffer, raftnode.FileRequest{})
 	if err == nil {
@@ -243,6 +254,7 @@ func (b *Broker) askForOffer(ctx context.Context, clusterID [16]byte) (*sender, 
 	if err != nil {
 		return nil, nil, err
 	}
+
 	m, err := snapshot.Decode(got.Manifest)
 	switch {
 	case err != nil:
@@ -289,6 +301,7 @@ func (s *sender) Repair(
 	id := segment.ID{Queue: f.Queue, Seg: f.Seg}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	copies := s.broker.repairer.CopiesOf(id, s.members, s.index)
 	copies[0] = func(ctx context.Context, off int64, n int) ([]byte, error) {
 		req := raftnode.FileRequest{Snapshot: s.index, Path: snapshot.SegmentPath(id), Off: off, Length: int64(n)}
@@ -298,6 +311,7 @@ func (s *sender) Repair(
 		}
 		return part, err
 	}
+
 	result, err := f.Repair(ctx, keeps, copies)
 	if ctx.Err() != nil {
 		return result, context.Cause(ctx)

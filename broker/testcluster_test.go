@@ -68,6 +68,7 @@ func (c *testCluster) options(id int, join bool) Options {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	opts := memoryOptions(c.disks[id], c.wals[id], func(err error) { c.t.Errorf("node %d: fatal: %v", id, err) })
 	opts.Restart = func() { c.restarts <- id }
 	opts.NodeID, opts.Now, opts.Log = id, time.Now, zerolog.Nop()
@@ -81,6 +82,7 @@ func (c *testCluster) options(id int, join bool) Options {
 			return conn, err
 		},
 	}
+
 	if join {
 		opts.Cluster.InitialVoters = nil
 	}
@@ -168,6 +170,7 @@ func (c *testCluster) appends(id int, queue string) (out []string) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	if err := b.State().Read(func(r *state.Reader) error {
 		if meta, ok := r.Queue(tenant, queue); ok {
 			qid = meta.ID
@@ -179,6 +182,7 @@ func (c *testCluster) appends(id int, queue string) (out []string) {
 	if qid == 0 { // the queue does not exist here yet
 		return nil
 	}
+
 	for h, err := range b.Log(record.DefaultTenant).Headers(c.t.Context(), qid, 0, 1<<62) {
 		if err != nil {
 			c.t.Fatalf("node %d: %v", id, err)
@@ -281,10 +285,12 @@ func (c *testCluster) requireSameState(stage string, ids ...int) {
 			}
 			applied[at] = true
 		}
+
 		if len(applied) > 1 {
 			time.Sleep(7 * time.Millisecond)
 			continue
 		}
+
 		for _, id := range ids[1:] {
 			if a, b := strings.Join(entries[ids[0]], "\n"), strings.Join(entries[id], "\n"); a != b {
 				c.t.Errorf("%s: states of nodes %d and %d differ: %d and %d entries, first difference: %s",
@@ -429,6 +435,7 @@ func (c *testCluster) catchUpNode3(stage string) {
 	if c.nodes[3] == nil {
 		c.start(3, false)
 	}
+
 	for startTime := time.Now(); ; {
 		select {
 		case <-c.nodes[3].Ready():
@@ -437,6 +444,7 @@ func (c *testCluster) catchUpNode3(stage string) {
 			}
 		default:
 		}
+
 		if time.Since(startTime) > 2*time.Minute {
 			c.t.Fatalf("%s: node 3 did not catch up: %+v", stage, c.nodes[3].Status())
 		}

@@ -31,6 +31,7 @@ func (b *Broker) timerLoop(ctx context.Context) {
 			}
 			delay = timerRetryDelay // after an error, such as a full disk, the timers stay due
 		}
+
 		select {
 		case <-time.After(delay):
 		case <-b.state.Timers().Scheduled():

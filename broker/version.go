@@ -14,6 +14,7 @@ const upgradeLogInterval = time.Minute
 func (b *Broker) upgradeLoop(ctx context.Context) {
 	tick := time.NewTicker(b.opts.UpgradeInterval)
 	defer tick.Stop()
+
 	var logged time.Time
 	for b.state.ClusterVersion() < b.opts.maxClusterVersion {
 		select {
@@ -21,6 +22,7 @@ func (b *Broker) upgradeLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		next, err := b.raiseClusterVersion(ctx)
 		now := b.opts.Now()
 		if err != nil && ctx.Err() == nil && now.Sub(logged) >= upgradeLogInterval {

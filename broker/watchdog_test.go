@@ -29,6 +29,7 @@ func TestStalledEntryIsReportedWithCommandAndTenant(t *testing.T) {
 		if n == 100 {
 			t.Fatalf("the log does not name the push and its tenant:\n%s", &log)
 		}
+
 		pushed := make(chan error)
 		must(t, b.state.Read(func(*state.Reader) error {
 			go func() {
@@ -42,6 +43,7 @@ func TestStalledEntryIsReportedWithCommandAndTenant(t *testing.T) {
 		}))
 		must(t, <-pushed)
 	}
+
 	must(t, b.Close())
 	if b.Status().Stalled || !strings.Contains(log.String(), "stalled raft entry applied") {
 		t.Errorf("the node has not recovered:\n%s", &log)

@@ -19,12 +19,14 @@ func openWindowBounds(
 	if err != nil {
 		return 0, 0, err
 	}
+
 	// An unreadable intent counts as absent. The sink overwrites such an intent, so this node has
 	// simply not applied the new intent yet.
 	intent, err := sinkapi.ParseIntentWithoutColumns(value)
 	if err != nil || intent.K != k {
 		return 0, 0, sinkapi.ErrNoIntent
 	}
+
 	if value, err = get(prefix + "committed"); err != nil {
 		return 0, 0, err
 	}
@@ -52,9 +54,11 @@ func windowStart(
 		}
 		return pointer.End, nil
 	}
+
 	if k != 1 {
 		return 0, sinkapi.ErrNoIntent
 	}
+
 	value, err := get(prefix + "start")
 	switch {
 	case err != nil:

@@ -20,6 +20,7 @@ func TestConsecutiveWindowsListEachAppendOnce(t *testing.T) {
 	}
 	f.queue, _ = b.Queues(record.DefaultTenant, "lake").Find("a/b")
 	f.put(t, "start", `{"start":"earliest"}`)
+
 	listed := map[record.Micros]int{}
 	ends := []record.Micros{f.timestamps[3], f.timestamps[5] + 1, f.timestamps[9], f.timestamps[11] + 1}
 	for i, end := range ends {
@@ -33,6 +34,7 @@ func TestConsecutiveWindowsListEachAppendOnce(t *testing.T) {
 			preview.Digest() != list.Digest() {
 			t.Errorf("window %d: the preview differs from the listing: %v", k, err)
 		}
+
 		err = f.log.Bodies(t.Context(), &list, list.Appends, func(_ int, body record.Body) error {
 			listed[body.Header().TS]++
 			return nil
@@ -40,6 +42,7 @@ func TestConsecutiveWindowsListEachAppendOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		f.put(t, "committed", fmt.Sprintf(`{"k":%d,"tEnd":"%s"}`, k, end.ISO()))
 		if again, err := f.log.Listing(t.Context(), f.queue.ID, "lake", k); !errors.Is(err, sinkapi.ErrNoIntent) {
 			t.Errorf("window %d is committed but can still be listed with %d appends: "+
@@ -47,6 +50,7 @@ func TestConsecutiveWindowsListEachAppendOnce(t *testing.T) {
 				k, len(again.Appends), len(list.Appends))
 		}
 	}
+
 	for i, ts := range f.timestamps {
 		switch n := listed[ts]; {
 		case n == 0:

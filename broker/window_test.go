@@ -144,6 +144,7 @@ func TestOpenWindowBounds(t *testing.T) {
 			err:     "before its start",
 		},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			from, end, err := openWindowBounds(func(key string) ([]byte, error) {
@@ -156,6 +157,7 @@ func TestOpenWindowBounds(t *testing.T) {
 				}
 				return nil, nil
 			}, base, tt.k)
+
 			switch {
 			case tt.err == "no intent":
 				if !errors.Is(err, sinkapi.ErrNoIntent) {

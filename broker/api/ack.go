@@ -84,6 +84,7 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 	if len(txID) == 0 || f.partition.Absent() {
 		return ackItem{}, badRequestf("ack %d needs the transactionId and partitionId of a popped message", index)
 	}
+
 	it := ackItem{txID: txID, group: cmp.Or(group, consume.DefaultGroup), ack: consume.Ack{Lease: parseLeaseID(lease)}}
 	if id, err := strconv.ParseUint(strings.Trim(string(f.partition.Text), `"`), 10, 64); err == nil {
 		it.partition = record.PartitionID(id)
@@ -104,6 +105,7 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 	default:
 		return it, badRequestf("ack %d has the status %.32q: use completed, failed, retry or dlq", index, status)
 	}
+
 	text, err := parseString(f.text, "error")
 	if err != nil {
 		// The error field is not a string. It is only shown to people, so its raw JSON will do.
@@ -142,6 +144,7 @@ func (s *server) handleAckBatch(w http.ResponseWriter, r *request, _ []string) e
 	if list.Absent() {
 		return badBodyAt(0, "acknowledgments is missing")
 	}
+
 	items := make([]ackItem, 0, min(len(list.Text)/128, maxAcks))
 	var f ackFields
 	fields := f.fields()
@@ -157,6 +160,7 @@ func (s *server) handleAckBatch(w http.ResponseWriter, r *request, _ []string) e
 	if err != nil {
 		return asBadBody(err)
 	}
+
 	return s.serveAcks(w, r, items)
 }
 
@@ -168,6 +172,7 @@ func (s *server) serveAcks(w http.ResponseWriter, r *request, items []ackItem) e
 	if err != nil {
 		return err
 	}
+
 	var results state.AckResults
 	if len(cursors) > 0 {
 		cmd := command.Ack{Tenant: r.call.Tenant(), Cursors: cursors}
@@ -185,6 +190,7 @@ func (s *server) serveAcks(w http.ResponseWriter, r *request, items []ackItem) e
 			return refusal
 		}
 	}
+
 	out := s.newStream(w, r, http.StatusOK)
 	out.buf = append(make([]byte, 0, min(160*len(items), minFlushThreshold)), '[')
 	for i := range items {
@@ -192,6 +198,7 @@ func (s *server) serveAcks(w http.ResponseWriter, r *request, items []ackItem) e
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
+
 		b := appendInt(append(out.buf, `{"index":`...), int64(i))
 		b = jsontext.AppendQuoted(append(b, `,"transactionId":`...), items[i].txID)
 		if failure == "" {
@@ -202,10 +209,12 @@ func (s *server) serveAcks(w http.ResponseWriter, r *request, items []ackItem) e
 		b = appendBool(append(b, `,"leaseReleased":`...), result.Released)
 		b = appendBool(append(b, `,"dlq":`...), result.DeadLettered)
 		out.buf = append(appendBool(append(b, `,"noop":`...), result.Noop), '}')
+
 		if !out.flushIfFull() {
 			return nil
 		}
 	}
+
 	out.buf = append(out.buf, ']')
 	out.finish()
 	return nil
@@ -217,6 +226,7 @@ func (it *ackItem) outcome(results state.AckResults) (result consume.AckResult, 
 	if it.failure != "" {
 		return result, it.failure
 	}
+
 	switch result = results[it.cursor][it.index]; result.Rejection {
 	case consume.InvalidLease:
 		failure = "invalid or expired lease"
@@ -246,6 +256,7 @@ func (s *server) handleExtend(w http.ResponseWriter, r *request, params []string
 	if seconds < 1 || seconds > maxLeaseSeconds {
 		return badRequestf("seconds is %d, but must be between 1 and %d", seconds, maxLeaseSeconds)
 	}
+
 	lease := parseLeaseID([]byte(params[0]))
 	if err := s.authorizeLeases(r, lease); err != nil {
 		return err
@@ -261,6 +272,7 @@ func (s *server) handleExtend(w http.ResponseWriter, r *request, params []string
 	if err != nil {
 		return err
 	}
+
 	expires := optionalTime(extension.Expires)
 	return writeJSON(w, http.StatusOK, ExtendResponse{
 		LeaseID:        Text(params[0]),

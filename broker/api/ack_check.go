@@ -41,6 +41,7 @@ func (s *server) forbidUnreadableLetters(
 	ctx context.Context, call *service.Call, cursors []command.CursorAcks,
 ) (reason error) {
 	defer call.ShrinkResponse(0)
+
 	check := letterCheck{server: s, call: call}
 	for _, c := range cursors {
 		for i := range c.Acks {
@@ -65,6 +66,7 @@ func (c *letterCheck) read(ctx context.Context, id record.PartitionID, offset in
 			return err
 		}
 	}
+
 	switch {
 	case offset < c.partition.Start || c.givenUp.Has(id, offset):
 		return nil
@@ -74,10 +76,12 @@ func (c *letterCheck) read(ctx context.Context, id record.PartitionID, offset in
 		return service.NewError(service.CodeTooLarge,
 			"the failed messages of the request are too large together: send fewer per call")
 	}
+
 	h, found, err := c.view.Find(id, offset)
 	if err != nil || !found {
 		return cmp.Or(err, fmt.Errorf("offset %d of partition %d: %w", offset, id, record.ErrStaleRef))
 	}
+
 	c.bytes += int64(h.PlainSize())
 	c.last = retention.AppendOf(h)
 	appends := []record.Header{h}

@@ -28,6 +28,7 @@ func (s *server) resolveAcks(r *request, items []ackItem) ([]command.CursorAcks,
 		group     string
 		partition record.PartitionID
 	}
+
 	var byCursor [][]*ackItem
 	indexes := make(map[cursorKey]int)
 	for i := range items {
@@ -44,6 +45,7 @@ func (s *server) resolveAcks(r *request, items []ackItem) ([]command.CursorAcks,
 		return nil, service.NewError(service.CodeTooLarge,
 			fmt.Sprintf("a request may acknowledge at most %d partitions: split it", maxAckCursors))
 	}
+
 	var cursors []command.CursorAcks
 	caughtUp := false
 	for _, items := range byCursor {
@@ -58,6 +60,7 @@ func (s *server) resolveAcks(r *request, items []ackItem) ([]command.CursorAcks,
 		if err != nil {
 			return nil, err
 		}
+
 		c := command.CursorAcks{Group: items[0].group, Partition: items[0].partition}
 		c.Acks = make([]consume.Ack, 0, len(items))
 		for _, it := range items {
@@ -113,11 +116,13 @@ func (s *server) resolveCursor(r *request, items []*ackItem) (inLease bool, err 
 	if err != nil || !exists {
 		return false, err
 	}
+
 	hashes, from, err := s.leasedIDs(r, view, givenUp, at.Partition, progress)
 	if err != nil {
 		return false, err
 	}
 	s.matchIDs(items, hashes, from)
+
 	inLease = true
 	var outside []*ackItem
 	for _, it := range items {
@@ -168,6 +173,7 @@ func (s *server) matchIDs(items []*ackItem, hashes []uint64, from int64) {
 		}
 		first[hash] = i
 	}
+
 	for n, hash := range hashes {
 		if i, ok := first[hash]; ok && i >= 0 {
 			items[i].ack.Offset = from + int64(n)
@@ -175,6 +181,7 @@ func (s *server) matchIDs(items []*ackItem, hashes []uint64, from int64) {
 			first[hash] = following[i]
 		}
 	}
+
 	// If an ID has more acks than records, the extra acks refer to the last record with that ID.
 	for i, next := range following {
 		if next >= 0 && items[next].failure != "" {
@@ -212,27 +219,32 @@ func (s *server) leasedIDs(
 	if hashes != nil {
 		return hashes, rng.from, nil
 	}
+
 	rng.from = max(rng.from, p.Start)
 	hashes = s.leased.get(rng)
 	if hashes != nil || rng.from >= rng.end {
 		return hashes, rng.from, nil
 	}
+
 	ts := progress.Head
 	if progress.Next > rng.from {
 		ts = 0
 	}
+
 	var text [36]byte
 	hashes = make([]uint64, rng.end-rng.from)
 	visit := func(_ *record.Header, offset int64, m segment.Message) error {
 		hashes[offset-rng.from] = s.leased.hash(segment.TxText(m, text[:]))
 		return nil
 	}
+
 	for next := givenUp.Skip(p.ID, rng.from); next < rng.end && err == nil; {
 		part := recordRange{partition: p.ID, from: next, end: min(rng.end, givenUp.Next(p.ID, next).Base)}
 		err = s.readRange(r, view, part, ts, visit)
 		next = givenUp.Skip(p.ID, part.end)
 	}
 	r.call.ShrinkResponse(0)
+
 	if errors.Is(err, record.ErrStaleRef) {
 		return nil, 0, nil
 	}

@@ -35,11 +35,13 @@ func (s *server) proposeAcks(
 	if !command.MayStoreDeadLetters(cursors) {
 		return nil, propose(ctx)
 	}
+
 	endTurn, err := call.AwaitDeadLetterTurn(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer endTurn()
+
 	refusal = call.CheckStorage(ctx)
 	if refusal == nil {
 		unreadable := s.forbidUnreadableLetters(ctx, call, cursors)
@@ -51,6 +53,7 @@ func (s *server) proposeAcks(
 			return unreadable, refusal
 		}
 	}
+
 	for _, c := range cursors {
 		for i := range c.Acks {
 			if a := &c.Acks[i]; a.MayStoreDeadLetter() {

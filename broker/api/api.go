@@ -104,6 +104,7 @@ func New(opts Options) (*Handler, error) {
 	if opts.Service == nil || opts.Broker == nil {
 		return nil, errors.New("api: a service and a broker are required")
 	}
+
 	shared := opts.Service.Options()
 	s := &server{
 		opts:     opts,
@@ -114,6 +115,7 @@ func New(opts Options) (*Handler, error) {
 		statuses: reportBuilder{now: shared.Now},
 		started:  shared.Now(),
 	}
+
 	scraper, err := newScraper(s)
 	if err != nil {
 		return nil, err
@@ -138,6 +140,7 @@ type request struct {
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	start := s.shared.Now()
 	s.requests.Add(1)
+
 	route, params, allow := findRoute(s.routes, r.Method, rawPath(r.URL))
 	policy := &Route{Access: service.AccessReadWrite, Scope: ScopeTenant} // for requests without a route
 	if route != nil {
@@ -147,6 +150,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// of being denied.
 		policy.Access = service.AccessReadOnly
 	}
+
 	req, denied := s.authorize(r, policy)
 	if denied != nil {
 		s.writeDenial(w, req, policy, denied)
@@ -155,6 +159,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !req.client.Operator && req.client.Tenant != "" {
 		w.Header().Set(record.TenantHeader, req.client.Tenant)
 	}
+
 	if route == nil && IsIceberg(r) {
 		rejectIceberg(w, r)
 		return
@@ -170,6 +175,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		formatStandard.write(w, r, service.NewError(service.CodeMethod, ""))
 		return
 	}
+
 	defer s.observeLatency(route, req, start)
 	params, err := decodeParams(params)
 	if err == nil && route.Access != service.AccessPublic {
@@ -184,6 +190,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer req.call.End()
 		err = req.call.RequireIn(route.Access, route.queuesIn(params)...)
 	}
+
 	if err == nil {
 		s.logIfAdministrative(req, &route.Route)
 		err = s.checkInputs(w, req, policy)
@@ -194,6 +201,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		return
 	}
+
 	if req.call != nil {
 		req.call.ReleaseMemory() // sending the error may take long
 	}
@@ -201,6 +209,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		req.rejection.ServeHTTP(w, r)
 		return
 	}
+
 	e := service.AsError(err)
 	s.logRejection(req, policy, err)
 	if e.Denied() {
@@ -209,6 +218,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if e.Code == service.CodeOverloaded {
 		s.overloaded.Add(1)
 	}
+
 	if e.Code == service.CodeOverloaded || e.Code == service.CodeEncoding || rejectsLargeBody(r, e) {
 		s.rejectAndDrain(w, r, route.errorFormat, e)
 		return

@@ -112,6 +112,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 	if c.Queues != nil && route.Scope != ScopeQueues {
 		return req, &denial{format: format, err: service.LimitedTokenError()}
 	}
+
 	if _, err := c.ResolveTenant(); err != nil {
 		d := &denial{format: formatPlain, err: service.AsError(err)}
 		if d.err.Code == service.CodeReservedTenant {
@@ -119,6 +120,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 		}
 		return req, d
 	}
+
 	// A tenant header that is not trusted selects no tenant, but it still shows that the request
 	// was made for a tenant.
 	if route.Scope == ScopeNode && (!c.Operator || r.Header.Get(record.TenantHeader) != "") {
@@ -142,11 +144,13 @@ func (sec *Security) authenticate(r *http.Request) (p service.Principal, operato
 		if token == "" {
 			return p, false, deny(formatPlain, service.CodeUnauthorized, "")
 		}
+
 		var err error
 		if p, err = sec.Verify(token); err != nil {
 			return p, false, deny(formatPlain, service.CodeUnauthorized, err.Error())
 		}
 	}
+
 	if values := r.Header.Values(record.TenantHeader); sec.TrustTenantHeader && len(values) > 0 {
 		// A proxy may have appended its header to a header that the client forged. The joined
 		// values are not a valid tenant, so such a request is rejected.
@@ -208,6 +212,7 @@ func (s *server) writeDenial(w http.ResponseWriter, req *request, route *Route, 
 			w.Header().Set("Connection", "close")
 		}
 	}
+
 	if r.ContentLength == 0 {
 		d.format.write(w, r, d.err)
 		return

@@ -56,6 +56,7 @@ func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
 		}
 	}
 	f.handler.routes = compileRoutes(routes)
+
 	for _, route := range routes {
 		want := route.Access != service.AccessPublic && route.Access != service.AccessReadOnly &&
 			route.Access != service.AccessMetrics
@@ -69,6 +70,7 @@ func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
 			}
 		}
 	}
+
 	f.checkNoProposals(t, "cross-origin requests")
 }
 
@@ -79,6 +81,7 @@ func TestForeignHostIsRejectedWithoutAuthentication(t *testing.T) {
 	authenticated := with(Security{Loopback: true, Verify: func(string) (service.Principal, error) {
 		return service.Principal{Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessAdmin}}, nil
 	}})
+
 	for host, want := range map[string]int{
 		"localhost": 200, "LOCALHOST.:1": 200, "a.localhost": 200, "127.0.0.2:1": 200, "[::1]:1": 200,
 		"queen.example:1": 200, "evil.example": 403, "localhost.evil.example": 403, "127.0.0.1.evil.example": 403,
@@ -105,10 +108,12 @@ func TestTenantSelection(t *testing.T) {
 		})
 	}
 	trusting, ignoring := with(true), with(false)
+
 	admin := func(tenant string) *service.Principal {
 		return &service.Principal{Tenant: tenant, Levels: []service.Access{service.AccessAdmin}}
 	}
 	const invalid = `{"error":"invalid x-queen-tenant header (must be a UUID)"}`
+
 	for _, c := range []struct {
 		f         *fixture
 		principal *service.Principal
@@ -135,6 +140,7 @@ func TestTenantSelection(t *testing.T) {
 		for _, value := range c.values {
 			headers = append(headers, "x-queen-tenant: "+value)
 		}
+
 		w := c.f.send(c.principal, "GET", "/status", "", headers...)
 		if w.Code != c.status || !strings.Contains(w.Body.String(), c.body) {
 			t.Errorf("%+v with %q: %d %s", c.principal, c.values, w.Code, w.Body)
@@ -147,11 +153,13 @@ func TestSubjectIsStoredAndLogged(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var logs bytes.Buffer
 	f := newFixture(t, func(o *options) {
 		o.Key = key
 		o.Log = zerolog.New(&logs)
 	})
+
 	for i, subject := range []string{"alice", "", strings.Repeat("s", 255)} {
 		p := &service.Principal{Tenant: tenantA, Subject: subject, Levels: []service.Access{service.AccessReadWrite}}
 		f.send(p, "POST", "/api/v1/configure", `{"queue":"encrypted","options":{"encryptionEnabled":true}}`)
@@ -162,6 +170,7 @@ func TestSubjectIsStoredAndLogged(t *testing.T) {
 			}
 		}
 	}
+
 	if !strings.Contains(logs.String(), `"tenant":"`+tenantA+`","subject":"alice"`) {
 		t.Errorf("log:\n%s", &logs)
 	}
@@ -182,10 +191,12 @@ func (f *fixture) producerAt(t *testing.T, queue string, offset int64) (producer
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h, found, err := view.Find(partition.ID, offset)
 	if err != nil || !found {
 		t.Fatalf("%s has no offset %d: %v", queue, offset, err)
 	}
+
 	err = view.Read(t.Context(), []record.Header{h}, func(_ *record.Header, _ int64, m segment.Message) error {
 		producer = string(m.Producer)
 		return nil

@@ -32,6 +32,7 @@ func (s *server) handleBackup(w http.ResponseWriter, r *request, _ []string) err
 	default:
 		return service.NewError(service.CodeBadRequest, "stale must be true or false, not "+strconv.Quote(stale))
 	}
+
 	stream, size, err := s.opts.Backup()
 	switch {
 	case errors.Is(err, snapshot.ErrBackupRunning):
@@ -40,16 +41,19 @@ func (s *server) handleBackup(w http.ResponseWriter, r *request, _ []string) err
 		return service.NewError(service.CodeInternal, err.Error())
 	}
 	defer stream.Close()
+
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
 	if r.Method == http.MethodHead {
 		return nil
 	}
+
 	if err := s.sendBackup(w, stream); err != nil {
 		// The client notices the failure, because the body is shorter than its Content-Length.
 		s.logFor(r).Warn().Err(err).Msg("backup failed")
 		return nil
 	}
+
 	s.logChange(r).Int64("bytes", size).Msg("backup sent")
 	return nil
 }

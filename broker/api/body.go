@@ -23,11 +23,13 @@ func (s *server) readBody(w http.ResponseWriter, r *request) ([]byte, error) {
 		return nil, service.NewError(service.CodeEncoding, "binary pushes and transactions are not supported: "+
 			"turn off the client options binary_push and push_compression")
 	}
+
 	encoding, err := contentEncoding(r.Request)
 	if err != nil {
 		w.Header().Set("Accept-Encoding", "gzip, zstd")
 		return nil, err
 	}
+
 	body, err := r.call.ReadBody(r.Body, r.ContentLength)
 	switch {
 	case errors.As(err, new(*service.Error)):
@@ -44,6 +46,7 @@ func (s *server) readBody(w http.ResponseWriter, r *request) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	if err := r.call.AdmitBody(); err != nil {
 		r.call.Recycle(body)
 		return nil, err

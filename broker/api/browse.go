@@ -174,6 +174,7 @@ func parseBrowseQuery(r *request) (browseQuery, error) {
 	if len(q.text("search")) > maxSearchBytes {
 		q.fail("search", fmt.Sprintf("at most %d bytes long", maxSearchBytes))
 	}
+
 	if !q.has("cursor") {
 		return bq, q.err
 	}
@@ -182,6 +183,7 @@ func parseBrowseQuery(r *request) (browseQuery, error) {
 	if err != nil || c.ts <= 0 || c.ts == math.MaxInt64 || c.String() != q.text("cursor") {
 		q.fail("cursor", "the value of next in an earlier response")
 	}
+
 	if bq.oldestFirst {
 		bq.from = max(bq.from, c.ts)
 	} else {
@@ -195,6 +197,7 @@ func (s *server) handleBrowse(w http.ResponseWriter, r *request, _ []string) err
 	if !s.opts.Service.Ready() { // unlike the console's other routes, this one needs the whole log
 		return service.StartingError()
 	}
+
 	req, err := parseConsoleRequest(r)
 	if err != nil {
 		return err
@@ -202,6 +205,7 @@ func (s *server) handleBrowse(w http.ResponseWriter, r *request, _ []string) err
 	if !req.OwnTenant {
 		return ForbiddenError("only a tenant itself can read its records: sign in with one of its API keys")
 	}
+
 	b := &browser{server: s, request: r, endTurn: func() {}}
 	if b.browseQuery, err = parseBrowseQuery(r); err != nil {
 		return err
@@ -209,6 +213,7 @@ func (s *server) handleBrowse(w http.ResponseWriter, r *request, _ []string) err
 	if err := s.readCurrent(r, b.open); err != nil {
 		return err
 	}
+
 	if err := r.call.ReserveResponse(browseMemory); err != nil {
 		return err
 	}
@@ -218,6 +223,7 @@ func (s *server) handleBrowse(w http.ResponseWriter, r *request, _ []string) err
 	if b.kafka, err = s.readKafkaOffsets(r, b.config.ID); err != nil {
 		return err
 	}
+
 	err = b.walk()
 	if errors.Is(err, record.ErrStaleRef) {
 		return service.NewError(service.CodeTimeout, "messages were removed while they were being read: try again")
@@ -225,6 +231,7 @@ func (s *server) handleBrowse(w http.ResponseWriter, r *request, _ []string) err
 	if err != nil && !errors.Is(err, errStopReading) {
 		return err
 	}
+
 	body, err := appendJSON(nil, b.resp)
 	if err != nil {
 		return err
@@ -266,6 +273,7 @@ func (b *browser) open(rd *state.Reader) error {
 			"the queue has no partition %.256q: check the name, or retention has removed the whole partition",
 			b.partition))
 	}
+
 	b.resp.Messages = []BrowsedMessage{}
 	if removed := rd.RemovedSince(id, max(b.from, 1)); removed != 0 && b.fromOffset < b.only.Start {
 		b.resp.RemovedBefore = removed.ISO()
@@ -273,6 +281,7 @@ func (b *browser) open(rd *state.Reader) error {
 			b.resp.RemovedBelow = b.only.Start
 		}
 	}
+
 	b.view = rd.Segments(id)
 	b.givenUp = rd.Removed(id).GivenUp
 	b.from = max(b.from, rd.Removed(id).Below)
@@ -324,6 +333,7 @@ func (b *browser) appends() (iter.Seq2[record.Header, error], error) {
 		first, _, err := b.view.Find(b.only.ID, b.fromOffset)
 		return b.view.Appends(b.only.ID, max(b.from, first.TS), b.fromOffset), err
 	}
+
 	end := b.only.Next
 	h, ok, err := b.view.First(b.only.ID, b.before, 0)
 	if ok {
@@ -347,10 +357,12 @@ func (b *browser) walk() error {
 	if err := b.nextTurn(); err != nil {
 		return err
 	}
+
 	appends, err := b.appends()
 	if err != nil {
 		return err
 	}
+
 	var batch []appendPart
 	var batchBytes, total int
 	for h, err := range appends {
@@ -363,10 +375,12 @@ func (b *browser) walk() error {
 		if err := b.progress(0); err != nil {
 			return err
 		}
+
 		part, ok := b.partOf(h)
 		if !ok {
 			continue
 		}
+
 		if len(batch) == batchAppends || (len(batch) > 0 && batchBytes+h.PlainSize() > maxReadBytes) {
 			if err := b.examine(batch); err != nil {
 				return err
@@ -379,6 +393,7 @@ func (b *browser) walk() error {
 			batch = batch[:0]
 			batchBytes = 0
 		}
+
 		batch = append(batch, part)
 		batchBytes += h.PlainSize()
 	}
@@ -400,6 +415,7 @@ func (b *browser) partOf(h record.Header) (_ appendPart, ok bool) {
 		}
 		b.cursor = browseCursor{}
 	}
+
 	part.givenUp = b.givenUp.Has(h.Partition, h.Base)
 	return part, true
 }
@@ -425,12 +441,14 @@ func (b *browser) examine(batch []appendPart) error {
 	if err := b.findMatches(batch); err != nil {
 		return err
 	}
+
 	for _, part := range batch {
 		size := part.end - part.low
 		if part.givenUp {
 			b.resp.Unreadable += int(size)
 			continue
 		}
+
 		var offsets []int64
 		var i int64
 		for ; i < size && len(b.resp.Messages)+len(offsets) < browsePageSize; i++ {
@@ -441,6 +459,7 @@ func (b *browser) examine(batch []appendPart) error {
 		if err := b.addMessages(part.Header, offsets); err != nil {
 			return err
 		}
+
 		if i > 0 {
 			b.resp.Examined += int(i)
 			b.resp.ExaminedTo = part.TS.ISO()
@@ -458,6 +477,7 @@ func (b *browser) findMatches(batch []appendPart) error {
 	if b.search == nil {
 		return nil
 	}
+
 	var appends []record.Header
 	parts := make(map[record.Ref]*appendPart, len(batch))
 	for i := range batch {
@@ -470,15 +490,18 @@ func (b *browser) findMatches(batch []appendPart) error {
 	if !b.oldestFirst {
 		slices.Reverse(appends)
 	}
+
 	if err := b.reserve(appends); err != nil {
 		return err
 	}
+
 	var scratch encryption.Scratch
 	return b.view.Read(b.request.Context(), appends, func(h *record.Header, offset int64, m segment.Message) error {
 		part := parts[h.Ref]
 		if offset < part.low || offset >= part.end {
 			return b.progress(len(m.Payload))
 		}
+
 		payload, err := b.server.plainPayload(b.config, h.Flags, m.Payload, &scratch)
 		if err == nil {
 			part.matches[offset-part.low], err = b.search.matches(payload, b.progress)
@@ -492,10 +515,12 @@ func (b *browser) addMessages(h record.Header, offsets []int64) error {
 	if len(offsets) == 0 {
 		return nil
 	}
+
 	appends := []record.Header{h}
 	if err := b.reserve(appends); err != nil {
 		return err
 	}
+
 	p, err := b.server.snapshotPartition(b.request, h.Partition)
 	if err != nil {
 		return err
@@ -521,10 +546,12 @@ func (b *browser) addMessages(h record.Header, offsets []int64) error {
 		}
 		return b.progress(len(m.Payload))
 	}
+
 	err = b.view.ReadFrom(b.request.Context(), appends, slices.Min(offsets), visit)
 	if err != nil && !errors.Is(err, errStopReading) {
 		return err
 	}
+
 	b.resp.Messages = append(b.resp.Messages, messages...)
 	return nil
 }
@@ -549,6 +576,7 @@ func (b *browser) describe(
 	if len(p.groups) == 0 {
 		out.Status = "stored"
 	}
+
 	for _, g := range p.groups {
 		if g.kafka {
 			g.name += " (Kafka)"

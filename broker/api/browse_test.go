@@ -71,8 +71,10 @@ func TestBrowsingListsEveryMessageOnce(t *testing.T) {
 		offset              int
 		rare                bool
 	}
+
 	f := newFixture(t, withConsole)
 	rng := rand.New(rand.NewPCG(1, 2))
+
 	var log []message
 	next := map[string]int{}
 	for range 300 {
@@ -90,6 +92,7 @@ func TestBrowsingListsEveryMessageOnce(t *testing.T) {
 		}
 		f.expect(t, 201, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
 	}
+
 	from, to := log[len(log)/3].time, log[len(log)/2].time
 	for filter, includes := range map[string]func(message) bool{
 		"":                            func(message) bool { return true },
@@ -111,6 +114,7 @@ func TestBrowsingListsEveryMessageOnce(t *testing.T) {
 					want = append(want, m.id)
 				}
 			}
+
 			for _, order := range []string{"oldest", ""} {
 				query := filter + "&search=" + search + "&order=" + order
 				if got, examined := f.browseAll(t, query); !slices.Equal(got, want) || examined != inRange {
@@ -157,6 +161,7 @@ func TestSearchStopsAtItsBudgetAndContinues(t *testing.T) {
 		}
 		f.expectSearchInSteps(t, browseRecords, browseRecords+batchAppends, 101_001)
 	})
+
 	t.Run("bytes before compression", func(t *testing.T) {
 		f := newFixture(t, withConsole)
 		f.pushIDs(t, "0", "needle")
@@ -164,11 +169,13 @@ func TestSearchStopsAtItsBudgetAndContinues(t *testing.T) {
 		for range 18 {
 			f.expect(t, 201, "POST", "/api/v1/push", `{"items":[`+items+`]}`)
 		}
+
 		if size := f.segments.View(1).Size(); size > 1<<20 {
 			t.Fatalf("setup: the log has %d bytes", size)
 		}
 		f.expectSearchInSteps(t, 16*32, 16*32, 18*32+1)
 	})
+
 	t.Run("time", func(t *testing.T) {
 		now := time.Date(2026, 10, 2, 10, 0, 0, 0, time.UTC)
 		f := newFixture(t, func(o *options) {
@@ -178,6 +185,7 @@ func TestSearchStopsAtItsBudgetAndContinues(t *testing.T) {
 				return now
 			}
 		})
+
 		f.pushIDs(t, "0", "needle")
 		f.pushPartitions(t, 1000)
 		f.expectSearchInSteps(t, 1, batchAppends, 1001)
@@ -196,6 +204,7 @@ func TestSearchIgnoresHowAProducerWritesAValue(t *testing.T) {
 		f.expect(t, 201, "POST", "/api/v1/push",
 			fmt.Sprintf(`{"items":[{"queue":"q","transactionId":%q,"payload":%s}]}`, id, payload))
 	}
+
 	for search, want := range map[string]string{
 		`köln`: "node python", `"city":"Köln","mood"`: "node python", ` "city": "k\u00F6ln" `: "node python",
 		`😀`: "node python", `https://a.example/b`: "php", `:\/\/`: "php", `ö`: "node python",
@@ -227,6 +236,7 @@ func TestSearchInALargePayloadTakesManyTurns(t *testing.T) {
 		f := newFixture(t, withConsole)
 		const turns = 16
 		f.expect(t, 201, "POST", "/api/v1/push", string(pushBody([]byte(`"`+strings.Repeat("x", turns*turnBytes)+`"`))))
+
 		// Take all turns of the tenant. Then give one back, and count how often it returns.
 		tenant := uuid.MustParse(record.DefaultTenant)
 		var end func()
@@ -242,12 +252,14 @@ func TestSearchInALargePayloadTakesManyTurns(t *testing.T) {
 			}
 			end = another
 		}
+
 		var client sync.WaitGroup
 		done := false
 		client.Go(func() {
 			f.do("GET", ConsolePath+"messages?queue=q&search=y", nil)
 			done = true
 		})
+
 		got := 0
 		for synctest.Wait(); !done; synctest.Wait() {
 			end()
@@ -256,6 +268,7 @@ func TestSearchInALargePayloadTakesManyTurns(t *testing.T) {
 		}
 		end()
 		client.Wait()
+
 		if got < turns {
 			t.Errorf("another read got %d turns during the search", got)
 		}
@@ -279,6 +292,7 @@ func TestBrowsingShortensLongTexts(t *testing.T) {
 func TestBrowsingReportsWhatRetentionHasRemoved(t *testing.T) {
 	f := newFixture(t, withConsole)
 	f.pushIDs(t, "p", strings.Fields(strings.ReplaceAll(repeatJSON(30, "#"), ",", " "))...)
+
 	overtaken := map[string]string{}
 	for _, query := range []string{"order=oldest", "order=newest", "order=oldest&partition=p&fromOffset=0"} {
 		page := f.browse(t, query)
@@ -287,9 +301,11 @@ func TestBrowsingReportsWhatRetentionHasRemoved(t *testing.T) {
 		}
 		overtaken[query] = query + "&cursor=" + page.Next
 	}
+
 	f.setOptions(t, `"retentionEnabled":true,"retentionSeconds":1`)
 	f.retain(t)
 	f.pushIDs(t, "p", "kept")
+
 	for _, c := range []struct {
 		query, ids string
 		removed    bool

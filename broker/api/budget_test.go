@@ -67,9 +67,11 @@ func (f *fixture) stall(t *testing.T, method, target, body string, missing int) 
 	if missing > 0 {
 		in = io.MultiReader(in, c)
 	}
+
 	ctx, cancel := context.WithCancel(WithConn(context.Background(), c))
 	r := httptest.NewRequestWithContext(ctx, method, target, in)
 	r.ContentLength = int64(len(body))
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -80,6 +82,7 @@ func (f *fixture) stall(t *testing.T, method, target, body string, missing int) 
 		}()
 		f.handler.ServeHTTP(c, r)
 	}()
+
 	t.Cleanup(func() {
 		cancel()
 		c.Close()
@@ -106,16 +109,19 @@ func TestUnreadResponsesAreBoundedAndEvicted(t *testing.T) {
 		budget  = 1 << 20
 		clients = 40
 	)
+
 	large := `"` + strings.Repeat("x", 60_000) + `"`
 	entries := func(entry string) string { return `{"entries":[` + strings.Repeat(entry+",", 999) + entry + `]}` }
 	var partitions []string
 	for i := range 1000 {
 		partitions = append(partitions, fmt.Sprint("wide/", i))
 	}
+
 	key, err := encryption.ParseKey(strings.Repeat("ab", 32))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, c := range map[string]struct{ method, target, body string }{
 		"getPrefix": {"POST", "/api/v1/kv", `[{"op":"getPrefix","ns":"n","prefix":"k"}]`},
 		"get":       {"POST", "/api/v1/kv", `[{"op":"get","ns":"n","key":"k0"},{"op":"get","ns":"n","key":"k1"}]`},
@@ -132,6 +138,7 @@ func TestUnreadResponsesAreBoundedAndEvicted(t *testing.T) {
 					o.Status = func(string) any { return large + large }
 				})
 				f.expectEmptyBudgets(t)
+
 				f.expect(t, 200, "POST", "/api/v1/configure", `{"queue":"q","options":{"encryptionEnabled":true}}`)
 				f.expect(t, 201, "POST", "/api/v1/push", pushTo(partitions...))
 				for i := range 3 {
@@ -149,6 +156,7 @@ func TestUnreadResponsesAreBoundedAndEvicted(t *testing.T) {
 				if writing == 0 || writing > budget/smallResponse {
 					t.Errorf("%d of %d responses are held", writing, clients)
 				}
+
 				time.Sleep(maxLag / 2)
 				start := time.Now()
 				got := f.expect(t, 200, c.method, c.target, c.body)
@@ -181,6 +189,7 @@ func TestUnreadPushResponsesUseSmallBuffers(t *testing.T) {
 func TestRequestThatGetsNoResponseMemoryStoresNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, func(o *options) { o.BodyMemory = 1 << 20 })
+
 		operator := service.Client{Principal: service.Principal{Tenant: record.DefaultTenant}, Operator: true}
 		for size := 1 << 20; size > smallResponse; size /= 2 { // other requests take all they can
 			for reserved := true; reserved; {
@@ -192,6 +201,7 @@ func TestRequestThatGetsNoResponseMemoryStoresNothing(t *testing.T) {
 				reserved = other.TryReserveResponse(size)
 			}
 		}
+
 		f.expect(t, 429, "POST", "/api/v1/kv",
 			`[{"op":"put","ns":"n","key":"k","value":1,"forever":true},{"op":"getPrefix","ns":"n","prefix":"k"}]`)
 		f.checkNoProposals(t, "no memory for the response")
@@ -214,11 +224,13 @@ func TestSlowSendersDoNotDenyPromptRequests(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFixture(t, func(o *options) { o.BodyMemory = 8 << 20 })
 				f.expectEmptyBudgets(t)
+
 				for size := 1 << 20; size > smallBody; size /= 2 {
 					for range 8 {
 						f.stall(t, "POST", "/api/v1/push", string(pushOfSize(size)), size-c.sent(size))
 					}
 				}
+
 				time.Sleep(c.age)
 				if w := f.pushEncoded("", bytes.NewReader(pushOfSize(c.promptSize))); w.Code != 201 {
 					t.Errorf("%d %s", w.Code, w.Body)

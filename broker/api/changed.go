@@ -54,6 +54,7 @@ func (s *server) handleChanged(w http.ResponseWriter, r *request, _ []string) er
 	if err != nil {
 		return err
 	}
+
 	for _, e := range entries {
 		if err := r.call.RequireIn(service.AccessReadOnly, e.queue); err != nil {
 			return err
@@ -70,10 +71,12 @@ func (s *server) handleChanged(w http.ResponseWriter, r *request, _ []string) er
 	if err != nil {
 		return err
 	}
+
 	clusterID, _ := st.ClusterID()
 	out := s.newStream(w, r, http.StatusOK)
 	out.buf = append(appendTimestamp(append(out.buf, `{"safeTime":`...), safe),
 		`,"safeTimeDegraded":false,"entries":[`...)
+
 	for i := range entries {
 		if i > 0 {
 			out.buf = append(out.buf, ',')
@@ -85,11 +88,13 @@ func (s *server) handleChanged(w http.ResponseWriter, r *request, _ []string) er
 		if err != nil {
 			return s.abort(r, out, err)
 		}
+
 		p.write(out, entries[i].queue, clusterID)
 		if !out.flushIfFull() {
 			return nil
 		}
 	}
+
 	out.buf = append(out.buf, "]}"...)
 	out.finish()
 	return nil
@@ -130,6 +135,7 @@ func readChangedPage(ctx context.Context, st *state.State, tenant [16]byte, e *c
 	if !e.readCursor() {
 		return changedPage{errCode: badCursor}, nil
 	}
+
 	limit := int(min(max(e.limit, 1), maxChangedPage))
 	err = st.ScanPartitions(ctx, tenant, queue.ID, e.cursor, func(p *state.Partition) bool {
 		if p.WrittenSince(e.since) {
@@ -150,10 +156,12 @@ func (e *changedEntry) readCursor() bool {
 	if e.after.Kind() != jsontext.String {
 		return false
 	}
+
 	text, err := e.after.Unquote()
 	if err != nil || len(text) == 0 {
 		return err == nil
 	}
+
 	digits, ok := strings.CutPrefix(string(text), "p|")
 	n, err := strconv.ParseUint(digits, 10, 63)
 	if !ok || err != nil || digits[0] == '+' {
@@ -169,6 +177,7 @@ func (p *changedPage) write(out *stream, queue string, clusterID [16]byte) {
 		out.buf = append(appendField(append(out.buf, ','), "error", p.errCode), '}')
 		return
 	}
+
 	if p.removedBefore > 0 {
 		out.buf = appendTimestamp(append(out.buf, `,"removedBefore":`...), p.removedBefore)
 	}
@@ -177,6 +186,7 @@ func (p *changedPage) write(out *stream, queue string, clusterID [16]byte) {
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
+
 		b := appendField(append(out.buf, '{'), "name", part.Name)
 		b = appendField(append(b, ','), "id", state.UUID(clusterID, state.KindPartition, uint64(part.ID)))
 		b = appendInt(append(b, `,"lastOffset":`...), part.Next-1)
@@ -184,6 +194,7 @@ func (p *changedPage) write(out *stream, queue string, clusterID [16]byte) {
 		out.buf = append(appendTimestamp(append(b, `,"lastWriteAt":`...), part.Last), '}')
 		out.flushIfFull()
 	}
+
 	out.buf = append(out.buf, `],"next":`...)
 	if p.full {
 		out.buf = fmt.Appendf(out.buf, `"p|%d"}`, p.parts[len(p.parts)-1].ID)

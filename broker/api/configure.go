@@ -46,6 +46,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 	if err != nil {
 		return err
 	}
+
 	req.Tenant = r.call.Tenant()
 	if err := s.keepProtection(r, req); err != nil {
 		return err
@@ -55,6 +56,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 			return err
 		}
 	}
+
 	old, existed := s.sinkOptions(req)
 	meta, err := r.call.Configure(&req.Configure)
 	if err != nil {
@@ -62,6 +64,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 		return err
 	}
 	s.logChange(r).Str("queue", meta.Name).Dict("options", service.NonDefaultOptions(meta)).Msg("queue configured")
+
 	warnings := s.optionWarnings(meta)
 	if req.ignoredOff && meta.EncryptionEnabled() {
 		warnings = append(warnings, "encryption stays on: only an administrator can turn it off, with "+
@@ -73,6 +76,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 	for _, warning := range warnings {
 		s.logFor(r).Warn().Str("queue", meta.Name).Str("problem", string(warning)).Msg("ineffective queue option")
 	}
+
 	if days := meta.SinkOptions().TableDays; old.TableDays > 0 && (days == 0 || days > old.TableDays) {
 		warnings = append(warnings, Text(fmt.Sprintf("sinkTableDays was %d, and the days that were dropped do not "+
 			"return. A lifecycle rule for that value would now delete objects that the table lists: "+
@@ -83,6 +87,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 			"for Trino and Athena fail: use its Iceberg table or another engine. "+
 			"After a change to JSONL, print the views of other engines again")
 	}
+
 	return writeJSON(w, http.StatusOK, ConfigureResponse{
 		Configured: true,
 		QueueID:    s.queueUUID(meta),
@@ -137,12 +142,14 @@ func (s *server) defaultRetentionWarning(req *parsedConfigure) Text {
 	if !slices.Contains(req.Options, command.Option{Number: command.OptRetentionSeconds, Type: command.TypeInt}) {
 		return ""
 	}
+
 	var defaults state.DefaultRetention
 	// Read fails only if the state is closed or has failed, which is reported elsewhere.
 	_ = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 		defaults, err = rd.DefaultRetention()
 		return err
 	})
+
 	if defaults.Seconds == 0 {
 		return ""
 	}
@@ -167,10 +174,12 @@ func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
 	if err != nil {
 		return err
 	}
+
 	if req.ignoredOff && before.EncryptionEnabled() {
 		return service.NewError(service.CodeForbidden,
 			"encryptionEnabled=false needs admin access. Nothing was changed")
 	}
+
 	stopsRetention := before.Bool(command.OptRetentionEnabled) && !after.Bool(command.OptRetentionEnabled)
 	oldProblems := s.optionProblems(before)
 	var reasons []string
@@ -185,6 +194,7 @@ func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
 	if len(reasons) == 0 {
 		return nil
 	}
+
 	text := strings.Join(reasons, "; ")
 	// A reason may name the default retention, which the user has not asked for.
 	inherited := fmt.Sprintf("retentionSeconds=%d ", before.Int(command.OptRetentionSeconds))
@@ -229,6 +239,7 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 	if err != nil {
 		return nil, badBody(err)
 	}
+
 	queue, err := parseString(top["queue"], "queue")
 	if err != nil {
 		return nil, badBody(err)
@@ -236,10 +247,12 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 	if len(queue) == 0 {
 		return nil, badBodyAt(0, "queue is missing")
 	}
+
 	cmd := &parsedConfigure{Configure: command.Configure{Queue: string(queue)}}
 	if err := service.CheckNames(cmd.Queue, ""); err != nil {
 		return nil, err
 	}
+
 	mode, err := parseString(top["mode"], "mode")
 	if err != nil {
 		return nil, badBody(err)
@@ -251,12 +264,14 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 	default:
 		return nil, service.NewError(service.CodeBadRequest, `mode must be "merge" or "replace"`)
 	}
+
 	if strict := top["strict"]; !strict.Absent() {
 		if strict.Kind() != jsontext.Bool {
 			return nil, service.NewError(service.CodeBadRequest, "strict must be true or false")
 		}
 		cmd.strict = strict.Text[0] == 't'
 	}
+
 	options, err := optionValues(c, top)
 	if err != nil {
 		return nil, err
@@ -287,6 +302,7 @@ func optionValues(c *jsontext.Cursor, top map[string]jsontext.Value) (map[string
 	case v.Kind() != jsontext.Object:
 		return nil, service.NewError(service.CodeBadRequest, "options must be an object")
 	}
+
 	for _, spec := range state.OptionSpecs() {
 		for _, name := range []string{spec.Name, spec.Alias} {
 			if top[name].Text != nil {
@@ -311,6 +327,7 @@ func parseOptions(values map[string]jsontext.Value) ([]command.Option, error) {
 		if !present {
 			continue
 		}
+
 		o := command.Option{Number: spec.Number}
 		if v.Kind() != jsontext.Null {
 			if err := parseOption(&o, spec, v); err != nil {
@@ -333,6 +350,7 @@ func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) (er
 		}
 		return nil
 	}
+
 	o.Type = spec.Type
 	switch spec.Type {
 	case command.TypeBool:
@@ -363,6 +381,7 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 	namespace, rest, _ := strings.Cut(cmd.Queue, ".")
 	task, _, _ := strings.Cut(rest, ".")
 	nested := !top["options"].Absent()
+
 	for _, l := range []struct {
 		name, fallback string
 		to             **string
@@ -380,6 +399,7 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 		if v.Absent() {
 			continue
 		}
+
 		b, err := parseString(v, l.name)
 		if err != nil {
 			return service.NewError(service.CodeBadRequest, l.name+" must be a string")
@@ -388,6 +408,7 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 			return service.NewError(service.CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
 				l.name, len(b), command.MaxNameBytes))
 		}
+
 		label := string(b)
 		*l.to = &label
 	}
@@ -408,6 +429,7 @@ func encodeOptions(meta *state.QueueConfig) QueueOptions {
 		if noColumns || meta.Option(spec.Number).Type == command.TypeDefault {
 			continue
 		}
+
 		b = append(jsontext.AppendQuoted(b, spec.Name), ':')
 		switch o := meta.Option(spec.Number); {
 		case spec.Number == command.OptColumns:
@@ -424,6 +446,7 @@ func encodeOptions(meta *state.QueueConfig) QueueOptions {
 		}
 		b = append(b, ',')
 	}
+
 	b = appendField(b, "namespace", meta.Namespace)
 	return append(appendField(append(b, ','), "task", meta.Task), '}')
 }

@@ -57,6 +57,7 @@ func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 		}
 		detail := fmt.Sprint("GET resources/queues/q", i)
 		lines.Reset()
+
 		if c.want == "" {
 			text := f.contains(t, 200, "POST configure", body(true)) + f.contains(t, 200, detail, "")
 			if strings.Contains(text, "warnings") || strings.Contains(lines.String(), "ineffective") {
@@ -64,6 +65,7 @@ func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 			}
 			continue
 		}
+
 		f.contains(t, 400, "POST configure", body(true), c.want)
 		f.contains(t, 404, detail, "")
 		resp := decodeAs[ConfigureResponse](t, f.contains(t, 200, "POST configure", body(false), c.want))
@@ -92,6 +94,7 @@ func TestStrictConfigureChecksItsOwnOptionsAgainstTheQueue(t *testing.T) {
 func TestOnlyAStrictRequestOfAnAdministratorTurnsEncryptionOff(t *testing.T) {
 	f := newFixture(t, nil)
 	writer := &service.Principal{Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessReadWrite}}
+
 	for _, c := range []struct {
 		caller       *service.Principal // nil is an administrator
 		fields, want string
@@ -181,6 +184,7 @@ func TestQueueChangesAreLogged(t *testing.T) {
 		o.Log = zerolog.New(&lines).Level(zerolog.InfoLevel)
 		broker = o.Broker.(*fakeBroker)
 	})
+
 	check := func(method, path, body, want string) {
 		t.Helper()
 		lines.Reset()
@@ -189,6 +193,7 @@ func TestQueueChangesAreLogged(t *testing.T) {
 			t.Errorf("%s %s logged %q, want %q", method, path, got, want)
 		}
 	}
+
 	const queue = "/api/v1/resources/queues/q"
 	check("POST", "/api/v1/configure", `{"queue":"q","options":{"retentionSeconds":60}}`,
 		`"queue":"q","options":{"retentionSeconds":60},"message":"queue configured"`)
@@ -197,6 +202,7 @@ func TestQueueChangesAreLogged(t *testing.T) {
 	if strings.Contains(lines.String(), "queue deleted") {
 		t.Errorf("deleting a missing queue logged %q", &lines)
 	}
+
 	broker.proposeErr = sinkapi.ErrOutcomeUnknown
 	check("DELETE", queue, "", "queue may have been deleted")
 	check("POST", "/api/v1/configure", `{"queue":"q"}`, "queue may have been configured")

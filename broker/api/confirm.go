@@ -16,6 +16,7 @@ func (s *server) handleConfirm(w http.ResponseWriter, r *request, _ []string) er
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
 	resp, err := s.opts.Confirm(ctx, req.Answer)

@@ -93,6 +93,7 @@ func parseConsoleRequest(r *request) (ConsoleRequest, error) {
 		Limit:    q.number("limit", defaultConsolePage, 1, maxConsolePage),
 		K:        uint64(q.number("k", 0, 0, math.MaxInt)),
 	}
+
 	if q.has("tenant") {
 		var ok bool
 		req.Tenant, ok = parseUUID([]byte(q.text("tenant")))
@@ -100,6 +101,7 @@ func parseConsoleRequest(r *request) (ConsoleRequest, error) {
 			q.fail("tenant", "a UUID")
 		}
 	}
+
 	req.OwnTenant = req.Tenant == r.call.Tenant()
 	if q.err == nil && !req.OwnTenant && !req.Operator {
 		return req, ForbiddenError("only an operator can see another tenant")
@@ -116,6 +118,7 @@ func consoleView(
 		if err != nil {
 			return err
 		}
+
 		body, err := loadReserved(r, func() (body []byte, size int, err error) {
 			resp, err := view(s.opts.Console, r.Context(), req)
 			if err == nil {
@@ -126,6 +129,7 @@ func consoleView(
 		if err != nil {
 			return err
 		}
+
 		writeConsoleJSON(w, body)
 		return nil
 	}

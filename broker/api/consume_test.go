@@ -100,6 +100,7 @@ func (f *fixture) ack(t testing.TB, want string, messages ...popped) {
 		Success, Noop, DLQ bool
 		Error              string
 	}](t, text)
+
 	for i, word := range strings.Fields(want) {
 		got := "ok"
 		switch r := results[i]; {
@@ -372,6 +373,7 @@ func TestSeekMovesAGroupAndEndsItsLeases(t *testing.T) {
 	f.pushIDs(t, "a", "1") // at 10:00:01
 	f.pushIDs(t, "a", "2")
 	f.pushIDs(t, "b", "3")
+
 	const query, path = "?consumerGroup=g&subscriptionMode=all&partitions=2", "POST consumer-groups/g/queues/q/"
 	leased := f.pop(t, query, "1 2 3")
 	f.contains(t, 200, path+"seek", `{"timestamp":"2026-10-02T10:00:02Z"}`, `"partitionsUpdated":2`)
@@ -380,10 +382,12 @@ func TestSeekMovesAGroupAndEndsItsLeases(t *testing.T) {
 	f.contains(t, 200, "GET consumer-groups/g", "", `{"q":{`, `"totalConsumed":1,"offsetLag":1,`)
 	f.contains(t, 200, "GET consumer-groups/lagging?minLagSeconds=3", "", `"oldest_unconsumed_at":"2026-10-02T10:00:02.0`)
 	f.pop(t, query, "2 3")
+
 	f.contains(t, 200, path+"seek", "")
 	f.pop(t, query, "")
 	f.contains(t, 200, path+"partitions/a/seek", `{"timestamp":0}`)
 	f.pop(t, query, "1 2")
+
 	f.contains(t, 404, path+"partitions/c/seek", "")
 	f.contains(t, 200, "DELETE consumer-groups/g", "", `"queues":["q"]`)
 	f.contains(t, 404, "GET consumer-groups/g", "")
@@ -395,15 +399,18 @@ func TestCompletedRetentionWaitsForTheSlowestGroup(t *testing.T) {
 	f.pushIDs(t, "a", "1")
 	f.pushIDs(t, "b", "2")
 	f.pushIDs(t, "a", "3")
+
 	remaining := func(want string, parts ...string) {
 		t.Helper()
 		f.retain(t)
 		f.contains(t, 200, "GET resources/queues/q", "", append(parts, `"totals":{"total":`+want+",")...)
 	}
+
 	remaining("3") // without a group, nothing is removed
 	f.pop(t, "?autoAck=true&partitions=2", "1 3 2")
 	slow := f.pop(t, "/partition/a?consumerGroup=slow&subscriptionMode=all", "1 3")
 	remaining("3", `"oldestUncompleted":{"group":"slow","partition":"a"`, `"pending":1,"processing":2,"completed":0`)
+
 	f.ack(t, "ok ok", slow...)
 	remaining("2", `"oldestUncompleted":{"group":"slow","partition":"b"`)
 	f.pop(t, "?consumerGroup=slow&autoAck=true", "2")
@@ -449,6 +456,7 @@ func TestEachGroupGetsAllQueuesInTurn(t *testing.T) {
 				f.expect(t, 201, "POST", "/api/v1/push",
 					`{"items":[`+repeatJSON(n, `{"queue":"shop.mail.#","payload":1}`)+`]}`)
 			}
+
 			got := make(map[string]int) // pops, by group and queue
 			for i := range 4 * n * n {
 				group := fmt.Sprint("g", i%n)
@@ -456,6 +464,7 @@ func TestEachGroupGetsAllQueuesInTurn(t *testing.T) {
 					"/api/v1/pop?batch=1&autoAck=true&subscriptionMode=all&consumerGroup="+group+"&"+filter, "")
 				got[group+" "+decodeAs[struct{ Queue string }](t, text).Queue]++
 			}
+
 			for _, pops := range got {
 				if pops != 4 {
 					t.Fatalf("%s: want 4 pops of each group from each queue, got %v", filter, got)
@@ -515,12 +524,14 @@ func (f *fixture) fireTimers(t *testing.T) {
 func TestTimersFireInOrderOfTheirDueTime(t *testing.T) {
 	f := newFixture(t, withKey(t, strings.Repeat("1", 64)))
 	f.setEncryption(t, "q", true)
+
 	f.contains(t, 200, "POST timers", operations(scheduleOp("a/1", 9000, `"secret"`), scheduleOp("b", 99_000, "2"),
 		scheduleOp("c", -5, "3"), scheduleOp("d", 1000, "4")))
 	f.contains(t, 200, "POST timers", operations(scheduleOp("b", 7000, "5")), "rescheduled")
 	f.contains(t, 200, "DELETE timers/q/d", "", "cancelled")
 	f.contains(t, 200, "GET timers/q/a/1", "", `"encrypted":true,"payload":"InNlY3JldCI="`)
 	f.contains(t, 200, "GET timers/q?limit=1&after=a/1", "", `"timerKey":"b"`, `"nextAfter":"b"`)
+
 	f.fireTimers(t)
 	f.pop(t, "?autoAck=true", "c")
 	f.run(t, 10, command.KindTick, nil)
@@ -528,6 +539,7 @@ func TestTimersFireInOrderOfTheirDueTime(t *testing.T) {
 	if m := f.pop(t, "", "b a/1"); string(m[0].Data) != "5" || string(m[1].Data) != `"secret"` {
 		t.Errorf("%+v", m)
 	}
+
 	if stored, _ := f.storedPayloads(t, "q"); strings.Contains(strings.Join(stored, ""), "secret") {
 		t.Errorf("stored as %s", stored)
 	}
@@ -543,17 +555,20 @@ func TestTimersWithTheSameDelayFireInOrderOfTheCall(t *testing.T) {
 	for i := range maxTimerOps - 1 {
 		descending = append(descending, fmt.Sprint(9999-i))
 	}
+
 	for _, keys := range [][]string{counting, descending} {
 		f := newFixture(t, nil)
 		ops := []string{scheduleOp("later", 1001, "1")}
 		for _, key := range keys {
 			ops = append(ops, scheduleOp(key, 1000, "1"))
 		}
+
 		f.contains(t, 200, "POST timers", operations(ops...))
 		f.run(t, 2, command.KindTick, nil)
 		f.fireTimers(t)
 		f.pop(t, "?batch=10000", strings.Join(keys, " ")+" later")
 	}
+
 	longest := int(consume.MaxDuration / 1000)
 	f := newFixture(t, nil)
 	f.contains(t, 200, "POST timers", operations(scheduleOp("b", longest, "1"), scheduleOp("a", longest, "1")))
@@ -612,6 +627,7 @@ func TestTenantCannotTouchAnotherTenantsMessages(t *testing.T) {
 	leased := f.pop(t, "", "leased")[0]
 	f.contains(t, 200, "POST timers", operations(scheduleOp("timer", 9000, "1")))
 	id := decodeAs[struct{ Messages []struct{ ID string } }](t, f.contains(t, 200, "GET dlq", "")).Messages[0].ID
+
 	stranger := &service.Principal{
 		Tenant: "11111111-1111-4111-8111-111111111111", Levels: []service.Access{service.AccessAdmin},
 	}
@@ -637,6 +653,7 @@ func TestTenantCannotTouchAnotherTenantsMessages(t *testing.T) {
 			t.Errorf("%s: %d %s", request, w.Code, w.Body)
 		}
 	}
+
 	f.ack(t, "ok", leased)
 }
 
@@ -701,6 +718,7 @@ func TestInvalidConsumerRequestsChangeNothing(t *testing.T) {
 		f.contains(t, c.status, c.request, c.body, c.want)
 		f.checkNoProposals(t, c.request)
 	}
+
 	w := f.send(nil, "POST", "/api/v1/push", "QPB1", "Content-Type: application/x-queen-push")
 	if w.Code != http.StatusUnsupportedMediaType || !strings.Contains(w.Body.String(), "binary_push") {
 		t.Errorf("binary push: %d %s", w.Code, w.Body)
@@ -722,6 +740,7 @@ func (f *fixture) startPop(ctx context.Context, target string) <-chan *httptest.
 func TestPushWakesOneWaitingPopPerPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)
+
 		var waiting []<-chan *httptest.ResponseRecorder
 		for range 20 {
 			waiting = append(waiting, f.startPop(t.Context(), "/queue/q?timeout=5000"))
@@ -731,9 +750,11 @@ func TestPushWakesOneWaitingPopPerPartition(t *testing.T) {
 		if f.proposed != 3 {
 			t.Errorf("%d commands, but only the three groups had to be created", f.proposed)
 		}
+
 		f.pushIDs(t, "a", "1")
 		synctest.Wait()
 		f.pushIDs(t, "b", "2")
+
 		var got string
 		for _, done := range append(waiting, pinned, byNamespace) {
 			_, ids := poppedMessages(t, <-done)
@@ -814,11 +835,13 @@ func TestWaitingPopRidesOutAnElection(t *testing.T) {
 			defer f.mu.Unlock()
 			f.proposeErr = err
 		}
+
 		setError(raftnode.ErrNoLeader)
 		f.contains(t, 503, "GET pop/queue/q", "", "no_leader")
 		if w := <-f.startPop(t.Context(), "/queue/q?timeout=1000"); w.Code != http.StatusNoContent {
 			t.Errorf("%d %s", w.Code, w.Body)
 		}
+
 		done := f.startPop(t.Context(), "/queue/q?")
 		time.Sleep(10 * time.Second)
 		setError(nil)
@@ -859,6 +882,7 @@ func TestOutageEndsEveryLongPoll(t *testing.T) {
 			f.proposeErr = c.proposeErr
 			f.outage = make(chan struct{})
 			time.AfterFunc(5*time.Second, func() { close(f.outage) })
+
 			start := time.Now()
 			for range 2 { // the second request begins during the outage
 				f.contains(t, 503, c.request, c.body, `"code":"`+c.want+`"`)

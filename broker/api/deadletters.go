@@ -148,12 +148,14 @@ func (s *server) scanLetters(
 		}
 		from.Sequence = min(from.Sequence, f.id.Sequence)
 	}
+
 	st := s.opts.Broker.State()
 	var partition state.Partition
 	err := st.Read(func(rd *state.Reader) error {
 		partition, _ = rd.Partition(queue, f.partition)
 		return nil
 	})
+
 	for more := true; more && err == nil; {
 		var page []consume.Letter
 		err = st.ReadEntries(r.Context(), r.call.Tenant(), func(entries kv.Reader) (err error) {
@@ -166,6 +168,7 @@ func (s *server) scanLetters(
 		if err != nil || len(page) == 0 {
 			return err
 		}
+
 		oldest := page[len(page)-1]
 		from.Sequence = oldest.ID.Sequence - 1
 		more = oldest.FailedAt >= f.from && f.id == nil
@@ -174,6 +177,7 @@ func (s *server) scanLetters(
 				l.FailedAt < f.from || l.FailedAt >= f.before || (f.id != nil && l.ID != *f.id)
 		}))
 	}
+
 	if errors.Is(err, errStopReading) {
 		return nil
 	}
@@ -201,6 +205,7 @@ func (s *server) loadLetter(r *request, id consume.LetterID) (*deadLetter, error
 			}
 			return err
 		})
+
 		// The record may have 32 MiB, so it is read outside the state's lock.
 		if ok {
 			err = st.ReadEntries(r.Context(), tenant, func(entries kv.Reader) (err error) {
@@ -211,6 +216,7 @@ func (s *server) loadLetter(r *request, id consume.LetterID) (*deadLetter, error
 		if !ok || err != nil {
 			return nil, 0, err
 		}
+
 		d.message, _, err = segment.NextMessage(d.record.Data)
 		return &d, 2 * len(d.record.Data), err // twice: the record may have to be decrypted
 	})
@@ -225,6 +231,7 @@ func (s *server) selectQueues(r *request, name string) (queues []*state.QueueCon
 			return nil, err
 		}
 	}
+
 	err = s.readCurrent(r, func(rd *state.Reader) error {
 		if name == "" {
 			queues = rd.Queues(tenant)
@@ -245,6 +252,7 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *request, _ []string
 	if q.err != nil {
 		return q.err
 	}
+
 	end := resp.Pagination.Offset + resp.Pagination.Limit
 	wanted := end + 1 // one more for resp.Next
 	if err := r.call.ReserveResponse(4 * wanted * letterIDMemory); err != nil {
@@ -254,11 +262,13 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *request, _ []string
 	if err != nil {
 		return err
 	}
+
 	var ids []consume.LetterID
 	keepNewest := func() {
 		slices.SortFunc(ids, func(a, b consume.LetterID) int { return cmp.Compare(b.Sequence, a.Sequence) })
 		ids = ids[:min(len(ids), wanted)]
 	}
+
 	for _, queue := range queues {
 		newest, total, err := s.newestLetters(r, queue.ID, filter, wanted)
 		if err != nil {
@@ -272,6 +282,7 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *request, _ []string
 		}
 	}
 	keepNewest()
+
 	if len(ids) > end {
 		resp.Next = formatLetterID(ids[end])
 	}
@@ -279,6 +290,7 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *request, _ []string
 	if filter.upTo != nil {
 		resp.Total = int64(len(page))
 	}
+
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "messages")
 	for i := 0; i < len(page) && err == nil; i++ {
 		err = s.writeLetter(r, list, page[i], withPayloads)
@@ -301,11 +313,13 @@ func (s *server) newestLetters(
 	}); err != nil || all == 0 {
 		return nil, 0, err
 	}
+
 	err = s.scanLetters(r, queue, f, func(page []consume.Letter) error {
 		total += int64(len(page))
 		for _, l := range page[:min(len(page), limit-len(ids))] {
 			ids = append(ids, l.ID)
 		}
+
 		switch {
 		case len(ids) < limit:
 		case f.upTo != nil:
@@ -324,6 +338,7 @@ func (s *server) writeLetter(r *request, list *listStream, id consume.LetterID, 
 	if d == nil || err != nil { // the dead letter may have been removed meanwhile
 		return err
 	}
+
 	payload := []byte("null")
 	if withPayload {
 		payload, err = s.plainPayload(d.at.Queue, d.record.Flags, d.message.Payload, &encryption.Scratch{})
@@ -331,6 +346,7 @@ func (s *server) writeLetter(r *request, list *listStream, id consume.LetterID, 
 			return err
 		}
 	}
+
 	return list.next().writeWithPayload(DeadLetterInfo{
 		ID:            formatLetterID(id),
 		Queue:         Text(d.at.Queue.Name),
@@ -369,6 +385,7 @@ func (s *server) handleDeleteLetters(w http.ResponseWriter, r *request, _ []stri
 	if q.err != nil || name == "" {
 		return cmp.Or(q.err, badRequestf("queue is required"))
 	}
+
 	queues, err := s.selectQueues(r, name)
 	resp := DeleteLettersResponse{Success: true, Queue: Text(name), ConsumerGroup: optionalText([]byte(filter.group))}
 	if len(queues) > 0 {
@@ -376,6 +393,7 @@ func (s *server) handleDeleteLetters(w http.ResponseWriter, r *request, _ []stri
 			return s.deleteLetters(r, page, &resp)
 		})
 	}
+
 	if resp.Deleted > 0 {
 		s.logChange(r).Str("queue", name).Int("deleted", resp.Deleted).Msg("dead letters deleted")
 	}
@@ -444,6 +462,7 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 	if err != nil {
 		return err
 	}
+
 	gone := ReplayResponse{Result: "gone", Error: "no such dead letter: it may have been replayed or deleted"}
 	d, err := s.loadLetter(r, id)
 	if err != nil {
@@ -452,6 +471,7 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 	if d == nil {
 		return writeJSON(w, http.StatusNotFound, gone)
 	}
+
 	plain, err := s.plainPayload(d.at.Queue, d.record.Flags, d.message.Payload, &encryption.Scratch{})
 	if err != nil {
 		return err
@@ -460,6 +480,7 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 	if err != nil {
 		return err
 	}
+
 	t := new(transaction)
 	t.deadLetters = []consume.LetterID{id}
 	if req.GroupOnly {
@@ -471,6 +492,7 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 	if _, err := t.push.addMessage(queue, partition, message, payload); err != nil {
 		return err
 	}
+
 	result, err := s.runTransaction(r, t)
 	if err != nil {
 		return err
@@ -483,9 +505,11 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 	if result.Rollback != 0 {
 		return writeJSON(w, http.StatusNotFound, gone)
 	}
+
 	outcomes := t.push.Outcomes(result.Push)
 	it, messageID, offset, duplicate := outcomes.Next()
 	replayed := t.push.appendItemResult(nil, 0, messageID, it, jsontext.AppendQuoted(nil, queue), duplicate, offset)
+
 	resp := ReplayResponse{
 		Success:               true,
 		Result:                "moved",

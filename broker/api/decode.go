@@ -82,6 +82,7 @@ func (f field) decode(c *jsontext.Cursor) error {
 		*e.to = jsontext.Value{Text: c.Text()[start:max(start, c.Offset())], Offset: start}
 		return err
 	}
+
 	v, err := c.Value()
 	if err != nil {
 		return err
@@ -111,6 +112,7 @@ func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int,
 	if list.Kind() != jsontext.Array {
 		return &jsontext.Error{Offset: list.Offset, Reason: name + " must be a list"}
 	}
+
 	defer c.Seek(c.Offset())
 	c.Seek(list.Offset)
 	return c.Array(func(i int) error {

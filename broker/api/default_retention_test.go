@@ -65,6 +65,7 @@ func TestOnlyNewQueuesGetTheDefaultRetention(t *testing.T) {
 func TestOptionsOfANewQueueWinOverTheDefaultRetention(t *testing.T) {
 	f := newFixture(t, nil)
 	f.setDefaultRetention(t, state.DefaultRetention{Seconds: 600, Bytes: 9000})
+
 	for i, c := range []struct{ fields, want string }{
 		{fields: `"strict":true`, want: "true 600 9000"},
 		{fields: `"strict":true,"mode":"replace"`, want: "true 600 9000"},
@@ -83,6 +84,7 @@ func TestOptionsOfANewQueueWinOverTheDefaultRetention(t *testing.T) {
 			f.expectRetention(t, queue, c.want)
 		}
 	}
+
 	f.contains(t, 200, "POST configure", `{"queue":"python",`+pythonCreate+`}`,
 		"retentionSeconds=0 replaces the default of 600")
 	f.contains(t, 400, "POST configure", `{"queue":"slow","strict":true,"delayedProcessing":600}`,

@@ -21,12 +21,14 @@ func TestDocAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	page := string(text)
+
 	f := newFixture(t, nil)
 	exchanges := regexp.MustCompile("(?s)```http\n(.*?)\n\n(\\d+)\n(.*?)```").FindAllStringSubmatch(page, -1)
 	if fences := strings.Count(page, "```http\n"); len(exchanges) != fences || fences == 0 {
 		t.Errorf("%d of %d blocks are an exchange: request line, body, an empty line, status, response",
 			len(exchanges), fences)
 	}
+
 	for _, e := range exchanges {
 		line, body, _ := strings.Cut(e[1], "\n")
 		method, target, _ := strings.Cut(line, " ")

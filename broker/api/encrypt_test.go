@@ -55,10 +55,12 @@ func (f *fixture) storedPayloads(t testing.TB, queue string) (payloads []string,
 	if err := f.st.Read(func(r *state.Reader) error { view = r.Segments(id); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	for h, err := range view.Headers(record.Beginning, 1<<62) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		flags = append(flags, h.Flags&^record.FlagNumbered)
 		list := segment.NewListing(id, []record.Header{h})
 		err := f.segments.Bodies(t.Context(), &list, list.Appends, func(_ int, b record.Body) error {
@@ -106,11 +108,13 @@ func TestEncryptedPayloadsRoundTrip(t *testing.T) {
 			if w := f.do("POST", "/api/v1/push", pushBody([]byte(c.payload))); w.Code != http.StatusCreated {
 				t.Fatalf("%d %.200s", w.Code, w.Body)
 			}
+
 			stored, flags := f.storedPayloads(t, "q")
 			if len(stored) != 1 || (len(c.payload) > 8 && strings.Contains(stored[0], c.payload)) ||
 				!strings.HasPrefix(stored[0], `{"encrypted":"`) {
 				t.Errorf("stored as %.200q", stored)
 			}
+
 			want := record.FlagEncrypted
 			if strings.ContainsAny(c.payload, "\r\n") {
 				want |= record.FlagLineBreaks
@@ -118,6 +122,7 @@ func TestEncryptedPayloadsRoundTrip(t *testing.T) {
 			if flags[0] != want {
 				t.Errorf("flags %d, want %d", flags[0], want)
 			}
+
 			for h, err := range f.segments.View(f.queueMeta(t, "q").ID).Headers(record.Beginning, 1<<62) {
 				if want := record.Weight(36, len("Default"), len(c.payload)); err != nil || int(h.Weight) != want {
 					t.Errorf("weight %d, want %d, %v", h.Weight, want, err)
@@ -135,6 +140,7 @@ func TestEncryptedPayloadsRoundTrip(t *testing.T) {
 func TestPushToEncryptedAndPlaintextQueues(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	f.setEncryption(t, "secret", true)
+
 	body := `{"items":[{"queue":"open","transactionId":"a","payload":[1]},` +
 		`{"queue":"secret","transactionId":"a","payload":[1]},` +
 		`{"queue":"secret","transactionId":"b","payload":[1]},` +
@@ -143,6 +149,7 @@ func TestPushToEncryptedAndPlaintextQueues(t *testing.T) {
 	if got := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", body); strings.Count(got, `"duplicate"`) != 3 {
 		t.Errorf("the same push again: %s", got)
 	}
+
 	open, _ := f.storedPayloads(t, "open")
 	secret, _ := f.storedPayloads(t, "secret")
 	if fmt.Sprint(open) != "[[1]]" || len(secret) != 4 || secret[0] == secret[1] || f.queueMeta(t, "open").Key != 0 ||
@@ -161,6 +168,7 @@ func TestEncryptionFollowsQueueOption(t *testing.T) {
 	push := func(n int) {
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody(fmt.Append(nil, n))))
 	}
+
 	push(0)
 	f.setEncryption(t, "q", true)
 	push(1)
@@ -168,6 +176,7 @@ func TestEncryptionFollowsQueueOption(t *testing.T) {
 	push(2)
 	f.setEncryption(t, "q", true)
 	push(3)
+
 	_, flags := f.storedPayloads(t, "q")
 	if want := []uint32{0, record.FlagEncrypted, 0, record.FlagEncrypted}; fmt.Sprint(flags) != fmt.Sprint(want) {
 		t.Errorf("flags %v, want %v", flags, want)
@@ -186,6 +195,7 @@ func TestWrongAndMissingKey(t *testing.T) {
 	f.setEncryption(t, "q", true)
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`{"secret":"hunter2"}`))))
 	stored, _ := f.storedPayloads(t, "q")
+
 	right := f.key.String()
 	other := encryptiontest.Key(t, encryptiontest.OtherKeyHex)
 	for _, c := range []struct {
@@ -197,6 +207,7 @@ func TestWrongAndMissingKey(t *testing.T) {
 		if got := fetchOne(t, g, "q", "Default", 0); string(got) != stored[0] {
 			t.Errorf("with key %v: fetch shows %s, want %s", c.key, got, stored[0])
 		}
+
 		resp := g.expect(t, http.StatusConflict, "POST", "/api/v1/push", string(pushBody([]byte(`1`))))
 		for _, want := range []string{
 			`"code":"encryption_required"`, right, c.hint, "QUEEN_ENCRYPTION_KEY", "encryptionEnabled=false",
@@ -210,9 +221,11 @@ func TestWrongAndMissingKey(t *testing.T) {
 			t.Errorf("a secret is shown: %s", shown)
 		}
 	}
+
 	g := f.nodeWithKey(t, nil, new(bytes.Buffer))
 	g.setEncryption(t, "q", false)
 	g.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`1`))))
+
 	back := f.nodeWithKey(t, encryptiontest.Key(t, encryptiontest.KeyHex), new(bytes.Buffer))
 	for n, want := range []string{`{"secret":"hunter2"}`, `1`} {
 		if got := fetchOne(t, back, "q", "Default", int64(n)); string(got) != want {
@@ -228,6 +241,7 @@ func TestKeyAddedLaterEncryptsNewPayloads(t *testing.T) {
 	f := newFixture(t, func(o *options) { o.Log = zerolog.New(&logs) })
 	f.setEncryption(t, "q", true)
 	logs.Reset()
+
 	for range 3 {
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"plain"`))))
 	}
@@ -235,6 +249,7 @@ func TestKeyAddedLaterEncryptsNewPayloads(t *testing.T) {
 	if want := `{"level":"warn","queue":"q","message":"` + warning + `"}` + "\n"; logs.String() != want {
 		t.Errorf("log %q, want %q", logs.String(), want)
 	}
+
 	g := f.nodeWithKey(t, encryptiontest.Key(t, encryptiontest.KeyHex), &logs)
 	g.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"secret"`))))
 	_, flags := g.storedPayloads(t, "q")
@@ -311,6 +326,7 @@ func TestOnlyAMajorityDecidesTheKeyOfAQueue(t *testing.T) {
 	for _, f := range []*fixture{keyed, newFixture(t, nil)} {
 		f.setEncryption(t, "q", true)
 		proposed := f.proposed
+
 		f.keyErr = &raftnode.KeyError{}
 		f.expect(t, http.StatusConflict, "POST", "/api/v1/push", push)
 		f.expect(t, http.StatusConflict, "POST", "/api/v1/timers", operations(scheduleOp("a", 1000, "1")))
@@ -319,9 +335,11 @@ func TestOnlyAMajorityDecidesTheKeyOfAQueue(t *testing.T) {
 		if f.proposed != proposed {
 			t.Error("a command was proposed")
 		}
+
 		f.keyErr = nil
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", push)
 	}
+
 	// The queue has its key now, so the other nodes are not asked again.
 	keyed.keyErr = &raftnode.KeyError{}
 	keyed.expect(t, http.StatusCreated, "POST", "/api/v1/push", push)

@@ -92,6 +92,7 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Er
 		w.Write([]byte(e.Text + "\n"))
 		return
 	}
+
 	if e.Code == service.CodePushBlocked || e.Code == service.CodeStorageQuota || e.Code == service.CodeRateLimited {
 		f = formatStandard // clients expect these errors in the format that the proxy uses
 	}
@@ -103,6 +104,7 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Er
 	if IsIceberg(r) {
 		f = formatIceberg
 	}
+
 	var resp any = ErrorResponse{Error: Text(e.Text), Code: e.Code}
 	switch f {
 	case formatKV:
@@ -134,6 +136,7 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Er
 		}
 		resp = KVErrorResponse{Error: code, Reason: cmp.Or(e.Reason, string(e.Code)), Detail: Text(e.Text)}
 	}
+
 	_ = writeJSON(w, status, resp) // encoding strings cannot fail
 }
 

@@ -209,6 +209,7 @@ func TestBrokerErrors(t *testing.T) {
 		f.proposeErr = c.err
 		for target, body := range map[string]string{"/api/v1/push": push, "/api/v1/kv": get} {
 			w := f.do("POST", target, []byte(body))
+
 			want := `"code":"` + c.code + `"`
 			if target == "/api/v1/kv" {
 				want = `{"error":"` + c.kv + `","reason":"` + c.reason + `"`
@@ -217,6 +218,7 @@ func TestBrokerErrors(t *testing.T) {
 			if c.status == 503 {
 				retry = "1"
 			}
+
 			if w.Code != c.status || !strings.Contains(w.Body.String(), want) ||
 				w.Header().Get("Retry-After") != retry {
 				t.Errorf("%v on %s: %d %s, Retry-After %q",

@@ -26,11 +26,13 @@ func (s *server) handleFetch(w http.ResponseWriter, r *request, _ []string) erro
 	if err != nil {
 		return err
 	}
+
 	f.Wait = s.waitOf(r, f.Wait.Timeout)
 	records, err := r.call.OpenFetch(f)
 	if err != nil {
 		return err
 	}
+
 	out := s.newStream(w, r, http.StatusOK)
 	out.buf = append(make([]byte, 0, 4096), `{"entries":[`...)
 	for i := range f.Partitions {
@@ -44,6 +46,7 @@ func (s *server) handleFetch(w http.ResponseWriter, r *request, _ []string) erro
 			return nil
 		}
 	}
+
 	out.buf = append(out.buf, "]}"...)
 	out.finish()
 	return nil
@@ -54,6 +57,7 @@ func (s *stream) writeEntry(e *service.FetchPartition, records *service.FetchStr
 	s.buf = appendField(append(s.buf, '{'), "queue", e.Queue)
 	s.buf = appendField(append(s.buf, ','), "partition", e.Partition)
 	s.buf = append(s.buf, `,"records":[`...)
+
 	var lastTS record.Micros // of the previous record; 0 if there is none
 	var tsText []byte
 	result, err := records.Read(i, func(rec record.Record, ts record.Micros) error {
@@ -64,6 +68,7 @@ func (s *stream) writeEntry(e *service.FetchPartition, records *service.FetchStr
 			lastTS = ts
 			tsText = appendTimestamp(tsText[:0], ts)
 		}
+
 		s.writeRecord(rec, tsText)
 		if !s.flushIfFull() {
 			return s.err
@@ -73,6 +78,7 @@ func (s *stream) writeEntry(e *service.FetchPartition, records *service.FetchStr
 	if err != nil {
 		return err
 	}
+
 	s.buf = append(appendBounds(append(s.buf, ']'), result), '}')
 	return nil
 }
@@ -97,6 +103,7 @@ func (s *stream) writeRecord(rec record.Record, ts []byte) {
 	b := appendInt(append(s.buf, `{"offset":`...), rec.Offset)
 	b = jsontext.AppendQuoted(append(b, `,"transactionId":`...), rec.TxID)
 	s.buf = append(b, `,"payload":`...)
+
 	switch {
 	case len(rec.Payload) == 0:
 		s.buf = append(s.buf, "null"...)

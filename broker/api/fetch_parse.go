@@ -29,6 +29,7 @@ func parseFetch(body []byte) (*service.Fetch, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f.Wait.Timeout = time.Duration(min(max(waitMs, 0), service.MaxFetchWait.Milliseconds())) * time.Millisecond
 	f.MaxBytes = max(f.MaxBytes, 1)
 	f.MinBytes = min(f.MinBytes, service.MaxFetchBytes, f.MaxBytes)
@@ -69,12 +70,14 @@ func parseFetchEntry(f *service.Fetch, c *jsontext.Cursor, i int) error {
 	if err != nil {
 		return err
 	}
+
 	if e.Queue == "" {
 		return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 	}
 	if e.Offset < 0 {
 		return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: offset is negative", i))
 	}
+
 	e.MaxBytes = int(min(max(maxBytes, 1), service.MaxFetchBytes))
 	f.Partitions = append(f.Partitions, e)
 	return nil

@@ -55,6 +55,7 @@ func TestFetchPages(t *testing.T) {
 		}
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
 	}
+
 	for _, maxBytes := range []int{1, 100, 8 << 20} {
 		next := int64(0)
 		for next < want {
@@ -64,6 +65,7 @@ func TestFetchPages(t *testing.T) {
 			if len(got.Records) == 0 || got.HighWatermark != want {
 				t.Fatalf("at %d: %d records, high watermark %d", next, len(got.Records), got.HighWatermark)
 			}
+
 			for _, r := range got.Records {
 				if r.Offset != next || string(r.Payload) != fmt.Sprint(next) {
 					t.Fatalf("offset %d, payload %s, want %d", r.Offset, r.Payload, next)
@@ -71,6 +73,7 @@ func TestFetchPages(t *testing.T) {
 				next++
 				size += len(r.Payload)
 			}
+
 			if len(got.Records) > 1 && size > maxBytes {
 				t.Fatalf("%d bytes for a limit of %d", size, maxBytes)
 			}
@@ -176,6 +179,7 @@ func TestFetchFailsOnCorruptSegment(t *testing.T) {
 			f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 				string(pushBody([]byte(`"`+strings.Repeat("x", c.size)+`"`))))
 		}
+
 		f.readErr = fmt.Errorf("segment /secret: %w", record.ErrCorrupt)
 		w := httptest.NewRecorder()
 		aborted := func() (aborted bool) {
@@ -184,6 +188,7 @@ func TestFetchFailsOnCorruptSegment(t *testing.T) {
 				strings.NewReader(`{"entries":[{"queue":"q","maxBytes":8388608}]}`)))
 			return false
 		}()
+
 		if aborted != c.aborted ||
 			(!aborted && (w.Code != http.StatusInternalServerError || !strings.Contains(w.Body.String(), "damaged"))) {
 			t.Errorf("payloads of %d bytes: aborted %v, %d %.100s", c.size, aborted, w.Code, w.Body)

@@ -61,12 +61,14 @@ func (d *fakeBroker) Propose(_ context.Context, kind command.Kind, body []byte) 
 		d.beforeAck = nil
 		hook()
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.proposed++
 	if d.proposeErr != nil {
 		return nil, d.proposeErr
 	}
+
 	if d.stale > 0 && kind == command.KindPush {
 		d.stale--
 		if d.skipApply { // the result arrives before any state change is visible
@@ -77,6 +79,7 @@ func (d *fakeBroker) Propose(_ context.Context, kind command.Kind, body []byte) 
 		}
 		return &state.PushResult{Stale: true}, nil
 	}
+
 	return d.apply(kind, body)
 }
 
@@ -203,10 +206,12 @@ func newFixture(t testing.TB, change func(*options)) *fixture {
 		ID: "1", Role: "leader", Leader: "1", Ready: true, CaughtUp: true,
 		Term: 2, LastLog: 9, Commit: 8, Applied: 7, Pending: 3,
 	}
+
 	bootstrap := command.Bootstrap{ClusterID: [16]byte([]byte("0123456789abcdef")), Version: command.MaxClusterVersion}
 	if _, err := d.apply(command.KindBootstrap, bootstrap.Append(nil)); err != nil {
 		t.Fatal(err)
 	}
+
 	o := options{Broker: d, Options: Options{Version: "2.0.0"}, serviceOptions: service.Options{
 		MaxBody: 32 << 20, Rand: &counterReader{}, Log: zerolog.Nop(), Now: func() time.Time { return start },
 	}}
@@ -214,6 +219,7 @@ func newFixture(t testing.TB, change func(*options)) *fixture {
 		change(&o)
 	}
 	d.key = o.Key
+
 	h, err := newHandler(o)
 	if err != nil {
 		t.Fatal(err)

@@ -78,6 +78,7 @@ func FuzzReads(f *testing.F) {
 			f.Add(byte(kind), []byte(body))
 		}
 	}
+
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		var queues []string
 		var err error
@@ -86,6 +87,7 @@ func FuzzReads(f *testing.F) {
 			checkRejection(t, body, err)
 			return
 		}
+
 		if !isJSON(body) || len(queues) > maxFetchEntries {
 			t.Fatalf("accepted %q", body)
 		}
@@ -147,6 +149,7 @@ func FuzzConfigure(f *testing.F) {
 	} {
 		f.Add([]byte(body))
 	}
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var cmd *parsedConfigure
 		var err error
@@ -158,11 +161,13 @@ func FuzzConfigure(f *testing.F) {
 		if !isJSON(body) || cmd.Queue == "" || !utf8.ValidString(cmd.Queue) {
 			t.Fatalf("accepted %q as %+v", body, cmd)
 		}
+
 		encoded := cmd.Append(nil)
 		back, err := command.DecodeConfigure(encoded)
 		if err != nil || string(back.Append(nil)) != string(encoded) {
 			t.Fatalf("%q became %+v, which is read back as %+v, %v", body, cmd, back, err)
 		}
+
 		specs := state.OptionSpecs()
 		for _, o := range back.Options {
 			if err := specs[o.Number-1].Check(o); err != nil {
@@ -183,6 +188,7 @@ func FuzzPaths(f *testing.F) {
 	} {
 		f.Add(s[0], s[1])
 	}
+
 	routes := compileRoutes(Routes())
 	const prefix = "/api/v1/resources/queues/"
 	f.Fuzz(func(t *testing.T, name, path string) {
@@ -194,16 +200,19 @@ func FuzzPaths(f *testing.F) {
 			if route == nil || len(params) != 1 {
 				t.Fatalf("%q, escaped %q, leads to no route: %q", name, escaped, params)
 			}
+
 			got, err := decodeParams(params)
 			if (err == nil) != utf8.ValidString(name) || (err == nil && got[0] != name) {
 				t.Fatalf("%q, escaped %q, arrives as %q, %v", name, escaped, got, err)
 			}
 		}
+
 		for _, method := range []string{"GET", "POST", "PUT", "DELETE"} {
 			route, params, allow := findRoute(routes, method, path)
 			if (route != nil && len(allow) > 0) || (route == nil && len(params) > 0) {
 				t.Fatalf("%s %q: %v and %v %v", method, path, route, params, allow)
 			}
+
 			raw := append([]string{}, params...)
 			decoded, err := decodeParams(params)
 			for i := range raw {

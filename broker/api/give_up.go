@@ -13,6 +13,7 @@ func (s *server) handleGiveUp(w http.ResponseWriter, r *request, _ []string) err
 	if err != nil {
 		return err
 	}
+
 	resp, err := s.opts.Broker.GiveUp(r.Context(), tenant, req)
 	if err != nil {
 		return refusalToBadRequest(err)

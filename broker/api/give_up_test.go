@@ -28,15 +28,18 @@ func (f *fixture) damage(t *testing.T, id string) (giveUp func()) {
 			t.Fatal(err)
 		}
 	}
+
 	dirs, err := f.fs.List("segments")
 	check(err)
 	dir := f.fs.PathJoin("segments", dirs[0])
 	names, err := f.fs.List(dir)
 	check(err)
+
 	file, err := f.fs.OpenReadWrite(f.fs.PathJoin(dir, names[0]), "")
 	check(err)
 	data, err := io.ReadAll(file)
 	check(err)
+
 	at := bytes.Index(data, []byte(`"`+id+`"`))
 	_, err = file.WriteAt([]byte{data[at] ^ 1}, int64(at))
 	check(errors.Join(err, file.Close()))
@@ -192,6 +195,7 @@ func TestUnreadableMessageGetsNoDeadLetter(t *testing.T) {
 			f := newFixtureWithAppends(t, "a", "b")
 			f.setOptions(t, `"deliveryLimit":1,"leaseTime":5`)
 			m := f.pop(t, "?batch=1", "a")
+
 			giveUp := f.damage(t, "a")
 			fail(t, f, m[0])
 			giveUp()

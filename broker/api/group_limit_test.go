@@ -35,6 +35,7 @@ func TestConcurrentPopsCannotExceedTheLimit(t *testing.T) {
 		}
 		return pushTo(targets...)
 	}
+
 	for _, tc := range []struct {
 		name           string
 		before, during string // bodies of the pushes that are sent before and during the pops
@@ -56,10 +57,12 @@ func TestConcurrentPopsCannotExceedTheLimit(t *testing.T) {
 				if tc.before != "" {
 					f.expect(t, http.StatusCreated, "POST", "/api/v1/push", tc.before)
 				}
+
 				broker.hold = map[command.Kind]chan struct{}{
 					command.KindPop:  make(chan struct{}),
 					command.KindPush: make(chan struct{}),
 				}
+
 				var clients sync.WaitGroup
 				if tc.during != "" {
 					clients.Go(func() { f.do("POST", "/api/v1/push", []byte(tc.during)) })
@@ -69,10 +72,12 @@ func TestConcurrentPopsCannotExceedTheLimit(t *testing.T) {
 					clients.Go(func() { f.do("GET", fmt.Sprint("/api/v1/pop", tc.route, "consumerGroup=", i), nil) })
 				}
 				synctest.Wait()
+
 				close(broker.hold[command.KindPop])
 				synctest.Wait()
 				close(broker.hold[command.KindPush])
 				clients.Wait()
+
 				_ = f.st.Read(func(rd *state.Reader) error {
 					if got := rd.Counts().Partitions; got != 100 {
 						t.Errorf("%d partitions are counted, want the limit of 100", got)

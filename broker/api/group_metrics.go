@@ -71,6 +71,7 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 	owner := uuid.MustParse(record.InternalTenant)
 	queues := s.meteredQueues()
 	complete = true
+
 	// Measure the sizes first, because measuring the groups may use up the time.
 	for _, q := range queues {
 		size, err := s.opts.Broker.State().QueueDiskBytes(ctx, owner, q.config.ID)
@@ -80,10 +81,12 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 		}
 		addSeries(diskBytes, queueLabels(q.config), float64(size))
 	}
+
 	reader := groups.Reader{State: s.opts.Broker.State(), Turns: owner}
 	complete = countKafkaGroups(ctx, reader, queues) && complete
 	sortByCost(queues)
 	allowed := shareGroups(queues, maxMetricGroups)
+
 	for _, q := range queues {
 		hasGroups := q.groups+q.kafkaGroups > 0
 		if hasGroups || q.deadLetters > 0 {
@@ -92,11 +95,13 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 		if !hasGroups {
 			continue
 		}
+
 		err := reader.Each(ctx, q.config, func(id groups.ID) error {
 			if allowed[q.config.Tenant] == 0 {
 				return errShareUsedUp
 			}
 			allowed[q.config.Tenant]--
+
 			var l lag
 			status, err := reader.Scan(ctx, q.config, id, func(p state.Partition, progress consume.Progress) error {
 				l.add(p, progress)
@@ -105,6 +110,7 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 			if err != nil {
 				return err
 			}
+
 			labels := groupLabels(q.config, id)
 			addSeries(messages, labels, float64(l.open))
 			addSeries(seconds, labels, s.age(l.oldest))
@@ -117,6 +123,7 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 		})
 		complete = complete && err == nil
 	}
+
 	return []*dto.MetricFamily{messages, seconds, leased, stalled, missed, deadLetters, diskBytes}, complete
 }
 
@@ -144,6 +151,7 @@ func (s *server) meteredQueues() (queues []meteredQueue) {
 			if rd.IsHidden(id) {
 				continue
 			}
+
 			consumers := rd.Consumers(id)
 			config, _ := rd.QueueByID(id)
 			queues = append(queues, meteredQueue{
@@ -155,6 +163,7 @@ func (s *server) meteredQueues() (queues []meteredQueue) {
 		}
 		return nil
 	})
+
 	sortByCost(queues)
 	return queues
 }

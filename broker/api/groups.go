@@ -63,16 +63,19 @@ func (s *server) findGroups(r *request, name, queue string) (namedGroups, error)
 	if err != nil {
 		return found, err
 	}
+
 	reader := s.groupReader(r)
 	for _, config := range queues {
 		if !r.call.Queues().Has(config.Name) {
 			continue
 		}
+
 		isQueen, queenErr := reader.Has(r.Context(), config, groups.ID{Name: name})
 		isKafka, kafkaErr := reader.Has(r.Context(), config, groups.ID{Name: name, Kafka: true})
 		if err := cmp.Or(queenErr, kafkaErr); err != nil {
 			return found, err
 		}
+
 		if isQueen {
 			found.queen = append(found.queen, config)
 		}
@@ -145,6 +148,7 @@ func (s *server) readKafkaOffsets(r *request, queue record.QueueID) (kafkaOffset
 	offsets := kafkaOffsets{}
 	reader := s.groupReader(r).Offsets(r.call.Tenant())
 	names, _, err := reader.Groups(r.Context(), queue, maxKafkaGroups)
+
 	for i := 0; i < len(names) && err == nil; i++ {
 		prefix := kafkastore.Subscription{Queue: queue, Group: names[i]}.Prefix()
 		err = reader.Scan(r.Context(), prefix, func(page []kafkastore.Offset) error {
@@ -247,6 +251,7 @@ func (s *server) groupInfo(r *request, queue *state.QueueConfig, id groups.ID) (
 	if err != nil {
 		return GroupInfo{}, err
 	}
+
 	info := GroupInfo{
 		Name:              Text(id.Name),
 		Protocol:          protocolOf(id),
@@ -260,6 +265,7 @@ func (s *server) groupInfo(r *request, queue *state.QueueConfig, id groups.ID) (
 		MissedMessages:    status.Missed.Messages,
 		LastMissedAt:      optionalTime(status.Missed.Last),
 	}
+
 	if status.Missed.IsRecent(s.opts.Broker.State().Now()) {
 		info.State = "Missed"
 	}
@@ -270,11 +276,13 @@ func (s *server) groupInfo(r *request, queue *state.QueueConfig, id groups.ID) (
 		info.PartitionCursors = partitions
 		return info, nil
 	}
+
 	err = reader.ReadOwn(queue.ID, id.Name, func(g *consume.Group) {
 		info.PartitionCursors = g.NumCursors()
 		info.SubscriptionTimestamp = optionalTime(g.Start)
 		info.SubscriptionCreatedAt = g.Created.ISO()
 		info.Conflation = g.Conflation
+
 		switch g.Start {
 		case 0:
 			info.SubscriptionMode = "all"
@@ -338,6 +346,7 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 	if q.err != nil {
 		return q.err
 	}
+
 	found, err := s.findGroups(r, params[0], "")
 	id, queues := found.choose(protocol)
 	switch {
@@ -350,11 +359,13 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 		return service.NewError(service.CodeNotFound,
 			fmt.Sprintf("consumer group %.256q has the protocol %s, not %s", id.Name, protocolOf(other), protocol))
 	}
+
 	out := s.newStream(w, r, http.StatusOK)
 	separator := byte('{')
 	for _, queue := range queues {
 		out.buf = append(jsontext.AppendQuoted(append(out.buf, separator), queue.Name), ':')
 		separator = ','
+
 		detail := &GroupDetail{Protocol: protocolOf(id), AlsoKafkaGroup: !id.Kafka && len(found.kafka) > 0}
 		if detail.Conflation, err = s.hasConflation(r, queue.ID, id); err != nil {
 			return s.abort(r, out, err)
@@ -363,6 +374,7 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 		if err != nil {
 			return s.abort(r, out, err)
 		}
+
 		status, err := s.groupReader(r).Scan(r.Context(), queue, id,
 			func(p state.Partition, progress consume.Progress) error {
 				return list.add(GroupPartition{
@@ -373,12 +385,14 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 					LeaseActive:    progress.Leased() > 0,
 				})
 			})
+
 		detail.MissedMessages = status.Missed.Messages
 		detail.LastMissedAt = optionalTime(status.Missed.Last)
 		if err := cmp.Or(err, list.close()); err != nil {
 			return s.abort(r, out, err)
 		}
 	}
+
 	out.buf = append(out.buf, '}')
 	out.finish()
 	return nil
@@ -404,6 +418,7 @@ func (s *server) handleLagging(w http.ResponseWriter, r *request, _ []string) er
 	if q.err != nil {
 		return q.err
 	}
+
 	list := newArrayStream(s.newStream(w, r, http.StatusOK))
 	err := s.forEachGroup(r, func(queue *state.QueueConfig, id groups.ID) error {
 		_, err := s.groupReader(r).Scan(r.Context(), queue, id,
@@ -489,6 +504,7 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 	q := parseQuery(r.Request)
 	group, protocol := q.text("group"), q.protocol()
 	resp := &DepthResponse{Queue: Text(params[0])}
+
 	var queue *state.QueueConfig
 	var id groups.ID
 	err := s.readCurrent(r, func(rd *state.Reader) error {
@@ -502,6 +518,7 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 	if err := cmp.Or(q.err, err); err != nil {
 		return err
 	}
+
 	if group != "" || protocol == ProtocolKafka {
 		found, err := s.findGroups(r, group, queue.Name)
 		if err != nil {
@@ -512,6 +529,7 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 			return groupNotInQueue(group, queue.Name)
 		}
 	}
+
 	if id.Kafka {
 		resp.Protocol = ProtocolKafka
 	}
@@ -519,10 +537,12 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 	if resp.Conflation, err = s.hasConflation(r, queue.ID, id); err != nil {
 		return err
 	}
+
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "partitions")
 	if err != nil {
 		return err
 	}
+
 	var sum lag
 	_, err = s.groupReader(r).Scan(r.Context(), queue, id, func(p state.Partition, progress consume.Progress) error {
 		before := sum
@@ -534,6 +554,7 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 			Ready:      sum.ready - before.ready,
 		})
 	})
+
 	resp.Pending, resp.Processing, resp.Ready = sum.open, sum.leased, sum.ready
 	resp.PartitionsPending, resp.PartitionsReady = sum.openPartitions, sum.readyPartitions
 	resp.EffectivePending, resp.EffectiveReady = sum.open, sum.ready
@@ -557,6 +578,7 @@ func (s *server) groupCommands(
 	if err := s.catchUp(ctx); err != nil {
 		return nil, false, err
 	}
+
 	params = append(slices.Clone(params), "", "")
 	group, queue, partition := params[0], params[1], params[2]
 	found, err := s.findGroups(r, group, queue)
@@ -570,6 +592,7 @@ func (s *server) groupCommands(
 		return nil, false, badRequestf("%q is a Kafka group, which only Kafka's tools can change. "+
 			"Nothing was changed. Stop its consumers, and run: %s", group, kafkaCommand(group, queue))
 	}
+
 	for _, config := range found.queen {
 		err := s.groupReader(r).ReadOwn(config.ID, group, func(g *consume.Group) {
 			commands = append(commands, command.Group{
@@ -613,6 +636,7 @@ func (s *server) changeGroups(
 ) (queues []Text, partitions int, err error) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
+
 	queues = []Text{}
 	for _, cmd := range commands {
 		result, err := service.Propose[state.GroupResult](ctx, r.call, command.KindGroup, cmd.Append(nil))
@@ -653,6 +677,7 @@ func (s *server) handleDeleteGroup(w http.ResponseWriter, r *request, params []s
 	if len(params) > 1 {
 		resp.QueueName = new(Text(params[1]))
 	}
+
 	kafkaCommand := kafkaReset
 	if resp.MetadataDeleted {
 		kafkaCommand = kafkaDelete
@@ -661,10 +686,12 @@ func (s *server) handleDeleteGroup(w http.ResponseWriter, r *request, params []s
 	if err != nil {
 		return err
 	}
+
 	resp.AlsoKafkaGroup = alsoKafka
 	for i := range commands {
 		commands[i].Delete = resp.MetadataDeleted
 	}
+
 	resp.Queues, resp.DeletedPartitions, err = s.changeGroups(r, commands, "consumer group deleted")
 	if err != nil {
 		return err

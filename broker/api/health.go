@@ -35,6 +35,7 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *request, _ []string) err
 		// Still 200: a load balancer must keep sending reads, and the deletes that free space.
 		health = string(service.CodeStorageFull)
 	}
+
 	return writeJSON(w, status, HealthResponse{
 		Status:  health,
 		Waiting: st.Waiting,
@@ -55,6 +56,7 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 	if failure := Text(st.Failure); failure != "" {
 		apply.Failure = &failure
 	}
+
 	return RaftStatus{
 		Role:              st.Role,
 		Leader:            st.Role == "leader",
@@ -75,10 +77,12 @@ func (s *server) handleStatus(w http.ResponseWriter, r *request, _ []string) err
 	if s.opts.Security.isAnonymous(w, r.Request, service.AccessReadOnly) || s.opts.Status == nil {
 		return writeJSON(w, http.StatusOK, StatusResponse{Status: "ok", Engine: "raft"})
 	}
+
 	tenant := "" // the operator sees all sinks
 	if !r.client.Operator {
 		tenant = r.client.Tenant
 	}
+
 	body, err := loadReserved(r, func() ([]byte, int, error) {
 		body, err := s.statuses.get(tenant, func() ([]byte, error) { return s.encodeStatus(tenant) })
 		return body, cap(body), err

@@ -189,10 +189,12 @@ func (s *server) handleListTables(w http.ResponseWriter, r *request, params []st
 	if s.opts.Tables == nil {
 		return catalogError(sinkstate.ErrNoIceberg)
 	}
+
 	// Reserve memory before reading the list. That limits how many lists are being read at once.
 	if err := r.call.ReserveResponse(s.queueCount(r) * listedTableBytes); err != nil {
 		return err
 	}
+
 	resp, err := loadReserved(r, func() (IcebergTablesResponse, int, error) {
 		tables, err := s.opts.Tables.Tables(r.Context(), r.client.Tenant)
 		resp := IcebergTablesResponse{Identifiers: make([]IcebergIdentifier, len(tables))}
@@ -207,6 +209,7 @@ func (s *server) handleListTables(w http.ResponseWriter, r *request, params []st
 	if err != nil {
 		return err
 	}
+
 	return writeJSON(w, http.StatusOK, resp)
 }
 
@@ -219,11 +222,13 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []str
 	if s.opts.Tables == nil {
 		return catalogError(sinkstate.ErrNoIceberg)
 	}
+
 	poll := r.call.NewLongPoll(s.waitOf(r, loadTableTimeout))
 	defer poll.Close()
 	if err := poll.Admit(0); err != nil {
 		return err
 	}
+
 	resp, err := loadReserved(r, func() (resp IcebergTableResponse, size int, _ error) {
 		table, metadata, err := s.opts.Tables.LoadTable(poll.Context(), r.client.Tenant, name)
 		switch {
@@ -234,11 +239,13 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []str
 		case err != nil:
 			return resp, 0, catalogError(err)
 		}
+
 		resp = IcebergTableResponse{MetadataLocation: table.MetadataLocation(), Metadata: metadata}
 		return resp, 2 * len(metadata), s.recheckIfDue(r)
 	})
 	if err != nil {
 		return err
 	}
+
 	return writeJSON(w, http.StatusOK, resp)
 }

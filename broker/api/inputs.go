@@ -61,6 +61,7 @@ func CheckQuery(r *http.Request, known []string) error {
 	if r.URL.RawQuery == "" {
 		return nil
 	}
+
 	q := parseQuery(r)
 	for _, name := range slices.Sorted(maps.Keys(q.values)) {
 		switch {

@@ -16,6 +16,7 @@ func TestChangesRejectUnknownParametersAndFields(t *testing.T) {
 		if route.Method == "GET" && !strings.HasPrefix(route.Pattern, "/api/v1/pop") {
 			continue
 		}
+
 		path := strings.NewReplacer(":id", "1", ":", "", "*", "").Replace(route.Pattern)
 		expectRejected := func(query, body, want string) {
 			t.Run(route.Method+" "+path+query+" "+body, func(t *testing.T) {
@@ -24,6 +25,7 @@ func TestChangesRejectUnknownParametersAndFields(t *testing.T) {
 				}
 			})
 		}
+
 		want := `query parameter \"dryrun\"`
 		if strings.HasPrefix(path, "/api/v1/kv") {
 			want = "kv_no_query_string"
@@ -33,6 +35,7 @@ func TestChangesRejectUnknownParametersAndFields(t *testing.T) {
 			expectRejected("", `{"dry":true}`, `unknown field \"dry\"`)
 		}
 	}
+
 	f.contains(t, 400, "DELETE dlq?queue=q&group=g", "", `\"group\"`, "consumerGroup")
 	f.contains(t, 400, "DELETE dlq?queue=q&id=1&id=2", "", "id is given 2 times")
 	f.contains(t, 400, "DELETE messages/1/a?dryRun=true;x", "", "not percent-encoded")
@@ -49,6 +52,7 @@ func TestInputIsUsedOrRejected(t *testing.T) {
 	)
 	list := func(name, fields string) string { return `{"` + name + `":[{` + fields + `}]}` }
 	ops := func(fields string) string { return list("operations", fields) }
+
 	for _, c := range [][3]string{ // the request, its body, and a part of the error
 		{"POST push", list("items", item+`,"transaction_id":"t"`), "did you mean transactionId?"},
 		{"POST push", list("items", item+`,"headers":{}`), "only queue, partition, payload, transactionId, traceId)"},
@@ -97,6 +101,7 @@ func TestInputIsUsedOrRejected(t *testing.T) {
 			t.Errorf("%s: %d %s", c[3], w.Code, w.Body)
 		}
 	}
+
 	f.checkNoProposals(t, "rejected requests")
 }
 

@@ -26,11 +26,13 @@ func TestRealBroker(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		if err := b.Open(ctx); err != nil {
 			t.Fatal(err)
 		}
+
 		h, err := newHandler(options{Broker: b, serviceOptions: service.Options{
 			MaxBody: 32 << 20, Now: time.Now, Rand: rand.Reader, Log: zerolog.Nop(),
 		}})
@@ -39,6 +41,7 @@ func TestRealBroker(t *testing.T) {
 		}
 		return &fixture{handler: h}, b
 	}
+
 	f, b := open()
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 		`{"items":[{"queue":"q","payload":{ "a" :42.00 },"transactionId":"t"},{"queue":"q","payload":"\ud800"}]}`)
@@ -48,6 +51,7 @@ func TestRealBroker(t *testing.T) {
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	f, b = open()
 	for _, c := range []struct{ method, target, body, want string }{
 		{"POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":0}]}`, `"payload":{ "a" :42.00 },`},
@@ -59,6 +63,7 @@ func TestRealBroker(t *testing.T) {
 			t.Errorf("%s %s: %s", c.method, c.target, got)
 		}
 	}
+
 	if got := f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 		`{"items":[{"queue":"q","payload":1,"transactionId":"t"}]}`); !strings.Contains(got,
 		`"status":"duplicate","offset":0`) {

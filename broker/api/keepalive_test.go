@@ -60,10 +60,12 @@ func TestGroupExpiresOnlyIfNobodyUsesIt(t *testing.T) {
 			f := newExpiryFixture(t, `"groupIdleSeconds":20`+c.options)
 			f.pop(t, query, "")
 			f.pushIDs(t, "a", "0", "1", "2", "3")
+
 			var leased []popped
 			if c.use == "lease" || c.use == "ack" {
 				leased = f.pop(t, "?consumerGroup=g", "0 1 2 3")
 			}
+
 			for i := range 4 {
 				method, path, isRequest := strings.Cut(c.use, " ")
 				switch {
@@ -75,6 +77,7 @@ func TestGroupExpiresOnlyIfNobodyUsesIt(t *testing.T) {
 					leased[i].LeaseID = ""
 					f.ack(t, "ok", leased[i].as("completed"))
 				}
+
 				f.passSeconds(t, 15)
 				expired := f.do("GET", "/api/v1/consumer-groups/g", nil).Code == 404
 				if (expired && (i == 0 || !c.expires)) || (!expired && i == 3 && c.expires) {
@@ -204,11 +207,13 @@ func TestExpiredNamespaceGroupStartsWhenItJoinedTheRemainingQueue(t *testing.T) 
 		item := fmt.Sprintf(`{"queue":"ns.a","transactionId":%q,"payload":1}`, id)
 		f.expect(t, 201, "POST", "/api/v1/push", `{"items":[`+item+`]}`)
 	}
+
 	f.expect(t, 200, "POST", "/api/v1/configure", `{"queue":"ns.a","groupIdleSeconds":20}`)
 	pop("")
 	push("skipped")
 	f.expect(t, 204, "GET", "/api/v1/pop/queue/ns.b?consumerGroup=g", "")
 	push("waiting")
+
 	f.passSeconds(t, 100)
 	pop("waiting")
 	f.passSeconds(t, 100)

@@ -28,6 +28,7 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *request, _ []string) er
 	if err != nil {
 		return err
 	}
+
 	// Scan the body first, because Scan reports the byte offset of a syntax error.
 	if _, err := jsontext.Scan(body); err != nil {
 		return kvBadBody(err.Error())
@@ -36,6 +37,7 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *request, _ []string) er
 	if err != nil {
 		return fromKVError(err)
 	}
+
 	outcome := &kv.Outcome{}
 	if len(ops) > 0 {
 		if outcome, err = s.runKV(r, ops); err != nil {
@@ -46,6 +48,7 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *request, _ []string) er
 		writeRawJSON(w, http.StatusOK, appendConflict(nil, outcome.Conflict))
 		return nil
 	}
+
 	out := s.newStream(w, r, http.StatusOK)
 	out.buf = append(out.buf, `{"results":[`...)
 	for i := range outcome.Results {
@@ -57,6 +60,7 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *request, _ []string) er
 			return nil
 		}
 	}
+
 	out.buf = append(out.buf, "]}"...)
 	out.finish()
 	return nil
@@ -100,11 +104,13 @@ func (s *server) runKV(r *request, ops []kv.Op) (*kv.Outcome, error) {
 	if err := s.admitKV(r, ops); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), kvTimeout)
 	defer cancel()
 	cmd := command.KV{Tenant: r.call.Tenant(), Ops: ops}
 	scan := s.opts.Broker.State().StartLocalScan(&cmd, rand.Uint64())
 	defer scan.Close()
+
 	out, err := service.Propose[*kv.Outcome](ctx, r.call, command.KindKV, cmd.Append(nil))
 	if err == nil {
 		scan.Complete(out)
@@ -124,6 +130,7 @@ func (s *server) admitKV(r *request, ops []kv.Op) error {
 			return err
 		}
 	}
+
 	for i := range ops {
 		switch {
 		case !ops[i].Kind.Writes():
@@ -139,6 +146,7 @@ func (s *server) admitKV(r *request, ops []kv.Op) error {
 			return e
 		}
 	}
+
 	// Reserve the memory now, because a batch cannot be rejected once it is applied.
 	return r.call.ReserveResponse(maxOutcomeMemory(ops))
 }
@@ -174,6 +182,7 @@ func (s *server) serveSingleKV(w http.ResponseWriter, r *request, op string, par
 	if err != nil {
 		return err
 	}
+
 	b := appendField([]byte("[{"), "op", op)
 	b = appendField(append(b, ','), "ns", params[0])
 	b = appendField(append(b, ','), "key", params[1])
@@ -184,6 +193,7 @@ func (s *server) serveSingleKV(w http.ResponseWriter, r *request, op string, par
 	if err != nil {
 		return fromKVError(err)
 	}
+
 	out, err := s.runKV(r, ops)
 	if err != nil {
 		return err
@@ -192,6 +202,7 @@ func (s *server) serveSingleKV(w http.ResponseWriter, r *request, op string, par
 		writeRawJSON(w, http.StatusOK, appendConflict(nil, out.Conflict))
 		return nil
 	}
+
 	if res := &out.Results[0]; res.Found {
 		w.Header().Set("ETag", `"`+strconv.FormatUint(res.Entry.Version, 10)+`"`)
 	}
@@ -207,6 +218,7 @@ func pathFields(body []byte) ([]byte, error) {
 	if body == nil {
 		return nil, nil
 	}
+
 	c := jsontext.NewCursor(body)
 	reserved := ""
 	err := c.Object(func(name jsontext.Name) error {
@@ -224,6 +236,7 @@ func pathFields(body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, kvBadBody(err.Error())
 	}
+
 	if reserved != "" {
 		return nil, fromKVError(&kv.Error{
 			Code:   kv.CodeBadRequest,
@@ -231,6 +244,7 @@ func pathFields(body []byte) ([]byte, error) {
 			Detail: reserved + " is in the path and can't be in the body",
 		})
 	}
+
 	inner := bytes.Trim(body, " \t\r\n")
 	return bytes.Trim(inner[1:len(inner)-1], " \t\r\n"), nil
 }

@@ -56,6 +56,7 @@ func (s *stream) writeKVEntries(r *kv.Result) {
 		s.flushIfFull()
 	}
 	b := append(s.buf, ']')
+
 	if r.Kind == kv.GetMany {
 		b = append(b, `,"missing":[`...)
 		for i, key := range r.Missing {
@@ -66,6 +67,7 @@ func (s *stream) writeKVEntries(r *kv.Result) {
 		}
 		b = append(b, ']')
 	}
+
 	b = appendBool(append(b, `,"truncated":`...), r.Truncated)
 	if r.Kind == kv.GetPrefix {
 		b = append(b, `,"nextAfter":`...)

@@ -54,11 +54,13 @@ func testBodyBudget(t *testing.T) {
 	stalled, client := io.Pipe()
 	done := make(chan int)
 	go func() { done <- f.pushEncoded("", stalled).Code }()
+
 	send := func(b []byte) {
 		if _, err := client.Write(b); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	expect := func(size, want int) {
 		t.Helper()
 		body := pushOfSize(size)
@@ -69,12 +71,15 @@ func testBodyBudget(t *testing.T) {
 			}
 		}
 	}
+
 	send(pushOfSize(400 << 10)) // the stalled request now holds 512 KiB
 	expect(256<<10, 201)
 	expect(257<<10, 429)
+
 	send(bytes.Repeat([]byte(" "), 1<<20)) // a request may exceed the budget if no other holds memory
 	expect(smallBody, 201)
 	expect(2*smallBody, 429)
+
 	client.Close()
 	if status, used := <-done, f.handler.opts.Service.Stats().BodyBytes; status != 201 || used != 0 {
 		t.Errorf("status %d, %d bytes are still reserved", status, used)
@@ -92,21 +97,25 @@ func TestContentEncoding(t *testing.T) {
 			t.Errorf("%s: got %d %s, want %d %s", encoding, w.Code, w.Body, status, text)
 		}
 	}
+
 	for _, encoding := range []string{"gzip", "zstd"} {
 		valid := compress(t, encoding, pushOfSize(limit))
 		expect(encoding, compress(t, encoding, pushOfSize(limit+1)), 413, "QUEEN_MAX_BODY_BYTES")
 		expect(encoding, valid[:len(valid)-1], 400, "cannot decode")
 		expect(encoding, pushOfSize(100), 400, "cannot decode")
+
 		bomb := bytes.Repeat(compress(t, encoding, make([]byte, 1<<20)), 40)
 		hostile.Bounded(t, 4<<20, 1, func() { expect(encoding, bomb, 413, "QUEEN_MAX_BODY_BYTES") })
 		for range maxDecoders { // every decoder works after an error
 			expect(strings.ToUpper(encoding), valid, 201, "queued")
 		}
 	}
+
 	// This zstd frame asks for a window of 256 MiB.
 	expect("zstd", []byte("\x28\xb5\x2f\xfd\x00\x90\x01\x00\x00"), 400, "window")
 	// This frame is a single segment of 256 MiB, which needs a window of that size.
 	expect("zstd", []byte("\x28\xb5\x2f\xfd\xa0\x00\x00\x00\x10\x01\x00\x00"), 400, "window")
+
 	expect("identity", pushOfSize(100), 201, "queued")
 	expect("br", pushOfSize(100), 415, "unsupported_encoding")
 	expect("gzip, gzip", pushOfSize(100), 415, "unsupported_encoding")

@@ -87,6 +87,7 @@ func (s *server) handleLocks(w http.ResponseWriter, r *request, _ []string) erro
 	if err != nil {
 		return asBadBody(err)
 	}
+
 	results := make([]LockResult, len(ops))
 	for i, op := range ops {
 		result := &results[i]
@@ -108,6 +109,7 @@ func (s *server) handleLocks(w http.ResponseWriter, r *request, _ []string) erro
 			return err
 		}
 	}
+
 	return writeJSON(w, http.StatusOK, map[string]any{"results": results})
 }
 
@@ -120,6 +122,7 @@ func (s *server) parseLockOps(w http.ResponseWriter, r *request) (ops []lockOp, 
 	if list.Absent() {
 		return nil, badBodyAt(0, "operations is missing")
 	}
+
 	err = decodeList(c, list, "operations", maxLockOps, func() error {
 		op := lockOp{limit: 1}
 		if err := decodeObject(c,
@@ -132,12 +135,14 @@ func (s *server) parseLockOps(w http.ResponseWriter, r *request) (ops []lockOp, 
 			field{name: "token", to: &op.token}); err != nil {
 			return err
 		}
+
 		if problem := op.problem(); problem != "" {
 			return badRequestf("operation %d: %s", len(ops), problem)
 		}
 		if slices.ContainsFunc(ops, func(other lockOp) bool { return other.name == op.name }) {
 			return badRequestf("lock %q is named twice in one call", op.name)
 		}
+
 		ops = append(ops, op)
 		return nil
 	})
@@ -201,11 +206,13 @@ func appendHolder(holders []LockHolder, entry kv.Entry) []LockHolder {
 	if err != nil {
 		return holders
 	}
+
 	var value permitValue
 	if len(entry.Value) > 8*maxLockName || json.Unmarshal(entry.Value, &value) != nil {
 		// Someone wrote this value through the KV routes, so it names no owner.
 		value = permitValue{}
 	}
+
 	h := LockHolder{Slot: slot, Owner: value.Owner, Token: entry.Version, RenewedAt: entry.Updated.ISO()}
 	h.Since = cmp.Or(value.Since, h.RenewedAt)
 	if entry.Expires != kv.Never {
@@ -223,12 +230,14 @@ func (s *server) lockHolders(r *request, name string) ([]LockHolder, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		for _, entry := range out.Results[0].Entries {
 			holders = appendHolder(holders, entry)
 		}
 		op.After = new(string)
 		*op.After, more = out.Results[0].NextAfter()
 	}
+
 	slices.SortFunc(holders, func(a, b LockHolder) int { return int(a.Slot - b.Slot) })
 	return holders, nil
 }
@@ -244,11 +253,13 @@ func (s *server) acquireLock(r *request, op lockOp, result *LockResult) (err err
 				return err
 			}
 		}
+
 		if i := slices.IndexFunc(holders, op.owns); i >= 0 {
 			result.Permit = op.permit(holders[i])
 			result.Already = true
 			return nil
 		}
+
 		slot := int64(0)
 		for _, h := range holders {
 			if h.Slot == slot {
@@ -260,6 +271,7 @@ func (s *server) acquireLock(r *request, op lockOp, result *LockResult) (err err
 			result.Holders = holders
 			return nil
 		}
+
 		var applied bool
 		applied, holders, err = s.putPermit(r, op, slot, 0, permitValue{Owner: optionalText([]byte(op.owner))})
 		if err != nil {
@@ -270,6 +282,7 @@ func (s *server) acquireLock(r *request, op lockOp, result *LockResult) (err err
 			return nil
 		}
 	}
+
 	result.Reason = "contended"
 	result.Holders = holders
 	return nil
@@ -282,11 +295,13 @@ func (s *server) renewLock(r *request, op lockOp, result *LockResult) error {
 	if err != nil {
 		return err
 	}
+
 	holders := appendHolder([]LockHolder{}, out.Results[0].Entry)
 	for range maxLockAttempts {
 		if len(holders) == 0 || (holders[0].Token != uint64(op.token) && !op.owns(holders[0])) {
 			break
 		}
+
 		h := holders[0]
 		var applied bool
 		applied, holders, err = s.putPermit(r, op, op.slot, h.Token, permitValue{Owner: h.Owner, Since: h.Since})
@@ -298,6 +313,7 @@ func (s *server) renewLock(r *request, op lockOp, result *LockResult) error {
 			return nil
 		}
 	}
+
 	result.Reason = "lost"
 	result.Holders = holders
 	return nil

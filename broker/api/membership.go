@@ -129,6 +129,7 @@ func (s *server) changeMembership(
 		}
 		timeoutMs = n
 	}
+
 	if req != nil {
 		body, err := s.readBody(w, r)
 		if err != nil {
@@ -139,17 +140,20 @@ func (s *server) changeMembership(
 			return nil
 		}
 	}
+
 	c, err := build()
 	if err != nil {
 		writeChangeError(w, "bad_request", err.Error())
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), time.Duration(timeoutMs)*time.Millisecond)
 	defer cancel()
 	m, err := s.opts.Members.ChangeMembership(ctx, c)
 	// Failures are logged too: a change that timed out may still take effect.
 	s.logChange(r).Str("request", r.Method+" "+r.URL.Path).Ints("nodes", c.IDs).Bool("ok", err == nil).Err(err).
 		Msg("membership change requested")
+
 	var changeErr *raftnode.ChangeError
 	switch {
 	case errors.As(err, &changeErr):

@@ -74,6 +74,7 @@ func (s *server) consumerMode(queues []*state.QueueConfig) (*ConsumerMode, error
 			if _, ok := rd.QueueByID(queue.ID); !ok {
 				return nil
 			}
+
 			consumers := rd.Consumers(queue.ID)
 			mode.BusGroupsCount += len(consumers.Groups())
 			if consumers.Group(consume.DefaultGroup) != nil {
@@ -86,6 +87,7 @@ func (s *server) consumerMode(queues []*state.QueueConfig) (*ConsumerMode, error
 			return nil, err
 		}
 	}
+
 	switch {
 	case mode.HasQueueMode && mode.BusGroupsCount > 0:
 		mode.Type = "hybrid"
@@ -133,6 +135,7 @@ func (s *server) snapshotPartition(r *request, id record.PartitionID) (p *partit
 		if !ok {
 			return nil
 		}
+
 		p = &partitionSnapshot{Location: at, view: rd.Segments(at.Queue.ID)}
 		for _, g := range rd.Consumers(at.Queue.ID).Groups() {
 			progress := g.Progress(at.Index)
@@ -141,6 +144,7 @@ func (s *server) snapshotPartition(r *request, id record.PartitionID) (p *partit
 		}
 		return nil
 	})
+
 	for i := 0; p != nil && i < len(p.groups) && err == nil; i++ {
 		err = state.ResolveProgress(p.view, id, &p.groups[i].Progress)
 	}
@@ -203,6 +207,7 @@ func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int6
 		QueuePath:      Text(p.Queue.Name + "/" + p.Partition.Name),
 		TxnHash:        hex.EncodeToString(hash[:]),
 	}
+
 	if m.Trace != nil {
 		info.TraceID = new(string(appendUUID(nil, [16]byte(m.Trace))))
 	}
@@ -266,6 +271,7 @@ func (s *server) parsePartitionID(r *request, text string) (id record.PartitionI
 		number, _ := strconv.ParseUint(text, 10, 64)
 		return record.PartitionID(number), nil
 	}
+
 	st := s.opts.Broker.State()
 	clusterID, _ := st.ClusterID()
 	queues, err := s.selectQueues(r, "")
@@ -307,6 +313,7 @@ func (s *server) handleGetMessage(w http.ResponseWriter, r *request, params []st
 	if err != nil {
 		return err
 	}
+
 	out := s.newStream(w, r, http.StatusOK)
 	if len(letters) > 0 {
 		err = s.writeDeadMessage(r, out, p, letters[0].ID)
@@ -316,6 +323,7 @@ func (s *server) handleGetMessage(w http.ResponseWriter, r *request, params []st
 	if err != nil {
 		return s.abort(r, out, err)
 	}
+
 	out.finish()
 	return nil
 }
@@ -340,6 +348,7 @@ func (s *server) writeIndexedMessage(r *request, out *stream, p *partitionSnapsh
 		if _, ok := rd.QueueByID(p.Queue.ID); !ok {
 			return messageNotFound()
 		}
+
 		found, ok, err := rd.FindMessage(p.Location, []byte(txID))
 		if !ok || found.Offset < p.Partition.Start || found.Offset >= p.Partition.Next {
 			return cmp.Or(err, messageNotFound())
@@ -347,12 +356,14 @@ func (s *server) writeIndexedMessage(r *request, out *stream, p *partitionSnapsh
 		if rd.Removed(p.Queue.ID).GivenUp.Has(p.Partition.ID, found.Offset) {
 			return messageNotFound()
 		}
+
 		rng.from, rng.end, ts = found.Offset, found.Offset+1, found.TS
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	return s.readRange(r, p.view, rng, ts, func(h *record.Header, offset int64, m segment.Message) error {
 		info := p.describeLogged(h, offset, m)
 		info.QueueConfig = encodeOptions(p.Queue)
@@ -416,12 +427,14 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []strin
 		limit:      resp.Pagination.Limit,
 		steps:      maxMessageSteps,
 	}
+
 	if !slices.Contains([]string{"", "pending", "processing", "completed"}, mq.status) {
 		q.fail("status", "pending, processing or completed; GET /api/v1/dlq lists dead letters")
 	}
 	if q.err != nil {
 		return q.err
 	}
+
 	queues, err := s.selectQueues(r, name)
 	if err != nil {
 		return err
@@ -432,6 +445,7 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []strin
 	if resp.Mode, err = s.consumerMode(queues); err != nil {
 		return err
 	}
+
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		if len(queues) == 1 {
 			if before := rd.RemovedSince(queues[0].ID, mq.from); before != 0 {
@@ -443,6 +457,7 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []strin
 	if err != nil {
 		return err
 	}
+
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "messages")
 	for i := 0; i < len(queues) && err == nil; i++ {
 		err = s.listMessages(r, list, queues[i].ID, mq)
@@ -450,6 +465,7 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []strin
 	if errors.Is(err, errStopReading) {
 		err = nil
 	}
+
 	resp.Total = int64(resp.Pagination.Limit - mq.limit)
 	resp.Truncated = mq.steps <= 0 && mq.limit > 0
 	return s.finishList(r, list, err)
@@ -482,6 +498,7 @@ func (s *server) listMessages(r *request, list *listStream, queue record.QueueID
 	}); err != nil {
 		return err
 	}
+
 	kafka, err := s.readKafkaOffsets(r, queue)
 	if err != nil {
 		return err
@@ -492,6 +509,7 @@ func (s *server) listMessages(r *request, list *listStream, queue record.QueueID
 	if mq.partition != "" {
 		appends = view.Appends(only.ID, from, mq.fromOffset)
 	}
+
 	for h, err := range appends {
 		if err != nil || h.TS >= mq.before {
 			return err
@@ -503,6 +521,7 @@ func (s *server) listMessages(r *request, list *listStream, queue record.QueueID
 			mq.steps--
 			continue
 		}
+
 		var p *partitionSnapshot
 		var offsets []int64
 		err := r.call.InTurnIf(true, func() (err error) {
@@ -515,16 +534,19 @@ func (s *server) listMessages(r *request, list *listStream, queue record.QueueID
 		if err != nil {
 			return err
 		}
+
 		if p == nil { // the partition or its queue was removed meanwhile
 			mq.steps--
 		}
 		if len(offsets) == 0 {
 			continue
 		}
+
 		if err := r.call.ReserveResponse(len(p.groups) * groupMemory); err != nil {
 			return err
 		}
 		mq.limit -= len(offsets)
+
 		write := func(_ *record.Header, offset int64, m segment.Message) error {
 			if _, ok := slices.BinarySearch(offsets, offset); !ok {
 				return nil

@@ -40,6 +40,7 @@ func (s *server) brokerMetrics() collector {
 			value: func(st raftnode.Status) float64 { return float64(value(st)) },
 		}
 	}
+
 	disk := func(name, help string, value func(raftnode.DiskStatus) int64) metric {
 		return newMetric(gauge, name, help, func(st raftnode.Status) float64 {
 			if st.Disk == (raftnode.DiskStatus{}) {
@@ -48,6 +49,7 @@ func (s *server) brokerMetrics() collector {
 			return float64(value(st.Disk))
 		})
 	}
+
 	return collector{status: s.opts.Broker.Status, metrics: []metric{
 		index("log", func(st raftnode.Status) uint64 { return st.LastLog }),
 		index("committed", func(st raftnode.Status) uint64 { return st.Commit }),
@@ -192,6 +194,7 @@ func (s *server) handleMetrics(w http.ResponseWriter, _ *request, _ []string) er
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
+
 	return writeJSON(w, http.StatusOK, MetricsResponse{
 		Uptime:   Decimal(uptime),
 		Requests: newCounter(s.requests.Load(), uptime),

@@ -20,6 +20,7 @@ func TestMetricsReportProcessStats(t *testing.T) {
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", two)
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", two) // duplicates do not count as messages
 	now = now.Add(4 * time.Second)
+
 	var got MetricsResponse
 	text := f.expect(t, http.StatusOK, "GET", "/metrics", "")
 	if err := json.Unmarshal([]byte(text), &got); err != nil {
@@ -31,6 +32,7 @@ func TestMetricsReportProcessStats(t *testing.T) {
 		got.Raft.Role != "leader" || got.Raft.Applied != 7 || !got.Raft.StorageReady {
 		t.Errorf("%s", text)
 	}
+
 	const prefix = `{"uptime":4.000,"requests":{"total":3,"rate":0.750},"messages":{"total":2,"rate":0.500},`
 	for _, want := range []string{
 		prefix, `"memory":{"rss":`, `"cpu":{"user":`, `"system":`, `"engine":"raft","raft":`,
@@ -103,6 +105,7 @@ func TestGroupIsStalledOnlyWhileMessagesWaitAndNoneIsCompleted(t *testing.T) {
 			f.setOptions(t, c.options)
 			f.pop(t, query, "")
 			f.pushIDs(t, "a", "1", "2")
+
 			for step := range strings.FieldsSeq(c.before + " wait " + c.after) {
 				switch step {
 				case "wait":
@@ -125,6 +128,7 @@ func TestGroupIsStalledOnlyWhileMessagesWaitAndNoneIsCompleted(t *testing.T) {
 					f.ack(t, "", messages[0].as(step))
 				}
 			}
+
 			seconds := f.gauge(t, `queen_consumer_stalled_seconds{group="g",queue="q"}`)
 			if int(seconds/60) != c.minutes {
 				t.Errorf("stalled for %v s, want %d minutes", seconds, c.minutes)
@@ -137,20 +141,24 @@ func TestDiskBytesOfAQueueIncludeItsDeadLetters(t *testing.T) {
 	const series, size = `queen_queue_disk_bytes{queue="q"}`, 100_000
 	f := newFixture(t, nil)
 	f.expect(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"other","payload":1}]}`)
+
 	random := make([]byte, size*3/4) // so that pebble cannot compress the payload
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random)
 	f.expect(t, 201, "POST", "/api/v1/push",
 		`{"items":[{"queue":"q","transactionId":"1","payload":`+toJSON(random)+`}]}`)
 	logBytes := f.gauge(t, series)
+
 	f.ack(t, "dlq", f.pop(t, "", "1")[0].as("dlq"))
 	if err := f.st.Flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	total := f.gauge(t, series)
 	other := f.gauge(t, `queen_queue_disk_bytes{queue="other"}`)
 	if logBytes < size || logBytes > 1.1*size || total < 1.7*size || total > 2.2*size || other > 0.1*size {
 		t.Errorf("%v bytes, %v with the dead letter, and %v for another queue", logBytes, total, other)
 	}
+
 	detail := decodeAs[QueueDetailResponse](t, f.expect(t, 200, "GET", "/api/v1/resources/queues/q", ""))
 	if float64(detail.DiskBytes) != total {
 		t.Errorf("the queue's route reports %d bytes, and its metric %v", detail.DiskBytes, total)

@@ -35,6 +35,7 @@ func TestMissedCountsWhatAGroupWouldStillHaveReceived(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := newExpiryFixture(t, `"maxWaitTimeSeconds":1,"leaseTime":15,"dedupWindowSeconds":0`)
+
 			var leased []popped
 			for step := range strings.FieldsSeq(c.steps) {
 				switch step {
@@ -55,6 +56,7 @@ func TestMissedCountsWhatAGroupWouldStillHaveReceived(t *testing.T) {
 					leased = leased[1:]
 				}
 			}
+
 			if got := f.listGroups(t)[0].MissedMessages; got != c.missed {
 				t.Errorf("missed %d messages, want %d", got, c.missed)
 			}

@@ -23,12 +23,14 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *request, _ []string) er
 	if err != nil {
 		return err
 	}
+
 	if err := r.call.ReserveResponse(len(entries) * entryMemory); err != nil {
 		return err
 	}
 	if err := r.call.FindOffsets(entries); err != nil {
 		return err
 	}
+
 	out := s.newStream(w, r, http.StatusOK)
 	out.buf = append(out.buf, `{"entries":[`...)
 	for i := range entries {
@@ -40,6 +42,7 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *request, _ []string) er
 			return nil
 		}
 	}
+
 	out.buf = append(out.buf, "]}"...)
 	out.finish()
 	return nil
@@ -83,6 +86,7 @@ func parseOffsets(body []byte) ([]service.OffsetSearch, error) {
 				fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
 					"time such as 2026-10-03T06:00:00Z", i))
 		}
+
 		e.From = from
 		entries = append(entries, e)
 		return nil

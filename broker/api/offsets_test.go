@@ -24,9 +24,11 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 		}
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
 	}
+
 	for p := range 5 {
 		records := fetch(t, f, fmt.Sprintf(`{"entries":[{"queue":"q","partition":"p%d","offset":0}]}`,
 			p)).Entries[0].Records
+
 		var moments []record.Micros
 		for _, r := range records {
 			at, err := record.ParseISO(r.TS)
@@ -36,6 +38,7 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 			moments = append(moments, at-1, at, at+1)
 		}
 		slices.Sort(moments)
+
 		for _, at := range moments {
 			var got struct {
 				Entries []struct {
@@ -48,6 +51,7 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 			if err := json.Unmarshal([]byte(resp), &got); err != nil {
 				t.Fatal(err)
 			}
+
 			// ISO timestamps sort chronologically.
 			i := slices.IndexFunc(records, func(r testRecord) bool { return r.TS >= at.ISO() })
 			e := got.Entries[0]
@@ -71,6 +75,7 @@ func TestDetailPages(t *testing.T) {
 	for _, some := range [][]string{items, items[:10]} {
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(some, ",")+`]}`)
 	}
+
 	var got struct {
 		Partitions []struct {
 			Name                         string
@@ -84,6 +89,7 @@ func TestDetailPages(t *testing.T) {
 		&got); err != nil {
 		t.Fatal(err)
 	}
+
 	if len(got.Partitions) != n || got.Totals.Total != int64(n+10) || got.Totals.Pending != got.Totals.Total ||
 		got.Segments.Messages != got.Totals.Total {
 		t.Fatalf("%d partitions, totals %+v, want %d and %d", len(got.Partitions), got.Totals, n, n+10)

@@ -36,6 +36,7 @@ func payloadCases() []payloadCase {
 		{"key of 64 KB", `{"` + strings.Repeat("k", 64<<10) + `":1}`, true},
 		{"incompressible", `"` + randomBase64(1<<20) + `"`, true},
 	}
+
 	for _, p := range []string{
 		`{"total":42.00}`, `{"n":9007199254740993123}`, `1e400`, `-0`, `1E+2`, `{"a":1,"a":2}`, `"\ud800"`, `"\u0000"`,
 		`"\u00e9\/\u003c"`, `"\u00E9\/\u003C"`, "\"é🛒\u2028\u2029\u0085\x7f\"", `"<a href='x'>&amp;</a>"`,
@@ -49,6 +50,7 @@ func payloadCases() []payloadCase {
 	} {
 		cases = append(cases, payloadCase{p[:min(len(p), 40)], p, true})
 	}
+
 	for _, p := range []string{
 		"\"a\x00b\"", "\"a\tb\"", "\"a\nb\"", "\"a\xffb\"", "\"\xc0\x80\"", "\"\xed\xa0\x80\"", "\"\xf5\x80\x80\x80\"",
 		"\xef\xbb\xbf{}",
@@ -93,6 +95,7 @@ func TestPayloadsRoundTrip(t *testing.T) {
 			if w.Code != http.StatusCreated {
 				t.Fatalf("%d %.200s", w.Code, w.Body)
 			}
+
 			got := fetchOne(t, f, "q", "Default", 0)
 			if !bytes.Equal(got, []byte(c.payload)) {
 				t.Errorf("%d bytes came back as %d: %.100q", len(c.payload), len(got), got)
@@ -107,6 +110,7 @@ func fetchOne(t *testing.T, f *fixture, queue, partition string, offset int64) [
 	t.Helper()
 	body := fmt.Sprintf(`{"entries":[{"queue":%q,"partition":%q,"offset":%d,"maxBytes":1}]}`, queue, partition, offset)
 	resp := f.expect(t, http.StatusOK, "POST", "/api/v1/fetch", body)
+
 	var payload []byte
 	c := jsontext.NewCursor([]byte(resp))
 	err := c.Object(func(jsontext.Name) error {
@@ -128,6 +132,7 @@ func fetchOne(t *testing.T, f *fixture, queue, partition string, offset int64) [
 			})
 		})
 	})
+
 	if err == nil {
 		err = c.End()
 	}
@@ -185,6 +190,7 @@ func TestLargeIntegersAreNotRounded(t *testing.T) {
 	if got := string(fetchOne(t, f, "q", "Default", 0)); got != value {
 		t.Errorf("a payload: %s", got)
 	}
+
 	f.expect(t, http.StatusOK, "POST", "/api/v1/kv",
 		fmt.Sprintf(`{"operations":[{"op":"put","ns":"n","key":"k","value":%s,"forever":true}]}`, value))
 	for _, resp := range []string{
@@ -195,6 +201,7 @@ func TestLargeIntegersAreNotRounded(t *testing.T) {
 			t.Errorf("a document: %s", resp)
 		}
 	}
+
 	f.expect(t, http.StatusOK, "POST", "/api/v1/kv",
 		fmt.Sprintf(`{"operations":[{"op":"put","ns":"n","key":"c","value":%d,"forever":true}]}`, beyond-1))
 	if got := f.expect(t, http.StatusOK, "POST", "/api/v1/kv",

@@ -89,6 +89,7 @@ func (s *server) handlePop(w http.ResponseWriter, r *request, params []string) e
 	if err != nil {
 		return err
 	}
+
 	w.Header().Set("Cache-Control", "no-store")
 	result, err := s.awaitMessages(r, p)
 	if result != nil && p.ackAfterRead {
@@ -98,12 +99,14 @@ func (s *server) handlePop(w http.ResponseWriter, r *request, params []string) e
 		}
 		p.autoAck = true
 	}
+
 	switch {
 	case result != nil:
 		return s.deliver(w, r, p, result)
 	case p.unknown:
 		s.release(r, p)
 	}
+
 	// An earlier attempt may have completed messages. An empty response or no_leader would deny that.
 	if p.unknown && p.autoAck && (err == nil || errors.Is(err, raftnode.ErrNoLeader)) {
 		return sinkapi.ErrOutcomeUnknown
@@ -111,6 +114,7 @@ func (s *server) handlePop(w http.ResponseWriter, r *request, params []string) e
 	if err != nil {
 		return err
 	}
+
 	if !p.conflates && !p.template.Conflation {
 		w.WriteHeader(http.StatusNoContent)
 		return nil
@@ -134,6 +138,7 @@ func (s *server) parsePop(r *request, params []string) (*popRequest, error) {
 		conflationGiven: q.has("conflation"),
 		rejected:        make(map[string]error),
 	}
+
 	cmd := &p.template
 	cmd.Tenant = r.call.Tenant()
 	cmd.Key = uint64(s.shared.Key.Fingerprint())
@@ -147,6 +152,7 @@ func (s *server) parsePop(r *request, params []string) (*popRequest, error) {
 	}
 	cmd.MaxBytes = maxPopBytes
 	p.conflates = cmd.Conflation
+
 	if cmd.Group == consume.DefaultGroup {
 		cmd.Start = 0
 	}
@@ -156,12 +162,14 @@ func (s *server) parsePop(r *request, params []string) (*popRequest, error) {
 	if !p.wait {
 		p.timeout = commandTimeout
 	}
+
 	if len(params) > 0 {
 		cmd.Queue = params[0]
 	}
 	if len(params) > 1 {
 		cmd.Partition = params[1]
 	}
+
 	switch {
 	case q.err != nil:
 		return nil, q.err
@@ -212,6 +220,7 @@ func (s *server) awaitMessages(r *request, p *popRequest) (*state.PopResult, err
 	defer cancel()
 	poll := r.call.NewLongPoll(s.waitOf(r, p.timeout))
 	defer poll.Close()
+
 	if p.wait {
 		watches := s.opts.Broker.State().Watches()
 		ready := watch.Key{
@@ -226,11 +235,13 @@ func (s *server) awaitMessages(r *request, p *popRequest) (*state.PopResult, err
 		poll.Waiter = watches.Watch(ready, watch.Key{Tenant: ready.Tenant, Queue: ready.Queue})
 		defer poll.Waiter.Stop()
 	}
+
 	for caughtUp := false; ; {
 		found, err := s.preparePop(r, p)
 		if err == nil {
 			err = s.proposeKeepAlive(ctx, poll, p)
 		}
+
 		switch {
 		case errors.Is(err, errGroupDeleted):
 			return nil, nil
@@ -242,6 +253,7 @@ func (s *server) awaitMessages(r *request, p *popRequest) (*state.PopResult, err
 				p.rejected[p.cmd.Queue] = err
 				continue
 			}
+
 			// The credentials may have lapsed while the command waited for a leader.
 			if result != nil && !p.autoAck && s.recheckIfDue(r) != nil {
 				s.release(r, p)
@@ -253,6 +265,7 @@ func (s *server) awaitMessages(r *request, p *popRequest) (*state.PopResult, err
 			if err != nil { // a waiting pop keeps trying during an election
 				time.Sleep(popRetryDelay)
 			}
+
 			if err := poll.Check(); err != nil {
 				return nil, err
 			}
@@ -301,6 +314,7 @@ func (s *server) preparePop(r *request, p *popRequest) (found bool, err error) {
 		p.autoAck = false
 		p.ackAfterRead = true
 	}
+
 	p.cmd = p.template
 	p.creates = false
 	ready := 0
@@ -317,6 +331,7 @@ func (s *server) preparePop(r *request, p *popRequest) (found bool, err error) {
 	if !found || err != nil {
 		return false, err
 	}
+
 	if p.cmd.Partitions == 0 {
 		p.cmd.Partitions = min(1+ready/autopilotShare, consume.MaxPartitions)
 	}
@@ -343,12 +358,14 @@ func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error
 		p.creates = true
 		return true, 0, nil
 	}
+
 	p.joined = true
 	p.noteGroup(rd, queue.ID, g)
 	p.conflates = g.Conflation
 	if p.cmd.Partition == "" {
 		return g.NumReady() > 0, g.NumReady(), nil
 	}
+
 	partition, _ := rd.Partition(queue.ID, p.cmd.Partition)
 	at, ok := rd.Locate(p.cmd.Tenant, partition.ID)
 	return ok && g.IsReady(at.Index), 1, nil
@@ -369,6 +386,7 @@ func (p *popRequest) discover(rd *state.Reader, allowed *service.QueueSet) (foun
 	var lastTurn uint64
 	var rejection error
 	joined := false
+
 	for _, queue := range rd.Queues(p.cmd.Tenant) {
 		if !inNamespace(queue, p.namespace, p.task) || !allowed.Has(queue.Name) {
 			continue
@@ -377,15 +395,18 @@ func (p *popRequest) discover(rd *state.Reader, allowed *service.QueueSet) (foun
 			rejection = err
 			continue
 		}
+
 		g := rd.Consumers(queue.ID).Group(p.cmd.Group)
 		if g == nil {
 			unjoined = append(unjoined, queue)
 			continue
 		}
+
 		joined = true
 		p.noteGroup(rd, queue.ID, g)
 		since = min(since, g.Created)
 		p.conflates = g.Conflation
+
 		turn := g.Turn.Load()
 		lastTurn = max(lastTurn, turn)
 		if g.NumReady() > 0 && (next == nil || turn < next.Turn.Load()) {
@@ -393,10 +414,12 @@ func (p *popRequest) discover(rd *state.Reader, allowed *service.QueueSet) (foun
 			p.cmd.Queue = queue.Name
 		}
 	}
+
 	if p.joined && !joined {
 		return false, 0, cmp.Or(rejection, errGroupDeleted)
 	}
 	p.joined = joined
+
 	switch {
 	case len(unjoined) > 0:
 		p.creates = true
@@ -421,6 +444,7 @@ func (s *server) proposePop(ctx context.Context, r *request, p *popRequest) (res
 			return nil, err
 		}
 	}
+
 	// With autoAck, the command completes the messages, and the request can no longer be rejected
 	// afterwards. So the memory for the response is reserved first.
 	if p.autoAck {
@@ -433,6 +457,7 @@ func (s *server) proposePop(ctx context.Context, r *request, p *popRequest) (res
 			}
 		}()
 	}
+
 	result, err = r.call.Pop(ctx, &p.cmd)
 	p.unknown = err != nil && (p.unknown || errors.Is(err, sinkapi.ErrOutcomeUnknown))
 	switch {
@@ -445,6 +470,7 @@ func (s *server) proposePop(ctx context.Context, r *request, p *popRequest) (res
 			"queue %q already has %d consumer groups: delete unused ones",
 			p.cmd.Queue, consume.MaxGroups))
 	}
+
 	p.conflates = result.Conflation
 	if len(result.Claims) == 0 {
 		return nil, nil
@@ -472,6 +498,7 @@ func (s *server) readAndAck(r *request, p *popRequest, result *state.PopResult) 
 	if err := r.call.ReserveResponse(maxReadBytes); err != nil {
 		return err
 	}
+
 	cmd := command.Ack{Tenant: p.cmd.Tenant}
 	for _, claim := range result.Claims {
 		rng := recordRange{partition: claim.Partition.ID, from: claim.From, end: claim.End}
@@ -479,16 +506,19 @@ func (s *server) readAndAck(r *request, p *popRequest, result *state.PopResult) 
 		if err := s.readRange(r, result.View, rng, claim.TS, discard); err != nil {
 			return err
 		}
+
 		ack := consume.Ack{Offset: claim.End - 1, Lease: p.cmd.Lease, Status: consume.Completed}
 		cmd.Cursors = append(cmd.Cursors,
 			command.CursorAcks{Group: p.cmd.Group, Partition: claim.Partition.ID, Acks: []consume.Ack{ack}})
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
 	results, err := service.Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
 	if err != nil {
 		return err
 	}
+
 	// If the lease has ended meanwhile, another consumer may have got the messages.
 	completed := result.Claims[:0]
 	for i, claim := range result.Claims {
@@ -509,6 +539,7 @@ func (s *server) deliver(w http.ResponseWriter, r *request, p *popRequest, resul
 	out.tryEnlarge()
 	out.buf = p.appendHead(r.call.Buffer(popBufferSize), p.cmd.Queue, &result.Claims[0].Partition)
 	defer func() { r.call.Recycle(out.buf) }()
+
 	err := r.Context().Err()
 	var messages int64
 	for i := 0; i < len(result.Claims) && err == nil; i++ {
@@ -516,6 +547,7 @@ func (s *server) deliver(w http.ResponseWriter, r *request, p *popRequest, resul
 		err = s.writeClaim(r, out, p, result, claim, i == 0)
 		messages += claim.End - claim.From
 	}
+
 	if err == nil {
 		out.buf = p.appendTail(append(out.buf, ']'), len(result.Claims))
 		out.finish()
@@ -525,6 +557,7 @@ func (s *server) deliver(w http.ResponseWriter, r *request, p *popRequest, resul
 		s.release(r, p)
 		return s.abort(r, out, err)
 	}
+
 	s.delivered.Add(messages)
 	return nil
 }
@@ -537,23 +570,27 @@ func (s *server) writeClaim(
 	common = p.appendLease(append(common, ','), &claim.Partition)
 	common = appendInt(append(common, `,"deliveryAttempt":`...), int64(claim.Attempt))
 	common = append(common, `,"offset":`...)
+
 	var createdAt []byte
 	var ts record.Micros
 	var scratch encryption.Scratch
 	var text [36]byte
 	hashes := make([]uint64, 0, claim.End-claim.From)
 	rng := recordRange{partition: claim.Partition.ID, from: claim.From, end: claim.End}
+
 	err := s.readRange(r, result.View, rng, claim.TS, func(h *record.Header, offset int64, m segment.Message) error {
 		payload, err := s.plainPayload(result.Queue, h.Flags, m.Payload, &scratch)
 		if err != nil {
 			return err
 		}
+
 		if h.TS != ts {
 			ts = h.TS
 			createdAt = append(ts.AppendISO(append(createdAt[:0], `,"createdAt":"`...)), '"')
 		}
 		txID := segment.TxText(m, text[:])
 		hashes = append(hashes, s.leased.hash(txID))
+
 		b := out.buf
 		if !first || offset > claim.From {
 			b = append(b, ',')
@@ -565,6 +602,7 @@ func (s *server) writeClaim(
 		} else {
 			b = append(appendUUID(append(b, '"'), [16]byte(m.Trace)), '"')
 		}
+
 		out.buf = append(b, `,"data":`...)
 		out.writeChunked(payload)
 		b = append(out.buf, `,"producerSub":`...)
@@ -573,10 +611,12 @@ func (s *server) writeClaim(
 		} else {
 			b = jsontext.AppendQuoted(b, m.Producer)
 		}
+
 		out.buf = append(appendInt(append(append(b, createdAt...), common...), offset), '}')
 		out.flushIfFull()
 		return out.err
 	})
+
 	if err == nil && !p.autoAck {
 		s.leased.put(rng, hashes)
 	}

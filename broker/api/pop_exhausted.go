@@ -26,6 +26,7 @@ func (s *server) giveUp(ctx context.Context, r *request, p *popRequest, result *
 	cmd := command.Ack{Tenant: p.cmd.Tenant, Cursors: []command.CursorAcks{
 		{Group: p.cmd.Group, Partition: claim.Partition.ID, Acks: []consume.Ack{ack}},
 	}}
+
 	// One pop may give up many messages. Each dead letter has to pass the storage quota.
 	r.call.ReleaseStorage()
 	var results state.AckResults
@@ -40,6 +41,7 @@ func (s *server) giveUp(ctx context.Context, r *request, p *popRequest, result *
 		s.release(r, p)
 		return err
 	}
+
 	if refusal == nil && (!anyAccepted(results) || results[0][0].Noop) {
 		return nil // a late ack or a seek came first, or the raft entry had too many dead letters
 	}

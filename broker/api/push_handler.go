@@ -15,16 +15,19 @@ func (s *server) handlePush(w http.ResponseWriter, r *request, _ []string) error
 	if err := r.call.CheckStorage(r.Context()); err != nil {
 		return err
 	}
+
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}
 	defer func() { r.call.Recycle(body) }() // runs last, when the push no longer refers to body
+
 	p, ok := s.pushes.Get().(*pushRequest)
 	if !ok {
 		p = new(pushRequest)
 	}
 	defer s.releasePush(p)
+
 	if err := p.parse(body); err != nil {
 		return err
 	}
@@ -38,6 +41,7 @@ func (s *server) handlePush(w http.ResponseWriter, r *request, _ []string) error
 		out.finish()
 		return nil
 	}
+
 	outcomes, err := r.call.Push(&p.Push)
 	if err != nil {
 		return err
@@ -66,12 +70,14 @@ func (p *pushRequest) render(out *stream, outcomes service.Outcomes) error {
 	for i, q := range p.Queues {
 		names[i] = jsontext.AppendQuoted(nil, q)
 	}
+
 	size := len(p.Items) * 220
 	if size > out.threshold {
 		out.tryEnlarge()
 	}
 	out.buf = append(out.call.Buffer(min(size, out.threshold+1024)), '[')
 	defer func() { out.call.Recycle(out.buf) }()
+
 	for i := range p.Items {
 		it, id, offset, duplicate := outcomes.Next()
 		if i > 0 {
@@ -82,6 +88,7 @@ func (p *pushRequest) render(out *stream, outcomes service.Outcomes) error {
 			return nil // the client has disconnected; the push is stored
 		}
 	}
+
 	out.buf = append(out.buf, ']')
 	out.finish()
 	return nil

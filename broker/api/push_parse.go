@@ -39,6 +39,7 @@ func (p *pushRequest) parse(body []byte) error {
 	p.Items = slices.Grow(p.Items, min(len(body)/estimatedItemSize+1, service.MaxPushRecords))
 	c := &p.cursor
 	c.Reset(body)
+
 	seen := false
 	top := fields.Set{Known: []string{"items"}}
 	err := top.Read(c, func(int) error {
@@ -77,6 +78,7 @@ func (f *itemFields) lookup(name jsontext.Name) *jsontext.Value {
 	if !ok {
 		return nil
 	}
+
 	switch string(text) {
 	case "queue":
 		return &f.queue
@@ -97,6 +99,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 	if len(p.Items) == service.MaxPushRecords {
 		return service.TooManyRecordsError()
 	}
+
 	var f itemFields
 	_, start := c.Peek()
 	err := c.Object(func(name jsontext.Name) error {
@@ -123,10 +126,12 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 	if f.payload.Text == nil {
 		return &jsontext.Error{Offset: start, Reason: "payload is missing in item " + strconv.Itoa(len(p.Items))}
 	}
+
 	queue, partition, same, err := p.parseNames(&f, start)
 	if err != nil {
 		return err
 	}
+
 	it := service.PushItem{Payload: spanOf(f.payload)}
 	tx, err := parseString(f.tx, "transactionId")
 	if err != nil {
@@ -137,6 +142,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 			"transactionId of item %d has %d bytes, at most %d are allowed",
 			len(p.Items), len(tx), service.MaxTransactionID))
 	}
+
 	if len(tx)+2 == len(f.tx.Text) { // the ID has no escapes
 		it.TxID = service.Span{Offset: uint32(f.tx.Offset) + 1, Size: uint32(len(tx))}
 	} else if len(tx) > 0 {
@@ -145,6 +151,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 	if id, ok := parseTraceID(f.trace); ok {
 		it.Trace = p.Keep(id[:])
 	}
+
 	if same {
 		it.Group = p.Items[len(p.Items)-1].Group
 	} else if it.Group, err = p.GroupOf(queue, partition); err != nil {
@@ -152,6 +159,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 	}
 	p.queueText = f.queue.Text
 	p.partitionText = f.partition.Text
+
 	// Grow to the estimated total: repeated doubling would allocate several times as much.
 	if done := c.Offset(); len(p.Items) == cap(p.Items) {
 		p.Items = slices.Grow(p.Items, min(len(p.Items)*(len(p.Body)-done)/done+1, service.MaxPushRecords-len(p.Items)))
@@ -166,6 +174,7 @@ func (p *pushRequest) parseNames(f *itemFields, start int) (queue, partition []b
 	if len(p.Items) > 0 && bytes.Equal(f.queue.Text, p.queueText) && bytes.Equal(f.partition.Text, p.partitionText) {
 		return nil, nil, true, nil
 	}
+
 	if queue, err = parseString(f.queue, "queue"); err != nil {
 		return nil, nil, false, err
 	}
@@ -175,6 +184,7 @@ func (p *pushRequest) parseNames(f *itemFields, start int) (queue, partition []b
 			Reason: "queue is missing in item " + strconv.Itoa(len(p.Items)),
 		}
 	}
+
 	partition, err = parseString(f.partition, "partition")
 	return queue, partition, false, err
 }

@@ -38,12 +38,14 @@ func TestParsePushGroups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var got []string
 	for _, it := range p.Items {
 		g := p.Groups[it.Group]
 		got = append(got, fmt.Sprintf("%s/%s tx=%q trace=%v %s",
 			p.Queues[g.Queue], g.Partition, p.Bytes(it.TxID), it.Trace.Size == 16, p.Bytes(it.Payload)))
 	}
+
 	want := []string{
 		`a/Default tx="" trace=false 1`, "a/Default tx=\"t1\" trace=false [1,\n\t\t\t2]", `b/p tx="" trace=true null`,
 		`a/Default tx="" trace=false "x"`, `a/p tx="" trace=false {}`,
@@ -71,6 +73,7 @@ func FuzzPushParse(f *testing.F) {
 	} {
 		f.Add([]byte(s))
 	}
+
 	at := regexp.MustCompile(` at byte (\d+)$`)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		p, err := parsePush(body)
@@ -96,6 +99,7 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 	if !isJSON(body) {
 		t.Fatalf("accepted %q", body)
 	}
+
 	var ref struct {
 		Items []struct{ Payload json.RawMessage }
 	}
@@ -104,6 +108,7 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 		// nothing to compare.
 		ref.Items = nil
 	}
+
 	counts, sizes := make([]int, len(p.Groups)), make([]int, len(p.Groups))
 	rest := body
 	for _, it := range p.Items {
@@ -111,15 +116,18 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 		if !json.Valid(payload) || !utf8.Valid(payload) {
 			t.Fatalf("payload %q", payload)
 		}
+
 		i := bytes.Index(rest, payload) // payloads follow each other in the body
 		if i < 0 {
 			t.Fatalf("payload %q is not in what is left of the body", payload)
 		}
 		rest = rest[i+len(payload):]
+
 		counts[it.Group]++
 		m := segment.Message{TxID: p.Bytes(it.TxID), Trace: p.Bytes(it.Trace), Payload: payload}
 		sizes[it.Group] += len(segment.AppendMessage(nil, m))
 	}
+
 	if ref.Items != nil && !bytes.Contains(bytes.ToLower(body), []byte(`\u`)) &&
 		bytes.Count(bytes.ToLower(body), []byte(`"payload"`)) == len(p.Items) {
 		for i, it := range p.Items {
@@ -128,6 +136,7 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 			}
 		}
 	}
+
 	for i, g := range p.Groups {
 		if g.Count != counts[i] || g.Size != sizes[i] || p.Queues[g.Queue] == "" || g.Partition == "" {
 			t.Fatalf("group %d is %+v, counted %d records of %d bytes", i, g, counts[i], sizes[i])

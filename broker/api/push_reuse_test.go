@@ -35,6 +35,7 @@ func TestReusedPushRequestIsClean(t *testing.T) {
 		`{"items":[{"queue":"c","payload":5},{"queue":"c","partition":null,"payload":5},` +
 			`{"queue":"c","partition":"Default","payload":5}]}`,
 	}
+
 	for i, first := range bodies {
 		for j, second := range bodies {
 			want, werr := parsePush([]byte(second))
@@ -43,6 +44,7 @@ func TestReusedPushRequestIsClean(t *testing.T) {
 			if !got.reset() {
 				t.Fatalf("body %d is not kept", i)
 			}
+
 			err := got.parse([]byte(second))
 			if fmt.Sprint(err) != fmt.Sprint(werr) {
 				t.Fatalf("%d after %d: %v, want %v", j, i, err, werr)
@@ -50,6 +52,7 @@ func TestReusedPushRequestIsClean(t *testing.T) {
 			if err != nil {
 				continue
 			}
+
 			if fmt.Sprint(got.Queues) != fmt.Sprint(want.Queues) ||
 				fmt.Sprintf("%+v", got.Groups) != fmt.Sprintf("%+v", want.Groups) ||
 				len(got.Items) != len(want.Items) || (len(got.Items) > 0 && !reflect.DeepEqual(got.Items, want.Items)) {
@@ -72,6 +75,7 @@ func TestRepeatedNamesShareGroup(t *testing.T) {
 	groups := []string{
 		"a/Default", "a/Default", "a/Default", "a/Default", "a/p", "a/p", "a/q", "b/q", "b/q", "b/Default",
 	}
+
 	for i := range names {
 		for j := range names {
 			p, err := parsePush([]byte(`{"items":[{` + names[i] + `,"payload":1},{` + names[j] +
@@ -79,6 +83,7 @@ func TestRepeatedNamesShareGroup(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for n, want := range []string{groups[i], groups[j], groups[j], groups[i]} {
 				if g := p.Groups[p.Items[n].Group]; p.Queues[g.Queue]+"/"+g.Partition != want {
 					t.Errorf("%s, then %s: item %d is in %s/%s", names[i], names[j], n, p.Queues[g.Queue], g.Partition)
@@ -134,6 +139,7 @@ func TestConcurrentPushesDoNotShareBuffers(t *testing.T) {
 	payload := func(g, i int) string {
 		return fmt.Sprintf(`{"g":%d,"i":%d,"x":"%s"}`, g, i, strings.Repeat(string(rune('a'+g)), (g*i*997)%90_000))
 	}
+
 	var all sync.WaitGroup
 	for g := range 6 {
 		all.Go(func() {
@@ -144,6 +150,7 @@ func TestConcurrentPushesDoNotShareBuffers(t *testing.T) {
 					t.Error(err)
 					return
 				}
+
 				body := fmt.Sprintf(`{"items":[{"queue":"q","partition":"%d","transactionId":"%s","payload":%s},`+
 					`{"queue":"q","partition":"%d-b","transactionId":%s,"payload":%s}]}`,
 					g, plain, payload(g, i), g, quoted, payload(g, i))
@@ -159,6 +166,7 @@ func TestConcurrentPushesDoNotShareBuffers(t *testing.T) {
 		})
 	}
 	all.Wait()
+
 	for g := range 6 {
 		for i := range 12 {
 			for _, partition := range []string{fmt.Sprint(g), fmt.Sprint(g, "-b")} {

@@ -76,6 +76,7 @@ func TestStalePushIsRetried(t *testing.T) {
 func TestPushStaleWaits(t *testing.T) {
 	f := newFixture(t, nil)
 	f.stale, f.skipApply = 1<<30, true
+
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan *httptest.ResponseRecorder, 1)
 	go func() {
@@ -84,6 +85,7 @@ func TestPushStaleWaits(t *testing.T) {
 			httptest.NewRequestWithContext(ctx, "POST", "/api/v1/push", bytes.NewReader(pushBody([]byte("1")))))
 		done <- w
 	}()
+
 	tries := func() int { f.mu.Lock(); defer f.mu.Unlock(); return f.proposed }
 	for tries() == 0 {
 		runtime.Gosched()
@@ -94,6 +96,7 @@ func TestPushStaleWaits(t *testing.T) {
 	if n := tries(); n != 1 {
 		t.Errorf("%d tries while nothing was applied", n)
 	}
+
 	f.mu.Lock()
 	_, err := f.apply(command.KindTick, nil)
 	f.mu.Unlock()
@@ -103,6 +106,7 @@ func TestPushStaleWaits(t *testing.T) {
 	for tries() < 2 {
 		runtime.Gosched()
 	}
+
 	cancel()
 	if w := <-done; w.Code != http.StatusServiceUnavailable ||
 		!strings.Contains(w.Body.String(), `"code":"timeout"`) {
@@ -130,6 +134,7 @@ func TestPushConcurrent(t *testing.T) {
 	f := newFixture(t, nil)
 	const clients, rounds = 8, 20
 	responses := make([][]pushResult, clients)
+
 	var wg sync.WaitGroup
 	for c := range clients {
 		wg.Go(func() {
@@ -146,6 +151,7 @@ func TestPushConcurrent(t *testing.T) {
 		})
 	}
 	wg.Wait()
+
 	ids, offsets := map[string]bool{}, map[int64]bool{}
 	for _, list := range responses {
 		for _, p := range list {

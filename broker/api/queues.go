@@ -21,6 +21,7 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *request, _ []string)
 		meta       *state.QueueConfig
 		partitions int
 	}
+
 	queues, err := loadReserved(r, func() (queues []listedQueue, size int, err error) {
 		err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 			for _, meta := range rd.Queues(r.call.Tenant()) {
@@ -33,6 +34,7 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *request, _ []string)
 	if err != nil {
 		return err
 	}
+
 	var resp any = QueueListResponse{}
 	if summaryOnly {
 		resp = QueueSummaryResponse{Stats: "lanes"}
@@ -41,6 +43,7 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *request, _ []string)
 	if err != nil {
 		return err
 	}
+
 	for _, q := range queues {
 		var element any
 		if summaryOnly {
@@ -108,6 +111,7 @@ func (s *server) queueInfo(r *request, meta *state.QueueConfig, partitions int) 
 	if err != nil {
 		return QueueInfo{}, err
 	}
+
 	var l lag
 	err = s.scanSlowest(r, q, func(p state.Partition, progress consume.Progress) error {
 		l.add(p, progress)
@@ -116,6 +120,7 @@ func (s *server) queueInfo(r *request, meta *state.QueueConfig, partitions int) 
 	if err != nil {
 		return QueueInfo{}, err
 	}
+
 	stats := l.stats()
 	return QueueInfo{
 		ID:         s.queueUUID(meta),
@@ -155,10 +160,12 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 	if err != nil {
 		return err
 	}
+
 	q, err := s.snapshotQueue(r, meta.ID)
 	if err != nil {
 		return err
 	}
+
 	resp := QueueDetailResponse{
 		ID:                s.queueUUID(meta),
 		Name:              Text(meta.Name),
@@ -172,13 +179,16 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 		Warnings:          s.optionWarnings(meta),
 	}
 	resp.EffectiveRetryDelay = max(meta.Int(command.OptRetryDelay), 0)
+
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), &resp, "partitions")
 	if err != nil {
 		return err
 	}
+
 	clusterID, _ := s.opts.Broker.State().ClusterID()
 	var sum lag
 	var page []partitionProgress
+
 	// Finding the oldest message of a partition takes a lookup, so the partitions are written in
 	// pages.
 	writePage := func() error {
@@ -195,6 +205,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 		page = page[:0]
 		return err
 	}
+
 	err = s.scanSlowest(r, q, func(p state.Partition, progress consume.Progress) error {
 		sum.add(p, progress)
 		page = append(page, partitionProgress{partition: p, progress: progress})
@@ -206,6 +217,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 	if err == nil {
 		err = writePage()
 	}
+
 	resp.Segments = SegmentCounts{Segments: int64(q.view.NumSegments()), Messages: sum.total}
 	resp.Totals = sum.stats()
 	resp.Totals.DeadLetter = q.deadLetters
@@ -232,15 +244,18 @@ func newPartitionInfo(
 		Stats:     l.stats(),
 		Cursor:    CursorStats{TotalConsumed: l.total - l.open},
 	}
+
 	newest := p.Last.ISO()
 	if p.Last != 0 {
 		info.LastActivity = &newest
 	}
+
 	if l.total > 0 {
 		h, ok, err := view.First(p.ID, p.Created, p.Start)
 		if err != nil {
 			return PartitionInfo{}, err
 		}
+
 		// The view misses a record that was pushed after the view was taken. Use the newest
 		// timestamp in that case.
 		info.OldestMessage = &newest
@@ -269,15 +284,18 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 	if query.err != nil {
 		return query.err
 	}
+
 	respondBy := time.After(service.DeleteWait + lossWait)
 	out := r.call.DeleteQueues([]string{name}, service.DeleteOptions{Wait: wait})[0]
 	if out.Err != nil {
 		return out.Err
 	}
+
 	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(name)}
 	if !out.Existed {
 		resp.Message = "Queue not found"
 	}
+
 	// The error is ignored: the delete has succeeded, and the sink itself reports a window that
 	// cannot be read.
 	kept, _ := s.keptRecords(r.Context(), tenant, name)
@@ -287,6 +305,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 	if out.Existed && len(kept) > 0 {
 		resp.Message = "Some records are not in the lake yet: they are kept until their window is committed"
 	}
+
 	removed := out.RetainResult
 	if out.Rest != nil {
 		select {
@@ -300,6 +319,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 			resp.Message = "Records that were not mirrored are still being counted: the lake will list them as lost"
 		}
 	}
+
 	for _, removal := range removed {
 		for _, l := range removal.Lost {
 			resp.Lost = append(resp.Lost, SinkRecords{Sink: l.Sink, Records: l.Records})

@@ -18,10 +18,12 @@ func TestRetentionAdvancesLogStart(t *testing.T) {
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 			`{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`)
 	}
+
 	if _, err := f.Propose(t.Context(), command.KindRetain,
 		command.Retain{MaxAppends: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
 		t.Fatal(err)
 	}
+
 	const low = `"highWatermark":16,"logStartOffset":8`
 	for _, c := range []struct{ method, target, body, want string }{
 		{"POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":7}]}`,
@@ -44,6 +46,7 @@ func TestRetentionAdvancesLogStart(t *testing.T) {
 func TestSegmentCountExcludesRemovedSegments(t *testing.T) {
 	f := newFixture(t, nil)
 	f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":1}}`)
+
 	check := func(want string) {
 		t.Helper()
 		for _, target := range []string{"/api/v1/resources/queues", "/api/v1/resources/queues/q"} {
@@ -53,10 +56,12 @@ func TestSegmentCountExcludesRemovedSegments(t *testing.T) {
 			}
 		}
 	}
+
 	check("0")
 	for range 3 {
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 		check("1")
+
 		// Each command advances the clock by one second, so the last command removes all records.
 		for range 2 {
 			if _, err := f.Propose(t.Context(), command.KindRetain,
@@ -64,6 +69,7 @@ func TestSegmentCountExcludesRemovedSegments(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		// Flush first, because Reclaim keeps any segment that recovery would still read.
 		if err := f.st.Flush(); err != nil {
 			t.Fatal(err)
@@ -86,6 +92,7 @@ func TestDeletedQueueIsRecreatedEmpty(t *testing.T) {
 	const push = `{"items":[{"queue":"a/b","payload":1,"transactionId":"t"}]}`
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", push)
 	first := f.expect(t, http.StatusOK, "POST", "/api/v1/partitions/changed", `{"entries":[{"queue":"a/b"}]}`)
+
 	for _, want := range []string{
 		`{"deleted":true,"existed":true,"queue":"a/b"}`,
 		`{"deleted":false,"existed":false,"queue":"a/b","message":"Queue not found"}`,
@@ -98,6 +105,7 @@ func TestDeletedQueueIsRecreatedEmpty(t *testing.T) {
 		`{"entries":[{"queue":"a/b","offset":0}]}`); !strings.Contains(got, unknownPartition) {
 		t.Error(got)
 	}
+
 	if got := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", push); !strings.Contains(got,
 		`"status":"queued","offset":0`) {
 		t.Errorf("deduplicated against the deleted queue: %s", got)

@@ -28,6 +28,7 @@ func (s *server) recheck(r *request) error {
 	if r.checked.IsZero() {
 		return nil
 	}
+
 	r.checked = s.shared.Now()
 	switch {
 	case r.recheck != nil:
@@ -41,6 +42,7 @@ func (s *server) recheck(r *request) error {
 			})
 		}
 	}
+
 	if r.rejection != nil {
 		return errLapsed
 	}

@@ -62,12 +62,14 @@ func TestLongPollEndsWhenItsTokenExpires(t *testing.T) {
 					f.send(nil, "POST", "/api/v1/push", string(pushBody([]byte("7"))), "Authorization: long")
 					close(pushed)
 				})
+
 				start := time.Now()
 				expectExpired(t, f.send(nil, request[0], request[1], request[2], "Authorization: short"))
 				waited := time.Since(start)
 				if waited < tokenLifetime || waited > tokenLifetime+service.RecheckInterval {
 					t.Errorf("%s ended after %v", request[1], waited)
 				}
+
 				<-pushed
 				w := f.send(nil, "GET", waitingPop+"&timeout=1", "", "Authorization: long")
 				if w.Code != 200 {

@@ -30,6 +30,7 @@ func TestReplacedTimersAreLimitedInBytes(t *testing.T) {
 	f := newFixture(t, nil)
 	tenant := f.defaultTenant(t)
 	block := segment.AppendMessage(nil, segment.Message{Payload: make([]byte, maxTimerPayload)})
+
 	var cancels []string
 	for i := range 33 {
 		scheduled := command.Push{
@@ -44,6 +45,7 @@ func TestReplacedTimersAreLimitedInBytes(t *testing.T) {
 		}.Append(nil))
 		cancels = append(cancels, fmt.Sprintf(`{"op":"cancel","queue":"q","timerKey":"%d"}`, i))
 	}
+
 	f.expect(t, 413, "POST", "/api/v1/timers", operations(cancels...))
 	f.expect(t, 200, "POST", "/api/v1/timers", operations(cancels[1:]...))
 	f.expect(t, 200, "POST", "/api/v1/timers", operations(cancels...))
@@ -67,6 +69,7 @@ func TestGetPrefixPagesOverDeletedKeys(t *testing.T) {
 	const deleted = 51_200
 	f := newFixture(t, nil)
 	tenant := f.defaultTenant(t)
+
 	for first := 0; first < deleted; first += kv.MaxOps {
 		var puts, deletes []kv.Op
 		for i := range kv.MaxOps {
@@ -77,11 +80,13 @@ func TestGetPrefixPagesOverDeletedKeys(t *testing.T) {
 		f.run(t, 1, command.KindKV, command.KV{Tenant: tenant, Ops: puts}.Append(nil))
 		f.run(t, 1, command.KindKV, command.KV{Tenant: tenant, Ops: deletes}.Append(nil))
 	}
+
 	type page struct {
 		Rows      []struct{ Key string }
 		Truncated bool
 		NextAfter string
 	}
+
 	batch := func(ops ...string) []page {
 		var resp struct{ Results []page }
 		body := f.expect(t, 200, "POST", "/api/v1/kv", operations(ops...))
@@ -93,11 +98,13 @@ func TestGetPrefixPagesOverDeletedKeys(t *testing.T) {
 	getPrefix := func(after string) string {
 		return fmt.Sprintf(`{"op":"getPrefix","ns":"n","prefix":"k","after":%q}`, after)
 	}
+
 	ops := []string{`{"op":"put","ns":"n","key":"kz","value":1,"forever":true}`}
 	for len(ops) < kv.MaxOps {
 		ops = append(ops, getPrefix("k"))
 	}
 	pages := batch(ops...)[1:]
+
 	// A scan may take only a limited number of steps. A deleted key costs one step, or two while
 	// pebble still has its old value. So the first page ends between k25000 and k50000.
 	if p := pages[0]; !p.Truncated || len(p.Rows) > 0 || p.NextAfter < "k25000" || p.NextAfter > "k50000" {
@@ -108,6 +115,7 @@ func TestGetPrefixPagesOverDeletedKeys(t *testing.T) {
 			t.Fatalf("a scan went on after the batch had reached its limit: %+v", p)
 		}
 	}
+
 	last := pages[0]
 	for i := 0; i < 2 && last.Truncated; i++ {
 		last = batch(getPrefix(last.NextAfter))[0]

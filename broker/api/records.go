@@ -42,6 +42,7 @@ func (s *server) readRange(
 		}
 		ts = h.TS
 	}
+
 	var batch []record.Header
 	next, size := rng.from, 0
 	for h, err := range view.Appends(rng.partition, ts, rng.from) {
@@ -51,12 +52,14 @@ func (s *server) readRange(
 		if h.Base > next {
 			break
 		}
+
 		batch = append(batch, h)
 		next = h.Base + int64(h.Count)
 		size += int(h.Ref.Len)
 		if next < rng.end && size < maxReadBytes {
 			continue
 		}
+
 		err := s.readAppends(r, view, batch, rng.from, func(h *record.Header, offset int64, m segment.Message) error {
 			if offset >= rng.end {
 				return errStopReading
@@ -71,6 +74,7 @@ func (s *server) readRange(
 		}
 		batch, size = batch[:0], 0
 	}
+
 	return fmt.Errorf("offset %d of partition %d: %w", next, rng.partition, record.ErrStaleRef)
 }
 

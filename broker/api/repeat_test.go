@@ -62,12 +62,14 @@ func TestRepeatedPushIsLookedUpInSeveralCommands(t *testing.T) {
 	if f.proposed != 2 {
 		t.Errorf("%d commands, want 2", f.proposed)
 	}
+
 	for i, want := range first {
 		want.Status = "duplicate"
 		if again[i] != want {
 			t.Fatalf("item %d is %+v, want %+v", i, again[i], want)
 		}
 	}
+
 	added := again[len(first):]
 	next := first[len(first)-1].Offset + 1
 	for i, status := range []string{"queued", "queued", "duplicate"} {
@@ -100,6 +102,7 @@ func TestTooManyIDsThatHaveJustLeftTheWindowAreRejected(t *testing.T) {
 		f.expect(t, http.StatusOK, "POST", "/api/v1/configure",
 			fmt.Sprintf(`{"queue":"q%d","options":{"dedupWindowSeconds":7200}}`, q))
 	}
+
 	// pushRound pushes new IDs to some queues, and returns the first few items of each queue, for
 	// the test to push again.
 	pushRound := func(name string, queues, ids, repeated int) (repeats []string) {
@@ -113,6 +116,7 @@ func TestTooManyIDsThatHaveJustLeftTheWindowAreRejected(t *testing.T) {
 		f.pushItems(t, items)
 		return repeats
 	}
+
 	// Each round of the first hour goes to a new level of the deduplication index. Together, these
 	// rounds fill more than 2,048 index entries.
 	f.clock += oneHour - f.clock%oneHour
@@ -129,6 +133,7 @@ func TestTooManyIDsThatHaveJustLeftTheWindowAreRejected(t *testing.T) {
 	if f.proposed != 1 || !strings.Contains(body, "left the deduplication window") {
 		t.Errorf("%d commands, and the response %s", f.proposed, body)
 	}
+
 	for i, got := range f.pushItems(t, expired) { // the rejected push has stored nothing
 		if got.Status != "queued" {
 			t.Fatalf("item %d of a smaller push is %+v", i, got)

@@ -66,6 +66,7 @@ func TestGroupOnlyReplayWakesOnlyItsGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newReplayFixture(t)
 		id := f.billingLetter(t)
+
 		wait := func(query string) chan *httptest.ResponseRecorder {
 			done := make(chan *httptest.ResponseRecorder, 1)
 			go func() { done <- f.do("GET", "/api/v1/pop/queue/q"+query+"&wait=true", nil) }()
@@ -74,6 +75,7 @@ func TestGroupOnlyReplayWakesOnlyItsGroup(t *testing.T) {
 		billing := wait(popBilling)
 		shipping := wait(popShipping)
 		synctest.Wait()
+
 		before := f.proposed
 		f.contains(t, 200, "POST dlq/"+id+"/replay", groupOnly)
 		if _, got := poppedMessages(t, <-billing); got != "dlq:"+id {
@@ -83,6 +85,7 @@ func TestGroupOnlyReplayWakesOnlyItsGroup(t *testing.T) {
 		if got := f.proposed - before; got != 2 || len(shipping) > 0 {
 			t.Errorf("%d commands, want the replay and one pop; %d pops of shipping ended", got, len(shipping))
 		}
+
 		f.pushIDs(t, "a", "2")
 		if _, got := poppedMessages(t, <-shipping); got != "2" {
 			t.Errorf("shipping got %q", got)

@@ -32,6 +32,7 @@ func TestClientsInALoopBuildReportsForAFifthOfTheTime(t *testing.T) {
 					return nil, nil
 				})}
 			})
+
 			start := time.Now()
 			var clients sync.WaitGroup
 			for range 4 {
@@ -42,6 +43,7 @@ func TestClientsInALoopBuildReportsForAFifthOfTheTime(t *testing.T) {
 				})
 			}
 			clients.Wait()
+
 			if builds.Load() != 11 { // at 0 s, 0.5 s, and so on up to 5 s
 				t.Errorf("%s: %d builds, want 11", path, builds.Load())
 			}
@@ -59,6 +61,7 @@ func TestSlowStatusesDelayNoOtherTenant(t *testing.T) {
 				return nil
 			}
 		})
+
 		var clients sync.WaitGroup
 		defer clients.Wait()
 		// Start more slow requests than the number of long reads that the node runs at once.
@@ -69,6 +72,7 @@ func TestSlowStatusesDelayNoOtherTenant(t *testing.T) {
 			clients.Go(func() { f.send(slow, "GET", "/status", "") })
 		}
 		synctest.Wait()
+
 		start := time.Now()
 		for _, path := range []string{"/api/v1/resources/queues", "/status"} {
 			if w := f.send(adminPrincipal(false), "GET", path, ""); w.Code != 200 || time.Since(start) > 0 {

@@ -21,11 +21,13 @@ func (s *server) handleResume(w http.ResponseWriter, r *request, _ []string) err
 		return service.NewError(service.CodeBadRequest,
 			"this node runs no S3 sink: use a node with QUEEN_S3_EMBEDDED=true")
 	}
+
 	var req sinkadmin.ResumeRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err
 	}
+
 	s.logChange(r).Str("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
 		Bool("accept_loss", req.AcceptLoss).Msg("resume requested")
 	resp, err := s.opts.Resume(r.Context(), tenant, req)
@@ -40,11 +42,13 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) e
 	if s.opts.Tables == nil {
 		return service.NewError(service.CodeBadRequest, sinkstate.ErrNoIceberg.Error())
 	}
+
 	var req sinkadmin.DropRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err
 	}
+
 	switch before, err := time.Parse(time.DateOnly, req.Before); {
 	case req.Remove && (req.Queue == "" || req.Before != ""):
 		return service.NewError(service.CodeBadRequest, "remove needs queue, and excludes before")
@@ -56,6 +60,7 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) e
 		return service.NewError(service.CodeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
 			"the table would stay empty until then", req.Before))
 	}
+
 	s.logChange(r).Str("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
 		Str("before", req.Before).Bool("remove", req.Remove).Msg("drop of Iceberg days requested")
 	resp, err := s.opts.Tables.DropDays(r.Context(), tenant, req)

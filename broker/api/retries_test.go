@@ -115,6 +115,7 @@ func TestWhatChangesARetryDelay(t *testing.T) {
 		m.LeaseID = ""
 		f.ack(t, "ok", m.as("completed"))
 	}
+
 	// Message 2 has failed, with a delay of 10 s. Each command takes a second of that time.
 	for name, c := range map[string]struct {
 		change  func(t *testing.T, f *fixture, failed popped)
@@ -160,6 +161,7 @@ func TestWaitingPopGetsAFailedMessageWhenItIsDue(t *testing.T) {
 		f.pushIDs(t, "a", "1")
 		m := f.pop(t, "", "1")[0]
 		done := f.startPop(t.Context(), "/queue/q?")
+
 		f.ack(t, "ok", m.as("failed"))
 		for range 3 {
 			synctest.Wait()
@@ -168,6 +170,7 @@ func TestWaitingPopGetsAFailedMessageWhenItIsDue(t *testing.T) {
 			}
 			f.run(t, 1, command.KindTick, nil)
 		}
+
 		start := time.Now()
 		if _, ids := poppedMessages(t, <-done); ids != "1" || time.Since(start) > 0 {
 			t.Errorf("got %q after %v", ids, time.Since(start))
@@ -180,6 +183,7 @@ func TestRetryDelayIsNotAStall(t *testing.T) {
 	f.pushIDs(t, "a", "1", "2")
 	f.ack(t, "ok", f.pop(t, "?batch=1", "1")[0].as("failed"))
 	due := f.clock + 20_000_000
+
 	expectStallFromDue := func() {
 		t.Helper()
 		var since record.Micros
@@ -191,6 +195,7 @@ func TestRetryDelayIsNotAStall(t *testing.T) {
 			t.Errorf("stalled since %d, want %d: %v", since, due, err)
 		}
 	}
+
 	expectStallFromDue()
 	f.popAfter(t, 20, "?batch=1", "1")
 	expectStallFromDue() // also while the retry runs

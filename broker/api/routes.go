@@ -262,6 +262,7 @@ func findRoute(routes []compiledRoute, method, path string) (*compiledRoute, []s
 	if method == http.MethodHead {
 		method = http.MethodGet
 	}
+
 	var allow []string
 	for i := range routes {
 		params, ok := matchPattern(routes[i].segments, path)
@@ -273,6 +274,7 @@ func findRoute(routes []compiledRoute, method, path string) (*compiledRoute, []s
 		}
 		allow = append(allow, routes[i].Method)
 	}
+
 	if slices.Contains(allow, http.MethodGet) {
 		allow = append(allow, http.MethodHead)
 	}
@@ -286,14 +288,17 @@ func matchPattern(segments []string, path string) (params []string, ok bool) {
 	if !ok {
 		return nil, false
 	}
+
 	for i, want := range segments {
 		if strings.HasPrefix(want, "*") {
 			return append(params, rest), true
 		}
+
 		got, tail, more := strings.Cut(rest, "/")
 		if more == (i == len(segments)-1) {
 			return nil, false // the path is longer or shorter than the pattern
 		}
+
 		switch {
 		case strings.HasPrefix(want, ":"):
 			if got == "" {

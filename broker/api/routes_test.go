@@ -50,6 +50,7 @@ func TestFindRoute(t *testing.T) {
 		if got != c.pattern || strings.Join(allow, ",") != c.allow {
 			t.Errorf("%s %s: %q, allow %v", c.method, c.path, got, allow)
 		}
+
 		decoded, err := decodeParams(params)
 		if err != nil || strings.Join(decoded, "|") != strings.Join(c.params, "|") {
 			t.Errorf("%s %s: params %q, %v", c.method, c.path, decoded, err)
@@ -75,6 +76,7 @@ func TestPathsAreNotNormalized(t *testing.T) {
 	if len(params) != 2 || params[1] != "é%2Fb" {
 		t.Errorf("params %q", params)
 	}
+
 	f := newFixture(t, nil)
 	for _, path := range []string{"//", "//health", "/health/", "/./health", "/a/../health", "/health%2F",
 		"/%2e/health", "/api/v1/queue", "/streams/v1/cycle"} {
@@ -84,6 +86,7 @@ func TestPathsAreNotNormalized(t *testing.T) {
 			t.Errorf("GET %s: %d %s", path, w.Code, w.Body)
 		}
 	}
+
 	w := f.do("DELETE", "/api/v1/push", nil)
 	if w.Code != http.StatusMethodNotAllowed || w.Header().Get("Allow") != "POST" ||
 		w.Body.String() != `{"error":"method not allowed","code":"method_not_allowed"}` {

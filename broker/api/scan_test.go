@@ -64,6 +64,7 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 
 		entries := func(more string) string { return `{"entries":[` + repeatJSON(100, `{"queue":"q",`+more+`}`) + `]}` }
 		acks := `{"acknowledgments":[` + repeatJSON(100, `{"transactionId":"#","partitionId":"1","status":"completed"}`) + `]}`
+
 		for request, body := range map[string]string{
 			"POST /api/v1/fetch":                                 entries(`"partition":"#"`),
 			"POST /api/v1/fetch/offsets":                         entries(`"partition":"#","timestamp":0`),
@@ -98,6 +99,7 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 				f.handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, method, target, strings.NewReader(body)))
 			})
 			synctest.Wait()
+
 			f.pushIDs(t, "other", request)
 			f.expect(t, 200, "POST", "/api/v1/fetch", `{"entries":[{"queue":"q","partition":"other"}]}`)
 			leave()
@@ -106,6 +108,7 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 				t.Errorf("%s did not wait for a turn: %d %.100s", request, w.Code, w.Body)
 			}
 		}
+
 		f.expect(t, 200, "GET", "/metrics/prometheus", "")
 	})
 }
@@ -169,6 +172,7 @@ func TestWaitingRequestsStayWithinTheirBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, func(o *options) { o.BodyMemory = budget })
 		f.pushIDs(t, "other", "1")
+
 		ctx, leave := context.WithCancel(t.Context())
 		before := liveHeap()
 		var responses []<-chan *httptest.ResponseRecorder
@@ -177,6 +181,7 @@ func TestWaitingRequestsStayWithinTheirBudget(t *testing.T) {
 			responses = append(responses, startLongPoll(ctx, f, `{"maxWaitMs":30000,"entries":[`+entries+`]}`))
 			synctest.Wait()
 		}
+
 		if held := liveHeap() - before; held > budget {
 			t.Errorf("waiting fetches hold %d bytes", held)
 		}

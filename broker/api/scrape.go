@@ -49,6 +49,7 @@ func (sc *scraper) scrape(anonymous bool) ([]byte, error) {
 				return nil, err
 			}
 		}
+
 		return text.Bytes(), nil
 	})
 }
@@ -61,11 +62,13 @@ func (sc *scraper) gather(anonymous bool) []*dto.MetricFamily {
 	if !anonymous {
 		groups, complete = sc.server.groupMetrics()
 	}
+
 	gatherers := prometheus.Gatherers{
 		sc.registry,
 		prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return groups, nil }),
 	}
 	families, err := gatherers.Gather()
+
 	// The other gatherers have checked and sorted their series. With 10,000 queues, doing that again is slow.
 	for _, other := range sc.server.opts.Gatherers {
 		more, otherErr := other.Gather()
@@ -73,11 +76,13 @@ func (sc *scraper) gather(anonymous bool) []*dto.MetricFamily {
 		err = errors.Join(err, otherErr)
 	}
 	slices.SortFunc(families, func(a, b *dto.MetricFamily) int { return strings.Compare(a.GetName(), b.GetName()) })
+
 	wasFailing := sc.failing.Swap(err != nil)
 	if err != nil && !wasFailing {
 		// The error has a line for each rejected series, and there may be thousands.
 		sc.server.shared.Log.Warn().Str("error", fmt.Sprintf("%.1000s", err)).Msg("some metrics could not be collected")
 	}
+
 	incomplete := newGauge("queen_metrics_incomplete",
 		"1 if this scrape lacks series, otherwise 0. The scrape had no token, "+
 			"there are too many consumer groups, or a collector failed.")
@@ -119,10 +124,12 @@ func (sec *Security) isAnonymous(w http.ResponseWriter, r *http.Request, level s
 	if sec.Verify == nil || inProcess || !slices.Contains(sec.SkipPaths, rawPath(r.URL)) {
 		return false
 	}
+
 	token := BearerToken(r)
 	if token == "" {
 		return true
 	}
+
 	principal, err := sec.Verify(token)
 	if err != nil {
 		if sec.Failures.Fail(r.Context(), r.RemoteAddr, err.Error()) {

@@ -32,6 +32,7 @@ func TestConcurrentScrapesGatherOnce(t *testing.T) {
 				return nil, nil
 			})}
 		})
+
 		var scrapes sync.WaitGroup
 		for range 40 {
 			scrapes.Go(func() {
@@ -41,6 +42,7 @@ func TestConcurrentScrapesGatherOnce(t *testing.T) {
 				}
 			})
 		}
+
 		synctest.Wait()
 		close(finish)
 		scrapes.Wait()
@@ -58,6 +60,7 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 			Name: "queen_s3_by_" + label, ConstLabels: prometheus.Labels{label: "secret"},
 		}))
 	}
+
 	failures := authfail.New(authfail.Options{Now: time.Now})
 	f := newFixture(t, func(o *options) {
 		o.Security.Failures = failures
@@ -72,6 +75,7 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 		}
 	})
 	f.addGroups(t, tenant, "secret", 1)
+
 	get := func(path, token string) string {
 		r := httptest.NewRequest("GET", path, nil)
 		r.Header.Set("Authorization", token)
@@ -82,6 +86,7 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 		}
 		return w.Body.String()
 	}
+
 	for _, token := range []string{"", "forged", "write-only"} {
 		text := get("/metrics/prometheus", token) + get("/metrics", token) + get("/status", token)
 		if strings.Contains(text, "secret") || strings.Contains(text, tenant) ||
@@ -93,6 +98,7 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 	if failures.Failures() != 2 { // /metrics ignores tokens
 		t.Errorf("%d failed authentications, want 2: otherwise tokens can be guessed unnoticed", failures.Failures())
 	}
+
 	text := get("/metrics/prometheus", "read-only") + get("/status", "read-only")
 	for _, want := range []string{
 		`queen_consumer_lag_messages{group="g0",queue="secret",tenant="` + tenant + `"} 0`,
@@ -145,6 +151,7 @@ func TestLatencyIsByRouteAndWithoutTheWaitForRecords(t *testing.T) {
 			o.Now = time.Now
 			o.Status = func(string) any { time.Sleep(2 * time.Second); return nil }
 		})
+
 		f.expect(t, 200, "GET", "/status", "")
 		f.expect(t, 404, "GET", "/secret", "")
 		start := time.Now()
@@ -152,6 +159,7 @@ func TestLatencyIsByRouteAndWithoutTheWaitForRecords(t *testing.T) {
 		if time.Since(start) != 20*time.Second {
 			t.Fatalf("the pop waited for %v", time.Since(start))
 		}
+
 		var got []string
 		for line := range strings.Lines(f.expect(t, 200, "GET", "/metrics/prometheus", "")) {
 			if strings.HasPrefix(line, "queen_http_request_duration_seconds_sum") {

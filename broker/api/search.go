@@ -40,6 +40,7 @@ func (s *textSearch) matches(payload []byte, progress func(bytes int) error) (bo
 		var n int
 		s.window, n = fold(s.window, payload, searchWindow)
 		payload = payload[n:]
+
 		if err := progress(n); err != nil {
 			return false, err
 		}
@@ -76,6 +77,7 @@ func fold(dst, text []byte, limit int) (_ []byte, n int) {
 			n++
 			continue
 		}
+
 		dst = utf8.AppendRune(dst, unicode.ToLower(r))
 		n += size
 	}
@@ -89,6 +91,7 @@ func decodeEscape(text []byte) (r rune, size int) {
 	if bytes.HasPrefix(text, []byte(`\/`)) {
 		return '/', 2
 	}
+
 	unit := func(text []byte) (rune, bool) {
 		if len(text) < unitLen || text[0] != '\\' || text[1] != 'u' {
 			return 0, false
@@ -97,6 +100,7 @@ func decodeEscape(text []byte) (r rune, size int) {
 		_, err := hex.Decode(b[:], text[2:unitLen])
 		return rune(b[0])<<8 | rune(b[1]), err == nil
 	}
+
 	r, ok := unit(text)
 	if !ok {
 		return '\\', 1

@@ -71,6 +71,7 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 		return err
 	}
 	req.ToEnd = req.ToEnd || (isEmpty && len(params) > 1)
+
 	seeks, alsoKafka, err := s.groupCommands(r, params, kafkaReset)
 	if err != nil {
 		return err
@@ -79,6 +80,7 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 	if err != nil {
 		return err
 	}
+
 	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: !req.DryRun, AlsoKafkaGroup: alsoKafka}
 	if to != consume.FromNow {
 		resp.NewTimestamp = new(to.ISO())
@@ -88,6 +90,7 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 	} else if text := req.textOf(to); text != "" {
 		resp.NewTimestamp = &text // the Rust client compares it with the text that it sent
 	}
+
 	var found []command.Group
 	for _, seek := range seeks {
 		seek.To = to
@@ -95,6 +98,7 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 		if err != nil {
 			return err
 		}
+
 		if preview.Found {
 			found = append(found, seek)
 			resp.Queues = append(resp.Queues, Text(seek.Queue))
@@ -110,12 +114,14 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 			resp.Removed = append(resp.Removed, removed)
 		}
 	}
+
 	if !req.DryRun {
 		resp.Queues, resp.PartitionsUpdated, err = s.changeGroups(r, found, "consumer group moved")
 		if err != nil {
 			return err
 		}
 	}
+
 	resp.RowsUpdated = len(resp.Queues)
 	if resp.RowsUpdated == 0 {
 		return seekNotFound(params, len(seeks) > 0)
@@ -129,6 +135,7 @@ func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) 
 	if preview.Oldest != 0 {
 		removed.Oldest = new(preview.Oldest.ISO())
 	}
+
 	var sinks sinkstate.Registrations
 	var progress []retention.Sink // includes the sinks that have paused the queue
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
@@ -137,6 +144,7 @@ func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) 
 		}
 		return err
 	})
+
 	for _, sink := range sinks {
 		if slices.ContainsFunc(progress, func(p retention.Sink) bool { return p.Name == sink.Name }) {
 			removed.ReplayCommand = Text(fmt.Sprintf("queen lake replay %s --queue %s --from %s --to %s --into %s",

@@ -11,6 +11,7 @@ func TestSeekCountsWhatItSkipsAndRepeats(t *testing.T) {
 	f.pushIDs(t, "b", "3")      // at 10:00:02
 	f.pushIDs(t, "a", "4")      // at 10:00:03
 	f.pushIDs(t, "b", "5", "6") // at 10:00:04
+
 	const query, path = "?consumerGroup=g&subscriptionMode=all&partitions=2", "POST consumer-groups/g/queues/q/"
 	f.pop(t, "/partition/a"+query+"&autoAck=true", "1 2 4")
 
@@ -29,6 +30,7 @@ func TestSeekCountsWhatItSkipsAndRepeats(t *testing.T) {
 		f.contains(t, 200, path+c.route, `{"dryRun":true,`+c.body+"}", `"queues":["q"]`,
 			fmt.Sprintf(`"updated":false,"skipped":%d,"repeated":%d}`, c.skipped, c.repeated))
 	}
+
 	f.contains(t, 404, path+"partitions/c/seek", `{"dryRun":true,"toEnd":true}`, `has no partition \"c\"`)
 	f.contains(t, 404, "POST consumer-groups/g/queues/typo/seek", `{"dryRun":true,"toEnd":true}`, `queue \"typo\"`)
 	f.contains(t, 400, path+"seek", `{"dry_run":true,"toEnd":true}`, `unknown field \"dry_run\"`)

@@ -28,6 +28,7 @@ func rawRequest(t *testing.T, addr, request string) (*http.Response, string) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if _, err := io.WriteString(c, request); err != nil {
 		t.Fatal(err)
 	}
@@ -36,6 +37,7 @@ func rawRequest(t *testing.T, addr, request string) (*http.Response, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		t.Fatal(err)
@@ -51,6 +53,7 @@ func TestRealServer(t *testing.T) {
 	server := httptest.NewServer(f.handler)
 	defer server.Close()
 	addr := server.Listener.Addr().String()
+
 	for _, path := range []string{"//health", "/x/../health", "/./health", "/health//", "/%2e%2e/health",
 		"/api/v1/kv/n/../../health"} {
 		r, body := rawRequest(t, addr, "GET "+path+" HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
@@ -62,14 +65,17 @@ func TestRealServer(t *testing.T) {
 			t.Errorf("%s: %d %s", path, r.StatusCode, body)
 		}
 	}
+
 	_, body := rawRequest(t, addr, "GET /api/v1/kv/n/é%2Fé HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
 	if !strings.Contains(body, `"key":"é/é"`) {
 		t.Errorf("raw bytes in a path: %s", body)
 	}
+
 	r, _ := rawRequest(t, addr, "POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: 1001\r\n\r\n")
 	if r.StatusCode != http.StatusRequestEntityTooLarge || !r.Close {
 		t.Errorf("too large: %d, close %v", r.StatusCode, r.Close)
 	}
+
 	r, body = rawRequest(t, addr, "HEAD /health HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
 	if r.StatusCode != http.StatusOK || len(body) != 0 {
 		t.Errorf("HEAD: %d %q", r.StatusCode, body)
@@ -82,18 +88,22 @@ func TestMetrics(t *testing.T) {
 	lag := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "queen_s3_lag_seconds", Help: "lag"}, []string{"queue"})
 	other.MustRegister(lag)
 	lag.WithLabelValues("a\"b\nc").Set(3)
+
 	now := time.Date(2026, 10, 2, 10, 0, 4, 500_000_000, time.UTC)
 	f := newFixture(t, func(o *options) {
 		o.Gatherers = []prometheus.Gatherer{other}
 		o.Now = func() time.Time { return now }
 	})
+
 	two := `{"items":[{"queue":"q","payload":1,"transactionId":"a"},{"queue":"q","payload":2,"transactionId":"b"}]}`
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", two) // at 10:00:01 on the log's clock
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", two) // at 10:00:02, only duplicates
+
 	r := httptest.NewRequest("GET", "/metrics/prometheus", nil)
 	r.Header.Set("Accept", "application/openmetrics-text; version=1.0.0, application/vnd.google.protobuf")
 	w := httptest.NewRecorder()
 	f.handler.ServeHTTP(w, r)
+
 	want, err := os.ReadFile("testdata/metrics.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -156,6 +166,7 @@ func TestHealth(t *testing.T) {
 	} {
 		f := newFixture(t, nil)
 		f.status.Role, f.status.Leader, f.status.CaughtUp, f.status.Failure = c.role, c.leader, c.caughtUp, c.failure
+
 		w := f.do("GET", "/health", nil)
 		if w.Code != c.status {
 			t.Errorf("%+v: %d %s", c, w.Code, w.Body)

@@ -52,16 +52,19 @@ func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) 
 	if err != nil {
 		return err
 	}
+
 	kept, err := s.keptRecords(r.Context(), tenant, "")
 	if err != nil {
 		return err
 	}
 	resp.Deleted = append(resp.Deleted, kept...)
+
 	if r.URL.Query().Get("recentlyMirrored") == "true" {
 		if resp.RecentlyMirrored, err = s.opts.Broker.State().RecentlyMirrored(r.Context(), tenant); err != nil {
 			return err
 		}
 	}
+
 	resp.Options = map[string]sinkstate.QueueOptions{}
 	err = s.opts.Broker.State().ScanSinkOptions(tenant, func(queue string, o sinkstate.QueueOptions) {
 		resp.Options[queue] = o
@@ -69,6 +72,7 @@ func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) 
 	if err != nil {
 		return err
 	}
+
 	entries := len(resp.Deleted) + len(resp.RecentlyMirrored) + len(resp.Options)
 	if err := r.call.ReserveResponse(entries * entryMemory); err != nil {
 		return err
@@ -85,6 +89,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 	if err := r.call.CatchUp(); err != nil {
 		return err
 	}
+
 	st := s.opts.Broker.State()
 	tenant := r.call.Tenant()
 	var registered sinkstate.Registrations
@@ -95,6 +100,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 	if err != nil {
 		return err
 	}
+
 	resp := sinkadmin.CompletenessResponse{Queues: []sinkstate.Completeness{}, Now: st.Now() + 1}
 	entries := 0
 	for _, sink := range registered {
@@ -104,6 +110,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 				return err
 			}
 		}
+
 		for _, name := range names {
 			err := st.InTurn(r.Context(), tenant, func() error {
 				c, found, err := st.Completeness(tenant, sink, name)
@@ -118,6 +125,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 			}
 		}
 	}
+
 	return writeJSON(w, http.StatusOK, resp)
 }
 
@@ -132,6 +140,7 @@ func (s *server) handleFlush(w http.ResponseWriter, r *request, _ []string) erro
 	if req.Through < 0 {
 		return badRequestf("through is %d: leave it out, or copy it from the response to an earlier flush", req.Through)
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
 	resp, err := s.opts.Broker.FlushSinks(ctx, r.call.Tenant(), req)
@@ -159,6 +168,7 @@ func (s *server) keptRecords(
 	if err != nil {
 		return nil, err
 	}
+
 	for _, sink := range registered {
 		for _, name := range names {
 			k := sinkstate.DeletedQueue{Sink: sink.Name, Queue: name, Kept: true}
@@ -184,6 +194,7 @@ func (s *server) countKept(ctx context.Context, tenant [16]byte, kept *sinkstate
 		if !ok {
 			return err
 		}
+
 		open, err := rd.OpenWindow(tenant, kept.Sink, kept.Queue)
 		view = rd.Segments(q.ID)
 		spans = rd.Removed(q.ID).Live(open.From, open.To)
@@ -192,6 +203,7 @@ func (s *server) countKept(ctx context.Context, tenant [16]byte, kept *sinkstate
 	if err != nil {
 		return err
 	}
+
 	// Count outside the state's lock, because a window may have a million appends.
 	for _, span := range spans {
 		for h, err := range view.Headers(span.From, span.To) {
@@ -210,6 +222,7 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []str
 	if s.opts.Unregister == nil {
 		return service.NewError(service.CodeBadRequest, "this node cannot unregister sinks")
 	}
+
 	var req sinkstate.UnregisterRequest
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 		return err
@@ -221,11 +234,13 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []str
 		return badRequestf("give either queue, or tables, markers or glue: " +
 			"a sink has those for all its queues, or for none")
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
 	if err := s.opts.Unregister(ctx, req); err != nil {
 		return err
 	}
+
 	s.logChange(r).Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).
 		Bool("markers", req.Markers).Bool("glue", req.Glue).Bool("abandon", req.Abandon).Msg("sink unregistered")
 	return s.writeSinks(w, r, uuid.MustParse(record.DefaultTenant))
@@ -241,8 +256,10 @@ func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *request, _ []
 	if req.Sink == "" || len(req.Sink) > maxSinkName || strings.Contains(req.Sink, ":") {
 		return badRequestf("sink is %.80q, which is not the name of a sink: `queen status` shows it", req.Sink)
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
+
 	var through record.Micros
 	if req.Through != "" {
 		if through, err = record.ParseISO(req.Through); err != nil {
@@ -256,6 +273,7 @@ func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *request, _ []
 			return badRequestf("through is %s, which is in the future: copy it from `queen status`", req.Through)
 		}
 	}
+
 	resp, err := s.opts.Broker.AcknowledgeLosses(ctx, uuid.MustParse(tenant), req.Sink, through)
 	if resp.AcknowledgedRecords > 0 {
 		s.logChange(r).Str("sink_tenant", tenant).Str("sink", req.Sink).Str("through", req.Through).
@@ -290,6 +308,7 @@ func (s *server) handleRemirror(w http.ResponseWriter, r *request, _ []string) e
 	if err != nil {
 		return err
 	}
+
 	resp, err := s.opts.Broker.Remirror(r.Context(), tenant, req)
 	if err != nil {
 		return refusalToBadRequest(err)

@@ -73,6 +73,7 @@ func (s *Startup) serveWhileStarting(w http.ResponseWriter, r *http.Request) {
 		})
 		return
 	}
+
 	if s.wait(r) {
 		s.handler.ServeHTTP(w, r)
 		return

@@ -87,6 +87,7 @@ func TestBlockedTenantStoresNothingOnAnyRoute(t *testing.T) {
 	dead := f.pop(t, "?batch=1", "1")[0]
 	f.ack(t, "dlq", dead.as("dlq"))
 	letters := decodeAs[struct{ Messages []struct{ ID string } }](t, f.contains(t, 200, "GET dlq?queue=q", ""))
+
 	proposed := f.proposed
 	for _, c := range [][2]string{
 		{"POST push", `{"items":[{"queue":"q","payload":1}]}`},
@@ -105,6 +106,7 @@ func TestBlockedTenantStoresNothingOnAnyRoute(t *testing.T) {
 	if f.proposed != proposed {
 		t.Errorf("%d commands were proposed", f.proposed-proposed)
 	}
+
 	for _, c := range [][3]string{
 		{"GET pop?namespace=ns&batch=1&autoAck=true", "", `"transactionId":"2"`},
 		{"GET pop/queue/q", "", `"transactionId":"3"`},

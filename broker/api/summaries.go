@@ -30,6 +30,7 @@ func (s *server) sumQueues(r *request, queues []*state.QueueConfig) (sum queueTo
 		if err != nil {
 			return sum, err
 		}
+
 		var l lag
 		err = s.scanSlowest(r, q, func(p state.Partition, progress consume.Progress) error {
 			sum.partitions++
@@ -39,6 +40,7 @@ func (s *server) sumQueues(r *request, queues []*state.QueueConfig) (sum queueTo
 		if err != nil {
 			return sum, err
 		}
+
 		stats := l.stats()
 		sum.messages.Total += stats.Total
 		sum.messages.Pending += stats.Pending
@@ -93,6 +95,7 @@ func (s *server) handleOverview(w http.ResponseWriter, r *request, _ []string) e
 	if err != nil {
 		return err
 	}
+
 	resp := OverviewResponse{Queues: len(queues), Partitions: sum.partitions, Messages: sum.messages, Lag: sum.lag}
 	for range groupQueues(queues, namespaceOf) {
 		resp.Namespaces++
@@ -119,6 +122,7 @@ func groupQueues(
 			for n < len(rest) && labelOf(rest[n]) == label {
 				n++
 			}
+
 			if label != "" && !yield(label, rest[:n]) {
 				return
 			}
@@ -168,15 +172,18 @@ func (s *server) listQueueSets(
 	if err != nil {
 		return err
 	}
+
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, listName)
 	if err != nil {
 		return err
 	}
+
 	for label, members := range groupQueues(queues, labelOf) {
 		sum, err := s.sumQueues(r, members)
 		if err != nil {
 			return s.abort(r, list.out, err)
 		}
+
 		info := newInfo(Text(label))
 		info.Queues = len(members)
 		info.Partitions = sum.partitions
@@ -214,6 +221,7 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []str
 	if q.err != nil {
 		return q.err
 	}
+
 	queues, err := s.selectQueues(r, name)
 	if err != nil {
 		return err
@@ -221,6 +229,7 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []str
 	if err := r.call.ReserveResponse(len(queues)*queueMemory + 4*limit*partitionMemory); err != nil {
 		return err
 	}
+
 	var top []PartitionBacklog
 	lowest := int64(-1) // a partition needs more pending messages than this to enter top
 	keepTop := func() {
@@ -230,11 +239,13 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []str
 			lowest = top[limit-1].Pending
 		}
 	}
+
 	for _, queue := range queues {
 		snapshot, err := s.snapshotQueue(r, queue.ID)
 		if err != nil {
 			return err
 		}
+
 		err = s.scanSlowest(r, snapshot,
 			func(p state.Partition, progress consume.Progress) error {
 				var l lag
@@ -243,6 +254,7 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []str
 				if stats.Pending <= lowest {
 					return nil
 				}
+
 				top = append(top, PartitionBacklog{
 					Queue:      Text(queue.Name),
 					Partition:  Text(p.Name),
@@ -261,6 +273,7 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []str
 		}
 	}
 	keepTop()
+
 	clusterID, _ := s.opts.Broker.State().ClusterID()
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), PartitionListResponse{}, "partitions")
 	for i := 0; i < len(top) && err == nil; i++ {
@@ -307,6 +320,7 @@ func (s *server) handleTenantStatus(w http.ResponseWriter, r *request, _ []strin
 	if err != nil {
 		return err
 	}
+
 	now := s.opts.Broker.State().Now().ISO()
 	return writeJSON(w, http.StatusOK, TenantStatusResponse{
 		TimeRange:       TimeRange{From: now, To: now},
@@ -343,6 +357,7 @@ func (s *server) handleQueueStatus(w http.ResponseWriter, r *request, params []s
 	if err != nil {
 		return err
 	}
+
 	queue := queues[0]
 	return writeJSON(w, http.StatusOK, QueueStatusResponse{
 		Queue: QueueDefinition{

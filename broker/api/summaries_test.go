@@ -62,6 +62,7 @@ func TestPartitionsAreRankedByPendingMessages(t *testing.T) {
 		f.expect(t, 201, "POST", "/api/v1/push",
 			`{"items":[`+repeatJSON(pending, fmt.Sprintf(`{"queue":"q%d","partition":"%d","payload":1}`, i/5, i))+`]}`)
 	}
+
 	for query, want := range map[string]string{
 		"limit=1": "6", "limit=3": "691", "": "6917302458", "queue=q0": "13024",
 	} {
@@ -74,6 +75,7 @@ func TestPartitionsAreRankedByPendingMessages(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", query, got, want)
 		}
 	}
+
 	f.contains(t, 400, "GET resources/partitions?limit=0", "", "limit")
 }
 

@@ -33,6 +33,7 @@ func TestWriteOnlyCannotRemoveTimersOfOthers(t *testing.T) {
 			ops = append(ops,
 				fmt.Sprintf(`{"op":%q,"queue":"q","timerKey":%q,"delayMs":1000000,"payload":"MQ=="}`, c.op, key))
 		}
+
 		p := &service.Principal{Tenant: tenantA, Subject: c.subject, Levels: []service.Access{c.level}}
 		w := f.send(p, "POST", "/api/v1/timers", `{"operations":[`+strings.Join(ops, ",")+`]}`)
 		if !strings.Contains(w.Body.String(), c.want) || (w.Code == 403) != (c.want == "forbidden") {

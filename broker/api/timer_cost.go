@@ -18,6 +18,7 @@ func (s *server) checkReplacedTimers(r *request, t *transaction) error {
 	if len(t.timers) <= maxReplacedTimerBytes/maxTimerPayload {
 		return nil
 	}
+
 	size := 0
 	for _, op := range t.timers {
 		var old *timer.Timer
@@ -31,6 +32,7 @@ func (s *server) checkReplacedTimers(r *request, t *transaction) error {
 		if err != nil {
 			return err
 		}
+
 		if old != nil {
 			size += len(old.Block)
 		}

@@ -83,6 +83,7 @@ func (s *server) handleTimers(w http.ResponseWriter, r *request, _ []string) err
 	if err != nil {
 		return asBadBody(err)
 	}
+
 	result, err := s.runTransaction(r, t)
 	if err != nil {
 		return err
@@ -92,6 +93,7 @@ func (s *server) handleTimers(w http.ResponseWriter, r *request, _ []string) err
 			"a timerKey is in use by a timer that this subject did not schedule: "+
 				"replacing it needs read-write access")
 	}
+
 	results := make([]TimerResult, len(t.timers))
 	for i, op := range t.timers {
 		results[i] = op.response(i, result.Timers[i])
@@ -142,6 +144,7 @@ func (op *timerOp) response(index int, result state.TimerResult) TimerResult {
 	default:
 		resp.Status = "scheduled"
 	}
+
 	resp.Txn = new(Text(result.TxID))
 	resp.MessageID = new(string(appendUUID(nil, result.ID)))
 	resp.DeliverAt = optionalTime(result.Due)
@@ -153,6 +156,7 @@ func (s *server) parseTimerOp(r *request, t *transaction, c *jsontext.Cursor) er
 	if err := rejectServerOwned(c); err != nil {
 		return err
 	}
+
 	var op timerOp
 	var kind, partition string
 	var payload jsontext.Value
@@ -170,6 +174,7 @@ func (s *server) parseTimerOp(r *request, t *transaction, c *jsontext.Cursor) er
 	if err := cmp.Or(err, op.CheckNames()); err != nil {
 		return err
 	}
+
 	op.Cancel = kind == "cancel"
 	// Replacing a timer discards its record, as cancelling does, so both need the same access.
 	writeOnly := !r.client.Allows(service.AccessReadWrite)
@@ -188,6 +193,7 @@ func (s *server) parseTimerOp(r *request, t *transaction, c *jsontext.Cursor) er
 	case delay == math.MinInt64 || delay > int64(consume.MaxDuration/1000):
 		return badRequestf("timer %q needs a delayMs of at most a hundred years", op.Key)
 	}
+
 	op.Delay = record.Micros(max(delay, 0)) * 1000
 	message, err := s.decodeTimerPayload(r, t, op.Key, payload, compressed)
 	if err != nil {
@@ -209,15 +215,18 @@ func keepCallOrder(ops []command.TimerOp) {
 			scheduled = append(scheduled, &ops[i])
 		}
 	}
+
 	// Sort by partition and then by delay. All timers of a partition have the same Append.
 	slices.SortStableFunc(scheduled, func(a, b *command.TimerOp) int {
 		return cmp.Or(cmp.Compare(a.Append, b.Append), cmp.Compare(a.Delay, b.Delay))
 	})
+
 	for i := 1; i < len(scheduled); i++ {
 		previous, op := scheduled[i-1], scheduled[i]
 		if op.Append != previous.Append {
 			continue
 		}
+
 		earliest := previous.Delay
 		if op.Key < previous.Key {
 			earliest++
@@ -243,6 +252,7 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 			e.Reason = "timers_server_owned_field"
 			return e
 		}
+
 		_, err := c.Value()
 		return err
 	})
@@ -261,11 +271,13 @@ func (s *server) decodeTimerPayload(
 	if err != nil {
 		return payload, badRequestf("the payload of timer %q is not base64", key)
 	}
+
 	if compressed {
 		if raw, err = r.call.DecompressField("zstd", raw); err != nil {
 			return payload, err
 		}
 	}
+
 	if len(raw) > maxTimerPayload {
 		return payload, service.NewError(service.CodeTooLarge,
 			fmt.Sprintf("the payload of timer %q has %d bytes, at most %d are allowed", key, len(raw), maxTimerPayload))
@@ -274,6 +286,7 @@ func (s *server) decodeTimerPayload(
 	if err := r.call.CheckBodySize(t.timerBytes); err != nil {
 		return payload, err
 	}
+
 	if payload, err = jsontext.Scan(raw); err != nil {
 		return payload, badRequestf("the payload of timer %q must be base64 of JSON: %v", key, err)
 	}
@@ -286,6 +299,7 @@ func (s *server) handleGetTimer(w http.ResponseWriter, r *request, params []stri
 	if err := r.call.ReserveResponse(4 * maxTimerPayload); err != nil {
 		return err
 	}
+
 	var queue *state.QueueConfig
 	var t *timer.Timer
 	err := s.readCurrent(r, func(rd *state.Reader) (err error) {
@@ -302,6 +316,7 @@ func (s *server) handleGetTimer(w http.ResponseWriter, r *request, params []stri
 	if t == nil {
 		return writeJSON(w, http.StatusOK, TimerInfo{Queue: Text(params[0]), TimerKey: Text(params[1])})
 	}
+
 	info, stored, err := describeTimer(queue, t)
 	if err != nil {
 		return err
@@ -310,6 +325,7 @@ func (s *server) handleGetTimer(w http.ResponseWriter, r *request, params []stri
 	if err != nil {
 		return err
 	}
+
 	info.Payload = &payload
 	return writeJSON(w, http.StatusOK, info)
 }
@@ -338,9 +354,11 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *request, params []st
 	if q.err != nil {
 		return q.err
 	}
+
 	if err := r.call.ReserveResponse(limit * 2 * maxTimerKey); err != nil {
 		return err
 	}
+
 	resp := TimerListResponse{Rows: []TimerInfo{}}
 	queues, err := s.selectQueues(r, params[0])
 	if err != nil {
@@ -349,6 +367,7 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *request, params []st
 	if len(queues) == 0 {
 		return writeJSON(w, http.StatusOK, resp)
 	}
+
 	queue := queues[0]
 	err = s.opts.Broker.State().ReadEntries(r.Context(), queue.Tenant, func(entries kv.Reader) (describeErr error) {
 		scanned := 0
@@ -358,6 +377,7 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *request, params []st
 				resp.NextAfter = &resp.Rows[len(resp.Rows)-1].TimerKey
 				return false
 			}
+
 			var info TimerInfo
 			info, _, describeErr = describeTimer(queue, t)
 			resp.Rows = append(resp.Rows, info)
@@ -369,5 +389,6 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *request, params []st
 	if err != nil {
 		return err
 	}
+
 	return writeJSON(w, http.StatusOK, resp)
 }

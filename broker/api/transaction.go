@@ -52,9 +52,11 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string
 		return err
 	}
 	id := string(appendUUID(nil, rawID))
+
 	if t.cursors, err = s.resolveAcks(r, t.acks); err != nil {
 		return err
 	}
+
 	result := &state.TransactionResult{Rollback: state.RollbackAck}
 	if !slices.ContainsFunc(t.acks, func(it ackItem) bool { return it.failure != "" }) {
 		if result, err = s.runTransaction(r, t); err != nil {
@@ -64,6 +66,7 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string
 	if result.Rollback != 0 {
 		return writeJSON(w, http.StatusOK, t.rollbackResponse(id, result))
 	}
+
 	out := s.newStream(w, r, http.StatusOK)
 	out.buf = append(appendField([]byte("{"), "transactionId", id), `,"success":true,"results":[`...)
 	if err := t.writeResults(out, result); err != nil {
@@ -85,6 +88,7 @@ func (s *server) parseTransaction(w http.ResponseWriter, r *request) (*transacti
 	if err != nil {
 		return nil, err
 	}
+
 	t := new(transaction)
 	t.push.Body = body.Text()
 	t.push.cursor = *body
@@ -100,6 +104,7 @@ func (s *server) parseTransaction(w http.ResponseWriter, r *request) (*transacti
 	); err != nil {
 		return nil, err
 	}
+
 	if len(t.isAck)+len(t.kv)+len(t.timers) == 0 {
 		return nil, badRequestf("the transaction is empty: it needs operations, kv or timers")
 	}
@@ -181,6 +186,7 @@ func (t *transaction) lendLease() {
 	if len(named) != 1 {
 		return
 	}
+
 	for id := range named {
 		for i := range t.acks {
 			t.acks[i].ack.Lease = id
@@ -195,6 +201,7 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 	if t.kv, err = kv.ParseBatch(list.Text); err != nil {
 		return fromKVError(err)
 	}
+
 	keys := 0
 	for _, op := range t.kv {
 		if op.Kind == kv.GetPrefix {
@@ -204,6 +211,7 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 		}
 		keys += max(len(op.Keys), 1)
 	}
+
 	if len(t.kv) > maxTransactionKV || keys > maxTransactionKeys {
 		return badRequestf("a transaction may have at most %d KV operations with %d keys, this one has %d with %d",
 			maxTransactionKV, maxTransactionKeys, len(t.kv), keys)
@@ -228,6 +236,7 @@ func (s *server) runTransaction(r *request, t *transaction) (result *state.Trans
 	if err := s.checkReplacedTimers(r, t); err != nil {
 		return nil, err
 	}
+
 	cmd := t.command(r.call.Tenant())
 	refusal, err := s.proposeAcks(r.Context(), r.call, t.cursors, func(ctx context.Context) (err error) {
 		result, err = r.call.Transact(ctx, cmd, &t.push.Push, &t.scheduled.Push)
@@ -283,6 +292,7 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 		out.buf = appendField(append(appendInt(append(out.buf, `{"index":`...), int64(index)), ','), "type", kind)
 		index++
 	}
+
 	acks := t.acks
 	var pushed service.Outcomes
 	if result.Push != nil {
@@ -297,6 +307,7 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 			acks = acks[1:]
 			continue
 		}
+
 		begin("push")
 		it, id, _, duplicate := pushed.Next()
 		b := t.push.appendTransactionID(append(out.buf, `,"success":true,"transactionId":`...), it, id)
@@ -307,11 +318,13 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 		}
 		out.buf = append(b, '}')
 	}
+
 	for i := range t.kv {
 		begin("kv")
 		out.buf = appendInt(append(out.buf, `,"opIndex":`...), int64(i))
 		out.writeResultFields(&result.KV.Results[i])
 	}
+
 	for i, op := range t.timers {
 		begin("timer")
 		fields, err := appendJSON(nil, op.response(i, result.Timers[i]))
@@ -370,6 +383,7 @@ func (t *transaction) rollbackResponse(id string, result *state.TransactionResul
 		}
 		text += fmt.Sprintf("required KV operation %d failed (%s)", conflict.FailedIndex, conflict.Reason)
 	}
+
 	resp.Error = Text(text)
 	return resp
 }

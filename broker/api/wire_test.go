@@ -17,11 +17,13 @@ func TestWire(t *testing.T) {
 			if d.Cmd != "http" {
 				t.Fatalf("unknown command %s", d.Cmd)
 			}
+
 			line, body, _ := strings.Cut(d.Input, "\n")
 			method, target, ok := strings.Cut(line, " ")
 			if !ok {
 				t.Fatalf("no request line in %q", d.Input)
 			}
+
 			w := f.do(method, target, []byte(body))
 			var b strings.Builder
 			fmt.Fprintf(&b, "%d", w.Code)

@@ -164,6 +164,7 @@ func Decode(entry []byte) ([]Command, error) {
 	if entry[0] != entryVersion {
 		return nil, fmt.Errorf("entry version %d: %w", entry[0], ErrVersion)
 	}
+
 	var commands []Command
 	for rest := entry[1:]; len(rest) > 0; {
 		c, n, err := decodeOne(rest)
@@ -196,6 +197,7 @@ func decodeOne(b []byte) (Command, int, error) {
 	if b[0] != commandVersion {
 		return Command{}, 0, fmt.Errorf("version %d: %w", b[0], ErrVersion)
 	}
+
 	size := uint64(binary.BigEndian.Uint32(b[4:]))
 	if size > uint64(len(b)-HeaderSize) {
 		return Command{}, 0, fmt.Errorf("body of %d bytes, %d left", size, len(b)-HeaderSize)
@@ -205,6 +207,7 @@ func decodeOne(b []byte) (Command, int, error) {
 	if binary.BigEndian.Uint32(b[crcOffset:]) != checksum(b, body) {
 		return Command{}, 0, ErrChecksum
 	}
+
 	c := Command{Kind: Kind(b[1]), Time: record.Micros(binary.BigEndian.Uint64(b[8:])), Body: body}
 	copy(c.RequestID[:], b[16:])
 	if !c.Kind.isKnown() {

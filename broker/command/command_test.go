@@ -129,12 +129,14 @@ func TestEntryMatchesGoldenFile(t *testing.T) {
 		text.WriteString(hex.EncodeToString(rest[:n]) + "\n")
 		rest = rest[n:]
 	}
+
 	path := filepath.Join("testdata", "entry.hex")
 	if *update {
 		if err := os.WriteFile(path, []byte(text.String()), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -166,30 +168,37 @@ func TestRoundTrip(t *testing.T) {
 	if len(commands) != 7 || commands[4].Time != 1_760_000_000_000_004 || commands[4].RequestID != id(4) {
 		t.Fatalf("commands %+v", commands)
 	}
+
 	bootstrap, err := command.DecodeBootstrap(commands[0].Body)
 	if err != nil || bootstrap != (command.Bootstrap{ClusterID: id(9), Version: 8}) {
 		t.Errorf("bootstrap: %+v, %v", bootstrap, err)
 	}
+
 	push, err := command.DecodePush(commands[2].Body)
 	sameTimes := cmpopts.EquateComparable(eventtime.Summary{})
 	if diff := cmp.Diff(examplePush(), push, sameTimes); diff != "" || err != nil {
 		t.Errorf("push: %v\n%s", err, diff)
 	}
+
 	documents, err := command.DecodeKV(commands[3].Body)
 	if diff := cmp.Diff(exampleKV(), documents); diff != "" || err != nil {
 		t.Errorf("kv: %v\n%s", err, diff)
 	}
+
 	configure, err := command.DecodeConfigure(commands[4].Body)
 	if diff := cmp.Diff(exampleConfigure(), configure); diff != "" || err != nil {
 		t.Errorf("configure: %v\n%s", err, diff)
 	}
+
 	retain, err := command.DecodeRetain(commands[5].Body)
 	if diff := cmp.Diff(exampleRetain(), retain); diff != "" || err != nil {
 		t.Errorf("retain: %v\n%s", err, diff)
 	}
+
 	if got, err := command.DecodeDelete(commands[6].Body); got != exampleDelete() || err != nil {
 		t.Errorf("delete: %+v, %v", got, err)
 	}
+
 	lossless := exampleDelete()
 	lossless.IfLossless = true
 	if got, err := command.DecodeDelete(lossless.Append(nil)); got != lossless || err != nil {
@@ -211,6 +220,7 @@ func TestCorruptEntryIsRejected(t *testing.T) {
 			int(uint32(entry[at+4])<<24|uint32(entry[at+5])<<16|uint32(entry[at+6])<<8|uint32(entry[at+7]))
 		ends[at] = true
 	}
+
 	for i := range entry {
 		for bit := range 8 {
 			corrupt := bytes.Clone(entry)
@@ -245,6 +255,7 @@ func TestUnknownVersionOrKindIsRejected(t *testing.T) {
 			t.Errorf("%s: %v, want ErrVersion", name, err)
 		}
 	}
+
 	if _, err := command.Decode(entryWithHeader(func([]byte) {})); err != nil {
 		t.Errorf("unchanged: %v", err)
 	}
@@ -270,11 +281,13 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 	configure := func(o command.Option) []byte {
 		return command.Configure{Queue: "q", Options: []command.Option{o}}.Append(nil)
 	}
+
 	decodePush := func(b []byte) error { _, err := command.DecodePush(b); return err }
 	decodeKV := func(b []byte) error { _, err := command.DecodeKV(b); return err }
 	decodeRetain := func(b []byte) error { _, err := command.DecodeRetain(b); return err }
 	decodeDelete := func(b []byte) error { _, err := command.DecodeDelete(b); return err }
 	decodeConfigure := func(b []byte) error { _, err := command.DecodeConfigure(b); return err }
+
 	for name, tc := range map[string]struct {
 		decode func([]byte) error
 		body   []byte
@@ -316,6 +329,7 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 			t.Errorf("%s: %v, want ErrMalformed", name, err)
 		}
 	}
+
 	for _, body := range [][]byte{nil, make([]byte, 16), make([]byte, 20), make([]byte, 21)} {
 		if _, err := command.DecodeBootstrap(body); err == nil {
 			t.Errorf("a bootstrap of %d zeros was accepted", len(body))

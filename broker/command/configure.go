@@ -85,6 +85,7 @@ func AppendOptions(dst []byte, options []Option) []byte {
 	slices.Reverse(sorted)
 	slices.SortStableFunc(sorted, func(a, b Option) int { return cmp.Compare(a.Number, b.Number) })
 	sorted = slices.CompactFunc(sorted, func(a, b Option) bool { return a.Number == b.Number })
+
 	dst = binary.AppendUvarint(dst, uint64(len(sorted)))
 	for _, o := range sorted {
 		dst = binary.AppendUvarint(dst, o.Number)
@@ -119,6 +120,7 @@ func ReadOptions(r *wire.Reader) []Option {
 			r.Failf("option %d has type %d, not %d", o.Number, o.Type, want)
 			return nil
 		}
+
 		switch o.Type {
 		case TypeInt:
 			o.Int = r.I64()
@@ -127,6 +129,7 @@ func ReadOptions(r *wire.Reader) []Option {
 		case TypeString:
 			o.Str = r.String()
 		}
+
 		last = o.Number
 		options = append(options, o)
 	}
@@ -164,6 +167,7 @@ func (c Configure) Append(dst []byte) []byte {
 			dst = wire.AppendString(dst, *s)
 		}
 	}
+
 	dst = wire.AppendBool(AppendOptions(dst, c.Options), c.Topic != nil)
 	if c.Topic != nil {
 		dst = c.Topic.append(dst)
@@ -178,16 +182,19 @@ func DecodeConfigure(body []byte) (Configure, error) {
 	if c.Mode > Replace {
 		r.Failf("unknown mode %d", c.Mode)
 	}
+
 	for _, s := range []**string{&c.Namespace, &c.Task} {
 		if r.Bool() {
 			name := r.String()
 			*s = &name
 		}
 	}
+
 	c.Options = ReadOptions(r)
 	if r.Bool() {
 		c.Topic = readTopicChange(r)
 	}
+
 	if err := r.End(); err != nil {
 		return Configure{}, fmt.Errorf("configure body: %w", err)
 	}

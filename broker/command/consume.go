@@ -120,6 +120,7 @@ func readAcks(r *wire.Reader) (cursors []CursorAcks) {
 		group     string
 		partition record.PartitionID
 	}
+
 	seen := make(map[cursorKey]bool)
 	for range r.Count(3) {
 		c := CursorAcks{Group: r.String(), Partition: record.PartitionID(r.Uvarint())}
@@ -128,6 +129,7 @@ func readAcks(r *wire.Reader) (cursors []CursorAcks) {
 			r.Failf("duplicate group %q and partition %d", c.Group, c.Partition)
 		}
 		seen[key] = true
+
 		c.Acks = make([]consume.Ack, r.Count(19))
 		for i := range c.Acks {
 			c.Acks[i] = readAck(r)

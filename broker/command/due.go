@@ -75,11 +75,13 @@ func (e Expire) Append(dst []byte) []byte {
 	if !e.IsCleanup() {
 		return dst
 	}
+
 	dst = wire.AppendBytes(dst, nil) // an empty ID ends the documents
 	dst = binary.AppendUvarint(dst, uint64(len(e.Groups)))
 	for _, g := range e.Groups {
 		dst = wire.AppendString(binary.AppendUvarint(dst, uint64(g.Queue)), g.Group)
 	}
+
 	dst = binary.AppendUvarint(dst, uint64(len(e.DeadLetters)))
 	for _, id := range e.DeadLetters {
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(id.Queue)), id.Sequence)

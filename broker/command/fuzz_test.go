@@ -38,10 +38,12 @@ func fixChecksums(entry []byte) []byte {
 func FuzzDecode(f *testing.F) {
 	f.Add(exampleEntry(), uint32(0))
 	f.Add([]byte{1}, uint32(3))
+
 	f.Fuzz(func(t *testing.T, entry []byte, bit uint32) {
 		if commands, err := command.Decode(entry); err == nil {
 			checkEncodesTo(t, commands, entry)
 		}
+
 		entry = fixChecksums(entry)
 		var commands []command.Command
 		var err error
@@ -50,6 +52,7 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		checkEncodesTo(t, commands, entry)
+
 		bad := hostile.Flip(entry, bit)
 		if len(commands) > 0 || bad[0] != entry[0] { // an entry without commands consists of its version byte
 			if c, err := command.Decode(bad); err == nil {
@@ -100,6 +103,7 @@ func FuzzBodies(f *testing.F) {
 		DeadLetters: []consume.LetterID{{Queue: 1, Sequence: 2}},
 	}.Append(nil))
 	f.Add(byte(12), append(command.KeepAlive{Group: "g", Wait: 5}.Append(nil), 1, 2))
+
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		again := body
 		hostile.Bounded(t, len(body), 64, func() {

@@ -45,6 +45,7 @@ func ReadGivenUp(r *wire.Reader) (list retention.GivenUp) {
 		r.Failf("invalid number of given-up appends: %d", n)
 		return nil
 	}
+
 	var last retention.Append
 	for range n {
 		a := retention.Append{

@@ -61,6 +61,7 @@ func appendOp(dst []byte, op *kv.Op) []byte {
 	dst = append(dst, byte(op.Kind), flags)
 	dst = wire.AppendString(dst, op.NS)
 	dst = wire.AppendString(dst, op.Key)
+
 	switch op.Kind {
 	case kv.GetMany:
 		dst = binary.AppendUvarint(dst, uint64(len(op.Keys)))
@@ -82,6 +83,7 @@ func appendOp(dst []byte, op *kv.Op) []byte {
 			}
 		}
 	}
+
 	if op.Kind.Expires() && !op.Forever {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(op.TTL))
 	}
@@ -138,12 +140,14 @@ func DecodeKV(body []byte) (KV, error) {
 	for range n {
 		k.Ops = append(k.Ops, decodeOp(r))
 	}
+
 	if r.Len() > 0 {
 		k.Scan = r.U64()
 		if k.Scan == 0 {
 			r.Failf("scan ID 0")
 		}
 	}
+
 	if err := r.End(); err != nil {
 		return KV{}, fmt.Errorf("kv body: %w", err)
 	}
@@ -157,6 +161,7 @@ func decodeOp(r *wire.Reader) kv.Op {
 		r.Failf("unknown operation %d or flags %#x", op.Kind, flags)
 		return op
 	}
+
 	op.Required = flags&opRequired != 0
 	op.Forever = flags&opForever != 0
 	op.KeysOnly = flags&opKeysOnly != 0
@@ -166,6 +171,7 @@ func decodeOp(r *wire.Reader) kv.Op {
 		r.Failf("invalid namespace length %d", n)
 		return op
 	}
+
 	decodeFields(r, &op, flags)
 	if op.Kind.Expires() && !op.Forever {
 		ttl := r.U64()
@@ -174,6 +180,7 @@ func decodeOp(r *wire.Reader) kv.Op {
 		}
 		op.TTL = record.Micros(ttl)
 	}
+
 	if flags&opExpect != 0 {
 		expect := r.U64()
 		op.Expect = &expect

@@ -87,6 +87,7 @@ func (p Push) AppendReserved(dst []byte, sizes []int) (body []byte, blocks [][]b
 		total += n
 	}
 	dst = slices.Grow(dst, total)
+
 	encrypted := false
 	dst = append(dst, p.Tenant[:]...)
 	dst = binary.AppendUvarint(dst, uint64(len(p.Queues)))
@@ -94,6 +95,7 @@ func (p Push) AppendReserved(dst []byte, sizes []int) (body []byte, blocks [][]b
 		dst = wire.AppendString(dst, q.Name)
 		dst = binary.AppendUvarint(dst, q.Config)
 	}
+
 	dst = binary.AppendUvarint(dst, uint64(len(p.Appends)))
 	for i, a := range p.Appends {
 		dst = binary.AppendUvarint(dst, uint64(a.Queue))
@@ -106,9 +108,11 @@ func (p Push) AppendReserved(dst []byte, sizes []int) (body []byte, blocks [][]b
 		start[i] = len(dst)
 		dst = slices.Grow(dst, sizes[i])[:len(dst)+sizes[i]]
 	}
+
 	if encrypted {
 		dst = binary.BigEndian.AppendUint64(dst, p.Key)
 	}
+
 	blocks = make([][]byte, len(sizes))
 	for i, n := range sizes {
 		blocks[i] = dst[start[i] : start[i] : start[i]+n]
@@ -157,23 +161,27 @@ func DecodePush(body []byte) (Push, error) {
 		names[q.Name] = struct{}{}
 		p.Queues = append(p.Queues, q)
 	}
+
 	n := r.Count(8)
 	if n > MaxAppends {
 		r.Failf("%d appends, at most %d", n, MaxAppends)
 		n = 0
 	}
+
 	p.Appends = make([]PushAppend, 0, n)
 	encrypted := false
 	for range n {
 		p.Appends = append(p.Appends, decodeAppend(r, len(p.Queues)))
 		encrypted = encrypted || p.Appends[len(p.Appends)-1].Flags&record.FlagEncrypted != 0
 	}
+
 	if encrypted {
 		p.Key = r.U64()
 		if r.Err() == nil && p.Key == 0 {
 			r.Failf("encrypted payloads without a key fingerprint")
 		}
 	}
+
 	if err := r.End(); err != nil {
 		return Push{}, fmt.Errorf("push body: %w", err)
 	}
@@ -189,10 +197,12 @@ func decodeAppend(r *wire.Reader, queues int) PushAppend {
 	if r.Err() == nil && queue >= uint64(queues) {
 		r.Failf("queue index %d out of range (%d queues)", queue, queues)
 	}
+
 	a := PushAppend{Queue: int(queue), Partition: r.String(), Flags: r.U32()}
 	if a.Flags&^record.KnownFlags != 0 {
 		r.Failf("unknown frame flags %#x", a.Flags)
 	}
+
 	a.Count = int(r.Bounded(1, MaxEntry))
 	a.Times = eventtime.ReadSummary(r)
 	a.readSummary(r)
@@ -208,10 +218,12 @@ func (p Push) checkUniquePartitions() error {
 	if len(p.Appends) < 2 {
 		return nil
 	}
+
 	type partitionKey struct {
 		queue     int
 		partition string
 	}
+
 	seen := make(map[partitionKey]struct{}, len(p.Appends))
 	for _, a := range p.Appends {
 		key := partitionKey{queue: a.Queue, partition: a.Partition}

@@ -45,6 +45,7 @@ func DecodeRetain(body []byte) (Retain, error) {
 	if r.MaxAppends == 0 || n < 1 || n > MaxRetainQueues {
 		in.Failf("invalid queue count %d or append limit %d", n, r.MaxAppends)
 	}
+
 	for range n {
 		q := record.QueueID(in.U64())
 		if k := len(r.Queues); k > 0 && r.Queues[k-1] >= q {
@@ -52,6 +53,7 @@ func DecodeRetain(body []byte) (Retain, error) {
 		}
 		r.Queues = append(r.Queues, q)
 	}
+
 	if err := in.End(); err != nil {
 		return r, fmt.Errorf("retain: %w", err)
 	}

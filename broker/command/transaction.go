@@ -68,20 +68,24 @@ func (t Transaction) Append(dst []byte) []byte {
 	for _, body := range [][]byte{t.Push, t.Scheduled, t.KV} {
 		dst = wire.AppendBytes(dst, body)
 	}
+
 	dst = binary.AppendUvarint(dst, uint64(len(t.Timers)))
 	for _, op := range t.Timers {
 		dst = append(wire.AppendString(wire.AppendString(dst, op.Queue), op.Key), op.action())
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(op.Delay)), uint64(op.Append))
 	}
+
 	dst = appendAcks(dst, t.Acks)
 	dst = binary.AppendUvarint(dst, uint64(len(t.Leases)))
 	for _, id := range t.Leases {
 		dst = append(dst, id[:]...)
 	}
+
 	dst = binary.AppendUvarint(dst, uint64(len(t.DeadLetters)))
 	for _, id := range t.DeadLetters {
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(id.Queue)), id.Sequence)
 	}
+
 	if t.Addressee != "" {
 		dst = wire.AppendString(dst, t.Addressee)
 	}
@@ -101,6 +105,7 @@ func DecodeTransaction(body []byte) (Transaction, error) {
 		op.Append = int(r.Bounded(0, MaxAppends))
 		t.Timers = append(t.Timers, op)
 	}
+
 	t.Acks = readAcks(r)
 	for range r.Count(16) {
 		t.Leases = append(t.Leases, r.ID())
@@ -109,6 +114,7 @@ func DecodeTransaction(body []byte) (Transaction, error) {
 		t.DeadLetters = append(t.DeadLetters,
 			consume.LetterID{Queue: record.QueueID(r.Uvarint()), Sequence: r.Uvarint()})
 	}
+
 	if r.Len() > 0 {
 		t.Addressee = r.String()
 		if t.Addressee == "" {

@@ -60,6 +60,7 @@ func CreateSubdirs(disk vfs.FS, dir string, clusterID [16]byte) error {
 	if err := durable.SyncDir(disk, dir); err != nil {
 		return err
 	}
+
 	for _, subdir := range SubdirsWithFormat() {
 		if _, err := disk.Stat(filepath.Join(dir, subdir, FormatFile)); err == nil {
 			continue

@@ -60,6 +60,7 @@ func TestInvalidFormatIsRejected(t *testing.T) {
 		{"not hex", "queen data 10\nseed zz313233343536373839616263646566\n", "FORMAT is corrupt"},
 		{"more lines", "queen data 10\nseed 30313233343536373839616263646566\nx\n", "FORMAT is corrupt"},
 	}
+
 	for _, tt := range tests {
 		disk := vfs.NewMem()
 		if err := disk.MkdirAll("/d", 0o755); err != nil {
@@ -71,6 +72,7 @@ func TestInvalidFormatIsRejected(t *testing.T) {
 			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}
 	}
+
 	disk := vfs.NewMem()
 	if err := Create(disk, "/d"); err != nil {
 		t.Fatal(err)
@@ -78,6 +80,7 @@ func TestInvalidFormatIsRejected(t *testing.T) {
 	if err := CreateSubdirs(disk, "/d", [16]byte(testClusterID)); err != nil {
 		t.Fatal(err)
 	}
+
 	writeFile(t, disk, "/d/raft/meta", "x")
 	if _, err := LoadOrCreateClusterID(disk, "/d", bytes.NewReader(testClusterID), false); err == nil ||
 		!strings.Contains(err.Error(), "contains raft but no FORMAT") {
@@ -109,6 +112,7 @@ func TestDataDirLockIsExclusive(t *testing.T) {
 		!strings.Contains(err.Error(), "in use by another process") {
 		t.Errorf("second lock: %v", err)
 	}
+
 	if err := first.Release(); err != nil {
 		t.Fatal(err)
 	}
@@ -119,6 +123,7 @@ func TestDataDirLockIsExclusive(t *testing.T) {
 	if err := again.Release(); err != nil {
 		t.Error(err)
 	}
+
 	if info, err := os.Stat(filepath.Join(dir, "LOCK")); err != nil || info.Size() != 0 {
 		t.Errorf("LOCK: %v, %v", info, err)
 	}

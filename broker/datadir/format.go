@@ -46,6 +46,7 @@ func checkLevel(disk vfs.FS, dir string) error {
 		_, segmentsErr := disk.Stat(filepath.Join(path, SegmentsDir))
 		return formatErr == nil && segmentsErr == nil
 	}
+
 	actual := filepath.Join(dir, RaftDir)
 	if filepath.Base(dir) == RaftDir && !isDataDir(actual) {
 		actual = filepath.Dir(filepath.Clean(dir))
@@ -70,6 +71,7 @@ func LoadOrCreateClusterID(disk vfs.FS, dir string, random io.Reader, clustered 
 		if clustered {
 			return clusterID, WriteFormat(disk, dir, clusterID)
 		}
+
 		if _, err := io.ReadFull(random, clusterID[:]); err != nil {
 			return clusterID, fmt.Errorf("generate cluster ID: %w", err)
 		}
@@ -77,6 +79,7 @@ func LoadOrCreateClusterID(disk vfs.FS, dir string, random io.Reader, clustered 
 	case err != nil:
 		return clusterID, fmt.Errorf("data directory: %w", err)
 	}
+
 	if clusterID, err = parseFormat(dir, text); err == nil && clusterID == [16]byte{} && !clustered {
 		err = fmt.Errorf("data directory %s belongs to a node that has not joined its cluster yet: "+
 			"set QUEEN_RAFT_PEERS or QUEEN_RAFT_JOIN, or use another directory", dir)
@@ -108,6 +111,7 @@ func CheckSubdirClusterIDs(disk vfs.FS, dir string, clusterID [16]byte) error {
 		if err != nil {
 			return fmt.Errorf("data directory: %w", err)
 		}
+
 		foundID, err := parseFormat(filepath.Join(dir, subdir), text)
 		if err != nil {
 			return err
@@ -159,9 +163,11 @@ func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 			"use the binary that wrote it or a newer one; if %s is corrupt, %s",
 			dir, first, formatLine, FormatFile, formatRemedy)
 	}
+
 	if rest == noClusterID+"\n" {
 		return clusterID, nil
 	}
+
 	hexID, found := strings.CutPrefix(strings.TrimSuffix(rest, "\n"), "seed ")
 	id, err := hex.DecodeString(hexID)
 	if !found || err != nil || len(id) != len(clusterID) {
@@ -214,6 +220,7 @@ func StoreClusterID(disk vfs.FS, dir string, clusterID [16]byte) error {
 		if err != nil {
 			return err
 		}
+
 		if foundID == clusterID {
 			continue
 		}

@@ -27,12 +27,14 @@ func Chown(dir string, uid, gid int) (err error) {
 	if err := CheckFormat(vfs.Default, dir); err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err
 	}
 	if err := Create(vfs.Default, dir); err != nil {
 		return err
 	}
+
 	parent, err := os.OpenRoot(filepath.Dir(dir))
 	if err != nil {
 		return err
@@ -41,20 +43,24 @@ func Chown(dir string, uid, gid int) (err error) {
 	if target, err := parent.Readlink(filepath.Base(dir)); err == nil {
 		return fmt.Errorf("%s is a symbolic link to %s", dir, target)
 	}
+
 	root, err := parent.OpenRoot(filepath.Base(dir))
 	if err != nil {
 		return err
 	}
 	defer root.Close()
+
 	if info, err := root.Lstat(FormatFile); err != nil || !info.Mode().IsRegular() {
 		if err := CheckEmpty(dir); err != nil {
 			return err
 		}
 	}
+
 	foreign, err := foreignFiles(root, uid)
 	if err != nil || len(foreign) == 0 {
 		return err
 	}
+
 	f, err := root.OpenFile(LockFile, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
@@ -64,6 +70,7 @@ func Chown(dir string, uid, gid int) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Release()) }()
+
 	for _, name := range append(foreign, LockFile) {
 		if err := root.Lchown(name, uid, gid); err != nil {
 			return err
@@ -79,6 +86,7 @@ func foreignFiles(root *os.Root, uid int) (names []string, _ error) {
 		".", FormatFile, LockFile, BallastFile, RecoveryFile, ReceivingFile, DamagedFile, RestoreFile,
 		RaftDir, StateDir, SegmentsDir, SnapshotsDir, OutgoingDir,
 	}
+
 	err := fs.WalkDir(root.FS(), ".", func(name string, e fs.DirEntry, err error) error {
 		if err == nil && path.Dir(name) == "." && !slices.Contains(own, strings.TrimSuffix(name, durable.TempExt)) {
 			if e.IsDir() {
@@ -86,6 +94,7 @@ func foreignFiles(root *os.Root, uid int) (names []string, _ error) {
 			}
 			return nil
 		}
+
 		var info fs.FileInfo
 		if err == nil {
 			info, err = root.Lstat(name)
@@ -113,6 +122,7 @@ func Restrict(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	shared := false
 	for _, e := range entries {
 		switch e.Name() {
@@ -123,6 +133,7 @@ func Restrict(dir string) error {
 			shared = shared || e.IsDir()
 		}
 	}
+
 	if shared {
 		return err
 	}
@@ -140,11 +151,13 @@ func restrictDir(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	mode := info.Mode()
 	unwanted := fs.FileMode(0o077)
 	if mode&fs.ModeSetgid != 0 {
 		unwanted = 0o007
 	}
+
 	owned := ownerOf(info) == os.Geteuid()
 	if !owned || mode&fs.ModeSticky != 0 || mode&unwanted == 0 {
 		return nil

@@ -24,6 +24,7 @@ func TestExistingDataDirIsClosedToOtherUsers(t *testing.T) {
 		must(t, os.Mkdir(filepath.Join(dir, c.neighbor), 0o755))
 		must(t, os.Chmod(filepath.Join(dir, c.neighbor), 0o755))
 		must(t, os.Chmod(dir, c.mode))
+
 		must(t, Restrict(dir))
 		for path, want := range map[string]fs.FileMode{".": c.want, SegmentsDir: 0o700, c.neighbor: 0o755} {
 			info, err := os.Stat(filepath.Join(dir, path))
@@ -39,6 +40,7 @@ func TestChownDataDirChangesOnlyTheFilesOfQueen(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	const user = 4321
 	dir, outside := t.TempDir(), t.TempDir()
 	for _, name := range []string{"segments/1", "photos"} {
@@ -46,6 +48,7 @@ func TestChownDataDirChangesOnlyTheFilesOfQueen(t *testing.T) {
 	}
 	must(t, os.Symlink(outside, filepath.Join(dir, RaftDir)))
 	must(t, os.Symlink(outside, filepath.Join(dir, SegmentsDir, "link")))
+
 	expectOwner := func(want int, paths ...string) {
 		t.Helper()
 		for _, path := range paths {
@@ -56,6 +59,7 @@ func TestChownDataDirChangesOnlyTheFilesOfQueen(t *testing.T) {
 			}
 		}
 	}
+
 	expectRefusal := func(path, what string) {
 		t.Helper()
 		if Chown(path, user, user) == nil {
@@ -67,12 +71,15 @@ func TestChownDataDirChangesOnlyTheFilesOfQueen(t *testing.T) {
 	expectRefusal(dir, "a directory of another program")
 	must(t, WriteFormat(vfs.Default, dir, [16]byte{1}))
 	expectRefusal(dir+"/raft", "the level below the data")
+
 	link := filepath.Join(t.TempDir(), "link")
 	must(t, os.Symlink(outside, link))
 	expectRefusal(link, "a link")
+
 	must(t, os.Symlink(outside+"/planted", filepath.Join(dir, LockFile)))
 	expectRefusal(dir, "a link in place of LOCK")
 	must(t, os.Remove(filepath.Join(dir, LockFile)))
+
 	lock, err := AcquireLock(dir)
 	must(t, err)
 	expectRefusal(dir, "the directory of a running node")

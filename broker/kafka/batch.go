@@ -40,6 +40,7 @@ func parseBatch(b []byte) (batch kmsg.RecordBatch, err error) {
 	if len(b) > magicOffset && b[magicOffset] < batchMagic {
 		return batch, errOldFormat
 	}
+
 	switch {
 	case batch.ReadFrom(b) != nil || int(batch.Length) != len(b)-lengthStart || batch.Magic != batchMagic:
 		err = malformed("the records of a partition are not exactly one batch")
@@ -69,6 +70,7 @@ func readRecords(batch *kmsg.RecordBatch, records []byte, visit func(i int32, m 
 		m.value = in.VarintBytes()
 		m.headerCount = int(in.Varint())
 		m.headers = in.Src
+
 		valid := m.headerCount >= 0
 		for n := 0; valid && n < m.headerCount; n++ {
 			valid = in.VarintBytes() != nil // the name may not be null
@@ -77,10 +79,12 @@ func readRecords(batch *kmsg.RecordBatch, records []byte, visit func(i int32, m 
 		if !valid || !in.Ok() || len(in.Src) > 0 {
 			return malformed("record %d of a batch is invalid", i)
 		}
+
 		if err := visit(i, &m); err != nil {
 			return err
 		}
 	}
+
 	if len(all.Src) > 0 {
 		return malformed("a batch has more than the %d records that it declares", batch.NumRecords)
 	}
@@ -152,6 +156,7 @@ func (w *batchWriter) finish() []byte {
 	if len(batch) == 0 {
 		return w.buf
 	}
+
 	h := &w.header
 	h.Length = int32(len(batch) - lengthStart)
 	h.Magic = batchMagic
@@ -159,6 +164,7 @@ func (w *batchWriter) finish() []byte {
 	h.ProducerID = -1
 	h.ProducerEpoch = -1
 	h.FirstSequence = -1
+
 	h.AppendTo(batch[:0])
 	binary.BigEndian.PutUint32(batch[crcOffset:], crc32.Checksum(batch[crcStart:], castagnoli))
 	return w.buf

@@ -62,11 +62,13 @@ func configSpecs(members, maxBody int) map[string]configSpec {
 	oneOf := func(kind kmsg.ConfigType, reason string, values ...string) configSpec {
 		return configSpec{kind: kind, values: values, reason: reason}
 	}
+
 	boolean := oneOf(kmsg.ConfigTypeBoolean, "", "true", "false")
 	size := integer(0, math.MaxInt32, "")
 	level := integer(math.MinInt32, math.MaxInt32, "")
 	anyTimestamp := never("Queen accepts records with any timestamp")
 	createTime := oneOf(kmsg.ConfigTypeString, "Queen keeps the producer's time", "CreateTime")
+
 	return map[string]configSpec{
 		cleanupPolicy:   oneOf(kmsg.ConfigTypeList, "", policyCompact, policyDelete),
 		retentionMs:     long(unlimited),
@@ -138,6 +140,7 @@ func (s configSpec) check(value string) (want string) {
 	case kmsg.ConfigTypeBoolean:
 		value = strings.ToLower(value)
 	}
+
 	if !slices.Contains(s.values, value) {
 		return strings.Join(s.values, " or ")
 	}
@@ -168,10 +171,12 @@ func (t topic) spec(defaults state.Limits) topicSpec {
 	if t.queue == nil {
 		return s
 	}
+
 	_ = json.Unmarshal([]byte(t.queue.Topic.Configs), &s.configs) // the text is empty without configs
 	if t.queue.Topic.KeepsAll {
 		return s
 	}
+
 	stored := s.limits(defaults)
 	actual := t.queue.Limits()
 	values := s.describeLimits(actual)
@@ -193,12 +198,14 @@ func (s topicSpec) set(specs map[string]configSpec, name string, value *string) 
 	if value == nil || len(*value) > maxConfigValue {
 		return failuref(kerr.InvalidConfig, "%s needs a value of at most %d bytes", name, maxConfigValue)
 	}
+
 	trimmed := strings.TrimSpace(*value)
 	want := spec.check(trimmed)
 	if want == "" {
 		s.configs[name] = trimmed
 		return failure{}
 	}
+
 	if spec.reason != "" {
 		want += ", because " + spec.reason
 	}
@@ -219,11 +226,13 @@ func (s topicSpec) alter(specs map[string]configSpec, op kmsg.IncrementalAlterCo
 	case op.Name != cleanupPolicy:
 		return failuref(kerr.InvalidConfig, "%.100q is not a list: set it instead", op.Name)
 	}
+
 	operand := topicSpec{configs: map[string]string{}}
 	f := operand.set(specs, cleanupPolicy, op.Value)
 	if f.failed() {
 		return f
 	}
+
 	var result []string
 	for _, policy := range specs[cleanupPolicy].values {
 		has := s.hasPolicy(policy)
@@ -256,6 +265,7 @@ func (s topicSpec) limits(defaults state.Limits) state.Limits {
 	if !s.hasPolicy(policyDelete) {
 		return state.Limits{}
 	}
+
 	limits := defaults
 	switch millis, isSet := s.number(retentionMs); {
 	case millis == unlimited:
@@ -263,6 +273,7 @@ func (s topicSpec) limits(defaults state.Limits) state.Limits {
 	case isSet:
 		limits.Seconds = (millis-1)/1000 + 1
 	}
+
 	switch size, isSet := s.number(retentionBytes); {
 	case size == unlimited:
 		limits.Bytes = 0

@@ -120,6 +120,7 @@ func (s *Server) serve(socket net.Conn) {
 		c.close()
 		goroutines.Wait()
 	}()
+
 	session := &Session{Operator: true}
 	session.Principal = service.Principal{Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessAdmin}}
 	if s.opts.Login != nil {
@@ -131,17 +132,20 @@ func (s *Server) serve(socket net.Conn) {
 			return
 		}
 	}
+
 	c.session = session
 	defer func() { c.session.end() }() // only this goroutine replaces the session
 	c.setClient(session.Principal)
 	if session.Renew != nil {
 		goroutines.Go(func() { c.run(c.keepSession) })
 	}
+
 	goroutines.Go(func() {
 		defer close(c.queue)
 		defer c.stopReading()
 		c.run(c.readRequests)
 	})
+
 	if !c.run(c.answerRequests) {
 		c.close()
 	}
@@ -168,6 +172,7 @@ func (c *conn) run(work func() error) (ok bool) {
 			c.close()
 		}
 	}()
+
 	err := work()
 	refusal, refused := errors.AsType[*service.Error](err)
 	switch {
@@ -209,6 +214,7 @@ func (c *conn) readRequest() (*request, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	isProduce := key == kmsg.Produce.Int16()
 	ctx := c.reading
 	limit := maxRequestBytes
@@ -220,6 +226,7 @@ func (c *conn) readRequest() (*request, error) {
 		limit = c.server.opts.MaxBody
 		memory = produceMemory(size)
 	}
+
 	if size < 0 || size > limit {
 		return nil, malformed("%s has %d bytes, at most %d are allowed (is the client set up for TLS, "+
 			"or for another protocol?)", kmsg.NameForKey(key), size, limit)
@@ -227,15 +234,18 @@ func (c *conn) readRequest() (*request, error) {
 	if err := c.room.Acquire(c.reading, r.room); err != nil {
 		return nil, err
 	}
+
 	c.mu.Lock()
 	c.unanswered++
 	c.idle.Stop()
 	c.tracker.Handling() // the client is not to blame while its request waits for a quota
 	c.mu.Unlock()
+
 	declared := service.Request{Size: int64(size), Stores: isProduce, Throttle: true}
 	if r.call, err = c.server.opts.Service.Begin(ctx, *c.client.Load(), declared); err != nil {
 		return nil, err
 	}
+
 	c.tracker.Receiving()
 	r.body, err = r.call.ReadFrame(c.in, size, memory)
 	c.tracker.Handling()
@@ -255,6 +265,7 @@ func parseHeader(key int16, frame []byte) (h header, rest []byte, err error) {
 	h = header{key: key, version: in.Int16(), correlationID: in.Int32()}
 	clientID := in.Span(max(int(in.Int16()), 0))
 	h.clientID = strings.ToValidUTF8(string(clientID[:min(len(clientID), maxNameBytes)]), "")
+
 	req := kmsg.RequestForKey(key)
 	if req == nil {
 		return h, nil, malformed("unknown API key %d", key)
@@ -294,6 +305,7 @@ func (c *conn) answer(r *request) error {
 	if err := r.call.Reserve(decodeFactor * len(r.rest)); err != nil {
 		return err
 	}
+
 	h := r.header
 	c.clientID = h.clientID
 	handle, req, err := c.decode(h, r.rest)
@@ -302,10 +314,12 @@ func (c *conn) answer(r *request) error {
 	if err != nil {
 		return err
 	}
+
 	resp, err := handle(c, r.call, req)
 	if err != nil {
 		return fmt.Errorf("%s: %w", h.name(), err)
 	}
+
 	var frame []byte
 	if fetched, ok := resp.(*fetchResponse); ok {
 		frame = appendResponse(r.call.Buffer(len(fetched.buffer)), h, resp)
@@ -314,6 +328,7 @@ func (c *conn) answer(r *request) error {
 	} else {
 		frame = appendResponse(nil, h, resp)
 	}
+
 	if err := r.call.HoldResponse(cap(frame)); err != nil {
 		return err
 	}
@@ -340,12 +355,14 @@ func (c *conn) finish(r *request) {
 	defer c.room.Release(r.room) // last, so that a connection is idle between two fetches
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.unanswered--
 	c.answered++
 	if c.unanswered > 0 || c.reading.Err() != nil {
 		return
 	}
 	c.idle.Reset(idleTimeout)
+
 	// Every connection starts with ApiVersions, so giving way earlier would let no client do work.
 	const maxPreparations = 10
 	hadTurn := r.key == kmsg.Produce.Int16() || r.key == kmsg.Fetch.Int16() || c.answered > maxPreparations

@@ -72,10 +72,12 @@ func (co *coordinator) withGroup(name string, use func(g *group, now time.Time) 
 	if err := co.checkTerm(); err != nil {
 		return 0, err
 	}
+
 	g := co.groups[name]
 	if g == nil {
 		g = &group{}
 	}
+
 	err = use(g, co.now())
 	if len(g.members) > 0 {
 		co.groups[name] = g
@@ -107,6 +109,7 @@ func (s *Server) expireMembers() {
 	s.mu.Lock()
 	coordinators := slices.Collect(maps.Values(s.coordinators))
 	s.mu.Unlock()
+
 	var groupName, member string
 	for _, co := range coordinators {
 		_ = co.forEach(func(name string, g *group, now time.Time) { // a follower has no groups
@@ -116,6 +119,7 @@ func (s *Server) expireMembers() {
 			}
 		})
 	}
+
 	if member != "" {
 		s.warn(&s.opts.Log, "member expired").Str("group", groupName).Str("member", member).
 			Msg("removed a member of a Kafka group, because it has missed its session or rebalance timeout")

@@ -69,6 +69,7 @@ func (c *conn) awaitSchemas(requests []*produceRequest) {
 			}
 		}
 	}
+
 	if len(ids) > 0 {
 		c.server.opts.Schemas.Await(c.open, ids)
 	}
@@ -92,6 +93,7 @@ func (c *conn) addDecodedValues(p *produceRequest) {
 	if c.server.opts.Schemas == nil {
 		return
 	}
+
 	rw := rewriter{produceRequest: p, decoder: c.server.opts.Schemas.NewDecoder(maxBytesWithDecoded - len(p.data))}
 	ends := make([]int, len(p.batches)) // in p.rewritten, which may move while it grows
 	for i, b := range p.batches {
@@ -100,6 +102,7 @@ func (c *conn) addDecodedValues(p *produceRequest) {
 		}
 		ends[i] = len(p.rewritten)
 	}
+
 	start := 0
 	for i, end := range ends {
 		if end > start {
@@ -115,6 +118,7 @@ func (rw *rewriter) rewrite(b *batch) {
 	start := len(rw.rewritten)
 	sizes := slices.Clone(b.records.Records)
 	hasMemory := true
+
 	for i, stored := range b.storedRecords() {
 		var text []byte
 		if id, encoded := valueWithID(stored); id != 0 {
@@ -124,10 +128,12 @@ func (rw *rewriter) rewrite(b *batch) {
 			}
 			b.decoding.add(err)
 		}
+
 		hasMemory = hasMemory && rw.makeRoom(len(stored)+len(typedField)+len(valueField)+len(text))
 		if !hasMemory {
 			continue
 		}
+
 		before := len(rw.rewritten)
 		rw.rewritten = append(rw.rewritten, stored...)
 		if text != nil {
@@ -139,10 +145,12 @@ func (rw *rewriter) rewrite(b *batch) {
 		}
 		sizes[i].Payload += uint32(len(rw.rewritten) - before - len(stored))
 	}
+
 	if hasMemory {
 		b.records.Records = sizes
 		return
 	}
+
 	rw.rewritten = rw.rewritten[:start]
 	b.decoding.Counts = schemaregistry.Counts{Undecoded: b.decoding.Decoded + b.decoding.Undecoded}
 	b.decoding.reason = errNoMemoryToDecode

@@ -45,6 +45,7 @@ type message struct {
 func (m *message) maxEnvelopeSize() int {
 	const fixed, perHeader, maxEscape = 128, 48, 6
 	size := fixed + perHeader*m.headerCount + maxEscape*len(m.headers)
+
 	const small = 4 << 10 // measuring is slower, but does not reserve six times as much
 	for _, b := range [][]byte{m.key, m.value} {
 		switch {
@@ -56,6 +57,7 @@ func (m *message) maxEnvelopeSize() int {
 			size += base64.StdEncoding.EncodedLen(len(b))
 		}
 	}
+
 	if len(m.value) > small {
 		v, isJSON := scanJSON(m.value)
 		if isJSON && needsText(v) {
@@ -237,6 +239,7 @@ var errValueSliced = errors.New("the rest of the envelope is its value")
 func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 	var c jsontext.Cursor
 	c.Reset(payload)
+
 	var value, suffix []byte
 	err := c.Object(func(name jsontext.Name) error {
 		switch {
@@ -246,6 +249,7 @@ func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 			value = bytes.TrimSuffix(payload[c.Offset():], []byte("}"))
 			return errValueSliced
 		}
+
 		v, err := c.Value()
 		if err != nil {
 			return err
@@ -274,6 +278,7 @@ func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 	if err != nil && !errors.Is(err, errValueSliced) {
 		return err
 	}
+
 	if suffix != nil {
 		if value == nil || len(bytes.Trim(suffix, " \t\r\n")) > 0 {
 			return errNoEnvelope
@@ -293,6 +298,7 @@ func (m *message) readHeader(c *jsontext.Cursor) error {
 		if err != nil {
 			return err
 		}
+
 		switch string(name.Raw) {
 		case "name", "nameBase64":
 			key, err = readBytes(name, v)
@@ -306,6 +312,7 @@ func (m *message) readHeader(c *jsontext.Cursor) error {
 	if err == nil && key == nil {
 		err = errNoEnvelope
 	}
+
 	m.headers = kbin.AppendVarintBytes(kbin.AppendVarintBytes(m.headers, key), value)
 	m.headerCount++
 	return err

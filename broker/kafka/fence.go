@@ -103,6 +103,7 @@ func (h groupHandle) updateFence(renew bool, allowed groupFunc) (version uint64,
 		if err != nil {
 			return 0, err
 		}
+
 		var roster []byte
 		term, err := h.coordinator.withGroup(h.name, func(g *group, now time.Time) error {
 			roster = g.roster
@@ -111,10 +112,12 @@ func (h groupHandle) updateFence(renew bool, allowed groupFunc) (version uint64,
 		if err != nil {
 			return 0, err
 		}
+
 		value := encodeFence(term, roster)
 		if !renew && bytes.Equal(stored.Value, value) {
 			return stored.Version, nil
 		}
+
 		renew = false
 		put := kv.Op{Kind: kv.Put, Key: key, Value: value, TTL: fenceLifetime, Expect: &stored.Version}
 		if _, err := h.store.ChangeEntries(put); err != nil {

@@ -52,12 +52,14 @@ func TestLateCommitCannotMoveAnOffsetBack(t *testing.T) {
 				g := newStableGroup(t)
 				co := &coordinator{leaderTerm: func() uint64 { return term }, now: time.Now}
 				h := groupHandle{coordinator: co, store: store, name: "g"}
+
 				generation := int32(-1) // not a member, so only the term stops the late commit
 				if change == "rebalance" {
 					generation = 1
 					co.term = term
 					co.groups = map[string]*group{"g": &g.group}
 				}
+
 				commit := func(offset string) error {
 					joined := generation
 					put := kv.Op{Kind: kv.Put, Key: "offset", Value: []byte(offset), Forever: true}
@@ -65,6 +67,7 @@ func TestLateCommitCannotMoveAnOffsetBack(t *testing.T) {
 						return g.mayCommit(now, identity{id: "a"}, joined)
 					})
 				}
+
 				store.delay = func() {
 					if change == "election" {
 						term++
@@ -76,6 +79,7 @@ func TestLateCommitCannotMoveAnOffsetBack(t *testing.T) {
 					}
 					expectError(t, commit("9"), nil)
 				}
+
 				err := commit("5")
 				stored, _ := store.LocalEntry("offset")
 				if err == nil || string(stored.Value) != "9" {

@@ -64,6 +64,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
 		return resp, nil
 	}
+
 	var partitions []wanted
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
@@ -75,6 +76,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 			})
 		}
 	}
+
 	topics, err := c.checkWanted(call, partitions)
 	if err != nil {
 		return nil, err
@@ -100,6 +102,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 			f.Wait.Timeout = 0
 			continue
 		}
+
 		f.Partitions = append(f.Partitions, service.FetchPartition{
 			Queue:     w.topic,
 			Partition: partitionName(w.partition),
@@ -107,6 +110,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 			MaxBytes:  int(w.maxBytes),
 		})
 	}
+
 	c.tracker.Waiting()
 	// The partitions are visited in order, so their batches follow each other in one buffer.
 	writer := batchWriter{grow: func(b []byte, n int) []byte {
@@ -114,6 +118,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 		return append(call.Buffer(max(2*cap(b), len(b)+n)), b...)
 	}}
 	batches := make([]struct{ start, end int }, len(f.Partitions))
+
 	results, err := call.Fetch(f, func(i int, rec record.Record, h *record.Header) {
 		if batches[i].end == 0 {
 			batches[i].start = writer.begin()
@@ -124,12 +129,14 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 	})
 	records := writer.finish()
 	resp.buffer = records
+
 	next := 0 // index into f.Partitions
 	for i, w := range partitions {
 		out := kmsg.NewFetchResponseTopicPartition()
 		out.Partition = w.partition
 		out.HighWatermark = -1
 		out.RecordBatches = []byte{} // some clients fail on null
+
 		if !w.failed() {
 			result := service.FetchResult{Err: err}
 			if err == nil {
@@ -138,6 +145,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 				out.LastStableOffset = result.High
 				out.LogStartOffset = result.Low
 			}
+
 			switch {
 			case batches[next].end > 0: // an error after these records will come again
 				out.RecordBatches = records[batches[next].start:batches[next].end]
@@ -148,6 +156,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 			}
 			next++
 		}
+
 		out.ErrorCode = w.number()
 		if i == 0 || w.topic != partitions[i-1].topic {
 			resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: w.topic})
@@ -196,12 +205,14 @@ func (c *conn) listOffsets(call *service.Call, req *kmsg.ListOffsetsRequest) (km
 			partitions = append(partitions, wanted{topic: t.Topic, partition: p.Partition, position: p.Timestamp})
 		}
 	}
+
 	err := call.CatchUp() // an old end offset could make a consumer stop early, or skip records
 	if _, err := c.checkWanted(call, partitions); err != nil {
 		return nil, err
 	}
 	failRepeated(partitions)
 	failUnknownTimestamps(partitions)
+
 	searches := make([]service.EventTimeSearch, len(partitions))
 	for i, w := range partitions {
 		searches[i] = service.EventTimeSearch{Queue: w.topic, Partition: partitionName(w.partition), From: -1}
@@ -212,12 +223,14 @@ func (c *conn) listOffsets(call *service.Call, req *kmsg.ListOffsetsRequest) (km
 	if err == nil {
 		err = call.FindEventTimes(searches)
 	}
+
 	resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
 	for i, w := range partitions {
 		found := searches[i]
 		if !w.failed() {
 			w.failure = c.translateRead(call, cmp.Or(err, found.Err))
 		}
+
 		out := kmsg.NewListOffsetsResponseTopicPartition()
 		out.Partition = w.partition
 		out.ErrorCode = w.number()
@@ -231,6 +244,7 @@ func (c *conn) listOffsets(call *service.Call, req *kmsg.ListOffsetsRequest) (km
 			out.Offset = found.Offset
 			out.Timestamp = found.Time
 		}
+
 		if i == 0 || w.topic != partitions[i-1].topic {
 			resp.Topics = append(resp.Topics, kmsg.ListOffsetsResponseTopic{Topic: w.topic})
 		}

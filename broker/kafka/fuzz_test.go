@@ -39,6 +39,7 @@ func FuzzRequest(f *testing.F) {
 			f.Add(t.key.Int16(), encodeFrame(req))
 		}
 	}
+
 	c := &conn{server: NewServer(Options{})}
 	f.Fuzz(func(t *testing.T, key int16, frame []byte) {
 		var produce *produceRequest
@@ -57,6 +58,7 @@ func FuzzRequest(f *testing.F) {
 		if err != nil && !errors.Is(err, errMalformed) {
 			t.Fatalf("unexpected error: %v", err)
 		}
+
 		if produce != nil {
 			compareProduce(t, produce)
 		}
@@ -91,6 +93,7 @@ func TestCraftedRequestTakesLimitedMemory(t *testing.T) {
 	for key := range uint32(maxEntries) {
 		tags.Set(key, nil)
 	}
+
 	withTags := func(n int) kmsg.Request {
 		topics := slices.Repeat([]kmsg.MetadataRequestTopic{{UnknownTags: oneTag}}, n)
 		return &kmsg.MetadataRequest{Version: 9, Topics: topics}
@@ -99,6 +102,7 @@ func TestCraftedRequestTakesLimitedMemory(t *testing.T) {
 		topic := kmsg.FetchRequestTopic{Partitions: make([]kmsg.FetchRequestTopicPartition, partitions)}
 		return &kmsg.FetchRequest{Version: 12, Topics: slices.Repeat([]kmsg.FetchRequestTopic{topic}, topics)}
 	}
+
 	c := &conn{server: NewServer(Options{})}
 	for name, test := range map[string]struct {
 		req      kmsg.Request
@@ -125,6 +129,7 @@ func TestCraftedRequestTakesLimitedMemory(t *testing.T) {
 			if test.rejected {
 				factor = 1
 			}
+
 			var err error
 			hostile.Bounded(t, len(body), factor, func() {
 				_, _, err = c.decode(header{key: test.req.Key(), version: test.req.GetVersion()}, body)
@@ -163,6 +168,7 @@ func FuzzBatch(f *testing.F) {
 			binary.BigEndian.PutUint32(raw[lengthStart-4:], uint32(len(raw)-lengthStart))
 			binary.BigEndian.PutUint32(raw[crcOffset:], crc32.Checksum(raw[crcStart:], castagnoli))
 		}
+
 		decode := func(raw []byte, visit func(i int32, m *message)) error {
 			batch, err := parseBatch(raw)
 			if err != nil {
@@ -173,11 +179,13 @@ func FuzzBatch(f *testing.F) {
 				return nil
 			})
 		}
+
 		var err error
 		hostile.Bounded(t, len(raw), 0, func() { err = decode(raw, func(int32, *message) {}) })
 		if err != nil {
 			return
 		}
+
 		var produced, fetched []string
 		var w batchWriter
 		w.begin()
@@ -227,6 +235,7 @@ func FuzzEnvelope(f *testing.F) {
 	f.Add(int64(-1), []byte("\xff"), []byte("{\n}"), []byte(""), []byte("\x00"), uint8(4))
 	f.Add(int64(0), []byte(""), []byte(envelopePrefix+`1,"headers":[{"name":"h"}],"text":""}`),
 		[]byte("\xff"), []byte(""), uint8(1))
+
 	f.Fuzz(func(t *testing.T, timestamp int64, key, value, headerName, headerValue []byte, nulls uint8) {
 		field := func(b []byte, bit uint8) []byte {
 			if nulls&(1<<bit) != 0 {
@@ -234,6 +243,7 @@ func FuzzEnvelope(f *testing.F) {
 			}
 			return append([]byte{}, b...)
 		}
+
 		header := kbin.AppendVarintBytes(kbin.AppendVarintString(nil, string(headerName)), field(headerValue, 2))
 		m := &message{
 			timestamp:   timestamp,
@@ -246,6 +256,7 @@ func FuzzEnvelope(f *testing.F) {
 			m.headers = nil
 			m.headerCount = 0
 		}
+
 		payload := m.appendEnvelope(nil)
 		if !json.Valid(payload) || !utf8.Valid(payload) || bytes.ContainsAny(payload, "\r\n") {
 			t.Fatalf("%q is not JSON on one line", payload)
@@ -253,6 +264,7 @@ func FuzzEnvelope(f *testing.F) {
 		if len(payload) > m.maxEnvelopeSize() {
 			t.Errorf("%q has more than %d bytes", payload, m.maxEnvelopeSize())
 		}
+
 		for _, isOwn := range []bool{false, true} {
 			if got := describe(new(readPayload(payload, 0, isOwn))); got != describe(m) {
 				t.Errorf("%s\ngives %s\nwant  %s", payload, got, describe(m))

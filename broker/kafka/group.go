@@ -207,12 +207,14 @@ func (g *group) join(now time.Time, protocolType string, m *member) (err error) 
 		m.waiting <- g.joinReply(g.members[i]) // the member has only missed the last reply
 		return nil
 	}
+
 	members := slices.Clone(g.members)
 	if i < 0 {
 		members = append(members, m)
 	} else {
 		members[i] = m
 	}
+
 	_, compatible := commonProtocol(members)
 	switch {
 	case !compatible || (len(members) > 1 && protocolType != g.protocolType):
@@ -223,6 +225,7 @@ func (g *group) join(now time.Time, protocolType string, m *member) (err error) 
 	if err := g.reserve(members); err != nil {
 		return err
 	}
+
 	switch {
 	case len(g.members) == 0:
 		g.notBefore = now.Add(initialDelay)
@@ -232,6 +235,7 @@ func (g *group) join(now time.Time, protocolType string, m *member) (err error) 
 	case i >= 0:
 		g.members[i].answer(now, reply{err: kerr.RebalanceInProgress})
 	}
+
 	g.rebalance(now)
 	g.members = members
 	g.protocolType = protocolType
@@ -273,11 +277,13 @@ func (g *group) tryEndJoining(now time.Time) {
 	if g.state != stateJoining || len(g.members) == 0 || isEarly || slices.ContainsFunc(g.members, isAbsent) {
 		return
 	}
+
 	g.generation++
 	g.assigned = false
 	g.notBefore = time.Time{}
 	g.protocol, _ = commonProtocol(g.members)
 	g.startRound(now, stateSyncing, g.members)
+
 	for _, m := range g.members {
 		m.isNew = false
 		m.answer(now, g.joinReply(m))
@@ -317,6 +323,7 @@ func (g *group) assign(who identity, assignments map[string][]byte, rosterLimit 
 	if g.state != stateSyncing || g.assigned || who.id != g.members[0].id {
 		return nil
 	}
+
 	size := sizeOf(g.members) + kv.MaxValue // the roster is not encoded yet
 	for _, m := range g.members {
 		size += len(assignments[m.id])
@@ -324,6 +331,7 @@ func (g *group) assign(who identity, assignments map[string][]byte, rosterLimit 
 	if err := g.memory.Resize(size); err != nil {
 		return err
 	}
+
 	for _, m := range g.members {
 		m.assignment = bytes.Clone(assignments[m.id])
 	}
@@ -342,11 +350,13 @@ func (g *group) sync(now time.Time, who identity, generation int32, waiting chan
 	if g.state == stateJoining {
 		return kerr.RebalanceInProgress
 	}
+
 	if m == g.members[0] {
 		g.state = stateStable
 	}
 	m.answer(now, reply{err: kerr.RebalanceInProgress})
 	m.waiting = waiting
+
 	if g.state == stateStable {
 		for _, m := range g.members {
 			m.answer(now, g.replyTo(m))
@@ -399,6 +409,7 @@ func (g *group) remove(now time.Time, matches func(*member) bool) (removed []*me
 		removed = append(removed, m)
 		return true
 	})
+
 	for _, m := range removed {
 		m.answer(now, reply{err: kerr.UnknownMemberID})
 	}

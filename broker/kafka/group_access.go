@@ -81,6 +81,7 @@ func (g *group) removeStrangers(now time.Time, joining *member, topics map[strin
 			}
 		}
 	}
+
 	isStranger := func(m *member) bool { return m.id != joining.id && lacksTopic[m.queues.Claim()] }
 	if !slices.ContainsFunc(g.members, isStranger) {
 		return

@@ -32,6 +32,7 @@ func (c *conn) listGroups(call *service.Call, req *kmsg.ListGroupsRequest) (kmsg
 	if len(req.StatesFilter) > maxFilters {
 		return nil, malformed("ListGroups names more than %d states", maxFilters)
 	}
+
 	resp := req.ResponseKind().(*kmsg.ListGroupsResponse)
 	groups, err := c.findGroups(call)
 	if errors.Is(err, kerr.NotCoordinator) {
@@ -41,6 +42,7 @@ func (c *conn) listGroups(call *service.Call, req *kmsg.ListGroupsRequest) (kmsg
 	if err != nil || !passes(req.TypesFilter, classicType) {
 		return resp, nil
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		if passes(req.StatesFilter, groups[name].GroupState) {
 			resp.Groups = append(resp.Groups, groups[name])
@@ -67,6 +69,7 @@ func (c *conn) findGroups(call *service.Call) (map[string]kmsg.ListGroupsRespons
 	if err := call.Require(service.AccessReadOnly); err != nil {
 		return nil, err
 	}
+
 	groups := map[string]kmsg.ListGroupsResponseGroup{}
 	add := func(name, protocolType string, state groupState) {
 		groups[name] = kmsg.ListGroupsResponseGroup{
@@ -76,12 +79,14 @@ func (c *conn) findGroups(call *service.Call) (map[string]kmsg.ListGroupsRespons
 			GroupType:    classicType,
 		}
 	}
+
 	err := c.server.coordinatorOf(call).forEach(func(name string, g *group, _ time.Time) {
 		add(name, g.protocolType, g.state)
 	})
 	if err := cmp.Or(err, call.HoldResponse(len(groups)*listedGroupMemory)); err != nil {
 		return nil, err
 	}
+
 	return groups, forEachSubscription(call, func(s kafkastore.Subscription, _ string) error {
 		_, listed := groups[s.Group]
 		if !listed {
@@ -98,10 +103,12 @@ func findSubscriptions(
 	if err := call.Require(level); err != nil {
 		return nil, err
 	}
+
 	found := map[string][]kafkastore.Subscription{}
 	for _, name := range names {
 		found[name] = nil
 	}
+
 	return found, forEachSubscription(call, func(s kafkastore.Subscription, _ string) error {
 		list, isWanted := found[s.Group]
 		if !isWanted {
@@ -115,6 +122,7 @@ func findSubscriptions(
 func (c *conn) describeGroups(call *service.Call, req *kmsg.DescribeGroupsRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.DescribeGroupsResponse)
 	stored, storedErr := findSubscriptions(call, service.AccessReadOnly, req.Groups)
+
 	size := 0
 	seen := map[string]bool{} // a large group could otherwise be described 10,000 times
 	for _, name := range req.Groups {
@@ -122,10 +130,12 @@ func (c *conn) describeGroups(call *service.Call, req *kmsg.DescribeGroupsReques
 			continue
 		}
 		seen[name] = true
+
 		out := kmsg.NewDescribeGroupsResponseGroup()
 		out.Group = name
 		out.ErrorCode = c.groupCode(call, cmp.Or(storedErr, c.describeGroup(call, &out, len(stored[name]) > 0)))
 		resp.Groups = append(resp.Groups, out)
+
 		size += listedGroupMemory
 		for _, m := range out.Members {
 			size += memberMemory + len(m.ProtocolMetadata) + len(m.MemberAssignment)
@@ -140,6 +150,7 @@ func (c *conn) describeGroup(call *service.Call, out *kmsg.DescribeGroupsRespons
 	if err != nil {
 		return err
 	}
+
 	err = h.use(func(g *group, _ time.Time) error {
 		out.State = string(g.state)
 		out.ProtocolType = g.protocolType
@@ -162,6 +173,7 @@ func (c *conn) describeGroup(call *service.Call, out *kmsg.DescribeGroupsRespons
 	if err != nil || len(out.Members) > 0 {
 		return err
 	}
+
 	out.State = string(stateDead)
 	if hasOffsets {
 		out.State = string(stateEmpty)
@@ -212,6 +224,7 @@ func (c *conn) deleteGroup(call *service.Call, name string, subscriptions []kafk
 	if err != nil {
 		return err
 	}
+
 	for _, s := range subscriptions {
 		err := call.Offsets().Scan(call.Context(), s.Prefix(), func(page []kafkastore.Offset) error {
 			return h.write(kafkastore.Deletions(page), requireEmpty)
@@ -220,6 +233,7 @@ func (c *conn) deleteGroup(call *service.Call, name string, subscriptions []kafk
 			return err
 		}
 	}
+
 	call.LogChange().Str("group", name).Msg("Kafka group deleted")
 	return nil
 }
@@ -232,16 +246,19 @@ func (c *conn) offsetDelete(call *service.Call, req *kmsg.OffsetDeleteRequest) (
 	for _, t := range req.Topics {
 		names = append(names, t.Topic)
 	}
+
 	stored, storedErr := findSubscriptions(call, service.AccessAdmin, []string{req.Group})
 	h, err := c.openForDeletion(call, req.Group, len(stored[req.Group]) > 0)
 	if err := cmp.Or(storedErr, err); err != nil {
 		resp.ErrorCode = c.groupCode(call, err)
 		return resp, nil
 	}
+
 	topics, err := c.lookUpTopics(call, service.AccessAdmin, names)
 	if err != nil {
 		return nil, err
 	}
+
 	ops := map[string]kv.Op{} // a partition may be named twice
 	for _, named := range req.Topics {
 		t := topics[named.Topic]
@@ -257,6 +274,7 @@ func (c *conn) offsetDelete(call *service.Call, req *kmsg.OffsetDeleteRequest) (
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
+
 	resp.ErrorCode = c.groupCode(call, h.write(slices.Collect(maps.Values(ops)), requireEmpty))
 	if resp.ErrorCode == 0 {
 		call.LogChange().Str("group", req.Group).Int("partitions", len(ops)).Msg("Kafka offsets deleted")

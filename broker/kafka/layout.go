@@ -20,6 +20,7 @@ func layouts() map[kmsg.Key]field {
 	i8, i16, i32, i64 := fixed(1), fixed(2), fixed(4), fixed(8)
 	topics := func(partition field) field { return list(object(text, list(partition))) }
 	acls := object(list(object(i8, text, since(1, i8), text, text, i8, i8)))
+
 	return map[kmsg.Key]field{
 		kmsg.Fetch: object(i32, i32, i32, i32, i8, since(7, i32, i32),
 			topics(object(i32, since(9, i32), i64, since(12, i32), since(5, i64), i32)),
@@ -79,6 +80,7 @@ func screen(layout field, req kmsg.Request, body []byte) ([]byte, error) {
 	case !s.Ok():
 		return nil, errCutOff(req)
 	}
+
 	s.keep()
 	return s.out, nil
 }

@@ -38,6 +38,7 @@ func TestDecodingRemovesNothingButTaggedFields(t *testing.T) {
 	var tags kmsg.Tags
 	tags.Set(99, []byte("tag"))
 	c := &conn{server: NewServer(Options{})}
+
 	for _, kind := range requestTypes() {
 		for version := kind.min; version <= kind.max && kind.key != kmsg.Produce; version++ {
 			encode := func(tags kmsg.Tags) []byte {
@@ -49,6 +50,7 @@ func TestDecodingRemovesNothingButTaggedFields(t *testing.T) {
 				}
 				return req.AppendTo(nil)
 			}
+
 			h := header{key: kind.key.Int16(), version: version}
 			body := encode(tags)
 			_, got, err := c.decode(h, body)

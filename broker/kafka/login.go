@@ -40,6 +40,7 @@ func (c *conn) login() (*Session, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		switch req := req.(type) {
 		case *kmsg.ApiVersionsRequest:
 			if err := c.writeLoginResponse(h, apiVersions(req)); err != nil {
@@ -70,11 +71,13 @@ func (c *conn) readLoginRequest() (h header, req kmsg.Request, err error) {
 	if err != nil {
 		return h, nil, err
 	}
+
 	h, rest, err := parseHeader(key, frame)
 	kind := kmsg.Key(key)
 	if err != nil || (kind != kmsg.ApiVersions && kind != kmsg.SASLHandshake && kind != kmsg.SASLAuthenticate) {
 		return h, nil, err
 	}
+
 	_, req, err = c.decode(h, rest)
 	return h, req, err
 }
@@ -102,6 +105,7 @@ func (c *conn) handshake(h header, req *kmsg.SASLHandshakeRequest) (session *Ses
 		c.logUnsupported(h.name(), "a SASL mechanism other than PLAIN and OAUTHBEARER")
 		return nil, errors.Join(errors.New("unsupported SASL mechanism"), c.writeLoginResponse(h, resp))
 	}
+
 	if err := c.writeLoginResponse(h, resp); err != nil {
 		return nil, err
 	}
@@ -118,6 +122,7 @@ func (c *conn) handshake(h header, req *kmsg.SASLHandshakeRequest) (session *Ses
 		}
 		return nil, err
 	}
+
 	c.idle.Reset(idleTimeout)
 	c.tracker.Idle()
 	return session, nil
@@ -133,6 +138,7 @@ func (c *conn) authenticate() (*Session, error) {
 	if !ok {
 		return nil, c.rejectAnonymous(h)
 	}
+
 	resp := req.ResponseKind().(*kmsg.SASLAuthenticateResponse)
 	session, err := c.checkCredentials(req.SASLAuthBytes)
 	if errors.Is(err, ErrBusy) {

@@ -59,6 +59,7 @@ func (c *conn) groupCode(call *service.Call, err error) int16 {
 	if err == nil {
 		return 0
 	}
+
 	code, ok := errors.AsType[*kerr.Error](err)
 	if ok {
 		if errors.Unwrap(err) != nil {
@@ -66,9 +67,11 @@ func (c *conn) groupCode(call *service.Call, err error) int16 {
 		}
 		return code.Code
 	}
+
 	if call.Context().Err() != nil { // the client has left, or the node stops
 		return kerr.NotCoordinator.Code
 	}
+
 	f := c.translate(call, err, kerr.CoordinatorNotAvailable)
 	switch f.code {
 	case kerr.TopicAuthorizationFailed:
@@ -86,6 +89,7 @@ func (c *conn) await(call *service.Call, h groupHandle, waiting chan reply, subm
 	if err := h.use(submit); err != nil {
 		return reply{err: err}
 	}
+
 	call.ReleaseBody()
 	c.tracker.Waiting()
 	select {
@@ -109,6 +113,7 @@ func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.R
 	if r.err == nil {
 		r.err = h.authorizeJoin(call, protocolType, m)
 	}
+
 	if r.err == nil {
 		m.queues = call.Queues()
 		topics := subscribedTopics(m.protocols)
@@ -128,11 +133,13 @@ func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.R
 	if r.err != nil {
 		return resp, nil
 	}
+
 	resp.Generation = r.generation
 	resp.ProtocolType = &r.protocolType
 	resp.LeaderID = r.leader
 	resp.MemberID = r.memberID
 	resp.Members = r.members
+
 	size := 0
 	for _, m := range r.members {
 		size += memberMemory + len(m.ProtocolMetadata)
@@ -158,6 +165,7 @@ func (c *conn) newMember(req *kmsg.JoinGroupRequest) (*member, error) {
 		m.id = m.clientID + "-" + uuid.NewString()
 		m.isNew = true
 	}
+
 	if m.sessionTimeout < minSessionTimeout || m.sessionTimeout > maxSessionTimeout {
 		return nil, fmt.Errorf("%w session.timeout.ms=%d: give %d to %d", kerr.InvalidSessionTimeout,
 			req.SessionTimeoutMillis, minSessionTimeout.Milliseconds(), maxSessionTimeout.Milliseconds())
@@ -166,6 +174,7 @@ func (c *conn) newMember(req *kmsg.JoinGroupRequest) (*member, error) {
 		return nil, fmt.Errorf("%w A member needs a protocol type, and 1 to %d assignors",
 			kerr.InconsistentGroupProtocol, maxProtocols)
 	}
+
 	longest := len(req.ProtocolType)
 	if req.InstanceID != nil {
 		longest = max(longest, len(*req.InstanceID))
@@ -190,6 +199,7 @@ func (c *conn) syncGroup(call *service.Call, req *kmsg.SyncGroupRequest) (kmsg.R
 	if err == nil {
 		err = storeAssignments(call, h, req)
 	}
+
 	r := reply{err: err}
 	if err == nil {
 		waiting := make(chan reply, 1)
@@ -197,6 +207,7 @@ func (c *conn) syncGroup(call *service.Call, req *kmsg.SyncGroupRequest) (kmsg.R
 			return g.sync(now, who, generation, waiting)
 		})
 	}
+
 	resp.ErrorCode = c.groupCode(call, r.err)
 	if r.err == nil {
 		resp.ProtocolType = &r.protocolType
@@ -214,10 +225,12 @@ func storeAssignments(call *service.Call, h groupHandle, req *kmsg.SyncGroupRequ
 	for _, a := range req.GroupAssignment {
 		assignments[a.MemberID] = a.MemberAssignment
 	}
+
 	rosterLimit := 0 // a group must keep working while its tenant is over the storage quota
 	if len(assignments) > 0 && call.ReserveStorage(maxRosterBytes) == nil {
 		rosterLimit = maxRosterBytes
 	}
+
 	isCurrent := func(g *group, now time.Time) error { return g.heartbeat(now, who, req.Generation) }
 	isLeader := false
 	err := h.use(func(g *group, now time.Time) error {
@@ -227,6 +240,7 @@ func storeAssignments(call *service.Call, h groupHandle, req *kmsg.SyncGroupRequ
 		isLeader = who.id == g.members[0].id
 		return g.assign(who, assignments, rosterLimit)
 	})
+
 	if err == nil && isLeader {
 		_, err = h.updateFence(false, isCurrent)
 	}
@@ -237,6 +251,7 @@ func (c *conn) heartbeat(call *service.Call, req *kmsg.HeartbeatRequest) (kmsg.R
 	who := identity{id: req.MemberID, instanceID: req.InstanceID}
 	beat := func(g *group, now time.Time) error { return g.heartbeat(now, who, req.Generation) }
 	renew := false
+
 	h, err := c.openAsMember(call, req.Group)
 	if err == nil {
 		err = h.use(func(g *group, now time.Time) error {
@@ -248,9 +263,11 @@ func (c *conn) heartbeat(call *service.Call, req *kmsg.HeartbeatRequest) (kmsg.R
 			return err
 		})
 	}
+
 	if renew {
 		_, _ = h.updateFence(true, beat) // the fence outlasts two renewals that fail
 	}
+
 	resp := req.ResponseKind().(*kmsg.HeartbeatResponse)
 	resp.ErrorCode = c.groupCode(call, err)
 	return resp, nil
@@ -260,6 +277,7 @@ func (c *conn) leaveGroup(call *service.Call, req *kmsg.LeaveGroupRequest) (kmsg
 	if len(req.Members) > maxMembers {
 		return nil, malformed("more than %d members in one request", maxMembers)
 	}
+
 	resp := req.ResponseKind().(*kmsg.LeaveGroupResponse)
 	h, err := c.openAsMember(call, req.Group)
 	byInstance := func(m kmsg.LeaveGroupRequestMember) bool { return m.MemberID == "" }
@@ -270,6 +288,7 @@ func (c *conn) leaveGroup(call *service.Call, req *kmsg.LeaveGroupRequest) (kmsg
 		resp.ErrorCode = c.groupCode(call, err)
 		return resp, nil
 	}
+
 	leave := func(who identity) int16 {
 		wasLast := false
 		err := h.use(func(g *group, now time.Time) error {
@@ -281,10 +300,12 @@ func (c *conn) leaveGroup(call *service.Call, req *kmsg.LeaveGroupRequest) (kmsg
 		}
 		return c.groupCode(call, err)
 	}
+
 	if req.Version < 3 {
 		resp.ErrorCode = leave(identity{id: req.MemberID})
 		return resp, nil
 	}
+
 	for _, m := range req.Members {
 		code := leave(identity{id: m.MemberID, instanceID: m.InstanceID})
 		if code != 0 && code != kerr.UnknownMemberID.Code && code != kerr.FencedInstanceID.Code {

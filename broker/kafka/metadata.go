@@ -45,6 +45,7 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 	if err != nil {
 		return nil, err
 	}
+
 	entries := 0
 	for _, t := range topics {
 		entries += 1 + int(t.partitions)
@@ -60,10 +61,12 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 		if listsAll && t.failed() {
 			continue
 		}
+
 		described += 1 + int(t.partitions)
 		if described > maxDescribedPartitions && !t.failed() {
 			t.failure = failure{code: kerr.PolicyViolation, text: "the response has too many partitions"}
 		}
+
 		if t.text != "" { // the response has no room for the text
 			c.server.warn(call.Log(), "metadata "+t.code.Message).Str("topic", name[:min(len(name), 255)]).
 				Str("reason", t.text).Msg("Kafka topic is not available")
@@ -85,6 +88,7 @@ func topicNames(call *service.Call, req *kmsg.MetadataRequest, listsAll bool) (n
 			names = append(names, *t.Topic)
 		}
 	}
+
 	if listsAll && call.RequireIn(service.AccessReadOnly) == nil {
 		err = call.LookUp(1, func(rd *state.Reader, _ int) error {
 			for _, q := range rd.Queues(call.Tenant()) {
@@ -95,6 +99,7 @@ func topicNames(call *service.Call, req *kmsg.MetadataRequest, listsAll bool) (n
 			return nil
 		})
 	}
+
 	slices.Sort(names)
 	return slices.Compact(names), err
 }
@@ -108,10 +113,12 @@ func (c *conn) createMissing(call *service.Call, names []string, topics map[stri
 		if topics[name].code != kerr.UnknownTopicOrPartition {
 			continue
 		}
+
 		topics[name] = later
 		if left == 0 {
 			continue
 		}
+
 		left--
 		_, err := call.Configure(asTopic(name, 0))
 		if err == nil {
@@ -120,6 +127,7 @@ func (c *conn) createMissing(call *service.Call, names []string, topics map[stri
 		if err == nil || errors.Is(err, service.ErrTopicChanged) {
 			continue
 		}
+
 		left = 0
 		f := c.translate(call, err, kerr.LeaderNotAvailable)
 		if !f.code.Retriable {
@@ -147,6 +155,7 @@ func describeTopic(name string, t topic, cluster Cluster) kmsg.MetadataResponseT
 	if t.failed() {
 		return out
 	}
+
 	// The partitions have no leader epoch. With an epoch, clients would check after each election
 	// whether the log was truncated, which never happens to records that a client has seen.
 	p := kmsg.NewMetadataResponseTopicPartition()
@@ -157,6 +166,7 @@ func describeTopic(name string, t topic, cluster Cluster) kmsg.MetadataResponseT
 		p.Leader = -1
 		p.ErrorCode = kerr.LeaderNotAvailable.Code
 	}
+
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, t.partitions)
 	for i := range t.partitions {
 		p.Partition = i

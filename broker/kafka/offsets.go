@@ -43,6 +43,7 @@ func (c *conn) offsetCommit(call *service.Call, req *kmsg.OffsetCommitRequest) (
 			commits = append(commits, next)
 		}
 	}
+
 	code := c.groupCode(call, c.commitOffsets(call, req, commits))
 	resp := req.ResponseKind().(*kmsg.OffsetCommitResponse)
 	for i, commit := range commits {
@@ -50,6 +51,7 @@ func (c *conn) offsetCommit(call *service.Call, req *kmsg.OffsetCommitRequest) (
 		if commit.failed() {
 			out.ErrorCode = commit.number()
 		}
+
 		if i == 0 || commit.topic != commits[i-1].topic {
 			resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: commit.topic})
 		}
@@ -65,12 +67,14 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 	if err != nil {
 		return err
 	}
+
 	allowed := func(g *group, now time.Time) error {
 		return g.mayCommit(now, identity{id: req.MemberID, instanceID: req.InstanceID}, req.Generation)
 	}
 	if err := h.use(allowed); err != nil {
 		return err
 	}
+
 	names := make([]string, len(commits))
 	for i, commit := range commits {
 		names[i] = commit.topic
@@ -80,6 +84,7 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 		return err
 	}
 	markTopics(call, topics, func(topic) bool { return true })
+
 	valid := map[kafkastore.Position]kafkastore.Commit{} // a partition may be named twice
 	for i, commit := range commits {
 		t := topics[commit.topic]
@@ -97,6 +102,7 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 			valid[at] = kafkastore.Commit{Offset: commit.position, Metadata: commit.metadata}
 		}
 	}
+
 	// A quota or a full disk may refuse the offsets that add data. The others must still advance.
 	offsets, added, err := encodeOffsets(call, valid)
 	if err == nil {
@@ -105,6 +111,7 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 	if err != nil || len(added) == 0 {
 		return err
 	}
+
 	if req.Generation < 0 { // a member was checked when it joined
 		err = h.authorizeOutsider(call)
 	}
@@ -114,6 +121,7 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 	if err == nil {
 		err = h.write(putOffsets(added), allowed)
 	}
+
 	code := kerr.TypedErrorForCode(c.groupCode(call, err))
 	for i, commit := range commits {
 		if added[commit.at] != nil {
@@ -142,6 +150,7 @@ func encodeOffsets(
 	others = encodedOffsets{}
 	added = encodedOffsets{}
 	now := call.Offsets().State.Now()
+
 	return others, added, call.LookUp(len(positions), func(rd *state.Reader, i int) error {
 		at := positions[i]
 		value, addsData, err := kafkastore.Encode(rd, call.Tenant(), at, commits[at], now)
@@ -162,12 +171,14 @@ func (h groupHandle) checkGrowth(call *service.Call, added encodedOffsets) error
 		growing[at.Subscription] = true
 		growth += len(at.Key()) + len(value)
 	}
+
 	if err := call.ReserveStorage(growth); err != nil {
 		return err
 	}
 	if h.coordinator.room.Add(-int64(len(growing))) >= 0 {
 		return nil
 	}
+
 	existing := 0
 	err := forEachSubscription(call, func(s kafkastore.Subscription, _ string) error {
 		existing++
@@ -177,6 +188,7 @@ func (h groupHandle) checkGrowth(call *service.Call, added encodedOffsets) error
 	if err != nil {
 		return err
 	}
+
 	room := kafkastore.MaxSubscriptions - existing - len(growing)
 	h.coordinator.room.Store(int64(room))
 	if len(growing) > 0 && room < 0 {
@@ -204,16 +216,19 @@ func (c *conn) offsetFetch(call *service.Call, req *kmsg.OffsetFetchRequest) (km
 		// A consumer that finds no offset may start at the end of the partition, and skip records.
 		err = call.Barrier()
 	}
+
 	if err == nil && req.Topics == nil && req.Version >= 2 {
 		err = list.addAll(req.Group)
 	} else if err == nil {
 		err = c.addNamed(&list, req)
 	}
+
 	resp.ErrorCode = c.groupCode(call, err)
 	if err == nil {
 		resp.Topics = list.topics
 		return resp, nil
 	}
+
 	for _, t := range req.Topics { // version 1 has no other place for the error
 		out := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
 		for _, partition := range t.Partitions {
@@ -269,10 +284,12 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 			partitions = append(partitions, wanted{topic: t.Topic, partition: partition})
 		}
 	}
+
 	topics, err := c.lookUpTopics(l.call, service.AccessReadOnly, names)
 	if err != nil {
 		return err
 	}
+
 	const pageSize = 64 // a page is read before its memory is reserved
 	for page := range slices.Chunk(partitions, pageSize) {
 		commits := slices.Repeat([]kafkastore.Commit{{Offset: noOffset}}, len(page))
@@ -281,6 +298,7 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 			if q == nil {
 				return nil
 			}
+
 			at := kafkastore.Subscription{Queue: q.ID, Group: req.Group}.At(page[i].partition)
 			stored, found, err := kafkastore.Find(rd, l.call.Tenant(), at)
 			if found {
@@ -288,6 +306,7 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 			}
 			return err
 		})
+
 		for i := 0; i < len(page) && err == nil; i++ {
 			p := newFetchedOffset(page[i].partition, commits[i])
 			t := topics[page[i].topic]

@@ -58,6 +58,7 @@ func (c *conn) answerProduce(first *request) error {
 			c.finish(r)
 		}
 	}()
+
 	var merged []*produceRequest
 	var invalid error // the requests before a malformed request are still answered
 	for size := 0; ; {
@@ -66,6 +67,7 @@ func (c *conn) answerProduce(first *request) error {
 			invalid = err
 			break
 		}
+
 		merged = append(merged, p)
 		size += len(p.data)
 		if size >= maxMergedBytes || len(c.queue) == 0 {
@@ -73,6 +75,7 @@ func (c *conn) answerProduce(first *request) error {
 		}
 		taken = append(taken, <-c.queue)
 	}
+
 	c.awaitSchemas(merged)
 	for len(merged) > 0 { // decoded values can make the requests too large for one push
 		n := 0
@@ -83,6 +86,7 @@ func (c *conn) answerProduce(first *request) error {
 		if err := c.storeAndRespond(merged[:n]); err != nil {
 			return err
 		}
+
 		for _, r := range taken[:n] {
 			c.finish(r)
 		}
@@ -103,6 +107,7 @@ func (c *conn) storeAndRespond(merged []*produceRequest) error {
 			}
 		}
 	}
+
 	if err := c.store(merged[0].call, batches, new(maxPushes)); err != nil {
 		return err
 	}
@@ -123,6 +128,7 @@ func (c *conn) convert(r *request) (*produceRequest, error) {
 	if err := c.checkBatches(p); err != nil {
 		return nil, err
 	}
+
 	var exhausted failure // set once the request has reached a limit
 	for _, b := range p.batches {
 		if b.failed() {
@@ -132,6 +138,7 @@ func (c *conn) convert(r *request) (*produceRequest, error) {
 		if b.failed() {
 			continue
 		}
+
 		err := p.convertBatch(b)
 		switch {
 		case err == nil:
@@ -143,6 +150,7 @@ func (c *conn) convert(r *request) (*produceRequest, error) {
 		default:
 			b.failure = c.translate(r.call, err, retryLater)
 		}
+
 		if b.code == kerr.PolicyViolation { // the decompression has failed
 			return nil, malformed("%s", b.text)
 		}
@@ -151,6 +159,7 @@ func (c *conn) convert(r *request) (*produceRequest, error) {
 			b.failure = exhausted
 		}
 	}
+
 	for _, b := range p.batches {
 		if !b.failed() {
 			b.records.Data = p.data[b.start:b.end]
@@ -185,6 +194,7 @@ func (c *conn) checkBatches(p *produceRequest) error {
 		return err
 	}
 	markTopics(p.call, topics, func(topic) bool { return true })
+
 	for _, b := range p.batches {
 		t := topics[b.topic]
 		if !b.failed() {
@@ -209,6 +219,7 @@ var errTooLarge = fmt.Errorf("a batch may have %d records, and %d bytes after it
 func (p *produceRequest) convertBatch(b *batch) error {
 	b.start = len(p.data)
 	b.records = service.Batch{Queue: b.topic, Partition: partitionName(b.partition)}
+
 	convert := func(records []byte) (err error) {
 		const typicalOverhead, minRecordBytes = 96, 7
 		count := min(int(b.header.NumRecords), len(records)/minRecordBytes)
@@ -218,6 +229,7 @@ func (p *produceRequest) convertBatch(b *batch) error {
 		}
 		return readRecords(&b.header, records, func(i int32, m *message) error { return p.addRecord(b, i, m) })
 	}
+
 	codec := codecs[b.header.Attributes&codecMask]
 	if codec == "" {
 		return convert(b.header.Records)
@@ -233,6 +245,7 @@ func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
 	if p.data, err = p.call.Grow(p.data, size); err != nil {
 		return err
 	}
+
 	start := len(p.data)
 	if b.isIdempotent() {
 		p.data = dedup.AppendProducerID(p.data, b.header.ProducerID, b.header.ProducerEpoch, b.header.FirstSequence+i)
@@ -240,10 +253,12 @@ func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
 	payload := len(p.data)
 	p.data = m.appendEnvelope(p.data)
 	b.end = len(p.data)
+
 	if b.isIdempotent() {
 		const odd = 0x9e3779b97f4a7c15 // makes the hash depend on the order of the records
 		b.hash = bits.RotateLeft64(b.hash, 31)*odd + xxhash.Sum64(withoutTimestamp(p.data[payload:]))
 	}
+
 	b.records.Records = append(b.records.Records, service.RecordSize{
 		TxID:    uint32(payload - start),
 		Payload: uint32(b.end - payload),
@@ -259,6 +274,7 @@ func (c *conn) store(call *service.Call, batches []*batch, pushesLeft *int) erro
 			c.refuse(batches, failure{code: retryLater, text: "too many other batches were rejected: send it again"})
 			break
 		}
+
 		*pushesLeft--
 		push, later := c.takePush(batches)
 		again, err := c.push(call, push, pushesLeft)
@@ -276,10 +292,12 @@ func (c *conn) push(call *service.Call, batches []*batch, pushesLeft *int) (agai
 	for i, b := range batches {
 		records[i] = b.records
 	}
+
 	results, err := call.PushBatches(records)
 	if err != nil {
 		return nil, c.handlePushError(call, batches, err, pushesLeft)
 	}
+
 	for i, b := range batches {
 		b.offset = results[i].Offset
 		if refusal := results[i].Refusal; refusal != nil && !c.settleRefused(call, b, refusal) {
@@ -296,11 +314,13 @@ func (c *conn) handlePushError(call *service.Call, batches []*batch, err error, 
 	if service.AsError(err).OutcomeUnknown() {
 		return fmt.Errorf("%w: %w", service.AsError(err), err)
 	}
+
 	f := c.translate(call, err, retryLater)
 	if f.code.Retriable || len(batches) == 1 {
 		c.refuse(batches, f)
 		return nil
 	}
+
 	// A producer gives up after this error, so only the batches that cause it may get it.
 	for half := range slices.Chunk(batches, (len(batches)+1)/2) {
 		if err := c.store(call, half, pushesLeft); err != nil {
@@ -329,12 +349,14 @@ func (c *conn) respond(requests []*produceRequest) (err error) {
 					Msg("records of a Kafka producer with acks=0 were not stored")
 				err = b.code
 			}
+
 			if i == 0 || b.topic != p.batches[i-1].topic {
 				resp.Topics = append(resp.Topics, kmsg.ProduceResponseTopic{Topic: b.topic})
 			}
 			t := &resp.Topics[len(resp.Topics)-1]
 			t.Partitions = append(t.Partitions, b.response())
 		}
+
 		if p.acks != 0 {
 			frames = appendResponse(frames, p.header, resp)
 		}
@@ -342,6 +364,7 @@ func (c *conn) respond(requests []*produceRequest) (err error) {
 		p.call.Recycle(p.rewritten)
 		p.call.Recycle(p.body)
 	}
+
 	if len(frames) == 0 {
 		return err
 	}

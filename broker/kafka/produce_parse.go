@@ -56,6 +56,7 @@ func parseProduce(r *request) (*produceRequest, error) {
 	if r.version < 0 || r.version > maxProduceVersion {
 		return nil, malformed("Produce version %d, at most %d is supported", r.version, maxProduceVersion)
 	}
+
 	in := fieldReader{Reader: kbin.Reader{Src: r.rest}, flexible: r.version >= 9}
 	p := &produceRequest{request: r}
 	if r.version >= 3 {
@@ -63,6 +64,7 @@ func parseProduce(r *request) (*produceRequest, error) {
 	}
 	p.acks = in.Int16()
 	in.Int32() // the timeout; a push has its own
+
 	topics := in.length()
 	if topics > maxEntries {
 		return nil, errTooManyEntries()
@@ -72,11 +74,13 @@ func parseProduce(r *request) (*produceRequest, error) {
 		if len(name) > maxTopicBytes {
 			return nil, malformed("the name of a topic has %d bytes", len(name))
 		}
+
 		topic := string(name)
 		partitions := in.length()
 		if len(p.batches)+partitions > maxEntries {
 			return nil, errTooManyEntries()
 		}
+
 		for i := 0; i < partitions && in.Ok(); i++ {
 			b := &batch{topic: topic, partition: in.Int32()}
 			b.raw = in.Span(in.length())
@@ -86,6 +90,7 @@ func parseProduce(r *request) (*produceRequest, error) {
 		in.skipTags()
 	}
 	in.skipTags()
+
 	switch {
 	case !in.Ok() || len(in.Src) > 0:
 		return nil, malformed("the size of a Produce request does not match its content")

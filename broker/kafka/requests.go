@@ -74,6 +74,7 @@ func typed[R kmsg.Request](handle func(*conn, *service.Call, R) (kmsg.Response, 
 func (c *conn) decode(h header, body []byte) (handler, kmsg.Request, error) {
 	req := kmsg.RequestForKey(h.key)
 	req.SetVersion(h.version)
+
 	t, known := c.server.requests[h.key]
 	switch {
 	case known && t.min <= h.version && h.version <= t.max:
@@ -138,6 +139,7 @@ func (c *conn) rejectACLs(_ *service.Call, req kmsg.Request) (kmsg.Response, err
 	c.logUnsupported(kmsg.NameForKey(req.Key()), "ACLs")
 	code := kerr.SecurityDisabled.Code
 	text := new("Queen has no ACLs: use the roles and the claim queues of a JWT, or the scopes of an API key")
+
 	resp := req.ResponseKind()
 	switch resp := resp.(type) {
 	case *kmsg.DescribeACLsResponse:
@@ -179,6 +181,7 @@ func (c *conn) findCoordinator(_ *service.Call, req *kmsg.FindCoordinatorRequest
 	if err != nil {
 		return nil, err
 	}
+
 	resp := req.ResponseKind().(*kmsg.FindCoordinatorResponse)
 	resp.NodeID = -1
 	switch {
@@ -266,6 +269,7 @@ func (c *conn) translate(call *service.Call, err error, retriable *kerr.Error) f
 	case !e.Retriable():
 		f.code = kerr.PolicyViolation
 	}
+
 	c.server.warn(call.Log(), string(e.Code)).Err(err).Msg("Kafka request rejected")
 	return f
 }

@@ -66,6 +66,7 @@ func (g *group) encodeRoster(limit int) []byte {
 		for _, p := range m.protocols {
 			stored.Protocols = append(stored.Protocols, p.Name)
 		}
+
 		encoded, _ := json.Marshal(stored) // encoding strings and numbers cannot fail
 		limit -= len(encoded) + 1
 		if limit < 0 {
@@ -74,6 +75,7 @@ func (g *group) encodeRoster(limit int) []byte {
 		}
 		r.Members = append(r.Members, stored)
 	}
+
 	encoded, _ := json.Marshal(r)
 	return encoded
 }
@@ -88,6 +90,7 @@ func (g *group) restore(elected time.Time, r roster, memory reservation) error {
 		protocol:     r.Protocol,
 		memory:       memory,
 	}
+
 	for _, stored := range r.Members {
 		m := &member{
 			identity:         identity{id: stored.ID, instanceID: stored.InstanceID},
@@ -105,6 +108,7 @@ func (g *group) restore(elected time.Time, r roster, memory reservation) error {
 		}
 		restored.members = append(restored.members, m)
 	}
+
 	restored.roster = restored.encodeRoster(maxRosterBytes)
 	if err := restored.reserve(restored.members); err != nil {
 		return err
@@ -124,12 +128,14 @@ func (s *Server) restoreGroup(call *service.Call, h groupHandle) error {
 	if err != nil || !isEmpty {
 		return err
 	}
+
 	if co.caughtUpIn.Load() != term { // an older roster has members that have been replaced
 		if err := call.Barrier(); err != nil {
 			return err
 		}
 		co.caughtUpIn.Store(term)
 	}
+
 	entry, err := h.store.LocalEntry(kafkastore.FenceKey(h.name))
 	var fence struct { // see encodeFence
 		Term   uint64
@@ -138,6 +144,7 @@ func (s *Server) restoreGroup(call *service.Call, h groupHandle) error {
 	if json.Unmarshal(entry.Value, &fence) != nil || fence.Term == term || len(fence.Roster.Members) == 0 {
 		return err
 	}
+
 	elected := s.startOf(term)
 	return h.use(func(g *group, now time.Time) error {
 		if co.term != term {
@@ -147,6 +154,7 @@ func (s *Server) restoreGroup(call *service.Call, h groupHandle) error {
 		if len(g.members) > 0 || !bytes.Equal(latest.Value, entry.Value) {
 			return err
 		}
+
 		err = g.restore(elected, fence.Roster, call.NewGroupMemory(fence.Roster.Members[0].Queues))
 		g.expire(now)
 		return err

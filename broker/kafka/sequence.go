@@ -66,6 +66,7 @@ func (c *conn) takePush(batches []*batch) (push, later []*batch) {
 		topic     string
 		partition int32
 	}
+
 	last := map[partitionKey]*batch{} // nil once a batch of the partition has to wait
 	for _, b := range batches {
 		key := partitionKey{topic: b.topic, partition: b.partition}
@@ -81,6 +82,7 @@ func (c *conn) takePush(batches []*batch) (push, later []*batch) {
 			id := producer.ID{Producer: b.header.ProducerID, Epoch: b.header.ProducerEpoch}
 			b.records.Producer = &producer.Append{ID: id, SkipGap: c.refusals.isLowest(b)}
 		}
+
 		if a := b.records.Producer; a != nil {
 			a.Batches = append(a.Batches, b.sequenced())
 		}
@@ -105,16 +107,19 @@ func (c *conn) settleRefused(call *service.Call, b *batch, refusal *state.Refusa
 		c.server.warn(call.Log(), kind).Str("error", text).Msg("Kafka request rejected")
 		b.failure = failure{code: code, text: text}
 	}
+
 	if refusal.TooManyProducers {
 		reject(kerr.PolicyViolation, "producers", fmt.Sprintf("topic %q cannot take producer %d, because %d pairs of "+
 			"a producer and a partition were used in the last two hours: keep producers open, instead of creating "+
 			"one for each record", b.topic, b.header.ProducerID, state.MaxProducers))
 		return true
 	}
+
 	reused := func(reason string) string {
 		return fmt.Sprintf("producer %d has reused sequence number %d of partition %d of topic %q %s",
 			b.header.ProducerID, b.header.FirstSequence, b.partition, b.topic, reason)
 	}
+
 	switch verdict, offset := call.JudgeBatch(refusal.History, b.sequenced()); verdict {
 	case producer.Next:
 		return false
@@ -180,6 +185,7 @@ func (r *refusals) note(b *batch) {
 	if !b.isIdempotent() {
 		return
 	}
+
 	key := r.keyOf(b)
 	lowest, refused := r.lowest[key]
 	switch sequence := b.header.FirstSequence; {

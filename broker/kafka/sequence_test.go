@@ -16,6 +16,7 @@ func TestRefusalOfABatchThatWentToAnotherNodeExpires(t *testing.T) {
 		r.note(b)
 		return r.isLowest(b)
 	}
+
 	for range 3 {
 		refuse(5)
 		now = now.Add(refusalLifetime)
@@ -23,6 +24,7 @@ func TestRefusalOfABatchThatWentToAnotherNodeExpires(t *testing.T) {
 			t.Fatal("batch 100 may be stored while the producer still retries batch 5")
 		}
 	}
+
 	now = now.Add(time.Second)
 	if !refuse(100) {
 		t.Error("batch 100 is refused forever, although batch 5 no longer comes")

@@ -137,11 +137,13 @@ func (s *Server) Start(l net.Listener) {
 			s.expireMembers()
 		}
 	})
+
 	s.serving.Go(func() {
 		select {
 		case <-s.opts.Ready:
 		case <-s.stopping.Done():
 		}
+
 		for {
 			nc, err := l.Accept()
 			if err == nil {

@@ -42,6 +42,7 @@ func (c *conn) newAdmin(call *service.Call, level service.Access, dry bool) (*ad
 	if err != nil {
 		return nil, err
 	}
+
 	a := &admin{conn: c, call: call, members: len(cluster.Members), dry: dry}
 	a.specs = configSpecs(a.members, c.server.opts.MaxBody)
 	if err := call.Require(level); err != nil {
@@ -49,6 +50,7 @@ func (c *conn) newAdmin(call *service.Call, level service.Access, dry bool) (*ad
 	} else if err := call.CatchUp(); err != nil {
 		a.refusal = failure{code: kerr.NotController, text: service.AsError(err).Text}
 	}
+
 	return a, call.LookUp(1, func(rd *state.Reader, _ int) error {
 		defaults, err := rd.DefaultRetention()
 		a.defaults = state.Limits(defaults)
@@ -85,6 +87,7 @@ func (a *admin) perform(changes []change) error {
 	if a.refusal.failed() {
 		return nil
 	}
+
 	// Most changes of a large request are invalid or change nothing, which takes no command to find out.
 	var proposed []*change
 	err := a.call.LookUp(len(changes), func(rd *state.Reader, i int) error {
@@ -96,6 +99,7 @@ func (a *admin) perform(changes []change) error {
 		}
 		return nil
 	})
+
 	for i := 0; i < len(proposed) && err == nil; i++ {
 		proposed[i].failure = a.propose(proposed[i])
 	}
@@ -109,6 +113,7 @@ func (a *admin) prepare(rd *state.Reader, ch *change) (*command.Configure, failu
 	if t.failed() && !isNew {
 		return nil, t.failure
 	}
+
 	before := t.spec(a.defaults)
 	after := before.clone()
 	f := ch.edit(t, &after)
@@ -116,11 +121,13 @@ func (a *admin) prepare(rd *state.Reader, ch *change) (*command.Configure, failu
 	if f.failed() || (unchanged && !ch.creates) {
 		return nil, f
 	}
+
 	queue := cmp.Or(t.queue, &state.QueueConfig{})
 	// Kafka Connect does not start on a topic that lacks compact, and the usual remedy is to add that
 	// policy. The passwords that follow must stay out of the lake too.
 	compacted := after.hasPolicy(policyCompact)
 	countsAsNew := ch.creates || (t.isEmpty && compacted && !before.hasPolicy(policyCompact))
+
 	cmd := &command.Configure{Queue: ch.topic, Topic: &command.TopicChange{
 		Topic:     after.stored(),
 		IfVersion: queue.Version,
@@ -147,6 +154,7 @@ func (a *admin) propose(ch *change) (f failure) {
 		if cmd == nil {
 			return f
 		}
+
 		a.commands++
 		queue, err := a.call.Configure(cmd)
 		if errors.Is(err, service.ErrTopicChanged) {
@@ -155,6 +163,7 @@ func (a *admin) propose(ch *change) (f failure) {
 		if err != nil {
 			return a.translate(err)
 		}
+
 		message := "topic configured"
 		if ch.creates {
 			message = "topic created"
@@ -172,6 +181,7 @@ func (c *conn) createTopics(call *service.Call, req *kmsg.CreateTopicsRequest) (
 	if err != nil {
 		return nil, err
 	}
+
 	changes := make([]change, len(req.Topics))
 	for i := range req.Topics {
 		want := &req.Topics[i]
@@ -182,6 +192,7 @@ func (c *conn) createTopics(call *service.Call, req *kmsg.CreateTopicsRequest) (
 		changes[i] = change{topic: want.Topic, creates: true, edit: edit}
 	}
 	err = a.perform(changes)
+
 	resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 	for i, ch := range changes {
 		out := kmsg.NewCreateTopicsResponseTopic()
@@ -192,6 +203,7 @@ func (c *conn) createTopics(call *service.Call, req *kmsg.CreateTopicsRequest) (
 			out.ReplicationFactor = int16(a.members)
 			out.Configs = []kmsg.CreateTopicsResponseTopicConfig{}
 		}
+
 		for j := 0; j < len(req.Topics[i].Configs) && !ch.failed(); j++ {
 			config := req.Topics[i].Configs[j]
 			out.Configs = append(out.Configs, kmsg.CreateTopicsResponseTopicConfig{
@@ -219,6 +231,7 @@ func (a *admin) create(want *kmsg.CreateTopicsRequestTopic, t topic, s *topicSpe
 		return failuref(kerr.InvalidReplicationFactor, "replication factor %d: the number of nodes is %d",
 			want.ReplicationFactor, a.members)
 	}
+
 	s.partitions = want.NumPartitions
 	for _, config := range want.Configs {
 		f := s.set(a.specs, config.Name, config.Value)
@@ -236,6 +249,7 @@ func (c *conn) createPartitions(call *service.Call, req *kmsg.CreatePartitionsRe
 	if err != nil {
 		return nil, err
 	}
+
 	changes := make([]change, len(req.Topics))
 	for i, want := range req.Topics {
 		changes[i] = change{topic: want.Topic, edit: func(_ topic, s *topicSpec) failure {
@@ -251,6 +265,7 @@ func (c *conn) createPartitions(call *service.Call, req *kmsg.CreatePartitionsRe
 		}}
 	}
 	err = a.perform(changes)
+
 	resp := req.ResponseKind().(*kmsg.CreatePartitionsResponse)
 	for _, ch := range changes {
 		out := kmsg.CreatePartitionsResponseTopic{Topic: ch.topic}
@@ -267,6 +282,7 @@ func (c *conn) alterConfigs(call *service.Call, req *kmsg.IncrementalAlterConfig
 	if err != nil {
 		return nil, err
 	}
+
 	changes := make([]change, len(req.Resources))
 	for i, r := range req.Resources {
 		if r.ResourceType != kmsg.ConfigResourceTypeTopic {
@@ -280,6 +296,7 @@ func (c *conn) alterConfigs(call *service.Call, req *kmsg.IncrementalAlterConfig
 		}}
 	}
 	err = a.perform(changes)
+
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 	for i, r := range req.Resources {
 		if r.ResourceType != kmsg.ConfigResourceTypeTopic {
@@ -300,6 +317,7 @@ func (c *conn) describeConfigs(call *service.Call, req *kmsg.DescribeConfigsRequ
 	if err != nil {
 		return nil, err
 	}
+
 	resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
 	described := 0
 	return resp, call.LookUp(len(req.Resources), func(rd *state.Reader, i int) error {
@@ -317,6 +335,7 @@ func (c *conn) describeConfigs(call *service.Call, req *kmsg.DescribeConfigsRequ
 		default:
 			f = errNotATopic
 		}
+
 		described += len(out.Configs)
 		out.Configs = slices.DeleteFunc(out.Configs, func(config kmsg.DescribeConfigsResponseResourceConfig) bool {
 			return len(r.ConfigNames) > 0 && !slices.Contains(r.ConfigNames, config.Name)
@@ -332,6 +351,7 @@ func (a *admin) describeTopic(t topic) ([]kmsg.DescribeConfigsResponseResourceCo
 	if t.failed() {
 		return nil, t.failure
 	}
+
 	s := t.spec(a.defaults)
 	values := s.describeLimits(a.defaults)
 	values[cleanupPolicy] = policyDelete
@@ -339,6 +359,7 @@ func (a *admin) describeTopic(t topic) ([]kmsg.DescribeConfigsResponseResourceCo
 	values[minInSyncReplicas] = strconv.Itoa(majority(a.members))
 	values[timestampType] = "CreateTime"
 	maps.Copy(values, s.configs)
+
 	configs := describeDefaults(values)
 	for i, config := range configs {
 		configs[i].ConfigType = a.specs[config.Name].kind
@@ -387,6 +408,7 @@ func (c *conn) deleteTopics(call *service.Call, req *kmsg.DeleteTopicsRequest) (
 	if err != nil {
 		return nil, err
 	}
+
 	resp := req.ResponseKind().(*kmsg.DeleteTopicsResponse)
 	failures := map[string]failure{}
 	var names []string // to delete
@@ -395,6 +417,7 @@ func (c *conn) deleteTopics(call *service.Call, req *kmsg.DeleteTopicsRequest) (
 		if _, seen := failures[name]; seen {
 			return nil
 		}
+
 		f := a.refusal
 		if !f.failed() {
 			f = readTopic(rd, call.Tenant(), name).failure
@@ -411,12 +434,14 @@ func (c *conn) deleteTopics(call *service.Call, req *kmsg.DeleteTopicsRequest) (
 	if err != nil {
 		return nil, err
 	}
+
 	if len(names) > 0 {
 		opts := service.DeleteOptions{Wait: service.DeleteWait, IfLossless: true}
 		for i, deletion := range call.DeleteQueues(names, opts) {
 			failures[names[i]] = a.explainDeletion(names[i], deletion)
 		}
 	}
+
 	for _, name := range req.TopicNames {
 		out := kmsg.DeleteTopicsResponseTopic{Topic: &name}
 		out.ErrorCode, out.ErrorMessage = failures[name].fields()
@@ -433,6 +458,7 @@ func (a *admin) explainDeletion(topic string, d service.Deletion) failure {
 	if d.KeptFor == "" {
 		return failure{}
 	}
+
 	a.conn.server.warn(a.call.Log(), "lossy delete").Str("topic", topic).Str("sink", d.KeptFor).
 		Msg("Kafka topic not deleted, because the sink has not mirrored its newest records")
 	advice := "stop the producers"

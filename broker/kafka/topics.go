@@ -91,10 +91,12 @@ func readTopic(rd *state.Reader, tenant [16]byte, name string) topic {
 			text: "the name of a topic has 1 to 249 letters, digits, dots, underscores and hyphens",
 		}}
 	}
+
 	q, ok := rd.Queue(tenant, name)
 	if !ok {
 		return topic{failure: failure{code: kerr.UnknownTopicOrPartition}}
 	}
+
 	t := topic{queue: q, isEmpty: rd.PartitionCount(q.ID) == 0}
 	if q.Bool(command.OptRemoveEmptyPartitions) {
 		t.failure = failure{
@@ -103,6 +105,7 @@ func readTopic(rd *state.Reader, tenant [16]byte, name string) topic {
 		}
 		return t
 	}
+
 	numbered, end := numberedPartitions(rd, q)
 	t.partitions = max(q.Topic.Partitions, end, defaultPartitions)
 	t.numbered = numbered
@@ -122,6 +125,7 @@ func numberedPartitions(rd *state.Reader, q *state.QueueConfig) (count int, end 
 		}
 		return count, end
 	}
+
 	for i := range rd.PartitionCount(q.ID) {
 		n, visible := kafkastore.PartitionNumber(rd.PartitionAt(q.ID, i).Name)
 		if visible {

@@ -19,6 +19,7 @@ func (n *Node) LeaderApplied(ctx context.Context) (uint64, error) {
 	if n.forwarder == nil {
 		return n.fsm.state.Applied(), nil
 	}
+
 	index, err := n.retryWithoutLeader(ctx, func() (any, error) {
 		if n.IsLeader() {
 			return n.fsm.state.Applied(), nil

@@ -120,6 +120,7 @@ func (n *Node) loadVoteGate(applied uint64) error {
 		return errors.New("this node was restored from a backup, so it starts a new cluster: set QUEEN_RAFT_PEERS " +
 			"and unset QUEEN_RAFT_JOIN; to replace a member of a running cluster, use an empty directory")
 	}
+
 	n.voteGate.restored = restored == 1
 	n.voteGate.closed = fresh == 1 || restored == 1
 	// The first election is for term 2. In single-node mode, a node has a cluster ID before that.
@@ -127,12 +128,14 @@ func (n *Node) loadVoteGate(applied uint64) error {
 	if applied > 0 || (last > 0 && !beforeElection) {
 		return nil
 	}
+
 	n.voteGate.closed = true
 	if fresh == 0 {
 		if err := n.store.SetUint64([]byte(voteGateKey), 1); err != nil {
 			return err
 		}
 	}
+
 	if term != 1 {
 		return nil
 	}
@@ -156,6 +159,7 @@ func (n *Node) undoBootstrap(last uint64) error {
 func (n *Node) waitUntilCanVote(ctx context.Context) {
 	tick := time.NewTicker(startupInterval)
 	defer tick.Stop()
+
 	for n.voteGate.isClosed() && !n.voteGate.isRestored() {
 		done, err := n.catchUpWithLeader(ctx, tick.C)
 		if done {
@@ -165,6 +169,7 @@ func (n *Node) waitUntilCanVote(ctx context.Context) {
 			n.fail(fmt.Errorf("join cluster: %w", err))
 			return
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -180,6 +185,7 @@ func (n *Node) catchUpWithLeader(ctx context.Context, tick <-chan time.Time) (bo
 	if !ok {
 		return false, nil
 	}
+
 	replaced := func() bool { return n.raft.CurrentTerm() > leader.LeaderTerm }
 	for n.raft.LastIndex() < leader.LastLog && !replaced() {
 		select {
@@ -191,6 +197,7 @@ func (n *Node) catchUpWithLeader(ctx context.Context, tick <-chan time.Time) (bo
 	if replaced() { // the next leader may have other entries
 		return false, nil
 	}
+
 	var e raft.Log
 	err := n.raftLog.GetLog(leader.LastLog, &e)
 	if errors.Is(err, raft.ErrLogNotFound) { // the log was truncated meanwhile
@@ -222,12 +229,14 @@ func (n *Node) enableVoting() error {
 	if err := n.store.SetUint64([]byte(key), 0); err != nil {
 		return err
 	}
+
 	r := n.raft.ReloadableConfig()
 	r.HeartbeatTimeout = heartbeatTimeout
 	r.ElectionTimeout = heartbeatTimeout
 	if err := n.raft.ReloadConfig(r); err != nil {
 		return err
 	}
+
 	n.voteGate.mu.Lock()
 	defer n.voteGate.mu.Unlock()
 	n.voteGate.closed = false
@@ -244,6 +253,7 @@ func (n *Node) startIfPeersAreEmpty(s *survey, uptime time.Duration) error {
 	n.bootstrapping.Store(agreed)
 	defer n.bootstrapping.Store(false)
 	s.addCallers(n.opts.Cluster.Mux.TakeCallers(), n.opts.Elapsed())
+
 	switch {
 	case len(s.callers) > 0, len(s.listed()) == 0 && uptime < soleVoterDelay:
 		return nil
@@ -252,6 +262,7 @@ func (n *Node) startIfPeersAreEmpty(s *survey, uptime time.Duration) error {
 	case !agreed:
 		return nil
 	}
+
 	// ErrCantBootstrap means that the node has entry 1 already, or that a leader was quicker.
 	err := n.raft.BootstrapCluster(n.opts.initialConfiguration()).Error()
 	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {

@@ -116,6 +116,7 @@ func TestFormationSurvivesPowerLossAtEachStep(t *testing.T) {
 		c.startAll()
 		c.waitForLeader(c.ids()...)
 	})
+
 	for step := range len(j.writes) {
 		for _, corrected := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
@@ -127,6 +128,7 @@ func TestFormationSurvivesPowerLossAtEachStep(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				if corrected {
 					c.initialVoters[0].HTTP = "corrected"
 				}
@@ -168,13 +170,16 @@ func TestRestoredNodeWaitsForAPeerThatHasBootstrapped(t *testing.T) {
 				p.Dial = func(context.Context, string) (net.Conn, error) { return nil, errors.New("no route") }
 			}
 		}
+
 		c.startAll()
 		time.Sleep(5 * time.Second)
+
 		c.stop("3")
 		c.configure = nil
 		if err := MarkRestored(c.stores["3"]); err != nil {
 			t.Fatal(err)
 		}
+
 		c.start("3", false)
 		time.Sleep(5 * time.Second)
 		if got := c.nodes["3"].Status().Waiting; got != "node 1 has begun another cluster" {
@@ -221,6 +226,7 @@ func TestReplacedNodeDoesNotVoteWithoutAnEntryThatItAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, leader := startSettledCluster(t, 5, nil)
 		replaced := c.others(leader)[0]
+
 		releaseOthers := c.holdCommands(c.others(leader)[1:]...)
 		pushed := make(chan error, 1)
 		go func(n *Node) {
@@ -239,12 +245,14 @@ func TestReplacedNodeDoesNotVoteWithoutAnEntryThatItAcknowledged(t *testing.T) {
 		c.configure = func(id string, _ *peer.Options, o *Options) {
 			o.OpenStore = func(string) (raftlog.Store, error) { return holdingStore{c.stores[id], hold}, nil }
 		}
+
 		c.start(replaced, false)
 		time.Sleep(maxElectionTime + time.Second)
 		releaseOthers()
 		if err := <-pushed; err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(time.Second)
 		if n := c.nodes[replaced]; n.raft.LastIndex() >= entry || n.raft.LastIndex() <= BootstrapEntries {
 			t.Fatalf("the node has %d entries, want it to wait for entry %d", n.raft.LastIndex(), entry)
@@ -252,6 +260,7 @@ func TestReplacedNodeDoesNotVoteWithoutAnEntryThatItAcknowledged(t *testing.T) {
 		if !c.nodes[replaced].voteGate.isClosed() {
 			t.Error("the node votes without the entry")
 		}
+
 		release()
 		c.waitForLeader(c.ids()...)
 	})
@@ -297,9 +306,11 @@ func TestLeaderDoesNotLeaveTheClusterToANodeThatCannotVote(t *testing.T) {
 		gate.mu.Lock()
 		gate.closed = true
 		gate.mu.Unlock()
+
 		if c.nodes[leader].transferTo(id) {
 			t.Error("the transfer has succeeded")
 		}
+
 		number := func(id string) int { return numericID(raft.ServerID(id)) }
 		for _, change := range []Change{
 			{Op: OpRemove, IDs: []int{number(leader)}},
@@ -329,17 +340,20 @@ func TestReplacedNodeThatTrailsABusyLeaderGetsItsVote(t *testing.T) {
 				return throttledConn{Conn: conn, rate: &rate}, nil
 			}
 		})
+
 		const pushBytes, pushInterval = 128 << 10, 100 * time.Millisecond
 		for range 20 {
 			if err := c.push(leader, strings.Repeat("x", pushBytes)); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		id := c.others(leader)[0]
 		slowAddress.Store(testMember(id).Raft)
 		rate.Store(int64(pushBytes*time.Second/pushInterval) * 9 / 10)
 		defer rate.Store(0)
 		c.replace(id)
+
 		for start := time.Now(); c.nodes[id].voteGate.isClosed(); time.Sleep(pushInterval) {
 			if time.Since(start) > 15*time.Second {
 				t.Fatal("the node cannot vote")

@@ -149,6 +149,7 @@ func (c *Clock) choose(wall record.Micros, mono time.Duration) record.Micros {
 		c.jumpPending = false
 		return max(wall, c.floor(mono))
 	}
+
 	off := wall - micros(mono)
 	if !c.jumpPending || off-c.jumpOffset > micros(jumpThreshold) || c.jumpOffset-off > micros(jumpThreshold) {
 		c.jumpPending = true
@@ -158,6 +159,7 @@ func (c *Clock) choose(wall record.Micros, mono time.Duration) record.Micros {
 	if mono-c.jumpAt < jumpAcceptDelay {
 		return steady
 	}
+
 	c.jumpPending = false
 	return wall
 }

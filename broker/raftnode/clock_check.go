@@ -98,6 +98,7 @@ func (n *Node) awaitVoterClocks(ctx context.Context) error {
 	if seenRunning {
 		return nil
 	}
+
 	p := n.pollVoters(ctx, func(r voterReport) bool {
 		wall := record.MicrosOf(n.opts.Now())
 		return clockOf(r, wall, n.opts.Elapsed()) == wall
@@ -129,12 +130,14 @@ func (n *Node) beginClockTerm() error {
 func (n *Node) watchClock(ctx context.Context) {
 	timer := time.NewTimer(clockCheckInterval)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
 		}
+
 		logClock := n.fsm.state.Now()
 		wall := record.MicrosOf(n.opts.Now())
 		warning := n.clockWarning(logClock, wall)
@@ -151,6 +154,7 @@ func (n *Node) watchClock(ctx context.Context) {
 func (n *Node) clockWarning(logClock, wall record.Micros) string {
 	n.clockMu.Lock()
 	defer n.clockMu.Unlock()
+
 	mono := n.opts.Elapsed()
 	majority := n.majorityWall(mono)
 	switch {

@@ -119,6 +119,7 @@ func TestStartFollowsLargeJumpOnlyIfConfirmed(t *testing.T) {
 				if err := m.pushOnce(t, store, &fakeState{}); err != nil {
 					t.Fatal(err)
 				}
+
 				m.setAhead(tt.ahead)
 				m.confirmed, _ = time.Parse(time.DateOnly, tt.confirmed) // zero if empty
 				// The state starts empty, as if it had never been flushed, so only the log knows
@@ -132,6 +133,7 @@ func TestStartFollowsLargeJumpOnlyIfConfirmed(t *testing.T) {
 					requireLogClock(t, state, tt.ahead)
 					return
 				}
+
 				for _, want := range []string{
 					m.now().UTC().Format(time.RFC3339), "2000-01-01T00:00:00Z", "30 days",
 					"QUEEN_CONFIRM_CLOCK_DATE=" + m.now().UTC().Format(time.DateOnly),
@@ -140,6 +142,7 @@ func TestStartFollowsLargeJumpOnlyIfConfirmed(t *testing.T) {
 						t.Fatalf("got error %v, want one with %q", err, want)
 					}
 				}
+
 				m.setAhead(0)
 				if err := m.pushOnce(t, store, state); err != nil {
 					t.Fatalf("start with the corrected clock: %v", err)
@@ -173,6 +176,7 @@ func TestJumpsOfOneTermAddUp(t *testing.T) {
 			if !c.BeginTerm(start.Add(tt.steps[0].wall), 0) {
 				t.Fatal("the node may not lead")
 			}
+
 			var mono time.Duration
 			for i, s := range tt.steps {
 				c.Propose(start.Add(mono+s.wall), mono)
@@ -198,12 +202,14 @@ func TestRunningNodeWarnsAboutItsClock(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer n.Close()
+
 		requireWarnings := func(text string, want int) {
 			t.Helper()
 			if got := m.countLogged(text); got != want {
 				t.Fatalf("got %d warnings with %q, want %d", got, text, want)
 			}
 		}
+
 		time.Sleep(2 * clockCheckInterval)
 		requireWarnings("clock", 0)
 
@@ -268,6 +274,7 @@ func TestNodesThatWereOffRejoinWithoutConfirmation(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, machines := newMachines(t)
 				defer c.stopAll()
+
 				c.stop("3")
 				for _, ahead := range []time.Duration{20 * day, 40 * day} { // time passes for the others
 					c.stopAll()
@@ -279,6 +286,7 @@ func TestNodesThatWereOffRejoinWithoutConfirmation(t *testing.T) {
 					c.waitForLeader("1", "2")
 					pushOnAll(t, c)
 				}
+
 				if emptyLog {
 					delete(c.stores, "3")
 				}
@@ -287,6 +295,7 @@ func TestNodesThatWereOffRejoinWithoutConfirmation(t *testing.T) {
 				c.waitCaughtUp("3")
 				time.Sleep(time.Second)
 				pushOnAll(t, c)
+
 				transfer := c.nodes[leader].raft.LeadershipTransferToServer("3", serverAddress(testMember("3")))
 				if err := transfer.Error(); err != nil {
 					t.Fatal(err)
@@ -306,6 +315,7 @@ func TestClusterThatWasOffNeedsConfirmation(t *testing.T) {
 		c, machines := newMachines(t)
 		defer c.stopAll()
 		ids := c.ids()
+
 		c.stopAll()
 		stopped := time.Now()
 		for _, id := range ids {
@@ -313,6 +323,7 @@ func TestClusterThatWasOffNeedsConfirmation(t *testing.T) {
 			c.states[id] = &fakeState{}
 			c.start(id, false)
 		}
+
 		time.Sleep(5 * time.Second)
 		for range 20 {
 			for _, id := range c.ids() {
@@ -325,6 +336,7 @@ func TestClusterThatWasOffNeedsConfirmation(t *testing.T) {
 		if running := c.ids(); len(running) > 1 {
 			t.Fatalf("nodes %v still run", running)
 		}
+
 		c.stopAll()
 		for _, id := range ids {
 			now := c.states[id].Now()
@@ -334,6 +346,7 @@ func TestClusterThatWasOffNeedsConfirmation(t *testing.T) {
 			machines[id].confirmToday()
 			c.start(id, false)
 		}
+
 		leader := c.waitForLeader(ids...)
 		pushOnAll(t, c)
 		requireLogClock(t, c.states[leader], 40*day)
@@ -426,15 +439,18 @@ func TestLeaderCannotMoveTheLogClockInSmallSteps(t *testing.T) {
 		c, machines := newMachines(t)
 		defer c.stopAll()
 		leadWith(c, "1")
+
 		for step := range time.Duration(10) {
 			machines["1"].setAhead(step * jumpThreshold / 2)
 			time.Sleep(time.Second)
 		}
 		requireTimestamp(c, "1")
+
 		time.Sleep(clockCheckInterval)
 		if machines["1"].countLogged("ahead of the other nodes") != 1 {
 			t.Error("want one warning about the clock")
 		}
+
 		for range 5 {
 			restartWithNode1Leading(c, 0, "1", "2")
 			requireTimestamp(c, "1")

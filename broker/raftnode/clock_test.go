@@ -60,6 +60,7 @@ func TestClockSmoothsWallClockJumps(t *testing.T) {
 		{"a monotonic clock that goes back counts as stopped", []clockStep{
 			{1000, 0, 0, 0}, {0, -1, -100, 0}}},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var c Clock
@@ -90,6 +91,7 @@ func TestApplyLatencyDoesNotSlowClock(t *testing.T) {
 			var c Clock
 			c.Applied(start, 0)
 			c.Propose(start, 0)
+
 			const every, inFlight, for50s = time.Millisecond, 8, 50_000
 			proposed := []record.Micros{start}
 			now := start
@@ -105,6 +107,7 @@ func TestApplyLatencyDoesNotSlowClock(t *testing.T) {
 				}
 				proposed = append(proposed, c.Propose(wall, mono))
 			}
+
 			total := float64(proposed[for50s]-start) / float64(micros(for50s*every))
 			if total < tt.rate-0.001 || total > tt.rate+0.02 {
 				t.Errorf("the log clock ran at %.4f of the monotonic rate, want %.1f", total, tt.rate)
@@ -122,6 +125,7 @@ func FuzzClock(f *testing.F) {
 		start := record.Micros(1 << 50)
 		c.Applied(start, 0)
 		c.Propose(start, 0)
+
 		now, before, mono := start, start, time.Duration(0)
 		for _, j := range jumps {
 			mono += time.Duration(j) * 10 * time.Millisecond
@@ -148,16 +152,19 @@ func TestNewLeaderDelaysClockJump(t *testing.T) {
 			o.Elapsed = func() time.Duration { return time.Since(start) }
 		})
 		defer c.stopAll()
+
 		first := c.waitForLeader(c.ids()...)
 		for _, id := range c.ids() {
 			c.waitCaughtUp(id)
 		}
 		pushOnAll(t, c) // every node has now seen the log clock run
+
 		for _, id := range c.others(first) {
 			ahead[id[0]-'0'].Store(int64(time.Hour))
 		}
 		c.stop(first)
 		next := c.waitForLeader(c.ids()...)
+
 		led := time.Now()
 		for time.Since(led) < 70*time.Second {
 			if err := c.push(next, "after"); err != nil {

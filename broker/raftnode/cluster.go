@@ -43,6 +43,7 @@ func (o Options) validateCluster() error {
 	if c == nil {
 		return nil
 	}
+
 	var errs []error
 	if o.NeedSnapshot == nil {
 		errs = append(errs, errors.New("raft node: Cluster requires NeedSnapshot"))
@@ -70,6 +71,7 @@ func (o Options) initialConfiguration() raft.Configuration {
 		config.Servers = []raft.Server{{Suffrage: raft.Voter, ID: id, Address: o.address()}}
 		return config
 	}
+
 	for _, m := range o.Cluster.InitialVoters {
 		config.Servers = append(config.Servers, raft.Server{
 			Suffrage: raft.Voter,
@@ -104,6 +106,7 @@ func (n *Node) newTransport() raft.Transport {
 		_, t := raft.NewInmemTransport(n.opts.address())
 		return t
 	}
+
 	c := n.opts.Cluster
 	conns := &connSet{}
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
@@ -112,6 +115,7 @@ func (n *Node) newTransport() raft.Transport {
 		Timeout: rpcTimeout,
 		Logger:  newRaftLogger(n.opts.Log, n.opts.Now).Named("net"),
 	})
+
 	n.progress = newProgressTracker(n.opts.Elapsed)
 	n.transport = &peerTransport{
 		NetworkTransport: inner,
@@ -189,6 +193,7 @@ func (n *Node) tryUpdateAddress() {
 	if !ok || current == string(n.opts.address()) {
 		return
 	}
+
 	if len(n.Members()) > 1 {
 		if err := n.probe(context.Background(), n.opts.Cluster.Self); err != nil {
 			n.opts.Log.Warn().Err(err).Str("kept", current).
@@ -196,6 +201,7 @@ func (n *Node) tryUpdateAddress() {
 			return
 		}
 	}
+
 	// The result does not matter: the next term tries again.
 	n.raft.AddVoter(raft.ServerID(n.opts.NodeID), n.opts.address(), 0, rpcTimeout)
 }

@@ -62,11 +62,13 @@ func (c *testCluster) start(id string, join bool) {
 	if c.stores[id] == nil {
 		c.stores[id], c.states[id] = newMemStore(), &fakeState{}
 	}
+
 	self := cmp.Or(c.moved[id], testMember(id))
 	l, err := c.net.Listen(self.Raft)
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	p := peer.Options{
 		Self:      self,
 		Token:     "secret",
@@ -94,6 +96,7 @@ func (c *testCluster) start(id string, join bool) {
 	if c.configure != nil {
 		c.configure(id, &p, &o)
 	}
+
 	if o.Cluster.Mux, err = peer.New(p); err != nil {
 		c.t.Fatal(err)
 	}
@@ -184,6 +187,7 @@ func TestAllNodesApplyInSameOrder(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
 		c.waitForLeader(c.ids()...)
+
 		var wg sync.WaitGroup
 		for _, id := range c.ids() {
 			c.waitCaughtUp(id)
@@ -195,6 +199,7 @@ func TestAllNodesApplyInSameOrder(t *testing.T) {
 						t.Errorf("%s: %v", text, err)
 						return
 					}
+
 					own := c.states[id]
 					own.mu.Lock()
 					defer own.mu.Unlock()
@@ -205,6 +210,7 @@ func TestAllNodesApplyInSameOrder(t *testing.T) {
 			}
 		}
 		wg.Wait()
+
 		time.Sleep(time.Second)
 		synctest.Wait()
 		for _, id := range c.ids()[1:] {
@@ -228,6 +234,7 @@ func TestClusterSurvivesLeaderLoss(t *testing.T) {
 				if err := c.push(old, "before"); err != nil {
 					t.Fatal(err)
 				}
+
 				others := c.others(old)
 				start := time.Now()
 				if partitioned {
@@ -239,11 +246,13 @@ func TestClusterSurvivesLeaderLoss(t *testing.T) {
 				if took := time.Since(start); took > 4*time.Second {
 					t.Errorf("failover took %s, want at most 4 s", took)
 				}
+
 				for _, id := range others {
 					if err := c.push(id, "meanwhile "+id); err != nil {
 						t.Errorf("node %s: %v", id, err)
 					}
 				}
+
 				if partitioned {
 					if err := c.push(old, "nowhere"); !errors.Is(err, ErrNoLeader) &&
 						!errors.Is(err, ErrOutcomeUnknown) {
@@ -253,6 +262,7 @@ func TestClusterSurvivesLeaderLoss(t *testing.T) {
 				} else {
 					c.start(old, false)
 				}
+
 				time.Sleep(30 * time.Second)
 				synctest.Wait()
 				want := c.states[next].pushed()

@@ -35,6 +35,7 @@ func TestFullDiskAfterTailTruncationIsFatal(t *testing.T) {
 		if err := c.push(old, "before"); err != nil {
 			t.Fatal(err)
 		}
+
 		others := c.others(old)
 		c.partition(old, others, true)
 		for i := range 10 {
@@ -44,6 +45,7 @@ func TestFullDiskAfterTailTruncationIsFatal(t *testing.T) {
 				}
 			}()
 		}
+
 		next := c.waitForLeader(others...)
 		for _, id := range others {
 			if err := c.push(id, "meanwhile "+id); err != nil {
@@ -51,6 +53,7 @@ func TestFullDiskAfterTailTruncationIsFatal(t *testing.T) {
 			}
 		}
 		time.Sleep(10 * time.Second)
+
 		full := error(syscall.ENOSPC)
 		c.stores[old].fail.Store(&full)
 		c.partition(old, others, false)
@@ -62,6 +65,7 @@ func TestFullDiskAfterTailTruncationIsFatal(t *testing.T) {
 		case <-time.After(20 * time.Second):
 			t.Error("node kept running after the failed append")
 		}
+
 		c.stores[old].fail.Store(nil) // there is space again
 		c.stop(old)
 		c.start(old, false)
@@ -90,6 +94,7 @@ func TestFullDiskLeavesMembershipUnchanged(t *testing.T) {
 		for _, id := range c.ids() {
 			c.waitCaughtUp(id)
 		}
+
 		full := error(syscall.ENOSPC)
 		c.stores[leader].fail.Store(&full)
 		other := c.others(leader)[0]
@@ -99,12 +104,14 @@ func TestFullDiskLeavesMembershipUnchanged(t *testing.T) {
 		}); err == nil {
 			t.Errorf("removing node %s succeeded on a full disk: %+v", other, m)
 		}
+
 		c.stores[leader].fail.Store(nil) // there is space again
 		if len(fatal) > 0 {
 			t.Logf("leader stopped: %v", <-fatal)
 			c.stop(leader)
 			c.start(leader, false)
 		}
+
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		for _, id := range c.ids() {
@@ -132,6 +139,7 @@ func TestProposeTimesOutOnHungDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
+
 		release := s.blockWrites()
 		type end struct {
 			err  error
@@ -146,6 +154,7 @@ func TestProposeTimesOutOnHungDisk(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
+
 		unknown, rejected := 0, 0
 		for range 40 {
 			e := <-ends
@@ -163,6 +172,7 @@ func TestProposeTimesOutOnHungDisk(t *testing.T) {
 		if unknown == 0 || unknown > 2*maxInflightEntries+1 || unknown+rejected != 40 {
 			t.Errorf("%d unknown, %d rejected", unknown, rejected)
 		}
+
 		release()
 		if err := n.Close(); err != nil {
 			t.Error(err)
@@ -173,17 +183,20 @@ func TestProposeTimesOutOnHungDisk(t *testing.T) {
 func TestNodeRecoversFromFullDisk(t *testing.T) {
 	s, m := newMemStore(), &fakeState{}
 	n := openNode(t, m, withStore(s))
+
 	full := fmt.Errorf("write: %w", error(syscall.ENOSPC))
 	s.fail.Store(&full)
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("first")); !errors.Is(err, raftlog.ErrDiskFull) ||
 		!errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("first command on a full disk: %v", err)
 	}
+
 	waitFor(t, func() bool { return !n.IsLeader() })
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("second")); !errors.Is(err, raftlog.ErrDiskFull) ||
 		errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("second command on a full disk: %v", err)
 	}
+
 	s.fail.Store(nil)
 	waitFor(t, n.IsLeader)
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("third")); err != nil {
@@ -256,6 +269,7 @@ func TestStableStoreFailureStopsNode(t *testing.T) {
 				}
 				return
 			}
+
 			if !errors.Is(err, c.err) || !strings.Contains(err.Error(), "store "+c.key) {
 				t.Fatalf("open: %v, want %v of %s", err, c.err, c.key)
 			}
@@ -276,6 +290,7 @@ func TestFollowerWithATruncatedLogCatchesUpAfterAFullDisk(t *testing.T) {
 			defer c.stopAll()
 			leader := c.waitForLeader(c.ids()...)
 			follower := c.others(leader)[0]
+
 			for i := range 100 {
 				if err := c.push(leader, fmt.Sprint("before ", i)); err != nil {
 					t.Fatal(err)
@@ -285,12 +300,14 @@ func TestFollowerWithATruncatedLogCatchesUpAfterAFullDisk(t *testing.T) {
 			if _, err := c.nodes[follower].Truncate(c.states[follower].Applied(), Keep{}); err != nil {
 				t.Fatal(err)
 			}
+
 			full := error(syscall.ENOSPC)
 			c.stores[follower].fail.Store(&full)
 			if err := c.push(leader, "meanwhile"); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(fullFor)
+
 			c.stores[follower].fail.Store(nil)
 			time.Sleep(30 * time.Second)
 			if got, want := c.states[follower].pushed(), c.states[leader].pushed(); !slices.Equal(got, want) {
@@ -307,6 +324,7 @@ func TestRequestIsMovedToTheStartOfATruncatedLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	filter := rpcFilter{node: &Node{raftLog: log}}
+
 	for _, c := range []struct {
 		prev, last           uint64 // the request has the entries prev+1 to last
 		wantPrev, wantCommit uint64
@@ -322,6 +340,7 @@ func TestRequestIsMovedToTheStartOfATruncatedLog(t *testing.T) {
 		for index := c.prev + 1; index <= c.last; index++ {
 			req.Entries = append(req.Entries, &raft.Log{Index: index, Term: 2})
 		}
+
 		filter.skipTruncated(&req)
 		if req.PrevLogEntry != c.wantPrev || req.PrevLogTerm != 2 || req.LeaderCommitIndex != c.wantCommit ||
 			len(req.Entries) != c.wantEntries {

@@ -35,6 +35,7 @@ func TestOneVotePerTerm(t *testing.T) {
 		leader := c.waitForLeader(c.ids()...)
 		voter := c.others(leader)[0]
 		time.Sleep(time.Second) // until every node can vote
+
 		var granted []string
 		for _, id := range c.others(voter) {
 			transport := c.nodes[id].transport
@@ -49,6 +50,7 @@ func TestOneVotePerTerm(t *testing.T) {
 				LastLogTerm:        999,
 				LeadershipTransfer: true,
 			}
+
 			var resp raft.RequestVoteResponse
 			if err := transport.RequestVote(raft.ServerID(voter), raft.ServerAddress(testMember(voter).Address()), req,
 				&resp); err != nil {
@@ -58,6 +60,7 @@ func TestOneVotePerTerm(t *testing.T) {
 				granted = append(granted, id)
 			}
 		}
+
 		if len(granted) != 1 {
 			t.Errorf("node %s voted for %q in one term, want exactly one vote", voter, granted)
 		}
@@ -118,6 +121,7 @@ func (c *testCluster) pushAll(ctx context.Context) map[string]bool {
 	var mu sync.Mutex
 	acked := map[string]bool{}
 	var work sync.WaitGroup
+
 	for _, id := range c.ids() {
 		work.Go(func() {
 			for k := 0; ctx.Err() == nil; k++ {
@@ -150,6 +154,7 @@ func TestOneLeaderPerTerm(t *testing.T) {
 		defer c.stopAll()
 		c.waitForLeader(c.ids()...)
 		time.Sleep(2 * time.Second)
+
 		r := &leaderHistory{byTerm: map[uint64]map[string]bool{}}
 		ctx, stop := context.WithCancel(t.Context())
 		var work sync.WaitGroup
@@ -157,6 +162,7 @@ func TestOneLeaderPerTerm(t *testing.T) {
 		var acked map[string]bool
 		r.watch(c)
 		work.Go(func() { acked = c.pushAll(ctx) })
+
 		const elections = 10
 		for range elections {
 			leader := c.waitForLeader(c.ids()...)
@@ -172,6 +178,7 @@ func TestOneLeaderPerTerm(t *testing.T) {
 			}
 			time.Sleep(3 * time.Second)
 		}
+
 		stop()
 		work.Wait()
 		time.Sleep(5 * time.Second)
@@ -214,15 +221,18 @@ func TestSuspendedNodeOnlyVotes(t *testing.T) {
 		defer c.stopAll()
 		leader := c.waitForLeader(c.ids()...)
 		time.Sleep(time.Second)
+
 		id, third := c.others(leader)[0], c.others(leader)[1]
 		c.stop(id)
 		c.configure = func(_ string, _ *peer.Options, o *Options) { o.Suspended = true }
 		c.start(id, false)
 		time.Sleep(2 * time.Second)
+
 		if err := c.nodes[leader].raft.LeadershipTransferToServer(raft.ServerID(id),
 			raft.ServerAddress(testMember(id).Address())).Error(); err == nil {
 			t.Error("the suspended node has accepted the leadership")
 		}
+
 		c.partition(leader, c.others(leader), true)
 		if next := c.waitForLeader(id, third); next != third || c.push(next, "after") != nil {
 			t.Errorf("node %s leads, and node %s should accept a push", next, third)
@@ -242,6 +252,7 @@ func TestMemberRejectsLogOfAnotherNode(t *testing.T) {
 		defer c.stopAll()
 		c.waitForLeader(c.ids()...)
 		c.stop("2")
+
 		for _, join := range []bool{false, true} {
 			var mux *peer.Mux
 			l, err := c.net.Listen(testMember("3").Raft + "'")
@@ -260,6 +271,7 @@ func TestMemberRejectsLogOfAnotherNode(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			o := Options{
 				Dir:          "node-2",
 				NodeID:       "3",
@@ -273,6 +285,7 @@ func TestMemberRejectsLogOfAnotherNode(t *testing.T) {
 				o.Cluster.InitialVoters = nil
 			}
 			withStore(c.stores["2"])(&o)
+
 			n, err := Open(t.Context(), o, c.states["2"])
 			if err == nil {
 				t.Errorf("node 3 runs on the log of node 2: %v", n.Close())

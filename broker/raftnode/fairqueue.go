@@ -85,12 +85,14 @@ func (q *fairQueue) take(maxBytes int) (group []*proposal, size int) {
 			}
 			letterTenant = &c.load.Tenant
 		}
+
 		group = append(group, c)
 		size += more
 		q.inflight[c.load.Tenant] += c.load.Cost
 		l.commands[0] = nil
 		l.commands = l.commands[1:]
 		l.spent += c.load.Cost
+
 		if len(l.commands) == 0 {
 			q.turns = slices.Delete(q.turns, i, i+1)
 		} else if l.spent >= turnCost {

@@ -93,6 +93,7 @@ func applyOrder(t *testing.T, submissions ...submission) []string {
 		var wg sync.WaitGroup
 		wg.Go(func() { p.packLoop(ctx) })
 		wg.Go(p.respondLoop)
+
 		for _, s := range submissions {
 			for range s.n {
 				load := command.Load{Tenant: [16]byte{s.tenant}, Cost: s.cost}
@@ -104,6 +105,7 @@ func applyOrder(t *testing.T, submissions ...submission) []string {
 				synctest.Wait()
 			}
 		}
+
 		for log.step() {
 		}
 		stop()

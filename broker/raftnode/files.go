@@ -88,6 +88,7 @@ func (f *forwarder) fetchFile(ctx context.Context, address string) ([]byte, erro
 	defer cancel(nil)
 	timeout := time.AfterFunc(fileAnswerTimeout, func() { cancel(errors.New("no response in time")) })
 	defer timeout.Stop()
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return nil, err
@@ -97,6 +98,7 @@ func (f *forwarder) fetchFile(ctx context.Context, address string) ([]byte, erro
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	if resp.ContentLength < 0 || resp.ContentLength > maxFileResponse {
 		return nil, fmt.Errorf("%s with %d bytes", resp.Status, resp.ContentLength)
 	}
@@ -109,6 +111,7 @@ func (f *forwarder) fetchFile(ctx context.Context, address string) ([]byte, erro
 		}
 		rest = rest[n:]
 	}
+
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%.512s", bytes.TrimSpace(body))
 	}

@@ -95,6 +95,7 @@ func (n *Node) waitingFor() Finding {
 	if s.self.Restored {
 		return s.findRestored()
 	}
+
 	all := append([]answer{{standing: s.self, node: n.opts.Cluster.Self}}, s.answers...)
 	best := slices.MaxFunc(all, compareData)
 	lost := findDisksLost(all, best)
@@ -107,6 +108,7 @@ func (n *Node) waitingFor() Finding {
 	case !best.HasData:
 		return s.findForming(n.opts.NodeID)
 	}
+
 	f := Finding{Kind: FindingJoining, Via: numericID(raft.ServerID(best.node.ID))}
 	switch {
 	case best.Restored:
@@ -135,10 +137,12 @@ func (n *Node) findRival() Finding {
 		return Finding{}
 	default:
 	}
+
 	s := n.survey.Load()
 	if _, quorum := n.otherVoters(); s == nil || quorum > 1 || !n.isRaftLeader() {
 		return Finding{}
 	}
+
 	f := Finding{Kind: FindingRival}
 	for _, a := range s.listed() {
 		switch rejection := s.rejections[a.node.ID]; {
@@ -177,6 +181,7 @@ func findDisksLost(all []answer, survivor answer) Finding {
 	if !survivor.HasData || !survivor.Voting || survivor.HasLeader || !isMember {
 		return Finding{}
 	}
+
 	f := Finding{Kind: FindingDisksLost, Via: numericID(raft.ServerID(survivor.node.ID))}
 	voters := 0
 	for _, id := range slices.Sorted(maps.Keys(survivor.Members)) {
@@ -188,6 +193,7 @@ func findDisksLost(all []answer, survivor answer) Finding {
 			f.add(id, "lacks the data of the cluster, and cannot vote", "")
 		}
 	}
+
 	if voters-len(f.Nodes) > voters/2 {
 		return Finding{}
 	}
@@ -201,6 +207,7 @@ func (s *survey) findForming(self string) Finding {
 		f.add(self, oldList, "")
 		return f
 	}
+
 	for _, a := range s.listed() {
 		switch {
 		case a.err != nil:
@@ -301,6 +308,7 @@ func (n *Node) logFindings(previous []Finding) []Finding {
 		if slices.ContainsFunc(previous, func(p Finding) bool { return p.Kind == f.Kind && p.Summary == f.Summary }) {
 			continue
 		}
+
 		level := zerolog.InfoLevel
 		message := "waiting to join the existing cluster"
 		switch f.Kind {
@@ -322,6 +330,7 @@ func (n *Node) logFindings(previous []Finding) []Finding {
 			message = "not serving, because a listed peer may belong to another cluster: see `queen status`"
 		case FindingJoining:
 		}
+
 		n.opts.Log.WithLevel(level).Str("why", f.Detail).Msg(message)
 	}
 	return current

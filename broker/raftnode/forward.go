@@ -25,6 +25,7 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	if n.links.get(string(leader)).dropsLargePackets() {
 		return nil, fmt.Errorf("%w (large packets are lost between this node and node %s)", ErrNoLeader, leader)
 	}
+
 	request, err := n.newRequestID()
 	if err != nil {
 		return nil, err
@@ -32,6 +33,7 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	waitCtx, cancel := context.WithTimeoutCause(ctx, proposeTimeout, fmt.Errorf("no response within %s",
 		proposeTimeout))
 	defer cancel()
+
 	result := n.fsm.addWaiter(request)
 	defer n.fsm.removeWaiter(request)
 	if err := n.sendToLeader(waitCtx, leader, kind, request, body); err != nil {
@@ -42,6 +44,7 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 			return nil, err
 		}
 	}
+
 	select {
 	case r := <-result:
 		return r, nil

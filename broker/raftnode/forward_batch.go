@@ -58,6 +58,7 @@ func outcomeOf(position int, err error) outcome {
 	if err == nil {
 		return outcome{Command: position}
 	}
+
 	o := outcome{Command: position, Failure: failedNoLeader, Detail: err.Error()} // the command did not happen
 	switch {
 	case errors.Is(err, sinkapi.ErrOutcomeUnknown):
@@ -122,10 +123,12 @@ func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	outcomes := make(chan outcome, len(commands))
 	for i, c := range commands {
 		go func() { outcomes <- outcomeOf(i, f.propose(r.Context(), c)) }()
 	}
+
 	out := json.NewEncoder(w)
 	applied := false
 	for left := len(commands) - 1; left >= 0; left-- {
@@ -135,6 +138,7 @@ func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 		if len(outcomes) > 0 {
 			continue
 		}
+
 		if applied {
 			if request, err := f.node.newRequestID(); err == nil { // or else raft's timer announces it
 				f.node.proposer.announceCommit(request)
@@ -154,6 +158,7 @@ func (f *forwarder) propose(ctx context.Context, c command.Command) (err error) 
 			err = fmt.Errorf("%w (panic: %v)", ErrOutcomeUnknown, p)
 		}
 	}()
+
 	if f.node.opts.Admit != nil {
 		release, err := f.node.opts.Admit(ctx, c.Kind, c.Body)
 		if err != nil {
@@ -186,6 +191,7 @@ type batch struct {
 func (f *forwarder) send(ctx context.Context, leader string, kind command.Kind, request [16]byte, body []byte) error {
 	done := make(chan error, 1)
 	large := len(body) > maxCopiedBody
+
 	f.mu.Lock()
 	b := f.latest
 	if large || b == nil || b.sent || b.leader != leader || len(b.outcomes) == maxBatchCommands {
@@ -238,6 +244,7 @@ func (f *forwarder) startBatchLocked(leader string, alone bool) *batch {
 		}
 		f.latest = b
 	}
+
 	go func() {
 		defer cancel()
 		if previous != nil {
@@ -246,6 +253,7 @@ func (f *forwarder) startBatchLocked(leader string, alone bool) *batch {
 			case <-time.After(gatherTime):
 			}
 		}
+
 		f.mu.Lock()
 		b.sent = true
 		f.mu.Unlock()
@@ -266,6 +274,7 @@ func (f *forwarder) post(ctx context.Context, b *batch) {
 			pending[o.Command] = nil
 		}
 	})
+
 	if errors.Is(err, errNotSent) {
 		err = fmt.Errorf("%w: %w", ErrNoLeader, err)
 	} else {
@@ -286,6 +295,7 @@ func (f *forwarder) exchange(ctx context.Context, b *batch, deliver func(outcome
 	if b.borrowed != nil {
 		body = borrowedBody{Reader: io.MultiReader(body, bytes.NewReader(b.borrowed)), close: closeBody}
 	}
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+b.leader+proposePath, body)
 	if err != nil {
 		closeBody()
@@ -293,6 +303,7 @@ func (f *forwarder) exchange(ctx context.Context, b *batch, deliver func(outcome
 	}
 	r.ContentLength = int64(len(b.data) + len(b.borrowed))
 	r.GetBody = nil // net/http must not send the commands twice
+
 	resp, err := f.client.Do(r)
 	if err != nil {
 		return err
@@ -302,6 +313,7 @@ func (f *forwarder) exchange(ctx context.Context, b *batch, deliver func(outcome
 		text, _ := bufio.NewReader(io.LimitReader(resp.Body, maxErrorBytes)).ReadString('\n')
 		return fmt.Errorf("%s: %s", resp.Status, strings.TrimSpace(text))
 	}
+
 	for in := json.NewDecoder(resp.Body); ; {
 		var o outcome
 		if err := in.Decode(&o); err != nil {

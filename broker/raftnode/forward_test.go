@@ -32,6 +32,7 @@ func TestForwardedBodyIsNotCopied(t *testing.T) {
 			}},
 		},
 	}
+
 	body := make([]byte, 8<<20)
 	request := append(appendForwardHeader(nil, 3, [16]byte{}, len(body)), body...)
 	hostile.Bounded(t, 5*len(body)/2, 1, func() {
@@ -58,6 +59,7 @@ func TestForwardToHungLeaderEndsAtElection(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		c.partition(leader, others, true)
 		results := make(chan error, len(others))
 		for _, id := range others {
@@ -66,6 +68,7 @@ func TestForwardToHungLeaderEndsAtElection(t *testing.T) {
 				results <- err
 			}()
 		}
+
 		now := c.waitForLeader(others...)
 		start := time.Now()
 		for range others {
@@ -76,6 +79,7 @@ func TestForwardToHungLeaderEndsAtElection(t *testing.T) {
 		if err := c.push(now, "after"); err != nil {
 			t.Error(err)
 		}
+
 		c.partition(leader, others, false)
 		time.Sleep(2 * rpcTimeout)
 		for _, id := range c.ids() {
@@ -109,6 +113,7 @@ func TestCommandsOfOneBatchHaveTheirOwnOutcomes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := stoppedCluster(t)
 		defer c.stopAll()
+
 		withdrawn := make(chan string, 2)
 		c.configure = func(_ string, _ *peer.Options, o *Options) {
 			o.Admit = func(ctx context.Context, _ command.Kind, body []byte) (func(), error) {
@@ -125,12 +130,14 @@ func TestCommandsOfOneBatchHaveTheirOwnOutcomes(t *testing.T) {
 				return func() {}, nil
 			}
 		}
+
 		c.startAll()
 		leader := c.waitForLeader(c.ids()...)
 		follower := c.others(leader)[0]
 		time.Sleep(time.Second)
 		before := c.nodes[leader].forwarder.received.Load()
 		start := time.Now()
+
 		var callers sync.WaitGroup
 		propose := func(text string, timeout time.Duration, want func(error) bool) {
 			callers.Go(func() {
@@ -143,6 +150,7 @@ func TestCommandsOfOneBatchHaveTheirOwnOutcomes(t *testing.T) {
 			})
 		}
 		isUnknown := func(err error) bool { return errors.Is(err, sinkapi.ErrOutcomeUnknown) }
+
 		propose("waits, in the first batch", time.Second, isUnknown)
 		synctest.Wait()
 		propose("waits, in the second batch", time.Second, isUnknown)
@@ -154,6 +162,7 @@ func TestCommandsOfOneBatchHaveTheirOwnOutcomes(t *testing.T) {
 		for i := range 50 {
 			propose(fmt.Sprint(i), 10*gatherTime, func(err error) bool { return err == nil })
 		}
+
 		callers.Wait()
 		synctest.Wait()
 		if batches := c.nodes[leader].forwarder.received.Load() - before; batches != 2 || len(withdrawn) != 2 {

@@ -52,6 +52,7 @@ func newForwarder(n *Node) *forwarder {
 		IdleConnTimeout:     idleTimeout,
 		DisableCompression:  true,
 	}}
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+proposePath, f.handlePropose)
 	mux.HandleFunc("POST "+changePath, f.handleChange)
@@ -64,6 +65,7 @@ func newForwarder(n *Node) *forwarder {
 	mux.HandleFunc("GET "+spacePath, f.handleSpace)
 	mux.HandleFunc("GET "+voterPath, f.handleVoter)
 	mux.HandleFunc("GET "+filesPath+"{kind}", f.handleFile)
+
 	f.server = &http.Server{Handler: mux, ReadHeaderTimeout: rpcTimeout, IdleTimeout: 2 * idleTimeout}
 	return f
 }
@@ -134,6 +136,7 @@ func (f *forwarder) handleChange(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	var out changeResponse
 	var changeErr *ChangeError
 	var err error
@@ -152,6 +155,7 @@ func (f *forwarder) handleChange(w http.ResponseWriter, r *http.Request) {
 		out.Code = changeErr.Code
 		out.Text = changeErr.Message
 	}
+
 	body, err := json.Marshal(out)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -171,10 +175,12 @@ func (f *forwarder) sendChange(ctx context.Context, req Change) (Membership, err
 	unreachable := func(reason any) (Membership, error) {
 		return local, changeErrorf("leader_unreachable", "cannot forward the membership change to a leader: %v", reason)
 	}
+
 	_, leader := f.node.raft.LeaderWithID()
 	if leader == "" || string(leader) == f.node.opts.NodeID {
 		return unreachable(ErrNoLeader)
 	}
+
 	body, err := json.Marshal(changeRequest{Change: req, LimitMs: timeLeft(ctx).Milliseconds()})
 	if err != nil {
 		return local, err
@@ -184,6 +190,7 @@ func (f *forwarder) sendChange(ctx context.Context, req Change) (Membership, err
 	if err != nil {
 		return local, err
 	}
+
 	resp, err := f.client.Do(r)
 	switch {
 	case errors.Is(err, errNotSent):
@@ -194,6 +201,7 @@ func (f *forwarder) sendChange(ctx context.Context, req Change) (Membership, err
 			err)
 	}
 	defer drain(resp.Body)
+
 	var got changeResponse
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxChangeBytes)).Decode(&got); err != nil ||
 		resp.StatusCode != http.StatusOK {

@@ -100,6 +100,7 @@ func (m *fsm) Apply(entry *raft.Log) any {
 	if m.suspended {
 		return applyResult{err: errSuspended}
 	}
+
 	m.steps.Add(1)
 	results, err := m.state.Apply(entry.Index, entry.Data)
 	m.steps.Add(1)
@@ -108,6 +109,7 @@ func (m *fsm) Apply(entry *raft.Log) any {
 		m.fatal(err)
 		return applyResult{err: err}
 	}
+
 	m.onApply(entry.Term)
 	m.notifyWaiters(entry.Data, results)
 	return applyResult{results: results}

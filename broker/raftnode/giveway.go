@@ -72,6 +72,7 @@ func (n *Node) checkCutOff() {
 	if successor == "" {
 		g.cutOffFor = 0
 	}
+
 	switch _, leader := n.raft.LeaderWithID(); string(leader) {
 	case "":
 		g.leaderlessFor++
@@ -82,6 +83,7 @@ func (n *Node) checkCutOff() {
 		g.leaderlessFor = 0
 		g.retryIn = 0
 	}
+
 	cutOff := g.cutOffFor >= cutOffRounds
 	g.abstaining.Store(cutOff && g.leaderlessFor < maxLeaderlessRounds)
 	// A new leader that cannot replicate never gets as far as IsLeader.
@@ -117,6 +119,7 @@ func findSuccessor(self string, voters []string, quorum int, links map[string]li
 			successor = cmp.Or(successor, id)
 		}
 	}
+
 	if connected >= quorum {
 		return ""
 	}

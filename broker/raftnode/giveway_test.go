@@ -100,12 +100,14 @@ func TestNodeThatLosesLargePacketsStallsNobody(t *testing.T) {
 					sick = c.others(sick)[0]
 				}
 				others := c.others(sick)
+
 				c.dropLargePackets(sick, test.direction)
 				if test.role == "leader" {
 					c.pushWithinGoal(others)
 				}
 				leader := c.waitForLeader(others...)
 				c.expectSteadyLeader(leader, giveWayGoal, others...)
+
 				for _, id := range c.ids() {
 					want := []string{sick}
 					if id == sick {
@@ -116,6 +118,7 @@ func TestNodeThatLosesLargePacketsStallsNobody(t *testing.T) {
 						t.Errorf("node %s is sick, and node %s reports %+v", sick, id, s)
 					}
 				}
+
 				if err := c.push(sick, "small"); !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrOutcomeUnknown) {
 					t.Errorf("a command on the sick node returned %v, want it refused", err)
 				}
@@ -126,6 +129,7 @@ func TestNodeThatLosesLargePacketsStallsNobody(t *testing.T) {
 				if s := c.nodes[sick].Status(); !s.CaughtUp || len(s.LargePacketsLost) > 0 {
 					t.Errorf("after the repair, the node reports %+v", s)
 				}
+
 				// A bare TimeoutNow could overtake the tick that follows a forwarded push. The node would
 				// then lose the election with its shorter log, so let raft bring it up to date first.
 				c.nodes[leader].transferTo(sick)
@@ -145,6 +149,7 @@ func TestLeaderStaysIfTheOthersWouldDoNoBetter(t *testing.T) {
 				}
 				c, leader := startSettledCluster(t, size, nil)
 				followers := c.others(leader)
+
 				switch fault {
 				case "a node is down":
 					c.stop(followers[0])
@@ -154,6 +159,7 @@ func TestLeaderStaysIfTheOthersWouldDoNoBetter(t *testing.T) {
 				case "all links":
 					c.limitWrites(c.ids(), c.ids(), 1200)
 				}
+
 				c.dropLargePackets(leader, "both")
 				c.expectSteadyLeader(leader, giveWayGoal)
 				if fault != "a node is down" && c.nodes[leader].Status().CaughtUp {
@@ -197,6 +203,7 @@ func TestLeaderGivesWayWithoutNewConnections(t *testing.T) {
 						return stallingConn{Conn: conn, until: pauses[to]}, nil
 					}
 				})
+
 				others := c.others(sick)
 				c.dropLargePackets(sick, "both")
 				noHandshakes.Store(sick)
@@ -244,6 +251,7 @@ func TestSlowClusterKeepsItsLeader(t *testing.T) {
 					return throttledConn{Conn: conn, rate: &rate}, nil
 				}
 			})
+
 			rate.Store(bytesPerSecond)
 			if c.push(leader, strings.Repeat("x", int(12*bytesPerSecond))) == nil {
 				t.Error("the push is not slow")
@@ -271,6 +279,7 @@ func TestLeaderThatGaveWayReturnsIfNobodyIsElected(t *testing.T) {
 				}
 			}
 		}
+
 		waitUntilLeading := func(want bool) time.Duration {
 			start := time.Now()
 			for (c.nodes[sick].raft.State() == raft.Leader) != want {
@@ -281,11 +290,13 @@ func TestLeaderThatGaveWayReturnsIfNobodyIsElected(t *testing.T) {
 			}
 			return time.Since(start)
 		}
+
 		setElectionTimeout(neverElect)
 		c.dropLargePackets(sick, "out")
 		if c.push(sick, largeText()) == nil {
 			t.Fatal("a large entry was replicated")
 		}
+
 		waitUntilLeading(false)
 		if away := waitUntilLeading(true); away < 8*time.Second || away > 15*time.Second {
 			t.Errorf("the node has stayed out of elections for %s, want about 10 s", away)

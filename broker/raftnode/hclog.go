@@ -105,6 +105,7 @@ func (f *logFilter) logUnreachable(args []any) {
 			reason = v
 		}
 	}
+
 	if id == "" { // a duplicate message that has only the address
 		return
 	}
@@ -113,6 +114,7 @@ func (f *logFilter) logUnreachable(args []any) {
 	if reason != nil && reason.Error() == errCannotVote.Error() {
 		return
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := f.now()
@@ -123,6 +125,7 @@ func (f *logFilter) logUnreachable(args []any) {
 		f.lastLogged = map[string]time.Time{}
 	}
 	f.lastLogged[id] = now
+
 	message := "peer unreachable, retrying; check that it is running and that its raft port is reachable"
 	if errors.Is(reason, errNotConfirmed) {
 		message = "an empty node gets no data until more voters confirm this leader; check that they are running"

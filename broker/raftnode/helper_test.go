@@ -42,10 +42,12 @@ func (m *fakeState) Apply(index uint64, entry []byte) ([]any, error) {
 			return nil, err
 		}
 	}
+
 	commands, err := command.Decode(entry)
 	if err != nil {
 		return nil, err
 	}
+
 	var results []any
 	for _, c := range commands {
 		m.now = max(c.Time, m.now+1)
@@ -59,6 +61,7 @@ func (m *fakeState) Apply(index uint64, entry []byte) ([]any, error) {
 		}
 		results = append(results, m.now)
 	}
+
 	m.applied = index
 	return results, nil
 }

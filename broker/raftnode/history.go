@@ -58,6 +58,7 @@ func (n *Node) checkHistory(req *raft.AppendEntriesRequest) error {
 	if len(sum) > 0 && sum[0] == checksumTag && n.hasOtherEntry(req.PrevLogEntry, req.PrevLogTerm, sum) {
 		return n.failDiverged(req, req.PrevLogEntry)
 	}
+
 	last, err := n.raftLog.LastIndex()
 	if err != nil {
 		return err
@@ -83,6 +84,7 @@ func (n *Node) checkAgainstApplied(req *raft.AppendEntriesRequest) error {
 	if len(req.Entries) == 0 || req.Entries[0].Index > applied {
 		return nil
 	}
+
 	now := n.fsm.state.Now()
 	// A former leader may have entries that were never committed, and raft tells it to step down.
 	if term, err := n.store.GetUint64([]byte(raftlog.CurrentTermKey)); err != nil || req.Term < term {
@@ -92,6 +94,7 @@ func (n *Node) checkAgainstApplied(req *raft.AppendEntriesRequest) error {
 	if err := n.raftLog.GetLog(applied, &last); err != nil {
 		return err // the leader tries again
 	}
+
 	var doubt error
 	for _, e := range req.Entries {
 		switch {

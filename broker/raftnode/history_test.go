@@ -16,12 +16,14 @@ func TestEntriesOfDifferentTypesShowAnotherHistory(t *testing.T) {
 		{Type: raft.LogCommand, Data: []byte("a")}, {Type: raft.LogCommand, Data: []byte("b")},
 		{Type: raft.LogNoop, AppendedAt: at}, {Type: raft.LogBarrier, AppendedAt: at},
 	}
+
 	for i, own := range entries {
 		own.Index, own.Term = 1, 3
 		n := &Node{raftLog: raftlog.New(raft.NewInmemStore(), raftlog.Options{CacheBytes: -1})}
 		if err := n.raftLog.StoreLog(&own); err != nil {
 			t.Fatal(err)
 		}
+
 		for j, other := range entries {
 			if got := n.hasOtherEntry(1, 3, entryChecksum(&other)); got != (i != j) {
 				t.Errorf("entry %d against entry %d: other = %v", i, j, got)

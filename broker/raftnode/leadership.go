@@ -31,10 +31,12 @@ func (n *Node) leadershipLoop(ctx context.Context) {
 			}
 		case <-retry:
 		}
+
 		retry = nil
 		if !leader || n.hasFailed() {
 			continue
 		}
+
 		// If leadership was lost, LeaderCh signals the next election.
 		if err := n.beginTerm(ctx); err != nil && n.raft.State() == raft.Leader {
 			if !logged {
@@ -58,6 +60,7 @@ func (n *Node) beginTerm(ctx context.Context) error {
 	if n.hasFailed() || n.opts.Suspended { // only a sole voter is elected while it is suspended
 		return nil
 	}
+
 	if err := n.awaitVoterClocks(ctx); err != nil {
 		return err
 	}
@@ -65,6 +68,7 @@ func (n *Node) beginTerm(ctx context.Context) error {
 		n.fail(err)
 		return nil
 	}
+
 	n.leading.Store(true)
 	if n.opts.Cluster != nil {
 		n.opts.Log.Info().Uint64("term", n.raft.CurrentTerm()).Msg("this node is now the leader")
@@ -88,6 +92,7 @@ func (n *Node) watchLeader(ctx context.Context) {
 	})
 	n.raft.RegisterObserver(o)
 	defer n.raft.DeregisterObserver(o)
+
 	var outageDue <-chan time.Time // nil while a leader is known
 	for {
 		if n.knowsLeader() { // ask raft, because it drops events if the channel is full
@@ -96,6 +101,7 @@ func (n *Node) watchLeader(ctx context.Context) {
 		} else if outageDue == nil {
 			outageDue = time.After(outageAfter)
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -110,6 +116,7 @@ func (n *Node) watchLeader(ctx context.Context) {
 			} else {
 				n.leaderLostAt.Store(new(n.opts.Elapsed()))
 			}
+
 			switch string(l.LeaderID) {
 			case "":
 				n.opts.Log.Warn().Uint64("term", n.raft.CurrentTerm()).

@@ -38,6 +38,7 @@ func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 		if err := c.push(leader, "before"); err != nil {
 			t.Fatal(err)
 		}
+
 		// Let the entry replicate, but wake up before the next tick adds another entry. The
 		// transfer then has nothing to replicate, and waits only for its RPC.
 		time.Sleep(200 * time.Millisecond)
@@ -47,12 +48,14 @@ func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 		// The transfer stays pending until its RPC times out.
 		n.raft.LeadershipTransferToServer(raft.ServerID(offline), raft.ServerAddress(testMember(offline).Address()))
 		synctest.Wait()
+
 		c.sendTimeoutNow(leader, third)
 		c.sendTimeoutNow(c.waitForLeader(third), leader)
 		if n.raft.State() != raft.Leader || n.IsLeader() {
 			t.Fatalf("setup failed: node %s is %s, IsLeader=%v; want a leader waiting for its barrier",
 				leader, n.raft.State(), n.IsLeader())
 		}
+
 		start := time.Now()
 		c.waitForLeader(leader)
 		if time.Since(start) > rpcTimeout+time.Second {
@@ -63,11 +66,13 @@ func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 				t.Errorf("node %s: %v", id, err)
 			}
 		}
+
 		c.net.Cut(testMember(leader).Raft, testMember(offline).Raft, false)
 		time.Sleep(2 * rpcTimeout) // let hung RPCs time out
 		if err := c.push(offline, "after, from "+offline); err != nil {
 			t.Errorf("node %s: %v", offline, err)
 		}
+
 		time.Sleep(time.Second)
 		c.checkConverged(map[string]bool{
 			"before": true, "after, from " + leader: true, "after, from " + third: true, "after, from " + offline: true,
@@ -87,11 +92,13 @@ func TestLeadershipChangeKeepsOutcomesAccurate(t *testing.T) {
 		for _, id := range c.ids() {
 			c.waitCaughtUp(id)
 		}
+
 		blockInbound := func(id string, others []string, on bool) {
 			for _, other := range others {
 				c.net.Cut(testMember(other).Raft, testMember(id).Raft, on)
 			}
 		}
+
 		var mu sync.Mutex
 		results := map[string]error{}
 		var wg sync.WaitGroup
@@ -106,6 +113,7 @@ func TestLeadershipChangeKeepsOutcomesAccurate(t *testing.T) {
 							return
 						case <-time.After(5 * time.Millisecond):
 						}
+
 						text := fmt.Sprintf("%s-%d-%d", id, w, i)
 						_, err := node.Propose(t.Context(), command.KindPush, []byte(text))
 						mu.Lock()
@@ -115,6 +123,7 @@ func TestLeadershipChangeKeepsOutcomesAccurate(t *testing.T) {
 				})
 			}
 		}
+
 		for i := range 6 {
 			time.Sleep(50 * time.Millisecond)
 			if others := c.others(leader); i%3 == 2 { // followers get entries but cannot ack
@@ -127,6 +136,7 @@ func TestLeadershipChangeKeepsOutcomesAccurate(t *testing.T) {
 				leader = c.waitForLeader(c.ids()...)
 			}
 		}
+
 		close(stop)
 		wg.Wait()
 		time.Sleep(time.Second)
@@ -144,6 +154,7 @@ func (c *testCluster) checkOutcomes(results map[string]error) {
 		for _, text := range c.states[id].pushed() {
 			times[text]++
 		}
+
 		for text, err := range results {
 			switch n := times[text]; {
 			case err == nil && n == 1:
@@ -156,6 +167,7 @@ func (c *testCluster) checkOutcomes(results map[string]error) {
 			}
 		}
 	}
+
 	c.t.Logf("%d commands: %d done, %d unknown, on each node", len(results), done/3, unknown/3)
 	if done == 0 ||
 		unknown == 0 {

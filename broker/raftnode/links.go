@@ -124,6 +124,7 @@ func (n *Node) probeLinks(
 		DisableCompression: true,
 	}}
 	defer client.CloseIdleConnections()
+
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
@@ -132,6 +133,7 @@ func (n *Node) probeLinks(
 		case <-ctx.Done():
 			return
 		}
+
 		ids, _ := n.OtherMembers()
 		n.links.keepOnly(ids)
 		roundCtx, cancel := context.WithTimeout(ctx, interval)
@@ -141,6 +143,7 @@ func (n *Node) probeLinks(
 		}
 		probes.Wait()
 		cancel()
+
 		if ctx.Err() == nil {
 			afterRound()
 		}
@@ -170,6 +173,7 @@ func (n *Node) askLinks(ctx context.Context, client *http.Client, id string) *li
 	if n.links.get(id).asking {
 		return nil
 	}
+
 	n.links.update(id, func(l *link) { l.asking = true })
 	result := make(chan *linkReport, 1)
 	n.wg.Go(func() {
@@ -182,6 +186,7 @@ func (n *Node) askLinks(ctx context.Context, client *http.Client, id string) *li
 		n.links.update(id, func(l *link) { l.asking = false })
 		result <- report
 	})
+
 	select {
 	case report := <-result:
 		return report
@@ -211,6 +216,7 @@ func interfaceMTU(local net.Addr) int {
 	if !ok {
 		return 0
 	}
+
 	interfaces, _ := net.Interfaces()
 	for _, i := range interfaces {
 		addresses, _ := i.Addrs()
@@ -235,6 +241,7 @@ func (n *Node) probeLarge(ctx context.Context, client *http.Client, id string) {
 			l.largeFailures++
 		}
 	})
+
 	switch drops := n.links.get(id).dropsLargePackets(); {
 	case drops && !before.dropsLargePackets():
 		n.opts.Log.Error().Str("node", id).
@@ -251,11 +258,13 @@ func echo(ctx context.Context, client *http.Client, id string, size int) error {
 	if err != nil {
 		return err
 	}
+
 	resp, err := client.Do(r)
 	if err != nil {
 		return err
 	}
 	defer drain(resp.Body)
+
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("node %s: %s", id, resp.Status)
 	}
@@ -279,6 +288,7 @@ func handleEcho(w http.ResponseWriter, r *http.Request) {
 func (f *forwarder) handleLinks(w http.ResponseWriter, _ *http.Request) {
 	n := f.node
 	report := linkReport{CanVote: n.canJoinQuorum()}
+
 	voters, quorum := n.otherVoters()
 	votes := 1
 	for id, l := range n.links.all() {
@@ -292,6 +302,7 @@ func (f *forwarder) handleLinks(w http.ResponseWriter, _ *http.Request) {
 			report.Broken = append(report.Broken, id)
 		}
 	}
+
 	report.CanLead = report.CanVote && !n.opts.Suspended && votes >= quorum
 	_ = json.NewEncoder(w).Encode(report) // the caller may be gone
 }

@@ -60,6 +60,7 @@ func (n *Node) Membership() Membership {
 	committed := n.raft.CommitIndex()
 	// raft uses new members before their entry is committed and applied.
 	inFlight := !slices.Equal(latest.Servers, applied.config.Servers)
+
 	_, leader := n.raft.LeaderWithID()
 	m := Membership{
 		NodeID:              numericID(raft.ServerID(n.opts.NodeID)),
@@ -80,12 +81,14 @@ func (n *Node) Membership() Membership {
 		id := numericID(leader)
 		m.Leader = &id
 	}
+
 	isLeader := n.raft.State() == raft.Leader
 	if isLeader {
 		m.Source = "leader"
 	} else if last := n.raft.LastContact(); !last.IsZero() {
 		m.ViewAgeMs = max(0, n.opts.Now().Sub(last).Milliseconds())
 	}
+
 	servers := slices.Clone(latest.Servers)
 	slices.SortFunc(servers, func(a, b raft.Server) int { return numericID(a.ID) - numericID(b.ID) })
 	for _, s := range servers {
@@ -105,6 +108,7 @@ func (n *Node) describeMember(s raft.Server, isLeader bool, last uint64) Member 
 	if !isLeader {
 		return m
 	}
+
 	matched := last
 	lag := uint64(0)
 	ack := int64(0)
@@ -123,6 +127,7 @@ func (n *Node) describeMember(s raft.Server, isLeader bool, last uint64) Member 
 			return m
 		}
 	}
+
 	m.Matched = &matched
 	m.Lag = &lag
 	m.LastAckMs = &ack
@@ -172,6 +177,7 @@ func readMembers(l *raftlog.Log, s raftlog.Store) (configEntry, error) {
 	if err != nil {
 		return configEntry{}, err
 	}
+
 	value, err := s.Get([]byte(membersKey))
 	if err != nil && err.Error() != notFound {
 		return configEntry{}, err
@@ -179,9 +185,11 @@ func readMembers(l *raftlog.Log, s raftlog.Store) (configEntry, error) {
 	if first > 1 || len(value) > 0 {
 		return decodeConfigEntry(value)
 	}
+
 	if first == 0 {
 		return configEntry{}, nil
 	}
+
 	var e raft.Log
 	if err := l.GetLog(1, &e); err != nil {
 		return configEntry{}, err

@@ -62,6 +62,7 @@ func (n *Node) ChangeMembership(ctx context.Context, c Change) (Membership, erro
 	if !n.IsLeader() {
 		return n.forwarder.sendChange(ctx, c)
 	}
+
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	if n.membershipLock.Acquire(ctx, 1) != nil {
@@ -85,6 +86,7 @@ func (n *Node) applyChange(ctx context.Context, c Change) error {
 	if m.ChangeInFlight {
 		return changeErrorf("in_flight", "another membership change is not committed yet; retry later")
 	}
+
 	switch {
 	case c.Op == OpAdd && len(c.IDs) == 1:
 		return n.addLearner(ctx, m, c)
@@ -115,6 +117,7 @@ func (n *Node) addLearner(ctx context.Context, m Membership, c Change) error {
 			return changeErrorf("address_mismatch", "node %d already uses raft address %s", other.NodeID, c.Raft)
 		}
 	}
+
 	at := peer.Member{ID: strconv.Itoa(id), Raft: c.Raft, HTTP: c.HTTP}
 	switch existing, isMember := findMember(m, id); {
 	case !isMember:
@@ -128,6 +131,7 @@ func (n *Node) addLearner(ctx context.Context, m Membership, c Change) error {
 	default:
 		return nil
 	}
+
 	if err := n.checkCanJoin(ctx, at); err != nil {
 		return err
 	}
@@ -179,6 +183,7 @@ func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) erro
 			return changeErrorf("learner_behind", "node %d is still catching up, and cannot vote yet: wait", id)
 		}
 	}
+
 	if err := checkQuorum(m, append(slices.Clone(m.Voters), c.IDs...)); err != nil {
 		return err
 	}
@@ -233,6 +238,7 @@ func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
 	if err := n.checkSuccession(ctx, m, c.IDs); err != nil {
 		return err
 	}
+
 	if err := n.promoteLearners(ctx, m, c); err != nil {
 		return err
 	}
@@ -268,6 +274,7 @@ func (n *Node) removeMember(ctx context.Context, m Membership, id int) error {
 	if !ok {
 		return nil // so that a repeated request succeeds
 	}
+
 	if member.Voter {
 		rest := slices.DeleteFunc(slices.Clone(m.Voters), func(v int) bool { return v == id })
 		if len(rest) == 0 {
@@ -280,6 +287,7 @@ func (n *Node) removeMember(ctx context.Context, m Membership, id int) error {
 			return err
 		}
 	}
+
 	return n.awaitChange(ctx, n.raft.RemoveServer(raft.ServerID(strconv.Itoa(id)), m.MembershipIndex, timeLeft(ctx)))
 }
 
@@ -294,6 +302,7 @@ func checkQuorum(m Membership, newVoters []int) error {
 			}
 			seen[id] = true
 		}
+
 		if live < len(seen)/2+1 {
 			return changeErrorf("no_quorum",
 				"no quorum: of voters %v only %d are reachable", voters, live)
@@ -308,6 +317,7 @@ func (n *Node) checkSuccession(ctx context.Context, m Membership, newVoters []in
 	if slices.Contains(newVoters, m.NodeID) {
 		return nil
 	}
+
 	voters := slices.DeleteFunc(slices.Clone(m.Members), func(v Member) bool {
 		return !slices.Contains(newVoters, v.NodeID)
 	})
@@ -317,6 +327,7 @@ func (n *Node) checkSuccession(ctx context.Context, m Membership, newVoters []in
 	for _, voter := range voters {
 		go func() { answers <- n.awaitStanding(askCtx, voter, standing.canLead) }()
 	}
+
 	able, quorum := 0, len(voters)/2+1
 	for range voters {
 		if <-answers {
@@ -326,6 +337,7 @@ func (n *Node) checkSuccession(ctx context.Context, m Membership, newVoters []in
 			cancel()
 		}
 	}
+
 	if able < quorum {
 		return changeErrorf("no_quorum", "no quorum without the leader, node %d: of voters %v only %d could lead; "+
 			"wait until the others are ready", m.NodeID, newVoters, able)

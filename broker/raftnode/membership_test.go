@@ -22,6 +22,7 @@ func TestQueuedChangeRespectsDeadline(t *testing.T) {
 		defer c.stopAll()
 		leader := c.waitForLeader(c.ids()...)
 		c.waitCaughtUp(c.others(leader)[0])
+
 		if !c.nodes[leader].membershipLock.TryAcquire(1) { // simulate a change in progress
 			t.Fatal("a change is already in progress")
 		}
@@ -32,6 +33,7 @@ func TestQueuedChangeRespectsDeadline(t *testing.T) {
 				start := time.Now()
 				_, err := c.nodes[id].ChangeMembership(ctx, req)
 				cancel()
+
 				var changeErr *ChangeError
 				if took := time.Since(start); took < limit || took > limit+time.Millisecond ||
 					!errors.As(err, &changeErr) {
@@ -43,6 +45,7 @@ func TestQueuedChangeRespectsDeadline(t *testing.T) {
 				}
 			}
 		}
+
 		time.Sleep(time.Second) // let the forwarded requests expire on the leader
 		c.nodes[leader].membershipLock.Release(1)
 		for _, id := range []string{c.others(leader)[0], leader} {
@@ -80,6 +83,7 @@ func TestMovedFollowerReturnsWithItsVote(t *testing.T) {
 		defer c.stopAll()
 		leader := c.waitForLeader(c.ids()...)
 		id := c.others(leader)[0]
+
 		moved := peer.Member{ID: id, Raft: "new:7400", HTTP: "new:6632"}
 		move := func() (Membership, error) {
 			return c.nodes[leader].ChangeMembership(t.Context(),
@@ -93,6 +97,7 @@ func TestMovedFollowerReturnsWithItsVote(t *testing.T) {
 				t.Fatalf("got %v, want address_mismatch with %q", err, reason)
 			}
 		}
+
 		wantRejected("and responds there")
 		c.stop(id)
 		wantRejected("first start it at the new address")
@@ -103,14 +108,17 @@ func TestMovedFollowerReturnsWithItsVote(t *testing.T) {
 		if c.nodes[id].Status().CaughtUp {
 			t.Fatal("the cluster took the new address without being asked to")
 		}
+
 		if m, err := move(); err != nil || len(m.Voters) != 3 {
 			t.Fatalf("%+v, %v", m, err)
 		}
 		c.waitCaughtUp(id)
+
 		moved.HTTP = "corrected:6632"
 		if m, err := move(); err != nil || m.Members[numericID(raft.ServerID(id))-1].HTTP != moved.HTTP {
 			t.Fatalf("%+v, %v", m, err)
 		}
+
 		c.stop(leader)
 		if err := c.push(c.waitForLeader(c.ids()...), "needs the moved node"); err != nil {
 			t.Error(err)
@@ -164,12 +172,14 @@ func TestPromotedLearnerCanVoteAtOnce(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.stopAll()
 		c.waitForLeader("1")
+
 		c.moved = map[string]peer.Member{"2": {ID: "2", Raft: "new:7400", HTTP: "new:6632"}}
 		c.start("2", true)
 		add := Change{Op: OpAdd, IDs: []int{2}, Raft: "new:7400", HTTP: "new:6632"}
 		if _, err := c.nodes["1"].ChangeMembership(t.Context(), add); err != nil {
 			t.Fatal(err)
 		}
+
 		waitFor(t, func() bool {
 			_, err := c.nodes["1"].ChangeMembership(t.Context(), Change{Op: OpPromote, IDs: []int{2}})
 			return err == nil

@@ -195,6 +195,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
+
 	o = o.withDefaults()
 	n := &Node{
 		opts:           o,
@@ -206,6 +207,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 		closed:         make(chan struct{}),
 		membershipLock: semaphore.NewWeighted(1),
 	}
+
 	store, err := o.OpenStore(o.Dir)
 	if err != nil {
 		return nil, err
@@ -219,6 +221,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 		IsLeader:   n.isRaftLeader,
 	})
 	n.raftLog.SetBase(o.Base)
+
 	n.fsm = &fsm{
 		state:           m,
 		onApply:         n.observeAppliedTime,
@@ -227,12 +230,14 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 		suspended:       o.Suspended,
 	}
 	n.clock.Applied(m.Now(), o.Elapsed())
+
 	if err := n.start(m.Applied()); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
 	if o.Cluster != nil {
 		return n, nil
 	}
+
 	select {
 	case <-n.becameLeader:
 		close(n.caughtUp)
@@ -261,12 +266,14 @@ func (n *Node) start(applied uint64) error {
 	if err := n.checkMembership(raft.ServerID(n.opts.NodeID)); err != nil {
 		return err
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	n.lifetime = ctx
 	n.stop = stop
 	if n.opts.Cluster != nil {
 		n.forwarder = newForwarder(n) // raft's transport uses it
 	}
+
 	snapshots, err := newSnapshotStore(n.raftLog, n.members, applied)
 	if err == nil {
 		snapshots.isLeader = n.isRaftLeader
@@ -276,10 +283,12 @@ func (n *Node) start(applied uint64) error {
 		stop()
 		return fmt.Errorf("start raft in %s: %w", n.opts.Dir, err)
 	}
+
 	n.proposer = newProposer(n.raft, n.nextTime, n.IsLeader)
 	n.wg.Go(func() { n.proposer.packLoop(ctx) })
 	n.wg.Go(n.proposer.respondLoop)
 	n.wg.Go(func() { n.watchClock(ctx) })
+
 	if n.opts.Cluster != nil {
 		n.forwarder.start(n.opts.Cluster.Mux.Listener(peer.Forward))
 		n.wg.Go(func() { n.watchLeader(ctx) })
@@ -291,6 +300,7 @@ func (n *Node) start(applied uint64) error {
 		n.wg.Go(func() { n.probeLinks(ctx, smallProbeInterval, n.probeSmall, n.checkCutOff) })
 		n.wg.Go(func() { n.probeLinks(ctx, largeProbeInterval, n.probeLarge, func() {}) })
 	}
+
 	n.wg.Go(func() { n.leadershipLoop(ctx) })
 	n.wg.Go(func() { n.watchDisk(ctx) })
 	return nil
@@ -443,6 +453,7 @@ func (n *Node) Close() error {
 		close(n.closed)
 		n.leading.Store(false)
 		n.stop()
+
 		drained := make(chan struct{})
 		go func() { n.wg.Wait(); close(drained) }()
 		timeout := time.NewTimer(drainTimeout)
@@ -451,6 +462,7 @@ func (n *Node) Close() error {
 		case <-drained: // raft is still running, so callers get definite results
 		case <-timeout.C:
 		}
+
 		n.transferLeadership()
 		shutdown := n.raft.Shutdown()
 		var err error

@@ -21,6 +21,7 @@ func TestConcurrentProposalsShareWrites(t *testing.T) {
 	const callers = 500
 	s, m := newMemStore(), &fakeState{}
 	n := openNode(t, m, withStore(s))
+
 	release := s.blockWrites()
 	before := s.writes.Load()
 	var wg sync.WaitGroup
@@ -31,11 +32,13 @@ func TestConcurrentProposalsShareWrites(t *testing.T) {
 			}
 		})
 	}
+
 	// The first write is held until every caller waits, so that the other commands have to share
 	// the next writes.
 	waitFor(t, func() bool { return n.Status().Pending == callers })
 	release()
 	wg.Wait()
+
 	if writes := s.writes.Load() - before; writes > maxInflightEntries+2 {
 		t.Errorf("%d callers took %d writes", callers, writes)
 	}
@@ -50,6 +53,7 @@ func TestConcurrentProposalsShareWrites(t *testing.T) {
 func TestProposeWaitsForWrite(t *testing.T) {
 	s, m := newMemStore(), &fakeState{}
 	n := openNode(t, m, withStore(s))
+
 	release := s.blockWrites()
 	results := make(chan error, 3)
 	for i := range 3 {
@@ -59,6 +63,7 @@ func TestProposeWaitsForWrite(t *testing.T) {
 		}()
 	}
 	waitFor(t, func() bool { return n.Status().Pending == 3 })
+
 	select {
 	case err := <-results:
 		t.Fatalf("returned (%v) while the write was held", err)
@@ -67,6 +72,7 @@ func TestProposeWaitsForWrite(t *testing.T) {
 	if got := m.pushed(); len(got) != 0 {
 		t.Fatalf("applied %q while the write was held", got)
 	}
+
 	release()
 	for range 3 {
 		if err := <-results; err != nil {
@@ -84,12 +90,14 @@ func TestCancelWithdrawsOnlyQueuedProposals(t *testing.T) {
 	propose := func(body string) {
 		go func() { _, err := n.Propose(ctx, command.KindPush, []byte(body)); results <- err }()
 	}
+
 	propose("in flight")
 	waitFor(t, func() bool { return n.queued() == 0 && n.Status().Pending == 1 })
 	for range 40 { // some go in flight, the rest stay queued
 		propose("later")
 	}
 	waitFor(t, func() bool { return n.Status().Pending == 41 })
+
 	cancel()
 	unknown, withdrawn := 0, 0
 	for range 41 {
@@ -102,6 +110,7 @@ func TestCancelWithdrawsOnlyQueuedProposals(t *testing.T) {
 			t.Errorf("unexpected error: %v", err)
 		}
 	}
+
 	release()
 	waitFor(t, func() bool { return n.Status().Pending == 0 })
 	if applied := len(m.pushed()); applied != unknown || unknown == 0 {
@@ -128,6 +137,7 @@ func TestOversizedCommandIsRejected(t *testing.T) {
 func TestEntriesStayBelowTheGroupSize(t *testing.T) {
 	s, m := newMemStore(), &fakeState{}
 	n := openNode(t, m, withStore(s))
+
 	release := s.blockWrites()
 	const size = 100 << 10
 	var wg sync.WaitGroup
@@ -142,9 +152,11 @@ func TestEntriesStayBelowTheGroupSize(t *testing.T) {
 			}
 		})
 	}
+
 	waitFor(t, func() bool { return n.Status().Pending == 40 })
 	release()
 	wg.Wait()
+
 	for i := uint64(1); i <= n.raft.LastIndex(); i++ {
 		var e raft.Log
 		if err := s.GetLog(i, &e); err != nil {
@@ -153,6 +165,7 @@ func TestEntriesStayBelowTheGroupSize(t *testing.T) {
 		if e.Type != raft.LogCommand {
 			continue
 		}
+
 		cs, err := command.Decode(e.Data)
 		if err != nil {
 			t.Fatal(err)
@@ -169,6 +182,7 @@ func TestMachineErrorStopsTheNode(t *testing.T) {
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("good")); err != nil {
 		t.Fatal(err)
 	}
+
 	bad := errors.New("does not decode")
 	m.mu.Lock()
 	m.fail = func(uint64) error { return bad }
@@ -177,6 +191,7 @@ func TestMachineErrorStopsTheNode(t *testing.T) {
 		!errors.Is(err, bad) {
 		t.Errorf("the failing command: %v", err)
 	}
+
 	select {
 	case err := <-n.fatal:
 		if err != bad { // the state machine names the entry
@@ -185,6 +200,7 @@ func TestMachineErrorStopsTheNode(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("no fatal error")
 	}
+
 	m.mu.Lock()
 	m.fail = nil
 	m.mu.Unlock()

@@ -16,6 +16,7 @@ func TestElectionIsNoOutage(t *testing.T) {
 		leader := c.waitForLeader(c.ids()...)
 		followers := c.others(leader)
 		outage := c.nodes[followers[0]].Outage()
+
 		c.partition(leader, followers, true)
 		select {
 		case <-outage:
@@ -39,12 +40,14 @@ func TestOutageOfAFollowerEndsItsCommandsAndLastsUntilItHasALeader(t *testing.T)
 		if err := c.push(id, "opens the stream to the leader"); err != nil {
 			t.Fatal(err)
 		}
+
 		c.partition(id, c.others(id), true)
 		start := time.Now()
 		_, err := follower.Propose(t.Context(), command.KindPush, []byte("is lost on the way"))
 		if !errors.Is(err, ErrOutcomeUnknown) {
 			t.Errorf("got %v", err)
 		}
+
 		<-follower.Outage()
 		// raft needs up to 3 s to notice that the leader is silent.
 		if waited := time.Since(start); waited < outageAfter || waited > outageAfter+3*time.Second {

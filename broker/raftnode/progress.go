@@ -65,12 +65,14 @@ func (f *progressTracker) truncationLimit(id string, index uint64) uint64 {
 	now := f.elapsed()
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	p, known := f.byID[id]
 	reached := max(p.matched, p.snapshotIndex)
 	if !known || now-p.lastAck > holdAckTimeout || reached >= index {
 		delete(f.holds, id)
 		return index
 	}
+
 	h, ok := f.holds[id]
 	if !ok || reached >= h.below { // the follower has caught up with the previous hold
 		h = logHold{since: now, below: index}

@@ -23,10 +23,12 @@ func TestLogHoldExpiresPerFollower(t *testing.T) {
 		defer c.stopAll()
 		leader := c.waitForLeader(c.ids()...)
 		behind, other := c.others(leader)[0], c.others(leader)[1]
+
 		advance := func(by time.Duration) {
 			ahead.Add(int64(by))
 			time.Sleep(time.Second) // let reachable followers respond
 		}
+
 		truncate := func(want bool) {
 			t.Helper()
 			for n := range 5 {
@@ -41,22 +43,26 @@ func TestLogHoldExpiresPerFollower(t *testing.T) {
 					c.nodes[leader].opts.Elapsed(), complete, err, want)
 			}
 		}
+
 		for range 3 {
 			c.partition(behind, []string{leader}, true)
 			truncate(false)
 			c.partition(behind, []string{leader}, false)
 			advance(maxHoldTime + time.Minute)
 		}
+
 		c.partition(behind, []string{leader}, true)
 		for range 2 {
 			truncate(false)
 			ahead.Add(int64(holdAckTimeout) / 2)
 		}
+
 		c.nodes[leader].progress.recordAck(behind, 0, true) // responds without making progress
 		ahead.Add(int64(maxHoldTime))
 		c.nodes[leader].progress.recordAck(behind, 0, true)
 		truncate(true)
 		time.Sleep(time.Second)
+
 		// A second follower gets its own hold, although the first follower's hold has expired.
 		c.partition(other, []string{leader}, true)
 		truncate(false)
@@ -80,6 +86,7 @@ func TestLogIsKeptAfterSentSnapshot(t *testing.T) {
 		defer c.stopAll()
 		leader := c.waitForLeader(c.ids()...)
 		behind, node := c.others(leader)[0], c.nodes[leader]
+
 		truncate := func() (at uint64, complete bool) {
 			for n := range 5 {
 				if err := c.push(leader, fmt.Sprint(n)); err != nil {
@@ -93,10 +100,12 @@ func TestLogIsKeptAfterSentSnapshot(t *testing.T) {
 			}
 			return at, complete
 		}
+
 		c.partition(behind, []string{leader}, true)
 		if _, complete := truncate(); complete {
 			t.Fatal("the log is not kept at all")
 		}
+
 		ahead.Add(int64(maxHoldTime))
 		time.Sleep(time.Second)
 		node.progress.recordAck(behind, 0, true)
@@ -104,6 +113,7 @@ func TestLogIsKeptAfterSentSnapshot(t *testing.T) {
 		if !complete {
 			t.Fatal("the log is kept for longer than the limit")
 		}
+
 		c.partition(behind, []string{leader}, false)
 		<-needed
 		node.KeepLogFor(behind, at)
@@ -127,6 +137,7 @@ func TestWipedNodeIsReportedAsLagging(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		lost := c.others(leader)[0]
 		time.Sleep(time.Second)
 		c.stop(lost)
@@ -138,6 +149,7 @@ func TestWipedNodeIsReportedAsLagging(t *testing.T) {
 			t.Errorf("wiped node %s: matched %d, live %v, lag %d; want live and a lag of at least 40",
 				lost, *m.Matched, *m.Live, *m.Lag)
 		}
+
 		release()
 		time.Sleep(15 * time.Second)
 		if m, _ := findMember(c.nodes[leader].Membership(), int(lost[0]-'0')); *m.Lag > 2 {

@@ -152,6 +152,7 @@ func (p *proposer) abandon(c *proposal, reason error) (any, error) {
 	if c.packed {
 		return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, reason)
 	}
+
 	if p.queue.remove(c) {
 		p.pending.Add(-1)
 	}
@@ -169,6 +170,7 @@ func (p *proposer) packLoop(ctx context.Context) {
 	defer p.rejectQueued()
 	tick := time.NewTimer(tickInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -177,6 +179,7 @@ func (p *proposer) packLoop(ctx context.Context) {
 		case <-tick.C:
 			p.tick([16]byte{})
 		}
+
 		for p.hasQueued() {
 			if !p.submitEntry(ctx) {
 				return
@@ -219,11 +222,13 @@ func (p *proposer) submitEntry(ctx context.Context) bool {
 	if p.capacity.Acquire(ctx, minEntryWeight) != nil {
 		return false
 	}
+
 	group, entry := p.nextGroup()
 	if len(group) == 0 { // all were withdrawn meanwhile
 		p.capacity.Release(minEntryWeight)
 		return true
 	}
+
 	weight := int64(minEntryWeight)
 	if extra := int64(len(entry)) - weight; extra > 0 {
 		// Only this goroutine acquires capacity, so waiting while holding some capacity cannot
@@ -234,6 +239,7 @@ func (p *proposer) submitEntry(ctx context.Context) bool {
 		}
 		weight += extra
 	}
+
 	p.inflight <- inflightEntry{group: group, future: p.log.Apply(entry, 0), weight: weight}
 	return true
 }
@@ -316,6 +322,7 @@ func awaitResults(f raft.ApplyFuture, n int) ([]any, error) {
 	default:
 		return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, err)
 	}
+
 	o, ok := f.Response().(applyResult)
 	switch {
 	case !ok:

@@ -40,10 +40,12 @@ func TestBodyIsReusableAfterPropose(t *testing.T) {
 		}
 		return 1
 	}
+
 	p := newProposer(log, now, func() bool { return true })
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { p.packLoop(ctx); close(done) }()
+
 	caller, giveUp := context.WithCancel(t.Context())
 	go func() { <-packing; giveUp() }()
 	body := []byte("what was proposed")
@@ -53,10 +55,12 @@ func TestBodyIsReusableAfterPropose(t *testing.T) {
 	if !errors.Is(err, ErrOutcomeUnknown) {
 		t.Errorf("a command that was packed: %v", err)
 	}
+
 	commands, err := command.Decode(<-log.got)
 	if err != nil || len(commands) != 1 || string(commands[0].Body) != "what was proposed" {
 		t.Errorf("the entry holds %v, %v", commands, err)
 	}
+
 	stop()
 	<-done
 	p.respondLoop()

@@ -41,6 +41,7 @@ func (n *Node) Query(ctx context.Context, id string, request []byte) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
+
 	// This lets net/http repeat the request if the other node has closed an idle stream.
 	r.Header["Idempotency-Key"] = nil
 	resp, err := n.forwarder.client.Do(r)
@@ -53,6 +54,7 @@ func (n *Node) Query(ctx context.Context, id string, request []byte) ([]byte, er
 		return nil, err
 	}
 	defer drain(resp.Body)
+
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxQueryResponse))
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%.512s", bytes.TrimSpace(body))
@@ -66,6 +68,7 @@ func (f *forwarder) handleQuery(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the node is starting", http.StatusServiceUnavailable)
 		return
 	}
+
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxQueryRequest))
 	if err == nil {
 		body, err = (*handler)(body)

@@ -30,10 +30,12 @@ func (n *Node) watchCatchUp(ctx context.Context) {
 		if err == nil && goal == nil {
 			goal = n.checkGoal(&leaderProgress{applied: index, at: asked})
 		}
+
 		if interval == startupInterval && n.hasCaughtUp() {
 			interval = catchUpInterval
 			close(n.caughtUp)
 		}
+
 		select {
 		case <-time.After(interval):
 		case <-ctx.Done():
@@ -72,11 +74,13 @@ func (n *Node) hasCaughtUp() bool {
 	if n.losesLargePackets() {
 		return false // the node may be up to date, but its clients' writes fail
 	}
+
 	select {
 	case <-n.Outage():
 		return false
 	default:
 	}
+
 	at := n.caughtUpAt.Load()
 	return at != nil && n.opts.Elapsed()-*at <= maxCatchUpAge
 }

@@ -37,6 +37,7 @@ func (r Recovery) Voters() ([]peer.Member, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var voters []peer.Member
 	for _, s := range members.config.Servers {
 		if s.Suffrage == raft.Voter {
@@ -57,11 +58,13 @@ func (r Recovery) Run(id [16]byte, snapshot func(SnapshotMeta) error) error {
 	if _, err := checkOwner(r.Dir, r.Store, r.Self.ID); err != nil {
 		return err
 	}
+
 	l := r.log()
 	meta, err := r.appendEntries(l, id)
 	if err != nil {
 		return fmt.Errorf("raft log in %s: %w", r.Dir, err)
 	}
+
 	last := meta.MembersIndex + 1
 	for index := r.State.Applied() + 1; index <= last; index++ {
 		var e raft.Log
@@ -75,6 +78,7 @@ func (r Recovery) Run(id [16]byte, snapshot func(SnapshotMeta) error) error {
 			return err
 		}
 	}
+
 	if err := snapshot(meta); err != nil {
 		return err
 	}
@@ -96,6 +100,7 @@ func (r Recovery) appendEntries(l *raftlog.Log, id [16]byte) (SnapshotMeta, erro
 	if err != nil && err.Error() != notFound {
 		return SnapshotMeta{}, err
 	}
+
 	// After a restore from a backup, the log is empty and only the snapshot knows the index and the
 	// term.
 	last = max(last, r.Base.Index)
@@ -103,6 +108,7 @@ func (r Recovery) appendEntries(l *raftlog.Log, id [16]byte) (SnapshotMeta, erro
 	if err := r.Store.SetUint64([]byte(raftlog.CurrentTermKey), term); err != nil {
 		return SnapshotMeta{}, err
 	}
+
 	self := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(r.Self.ID), Address: serverAddress(r.Self)}
 	members := configEntry{
 		index: last + 1,
@@ -111,6 +117,7 @@ func (r Recovery) appendEntries(l *raftlog.Log, id [16]byte) (SnapshotMeta, erro
 	entry := command.AppendCommand(command.AppendEntry(nil),
 		command.Command{Kind: command.KindRecover, Time: r.State.Now(), Body: id[:]})
 	entry = command.AppendCommand(entry, command.Command{Kind: command.KindUnconfirm, Time: r.State.Now()})
+
 	if err := l.StoreLogs([]*raft.Log{
 		{Index: last + 1, Term: term, Type: raft.LogConfiguration, Data: members.data},
 		{Index: last + 2, Term: term, Type: raft.LogCommand, Data: entry},
@@ -120,6 +127,7 @@ func (r Recovery) appendEntries(l *raftlog.Log, id [16]byte) (SnapshotMeta, erro
 	if err := r.Store.Set([]byte(membersKey), members.encode()); err != nil {
 		return SnapshotMeta{}, err
 	}
+
 	meta := SnapshotMeta{Term: term, MembersIndex: members.index, Members: members.data}
 	return meta, r.Store.SetUint64([]byte(voteGateKey), 0)
 }

@@ -97,6 +97,7 @@ func (r *rpcFilter) skipTruncated(req *raft.AppendEntriesRequest) {
 	if !truncated {
 		return
 	}
+
 	skip := oldest.Index - req.PrevLogEntry
 	req.PrevLogEntry = oldest.Index
 	if skip <= uint64(len(req.Entries)) {
@@ -106,6 +107,7 @@ func (r *rpcFilter) skipTruncated(req *raft.AppendEntriesRequest) {
 		req.PrevLogTerm = oldest.Term
 		req.Entries = nil
 	}
+
 	if len(req.Entries) == 0 {
 		// Without this, raft would commit later entries that it has not compared with the leader's
 		// log.

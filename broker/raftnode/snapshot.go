@@ -49,6 +49,7 @@ func newSnapshotStore(l *raftlog.Log, m configEntry, applied uint64) (snapshotSt
 	if err := l.GetLog(applied, &last); err != nil {
 		return snapshotStore{}, err
 	}
+
 	return snapshotStore{initial: &raft.SnapshotMeta{
 		Version:            raft.SnapshotVersionMax,
 		ID:                 stateID,
@@ -105,11 +106,13 @@ func (c *peerTransport) InstallSnapshot(
 			data.(*snapshotPlaceholder).meta.Index = matched
 			return nil
 		}
+
 		if err == nil {
 			respondedAt = n.opts.Elapsed()
 		} else if n.opts.Elapsed()-respondedAt > holdAckTimeout {
 			return err
 		}
+
 		time.Sleep(snapshotPollInterval)
 		address, _ := n.addressOf(string(id))
 		if n.raft.State() != raft.Leader || n.raft.CurrentTerm() != args.Term || address != string(target) {
@@ -130,15 +133,18 @@ func (c *peerTransport) findMatch(
 		err = c.AppendEntries(id, target, req, &got)
 		return got, err
 	}
+
 	oldest, ok := c.log.OldestAfter(0)
 	if !ok {
 		return 0, errors.New("cannot read the oldest entry of the raft log")
 	}
+
 	got, err := probe(oldest.Index, oldest.Term)
 	*resp = raft.InstallSnapshotResponse{RPCHeader: got.RPCHeader, Term: got.Term, Success: got.Success}
 	if err != nil || got.Term > args.Term {
 		return 0, err
 	}
+
 	if !got.Success {
 		notice := &raft.InstallSnapshotRequest{
 			RPCHeader: args.RPCHeader, Term: args.Term, LastLogIndex: oldest.Index, LastLogTerm: oldest.Term,
@@ -147,6 +153,7 @@ func (c *peerTransport) findMatch(
 		var ignored raft.InstallSnapshotResponse
 		return 0, c.NetworkTransport.InstallSnapshot(id, peerAddress(id, target), notice, &ignored, http.NoBody)
 	}
+
 	var last raft.Log
 	if got.LastLog > oldest.Index && c.log.GetLog(got.LastLog, &last) == nil {
 		if got, err := probe(last.Index, last.Term); err == nil && got.Success {

@@ -42,6 +42,7 @@ func (n *Node) AskSpace(ctx context.Context, id string) (SpaceReport, error) {
 	if err := json.Unmarshal(text, &report); err != nil {
 		return report, err
 	}
+
 	first, err := n.raftLog.FirstIndex()
 	// raft also needs the term of the member's last entry, so this log must still have that entry.
 	if err == nil && max(report.LastLog, 1) < first {

@@ -78,6 +78,7 @@ func (n *Node) watchDisk(ctx context.Context) {
 	apply := operationTimer{name: "applying a raft entry", steps: n.fsm.steps.Load}
 	var slowAt [slowWrites]time.Duration // the times of the last slow writes, oldest first
 	slowSeen := 0
+
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	for {
@@ -86,6 +87,7 @@ func (n *Node) watchDisk(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		write := &entries
 		if vote.tick() > entries.tick() {
 			write = &vote
@@ -96,6 +98,7 @@ func (n *Node) watchDisk(ctx context.Context) {
 			slowAt[slowWrites-1] = n.opts.Elapsed()
 			slowSeen++
 		}
+
 		slow := slowSeen >= slowWrites && n.opts.Elapsed()-slowAt[0] <= slowPeriod
 		if wasSlow := n.disk.slow.Swap(slow); slow && !wasSlow {
 			n.opts.Log.Warn().Dur("longer_than", slowWriteTime).Msg("writes to the raft log are slow, check the disk")
@@ -145,6 +148,7 @@ func (n *Node) handleStall(ctx context.Context, op *operationTimer) {
 func (n *Node) countWorkingDisks(ctx context.Context) (working, quorum int) {
 	ctx, cancel := context.WithTimeout(ctx, diskProbeTimeout)
 	defer cancel()
+
 	others, quorum := n.otherVoters()
 	var count atomic.Int64
 	var probes sync.WaitGroup

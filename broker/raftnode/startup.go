@@ -26,6 +26,7 @@ func (n *Node) bootstrapSingleNode() error {
 	if err != nil || last > 0 || n.opts.Cluster != nil {
 		return err
 	}
+
 	members := n.opts.initialConfiguration()
 	switch term, err := n.store.GetUint64([]byte(raftlog.CurrentTermKey)); {
 	case err != nil && err.Error() != notFound:
@@ -34,6 +35,7 @@ func (n *Node) bootstrapSingleNode() error {
 		return fmt.Errorf("the raft log is empty but this node has been in term %d: the log is lost, "+
 			"restore the directory from a backup", term)
 	}
+
 	if err := n.store.SetUint64([]byte(raftlog.CurrentTermKey), 1); err != nil {
 		return err
 	}
@@ -51,6 +53,7 @@ func (n *Node) checkMembership(id raft.ServerID) (err error) {
 	if n.members, err = readMembers(n.raftLog, n.store); err != nil {
 		return err
 	}
+
 	var names []string
 	for _, s := range n.members.config.Servers {
 		names = append(names, string(s.ID))
@@ -84,6 +87,7 @@ func ResumeFromSnapshot(dir string, s raftlog.Store, index uint64, p SnapshotMet
 	if err != nil {
 		return fmt.Errorf("raft log in %s: %w", dir, err)
 	}
+
 	same := false
 	if first <= index && index <= last {
 		var entry raft.Log
@@ -97,10 +101,12 @@ func ResumeFromSnapshot(dir string, s raftlog.Store, index uint64, p SnapshotMet
 			return fmt.Errorf("raft log in %s: delete entries replaced by the snapshot: %w", dir, err)
 		}
 	}
+
 	stored, err := readMembers(l, s)
 	if err == nil && stored.index > p.MembersIndex {
 		return nil
 	}
+
 	config, err := decodeMembers(p.Members)
 	if err != nil {
 		return err

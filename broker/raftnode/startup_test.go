@@ -24,6 +24,7 @@ func TestRestartReplays(t *testing.T) {
 	dir := t.TempDir()
 	m := &fakeState{}
 	n := openNode(t, m, func(o *Options) { o.Dir = dir })
+
 	big := bytes.Repeat([]byte("b"), 3<<20)
 	for i := range 20 {
 		body := binary.BigEndian.AppendUint32(nil, uint32(i))
@@ -34,6 +35,7 @@ func TestRestartReplays(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -99,11 +101,13 @@ func TestGapBetweenLogAndStateIsRejected(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	last, _ := s.LastIndex()
 	if _, err := tryOpen(&fakeState{applied: last + 1}, withStore(s)); err == nil ||
 		!strings.Contains(err.Error(), "the end of the log is lost") {
 		t.Errorf("state ahead of the log: %v", err)
 	}
+
 	if err := s.DeleteRange(1, 5); err != nil {
 		t.Fatal(err)
 	}
@@ -156,6 +160,7 @@ func TestResumeFromSnapshotRejectsCorruptEntry(t *testing.T) {
 			Servers: []raft.Server{{ID: "1", Address: "1"}},
 		}),
 	}
+
 	var e raft.Log
 	if err := s.GetLog(m.applied-2, &e); err != nil {
 		t.Fatal(err)
@@ -166,6 +171,7 @@ func TestResumeFromSnapshotRejectsCorruptEntry(t *testing.T) {
 	if err := s.StoreLog(&e); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := ResumeFromSnapshot("raft", s, e.Index, p); err == nil ||
 		!strings.Contains(err.Error(), fmt.Sprintf("raft log entry %d", e.Index)) {
 		t.Errorf("with a corrupt entry: %v", err)
@@ -174,6 +180,7 @@ func TestResumeFromSnapshotRejectsCorruptEntry(t *testing.T) {
 	if err != nil || last < m.applied {
 		t.Fatalf("the failed call left a log that ends at entry %d of %d, %v", last, m.applied, err)
 	}
+
 	if err := s.StoreLog(&intact); err != nil {
 		t.Fatal(err)
 	}
@@ -211,6 +218,7 @@ func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 			}
 			return s
 		}
+
 		s := open()
 		config := raft.EncodeConfiguration(raft.Configuration{
 			Servers: []raft.Server{{ID: "1", Address: "1"}, {ID: "2", Address: "2"}, {ID: "3", Address: "3"}},
@@ -219,6 +227,7 @@ func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 			SnapshotMeta{Term: 3, MembersIndex: 1, Members: config}); err != nil {
 			t.Fatal(err)
 		}
+
 		for i := range uint64(20) {
 			if err := s.StoreLog(&raft.Log{
 				Index: snapshotIndex + 1 + i,
@@ -228,6 +237,7 @@ func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		l := raftlog.New(s, raftlog.Options{
 			Clustered: true,
 			Fatal:     func(err error) { t.Error(err) },
@@ -239,6 +249,7 @@ func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		disk = disk.CrashClone(0, nil, nil)
 		c := &testCluster{
 			t:             t,
@@ -257,6 +268,7 @@ func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 			o.Base = raftlog.Base{Index: snapshotIndex, Term: 3}
 			o.OpenStore = func(string) (raftlog.Store, error) { return s, nil }
 		}
+
 		c.stores["1"], c.states["1"] = newMemStore(), &fakeState{applied: snapshotIndex}
 		for range 2 {
 			c.start("1", false)
@@ -278,6 +290,7 @@ func TestLostLogIsDetected(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	last, err := s.LastIndex()
 	if err != nil {
 		t.Fatal(err)
@@ -285,6 +298,7 @@ func TestLostLogIsDetected(t *testing.T) {
 	if err := s.DeleteRange(1, last); err != nil {
 		t.Fatal(err)
 	}
+
 	s.InmemStore = withTerm(t, s)
 	if _, err := tryOpen(&fakeState{}, withStore(s)); err == nil || !strings.Contains(err.Error(), "the log is lost") {
 		t.Errorf("an empty log in a later term: %v", err)
@@ -345,6 +359,7 @@ func TestStartupReadsOnlyUnappliedEntries(t *testing.T) {
 		if got := c.reads.Load(); got > 2*int64(misses)+20 {
 			t.Errorf("startup read %d entries with %d of %d unapplied", got, misses, m.applied)
 		}
+
 		if _, err := n.Propose(t.Context(), command.KindPush, []byte("next")); err != nil {
 			t.Fatal(err)
 		}
@@ -352,6 +367,7 @@ func TestStartupReadsOnlyUnappliedEntries(t *testing.T) {
 			seen[len(seen)-1] != "next" {
 			t.Errorf("applied %q", seen)
 		}
+
 		if err := n.Close(); err != nil {
 			t.Fatal(err)
 		}

@@ -92,10 +92,12 @@ func (n *Node) standing() standing {
 		Members:    map[string]bool{},
 	}
 	s.HasData = s.HasLeader || s.Restored || s.LastLog > BootstrapEntries || s.Suspended || c.Mux.HasClusterID()
+
 	list := n.Members()
 	for _, m := range list {
 		s.Members[string(m.ID)] = m.Suffrage == raft.Voter
 	}
+
 	listed := n.opts.initialConfiguration().Servers
 	if len(list) == 0 { // there is no entry 1 yet
 		list = listed
@@ -124,6 +126,7 @@ func askStanding(ctx context.Context, mux *peer.Mux, m peer.Member) (s standing,
 		return s, err
 	}
 	defer conn.Close()
+
 	client := http.Client{Transport: &http.Transport{
 		DialContext:       func(context.Context, string, string) (net.Conn, error) { return conn, nil },
 		DisableKeepAlives: true,
@@ -132,6 +135,7 @@ func askStanding(ctx context.Context, mux *peer.Mux, m peer.Member) (s standing,
 	if err != nil {
 		return s, err
 	}
+
 	resp, err := client.Do(r)
 	if err != nil {
 		return s, cmp.Or(errors.Unwrap(err), err) // without the internal URL
@@ -162,11 +166,13 @@ func (n *Node) newSurvey() *survey {
 	for _, m := range n.Members() {
 		add(peer.ParseMember(string(m.ID), string(m.Address)), false)
 	}
+
 	// Each question costs a handshake, and a member of a working cluster has nothing to add.
 	s.answers = slices.DeleteFunc(s.answers, func(a answer) bool {
 		address, _ := n.addressOf(a.node.ID)
 		return s.self.HasLeader && n.links.get(a.node.ID).report != nil && address == a.node.Address()
 	})
+
 	// A listed peer is asked itself. The call of any other node keeps an empty node from bootstrapping.
 	if previous := n.survey.Load(); previous != nil {
 		s.callers = maps.Clone(previous.callers)
@@ -217,6 +223,7 @@ func (n *Node) watchPeers(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		s.recordRejections()
 		if err := n.startIfPeersAreEmpty(s, n.opts.Elapsed()-start); err != nil {
 			n.fail(fmt.Errorf("bootstrap cluster: %w", err))
@@ -224,6 +231,7 @@ func (n *Node) watchPeers(ctx context.Context) {
 		}
 		n.survey.Store(s)
 		logged = n.logFindings(logged)
+
 		interval := surveyInterval
 		if !s.self.HasData || s.self.Restored {
 			interval = probeInterval

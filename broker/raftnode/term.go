@@ -79,6 +79,7 @@ func (c *peerTransport) sendEntries(
 	if challenge == nil {
 		return err
 	}
+
 	if err := c.node.confirmTerm(c.node.lifetime, string(id), args.Term); err != nil {
 		return err
 	}
@@ -102,6 +103,7 @@ func (n *Node) confirmTerm(ctx context.Context, follower string, term uint64) er
 			return ctx.Err()
 		}
 	}
+
 	confirms := func(r voterReport) bool { return r.Term > 0 && r.Term <= term }
 	p := n.pollVoters(ctx, confirms)
 	for _, voters := range voterLists {

@@ -86,6 +86,7 @@ func TestConfirmationIsValidForOneStart(t *testing.T) {
 		defer c.stopAll()
 		c.start("1", false)
 		c.start("2", false)
+
 		send := func(challenge []byte) error {
 			req := &raft.AppendEntriesRequest{
 				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("1"), Addr: []byte("1")},
@@ -96,6 +97,7 @@ func TestConfirmationIsValidForOneStart(t *testing.T) {
 			c.nodes["1"].transport.CloseStreams()
 			return c.nodes["1"].transport.NetworkTransport.AppendEntries("2", to, req, &raft.AppendEntriesResponse{})
 		}
+
 		first := challengeOf(send(nil))
 		c.replace("2")
 		second := challengeOf(send(first))
@@ -116,6 +118,7 @@ func TestLateVoteDoesNotCount(t *testing.T) {
 		for _, id := range voters {
 			c.partition(id, slices.DeleteFunc(c.others(id), func(o string) bool { return o == candidate }), true)
 		}
+
 		ask := func(id string) bool {
 			name := []byte(candidate)
 			req := &raft.RequestVoteRequest{
@@ -124,6 +127,7 @@ func TestLateVoteDoesNotCount(t *testing.T) {
 				LastLogTerm:        99,
 				LeadershipTransfer: true,
 			}
+
 			var resp raft.RequestVoteResponse
 			to := serverAddress(testMember(id))
 			if err := c.nodes[candidate].transport.RequestVote(raft.ServerID(id), to, req, &resp); err != nil {
@@ -131,6 +135,7 @@ func TestLateVoteDoesNotCount(t *testing.T) {
 			}
 			return resp.Granted
 		}
+
 		if !ask(voters[0]) {
 			t.Error("the first vote does not count")
 		}

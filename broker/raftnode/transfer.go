@@ -38,12 +38,14 @@ func (n *Node) retryWithoutLeader(ctx context.Context, attempt func() (any, erro
 		if !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrOutcomeUnknown) { // a timeout can match both errors
 			return result, err
 		}
+
 		if lost := n.leaderLostAt.Load(); lost != nil && !n.knowsLeader() {
 			start = min(start, *lost)
 		}
 		if n.opts.Elapsed()-start >= leaderWait {
 			return nil, err
 		}
+
 		select {
 		case <-time.After(delay):
 			continue
@@ -90,12 +92,14 @@ func (n *Node) HandOverToIntactVoter(ctx context.Context) {
 	if n.forwarder == nil || !n.IsLeader() {
 		return
 	}
+
 	applied := n.fsm.state.Applied()
 	select {
 	case <-time.After(responseGrace):
 	case <-ctx.Done():
 		return
 	}
+
 	voters, _ := n.otherVoters()
 	for _, id := range voters {
 		askCtx, cancel := context.WithTimeout(ctx, responseGrace)
@@ -104,6 +108,7 @@ func (n *Node) HandOverToIntactVoter(ctx context.Context) {
 		if err != nil || report.Damaged || report.Applied < applied {
 			continue
 		}
+
 		n.opts.Log.Warn().Str("to", id).Msg("handing over the leadership, because this node has a damaged file")
 		n.transferTo(id)
 		return

@@ -14,6 +14,7 @@ func TestStoppingLeaderFailsNoCommandOfFollowers(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
 		leader := c.waitForLeader(c.ids()...)
+
 		var clients sync.WaitGroup
 		for _, id := range c.others(leader) {
 			for i := range 50 {
@@ -25,6 +26,7 @@ func TestStoppingLeaderFailsNoCommandOfFollowers(t *testing.T) {
 				})
 			}
 		}
+
 		time.Sleep(5 * time.Millisecond)
 		if err := c.nodes[leader].Close(); err != nil {
 			t.Error(err)

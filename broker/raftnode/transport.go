@@ -94,6 +94,7 @@ func resizeEntries(log raft.LogStore, args *raft.AppendEntriesRequest) {
 			args.Entries = args.Entries[:i]
 			return
 		}
+
 		// Only committed entries are added, because a later leader may be replacing the others right now.
 		next := args.Entries[i].Index + 1
 		if i == len(args.Entries)-1 && next <= args.LeaderCommitIndex && i+1 < catchUpEntries && size < catchUpBytes {
@@ -209,6 +210,7 @@ func (p *pipeline) relay(observe func(raft.AppendFuture)) {
 			out = p.out
 			next = waiting[0]
 		}
+
 		select {
 		case f := <-p.AppendPipeline.Consumer():
 			observe(f) // the future has completed

@@ -47,6 +47,7 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 				Timeout: rpcTimeout,
 			})
 		}
+
 		ctx, stop := context.WithCancel(t.Context())
 		go func() {
 			for {
@@ -58,12 +59,14 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 				}
 			}
 		}()
+
 		inner, err := ends["a"].AppendEntriesPipeline("b", "b")
 		if err != nil {
 			t.Fatal(err)
 		}
 		observed := 0
 		p := newPipeline(inner, nil, func(raft.AppendFuture) { observed++ })
+
 		const calls = 20
 		sent := make(chan error, 1)
 		go func() {
@@ -84,6 +87,7 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 		case <-time.After(time.Hour):
 			t.Error("sender is blocked on unread responses")
 		}
+
 		synctest.Wait()
 		for i := range uint64(observed) { // a late reader still gets the responses in order
 			if got := (<-p.Consumer()).Request().PrevLogEntry; got != i {
@@ -93,6 +97,7 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 		if observed != calls {
 			t.Errorf("%d of %d requests got a response", observed, calls)
 		}
+
 		stop()
 		if err := errors.Join(p.Close(), ends["a"].Close(), ends["b"].Close()); err != nil {
 			t.Error(err)
@@ -120,6 +125,7 @@ func TestPipelineSendsNewsAtOnceAndEveryFifthRepeat(t *testing.T) {
 	inner := &countingPipeline{}
 	p := newPipeline(inner, nil, nil)
 	defer p.Close()
+
 	for _, step := range []struct {
 		name         string
 		prev, commit uint64
@@ -157,6 +163,7 @@ func TestAppendEntriesSizeIsBounded(t *testing.T) {
 		leader := c.waitForLeader(c.ids()...)
 		offline := c.others(leader)[0]
 		time.Sleep(time.Second)
+
 		c.stop(offline)
 		const mib = 1 << 20
 		for i, size := range []int{3 * mib, 3 * mib, 3 * mib, 3 * mib, 9 * mib, 3 * mib, 1, 2} {
@@ -164,6 +171,7 @@ func TestAppendEntriesSizeIsBounded(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		c.stores[offline].maxWriteBytes.Store(0)
 		c.start(offline, false)
 		time.Sleep(10 * time.Second)
@@ -175,12 +183,14 @@ func TestAppendEntriesSizeIsBounded(t *testing.T) {
 		if maxBytes := c.stores[offline].maxWriteBytes.Load(); maxBytes < 9*mib || maxBytes > 9*mib+1000 {
 			t.Errorf("one RPC carried %d bytes of entries", maxBytes)
 		}
+
 		c.stop(offline)
 		for i := range 6 {
 			if err := c.push(leader, strings.Repeat(fmt.Sprint(i), 3*mib)); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		c.stores[offline].maxWriteBytes.Store(0)
 		c.start(offline, false)
 		time.Sleep(10 * time.Second)

@@ -63,6 +63,7 @@ func (n *Node) Truncate(index uint64, keep Keep) (complete bool, err error) {
 		return false, fmt.Errorf("raft log: cannot truncate at entry %d, the applied index is %d",
 			index, applied)
 	}
+
 	lowest := min(n.raftLog.Unreadable()+1, index)
 	if keep.MaxHeld > 0 {
 		lowest = max(lowest, n.raftLog.TrailStart(index, keep.MaxHeld))
@@ -72,6 +73,7 @@ func (n *Node) Truncate(index uint64, keep Keep) (complete bool, err error) {
 	if limit <= first {
 		return limit == index || index <= first, nil
 	}
+
 	if first == 1 {
 		// Hold the lock, or this write could replace a newer value from storeMembers.
 		n.membersMu.Lock()
@@ -81,6 +83,7 @@ func (n *Node) Truncate(index uint64, keep Keep) (complete bool, err error) {
 			return false, fmt.Errorf("raft log: store cluster membership: %w", err)
 		}
 	}
+
 	if err := n.raftLog.DeleteRange(first, limit-1); err != nil {
 		return false, fmt.Errorf("raft log: truncate entries %d to %d: %w", first, limit-1, err)
 	}

@@ -22,6 +22,7 @@ func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 		o.Dir = dir
 		o.OpenStore = func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, 64<<10, zerolog.Nop()) }
 	}
+
 	n := openNode(t, m, disk)
 	for i := range 40 {
 		if _, err := n.Propose(t.Context(), command.KindPush,
@@ -33,6 +34,7 @@ func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 	if full < 40*8<<10-128<<10 || full > 40*9<<10 {
 		t.Errorf("%d bytes in full files", full)
 	}
+
 	at := m.Applied()
 	before, err := n.SnapshotMeta(at)
 	if err != nil || before.Term == 0 || before.MembersIndex != 1 {
@@ -41,6 +43,7 @@ func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 	if _, err := n.Truncate(at+1, Keep{}); err == nil {
 		t.Error("Truncate accepted an unapplied index")
 	}
+
 	for range 2 {
 		if complete, err := n.Truncate(at, Keep{}); err != nil || !complete {
 			t.Fatal(err)
@@ -55,6 +58,7 @@ func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, missing := range []uint64{1, 2, at} {
 		if _, err := tryOpen(&fakeState{applied: at - missing}, disk); err == nil ||
 			!strings.Contains(err.Error(), "the entries in between are missing") {
@@ -65,6 +69,7 @@ func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 		!strings.Contains(err.Error(), "belongs to node 1, but this is node 2") {
 		t.Errorf("another node: %v", err)
 	}
+
 	again := &fakeState{applied: m.applied, now: m.now}
 	n = openNode(t, again, disk)
 	if after, err := n.SnapshotMeta(at); err != nil || after.MembersIndex != 1 ||

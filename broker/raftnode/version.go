@@ -22,6 +22,7 @@ func (n *Node) RaiseClusterVersion(ctx context.Context, version int) error {
 			return err
 		}
 	}
+
 	// Acquire the lock only after the probes. Otherwise the probe of an unreachable member would
 	// delay the removal of that member.
 	if err := n.membershipLock.Acquire(ctx, 1); err != nil {
@@ -31,6 +32,7 @@ func (n *Node) RaiseClusterVersion(ctx context.Context, version int) error {
 	if !slices.Equal(members, n.Members()) {
 		return errors.New("the membership changed")
 	}
+
 	request, err := n.newRequestID()
 	if err != nil {
 		return err

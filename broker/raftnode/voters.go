@@ -59,6 +59,7 @@ func (n *Node) pollVoters(ctx context.Context, agrees func(voterReport) bool) po
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	p := poll{voters: voterIDs(n.Members()), answers: map[string]voterReport{}}
+
 	type answer struct {
 		id     string
 		report voterReport
@@ -72,6 +73,7 @@ func (n *Node) pollVoters(ctx context.Context, agrees func(voterReport) bool) po
 			answers <- answer{id: id, report: report, err: err}
 		}()
 	}
+
 	for range p.voters {
 		if a := <-answers; a.err == nil {
 			p.answers[a.id] = a.report
@@ -144,6 +146,7 @@ func (n *Node) MajoritySinkWait(ctx context.Context, sink string, current record
 			waits = append(waits, report.SinkWait.Wait)
 		}
 	}
+
 	if len(waits) == 0 {
 		return 0
 	}
@@ -168,6 +171,7 @@ func (n *Node) CheckKey(ctx context.Context) error {
 	if at := n.keyCheckedAt.Load(); at != nil && asked-*at < keyCheckLifetime {
 		return nil
 	}
+
 	hasSameKey := func(r voterReport) bool { return r.Key == n.opts.Key }
 	p := n.pollVoters(ctx, hasSameKey)
 	same := p.count(hasSameKey)
@@ -175,6 +179,7 @@ func (n *Node) CheckKey(ctx context.Context) error {
 		n.keyCheckedAt.Store(&asked)
 		return nil
 	}
+
 	var others []string
 	for _, id := range slices.Sorted(slices.Values(p.voters)) {
 		switch report, answered := p.answers[id]; {
@@ -184,6 +189,7 @@ func (n *Node) CheckKey(ctx context.Context) error {
 			others = append(others, "node "+id+" has "+describeKey(report.Key))
 		}
 	}
+
 	temporary := same+len(p.voters)-len(p.answers) >= p.quorum()
 	advice := "restart node " + n.opts.NodeID + " with the QUEEN_ENCRYPTION_KEY of the others"
 	switch {

@@ -17,6 +17,7 @@ func TestKeyNeedsAMajorityOfTheVoters(t *testing.T) {
 		c := newClusterWith(t, 3, func(id string, _ *peer.Options, o *Options) { o.Key = keys[id] })
 		defer c.stopAll()
 		c.waitForLeader(c.ids()...)
+
 		restart := func(id, key string) {
 			c.stop(id)
 			keys[id] = key
@@ -40,6 +41,7 @@ func TestKeyNeedsAMajorityOfTheVoters(t *testing.T) {
 				t.Fatalf("node %s: got %#v, want a refusal with %q", id, err, text)
 			}
 		}
+
 		accepts("1", "2", "3")
 
 		restart("1", "a")

@@ -55,6 +55,7 @@ func (v View) Find(p record.PartitionID, offset int64) (record.Header, bool, err
 	if len(v.entries) > 0 { // most readers are near the end
 		from = entryTS(v.entries)
 	}
+
 	for low, high := 0, len(v.sealed); ; {
 		h, ok, err := v.First(p, from, offset)
 		switch {
@@ -63,6 +64,7 @@ func (v View) Find(p record.PartitionID, offset int64) (record.Header, bool, err
 		case low == high:
 			return record.Header{}, false, nil
 		}
+
 		// Find the last segment from which the search still reaches the offset. From such a segment
 		// on, the partition's first append starts at or before the offset.
 		for high-low > 1 {
@@ -77,6 +79,7 @@ func (v View) Find(p record.PartitionID, offset int64) (record.Header, bool, err
 				high = mid
 			}
 		}
+
 		from = v.sealed[low].firstTS
 		high = low
 	}
@@ -118,6 +121,7 @@ func (s *appendScan) scanOpen() {
 			}
 		}
 	}
+
 	for i := max(first, len(v.sorted)*sortedBlockLen); i < n; i++ {
 		if e := entryAt(v.entries, i); entryPartition(e) == s.partition && s.reached(e) && !s.emit(e, v.tail.Seg) {
 			return
@@ -132,6 +136,7 @@ func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 	if !sealed.partitions.mayContain(s.partition) {
 		return true, nil
 	}
+
 	t, err := s.view.tablesOf(sealed)
 	if err != nil {
 		return false, err
@@ -142,6 +147,7 @@ func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 		return false, err
 	}
 	defer s.view.store.handles.release(f)
+
 	r := newSortedReader(s.view, f, sealed, t)
 	begin := firstRun * runEntries
 	end := min(endRun*runEntries, sealed.frames)
@@ -158,6 +164,7 @@ func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 			begin = probe + 1
 		}
 	}
+
 	for i := begin; i < end; i++ {
 		e, err := r.entry(i)
 		if err != nil || entryPartition(e) != s.partition {

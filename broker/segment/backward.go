@@ -19,6 +19,7 @@ func (v View) HeadersBackward(from, before record.Micros) iter.Seq2[record.Heade
 			}
 			return true
 		}
+
 		if !emit(v.tail.Seg, v.openEntriesInRange(from, before)) {
 			return
 		}
@@ -28,6 +29,7 @@ func (v View) HeadersBackward(from, before record.Micros) iter.Seq2[record.Heade
 				yield(record.Header{}, err)
 				return
 			}
+
 			for ; end > first; end -= chunksPerRead {
 				more, err := v.readChunks(sealed, max(first, end-chunksPerRead), end, func(part []byte) (bool, error) {
 					return emit(sealed.seg, part), nil
@@ -57,6 +59,7 @@ func (v View) AppendsBackward(p record.PartitionID, low, end int64) iter.Seq2[re
 				yield(record.Header{}, err)
 				return
 			}
+
 			next = begin
 			for _, h := range slices.Backward(appends) {
 				if !yield(h, nil) {

@@ -19,6 +19,7 @@ func TestBackwardLookupsMatchLinearSearch(t *testing.T) {
 			for range 4000 {
 				mustAppend(t, s, 1, gen.batch(10))
 			}
+
 			v := s.View(1)
 			if seal == 500_000 && tableRows(v.sealed[0].frames) <= chunksPerRead {
 				t.Fatalf("setup: a segment has only %d chunks", tableRows(v.sealed[0].frames))
@@ -28,6 +29,7 @@ func TestBackwardLookupsMatchLinearSearch(t *testing.T) {
 				t.Fatal(err)
 			}
 			slices.Reverse(all)
+
 			for range 100 {
 				from := 990 + record.Micros(gen.rng.IntN(int(gen.now)-980))
 				before := from + record.Micros(gen.rng.IntN(int(gen.now)))

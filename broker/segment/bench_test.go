@@ -29,6 +29,7 @@ func benchAppend(b *testing.B, s *Store, records, n int) (size int64) {
 	for range records {
 		block = AppendMessage(block, Message{ID: testID, Payload: make([]byte, 280)})
 	}
+
 	next := make([]int64, 1000)
 	for i := range n {
 		p := i * 7919 % len(next)
@@ -106,6 +107,7 @@ func BenchmarkBodies(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
+
 			b.SetBytes(size)
 			b.ResetTimer()
 			for range b.N {
@@ -158,6 +160,7 @@ func BenchmarkAttachSingleRecords(b *testing.B) {
 			TS: record.Micros(appends), Count: 1, Weight: 370, Body: body,
 		}})
 	}
+
 	readBytes := func() (n float64) {
 		text, _ := os.ReadFile("/proc/self/io") // only Linux has it
 		_, _ = fmt.Sscanf(string(text), "rchar: %g", &n)
@@ -170,12 +173,14 @@ func BenchmarkAttachSingleRecords(b *testing.B) {
 		runtime.ReadMemStats(&stats)
 		return float64(stats.HeapAlloc)
 	}
+
 	read, heap := readBytes(), liveHeap()
 	for b.Loop() { // the stores stay open until the end
 		if err := openStore(b, vfs.Default, 0).recoverQueue(1, tail); err != nil {
 			b.Fatal(err)
 		}
 	}
+
 	b.ReportMetric((readBytes()-read)/float64(b.N*appends), "read-B/append")
 	b.ReportMetric((liveHeap()-heap)/float64(b.N*appends), "heap-B/append")
 }

@@ -52,6 +52,7 @@ func Compress(block, scratch []byte) (n int, ok bool) {
 		out = appendPiece(out, rest[:size], count)
 		rest = rest[size:]
 	}
+
 	if len(out) > limit {
 		return len(block), false
 	}
@@ -86,6 +87,7 @@ func appendPiece(dst, records []byte, count int) []byte {
 	header := len(dst)
 	dst = binary.BigEndian.AppendUint16(append(dst, codecNone), uint16(count)) // a record has 19 bytes or more
 	dst = append(dst, 0, 0, 0, 0)
+
 	start := len(dst)
 	data := records
 	if len(records) <= MaxPieceBytes {
@@ -95,6 +97,7 @@ func appendPiece(dst, records []byte, count int) []byte {
 			data = packed
 		}
 	}
+
 	binary.BigEndian.PutUint32(dst[start-4:], uint32(len(data)))
 	return append(dst, data...)
 }
@@ -156,11 +159,13 @@ func (r *BlockReader) Reset(block []byte, flags uint32, count, first int) error 
 				skipped = total
 			}
 		}
+
 		if total != count {
 			return fmt.Errorf("block has %d records, header declares %d", total, count)
 		}
 		first -= skipped
 	}
+
 	var m Message
 	for range first {
 		if err := r.Next(&m); err != nil {
@@ -193,10 +198,12 @@ func (r *BlockReader) nextPiece() error {
 	case len(r.pieces) == 0:
 		return io.EOF
 	}
+
 	p, rest, err := cutPiece(r.pieces)
 	if err != nil {
 		return err
 	}
+
 	if p.codec == codecS2 {
 		size, err := s2.DecodedLen(p.data)
 		if err != nil || size > MaxPieceBytes {
@@ -209,6 +216,7 @@ func (r *BlockReader) nextPiece() error {
 			return fmt.Errorf("%w: %w", errInvalidPiece, err)
 		}
 	}
+
 	r.pieces = rest
 	r.records = p.data
 	r.left = p.count

@@ -111,6 +111,7 @@ func TestStoreReadsCompressedAppends(t *testing.T) {
 		Body: mustCompress(t, blockOf(payloads)),
 	}
 	mustAppend(t, s, 1, []Frame{frame})
+
 	h, _, err := s.View(1).Find(1, 10)
 	if err != nil {
 		t.Fatal(err)
@@ -118,6 +119,7 @@ func TestStoreReadsCompressedAppends(t *testing.T) {
 	if size, plain, err := s.View(1).SizeFrom(0); err != nil || size != int64(h.Ref.Len) || (plain+1)/10 != 30_000 {
 		t.Errorf("the log has %d bytes, and %d without compression, %v", size, plain, err)
 	}
+
 	for _, from := range []int64{0, 10, 1500, 2010, 5000} {
 		next := min(max(from, 10), 2010)
 		err := s.View(1).ReadFrom(t.Context(), []record.Header{h}, from,
@@ -144,11 +146,13 @@ func FuzzBlock(f *testing.F) {
 	f.Add(good[:len(good)-1], true, uint16(600), uint16(0))
 	f.Add(blockOf(events(3)), false, uint16(3), uint16(1))
 	f.Add([]byte("\x01\x00\x01\x00\x00\x00\x05\xff\xff\xff\xff\x07"), true, uint16(1), uint16(0)) // declares 2 GiB
+
 	f.Fuzz(func(t *testing.T, block []byte, compressed bool, count, first uint16) {
 		var flags uint32
 		if compressed {
 			flags = record.FlagCompressed
 		}
+
 		var err error
 		var read int
 		hostile.Bounded(t, 2*MaxPieceBytes, 1, func() {

@@ -83,6 +83,7 @@ func (s *Store) Bodies(
 		return fmt.Errorf("queue %d: listing has generation %d, store has %d: %w",
 			list.Queue, list.Gen, s.opts.Generation, record.ErrStaleRef)
 	}
+
 	r := &bodyReader{store: s, list: list, visit: visit}
 	r.body.init()
 	if buf, ok := s.pieces.Get().(*[]byte); ok {
@@ -92,6 +93,7 @@ func (s *Store) Bodies(
 		r.mapSegments(ctx, appends)
 	}
 	defer r.closeAll()
+
 	for repaired := -1; ; repaired = r.next {
 		err := s.reportDamage(s.wrapIfErased(list, r.read(ctx, appends)))
 		if !errors.Is(err, record.ErrCorrupt) || s.opts.Repair == nil || r.visiting || r.next == repaired {
@@ -177,6 +179,7 @@ func (r *bodyReader) read(ctx context.Context, appends []record.Append) (err err
 			err = r.faultToError(p)
 		}
 	}()
+
 	for first := r.next; first < len(appends); {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -230,6 +233,7 @@ func (r *bodyReader) readAdjacent(src *segmentSource, appends []record.Append, f
 	if err != nil {
 		return err
 	}
+
 	if int64(cap(r.buf)) < size {
 		if r.buf != nil {
 			r.store.buffers.put(r.buf)
@@ -240,6 +244,7 @@ func (r *bodyReader) readAdjacent(src *segmentSource, appends []record.Append, f
 	if err := readFull(src.file, src.path, buf, off); err != nil {
 		return err
 	}
+
 	for i, rest := first, buf; i < end; i++ {
 		n := appends[i].Len
 		if err := r.visitFrame(i, appends[i], rest[:n], src.path); err != nil {
@@ -258,6 +263,7 @@ func (r *bodyReader) visitFrame(i int, a record.Append, frame []byte, path strin
 	if err := b.load(frame, r.list, a); err != nil {
 		return corruptionError(path, int64(a.Off), err)
 	}
+
 	r.visiting = true
 	if err := r.visit(i, b); err != nil {
 		return err
@@ -267,6 +273,7 @@ func (r *bodyReader) visitFrame(i int, a record.Append, frame []byte, path strin
 			return corruptionError(path, int64(a.Off), err)
 		}
 	}
+
 	r.visiting = false
 	r.next = i + 1
 	return nil
@@ -296,11 +303,13 @@ func (r *bodyReader) mapSegments(ctx context.Context, appends []record.Append) {
 	if high-low >= maxMappingsPerCall {
 		return
 	}
+
 	var ends [maxMappingsPerCall]int64 // for each segment, the end of the last frame that is needed
 	for i := range appends {
 		a := &appends[i]
 		ends[a.Seg-low] = max(ends[a.Seg-low], int64(a.Off)+int64(a.Len))
 	}
+
 	r.firstSeg = low
 	r.files = make([]segmentSource, high-low+1)
 	view := r.store.View(r.list.Queue)
@@ -316,6 +325,7 @@ func (r *bodyReader) mapSegments(ctx context.Context, appends []record.Append) {
 		}
 		r.mapped = r.mapped || src.mapping != nil
 	}
+
 	if r.mapped && r.list.ReadAhead > 0 {
 		view.loadAfter(r.list)
 	}
@@ -332,6 +342,7 @@ func (r *bodyReader) readMapped(appends []record.Append, first int) (end int, er
 		}
 		r.frames[n] = src.mapping.data[a.Off:][:a.Len:a.Len] // mapSegments has checked these bounds
 	}
+
 	for _, frame := range r.frames[:n] {
 		r.prefetched ^= prefetch(frame)
 	}
@@ -362,6 +373,7 @@ func (r *bodyReader) faultToError(p any) error {
 	if !ok {
 		panic(p)
 	}
+
 	for i := range r.files {
 		m := r.files[i].mapping
 		if m == nil || len(m.data) == 0 {

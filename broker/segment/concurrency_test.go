@@ -37,6 +37,7 @@ func runUntilStopped(t *testing.T, fs ...func() error) (stop func()) {
 			}
 		})
 	}
+
 	return func() { close(done); wg.Wait() }
 }
 
@@ -48,6 +49,7 @@ func TestViewsAreConsistentDuringAppends(t *testing.T) {
 	gen := newFrameGenerator(6, 4)
 	var all [calls][]Frame
 	var flat []Frame
+
 	// mu plays the role of the state's lock. It makes an append and the matching element of count
 	// visible together.
 	var mu sync.Mutex
@@ -56,11 +58,13 @@ func TestViewsAreConsistentDuringAppends(t *testing.T) {
 		all[i] = gen.batch(20)
 		flat = append(flat, all[i]...)
 	}
+
 	read := func() error {
 		mu.Lock()
 		views := []View{s.View(1), s.View(2)}
 		n := count[views[0].Tail()]
 		mu.Unlock()
+
 		for q, v := range views {
 			if v.Tail() != views[0].Tail() {
 				return fmt.Errorf("queues differ: %v %v", v.Tail(), views[0].Tail())
@@ -71,6 +75,7 @@ func TestViewsAreConsistentDuringAppends(t *testing.T) {
 		}
 		return nil
 	}
+
 	stop := runUntilStopped(t, read, read, s.Sync, s.Sync)
 	written := 0
 	for _, fs := range all {
@@ -82,6 +87,7 @@ func TestViewsAreConsistentDuringAppends(t *testing.T) {
 		mu.Unlock()
 	}
 	stop()
+
 	if err := errors.Join(read(), s.Sync()); err != nil {
 		t.Error(err)
 	}
@@ -96,6 +102,7 @@ func TestConcurrentSyncMakesEarlierAppendsDurable(t *testing.T) {
 	var mu sync.Mutex
 	var appended []Frame
 	var tail Tail
+
 	type check struct {
 		frames int
 		tail   Tail
@@ -114,6 +121,7 @@ func TestConcurrentSyncMakesEarlierAppendsDurable(t *testing.T) {
 					t.Error(err)
 				}
 				c.disk = disk.CrashClone(vfs.CrashCloneCfg{})
+
 				select {
 				case <-done:
 					return
@@ -123,6 +131,7 @@ func TestConcurrentSyncMakesEarlierAppendsDurable(t *testing.T) {
 			}
 		})
 	}
+
 	for range 300 {
 		fs := gen.batch(20)
 		tl := mustAppend(t, s, 1, fs)
@@ -133,12 +142,14 @@ func TestConcurrentSyncMakesEarlierAppendsDurable(t *testing.T) {
 	close(done)
 	wg.Wait()
 	close(checks)
+
 	n := 0
 	for c := range checks {
 		n++
 		if n%10 != 0 {
 			continue
 		}
+
 		after := openStore(t, c.disk, 3000)
 		if err := after.recoverQueue(1, c.tail); err != nil {
 			t.Fatalf("%v: %v", c.tail, err)

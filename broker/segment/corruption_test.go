@@ -40,6 +40,7 @@ func TestBitFlipNeverReturnsWrongData(t *testing.T) {
 	if tail.Seg < 3 {
 		t.Fatal(tail)
 	}
+
 	flips := rounds.Of(200, 20) // flips per file, enough to hit every kind of field
 	files := []string{"00000001.seg", "00000002.idx", "00000001.idx", segmentName(tail.Seg)}
 	for _, name := range files {
@@ -47,6 +48,7 @@ func TestBitFlipNeverReturnsWrongData(t *testing.T) {
 			rng := rand.New(rand.NewPCG(11, 12))
 			original := readFile(t, fsys, queue1Dir+name)
 			defer putFile(t, fsys, queue1Dir+name, original)
+
 			found := 0
 			for range flips {
 				bit := rng.IntN(8 * len(original))
@@ -67,6 +69,7 @@ func TestBitFlipNeverReturnsWrongData(t *testing.T) {
 					}
 				}
 			}
+
 			t.Logf("%d of %d flips caused an error, the others were harmless", found, 2*flips)
 			if strings.HasSuffix(name, segmentExt) && found < flips {
 				t.Errorf("only %d of %d flips in a segment were detected", found, 2*flips)
@@ -85,6 +88,7 @@ func readFlipped(
 	}
 	idx := readFile(t, fsys, queue1Dir+"00000001.idx")
 	putFile(t, fsys, queue1Dir+name, first)
+
 	s := openStore(t, fsys, 8_000)
 	err := s.recoverQueue(1, tail)
 	if whileOpen {
@@ -93,6 +97,7 @@ func readFlipped(
 	if err == nil {
 		err = readEachWay(s.View(1), want)
 	}
+
 	putFile(t, fsys, queue1Dir+name, original)
 	if name != "00000001.idx" {
 		putFile(t, fsys, queue1Dir+"00000001.idx", idx)
@@ -114,6 +119,7 @@ func readEachWay(v View, want []Frame) error {
 		default:
 			errs = append(errs, compareHeader(h, f))
 		}
+
 		if i%3 > 0 {
 			continue // sample First, because it reads the same bytes as Find
 		}
@@ -127,6 +133,7 @@ func readEachWay(v View, want []Frame) error {
 			errs = append(errs, compareHeader(h, f))
 		}
 	}
+
 	half := want[len(want)/2].TS
 	i := slices.IndexFunc(want, func(f Frame) bool { return f.TS >= half })
 	for h, err := range v.Headers(half, maxMicros) {
@@ -141,5 +148,6 @@ func readEachWay(v View, want []Frame) error {
 	if i != len(want) {
 		errs = append(errs, fmt.Errorf("%w: headers end early", errWrongData))
 	}
+
 	return errors.Join(append(errs, verifyView(v, 1, want))...)
 }

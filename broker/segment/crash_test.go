@@ -94,6 +94,7 @@ func collectCrashImages(t *testing.T, seed uint64, seal int64, payload int) ([]F
 			})
 		}
 	}
+
 	gen := newFrameGenerator(seed, 3)
 	var all []Frame
 	var pending []checkpoint
@@ -107,6 +108,7 @@ func collectCrashImages(t *testing.T, seed uint64, seal int64, payload int) ([]F
 			pending = nil
 		}
 	}
+
 	hook.before(errorfs.Op{Path: "the end"})
 	hook.before = nil
 	return all, crashes
@@ -128,6 +130,7 @@ func TestSyncedFramesSurviveAnyCrash(t *testing.T) {
 		if len(crashes) < 100 {
 			t.Fatalf("only %d crashes", len(crashes))
 		}
+
 		for n, cr := range crashes {
 			if n%rounds.Of(1, 5) != 0 {
 				continue
@@ -155,6 +158,7 @@ func recoverAt(t *testing.T, disk vfs.FS, seal int64, st checkpoint, all []Frame
 	if err := verifyView(s.View(1), 1, all[:st.frames]); err != nil {
 		return err
 	}
+
 	if rest := all[st.frames:]; len(rest) > 0 {
 		if _, _, err := s.Append(1, rest); err != nil {
 			return err
@@ -163,6 +167,7 @@ func recoverAt(t *testing.T, disk vfs.FS, seal int64, st checkpoint, all []Frame
 	if err := verifyView(s.View(1), 1, all); err != nil {
 		return err
 	}
+
 	if err := s.Sync(); err != nil {
 		return err
 	}
@@ -175,10 +180,12 @@ func TestRecoverySurvivesSecondCrash(t *testing.T) {
 	const seal = 700
 	all, crashes := collectCrashImages(t, 5, seal, 60)
 	rng := rand.New(rand.NewPCG(5, 8))
+
 	attaches := 0
 	for i := 0; i < len(crashes); i += 5 {
 		cr := crashes[i]
 		st := cr.synced[rng.IntN(len(cr.synced))]
+
 		var again []*vfs.MemFS
 		hook := &writeHook{before: func(errorfs.Op) { again = append(again, crashClones(cr.disk, rng)...) }}
 		s := openStore(t, errorfs.Wrap(cr.disk, hook), seal)
@@ -187,6 +194,7 @@ func TestRecoverySurvivesSecondCrash(t *testing.T) {
 		}
 		hook.before = nil
 		again = append(again, crashClones(cr.disk, rng)...)
+
 		for _, disk := range again {
 			attaches++
 			if err := recoverAt(t, disk.CrashClone(vfs.CrashCloneCfg{}), seal, st, all); err != nil {
@@ -210,12 +218,14 @@ func verifyDivergentAppends(t *testing.T, disk *vfs.MemFS, seal int64, st checkp
 	if err := s.recoverQueue(1, st.tail); err != nil {
 		return err
 	}
+
 	want := slices.Clone(all[:st.frames])
 	gen := newFrameGenerator(99, 2)
 	gen.now = all[len(all)-1].TS + 1
 	for p, f := range lastFrameByPartition(want) {
 		gen.next[p] = f.Base + int64(f.Count)
 	}
+
 	tail := st.tail
 	for range 5 {
 		fs := gen.batch(80)
@@ -224,12 +234,14 @@ func verifyDivergentAppends(t *testing.T, disk *vfs.MemFS, seal int64, st checkp
 			return err
 		}
 	}
+
 	if err := s.Sync(); err != nil {
 		return err
 	}
 	if err := s.Close(); err != nil {
 		return err
 	}
+
 	after := disk.CrashClone(vfs.CrashCloneCfg{})
 	if s, err = Open(Options{FS: after, Dir: "data/segments", SealBytes: seal}); err != nil {
 		return err

@@ -106,6 +106,7 @@ func (v View) retryWithNewIndex(sealed *sealedSegment, read func() error) error 
 	if err == nil || v.store.IsDropped(v.queue, sealed.seg) {
 		return err
 	}
+
 	f, _ := v.File(sealed.seg)
 	entries, scanErr := scanSegment(f.FS, f.Path, f.Length, f.Queue, f.Seg)
 	if errors.Is(scanErr, fs.ErrNotExist) && !v.store.IsDropped(v.queue, sealed.seg) {
@@ -114,6 +115,7 @@ func (v View) retryWithNewIndex(sealed *sealedSegment, read func() error) error 
 	if scanErr != nil {
 		return v.store.reportDamage(errors.Join(err, scanErr))
 	}
+
 	if _, writeErr := rewriteIndex(f, entries); writeErr != nil {
 		return v.store.reportDamage(errors.Join(err, writeErr))
 	}

@@ -29,6 +29,7 @@ func (d DroppedSet) With(segs ...uint32) DroppedSet {
 		all = append(all, Range{From: seg, To: seg})
 	}
 	slices.SortFunc(all, func(a, b Range) int { return int(int64(a.From) - int64(b.From)) })
+
 	out := all[:0]
 	for _, r := range all {
 		if n := len(out); n > 0 && uint64(r.From) <= uint64(out[n-1].To)+1 {
@@ -90,6 +91,7 @@ func (s *Store) Remove(removals []Removal) error {
 			s.markDirDirty(s.opts.Dir)
 			continue
 		}
+
 		for _, seg := range r.Segments {
 			for _, name := range []string{summaryName(seg), indexName(seg), segmentName(seg)} {
 				path := s.opts.FS.PathJoin(dir, name)
@@ -114,6 +116,7 @@ func (s *Store) evictQueue(queue record.QueueID) {
 		}
 	}
 	s.mmaps.mu.Unlock()
+
 	dir := s.queueDir(queue)
 	s.handles.mu.Lock()
 	var paths []string
@@ -123,6 +126,7 @@ func (s *Store) evictQueue(queue record.QueueID) {
 		}
 	}
 	s.handles.mu.Unlock()
+
 	for _, path := range paths {
 		s.handles.evict(path)
 	}

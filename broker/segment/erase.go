@@ -38,6 +38,7 @@ func (s *Store) Erase(ctx context.Context, queue record.QueueID, removed retenti
 			return fmt.Errorf("erase removed records of queue %d: %w", queue, errors.Join(err, e.closeFile()))
 		}
 	}
+
 	if err := e.closeFile(); err != nil {
 		return fmt.Errorf("erase removed records of queue %d: %w", queue, err)
 	}
@@ -66,6 +67,7 @@ func (e *eraser) eraseBodies(seg uint32, entries []byte) (err error) {
 		e.seg = seg
 		e.zeros = make([]byte, blockLen)
 	}
+
 	for ; len(entries) > 0; entries = entries[entryLen:] {
 		end := entryEnd(entries)
 		for off := end - int64(bodyLen(entryFrameLen(entries))); off < end; off += blockLen {

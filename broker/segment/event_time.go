@@ -76,12 +76,14 @@ func (v View) FirstReaching(
 	if err := countRead(reads); err != nil {
 		return first, false, err
 	}
+
 	s := &appendScan{view: v, partition: p, from: from, low: low, minTime: clampTime(millis)}
 	s.yield = func(h record.Header, _ error) bool {
 		first = h
 		found = true
 		return false
 	}
+
 	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].lastTS >= from })
 	for _, sealed := range v.sealed[i:] {
 		if !sealed.mayReach(p, s.minTime) {
@@ -102,6 +104,7 @@ func (s *appendScan) scanReachingRuns(sealed *sealedSegment, reads *int) (more b
 	if err != nil {
 		return false, err
 	}
+
 	first, end := t.runRange(s.partition, s.low)
 	for run := first; run < end; run++ {
 		if t.runs[run].maxTime < s.minTime {
@@ -110,6 +113,7 @@ func (s *appendScan) scanReachingRuns(sealed *sealedSegment, reads *int) (more b
 		if err := countRead(reads); err != nil {
 			return false, err
 		}
+
 		if r == nil {
 			f, err := s.view.openIndex(sealed)
 			if err != nil {
@@ -118,6 +122,7 @@ func (s *appendScan) scanReachingRuns(sealed *sealedSegment, reads *int) (more b
 			defer s.view.store.handles.release(f)
 			r = newSortedReader(s.view, f, sealed, t)
 		}
+
 		for i := run * runEntries; i < min((run+1)*runEntries, sealed.frames); i++ {
 			e, err := r.entry(i)
 			if err != nil {

@@ -23,6 +23,7 @@ func TestFirstReachingAgreesWithAScan(t *testing.T) {
 		disk := vfs.NewMem()
 		s := openStore(t, disk, c.sealBytes)
 		gen := newFrameGenerator(1, c.partitions)
+
 		var frames []Frame
 		var tail Tail
 		for i := range int64(sortedBlockLen + 1000) {
@@ -35,11 +36,13 @@ func TestFirstReachingAgreesWithAScan(t *testing.T) {
 			frames = append(frames, f)
 			tail = mustAppend(t, s, 1, []Frame{f})
 		}
+
 		mustSync(t, s)
 		restarted := openStore(t, disk, c.sealBytes)
 		if err := restarted.recoverQueue(1, tail); err != nil {
 			t.Fatal(err)
 		}
+
 		for i := range 2000 {
 			start := frames[gen.rng.IntN(len(frames))]
 			millis := []int64{0, gen.rng.Int64N(6000), start.MaxTime, math.MaxInt64}[i%4]
@@ -50,6 +53,7 @@ func TestFirstReachingAgreesWithAScan(t *testing.T) {
 					break
 				}
 			}
+
 			for _, s := range []*Store{s, restarted} {
 				h, found, err := s.View(1).FirstReaching(start.Partition, 0, start.Base, millis, new(100))
 				if err != nil || found != (want != 0) || h.TS != want {
@@ -73,6 +77,7 @@ func TestFirstReachingReadsOnlyTheRunsOfItsResult(t *testing.T) {
 		// The first record of partition 2 is from the far future. The searches start after it.
 		mustAppend(t, s, 1, []Frame{frame(1, math.MaxInt64), frame(2, cmp.Or(i, math.MaxInt64)), frame(3, -1)})
 	}
+
 	view := s.View(1)
 	// The call counts once. The other reads are the run of the removed record, the run that partition 2
 	// shares with partition 1, and the run of the result.
@@ -81,6 +86,7 @@ func TestFirstReachingReadsOnlyTheRunsOfItsResult(t *testing.T) {
 			t.Fatalf("time %d: found %+v, %v", millis, h, err)
 		}
 	}
+
 	if h, found, err := view.FirstReaching(3, 0, 0, 0, new(1)); err != nil || found {
 		t.Errorf("without timestamps: found %+v, %v", h, err)
 	}

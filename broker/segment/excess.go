@@ -57,6 +57,7 @@ func (v View) findLast(matches func(ts record.Micros, start int64) bool) (last p
 		start = end
 		end += sizeBefore(s.size, s.frames)
 	}
+
 	// search looks among the entries of a segment, of which entries[0] has the number first.
 	search := func(entries []byte, first int, segmentStart int64) {
 		n := sort.Search(len(entries)/entryLen, func(i int) bool {
@@ -69,10 +70,12 @@ func (v View) findLast(matches func(ts record.Micros, start int64) bool) (last p
 			found = true
 		}
 	}
+
 	search(v.entries, 0, end)
 	if found || sealed == nil {
 		return last, found, nil
 	}
+
 	t, err := v.tablesOf(sealed)
 	if err != nil {
 		return last, false, err

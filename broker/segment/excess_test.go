@@ -24,6 +24,7 @@ func TestExcessBelowDependsOnlyOnTheFrames(t *testing.T) {
 			mustAppend(t, s, 1, batch)
 		}
 	}
+
 	stores[0].Drop(1, []uint32{1, 3, 4})
 	firstKept := slices.IndexFunc(frames, func(f Frame) bool { return f.TS > stores[0].View(1).sealed[0].lastTS })
 	live := frames[firstKept+50:]
@@ -37,12 +38,14 @@ func TestExcessBelowDependsOnlyOnTheFrames(t *testing.T) {
 		from := live[rng.IntN(len(live)/4)].TS
 		through := live[rng.IntN(len(live))].TS + record.Micros(rng.IntN(2))
 		inRange := slices.DeleteFunc(slices.Clone(frames), func(f Frame) bool { return f.TS < from || f.TS > through })
+
 		// Choose a limit at the edge of an append, or one byte less.
 		limit := int64(-rng.IntN(2))
 		for _, f := range inRange[rng.IntN(len(inRange)+1):] {
 			limit += size(f)
 		}
 		limit = max(limit, 1)
+
 		var want record.Micros
 		var total int64
 		for _, f := range slices.Backward(inRange) {
@@ -52,6 +55,7 @@ func TestExcessBelowDependsOnlyOnTheFrames(t *testing.T) {
 				break
 			}
 		}
+
 		for i, s := range stores {
 			got, err := s.View(1).ExcessBelow(limit, from, through)
 			if got != want || err != nil {

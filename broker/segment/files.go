@@ -94,6 +94,7 @@ func (s *Store) write(q *queueLog, tail Tail, buf []byte) error {
 			return err
 		}
 	}
+
 	n, err := q.file.writer.WriteAt(buf, tail.Len)
 	if err == nil && n < len(buf) {
 		err = fmt.Errorf("%d of %d bytes written", n, len(buf))
@@ -101,6 +102,7 @@ func (s *Store) write(q *queueLog, tail Tail, buf []byte) error {
 	if from, end := tail.Len&^(writebackBytes-1), (tail.Len+int64(n))&^(writebackBytes-1); err == nil && from < end {
 		s.startWriteback(q.file.writer, from, end-from)
 	}
+
 	s.mu.Lock()
 	s.useClock++
 	q.file.dirty = true
@@ -122,6 +124,7 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 		}
 		q.dirExists = true
 	}
+
 	path := s.opts.FS.PathJoin(q.dir, segmentName(tail.Seg))
 	if tail.Len == 0 {
 		// A new segment must not exist yet. An existing file is left over from before a restart,
@@ -132,6 +135,7 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 			return fmt.Errorf("create %s: %w", path, err)
 		}
 	}
+
 	f := &appendFile{path: path, owner: q}
 	var err error
 	if f.writer, err = s.opts.FS.OpenReadWrite(path, writeCategory); err != nil {
@@ -143,6 +147,7 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 	if tail.Len == 0 {
 		s.markDirDirty(q.dir)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.files[f] = struct{}{}
@@ -161,6 +166,7 @@ func (s *Store) evictAppendFiles() error {
 	if open < s.maxOpenFiles {
 		return nil
 	}
+
 	if !s.syncMu.TryLock() {
 		if open < 2*s.maxOpenFiles {
 			return nil
@@ -168,6 +174,7 @@ func (s *Store) evictAppendFiles() error {
 		s.syncMu.Lock()
 	}
 	defer s.syncMu.Unlock()
+
 	s.mu.Lock()
 	oldest := make([]*appendFile, 0, len(s.files))
 	for f := range s.files {
@@ -176,6 +183,7 @@ func (s *Store) evictAppendFiles() error {
 	s.mu.Unlock()
 	slices.SortFunc(oldest, func(a, b *appendFile) int { return cmp.Compare(a.lastUsed, b.lastUsed) })
 	oldest = oldest[:min(len(oldest), evictBatch)]
+
 	for _, f := range oldest {
 		if !f.dirty { // only this goroutine and Sync change this flag
 			continue
@@ -185,6 +193,7 @@ func (s *Store) evictAppendFiles() error {
 			return s.fail(fmt.Errorf("sync %s: %w", f.path, err))
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var errs []error
@@ -232,6 +241,7 @@ func (s *Store) Sync() error {
 		s.mu.Unlock()
 		return err
 	}
+
 	var files []*appendFile
 	for f := range s.files {
 		if f.dirty {
@@ -290,6 +300,7 @@ func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
 	if err := s.evictAppendFiles(); err != nil {
 		return err
 	}
+
 	path := s.opts.FS.PathJoin(q.dir, indexName(seg))
 	f, err := s.opts.FS.Create(path, writeCategory)
 	if err != nil {
@@ -298,6 +309,7 @@ func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
 	if _, err := f.Write(index); err != nil {
 		return errors.Join(fmt.Errorf("write %s: %w", path, err), f.Close())
 	}
+
 	s.markDirDirty(q.dir)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -348,6 +360,7 @@ func (s *Store) truncate(dir, path string, size int64) error {
 	if err != nil {
 		return fmt.Errorf("truncate %s: %w", path, err)
 	}
+
 	if t, ok := f.(interface{ Truncate(size int64) error }); ok {
 		err = t.Truncate(size)
 		if err == nil {
@@ -358,6 +371,7 @@ func (s *Store) truncate(dir, path string, size int64) error {
 		}
 		return nil
 	}
+
 	if err := errors.Join(s.copyPrefix(path+tempExt, f, size), f.Close()); err != nil {
 		return fmt.Errorf("truncate %s: %w", path, err)
 	}

@@ -108,6 +108,7 @@ func appendFrame(dst []byte, queue record.QueueID, f Frame) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, f.Flags)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(f.Body)))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(f.MaxTime))
+
 	for b := f.Body; len(b) > 0; {
 		n := min(len(b), blockLen)
 		dst = binary.BigEndian.AppendUint32(dst, checksum(b[:n]))
@@ -159,6 +160,7 @@ func decodeFrameHeader(b []byte) (frameHeader, error) {
 	if extendChecksum(fingerprint, b[fingerprintEnd:]) != binary.BigEndian.Uint32(b) {
 		return frameHeader{}, errors.New("frame header: checksum mismatch")
 	}
+
 	h := frameHeader{
 		fingerprint: fingerprint,
 		queue:       record.QueueID(binary.BigEndian.Uint64(b[8:])),
@@ -205,10 +207,12 @@ func decodeFrame(b []byte) (frameHeader, []byte, error) {
 	if len(b) < n {
 		return frameHeader{}, nil, errors.New("truncated frame")
 	}
+
 	h, err := decodeFrameHeader(b[:n])
 	if err != nil {
 		return frameHeader{}, nil, err
 	}
+
 	body := b[n:]
 	if len(body) != int(h.bodyLen) {
 		return frameHeader{}, nil, fmt.Errorf("frame body: length is %d, header declares %d", len(body), h.bodyLen)

@@ -21,6 +21,7 @@ func TestFrameEncodingMatchesSpec(t *testing.T) {
 	if !bytes.Equal(got, want) {
 		t.Errorf("segment header\ngot  %x\nwant %x", got, want)
 	}
+
 	body := bytes.Repeat([]byte("0123456789abcdef"), blockLen/16+1)
 	got = appendFrame(nil, 7, Frame{
 		Partition: 5, TS: 0x0102030405, Base: 9, Count: 2, Weight: 300, Flags: 3, MaxTime: -2, Body: body,
@@ -96,6 +97,7 @@ func FuzzFrame(f *testing.F) {
 	f.Add(appendFrame(nil, 7, newFrameGenerator(1, 3).frame(40)), uint32(1000))
 	f.Add(appendFrame(nil, 1<<60, Frame{Partition: 1 << 50, TS: -5, Base: 1 << 40, Count: 1 << 20, Weight: 1,
 		Body: make([]byte, blockLen+1)}), uint32(8*blockLen))
+
 	f.Fuzz(func(t *testing.T, b []byte, bit uint32) {
 		_, _, _ = decodeFrame(b) // must not panic with the original checksums
 		b = slices.Clone(b)
@@ -109,6 +111,7 @@ func FuzzFrame(f *testing.F) {
 				binary.BigEndian.PutUint32(b, checksum(b[4:n]))
 			}
 		}
+
 		var h frameHeader
 		var body []byte
 		var err error
@@ -119,6 +122,7 @@ func FuzzFrame(f *testing.F) {
 		if _, _, err := decodeFrame(hostile.Flip(b, bit)); err == nil {
 			t.Errorf("frame with bit %d flipped was accepted\n%x", bit, b)
 		}
+
 		again := appendFrame(nil, h.queue, Frame{Partition: h.partition, TS: h.ts, Base: h.base, Count: h.count,
 			Weight: h.weight, Flags: h.flags, MaxTime: h.maxTime, Body: body})
 		if !bytes.Equal(again, b) {
@@ -134,11 +138,13 @@ func FuzzIndex(f *testing.F) {
 	entries := appendEntry(nil, frameHeader{partition: 8, ts: 100, base: 1, count: 2}, 32, 100)
 	entries = appendEntry(entries, frameHeader{partition: 4, ts: 101, base: 0, count: 1}, 132, 90)
 	f.Add(encodeIndex(7, 3, entries), uint32(100))
+
 	f.Fuzz(func(t *testing.T, b []byte, bit uint32) {
 		b = slices.Clone(b)
 		if len(b) > indexHeaderLen {
 			binary.BigEndian.PutUint32(b[indexHeaderLen-4:], checksum(b[indexHeaderLen:]))
 		}
+
 		var x *sealedSegment
 		var err error
 		hostile.Bounded(t, len(b), 1, func() { x, err = decodeIndex(b, 7, 3) })
@@ -148,6 +154,7 @@ func FuzzIndex(f *testing.F) {
 		if _, err := decodeIndex(hostile.Flip(b, bit), 7, 3); err == nil {
 			t.Errorf("index with bit %d flipped was accepted\n%x", bit, b)
 		}
+
 		entries := b[indexHeaderLen:][:x.frames*entryLen]
 		if again := encodeIndex(7, 3, entries); !bytes.Equal(again, b) {
 			t.Errorf("round trip changed the bytes\n%x\n%x", b, again)

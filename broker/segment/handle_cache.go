@@ -33,6 +33,7 @@ func (c *handleCache) acquire(path string) (*handle, error) {
 	if c.closed {
 		return nil, errors.New("segment store is closed")
 	}
+
 	h := c.open[path]
 	if h == nil {
 		f, err := c.fs.Open(path)
@@ -42,6 +43,7 @@ func (c *handleCache) acquire(path string) (*handle, error) {
 		h = &handle{File: f, path: path}
 		c.open[path] = h
 	}
+
 	c.useClock++
 	h.refs++
 	h.lastUsed = c.useClock
@@ -55,6 +57,7 @@ func (h *handle) tryClose() { _ = h.Close() }
 func (c *handleCache) release(h *handle) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	h.refs--
 	if c.closed || h.evicted {
 		if h.refs == 0 {
@@ -62,6 +65,7 @@ func (c *handleCache) release(h *handle) {
 		}
 		return
 	}
+
 	if len(c.open) <= c.limit {
 		return
 	}

@@ -43,6 +43,7 @@ func (gen *frameGenerator) frame(payload int) Frame {
 	f := Frame{
 		Partition: p, TS: gen.now, Base: gen.next[p], Count: int32(1 + gen.rng.IntN(4)), Flags: uint32(gen.rng.IntN(4)),
 	}
+
 	for range f.Count {
 		gen.serial++
 		f.MaxTime = int64(gen.serial)
@@ -57,9 +58,11 @@ func (gen *frameGenerator) frame(payload int) Frame {
 		if gen.rng.IntN(4) == 0 {
 			msg.Producer = []byte("me")
 		}
+
 		f.Body = AppendMessage(f.Body, msg)
 		f.Weight += int32(record.Weight(len(msg.TxID), 1, len(msg.Payload)))
 	}
+
 	gen.next[p] += int64(f.Count)
 	return f
 }
@@ -162,6 +165,7 @@ func compareBody(b record.Body, f Frame) error {
 		}
 		want = append(want, m)
 	}
+
 	i := 0
 	for r, err := range b.Records() {
 		if err != nil {
@@ -174,6 +178,7 @@ func compareBody(b record.Body, f Frame) error {
 		i++
 		offset++
 	}
+
 	if i != len(want) {
 		return fmt.Errorf("%w: %d records of %d", errWrongData, i, len(want))
 	}
@@ -195,6 +200,7 @@ func verifyView(v View, q record.QueueID, want []Frame) error {
 			return err
 		}
 	}
+
 	after, err := collectHeaders(v.After(Tail{}))
 	if err != nil {
 		return err
@@ -202,6 +208,7 @@ func verifyView(v View, q record.QueueID, want []Frame) error {
 	if !slices.Equal(hs, after) {
 		return fmt.Errorf("%w: After differs from Headers", errWrongData)
 	}
+
 	list, err := v.List(context.Background(), record.Beginning, maxMicros)
 	if err != nil {
 		return err
@@ -209,6 +216,7 @@ func verifyView(v View, q record.QueueID, want []Frame) error {
 	if err := compareListing(list, hs); err != nil {
 		return err
 	}
+
 	seen := 0
 	err = v.store.Bodies(context.Background(), &list, list.Appends, func(i int, b record.Body) error {
 		seen++
@@ -236,6 +244,7 @@ func compareListing(l record.Listing, hs []record.Header) error {
 		!slices.Equal(l.Partitions, want.Partitions) {
 		return fmt.Errorf("%w: listing %+v, want %+v", errWrongData, l, want)
 	}
+
 	for i, a := range l.Appends {
 		h := hs[i]
 		if (record.Ref{Gen: l.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}) != h.Ref ||
@@ -245,6 +254,7 @@ func compareListing(l record.Listing, hs []record.Header) error {
 		l.Records -= int64(h.Count)
 		l.Weight -= int64(h.Weight)
 	}
+
 	if n := len(hs); l.Records != 0 || l.Weight != 0 || (n > 0 && (l.MinTS != hs[0].TS || l.MaxTS != hs[n-1].TS)) {
 		return fmt.Errorf("%w: wrong totals or time range in the listing", errWrongData)
 	}

@@ -78,6 +78,7 @@ func encodeIndex(queue record.QueueID, seg uint32, entries []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(queue))
 	b = binary.BigEndian.AppendUint32(b, uint32(len(entries)/entryLen))
 	b = binary.BigEndian.AppendUint32(b, 0)
+
 	b = append(b, entries...)
 	for _, position := range sortedPositions(entries) {
 		b = append(b, entryAt(entries, int(position))...)
@@ -105,6 +106,7 @@ func newSealedSegment(index []byte) *sealedSegment {
 	s.size = entryEnd(entryAt(entries, n-1))
 	s.firstTS = entryTS(entries)
 	s.lastTS = entryTS(entryAt(entries, n-1))
+
 	t := &indexTables{chunks: make([]indexChunk, 0, tableRows(n)), runs: make([]sortedRun, 0, tableRows(n))}
 	s.tables.Store(t)
 	s.maxWeight = maxWeight(entries)
@@ -112,12 +114,14 @@ func newSealedSegment(index []byte) *sealedSegment {
 		part := entries[i*entryLen : min(i+chunkEntries, n)*entryLen]
 		t.chunks = append(t.chunks, indexChunk{firstTS: entryTS(part), off: entryOff(part), crc: checksum(part)})
 	}
+
 	for i := 0; i < n; i += runEntries {
 		part := sorted[i*entryLen : min(i+runEntries, n)*entryLen]
 		t.runs = append(t.runs, sortedRun{
 			partition: entryPartition(part), base: entryBase(part), maxTime: maxEventTime(part), crc: checksum(part),
 		})
 	}
+
 	s.maxTime = maxEventTime(entries)
 	partitions := partitionTimes(sorted)
 	s.partitions = newPartitionFilter(partitions)
@@ -145,10 +149,12 @@ func decodeIndex(b []byte, queue record.QueueID, seg uint32) (*sealedSegment, er
 	if checksum(b[indexHeaderLen:]) != binary.BigEndian.Uint32(b[indexHeaderLen-4:]) {
 		return nil, errors.New("checksum mismatch")
 	}
+
 	entries := b[indexHeaderLen : indexHeaderLen+n*entryLen]
 	if err := checkEntries(entries); err != nil {
 		return nil, err
 	}
+
 	sorted := b[indexHeaderLen+n*entryLen:]
 	for i, position := range sortedPositions(entries) {
 		if !bytes.Equal(entryAt(sorted, i), entryAt(entries, int(position))) {
@@ -221,6 +227,7 @@ func (v View) chunkRange(s *sealedSegment, from, before record.Micros) (first, l
 	if from <= s.firstTS && s.lastTS < before {
 		return 0, tableRows(s.frames), nil
 	}
+
 	t, err := v.tablesOf(s)
 	if err != nil {
 		return 0, 0, err

@@ -33,6 +33,7 @@ func (s *Store) Link(queue record.QueueID, tail Tail, dropped DroppedSet, linkDi
 	var links []LinkedFile
 	dir := s.queueDir(queue)
 	view := s.View(queue)
+
 	for seg := uint32(1); seg <= tail.Seg; seg++ {
 		if dropped.Has(seg) {
 			continue
@@ -41,6 +42,7 @@ func (s *Store) Link(queue record.QueueID, tail Tail, dropped DroppedSet, linkDi
 		if seg < tail.Seg {
 			length = view.segmentSize(seg) // not the size of the file, which may have been cut
 		}
+
 		name := linkName(queue, segmentName(seg))
 		err := s.link(dir, segmentName(seg), linkDir, name)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -50,6 +52,7 @@ func (s *Store) Link(queue record.QueueID, tail Tail, dropped DroppedSet, linkDi
 			return nil, err
 		}
 		links = append(links, LinkedFile{Name: name, Length: length})
+
 		if seg == tail.Seg && !tail.Sealed {
 			break
 		}
@@ -100,6 +103,7 @@ func RestoreLinks(disk vfs.FS, linkDir string, names []string, dir string) error
 		if _, _, ok := parseName(file); !found || err != nil || !ok || name != linkName(record.QueueID(queue), file) {
 			return fmt.Errorf("%s is not a valid segment or index file name", disk.PathJoin(linkDir, name))
 		}
+
 		to := s.queueDir(record.QueueID(queue))
 		if to != last {
 			if err := disk.MkdirAll(to, 0o755); err != nil {
@@ -112,6 +116,7 @@ func RestoreLinks(disk vfs.FS, linkDir string, names []string, dir string) error
 			return err
 		}
 	}
+
 	s.markDirDirty(dir)
 	return s.Sync()
 }
@@ -123,12 +128,14 @@ func (s *Store) LinkOrRemove(linkDir string, wanted func(name string) bool) erro
 	if err != nil {
 		return err
 	}
+
 	for _, queue := range queues {
 		dir := s.queueDir(queue)
 		names, err := s.opts.FS.List(dir)
 		if err != nil {
 			return fmt.Errorf("list %s: %w", dir, err)
 		}
+
 		for _, name := range names {
 			if wanted(linkName(queue, name)) {
 				err = s.link(dir, name, linkDir, linkName(queue, name))

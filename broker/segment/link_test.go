@@ -16,6 +16,7 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	gen := newFrameGenerator(1, 300)
 	payloadLen := 0
 	grow := func(n int) {
@@ -26,6 +27,7 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 			}
 		}
 	}
+
 	for grow(60); !s.queues[7].tail.IsOpen(); {
 		grow(1)
 	}
@@ -34,6 +36,7 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 	if err != nil || tail.Seg < 3 || !s.queues[7].tail.IsOpen() {
 		t.Fatal(tail, err)
 	}
+
 	grow(1 + 25) // fill the last segment, so that it gets an index after the tail
 	if err := disk.MkdirAll("/links", 0o755); err != nil {
 		t.Fatal(err)
@@ -42,6 +45,7 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var names []string
 	for _, l := range links {
 		names = append(names, l.Name)
@@ -55,16 +59,19 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 	if len(links) != 2*int(tail.Seg)-1 || !slices.Contains(names, "0000000000000007-00000001.idx") {
 		t.Errorf("links %v for %+v", names, tail)
 	}
+
 	grow(25)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := disk.MkdirAll("/again", 0o755); err != nil {
 		t.Fatal(err)
 	}
 	if err := RestoreLinks(disk, "/links", names, "/again"); err != nil {
 		t.Fatal(err)
 	}
+
 	again, err := Open(Options{FS: disk, Dir: "/again", SealBytes: 2000, Generation: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -79,6 +86,7 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 	if err := again.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := RestoreLinks(disk, "/links", []string{"../FORMAT"}, "/again"); err == nil {
 		t.Error("a name that escapes the directory was accepted")
 	}

@@ -61,11 +61,13 @@ func (l *listingBuilder) add(seg uint32, entries []byte) {
 	if len(entries) == 0 {
 		return
 	}
+
 	list := &l.list
 	if len(list.Appends) == 0 {
 		list.MinTS = entryTS(entries)
 	}
 	list.MaxTS = entryTS(entries[len(entries)-entryLen:])
+
 	for ; len(entries) > 0; entries = entries[entryLen:] {
 		e := entries[:entryLen:entryLen]
 		id := entryPartition(e)
@@ -75,6 +77,7 @@ func (l *listingBuilder) add(seg uint32, entries []byte) {
 			l.numPartitions++
 			l.seen.set(id, part)
 		}
+
 		list.Records += int64(entryCount(e))
 		list.Weight += int64(entryWeight(e))
 		list.Appends = append(list.Appends, record.Append{

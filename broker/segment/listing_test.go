@@ -27,6 +27,7 @@ func TestPartitionSizeFitsBudget(t *testing.T) {
 	if n := unsafe.Sizeof(record.Partition{}); n >= record.PartitionBytes {
 		t.Errorf("a partition takes %d bytes: PartitionBytes is %d", n, record.PartitionBytes)
 	}
+
 	for _, n := range []int{20_000, 50_000, 100_000, 160_000, 230_000} {
 		heap := func() int64 {
 			var m runtime.MemStats
@@ -34,6 +35,7 @@ func TestPartitionSizeFitsBudget(t *testing.T) {
 			runtime.ReadMemStats(&m)
 			return int64(m.HeapAlloc)
 		}
+
 		l := newListingBuilder(1, 1, n)
 		before := heap()
 		var e []byte
@@ -43,6 +45,7 @@ func TestPartitionSizeFitsBudget(t *testing.T) {
 		}
 		list := l.finish()
 		held := heap() - before
+
 		if len(list.Partitions) != n || l.seen.sparse == nil ||
 			list.Partitions[n-1].ID != record.PartitionID((n-1)*1000) {
 			t.Fatal(len(list.Partitions), l.seen.sparse == nil)
@@ -68,16 +71,19 @@ func TestListMatchesHeadersForAnyRange(t *testing.T) {
 		timestamps = append(timestamps, fs[0].TS)
 		mustAppend(t, s, 1, fs)
 	}
+
 	v := s.View(1)
 	if v.Tail().Seg < 4 {
 		t.Fatal(v.Tail())
 	}
+
 	rng := rand.New(rand.NewPCG(5, 6))
 	randomTS := func() record.Micros { return timestamps[rng.IntN(len(timestamps))] + record.Micros(rng.IntN(2)) }
 	ranges := [][2]record.Micros{{record.Beginning, maxMicros}, {record.Beginning, 0}, {maxMicros, maxMicros}, {5, 4}}
 	for range 300 {
 		ranges = append(ranges, [2]record.Micros{randomTS(), randomTS()})
 	}
+
 	for _, r := range ranges {
 		hs, err := collectHeaders(v.Headers(r[0], r[1]))
 		if err != nil {
@@ -92,6 +98,7 @@ func TestListMatchesHeadersForAnyRange(t *testing.T) {
 				t.Fatalf("[%d, %d): %v", r[0], r[1], err)
 			}
 		}
+
 		list, err := v.List(t.Context(), r[0], r[1])
 		if err != nil {
 			t.Fatal(err)
@@ -148,6 +155,7 @@ func TestPartitionMapMatchesBuiltinMap(t *testing.T) {
 					t.Fatalf("%s: table length %d exceeds limit %d", name, len(p.table), limit)
 				}
 			}
+
 			if far := name == "far" || name == "ends"; (far && p.sparse == nil) ||
 				(!far && limit == 5000 && p.sparse != nil) {
 				t.Errorf("%s, limit %d: uses map = %v", name, limit, p.sparse != nil)

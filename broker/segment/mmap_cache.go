@@ -67,6 +67,7 @@ func (c *mmapCache) acquire(ctx context.Context, key mapKey, path string, minSiz
 		c.mu.Unlock()
 		return nil
 	}
+
 	m := c.open[key]
 	if m != nil && m.size < minSize {
 		c.evictLocked(m)
@@ -76,10 +77,12 @@ func (c *mmapCache) acquire(ctx context.Context, key mapKey, path string, minSiz
 		m = &mapping{key: key, path: path, size: size, loaded: make(chan struct{})}
 		c.open[key] = m
 	}
+
 	c.useClock++
 	m.refs++
 	m.lastUsed = c.useClock
 	c.mu.Unlock()
+
 	m.mapOnce.Do(func() { m.data = c.tryMap(m.path, m.size) })
 	if m.data == nil {
 		c.release(m)
@@ -117,6 +120,7 @@ func (c *mmapCache) tryMap(path string, size int64) []byte {
 		return nil
 	}
 	defer f.Close() // the mapping stays valid even if Close fails
+
 	data, err := mapOpenFile(f, size)
 	if errors.Is(err, errors.ErrUnsupported) {
 		c.mu.Lock()
@@ -147,6 +151,7 @@ func mapOpenFile(f vfs.File, size int64) ([]byte, error) {
 func (c *mmapCache) release(m *mapping) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	m.refs--
 	if m.data == nil && !m.evicted { // mapping failed: the next caller tries again
 		m.evicted = true
@@ -155,6 +160,7 @@ func (c *mmapCache) release(m *mapping) {
 	if m.evicted && m.refs == 0 {
 		m.tryUnmap()
 	}
+
 	if len(c.open) <= maxMappings {
 		return
 	}

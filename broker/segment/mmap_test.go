@@ -38,6 +38,7 @@ func newDiskStore(t *testing.T, seal int64, calls, payload int) (*Store, []Frame
 			t.Errorf("%d segments are still mapped after Close", n)
 		}
 	})
+
 	gen := newFrameGenerator(2, 20)
 	var all []Frame
 	for range calls {
@@ -87,6 +88,7 @@ func mappingCount(s *Store) int {
 func TestMappedAndPlainReadsAgree(t *testing.T) {
 	s, all := newDiskStore(t, 30_000, 900, 60)
 	requireFrames(t, s, 1, all)
+
 	byPart := func(a, b record.Append) int { return int(a.Partition) - int(b.Partition) }
 	window := listAsWindow(t, s)
 	slices.SortStableFunc(window.Appends, byPart)
@@ -96,6 +98,7 @@ func TestMappedAndPlainReadsAgree(t *testing.T) {
 	if err != nil || mappingCount(s) != 0 {
 		t.Fatalf("unmapped read: %v, %d segments mapped", err, mappingCount(s))
 	}
+
 	got, err := dumpBodies(s, &window, window.Appends)
 	if err != nil || got != want {
 		t.Fatalf("mapped differs from read: %v, %d bytes, %d", err, len(got), len(want))
@@ -103,6 +106,7 @@ func TestMappedAndPlainReadsAgree(t *testing.T) {
 	if n, all := mappingCount(s), int(s.View(1).Tail().Seg); n != all || n < 5 {
 		t.Errorf("%d segments mapped of %d", n, all)
 	}
+
 	for n := range 70 { // also compare slices of every length up to 69 appends
 		part := window.Appends[n : 2*n]
 		want, err := dumpBodies(s, &unmapped, part)
@@ -113,6 +117,7 @@ func TestMappedAndPlainReadsAgree(t *testing.T) {
 			t.Fatalf("%d appends: %v", n, err)
 		}
 	}
+
 	memory := openStore(t, vfs.NewMem(), 30_000)
 	gen := newFrameGenerator(2, 20)
 	for range 900 {
@@ -138,6 +143,7 @@ func TestLargeFrameIsMapped(t *testing.T) {
 			Body: AppendMessage(nil, Message{Payload: bytes.Repeat([]byte{'x'}, size)}),
 		},
 	})
+
 	list := listAsWindow(t, s)
 	list.K = 0
 	hostile.Bounded(t, 0, 1, func() {
@@ -161,6 +167,7 @@ func TestGrowingSegmentIsRemapped(t *testing.T) {
 	s, all := newDiskStore(t, 0, 50, 60)
 	gen := newFrameGenerator(3, 5)
 	gen.now = all[len(all)-1].TS + 1
+
 	first := listAsWindow(t, s)
 	rounds := 0
 	err := s.Bodies(t.Context(), &first, first.Appends, func(int, record.Body) error {
@@ -168,11 +175,13 @@ func TestGrowingSegmentIsRemapped(t *testing.T) {
 		if rounds > 10 {
 			return nil
 		}
+
 		for range 100 {
 			fs := gen.batch(60)
 			all = append(all, fs...)
 			mustAppend(t, s, 1, fs)
 		}
+
 		window := listAsWindow(t, s)
 		n := 0
 		err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b record.Body) error {
@@ -197,12 +206,14 @@ func TestMappedCorruptionIsDetected(t *testing.T) {
 	if _, err := dumpBodies(s, &window, window.Appends); err != nil {
 		t.Fatal(err)
 	}
+
 	name := filepath.Join(s.queueDir(1), segmentName(1))
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	for off := int64(segmentHeaderLen); off < 30_000; off += 97 {
 		b := make([]byte, 1)
 		if _, err := f.ReadAt(b, off); err != nil {
@@ -216,6 +227,7 @@ func TestMappedCorruptionIsDetected(t *testing.T) {
 			!strings.Contains(err.Error(), name) {
 			t.Fatalf("byte %d: %v", off, err)
 		}
+
 		b[0] ^= 4
 		if _, err := f.WriteAt(b, off); err != nil {
 			t.Fatal(err)
@@ -252,6 +264,7 @@ func TestPageFaultBecomesError(t *testing.T) {
 			if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), file+" at byte ") {
 				t.Errorf("%v", err)
 			}
+
 			// Empty the cache, as in a new store. The file is now too short, so it must not be
 			// mapped again.
 			s.mmaps.close()
@@ -262,6 +275,7 @@ func TestPageFaultBecomesError(t *testing.T) {
 			}
 		})
 	}
+
 	s, window, file := newLargeFrameStore(t)
 	err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b record.Body) error {
 		for r, err := range b.Records() {
@@ -297,6 +311,7 @@ func TestCallbackPanicPropagates(t *testing.T) {
 			}()
 			_ = s.Bodies(t.Context(), &window, window.Appends, visit)
 		}()
+
 		for _, m := range s.mmaps.open {
 			if m.refs != 0 {
 				t.Errorf("%s: %d references to a mapping leaked", name, m.refs)
@@ -319,6 +334,7 @@ func TestCloseKeepsMappingForActiveReader(t *testing.T) {
 				return err
 			}
 		}
+
 		for r, err := range b.Records() {
 			if err != nil || len(bytes.Clone(r.Payload)) != 400_000 {
 				return errors.Join(err, errors.New("a short payload"))
@@ -330,6 +346,7 @@ func TestCloseKeepsMappingForActiveReader(t *testing.T) {
 	if err != nil || n != 3 {
 		t.Errorf("%d appends, %v", n, err)
 	}
+
 	if x == nil || x.data != nil || x.refs != 0 {
 		t.Errorf("still mapped: %+v", x)
 	}
@@ -347,10 +364,12 @@ func TestMappingsAreBounded(t *testing.T) {
 	if segments < maxMappings+50 {
 		t.Fatalf("only %d segments", segments)
 	}
+
 	want, err := dumpBodies(s, &window, window.Appends)
 	if err != nil || mappingCount(s) != 0 || len(all) != len(window.Appends) {
 		t.Errorf("all in one call: %v, %d mapped", err, mappingCount(s))
 	}
+
 	var got strings.Builder
 	for i := range window.Appends {
 		one, err := dumpBodies(s, &window, window.Appends[i:i+1])
@@ -385,6 +404,7 @@ func TestMappedReadsDuringAppendsAndEvictions(t *testing.T) {
 		}
 		return nil
 	}
+
 	stop := runUntilStopped(t, read, read, read, evict)
 	gen := newFrameGenerator(3, 5)
 	gen.now = all[len(all)-1].TS + 1

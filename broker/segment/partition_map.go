@@ -69,6 +69,7 @@ func (p *partitionMap) grow(id record.PartitionID) bool {
 		p.table = make([]uint32, min(64, p.limit))
 		return true
 	}
+
 	low := min(p.min, id)
 	high := max(p.max, id)
 	if uint64(id-p.low) >= uint64(len(p.table)) {
@@ -76,6 +77,7 @@ func (p *partitionMap) grow(id record.PartitionID) bool {
 		if span > p.limit {
 			return false
 		}
+
 		capacity := min(2*span, p.limit)
 		start := low
 		if id < p.min {
@@ -86,6 +88,7 @@ func (p *partitionMap) grow(id record.PartitionID) bool {
 		p.low = start
 		p.table = table
 	}
+
 	p.min = low
 	p.max = high
 	return true

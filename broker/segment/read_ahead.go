@@ -34,6 +34,7 @@ func (v View) loadAfter(window *record.Listing) {
 	if len(next) == 0 {
 		return
 	}
+
 	last := mapKey{queue: v.queue, seg: next[len(next)-1].seg}
 	a := &v.store.ahead
 	a.mu.Lock()
@@ -41,6 +42,7 @@ func (v View) loadAfter(window *record.Listing) {
 	if a.closed || a.cancel != nil || a.last == last {
 		return
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	a.cancel = cancel
 	a.last = last
@@ -54,6 +56,7 @@ func (v View) loadAfter(window *record.Listing) {
 			})
 		}
 		readers.Wait()
+
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		cancel()

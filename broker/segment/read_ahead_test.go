@@ -29,6 +29,7 @@ func TestBackfillLoadsTheNextSealedSegments(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		slices.Reverse(list.Appends) // a sorted window may have any order
 		list.K = 1
 		list.ReadAhead = c.readAhead
@@ -36,6 +37,7 @@ func TestBackfillLoadsTheNextSealedSegments(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.ahead.wg.Wait()
+
 		var loaded []uint32
 		for key, m := range s.mmaps.open {
 			if m.finished.Load() > 0 && m.refs == 0 {

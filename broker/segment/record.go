@@ -41,6 +41,7 @@ func AppendMessage(dst []byte, m Message) []byte {
 	if len(m.Producer) > 0 {
 		flags |= hasProducer
 	}
+
 	dst = append(dst, flags)
 	dst = append(dst, m.ID[:]...)
 	dst = wire.AppendBytes(dst, m.TxID)
@@ -78,6 +79,7 @@ func NextMessage(b []byte) (m Message, rest []byte, err error) {
 	if flags&^(hasTrace|hasProducer) != 0 {
 		return m, nil, errUnknownFlags
 	}
+
 	copy(m.ID[:], b[1:17])
 	if m.TxID, b, err = readString(b[17:]); err != nil {
 		return m, nil, err
@@ -97,6 +99,7 @@ func NextMessage(b []byte) (m Message, rest []byte, err error) {
 			return m, nil, errNotCanonical
 		}
 	}
+
 	m.Payload, b, err = readString(b)
 	return m, b, err
 }
@@ -109,6 +112,7 @@ func readString(b []byte) (s, rest []byte, err error) {
 		}
 		return b[1:n:n], b[n:], nil
 	}
+
 	v, n := binary.Uvarint(b)
 	switch {
 	case n == 0 || (n > 0 && v > math.MaxInt32):
@@ -193,6 +197,7 @@ func (b *frameBody) forEach(visit func(offset int64, m *Message) bool) error {
 			return nil
 		}
 	}
+
 	b.countVerified = errors.Is(err, io.EOF)
 	if b.countVerified {
 		return nil
@@ -229,6 +234,7 @@ func (b *frameBody) load(frame []byte, list *record.Listing, a record.Append) er
 		return fmt.Errorf("frame does not match the listing: partition %d, timestamp %d, offset %d, %d records",
 			h.partition, h.ts, h.base, h.count)
 	}
+
 	b.block = block
 	b.minOffset = list.MinOffset
 	b.header = record.Header{

@@ -70,6 +70,7 @@ func FuzzMessages(f *testing.F) {
 		ID: testID, TxID: bytes.Repeat([]byte("x"), 200), Trace: testID[:], Producer: []byte("p"),
 	}))
 	f.Add([]byte("\x02" + string(testID[:]) + "\x00\x00\x00"))
+
 	f.Fuzz(func(t *testing.T, block []byte) {
 		var again []byte
 		var last error
@@ -81,12 +82,14 @@ func FuzzMessages(f *testing.F) {
 				n++
 			}
 		}
+
 		if last == nil && !bytes.Equal(again, block) {
 			t.Errorf("round trip changed %x to %x", block, again)
 		}
 		if last != nil && !bytes.HasPrefix(block, again) {
 			t.Errorf("%x: the records before the corruption encode to %x", block, again)
 		}
+
 		body := frameBody{block: block, header: record.Header{Count: int32(n)}}
 		if err := body.verifyCount(); (err == nil) != (last == nil) {
 			t.Errorf("%x: verified with %v; decoded %d, %v", block, err, n, last)
@@ -98,12 +101,14 @@ func FuzzMessages(f *testing.F) {
 func FuzzMessageRoundTrip(f *testing.F) {
 	f.Add([]byte("id"), []byte("tx"), true, []byte("producer"), []byte("payload"))
 	f.Add([]byte(nil), []byte(nil), false, []byte(nil), []byte(nil))
+
 	f.Fuzz(func(t *testing.T, id, tx []byte, trace bool, producer, payload []byte) {
 		m := Message{TxID: tx, Producer: producer, Payload: payload}
 		copy(m.ID[:], id)
 		if trace {
 			m.Trace = bytes.Repeat([]byte{1}, 16)
 		}
+
 		n := 0
 		for got, err := range Messages(AppendMessage(nil, m)) {
 			n++

@@ -68,6 +68,7 @@ func (s *Store) Attach(queue record.QueueID, tail Tail, dropped DroppedSet, leng
 	if known != nil {
 		return fmt.Errorf("attach queue %d: already attached", queue)
 	}
+
 	r := &queueRecovery{
 		store:    s,
 		log:      s.newLog(queue),
@@ -83,6 +84,7 @@ func (s *Store) Attach(queue record.QueueID, tail Tail, dropped DroppedSet, leng
 	if err := r.verify(); err != nil {
 		return fmt.Errorf("attach queue %d: %w", queue, err)
 	}
+
 	r.log.tail = tail
 	r.log.dropped = dropped
 	s.mu.Lock()
@@ -124,6 +126,7 @@ func (r *queueRecovery) reconcile() error {
 	if !r.log.dirExists {
 		return nil
 	}
+
 	r.store.markDirDirty(r.store.opts.Dir)
 	for _, name := range r.tempFiles {
 		if err := r.store.opts.FS.Remove(r.path(name)); err != nil {
@@ -131,6 +134,7 @@ func (r *queueRecovery) reconcile() error {
 		}
 		r.store.markDirDirty(r.log.dir)
 	}
+
 	for _, missing := range r.missingIndexes {
 		if err := r.rebuildIndex(missing); err != nil {
 			return err
@@ -155,6 +159,7 @@ func (r *queueRecovery) listFiles() error {
 	if err != nil {
 		return fmt.Errorf("list %s: %w", dir, err)
 	}
+
 	r.log.dirExists = true
 	slices.Sort(names)
 	for _, name := range names {
@@ -204,6 +209,7 @@ func (r *queueRecovery) verify() error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
+
 	for _, loaded := range found {
 		if loaded.seg == 0 { // the segment was dropped
 			continue
@@ -240,6 +246,7 @@ func (r *queueRecovery) addSegment(loaded loadedSegment) {
 		}
 		return
 	}
+
 	r.log.sealed = append(r.log.sealed, loaded.sealed)
 	r.log.maxWeight = max(r.log.maxWeight, loaded.sealed.maxWeight)
 	if damaged := r.store.opts.Damaged; loaded.cut && damaged != nil {
@@ -257,6 +264,7 @@ func (r *queueRecovery) loadSegment(seg uint32) (loadedSegment, error) {
 	if seg == r.tail.Seg {
 		minSize = max(minSize, r.tail.Len)
 	}
+
 	isSealed := seg < r.tail.Seg || r.tail.Sealed
 	switch {
 	case size >= minSize && isSealed:
@@ -278,6 +286,7 @@ func (r *queueRecovery) loadSealed(seg uint32, size int64) (loadedSegment, error
 	if seg == r.tail.Seg {
 		end = r.tail.Len
 	}
+
 	sealed, err := r.readIndex(seg)
 	if err != nil {
 		return loadedSegment{}, err
@@ -285,6 +294,7 @@ func (r *queueRecovery) loadSealed(seg uint32, size int64) (loadedSegment, error
 	if sealed != nil && sealed.size > size {
 		return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: sealed.size, Found: size}
 	}
+
 	missing := sealed == nil || sealed.size != end || end != size
 	if missing {
 		entries, err := r.scan(seg, end)
@@ -295,6 +305,7 @@ func (r *queueRecovery) loadSealed(seg uint32, size int64) (loadedSegment, error
 	} else if err := r.checkHeader(seg); err != nil {
 		return loadedSegment{}, err
 	}
+
 	return loadedSegment{
 		seg:        seg,
 		firstTS:    sealed.firstTS,
@@ -314,6 +325,7 @@ func (r *queueRecovery) readIndex(seg uint32) (*sealedSegment, error) {
 	if sealed := r.store.readBounds(ID{Queue: r.log.id, Seg: seg}); sealed != nil {
 		return sealed, nil
 	}
+
 	path := r.path(indexName(seg))
 	f, err := r.store.opts.FS.Open(path)
 	if err != nil {
@@ -327,6 +339,7 @@ func (r *queueRecovery) readIndex(seg uint32) (*sealedSegment, error) {
 	if readErr != nil {
 		return nil, nil // an unreadable index counts as missing
 	}
+
 	sealed, err := decodeIndex(b, r.log.id, seg)
 	if err != nil {
 		return nil, nil
@@ -341,6 +354,7 @@ func (r *queueRecovery) readFile(f vfs.File) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var b []byte
 	if old, ok := r.buffers.Get().(*[]byte); ok {
 		b = *old
@@ -350,6 +364,7 @@ func (r *queueRecovery) readFile(f vfs.File) ([]byte, error) {
 	} else {
 		b = b[:n]
 	}
+
 	_, err = io.ReadFull(io.NewSectionReader(f, 0, info.Size()), b)
 	return b, err
 }
@@ -400,6 +415,7 @@ func (r *queueRecovery) loadOpen(seg uint32) (loadedSegment, error) {
 		}
 		return loadedSegment{}, err
 	}
+
 	return loadedSegment{
 		seg:     seg,
 		firstTS: entryTS(entries),
@@ -423,6 +439,7 @@ func (r *queueRecovery) truncateToTail() error {
 			return fmt.Errorf("remove %s: %w", r.path(name), err)
 		}
 	}
+
 	if err := r.store.syncDir(r.log.dir); err != nil {
 		return err
 	}

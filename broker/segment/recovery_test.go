@@ -57,12 +57,14 @@ func TestTornTailIsTruncatedOrReported(t *testing.T) {
 		want = append(want, fs...)
 		tail = mustAppend(t, s, 1, fs)
 	}
+
 	next := []Frame{gen.frame(30)}
 	full := mustAppend(t, s, 1, next)
 	original := readFile(t, fsys, queue1Dir+"00000001.seg")
 	if int64(len(original)) != full.Len {
 		t.Fatalf("%d bytes, tail %v", len(original), full)
 	}
+
 	for n := tail.Len; n < full.Len; n++ {
 		fsys := vfs.NewMem()
 		s := openStore(t, fsys, 0)
@@ -70,12 +72,14 @@ func TestTornTailIsTruncatedOrReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		putFile(t, fsys, queue1Dir+"00000001.seg", original[:n])
+
 		err := s.recoverQueue(1, full)
 		var short *ShortError
 		if !errors.As(err, &short) || !errors.Is(err, ErrShort) || short.Wanted != full.Len || short.Found != n ||
 			!strings.Contains(short.File, "00000001.seg") {
 			t.Fatalf("truncated at %d: %v", n, err)
 		}
+
 		if err := s.recoverQueue(1, tail); err != nil {
 			t.Fatalf("truncated at %d: %v", n, err)
 		}
@@ -83,6 +87,7 @@ func TestTornTailIsTruncatedOrReported(t *testing.T) {
 			t.Fatalf("truncated at %d: the file has %d bytes, want %d", n, len(got), tail.Len)
 		}
 		requireFrames(t, s, 1, want)
+
 		if got := mustAppend(t, s, 1, next); got != full {
 			t.Fatalf("tail %v, want %v", got, full)
 		}
@@ -104,6 +109,7 @@ func TestAttachToEveryTail(t *testing.T) {
 				}
 				return vfs.NewMem(), "/segments"
 			}
+
 			type step struct {
 				frames []Frame
 				tail   Tail
@@ -115,6 +121,7 @@ func TestAttachToEveryTail(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				steps = steps[:1]
 				var all []Frame
 				for range 14 {
@@ -128,6 +135,7 @@ func TestAttachToEveryTail(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			build(fresh())
 			if last := steps[len(steps)-1].tail; last.Seg < 3 {
 				t.Fatalf("tail %v: too few segments", last)
@@ -152,6 +160,7 @@ func checkAttach(t *testing.T, fsys vfs.FS, dir string, tail Tail, want, all []F
 		t.Fatalf("%v: %v", tail, err)
 	}
 	requireFrames(t, s, 1, want)
+
 	names, err := fsys.List(fsys.PathJoin(dir, "0000000000000001"))
 	if err != nil {
 		t.Fatal(err)
@@ -163,11 +172,13 @@ func checkAttach(t *testing.T, fsys vfs.FS, dir string, tail Tail, want, all []F
 			t.Errorf("%v: %s was not removed", tail, name)
 		}
 	}
+
 	if rest := all[len(want):]; len(rest) > 0 {
 		mustAppend(t, s, 1, rest)
 	}
 	requireFrames(t, s, 1, all)
 	mustSync(t, s)
+
 	if err := s.recoverQueue(1, tail); err == nil {
 		t.Error("second Attach succeeded")
 	}
@@ -187,6 +198,7 @@ func TestAttachReportsMissingData(t *testing.T) {
 	if tail.Seg < 3 {
 		t.Fatal(tail)
 	}
+
 	attach := func() error { return openStore(t, fsys, 600).recoverQueue(1, tail) }
 	original := readFile(t, fsys, queue1Dir+"00000001.seg")
 	putFile(t, fsys, queue1Dir+"00000001.seg", original[:len(original)-1])
@@ -196,22 +208,26 @@ func TestAttachReportsMissingData(t *testing.T) {
 		!strings.HasSuffix(short.File, "00000001.seg") {
 		t.Errorf("a sealed segment is shorter than its index says: %v", err)
 	}
+
 	if err := fsys.Remove(queue1Dir + "00000001.idx"); err != nil {
 		t.Fatal(err)
 	}
 	if err := attach(); !errors.Is(err, ErrShort) {
 		t.Errorf("a sealed segment ends in a frame, no index: %v", err)
 	}
+
 	putFile(t, fsys, queue1Dir+"00000001.seg", append(slices.Clone(original), 1))
 	if err := attach(); !errors.Is(err, ErrShort) && !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("a sealed segment has bytes after its last frame: %v", err)
 	}
+
 	if err := fsys.Remove(queue1Dir + "00000001.seg"); err != nil {
 		t.Fatal(err)
 	}
 	if err := attach(); !errors.As(err, &short) || short.Found != 0 || !strings.HasSuffix(short.File, "00000001.seg") {
 		t.Errorf("a sealed segment is missing: %v", err)
 	}
+
 	putFile(t, fsys, queue1Dir+"00000001.seg", original)
 	if err := attach(); err != nil {
 		t.Errorf("Attach failed after the segment was restored without its index: %v", err)
@@ -219,6 +235,7 @@ func TestAttachReportsMissingData(t *testing.T) {
 	if err := openStore(t, fsys, 600).recoverQueue(7, Tail{Seg: 1, Len: 200}); !errors.Is(err, ErrShort) {
 		t.Errorf("missing directory: %v", err)
 	}
+
 	if tail.Len < 600 {
 		bad := tail
 		bad.Len--
@@ -240,6 +257,7 @@ func TestStaleIndexIsRebuilt(t *testing.T) {
 	ma := newFrameGenerator(1, 3)
 	sb := openStore(t, b, 600)
 	mb := newFrameGenerator(2, 3)
+
 	var want []Frame
 	for {
 		fs := ma.batch(40)
@@ -250,6 +268,7 @@ func TestStaleIndexIsRebuilt(t *testing.T) {
 	}
 	for mustAppend(t, sb, 1, mb.batch(40)).Len < 600 {
 	}
+
 	putFile(t, a, queue1Dir+"00000001.idx", readFile(t, b, queue1Dir+"00000001.idx"))
 	s := openStore(t, a, 600)
 	if err := s.recoverQueue(1, sa.View(1).Tail()); err != nil {
@@ -272,12 +291,14 @@ func TestAttachChangesNothing(t *testing.T) {
 		tail = mustAppend(t, s, 1, fs)
 		want = append(want, fs...)
 	}
+
 	mustAppend(t, s, 1, gen.batch(40))
 	mustAppend(t, s, 7, gen.batch(40))
 	if err := fsys.Remove(queue1Dir + "00000002.idx"); err != nil {
 		t.Fatal(err)
 	}
 	putFile(t, fsys, queue1Dir+"00000001.idx.tmp", []byte("rest"))
+
 	before := fsys.String()
 	s = openStore(t, fsys, 600)
 	if err := s.Attach(1, tail, nil, s.fileLengths(1, tail)); err != nil {
@@ -289,10 +310,12 @@ func TestAttachChangesNothing(t *testing.T) {
 	if after := fsys.String(); after != before {
 		t.Errorf("Attach changed the disk from\n%s\nto\n%s", before, after)
 	}
+
 	if err := s.Reconcile(); err != nil {
 		t.Fatal(err)
 	}
 	requireFrames(t, s, 1, want)
+
 	names, err := fsys.List(queue1Dir)
 	slices.Sort(names)
 	var wanted []string

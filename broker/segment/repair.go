@@ -108,6 +108,7 @@ func (c *copyReader) bytesAt(ctx context.Context, off int64, n int) []byte {
 			c.buf = slices.Concat(kept, c.buf)
 		}
 	}
+
 	if c.err != nil || !has() {
 		return nil
 	}
@@ -164,6 +165,7 @@ func (r *repairer) readOwn(_ context.Context, off int64, n int) ([]byte, error) 
 		if err != nil {
 			return nil, err
 		}
+
 		r.reader = f
 		info, err := f.Stat()
 		if err != nil {
@@ -171,6 +173,7 @@ func (r *repairer) readOwn(_ context.Context, off int64, n int) ([]byte, error) 
 		}
 		r.size = min(info.Size(), r.Length)
 	}
+
 	if off+int64(n) > r.size {
 		return nil, nil
 	}
@@ -191,6 +194,7 @@ func (r *repairer) readFrame(c *copyReader, off int64) storedFrame {
 	if err != nil {
 		return storedFrame{}
 	}
+
 	if b = c.bytesAt(r.ctx, off, n); b == nil {
 		return storedFrame{}
 	}
@@ -199,6 +203,7 @@ func (r *repairer) readFrame(c *copyReader, off int64) storedFrame {
 	if err != nil || h.queue != r.Queue || off+length > r.Length {
 		return storedFrame{}
 	}
+
 	frame := storedFrame{data: c.bytesAt(r.ctx, off, int(length)), fields: h}
 	_, _, err = decodeFrame(frame.data)
 	if err != nil && c.joined && c.start == off { // the other node may have written a filler between two requests
@@ -217,6 +222,7 @@ func (r *repairer) repairSegment() error {
 			return err
 		}
 	}
+
 	var entries []byte
 	for off := int64(segmentHeaderLen); off < r.Length; {
 		h, err := r.repairFrame(off)
@@ -227,6 +233,7 @@ func (r *repairer) repairSegment() error {
 		entries = appendEntry(entries, h, uint32(off), uint32(length))
 		off += length
 	}
+
 	if r.Index == "" {
 		return nil
 	}
@@ -244,6 +251,7 @@ func (r *repairer) repairFrame(off int64) (frameHeader, error) {
 	if r.isUsable(own, off) {
 		return own.fields, nil
 	}
+
 	best := own
 	for i, c := range r.copies {
 		other := r.readFrame(c, off)
@@ -261,6 +269,7 @@ func (r *repairer) repairFrame(off int64) (frameHeader, error) {
 			}
 		}
 	}
+
 	if best.data == nil {
 		return r.replaceLostHeader(off)
 	}
@@ -288,10 +297,12 @@ func (r *repairer) replaceLostHeader(off int64) (frameHeader, error) {
 			r.entries = index[indexHeaderLen:][:sealed.frames*entryLen]
 		}
 	}
+
 	e := entryAtOffset(r.entries, off)
 	if e == nil {
 		return frameHeader{}, corruptionError(r.Path, off, errors.New("no available copy has this frame header"))
 	}
+
 	h := entryHeader(e, 0, r.Seg)
 	filler := newFiller(r.Queue, h, entryMaxTime(e))
 	fields, err := decodeFrameHeader(filler[:len(filler)-int(bodyLen(h.Ref.Len))])
@@ -326,6 +337,7 @@ func (r *repairer) flush() (err error) {
 			return err
 		}
 	}
+
 	n, err := r.writer.WriteAt(r.pending, r.pendedAt)
 	durable.StartWriteback(r.writer, r.pendedAt, int64(n))
 	r.result.Written += int64(n)

@@ -22,6 +22,7 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 	original := readIfPossible(disk, f.Path)
 	lost := int64(entryOff(entryAt(f.entries, 1)))
 	f.Path = "data/copy"
+
 	// repair returns the outcome for a file with this content, and the content afterwards.
 	repair := func(content []byte, kept bool, peers ...[]byte) (RepairResult, []byte) {
 		t.Helper()
@@ -29,6 +30,7 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 		if err := durable.WriteFile(disk, "data", "copy", bytes.Clone(content)); err != nil {
 			t.Fatal(err)
 		}
+
 		var copies []Copy
 		for _, peer := range peers {
 			read := func(_ context.Context, off int64, _ int) ([]byte, error) { return peer[off:], nil }
@@ -40,6 +42,7 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 		}
 		return result, readIfPossible(disk, f.Path)
 	}
+
 	flipped := func(at int64) []byte {
 		content := bytes.Clone(original)
 		content[at] ^= 1
@@ -53,12 +56,14 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 	if end, _, err := f.Digest(t.Context()); end != lost || err != nil {
 		t.Errorf("the digest ends at %d (%v), want %d", end, err, lost)
 	}
+
 	// A node that is behind still needs the append.
 	for _, at := range []int64{lost + 20, lost + 200} {
 		if result, _ := repair(flipped(at), true, filled); len(result.Damaged) != 1 || !result.Bad[0] {
 			t.Errorf("with damage at byte %d, a filler gives %+v", at, result)
 		}
 	}
+
 	// The other node's file ends within the frame at the first request, and has the filler at the next.
 	cut := original[:lost+200]
 	changing := []Copy{func(_ context.Context, off int64, _ int) (part []byte, _ error) {
@@ -72,6 +77,7 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 	if err != nil || !bytes.Equal(readIfPossible(disk, f.Path), filled) {
 		t.Errorf("the two nodes have different files (%v)", err)
 	}
+
 	if _, repaired := repair(filled, true, original); !bytes.Equal(repaired, original) {
 		t.Error("the original has not replaced the filler")
 	}

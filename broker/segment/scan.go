@@ -31,6 +31,7 @@ func (sc *scanner) readAt(off int64, n int) ([]byte, error) {
 	if off+int64(n) > sc.limit {
 		return nil, &ShortError{File: sc.path, Wanted: off + int64(n), Found: sc.limit}
 	}
+
 	if off < sc.start || off+int64(n) > sc.start+int64(len(sc.buf)) {
 		length := int(min(int64(max(n, scanBufferSize)), sc.limit-off))
 		if cap(sc.buf) < length {
@@ -80,6 +81,7 @@ func scanFrames(sc *scanner, queue record.QueueID, seg uint32) ([]byte, error) {
 	if err := checkSegmentHeader(b, queue, seg); err != nil {
 		return nil, corruptionError(sc.path, 0, err)
 	}
+
 	var entries []byte
 	last := record.Beginning
 	for off := int64(segmentHeaderLen); off < sc.limit; {
@@ -91,10 +93,12 @@ func scanFrames(sc *scanner, queue record.QueueID, seg uint32) ([]byte, error) {
 			return nil, corruptionError(sc.path, off,
 				fmt.Errorf("unexpected frame: queue %d, timestamp %d after %d", h.queue, h.ts, last))
 		}
+
 		last = h.ts
 		entries = appendEntry(entries, h, uint32(off), uint32(length))
 		off += length
 	}
+
 	if len(entries) == 0 {
 		return nil, &ShortError{File: sc.path, Wanted: segmentHeaderLen + frameHeaderLen, Found: sc.limit}
 	}
@@ -112,6 +116,7 @@ func (sc *scanner) readFrameHeader(off int64) (frameHeader, int64, error) {
 	if err != nil {
 		return frameHeader{}, 0, corruptionError(sc.path, off, err)
 	}
+
 	if b, err = sc.readAt(off, n); err != nil {
 		return frameHeader{}, 0, err
 	}
@@ -119,6 +124,7 @@ func (sc *scanner) readFrameHeader(off int64) (frameHeader, int64, error) {
 	if err != nil {
 		return frameHeader{}, 0, corruptionError(sc.path, off, err)
 	}
+
 	length := frameLen(int(h.bodyLen))
 	if off+length > sc.limit {
 		return frameHeader{}, 0, &ShortError{File: sc.path, Wanted: off + length, Found: sc.limit}

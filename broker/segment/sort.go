@@ -45,11 +45,13 @@ func sortedPositions(entries []byte) []uint32 {
 		inAll &= p
 		inAny |= p
 	}
+
 	other := make([]uint32, n)
 	for b := range 8 {
 		if byte((inAny&^inAll)>>(8*b)) == 0 {
 			continue // all IDs have the same value in this byte
 		}
+
 		var next [257]uint32
 		for i := range n {
 			next[int(entries[i*entryLen+15-b])+1]++
@@ -57,6 +59,7 @@ func sortedPositions(entries []byte) []uint32 {
 		for i := 1; i < len(next); i++ {
 			next[i] += next[i-1]
 		}
+
 		for _, p := range positions {
 			k := entries[int(p)*entryLen+15-b]
 			other[next[k]] = p
@@ -64,6 +67,7 @@ func sortedPositions(entries []byte) []uint32 {
 		}
 		positions, other = other, positions
 	}
+
 	byKey := func(a, b uint32) int { return compareEntries(entryAt(entries, int(a)), entryAt(entries, int(b))) }
 	if !slices.IsSortedFunc(positions, byKey) {
 		slices.SortStableFunc(positions, byKey)

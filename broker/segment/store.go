@@ -144,6 +144,7 @@ func Open(opts Options) (*Store, error) {
 	if opts.SealBytes == 0 {
 		opts.SealBytes = DefaultSealBytes
 	}
+
 	shares := fdlimit.Current()
 	s := &Store{
 		opts:           opts,
@@ -170,6 +171,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	if err != nil {
 		return nil, Tail{}, err
 	}
+
 	if q == nil {
 		q = s.newLog(queue)
 	}
@@ -179,6 +181,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	if err := q.validateFrames(frames); err != nil {
 		return nil, Tail{}, fmt.Errorf("append to queue %d: %w", queue, err)
 	}
+
 	tail := q.tail
 	entries := q.entries
 	buf := s.buf[:0]
@@ -191,6 +194,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 		return nil, Tail{}, fmt.Errorf("append to queue %d: segment %d would be too large (%d bytes)",
 			queue, tail.Seg, size)
 	}
+
 	buf = slices.Grow(buf, int(framesLen(frames)))
 	refs := make([]record.Ref, len(frames))
 	for i, f := range frames {
@@ -209,6 +213,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 		}
 		entries = appendEntry(entries, h, refs[i].Off, refs[i].Len)
 	}
+
 	if err := s.write(q, tail, buf); err != nil {
 		return nil, Tail{}, s.fail(err)
 	}
@@ -216,6 +221,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	if cap(buf) > maxPooledBuffer {
 		s.buf = nil
 	}
+
 	tail.Len += int64(len(buf))
 	sorted := sortBlocks(q.sortedFor(tail.Seg), entries)
 	s.mu.Lock()
@@ -226,6 +232,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	q.tail = tail
 	q.lastTS = frames[len(frames)-1].TS
 	s.mu.Unlock()
+
 	if tail.Len >= s.opts.SealBytes {
 		tail, err = s.Seal(queue)
 	}
@@ -280,12 +287,14 @@ func (s *Store) Seal(queue record.QueueID) (Tail, error) {
 	s.mu.Lock()
 	q := s.queues[queue]
 	s.mu.Unlock()
+
 	index := encodeIndex(q.id, q.tail.Seg, q.entries)
 	sealed := newSealedSegment(index)
 	if err := s.writeIndex(q, q.tail.Seg, index); err != nil {
 		return Tail{}, s.fail(err)
 	}
 	s.writeSummary(queue, sealed)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q.file != nil {
@@ -344,6 +353,7 @@ func (s *Store) Close() error {
 	defer s.syncMu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var errs []error
 	if !s.closed {
 		s.closed = true
@@ -353,6 +363,7 @@ func (s *Store) Close() error {
 		s.files = nil
 		s.dirtyDirs = nil
 	}
+
 	s.handles.close()
 	s.mmaps.close()
 	return errors.Join(errs...)

@@ -30,6 +30,7 @@ func TestRoundTripSealReopen(t *testing.T) {
 			fsys := vfs.NewMem()
 			s := openStore(t, fsys, seal)
 			gen := newFrameGenerator(1, 50)
+
 			var want []Frame
 			var tail Tail
 			for range calls {
@@ -41,12 +42,14 @@ func TestRoundTripSealReopen(t *testing.T) {
 			if got := s.View(3).Tail(); got != tail {
 				t.Errorf("tail %v, Append returned %v", got, tail)
 			}
+
 			mustSync(t, s)
 			again := openStore(t, fsys, seal)
 			if err := again.recoverQueue(3, tail); err != nil {
 				t.Fatal(err)
 			}
 			requireFrames(t, again, 3, want)
+
 			fs := gen.batch(60)
 			mustAppend(t, again, 3, fs)
 			requireFrames(t, again, 3, append(want, fs...))
@@ -65,6 +68,7 @@ func TestLookupsMatchLinearSearch(t *testing.T) {
 		want = append(want, fs...)
 		tails = append(tails, mustAppend(t, s, 1, fs))
 	}
+
 	v := s.View(1)
 	if len(v.sealed) < 3 || len(v.entries) == 0 {
 		t.Fatalf("setup: %d sealed segments and %d open entries, want at least 3 and 1",
@@ -74,6 +78,7 @@ func TestLookupsMatchLinearSearch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for range 400 {
 		from := 990 + record.Micros(gen.rng.IntN(int(gen.now)-980))
 		before := from + record.Micros(gen.rng.IntN(300)) - 2
@@ -87,6 +92,7 @@ func TestLookupsMatchLinearSearch(t *testing.T) {
 		if err != nil || !slices.Equal(got, exp) {
 			t.Fatalf("Headers(%d, %d): %d, want %d, %v", from, before, len(got), len(exp), err)
 		}
+
 		tail := tails[gen.rng.IntN(len(tails))]
 		got, err = collectHeaders(v.After(tail))
 		exp = nil
@@ -99,6 +105,7 @@ func TestLookupsMatchLinearSearch(t *testing.T) {
 			t.Fatalf("After(%v): %d, want %d, %v", tail, len(got), len(exp), err)
 		}
 	}
+
 	if err := verifyFind(v, want); err != nil {
 		t.Error(err)
 	}
@@ -110,6 +117,7 @@ func TestLookupsMatchLinearSearch(t *testing.T) {
 			t.Errorf("Find(%d, 0) in an unknown partition: %v %v", p+1, ok, err)
 		}
 	}
+
 	for h, err := range v.Headers(0, maxMicros) { // also check that the loop can stop early
 		if err != nil || h != all[0] {
 			t.Error(h, err)
@@ -128,11 +136,13 @@ func TestFirstMatchesLinearSearch(t *testing.T) {
 			for range calls {
 				mustAppend(t, s, 1, gen.batch(0))
 			}
+
 			v := s.View(1)
 			all, err := collectHeaders(v.After(Tail{}))
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for range 3000 {
 				p := record.PartitionID(gen.rng.IntN(42)*257 + gen.rng.IntN(2))
 				from := 990 + record.Micros(gen.rng.IntN(int(gen.now)-970))
@@ -140,6 +150,7 @@ func TestFirstMatchesLinearSearch(t *testing.T) {
 				if gen.rng.IntN(2) == 0 {
 					low = gen.rng.Int64N(gen.next[p] + 2)
 				}
+
 				i := slices.IndexFunc(all, func(h record.Header) bool {
 					return h.Partition == p && h.TS >= from && h.Base+int64(h.Count) > low
 				})
@@ -162,6 +173,7 @@ func TestFirstAppendsMatchesFirst(t *testing.T) {
 			for range calls {
 				mustAppend(t, s, 1, gen.batch(0))
 			}
+
 			v := s.View(1)
 			for range 200 {
 				from := 990 + record.Micros(gen.rng.IntN(int(gen.now)-970))
@@ -181,6 +193,7 @@ func TestFirstAppendsMatchesFirst(t *testing.T) {
 					t.Fatalf("from %d: %+v %v, want %+v", from, got, err, want)
 				}
 			}
+
 			if err := v.FirstAppends([]FirstAppend{{Partition: 2}}, 0); !errors.Is(err, record.ErrCorrupt) {
 				t.Errorf("unknown partition: got %v, want ErrCorrupt", err)
 			}
@@ -209,6 +222,7 @@ func TestAppendRejectsInvalidFrames(t *testing.T) {
 	gen := newFrameGenerator(1, 3)
 	good := gen.frame(5)
 	mustAppend(t, s, 1, []Frame{good})
+
 	for name, change := range map[string]func(f *Frame){
 		"no records":      func(f *Frame) { f.Count = 0 },
 		"older timestamp": func(f *Frame) { f.TS-- },
@@ -224,6 +238,7 @@ func TestAppendRejectsInvalidFrames(t *testing.T) {
 			t.Errorf("%s: invalid frame was accepted", name)
 		}
 	}
+
 	if _, tail, err := s.Append(1, nil); err != nil || tail != s.View(1).Tail() {
 		t.Error("no frames:", tail, err)
 	}
@@ -237,6 +252,7 @@ func TestBodiesRejectsMismatchedListing(t *testing.T) {
 	for range 10 {
 		mustAppend(t, s, 1, gen.batch(30))
 	}
+
 	if err := fsys.MkdirAll("data/segments/0000000000000002", 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -245,11 +261,13 @@ func TestBodiesRejectsMismatchedListing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	discard := func(int, record.Body) error { return nil }
 	read := func(q record.QueueID, h record.Header) error {
 		list := NewListing(q, []record.Header{h})
 		return s.Bodies(t.Context(), &list, list.Appends, discard)
 	}
+
 	for name, change := range map[string]func(h *record.Header){
 		"partition": func(h *record.Header) { h.Partition++ },
 		"timestamp": func(h *record.Header) { h.TS++ },
@@ -270,11 +288,13 @@ func TestBodiesRejectsMismatchedListing(t *testing.T) {
 	if err := read(2, hs[0]); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("queue: %v", err)
 	}
+
 	h := hs[2]
 	h.Ref.Gen++
 	if err := read(1, h); !errors.Is(err, record.ErrStaleRef) {
 		t.Errorf("generation: %v", err)
 	}
+
 	list := NewListing(1, hs)
 	// A frame of another partition is rejected even if the checksum of its header matches the
 	// listing.
@@ -282,6 +302,7 @@ func TestBodiesRejectsMismatchedListing(t *testing.T) {
 	if err := s.Bodies(t.Context(), &list, list.Appends[2:3], discard); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("another partition in the table: %v", err)
 	}
+
 	list = NewListing(1, hs)
 	stop := errors.New("stop")
 	if err := s.Bodies(t.Context(), &list, list.Appends, func(i int, _ record.Body) error {
@@ -289,6 +310,7 @@ func TestBodiesRejectsMismatchedListing(t *testing.T) {
 	}); err != stop {
 		t.Errorf("got %v, want the callback's error", err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := s.Bodies(ctx, &list, list.Appends, discard); !errors.Is(err, context.Canceled) {
@@ -308,6 +330,7 @@ func TestWrongRecordCountIsDetected(t *testing.T) {
 		}
 		f.Count += delta
 		mustAppend(t, s, 1, []Frame{f})
+
 		hs, _ := collectHeaders(s.View(1).Headers(0, maxMicros))
 		list := NewListing(1, hs)
 		for _, limit := range []int{0, 1, 10} {
@@ -366,6 +389,7 @@ func TestWriteErrorIsPermanent(t *testing.T) {
 		s := openStore(t, errorfs.Wrap(vfs.NewMem(), disk), 300)
 		gen := newFrameGenerator(1, 2)
 		mustAppend(t, s, 1, []Frame{gen.frame(5)})
+
 		disk.enabled = true
 		var err error
 		for range 10 {
@@ -379,6 +403,7 @@ func TestWriteErrorIsPermanent(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "injected I/O error") {
 			t.Errorf("%v %s: %v", c.kind, c.name, err)
 		}
+
 		disk.enabled = false
 		if _, _, err := s.Append(1, gen.batch(5)); err == nil {
 			t.Errorf("%v %s: Append succeeded after the failure", c.kind, c.name)
@@ -423,6 +448,7 @@ func TestWritebackStartsOncePerMiB(t *testing.T) {
 		}
 		end = from + length
 	}
+
 	for tail := (Tail{}); tail.Seg < 4; {
 		tail = mustAppend(t, s, 1, []Frame{gen.frame(700_000)})
 		if full := tail.Len / writebackBytes * writebackBytes; full > 0 && end != full {
@@ -441,6 +467,7 @@ func TestOpenFilesAreBounded(t *testing.T) {
 	gen := newFrameGenerator(1, 3)
 	const queues = testAppendFiles + 100
 	s.maxOpenFiles = testAppendFiles
+
 	want := make(map[record.QueueID][]Frame)
 	for range 3 {
 		for q := record.QueueID(1); q <= queues; q++ {
@@ -452,12 +479,14 @@ func TestOpenFilesAreBounded(t *testing.T) {
 	if n := len(s.files); n > testAppendFiles {
 		t.Errorf("%d append files are open", n)
 	}
+
 	for q, fs := range want {
 		requireFrames(t, s, q, fs)
 	}
 	if n := len(s.handles.open); n > s.handles.limit {
 		t.Errorf("%d files are open for reading", n)
 	}
+
 	mustSync(t, s)
 	for f := range s.files {
 		if f.dirty {
@@ -480,6 +509,7 @@ func TestAppendDoesNotFsync(t *testing.T) {
 			syncs = append(syncs, op.Path)
 		}
 	}
+
 	for q := range record.QueueID(queues) {
 		mustAppend(t, s, 1, []Frame{gen.frame(100)})
 		mustAppend(t, s, 2+q, []Frame{gen.frame(5)})
@@ -488,6 +518,7 @@ func TestAppendDoesNotFsync(t *testing.T) {
 		t.Errorf("%d files were synced, the first %s; %d segments are sealed",
 			len(syncs), syncs[:min(1, len(syncs))], len(s.View(1).sealed))
 	}
+
 	mustSync(t, s)
 	if n := len(syncs); n < queues+2*len(s.View(1).sealed) {
 		t.Errorf("Sync covered only %d files and directories", n)
@@ -508,6 +539,7 @@ func TestEvictionDelaysAppendOnlyBriefly(t *testing.T) {
 			syncs.Add(1)
 		}
 	}
+
 	queue := record.QueueID(0)
 	for range 2 * testAppendFiles {
 		queue++
@@ -517,6 +549,7 @@ func TestEvictionDelaysAppendOnlyBriefly(t *testing.T) {
 			t.Fatalf("a push waited for the sync of %d files", n)
 		}
 	}
+
 	var once sync.Once
 	hook.before = func(op errorfs.Op) {
 		if op.Kind == errorfs.OpFileSync {
@@ -526,6 +559,7 @@ func TestEvictionDelaysAppendOnlyBriefly(t *testing.T) {
 	synced := make(chan error)
 	go func() { synced <- s.Sync() }()
 	<-started
+
 	pushed := make(chan error)
 	go func() {
 		var err error
@@ -536,6 +570,7 @@ func TestEvictionDelaysAppendOnlyBriefly(t *testing.T) {
 		}
 		pushed <- err
 	}()
+
 	select {
 	case err := <-pushed:
 		if err != nil {
@@ -577,6 +612,7 @@ func TestReconcileRemovesUnattachedQueues(t *testing.T) {
 	if err := fsys.MkdirAll("data/segments/not ours", 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	s = openStore(t, fsys, 0)
 	if ids, err := s.Queues(); err != nil || !slices.Equal(ids, []record.QueueID{1, 2}) {
 		t.Fatal(ids, err)
@@ -584,11 +620,13 @@ func TestReconcileRemovesUnattachedQueues(t *testing.T) {
 	if err := s.recoverQueue(2, tail); err != nil {
 		t.Fatal(err)
 	}
+
 	names, err := fsys.List("data/segments")
 	slices.Sort(names)
 	if err != nil || !slices.Equal(names, []string{"0000000000000002", "not ours"}) {
 		t.Error(names, err)
 	}
+
 	mustAppend(t, s, 1, gen.batch(5)) // the queue is recreated
 	requireFrames(t, s, 2, kept)
 	if _, _, err := openStore(t, fsys, 0).Append(2, gen.batch(5)); err == nil {
@@ -603,12 +641,14 @@ func TestClosedStoreRejectsWrites(t *testing.T) {
 	if err := errors.Join(s.Close(), s.Close()); err != nil {
 		t.Error(err)
 	}
+
 	if _, _, err := s.Append(1, gen.batch(5)); err == nil {
 		t.Error("Append succeeded after Close")
 	}
 	if err := s.Sync(); err == nil {
 		t.Error("Sync succeeded after Close")
 	}
+
 	if _, err := Open(Options{FS: vfs.NewMem()}); err == nil {
 		t.Error("Open succeeded without a directory")
 	}

@@ -57,6 +57,7 @@ func encodeSummary(s *sealedSegment, t *indexTables) []byte {
 		b = order.AppendUint64(b, uint64(n))
 	}
 	b = order.AppendUint32(b, uint32(s.maxWeight))
+
 	b = binary.AppendUvarint(b, uint64(len(s.partitions)))
 	for _, word := range s.partitions {
 		b = order.AppendUint64(b, word)
@@ -84,12 +85,14 @@ func decodeBounds(b []byte, indexHeader [indexHeaderLen]byte) (*sealedSegment, e
 	if err != nil {
 		return nil, err
 	}
+
 	s := newEmptySealed(indexHeader)
 	s.size = r.I64()
 	s.firstTS = record.Micros(r.I64())
 	s.lastTS = record.Micros(r.I64())
 	s.maxTime = r.I64()
 	s.maxWeight = int32(r.U32())
+
 	s.partitions = make(partitionFilter, r.Count(8))
 	for i := range s.partitions {
 		s.partitions[i] = r.U64()
@@ -100,6 +103,7 @@ func decodeBounds(b []byte, indexHeader [indexHeaderLen]byte) (*sealedSegment, e
 	for i := range s.times {
 		s.times[i] = partitionTime{partition: record.PartitionID(r.U64()), maxTime: r.I64()}
 	}
+
 	if r.End() != nil || len(s.partitions) == 0 {
 		return nil, errBadSummary
 	}
@@ -150,6 +154,7 @@ func (s *Store) readBounds(id ID) *sealedSegment {
 	if err != nil {
 		return nil
 	}
+
 	b, _, err := s.readRange(s.summaryPath(id), int64(tablesLen(frames)), (frames+8)*maxBoundsPerItem)
 	if err != nil {
 		return nil
@@ -181,6 +186,7 @@ func (v View) tablesOf(sealed *sealedSegment) (*indexTables, error) {
 	if t := sealed.tables.Load(); t != nil {
 		return t, nil
 	}
+
 	id := ID{Queue: v.queue, Seg: sealed.seg}
 	path := v.store.summaryPath(id)
 	b, _, err := v.store.readRange(path, 0, tablesLen(sealed.frames))
@@ -194,9 +200,11 @@ func (v View) tablesOf(sealed *sealedSegment) (*indexTables, error) {
 		}
 		return t, nil
 	}
+
 	if errors.Is(err, errBadSummary) {
 		_ = v.store.opts.FS.Remove(path) // best effort, so that the next startup writes a new one
 	}
+
 	_, path = v.store.Paths(id)
 	err = v.retryWithNewIndex(sealed, func() error {
 		index, _, err := v.store.readRange(path, 0, indexHeaderLen+sealed.frames*indexBytesPerFrame)
@@ -213,6 +221,7 @@ func (v View) tablesOf(sealed *sealedSegment) (*indexTables, error) {
 	if err != nil {
 		return nil, v.store.wrapIfDropped(id.Queue, id.Seg, fmt.Errorf("load index: %w", err))
 	}
+
 	sealed.tables.Store(t) // for good, because reading the index again would be slow
 	return t, nil
 }

@@ -47,6 +47,7 @@ func describeLog(t *testing.T, s *Store) string {
 		}
 		fmt.Fprintln(&out, results...)
 	}
+
 	v := s.View(1)
 	add(v.Size(), v.IndexSize(), v.MaxWeight())
 	for h, err := range v.HeadersBackward(1050, maxTimestamp) {
@@ -77,6 +78,7 @@ func TestMissingStaleOrDamagedSummaryChangesNoResult(t *testing.T) {
 	s, tail := fillSegments(t, disk, 1, 3)
 	fillSegments(t, other, 2, 3)
 	want := describeLog(t, s)
+
 	path := summaryDir + "/" + summaryName(2)
 	good := readIfPossible(disk, path)
 	contents := [][]byte{
@@ -86,6 +88,7 @@ func TestMissingStaleOrDamagedSummaryChangesNoResult(t *testing.T) {
 	for bit := 0; bit < 8*len(good); bit += rounds.Of(7, 199) {
 		contents = append(contents, hostile.Flip(good, uint32(bit)))
 	}
+
 	for i, content := range contents {
 		for _, running := range []bool{false, true} {
 			if running {
@@ -98,6 +101,7 @@ func TestMissingStaleOrDamagedSummaryChangesNoResult(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if !running {
 				s = reopen(t, disk, tail)
 			}
@@ -106,6 +110,7 @@ func TestMissingStaleOrDamagedSummaryChangesNoResult(t *testing.T) {
 			}
 		}
 	}
+
 	reopen(t, disk, tail)
 	if !slices.Equal(readIfPossible(disk, path), good) {
 		t.Error("startup has not written the summary again")
@@ -116,6 +121,7 @@ func TestStartupReadsOnlyTheHeadersOfIndexes(t *testing.T) {
 	disk := vfs.NewMem()
 	s, tail := fillSegments(t, disk, 1, 3)
 	want := describeLog(t, s)
+
 	for seg := uint32(1); seg <= 3; seg++ { // reading any entry would show this damage
 		index := readIfPossible(disk, summaryDir+"/"+indexName(seg))
 		clear(index[indexHeaderLen:])
@@ -123,6 +129,7 @@ func TestStartupReadsOnlyTheHeadersOfIndexes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	s = reopen(t, disk, tail)
 	for _, sealed := range s.View(1).sealed {
 		if sealed.tables.Load() != nil {

@@ -32,6 +32,7 @@ func (s *Store) verifySpan(ctx context.Context, view View, span retention.Span) 
 		from = before
 		return s.Bodies(ctx, &list, list.Appends, func(int, record.Body) error { return nil })
 	}
+
 	n := 0
 	for h, err := range view.Headers(span.From, span.To) {
 		n++

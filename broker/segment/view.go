@@ -99,12 +99,14 @@ func (v View) SizeFrom(from record.Micros) (size, plain int64, err error) {
 		if len(entries) == 0 {
 			return true, nil
 		}
+
 		size = v.Size() - int64(entryOff(entries))
 		for _, sealed := range v.sealed {
 			if sealed.seg < seg {
 				size -= sealed.size
 			}
 		}
+
 		var sampleSize, samplePlain float64
 		for i := range min(len(entries)/entryLen, chunkEntries) {
 			h := entryHeader(entryAt(entries, i), 0, seg)
@@ -142,6 +144,7 @@ func (v View) After(t Tail) iter.Seq2[record.Header, error] {
 			if sealed.seg < t.Seg || (sealed.seg == t.Seg && sealed.size <= t.Len) {
 				continue
 			}
+
 			start := int64(0)
 			if sealed.seg == t.Seg {
 				start = t.Len
@@ -151,6 +154,7 @@ func (v View) After(t Tail) iter.Seq2[record.Header, error] {
 				yield(record.Header{}, err)
 				return
 			}
+
 			c := sort.Search(len(tables.chunks), func(i int) bool { return int64(tables.chunks[i].off) > start })
 			more, err := v.forEachEntry(sealed, max(c-1, 0), func(e []byte) bool {
 				return int64(entryOff(e)) < start || yield(entryHeader(e, v.store.opts.Generation, sealed.seg), nil)
@@ -162,6 +166,7 @@ func (v View) After(t Tail) iter.Seq2[record.Header, error] {
 				return
 			}
 		}
+
 		if v.tail.Seg < t.Seg {
 			return
 		}
@@ -208,6 +213,7 @@ func (v View) readChunks(
 		return false, err
 	}
 	defer v.store.handles.release(f)
+
 	buf := make([]byte, min(chunksPerRead, end-c)*chunkEntries*entryLen)
 	for c < end {
 		last := min(c+chunksPerRead, end) - 1
@@ -218,6 +224,7 @@ func (v View) readChunks(
 		if err != nil {
 			return false, err
 		}
+
 		c = last + 1
 		if more, err := fn(b); !more || err != nil {
 			return false, err
@@ -280,6 +287,7 @@ func (v View) FirstAppends(parts []FirstAppend, from record.Micros) error {
 	scanIsCheaper := func() bool {
 		return remaining > 0 && unscanned > stopAt && unscanned < remaining*(len(v.sealed)+1)*searchCost
 	}
+
 	if scanIsCheaper() {
 		err := v.scanRange(from, math.MaxInt64, func(_ uint32, entries []byte) (bool, error) {
 			unscanned -= len(entries) / entryLen
@@ -297,10 +305,12 @@ func (v View) FirstAppends(parts []FirstAppend, from record.Micros) error {
 			return err
 		}
 	}
+
 	for i := range parts {
 		if found[i] {
 			continue
 		}
+
 		p := &parts[i]
 		h, ok, err := v.First(p.Partition, from, 0)
 		if err != nil {
@@ -334,6 +344,7 @@ func (v View) ListSpans(ctx context.Context, spans []retention.Span) (record.Lis
 	if int64(capacity) > math.MaxUint32 {
 		return record.Listing{}, fmt.Errorf("queue %d: %d appends are too many for one listing", v.queue, capacity)
 	}
+
 	l := newListingBuilder(v.queue, v.store.opts.Generation, capacity)
 	for _, span := range spans {
 		err := v.scanRange(span.From, span.To, func(seg uint32, entries []byte) (bool, error) {
@@ -380,6 +391,7 @@ func (v View) scanRange(from, before record.Micros, fn func(seg uint32, entries 
 		if first >= last {
 			continue
 		}
+
 		more, err := v.readChunks(sealed, first, last, func(part []byte) (bool, error) {
 			for len(part) > 0 && entryTS(part) < from {
 				part = part[entryLen:]
@@ -393,6 +405,7 @@ func (v View) scanRange(from, before record.Micros, fn func(seg uint32, entries 
 			return err
 		}
 	}
+
 	_, err := fn(v.tail.Seg, v.openEntriesInRange(from, before))
 	return err
 }
@@ -419,6 +432,7 @@ func (v View) OldestTimestamp(from record.Micros) (record.Micros, bool, error) {
 		if sealed.firstTS >= from {
 			return sealed.firstTS, true, nil
 		}
+
 		t, err := v.tablesOf(sealed)
 		if err != nil {
 			return 0, false, err
@@ -428,6 +442,7 @@ func (v View) OldestTimestamp(from record.Micros) (record.Micros, bool, error) {
 		if c < len(t.chunks) {
 			oldest = t.chunks[c].firstTS
 		}
+
 		_, err = v.readChunks(sealed, c-1, c, func(part []byte) (bool, error) {
 			for ; len(part) > 0; part = part[entryLen:] {
 				if ts := entryTS(part); ts >= from {
@@ -439,6 +454,7 @@ func (v View) OldestTimestamp(from record.Micros) (record.Micros, bool, error) {
 		})
 		return oldest, err == nil, err
 	}
+
 	if e := v.openEntriesInRange(from, maxTimestamp); len(e) > 0 {
 		return entryTS(e), true, nil
 	}

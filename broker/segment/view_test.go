@@ -12,11 +12,13 @@ func TestSizeFromCountsTheAppendsFromATimestampOn(t *testing.T) {
 	for range 100 {
 		mustAppend(t, s, 1, gen.batch(100))
 	}
+
 	v := s.View(1)
 	headers, err := collectHeaders(v.Headers(0, maxTimestamp))
 	if err != nil || v.NumSegments() < 3 {
 		t.Fatalf("%d segments: %v", v.NumSegments(), err)
 	}
+
 	for _, from := range headers {
 		var want int64
 		for _, h := range headers {
@@ -29,6 +31,7 @@ func TestSizeFromCountsTheAppendsFromATimestampOn(t *testing.T) {
 			t.Fatalf("from %d: got %d, %v, want %d", from.TS, got, err, want)
 		}
 	}
+
 	if got, _, err := v.SizeFrom(headers[len(headers)-1].TS + 1); got != 0 || err != nil {
 		t.Errorf("after the last append: %d, %v", got, err)
 	}

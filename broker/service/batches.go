@@ -49,10 +49,12 @@ func (c *Call) PushBatches(batches []Batch) ([]BatchResult, error) {
 	case records > MaxPushRecords:
 		return nil, TooManyRecordsError()
 	}
+
 	defer c.ReleaseStorage()
 	if err := cmp.Or(c.RequireIn(AccessWriteOnly), c.ReserveStorage(size)); err != nil {
 		return nil, err
 	}
+
 	p, ok := s.pushes.Get().(*Push)
 	if !ok {
 		p = new(Push)
@@ -66,10 +68,12 @@ func (c *Call) PushBatches(batches []Batch) ([]BatchResult, error) {
 			return nil, err
 		}
 	}
+
 	outcomes, err := c.Push(p)
 	if err != nil {
 		return nil, err
 	}
+
 	results := make([]BatchResult, len(batches))
 	item := 0
 	for i, b := range batches {
@@ -110,16 +114,19 @@ func (c *Call) FindBatch(b Batch, same func(a, b []byte) bool) (offset int64, fo
 			return 0, false, err
 		}
 	}
+
 	c.compared += minComparedBytes
 	cur, offset, err := c.seekBatch(b)
 	if err != nil || len(cur.appends) == 0 || cur.appends[0].Flags&record.FlagKafka == 0 {
 		return 0, false, err
 	}
+
 	c.compared += int64(cur.appends[0].Weight)
 	defer c.ShrinkResponse(0)
 	if !c.TryReserveResponse(appendsMemory(cur.appends, 0)) { // the waits of many batches would add up
 		return 0, false, c.service.responses.exhausted("responses")
 	}
+
 	list := segment.NewListing(cur.queue, cur.appends)
 	list.MinOffset = offset
 	err = c.service.opts.Broker.Log(c.client.Tenant).Bodies(c.ctx, &list, list.Appends,
@@ -146,6 +153,7 @@ func (c *Call) seekBatch(b Batch) (cur fetchCursor, offset int64, err error) {
 			}
 			return err
 		})
+
 		if err == nil && cur.err == nil && cur.skippedTo == 0 {
 			_, err = cur.listAppends(1, 1)
 		}
@@ -180,6 +188,7 @@ func (p *Push) addBatch(b Batch) error {
 	if err != nil {
 		return err
 	}
+
 	p.Groups[group].Flags |= record.FlagKafka
 	p.Groups[group].producer = b.Producer
 	at := uint32(len(p.Body))

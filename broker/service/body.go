@@ -105,6 +105,7 @@ func (c *Call) ReadFrame(in io.Reader, size, room int) (body []byte, err error) 
 		}
 		return body, err
 	}
+
 	if total := int64(size + room); total > smallBody && !s.bodies.acquire(c.ctx, &c.holder, total) {
 		return nil, s.bodies.exhausted("request bodies")
 	}
@@ -163,6 +164,7 @@ func (c *Call) readAll(in io.Reader, length, held int64) (_ []byte, err error) {
 	case s.bodies.usedBytes() > s.bodies.capacity/4:
 		size = smallBody
 	}
+
 	var b []byte
 	defer func() {
 		c.quota.noteBody(len(b))
@@ -171,6 +173,7 @@ func (c *Call) readAll(in io.Reader, length, held int64) (_ []byte, err error) {
 			s.buffers.put(b)
 		}
 	}()
+
 	for ; ; size = min(2*size, length) {
 		if size > smallBody && !c.reserveBody(held+size, waits) {
 			return nil, s.bodies.exhausted("request bodies")
@@ -180,6 +183,7 @@ func (c *Call) readAll(in io.Reader, length, held int64) (_ []byte, err error) {
 		grown := append(s.buffers.getBounded(int(size)+1), b...)
 		s.buffers.put(b)
 		b = grown
+
 		for int64(len(b)) <= size {
 			n, err := in.Read(b[len(b) : size+1])
 			b = b[:len(b)+n]

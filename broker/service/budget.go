@@ -240,6 +240,7 @@ func (b *memoryBudget) admit(s *share, size int64, evictable []*share) bool {
 	if s.bytes >= size {
 		return true
 	}
+
 	for _, victim := range evictable {
 		if b.fits(s, size) {
 			break
@@ -250,6 +251,7 @@ func (b *memoryBudget) admit(s *share, size int64, evictable []*share) bool {
 			b.resize(victim, 0)
 		}
 	}
+
 	if !b.fits(s, size) {
 		return false
 	}

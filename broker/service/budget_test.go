@@ -58,6 +58,7 @@ func TestOlderRequestDoesNotOvertakeInTheNextBudget(t *testing.T) {
 						t.Error("the newer request got no memory")
 					}
 				})
+
 				time.Sleep(olderArrives - evictionInterval)
 				bodies.release(otherHolder)
 				requests.Wait()
@@ -79,6 +80,7 @@ func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
 			}
 		}
 	}
+
 	for range 2 {
 		if first, second := acquireAll(1), acquireAll(2); first != 10 || second != 5 {
 			t.Errorf("the tenants got %d and %d bodies", first, second)

@@ -58,12 +58,14 @@ func (s *Service) Begin(ctx context.Context, client Client, req Request) (*Call,
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Call{
 		holder:  holder{tenantID: tenant, operator: client.Operator, conn: client.Conn},
 		service: s,
 		ctx:     ctx,
 		client:  client,
 	}
+
 	if s.opts.Quotas == nil || client.Operator || !ready {
 		return c, nil
 	}

@@ -18,6 +18,7 @@ func TestCallWaitsForAQuotaOnlyAsLongAsItsClientWould(t *testing.T) {
 		client := Client{Principal: Principal{Tenant: record.DefaultTenant, Quotas: quota.Limits{BytesPerSecond: 1000}}}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
+
 		for i, c := range []struct {
 			size    int64
 			wait    time.Duration

@@ -40,6 +40,7 @@ func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err e
 		}
 		return state.Counts{Queues: rd.NewNames(cmd.Tenant, cmd.Queue)}
 	}
+
 	if err := c.checkGrowth(cmd); err != nil {
 		return nil, err
 	}
@@ -49,6 +50,7 @@ func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err e
 	if err := c.checkSinkOptions(cmd); err != nil {
 		return nil, err
 	}
+
 	err = c.service.creations.admit(c.ctx, &c.holder, missing, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 		defer cancel()
@@ -56,6 +58,7 @@ func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err e
 		if err != nil {
 			return err
 		}
+
 		switch result := result.(type) {
 		case *state.QueueConfig:
 			meta = result
@@ -79,6 +82,7 @@ func (c *Call) checkSinkOptions(cmd *command.Configure) error {
 	if !slices.ContainsFunc(cmd.Options, state.IsSinkOption) {
 		return nil
 	}
+
 	_ = c.CatchUp() // an older state can only cause a wrong rejection, or a problem in the status
 	meta := &state.QueueConfig{}
 	var sinks sinkstate.Registrations
@@ -92,6 +96,7 @@ func (c *Call) checkSinkOptions(cmd *command.Configure) error {
 	if err != nil {
 		return err
 	}
+
 	isAdmin := c.client.Allows(AccessAdmin)
 	for _, o := range cmd.Options {
 		if !state.IsSinkOption(o) || o == meta.Option(o.Number) {
@@ -105,6 +110,7 @@ func (c *Call) checkSinkOptions(cmd *command.Configure) error {
 			return badRequestf("%s=%s %s. Nothing was changed", name, o.Str, reason)
 		}
 	}
+
 	if !isAdmin {
 		cmd.Options = slices.DeleteFunc(cmd.Options, state.IsSinkOption)
 	}
@@ -166,10 +172,12 @@ func popCreation(rd *state.Reader, cmd *command.Pop) creation {
 		queues := rd.NewNames(cmd.Tenant, cmd.Queue)
 		return creation{Counts: state.Counts{Queues: queues, Partitions: state.CountPartitions(0, 1)}, groups: 1}
 	}
+
 	consumers := rd.Consumers(queue.ID)
 	if consumers.Group(cmd.Group) != nil {
 		return creation{}
 	}
+
 	partitions := rd.PartitionCount(queue.ID)
 	groups := len(consumers.Groups())
 	added := state.CountPartitions(partitions, groups+1) - state.CountPartitions(partitions, groups)
@@ -192,6 +200,7 @@ func (c *Call) Transact(
 	if err := cmp.Or(s.assignIDs(push), s.assignIDs(scheduled)); err != nil {
 		return nil, err
 	}
+
 	missing := func(rd *state.Reader) state.Counts {
 		a, b := push.countMissing(rd, c.tenantID), scheduled.countMissing(rd, c.tenantID)
 		return state.Counts{Queues: a.Queues + b.Queues, Partitions: a.Partitions + b.Partitions}
@@ -205,6 +214,7 @@ func (c *Call) Transact(
 			return err == nil && result.Rollback == state.RollbackStale, err
 		})
 	})
+
 	switch {
 	case err != nil:
 		return nil, err

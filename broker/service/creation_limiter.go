@@ -124,6 +124,7 @@ func (l *creationLimiter) admitCreation(
 	if need == (creation{}) {
 		return propose(ctx)
 	}
+
 	if need, err = l.reserve(ctx, c, missing); err != nil {
 		return err
 	}
@@ -161,12 +162,14 @@ func (l *creationLimiter) count(
 		if need == (creation{}) {
 			return nil
 		}
+
 		var allKept int
 		var kept map[[16]byte]int
 		// Counting the deleted queues is slow, and matters only if the request creates a queue.
 		if need.Queues > 0 {
 			allKept, kept = rd.KeptNames()
 		}
+
 		have.total = rd.Counts()
 		have.total.Queues += allKept
 		have.kept = allKept
@@ -213,6 +216,7 @@ func (l *creationLimiter) tryReserve(
 	if err != nil {
 		return need, nil, err
 	}
+
 	own := l.pending[c.tenantID].plus(1, need)
 	worst := own.worstCase()
 	// One group of each queue is created first, and that group adds no surplus.
@@ -223,6 +227,7 @@ func (l *creationLimiter) tryReserve(
 			worst.Partitions += other.worstCase().Partitions
 		}
 	}
+
 	if l.check(have, worst) != nil || worst.Queues > maxPushQueues {
 		return need, l.released, nil
 	}

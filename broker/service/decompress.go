@@ -54,6 +54,7 @@ func (d *decoder) open(encoding string, compressed []byte) (_ io.Reader, err err
 		}
 		return lz4.NewReader(&d.input), nil // the library pools the buffers
 	}
+
 	if d.zstd == nil {
 		d.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxZstdWindow))
 		if err != nil {
@@ -106,6 +107,7 @@ func (c *Call) decodeSnappy(in []byte, held int64) (out []byte, _ error) {
 	if isStream {
 		in = in[headerBytes:]
 	}
+
 	defer func() { c.quota.noteBody(len(out)) }()
 	for len(in) > 0 {
 		length := len(in)
@@ -116,6 +118,7 @@ func (c *Call) decodeSnappy(in []byte, held int64) (out []byte, _ error) {
 			length = int(binary.BigEndian.Uint32(in))
 			in = in[lengthBytes:]
 		}
+
 		n, err := snappy.DecodedLen(in[:length])
 		if err != nil {
 			return out, err
@@ -123,6 +126,7 @@ func (c *Call) decodeSnappy(in []byte, held int64) (out []byte, _ error) {
 		if int64(len(out)+n) > c.service.opts.MaxBody {
 			return out, c.service.bodyTooLarge()
 		}
+
 		if out, err = c.growBuffer(out, n, held); err != nil {
 			return out, err
 		}
@@ -144,6 +148,7 @@ func (c *Call) decodeInTurn(encoding string, in []byte, held int64) (out []byte,
 			d.input.Reset(nil)
 			s.decoders <- d
 		}()
+
 		if err := c.quota.checkDebt(); err != nil {
 			return err
 		}
@@ -199,6 +204,7 @@ func (c *Call) DecompressBatch(encoding string, compressed []byte, use func([]by
 	if err != nil {
 		return err
 	}
+
 	c.decompressed += int64(len(plain))
 	c.quota.chargeUpTo(c.decompressed)
 	c.used += int64(len(plain))

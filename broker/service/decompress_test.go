@@ -22,12 +22,14 @@ func TestTenantsTakeTurnsAtTheDecoders(t *testing.T) {
 	if _, err := io.WriteString(w, "1"); err != nil || w.Close() != nil {
 		t.Fatal("cannot compress")
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, nil)
 		pool := s.decoders
 		for range maxDecoders {
 			<-pool
 		}
+
 		var clients sync.WaitGroup
 		defer clients.Wait()
 		send := func(tenant string, decoded *atomic.Int64) {
@@ -39,6 +41,7 @@ func TestTenantsTakeTurnsAtTheDecoders(t *testing.T) {
 			})
 			synctest.Wait()
 		}
+
 		var flood, other atomic.Int64
 		for range 30 {
 			send("11111111-1111-4111-8111-111111111111", &flood)

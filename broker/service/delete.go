@@ -38,6 +38,7 @@ type DeleteOptions struct {
 func (c *Call) DeleteQueues(names []string, opts DeleteOptions) []Deletion {
 	ctx, cancel := context.WithTimeout(c.ctx, commandTimeout)
 	defer cancel()
+
 	gone, err := c.prepareDelete(ctx, names, opts.Wait)
 	deletions := make([]Deletion, len(names))
 	hadTopics := false
@@ -52,6 +53,7 @@ func (c *Call) DeleteQueues(names []string, opts DeleteOptions) []Deletion {
 		}
 		deletions[i].Err = err
 	}
+
 	if hadTopics && err == nil {
 		// An error leaves unused entries behind. A new queue with the same name has other keys.
 		_ = c.deleteUnusedOffsets(ctx)

@@ -57,6 +57,7 @@ func (s *Service) prepareEncryption(ctx context.Context, e *pushEncryptor, p *Pu
 				"or set encryptionEnabled=false with `queen queue configure` to store payloads unencrypted",
 			meta.Name, meta.Key, has))
 	}
+
 	if len(e.queues) == 0 {
 		return nil
 	}
@@ -70,6 +71,7 @@ func (s *Service) prepareEncryption(ctx context.Context, e *pushEncryptor, p *Pu
 		e.encrypted = nil
 		return nil
 	}
+
 	e.enabled = true
 	e.key = s.opts.Key
 	e.ivs = make([]byte, len(p.Items)*encryption.IVBytes)
@@ -128,6 +130,7 @@ func (e *pushEncryptor) blockSizes(p *Push) []int {
 			sizes[i] = group.Size
 		}
 	}
+
 	if e.enabled {
 		for i := range p.Items {
 			it := &p.Items[i]

@@ -60,6 +60,7 @@ func (f *timeFinder) find(searches []EventTimeSearch) error {
 		if err != nil {
 			return err
 		}
+
 		// Reading records may wait for memory, which a turn must not do.
 		for i := range page {
 			e := &page[i]
@@ -88,6 +89,7 @@ func (f *timeFinder) open(e *EventTimeSearch, cur *fetchCursor) error {
 	if err != nil {
 		return err
 	}
+
 	e.FetchResult = cur.result()
 	return f.listNext(e, cur)
 }
@@ -105,6 +107,7 @@ func (f *timeFinder) listNext(e *EventTimeSearch, cur *fetchCursor) error {
 		case !ok:
 			return nil
 		}
+
 		cur.ts = h.TS
 		cur.next = h.Base + int64(h.Count)
 		if !cur.givenUp.Has(cur.part, h.Base) {
@@ -124,6 +127,7 @@ func (f *timeFinder) read(e *EventTimeSearch, cur *fetchCursor) error {
 		f.bytes = 0 // otherwise each partition would wait for memory again
 		return err
 	}
+
 	list := segment.NewListing(cur.queue, cur.appends)
 	list.MinOffset = cur.low
 	f.bytes -= int64(cur.appends[0].Ref.Len)
@@ -148,6 +152,7 @@ func (f *timeFinder) examine(e *EventTimeSearch, body record.Body) error {
 		if rec.Encrypted {
 			return errCannotDecrypt(e.Queue)
 		}
+
 		f.bytes -= int64(record.Weight(len(rec.TxID), 0, len(rec.Payload)))
 		if millis := eventtime.Of(rec.Payload, ts); millis >= e.From {
 			e.Found = true

@@ -39,6 +39,7 @@ func TestSearchesBeyondTheLimitsFailAndCanBeRepeated(t *testing.T) {
 		}
 		all = append(all, EventTimeSearch{Queue: "q", Partition: batch.Partition, From: 1})
 	}
+
 	for _, limits := range []timeFinder{
 		{call: call, indexReads: 1, bytes: 1 << 20},
 		{call: call, indexReads: 9, bytes: 1},

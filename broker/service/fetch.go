@@ -131,6 +131,7 @@ func (c *Call) waitForRecords(f *Fetch) ([]fetchCursor, error) {
 	s := c.service
 	poll := c.NewLongPoll(f.Wait)
 	defer poll.Close()
+
 	held := 0
 	for {
 		if err := c.ReserveResponse(len(f.Partitions) * entryMemory); err != nil {
@@ -140,6 +141,7 @@ func (c *Call) waitForRecords(f *Fetch) ([]fetchCursor, error) {
 		if err != nil || ready || poll.IsOver() {
 			return cursors, err
 		}
+
 		if poll.Waiter != nil {
 			s.responses.release(&c.holder)
 			if _, err := poll.Wait(held); err != nil {
@@ -147,6 +149,7 @@ func (c *Call) waitForRecords(f *Fetch) ([]fetchCursor, error) {
 			}
 			continue
 		}
+
 		keys := f.watchKeys(c.tenantID)
 		held = f.memory() + len(keys)*watchKeyMemory
 		if err := poll.reserve(held); err != nil {
@@ -203,6 +206,7 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 	if err != nil {
 		return nil, false, err
 	}
+
 	var unread []int // the entries that have records
 	for i := range cursors {
 		if cursors[i].err != nil {
@@ -211,6 +215,7 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 			unread = append(unread, i)
 		}
 	}
+
 	var size int64
 	listed := 0
 	cached := max(maxCachedAppends/max(len(cursors), 1), 1)
@@ -223,12 +228,14 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 		if listed >= maxFetchRecords {
 			wanted = 1
 		}
+
 		n, err := cur.listAppends(wanted, maxFetchRecords)
 		if err != nil {
 			return fmt.Errorf("fetch %s/%s: %w", e.Queue, e.Partition, err)
 		}
 		size += n
 		listed += len(cur.appends)
+
 		if len(cur.appends) > cached {
 			cur.appends = slices.Clone(cur.appends[:cached])
 			last := cur.appends[cached-1]
@@ -251,6 +258,7 @@ func (cur *fetchCursor) seek(rd *state.Reader, tenant [16]byte, e *FetchPartitio
 		cur.err = ErrOutOfRange
 		return
 	}
+
 	cur.givenUp = rd.Removed(cur.queue).GivenUp
 	cur.next = cur.givenUp.Skip(cur.part, e.Offset)
 	if cur.next > e.Offset {
@@ -290,6 +298,7 @@ func (cur *fetchCursor) listAppends(bytes, records int64) (size int64, err error
 	if isDone() {
 		return 0, nil
 	}
+
 	if cur.ts == 0 {
 		h, _, err := cur.view.Find(cur.part, cur.next)
 		if err != nil {
@@ -297,6 +306,7 @@ func (cur *fetchCursor) listAppends(bytes, records int64) (size int64, err error
 		}
 		cur.ts = h.TS
 	}
+
 	for h, err := range cur.view.Appends(cur.part, cur.ts, cur.next) {
 		if err != nil {
 			return 0, err
@@ -304,6 +314,7 @@ func (cur *fetchCursor) listAppends(bytes, records int64) (size int64, err error
 		if h.Base > cur.next {
 			break
 		}
+
 		wanted := h.Base + int64(h.Count) - cur.next
 		cur.next += wanted
 		cur.ts = h.TS
@@ -317,6 +328,7 @@ func (cur *fetchCursor) listAppends(bytes, records int64) (size int64, err error
 			return size, nil
 		}
 	}
+
 	// The headers have no gaps below the high watermark.
 	return 0, fmt.Errorf("offset %d of partition %d: %w", cur.next, cur.part, record.ErrCorrupt)
 }
@@ -388,6 +400,7 @@ func (c *Call) readEntry(
 				!budget.take(len(rec.Payload)):
 				return errEntryFull
 			}
+
 			count++
 			size += len(rec.Payload)
 			if err := visit(rec, &h); err != nil {
@@ -396,6 +409,7 @@ func (c *Call) readEntry(
 		}
 		return nil
 	}
+
 	for len(cur.appends) > 0 && budget.left > 0 && budget.read < maxFetchRead {
 		memory := held + cur.readMemory(e.MaxBytes)
 		if budget.keepsRecords && budget.started && !c.TryReserveResponse(memory) {
@@ -405,6 +419,7 @@ func (c *Call) readEntry(
 		if err := c.ReserveResponse(memory); err != nil {
 			return err
 		}
+
 		list := segment.NewListing(cur.queue, cur.appends)
 		list.MinOffset = e.Offset
 		err := c.service.opts.Broker.Log(c.client.Tenant).Bodies(c.ctx, &list, list.Appends, readAppend)
@@ -457,6 +472,7 @@ func (e *OffsetSearch) lookUp(st *state.State, tenant [16]byte) error {
 	if err != nil {
 		return err
 	}
+
 	e.FetchResult = cur.result()
 	h, _, err := view.First(cur.part, e.From, cur.low)
 	if err != nil {

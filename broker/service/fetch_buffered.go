@@ -28,6 +28,7 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 	if err := c.authorizeFetch(&f); err != nil {
 		return nil, err
 	}
+
 	f.Wait.Timeout = min(max(f.Wait.Timeout, 0), MaxFetchWait)
 	f.MaxBytes = min(max(f.MaxBytes, 1), MaxFetchBytes)
 	f.MinBytes = min(f.MinBytes, f.MaxBytes)
@@ -35,6 +36,7 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 	for i, p := range f.Partitions {
 		f.Partitions[i].MaxBytes = min(max(p.MaxBytes, 1), MaxFetchBytes)
 	}
+
 	cursors, err := c.waitForRecords(&f)
 	if err == nil && anyOutOfRange(cursors) {
 		if err = c.Barrier(); err == nil {
@@ -45,6 +47,7 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 	if err != nil {
 		return nil, err
 	}
+
 	results := make([]FetchResult, len(cursors))
 	budget := &fetchBudget{left: f.MaxBytes, perRecord: fetchRecordBytes, keepsRecords: true}
 	for i, cur := range cursors {
@@ -55,6 +58,7 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 			bytes = max(bytes, int64(cur.appends[0].Weight)/int64(cur.appends[0].Count))
 		}
 		held := len(cursors)*entryMemory + fetchCopies*int(bytes)
+
 		err := c.readEntry(e, cur, held, budget, func(rec record.Record, h *record.Header) error {
 			if rec.Encrypted {
 				return errCannotDecrypt(e.Queue)
@@ -65,6 +69,7 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 		if err == nil {
 			continue
 		}
+
 		results[i].Err = err
 		if AsError(err).Code == CodeOverloaded {
 			budget.left = 0 // otherwise each partition would wait for memory again

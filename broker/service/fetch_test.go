@@ -14,6 +14,7 @@ func TestFetchHoldsFewAppends(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	all, _, err := call.openCursors(&Fetch{MinBytes: MaxFetchBytes, Partitions: []FetchPartition{
 		{Queue: "q", Partition: DefaultPartition, MaxBytes: 1 << 20},
 		{Queue: "q", Partition: DefaultPartition, MaxBytes: 1 << 20, Offset: 7},

@@ -90,9 +90,11 @@ func (l *LongPoll) Wait(size int) (woken bool, err error) {
 	if err := l.Admit(size); err != nil {
 		return false, err
 	}
+
 	opts := &l.call.service.opts
 	start := opts.Now()
 	defer func() { l.call.idle += opts.Now().Sub(start) }()
+
 	for waiting := true; waiting; {
 		var due <-chan time.Time
 		if l.wait.Recheck != nil {
@@ -107,6 +109,7 @@ func (l *LongPoll) Wait(size int) (woken bool, err error) {
 		case <-due:
 			waiting = true
 		}
+
 		if err := l.Check(); err != nil {
 			return false, err
 		}

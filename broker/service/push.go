@@ -30,10 +30,12 @@ func (c *Call) Push(p *Push) (Outcomes, error) {
 			return Outcomes{}, err
 		}
 	}
+
 	s := c.service
 	if err := s.assignIDs(p); err != nil {
 		return Outcomes{}, err
 	}
+
 	var result *state.PushResult
 	missing := func(rd *state.Reader) state.Counts { return p.countMissing(rd, c.tenantID) }
 	err := s.creations.admit(c.ctx, &c.holder, missing, func(ctx context.Context) (err error) {
@@ -43,6 +45,7 @@ func (c *Call) Push(p *Push) (Outcomes, error) {
 	if err != nil {
 		return Outcomes{}, err
 	}
+
 	s.countPushed(p, result)
 	return p.Outcomes(result), nil
 }
@@ -90,6 +93,7 @@ func (p *Push) countMissing(rd *state.Reader, tenant [16]byte) (missing state.Co
 		}
 	}
 	missing.Queues = rd.NewNames(tenant, unknown...)
+
 	for _, g := range p.Groups {
 		if _, ok := rd.Partition(ids[g.Queue], g.Partition); !ok {
 			missing.Partitions += max(groups[g.Queue], 1)
@@ -108,10 +112,12 @@ func (c *Call) proposePush(ctx context.Context, p *Push) (result *state.PushResu
 		}
 		return err == nil && result.Stale, err
 	}
+
 	for len(p.omitted) < len(p.Items) {
 		if err := c.retryStale(ctx, attempt); err != nil || !result.Unfinished {
 			return result, err
 		}
+
 		// IDs that have just left the deduplication window cost as much to look up as duplicates,
 		// but cannot be omitted. If such IDs use up most of a command's lookups (dedup.MaxEntries),
 		// another attempt would make too little progress.
@@ -163,6 +169,7 @@ func (p *Push) isOmitted(item int) bool {
 func (c *Call) retryStale(ctx context.Context, attempt func(context.Context) (stale bool, err error)) error {
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
+
 	for {
 		changed := c.service.opts.Broker.State().Changed()
 		if stale, err := attempt(ctx); !stale {
@@ -207,6 +214,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 			overhead += 24 * len(g.producer.Batches)
 		}
 	}
+
 	cmd := command.Push{Tenant: c.tenantID, Appends: make([]command.PushAppend, 0, len(p.Groups))}
 	var enc pushEncryptor
 	costs := make([]queueCost, len(p.Queues))
@@ -225,12 +233,14 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 		}
 		return nil
 	})
+
 	if err == nil {
 		err = cmp.Or(p.checkCost(costs), s.prepareEncryption(c.ctx, &enc, p, c.tenantID))
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	cmd.Key = uint64(enc.key.Fingerprint())
 	groupSizes := enc.blockSizes(p)
 	sizes := groupSizes[:0] // sizes of the appends, which omit the empty groups
@@ -243,6 +253,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 		groupSizes[i] += g.Count * producerSize(c.client.Subject)
 		total += groupSizes[i]
 		sizes = append(sizes, groupSizes[i])
+
 		a := command.PushAppend{
 			Queue:     g.Queue,
 			Partition: g.Partition,
@@ -258,6 +269,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 		}
 		cmd.Appends = append(cmd.Appends, a)
 	}
+
 	if total > command.MaxEntry {
 		return nil, pushTooLarge(total)
 	}
@@ -265,6 +277,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 	if 1+command.HeaderSize+len(out) > command.MaxEntry {
 		return nil, pushTooLarge(len(out))
 	}
+
 	producer := []byte(c.client.Subject)
 	for i := range p.Items {
 		if p.isOmitted(i) {
@@ -278,6 +291,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 		}
 		blocks[g.position] = segment.AppendMessage(blocks[g.position], m)
 	}
+
 	for i, a := range cmd.Appends {
 		// Each block is a slice of out. A block that outgrew its space was reallocated, so its
 		// place in out may still hold the bytes of an earlier push.
@@ -287,6 +301,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 		}
 		cmd.Appends[i].Block = blocks[i]
 	}
+
 	if form == wholeAppends {
 		out = s.compress(&cmd, out)
 	}
@@ -313,6 +328,7 @@ func (s *Service) compress(cmd *command.Push, plain []byte) []byte {
 			a.Flags |= record.FlagCompressed
 		}
 	}
+
 	if saved == 0 {
 		s.buffers.put(scratch)
 		return plain
@@ -346,6 +362,7 @@ func (p *Push) checkCost(costs []queueCost) error {
 			"the partitions of this push times their consumer groups are %d, at most %d are allowed: split it",
 			cursors, maxPushCursors))
 	}
+
 	lookups := 0
 	for _, it := range p.Items {
 		if g := &p.Groups[it.Group]; it.TxID.Size > 0 && g.producer == nil {
@@ -401,6 +418,7 @@ func (o *Outcomes) Next() (it *PushItem, id [16]byte, offset int64, duplicate bo
 		o.index++
 		return it, first.ID, first.Offset, true
 	}
+
 	t := &o.progress[it.Group]
 	duplicate = len(t.dups) > 0 && t.dups[0].Index == t.index
 	if duplicate {
@@ -412,6 +430,7 @@ func (o *Outcomes) Next() (it *PushItem, id [16]byte, offset int64, duplicate bo
 		offset = t.next
 		t.next++
 	}
+
 	t.index++
 	o.index++
 	return it, id, offset, duplicate

@@ -143,6 +143,7 @@ func (p *Push) Reset() bool {
 	if cap(p.Items) > maxPooledItems || cap(p.Groups) > maxPooledGroups || cap(p.extra) > maxPooledBuffer {
 		return false
 	}
+
 	clear(p.Groups)
 	clear(p.Queues)
 	clear(p.byQueue)
@@ -192,6 +193,7 @@ func (p *Push) GroupOf(queue, partition []byte) (uint32, error) {
 			return uint32(g), nil
 		}
 	}
+
 	if err := CheckNames(string(queue), string(partition)); err != nil {
 		return 0, err
 	}
@@ -199,6 +201,7 @@ func (p *Push) GroupOf(queue, partition []byte) (uint32, error) {
 		p.byQueue = make(map[string]int)
 		p.byGroup = make(map[groupKey]int)
 	}
+
 	if !known {
 		if len(p.Queues) == maxPushQueues {
 			return 0, NewError(CodeTooLarge,
@@ -208,6 +211,7 @@ func (p *Push) GroupOf(queue, partition []byte) (uint32, error) {
 		p.Queues = append(p.Queues, string(queue))
 		p.byQueue[p.Queues[q]] = q
 	}
+
 	g := len(p.Groups)
 	p.Groups = append(p.Groups, PushGroup{Queue: q, Partition: string(partition)})
 	p.byGroup[groupKey{queue: q, partition: p.Groups[g].Partition}] = g

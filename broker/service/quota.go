@@ -49,6 +49,7 @@ func (c *Call) admitRequest(req Request) (err error) {
 		use.freeBytes = smallBody
 	}
 	c.quota = use
+
 	unknownSize := req.Size < 0 || req.Compressed
 	for waited := time.Duration(0); ; {
 		use.tenant = opts.Quotas.Tenant(c.tenantID)
@@ -56,6 +57,7 @@ func (c *Call) admitRequest(req Request) (err error) {
 		if !req.Throttle {
 			return quotaError(err)
 		}
+
 		overRate, ok := errors.AsType[*quota.RateError](err)
 		if !ok {
 			use.chargeUpTo(use.declaredBytes)
@@ -64,6 +66,7 @@ func (c *Call) admitRequest(req Request) (err error) {
 		if waited >= time.Second && waited+overRate.RetryAfter > maxDebt {
 			return quotaError(err)
 		}
+
 		pause := min(overRate.RetryAfter, time.Second)
 		waited += pause
 		select {
@@ -234,6 +237,7 @@ func quotaError(err error) error {
 	if err == nil {
 		return nil
 	}
+
 	rateErr, overRate := errors.AsType[*quota.RateError](err)
 	switch {
 	case overRate:

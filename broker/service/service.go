@@ -123,6 +123,7 @@ func New(opts Options) (*Service, error) {
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
+
 	waits := new(atomic.Uint64)
 	return &Service{
 		opts:         opts,

@@ -37,11 +37,13 @@ func (c *Call) checkKafkaGroups(cmd *command.Configure) error {
 	if !removesCompleted {
 		return nil
 	}
+
 	_ = c.CatchUp() // without a leader, the check uses what this node has applied
 	topic, err := c.findTopic(cmd.Queue)
 	if topic == nil {
 		return err
 	}
+
 	groups, _, err := c.Offsets().Groups(c.ctx, topic.ID, 1)
 	if len(groups) > 0 {
 		return badRequestf("completedRetentionSeconds cannot be set, because it would not wait for the Kafka "+

@@ -40,6 +40,7 @@ func newReplayNode(t *testing.T, letters int, pops ...consume.Pop) *replayNode {
 		pop.Batch = 1
 		n.apply(1e15, popCmd("q", pop))
 	}
+
 	acks := command.CursorAcks{Group: "g", Partition: 1}
 	for offset := range int64(letters) {
 		acks.Acks = append(acks.Acks, consume.Ack{Offset: offset, Status: consume.DeadLetter})
@@ -48,6 +49,7 @@ func newReplayNode(t *testing.T, letters int, pops ...consume.Pop) *replayNode {
 		pushCmd(&n.next, 0, item{queue: "source", partition: "p", messages: slices.Repeat([]string{"=1"}, letters)}),
 		popCmd("source", consume.Pop{Group: "g", Batch: letters, Lease: consume.LeaseID{1}}),
 		ackCmd(acks))
+
 	n.read(func(r *state.Reader) {
 		list, err := consume.ListLetters(r.Entries(), consume.LetterID{Queue: 2, Sequence: math.MaxUint64}, letters)
 		if err != nil {
@@ -90,11 +92,13 @@ func (n *replayNode) drain(pop consume.Pop, leased bool) (claims []consume.Claim
 		if len(popped) == 0 {
 			return claims
 		}
+
 		claim := popped[0]
 		claims = append(claims, claim)
 		if !leased {
 			continue
 		}
+
 		acks := []consume.Ack{{Offset: claim.End - 1, Lease: pop.Lease}}
 		results := n.apply(1e15,
 			popCmd("q", pop), ackCmd(command.CursorAcks{Group: pop.Group, Partition: claim.Partition.ID, Acks: acks}))
@@ -155,6 +159,7 @@ func TestEachGroupGetsOrdinaryRecordsAndItsOwnReplays(t *testing.T) {
 	n := newReplayNode(t, 12*turns, append(groupPops("a", "b", "c"), consume.Pop{Group: "n", Conflation: true})...)
 	var log string
 	completed := make(map[string]int) // by group: the length of log when the group last caught up
+
 	for range turns {
 		var records string
 		for range 1 + rng.IntN(4) {
@@ -173,6 +178,7 @@ func TestEachGroupGetsOrdinaryRecordsAndItsOwnReplays(t *testing.T) {
 		if group == "n" {
 			want = want[max(len(want)-1, 0):]
 		}
+
 		pop := consume.Pop{Group: group, Batch: pickOne(rng, 2, 100), MaxBytes: pickOne[int64](rng, 0, 250)}
 		for _, c := range n.drain(pop, rng.IntN(2) == 0) {
 			for offset := c.From; offset < c.End; offset++ {
@@ -182,6 +188,7 @@ func TestEachGroupGetsOrdinaryRecordsAndItsOwnReplays(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Fatalf("group %s got %v of %q, want %v", group, got, log, want)
 		}
+
 		n.expectCaughtUp(group)
 		completed[group] = len(log)
 	}
@@ -275,6 +282,7 @@ func TestAddressesGoWithTheirRecords(t *testing.T) {
 	options := parseOptions("retentionEnabled true\ncompletedRetentionSeconds 1")
 	n.apply(1e15, configureCmd(command.Configure{Queue: "q", Options: options}))
 	retain := command.Retain{MaxAppends: 100, Queues: []record.QueueID{1}}.Append(nil)
+
 	retainAt := func(at record.Micros, wantRemoved int64) {
 		t.Helper()
 		result := n.apply(at, command.Command{Kind: command.KindRetain, Body: retain})[0].(state.RetainResult)
@@ -282,6 +290,7 @@ func TestAddressesGoWithTheirRecords(t *testing.T) {
 			t.Fatalf("retention removed %+v, want %d records", result, wantRemoved)
 		}
 	}
+
 	// addressBytes returns the part of the tenant's stored records that is not in segments.
 	addressBytes := func() int64 {
 		storage, err := n.Storage(context.Background(), tenantOne, 0)
@@ -304,6 +313,7 @@ func TestAddressesGoWithTheirRecords(t *testing.T) {
 	n.appendRecords("aaa")
 	n.popClaims(consume.Pop{Group: "a", Batch: 2})
 	retainAt(1e15+5e6, 2)
+
 	n.appendRecords(".aa.b")
 	n.expectClaims("later", "3-4 6-7") // the first run has lost its beginning
 	n.expectClaims("a", "2-7")
@@ -311,6 +321,7 @@ func TestAddressesGoWithTheirRecords(t *testing.T) {
 	if addressBytes() <= 0 {
 		t.Error("the addresses do not count as stored bytes")
 	}
+
 	retainAt(1e15+10e6, 6)
 	if left := n.entries('r'); len(left) > 0 || addressBytes() != 0 {
 		t.Errorf("retention has left %d bytes: %q", addressBytes(), left)

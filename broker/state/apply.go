@@ -51,12 +51,14 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	if index <= s.Applied() {
 		return nil, nil
 	}
+
 	// Decode before locking so that readers are not blocked. The error is handled under the lock.
 	steps, err := decode(entry)
 	if len(steps) > 0 {
 		// Name the command before locking, because a reader may keep Apply waiting for the lock.
 		s.applying.Store(steps[0].activity)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failed == nil && s.fs.hasFailed() {
@@ -65,6 +67,7 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	if s.failed != nil {
 		return nil, s.failed
 	}
+
 	var results []any
 	if err == nil {
 		results, err = s.applySteps(index, steps)
@@ -72,6 +75,7 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	if err != nil {
 		return nil, s.fail(fmt.Errorf("apply raft entry %d: %w", index, err))
 	}
+
 	s.publish(len(entry))
 	s.announceWork()
 	return results, nil
@@ -82,6 +86,7 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	tx := s.begin()
 	defer tx.close()
+
 	results := make([]any, len(steps))
 	for i, st := range steps {
 		s.applying.Store(st.activity)
@@ -97,12 +102,14 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
 	}
+
 	s.meta.applied = index
 	if s.coordinator.HasExpired(s.meta.now, s.meta.ttlNow) {
 		if err := s.coordinator.Expire(tx.consumers()); err != nil {
 			return nil, err
 		}
 	}
+
 	if err := tx.appendFrames(); err != nil {
 		return nil, err
 	}
@@ -135,6 +142,7 @@ func decode(entry []byte) ([]step, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	steps := make([]step, len(commands))
 	for i, c := range commands {
 		eff, err := decodeEffect(c)

@@ -26,6 +26,7 @@ func TestStateIsIndependentOfFlushesAndRestarts(t *testing.T) {
 	dump, stored := referenceDumps(t, entries, (*state.State).Dump)
 	n := openNode(t, crashdisk.New(), 1)
 	rng := rand.New(rand.NewPCG(3, 3))
+
 	for i, e := range entries {
 		if _, err := n.Apply(uint64(i+1), e); err != nil {
 			t.Fatal(err)
@@ -41,6 +42,7 @@ func TestStateIsIndependentOfFlushesAndRestarts(t *testing.T) {
 		}
 	}
 	defer n.close()
+
 	if got := n.dump(); got != dump {
 		t.Errorf("readers see\n%s\nwant\n%s", got, dump)
 	}
@@ -57,6 +59,7 @@ func TestTimestampsStrictlyIncrease(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	next := uint32(0)
 	var now, ttlNow record.Micros
+
 	for i := range 500 {
 		proposed := record.Micros(rng.Int64N(int64(i+1) * 1_000_000))
 		switch rng.IntN(20) {
@@ -65,10 +68,12 @@ func TestTimestampsStrictlyIncrease(t *testing.T) {
 		case 1:
 			proposed = now + record.Micros(rng.Int64N(1<<40))
 		}
+
 		r := n.apply(proposed, pushCmd(&next, 0, item{"q", "p", 0, []string{"=x"}}))[0].(*state.PushResult)
 		if r.TS <= now || r.TS < proposed || (proposed <= now && r.TS != now+1) {
 			t.Fatalf("timestamp %d after %d, proposed %d", r.TS, now, proposed)
 		}
+
 		n.read(func(r *state.Reader) {
 			want := min(r.SafeTime()-now, 1_000_000)
 			if i == 0 {
@@ -79,6 +84,7 @@ func TestTimestampsStrictlyIncrease(t *testing.T) {
 			}
 			ttlNow = r.TTLClock()
 		})
+
 		now = r.TS
 		if n.Now() != now {
 			t.Fatalf("safe time %d, timestamp %d", n.Now(), now)
@@ -105,6 +111,7 @@ func TestCommandsSeeEarlierOnesInSameEntry(t *testing.T) {
 		pushCmd(&next, 0, item{"q", "p", 0, []string{"a=1", "b=2"}}),
 		pushCmd(&next, 0, item{"q", "p", 0, []string{"b=3", "c=4"}}),
 		kvCmd(put("k", "1", 0)), kvCmd(guarded))
+
 	first, second := out[0].(*state.PushResult), out[1].(*state.PushResult)
 	if first.TS != 100 || second.TS != 101 || second.Appends[0].Base != 2 || len(second.Appends[0].Duplicates) != 1 {
 		t.Errorf("%+v %+v", first, second)
@@ -149,6 +156,7 @@ func TestErrorsAreFinal(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.Appends[0].Count = 1
+
 	for name, bad := range map[string][]byte{
 		"not an entry":    []byte("x"),
 		"version":         {2},
@@ -164,11 +172,13 @@ func TestErrorsAreFinal(t *testing.T) {
 		n := openNode(t, crashdisk.New(), 1)
 		n.apply(1, bootstrapCmd([16]byte{1}))
 		n.apply(2, bootstrapCmd([16]byte{1}))
+
 		_, err := n.Apply(41, bad)
 		if err == nil || !strings.HasPrefix(err.Error(), "state: apply raft entry 41: ") ||
 			strings.Count(err.Error(), "41") != 1 {
 			t.Errorf("%s: %v", name, err)
 		}
+
 		if _, again := n.Apply(42, entry(9, tickCmd())); !errors.Is(again, err) {
 			t.Errorf("%s: the next entry: %v", name, again)
 		}
@@ -227,6 +237,7 @@ func TestSweepIsBoundedAndNeverEarly(t *testing.T) {
 		n.apply(at, kvCmd(batch...))
 	}
 	n.apply(at, kvCmd(put("stays", "1", 60_000_000)))
+
 	documents := func() int {
 		stored, err := n.Dump()
 		if err != nil {
@@ -234,6 +245,7 @@ func TestSweepIsBoundedAndNeverEarly(t *testing.T) {
 		}
 		return strings.Count("\n"+stored, "\nK ")
 	}
+
 	if got := documents(); got != 801 {
 		t.Fatalf("%d documents", got)
 	}
@@ -242,6 +254,7 @@ func TestSweepIsBoundedAndNeverEarly(t *testing.T) {
 	if got := documents(); got != 801 {
 		t.Errorf("%d documents before expiry, want 801", got)
 	}
+
 	for _, want := range []int{801 - 512, 1, 1} {
 		n.apply(at+2_000_000, tickCmd())
 		n.expireDocuments()
@@ -285,6 +298,7 @@ func TestFailedSyncStopsState(t *testing.T) {
 		}
 		return nil
 	})
+
 	fs := errorfs.Wrap(mem, inject)
 	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", Generation: 1})
 	if err != nil {
@@ -297,10 +311,12 @@ func TestFailedSyncStopsState(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	next := uint32(0)
 	if _, err := s.Apply(1, entry(1, pushCmd(&next, 0, item{"q", "p", 0, []string{"=1"}}))); err != nil {
 		t.Fatal(err)
 	}
+
 	broken = true
 	if err := s.Flush(); !errors.Is(err, errorfs.ErrInjected) {
 		t.Errorf("flush: %v", err)
@@ -311,6 +327,7 @@ func TestFailedSyncStopsState(t *testing.T) {
 	if _, err := s.Apply(2, entry(2, tickCmd())); err == nil {
 		t.Error("Apply succeeded after a failed sync")
 	}
+
 	_ = s.Close() // the error is ignored, because the disk is broken
 	_ = segments.Close()
 }
@@ -350,6 +367,7 @@ func TestDuplicatesOpenNoBucket(t *testing.T) {
 					{Number: command.OptDedupWindowSeconds, Type: command.TypeInt, Int: seconds},
 				}})
 		}
+
 		n.apply(1, window(100*3600))
 		n.apply(hour, pushCmd(&next, 1, item{"q", "p", 0, []string{"a=1"}}))
 		n.apply(5*hour, pushCmd(&next, 1, item{"q", "p", 0, []string{"a=2"}}))
@@ -360,12 +378,14 @@ func TestDuplicatesOpenNoBucket(t *testing.T) {
 		n.apply(5*hour+1, window(0))
 		n.apply(5*hour+2, pushCmd(&next, 2, item{"q", "p", 0, []string{"b=3"}}))
 		defer n.close()
+
 		stored, err := n.Dump()
 		if err != nil {
 			t.Fatal(err)
 		}
 		return stored
 	}
+
 	if a, b := run(false), run(true); a != b {
 		t.Errorf("entries\n%s\nafter a restart\n%s", a, b)
 	}

@@ -57,6 +57,7 @@ func decodeTransaction(body []byte) (*transactionEffect, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	t := &transactionEffect{Transaction: decoded}
 	decodePart := func(body []byte) (*pushEffect, error) {
 		if len(body) == 0 {
@@ -71,6 +72,7 @@ func decodeTransaction(body []byte) (*transactionEffect, error) {
 		}
 		return p, err
 	}
+
 	if t.push, err = decodePart(t.Push); err != nil {
 		return nil, err
 	}
@@ -80,9 +82,11 @@ func decodeTransaction(body []byte) (*transactionEffect, error) {
 		}
 		t.push.appends[0].addressee = t.Addressee
 	}
+
 	if t.scheduled, err = decodePart(t.Scheduled); err != nil {
 		return nil, fmt.Errorf("timers: %w", err)
 	}
+
 	if len(t.KV) > 0 {
 		batch, err := command.DecodeKV(t.KV)
 		if err != nil {
@@ -93,6 +97,7 @@ func decodeTransaction(body []byte) (*transactionEffect, error) {
 		}
 		t.documents = &kvEffect{KV: batch}
 	}
+
 	t.timers, err = decodeTimers(t.Timers, t.scheduled)
 	return t, err
 }
@@ -104,12 +109,14 @@ func (t *transactionEffect) apply(tx *transaction) (any, error) {
 	if err != nil || out.Rollback != 0 {
 		return out, err
 	}
+
 	if t.documents != nil {
 		if out.KV, err = t.documents.run(tx); err != nil || out.KV.Conflict != nil {
 			out.Rollback = RollbackKV
 			return out, err
 		}
 	}
+
 	if err := tx.commitSettlements(settlements); err != nil {
 		return nil, err
 	}
@@ -118,6 +125,7 @@ func (t *transactionEffect) apply(tx *transaction) (any, error) {
 			return nil, err
 		}
 	}
+
 	for _, id := range t.DeadLetters {
 		if q := tx.s.queues[id.Queue]; q != nil && q.config.Tenant == t.Tenant {
 			removed, err := q.consumers.DeleteLetter(tx.consumers(), id)
@@ -129,6 +137,7 @@ func (t *transactionEffect) apply(tx *transaction) (any, error) {
 			}
 		}
 	}
+
 	out.Timers, err = t.applyTimers(tx)
 	return out, err
 }
@@ -143,11 +152,13 @@ func (t *transactionEffect) check(tx *transaction, out *TransactionResult) (_ []
 	if err := t.checkTimerOwners(tx, out); err != nil || out.Rollback != 0 {
 		return nil, err
 	}
+
 	settlements, results, err := tx.settle(t.Tenant, t.Acks)
 	if err != nil {
 		return nil, err
 	}
 	out.Acks = results
+
 	// An ack without effect also rolls the transaction back. Otherwise a repeated transaction would
 	// push its records again.
 	ineffective := func(r consume.AckResult) bool { return r.Rejection != 0 || r.Noop }
@@ -186,6 +197,7 @@ func (t *transactionEffect) checkDeadLetters(tx *transaction, out *TransactionRe
 			return err
 		}
 	}
+
 	// If no group got the record, the replay would only delete the dead letter.
 	if t.Addressee != "" {
 		q := tx.s.findQueue(t.Tenant, t.push.Queues[t.push.appends[0].Queue].Name)

@@ -56,6 +56,7 @@ func (s *State) Backlogs(tenant [16]byte, sink sinkstate.Registration) (backlogs
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range names {
 		b, covered, err := s.backlog(tenant, sink, name)
 		if err != nil {
@@ -98,6 +99,7 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkstate.Registration) ([]st
 		}
 		return nil
 	})
+
 	if err == nil && sink.Iceberg {
 		prefix := sinkstate.OpenTablePrefix(sink.Name)
 		err = s.ScanDocuments(tenant, SinkNamespace, prefix, func(_ *Reader, entry kv.Entry) error {
@@ -112,6 +114,7 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkstate.Registration) ([]st
 			}
 		}))
 	}
+
 	if err == nil && sink.Glue != "" {
 		err = s.addGlueBacklogs(tenant, sink, names)
 	}
@@ -125,6 +128,7 @@ func (s *State) addGlueBacklogs(tenant [16]byte, sink sinkstate.Registration, na
 	for name := range names {
 		known[sinkstate.TableKey(sink.Name, name)] = true
 	}
+
 	prefix := sinkstate.SinkTablesPrefix(sink.Name)
 	return s.ScanDocuments(tenant, SinkNamespace, prefix, func(r *Reader, entry kv.Entry) error {
 		if known[entry.Key] {
@@ -149,6 +153,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name strin
 	var unread []unreadSpan
 	const none = retention.Forever
 	b = Backlog{Queue: name, Lake: none, Table: none, Glue: none, Marker: none}
+
 	err := s.Read(func(r *Reader) (err error) {
 		reader := r.sinkReader(tenant)
 		if b.Options, err = reader.readOptions(name); err != nil {
@@ -159,6 +164,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name strin
 			return nil
 		}
 		covered = true
+
 		value, err := reader.get(sinkKeyPrefix(sink.Name, name) + "committed")
 		if err != nil {
 			return err
@@ -167,6 +173,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name strin
 		b.Paused = pointer.Paused
 		b.WarnedAt = pointer.WarnedAt
 		b.Committed = pointer.TotalsIn(sink.Location())
+
 		progress := retention.Sink{Position: pointer.End}
 		queues := s.hiddenQueues(queueName{tenant: tenant, name: name})
 		// Usually the pointer is enough, and the sink's other entries would triple the cost.
@@ -175,6 +182,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name strin
 				return err
 			}
 		}
+
 		// A deleted queue still has records for the sink if it is kept for the sink's open window,
 		// or if its records have not all been counted as lost yet.
 		queues = slices.DeleteFunc(queues, func(q *queue) bool {
@@ -185,11 +193,13 @@ func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name strin
 		if live != nil {
 			queues = append(queues, live)
 		}
+
 		for _, q := range queues {
 			for _, span := range q.removed.Live(progress.Position, q.last+1) {
 				unread = append(unread, unreadSpan{Span: span, log: r.Segments(q.config.ID)})
 			}
 		}
+
 		if sink.Iceberg && pointer.K > 0 {
 			var table sinkstate.Table
 			table, err = reader.readTable(sink, name)
@@ -204,6 +214,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name strin
 			}
 			b.Drop, _ = b.Options.DropDue(table, s.meta.now)
 		}
+
 		if err == nil && sink.Markers != 0 && live != nil {
 			// Without an entry, no node has begun the markers. That is due when the next hour begins.
 			markers := sinkstate.Markers{Hour: max(sink.Markers, live.config.Created, b.Options.Since).Floor(time.Hour)}
@@ -215,6 +226,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name strin
 	if err != nil {
 		return b, false, err
 	}
+
 	// This may read an index file, so it runs without the lock.
 	for _, span := range unread {
 		oldest, ok, err := span.log.OldestTimestamp(span.From)

@@ -85,6 +85,7 @@ func openOnDisk(b *testing.B) *state.State {
 func pushEntries(records, partitions int, sent bool) (entries [][]byte) {
 	payload := `{"x":"` + strings.Repeat("a", 248) + `"}`
 	n := uint32(0)
+
 	for len(entries)*recordsPerEntry < records {
 		var commands []command.Command
 		for range recordsPerEntry / recordsPerPush {
@@ -133,6 +134,7 @@ func BenchmarkDelete(b *testing.B) {
 		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
 			n, next := &node{t: b, State: openOnDisk(b)}, uint32(0)
 			n.apply(1, registerCmd("s"), putSinkDoc("q", "start", `{"start":"earliest","wait":0}`))
+
 			for b.Loop() {
 				b.StopTimer()
 				for i := 0; i < appends; {
@@ -145,6 +147,7 @@ func BenchmarkDelete(b *testing.B) {
 					}
 					n.apply(1, pushes...)
 				}
+
 				b.StartTimer()
 				n.apply(1, deleteCmd("q"))
 			}

@@ -40,6 +40,7 @@ func (s *State) Check(kind command.Kind, body []byte) (load command.Load, err er
 	if err != nil {
 		return load, err
 	}
+
 	load.Tenant, _ = command.TenantOf(kind, body)
 	load.Cost = costCommand + len(body)/bytesPerCost + s.costOf(decoded)
 	switch e := decoded.(type) {
@@ -93,6 +94,7 @@ func (s *State) pushCost(p *pushEffect) (cost int) {
 	if p == nil {
 		return 0
 	}
+
 	groups := make([]int, len(p.Queues))
 	s.mu.RLock()
 	for i, named := range p.Queues {
@@ -104,6 +106,7 @@ func (s *State) pushCost(p *pushEffect) (cost int) {
 		}
 	}
 	s.mu.RUnlock()
+
 	for i := range p.Appends {
 		a := &p.Appends[i]
 		cost += a.Count + costAppend + costGroup*groups[a.Queue]

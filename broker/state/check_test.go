@@ -55,6 +55,7 @@ func TestCheckAgreesWithDecode(t *testing.T) {
 	if _, err := new(State).Check(command.KindPush, push); rejected == 0 || err != nil {
 		t.Errorf("%d corrupted pushes rejected; Check of the intact push: %v", rejected, err)
 	}
+
 	push = pushOfRecords(1 << 16)
 	hostile.Bounded(t, 0, 1, func() {
 		if _, err := new(State).Check(command.KindPush, push); err != nil {

@@ -58,6 +58,7 @@ func ReadPosition(disk vfs.FS, dir string) (p Position, err error) {
 	if err != nil {
 		return p, fmt.Errorf("read state %s: %w", dir, wrapCorruption(err))
 	}
+
 	db, err := pebble.Open(dir, &pebble.Options{
 		FS:            disk,
 		ReadOnly:      true,
@@ -68,6 +69,7 @@ func ReadPosition(disk vfs.FS, dir string) (p Position, err error) {
 	if err != nil {
 		return p, fmt.Errorf("read state %s: %w", dir, wrapCorruption(err))
 	}
+
 	if err = errors.Join(readPosition(db, &p), db.Close()); err != nil {
 		return p, fmt.Errorf("read state %s: %w", dir, err)
 	}
@@ -85,6 +87,7 @@ func readPosition(db *pebble.DB, p *Position) error {
 	}
 	p.Applied = m.applied
 	p.ClusterID = m.clusterID
+
 	var visitErr error
 	err = scan(db, []byte{tableTail}, []byte{tableTail + 1}, func(key, value []byte) bool {
 		if len(key) != 9 {
@@ -96,6 +99,7 @@ func readPosition(db *pebble.DB, p *Position) error {
 			visitErr = fmt.Errorf("entry %q: %w", key, err)
 			return false
 		}
+
 		t := QueueTail{Queue: record.QueueID(binary.BigEndian.Uint64(key[1:])), Tail: tail}
 		t.Dropped, visitErr = readDropped(db, t.Queue)
 		if visitErr == nil {

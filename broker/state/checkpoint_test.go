@@ -18,6 +18,7 @@ func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 	entries := workload(3, 200)
 	wantDump, wantStored := referenceDumps(t, entries, (*state.State).Dump)
 	n := newNode(t)
+
 	var begin sync.WaitGroup
 	begin.Add(1)
 	taken := make(chan error, 1)
@@ -26,6 +27,7 @@ func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 		begin.Wait()
 		taken <- n.Checkpoint("copy")
 	}()
+
 	for i, e := range entries {
 		if _, err := n.Apply(uint64(i+1), e); err != nil {
 			t.Fatal(err)
@@ -40,11 +42,13 @@ func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 	if err := n.Flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	at, err := state.ReadPosition(n.fs, "copy")
 	if err != nil || at.Applied < minIndex || at.Applied > uint64(len(entries)) || at.ClusterID != [16]byte{1, 2, 3} ||
 		len(at.Tails) == 0 {
 		t.Fatalf("%+v, %v", at, err)
 	}
+
 	segments, err := segment.Open(segment.Options{FS: n.fs, Dir: "segments", SealBytes: sealBytes, Generation: 2})
 	if err != nil {
 		t.Fatal(err)
@@ -57,6 +61,7 @@ func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 	}
 	s.SetMaxRecent(maxRecent, maxRecentBytes)
 	again := &node{t: t, fs: n.fs, segments: segments, State: s}
+
 	if s.Applied() != at.Applied {
 		t.Errorf("opened at entry %d, ReadPosition returned %d", s.Applied(), at.Applied)
 	}
@@ -65,6 +70,7 @@ func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 			t.Errorf("queue %d ends at %+v, ReadPosition returned %+v", q.Queue, got, q.Tail)
 		}
 	}
+
 	for i := at.Applied; i < uint64(len(entries)); i++ {
 		if _, err := s.Apply(i+1, entries[i]); err != nil {
 			t.Fatal(err)
@@ -76,6 +82,7 @@ func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 	if got, err := s.Dump(); got != wantStored || err != nil {
 		t.Errorf("%v, entries\n%s\nwant\n%s", err, got, wantStored)
 	}
+
 	if err := errors.Join(s.Close(), segments.Close()); err != nil {
 		t.Error(err)
 	}

@@ -63,6 +63,7 @@ func (s *State) PrepareCleanup(cursor *CleanupCursor) (expire command.Expire, mo
 	if cursor.next == 0 {
 		cursor.unfinished = false
 	}
+
 	var searches []letterSearch
 	err = s.Read(func(r *Reader) error {
 		if !s.retentionRests() {
@@ -74,6 +75,7 @@ func (s *State) PrepareCleanup(cursor *CleanupCursor) (expire command.Expire, mo
 	if err != nil {
 		return expire, false, err
 	}
+
 	for i := 0; i < len(searches) && err == nil; i++ {
 		share := command.MaxExpiredLetters / len(searches)
 		var found []consume.LetterID
@@ -98,12 +100,14 @@ func (c *CleanupCursor) visitQueues(r *Reader) (idle []command.QueueGroup, searc
 			c.next = id
 			return idle, searches
 		}
+
 		visits++
 		q := r.s.queues[id]
 		cutoff := q.letterCutoff(r.SafeTime())
 		if q.consumers.NumDeadLetters() > 0 && q.oldestLetter.failedAt < cutoff {
 			searches = append(searches, letterSearch{id: id, bound: &q.oldestLetter, cutoff: cutoff})
 		}
+
 		if q.config.Int(command.OptGroupIdleSeconds) <= 0 {
 			continue
 		}
@@ -119,6 +123,7 @@ func (c *CleanupCursor) visitQueues(r *Reader) (idle []command.QueueGroup, searc
 			idle = append(idle, command.QueueGroup{Queue: id, Group: g.Name})
 		}
 	}
+
 	c.next = 0
 	return idle, searches
 }
@@ -164,6 +169,7 @@ func (tx *transaction) cleanUp(e command.Expire) (out ExpireResult, err error) {
 	if tx.s.retentionRests() {
 		return out, nil
 	}
+
 	ctx := tx.consumers()
 	for _, id := range e.DeadLetters {
 		letter, ok, err := consume.FindLetter(ctx, id)
@@ -174,11 +180,13 @@ func (tx *transaction) cleanUp(e command.Expire) (out ExpireResult, err error) {
 		if !ok || letter.FailedAt >= q.letterCutoff(ctx.Now()) {
 			continue
 		}
+
 		if _, err := q.consumers.DeleteLetter(ctx, id); err != nil {
 			return out, err
 		}
 		out.DeadLetters = append(out.DeadLetters, q.config)
 	}
+
 	for _, named := range e.Groups {
 		q, g := tx.s.findGroup(named.Queue, named.Group)
 		if g == nil || !g.IsIdle(ctx.TTLNow()) {

@@ -136,11 +136,13 @@ func TestExpiredGroupNoLongerHoldsCompletedRetention(t *testing.T) {
 		n.apply(0, popCmd("q", consume.Pop{Group: fmt.Sprint("stray", i), Batch: 1}))
 	}
 	n.apply(0, pushCmd(&next, 0, item{queue: "q", partition: "p", messages: []string{"=1"}}))
+
 	n.tickSeconds(12)
 	removed := n.apply(0, popCmd("q", consume.Pop{Group: "g", Batch: 1}), limitedRetainCmd(1))[1].(state.RetainResult)
 	if len(removed) > 0 {
 		t.Fatalf("removed %+v while the stray groups exist", removed)
 	}
+
 	if commands := len(n.cleanUp()); commands != 2 {
 		t.Errorf("%d commands have deleted the groups", commands)
 	}
@@ -165,12 +167,14 @@ func TestCountingMissedMessagesUsesTheBudgetOfRetention(t *testing.T) {
 		for range appends {
 			commands = append(commands, pushCmd(&next, 0, item{queue: "q", partition: "p", messages: []string{"=1"}}))
 		}
+
 		for i := range groups {
 			pop := command.Pop{Tenant: tenantOne, Queue: "q", Partition: "none"}
 			pop.Pop = consume.Pop{Group: fmt.Sprint(i), Start: c.start, Batch: 1, Partitions: 1}
 			commands = append(commands, command.Command{Kind: command.KindPop, Body: pop.Append(nil)})
 		}
 		n.apply(1e15, commands...)
+
 		retain := command.Retain{MaxAppends: appends, Queues: []record.QueueID{1}}
 		result := n.apply(2e15, command.Command{Kind: command.KindRetain, Body: retain.Append(nil)})
 		removed := result[0].(state.RetainResult)[0].Records
@@ -191,6 +195,7 @@ func TestRestartedNodeExpiresAndMissesTheSame(t *testing.T) {
 	var cursor state.CleanupCursor
 	var entries [][]byte
 	var groups, letters, missed int
+
 	for i := range 150 {
 		now := record.Micros(1e15 + i*1_000_000)
 		expire, _ := leader.prepareCleanup(&cursor)
@@ -202,6 +207,7 @@ func TestRestartedNodeExpiresAndMissesTheSame(t *testing.T) {
 			popCmd(queue, consume.Pop{Group: rare, Batch: 1}),
 			keepAliveCmd(tenantOne, rare, 1, 2),
 		)}
+
 		entries = append(entries, entry(now, commands...))
 		for i, result := range leader.apply(now, commands...) {
 			switch result := result.(type) {
@@ -217,6 +223,7 @@ func TestRestartedNodeExpiresAndMissesTheSame(t *testing.T) {
 			missed += total
 		})
 	}
+
 	if groups == 0 || letters == 0 || missed == 0 {
 		t.Fatalf("the workload has %d idle groups, %d old dead letters and %d misses", groups, letters, missed)
 	}

@@ -76,6 +76,7 @@ func newRetainWithColumns(t testing.TB, queues, columns int) func() {
 	intent, pointer := longestEntries(t, columns)
 	n := newNode(t)
 	retain := command.Retain{MaxAppends: command.DefaultMaxAppends}
+
 	for i := range queues {
 		name := fmt.Sprint("q", i)
 		entry := func(suffix string, value []byte) kv.Op {
@@ -91,6 +92,7 @@ func newRetainWithColumns(t testing.TB, queues, columns int) func() {
 		))
 		retain.Queues = append(retain.Queues, record.QueueID(i+1))
 	}
+
 	return func() { n.apply(1e15, command.Command{Kind: command.KindRetain, Body: retain.Append(nil)}) }
 }
 

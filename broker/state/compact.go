@@ -45,6 +45,7 @@ func (s *State) CompactDeleted(ctx context.Context) (bool, error) {
 			if level == len(levels)-1 { // these tombstones have nothing below them to free
 				continue
 			}
+
 			stats := &tables[i].TableStats
 			frees := stats.PointDeletionsBytesEstimate + stats.RangeDeletionsBytesEstimate
 			garbage += frees
@@ -124,6 +125,7 @@ func (g *compactionGuardFS) Create(name string, category vfs.DiskWriteCategory) 
 	if category != compactionCategory {
 		return g.FS.Create(name, category)
 	}
+
 	// pebble retries an aborted compaction at once. Pausing here is safe, because pebble holds no
 	// lock.
 	if g.aborted.Swap(false) {
@@ -132,6 +134,7 @@ func (g *compactionGuardFS) Create(name string, category vfs.DiskWriteCategory) 
 		case <-g.closing:
 		}
 	}
+
 	if usage, err := g.GetDiskUsage(g.dir); err == nil && usage.AvailBytes < minCompactionRoom {
 		g.aborted.Store(true)
 		return nil, errNoRoomToCompact

@@ -84,6 +84,7 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 		return errors.Join(tx.Delete(key), tx.Delete(append(key, "-due"...)))
 	}
 	deleteRange := func(tx consumerTx, key []byte) error { return tx.DeleteRange(key, append(key, 0)) }
+
 	for _, c := range []struct {
 		name               string
 		table              byte
@@ -128,6 +129,7 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 				if n := f.tableBytes(); n < minGarbageBytes {
 					t.Errorf("%d bytes are left, although there was no room for a compaction", n)
 				}
+
 				f.free.Store(minCompactionRoom)
 				if n := f.tableBytes(); n >= 1<<20 {
 					t.Errorf("%d bytes are left", n)

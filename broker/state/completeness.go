@@ -70,6 +70,7 @@ func (tx *transaction) handleStart(sink sinkID, queue string) error {
 	if err != nil || q == nil || q.config.Created >= min(coverage.Since, q.removed.Below) {
 		return err
 	}
+
 	gaps, err := reader.readGaps(sink.name, queue)
 	if err != nil {
 		return err
@@ -139,6 +140,7 @@ func (s *State) Completeness(
 	if !found || err != nil {
 		return c, false, err
 	}
+
 	c = sinkstate.Completeness{Sink: sink.Name, Queue: name, Through: min(now+1, b.Lake), Created: now}
 	var table sinkstate.Table
 	err = s.Read(func(r *Reader) error {
@@ -150,6 +152,7 @@ func (s *State) Completeness(
 		c.Pointer, _ = sinkapi.ParsePointerWithoutColumns(pointer) // an invalid pointer commits nothing
 		c.Disabled = b.Disabled
 		c.Paused = b.Disabled || b.Paused || c.Pointer.Paused
+
 		recovered, recoveredErr := r.sinkReader(recoveries.tenant).readGaps(recoveries.name, "")
 		var tableErr error
 		if sink.Iceberg && c.Pointer.K > 0 {
@@ -158,6 +161,7 @@ func (s *State) Completeness(
 			b.Table = min(b.Table, oldestUnpublished(sink, table.Published, c.Pointer))
 		}
 		c.Losses = slices.Concat(gaps.Losses, table.Excluded, recovered.Losses)
+
 		q := s.findQueue(tenant, name)
 		found = q != nil || start != nil || len(gaps.Losses) > 0
 		if q != nil {
@@ -169,6 +173,7 @@ func (s *State) Completeness(
 		if len(gaps.Losses) > 0 && gaps.Losses[0].From > 0 { // perhaps of an earlier queue with this name
 			c.Created = min(c.Created, gaps.Losses[0].From)
 		}
+
 		if c.Pointer.K == 0 { // the sink checks the history of the lake before it commits
 			c.UnknownBefore = c.Created
 			for _, selection := range sink.Selections {
@@ -179,6 +184,7 @@ func (s *State) Completeness(
 		if unlisted := r.Losses(tenant, sink.Name, name); unlisted.Records > 0 {
 			c.Through = min(c.Through, unlisted.First)
 		}
+
 		startedAt, _ := sinkapi.ParseStart(start)
 		c.Since = max(startedAt, gaps.Since)
 		if series := c.Pointer.SeriesIn(sink.Location()); series.Origin != "" {
@@ -189,6 +195,7 @@ func (s *State) Completeness(
 		}
 		return cmp.Or(startErr, pointerErr, gapsErr, recoveredErr, tableErr)
 	})
+
 	c.Unconfirmed = s.Recovery().Unconfirmed()
 	c.DropDue = b.Drop != 0
 	c.TableBehind = b.Table < c.Through

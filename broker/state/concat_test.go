@@ -20,6 +20,7 @@ func mergeParts(
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range parts[1:] {
 		clear(buf)
 		buf = bytes.Clone(p)
@@ -27,6 +28,7 @@ func mergeParts(
 			t.Fatal(err)
 		}
 	}
+
 	clear(buf)
 	value, done, err := v.Finish(true)
 	if err != nil {
@@ -41,6 +43,7 @@ func TestMergerAgreesWithTheDefault(t *testing.T) {
 	noise := rand.NewChaCha8([32]byte{})
 	random, ours := rand.New(noise), newMerger()
 	directions := []func(pebble.ValueMerger, []byte) error{pebble.ValueMerger.MergeOlder, pebble.ValueMerger.MergeNewer}
+
 	for round := range 300 {
 		var values [3]struct {
 			got, want []byte
@@ -56,6 +59,7 @@ func TestMergerAgreesWithTheDefault(t *testing.T) {
 			values[i].want, _ = mergeParts(t, pebble.DefaultMerger, parts, add)
 			values[i].got, values[i].done = mergeParts(t, ours, parts, add)
 		}
+
 		for i, r := range values {
 			if !bytes.Equal(r.got, r.want) {
 				t.Fatalf("round %d, entry %d: %d bytes differ from the %d of the default",

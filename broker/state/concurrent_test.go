@@ -24,6 +24,7 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 	defer n.close()
 	one, two := item{"q1", "p", 0, []string{"=a"}}, item{"q2", "p", 0, []string{"=b"}}
 	n.apply(10, kvCmd(put("k", "1", 0)), pushCmd(&next, 0, one, two))
+
 	var g errgroup.Group
 	done := make(chan struct{})
 	g.Go(func() error {
@@ -36,6 +37,7 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 		}
 		return nil
 	})
+
 	g.Go(func() error {
 		for {
 			if err := n.Flush(); err != nil {
@@ -48,6 +50,7 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 			}
 		}
 	})
+
 	for range 2 {
 		g.Go(func() error {
 			for last := int64(0); last < entries; {
@@ -67,6 +70,7 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 			return nil
 		})
 	}
+
 	if err := g.Wait(); err != nil {
 		t.Fatal(err)
 	}
@@ -82,6 +86,7 @@ func (n *node) checkView(safe record.Micros) (seen int64, err error) {
 		if err != nil {
 			return err
 		}
+
 		_, _ = fmt.Sscan(string(doc.Value), &seen)
 		now = r.SafeTime()
 		for i := range views {
@@ -97,6 +102,7 @@ func (n *node) checkView(safe record.Micros) (seen int64, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	for i, v := range views {
 		frames := int64(0)
 		for h, err := range v.Headers(0, now+1) {

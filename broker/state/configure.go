@@ -27,6 +27,7 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	if !c.expects(q) {
 		return TopicChanged{}, nil
 	}
+
 	config, err := c.nextConfig(tx.sinkReader(c.Tenant), q)
 	if err != nil {
 		return nil, err
@@ -35,6 +36,7 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	if topicConflict != nil {
 		return topicConflict, nil
 	}
+
 	if q == nil {
 		_, err := tx.createQueue(config)
 		return config, err
@@ -43,10 +45,12 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	if conflict != nil {
 		return conflict, nil
 	}
+
 	config.Version++
 	old := q.config
 	q.config = config
 	tx.s.watches.NotifyAll(watch.Key{Tenant: c.Tenant})
+
 	changed := func(option uint64) bool { return old.Int(option) != config.Int(option) }
 	changedRetryDelay := changed(command.OptRetryDelay) || changed(command.OptRetryDelayMax)
 	if changed(command.OptDelayedProcessing) || changed(command.OptWindowBuffer) || changedRetryDelay {
@@ -59,6 +63,7 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 			return nil, err
 		}
 	}
+
 	if err := tx.storeSinkOptions(config); err != nil {
 		return nil, err
 	}
@@ -127,6 +132,7 @@ func (c configureEffect) applyTo(config *QueueConfig, inherited DefaultRetention
 		options = slices.DeleteFunc(options, func(o command.Option) bool { return !isColumns(o) && !IsSinkOption(o) })
 		config.Namespace, config.Task = nameParts(config.Name)
 	}
+
 	if c.Namespace != nil {
 		config.Namespace = *c.Namespace
 	}
@@ -142,6 +148,7 @@ func (c configureEffect) applyTo(config *QueueConfig, inherited DefaultRetention
 			config.ByNameOnly = c.Topic.Compacted
 		}
 	}
+
 	for _, o := range inherited.addTo(c.Options) {
 		options = slices.DeleteFunc(options, func(old command.Option) bool { return old.Number == o.Number })
 		if o.Type != command.TypeDefault {

@@ -93,6 +93,7 @@ func (m *consumerModel) push() {
 		m.apply(0, replayCmd(&m.next, m.letters[0], "q", name, addressee))
 		m.letters = m.letters[1:]
 	}
+
 	var p state.Partition
 	m.read(func(r *state.Reader) { p, _ = r.Partition(1, name) })
 	for _, group := range modelGroups {
@@ -130,18 +131,21 @@ func (m *consumerModel) pop() {
 		m.next++
 		pop.Lease = messageID(m.next)
 	}
+
 	claims := m.apply(0, popCmd("q", pop))[0].(*state.PopResult).Claims
 	for _, c := range m.cursors {
 		if len(claims) == 0 && c.group == pop.Group && len(c.owed) > 0 && len(c.leased) == 0 && !c.delayed {
 			m.t.Fatalf("the pop got nothing, but this cursor is owed offset %d: %+v", c.owed[0].offset, c)
 		}
 	}
+
 	if len(claims) > 0 && pop.Lease != (consume.LeaseID{}) && m.rng.IntN(4) == 0 {
 		again := m.apply(0, popCmd("q", pop))[0].(*state.PopResult).Claims
 		if len(again) != len(claims) || !slices.Contains(again, claims[0]) {
 			m.t.Fatalf("the repeated pop got %+v, want %+v", again, claims)
 		}
 	}
+
 	for _, claim := range claims {
 		m.deliver(m.cursor(pop.Group, claim.Partition.ID), claim, pop.Lease)
 	}
@@ -153,6 +157,7 @@ func (m *consumerModel) deliver(c *modelCursor, claim consume.Claim, lease consu
 	if !isNext || len(c.leased) > 0 || c.delayed {
 		m.t.Fatalf("claim %+v for cursor %+v", claim, c)
 	}
+
 	c.leased = slices.Clone(c.owed[:count])
 	c.lease = lease
 	first := c.leased[0]
@@ -162,11 +167,13 @@ func (m *consumerModel) deliver(c *modelCursor, claim consume.Claim, lease consu
 			message.deliveries++
 		}
 	}
+
 	tooEarly := claim.Attempt > first.deliveries || (claim.Exhausted && first.deliveries < modelDeliveryLimit)
 	tooOften := lease != consume.LeaseID{} && first.counted > modelDeliveryLimit
 	if tooEarly || tooOften {
 		m.t.Fatalf("claim %+v of group %s for message %+v", claim, c.group, first)
 	}
+
 	switch {
 	case lease == consume.LeaseID{}:
 		c.complete(count)
@@ -197,6 +204,7 @@ func (m *consumerModel) ack() {
 	if len(held) == 0 {
 		return
 	}
+
 	c := pickOne(m.rng, held...)
 	var acks []consume.Ack
 	for _, message := range c.leased[:1+m.rng.IntN(len(c.leased))] {
@@ -205,8 +213,10 @@ func (m *consumerModel) ack() {
 	last := len(acks) - 1
 	status := pickOne(m.rng, consume.Completed, consume.Completed, consume.Failed, consume.Retry, consume.DeadLetter)
 	acks[last].Status = status
+
 	result := m.sendAcks(c, acks...)
 	c.complete(last)
+
 	message := c.leased[0]
 	exists := message.offset >= c.start
 	noRetries := message.failures == modelRetryLimit
@@ -227,6 +237,7 @@ func (m *consumerModel) ack() {
 		message.failures++
 		c.delayed = exists
 	}
+
 	m.endLease(c)
 }
 
@@ -288,11 +299,13 @@ func (m *consumerModel) seek() {
 	if m.rng.IntN(4) > 0 {
 		return
 	}
+
 	seek := command.Group{
 		Tenant: tenantOne, Queue: "q", Group: pickOne(m.rng, modelGroups...),
 		Partition: pickOne(m.rng, "", "p"), To: pickOne(m.rng, 0, consume.FromNow),
 	}
 	m.apply(0, command.Command{Kind: command.KindGroup, Body: seek.Append(nil)})
+
 	var p state.Partition
 	m.read(func(r *state.Reader) { p, _ = r.Partition(1, "p") })
 	for _, c := range m.cursors {

@@ -96,6 +96,7 @@ func TestReplayIsMissedOnlyByItsGroup(t *testing.T) {
 		}
 		n.removeOldest(c.removed)
 		n.tickSeconds(2)
+
 		var got [3]int64
 		n.read(func(r *state.Reader) {
 			for i, g := range r.Consumers(1).Groups() {

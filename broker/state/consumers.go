@@ -161,6 +161,7 @@ func (t consumerTx) Record(
 	if t.readBytes >= maxEntryRead {
 		return consume.Record{}, consume.ErrReadLimit
 	}
+
 	readBefore := t.readBytes
 	f := &t.lastFrame
 	if f.header.Partition != p || offset < f.header.Base || offset >= f.header.Base+int64(f.header.Count) {
@@ -171,6 +172,7 @@ func (t consumerTx) Record(
 		if !ok || h.Base > offset {
 			return consume.Record{}, fmt.Errorf("offset %d of partition %d: %w", offset, p, record.ErrCorrupt)
 		}
+
 		*f = copiedFrame{header: h}
 		t.readBytes += h.PlainSize()
 		err = f.read(t.s.segments.View(q))
@@ -184,6 +186,7 @@ func (t consumerTx) Record(
 			return consume.Record{}, err
 		}
 	}
+
 	data := f.records[offset-f.header.Base]
 	t.readBytes += len(data)
 	t.readBytes = max(t.readBytes, readBefore+minLetterRead)
@@ -212,12 +215,14 @@ func (p popEffect) apply(tx *transaction) (any, error) {
 	if out.WrongKey {
 		return out, nil
 	}
+
 	ctx := tx.consumers()
 	g, err := q.consumers.Subscribe(ctx, &p.Pop.Pop)
 	out.TooManyGroups = g == nil
 	if g == nil || err != nil {
 		return out, err
 	}
+
 	out.Conflation = g.Conflation
 	if p.Partition == "" {
 		out.Claims, err = g.Pop(ctx, &p.Pop.Pop)
@@ -257,6 +262,7 @@ func (tx *transaction) settle(
 			}
 			continue
 		}
+
 		settlement, err := q.consumers.Settle(tx.consumers(), c.Group, c.Partition, c.Acks)
 		if err != nil {
 			return nil, nil, err
@@ -310,6 +316,7 @@ func (c groupEffect) apply(tx *transaction) (any, error) {
 	if q == nil {
 		return GroupResult{}, nil
 	}
+
 	switch g := q.consumers.Group(c.Group.Group); {
 	case g == nil, c.Partition != "" && q.byName[c.Partition] == nil:
 		return GroupResult{}, nil

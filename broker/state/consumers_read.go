@@ -113,10 +113,12 @@ func (page *progressPage) readNext(s *State, id record.QueueID, group string, en
 		if q == nil {
 			return nil
 		}
+
 		g := q.consumers.Group(group)
 		page.view = s.segments.View(id)
 		first := q.searchPartition(page.next)
 		pageEnd := min(first+progressPageSize, q.searchPartition(end))
+
 		for i := first; i < pageEnd; i++ {
 			p := q.partitions[i].Partition
 			page.next = p.ID + 1
@@ -133,6 +135,7 @@ func (page *progressPage) readNext(s *State, id record.QueueID, group string, en
 		}
 		return nil
 	})
+
 	for i := 0; i < len(page.positions) && err == nil; i++ {
 		err = ResolveProgress(page.view, page.positions[i].partition.ID, &page.positions[i].progress)
 	}

@@ -70,6 +70,7 @@ func (w *consumerWorkload) next(now record.Micros) command.Command {
 	rng := w.rng
 	queue, group := pickOne(rng, "a", "b"), pickOne(rng, "g", "h", "i")
 	start := pickOne(rng, 0, consume.FromNow, now-5_000_000, now+2_000_000)
+
 	switch n := rng.IntN(100); {
 	case n < 27:
 		return w.push(queue)
@@ -119,6 +120,7 @@ func (w *consumerWorkload) next(now record.Micros) command.Command {
 	case n == 99 && rng.IntN(3) == 0:
 		return deleteCmd(queue)
 	}
+
 	retain := command.Retain{MaxAppends: 20, Queues: []record.QueueID{1, 2, 3, 4, 5, 6}}
 	return command.Command{Kind: command.KindRetain, Body: retain.Append(nil)}
 }
@@ -129,6 +131,7 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 	n := newNode(t)
 	deadLetters := 0
 	replays := 0
+
 	for i := range count {
 		now := record.Micros(1e15 + i*500_000)
 		var commands []command.Command
@@ -143,6 +146,7 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 		if i%10 == 9 {
 			commands = append(w.replayLetters(n), commands...)
 		}
+
 		entries = append(entries, entry(now, commands...))
 		for i, result := range n.apply(now, commands...) {
 			switch result := result.(type) {
@@ -157,6 +161,7 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 			}
 		}
 	}
+
 	if len(w.delivered) < count/5 || replays == 0 {
 		t.Fatalf("the workload has only %d claims, %d dead letters and %d replays",
 			len(w.delivered), deadLetters, replays)
@@ -230,6 +235,7 @@ func TestRolledBackTransactionChangesNothing(t *testing.T) {
 		}
 		n.apply(1e15, setup...)
 		idle.apply(1e15, setup...)
+
 		tx := command.Transaction{
 			Acks:      []command.CursorAcks{deadLetterFirst(lease)},
 			Push:      pushCmd(&next, 0, item{queue: "new", partition: "p", messages: []string{"b=1"}}).Body,
@@ -238,6 +244,7 @@ func TestRolledBackTransactionChangesNothing(t *testing.T) {
 			Timers:    []command.TimerOp{{Queue: "later", Key: "k"}},
 		}
 		valid := transactionCmd(tx)
+
 		spoil(&tx, &next)
 		if got := n.apply(1e15, transactionCmd(tx))[0].(*state.TransactionResult).Rollback; got != want {
 			t.Errorf("rollback %d, want %d", got, want)
@@ -247,6 +254,7 @@ func TestRolledBackTransactionChangesNothing(t *testing.T) {
 		if unchanged, _ := idle.DumpReplicated(); got != unchanged || n.dump() != idle.dump() {
 			t.Errorf("rollback %d changed the state:\n%s\nwant\n%s", want, got, unchanged)
 		}
+
 		if got := n.apply(1e15, valid)[0].(*state.TransactionResult).Rollback; got != 0 {
 			t.Errorf("after rollback %d, the valid transaction has rollback %d", want, got)
 		}
@@ -269,10 +277,12 @@ func TestReadsOfPopAndAckDoNotGrowWithTheBacklog(t *testing.T) {
 		}
 		n := &node{t: t, segments: segments, State: s}
 		defer n.close()
+
 		var next uint32
 		for i := range appends {
 			n.apply(1e15, pushCmd(&next, 0, item{queue: "q", partition: fmt.Sprint(i % 4), messages: []string{"=1"}}))
 		}
+
 		// Begin in the middle, so that a search from either end would be long.
 		start := record.Micros(1e15 + appends/2)
 		read.Store(0)
@@ -285,6 +295,7 @@ func TestReadsOfPopAndAckDoNotGrowWithTheBacklog(t *testing.T) {
 		}
 		return read.Load()
 	}
+
 	if small, large := indexBytes(2000), indexBytes(20_000); small == 0 || large > small*3/2 {
 		t.Errorf("%d bytes of index were read with a short backlog, %d with ten times as much", small, large)
 	}

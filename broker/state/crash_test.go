@@ -87,6 +87,7 @@ func TestPowerLossKeepsTheManifestOfEachMarker(t *testing.T) {
 		}
 		return nil
 	}))
+
 	for range 2 { // the first start creates a manifest, and the second replaces it
 		segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", SealBytes: sealBytes, Generation: 1})
 		if err != nil {
@@ -98,6 +99,7 @@ func TestPowerLossKeepsTheManifestOfEachMarker(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := s.Apply(s.Applied()+1, workload(1, 2)[s.Applied()]); err != nil {
 			t.Fatal(err)
 		}
@@ -105,6 +107,7 @@ func TestPowerLossKeepsTheManifestOfEachMarker(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if markers < 2 {
 		t.Errorf("pebble has created %d markers, want at least 2", markers)
 	}
@@ -123,6 +126,7 @@ func runCrashTest(
 	if len(c.taken) < minCrashes {
 		t.Fatalf("only %d crashes", len(c.taken))
 	}
+
 	for i, crashed := range c.taken {
 		if i%rounds.Of(1, 4) != 0 {
 			continue
@@ -175,19 +179,23 @@ func runWithFlushes(t *testing.T, c *crashRecorder, entries [][]byte, rng *rand.
 		t.Fatal(err)
 	}
 	s.SetMaxRecent(maxRecent, maxRecentBytes)
+
 	for i, e := range entries {
 		c.applied.Store(uint64(i + 1))
 		if _, err := s.Apply(uint64(i+1), e); err != nil {
 			t.Fatal(err)
 		}
+
 		c.mu.Lock()
 		if c.rng.IntN(10) == 0 {
 			c.clone()
 		}
 		c.mu.Unlock()
+
 		if maintain != nil && rng.IntN(8) == 0 {
 			maintain(&node{t: t, segments: segments, State: s})
 		}
+
 		flush := [24]func() error{s.Flush, s.FlushDB, s.FlushDB}[rng.IntN(24)]
 		if flush == nil {
 			continue
@@ -198,6 +206,7 @@ func runWithFlushes(t *testing.T, c *crashRecorder, entries [][]byte, rng *rand.
 		}
 		c.durable.Store(applied)
 	}
+
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -217,6 +226,7 @@ func recoverNode(t *testing.T, crashed crashImage, entries [][]byte, rng *rand.R
 		if from < durable || from > applied {
 			t.Fatalf("opened at index %d, want %d to %d", from, durable, applied)
 		}
+
 		upTo, again := uint64(len(entries)), gen == 2 && rng.IntN(2) == 0
 		if again {
 			upTo = from + rng.Uint64N(upTo-from+1)
@@ -232,12 +242,14 @@ func recoverNode(t *testing.T, crashed crashImage, entries [][]byte, rng *rand.R
 		if !again {
 			return n
 		}
+
 		if flush := [4]func() error{n.Flush, n.FlushDB}[rng.IntN(4)]; flush != nil {
 			if err := flush(); err != nil {
 				t.Fatal(err)
 			}
 			durable = n.Applied()
 		}
+
 		applied = n.Applied()
 		fs = fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rng})
 		n.close()
@@ -266,6 +278,7 @@ func TestCrashDuringReclaimRecovers(t *testing.T) {
 				}
 				removed += len(pending)
 			}
+
 			runCrashTest(t, seed, removalWorkload(seed, 150), (*state.State).DumpReplicated, 10, maintain)
 			if removed < 5 {
 				t.Errorf("%d file removals, want at least 5", removed)

@@ -100,6 +100,7 @@ func (tx *transaction) storeIDs() error {
 		if err := tx.reserve(bytes); err != nil {
 			return err
 		}
+
 		for _, q := range s.unstored {
 			q.unstored = false
 			if err := tx.storeQueueIDs(q); err != nil {
@@ -109,6 +110,7 @@ func (tx *transaction) storeIDs() error {
 		s.unstored = s.unstored[:0]
 		return nil
 	}
+
 	for _, q := range tx.touched {
 		_, newBucket := q.ids.Pending()
 		markerPassed := q.removed.Below > q.dedupMarker.last+1 || slices.Contains(tx.gaveUp, q)
@@ -126,6 +128,7 @@ func (tx *transaction) storeQueueIDs(q *queue) error {
 	if n == 0 {
 		return nil
 	}
+
 	if err := q.ids.Store(dedupTx{transaction: tx}); err != nil {
 		return err
 	}
@@ -133,6 +136,7 @@ func (tx *transaction) storeQueueIDs(q *queue) error {
 	if newBucket {
 		tx.s.startRebuild([]record.QueueID{q.config.ID})
 	}
+
 	tx.s.recentBytes -= q.recentBytes
 	q.recentBytes = 0
 	q.dedupMarker = dedupMarker{below: q.tail, last: q.last, stored: q.ids.StoredCount()}
@@ -177,6 +181,7 @@ func (s *State) loadIDs(q *queue, budget *int) error {
 	if q.ids, err = dedup.Load(id, &s.ids, s.scanIDs, since, budget, marker.stored); err != nil {
 		return err
 	}
+
 	var frames []record.Header
 	for h, err := range s.segments.View(id).After(marker.below) {
 		if err != nil {
@@ -184,6 +189,7 @@ func (s *State) loadIDs(q *queue, budget *int) error {
 		}
 		frames = append(frames, h)
 	}
+
 	list := segment.NewListing(id, frames)
 	return s.segments.Bodies(context.Background(), &list, list.Appends, func(i int, b record.Body) error {
 		s.addRecentBytes(q, int64(frames[i].Ref.Len))
@@ -199,6 +205,7 @@ func restoreIDs(q *queue, h record.Header, b record.Body) error {
 		if err != nil {
 			return err
 		}
+
 		text := segment.TxText(m, scratch[:0])
 		hash, r := dedup.HashOf(text), dedup.Record{Offset: offset, TS: h.TS, ID: m.ID}
 		isRun := h.Flags&record.FlagNumbered != 0
@@ -206,6 +213,7 @@ func restoreIDs(q *queue, h record.Header, b record.Body) error {
 			first, _ := dedup.ParseNumberedID(text) // Check has parsed the same text
 			hash, r = first.Run(int(h.Count), h.Base, h.TS)
 		}
+
 		if err := q.ids.Restore(h.Partition, hash, r); err != nil {
 			return fmt.Errorf("partition %d, offset %d: %w", h.Partition, offset, err)
 		}

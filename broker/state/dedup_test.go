@@ -33,6 +33,7 @@ func TestIDsAreStoredAtNewBucketOrLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		bytes := 0
 		for line := range strings.Lines(stored) {
 			if strings.HasPrefix(line, "I ") {

@@ -62,6 +62,7 @@ func (s *State) inheritedRetention(from kv.Reader, q *queue, mode command.Mode) 
 	if q == nil {
 		return d, err
 	}
+
 	current := q.config.retentionRules()
 	if current.Seconds != d.Seconds {
 		d.Seconds = 0
@@ -84,6 +85,7 @@ func (d DefaultRetention) addTo(named []command.Option) []command.Option {
 	if isOff || d == (DefaultRetention{}) {
 		return named
 	}
+
 	for _, limit := range []command.Option{
 		{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: d.Seconds},
 		{Number: command.OptRetentionBytes, Type: command.TypeInt, Int: d.Bytes},
@@ -92,6 +94,7 @@ func (d DefaultRetention) addTo(named []command.Option) []command.Option {
 			config.Options = append(config.Options, limit)
 		}
 	}
+
 	config.Options = append(config.Options,
 		command.Option{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true})
 	if !config.retentionRules().HasLimit() {

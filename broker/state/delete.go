@@ -42,10 +42,12 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if q == nil {
 		return &DeleteResult{}, nil
 	}
+
 	// Write the records that this raft entry has pushed so far, so that the delete covers them too.
 	if err := tx.appendFrames(); err != nil {
 		return nil, err
 	}
+
 	sinks, left, err := d.sinks(tx.sinkReader(d.Tenant), q.config)
 	if err != nil {
 		return nil, err
@@ -54,6 +56,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		present, _, err := tx.sinkReader(d.Tenant).readSink(sinks[losing].Name, d.Queue)
 		return &DeleteResult{KeptFor: sinks[losing].Name, Paused: present.Retired}, err
 	}
+
 	if err := errors.Join(q.consumers.Drop(tx.consumers()), tx.dropTimers(q), tx.dropProducers(q)); err != nil {
 		return nil, err
 	}
@@ -65,6 +68,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err := tx.dropSinkOptions(q.config, left, len(sinks) > 0); err != nil {
 		return nil, err
 	}
+
 	for _, sink := range sinks {
 		hold := windowHold{sink: sink.Name, window: sink.Open}
 		if !sink.Open.Empty() && !tx.s.isHeldByOlderQueue(q, hold) {
@@ -75,6 +79,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err := tx.set(queueKey(tableHidden, q.config.ID), appendHidden(q.holds)); err != nil {
 		return nil, err
 	}
+
 	q.deletion = newDeletion(tx.now(), sinks)
 	budget := d.MaxAppends
 	result, err := tx.continueDeletion(q, &budget)
@@ -99,6 +104,7 @@ func (d deleteEffect) sinks(
 	if err != nil || config.Bool(command.OptSinkEnabled) {
 		return sinks, left, err
 	}
+
 	disabled := config.SinkOptions().IsDisabled()
 	for _, s := range sinks {
 		// A pointer that ends before the queue was created is that of an earlier queue with this name.
@@ -113,6 +119,7 @@ func (d deleteEffect) sinks(
 	if !disabled && !left.NextByNameOnly {
 		return sinks, left, nil
 	}
+
 	registered, err := r.readRegistrations()
 	for i, s := range sinks {
 		registration, _ := registered.sinks.Find(s.Name)
@@ -169,6 +176,7 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	if err := q.ids.Drop(dedupTx{transaction: tx}); err != nil {
 		return err
 	}
+
 	for _, table := range []byte{
 		tableQueue, tablePartitionByName, tablePartition, tableTail, tableHeads, tableIDs, tableRemoved, tableHidden,
 		tableDropped, tableSealed, tableTimerCount,
@@ -177,6 +185,7 @@ func (tx *transaction) purgeQueue(q *queue) error {
 			return err
 		}
 	}
+
 	t := s.tenants[q.config.Tenant]
 	isPurged := func(x *queue) bool { return x == q }
 	t.hidden = slices.DeleteFunc(t.hidden, isPurged)
@@ -184,6 +193,7 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	if len(t.hiddenByName[q.config.Name]) == 0 {
 		delete(t.hiddenByName, q.config.Name)
 	}
+
 	s.unstored = slices.DeleteFunc(s.unstored, isPurged)
 	s.recentBytes -= q.recentBytes
 	s.openAppends -= q.openAppends

@@ -89,6 +89,7 @@ func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 	push := func(partition string) command.Command {
 		return pushCmd(&next, 1, item{queue: "q", partition: partition, messages: []string{"=x"}})
 	}
+
 	n.apply(1, bootstrapCmd([16]byte{1}), registerCmd("s"))
 	n.apply(1, push("busy"), push("seldom"), push("silent"))
 	n.apply(1, putSinkDoc("q", "start", fmt.Sprintf(`{"start":"latest","t":%d,"wait":0}`, n.Now()+1)))
@@ -100,17 +101,20 @@ func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 		n.apply(1, pushes...)
 	}
 	n.apply(1, push("seldom"), push("new"))
+
 	read.Store(0)
 	out := n.apply(1, deleteCmd("q"))[0].(*state.DeleteResult)
 	if got := read.Load(); got > appends*48/4 {
 		t.Errorf("%d bytes of index files were read for %d appends", got, appends)
 	}
+
 	want := state.RetainResult{
 		{Queue: "q", Records: appends + 2, Lost: []state.LostCount{{Sink: "s", Records: appends + 2}}},
 	}
 	if diff := cmp.Diff(want, out.RetainResult); diff != "" {
 		t.Error(diff)
 	}
+
 	n.read(func(r *state.Reader) {
 		if total := r.Losses(tenantOne, "s", "q").Records; total != appends+2 {
 			t.Errorf("%d lost records", total)
@@ -140,6 +144,7 @@ func TestDeleteOfManyPartitionsReadsFewBlocks(t *testing.T) {
 	if err := n.Flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	before := n.BlocksRead()
 	out := n.apply(1, deleteAtOnceCmd("q"))[0].(*state.DeleteResult)
 	if len(out.RetainResult) != 1 || len(out.RetainResult[0].Lost) != 1 ||
@@ -175,6 +180,7 @@ func TestLosslessDeleteKeepsAQueueThatASinkHasNotRead(t *testing.T) {
 		Kind: command.KindDelete, Body: command.Delete{Tenant: tenantOne, Queue: "q", IfLossless: true}.Append(nil),
 	}
 	push := func() command.Command { return pushToEach(&next, 0, 1) }
+
 	check := func(what string, want state.DeleteResult, commands ...command.Command) {
 		t.Helper()
 		got := n.apply(1, append(commands, lossless)...)[len(commands)].(*state.DeleteResult)
@@ -188,13 +194,16 @@ func TestLosslessDeleteKeepsAQueueThatASinkHasNotRead(t *testing.T) {
 			}
 		})
 	}
+
 	kept, deleted := state.DeleteResult{KeptFor: "s"}, state.DeleteResult{Existed: true}
 	n.apply(1, bootstrapCmd([16]byte{1}))
 	check("without a sink", deleted, push())
 	check("before the sink has started", kept, registerCmd("s"), push())
+
 	end := n.Now() + 1
 	n.apply(1, startCmd("s"), intentCmd(1, end), pointerCmd(1, end))
 	check("a push in the same entry", kept, push())
+
 	end = n.Now() + 1
 	check("an open window has all records", deleted, intentCmd(2, end))
 	check("a new queue with the name", kept, pointerCmd(2, end), push())
@@ -212,6 +221,7 @@ func TestOnlyANewDeleteCountsTheRecordsOfAMirroredCompactedTopic(t *testing.T) {
 		n.apply(1, bootstrapCmd([16]byte{1}), registerCmd("s"), pushToEach(&next, 0, 1))
 		end := n.Now() + 1
 		n.apply(1, startCmd("s"), intentCmd(1, end), pointerCmd(1, end))
+
 		pause := command.Configure{
 			Tenant: tenantOne, Queue: "q", Mode: command.Merge,
 			Options: []command.Option{{Number: command.OptSinkEnabled, Type: command.TypeBool}},
@@ -219,6 +229,7 @@ func TestOnlyANewDeleteCountsTheRecordsOfAMirroredCompactedTopic(t *testing.T) {
 		}
 		n.read(func(r *state.Reader) { pause.Topic.IfVersion = r.Queues(tenantOne)[0].Version })
 		n.apply(1, command.Command{Kind: command.KindConfigure, Body: pause.Append(nil)}, pushToEach(&next, 0, 1))
+
 		d := command.Delete{Tenant: tenantOne, Queue: "q", IfLossless: true, CountsMirroredTopic: counts}
 		got := n.apply(1, command.Command{Kind: command.KindDelete, Body: d.Append(nil)})[0].(*state.DeleteResult)
 		if diff := cmp.Diff(want, *got); diff != "" {

@@ -59,11 +59,13 @@ func (tx *transaction) continueDeletion(q *queue, budget *uint64) (QueueRemoval,
 	for _, s := range d.sinks {
 		plan.sinks = append(plan.sinks, s.Sink)
 	}
+
 	r := tx.newRemover(q, plan, budget)
 	defer r.close()
 	if err := r.recordDeleted(d); err != nil {
 		return QueueRemoval{}, err
 	}
+
 	out := QueueRemoval{Queue: q.config.Name}
 	for i := range d.sinks {
 		if err := r.lost[i].store(); err != nil {
@@ -76,6 +78,7 @@ func (tx *transaction) continueDeletion(q *queue, budget *uint64) (QueueRemoval,
 			out.Lost = append(out.Lost, LostCount{Sink: s.Name, Records: s.lost})
 		}
 	}
+
 	if r.exhausted {
 		tx.s.deleting[q.config.ID] = q
 		return QueueRemoval{Queue: q.config.Name}, tx.set(deletionKey(q.config.ID), d.append())
@@ -93,12 +96,14 @@ func (tx *transaction) finishDeletion(q *queue) error {
 	if err != nil {
 		return err
 	}
+
 	plan.before = q.deletion.at + 1
 	q.deletion = nil
 	delete(tx.s.deleting, q.config.ID)
 	if err := tx.batch.Delete(deletionKey(q.config.ID), nil); err != nil {
 		return err
 	}
+
 	if err := tx.removeRecords(q, plan); err != nil {
 		return err
 	}

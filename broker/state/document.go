@@ -19,12 +19,14 @@ func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	docs := tx.documents()
 	docs.ordered = true
 	out, err := kv.Apply(docs, d.Tenant, m.now, m.ttlNow, replicatedOps(d.KV))
 	if err := errors.Join(err, docs.closeIter()); err != nil {
 		return nil, err
 	}
+
 	if out.Conflict == nil {
 		if err := tx.runLocalScan(d.KV); err != nil {
 			return nil, err

@@ -28,6 +28,7 @@ func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 		case 1:
 			second = append(second, kv.Op{Kind: kv.Delete, NS: "n", Key: key})
 		}
+
 		for _, op := range []kv.Op{
 			{Kind: kv.Get}, {Kind: kv.PutIfAbsent, Value: []byte(`"third"`), Forever: true},
 			{Kind: kv.Put, Value: []byte("9"), Forever: true, Expect: &version}, {Kind: kv.Get}, {Kind: kv.Delete},
@@ -38,6 +39,7 @@ func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 	}
 	third = append(third, kv.Op{Kind: kv.Get, NS: "m", Key: "k01"}, kv.Op{Kind: kv.Get, NS: "n", Key: "k"},
 		kv.Op{Kind: kv.Get, NS: "n", Key: "kz"})
+
 	many, one := newNode(t), newNode(t)
 	many.apply(1, kvCmd(first...))
 	one.apply(1, kvCmd(first...))
@@ -45,6 +47,7 @@ func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := many.apply(2, kvCmd(second...), kvCmd(third...))[1].(*kv.Outcome).Results
+
 	single := func(all []kv.Op) (results []kv.Result) {
 		var commands []command.Command
 		order := make([]int, len(all))
@@ -55,6 +58,7 @@ func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 		slices.SortStableFunc(order, func(a, b int) int {
 			return slices.Compare([]string{all[a].NS, all[a].Key}, []string{all[b].NS, all[b].Key})
 		})
+
 		for _, i := range order {
 			commands = append(commands, kvCmd(all[i]))
 		}
@@ -64,6 +68,7 @@ func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 		}
 		return results
 	}
+
 	single(second)
 	want := single(third)
 	for i := range want {
@@ -87,6 +92,7 @@ func TestLargeBatchReadsItsOwnWrites(t *testing.T) {
 			all = append(all, put(keys[i], value, 0))
 		}
 		all = append(all, kv.Op{Kind: kv.GetMany, NS: "n", Keys: keys})
+
 		entries := n.apply(1, kvCmd(all...))[0].(*kv.Outcome).Results[20].Entries
 		if len(entries) != 20 {
 			t.Fatalf("%d entries", len(entries))

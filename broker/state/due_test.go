@@ -95,6 +95,7 @@ func TestBacklogOfTimersDoesNotDelayOtherQueues(t *testing.T) {
 	for i := range queues {
 		n.apply(20, timersCmd(fmt.Sprint(i), 0, numberedKeys("t", 20)...))
 	}
+
 	for range 2 {
 		n.apply(1e6, n.prepareFire(1e6))
 	}
@@ -103,6 +104,7 @@ func TestBacklogOfTimersDoesNotDelayOtherQueues(t *testing.T) {
 			t.Errorf("queue %d had no turn in two commands", id+1)
 		}
 	}
+
 	n.fireAll(2e6)
 	if n.pushedTo(1) != 3000 || n.countTable('J') != 0 {
 		t.Errorf("%d timers of the backlog fired, %d timers are left", n.pushedTo(1), n.countTable('J'))
@@ -159,6 +161,7 @@ func TestExpiredDocumentsAreRemovedInSteps(t *testing.T) {
 	}
 	n.apply(10, kvCmd(puts...), kvCmd(deletes...), kvCmd(put("live", "1", 5e6)))
 	n.apply(1000, tickCmd())
+
 	var cursor state.ExpiryCursor
 	var left []int
 	for more := true; more; {
@@ -170,6 +173,7 @@ func TestExpiredDocumentsAreRemovedInSteps(t *testing.T) {
 		n.apply(1000, command.Command{Kind: command.KindExpire, Body: expire.Append(nil)})
 		left = append(left, n.countTable('K'))
 	}
+
 	// Two searches take turns, and the search for all other tenants removes nothing. Ignore its
 	// turns.
 	left = slices.CompactFunc(left, func(a, b int) bool { return a == b && a < 1201 })
@@ -187,10 +191,12 @@ func TestBacklogOfExpiredDocumentsDoesNotDelayOtherTenants(t *testing.T) {
 		}
 		n.apply(10, command.Command{Kind: command.KindKV, Body: batch.Append(nil)})
 	}
+
 	write([16]byte{0: 7}, 10, 100)
 	write([16]byte{0: 8}, 10, 200)
 	write(tenantOne, 2, 300)
 	n.apply(1000, tickCmd())
+
 	var cursor state.ExpiryCursor
 	for commands, more := 0, true; more; commands++ {
 		var expire command.Command
@@ -203,6 +209,7 @@ func TestBacklogOfExpiredDocumentsDoesNotDelayOtherTenants(t *testing.T) {
 			t.Fatalf("%v is left after %d commands: %v", names, commands, err)
 		}
 	}
+
 	if n.countTable('K') > 0 {
 		t.Errorf("%d documents are left", n.countTable('K'))
 	}
@@ -264,6 +271,7 @@ func TestLocalScanSeesItsBatchAndNothingLater(t *testing.T) {
 		cmd := command.Command{Kind: command.KindKV, Body: batch.Append(nil)}
 		return n.apply(10, kvCmd(put("k1", "1", 0)), cmd, kvCmd(put("k2", "3", 0), put("k3", "3", 0)))[1].(*kv.Outcome)
 	}
+
 	want := run(newBufferingNode(t))
 	waiting := newBufferingNode(t)
 	scan := waiting.StartLocalScan(&batch, 7)
@@ -272,6 +280,7 @@ func TestLocalScanSeesItsBatchAndNothingLater(t *testing.T) {
 	if other := run(newBufferingNode(t)); batch.Scan == 0 || !reflect.DeepEqual(got, other) {
 		t.Errorf("scan %d: the result is %+v, and on another node %+v", batch.Scan, got, other)
 	}
+
 	scan.Complete(got)
 	if !reflect.DeepEqual(got, want) || len(got.Results[0].Entries) != 2 {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -310,12 +319,14 @@ func TestDeletedKeysDoNotSlowDownALargeBatch(t *testing.T) {
 	for _, key := range numberedKeys("a", 20) {
 		gets = append(gets, kv.Op{Kind: kv.Get, NS: "n", Key: key})
 	}
+
 	n.apply(10, kvCmd(puts...))
 	defer n.PinEntries().Close()
 	n.apply(10, kvCmd(deletes...))
 	if err := n.Flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	before := n.BlocksRead()
 	n.apply(10, kvCmd(gets...))
 	if blocks := n.BlocksRead() - before; blocks > 10 {

@@ -48,6 +48,7 @@ func (q *queue) findEmptyPartitions(reader sinkReader, limit uint64) (indexes []
 	if err != nil {
 		return nil, err
 	}
+
 	isKept := q.keptPartitions()
 	isInUse := q.consumers.PartitionsInUse()
 	for i, last := range q.lastAppends {
@@ -105,6 +106,7 @@ func (tx *transaction) removeEmptyPartitions(q *queue, budget *uint64) error {
 	if *budget == 0 || !q.mayHaveEmptyPartitions() {
 		return nil
 	}
+
 	retired, err := tx.sinksToMerge(q)
 	if err != nil {
 		return err
@@ -114,6 +116,7 @@ func (tx *transaction) removeEmptyPartitions(q *queue, budget *uint64) error {
 	if err != nil || len(indexes) == 0 {
 		return err
 	}
+
 	*budget -= min(*budget, cost*uint64(len(indexes)))
 	for _, sink := range retired {
 		if err := tx.mergeLostRanges(q, sink, indexes); err != nil {
@@ -128,6 +131,7 @@ func (tx *transaction) removeEmptyPartitions(q *queue, budget *uint64) error {
 			return err
 		}
 	}
+
 	q.partitions = deleteIndexes(q.partitions, indexes)
 	q.partitionIDs = deleteIndexes(q.partitionIDs, indexes)
 	q.lastAppends = deleteIndexes(q.lastAppends, indexes)

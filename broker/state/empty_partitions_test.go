@@ -108,6 +108,7 @@ func TestRemovedPartitionStartsAgainForEveryGroup(t *testing.T) {
 	if got := results[0][0]; got.Rejection != consume.InvalidLease {
 		t.Errorf("an ack for the old partition: %+v", got)
 	}
+
 	for _, n := range []*churnFixture{{node: f.restarted()}, f} {
 		for _, group := range []string{"caught up", "behind", "from now"} {
 			var got []string
@@ -149,6 +150,7 @@ func TestEmptyPartitionStaysForLeasesDeadLettersAndTimers(t *testing.T) {
 	lease := messageID(1)
 	f.pop(2, consume.Pop{Group: "g"})
 	f.pop(2, consume.Pop{Group: "g", Batch: 2, Partitions: 2, Lease: lease, LeaseTime: atSecond(100)})
+
 	ack := func(partition record.PartitionID, status consume.Status) command.Command {
 		acks := []consume.Ack{{Lease: lease, Status: status}}
 		return ackCmd(command.CursorAcks{Group: "g", Partition: partition, Acks: acks})
@@ -158,9 +160,11 @@ func TestEmptyPartitionStaysForLeasesDeadLettersAndTimers(t *testing.T) {
 		op := command.TimerOp{Queue: "q", Key: key, Delay: atSecond(50)}
 		return transactionCmd(command.Transaction{Scheduled: push.Body, Timers: []command.TimerOp{op}})
 	}
+
 	f.apply(atSecond(3), ack(2, consume.DeadLetter), schedule("k", "replaced"), schedule("k", "timer"))
 	f.retain(20)
 	f.requirePartitions("dead leased timer")
+
 	f.restart()
 	f.retain(21)
 	f.requirePartitions("dead leased timer")
@@ -253,6 +257,7 @@ func TestRetiredSinkHasBoundedLostRanges(t *testing.T) {
 	f.apply(atSecond(21), intentCmd(1, atSecond(21)))
 	large := item{queue: "q", partition: "stays", messages: slices.Repeat([]string{"=1"}, state.MaxNamedLosses)}
 	f.apply(atSecond(22), pushCmd(&f.nextID, 0, large))
+
 	for round := range 5 {
 		second := 30 + 20*round
 		f.apply(atSecond(second), pushToEach(&f.nextID, 0, 5))
@@ -261,6 +266,7 @@ func TestRetiredSinkHasBoundedLostRanges(t *testing.T) {
 		f.retain(second + 15)
 		f.requirePartitions("stays")
 	}
+
 	want := []record.Range{
 		{From: 0, To: 48}, {From: 49, To: 49}, {Partition: "listed"},
 		{Partition: "stays", To: state.MaxNamedLosses + 3},
@@ -271,6 +277,7 @@ func TestRetiredSinkHasBoundedLostRanges(t *testing.T) {
 			t.Fatalf("lost ranges %v (%v), want %v", lost, err, want)
 		}
 	}
+
 	// The sink comes back, and commits windows that each list a part of the ranges.
 	for i, step := range []struct {
 		end  int
@@ -354,6 +361,7 @@ func BenchmarkRemoveMillionPartitions(b *testing.B) {
 		}
 		for len(f.pop(2, consume.Pop{Group: "g", Batch: 64, Partitions: 64})) > 0 {
 		}
+
 		flushedHeap := func() int64 {
 			if err := f.Flush(); err != nil {
 				b.Fatal(err)
@@ -361,6 +369,7 @@ func BenchmarkRemoveMillionPartitions(b *testing.B) {
 			return heaptest.Live()
 		}
 		before := flushedHeap()
+
 		b.StartTimer()
 		var costs []int64
 		for left := partitions; left > 0; f.read(func(r *state.Reader) { left = r.PartitionCount(1) }) {
@@ -369,6 +378,7 @@ func BenchmarkRemoveMillionPartitions(b *testing.B) {
 			costs = append(costs, cpuTime(b)-begin)
 		}
 		b.StopTimer()
+
 		slices.Sort(costs)
 		b.ReportMetric(float64(len(costs)), "commands")
 		b.ReportMetric(float64(costs[len(costs)/2])/1e6, "median-cpu-ms")
@@ -385,6 +395,7 @@ func churnEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 	n := newNode(t)
 	sinkSteps := make(map[string]uint64)
 	created := make(map[record.PartitionID]bool)
+
 	for i := range count {
 		now := record.Micros(1e15 + i*500_000)
 		queue := pickOne(w.rng, "a", "b")
@@ -401,12 +412,14 @@ func churnEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 			retain := command.Retain{MaxAppends: 1 + w.rng.Uint64N(30), Queues: []record.QueueID{1, 2, 3, 4}}
 			commands = append(commands, command.Command{Kind: command.KindRetain, Body: retain.Append(nil)})
 		}
+
 		w.rng.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
 		for i := range commands {
 			if commands[i].Kind == command.KindFire { // the command names its timers
 				commands[i] = n.prepareFire(n.Now())
 			}
 		}
+
 		entries = append(entries, entry(now, commands...))
 		for i, result := range n.apply(now, commands...) {
 			popped, ok := result.(*state.PopResult)
@@ -422,6 +435,7 @@ func churnEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 			}
 		}
 	}
+
 	removed := 0
 	n.read(func(r *state.Reader) {
 		for id := range created {

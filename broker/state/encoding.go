@@ -134,6 +134,7 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 		key = encryption.Fingerprint(binary.BigEndian.Uint64(value[1:]))
 		value = append([]byte{formatVersion}, value[9:]...)
 	}
+
 	r := newValueReader(value)
 	q := &QueueConfig{
 		ID:         id,
@@ -152,6 +153,7 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	q.Columns, err = decodeColumns(q.Options)
 	return q, err
 }
@@ -311,6 +313,7 @@ func decodeRemoved(value []byte) (removed retention.Removed, err error) {
 		last = k.To
 		removed.Kept = append(removed.Kept, k)
 	}
+
 	if r.Len() > 0 {
 		removed.GivenUp = command.ReadGivenUp(r)
 		if len(removed.GivenUp) == 0 {

@@ -26,6 +26,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 	u64 := func(b byte) string { return strings.Repeat("00", 7) + hex.EncodeToString([]byte{b}) }
 	q.Topic = command.Topic{Partitions: 12, MaxBatchBytes: 127, KeepsAll: true, Configs: "{}"}
 	q.ByNameOnly = true
+
 	for name, tc := range map[string]struct {
 		got  []byte
 		want string
@@ -57,6 +58,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 			t.Errorf("%s: %s, want %s", name, got, tc.want)
 		}
 	}
+
 	if got, err := decodeMeta(m.append(nil)); got != m || err != nil {
 		t.Errorf("%+v, %v", got, err)
 	}
@@ -66,6 +68,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 	if got, err := decodePartition(8, p.append(nil)); got != p || err != nil {
 		t.Errorf("%+v, %v", got, err)
 	}
+
 	tail, last, err := decodeTail(appendTail(sealed, 3))
 	if tail != sealed || last != 3 || err != nil {
 		t.Errorf("%+v %d %v", tail, last, err)
@@ -167,9 +170,11 @@ func TestOptionTable(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 31 {
 		t.Errorf("%d options", len(names))
 	}
+
 	empty := &QueueConfig{}
 	for number, want := range map[uint64]int64{
 		command.OptLeaseTime: 300, command.OptRetryLimit: 3, command.OptRetryDelay: 0, command.OptTTL: 3600,
@@ -193,6 +198,7 @@ func TestOptionCheck(t *testing.T) {
 	hold := func(s string) command.Option {
 		return command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: s}
 	}
+
 	for _, tc := range []struct {
 		o  command.Option
 		ok bool
@@ -214,6 +220,7 @@ func TestOptionCheck(t *testing.T) {
 			t.Errorf("%+v: %v", tc.o, err)
 		}
 	}
+
 	for v, want := range map[int64]int64{-1: 0, 5: 5, 60_001: 60_000} {
 		if got := clamp(num(command.OptMinPopWaitTime, v)); got.Int != want {
 			t.Errorf("%d is clamped to %d, want %d", v, got.Int, want)

@@ -79,6 +79,7 @@ func (tx *transaction) countWrite(key, value []byte) error {
 	if c == nil {
 		return nil
 	}
+
 	if value != nil {
 		c.add(1, int64(len(key)+len(value)))
 	}
@@ -86,6 +87,7 @@ func (tx *transaction) countWrite(key, value []byte) error {
 	if !c.exact {
 		return nil
 	}
+
 	old, closer, err := tx.docs.Get(key)
 	tx.counterReadBytes += max(len(old), minCounterReadBytes)
 	if errors.Is(err, pebble.ErrNotFound) {

@@ -48,6 +48,7 @@ func (s *State) PrepareExpire(cursor *ExpiryCursor) (expire command.Expire, more
 		s.entryReads.Add(1)
 		return nil
 	})
+
 	if err == nil {
 		expire.Documents, more, err = cursor.next(&limitedReader{from: s.db, steps: maxExpirySteps}, ttlNow)
 		s.entryReads.Done()
@@ -65,11 +66,13 @@ func (c *ExpiryCursor) next(store kv.Reader, ttlNow record.Micros) (found []kv.D
 	if turn == len(c.backlogs) {
 		return c.searchShared(store, ttlNow)
 	}
+
 	backlog := &c.backlogs[turn]
 	page, err := kv.FindExpired(store, backlog.cursor, ttlNow, func(t [16]byte) bool { return t == backlog.tenant })
 	if err != nil {
 		return nil, false, err
 	}
+
 	backlog.cursor = page.Cursor
 	if !page.More {
 		if bytes.Compare(page.Cursor, c.shared) < 0 {

@@ -110,6 +110,7 @@ func (s *TimerSchedule) findDue(db *pebble.DB, now record.Micros) ([]command.Due
 		if err != nil {
 			return nil, fmt.Errorf("timers of queue %d: %w", q.config.ID, err)
 		}
+
 		s.setFirst(q, first)
 		// The search found no due timer, for example only cancelled timers. That counts as a turn
 		// too.
@@ -120,6 +121,7 @@ func (s *TimerSchedule) findDue(db *pebble.DB, now record.Micros) ([]command.Due
 		rounds = max(rounds, len(due))
 	}
 	s.updateNext()
+
 	var timers []command.DueTimer
 	for round := range rounds {
 		for i, share := range shares {
@@ -163,10 +165,12 @@ func (f fireEffect) apply(tx *transaction) (any, error) {
 		if bytes >= maxFiredBytes || cursors >= maxFiredCursors {
 			break
 		}
+
 		q := tx.s.queues[t.Queue]
 		if q == nil || t.Due > now {
 			continue
 		}
+
 		tx.s.timers.endTurn(q)
 		exists, err := timer.Exists(tx.documents(), t.Queue, t.Position)
 		if exists {

@@ -92,12 +92,14 @@ func (s *State) Close() error {
 		// an Apply may be waiting for that flush.
 		s.closeOnce.Do(func() { close(s.closing) })
 	}
+
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
 	if s.closed {
 		return nil
 	}
 	s.closed = true
+
 	s.mu.RLock()
 	failed := s.failed
 	s.mu.RUnlock()
@@ -105,12 +107,14 @@ func (s *State) Close() error {
 	if s.recovered && failed == nil && !s.fs.hasFailed() {
 		err = s.flush()
 	}
+
 	s.closeOnce.Do(func() { close(s.closing) })
 	s.mu.Lock()
 	_ = s.fail(errors.New("closed")) // keeps Apply from starting another background goroutine
 	s.mu.Unlock()
 	s.rebuilds.Wait()
 	s.entryReads.Wait()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.db != nil {
@@ -158,6 +162,7 @@ func (g *syncingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fil
 	if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
 		g.syncBeforeFlush()
 	}
+
 	// A marker names the current manifest. pebble creates both files before it syncs their directory,
 	// so a power loss could keep the marker and lose the manifest.
 	if strings.HasPrefix(g.PathBase(name), "marker.manifest.") {
@@ -165,6 +170,7 @@ func (g *syncingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fil
 			return nil, err
 		}
 	}
+
 	select {
 	case <-g.failed:
 		<-g.closing

@@ -48,6 +48,7 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			var fatalCalls atomic.Int64
 			s, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(error) {
 				fatalCalls.Add(1)
@@ -55,12 +56,14 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			next := uint32(0)
 			apply := func(index uint64) error {
 				_, err := s.Apply(index, entry(record.Micros(index)*1000,
 					pushCmd(&next, 0, item{"q", "p", 0, []string{"=" + strings.Repeat("x", 3000)}})))
 				return err
 			}
+
 			for i := uint64(1); i <= 5; i++ {
 				if err := apply(i); err != nil {
 					t.Fatal(err)
@@ -74,6 +77,7 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			dead.on.Store(true)
 			if err := flush(s); !errors.Is(err, syscall.EIO) {
 				t.Errorf("flush: %v", err)
@@ -81,6 +85,7 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 			if fatalCalls.Load() != 1 {
 				t.Errorf("Fatal was called %d times, want 1", fatalCalls.Load())
 			}
+
 			if err := apply(11); err == nil || strings.Count(err.Error(), "state: ") != 1 {
 				t.Errorf("Apply after a failed sync = %v, want an error with one state prefix", err)
 			}
@@ -88,6 +93,7 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 				strings.Count(err.Error(), "state: ") != 1 {
 				t.Errorf("Read after a failed sync = %v, want an error with one state prefix", err)
 			}
+
 			before := disk.CrashClone(vfs.CrashCloneCfg{})
 			if err := s.Close(); err != nil { // Close must neither flush nor wait for pebble's blocked flush
 				t.Errorf("close: %v", err)
@@ -95,6 +101,7 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 			if err := segments.Close(); err != nil {
 				t.Error(err)
 			}
+
 			for when, disk := range map[string]*crashdisk.FS{
 				"before the close": before, "after it": disk.CrashClone(vfs.CrashCloneCfg{}),
 			} {
@@ -119,6 +126,7 @@ func TestFlushOnAFullDiskFailsAndTheStateCloses(t *testing.T) {
 		}
 		return nil
 	}))
+
 	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", Generation: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -128,6 +136,7 @@ func TestFlushOnAFullDiskFailsAndTheStateCloses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := s.Apply(1, entry(1, tickCmd())); err != nil {
 		t.Fatal(err)
 	}

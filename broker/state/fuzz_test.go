@@ -34,6 +34,7 @@ func FuzzEntries(f *testing.F) {
 	}
 	f.Add(byte(0), append([]byte{1}, m.append(nil)[1:]...)) // as an older version wrote it
 	f.Add(byte(1), append(append([]byte{1}, make([]byte, 16)...), 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f))
+
 	f.Fuzz(func(t *testing.T, kind byte, value []byte) {
 		again := value
 		hostile.Bounded(t, len(value), 64, func() {
@@ -80,6 +81,7 @@ func FuzzEntries(f *testing.F) {
 				}
 			}
 		})
+
 		if !bytes.Equal(again, value) {
 			t.Errorf("kind %d: %x is read, and written as %x", kind%10, value, again)
 		}
@@ -100,11 +102,13 @@ func FuzzPushRecords(f *testing.F) {
 		Queues:  []command.PushQueue{{Name: "q"}},
 		Appends: []command.PushAppend{{Partition: "p", Count: 2, Block: block}},
 	}
+
 	f.Add(good.Append(nil))
 	good.Appends[0].Count = 3 // the block has only 2 records
 	f.Add(good.Append(nil))
 	good.Appends[0].Count, good.Appends[0].Block = 1<<16, bytes.Repeat([]byte{0xff}, 1<<16)
 	f.Add(good.Append(nil))
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var p *pushEffect
 		var err error
@@ -112,6 +116,7 @@ func FuzzPushRecords(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		for i, a := range p.appends {
 			if len(a.records) != a.Count || a.Count > len(a.Block)/minRecordBytes {
 				t.Errorf("append %d: %d records of %d in %d bytes", i, len(a.records), a.Count, len(a.Block))

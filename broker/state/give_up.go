@@ -44,12 +44,14 @@ func (c giveUpEffect) apply(tx *transaction) (any, error) {
 	if q == nil {
 		return GiveUpResult{}, nil
 	}
+
 	added := slices.DeleteFunc(slices.Clone(c.Appends), func(a retention.Append) bool {
 		return !q.removed.IsLive(a.TS) || q.removed.GivenUp.Count(a.Partition, a.Base, a.End) > 0
 	})
 	if err := q.checkGiveUp(len(added)); err != nil {
 		return refusalAsResult(err)
 	}
+
 	sinks, err := tx.sinkReader(q.config.Tenant).sinksOf(q.config.Name)
 	for i := 0; i < len(sinks) && err == nil; i++ {
 		err = tx.giveUpForSink(q, sinks[i], added)
@@ -57,6 +59,7 @@ func (c giveUpEffect) apply(tx *transaction) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	q.removed.GivenUp = q.removed.GivenUp.With(added)
 	tx.touched = append(tx.touched, q)
 	tx.gaveUp = append(tx.gaveUp, q)
@@ -93,15 +96,18 @@ func (tx *transaction) giveUpForSink(q *queue, s retention.Sink, appends retenti
 		}
 		unread = s.Open
 	}
+
 	records := appends.Within(unread).Records()
 	if records == 0 {
 		return nil
 	}
+
 	tenant := q.config.Tenant
 	err := tx.tallyLoss(sinkID{tenant: tenant, name: s.Name}, q.config.Name, lossKindOf(s), records)
 	if err != nil || len(appends.Within(s.Open)) == 0 {
 		return err
 	}
+
 	reader := tx.sinkReader(tenant)
 	if waits, err := reader.awaitsLateRequests(s.Name, q.config.Name); waits || err != nil {
 		return err // no attempt has begun since the last give-up

@@ -127,6 +127,7 @@ func (ht *headTracker) take() []queueHeads {
 		taken = append(taken, t)
 	}
 	ht.dirty = nil
+
 	ht.mu.Lock()
 	defer ht.mu.Unlock()
 	clear(ht.purged)
@@ -138,12 +139,14 @@ func (ht *headTracker) write(db *pebble.DB, taken []queueHeads) error {
 	if len(taken) == 0 {
 		return nil
 	}
+
 	batch := db.NewBatch()
 	defer batch.Close()
 	// Hold the lock until the commit. A concurrent purgeQueue then runs after the commit, and
 	// deletes the entries that this batch wrote.
 	ht.mu.Lock()
 	defer ht.mu.Unlock()
+
 	for _, t := range taken {
 		if ht.purged[t.queue] {
 			continue

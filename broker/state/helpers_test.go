@@ -167,6 +167,7 @@ func pushCmd(next *uint32, config uint64, items ...item) command.Command {
 		if it.flags&record.FlagEncrypted != 0 {
 			p.Key = uint64(it.flags >> 8) // tests pass the key's fingerprint in the upper bits of flags
 		}
+
 		a := command.PushAppend{
 			Queue: queues[it.queue], Partition: it.partition, Flags: it.flags & 0xff, Count: len(it.messages),
 		}
@@ -209,6 +210,7 @@ func (n *node) log(id record.QueueID) string {
 			names[p.ID] = p.Name
 		}
 	})
+
 	var headers []record.Header
 	for _, span := range live {
 		for h, err := range view.Headers(span.From, span.To) {
@@ -218,6 +220,7 @@ func (n *node) log(id record.QueueID) string {
 			headers = append(headers, h)
 		}
 	}
+
 	list := segment.NewListing(id, headers)
 	err := n.segments.Bodies(context.Background(), &list, list.Appends, func(i int, body record.Body) error {
 		h := body.Header()
@@ -250,12 +253,14 @@ func (n *node) dump() string {
 			queues = append(queues, q)
 		}
 	})
+
 	for _, q := range queues {
 		fmt.Fprintf(&b, "queue %d %s ns=%q task=%q created=%d config=%d options=%v\n",
 			q.ID, q.Name, q.Namespace, q.Task, q.Created, q.Version, q.Options)
 		if q.Key != 0 {
 			fmt.Fprintf(&b, "  encrypted with %d\n", uint64(q.Key))
 		}
+
 		n.read(func(r *state.Reader) {
 			last, ok := r.LastTimestamp(q.ID)
 			fmt.Fprintf(&b, "  last timestamp %d %v\n", last, ok)

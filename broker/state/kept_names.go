@@ -31,6 +31,7 @@ func (r *Reader) KeptNames() (all int, byTenant map[[16]byte]int) {
 		kept[name] = true
 		byTenant[sink.tenant]++
 	}
+
 	for sink, losses := range r.s.losses.bySink {
 		for name := range losses {
 			add(sink, name)
@@ -53,6 +54,7 @@ func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
 	if len(names) == 0 {
 		return 0
 	}
+
 	keeps := r.nameKeeper()
 	kept := map[string]bool{}
 	for sink, losses := range r.s.losses.bySink {
@@ -65,6 +67,7 @@ func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
 			}
 		}
 	}
+
 	if t := r.s.tenants[tenant]; t != nil {
 		for _, name := range names {
 			for _, q := range t.hiddenByName[name] {
@@ -117,6 +120,7 @@ func (r *Reader) coverageOf(tenant [16]byte) coverageFunc {
 			}
 		}
 	}
+
 	return func(r *Reader, sink, queue string) bool {
 		options, optionsErr := r.sinkReader(tenant).readOptions(queue)
 		_, isRegistered := registered.Find(sink)

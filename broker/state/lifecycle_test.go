@@ -72,6 +72,7 @@ func (w *lifecycleWorkload) lifecycleCommands(now record.Micros) []command.Comma
 		sinkStep(w.rng, pickOne(w.rng, "s", "s", "t"), queue, now, w.sinkSteps),
 		expire,
 	}
+
 	switch n := w.rng.IntN(20); {
 	case n < 5:
 		return append(commands, pushCmd(&w.messages, 0, order))
@@ -109,6 +110,7 @@ func (w *lifecycleWorkload) noteResults(commands []command.Command, results []an
 			w.seen["old dead letter"] += len(result.DeadLetters)
 		}
 	}
+
 	w.leader.read(func(r *state.Reader) {
 		_, groups := r.MissedSince(now, 0)
 		w.seen["missed message"] += groups
@@ -134,6 +136,7 @@ func runLifecycle(t *testing.T, seed uint64, count int, seen map[string]int) (en
 	}
 	follower := openNode(t, crashdisk.New(), 1)
 	defer func() { follower.close() }()
+
 	const configureAt = 10
 	now := record.Micros(1e15)
 	for i := range count {
@@ -141,6 +144,7 @@ func runLifecycle(t *testing.T, seed uint64, count int, seen map[string]int) (en
 		if w.rng.IntN(60) == 0 {
 			now += atSecond(15) // counts as a jump of the clock
 		}
+
 		var commands []command.Command
 		for range 2 + w.rng.IntN(4) {
 			commands = append(commands, w.consumerCommand(now))
@@ -154,10 +158,12 @@ func runLifecycle(t *testing.T, seed uint64, count int, seen map[string]int) (en
 			commands = append(commands, w.lifecycleCommands(now)...)
 			w.rng.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
 		}
+
 		entries = append(entries, entry(now, commands...))
 		w.noteResults(commands, w.leader.apply(now, commands...), now)
 		follower.apply(now, commands...)
 		requireSameEntries(t, w.leader, follower)
+
 		if w.rng.IntN(15) == 0 {
 			follower.close()
 			follower = openNode(t, follower.fs, uint32(i+2))
@@ -184,6 +190,7 @@ func TestAllLifecycleOptionsTogetherKeepNodesEqual(t *testing.T) {
 			})
 		})
 	}
+
 	if !rounds.Long() { // one short run may lack the rare effects
 		return
 	}

@@ -36,6 +36,7 @@ func (r *limitedReader) Scan(lower, upper []byte, fn func(key, value []byte) boo
 	if r.steps <= 0 {
 		return &kv.ScanLimitError{}
 	}
+
 	var it *pebble.Iterator
 	stepsTaken := func() int { return it.Stats().ForwardStepCount[pebble.InternalIterCall] }
 	// pebble cannot limit the number of steps, but it can stop at a limit key. And pebble calls
@@ -57,11 +58,13 @@ func (r *limitedReader) Scan(lower, upper []byte, fn func(key, value []byte) boo
 	if err != nil {
 		return wrapCorruption(err)
 	}
+
 	at := it.SeekGEWithLimit(lower, limit)
 	for at == pebble.IterValid && fn(it.Key(), it.Value()) {
 		at = it.NextWithLimit(limit)
 	}
 	r.steps -= stepsTaken()
+
 	err = it.Error()
 	if err := cmp.Or(err, it.Close()); err != nil {
 		return wrapCorruption(err)

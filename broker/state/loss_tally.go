@@ -53,12 +53,14 @@ func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, recor
 	if err != nil {
 		return err
 	}
+
 	tally := tallyEntry{Tenant: sink.tenant, Sink: sink.name, Queue: queue, Kind: kind}
 	if found {
 		if err := json.Unmarshal(doc.Value, &tally); err != nil {
 			return fmt.Errorf("tally %q: %w", key, err)
 		}
 	}
+
 	tally.Records += records
 	op := kv.Op{Kind: kv.Put, NS: tallyNamespace, Key: key, Forever: true}
 	if op.Value, err = sinkapi.MarshalEntry(tally); err != nil {
@@ -87,10 +89,12 @@ func (tx *transaction) findExclusions(batch command.KV) (found []exclusion, _ er
 		if op.NS != SinkNamespace || op.Kind != kv.Put || !isTable {
 			continue
 		}
+
 		value, err := tx.sinkReader(batch.Tenant).get(op.Key)
 		if err != nil {
 			return nil, err
 		}
+
 		// A missing or invalid entry has excluded nothing.
 		old, _ := sinkstate.ParseTable(value)
 		next, _ := sinkstate.ParseTable(op.Value)
@@ -154,6 +158,7 @@ func (s *State) lossTallies(prefix string) (tallies []LossTally, _ error) {
 		if err := json.Unmarshal(entry.Value, &t); err != nil {
 			return fmt.Errorf("tally %q: %w", entry.Key, err)
 		}
+
 		if t.Kind == lossUnregistered {
 			if coverage[t.Tenant] == nil {
 				coverage[t.Tenant] = r.coverageOf(t.Tenant)
@@ -162,6 +167,7 @@ func (s *State) lossTallies(prefix string) (tallies []LossTally, _ error) {
 				return nil
 			}
 		}
+
 		tallies = append(tallies, LossTally{
 			Tenant:    t.Tenant,
 			Sink:      t.Sink,

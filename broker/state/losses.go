@@ -51,6 +51,7 @@ func (x *lossIndex) add(sink sinkID, queue string, records int64, first, newest 
 	if x.bySink[sink] == nil {
 		x.bySink[sink] = map[string]*Losses{}
 	}
+
 	l := x.bySink[sink][queue]
 	if l == nil {
 		l = &Losses{Queue: queue, First: first, Placeholder: firstPlaceholder + x.placeholders}
@@ -58,6 +59,7 @@ func (x *lossIndex) add(sink sinkID, queue string, records int64, first, newest 
 		x.bySink[sink][queue] = l
 		x.byPlaceholder[l.Placeholder] = l
 	}
+
 	l.Records += records
 	l.First = min(l.First, first)
 	l.newest = max(l.newest, newest)
@@ -95,11 +97,13 @@ func (s *State) loadLost(key, value []byte) error {
 	if len(key) < prefixLen {
 		return errors.New("bad key")
 	}
+
 	sink := sinkID{tenant: [16]byte(key[1:]), name: string(key[sinkAt : queueAt-2])}
 	queue, err := url.PathUnescape(string(key[queueAt:prefixLen]))
 	if err != nil {
 		return err
 	}
+
 	if len(key) == prefixLen {
 		return s.losses.loadSweep(lossKey{sink: sink, queue: queue}, value)
 	}

@@ -67,6 +67,7 @@ func decodeLost(prefix, key, value []byte) (l lostRange, err error) {
 	if len(key) != len(prefix)+16 {
 		return l, fmt.Errorf("entry %q: bad key", key)
 	}
+
 	r := newValueReader(value)
 	rest := key[len(prefix):]
 	l = lostRange{
@@ -134,10 +135,12 @@ func (l *lossRecorder) add(p *partition, at record.Micros, from, to int64) error
 			return err
 		}
 	}
+
 	l.count += to - from + 1
 	l.tallied += l.givenUp.Count(p.ID, from, to+1)
 	l.oldest = min(l.oldest, at)
 	l.last = max(l.last, at)
+
 	lost, err := l.newest(p.ID)
 	if err != nil {
 		return err
@@ -146,6 +149,7 @@ func (l *lossRecorder) add(p *partition, at record.Micros, from, to int64) error
 		lost.to = to
 		return nil
 	}
+
 	if lost != nil {
 		if err := l.put(lost); err != nil {
 			return err
@@ -163,6 +167,7 @@ func (l *lossRecorder) newest(id record.PartitionID) (*lostRange, error) {
 	if lost, known := l.ranges[id]; known {
 		return lost, nil
 	}
+
 	l.ranges[id] = nil
 	if l.iter == nil {
 		var err error
@@ -170,6 +175,7 @@ func (l *lossRecorder) newest(id record.PartitionID) (*lostRange, error) {
 			return nil, wrapCorruption(err)
 		}
 	}
+
 	partitionPrefix := binary.BigEndian.AppendUint64(bytes.Clone(l.prefix), uint64(id))
 	// The limit key keeps a seek from stepping over the tombstones of other partitions. Iterator
 	// bounds would do the same, but each change of the bounds would reread the same blocks.
@@ -213,11 +219,13 @@ func (l *lossRecorder) store() error {
 			return err
 		}
 	}
+
 	if l.count > l.tallied {
 		if err := l.tx.tallyLoss(l.sink, l.queue, l.kind, l.count-l.tallied); err != nil {
 			return err
 		}
 	}
+
 	// There may be thousands of ranges, and pebble inserts sorted keys twice as fast.
 	for _, id := range slices.Sorted(maps.Keys(l.ranges)) {
 		if lost := l.ranges[id]; lost != nil {

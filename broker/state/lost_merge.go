@@ -41,6 +41,7 @@ func (tx *transaction) mergeLostRanges(q *queue, sink retention.Sink, indexes []
 	for _, i := range indexes {
 		ids = append(ids, q.partitionIDs[i])
 	}
+
 	var merged []lostRange
 	for _, id := range ids {
 		lower := lostRange{id: id, first: max(firstUnread(sink), 0)}
@@ -56,6 +57,7 @@ func (tx *transaction) mergeLostRanges(q *queue, sink retention.Sink, indexes []
 			return err
 		}
 	}
+
 	var err error
 	for _, l := range merged {
 		err = cmp.Or(err, docs.Delete(l.key(prefix)))
@@ -78,6 +80,7 @@ func withoutPartitions(ranges []lostRange) []lostRange {
 		oldest = min(oldest, l.first)
 		newest = max(newest, l.first)
 	}
+
 	switch {
 	case records == 0:
 		return nil

@@ -70,6 +70,7 @@ func (tx *transaction) sweepLost(sweep *lostSweep, limit int) (err error) {
 	x := &tx.s.losses
 	prefix := lostPrefix(sweep.sink, sweep.queue)
 	docs := tx.documents()
+
 	var keys [][]byte
 	var records int64
 	sweep.next, err = scanLost(docs, prefix, sweep.next, limit, func(l lostRange) {
@@ -83,11 +84,13 @@ func (tx *transaction) sweepLost(sweep *lostSweep, limit int) (err error) {
 	for _, key := range keys {
 		err = cmp.Or(err, docs.Delete(key))
 	}
+
 	if sweep.next == (lostPosition{}) {
 		delete(x.sweeps, sweep.lossKey)
 		x.subtract(sweep.sink, sweep.queue, records, sweep.oldestKept)
 		return cmp.Or(err, docs.Delete(prefix))
 	}
+
 	x.subtract(sweep.sink, sweep.queue, records, min(sweep.below, sweep.oldestKept))
 	sweep.steps++
 	value := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(sweep.below))

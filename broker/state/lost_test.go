@@ -54,6 +54,7 @@ func TestLossesBeforeAResumeAreListedByTheNextWindow(t *testing.T) {
 			}
 		})
 	}
+
 	n.apply(1, mirroredQueueCmds()...)
 	for _, at := range []record.Micros{hour, 3 * hour} {
 		n.apply(at, pushCmd(&next, 1, item{queue: "q", partition: "p", messages: []string{"=x"}}))
@@ -64,6 +65,7 @@ func TestLossesBeforeAResumeAreListedByTheNextWindow(t *testing.T) {
 
 	n.apply(4*hour, pointerCmd(7, 2*hour))
 	requireLost("after the resume", lost)
+
 	readPointer := kvCmd(kv.Op{Kind: kv.Get, NS: state.SinkNamespace, Key: "s3:s:q:committed"})
 	n.apply(6*hour, intentCmd(8, 5*hour), readPointer)
 	requireLost("while the next window is open", lost)
@@ -79,6 +81,7 @@ func BenchmarkRetentionAfterReportedLosses(b *testing.B) {
 	n := newNode(b)
 	at, next := record.Micros(1_000_000), uint32(0)
 	n.apply(at, mirroredQueueCmds()...)
+
 	b.StopTimer()
 	b.ResetTimer()
 	for k := range b.N {
@@ -89,6 +92,7 @@ func BenchmarkRetentionAfterReportedLosses(b *testing.B) {
 		n.apply(at, pushCmd(&next, 1, items...))
 		at += 3600_000_000
 		n.apply(at, tickCmd())
+
 		b.StartTimer()
 		out := n.apply(at, retainFirstQueueCmd())
 		b.StopTimer()
@@ -98,6 +102,7 @@ func BenchmarkRetentionAfterReportedLosses(b *testing.B) {
 		if r := out[0].(state.RetainResult); len(r) != 1 || len(r[0].Lost) != 1 || r[0].Lost[0].Records != partitions {
 			b.Fatalf("lost %+v, want a record of each partition", r)
 		}
+
 		at += 1000
 		n.apply(at, intentCmd(k+1, at), pointerCmd(k+1, at))
 	}

@@ -70,6 +70,7 @@ func Load(opts Options) (*State, error) {
 	if opts.MaxClusterVersion == 0 {
 		opts.MaxClusterVersion = command.MaxClusterVersion
 	}
+
 	var fatalOnce sync.Once
 	s := &State{
 		opts:           opts,
@@ -102,6 +103,7 @@ func Load(opts Options) (*State, error) {
 		failed:   make(chan struct{}),
 	}
 	s.timers.updateNext()
+
 	if err := s.openDB(true); err != nil {
 		return nil, err
 	}
@@ -115,6 +117,7 @@ func Load(opts Options) (*State, error) {
 			return nil, errors.Join(fmt.Errorf("open state %s: %w", opts.Dir, err), s.db.Close())
 		}
 	}
+
 	s.publishMeta()
 	return s, nil
 }
@@ -130,6 +133,7 @@ func (s *State) Recover() error {
 			return fmt.Errorf("open state %s: %w", s.opts.Dir, err)
 		}
 	}
+
 	if err := s.segments.Reconcile(); err != nil {
 		return err
 	}
@@ -157,6 +161,7 @@ func (s *State) openDB(readOnly bool) error {
 			return nil
 		}
 	}
+
 	s.cache = pebble.NewCache(cacheBytes)
 	defer s.cache.Unref() // the database has its own reference
 	o.Cache = s.cache
@@ -185,6 +190,7 @@ func (s *State) pebbleOptions() *pebble.Options {
 			DataCorruption: func(pebble.DataCorruptionInfo) {},
 		},
 	}
+
 	// Do not compress level 0. It is soon rewritten to a lower level, and most of its data is
 	// hashes, which do not compress.
 	o.Levels[0].Compression = func() *sstable.CompressionProfile { return sstable.NoCompression }
@@ -223,6 +229,7 @@ func (s *State) load() error {
 		}
 		s.ids.ClusterID = s.meta.clusterID
 	}
+
 	if err := errors.Join(s.loadPauses(), s.loadRecovery()); err != nil {
 		return err
 	}
@@ -247,6 +254,7 @@ func (s *State) load() error {
 			return err
 		}
 	}
+
 	if s.opts.WithoutSegments {
 		return nil
 	}
@@ -364,6 +372,7 @@ func (s *State) loadLogs() error {
 			s.markReclaimable(q)
 		}
 	}
+
 	slices.SortStableFunc(ids, func(a, b record.QueueID) int {
 		return cmp.Compare(s.queues[a].dedupMarker.stored, s.queues[b].dedupMarker.stored)
 	})
@@ -383,6 +392,7 @@ func (s *State) recoverHeads(q *queue) error {
 	if q.heads.below == q.tail {
 		return s.recoverStartOffsets(q, view)
 	}
+
 	for h, err := range view.After(q.heads.below) {
 		if err != nil {
 			return err
@@ -413,6 +423,7 @@ func (s *State) recoverStartOffsets(q *queue, view segment.View) error {
 	if q.heads.removed == q.removed.Below {
 		return nil
 	}
+
 	for h, err := range view.Headers(q.heads.removed, q.removed.Below) {
 		if err != nil {
 			return err

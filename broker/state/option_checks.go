@@ -61,6 +61,7 @@ func (q *QueueConfig) checkOption(
 	case o.Int < 0:
 		return "counts as 0: use 0 or more"
 	}
+
 	rules := q.retentionRules()
 	switch o.Number {
 	case command.OptEncryptionEnabled:
@@ -133,6 +134,7 @@ func (q *QueueConfig) checkSinkOption(o command.Option, sinks sinkstate.Registra
 		_, covered := sink.Coverage(q.Name, options)
 		return covered
 	}
+
 	switch {
 	case options.IsDisabled():
 		return ""
@@ -184,6 +186,7 @@ func (q *QueueConfig) checkRetryOption(o command.Option) string {
 			return "has no effect before the third delivery: set deliveryLimit to 3 or more"
 		}
 	}
+
 	if name, age := q.maxAge(); age > 0 && age <= o.Int/1000 {
 		return fmt.Sprintf("delays failed messages until %s=%d has removed them: change either", name, age)
 	}
@@ -219,6 +222,7 @@ func (q *QueueConfig) checkSinkHold(sinks sinkstate.Registrations) string {
 	if rules.Bytes > 0 { // a record of any age may exceed the size
 		return ""
 	}
+
 	// A hold protects a record from the age at which retention would remove it until the age at
 	// which the hold ends. With retentionSeconds of 30 days and the default end of 7 days, the hold
 	// ends before it begins.
@@ -230,6 +234,7 @@ func (q *QueueConfig) checkSinkHold(sinks sinkstate.Registrations) string {
 	if rules.MaxWait > 0 && rules.MaxWait < ends {
 		name, ends = "maxWaitTimeSeconds", rules.MaxWait
 	}
+
 	if ends <= begins {
 		return fmt.Sprintf("has no effect, because %s=%d ends the hold before any record expires: "+
 			"raise %s above %d, or remove the hold", name, ends, name, begins)

@@ -39,6 +39,7 @@ func allSpecs() []OptionSpec {
 	maxSize.Alias = "maxQueueSize"
 	minPop := intOption(command.OptMinPopWaitTime, "minPopWaitTime", 0, 0, 60_000) // milliseconds
 	minPop.Clamp = true
+
 	all := []OptionSpec{
 		any64(command.OptLeaseTime, "leaseTime", 300), // seconds
 		any64(command.OptRetryLimit, "retryLimit", 3), // failures before a message becomes a dead letter
@@ -73,6 +74,7 @@ func allSpecs() []OptionSpec {
 		withoutDefault(intOption(command.OptSinkTableDays, "sinkTableDays", 0, 1, 10_000)),
 		withoutDefault(boolOption(command.OptSinkAutoColumns, "sinkAutoColumns", false)),
 	}
+
 	ignored := []uint64{command.OptPriority, command.OptMaxSize, command.OptTTL, command.OptMinPopWaitTime}
 	for _, number := range ignored {
 		all[number-1].Ignored = true

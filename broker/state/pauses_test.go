@@ -20,6 +20,7 @@ func TestPausesNeitherUseUpNorRestartTheWaitForASink(t *testing.T) {
 		{Number: command.OptRetentionSinkHoldMaxSeconds, Type: command.TypeInt, Int: 200},
 	}
 	age := []command.Option{enabled, oneSecond(command.OptRetentionSeconds)}
+
 	for _, kind := range []struct {
 		name    string
 		options []command.Option
@@ -52,6 +53,7 @@ func TestPausesNeitherUseUpNorRestartTheWaitForASink(t *testing.T) {
 					q.apply(q.Now()+pauses.duration, tickCmd())
 					q.expect(5, 0)
 				}
+
 				q.node = q.restarted()
 				q.run(kind.wait - 2*pauses.count - 2)
 				q.expect(5, 0)

@@ -33,6 +33,7 @@ func TestPopEndsWithTheMessageThatReachesItsByteLimit(t *testing.T) {
 		partition string
 		sizes     []int
 	}
+
 	for name, c := range map[string]struct {
 		pushes     []push
 		conflation bool
@@ -66,6 +67,7 @@ func TestPopEndsWithTheMessageThatReachesItsByteLimit(t *testing.T) {
 			for _, p := range c.pushes {
 				n.pushSizes(&next, p.partition, p.sizes...)
 			}
+
 			pop := consume.Pop{Group: "g", Conflation: c.conflation, Batch: 100, Partitions: 8, MaxBytes: 10_000}
 			for _, want := range append(c.want, "") {
 				if got := n.popClaims(pop); got != want {

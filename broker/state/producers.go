@@ -60,6 +60,7 @@ func (tx *transaction) admitBatches(q *queue, p *partition, a *producer.Append) 
 	if err := tx.expireProducers(q); err != nil {
 		return nil, err
 	}
+
 	docs := tx.documents()
 	counts := q.producers.at(tx.s.producerHour())
 	key := producerKey(q, counts.hour, p.ID, a.ID)
@@ -70,6 +71,7 @@ func (tx *transaction) admitBatches(q *queue, p *partition, a *producer.Append) 
 		oldKey = producerKey(q, counts.hour-1, p.ID, a.ID)
 		value, err = docs.Get(oldKey)
 	}
+
 	var history producer.History
 	if err == nil && value != nil {
 		history, err = decodeHistory(value)
@@ -82,6 +84,7 @@ func (tx *transaction) admitBatches(q *queue, p *partition, a *producer.Append) 
 	case value == nil && tx.s.tenants[q.config.Tenant].producers >= tx.s.maxProducers:
 		return &Refusal{TooManyProducers: true}, nil
 	}
+
 	if !isCurrent {
 		counts.current++
 		if value != nil {

@@ -93,6 +93,7 @@ func TestProducersAndTheirIDsSurviveARestart(t *testing.T) {
 	n.expectProduce("q", 7, 2, "duplicate of 2")
 	n.expectProduce("q", 7, 14, "gap")
 	n.expectProduce("q", 7, 12, "stored at 12")
+
 	n.read(func(r *state.Reader) {
 		q, _ := r.Queue(tenantOne, "q")
 		p, _ := r.Partition(q.ID, "0")
@@ -104,6 +105,7 @@ func TestProducersAndTheirIDsSurviveARestart(t *testing.T) {
 			}
 		}
 	})
+
 	n.SetMaxProducers(1)
 	n.expectProduce("q", 8, 0, "too many")
 }
@@ -152,6 +154,7 @@ func TestCheckRejectsAppendsThatMisdescribeTheirBlock(t *testing.T) {
 	if err := check(sequencedAppend(7, 0)); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, change := range map[string]func(a *command.PushAppend){
 		"truncated block": func(a *command.PushAppend) { a.Block = a.Block[:len(a.Block)-1] },
 		"not compressed":  func(a *command.PushAppend) { a.Flags |= record.FlagCompressed },

@@ -113,6 +113,7 @@ func checkBlock(a *command.PushAppend, blocks *segment.BlockReader, room *int) e
 			return err
 		}
 	}
+
 	var scratch [36]byte
 	var weight int64
 	err := forEachRecord(a, blocks, func(i int, m *segment.Message) error {
@@ -128,6 +129,7 @@ func checkBlock(a *command.PushAppend, blocks *segment.BlockReader, room *int) e
 		}
 		return nil
 	})
+
 	if err == nil && (isNumbered || a.Flags&record.FlagCompressed != 0) && weight != int64(a.Weight) {
 		return fmt.Errorf("the records weigh %d bytes, not %d", weight, a.Weight)
 	}
@@ -139,6 +141,7 @@ func forEachRecord(a *command.PushAppend, blocks *segment.BlockReader, visit fun
 	if err := blocks.Reset(a.Block, a.Flags, a.Count, 0); err != nil {
 		return err
 	}
+
 	var m segment.Message
 	for i := 0; ; i++ {
 		err := blocks.Next(&m)
@@ -168,6 +171,7 @@ func prepareAppend(a *command.PushAppend, blocks *segment.BlockReader) (prepared
 		prepared.firstID, err = parseFirstID(a)
 		return prepared, err
 	}
+
 	prepared.records = make([]preparedRecord, 0, min(a.Count, len(a.Block)))
 	var scratch [36]byte
 	err = forEachRecord(a, blocks, func(_ int, m *segment.Message) error {
@@ -208,9 +212,11 @@ func (p *pushEffect) run(tx *transaction) (*PushResult, error) {
 		result.Stale = true
 		return result, nil
 	}
+
 	if err := p.searchIDs(tx); err != nil {
 		return nil, err
 	}
+
 	result.Appends = make([]AppendResult, len(p.appends))
 	if p.unfinished {
 		result.Unfinished = true
@@ -219,6 +225,7 @@ func (p *pushEffect) run(tx *transaction) (*PushResult, error) {
 		}
 		return result, nil
 	}
+
 	queues := make([]*queue, len(p.Queues))
 	for i := range p.appends {
 		a := &p.appends[i]
@@ -234,6 +241,7 @@ func (p *pushEffect) run(tx *transaction) (*PushResult, error) {
 				return nil, err
 			}
 		}
+
 		var err error
 		if result.Appends[i], err = tx.storeAppend(queues[a.Queue], a); err != nil {
 			return nil, fmt.Errorf("append %d: %w", i, err)
@@ -251,6 +259,7 @@ func (p *pushEffect) searchIDs(tx *transaction) error {
 		return nil
 	}
 	p.searched = true
+
 	type queueSearch struct {
 		queue *queue // nil if there is nothing to search for
 		dedup.Search
@@ -262,12 +271,14 @@ func (p *pushEffect) searchIDs(tx *transaction) error {
 			searches[i] = queueSearch{queue: q, Search: q.ids.NewSearch(tx.now(), q.dedupTimes().window)}
 		}
 	}
+
 	for i := range p.appends {
 		a := &p.appends[i]
 		s := &searches[a.Queue]
 		if s.queue == nil || !slices.ContainsFunc(a.records, func(r preparedRecord) bool { return r.hasTxID }) {
 			continue
 		}
+
 		a.search = &s.Search
 		partition := s.queue.byName[a.Partition]
 		for j := 0; j < len(a.records) && partition != nil; j++ {
@@ -276,6 +287,7 @@ func (p *pushEffect) searchIDs(tx *transaction) error {
 			}
 		}
 	}
+
 	entries := dedup.MaxEntries
 	for i := range searches {
 		if searches[i].queue == nil {
@@ -298,6 +310,7 @@ func (p *pushEffect) foundDuplicates(s *State, a *preparedAppend) (dups []Duplic
 	if a.search == nil {
 		return nil
 	}
+
 	partition := s.findQueue(p.Tenant, p.Queues[a.Queue].Name).byName[a.Partition]
 	for i, r := range a.records {
 		if !r.hasTxID || partition == nil {
@@ -367,6 +380,7 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 			return AppendResult{Base: -1, Refusal: refusal}, err
 		}
 	}
+
 	dups, weight, err := tx.deduplicate(q, p, a)
 	if err != nil {
 		return AppendResult{}, err
@@ -375,6 +389,7 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 	if kept == 0 {
 		return AppendResult{Base: -1, Duplicates: dups}, nil
 	}
+
 	base := p.Next
 	frame := segment.Frame{
 		Partition: p.ID, TS: tx.now(), Base: base, Count: int32(kept),
@@ -386,6 +401,7 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 			return AppendResult{}, err
 		}
 	}
+
 	tx.addFrame(q, frame)
 	tx.s.heads.advance(q, p, base+kept, tx.now())
 	tx.s.watches.NotifyAll(watch.Key{Tenant: q.config.Tenant, Queue: q.config.Name, Partition: p.Name})
@@ -407,6 +423,7 @@ func (tx *transaction) deduplicate(
 		hash, run := a.firstID.Run(a.Count, p.Next, now)
 		return nil, int64(a.Weight), q.ids.Insert(ids, p.ID, hash, run, times.horizon)
 	}
+
 	next := p.Next
 	for i, r := range a.records {
 		if r.hasTxID && times.window > 0 {
@@ -419,6 +436,7 @@ func (tx *transaction) deduplicate(
 				continue
 			}
 		}
+
 		// This is the first new record. The rest are most likely new too, so reserve room for them.
 		if next == p.Next {
 			q.ids.Reserve(len(a.records) - i)

@@ -28,6 +28,7 @@ func TestHugePushHasBoundedMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const records = 1 << 17
 	n := uint32(0)
 	push := entry(record.Micros(1_760_000_000_000_000), pushCmd(&n, 0, item{
@@ -38,6 +39,7 @@ func TestHugePushHasBoundedMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}

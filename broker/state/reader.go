@@ -185,6 +185,7 @@ func (r *Reader) Partitions(
 	if q == nil {
 		return nil, false
 	}
+
 	for _, p := range q.partitions[q.searchPartition(after+1):] {
 		if !p.WrittenSince(since) {
 			continue
@@ -258,6 +259,7 @@ func (r *Reader) HiddenQueue(tenant [16]byte, sink, name string) (*QueueConfig, 
 	if t == nil || len(t.hiddenByName[name]) == 0 {
 		return nil, false, nil
 	}
+
 	s, _, err := r.sinkReader(tenant).readSink(sink, name)
 	if err != nil {
 		return nil, false, err
@@ -276,6 +278,7 @@ func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (configs []*QueueCon
 	if t == nil {
 		return nil, nil
 	}
+
 	for _, q := range t.hidden {
 		config, ok, err := r.HiddenQueue(tenant, sink, q.config.Name)
 		if err != nil {
@@ -321,6 +324,7 @@ func (p *LostListing) ReadPage(
 		*p = LostListing{}
 		return false, ErrLossesPending
 	}
+
 	losses := r.Losses(tenant, sink, queue)
 	if before != p.before || losses.Placeholder != p.placeholder {
 		*p = LostListing{before: before, placeholder: losses.Placeholder}
@@ -328,6 +332,7 @@ func (p *LostListing) ReadPage(
 	if losses.Records == 0 || losses.First >= before {
 		return false, nil
 	}
+
 	p.next, err = scanLost(dbReader{s: r.s}, lostPrefix(id, queue), p.next, maxSweep, func(l lostRange) {
 		if l.first >= from && l.first < before {
 			p.ranges = append(p.ranges, l)
@@ -387,6 +392,7 @@ func (r *Reader) DueForRetention(
 		if i == maxDuePrechecks {
 			return due, id, nil
 		}
+
 		q := r.s.queues[id]
 		maybe, err := r.mayBeDue(q)
 		isDue := false
@@ -416,10 +422,12 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 	if q.hidden || len(q.removed.Kept) > 0 || r.s.hasExpiredIDs(q) || r.s.hasExpiredProducers(q) {
 		return true, nil
 	}
+
 	rules := q.retentionRules()
 	if !rules.Enabled() || q.last < q.removed.Below {
 		return false, nil
 	}
+
 	rules.Hold = ""
 	if err := r.s.measureExcess(q, &rules, nil); err != nil {
 		return false, err
@@ -436,6 +444,7 @@ func (r *Reader) isDue(q *queue) (bool, error) {
 	if err != nil || len(empty) > 0 {
 		return err == nil, err
 	}
+
 	p, err := q.planRemoval(r.sinkReader(q.config.Tenant))
 	if err != nil {
 		return false, err
@@ -446,6 +455,7 @@ func (r *Reader) isDue(q *queue) (bool, error) {
 	if q.last < q.removed.Below || len(q.removed.Removable(p.before, p.frozen)) == 0 {
 		return false, nil
 	}
+
 	// The oldest record may be in an open window. It then stays on disk, but consumers must not get it.
 	oldest, ok, err := r.s.segments.View(q.config.ID).OldestTimestamp(q.removed.Below)
 	return ok && oldest < p.before, err

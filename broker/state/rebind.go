@@ -44,6 +44,7 @@ func (c rebindEffect) run(tx *transaction) error {
 	if c.From != (command.SinkBinding{Name: r.Name, Endpoint: r.Endpoint, Lake: r.Lake}) {
 		return sinkstate.Refusef("sink %q has just been changed: try again", c.From.Name)
 	}
+
 	next, err := current.sinks.Rebind(r.Name, c.To.Name, sinkapi.Location{Endpoint: c.To.Endpoint, Lake: c.To.Lake})
 	if err != nil {
 		return err
@@ -54,6 +55,7 @@ func (c rebindEffect) run(tx *transaction) error {
 	} else if err != nil {
 		return err
 	}
+
 	switch {
 	case c.To.Name != c.From.Name:
 		err = tx.renameSink(sinkID{tenant: c.Tenant, name: c.From.Name}, c.To.Name)
@@ -63,6 +65,7 @@ func (c rebindEffect) run(tx *transaction) error {
 	if err != nil {
 		return err
 	}
+
 	return cmp.Or(
 		tx.writeEntries(RegistrationTenant, register...),
 		tx.writeEntries(c.Tenant, putSinkEntry(FenceKey(c.From.Name), []byte("{}"))))
@@ -88,6 +91,7 @@ func (tx *transaction) renameSink(old sinkID, name string) error {
 	if err := reader.scanEntries(sinkEntryPrefix(name), func(kv.Entry) error { return used }); err != nil {
 		return err
 	}
+
 	hidden := tx.s.hiddenOf(old.tenant)
 	if slices.ContainsFunc(hidden, func(q *queue) bool { return q.deletion != nil }) {
 		return sinkstate.Refusal("the new name takes effect when a queue's delete has finished")
@@ -107,6 +111,7 @@ func (tx *transaction) renameSink(old sinkID, name string) error {
 	if err != nil {
 		return err
 	}
+
 	queues := slices.Sorted(maps.Keys(tx.s.losses.bySink[old]))
 	lost := make([][]lostRange, len(queues))
 	budget := maxSweep
@@ -128,6 +133,7 @@ func (tx *transaction) renameSink(old sinkID, name string) error {
 		}
 		err = cmp.Or(err, tx.deleteLostRanges(old, queue, tx.now()+1))
 	}
+
 	for _, q := range hidden {
 		if i := slices.IndexFunc(q.holds, func(h windowHold) bool { return h.sink == old.name }); i >= 0 {
 			q.holds[i].sink = name
@@ -147,6 +153,7 @@ func (tx *transaction) moveEntries(old sinkID, name string, entries []kv.Entry) 
 		}
 		key := strings.Replace(e.Key, ":"+old.name+":", ":"+name+":", 1)
 		ops = append(ops, putSinkEntry(key, e.Value))
+
 		// A manifest has the name of its sink, so the window's manifest must not be written again
 		// while an attempt under the old name may be on its way.
 		if base, ok := strings.CutSuffix(key, ":intent"); ok {

@@ -30,6 +30,7 @@ func (s *State) startRebuild(ids []record.QueueID) {
 	if len(missing) == 0 {
 		return
 	}
+
 	s.rebuilds.Go(func() {
 		for _, id := range missing {
 			for more := true; more; {
@@ -61,6 +62,7 @@ func (s *State) rebuildFilter(id record.QueueID) (more bool, err error) {
 	if r == nil {
 		return false, nil
 	}
+
 	var visitErr error
 	needed := true
 	untilCheck := 0
@@ -84,6 +86,7 @@ func (s *State) rebuildFilter(id record.QueueID) (more bool, err error) {
 	if err != nil || !needed {
 		return false, err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.Finish()

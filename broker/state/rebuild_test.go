@@ -66,14 +66,17 @@ func TestDedupIsExactDuringFilterRebuild(t *testing.T) {
 	const ids, more = 6000, 400
 	disk, next := crashdisk.New(), uint32(0)
 	push := func(n *node, i int, wantDup bool) { t.Helper(); n.pushID(10, &next, i, wantDup) }
+
 	n := openNode(t, disk, 1)
 	n.pushIDs(10, &next, 0, ids)
 	n.close()
+
 	n = openUnfiltered(t, disk, 2, fatal)
 	for i := range more { // these pushes run while the filters are being built
 		push(n, ids+i, false)
 		push(n, i*ids/more, true)
 	}
+
 	if n.MissingFilterAfterRebuild() {
 		t.Error("a filter is missing after all were made")
 	}
@@ -100,12 +103,14 @@ func TestCorruptionDuringRebuildIsFatal(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.close()
+
 	fatalErr := make(chan error, 1)
 	n = openUnfiltered(t, disk, 2, func(err error) { fatalErr <- err })
 	err := <-fatalErr
 	if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "transaction ids of queue 1") {
 		t.Errorf("the node ended with %v", err)
 	}
+
 	if _, again := n.Apply(n.Applied()+1, entry(20, tickCmd())); !errors.Is(again, err) {
 		t.Errorf("Apply after corruption = %v, want the fatal error", again)
 	}
@@ -135,12 +140,14 @@ func TestFiltersAreRebuiltWhenMemoryIsFreed(t *testing.T) {
 		}
 		s.SetMaxRecent(maxRecent, maxRecentBytes)
 		n := &node{t: t, fs: disk, segments: segments, State: s}
+
 		n.pushIDs(hour, &next, 0, ids)
 		n.pushIDs(2*hour, &next, ids, ids+1000)
 		if !n.MissingFilterAfterRebuild() {
 			t.Fatal("all ids have filters, this test needs some that have none")
 		}
 		n.pushID(3*hour-1, &next, ids+999, true)
+
 		// This push makes the first hour of IDs expire.
 		n.apply(3*hour, pushCmd(&next, 0, item{"q", "p", 0, messages(ids+1000, pushSize)}))
 		if n.MissingFilterAfterRebuild() {

@@ -54,6 +54,7 @@ func (s *State) Reclaim() ([]segment.Removal, error) {
 	if s.closed {
 		return nil, errors.New("reclaim: closed")
 	}
+
 	removals, err := s.dropDeadSegments()
 	if err != nil || len(removals) == 0 {
 		return nil, err
@@ -61,6 +62,7 @@ func (s *State) Reclaim() ([]segment.Removal, error) {
 	if err := s.flushDB(); err != nil {
 		return nil, err
 	}
+
 	for _, g := range removals {
 		if g.Segments == nil {
 			s.segments.Detach(g.Queue)
@@ -76,10 +78,12 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 	if s.failed != nil {
 		return nil, s.failed
 	}
+
 	for _, id := range s.purged {
 		removals = append(removals, segment.Removal{Queue: id})
 	}
 	s.purged = nil
+
 	batch := s.db.NewBatch()
 	defer batch.Close()
 	remaining := s.reclaim[:0]
@@ -87,6 +91,7 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 		if s.queues[q.config.ID] != q { // the queue was deleted
 			continue
 		}
+
 		segs, more := q.deadSegments(s.segments.View(q.config.ID))
 		q.inReclaimList = more
 		if more {
@@ -95,6 +100,7 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 		if len(segs) == 0 {
 			continue
 		}
+
 		q.dropped = q.dropped.With(segs...)
 		if err := batch.Set(queueKey(tableDropped, q.config.ID), appendDropped(q.dropped), nil); err != nil {
 			return nil, err
@@ -104,9 +110,11 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 				return nil, err
 			}
 		}
+
 		s.segments.Drop(q.config.ID, segs)
 		removals = append(removals, segment.Removal{Queue: q.config.ID, Segments: segs})
 	}
+
 	s.reclaim = remaining
 	return removals, batch.Commit(pebble.NoSync)
 }

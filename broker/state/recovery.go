@@ -144,6 +144,7 @@ func (unconfirmEffect) apply(tx *transaction) (any, error) {
 		}
 		return nil
 	}
+
 	err := tx.sinkReader(RegistrationTenant).scanNamespace(registrationNamespace, "", func(e kv.Entry) error {
 		var sinks sinkstate.Registrations
 		_ = json.Unmarshal(e.Value, &sinks) // a damaged entry counts as empty, as in readRegistrations
@@ -159,8 +160,10 @@ func (unconfirmEffect) apply(tx *transaction) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	delete(lakes, "")
 	found.Lakes = slices.Collect(maps.Keys(lakes)) // union sorts them
+
 	r := tx.s.Recovery()
 	r.At = tx.now()
 	r.Answer = ""
@@ -177,6 +180,7 @@ func (c confirmEffect) apply(tx *transaction) (any, error) {
 	if c.Copy {
 		answer = sinkadmin.AnswerCopy
 	}
+
 	r := tx.s.Recovery()
 	switch {
 	case r.Answer == answer:
@@ -188,6 +192,7 @@ func (c confirmEffect) apply(tx *transaction) (any, error) {
 		return sinkstate.Refusal("nothing was changed, because this cluster is not waiting for a confirmation: " +
 			"check the broker's address"), nil
 	}
+
 	// No sink could work so far, so all earlier time counts as one pause.
 	err := tx.setPauses([]retention.Span{{To: tx.now()}})
 	if c.Copy {
@@ -195,6 +200,7 @@ func (c confirmEffect) apply(tx *transaction) (any, error) {
 		r.Removal = &sinkRemoval{}
 		err = errors.Join(err, tx.forgetLosses())
 	}
+
 	r.Answer = answer
 	r.Inherited = Outputs{}
 	return sinkadmin.ConfirmResponse{Answer: answer}, errors.Join(err, tx.setRecovery(r))

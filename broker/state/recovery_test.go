@@ -50,6 +50,7 @@ func TestRetentionWaitsForTheConfirmationAndThenForTheSink(t *testing.T) {
 	oneSecond := func(number uint64) command.Option {
 		return command.Option{Number: number, Type: command.TypeInt, Int: 1}
 	}
+
 	for name, c := range map[string]struct {
 		options []command.Option
 		left    int64 // of 5 records, in the end
@@ -65,6 +66,7 @@ func TestRetentionWaitsForTheConfirmationAndThenForTheSink(t *testing.T) {
 			q.push(5)
 			q.apply(0, popCmd("q", consume.Pop{Group: "g", Batch: 5})) // without a lease, this completes them
 			q.run(sizedWait / 2)                                       // the original has used up half of the wait
+
 			q.restore()
 			q.run(2 * sizedWait)
 			q.node = q.restarted()
@@ -148,6 +150,7 @@ func TestCopyRemovesAllSinksInSteps(t *testing.T) {
 	n.pushAt(atSecond(30), &next)
 	n.apply(0, intentCmd(1, atSecond(30)+1))
 	n.apply(0, pushCmd(&next, 0, item{queue: "deleted", partition: "p", messages: []string{"=x"}}))
+
 	store := func(tenant [16]byte, namespace, key string, count int) {
 		batch := command.KV{Tenant: tenant}
 		for i := range count {
@@ -157,6 +160,7 @@ func TestCopyRemovesAllSinksInSteps(t *testing.T) {
 		}
 		n.apply(0, command.Command{Kind: command.KindKV, Body: batch.Append(nil)})
 	}
+
 	store(state.RegistrationTenant, state.TenantSinkNamespace, "#%d", 200)
 	store(tenantOne, state.SinkNamespace, "override:%d", 1)
 	var others [][16]byte // tenants without queues
@@ -176,6 +180,7 @@ func TestCopyRemovesAllSinksInSteps(t *testing.T) {
 		n.apply(0, command.Command{Kind: command.KindSweep})
 		n = n.restarted()
 	}
+
 	left := slices.Concat(n.documentKeys(tenantOne, state.SinkNamespace), n.documentKeys(tenantOne, "n"))
 	for _, namespace := range []string{"sinks", "losses", state.TenantSinkNamespace} {
 		left = append(left, n.documentKeys(state.RegistrationTenant, namespace)...)
@@ -222,6 +227,7 @@ func TestCopyMayNeverUseTheLakesOfTheOriginal(t *testing.T) {
 	n.confirm(true)
 	n.sweep(0)
 	n.apply(0, registerCmd("drill"))
+
 	expectForbidden := func(want string) {
 		t.Helper()
 		var got []string

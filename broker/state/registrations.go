@@ -38,10 +38,12 @@ func (r sinkReader) readRegistrations() (registrationEntry, error) {
 		r.s.registrations.Delete(r.tenant)
 		return registrationEntry{}, err
 	}
+
 	cached, ok := r.s.registrations.Load(r.tenant)
 	if ok && cached.(registrationEntry).version == doc.Version {
 		return cached.(registrationEntry), nil
 	}
+
 	entry := registrationEntry{version: doc.Version}
 	if json.Unmarshal(doc.Value, &entry.sinks) != nil {
 		// Treat a damaged entry as empty, because returning an error would stop every node. The
@@ -87,6 +89,7 @@ func (r sinkReader) registrationOps(change func(sinkstate.Registrations) sinksta
 	if reflect.DeepEqual(next, current.sinks) || len(next)+len(current.sinks) == 0 {
 		return nil, nil
 	}
+
 	op := kv.Op{
 		Kind:     kv.Delete,
 		NS:       registrationNamespace,
@@ -97,6 +100,7 @@ func (r sinkReader) registrationOps(change func(sinkstate.Registrations) sinksta
 	if len(next) == 0 {
 		return []kv.Op{op}, nil
 	}
+
 	op.Kind = kv.Put
 	op.Forever = true
 	if op.Value, err = sinkapi.MarshalEntry(next); err != nil {

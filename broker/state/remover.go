@@ -79,11 +79,13 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 	if r.exhausted {
 		return nil
 	}
+
 	frozen := retention.Removed{Kept: r.plan.frozen, Below: retention.Forever}
 	for h, err := range r.view.Headers(span.From, span.To) {
 		if err != nil {
 			return err
 		}
+
 		if h.TS != r.last {
 			if *r.budget == 0 {
 				r.exhausted = true
@@ -93,6 +95,7 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 			r.last = h.TS
 		}
 		*r.budget -= min(*r.budget, 1)
+
 		p := r.q.partitionByID(h.Partition)
 		if p == nil {
 			return fmt.Errorf("frame at timestamp %d references unknown partition %d: %w",
@@ -104,6 +107,7 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 				return err
 			}
 		}
+
 		if frozen.IsLive(h.TS) {
 			continue
 		}
@@ -141,6 +145,7 @@ func (r *remover) finish() (QueueRemoval, error) {
 			out.Lost = append(out.Lost, LostCount{Sink: r.plan.sinks[i].Name, Records: n})
 		}
 	}
+
 	if err := r.storeMissed(); err != nil {
 		return out, err
 	}
@@ -157,6 +162,7 @@ func (tx *transaction) removeRecords(q *queue, plan removalPlan) error {
 	if q.hidden && len(q.removed.Kept) == 0 {
 		return tx.purgeQueue(q)
 	}
+
 	if err := tx.s.measureLive(q); err != nil {
 		return err
 	}
@@ -174,6 +180,7 @@ func (r *remover) recordDeleted(d *deletion) error {
 	for _, s := range r.plan.sinks {
 		unread = min(unread, firstUnread(s))
 	}
+
 	for _, span := range r.q.removed.Live(max(unread, d.walked), r.q.removed.Below) {
 		if err := r.walk(span, false); err != nil {
 			return err
@@ -183,6 +190,7 @@ func (r *remover) recordDeleted(d *deletion) error {
 		d.walked = r.plan.before
 		return nil
 	}
+
 	d.walked = r.q.removed.Below
 	for i := 0; i < len(d.sinks) && !r.exhausted; i++ {
 		if err := r.recordSuffixes(&d.sinks[i], &r.lost[i]); err != nil {
@@ -210,6 +218,7 @@ func (r *remover) recordSuffixes(s *sinkDeletion, l *lossRecorder) error {
 		*r.budget -= min(*r.budget, partitionCost)
 		parts = append(parts, r.q.partitions[s.next])
 	}
+
 	firsts, err := r.firstAppends(parts, from)
 	for i := 0; i < len(parts) && err == nil; i++ {
 		err = l.add(parts[i], firsts[i].TS, firsts[i].Base, parts[i].Next-1)
@@ -230,6 +239,7 @@ func (r *remover) firstAppends(parts []*partition, from record.Micros) (firsts [
 		// of the partition's creation.
 		firsts = append(firsts, segment.FirstAppend{Partition: p.ID, TS: p.Created})
 	}
+
 	wanted := make([]segment.FirstAppend, len(older))
 	for i, at := range older {
 		wanted[i] = firsts[at]

@@ -67,6 +67,7 @@ func TestOversizedEntryIsRewrittenByItsFirstReader(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	want, _ := n.Dump()
 	replicated, _ := n.DumpReplicated()
 	if err := n.CorruptLastEntry('I', slices.Repeat(original, 20_000)); err != nil {
@@ -75,6 +76,7 @@ func TestOversizedEntryIsRewrittenByItsFirstReader(t *testing.T) {
 	if got, err := n.DumpReplicated(); err != nil || got != replicated {
 		t.Errorf("the copies count as replicated state, %v", err)
 	}
+
 	n.read(func(r *state.Reader) {
 		at, _ := r.Locate(tenantOne, 1)
 		if _, found, err := r.FindMessage(at, []byte("id")); !found {

@@ -35,6 +35,7 @@ func (s *State) ScanReplicated(fn func(key, value []byte)) (applied uint64, err 
 			}
 			return true
 		})
+
 		for _, entry := range heads {
 			fn(entry.key, entry.value)
 		}

@@ -20,6 +20,7 @@ func TestReplicatedEntriesMatchAcrossNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		switch rng.IntN(10) {
 		case 0:
 			if err := other.Flush(); err != nil {
@@ -37,6 +38,7 @@ func TestReplicatedEntriesMatchAcrossNodes(t *testing.T) {
 			other.close()
 			other = openNode(t, other.fs, uint32(i+2))
 		}
+
 		want, err := one.DumpReplicated()
 		if err != nil {
 			t.Fatal(err)
@@ -45,12 +47,14 @@ func TestReplicatedEntriesMatchAcrossNodes(t *testing.T) {
 			t.Fatalf("%v, after entry %d:\n%s\nwant\n%s", err, i+1, got, want)
 		}
 	}
+
 	all, err := one.Dump()
 	rest, err2 := other.Dump()
 	if all == rest || err != nil || err2 != nil {
 		t.Errorf("node-local data does not differ, so the test is vacuous: %v, %v", err, err2)
 	}
 	other.close()
+
 	shared, err := one.DumpReplicated()
 	if got, want := linesOf(shared, "PQR"), linesOf(all, "PQR"); got == "" || got != want || err != nil {
 		t.Errorf("%v, queues and partitions are\n%s\nand after a flush\n%s", err, got, want)

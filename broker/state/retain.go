@@ -51,6 +51,7 @@ func (r retainEffect) apply(tx *transaction) (any, error) {
 		if err := errors.Join(tx.dropExpiredIDs(q), tx.expireProducers(q)); err != nil {
 			return nil, err
 		}
+
 		hadBudget := budget > 0
 		result, err := tx.applyRetention(q, &budget)
 		if err == nil {
@@ -59,6 +60,7 @@ func (r retainEffect) apply(tx *transaction) (any, error) {
 		if err != nil {
 			return nil, fmt.Errorf("retention of queue %d: %w", id, err)
 		}
+
 		if hadBudget && budget == 0 {
 			result.StoppedAt = id
 		}
@@ -98,6 +100,7 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	if !rules.Enabled() && len(q.removed.Kept) == 0 {
 		return p, nil
 	}
+
 	if p.sinks, err = reader.sinksOf(q.config.Name); err != nil {
 		return p, err
 	}
@@ -106,6 +109,7 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	if reader.s.retentionRests() {
 		return p, nil
 	}
+
 	var end record.Micros
 	var known bool
 	if rules.Hold != "" {
@@ -113,6 +117,7 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 			return p, err
 		}
 	}
+
 	if err := reader.s.measureExcess(q, &rules, p.sinks); err != nil {
 		return p, err
 	}
@@ -142,12 +147,14 @@ func (tx *transaction) applyRetention(q *queue, budget *uint64) (out QueueRemova
 		out.Deleted = q.deletion == nil
 		return out, err
 	}
+
 	p, err := q.planRemoval(tx.sinkReader(q.config.Tenant))
 	if err != nil || len(q.removed.Removable(p.before, p.frozen)) == 0 {
 		return out, err
 	}
 	r := tx.newRemover(q, p, budget)
 	defer r.close()
+
 	// Earlier commands kept the records of open windows. Remove the windows that have since been
 	// committed. The partitions' start offsets are already past these records.
 	for _, span := range q.removed.Removable(q.removed.Below, p.frozen) {

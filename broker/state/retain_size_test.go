@@ -86,6 +86,7 @@ func (q *sizedQueue) expect(left, lost int64) {
 	if len(due) > 0 {
 		q.apply(0, limitedRetainCmd(due...))
 	}
+
 	q.read(func(r *state.Reader) {
 		p, _ := r.Partition(1, "p")
 		gotLost := r.Losses(tenantOne, "s", "q").Records
@@ -159,11 +160,13 @@ func TestSizeLimitRespectsTheHold(t *testing.T) {
 			t.Errorf("problems %v, error %v", problems, err)
 		}
 	})
+
 	q.push(2)
 	end := q.Now() + 1
 	q.push(5)
 	q.run(199)
 	q.expect(7, 0)
+
 	q.apply(0, sinkPointerCmd("s", 1, end))
 	q.expect(5, 0)
 	q.run(1)
@@ -195,6 +198,7 @@ func TestSizeLimitRemovesTheSameOnEveryNode(t *testing.T) {
 	other := openNode(t, crashdisk.New(), 1)
 	defer func() { other.close() }()
 	deleted := 0
+
 	for i, e := range entries {
 		var dumps []string
 		for _, n := range []*node{one, other} {
@@ -210,6 +214,7 @@ func TestSizeLimitRemovesTheSameOnEveryNode(t *testing.T) {
 		if dumps[0] != dumps[1] {
 			t.Fatalf("after entry %d:\n%s\nand\n%s", i+1, dumps[0], dumps[1])
 		}
+
 		if i%10 == 9 {
 			other.close()
 			other = openNode(t, other.fs, uint32(i))
@@ -220,6 +225,7 @@ func TestSizeLimitRemovesTheSameOnEveryNode(t *testing.T) {
 			deleted += len(gone)
 		}
 	}
+
 	if deleted < 5 {
 		t.Errorf("%d file removals, want at least 5", deleted)
 	}

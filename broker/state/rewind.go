@@ -31,6 +31,7 @@ func (c rewindEffect) run(tx *transaction) error {
 	if err != nil || before.Paused {
 		return err
 	}
+
 	base := sinkKeyPrefix(c.Sink, c.Queue)
 	lease := kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: base + "lease"}
 	if c.Moving {
@@ -38,12 +39,14 @@ func (c rewindEffect) run(tx *transaction) error {
 	} else if lease, err = reader.blockLease(lease.Key, "remirror"); err != nil {
 		return err
 	}
+
 	value, err := after.Encode()
 	if err != nil {
 		return err
 	}
 	ops := []kv.Op{lease, {Kind: kv.Delete, NS: SinkNamespace, Key: base + "intent"}}
 	ops = append(ops, putSinkEntry(base+"committed", value))
+
 	resetTable, err := reader.resetTableOps(c.Sink, c.Queue)
 	if err != nil {
 		return err
@@ -65,6 +68,7 @@ func (r sinkReader) resetTableOps(sink, queue string) ([]kv.Op, error) {
 	if err != nil || (value == nil && !registration.Iceberg) {
 		return nil, err
 	}
+
 	table, _ := sinkstate.ParseTable(value)
 	table.Queue = queue
 	table.Location = sinkstate.TableRoot(registration.Lake, uuid.UUID(r.tenant).String(), queue)
@@ -84,6 +88,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	if err != nil {
 		return before, after, err
 	}
+
 	registration, _ := registered.sinks.Find(sink)
 	q := r.s.findQueue(r.tenant, queue)
 	options, coverage, covered, err := r.readCoverage(sink, queue)
@@ -94,6 +99,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 		return before, after, sinkstate.Refusef("queue %q does not exist, or sink %q does not mirror it: "+
 			"`queen sink list` shows the queues of the sink", queue, sink)
 	}
+
 	value, err := r.get(sinkKeyPrefix(sink, queue) + "committed")
 	if err != nil {
 		return before, after, err
@@ -101,6 +107,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	if before, err = sinkapi.ParsePointer(value); err != nil {
 		return before, after, sinkstate.Refusef("sink %q has committed no window of queue %q", sink, queue)
 	}
+
 	progress, _, err := r.readSink(sink, queue)
 	if err != nil {
 		return before, after, err
@@ -113,6 +120,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 				"let the sink finish that window first, if necessary after a move that continues", queue, before.K+1)
 		}
 	}
+
 	start, _, err := r.readStart(sink, queue, options)
 	if err != nil {
 		return before, after, err
@@ -120,10 +128,12 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	if coverage.Start == record.Beginning { // the settings may have changed from latest to earliest
 		start.Position = record.Beginning
 	}
+
 	after = sinkapi.Pointer{K: before.K, End: before.End, Paused: true}
 	if progress.Open != (retention.Span{}) {
 		after.K++ // the window may have been uploaded, and no key may get two contents
 	}
+
 	// Another sink's open window may keep older records, with removed ones after them. No manifest would
 	// list that gap as lost, so only the records after the last gap are mirrored again.
 	live := q.removed.Live(max(start.Position, q.config.Created), before.End)
@@ -132,6 +142,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 			after.End = span.From
 		}
 	}
+
 	after.Series = after.NextSeries(registration.Location(), sinkapi.OriginRemirror)
 	return before, after, nil
 }

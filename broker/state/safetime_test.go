@@ -42,6 +42,7 @@ func (m *tailer) poll() error {
 		}
 		return nil
 	})
+
 	m.since = safe + 1
 	for q, reported := range m.due {
 		if err == nil {
@@ -97,6 +98,7 @@ func (m *tailer) audit(t *testing.T, queues int) {
 			if n, _ := fmt.Sscanf(line, "  %d %s base=%d count=%d", &ts, &partition, &base, &count); n != 4 {
 				continue
 			}
+
 			id := fmt.Sprintf("queue %d offset %d", q+1, base)
 			if n := m.seen[id]; n != 1 {
 				if first == "" {
@@ -106,6 +108,7 @@ func (m *tailer) audit(t *testing.T, queues int) {
 			}
 		}
 	}
+
 	if lost+duplicated > 0 {
 		t.Errorf("%d appends lost, %d duplicated; first: %s", lost, duplicated, first)
 	}
@@ -118,6 +121,7 @@ func TestNoTimestampFallsBelowSafeTime(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	m := newTailer(n)
 	clock := record.Micros(1_000_000)
+
 	for range 300 {
 		switch rng.IntN(4) {
 		case 0: // the proposer's clock stands still
@@ -126,6 +130,7 @@ func TestNoTimestampFallsBelowSafeTime(t *testing.T) {
 		default:
 			clock += record.Micros(rng.Int64N(1000))
 		}
+
 		// Each push goes to a queue that is new or was quiet for a while. So the queue's last
 		// timestamp is too old to keep the push out of the past, and only the log clock can.
 		n.apply(clock, pushCmd(&next, 0, item{fmt.Sprintf("q%d", 1+next%100), "p", 0, []string{"=x"}}))
@@ -135,6 +140,7 @@ func TestNoTimestampFallsBelowSafeTime(t *testing.T) {
 			}
 		}
 	}
+
 	for range 3 {
 		n.apply(clock+10_000_000, tickCmd())
 		if err := m.poll(); err != nil {
@@ -152,6 +158,7 @@ func TestSafeTimeIsPublishedLast(t *testing.T) {
 	for i := range many {
 		many[i] = "=x"
 	}
+
 	// Each raft entry has two pushes. The first push gets a timestamp below the final safeTime, so
 	// a reader that sees that safeTime too early misses the push.
 	push := func() error {
@@ -167,6 +174,7 @@ func TestSafeTimeIsPublishedLast(t *testing.T) {
 	if err := push(); err != nil {
 		t.Fatal(err)
 	}
+
 	m, concurrent := newTailer(n), newTailer(n)
 	done := make(chan struct{})
 	var g sync.WaitGroup
@@ -183,12 +191,14 @@ func TestSafeTimeIsPublishedLast(t *testing.T) {
 			}
 		}
 	})
+
 	var err error
 	for range rounds.Of(200, 50) {
 		err = errors.Join(err, m.whileApplying(push))
 	}
 	close(done)
 	g.Wait()
+
 	n.apply(1<<50, tickCmd())
 	for _, m := range []*tailer{m, concurrent} {
 		err = errors.Join(err, m.readUpTo(1, n.Now()))

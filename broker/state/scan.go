@@ -91,6 +91,7 @@ func (t *Turns) begin(ctx context.Context, tenant [16]byte) (end func(), err err
 		}
 		t.leave(tenant)
 	}
+
 	for held < len(limits) && ctx.Err() == nil {
 		select {
 		case limits[held] <- struct{}{}:
@@ -156,6 +157,7 @@ func (s *State) ScanPartitions(
 			if q == nil {
 				return nil
 			}
+
 			rest := q.partitions[q.searchPartition(after+1):]
 			for _, p := range rest[:min(len(rest), partitionPageSize)] {
 				if !fn(&p.Partition) {

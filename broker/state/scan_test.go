@@ -21,6 +21,7 @@ func TestLongReadsOfOneTenantLeaveTurnsForOthers(t *testing.T) {
 		finish := make(chan struct{})
 		var started atomic.Int64
 		var reads sync.WaitGroup
+
 		for range 40 + runtime.GOMAXPROCS(0) {
 			reads.Go(func() {
 				_ = n.InTurn(ctx, tenantOne, func() error {
@@ -31,9 +32,11 @@ func TestLongReadsOfOneTenantLeaveTurnsForOthers(t *testing.T) {
 			})
 		}
 		synctest.Wait()
+
 		if err := n.InTurn(t.Context(), [16]byte{9}, func() error { return nil }); err != nil {
 			t.Error(err)
 		}
+
 		cancel() // the reads that are still waiting must never run
 		close(finish)
 		reads.Wait()

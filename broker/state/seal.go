@@ -42,6 +42,7 @@ func (tx *transaction) sealSegments() error {
 			}
 		}
 	}
+
 	for s.openAppends > max(s.maxOpenAppends, minSealAppends*len(s.queues)) {
 		if err := tx.seal(s.mostOpenAppends()); err != nil {
 			return err

@@ -47,6 +47,7 @@ func TestSmallQueueNeitherFillsItsQuotaNorTheDisk(t *testing.T) {
 	q := &sizedQueue{node: openFullSizeNode(t, fs)}
 	q.push(2000)
 	q.apply(0, configureCmd(command.Configure{Queue: "q", Options: sizeLimit(limit)}))
+
 	for round := range 12 {
 		q.apply(0, limitedRetainCmd(1))
 		if stored := q.storage().Records; stored > limit || stored < limit/2 {
@@ -57,6 +58,7 @@ func TestSmallQueueNeitherFillsItsQuotaNorTheDisk(t *testing.T) {
 		}
 		q.push(200)
 	}
+
 	before := q.storage().Records
 	q.close()
 	if after := openFullSizeNode(t, fs).storage().Records; after != before {
@@ -88,11 +90,13 @@ func TestOpenSegmentsHaveALimitedNumberOfAppends(t *testing.T) {
 	disk := crashdisk.New()
 	nodes := []*node{openFullSizeNode(t, crashdisk.New()), openFullSizeNode(t, disk)}
 	next := uint32(0)
+
 	for round := range 100 {
 		if round == 50 {
 			nodes[1].close()
 			nodes[1] = openFullSizeNode(t, disk)
 		}
+
 		var items []item
 		for i := range 100 {
 			queue := strings.Repeat("q", 1+i%queues)
@@ -103,6 +107,7 @@ func TestOpenSegmentsHaveALimitedNumberOfAppends(t *testing.T) {
 			n.SetMaxOpenAppends(limit)
 			n.apply(0, push)
 		}
+
 		open := 0
 		for id := range record.QueueID(queues) {
 			view := nodes[0].segments.View(id + 1)

@@ -35,6 +35,7 @@ func (s *State) PreviewSeek(ctx context.Context, seek command.Group) (out SeekPr
 		if q == nil || q.consumers.Group(seek.Group) == nil {
 			return nil
 		}
+
 		id = q.config.ID
 		if seek.Partition == "" {
 			end = record.PartitionID(s.meta.nextPartition)
@@ -44,6 +45,7 @@ func (s *State) PreviewSeek(ctx context.Context, seek command.Group) (out SeekPr
 		} else {
 			return nil
 		}
+
 		out.GroupResult = GroupResult{Found: true, Partitions: q.searchPartition(end) - q.searchPartition(page.next)}
 		if seek.To != consume.FromNow {
 			out.RemovedBefore = rd.RemovedSince(id, seek.To)
@@ -51,12 +53,14 @@ func (s *State) PreviewSeek(ctx context.Context, seek command.Group) (out SeekPr
 		}
 		return nil
 	})
+
 	if err == nil && out.RemovedBefore != 0 {
 		err = s.InTurn(ctx, seek.Tenant, func() (err error) {
 			out.Oldest, _, err = view.OldestTimestamp(out.RemovedBefore)
 			return err
 		})
 	}
+
 	for more := out.Found; more && err == nil; more = len(page.positions) == progressPageSize {
 		err = s.InTurn(ctx, seek.Tenant, func() error {
 			if err := page.readNext(s, id, seek.Group, end); err != nil {

@@ -31,6 +31,7 @@ func BenchmarkLargestPush(b *testing.B) {
 				it.messages = append(it.messages, fmt.Sprintf("id-%d=1", i))
 			}
 			push := pushCmd(new(uint32), 0, items...)
+
 			var cpu int64
 			for range b.N {
 				b.StopTimer()
@@ -45,6 +46,7 @@ func BenchmarkLargestPush(b *testing.B) {
 				for g := range shape.groups {
 					n.apply(1, popCmd("q0", consume.Pop{Group: fmt.Sprint(g), Start: consume.FromNow, Batch: 1}))
 				}
+
 				b.StartTimer()
 				before := cpuTime(b)
 				n.apply(1, push)

@@ -75,6 +75,7 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 	if err != nil || unchanged || !canMirrorName(config.Name) {
 		return err
 	}
+
 	next.Changed = tx.now()
 	next.Since = next.Changed
 	if sameChoice {

@@ -86,6 +86,7 @@ func (tx *transaction) removeSinkEntries(at sinkRemoval) (*sinkRemoval, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var ops []kv.Op
 	for _, e := range page.Entries {
 		if !at.keeps(e.Key) {
@@ -95,6 +96,7 @@ func (tx *transaction) removeSinkEntries(at sinkRemoval) (*sinkRemoval, error) {
 	if _, err := kv.Apply(tx.documents(), at.Tenant, m.now, m.ttlNow, ops); err != nil {
 		return nil, err
 	}
+
 	if after, more := page.NextAfter(); more {
 		return &sinkRemoval{Tenant: at.Tenant, Namespace: at.Namespace, After: after}, nil
 	}

@@ -101,6 +101,7 @@ func (r sinkReader) sinkNames() (names []string, err error) {
 		if !ok || !strings.HasPrefix(key, sinkPrefix) {
 			break
 		}
+
 		sink, _, ok := strings.Cut(key[len(sinkPrefix):], ":")
 		if !ok {
 			from = key + "\x00"
@@ -109,6 +110,7 @@ func (r sinkReader) sinkNames() (names []string, err error) {
 		from = sinkPrefix + sink + ";" // greater than all keys of this sink
 		names = append(names, sink)
 	}
+
 	registered, err := r.readRegistrations()
 	for _, sink := range registered.sinks {
 		if !slices.Contains(names, sink.Name) {
@@ -123,6 +125,7 @@ func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
 	if r.s.Recovery().Removal != nil {
 		return nil, nil
 	}
+
 	names, err := r.sinkNames()
 	for _, name := range names {
 		s, found, err := r.readSink(name, queue)
@@ -144,6 +147,7 @@ func (r sinkReader) readStart(name, queue string, o sinkstate.QueueOptions) (s r
 	if err != nil {
 		return s, false, err
 	}
+
 	started := value != nil
 	s = retention.Sink{Name: name}
 	if started {
@@ -152,6 +156,7 @@ func (r sinkReader) readStart(name, queue string, o sinkstate.QueueOptions) (s r
 			s.Position = record.Beginning
 		}
 	}
+
 	registered, err := r.readRegistrations()
 	registration, _ := registered.sinks.Find(name)
 	coverage, covered := registration.Coverage(queue, o)
@@ -159,6 +164,7 @@ func (r sinkReader) readStart(name, queue string, o sinkstate.QueueOptions) (s r
 	// After a loss, the lake has to account for every later offset, even if the sink was paused before
 	// it could start.
 	pausedAfterLoss := o.IsDisabled() && r.s.losses.bySink[sinkID{tenant: r.tenant, name: name}][queue] != nil
+
 	switch {
 	case !covered:
 		s.Retired = true
@@ -181,6 +187,7 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	if s, found, err = r.readStart(name, queue, options); !found || err != nil {
 		return retention.Sink{}, false, err
 	}
+
 	base := sinkKeyPrefix(name, queue)
 	k := uint64(0)
 	known := true
@@ -188,6 +195,7 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	if err != nil {
 		return s, false, err
 	}
+
 	var extraWait record.Micros
 	if value != nil {
 		pointer, err := sinkapi.ParsePointerWithoutColumns(value)
@@ -203,6 +211,7 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	if !s.Retired {
 		s.Wait = max(s.Wait, options.MinWait(s.Position)) + extraWait
 	}
+
 	if value, err = r.get(base + "intent"); err != nil {
 		return s, false, err
 	}
@@ -307,6 +316,7 @@ func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 		if ops[i].NS != SinkNamespace {
 			continue
 		}
+
 		isPut := ops[i].Kind == kv.Put
 		sink, queue, isStart := parseEntryKey(ops[i].Key, ":start")
 		if isStart && isPut && ops[i].Expect != nil && *ops[i].Expect == 0 {
@@ -314,6 +324,7 @@ func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 				return err
 			}
 		}
+
 		sink, queue, ok := parsePointerKey(ops[i].Key)
 		if !ok {
 			continue
@@ -344,6 +355,7 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 	if err != nil {
 		return err
 	}
+
 	pointer, pointerErr := sinkapi.ParsePointerWithoutColumns(pointerValue)
 	intent, intentErr := sinkapi.ParseIntentWithoutColumns(intentValue)
 	if pointerErr != nil || intentErr != nil || intent.K != pointer.K {
@@ -353,6 +365,7 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 		}
 		return nil
 	}
+
 	if written {
 		window := retention.Span{From: intent.Start, To: intent.End}
 		givenUp := tx.s.givenUpSpans(queueName{tenant: sink.tenant, name: queue}, window)

@@ -120,6 +120,7 @@ func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters
 			Documents:  kv.UsageOf(t.documents.entries, t.documents.bytes),
 		}
 		exact := t.documents.exact && t.lost.exact
+
 		s.forEachQueue(tenant, func(q *queue) {
 			ids := q.ids.Size(s.meta.now, q.config.dedupHorizon())
 			c := &q.counters
@@ -131,6 +132,7 @@ func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters
 			storage.Parts += 1 + ids.Buckets
 			exact = exact && c.letters.exact && c.letterRecords.exact && c.timers.exact
 		})
+
 		if !exact && t.scanDone == nil {
 			s.startScan(tenant, t)
 		}
@@ -152,6 +154,7 @@ func (s *State) QueueDiskBytes(ctx context.Context, tenant [16]byte, id record.Q
 		if q == nil {
 			return nil
 		}
+
 		view := s.segments.View(id)
 		bytes = view.Size() + view.IndexSize() + q.ids.Size(s.meta.now, q.config.dedupHorizon()).Bytes
 		if q.consumers.NumDeadLetters() > 0 {
@@ -165,6 +168,7 @@ func (s *State) QueueDiskBytes(ctx context.Context, tenant [16]byte, id record.Q
 	if err != nil || len(tables) == 0 {
 		return bytes, err
 	}
+
 	err = s.ReadEntries(ctx, tenant, func(kv.Reader) error {
 		for _, table := range tables {
 			size, err := s.db.EstimateDiskUsage(queueKey(table, id), queueKey(table, id+1))
@@ -198,6 +202,7 @@ func (x *storageIndex) countersOf(tenant [16]byte) *tenantCounters {
 	if t != nil {
 		return t
 	}
+
 	if x.tenants == nil {
 		x.tenants = make(map[[16]byte]*tenantCounters)
 		x.rescan = make(chan struct{}, 1)
@@ -210,6 +215,7 @@ func (x *storageIndex) countersOf(tenant [16]byte) *tenantCounters {
 			delete(x.tenants, id)
 		}
 	}
+
 	t = &tenantCounters{}
 	x.tenants[tenant] = t
 	return t
@@ -253,6 +259,7 @@ func (s *State) scanCounters(tenant [16]byte, t *tenantCounters) (err error) {
 			scans = append(scans, counterScan{counter: c, prefix: prefix, before: c.entrySize})
 		}
 	}
+
 	var snapshot *pebble.Snapshot
 	err = s.withCounters(func() {
 		snapshot = s.db.NewSnapshot()
@@ -268,6 +275,7 @@ func (s *State) scanCounters(tenant [16]byte, t *tenantCounters) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
+
 	for i := range scans {
 		c := &scans[i]
 		err := scan(snapshot, c.prefix, kv.PrefixEnd(c.prefix), func(key, value []byte) bool {
@@ -281,6 +289,7 @@ func (s *State) scanCounters(tenant [16]byte, t *tenantCounters) (err error) {
 			return ErrFailed
 		}
 	}
+
 	return s.withCounters(func() {
 		for _, c := range scans {
 			c.counter.add(c.found.entries-c.before.entries, c.found.bytes-c.before.bytes)

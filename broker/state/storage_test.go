@@ -67,6 +67,7 @@ func TestStorageFollowsEveryCommand(t *testing.T) {
 			largest.DeadLetters = max(largest.DeadLetters, s.DeadLetters)
 		}
 	}
+
 	if largest.Timers == 0 || largest.DeadLetters == 0 {
 		t.Errorf("the workload lacks timers or dead letters: %+v", largest)
 	}
@@ -82,11 +83,13 @@ func TestStorageIsRightIfEntriesChangeDuringTheScan(t *testing.T) {
 		n.apply(1, kvCmd(ops...))
 	}
 	overwrite(0)
+
 	counted := make(chan error)
 	go func() {
 		_, err := n.Storage(t.Context(), tenantOne, math.MaxInt64)
 		counted <- err
 	}()
+
 	for round := range 20 {
 		overwrite(round)
 	}
@@ -167,6 +170,7 @@ func TestCountingReadsABoundedPartOfALargeDelete(t *testing.T) {
 	}
 	n.apply(1, puts...)
 	full := n.storage().KV
+
 	n.apply(2, kvCmd(deletes...))
 	s, err := n.Storage(t.Context(), tenantOne, math.MaxInt64)
 	if err != nil || full-s.KV > 9<<20 {
@@ -203,6 +207,7 @@ func TestRetentionDropsExpiredIDsOfIdleQueues(t *testing.T) {
 		n.read(func(r *state.Reader) { queues, _, _ = r.DueForRetention(1, 10) })
 		return queues
 	}
+
 	push(n, hour, "a", "1=x")
 	push(n, hour, "b", "1=x")
 	// The ID of this second record stays in memory, and is not moved to pebble.
@@ -210,15 +215,18 @@ func TestRetentionDropsExpiredIDsOfIdleQueues(t *testing.T) {
 	if n.storage().Dedup != 3*57 || len(due()) != 0 {
 		t.Fatalf("before the IDs expire: %+v, due %v", n.storage(), due())
 	}
+
 	n.apply(5*hour, tickCmd())
 	if n.storage().Dedup != 0 || len(due()) != 2 {
 		t.Fatalf("after they have expired: %+v, due %v", n.storage(), due())
 	}
+
 	retain := command.Retain{MaxAppends: 1, Queues: due()}
 	n.apply(5*hour, command.Command{Kind: command.KindRetain, Body: retain.Append(nil)})
 	if n.entryBytes("I") != 0 || len(due()) != 0 {
 		t.Errorf("after retention: %d bytes of IDs, due %v", n.entryBytes("I"), due())
 	}
+
 	restarted := n.restarted()
 	again := pushCmd(&next, 1, item{queue: "a", partition: "p", messages: []string{"2=x"}})
 	n.apply(6*hour, again)

@@ -137,14 +137,17 @@ func TestConfigureEndsManyDelaysInLaterEntries(t *testing.T) {
 		n.read(func(r *state.Reader) { count = r.Consumers(1).Group("g").NumReady() })
 		return count
 	}
+
 	n.apply(1, delay(3600), pushToEach(&next, 0, manyPartitions), popCmd("q", consume.Pop{Group: "g", Batch: 1}))
 	for ready(n) > 0 {
 		n.apply(1, popCmd("q", consume.Pop{Group: "g", Batch: 1}))
 	}
+
 	n.apply(1, delay(0), command.Command{Kind: command.KindSweep})
 	if got := ready(n); got != 4096 {
 		t.Errorf("%d delays have ended after one sweep command", got)
 	}
+
 	other := n.restarted()
 	for _, n := range []*node{n, other} {
 		if commands := n.sweep(1); commands != 1 || ready(n) != manyPartitions {
@@ -222,6 +225,7 @@ func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
 		atOnce.apply(1, tickCmd())
 	}
 	requireSameEntries(t, n, other)
+
 	// The loss tallies have the same count, but another time and version.
 	got, err := n.lostRanges("s")
 	want, wantErr := atOnce.lostRanges("s")
@@ -257,6 +261,7 @@ func (n *node) finishDeleteWithTwoSinks() {
 		}
 		n.apply(1, limitedRetainCmd(1))
 	}
+
 	for sink, from := range firstLost {
 		lost, err := n.lostRanges(sink)
 		if err != nil || len(lost) != 1200 {
@@ -298,6 +303,7 @@ func TestEntryMakesAtMost4096DeadLetters(t *testing.T) {
 	}
 	n.apply(1, pushCmd(&next, 0, item{queue: "q", partition: "p", messages: messages}))
 	n.apply(1, popCmd("q", consume.Pop{Group: "g", Batch: count, Lease: messageID(1)}))
+
 	results := n.apply(1, ackCmd(acks))[0].(state.AckResults)[0]
 	made := 0
 	for results[made].DeadLettered && made < count-1 {

@@ -35,6 +35,7 @@ func (s *State) VerifyTable(ctx context.Context, path string) error {
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
+
 	opts := s.pebbleOptions()
 	opts.EnsureDefaults()
 	r, err := sstable.NewReader(ctx, readable, opts.MakeReaderOptions())

@@ -24,6 +24,7 @@ func (s *State) ScanDocuments(tenant [16]byte, ns, prefix string, fn func(*Reade
 			if err != nil {
 				return err
 			}
+
 			for _, entry := range page.Entries {
 				if err := fn(r, entry); err != nil {
 					return err

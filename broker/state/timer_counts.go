@@ -44,6 +44,7 @@ func (s *State) loadTimerCount(key, value []byte) error {
 	if !ok {
 		return errors.New("no such partition")
 	}
+
 	r := newValueReader(value)
 	q.timerCounts[index] = int64(r.Uvarint())
 	return r.End()

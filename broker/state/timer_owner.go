@@ -20,6 +20,7 @@ func (t *transactionEffect) checkTimerOwners(tx *transaction, out *TransactionRe
 		if q == nil {
 			continue
 		}
+
 		old, err := timer.Find(tx.documents(), q.config.ID, op.Key)
 		if err != nil {
 			return err
@@ -27,6 +28,7 @@ func (t *transactionEffect) checkTimerOwners(tx *transaction, out *TransactionRe
 		if old == nil {
 			continue
 		}
+
 		stored, _, storedErr := segment.NextMessage(old.Block)
 		next, _, nextErr := segment.NextMessage(t.timers[i].Block)
 		if len(stored.Producer) == 0 || !bytes.Equal(stored.Producer, next.Producer) {

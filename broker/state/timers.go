@@ -29,6 +29,7 @@ func decodeTimers(ops []command.TimerOp, scheduled *pushEffect) ([]*timer.Timer,
 		if op.Cancel {
 			continue
 		}
+
 		if scheduled == nil || op.Append >= len(scheduled.Appends) ||
 			scheduled.Queues[scheduled.Appends[op.Append].Queue].Name != op.Queue {
 			return nil, fmt.Errorf("timer %d: no such append", i)
@@ -37,6 +38,7 @@ func decodeTimers(ops []command.TimerOp, scheduled *pushEffect) ([]*timer.Timer,
 		if a.Flags&(record.FlagCompressed|record.FlagNumbered) != 0 {
 			return nil, fmt.Errorf("timer %d: its append cannot be split into records", i)
 		}
+
 		block, ok := unused[op.Append]
 		if !ok {
 			block = a.Block
@@ -45,6 +47,7 @@ func decodeTimers(ops []command.TimerOp, scheduled *pushEffect) ([]*timer.Timer,
 		if err != nil {
 			return nil, fmt.Errorf("timer %d: %w", i, err)
 		}
+
 		unused[op.Append] = rest
 		block = block[:len(block)-len(rest)]
 		timers[i] = &timer.Timer{Key: op.Key, Partition: a.Partition, Flags: a.Flags, Times: a.Times, Block: block}
@@ -69,6 +72,7 @@ func (t *transactionEffect) applyTimers(tx *transaction) (results []TimerResult,
 				err = tx.recordKeyFingerprint(q, encryption.Fingerprint(t.scheduled.Key))
 			}
 		}
+
 		if err == nil && q != nil {
 			results[i], err = tx.replaceTimer(q, op.Key, next)
 		}
@@ -90,6 +94,7 @@ func (tx *transaction) replaceTimer(q *queue, key string, next *timer.Timer) (Ti
 	if err != nil || shown == nil {
 		return TimerResult{}, err
 	}
+
 	m, _, err := segment.NextMessage(shown.Block)
 	if err != nil {
 		return TimerResult{}, err
@@ -118,6 +123,7 @@ func (tx *transaction) fireTimer(q *queue, key string) (int, error) {
 	if t == nil {
 		return 0, cmp.Or(err, fmt.Errorf("timer %q is only in the index: %w", key, record.ErrCorrupt))
 	}
+
 	push := &command.PushAppend{Partition: t.Partition, Flags: t.Flags, Count: 1, Times: t.Times, Block: t.Block}
 	a, err := prepareAppend(push, new(segment.BlockReader))
 	// Each timer is a push of its own, so it gets its own timestamp (design invariant 1).

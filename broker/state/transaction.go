@@ -76,6 +76,7 @@ func (tx *transaction) appendFrames() error {
 		if err != nil {
 			return fmt.Errorf("append to queue %d: %w", q.config.ID, err)
 		}
+
 		q.last = frames[len(frames)-1].TS
 		for _, r := range refs {
 			q.liveBytes += segment.AppendSize(r)
@@ -86,6 +87,7 @@ func (tx *transaction) appendFrames() error {
 			return err
 		}
 	}
+
 	tx.touched = append(tx.touched, tx.order...)
 	tx.frames = nil
 	tx.order = nil
@@ -156,11 +158,13 @@ func (t *documentTx) Get(key []byte) (value []byte, err error) {
 		t.noteValue(key, value)
 		return value, err
 	}
+
 	if t.iter == nil {
 		if t.iter, err = t.docs.NewIter(nil); err != nil {
 			return nil, wrapCorruption(err)
 		}
 	}
+
 	// SeekPrefixGE looks only for this key, because the whole key counts as the prefix. SeekGE
 	// would go on over the deleted keys that follow.
 	if !t.iter.SeekPrefixGE(key) {

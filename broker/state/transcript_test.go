@@ -139,6 +139,7 @@ func parseOptions(text string) (options []command.Option) {
 			if spec.Name != name {
 				continue
 			}
+
 			o := command.Option{Number: spec.Number, Type: spec.Type}
 			switch {
 			case value == "null":

@@ -26,6 +26,7 @@ func workload(seed uint64, n int) [][]byte {
 		default:
 			at += record.Micros(rng.IntN(500_000))
 		}
+
 		var commands []command.Command
 		for range 1 + rng.IntN(3) {
 			commands = append(commands, randomCommand(rng, &next))
@@ -64,6 +65,7 @@ func randomCommand(rng *rand.Rand, next *uint32) command.Command {
 		}
 		return kvCmd(batch...)
 	}
+
 	var items []item
 	for _, place := range rng.Perm(12)[:1+rng.IntN(4)] {
 		it := item{queue: fmt.Sprintf("q%d", place%4), partition: fmt.Sprintf("p%d", place/4)}
@@ -127,6 +129,7 @@ func randomRemoval(rng *rand.Rand, next *uint32, at record.Micros, k map[string]
 			}
 		}
 	}
+
 	var items []item
 	for _, place := range rng.Perm(6)[:1+rng.IntN(4)] {
 		it := item{queue: fmt.Sprintf("q%d", place%3), partition: fmt.Sprintf("p%d", place/3)}

@@ -37,6 +37,7 @@ func (t *Tracker) ReleaseBallastIfNeeded() error {
 	if err != nil {
 		return nil // a file system that does not report its free space needs no ballast
 	}
+
 	size := int64(min(maxBallastBytes, usage.TotalBytes/8))
 	path := filepath.Join(t.opts.Dir, datadir.BallastFile)
 	info, err := t.opts.FS.Stat(path)
@@ -52,6 +53,7 @@ func (t *Tracker) ReleaseBallastIfNeeded() error {
 	case info.Size() > 0: // an empty file remains if the process stopped while creating it
 		return nil
 	}
+
 	t.ballast.missing.Store(size)
 	if err := t.opts.FS.Remove(path); err != nil {
 		return fmt.Errorf("remove the ballast file: %w", err)
@@ -65,10 +67,12 @@ func (t *Tracker) RestoreBallast() {
 	if size == 0 || t.full.Load() {
 		return
 	}
+
 	// Hold the lock, or a concurrent check could count the ballast twice: as used space
 	// and as missing.
 	t.checkMu.Lock()
 	defer t.checkMu.Unlock()
+
 	path := filepath.Join(t.opts.Dir, datadir.BallastFile)
 	err := allocateFile(t.opts.FS, path, size)
 	if errors.Is(err, syscall.ENOSPC) {

@@ -9,6 +9,7 @@ func TestDiskGrowthIgnoresTheSawtooth(t *testing.T) {
 	const mib, gib = int64(1 << 20), int64(1 << 30)
 	// sawtooth rises to height and drops to 0, once per length. Times are in seconds.
 	sawtooth := func(at, length, height int64) int64 { return at % length * height / length }
+
 	for _, c := range []struct {
 		name string
 		used func(at int64) int64

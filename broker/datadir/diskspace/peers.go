@@ -65,6 +65,7 @@ func (marks writeMarks) writtenAt(index uint64) int64 {
 func (t *Tracker) WatchPeers(ctx context.Context, node *raftnode.Node, st *state.State) {
 	tick := time.NewTicker(PollInterval)
 	defer tick.Stop()
+
 	var marks writeMarks
 	for {
 		// Read the bytes before the index, so that the mark includes no bytes of later entries.
@@ -73,6 +74,7 @@ func (t *Tracker) WatchPeers(ctx context.Context, node *raftnode.Node, st *state
 		marks = marks[max(0, len(marks)-maxWriteMarks):]
 		t.pollPeers(ctx, node, marks)
 		t.expirePeers()
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -85,12 +87,14 @@ func (t *Tracker) WatchPeers(ctx context.Context, node *raftnode.Node, st *state
 func (t *Tracker) pollPeers(ctx context.Context, node *raftnode.Node, marks writeMarks) {
 	ctx, cancel := context.WithTimeout(ctx, PollInterval)
 	defer cancel()
+
 	var polls sync.WaitGroup
 	for _, member := range node.Members() {
 		id := string(member.ID)
 		if id == t.opts.NodeID {
 			continue
 		}
+
 		polls.Go(func() {
 			// The error is ignored, because raft already logs a member that does not respond.
 			if report, err := node.AskSpace(ctx, id); err == nil {
@@ -128,6 +132,7 @@ func (t *Tracker) expirePeers() {
 			t.peers[id] = p
 			continue
 		}
+
 		delete(t.peers, id)
 		t.wakeWaiters()
 		if p.full() {

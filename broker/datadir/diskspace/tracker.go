@@ -175,6 +175,7 @@ func (t *Tracker) Claim(
 		if changed == nil {
 			return nil, err
 		}
+
 		if timeout == nil {
 			timeout = time.After(t.opts.MaxWait)
 		}
@@ -195,6 +196,7 @@ func (t *Tracker) tryClaim(
 ) (changed <-chan struct{}, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	fits := true
 	node := t.opts.NodeID
 	counted := t.claimed + t.byTenant[use.tenant]
@@ -210,6 +212,7 @@ func (t *Tracker) tryClaim(
 		fits = counted <= max(t.logRoom, minLogRoom) && (t.logRoom >= 0 || !hasSealedLog())
 	case essential:
 	}
+
 	if fits {
 		if t.byTenant == nil {
 			t.byTenant = make(map[[16]byte]int64)
@@ -218,6 +221,7 @@ func (t *Tracker) tryClaim(
 		t.byTenant[use.tenant] += use.bytes
 		return nil, nil
 	}
+
 	if t.changed == nil {
 		t.changed = make(chan struct{})
 	}

@@ -41,6 +41,7 @@ func (t *Tracker) UseOf(st *state.State, kind command.Kind, body []byte) (use Us
 	// A body is written twice at most: to the raft log, and to the segments or pebble.
 	use = Use{class: growsLog, bytes: 2 * int64(command.HeaderSize+len(body))}
 	use.tenant, _ = command.TenantOf(kind, body)
+
 	switch kind {
 	case command.KindPush:
 		err = use.addPush(body)
@@ -110,6 +111,7 @@ func (t *Tracker) classifyTransaction(st *state.State, use *Use, body []byte) er
 	if err != nil {
 		return err
 	}
+
 	if len(tx.Push)+len(tx.Scheduled) > 0 {
 		use.class = storesData
 	}

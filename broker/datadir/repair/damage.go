@@ -117,6 +117,7 @@ func (l *DamageList) Set(path string, d *raftnode.Damage) {
 	if d != nil {
 		l.log.Error().Str("file", path).Str("detail", d.Detail).Msg("damaged file found")
 	}
+
 	l.saveMu.Lock()
 	defer l.saveMu.Unlock()
 	var text []byte

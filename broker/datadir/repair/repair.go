@@ -94,6 +94,7 @@ type Repairer struct {
 func (r *Repairer) RepairLoop(ctx context.Context) {
 	tick := time.NewTicker(RetryInterval)
 	defer tick.Stop()
+
 	prepared := map[string]bool{}
 	for {
 		retry := false
@@ -104,6 +105,7 @@ func (r *Repairer) RepairLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		for _, path := range r.Damage.takeDue(retry) {
 			r.CheckFile(ctx, path)
 		}
@@ -138,6 +140,7 @@ func (r *Repairer) ScrubLoop(ctx context.Context, interval time.Duration) {
 		case <-ctx.Done():
 			return
 		}
+
 		now := r.Now()
 		for _, path := range r.AllFiles() {
 			hash := fnv.New64a()
@@ -158,6 +161,7 @@ func (r *Repairer) AllFiles() []string {
 	for _, table := range tables {
 		paths = append(paths, filepath.Join(datadir.StateDir, filepath.Base(table)))
 	}
+
 	var queues []record.QueueID
 	_ = r.State.Read(func(rd *state.Reader) error { // likewise
 		queues = rd.QueueIDs()
@@ -212,6 +216,7 @@ func (r *Repairer) repairFormat() {
 	default:
 		return // the cluster ID may not be stored yet
 	}
+
 	clusterID, _ := r.State.ClusterID()
 	want := datadir.FormatText(clusterID)
 	for _, subdir := range append(datadir.SubdirsWithFormat(), "") {
@@ -219,12 +224,14 @@ func (r *Repairer) repairFormat() {
 		if text, _ := datadir.ReadSmallFile(r.FS, filepath.Join(dir, datadir.FormatFile)); text == want {
 			continue
 		}
+
 		if err := datadir.WriteFormat(r.FS, dir, clusterID); err != nil {
 			r.Damage.Set(datadir.FormatFile, &raftnode.Damage{Remedy: raftnode.RemedyNewDisk, Detail: err.Error()})
 			return
 		}
 		r.logRepair(filepath.Join(subdir, datadir.FormatFile), int64(len(want)))
 	}
+
 	r.Damage.Set(datadir.FormatFile, nil)
 }
 
@@ -286,6 +293,7 @@ func (r *Repairer) CheckSegment(ctx context.Context, id segment.ID) SegmentCheck
 		r.Damage.Set(SegmentPath(id), nil)
 		return SegmentCheck{}
 	}
+
 	missing := r.isMissing(file.Path) && !r.relinkFromSnapshot(file)
 	check := r.RepairSegment(ctx, file, removed.Keeps)
 	if missing && file.Index == "" && check.Err == nil && !r.Suspended && r.Clustered {
@@ -326,6 +334,7 @@ func (r *Repairer) RepairSegment(ctx context.Context, file segment.File, keeps f
 	members, _ := r.Node.OtherMembers()
 	result, err := file.Repair(ctx, keeps, r.CopiesOf(id, members, r.State.Applied()))
 	r.ReportBadCopies(ctx, id, members, result)
+
 	check := SegmentCheck{damaged: result.Damaged, Written: result.Written, Err: repairError(result, err)}
 	if check.Err == nil && result.Written > 0 {
 		if again, err := file.Repair(ctx, keeps, nil); err != nil || len(again.Damaged) > 0 {
@@ -335,6 +344,7 @@ func (r *Repairer) RepairSegment(ctx context.Context, file segment.File, keeps f
 	if errors.Is(check.Err, ErrNoCopy) {
 		check.Err = r.withAdvice(ctx, id, members, check)
 	}
+
 	switch {
 	case ctx.Err() != nil:
 	case check.Err != nil:
@@ -356,6 +366,7 @@ func (r *Repairer) withAdvice(ctx context.Context, id segment.ID, members []stri
 	if r.LogHas(id, req.Off) {
 		return fmt.Errorf("%w; node %d %w", check.Err, r.NodeID, ErrRebuild)
 	}
+
 	for _, member := range members {
 		switch has, err := r.Node.FetchFile(ctx, member, raftnode.FileLogged, req); {
 		case err != nil:
@@ -364,6 +375,7 @@ func (r *Repairer) withAdvice(ctx context.Context, id segment.ID, members []stri
 			return fmt.Errorf("%w; node %s %w", check.Err, member, ErrRebuild)
 		}
 	}
+
 	switch {
 	case errors.Is(check.Err, ErrUnlisted):
 		return fmt.Errorf("%w: delete the queue, or restore a backup", check.Err)
@@ -404,6 +416,7 @@ func (r *Repairer) describeDamage(id segment.ID, check SegmentCheck) raftnode.Da
 	case errors.Is(check.Err, errNotKept), errors.Is(check.Err, syscall.EIO), errors.Is(check.Err, syscall.EROFS):
 		d.Remedy = raftnode.RemedyNewDisk
 	}
+
 	var names []string
 	_ = r.State.Read(func(rd *state.Reader) error { // a state that has failed has no names
 		if config, ok := rd.QueueByID(queue); ok {
@@ -417,6 +430,7 @@ func (r *Repairer) describeDamage(id segment.ID, check SegmentCheck) raftnode.Da
 		}
 		return nil
 	})
+
 	if more := len(check.damaged) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("%d more appends", more))
 	}
@@ -478,6 +492,7 @@ func (r *Repairer) AwaitRepair(queue record.QueueID, h record.Header, stopping <
 				return ErrReceiving
 			}
 		}
+
 		path := SegmentPath(segment.ID{Queue: queue, Seg: h.Ref.Seg})
 		r.Damage.Set(path, &raftnode.Damage{Detail: "applying the log has stopped: " + err.Error()})
 		select {
@@ -499,6 +514,7 @@ func (r *Repairer) Unrecoverable(ctx context.Context, queue record.QueueID, forc
 		if !ok || (id.Queue != queue && force) {
 			continue
 		}
+
 		check := r.CheckSegment(ctx, id)
 		switch {
 		case errors.Is(check.Err, ErrRebuild) && !force:

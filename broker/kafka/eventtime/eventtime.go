@@ -26,6 +26,7 @@ func Own(payload []byte) (millis int64, ok bool) {
 	if !ok {
 		return 0, false
 	}
+
 	const maxDigits = 18 // so many digits cannot overflow
 	n := 0
 	for ; n < min(len(rest), maxDigits) && '0' <= rest[n] && rest[n] <= '9'; n++ {
@@ -34,6 +35,7 @@ func Own(payload []byte) (millis int64, ok bool) {
 	if n > 0 && n < len(rest) && rest[n] == ',' { // the usual case needs no conversion to a string
 		return millis, true
 	}
+
 	end := bytes.IndexAny(rest, ",}")
 	number := bytes.TrimSpace(rest[:max(end, 0)])
 	if len(number) > len("-9223372036854775808") {

@@ -43,6 +43,7 @@ func TestSummaryHasTheLatestTime(t *testing.T) {
 			s.Add([]byte(first))
 			s.Add([]byte(second))
 			s = ReadSummary(wire.NewReader(s.AppendTo(nil)))
+
 			want := max(Of([]byte(first), stored), Of([]byte(second), stored))
 			if s.Max(stored) != want || !s.Covers([]byte(first)) || !s.Covers([]byte(second)) {
 				t.Errorf("%s and %s give %+v, want the time %d", first, second, s, want)

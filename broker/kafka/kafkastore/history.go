@@ -40,6 +40,7 @@ func Encode(
 	if err != nil {
 		return nil, false, err
 	}
+
 	next := storedOffset{Commit: commit}
 	old, found := parseEntry(entry)
 	if found {
@@ -53,6 +54,7 @@ func Encode(
 			next.MissedAt = now
 		}
 	}
+
 	value, err = json.Marshal(next)
 	return value, AddsData(entry.Value, value), err
 }

@@ -41,6 +41,7 @@ func (r Reader) Scan(ctx context.Context, prefix string, visit func(page []Offse
 			after, more = result.NextAfter()
 			return err
 		})
+
 		if err == nil && len(page) > 0 {
 			err = visit(page)
 		}
@@ -73,6 +74,7 @@ func (r Reader) scanSubscriptionsFrom(
 				if err != nil || !more {
 					return err
 				}
+
 				from = key + "\x01"
 				p, ok := parseKey(key)
 				if ok {
@@ -82,6 +84,7 @@ func (r Reader) scanSubscriptionsFrom(
 			}
 			return nil
 		})
+
 		for i := 0; i < len(page) && err == nil; i++ {
 			err = visit(page[i])
 		}
@@ -164,6 +167,7 @@ func (r Reader) ScanProgress(
 		for i := range page {
 			page[i].Metadata = "" // may be large, and no budget covers the wait for a turn
 		}
+
 		partitions := make([]state.Partition, len(page))
 		progress := make([]consume.Progress, len(page))
 		err := r.State.InTurn(ctx, r.Turns, func() (err error) {
@@ -172,6 +176,7 @@ func (r Reader) ScanProgress(
 			}
 			return err
 		})
+
 		for i := 0; i < len(page) && err == nil; i++ {
 			summary.add(page[i], partitions[i], r.State.Now())
 			err = visit(partitions[i], progress[i])
@@ -189,10 +194,12 @@ func (r Reader) measure(o Offset) (p state.Partition, progress consume.Progress,
 		log = rd.Segments(o.Queue)
 		return nil
 	})
+
 	progress.Next = o.next(p)
 	if err != nil || progress.Next == p.Next {
 		return p, progress, err
 	}
+
 	header, _, err := log.Find(p.ID, progress.Next)
 	progress.Head = header.TS
 	progress.StalledSince = header.TS

@@ -55,6 +55,7 @@ func (r *avroReader) value(t *avroType) error {
 		return err
 	}
 	defer r.leave()
+
 	switch t.kind {
 	case "null":
 		r.raw("null")
@@ -149,6 +150,7 @@ func (r *avroReader) blocks(open, end string, item func() error) error {
 			r.raw(end)
 			return nil
 		}
+
 		for range count {
 			r.next()
 			if err := item(); err != nil {
@@ -168,6 +170,7 @@ func (r *avroReader) logicalInteger(t *avroType, n int64) {
 		}
 		inUnits(perSecond, timeOfDay)
 	}
+
 	switch t.logical {
 	case "date":
 		r.time(min(max(n, math.MinInt32), math.MaxInt32)*secondsPerDay, 0, dateOnly)

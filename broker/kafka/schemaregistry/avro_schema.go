@@ -37,6 +37,7 @@ func compileAvro(sources []source) (func(*writer, []byte) error, error) {
 			return nil, err
 		}
 	}
+
 	return func(w *writer, body []byte) error {
 		in := avroReader{writer: w, rest: body}
 		if root.kind == "bytes" { // Confluent's serializers write such a value without its length
@@ -57,6 +58,7 @@ func (named avroNames) parse(node any, namespace string, depth int) (*avroType, 
 	if depth > 3*maxDepth { // a value need not reach the deepest level of its schema
 		return nil, errors.New("it has too many levels")
 	}
+
 	object, _ := node.(map[string]any)
 	t := &avroType{}
 	switch node := node.(type) {
@@ -92,6 +94,7 @@ func (named avroNames) parse(node any, namespace string, depth int) (*avroType, 
 		}
 		return nil, fmt.Errorf("the type %.100q is not defined before it is used", t.kind)
 	}
+
 	t.readLogicalType(object)
 	return t, named.parseChildren(t, children, namespace, depth)
 }

@@ -46,12 +46,14 @@ func TestAvroValues(t *testing.T) {
 	long := func(n int64) []byte { return binary.AppendVarint(nil, n) }
 	large, _ := new(big.Rat).SetString("12345678901234567890123456.70")
 	const leaf = `{"kind":"OAK","other":null,"prices":{},"children":[]}`
+
 	doubling := `"null"` // each record has the previous one twice
 	for n, name := 0, doubling; n < 40; n++ {
 		doubling = fmt.Sprintf(`{"type":"record","name":"r%d","fields":[{"name":"a","type":%s,"default":{}},
 			{"name":"b","type":%s,"default":{}}]}`, n, doubling, name)
 		name = fmt.Sprintf(`"r%d"`, n)
 	}
+
 	const invalid = "schema 1: the value does not match its schema"
 	for _, c := range []struct {
 		schema string

@@ -51,6 +51,7 @@ func (d *Decoder) Decode(value []byte) ([]byte, error) {
 		d.id = id
 		d.schema, d.err = d.registry.cached(id)
 	}
+
 	err := d.err
 	if err == nil {
 		d.writer.reset(min(d.budget, maxDecodedBytes, baseDecodedBytes+decodedFactor*len(value)))

@@ -45,6 +45,7 @@ func (r *Registry) load(ctx context.Context, id uint32) (*schema, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	root, err := client.SchemaByID(ctx, int(id))
 	if err != nil {
 		return nil, explain(err)
@@ -52,10 +53,12 @@ func (r *Registry) load(ctx context.Context, id uint32) (*schema, error) {
 	if root.Type == sr.TypeJSON { // its values are JSON already
 		return &schema{decode: copyJSON, memory: 1 << 10, isJSON: true}, nil
 	}
+
 	c := collector{client: client}
 	if err := c.add(ctx, "", root); err != nil {
 		return nil, err
 	}
+
 	if err := r.compiling.Acquire(ctx, 1); err != nil {
 		return nil, fmt.Errorf("wait for the parsing of other schemas: %w", err)
 	}
@@ -74,10 +77,12 @@ func compile(t sr.SchemaType, sources []source) (s *schema, err error) {
 			s, err = nil, fmt.Errorf("its parser has failed: %v", p)
 		}
 	}()
+
 	s = &schema{memory: 4 << 10}
 	for _, source := range sources {
 		s.memory += memoryPerByte * len(source.text)
 	}
+
 	if t == sr.TypeProtobuf {
 		err = s.compileProtobuf(sources)
 	} else {
@@ -102,6 +107,7 @@ func (c *collector) add(ctx context.Context, name string, s sr.Schema) error {
 	if c.bytes > maxSchemaBytes {
 		return fmt.Errorf("%w: with its references, it has more than %d bytes", errInvalidSchema, maxSchemaBytes)
 	}
+
 	for _, ref := range s.References {
 		if slices.Contains(c.visited, ref.Name) {
 			continue
@@ -109,6 +115,7 @@ func (c *collector) add(ctx context.Context, name string, s sr.Schema) error {
 		if len(c.visited) == maxReferences {
 			return fmt.Errorf("%w: it refers to more than %d schemas", errInvalidSchema, maxReferences)
 		}
+
 		c.visited = append(c.visited, ref.Name)
 		referred, err := c.client.SchemaByVersion(ctx, ref.Subject, ref.Version)
 		if err != nil {
@@ -118,6 +125,7 @@ func (c *collector) add(ctx context.Context, name string, s sr.Schema) error {
 			return err
 		}
 	}
+
 	c.sources = append(c.sources, source{name: name, text: s.Schema})
 	return nil
 }

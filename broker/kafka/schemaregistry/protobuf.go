@@ -43,6 +43,7 @@ func (r protoReader) message(m *protoMessage, parts []wireField) error {
 		if isKnown, err := r.wellKnown(m, found); isKnown {
 			return err
 		}
+
 		r.raw("{")
 		for _, field := range m.fields {
 			occurrences := found.of(field)
@@ -50,6 +51,7 @@ func (r protoReader) message(m *protoMessage, parts []wireField) error {
 				r.steps += stepCost
 				continue
 			}
+
 			r.next()
 			r.out = append(jsontext.AppendQuoted(r.out, field.name), ':')
 			if err := r.field(field, occurrences); err != nil {
@@ -86,18 +88,21 @@ func (r protoReader) withFields(m *protoMessage, parts []wireField, use func(fie
 	if err := r.enter(); err != nil {
 		return err
 	}
+
 	start := len(r.fields)
 	for _, part := range parts {
 		if err := r.split(m, part.bytes); err != nil {
 			return err
 		}
 	}
+
 	found := r.fields[start:]
 	if m.oneofs > 0 {
 		r.steps += m.oneofs
 		found = dropReplaced(m, found)
 	}
 	slices.SortFunc(found, func(a, b wireField) int { return int(cmp.Or(a.index-b.index, a.order-b.order)) })
+
 	err := use(found)
 	r.fields = r.fields[:start]
 	r.leave()
@@ -128,11 +133,13 @@ func (r protoReader) split(m *protoMessage, b []byte) error {
 		if !r.hasRoom(0) || len(r.fields) == maxWireFields {
 			return errTooLarge
 		}
+
 		number, wireType, size := protowire.ConsumeTag(b)
 		if size < 0 {
 			return errInvalid
 		}
 		b = b[size:]
+
 		f, size := consume(number, wireType, b)
 		if size < 0 {
 			return errInvalid
@@ -141,15 +148,18 @@ func (r protoReader) split(m *protoMessage, b []byte) error {
 		if wireType == protowire.StartGroupType { // its end is found by reading it
 			r.steps += size
 		}
+
 		field := m.byNumber[number]
 		if field == nil {
 			continue
 		}
+
 		expected := wireTypeOf(field.kind)
 		f.packed = wireType != expected
 		if f.packed && (wireType != protowire.BytesType || !field.repeated || field.message != nil) {
 			return errInvalid
 		}
+
 		f.index = field.index
 		f.order = int32(len(r.fields))
 		r.fields = append(r.fields, f)
@@ -220,6 +230,7 @@ func (r protoReader) list(field *protoField, occurrences []wireField) error {
 			}
 			continue
 		}
+
 		for rest := f.bytes; len(rest) > 0; {
 			element, size := consume(field.number, wireTypeOf(field.kind), rest)
 			if size < 0 {
@@ -241,6 +252,7 @@ func (r protoReader) list(field *protoField, occurrences []wireField) error {
 func (r protoReader) entries(field *protoField, occurrences []wireField) error {
 	key, value := field.message.byNumber[1], field.message.byNumber[2]
 	written := map[string]bool{}
+
 	r.raw("{")
 	for i := len(occurrences) - 1; i >= 0; i-- {
 		err := r.withFields(field.message, occurrences[i:i+1], func(entry fieldSet) error {
@@ -253,11 +265,13 @@ func (r protoReader) entries(field *protoField, occurrences []wireField) error {
 			if r.out[start] != '"' {
 				r.out = append(slices.Insert(r.out, start, '"'), '"')
 			}
+
 			if written[string(r.out[start:])] {
 				r.steps += len(r.out) - before
 				r.out = r.out[:before]
 				return nil
 			}
+
 			written[string(r.out[start:])] = true
 			r.raw(":")
 			return r.value(value, entry.of(value))
@@ -282,6 +296,7 @@ func (r protoReader) scalar(field *protoField, f wireField) error {
 	if !r.hasRoom(1) {
 		return errTooLarge
 	}
+
 	switch field.kind {
 	case protoreflect.StringKind:
 		return r.text(f.bytes)
@@ -333,6 +348,7 @@ func (r protoReader) wellKnown(m *protoMessage, found fieldSet) (isKnown bool, e
 		}
 		return f
 	}
+
 	switch m.wellKnownName {
 	case "google.protobuf.Timestamp":
 		r.time(int64(number(1).bits), int64(int32(number(2).bits)), withOffset)

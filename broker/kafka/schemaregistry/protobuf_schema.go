@@ -61,6 +61,7 @@ func (s *schema) compileProtobuf(sources []source) error {
 	if err != nil {
 		return err
 	}
+
 	s.memory += memoryPerElement * root.all.elements
 	messages := root.messages // so that the descriptors are not kept
 	s.decode = func(w *writer, body []byte) error {
@@ -109,6 +110,7 @@ func (s *protoFiles) load(name string) (*protoFile, error) {
 	if file := s.loaded[name]; file != nil {
 		return file, nil
 	}
+
 	descriptor, err := s.describe(name)
 	if descriptor == nil || err != nil {
 		return &protoFile{}, err
@@ -116,10 +118,12 @@ func (s *protoFiles) load(name string) (*protoFile, error) {
 	if len(descriptor.Dependency) > 2*maxReferences || len(descriptor.PublicDependency) > 2*maxReferences {
 		return nil, errors.New("it has too many imports")
 	}
+
 	file := &protoFile{FileDescriptorProto: descriptor, all: s}
 	file.visible = map[*protoFile]bool{file: true}
 	file.exports = map[*protoFile]bool{file: true}
 	s.loaded[name] = file
+
 	for i, path := range file.Dependency {
 		imported, err := s.load(path)
 		if err != nil {
@@ -141,6 +145,7 @@ func (s *protoFiles) describe(name string) (*pb.FileDescriptorProto, error) {
 	if err == nil && strings.HasPrefix(name, "google/") {
 		return protodesc.ToFileDescriptorProto(builtIn), nil
 	}
+
 	text, known := s.texts[name]
 	if !known {
 		return nil, nil
@@ -149,6 +154,7 @@ func (s *protoFiles) describe(name string) (*pb.FileDescriptorProto, error) {
 		file := &pb.FileDescriptorProto{}
 		return file, proto.UnmarshalOptions{RecursionLimit: maxNesting}.Unmarshal(encoded, file)
 	}
+
 	prepared, err := s.prepareText(text)
 	if err != nil {
 		return nil, err
@@ -163,6 +169,7 @@ func cutMessageType(messages []*protoMessage, body []byte) (message *protoMessag
 	if size <= 0 || count < 0 || count > maxDepth {
 		return nil, nil, errInvalid
 	}
+
 	rest = body[size:]
 	for range max(count, 1) {
 		position := int64(0)
@@ -173,6 +180,7 @@ func cutMessageType(messages []*protoMessage, body []byte) (message *protoMessag
 		if size <= 0 || position < 0 || position >= int64(len(messages)) {
 			return nil, nil, errInvalid
 		}
+
 		if message == nil {
 			message = messages[position]
 		} else if message, err = message.nestedAt(int(position)); err != nil {

@@ -71,6 +71,7 @@ func TestProtobufValues(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	order := func(parts ...string) []byte {
 		body := []byte{0}
 		for _, part := range parts {
@@ -78,6 +79,7 @@ func TestProtobufValues(t *testing.T) {
 		}
 		return body
 	}
+
 	const zero = `{"order_id":0,"status":"NEW","deltas":[],"note":null,"rates":{},"at":null,"count":null,` +
 		`"extra":null,"raw":"","took":null}`
 	with := func(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(zero) }
@@ -85,6 +87,7 @@ func TestProtobufValues(t *testing.T) {
 	for range 200 {
 		deep = protowire.AppendBytes([]byte{6<<3 | 2}, deep)
 	}
+
 	for _, c := range []struct {
 		name string
 		body []byte
@@ -188,14 +191,17 @@ func FuzzProtobufValue(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(encodeProto(f, compileFile(f, protoOrder), sampleOrder))
 	f.Add(encodeProto(f, file, `deltas: [1, 2] rates: 1 parent { card: "a" extra { count {} } } at { seconds: 1 }`))
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		got, ok := checkDecoding(t, s, append([]byte{0}, body...))
 		m := dynamicpb.NewMessage(file.Messages().Get(0))
 		if !ok || proto.Unmarshal(body, m) != nil {
 			return
 		}
+
 		canonical, _ := inFieldOrder.Marshal(m)
 		if want, ok := checkDecoding(t, s, append([]byte{0}, canonical...)); ok && !bytes.Equal(got, want) {
 			t.Errorf("got %s, want %s", got, want)

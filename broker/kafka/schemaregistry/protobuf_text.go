@@ -29,6 +29,7 @@ func (s *protoFiles) prepareText(text string) ([]byte, error) {
 	in.Init(strings.NewReader(text))
 	in.Mode = scanner.ScanIdents | scanner.ScanChars | scanner.ScanStrings | scanner.ScanComments
 	in.Error = func(*scanner.Scanner, string) {} // the parser reports errors
+
 	depth, dots := 0, 0
 	for token := in.Scan(); token != scanner.EOF; token = in.Scan() {
 		switch token {
@@ -52,6 +53,7 @@ func (s *protoFiles) prepareText(text string) ([]byte, error) {
 		case ';', '=', ',', ':':
 			dots = 0
 		}
+
 		s.tokens++
 		if depth > maxNesting || dots > maxNesting || s.tokens > maxTokens {
 			return nil, fmt.Errorf("it has more than %d levels or %d tokens", maxNesting, maxTokens)
@@ -65,6 +67,7 @@ func parseText(name string, text []byte) (*pb.FileDescriptorProto, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	top := &pb.DescriptorProto{}
 	addDeclarations(top, tree.Decls, nil)
 	file := &pb.FileDescriptorProto{
@@ -75,6 +78,7 @@ func parseText(name string, text []byte) (*pb.FileDescriptorProto, error) {
 	if tree.Syntax != nil {
 		file.Syntax = new(tree.Syntax.Syntax.AsString())
 	}
+
 	for _, node := range tree.Decls {
 		switch node := node.(type) {
 		case *ast.PackageNode:
@@ -105,6 +109,7 @@ func addDeclarations[N ast.Node](m *pb.DescriptorProto, body []N, oneof *int32) 
 		m.Field = append(m.Field, field)
 		return field
 	}
+
 	for _, node := range body {
 		switch node := ast.Node(node).(type) {
 		case *ast.MessageNode:
@@ -150,6 +155,7 @@ func describeField(name, typeName string, node ast.FieldDeclNode) *pb.FieldDescr
 	if t, isScalar := scalarTypes[typeName]; isScalar {
 		field.Type = &t
 	}
+
 	for _, option := range node.GetOptions().GetElements() {
 		if optionName(option) == "default" {
 			text := fmt.Sprint(option.Val.Value())
@@ -160,6 +166,7 @@ func describeField(name, typeName string, node ast.FieldDeclNode) *pb.FieldDescr
 			field.DefaultValue = &text
 			continue
 		}
+
 		if field.Options == nil {
 			field.Options = &pb.FieldOptions{Features: &pb.FeatureSet{}}
 		}
@@ -216,6 +223,7 @@ func setFeatures(features *pb.FeatureSet, option *ast.OptionNode) {
 			value, _ := node.Value().(uint64)
 			return cmp.Or(int32(value), byName[string(name)])
 		}
+
 		switch name {
 		case "features.field_presence":
 			features.FieldPresence = new(pb.FeatureSet_FieldPresence(number(pb.FeatureSet_FieldPresence_value)))
@@ -223,6 +231,7 @@ func setFeatures(features *pb.FeatureSet, option *ast.OptionNode) {
 			features.MessageEncoding = new(pb.FeatureSet_MessageEncoding(number(pb.FeatureSet_MessageEncoding_value)))
 		}
 	}
+
 	name := optionName(option)
 	set(name, option.Val)
 	if literal, ok := option.Val.(*ast.MessageLiteralNode); ok && name == "features" {

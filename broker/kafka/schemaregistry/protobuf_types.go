@@ -115,18 +115,21 @@ func (f *protoFile) declare(
 			return nil, err
 		}
 	}
+
 	for _, d := range messages {
 		name := qualify(scope, d.GetName())
 		m := &protoMessage{isMapEntry: d.GetOptions().GetMapEntry(), oneofs: len(d.OneofDecl)}
 		if len(name) <= maxWellKnownName {
 			m.wellKnownName = name
 		}
+
 		if err := f.addType(name, protoType{message: m}); err != nil {
 			return nil, err
 		}
 		if m.nested, err = f.declare(name, d.NestedType, d.EnumType); err != nil {
 			return nil, err
 		}
+
 		m.withoutMaps = slices.DeleteFunc(slices.Clone(m.nested), func(n *protoMessage) bool { return n.isMapEntry })
 		declared = append(declared, m)
 	}
@@ -162,10 +165,12 @@ func (f *protoFile) addFields(scope string, messages []*protoMessage, descriptor
 			if err != nil {
 				return fmt.Errorf("field %.100q of %q: %w", d.GetName(), name, err)
 			}
+
 			names[field.name] = true
 			m.byNumber[field.number] = field
 			m.fields = append(m.fields, field)
 		}
+
 		if m.isMapEntry && (m.byNumber[1] == nil || m.byNumber[2] == nil) {
 			return fmt.Errorf("the map entry %q lacks its key or its value", name)
 		}
@@ -189,12 +194,14 @@ func (f *protoFile) newField(scope string, m *protoMessage, d *pb.FieldDescripto
 	if err := f.all.countJSONName(field.name); err != nil {
 		return nil, err
 	}
+
 	if d.OneofIndex != nil && !d.GetProto3Optional() {
 		field.oneof = int(d.GetOneofIndex())
 	}
 	if !field.number.IsValid() || !field.kind.IsValid() || field.oneof < noOneof || field.oneof >= m.oneofs {
 		return nil, errors.New("its number, its type or its oneof is invalid")
 	}
+
 	if d.Type == nil || isNamedKind(field.kind) {
 		t, found := f.resolve(scope, d.GetTypeName())
 		switch field.message, field.enum = t.message, t.enum; {
@@ -206,6 +213,7 @@ func (f *protoFile) newField(scope string, m *protoMessage, d *pb.FieldDescripto
 			field.kind = protoreflect.MessageKind
 		}
 	}
+
 	f.applyFeatures(field, m, d)
 	if d.DefaultValue == nil {
 		return field, nil

@@ -181,6 +181,7 @@ func BenchmarkHostileProtobufSchemas(b *testing.B) {
 	}
 	chain[0].text = "message T {}"
 	deep := "package " + strings.Repeat("nnnnnnnnnnnnnn.", 30) + "p;"
+
 	for name, text := range map[string]string{
 		"maps":     "message M {" + repeatf(5900, "map<int32, M> "+long[:150]+"%[1]d = %[1]d;") + "}",
 		"imports":  deep + `import "` + long + `99"; message M {` + repeatf(18_000, "T f%[1]d = %[1]d;") + "}",

@@ -122,6 +122,7 @@ func New(opts Options) (*Registry, error) {
 		failures:  map[uint32]failure{},
 		undecoded: map[string]Undecoded{},
 	}
+
 	transport := limitedTransport{
 		RoundTripper: cmp.Or(opts.Transport, http.DefaultTransport),
 		open:         semaphore.NewWeighted(maxOpenResponses),
@@ -134,6 +135,7 @@ func New(opts Options) (*Registry, error) {
 	if opts.User != "" {
 		options = append(options, sr.BasicAuth(opts.User, opts.Password.Reveal()))
 	}
+
 	var err error
 	if r.client, err = sr.NewClient(options...); err != nil {
 		return nil, fmt.Errorf("schema registry: %w", err)
@@ -167,6 +169,7 @@ func (r *Registry) Check(ctx context.Context) error {
 func (r *Registry) Await(ctx context.Context, ids []uint32) {
 	ctx, cancel := context.WithTimeout(ctx, MaxWait)
 	defer cancel()
+
 	for len(ids) > 0 && ctx.Err() == nil {
 		var pending []<-chan struct{}
 		for ; len(ids) > 0 && len(pending) < maxFetchesPerRequest; ids = ids[1:] {
@@ -174,6 +177,7 @@ func (r *Registry) Await(ctx context.Context, ids []uint32) {
 				pending = append(pending, waiting)
 			}
 		}
+
 		for _, waiting := range pending {
 			select {
 			case <-waiting:
@@ -204,12 +208,14 @@ func (r *Registry) startFetch(id uint32) <-chan struct{} {
 	if waiting := r.fetches[id]; waiting != nil || r.schemas[id] != nil {
 		return waiting
 	}
+
 	now := r.opts.Now()
 	last, failed := r.failures[id]
 	if failed && now.Sub(last.retryAt) >= rememberFor {
 		delete(r.failures, id)
 		failed = false
 	}
+
 	wait, limit := MaxWait, maxFetches
 	if failed && last.slow {
 		// No request waits for this fetch, so nothing else keeps such fetches from taking all places.
@@ -218,11 +224,13 @@ func (r *Registry) startFetch(id uint32) <-chan struct{} {
 	if (failed && now.Before(last.retryAt)) || len(r.fetches) >= limit || r.open.Err() != nil {
 		return nil
 	}
+
 	// An outage delays only the first values, or it would slow the producers down for as long as it lasts.
 	retries := retryFor
 	if failed || now.Before(r.unavailableUntil) {
 		retries = 0
 	}
+
 	waiting, cancel := context.WithTimeout(r.open, wait)
 	r.fetches[id] = waiting.Done()
 	r.running.Go(func() {
@@ -240,6 +248,7 @@ func (r *Registry) fetch(id uint32, retries time.Duration) (*schema, failure) {
 	defer cancel()
 	retrying, stop := context.WithTimeout(ctx, retries)
 	defer stop()
+
 	backoff := retry.Backoff{First: 100 * time.Millisecond, Max: 500 * time.Millisecond}
 	for n := 0; ; n++ {
 		start := r.opts.Now()
@@ -257,12 +266,14 @@ func (r *Registry) fetch(id uint32, retries time.Duration) (*schema, failure) {
 func (r *Registry) store(id uint32, s *schema, f failure) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	delete(r.fetches, id)
 	delete(r.failures, id)
 	r.unavailableUntil = time.Time{}
 	if f.temporary {
 		r.unavailableUntil = f.retryAt.Add(rememberFor)
 	}
+
 	if s == nil {
 		for other := range r.failures {
 			if len(r.failures) < maxFailures {
@@ -273,6 +284,7 @@ func (r *Registry) store(id uint32, s *schema, f failure) {
 		r.failures[id] = f
 		return
 	}
+
 	r.memory += s.memory
 	for other, old := range r.schemas {
 		if r.memory <= maxCacheMemory {
@@ -299,11 +311,13 @@ type Undecoded struct {
 func (r *Registry) Record(topic string, values Counts, reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.counts.Decoded += values.Decoded
 	r.counts.Undecoded += values.Undecoded
 	if values.Undecoded == 0 {
 		return
 	}
+
 	r.forgetOldReports()
 	if last, known := r.undecoded[topic]; known || len(r.undecoded) < maxReportedTopics {
 		r.undecoded[topic] = Undecoded{

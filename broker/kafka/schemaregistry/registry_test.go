@@ -51,6 +51,7 @@ func (f *fakeRegistry) RoundTrip(request *http.Request) (*http.Response, error) 
 	document, delay := f.documents[request.URL.Path], f.delays[request.URL.Path]
 	isDown, outage := time.Now().Before(f.availableAt), f.outage
 	f.mu.Unlock()
+
 	if isDown && outage == 0 {
 		return nil, syscall.ECONNREFUSED
 	}
@@ -59,6 +60,7 @@ func (f *fakeRegistry) RoundTrip(request *http.Request) (*http.Response, error) 
 	case <-request.Context().Done():
 		return nil, request.Context().Err()
 	}
+
 	w := httptest.NewRecorder()
 	if isDown {
 		w.WriteHeader(outage)
@@ -123,6 +125,7 @@ func TestHangingSchemaDelaysOnlyItsFirstValues(t *testing.T) {
 		f := newFakeRegistry(t)
 		f.set(1, sr.Schema{Schema: `"long"`}, time.Hour)
 		f.set(2, sr.Schema{Schema: `"boolean"`}, 0)
+
 		var waiting sync.WaitGroup
 		for range 10 {
 			waiting.Go(func() { f.expect(t, 1, "has not answered", MaxWait) })
@@ -130,10 +133,12 @@ func TestHangingSchemaDelaysOnlyItsFirstValues(t *testing.T) {
 		synctest.Wait()
 		f.expect(t, 2, "does not match", 0)
 		waiting.Wait()
+
 		for range 100 { // through several attempts
 			f.expect(t, 1, "schema 1: ", 0)
 			time.Sleep(time.Second)
 		}
+
 		f.set(1, sr.Schema{Schema: `"long"`}, 2*MaxWait)
 		for range 45 {
 			f.decode(1, nil)
@@ -204,6 +209,7 @@ func TestFewResponsesAreReadAtATime(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer r.Close()
+
 		for round := range uint32(2) { // the second finds out whether the first has released its places
 			for id := range uint32(100) {
 				go r.Await(t.Context(), []uint32{100*round + id})
@@ -297,6 +303,7 @@ func TestExpensiveSchemasAreRefused(t *testing.T) {
 	for i := range maxReferences + 1 {
 		chain = sr.Schema{Schema: `"long"`, References: []sr.SchemaReference{f.refer(fmt.Sprint("s", i), chain)}}
 	}
+
 	for i, c := range []struct {
 		sr.Schema
 		want string

@@ -140,11 +140,13 @@ func (w *writer) decimal(unscaled []byte, scale int, scaleVaries bool) error {
 	if len(unscaled) > maxDecimalBytes || scale > maxScale || scale < -maxScale {
 		return errTooLarge
 	}
+
 	n := new(big.Int).SetBytes(unscaled)
 	if len(unscaled) > 0 && unscaled[0] >= 0x80 {
 		n.Sub(new(big.Int).Lsh(big.NewInt(1), uint(8*len(unscaled))), n)
 		w.raw("-")
 	}
+
 	digits := n.String()
 	switch {
 	case scale > 0:

@@ -138,6 +138,7 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 	if len(h.from) > maxNodeIDLen || len(h.to) > maxNodeIDLen {
 		return clusterID, fmt.Errorf("node ID is longer than %d bytes", maxNodeIDLen)
 	}
+
 	var challenge [len(handshakeMagic) + 1 + nonceLen]byte
 	if _, err := io.ReadFull(c, challenge[:]); errors.Is(err, io.EOF) {
 		return clusterID, errors.New("peer closed the connection before the handshake: " +
@@ -152,11 +153,13 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 		return clusterID, fmt.Errorf("peer uses handshake version %d, this node uses %d: %w",
 			v, handshakeVersion, errOtherRelease)
 	}
+
 	var serverNonce [nonceLen]byte
 	copy(serverNonce[:], challenge[len(handshakeMagic)+1:])
 	if _, err := rand.Read(h.nonce[:]); err != nil {
 		return clusterID, err
 	}
+
 	out := append([]byte{h.kindByte()}, h.nonce[:]...)
 	out = append(out, h.clusterID[:]...)
 	for _, id := range []string{h.from, h.to} {
@@ -165,6 +168,7 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 	if _, err := c.Write(append(out, h.proof(token, "dialler", serverNonce, h.clusterID)...)); err != nil {
 		return clusterID, err
 	}
+
 	var reply [1 + clusterIDLen + sha256.Size]byte
 	if _, err := io.ReadFull(c, reply[:]); err != nil {
 		return clusterID, err
@@ -172,6 +176,7 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 	if err := resultError(reply[0]); err != nil {
 		return clusterID, err
 	}
+
 	copy(clusterID[:], reply[1:])
 	if subtle.ConstantTimeCompare(reply[1+clusterIDLen:], h.proof(token, "acceptor", serverNonce, clusterID)) != 1 {
 		return clusterID, errBadProof
@@ -197,10 +202,12 @@ func serverHandshake(c io.ReadWriter, o Options) (hello, error) {
 	if _, err := c.Write(append(append([]byte(handshakeMagic), handshakeVersion), nonce[:]...)); err != nil {
 		return hello{}, err
 	}
+
 	h, proof, err := readHello(c)
 	if err != nil {
 		return h, err
 	}
+
 	result := byte(resultOK)
 	switch {
 	case subtle.ConstantTimeCompare(proof, h.proof(token, "dialler", nonce, h.clusterID)) != 1:
@@ -220,6 +227,7 @@ func serverHandshake(c io.ReadWriter, o Options) (hello, error) {
 		result = resultWrongCluster
 		err = ErrWrongCluster
 	}
+
 	out := append([]byte{result}, clusterID[:]...)
 	out = append(out, h.proof(token, "acceptor", nonce, clusterID)...)
 	if _, werr := c.Write(out); err == nil {
@@ -243,6 +251,7 @@ func readHello(c io.Reader) (h hello, proof []byte, err error) {
 	h.version = int(head[0]>>kindBits) + 1
 	copy(h.nonce[:], head[1:])
 	copy(h.clusterID[:], head[1+nonceLen:])
+
 	for _, dst := range []*string{&h.from, &h.to} {
 		var n [1]byte
 		if _, err := io.ReadFull(c, n[:]); err != nil {
@@ -254,6 +263,7 @@ func readHello(c io.Reader) (h hello, proof []byte, err error) {
 		}
 		*dst = string(id)
 	}
+
 	proof = make([]byte, sha256.Size)
 	_, err = io.ReadFull(c, proof)
 	return h, proof, err

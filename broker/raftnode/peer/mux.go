@@ -96,6 +96,7 @@ func New(o Options) (*Mux, error) {
 	if o.MaxVersion > maxVersion {
 		return nil, fmt.Errorf("peer: MaxVersion is %d, the handshake allows %d", o.MaxVersion, maxVersion)
 	}
+
 	o.setDefaults()
 	m := &Mux{opts: o, stop: make(chan struct{}), accepted: map[net.Conn]bool{}}
 	address := raftAddr(o.Self.Address())
@@ -207,12 +208,14 @@ func (m *Mux) dial(
 	if member.Raft == "" {
 		return nil, clusterID, noAddressError(to, address)
 	}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, errDialTimeout)
 	defer cancel()
 	c, err := m.opts.Dial(ctx, member.Raft)
 	if err != nil {
 		return nil, clusterID, err
 	}
+
 	// c must not be reassigned, because this callback may still run after dial has returned.
 	stop := context.AfterFunc(ctx, func() { closeConn(c) })
 	clusterID, err = clientHandshake(c, m.opts.Token, hello{
@@ -248,6 +251,7 @@ func (m *Mux) acceptLoop() {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
+
 			m.opts.Log.Error().Err(err).Msg("failed to accept peer connection")
 			select {
 			case <-time.After(time.Second): // probably out of file descriptors
@@ -256,6 +260,7 @@ func (m *Mux) acceptLoop() {
 				return
 			}
 		}
+
 		if m.trackConn(c, true) { // before the next Accept, so that a burst cannot exceed MaxHandshakes
 			m.wg.Go(func() { m.handleConn(c) })
 		}
@@ -272,11 +277,13 @@ func (m *Mux) handleConn(c net.Conn) {
 		m.opts.Failures.Fail(context.Background(), c.RemoteAddr().String(), err.Error())
 		rejectProof(c)
 	}
+
 	if !timeout.Stop() && err == nil {
 		err = errors.New("handshake timed out")
 	}
 	m.finishHandshake(c)
 	m.recordCaller(c, h, err)
+
 	if err == nil && h.kind != Probe {
 		l := m.Listener(h.kind).(*kindListener)
 		select {
@@ -288,6 +295,7 @@ func (m *Mux) handleConn(c net.Conn) {
 	} else if err != nil && !unauthenticated {
 		m.logRejected(c, h, err)
 	}
+
 	m.trackConn(c, false)
 	closeConn(c)
 }
@@ -308,12 +316,14 @@ func (m *Mux) trackConn(c net.Conn, add bool) bool {
 		delete(m.accepted, c)
 		return true
 	}
+
 	select {
 	case <-m.stop:
 		closeConn(c)
 		return false
 	default:
 	}
+
 	// Unauthenticated clients must not exhaust the file descriptors. A real peer completes its
 	// handshake quickly, so evict the oldest pending handshake.
 	if len(m.handshaking) == MaxHandshakes {
@@ -331,6 +341,7 @@ func (m *Mux) logRejected(c net.Conn, h hello, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return // a port scan, or a node that stops
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := m.opts.Now()
@@ -338,6 +349,7 @@ func (m *Mux) logRejected(c net.Conn, h hello, err error) {
 		m.suppressed++
 		return
 	}
+
 	e := m.opts.Log.Warn().AnErr("why", err).Str("from", c.RemoteAddr().String())
 	if h.from != "" {
 		e = e.Str("node", h.from)

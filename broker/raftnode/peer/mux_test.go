@@ -25,6 +25,7 @@ func openMux(t *testing.T, id, token string, clusterID byte) (*Mux, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	self := Member{ID: id, Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
 	p, err := New(Options{
 		Self:      self,
@@ -37,6 +38,7 @@ func openMux(t *testing.T, id, token string, clusterID byte) (*Mux, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := p.Close(); err != nil {
 			t.Error(err)
@@ -58,6 +60,7 @@ func TestStreamsAreRoutedByKind(t *testing.T) {
 				got <- err.Error()
 				return
 			}
+
 			text := make([]byte, 5)
 			_, err = io.ReadFull(c, text)
 			if err == nil {
@@ -66,6 +69,7 @@ func TestStreamsAreRoutedByKind(t *testing.T) {
 			closeConn(c)
 			got <- string(text)
 		}()
+
 		c, err := a.Dial(t.Context(), "2", address, kind)
 		if err != nil {
 			t.Fatal(err)
@@ -95,6 +99,7 @@ func TestHandshakeReportsRejectionReason(t *testing.T) {
 			closeConn(c)
 		}
 	}()
+
 	for _, c := range []struct {
 		id, token string
 		clusterID byte
@@ -111,6 +116,7 @@ func TestHandshakeReportsRejectionReason(t *testing.T) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
+
 	if _, err := b.Dial(t.Context(), "9", "9", Raft); err == nil || !strings.Contains(err.Error(), "single-node mode") {
 		t.Errorf("an address that is an id: %v", err)
 	}
@@ -136,6 +142,7 @@ func TestServerWithoutTokenIsRejected(t *testing.T) {
 			}
 			closeConn(remote)
 		}()
+
 		if _, err := clientHandshake(local, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil {
 			t.Error("handshake with an impostor succeeded")
 		}
@@ -165,12 +172,14 @@ func TestReplayedHandshakeIsRejected(t *testing.T) {
 			closeConn(remote)
 			sent <- text
 		}()
+
 		if _, err := clientHandshake(local, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil {
 			t.Error("handshake succeeded without a server reply")
 		}
 		closeConn(local)
 		return <-sent
 	}
+
 	text := record()
 	local, remote := net.Pipe()
 	go func() {
@@ -180,6 +189,7 @@ func TestReplayedHandshakeIsRejected(t *testing.T) {
 			_, _ = io.Copy(io.Discard, local)
 		}
 	}()
+
 	server := Options{Token: "secret", Self: Member{ID: "2"}, MaxVersion: 1}
 	server.ClusterID = func() [16]byte { return [16]byte{} }
 	if _, err := serverHandshake(remote, server); err == nil {
@@ -211,6 +221,7 @@ func TestDialTimesOutOnSilentPeer(t *testing.T) {
 				closeConn(c)
 			}
 		}()
+
 		var cancel context.CancelFunc // nil = the stream stays open and silent
 		dial := func(context.Context, string) (net.Conn, error) {
 			local, remote := net.Pipe()
@@ -220,6 +231,7 @@ func TestDialTimesOutOnSilentPeer(t *testing.T) {
 			}
 			return local, nil
 		}
+
 		var n pipenet.Net
 		l, err := n.Listen("raft-1")
 		if err != nil {
@@ -238,11 +250,13 @@ func TestDialTimesOutOnSilentPeer(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer p.Close()
+
 		address, start := Member{ID: "2", Raft: "raft-2", HTTP: "http-2"}.Address(), time.Now()
 		if c, err := p.Dial(t.Context(), "2", address, Raft); c != nil || !errors.Is(err, errDialTimeout) ||
 			time.Since(start) != dialTimeout {
 			t.Errorf("dial to a silent peer returned after %s: %v, %v", time.Since(start), c, err)
 		}
+
 		for range 100 {
 			var ctx context.Context
 			ctx, cancel = context.WithCancel(t.Context())
@@ -280,6 +294,7 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 			}
 			defer muxes[id].Close()
 		}
+
 		const idleConns = 3 * MaxHandshakes
 		var silent []net.Conn
 		held := func() (n int) {
@@ -287,6 +302,7 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 			defer muxes["2"].mu.Unlock()
 			return len(muxes["2"].accepted)
 		}
+
 		for dial := n.Dialer("stranger"); len(silent) < idleConns; {
 			c, err := dial(t.Context(), "raft-2")
 			if err != nil {
@@ -302,6 +318,7 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 		if got := held(); got != MaxHandshakes {
 			t.Errorf("%d of %d silent connections are held open, want %d", got, idleConns, MaxHandshakes)
 		}
+
 		for _, kind := range []Kind{Raft, Forward} {
 			go func() {
 				if c, err := muxes["2"].Listener(kind).Accept(); err == nil {
@@ -314,6 +331,7 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 			}
 			closeConn(c)
 		}
+
 		time.Sleep(handshakeTimeout + time.Second)
 		synctest.Wait()
 		if got := held(); got > 0 {
@@ -371,6 +389,7 @@ func TestPeerOfAnotherReleaseIsLoggedOnce(t *testing.T) {
 		}()
 		return client, nil
 	}
+
 	other := Member{ID: "2", Raft: "127.0.0.1:1", HTTP: "127.0.0.1:1"}
 	for range 3 {
 		_, err := a.ProbeClusterID(t.Context(), other.ID, other.Address())

@@ -14,6 +14,7 @@ func (o *Options) wrapTLS() {
 	if o.TLS == nil {
 		return
 	}
+
 	newConfig := func() *tls.Config {
 		config := o.TLS()
 		// Otherwise a new connection begins with small packets, and a probe of the MTU would pass.
@@ -21,6 +22,7 @@ func (o *Options) wrapTLS() {
 		return config
 	}
 	o.Listener = tlsListener{Listener: o.Listener, config: newConfig}
+
 	plain := o.Dial
 	o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		host, _, err := net.SplitHostPort(address)
@@ -31,6 +33,7 @@ func (o *Options) wrapTLS() {
 		if err != nil {
 			return nil, err
 		}
+
 		config := newConfig()
 		config.ServerName = host
 		client := tls.Client(c, config)

@@ -38,10 +38,12 @@ func TestTLSEncryptsStreams(t *testing.T) {
 		_, _ = io.Copy(c, c)
 		closeConn(c)
 	}()
+
 	c, err := a.Dial(t.Context(), "2", address, Raft)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text := strings.Repeat("a record of somebody ", 100)
 	if _, err := io.WriteString(c, text); err != nil {
 		t.Fatal(err)
@@ -50,6 +52,7 @@ func TestTLSEncryptsStreams(t *testing.T) {
 	if _, err := io.ReadFull(c, back); err != nil || string(back) != text {
 		t.Errorf("%q, %v", back, err)
 	}
+
 	closeConn(c)
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
@@ -68,6 +71,7 @@ func TestTLSRejectsInvalidPeers(t *testing.T) {
 	// This client trusts the cluster's CA, but its certificate comes from another CA.
 	foreignCert := nodeTLSConfig(t, other, "127.0.0.1")
 	foreignCert.RootCAs = good.RootCAs
+
 	for _, c := range []struct {
 		name           string
 		client, server *tls.Config
@@ -105,6 +109,7 @@ func TestPlaintextClientIsRejected(t *testing.T) {
 			t.Errorf("the peer does not count as running: %v", err)
 		}
 	})
+
 	local, remote := net.Pipe()
 	closeConn(remote)
 	if _, err := clientHandshake(local, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil ||
@@ -147,6 +152,7 @@ func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, stri
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	self := Member{ID: id, Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
 	tap := &recordingListener{Listener: l}
 	var config func() *tls.Config
@@ -168,6 +174,7 @@ func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, stri
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := p.Close(); err != nil {
 			t.Error(err)

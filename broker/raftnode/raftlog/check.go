@@ -23,6 +23,7 @@ func Check(dir string, s raft.LogStore, applied uint64, base Base) (last uint64,
 	if last, err = CheckBounds(dir, s, applied, base); err != nil {
 		return 0, err
 	}
+
 	l := New(s, Options{})
 	for index := applied + 1; index <= last; index++ {
 		var e raft.Log

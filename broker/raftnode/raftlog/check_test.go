@@ -15,6 +15,7 @@ func TestCheckVerifiesUnappliedEntries(t *testing.T) {
 	if err := New(s, Options{}).StoreLogs(makeEntries(1, last, 8)); err != nil {
 		t.Fatal(err)
 	}
+
 	if got, err := Check("d", s, last-3, Base{}); got != last || err != nil {
 		t.Errorf("intact log: %d, %v", got, err)
 	}
@@ -22,6 +23,7 @@ func TestCheckVerifiesUnappliedEntries(t *testing.T) {
 		!strings.Contains(err.Error(), "the end of the log is lost") {
 		t.Errorf("a state ahead of its log: %v", err)
 	}
+
 	var e raft.Log
 	if err := s.GetLog(last-2, &e); err != nil {
 		t.Fatal(err)
@@ -31,6 +33,7 @@ func TestCheckVerifiesUnappliedEntries(t *testing.T) {
 	if err := s.StoreLogs([]*raft.Log{&e}); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := Check("d", s, last-3, Base{}); !errors.Is(err, ErrCorruptEntry) {
 		t.Errorf("corrupt unapplied entry: %v, want ErrCorruptEntry", err)
 	}

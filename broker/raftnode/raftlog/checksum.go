@@ -56,6 +56,7 @@ func verifyChecksum(index uint64, e *raft.Log) error {
 	case x[0] != checksumVersion:
 		return fmt.Errorf("unsupported checksum version %d, expected %d", x[0], checksumVersion)
 	}
+
 	e.Extensions = e.Extensions[checksumLen:]
 	if len(e.Extensions) == 0 {
 		e.Extensions = nil

@@ -21,6 +21,7 @@ func TestChecksumRoundTrip(t *testing.T) {
 			Extensions: ext,
 			AppendedAt: time.Unix(1, 2),
 		}
+
 		before := *e
 		s := withChecksum(e)
 		if !reflect.DeepEqual(*e, before) || bytes.Equal(s.Extensions, ext) {
@@ -47,6 +48,7 @@ func TestBitFlipInEntryIsDetected(t *testing.T) {
 	if err := codec.Encode(withChecksum(e), &stored); err != nil {
 		t.Fatal(err)
 	}
+
 	decode := &encodedStore{codec: codec}
 	l := New(decode, Options{})
 	passed := 0
@@ -61,12 +63,14 @@ func TestBitFlipInEntryIsDetected(t *testing.T) {
 			}
 			continue
 		}
+
 		passed++
 		got.AppendedAt = e.AppendedAt
 		if !reflect.DeepEqual(&got, e) {
 			t.Fatalf("bit %d: served as %+v", bit, got)
 		}
 	}
+
 	if passed > 8*15 { // only the 15 bytes of AppendedAt have no checksum
 		t.Errorf("%d bit flips went undetected", passed)
 	}

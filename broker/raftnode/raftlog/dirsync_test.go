@@ -23,6 +23,7 @@ func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
 		return OpenWAL(crashwal.Dir, disk, disk.Meta(), smallFile, zerolog.Nop())
 	}
 	bare := func(disk *crashwal.FS) (Store, error) { return crashwal.Open(disk) }
+
 	for _, tt := range []struct {
 		name string
 		open func(*crashwal.FS) (Store, error)
@@ -39,6 +40,7 @@ func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
 					}
 				}
 			})
+
 			s, err := ours(disk)
 			if err != nil {
 				t.Fatal(err)
@@ -52,6 +54,7 @@ func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
+
 			if s, err = tt.open(disk); err != nil {
 				t.Fatal(err)
 			}
@@ -62,6 +65,7 @@ func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
+
 			if s, err = bare(after); err != nil {
 				t.Fatal(err)
 			}
@@ -140,16 +144,19 @@ func TestDiskFullMeansNothingWasStored(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		on = true
 		err = s.StoreLog(walEntry(2))
 		if err == nil {
 			t.Error("StoreLog succeeded on a full disk")
 		}
 		diskFull := errors.Is(err, syscall.ENOSPC)
+
 		on = false
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		if s, err = OpenDisk(dir, smallFile, zerolog.Nop()); err != nil {
 			t.Fatal(err)
 		}

@@ -19,6 +19,7 @@ func FuzzDecodeMeta(f *testing.F) {
 	f.Add(encodeMeta(metaState(3), map[string][]byte{"a": []byte("b")}), uint32(0))
 	f.Add(encodeMeta(metaState(0), nil), uint32(99))
 	f.Add([]byte(metaMagic), uint32(0))
+
 	f.Fuzz(func(t *testing.T, data []byte, bit uint32) {
 		data = bytes.Clone(data)
 		for range 2 {
@@ -32,6 +33,7 @@ func FuzzDecodeMeta(f *testing.F) {
 					t.Fatalf("file accepted with bit %d flipped", bit)
 				}
 			}
+
 			if len(data) < metaHeaderLen {
 				return
 			}
@@ -46,6 +48,7 @@ func FuzzDecodeMeta(f *testing.F) {
 func FuzzMarker(f *testing.F) {
 	f.Add(encodeMarker(1<<40), uint64(7), uint32(5))
 	f.Add(make([]byte, markerLen), ^uint64(0), uint32(159))
+
 	f.Fuzz(func(t *testing.T, record []byte, index uint64, bit uint32) {
 		if got, err := decodeMarker(encodeMarker(index)); err != nil || got != index {
 			t.Fatalf("%d is read as %d, %v", index, got, err)
@@ -53,6 +56,7 @@ func FuzzMarker(f *testing.F) {
 		if got, err := decodeMarker(hostile.Flip(encodeMarker(index), bit)); err == nil {
 			t.Fatalf("%d with bit %d changed is read as %d", index, bit, got)
 		}
+
 		if len(record) != markerLen {
 			return
 		}
@@ -72,6 +76,7 @@ func FuzzMarker(f *testing.F) {
 func FuzzEntry(f *testing.F) {
 	f.Add(uint64(5), uint64(2), byte(0), []byte("data"), []byte(nil), uint32(3))
 	f.Add(uint64(0), ^uint64(0), byte(3), []byte(nil), []byte("extensions"), uint32(77))
+
 	f.Fuzz(func(t *testing.T, index, term uint64, kind byte, data, extensions []byte, bit uint32) {
 		in := &raft.Log{Index: index, Term: term, Type: raft.LogType(kind), Data: data, Extensions: extensions}
 		back := *withChecksum(in)
@@ -79,10 +84,12 @@ func FuzzEntry(f *testing.F) {
 			!bytes.Equal(back.Extensions, extensions) {
 			t.Fatalf("%+v came back as %+v, %v", in, back, err)
 		}
+
 		moved := *withChecksum(in)
 		if verifyChecksum(index+1, &moved) == nil {
 			t.Fatal("entry accepted at the wrong index")
 		}
+
 		for _, change := range []func(e *raft.Log){
 			func(e *raft.Log) { e.Index ^= 1 << (bit % 64) }, func(e *raft.Log) { e.Term ^= 1 << (bit % 64) },
 			func(e *raft.Log) { e.Type ^= 1 << (bit % 8) },

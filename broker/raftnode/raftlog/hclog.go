@@ -33,10 +33,12 @@ func (s *logSink) Accept(_ string, level hclog.Level, message string, args ...an
 	case level == hclog.Warn:
 		outLevel = zerolog.WarnLevel
 	}
+
 	e := s.log.WithLevel(outLevel)
 	if e == nil || s.log.GetLevel() > outLevel {
 		return
 	}
+
 	for i := 0; i+1 < len(args); i += 2 {
 		key, ok := args[i].(string)
 		if !ok {

@@ -188,6 +188,7 @@ func (l *Log) ReadStored(index uint64, dst *raft.Log) error {
 		}
 		return err // unwrapped: raft compares it with ==
 	}
+
 	if err == nil {
 		err = verifyChecksum(index, &e)
 	}
@@ -221,10 +222,12 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if l.failed.Load() { // raft would keep writing in a new term
 		return errLogFailed
 	}
+
 	stored := make([]*raft.Log, len(entries))
 	for i, e := range entries {
 		stored[i] = withChecksum(e)
 	}
+
 	l.writeSteps.Add(1)
 	defer l.writeSteps.Add(1)
 	if err := l.store.StoreLogs(stored); err != nil {
@@ -233,11 +236,13 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 			l.full.Store(true)
 			return fmt.Errorf("%w: %w", ErrDiskFull, err)
 		}
+
 		err = fmt.Errorf("write the raft log: %w", err)
 		l.failed.Store(true)
 		l.opts.Fatal(err)
 		return err
 	}
+
 	l.full.Store(false)
 	l.tailTruncated.Store(false)
 	l.addToCache(entries)
@@ -259,6 +264,7 @@ func (l *Log) DeleteRange(from, to uint64) error {
 	if l.failed.Load() {
 		return errLogFailed
 	}
+
 	l.clearCache()
 	last, err := l.store.LastIndex()
 	if err != nil || !l.opts.Clustered || to < last {
@@ -268,6 +274,7 @@ func (l *Log) DeleteRange(from, to uint64) error {
 		return l.fail(fmt.Errorf("raft log: cannot truncate entries %d to %d because entry %d is applied: %w",
 			from, to, applied, ErrDiverged))
 	}
+
 	l.tailTruncated.Store(true)
 	if c, ok := l.store.(tailTruncater); ok {
 		err = c.TruncateTail(from)
@@ -297,6 +304,7 @@ func (l *Log) addToCache(entries []*raft.Log) {
 	if l.opts.CacheBytes < 1 || len(entries) == 0 {
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if n := len(l.cache); n > 0 && entries[0].Index != l.cache[n-1].Index+1 {
@@ -307,6 +315,7 @@ func (l *Log) addToCache(entries []*raft.Log) {
 		l.cache = append(l.cache, e)
 		l.cacheBytes += cacheCost(e)
 	}
+
 	drop := 0
 	for l.cacheBytes > l.opts.CacheBytes && drop < len(l.cache) {
 		l.cacheBytes -= cacheCost(l.cache[drop])

@@ -46,6 +46,7 @@ func TestCacheIsBoundedInBytes(t *testing.T) {
 	if len(l.cache) != limit/(size+entryOverhead) {
 		t.Fatalf("the cache holds %d entries", len(l.cache))
 	}
+
 	for i := uint64(1); i <= 100; i++ {
 		if hit := l.cached(i) != nil; hit != (i > 92) {
 			t.Errorf("entry %d: cached %v", i, hit)
@@ -65,6 +66,7 @@ func TestCacheIsContiguous(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	must(l.StoreLogs(makeEntries(1, 10, 8)))
 	// As on a follower with a conflict, entries from 8 on are deleted and return with other
 	// content.
@@ -72,6 +74,7 @@ func TestCacheIsContiguous(t *testing.T) {
 	if l.cached(5) != nil || l.cached(9) != nil {
 		t.Error("entries survived a deletion")
 	}
+
 	again := makeEntries(8, 2, 8)
 	again[0].Term = 7
 	must(l.StoreLogs(again))
@@ -80,10 +83,12 @@ func TestCacheIsContiguous(t *testing.T) {
 	if e.Term != 7 {
 		t.Errorf("entry 8 is the deleted one: term %d", e.Term)
 	}
+
 	must(l.StoreLogs(makeEntries(20, 1, 8))) // a gap evicts all earlier entries
 	if l.cached(9) != nil || l.cached(19) != nil || l.cached(20) == nil {
 		t.Error("cache is not contiguous")
 	}
+
 	one := New(raft.NewInmemStore(), Options{CacheBytes: -1})
 	must(one.StoreLogs(makeEntries(1, 3, 8)))
 	if one.cached(3) != nil {
@@ -119,10 +124,12 @@ func TestNothingIsWrittenAfterAFailure(t *testing.T) {
 	if err := l.StoreLog(entry); err != nil {
 		t.Fatal(err)
 	}
+
 	s.err = syscall.EIO
 	if err := l.StoreLog(&raft.Log{Index: 2, Term: 1}); !errors.Is(err, syscall.EIO) {
 		t.Errorf("%v", err)
 	}
+
 	s.err = nil
 	if err := l.StoreLog(&raft.Log{Index: 2, Term: 2}); err == nil || s.writes != 1 || fatals != 1 {
 		t.Errorf("%v, %d writes, Fatal called %d times", err, s.writes, fatals)

@@ -65,6 +65,7 @@ func openMarker(dir string, files types.VFS, log zerolog.Logger) (*tailMarker, e
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", m.path, err)
 	}
+
 	if err := m.read(log); err != nil {
 		return nil, errors.Join(err, m.file.Close())
 	}
@@ -77,6 +78,7 @@ func (m *tailMarker) read(log zerolog.Logger) error {
 	if _, err := m.file.ReadAt(data, 0); err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read %s: %w", m.path, err)
 	}
+
 	m.blank = true
 	validSlots := 0
 	newest := 0
@@ -86,12 +88,14 @@ func (m *tailMarker) read(log zerolog.Logger) error {
 		if string(slot) == string(make([]byte, markerLen)) {
 			continue
 		}
+
 		m.blank = false
 		index, err := decodeMarker(slot)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s, slot %d: %w", m.path, i, err))
 			continue
 		}
+
 		m.valid[i] = true
 		validSlots++
 		if validSlots == 1 || index > m.index.Load() {
@@ -99,6 +103,7 @@ func (m *tailMarker) read(log zerolog.Logger) error {
 			newest = i
 		}
 	}
+
 	switch {
 	case len(errs) == 0:
 	case validSlots == 0:
@@ -160,6 +165,7 @@ func (m *tailMarker) prepare(dir string, files types.VFS) (err error) {
 			return fmt.Errorf("create %s: %w", m.path, err)
 		}
 	}
+
 	written := false
 	for i := range markerSlots {
 		if m.valid[i] {
@@ -171,6 +177,7 @@ func (m *tailMarker) prepare(dir string, files types.VFS) (err error) {
 			return err
 		}
 	}
+
 	m.blank = false
 	if !written {
 		return nil

@@ -64,6 +64,7 @@ func mustReject(t *testing.T, dir string, words ...string) {
 	if strings.Contains(err.Error(), "\n") {
 		t.Errorf("more than one line: %q", err)
 	}
+
 	after := readFiles(t, dir)
 	if len(after) != len(before) {
 		t.Errorf("the failed call left %d files of %d", len(after), len(before))
@@ -81,10 +82,12 @@ func TestMarkerTracksLastIndex(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := uint64(1); i <= 30; i++ {
 		if err := s.StoreLog(walEntry(i)); err != nil {
 			t.Fatal(err)
 		}
+
 		// Read the marker as a kill would leave it: neither closed nor synced.
 		data, err := os.ReadFile(filepath.Join(dir, markerFile))
 		if err != nil {
@@ -100,6 +103,7 @@ func TestMarkerTracksLastIndex(t *testing.T) {
 			t.Fatalf("after entry %d the slots hold %v", i, got)
 		}
 	}
+
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -115,16 +119,19 @@ func TestBitFlipInLastBatchIsDetected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	rejected := 0
 	for at := from; at < to; at++ {
 		if at > from+40 && at < to-40 && at%16 != 0 {
 			continue // test only every 16th byte of the entry's data
 		}
+
 		bad := bytes.Clone(intact)
 		bad[at] ^= 1 << (at % 8)
 		if err := os.WriteFile(name, bad, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		s, err := reopen(dir)
 		if err != nil {
 			if !strings.Contains(err.Error(), name) ||
@@ -134,6 +141,7 @@ func TestBitFlipInLastBatchIsDetected(t *testing.T) {
 			rejected++
 			continue
 		}
+
 		var e raft.Log
 		if err := s.GetLog(3, &e); err != nil || !bytes.Equal(e.Data, walEntry(3).Data) {
 			t.Fatalf("flip in byte %d went undetected and changed the entry: %v", at, err)
@@ -142,6 +150,7 @@ func TestBitFlipInLastBatchIsDetected(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if rejected < 50 {
 		t.Errorf("only %d bit flips were detected", rejected)
 	}
@@ -183,6 +192,7 @@ func TestMarkerToleratesOneCorruptSlot(t *testing.T) {
 	dir := t.TempDir()
 	writeLog(t, dir, 3)
 	name := filepath.Join(dir, markerFile)
+
 	for slot := range int64(markerSlots) {
 		for at := range int64(markerLen) {
 			flipBit(t, name, slot*markerSpacing+at)
@@ -197,6 +207,7 @@ func TestMarkerToleratesOneCorruptSlot(t *testing.T) {
 			if !strings.Contains(lines.String(), name) || !strings.Contains(lines.String(), "is corrupt") {
 				t.Fatalf("slot %d, byte %d: not named in %q", slot, at, lines.String())
 			}
+
 			data, err := os.ReadFile(name)
 			if err != nil {
 				t.Fatal(err)
@@ -208,6 +219,7 @@ func TestMarkerToleratesOneCorruptSlot(t *testing.T) {
 			}
 		}
 	}
+
 	flipBit(t, name, 9)
 	flipBit(t, name, markerSpacing+9)
 	mustReject(t, dir, name, "slot 0", "2 corrupt", "restore the directory from a backup")
@@ -238,11 +250,13 @@ func TestAcknowledgedEntriesAreNotRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, r := range [][2]uint64{{5, 5}, {4, 9}, {1, 5}} {
 		if err := s.DeleteRange(r[0], r[1]); err == nil || !strings.Contains(err.Error(), "entry 5 was acknowledged") {
 			t.Errorf("entries %v: %v", r, err)
 		}
 	}
+
 	if err := s.DeleteRange(1, 2); err != nil {
 		t.Error(err)
 	}

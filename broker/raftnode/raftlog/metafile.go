@@ -60,6 +60,7 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 	m.path = m.fs.PathJoin(dir, metaName)
 	m.state = types.PersistentState{}
 	m.stable = make(map[string][]byte)
+
 	data, err := m.read()
 	if errors.Is(err, fs.ErrNotExist) {
 		return m.state, m.create()
@@ -159,6 +160,7 @@ func encodeMeta(s types.PersistentState, stable map[string][]byte) []byte {
 	b = binary.BigEndian.AppendUint16(b, metaVersion)
 	b = binary.BigEndian.AppendUint16(b, 0)
 	b = binary.BigEndian.AppendUint32(b, 0)
+
 	b = binary.BigEndian.AppendUint64(b, s.NextSegmentID)
 	b = binary.AppendUvarint(b, uint64(len(s.Segments)))
 	for _, f := range s.Segments {
@@ -170,10 +172,12 @@ func encodeMeta(s types.PersistentState, stable map[string][]byte) []byte {
 		}
 		b = binary.BigEndian.AppendUint32(b, f.SizeLimit)
 	}
+
 	b = binary.AppendUvarint(b, uint64(len(stable)))
 	for _, key := range slices.Sorted(maps.Keys(stable)) {
 		b = wire.AppendBytes(wire.AppendString(b, key), stable[key])
 	}
+
 	binary.BigEndian.PutUint32(b[metaHeaderLen-4:], metaChecksum(b))
 	return b
 }
@@ -195,6 +199,7 @@ func decodeMeta(b []byte) (s types.PersistentState, stable map[string][]byte, er
 	if binary.BigEndian.Uint16(b[10:]) != 0 {
 		return s, nil, errors.New("reserved bytes are set")
 	}
+
 	r := wire.NewReader(b[metaHeaderLen:])
 	s.NextSegmentID = r.U64()
 	for range r.Count(metaSegmentLen) {
@@ -211,6 +216,7 @@ func decodeMeta(b []byte) (s types.PersistentState, stable map[string][]byte, er
 		f.SizeLimit = r.U32()
 		s.Segments = append(s.Segments, f)
 	}
+
 	n := r.Count(2)
 	stable = make(map[string][]byte, n)
 	last := ""

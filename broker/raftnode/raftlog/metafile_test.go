@@ -61,6 +61,7 @@ func TestMetaFileRoundTrip(t *testing.T) {
 	if v, err := m.GetStable([]byte("CurrentTerm")); v != nil || err != nil {
 		t.Error("an absent value is", v, err)
 	}
+
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -71,6 +72,7 @@ func TestMetaFileRoundTrip(t *testing.T) {
 	must(m.SetStable([]byte("LastVoteCand"), []byte("node 1")))
 	must(m.SetStable([]byte("gone"), []byte("x")))
 	must(m.SetStable([]byte("gone"), nil))
+
 	for n := range uint64(5) {
 		must(m.CommitState(metaState(n)))
 		again := &metaFile{fs: disk}
@@ -85,6 +87,7 @@ func TestMetaFileRoundTrip(t *testing.T) {
 			t.Error(v, err)
 		}
 	}
+
 	must(m.Close())
 	if _, err := m.GetStable([]byte("CurrentTerm")); err == nil {
 		t.Error("read after the close")
@@ -101,6 +104,7 @@ func TestCorruptMetaFileIsDetected(t *testing.T) {
 	if _, _, err := decodeMeta(intact); err != nil {
 		t.Fatal(err)
 	}
+
 	for bit := range 8 * len(intact) {
 		bad := bytes.Clone(intact)
 		bad[bit/8] ^= 1 << (bit % 8)
@@ -113,6 +117,7 @@ func TestCorruptMetaFileIsDetected(t *testing.T) {
 			t.Fatalf("file truncated to %d bytes was accepted", n)
 		}
 	}
+
 	disk := metaDisk(t)
 	f, err := disk.Create(metaDir+"/meta", vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -124,6 +129,7 @@ func TestCorruptMetaFileIsDetected(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := (&metaFile{fs: disk}).Load(metaDir); err == nil ||
 		!strings.Contains(err.Error(), "/raft/meta: checksum mismatch") {
 		t.Error(err)
@@ -136,6 +142,7 @@ func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 	disk, rng := metaDisk(t), rand.New(rand.NewPCG(3, 4))
 	committed := -1 // not even the empty file exists yet
 	crashes := 0
+
 	check := func(name string) {
 		for _, percent := range []int{0, 50, 100} {
 			crashes++
@@ -151,6 +158,7 @@ func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 			}
 		}
 	}
+
 	m := &metaFile{fs: errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 			check(fmt.Sprintf("before operation %d on %s", op.Kind, op.Path))
@@ -160,6 +168,7 @@ func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 	if _, err := m.Load(metaDir); err != nil {
 		t.Fatal(err)
 	}
+
 	for n := range 9 {
 		if err := m.CommitState(metaState(uint64(n))); err != nil {
 			t.Fatal(err)
@@ -189,6 +198,7 @@ func TestFailedMetaWriteChangesNothing(t *testing.T) {
 	if err := m.SetStable([]byte("k"), []byte("old")); err != nil {
 		t.Fatal(err)
 	}
+
 	fail = true
 	if err := m.SetStable([]byte("k"), []byte("new")); !errors.Is(err, broken) {
 		t.Error(err)
@@ -199,6 +209,7 @@ func TestFailedMetaWriteChangesNothing(t *testing.T) {
 	if v, err := m.GetStable([]byte("k")); string(v) != "old" || err != nil {
 		t.Errorf("%q, %v", v, err)
 	}
+
 	fail = false
 	if err := m.SetStable([]byte("x"), []byte("1")); err != nil {
 		t.Fatal(err)

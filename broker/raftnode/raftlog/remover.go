@@ -59,6 +59,7 @@ func (r *remover) Delete(dir, name string) error {
 		}
 		return r.VFS.Delete(dir, name)
 	}
+
 	r.wg.Go(func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -79,6 +80,7 @@ func (r *remover) tryShrink(f truncatableFile) {
 	if err != nil {
 		return
 	}
+
 	for size := info.Size() - shrinkStep; size > 0; size -= shrinkStep {
 		if f.Truncate(size) != nil {
 			return

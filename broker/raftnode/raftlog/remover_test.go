@@ -36,6 +36,7 @@ func TestFileRemovalDoesNotBlockAppends(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	store := func(from, end uint64) {
 		t.Helper()
 		for i := from; i < end; i++ {
@@ -44,6 +45,7 @@ func TestFileRemovalDoesNotBlockAppends(t *testing.T) {
 			}
 		}
 	}
+
 	store(1, 40)
 	done := make(chan error, 1)
 	go func() { done <- s.DeleteRange(1, 38) }()
@@ -56,11 +58,13 @@ func TestFileRemovalDoesNotBlockAppends(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	store(40, 42)
 	close(disk.unblock)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	// Two files must be left: the file with entry 39, and the file that takes new entries.
 	if names, err := filepath.Glob(filepath.Join(dir, "*.wal")); err != nil || len(names) != 2 {
 		t.Errorf("%q are left, %v", names, err)

@@ -48,6 +48,7 @@ func (r repairingMetaStore) Load(dir string) (types.PersistentState, error) {
 	if err != nil {
 		return s, err
 	}
+
 	end := uint64(0) // the last entry before the latest file
 	for _, f := range s.Segments {
 		if f.SealTime.IsZero() {
@@ -58,6 +59,7 @@ func (r repairingMetaStore) Load(dir string) (types.PersistentState, error) {
 		}
 		end = f.MaxIndex
 	}
+
 	if n := len(s.Segments); n == 0 || !s.Segments[n-1].SealTime.IsZero() {
 		return s, r.marker.check(dir, end)
 	}
@@ -72,6 +74,7 @@ func (r repairingMetaStore) checkSealed(dir string, info types.SegmentInfo) erro
 	if err != nil {
 		return fmt.Errorf("open raft log: %w", err)
 	}
+
 	head := make([]byte, walHeaderLen)
 	_, err = f.ReadAt(head, 0)
 	if err == nil && string(head) != string(encodeWALHeader(info)) {
@@ -95,6 +98,7 @@ func (r repairingMetaStore) repair(dir string, s types.PersistentState, end uint
 	if err != nil {
 		return s, fmt.Errorf("open raft log: %w", err)
 	}
+
 	tail, err := scanTail(f)
 	if err == nil && tail.entries > 0 {
 		end = last.BaseIndex + tail.entries - 1
@@ -108,12 +112,14 @@ func (r repairingMetaStore) repair(dir string, s types.PersistentState, end uint
 	if err = errors.Join(err, f.Close()); err != nil {
 		return s, fmt.Errorf("raft log file %s: %w", name, err)
 	}
+
 	if tail.indexStart == 0 {
 		return s, nil
 	}
 	last.SealTime = time.Unix(0, 1) // raft-wal only checks whether it is zero
 	last.MaxIndex = end
 	last.IndexStart = tail.indexStart
+
 	next := types.SegmentInfo{
 		ID:         s.NextSegmentID,
 		BaseIndex:  last.MaxIndex + 1,
@@ -161,12 +167,14 @@ func scanTail(f io.ReaderAt) (tailInfo, error) {
 	var torn bool              // a batch with a wrong checksum was found
 	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	in := bufio.NewReaderSize(io.NewSectionReader(f, 0, math.MaxInt64), 256<<10)
+
 	offset, err := io.CopyN(sum, in, walHeaderLen)
 	for err == nil {
 		var h [frameHeaderLen]byte
 		if _, err = io.ReadFull(in, h[:]); err != nil {
 			break
 		}
+
 		value := binary.LittleEndian.Uint32(h[4:])
 		switch h[0] {
 		case frameCommit:
@@ -176,6 +184,7 @@ func scanTail(f io.ReaderAt) (tailInfo, error) {
 				return good, fmt.Errorf("%w: checksum mismatch in the batch at byte %d, followed by intact batches: "+
 					"restore the directory from a backup", types.ErrCorrupt, good.end)
 			}
+
 			torn = torn || !intact
 			if intact {
 				good = current
@@ -188,6 +197,7 @@ func scanTail(f io.ReaderAt) (tailInfo, error) {
 			} else {
 				current.indexStart = uint64(offset) + frameHeaderLen
 			}
+
 			sum.Write(h[:])
 			size := (int64(value) + frameHeaderLen - 1) / frameHeaderLen * frameHeaderLen
 			var n int64
@@ -197,6 +207,7 @@ func scanTail(f io.ReaderAt) (tailInfo, error) {
 			return good, nil
 		}
 	}
+
 	if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return good, err
 	}
@@ -209,6 +220,7 @@ func zeroFrom(f types.WritableFile, from int64) error {
 	buf := make([]byte, 256<<10)
 	zeros := make([]byte, 256<<10)
 	changed := false
+
 	for {
 		n, err := f.ReadAt(buf, from)
 		if string(buf[:n]) != string(zeros[:n]) {
@@ -217,6 +229,7 @@ func zeroFrom(f types.WritableFile, from int64) error {
 			}
 			changed = true
 		}
+
 		from += int64(n)
 		switch {
 		case errors.Is(err, io.EOF):

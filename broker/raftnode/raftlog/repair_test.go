@@ -57,6 +57,7 @@ func writeLog(t *testing.T, dir string, n uint64) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := uint64(1); i <= n; i++ {
 		if err := w.StoreLog(walEntry(i)); err != nil {
 			t.Fatal(err)
@@ -65,6 +66,7 @@ func writeLog(t *testing.T, dir string, n uint64) string {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	names, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	if err != nil || len(names) != 1 {
 		t.Fatal(names, err)
@@ -87,6 +89,7 @@ func checkLog(t *testing.T, dir string, n uint64) {
 	if last, _ := w.LastIndex(); last != n {
 		t.Fatalf("the log ends at entry %d, want %d", last, n)
 	}
+
 	for i := n + 1; i <= n+20; i++ {
 		if err := w.StoreLog(walEntry(i)); err != nil {
 			t.Fatalf("entry %d: %v", i, err)
@@ -95,6 +98,7 @@ func checkLog(t *testing.T, dir string, n uint64) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	if w, err = reopen(dir); err != nil {
 		t.Fatal(err)
 	}

@@ -74,6 +74,7 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 	if err != nil {
 		return nil, fmt.Errorf("open raft log: %w", err)
 	}
+
 	s := &walStore{marker: m, remover: newRemover(files, disk, log)}
 	s.listFiles = func() ([]string, error) { return disk.ListDir(dir) }
 	meta = listingMetaStore{
@@ -81,6 +82,7 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 		listed:    &s.listed,
 	}
 	filer := rotatingFiler{SegmentFiler: segment.NewFiler(dir, s.remover), due: &s.rotationDue}
+
 	w, err := catchPanic(func() (*wal.WAL, error) {
 		return wal.Open(dir, wal.WithLogger(NewLogger(log, nil).Named("wal")), wal.WithSegmentSize(fileBytes),
 			wal.WithSegmentFiler(filer), wal.WithMetaStore(meta))
@@ -89,6 +91,7 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 		return nil, errors.Join(fmt.Errorf("open raft log %s: %w", dir, err), meta.Close(), m.close())
 	}
 	s.WAL = w
+
 	last, err := w.LastIndex()
 	if err == nil {
 		err = m.check(dir, last)
@@ -138,6 +141,7 @@ func (s *walStore) StoreLogs(entries []*raft.Log) error {
 	if err != nil || len(entries) == 0 {
 		return err
 	}
+
 	if err := s.marker.advance(entries[len(entries)-1].Index); err != nil {
 		//nolint:errorlint // hides ENOSPC: the data was written, so the caller must not retry
 		return fmt.Errorf("update tail marker: %v", err)
@@ -165,6 +169,7 @@ func (s *walStore) TruncateTail(from uint64) error {
 	if err != nil {
 		return err
 	}
+
 	newLast := from - 1
 	if from <= first {
 		newLast = 0 // the log will be empty
@@ -193,12 +198,14 @@ func (l *Log) CheckFiles() error {
 	if !ok {
 		return nil
 	}
+
 	listed := s.listed.Load()
 	last, _ := s.LastIndex() // 0 if the log is closed
 	names, err := s.listFiles()
 	if err != nil || listed != s.listed.Load() { // a truncation may have deleted files meanwhile
 		return err
 	}
+
 	for _, f := range *listed {
 		// A file is listed before it is created, so only a file with entries has to exist.
 		if name := segment.FileName(f); f.BaseIndex <= last && !slices.Contains(names, name) {

@@ -65,10 +65,12 @@ func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
 		}
 	})
 	update := func(f func()) { mu.Lock(); defer mu.Unlock(); f() }
+
 	s, err := OpenWAL(crashwal.Dir, disk, disk.Meta(), smallFile, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	next := uint64(1)
 	for term, step := range []struct{ entries, back uint64 }{
 		{5, 3}, {9, 1}, {30, 25}, {12, 12}, {3, 20}, {6, 100}, {20, 4}, {2, 0},
@@ -84,11 +86,13 @@ func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
 		if step.back == 0 {
 			continue
 		}
+
 		from := next - min(step.back, next-1)
 		// Sync the marker of the last acknowledged index, as the broker's flush does.
 		if err := s.(syncer).Sync(); err != nil {
 			t.Fatal(err)
 		}
+
 		update(func() { acked.truncateFrom = from })
 		if err := s.(tailTruncater).TruncateTail(from); err != nil {
 			t.Fatal(err)
@@ -96,6 +100,7 @@ func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
 		update(func() { acked = ackedState{terms: acked.terms[:from-1]} })
 		next = from
 	}
+
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -121,6 +126,7 @@ func checkTail(m crashImage) error {
 	if err != nil {
 		return err
 	}
+
 	minLast := uint64(len(m.acked.terms))
 	if m.acked.truncateFrom > 0 {
 		minLast = m.acked.truncateFrom - 1
@@ -128,6 +134,7 @@ func checkTail(m crashImage) error {
 	if last < minLast || last > uint64(len(m.acked.terms))+1 {
 		return fmt.Errorf("the log ends at entry %d", last)
 	}
+
 	for i := uint64(1); i <= min(last, uint64(len(m.acked.terms))); i++ {
 		var e raft.Log
 		if err := s.GetLog(i, &e); err != nil {
@@ -137,6 +144,7 @@ func checkTail(m crashImage) error {
 			return fmt.Errorf("entry %d differs (term %d)", i, e.Term)
 		}
 	}
+
 	for i := last + 1; i < last+10; i++ {
 		if err := s.StoreLog(termEntry(i, 99)); err != nil {
 			return fmt.Errorf("entry %d afterwards: %w", i, err)

@@ -27,6 +27,7 @@ func Import(disk vfs.FS, root string, stream io.Reader) (Info, error) {
 	if err := createIncoming(disk, root); err != nil {
 		return Info{}, err
 	}
+
 	r := &receiver{
 		admit: func(m *Manifest) error { return checkFits(disk, root, StreamSize(m)) },
 		create: func(path string) (syncWriter, error) {
@@ -36,6 +37,7 @@ func Import(disk vfs.FS, root string, stream io.Reader) (Info, error) {
 	if err := r.readAll(stream); err != nil {
 		return Info{}, errors.Join(err, CleanIncoming(disk, root))
 	}
+
 	received, err := finishIncoming(disk, root, r.manifest)
 	if err != nil {
 		return Info{}, err

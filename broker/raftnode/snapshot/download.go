@@ -90,6 +90,7 @@ func (d *Download) Fetch(ctx context.Context, m *Manifest, from Sender) (Info, e
 	if err := d.prepare(m); err != nil {
 		return Info{}, err
 	}
+
 	for _, f := range m.Files {
 		if !strings.HasPrefix(f.Path, segmentsName+"/") {
 			if err := d.fetchFile(ctx, f, from); err != nil {
@@ -100,6 +101,7 @@ func (d *Download) Fetch(ctx context.Context, m *Manifest, from Sender) (Info, e
 	if err := d.fetchSegments(ctx, m, from); err != nil {
 		return Info{}, err
 	}
+
 	for i, f := range m.Files {
 		// The indexes were built here, and the sender's may have a wrong length.
 		if info, err := d.FS.Stat(d.path(f.Path)); err == nil && strings.HasSuffix(f.Path, ".idx") {
@@ -125,6 +127,7 @@ func (d *Download) prepare(m *Manifest) error {
 	if err := Clean(d.FS, d.Root, incomingName); err != nil {
 		return err
 	}
+
 	wanted := make(map[string]bool, len(m.Files))
 	for _, f := range m.Files {
 		wanted[f.Path] = true
@@ -140,10 +143,12 @@ func (d *Download) prepare(m *Manifest) error {
 			return err
 		}
 	}
+
 	isWanted := func(name string) bool { return wanted[segmentsName+"/"+name] }
 	if err := d.Segments.LinkOrRemove(d.path(segmentsName), isWanted); err != nil {
 		return err
 	}
+
 	missing := int64(0)
 	for _, f := range m.Files {
 		missing += f.Length
@@ -160,6 +165,7 @@ func (d *Download) fetchFile(ctx context.Context, f File, from Sender) error {
 	if err != nil {
 		return err
 	}
+
 	path := d.path(f.Path)
 	isComplete := func() bool {
 		_, got, err := Digest(ctx, d.FS, d.path(""), f)
@@ -168,6 +174,7 @@ func (d *Download) fetchFile(ctx context.Context, f File, from Sender) error {
 	if isComplete() {
 		return syncFile(d.FS, path)
 	}
+
 	w, err := d.FS.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
@@ -183,6 +190,7 @@ func (d *Download) fetchFile(ctx context.Context, f File, from Sender) error {
 			_, err = w.Write(b)
 		}
 	}
+
 	if err := errors.Join(err, w.Sync(), w.Close()); err != nil {
 		return err
 	}
@@ -201,11 +209,13 @@ func (d *Download) fetchSegments(ctx context.Context, m *Manifest, from Sender) 
 	if d.intact == nil {
 		d.intact = map[File]bool{}
 	}
+
 	for _, f := range m.Files {
 		file, ok := m.Segment(d.FS, d.path(""), f)
 		if !ok || (d.intact[f] && (file.Index == "" || d.exists(file.Index)) && d.exists(file.Path)) {
 			continue
 		}
+
 		result, err := from.Repair(ctx, file, removed[file.Queue].Keeps)
 		d.Fetched += result.Written
 		if err != nil {
@@ -214,6 +224,7 @@ func (d *Download) fetchSegments(ctx context.Context, m *Manifest, from Sender) 
 		if len(result.Damaged) > 0 {
 			d.Damaged = append(d.Damaged, segment.ID{Queue: file.Queue, Seg: file.Seg})
 		}
+
 		// An interrupted attempt may have written the files without syncing them.
 		if err := errors.Join(syncFile(d.FS, file.Path), syncFile(d.FS, file.Index)); err != nil {
 			return err

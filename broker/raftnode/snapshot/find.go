@@ -47,6 +47,7 @@ func Find(disk vfs.FS, root string, clusterID [16]byte) ([]Info, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var found []Info
 	for _, name := range names {
 		index, ok := parseDirName(name)
@@ -57,6 +58,7 @@ func Find(disk vfs.FS, root string, clusterID [16]byte) ([]Info, error) {
 		f.check(disk, clusterID)
 		found = append(found, f)
 	}
+
 	slices.SortFunc(found, func(a, b Info) int { return strings.Compare(b.Name, a.Name) })
 	return found, nil
 }
@@ -89,6 +91,7 @@ func (f *Info) check(disk vfs.FS, clusterID [16]byte) {
 		f.Err = fmt.Errorf("%s: %w", path, err)
 		return
 	}
+
 	f.Manifest = m
 	for _, file := range m.Files {
 		path := file.In(disk, f.Dir)
@@ -125,6 +128,7 @@ func (f File) check(disk vfs.FS, path string) error {
 	if n := info.Size(); n < f.Length || (n > f.Length && !strings.HasSuffix(f.Path, ".seg")) {
 		return fmt.Errorf("file has %d bytes, the manifest lists %d", n, f.Length)
 	}
+
 	if !f.HasChecksum {
 		return nil
 	}
@@ -150,6 +154,7 @@ func (m *Manifest) PinnedBytes(
 	for _, name := range names {
 		live[name] = true
 	}
+
 	for _, f := range m.Files {
 		if name, ok := strings.CutPrefix(f.Path, stateName+"/"); ok {
 			if !f.HasChecksum && !live[name] {
@@ -185,6 +190,7 @@ func Clean(disk vfs.FS, root, keep string) error {
 	if err != nil || len(names) == 0 {
 		return err
 	}
+
 	removed := false
 	for _, name := range names {
 		_, isSnapshot := parseDirName(name)
@@ -197,6 +203,7 @@ func Clean(disk vfs.FS, root, keep string) error {
 		}
 		removed = true
 	}
+
 	if !removed {
 		return nil
 	}

@@ -73,16 +73,19 @@ func Decode(text []byte) (*Manifest, error) {
 	case bytes.HasPrefix(line, []byte("queen snapshot ")):
 		return nil, fmt.Errorf("unsupported version %q, expected %q", line, firstLine)
 	}
+
 	body := bytes.TrimSuffix(text, []byte("\n"))
 	last := bytes.LastIndexByte(body, '\n') + 1
 	if string(text[last:]) != trailer(text[:last]) {
 		return nil, errors.New("checksum mismatch, file is truncated or corrupt")
 	}
+
 	lines := strings.Split(strings.TrimSuffix(string(text[:last]), "\n"), "\n")
 	const head = 5
 	if len(lines) < head {
 		return nil, errors.New("manifest has too few lines")
 	}
+
 	m := &Manifest{}
 	var clusterID, members string
 	for i, read := range []struct {
@@ -98,6 +101,7 @@ func Decode(text []byte) (*Manifest, error) {
 			return nil, fmt.Errorf("line %d, %q: %w", i+2, lines[i+1], err)
 		}
 	}
+
 	if n, err := hex.Decode(m.ClusterID[:], []byte(clusterID[:min(len(clusterID), 32)])); err != nil ||
 		n != len(m.ClusterID) {
 		return nil, fmt.Errorf("invalid cluster ID %q", clusterID)
@@ -106,6 +110,7 @@ func Decode(text []byte) (*Manifest, error) {
 	if m.Members, err = hex.DecodeString(members); err != nil {
 		return nil, fmt.Errorf("members %q: %w", members, err)
 	}
+
 	for i, line := range lines[head:] {
 		f, err := parseFile(line)
 		if err != nil {
@@ -113,6 +118,7 @@ func Decode(text []byte) (*Manifest, error) {
 		}
 		m.Files = append(m.Files, f)
 	}
+
 	if !bytes.Equal(m.encode(version), text) {
 		return nil, errors.New("manifest is not in canonical form")
 	}
@@ -124,6 +130,7 @@ func parseFile(line string) (f File, err error) {
 	if _, err := fmt.Sscanf(line, "file %d %s %s", &f.Length, &sumField, &f.Path); err != nil {
 		return f, err
 	}
+
 	for part := range strings.SplitSeq(f.Path, "/") {
 		if part == "" || part == "." || part == ".." {
 			return f, errors.New("path escapes the snapshot directory")
@@ -133,6 +140,7 @@ func parseFile(line string) (f File, err error) {
 		(subdir != stateName && subdir != segmentsName)) {
 		return f, errors.New("unexpected directory")
 	}
+
 	f.HasChecksum = sumField != "-"
 	if f.HasChecksum {
 		_, err = fmt.Sscanf(sumField, "%08x", &f.Checksum)

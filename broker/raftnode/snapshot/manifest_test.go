@@ -79,6 +79,7 @@ func TestCorruptManifestIsRejected(t *testing.T) {
 func FuzzManifest(f *testing.F) {
 	f.Add([]byte(exampleText))
 	f.Add([]byte("queen snapshot 4\nseed \napplied -1\nterm 1\nmembers 1 \nfile 1 - ../x\n"))
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if i := bytes.LastIndex(text, []byte("end ")); i >= 0 {
 			text = append(bytes.Clone(text[:i]), trailer(text[:i])...)
@@ -87,6 +88,7 @@ func FuzzManifest(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		if !bytes.Equal(m.encode(string(text[:len(firstLine)])), text) {
 			t.Errorf("accepted, and encodes to %q, was %q", m.Encode(), text)
 		}
@@ -111,6 +113,7 @@ func TestPinnedBytesCountsUnsharedFiles(t *testing.T) {
 			t.Errorf("%s: %d, %v, want %d", what, n, err, want)
 		}
 	}
+
 	check("no directory")
 	if err := disk.MkdirAll("/state", 0o755); err != nil {
 		t.Fatal(err)
@@ -122,6 +125,7 @@ func TestPinnedBytesCountsUnsharedFiles(t *testing.T) {
 		want -= length
 		check("with " + name)
 	}
+
 	want, gone = 0, false
 	check("with the segment")
 }

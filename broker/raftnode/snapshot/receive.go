@@ -61,6 +61,7 @@ func (r *receiver) consume(b []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	if r.remaining > 0 {
 		n := int(min(int64(len(b)), r.remaining))
 		r.sum.Write(b[:n])
@@ -71,6 +72,7 @@ func (r *receiver) consume(b []byte) (int, error) {
 		r.remaining -= int64(n)
 		return n, nil
 	}
+
 	n := r.fill(b, checksumLen)
 	if len(r.buf) < checksumLen {
 		return n, nil
@@ -94,6 +96,7 @@ func (r *receiver) consumeManifest(b []byte) (int, error) {
 		}
 		return n, nil
 	}
+
 	size := int(binary.BigEndian.Uint32(r.buf[len(streamMagic):]))
 	if size > maxManifestBytes {
 		return 0, fmt.Errorf("manifest is too large (%d bytes)", size)
@@ -102,6 +105,7 @@ func (r *receiver) consumeManifest(b []byte) (int, error) {
 	if len(r.buf) < headerLen+size {
 		return n, nil
 	}
+
 	m, err := Decode(r.buf[headerLen:])
 	if err != nil {
 		return n, fmt.Errorf("manifest: %w", err)
@@ -111,6 +115,7 @@ func (r *receiver) consumeManifest(b []byte) (int, error) {
 			return n, err
 		}
 	}
+
 	r.manifest = m
 	r.buf = nil
 	return n, nil
@@ -134,6 +139,7 @@ func (r *receiver) finishFile() error {
 	err = errors.Join(err, r.file.Close())
 	r.file = nil
 	r.next++
+
 	if err == nil && got != r.sum.Sum32() {
 		return fmt.Errorf("%s was corrupted in transit or in storage: checksum mismatch", f.Path)
 	}

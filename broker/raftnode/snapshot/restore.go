@@ -19,6 +19,7 @@ func Restore(disk vfs.FS, f Info, stateDir, segmentsDir string) error {
 	if f.Err != nil {
 		return f.Err
 	}
+
 	var links []string
 	for _, file := range f.Manifest.Files {
 		subdir, name, _ := strings.Cut(file.Path, "/")
@@ -38,6 +39,7 @@ func Restore(disk vfs.FS, f Info, stateDir, segmentsDir string) error {
 			return fmt.Errorf("restore %s: %w", from, err)
 		}
 	}
+
 	if err := durable.SyncDir(disk, stateDir); err != nil {
 		return err
 	}

@@ -65,6 +65,7 @@ func (r *streamReader) Read(b []byte) (int, error) {
 		r.buf = r.buf[n:]
 		return n, nil
 	}
+
 	if r.file == nil {
 		if len(r.files) == 0 {
 			return 0, io.EOF
@@ -73,6 +74,7 @@ func (r *streamReader) Read(b []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	if r.remaining == 0 {
 		r.buf = binary.BigEndian.AppendUint32(nil, r.sum.Sum32())
 		err := r.file.Close()
@@ -82,6 +84,7 @@ func (r *streamReader) Read(b []byte) (int, error) {
 		}
 		return r.Read(b)
 	}
+
 	n, err := r.file.Read(b[:min(int64(len(b)), r.remaining)])
 	r.sum.Write(b[:n])
 	r.remaining -= int64(n)

@@ -22,6 +22,7 @@ func exampleStream(t *testing.T) (Info, []byte) {
 		MembersIndex: 1,
 		Members:      []byte{0x81},
 	}
+
 	for _, f := range []struct {
 		path, text string
 		summed     bool
@@ -36,6 +37,7 @@ func exampleStream(t *testing.T) (Info, []byte) {
 		if err := disk.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		one := File{Path: f.path, Length: int64(len(f.text)), HasChecksum: f.summed}
 		if f.summed {
 			one.Checksum = checksum([]byte(f.text))
@@ -46,6 +48,7 @@ func exampleStream(t *testing.T) (Info, []byte) {
 			t.Fatal(err)
 		}
 	}
+
 	found := Info{Dir: "/from/" + dirName(4711), Name: dirName(4711), Index: 4711, Manifest: m}
 	r, err := Send(disk, found, acceptAll)
 	if err != nil {
@@ -87,6 +90,7 @@ func TestSendAndReceive(t *testing.T) {
 		if err != nil || len(found) != 1 || found[0].Err != nil {
 			t.Fatalf("%+v, %v", found, err)
 		}
+
 		r, err := Send(disk, found[0], acceptAll)
 		if err != nil {
 			t.Fatal(err)
@@ -106,6 +110,7 @@ func TestCorruptStreamIsRejected(t *testing.T) {
 	if err := receive(t, disk, text, 1<<20); err != nil {
 		t.Fatal(err)
 	}
+
 	step := max(1, len(text)/300)
 	for i := 0; i < len(text); i += step {
 		if receive(t, disk, text[:i], 1<<20) == nil {
@@ -117,6 +122,7 @@ func TestCorruptStreamIsRejected(t *testing.T) {
 			t.Errorf("bit flip in byte %d was accepted", i)
 		}
 	}
+
 	if receive(t, disk, append(bytes.Clone(text), 0), 1<<20) == nil {
 		t.Error("trailing byte was accepted")
 	}

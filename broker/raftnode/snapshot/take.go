@@ -52,6 +52,7 @@ func (s Source) take() (*Manifest, error) {
 	if err := s.prepareDir(); err != nil {
 		return nil, err
 	}
+
 	dir := s.FS.PathJoin(s.Root, pendingName)
 	if err := s.State.Checkpoint(s.FS.PathJoin(dir, stateName)); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrState, err)
@@ -63,6 +64,7 @@ func (s Source) take() (*Manifest, error) {
 	if pos.Applied == s.Latest {
 		return nil, nil
 	}
+
 	meta, err := s.Meta(pos.Applied)
 	if err != nil {
 		return nil, err
@@ -74,6 +76,7 @@ func (s Source) take() (*Manifest, error) {
 		MembersIndex: meta.MembersIndex,
 		Members:      meta.Members,
 	}
+
 	if err := s.linkSegments(dir, pos.Tails, m); err != nil {
 		return nil, err
 	}
@@ -100,6 +103,7 @@ func (s Source) prepareDir() error {
 	if err := Clean(s.FS, s.Root, ""); err != nil {
 		return err
 	}
+
 	dir := s.FS.PathJoin(s.Root, pendingName)
 	if err := s.FS.MkdirAll(s.FS.PathJoin(dir, segmentsName), 0o755); err != nil {
 		return fmt.Errorf("create %s: %w", dir, err)
@@ -132,6 +136,7 @@ func (s Source) listState(dir string, m *Manifest) error {
 	if err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
+
 	for _, name := range names {
 		if name == "LOCK" { // pebble created this file when ReadPosition opened the checkpoint
 			continue
@@ -143,6 +148,7 @@ func (s Source) listState(dir string, m *Manifest) error {
 		f.Path = stateName + "/" + name
 		m.Files = append(m.Files, f)
 	}
+
 	f, err := s.describe(s.FS.PathJoin(dir, formatName))
 	if err != nil {
 		return err
@@ -166,6 +172,7 @@ func (s Source) describe(path string) (File, error) {
 		}
 		return File{Length: info.Size()}, nil
 	}
+
 	f, err := s.FS.Open(path)
 	if err != nil {
 		return File{}, fmt.Errorf("snapshot: %w", err)

@@ -75,6 +75,7 @@ func ParseKey(text string) (*Key, error) {
 	if err != nil || len(raw) != KeyBytes {
 		return nil, ErrInvalidKey
 	}
+
 	block, err := aes.NewCipher(raw)
 	if err != nil {
 		return nil, err
@@ -83,6 +84,7 @@ func ParseKey(text string) (*Key, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &Key{
 		aead:        aead,
 		fingerprint: Fingerprint(max(1, binary.BigEndian.Uint64(sign(raw, []byte("queen key fingerprint 1"))))),
@@ -170,6 +172,7 @@ func (k *Key) Decrypt(stored []byte, scratch *Scratch) (plain []byte, ok bool) {
 	if k == nil || !ok {
 		return nil, false
 	}
+
 	scratch.buf = scratch.buf[:0]
 	var err error
 	for _, part := range []struct {
@@ -182,6 +185,7 @@ func (k *Key) Decrypt(stored []byte, scratch *Scratch) (plain []byte, ok bool) {
 			return nil, false
 		}
 	}
+
 	ciphertext := scratch.buf[IVBytes:]
 	if plain, err = k.aead.Open(ciphertext[:0], scratch.buf[:nonceBytes], ciphertext, nil); err != nil {
 		return nil, false
@@ -199,6 +203,7 @@ func splitEnvelope(stored []byte) (text, iv, tag []byte, ok bool) {
 	if n < 0 || n%4 != 0 {
 		return nil, nil, nil, false
 	}
+
 	rest := stored
 	ok = true
 	take := func(n int) (b []byte) {
@@ -207,6 +212,7 @@ func splitEnvelope(stored []byte) (text, iv, tag []byte, ok bool) {
 		return b
 	}
 	expect := func(want string) { ok = string(take(len(want))) == want && ok }
+
 	expect(ciphertextPrefix)
 	text = take(n)
 	expect(ivPrefix)

@@ -69,6 +69,7 @@ func TestRoundTrip(t *testing.T) {
 		if got, ok := k.Decrypt(stored, &decryptBuf); !ok || string(got) != plain {
 			t.Errorf("%.40q came back as %.40q, %v", plain, got, ok)
 		}
+
 		for _, wrongKey := range []*Key{other, nil} {
 			if got, ok := wrongKey.Decrypt(stored, &failBuf); ok || got != nil {
 				t.Errorf("%.40q: key %v decrypted it: %.40q", plain, wrongKey, got)
@@ -111,11 +112,13 @@ func TestKeyIsNeverShown(t *testing.T) {
 			t.Errorf("%q: %v, %v", bad, k, err)
 		}
 	}
+
 	k := mustParseKey(t, strings.ToUpper(keyHex))
 	if k.Fingerprint() != mustParseKey(t, keyHex).Fingerprint() || k.Fingerprint() == mustParseKey(t, "ff"+keyHex[2:]).
 		Fingerprint() {
 		t.Error("fingerprints do not tell keys apart")
 	}
+
 	js, err := json.Marshal(map[string]any{"key": k})
 	if err != nil {
 		t.Fatal(err)
@@ -128,6 +131,7 @@ func TestKeyIsNeverShown(t *testing.T) {
 			t.Errorf("shown as %s", shown)
 		}
 	}
+
 	var none *Key
 	if none.Fingerprint() != 0 || none.String() != "" {
 		t.Errorf("no key is %v", none)
@@ -169,6 +173,7 @@ func TestDecryptBodiesReturnsOriginalPayloads(t *testing.T) {
 		{Offset: 0, TxID: []byte("t"), Payload: envelope}, {Offset: 1, Payload: other},
 		{Offset: 2, Payload: []byte("junk")}, {Offset: 3, Payload: envelope},
 	}
+
 	broken := fmt.Errorf("broken")
 	var got []string
 	fn := DecryptBodies(k, func(i int, b record.Body) error {
@@ -177,6 +182,7 @@ func TestDecryptBodiesReturnsOriginalPayloads(t *testing.T) {
 		}
 		return nil
 	})
+
 	for i, b := range []memBody{
 		{record.FlagEncrypted, records, nil}, {0, records[:1], nil}, {record.FlagEncrypted, records[:1], broken},
 	} {
@@ -190,6 +196,7 @@ func TestDecryptBodiesReturnsOriginalPayloads(t *testing.T) {
 	if strings.Join(got, "|") != want {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "|"), want)
 	}
+
 	// A reader that leaves the loop after the first record must get no further records.
 	first := DecryptBodies(k, func(_ int, b record.Body) error {
 		for _, err := range b.Records() {
@@ -212,6 +219,7 @@ func FuzzDecrypt(f *testing.F) {
 	k, other := mustParseKey(f, keyHex), mustParseKey(f, "ff"+keyHex[2:])
 	f.Add([]byte(`{"a":1}`), uint32(3))
 	f.Add(k.Encrypt(nil, []byte("1"), testIV(1), new(Scratch)), uint32(0))
+
 	f.Fuzz(func(t *testing.T, b []byte, bit uint32) {
 		var plain, envelope []byte
 		var ok bool
@@ -226,10 +234,12 @@ func FuzzDecrypt(f *testing.F) {
 				t.Errorf("%q decrypts, and would be encrypted as %q", b, again)
 			}
 		}
+
 		hostile.Bounded(t, len(b), 8, func() { envelope = k.Encrypt(nil, b, testIV(byte(bit)), new(Scratch)) })
 		if got, ok := k.Decrypt(envelope, new(Scratch)); !ok || !bytes.Equal(got, b) {
 			t.Errorf("%q came back as %q, %v", b, got, ok)
 		}
+
 		if _, ok := other.Decrypt(envelope, new(Scratch)); ok {
 			t.Errorf("another key decrypts %q", envelope)
 		}

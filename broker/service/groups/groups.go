@@ -55,12 +55,14 @@ func (r Reader) Each(ctx context.Context, queue *state.QueueConfig, visit func(I
 		}
 		return nil
 	})
+
 	for i := 0; i < len(own) && err == nil; i++ {
 		err = visit(own[i])
 	}
 	if err != nil || !exists {
 		return err
 	}
+
 	return r.Offsets(queue.Tenant).EachGroup(ctx, queue.ID, func(name string) error {
 		return visit(ID{Name: name, Kafka: true})
 	})
@@ -96,6 +98,7 @@ func (r Reader) Scan(
 		status.StalledSince = progress.EarlierStall(status.StalledSince)
 		return visit(p, progress)
 	}
+
 	if id.Kafka {
 		sub := kafkastore.Subscription{Queue: queue.ID, Group: id.Name}
 		summary, err := r.Offsets(queue.Tenant).ScanProgress(ctx, sub, add)
@@ -105,6 +108,7 @@ func (r Reader) Scan(
 		status.Missed = summary.Missed
 		return status, err
 	}
+
 	if err := r.State.ScanProgress(ctx, r.Turns, queue.ID, id.Name, add); err != nil {
 		return status, err
 	}

@@ -120,6 +120,7 @@ func removeWeakKeys(storage jwkset.Storage, log zerolog.Logger) error {
 		if private, ok := key.Key().(*rsa.PrivateKey); ok { // keyfunc would use the public part of this key
 			public = &private.PublicKey
 		}
+
 		weak := public != nil && public.N.BitLen() < minRSABits
 		if weak {
 			log.Warn().Str("kid", key.Marshal().KID).Int("bits", public.N.BitLen()).

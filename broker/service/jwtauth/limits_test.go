@@ -49,11 +49,13 @@ func TestShortRSAKeyOfJWKSIsIgnored(t *testing.T) {
 			encode(weak.N.Bytes()), encode(edKey(1)[32:]))
 	}))
 	defer provider.Close()
+
 	var logs bytes.Buffer
 	opts := testOptions()
 	opts.JWKSURL = provider.URL
 	opts.Log = zerolog.New(&logs)
 	v := New(opts)
+
 	for _, header := range []fields{{"kid": "weak"}, nil} {
 		if _, err := v.Verify(sign(t, "RS256", weak, header, nil)); err == nil {
 			t.Errorf("a token with the header %v was accepted", header)

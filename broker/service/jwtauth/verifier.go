@@ -121,6 +121,7 @@ func (v *Verifier) Verify(text string) (service.Principal, error) {
 	case json.Number:
 		p.Subject = sub.String()
 	}
+
 	switch {
 	case v.opts.Issuer != "" && claims["iss"] != v.opts.Issuer:
 		return service.Principal{}, ErrIssuer
@@ -135,6 +136,7 @@ func (v *Verifier) Verify(text string) (service.Principal, error) {
 			return service.Principal{}, ErrQueues
 		}
 	}
+
 	for level, role := range v.opts.Roles {
 		if slices.ContainsFunc(v.opts.RoleClaims, func(name string) bool { return hasRole(claims, name, role) }) {
 			p.Levels = append(p.Levels, level)

@@ -69,6 +69,7 @@ func TestTokenCannotChooseHowItIsVerified(t *testing.T) {
 			`{"kty":"RSA","kid":"enc","use":"enc","e":"AQAB","n":%[2]q}]}`, encode(der), encode(private.N.Bytes()))
 	}))
 	defer provider.Close()
+
 	opts := testOptions()
 	opts.PublicKey = private.Public()
 	noSecret := New(opts)
@@ -114,6 +115,7 @@ func TestTokenCannotChooseHowItIsVerified(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}
+
 	for _, text := range []string{"", "x", "..", "a.b.c", "qk_live_abc"} {
 		if _, err := withJWKS.Verify(text); err != ErrMalformed {
 			t.Errorf("%q: %v", text, err)
@@ -132,6 +134,7 @@ func TestClaims(t *testing.T) {
 		service.AccessAdmin: "root", service.AccessReadOnly: "r", service.AccessWriteOnly: "w",
 	}
 	v := New(opts)
+
 	for _, c := range []struct {
 		claim string
 		value any
@@ -197,6 +200,7 @@ func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
 		fmt.Fprintf(w, `{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"%d","x":%q}]}`, seed, encode(edKey(seed)[32:]))
 	}))
 	defer provider.Close()
+
 	var logs bytes.Buffer
 	clock := time.Unix(now, 0)
 	opts := testOptions()
@@ -204,6 +208,7 @@ func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
 	opts.Now = func() time.Time { return clock }
 	opts.Log = zerolog.New(&logs)
 	v := New(opts)
+
 	for _, step := range []struct {
 		name              string
 		wait              time.Duration
@@ -224,6 +229,7 @@ func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
 		clock = clock.Add(step.wait)
 		published.Store(int32(step.published))
 		token := sign(t, "EdDSA", edKey(step.signer), fields{"kid": fmt.Sprint(step.signer)}, nil)
+
 		var wg sync.WaitGroup
 		for range step.requests {
 			wg.Go(func() {
@@ -237,6 +243,7 @@ func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
 			t.Errorf("%s: %d fetches, want %d", step.name, fetches.Load(), step.fetches)
 		}
 	}
+
 	if text := logs.String(); strings.Count(text, "JWT_JWKS_URL") != 2 || strings.Contains(text, "hunter2") {
 		t.Errorf("log:\n%s", text)
 	}

@@ -88,10 +88,12 @@ func (l *Limiter) evict() {
 			oldest = t
 			oldestRequest = last
 		}
+
 		sampled++
 		if sampled == evictionSample {
 			break
 		}
 	}
+
 	delete(l.tenants, oldest.id)
 }

@@ -92,6 +92,7 @@ func TestRequestsInProgressShareTheFreeSpace(t *testing.T) {
 	if err := tenant.Reserve(t.Context(), 1000, 100); !errors.Is(err, ErrStorageReserved) {
 		t.Errorf("the sixth request got %v", err)
 	}
+
 	f.storage.Records = 900
 	tenant.Release(500)
 	if err := tenant.Reserve(t.Context(), 1000, 101); !errors.As(err, new(*StorageError)) {

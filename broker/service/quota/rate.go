@@ -29,6 +29,7 @@ func (e *RateError) Error() string {
 func (t *Tenant) AdmitRequest(limits Limits, hasBody bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	now := t.limiter.now()
 	t.lastRequest = now
 	requestWait := t.requests.timeUntil(now, limits.RequestsPerSecond, 1)
@@ -40,6 +41,7 @@ func (t *Tenant) AdmitRequest(limits Limits, hasBody bool) error {
 	if requestWait > 0 {
 		return &RateError{Unit: "requests", PerSecond: limits.RequestsPerSecond, RetryAfter: requestWait}
 	}
+
 	t.requests.take(now, limits.RequestsPerSecond, 1)
 	return nil
 }
@@ -105,6 +107,7 @@ func (b *tokenBucket) update(now time.Time, perSecond int64) {
 			b.limiter = rate.NewLimiter(rate.Limit(perSecond), int(perSecond))
 		}
 	}
+
 	period := now.Unix() / ratePeriod
 	if period == b.period {
 		return

@@ -67,12 +67,14 @@ func (t *Tenant) Reserve(ctx context.Context, quota, n int64) error {
 		m.bytes = storage.Total()
 		m.reuses = storage.Parts / partsPerReuse
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	account := &t.storage
 	if !reused {
 		account.latest = m
 	}
+
 	if n > quota-m.bytes {
 		return &StorageError{Stored: m.bytes, Request: n, Quota: quota}
 	}

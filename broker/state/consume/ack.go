@@ -89,6 +89,7 @@ func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (
 	if c != nil {
 		out.next = c.cursorState
 	}
+
 	rules := q.source.Rules()
 	var accepted []int
 	for i := range acks {
@@ -104,6 +105,7 @@ func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (
 			accepted = append(accepted, i)
 		}
 	}
+
 	if len(accepted) > 0 {
 		slices.SortStableFunc(accepted, func(i, j int) int {
 			return cmp.Or(cmp.Compare(acks[i].Offset, acks[j].Offset), cmp.Compare(acks[j].Status, acks[i].Status))
@@ -113,6 +115,7 @@ func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (
 			return nil, err
 		}
 	}
+
 	for i := range acks {
 		held := out.next.lease.deadline > tx.TTLNow() && cmp.Or(acks[i].Lease, out.next.lease.id) == out.next.lease.id
 		out.Results[i].Released = out.Results[i].Rejection == 0 && !held
@@ -154,6 +157,7 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 	next := s.next
 	nacked := false
 	stopped := false
+
 	for _, i := range order {
 		a, result := &acks[i], &out.Results[i]
 		if stopped && (a.Status == Completed || a.Status == DeadLetter) {
@@ -162,6 +166,7 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 		if stopped || a.Offset < next { // below next, an earlier ack of this call has settled the message
 			continue
 		}
+
 		if a.Status != Completed {
 			if !nacked {
 				s.nack = nack{lease: s.lease.id, from: a.Offset}
@@ -179,9 +184,11 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 				continue
 			}
 		}
+
 		next = a.Offset + 1
 		s.attempts = min(s.attempts, 1)
 	}
+
 	if nacked {
 		s.nack.next = next
 	}
@@ -191,12 +198,14 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 	if next >= s.lease.end {
 		s.attempts = 0
 	}
+
 	low := max(next, p.Start) // the lowest offset that the group can still get
 	s.updateSuspects(low)
 	s.updateRetryDelay(rules, low, tx.Now())
 	if next == s.next {
 		return nil
 	}
+
 	if next < min(s.lease.end, p.Start) {
 		// Retention has removed messages that the consumer has got but not completed. advance would
 		// skip those messages, and the end of the lease could not count them (missed.go).
@@ -217,6 +226,7 @@ func (out *Settlement) fail(tx Tx, p Partition, a *Ack, result *AckResult) (give
 		s.failures = 0
 		s.endRetryDelay()
 	}
+
 	switch {
 	case a.Status == Retry:
 		return false, nil
@@ -231,6 +241,7 @@ func (out *Settlement) fail(tx Tx, p Partition, a *Ack, result *AckResult) (give
 		result.Rejection = DeadLetterRefused
 		return false, nil
 	}
+
 	rec, err := tx.Record(g.queue.id, p.ID, s.head, a.Offset)
 	if errors.Is(err, ErrReadLimit) {
 		result.Rejection = Overloaded
@@ -243,6 +254,7 @@ func (out *Settlement) fail(tx Tx, p Partition, a *Ack, result *AckResult) (give
 	if err != nil {
 		return false, err
 	}
+
 	text := a.Error
 	if a.Status == Failed {
 		text = cmp.Or(text, "Retries exhausted")
@@ -270,6 +282,7 @@ func (out *Settlement) Commit(tx Tx) error {
 			return err
 		}
 	}
+
 	if err := out.cursor.group.KeepAlive(tx, 0); err != nil {
 		return err
 	}

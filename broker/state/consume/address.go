@@ -120,6 +120,7 @@ func (q *Queue) addAddress(tx Tx, a address) error {
 		}
 		s.newest.from = a.offset
 	}
+
 	s.newest.end = a.offset + 1
 	s.bytes += a.size()
 	value := wire.AppendString(appendNumbers([]byte{formatVersion}, int64(a.partition), a.offset), a.group)
@@ -228,6 +229,7 @@ func (q *Queue) findRun(tx Tx, id record.PartitionID, offset int64) (run, error)
 	if offset >= found.from {
 		return found, nil
 	}
+
 	var decodeErr error
 	err := tx.Scan(q.runKey(id, offset+1), q.runKey(id, found.end), func(key, value []byte) bool {
 		r := newReader(value)
@@ -293,6 +295,7 @@ func (g *Group) endBeforeOthers(tx Tx, id record.PartitionID, from, end int64) (
 		if err != nil || r.from >= end {
 			return end, err
 		}
+
 		next = max(next, r.from)
 		err = g.scanAddressed(tx, id, next, min(r.end, end), func(offset int64) bool {
 			if offset > next {
@@ -315,6 +318,7 @@ func (g *Group) newestBelow(tx Tx, id record.PartitionID, first, end int64) (int
 	if err != nil || r.from >= end {
 		return end - 1, err
 	}
+
 	// The store is searched only forward, so this is a binary search. Most groups have no record in
 	// the run, and the first probe finds that out.
 	newest := max(r.from-1, first)

@@ -152,6 +152,7 @@ func (co *Coordinator) Expire(tx Tx) error {
 			return err
 		}
 	}
+
 	for range maxExpiries {
 		c := co.delays.due(tx.Now())
 		if c == nil {
@@ -294,6 +295,7 @@ func (q *Queue) Appended(tx Tx, id record.PartitionID, base int64, addressee str
 			return err
 		}
 	}
+
 	index, _ := q.source.PartitionIndex(id)
 	now := tx.Now()
 	for _, g := range q.groups {
@@ -338,6 +340,7 @@ func (q *Queue) OldestBacklog() (oldest Backlog, ok bool) {
 			ok = true
 		}
 	}
+
 	for _, g := range q.groups {
 		if len(g.backlog.cursors) > 0 {
 			c := g.backlog.cursors[0]
@@ -360,6 +363,7 @@ func (q *Queue) Drop(tx Tx) error {
 			return err
 		}
 	}
+
 	if q.deadLetters == 0 {
 		return nil
 	}
@@ -368,6 +372,7 @@ func (q *Queue) Drop(tx Tx) error {
 			return err
 		}
 	}
+
 	q.letterCounts = nil
 	q.withLetters = bitset{}
 	return q.addDeadLetters(tx, -q.deadLetters)

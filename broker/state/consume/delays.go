@@ -18,6 +18,7 @@ func (q *Queue) EndDelays(tx Tx, limit int) error {
 			}
 			continue
 		}
+
 		limit -= len(g.delays.cursors)
 		for len(g.delays.cursors) > 0 {
 			if err := g.delays.cursors[0].endDelay(tx); err != nil {
@@ -59,6 +60,7 @@ func (co *Coordinator) Wake(tx Tx, limit int) error {
 				return err
 			}
 		}
+
 		g.setWakeBelow(from)
 		if err := g.save(tx); err != nil {
 			return err

@@ -91,6 +91,7 @@ func (g *Group) countDelivery(pop *Pop, s *cursorState, claim *Claim, isFirst bo
 			kind = leaseAlone
 		}
 	}
+
 	if kind != leaseShared {
 		claim.End = claim.From + 1
 	}

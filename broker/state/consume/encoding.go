@@ -80,6 +80,7 @@ func decodeCursor(value []byte) (s cursorState, err error) {
 	s.nack.from = int64(r.Uvarint())
 	s.nack.next = int64(r.Uvarint())
 	s.failed = int64(r.Uvarint())
+
 	if r.Len() > 0 {
 		s.failedAt = record.Micros(r.Uvarint())
 		s.suspectEnd = int64(r.Uvarint())
@@ -106,11 +107,13 @@ func Load(store kv.Reader, now record.Micros, find func(record.QueueID) *Queue) 
 		g.activeUntil = record.Micros(r.Uvarint())
 		g.missed = Missed{Messages: int64(r.Uvarint()), Last: record.Micros(r.Uvarint())}
 		q.lastMissed = max(q.lastMissed, g.missed.Last)
+
 		// Mark all partitions as having no cursor. loadCursor corrects this for each stored cursor.
 		g.findUnclaimed()
 		groups[g.Created] = g
 		return r.End()
 	}
+
 	loadCursor := func(q *Queue, key, value []byte) error {
 		r := wire.NewReader(key)
 		g := groups[record.Micros(r.I64())]
@@ -118,15 +121,18 @@ func Load(store kv.Reader, now record.Micros, find func(record.QueueID) *Queue) 
 		if r.End() != nil || g == nil || g.queue != q || !ok {
 			return errors.New("no such group or partition")
 		}
+
 		s, err := decodeCursor(value)
 		g.cursorAt(index).set(s)
 		return err
 	}
+
 	loadCount := func(q *Queue, _, value []byte) error {
 		r := newReader(value)
 		q.deadLetters = int64(r.Uvarint())
 		return r.End()
 	}
+
 	loadLetter := func(q *Queue, _, value []byte) error {
 		l, err := decodeLetter(LetterID{Queue: q.id}, value)
 		if err == nil {
@@ -134,6 +140,7 @@ func Load(store kv.Reader, now record.Micros, find func(record.QueueID) *Queue) 
 		}
 		return err
 	}
+
 	return errors.Join(
 		loadTable(store, tableGroup, find, loadGroup),
 		loadTable(store, tableCursor, find, loadCursor),

@@ -19,6 +19,7 @@ func (g *Group) skipGivenUp(tx Tx, s *cursorState, p Partition) error {
 			return err
 		}
 	}
+
 	if missed == 0 || (g.Conflation && s.head != 0) { // with conflation, a newer message replaces them
 		return nil
 	}

@@ -288,6 +288,7 @@ func (g *Group) deleteCursors(tx Tx) error {
 	if len(g.expiries.cursors) > 0 {
 		co.dropped = append(co.dropped, g.expiries.cursors)
 	}
+
 	g.expiries.clear()
 	g.delays.clear()
 	g.setWakeBelow(0)
@@ -296,6 +297,7 @@ func (g *Group) deleteCursors(tx Tx) error {
 	g.leased = bitset{}
 	g.unclaimed = bitset{}
 	g.ready = bitset{}
+
 	if !stored {
 		return nil
 	}
@@ -382,11 +384,13 @@ func (g *Group) Progress(partition int) Progress {
 	} else if g.unclaimed.has(partition) {
 		out = Progress{Next: p.Start, Head: max(g.Start, p.Created), Inexact: g.Start > p.Created}
 	}
+
 	if out.Head == 0 || out.Next == p.Next { // no records are left, possibly because retention has removed them
 		out.Next = p.Next
 		out.Head = 0
 		out.Inexact = false
 	}
+
 	out.Ready = out.Head != 0 && g.ready.has(partition)
 	isDelivered := c != nil && c.lease.deadline != 0 && c.lease.kind != leaseExhausted
 	inFirstDelivery := isDelivered && c.attempts <= 1 && c.lease.end == p.Next

@@ -90,6 +90,7 @@ func (b *bitset) closeGaps(removed []int) {
 			length += n
 		}
 	}
+
 	from := 0
 	for _, index := range removed {
 		copyBits(from, index)

@@ -13,6 +13,7 @@ func TestCloseGapsRenumbersTheOtherMembers(t *testing.T) {
 		size := rng.IntN(400)
 		lastMember := rng.IntN(400)
 		removeOneIn := 1 + rng.IntN(100)
+
 		for i := range size {
 			member := i <= lastMember && rng.IntN(2) == 0
 			got.set(i, member)
@@ -22,6 +23,7 @@ func TestCloseGapsRenumbersTheOtherMembers(t *testing.T) {
 				want.set(i-len(removed), member)
 			}
 		}
+
 		got.closeGaps(removed)
 		for i := range size + 64 {
 			if got.has(i) != want.has(i) || got.count != want.count {

@@ -106,6 +106,7 @@ func (m *MissCounter) Add(tx Tx, partition int, h record.Header) (searches int, 
 	if err != nil {
 		return 0, err
 	}
+
 	p := m.queue.source.PartitionAt(partition)
 	onlyAddressedLeft := p.Start < p.Next && !m.queue.hasOrdinaryRecord(p)
 	for i, g := range m.groups {
@@ -119,6 +120,7 @@ func (m *MissCounter) Add(tx Tx, partition int, h record.Header) (searches int, 
 		default:
 			from = max(from, c.next)
 		}
+
 		messages, err := g.deliverable(tx, p, from, p.Start)
 		if err != nil {
 			return 0, err

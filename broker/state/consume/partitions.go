@@ -50,9 +50,11 @@ func (g *Group) removePartitions(tx Tx, indexes []int) error {
 			return err
 		}
 	}
+
 	g.unclaimed.closeGaps(indexes)
 	g.ready.closeGaps(indexes)
 	g.leased.closeGaps(indexes)
+
 	renumber := func(index int) int {
 		removedBelow, _ := slices.BinarySearch(indexes, index)
 		return index - removedBelow

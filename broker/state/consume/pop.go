@@ -59,6 +59,7 @@ func (q *Queue) Subscribe(tx Tx, pop *Pop) (*Group, error) {
 	if len(q.groups) == MaxGroups {
 		return nil, nil
 	}
+
 	g = q.addGroup(Subscription{
 		Name:       pop.Group,
 		Created:    tx.Now(),
@@ -76,18 +77,21 @@ func (g *Group) Pop(tx Tx, pop *Pop) (claims []Claim, err error) {
 	if claims, err = g.repeatPop(tx, pop); len(claims) > 0 || err != nil || g.ready.count == 0 {
 		return claims, err
 	}
+
 	wanted := int64(pop.Batch)
 	bytesLeft := pop.byteLimit()
 	for range maxVisits {
 		if wanted == 0 || bytesLeft <= 0 || len(claims) == pop.Partitions || g.ready.count == 0 {
 			break
 		}
+
 		index := g.nextReady()
 		alone := g.needsOwnPop(pop, index)
 		if alone && len(claims) > 0 {
 			g.position = index // the next pop begins with this partition
 			break
 		}
+
 		claim, err := g.claim(tx, pop, index, wanted, &bytesLeft)
 		if err != nil {
 			return nil, err
@@ -100,6 +104,7 @@ func (g *Group) Pop(tx Tx, pop *Pop) (claims []Claim, err error) {
 			}
 		}
 	}
+
 	return claims, g.save(tx)
 }
 
@@ -124,11 +129,13 @@ func (g *Group) repeatPop(tx Tx, pop *Pop) (claims []Claim, err error) {
 		if c.group != g || c.isDropped() {
 			continue
 		}
+
 		next := c.cursorState
 		next.lease.deadline = g.deadline(tx, pop)
 		if err := c.update(tx, next); err != nil {
 			return nil, err
 		}
+
 		p := g.queue.source.PartitionAt(c.partitionIndex())
 		from := max(c.lease.from, p.Start)
 		end := min(c.lease.end, g.queue.source.GivenUp().Next(p.ID, from).Base)
@@ -174,6 +181,7 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 			return Claim{}, err
 		}
 	}
+
 	if err := g.skipGivenUp(tx, &s, p); err != nil {
 		return Claim{}, err
 	}
@@ -184,6 +192,7 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 	if end == s.next {
 		return Claim{}, c.update(tx, s)
 	}
+
 	claim := Claim{Partition: p, From: s.next, End: min(end, s.next+limit), TS: s.head}
 	if g.Conflation {
 		claim.From = end - 1
@@ -196,11 +205,13 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 	if err := q.limitBytes(tx, pop, &claim, bytesLeft); err != nil {
 		return Claim{}, err
 	}
+
 	s.lease = lease{id: pop.Lease, from: claim.From, end: claim.End, kind: kind}
 	if pop.Lease != (LeaseID{}) {
 		s.lease.deadline = g.deadline(tx, pop)
 		return claim, c.update(tx, s)
 	}
+
 	s.attempts = 0
 	g.noteCompleted(tx, claim.End-claim.From)
 	if err := g.advance(tx, &s, p, claim.End); err != nil {

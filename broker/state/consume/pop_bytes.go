@@ -34,10 +34,12 @@ func (q *Queue) limitBytes(tx Tx, pop *Pop, claim *Claim, left *int64) error {
 	if err != nil || int64(pop.Batch)*int64(log.MaxWeight()) <= pop.MaxBytes {
 		return err
 	}
+
 	for h, err := range log.Appends(claim.Partition.ID, claim.TS, claim.From) {
 		if err != nil {
 			return err
 		}
+
 		weight := int64(h.Weight)
 		if weight >= *left {
 			messages := (*left*int64(h.Count) + weight - 1) / weight

@@ -52,6 +52,7 @@ func TestGroupCommandsDoNotVisitPartitionsOrCursors(t *testing.T) {
 	}
 	co := NewCoordinator()
 	q := co.NewQueue(1, [16]byte{}, source)
+
 	requireCheap := func(what string, change func() error) {
 		t.Helper()
 		source.now++
@@ -60,6 +61,7 @@ func TestGroupCommandsDoNotVisitPartitionsOrCursors(t *testing.T) {
 			t.Fatalf("%s: %d calls, %v", what, source.calls, err)
 		}
 	}
+
 	leaseAll := func(name string, round byte) *Group {
 		pop := &Pop{Group: name, Batch: MaxBatch, Partitions: MaxPartitions}
 		var g *Group
@@ -67,6 +69,7 @@ func TestGroupCommandsDoNotVisitPartitionsOrCursors(t *testing.T) {
 			g, err = q.Subscribe(source, pop)
 			return err
 		})
+
 		for i := byte(0); g.NumReady() > 0; i++ {
 			pop.Lease = LeaseID{round, i}
 			if claims, err := g.Pop(source, pop); err != nil || len(claims) == 0 {
@@ -75,6 +78,7 @@ func TestGroupCommandsDoNotVisitPartitionsOrCursors(t *testing.T) {
 		}
 		return g
 	}
+
 	g := leaseAll("g", 1)
 	other := leaseAll("other", 2)
 
@@ -82,6 +86,7 @@ func TestGroupCommandsDoNotVisitPartitionsOrCursors(t *testing.T) {
 	if g.NumReady() != 100 || !g.IsReady(partitions-100) || co.IsLive(source, [16]byte{}, LeaseID{1, 0}) {
 		t.Errorf("after the seek, %d partitions are ready, or a lease is still live", g.NumReady())
 	}
+
 	// Reuse the lease IDs from before the seek. These pops must not get the dropped cursors.
 	leaseAll("g", 1)
 	requireCheap("delete", func() error { return g.Delete(source) })

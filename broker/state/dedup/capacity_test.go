@@ -20,6 +20,7 @@ func TestFiltersFitMemoryBudget(t *testing.T) {
 				x.buckets[0].release(shared)
 				x.buckets = x.buckets[1:]
 			}
+
 			b := &x.buckets[len(x.buckets)-1]
 			for b.stored < hourly {
 				l := x.levelFor(b, batch)
@@ -30,6 +31,7 @@ func TestFiltersFitMemoryBudget(t *testing.T) {
 				last.capacity -= min(last.capacity, batch)
 				b.stored += batch
 			}
+
 			if shared.heapBytes > maxHeapBytes+4*minMappedBytes {
 				t.Errorf("%d MiB: %d bytes on the heap", memory>>20, shared.heapBytes)
 			}
@@ -42,6 +44,7 @@ func TestFiltersFitMemoryBudget(t *testing.T) {
 				}
 			}
 		}
+
 		for i := range x.buckets {
 			x.buckets[i].release(shared)
 		}
@@ -71,10 +74,12 @@ func TestOffHeapFilterKeepsIDs(t *testing.T) {
 	if !f.allocate(shared, ids*8/blockBytes) {
 		t.Fatal("no memory")
 	}
+
 	at := func(i int) mixedHash { return shared.mixHash(record.PartitionID(i), Hash{}) }
 	for i := 0; i < ids; i += 2 {
 		f.add(at(i))
 	}
+
 	falsePositives := 0
 	for i := range ids {
 		switch found := f.has(at(i)); {

@@ -50,6 +50,7 @@ func withoutCopies(value []byte) []byte {
 			starts = append(starts, start)
 		}
 	}
+
 	kept := make([]byte, 0, len(starts)*recordSize)
 	for _, start := range slices.Backward(starts) {
 		kept = append(kept, value[start:start+recordSize]...)

@@ -50,6 +50,7 @@ func TestNewestRecordWins(t *testing.T) {
 			s.mode = then
 			s.insert("a", 2, 20*second, 2*hour)
 			s.wantOffset("a", 21*second, hour, 2)
+
 			s.insert("a", 3, hour+20*second, 2*hour)
 			s.wantOffset("a", hour+21*second, hour, 3)
 			s.wantOffset("a", hour+21*second, second, -1)
@@ -97,11 +98,13 @@ func TestBucketIsDroppedAfterHorizon(t *testing.T) {
 		s.insert("a", 1, hour-1, horizon)
 		s.insert("b", 2, hour, horizon)
 		other.insert("a", 3, hour-1, horizon)
+
 		s.mode = inStorage
 		s.insert("c", 4, 3*hour-1, horizon) // bucket 0 ended at 1 h, less than 2 h ago
 		if len(s.tx.n) != 4 {
 			t.Fatalf("%s: %d entries", m, len(s.tx.n))
 		}
+
 		s.insert("d", 5, 3*hour, horizon) // now bucket 0 ended 2 h ago
 		if len(s.tx.n) != 4 {
 			t.Fatalf("%s: %d entries", m, len(s.tx.n))
@@ -109,6 +112,7 @@ func TestBucketIsDroppedAfterHorizon(t *testing.T) {
 		s.wantOffset("a", 3*hour, 100*hour, -1)
 		s.wantOffset("b", 3*hour, 100*hour, 2)
 		other.wantOffset("a", 3*hour, 100*hour, 3)
+
 		s.insert("e", 6, 100*hour, horizon)
 		if len(s.tx.n) != 2 {
 			t.Errorf("%s: %d entries", m, len(s.tx.n))
@@ -128,6 +132,7 @@ func TestRecentIDsAreDroppedWithBucket(t *testing.T) {
 		if tc.then == 90*hour {
 			at = 2
 		}
+
 		if err := s.index.Insert(s.tx, s.p, h, dedup.Record{Offset: 1, TS: at, ID: [16]byte{1}}, hour); err != nil {
 			t.Fatal(err)
 		}
@@ -135,11 +140,13 @@ func TestRecentIDsAreDroppedWithBucket(t *testing.T) {
 			tc.horizon); err != nil {
 			t.Fatal(err)
 		}
+
 		want := int64(-1)
 		if at > 2 {
 			want = 1
 		}
 		s.wantOffset("a", tc.then, 100*hour, want)
+
 		s.store()
 		s.wantOffset("a", tc.then, 100*hour, want)
 		if ids, newBucket := s.index.Pending(); ids != 0 || newBucket || s.shared.RecentCount() != 0 {
@@ -158,6 +165,7 @@ func TestLoadedIndexFindsSameIDs(t *testing.T) {
 	}
 	newFixture(t, inStorage, s.tx, 1).insert("x", 1, 3*hour, hour)
 	newFixture(t, inStorage, s.tx, 3).insert("x", 1, 9*hour, hour)
+
 	for _, memory := range []int64{0, 64, 256, 300, 1 << 20} {
 		for _, budget := range []int{0, 1, 2, 3, 100} {
 			for _, since := range []record.Micros{-5, hour, 100 * hour} {
@@ -168,6 +176,7 @@ func TestLoadedIndexFindsSameIDs(t *testing.T) {
 					loaded.wantOffset(string(rune('a'+i)), 8*hour, 100*hour, int64(i))
 				}
 				loaded.wantOffset("x", 8*hour, 100*hour, -1)
+
 				loaded.insert("f", 9, 8*hour-1, 100*hour)
 				loaded.wantOffset("f", 8*hour, hour, 9)
 				loaded.insert("g", 10, 9*hour, 2*hour)
@@ -176,6 +185,7 @@ func TestLoadedIndexFindsSameIDs(t *testing.T) {
 			}
 		}
 	}
+
 	if x := s.load(4, 0, 0, 0); x == nil {
 		t.Error("a queue without ids has no index")
 	}
@@ -187,11 +197,13 @@ func TestRestoreAcceptsOnlyNewestBucket(t *testing.T) {
 	s := newFixture(t, inMemory, newTx(), 1)
 	s.insert("first", 0, 5*hour, hour)
 	s.index = s.load(1, 0, 1<<20, 100)
+
 	r := dedup.Record{Offset: 3, TS: 5*hour + 1, ID: [16]byte{3}}
 	if err := s.index.Restore(s.p, dedup.HashOf([]byte("a")), r); err != nil {
 		t.Fatal(err)
 	}
 	s.wantOffset("a", 5*hour+2, hour, 3)
+
 	for _, at := range []record.Micros{4 * hour, 6 * hour} {
 		r.TS = at
 		if err := s.index.Restore(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, record.ErrCorrupt) {
@@ -211,6 +223,7 @@ func TestLargeBucketStaysWithinBounds(t *testing.T) {
 	const n = 30_000
 	s := newFixture(t, inMemory, newTx(), 1)
 	s.shared.FilterBudget = 8 << 20
+
 	insert := func(from, end int) {
 		for i := from; i < end; i++ {
 			if err := s.index.Insert(s.tx, record.PartitionID(i%7), nthHash(i),
@@ -222,6 +235,7 @@ func TestLargeBucketStaysWithinBounds(t *testing.T) {
 			}
 		}
 	}
+
 	check := func() {
 		t.Helper()
 		s.tx.gets = 0
@@ -234,6 +248,7 @@ func TestLargeBucketStaysWithinBounds(t *testing.T) {
 				t.Fatalf("id %d was found in another partition", i)
 			}
 		}
+
 		if falsePositives := s.tx.gets - n; falsePositives > n/100 {
 			t.Errorf("%d of %d lookups were false positives", falsePositives, n)
 		}
@@ -241,6 +256,7 @@ func TestLargeBucketStaysWithinBounds(t *testing.T) {
 			t.Errorf("%d bytes for %d ids", used, n)
 		}
 	}
+
 	insert(0, n)
 	check()
 	longest := 0
@@ -250,16 +266,19 @@ func TestLargeBucketStaysWithinBounds(t *testing.T) {
 	if longest > 57*1400 || s.tx.count('I') > 400 {
 		t.Errorf("%d entries, the longest has %d bytes", s.tx.count('I'), longest)
 	}
+
 	entries, old := s.tx.count('I'), s.index
 	s.index = s.load(1, 0, 8<<20, 2*n)
 	check()
 	if s.index.StoredCount() != n || old.StoredCount() != n {
 		t.Errorf("%d stored, %d before", s.index.StoredCount(), old.StoredCount())
 	}
+
 	insert(n, n+2000)
 	if got := s.tx.count('I'); got != entries {
 		t.Errorf("%d entries after startup, %d before", got, entries)
 	}
+
 	if err := s.index.Insert(s.tx, 1, nthHash(0), dedup.Record{TS: 100 * hour}, hour); err != nil {
 		t.Fatal(err)
 	}
@@ -275,6 +294,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 	s := newFixture(t, inStorage, newTx(), 0x0102030405060708)
 	s.shared.ClusterID = [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 	s.insert("o-1", 5, hour+1, hour)
+
 	sum := sha256.Sum256([]byte("o-1"))
 	record := "01" + "0000000000000002" + hex.EncodeToString(sum[:16]) + "0000000000000005" + "00000000d693a401" +
 		"05" + strings.Repeat("00", 15)
@@ -282,11 +302,13 @@ func TestEncodingMatchesSpec(t *testing.T) {
 	if got := hex.EncodeToString([]byte(s.tx.n[key])); got != record {
 		t.Errorf("%s, want %s", got, record)
 	}
+
 	for i := range 5000 {
 		s.mode = inMemory
 		s.insert(fmt.Sprint(i), int64(i), hour+2, hour)
 	}
 	s.store()
+
 	// With 5,001 IDs, the bucket has reached level 4. That level has 16 entries, selected by the
 	// first 4 bits of the mixed hash.
 	at := "I\x01\x02\x03\x04\x05\x06\x07\x08\x00\x00\x00\x01\x04\x00\x00\x00"

@@ -96,6 +96,7 @@ func newBloom(shared *Shared, ids uint64) *bloom {
 		if int64(n)*blockBytes > limit {
 			continue
 		}
+
 		b := &bloom{probes: d.probes, capacity: ids}
 		if !b.allocate(shared, n) {
 			return nil

@@ -22,12 +22,14 @@ func FuzzEntry(f *testing.F) {
 	f.Add(two)
 	f.Add(two[:len(two)-1])
 	f.Add(append(bytes.Clone(one), append([]byte{2}, one[1:]...)...))
+
 	f.Fuzz(func(t *testing.T, value []byte) {
 		var bad error
 		hostile.Bounded(t, len(value), 0, func() { bad = checkGroup(value) })
 		if (bad == nil) != isWellFormed(value) {
 			t.Fatalf("%x: %v", value, bad)
 		}
+
 		for i := 0; bad == nil && i < len(value); i += recordSize {
 			p, h := recordAt(value[i:])
 			r, found := findNewest(value[:i+recordSize], p, h)

@@ -33,6 +33,7 @@ func Load(
 		x.buckets = append(x.buckets, b)
 		next = uint64(b.number) + 1
 	}
+
 	if n := len(x.buckets); n > 0 {
 		x.buckets[n-1].stored = stored
 	}
@@ -57,6 +58,7 @@ func (x *Index) nextBucket(scan ScanFunc, from uint32) (b bucket, found bool, er
 	if err != nil || !found {
 		return b, false, err
 	}
+
 	end := bucketEnd(x.queue, b.number)
 	for next := 0; err == nil && next <= math.MaxUint8; {
 		from := groupKey(x.queue, b.number, uint8(next), 0)
@@ -90,6 +92,7 @@ func (x *Index) loadFilter(b *bucket, l *level, scan ScanFunc, budget *int) erro
 	if x.estimateIDs(b, l) > max(*budget, 0) {
 		return nil // the budget would run out partway, and an incomplete filter is useless
 	}
+
 	var f filter
 	from, end := levelBounds(x.queue, b.number, l.number)
 	complete := true
@@ -100,6 +103,7 @@ func (x *Index) loadFilter(b *bucket, l *level, scan ScanFunc, budget *int) erro
 			decodeErr = fmt.Errorf("entry %x: %w", key, decodeErr)
 			return false
 		}
+
 		n := len(value) / recordSize
 		*budget -= n
 		f.grow(x.shared, l.number, uint64(n), remaining)
@@ -110,6 +114,7 @@ func (x *Index) loadFilter(b *bucket, l *level, scan ScanFunc, budget *int) erro
 		}
 		return complete
 	})
+
 	if err == nil {
 		err = decodeErr
 	}

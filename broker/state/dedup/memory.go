@@ -26,6 +26,7 @@ func (b *bloom) allocate(shared *Shared, blocks uint64) bool {
 		b.onHeap = true
 		return true
 	}
+
 	memory, err := syscall.Mmap(-1, 0, int(blocks*blockBytes), syscall.PROT_READ|syscall.PROT_WRITE,
 		syscall.MAP_ANON|syscall.MAP_PRIVATE)
 	if err != nil {

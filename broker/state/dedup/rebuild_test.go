@@ -77,18 +77,21 @@ func TestRebuildIncludesConcurrentInserts(t *testing.T) {
 	if got := s.countFalsePositives(before); got < before {
 		t.Fatalf("%d lookups without filters, for %d ids", got, before)
 	}
+
 	all := before
 	for {
 		r := s.index.StartRebuild(0)
 		if r == nil {
 			break
 		}
+
 		keys, values := s.entriesToRead(r)
 		s.insertMany(all, all+step) // these IDs go to the last level, whose filter is rebuilt last
 		all += step
 		if got := s.countFalsePositives(all); got < all {
 			t.Fatalf("%d lookups with half a filter, for %d ids", got, all)
 		}
+
 		for i := range keys {
 			if err := r.Add([]byte(keys[i]), []byte(values[i])); err != nil || !r.Needed() {
 				t.Fatalf("wanted %v, %v", r.Needed(), err)
@@ -96,6 +99,7 @@ func TestRebuildIncludesConcurrentInserts(t *testing.T) {
 		}
 		r.Finish()
 	}
+
 	if s.index.HasMissingFilter(0) || all == before {
 		t.Error("a filter is still missing")
 	}
@@ -119,6 +123,7 @@ func TestDroppedBucketCancelsRebuild(t *testing.T) {
 		if s.shared.FilterBudget >= left {
 			t.Fatal("the filter takes no memory")
 		}
+
 		if dropQueue {
 			err = s.index.Drop(s.tx)
 		} else {
@@ -130,6 +135,7 @@ func TestDroppedBucketCancelsRebuild(t *testing.T) {
 		if r.Needed() {
 			t.Error("rebuild is still needed after its bucket was dropped")
 		}
+
 		r.Finish()
 		if s.shared.FilterBudget != left {
 			t.Errorf("%d bytes were not released", left-s.shared.FilterBudget)

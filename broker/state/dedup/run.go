@@ -53,6 +53,7 @@ func ParseNumberedID(txID []byte) (id NumberedID, ok bool) {
 	if len(txID) == 0 || len(txID) > MaxProducerID {
 		return id, false
 	}
+
 	if txID[0] != 'k' {
 		u, err := uuid.ParseBytes(txID)
 		id.number = binary.BigEndian.Uint64(u[8:])
@@ -61,14 +62,17 @@ func ParseNumberedID(txID []byte) (id NumberedID, ok bool) {
 		isCanonical := len(txID) == 36 && !bytes.ContainsAny(txID, "ABCDEF")
 		return id, err == nil && isCanonical && u.Version() == 7 && u.Variant() == uuid.RFC4122
 	}
+
 	first, rest, _ := bytes.Cut(txID[1:], []byte("."))
 	second, third, _ := bytes.Cut(rest, []byte("."))
 	producer, _ := strconv.ParseUint(string(first), 10, 63)
 	epoch, _ := strconv.ParseUint(string(second), 10, 15)
 	id.number, _ = strconv.ParseUint(string(third), 10, 31)
+
 	id.series[0] = 'k'
 	binary.BigEndian.PutUint64(id.series[1:], producer)
 	binary.BigEndian.PutUint16(id.series[9:], uint16(epoch))
+
 	// Encoding the numbers again reveals every error of the parsing.
 	var text [MaxProducerID]byte
 	return id, bytes.Equal(txID, AppendProducerID(text[:0], int64(producer), int16(epoch), int32(id.number)))
@@ -127,6 +131,7 @@ func (x *Index) Locate(
 			}
 		}
 	}
+
 	s := x.NewSearch(now, window)
 	for _, key := range keys {
 		s.Add(p, key)
@@ -134,6 +139,7 @@ func (x *Index) Locate(
 	if err := s.Run(tx, new(math.MaxInt)); err != nil {
 		return Record{}, false, err
 	}
+
 	for i, key := range keys {
 		r, ok := s.Find(p, key)
 		if ok && i > 0 {

@@ -104,6 +104,7 @@ func (s *Search) Run(tx Tx, entries *int) error {
 	// A group is a prefix of mixed.high, so this sorts by group in every level.
 	slices.SortFunc(s.candidates, func(a, b candidate) int { return cmp.Compare(a.mixed.high, b.mixed.high) })
 	s.candidates = slices.Compact(s.candidates)
+
 	buckets := s.index.buckets
 	for i := len(buckets) - 1; i >= 0 && buckets[i].number >= s.oldest && len(s.candidates) > 0; i-- {
 		b := &buckets[i]
@@ -138,6 +139,7 @@ func (s *Search) searchLevel(tx Tx, bucket uint32, l *level, entries *int) error
 			rest = rest[1:]
 			continue
 		}
+
 		group := rest[0].mixed.group(l.number)
 		n := sort.Search(len(rest), func(i int) bool { return rest[i].mixed.group(l.number) > group })
 		key := groupKey(s.index.queue, bucket, l.number, group)
@@ -147,6 +149,7 @@ func (s *Search) searchLevel(tx Tx, bucket uint32, l *level, entries *int) error
 				return err
 			}
 			s.searchGroup(value, rest[:n])
+
 			if len(value) <= maxGroupBytes {
 				return nil
 			}
@@ -159,6 +162,7 @@ func (s *Search) searchLevel(tx Tx, bucket uint32, l *level, entries *int) error
 		if err != nil {
 			return fmt.Errorf("dedup entry %x: %w", key, err)
 		}
+
 		if len(s.stored.records) > foundBefore {
 			*entries--
 		}
@@ -179,12 +183,14 @@ func (s *Search) searchGroup(value []byte, candidates []candidate) {
 		b := value[end-recordSize : end]
 		p, h := recordAt(b)
 		high := s.index.shared.mixHash(p, h).high
+
 		// Skip a record outside the candidates' range of hashes. If high < lowest, the difference
 		// wraps around and also exceeds span. With one candidate, this check rejects nearly every
 		// record.
 		if high-lowest > span {
 			continue
 		}
+
 		i := sort.Search(len(candidates), func(i int) bool { return candidates[i].mixed.high >= high })
 		for ; i < len(candidates) && candidates[i].mixed.high == high; i++ {
 			c := &candidates[i]

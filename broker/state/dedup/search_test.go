@@ -35,6 +35,7 @@ func TestSearchReadsEachEntryOnce(t *testing.T) {
 			f.store()
 		}
 	}
+
 	search := f.index.NewSearch(hour+second, hour)
 	for i := range 2 * ids {
 		search.Add(f.p, nthHash(i))
@@ -44,6 +45,7 @@ func TestSearchReadsEachEntryOnce(t *testing.T) {
 	if err := search.Run(f.tx, &entries); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 2 * ids {
 		r, found := search.Find(f.p, nthHash(i))
 		if found != (i < ids) || r.Offset != want[i] {
@@ -66,6 +68,7 @@ func TestSearchStopsAtTheSamePointWithAnyFilters(t *testing.T) {
 			f.store()
 		}
 	}
+
 	foundIDs := func(filterBytes int64) (found []int) {
 		search := f.load(1, 0, filterBytes, ids).NewSearch(hour, hour)
 		for i := 0; i < 2*ids; i += 500 { // half of these IDs were never inserted
@@ -75,6 +78,7 @@ func TestSearchStopsAtTheSamePointWithAnyFilters(t *testing.T) {
 		if err := search.Run(f.tx, &entries); !errors.Is(err, dedup.ErrLimit) {
 			t.Fatalf("with %d bytes for filters: %v", filterBytes, err)
 		}
+
 		for i := 0; i < 2*ids; i += 500 {
 			_, ok := search.Find(f.p, nthHash(i))
 			if ok {
@@ -83,6 +87,7 @@ func TestSearchStopsAtTheSamePointWithAnyFilters(t *testing.T) {
 		}
 		return found
 	}
+
 	with := foundIDs(1 << 20)
 	if f.tx.gets > limit+5 || len(with) < limit {
 		t.Errorf("%d reads found %d IDs, with a limit of %d", f.tx.gets, len(with), limit)

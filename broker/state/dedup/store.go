@@ -73,6 +73,7 @@ func (x *Index) Store(tx Tx) error {
 	if !keep {
 		x.recent.slots = nil
 	}
+
 	for i := range x.buckets { // IDs whose bucket was dropped match no bucket, and are not stored
 		b := &x.buckets[i]
 		from, _ := slices.BinarySearchFunc(records, int64(b.number), compareBucket)
@@ -84,6 +85,7 @@ func (x *Index) Store(tx Tx) error {
 			return fmt.Errorf("store ids of queue %d: %w", x.queue, err)
 		}
 	}
+
 	x.shared.recent -= len(records)
 	x.recent.clear(keep)
 	x.newBucket = false
@@ -136,6 +138,7 @@ func (x *Index) storeInBucket(tx Tx, b *bucket, records []idRecord) error {
 		if l.rebuild != nil {
 			l.rebuild.addConcurrent(e.mixed)
 		}
+
 		if i+1 < len(order) && order[i+1]>>32 == o>>32 {
 			continue
 		}
@@ -144,6 +147,7 @@ func (x *Index) storeInBucket(tx Tx, b *bucket, records []idRecord) error {
 		}
 		value = value[:0]
 	}
+
 	b.stored += uint64(len(records))
 	return nil
 }
@@ -174,6 +178,7 @@ func sortByGroup(records []idRecord, level uint8) []uint64 {
 	for i := range records {
 		order[i] = uint64(records[i].mixed.group(level))<<32 | uint64(i)
 	}
+
 	for done, bits := 0, groupBits(level); done < bits; done += 8 { // radix sort: one pass for each byte of the group
 		shift := 32 + done
 		var ends [257]uint32

@@ -93,6 +93,7 @@ func Apply(tx Tx, tenant [16]byte, now, ttlNow record.Micros, ops []Op) (Outcome
 		nextVersion: tx.NextVersion(),
 		staged:      make(map[string]*change),
 	}
+
 	for _, i := range evaluationOrder(ops) {
 		conflict, err := b.evalSingleKey(i, &ops[i])
 		if err != nil {
@@ -105,6 +106,7 @@ func Apply(tx Tx, tenant [16]byte, now, ttlNow record.Micros, ops []Op) (Outcome
 			}, nil
 		}
 	}
+
 	if err := b.writeStaged(); err != nil {
 		return Outcome{}, err
 	}
@@ -148,6 +150,7 @@ func (b *batch) evalSingleKey(i int, op *Op) (conflict bool, err error) {
 	if live != nil && !live.isLive(b.ttlNow) {
 		live = nil
 	}
+
 	r := &b.results[i]
 	r.Kind = op.Kind
 	r.Key = op.Key
@@ -158,6 +161,7 @@ func (b *batch) evalSingleKey(i int, op *Op) (conflict bool, err error) {
 		}
 		return false, nil
 	}
+
 	if live != nil {
 		r.Value = live.value
 		r.Version = live.version
@@ -167,6 +171,7 @@ func (b *batch) evalSingleKey(i int, op *Op) (conflict bool, err error) {
 		r.Reason = reason
 		return op.Required, nil
 	}
+
 	r.Applied = true
 	switch op.Kind {
 	case Check:
@@ -206,6 +211,7 @@ func checkPrecondition(op *Op, live *document) string {
 	if op.Kind == PutIfAbsent {
 		expect = new(uint64)
 	}
+
 	switch {
 	case expect == nil && op.Kind == Delete && live == nil:
 		return ReasonAbsent
@@ -234,6 +240,7 @@ func (b *batch) incr(op *Op, live *document) (next document, reason string) {
 		}
 		expires = live.expires
 	}
+
 	sum := old + op.Delta
 	overflow := (op.Delta > 0) != (sum > old) && op.Delta != 0
 	if overflow || (op.Min != nil && sum < *op.Min) || (op.Max != nil && sum > *op.Max) {
@@ -332,6 +339,7 @@ func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 			lower = after
 		}
 	}
+
 	var decodeErr error
 	keyStart := len(documentKey(b.tenant, op.NS, ""))
 	err := tx.Scan(lower, upper, func(key, value []byte) bool {
@@ -340,6 +348,7 @@ func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 			decodeErr = fmt.Errorf("entry %q: %w", key, err)
 			return false
 		}
+
 		// Skip an expired document that has not been removed yet. There may be millions of them, so
 		// they count against the read budget.
 		if !d.isLive(b.ttlNow) {
@@ -350,6 +359,7 @@ func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 			}
 			return !r.Truncated
 		}
+
 		r.Truncated = len(r.Entries) == op.Limit || !b.tryAppend(d.toEntry(string(key[keyStart:]), b.now, b.ttlNow), r)
 		if n := len(r.Entries); !r.Truncated && op.KeysOnly {
 			r.Entries[n-1].Value = nil
@@ -358,6 +368,7 @@ func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 		}
 		return !r.Truncated
 	})
+
 	var limit *ScanLimitError
 	if !errors.As(err, &limit) {
 		return cmp.Or(err, decodeErr)

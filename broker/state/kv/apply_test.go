@@ -39,6 +39,7 @@ func runCommand(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 	d.MaybeScanArgs(t, "limit", &limit)
 	d.MaybeScanArgs(t, "key", &key)
 	id, at, ttlTime := [16]byte{byte(tenant)}, record.Micros(now), record.Micros(ttlNow)
+
 	switch d.Cmd {
 	case "batch":
 		ops, err := kv.ParseBatch([]byte(d.Input))
@@ -93,6 +94,7 @@ func TestReadsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	out, err := kv.Apply(tx, [16]byte{}, 1, 1, []kv.Op{
 		{Kind: kv.GetMany, NS: "n", Keys: keys[:40]},
 		{Kind: kv.GetPrefix, NS: "n", Key: "k", Limit: 1000},
@@ -101,6 +103,7 @@ func TestReadsAreBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	total := 0
 	for _, r := range out.Results {
 		for _, entry := range r.Entries {
@@ -144,6 +147,7 @@ func TestScansAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	var want []string
 	for i := range 200 {
 		put(fmt.Sprintf("expired%03d", i), 1)
@@ -152,6 +156,7 @@ func TestScansAreBounded(t *testing.T) {
 	}
 	put("expired050x", 0)
 	want = append([]string{"expired050x"}, want...)
+
 	for _, prefix := range []string{"live", "expired"} {
 		ops := make([]kv.Op, 10)
 		for i := range ops {
@@ -162,6 +167,7 @@ func TestScansAreBounded(t *testing.T) {
 			t.Errorf("%s: scanned %d bytes, %v", prefix, tx.bytes, err)
 		}
 	}
+
 	var got []string
 	for _, prefix := range []string{"expired", "live"} {
 		op := kv.Op{Kind: kv.GetPrefix, NS: "n", Key: prefix, Limit: 1000, KeysOnly: true}
@@ -173,6 +179,7 @@ func TestScansAreBounded(t *testing.T) {
 			for _, entry := range out.Results[0].Entries {
 				got = append(got, entry.Key)
 			}
+
 			after, on := out.Results[0].NextAfter()
 			more = out.Results[0].Truncated
 			if more && (!on || (op.After != nil && after <= *op.After)) {
@@ -181,6 +188,7 @@ func TestScansAreBounded(t *testing.T) {
 			op.After = &after
 		}
 	}
+
 	if !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
@@ -194,6 +202,7 @@ func TestRandomBatchesKeepInvariants(t *testing.T) {
 	tx, twin := newMemTx(), newMemTx()
 	newest := make(map[string]uint64)
 	now, ttlNow, conflicts := record.Micros(1), record.Micros(0), 0
+
 	for round := range 5000 {
 		now += record.Micros(rng.IntN(5) + 1)
 		ttlNow += record.Micros(rng.IntN(3))
@@ -203,11 +212,13 @@ func TestRandomBatchesKeepInvariants(t *testing.T) {
 		if err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
+
 		again, err := kv.Apply(twin, [16]byte{1}, now, ttlNow, ops)
 		if err != nil || formatOutcome(again) != formatOutcome(out) || !maps.Equal(tx.entries, twin.entries) ||
 			tx.next != twin.next {
 			t.Fatalf("round %d: a second run differs: %v", round, err)
 		}
+
 		if out.Conflict != nil {
 			conflicts++
 			if !maps.Equal(before, tx.entries) {
@@ -215,6 +226,7 @@ func TestRandomBatchesKeepInvariants(t *testing.T) {
 			}
 		}
 		checkVersions(t, ops, out, newest)
+
 		if rng.IntN(10) == 0 {
 			if err := removeExpired(tx, ttlNow); err != nil {
 				t.Fatal(err)
@@ -225,6 +237,7 @@ func TestRandomBatchesKeepInvariants(t *testing.T) {
 		}
 		checkExpiryIndex(t, tx)
 	}
+
 	if conflicts < 100 || conflicts > 4900 {
 		t.Errorf("%d of 5000 batches conflicted, want a mix of outcomes", conflicts)
 	}
@@ -253,6 +266,7 @@ func randomBatch(rng *rand.Rand, newest map[string]uint64) (ops []kv.Op) {
 				op.Expect = &v
 			}
 		}
+
 		if op.Kind.Expires() {
 			op.Value, op.Delta = []byte("7"), 1
 			op.Forever = rng.IntN(3) == 0
@@ -308,6 +322,7 @@ func TestCorruptEntryIsRejected(t *testing.T) {
 		for k := range tx.entries {
 			tx.entries[k] = entry
 		}
+
 		for _, op := range []kv.Op{
 			{Kind: kv.Get, NS: "n", Key: "k"},
 			{Kind: kv.GetMany, NS: "n", Keys: []string{"k"}},

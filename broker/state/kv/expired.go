@@ -37,6 +37,7 @@ func FindExpired(
 	if cursor == nil {
 		cursor = []byte{tableExpiry}
 	}
+
 	end := binary.BigEndian.AppendUint64([]byte{tableExpiry}, uint64(ttlNow)+1)
 	page := Expired{Cursor: end}
 	err := store.Scan(cursor, end, func(key, _ []byte) bool {
@@ -51,6 +52,7 @@ func FindExpired(
 		page.More = len(page.Documents) == MaxSweep
 		return !page.More
 	})
+
 	var limit *ScanLimitError
 	if !errors.As(err, &limit) {
 		return page, err

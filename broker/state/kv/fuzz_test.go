@@ -16,6 +16,7 @@ func FuzzDocument(f *testing.F) {
 	f.Add(document{version: 1, expires: Never, value: []byte(`1`)}.append(nil), int64(1)<<62, int64(0))
 	f.Add(value[:documentHeaderSize], int64(0), int64(0))
 	f.Add(append([]byte{2}, value[1:]...), int64(0), int64(0))
+
 	f.Fuzz(func(t *testing.T, value []byte, now, ttlNow int64) {
 		var d document
 		var err error
@@ -26,6 +27,7 @@ func FuzzDocument(f *testing.F) {
 		if again := d.append(nil); !bytes.Equal(again, value) {
 			t.Errorf("%x is read, and written as %x", value, again)
 		}
+
 		at := record.Micros(ttlNow)
 		if now < 0 || ttlNow < 0 || !d.isLive(at) {
 			return

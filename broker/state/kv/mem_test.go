@@ -87,6 +87,7 @@ func formatOutcome(out kv.Outcome) string {
 		fmt.Fprintf(&b, "conflict: operation %d, %s, version %d, %s\n",
 			l.FailedIndex, l.Reason, l.Version, formatValue(l.Value))
 	}
+
 	for i, r := range out.Results {
 		fmt.Fprintf(&b, "%d %v", i, r.Kind)
 		switch {

@@ -21,6 +21,7 @@ func ParseBatch(body []byte) ([]Op, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ops := make([]Op, len(list))
 	for i, raw := range list {
 		if err := parseOp(raw, &ops[i]); err != nil {
@@ -46,6 +47,7 @@ func splitOperations(body []byte) ([]json.RawMessage, *Error) {
 		}
 		return nil, badRequest(BadBody, "not JSON")
 	}
+
 	all := body
 	c := jsontext.NewCursor(body)
 	if kind, _ := c.Peek(); kind == jsontext.Object {
@@ -56,6 +58,7 @@ func splitOperations(body []byte) ([]json.RawMessage, *Error) {
 		}
 		all = top["operations"].Text
 	}
+
 	list, n, ok := arrayElements(all, MaxOps)
 	if !ok {
 		return nil, badRequest(BadBody, `a body is {"operations":[...]} or a list of operations`)
@@ -75,6 +78,7 @@ func objectFields(text []byte, names ...string) map[string]json.RawMessage {
 	if kind, _ := c.Peek(); kind != jsontext.Object {
 		return nil
 	}
+
 	out := make(map[string]json.RawMessage)
 	err := c.Object(func(name jsontext.Name) error {
 		v, err := c.Value()
@@ -143,6 +147,7 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 			return badRequest(TenantNotAnInput, "%s can't be named in an operation", name)
 		}
 	}
+
 	var name string
 	p.decodeField("op", UnknownOp, "a string", &name)
 	kind, ok := KindOf(name)
@@ -153,6 +158,7 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 	if err, ok := errors.AsType[*jsontext.Error](p.readFields(raw, kind)); ok {
 		return badRequest(BadBody, "%s: %s", kind, err.Reason) // the offset is not one of the body
 	}
+
 	p.decodeField("ns", BadNamespace, "a string", &op.NS)
 	switch kind {
 	case GetMany:
@@ -171,6 +177,7 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 	default:
 		p.decodeField("key", BadKey, "a string", &op.Key)
 	}
+
 	p.parseWriteFields(op)
 	if p.err == nil {
 		p.checkStoreKeyLen(op)
@@ -210,11 +217,13 @@ func (p *opParser) parseWriteFields(op *Op) {
 	if op.Kind == Get || op.Kind.MultiKey() {
 		return
 	}
+
 	p.decodeField("required", BadBody, "a boolean", &op.Required)
 	p.decodeField("expect", BadExpect, "an integer from 0", &op.Expect)
 	if op.Kind.Expires() {
 		p.parseExpiry(op)
 	}
+
 	switch op.Kind {
 	case Put, PutIfAbsent:
 		p.parseValue(op)

@@ -64,6 +64,7 @@ func TestParseBatchRejectsInvalidInput(t *testing.T) {
 	op := func(fields string) string {
 		return `[{"op":"put","ns":"n","key":"k","value":1,"forever":true` + fields + `}]`
 	}
+
 	for _, tc := range []struct{ body, reason string }{
 		{``, kv.BadBody}, {`7`, kv.BadBody}, {`null`, kv.BadBody}, {`{}`, kv.BadBody},
 		{`{"operations":{}}`, kv.BadBody},
@@ -116,6 +117,7 @@ func TestParseBatchRejectsInvalidInput(t *testing.T) {
 			t.Errorf("%.120s: %v, want %s", tc.body, err, tc.reason)
 			continue
 		}
+
 		code := kv.CodeBadRequest
 		if tc.reason == kv.ValueTooLarge {
 			code = kv.CodeTooLarge
@@ -191,6 +193,7 @@ func FuzzParseBatch(f *testing.F) {
 	f.Add([]byte(
 		`[{"op":"getMany","ns":"n","keys":["a"]},{"op":"getPrefix","ns":"n","prefix":"p","after":"q","limit":3}]`))
 	f.Add([]byte(`[{"op":"incr","ns":"n","key":"k","delta":1,"min":0,"max":3,"forever":true},{"op":"check","ns":"n","key":"c","expect":0}]`))
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var ops []kv.Op
 		var err error
@@ -201,6 +204,7 @@ func FuzzParseBatch(f *testing.F) {
 		if err := kv.Validate(ops); err != nil || !json.Valid(body) || !utf8.Valid(body) {
 			t.Fatalf("%q: %v", body, err)
 		}
+
 		encoded := command.KV{Ops: ops}.Append(nil)
 		back, err := command.DecodeKV(encoded)
 		if err != nil || len(back.Ops) != len(ops) || !bytes.Equal(back.Append(nil), encoded) {

@@ -33,12 +33,14 @@ func writeChange(tx Tx, key []byte, c change) error {
 			return err
 		}
 	}
+
 	if next == nil {
 		if old == nil {
 			return nil
 		}
 		return tx.Delete(key)
 	}
+
 	if next.expires != Never {
 		if err := tx.Set(expiryKey(next.expires, key), []byte{formatVersion}); err != nil {
 			return err

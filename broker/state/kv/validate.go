@@ -19,6 +19,7 @@ func validate(ops []Op) *Error {
 	if len(ops) > MaxOps {
 		return badRequest(TooManyOps, "%d operations, at most %d", len(ops), MaxOps)
 	}
+
 	type qualifiedKey struct{ ns, key string }
 	written := make(map[qualifiedKey]int)
 	keys := 0
@@ -31,6 +32,7 @@ func validate(ops []Op) *Error {
 		if keys > MaxKeys {
 			return badRequest(TooManyKeys, "more than %d keys", MaxKeys).withIndex(i)
 		}
+
 		if !op.Kind.Writes() {
 			continue
 		}
@@ -56,6 +58,7 @@ func validateOp(op *Op) *Error {
 	if err := validateExpect(op); err != nil {
 		return err
 	}
+
 	if op.Kind.Expires() {
 		if err := validateExpiry(op); err != nil {
 			return err

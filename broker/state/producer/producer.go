@@ -131,6 +131,7 @@ func (h History) Judge(b Batch) (_ Verdict, offset int64) {
 	case b.Sequence > next:
 		return Gap, 0
 	}
+
 	for _, stored := range h {
 		switch {
 		case stored.Sequence == b.Sequence && stored.Count == b.Count && stored.Hash == b.Hash:

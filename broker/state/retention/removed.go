@@ -90,6 +90,7 @@ func (r Removed) Remove(before record.Micros, frozen []Span) Removed {
 			}
 		}
 	}
+
 	after := Removed{Below: max(r.Below, before), Kept: union(kept)}
 	after.GivenUp = r.GivenUp.filter(after.IsLive)
 	return after

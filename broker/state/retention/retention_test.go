@@ -18,6 +18,7 @@ func TestCutoff(t *testing.T) {
 	sink := func(position, wait int64) []retention.Sink {
 		return []retention.Sink{{Position: at(position), Wait: at(wait)}}
 	}
+
 	for name, tc := range map[string]struct {
 		rules retention.Rules
 		sinks []retention.Sink
@@ -48,6 +49,7 @@ func TestCutoff(t *testing.T) {
 			t.Errorf("%s: %d s, want %d s", name, got/second, tc.want)
 		}
 	}
+
 	earliest := []retention.Sink{{Position: record.Beginning, Wait: 665 * second}}
 	if got := (retention.Rules{Seconds: 60}).Cutoff(retention.Clock{Now: now}, earliest, 0, false); got != at(9275) {
 		t.Errorf("from the beginning: %d s", got/second)
@@ -65,6 +67,7 @@ func TestRemovedMatchesModel(t *testing.T) {
 		for i := range exists {
 			exists[i] = true
 		}
+
 		for range 6 {
 			before := record.Micros(rng.IntN(top))
 			var frozen []retention.Span
@@ -72,6 +75,7 @@ func TestRemovedMatchesModel(t *testing.T) {
 				from := record.Micros(rng.IntN(top))
 				frozen = append(frozen, retention.Span{From: from, To: from + record.Micros(rng.IntN(20))})
 			}
+
 			in := func(spans []retention.Span, ts int) (n int) {
 				for _, s := range spans {
 					if s.From <= record.Micros(ts) && record.Micros(ts) < s.To {
@@ -80,6 +84,7 @@ func TestRemovedMatchesModel(t *testing.T) {
 				}
 				return n
 			}
+
 			removable := r.Removable(before, frozen)
 			for ts := range top {
 				want := exists[ts] && record.Micros(ts) < before && in(frozen, ts) == 0
@@ -91,11 +96,13 @@ func TestRemovedMatchesModel(t *testing.T) {
 					exists[ts] = false
 				}
 			}
+
 			below := r.Below
 			r = r.Remove(before, frozen)
 			if r.Below < below {
 				t.Fatalf("below went back from %d to %d", below, r.Below)
 			}
+
 			from := record.Micros(rng.IntN(top))
 			live := r.Live(from, top)
 			for ts := range top {
@@ -104,6 +111,7 @@ func TestRemovedMatchesModel(t *testing.T) {
 					t.Fatalf("%+v: at %d there is %v, from %d on live is %v", r, ts, exists[ts], from, live)
 				}
 			}
+
 			last := record.Micros(-1)
 			for _, k := range r.Kept {
 				if k.Empty() || k.From <= last || k.To > r.Below {

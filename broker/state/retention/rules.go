@@ -104,6 +104,7 @@ func (r Rules) expiredBelow(clock Clock, end record.Micros, known bool) record.M
 	if r.Completed > 0 {
 		cutoff = max(cutoff, min(secondsBefore(clock.Now, r.Completed), r.CompletedBelow))
 	}
+
 	if r.Hold != "" {
 		floor := r.holdFloor(clock)
 		if known {
@@ -111,6 +112,7 @@ func (r Rules) expiredBelow(clock Clock, end record.Micros, known bool) record.M
 		}
 		cutoff = min(cutoff, floor)
 	}
+
 	if r.MaxWait > 0 {
 		cutoff = max(cutoff, secondsBefore(clock.Now, r.MaxWait))
 	}

@@ -41,6 +41,7 @@ func FindDue(
 		due = append(due, at)
 		return len(due) < limit
 	})
+
 	var stopped *kv.ScanLimitError
 	switch {
 	case !errors.As(err, &stopped):

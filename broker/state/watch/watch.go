@@ -40,6 +40,7 @@ type Waiter struct {
 func (r *Registry) Watch(keys ...Key) *Waiter {
 	w := &Waiter{signal: make(chan struct{}, 1), registry: r, keys: keys}
 	w.C = w.signal
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.lists == nil {

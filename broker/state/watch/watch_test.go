@@ -24,14 +24,17 @@ func TestNotificationsReachOnlyTheirWaiters(t *testing.T) {
 			t.Errorf("woken: %s, want %s", got, want)
 		}
 	}
+
 	registry.NotifyAll(watch.Key{Queue: "a", Partition: "p"})
 	expect("...")
 	registry.NotifyAll(b)
 	expect(".xx")
+
 	registry.NotifyOne(a)
 	expect("x..")
 	registry.NotifyOne(a)
 	expect(".x.")
+
 	waiters[0].Stop()
 	registry.NotifyOne(a)
 	expect(".x.")
