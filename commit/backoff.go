@@ -45,6 +45,7 @@ func (b Backoff) Wait(ctx context.Context, d time.Duration) error {
 		return context.Cause(ctx)
 	case <-b.Stopping:
 	}
+
 	short := time.NewTimer(min(d, maxShutdownDelay))
 	defer short.Stop()
 	select {

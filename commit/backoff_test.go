@@ -36,6 +36,7 @@ func TestShutdownShortensBackoff(t *testing.T) {
 			<-time.After(10 * time.Second)
 			close(stopping)
 		}()
+
 		start := time.Now()
 		for _, want := range []time.Duration{10*time.Second + 250*time.Millisecond, 250 * time.Millisecond} {
 			if err := b.Wait(t.Context(), time.Minute); err != nil {
@@ -46,9 +47,11 @@ func TestShutdownShortensBackoff(t *testing.T) {
 			}
 			start = time.Now()
 		}
+
 		if err := b.Wait(t.Context(), time.Millisecond); err != nil || time.Since(start) != time.Millisecond {
 			t.Errorf("a short wait took %v: %v", time.Since(start), err)
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if b.Wait(ctx, time.Minute) == nil {

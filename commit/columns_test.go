@@ -197,6 +197,7 @@ func TestRedoKeepsTheAutomaticColumnsWithoutAScan(t *testing.T) {
 			scans++
 			return addColumn(ctx, w, s)
 		}
+
 		for _, reason := range []stages.Reason{stages.Age, stages.Redo} {
 			r := startColumnsRun(t, p)
 			r.intent = commit.NewIntentStage(commit.Options{

@@ -43,6 +43,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	}
 	series.Records += up.Records
 	series.Bytes += up.Bytes
+
 	p := sinkapi.Pointer{
 		K:             up.Job.Intent.K,
 		End:           up.Job.Intent.End,
@@ -60,6 +61,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	if err != nil {
 		return err
 	}
+
 	window := CommittedWindow{
 		Intent:     up.Job.Intent,
 		Redo:       up.Job.Redo,
@@ -72,12 +74,14 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	if !applied {
 		return fmt.Errorf("commit window %d of %s: %w", p.K, s.ledger.queue.Name, err)
 	}
+
 	// The window is committed, even if err says that the sink lease is gone. The next write will
 	// report the lost lease.
 	s.ledger.pointer = p
 	s.ledger.open = nil
 	s.ledger.pending = nil
 	s.ledger.listener.Committed(window)
+
 	s.opts.Crash(PointAfterCommit)
 	if s.opts.AfterCommit != nil {
 		s.opts.AfterCommit(ctx, window)

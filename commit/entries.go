@@ -101,6 +101,7 @@ func readEntries(ctx context.Context, kv sinkapi.KV, k Keys) (queueEntries, erro
 	if err != nil || conflict != nil || len(results) != 1 {
 		return queueEntries{}, transientError("read KV entries of %s: %w", k.Lease(), batchError(err))
 	}
+
 	var r queueEntries
 	for _, entry := range results[0].Entries {
 		switch entry.Key {

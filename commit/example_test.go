@@ -25,10 +25,12 @@ func Example() {
 	dir, err := os.MkdirTemp("", "queen")
 	check(err)
 	defer os.RemoveAll(dir)
+
 	b, err := broker.New(broker.Options{Dir: dir, NodeID: 1, Now: time.Now, Fatal: check})
 	check(err)
 	check(b.Open(ctx))
 	defer b.Close()
+
 	const tenant = record.DefaultTenant
 	store := &commit.Store{
 		KV: b.KV(tenant), Log: b.Log(tenant), Now: time.Now, Sink: "example", Instance: "one", TTL: time.Minute,
@@ -41,10 +43,12 @@ func Example() {
 		queue, _ := b.FindQueue(tenant, store.Sink, "orders")
 		w, err := commit.Open(ctx, store, queue, commit.OutputSpec{Prefix: "lake"}, emptyLake{}, rand.Reader)
 		check(err)
+
 		size := func(stages.Window, []sinkapi.LakeColumn) int64 { return 40 << 20 }
 		memory := commit.NewReservation(w.Options.Ledger, budget.NewAccount(), size)
 		defer memory.Close()
 		w.Options.Memory = memory
+
 		cutter, err := window.New(window.Rules{Target: 1 << 20, Align: window.None}, w.At, w.K+1, w.Redo)
 		check(err)
 		headers := source.Headers{Log: store.Log, Queue: queue.ID, From: cutter.From()}
@@ -63,6 +67,7 @@ func Example() {
 			To(stages.Sink(p, "upload", uploadAndCommit))
 		return p.Wait()
 	}
+
 	fmt.Println("error:", pushAndMirror(errors.New("bucket unavailable")))
 	fmt.Println("error:", pushAndMirror(nil))
 

@@ -117,6 +117,7 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 		d.ScanArgs(t, "key-start", &keyStart)
 		win.KeyStart = record.Micros(keyStart)
 	}
+
 	if d.Cmd == "redo" {
 		win = stages.Window{
 			K: p.pos.Redo.K, Start: p.pos.At, KeyStart: p.pos.Redo.Start, End: p.pos.Redo.End, Reason: stages.Redo,
@@ -125,6 +126,7 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 	if d.Cmd != "redo" {
 		p.fixture.safe = max(p.fixture.safe, win.End) // windows never end after the safe time
 	}
+
 	crash := "never"
 	d.MaybeScanArgs(t, "crash", &crash)
 	defer func() {
@@ -139,12 +141,14 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 			panic(errCrash)
 		}
 	}
+
 	o := commit.Options{
 		Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, MaxRequestDuration: 20 * time.Second,
 		Uploads:       p.fixture,
 		ResolveIntent: p.resolveIntent, Crash: at, Memory: p.fixture,
 	}
 	p.fixture.onCommit = func(c commit.CommittedWindow) { p.pos = commit.Position{K: c.Pointer.K, At: c.Pointer.End} }
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	if d.HasArg("timeout") {
@@ -157,6 +161,7 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
+
 	if d.HasArg("stop") { // cancel ctx while the commit pointer is being written
 		p.fixture.onBatch = func(entry string) {
 			if entry == "committed" {
@@ -165,6 +170,7 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 		}
 		defer func() { p.fixture.onBatch = nil }()
 	}
+
 	begin, finish := commit.NewIntentStage(o), commit.NewCommitStage(o)
 	return begin.Do(ctx, win, func(job *stages.Job) error {
 		up := job.Finished

@@ -16,11 +16,13 @@ func FuzzLease(f *testing.F) {
 	f.Add([]byte(`{"instance":7}`))
 	f.Add([]byte(` {"instance":"a\u0000\ud800","sinceMs":-1,"more":[]} `))
 	f.Add([]byte(nil))
+
 	f.Fuzz(func(t *testing.T, value []byte) {
 		doc := parseLease(value)
 		if doc.Instance == "" {
 			t.Fatalf("%q has no holder", value)
 		}
+
 		text, err := sinkapi.MarshalEntry(doc)
 		if err != nil {
 			t.Fatal(err)

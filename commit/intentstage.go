@@ -54,6 +54,7 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 	} else if s.ledger.open != nil { // a redo is the first window of its run, so no commit is changing the ledger
 		s.schema = sinkapi.Schema{Columns: s.ledger.open.Columns, Notices: s.ledger.open.Notices}
 	}
+
 	if !s.opts.WindowLock.tryLock() {
 		if s.preview(ctx, w, job) {
 			return s.emitAhead(ctx, w, job, emit)
@@ -83,6 +84,7 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 	if err != nil {
 		return fmt.Errorf("begin window %d of %s: %w", w.K, s.ledger.queue.Name, err)
 	}
+
 	s.afterIntent()
 	return emit(job)
 }
@@ -100,6 +102,7 @@ func (s *IntentStage) preview(ctx context.Context, w stages.Window, job *stages.
 		}
 		return nil
 	})
+
 	if err == nil {
 		job.Intent, err = s.newIntent(ctx, w)
 	}
@@ -122,12 +125,14 @@ func (s *IntentStage) emitAhead(
 	if err := emit(job); err != nil {
 		return err
 	}
+
 	if err := s.opts.WindowLock.lock(ctx); err != nil {
 		return err
 	}
 	if err := s.beforeWindow(ctx, w); err != nil {
 		return err
 	}
+
 	var listing record.Listing
 	err := s.startWindow(ctx, job.Intent)
 	if err == nil {
@@ -139,6 +144,7 @@ func (s *IntentStage) emitAhead(
 	if err != nil {
 		return fmt.Errorf("begin window %d of %s: %w", w.K, s.ledger.queue.Name, err)
 	}
+
 	s.afterIntent()
 	close(job.Confirmed)
 	return nil
@@ -189,12 +195,14 @@ func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkap
 	if s.opts.InferColumns == nil {
 		s.schema.Notices = nil
 	}
+
 	queue := s.ledger.queue
 	if s.opts.BeforeIntent != nil {
 		if queue, err = s.opts.BeforeIntent(ctx, w); err != nil {
 			return in, err
 		}
 	}
+
 	spec := s.opts.Output
 	in = sinkapi.Intent{
 		K:           w.K,
@@ -240,6 +248,7 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 	if s.ledger.open == nil || s.ledger.open.K != w.K {
 		return corruptError("cannot redo window %d: its intent is not open", w.K)
 	}
+
 	begun := *s.ledger.open
 	job.Intent = begun
 	job.Intent.Endpoint = s.opts.Output.Endpoint
@@ -249,18 +258,21 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 	if err != nil {
 		return fatalError("the intent of window %d is not supported by this version: %w", w.K, err)
 	}
+
 	if safe := s.ledger.store().Log.SafeTime(); job.Intent.End > safe {
 		// Such a window may still get new records, so two listings could differ.
 		return fatalError("KV entry %s is invalid: window %d ends at %s, after the log's safe time %s; "+
 			"restore the entry or delete it",
 			s.ledger.key(intentEntry), w.K, job.Intent.End.ISO(), safe.ISO())
 	}
+
 	if begun.Location() != job.Intent.Location() {
 		if err := s.writeIntent(ctx, job.Intent); err != nil {
 			return err
 		}
 		s.opts.Moved(begun)
 	}
+
 	up, ok, err := s.opts.Uploads.FindUpload(ctx, job)
 	if err != nil {
 		return err
@@ -270,6 +282,7 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 		job.Finished = up
 		return nil
 	}
+
 	if !reflect.DeepEqual(resolved, job.Intent) {
 		// This binary's encoder will write different bytes to the same keys. Store the new encoder
 		// in the intent first. Then wait until the previous owner can have no request in flight.
@@ -314,6 +327,7 @@ func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t reco
 		if remaining <= 0 {
 			return nil
 		}
+
 		if !waited {
 			s.opts.Memory.Release(w.K)
 		}
@@ -353,6 +367,7 @@ func (s *IntentStage) listWindow(ctx context.Context, in sinkapi.Intent) (record
 		if !errors.Is(err, sinkapi.ErrNoIntent) {
 			return l, fmt.Errorf("list: %w", err)
 		}
+
 		// Another owner may have committed the window in the meantime. Listing would then return
 		// ErrNoIntent forever, so the lease check has to end the loop.
 		if err := s.ledger.lease.Check(); err != nil {

@@ -98,6 +98,7 @@ func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 		return Claim{}, err
 	}
 	defer l.unlock()
+
 	// If a write has an unknown outcome, try again. Each attempt begins by reading the entry, which
 	// shows whether the write was applied.
 	var err error
@@ -115,6 +116,7 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 	if err != nil || conflict != nil || len(results) != 1 {
 		return Claim{}, transientError("read lease %s: %w", l.key(), batchError(err))
 	}
+
 	op := sinkapi.Op{Kind: sinkapi.OpPutIfAbsent, Key: l.key(), TTL: l.ttl()}
 	since := l.store.Now().UnixMilli()
 	if results[0].Found {
@@ -125,6 +127,7 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 			l.observe(entry) // marks the lease as lost
 			return Claim{Holder: doc.Instance, SameInstance: sameInstance}, nil
 		}
+
 		if !sameInstance {
 			since = doc.SinceMs
 		}
@@ -134,9 +137,11 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 	if op.Value, err = l.marshal(since); err != nil {
 		return Claim{}, err
 	}
+
 	l.mu.Lock()
 	l.claimed = true
 	l.mu.Unlock()
+
 	sent := l.store.Now()
 	results, conflict, err = l.store.KV.Batch(ctx, []sinkapi.Op{op})
 	switch {
@@ -156,6 +161,7 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 		// Losing the race is not an error.
 		return Claim{Holder: doc.Instance, SameInstance: doc.Instance == l.store.Instance}, nil
 	}
+
 	l.mu.Lock()
 	l.sinceMs = since
 	l.held = true
@@ -269,6 +275,7 @@ func (l *Lease) observe(entry sinkapi.Entry) bool {
 	doc := parseLease(entry.Value)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	switch {
 	case entry.Version == 0:
 		// The lease expired. Another owner may have acquired it, committed and released it since.

@@ -37,6 +37,7 @@ func TestRefreshAndReleaseAreBatched(t *testing.T) {
 				t.Fatalf("%+v %v", c, err)
 			}
 		}
+
 		batches := 0
 		kv.Trace(func(string) { batches++ })
 		for range 10 {
@@ -53,6 +54,7 @@ func TestRefreshAndReleaseAreBatched(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if left, err := commit.Release(t.Context(), kv, all); err != nil || left != 0 {
 			t.Errorf("left %d: %v", left, err)
 		}
@@ -76,6 +78,7 @@ func TestReleaseGivesUp(t *testing.T) {
 				t.Fatal(c, err)
 			}
 		}
+
 		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		start := time.Now()
 		if left, err := commit.Release(t.Context(), kv, all); left != 2 || err == nil {
@@ -84,6 +87,7 @@ func TestReleaseGivesUp(t *testing.T) {
 		if took := time.Since(start); took != 10*time.Second {
 			t.Errorf("gave up after %v", took)
 		}
+
 		kv.Script(nil)
 		kv.Trace(func(line string) { t.Errorf("released lease was written: %s", line) })
 		if _, err := commit.Refresh(t.Context(), kv, all); err != nil || all[0].Held() {
@@ -107,10 +111,12 @@ func TestReleaseSkipsUnclaimedLeases(t *testing.T) {
 		if c, err := all[1].Acquire(t.Context(), true); err == nil || c.Held || len(kv.Keys()) != 1 {
 			t.Fatal(c, err, kv.Keys())
 		}
+
 		kv.Script(nil)
 		if left, err := commit.Release(t.Context(), kv, all); left != 0 || err != nil || len(kv.Keys()) != 0 {
 			t.Errorf("left %d: %v, entries %v", left, err, kv.Keys())
 		}
+
 		kv.Trace(func(line string) { t.Errorf("released twice: %s", line) })
 		if left, err := commit.Release(t.Context(), kv, all); left != 0 || err != nil {
 			t.Errorf("left %d: %v", left, err)
@@ -131,6 +137,7 @@ func TestLeaseNeverFencesItself(t *testing.T) {
 			TTL:     time.Second,
 			Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Random: func() float64 { return 0 }}},
 			commit.NewKeys("default", "q"), "a")
+
 		if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 			t.Fatal(c, err)
 		}
@@ -139,11 +146,13 @@ func TestLeaseNeverFencesItself(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		kv.Trace(func(line string) {
 			if strings.Contains(line, "not applied") || strings.Contains(line, "=> lost") {
 				t.Errorf("rejected: %s", line)
 			}
 		})
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var refresher sync.WaitGroup
 		refreshed := 0
@@ -157,6 +166,7 @@ func TestLeaseNeverFencesItself(t *testing.T) {
 				refreshed++
 			}
 		})
+
 		p := &process{fixture: fx, lease: l, ledger: ledger, pos: pos}
 		fx.onCommit = func(c commit.CommittedWindow) { p.pos = commit.Position{K: c.Pointer.K, At: c.Pointer.End} }
 		for range 40 {
@@ -166,6 +176,7 @@ func TestLeaseNeverFencesItself(t *testing.T) {
 		}
 		cancel()
 		refresher.Wait()
+
 		if p.pos.K != 40 || refreshed < 10 {
 			t.Errorf("k = %d after %d refreshes", p.pos.K, refreshed)
 		}
@@ -188,6 +199,7 @@ func TestRefreshSkipsBusyLease(t *testing.T) {
 				t.Fatal(c, err)
 			}
 		}
+
 		hung.hang = true
 		done := make(chan struct{})
 		go func() {
@@ -195,6 +207,7 @@ func TestRefreshSkipsBusyLease(t *testing.T) {
 			_, _ = busy.Acquire(t.Context(), true)
 		}()
 		synctest.Wait()
+
 		<-time.After(2 * time.Second)
 		if lost, err := commit.Refresh(t.Context(), kv, []*commit.Lease{busy, free}); err != nil || len(lost) != 0 {
 			t.Errorf("lost %d: %v", len(lost), err)
@@ -203,6 +216,7 @@ func TestRefreshSkipsBusyLease(t *testing.T) {
 		if err := free.Check(); err != nil {
 			t.Error(err)
 		}
+
 		close(hung.resume)
 		<-done
 	})

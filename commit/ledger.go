@@ -117,6 +117,7 @@ func (l *Ledger) Recover(ctx context.Context, start func() (record.Micros, error
 	if err != nil {
 		return Position{}, err
 	}
+
 	if r.targets[startEntry].Version == 0 {
 		at, err := start()
 		if err != nil {
@@ -127,6 +128,7 @@ func (l *Ledger) Recover(ctx context.Context, start func() (record.Micros, error
 			return Position{}, err
 		}
 	}
+
 	p, err := l.restorePosition(r)
 	if err != nil {
 		return Position{}, err
@@ -158,6 +160,7 @@ func (l *Ledger) loadEntries(ctx context.Context) (queueEntries, error) {
 		return queueEntries{}, err
 	}
 	defer l.lease.unlock()
+
 	r, err := readEntries(ctx, l.store().KV, l.lease.keys)
 	if err != nil {
 		return queueEntries{}, err
@@ -165,6 +168,7 @@ func (l *Ledger) loadEntries(ctx context.Context) (queueEntries, error) {
 	if !l.lease.observe(r.lease) {
 		return queueEntries{}, l.lease.Lost()
 	}
+
 	for t, entry := range r.targets {
 		l.versions[t] = entry.Version
 	}
@@ -185,6 +189,7 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 	l.pointer = sinkapi.Pointer{}
 	l.open = nil
 	l.start = record.Beginning
+
 	var pointer sinkapi.Pointer
 	var err error
 	if r.targets[pointerEntry].Version != 0 {
@@ -196,6 +201,7 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 		}
 	}
 	l.pointer = pointer
+
 	// The entries were read through the log, so this node's safe time has passed any valid pointer.
 	// A pointer in the future would silently skip every record up to that time.
 	safe := l.store().Log.SafeTime()
@@ -205,6 +211,7 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 				"or delete it to mirror the queue again from its start entry", l.key(pointerEntry),
 			l.pointer.End.ISO(), safe.ISO())
 	}
+
 	l.resolvePending(r.targets[pointerEntry])
 	if l.start, err = sinkapi.ParseStart(r.targets[startEntry].Value); err != nil && l.pointer.K == 0 {
 		return Position{},
@@ -217,12 +224,14 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 				"restore the entry, or delete it to reset the queue's start position", l.key(startEntry),
 				l.start.ISO(), safe.ISO())
 	}
+
 	p := Position{K: l.pointer.K, At: l.nextStart(), Paused: pointer.Paused}
 	if r.targets[intentEntry].Version == 0 {
 		// A commit leaves its intent in place. Only a resume or a rewind leaves a pointer without an intent.
 		p.Resumed = p.K > 0
 		return p, nil
 	}
+
 	in, err := sinkapi.ParseIntent(r.targets[intentEntry].Value)
 	if err != nil {
 		l.listener.EntryIgnored(l.queue.Name, l.key(intentEntry))
@@ -287,6 +296,7 @@ func (l *Ledger) write(ctx context.Context, step string, t target, value []byte)
 		if errors.Is(err, errOwnVersion) && n == 0 {
 			continue
 		}
+
 		l.listener.Retrying(l.queue.Name, step, err)
 		if err := l.store().Backoff.Wait(ctx, l.store().Backoff.Delay(n)); err != nil {
 			return false, err
@@ -304,6 +314,7 @@ func (l *Ledger) tryWrite(ctx context.Context, t target, value []byte, outcomeUn
 		return false, err
 	}
 	defer l.lease.unlock()
+
 	if err := l.lease.Lost(); err != nil && !*outcomeUnknown {
 		return false, err
 	}
@@ -313,6 +324,7 @@ func (l *Ledger) tryWrite(ctx context.Context, t target, value []byte, outcomeUn
 		}
 		*outcomeUnknown = false
 	}
+
 	fence, err := l.lease.fence()
 	if err != nil {
 		return false, err
@@ -346,6 +358,7 @@ func (l *Ledger) tryWrite(ctx context.Context, t target, value []byte, outcomeUn
 		*outcomeUnknown = true
 		return false, transientError("write %s: %w", l.key(t), errBadResponse)
 	}
+
 	l.lease.recordWrite(results[0].Entry.Version, sent)
 	l.versions[t] = results[1].Entry.Version
 	return true, nil
@@ -358,11 +371,13 @@ func (l *Ledger) readBack(ctx context.Context, t target, value []byte) (applied 
 	if err != nil {
 		return false, err
 	}
+
 	current := r.targets[t]
 	applied = current.Version != l.versions[t] && current.Version != 0 && sameJSON(current.Value, value)
 	if applied {
 		l.versions[t] = current.Version
 	}
+
 	if !l.lease.observe(r.lease) {
 		return applied, l.lease.Lost()
 	}

@@ -73,6 +73,7 @@ func Open(
 		return nil, fmt.Errorf("the history is for queue %q under the prefix %q, but the windows of %q go to %q: "+
 			"use the same values for both, or the lake is not protected", name, prefix, queue.Name, output.Prefix)
 	}
+
 	incarnation, err := NewIncarnation(entropy)
 	if err != nil {
 		return nil, err
@@ -86,11 +87,13 @@ func Open(
 		err := fmt.Errorf("lease of queue %q: held by %s", queue.Name, claim.Holder)
 		return nil, &Error{Kind: Fenced, Holder: claim.Holder, Err: err}
 	}
+
 	ledger := NewLedger(lease, queue, nil)
 	position, err := ledger.Recover(ctx, func() (record.Micros, error) { return record.Beginning, nil })
 	if err != nil {
 		return nil, err
 	}
+
 	refuse := func(key string, err error) error {
 		if key == "" {
 			return err
@@ -101,6 +104,7 @@ func Open(
 	if err := refuse(position.FindUnexplained(ctx, history)); err != nil {
 		return nil, err
 	}
+
 	opts := Options{Ledger: ledger, WindowLock: NewWindowLock(), Output: output}
 	opts.BeforeWindow = func(ctx context.Context, w stages.Window) error {
 		if w.Reason == stages.Redo {

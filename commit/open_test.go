@@ -74,11 +74,13 @@ func TestWriterChecksTheBucketBeforeEachWindow(t *testing.T) {
 			fx := newFixture()
 			history := &fakeHistory{}
 			w := fx.open(t, history)
+
 			*history = c.after
 			job, err := beginFirstWindow(t, w, stages.Size)
 			if !errors.Is(err, c.want) {
 				t.Fatalf("got %v, want %v", err, c.want)
 			}
+
 			// An intent would make the next run redo the window, and so overwrite it.
 			hasIntent := fx.open(t, &fakeHistory{}).Redo != nil
 			if begins := c.want == nil; (job != nil) != begins || hasIntent != begins {

@@ -22,11 +22,13 @@ func TestRequiredOptionsSufficeForRetryAndRedo(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		fx := newFixture()
 		store := &commit.Store{KV: fx.kv, Log: fx, Now: time.Now, Sink: "default", Instance: "a", TTL: time.Minute}
 		lease := commit.NewLease(store, commit.NewKeys("default", "q"), "00000000000000a1")
 		_, err := lease.Acquire(ctx, true)
 		must(err)
+
 		ledger := commit.NewLedger(lease, sinkapi.QueueInfo{ID: queueID, Name: "q"}, nil)
 		position, err := ledger.Recover(ctx, fx.start(true))
 		must(err)
@@ -52,6 +54,7 @@ func TestRequiredOptionsSufficeForRetryAndRedo(t *testing.T) {
 		if job.Finished != nil || job.Intent.At != original.At || job.Intent.NotBefore != 0 {
 			t.Errorf("the redo is %+v, want an upload of %+v", job, original)
 		}
+
 		must(commit.NewCommitStage(opts).Do(ctx, &stages.Uploaded{Job: job, Manifest: "manifest"}))
 		position, err = ledger.Recover(ctx, fx.start(true))
 		if err != nil || position.K != 1 || position.Redo != nil {

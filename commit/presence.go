@@ -49,6 +49,7 @@ func (p *Presence) Heartbeat(ctx context.Context, bucket string) ([]sinkapi.Entr
 	if err != nil {
 		return nil, err
 	}
+
 	ops := []sinkapi.Op{{Kind: sinkapi.OpPut, Key: p.key(), Value: value, TTL: RoundTTL(p.store.TTL)}}
 	var entries []sinkapi.Entry
 	for after := ""; ; {
@@ -62,11 +63,13 @@ func (p *Presence) Heartbeat(ctx context.Context, bucket string) ([]sinkapi.Entr
 		if err != nil || conflict != nil || len(results) != len(ops) {
 			return nil, fmt.Errorf("presence entry %s: %w", p.key(), batchError(err))
 		}
+
 		page := results[len(results)-1]
 		entries = append(entries, page.Entries...)
 		if !page.More {
 			return entries, nil
 		}
+
 		if n := len(page.Entries); n == 0 || page.Entries[n-1].Key <= after {
 			return nil, fmt.Errorf("presence entries after %q: %w", after, errBadResponse)
 		}
@@ -86,6 +89,7 @@ func (p *Presence) tryLeave(ctx context.Context) error {
 	if err != nil || len(results) != 1 {
 		return fmt.Errorf("read presence entry %s: %w", p.key(), batchError(err))
 	}
+
 	entry := results[0].Entry
 	if !results[0].Found || parseLease(entry.Value).Incarnation != p.incarnation {
 		return nil

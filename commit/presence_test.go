@@ -30,6 +30,7 @@ func TestHeartbeatListsNodesInPages(t *testing.T) {
 			value := fmt.Sprintf(`{"instance":"n%04d","incarnation":"x","sinceMs":1}`, i)
 			kv.Put(fmt.Sprintf("s3:default:node=n%04d", i), value, 0)
 		}
+
 		var batches []string
 		kv.Trace(func(line string) { batches = append(batches, line) })
 		p := newPresence(kv, "node-1@host", "00000000000000a1")
@@ -37,6 +38,7 @@ func TestHeartbeatListsNodesInPages(t *testing.T) {
 		if err != nil || len(entries) != 2501 || len(batches) != 3 {
 			t.Fatalf("%d entries in %d batches: %v", len(entries), len(batches), err)
 		}
+
 		const want = `kv put node=node-1%40host ttl=3s ` +
 			`{"instance":"node-1@host","incarnation":"00000000000000a1","sinceMs":946684800000} -> `
 		if !strings.HasPrefix(batches[0], want) {
@@ -45,6 +47,7 @@ func TestHeartbeatListsNodesInPages(t *testing.T) {
 		if name := commit.HolderOf(entries[2500]); name != "node-1@host" || commit.HolderOf(entries[0]) != "n0000" {
 			t.Errorf("last holder is %s", name)
 		}
+
 		<-time.After(2 * time.Second)
 		if _, err := p.Heartbeat(t.Context(), ""); err != nil {
 			t.Fatal(err)
@@ -53,6 +56,7 @@ func TestHeartbeatListsNodesInPages(t *testing.T) {
 			`"sinceMs":946684800000}`) {
 			t.Errorf("sinceMs changed: %s", entry.Value)
 		}
+
 		<-time.After(2 * time.Second)
 		if entry := kv.Get("s3:default:node=node-1%40host"); entry.Version == 0 {
 			t.Error("entry expired between heartbeats")
@@ -98,6 +102,7 @@ func TestLeaveDeletesOnlyOwnEntry(t *testing.T) {
 		if err := p.Leave(t.Context()); err != nil || kv.Get("s3:default:node=n").Version == 0 {
 			t.Errorf("the next incarnation's entry was deleted: %v", err)
 		}
+
 		fails := 5
 		kv.Script(func([]sinkapi.Op) committest.Fault {
 			fails--
@@ -109,6 +114,7 @@ func TestLeaveDeletesOnlyOwnEntry(t *testing.T) {
 		if err := next.Leave(t.Context()); err != nil || kv.Get("s3:default:node=n").Version != 0 {
 			t.Errorf("Leave during an election: %v", err)
 		}
+
 		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		start := time.Now()
 		if err := next.Leave(t.Context()); err == nil || time.Since(start) != 10*time.Second {

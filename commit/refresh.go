@@ -27,6 +27,7 @@ func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease
 	losses := make([][]*Lease, len(batches))
 	errs := make([]error, len(batches))
 	panics := make([]any, len(batches))
+
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentBatches)
 	for i, batch := range batches {
@@ -37,6 +38,7 @@ func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease
 		})
 	}
 	_ = group.Wait() // each batch has its own error
+
 	for _, p := range panics {
 		if p != nil {
 			// Panic again on the caller's goroutine, where the panic can be recovered.
@@ -54,6 +56,7 @@ func refreshBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*
 			l.unlock()
 		}
 	}()
+
 	for _, l := range leases {
 		if !l.tryLock() {
 			continue
@@ -62,6 +65,7 @@ func refreshBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*
 			l.unlock()
 			continue
 		}
+
 		locked = append(locked, l)
 		op, err := l.fence()
 		if err != nil {
@@ -73,6 +77,7 @@ func refreshBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*
 	if len(ops) == 0 {
 		return nil, nil
 	}
+
 	sent := locked[0].store.Now()
 	results, _, err := kv.Batch(ctx, ops)
 	if err != nil || len(results) != len(ops) {
@@ -83,6 +88,7 @@ func refreshBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*
 		}
 		return nil, fmt.Errorf("refresh %d leases: %w", len(ops), batchError(err))
 	}
+
 	for i, l := range locked {
 		switch r := results[i]; {
 		case r.Applied:
@@ -126,10 +132,12 @@ func releaseBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
 		byKey[l.key()] = l
 		read.Keys = append(read.Keys, l.key())
 	}
+
 	results, _, err := kv.Batch(ctx, []sinkapi.Op{read})
 	if err != nil || len(results) != 1 {
 		return fmt.Errorf("read %d leases to release: %w", len(leases), batchError(err))
 	}
+
 	var ops []sinkapi.Op
 	for _, entry := range results[0].Entries {
 		l := byKey[entry.Key]
@@ -142,6 +150,7 @@ func releaseBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
 			return fmt.Errorf("release %d leases: %w", len(ops), err) // the retry resolves an unknown outcome
 		}
 	}
+
 	markReleased(leases)
 	return nil
 }

@@ -47,6 +47,7 @@ func TestRefreshRunsBatchesConcurrently(t *testing.T) {
 				t.Fatalf("%+v %v", c, err)
 			}
 		}
+
 		for _, name := range []string{"q5", "q2000"} {
 			if _, _, err := kv.Batch(t.Context(), []sinkapi.Op{
 				{
@@ -57,6 +58,7 @@ func TestRefreshRunsBatchesConcurrently(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		slow := &countingKV{KV: kv, failKey: commit.NewKeys("default", "q1000").Lease()}
 		start := time.Now()
 		lost, err := commit.Refresh(t.Context(), slow, all)
@@ -123,10 +125,12 @@ func TestReleaseHandlesDelayedRefresh(t *testing.T) {
 				t.Fatal(c, err)
 			}
 		}
+
 		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Delayed })
 		if _, err := commit.Refresh(t.Context(), kv, all); err == nil {
 			t.Fatal("the response was not lost")
 		}
+
 		kv.Script(nil)
 		if left, err := commit.Release(t.Context(), racingKV{kv, sinkapi.OpDelete, kv.ApplyDelayed}, all); left != 0 ||
 			err != nil || len(kv.Keys()) != 0 {

@@ -44,6 +44,7 @@ func TestPipelinesShareABudget(t *testing.T) {
 				t.Errorf("%s, %d bytes are held, want %d", when, got, want)
 			}
 		}
+
 		first := newReservation()
 		second := newReservation()
 
@@ -55,11 +56,13 @@ func TestPipelinesShareABudget(t *testing.T) {
 		if !first.AcquireAhead(stages.Window{K: 2, Weight: 1000, Appends: 2}, nil) {
 			t.Error("a window that fits is not encoded ahead")
 		}
+
 		go acquire(second, stages.Window{K: 1, Weight: 1000, Appends: 1})
 		expectUsed(2600, "while the second pipeline waits")
 		first.Release(1)
 		first.Release(1)
 		expectUsed(2500, "after a commit")
+
 		first.Close()
 		second.Close()
 		expectUsed(0, "after both pipelines have failed")

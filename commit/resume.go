@@ -53,6 +53,7 @@ func (s *Inspection) MovePointer(ctx context.Context, p sinkapi.Pointer) error {
 	if err != nil {
 		return err
 	}
+
 	version := func(t target) *uint64 { return &s.entries.targets[t].Version }
 	_, conflict, err := s.kv.Batch(ctx, []sinkapi.Op{
 		{Kind: sinkapi.OpDelete, Key: s.keys.Lease()},

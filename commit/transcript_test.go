@@ -31,6 +31,7 @@ func (fx *fixture) step(t *testing.T, d *datadriven.TestData) string {
 		name = d.CmdArgs[0].Key
 	}
 	p := fx.procs[name]
+
 	switch d.Cmd {
 	case "process":
 		fx.procs[name] = fx.newProcess(t, d)

@@ -24,11 +24,13 @@ func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions
 	if err != nil {
 		return err
 	}
+
 	text := append(make([]byte, 0, 2*checkpointFlushBytes), `{"k":`...)
 	text = strconv.AppendUint(text, k, 10)
 	text = append(text, `,"tEnd":`...)
 	text = strconv.AppendInt(text, int64(end), 10)
 	text = append(text, `,"positions":[`...)
+
 	for i, p := range positions {
 		if i > 0 {
 			text = append(text, ',')
@@ -43,6 +45,7 @@ func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions
 		}
 		text = text[:0]
 	}
+
 	if _, err := z.Write(append(text, "]}"...)); err != nil {
 		z.Abort()
 		return err
@@ -74,6 +77,7 @@ func appendPosition(b []byte, p sinkapi.Position) []byte {
 	if p.ID == [16]byte{} {
 		return append(b, ']')
 	}
+
 	b = append(b, `,"`...)
 	for i, part := range [][]byte{p.ID[:4], p.ID[4:6], p.ID[6:8], p.ID[8:10], p.ID[10:]} {
 		if i > 0 {

@@ -51,11 +51,13 @@ func TestCheckpointMatchesDocumentedFormat(t *testing.T) {
 	if got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
+
 	doc, err := os.ReadFile("../docs/reference/formats.md")
 	if err != nil || !strings.Contains(string(doc),
 		`{"k":20,"tEnd":1791010800000000,"positions":[["cust-1",12,"5f0c1122-3344-8a55-9b66-778899aabbcc"]`) {
 		t.Errorf("docs/reference/formats.md lacks this example: %v", err)
 	}
+
 	if got, _ := encodeCheckpoint(t, 1, -1); got != `{"k":1,"tEnd":-1,"positions":[]}` {
 		t.Errorf("without a partition: %s", got)
 	}
@@ -72,6 +74,7 @@ func TestCheckpointIsDeterministic(t *testing.T) {
 			Name: fmt.Sprintf("customer-%07d", i), Offset: int64(i) * 7, ID: [16]byte(id[:16]),
 		}
 	}
+
 	sums := map[string]bool{}
 	for _, procs := range []int{1, 2, 8} {
 		runtime.GOMAXPROCS(procs)
@@ -85,6 +88,7 @@ func TestCheckpointIsDeterministic(t *testing.T) {
 		sum := sha256.Sum256(out.Bytes())
 		sums[hex.EncodeToString(sum[:])] = true
 	}
+
 	if len(sums) != 1 {
 		t.Errorf("got %d different outputs, want 1", len(sums))
 	}
@@ -98,6 +102,7 @@ func TestCheckpointReturnsWriteErrors(t *testing.T) {
 		id := sha256.Sum256(fmt.Append(nil, i))
 		positions[i] = sinkapi.Position{Name: fmt.Sprint(i), ID: [16]byte(id[:16])}
 	}
+
 	for _, after := range []int{0, 1 << 20} {
 		n := 0
 		w := writerFunc(func(p []byte) (int, error) {

@@ -40,6 +40,7 @@ func TestLinesHaveExactBytes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got, stats := encode(t, f, edgeCaseWindow(), 1)
 	want := strings.Join([]string{
 		`{"partition":"","offset":0,"transactionId":"t1","ts":"2026-10-03T06:37:37.501942Z","payload":{ "a" : 1, "h":"<a>&", "n":9007199254740993123, "t":42.00, "u":"\u00e9\/", "ls":"` + "\u2028" + `" }}`,
@@ -164,6 +165,7 @@ func TestRegistry(t *testing.T) {
 			t.Errorf("lookup %s %s: %v", f.Name(), f.Compression(), err)
 		}
 	}
+
 	want := []string{
 		`jsonl zstd level=1 ext=jsonl.zst type=application/zstd writer="queen-s3/2.0.0 jsonl+zstd"`,
 		`jsonl gzip level=6 ext=jsonl.gz type=application/gzip writer="queen-s3/2.0.0 jsonl+gzip"`,
@@ -174,6 +176,7 @@ func TestRegistry(t *testing.T) {
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("the formats and compressions are\n%s", strings.Join(got, "\n"))
 	}
+
 	var e *UnknownError
 	for _, unknown := range [][2]string{
 		{"parquet", "gzip"}, {"parquet", "none"}, {"jsonl", "snappy"}, {"avro", "zstd"},
@@ -213,6 +216,7 @@ func TestRoundTrip(t *testing.T) {
 			if int64(len(got)) != stats.Records {
 				t.Fatalf("%s: %d rows of %d", f.Ext(), len(got), stats.Records)
 			}
+
 			i := 0
 			for _, b := range l.bodies {
 				for _, r := range b.All {
@@ -221,6 +225,7 @@ func TestRoundTrip(t *testing.T) {
 						payload = strings.NewReplacer("\r", " ", "\n", " ").Replace(payload)
 						payload = cmp.Or(payload, "null")
 					}
+
 					want := decodetest.Row{
 						Partition: l.names[b.H.Partition], Offset: r.Offset, TxID: string(r.TxID), TS: b.H.TS,
 						Payload: []byte(payload),
@@ -244,6 +249,7 @@ func TestZstdCommandReadsOutput(t *testing.T) {
 	case err != nil:
 		t.Skip("zstd is not installed")
 	}
+
 	zst, _ := Lookup("jsonl", "zstd")
 	none, _ := Lookup("jsonl", "none")
 	for _, l := range []*testWindow{largeWindow(5, 12_000), edgeCaseWindow(), {}} {
@@ -275,10 +281,12 @@ func TestUnsortedAppendsAreRejected(t *testing.T) {
 		if s, err := r.Check(); err != nil || !reflect.DeepEqual(s, want) {
 			t.Fatalf("valid input: %+v, %v", s, err)
 		}
+
 		change(&r)
 		if _, err := r.Check(); err == nil {
 			t.Errorf("%s: Check returned no error", name)
 		}
+
 		var out bytes.Buffer
 		f, _ := Lookup("jsonl", "none")
 		_, err := f.Encode(t.Context(), &out, r)
@@ -322,6 +330,7 @@ func TestHeadersOutOfOrder(t *testing.T) {
 					r.Appends[i].Weight = 8 << 20
 				}
 			}
+
 			for _, f := range formats(t) {
 				if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, rows.ErrOrder) ||
 					!errors.Is(err, record.ErrCorrupt) {
@@ -359,6 +368,7 @@ func TestBodiesAreChecked(t *testing.T) {
 		l.add(1, "a", 10, 0, testRecord("x", "1"), testRecord("x", "1"))
 		l.add(1, "a", 11, 2, testRecord("x", "1"), testRecord("x", "1"))
 		l.add(2, "b", 12, 0, testRecord("x", "1"))
+
 		r := l.rows(1)
 		change(l, &r)
 		for _, f := range formats(t) {
@@ -390,6 +400,7 @@ func TestErrorsEndTheEncoding(t *testing.T) {
 					if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, boom) {
 						t.Errorf("%s, reader at %d: %v", f.Ext(), at, err)
 					}
+
 					r.Read = func(context.Context, []record.Append, func(int, record.Body) error) error {
 						panic("in the reader")
 					}
@@ -400,10 +411,12 @@ func TestErrorsEndTheEncoding(t *testing.T) {
 						t.Errorf("%s, panic: %v", f.Ext(), err)
 					}
 				}
+
 				w := &failingWriter{after: 100_000, err: boom}
 				if _, err := f.Encode(t.Context(), w, l.rows(readers)); !errors.Is(err, boom) {
 					t.Errorf("%s, writer: %v", f.Ext(), err)
 				}
+
 				ctx, cancel := context.WithCancelCause(t.Context())
 				r := l.rows(readers)
 				r.Read = func(ctx context.Context, _ []record.Append, _ func(int, record.Body) error) error {
@@ -443,6 +456,7 @@ func TestReadAheadIsBounded(t *testing.T) {
 			started <- struct{}{}
 			return l.read(ctx, as, into)
 		}
+
 		release := make(chan struct{})
 		f, _ := Lookup("jsonl", "none")
 		done := make(chan error, 1)
@@ -450,10 +464,12 @@ func TestReadAheadIsBounded(t *testing.T) {
 			_, err := f.Encode(t.Context(), &blockingWriter{release}, r)
 			done <- err
 		}()
+
 		synctest.Wait()
 		if n := len(started); n != readers+1 {
 			t.Errorf("%d tasks read before one was written", n)
 		}
+
 		close(release)
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -484,11 +500,13 @@ func TestUndecryptedPayloadsBecomeStrings(t *testing.T) {
 		for _, i := range []int{1, 2, 5} {
 			l.bodies[0].All[i].Encrypted = true
 		}
+
 		got, _ := encode(t, f, l, 1)
 		var payloads []string
 		for _, row := range collect(t, decodetest.Decode(f, bytes.NewReader(got))) {
 			payloads = append(payloads, string(row.Payload))
 		}
+
 		escaped := strings.ReplaceAll(envelope, `"`, `\"`)
 		want := `{"a":1}|"` + "\uFFFD" + `\"\u0001é"|"` + escaped + `"|[2]|` + envelope + `|""`
 		if strings.Join(payloads, "|") != want {

@@ -39,6 +39,7 @@ func (l *testWindow) listing() record.Listing {
 			part = len(list.Partitions)
 			list.Partitions = append(list.Partitions, record.Partition{ID: b.H.Partition, Name: l.names[b.H.Partition]})
 		}
+
 		if i == 0 {
 			list.MinTS, list.MaxTS = b.H.TS, b.H.TS
 		}
@@ -84,6 +85,7 @@ func largeWindow(seed uint64, appends int) *testWindow {
 	r := rand.New(rand.NewPCG(seed, 1))
 	l := &testWindow{}
 	partitions := max(appends/40, 1)
+
 	for p := range partitions {
 		ts, base := record.Micros(1791007200000000), int64(r.IntN(1000))
 		for range appends / partitions {

@@ -59,12 +59,14 @@ func (s *Stage) encodeObjects(ctx context.Context, f Format, w *chunker) error {
 	if err != nil {
 		return err
 	}
+
 	if len(job.Sorted) == 0 && (layout.next != nil || job.Intent.OmitEmpty) {
 		return w.emit(stages.Chunk{Job: job, EndOfJob: true})
 	}
 	if layout.next == nil {
 		return s.encodeObject(ctx, f, &job.Listing, job.Sorted, w, true)
 	}
+
 	for rest := job.Sorted; len(rest) > 0; {
 		n := layout.next(&job.Listing, rest)
 		list := subListing(&job.Listing, rest[:n])
@@ -99,6 +101,7 @@ func (s *Stage) encodeObject(
 	if err != nil {
 		return err
 	}
+
 	last := w.take()
 	last.EndOfObject = !end
 	last.EndOfJob = end
@@ -119,6 +122,7 @@ func subListing(whole *record.Listing, appends []record.Append) *record.Listing 
 	for i := range appends {
 		appends[i].Partition -= low
 	}
+
 	list := *whole
 	list.Partitions = whole.Partitions[low : high+1]
 	list.Appends = appends
@@ -141,6 +145,7 @@ func (s *Stage) measureObject(ctx context.Context, list *record.Listing) (*stage
 				"measure partition %q: got append %d of %d with %d records of partition %d, expected append %d: %w",
 				object.Partition, i, len(list.Appends), h.Count, h.Partition, n, record.ErrCorrupt)
 		}
+
 		first := h.Base
 		last := h.Base + int64(h.Count) - 1
 		if n == 0 {
@@ -149,6 +154,7 @@ func (s *Stage) measureObject(ctx context.Context, list *record.Listing) (*stage
 			list.MinTS = h.TS
 			list.MaxTS = h.TS
 		}
+
 		object.First = min(object.First, first)
 		object.Last = max(object.Last, last)
 		list.MinTS = min(list.MinTS, h.TS)
@@ -158,6 +164,7 @@ func (s *Stage) measureObject(ctx context.Context, list *record.Listing) (*stage
 		n++
 		return nil
 	})
+
 	if err == nil && n != len(list.Appends) {
 		err = fmt.Errorf("measure partition %q: got %d of %d appends: %w",
 			object.Partition, n, len(list.Appends), record.ErrCorrupt)

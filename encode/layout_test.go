@@ -34,6 +34,7 @@ func objectsOf(t *testing.T, l *testWindow, f Format, layout string, readers int
 	j.Intent.Layout = layout
 	s := newStage(t, l, &stages.ChunkPool{})
 	s.workers = func(*stages.Job) int { return readers }
+
 	ended := false
 	cur := encodedObject{}
 	err := s.Do(t.Context(), j, func(c stages.Chunk) error {
@@ -42,6 +43,7 @@ func objectsOf(t *testing.T, l *testWindow, f Format, layout string, readers int
 		}
 		cur.info, cur.data, ended = c.Object, append(cur.data, c.Data...), c.EndOfJob
 		c.Release()
+
 		if c.EndOfJob && len(c.Data) == 0 && c.Object == nil && layout != "merged" {
 			return nil
 		}
@@ -66,6 +68,7 @@ func randomWindow(seed uint64) *testWindow {
 	id := record.PartitionID(1 + r.IntN(5))
 	names := []string{"", "a", "a b", "a-b", "a~", "a/b", "ключ", "é", "e\u0301", "\x00", "a\"", "zz"}
 	ts := record.Micros(1791007200000000)
+
 	for _, name := range names[:r.IntN(len(names)+1)] {
 		for range 1 + r.IntN(3) { // how often a partition of this name is created
 			id++
@@ -73,6 +76,7 @@ func randomWindow(seed uint64) *testWindow {
 			if r.IntN(2) == 0 {
 				base = r.Int64N(1 << 40)
 			}
+
 			for range 1 + r.IntN(4) {
 				ts += record.Micros(1 + r.IntN(3_000_000))
 				var records []record.Record
@@ -85,6 +89,7 @@ func randomWindow(seed uint64) *testWindow {
 			}
 		}
 	}
+
 	slices.SortStableFunc(l.bodies, func(a, b rowstest.Append) int {
 		return cmp.Compare(l.names[a.H.Partition], l.names[b.H.Partition])
 	})
@@ -101,6 +106,7 @@ func TestLayoutsContainSameRecords(t *testing.T) {
 		for _, f := range formats(t) {
 			runtime.GOMAXPROCS(1)
 			merged, perPartition := objectsOf(t, l, f, "merged", 1), objectsOf(t, l, f, "per-partition", 1)
+
 			runtime.GOMAXPROCS(8)
 			for name, want := range map[string][]encodedObject{"merged": merged, "per-partition": perPartition} {
 				got := objectsOf(t, l, f, name, 4)
@@ -120,6 +126,7 @@ func compareLayouts(t *testing.T, what string, f Format, merged, perPartition []
 	if len(merged) != 1 || merged[0].info != nil {
 		t.Fatalf("%s: merged into %d objects", what, len(merged))
 	}
+
 	want := collect(t, decodetest.Decode(f, bytes.NewReader(merged[0].data)))
 	var got []decodetest.Row
 	sum := stages.Stats{}
@@ -131,6 +138,7 @@ func compareLayouts(t *testing.T, what string, f Format, merged, perPartition []
 			t.Errorf("%s: partition %q sorted after %q", what, o.info.Partition, last)
 		}
 		last = o.info.Partition
+
 		low, high := rows[0].Offset, rows[0].Offset
 		for _, r := range rows {
 			low, high = min(low, r.Offset), max(high, r.Offset)
@@ -143,12 +151,14 @@ func compareLayouts(t *testing.T, what string, f Format, merged, perPartition []
 			t.Errorf("%s: object %+v, stats %+v: its offsets are %d to %d, its records %d",
 				what, o.info, o.stats, low, high, len(rows))
 		}
+
 		if i == 0 {
 			sum.MinTS, sum.MaxTS = o.stats.MinTS, o.stats.MaxTS
 		}
 		sum = stages.Stats{Records: sum.Records + o.stats.Records, Partitions: sum.Partitions + 1,
 			MinTS: min(sum.MinTS, o.stats.MinTS), MaxTS: max(sum.MaxTS, o.stats.MaxTS)}
 	}
+
 	if (len(want) > 0 && !reflect.DeepEqual(sum, merged[0].stats)) || (len(want) == 0 && len(perPartition) != 0) {
 		t.Errorf("%s: sums %+v, merged %+v, %d objects", what, sum, merged[0].stats, len(perPartition))
 	}
@@ -180,6 +190,7 @@ func TestObjectListingHasOnlyItsPartition(t *testing.T) {
 		s := &recordingFormat{Format: f}
 		j := newJob(l, f)
 		j.Intent.Layout = "per-partition"
+
 		read := func(
 			ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
 		) error {
@@ -190,11 +201,13 @@ func TestObjectListingHasOnlyItsPartition(t *testing.T) {
 				return into(i, b)
 			})
 		}
+
 		st := New(Registry{s}, read, func(*stages.Job) int { return 2 },
 			&stages.ChunkPool{}, "tenant")
 		if err := st.Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil }); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, list := range s.listings {
 			single := &testWindow{names: l.names}
 			for _, b := range l.bodies {
@@ -202,6 +215,7 @@ func TestObjectListingHasOnlyItsPartition(t *testing.T) {
 					single.bodies = append(single.bodies, b)
 				}
 			}
+
 			want := single.listing()
 			if list.Records != want.Records || list.Weight != want.Weight || list.MinTS != want.MinTS ||
 				list.MaxTS != want.MaxTS || !slices.Equal(list.Partitions, want.Partitions) ||
@@ -248,6 +262,7 @@ func TestMeasureRejectsIncompleteReads(t *testing.T) {
 		) error {
 			return l.read(ctx, change(appends), into)
 		}
+
 		err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "tenant").
 			Do(t.Context(), j, func(c stages.Chunk) error {
 				c.Release()

@@ -88,12 +88,14 @@ func TestReadAheadReusesBuffers(t *testing.T) {
 		r := l.rows(readers)
 		r.Appends = listed
 		f, _ := Lookup("jsonl", "none")
+
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		if _, err := f.Encode(t.Context(), io.Discard, r); err != nil {
 			t.Fatal(name, err)
 		}
 		runtime.ReadMemStats(&after)
+
 		perAppend := int64(256 * w.appends) // what the test's own reader allocates
 		allocated := int64(after.TotalAlloc - before.TotalAlloc)
 		if limit := rows.Memory(readers) + w.line + perAppend + 256<<10; allocated > limit {
@@ -116,6 +118,7 @@ func TestOutputIsIndependentOfBuffering(t *testing.T) {
 					rec.Offset, rec.TxID, b.H.TS.AppendISO(nil), rec.Payload)
 			}
 		}
+
 		for _, readers := range []int{1, 3} {
 			r := l.rows(readers)
 			r.Appends = listed
@@ -124,6 +127,7 @@ func TestOutputIsIndependentOfBuffering(t *testing.T) {
 				runs.Add(1)
 				return l.read(ctx, as, into)
 			}
+
 			got := &hashingWriter{sum: sha256.New()}
 			if _, err := f.Encode(t.Context(), got, r); err != nil {
 				t.Errorf("%s: %v", name, err)

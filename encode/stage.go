@@ -118,6 +118,7 @@ func (c *chunker) Write(p []byte) (int, error) {
 		if c.buf == nil {
 			c.buf = c.chunks.Get()
 		}
+
 		m := copy(c.buf.Bytes()[c.n:], p)
 		c.n += m
 		p = p[m:]

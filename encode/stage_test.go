@@ -44,6 +44,7 @@ func TestStageChunks(t *testing.T) {
 	l := largeWindow(11, 12_000)
 	for _, f := range formats(t) {
 		want, stats := encode(t, f, l, 1)
+
 		j := newJob(l, f)
 		var got []byte
 		ended := false
@@ -56,6 +57,7 @@ func TestStageChunks(t *testing.T) {
 			if ended && !reflect.DeepEqual(c.Stats, stats) {
 				t.Errorf("%s: stats %+v", f.Ext(), c.Stats)
 			}
+
 			got = append(got, c.Data...)
 			if chunks.InUse() > stages.ChunkBytes {
 				t.Errorf("%s: %d bytes in use", f.Ext(), chunks.InUse())
@@ -63,6 +65,7 @@ func TestStageChunks(t *testing.T) {
 			c.Release()
 			return nil
 		})
+
 		if chunks.InUse() != 0 {
 			t.Errorf("%s: %d bytes in use at the end", f.Ext(), chunks.InUse())
 		}
@@ -122,6 +125,7 @@ func TestStageRejectsOtherEncoders(t *testing.T) {
 		t.Error("a chunk was emitted")
 		return nil
 	}
+
 	var enc *EncoderError
 	var unknown *UnknownError
 	j := newJob(l, f)
@@ -131,12 +135,14 @@ func TestStageRejectsOtherEncoders(t *testing.T) {
 		enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
 		t.Errorf("other encoder: %v", err)
 	}
+
 	j = newJob(l, f)
 	j.Intent.Level = 9
 	stage = New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t")
 	if err := stage.Do(t.Context(), j, emit); !errors.As(err, &enc) {
 		t.Errorf("other level: %v", err)
 	}
+
 	j = newJob(l, f)
 	j.Intent.Format = "avro"
 	if err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t").
@@ -154,6 +160,7 @@ func TestStageStops(t *testing.T) {
 			l := largeWindow(11, 6_000)
 			returned := false
 			chunks := &stages.ChunkPool{}
+
 			err := newStage(t, l, chunks).Do(t.Context(), newJob(l, f), func(c stages.Chunk) error {
 				if returned {
 					t.Error("emitted after the end")
@@ -162,12 +169,14 @@ func TestStageStops(t *testing.T) {
 				return boom
 			})
 			returned = true
+
 			if !errors.Is(err, boom) || chunks.InUse() != 0 {
 				t.Errorf("%s: %v, %d bytes in use", f.Ext(), err, chunks.InUse())
 			}
 			synctest.Wait()
 		})
 	}
+
 	if err := newStage(t, nil, nil).Drain(t.Context(), nil); err != nil {
 		t.Error(err)
 	}

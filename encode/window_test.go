@@ -38,6 +38,7 @@ func newStore(t testing.TB, o segment.Options, appends, records, partitions int)
 			t.Error(err)
 		}
 	})
+
 	next := make([]int64, partitions)
 	var frames []segment.Frame
 	n := 0
@@ -47,6 +48,7 @@ func newStore(t testing.TB, o segment.Options, appends, records, partitions int)
 			Partition: record.PartitionID(p + 1), TS: record.Micros(1791009457501942 + int64(i)*1000), Base: next[p],
 			Count: int32(records),
 		}
+
 		for range records {
 			n++
 			m := segment.Message{
@@ -60,6 +62,7 @@ func newStore(t testing.TB, o segment.Options, appends, records, partitions int)
 			f.Body = segment.AppendMessage(f.Body, m)
 			f.Weight += int32(record.Weight(36, 11, len(m.Payload)))
 		}
+
 		next[p] += int64(records)
 		frames = append(frames, f)
 		if len(frames) == 64 || i == appends-1 {
@@ -103,6 +106,7 @@ func TestMappedAndReadBytes(t *testing.T) {
 	if n := onDisk.View(1).Tail().Seg; n < 5 {
 		t.Fatalf("the log ends in segment %d: too few are sealed", n)
 	}
+
 	for _, f := range encode.NewRegistry() {
 		var sums []string
 		for _, r := range []encode.Rows{rowsOf(t, onDisk, 1), rowsOf(t, onDisk, 0), rowsOf(t, inMemory, 1)} {
@@ -114,6 +118,7 @@ func TestMappedAndReadBytes(t *testing.T) {
 			sum := sha256.Sum256(out.Bytes())
 			sums = append(sums, hex.EncodeToString(sum[:8]))
 		}
+
 		if sums[0] != sums[1] || sums[0] != sums[2] {
 			t.Errorf("%s: mapped, read, in memory: %v", f.Ext(), sums)
 		}
@@ -130,6 +135,7 @@ func TestListingMemory(t *testing.T) {
 	for i := range names {
 		names[i] = fmt.Sprintf("cust-%06d", i)
 	}
+
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	list, err := s.View(1).List(t.Context(), record.Beginning, 1<<62)
@@ -141,6 +147,7 @@ func TestListingMemory(t *testing.T) {
 	if err != nil || len(sorted) != n || len(list.Partitions) != n {
 		t.Fatal(err, len(sorted), len(list.Partitions))
 	}
+
 	if cap(list.Partitions) != n {
 		t.Errorf("capacity for %d partitions, there are %d", cap(list.Partitions), n)
 	}
@@ -177,6 +184,7 @@ func BenchmarkWindow(b *testing.B) {
 				if _, err := plain.Encode(b.Context(), &lines, rowsOf(b, s, 1)); err != nil {
 					b.Fatal(err)
 				}
+
 				list, sort, format := time.Hour, time.Hour, time.Hour
 				b.ReportAllocs()
 				for b.Loop() {
@@ -186,6 +194,7 @@ func BenchmarkWindow(b *testing.B) {
 						b.Fatal(err)
 					}
 					list = min(list, cpuTime()-start)
+
 					l.K = 1
 					for i := range l.Partitions {
 						l.Partitions[i].Name = fmt.Sprintf("cust-%06d", l.Partitions[i].ID)
@@ -193,6 +202,7 @@ func BenchmarkWindow(b *testing.B) {
 					start = cpuTime()
 					sorted := window.Sort(l)
 					sort = min(sort, cpuTime()-start)
+
 					r := rowsOf(b, s, 1)
 					r.Appends, r.List = sorted, &l
 					start = cpuTime()
@@ -201,6 +211,7 @@ func BenchmarkWindow(b *testing.B) {
 					}
 					format = min(format, cpuTime()-start)
 				}
+
 				per := func(d time.Duration) float64 { return float64(d.Nanoseconds()) / float64(appends) }
 				b.ReportMetric(per(list), "ns-list/append")
 				b.ReportMetric(per(sort), "ns-sort/append")

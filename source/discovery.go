@@ -101,6 +101,7 @@ func NewDiscovery(opts Options) (*Discovery, error) {
 func (d *Discovery) Run(ctx context.Context) {
 	tick := time.NewTicker(d.opts.Interval)
 	defer tick.Stop()
+
 	for {
 		err := d.Poll(ctx)
 		if ctx.Err() != nil {
@@ -109,6 +110,7 @@ func (d *Discovery) Run(ctx context.Context) {
 		if d.opts.OnPoll != nil {
 			d.opts.OnPoll(err)
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -124,6 +126,7 @@ func (d *Discovery) Poll(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("poll for changed queues: %w", err)
 	}
+
 	watermark := safe.Add(-d.opts.Guard)
 	for _, f := range d.recordChanges(changed, safe) {
 		start := d.pollFeed(ctx, f, watermark)
@@ -146,10 +149,12 @@ func (d *Discovery) pollFeed(ctx context.Context, f *Feed, watermark record.Micr
 	if f.window.From() > watermark {
 		return false // the feed's last pipeline has already read beyond this watermark
 	}
+
 	due, err := f.fill(ctx, watermark, unread)
 	if due || err != nil {
 		return true
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if f.changedAt < watermark {
@@ -201,6 +206,7 @@ func (d *Discovery) since() record.Micros {
 func (d *Discovery) recordChanges(changed []record.QueueID, safe record.Micros) []*Feed {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.safe = max(d.safe, safe)
 	for _, q := range changed {
 		f := d.feeds[q]
@@ -212,6 +218,7 @@ func (d *Discovery) recordChanges(changed []record.QueueID, safe record.Micros) 
 			d.unread[f] = struct{}{}
 		}
 	}
+
 	idle := make([]*Feed, 0, len(d.unread)+len(d.open))
 	for f := range d.unread {
 		idle = append(idle, f)
@@ -280,6 +287,7 @@ func (f *Feed) fill(ctx context.Context, watermark record.Micros, unread bool) (
 			batch.Appends = append(batch.Appends, stages.AppendSize{TS: h.TS, Weight: int64(h.Weight)})
 		}
 	}
+
 	due, err = f.window.Fill(batch)
 	return due || more, err
 }

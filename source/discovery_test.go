@@ -101,6 +101,7 @@ func TestDiscovery(t *testing.T) {
 	one, _ := w.watch(1, 10)
 	two, second := w.watch(2, 15)
 	three, third := w.watch(3, record.Beginning)
+
 	step := func(safe record.Micros, want ...record.QueueID) {
 		t.Helper()
 		if got := w.poll(t, safe); !slices.Equal(got, want) {
@@ -113,15 +114,18 @@ func TestDiscovery(t *testing.T) {
 			t.Errorf("filled with %s, want %s", got, want)
 		}
 	}
+
 	// The append at 10 is below the watermark of 15, and fills the window of queue 1.
 	step(20, 1)
 	filled(second, "[<15]")
 	filled(third, "[<15]")
+
 	// The window of queue 2 is not full yet. Queue 3 gets empty batches until the watermark has
 	// passed the time at which the queue was registered.
 	step(30)
 	filled(second, "[20:40 <25]")
 	filled(third, "[<25]")
+
 	// Nothing is read. Only the window that has records is told the new watermark.
 	step(40)
 	filled(second, "[<35]")
@@ -132,6 +136,7 @@ func TestDiscovery(t *testing.T) {
 	if _, ok := one.CompleteThrough(); ok {
 		t.Error("running, but idle")
 	}
+
 	// The next two polls do not read this append, because it is not below their watermarks.
 	log.push(2, 41, 60)
 	step(41)
@@ -141,22 +146,26 @@ func TestDiscovery(t *testing.T) {
 	}
 	step(47, 2)
 	filled(second, "[<36][<41][41:60 <42]")
+
 	step(60) // the pipeline of queue 2 is running, so the poll leaves its window alone
 	filled(second, "")
 	if due, err := two.Fill(t.Context()); !due || err != nil {
 		t.Error(due, err)
 	}
 	filled(second, "[<55]")
+
 	second.weight = 0 // as if the pipeline had committed the window
 	two.Done()
 	one.Done()
 	step(61, 1)
+
 	reads := log.reads
 	step(80)
 	step(90)
 	if log.reads != reads {
 		t.Errorf("%d reads while idle", log.reads-reads)
 	}
+
 	two.Close()
 	log.push(2, 91, 100)
 	step(100)
@@ -175,6 +184,7 @@ func TestDiscoveryLeavesABacklog(t *testing.T) {
 	}
 	w := newFixture(t, log)
 	f, b := w.watch(1, 0)
+
 	if got := w.poll(t, 1_000_000); !slices.Equal(got, []record.QueueID{1}) {
 		t.Errorf("started %v", got)
 	}
@@ -182,6 +192,7 @@ func TestDiscoveryLeavesABacklog(t *testing.T) {
 	if n < 4096 || n%3 != 0 || n == 5000 || b.from != 10+record.Micros(n)/3 {
 		t.Errorf("%d appends, filled up to %d", n, b.from)
 	}
+
 	if due, err := f.Fill(t.Context()); due || err != nil {
 		t.Error(due, err)
 	}
@@ -242,6 +253,7 @@ func TestDiscoveryErrors(t *testing.T) {
 	log, injected := newLog(), errors.New("injected")
 	w := newFixture(t, log)
 	f, b := w.watch(1, 0)
+
 	log.tick(50)
 	log.fail(injected)
 	if err := w.Poll(t.Context()); !errors.Is(err, injected) {
@@ -250,12 +262,14 @@ func TestDiscoveryErrors(t *testing.T) {
 	if _, err := f.Fill(t.Context()); !errors.Is(err, injected) {
 		t.Error(err)
 	}
+
 	log.fail(nil)
 	log.push(1, 10, 1)
 	b.err = injected
 	if got := w.poll(t, 100); !slices.Equal(got, []record.QueueID{1}) {
 		t.Errorf("after a failed poll: started %v", got)
 	}
+
 	for _, opts := range []source.Options{
 		{Interval: 1}, {Log: log}, {Log: log, Interval: 1, Guard: -1},
 	} {
@@ -289,6 +303,7 @@ func TestDiscoveryRun(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() { d.Run(ctx); close(ended) }()
@@ -297,6 +312,7 @@ func TestDiscoveryRun(t *testing.T) {
 		<-time.After(2 * time.Second)
 		cancel()
 		<-ended
+
 		if len(results) != 4 || results[2] != nil || !errors.Is(results[3], injected) {
 			t.Errorf("polled %v", results)
 		}

@@ -58,6 +58,7 @@ func ExampleDiscovery() {
 	if err != nil {
 		panic(err)
 	}
+
 	ended := make(chan error)
 	q := &queue{log: log, id: 1, guard: 5 * time.Microsecond, cutter: cutter, commit: func(w stages.Window) {
 		fmt.Printf("window %d: %d <= ts < %d, %d bytes\n", w.K, w.Start, w.End, w.Weight)
@@ -66,10 +67,12 @@ func ExampleDiscovery() {
 		fmt.Println("started")
 		go func() { ended <- q.runWhileDue(ctx) }()
 	})
+
 	if err := q.runWhileDue(ctx); err != nil { // a new queue counts as running
 		panic(err)
 	}
 	q.feed.Done()
+
 	poll := func(safe record.Micros) {
 		log.tick(safe)
 		if err := d.Poll(ctx); err != nil { // a sink calls d.Run instead
@@ -84,6 +87,7 @@ func ExampleDiscovery() {
 	poll(30) // the two appends together exceed the target of 100 bytes
 	fmt.Println("ended:", <-ended)
 	q.feed.Done()
+
 	log.push(1, 31, 70)
 	poll(40)
 	poll(50) // the third append is not MaxAge old yet

@@ -73,5 +73,6 @@ func (h Headers) emitBatches(ctx context.Context, watermark record.Micros, emit 
 			appends = append(appends, stages.AppendSize{TS: header.TS, Weight: int64(header.Weight)})
 		}
 	}
+
 	return emit(stages.Batch{Appends: appends, Watermark: watermark})
 }

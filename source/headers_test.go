@@ -44,6 +44,7 @@ func TestHeaders(t *testing.T) {
 	for i := range 5 {
 		log.push(1, record.Micros(10+i/2*10), int32(i)) // 10 10 20 20 30
 	}
+
 	h := source.Headers{Log: log, Queue: 1, From: 10, Guard: 5 * time.Microsecond, BatchSize: 3}
 	for _, step := range []struct {
 		safe record.Micros
@@ -66,6 +67,7 @@ func TestHeadersFrom(t *testing.T) {
 	log.push(1, 10, 1)
 	log.push(1, 20, 2)
 	log.push(1, 30, 3)
+
 	for _, c := range []struct {
 		from  record.Micros
 		guard time.Duration
@@ -81,6 +83,7 @@ func TestHeadersFrom(t *testing.T) {
 			t.Errorf("from %d: %s, want %s", c.from, got, c.want)
 		}
 	}
+
 	drained := make(chan struct{})
 	close(drained)
 	if got := readBatches(t, source.Headers{Log: log, Queue: 1, Drain: drained}); got != "" {
@@ -96,6 +99,7 @@ func TestHeadersDrainInBacklog(t *testing.T) {
 		for i := range 100 {
 			log.push(1, record.Micros(i), 1)
 		}
+
 		var got []stages.Batch
 		h := source.Headers{Log: log, Queue: 1, BatchSize: 10, Drain: drain}
 		err := h.Generate(t.Context(), func(b stages.Batch) error {

@@ -37,6 +37,7 @@ func simulateQueue(t *testing.T, rng *rand.Rand) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var windows []stages.Window
 	running, injected, faults := 0, errors.New("injected"), rand.New(rand.NewPCG(rng.Uint64(), 4))
 	q := &queue{log: log, id: 1, guard: guard}
@@ -47,6 +48,7 @@ func simulateQueue(t *testing.T, rng *rand.Rand) {
 			t.Error(err)
 		}
 	}
+
 	q.commit = func(w stages.Window) {
 		<-time.After(time.Duration(faults.Int64N(int64(20 * time.Second)))) // the upload
 		if faults.IntN(8) == 0 {
@@ -55,6 +57,7 @@ func simulateQueue(t *testing.T, rng *rand.Rand) {
 		windows = append(windows, w)
 		position, k = w.End, w.K+1
 	}
+
 	var pipelines sync.WaitGroup
 	var wake func()
 	runPipeline := func() {
@@ -74,6 +77,7 @@ func simulateQueue(t *testing.T, rng *rand.Rand) {
 		}
 		pipelines.Go(runPipeline)
 	}
+
 	resetCutter()
 	q.feed = d.Watch(q.id, q.cutter, wake)
 	wake()
@@ -89,12 +93,14 @@ func simulateQueue(t *testing.T, rng *rand.Rand) {
 			<-time.After(15 * time.Second)
 			log.tick(clock())
 		}
+
 		synctest.Wait()
 		if through, ok := q.feed.CompleteThrough(); running != 0 || !ok ||
 			clock().Sub(through) > guard+15*time.Second+2*time.Second {
 			t.Errorf("after ten idle minutes: %d pipelines, through %d of %d, %v", running, through, clock(), ok)
 		}
 	}
+
 	cancel()
 	<-stopped
 	pipelines.Wait()
@@ -127,6 +133,7 @@ func TestIdleQueues(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	before := runtime.NumGoroutine()
 	for q := range record.QueueID(10_000) {
 		log.push(q, record.Micros(q), 1)
@@ -138,18 +145,21 @@ func TestIdleQueues(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		f := d.Watch(q, cutter, func() { t.Error("started") })
 		if due, err := f.Fill(t.Context()); due || err != nil {
 			t.Fatal(due, err)
 		}
 		f.Done()
 	}
+
 	for i := range record.Micros(3) {
 		log.tick(20_000 + i)
 		if err := d.Poll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	log.tick(20_003)
 	reads := log.reads
 	if err := d.Poll(t.Context()); err != nil {

@@ -78,6 +78,7 @@ func (l *memLog) Headers(
 ) iter.Seq2[record.Header, error] {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.reads++
 	hs, injected := l.appends[q], l.err
 	at := func(ts record.Micros) int {
@@ -87,6 +88,7 @@ func (l *memLog) Headers(
 		return i
 	}
 	part := slices.Clone(hs[at(from):max(at(from), at(before))])
+
 	return func(yield func(record.Header, error) bool) {
 		if injected != nil {
 			yield(record.Header{}, injected)

@@ -99,6 +99,7 @@ func (a *Account) Acquire(ctx context.Context, bytes int64) (charged int64, err 
 	if bytes < 0 {
 		return 0, fmt.Errorf("budget: negative request of %d bytes", bytes)
 	}
+
 	b := a.budget
 	r := &request{bytes: min(bytes, b.limit), granted: make(chan struct{})}
 	b.mu.Lock()
@@ -108,11 +109,13 @@ func (a *Account) Acquire(ctx context.Context, bytes int64) (charged int64, err 
 	a.requests = append(a.requests, r)
 	b.grant()
 	b.mu.Unlock()
+
 	select {
 	case <-r.granted:
 		return r.bytes, nil
 	case <-ctx.Done():
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	select {
@@ -224,6 +227,7 @@ func (b *Budget) nextAccount() *Account {
 			nextSlow = a
 		}
 	}
+
 	var next *Account
 	for _, a := range b.waiting {
 		eligible := !a.slow || a == nextSlow

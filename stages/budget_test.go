@@ -43,6 +43,7 @@ func TestBudgetIsFairBetweenAccounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
 		dead, healthy := b.NewAccount(), b.NewAccount()
+
 		var order []string
 		held := startAcquire(t, dead, 100, nil)
 		for i := range 3 {
@@ -52,6 +53,7 @@ func TestBudgetIsFairBetweenAccounts(t *testing.T) {
 		if !held.done || !b.Waiting() || b.Used() != 100 {
 			t.Fatalf("held %v, waiting %v, used %d", held.done, b.Waiting(), b.Used())
 		}
+
 		dead.Release(held.charged)
 		for range 4 {
 			synctest.Wait()
@@ -61,6 +63,7 @@ func TestBudgetIsFairBetweenAccounts(t *testing.T) {
 				dead.Release(60)
 			}
 		}
+
 		got := strings.Join(order, " ")
 		if got != "healthy dead0 dead1 dead2" || b.Used() != 0 || b.Waiting() {
 			t.Errorf("order %s, used %d", got, b.Used())
@@ -81,11 +84,13 @@ func TestBudgetDoesNotStarveLargeRequests(t *testing.T) {
 		if large.done || same.done || other.done {
 			t.Fatalf("large %v, same account %v, other account %v", large.done, same.done, other.done)
 		}
+
 		first.Release(small.charged)
 		synctest.Wait()
 		if !large.done || large.charged != 100 || same.done || other.done {
 			t.Errorf("large %v with %d, later requests %v %v", large.done, large.charged, same.done, other.done)
 		}
+
 		second.Release(large.charged)
 		synctest.Wait()
 		if !same.done || !other.done || b.Used() != 20 {
@@ -103,11 +108,13 @@ func TestBudgetCancel(t *testing.T) {
 		first := startAcquire(t, x, 90, nil)
 		large := startAcquire(t, y, 50, nil)
 		small := startAcquire(t, z, 10, nil)
+
 		large.cancel(gone)
 		synctest.Wait()
 		if !errors.Is(large.err, gone) || large.charged != 0 || !small.done || b.Used() != 100 {
 			t.Errorf("large %v %d, small %v, used %d", large.err, large.charged, small.done, b.Used())
 		}
+
 		x.Release(first.charged)
 		z.Release(small.charged)
 		if b.Used() != 0 || b.Waiting() || !slices.Equal(held, []int64{90, 100, 10, 0}) {
@@ -130,6 +137,7 @@ func TestBudgetNeverExceedsLimit(t *testing.T) {
 			for i := range accounts {
 				accounts[i] = b.NewAccount()
 			}
+
 			var peak, served, ended atomic.Int64
 			var all []context.CancelCauseFunc
 			for i := range 200 {
@@ -138,6 +146,7 @@ func TestBudgetNeverExceedsLimit(t *testing.T) {
 				holds := time.Duration(rng.IntN(1000)) * time.Millisecond
 				ctx, cancel := context.WithCancelCause(t.Context())
 				all = append(all, cancel)
+
 				go func() {
 					defer ended.Add(1)
 					charged, err := account.Acquire(ctx, bytes)
@@ -150,6 +159,7 @@ func TestBudgetNeverExceedsLimit(t *testing.T) {
 					<-time.After(holds)
 					account.Release(charged)
 				}()
+
 				if i%7 == 0 {
 					all[rng.IntN(len(all))](errors.New("gone"))
 				}
@@ -157,6 +167,7 @@ func TestBudgetNeverExceedsLimit(t *testing.T) {
 					<-time.After(time.Duration(rng.IntN(500)) * time.Millisecond)
 				}
 			}
+
 			<-time.After(time.Hour)
 			if peak.Load() > 100 || b.Used() != 0 || b.Waiting() || served.Load() < 150 || ended.Load() != 200 {
 				t.Errorf("seed %d: peak %d, used %d, served %d, ended %d",
@@ -172,6 +183,7 @@ func TestHalfOfTheBudgetIsKeptForAccountsThatHoldNothing(t *testing.T) {
 		dead, healthy := b.NewAccount(), b.NewAccount()
 		dead.SetActive(true)
 		healthy.SetActive(true)
+
 		for range 4 {
 			startAcquire(t, dead, 20, nil)
 		}
@@ -179,6 +191,7 @@ func TestHalfOfTheBudgetIsKeptForAccountsThatHoldNothing(t *testing.T) {
 		if b.Used() != 2*20+55 {
 			t.Errorf("%d bytes are used", b.Used())
 		}
+
 		healthy.Release(55)
 		healthy.SetActive(false)
 		if b.Used() != 4*20 {

@@ -13,17 +13,20 @@ func TestChunkPoolTracksBuffers(t *testing.T) {
 	if a == b || &a.Bytes()[0] == &b.Bytes()[0] || len(a.Bytes()) != ChunkBytes || c.InUse() != 2*ChunkBytes {
 		t.Errorf("two buffers of %d and %d bytes, %d in use", len(a.Bytes()), len(b.Bytes()), c.InUse())
 	}
+
 	Chunk{Buffer: a, Data: a.Bytes()[:3]}.Release()
 	Chunk{}.Release() // has nothing to release
 	if c.InUse() != ChunkBytes {
 		t.Errorf("%d bytes in use", c.InUse())
 	}
+
 	again := c.Get()
 	if again == b {
 		t.Error("a buffer was handed out twice")
 	}
 	Chunk{Buffer: again}.Release()
 	Chunk{Buffer: b}.Release()
+
 	defer func() {
 		if recover() == nil || c.InUse() != 0 {
 			t.Errorf("released twice, %d bytes in use", c.InUse())
@@ -65,6 +68,7 @@ func TestDiscardedElementsAreReleased(t *testing.T) {
 						cancel(boom)
 					}
 				}()
+
 				Source(r, "source", func(_ context.Context, emit func(Chunk) error) error {
 					for {
 						made++
@@ -82,6 +86,7 @@ func TestDiscardedElementsAreReleased(t *testing.T) {
 						}
 						return c.end
 					}))
+
 				if err := r.Wait(); !errors.Is(err, boom) {
 					t.Errorf("got %v", err)
 				}

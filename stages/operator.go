@@ -111,6 +111,7 @@ func (op *operator) connect(ch chan<- any, next *operator) {
 		op.pipeline.Fail(fmt.Errorf("pipeline: %s emits %v, but %s expects %v",
 			op.name, op.outType, next.name, next.inType))
 	}
+
 	op.out = ch
 	op.next = next
 	if next != nil {
@@ -151,6 +152,7 @@ func (op *operator) run() {
 			}
 		}
 	}()
+
 	err := errGoexit
 	defer func() {
 		if err != nil {

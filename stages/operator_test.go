@@ -17,6 +17,7 @@ func TestWiringMistakes(t *testing.T) {
 		return emit(in)
 	}}
 	ran := func(context.Context, int) error { t.Error("something ran"); return nil }
+
 	for name, c := range map[string]struct {
 		wire func(run *Pipeline)
 		want string
@@ -101,6 +102,7 @@ func TestForeignFlows(t *testing.T) {
 				sink.got = append(sink.got, v)
 			}
 		}()
+
 		injected := errors.New("injected")
 		Source(run, "numbers", countTo(10)).
 			Via(flow.NewMap(func(i int) any { return i * 2 }, 1)).
@@ -112,11 +114,13 @@ func TestForeignFlows(t *testing.T) {
 			}}, 1)).
 			Via(flow.NewPassThrough()).
 			To(sink)
+
 		err := run.Wait()
 		if fail != errors.Is(err, injected) || (!fail && fmt.Sprint(sink.got) != "[0 2 4 6 8 10 12 14 16 18]") {
 			t.Errorf("%v %v", sink.got, err)
 		}
 	}
+
 	run := NewPipeline(t.Context())
 	Source(run, "numbers", countTo(3)).
 		Via(flow.NewMap(func(i int) any { return "x" }, 1)).

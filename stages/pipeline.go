@@ -127,6 +127,7 @@ func Via[I, O any](p *Pipeline, name string, stage Stage[I, O], buffer int) stre
 		in:       make(chan any, buffer),
 		done:     make(chan struct{}),
 	}
+
 	op.work = func(ctx context.Context) error {
 		emit := emitter[O](ctx, op)
 		err := forEachInput(ctx, op, func(in I) error { return stage.Do(ctx, in, emit) })
@@ -166,6 +167,7 @@ func forEachInput[I any](ctx context.Context, op *operator, fn func(I) error) er
 			discard(element)
 			break
 		}
+
 		in, ok := element.(I)
 		if !ok && (element != nil || op.inType.Kind() != reflect.Interface) {
 			return fmt.Errorf("got an element of type %T, want %v", element, op.inType)

@@ -64,6 +64,7 @@ func TestDrainKeepsAllInOrder(t *testing.T) {
 		if err := run.Wait(); err != nil {
 			t.Fatal(err)
 		}
+
 		var want []int
 		for i := range 1000 {
 			want = append(want, i)
@@ -88,6 +89,7 @@ func runWithFault(t *testing.T, parent context.Context, at string, drains bool, 
 		}
 		return nil
 	}
+
 	limit := 0
 	if drains {
 		limit = 100
@@ -103,6 +105,7 @@ func runWithFault(t *testing.T, parent context.Context, at string, drains bool, 
 			drain: func(context.Context, func(int) error) error { return maybe(name, 100) },
 		}
 	}
+
 	Source(run, "source", gen).
 		Via(Via(run, "a", stage("a"), 3)).
 		Via(Via(run, "b", stage("b"), 3)).
@@ -174,6 +177,7 @@ func TestFirstErrorWins(t *testing.T) {
 			<-time.After(time.Second)
 			return second
 		}
+
 		Source(run, "source", gen).
 			Via(Via(run, "a", passThrough(0), 0)).
 			To(Sink(run, "sink", func(context.Context, int) error { return first }))
@@ -190,6 +194,7 @@ func TestBackPressure(t *testing.T) {
 		const bufferA, bufferB, operators = 5, 3, 4
 		run := NewPipeline(t.Context())
 		var sent, taken, peak int
+
 		gen := func(ctx context.Context, emit func(int) error) error {
 			for i := range 200 {
 				sent++
@@ -200,6 +205,7 @@ func TestBackPressure(t *testing.T) {
 			}
 			return nil
 		}
+
 		sink := func(_ context.Context, in int) error {
 			if in < 200 {
 				<-time.After(time.Second) // let everything upstream block first
@@ -208,6 +214,7 @@ func TestBackPressure(t *testing.T) {
 			}
 			return nil
 		}
+
 		Source(run, "source", gen).
 			Via(Via(run, "a", passThrough(1000), bufferA)).
 			Via(Via(run, "b", passThrough(1000), bufferB)).
@@ -236,6 +243,7 @@ func TestConcurrentRuns(t *testing.T) {
 			}
 		}()
 	}
+
 	for range 50 {
 		<-done
 	}

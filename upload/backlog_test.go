@@ -37,10 +37,12 @@ func TestBacklogIsSentInParallelParts(t *testing.T) {
 					Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
 					KeepThreshold: c.keepThreshold, Describe: describe,
 				})
+
 				job := testJob()
 				job.Backlog = true
 				data := fakes3.Pattern(int(c.size * mib))
 				var pool stages.ChunkPool
+
 				start := time.Now()
 				for i, d := range chunked(data, stages.ChunkBytes) {
 					in := newChunk(&pool, job, d)
@@ -50,6 +52,7 @@ func TestBacklogIsSentInParallelParts(t *testing.T) {
 					}
 				}
 				mustBeReleased(&pool)
+
 				parts, rounds := b.count("multipart_part 200"), int(time.Since(start)/time.Second)
 				if parts != c.parts || rounds != c.rounds {
 					t.Errorf("%d parts in %d rounds, want %d in %d", parts, rounds, c.parts, c.rounds)
@@ -74,6 +77,7 @@ func TestBacklogKeepsParallelPuts(t *testing.T) {
 				w.add(name, 0, 0, fakes3.Pattern(6*mib))
 				w.job.Listing.Partitions = append(w.job.Listing.Partitions, record.Partition{Name: name})
 			}
+
 			up, err := w.upload(t.Context(), newTestStage(b, 64*mib, nil), &stages.ChunkPool{}, nil)
 			if err != nil {
 				t.Fatal(err)

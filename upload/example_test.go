@@ -31,6 +31,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer client.Close()
+
 	stage := upload.NewStage(upload.StageOptions{
 		Client:    client,
 		Sink:      "example",
@@ -50,6 +51,7 @@ func Example() {
 	}
 	stats := stages.Stats{Records: 1, Partitions: 1, MinTS: start, MaxTS: start}
 	chunk := stages.Chunk{Job: job, Data: []byte("eu,0,42\n"), EndOfJob: true, Stats: stats}
+
 	err = stage.Do(context.Background(), chunk, func(up *stages.Uploaded) error {
 		fmt.Printf("%s lists %d bytes\n", up.Manifest, up.Bytes)
 		return nil

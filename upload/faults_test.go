@@ -28,6 +28,7 @@ func TestErrorNamesMissingPermission(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied", Body: "Access Denied"})
+
 			_, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(twoParts))
 			switch op {
 			case "list", "get", "head", "multipart_abort":
@@ -39,6 +40,7 @@ func TestErrorNamesMissingPermission(t *testing.T) {
 					t.Errorf("%s: %v", op, err)
 				}
 			}
+
 			if op == "get" || op == "head" {
 				b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"})
 				if err := b.Probe(t.Context(), "queen"); op == "head" &&
@@ -59,6 +61,7 @@ func TestForeignUploadsAreNotAborted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Part: 2, Times: 1, Status: 400, Code: "InvalidRequest"})
 		s := newTestStage(b, 5<<20, nil)
 		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(threeParts)); err == nil {
@@ -67,10 +70,12 @@ func TestForeignUploadsAreNotAborted(t *testing.T) {
 		if b.s3.OpenUploads() != 1 {
 			t.Errorf("%d open uploads, want only the foreign one", b.s3.OpenUploads())
 		}
+
 		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(threeParts)); err != nil ||
 			b.s3.OpenUploads() != 1 {
 			t.Errorf("the next attempt: %v, %d open uploads", err, b.s3.OpenUploads())
 		}
+
 		var ids []string
 		for _, r := range b.s3.Requests() {
 			id := r.Query.Get("uploadId")
@@ -106,6 +111,7 @@ func TestEncryptionWorksWithStrictStore(t *testing.T) {
 				fakes3.Pattern(twoParts)); err != nil {
 				t.Errorf("%+v: %v", c, err)
 			}
+
 			for _, r := range b.s3.Requests() {
 				if r.Op == "put" && (r.Header.Get("X-Amz-Server-Side-Encryption") != c.sse ||
 					r.Header.Get("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id") != c.key) {
@@ -126,11 +132,13 @@ func TestOnlyPortableOperationsAreUsed(t *testing.T) {
 		s := newTestStage(b, 5<<20, nil)
 		redo := testJob()
 		redo.Redo = true
+
 		_, failed := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(twoParts))
 		_, err := uploadWindow(t.Context(), s, redo, fakes3.Pattern(twoParts))
 		if failed == nil || err != nil || b.Probe(t.Context(), "queen") != nil {
 			t.Fatal(failed, err)
 		}
+
 		for _, r := range b.s3.Requests() {
 			if r.Op == "delete" || r.Op == "list" {
 				t.Errorf("%s %s", r.Op, r.Key)
@@ -141,6 +149,7 @@ func TestOnlyPortableOperationsAreUsed(t *testing.T) {
 				}
 			}
 		}
+
 		keys := b.s3.Keys()
 		for _, a := range keys {
 			for _, c := range keys {
@@ -178,6 +187,7 @@ func TestRacingCompletionsConverge(t *testing.T) {
 			b.s3.Script(rules...)
 			data := fakes3.Pattern(twoParts)
 			s := newTestStage(b, 5<<20, nil)
+
 			_, err := uploadWindow(t.Context(), s, testJob(), data)
 			if e, ok := errors.AsType[*s3client.Error](err); ok && e.Retryable { // the sink starts the window again
 				_, err = uploadWindow(t.Context(), s, testJob(), data)
@@ -199,6 +209,7 @@ func TestUploadSurvivesTransientFaults(t *testing.T) {
 			fakes3.Rule{Times: 10, Disconnect: fakes3.BeforeResponse})
 		data := fakes3.Pattern(threeParts)
 		s := newTestStage(b, 5<<20, nil)
+
 		for n := 0; ; n++ {
 			up, err := uploadWindow(t.Context(), s, testJob(), data)
 			if err == nil {
@@ -211,6 +222,7 @@ func TestUploadSurvivesTransientFaults(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if got, _ := b.s3.Object(testDataKey); !bytes.Equal(got, data) {
 			t.Errorf("%d bytes", len(got))
 		}
@@ -240,6 +252,7 @@ func TestInvalidSuccessResponseIsRetried(t *testing.T) {
 			if rule.Op == "put" {
 				threshold = 64 << 20
 			}
+
 			if _, err := uploadWindow(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
@@ -259,6 +272,7 @@ func TestCredentialRotationDoesNotRestartUpload(t *testing.T) {
 		o.Random = func() float64 { return 0 }
 		o.Attempts = 2
 	})
+
 	rotate := func(access, secret string) {
 		text := fmt.Sprintf("[default]\naws_access_key_id=%s\naws_secret_access_key=%s\n", access, secret)
 		if err := os.WriteFile(filepath.Join(dir, "credentials"), []byte(text), 0o600); err != nil {
@@ -266,11 +280,13 @@ func TestCredentialRotationDoesNotRestartUpload(t *testing.T) {
 		}
 		b.s3.SetCredentials(fakes3.Credentials{Access: access, Secret: secret})
 	}
+
 	rotate("A1", "S1")
 	var once sync.Once
 	s := newTestStage(b, 5<<20, func(string) { // between two parts
 		once.Do(func() { rotate("A2", "S2") })
 	})
+
 	data := fakes3.Pattern(threeParts)
 	if _, err := uploadWindow(t.Context(), s, testJob(), data); err != nil {
 		t.Fatal(err)
@@ -306,6 +322,7 @@ func TestPermitIsCheckedBeforeEachAttempt(t *testing.T) {
 				if c.script.Op != "" {
 					b.s3.Script(c.script)
 				}
+
 				var left atomic.Int32
 				left.Store(int32(c.permits))
 				permitted := b.WithPermit(func() error {
@@ -317,6 +334,7 @@ func TestPermitIsCheckedBeforeEachAttempt(t *testing.T) {
 				stage := NewStage(StageOptions{
 					Client: permitted, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, Describe: describe,
 				})
+
 				if _, err := uploadWindow(t.Context(), stage, testJob(), fakes3.Pattern(c.size)); !errors.Is(err,
 					errDenied) {
 					t.Errorf("error %v", err)

@@ -36,6 +36,7 @@ func FindUploaded(
 	if m == nil || m.hasExtraText || !m.matchesIntent(id, in) {
 		return nil, false, nil // the upload will overwrite the manifest
 	}
+
 	return &stages.Uploaded{
 		Manifest:   key,
 		Records:    m.Records,
@@ -66,6 +67,7 @@ func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *mani
 			lostBytes += len(l.append(nil, lostBytes == 0))
 			losses.Add(record.Range{Partition: l.Partition, From: l.From, To: l.To})
 		})
+
 		m = nil // an earlier attempt may have set m
 		if err == nil {
 			length := int64(len(parsed.Append(nil)) + objectBytes + lostBytes)

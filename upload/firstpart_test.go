@@ -23,6 +23,7 @@ func TestFirstPartStaysWithinOverhead(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
 			denied := b.WithPermit(func() error { return errors.New("send nothing") })
+
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
 			u := denied.StartUpload(t.Context(), s3client.UploadOptions{Key: "k", PartSize: part, Buffers: 2})
@@ -32,6 +33,7 @@ func TestFirstPartStaysWithinOverhead(t *testing.T) {
 			synctest.Wait()
 			u.Abort()
 			runtime.ReadMemStats(&after)
+
 			overhead := int64(after.TotalAlloc-before.TotalAlloc) - part
 			if overhead > MultipartOverhead(part) {
 				t.Errorf("a first part of %d MiB took %d KiB more", part/mib, overhead>>10)

@@ -35,6 +35,7 @@ func newTestBucket(t *testing.T, server fakes3.Options, change func(*s3client.Op
 	if server.Secret == "" {
 		server.Secret = testSecret
 	}
+
 	b := &testBucket{s3: fakes3.New(server), counts: map[string]int{}}
 	o := s3client.Options{
 		Endpoint: b.s3.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
@@ -51,6 +52,7 @@ func newTestBucket(t *testing.T, server fakes3.Options, change func(*s3client.Op
 	if change != nil {
 		change(&o)
 	}
+
 	c, err := s3client.New(o)
 	if err != nil {
 		t.Fatal(err)
@@ -130,6 +132,7 @@ func uploadWindow(ctx context.Context, s *Stage, job *stages.Job, data []byte) (
 		out = u
 		return nil
 	}
+
 	var pool stages.ChunkPool
 	chunks := chunked(data, stages.ChunkBytes)
 	for i, c := range chunks {
@@ -143,6 +146,7 @@ func uploadWindow(ctx context.Context, s *Stage, job *stages.Job, data []byte) (
 			return nil, err
 		}
 	}
+
 	mustBeReleased(&pool)
 	return out, nil
 }

@@ -92,6 +92,7 @@ func (h History) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 	if last == k {
 		return nil, nil
 	}
+
 	m, _, err := fetchManifest(ctx, h.Client, h.manifestKey(last))
 	if err != nil {
 		return nil, err
@@ -175,6 +176,7 @@ func (h History) probeAfter(ctx context.Context, k uint64, yield func(uint64, er
 		found, err := h.Client.Stream(ctx, h.manifestKey(k), func(io.Reader) {})
 		return found, ignoreAccessDenied(err)
 	}
+
 	for {
 		// Old objects expire first. So once a manifest has been found, a missing later manifest
 		// marks the end of the history.
@@ -213,6 +215,7 @@ func (h History) DataAfter(ctx context.Context, k uint64, end record.Micros) (ke
 	if k > 0 {
 		after = root + time.UnixMicro(int64(end)).UTC().Format("dt=2006-01-02/hour=15/") + next
 	}
+
 listing:
 	for {
 		for object, err := range h.Client.ListPaged(ctx, root, after, historyPageSize) {
@@ -221,6 +224,7 @@ listing:
 			} else if err != nil {
 				return "", err
 			}
+
 			dir, name := path.Split(object.Key)
 			switch {
 			case !strings.HasPrefix(name, "w-"):

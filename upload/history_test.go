@@ -40,6 +40,7 @@ func TestLastWindowIsFoundWithAndWithoutListing(t *testing.T) {
 				}
 				b.s3.Put(ManifestKey("queen", "t", "q", 9999)+".bak", nil)
 				b.s3.Put(ManifestKey("queen", "t", "q2", 9999), nil)
+
 				m, err := testHistory(b).LastAfter(t.Context(), c.committed)
 				if err != nil || cmp.Or(m, &Manifest{}).K != c.want || len(b.s3.Requests()) > 120 {
 					t.Errorf("%+v, list %d: %+v, %v, %d requests", c, listStatus, m, err, len(b.s3.Requests()))
@@ -65,11 +66,13 @@ func TestHostileListingsTakeLittleMemory(t *testing.T) {
 			})}
 			go func() { _ = server.Serve(listener) }()
 			defer server.Close()
+
 			b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) {
 				o.Dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
 					return network.Dialer("sink")(ctx, "store")
 				}
 			})
+
 			ctx, cancel := context.WithCancel(t.Context())
 			before := heaptest.Live()
 			var group sync.WaitGroup
@@ -80,6 +83,7 @@ func TestHostileListingsTakeLittleMemory(t *testing.T) {
 			if each := (heaptest.Live() - before) / queues; each > 128<<10 {
 				t.Errorf("a listing of %d KiB takes %d KiB", size>>10, each>>10)
 			}
+
 			cancel()
 			group.Wait()
 		})
@@ -139,9 +143,11 @@ func TestExistingObjectIsAcceptedOnlyIfIdentical(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Put(testDataKey, existing)
 				b.s3.Script(fakes3.Rule{Op: op, Key: "w-*", Status: 403, Code: "AccessDenied"})
+
 				s := newTestStage(b, MinPart, nil)
 				_, err := uploadWindow(t.Context(), s, testJob(), data)
 				s.Close()
+
 				manifest, written := b.s3.Object(testManifestKey)
 				ok := err == nil && strings.Contains(string(manifest), fakes3.SHA256(data))
 				if name != "identical" {

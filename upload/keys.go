@@ -71,6 +71,7 @@ func dataStem(in sinkapi.Intent, params KeyParams) (string, error) {
 		return "", fmt.Errorf("window %d: unknown layout %q: "+
 			"run the version of queen that started the window, or a newer one", in.K, in.Layout)
 	}
+
 	at := in.Start
 	if at == record.Beginning { // never produced by package window
 		at = params.First
@@ -79,6 +80,7 @@ func dataStem(in sinkapi.Intent, params KeyParams) (string, error) {
 		}
 	}
 	iso := max(at, 0).ISO()
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "%sdt=%s/", sinkapi.DataRoot(in.Prefix, params.Tenant, params.Queue), iso[:len("2006-01-02")])
 	switch in.Align {
@@ -134,6 +136,7 @@ func ValidateKeyLengths(prefix, tenant, queue, layout string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, key := range []string{
 		data, ManifestKey(prefix, tenant, queue, in.K), CheckpointKey(prefix, tenant, queue, in.K),
 	} {
@@ -156,6 +159,7 @@ func ValidateKeyLengths(prefix, tenant, queue, layout string) error {
 					len(segment), maxSegment),
 			}
 		}
+
 		if len(key) > maxKey {
 			return &KeyError{Queue: queue, Reason: fmt.Sprintf(
 				"its name is too long for a bucket: its object keys would have up to %d bytes, the limit is %d; "+

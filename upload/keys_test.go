@@ -23,6 +23,7 @@ func TestKeysMatchSpecification(t *testing.T) {
 		}
 		return k
 	}
+
 	const root = "queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/"
 	for _, c := range []struct {
 		name, got, want string
@@ -43,6 +44,7 @@ func TestKeysMatchSpecification(t *testing.T) {
 			t.Errorf("%s:\n%s\n%s", c.name, c.got, c.want)
 		}
 	}
+
 	for _, change := range []func(*sinkapi.Intent){
 		func(in *sinkapi.Intent) { in.Align = "week" }, func(in *sinkapi.Intent) { in.Layout = "by-hour" },
 	} {
@@ -108,6 +110,7 @@ func TestPartitionKeysDoNotCollide(t *testing.T) {
 	in.Layout = "per-partition"
 	var out strings.Builder
 	seen := map[string]bool{}
+
 	for _, name := range append([]string{"", "cust-1", "a b", "a%20b", "a/b", "a=b", "a:b", "a+b", "a~b", "50%",
 		".", "..", "../../etc", "a/../b", "ключ", "é", "e\u0301", "🛒",
 		"007", "null", "__HIVE_DEFAULT_PARTITION__", "\x00", "\n", `"`, "{}", "<script>", " ", "a+b@c.d", `{"id":1}`,
@@ -123,6 +126,7 @@ func TestPartitionKeysDoNotCollide(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			last := key[strings.LastIndexByte(key, '/')+1:]
 			if seen[key] || len(last) > 255 || strings.Count(key, "/") != 5 {
 				t.Errorf("%q: %s, seen %v", name, key, seen[key])
@@ -133,6 +137,7 @@ func TestPartitionKeysDoNotCollide(t *testing.T) {
 			}
 		}
 	}
+
 	want, err := os.ReadFile("testdata/partitions.golden")
 	if err != nil || string(want) != out.String() {
 		t.Errorf("%v, got\n%s", err, out.String())
@@ -165,6 +170,7 @@ func TestKeyDateFollowsAlignment(t *testing.T) {
 				names.Object = &stages.Object{Partition: "p"}
 				want += "-p-p-000000000000-000000000000"
 			}
+
 			if got, err := DataKey(in, names); err != nil || got != want+".jsonl" {
 				t.Errorf("%v %s: %s %v", c, layout, got, err)
 			}
@@ -174,6 +180,7 @@ func TestKeyDateFollowsAlignment(t *testing.T) {
 			}
 		}
 	}
+
 	in := testIntent()
 	if key, err := DataKey(in, KeyParams{Object: &stages.Object{}}); err == nil {
 		t.Errorf("merged layout accepted a partition: %s", key)

@@ -60,6 +60,7 @@ func (s *partitionedWindow) upload(
 		err = st.Do(ctx, stages.Chunk{Job: s.job, EndOfJob: true}, emit)
 		return up, err
 	}
+
 	for i, o := range s.objects {
 		chunks := chunked(o.data, stages.ChunkBytes)
 		for j, data := range chunks {
@@ -74,6 +75,7 @@ func (s *partitionedWindow) upload(
 					Columns: o.columns,
 				}
 			}
+
 			if beforeChunk != nil {
 				beforeChunk()
 			}
@@ -95,6 +97,7 @@ func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var records, size int64
 	for i, o := range s.objects {
 		key, err := DataKey(s.job.Intent, KeyParams{
@@ -103,6 +106,7 @@ func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		want := Object{
 			Key: key, Bytes: int64(len(o.data)), Records: o.offsets.Last - o.offsets.First + 1,
 			SHA256: fakes3.SHA256(o.data), Range: &o.offsets,
@@ -116,6 +120,7 @@ func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.
 		}
 		records, size = records+want.Records, size+want.Bytes
 	}
+
 	if len(m.Objects) != len(s.objects) || m.Records != records || m.Bytes != size || m.Partitions != len(s.objects) ||
 		up.Records != records || up.Bytes != size || up.Manifest != testManifestKey {
 		t.Errorf("%d objects, manifest %d records, %d bytes, %d partitions; uploaded %+v",
@@ -161,6 +166,7 @@ func TestPartitionedWindowUploadsManifestLast(t *testing.T) {
 				for i, n := range sizes {
 					s.add(fmt.Sprintf("p%03d", i), int64(i), int64(2*i), fakes3.Pattern(n+1+i))
 				}
+
 				hooks := map[string]int{}
 				var pool stages.ChunkPool
 				gate := make(chan struct{}, 1)
@@ -172,6 +178,7 @@ func TestPartitionedWindowUploadsManifestLast(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				s.checkStored(t, b, up)
 				reqs := b.s3.Requests()
 				if last := reqs[len(reqs)-1]; last.Op != "put" || last.Key != testManifestKey {
@@ -195,6 +202,7 @@ func TestPartitionedWindowMemoryIsBounded(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: time.Second},
 				fakes3.Rule{Op: "put", Delay: time.Second})
+
 			s := newPartitionedWindow()
 			blocks := fakes3.Pattern(51 * mib)
 			for i := range 450 { // 24 KB each in the manifest
@@ -206,11 +214,13 @@ func TestPartitionedWindowMemoryIsBounded(t *testing.T) {
 				}
 				s.add(fmt.Sprintf("%05d", i)+strings.Repeat("\x01", 4000), 0, int64(i), blocks[:size])
 			}
+
 			var pool, manifestPool stages.ChunkPool
 			st := NewStage(StageOptions{
 				Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
 				Describe: describe, Chunks: &manifestPool,
 			})
+
 			var held, manifest, inFlight int64
 			up, err := s.upload(t.Context(), st, &pool, func() {
 				held, manifest = max(held, pool.InUse()), max(manifest, manifestPool.InUse())
@@ -223,6 +233,7 @@ func TestPartitionedWindowMemoryIsBounded(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			s.checkStored(t, b, up)
 			if bound := Memory(c.part*mib, MinPartsInMemory); held > bound {
 				t.Errorf("%v: %d MiB of objects were held, the bound is %d", c, held/mib, bound/mib)
@@ -261,6 +272,7 @@ func TestFailedObjectFailsWindow(t *testing.T) {
 						Client: b.Client, Tenant: testTenant, PartSize: 5 * mib, Threshold: 5 * mib, Describe: describe,
 						Chunks: &manifestPool,
 					})
+
 					if _, err := s.upload(t.Context(), st, &pool, nil); err == nil ||
 						!strings.Contains(err.Error(), fmt.Sprintf("-p-p%06d-", n)) {
 						t.Errorf("got %v", err)
@@ -268,11 +280,13 @@ func TestFailedObjectFailsWindow(t *testing.T) {
 					if _, exists := b.s3.Object(testManifestKey); exists || manifestPool.InUse() != 0 {
 						t.Errorf("manifest exists: %v, %d bytes leaked", exists, manifestPool.InUse())
 					}
+
 					before := map[string]string{}
 					for _, key := range b.s3.Keys() {
 						data, _ := b.s3.Object(key)
 						before[key] = string(data)
 					}
+
 					b.s3.ClearRules()
 					s.job.Redo = true
 					up, err := s.upload(t.Context(), st, &pool, nil)
@@ -301,12 +315,14 @@ func TestFailedMultipartManifestIsAborted(t *testing.T) {
 			for i := range 700 {
 				s.add(fmt.Sprintf("%05d", i)+strings.Repeat("\x01", 2000), 0, 0, []byte("x"))
 			}
+
 			b.s3.Script(fakes3.Rule{Op: op, Key: testManifestKey, Status: 403, Code: "AccessDenied"})
 			var pool, manifestPool stages.ChunkPool
 			st := NewStage(StageOptions{
 				Client: b.Client, Tenant: testTenant, PartSize: 5 * mib, Threshold: 5 * mib, Describe: describe,
 				Chunks: &manifestPool,
 			})
+
 			if _, err := s.upload(t.Context(), st, &pool, nil); err == nil ||
 				!strings.Contains(err.Error(), testManifestKey) {
 				t.Errorf("%s: %v", op, err)
@@ -316,6 +332,7 @@ func TestFailedMultipartManifestIsAborted(t *testing.T) {
 				t.Errorf("%s: manifest exists: %v, %d open uploads, %d bytes leaked",
 					op, exists, b.s3.OpenUploads(), manifestPool.InUse())
 			}
+
 			b.s3.ClearRules()
 			up, err := s.upload(t.Context(), st, &pool, nil)
 			if err != nil {
@@ -336,6 +353,7 @@ func TestRedoSkipsUploadedPartitions(t *testing.T) {
 		if _, err := first.upload(t.Context(), newTestStage(b, 5<<20, nil), &pool, nil); err != nil {
 			t.Fatal(err)
 		}
+
 		sent := len(b.s3.Requests())
 		first.job.Redo = true
 		up, err := first.upload(t.Context(), newTestStage(b, 5<<20, nil), &pool, nil)
@@ -345,6 +363,7 @@ func TestRedoSkipsUploadedPartitions(t *testing.T) {
 		if got := ops(b.s3.Requests()[sent:]); got != "get" {
 			t.Errorf("requests of the redo: %s", got)
 		}
+
 		first.job.Intent.At = "2026-10-03T06:37:45.000000Z"
 		if up, err = first.upload(t.Context(), newTestStage(b, 5<<20, nil), &pool, nil); err != nil {
 			t.Fatal(err)

@@ -189,6 +189,7 @@ func (c Column) append(dst []byte, first bool) []byte {
 	if !first {
 		dst = append(dst, ',')
 	}
+
 	dst = appendIntField(dst, `{"id":`, int64(c.ID))
 	dst = appendStringField(dst, `,"name":`, c.Name)
 	dst = appendStringField(dst, `,"type":`, string(c.Type))
@@ -198,12 +199,14 @@ func (c Column) append(dst []byte, first bool) []byte {
 	if c.From != "" {
 		dst = appendStringField(dst, `,"from":`, string(c.From))
 	}
+
 	separator := `,"path":[`
 	for _, name := range c.Path {
 		dst = appendStringField(dst, separator, name)
 		separator = ","
 	}
 	dst = appendIntField(dst, `],"since":`, int64(c.Since))
+
 	if c.Lenient {
 		dst = append(dst, `,"lenient":true`...)
 	}
@@ -216,6 +219,7 @@ func (c Column) append(dst []byte, first bool) []byte {
 	if c.Mismatches > 0 {
 		dst = appendIntField(dst, `,"mismatches":`, c.Mismatches)
 	}
+
 	if s := c.Stats; s != nil {
 		dst = appendIntField(dst, `,"stats":{"nulls":`, s.Nulls)
 		if s.Min != nil {

@@ -54,6 +54,7 @@ func TestManifestWithColumnsGolden(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := goldenManifest()
 	total := sinkapi.Column{Name: "total", Type: sinkapi.Double, Path: []string{"order", `"é" <\>`}}
 	paid := sinkapi.Column{Name: "Paid", Type: sinkapi.Boolean, Path: []string{""}}
@@ -66,6 +67,7 @@ func TestManifestWithColumnsGolden(t *testing.T) {
 		{LakeColumn: sinkapi.LakeColumn{ID: 10, Column: at, Lenient: true}, Stats: &sinkapi.ColumnStats{Nulls: 3}},
 		{LakeColumn: sinkapi.LakeColumn{ID: 11, Column: text}, Stats: &textStats},
 	}
+
 	if got := m.Append(nil); string(got) != string(want) {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
@@ -136,6 +138,7 @@ func TestMalformedManifestIsRejected(t *testing.T) {
 	if _, err := ParseManifest([]byte(withStats("string", `{"nulls":0,"min":"","max":""}`))); err != nil {
 		t.Error(err)
 	}
+
 	bad := map[string]string{
 		"a short number in stats": withStats("double", `{"nulls":0,"min":"","max":""}`),
 		"a long string in stats":  withStats("string", `{"nulls":0,"min":"","max":"`+strings.Repeat("A", 24)+`"}`),
@@ -191,6 +194,7 @@ func TestLongManifestIsRead(t *testing.T) {
 		})
 	}
 	text := m.Append(nil)
+
 	n := 0
 	got, err := newManifestParser(bytes.NewReader(text)).manifest(func(o Object) {
 		if want := m.Objects[n]; o.Key != want.Key || *o.Range != *want.Range || o.Bytes != want.Bytes {
@@ -201,6 +205,7 @@ func TestLongManifestIsRead(t *testing.T) {
 	if err != nil || n != len(m.Objects) || got.Objects != nil || got.Writer != m.Writer {
 		t.Error(n, got, err)
 	}
+
 	for _, c := range [][2]string{
 		{`"lastOffset":7}`, `"lastOffset":07}`}, {`"lastOffset":7}`, `"lastOffset":7},`}, {`,"firstOffset":0`, ``},
 		{`},{`, `}{`},

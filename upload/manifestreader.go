@@ -50,6 +50,7 @@ func (h History) OpenManifest(ctx context.Context, k uint64) (*ManifestReader, e
 			r.Objects = page
 		}
 	})
+
 	if !found {
 		return nil, err
 	}
@@ -73,11 +74,13 @@ func (r *ManifestReader) All(ctx context.Context) iter.Seq2[Object, error] {
 			if !more {
 				return
 			}
+
 			body, err := r.client.OpenAt(ctx, r.key, offset)
 			if err != nil {
 				yield(Object{}, err)
 				return
 			}
+
 			var length int64
 			page, length, more, err = readPage(body)
 			body.Close()
@@ -102,6 +105,7 @@ func readPage(body io.Reader) (page []Object, length int64, more bool, err error
 	if err := p.skipValue(); err != nil {
 		return nil, 0, false, err
 	}
+
 	for p.more() {
 		if length >= ManifestPageBytes {
 			return page, length, true, nil

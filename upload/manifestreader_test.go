@@ -22,6 +22,7 @@ func TestManifestIsReadInPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	history := History{Client: client, Identity: Identity{Tenant: "t", Queue: "q"}, Prefix: "queen"}
 	if r, err := history.OpenManifest(t.Context(), 1); r != nil || err != nil {
 		t.Errorf("no manifest: %v, %v", r, err)
@@ -37,10 +38,12 @@ func TestManifestIsReadInPages(t *testing.T) {
 			m.Objects = append(m.Objects, object(len(m.Objects)))
 		}
 		server.Put(history.manifestKey(1), m.Append(nil))
+
 		r, err := history.OpenManifest(t.Context(), 1)
 		if err != nil || len(r.Objects) != min(objects, perPage) || r.Records != 7 || *r.MaxTS != 2 {
 			t.Fatalf("%d objects: %d in memory, %v", objects, len(r.Objects), err)
 		}
+
 		var all []Object
 		for o, err := range r.All(t.Context()) {
 			all = append(all, o)

@@ -36,6 +36,7 @@ func (h History) MarkHour(ctx context.Context, hour record.Micros, records int64
 			return err
 		}
 	}
+
 	text, err := sinkapi.MarshalEntry(Marker{
 		Tenant:       id.Tenant,
 		Queue:        id.Queue,

@@ -41,6 +41,7 @@ func TestLiveHeapStaysWithinBound(t *testing.T) {
 			})
 			job := testJob()
 			job.Backlog = c.backlog
+
 			peak := peakLiveHeap(t, func() error {
 				for i := range c.size {
 					in := stages.Chunk{Job: job, Data: make([]byte, mib), EndOfJob: i == c.size-1}
@@ -90,6 +91,7 @@ func peakLiveHeap(t *testing.T, upload func() error) int64 {
 		runtime.ReadMemStats(&stats)
 		return int64(stats.HeapAlloc)
 	}
+
 	before := liveHeap()
 	done := make(chan error, 1)
 	go func() { done <- upload() }()
@@ -166,10 +168,12 @@ func TestPartsHaveConfiguredSize(t *testing.T) {
 				Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
 				Describe: describe,
 			})
+
 			data := fakes3.Pattern(c.size)
 			if _, err := uploadWindow(t.Context(), s, testJob(), data); err != nil {
 				t.Fatal(err)
 			}
+
 			reqs := b.s3.Requests()
 			fakes3.Transcript(reqs) // sorts the parts
 			var got []string
@@ -181,6 +185,7 @@ func TestPartsHaveConfiguredSize(t *testing.T) {
 					got = append(got, fmt.Sprint("put ", r.Bytes))
 				}
 			}
+
 			if strings.Join(got, " ") != c.want {
 				t.Errorf("%d bytes in parts of %d MiB, threshold %d: %s", c.size, c.part, c.threshold, got)
 			}
@@ -219,6 +224,7 @@ func TestMD5IsComputedSpeculatively(t *testing.T) {
 		s := NewStage(StageOptions{
 			Client: b.Client, Tenant: testTenant, PartSize: 5 * mib, Threshold: 5 * mib, Describe: describe,
 		})
+
 		for i, c := range []struct {
 			size  int
 			ahead bool
@@ -241,6 +247,7 @@ func TestMD5IsComputedSpeculatively(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			if c.size > 5*mib {
 				continue
 			}
@@ -264,6 +271,7 @@ func TestLostRangesAreStreamed(t *testing.T) {
 				Partition: fmt.Sprint("partition ", i), From: int64(i), To: int64(2 * i),
 			})
 		}
+
 		s := newTestStage(b, 5*mib, nil)
 		first, second := stages.Chunk{Job: job, Data: []byte("a")},
 			stages.Chunk{Job: job, Data: []byte("b"), EndOfJob: true}
@@ -274,6 +282,7 @@ func TestLostRangesAreStreamed(t *testing.T) {
 		if err := s.Do(t.Context(), second, func(*stages.Uploaded) error { return nil }); err != nil {
 			t.Fatal(err)
 		}
+
 		text, _ := b.s3.Object(testManifestKey)
 		m, err := parseCanonical(text)
 		if err != nil || len(m.Lost) != len(job.Listing.Lost) || m.Lost[7] != (LostRange{"partition 7", 7, 14}) {

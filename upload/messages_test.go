@@ -37,10 +37,12 @@ func TestErrorMessages(t *testing.T) {
 func uploadErrors(t *testing.T) []string {
 	var out []string
 	collect := func(err error) { out = append(out, err.Error()) }
+
 	in := testIntent()
 	in.Align = "week"
 	_, err := DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
 	collect(err)
+
 	in = testIntent()
 	in.Layout = "split"
 	_, err = DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
@@ -48,6 +50,7 @@ func uploadErrors(t *testing.T) []string {
 	in.Layout = "per-partition"
 	_, err = DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
 	collect(err)
+
 	collect(ValidateKeyLengths("queen", testTenant, strings.Repeat("ключ", 30), "merged"))
 	collect(ValidateKeyLengths(strings.Repeat("p", 300), testTenant, "orders", "merged"))
 	collect(ValidateKeyLengths(strings.Repeat("p/", 450), testTenant, "orders", "merged"))
@@ -55,11 +58,13 @@ func uploadErrors(t *testing.T) []string {
 	collect(err)
 	_, err = ParseManifest([]byte(`{"sink":"x"}`))
 	collect(err)
+
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Body: "Access Denied"})
 		_, err := uploadWindow(t.Context(), newTestStage(b, 64<<20, nil), testJob(), []byte("x"))
 		collect(err)
+
 		odd := testJob()
 		odd.Intent.Format = "csv"
 		_, err = uploadWindow(t.Context(), newTestStage(b, 64<<20, nil), odd, []byte("x"))
@@ -67,11 +72,13 @@ func uploadErrors(t *testing.T) []string {
 		nothing := testJob()
 		nothing.Listing.Records = 3
 		collect(newTestStage(b, 64<<20, nil).Do(t.Context(), stages.Chunk{Job: nothing, EndOfJob: true}, nil))
+
 		huge := &objectWriter{
 			client: b.Client, key: "queen/k", limits: objectLimits{partSize: MinPart}, size: maxParts*MinPart + 1,
 		}
 		collect(huge.uploadPending(t.Context()))
 		collect((&StageOptions{PartSize: 1}).Validate())
+
 		s := newTestStage(b, 64<<20, nil)
 		var pool stages.ChunkPool
 		none := func(*stages.Uploaded) error { return nil }

@@ -118,6 +118,7 @@ func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 		chunk.Release()
 		return nil
 	}
+
 	w.sha.Write(chunk.Data)
 	w.size += int64(len(chunk.Data))
 	if w.md5 != nil && w.size <= w.limits.putLimit {
@@ -127,14 +128,17 @@ func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 		chunk.Release()
 		return nil
 	}
+
 	w.pending = append(w.pending, chunk)
 	if !w.multipart() {
 		return nil
 	}
+
 	err := w.uploadPending(ctx)
 	if !s3client.IsRejected(err) {
 		return err
 	}
+
 	_, exists, _ := w.client.Head(ctx, w.key)
 	if !exists {
 		return err
@@ -153,6 +157,7 @@ func (w *objectWriter) uploadPending(ctx context.Context) error {
 		return w.client.WrapError(s3client.OpMultipartPart, w.key,
 			fmt.Errorf("object exceeds the S3 limit of %d parts: lower QUEEN_S3_TARGET_MB", maxParts))
 	}
+
 	if w.upload == nil {
 		if err := w.beforeSend(ctx); err != nil {
 			return err
@@ -165,6 +170,7 @@ func (w *objectWriter) uploadPending(ctx context.Context) error {
 			BetweenParts: func() { w.hook(PointMidUpload) },
 		})
 	}
+
 	for len(w.pending) > 0 {
 		if err := w.upload.Write(w.pending[0].Data); err != nil {
 			return err
@@ -209,6 +215,7 @@ func (w *objectWriter) finish(ctx context.Context) (parts int, err error) {
 		parts = 1
 		err = w.putSingle(ctx)
 	}
+
 	if s3client.IsRejected(err) {
 		w.abort()
 		err = w.acceptExisting(ctx, err)
@@ -224,6 +231,7 @@ func (w *objectWriter) acceptExisting(ctx context.Context, rejection error) erro
 		return rejection
 	}
 	defer body.Close()
+
 	sha := sha256.New()
 	size, err := io.Copy(sha, io.LimitReader(body, w.size+1))
 	if err != nil {
@@ -241,6 +249,7 @@ func (w *objectWriter) putSingle(ctx context.Context) error {
 	if err := w.beforeSend(ctx); err != nil {
 		return err
 	}
+
 	var all [][]byte
 	for _, chunk := range w.pending {
 		all = append(all, chunk.Data)
@@ -251,6 +260,7 @@ func (w *objectWriter) putSingle(ctx context.Context) error {
 			w.md5.Write(data)
 		}
 	}
+
 	err := w.client.PutChunks(ctx, w.key, w.contentType, all, s3client.Digests{
 		SHA256: w.sum(),
 		MD5:    base64.StdEncoding.EncodeToString(w.md5.Sum(nil)),

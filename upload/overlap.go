@@ -62,11 +62,13 @@ func (s *SendStage) consume(ctx context.Context, in stages.Chunk) error {
 		}
 		s.window = cur
 	}
+
 	if s.window.job != in.Job {
 		in.Release()
 		return fmt.Errorf("upload: got a chunk of window %d while uploading window %d",
 			in.Job.Intent.K, s.window.job.Intent.K)
 	}
+
 	if err := s.window.handleChunk(ctx, in); err != nil {
 		s.Close()
 		return windowError(in.Job, err)

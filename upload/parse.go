@@ -89,6 +89,7 @@ func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostR
 	if _, err := p.token(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("manifest is malformed: more text follows its end")
 	}
+
 	optional := []string{"minTs", "maxTs", "columns"} // a window without records has no timestamps
 	missing = slices.DeleteFunc(missing, func(name string) bool { return slices.Contains(optional, name) })
 	if len(missing) > 0 {
@@ -106,12 +107,14 @@ func (p *manifestParser) fields(readers map[string]func() error) (missing []stri
 	if err := p.expect('{'); err != nil {
 		return nil, err
 	}
+
 	unread := maps.Clone(readers)
 	for p.more() {
 		token, err := p.token()
 		if err != nil {
 			return nil, err
 		}
+
 		name, _ := token.(string) // the decoder allows only a string here
 		switch {
 		case readers[name] == nil:
@@ -155,6 +158,7 @@ func (p *manifestParser) object() (Object, error) {
 	if v.Key == nil || v.Bytes == nil || v.Records == nil || v.SHA256 == nil {
 		return Object{}, errors.New("an object needs key, bytes, records and sha256")
 	}
+
 	o := Object{Key: *v.Key, Bytes: *v.Bytes, Records: *v.Records, SHA256: *v.SHA256}
 	if v.Partition != nil {
 		if v.FirstOffset == nil || v.LastOffset == nil {

@@ -124,12 +124,14 @@ func TestFailedWindowReleasesAllChunks(t *testing.T) {
 				b.s3.SetBlackhole(c.blackhole)
 				ctx, cancel := context.WithCancelCause(t.Context())
 				time.AfterFunc(30*time.Second, func() { cancel(errLeaseLost) })
+
 				var pool stages.ChunkPool
 				job := testJob()
 				job.Redo = c.redo
 				up := NewStage(StageOptions{
 					Client: b.Client, Tenant: testTenant, PartSize: 5 << 20, Threshold: 64 << 20, Describe: describe,
 				})
+
 				r := stages.NewPipeline(ctx)
 				stages.Source(r, "job", func(_ context.Context, emit func(*stages.Job) error) error {
 					return emit(job)
@@ -139,6 +141,7 @@ func TestFailedWindowReleasesAllChunks(t *testing.T) {
 					To(stages.Sink(r, "done", func(context.Context, *stages.Uploaded) error { return nil }))
 				err := r.Wait()
 				up.Close()
+
 				if err == nil || !strings.Contains(err.Error(), c.wantErr) {
 					t.Errorf("got %v", err)
 				}
@@ -165,6 +168,7 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(7<<20)); err != nil {
 			t.Fatal(err)
 		}
+
 		job := testJob()
 		job.Redo = true
 		var pool stages.ChunkPool
@@ -178,6 +182,7 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 		}
 		s.Close()
 	})
+
 	// A job that is already marked as finished holds no chunk either.
 	var pool stages.ChunkPool
 	job := testJob()
@@ -200,6 +205,7 @@ func TestChunksAreReused(t *testing.T) {
 			Client: b.Client, Sink: "default", Tenant: testTenant, PartSize: 5 << 20, Threshold: 5 << 20,
 			Describe: describe,
 		})
+
 		var pool stages.ChunkPool
 		seen := map[string]bool{}
 		for range 3 {
@@ -213,6 +219,7 @@ func TestChunksAreReused(t *testing.T) {
 				}
 			}
 		}
+
 		if len(seen) > 45 {
 			t.Errorf("%d chunks for 3 windows of 20", len(seen))
 		}
@@ -238,9 +245,11 @@ func TestPanicInRequestFailsWindow(t *testing.T) {
 					}
 				}
 			})
+
 			job := testJob()
 			job.Intent.Layout = c.layout
 			s := newTestStage(b, 5<<20, nil)
+
 			err := stages.CatchPanic(func() error { // as the pipeline does
 				for i, data := range chunked(fakes3.Pattern(c.size), stages.ChunkBytes) {
 					in := stages.Chunk{Job: job, Data: data, EndOfJob: (i+1)*stages.ChunkBytes >= c.size}
@@ -254,6 +263,7 @@ func TestPanicInRequestFailsWindow(t *testing.T) {
 				return nil
 			})
 			s.Close()
+
 			if panicErr, ok := errors.AsType[*stages.PanicError](err); !ok || panicErr.Value != "in the client" {
 				t.Errorf("%s, %s: %v", c.op, c.layout, err)
 			}

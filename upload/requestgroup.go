@@ -57,11 +57,13 @@ func (g *requestGroup) start(n int64, send func(ctx context.Context) error) erro
 	if g.slots.Acquire(g.ctx, 1) != nil {
 		return context.Cause(g.ctx)
 	}
+
 	g.addHeld(n)
 	g.group.Go(func() {
 		if err := stages.CatchPanic(func() error { return send(g.ctx) }); err != nil {
 			g.cancel(err)
 		}
+
 		g.addHeld(-n)
 		g.slots.Release(1)
 		select {
@@ -98,12 +100,14 @@ func (g *requestGroup) waitUntil(ready func(held int64) bool) error {
 		g.mu.Lock()
 		ok := g.held == 0 || ready(g.held)
 		g.mu.Unlock()
+
 		if g.ctx.Err() != nil {
 			return context.Cause(g.ctx)
 		}
 		if ok {
 			return nil
 		}
+
 		select {
 		case <-g.finished:
 		case <-g.ctx.Done():

@@ -38,6 +38,7 @@ func TestFailureDuringWaitIsReported(t *testing.T) {
 		}
 		hooked := &hookContext{p.ctx, fail}
 		p.ctx = hooked
+
 		if err := wait(p); !errors.Is(err, errDenied) {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -20,6 +20,7 @@ func TestNoChecksumHeaders(t *testing.T) {
 			fakes3.Pattern(twoParts)); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, r := range b.s3.Requests() {
 			for name := range r.Header {
 				if low := strings.ToLower(name); strings.HasPrefix(low, "x-amz-checksum") ||
@@ -28,6 +29,7 @@ func TestNoChecksumHeaders(t *testing.T) {
 					t.Errorf("%s sends %s", r.Op, name)
 				}
 			}
+
 			if (r.Header.Get("Content-Length") == "" && r.Bytes > 0) || len(r.Header["Transfer-Encoding"]) > 0 {
 				t.Errorf("%s sends a body of unknown length", r.Op)
 			}
@@ -84,6 +86,7 @@ func TestNoUnwantedHeaders(t *testing.T) {
 			fakes3.Pattern(twoParts)); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, r := range b.s3.Requests() {
 			for name, values := range r.Header {
 				switch name {
@@ -105,6 +108,7 @@ func TestEveryRequestIsObserved(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Times: 1, Status: 503},
 			fakes3.Rule{Op: "put", Times: 1, Disconnect: fakes3.BeforeBody})
+
 		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
 			fakes3.Pattern(twoParts)); err != nil {
 			t.Fatal(err)
@@ -113,6 +117,7 @@ func TestEveryRequestIsObserved(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.AbortMultipart(t.Context(), "k", "none")
+
 		want := map[string]int{
 			"multipart_create 200": 1, "multipart_part 503": 1, "multipart_part 200": 2, "multipart_complete 200": 1,
 			"put 0": 1, "put 200": 1, "get 200": 1, "multipart_abort 404": 1,

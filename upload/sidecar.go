@@ -44,6 +44,7 @@ func (s *Sidecar) Write(ctx context.Context, data []byte) error {
 		n := copy(s.buf.Bytes()[s.n:], data)
 		s.n += n
 		data = data[n:]
+
 		if s.n == stages.ChunkBytes {
 			if err := s.flushChunk(ctx); err != nil {
 				return err

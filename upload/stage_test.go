@@ -36,6 +36,7 @@ func TestTranscripts(t *testing.T) {
 			if d.HasArg("script") {
 				d.ScanArgs(t, "script", &script)
 			}
+
 			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(scripts(script)...)
 			job := testJob()
@@ -43,6 +44,7 @@ func TestTranscripts(t *testing.T) {
 			if d.HasArg("lost") {
 				job.Listing.Lost = []record.Range{{Partition: `p"1`, From: 0, To: 59}}
 			}
+
 			var mu sync.Mutex
 			s := NewStage(StageOptions{
 				Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: int64(threshold), Describe: describe,
@@ -52,9 +54,11 @@ func TestTranscripts(t *testing.T) {
 					fmt.Fprintf(&out, "point %s after request %d\n", point, len(b.s3.Requests()))
 				},
 			})
+
 			start := time.Now()
 			up, err := uploadWindow(t.Context(), s, job, fakes3.Pattern(size))
 			s.Close()
+
 			out.WriteString(fakes3.Transcript(b.s3.Requests(), "Content-Type", "Content-Md5"))
 			fmt.Fprintf(&out, "after %v: ", time.Since(start))
 			if err != nil {
@@ -63,6 +67,7 @@ func TestTranscripts(t *testing.T) {
 				fmt.Fprintf(&out, "records=%d bytes=%d lost=%d manifest=%s\n",
 					up.Records, up.Bytes, up.Lost.Ranges, up.Manifest)
 			}
+
 			text, _ := b.s3.Object(testManifestKey)
 			fmt.Fprintf(&out, "manifest %s\nopen uploads %d\n", text, b.s3.OpenUploads())
 			if data, ok := b.s3.Object(testDataKey); err == nil && (!ok || !bytes.Equal(data, fakes3.Pattern(size))) {
@@ -148,6 +153,7 @@ func TestCompletionWithErrorBodyIsRetried(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Script(c.rules...)
 				data := fakes3.Pattern(twoParts)
+
 				_, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), data)
 				_, manifest := b.s3.Object(testManifestKey)
 				if c.wantErr != "" {
@@ -157,6 +163,7 @@ func TestCompletionWithErrorBodyIsRetried(t *testing.T) {
 				} else if got, _ := b.s3.Object(testDataKey); err != nil || !bytes.Equal(got, data) || !manifest {
 					t.Errorf("got %v, %d bytes, manifest %v", err, len(got), manifest)
 				}
+
 				const before = "multipart_create multipart_part multipart_part "
 				if got := strings.TrimPrefix(ops(b.s3.Requests()), before); got != c.request {
 					t.Errorf("requests: %s", got)
@@ -175,6 +182,7 @@ func TestAbortOutlivesTheCancel(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})})
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cause := errors.New("fenced")
@@ -183,6 +191,7 @@ func TestAbortOutlivesTheCancel(t *testing.T) {
 		if !errors.Is(err, cause) {
 			t.Errorf("got %v", err)
 		}
+
 		reqs := b.s3.Requests()
 		last := reqs[len(reqs)-1]
 		if last.Op != "multipart_abort" || last.Status != 204 || last.Query.Get("uploadId") == foreign {
@@ -207,6 +216,7 @@ func TestCloseAbortsUpload(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		cancel()
 		s.Close()
 		s.Close()
@@ -262,6 +272,7 @@ func TestRedoIsIdentical(t *testing.T) {
 			if _, err := uploadWindow(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
 				t.Fatal(err)
 			}
+
 			manifest, _ := b.s3.Object(testManifestKey)
 			if i == 0 {
 				first = manifest
@@ -284,6 +295,7 @@ func TestRedoFindsAFinishedUpload(t *testing.T) {
 			if _, err := uploadWindow(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
 				t.Fatal(err)
 			}
+
 			n := len(b.s3.Requests())
 			job := testJob()
 			job.Redo = true
@@ -308,9 +320,11 @@ func TestFindUploadedRequiresMatchingManifest(t *testing.T) {
 			_, found, err := FindUploaded(t.Context(), b.Client, id, in)
 			return found, err
 		}
+
 		if found, err := find(id, testIntent()); found || err != nil {
 			t.Errorf("empty bucket: %v %v", found, err)
 		}
+
 		job := testJob()
 		job.Listing.Lost = []record.Range{{Partition: "p", From: 1, To: 2}}
 		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), job, fakes3.Pattern(1000)); err != nil {
@@ -321,6 +335,7 @@ func TestFindUploadedRequiresMatchingManifest(t *testing.T) {
 			up.Lost.Ranges != 1 || up.Lost.Examples[0] != job.Listing.Lost[0] {
 			t.Fatalf("%+v %v %v", up, found, err)
 		}
+
 		for name, change := range map[string]func(id *Identity, in *sinkapi.Intent){
 			"sink":  func(id *Identity, _ *sinkapi.Intent) { id.Sink = "other" },
 			"start": func(_ *Identity, in *sinkapi.Intent) { in.Start-- },
@@ -347,6 +362,7 @@ func TestFindUploadedRequiresMatchingManifest(t *testing.T) {
 				t.Errorf("another %s: %v %v", name, found, err)
 			}
 		}
+
 		text, _ := b.s3.Object(testManifestKey)
 		b.s3.Put(testManifestKey, append(text[:len(text):len(text)], '\n'))
 		if found, err := find(id, testIntent()); found || err != nil {
@@ -363,6 +379,7 @@ func TestAccessDeniedCountsAsNotFound(t *testing.T) {
 		b.s3.Script(fakes3.Rule{Op: "get", Times: 1, Status: 403, Code: "AccessDenied"},
 			fakes3.Rule{Op: "get", Skip: 0, Times: 1, Status: 403, Code: "InvalidAccessKeyId"},
 			fakes3.Rule{Op: "get", Status: 503})
+
 		if _, found, err := FindUploaded(t.Context(), b.Client, id, testIntent()); found || err != nil {
 			t.Errorf("AccessDenied: %v %v", found, err)
 		}
@@ -390,6 +407,7 @@ func TestConflictingManifestIsDetected(t *testing.T) {
 			other := conflict != ""
 			return other, err
 		}
+
 		if other, err := find(id, nil); other || err != nil {
 			t.Errorf("empty bucket: %v %v", other, err)
 		}
@@ -397,6 +415,7 @@ func TestConflictingManifestIsDetected(t *testing.T) {
 			fakes3.Pattern(1000)); err != nil {
 			t.Fatal(err)
 		}
+
 		written, ended, started := in, in, in
 		written.At, written.Writer, written.Compression = "later", "another", "gzip"
 		ended.End++
@@ -416,6 +435,7 @@ func TestConflictingManifestIsDetected(t *testing.T) {
 				t.Errorf("%s: %v %v", c.name, other, err)
 			}
 		}
+
 		b.s3.Script(fakes3.Rule{Op: "get", Times: 1, Status: 403, Code: "AccessDenied"},
 			fakes3.Rule{Op: "get", Times: 1, Status: 403},
 			fakes3.Rule{Op: "get", Times: 1, Status: 404, Code: "NoSuchBucket"},
@@ -428,6 +448,7 @@ func TestConflictingManifestIsDetected(t *testing.T) {
 				t.Errorf("%s: %v %v", what, other, err)
 			}
 		}
+
 		b.s3.Put(testManifestKey, []byte("{}"))
 		if other, err := find(id, &in); !other || err != nil {
 			t.Errorf("unreadable: %v %v", other, err)

@@ -65,6 +65,7 @@ func TestRealStoreAcceptsEveryKey(t *testing.T) {
 			t.Errorf("%q: HEAD %d %v %v", key, size, found, err)
 		}
 	}
+
 	var listed, want []string
 	for o, err := range c.List(t.Context(), prefix, "") {
 		if err != nil {
@@ -75,6 +76,7 @@ func TestRealStoreAcceptsEveryKey(t *testing.T) {
 	for _, key := range hostileKeys() {
 		want = append(want, prefix+key)
 	}
+
 	slices.Sort(want)
 	slices.Sort(listed)
 	if !slices.Equal(listed, want) {
@@ -115,6 +117,7 @@ func TestRealStoreErrorsHaveHints(t *testing.T) {
 			t.Errorf("probe: %v, want %q", err, wantText)
 		}
 	}
+
 	long := realStore(t, nil)
 	if err := long.Put(t.Context(), strings.Repeat("s", 256), "text/plain", []byte("x")); err == nil ||
 		!strings.Contains(err.Error(), "use a shorter prefix or queue name") {
@@ -136,12 +139,14 @@ func TestRealStoreAcceptsMultipartWindows(t *testing.T) {
 		s := NewStage(StageOptions{
 			Client: c, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, PartSize: MinPart, Describe: describe,
 		})
+
 		for range 2 { // the second upload overwrites the first
 			up, err := uploadWindow(t.Context(), s, job, data)
 			if err != nil || up == nil {
 				t.Fatalf("sse %q: %v", sse, err)
 			}
 		}
+
 		key, err := DataKey(job.Intent, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl.zst"})
 		if err != nil {
 			t.Fatal(err)
@@ -149,6 +154,7 @@ func TestRealStoreAcceptsMultipartWindows(t *testing.T) {
 		if got, found, err := c.Get(t.Context(), key, 64<<20); err != nil || !found || !bytes.Equal(got, data) {
 			t.Errorf("sse %q: %d bytes, %v, %v", sse, len(got), found, err)
 		}
+
 		id, err := c.CreateMultipart(t.Context(), key, "text/plain")
 		if err != nil {
 			t.Fatal(err)

@@ -51,6 +51,7 @@ func (s *SendStage) startWindow(ctx context.Context, job *stages.Job) (*windowUp
 	if err != nil {
 		return nil, err
 	}
+
 	w := &windowUpload{
 		stage:       s,
 		job:         job,
@@ -77,6 +78,7 @@ func (s *SendStage) startWindow(ctx context.Context, job *stages.Job) (*windowUp
 	for _, c := range in.Columns {
 		w.manifest.Columns = append(w.manifest.Columns, Column{LakeColumn: c})
 	}
+
 	w.limits = s.opts.limits(job, !w.multiObject || len(job.Listing.Partitions) == 1)
 	// Subtract the chunk that the stage already holds while it waits in waitForCapacity.
 	w.puts = newRequestGroup(ctx, w.limits.memory-stages.ChunkBytes, s.opts.Client.MaxConcurrency())
@@ -110,6 +112,7 @@ func (w *windowUpload) writeChunk(ctx context.Context, in stages.Chunk) error {
 		in.Release()
 		return nil
 	}
+
 	if err := w.openObject(in.Object); err != nil {
 		in.Release()
 		return err
@@ -121,6 +124,7 @@ func (w *windowUpload) writeChunk(ctx context.Context, in stages.Chunk) error {
 	if err := w.obj.write(ctx, in); err != nil || (!in.EndOfObject && !in.EndOfJob) {
 		return err
 	}
+
 	w.obj.closeWrite()
 	w.stats = in.Stats
 	w.stage.lastWasMultipart = w.obj.multipart()
@@ -135,6 +139,7 @@ func (w *windowUpload) openObject(offsetRange *stages.Object) error {
 	if w.obj != nil {
 		return nil
 	}
+
 	n := KeyParams{
 		Tenant: w.stage.opts.Tenant,
 		Queue:  w.job.Queue.Name,
@@ -149,6 +154,7 @@ func (w *windowUpload) openObject(offsetRange *stages.Object) error {
 	if err != nil {
 		return err
 	}
+
 	w.obj = newObjectWriter(w.stage.opts, w.limits, key, w.contentType, !w.stage.lastWasMultipart, w.beforeSend)
 	w.offsetRange = offsetRange
 	return nil
@@ -183,6 +189,7 @@ func (w *windowUpload) beforeSend(ctx context.Context) error {
 			return errAlreadyUploaded
 		}
 	}
+
 	w.started = true
 	return nil
 }
@@ -194,6 +201,7 @@ func (w *windowUpload) closeObject(ctx context.Context) error {
 	if err := w.job.WaitConfirmed(ctx); err != nil {
 		return err
 	}
+
 	s := obj.summary()
 	// Only a window without records, and without compression, may have an object of 0 bytes.
 	if s.bytes == 0 && w.job.Listing.Records > 0 {
@@ -201,6 +209,7 @@ func (w *windowUpload) closeObject(ctx context.Context) error {
 			fmt.Errorf("internal error: encoder produced an empty object for %d records",
 				w.job.Listing.Records))
 	}
+
 	if w.multiObject && !obj.multipart() {
 		if err := w.beforeSend(ctx); err != nil {
 			return err
@@ -219,6 +228,7 @@ func (w *windowUpload) closeObject(ctx context.Context) error {
 			w.stage.opts.Hook(PointMidUpload)
 		}
 	}
+
 	w.addToTotals(s, w.stats)
 	return w.manifestWriter.addObject(ctx, Object{
 		Key:     obj.key,
@@ -256,6 +266,7 @@ func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
 		}
 		c.Stats.Merge(c.Type, stats)
 	}
+
 	if st.Records == 0 {
 		return
 	}
@@ -273,6 +284,7 @@ func (w *windowUpload) finish(ctx context.Context) error {
 	if w.result != nil {
 		return nil
 	}
+
 	if w.obj != nil {
 		if err := w.closeObject(ctx); err != nil {
 			return err
@@ -284,12 +296,14 @@ func (w *windowUpload) finish(ctx context.Context) error {
 	if err := w.puts.waitIdle(); err != nil {
 		return err
 	}
+
 	if err := w.beforeSend(ctx); err != nil {
 		return err
 	}
 	if err := w.manifestWriter.finish(ctx, w.manifest); err != nil {
 		return err
 	}
+
 	w.puts.stop()
 	w.stage.opts.Hook(PointAfterUpload)
 	w.result = &stages.Uploaded{

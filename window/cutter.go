@@ -158,6 +158,7 @@ func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent
 	case redo != nil && redo.End <= position:
 		return nil, fmt.Errorf("window: the intent to redo ends at %d, the position is %d", redo.End, position)
 	}
+
 	c := &Cutter{
 		rules:      rules,
 		k:          nextK,
@@ -204,6 +205,7 @@ func (c *Cutter) Do(_ context.Context, in stages.Batch, emit func(stages.Window)
 	if err := c.addBatch(in); err != nil {
 		return err
 	}
+
 	for !c.isPaused() {
 		w, ok := c.nextWindow()
 		if !ok {
@@ -213,6 +215,7 @@ func (c *Cutter) Do(_ context.Context, in stages.Batch, emit func(stages.Window)
 			return err
 		}
 	}
+
 	c.shrinkPending()
 	return nil
 }
@@ -246,6 +249,7 @@ func (c *Cutter) Drain(_ context.Context, emit func(stages.Window) error) error 
 			}
 		}
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.pending = slices.DeleteFunc(c.pending, func(g timestampGroup) bool { return g.ts >= c.watermark })
@@ -309,6 +313,7 @@ func (c *Cutter) addBatch(in stages.Batch) error {
 	if n := len(c.pending); n > 0 {
 		low = max(low, c.pending[n-1].ts)
 	}
+
 	for _, m := range in.Appends {
 		if m.TS < low {
 			return fmt.Errorf("window %d: an append at %d came after %d", c.k, m.TS, low)
@@ -317,6 +322,7 @@ func (c *Cutter) addBatch(in stages.Batch) error {
 		if m.TS < c.skipBefore {
 			continue
 		}
+
 		if n := len(c.pending); n > 0 && c.pending[n-1].ts == m.TS {
 			c.pending[n-1].weight += m.Weight
 			c.pending[n-1].appends++
@@ -324,6 +330,7 @@ func (c *Cutter) addBatch(in stages.Batch) error {
 		}
 		c.pending = append(c.pending, timestampGroup{ts: m.TS, weight: m.Weight, appends: 1})
 	}
+
 	if in.Watermark < c.watermark {
 		return fmt.Errorf("window %d: the watermark went back from %d to %d", c.k, c.watermark, in.Watermark)
 	}
@@ -366,6 +373,7 @@ func (c *Cutter) findCut() (cut, bool) {
 		if g.ts == c.watermark {
 			break
 		}
+
 		c.addToWindow(g)
 		taken++
 	}
@@ -422,6 +430,7 @@ func (c *Cutter) cutAtWatermark(reading bool) (cut, bool) {
 		}
 		return cut{}, false
 	}
+
 	if x, ok := c.cutBySizeOrBoundary(c.watermark); ok {
 		return x, true
 	}
@@ -490,6 +499,7 @@ func (c *Cutter) closeWindow(x cut) stages.Window {
 		Appends:  c.open.appends,
 		Reason:   x.reason,
 	}
+
 	c.k++
 	c.position = x.end
 	c.startAt(x.end)
@@ -522,6 +532,7 @@ func (c *Cutter) Status() Status {
 		Appends:   c.open.appends,
 		Watermark: c.watermark,
 	}
+
 	if s.Appends == 0 && len(c.pending) > 0 {
 		s.First = c.pending[0].ts
 	}

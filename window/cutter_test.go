@@ -41,6 +41,7 @@ func TestCutter(t *testing.T) {
 					w.K, formatTime(w.Start), formatTime(w.End), formatTime(w.KeyStart), w.Weight, w.Reason)
 				return nil
 			}
+
 			switch d.Cmd {
 			case "rules":
 				c, err = newCutter(t, d)
@@ -94,11 +95,13 @@ func newCutter(t *testing.T, d *datadriven.TestData) (*Cutter, error) {
 	d.ScanArgs(t, "align", &align)
 	d.MaybeScanArgs(t, "max-appends", &rules.MaxAppends)
 	d.MaybeScanArgs(t, "k", &k)
+
 	rules.Align = Align(align)
 	var err error
 	if rules.MaxAge, err = time.ParseDuration(age); err != nil {
 		t.Fatal(err)
 	}
+
 	at := record.Beginning
 	if d.MaybeScanArgs(t, "position", &position) {
 		at = parseTime(t, position)
@@ -115,6 +118,7 @@ func parseBatch(t *testing.T, d *datadriven.TestData) stages.Batch {
 	var watermark string
 	d.ScanArgs(t, "watermark", &watermark)
 	b := stages.Batch{Watermark: parseTime(t, watermark)}
+
 	for _, field := range strings.Fields(d.Input) {
 		field, times, _ := strings.Cut(field, "x")
 		i := strings.LastIndexByte(field, ':')
@@ -122,6 +126,7 @@ func parseBatch(t *testing.T, d *datadriven.TestData) stages.Batch {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		n := 1
 		if times != "" {
 			if n, err = strconv.Atoi(times); err != nil {
@@ -146,6 +151,7 @@ func parseTime(t *testing.T, s string) record.Micros {
 		}
 		return parseTime(t, clock).Add(time.Duration(n) * 24 * time.Hour)
 	}
+
 	if h, rest, ok := strings.Cut(s, ":"); ok {
 		minutes, seconds, _ := strings.Cut(rest, ":")
 		d, err := time.ParseDuration(h + "h" + minutes + "m0" + seconds + "s")
@@ -154,6 +160,7 @@ func parseTime(t *testing.T, s string) record.Micros {
 		}
 		return record.Micros(0).Add(d)
 	}
+
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil {
 		t.Fatal(err)

@@ -17,11 +17,13 @@ func Example() {
 		t, _ := time.Parse(time.DateTime, "2026-10-02 "+clock)
 		return record.MicrosOf(t)
 	}
+
 	rules := window.Rules{Target: 1000, MaxAge: 5 * time.Minute, Align: window.Hour}
 	cutter, err := window.New(rules, at("09:57:00"), 1, nil)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	batch := stages.Batch{
 		Appends: []stages.AppendSize{
 			{TS: at("09:57:10"), Weight: 600},

@@ -31,11 +31,13 @@ func newTrial(rng *rand.Rand) trial {
 	if rng.IntN(2) == 0 {
 		tr.rules.MaxAppends = 1 + rng.Int64N(12)
 	}
+
 	ts := record.Micros(rng.Int64N(4*hour) - 2*hour)
 	tr.position = ts
 	if rng.IntN(3) == 0 {
 		tr.position = record.Beginning
 	}
+
 	for range rng.IntN(200) {
 		switch rng.IntN(8) {
 		case 0, 1, 2, 3: // the same timestamp again
@@ -52,6 +54,7 @@ func newTrial(rng *rand.Rand) trial {
 		}
 		tr.appends = append(tr.appends, stages.AppendSize{TS: ts, Weight: rng.Int64N(20)})
 	}
+
 	tr.watermark = ts.Add(time.Duration(rng.Int64N(int64(2*time.Hour)))) + 1
 	return tr
 }
@@ -106,6 +109,7 @@ func (tr trial) cut(t *testing.T, batches []stages.Batch, fill bool) []stages.Wi
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var out []stages.Window
 	end, k := tr.position, uint64(5)
 	for _, b := range batches {
@@ -117,6 +121,7 @@ func (tr trial) cut(t *testing.T, batches []stages.Batch, fill bool) []stages.Wi
 			}
 			b.Appends = nil
 		}
+
 		err = c.Do(t.Context(), b, func(w stages.Window) error {
 			if w.End > b.Watermark {
 				t.Errorf("window %+v ends above the watermark %d", w, b.Watermark)
@@ -124,6 +129,7 @@ func (tr trial) cut(t *testing.T, batches []stages.Batch, fill bool) []stages.Wi
 			if w.Start != end || w.K != k || w.KeyStart < w.Start || w.KeyStart >= w.End {
 				t.Errorf("window %+v comes after %d, k %d", w, end, k)
 			}
+
 			end, k = w.End, k+1
 			out = append(out, w)
 			tr.checkContent(t, w)
@@ -136,6 +142,7 @@ func (tr trial) cut(t *testing.T, batches []stages.Batch, fill bool) []stages.Wi
 			t.Errorf("watermark %d: due %v, %d windows", b.Watermark, due, k-before)
 		}
 	}
+
 	s := c.Status()
 	var weight, n int64
 	for _, m := range tr.appends {
@@ -191,11 +198,13 @@ func (tr trial) want() [][]record.Micros {
 		limit := int(tr.rules.MaxAppends)
 		return weight >= tr.rules.Target || (limit > 0 && len(open)+more > limit)
 	}
+
 	for rest := tr.appends; len(rest) > 0; {
 		ts, n := rest[0].TS, 1
 		for n < len(rest) && rest[n].TS == ts {
 			n++
 		}
+
 		crossed := len(open) > 0 && tr.rules.Align.unit() > 0 &&
 			tr.rules.Align.floor(open[0]) != tr.rules.Align.floor(ts)
 		if len(open) > 0 && (crossed || full(n)) {
@@ -206,6 +215,7 @@ func (tr trial) want() [][]record.Micros {
 		}
 		rest = rest[n:]
 	}
+
 	if len(open) > 0 {
 		u := tr.rules.Align.unit()
 		if full(1) || (u > 0 && tr.watermark >= tr.rules.Align.floor(open[0]).Add(u)) {
@@ -223,6 +233,7 @@ func checkTrial(t *testing.T, seed uint64) {
 	if got := tr.content(first); !slices.EqualFunc(want, got, slices.Equal[[]record.Micros]) {
 		t.Errorf("with source batches: %s", cmp.Diff(want, got))
 	}
+
 	for range 3 {
 		if again := tr.run(t, tr.sourceBatches(rng)); !slices.Equal(first, again) {
 			t.Errorf("with different batches: %s", cmp.Diff(first, again))
@@ -236,6 +247,7 @@ func checkTrial(t *testing.T, seed uint64) {
 			t.Errorf("filled first: %s", cmp.Diff(want, got))
 		}
 	}
+
 	tr.rules.MaxAge = time.Duration(rng.Int64N(int64(30 * time.Minute)))
 	tr.run(t, tr.sourceBatches(rng))
 	batches := tr.arbitraryBatches(rng)
@@ -268,6 +280,7 @@ func TestCutterMemoryIsConstant(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	none := func(stages.Window) error { return nil }
 	ts := record.Micros(0)
 	for range 100 {
@@ -277,6 +290,7 @@ func TestCutterMemoryIsConstant(t *testing.T) {
 			b.Appends = append(b.Appends, stages.AppendSize{TS: ts, Weight: 1})
 		}
 		b.Watermark = ts
+
 		if err := c.Do(t.Context(), b, none); err != nil {
 			t.Fatal(err)
 		}

@@ -70,6 +70,7 @@ func rankPartitions(l record.Listing) (newIndex, ranks []uint32) {
 		newIndex[o.index] = uint32(i)
 	}
 	reorderPartitions(l.Partitions, order)
+
 	for i := 1; i < len(ranks); i++ {
 		ranks[i] = ranks[i-1]
 		if l.Partitions[i].Name != l.Partitions[i-1].Name {
@@ -103,6 +104,7 @@ func sortNames(parts []record.Partition) []nameKey {
 		order[i].index = uint32(i)
 	}
 	order = sortKeys(order)
+
 	for first, i := 0, 1; i <= len(order); i++ {
 		if i < len(order) && order[i].key == order[first].key {
 			continue
@@ -125,11 +127,13 @@ func sortKeys(order []nameKey) []nameKey {
 			differs[b] |= order[i].key[b] ^ order[0].key[b]
 		}
 	}
+
 	other := make([]nameKey, len(order))
 	for b := 7; b >= 0; b-- {
 		if differs[b] == 0 {
 			continue
 		}
+
 		var next [256]uint32
 		for i := range order {
 			next[order[i].key[b]]++
@@ -139,6 +143,7 @@ func sortKeys(order []nameKey) []nameKey {
 			next[i] = at
 			at += n
 		}
+
 		for _, o := range order {
 			other[next[o.key[b]]] = o
 			next[o.key[b]]++
@@ -172,6 +177,7 @@ func countByRank(appends []record.Append, newIndex, ranks []uint32) (next []uint
 	if n := len(ranks); n > 0 {
 		names = int(ranks[n-1]) + 1
 	}
+
 	next = make([]uint32, names+1)
 	inOrder = true
 	var last uint64
@@ -183,6 +189,7 @@ func countByRank(appends []record.Append, newIndex, ranks []uint32) (next []uint
 		inOrder = inOrder && at >= last
 		last = at
 	}
+
 	for r := 1; r <= names; r++ {
 		next[r] += next[r-1]
 	}

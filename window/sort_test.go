@@ -65,6 +65,7 @@ func TestSort(t *testing.T) {
 			rng.Shuffle(n, func(i, j int) {
 				shuffled.Appends[i], shuffled.Appends[j] = shuffled.Appends[j], shuffled.Appends[i]
 			})
+
 			for what, l := range map[string]record.Listing{"in timestamp order": l, "in any order": shuffled} {
 				if d := gocmp.Diff(want.Appends, Sort(l)); d != "" {
 					t.Errorf("%d appends %s, %d partitions: %s", n, what, parts, d)
@@ -97,6 +98,7 @@ func TestSortNames(t *testing.T) {
 		for i, part := range []uint32{0, 1, 2, 4, 0, 3, 5, 2, 7, 6} {
 			l.Appends = append(l.Appends, record.Append{Partition: part, Off: uint32(i + 1)})
 		}
+
 		var got string
 		for _, a := range Sort(l) {
 			got += fmt.Sprintf("%s %d, ", l.Partitions[a.Partition].Name, a.Off)
@@ -141,6 +143,7 @@ func TestSortRandomNames(t *testing.T) {
 				})
 				l.Appends = append(l.Appends, record.Append{Partition: uint32(i), Off: uint32(i)})
 			}
+
 			want := referenceSort(l)
 			if d := gocmp.Diff(want.Appends, Sort(l)); d != "" {
 				t.Fatal(d)

@@ -92,6 +92,7 @@ func TestOutputIsIndependentOfWriteSizes(t *testing.T) {
 					t.Errorf("%s: %d bytes in writes of %d differ, GOMAXPROCS %d", c.Name(), n, size, procs)
 				}
 			}
+
 			copied := compress(t, c, data, func(w io.Writer) error {
 				_, err := io.Copy(w, bytes.NewReader(data))
 				return err
@@ -113,6 +114,7 @@ func TestStrictReaders(t *testing.T) {
 		if c.Name() == "none" {
 			continue
 		}
+
 		whole := compress(t, c, data, nil)
 		if _, err := decompress(c, append(bytes.Clone(whole), whole...)); err == nil {
 			t.Errorf("%s twice: %v", c.Name(), err)
@@ -120,6 +122,7 @@ func TestStrictReaders(t *testing.T) {
 		if _, err := decompress(c, append(bytes.Clone(whole), 0)); err == nil {
 			t.Errorf("%s and a byte: %v", c.Name(), err)
 		}
+
 		for _, n := range []int{0, 3, 10, len(whole) / 2, len(whole) - 1} {
 			if _, err := decompress(c, whole[:n]); err == nil {
 				t.Errorf("%s cut at %d of %d: accepted", c.Name(), n, len(whole))
@@ -150,6 +153,7 @@ func TestAbort(t *testing.T) {
 			if _, err := w.Write(sampleText(n)); err != nil {
 				t.Fatal(err)
 			}
+
 			w.Abort()
 			before := out.Len()
 			_, _ = w.Write(sampleText(100))
@@ -175,6 +179,7 @@ func FuzzChunks(f *testing.F) {
 	f.Add(sampleText(1000), []byte{1, 200, 7})
 	f.Add([]byte{}, []byte{0})
 	f.Add(bytes.Repeat([]byte("a"), 5000), []byte{255})
+
 	f.Fuzz(func(t *testing.T, piece, sizes []byte) {
 		// Repeat the piece, so that the data can fill a few of the encoders' blocks.
 		data := bytes.Repeat(piece, 1+min(len(sizes)*len(sizes), 1<<20/(1+len(piece))))
@@ -193,6 +198,7 @@ func FuzzChunks(f *testing.F) {
 				}
 				return nil
 			})
+
 			if !bytes.Equal(got, want) {
 				t.Fatalf("%s: %d bytes in pieces of %v differ", c.Name(), len(data), sizes)
 			}
@@ -209,6 +215,7 @@ func FuzzReaders(f *testing.F) {
 	for i, c := range defaults() {
 		f.Add(i, compress(f, c, sampleText(1000), nil))
 	}
+
 	f.Fuzz(func(t *testing.T, which int, data []byte) {
 		all := defaults()
 		c := all[uint(which)%uint(len(all))]
@@ -217,6 +224,7 @@ func FuzzReaders(f *testing.F) {
 			return
 		}
 		defer r.Close()
+
 		if n, err := io.Copy(io.Discard, io.LimitReader(r, 8<<20)); err != nil || n == 8<<20 || c.Name() == "none" {
 			return
 		}

@@ -84,6 +84,7 @@ func (c gzipCodec) compress(b *gzipBlock, last bool) (err error) {
 		}
 	}
 	defer c.encoders.Put(z)
+
 	b.output.Grow(len(b.input) + 1<<10)
 	z.ResetDict(&b.output, b.dict)
 	if _, err := z.Write(b.input); err != nil {
@@ -109,6 +110,7 @@ func (w *gzipWriter) Write(p []byte) (n int, err error) {
 	if w.block == nil {
 		return 0, io.ErrClosedPipe
 	}
+
 	for n < len(p) && err == nil {
 		b := w.block
 		m := min(len(p)-n, gzipBlockBytes-len(b.input))

@@ -57,6 +57,7 @@ func checkMemory(t *testing.T, c Codec, workers int, data []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -64,11 +65,13 @@ func checkMemory(t *testing.T, c Codec, workers int, data []byte) {
 			_, err = w.Write(data)
 		}
 	}()
+
 	synctest.Wait()
 	used := heaptest.Live() - before
 	close(object.wait)
 	<-done
 	w.Abort()
+
 	// There is no lower limit for gzip, because heaptest.Live runs the garbage collector, which
 	// frees the pooled gzip encoders.
 	if limit := c.Memory(workers); used > limit+64<<10 || (used < limit*3/4 && c.Name() != "gzip") {
@@ -85,6 +88,7 @@ func TestEncodersArePooled(t *testing.T) {
 		if c.Name() == "none" {
 			continue
 		}
+
 		one := func() {
 			w, err := c.Writer(io.Discard, 2)
 			if err != nil {
@@ -97,6 +101,7 @@ func TestEncodersArePooled(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		before := heaptest.Live()
 		first := allocated(one)
 		least := first
@@ -104,6 +109,7 @@ func TestEncodersArePooled(t *testing.T) {
 		for i := 0; i < 50 && least > first/10; i++ {
 			least = min(least, allocated(one))
 		}
+
 		if first < c.Memory(2)/4 || least > first/10 {
 			t.Errorf("%s: %d bytes for the first object, %d for another", c.Name(), first, least)
 		}
@@ -180,6 +186,7 @@ func TestClosedWriterCannotAffectNextObject(t *testing.T) {
 		if c.Name() == "none" {
 			continue
 		}
+
 		old, err := c.Writer(io.Discard, 2)
 		if err != nil {
 			t.Fatal(err)
@@ -187,6 +194,7 @@ func TestClosedWriterCannotAffectNextObject(t *testing.T) {
 		if err := old.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		data := sampleText(1000)
 		want := compress(t, c, data, nil)
 		got := compress(t, c, data, func(w io.Writer) error {

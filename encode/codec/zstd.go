@@ -82,6 +82,7 @@ func (c zstdCodec) Writer(w io.Writer, workers int) (Writer, error) {
 			return nil, fmt.Errorf("zstd encoder: %w", err)
 		}
 	}
+
 	out := &abortableWriter{w: w}
 	z.Reset(out)
 	return &zstdWriter{z: z, out: out, pool: pool, serial: workers <= 1}, nil
@@ -100,6 +101,7 @@ func (w *zstdWriter) Write(p []byte) (n int, err error) {
 	if w.z == nil {
 		return 0, io.ErrClosedPipe
 	}
+
 	for n < len(p) {
 		m, err := w.z.Write(p[n:min(len(p), n+zstdJobBytes-w.buffered)])
 		n += m

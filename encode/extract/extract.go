@@ -141,11 +141,13 @@ func (e *Extractor) readObject(parent *node) error {
 			_, err := e.cursor.Value()
 			return err
 		}
+
 		field.seen = e.payloads
 		remaining := e.undecided - field.columns
 		if err := e.readField(field); err != nil {
 			return err
 		}
+
 		e.undecided = remaining
 		if remaining == 0 {
 			return errDecided

@@ -79,6 +79,7 @@ func TestOnlyALenientColumnAcceptsTheTimesOfCommonLanguages(t *testing.T) {
 	lenient := strict
 	lenient.Lenient = true
 	e := New([]sinkapi.LakeColumn{strict, lenient})
+
 	const nine, andAHalf = "2026-01-12T09:00:00.000000Z", "2026-01-12T09:00:00.500000Z"
 	for text, want := range map[string]string{
 		"2026-01-12 10:00:00.500000+01:00":               andAHalf, // Python

@@ -54,6 +54,7 @@ func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
 	if len(text) <= minuteBytes {
 		return 0, false
 	}
+
 	shape := "dddd-dd-ddTdd:dd:dd"
 	if lenient && text[dateBytes] == ' ' {
 		shape = "dddd-dd-dd dd:dd:dd"
@@ -61,11 +62,13 @@ func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
 	if lenient && text[minuteBytes] != ':' && text[minuteBytes] != '.' {
 		shape = shape[:minuteBytes]
 	}
+
 	var f [6]int // year, month, day, hour, minute, second
 	rest, ok := cutNumbers(text, shape, f[:])
 	if !ok || len(rest) == 0 {
 		return 0, false
 	}
+
 	if rest[0] == '.' {
 		digits := 0
 		for unit := int64(100_000); 1+digits < len(rest) && isDigit(rest[1+digits]); unit /= 10 {
@@ -77,6 +80,7 @@ func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
 		}
 		rest = rest[1+digits:]
 	}
+
 	offset, ok := parseOffset(rest)
 	if !ok && lenient {
 		offset, ok = parseLenientOffset(rest)
@@ -110,12 +114,14 @@ func parseWithMonthName(text []byte) (micros int64, ok bool) {
 	if hasComment && !bytes.HasSuffix(comment, []byte(")")) {
 		return 0, false
 	}
+
 	weekday, rest := cutWord(text)
 	weekday, hasComma := bytes.CutSuffix(weekday, []byte(","))
 	hasWeekday := numberOf(weekday, weekdayNames) > 0
 	if !hasWeekday {
 		rest = text
 	}
+
 	day, rest := cutWord(rest)
 	month, rest := cutWord(rest)
 	isJavaScript := hasWeekday && !hasComma
@@ -130,6 +136,7 @@ func parseWithMonthName(text []byte) (micros int64, ok bool) {
 		!hasShape(clock, f[3:], "dd:dd", "dd:dd:dd") {
 		return 0, false
 	}
+
 	var offset time.Duration
 	zone, hasGMT := bytes.CutPrefix(zone, []byte("GMT"))
 	switch {
@@ -140,6 +147,7 @@ func parseWithMonthName(text []byte) (micros int64, ok bool) {
 	default:
 		ok = string(zone) == "UT" || string(zone) == "UTC"
 	}
+
 	micros, exists := toMicros(f, offset)
 	return micros, ok && exists
 }
@@ -199,6 +207,7 @@ func parseLenientOffset(text []byte) (offset time.Duration, ok bool) {
 		}
 		text = text[:end]
 	}
+
 	switch {
 	case string(text) == "UTC":
 		return 0, true
@@ -216,6 +225,7 @@ func cutNumbers(text []byte, shape string, numbers []int) (rest []byte, ok bool)
 	if len(text) < len(shape) {
 		return nil, false
 	}
+
 	for i, want := range []byte(shape) {
 		switch c := text[i]; {
 		case want == 'd' && isDigit(c):

@@ -217,6 +217,7 @@ func (c *chooser) addNotices(f *field, path []string) {
 		names = append(names, column.Name)
 		types = append(types, column.Type)
 	}
+
 	add := func(applies bool, reason sinkapi.NoticeReason, columns ...string) {
 		if applies {
 			c.notices = append(c.notices, sinkapi.Notice{Path: path, Reason: reason, Columns: columns})
@@ -232,6 +233,7 @@ func (c *chooser) addNotices(f *field, path []string) {
 		add(f.isInexact && slices.Contains(types, sinkapi.Double), sinkapi.NoticeRounded, names...)
 		add(!hasName(names, own) && freeName(own, c.names) != own, sinkapi.NoticeHidden, names...)
 	}
+
 	if c.unplaced[f] != "" {
 		n := sinkapi.Notice{Path: path, Reason: sinkapi.NoticeLimit, Columns: names, Type: c.unplaced[f]}
 		c.notices = append(c.notices, n)

@@ -48,6 +48,7 @@ func Extend(ctx context.Context, schema sinkapi.Schema, w Window) (sinkapi.Schem
 	if err != nil {
 		return schema, err
 	}
+
 	found := &survey{}
 	for len(list.Appends) > 0 {
 		failed, err := found.scan(ctx, w, &list)
@@ -57,6 +58,7 @@ func Extend(ctx context.Context, schema sinkapi.Schema, w Window) (sinkapi.Schem
 		if failed.appends == 0 {
 			break
 		}
+
 		list = record.Listing{} // the window has memory for one listing
 		if list, err = w.List(ctx); err != nil {
 			return schema, err
@@ -99,6 +101,7 @@ func (s *survey) scan(ctx context.Context, w Window, list *record.Listing) (fail
 	for rest := list.Appends; len(rest) > 0 && ctx.Err() == nil; {
 		appends := rest[:rows.CountUpTo(rest, taskWeight)]
 		rest = rest[len(appends):]
+
 		part := &survey{}
 		var readErr error
 		read := func() error {
@@ -115,10 +118,12 @@ func (s *survey) scan(ctx context.Context, w Window, list *record.Listing) (fail
 			failed.err = cmp.Or(failed.err, readErr)
 			return nil
 		}
+
 		if tasks.Add(read, merge) != nil {
 			break
 		}
 	}
+
 	err := tasks.Wait()
 	return failed, cmp.Or(err, context.Cause(ctx))
 }

@@ -92,6 +92,7 @@ func TestRules(t *testing.T) {
 		if d.HasArg("new") {
 			schema = sinkapi.Schema{}
 		}
+
 		before := schema
 		switch d.Cmd {
 		case "declare":
@@ -106,6 +107,7 @@ func TestRules(t *testing.T) {
 		default:
 			schema = extend(t, schema, strings.Split(d.Input, "\n")...)
 		}
+
 		var out strings.Builder
 		for _, c := range schema.Columns {
 			if !slices.ContainsFunc(before.Columns, func(old sinkapi.LakeColumn) bool { return old.ID == c.ID }) {
@@ -340,6 +342,7 @@ func TestScanStaysWithinOverhead(t *testing.T) {
 		}
 		log.payloads = append(log.payloads, "{"+strings.Join(fields, ",")+"}")
 	}
+
 	before := heaptest.Live()
 	var mu sync.Mutex
 	var peak int64
@@ -349,12 +352,14 @@ func TestScanStaysWithinOverhead(t *testing.T) {
 		peak = max(peak, heaptest.Live()-before)
 		return nil
 	}
+
 	if _, err := infer.Extend(t.Context(), sinkapi.Schema{}, log.window(workers)); err != nil {
 		t.Fatal(err)
 	}
 	if peak < 1<<20 || peak > infer.Memory(workers) {
 		t.Errorf("the scan took %d bytes, and the bound is %d", peak, infer.Memory(workers))
 	}
+
 	for _, format := range parquet.List() {
 		for workers := 1; workers <= 64; workers++ {
 			if infer.Memory(workers) > format.Memory(workers) {

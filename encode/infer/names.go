@@ -69,6 +69,7 @@ func looksLikeData(name []byte) bool {
 			digits = 0
 			continue
 		}
+
 		digits++
 		if digits == 1 {
 			numbers++

@@ -110,6 +110,7 @@ func (s *survey) add(payload []byte) {
 		if name.Is(record.EnvelopeValue) && s.root.seen != s.payloads {
 			return s.read(&s.root, 0)
 		}
+
 		switch string(name.Raw) {
 		case "key":
 			s.textKeys++

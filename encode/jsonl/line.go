@@ -91,11 +91,13 @@ func (l *lineFormatter) appendRecord(rec record.Record, err error) bool {
 		return false
 	}
 	l.next++
+
 	txID := rec.TxID
 	if !isPlain(txID) {
 		l.escaped = jsontext.AppendEscaped(l.escaped[:0], txID)
 		txID = l.escaped
 	}
+
 	payload := max(rows.PayloadLen(&rec), len(partNull))
 	dst := l.dst
 	size := len(l.prefix) + maxOffsetLen + len(partTxID) + len(txID) + len(l.middle) + payload + len(partEnd)
@@ -104,6 +106,7 @@ func (l *lineFormatter) appendRecord(rec record.Record, err error) bool {
 			return false
 		}
 	}
+
 	dst = append(dst, l.prefix...)
 	dst = strconv.AppendInt(dst, rec.Offset, 10)
 	dst = append(dst, partTxID...)
@@ -178,12 +181,14 @@ func (l *lineFormatter) appendTS(dst []byte, ts record.Micros) []byte {
 		day--
 		timeOfDay += dayMicros
 	}
+
 	if l.date == nil || day != l.day {
 		l.day = day
 		l.date = ts.AppendISO(l.date[:0])
 		l.date = l.date[:bytes.IndexByte(l.date, 'T')+1]
 	}
 	dst = append(dst, l.date...)
+
 	sec := uint32(timeOfDay / 1_000_000)
 	micros := uint32(timeOfDay % 1_000_000)
 	dst = appendTwoDigits(dst, sec/3600)

@@ -49,6 +49,7 @@ func TestDecodeIsStrict(t *testing.T) {
 	if got, err := decode(f, ""); err != nil || len(got) != 0 {
 		t.Errorf("nothing: %v %v", got, err)
 	}
+
 	swap := func(from, to string) string { return strings.Replace(goodLine, from, to, 1) + "\n" }
 	for name, bad := range map[string]string{
 		"no end of line":   goodLine,
@@ -122,11 +123,13 @@ func FuzzDecode(f *testing.F) {
 	f.Add(strings.Replace(goodLine, `"p"`, `"\"\\\b\f\n\r\t\u0000\u001f/é"`, 1))
 	f.Add(strings.Replace(goodLine, `{"a":1}`, `null`, 1))
 	f.Add(strings.Replace(goodLine, "2026", "0000", 1))
+
 	f.Fuzz(func(t *testing.T, line string) {
 		got, err := decode(plainFormat(t), line+"\n")
 		if err != nil || len(got) != 1 {
 			return
 		}
+
 		r := got[0]
 		h := record.Header{TS: r.TS, Base: r.Offset, Count: 1}
 		text, err := newLineFormatter(reserveExactly).Append(nil, r.Partition, &h, singleRecordBody{
@@ -148,6 +151,7 @@ func FuzzLine(f *testing.F) {
 	f.Add("\x00\"\\", "\n", []byte("\xff\n"), int64(-1), int64(1791009457501942), record.FlagEncrypted)
 	f.Add("p", strings.Repeat("\x01", 300), []byte(strings.Repeat("\xff\x02", 300)), int64(7), int64(0),
 		record.FlagEncrypted)
+
 	f.Fuzz(func(t *testing.T, name, tx string, payload []byte, base, ts int64, flags uint32) {
 		const lowest, highest = -62167219200000000, 253402300799999999 // the years 0 to 9999
 
@@ -156,6 +160,7 @@ func FuzzLine(f *testing.F) {
 			name != strings.ToValidUTF8(name, "") || tx != strings.ToValidUTF8(tx, "") {
 			return
 		}
+
 		_, bad := jsontext.Scan(payload)
 		encrypted := bad != nil && len(payload) > 0 // invalid JSON can only be an undecrypted payload
 		h := record.Header{TS: record.Micros(ts), Base: base, Count: 1, Flags: record.FlagEncrypted | flags}
@@ -165,6 +170,7 @@ func FuzzLine(f *testing.F) {
 		if err != nil || cap(text)-len(text) > maxOffsetLen+len(partNull) {
 			t.Fatalf("%d bytes in a buffer of %d: %v", len(text), cap(text), err)
 		}
+
 		got, err := decode(plainFormat(t), string(text))
 		if err != nil || len(got) != 1 || got[0].Partition != name || got[0].TxID != tx || got[0].Offset != base ||
 			int64(got[0].TS) != ts {
@@ -233,6 +239,7 @@ func BenchmarkLines(b *testing.B) {
 					Offset: int64(i), TxID: []byte("01a1007b-855d-7001-8107-adfdabd3e51c"), Payload: payload,
 				})
 			}
+
 			l := newLineFormatter(func(dst []byte, n int) ([]byte, error) { return slices.Grow(dst, n), nil })
 			var dst []byte
 			for b.Loop() {

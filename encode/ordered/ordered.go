@@ -46,6 +46,7 @@ func (q *Queue) Add(work, complete func() error) error {
 	if q.err != nil {
 		return q.err
 	}
+
 	t := &task{done: make(chan error, 1), complete: complete}
 	q.pending = append(q.pending, t)
 	run := func() {
@@ -58,6 +59,7 @@ func (q *Queue) Add(work, complete func() error) error {
 	} else {
 		go run()
 	}
+
 	for len(q.pending) >= MaxPending(cap(q.workers)) {
 		q.completeOldest()
 	}

@@ -18,6 +18,7 @@ func TestTasksRunInParallelAndCompleteInOrder(t *testing.T) {
 			var running, peak atomic.Int32
 			var got, want []int
 			record := func(n int) func() error { return func() error { got = append(got, n); return nil } }
+
 			for i := range 20 {
 				work := func() error {
 					n := running.Add(1)
@@ -28,6 +29,7 @@ func TestTasksRunInParallelAndCompleteInOrder(t *testing.T) {
 					running.Add(-1)
 					return nil
 				}
+
 				if err := q.Add(work, record(i)); err != nil {
 					t.Fatal(err)
 				}
@@ -36,6 +38,7 @@ func TestTasksRunInParallelAndCompleteInOrder(t *testing.T) {
 					t.Errorf("%d workers: %d tasks are pending, so there is no capacity for the next", workers, pending)
 				}
 			}
+
 			if err := q.Wait(); err != nil || !slices.Equal(got, want) || int(peak.Load()) != workers {
 				t.Errorf("%d workers: %d ran at once and completed %v: %v", workers, peak.Load(), got, err)
 			}

@@ -61,6 +61,7 @@ func (t *stringColumn) add(v []byte) error {
 	if t.optional && v == nil {
 		size = 0
 	}
+
 	if t.page.full(size) {
 		if err := t.flush(); err != nil {
 			return err
@@ -70,6 +71,7 @@ func (t *stringColumn) add(v []byte) error {
 		}
 		t.page = pageSize{}
 	}
+
 	t.page.add(size)
 	if size > 0 {
 		t.scratch.strings[t.n] = v
@@ -78,6 +80,7 @@ func (t *stringColumn) add(v []byte) error {
 	} else {
 		t.scratch.levels[t.rows] = 0
 	}
+
 	t.rows++
 	if t.rows == batchRows {
 		return t.flush()
@@ -90,6 +93,7 @@ func (t *stringColumn) flush() error {
 	if t.rows == 0 {
 		return nil
 	}
+
 	var levels []int16
 	if t.optional {
 		levels = t.scratch.levels[:t.rows]
@@ -98,6 +102,7 @@ func (t *stringColumn) flush() error {
 	if err == nil && n != int64(t.n) {
 		err = fmt.Errorf("the Parquet library accepted %d of %d values", n, t.n)
 	}
+
 	clear(t.scratch.strings[:t.n])
 	t.rows = 0
 	t.n = 0
@@ -109,10 +114,12 @@ func (b *groupBuilder) writePartitions(c file.ColumnChunkWriter) error {
 	if !ok {
 		return fmt.Errorf("%T is not a string column", c)
 	}
+
 	t := &stringColumn{w: to, scratch: &b.buffers.batch}
 	if b.nameBytes > dictionaryBytes {
 		to.FallbackToPlain()
 	}
+
 	name := []byte{} // the library treats a nil name as NULL
 	for _, s := range b.spans {
 		if s.name != string(name) {
@@ -135,6 +142,7 @@ func (b *groupBuilder) writeInts(valueAt func(s *span, nth int64) int64) func(fi
 		if !ok {
 			return fmt.Errorf("%T is not an integer column", c)
 		}
+
 		batch := b.buffers.batch.ints[:0]
 		var p pageSize
 		flush := func() error {
@@ -148,6 +156,7 @@ func (b *groupBuilder) writeInts(valueAt func(s *span, nth int64) int64) func(fi
 			batch = batch[:0]
 			return err
 		}
+
 		for i := range b.spans {
 			for nth := range b.spans[i].count {
 				if p.full(8) {
@@ -156,6 +165,7 @@ func (b *groupBuilder) writeInts(valueAt func(s *span, nth int64) int64) func(fi
 					}
 					p = pageSize{}
 				}
+
 				p.add(8)
 				batch = append(batch, valueAt(&b.spans[i], nth))
 				if len(batch) == batchRows {

@@ -73,6 +73,7 @@ func (f Format) EncodeCompacted(
 		if err != nil {
 			return err
 		}
+
 		e := &compactedEncoder{out: out, limit: compactedGroupWeight(o.Columns)}
 		if err := fill(e.add); err != nil {
 			return err
@@ -80,6 +81,7 @@ func (f Format) EncodeCompacted(
 		if err := e.flush(); err != nil {
 			return err
 		}
+
 		stats = out.stats
 		return out.close()
 	})
@@ -99,12 +101,14 @@ func (e *compactedEncoder) add(row Row) (err error) {
 	if err := row.Check(); err != nil {
 		return err
 	}
+
 	weight := int64(row.Weight())
 	if e.weight+weight > e.limit {
 		if err := e.flush(); err != nil {
 			return err
 		}
 	}
+
 	if e.group == nil {
 		if e.group, err = newGroupBuilder(e.out.spec, &e.buffers, 0); err != nil {
 			return err

@@ -21,6 +21,7 @@ func TestCompactedFileHasItsRowsInOrder(t *testing.T) {
 			rows[i].Payload = fmt.Appendf(nil, `{"n":%d,"pad":%s}`, i, jsonString(groupWeight/20))
 		}
 	}
+
 	var object bytes.Buffer
 	options := CompactedOptions{Tenant: "t", Queue: "q", Columns: typedColumns()}
 	stats, err := snappy().EncodeCompacted(&object, options, func(add func(Row) error) error {
@@ -38,6 +39,7 @@ func TestCompactedFileHasItsRowsInOrder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	file, err := parquetfile.Open(bytes.NewReader(object.Bytes()), int64(object.Len()), "snappy")
 	if err != nil {
 		t.Fatal(err)
@@ -53,6 +55,7 @@ func TestCompactedFileHasItsRowsInOrder(t *testing.T) {
 	if groups := groupsOf(t, object.Bytes()); !reflect.DeepEqual(got, rows) || len(groups) != 2 {
 		t.Errorf("read %d rows in groups of %v, which differ from the %d rows written", len(got), groups, len(rows))
 	}
+
 	n := readColumn(t, openObject(t, object.Bytes()), payloadColumn+3)
 	if n[0] != "NULL" || n[1] != "1" || n[29] != "29" {
 		t.Errorf("the column n has %v", n)

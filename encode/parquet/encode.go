@@ -62,6 +62,7 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) (*fileWrite
 	if err != nil {
 		return nil, err
 	}
+
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -83,12 +84,14 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) (*fileWrite
 		pending = append(pending, t)
 		workers.Go(func() { t.done <- stages.CatchPanic(func() error { return t.build(ctx, out.spec, r) }) })
 	}
+
 	for ; len(pending) > 0; pending = slices.Delete(pending, 0, 1) {
 		if err := pending[0].write(out, &last); err != nil {
 			return nil, err
 		}
 		f.buffers.Put(pending[0].buffers)
 	}
+
 	if out.rows != r.List.Records {
 		return nil, fmt.Errorf("read %d records, but the listing has %d: %w",
 			out.rows, r.List.Records, record.ErrCorrupt)
@@ -128,6 +131,7 @@ func (t *task) build(ctx context.Context, spec *fileSpec, r rows.Rows) error {
 	if err != nil {
 		return err
 	}
+
 	reader := &appendReader{from: t.from, to: t.to, builder: builder}
 	reader.yield = reader.addRecord
 	reader.waitForTurn = func() error {
@@ -138,6 +142,7 @@ func (t *task) build(ctx context.Context, spec *fileSpec, r rows.Rows) error {
 			return context.Cause(ctx)
 		}
 	}
+
 	if err := t.scan.Read(ctx, r, t.appends, reader.read); err != nil {
 		return err
 	}
@@ -169,6 +174,7 @@ func (a *appendReader) read(name string, h *record.Header, body record.Body) err
 	a.end = h.Base + int64(h.Count)
 	a.position = 0
 	body.Records()(a.yield)
+
 	// If the range ends within the append, a later group checks the remaining records.
 	if a.err == nil && a.next != a.end && a.position < a.to {
 		a.err = fmt.Errorf("got %d records, expected %d: %w", a.next-h.Base, h.Count, record.ErrCorrupt)
@@ -190,6 +196,7 @@ func (a *appendReader) addRecord(rec record.Record, err error) bool {
 			rec.Offset, a.next, a.end, record.ErrCorrupt)
 		return false
 	}
+
 	weight := record.Weight(len(rec.TxID), len(a.name), len(rec.Payload))
 	if a.position >= a.from {
 		a.err = a.store(&rec, weight)

@@ -24,6 +24,7 @@ func TestAppendsAreReadOnce(t *testing.T) {
 	for i, n := range []int{3, 3, 3, 20, 1} {
 		w.add("p", record.Micros(i+1), int64(100*i), repeatRecord(n, "t", payloadOfWeight(1<<20))...)
 	}
+
 	r := w.rows(3)
 	reads := make([]atomic.Int32, len(r.Appends))
 	read := r.Read
@@ -33,6 +34,7 @@ func TestAppendsAreReadOnce(t *testing.T) {
 		}
 		return read(ctx, as, into)
 	}
+
 	roundTrip(t, snappy(), w, mustEncode(t, snappy(), r))
 	for i, want := range []int32{1, 1, 1, 3, 1} {
 		if got := reads[i].Load(); got != want {
@@ -49,6 +51,7 @@ func TestWorkersBuildGroupsAtTheSameTime(t *testing.T) {
 		for i := range 5 {
 			w.add("p", record.Micros(i+1), int64(5*i), repeatRecord(5, "t", payloadOfWeight(1<<20))...)
 		}
+
 		r := w.rows(workers)
 		release := make(chan struct{})
 		var finished atomic.Int32
@@ -60,6 +63,7 @@ func TestWorkersBuildGroupsAtTheSameTime(t *testing.T) {
 			defer finished.Add(1)
 			return read(ctx, as, into)
 		}
+
 		go func() {
 			synctest.Wait()
 			if n := finished.Load(); n != workers-1 {
@@ -118,6 +122,7 @@ func randomWindow(r *rand.Rand) *window {
 		if r.IntN(3) == 0 || (name == "" && r.IntN(2) == 0) {
 			continue
 		}
+
 		ts, base := record.Micros(r.Int64N(1<<50)-1<<49), r.Int64N(1<<40)
 		for range r.IntN(30) {
 			records := make([]record.Record, 1+r.IntN(1+r.IntN(300)))
@@ -134,6 +139,7 @@ func randomWindow(r *rand.Rand) *window {
 				}
 				records[j] = rec
 			}
+
 			w.add(name, ts, base, records...)
 			ts, base = ts+1+record.Micros(r.IntN(1000)), base+int64(len(records))
 		}
@@ -166,12 +172,14 @@ func TestWriterErrors(t *testing.T) {
 	for i := range 21 {
 		w.add("p", record.Micros(i+1), int64(5_000*i), repeatRecord(5_000, "tx", "1")...)
 	}
+
 	boom := errors.New("boom")
 	size := len(mustEncode(t, zstd(), w.rows(2)))
 	offsets := []int{0, 1, 3, 4, 5, 1000, size / 2, size - 9, size - 8, size - 4, size - 1}
 	for step := size / 11; step < size; step += size / rounds.Of(11, 2) {
 		offsets = append(offsets, step)
 	}
+
 	for _, at := range offsets {
 		if _, err := zstd().Encode(t.Context(), &failingWriter{left: at, err: boom}, w.rows(2)); !errors.Is(err, boom) {
 			t.Errorf("byte %d of %d: %v", at, size, err)
@@ -187,6 +195,7 @@ func TestWriterErrors(t *testing.T) {
 			t.Errorf("a panic at byte %d of %d: %v", at, size, err)
 		}
 	}
+
 	if _, err := zstd().Encode(t.Context(), &failingWriter{left: size, err: boom}, w.rows(2)); err != nil {
 		t.Errorf("after the last byte: %v", err)
 	}
@@ -203,6 +212,7 @@ func TestRecordsAreCounted(t *testing.T) {
 		w.add("p", 4, 30, repeatRecord(10, "t", payloadOfWeight(1<<20))...)
 		return w
 	}
+
 	whole := mustEncode(t, zstd(), newWindow().rows(1))
 	for name, change := range map[string]func(w *window, r *rows.Rows){
 		"one more is listed":  func(_ *window, r *rows.Rows) { r.List.Records++ },
@@ -217,6 +227,7 @@ func TestRecordsAreCounted(t *testing.T) {
 		w := newWindow()
 		r := w.rows(1)
 		change(w, &r)
+
 		var out bytes.Buffer
 		if _, err := zstd().Encode(t.Context(), &out, r); !errors.Is(err, record.ErrCorrupt) {
 			t.Errorf("%s: %v", name, err)

@@ -51,6 +51,7 @@ func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	spec := &fileSpec{
 		format:  f,
 		codec:   codec,
@@ -63,6 +64,7 @@ func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
 		fw.mismatches = make([]int64, len(r.Columns))
 		fw.stats = make([]sinkapi.ColumnStats, len(r.Columns))
 	}
+
 	_, err = io.WriteString(fw, magic)
 	return fw, err
 }
@@ -84,6 +86,7 @@ func (w *fileWriter) writeGroup(g rowGroup) error {
 	if w.groups == maxGroups {
 		return fmt.Errorf("the window needs more than %d row groups, the limit of a Parquet file", maxGroups)
 	}
+
 	group := w.metadata.AppendRowGroup()
 	group.SetNumRows(g.rows)
 	for _, c := range g.chunks {
@@ -94,6 +97,7 @@ func (w *fileWriter) writeGroup(g rowGroup) error {
 	if err := group.Finish(0, int16(w.groups)); err != nil {
 		return err
 	}
+
 	w.groups++
 	w.rows += int64(g.rows)
 	for i, n := range g.mismatches {
@@ -118,11 +122,13 @@ func (w *fileWriter) writeChunk(c *chunk, entry *metadata.ColumnChunkMetaDataBui
 	if hasDictionary {
 		info.DictPageOffset = w.position
 	}
+
 	if err := entry.Finish(info, hasDictionary, false, metadata.EncodingStats{}); err != nil {
 		return err
 	}
 	entry.Contents().MetaData.EncodingStats = built.EncodingStats
 	entry.Contents().MetaData.Statistics = built.Statistics
+
 	for _, piece := range c.pieces {
 		if _, err := w.Write(piece); err != nil {
 			return err

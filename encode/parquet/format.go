@@ -106,6 +106,7 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 	if err != nil {
 		return stages.Stats{}, err
 	}
+
 	// The library reports some errors by panicking, which must fail only this window.
 	err = stages.CatchPanic(func() error {
 		out, err := encode(ctx, f, w, r)

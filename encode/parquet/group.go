@@ -83,6 +83,7 @@ func newGroupBuilder(spec *fileSpec, buf *buffers, appends int) (*groupBuilder, 
 		extractor: extract.New(spec.columns),
 		typed:     make([]cells, len(spec.columns)),
 	}
+
 	for i := range spec.schema.NumColumns() {
 		c := &chunk{metadata: metadata.NewColumnChunkMetaDataBuilder(spec.props, spec.schema.Column(i))}
 		var err error
@@ -94,6 +95,7 @@ func newGroupBuilder(spec *fileSpec, buf *buffers, appends int) (*groupBuilder, 
 		}
 		b.chunks = append(b.chunks, c)
 	}
+
 	b.txIDs = b.newPlainColumn(txIDColumn, &buf.txIDs)
 	b.payloads = b.newPlainColumn(payloadColumn, &buf.payloads)
 	return b, nil
@@ -103,6 +105,7 @@ func newGroupBuilder(spec *fileSpec, buf *buffers, appends int) (*groupBuilder, 
 func (b *groupBuilder) add(name string, ts record.Micros, offset int64, txID, payload []byte) error {
 	b.addToSpan(name, ts, offset)
 	b.rows++
+
 	if len(b.typed) > 0 {
 		for i, v := range b.extractor.Extract(payload) {
 			b.typed[i].add(v, &b.spec.columns[i], &b.stats[i])
@@ -111,6 +114,7 @@ func (b *groupBuilder) add(name string, ts record.Micros, offset int64, txID, pa
 			}
 		}
 	}
+
 	if err := b.txIDs.add(txID); err != nil {
 		return err
 	}

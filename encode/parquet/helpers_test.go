@@ -105,6 +105,7 @@ func roundTrip(t testing.TB, f Format, w *window, object []byte) {
 	t.Helper()
 	next, stop := iter.Pull2(decodetest.Decode(f, bytes.NewReader(object)))
 	defer stop()
+
 	for _, b := range w.bodies {
 		for _, want := range b.All {
 			got, err, more := next()
@@ -119,6 +120,7 @@ func roundTrip(t testing.TB, f Format, w *window, object []byte) {
 			}
 		}
 	}
+
 	if got, err, more := next(); more {
 		t.Fatalf("unexpected extra row: %+v, %v", got, err)
 	}

@@ -68,6 +68,7 @@ func recordSchema(typed []sinkapi.LakeColumn) (*schema.GroupNode, error) {
 		name       string
 		columnType sinkapi.ColumnType
 	}
+
 	all := []field{
 		{id: 1, name: "partition", columnType: sinkapi.String},
 		{id: 2, name: "offset", columnType: sinkapi.Long},
@@ -78,12 +79,14 @@ func recordSchema(typed []sinkapi.LakeColumn) (*schema.GroupNode, error) {
 	for _, c := range typed {
 		all = append(all, field{id: c.ID, name: c.Name, columnType: c.Type})
 	}
+
 	nodes := make(schema.FieldList, len(all))
 	for i, f := range all {
 		repetition := parquet.Repetitions.Required
 		if i >= payloadColumn {
 			repetition = parquet.Repetitions.Optional
 		}
+
 		logical, physical := parquetType(f.columnType)
 		node, err := schema.NewPrimitiveNodeLogical(f.name, repetition, logical, physical, 0, int32(f.id))
 		if err != nil {
@@ -91,6 +94,7 @@ func recordSchema(typed []sinkapi.LakeColumn) (*schema.GroupNode, error) {
 		}
 		nodes[i] = node
 	}
+
 	return schema.NewGroupNode("queen_record", parquet.Repetitions.Required, nodes, -1)
 }
 
@@ -144,6 +148,7 @@ func (f Format) properties(r rows.Rows) *parquet.WriterProperties {
 		parquet.WithPageIndexEnabled(false),
 		parquet.WithBloomFilterEnabled(false),
 	}
+
 	for _, c := range r.Columns {
 		// Strings have no statistics, because the library leaves "" out of a minimum.
 		isString := c.Type == sinkapi.String

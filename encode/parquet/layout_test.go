@@ -20,6 +20,7 @@ func TestLayout(t *testing.T) {
 	w.add("a", 10, 0, record.Record{TxID: []byte("t1"), Payload: []byte("{\r\n\"a\":1}")},
 		record.Record{TxID: []byte("t2")})
 	w.add("é", 11, 7, record.Record{TxID: []byte("t3"), Payload: []byte("null")})
+
 	for _, f := range List() {
 		object := mustEncode(t, f, w.rows(1))
 		got := describe(t, object)
@@ -46,6 +47,7 @@ group 0: 3 rows
 		}
 		roundTrip(t, f, w, object)
 	}
+
 	object := mustEncode(t, zstd(), (&window{}).rows(1))
 	if got := openObject(t, object); got.NumRows() != 0 || got.NumRowGroups() != 0 || string(object[:4]) != "PAR1" ||
 		string(object[len(object)-4:]) != "PAR1" {
@@ -59,6 +61,7 @@ group 0: 3 rows
 func TestAnnotations(t *testing.T) {
 	w := &window{}
 	w.add("a", 10, 0, repeatRecord(1, "t", "1")...)
+
 	for _, f := range List() {
 		var got strings.Builder
 		for _, e := range openObject(t, mustEncode(t, f, w.rows(1))).MetaData().FileMetaData.Schema {
@@ -69,6 +72,7 @@ func TestAnnotations(t *testing.T) {
 			}
 			fmt.Fprintf(&got, ", logical %v\n", e.IsSetLogicalType())
 		}
+
 		want := `queen_record: repetition false, converted false, logical false
 partition: repetition true, converted true UTF8, logical true
 offset: repetition true, converted false, logical false
@@ -92,6 +96,7 @@ func describe(t *testing.T, object []byte) string {
 	fmt.Fprintf(&out, "version %d by %s, %v = %v\n%s\n",
 		m.GetVersion(), m.GetCreatedBy(), m.KeyValueMetadata().Keys(), m.KeyValueMetadata().Values(),
 		strings.TrimSpace(strings.ReplaceAll(m.Schema.String(), "root", "queen_record")))
+
 	for g := range f.NumRowGroups() {
 		fmt.Fprintf(&out, "group %d: %d rows\n", g, f.RowGroup(g).NumRows())
 		for c := range f.RowGroup(g).NumColumns() {
@@ -99,6 +104,7 @@ func describe(t *testing.T, object []byte) string {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			fmt.Fprintf(&out, " %s %s %v %s; pages",
 				chunk.PathInSchema(), chunk.Compression(), chunk.Encodings(), statsOf(t, f, g, c))
 			for _, p := range pagesOf(t, f, g, c) {
@@ -143,6 +149,7 @@ func pagesOf(t *testing.T, f *file.Reader, g, c int) (out []pageInfo) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for r.Next() {
 		p := r.Page()
 		seen := pageInfo{values: int(p.NumValues()), bytes: len(p.Data()), encoding: parquet.Encoding(p.Encoding())}
@@ -153,6 +160,7 @@ func pagesOf(t *testing.T, f *file.Reader, g, c int) (out []pageInfo) {
 		}
 		out = append(out, seen)
 	}
+
 	if r.Err() != nil {
 		t.Fatal(r.Err())
 	}
@@ -184,12 +192,14 @@ func TestRowGroupsDependOnlyOnWeights(t *testing.T) {
 			w.add("p", record.Micros(i+1), base, repeatRecord(n, "t", payloadOfWeight(c.weight))...)
 			base += int64(n)
 		}
+
 		var first []byte
 		for _, readers := range []int{1, 4} {
 			r := w.rows(readers)
 			for i := range r.Appends {
 				r.Appends[i].Len = uint32(readers << 20)
 			}
+
 			object := mustEncode(t, snappy(), r)
 			if got := groupsOf(t, object); !slices.Equal(got, c.groups) {
 				t.Errorf("%s: groups of %v rows, want %v", name, got, c.groups)
@@ -216,6 +226,7 @@ func TestPagesRespectLimits(t *testing.T) {
 	}
 	w.add("q", 100, 0, record.Record{Payload: []byte(jsonString(3 << 20))}, record.Record{Payload: []byte("1")})
 	w.add("r", 200, 0, repeatRecord(90_000, "t", "")...)
+
 	f := openObject(t, mustEncode(t, zstd(), w.rows(2)))
 	var large, peak int
 	for g := range f.NumRowGroups() {
@@ -226,6 +237,7 @@ func TestPagesRespectLimits(t *testing.T) {
 				if p.kind == 0 {
 					continue
 				}
+
 				rows += p.values
 				peak = max(peak, p.values)
 				if p.values < 1 || p.values > pageRows || (p.bytes > pageBytes+8<<10 && p.values > 1) ||
@@ -236,11 +248,13 @@ func TestPagesRespectLimits(t *testing.T) {
 					large++
 				}
 			}
+
 			if int64(rows) != f.RowGroup(g).NumRows() {
 				t.Errorf("group %d, column %d: pages of %d rows", g, c, rows)
 			}
 		}
 	}
+
 	if large != 1 || peak != pageRows {
 		t.Errorf("%d pages of one large record, and at most %d values in one", large, peak)
 	}
@@ -255,6 +269,7 @@ func TestStatistics(t *testing.T) {
 		w.add(fmt.Sprintf("%06d-%s", p, strings.Repeat("n", p%50)), record.Micros(1_000_000-p), int64(10*p),
 			repeatRecord(100, "t", "1")...)
 	}
+
 	f := openObject(t, mustEncode(t, zstd(), w.rows(4)))
 	row := 0
 	for g := range f.NumRowGroups() {
@@ -271,6 +286,7 @@ func TestStatistics(t *testing.T) {
 		}
 		row += int(f.RowGroup(g).NumRows())
 	}
+
 	if f.NumRowGroups() < 3 {
 		t.Errorf("%d groups are too few for this test", f.NumRowGroups())
 	}
@@ -311,12 +327,14 @@ func TestOversizedDictionaryFallsBackToPlain(t *testing.T) {
 			w.add(fmt.Sprintf("customer-with-a-name-of-40-bytes-%07d", p), record.Micros(p), 0,
 				repeatRecord(1, "t", "1")...)
 		}
+
 		first := mustEncode(t, zstd(), w.rows(2))
 		for range 16 {
 			if !bytes.Equal(first, mustEncode(t, zstd(), w.rows(2))) {
 				t.Fatalf("%d partitions: output differs", c.partitions)
 			}
 		}
+
 		for _, p := range pagesOf(t, openObject(t, first), 0, partitionColumn) {
 			if p.encoding.String() != c.want {
 				t.Errorf("%d partitions: %s", c.partitions, p)

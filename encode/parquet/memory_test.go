@@ -49,6 +49,7 @@ func (s shape) window() *window {
 	if !s.zeros {
 		_, _ = rand.NewChaCha8([32]byte{1}).Read(source)
 	}
+
 	var rest []byte
 	fill := func(n int) (b []byte) {
 		if len(rest) < n {
@@ -57,12 +58,14 @@ func (s shape) window() *window {
 		b, rest = rest[:n], rest[n:]
 		return b
 	}
+
 	w := &window{}
 	for i := range s.appends {
 		all := make([]record.Record, s.records)
 		for j := range all {
 			all[j] = record.Record{TxID: fill(s.txID), Payload: fill(s.payload)}
 		}
+
 		name := "p"
 		if s.names {
 			name = fmt.Sprintf("%06d", i)
@@ -84,6 +87,7 @@ func peakMemory(t *testing.T, r rows.Rows, passes ...int) (peak int64) {
 				_, err := zstd().Encode(t.Context(), to, r)
 				done <- err
 			}()
+
 			synctest.Wait()
 			peak = max(peak, heaptest.Live()-before)
 			close(to.wait)
@@ -92,6 +96,7 @@ func peakMemory(t *testing.T, r rows.Rows, passes ...int) (peak int64) {
 			}
 		})
 	}
+
 	runtime.KeepAlive(r)
 	return peak
 }
@@ -115,6 +120,7 @@ func TestMemoryMatchesEstimate(t *testing.T) {
 		peak := peakMemory(t, c.shape.window().rows(c.workers), 1000)
 		limit := zstd().Memory(c.workers) + rows.Memory(c.workers)
 		t.Logf("%s: %d KiB of %d", c.name, peak>>10, limit>>10)
+
 		least := limit / 2
 		if c.shape.zeros || c.shape.payload < 100 { // the pages are much smaller than the weight
 			least = limit / 10
@@ -147,6 +153,7 @@ func TestMemoryOfTheFooter(t *testing.T) {
 	for i := range r.Appends {
 		r.Appends[i].Weight = groupWeight
 	}
+
 	before := heaptest.Live()
 	var peak int64
 	read := r.Read
@@ -156,9 +163,11 @@ func TestMemoryOfTheFooter(t *testing.T) {
 		}
 		return read(ctx, as, into)
 	}
+
 	if _, err := snappy().Encode(t.Context(), io.Discard, r); err != nil {
 		t.Fatal(err)
 	}
+
 	limit := int64(footerMemory + groups*len(r.Columns)*chunkFooterMemory)
 	t.Logf("%d KiB of %d", peak>>10, limit>>10)
 	if peak > limit || peak < limit/4 {
@@ -187,6 +196,7 @@ func heapAtEndOfReads(t *testing.T, r rows.Rows) (peak int64) {
 // A worker holds the cells of its row group after reading the group, and then their pages.
 func TestMemoryOfTypedColumns(t *testing.T) {
 	rounds.SkipUnlessLong(t, "encodes several full row groups")
+
 	random := rand.New(rand.NewPCG(1, 2))
 	text := func(n int) string {
 		b := make([]byte, n)
@@ -196,6 +206,7 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 		return `"` + string(b) + `"`
 	}
 	number := func(int) string { return fmt.Sprint(random.IntN(10)) }
+
 	for _, c := range []struct {
 		name                   string
 		columnType             sinkapi.ColumnType
@@ -217,6 +228,7 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 			}
 			w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", "{"+strings.Join(fields, ",")+"}")...)
 		}
+
 		r := w.rows(1)
 		r.Columns = numberedColumns(c.columns, c.columnType)
 		peak := max(heapAtEndOfReads(t, r), peakMemory(t, r, 1000))
@@ -253,6 +265,7 @@ func TestColumnMemoryCoversTheWorstPayloads(t *testing.T) {
 		{Type: sinkapi.String}, {Type: sinkapi.Long}, {Type: sinkapi.Double},
 		{Unit: "s"}, {Unit: "ms"}, {Unit: "us"}, {Unit: "ns"},
 	}
+
 	const digits = `{"a":1,"b":1,"c":1,"d":1,"e":1,"f":1,"g":1,"h":1,"i":1}`
 	for payload, columns := range map[string][]sinkapi.LakeColumn{
 		"{}":             numberedColumns(sinkapi.MaxColumns, sinkapi.Long),
@@ -261,6 +274,7 @@ func TestColumnMemoryCoversTheWorstPayloads(t *testing.T) {
 	} {
 		w := &window{}
 		w.add("p", 1, 0, repeatRecord(rounds.Of(8, 2)<<20/record.Weight(1, 1, len(payload)), "t", payload)...)
+
 		r := w.rows(1)
 		without := heapAtEndOfReads(t, r)
 		r.Columns = columns
@@ -310,6 +324,7 @@ func TestMemoryOfALargeRecord(t *testing.T) {
 // A compacted file holds the pages and the cells of one row group, however many groups it has.
 func TestMemoryOfACompactedFile(t *testing.T) {
 	rounds.SkipUnlessLong(t, "encodes several full row groups")
+
 	random := rand.New(rand.NewPCG(1, 2))
 	text := func(n int) string {
 		b := make([]byte, n)
@@ -318,6 +333,7 @@ func TestMemoryOfACompactedFile(t *testing.T) {
 		}
 		return string(b)
 	}
+
 	for _, c := range []struct {
 		name                   string
 		groups                 int
@@ -330,6 +346,7 @@ func TestMemoryOfACompactedFile(t *testing.T) {
 		before := heaptest.Live()
 		var peak int64
 		options := CompactedOptions{Tenant: "t", Queue: "q", Columns: numberedColumns(1, sinkapi.String)}
+
 		_, err := zstd().EncodeCompacted(io.Discard, options, func(add func(Row) error) error {
 			for weight := 0; weight < c.groups*groupWeight; {
 				payload := []byte(`{"c0":"` + text(c.value) + `"}`)
@@ -337,6 +354,7 @@ func TestMemoryOfACompactedFile(t *testing.T) {
 				if err := add(row); err != nil {
 					return err
 				}
+
 				if (weight+row.Weight())/pageBytes > weight/pageBytes {
 					peak = max(peak, heaptest.Live()-before)
 				}
@@ -344,6 +362,7 @@ func TestMemoryOfACompactedFile(t *testing.T) {
 			}
 			return nil
 		})
+
 		limit := zstd().CompactedMemory(options.Columns, int64(c.groups)*groupWeight)
 		t.Logf("%s: %d KiB of %d", c.name, peak>>10, limit>>10)
 		if err != nil || peak > limit || peak < limit/10 {

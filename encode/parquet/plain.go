@@ -48,17 +48,20 @@ func (c *plainColumn) add(v []byte) error {
 		size = 0
 		level = 0
 	}
+
 	if c.page.full(size) {
 		if err := c.flush(); err != nil {
 			return err
 		}
 	}
 	c.page.add(size)
+
 	if level != c.level {
 		c.endRun()
 		c.level = level
 	}
 	c.run++
+
 	if size > 0 {
 		*c.values = append(binary.LittleEndian.AppendUint32(grow(*c.values, size), uint32(len(v))), v...)
 	}
@@ -80,9 +83,11 @@ func (c *plainColumn) flush() error {
 		size := binary.LittleEndian.AppendUint32(nil, uint32(len(c.levels)))
 		data = slices.Insert(data, 0, append(size, c.levels...)...)
 	}
+
 	codec := c.spec.codec
 	compressed := grow(*c.compressed, int(codec.CompressBound(int64(len(data)))))
 	compressed = codec.EncodeLevel(compressed, data, c.spec.format.level)
+
 	page := file.NewDataPageV1WithConfig(memory.NewBufferBytes(compressed),
 		parquet.Encodings.RLE, parquet.Encodings.RLE, file.DataPageConfig{
 			Num:              int32(c.page.rows),

@@ -113,6 +113,7 @@ func (c *cells) suitsDictionary(rows int) bool {
 			if _, known := distinct[string(value)]; known || value == nil {
 				continue
 			}
+
 			size += 4 + len(value)
 			if size > dictionaryBytes || len(distinct) == rows/rowsPerDistinctString {
 				return false
@@ -183,6 +184,7 @@ func writeFixed[T any](to fixedWriter[T], c *cells, batch *batchBuffers, fromBit
 		levels = levels[:0]
 		return err
 	}
+
 	rows := 0
 	for cell := range c.take() {
 		var err error
@@ -194,6 +196,7 @@ func writeFixed[T any](to fixedWriter[T], c *cells, batch *batchBuffers, fromBit
 		if err != nil {
 			return err
 		}
+
 		rows++
 		if cell == nil {
 			levels = append(levels, 0)

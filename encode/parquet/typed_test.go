@@ -79,11 +79,13 @@ func TestTypedColumnsHaveTheValuesOfThePayloads(t *testing.T) {
 			payload = []string{"", `{"kind":[],"n":"01","x":null}`}[i%7-5]
 			cells = slices.Repeat([]any{"NULL"}, len(cells))
 		}
+
 		all[i] = record.Record{TxID: []byte("t"), Payload: []byte(payload)}
 		for c, cell := range cells {
 			want[c] = append(want[c], fmt.Sprint(cell))
 		}
 	}
+
 	w := &window{}
 	w.add("p", 1, 0, all...)
 	r := w.rows(1)
@@ -93,6 +95,7 @@ func TestTypedColumnsHaveTheValuesOfThePayloads(t *testing.T) {
 	if err != nil || !slices.Equal(stats.Mismatches, []int64{records / 7, 0, records / 7, 0, 0, 0, 0, 0}) {
 		t.Fatalf("mismatches %d, error %v", stats.Mismatches, err)
 	}
+
 	const nulls, last = 2 * records / 7, records - 3
 	bits := func(n int64) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(n)) }
 	double := func(f float64) []byte { return bits(int64(math.Float64bits(f))) }
@@ -114,6 +117,7 @@ func TestTypedColumnsHaveTheValuesOfThePayloads(t *testing.T) {
 	if f.NumRowGroups() != 2 {
 		t.Errorf("%d row groups", f.NumRowGroups())
 	}
+
 	for i, c := range r.Columns {
 		index := payloadColumn + 1 + i
 		if !slices.Equal(readColumn(t, f, index), want[i]) {
@@ -125,6 +129,7 @@ func TestTypedColumnsHaveTheValuesOfThePayloads(t *testing.T) {
 			t.Errorf("column %s: dictionary %t, field id %d", c.Name, chunk.HasDictionaryPage(), id)
 		}
 	}
+
 	r.Workers = 8
 	if !bytes.Equal(mustEncode(t, zstd(), r), object.Bytes()) {
 		t.Error("the bytes depend on the number of workers")
@@ -149,6 +154,7 @@ func checkCells(t *testing.T, f Format, object []byte, columns []sinkapi.LakeCol
 	if err != nil || len(opened.Columns) != len(columns) {
 		t.Fatalf("%+v, error %v", opened, err)
 	}
+
 	extractor := extract.New(columns)
 	for row, err := range opened.RowsWithCells() {
 		if err != nil {
@@ -181,6 +187,7 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 		}
 	}
 	const year1, year9999 = `"0001-01-01T00:00:00Z"`, `"9999-12-31T23:59:59.999999Z"`
+
 	cases := []struct {
 		name             string
 		records, columns int // 5 columns by default
@@ -216,11 +223,13 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 		{name: "a dictionary only in the second group", slow: true, records: 120_000, columns: 1,
 			value: func(i int) string { return fmt.Sprintf(`"%d"`, min(i, 100_000)) }},
 	}
+
 	hash := sha256.New()
 	for _, c := range cases {
 		if c.slow && !rounds.Long() {
 			continue
 		}
+
 		t.Run(c.name, func(t *testing.T) {
 			columns := numberedColumns(cmp.Or(c.columns, 5),
 				sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp)
@@ -235,6 +244,7 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 			for i := range columns {
 				columns[i].Converts = false // the bytes of a column from an earlier build must not change
 			}
+
 			for _, f := range []Format{zstd(), snappy()} {
 				r := w.rows(1)
 				r.Columns = columns
@@ -243,6 +253,7 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 				if !c.slow && f.Compression() == "zstd" {
 					hash.Write(object)
 				}
+
 				for _, r.Workers = range []int{8, 2}[:rounds.Of(2, 1)] {
 					if !bytes.Equal(mustEncode(t, f, r), object) {
 						t.Errorf("%s: %d workers write other bytes", f.Compression(), r.Workers)
@@ -251,6 +262,7 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 			}
 		})
 	}
+
 	if got := fmt.Sprintf("%x", hash.Sum(nil)); got != golden {
 		t.Errorf("the hash is %s, want %s: changed bytes need a new Encoder() id", got, golden)
 	}

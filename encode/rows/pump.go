@@ -57,16 +57,19 @@ func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(ReserveFun
 	ctx, cancel := context.WithCancelCause(ctx)
 	p := &pump{rows: r, tasks: make(chan *task, readers+1), fail: cancel, written: make(chan []byte, 1)}
 	p.chooseSizes()
+
 	var workers sync.WaitGroup
 	for range readers {
 		wk := &worker{pump: p}
 		wk.formatter = newFormatter(func(dst []byte, n int) ([]byte, error) { return wk.reserve(ctx, dst, n) })
 		workers.Go(func() { wk.work(ctx) })
 	}
+
 	err := p.dispatch(ctx, w, readers+1)
 	if err != nil {
 		cancel(err)
 	}
+
 	close(p.tasks)
 	workers.Wait()
 	cancel(nil)
@@ -117,6 +120,7 @@ func (p *pump) dispatch(ctx context.Context, w io.Writer, maxInFlight int) error
 	for i := range free {
 		free[i] = &task{pieces: make(chan piece)}
 	}
+
 	var inFlight []*task
 	o := taskWriter{w: w, p: p}
 	for len(rest) > 0 || len(inFlight) > 0 {
@@ -129,6 +133,7 @@ func (p *pump) dispatch(ctx context.Context, w io.Writer, maxInFlight int) error
 			inFlight = append(inFlight, t)
 			p.tasks <- t // never blocks: the channel has capacity for all tasks
 		}
+
 		t := inFlight[0]
 		if err := o.write(ctx, t); err != nil {
 			return err
@@ -156,6 +161,7 @@ func (o *taskWriter) write(ctx context.Context, t *task) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+
 		if cap(next.out) <= o.p.bufferBytes { // the oversized buffer is not swapped
 			// Send the spare buffer before any return, because the worker waits for it without
 			// watching ctx.
@@ -165,6 +171,7 @@ func (o *taskWriter) write(ctx context.Context, t *task) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		if !started {
 			if err := t.scan.CheckFollows(&o.last); err != nil {
 				return err
@@ -173,6 +180,7 @@ func (o *taskWriter) write(ctx context.Context, t *task) error {
 		if next.end {
 			o.last = t.scan
 		}
+
 		if len(next.out) > 0 {
 			if _, err := o.w.Write(next.out); err != nil {
 				return err

@@ -49,6 +49,7 @@ func (r Rows) Check() (stages.Stats, error) {
 			return stages.Stats{}, fmt.Errorf("append %d has partition index %d, but the listing has %d partitions",
 				i, a.Partition, len(r.List.Partitions))
 		}
+
 		same := i > 0 && a.Partition == prev.Partition
 		if i > 0 && !same {
 			prevName := r.List.Partitions[prev.Partition].Name
@@ -58,6 +59,7 @@ func (r Rows) Check() (stages.Stats, error) {
 			}
 			same = name == prevName
 		}
+
 		switch {
 		case !same:
 			s.Partitions++

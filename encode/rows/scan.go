@@ -27,6 +27,7 @@ func (s *Scan) Read(
 	*s = Scan{}
 	next := 0
 	var h record.Header // declared once, because it escapes to the heap
+
 	err := r.Read(ctx, appends, func(i int, body record.Body) error {
 		if i != next || i >= len(appends) {
 			return fmt.Errorf("read appends: got append %d of %d, expected %d: %w",
@@ -35,12 +36,14 @@ func (s *Scan) Read(
 		if i%prefetchBatch == 0 {
 			s.prefetchNames(r.List.Partitions, appends[i:])
 		}
+
 		part := &r.List.Partitions[appends[i].Partition]
 		h = body.Header()
 		if h.Partition != part.ID || h.Count < 1 {
 			return fmt.Errorf("read append %d of partition %d (%q): got %d records of partition %d: %w",
 				i, part.ID, part.Name, h.Count, h.Partition, record.ErrCorrupt)
 		}
+
 		key := newSortKey(part.Name, &h)
 		if err := key.checkFollows(&s.last); err != nil {
 			return err
@@ -52,6 +55,7 @@ func (s *Scan) Read(
 		next++
 		return visit(part.Name, &h, body)
 	})
+
 	if err == nil && next != len(appends) {
 		err = fmt.Errorf("read appends: got %d of %d: %w", next, len(appends), record.ErrCorrupt)
 	}

@@ -52,12 +52,14 @@ func (w *worker) reserve(ctx context.Context, dst []byte, n int) ([]byte, error)
 			return nil, err
 		}
 	}
+
 	if n <= w.pump.bufferBytes {
 		if w.buf == nil {
 			w.buf = make([]byte, 0, w.pump.bufferBytes)
 		}
 		return w.buf[:0], nil
 	}
+
 	// Flushing an empty piece waits until all earlier output is written, which frees the oversized
 	// buffer.
 	if err := w.flush(ctx, w.buf[:0], false); err != nil {

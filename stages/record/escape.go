@@ -13,6 +13,7 @@ func EscapeName(name string) string {
 	if plain == len(name) {
 		return name
 	}
+
 	const digits = "0123456789ABCDEF"
 	out := make([]byte, 0, plain+3*(len(name)-plain))
 	for i := 0; i < len(name); i++ {

@@ -25,6 +25,7 @@ func (m Micros) AppendISO(dst []byte) []byte {
 	day := floorDiv(int64(m), microsPerDay)
 	// timeOfDay is between 0 and one day, even if day*microsPerDay overflows.
 	timeOfDay := int64(m) - day*microsPerDay
+
 	year, month, date := time.Unix(day*86400, 0).UTC().Date()
 	if year < 0 || year > 9999 {
 		dst = fmt.Appendf(dst, "%05d", year)
@@ -33,6 +34,7 @@ func (m Micros) AppendISO(dst []byte) []byte {
 	}
 	dst = appendDigits(append(dst, '-'), int(month), 2)
 	dst = appendDigits(append(dst, '-'), date, 2)
+
 	second := int(timeOfDay / 1e6)
 	dst = appendDigits(append(dst, 'T'), second/3600, 2)
 	dst = appendDigits(append(dst, ':'), second/60%60, 2)

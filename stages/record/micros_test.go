@@ -94,6 +94,7 @@ func TestAddSub(t *testing.T) {
 			t.Errorf("%d + %v = %d, want %d", c.m, c.d, got, c.want)
 		}
 	}
+
 	for _, c := range []struct {
 		m, u Micros
 		want time.Duration

@@ -185,6 +185,7 @@ func (l *Listing) Digest() [sha256.Size]byte {
 	w := bufio.NewWriter(hash)
 	_, _ = fmt.Fprintln(w, l.K, int64(l.Start), int64(l.End), l.Queue, l.Gen, l.Records, l.Weight,
 		int64(l.MinTS), int64(l.MaxTS), len(l.Appends), len(l.Partitions))
+
 	for _, a := range l.Appends {
 		b := w.AvailableBuffer()
 		for _, field := range [...]uint32{a.Partition, a.Seg, a.Off, a.Len, uint32(a.Weight), a.Checksum} {
@@ -200,6 +201,7 @@ func (l *Listing) Digest() [sha256.Size]byte {
 	for _, r := range l.Lost {
 		_, _ = fmt.Fprintf(w, "%q %d %d\n", r.Partition, r.From, r.To)
 	}
+
 	_ = w.Flush() // a hash cannot fail
 	return [sha256.Size]byte(hash.Sum(nil))
 }

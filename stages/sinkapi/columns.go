@@ -225,6 +225,7 @@ func CheckColumns(columns []Column) error {
 		if err == nil && size > MaxColumnBytes {
 			err = fmt.Errorf("the list would exceed %d bytes: use fewer columns or shorter names", MaxColumnBytes)
 		}
+
 		other := slices.IndexFunc(columns[:i], c.conflictsWith)
 		if err == nil && other >= 0 {
 			err = fmt.Errorf("columns[%d] (%q) has the same name, or the same path and type: remove one of the two",
@@ -245,16 +246,19 @@ func ParseColumns(text []byte) ([]Column, error) {
 	if len(text) > maxText {
 		return nil, fmt.Errorf("columns: the list has %d bytes, the limit is %d", len(text), maxText)
 	}
+
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if token, _ := decoder.Token(); token != json.Delim('[') || !json.Valid(text) {
 		return nil, errors.New("columns: expected a list such as [" + example + "]")
 	}
+
 	var columns []Column
 	for decoder.More() {
 		if len(columns) == MaxColumns {
 			return nil, fmt.Errorf("columns: the list has more than %d entries, which is the limit", MaxColumns)
 		}
+
 		var entry struct {
 			Column
 			Path []*string `json:"path"` // a []string would turn null into the name ""
@@ -263,6 +267,7 @@ func ParseColumns(text []byte) ([]Column, error) {
 			return nil, fmt.Errorf("columns[%d] (%.70q): expected only name, type, unit, from and path, as in %s",
 				len(columns), entry.Name, example)
 		}
+
 		c := entry.Column
 		if entry.Path == nil {
 			c.Path = []string{c.Name}
@@ -363,6 +368,7 @@ func NextColumns(previous []LakeColumn, wanted []Column, start record.Micros) []
 		if slices.ContainsFunc(next, func(old LakeColumn) bool { return old.Equal(c) }) {
 			continue
 		}
+
 		next = slices.DeleteFunc(next, func(old LakeColumn) bool { return old.conflictsWith(c) })
 		for len(next) >= MaxColumns || SizeOfColumns(next)+c.Size() > MaxColumnBytes {
 			i := displaced(next, wanted)

@@ -58,6 +58,7 @@ func TestLakeColumnsNeverReuseAnID(t *testing.T) {
 			"[{8 {B string [x]} 0} {9 {c long [a]} 0} {10 {d double [a]} 0}]"},
 	} {
 		columns = NextColumns(columns, step.wanted, 0)
+
 		var got []string
 		for _, c := range columns {
 			got = append(got, fmt.Sprintf("{%d {%s %s %s} %d}", c.ID, c.Name, c.Type, c.Path, c.Since))

@@ -87,6 +87,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 	if err != nil {
 		return Pointer{}, err
 	}
+
 	p := Pointer{}
 	if err := requireField(fields, "k", &p.K); err != nil {
 		return Pointer{}, err
@@ -94,6 +95,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 	if p.K == 0 {
 		return Pointer{}, errors.New("k is 0: windows are counted from 1")
 	}
+
 	var iso string
 	if requireField(fields, "tEnd", &iso) == nil {
 		p.End, err = record.ParseISO(iso)
@@ -103,6 +105,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 	if err != nil {
 		return Pointer{}, err
 	}
+
 	for _, f := range []struct {
 		name string
 		into any
@@ -130,11 +133,13 @@ func ParseIntent(value []byte) (Intent, error) {
 	if err != nil {
 		return Intent{}, err
 	}
+
 	var in Intent
 	if err := errors.Join(requireField(fields, "k", &in.K), requireField(fields, "tStart", &in.Start),
 		requireField(fields, "tEnd", &in.End)); err != nil {
 		return Intent{}, err
 	}
+
 	targets := map[string]any{
 		"k":           &in.K,
 		"tStart":      &in.Start,
@@ -157,6 +162,7 @@ func ParseIntent(value []byte) (Intent, error) {
 		"omitEmpty":   &in.OmitEmpty,
 		"notBefore":   &in.NotBefore,
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		into, known := targets[name]
 		switch {
@@ -239,10 +245,12 @@ func ParseStart(value []byte) (record.Micros, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	var entry Start
 	if err := requireField(fields, "start", &entry.Start); err != nil {
 		return 0, err
 	}
+
 	_, hasTimestamp := fields["t"]
 	switch {
 	case entry.Start == "earliest" && !hasTimestamp:

@@ -28,6 +28,7 @@ func TestParseEntries(t *testing.T) {
 		in, err := sinkapi.ParseIntent([]byte(text))
 		return strings.TrimSpace(fmt.Sprintf("k=%d [%d, %d) %s", in.K, in.Start, in.End, in.Unknown)), err
 	}
+
 	const iso = `"2026-11-29T10:00:00.000005Z"`
 	for _, c := range []struct {
 		read  func(string) (string, error)
@@ -99,6 +100,7 @@ func TestEntriesRoundTrip(t *testing.T) {
 	if got, err := sinkapi.ParsePointer(text); err != nil || !reflect.DeepEqual(got, p) {
 		t.Errorf("%+v, %v", got, err)
 	}
+
 	in := sinkapi.Intent{
 		K: 9, Start: 5, End: 7, From: &from, At: "at", Format: "f", Compression: "c", Level: 3, Layout: "l", Align: "a",
 		Prefix: "p", Bucket: "b", Endpoint: "e", Writer: "w", Encoder: "n", NotBefore: 8,
@@ -114,6 +116,7 @@ func TestEntriesRoundTrip(t *testing.T) {
 	if !reflect.DeepEqual(got, in) {
 		t.Errorf("%+v, want %+v", got, in)
 	}
+
 	for _, at := range []record.Micros{record.Beginning, 0, 17} {
 		if text, err = sinkapi.MarshalEntry(sinkapi.StartAt(at, 7)); err != nil {
 			t.Fatal(err)
@@ -133,12 +136,14 @@ func TestOnlyTheColumnsOfAnEntryAreSkipped(t *testing.T) {
 	if got, err := sinkapi.ParseIntentWithoutColumns(text); err != nil || !reflect.DeepEqual(got, in) {
 		t.Errorf("%s: %+v, %v", text, got, err)
 	}
+
 	p := sinkapi.Pointer{K: 9, End: 7, Manifest: marker, CommittedAtMs: 5, Columns: columns}
 	text, _ = p.Encode()
 	p.Columns = nil
 	if got, err := sinkapi.ParsePointerWithoutColumns(text); err != nil || !reflect.DeepEqual(got, p) {
 		t.Errorf("%s: %+v, %v", text, got, err)
 	}
+
 	text = []byte(`{"newer":{"a":1,"columns":[]},"k":9,"tEnd":7}`)
 	if got, err := sinkapi.ParsePointerWithoutColumns(text); err != nil || got.End != 7 {
 		t.Errorf("%s: %+v, %v", text, got, err)
@@ -153,6 +158,7 @@ func FuzzEntries(f *testing.F) {
 	f.Add([]byte(`{"k":-1,"tEnd":null}`))
 	f.Add([]byte(`{"k":1,"tStart":2,"tEnd":3,"from":1,"format":"jsonl","notBefore":9,"new":{}}`))
 	f.Add([]byte(`{"start":"latest","t":17}`))
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if p, err := sinkapi.ParsePointer(text); err == nil {
 			again, err := sinkapi.ParsePointer(fmt.Appendf(nil, `{"k":%d,"tEnd":%d}`, p.K, p.End))
@@ -160,6 +166,7 @@ func FuzzEntries(f *testing.F) {
 				t.Errorf("%+v and %+v: %v", p, again, err)
 			}
 		}
+
 		if in, err := sinkapi.ParseIntent(text); err == nil {
 			again, err := sinkapi.ParseIntent(fmt.Appendf(nil, `{"k":%d,"tStart":%d,"tEnd":%d}`,
 				in.K, in.Start, in.End))
@@ -167,6 +174,7 @@ func FuzzEntries(f *testing.F) {
 				t.Errorf("%+v and %+v: %v", in, again, err)
 			}
 		}
+
 		if at, err := sinkapi.ParseStart(text); err == nil {
 			entry, err := sinkapi.MarshalEntry(sinkapi.StartAt(at, 7))
 			if err != nil {

@@ -103,6 +103,7 @@ func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) S
 		if n.Reason == NoticeNames && firstNames >= 0 { // below a map, each new key brings such a notice
 			n.At = all[firstNames].At
 		}
+
 		isSame := func(old Notice) bool { return old.Reason == n.Reason && slices.Equal(old.Path, n.Path) }
 		i := slices.IndexFunc(all[:known], isSame)
 		if i < 0 {
@@ -133,6 +134,7 @@ func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) S
 		if s.IsSettled(n) {
 			continue
 		}
+
 		room -= n.size()
 		if room < 0 {
 			if n.Reason.IsWarning() {

@@ -74,6 +74,7 @@ func (p Pointer) SeriesIn(lake Location) Series {
 		s.Location = lake
 		return s
 	}
+
 	next := p.NextSeries(lake, OriginMove)
 	next.Earlier = s.Location
 	if s.First > p.K { // the previous lake got no window

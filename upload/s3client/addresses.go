@@ -47,6 +47,7 @@ func (b *addressBook) dial(ctx context.Context, dialer net.Dialer, network, addr
 		b.mu.Lock()
 		failed := slices.Contains(b.failed, address)
 		b.mu.Unlock()
+
 		switch {
 		case failed:
 			skipped.Store(true)
@@ -56,10 +57,12 @@ func (b *addressBook) dial(ctx context.Context, dialer net.Dialer, network, addr
 		}
 		return nil
 	}
+
 	socket, err := selective.DialContext(ctx, network, addr)
 	if err == nil || !skipped.Load() {
 		return socket, err
 	}
+
 	b.mu.Lock()
 	b.failed = nil
 	b.mu.Unlock()

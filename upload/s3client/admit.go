@@ -31,6 +31,7 @@ func (c *Client) admit(ctx context.Context, t *transfer) (done func(e *Error, ti
 	if err := c.uplink.acquire(ctx, t, early); err != nil { // never for an early request
 		return nil, err
 	}
+
 	report := c.limiter.observe
 	if !early {
 		report = c.limiter.release
@@ -40,6 +41,7 @@ func (c *Client) admit(ctx context.Context, t *transfer) (done func(e *Error, ti
 		c.uplink.release(t, false, false)
 		return nil, err
 	}
+
 	c.uplink.start(t)
 	return func(e *Error, timedOut bool) {
 		report(e == nil, isThrottled(e))
@@ -56,6 +58,7 @@ func (c *Client) admitEarly(ctx context.Context) (early bool, _ error) {
 	if !ok || isClosed(confirmed) {
 		return false, nil
 	}
+
 	connections := c.early
 	if c.limiter.isActive() || c.uplink.isLimited() {
 		connections = nil

@@ -16,6 +16,7 @@ func TestEarlyRequestsOfAllQueuesGetHalfOfTheConnections(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.MaxConns = 8 })
 		hold := make(chan struct{})
 		b.s3.Script(fakes3.Rule{Op: "multipart_create", Hold: hold})
+
 		var queues sync.WaitGroup
 		for range 8 {
 			ctx := WithEarly(t.Context(), make(chan struct{}))
@@ -25,11 +26,13 @@ func TestEarlyRequestsOfAllQueuesGetHalfOfTheConnections(t *testing.T) {
 				}
 			})
 		}
+
 		synctest.Wait()
 		if n := len(b.s3.Requests()); n != 4 {
 			t.Errorf("%d early requests are in flight, want 4", n)
 		}
 		checkDuration(t, 0, 0, func() { b.putUntilSuccess(t, "confirmed", []byte("x")) })
+
 		close(hold)
 		queues.Wait()
 	})

@@ -13,6 +13,7 @@ func TestErrorNamesTheAWSSettingThatCausedIt(t *testing.T) {
 	acl := func(o *Options) { o.ACL = "private" }
 	class := func(o *Options) { o.StorageClass = "COLD" }
 	owner := func(o *Options) { o.ExpectedOwner = "123456789012" }
+
 	for _, c := range []struct {
 		change              func(*Options)
 		status              int
@@ -29,6 +30,7 @@ func TestErrorNamesTheAWSSettingThatCausedIt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, c.change)
 			b.s3.Script(fakes3.Rule{Status: c.status, Code: c.code, Body: c.message})
+
 			_, createErr := b.CreateMultipart(t.Context(), "k", "text/plain")
 			for _, err := range []error{createErr, b.Put(t.Context(), "k", "text/plain", nil)} {
 				if !strings.Contains(fmt.Sprint(err), c.want) {

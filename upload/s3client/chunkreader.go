@@ -53,6 +53,7 @@ func (r *chunkReader) Read(p []byte) (int, error) {
 	if r.detached {
 		return 0, errDetached
 	}
+
 	for r.chunk < len(r.chunks) && r.off == len(r.chunks[r.chunk]) {
 		r.chunk++
 		r.off = 0
@@ -60,6 +61,7 @@ func (r *chunkReader) Read(p []byte) (int, error) {
 	if r.chunk == len(r.chunks) {
 		return 0, io.EOF
 	}
+
 	n := copy(p, r.chunks[r.chunk][r.off:])
 	r.off += n
 	r.pos += int64(n)
@@ -81,6 +83,7 @@ func (r *chunkReader) Seek(offset int64, whence int) (int64, error) {
 	if offset < 0 || offset > r.size {
 		return 0, fmt.Errorf("seek to %d of %d bytes", offset, r.size)
 	}
+
 	r.pos = offset
 	r.chunk = 0
 	r.off = 0

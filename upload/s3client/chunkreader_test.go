@@ -82,6 +82,7 @@ func TestBodyIsNotReadAfterResponse(t *testing.T) {
 	const chunkSize = 1 << 20
 	const ok = "HTTP/1.1 200 OK\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"
 	const forbidden = "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
+
 	for name, c := range map[string]struct {
 		response string
 		part     bool
@@ -102,6 +103,7 @@ func TestBodyIsNotReadAfterResponse(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer client.Close()
+
 				chunk := bytes.Repeat([]byte("first "), chunkSize/6)
 				if c.part {
 					_, err = client.UploadPart(t.Context(), "k", "id", 1, [][]byte{chunk}, fakes3.SHA256(chunk))
@@ -112,11 +114,13 @@ func TestBodyIsNotReadAfterResponse(t *testing.T) {
 				if (err != nil) != c.fails {
 					t.Fatal(err)
 				}
+
 				for i := range chunk {
 					chunk[i] = '!'
 				}
 				close(conn.resume) // let the transport continue
 				synctest.Wait()
+
 				conn.mu.Lock()
 				defer conn.mu.Unlock()
 				if conn.writes < 2 || conn.sent.Len() > chunkSize {
@@ -157,6 +161,7 @@ func FuzzChunkReaderSeek(f *testing.F) {
 		if size < 1 {
 			return
 		}
+
 		b := newChunkReader(slices.Collect(slices.Chunk(data, size)))
 		if at < 0 || at > len(data) {
 			if n, err := b.Seek(int64(at), io.SeekStart); err == nil {
@@ -167,6 +172,7 @@ func FuzzChunkReaderSeek(f *testing.F) {
 			}
 			return
 		}
+
 		// Each iteration leaves the reader at EOF.
 		for whence, offset := range []int{
 			io.SeekStart: at, io.SeekCurrent: at - len(data), io.SeekEnd: at - len(data),

@@ -162,6 +162,7 @@ func (o *Options) Validate() error {
 		problems = append(problems,
 			fmt.Errorf("endpoint: %q must be an http:// or https:// URL with a host and no path", o.Endpoint))
 	}
+
 	for _, f := range []struct{ name, value string }{
 		{"region", o.Region}, {"bucket", o.Bucket},
 	} {
@@ -214,6 +215,7 @@ func (c *Client) connect(conns *connPool) {
 	c.uplink = &uplink{}
 	c.early = make(chan struct{}, conns.template.MaxConnsPerHost/2)
 	c.wakeups = &broadcast{}
+
 	var roundTripper http.RoundTripper = &observingTransport{next: conns, observe: o.Observe}
 	if o.Policy != nil {
 		roundTripper = &untrustedTransport{next: roundTripper, transport: conns.template}

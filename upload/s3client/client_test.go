@@ -35,6 +35,7 @@ func TestGetRetriesTruncatedBody(t *testing.T) {
 		data := fakes3.Pattern(100_000)
 		b.s3.Put("k", data)
 		b.s3.Script(fakes3.Rule{Op: "get", Times: 2, Disconnect: fakes3.MidResponse})
+
 		got, found, err := b.Get(t.Context(), "k", 1<<20)
 		if err != nil || !found || !bytes.Equal(got, data) {
 			t.Fatalf("%d bytes, %v, %v", len(got), found, err)
@@ -42,6 +43,7 @@ func TestGetRetriesTruncatedBody(t *testing.T) {
 		if _, _, err := b.Get(t.Context(), "k", 99_999); err == nil {
 			t.Error("an object over the limit was read")
 		}
+
 		if _, found, err := b.Get(t.Context(), "none", 10); found || err != nil {
 			t.Errorf("absent: %v %v", found, err)
 		}
@@ -63,6 +65,7 @@ func TestListWalksPages(t *testing.T) {
 		for i := range 2500 {
 			b.s3.Put(fmt.Sprintf("queen/<&> %04d", i), []byte("xy"))
 		}
+
 		n := 0
 		for o, err := range b.List(t.Context(), "queen/", "queen/<&> 0099") {
 			if err != nil {

@@ -72,6 +72,7 @@ func (e *credentialsError) hint() string {
 	if role, ok := errors.AsType[*roleError](e.err); ok {
 		return role.advice
 	}
+
 	says := func(text string) bool { return strings.Contains(e.err.Error(), text) }
 	webIdentity := says("AssumeRoleWithWebIdentity")
 	switch hint := connectionHint(e.err); {
@@ -107,6 +108,7 @@ func (o *Options) newCredentialSource(transport *http.Transport) *credentialSour
 	if !o.UseDefaultCredentials {
 		static = credentials.NewStaticCredentialsProvider(o.AccessKey, string(o.SecretKey), string(o.SessionToken))
 	}
+
 	readKeys := func(context.Context) (aws.CredentialsProvider, error) {
 		if o.ReadKeys == nil {
 			return static, nil
@@ -137,6 +139,7 @@ func (o *Options) newCredentialSource(transport *http.Transport) *credentialSour
 			t.OnProxyConnectResponse = checkTunnel
 			t.DisableKeepAlives = true
 		}).WithTimeout(time.Minute) // the SDK continues a request that nobody waits for any more
+
 		c, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client),
 			awsconfig.WithDefaultRegion(o.Region),
 			awsconfig.WithCredentialsProvider(keys),
@@ -190,6 +193,7 @@ func retrieveTrimmed(ctx context.Context, provider aws.CredentialsProvider) (aws
 	if err != nil {
 		return aws.Credentials{}, err
 	}
+
 	for _, field := range []struct {
 		name  string
 		value *string
@@ -214,6 +218,7 @@ func (s *credentialSource) Retrieve(ctx context.Context) (aws.Credentials, error
 	if err != nil {
 		return aws.Credentials{}, &credentialsError{err: err}
 	}
+
 	creds, err := retrieveTrimmed(ctx, provider) // may block, so it runs without the lock
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -226,6 +231,7 @@ func (s *credentialSource) Retrieve(ctx context.Context) (aws.Credentials, error
 		}
 		return aws.Credentials{}, &credentialsError{err: err}
 	}
+
 	if s.loads == n {
 		s.last = creds
 	}
@@ -267,6 +273,7 @@ func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	if s.load == nil {
 		return s.generation() != gen
 	}
+
 	if s.renewing.Acquire(ctx, 1) != nil {
 		return false
 	}
@@ -274,6 +281,7 @@ func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	if s.generation() != gen {
 		return true
 	}
+
 	provider, err := s.load(ctx)
 	if err != nil {
 		return false // keep the current credentials
@@ -284,6 +292,7 @@ func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	if err != nil || sameCredentials(creds, s.last) {
 		return false
 	}
+
 	s.setProvider(provider)
 	s.last = creds
 	s.gen++
@@ -353,6 +362,7 @@ func (o *Options) validateCredentials() []error {
 	case !o.UseDefaultCredentials && o.AccessKey == "":
 		problems = append(problems, errors.New("access key: not set"))
 	}
+
 	if !o.UseDefaultCredentials && o.SecretKey == "" {
 		problems = append(problems, errors.New("secret key: not set"))
 	}

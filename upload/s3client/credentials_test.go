@@ -188,6 +188,7 @@ func TestErrorOfACredentialServiceIsNotTakenForTheStores(t *testing.T) {
 		sts       = "AWS_ENDPOINT_URL_STS"
 		container = "AWS_CONTAINER_CREDENTIALS_FULL_URI"
 	)
+
 	for _, c := range []struct {
 		variable string
 		status   int // 0 = no response
@@ -210,6 +211,7 @@ func TestErrorOfACredentialServiceIsNotTakenForTheStores(t *testing.T) {
 				w.WriteHeader(cmp.Or(c.status, http.StatusForbidden))
 				fmt.Fprintf(w, "<ErrorResponse><Error><Code>%s</Code></Error></ErrorResponse>", c.code)
 			})
+
 			t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
 			t.Setenv(c.variable, service.URL)
 			if c.variable == sts {
@@ -217,16 +219,19 @@ func TestErrorOfACredentialServiceIsNotTakenForTheStores(t *testing.T) {
 				t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", filepath.Join(dir, "token"))
 				t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::1:role/queen")
 			}
+
 			b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})
 			b.opts.Attempts = 1
 			if c.status == 0 {
 				b.opts.RequestTimeout = 20 * time.Millisecond
 			}
+
 			_, _, err := b.Get(t.Context(), "k", 1)
 			e, ok := errors.AsType[*Error](err)
 			if !ok || e.Cause != CauseNoCredentials || IsRejected(e) || !strings.Contains(e.Hint, c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
+
 			if c.status == 0 {
 				return // Glue waits for 10 s
 			}
@@ -247,6 +252,7 @@ func TestCredentialsAreRefreshedBeforeExpiry(t *testing.T) {
 	creds := func(n int) fakes3.Credentials {
 		return fakes3.Credentials{Access: fmt.Sprint("A", n), Secret: fmt.Sprint("S", n), Token: fmt.Sprint("T", n)}
 	}
+
 	var b *testBucket
 	ttl := expiryWindow - time.Second // the credentials are due for renewal as soon as they arrive
 	server := newFakeSTS(t, func(n int) fakes3.Credentials {
@@ -259,16 +265,19 @@ func TestCredentialsAreRefreshedBeforeExpiry(t *testing.T) {
 		b.s3.SetCredentials(creds(n))
 		return creds(n)
 	}, ttl)
+
 	writeFile(t, dir, "token", "web")
 	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", filepath.Join(dir, "token"))
 	t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/lake")
 	t.Setenv("AWS_ENDPOINT_URL_STS", server.URL)
+
 	b = newDefaultCredentialsBucket(t, creds(1))
 	for range 2 {
 		if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
 	if issued != 2 || len(b.s3.Requests()) != 2 || b.count("put 200") != 2 {
@@ -287,6 +296,7 @@ func TestRejectedCredentialsAreReloaded(t *testing.T) {
 			dir := fakes3.IsolateCredentials(t)
 			writeFile(t, dir, "credentials", "[default]\naws_access_key_id=A1\naws_secret_access_key=S1\n")
 			b := newDefaultCredentialsBucket(t, to)
+
 			err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 			var e *Error
 			if !errors.As(err, &e) || e.Retryable || e.Hint == "" || len(b.s3.Requests()) != 1 {
@@ -295,6 +305,7 @@ func TestRejectedCredentialsAreReloaded(t *testing.T) {
 			if err := b.Probe(t.Context(), "queen"); err == nil {
 				t.Error("probe succeeded with invalid credentials")
 			}
+
 			text := fmt.Sprintf("[default]\naws_access_key_id=%s\naws_secret_access_key=%s\n", to.Access, to.Secret)
 			if to.Token != "" {
 				text += "aws_session_token=" + to.Token + "\n"
@@ -392,17 +403,20 @@ func TestHungProviderRespectsContext(t *testing.T) {
 		renewing: semaphore.NewWeighted(1),
 		load:     func(context.Context) (aws.CredentialsProvider, error) { return hangingProvider{}, nil },
 	}
+
 	first, endFirst := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() {
 		_, err := k.Retrieve(first)
 		done <- err
 	}()
+
 	second, endSecond := context.WithCancel(t.Context())
 	endSecond()
 	if _, err := k.Retrieve(second); !errors.Is(err, context.Canceled) || k.renew(second, 0) {
 		t.Error(err)
 	}
+
 	endFirst()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Error(err)

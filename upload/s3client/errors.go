@@ -55,6 +55,7 @@ func (e *Error) Error() string {
 	if role, ok := errors.AsType[*roleError](e.Err); ok {
 		return fmt.Sprintf("%v (%s)", role, e.Hint) // the bucket has no part in this failure
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s s3://%s/%s: ", e.Op, e.Bucket, e.Key)
 	switch {
@@ -70,6 +71,7 @@ func (e *Error) Error() string {
 			fmt.Fprintf(&b, ": %s", strings.TrimRight(e.Message, "."))
 		}
 	}
+
 	if e.RequestID != "" {
 		fmt.Fprintf(&b, ", request %s", e.RequestID)
 	}
@@ -181,6 +183,7 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 		e.Hint = credsErr.hint()
 		return e
 	}
+
 	var resp *smithyhttp.ResponseError
 	if errors.As(err, &resp) && resp.Response != nil {
 		h := resp.Response.Header
@@ -191,6 +194,7 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 		e.skew = clockSkew(resp.Response)
 		e.RequestID = sanitize(cmp.Or(h.Get("X-Amz-Request-Id"), h.Get("X-Guploader-Uploadid")), maxField)
 	}
+
 	var api smithy.APIError
 	if errors.As(err, &api) {
 		e.Code = sanitize(api.ErrorCode(), maxField)
@@ -205,6 +209,7 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 	if e.Message == "UnknownError" {
 		e.Message = "" // the placeholder for an error document without a message
 	}
+
 	if e.Status == 0 {
 		e.Err = c.transportError(err)
 	}
@@ -217,11 +222,13 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 			e.Err = redactParseError(e.Err)
 		}
 	}
+
 	var bad *badResponseError
 	if errors.As(err, &bad) {
 		e.Status = bad.status
 		e.Err = bad.err
 	}
+
 	e.Retryable = isRetryable(e, err)
 	e.Hint = c.hint(e, resp)
 	if e.Cause == CauseCredentials && c.opts.ReadKeys != nil {
@@ -242,6 +249,7 @@ func (c *Client) transportError(err error) error {
 	if !ok {
 		return err
 	}
+
 	switch {
 	case sendErr.Err == io.EOF, sendErr.Err == io.ErrUnexpectedEOF: //nolint:errorlint // a wrapped EOF has context
 		return fmt.Errorf("the connection was closed: %w", sendErr.Err)
@@ -276,6 +284,7 @@ func isRetryable(e *Error, err error) bool {
 	case "OperationAborted", "ConditionalRequestConflict":
 		return true
 	}
+
 	switch {
 	case isRetryableStatus(e.Status):
 		return true
@@ -284,6 +293,7 @@ func isRetryable(e *Error, err error) bool {
 	case e.Status >= 200:
 		return true // 2xx with an invalid body
 	}
+
 	if errors.As(err, new(*deniedError)) {
 		return false
 	}

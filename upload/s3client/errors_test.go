@@ -49,6 +49,7 @@ func TestErrorsAreClassifiedAndHaveHints(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 2 })
 				b.s3.Script(fakes3.Rule{Status: c.status, Code: c.code, Body: c.message, Header: c.header})
+
 				err := b.Put(t.Context(), "queen/k", "text/plain", []byte("x"))
 				var e *Error
 				if !errors.As(err, &e) || e.Retryable != c.retryable || e.Status != c.status || e.Code != c.code ||
@@ -62,6 +63,7 @@ func TestErrorsAreClassifiedAndHaveHints(t *testing.T) {
 				if strings.Contains(err.Error(), testSecret) {
 					t.Error("the secret is in the error")
 				}
+
 				want := 1
 				if c.retryable {
 					want = 2

@@ -47,6 +47,7 @@ func (c *Client) Glue(endpoint, database string, now func() time.Time) *Glue {
 	if strings.HasPrefix(c.opts.Region, "cn-") {
 		regional += ".cn"
 	}
+
 	conns := newConnPool(c.conns.template, &addressBook{})
 	return &Glue{
 		endpoint: cmp.Or(endpoint, regional),
@@ -125,6 +126,7 @@ func (g *Glue) call(ctx context.Context, action string, request map[string]any, 
 			err = fmt.Errorf("%s at %s: %w", action, g.endpoint, err)
 		}
 	}()
+
 	ctx, cancel := context.WithTimeout(ctx, glueTimeout)
 	defer cancel()
 	generation := g.creds.generation()
@@ -132,6 +134,7 @@ func (g *Glue) call(ctx context.Context, action string, request map[string]any, 
 	if failure, ok := errors.AsType[*credentialsError](err); ok {
 		return fmt.Errorf("not sent: %w (%s)", err, failure.hint())
 	}
+
 	request["DatabaseName"] = g.database
 	status, body, err := g.send(ctx, creds, action, request)
 	switch {
@@ -157,6 +160,7 @@ func (g *Glue) call(ctx context.Context, action string, request map[string]any, 
 		text = strings.ReplaceAll(text, creds.SessionToken, secret.Mask)
 	}
 	text = sanitize(text, maxMessage)
+
 	switch code {
 	case "EntityNotFoundException":
 		return fmt.Errorf("%s (%w)", text, errGlueNotFound)
@@ -183,12 +187,14 @@ func (g *Glue) send(ctx context.Context, creds aws.Credentials, action string, r
 	if err != nil {
 		return 0, nil, err
 	}
+
 	r.Header.Set("Content-Type", "application/x-amz-json-1.1")
 	r.Header.Set("X-Amz-Target", "AWSGlue."+action)
 	sum := sha256.Sum256(body)
 	if err := g.signer.SignHTTP(ctx, creds, r, hex.EncodeToString(sum[:]), "glue", g.region, g.now()); err != nil {
 		return 0, nil, err
 	}
+
 	resp, err := g.http.Do(r)
 	if err != nil {
 		return 0, nil, fmt.Errorf("no response: %w", cmp.Or(errors.Unwrap(err), err)) // the wrapper repeats the URL

@@ -29,6 +29,7 @@ func newTestBucket(t *testing.T, server fakes3.Options, change func(*Options)) *
 	if server.Secret == "" {
 		server.Secret = testSecret
 	}
+
 	b := &testBucket{s3: fakes3.New(server), counts: map[string]int{}}
 	o := Options{
 		Endpoint: b.s3.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
@@ -44,6 +45,7 @@ func newTestBucket(t *testing.T, server fakes3.Options, change func(*Options)) *
 	if change != nil {
 		change(&o)
 	}
+
 	c, err := New(o)
 	if err != nil {
 		t.Fatal(err)

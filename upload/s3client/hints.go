@@ -24,6 +24,7 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	if hint := c.awsHint(e); hint != "" {
 		return hint
 	}
+
 	switch e.standardCode() {
 	case "RequestTimeTooSkewed":
 		return clockHint(e.skew)
@@ -78,6 +79,7 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	case "OperationAborted", "ConditionalRequestConflict":
 		return "conflict with a concurrent request for the same key; retrying"
 	}
+
 	switch {
 	case e.UploadLost():
 		return "the store has lost the multipart upload; restarting it; if this repeats, check that no job or " +
@@ -111,6 +113,7 @@ func (c *Client) cephEncryptionHint(e *Error) string {
 	if !createsObject(e.Op) {
 		return ""
 	}
+
 	switch {
 	case c.opts.SSE != "" && e.Code == "InvalidRequest" && e.Message == "":
 		return "the store seems to refuse server-side encryption, for which Ceph needs TLS and a key server: " +
@@ -173,6 +176,7 @@ func (c *Client) transportHint(e *Error) string {
 	op, _ := errors.AsType[*net.OpError](e.Err)
 	dns, _ := errors.AsType[*net.DNSError](e.Err)
 	hostname, wrongHost := errors.AsType[x509.HostnameError](e.Err)
+
 	switch hint := connectionHint(e.Err); {
 	case hint != "":
 		return hint

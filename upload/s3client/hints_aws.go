@@ -37,6 +37,7 @@ func (c *Client) permissionHint(op Op) string {
 	if c.opts.ACL != "" && createsObject(op) {
 		permission += " and, for QUEEN_S3_ACL, s3:PutObjectAcl"
 	}
+
 	hint := caller + " needs " + permission + " on this bucket and prefix"
 	if owner := c.opts.ExpectedOwner; owner != "" {
 		return fmt.Sprintf("either the bucket does not belong to account %s of QUEEN_S3_EXPECTED_BUCKET_OWNER, or %s",

@@ -33,9 +33,11 @@ func (l *adaptiveLimiter) acquire(ctx context.Context) error {
 		l.mu.Unlock()
 		return nil
 	}
+
 	ready := make(chan struct{})
 	l.waiters = append(l.waiters, ready)
 	l.mu.Unlock()
+
 	select {
 	case <-ready:
 		return nil
@@ -73,6 +75,7 @@ func (l *adaptiveLimiter) release(succeeded, overloaded bool) {
 			l.limit = 0
 		}
 	}
+
 	l.inFlight--
 	for len(l.waiters) > 0 && (l.limit == 0 || l.inFlight < l.limit) {
 		close(l.waiters[0])

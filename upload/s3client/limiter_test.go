@@ -41,6 +41,7 @@ func TestThrottlingLowersRequestRate(t *testing.T) {
 			b.s3.ClearRules()
 			b.s3.Script(fakes3.Rule{Op: "put", Delay: time.Second})
 		})
+
 		var rates []int // requests in each half minute
 		stop := make(chan struct{})
 		go func() {
@@ -57,6 +58,7 @@ func TestThrottlingLowersRequestRate(t *testing.T) {
 				}
 			}
 		}()
+
 		var group sync.WaitGroup
 		for i := range 40 {
 			group.Go(func() {
@@ -68,6 +70,7 @@ func TestThrottlingLowersRequestRate(t *testing.T) {
 		group.Wait()
 		close(stop)
 		synctest.Wait()
+
 		if n := len(b.s3.Keys()); n != 400 {
 			t.Errorf("%d objects of 400", n)
 		}
@@ -78,6 +81,7 @@ func TestThrottlingLowersRequestRate(t *testing.T) {
 		if n := b.count("put 503"); n == 0 || b.count("put 200") != 400 {
 			t.Errorf("%d responses with 503, %d with 200", n, b.count("put 200"))
 		}
+
 		b.limiter.mu.Lock()
 		defer b.limiter.mu.Unlock()
 		if b.limiter.limit != 0 || b.limiter.inFlight != 0 || len(b.limiter.waiters) != 0 {
@@ -94,22 +98,26 @@ func TestLimitRecoversAdditively(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Random = func() float64 { return 1 } })
 		all := make(chan struct{})
 		b.s3.Script(fakes3.Rule{Times: 32, Hold: all, Status: 503}, fakes3.Rule{Delay: 500 * time.Millisecond})
+
 		var group sync.WaitGroup
 		for i := range 32 {
 			group.Go(func() { b.putUntilSuccess(t, fmt.Sprint(i), []byte("x")) })
 		}
 		synctest.Wait()
+
 		close(all)
 		time.Sleep(1200 * time.Millisecond) // the backoff is over and the first retry is in flight
 		synctest.Wait()
 		if n := len(b.s3.Requests()); n != 33 {
 			t.Errorf("%d requests in flight, want 1", n-32)
 		}
+
 		time.Sleep(500 * time.Millisecond)
 		synctest.Wait()
 		if n := len(b.s3.Requests()); n != 35 {
 			t.Errorf("%d requests after the first success, want 2 more", n-33)
 		}
+
 		group.Wait()
 		if len(b.s3.Keys()) != 32 {
 			t.Errorf("%d objects", len(b.s3.Keys()))
@@ -125,6 +133,7 @@ func TestWaitForSlotTimesOut(t *testing.T) {
 		if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil { // throttled once: the limit is 2 now
 			t.Fatal(err)
 		}
+
 		// Each of the next two requests holds its slot for the 120 s of an attempt.
 		b.s3.Script(fakes3.Rule{Stall: make(chan struct{})})
 		var group sync.WaitGroup
@@ -133,6 +142,7 @@ func TestWaitForSlotTimesOut(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
+
 		checkDuration(t, 60*time.Second, 60*time.Second, func() {
 			err := b.Put(t.Context(), "k2", "text/plain", []byte("x"))
 			if e, ok := errors.AsType[*Error](err); !ok || !e.Retryable || !errors.Is(err, errThrottled) ||

@@ -63,6 +63,7 @@ func (c *Client) ListPaged(ctx context.Context, prefix, after string, pageSize i
 				yield(ObjectInfo{}, err)
 				return
 			}
+
 			empty := true
 			for _, o := range page.Contents {
 				key := aws.ToString(o.Key)
@@ -74,6 +75,7 @@ func (c *Client) ListPaged(ctx context.Context, prefix, after string, pageSize i
 					return
 				}
 			}
+
 			if isLastPage(page) {
 				return
 			}
@@ -99,11 +101,13 @@ func (c *Client) listPage(
 	case cursor.after != "":
 		in.StartAfter = aws.String(cursor.after)
 	}
+
 	err = c.retry(ctx, OpList, prefix, func(ctx context.Context) (err error) {
 		page, err = c.api.ListObjectsV2(ctx, in)
 		if err != nil {
 			return err
 		}
+
 		// The SDK takes an empty body, or any XML, for a listing without keys.
 		if page.Name == nil && page.IsTruncated == nil && page.KeyCount == nil && len(page.Contents) == 0 {
 			return &badResponseError{status: http.StatusOK, err: errNotAListing}
@@ -155,12 +159,14 @@ func (c *listCursor) advance(page *s3.ListObjectsV2Output, empty bool) error {
 		c.after = aws.ToString(page.Contents[n-1].Key)
 		end = c.after
 	}
+
 	if empty {
 		c.emptyPages++
 		c.pageSize = max(c.pageSize, minPageAfterEmpty)
 	} else {
 		c.emptyPages = 0
 	}
+
 	switch {
 	case end == "":
 		return errNoToken
@@ -169,6 +175,7 @@ func (c *listCursor) advance(page *s3.ListObjectsV2Output, empty bool) error {
 	case c.emptyPages == maxEmptyPages:
 		return errEmptyPages
 	}
+
 	c.pages++
 	if c.pages&(c.pages-1) == 0 {
 		c.landmark = end

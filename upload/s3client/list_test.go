@@ -45,6 +45,7 @@ func TestListingIsCompleteOrFails(t *testing.T) {
 	}
 	afterA := base64.RawURLEncoding.EncodeToString([]byte("queen/a")) // a token of the fake server
 	circle := []fakes3.Rule{truncatedPage("1", "a"), truncatedPage("2", "b"), truncatedPage("3", "c")}
+
 	for _, c := range []struct {
 		name     string
 		rules    []fakes3.Rule
@@ -69,10 +70,12 @@ func TestListingIsCompleteOrFails(t *testing.T) {
 					b.s3.Put("queen/"+key, nil)
 				}
 				b.s3.Script(c.rules...)
+
 				keys, err := b.listKeys(t, 2)
 				if !errors.Is(err, c.wantErr) || IsRejected(err) || (err == nil && keys != "a b c") {
 					t.Errorf("got %q and %v, want the error %v", keys, err, c.wantErr)
 				}
+
 				requests := b.s3.Requests()
 				if len(requests) != c.requests {
 					t.Errorf("%d requests, want %d", len(requests), c.requests)

@@ -42,6 +42,7 @@ func TestErrorMessages(t *testing.T) {
 		}
 		b.WriteString("\n")
 	}
+
 	section("S3 errors", serverErrors(t))
 	section("invalid responses", invalidResponseErrors(t))
 	section("no response", transportErrors(t))
@@ -49,12 +50,14 @@ func TestErrorMessages(t *testing.T) {
 	section("reads", readErrors(t))
 	section("options", optionErrors())
 	got := b.String()
+
 	const name = "testdata/errors.golden"
 	if *update {
 		if err := os.WriteFile(name, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
@@ -76,6 +79,7 @@ func serverErrors(t *testing.T) []string {
 	with := func(name, value string) http.Header {
 		return http.Header{name: {value}, "X-Amz-Request-Id": {"4442587FB7D0A2F9"}}
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		date := func(ahead time.Duration) string { return time.Now().Add(ahead).UTC().Format(http.TimeFormat) }
 		for _, r := range []fakes3.Rule{
@@ -169,6 +173,7 @@ func serverErrors(t *testing.T) []string {
 			b.s3.Script(r)
 			out = append(out, b.Put(t.Context(), testKey, "text/plain", []byte("x")).Error())
 		}
+
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 		b.s3.Script(fakes3.Rule{Op: "list", Status: 403, Code: "AccessDenied"})
 		for _, err := range b.List(t.Context(), "queen/", "") {
@@ -176,6 +181,7 @@ func serverErrors(t *testing.T) []string {
 		}
 		_, err := b.UploadPart(t.Context(), testKey, "gone", 1, [][]byte{[]byte("x")}, fakes3.SHA256([]byte("x")))
 		out = append(out, err.Error())
+
 		b = newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_complete", Times: 1, Status: 500})
 		out = append(out, b.CompleteMultipart(t.Context(), testKey, "gone", []string{"x"}, 100).Error())
@@ -276,6 +282,7 @@ func transportErrors(t *testing.T) []string {
 		defer c.Close()
 		return c.Put(t.Context(), testKey, "text/plain", []byte("x")).Error()
 	}
+
 	client := func(endpoint string, dial func(context.Context, string, string) (net.Conn, error)) *Client {
 		c, err := New(Options{
 			Endpoint: endpoint, Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
@@ -289,6 +296,7 @@ func transportErrors(t *testing.T) []string {
 	failing := func(err error) func(context.Context, string, string) (net.Conn, error) {
 		return func(context.Context, string, string) (net.Conn, error) { return nil, err }
 	}
+
 	quiet := log.New(io.Discard, "", 0)
 	secure := httptest.NewUnstartedServer(http.NotFoundHandler())
 	secure.Config.ErrorLog = quiet
@@ -300,6 +308,7 @@ func transportErrors(t *testing.T) []string {
 	old.Config.ErrorLog, old.TLS = quiet, &tls.Config{MaxVersion: tls.VersionTLS11}
 	old.StartTLS()
 	defer old.Close()
+
 	out = append(out,
 		put(client("https://"+secure.Listener.Addr().String(), nil)),
 		put(client("https://"+plain.Listener.Addr().String(), nil)),
@@ -312,6 +321,7 @@ func transportErrors(t *testing.T) []string {
 			Op: "dial", Net: "tcp", Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 80},
 			Err: os.ErrDeadlineExceeded,
 		}))))
+
 	odd, err := New(Options{
 		Endpoint: "http://s3.test", Region: "us east", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
 	})
@@ -319,16 +329,19 @@ func transportErrors(t *testing.T) []string {
 		t.Fatal(err)
 	}
 	out = append(out, put(odd))
+
 	synctest.Test(t, func(t *testing.T) {
 		for _, rule := range []fakes3.Rule{{Hold: make(chan struct{})}, {Stall: make(chan struct{})}} {
 			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 			b.s3.Script(rule)
 			out = append(out, b.Put(t.Context(), testKey, "text/plain", fakes3.Pattern(1<<20)).Error())
 		}
+
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 		b.s3.Script(fakes3.Rule{Disconnect: fakes3.BeforeBody})
 		out = append(out, b.Put(t.Context(), testKey, "text/plain", []byte("x")).Error(),
 			b.notSentError(OpPut, testKey, errThrottled).Error())
+
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(errors.New("sink stopping"))
 		out = append(out, b.Put(ctx, testKey, "text/plain", []byte("x")).Error(), b.Probe(ctx, "queen").Error())
@@ -381,6 +394,7 @@ func readErrors(t *testing.T) []string {
 		b.s3.Put("k", []byte("some bytes"))
 		b.s3.Script(fakes3.Rule{Op: "get", Trickle: 70 * time.Second})
 		collect(readAll(t, b, "k"))
+
 		for _, rest := range []fakes3.Rule{
 			{Status: 412, Code: "PreconditionFailed"}, {Status: 200, Body: "some bytes"},
 		} {
@@ -388,6 +402,7 @@ func readErrors(t *testing.T) []string {
 			b.s3.Script(fakes3.Rule{Disconnect: fakes3.MidResponse, Times: 1}, rest)
 			collect(readAll(t, b, "k"))
 		}
+
 		b.s3.SetBlackhole(true)
 		b.Close()
 		fresh := newTestBucket(t, fakes3.Options{}, nil)

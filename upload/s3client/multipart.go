@@ -47,6 +47,7 @@ func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (
 		if err != nil {
 			return err
 		}
+
 		id = aws.ToString(out.UploadId)
 		if id == "" {
 			return &badResponseError{status: http.StatusOK, err: errors.New("the response has no upload ID")}
@@ -70,6 +71,7 @@ func (c *Client) putInParts(ctx context.Context, key, contentType string, chunks
 			c.AbortMultipart(ctx, key, id)
 		}
 	}()
+
 	var etags []string
 	var size int64
 	for _, part := range splitChunks(chunks, MinPart) {
@@ -78,6 +80,7 @@ func (c *Client) putInParts(ctx context.Context, key, contentType string, chunks
 			sha.Write(chunk)
 			size += int64(len(chunk))
 		}
+
 		etag, err := c.UploadPart(ctx, key, id, int32(len(etags)+1), part, hex.EncodeToString(sha.Sum(nil)))
 		if err != nil {
 			return err
@@ -96,6 +99,7 @@ func splitChunks(chunks [][]byte, size int) (parts [][][]byte) {
 				parts = append(parts, nil)
 				room = size
 			}
+
 			n := min(room, len(chunk))
 			parts[len(parts)-1] = append(parts[len(parts)-1], chunk[:n])
 			chunk = chunk[n:]
@@ -161,6 +165,7 @@ func (c *Client) uploadPart(
 		if err != nil {
 			return err
 		}
+
 		etag = aws.ToString(out.ETag)
 		if etag == "" {
 			return &badResponseError{status: http.StatusOK, err: errNoETag}
@@ -178,6 +183,7 @@ func (c *Client) CompleteMultipart(ctx context.Context, key, id string, etags []
 	for i, tag := range etags {
 		parts[i] = types.CompletedPart{ETag: aws.String(tag), PartNumber: aws.Int32(int32(i + 1))}
 	}
+
 	attempts := 0
 	err := c.retry(ctx, OpMultipartComplete, key, func(ctx context.Context) error {
 		attempts++
@@ -192,10 +198,12 @@ func (c *Client) CompleteMultipart(ctx context.Context, key, id string, etags []
 		}
 		return err
 	})
+
 	var e *Error
 	if attempts < 2 || !errors.As(err, &e) || e.Code != "NoSuchUpload" {
 		return err
 	}
+
 	got, found, headErr := c.Head(ctx, key)
 	if h, ok := errors.AsType[*Error](headErr); ok && h.Status == http.StatusForbidden {
 		headErr = nil // without s3:ListBucket, a missing object returns 403

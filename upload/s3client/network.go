@@ -29,11 +29,13 @@ func loadCABundle() (*x509.CertPool, error) {
 	if path == "" {
 		return nil, nil
 	}
+
 	const advice = "set it to a PEM file of CA certificates, or unset it"
 	pem, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w: %s", err, advice)
 	}
+
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s contains no certificate: %s", path, advice)
@@ -57,10 +59,12 @@ func (o *Options) newTransport(addresses *addressBook) (*http.Transport, error) 
 	if o.Dial != nil {
 		return t, nil
 	}
+
 	roots, err := loadCABundle()
 	if err != nil {
 		return nil, err
 	}
+
 	dialer := net.Dialer{Timeout: dialTimeout, KeepAlive: 15 * time.Second}
 	t.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if o.Policy == nil {
@@ -72,6 +76,7 @@ func (o *Options) newTransport(addresses *addressBook) (*http.Transport, error) 
 		}
 		return addresses.dial(ctx, restricted, network, addr)
 	}
+
 	t.TLSClientConfig = &tls.Config{RootCAs: roots}
 	t.Proxy = http.ProxyFromEnvironment
 	t.OnProxyConnectResponse = checkTunnel

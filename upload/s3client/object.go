@@ -62,6 +62,7 @@ func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks 
 		}
 		return err
 	})
+
 	if errors.Is(err, errNeedsParts) {
 		return c.putInParts(ctx, key, contentType, chunks)
 	}
@@ -100,12 +101,14 @@ func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte,
 			return err
 		}
 		defer out.Body.Close()
+
 		data, err = io.ReadAll(io.LimitReader(out.Body, limit+1))
 		if err != nil {
 			return &badResponseError{status: http.StatusOK, err: fmt.Errorf("the body is truncated: %w", err)}
 		}
 		return nil
 	})
+
 	if IsNotFound(err) {
 		return nil, false, nil
 	}
@@ -125,6 +128,7 @@ func (c *Client) Stream(ctx context.Context, key string, fn func(body io.Reader)
 			return err
 		}
 		defer out.Body.Close()
+
 		body := &errorRecorder{r: out.Body}
 		fn(body)
 		if body.err != nil {
@@ -132,6 +136,7 @@ func (c *Client) Stream(ctx context.Context, key string, fn func(body io.Reader)
 		}
 		return nil
 	})
+
 	if IsNotFound(err) {
 		return false, nil
 	}

@@ -151,6 +151,7 @@ func (p *EndpointPolicy) isOwn(ctx context.Context, ip netip.Addr, port uint16) 
 	if p.OwnAddresses == nil {
 		return false
 	}
+
 	for _, address := range p.OwnAddresses() {
 		host, ownPort, err := net.SplitHostPort(address)
 		if err != nil || ownPort != strconv.Itoa(int(port)) {

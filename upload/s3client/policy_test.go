@@ -35,6 +35,7 @@ func TestEndpointPolicy(t *testing.T) {
 	listed := *open
 	listed.Networks = []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24"), netip.MustParsePrefix("169.254.0.0/16")}
 	listed.Hosts = []string{"s3.example.com"}
+
 	for _, c := range []struct {
 		policy           *EndpointPolicy
 		host, addr, want string
@@ -120,6 +121,7 @@ func TestPolicyAppliesToTheTargetBehindAProxy(t *testing.T) {
 		Hosts:    []string{"outside.test"},
 		lookup:   lookupTestName,
 	}
+
 	for endpoint, want := range map[string]string{
 		"http://store.test":      "",
 		"http://outside.test":    "",
@@ -135,6 +137,7 @@ func TestPolicyAppliesToTheTargetBehindAProxy(t *testing.T) {
 			t.Errorf("%s: %v, want %q", endpoint, err, want)
 		}
 	}
+
 	if n := requests.Load(); n != 2 {
 		t.Errorf("the proxy got %d requests, want 2", n)
 	}
@@ -186,6 +189,7 @@ func TestTenantsErrorsDoNotQuoteAnotherService(t *testing.T) {
 				o.Attempts = 1
 				o.Policy = policy
 			})
+
 			// Without a policy, the error must quote the banner. That proves that the case could
 			// leak it.
 			if text := allErrors(t.Context(), b.Client); strings.Contains(text, banner) != (policy == nil) {

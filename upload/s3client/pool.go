@@ -85,6 +85,7 @@ func (p *connPool) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		return nil, context.Cause(ctx)
 	}
+
 	use, ok := ctx.Value(connUseKey{}).(*connUse)
 	if !ok {
 		use = &connUse{}
@@ -93,6 +94,7 @@ func (p *connPool) RoundTrip(r *http.Request) (*http.Response, error) {
 	use.conn = c
 	extraWait, _ := ctx.Value(extraWaitKey{}).(time.Duration)
 	c.transport.ResponseHeaderTimeout = p.template.ResponseHeaderTimeout + extraWait // only this request uses c
+
 	resp, err := c.transport.RoundTrip(r)
 	switch {
 	case err == nil && !isRetryableStatus(resp.StatusCode):
@@ -105,6 +107,7 @@ func (p *connPool) RoundTrip(r *http.Request) (*http.Response, error) {
 		<-p.slots
 		return nil, err
 	}
+
 	release := sync.OnceFunc(func() { p.release(c) })
 	stop := context.AfterFunc(ctx, release)
 	resp.Body = releasingBody{ReadCloser: resp.Body, release: func() {
@@ -120,6 +123,7 @@ func (p *connPool) take(isRetry bool) *connection {
 	defer func() { closeConnections(dropped) }()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for !isRetry && len(p.idle) > 0 {
 		c := p.idle[len(p.idle)-1]
 		p.idle = p.idle[:len(p.idle)-1]
@@ -129,6 +133,7 @@ func (p *connPool) take(isRetry bool) *connection {
 		}
 		dropped = append(dropped, c)
 	}
+
 	if len(p.idle) > 0 && len(p.idle)+len(p.slots) > cap(p.slots) {
 		dropped = append(dropped, p.idle[0])
 		p.idle = slices.Delete(p.idle, 0, 1)
@@ -145,6 +150,7 @@ func (p *connPool) newConnection() *connection {
 		if err != nil {
 			return nil, err
 		}
+
 		resetOnClose(socket, true)
 		p.mu.Lock()
 		defer p.mu.Unlock()

@@ -75,6 +75,7 @@ func TestNextCallAvoidsFailedConnection(t *testing.T) {
 		t.Cleanup(probes.Close)
 		return func() error { return probes.Probe(t.Context(), "queen") }
 	}
+
 	glue := func(t *testing.T, b *testBucket) func() error {
 		b.s3.SetCredentials(fakes3.Credentials{Access: "key"}) // the server cannot check Glue's signatures
 		b.s3.Script(fakes3.Rule{Status: 200, Body: `{"Table": {"VersionId": "1"}}`})
@@ -85,6 +86,7 @@ func TestNextCallAvoidsFailedConnection(t *testing.T) {
 			return err
 		}
 	}
+
 	put := func(t *testing.T, b *testBucket) func() error { return func() error { return b.put(t) } }
 	noBucket := fakes3.Rule{Status: 404, Code: "NoSuchBucket"}
 	for name, c := range map[string]struct {
@@ -188,6 +190,7 @@ func resolveTo(t *testing.T, ips ...netip.Addr) {
 		if err != nil {
 			return
 		}
+
 		// The query has a length, a header of 12 bytes, and a question: a name, a type and a class.
 		query = query[2:n]
 		reply := query[:12+slices.Index(query[12:], 0)+5]
@@ -200,6 +203,7 @@ func resolveTo(t *testing.T, ips ...netip.Addr) {
 		}
 		_, _ = c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(reply))), reply...))
 	}
+
 	original := net.DefaultResolver
 	t.Cleanup(func() { net.DefaultResolver = original })
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
@@ -233,6 +237,7 @@ func TestRetryTriesNextAddress(t *testing.T) {
 			}
 		})}
 		defer server.Close()
+
 		ips := []netip.Addr{netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.3")}
 		port := 0
 		for _, ip := range ips {
@@ -243,6 +248,7 @@ func TestRetryTriesNextAddress(t *testing.T) {
 			port = l.Addr().(*net.TCPAddr).Port
 			go func() { _ = server.Serve(l) }()
 		}
+
 		resolveTo(t, ips...)
 		b := overTCP(t, fmt.Sprintf("http://store.test:%d", port), policy)
 		for i, ip := range ips {
@@ -262,6 +268,7 @@ func TestCancelledPutResetsConnection(t *testing.T) {
 	}
 	defer l.Close()
 	b := overTCP(t, "http://"+l.Addr().String(), nil)
+
 	ctx, cancel := context.WithCancel(t.Context())
 	var put sync.WaitGroup
 	put.Go(func() { _ = b.Put(ctx, "k", "text/plain", fakes3.Pattern(1<<20)) })
@@ -271,6 +278,7 @@ func TestCancelledPutResetsConnection(t *testing.T) {
 	}
 	defer server.Close()
 	_, _ = server.Read(make([]byte, 1))
+
 	cancel()
 	put.Wait()
 	if n, err := io.Copy(io.Discard, server); !errors.Is(err, syscall.ECONNRESET) {

@@ -70,6 +70,7 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 	limit := c.opts.ResponseTimeout + probeSendTimeout
 	attemptCtx, cancel := context.WithTimeoutCause(ctx, limit, errAttemptTimeout)
 	defer cancel()
+
 	err := c.probeHead(attemptCtx, key)
 	if err == nil {
 		return nil
@@ -77,6 +78,7 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 	if ctx.Err() != nil {
 		return c.WrapError(OpHead, key, context.Cause(ctx))
 	}
+
 	head := c.newError(OpHead, key, err)
 	if errors.Is(context.Cause(attemptCtx), errAttemptTimeout) && head.awaitedStore() {
 		head.Retryable = true
@@ -86,6 +88,7 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 	if head.Status < 300 || head.Retryable {
 		return head
 	}
+
 	get := c.probeGet(attemptCtx, key)
 	if IsNotFound(get) || (head.Status == http.StatusNotFound && IsAccessDenied(get)) {
 		get = nil
@@ -94,6 +97,7 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 	if e != nil && head.Status == http.StatusForbidden && IsAccessDenied(get) {
 		return c.probeWithMarker(attemptCtx, key, e)
 	}
+
 	switch {
 	case ctx.Err() != nil:
 		return c.WrapError(OpGet, key, context.Cause(ctx))
@@ -120,6 +124,7 @@ func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 	if c.probes.keepsVersions.Load() && c.probes.wroteProbe.Load() {
 		return c.dryRunPut(ctx, prefix+dryRunKey)
 	}
+
 	err := c.Put(ctx, prefix+probeKey, "application/json", []byte(probeBody))
 	if err == nil {
 		c.probes.wroteProbe.Store(true)
@@ -127,6 +132,7 @@ func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 	if !IsRejected(err) && !is429(err) {
 		return err
 	}
+
 	if _, exists, _ := c.Head(ctx, prefix+probeKey); exists && c.dryRunPut(ctx, prefix+dryRunKey) == nil {
 		return nil
 	}
@@ -156,6 +162,7 @@ func (c *Client) dryRunPut(ctx context.Context, key string) error {
 	if c.probes.storesDryRuns.Load() && c.probes.keepsVersions.Load() {
 		return nil
 	}
+
 	once := *c
 	once.opts.Attempts = 1
 	once.opts.OnAttempt = nil
@@ -179,6 +186,7 @@ func (c *Client) probeWithMarker(ctx context.Context, key string, denied *Error)
 	if written != nil && c.probes.keepsVersions.Load() && time.Since(*written) < markerInterval {
 		return denied
 	}
+
 	err := c.Put(ctx, key, "application/x-directory", nil)
 	if IsRejected(err) && c.dryRunPut(ctx, strings.TrimSuffix(key, "/")+dryRunKey) == nil {
 		return denied // the marker exists, and the bucket refuses to overwrite it
@@ -186,6 +194,7 @@ func (c *Client) probeWithMarker(ctx context.Context, key string, denied *Error)
 	if err != nil {
 		return err
 	}
+
 	c.probes.unreadMarker.Store(new(time.Now()))
 	if c.probeHead(ctx, key) != nil {
 		return denied

@@ -22,6 +22,7 @@ func TestProbeDistinguishesMissingKeyFromRejection(t *testing.T) {
 		if r := b.s3.Requests(); len(r) != 2 || r[0].Op != "head" || r[0].Key != "queen/" || r[1].Op != "get" {
 			t.Errorf("requests: %s", fakes3.Transcript(r))
 		}
+
 		// A HEAD response has no error code, so only the GET distinguishes these errors from a
 		// missing key.
 		for _, code := range []string{"NoSuchBucket", "UnknownAccessKey"} {
@@ -30,11 +31,13 @@ func TestProbeDistinguishesMissingKeyFromRejection(t *testing.T) {
 				t.Errorf("404 %s: %v", code, err)
 			}
 		}
+
 		// s3:ListBucket is not required.
 		b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied", Times: 1})
 		if err := b.Probe(t.Context(), "queen"); err != nil {
 			t.Errorf("403 where the key is absent: %v", err)
 		}
+
 		b.s3.Script(fakes3.Rule{Op: "head", Status: 403, Times: 2}, fakes3.Rule{
 			Op: "get", Status: 403, Code: "InvalidAccessKeyId", Times: 1,
 		})
@@ -44,6 +47,7 @@ func TestProbeDistinguishesMissingKeyFromRejection(t *testing.T) {
 		if err := b.Probe(t.Context(), "queen"); err == nil {
 			t.Error("probe succeeded although HEAD was rejected")
 		}
+
 		b.s3.Script(fakes3.Rule{Status: 403})
 		err := b.Probe(t.Context(), "queen")
 		var e *Error
@@ -67,6 +71,7 @@ func TestProbeWorksWithoutListPermission(t *testing.T) {
 			}
 		})
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{DenyMissingKeys: true}, nil)
 		for range 2 {
@@ -113,6 +118,7 @@ func TestProbeTellsRefusedOverwriteFromRefusedPut(t *testing.T) {
 				b.s3.Put("queen/_queen/probe", nil)
 			}
 			b.s3.Script(fakes3.Rule{Op: "put", Key: c.refused, Status: 403, Code: "AccessDenied"})
+
 			err := b.Check(t.Context(), "queen")
 			if (err == nil) != c.pass || (err != nil && !IsAccessDenied(err)) || len(b.s3.Keys()) > 1 {
 				t.Errorf("%s is refused: %v, keys %q", name, err, b.s3.Keys())
@@ -190,6 +196,7 @@ func TestProbesPileUpNothingInAVersionedBucket(t *testing.T) {
 				for _, op := range denied {
 					b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied"})
 				}
+
 				works := !slices.Contains(denied, "put") && !slices.Contains(denied, "get")
 				for range 10 {
 					if err := b.ProbeWrite(t.Context(), "queen"); (err == nil) != works {
@@ -200,6 +207,7 @@ func TestProbesPileUpNothingInAVersionedBucket(t *testing.T) {
 					t.Errorf("list %v, without %v: %d versions, %d uploads",
 						mayList, denied, versions, b.s3.OpenUploads())
 				}
+
 				b.s3.ClearRules()
 				if err := b.ProbeWrite(t.Context(), "queen"); err != nil {
 					t.Errorf("after %v was granted: %v", denied, err)
@@ -208,6 +216,7 @@ func TestProbesPileUpNothingInAVersionedBucket(t *testing.T) {
 				if err := b.ProbeWrite(t.Context(), "queen"); err != nil {
 					t.Errorf("after the marker has expired: %v", err)
 				}
+
 				b.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"})
 				if err := b.ProbeWrite(t.Context(), "queen"); !IsAccessDenied(err) {
 					t.Errorf("after s3:PutObject was revoked: %v", err)

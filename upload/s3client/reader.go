@@ -59,6 +59,7 @@ func (r *objectReader) Read(p []byte) (int, error) {
 	if r.offset == r.body.from || r.ctx.Err() != nil {
 		return 0, err
 	}
+
 	next, err := r.client.openAt(r.ctx, r.key, r.offset, r.body.etag)
 	if err != nil {
 		return 0, err
@@ -76,6 +77,7 @@ func (c *Client) openAt(ctx context.Context, key string, from int64, etag *strin
 	if from > 0 {
 		in.Range = aws.String(fmt.Sprintf("bytes=%d-", from))
 	}
+
 	err = c.retry(ctx, OpGet, key, func(attempt context.Context) error {
 		ctx, cancel := context.WithCancelCause(ctx) // the body outlives the attempt
 		stop := context.AfterFunc(attempt, func() { cancel(context.Cause(attempt)) })
@@ -89,6 +91,7 @@ func (c *Client) openAt(ctx context.Context, key string, from int64, etag *strin
 			cancel(nil)
 			return errors.Join(&badResponseError{status: http.StatusOK, err: errWrongRange}, out.Body.Close())
 		}
+
 		idle := time.AfterFunc(c.opts.ResponseTimeout, func() { cancel(errIdle) })
 		body = &responseBody{
 			ReadCloser: out.Body,

@@ -20,6 +20,7 @@ func TestOpenHasIdleTimeout(t *testing.T) {
 		b.s3.Put("k", fakes3.Pattern(20))
 		b.s3.Script(fakes3.Rule{Op: "get", Trickle: 50 * time.Second, Times: 1},
 			fakes3.Rule{Op: "get", Trickle: 70 * time.Second})
+
 		body, err := b.Open(t.Context(), "k")
 		if err != nil {
 			t.Fatal(err)
@@ -30,6 +31,7 @@ func TestOpenHasIdleTimeout(t *testing.T) {
 		if body.Close() != nil {
 			t.Error("close")
 		}
+
 		checkDuration(t, 60*time.Second, 61*time.Second, func() {
 			body, err := b.Open(t.Context(), "k")
 			if err != nil {
@@ -51,6 +53,7 @@ func TestOpenResumesTruncatedBody(t *testing.T) {
 	half := fakes3.Rule{Op: "get", Disconnect: fakes3.MidResponse}
 	once, twice := half, half
 	once.Times, twice.Times = 1, 2
+
 	for name, c := range map[string]struct {
 		rules     []fakes3.Rule
 		overwrite bool // the object is overwritten during the read
@@ -77,6 +80,7 @@ func TestOpenResumesTruncatedBody(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Put("k", want)
 				b.s3.Script(c.rules...)
+
 				body, err := b.Open(t.Context(), "k")
 				if err != nil {
 					t.Fatal(err)
@@ -85,6 +89,7 @@ func TestOpenResumesTruncatedBody(t *testing.T) {
 				if c.overwrite {
 					b.s3.Put("k", fakes3.Pattern(999))
 				}
+
 				got, err := io.ReadAll(body)
 				if (c.wantErr == "" && (err != nil || !bytes.Equal(got, want))) ||
 					(c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr))) {

@@ -53,15 +53,18 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 	if watch, ok := ctx.Value(watchKey{}).(func() func()); ok {
 		defer watch()()
 	}
+
 	backoff := retry.Backoff{First: firstRetryDelay, Max: maxRetryDelay, Jitter: retry.Scale(0.1, 1, c.opts.Random)}
 	waits := 0
 	allAttempts, cancel := context.WithTimeout(ctx, time.Duration(c.opts.Attempts)*c.opts.RequestTimeout)
 	defer cancel()
 	var rejection *Error // the error that used up the one immediate retry
+
 	// woken also ends at the next call of RetryNow. A request follows only one such call, so that a
 	// large upload is not restarted again and again while the store is overloaded.
 	woken, stop := c.wakeups.subscribe(ctx)
 	defer stop()
+
 	for n := 1; ; n++ {
 		gen := c.creds.generation()
 		tracked, discardConn := c.conns.track(woken, n > 1)
@@ -75,6 +78,7 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 		if ctx.Err() != nil {
 			return c.WrapError(op, key, context.Cause(ctx))
 		}
+
 		if errors.Is(e, errInterrupted) {
 			n--
 			continue
@@ -83,6 +87,7 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 			woken = ctx
 			continue
 		}
+
 		if !mayBeMissingKey(e) {
 			discardConn()
 		}
@@ -90,6 +95,7 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 		if e.UploadLost() {
 			return e
 		}
+
 		if !e.Retryable && rejection == nil && c.refreshSigning(ctx, e, gen) {
 			rejection = e
 			continue
@@ -100,6 +106,7 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 		if !e.Retryable || n >= c.opts.Attempts || (timedOut && (c.opts.Contended() || allAttempts.Err() != nil)) {
 			return e
 		}
+
 		_ = retry.Sleep(woken, max(backoff.Delay(waits), e.RetryAfter)-paused)
 		if woken.Err() != nil {
 			if ctx.Err() != nil {
@@ -183,6 +190,7 @@ func (c *Client) attemptOnce(
 ) (e *Error, timedOut bool, denied error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	body := newChunkReader(chunks)
 	t := &transfer{op: op, key: key, size: body.size, urgent: c.urgent, interrupt: cancel}
 	if op != OpMultipartAbort { // aborts free the store's resources, so they are not limited
@@ -195,6 +203,7 @@ func (c *Client) attemptOnce(
 		}
 		defer func() { done(e, timedOut) }()
 	}
+
 	// The lease may have expired during the wait.
 	if err := c.checkPermit(op); err != nil {
 		return c.notSentError(op, key, err), false, err
@@ -203,6 +212,7 @@ func (c *Client) attemptOnce(
 		done := c.opts.OnAttempt(op)
 		defer func() { done(e) }()
 	}
+
 	drainTime := c.uplink.drainTime(t)
 	ctx = context.WithValue(ctx, extraWaitKey{}, drainTime)
 	deadline := time.AfterFunc(c.opts.RequestTimeout, func() { cancel(errAttemptTimeout) })
@@ -214,6 +224,7 @@ func (c *Client) attemptOnce(
 			deadline.Reset(c.opts.RequestTimeout + drainTime)
 		}
 	}
+
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { c.uplink.connect(t, info.Conn) }}
 	err := send(httptrace.WithClientTrace(ctx, trace), body)
 	if err == nil {
@@ -222,6 +233,7 @@ func (c *Client) attemptOnce(
 	if errors.Is(context.Cause(ctx), errInterrupted) {
 		return c.notSentError(op, key, errInterrupted), false, nil
 	}
+
 	e = c.newError(op, key, err)
 	expired := errors.Is(context.Cause(ctx), errAttemptTimeout)
 	if expired && e.awaitedStore() {

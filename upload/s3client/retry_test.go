@@ -34,9 +34,11 @@ func TestHungAttemptTimesOut(t *testing.T) {
 				if c.rule.Stall != nil {
 					c.rule.Stall = make(chan struct{})
 				}
+
 				b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 				b.s3.Script(c.rule)
 				b.s3.SetBlackhole(c.blackhole)
+
 				var err error
 				checkDuration(t, c.limit, c.limit+time.Second, func() {
 					err = b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(1<<20))
@@ -76,6 +78,7 @@ func TestRetriesOutlastTenMinutesOf503(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate."})
 		time.AfterFunc(10*time.Minute, b.s3.ClearRules)
+
 		start := time.Now()
 		rounds := 0
 		for {
@@ -89,6 +92,7 @@ func TestRetriesOutlastTenMinutesOf503(t *testing.T) {
 			}
 			rounds++
 		}
+
 		// Each round: attempts at 0, 1, 3, 7, 15 and 23 s.
 		if took := time.Since(start); took < 10*time.Minute || took > 11*time.Minute || rounds != 26 {
 			t.Errorf("took %v in %d rounds", took, rounds)
@@ -127,6 +131,7 @@ func TestDelaysHonorJitterAndRetryAfter(t *testing.T) {
 					rule.Header.Set("Retry-After", c.retryAfter)
 				}
 				b.s3.Script(rule)
+
 				checkDuration(t, c.want, c.want, func() {
 					var e *Error
 					if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); !errors.As(err, &e) ||
@@ -184,11 +189,13 @@ func TestRetryResendsWholeBody(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(fakes3.Rule{Op: "put", Times: 2, Disconnect: cut})
 			data := fakes3.Pattern(3 << 20)
+
 			checkDuration(t, 3*time.Second, 3*time.Second, func() {
 				if err := b.Put(t.Context(), "k", "text/plain", data); err != nil {
 					t.Fatalf("cut %d: %v", cut, err)
 				}
 			})
+
 			reqs := b.s3.Requests()
 			last := reqs[len(reqs)-1]
 			if len(reqs) != 3 || last.SHA256 != fakes3.SHA256(data) ||
@@ -270,6 +277,7 @@ func TestSlowResponseTimesOut(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 			b.s3.Put("big", fakes3.Pattern(10_000))
 			b.s3.Script(c.rule)
+
 			checkDuration(t, 120*time.Second, 121*time.Second, func() {
 				err := c.do(t.Context(), b)
 				if e, ok := errors.AsType[*Error](err); !ok ||
@@ -306,6 +314,7 @@ func TestTimeoutIsNotRetriedWhenContended(t *testing.T) {
 					o.Contended = func() bool { return c.contended }
 				})
 				b.s3.Script(c.rule())
+
 				var err error
 				checkDuration(t, 0, c.limit, func() {
 					err = b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(1<<20))

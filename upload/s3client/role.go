@@ -52,6 +52,7 @@ func (o *Options) assumeRole(base aws.Config, transport *http.Transport) *assume
 			return creds, nil
 		})
 	})
+
 	provider := stscreds.NewAssumeRoleProvider(client, o.RoleARN, func(r *stscreds.AssumeRoleOptions) {
 		r.RoleSessionName = roleSessionName
 		r.Duration = roleDuration
@@ -102,11 +103,13 @@ func describeSTSError(err error) (answer, advice string) {
 	if !ok || resp.HTTPStatusCode() == 0 {
 		return strings.TrimPrefix(err.Error(), "failed to refresh cached credentials, "), checkEndpoint
 	}
+
 	status := resp.HTTPStatusCode()
 	api, ok := errors.AsType[smithy.APIError](err)
 	if !ok || api.ErrorCode() == "UnknownError" {
 		return fmt.Sprintf("%d %s, which is not a response of STS", status, http.StatusText(status)), checkEndpoint
 	}
+
 	// After its first line, the message about a wrong signature quotes the request with the session token.
 	message, _, _ := strings.Cut(api.ErrorMessage(), "\n")
 	answer = fmt.Sprintf("%d %s: %s", status, api.ErrorCode(), strings.TrimRight(message, "."))

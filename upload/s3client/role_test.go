@@ -36,6 +36,7 @@ func newRoleBucket(t *testing.T, other http.HandlerFunc, change func(*Options)) 
 	})}
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { server.Close() })
+
 	b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
 		o.RoleARN, o.ExternalID = testRole, testExternalID
 		store := o.Dial
@@ -61,11 +62,13 @@ func TestRoleIsAssumedAndRefreshedBeforeItExpires(t *testing.T) {
 		t.Setenv("AWS_ENDPOINT_URL_STS", "http://sts.test")
 		t.Setenv("AWS_ACCESS_KEY_ID", ambientKey)
 		t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
+
 		synctest.Test(t, func(t *testing.T) {
 			var glueToken string
 			b := newRoleBucket(t, func(_ http.ResponseWriter, r *http.Request) {
 				glueToken = r.Header.Get("X-Amz-Security-Token")
 			}, change)
+
 			// The last PUT comes 30 s before the first session ends.
 			for i, wait := range []time.Duration{0, 58 * time.Minute, 90 * time.Second} {
 				time.Sleep(wait)
@@ -73,6 +76,7 @@ func TestRoleIsAssumedAndRefreshedBeforeItExpires(t *testing.T) {
 					t.Fatalf("PUT %d: %d sessions, %v", i, b.s3.Sessions(), err)
 				}
 			}
+
 			glue := b.Glue("http://other.test", "db", time.Now)
 			defer glue.Close()
 			if err := glue.PutTable(t.Context(), GlueTable{}); err != nil || glueToken != "session-token-2" {
@@ -91,6 +95,7 @@ func TestErrorOfSTSNamesTheRoleAndNoSecret(t *testing.T) {
 	answer := func(status int, code, message string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { fakes3.STSError(w, status, code, message) }
 	}
+
 	for _, c := range []struct {
 		sts          http.HandlerFunc
 		text, advice string

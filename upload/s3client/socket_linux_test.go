@@ -19,8 +19,10 @@ func TestBytesInTheSendQueueAreCountedAndLimited(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer socket.Close()
+
 	conn := tls.Client(socket, &tls.Config{}) // it is only unwrapped, so there is no handshake
 	limitSendQueue(conn, slowSendQueue)
+
 	data := make([]byte, 1<<20)
 	for written := 0; written == 0 || err == nil; { // until a write blocks
 		_ = socket.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))

@@ -72,6 +72,7 @@ func TestErrorsOfRealStoresNameTheCause(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.SSE = c.sse })
 				b.s3.Script(fakes3.Rule{Status: c.status, Code: c.code, Body: c.message})
+
 				err := b.Put(t.Context(), testKey, "text/plain", []byte("x"))
 				e, ok := errors.AsType[*Error](err)
 				if !ok || e.Cause != c.cause || !strings.Contains(e.Hint, c.hint) || (c.hint == "") != (e.Hint == "") {

@@ -19,6 +19,7 @@ func TestAcceptEncodingIsNotSigned(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
 			r.Header.Set("Accept-Encoding", r.Header.Get("Accept-Encoding")+",gzip(gfe)")
 		}}, nil)
+
 		ctx := t.Context()
 		if err := b.Put(ctx, "queen/a=b/c%20d", "text/plain", []byte("x")); err != nil {
 			t.Fatal(err)
@@ -34,6 +35,7 @@ func TestAcceptEncodingIsNotSigned(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		for _, r := range b.s3.Requests() {
 			if strings.Contains(strings.ToLower(r.Header.Get("Authorization")), "accept-encoding") {
 				t.Errorf("%s signs accept-encoding", r.Op)
@@ -97,6 +99,7 @@ func TestResponseSizeIsLimited(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 		b.s3.Script(fakes3.Rule{Op: "multipart_create", Status: 200, Body: "<InitiateMultipartUploadResult>" + long},
 			fakes3.Rule{Op: "put", Status: 403, Body: "<Error><Code>" + long})
+
 		if _, err := b.CreateMultipart(t.Context(), "k", "text/plain"); err == nil ||
 			!strings.Contains(err.Error(), "longer than 32 KiB") {
 			t.Errorf("document: %.200v", err)
@@ -105,6 +108,7 @@ func TestResponseSizeIsLimited(t *testing.T) {
 		if e, ok := errors.AsType[*Error](err); !ok || e.Status != 403 || e.Retryable || len(err.Error()) > 1000 {
 			t.Errorf("rejection: %.300v", err)
 		}
+
 		b.s3.Script(fakes3.Rule{Op: "head", Status: 200, Header: http.Header{"X-Long": {long}}})
 		if _, _, err := b.Head(t.Context(), "k"); !strings.Contains(fmt.Sprint(err), "headers exceeded") {
 			t.Errorf("headers: %.300v", err)
@@ -139,6 +143,7 @@ func TestFailuresLeakNoConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	o := b.opts
 	o.Endpoint, o.Dial = endpoint, nil
 	client, err := New(o)
@@ -148,6 +153,7 @@ func TestFailuresLeakNoConnections(t *testing.T) {
 	if err := client.Put(t.Context(), "long", "text/plain", fakes3.Pattern(1<<20)); err != nil {
 		t.Fatal(err)
 	}
+
 	faults := []fakes3.Rule{
 		{Disconnect: fakes3.BeforeBody}, {Disconnect: fakes3.MidBody}, {Op: "put", Disconnect: fakes3.BeforeResponse},
 		{Op: "put", Status: 503},
@@ -164,6 +170,7 @@ func TestFailuresLeakNoConnections(t *testing.T) {
 				_, _, _ = client.Get(t.Context(), "long", 10)
 				_ = client.Probe(t.Context(), "queen")
 			}
+
 			b.s3.ClearRules()
 			if i%10 == 0 { // the rest of the response is not read
 				if _, _, err := client.Get(t.Context(), "long", 10); err == nil {
@@ -172,6 +179,7 @@ func TestFailuresLeakNoConnections(t *testing.T) {
 			}
 		}
 	}
+
 	run(10)
 	before := openFiles(t)
 	run(rounds.Of(1000, 140))

@@ -29,6 +29,7 @@ func (p *EndpointPolicy) restrict(ctx context.Context, dialer net.Dialer, addr s
 	if proxied { // addr is the proxy, which the operator has chosen
 		return dialer, p.checkProxied(ctx, target)
 	}
+
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return dialer, err
@@ -56,10 +57,12 @@ func (t *untrustedTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 			r = r.WithContext(context.WithValue(r.Context(), proxiedKey{}, r.URL))
 		}
 	}
+
 	resp, err := t.next.RoundTrip(r)
 	if err != nil {
 		return nil, redact(r.Context(), err)
 	}
+
 	resp.Header.Del("Location") // net/http quotes an invalid Location in its error
 	resp.Body = redactedBody{ReadCloser: resp.Body, ctx: r.Context()}
 	if resp.StatusCode >= 300 {

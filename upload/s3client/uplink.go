@@ -160,6 +160,7 @@ func (l *uplink) acquire(ctx context.Context, t *transfer, early bool) error {
 	if t.isSmall() {
 		return nil
 	}
+
 	t.admitted = make(chan error, 1)
 	l.mu.Lock()
 	_, suspect := l.timedOut[t.key]
@@ -179,6 +180,7 @@ func (l *uplink) acquire(ctx context.Context, t *transfer, early bool) error {
 	}
 	l.admitNext()
 	l.mu.Unlock()
+
 	if early {
 		return nil
 	}
@@ -216,6 +218,7 @@ func (l *uplink) admitNext() {
 			silent += t.share()
 		}
 	}
+
 	for i := 0; i < len(l.waiting); {
 		t := l.waiting[i]
 		ahead := inFlight
@@ -228,6 +231,7 @@ func (l *uplink) admitNext() {
 			l.activate(t)
 			continue
 		}
+
 		l.neededAt = time.Now()
 		if inFlight > silent {
 			return
@@ -307,6 +311,7 @@ func (l *uplink) release(t *transfer, succeeded, timedOut bool) {
 	if t.isSmall() {
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	isThis := func(other *transfer) bool { return other == t }
@@ -317,12 +322,14 @@ func (l *uplink) release(t *transfer, succeeded, timedOut bool) {
 	if wasTrial {
 		l.trial = nil
 	}
+
 	switch {
 	case succeeded:
 		l.recordSuccess(t, wasTrial)
 	case timedOut:
 		l.recordTimeout(t, wasTrial)
 	}
+
 	l.admitNext()
 	if len(l.active) == 0 && l.ticker != nil && l.ticker.Stop() {
 		l.ticker = nil
@@ -342,6 +349,7 @@ func (l *uplink) recordSuccess(t *transfer, wasTrial bool) {
 			other.delivered += int64(float64(t.size) * min(1, overlap.Seconds()/took.Seconds()))
 		}
 	}
+
 	measured := int64(float64(t.size+t.delivered) * flightTime.Seconds() / took.Seconds())
 	bodyWasSlow := took >= slowBody && t.sent < t.size
 	l.setSent(t, t.size)
@@ -349,12 +357,14 @@ func (l *uplink) recordSuccess(t *transfer, wasTrial bool) {
 	if bodyWasSlow || (limit > 0 && took >= slowUpload) {
 		l.saturatedAt = time.Now()
 	}
+
 	switch {
 	case took >= slowUpload, (wasTrial || bodyWasSlow) && limit == 0:
 		l.setLimit(measured)
 	case limit > 0:
 		l.limit = max(limit, measured)
 	}
+
 	if wasTrial {
 		l.timedOut = nil
 		l.waiting = append(l.waiting, l.suspects...)
@@ -387,12 +397,14 @@ func (l *uplink) measure() {
 		return
 	}
 	l.ticker.Reset(measureInterval)
+
 	now := time.Now()
 	for _, t := range l.active {
 		if l.setSent(t, t.read.Load()-unacknowledged(t.conn)) && !t.markedAt.IsZero() {
 			t.movedAt = now
 		}
 	}
+
 	sent := l.updateRate()
 	var rate float64 // of the whole link, since the oldest mark
 	var unsent int64 // of the uploads that have made progress after their mark, and recently
@@ -408,10 +420,12 @@ func (l *uplink) measure() {
 			unsent += t.size - t.sent
 		}
 	}
+
 	if limit := int64(rate * flightTime.Seconds()); sent > 0 && unsent > 2*limit {
 		l.setLimit(limit)
 		l.interruptExcess()
 	}
+
 	l.admitNext()
 	if sent > 0 && (unsent > 0 || len(l.waiting) > 0) {
 		l.saturatedAt = now
@@ -444,6 +458,7 @@ func (l *uplink) interruptExcess() {
 		if l.runsAside(t) {
 			before = 0
 		}
+
 		fits := unsent == 0 || before+unsent <= l.limit || (before == 0 && t.op == OpMultipartPart)
 		switch {
 		case !fits:

@@ -157,12 +157,14 @@ func TestRequestsThatPublishKeepTheirDeadline(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		checkDuration(t, 2*time.Minute, 2*time.Minute, func() {
 			if err := b.CompleteMultipart(t.Context(), "k", id, []string{"x"}, 1); !errors.Is(err, errAttemptTimeout) {
 				t.Errorf("got %v", err)
 			}
 		})
 	})
+
 	synctest.Test(t, func(t *testing.T) {
 		// The PUT is almost done when the link becomes slower.
 		b, link := newSlowBucket(t, 60_000)
@@ -189,6 +191,7 @@ func TestUploadsThatHangDoNotDelayOtherKeys(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Script(rule)
 				data := fakes3.Pattern(100_000)
+
 				ctx, cancel := context.WithCancel(t.Context())
 				var hung sync.WaitGroup
 				defer hung.Wait()
@@ -200,10 +203,12 @@ func TestUploadsThatHangDoNotDelayOtherKeys(t *testing.T) {
 						}
 					})
 				}
+
 				for range 20 {
 					time.Sleep(17 * time.Second)
 					checkDuration(t, 0, 0, func() { b.putUntilSuccess(t, "healthy", data) })
 				}
+
 				// A key that has timed out once waits for one trial of the other key at most.
 				b.s3.Script(fakes3.Rule{Key: "unlucky", Hold: never, Times: 1})
 				checkDuration(t, time.Minute, 5*time.Minute, func() { b.putUntilSuccess(t, "unlucky", data) })
@@ -217,6 +222,7 @@ func TestPartsThatHangOnASlowLinkLetSmallUploadsPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, _ := newSlowBucket(t, 30_000)
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})})
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var hung sync.WaitGroup
 		defer hung.Wait()
@@ -224,6 +230,7 @@ func TestPartsThatHangOnASlowLinkLetSmallUploadsPass(t *testing.T) {
 		for _, key := range []string{"a", "b", "c", "d"} {
 			hung.Go(func() { _ = b.Put(ctx, key, "text/plain", fakes3.Pattern(1_500_000)) })
 		}
+
 		data := fakes3.Pattern(20_000)
 		sums := md5.Sum(data)
 		digests := Digests{SHA256: fakes3.SHA256(data), MD5: base64.StdEncoding.EncodeToString(sums[:])}
@@ -244,6 +251,7 @@ func TestEndOfALongPartDoesNotRaiseTheLimit(t *testing.T) {
 		link := slowlink.New(50_000, 4<<20)
 		t.Cleanup(link.Close)
 		b := newBucketBehind(t, func() *slowlink.Link { return link })
+
 		var uploads errgroup.Group
 		put := func(count, size int) {
 			for i := range count {
@@ -252,6 +260,7 @@ func TestEndOfALongPartDoesNotRaiseTheLimit(t *testing.T) {
 				})
 			}
 		}
+
 		put(2, 1_300_000) // shows that the link is slow
 		time.Sleep(time.Minute)
 		put(3, 2*MinPart)

@@ -65,6 +65,7 @@ func (c *Client) StartUpload(ctx context.Context, o UploadOptions) *Upload {
 		o.BetweenParts = func() {}
 	}
 	o.Buffers = min(o.Buffers, c.MaxConcurrency()+1)
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	body, pipe := io.Pipe()
 	u := &Upload{
@@ -78,11 +79,13 @@ func (c *Client) StartUpload(ctx context.Context, o UploadOptions) *Upload {
 		pipe: pipe,
 		done: make(chan struct{}),
 	}
+
 	uploader := manager.NewUploader(u.requests, func(m *manager.Uploader) {
 		m.PartSize = o.PartSize
 		m.Concurrency = o.Buffers - 1 // the manager's pool has Concurrency + 1 buffers
 		m.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	})
+
 	// The manager does not watch ctx while it waits for input, so close the pipe when ctx ends. Do
 	// not close it with the cause of ctx. If that cause were io.EOF, the manager would take it for
 	// the end of the object.
@@ -126,6 +129,7 @@ func (u *Upload) writeChunk(data []byte) error {
 		case <-u.done:
 		}
 	}
+
 	if _, err := u.pipe.Write(data); err != nil {
 		<-u.done
 		return u.err
@@ -211,6 +215,7 @@ func (r *uploadRequests) sendPart(ctx context.Context, id string, n int32, data 
 	if err != nil {
 		return "", err
 	}
+
 	r.recordProgress(func() {
 		r.confirmed++
 		r.size += int64(len(data))

@@ -25,6 +25,7 @@ func TestStoppedUploadIsNeverCompleted(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, nil)
 				ctx, cancel := context.WithCancelCause(t.Context())
 				defer cancel(nil)
+
 				u := b.StartUpload(ctx, UploadOptions{
 					Key: "k", ContentType: "text/plain", PartSize: partSize, Buffers: 2,
 				})
@@ -32,6 +33,7 @@ func TestStoppedUploadIsNeverCompleted(t *testing.T) {
 					t.Fatal(err)
 				}
 				synctest.Wait()
+
 				stop(u, cancel)
 				synctest.Wait()
 				if err := u.Write(data[:1]); err == nil {
@@ -59,6 +61,7 @@ func TestUploadCancelledDuringItsCreationIsAborted(t *testing.T) {
 			if err := u.Write(make([]byte, size)); err != nil {
 				t.Fatal(err)
 			}
+
 			u.CloseWrite()
 			synctest.Wait()
 			created := b.s3.OpenUploads()
@@ -89,6 +92,7 @@ func TestUploadInOneWrite(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			defer cancel()
+
 			u := b.StartUpload(ctx, UploadOptions{Key: "k", ContentType: "text/plain", PartSize: partSize, Buffers: 2})
 			data := bytes.Repeat([]byte("0123456"), size/7+1)[:size]
 			if err := u.Write(data); err != nil {
