@@ -110,6 +110,7 @@ func parseStorageClass(s *Setting, c *Config, _ environment, v string) error {
 		return fmt.Errorf("%s=%s is an archive class, but queries, audits and the sink itself must be able to read "+
 			"an object at once: use a class such as STANDARD_IA or GLACIER_IR", s.Env, v)
 	}
+
 	c.Sink.StorageClass = v
 	return nil
 }

@@ -28,6 +28,7 @@ func parsePeers(_ *Setting, c *Config, _ environment, v string) error {
 		if item == "" {
 			continue
 		}
+
 		p, err := parsePeer(item)
 		if err != nil {
 			return fmt.Errorf("QUEEN_RAFT_PEERS: %w", err)
@@ -41,11 +42,13 @@ func parsePeers(_ *Setting, c *Config, _ environment, v string) error {
 					other.ID, p.ID, p.Raft)
 			}
 		}
+
 		cluster.Peers = append(cluster.Peers, p)
 		if p.ID == c.NodeID {
 			cluster.Self = p
 		}
 	}
+
 	if len(cluster.Peers) == 0 { // without peers, each node would bootstrap its own cluster
 		return fmt.Errorf("QUEEN_RAFT_PEERS=%s names no node", oneLine(v))
 	}
@@ -61,6 +64,7 @@ func parsePeer(text string) (p Peer, err error) {
 	if p.ID, err = strconv.Atoi(strings.TrimSpace(id)); err != nil || p.ID < 1 {
 		return p, fmt.Errorf("%q: %q is not a valid node ID: use a positive integer", text, id)
 	}
+
 	raft = strings.TrimSpace(raft)
 	http = strings.TrimSpace(http)
 	if !isHostPort(raft) {
@@ -69,6 +73,7 @@ func parsePeer(text string) (p Peer, err error) {
 	if !isHostPort(http) {
 		return p, fmt.Errorf("%q: the HTTP address %q is not host:port", text, http)
 	}
+
 	p.Raft = raft
 	p.HTTP = http
 	return p, nil
@@ -141,6 +146,7 @@ func (t TLS) validate() error {
 			missing = append(missing, f.env)
 		}
 	}
+
 	if n := len(missing); n == 0 || n == 3 {
 		return nil
 	}
@@ -154,12 +160,14 @@ func (l *loader) checkCluster() {
 	if cluster == nil {
 		return
 	}
+
 	l.rule(cluster.TLS.validate(), "QUEEN_RAFT_TLS_CERT", "QUEEN_RAFT_TLS_KEY", "QUEEN_RAFT_TLS_CA")
 	// A token or a certificate by itself does not enable cluster mode.
 	if l.env["QUEEN_RAFT_PEERS"] == "" && l.env["QUEEN_RAFT_LISTEN"] == "" && !cluster.Join {
 		l.c.Cluster = nil
 		return
 	}
+
 	if len(cluster.Peers) > 0 && cluster.Self.ID == 0 && !cluster.Join {
 		l.rule(fmt.Errorf("QUEEN_RAFT_PEERS does not name this node, which is node %d (QUEEN_RAFT_NODE_ID)",
 			l.c.NodeID), "QUEEN_RAFT_PEERS", "QUEEN_RAFT_NODE_ID", "QUEEN_RAFT_JOIN")
@@ -167,6 +175,7 @@ func (l *loader) checkCluster() {
 	if cluster.Token == "" {
 		l.reject("QUEEN_RAFT_TOKEN", settingNamed("QUEEN_RAFT_TOKEN").missing())
 	}
+
 	if cluster.Listen == "" {
 		port := defaultRaftPort
 		if _, selfPort, err := net.SplitHostPort(cluster.Self.Raft); err == nil {

@@ -243,6 +243,7 @@ func TestEverySetting(t *testing.T) {
 			"none": func(*Config) {},
 		},
 	}
+
 	for _, s := range Settings() {
 		values, ok := cases[s.Env]
 		// security_test.go, proxy_test.go and kafka_test.go have the other cases.
@@ -251,6 +252,7 @@ func TestEverySetting(t *testing.T) {
 		if !ok && !testedElsewhere {
 			t.Errorf("%s has no case", s.Env)
 		}
+
 		for value, effect := range values {
 			t.Run(s.Env+"="+value, func(t *testing.T) {
 				env := []string{s.Env + "=" + value}
@@ -264,10 +266,12 @@ func TestEverySetting(t *testing.T) {
 					env = append(env, "QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TLS_CERT=f", "QUEEN_RAFT_TLS_KEY=f",
 						"QUEEN_RAFT_TLS_CA=f")
 				}
+
 				got, err := FromEnv(sinkEnv(append(env, "QUEEN_S3_THREADS=1", "QUEEN_S3_MEMORY_MB=512")...))
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				want := defaults()
 				effect(&want)
 				if want.Cluster != nil {
@@ -302,6 +306,7 @@ func TestSecretsAreNeverPrinted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	j, err := json.Marshal(c)
 	if err != nil {
 		t.Fatal(err)
@@ -312,6 +317,7 @@ func TestSecretsAreNeverPrinted(t *testing.T) {
 		fmt.Sprintf("%s %q %x %X %d %v", key, key, key, key, key, []any{key}) +
 		fmt.Sprintf("%v %+v %#v", *c.Cluster, *c.Cluster, *c.Cluster) +
 		string(j) + string(text) + key.String() + key.GoString()
+
 	for _, leak := range []string{"hunter2", "68756e74", "68756E74", encryptionKey[:16]} {
 		if strings.Contains(shown, leak) {
 			t.Errorf("the secret leaks as %s in %s", leak, shown)

@@ -58,6 +58,7 @@ func (s *Sink) resolveCredentials(env environment) error {
 			return settingNamed(pair[1]).missing()
 		}
 	}
+
 	if s.AccessKey != "" {
 		s.KeyFiles = KeyFiles{
 			AccessKey:    env.regularFile("QUEEN_S3_ACCESS_KEY"),
@@ -69,6 +70,7 @@ func (s *Sink) resolveCredentials(env environment) error {
 	if s.SessionToken.Set() {
 		return fmt.Errorf("QUEEN_S3_SESSION_TOKEN is set but QUEEN_S3_ACCESS_KEY is not: the token would be ignored")
 	}
+
 	s.Ambient = true
 	if err := checkAWSPairs(env); err != nil {
 		return err
@@ -100,6 +102,7 @@ func checkAWSPairs(env environment) error {
 		}
 		return ""
 	}
+
 	id := firstSet("AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY")
 	key := firstSet("AWS_SECRET_ACCESS_KEY", "AWS_SECRET_KEY")
 	token := firstSet("AWS_WEB_IDENTITY_TOKEN_FILE")

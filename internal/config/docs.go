@@ -14,6 +14,7 @@ func Table() string {
 			scope = s.Scope
 			fmt.Fprintf(&b, "%s\n%s\n\n", strings.ToUpper(scopeTitle(scope)), scopeDescription(scope))
 		}
+
 		fmt.Fprintf(&b, "  %s\n      %s\n      default %s; values %s\n",
 			s.Env, s.Purpose, s.defaultText(""), s.valuesText(""))
 		for _, o := range s.Options {
@@ -77,6 +78,7 @@ func (s *Setting) valuesText(quote string) string {
 		}
 		return strings.Join(names, ", ")
 	}
+
 	if s.FromFile {
 		return "text, or a path in " + quote + s.Env + fileSuffix + quote
 	}

@@ -52,6 +52,7 @@ warning that suggests the closest name.
 A setting that **must agree** needs the same value on all nodes of a cluster. If two nodes have differed
 for three minutes, [the status warns](status.md#settings-differ).
 `)
+
 	scope := Scope("")
 	for _, s := range Settings() {
 		if s.Scope != scope {
@@ -59,6 +60,7 @@ for three minutes, [the status warns](status.md#settings-differ).
 			fmt.Fprintf(&b, "\n## %s\n\n%s\n\n", scopeTitle(scope), scopeDescription(scope))
 			b.WriteString("| variable | default | values | must agree | description |\n|---|---|---|---|---|\n")
 		}
+
 		mustAgree := ""
 		if s.Shared {
 			mustAgree = "yes"

@@ -24,6 +24,7 @@ type Value struct {
 func Effective(environ []string) ([]Value, error) {
 	c, err := FromEnv(environ)
 	env := parseEnviron(environ)
+
 	var values []Value
 	for _, s := range Settings() {
 		v := Value{Name: s.Env, Source: "default", Default: s.defaultText(""), Description: s.Purpose}
@@ -41,6 +42,7 @@ func Effective(environ []string) ([]Value, error) {
 		default:
 			v.Value = s.Default
 		}
+
 		if err == nil && c.Sink == nil && s.Scope != Broker && v.Source != "default" {
 			v.Source = "ignored"
 		}

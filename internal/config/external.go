@@ -28,6 +28,7 @@ func (l *loader) checkProxies() {
 		if !strings.Contains(v, "://") {
 			v = "http://" + v
 		}
+
 		u, err := url.Parse(v)
 		if err != nil || u.Hostname() == "" || (strings.Contains(v, "@") && u.User == nil) ||
 			!slices.Contains([]string{"http", "https", "socks5", "socks5h"}, u.Scheme) {

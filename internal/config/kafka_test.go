@@ -50,6 +50,7 @@ func TestSchemaRegistrySettings(t *testing.T) {
 	if err != nil || r.URL != "https://r/v6" || !r.Selects("a") || !r.Selects("shop.x") || r.Selects("shop.debug") {
 		t.Errorf("got %+v, %v", r, err)
 	}
+
 	for want, env := range map[string][]string{
 		"carries credentials":        {url + "http://ada:hunter2@r", topics + "*"},
 		"starts with http://":        {url + "registry:8081", topics + "*"},

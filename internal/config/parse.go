@@ -62,6 +62,7 @@ func BucketFromEnv(environ []string) (Config, error) {
 	env := parseEnviron(environ)
 	l := loader{c: Config{Sink: &Sink{}, Warnings: quoteWarnings(env)}, env: env}
 	l.readFiles(PerSink)
+
 	for _, s := range targetSettings() {
 		switch s.Env {
 		case "QUEEN_S3_QUEUES", "QUEEN_S3_SINK", "QUEEN_S3_SSE", "QUEEN_S3_SSE_KMS_KEY_ID",
@@ -70,6 +71,7 @@ func BucketFromEnv(environ []string) (Config, error) {
 		}
 		l.loadSetting(&s)
 	}
+
 	l.checkCredentials()
 	l.checkProxies()
 	return l.c, l.err()
@@ -90,6 +92,7 @@ func (l *loader) loadAll() {
 	l.checkCluster()
 	l.checkSecurity()
 	l.checkSchemaRegistry()
+
 	if !l.usable(sinkSwitch) && len(l.env.settingsBehind(sinkSwitch, sinkVarPrefix)) > 0 {
 		l.c.Sink = &Sink{} // the other settings show that the sink is meant to run
 	}
@@ -98,6 +101,7 @@ func (l *loader) loadAll() {
 		l.inSink = l.usable(sinkSwitch)
 		l.loadSink()
 	}
+
 	if s := l.c.Sink; s != nil && s.AutoColumns && s.Format == "jsonl" {
 		l.c.Warnings = append(l.c.Warnings, "QUEEN_S3_AUTO_COLUMNS applies only to the queues with "+
 			"sinkFormat=parquet, because the format is jsonl: set QUEEN_S3_FORMAT=parquet to give all queues columns")
@@ -110,6 +114,7 @@ func (l *loader) loadSink() {
 	l.reject("QUEEN_S3_PARTITIONS", rejectPartitions(l.env))
 	l.readFiles(PerSink)
 	l.load(Process)
+
 	given := l.env.firstPerSink()
 	if given != "" && l.env["QUEEN_S3_QUEUES"] == "" {
 		l.reject("QUEEN_S3_QUEUES", fmt.Errorf("%s is set but QUEEN_S3_QUEUES is not. QUEEN_S3_QUEUES is what turns "+
@@ -119,6 +124,7 @@ func (l *loader) loadSink() {
 	if given != "" || l.c.Proxy == nil { // with the proxy, a node may run only tenants' sinks
 		l.loadPerSink()
 	}
+
 	l.load(Node)
 	l.checkTableUpkeep()
 	l.checkProxies()
@@ -154,6 +160,7 @@ func (s *Setting) load(c *Config, env environment) error {
 		}
 		return nil
 	}
+
 	if s.parse != nil {
 		return s.parse(s, c, env, v)
 	}
@@ -224,6 +231,7 @@ func (s *Setting) parseNumber(v string) (int64, error) {
 		}
 		err = nil
 	}
+
 	bad := err != nil || strings.HasPrefix(v, "+")
 	switch {
 	case s.Integer && (bad || n < s.Min || n > s.Max):

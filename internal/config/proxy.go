@@ -103,6 +103,7 @@ func parseSharedHosts(s *Setting, c *Config, _ environment, v string) error {
 	if c.Proxy == nil {
 		return nil
 	}
+
 	for item := range strings.SplitSeq(v, ",") {
 		host := strings.TrimSpace(item)
 		if host == "" {
@@ -121,6 +122,7 @@ func parseS3Allow(s *Setting, c *Config, _ environment, v string) error {
 	if c.Proxy == nil {
 		return nil
 	}
+
 	for item := range strings.SplitSeq(v, ",") {
 		item = strings.ToLower(strings.TrimSpace(item))
 		network, isNetwork := parseNetwork(item)

@@ -64,6 +64,7 @@ func parseRegistryURL(s *Setting, c *Config, _ environment, v string) error {
 	if v == "" {
 		return nil
 	}
+
 	u, err := url.Parse(v)
 	var flaw string
 	switch {

@@ -77,6 +77,7 @@ func SigningFromEnv(environ []string) (JWT, error) {
 			l.loadSetting(&s)
 		}
 	}
+
 	j := l.c.Security.JWT
 	switch {
 	case l.err() != nil:
@@ -310,6 +311,7 @@ func parsePublicKey(s *Setting, c *Config, _ environment, v string) error {
 	if block == nil {
 		return fmt.Errorf("%s is not PEM text: to give a path, use %[1]s_FILE", s.Env)
 	}
+
 	key, err := x509.ParsePKIXPublicKey(block.Bytes)
 	if err != nil {
 		key, err = x509.ParsePKCS1PublicKey(block.Bytes)
@@ -318,6 +320,7 @@ func parsePublicKey(s *Setting, c *Config, _ environment, v string) error {
 		return fmt.Errorf("%s is not a public key: extract one with `openssl pkey -pubout` or `openssl x509 -pubkey`",
 			s.Env)
 	}
+
 	rsaKey, isRSA := key.(*rsa.PublicKey)
 	if _, isEd25519 := key.(ed25519.PublicKey); !isEd25519 && (!isRSA || rsaKey.N.BitLen() < minRSABits) {
 		return fmt.Errorf("%s is neither an Ed25519 key nor an RSA key of at least %d bits", s.Env, minRSABits)
@@ -337,6 +340,7 @@ func (l *loader) checkSecurity() {
 			"set QUEEN_KV_TRUSTED_PROXY=1 if tenants reach it only through a proxy that sets the header"),
 			"QUEEN_TENANCY_HEADER", "QUEEN_KV_TRUSTED_PROXY")
 	}
+
 	bind := "127.0.0.1"
 	if sec.JWT.Enabled {
 		bind = "0.0.0.0"
@@ -411,6 +415,7 @@ func (j JWT) checkKeys() error {
 	case j.PublicKey != nil && isRSA != strings.HasPrefix(j.Algorithm, "RS"):
 		missing = "another type of key in JWT_PUBLIC_KEY"
 	}
+
 	if missing != "" {
 		return fmt.Errorf("JWT_ENABLED=true with JWT_ALGORITHM=%s needs %s", j.Algorithm, missing)
 	}
@@ -461,6 +466,7 @@ func (j JWT) warnings() (out []string) {
 		}
 		return out
 	}
+
 	out = shortSecretWarning("JWT_SECRET", j.Secret, minSecretBytes)
 	out = append(out, shortSecretWarning("JWT_SECRET_PREVIOUS", j.PreviousSecret, minSecretBytes)...)
 	if strings.HasPrefix(strings.ToLower(j.JWKSURL), "http:") {

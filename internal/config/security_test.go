@@ -116,6 +116,7 @@ func TestEverySecretCanBeReadFromAFile(t *testing.T) {
 	if err := os.WriteFile(path, []byte(encryptionKey+"\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	others := sinkEnv("QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TOKEN=t", "QUEEN_PROXY_EMBEDDED=true", "JWT_ENABLED=false")
 	isSecret := regexp.MustCompile(`SECRET|TOKEN|PASSWORD|(ACCESS|ENCRYPTION)_KEY`)
 	for _, s := range Settings() {
@@ -130,6 +131,7 @@ func TestEverySecretCanBeReadFromAFile(t *testing.T) {
 			}
 		}
 	}
+
 	for _, field := range []string{"accessKeyFile", "secretKeyFile", "QUEEN_S3_ACCESS_KEY_FILE"} {
 		_, err := Sink{}.ForTenant("t", fmt.Appendf(nil, `{%q:%q}`, field, path), "hunter2")
 		if err == nil || !strings.Contains(err.Error(), field) {

@@ -36,14 +36,17 @@ func (c *Config) SharedValues() (values []SharedValue) {
 	if c.Cluster == nil {
 		return nil
 	}
+
 	for _, s := range Settings() {
 		if !s.Shared || !c.uses(&s) {
 			continue
 		}
+
 		v := SharedValue{Name: s.Env}
 		if s.Scope != Broker {
 			v.Sink = c.Sink.Name
 		}
+
 		text, isSecret := s.effectiveText(c)
 		v.Text = maskText(text)
 		if isSecret {
@@ -82,6 +85,7 @@ func (s *Setting) effectiveText(c *Config) (text string, isSecret bool) {
 	if s.effective != nil {
 		get = s.effective
 	}
+
 	switch v := get(c).(type) {
 	case *secret.String:
 		return v.Reveal(), true

@@ -56,6 +56,7 @@ func (s Sink) ForTenant(tenant string, document []byte, secretKey secret.String)
 	case key == "":
 		return nil, errors.New("the secret key is not set")
 	}
+
 	env, err := parseDocument(document)
 	if err == nil {
 		env["QUEEN_S3_SECRET_KEY"] = key
@@ -68,6 +69,7 @@ func (s Sink) ForTenant(tenant string, document []byte, secretKey secret.String)
 		text := strings.ReplaceAll(l.errs.Error(), "\n", "; ")
 		err = errors.New(sinkVar.ReplaceAllStringFunc(text, fieldName))
 	}
+
 	if bytes.Contains(document, []byte(key)) { // the secret was pasted into another field too
 		err = errors.New(strings.ReplaceAll(err.Error(), key, secret.Mask))
 	}
@@ -111,6 +113,7 @@ func parseDocument(document []byte) (environment, error) {
 	if decoder.Decode(&fields) != nil || fields == nil {
 		return nil, errors.New("the settings are not a JSON object")
 	}
+
 	env := environment{}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		setting, err := settingOfField(name)
@@ -121,6 +124,7 @@ func parseDocument(document []byte) (environment, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s %w. %s", name, err, sinkVar.ReplaceAllStringFunc(setting.explain(), fieldName))
 		}
+
 		text = strings.TrimSpace(text)
 		if text != "" {
 			env[setting.Env] = text
@@ -145,6 +149,7 @@ func settingOfField(name string) (*Setting, error) {
 			return nil, fmt.Errorf("%s is shared by all sinks of a node: set %s in its environment", name, s.Env)
 		}
 	}
+
 	if secretName.MatchString(name) {
 		return nil, fmt.Errorf("%.64q looks like a secret, and would be stored unencrypted: "+
 			"only secretKey is accepted, next to the settings", name)
@@ -173,6 +178,7 @@ func (s *Setting) fieldText(value any) (string, error) {
 			return joinQueues(v)
 		}
 	}
+
 	switch {
 	case isQueues:
 		return "", errors.New("is not a list of queues")

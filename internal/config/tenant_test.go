@@ -18,12 +18,14 @@ func TestTenantDocumentEqualsTheSameVariables(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want, err := FromEnv(append(common, "QUEEN_S3_QUEUES=a,b", "QUEEN_S3_ACCESS_KEY=id", "QUEEN_S3_SECRET_KEY=hidden",
 		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_TARGET_MB=7", "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true"))
 	if err != nil || !want.Sink.Iceberg {
 		t.Fatal(err)
 	}
 	want.Sink.Tenant = "t"
+
 	document := `{` + tenantFields + `,"pathStyle":true,"targetMb":7,"format":" Parquet\n","sse":null,"prefix":"",
 		"iceberg":true}`
 	if got, err := node.Sink.ForTenant("t", []byte(document), "hidden\n"); !reflect.DeepEqual(got, want.Sink) {
@@ -71,10 +73,12 @@ func TestCompactionNeedsMemoryAndIsNotForTenants(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "set QUEEN_S3_MEMORY_MB to at least 256") {
 		t.Errorf("with a small budget: %v", err)
 	}
+
 	node, err := FromEnv(sinkEnv(settings...))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const document = `{"queues":"*","endpoint":"https://s3.example.com","region":"r","bucket":"lake",` +
 		`"accessKey":"a","format":"parquet","iceberg":true`
 	sink, err := node.Sink.ForTenant("t", []byte(document+`}`), "hunter2")

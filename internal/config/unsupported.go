@@ -64,6 +64,7 @@ func warnings(env environment) []string {
 			known[s.Env+fileSuffix] = true
 		}
 	}
+
 	var out, obsolete []string
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		switch {
@@ -80,6 +81,7 @@ func warnings(env environment) []string {
 			out = append(out, line)
 		}
 	}
+
 	if len(obsolete) > 0 {
 		out = append(out, strings.Join(obsolete, " and ")+" belonged to the standalone sink: ignored")
 	}
@@ -109,6 +111,7 @@ func (l *loader) ineffectiveWarnings() (out []string) {
 				summarize(ignored), part, enabler, value))
 		}
 	}
+
 	if l.c.Sink == nil {
 		warn("the sink", sinkVarPrefix, sinkSwitch, "true")
 	}
@@ -175,6 +178,7 @@ func editDistance(a, b string) int {
 	for j := range row {
 		row[j] = j
 	}
+
 	for i := range len(a) {
 		diagonal := row[0]
 		row[0] = i + 1
@@ -228,6 +232,7 @@ func countPartitions(v string) (queues []string, partitions int, err error) {
 		if len(queues) == 0 {
 			return nil, 0, fmt.Errorf("starts without a queue name and a colon")
 		}
+
 		n, err := countItem(strings.TrimSpace(item))
 		if err != nil {
 			return nil, 0, err
@@ -245,6 +250,7 @@ func countItem(item string) (int, error) {
 	if !ok {
 		return 1, nil
 	}
+
 	from, err1 := strconv.ParseUint(first, 10, 63)
 	to, err2 := strconv.ParseUint(last, 10, 63)
 	switch {

@@ -23,6 +23,7 @@ func parseNodeID(s *Setting, c *Config, env environment, v string) error {
 		c.NodeID = int(n)
 		return err
 	}
+
 	host := hostname(env)
 	digits := host[len(strings.TrimRight(host, "0123456789")):]
 	n, err := strconv.ParseInt(digits, 10, 32)
@@ -98,6 +99,7 @@ func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 			names = append(names, name)
 		}
 	}
+
 	selectsMore := func(name string) bool { return name != "*" && !strings.HasPrefix(name, "!") }
 	switch {
 	case len(names) == 0:
@@ -108,6 +110,7 @@ func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 	case slices.Contains(names, "*") && slices.ContainsFunc(names, selectsMore):
 		return fmt.Errorf("%s=%s has `*` inside a list: use `*` by itself to select every queue", s.Env, oneLine(v))
 	}
+
 	var err error
 	if c.Sink.Queues, c.Sink.Patterns, err = sinkstate.ParseSelectors(names); err != nil {
 		return fmt.Errorf("%s=%s %w", s.Env, oneLine(v), err)
@@ -141,6 +144,7 @@ func checkEndpoint(v string) (string, error) {
 	if !ok || (scheme != "http" && scheme != "https") {
 		return "", fmt.Errorf("has no scheme: it must start with http:// or https://")
 	}
+
 	host, path, _ := strings.Cut(rest, "/")
 	if strings.ContainsAny(host, "?#") || strings.ContainsAny(path, "?#") {
 		return "", fmt.Errorf("carries a query: only a host and an optional port belong here")
@@ -148,6 +152,7 @@ func checkEndpoint(v string) (string, error) {
 	if path != "" {
 		return "", fmt.Errorf("carries a path: a bucket goes into QUEEN_S3_BUCKET, a prefix into QUEEN_S3_PREFIX")
 	}
+
 	u, err := url.Parse(scheme + "://" + host)
 	switch {
 	case err != nil:
@@ -175,6 +180,7 @@ func hidePassword(v string) string {
 		scheme = before + "://"
 		v = after
 	}
+
 	at := strings.LastIndexByte(v, '@')
 	switch query := strings.IndexAny(v, "?#"); {
 	case query >= 0 && query < at: // either of the two could be part of a password
@@ -220,6 +226,7 @@ func parsePrefix(s *Setting, c *Config, _ environment, v string) error {
 	if prefix == "" {
 		return fmt.Errorf("%s=%s has nothing but slashes. %s", s.Env, oneLine(v), s.explain())
 	}
+
 	for segment := range strings.SplitSeq(prefix, "/") {
 		switch segment {
 		case "":
@@ -232,6 +239,7 @@ func parsePrefix(s *Setting, c *Config, _ environment, v string) error {
 			return fmt.Errorf("%s=%s has a control character in it. %s", s.Env, oneLine(v), s.explain())
 		}
 	}
+
 	c.Sink.Prefix = prefix
 	return nil
 }

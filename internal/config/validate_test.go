@@ -152,6 +152,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 			if !strings.HasPrefix(c.want, "QUEEN_RAFT_TOKEN") {
 				env = append(env, "QUEEN_RAFT_TOKEN=hunter2")
 			}
+
 			_, err := FromEnv(env)
 			if err == nil {
 				t.Fatal("got no error")
@@ -162,6 +163,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 			}
 		})
 	}
+
 	_, err := FromEnv([]string{"QUEEN_RAFT_NODE_ID=ordinal", "HOSTNAME=pod"})
 	if err == nil || !strings.Contains(err.Error(), "needs a host name that ends in a number, and pod does not") {
 		t.Errorf("ordinal without a number: %v", err)
@@ -264,6 +266,7 @@ func TestIncompleteCredentialsAreRejected(t *testing.T) {
 			t.Errorf("%q: %v", c.env, err)
 		}
 	}
+
 	// With configured keys, the AWS variables are ignored.
 	given, err := FromEnv(sinkEnv("QUEEN_S3_SESSION_TOKEN=t", "AWS_ACCESS_KEY_ID=a"))
 	if err != nil || given.Sink.Ambient || given.Sink.SessionToken.Reveal() != "t" {
@@ -306,6 +309,7 @@ func TestWarnings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := []string{
 		"JWT_ENABLE is not a setting, and is ignored; did you mean JWT_ENABLED?",
 		"QUEEN_RAFT_ELECTION_MS is not supported by this build, and is ignored",
@@ -377,17 +381,20 @@ func FuzzFromEnv(f *testing.F) {
 	f.Add("QUEEN_S3_ENDPOINT", "http://a:1/")
 	f.Add("QUEEN_S3_PARTITIONS", "a:0..9,b")
 	f.Add("QUEEN_S3_PREFIX", "/a/./b")
+
 	f.Fuzz(func(t *testing.T, name, value string) {
 		// "hunter2" marks the secrets in sinkEnv.
 		if strings.Contains(name, "=") || strings.Contains(name+value, "hunter2") {
 			return
 		}
+
 		c, err := FromEnv(sinkEnv(name + "=" + value))
 		messages := c.Warnings
 		errs, _ := errors.AsType[Errors](err)
 		for _, e := range errs {
 			messages = append(messages, e.Error())
 		}
+
 		for _, line := range messages {
 			if strings.Contains(line, "hunter2") || strings.ContainsAny(line, "\n\r") {
 				t.Fatalf("message has a line break or leaks the secret: %q", line)
@@ -405,6 +412,7 @@ func checkValues(t *testing.T, c *Config) {
 		if s.field == nil {
 			continue
 		}
+
 		var n int64
 		switch v := s.field(c).(type) {
 		case *int:
@@ -419,11 +427,13 @@ func checkValues(t *testing.T, c *Config) {
 				t.Fatalf("%s is accepted with %q", s.Env, *v)
 			}
 		}
+
 		computedLater := n == 0 && s.Scope == Broker && s.DefaultDoc != ""
 		if s.Kind == Number && !computedLater && (n < s.Min*s.Unit || n > s.Max*s.Unit) {
 			t.Fatalf("%s is accepted with %d", s.Env, n)
 		}
 	}
+
 	if c.Sink.Endpoint == "" || c.Sink.Bucket == "" || c.Sink.Prefix == "" || c.Sink.Name == "" ||
 		(!c.Sink.All && len(c.Sink.Queues) == 0) {
 		t.Fatalf("accepted without a usable value: %+v", c.Sink)

@@ -27,6 +27,7 @@ func (c *Console) listColumns(
 	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
 	mirror := s.Mirror(config)
 	sink := slices.IndexFunc(s.Sinks, func(sink *health.Sink) bool { return sink.Tenant == tenant })
+
 	unwritten := ColumnPending
 	var written sinkapi.Pointer
 	switch {
@@ -52,11 +53,13 @@ func (c *Console) listColumns(
 		if mirror.Mismatches != nil {
 			column.Mismatches = new(mirror.Mismatches[w.Name])
 		}
+
 		i := slices.IndexFunc(config.Columns, w.Equal)
 		if i >= 0 {
 			columns[i] = column
 			continue
 		}
+
 		column.Automatic = w.Automatic
 		if !w.Automatic {
 			column.State = ColumnKept
@@ -81,6 +84,7 @@ func (c *Console) TypedColumns(
 		sinks, err = rd.Registrations(config.Tenant)
 		return err
 	})
+
 	var written sinkapi.Pointer
 	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
 	for i := 0; i < len(sinks) && len(written.Columns) == 0 && err == nil; i++ {
@@ -89,17 +93,20 @@ func (c *Console) TypedColumns(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	next := sinkapi.NextColumns(written.Columns, config.Columns, 0)
 	columns := make([]sinkapi.Column, len(next))
 	for i := range next {
 		columns[i] = next[i].Column
 	}
+
 	extractor := extract.New(next)
 	return columns, func(payload []byte) []api.ColumnValue {
 		values := make([]api.ColumnValue, len(columns))
 		if len(columns) == 0 {
 			return values
 		}
+
 		for i, v := range extractor.Extract(payload) {
 			values[i].Mismatch = v.State == extract.Mismatch
 			if v.State == extract.Present {

@@ -104,6 +104,7 @@ func rewriteLinks(parent ast.Node, dir string) {
 	for node := parent.FirstChild(); node != nil; {
 		next := node.NextSibling()
 		rewriteLinks(node, dir)
+
 		keep := node.Kind() != ast.KindImage
 		if link, ok := node.(*ast.Link); ok {
 			link.Destination, keep = resolveLink(dir, link.Destination)

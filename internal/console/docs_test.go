@@ -23,17 +23,20 @@ func TestEveryLinkToTheDocumentationHasATarget(t *testing.T) {
 			t.Errorf("%s links to %s, which the console does not serve", source, link)
 		}
 	}
+
 	checkReferences := func(source, text string) {
 		for _, match := range regexp.MustCompile(`docs/([\w/-]+\.md)(#[\w-]+)?`).FindAllStringSubmatch(text, -1) {
 			check(source, docs.FileName(match[1])+match[2])
 		}
 	}
+
 	// `queen docs` must know a section by the same name as a link does.
 	for _, path := range docs.Paths() {
 		for _, section := range docs.Sections(path) {
 			check(path, docs.FileName(path)+"#"+section.Anchor)
 		}
 	}
+
 	href := regexp.MustCompile(`<a href="([^":]+)"`) // skips links to other sites
 	for name, load := range files {
 		if strings.HasSuffix(name, ".js") {

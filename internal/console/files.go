@@ -82,6 +82,7 @@ func (c *Console) ServeFile(w http.ResponseWriter, r *http.Request, name string)
 		w.WriteHeader(http.StatusNotModified)
 		return true
 	}
+
 	h.Set("Content-Type", f.contentType)
 	h.Set("Content-Length", strconv.Itoa(len(f.content)))
 	w.Write(f.content)

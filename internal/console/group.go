@@ -39,6 +39,7 @@ func (c *Console) Group(ctx context.Context, req api.ConsoleRequest) (any, error
 		return nil, api.BadRequestError(fmt.Sprintf(
 			"offset is %d, but must be at most %d: search or sort the partitions", req.Offset, maxPartitionOffset))
 	}
+
 	config, err := c.findGroup(ctx, req)
 	if err != nil {
 		return nil, err
@@ -50,6 +51,7 @@ func (c *Console) Group(ctx context.Context, req api.ConsoleRequest) (any, error
 	var first []GroupPartition
 	wanted := req.Offset + req.Limit
 	search := strings.ToLower(req.Search)
+
 	out.Group, _, err = c.measureGroup(ctx, config, Group{Name: req.Group, Kafka: req.Kafka}, func(p GroupPartition) {
 		if !strings.Contains(strings.ToLower(p.Name), search) {
 			return
@@ -61,6 +63,7 @@ func (c *Console) Group(ctx context.Context, req api.ConsoleRequest) (any, error
 			first = first[:wanted]
 		}
 	})
+
 	slices.SortFunc(first, compare)
 	out.Partitions = pageOf(first, req)
 	return out, err

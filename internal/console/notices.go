@@ -61,6 +61,7 @@ func (c *Console) nameFields(ctx context.Context, tenant uuid.UUID, p *health.Pr
 	if len(warnings) == 0 {
 		return
 	}
+
 	slices.SortStableFunc(warnings, func(a, b sinkapi.Notice) int { return cmp.Compare(b.At, a.At) })
 	schema.Notices = warnings
 
@@ -74,6 +75,7 @@ func (c *Console) nameFields(ctx context.Context, tenant uuid.UUID, p *health.Pr
 			remedies = append(remedies, n.Advice)
 		}
 	}
+
 	if len(warnings) > len(remedies) {
 		p.Detail += fmt.Sprintf(" And %d more.", len(warnings)-len(remedies))
 	}
@@ -156,6 +158,7 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 			}
 		}
 	}
+
 	widest := cmp.Or(byType[sinkapi.String], byType[sinkapi.Double], newest)
 	numeric := cmp.Or(byType[sinkapi.Double], byType[sinkapi.Long])
 

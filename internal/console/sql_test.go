@@ -36,6 +36,7 @@ func TestQueryFindsTheObjects(t *testing.T) {
 			Format: "parquet", Align: "hour",
 		}
 		console := &Console{lakeDir: c.dir}
+
 		sql := console.sampleQuery(cfg, &state.QueueConfig{Name: "it's*"}, c.newest)
 		for _, want := range c.want {
 			if !strings.Contains(sql, want) {

@@ -36,6 +36,7 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 		Nodes:     []health.Node{},
 		Sinks:     []health.Sink{},
 	}
+
 	for _, p := range s.Problems {
 		if p.Cause == health.CauseColumnNotice && p.Tenant == tenant && req.OwnTenant {
 			c.nameFields(ctx, req.Tenant, &p)
@@ -48,6 +49,7 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 			out.Problems = append(out.Problems, *forTenant(&p))
 		}
 	}
+
 	for _, sink := range s.Sinks {
 		if req.Operator {
 			out.Sinks = append(out.Sinks, *sink)
@@ -55,6 +57,7 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 			out.Sinks = append(out.Sinks, sinkForTenant(sink))
 		}
 	}
+
 	if req.Operator {
 		for _, n := range s.Nodes {
 			if !req.Admin {
@@ -66,6 +69,7 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 			out.Nodes = append(out.Nodes, n)
 		}
 	}
+
 	out.Totals.PushRate, out.Totals.ConsumeRate = c.monitor.Rates(health.QueueKey{Tenant: req.Tenant})
 	// Ignore the error: if the state has failed, Problems already says so.
 	_ = c.opts.Broker.State().ReadInTurn(ctx, req.Tenant, func(rd *state.Reader) error {
@@ -84,6 +88,7 @@ func forTenant(p *health.Problem) *health.Problem {
 	if p == nil {
 		return nil
 	}
+
 	p = new(*p)
 	p.Nodes = nil
 	switch p.Cause {
@@ -219,6 +224,7 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 	if err != nil {
 		return nil, err
 	}
+
 	if quickQueueOrders()[req.Sort] == nil {
 		for i, q := range found {
 			if found[i].Queue, _, err = c.describeQueue(ctx, req, q); err != nil {
@@ -226,6 +232,7 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 			}
 		}
 	}
+
 	err = c.opts.Broker.State().InTurn(ctx, req.Tenant, func() error {
 		slices.SortFunc(found, compare)
 		return nil
@@ -233,6 +240,7 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 	if err != nil {
 		return nil, err
 	}
+
 	page := QueuePage{Total: len(found), Offset: req.Offset, Queues: []Queue{}}
 	for _, listed := range pageOf(found, req) {
 		q, _, err := c.describeQueue(ctx, req, listed)
@@ -255,6 +263,7 @@ func (c *Console) findQueues(ctx context.Context, req api.ConsoleRequest) (found
 			configs = rd.Queues(req.Tenant)
 			return nil
 		})
+
 		for _, config := range configs {
 			if strings.Contains(strings.ToLower(config.Name), search) {
 				found = append(found, c.listQueue(s, config))
@@ -280,16 +289,19 @@ func (c *Console) describeQueue(
 			q.Mirror.LastError = &last
 		}
 	}
+
 	slowest := ""
 	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {
 		if _, exists := rd.QueueByID(config.ID); !exists {
 			return nil
 		}
+
 		consumers := rd.Consumers(config.ID)
 		q.Partitions = rd.PartitionCount(config.ID)
 		q.Bytes = rd.Segments(config.ID).Size()
 		q.DeadLetters = consumers.NumDeadLetters()
 		q.GroupCount = len(consumers.Groups())
+
 		for _, g := range consumers.Groups()[:min(q.GroupCount, maxGroups)] {
 			groups = append(groups, Group{Name: g.Name})
 			slowest = cmp.Or(slowest, g.Name)
@@ -302,10 +314,12 @@ func (c *Console) describeQueue(
 	if err != nil {
 		return q, nil, err
 	}
+
 	q.DiskBytes, err = c.opts.Broker.State().QueueDiskBytes(ctx, req.Tenant, config.ID)
 	if err != nil {
 		return q, nil, err
 	}
+
 	group, messages, err := c.measureGroup(ctx, config, Group{Name: slowest}, nil)
 	if err != nil {
 		return q, nil, err
@@ -314,6 +328,7 @@ func (c *Console) describeQueue(
 	if q.GroupCount > 0 {
 		q.Slowest = &group
 	}
+
 	names, total, err := c.groupReader(config).Offsets(config.Tenant).Groups(ctx, config.ID, maxGroups)
 	q.GroupCount += total
 	for _, name := range names {
@@ -348,6 +363,7 @@ func (c *Console) measureGroup(
 			partition.LagSeconds = max(0, float64(now.Sub(progress.Head).Milliseconds())/1000)
 			partition.Leased = progress.Leased()
 		}
+
 		g.Lag += partition.Lag
 		g.LagSeconds = max(g.LagSeconds, partition.LagSeconds)
 		g.Leased += partition.Leased
@@ -356,6 +372,7 @@ func (c *Console) measureGroup(
 		}
 		return nil
 	}
+
 	status, err := c.groupReader(q).Scan(ctx, q, groups.ID{Name: g.Name, Kafka: g.Kafka}, add)
 	stalled := health.StalledFor(status.StalledSince, now)
 	g.StalledSeconds = stalled.Round(time.Millisecond).Seconds()
@@ -379,12 +396,14 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 	if err != nil {
 		return nil, err
 	}
+
 	tenant := req.Tenant.String()
 	s := c.monitor.Snapshot()
 	q, groups, err := c.describeQueue(ctx, req, c.listQueue(s, config))
 	if err != nil {
 		return nil, err
 	}
+
 	out := QueueDetail{Queue: q, Groups: []Group{}, Options: listOptions(config), CreatedAt: config.Created.ISO()}
 	if out.Columns, out.Notices, err = c.listColumns(ctx, s, config); err != nil {
 		return nil, err
@@ -393,6 +412,7 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		out.Columns = slices.DeleteFunc(out.Columns, func(c Column) bool { return c.Automatic })
 		out.Notices = nil
 	}
+
 	for _, g := range groups {
 		if !g.Kafka {
 			g, _, err = c.measureGroup(ctx, config, g, nil)
@@ -402,6 +422,7 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		}
 		out.Groups = append(out.Groups, g)
 	}
+
 	if cfg, _ := c.opts.Sinks.Bucket(tenant); cfg != nil && q.Mirror != nil {
 		keys := commit.NewKeys(cfg.Name, record.EscapeName(req.Queue))
 		// Ignore the error: the reads above have just shown that the state works.
@@ -410,6 +431,7 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		for _, entry := range entries {
 			values[entry.Key] = entry.Value
 		}
+
 		if start, err := sinkapi.ParseStart(values[keys.Start()]); err == nil && start > config.Created {
 			out.SkippedBefore = start.ISO()
 		}

@@ -83,11 +83,13 @@ func (c *Console) readLake(
 	if !req.OwnTenant {
 		return nil, api.ForbiddenError("only a tenant itself can read its windows: sign in with one of its API keys")
 	}
+
 	l := queueLake{broker: c.opts.Broker, queue: req.Queue}
 	l.cfg, l.client = c.opts.Sinks.Bucket(req.Tenant.String())
 	if l.cfg == nil {
 		return nil, api.NotFoundError("this node runs no sink for the tenant")
 	}
+
 	key := commit.NewKeys(l.cfg.Name, record.EscapeName(req.Queue)).Committed()
 	entries, err := c.opts.Broker.LocalKV(l.cfg.Tenant).Entries(ctx, []string{key})
 	if err != nil {
@@ -97,6 +99,7 @@ func (c *Console) readLake(
 		pointer, _ := sinkapi.ParsePointerWithoutColumns(entry.Value) // the sink reports an invalid pointer
 		l.last = pointer.K
 	}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, bucketTimeout, errBucketTimeout)
 	defer cancel()
 	release, err := c.reads.acquire(ctx, req.Tenant)
@@ -131,6 +134,7 @@ func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, erro
 		if k == 0 || k > l.last {
 			return nil, api.NotFoundError(fmt.Sprintf("queue %.256q has no committed window %d", l.queue, k))
 		}
+
 		window, manifest, text, err := l.window(ctx, k)
 		out := WindowDetail{
 			Window:      window,
@@ -141,6 +145,7 @@ func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, erro
 		if manifest == nil {
 			return out, err
 		}
+
 		// The browser indents the text. Here, 4 MiB of nested lists could grow to gigabytes.
 		out.Manifest = strings.ToValidUTF8(string(text[:min(len(text), maxManifestShown)]), "")
 		out.ManifestTruncated = len(text) > maxManifestShown
@@ -148,6 +153,7 @@ func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, erro
 		if manifest.Records == 0 {
 			return out, nil
 		}
+
 		// A crafted file can make the Parquet library allocate gigabytes. So the broker never
 		// parses Parquet from a bucket that a tenant controls, and reads the preview from the log
 		// instead.
@@ -183,6 +189,7 @@ func (l queueLake) recordsFromLog(ctx context.Context, m *upload.Manifest) (reco
 	if !exists {
 		return nil, errors.New("the queue has been deleted")
 	}
+
 	log := l.broker.Log(l.cfg.Tenant)
 	end, count := m.Start, 0
 	for h, err := range log.Headers(ctx, queue.ID, m.Start, m.End) {
@@ -195,16 +202,19 @@ func (l queueLake) recordsFromLog(ctx context.Context, m *upload.Manifest) (reco
 			break
 		}
 	}
+
 	list, err := log.Preview(ctx, queue.ID, l.cfg.Name, m.K, m.Start, end)
 	if err != nil {
 		return nil, err
 	}
+
 	appends := list.Appends[:min(len(list.Appends), previewRecords)]
 	err = log.Bodies(ctx, &list, appends, func(i int, body record.Body) error {
 		for r, err := range body.Records() {
 			if err != nil || len(records) == previewRecords {
 				return err
 			}
+
 			p := lake.PreviewRecord{
 				Partition:     list.Partitions[appends[i].Partition].Name,
 				Offset:        r.Offset,
@@ -216,6 +226,7 @@ func (l queueLake) recordsFromLog(ctx context.Context, m *upload.Manifest) (reco
 		}
 		return nil
 	})
+
 	if err == nil && len(records) == 0 {
 		err = errors.New("the broker no longer has them")
 	}
@@ -240,12 +251,14 @@ func (l queueLake) window(ctx context.Context, k uint64) (w Window, m *upload.Ma
 	if err != nil {
 		return w, nil, nil, api.BucketError(err)
 	}
+
 	if len(text) > maxManifest {
 		return Window{K: k, Error: "the manifest is too large for the console: use `queen lake ls`"}, nil, nil, nil
 	}
 	if m, err = upload.ParseManifest(text); err != nil {
 		return Window{K: k, Error: err.Error()}, nil, nil, nil
 	}
+
 	w = Window{
 		K:          k,
 		Start:      max(m.Start, 0).ISO(),
@@ -269,10 +282,12 @@ func (l queueLake) preview(
 	if !history.OwnsObject(object.Key) {
 		return nil, errors.New("the manifest names an object outside of its queue")
 	}
+
 	if m.Format == "parquet" {
 		reader := objectReaderAt{ctx: ctx, client: l.client, key: object.Key}
 		return lake.PreviewParquet(reader, object.Bytes, m.Compression, n)
 	}
+
 	body, err := l.client.Open(ctx, object.Key)
 	if err != nil {
 		return nil, err

@@ -122,6 +122,7 @@ func (tx *transaction) createCluster(t *Tenant, req ClusterRequest) (*ClusterInf
 	if owned, err := clusters.ownedBy(tx, t.ID, maxClusters); err != nil || len(owned) == maxClusters {
 		return nil, cmp.Or(err, CodeConflict.Errorf("tenant %s has the maximum of %d clusters", t.Slug, maxClusters))
 	}
+
 	brokerTenant, err := tx.unusedBrokerTenant(cmp.Or(req.BrokerTenant, uuid.NewString()))
 	if err != nil {
 		return nil, err
@@ -146,6 +147,7 @@ func (tx *transaction) unusedBrokerTenant(text string) (uuid.UUID, error) {
 	if id == proxyTenant || id.String() == record.InternalTenant {
 		return id, CodeSystemTenant.Errorf("broker tenant %s is reserved", id)
 	}
+
 	if other, err := clusters.lookup(tx, byBrokerTenant+id.String()); err != nil || other != nil {
 		return id, cmp.Or(err, CodeConflict.Errorf("broker tenant %s belongs to another cluster", id))
 	}
@@ -181,6 +183,7 @@ func (h *handler) handleCreateCluster(w http.ResponseWriter, r *request) error {
 		return CodeInvalid.Errorf("send either tenant_id, for a tenant that exists, " +
 			"or tenant_slug, to create the tenant if it is missing")
 	}
+
 	var c *ClusterInfo
 	var tenantIsNew bool
 	err := h.store.create(r.Context(), func(tx *transaction) (err error) {
@@ -194,6 +197,7 @@ func (h *handler) handleCreateCluster(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	if tenantIsNew {
 		h.logChange(r).Str("tenant", c.TenantSlug).Msg("tenant created")
 	}
@@ -228,11 +232,13 @@ func (h *handler) handleClusterStatus(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	var c *ClusterInfo
 	err = h.store.update(r.Context(), func(tx *transaction) (err error) {
 		if c, err = tx.cluster(r.ref); err != nil || c.Status == status {
 			return err
 		}
+
 		c.Status = status
 		if c, err = tx.clusterInfo(&c.Cluster); err != nil {
 			return err
@@ -242,6 +248,7 @@ func (h *handler) handleClusterStatus(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	h.logChange(r).Str("cluster", c.Slug).Str("status", string(status)).Msg("cluster status set")
 	return writeJSON(w, http.StatusOK, c)
 }

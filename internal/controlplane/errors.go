@@ -79,6 +79,7 @@ func WriteError(w http.ResponseWriter, r *http.Request, log zerolog.Logger, err 
 		log.Error().Err(err).Msg("request failed")
 		e = &clientError{code: CodeInternal, text: "internal error"}
 	}
+
 	if e.code == CodeUnavailable || e.code == CodeRateLimited {
 		w.Header().Set("Retry-After", "1")
 	}

@@ -121,6 +121,7 @@ func NewHandler(store *Store, token secret.String, broker http.Handler, failures
 		log:      store.opts.Log,
 		failures: failures,
 	}
+
 	for _, route := range Routes() {
 		h.mux.HandleFunc(route.Method+" "+PathPrefix+route.Pattern, func(w http.ResponseWriter, r *http.Request) {
 			if err := h.serveRoute(route, w, r); err != nil {
@@ -128,6 +129,7 @@ func NewHandler(store *Store, token secret.String, broker http.Handler, failures
 			}
 		})
 	}
+
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, r, h.log,
 			CodeNotFound.Errorf("no route has this method and path: see `queen docs reference/control-plane`"))
@@ -140,6 +142,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Comparing hashes does not reveal the token's length.
 	got := sha256.Sum256([]byte(r.Header.Get(TokenHeader)))
 	want := sha256.Sum256([]byte(h.token.Reveal()))
+
 	var err error
 	switch {
 	case !h.token.Set():
@@ -151,6 +154,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.mux.ServeHTTP(w, r)
 		return
 	}
+
 	w.Header().Set("Connection", "close")
 	WriteError(w, r, h.log, err)
 }
@@ -168,11 +172,13 @@ func (h *handler) serveRoute(route Route, w http.ResponseWriter, r *http.Request
 	if err := route.checkInputs(r, body); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	if err := h.store.barrier(ctx); err != nil {
 		return err
 	}
+
 	req := &request{Request: r.WithContext(ctx), ref: r.PathValue("ref"), body: body}
 	if route.Method != http.MethodGet { // log the pattern, because the path may contain an API key by mistake
 		h.logChange(req).Str("request", r.Pattern).Msg("administrative request")

@@ -112,6 +112,7 @@ func (s *Store) Authenticate(apiKey string) (caller *Caller, err error) {
 	if !keyPattern.MatchString(apiKey) {
 		return nil, nil
 	}
+
 	hash := hashKey(apiKey)
 	err = s.view(func(tx *transaction) error {
 		key, err := apiKeys.lookup(tx, byHash+hash)
@@ -122,6 +123,7 @@ func (s *Store) Authenticate(apiKey string) (caller *Caller, err error) {
 		if err != nil {
 			return err
 		}
+
 		principal := service.Principal{
 			Tenant:      s.brokerTenant(&c.Cluster).String(),
 			Subject:     key.ID,
@@ -158,16 +160,19 @@ func (tx *transaction) createKey(c *ClusterInfo, req KeyRequest) (*CreatedKey, e
 	if err := cmp.Or(checkName("key", req.Name), checkScopes(req.Scopes), c.checkNotDeleting()); err != nil {
 		return nil, err
 	}
+
 	key := &CreatedKey{Key: Key{ID: newID(), ClusterID: c.ID, Name: req.Name, Scopes: req.Scopes, CreatedAt: tx.now()}}
 	if req.KeyHash == "" {
 		key.APIKey = generateKey()
 		req.KeyHash = hashKey(key.APIKey)
 	}
+
 	sum, err := hex.DecodeString(req.KeyHash)
 	if err != nil || len(sum) != sha256.Size {
 		return nil, CodeInvalid.Errorf("key_hash is not 64 hex digits: it is the SHA-256 of the API key")
 	}
 	hash := hex.EncodeToString(sum)
+
 	if other, err := apiKeys.lookup(tx, byHash+hash); err != nil || other != nil {
 		return nil, cmp.Or(err, CodeConflict.Errorf("a key with this hash already exists"))
 	}
@@ -185,6 +190,7 @@ func (h *handler) handleCreateKey(w http.ResponseWriter, r *request) error {
 	if req.ClusterID == "" {
 		return CodeInvalid.Errorf("cluster_id is required")
 	}
+
 	var c *ClusterInfo
 	var key *CreatedKey
 	err := h.store.create(r.Context(), func(tx *transaction) (err error) {
@@ -197,6 +203,7 @@ func (h *handler) handleCreateKey(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	h.logChange(r).Str("cluster", c.Slug).Str("key_id", key.ID).Msg("API key created")
 	return writeJSON(w, http.StatusCreated, key)
 }
@@ -208,6 +215,7 @@ func (h *handler) handleListKeys(w http.ResponseWriter, r *request) error {
 		if err != nil {
 			return err
 		}
+
 		owned, err := apiKeys.ownedBy(tx, c.ID, maxKeys)
 		for _, key := range owned {
 			list.Keys = append(list.Keys, key.Key)
@@ -233,6 +241,7 @@ func (h *handler) handleDeleteKey(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	h.logChange(r).Str("key_id", r.ref).Msg("API key deleted")
 	return writeJSON(w, http.StatusOK, DeleteResponse{ID: r.ref, Deleted: true})
 }

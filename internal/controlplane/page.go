@@ -18,6 +18,7 @@ func (t table[T]) page(s *Store, r *request, fn func(*transaction, *T) error) (n
 	if after != "" && !isID(after) {
 		return "", CodeInvalid.Errorf("after is %.64q: use the field next of an earlier response", after)
 	}
+
 	limit := maxPageRows
 	if query.Has("limit") {
 		limit, err = strconv.Atoi(query.Get("limit"))
@@ -25,6 +26,7 @@ func (t table[T]) page(s *Store, r *request, fn func(*transaction, *T) error) (n
 			return "", CodeInvalid.Errorf("limit is %.64q: it must be 1 to %d", query.Get("limit"), maxPageRows)
 		}
 	}
+
 	err = s.view(func(tx *transaction) error {
 		page, err := tx.reader.DocumentPage(proxyTenant, kv.Op{
 			NS: string(t), Key: byID, After: new(byID + after), Limit: limit,
@@ -32,6 +34,7 @@ func (t table[T]) page(s *Store, r *request, fn func(*transaction, *T) error) (n
 		if err != nil {
 			return err
 		}
+
 		for _, entry := range page.Entries {
 			found, err := decodeEntry[T](entry)
 			if err != nil {
@@ -41,6 +44,7 @@ func (t table[T]) page(s *Store, r *request, fn func(*transaction, *T) error) (n
 				return err
 			}
 		}
+
 		last, more := page.NextAfter()
 		if more {
 			next = last[len(byID):]

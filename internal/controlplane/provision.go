@@ -73,6 +73,7 @@ func (h *handler) provision(
 	if req.Scopes == nil {
 		req.Scopes = AllScopes()
 	}
+
 	var resp ProvisionResponse
 	err := h.store.create(r.Context(), func(tx *transaction) (err error) {
 		resp, err = create(tx, req)
@@ -84,6 +85,7 @@ func (h *handler) provision(
 	if resp.Key == nil {
 		return writeJSON(w, http.StatusOK, resp)
 	}
+
 	h.logChange(r).Str("tenant", resp.Tenant.Slug).Str("cluster", resp.Cluster.Slug).
 		Stringer("broker_tenant", resp.Cluster.BrokerTenant).Str("key_id", resp.Key.ID).Msg("tenant provisioned")
 	return writeJSON(w, http.StatusCreated, resp)

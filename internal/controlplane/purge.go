@@ -62,6 +62,7 @@ func (tx *transaction) startPurge(t *Tenant, owned []*Cluster) error {
 	if t.Purge != "" {
 		return nil
 	}
+
 	for _, c := range owned {
 		if c.BrokerTenant == defaultTenant {
 			continue
@@ -71,6 +72,7 @@ func (tx *transaction) startPurge(t *Tenant, owned []*Cluster) error {
 			return err
 		}
 	}
+
 	t.Purge = PurgeStarted
 	return tenants.put(tx, t)
 }
@@ -98,6 +100,7 @@ func (h *handler) handlePurge(w http.ResponseWriter, r *request) error {
 				return err
 			}
 		}
+
 		first = t.Purge == ""
 		return tx.startPurge(t, owned)
 	})
@@ -107,6 +110,7 @@ func (h *handler) handlePurge(w http.ResponseWriter, r *request) error {
 	if first {
 		h.logChange(r).Str("tenant", t.Slug).Msg("tenant purge started")
 	}
+
 	for _, c := range owned {
 		switch done, err := h.store.opts.Broker.PurgeTenant(r.Context(), c.BrokerTenant); {
 		case errors.Is(err, broker.ErrSinkActive):
@@ -117,6 +121,7 @@ func (h *handler) handlePurge(w http.ResponseWriter, r *request) error {
 			return writeJSON(w, http.StatusOK, PurgeResponse{Tenant: t.Slug})
 		}
 	}
+
 	if err := h.store.update(r.Context(), func(tx *transaction) error { return tx.finishPurge(t.ID) }); err != nil {
 		return err
 	}
@@ -129,6 +134,7 @@ func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	var t *Tenant
 	err = h.store.update(r.Context(), func(tx *transaction) (err error) {
 		var owned []*Cluster
@@ -141,6 +147,7 @@ func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
 		}
 		return tx.startPurge(t, owned)
 	})
+
 	for done := false; err == nil && !done; {
 		err = h.store.update(r.Context(), func(tx *transaction) (err error) {
 			done, err = tx.deleteTenantRows(t.ID)
@@ -150,6 +157,7 @@ func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	h.logChange(r).Str("tenant", t.Slug).Bool("force", force).Msg("tenant deleted")
 	return writeJSON(w, http.StatusOK, DeleteResponse{ID: t.ID, Deleted: true})
 }
@@ -162,6 +170,7 @@ func (tx *transaction) deleteTenantRows(tenantID string) (done bool, err error) 
 	if err != nil || t == nil {
 		return true, err
 	}
+
 	owned, err := clusters.ownedBy(tx, t.ID, 1)
 	if err != nil {
 		return false, err
@@ -170,6 +179,7 @@ func (tx *transaction) deleteTenantRows(tenantID string) (done bool, err error) 
 		tenants.delete(tx, t)
 		return true, nil
 	}
+
 	keys, err := apiKeys.ownedBy(tx, owned[0].ID, keysPerDelete)
 	if err != nil {
 		return false, err
@@ -208,6 +218,7 @@ func (s *Store) Sweep(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for len(purged) > 0 {
 		t := purged[0]
 		purged = purged[1:]

@@ -72,6 +72,7 @@ func (h *handler) handlePutQuotas(w http.ResponseWriter, r *request) error {
 		return CodeSystemTenant.Errorf("QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant: " +
 			"set its quotas with the QUEEN_QUOTA_* variables")
 	}
+
 	var c *ClusterInfo
 	err := h.store.update(r.Context(), func(tx *transaction) (err error) {
 		if c, err = tx.cluster(r.ref); err != nil {
@@ -83,6 +84,7 @@ func (h *handler) handlePutQuotas(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	h.logChange(r).Str("cluster", c.Slug).Interface("quotas", quotas).Msg("cluster quotas set")
 	return writeJSON(w, http.StatusOK, c)
 }

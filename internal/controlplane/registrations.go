@@ -77,6 +77,7 @@ func (s *Store) findBacklog(ctx context.Context, ref string, settings json.RawMe
 	if err := s.opts.Broker.CatchUp(ctx); err != nil {
 		return b, err
 	}
+
 	var c *ClusterInfo
 	var row *sinkRow
 	var registered sinkstate.Registrations
@@ -89,6 +90,7 @@ func (s *Store) findBacklog(ctx context.Context, ref string, settings json.RawMe
 	if err != nil || row == nil || len(registered) == 0 {
 		return b, err
 	}
+
 	var after sinkstate.Registration
 	if settings != nil {
 		cfg, err := s.opts.Sink.ForTenant(row.BrokerTenant, settings, secret.Mask)
@@ -97,6 +99,7 @@ func (s *Store) findBacklog(ctx context.Context, ref string, settings json.RawMe
 		}
 		after = registered.Replace(cfg.Spec(), 0)[0]
 	}
+
 	st := s.opts.Broker.State()
 	if b.unmirrored, err = st.Unmirrored(c.BrokerTenant, registered[0], after); b.unmirrored != nil {
 		b.stuck = !row.Enabled || st.Now()-b.unmirrored.Oldest > registered[0].Wait

@@ -89,6 +89,7 @@ func (s *Store) Sinks(ctx context.Context) ([]Sink, error) {
 		if err != nil {
 			return err
 		}
+
 		if row.Enabled && c.EffectiveStatus.Serving() && s.brokerTenant(&c.Cluster) != defaultTenant {
 			sink := Sink{Cluster: c.Slug, Tenant: row.BrokerTenant, Config: row.Config, UpdatedAt: int64(row.UpdatedAt)}
 			sink.SecretKey, sink.Err = s.decrypt(row.EncryptedSecret)
@@ -148,6 +149,7 @@ func (r *request) decodeSink() (req sinkRequest, err error) {
 	if err := r.decode(&fields); err != nil {
 		return req, err
 	}
+
 	if text, ok := fields["secretKey"]; ok && string(text) != "null" {
 		var key string
 		if json.Unmarshal(text, &key) != nil || strings.TrimSpace(key) == "" || len(key) > maxSecretBytes {
@@ -156,10 +158,12 @@ func (r *request) decodeSink() (req sinkRequest, err error) {
 		}
 		req.secretKey = secret.String(key)
 	}
+
 	req.enabled = true
 	if text, ok := fields["enabled"]; ok && json.Unmarshal(text, &req.enabled) != nil {
 		return req, CodeInvalid.Errorf("enabled must be true or false")
 	}
+
 	delete(fields, "secretKey")
 	delete(fields, "enabled")
 	if req.config, err = sinkapi.MarshalEntry(fields); err != nil {
@@ -239,6 +243,7 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	if row == nil {
 		row = &sinkRow{ClusterID: c.ID, BrokerTenant: c.BrokerTenant.String()}
 	}
+
 	// Ignore a failure to decrypt the secret. Even a node without the right key can validate the
 	// settings, or disable a sink.
 	stored, _ := s.decrypt(row.EncryptedSecret)
@@ -253,6 +258,7 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	if err := s.opts.Broker.State().Recovery().CheckRegistration(cfg.Spec()); err != nil {
 		return resp, CodeConflict.Errorf("%v", err)
 	}
+
 	switch {
 	case req.secretKey.Set():
 		if row.EncryptedSecret, err = s.encrypt(req.secretKey); err != nil {
@@ -263,6 +269,7 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	case row.Enabled == req.enabled && bytes.Equal(row.Config, req.config) && !req.abandon:
 		return row.response(c.Slug), nil
 	}
+
 	var storedLake string
 	if stored, err := s.opts.Sink.ForTenant(row.BrokerTenant, row.Config, secret.Mask); err == nil {
 		storedLake = stored.Spec().Lake
@@ -270,6 +277,7 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	if err := tx.checkSinkName(c.BrokerTenant, cfg.Spec(), storedLake); err != nil {
 		return resp, err
 	}
+
 	row.Enabled = req.enabled
 	row.Config = req.config
 	row.UpdatedAt = max(tx.reader.SafeTime(), row.UpdatedAt+1)
@@ -286,6 +294,7 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	if err := h.store.checkRunsSinks(); err != nil {
 		return err
 	}
+
 	req, err := r.decodeSink()
 	if err != nil {
 		return err
@@ -299,12 +308,14 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	if req.abandon, err = r.flag("abandon"); err != nil {
 		return err
 	}
+
 	left, err := h.store.findBacklog(r.Context(), r.ref, req.config)
 	if err != nil {
 		return err
 	}
 	// Queen MQ's guide has no such parameter, and lets a working sink drop a queue.
 	refuse := left.unmirrored != nil && !req.abandon && (left.stuck || r.URL.Query().Has("abandon"))
+
 	var resp SinkResponse
 	err = h.store.create(r.Context(), func(tx *transaction) (err error) {
 		if resp, err = h.store.putSink(tx, r.ref, req); err == nil && refuse {
@@ -317,6 +328,7 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	resp.Unmirrored = left.unmirrored
 	action := "kept"
 	if req.secretKey.Set() {
@@ -337,6 +349,7 @@ func (h *handler) handleGetSink(w http.ResponseWriter, r *request) error {
 		if row == nil {
 			return CodeS3Unset.Errorf("cluster %s has no S3 sink", c.Slug)
 		}
+
 		resp = row.response(c.Slug)
 		return nil
 	})
@@ -355,12 +368,14 @@ func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	var resp DeleteSinkResponse
 	err = h.store.update(r.Context(), func(tx *transaction) error {
 		c, row, err := h.store.findSink(tx, r.ref)
 		if err != nil {
 			return err
 		}
+
 		resp = DeleteSinkResponse{Cluster: c.Slug, Removed: row != nil && !dryRun, Unmirrored: left.unmirrored}
 		if dryRun {
 			return nil
@@ -373,6 +388,7 @@ func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	if resp.Removed {
 		h.logChange(r).Str("cluster", resp.Cluster).Any("unmirrored", left.unmirrored).Msg("s3 sink removed")
 	}

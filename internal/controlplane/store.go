@@ -119,6 +119,7 @@ func (s *Store) update(ctx context.Context, fn func(*transaction) error) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	for ctx.Err() == nil {
 		var revision kv.Entry
 		var writes []kv.Op
@@ -133,6 +134,7 @@ func (s *Store) update(ctx context.Context, fn func(*transaction) error) error {
 		if err != nil || len(writes) == 0 {
 			return err
 		}
+
 		advance := putOp(revisionNamespace, revisionKey, []byte("{}"))
 		advance.Expect = &revision.Version
 		advance.Required = true
@@ -149,10 +151,12 @@ func (s *Store) create(ctx context.Context, fn func(*transaction) error) error {
 	if !s.opts.Broker.Status().DiskFull {
 		return s.update(ctx, fn)
 	}
+
 	return s.update(ctx, func(tx *transaction) error {
 		if err := fn(tx); err != nil {
 			return err
 		}
+
 		for _, op := range tx.writes {
 			_, exists, err := tx.reader.Document(proxyTenant, op.NS, op.Key)
 			if err != nil {

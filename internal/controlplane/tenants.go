@@ -75,6 +75,7 @@ func (tx *transaction) createTenant(req TenantRequest) (*Tenant, error) {
 	if other, err := tenants.lookup(tx, bySlug+req.Slug); err != nil || other != nil {
 		return nil, cmp.Or(err, CodeConflict.Errorf("tenant %s already exists", req.Slug))
 	}
+
 	t := &Tenant{
 		ID:        newID(),
 		Slug:      req.Slug,
@@ -90,6 +91,7 @@ func (h *handler) handleCreateTenant(w http.ResponseWriter, r *request) error {
 	if err := r.decode(&req); err != nil {
 		return err
 	}
+
 	var t *Tenant
 	err := h.store.create(r.Context(), func(tx *transaction) (err error) {
 		t, err = tx.createTenant(req)
@@ -98,6 +100,7 @@ func (h *handler) handleCreateTenant(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	h.logChange(r).Str("tenant", t.Slug).Msg("tenant created")
 	return writeJSON(w, http.StatusCreated, t)
 }
@@ -131,6 +134,7 @@ func (h *handler) handleTenantStatus(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	var t *Tenant
 	err = h.store.update(r.Context(), func(tx *transaction) (err error) {
 		if t, err = tx.tenant(r.ref); err != nil || t.Status == status {
@@ -145,6 +149,7 @@ func (h *handler) handleTenantStatus(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	h.logChange(r).Str("tenant", t.Slug).Str("status", string(status)).Msg("tenant status set")
 	return writeJSON(w, http.StatusOK, t)
 }

@@ -59,6 +59,7 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 		if err != nil {
 			return err
 		}
+
 		tenant = h.store.brokerTenant(&c.Cluster)
 		limits = h.store.limits(&c.Cluster)
 		queues = tx.reader.Queues(tenant)
@@ -68,11 +69,13 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+
 	for _, q := range queues {
 		if err := h.store.addUsage(r.Context(), &usage, q); err != nil {
 			return err
 		}
 	}
+
 	storage, err := h.store.opts.Broker.State().Storage(r.Context(), tenant, 0)
 	if err != nil {
 		return err
@@ -88,6 +91,7 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 		LostRanges:  storage.LostRanges,
 		Columns:     storage.Columns,
 	}
+
 	requests, bytes := h.store.opts.Quotas.Tenant(tenant).Rates()
 	usage.Quotas = QuotaUsage{
 		StoredBytes:       QuotaFigure{Used: storage.Total(), Limit: limits.StoredBytes},

@@ -53,17 +53,20 @@ func agreementProblems(reports []nodeReport) problemSet {
 			if value.Sink != "" && mirrorsNothing {
 				continue
 			}
+
 			key := settingKey{sink: value.Sink, name: value.Name}
 			i := slices.IndexFunc(variants[key], func(v *variant) bool { return v.SharedValue == value })
 			if i < 0 {
 				i = len(variants[key])
 				variants[key] = append(variants[key], &variant{SharedValue: value})
 			}
+
 			v := variants[key][i]
 			v.nodes = append(v.nodes, r.Node.ID)
 			v.settled = v.settled || r.Node.UptimeSeconds >= rollingChange.Seconds()
 		}
 	}
+
 	var sentences []string
 	var nodes []int
 	byName := func(a, b settingKey) int { return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.sink, b.sink)) }
@@ -73,10 +76,12 @@ func agreementProblems(reports []nodeReport) problemSet {
 		if len(settled) < 2 {
 			continue
 		}
+
 		slices.SortStableFunc(all, func(a, b *variant) int { return cmp.Compare(len(a.nodes), len(b.nodes)) })
 		sentences = append(sentences, describeVariants(all))
 		nodes = append(nodes, oddNodes(all)...)
 	}
+
 	problems := problemSet{}
 	p := newProblem(CauseSettingsDiffer, "")
 	p.Detail = strings.Join(sentences, " ")
@@ -123,6 +128,7 @@ func describeVariants(variants []*variant) string {
 		clauses = append(clauses, texts[i]+" on "+group)
 		hidden = hidden || slices.Contains(texts[:i], texts[i])
 	}
+
 	if hidden {
 		return variants[0].Name + " differs between " + strings.Join(groups, " and ") + "."
 	}
@@ -141,6 +147,7 @@ func shortTexts(variants []*variant) (texts []string) {
 		}
 		longest = max(longest, len(v.Text))
 	}
+
 	for _, v := range variants {
 		text := v.Text
 		if skip := same - maxValueBytes/4; longest > maxValueBytes && skip > 0 {

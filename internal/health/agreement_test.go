@@ -19,12 +19,14 @@ func TestDifferentSettingsNameTheOddNodes(t *testing.T) {
 		return node(uptime, config.SharedValue{Sink: "default", Text: text})
 	}
 	secret := func(digest string) nodeReport { return node(old, config.SharedValue{Text: "***", Digest: digest}) }
+
 	a, b := text(old, "a"), text(old, "b")
 	otherLake := text(old, "b")
 	otherLake.Sinks = []sinkReport{
 		{Sink: Sink{Tenant: record.DefaultTenant}, Problems: []*Problem{newProblem(CauseLakeMismatch, "")}},
 	}
 	long := strings.Repeat("q,", 500)
+
 	for name, c := range map[string]struct {
 		reports []nodeReport
 		want    string
@@ -52,6 +54,7 @@ func TestDifferentSettingsNameTheOddNodes(t *testing.T) {
 		for i := range c.reports {
 			c.reports[i].Node.ID = i + 1
 		}
+
 		got := ""
 		for _, p := range agreementProblems(c.reports) {
 			got += fmt.Sprint(p.Nodes, " ", p.Detail)

@@ -62,6 +62,7 @@ func certificateProblems(reports []nodeReport) problemSet {
 	add := func(cause Cause, node int, finding string) {
 		problems.addFinding(newProblem(cause, "Node %d: %.500s.", node, finding), node)
 	}
+
 	for _, r := range reports {
 		for _, s := range r.Certificates {
 			if s.NotYetValid || s.Expired {
@@ -72,6 +73,7 @@ func certificateProblems(reports []nodeReport) problemSet {
 			if s.ReloadError != "" {
 				add(CauseCertificateReload, r.Node.ID, s.ReloadError)
 			}
+
 			var rejecting []string
 			for _, other := range reports {
 				rejects := func(theirs tlsfiles.Status) bool { return theirs.Rejects(s) }

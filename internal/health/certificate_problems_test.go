@@ -18,6 +18,7 @@ func TestSkippedStepOfACARotationIsReported(t *testing.T) {
 		}
 		return s
 	}
+
 	before, prepared := status(oldCA, oldCA), status(oldCA, oldCA, newCA)
 	moved, done := status(newCA, oldCA, newCA), status(newCA, newCA)
 	for _, c := range []struct {
@@ -38,6 +39,7 @@ func TestSkippedStepOfACARotationIsReported(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		got := ""
 		if p := certificateProblems(reports)[problemKey{cause: CauseCertificateUntrusted}]; p != nil {
 			got = p.Detail

@@ -33,11 +33,13 @@ func compareClocks(reports []nodeReport, wall, logClock record.Micros) (now reco
 			clocks = append(clocks, wall.Add(r.clockOffset))
 		}
 	}
+
 	problems := problemSet{}
 	quorum := voters/2 + 1
 	if len(clocks) < quorum {
 		return wall, problems
 	}
+
 	majority := raftnode.MajorityTime(logClock, clocks, quorum)
 	if ahead := logClock.Sub(majority); ahead > raftnode.ClockTolerance {
 		p := newProblem(CauseClockDiffers, "The log clock reads %s, which is %v ahead.",
@@ -55,6 +57,7 @@ func compareClocks(reports []nodeReport, wall, logClock record.Micros) (now reco
 		if r.Node.Self {
 			now = majority
 		}
+
 		direction := "ahead"
 		if difference < 0 {
 			direction = "behind"

@@ -14,6 +14,7 @@ func TestStatusNamesTheClockThatIsWrong(t *testing.T) {
 		day  = 24 * time.Hour
 		down = time.Duration(-1)
 	)
+
 	trueTime := record.MicrosOf(time.Date(2026, 10, 2, 0, 0, 0, 0, time.UTC))
 	for _, tt := range []struct {
 		name   string
@@ -45,6 +46,7 @@ func TestStatusNamesTheClockThatIsWrong(t *testing.T) {
 				}
 				reports = append(reports, r)
 			}
+
 			now, problems := compareClocks(reports, trueTime.Add(tt.clocks[0]), trueTime.Add(tt.log))
 			var got []string
 			for _, p := range problems {

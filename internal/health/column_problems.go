@@ -42,6 +42,7 @@ func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 		sink string
 		at   record.Micros
 	}
+
 	since := max(check.at.Add(-noticePeriod), 0)
 	var warnings []warning
 	for _, sink := range check.sinks {

@@ -105,6 +105,7 @@ func (c *consumerChecker) check(now time.Time) (visited int) {
 		}
 		return nil
 	})
+
 	visited = c.advanceSweeps(configs)
 	queues := make(map[record.QueueID]*checkedQueue, len(configs))
 	var found []queueProblems
@@ -117,12 +118,14 @@ func (c *consumerChecker) check(now time.Time) (visited int) {
 			}
 		}
 		queues[id] = q
+
 		result, n := c.checkQueue(now, id, q, c.sweeps[configs[id].Tenant].findings(id))
 		visited += n
 		if len(result.problems) > 0 {
 			found = append(found, result)
 		}
 	}
+
 	slices.SortFunc(found, func(a, b queueProblems) int { return cmp.Compare(a.key.Queue, b.key.Queue) })
 	c.queues = queues
 	c.found.Store(&found)
@@ -142,6 +145,7 @@ func (c *consumerChecker) advanceSweeps(queues map[record.QueueID]*state.QueueCo
 			visited += sweeps[q.Tenant].advance(reader, q.Tenant, queues, consumed)
 		}
 	}
+
 	c.sweeps = sweeps
 	c.kafkaConsumed = consumed
 	return visited
@@ -160,6 +164,7 @@ func (c *consumerChecker) checkQueue(
 			found = groupFindings{}
 			return nil
 		}
+
 		consumers := rd.Consumers(id)
 		out.key = QueueKey{Tenant: config.Tenant, Queue: config.Name}
 		deadLetters = consumers.NumDeadLetters()
@@ -170,6 +175,7 @@ func (c *consumerChecker) checkQueue(
 		visited = len(consumers.Groups())
 		return nil
 	})
+
 	if suspect != "" {
 		s := c.measureStall(id, suspect)
 		visited += s.partitions
@@ -180,11 +186,13 @@ func (c *consumerChecker) checkQueue(
 			found.stuck = stuck
 		}
 	}
+
 	for _, p := range []*Problem{found.missed.problem(out.key.Queue), found.stuck} {
 		if p != nil {
 			out.problems = append(out.problems, *p)
 		}
 	}
+
 	q.deadLetters.Add(now, deadLetters)
 	lowest, ok := q.deadLetters.Lowest(now, deadLetterPeriod)
 	if ok && deadLetters-lowest >= minNewDeadLetters {
@@ -243,6 +251,7 @@ func (c *consumerChecker) measureStall(id record.QueueID, group string) (s stall
 			if g == nil {
 				return nil
 			}
+
 			first := rd.SearchPartition(id, next)
 			end := min(first+stallPageSize, rd.PartitionCount(id))
 			for i := first; i < end; i++ {
@@ -268,6 +277,7 @@ func stuckGroupProblem(queue string, id groups.ID, s stall, now record.Micros) *
 	if stalled < StuckAfter {
 		return nil
 	}
+
 	lag := fmt.Sprint(s.lag)
 	if s.inexact {
 		lag = "at most " + lag
@@ -277,6 +287,7 @@ func stuckGroupProblem(queue string, id groups.ID, s stall, now record.Micros) *
 		kind = "Group"
 		lag += fmt.Sprintf(", with %d leased", s.leased)
 	}
+
 	p := newProblem(CauseStuckGroup,
 		"%s %q of queue %q has had messages waiting for %v, and has completed none in that time. "+
 			"Its consumer lag is %s.",

@@ -22,17 +22,20 @@ func addDamageProblems(problems problemSet, node int, damage []raftnode.Damage) 
 			cause = CauseDiskDamaged
 		case raftnode.RemedyCopy:
 		}
+
 		p := newProblem(cause, "File %s of node %d: %s.", d.File, node, d.Detail)
 		if cause != CauseRecordsUnreadable {
 			problems.add(p, "", node, "")
 			continue
 		}
+
 		tenant := d.Tenant
 		args := argument(d.Queue, "QUEUE")
 		if tenant != record.DefaultTenant && tenant != "" {
 			args += " --tenant " + tenant
 		}
 		p.Advice = fmt.Sprintf(p.Advice, args)
+
 		known := problems[problemKey{cause: cause, tenant: tenant}]
 		if known != nil && slices.Contains(known.Queues, d.Queue) {
 			d.Queue = "" // several files or nodes count as one queue

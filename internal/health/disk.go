@@ -22,6 +22,7 @@ func diskProblem(n Node) *Problem {
 	space := fmt.Sprintf("Node %d has %s of %s free, and pushes are rejected below %s.",
 		n.ID, FormatBytes(n.DiskFreeBytes), FormatBytes(size), FormatBytes(n.DiskReserveBytes))
 	growth := n.DiskGrowthBytesPerSecond
+
 	switch {
 	case n.DiskFull && size == 0:
 		return newProblem(CauseDiskFull, "Node %d has less free space than its reserve, QUEEN_DISK_RESERVE_MB.", n.ID)

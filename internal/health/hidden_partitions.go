@@ -68,6 +68,7 @@ func (c *hiddenChecker) check(st *state.State) {
 			}
 			return nil
 		})
+
 		span := fetches[id]
 		if key.Queue == "" || span.last < recent {
 			ended = append(ended, id)
@@ -109,6 +110,7 @@ func hiddenProblems(reports []nodeReport) (queues []queueProblems) {
 				continue
 			}
 			listed[h.QueueKey] = true
+
 			p := newProblem(CauseHiddenPartitions,
 				"Queue %q has records in the partition %q. Kafka sees only the partitions named 0 to 1023.",
 				h.Queue, h.Name)

@@ -44,10 +44,12 @@ func (s *kafkaSweep) advance(
 		s.current = map[record.QueueID]groupFindings{}
 		s.summaries = map[kafkastore.Subscription]kafkastore.Summary{}
 	}
+
 	err := reader.Offsets(tenant).SubscriptionsAfter(ctx, s.last, func(sub kafkastore.Subscription) error {
 		if visited >= kafkaVisitsPerCheck {
 			return errVisitsUsedUp
 		}
+
 		s.last = sub
 		visited += searchVisits
 		queue := queues[sub.Queue]
@@ -59,6 +61,7 @@ func (s *kafkaSweep) advance(
 		if err != nil {
 			return err
 		}
+
 		s.summaries[sub] = summary
 		before := s.before[sub]
 		if before.Offsets == summary.Offsets { // a first commit does not tell where the group began
@@ -70,6 +73,7 @@ func (s *kafkaSweep) advance(
 		s.current[sub.Queue] = found
 		return nil
 	})
+
 	if !errors.Is(err, errVisitsUsedUp) { // any other error means that the state has failed
 		*s = kafkaSweep{previous: s.current, before: s.summaries}
 	}
@@ -97,6 +101,7 @@ func (f *groupFindings) checkKafkaGroup(
 	if f.stuck != nil || !isSuspect(summary.HasBacklog, summary.LastProgress, now) {
 		return visited
 	}
+
 	var s stall
 	status, err := reader.Scan(ctx, queue, id, func(p state.Partition, progress consume.Progress) error {
 		s.lag += p.Next - progress.Next

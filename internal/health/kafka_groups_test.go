@@ -26,6 +26,7 @@ func (n *testNode) commit(queue, group string, partitions int, offset int64) {
 	call, err := n.service.Begin(n.t.Context(), client, service.Request{})
 	n.must(err)
 	defer call.End()
+
 	var ops []kv.Op
 	st := n.broker.State()
 	n.must(st.Read(func(rd *state.Reader) error {
@@ -40,6 +41,7 @@ func (n *testNode) commit(queue, group string, partitions int, offset int64) {
 		}
 		return nil
 	}))
+
 	for batch := range slices.Chunk(ops, kv.MaxOps) {
 		_, err := call.ChangeEntries(batch...)
 		n.must(err)
@@ -69,10 +71,12 @@ func TestStalledKafkaGroupIsListedAndIsAProblem(t *testing.T) {
 		n.expectProblems(10*time.Second, "stuck_group[orders]",
 			`Kafka group "billing" of queue "orders" has had messages waiting for 15m`, "lag is 2.",
 			"`queen group describe billing --protocol kafka`", "--group billing --topic orders --delete-offsets`")
+
 		n.expectTexts(n.do("GET", "/api/v1/consumer-groups", ""),
 			`{"name":"billing","protocol":"kafka","topics":["orders"]`, `"totalLag":2,`, `"state":"Lagging"`)
 		n.expectTexts(n.do("GET", "/metrics/prometheus", ""),
 			`queen_consumer_stalled_seconds{group="billing",protocol="kafka",queue="orders"} 9`)
+
 		view, err := n.console.Queues(t.Context(), operatorRequest())
 		n.must(err)
 		orders := decode[queuePage](n, view).Queues[0]

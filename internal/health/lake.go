@@ -76,12 +76,15 @@ type lakeChecker struct {
 func (c *lakeChecker) check() *lakeCheck {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.opts.Now().Sub(c.taken).Abs() < c.reuse {
 		return c.latest
 	}
+
 	c.latest = &lakeCheck{at: c.opts.Broker.State().Now()}
 	c.latest.sinks, c.latest.err = c.checkSinks()
 	c.taken = c.opts.Now()
+
 	c.reuse = 0
 	for _, sink := range c.latest.sinks {
 		found := len(sink.backlogs) + len(sink.losses) + len(sink.exclusions)
@@ -98,6 +101,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 	if err := errors.Join(err, pausedErr); err != nil {
 		return nil, err
 	}
+
 	byKey := map[sinkKey]*sinkCheck{}
 	find := func(tenant [16]byte, name string) *sinkCheck {
 		key := sinkKey{tenant: uuid.UUID(tenant).String(), name: name}
@@ -107,6 +111,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 		}
 		return byKey[key]
 	}
+
 	for _, tenant := range tenants {
 		var registered sinkstate.Registrations
 		err := st.Read(func(rd *state.Reader) (err error) {
@@ -116,6 +121,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 		if err != nil {
 			return nil, err
 		}
+
 		for _, r := range registered {
 			sink := find(tenant, r.Name)
 			sink.registration = &r
@@ -125,6 +131,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 			}
 		}
 	}
+
 	// Retention turns a backlog into a loss. Reading the losses last ensures that such records are
 	// seen at least once.
 	losses, err := st.LossTallies()
@@ -139,6 +146,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 			sink.losses = append(sink.losses, loss)
 		}
 	}
+
 	slices.SortFunc(sinks, func(a, b *sinkCheck) int {
 		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.name, b.name))
 	})
@@ -222,11 +230,13 @@ func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 	s.CheckedAt = check.at
 	now = max(now, check.at)
 	s.running = map[string]*runningSink{}
+
 	running := runningSinks(reports)
 	shown := map[sinkKey]*Sink{}
 	for _, sink := range s.Sinks {
 		shown[sinkKey{tenant: sink.Tenant, name: sink.Name}] = sink
 	}
+
 	problems := problemSet{}
 	for _, c := range check.sinks {
 		if c.registration != nil {
@@ -240,9 +250,11 @@ func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 				s.running[c.tenant] = running[c.sinkKey]
 			}
 		}
+
 		s.addLosses(c.sinkKey, CauseRecordsLost, c.losses, problems)
 		s.addLosses(c.sinkKey, CauseTableIncomplete, c.exclusions, problems)
 	}
+
 	for key, p := range problems {
 		if sink := shown[sinkKey{tenant: key.tenant, name: key.sink}]; sink != nil {
 			sink.raiseSeverity(p.Severity)
@@ -253,6 +265,7 @@ func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 			sink.raiseSeverity(stale.Severity)
 		}
 	}
+
 	slices.SortStableFunc(s.Sinks, func(a, b *Sink) int { return cmp.Compare(a.Tenant, b.Tenant) })
 	s.addProblems(problems)
 }
@@ -273,6 +286,7 @@ func runningSinks(reports []nodeReport) map[sinkKey]*runningSink {
 			if running[key] == nil {
 				running[key] = &runningSink{queues: map[string]*Mirror{}, settings: map[int]*sinkSettings{}}
 			}
+
 			run := running[key]
 			for _, p := range sink.Problems {
 				run.failing = run.failing || p.Severity == SeverityError
@@ -334,6 +348,7 @@ func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
 		sink.Endpoint = s.registration.Endpoint
 		sink.Bucket, sink.Prefix = s.registration.Location().Split()
 	}
+
 	sink.Paused = s.paused
 	sink.Off = run == nil && !s.paused
 	sink.AllowedLagSeconds = s.allowedLag().Seconds()
@@ -341,6 +356,7 @@ func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
 		sink.AllowedTableLagSeconds = (s.allowedLag() + s.tableAllowance()).Seconds()
 	}
 	sink.RecordsLost = countRecords(s.losses)
+
 	sink.Lake = &LakeSum{}
 	for _, b := range s.backlogs {
 		if !b.Deleted {
@@ -368,6 +384,7 @@ func (s *Snapshot) addBacklogs(
 	if s.mirrors[c.tenant] == nil {
 		s.mirrors[c.tenant] = map[string]*Mirror{}
 	}
+
 	for _, b := range c.backlogs {
 		m := s.mirrors[c.tenant][b.Queue]
 		if m == nil {
@@ -381,18 +398,21 @@ func (s *Snapshot) addBacklogs(
 		if m.Lake == nil || run != nil { // of several registered sinks, show the sink that runs
 			m.Lake = new(b.Committed)
 		}
+
 		switch {
 		case c.exempts(b):
 			m.State = StatePaused
 		case m.State == StateOff && run.selects(b.Queue, b.Options), m.State == StatePaused && stale == nil:
 			m.State = status.Claiming // the sink has not noticed yet that the queue is new, or no longer paused
 		}
+
 		if due := run.windowDueSeconds(m, b, now); due != nil && stale == nil {
 			m.WindowDueSeconds = due
 			if sink.WindowDueSeconds == nil || *due < *sink.WindowDueSeconds {
 				sink.WindowDueSeconds = due
 			}
 		}
+
 		// On a node that is behind, the pause may be long over, and the advice would delete new windows.
 		if b.Paused && stale == nil {
 			dirs := sinkstate.QueueDirectories(c.registration.Lake, c.tenant, b.Queue)
@@ -401,6 +421,7 @@ func (s *Snapshot) addBacklogs(
 			problems.add(p, c.tenant, 0, b.Queue)
 			m.Problem = cmp.Or(m.Problem, p)
 		}
+
 		// The lifecycle rule does not pause, so no queue is exempt.
 		if b.Drop != 0 && age(b.Drop, now) > dropAllowance && stale == nil {
 			p := newProblem(CauseDropBehind, "Sink %q should have dropped days from the table of queue %.256q at %s.",
@@ -409,10 +430,12 @@ func (s *Snapshot) addBacklogs(
 			problems.add(p, c.tenant, 0, b.Queue)
 			m.Problem = cmp.Or(m.Problem, p)
 		}
+
 		p := c.lagProblem(b, run, now)
 		if p == nil || stale != nil {
 			continue
 		}
+
 		// Name a cause instead of its consequence. The snapshot has both of these problems already.
 		reported := run.mirror(b.Queue)
 		sinkFails := reported == nil && run != nil && run.failing
@@ -420,6 +443,7 @@ func (s *Snapshot) addBacklogs(
 		if sinkFails || queueFails {
 			continue
 		}
+
 		node := 0
 		if reported != nil {
 			node = reported.OwnerNode
@@ -434,6 +458,7 @@ func (s *Snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 	if len(losses) == 0 {
 		return
 	}
+
 	last := slices.MaxFunc(losses, func(a, b state.LossTally) int { return cmp.Compare(a.Last, b.Last) })
 	p := newProblem(cause, "Records missing from sink %q: %d, most recently of queue %.256q at %s.",
 		sink.name, countRecords(losses), last.Queue, last.Last.ISO())
@@ -442,10 +467,12 @@ func (s *Snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 	p.Through = min(last.Last, s.CheckedAt).ISO()
 	p.Advice = fmt.Sprintf(p.Advice,
 		AcknowledgeCommand(sinkadmin.AcknowledgeRequest{Tenant: sink.tenant, Sink: sink.name, Through: p.Through}))
+
 	for i, loss := range losses {
 		if i == 0 || losses[i-1].Queue != loss.Queue { // the tallies of one queue are adjacent
 			problems.add(p, sink.tenant, 0, loss.Queue)
 		}
+
 		m := s.mirrors[sink.tenant][loss.Queue]
 		if m == nil {
 			continue
@@ -466,6 +493,7 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 	if marker && !s.markerOverdue(b, now) {
 		return nil
 	}
+
 	detail := fmt.Sprintf("Sink %q has not mirrored a record of queue %.256q that is %v old. The allowed lag is %v.",
 		s.name, b.Queue, age(b.Lake, now).Round(time.Second), s.allowedLagOf(b))
 	switch {
@@ -479,6 +507,7 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 		detail = fmt.Sprintf("Sink %q has not published records of queue %.256q within the allowed %v.",
 			s.name, b.Queue, s.allowedLagOf(b)+s.tableAllowance())
 	}
+
 	unregister := "queen sink unregister " + argument(s.name, "SINK")
 	var cause Cause
 	var setting string
@@ -510,6 +539,7 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 	default:
 		cause = CauseLag
 	}
+
 	p := newProblem(cause, "%s", detail)
 	p.Sink = s.name
 	unselected := cause == CauseSinkOff && run != nil

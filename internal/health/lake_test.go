@@ -65,12 +65,14 @@ func TestBacklogBecomesAProblemAndThenALoss(t *testing.T) {
 		spec.Start = "latest"
 		n.register(spec)
 		n.do("POST", "/api/v1/configure", `{"queue":"q","options":{"retentionEnabled":true,"retentionSeconds":30}}`)
+
 		n.push("q", 3)
 		n.expectProblems(testAllowedLag-time.Second, "")
 		sinks := n.overview(operatorRequest()).Sinks
 		if len(sinks) != 1 || !sinks[0].Off || sinks[0].AllowedLagSeconds != 60 || *sinks[0].LagSeconds != 59 {
 			t.Errorf("%+v", sinks)
 		}
+
 		n.expectProblems(6*time.Second, "sink_off[q]", `Sink "s"`, `queue "q" that is 1m5s old`)
 		time.Sleep(2 * testAllowedLag)
 		n.expectProblems(6*time.Second, "records_lost[q]", `sink "s": 3`, "`queen sink acknowledge s --through 2000-")
@@ -177,10 +179,12 @@ func TestLakeTotalsNeedNoRunningSink(t *testing.T) {
 		}
 		n.push("empty", 1)
 		n.expectProblems(6*time.Second, "")
+
 		req := operatorRequest()
 		if got := *n.overview(req).Sinks[0].Lake; got != (LakeSum{Records: 57, Bytes: 1100, BytesPartial: true}) {
 			t.Errorf("the sum is %+v", got)
 		}
+
 		for order, want := range map[string]string{
 			"lakeRecords": "many{50 200 0 2} large{7 900 0 0} empty{0 0 0 0}",
 			"lakeBytes":   "large{7 900 0 0} many{50 200 0 2} empty{0 0 0 0}",
@@ -229,6 +233,7 @@ func TestOverdueQueueIsAProblemWhateverItsOwnerReports(t *testing.T) {
 		registration: &sinkstate.Registration{Wait: 1},
 		backlogs:     []state.Backlog{{Queue: "q", Lake: 1, Table: retention.Forever}},
 	}}}
+
 	for want, m := range map[string]Mirror{
 		"lag":           {},
 		"backfill":      {Backfill: newBackfill(100, 50, 1)},
@@ -239,6 +244,7 @@ func TestOverdueQueueIsAProblemWhateverItsOwnerReports(t *testing.T) {
 		m.OwnerNode = 1
 		sink := sinkReport{Sink: Sink{Tenant: "t", Name: "s"}, Queues: []queueReport{{Name: "q", Mirror: m}}}
 		reports := []nodeReport{{Node: Node{ID: 1, Voter: true, CaughtUp: true}, Sinks: []sinkReport{sink}}}
+
 		s := merge(reports, true)
 		s.addLakes(check, reports, now, nil)
 		var got []string
@@ -274,6 +280,7 @@ func TestQueueThatTheSinkHasNotFoundYetHasAStateAndADueTime(t *testing.T) {
 			Patterns: []string{"by*"}, MaxWindow: 5 * time.Minute, Guard: 5 * time.Second, Align: "hour",
 		},
 	}}}}
+
 	s := merge(reports, true)
 	s.addLakes(check, reports, now, nil)
 	for queue, want := range map[string]string{

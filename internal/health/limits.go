@@ -72,6 +72,7 @@ func (mon *Monitor) measureLimits() limitUsage {
 				usage.note(tenant, limitQueues, "The tenant", own.Queues, share.Queues)
 				usage.note(tenant, limitPartitions, "The tenant", own.Partitions, share.Partitions)
 			}
+
 			usage.note(tenant, limitProducers, "The tenant", rd.Producers(id), state.MaxProducers)
 			queue, groups := queueWithMostGroups(rd, id)
 			usage.note(tenant, limitGroups, fmt.Sprintf("Queue %.256q", queue), groups, consume.MaxGroups)

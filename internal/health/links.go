@@ -62,6 +62,7 @@ func (l lossyLinks) addProblems(problems problemSet) {
 			}
 		}
 	}
+
 	slices.Sort(pairs)
 	for _, id := range blamed {
 		problems.add(newProblem(CausePacketsLost, "Small packets pass between nodes %s, but large packets do not.",

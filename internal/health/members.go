@@ -32,6 +32,7 @@ func (mon *Monitor) memberProblems(m raftnode.Membership, nodes []Node) problemS
 			problems.add(p, "", n.ID, "")
 		}
 	}
+
 	var ids []string
 	for _, id := range learners {
 		ids = append(ids, strconv.Itoa(id))
@@ -41,6 +42,7 @@ func (mon *Monitor) memberProblems(m raftnode.Membership, nodes []Node) problemS
 		p.Advice = fmt.Sprintf(p.Advice, strings.Join(ids, " "))
 		problems.add(p, "", id, "")
 	}
+
 	if len(m.Voters) == 2 && len(learners) == 0 {
 		p := newProblem(CauseTwoVoters, "Every write needs both node %d and node %d.", m.Voters[0], m.Voters[1])
 		problems.add(p, "", 0, "")
@@ -55,6 +57,7 @@ func (mon *Monitor) addressProblem(m raftnode.Membership, n Node) *Problem {
 	if i < 0 || n.Address == "" {
 		return nil
 	}
+
 	listed := mon.opts.Peers[i]
 	stored := m.Members[slices.IndexFunc(m.Members, func(member raftnode.Member) bool { return member.NodeID == n.ID })]
 	isCutOff := n.Self && m.Leader == nil
@@ -63,6 +66,7 @@ func (mon *Monitor) addressProblem(m raftnode.Membership, n Node) *Problem {
 	if !hasMoved && !hasOtherHTTP {
 		return nil
 	}
+
 	p := newProblem(CauseNodeMoved, "The settings of node %d give node %d another address.", m.NodeID, n.ID)
 	p.adminDetail = fmt.Sprintf("The cluster has node %d at %s/%s, but the settings of node %d say %s/%s.",
 		n.ID, stored.Raft, stored.HTTP, m.NodeID, listed.Raft, listed.HTTP)

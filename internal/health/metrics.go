@@ -20,6 +20,7 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 	default:
 		return nil, nil
 	}
+
 	check := mon.lakes.check()
 	registry := prometheus.NewRegistry()
 	gauge := func(name, help string) *prometheus.GaugeVec {
@@ -27,6 +28,7 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 		registry.MustRegister(vec)
 		return vec
 	}
+
 	lag := gauge("queen_sink_lag_seconds",
 		"Age in seconds of the oldest record that a registered sink has not mirrored, or 0.")
 	allowed := gauge("queen_sink_allowed_lag_seconds",
@@ -39,12 +41,14 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 			"0 for a paused sink.")
 	lost := gauge("queen_sink_unacknowledged_lost_records",
 		"Records that a sink has lost, and whose loss no operator has acknowledged yet. Alert on this.")
+
 	for _, sink := range check.sinks {
 		labels := []string{sink.name, sink.tenant}
 		lost.WithLabelValues(labels...).Set(float64(countRecords(sink.losses)))
 		if sink.registration == nil {
 			continue
 		}
+
 		var oldest time.Duration
 		var queues, tables float64
 		for _, b := range sink.backlogs {
@@ -59,11 +63,13 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 				tables++
 			}
 		}
+
 		lag.WithLabelValues(labels...).Set(oldest.Seconds())
 		allowed.WithLabelValues(labels...).Set(sink.allowedLag().Seconds())
 		overdue.WithLabelValues(labels...).Set(queues)
 		overdueTables.WithLabelValues(labels...).Set(tables)
 	}
+
 	unconfirmed := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "queen_cluster_unconfirmed",
 		Help: "1 from a restore or a forced recovery until `queen cluster confirm`, otherwise 0. Alert on this.",

@@ -31,6 +31,7 @@ func (t *missedTally) problem(queue string) *Problem {
 	if t.affected == 0 {
 		return nil
 	}
+
 	p := newProblem(CauseMissedMessages,
 		"Messages of queue %q were removed or given up before group %q had completed them: %d in all, last at %s.",
 		queue, t.worst.Name, t.missed.Messages, t.missed.Last.ISO())

@@ -126,11 +126,13 @@ func (mon *Monitor) Run(stop <-chan struct{}) {
 	case <-stop:
 		return
 	}
+
 	for {
 		delay := mon.sampler.sample(mon.opts.Now(), mon.consumers.kafkaConsumed)
 		delay += time.Duration(mon.consumers.check(mon.opts.Now())) * sampleIntervalPerVisit
 		mon.hidden.check(mon.opts.Broker.State())
 		mon.limits.Store(new(mon.measureLimits()))
+
 		select {
 		case <-time.After(delay):
 		case <-stop:
@@ -155,6 +157,7 @@ func (mon *Monitor) History(ctx context.Context, key QueueKey) History {
 	lags := make([]Series, len(nodes))
 	ctx, cancel := withPeerTimeout(ctx)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		if n.Self {
@@ -167,6 +170,7 @@ func (mon *Monitor) History(ctx context.Context, key QueueKey) History {
 		}
 	}
 	wg.Wait()
+
 	return History{
 		Pushed:   mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.pushed }),
 		Consumed: mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.consumed }),

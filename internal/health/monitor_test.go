@@ -32,6 +32,7 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 		return nodeReport{Node: Node{ID: id, Voter: true}, LargePacketsLost: others}
 	}
 	empty := func(id int) nodeReport { return nodeReport{Node: Node{ID: id, Voter: true}, CannotVote: true} }
+
 	rejecting := down(2)
 	rejecting.Node.Error = "peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node"
 	older := nodeReport{Node: Node{ID: 3, Voter: true, Role: roleUnknown, Error: "older"}}
@@ -143,6 +144,7 @@ func TestRatesAndBackfillEstimate(t *testing.T) {
 		})
 		return s.backfill(a)
 	}
+
 	// The first million pushes come from the replay of the log, and must not count as a rate.
 	step(1e6, 500)
 	if got := step(1e6+300, 1000); got.TotalBytes != 1000 || got.ETASeconds != nil {
@@ -154,12 +156,14 @@ func TestRatesAndBackfillEstimate(t *testing.T) {
 	if pushed, consumed := s.rates(all); pushed != 40 || consumed != 10 {
 		t.Errorf("rates of all queues: %v and %v", pushed, consumed)
 	}
+
 	lag := func(key QueueKey) *float32 {
 		return s.series(key, 1, func(s sample) float32 { return s.lag }).Values[2]
 	}
 	if lag(b) != nil || lag(all) == nil || *lag(all) != 7 {
 		t.Errorf("lags: %v and %v", lag(b), lag(all))
 	}
+
 	// The counters return to 0, as if the queues had been deleted and created again.
 	if got := step(0, 0); got != nil {
 		t.Errorf("caught up: %+v", got)
@@ -175,6 +179,7 @@ func TestHistoryIsBoundedWithManyQueues(t *testing.T) {
 	for i := range 10_000 {
 		observations[QueueKey{Queue: fmt.Sprint(i)}] = observation{}
 	}
+
 	for i := range 25 {
 		s.record(time.Unix(int64(i), 0), observations)
 	}
@@ -185,6 +190,7 @@ func TestHistoryIsBoundedWithManyQueues(t *testing.T) {
 	if total > maxSamplesTotal || total < maxSamplesTotal/2 {
 		t.Errorf("%d samples are kept", total)
 	}
+
 	s.record(time.Unix(99, 0), nil)
 	if len(s.timelines) > 0 {
 		t.Errorf("%d deleted queues are kept", len(s.timelines))

@@ -24,6 +24,7 @@ func (mon *Monitor) patternProblems(reports []nodeReport) problemSet {
 			}
 		}
 	}
+
 	problems := problemSet{}
 	for tenant, list := range patterns {
 		id, _ := uuid.Parse(tenant)
@@ -33,6 +34,7 @@ func (mon *Monitor) patternProblems(reports []nodeReport) problemSet {
 			queues = rd.Queues(id)
 			return nil
 		})
+
 		slices.Sort(list)
 		unmatched := slices.DeleteFunc(slices.Compact(list), func(pattern string) bool {
 			matches := func(q *state.QueueConfig) bool { return sinkstate.Selects(pattern, q.Name) }

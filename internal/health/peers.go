@@ -99,6 +99,7 @@ func addPeerProblems(problems problemSet, reports []nodeReport) (noLeader *Probl
 			if p == nil {
 				continue
 			}
+
 			waits := p.Cause != CauseOtherCluster && p.Cause != CauseNotAdded
 			if waits && !r.Node.Self {
 				continue
@@ -106,6 +107,7 @@ func addPeerProblems(problems problemSet, reports []nodeReport) (noLeader *Probl
 			if waits {
 				noLeader = p
 			}
+
 			if f.Kind == raftnode.FindingNotMember || f.Kind == raftnode.FindingJoining {
 				f.Nodes = []int{r.Node.ID}
 			}
@@ -133,6 +135,7 @@ func peerProblem(f raftnode.Finding, node int) *Problem {
 	if !known {
 		return nil
 	}
+
 	p := newProblem(cause, "%s.", capitalize(f.Summary))
 	p.adminDetail = fmt.Sprintf("%.2000s.", capitalize(f.Detail))
 	switch {

@@ -290,6 +290,7 @@ func diagnose(tenant string, err error) *Problem {
 	if !ok {
 		return newProblem(CauseQueueError, "%v", err)
 	}
+
 	cause := CauseBucketError
 	switch {
 	case s3Err.Cause == s3client.CauseNoCredentials, s3Err.Cause == s3client.CauseCredentials:
@@ -301,10 +302,12 @@ func diagnose(tenant string, err error) *Problem {
 	case s3Err.Status == 0:
 		cause = CauseBucketUnreachable
 	}
+
 	p := newProblem(cause, "%v", err)
 	if tenant != record.DefaultTenant && strings.Contains(p.Advice, "QUEEN_S3_") {
 		p.Advice = causes[CauseSinkSettings.rank()].advice // a tenant cannot set environment variables
 	}
+
 	// Move the hint from the detail to the advice, unless the hint only names the endpoint.
 	if hint := s3Err.Hint; hint != "" && !strings.HasPrefix(hint, "endpoint ") {
 		p.Detail = strings.Replace(p.Detail, " ("+hint+")", "", 1)
@@ -331,6 +334,7 @@ func (s problemSet) add(p *Problem, tenant string, node int, queue string) {
 		merged.Tenant = tenant
 		s[key] = merged
 	}
+
 	if p.Severity == SeverityError {
 		merged.Severity = SeverityError
 	}

@@ -116,6 +116,7 @@ func startNodeWith(t *testing.T, sinks func(*testNode) Sinks) *testNode {
 	n.must(err)
 	n.must(b.Open(t.Context()))
 	n.broker = b
+
 	s := sinks(n)
 	n.monitor = New(Options{Broker: b, Sinks: s, Now: n.now, Limits: n.limits})
 	n.console = NewConsole(n.monitor)
@@ -125,6 +126,7 @@ func startNodeWith(t *testing.T, sinks func(*testNode) Sinks) *testNode {
 	}
 	n.must(err)
 	n.service = svc
+
 	var running sync.WaitGroup
 	running.Go(func() { n.monitor.Run(t.Context().Done()) })
 	t.Cleanup(func() {
@@ -281,17 +283,20 @@ func TestCheckMeasuresOneGroupPerQueueAndStillFindsTheStuckGroup(t *testing.T) {
 		n := startNode(t)
 		n.do("POST", "/api/v1/configure", `{"queue":"q","options":{"leaseTime":3600}}`)
 		n.push("q", partitions)
+
 		// These groups complete nothing, so the checker suspects them. But they are not stuck,
 		// because they have leased all their messages.
 		for _, busy := range []string{"a", "b", "c"} {
 			n.do("GET", "/api/v1/pop/queue/q?batch=50&partitions=50&subscriptionMode=all&consumerGroup="+busy, "")
 		}
 		n.consume("q", "d%3Breboot", "")
+
 		n.pass(StuckAfter + time.Minute)
 		time.Sleep(3 * sampleInterval) // one check for each of the other suspects
 		n.expectProblems(6*time.Second, "stuck_group[q]",
 			`Group "d;reboot"`, "`queen group describe GROUP`")
 		n.expectProblems(6*time.Second, "stuck_group[q]")
+
 		checker := consumerChecker{state: n.monitor.opts.Broker.State()}
 		visited := checker.check(n.now())
 		if visited != 4+partitions {

@@ -130,6 +130,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 		DiskReserveBytes:         raft.Disk.Reserve,
 		DiskGrowthBytesPerSecond: raft.Disk.GrowthPerSecond,
 	}}
+
 	r.Settings = mon.opts.Settings
 	r.Hidden = mon.hidden.findings()
 	if mon.opts.Schemas != nil {
@@ -145,6 +146,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 	r.Key = new(mon.opts.Key)
 	members := mon.opts.Broker.Node().Membership()
 	r.Members = slices.Concat(members.Voters, members.Learners)
+
 	for _, s := range mon.opts.Sinks.Status("").Sinks {
 		cfg, _ := mon.opts.Sinks.Bucket(s.Tenant)
 		sink := sinkReport{
@@ -167,6 +169,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 			},
 			Problems: sinkProblems(&s),
 		}
+
 		if s.Link != nil {
 			sink.Sink.Links = []Link{{Node: r.Node.ID, BytesPerSecond: s.Link.BytesPerSecond}}
 		}
@@ -180,6 +183,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 				Align:     window.Align(cfg.Align),
 			}
 		}
+
 		for _, q := range s.Queues {
 			if q.State == status.Missing && mon.hasQueue(s.Tenant, q.Name) {
 				q.State = status.Claiming // the sink has not noticed the queue yet
@@ -189,9 +193,11 @@ func (mon *Monitor) report(all bool) nodeReport {
 				sink.Queues = append(sink.Queues, queueReport{Name: q.Name, Mirror: mon.mirror(&s, cfg, &q, r.Node.ID)})
 			}
 		}
+
 		r.Node.OwnedQueues += s.Placement.Held
 		r.Sinks = append(r.Sinks, sink)
 	}
+
 	r.Clock = record.MicrosOf(mon.opts.Now())
 	return r
 }
@@ -223,6 +229,7 @@ func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 		p.QueueCount = len(queues)
 		problems = append(problems, p)
 	}
+
 	switch isDefault := s.Tenant == record.DefaultTenant; {
 	case s.Health.Reason == status.ReasonUnconfirmed: // see unconfirmedProblem
 	case s.Health.Reason == status.ReasonMismatch && isDefault:
@@ -232,6 +239,7 @@ func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 	case s.Error != "":
 		problems = append(problems, newProblem(CauseSinkSettings, "%s", s.Error))
 	}
+
 	switch s.Health.Reason {
 	case status.ReasonCrashed:
 		problems = append(problems, newProblem(CauseSinkCrashed, "%s", s.LastExit))
@@ -257,11 +265,13 @@ func (mon *Monitor) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Que
 		K:               q.K,
 		Iceberg:         q.Iceberg,
 	}
+
 	if q.OwnedHere {
 		m.Owner = s.Instance
 		m.OwnerNode = node
 		m.PayloadMBPerSecond = q.PayloadMBPerSecond
 		m.Mismatches = q.Mismatches
+
 		tenant, _ := uuid.Parse(s.Tenant)
 		key := QueueKey{Tenant: tenant, Queue: q.Name}
 		if b := mon.sampler.backfill(key); b != nil && cfg != nil {
@@ -277,6 +287,7 @@ func (mon *Monitor) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Que
 			}
 		}
 	}
+
 	retrying := false
 	if e := q.LastError; e != nil {
 		m.LastError = &LastError{At: e.At, Problem: *diagnose(s.Tenant, e.Err)}
@@ -287,6 +298,7 @@ func (mon *Monitor) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Que
 		retrying = q.OwnedHere && !e.Recovered && record.MicrosOf(mon.opts.Now()).Sub(at) < recentError &&
 			m.LastError.Problem.Cause != CauseQueueError && !isCongestion(s, &m.LastError.Problem)
 	}
+
 	switch {
 	case q.Reason == status.ReasonFailed && m.LastError != nil:
 		m.Problem = new(m.LastError.Problem)

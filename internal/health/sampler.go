@@ -89,6 +89,7 @@ func (s *sampler) observe(kafkaConsumed map[record.QueueID]int64) map[QueueKey]o
 		}
 		return nil
 	})
+
 	for _, sink := range s.sinks.Status("").Sinks {
 		tenant, _ := uuid.Parse(sink.Tenant)
 		cfg, _ := s.sinks.Bucket(sink.Tenant)
@@ -136,10 +137,12 @@ func (s *sampler) log(key QueueKey) (log segment.View, maxWindow time.Duration) 
 func (s *sampler) record(now time.Time, observations map[QueueKey]observation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	first := s.timelines == nil
 	elapsed := max(now.Sub(s.sampledAt), time.Millisecond).Seconds()
 	keep := max(rateSamples, min(maxSamples, maxSamplesTotal/(len(observations)+1)))
 	timelines := make(map[QueueKey]*timeline, len(s.timelines))
+
 	add := func(key QueueKey, next sample) *timeline {
 		t := s.timelines[key]
 		if t == nil {
@@ -152,6 +155,7 @@ func (s *sampler) record(now time.Time, observations map[QueueKey]observation) {
 		timelines[key] = t
 		return t
 	}
+
 	totals := map[uuid.UUID]sample{}
 	for key, o := range observations {
 		next := sample{unixMilli: now.UnixMilli(), lag: o.lag}
@@ -164,6 +168,7 @@ func (s *sampler) record(now time.Time, observations map[QueueKey]observation) {
 			next.pushed = float32(float64(max(0, o.pushed-previous.pushed)) / elapsed)
 			next.consumed = float32(float64(max(0, o.consumed-previous.consumed)) / elapsed)
 		}
+
 		t := add(key, next)
 		t.pushed = o.pushed
 		t.consumed = o.consumed
@@ -178,9 +183,11 @@ func (s *sampler) record(now time.Time, observations map[QueueKey]observation) {
 		}
 		totals[key.Tenant] = next
 	}
+
 	for tenant, total := range totals {
 		add(QueueKey{Tenant: tenant}, total)
 	}
+
 	s.timelines = timelines
 	s.sampledAt = now
 }
@@ -237,6 +244,7 @@ func (s *sampler) backfill(key QueueKey) *Backfill {
 func (s *sampler) series(key QueueKey, node int, value func(sample) float32) Series {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	out := Series{Node: node, Times: []float64{}, Values: []*float32{}}
 	if t := s.timelines[key]; t != nil {
 		for _, sample := range t.samples {

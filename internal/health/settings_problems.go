@@ -86,6 +86,7 @@ func (mon *Monitor) settingsProblems(reports []nodeReport) problemSet {
 		ids = rd.QueueIDs()
 		return nil
 	})
+
 	problems := problemSet{}
 	sinks := map[[16]byte]sinkstate.Registrations{} // by tenant
 	future := st.Now() + record.Micros(api.MaxClockSkew.Microseconds())
@@ -98,6 +99,7 @@ func (mon *Monitor) settingsProblems(reports []nodeReport) problemSet {
 			if !exists || rd.IsHidden(id) {
 				return nil
 			}
+
 			q = config
 			if q.Topic.KeepsAll {
 				size = rd.Segments(id).Size()
@@ -109,11 +111,13 @@ func (mon *Monitor) settingsProblems(reports []nodeReport) problemSet {
 					break
 				}
 			}
+
 			if _, known := sinks[q.Tenant]; !known {
 				sinks[q.Tenant], err = rd.Registrations(q.Tenant)
 			}
 			return err
 		})
+
 		if futureStart != nil {
 			problems.add(futureStart, uuid.UUID(q.Tenant).String(), 0, q.Name)
 		}
@@ -147,9 +151,11 @@ func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkstate
 			"Topic %q began with cleanup.policy=compact, or has the name of a deleted topic that did.", q.Name)
 		problems.add(problem, tenant, 0, q.Name)
 	}
+
 	if finding := checkRepartitionTopic(q, sinks); finding != "" {
 		problems.add(newProblem(CauseRepartitionTopic, "The topic %q %s.", q.Name, finding), tenant, 0, q.Name)
 	}
+
 	if size >= largeTopicBytes {
 		problem := newProblem(CauseTopicLarge,
 			"Topic %q takes %d MiB, and has cleanup.policy=compact.", q.Name, size>>20)

@@ -19,6 +19,7 @@ func TestKeyProblemNamesOnlyTheNodesThatLackTheKey(t *testing.T) {
 		{Node: Node{ID: 4, Role: RoleUnreachable}},
 	}
 	encrypted := []command.Option{{Number: command.OptEncryptionEnabled, Type: command.TypeBool, Bool: true}}
+
 	for _, c := range []struct {
 		QueueKey encryption.Fingerprint
 		nodes    []int
@@ -30,6 +31,7 @@ func TestKeyProblemNamesOnlyTheNodesThatLackTheKey(t *testing.T) {
 		problems := problemSet{}
 		addKeyProblem(problems, &state.QueueConfig{Name: "plain", Tenant: [16]byte{1}}, reports)
 		addKeyProblem(problems, &state.QueueConfig{Name: "q", Options: encrypted, Key: c.QueueKey}, reports)
+
 		if len(problems) != 1 {
 			t.Fatalf("%d problems, want 1", len(problems))
 		}

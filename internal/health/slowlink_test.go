@@ -61,6 +61,7 @@ func startSlowSink(t *testing.T) *slowSink {
 		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_ACCESS_KEY=a", "QUEEN_S3_SECRET_KEY=s",
 		"QUEEN_S3_FORMAT=jsonl", "QUEEN_S3_COMPRESSION=none", "QUEEN_S3_MAX_WINDOW_MS=30000",
 	})
+
 	s := &slowSink{cfg: cfg.Sink, random: rand.NewChaCha8([32]byte{})}
 	s.testNode = startNodeWith(t, func(n *testNode) Sinks {
 		n.must(err)
@@ -80,6 +81,7 @@ func startSlowSink(t *testing.T) *slowSink {
 		n.must(err)
 		return s
 	})
+
 	s.register(s.cfg.Spec())
 	var running sync.WaitGroup
 	running.Go(func() { _ = s.sink.Run(t.Context()) })
@@ -138,12 +140,14 @@ func TestWindowThatTakesMinutesOnASlowLinkIsBlamedOnTheLink(t *testing.T) {
 			s.push("q", 1) // a trickle
 			s.step()
 		}
+
 		s.expectProblems(6*time.Second, "slow_link[q]", " kB/s. ", "retentionSinkHold=default`")
 		if link := s.sink.Status().Sinks[0].Link; math.Abs(link.BytesPerSecond/linkRate-1) > 0.05 {
 			t.Errorf("GET /status has %+v", link)
 		}
 		metrics, _ := s.sink.Registry().Gather()
 		s.expectTexts(fmt.Sprint(metrics), "queen_s3_saturated_link_bytes_per_second")
+
 		tenant := s.overview(api.ConsoleRequest{Tenant: uuid.MustParse(record.DefaultTenant)})
 		if links := tenant.Sinks[0].Links; len(links) != 1 || links[0].Node != 0 {
 			t.Errorf("the tenant sees %+v", links)
@@ -151,6 +155,7 @@ func TestWindowThatTakesMinutesOnASlowLinkIsBlamedOnTheLink(t *testing.T) {
 		if other := s.overview(api.ConsoleRequest{Tenant: uuid.UUID{1}}); len(other.Problems)+len(other.Sinks) > 0 {
 			t.Errorf("another tenant sees %+v", other)
 		}
+
 		for range 12 {
 			s.step()
 		}
@@ -184,6 +189,7 @@ func TestQueueOfUnknownProgressWaitsForTheLink(t *testing.T) {
 				for range 5 {
 					s.step()
 				}
+
 				change(s)
 				for range 10 {
 					s.step()
@@ -198,6 +204,7 @@ func TestOverdueQueueGetsTheLinkOfItsOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t)
 		n.register(testRegistration())
+
 		var reports []nodeReport
 		for id := 1; id <= 3; id++ {
 			queue := queueReport{fmt.Sprint("q", id), Mirror{State: status.Upload, OwnerNode: id}}
@@ -208,6 +215,7 @@ func TestOverdueQueueGetsTheLinkOfItsOwner(t *testing.T) {
 			}
 			reports = append(reports, nodeReport{Node: Node{ID: id, CaughtUp: true}, Sinks: []sinkReport{sink}})
 		}
+
 		s := merge(reports, true)
 		s.addLakes(n.monitor.lakes.check(), reports, n.broker.State().Now().Add(2*testAllowedLag), nil)
 		var got []string

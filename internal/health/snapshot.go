@@ -56,6 +56,7 @@ type Snapshot struct {
 func (mon *Monitor) Snapshot() *Snapshot {
 	mon.refreshing.Lock()
 	defer mon.refreshing.Unlock()
+
 	if mon.latest == nil || mon.opts.Now().Sub(mon.latest.taken).Abs() >= snapshotTTL {
 		members := mon.opts.Broker.Node().Membership()
 		hasLeader := knowsLeader(members, mon.opts.Broker.Status().CannotVote)
@@ -76,6 +77,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 			stale = cmp.Or(mon.startProblem(), check.staleProblem(now, catchUpErr))
 			mon.latest.addNodeProblem(stale, members.NodeID)
 		}
+
 		// A node that is behind may not know the answer yet.
 		if p := unconfirmedProblem(mon.opts.Broker.State().Recovery()); p != nil && stale == nil {
 			mon.latest.addLakes(check, reports, now, p)
@@ -83,6 +85,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		} else {
 			mon.latest.addLakes(check, reports, now, stale)
 		}
+
 		mon.latest.addProblems(mon.memberProblems(members, mon.latest.Nodes))
 		mon.latest.addProblems(mon.settingsProblems(reports))
 		mon.latest.addProblems(mon.patternProblems(reports))
@@ -148,11 +151,13 @@ func (mon *Monitor) collect(membership raftnode.Membership) []nodeReport {
 	// Other requests share the result, so the context of one request must not cancel the work.
 	ctx, cancel := withPeerTimeout(context.Background())
 	defer cancel()
+
 	members := membership.Members
 	isMember := slices.ContainsFunc(members, func(m raftnode.Member) bool { return m.NodeID == membership.NodeID })
 	if !isMember {
 		members = append(members, raftnode.Member{NodeID: membership.NodeID})
 	}
+
 	reports := make([]nodeReport, len(members))
 	var wg sync.WaitGroup
 	for i, member := range members {
@@ -164,12 +169,14 @@ func (mon *Monitor) collect(membership raftnode.Membership) []nodeReport {
 			} else if err := mon.ask(ctx, member.NodeID, query{}, r); err != nil {
 				*r = nodeReport{Node: Node{ID: member.NodeID, Role: RoleUnreachable, Error: err.Error()}}
 			}
+
 			r.clockOffset = r.Clock.Sub(record.MicrosOf(mon.opts.Now()))
 			r.Node.Voter = member.Voter
 			r.Node.Address = member.Raft
 		})
 	}
 	wg.Wait()
+
 	for i := range reports {
 		if n := &reports[i].Node; n.Self && (!isMember || wasRemoved(n.ID, reports)) {
 			n.Role = roleNonMember
@@ -208,6 +215,7 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 			cannotVote = append(cannotVote, r.Node.ID)
 		}
 	}
+
 	problems := problemSet{}
 	noLeader := addPeerProblems(problems, reports)
 	if noLeader == nil {
@@ -231,6 +239,7 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 			if sinks[tenant] == nil || r.Node.Self {
 				sinks[tenant] = &sink.Sink
 			}
+
 			links[tenant] = append(links[tenant], sink.Sink.Links...)
 			if g := sink.Sink.Glue; g != nil {
 				if glue[tenant] == nil || g.LagSeconds > glue[tenant].LagSeconds {
@@ -242,6 +251,7 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 					problems.add(p, tenant, r.Node.ID, "")
 				}
 			}
+
 			// A problem of the whole sink is the likely cause of the problems of its queues, and
 			// replaces them.
 			var explanation *Problem
@@ -258,6 +268,7 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 			if _, seen := s.stopped[tenant]; !seen || explanation == nil {
 				s.stopped[tenant] = explanation
 			}
+
 			for _, q := range sink.Queues {
 				m := &q.Mirror
 				if noLeader != nil {
@@ -273,12 +284,14 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 			}
 		}
 	}
+
 	for _, tenant := range slices.Sorted(maps.Keys(sinks)) {
 		sinks[tenant].Glue = glue[tenant]
 		sinks[tenant].Links = links[tenant]
 		s.Sinks = append(s.Sinks, sinks[tenant])
 		summarize(sinks[tenant], s.mirrors[tenant], problems, noLeader)
 	}
+
 	for _, p := range problems {
 		if sink := sinks[p.Tenant]; sink != nil {
 			sink.raiseSeverity(p.Severity)
@@ -333,6 +346,7 @@ func addClusterProblems(
 			problems.add(noLeader, "", n.ID, "")
 			return noLeader
 		}
+
 		if n.Voter && strings.Contains(n.Error, "QUEEN_RAFT_TOKEN") {
 			rejected++
 		}
@@ -342,6 +356,7 @@ func addClusterProblems(
 		if n.Voter && n.Role == RoleUnreachable {
 			down = append(down, n.ID)
 		}
+
 		disk := diskProblem(n)
 		if disk != nil {
 			problems.addFinding(disk, n.ID)
@@ -359,11 +374,13 @@ func addClusterProblems(
 			problems.add(newProblem(CauseNodeFailed, "%s", n.Failure), "", n.ID, "")
 		}
 	}
+
 	up, quorum := voters-len(down), voters/2+1
 	counts := fmt.Sprintf("%d of %d voters respond, and the cluster needs %d.", up, voters, quorum)
 	for _, id := range cannotVote {
 		counts += fmt.Sprintf(" Node %d cannot vote until it has copied the data from a leader.", id)
 	}
+
 	votes := up - len(cannotVote)
 	switch {
 	case !hasLeader && up < quorum && up+rejected >= quorum:
@@ -380,6 +397,7 @@ func addClusterProblems(
 		noLeader = newProblem(CauseNoLeader, "%s", counts)
 		problems.add(noLeader, "", 0, "")
 	}
+
 	for _, n := range nodes {
 		switch {
 		case len(lossy[n.ID]) > 0: // that explains why the node is behind
@@ -406,6 +424,7 @@ func summarize(sink *Sink, mirrors map[string]*Mirror, problems problemSet, noLe
 		if m.Problem != nil && m.Problem != noLeader {
 			problems.add(m.Problem, sink.Tenant, m.OwnerNode, name)
 		}
+
 		if m.State != status.Missing {
 			sink.Queues++
 		}
@@ -419,6 +438,7 @@ func summarize(sink *Sink, mirrors map[string]*Mirror, problems problemSet, noLe
 			rate += b.BytesPerSecond
 		}
 	}
+
 	if len(sink.Links) > 0 {
 		rate = 0 // the rate would lack the queues that wait for a link
 	}

@@ -59,6 +59,7 @@ func undecodedProblems(reports []nodeReport) problemSet {
 		node int
 		schemaregistry.Undecoded
 	}
+
 	var findings []finding
 	for _, r := range reports {
 		for _, u := range r.Undecoded {
@@ -66,6 +67,7 @@ func undecodedProblems(reports []nodeReport) problemSet {
 		}
 	}
 	slices.SortStableFunc(findings, func(a, b finding) int { return b.At.Compare(a.At) })
+
 	var details []string
 	listed := map[string]bool{}
 	for i, f := range findings {
@@ -78,6 +80,7 @@ func undecodedProblems(reports []nodeReport) problemSet {
 		}
 		listed[f.Topic] = true
 	}
+
 	problems := problemSet{}
 	p := newProblem(CauseUndecodedValues, "%s", strings.Join(details, " "))
 	for _, f := range findings {

@@ -21,6 +21,7 @@ func TestLatestUndecodedTopicsAreDescribed(t *testing.T) {
 	reports[1].Undecoded = []schemaregistry.Undecoded{
 		failed("b", 2, "401"), failed("c", 3, "404"), failed("d", 5, "no."),
 	}
+
 	var s Snapshot
 	s.addProblems(undecodedProblems(reports))
 	const want = `Node 2 could not decode 1 of the values of "d". The last reason: no. ` +
@@ -29,6 +30,7 @@ func TestLatestUndecodedTopicsAreDescribed(t *testing.T) {
 	if len(s.Problems) != 1 {
 		t.Fatalf("the problems are %+v", s.Problems)
 	}
+
 	p := s.Problems[0]
 	queues := []string{"d", "c", "b", "a"}
 	if p.Detail != want || !slices.Equal(p.Queues, queues) || !slices.Equal(p.Nodes, []int{1, 2}) {

@@ -212,12 +212,14 @@ func decodeFile[T any](c container, file []byte, n int64, visit func(T) error) e
 	if ok && n == 0 && len(block) == 0 {
 		return nil
 	}
+
 	block, hasCount := bytes.CutPrefix(block, binary.AppendVarint(nil, n))
 	block, hasMarker := bytes.CutSuffix(block, []byte(syncMarker))
 	size, width := binary.Varint(block)
 	if !ok || n <= 0 || !hasCount || !hasMarker || width <= 0 || size != int64(len(block)-width) {
 		return errForeignFile
 	}
+
 	rest := block[width:]
 	for range n {
 		var v T
@@ -232,6 +234,7 @@ func decodeFile[T any](c container, file []byte, n int64, visit func(T) error) e
 			return err
 		}
 	}
+
 	if len(rest) > 0 {
 		return errForeignFile
 	}

@@ -23,6 +23,7 @@ func typedEntry(
 	f.commit("parquet", time.Hour, objects)
 	f.windows[1].Stats = stats
 	f.publish()
+
 	var file dataFile
 	err := decodeFile(manifestContainer(), f.objects[f.findFile("m-1-")], int64(objects), func(e manifestEntry) error {
 		file = e.File
@@ -31,6 +32,7 @@ func typedEntry(
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if i := len(file.NullCounts) - 1; file.NullCounts[i].Column == sinkapi.FirstColumnID {
 		counts = fmt.Sprint(file.NullCounts[i].Value, " of ", file.ValueCounts[i].Value)
 	}
@@ -45,6 +47,7 @@ func TestBoundsIncludeEveryValue(t *testing.T) {
 	double := func(f float64) string { return string(doubleBound(f)) }
 	minusZero := double(math.Copysign(0, -1))
 	x := func(n int) string { return strings.Repeat("x", n) }
+
 	for _, c := range []struct {
 		kind   sinkapi.ColumnType
 		values []string

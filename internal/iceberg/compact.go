@@ -140,6 +140,7 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 	if err := w.readBase(ctx); err != nil {
 		return err
 	}
+
 	batch, err := w.findSmallObjects(ctx, s.Compaction, s.finishedBefore(p.Now()))
 	if err != nil {
 		return err
@@ -149,10 +150,12 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 		s.Compaction.Key = ""
 		return p.store(ctx, s)
 	}
+
 	// After a restore, the bucket may have the next version already. The next step adopts it.
 	if _, found, err := p.readMetadata(ctx, s.LastVersion+1); found || err != nil {
 		return cmp.Or(err, errChanged)
 	}
+
 	// The bucket may also have compacted files from failed compactions that the entry does not
 	// know. Their keys must not be used again, because `queen lake gc` may be about to remove them.
 	day := dayOf(batch.objects[0].MinTS)
@@ -164,6 +167,7 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 		s.LastVersion = lastCompacted
 		return p.store(ctx, s)
 	}
+
 	in := sinkstate.TableIntent{Compact: true, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
 	s.LastVersion++
 	s.Intent = &in
@@ -176,6 +180,7 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 	if err != nil {
 		return err
 	}
+
 	last := batch.objects[len(merged.Originals)+merged.Skipped-1]
 	s.Compaction.TS = last.MinTS
 	s.Compaction.Key = last.Key
@@ -184,6 +189,7 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 	if len(merged.Originals) < 2 {
 		return p.store(ctx, s)
 	}
+
 	p.Hook("after_iceberg_copy")
 	if err := w.replace(ctx, s.LastVersion, name, merged, batch.manifests); err != nil {
 		return err
@@ -191,6 +197,7 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 	if err := w.finish(ctx, in); err != nil {
 		return err
 	}
+
 	s.Published = w.next
 	s.Compaction.Files++
 	return p.storeThenWriteHint(ctx, s)
@@ -216,6 +223,7 @@ func (w *versionWriter) findSmallObjects(
 			day = min(day, max(first, dayOf(cursor.TS)))
 		}
 	}
+
 	batch := smallObjects{manifests: map[string]string{}, next: end}
 	for _, m := range w.list {
 		first, last := m.days()
@@ -225,6 +233,7 @@ func (w *versionWriter) findSmallObjects(
 		if first > day || last < day {
 			continue
 		}
+
 		err := w.readManifest(ctx, m, func(e manifestEntry) error {
 			o, isSmall := w.smallObject(e.File)
 			switch {
@@ -241,6 +250,7 @@ func (w *versionWriter) findSmallObjects(
 		}
 		batch.trim()
 	}
+
 	// The limit on bytes comes last. Otherwise a later manifest file could add a tiny object behind
 	// an object that was already removed, and the cursor would pass the removed object.
 	var bytes int64
@@ -337,6 +347,7 @@ func (w *versionWriter) replace(
 ) error {
 	w.next = w.base
 	w.next.Version = version
+
 	file := dataFile{Path: w.table.url(name + compactedSuffix), Format: "PARQUET", Bytes: c.Bytes}
 	minTS, maxTS := c.Originals[0].MinTS, c.Originals[0].MaxTS
 	manifest := compactedManifest{SHA256: c.SHA256, Compression: c.Compression, Columns: w.schema}
@@ -350,6 +361,7 @@ func (w *versionWriter) replace(
 		w.next.Files--
 		w.next.Bytes -= o.Bytes
 	}
+
 	file.Partition.Day = dayOf(minTS)
 	file.addBounds(tsColumn, longBound(int64(minTS)), longBound(int64(maxTS)))
 	file.addTypedBounds(w.schema, c.Stats, file.Records)
@@ -379,6 +391,7 @@ func (w *versionWriter) replace(
 		}
 		return w.flush(ctx, &rest)
 	}
+
 	for _, m := range previous {
 		if !affected[m.Path] {
 			continue
@@ -387,6 +400,7 @@ func (w *versionWriter) replace(
 			return err
 		}
 	}
+
 	entry := manifestEntry{Status: statusAdded, Snapshot: version, Sequence: version, FileSequence: version, File: file}
 	if err := rest.add(entry); err != nil {
 		return err

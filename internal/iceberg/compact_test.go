@@ -227,10 +227,12 @@ func TestCompactionSurvivesACrashAtAnyRequest(t *testing.T) {
 		if !applied && !rounds.Long() {
 			return // a request that is not applied leaves the same state as a crash after the request before
 		}
+
 		for crashAt, crashed := 1, true; crashed; crashAt++ {
 			m := &fakeMerger{fixture: newFixture(t)}
 			m.commit("parquet", 24*time.Hour, 2)
 			m.commitHours(1)
+
 			m.requests = 0
 			m.intercept = func(request func()) error {
 				if m.requests != crashAt || applied {
@@ -241,6 +243,7 @@ func TestCompactionSurvivesACrashAtAnyRequest(t *testing.T) {
 				}
 				return nil
 			}
+
 			crashed = errors.Is(m.tryCompact(), errCrash)
 			m.intercept = nil
 			if _, err := tabletest.Check(m); err != nil {

@@ -67,6 +67,7 @@ func (f *fixture) commit(format string, length time.Duration, objects int) {
 	w := &Window{Start: f.clock, End: f.clock.Add(length), Format: format, Records: int64(10 * objects)}
 	w.Columns = f.columns
 	w.MinTS, w.MaxTS, f.clock = w.Start+1, w.End-1, w.End
+
 	var list []Object
 	for i := range objects {
 		key := fmt.Sprintf("queen/queue=orders/w-%d-%d-%d.%s", f.k, w.End, i, format)
@@ -76,6 +77,7 @@ func (f *fixture) commit(format string, length time.Duration, objects int) {
 		}
 		list = append(list, o)
 	}
+
 	w.Memory = int64(min(objects*500, MaxWindowMemory))
 	f.objects[f.manifestKey(f.k)], _ = json.Marshal(map[string]any{
 		"format": format, "records": w.Records, "minTs": w.MinTS, "maxTs": w.MaxTS, "objects": list,
@@ -87,6 +89,7 @@ func (f *fixture) commit(format string, length time.Duration, objects int) {
 			}
 		}
 	}
+
 	f.windows[f.k] = w
 	f.setPointer()
 }

@@ -137,6 +137,7 @@ func (w *versionWriter) newSnapshot(in sinkstate.TableIntent) snapshot {
 	maps.DeleteFunc(summary, func(name, value string) bool {
 		return value == "0" && slices.Contains(omittedIfZero, name)
 	})
+
 	operation, change, sign := "append", "added", int64(1)
 	sizeChange := "added-files-size"
 	if v.DroppedBefore != base.DroppedBefore {
@@ -159,12 +160,14 @@ func (w *versionWriter) newSnapshot(in sinkstate.TableIntent) snapshot {
 	if in.Compact {
 		w.describeReplace(summary)
 	}
+
 	timestampMs := (int64(v.End) + 999) / 1000 // rounded up, so that no record is later
 	if n := len(w.snapshots); n > 0 {
 		// A Spark stream that starts at a timestamp skips all but the last of the snapshots with
 		// that timestamp. So no two snapshots may have the same timestamp.
 		timestampMs = max(timestampMs, w.snapshots[n-1].TimestampMs+1)
 	}
+
 	return snapshot{
 		ID:           v.Version,
 		Parent:       base.Version,
@@ -215,6 +218,7 @@ func (w *versionWriter) encodeMetadata(in sinkstate.TableIntent) ([]byte, error)
 		SnapshotLog:     []logEntry{{Snapshot: current.ID, TimestampMs: current.TimestampMs}},
 		MetadataLog:     json.RawMessage(`[]`),
 	}
+
 	maps.Copy(m.Properties, map[string]string{
 		"gc.enabled":                  "false", // or another engine's maintenance would delete our objects
 		"schema.name-mapping.default": w.schema.nameMapping(),
@@ -236,6 +240,7 @@ func (w *versionWriter) encodeMetadata(in sinkstate.TableIntent) ([]byte, error)
 		if size > MaxMetadataBytes || len(m.Snapshots) == maxSnapshots {
 			break
 		}
+
 		m.Snapshots = append(m.Snapshots, s.text)
 		m.SnapshotLog = append(m.SnapshotLog, logEntry{Snapshot: s.ID, TimestampMs: s.TimestampMs})
 		if olderSchema != nil {
@@ -243,6 +248,7 @@ func (w *versionWriter) encodeMetadata(in sinkstate.TableIntent) ([]byte, error)
 			lastSchema = s.Schema
 		}
 	}
+
 	slices.Reverse(m.Snapshots)
 	slices.Reverse(m.SnapshotLog)
 	slices.Reverse(m.Schemas)

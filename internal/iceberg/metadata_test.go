@@ -91,6 +91,7 @@ func TestMetadataFileStaysWithinItsLimits(t *testing.T) {
 		for i := range sinkapi.MaxColumns {
 			f.addColumn(fmt.Sprint("c", i), sinkapi.Long, fmt.Sprint(i)+strings.Repeat(`"`, 125))
 		}
+
 		w := versionWriter{table: f.table, history: history{schema: f.columns, schemas: map[int]json.RawMessage{}}}
 		in := sinkstate.TableIntent{At: f.clock, SnapshotAge: 1}
 		for version := range int64(maxSnapshots + 1) {
@@ -103,6 +104,7 @@ func TestMetadataFileStaysWithinItsLimits(t *testing.T) {
 				w.schema[len(w.schema)-1].ID++
 			}
 		}
+
 		w.next.Version++
 		file, _ := w.encodeMetadata(in)
 		h, _, err := parseMetadata(file, w.next.Version)
@@ -171,12 +173,14 @@ func TestTableOfWriter1Continues(t *testing.T) {
 	f.commit("jsonl", 24*time.Hour, 1)
 	f.commit("parquet", 24*time.Hour, 1)
 	f.commit("parquet", time.Hour, 2)
+
 	names, _ := filepath.Glob(filepath.Join("testdata", "writer1", "*"))
 	for _, name := range names {
 		f.objects[f.table.key("%s", filepath.Base(name))], _ = os.ReadFile(name)
 	}
 	f.publish()
 	id := f.history().uuid
+
 	f.addColumn("total", sinkapi.Long, "total")
 	f.commit("parquet", time.Hour, 2) // absorbs the old manifest file
 	f.publish()

@@ -55,6 +55,7 @@ func (w *versionWriter) oldestFiles(ctx context.Context) ([]*dataFile, error) {
 	if err := w.readBase(ctx); err != nil {
 		return nil, err
 	}
+
 	slices.SortStableFunc(w.list, func(a, b manifestFile) int {
 		firstA, _ := a.days()
 		firstB, _ := b.days()
@@ -66,6 +67,7 @@ func (w *versionWriter) oldestFiles(ctx context.Context) ([]*dataFile, error) {
 		if object != nil && !m.startsBefore(object.Partition.Day+1) {
 			break
 		}
+
 		err := w.readManifest(ctx, m, func(e manifestEntry) error {
 			file = older(file, &e.File)
 			if !strings.HasSuffix(e.File.Path, compactedSuffix) {

@@ -83,6 +83,7 @@ func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
 	if s.pointer.K == 0 || s.pointer.Rewound() {
 		return true, nil
 	}
+
 	// The locations differ if the table is new, or if the bucket or prefix has changed.
 	if s.Location != p.Table.Location() {
 		s.Location = p.Table.Location()
@@ -92,6 +93,7 @@ func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
 		s.Published.K = series.First - 1 // the earlier windows were replaced, so they are not missing
 	}
 	s.DropBefore = max(s.DropBefore, p.DropBefore)
+
 	if err = p.step(ctx, s); errors.Is(err, errChanged) {
 		return false, nil
 	}
@@ -115,6 +117,7 @@ func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (rec
 		case first == nil:
 			first = new(*s)
 		}
+
 		switch {
 		case s.Published.DroppedBefore >= date && s.Published.K >= min(first.Published.K, s.pointer.K):
 			// The second condition waits for a rebuild to finish. A table is built again from its
@@ -189,6 +192,7 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
+
 	newest, err := p.findNewest(ctx, s, hint)
 	switch {
 	case err != nil:
@@ -220,6 +224,7 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 			return err
 		}
 	}
+
 	if hint >= s.Published.Version {
 		return nil
 	}
@@ -245,11 +250,13 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 	if err != nil || s.Intent == nil {
 		return err
 	}
+
 	w := versionWriter{table: p.Table, lake: p.Lake, hook: p.Hook, base: s.Published}
 	next, err := w.write(ctx, s.LastVersion, *s.Intent, windows)
 	if err != nil {
 		return err
 	}
+
 	isDrop := s.Intent.DropBefore != ""
 	if next.MissingWindows > s.Published.MissingWindows {
 		missing := sinkstate.Span{From: s.Published.End, To: s.pointer.End}
@@ -258,12 +265,14 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 		}
 		w.excluded = append(w.excluded, missing)
 	}
+
 	s.Published = next
 	s.Excluded = sinkstate.AddSpans(s.Excluded, w.excluded...)
 	s.Intent = nil
 	if isDrop {
 		return p.storeThenWriteHint(ctx, s)
 	}
+
 	if err := p.writeHint(ctx, next.Version); err != nil {
 		return err
 	}
@@ -314,6 +323,7 @@ func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err 
 			}
 		}
 	}
+
 	s.LastVersion++
 	s.Intent = &in
 	return windows, p.store(ctx, s)
@@ -373,6 +383,7 @@ func (p *Publisher) checkLastWindow(ctx context.Context, s *state) (rebuilt bool
 	if s.Published.K == 0 {
 		return false, nil
 	}
+
 	ahead := s.Published.K > s.pointer.K
 	switch last, err := p.Lake.Window(ctx, s.Published.K); {
 	case err != nil:
@@ -440,6 +451,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 	if err != nil {
 		return err
 	}
+
 	known := s.Table
 	s.Reset()
 	if found {
@@ -447,6 +459,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 		if err != nil {
 			return p.Table.unreadable(p.Table.MetadataKey(version), err)
 		}
+
 		s.DropBefore = max(s.Published.DroppedBefore, v.DroppedBefore)
 		if h.location == s.Location {
 			s.Published = v
@@ -455,6 +468,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 			s.Reset()
 		}
 	}
+
 	// Each compaction that failed has used a number, and may have left only its compacted file.
 	lastCompacted, err := p.highestListed(ctx, p.Table.compactedDir(), versionOfCompacted)
 	if err != nil {
@@ -464,6 +478,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 	if err := p.store(ctx, s); err != nil {
 		return err
 	}
+
 	p.Notice(fmt.Sprintf("the bucket has version %d, which this broker did not know; continuing after it", version))
 	return errChanged // the next step checks the adopted version's windows and the hint
 }
@@ -503,6 +518,7 @@ func (p *Publisher) load(ctx context.Context) (*state, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read KV entry %s: %w", key, err)
 	}
+
 	s := &state{Table: sinkstate.Table{Queue: p.Table.Queue}}
 	for _, entry := range results[0].Entries {
 		if entry.Key == key {
@@ -515,6 +531,7 @@ func (p *Publisher) load(ctx context.Context) (*state, error) {
 			return nil, fmt.Errorf("KV entry %s cannot be read: %w", entry.Key, err)
 		}
 	}
+
 	if s.Queue != p.Table.Queue {
 		return nil, fmt.Errorf("the table's name is taken by queue %q: rename one of the two", s.Queue)
 	}
@@ -528,6 +545,7 @@ func (p *Publisher) store(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
+
 	results, conflict, err := p.KV.Batch(ctx, []sinkapi.Op{{
 		Kind:     sinkapi.OpPut,
 		Key:      p.Table.EntryKey(),
@@ -542,6 +560,7 @@ func (p *Publisher) store(ctx context.Context, s *state) error {
 	case conflict != nil:
 		return errChanged
 	}
+
 	s.entryVersion = results[0].Entry.Version
 	return nil
 }

@@ -21,6 +21,7 @@ func atEachRequest(t *testing.T, fault func(f *fixture, request func()) (added i
 		f.addDays(2)
 		f.commit("parquet", 24*time.Hour, 1)
 		f.commit("parquet", 24*time.Hour, 1)
+
 		records, seen := int64(40), 0
 		reached = false
 		f.intercept = func(request func()) error {
@@ -29,15 +30,18 @@ func atEachRequest(t *testing.T, fault func(f *fixture, request func()) (added i
 				request()
 				return nil
 			}
+
 			f.intercept, reached = nil, true
 			added, err := fault(f, request)
 			records += added
 			return err
 		}
+
 		_ = f.tryPublish() // may fail
 		if _, err := tabletest.Check(f); err != nil {
 			t.Fatalf("request %d: %v", n, err)
 		}
+
 		f.intercept = nil
 		f.publish()
 		f.check(records)
@@ -102,12 +106,14 @@ func TestCatchUpCountsWhatCannotBeInTheTable(t *testing.T) {
 	f.commit("parquet", 24*time.Hour, 3) // spans two days
 	f.commit("parquet", time.Minute, 0)
 	f.commit("parquet", time.Minute, 1)
+
 	var missing []*Window
 	for _, k := range []uint64{1, 2, 3, 400, f.k} {
 		window, _ := f.publisher().Lake.Window(t.Context(), k)
 		missing = append(missing, window)
 		f.removeWindow(k)
 	}
+
 	f.publish()
 	f.check(5960)
 	table := sinkstate.Completeness{Losses: f.entry().Excluded}
@@ -122,6 +128,7 @@ func TestCatchUpCountsWhatCannotBeInTheTable(t *testing.T) {
 	if v := f.entry().Published; v.ExcludedRecords != 50 || v.MissingWindows != 5 || v.Version != 12 {
 		t.Errorf("%+v", v)
 	}
+
 	f.commit("parquet", time.Minute, 1)
 	f.publish()
 	f.check(5970)
@@ -160,6 +167,7 @@ func TestIntentThatCannotBeRepeatedIsAbandoned(t *testing.T) {
 		f.commit("parquet", time.Hour, 1)
 		f.commit("parquet", time.Hour, 1)
 		f.failAfterPut("snap-2-")
+
 		c.change(f)
 		f.publish()
 		f.check(c.records)
@@ -176,6 +184,7 @@ func TestDropDays(t *testing.T) {
 	if n := f.drop("2026-01-06", true); n != 50 || len(f.objects) != files || f.entry().DropBefore != "" {
 		t.Errorf("dry run: %d records, %+v", n, f.entry())
 	}
+
 	for i, want := range []int64{50, 0} {
 		if n := f.drop("2026-01-06", false); n != want {
 			t.Errorf("drop %d: %d records", i, n)
@@ -204,6 +213,7 @@ func TestFailedDropNeverPutsTheHintAheadOfTheCatalog(t *testing.T) {
 	for failAt, failed := 1, true; failed; failAt++ {
 		f := newFixture(t)
 		f.addDays(2)
+
 		f.requests = 0
 		f.intercept = func(request func()) error {
 			if f.requests == failAt {
@@ -212,6 +222,7 @@ func TestFailedDropNeverPutsTheHintAheadOfTheCatalog(t *testing.T) {
 			request()
 			return nil
 		}
+
 		_, err := f.publisher().DropDays(t.Context(), "2026-01-02", false)
 		failed = err != nil
 		f.intercept = nil
@@ -219,6 +230,7 @@ func TestFailedDropNeverPutsTheHintAheadOfTheCatalog(t *testing.T) {
 		if served := f.entry().Published.Version; hint > served {
 			t.Errorf("request %d: the hint names version %d, but the catalog serves %d", failAt, hint, served)
 		}
+
 		f.drop("2026-01-02", false)
 		f.check(10)
 	}
@@ -293,6 +305,7 @@ func TestRestoredBrokerContinuesTheTableInTheBucket(t *testing.T) {
 			if backup != "no entry" {
 				restore = f.backup()
 			}
+
 			f.addDays(2)
 			f.drop("2026-01-02", false)
 			f.commit("parquet", 24*time.Hour, 1)
@@ -363,6 +376,7 @@ func TestCraftedListIsRejectedBeforeItTakesMemory(t *testing.T) {
 	} {
 		f := newFixture(t)
 		f.addDays(1)
+
 		key := f.findFile("snap-1-")
 		_ = decodeFile(listContainer(), f.objects[key], 1, func(m manifestFile) error {
 			craft(&m)
@@ -370,6 +384,7 @@ func TestCraftedListIsRejectedBeforeItTakesMemory(t *testing.T) {
 			f.objects[key] = listContainer().file(1, line)
 			return nil
 		})
+
 		f.commit("parquet", time.Hour, 1)
 		if err := f.tryPublish(); err == nil {
 			t.Errorf("%s: it was merged", name)

@@ -81,6 +81,7 @@ func (w *versionWriter) write(
 	w.next = w.base
 	w.next.Version = version
 	w.uuid = w.table.newUUID(version, in) // readBase replaces it, unless this is the first version
+
 	err := w.readBase(ctx)
 	switch {
 	case err != nil:
@@ -101,12 +102,14 @@ func (w *versionWriter) readBase(ctx context.Context) error {
 	if w.base.Version == 0 {
 		return nil
 	}
+
 	dir := w.table.url(w.table.key(""))
 	err := w.read(ctx, w.table.MetadataKey(w.base.Version), MaxMetadataBytes, func(file []byte) error {
 		h, v, err := parseMetadata(file, w.base.Version)
 		if err != nil {
 			return err
 		}
+
 		// A drop that removes nothing changes only the KV entry.
 		v.DroppedBefore = max(v.DroppedBefore, w.base.DroppedBefore)
 		if v != w.base || !strings.HasPrefix(h.listURL, dir) {
@@ -118,6 +121,7 @@ func (w *versionWriter) readBase(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	limit := int64(len(listContainer().file(0, nil))) + (w.base.Manifests+1)*int64(len(dir)+maxLineOverhead)
 	return w.read(ctx, w.table.keyOf(w.listURL), limit, func(file []byte) error {
 		return decodeFile(listContainer(), file, w.base.Manifests, func(m manifestFile) error {
@@ -141,12 +145,14 @@ func (w *versionWriter) addWindows(ctx context.Context, windows []*Window) error
 	if err != nil {
 		return err
 	}
+
 	// Take the newest columns first, because every manifest file of the version names the schema.
 	for _, window := range windows {
 		if schema(window.Columns).id() > w.schema.id() {
 			w.schema = window.Columns
 		}
 	}
+
 	var added manifestBuffer
 	for _, window := range windows {
 		w.next.End = window.End
@@ -161,6 +167,7 @@ func (w *versionWriter) addWindows(ctx context.Context, windows []*Window) error
 			w.next.DroppedRecords += window.Records
 			continue
 		}
+
 		for object, err := range window.Objects {
 			if err == nil && object.Records > 0 {
 				err = w.addObject(ctx, &added, window, object)
@@ -218,6 +225,7 @@ func (w *versionWriter) mergeAndFlush(ctx context.Context, added *manifestBuffer
 		files += previous.files()
 		size += previous.Length
 	}
+
 	for _, previous := range w.list[keep:] {
 		if err := w.readManifest(ctx, previous, added.add); err != nil {
 			return err
@@ -242,6 +250,7 @@ func (w *versionWriter) dropDays(ctx context.Context, date string) error {
 	if err != nil {
 		return err
 	}
+
 	w.next.DroppedBefore = date
 	previous := w.list
 	w.list = nil
@@ -250,11 +259,13 @@ func (w *versionWriter) dropDays(ctx context.Context, date string) error {
 			w.list = append(w.list, m)
 			continue
 		}
+
 		var kept manifestBuffer
 		err := w.readManifest(ctx, m, func(e manifestEntry) error {
 			if e.File.Partition.Day >= firstDay {
 				return kept.add(e)
 			}
+
 			w.next.DroppedRecords += e.File.Records
 			w.next.Records -= e.File.Records
 			w.next.Files--
@@ -296,6 +307,7 @@ func (w *versionWriter) flush(ctx context.Context, b *manifestBuffer) error {
 	if len(w.list) >= 2*maxManifests {
 		return fmt.Errorf("the table is full, with %d objects: drop old days from it", w.next.Files)
 	}
+
 	key := w.table.avroKey(fmt.Sprintf("m-%d-%d", w.next.Version, w.written), w.uuid)
 	file := manifestContainer().file(m.files(), b.entries, w.schema.manifestHeader()...)
 	m.Path = w.table.url(key)
@@ -303,6 +315,7 @@ func (w *versionWriter) flush(ctx context.Context, b *manifestBuffer) error {
 	m.Sequence = w.next.Version
 	m.Snapshot = w.next.Version
 	m.Partitions = []partitionSummary{{Lower: dayBound(b.firstDay), Upper: dayBound(b.lastDay)}}
+
 	w.list = append(w.list, m)
 	w.written++
 	*b = manifestBuffer{entries: b.entries[:0]}
@@ -328,6 +341,7 @@ func (w *versionWriter) finish(ctx context.Context, in sinkstate.TableIntent) (e
 	if err := w.put(ctx, w.listKey(), avroType, file, "after_iceberg_list"); err != nil {
 		return err
 	}
+
 	file, err = w.encodeMetadata(in)
 	if err != nil {
 		return err
@@ -382,6 +396,7 @@ func (b *manifestBuffer) add(e manifestEntry) (err error) {
 	m.MinSequence = min(m.MinSequence, e.Sequence)
 	b.firstDay = min(b.firstDay, day)
 	b.lastDay = max(b.lastDay, day)
+
 	if e.Status == statusAdded {
 		m.AddedFiles++
 		m.AddedRecords += e.File.Records
@@ -389,6 +404,7 @@ func (b *manifestBuffer) add(e manifestEntry) (err error) {
 		m.ExistingFiles++
 		m.ExistingRecords += e.File.Records
 	}
+
 	e.File.ColumnSizes = []columnStat[int64]{} // PyIceberg's inspect.entries() fails on null
 	b.entries, err = manifestContainer().schema.AppendEncode(b.entries, &e)
 	return err

@@ -93,6 +93,7 @@ func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
 		f.age = 0 // expires the snapshots of catching up
 		f.publish()
 		f.age = time.Hour
+
 		f.requests, f.put = 0, 0
 		for range 64 {
 			f.commit("parquet", 5*time.Minute, 1)
@@ -100,6 +101,7 @@ func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
 		}
 		return f.requests / 64, f.put / 64
 	}
+
 	requests, put := costAfter(1000)
 	laterRequests, laterPut := costAfter(20_000)
 	if requests > 13 || laterRequests > 13 || laterPut > put*5/4 {

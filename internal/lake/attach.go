@@ -130,6 +130,7 @@ func Attach(
 	if !ok || (catalog == "" && r.open == nil && !inGlue) {
 		return fmt.Errorf("%s reads Iceberg tables only through the catalog: add --broker", reader)
 	}
+
 	a := &audit{store: store, options: o}
 	lastWindows, err := a.lastWindows(ctx)
 	if err != nil {
@@ -142,6 +143,7 @@ func Attach(
 	if err != nil {
 		return err
 	}
+
 	var b strings.Builder
 	b.WriteString(r.preamble(at, catalog))
 	tenants := map[string]string{} // by the name of a table
@@ -154,17 +156,20 @@ func Attach(
 		if err != nil {
 			return err
 		}
+
 		queue := record.EscapeName(m.Properties["queen.queue"])
 		typed, err := readTableColumns(ctx, store, o, t, m.Properties)
 		if err != nil {
 			return err
 		}
 		typed = typed.withQueueColumns(o, unescapeName(t.tenant), m.Properties["queen.queue"])
+
 		if other, isTaken := tenants[t.name]; isTaken {
 			return fmt.Errorf("the tenants %s and %s both have a table named %s: choose one of them with --tenant",
 				other, t.tenant, t.name)
 		}
 		tenants[t.name] = t.tenant
+
 		hasView := len(typed.columns) > 0 && r.typedView != nil
 		table := fmt.Sprintf(r.reference, t.name)
 		if catalog != "" || inGlue {
@@ -177,6 +182,7 @@ func Attach(
 			table = `"` + opened + `"`
 			fmt.Fprintf(&b, "%s tenant=%s/queue=%s\n%s", r.comment, t.tenant, queue, r.open(at, opened, t.root))
 		}
+
 		path := queuePath(t.tenant, m.Properties["queen.queue"])
 		for _, text := range m.current().omissions(lastWindows[path]) {
 			fmt.Fprintf(&b, "%s The table %s.\n", r.comment, text)
@@ -187,6 +193,7 @@ func Attach(
 			fmt.Fprintf(&b, "%s The days before %s were dropped from the table.\n",
 				r.comment, day.Format(time.DateOnly))
 		}
+
 		for _, c := range typed.columns {
 			if c.Since == never {
 				fmt.Fprintf(&b, "%s The table does not have the column %s yet.\n", r.comment, c.Name)
@@ -202,12 +209,14 @@ func Attach(
 			b.WriteString(r.typedView(t.name, table, typed))
 		}
 	}
+
 	if len(tenants) == 0 {
 		return fmt.Errorf(`no Iceberg table under %s/ has been published yet: "queen status" shows why`, o.Prefix)
 	}
 	for _, path := range slices.Sorted(maps.Keys(lastWindows)) {
 		a.warnf(path, "has no Iceberg table. Without --iceberg, the views read every object")
 	}
+
 	_, err = io.WriteString(to, b.String())
 	return err
 }
@@ -221,6 +230,7 @@ func (a *audit) lastWindows(ctx context.Context) (map[string]uint64, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		p := parseKey(o.Prefix+"/", object.Key)
 		tenant, queue := unescapeName(p.tenant), unescapeName(p.queue)
 		if p.kind == manifestKey && cmp.Or(o.Tenant, tenant) == tenant && cmp.Or(o.Queue, queue) == queue {
@@ -240,10 +250,12 @@ func readTableColumns(
 	if !found {
 		return typed, nil
 	}
+
 	err := json.Unmarshal([]byte(text), &typed.columns)
 	if err := cmp.Or(err, sinkapi.CheckLakeColumns(typed.columns)); err != nil {
 		return typed, fmt.Errorf("%s: the property queen.columns is invalid: %w", t.root, err)
 	}
+
 	// Without the first manifest, which may have expired, the view only gets a period that may be
 	// empty.
 	a := &audit{store: store, options: o}

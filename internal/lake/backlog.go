@@ -60,6 +60,7 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 	if l.createdAt, err = l.log.CreatedAt(ctx, l.queue); err != nil {
 		return err
 	}
+
 	// A sink has no commit pointer while it commits window 1, but that window ends after the queue's creation.
 	isForeign := l.createdAt == never || (len(a.sinks) > 0 && h.end <= l.createdAt)
 	if isForeign && c.pointer == nil && q.sink != "" {
@@ -67,6 +68,7 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 			"the lake belongs to another broker, or this one has lost its data")
 		return nil
 	}
+
 	partitions, err := l.log.Partitions(ctx, l.queue)
 	if err != nil {
 		return err
@@ -80,6 +82,7 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 			return err
 		}
 	}
+
 	for _, p := range partitions {
 		created := l.createdAt
 		if removedBefore > 0 {
@@ -89,6 +92,7 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 				continue
 			}
 		}
+
 		if err := l.checkStart(ctx, p, created); err != nil {
 			return err
 		}
@@ -96,6 +100,7 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 			return err
 		}
 	}
+
 	l.warnOfLateStarts()
 	if c.movedAway { // the newer records belong in another lake
 		return nil
@@ -109,6 +114,7 @@ func (l *logAudit) setBounds(ctx context.Context, c coverage) error {
 	l.end = h.end
 	l.whole = l.keys.unaudited() == 0 && len(l.keys.resumes) == 0 && len(l.keys.unread) == 0 &&
 		(c.firstWindow() == 1 || c.movedAway)
+
 	// If no window was audited, the committed windows have expired or are elsewhere, except for those
 	// that were written after the listing.
 	if late := l.keys.firstLate; h.end == record.Beginning && c.pointer != nil && late != 1 {
@@ -123,6 +129,7 @@ func (l *logAudit) setBounds(ctx context.Context, c coverage) error {
 		l.end = l.begin
 		l.whole = false
 	}
+
 	switch {
 	case c.start == never:
 	case l.whole:
@@ -130,6 +137,7 @@ func (l *logAudit) setBounds(ctx context.Context, c coverage) error {
 	default:
 		l.begin = max(l.begin, c.start)
 	}
+
 	l.end = max(l.end, l.begin)
 	l.since = max(c.since, l.begin)
 	return nil
@@ -156,10 +164,12 @@ func (l *logAudit) checkStart(ctx context.Context, p Partition, created record.M
 	if !late || first.TS < created {
 		return nil
 	}
+
 	missing, _, err := l.reportMissing(ctx, p.Name, p.Low, first.Offset)
 	if err != nil {
 		return err
 	}
+
 	covered, err := l.isCovered(ctx, p.Name)
 	switch {
 	case err != nil:
@@ -174,6 +184,7 @@ func (l *logAudit) checkStart(ctx context.Context, p Partition, created record.M
 	case l.whole:
 		l.audit.summary.Broker.EarlierPartitions++
 	}
+
 	delete(l.history.lateStarts, p.Name)
 	return nil
 }
@@ -186,6 +197,7 @@ func (l *logAudit) warnOfLateStarts() {
 	if !l.whole {
 		return
 	}
+
 	starts := l.history.lateStarts
 	n := len(starts)
 	maps.DeleteFunc(starts, func(_ string, first Row) bool { return l.since != never && first.TS < l.since })
@@ -193,6 +205,7 @@ func (l *logAudit) warnOfLateStarts() {
 	if len(starts) == 0 {
 		return
 	}
+
 	name := slices.Min(slices.Collect(maps.Keys(starts)))
 	l.audit.warnf(l.keys.String(), "lacks the first offsets of %s, such as %q, which begins at offset %d: "+
 		"the broker cannot tell whether they were written before the sink covered the queue",
@@ -222,6 +235,7 @@ func (l *logAudit) checkTail(ctx context.Context, p Partition, created record.Mi
 	default: // the next window must list the removed records as lost
 		t.records = removed
 	}
+
 	_, newer, err := l.reportMissing(ctx, p.Name, max(next, p.Low), p.High)
 	if newer != nil {
 		t.records += p.High - newer.Offset
@@ -262,6 +276,7 @@ func (l *logAudit) reportMissing(
 			return 0, nil, err
 		}
 	}
+
 	for size := int64(firstPage); from < to && newer == nil; size = min(size*pageGrowth, largestPage) {
 		rows, low, _, err := l.log.Fetch(ctx, l.queue, partition, from, size)
 		if err != nil {
@@ -270,6 +285,7 @@ func (l *logAudit) reportMissing(
 		if len(rows) == 0 && from >= low {
 			break
 		}
+
 		from = max(from, low) // retention may have removed more records meanwhile
 		for _, row := range rows {
 			from = row.Offset + 1
@@ -285,6 +301,7 @@ func (l *logAudit) reportMissing(
 			}
 		}
 	}
+
 	if missing > 0 {
 		l.audit.reportf(l.keys.String(), "lacks %s of partition %q that the log has, from offset %d, %s",
 			count64(missing, "record"), partition, first.Offset, iso(first.TS))
@@ -364,6 +381,7 @@ func (a *audit) countBacklog(ctx context.Context, b queueBacklog) error {
 		if t.oldest >= end {
 			continue
 		}
+
 		next, oldest := t.High, never
 		if t.LastWrite >= end {
 			from := max(t.Low, t.High-t.records)

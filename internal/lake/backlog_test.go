@@ -131,6 +131,7 @@ func TestEveryOffsetOfTheLogIsAccountedFor(t *testing.T) {
 		earlier = nothing + ", 1 partition without the offsets from before the sink started"
 	)
 	offsets := func(offsets ...int64) []testWindow { return []testWindow{{offsets: offsets}} }
+
 	for name, c := range map[string]struct {
 		start           string // the sink's start setting; "" means that the sink is not registered
 		queue           memQueue
@@ -235,9 +236,11 @@ func TestNoQueueHidesTheProblemOfAnother(t *testing.T) {
 				m[key][len(m[key])-1]++
 			}
 		}
+
 		log := newMemLog("earliest", &memQueue{times: []int{10}}, 1)
 		log.queues["a"] = &memQueue{times: []int{10}}
 		log.windows["a"] = 1
+
 		c.change(log, m)
 		_, findings := verifyWith(t, m, Options{Log: log})
 		if !strings.Contains(findings, ".jsonl.zst: cannot be read") || !strings.Contains(findings, c.want) ||
@@ -256,6 +259,7 @@ func TestWaitFailsOnlyIfRecordsDoNotArriveInTime(t *testing.T) {
 			windows := []testWindow{{offsets: []int64{0}}, {offsets: []int64{1}}}
 			m := memStore{}.addWindows(t, "orders", "jsonl", "merged", windows[0])
 			log := newMemLog("latest", &memQueue{times: []int{10, 20}}, 1)
+
 			began := time.Now()
 			log.onRead = func() {
 				if time.Since(began) >= 90*time.Second && log.windows["orders"] == 1 {
@@ -266,6 +270,7 @@ func TestWaitFailsOnlyIfRecordsDoNotArriveInTime(t *testing.T) {
 					log.queues["orders"].times = []int{10, 20, 101}
 				}
 			}
+
 			_, findings := verifyWith(t, m, Options{Log: log, Wait: wait})
 			if !strings.Contains(findings, want) || (findings == "") != (want == "") ||
 				time.Since(began) != min(wait, 90*time.Second) {
@@ -310,6 +315,7 @@ func TestRecordsCommittedAfterTheListingAreCountedSeparately(t *testing.T) {
 				complete := memStore{}.addWindows(t, "orders", "jsonl", "merged",
 					testWindow{offsets: []int64{0}}, testWindow{offsets: []int64{1}}, testWindow{offsets: []int64{2}})
 				log := newMemLog("earliest", &memQueue{created: 6, times: []int{10, 20, 30}}, c.before)
+
 				store := &listedStore{memStore: maps.Clone(complete)}
 				maps.DeleteFunc(store.memStore, func(key string, _ []byte) bool {
 					p := parseKey("queen/", key)
@@ -326,6 +332,7 @@ func TestRecordsCommittedAfterTheListingAreCountedSeparately(t *testing.T) {
 					}
 					log.windows["orders"] = c.after
 				}
+
 				s, problems := verify(t, store, Options{Log: log, Wait: wait})
 				want := Backlog{Records: int64(3 - c.after), OldestSeconds: float64(90 - 10*c.after)}
 				during := c.unchecked - want.Records
@@ -378,6 +385,7 @@ func TestLakeKnowsTheSinkThatWritesToIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	all := sinkstate.Selection{All: true, Start: "latest"}
 	same := Location{Endpoint: "https://s3", Bucket: "lake"}
 	alias := Location{Endpoint: "https://alias", Bucket: "lake"}

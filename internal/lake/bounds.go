@@ -25,6 +25,7 @@ func addCell(sum *sinkapi.ColumnStats, c *sinkapi.LakeColumn, cell parquetfile.C
 	if c.Automatic && t == sinkapi.String { // its values must stay out of the metadata
 		return
 	}
+
 	value := binary.LittleEndian.AppendUint64(make([]byte, 0, 8), cell.Bits)
 	if t == sinkapi.String {
 		value = cell.Text[:min(len(cell.Text), sinkapi.StatsTextBytes)]
@@ -76,6 +77,7 @@ func (e fileEntry) agreesWith(columns []Column, records int64) bool {
 			return c.ID == int(id) && c.Stats != nil && c.Stats.Check(c.Type) == nil && test(c)
 		})
 	}
+
 	ok := true
 	for _, n := range e.File.Values {
 		ok = ok && holds(n.Column, func(Column) bool { return n.Value == e.File.Records })

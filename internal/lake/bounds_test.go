@@ -16,9 +16,11 @@ func TestVerifyComparesBoundsWithTheRecords(t *testing.T) {
 			{"name":"x","type":"double"},{"name":"b","type":"boolean"},{"name":"none","type":"long"}`), firstDay)
 		return l
 	}
+
 	l := newLake()
 	l.publish(3)
 	l.mustBeClean()
+
 	compactor{tableLake: l}.compact()
 	l.distort = func(_ uint64, w *iceberg.Window, o []iceberg.Object) []iceberg.Object {
 		w.Stats = nil // as an earlier build reads the manifest
@@ -46,6 +48,7 @@ func TestVerifyComparesBoundsWithTheRecords(t *testing.T) {
 		if problems, _ := l.audit(); !strings.Contains(problems, "with other bounds than its manifest") {
 			t.Errorf("%s of an object: %q", name, problems)
 		}
+
 		l = newLake()
 		l.publish(3)
 		compactor{tableLake: l, changeStats: change}.compact()

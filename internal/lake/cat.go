@@ -34,6 +34,7 @@ func Cat(ctx context.Context, store Store, o Options, f Filter, to io.Writer) (S
 	if err != nil {
 		return a.summary, err
 	}
+
 	p := &printer{
 		audit:     a,
 		partition: f.Partition,
@@ -74,6 +75,7 @@ func (p *printer) printQueue(ctx context.Context, q *queueKeys) (err error) {
 			return err
 		}
 	}
+
 	for i := first; i < len(ks); i++ {
 		key := q.manifests[ks[i]]
 		text, err := p.read(ctx, key)
@@ -84,6 +86,7 @@ func (p *printer) printQueue(ctx context.Context, q *queueKeys) (err error) {
 		if err != nil {
 			return fmt.Errorf("%s: %w", key, err)
 		}
+
 		if i > 0 && m.Start > p.from {
 			p.summary.Problems += int(ks[i] - ks[i-1] - 1)
 		}
@@ -107,14 +110,17 @@ func (p *printer) printWindow(ctx context.Context, m *Manifest) error {
 			p.summary.Lost += l.To - l.From + 1
 		}
 	}
+
 	oldest, newest := *cmp.Or(m.MinTS, &m.Start), *cmp.Or(m.MaxTS, &m.End)
 	if newest < p.from || oldest >= p.to {
 		return nil
 	}
+
 	for _, o := range m.Objects {
 		if o.Partition != nil && !p.wantsPartition(*o.Partition) {
 			continue
 		}
+
 		wantsAll := p.wantsTime(oldest) && p.wantsTime(newest) && (p.partition == "" || o.Partition != nil)
 		s, err := p.printObject(ctx, o.Key, m, wantsAll)
 		if err == nil && s.sum != o.SHA256 {
@@ -123,6 +129,7 @@ func (p *printer) printWindow(ctx context.Context, m *Manifest) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", o.Key, err)
 		}
+
 		p.summary.Objects++
 		p.summary.Bytes += s.bytes
 	}
@@ -144,6 +151,7 @@ func (p *printer) printObject(ctx context.Context, key string, m *Manifest, want
 			return err
 		})
 	}
+
 	return readObject(ctx, p.store, key, m.Compression, func(n int64, line []byte) error {
 		if !wantsAll {
 			row, err := parseLine(line)
@@ -154,6 +162,7 @@ func (p *printer) printObject(ctx context.Context, key string, m *Manifest, want
 				return nil
 			}
 		}
+
 		p.summary.Records++
 		_, err := p.out.Write(line)
 		return errors.Join(err, p.out.WriteByte('\n'))

@@ -31,9 +31,11 @@ func TestCatReadsOnlyTheObjectsThatItsFilterNeeds(t *testing.T) {
 		}
 		return &ts
 	}
+
 	first, second := strings.SplitAfter(lines1, "\n"), strings.SplitAfter(lines2, "\n")
 	withGap := validLake(t)
 	delete(withGap, manifestDir+"0000000002.json")
+
 	for name, c := range map[string]struct {
 		lake     memStore
 		filter   Filter

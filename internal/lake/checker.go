@@ -38,6 +38,7 @@ func (r *objectChecker) add(o *objectChecker) {
 	if !o.hasRecords {
 		return
 	}
+
 	if !r.hasRecords {
 		r.minTS = o.minTS
 		r.maxTS = o.maxTS
@@ -92,6 +93,7 @@ func (r *objectChecker) checkRow(ctx context.Context, n int64, row Row) error {
 	}
 	r.checkOrder(n, row)
 	r.checkOffset(n, row)
+
 	if !r.hasRecords {
 		r.minTS = row.TS
 		r.maxTS = row.TS
@@ -102,6 +104,7 @@ func (r *objectChecker) checkRow(ctx context.Context, n int64, row Row) error {
 	r.maxTS = max(r.maxTS, row.TS)
 	r.low = min(r.low, row.Offset)
 	r.high = max(r.high, row.Offset)
+
 	if p := r.object.Partition; p != nil && *p != row.Partition {
 		r.reportf(n, "has partition %q, but its object is for partition %q", row.Partition, *p)
 	}
@@ -111,6 +114,7 @@ func (r *objectChecker) checkRow(ctx context.Context, n int64, row Row) error {
 	r.hasRecords = true
 	r.last = row
 	r.last.Payload = nil
+
 	if r.history.compare != nil {
 		if err := r.history.compare.compareRow(ctx, r, n, row); err != nil {
 			return fmt.Errorf("%w: %w", errLog, err)
@@ -147,6 +151,7 @@ func (r *objectChecker) checkOffset(n int64, row Row) {
 	follows := func(offset int64) bool {
 		return row.Offset == offset || r.history.skipLost(row.Partition, offset, row.Offset) == row.Offset
 	}
+
 	at := r.history.partitions[row.Partition]
 	if at == nil {
 		at = &partitionProgress{next: row.Offset, ts: record.Beginning}
@@ -157,6 +162,7 @@ func (r *objectChecker) checkOffset(n int64, row Row) {
 	} else if r.history.compare.isRecreated(at.ts, row) {
 		at.next = 0 // otherwise a gap at the start could pass for a continuation of the old offsets
 	}
+
 	switch {
 	case row.TS >= at.ts && follows(at.next):
 	case row.TS > at.ts && follows(0):
@@ -171,6 +177,7 @@ func (r *objectChecker) checkOffset(n int64, row Row) {
 		r.reportf(n, "has offset %d of partition %q with an earlier timestamp than the previous offset",
 			row.Offset, row.Partition)
 	}
+
 	at.next = row.Offset + 1
 	at.ts = row.TS
 }
@@ -180,6 +187,7 @@ func (r *objectChecker) finish(s objectStats) {
 	a := r.audit
 	o := r.object
 	a.summary.Bytes += s.bytes
+
 	if r.suppressed > 0 {
 		a.reportf(r.key, "has %s more (not shown)", count(r.suppressed, "problem"))
 	}

@@ -28,6 +28,7 @@ func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end r
 		return fmt.Errorf("read %s: %w", key, err)
 	}
 	defer body.Close()
+
 	stored := &hashingReader{from: body, sum: sha256.New()}
 	c, err := readCheckpoint(stored)
 	switch {
@@ -73,12 +74,14 @@ func (c *checkpointHeader) parse(d *json.Decoder) error {
 	if err := expectDelim(d, '{'); err != nil {
 		return err
 	}
+
 	seen := map[string]bool{}
 	for d.More() {
 		name, err := d.Token()
 		if err != nil {
 			return err
 		}
+
 		text, _ := name.(string)
 		seen[text] = true
 		switch text {
@@ -96,6 +99,7 @@ func (c *checkpointHeader) parse(d *json.Decoder) error {
 			return err
 		}
 	}
+
 	for _, name := range []string{"k", "tEnd", "positions"} {
 		if !seen[name] {
 			return fmt.Errorf("it has no %s", name)
@@ -109,6 +113,7 @@ func checkPositions(d *json.Decoder) error {
 	if err := expectDelim(d, '['); err != nil {
 		return err
 	}
+
 	last := ""
 	for n := 0; d.More(); n++ {
 		var text json.RawMessage
@@ -121,6 +126,7 @@ func checkPositions(d *json.Decoder) error {
 		if len(text) > maxPosition {
 			return fmt.Errorf("position %d has %d bytes", n, len(text))
 		}
+
 		if err := json.Unmarshal(text, &entry); err != nil {
 			return err
 		}

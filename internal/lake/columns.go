@@ -36,6 +36,7 @@ func (h *columnHistory) advance(m *Manifest) (bad []string) {
 	for _, old := range previous.columns {
 		highest = max(highest, old.ID)
 	}
+
 	added := false
 	for _, c := range h.columns {
 		i := slices.IndexFunc(previous.columns, func(old sinkapi.LakeColumn) bool { return old.ID == c.ID })
@@ -50,6 +51,7 @@ func (h *columnHistory) advance(m *Manifest) (bad []string) {
 		}
 		added = added || c.ID > highest
 	}
+
 	if !added && len(h.columns) < len(previous.columns) {
 		bad = append(bad, fmt.Sprintf("lacks a column of window %d, and has no new column instead", previous.k))
 	}
@@ -90,6 +92,7 @@ func (c *cellChecker) rows(f *parquetfile.File) iter.Seq2[parquetfile.Row, error
 			yield(parquetfile.Row{}, fmt.Errorf("has the typed columns %v, expected %v", f.Columns, want))
 			return
 		}
+
 		n := int64(0)
 		for row, err := range f.RowsWithCells() {
 			n++
@@ -193,6 +196,7 @@ func cellOf(field json.RawMessage, c *sinkapi.LakeColumn) (cell parquetfile.Cell
 	case sinkapi.Timestamp:
 		cell = timestampCell(field, c)
 	}
+
 	if !cell.Present {
 		return parquetfile.Cell{}
 	}
@@ -262,15 +266,18 @@ func timestampCell(field json.RawMessage, c *sinkapi.LakeColumn) parquetfile.Cel
 	if field[0] != '"' {
 		return epochCell(string(field), c.Unit)
 	}
+
 	text := string(unquote(field))
 	if at, ok := parsePlainTime(text); ok {
 		return parquetfile.Cell{Present: true, Bits: uint64(at.UnixMicro())}
 	}
+
 	if c.Lenient {
 		for _, r := range lenientRewrites {
 			text = r.from.ReplaceAllString(text, r.to)
 		}
 	}
+
 	text = strings.ToUpper(text)
 	at, err := time.Parse(time.RFC3339, text)
 	year := at.UTC().Year()

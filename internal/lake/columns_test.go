@@ -43,6 +43,7 @@ func typedLake(t testing.TB, change func(m *Manifest), windows ...typedWindow) m
 		for _, c := range columns {
 			m.Columns = append(m.Columns, Column{LakeColumn: c})
 		}
+
 		var rows []Row
 		var lines []byte
 		for _, payload := range w.payloads {
@@ -56,6 +57,7 @@ func typedLake(t testing.TB, change func(m *Manifest), windows ...typedWindow) m
 				}
 			}
 		}
+
 		object, stats := packParquetWithStats(t, "zstd", "orders", rows, columns)
 		if w.format != "" {
 			m.Format = w.format
@@ -65,6 +67,7 @@ func typedLake(t testing.TB, change func(m *Manifest), windows ...typedWindow) m
 		for i := range stats {
 			m.Columns[i].Stats = &stats[i]
 		}
+
 		o := DataObject{Bytes: int64(len(object)), Records: m.Records, SHA256: fmt.Sprintf("%x", sha256.Sum256(object))}
 		o.Key = m.key("queen", o, parsedKey{hour: true})
 		m.Objects = []DataObject{o}
@@ -73,6 +76,7 @@ func typedLake(t testing.TB, change func(m *Manifest), windows ...typedWindow) m
 		if change != nil {
 			change(&m)
 		}
+
 		store[o.Key] = object
 		store[fmt.Sprintf("%s%010d.json", manifestDir, m.K)] = m.bytes()
 	}
@@ -154,6 +158,7 @@ func difficultValues() []string {
 		"" "5" "true" "null" "NaN" "Infinity" "é\u00e9\n\u0000" "\ud83d\ude00" "\ud83d" "\uDE00\ud83d"
 		"\\ud83d" "\ufffd" [] [5] {} {"a":5} "2026-01-12" "007" "-0" "7.0" "7." "+7" "1E2" "1e400" "0x10" "1_0"
 		"\u0037" "7\n" "false" "True" "9223372036854775808" 9007199254740991.0 9007199254740992.0`)
+
 	for _, at := range []string{
 		"2026-01-12T10:00:00Z", "2026-01-12t10:00:00.5z", "2026-01-12T10:00:00.1234567891234567891-01:30",
 		"1969-12-31T23:59:59.9999999Z", "2024-02-29T00:00:00+23:59", "2025-02-29T00:00:00Z", "2026-13-01T00:00:00Z",
@@ -172,6 +177,7 @@ func difficultValues() []string {
 	} {
 		values = append(values, `"`+at+`"`)
 	}
+
 	for month := time.January; month <= time.December; month++ {
 		values = append(values, `"31 `+month.String()[:3]+` 2026 10:00:00 -0130"`)
 	}
@@ -190,6 +196,7 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 	} {
 		f.Add([]byte(payload))
 	}
+
 	var kinds []sinkapi.LakeColumn
 	for _, t := range []sinkapi.ColumnType{
 		sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp,
@@ -224,6 +231,7 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 		if !json.Valid(payload) || !utf8.Valid(payload) {
 			return
 		}
+
 		for _, columns := range lists {
 			checker := newCellChecker(columns, nil)
 			cells := checker.cellsOf(payload)
@@ -358,14 +366,17 @@ func TestTableColumnsComeFromItsProperty(t *testing.T) {
 		properties := map[string]string{"queen.queue": "orders", "queen.columns": columns}
 		return readTableColumns(t.Context(), store, Options{Prefix: "queen"}, &tableKeys{tenant: tenant}, properties)
 	}
+
 	if _, err := read(`[{"id":6,"name":"a\"; DROP TABLE t; --","type":"long","path":["a"]}]`); err == nil {
 		t.Error("a name with SQL in it is accepted")
 	}
+
 	typed, err := read(`[{"id":6,"name":"a","type":"long","path":["a"],"since":1791007200000000},
 		{"id":7,"name":"order","type":"string","path":["b"],"since":1791007201000000}]`)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var views strings.Builder
 	for _, reader := range []string{"duckdb", "clickhouse", "spark"} {
 		fmt.Fprintf(&views, "-- %s\n%s", reader, icebergReaders()[reader].typedView("orders", "source", typed))

@@ -42,6 +42,7 @@ func (c *comparison) checkCaughtUp(ctx context.Context, m *Manifest) (err error)
 	if c == nil || m.End <= c.safeTime {
 		return nil
 	}
+
 	if c.safeTime, err = c.log.SafeTime(ctx); err != nil {
 		return err
 	}
@@ -50,6 +51,7 @@ func (c *comparison) checkCaughtUp(ctx context.Context, m *Manifest) (err error)
 			"retry when it has caught up, or use another node",
 			errLog, iso(c.safeTime), m.K, c.queue, iso(m.End))
 	}
+
 	if err := c.readBounds(ctx); err != nil || c.removedBefore == 0 || c.firstWrites != nil {
 		return err
 	}
@@ -93,6 +95,7 @@ func (c *comparison) fetchPage(ctx context.Context, row Row) (low int64, err err
 	} else {
 		c.size = firstPage
 	}
+
 	c.partition = row.Partition
 	c.page, low, _, err = c.log.Fetch(ctx, c.queue, row.Partition, row.Offset, c.size)
 	if low > 0 {
@@ -110,6 +113,7 @@ func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, 
 	if c.skipIfGone(r, row) || row.Offset < c.low[row.Partition] {
 		return nil
 	}
+
 	if row.Partition != c.partition || len(c.page) == 0 || c.page[0].Offset != row.Offset {
 		low, err := c.fetchPage(ctx, row)
 		if err != nil {
@@ -120,11 +124,13 @@ func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, 
 			return nil
 		}
 	}
+
 	c.last = row.Offset
 	difference := c.difference(r, row)
 	if difference == "" {
 		return nil
 	}
+
 	if r.limit > 0 { // the queue or the partition may have been removed during the audit
 		if err := c.readBounds(ctx); err != nil || c.skipIfGone(r, row) {
 			return err
@@ -140,6 +146,7 @@ func (c *comparison) difference(r *objectChecker, row Row) string {
 	if len(c.page) == 0 || c.page[0].Offset != row.Offset {
 		return fmt.Sprintf("has offset %d of partition %q, which the log does not have", row.Offset, row.Partition)
 	}
+
 	want := c.page[0]
 	c.page = c.page[1:]
 	r.audit.summary.Compared++

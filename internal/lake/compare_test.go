@@ -44,6 +44,7 @@ func TestCompareReadsInProportion(t *testing.T) {
 		cmp := &comparison{log: log, queue: "q"}
 		a := &audit{}
 		r := &objectChecker{audit: a, manifest: &Manifest{Format: "jsonl"}, limit: 10}
+
 		for w := range c.windows {
 			for p := range partitions {
 				for i := range c.each {
@@ -53,6 +54,7 @@ func TestCompareReadsInProportion(t *testing.T) {
 				}
 			}
 		}
+
 		all := partitions * log.rows
 		if a.summary.Compared != all || r.limit != 10 {
 			t.Errorf("%d of %d records compared, budget for %d problems", a.summary.Compared, all, r.limit)
@@ -72,6 +74,7 @@ func TestRemovedRecordsAreNotFetched(t *testing.T) {
 	cmp := &comparison{log: log, queue: "q"}
 	a := &audit{}
 	r := &objectChecker{audit: a, manifest: &Manifest{Format: "jsonl"}, limit: 10}
+
 	for w := range int64(windows) {
 		for p := range partitions {
 			for i := range int64(each) {
@@ -81,6 +84,7 @@ func TestRemovedRecordsAreNotFetched(t *testing.T) {
 			}
 		}
 	}
+
 	if a.summary.Compared != 10*partitions || r.limit != 10 || log.pages > 2*partitions {
 		t.Errorf("%d records compared, budget for %d problems, %d pages of the log",
 			a.summary.Compared, r.limit, log.pages)

@@ -22,6 +22,7 @@ func TestEachCorruptionIsReported(t *testing.T) {
 	metaKey := func(k string) string { return manifestDir + "000000000" + k + ".json" }
 	l1 := strings.SplitAfter(lines1, "\n")
 	long := ",1" + strings.Repeat(",0", maxPosition/2) + "]"
+
 	cases := map[string]struct {
 		do   func(m memStore)
 		want string // the only problem, or the first of several
@@ -176,6 +177,7 @@ func TestEachCorruptionIsReported(t *testing.T) {
 			m[metaKey("3")] = bytes.ReplaceAll(m[metaKey("3")], []byte("1791010801000000"), []byte("1791014400000001"))
 		}, "outside its path"},
 	}
+
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			m := validLake(t)
@@ -196,6 +198,7 @@ func TestFrameScannerFindsEndOfFrame(t *testing.T) {
 		x = x*1664525 + 1013904223
 		random[i] = byte(x >> 24)
 	}
+
 	for _, text := range []string{
 		"", "a", lines1, strings.Repeat("a", 1_000_000), string(random), strings.Repeat(lines1, 10_000),
 	} {
@@ -209,6 +212,7 @@ func TestFrameScannerFindsEndOfFrame(t *testing.T) {
 				t.Errorf("%d bytes of text in steps of %d: done %v, %d trailing bytes",
 					len(text), step, f.done, f.trailing)
 			}
+
 			_, _ = f.Write([]byte("xy"))
 			if f.trailing != 2 {
 				t.Errorf("%d trailing bytes, want 2", f.trailing)
@@ -256,11 +260,13 @@ func FuzzLine(f *testing.F) {
 	for line := range strings.SplitSeq(lines1+lines2+lines3, "\n") {
 		f.Add([]byte(line))
 	}
+
 	f.Fuzz(func(t *testing.T, line []byte) {
 		row, err := parseLine(line)
 		if err != nil {
 			return
 		}
+
 		again := quote([]byte(`{"partition":`), row.Partition)
 		again = append(again, `,"offset":`...)
 		again = append(again, itoa(row.Offset)...)
@@ -281,6 +287,7 @@ func FuzzManifest(f *testing.F) {
 		f.Add(m[manifestDir+"000000000"+k+".json"])
 	}
 	f.Add(partitioned(f)[manifestDir+"0000000001.json"])
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var m Manifest
 		var err error
@@ -291,6 +298,7 @@ func FuzzManifest(f *testing.F) {
 		if !bytes.Equal(m.bytes(), text) {
 			t.Fatalf("accepted %q", text)
 		}
+
 		other, err := upload.ParseManifest(text)
 		if err != nil || !bytes.Equal(other.Append(nil), text) {
 			t.Fatalf("the audit accepts %q, the sink: %v", text, err)
@@ -313,17 +321,20 @@ func FuzzKey(f *testing.F) {
 	} {
 		f.Add("queen/", key)
 	}
+
 	f.Fuzz(func(t *testing.T, prefix, rest string) {
 		p := parseKey(prefix, prefix+rest)
 		if p.kind == unknownKey {
 			return
 		}
+
 		for _, text := range []string{p.tenant, p.queue} {
 			if record.EscapeName(unescapeName(text)) != text {
 				t.Fatalf("%q has the name %q, which would be written %q",
 					rest, text, record.EscapeName(unescapeName(text)))
 			}
 		}
+
 		owner := "tenant=" + p.tenant + "/queue=" + p.queue + "/"
 		begin, end := "_queen/"+owner, ""
 		switch p.kind {
@@ -340,6 +351,7 @@ func FuzzKey(f *testing.F) {
 		case resumeKey:
 			begin, end = begin+"resume/", fmt.Sprintf("%d.json", p.k)
 		}
+
 		middle, ok := strings.CutPrefix(rest, begin)
 		middle, also := strings.CutSuffix(middle, end)
 		if !ok || !also || strings.Trim(middle, "0") != "" {

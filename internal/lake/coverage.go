@@ -65,6 +65,7 @@ func (a *audit) locate(c *coverage) {
 	case c.pointer != nil && a.hasPrefixOf(c.pointer.Series.Location):
 		c.series = c.pointer.Series
 	}
+
 	if !registered {
 		return
 	}
@@ -101,6 +102,7 @@ func (a *audit) openLog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	a.allSinks = registered.Sinks
 	a.queueOptions = registered.Options
 	for _, r := range registered.Sinks {
@@ -109,18 +111,21 @@ func (a *audit) openLog(ctx context.Context) error {
 			a.addSinkName(r.Name)
 		}
 	}
+
 	here := a.options.Location.Lake
 	isHere := func(r sinkstate.Registration) bool { return r.Lake == here }
 	if here != "" && len(a.sinks) > 0 && !slices.ContainsFunc(a.sinks, isHere) {
 		a.warnf(here, "is not the lake of sink %q, which is registered to %s: the sink does not write here",
 			a.sinks[0].Name, a.sinks[0].Location().Describe())
 	}
+
 	if a.options.Wait <= 0 {
 		return nil
 	}
 	if a.deadline, err = a.options.Log.SafeTime(ctx); err != nil {
 		return err
 	}
+
 	waiting, cancel := context.WithTimeout(ctx, a.options.Wait)
 	defer cancel()
 	if err := a.waitForSinks(waiting); waiting.Err() == nil {
@@ -146,6 +151,7 @@ func (a *audit) findCoverage(ctx context.Context, q *queueKeys) (coverage, error
 	if a.options.Log == nil || q.isNameTooLong() {
 		return none, nil
 	}
+
 	names := a.sinkNames
 	if q.sink != "" {
 		names = []string{q.sink}
@@ -171,6 +177,7 @@ func (a *audit) readCoverage(ctx context.Context, sink, queue string) (c coverag
 			registered = true
 		}
 	}
+
 	start, found, err := a.options.Log.Start(ctx, sink, queue)
 	if err != nil {
 		return c, false, err
@@ -181,6 +188,7 @@ func (a *audit) readCoverage(ctx context.Context, sink, queue string) (c coverag
 	if found && !registered && start != record.Beginning {
 		c.since = start
 	}
+
 	c.pointer, err = a.options.Log.Pointer(ctx, sink, queue)
 	a.locate(&c)
 	return c, registered, err
@@ -233,6 +241,7 @@ func (a *audit) checkUnlistedQueue(ctx context.Context, q *queueKeys) error {
 			return nil
 		}
 	}
+
 	c, err := a.findCoverage(ctx, q)
 	if err != nil {
 		return err
@@ -241,6 +250,7 @@ func (a *audit) checkUnlistedQueue(ctx context.Context, q *queueKeys) error {
 		a.summary.Broker.UncoveredQueues++
 		return nil
 	}
+
 	problems := a.summary.Problems
 	if err := a.checkEnd(ctx, q, c); err != nil {
 		return err
@@ -265,6 +275,7 @@ func (a *audit) waitForSinks(ctx context.Context) error {
 			a.addSinkName(q.sink)
 		}
 	}
+
 	queues, err := a.brokerQueues(ctx)
 	if err != nil {
 		return err
@@ -272,6 +283,7 @@ func (a *audit) waitForSinks(ctx context.Context) error {
 	for _, name := range slices.Sorted(maps.Keys(queues)) {
 		_ = a.waitForQueue(ctx, queues[name])
 	}
+
 	for {
 		deleted, err := a.deletedQueues(ctx)
 		isAwaited := func(q sinkstate.DeletedQueue) bool { return q.Oldest <= a.deadline }
@@ -279,6 +291,7 @@ func (a *audit) waitForSinks(ctx context.Context) error {
 		if !slices.ContainsFunc(deleted, isAwaited) && len(tables) == 0 {
 			return cmp.Or(err, tablesErr)
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -339,6 +352,7 @@ func (a *audit) waitForQueue(ctx context.Context, q *queueKeys) error {
 	if err != nil || c.sink == "" || c.movedAway || c.otherLake != "" || a.queueOptions[queue].IsDisabled() {
 		return err
 	}
+
 	partitions, err := log.Partitions(ctx, queue)
 	if err != nil || len(partitions) == 0 {
 		return err
@@ -347,6 +361,7 @@ func (a *audit) waitForQueue(ctx context.Context, q *queueKeys) error {
 	for _, p := range partitions {
 		last = max(last, min(p.LastWrite, a.deadline))
 	}
+
 	for last >= c.start && (c.pointer == nil || c.pointer.End <= last) {
 		select {
 		case <-ctx.Done():
@@ -371,6 +386,7 @@ func (q Queue) MirroredBy(ctx context.Context, log Log, at Location) (string, er
 	if err != nil {
 		return "", err
 	}
+
 	var candidates []string
 	for _, r := range registered.Sinks {
 		// A paused queue counts too, because it would be mirrored when it is enabled again.
@@ -378,6 +394,7 @@ func (q Queue) MirroredBy(ctx context.Context, log Log, at Location) (string, er
 		if options.IsDisabled() {
 			options.Enabled = nil
 		}
+
 		_, covered := r.Coverage(q.Name, options)
 		bucket, prefix := r.Location().Split()
 		switch {
@@ -389,6 +406,7 @@ func (q Queue) MirroredBy(ctx context.Context, log Log, at Location) (string, er
 			candidates = append(candidates, r.Name)
 		}
 	}
+
 	for _, sink := range candidates {
 		if wrote, err := q.hasLastWindowOf(ctx, log, sink); wrote || err != nil {
 			return sink, err

@@ -64,6 +64,7 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 		return Summary{}, fmt.Errorf("%s would take %q for a pattern: use a path without the characters %s",
 			engine, root, d.wildcards)
 	}
+
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)
 	if err != nil {
@@ -107,6 +108,7 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 
 			onlyParquet: !q.hasNonParquet,
 		}
+
 		title := q.String()
 		switch {
 		case !d.bothFormats:
@@ -115,6 +117,7 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 		default:
 			t.shapes = withBothFormats(s.shapes)
 		}
+
 		statements := d.write(t)
 		if statements == "" {
 			a.summary.WithoutTable++
@@ -122,6 +125,7 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 				"them to be alike: use --for duckdb, clickhouse or spark", engine)
 			continue
 		}
+
 		if _, err := fmt.Fprintf(to, "%s-- %s\n%s\n", d.header, title, statements); err != nil {
 			return a.summary, err
 		}
@@ -315,12 +319,14 @@ func duckDB(t *table) string {
 			}
 			glob += t.extensions(s)
 		}
+
 		files := quoted(glob) + ",\n      "
 		files += "hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'"
 		if s.hour {
 			files += ", hour: 'VARCHAR'"
 		}
 		files += "}"
+
 		rest := `payload AS "#text", ` + duckDBPayload + " AS payload, dt, " + s.hourOr("NULL::VARCHAR")
 		if s.format == "parquet" {
 			return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts,
@@ -359,6 +365,7 @@ func clickHouse(t *table) string {
 			// s3() takes a URL, so the percent signs in a key must be escaped.
 			source = "s3(" + quoted(t.location.address()+"/"+strings.ReplaceAll(t.path, "%", "%25")+glob)
 		}
+
 		const path = "extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour"
 		if s.format == "parquet" {
 			return fmt.Sprintf(`SELECT partition, offset, transaction_id, ts, payload%s,
@@ -368,6 +375,7 @@ func clickHouse(t *table) string {
 				p.eachStored(d.listed), path, source, p.eachStored(d.declared),
 				p.where(compareKey("extract(_path, "+startInKey+")")))
 		}
+
 		return fmt.Sprintf(`SELECT JSONExtractString(head, 'partition') AS partition,
     JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
     parseDateTime64BestEffort(JSONExtractString(head, 'ts'), 6, 'UTC') AS ts, payload, dt, hour
@@ -399,11 +407,13 @@ func spark(t *table) string {
 		if s.hour {
 			columns += ", hour STRING"
 		}
+
 		// Spark rejects a path that matches nothing, but not such a filter.
 		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW `%s` (%s)\nUSING %s\n"+
 			"OPTIONS (path %s,\n  pathGlobFilter %s,\n  basePath %s);\n", t.sourceName(s), columns, using,
 			quoted(t.url("s3a")+s.glob()), quoted("*"+t.extensions(s)), quoted(t.url("s3a")))
 	})
+
 	return strings.Join(sources, "") + t.view("TEMPORARY VIEW `"+t.name+"`", d, func(s shape, p period) string {
 		rest := "payload, dt, " + s.hourOr("CAST(NULL AS STRING)") + p.eachStored(d.listed)
 		if s.format == "parquet" {

@@ -72,6 +72,7 @@ func (t typedColumns) periods(limit int) []period {
 	}
 	slices.Sort(starts)
 	starts = slices.Compact(starts)
+
 	for len(starts) > limit {
 		shortest := 1
 		for i := 2; i < len(starts)-1; i++ {
@@ -81,6 +82,7 @@ func (t typedColumns) periods(limit int) []period {
 		}
 		starts = slices.Delete(starts, shortest, shortest+1)
 	}
+
 	periods := slices.Repeat([]period{wholeLake()}, len(starts))
 	for i, start := range starts {
 		if i > 0 {
@@ -373,6 +375,7 @@ func (t *table) duckDBStored(p period, glob string) string {
 		return fmt.Sprintf("\n        %d: {name: '%s', type: '%s', default_value: NULL}",
 			id, name, duckDBColumns().types[kind])
 	}
+
 	fields := []string{
 		field(1, "partition", sinkapi.String), field(2, "offset", sinkapi.Long),
 		field(3, "transaction_id", sinkapi.String), field(4, "ts", sinkapi.Timestamp),
@@ -381,6 +384,7 @@ func (t *table) duckDBStored(p period, glob string) string {
 	for _, c := range p.stored {
 		fields = append(fields, field(c.ID, fmt.Sprintf("#%d", c.ID), c.Type))
 	}
+
 	renamed := p.eachStored(func(c sinkapi.LakeColumn) string { return fmt.Sprintf(`, "#%d" AS "%s"`, c.ID, c.Name) })
 	where := p.where(compareKey("regexp_extract(filename, " + startInKey + ", 1)"))
 	if !t.onlyParquet {

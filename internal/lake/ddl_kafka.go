@@ -88,6 +88,7 @@ func (d columnDialect) view(name string, t typedColumns, pathColumns, text strin
 	const valueKey = `,"value":`
 	value := fmt.Sprintf("substr(%[1]s, length(%[3]s) + %[2]d, length(%[1]s) - length(%[3]s) - %[2]d)\n        || ",
 		text, len(valueKey), head) + "coalesce(" + field("suffix") + ", '')"
+
 	return view(name, fmt.Sprintf(`SELECT %s%s,
     coalesce(%s,
       CASE WHEN %s LIKE '%%,"text":%%' THEN %s

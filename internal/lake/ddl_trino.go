@@ -31,12 +31,14 @@ func athena(t *table) string {
 			projected += "\n  'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', " +
 				"'projection.hour.digits' = '2',"
 		}
+
 		columns, format := t.hiveColumns(s, "`", "string", "timestamp")
 		table := fmt.Sprintf("DROP TABLE IF EXISTS `%[1]s`;\nCREATE EXTERNAL TABLE `%[1]s` (%s)\n"+
 			"PARTITIONED BY (%s string)\nSTORED AS %s\nLOCATION %s\n"+
 			"TBLPROPERTIES (%s\n  'storage.location.template' = %s);\n",
 			t.sourceName(s), columns, strings.Join(s.partitions(), " string, "), format, quoted(t.url("s3")+"/"),
 			projected, quoted(template+"/"))
+
 		// A view of Athena has only Hive's types, so its times are in UTC, without a zone. They have only
 		// milliseconds, which is too coarse to tell the period of a record.
 		compare := compareKey(`regexp_extract("$path", ` + startInKey + ", 1)")
@@ -55,12 +57,14 @@ func trino(t *table) string {
 			partitions += ",\n  hour varchar WITH (partition_projection_type = 'integer', " +
 				"partition_projection_digits = 2,\n    partition_projection_range = ARRAY['0', '23'])"
 		}
+
 		columns, format := t.hiveColumns(s, `"`, "varchar", "bigint")
 		table := fmt.Sprintf("DROP TABLE IF EXISTS %[1]s;\nCREATE TABLE %[1]s (%s,\n  %s)\n"+
 			"WITH (external_location = %s,\n  format = '%s', partitioned_by = ARRAY['%s'], "+
 			"partition_projection_enabled = true);\n",
 			trinoSchema+`"`+t.sourceName(s)+`"`, columns, partitions, quoted(t.url("s3")), format,
 			strings.Join(s.partitions(), "', '"))
+
 		d := trinoColumns("%s")
 		compare := func(operator string, bound record.Micros) string {
 			return fmt.Sprintf("ts %s %d", operator, bound)
@@ -103,6 +107,7 @@ func (t *table) trinoView(
     WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))`,
 				fmt.Sprintf(d.toTime, "json_extract_scalar(head, '$.ts')"), rest, cutLine("strpos"), source)
 		}
+
 		rest += p.eachStored(d.converted(storedTime))
 		where := p.where(func(operator string, bound record.Micros) string {
 			return fmt.Sprintf("%s AND dt %s= '%s'", compare(operator, bound), operator[:1], dayOf(bound, false))
@@ -180,6 +185,7 @@ func trinoCatalog(at Location, uri string) string {
 	} {
 		properties = append(properties, fmt.Sprintf("  %q = %s", p[0], quoted(p[1])))
 	}
+
 	return "-- Without catalog.management=dynamic, put connector.name=iceberg and these properties into\n" +
 		"-- etc/catalog/lake.properties instead.\n" +
 		"CREATE CATALOG IF NOT EXISTS lake USING iceberg WITH (\n" + strings.Join(properties, ",\n") + ");\n"

@@ -26,10 +26,12 @@ func (f Dir) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 			yield(Object{}, err)
 			return
 		}
+
 		base := filepath.Join(string(f), filepath.FromSlash(prefix[:strings.LastIndexByte(prefix, '/')+1]))
 		if _, err := os.Stat(base); errors.Is(err, fs.ErrNotExist) {
 			return // as in a bucket, a prefix without keys is no error
 		}
+
 		err := filepath.WalkDir(base, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil || entry.IsDir() {
 				return err
@@ -37,6 +39,7 @@ func (f Dir) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
+
 			object, err := f.object(path, entry)
 			if err != nil || !strings.HasPrefix(object.Key, prefix) || s3client.IsFolderKey(object.Key) {
 				return err

@@ -90,6 +90,7 @@ func (f *fieldFinder) visit(node *pathNode, text []byte) (rest []byte) {
 		}
 		rest = rest[1:]
 	}
+
 	f.found = append(f.found, foundField{text: text[:len(text)-len(rest)], columns: node.columns})
 	return rest
 }
@@ -144,6 +145,7 @@ func skipValue(text []byte) []byte {
 		}
 		return text
 	}
+
 	for len(text) > 0 && !isSeparator(text[0]) && text[0] != '}' {
 		text = text[1:]
 	}

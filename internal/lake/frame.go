@@ -51,6 +51,7 @@ func (f *frameScanner) parseHeader() {
 	if len(f.head) < 3 {
 		return
 	}
+
 	const rle = 1
 	block := int64(f.head[0]) | int64(f.head[1])<<8 | int64(f.head[2])<<16
 	f.head = f.head[:0]

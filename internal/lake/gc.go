@@ -54,6 +54,7 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 	if err != nil {
 		return nil, err
 	}
+
 	var results []Garbage
 	for _, t := range tables {
 		result := Garbage{Tenant: t.tenant, Table: t.name}
@@ -68,6 +69,7 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 		if err != nil {
 			return results, err
 		}
+
 		result.Files = len(garbage)
 		result.Bytes = totalSize(garbage)
 		result.KeptFiles = len(t.files) - result.Files
@@ -95,6 +97,7 @@ func (r tableReader) garbage(ctx context.Context, cutoff time.Time, result *Garb
 	if atCutoff == 0 {
 		return nil, nil
 	}
+
 	metadata, err := r.superseded(ctx, atCutoff)
 	if err != nil {
 		return nil, err
@@ -125,6 +128,7 @@ func (r tableReader) superseded(ctx context.Context, atCutoff int64) ([]tableFil
 	if r.newestVersion(func(f tableFile) bool { return f.version == base }) == 0 {
 		return nil, nil // there is no base, or a run with a later cutoff has removed the base
 	}
+
 	hint, err := r.readHint(ctx)
 	if err != nil {
 		return nil, err
@@ -134,12 +138,14 @@ func (r tableReader) superseded(ctx context.Context, atCutoff int64) ([]tableFil
 	if _, err := r.readMetadata(ctx, r.newestVersion(anyFile)); err != nil {
 		return nil, err
 	}
+
 	// A version after the base refers to no older files than the base does.
 	for _, version := range []int64{base, min(base, hint)} {
 		if err := r.addReachable(ctx, version, needed); err != nil {
 			return nil, err
 		}
 	}
+
 	return slices.DeleteFunc(slices.Clone(r.files), func(f tableFile) bool {
 		return f.kind == compactedFile || f.version >= min(base, hint) || needed[path.Base(f.Key)]
 	}), nil
@@ -152,6 +158,7 @@ func (r tableReader) addReachable(ctx context.Context, version int64, names map[
 	if err != nil {
 		return err
 	}
+
 	names[path.Base(r.metadataKey(version))] = true
 	unread := slices.DeleteFunc(slices.Clone(m.Snapshots), func(s snapshot) bool { return names[path.Base(s.List)] })
 	listKey := func(s snapshot) []string { return []string{r.key(path.Base(s.List))} }
@@ -180,6 +187,7 @@ func deleteFiles(ctx context.Context, files []tableFile, remove func(context.Con
 				group.Go(func() error { return remove(failed, f.Key) })
 			}
 		}
+
 		if err := group.Wait(); err != nil {
 			return err
 		}

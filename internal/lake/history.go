@@ -73,11 +73,13 @@ func (h *history) dropPassedLosses(m *Manifest) {
 		at := h.partitions[partition]
 		return at != nil && at.ts >= m.Start
 	}
+
 	for partition := range h.lost {
 		if hasRecords(partition) {
 			delete(h.lost, partition)
 		}
 	}
+
 	for _, l := range m.Lost {
 		if hasRecords(l.Partition) && l.From >= h.partitions[l.Partition].next {
 			h.lost[l.Partition] = append(h.lost[l.Partition], l)

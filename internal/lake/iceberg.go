@@ -81,6 +81,7 @@ func (s tableSet) add(o Options, object Object) bool {
 	if (o.Tenant != "" && tenant != o.Tenant) || (o.Queue != "" && name != sinkstate.TableName(o.Queue)) {
 		return true
 	}
+
 	file := tableFile{Object: object}
 	for i, digits := range m[3:] {
 		if digits != "" {
@@ -88,6 +89,7 @@ func (s tableSet) add(o Options, object Object) bool {
 			file.version, _ = strconv.ParseInt(digits, 10, 64) // 18 digits fit
 		}
 	}
+
 	root := o.Prefix + "/_queen/iceberg/" + m[1] + "/" + name
 	if s[root] == nil {
 		s[root] = &tableKeys{root: root, tenant: tenant, name: name}
@@ -305,6 +307,7 @@ func (r tableReader) readMetadata(ctx context.Context, version int64) (*tableMet
 	if err != nil {
 		return nil, err
 	}
+
 	m := new(tableMetadata)
 	if err := json.Unmarshal(file, m); err != nil {
 		return nil, damagef(key, "is not Iceberg metadata: %v", err)
@@ -313,6 +316,7 @@ func (r tableReader) readMetadata(ctx context.Context, version int64) (*tableMet
 		m.current().Parent >= version {
 		return nil, damagef(key, "does not have %d as its last and current snapshot: another program wrote it", version)
 	}
+
 	bucketURL, ok := strings.CutSuffix(m.Location, r.root)
 	m.bucketURL = bucketURL
 	if !ok || !strings.HasPrefix(bucketURL, "s3://") || strings.Count(bucketURL, "/") != 3 {
@@ -344,6 +348,7 @@ func decodeAvro[T any](file []byte) (records []T, err error) {
 		return nil, err
 	}
 	defer reader.Close()
+
 	for {
 		var record T
 		if err := reader.Decode(&record); errors.Is(err, io.EOF) {

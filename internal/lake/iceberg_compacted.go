@@ -56,11 +56,13 @@ func (t *tableAudit) checkCompacted(ctx context.Context, key string, e fileEntry
 	if reflect.DeepEqual(known.entry.File, e.File) {
 		return known.originals, nil
 	}
+
 	day := dayOf(record.Micros(e.File.Partition.Day)*microsPerDay, false)
 	if day < t.droppedBefore { // GC may remove the compacted file at any time
 		t.droppedCompacted[day] = true
 		return nil, nil
 	}
+
 	manifestKey := compactedStem(key) + ".json"
 	text, err := t.read(ctx, manifestKey)
 	if err != nil {
@@ -73,20 +75,24 @@ func (t *tableAudit) checkCompacted(ctx context.Context, key string, e fileEntry
 	if err != nil {
 		return nil, damagef(manifestKey, "does not describe a compacted file: %v", err)
 	}
+
 	checked := checkedCompacted{entry: e}
 	for _, o := range m.Replaces {
 		checked.originals = append(checked.originals, o.Key)
 	}
 	t.compacted[key] = checked
 	t.checkCompactedColumns(manifestKey, m.Columns)
+
 	isOld := func(f tableFile) bool { return f.Key == key && t.audit.isBeforeFrom(f.Modified) }
 	if t.audit.options.From > 0 && slices.ContainsFunc(t.files, isOld) {
 		return checked.originals, nil
 	}
+
 	digests, err := t.readCompacted(ctx, key, e, m)
 	if err != nil {
 		return nil, err
 	}
+
 	ifStored := func(original string) []string {
 		_, exists := t.data[original]
 		if !exists {
@@ -124,6 +130,7 @@ func (t *tableAudit) readCompacted(
 	cells := newCellChecker(m.Columns, func(row int64, format string, args ...any) {
 		t.reportf(key, "row %d: %s", row, fmt.Sprintf(format, args...))
 	})
+
 	window := &Manifest{Tenant: t.tenant, Queue: t.queue, Compression: m.Compression}
 	stats, err := readParquet(ctx, t.store, key, window, cells, func(_ int64, row Row) error {
 		for original < len(digests) && digests[original].rows >= m.Replaces[original].Records {
@@ -132,15 +139,18 @@ func (t *tableAudit) readCompacted(
 		if original == len(digests) {
 			return errors.New("it has more records than its originals")
 		}
+
 		digests[original].add(row)
 		minTS = min(minTS, row.TS)
 		maxTS = max(maxTS, row.TS)
 		return nil
 	})
+
 	var columns []Column
 	for i, c := range m.Columns {
 		columns = append(columns, Column{LakeColumn: c, Stats: &cells.stats[i]})
 	}
+
 	day := record.Micros(e.File.Partition.Day)
 	switch {
 	case isNotFound(err):
@@ -239,6 +249,7 @@ func (r tableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time,
 	if err != nil {
 		return nil, err
 	}
+
 	hasMetadata := map[int64]bool{}
 	var begun int64 // the last version that was begun before the cutoff; no earlier one is being written
 	var hintIsNew bool
@@ -251,6 +262,7 @@ func (r tableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time,
 			hintIsNew = true
 		}
 	}
+
 	listed := map[string]bool{}
 	var dates []string
 	for _, version := range []int64{atCutoff, hint, r.newestVersion(anyFile)} {
@@ -262,11 +274,13 @@ func (r tableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time,
 		if err != nil {
 			return nil, err
 		}
+
 		if version == hint && hintIsNew { // at the cutoff, the hint may still have named the parent
 			current = parent
 		}
 		dates = append(dates, current.Summary["queen.dropped-before"])
 	}
+
 	droppedBefore := slices.Min(dates)
 	return slices.DeleteFunc(compacted, func(f tableFile) bool {
 		dropped := path.Base(f.Key)[:len(time.DateOnly)] < droppedBefore
@@ -290,6 +304,7 @@ func (r tableReader) addCompactedFiles(ctx context.Context, version int64, liste
 	if err != nil {
 		return snapshot{}, err
 	}
+
 	list = slices.DeleteFunc(list, func(file listEntry) bool { return listed[file.Path] })
 	fileKey := func(file listEntry) []string { return []string{r.key(path.Base(file.Path))} }
 	for _, file := range prefetch(ctx, r.store, list, fileKey) {

@@ -40,6 +40,7 @@ func (c compactor) Merge(
 	if c.change != nil {
 		c.change(rows)
 	}
+
 	var data bytes.Buffer
 	options := parquet.CompactedOptions{Tenant: tenant, Queue: "orders", Columns: columns}
 	stats, err := parquet.List()[0].EncodeCompacted(&data, options, func(add func(parquet.Row) error) error {
@@ -48,6 +49,7 @@ func (c compactor) Merge(
 	if c.changeStats != nil {
 		c.changeStats(stats)
 	}
+
 	result := iceberg.CompactedFile{
 		Originals: objects, Bytes: int64(data.Len()), Compression: "zstd", Stats: stats,
 		SHA256: fmt.Sprintf("%x", sha256.Sum256(data.Bytes())),
@@ -95,6 +97,7 @@ func TestVerifyComparesCompactedFilesWithTheirOriginals(t *testing.T) {
 			t.Errorf("want %q, got %q", want, problems)
 		}
 	}
+
 	l := newTableLake(t)
 	l.publish(3)
 	l.publisher.Hook = func(string) { l.mustBeClean() }
@@ -114,12 +117,14 @@ func TestGCRemovesAbandonedAndDroppedCompactedFiles(t *testing.T) {
 		}
 		l.mustBeClean()
 	}
+
 	l.publish(5)
 	failing := compactor{tableLake: l, err: errors.New("crash")}
 	failing.compact()
 	expect(0, 1) // the version may still be written
 	failing.compact()
 	expect(0, 1)
+
 	compactor{tableLake: l}.compact()
 	expect(time.Hour, 3)
 	expect(0, 2)
@@ -137,6 +142,7 @@ func TestCompactedTableSurvivesTheRulesForObjectsAndCompactedFiles(t *testing.T)
 	l.publish(5)
 	compactor{tableLake: l}.compact()
 	l.drop("2026-10-04")
+
 	before := len(l.memStore)
 	maps.DeleteFunc(l.memStore, func(key string, _ []byte) bool {
 		return strings.Contains(key, "/dt=2026-10-03/") || strings.Contains(key, "/data/2026-10-03-")
@@ -145,6 +151,7 @@ func TestCompactedTableSurvivesTheRulesForObjectsAndCompactedFiles(t *testing.T)
 		t.Fatalf("%d files have expired, want two objects, their compacted file and its JSON file", expired)
 	}
 	l.mustBeClean()
+
 	l.publish(3)
 	compactor{tableLake: l}.compact()
 	if g := l.gc(0); g.Error != "" || g.Files == 0 {

@@ -75,6 +75,7 @@ func (t *tableAudit) checkCurrentSchema(m *tableMetadata) {
 		t.reportf(where, "has a property queen.columns that differs from the columns of its last window")
 		return
 	}
+
 	if !known {
 		t.checkFields(m, m.current(), columns)
 	}

@@ -69,6 +69,7 @@ func (l *tableLake) commit() {
 	row := Row{Partition: "p", Offset: int64(k - 1), TxID: "tx", TS: start + 1, Payload: []byte(l.payload)}
 	data, stats := packParquetWithStats(l.t, "snappy", "orders", []Row{row}, l.columns)
 	format, _ := encode.NewRegistry().Lookup("parquet", "snappy", 0)
+
 	m := Manifest{
 		Sink: "default", Tenant: tenant, Queue: "orders", K: uint64(k), Start: start, End: start + hour,
 		Format: "parquet", Compression: "snappy", Layout: "merged", Records: 1, Bytes: int64(len(data)),
@@ -77,6 +78,7 @@ func (l *tableLake) commit() {
 	for i, c := range l.columns {
 		m.Columns = append(m.Columns, Column{LakeColumn: c, Stats: &stats[i]})
 	}
+
 	o := DataObject{Bytes: m.Bytes, Records: 1, SHA256: fmt.Sprintf("%x", sha256.Sum256(data))}
 	if k%2 == 0 {
 		m.Layout = "per-partition"
@@ -86,6 +88,7 @@ func (l *tableLake) commit() {
 	}
 	o.Key = m.key("queen", o, parsedKey{hour: true})
 	m.Objects = []DataObject{o}
+
 	l.windows = append(l.windows, m)
 	l.memStore[o.Key] = data
 	l.memStore[l.manifestKey(k)] = m.bytes()
@@ -165,6 +168,7 @@ func (l *tableLake) Window(_ context.Context, k uint64) (*iceberg.Window, error)
 	if m.Records == 0 {
 		return &iceberg.Window{Start: m.Start, End: m.End, Format: m.Format, Columns: m.LakeColumns()}, nil
 	}
+
 	o := m.Objects[0]
 	objects := []iceberg.Object{{Key: o.Key, Bytes: o.Bytes, Records: o.Records}}
 	if o.Partition != nil {
@@ -173,6 +177,7 @@ func (l *tableLake) Window(_ context.Context, k uint64) (*iceberg.Window, error)
 		objects[0].FirstOffset = *o.First
 		objects[0].LastOffset = *o.Last
 	}
+
 	w := &iceberg.Window{
 		Start: m.Start, End: m.End, Format: m.Format, Records: m.Records, MinTS: *m.MinTS, MaxTS: *m.MaxTS,
 		Columns: m.LakeColumns(),
@@ -182,6 +187,7 @@ func (l *tableLake) Window(_ context.Context, k uint64) (*iceberg.Window, error)
 			w.Stats = append(w.Stats, *c.Stats)
 		}
 	}
+
 	if l.distort != nil {
 		objects = l.distort(k, w, objects)
 	}
@@ -300,6 +306,7 @@ func TestDamagedTableIsReported(t *testing.T) {
 	replace := func(name, from, to string) func(*tableLake) {
 		return func(l *tableLake) { l.replace(name, from, to) }
 	}
+
 	for want, damage := range map[string]func(*tableLake){
 		"m-5-0.avro: is part of the table but does not exist":  remove("m-5-0.avro"),
 		"snap-2.avro: is part of the table but does not exist": remove("snap-2.avro"), // an old snapshot
@@ -354,6 +361,7 @@ func TestSchemasAreComparedWithTheManifests(t *testing.T) {
 	} {
 		l := newTableLake(t)
 		l.publish(1)
+
 		l.commit() // a window without objects needs no Parquet file with the column
 		m := &l.windows[1]
 		delete(l.memStore, l.dataKey(2))
@@ -366,6 +374,7 @@ func TestSchemasAreComparedWithTheManifests(t *testing.T) {
 		if _, err := l.publisher.Step(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		l.replace("v2.metadata.json", change[0], change[1])
 		if problems, _ := l.audit(); !strings.Contains(problems, want) || (want == "" && problems != "") {
 			t.Errorf("want %q, got:\n%s", want, problems)
@@ -439,6 +448,7 @@ func TestGCKeepsWhatReadersNeed(t *testing.T) {
 	if g := l.gc(time.Hour); g.Files != 0 {
 		t.Errorf("removed files of the last hour: %+v", g)
 	}
+
 	// Version 22 was written two minutes ago. At that time the catalog may still have served
 	// version 21, so GC must keep version 21 too.
 	if g := l.gc(2 * time.Minute); g != dry[0] || g.Files != before-len(l.memStore) {
@@ -452,6 +462,7 @@ func TestGCKeepsWhatReadersNeed(t *testing.T) {
 			t.Errorf("%s is kept: %v", name, kept)
 		}
 	}
+
 	for _, age := range []time.Duration{2 * time.Minute, 3 * time.Minute} {
 		if g := l.gc(age); g.Files != 0 || g.Error != "" {
 			t.Errorf("second run: %+v", g)
@@ -483,6 +494,7 @@ func TestGCAfterEveryPutOfThePublisher(t *testing.T) {
 			t.Fatalf("%s: the catalog serves %s; %+v", point, served, g)
 		}
 	}
+
 	for i := range 24 {
 		l.publish(1)
 		if i == 19 {
@@ -540,16 +552,19 @@ func TestAttachSaysWhatTheTablesLack(t *testing.T) {
 		err := Attach(t.Context(), l, o, "duckdb", Location{Bucket: "lake"}, "", &out)
 		return out.String(), err
 	}
+
 	l.memStore[tableDir+hintName] = []byte("1")
 	if out, err := attach(""); err == nil {
 		t.Errorf("no error without a published table:\n%s", out)
 	}
+
 	delete(l.memStore, tableDir+hintName)
 	l.publish(3)
 	l.memStore[asQueue(l.manifestKey(1), "a%2Fb")] = nil
 	if out, err := attach("orders"); err != nil || strings.Contains(out, "warning") {
 		t.Errorf("a complete table: %v\n%s", err, out)
 	}
+
 	l.drop("2026-10-04")
 	l.commit()
 	out, err := attach("")

@@ -124,6 +124,7 @@ func (t *tableAudit) check(ctx context.Context) error {
 		t.audit.warnf(t.root, "has no version yet")
 		return nil
 	}
+
 	var parent int64
 	if newest > 0 {
 		if err := t.readWindows(ctx); err != nil {
@@ -136,6 +137,7 @@ func (t *tableAudit) check(ctx context.Context) error {
 		t.warnIfIncomplete(m.current())
 		parent = m.current().Parent
 	}
+
 	hint, err := t.readHint(ctx)
 	switch {
 	case isMissing(err) && parent == 0: // the first version is being published
@@ -147,6 +149,7 @@ func (t *tableAudit) check(ctx context.Context) error {
 	case hint < newest:
 		_, err = t.checkVersion(ctx, hint)
 	}
+
 	if err == nil && hint < parent {
 		t.audit.warnf(t.key(hintName), "names version %d of %d, so readers without the catalog see an older table "+
 			"until the sink corrects it", hint, newest)
@@ -166,6 +169,7 @@ func (t *tableAudit) readWindows(ctx context.Context) error {
 		if err != nil || m.K != k || (m.Records > 0 && (m.MinTS == nil || m.MaxTS == nil)) {
 			continue // the audit of the queue has reported this manifest
 		}
+
 		columns := m.LakeColumns()
 		if lastColumnID(columns) > lastColumnID(schema) {
 			schema = columns
@@ -174,6 +178,7 @@ func (t *tableAudit) readWindows(ctx context.Context) error {
 		if m.Records > 0 && m.Format == "parquet" && dayOf(*m.MinTS, false) == dayOf(*m.MaxTS, false) {
 			w.day = dayOf(*m.MinTS, false)
 		}
+
 		t.windows = append(t.windows, w)
 		for _, o := range m.Objects {
 			if o.Records > 0 && m.Records > 0 {
@@ -226,6 +231,7 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 	if err != nil {
 		return nil, err
 	}
+
 	t.queue = m.Properties["queen.queue"]
 	for _, c := range []struct{ what, got, want string }{
 		{"format version", strconv.Itoa(m.FormatVersion), "2"},
@@ -243,12 +249,14 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 		t.reportf(t.metadataKey(version), "has the UUID %.40q, which is not valid", m.UUID)
 	}
 	t.checkCurrentSchema(m)
+
 	written := map[int64][]string{} // the Avro files, by version
 	for _, f := range t.files {
 		if f.kind == listFile || f.kind == manifestFile {
 			written[f.version] = append(written[f.version], f.Key)
 		}
 	}
+
 	newestFirst := slices.Clone(m.Snapshots)
 	slices.Reverse(newestFirst)
 	for _, s := range prefetch(ctx, t.store, newestFirst, func(s snapshot) []string { return written[s.ID] }) {
@@ -269,6 +277,7 @@ func (t *tableAudit) checkSnapshot(ctx context.Context, m *tableMetadata, s snap
 	if err != nil {
 		return err
 	}
+
 	where := strings.TrimPrefix(s.List, m.bucketURL)
 	totals := map[string]int64{"total-records": 0, "total-data-files": 0, "total-files-size": 0}
 	files := map[*checkedFile]int{}
@@ -277,6 +286,7 @@ func (t *tableAudit) checkSnapshot(ctx context.Context, m *tableMetadata, s snap
 		if err != nil {
 			return err
 		}
+
 		totals["total-records"] += entry.AddedRecords + entry.ExistingRecords
 		totals["total-data-files"] += file.entries
 		totals["total-files-size"] += file.bytes
@@ -286,9 +296,11 @@ func (t *tableAudit) checkSnapshot(ctx context.Context, m *tableMetadata, s snap
 				file.lastK, s.number("queen.k"))
 		}
 	}
+
 	for _, key := range t.setListed(files) {
 		t.reportf(where, "lists %s twice, so readers see its records twice", key)
 	}
+
 	t.checkWindows(s, where, totals)
 	for _, name := range slices.Sorted(maps.Keys(totals)) {
 		if s.number(name) != totals[name] {
@@ -308,6 +320,7 @@ func (t *tableAudit) setListed(files map[*checkedFile]int) (duplicates []string)
 	}
 	maps.DeleteFunc(changes, func(_ *checkedFile, change int) bool { return change == 0 })
 	t.listedFiles = files
+
 	for file, change := range changes {
 		for _, key := range file.keys {
 			t.listed[key] += change
@@ -317,6 +330,7 @@ func (t *tableAudit) setListed(files map[*checkedFile]int) (duplicates []string)
 			}
 		}
 	}
+
 	for file := range changes {
 		for _, key := range file.keys {
 			if t.listed[key] > 1 {
@@ -339,6 +353,7 @@ func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]in
 			break
 		}
 		windows++
+
 		var reason string
 		switch {
 		case w.Records == 0:
@@ -350,11 +365,13 @@ func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]in
 			dropped += w.Records
 			reason = "is of a day that was dropped"
 		}
+
 		if w.checked && w.reason == reason {
 			continue
 		}
 		w.checked = true
 		w.reason = reason
+
 		for _, o := range w.Objects {
 			listed := t.listed[o.Key] > 0
 			if listed && reason != "" {
@@ -364,6 +381,7 @@ func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]in
 			}
 		}
 	}
+
 	if windows == last {
 		totals["queen.excluded-records"] = excluded
 		totals["queen.dropped-records"] = dropped
@@ -376,6 +394,7 @@ func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in
 	if file := t.checked[in.Path]; file != nil && reflect.DeepEqual(file.entry, in) {
 		return file, nil
 	}
+
 	entries, size, err := readAvro[fileEntry](ctx, t.tableReader, m, in.Path)
 	if err != nil {
 		return nil, err
@@ -383,6 +402,7 @@ func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in
 	where := strings.TrimPrefix(in.Path, m.bucketURL)
 	file := &checkedFile{entry: in}
 	t.checked[in.Path] = file
+
 	var records int64
 	for _, e := range entries {
 		key, inBucket := strings.CutPrefix(e.File.Path, m.bucketURL)
@@ -390,12 +410,14 @@ func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in
 			t.reportf(where, "lists %s, but not as a Parquet data file in this bucket", e.File.Path)
 			continue
 		}
+
 		file.entries++
 		file.bytes += e.File.Bytes
 		records += e.File.Records
 		if !in.hasDay(e.File.Partition.Day) {
 			t.reportf(where, "lists %s, whose day is outside the bounds in the manifest list", key)
 		}
+
 		if t.isCompacted(key) {
 			originals, err := t.checkCompacted(ctx, key, e)
 			if err != nil {
@@ -404,14 +426,17 @@ func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in
 			file.keys = append(file.keys, originals...)
 			continue
 		}
+
 		file.keys = append(file.keys, key)
 		if problem := t.checkEntry(key, e); problem != "" {
 			t.reportf(where, "lists %s, %s", key, problem)
 		}
 	}
+
 	for _, key := range file.keys {
 		file.lastK = max(file.lastK, parseKey(t.audit.options.Prefix+"/", key).k)
 	}
+
 	got := [...]int64{size, int64(len(entries)), records}
 	want := [...]int64{in.Length, in.AddedFiles + in.ExistingFiles, in.AddedRecords + in.ExistingRecords}
 	if got != want {
@@ -451,6 +476,7 @@ func (t *tableAudit) checkEntry(key string, e fileEntry) string {
 	case w == nil: // the window's manifest has expired
 		return ""
 	}
+
 	lower := map[int32][]byte{tsColumn: longBound(int64(*w.MinTS))}
 	upper := map[int32][]byte{tsColumn: longBound(int64(*w.MaxTS))}
 	if o.Partition != nil {
@@ -459,6 +485,7 @@ func (t *tableAudit) checkEntry(key string, e fileEntry) string {
 		lower[offsetColumn] = longBound(*o.First)
 		upper[offsetColumn] = longBound(*o.Last)
 	}
+
 	switch {
 	case o.Records != e.File.Records:
 		return fmt.Sprintf("with %s, its manifest says %d", count64(e.File.Records, "record"), o.Records)

@@ -24,6 +24,7 @@ func TestNoIntegerIsRounded(t *testing.T) {
 			fmt.Sprintf(`{"partition":"p","from":%d,"to":%d}`, lost, lost)))
 		return m
 	}
+
 	if _, problems := verify(t, lines(record(aboveFloat53)+record(aboveFloat53+2), aboveFloat53+1),
 		Options{}); len(problems) > 0 {
 		t.Errorf("nothing is missing, and: %q", problems)
@@ -33,6 +34,7 @@ func TestNoIntegerIsRounded(t *testing.T) {
 		!strings.Contains(problems[0], fmt.Sprintf("%d to %d are missing", aboveFloat53+1, aboveFloat53+1)) {
 		t.Errorf("%d is nowhere, and: %q", aboveFloat53+1, problems)
 	}
+
 	line := record(aboveFloat53)
 	m := lines(line, aboveFloat53-1)
 	metaKey := manifestDir + "0000000001.json"
@@ -44,6 +46,7 @@ func TestNoIntegerIsRounded(t *testing.T) {
 	}))
 	parquet[metaKey] = []byte(strings.NewReplacer(`"records":4`, `"records":1`, `"partitions":3`, `"partitions":1`,
 		`"maxTs":1791009457501943`, `"maxTs":1791009457501942`).Replace(string(parquet[metaKey])))
+
 	for format, store := range map[string]memStore{"jsonl": m, "parquet": parquet} {
 		var out strings.Builder
 		_, err := Cat(t.Context(), store, Options{Prefix: "queen"}, Filter{}, &out)
@@ -51,6 +54,7 @@ func TestNoIntegerIsRounded(t *testing.T) {
 			t.Errorf("%s: cat: %v, got\n%swant\n%s", format, err, out.String(), line)
 		}
 	}
+
 	large := memStore{
 		key1: nil,
 		metaKey: []byte(strings.NewReplacer(`"records":1,`, fmt.Sprintf(`"records":%d,`, aboveFloat53),
@@ -62,6 +66,7 @@ func TestNoIntegerIsRounded(t *testing.T) {
 		!strings.Contains(ls.String(), fmt.Sprintf("%d records  %d bytes", aboveFloat53, aboveFloat53+2)) {
 		t.Errorf("ls: %v %s", err, ls.String())
 	}
+
 	want := fmt.Sprintf(" 1 0 %d %d 1 ", aboveFloat53, aboveFloat53+2)
 	if _, err := printStats(t.Context(), large, Options{Prefix: "queen"}, &stats); err != nil ||
 		!strings.Contains(strings.Join(strings.Fields(stats.String()), " "), want) {

@@ -82,12 +82,14 @@ func splitKey(rest string) parsedKey {
 		p.k, p.start, p.end = k, micros(m[6]), micros(m[7])
 		return p
 	}
+
 	if m := metadataPattern.FindStringSubmatch(rest); m != nil {
 		kind, known := metadataKinds[[2]string{m[3], m[5]}]
 		if k, err := strconv.ParseUint(m[4], 10, 64); known && err == nil {
 			return parsedKey{kind: kind, tenant: m[1], queue: m[2], k: k}
 		}
 	}
+
 	if m := markerPattern.FindStringSubmatch(rest); m != nil {
 		if hour, err := time.Parse(markerHourLayout, m[3]); err == nil {
 			return parsedKey{kind: markerKey, tenant: m[1], queue: m[2], start: record.MicrosOf(hour)}

@@ -118,6 +118,7 @@ func (s BrokerSummary) String() string {
 		total.Records += b.Records
 		total.OldestSeconds = max(total.OldestSeconds, b.OldestSeconds)
 	}
+
 	text := total.String()
 	if s.DuringAudit > 0 {
 		text += ", " + count64(s.DuringAudit, "record") + " committed during the audit and not checked"

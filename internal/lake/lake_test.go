@@ -271,6 +271,7 @@ func requireRecords(t *testing.T, store Store, what string, want int64) {
 			return DDL(ctx, s, opts, "duckdb", Location{Dir: "/lake"}, io.Discard)
 		},
 	}
+
 	for name, command := range commands {
 		s, err := command(store)
 		if err != nil || s.Problems > 0 {
@@ -352,6 +353,7 @@ func TestLostInAnEarlierWindow(t *testing.T) {
 		}
 		return m
 	}
+
 	if _, problems := verify(t, move(`{"partition":"cust-2","from":1,"to":3}`, ""), Options{}); len(problems) > 0 {
 		t.Error(problems)
 	}
@@ -360,6 +362,7 @@ func TestLostInAnEarlierWindow(t *testing.T) {
 		Options{}); len(problems) > 0 {
 		t.Error(problems)
 	}
+
 	for name, m := range map[string]memStore{
 		"too little": move(`{"partition":"cust-2","from":1,"to":2}`, ""),
 		"another's":  move(`{"partition":"cust-1","from":1,"to":3}`, ""),

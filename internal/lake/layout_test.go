@@ -49,6 +49,7 @@ func partitioned(t testing.TB) memStore {
 				`{"key":"%s","bytes":%d,"records":2,"sha256":"%x","partition":"%s","firstOffset":%s,"lastOffset":%s}`,
 				key, len(m[key]), sha256.Sum256(m[key]), p.name, p.first, p.last))
 	}
+
 	head := `{"sink":"default","tenant":"` + tenant +
 		`","queue":"orders","k":%d,"tStart":%s,"tEnd":%s,"format":"jsonl","compression":"zstd",`
 	tail := `,"writer":"queen-s3/2.0.0 jsonl+zstd","committedAt":"2026-10-03T06:37:44.741000Z"}`
@@ -100,6 +101,7 @@ func TestDDLWithoutObjects(t *testing.T) {
 				}
 			}
 		}
+
 		for _, engine := range Engines() {
 			var out strings.Builder
 			warned := false
@@ -133,6 +135,7 @@ func TestPerPartitionCorruptionIsReported(t *testing.T) {
 			swap(key, stem1+"-p-"+to+".jsonl.zst")(m)
 		}
 	}
+
 	for name, c := range map[string]struct {
 		do   func(m memStore)
 		want string
@@ -199,6 +202,7 @@ func twoPartitionLake(t *testing.T) (m memStore, keys map[string]string) {
 			Format: "jsonl", Compression: "zstd", Layout: "per-partition", Records: 2, Partitions: 2,
 			MinTS: &start, MaxTS: &start, Writer: "queen-s3/2.0.0 jsonl+zstd", CommittedAt: iso(start),
 		}
+
 		for _, partition := range []string{"a", "b"} {
 			data := packZstd(t, string(appendLine(nil,
 				Row{Partition: partition, Offset: offset, TxID: "t", TS: start, Payload: []byte("1")})))
@@ -207,6 +211,7 @@ func twoPartitionLake(t *testing.T) (m memStore, keys map[string]string) {
 				Partition: &partition, First: &offset, Last: &offset,
 			}
 			o.Key = window.key("queen", o, parsedKey{hour: true})
+
 			m[o.Key] = data
 			keys[fmt.Sprint(window.K, partition)] = o.Key
 			window.Objects = append(window.Objects, o)

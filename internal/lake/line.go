@@ -27,6 +27,7 @@ func parseLine(line []byte) (Row, error) {
 	if !utf8.Valid(line) {
 		return Row{}, errors.New("is not UTF-8")
 	}
+
 	p := cursor{rest: line}
 	var r Row
 	p.literal(`{"partition":`)
@@ -41,11 +42,13 @@ func parseLine(line []byte) (Row, error) {
 	if p.err != nil {
 		return r, p.err
 	}
+
 	ts, err := parseISO(timestamp)
 	if err != nil {
 		return r, fmt.Errorf("ts %w", err)
 	}
 	r.TS = ts
+
 	payload, closed := bytes.CutSuffix(p.rest, []byte("}"))
 	switch {
 	case !closed:
@@ -82,6 +85,7 @@ func (c *cursor) integer() int64 {
 	if c.err != nil {
 		return 0
 	}
+
 	n := int64(0)
 	i := 0
 	for i < len(c.rest) && i < 19 && c.rest[i] >= '0' && c.rest[i] <= '9' {
@@ -92,6 +96,7 @@ func (c *cursor) integer() int64 {
 		c.err = fmt.Errorf("has %.40q instead of an integer", c.rest)
 		return 0
 	}
+
 	c.rest = c.rest[i:]
 	return n
 }
@@ -102,6 +107,7 @@ func (c *cursor) text() string {
 	if c.err != nil {
 		return ""
 	}
+
 	var out []byte
 	for i := 0; i < len(c.rest); {
 		switch b := c.rest[i]; {
@@ -124,6 +130,7 @@ func (c *cursor) text() string {
 			i += n
 		}
 	}
+
 	c.err = errors.New("has an unterminated string")
 	return ""
 }
@@ -138,6 +145,7 @@ func unescape(text []byte) (byte, int) {
 	if i := bytes.IndexByte([]byte(named), text[1]); i >= 0 {
 		return means[i], 2
 	}
+
 	if len(text) < 6 || string(text[:4]) != `\u00` || text[4] > '1' || text[4] < '0' {
 		return 0, 0
 	}

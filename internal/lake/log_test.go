@@ -143,11 +143,13 @@ func TestDifferencesFromLogAreReported(t *testing.T) {
 			b["cust-9"] = []string{strings.Replace(late, `:2,`, `:0,`, 1), strings.Replace(late, `:2,`, `:1,`, 1)}
 		}, 3, `lacks 2 records of partition "cust-9"`},
 	}
+
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			m, b := logOf()
 			m.put(t, 1, lines1)
 			c.change(b)
+
 			s, problems := verify(t, m, Options{Log: b.log()})
 			if s.Compared != c.compared || strings.Contains(strings.Join(problems, "\n"), c.want) != true ||
 				(c.want == "") != (len(problems) == 0) {

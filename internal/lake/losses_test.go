@@ -57,6 +57,7 @@ func (m memStore) addObject(t *testing.T, manifest *Manifest, offsets []int64) {
 	if manifest.Format == "parquet" {
 		data = packParquet(t, "zstd", manifest.Queue, rows)
 	}
+
 	o := DataObject{Bytes: int64(len(data)), Records: int64(len(rows)), SHA256: fmt.Sprintf("%x", sha256.Sum256(data))}
 	if manifest.Layout == "per-partition" {
 		o.Partition = new("p")
@@ -65,6 +66,7 @@ func (m memStore) addObject(t *testing.T, manifest *Manifest, offsets []int64) {
 	}
 	o.Key = manifest.key("queen", o, parsedKey{hour: true})
 	m[o.Key] = data
+
 	manifest.Objects = []DataObject{o}
 	manifest.Records = o.Records
 	manifest.Bytes = o.Bytes
@@ -97,6 +99,7 @@ func TestEveryCommandReadsWindowsWithOnlyLosses(t *testing.T) {
 			m := memStore{}.addWindows(t, "orders", shape[0], shape[1], c.windows...)
 			what := fmt.Sprint(name, shape)
 			requireRecords(t, m, what, c.records)
+
 			o := Options{Prefix: "queen", Warn: func(p Problem) { t.Errorf("%s: warning %s", what, p) }}
 			verified, _ := verify(t, m, o)
 			printed, _ := Cat(t.Context(), m, o, Filter{}, io.Discard)
@@ -105,6 +108,7 @@ func TestEveryCommandReadsWindowsWithOnlyLosses(t *testing.T) {
 				t.Errorf("%s: verify, cat and stats count %d, %d and %d lost",
 					what, verified.Lost, printed.Lost, summed.Lost)
 			}
+
 			queues, _, err := Windows(t.Context(), m, o, record.Beginning, math.MaxInt64)
 			if err != nil || queues[0].Lost != c.lost || (len(queues[0].Windows) == 0) != (c.records == 0) {
 				t.Errorf("%s: windows to replay: %+v, %v", what, queues, err)
@@ -161,6 +165,7 @@ func TestTableTakesWindowsWithOnlyLosses(t *testing.T) {
 			}
 			l.memStore[l.manifestKey(k)] = m.bytes()
 		}
+
 		l.now = l.now.Add(time.Minute)
 		if done, err := l.publisher.Step(t.Context()); !done || err != nil {
 			t.Fatalf("publish window %d: %v, %v", len(l.windows), done, err)

@@ -45,6 +45,7 @@ func (e Entry) String() string {
 	case "invalid":
 		return text + e.Key + " " + e.Problem
 	}
+
 	text += fmt.Sprintf("%s  %s  %9d records  %12d bytes", e.Start, e.End, e.Records, e.Bytes)
 	if e.Key != "" {
 		text += "  " + e.Key
@@ -67,6 +68,7 @@ func List(ctx context.Context, store Store, o Options, each func(Entry)) (Summar
 	if err != nil {
 		return a.summary, err
 	}
+
 	for _, q := range queues {
 		a.summary.Queues++
 		emit := func(e Entry) {
@@ -75,6 +77,7 @@ func List(ctx context.Context, store Store, o Options, each func(Entry)) (Summar
 			each(e)
 		}
 		emit(Entry{Kind: "queue"})
+
 		ks := slices.Sorted(maps.Keys(q.manifests))
 		for i, k := range ks {
 			if i > 0 && k != ks[i-1]+1 {
@@ -84,6 +87,7 @@ func List(ctx context.Context, store Store, o Options, each func(Entry)) (Summar
 			if err := a.listWindow(ctx, q, k, emit); err != nil {
 				return a.summary, err
 			}
+
 			if point, ok := q.checkpoints[k]; ok {
 				a.summary.Checkpoints++
 				emit(Entry{Kind: "checkpoint", Window: k, Bytes: point.Size, Key: point.Key})
@@ -109,14 +113,17 @@ func (a *audit) listWindow(ctx context.Context, q *queueKeys, k uint64, emit fun
 		emit(Entry{Kind: "invalid", Window: k, Key: key, Problem: err.Error()})
 		return nil
 	}
+
 	a.summary.Windows++
 	a.summary.Records += m.Records
 	a.summary.Bytes += m.Bytes
 	a.summary.Lost += m.lostRecords()
+
 	window := Entry{Kind: "window", Window: m.K, Start: iso(max(m.Start, 0)), End: iso(m.End), Lost: m.lostRecords()}
 	if len(m.Objects) == 0 {
 		emit(window)
 	}
+
 	for _, o := range m.Objects {
 		a.summary.Objects++
 		e := window

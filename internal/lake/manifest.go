@@ -89,6 +89,7 @@ func parseManifest(text []byte) (Manifest, error) {
 	if err := json.Unmarshal(text, &m); err != nil {
 		return m, fmt.Errorf("is not a manifest: %w", err)
 	}
+
 	if m.Objects == nil || m.Lost == nil {
 		return m, errors.New("is not a manifest: objects and lost are lists, never missing or null")
 	}
@@ -108,6 +109,7 @@ func parseCanonicalManifest(text []byte) (Manifest, error) {
 	if err != nil {
 		return m, err
 	}
+
 	want := m.bytes()
 	if !bytes.Equal(want, text) {
 		at := 0
@@ -125,6 +127,7 @@ func (m *Manifest) bytes() []byte {
 	var b []byte
 	text := func(name, value string) { b = quote(append(b, `,"`+name+`":`...), value) }
 	appendInt := func(name string, value int64) { b = fmt.Appendf(b, `,"%s":%d`, name, value) }
+
 	text("sink", m.Sink)
 	b[0] = '{'
 	text("tenant", m.Tenant)
@@ -135,6 +138,7 @@ func (m *Manifest) bytes() []byte {
 	text("format", m.Format)
 	text("compression", m.Compression)
 	text("layout", m.Layout)
+
 	b = append(b, `,"objects":[`...)
 	for i, o := range m.Objects {
 		if i > 0 {
@@ -150,6 +154,7 @@ func (m *Manifest) bytes() []byte {
 		b = append(b, '}')
 	}
 	b = append(b, ']')
+
 	appendInt("records", m.Records)
 	appendInt("bytes", m.Bytes)
 	appendInt("partitions", int64(m.Partitions))
@@ -159,6 +164,7 @@ func (m *Manifest) bytes() []byte {
 	if m.MaxTS != nil {
 		appendInt("maxTs", int64(*m.MaxTS))
 	}
+
 	b = append(b, `,"lost":[`...)
 	for i, l := range m.Lost {
 		if i > 0 {
@@ -168,6 +174,7 @@ func (m *Manifest) bytes() []byte {
 		b = fmt.Appendf(b, `,"from":%d,"to":%d}`, l.From, l.To)
 	}
 	b = append(b, ']')
+
 	if len(m.Columns) > 0 {
 		separator := `,"columns":[`
 		for _, c := range m.Columns {
@@ -176,6 +183,7 @@ func (m *Manifest) bytes() []byte {
 		}
 		b = append(b, ']')
 	}
+
 	text("writer", m.Writer)
 	text("committedAt", m.CommittedAt)
 	return append(b, '}')
@@ -191,6 +199,7 @@ func (c Column) append(b []byte) []byte {
 	if c.From != "" {
 		b = quote(append(b, `,"from":`...), string(c.From))
 	}
+
 	b = append(b, `,"path":[`...)
 	for i, name := range c.Path {
 		if i > 0 {
@@ -199,6 +208,7 @@ func (c Column) append(b []byte) []byte {
 		b = quote(b, name)
 	}
 	b = fmt.Appendf(b, `],"since":%d`, c.Since)
+
 	if c.Lenient {
 		b = append(b, `,"lenient":true`...)
 	}
@@ -211,6 +221,7 @@ func (c Column) append(b []byte) []byte {
 	if c.Mismatches != 0 {
 		b = fmt.Appendf(b, `,"mismatches":%d`, c.Mismatches)
 	}
+
 	if s := c.Stats; s != nil {
 		b = fmt.Appendf(b, `,"stats":{"nulls":%d`, s.Nulls)
 		if s.Min != nil {
@@ -231,6 +242,7 @@ func (m *Manifest) check(at parsedKey) []string {
 			bad = append(bad, fmt.Sprintf(format, args...))
 		}
 	}
+
 	want(record.EscapeName(m.Tenant) == at.tenant && record.EscapeName(m.Queue) == at.queue,
 		"names tenant %q, queue %q", m.Tenant, m.Queue)
 	want(m.K == at.k, "names window %d", m.K)
@@ -246,11 +258,13 @@ func (m *Manifest) check(at parsedKey) []string {
 	}
 	_, err := parseISO(m.CommittedAt)
 	want(err == nil, "committedAt %v", err)
+
 	onlyLosses := len(m.Objects) == 0 && len(m.Lost) > 0
 	want(len(m.Objects) == 1 || onlyLosses || m.Layout != "merged",
 		"lists %s; a merged window has one, unless it has only losses", count(len(m.Objects), "object"))
 	want(len(m.Objects) == m.Partitions || m.Layout != "per-partition", "lists %s for %s",
 		count(len(m.Objects), "object"), count(m.Partitions, "partition"))
+
 	var records, bytes int64
 	for i, o := range m.Objects {
 		want((o.Partition == nil) == (m.Layout == "merged"),
@@ -269,11 +283,13 @@ func (m *Manifest) check(at parsedKey) []string {
 	}
 	want(records == m.Records && bytes == m.Bytes, "sums are %d records, %d bytes, its objects have %d, %d",
 		m.Records, m.Bytes, records, bytes)
+
 	want((m.MinTS == nil) == (m.Records == 0) && (m.MaxTS == nil) == (m.Records == 0),
 		"minTs and maxTs are inconsistent with %d records", m.Records)
 	for _, l := range m.Lost {
 		want(l.From >= 0 && l.From <= l.To, "lost range %d to %d of %q", l.From, l.To, l.Partition)
 	}
+
 	err = sinkapi.CheckLakeColumns(m.LakeColumns())
 	want(err == nil, "%v", err)
 	for _, c := range m.Columns {
@@ -323,6 +339,7 @@ func (m *Manifest) key(prefix string, o DataObject, found parsedKey) string {
 			at = *m.MinTS
 		}
 	}
+
 	ext := found.ext
 	if m.hasKnownFormat() {
 		ext = m.ext()
@@ -331,6 +348,7 @@ func (m *Manifest) key(prefix string, o DataObject, found parsedKey) string {
 	if o.Partition != nil {
 		part = "-p-" + partOf(*o.Partition, *o.First, *o.Last)
 	}
+
 	return fmt.Sprintf("%s/tenant=%s/queue=%s/dt=%s/w-%010d-%016d-%016d%s.%s",
 		prefix, record.EscapeName(m.Tenant), record.EscapeName(m.Queue),
 		strings.Replace(dayOf(at, found.hour), "/", "/hour=", 1), m.K, max(m.Start, 0), max(m.End, 0), part, ext)

@@ -40,14 +40,17 @@ func (a *audit) checkMarkers(ctx context.Context, q *queueKeys) error {
 	if h == nil {
 		return nil
 	}
+
 	for _, hour := range slices.Sorted(maps.Keys(h.keys)) {
 		if q.unaudited() > 0 && (len(h.records) == 0 || hour < h.begin) {
 			continue
 		}
+
 		text, err := a.read(ctx, h.keys[hour])
 		if err != nil {
 			return err
 		}
+
 		var marker struct {
 			Hour    string
 			Records int64

@@ -104,6 +104,7 @@ func readLines(from io.Reader, row func(n int64, line []byte) error) (int64, err
 			long = append(long, part...)
 			part = long
 		}
+
 		switch {
 		case errors.Is(err, io.EOF) && len(part) == 0:
 			return n, nil
@@ -112,6 +113,7 @@ func readLines(from io.Reader, row func(n int64, line []byte) error) (int64, err
 		case err != nil:
 			return n, err
 		}
+
 		n++
 		if err := row(n, bytes.TrimSuffix(part, []byte("\n"))); err != nil {
 			return n, err
@@ -146,6 +148,7 @@ func openGzip(stored io.Reader) (io.ReadCloser, error) {
 	if z.Name != "" || z.Comment != "" || !z.ModTime.IsZero() || len(z.Extra) > 0 {
 		return nil, errors.New("gzip member carries a name, a time or other header fields")
 	}
+
 	z.Multistream(false)
 	return endChecker{ReadCloser: z, check: func() error {
 		if _, err := in.ReadByte(); !errors.Is(err, io.EOF) {
@@ -162,6 +165,7 @@ func openZstd(stored io.Reader) (io.ReadCloser, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
+
 	var header zstd.Header
 	if err := header.Decode(head); err != nil {
 		return nil, err
@@ -169,6 +173,7 @@ func openZstd(stored io.Reader) (io.ReadCloser, error) {
 	if !header.HasCheckSum {
 		return nil, errors.New("zstd frame has no checksum")
 	}
+
 	z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(1<<27))
 	if err != nil {
 		return nil, err

@@ -34,6 +34,7 @@ func readParquetRows(
 	if f.Tenant != m.Tenant || f.Queue != m.Queue {
 		return 0, fmt.Errorf("its footer names tenant %q, queue %q", f.Tenant, f.Queue)
 	}
+
 	rows := f.Rows()
 	if cells != nil {
 		rows = cells.rows(f)
@@ -45,6 +46,7 @@ func readParquetRows(
 		if err != nil {
 			return n, err
 		}
+
 		n++
 		if err := row(n, Row{
 			Partition: r.Partition,

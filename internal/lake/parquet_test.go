@@ -28,6 +28,7 @@ func packParquetWithStats(
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	list := record.Listing{Records: int64(len(all))}
 	bodies := make([]rowstest.Append, len(all))
 	for i, row := range all {
@@ -44,6 +45,7 @@ func packParquetWithStats(
 			Partition: uint32(len(list.Partitions) - 1), Off: uint32(i), Weight: 100,
 		})
 	}
+
 	var out bytes.Buffer
 	stats, err := f.Encode(t.Context(), &out, encode.Rows{
 		Appends: list.Appends, List: &list, Workers: 1, Queue: queue, Tenant: tenant, Columns: columns,
@@ -93,6 +95,7 @@ func TestParquetLake(t *testing.T) {
 				t.Errorf("%s, %s: %s, %s", codec, name, s, strings.Join(problems, "\n"))
 			}
 		}
+
 		var out strings.Builder
 		want := `{"partition":"a\n\"","offset":0,"transactionId":"t\u0001","ts":"2026-10-03T06:37:37.501942Z","payload":{   "a": 1 }}
 {"partition":"cust-1","offset":5,"transactionId":"t2","ts":"2026-10-03T06:37:37.501942Z","payload":null}
@@ -102,6 +105,7 @@ func TestParquetLake(t *testing.T) {
 		if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, &out); err != nil || out.String() != want {
 			t.Errorf("cat: %v, got\n%s", err, out.String())
 		}
+
 		out.Reset()
 		filter := Filter{Partition: "cust-1", To: new(record.Micros(1791009457501943))}
 		_, err := Cat(t.Context(), m, Options{Prefix: "queen"}, filter, &out)
@@ -120,6 +124,7 @@ func TestParquetCorruptionIsReported(t *testing.T) {
 		change(rows)
 		return packParquet(t, "zstd", "orders", rows)
 	}
+
 	for name, c := range map[string]struct {
 		codec  string
 		object []byte
@@ -153,6 +158,7 @@ func TestParquetCorruptionIsReported(t *testing.T) {
 			t.Errorf("%s: %q is not among\n%s", name, c.want, strings.Join(problems, "\n"))
 		}
 	}
+
 	m := parquetLake(t, "zstd", good)
 	m[parquetKey] = packParquet(t, "snappy", "orders", parquetRows())
 	if _, problems := verify(t, m, Options{}); len(problems) < 2 {
@@ -193,6 +199,7 @@ func TestParquetAgainstTheLog(t *testing.T) {
 		"ключ": {`{"partition":"p","offset":0,"transactionId":"😀",` + ts +
 			`,"payload":{"n":9007199254740993123,"t":42.00}}`},
 	}
+
 	for name, change := range map[string]struct {
 		do   func(rows []Row)
 		want string
@@ -205,6 +212,7 @@ func TestParquetAgainstTheLog(t *testing.T) {
 		rows := parquetRows()
 		change.do(rows)
 		object := packParquet(t, "zstd", "orders", rows)
+
 		s, problems := verify(t, parquetLake(t, "zstd", object), Options{Log: log.log()})
 		if text := strings.Join(problems, "\n"); s.Compared != 4 || (change.want == "") != (text == "") ||
 			!strings.Contains(text, change.want) {

@@ -43,6 +43,7 @@ func (a *audit) checkEnd(ctx context.Context, q *queueKeys, c coverage) error {
 		a.warnf(q.String(),
 			"the broker has no commit pointer of sink %q, so missing last windows cannot be detected", q.sink)
 	}
+
 	a.warnIfAllExpired(q, q.expired, q.expiredEnd)
 	return nil
 }
@@ -64,16 +65,19 @@ func (a *audit) checkPointer(ctx context.Context, q *queueKeys, c coverage) erro
 	if err != nil {
 		return err
 	}
+
 	recent := max(firstRecentWindow(p, now), c.firstWindow())
 	next := max(q.last+1, c.firstWindow())
 	if q.last == 0 {
 		next = min(recent, p.K)
 	}
+
 	if next <= p.K { // the sink may have committed more since the listing
 		listed, err := a.listManifests(ctx, q)
 		if err != nil {
 			return err
 		}
+
 		for listed[next] {
 			next++
 		}
@@ -87,6 +91,7 @@ func (a *audit) checkPointer(ctx context.Context, q *queueKeys, c coverage) erro
 			return k > q.last && listed[k]
 		})
 	}
+
 	absent, end := q.expired, q.expiredEnd // the last window that is absent from the lake's beginning
 	switch {
 	case next > p.K:
@@ -95,6 +100,7 @@ func (a *audit) checkPointer(ctx context.Context, q *queueKeys, c coverage) erro
 	default:
 		a.reportMissingEnd(q, next, p.K)
 	}
+
 	if absent >= recent && !a.wasDropped(ctx, q, absent, end) {
 		a.reportf(q.String(), "windows %d to %d are missing or incomplete, but were committed within the last day, "+
 			"too recently to have expired: their objects were deleted, or are in another bucket", recent, absent)

@@ -19,6 +19,7 @@ func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
 		soon, nextDay        = "2026-10-04T06:59:59.999999Z", "2026-10-04T07:00:00.000000Z"
 	)
 	otherManifest := strings.Replace(manifest2, "orders", "a%2Fb", 1)
+
 	for name, c := range map[string]struct {
 		deleted          []string
 		duringAudit      bool // the deleted objects reappear before the commit pointer is read
@@ -56,6 +57,7 @@ func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
 			for _, key := range c.deleted {
 				delete(m, key)
 			}
+
 			log := &pointerLog{
 				lineLog:  lineLog{createdAt: "2026-10-03T06:00:00.000000Z", safeTime: cmp.Or(c.now, soon)},
 				pointers: map[string]string{"orders": manifest2},
@@ -64,6 +66,7 @@ func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
 			if c.duringAudit {
 				log.onPointer = func() { maps.Copy(m, complete) }
 			}
+
 			var warnings []string
 			warn := func(p Problem) { warnings = append(warnings, p.String()) }
 			_, problems := verify(t, m, Options{Log: log, Warn: warn})
@@ -143,6 +146,7 @@ func TestVerifyExpectsOnlyTheWindowsOfThisLake(t *testing.T) {
 		otherBucket = sinkapi.NewLocation("https://s3", "other", "queen")
 		otherPrefix = sinkapi.NewLocation("https://s3", "lake", "other")
 	)
+
 	whole := func(l sinkapi.Location) sinkapi.Series { return sinkapi.Series{Location: l, First: 1} }
 	moved := func(from, to sinkapi.Location, first int) sinkapi.Series {
 		return sinkapi.Series{
@@ -152,6 +156,7 @@ func TestVerifyExpectsOnlyTheWindowsOfThisLake(t *testing.T) {
 	again := func(first uint64) sinkapi.Series {
 		return sinkapi.Series{Location: here, First: first, Origin: sinkapi.OriginRemirror}
 	}
+
 	for name, c := range map[string]struct {
 		windows    string           // that the audited lake has
 		open       uint64           // a window that has objects, but no manifest
@@ -213,11 +218,13 @@ func TestVerifyExpectsOnlyTheWindowsOfThisLake(t *testing.T) {
 				windows = append(windows, testWindow{offsets: []int64{int64(k)}})
 				log.pointer.Recent = log.pointer.Recent.Add(k+1, second(60))
 			}
+
 			m := memStore{}.addWindows(t, "orders", "jsonl", "merged", windows...)
 			maps.DeleteFunc(m, func(key string, _ []byte) bool {
 				return !strings.Contains(c.windows, fmt.Sprint(parseKey("queen/", key).k))
 			})
 			delete(m, fmt.Sprintf("%s%010d.json", manifestDir, c.open))
+
 			var warnings []string
 			warn := func(p Problem) { warnings = append(warnings, "warning: "+p.What) }
 			s, problems := verify(t, m, Options{Log: log, Location: here, Warn: warn})
@@ -227,6 +234,7 @@ func TestVerifyExpectsOnlyTheWindowsOfThisLake(t *testing.T) {
 				(len(problems) > 0) != wantsProblem {
 				t.Errorf("want %q, got:\n%s", c.finding, findings)
 			}
+
 			var earlier uint64
 			for _, e := range s.Broker.EarlierWindows {
 				earlier = e.Last
@@ -244,6 +252,7 @@ func TestWindowsOfDroppedDaysMayBeMissingAtOnce(t *testing.T) {
 		l := newTableLake(t)
 		l.publish(5)
 		l.drop("2026-10-04")
+
 		here := sinkapi.NewLocation("https://s3", "lake", "queen")
 		log := boundLog{memLog: newMemLog("earliest", nil, 5), lake: here, now: l.windows[4].End + 100*hour}
 		delete(log.queues, "orders")
@@ -251,6 +260,7 @@ func TestWindowsOfDroppedDaysMayBeMissingAtOnce(t *testing.T) {
 			K: 5, End: l.windows[4].End, Manifest: l.manifestKey(5), Series: sinkapi.Series{Location: here, First: 1},
 			Recent: sinkapi.RecentCommits{}.Add(1, log.now),
 		}
+
 		for k := 1; k <= 3; k++ { // window 3 belongs to a day that was not dropped
 			delete(l.memStore, l.dataKey(k))
 			if withManifests {

@@ -43,6 +43,7 @@ func prefetch[T any](ctx context.Context, p prefetcher, items []T, keysOf func(T
 			keys = nil
 		}
 		defer forget()
+
 		for i, item := range items {
 			if i%prefetchItems == 0 {
 				forget()
@@ -70,6 +71,7 @@ func (p prefetcher) load(ctx context.Context, keys []string) {
 				return
 			}
 			defer body.Close()
+
 			file, err := io.ReadAll(io.LimitReader(body, maxPrefetchBytes+1))
 			if err == nil && len(file) <= maxPrefetchBytes {
 				files[i] = file
@@ -77,6 +79,7 @@ func (p prefetcher) load(ctx context.Context, keys []string) {
 		})
 	}
 	readers.Wait()
+
 	for i, key := range keys {
 		p.files[key] = files[i]
 	}

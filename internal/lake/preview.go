@@ -58,6 +58,7 @@ func PreviewJSONL(object io.Reader, compression string, n int) (records []Previe
 		defer z.Close()
 		object = z
 	}
+
 	in := bufio.NewReaderSize(io.LimitReader(object, previewInput), previewLine)
 	for len(records) < n {
 		line, err := in.ReadSlice('\n')
@@ -67,6 +68,7 @@ func PreviewJSONL(object io.Reader, compression string, n int) (records []Previe
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			return records, err
 		}
+
 		// No string before the payload can contain this text, because its quotes would be escaped.
 		envelope, payload, found := bytes.Cut(line, []byte(`,"payload":`))
 		var r PreviewRecord
@@ -75,6 +77,7 @@ func PreviewJSONL(object io.Reader, compression string, n int) (records []Previe
 		}
 		r.SetPayload(bytes.TrimSuffix(payload, []byte("}\n")))
 		records = append(records, r)
+
 		for errors.Is(err, bufio.ErrBufferFull) {
 			_, err = in.ReadSlice('\n')
 		}
@@ -90,10 +93,12 @@ func PreviewParquet(object io.ReaderAt, size int64, compression string, n int) (
 	if err != nil {
 		return nil, err
 	}
+
 	for row, err := range f.Rows() {
 		if err != nil {
 			return records, err
 		}
+
 		r := PreviewRecord{Partition: row.Partition, Offset: row.Offset, TransactionID: row.TxID, TS: iso(row.TS)}
 		r.SetPayload(row.Payload)
 		records = append(records, r)

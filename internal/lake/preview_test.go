@@ -18,6 +18,7 @@ func TestPreviewKeepsPayloadsAsStored(t *testing.T) {
 	for _, payload := range []string{exact, long, `"cut \ud83d"`, "4"} {
 		object += previewHead + payload + "}\n"
 	}
+
 	got, err := PreviewJSONL(strings.NewReader(object), "none", 3)
 	if err != nil || len(got) != 3 {
 		t.Fatalf("%d records: %v", len(got), err)

@@ -63,6 +63,7 @@ func TestRecreatedQueueComparesLastIncarnation(t *testing.T) {
 			}
 			log := c.log.log()
 			log.createdAt = c.born
+
 			s, problems := verify(t, m, Options{Log: log})
 			if s.Compared != c.compared || s.FromDeleted != c.earlier ||
 				!strings.Contains(strings.Join(problems, "\n"), c.want) || (c.want == "") != (len(problems) == 0) {

@@ -15,6 +15,7 @@ func SampleQuery(at Location, l QueueLayout) string {
 	q := queueKeys{tenant: record.EscapeName(l.Tenant), queue: record.EscapeName(l.Queue)}
 	t := &table{location: at, path: l.Prefix + "/" + q.String()}
 	s := shape{format: l.Format, hour: l.Align != "day"}
+
 	// Without Hive partitioning, no part of the path can replace a typed column of the same name.
 	query := duckDBLines(quoted(t.duckDBGlob(s))+", hive_partitioning = false", "payload")
 	if s.format == "parquet" {
@@ -22,6 +23,7 @@ func SampleQuery(at Location, l QueueLayout) string {
 			",\n    union_by_name = true, hive_partitioning = false)"
 	}
 	query += "\n  LIMIT 10;"
+
 	if at.Bucket == "" {
 		return query
 	}

@@ -64,12 +64,14 @@ func Stats(ctx context.Context, store Store, o Options) (StatsTable, Summary, er
 	if err != nil {
 		return nil, a.summary, err
 	}
+
 	table := StatsTable{}
 	for _, q := range queues {
 		s, err := a.stats(ctx, q)
 		if err != nil {
 			return nil, a.summary, err
 		}
+
 		row := QueueStats{
 			Tenant:  unescapeName(q.tenant),
 			Queue:   unescapeName(q.queue),
@@ -96,6 +98,7 @@ func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		s.gaps += int(k - next)
 		next = k + 1
+
 		text, err := a.read(ctx, q.manifests[k])
 		if err != nil {
 			return s, err
@@ -106,12 +109,14 @@ func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 			s.gaps++
 			continue
 		}
+
 		if q.missingObjects(&m) > 0 {
 			s.gaps++
 		}
 		s.unreadable = cmp.Or(s.unreadable, m.checkReadable())
 		s.add(&m, a.options.Prefix)
 	}
+
 	a.summary.Windows += s.windows
 	a.summary.Objects += s.objects
 	a.summary.Records += s.records

@@ -37,6 +37,7 @@ func TestStats(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, row, _ := strings.Cut(strings.Join(strings.Fields(out.String()), " "), " queue ")
 		if !strings.HasPrefix(row, c.row) || (s.Problems == 0) != c.ok {
 			t.Errorf("%+v, want %s\n%s", s, c.row, out.String())
@@ -57,6 +58,7 @@ func TestDDL(t *testing.T) {
 				1)] = []byte(strings.Replace(asQueue(string(data), "a_b_c_2"), "/hour=06", "", 1))
 		}
 	}
+
 	// Add the queue "events" in Parquet, and the queue "mixed", which changes from Parquet to
 	// JSONL.
 	for key, data := range parquetLake(t, "zstd", packParquet(t, "zstd", "orders", parquetRows())) {
@@ -66,6 +68,7 @@ func TestDDL(t *testing.T) {
 	for _, key := range []string{key2, manifestDir + "0000000002.json"} {
 		m[asQueue(key, "mixed")] = []byte(asQueue(string(m[key]), "mixed"))
 	}
+
 	for location, at := range map[string]Location{
 		"s3":     {Bucket: "lake", Region: "eu-west-1"},
 		"minio":  {Bucket: "lake", Endpoint: "http://127.0.0.1:9000/"},
@@ -76,6 +79,7 @@ func TestDDL(t *testing.T) {
 				(location == "minio" && engine != "clickhouse") {
 				continue
 			}
+
 			var out strings.Builder
 			if _, err := DDL(t.Context(), m, Options{Prefix: "queen"}, engine, at, &out); err != nil {
 				t.Fatal(err)
@@ -83,6 +87,7 @@ func TestDDL(t *testing.T) {
 			golden(t, engine+"-"+location+".sql", out.String())
 		}
 	}
+
 	if _, err := DDL(t.Context(), m, Options{}, "oracle", Location{}, &strings.Builder{}); err == nil ||
 		!strings.Contains(err.Error(), "athena, clickhouse, duckdb, spark, trino") {
 		t.Errorf("an engine that nobody knows: %v", err)

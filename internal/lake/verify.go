@@ -90,6 +90,7 @@ func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (
 			return a.summary, err
 		}
 	}
+
 	queues, err := a.listKeys(ctx)
 	if err != nil {
 		return a.summary, err
@@ -100,6 +101,7 @@ func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (
 	for _, t := range a.tables.sorted() {
 		a.isolate(ctx, t.root, func() error { return a.checkTable(ctx, t) })
 	}
+
 	if o.Log != nil {
 		err = cmp.Or(a.checkUnlistedQueues(ctx, queues), a.checkDeletedQueues(ctx), a.checkLateTables(ctx))
 	}
@@ -191,6 +193,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 	markers := map[string]*hourMarkers{}
 	otherTenants := map[string]bool{}
 	a.tables = tableSet{}
+
 	for object, err := range a.store.List(ctx, prefix) {
 		if err != nil {
 			return nil, err
@@ -201,6 +204,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 		if a.tables.add(a.options, object) {
 			continue
 		}
+
 		p := parseKey(prefix, object.Key)
 		if p.kind == unknownKey {
 			a.reportf(object.Key, "is not a key of a lake: another program wrote it; use a separate prefix")
@@ -214,6 +218,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 			otherTenants[p.tenant] = true
 			continue
 		}
+
 		name := p.tenant + "/" + p.queue
 		if p.kind == markerKey { // an empty queue has markers too, but does not count as a queue of the lake
 			if markers[name] == nil {
@@ -222,6 +227,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 			markers[name].keys[p.start] = object.Key
 			continue
 		}
+
 		q := found[name]
 		if q == nil {
 			q = &queueKeys{
@@ -234,6 +240,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 			}
 			found[name] = q
 		}
+
 		switch p.kind {
 		case dataKey:
 			q.data[object.Key] = object
@@ -256,6 +263,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 			q.resumes = append(q.resumes, p.k)
 		}
 	}
+
 	a.summary.OtherTenants = len(otherTenants)
 	names := slices.Sorted(maps.Keys(found))
 	out := make([]*queueKeys, len(names))
@@ -286,6 +294,7 @@ func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 	if err != nil {
 		return err
 	}
+
 	for _, k := range ks[first:] {
 		text, err := a.read(ctx, q.manifests[k])
 		if err != nil {
@@ -295,6 +304,7 @@ func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 		if err != nil {
 			break // the caller reports the invalid manifest
 		}
+
 		q.sink = m.Sink
 		missing := q.missingObjects(&m)
 		if missing > 0 {
@@ -305,6 +315,7 @@ func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 			break
 		}
 	}
+
 	if q.expired > 0 {
 		a.summary.Expired += int64(q.expired)
 		a.forgetWindows(q, q.expired)
@@ -349,6 +360,7 @@ func (a *audit) findLastWithoutData(ctx context.Context, q *queueKeys, ks []uint
 	for key := range q.data {
 		firstData = min(firstData, parseKey(a.options.Prefix+"/", key).k)
 	}
+
 	end, _ := slices.BinarySearch(ks, firstData)
 	for i := end - 1; i > 0; i-- {
 		text, err := a.read(ctx, q.manifests[ks[i]])
@@ -379,6 +391,7 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 		return err
 	}
 	a.skipEarlier(q)
+
 	h := newHistory(record.Beginning)
 	lastResume := slices.Max(append([]uint64{0}, q.resumes...))
 	named := map[string]bool{}
@@ -387,6 +400,7 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 		if a.options.Log != nil && h.compare == nil && k > lastResume {
 			h.compare = &comparison{log: a.options.Log, queue: unescapeName(q.queue), safeTime: record.Beginning}
 		}
+
 		if k != next {
 			c, err := a.findCoverage(ctx, q)
 			switch {
@@ -403,6 +417,7 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 					next, k-1)
 			}
 		}
+
 		next = k + 1
 		if err := a.checkWindow(ctx, q, k, h, named); err != nil {
 			return err
@@ -412,10 +427,12 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 			h = newHistory(h.end)
 		}
 	}
+
 	for _, format := range slices.Sorted(maps.Keys(q.unread)) {
 		a.warnf(q.String(), "has %s in the unknown format %q: sizes and hashes were verified, but not the records",
 			count(q.unread[format], "window"), format)
 	}
+
 	c, err := a.findCoverage(ctx, q)
 	if err != nil {
 		return err
@@ -423,6 +440,7 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	if err := cmp.Or(a.checkEnd(ctx, q, c), a.checkMarkers(ctx, q)); err != nil {
 		return err
 	}
+
 	if a.options.Log != nil && c.otherLake == "" {
 		if q.last < c.firstWindow() && !c.movedAway { // the lake's windows say nothing about what comes next
 			h = newHistory(record.Beginning)
@@ -441,6 +459,7 @@ func (a *audit) checkLeftovers(q *queueKeys, c coverage, named map[string]bool) 
 		open = max(open, c.pointer.K+1)
 		committed = c.pointer.End
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
 		parsed := parseKey(a.options.Prefix+"/", key)
 		switch k := parsed.k; {
@@ -456,6 +475,7 @@ func (a *audit) checkLeftovers(q *queueKeys, c coverage, named map[string]bool) 
 					"verify again when it is idle)")
 		}
 	}
+
 	for _, k := range slices.Sorted(maps.Keys(q.checkpoints)) {
 		if _, ok := q.manifests[k]; !ok {
 			a.reportf(q.checkpoints[k].Key, "is a checkpoint of a window that has no manifest")
@@ -471,6 +491,7 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 	if err != nil {
 		return err
 	}
+
 	m, err := parseCanonicalManifest(text)
 	if err != nil {
 		a.reportf(key, "%v", err)
@@ -481,6 +502,7 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 	if err != nil {
 		return nil
 	}
+
 	q.sink = m.Sink
 	for _, bad := range m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k}) {
 		a.reportf(key, "%s", bad)
@@ -491,6 +513,7 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 	if m.Start < h.end {
 		a.reportf(key, "begins at %d, before window %d ends at %d", m.Start, k-1, h.end)
 	}
+
 	if h.end == record.Beginning {
 		h.begin = m.Start
 	}
@@ -498,12 +521,14 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 	a.summary.Lost += m.lostRecords()
 	h.addLost(m.Lost)
 	q.markers.count(&m)
+
 	if err := h.compare.checkCaughtUp(ctx, &m); err != nil {
 		return err
 	}
 	if err := a.checkObjects(ctx, q, key, &m, h); err != nil {
 		return err
 	}
+
 	h.dropPassedLosses(&m)
 	if !m.hasKnownFormat() && len(m.Objects) > 0 {
 		q.unread[m.Format]++
@@ -523,6 +548,7 @@ func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *M
 		mismatches: make([]int64, len(m.Columns)),
 		stats:      make([]sinkapi.ColumnStats, len(m.Columns)),
 	}
+
 	complete := true
 	for _, o := range m.Objects {
 		r, err := a.checkObject(ctx, q, m, o, h)
@@ -538,6 +564,7 @@ func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *M
 	if !complete {
 		return nil
 	}
+
 	if sum.partitions != m.Partitions {
 		a.reportf(key, "has %s, its manifest says %d", count(sum.partitions, "partition"), m.Partitions)
 	}
@@ -585,6 +612,7 @@ func (a *audit) checkObject(
 		a.reportf(o.Key, "is named by the manifest of window %d but does not exist", m.K)
 		return nil, nil
 	}
+
 	a.summary.Objects++
 	at := parseKey(a.options.Prefix+"/", o.Key)
 	if want := m.key(a.options.Prefix, o, at); o.Key != want {
@@ -600,6 +628,7 @@ func (a *audit) checkObject(
 	if !m.hasKnownFormat() {
 		return nil, a.checkHash(ctx, o)
 	}
+
 	r := &objectChecker{audit: a, manifest: m, object: o, key: o.Key, history: h, limit: maxLineProblems}
 	s, err := r.read(ctx)
 	if err != nil {
@@ -620,11 +649,13 @@ func (a *audit) checkHash(ctx context.Context, o DataObject) error {
 		return fmt.Errorf("read %s: %w", o.Key, err)
 	}
 	defer body.Close()
+
 	hash := sha256.New()
 	n, err := io.Copy(hash, body)
 	if err != nil {
 		return fmt.Errorf("read %s: %w", o.Key, err)
 	}
+
 	a.summary.Bytes += n
 	sum := hex.EncodeToString(hash.Sum(nil))
 	if sum != o.SHA256 {

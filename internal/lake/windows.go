@@ -66,6 +66,7 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 		return out, fmt.Errorf("%s has %s but no manifest: unless its first window is still being uploaded, "+
 			"restore %s/_queen/", q, count(len(q.data), "data object"), a.options.Prefix)
 	}
+
 	ks := slices.Sorted(maps.Keys(q.manifests))
 	first, err := a.searchWindows(ctx, q, ks, from)
 	out.Expired = q.expired > 0 && first == 0
@@ -75,6 +76,7 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 		if err != nil {
 			return out, err
 		}
+
 		if i > 0 && ks[i] != ks[i-1]+1 && m.Start > from {
 			return out, fmt.Errorf("%s: windows %d to %d have no manifest, so records before %s are missing: "+
 				"select a time range without them", q, ks[i-1]+1, ks[i]-1, iso(m.Start))
@@ -82,6 +84,7 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 		if m.Start >= to {
 			return out, nil
 		}
+
 		out.Lost += m.lostRecords()
 		if m.Records > 0 && *m.MaxTS >= from && *m.MinTS < to {
 			if err := m.checkReadable(); err != nil {
@@ -94,6 +97,7 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 			return out, nil
 		}
 	}
+
 	for key := range q.data {
 		if parseKey(a.options.Prefix+"/", key).k > q.last {
 			out.Uncommitted++
@@ -138,6 +142,7 @@ func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func
 	if err != nil {
 		return err
 	}
+
 	for _, object := range m.Objects {
 		var eachErr error
 		err := readVerified(ctx, store, &m, object, func(_ int64, row Row) error {
@@ -163,6 +168,7 @@ func readVerified(ctx context.Context, store Store, m *Manifest, o DataObject, r
 	if sum != o.SHA256 {
 		return fmt.Errorf("sha256 is %s, its manifest says %s", sum, o.SHA256)
 	}
+
 	if m.Format == "parquet" {
 		_, err := readParquetRows(ctx, file, m, nil, row)
 		return err

@@ -38,6 +38,7 @@ func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
 		_, err := peer.NewDialer(intruder).ProbeClusterID(t.Context(), raft.ID, raft.Address())
 		return err == nil
 	}
+
 	anonymous := identity{url: f.node.URL()}
 	for range 50 {
 		anonymous.with("Authorization: Bearer hunter2").expect(t, 401, "GET", "/status", "")
@@ -47,6 +48,7 @@ func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
 			t.Fatal("a wrong raft token was accepted")
 		}
 	}
+
 	// Valid credentials from the same address are not affected.
 	withRole(t, f.node, "admin").expect(t, 200, "GET", "/status", "")
 	f.control("GET", "unknown", "").expect("404 not_found")
@@ -79,6 +81,7 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 			t.Errorf("%s logged %q", request, logs.String()[before:])
 		}
 	}
+
 	for _, route := range api.Routes() {
 		path := routePath(route)
 		changesNode := route.Scope == api.ScopeNode && route.Method != "GET"
@@ -86,6 +89,7 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 			expectLine("me", route.Method+" "+path, func() { admin.send(t, route.Method, path, "") })
 		}
 	}
+
 	for _, route := range controlplane.Routes() {
 		if route.Method != "GET" {
 			expectLine("control-plane", route.Method+" /api/cp/"+route.Pattern, func() {
@@ -128,6 +132,7 @@ func TestLongPollEndsWhenItsKeyIsRevoked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var change func() // runs after the proxy has accepted a request
 	handler := proxy.New(proxy.Options{
 		Store:       f.node.controlPlane,
@@ -137,6 +142,7 @@ func TestLongPollEndsWhenItsKeyIsRevoked(t *testing.T) {
 			broker.ServeHTTP(w, r)
 		}),
 	})
+
 	for _, request := range [][3]string{
 		{"GET", "/api/v1/pop/queue/q?wait=true&timeout=50", ""},
 		{"POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":0}],"maxWaitMs":50,"minBytes":1}`},
@@ -146,6 +152,7 @@ func TestLongPollEndsWhenItsKeyIsRevoked(t *testing.T) {
 			slug := strings.ToLower(request[0]) + status[:4]
 			f.control("POST", "provision", `{"tenant_slug":"`+slug+`"}`).expect("201").decode(&tenant)
 			f.withKey(tenant.Key.APIKey, "POST", "/api/v1/configure", `{"queue":"q"}`).expect("200")
+
 			change = func() { f.setStatus("clusters/"+slug, status) }
 			if status == "revoked" {
 				change = func() { f.control("DELETE", "keys/"+tenant.Key.ID, "").expect("200") }
@@ -157,6 +164,7 @@ func TestLongPollEndsWhenItsKeyIsRevoked(t *testing.T) {
 				handler.ServeHTTP(w, r)
 				return w
 			}
+
 			waiting, later := send(), send()
 			denied := waiting.Code >= 400
 			if denied == (status == "push_blocked") || waiting.Code != later.Code ||

@@ -22,6 +22,7 @@ func cellOf(t *testing.T, v api.ColumnValue, columnType sinkapi.ColumnType) parq
 	if v.Text == nil {
 		return parquetfile.Cell{}
 	}
+
 	text := string(*v.Text)
 	cell := parquetfile.Cell{Present: true}
 	var err error
@@ -55,6 +56,7 @@ func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
 	f.call(200, "POST", "/api/v1/configure", `{"queue":"orders","options":{"encryptionEnabled":true,"columns":[
 		{"name":"l","type":"long"},{"name":"d","type":"double"},{"name":"s","type":"string","path":["o","s"]},
 		{"name":"b","type":"boolean"},{"name":"t","type":"timestamptz","unit":"ms"}]}}`)
+
 	payloads := []string{
 		`{"l":9223372036854775807,"d":0.30000000000000004,"o":{"s":"K\u00f6ln\n"},"b":true,"t":1768208400123}`,
 		`{"l":-9007199254740993,"l":1,"d":-0,"o":{"s":""},"b":false,"t":"2026-01-12 10:00:00.5+01"}`,
@@ -64,6 +66,7 @@ func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
 	}
 	const item = `{"queue":"orders","payload":`
 	f.call(201, "POST", "/api/v1/push", `{"items":[`+item+strings.Join(payloads, "},"+item)+`}]}`)
+
 	browse := func() (page api.BrowseResponse) {
 		t.Helper()
 		text := f.call(200, "GET", api.ConsolePath+"messages?queue=orders&order=oldest", "")
@@ -84,6 +87,7 @@ func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
 	if err != nil || int(file.Records) != len(payloads) || len(file.Columns) != 5 {
 		t.Fatalf("%+v, %v", file, err)
 	}
+
 	for row, err := range file.RowsWithCells() {
 		if err != nil {
 			t.Fatal(err)

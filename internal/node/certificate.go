@@ -53,6 +53,7 @@ func (n *Node) openCertificates() error {
 		n.tls = client.Server()
 		n.tls.NextProtos = []string{"http/1.1"}
 	}
+
 	raft, err := openRaftTLS(n.opts.Config, n.opts.Now, log)
 	if raft != nil {
 		n.watchCertificate("raft", raft)
@@ -65,10 +66,12 @@ func (n *Node) openCertificates() error {
 func (n *Node) watchCertificate(port string, r *tlsfiles.Reloader) {
 	n.certificates = append(n.certificates, r)
 	n.serving.Go(func() { r.Run(n.stopping) })
+
 	register := func(name, help string, value func() float64) {
 		opts := prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"port": port}}
 		n.portMetrics.MustRegister(prometheus.NewGaugeFunc(opts, value))
 	}
+
 	register("queen_tls_expiry_timestamp_seconds",
 		"Unix time at which the port's certificate expires; for raft, the one on the path to its CA that has to be "+
 			"renewed first. The port is raft, or client, which includes the proxy and Kafka ports.",

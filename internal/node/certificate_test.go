@@ -55,6 +55,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 		})
 	}
 	expect("certificate_expired", "queen_tls_expiring", "1")
+
 	checkFails := func() {
 		t.Helper()
 		for _, result := range Check(t.Context(), n.opts.Config, nil, time.Now) {
@@ -81,10 +82,12 @@ func TestCertificateIsReloaded(t *testing.T) {
 	waitUntil(t, "the new certificate is loaded", func() bool {
 		return strings.Count(getOverTLS(t, n.URL()+"/metrics/prometheus"), "} 4e+09\n") == 2
 	})
+
 	if err := os.Remove(key); err != nil {
 		t.Fatal(err)
 	}
 	expect("certificate_reload", "queen_tls_reload_failing", "1")
+
 	for _, address := range []string{n.Addr().String(), n.proxy.addr().String(), n.kafka.addr().String(), raft} {
 		c, err := tls.Dial("tcp", address, client)
 		if err != nil {

@@ -73,6 +73,7 @@ func Check(ctx context.Context, c config.Config, invalid config.Errors, now func
 			results = append(results, check(name))
 		}
 	}
+
 	add("data directory", "QUEEN_DISK_RESERVE_MB", func(name string) CheckResult {
 		_, err := datadir.IsNew(vfs.Default, c.Dir)
 		err = cmp.Or(checkDir(c.Dir, c.Limits.DiskReserve), err)
@@ -136,11 +137,13 @@ func checkSink(ctx context.Context, c config.Config, invalid config.Errors) []Ch
 	case s.Bucket == "":
 		return []CheckResult{skipCheck("bucket", "only tenants have sinks, because QUEEN_S3_QUEUES is not set")}
 	}
+
 	lake := fmt.Sprintf("s3://%s/%s/", s.Bucket, s.Prefix)
 	results := checkBucketAndEncryption(ctx, s, lake)
 	if !results[0].OK {
 		return results
 	}
+
 	decidesLake := []string{"QUEEN_S3_QUEUES", "QUEEN_RAFT_PEERS", "QUEEN_RAFT_JOIN"}
 	if invalid.Concern(func(setting string) bool { return slices.Contains(decidesLake, setting) }) {
 		return append(results, skipCheck("lake", needsSettings))
@@ -162,6 +165,7 @@ func checkBucketAndEncryption(ctx context.Context, s *config.Sink, lake string) 
 		}
 		encryption = resultOf(name, "the store confirms the encryption with "+s.SSE, err)
 	}
+
 	bucket := resultOf("bucket", lake+" can be read and written", checkAccess(ctx, opts, s.Prefix))
 	if !bucket.OK || s.SSE == "" {
 		return []CheckResult{bucket}
@@ -206,11 +210,13 @@ func checkLake(ctx context.Context, c config.Config, lake string) CheckResult {
 	case c.Cluster != nil && c.Cluster.Join:
 		return skipCheck(name, `this node joins a cluster, which knows what is in the lake: run "queen status"`)
 	}
+
 	client, err := s3client.New(checkOptions(c.Sink))
 	if err != nil {
 		return resultOf(name, "", err)
 	}
 	defer client.Close()
+
 	ctx, cancel := context.WithTimeout(ctx, lakeCheckTimeout)
 	defer cancel()
 	queue, err := sink.FindBlockedQueue(ctx, client, c.Sink)
@@ -220,6 +226,7 @@ func checkLake(ctx context.Context, c config.Config, lake string) CheckResult {
 	case queue == "":
 		return resultOf(name, lake+" holds none of the selected queues yet", nil)
 	}
+
 	found := fmt.Sprintf("%s already holds queue %q, but the data directory %s is new", lake, queue, c.Dir)
 	if c.Cluster != nil { // a node that has lost its disk has the same settings as one of a new cluster
 		return CheckResult{Name: name, Warning: true, Detail: found + ". That is fine if this node returns to the " +
@@ -246,6 +253,7 @@ func checkDir(dir string, reserve int64) error {
 	if err != nil {
 		return fmt.Errorf("QUEEN_RAFT_DIR: %w", &fs.PathError{Op: "cannot write to", Path: dir, Err: err})
 	}
+
 	if err := datadir.CheckFormat(vfs.Default, dir); err != nil {
 		return err
 	}

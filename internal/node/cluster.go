@@ -52,6 +52,7 @@ func (n *Node) openBroker(ctx context.Context) error {
 		opts.Log.Warn().Int("names", id).Int("node", opts.NodeID).
 			Msg("ignoring QUEEN_RAFT_FORCE_RECOVER because it names another node")
 	}
+
 	if c := n.opts.Config.Cluster; c != nil {
 		l, err := net.Listen("tcp", c.Listen)
 		if err != nil {
@@ -61,6 +62,7 @@ func (n *Node) openBroker(ctx context.Context) error {
 		opts.Cluster.TLS = n.raftTLS
 		opts.Cluster.Failures = n.newAuthGuard("raft", peer.MaxHandshakes)
 	}
+
 	b, err := broker.New(opts)
 	if err != nil {
 		if opts.Cluster != nil {
@@ -96,10 +98,12 @@ func (n *Node) logCluster(log zerolog.Logger) {
 	if c == nil {
 		return
 	}
+
 	var ids []int
 	for _, p := range c.Peers {
 		ids = append(ids, p.ID)
 	}
+
 	e := log.Info().Str("raft", c.Listen)
 	if c.Join {
 		e.Msg("join mode: waiting to be added to a cluster, unless already a member")

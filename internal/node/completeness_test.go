@@ -117,6 +117,7 @@ func (f *healthFixture) expectMarkers(queue string, first record.Micros, want st
 				all = append(all, fmt.Sprint(m.Records))
 			}
 		}
+
 		if got := strings.Join(all, " "); got != last {
 			last = got
 			f.t.Logf("markers of %s: %s", queue, got)
@@ -200,6 +201,7 @@ func TestCompletenessWaitsForGlue(t *testing.T) {
 			})
 		}
 	}
+
 	f.restart(withGlue...)
 	f.push()
 	f.awaitComplete("orders")
@@ -214,6 +216,7 @@ func TestCompletenessWaitsForGlue(t *testing.T) {
 		t.Error(problems[0].Advice)
 	}
 	f.expectMarkers("orders", hour, "-")
+
 	f.restart(withGlue...)
 	f.expectMarkers("orders", hour, "2")
 	f.await(0, "")
@@ -264,12 +267,14 @@ func TestHourThatTheLakeHasOnlyInPartGetsNoMarker(t *testing.T) {
 			if c.retention != "" {
 				f.awaitRemoval("orders")
 			}
+
 			settings := f.sink(hourMarkers, "QUEEN_S3_START="+c.start)
 			f.restart(settings...)
 			f.push()
 			if got := f.awaitComplete("orders"); got.Since <= hour || len(got.Losses) > 0 {
 				t.Errorf("%+v", got)
 			}
+
 			f.skipHours(2, settings...)
 			f.expectMarkers("orders", hour, "- 0 -")
 		})
@@ -371,10 +376,12 @@ func TestDisabledQueueFinishesItsIntentAndLaterListsItsLosses(t *testing.T) {
 			settings := f.sink("QUEEN_S3_QUEUES="+queues, "QUEEN_S3_SHUTDOWN_GRACE_MS=1000")
 			f.restart(settings...)
 			f.configure(200, "orders", `"sinkEnabled":true`)
+
 			f.store.Script(fakes3.Rule{Op: "put", Key: "0000000001.json", Status: 403, Code: "AccessDenied"})
 			f.push()
 			catalog := func() sinkstate.Queues { return f.node.broker.Queues(record.DefaultTenant, "default") }
 			waitUntil(t, "window 1 has an intent", func() bool { return catalog().HasOpenIntent("orders") })
+
 			f.configure(200, "orders", `"sinkEnabled":false`)
 			f.push()
 			f.store.ClearRules()
@@ -384,6 +391,7 @@ func TestDisabledQueueFinishesItsIntentAndLaterListsItsLosses(t *testing.T) {
 			if c, _ := f.completeness("orders"); !c.Paused {
 				t.Errorf("%+v", c)
 			}
+
 			f.configure(200, "orders", `"maxWaitTimeSeconds":1`)
 			f.awaitRemoval("orders")
 			f.await(time.Second, "")
@@ -453,6 +461,7 @@ func TestOnlyAnAdministratorChangesTheOptionsForTheSink(t *testing.T) {
 		body := `{"queue":"orders","options":{` + options + `}}`
 		return withRole(t, n, role).expect(t, status, "POST", "/api/v1/configure", body)
 	}
+
 	before := configure("admin", 200, `"sinkEnabled":true,"sinkTableDays":30`)
 	for _, c := range []struct {
 		role, option string
@@ -480,6 +489,7 @@ func TestOnlyAnAdministratorChangesTheOptionsForTheSink(t *testing.T) {
 	if after := configure("read-write", 200, `"sinkEnabled":true,"sinkFormat":null`); after != before {
 		t.Errorf("the options have changed from %s to %s", before, after)
 	}
+
 	replace := `{"queue":"orders","mode":"replace","options":{}}`
 	after := withRole(t, n, "read-write").expect(t, 200, "POST", "/api/v1/configure", replace)
 	if !strings.Contains(after, `"sinkEnabled":true,"sinkTableDays":30`) {

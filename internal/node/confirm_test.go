@@ -41,6 +41,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 		operator := identity{url: f.node.ProxyURL()}.with("x-queen-cp-token: " + controlToken)
 		return operator.expect(t, status, "PUT", "/api/cp/clusters/acme/s3", f.tenantSink(prefix, withSecret))
 	}
+
 	start(glue...)
 	f.writeTenants()
 	setTenantSink(200, "acme")
@@ -58,6 +59,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	})
 	f.await(0, "unconfirmed []")
 	f.expectMetrics("queen_cluster_unconfirmed 1")
+
 	for _, path := range []string{
 		sinkadmin.FlushPath, sinkadmin.ResumePath, sinkadmin.MovePath, sinkadmin.RemirrorPath, sinkadmin.DropPath,
 	} {
@@ -71,6 +73,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	f.confirm(200, sinkadmin.AnswerCopy)
 	f.expectMetrics("queen_cluster_unconfirmed 0")
 	f.await(0, "original_lake [clicks orders]")
+
 	for _, settings := range [][]string{
 		{"QUEEN_S3_SINK=other", "QUEEN_S3_ENDPOINT=" + strings.Replace(f.endpoint, "127.0.0.1", "localhost", 1)},
 		{"QUEEN_S3_PREFIX=acme/drill"},
@@ -81,6 +84,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 			return strings.Contains(f.call(200, "GET", "/status", ""), `"reason":"original_lake"`)
 		})
 	}
+
 	f.expect("GET", sinkadmin.SinksPath, "", `{"sinks":[]}`)
 	if sinks, err := f.node.controlPlane.Sinks(t.Context()); len(sinks) > 0 || err != nil {
 		t.Errorf("tenants have %d sinks (%v)", len(sinks), err)

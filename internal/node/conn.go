@@ -155,10 +155,12 @@ func (c *clientConn) Read(p []byte) (int, error) {
 		c.waitingSince = socketNow()
 	}
 	c.mu.Unlock()
+
 	n, err := c.Conn.Read(p)
 	if n > 0 {
 		c.renewReadDeadline()
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.reading = false
@@ -179,6 +181,7 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 	c.lastProgress = lastByte
 	c.waitingSince = lastByte
 	c.mu.Unlock()
+
 	for {
 		_ = c.SetWriteDeadline(socketNow().Add(writeRetryInterval)) // if this fails, so does the write
 		n, err := c.Conn.Write(p[written:])
@@ -186,6 +189,7 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 		if n > 0 {
 			lastByte = socketNow()
 		}
+
 		c.mu.Lock()
 		c.addProgress(n)
 		c.addLag(n)
@@ -204,11 +208,13 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	useless = c.phase == phaseDraining || (c.phase == phaseNew && !c.answered)
 	age := idleEvictionAge
 	if useless && flooded {
 		age = floodEvictionAge
 	}
+
 	switch c.phase {
 	case phaseNew, phaseIdle:
 		return c.lastProgress.Add(age), useless, c.reading

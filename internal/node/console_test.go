@@ -37,6 +37,7 @@ func TestConsoleHasAStrictPolicy(t *testing.T) {
 func TestConsoleSortsAndPagesItsLists(t *testing.T) {
 	n, _ := openNode(t, t.TempDir())
 	user := identity{url: n.URL()}
+
 	// Queue a has 1 message and queue c has 2. In queue b, partition p1 has 1 message and p9 has 9.
 	items := []string{`{"queue":"a","payload":0}`, `{"queue":"c","payload":0}`, `{"queue":"c","payload":1}`}
 	for _, size := range []int{4, 9, 1, 6, 3, 8, 2, 7, 5} {
@@ -69,6 +70,7 @@ func TestConsoleSortsAndPagesItsLists(t *testing.T) {
 		if err := json.Unmarshal([]byte(user.expect(t, 200, "GET", "/api/v1/"+path, "")), &body); err != nil {
 			t.Fatal(err)
 		}
+
 		var got []string
 		for _, q := range body.Queues {
 			got = append(got, q.Name)
@@ -83,6 +85,7 @@ func TestConsoleSortsAndPagesItsLists(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", path, got, want)
 		}
 	}
+
 	user.expect(t, 400, "GET", api.ConsolePath+"queues?sort=size", "")
 	user.expect(t, 400, "GET", api.ConsolePath+"group?queue=b&group=g&offset=10001", "")
 	user.expect(t, 404, "GET", api.ConsolePath+"group?queue=a&group=g", "")

@@ -42,6 +42,7 @@ func (f *proxyFixture) stored(tenant string) (lines []string) {
 	if err != nil {
 		f.t.Fatal(err)
 	}
+
 	err = f.node.broker.State().Read(func(r *state.Reader) error {
 		for _, q := range r.Queues(id) {
 			lines = append(lines, q.Name)
@@ -91,6 +92,7 @@ func TestTenantsAndClusters(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	key, acme := f.provision("acme")
 	before := f.stored(record.ProxyTenant)
+
 	adopt := func(id string) string { return `{"tenant_id":"acme","slug":"x","broker_tenant_uuid":"` + id + `"}` }
 	for _, tt := range []struct{ method, path, body, want string }{
 		{"POST", "bootstrap", `{"tenant_slug":"acme"}`, "200"},
@@ -122,9 +124,11 @@ func TestTenantsAndClusters(t *testing.T) {
 	if after := f.stored(record.ProxyTenant); !slices.Equal(before, after) {
 		t.Errorf("the entries changed from %q to %q", before, after)
 	}
+
 	f.control("POST", "bootstrap", `{"tenant_slug":"globex"}`).expect("201", `"api_key":"qk_live_`)
 	f.control("GET", "tenants", "").expect("200", `"acme"`, `"globex"`)
 	f.push(key).expect("201")
+
 	var usage controlplane.Usage
 	f.control("GET", "clusters/acme/usage", "").
 		expect("200", `"queues":1,"partitions":2,"messages":3,"messages_pushed":3`).decode(&usage)
@@ -160,6 +164,7 @@ func TestS3ResponseTable(t *testing.T) {
 			f.control(method, "clusters/"+slug+"/s3", body).expect(want)
 		}
 	}
+
 	for _, body := range []string{
 		``, `[]`, `null`, `{} {}`, `"` + s3Secret + `"`, `{"secretKey":" "}`, `{"secretKey":["` + s3Secret + `"]}`,
 		`{"secretKey":"` + strings.Repeat("s", 4097) + `"}`, `{"enabled":"` + s3Secret + `"}`,
@@ -168,6 +173,7 @@ func TestS3ResponseTable(t *testing.T) {
 		f.control("PUT", "clusters/nobody/s3", body).expect("400 invalid")
 	}
 	everyMethod("nobody", "{}", "404 cluster_unknown")
+
 	const path = "clusters/acme/s3"
 	for _, owner := range []string{"tenants/acme", "clusters/acme"} {
 		f.setStatus(owner, "deleting")
@@ -177,6 +183,7 @@ func TestS3ResponseTable(t *testing.T) {
 		f.control("DELETE", path, "").expect("200", `{"cluster":"acme","removed":false}`)
 		f.setStatus(owner, "active")
 	}
+
 	for field, text := range map[string]string{
 		`"secretKey":null`:               "secretKey is required",
 		`"maxWindowMs":50`:               "maxWindowMs=50 is outside 100..=86400000",
@@ -193,6 +200,7 @@ func TestS3ResponseTable(t *testing.T) {
 	f.close()
 	f = openProxy(t, dir, "QUEEN_PROXY_TENANT_HEADER=false")
 	everyMethod("acme", "{}", "409 system_tenant")
+
 	f.close()
 	f = openProxy(t, dir, "QUEEN_S3_EMBEDDED=false")
 	everyMethod("nobody", "[]", "404 s3_unavailable")
@@ -203,6 +211,7 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 	f := openProxy(t, dir)
 	_, acme := f.provision("acme")
 	const path = "clusters/acme/s3"
+
 	var last controlplane.SinkResponse
 	for _, tt := range []struct {
 		fields string
@@ -220,6 +229,7 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 		resp := f.control("PUT", path, sinkBody(tt.fields))
 		resp.expect("200", `"secretKeySet":true`, `"bucket":"b"`, acme.BrokerTenant.String()).decode(&last)
 		f.control("GET", path, "").expect("200", resp.body)
+
 		secret := ""
 		for _, sink := range f.sinks() {
 			secret += sink.SecretKey.Reveal()
@@ -235,6 +245,7 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 	if sinks := f.sinks(); len(sinks) != 1 || sinks[0].Err == nil {
 		t.Errorf("with another key: %v", sinks)
 	}
+
 	f.control("PUT", path, sinkBody(`,"enabled":false`)).expect("200")
 	f.control("DELETE", path, "").expect("200", `{"cluster":"acme","removed":true}`)
 	f.control("GET", path, "").expect("404 s3_unset")
@@ -270,6 +281,7 @@ func TestPurgeAndDelete(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	f.push(key).expect("201")
 	f.withKey(key, "PUT", "/api/v1/kv/ns/key", `{"value":1,"forever":true}`).expect("200")
 	f.control("PUT", "clusters/acme/s3", sinkBody(withSecret+`,"enabled":false`)).expect("200")
@@ -277,6 +289,7 @@ func TestPurgeAndDelete(t *testing.T) {
 	for range 90 { // more keys than one KV batch can delete
 		f.control("POST", "keys", newKey).expect("201")
 	}
+
 	f.control("POST", "tenants/acme/purge", "").expect("409 not_deleting")
 	f.control("DELETE", "tenants/acme?force=true", "").expect("409 not_deleting")
 	f.setStatus("tenants/acme", "deleting")
@@ -289,11 +302,13 @@ func TestPurgeAndDelete(t *testing.T) {
 	f.control("GET", "clusters/acme/s3", "").expect("404 s3_unset")
 	f.control("PUT", "tenants/acme/status", `{"status":"active"}`).expect("409 deleting")
 	f.control("DELETE", "tenants/acme", "").expect("409 not_purged")
+
 	writeAsSink(sinkapi.Op{Kind: sinkapi.OpDelete, Key: "lease"})
 	f.control("POST", "tenants/acme/purge", "").expect("200", `"done":true`)
 	if left := f.stored(tenant); len(left) > 0 {
 		t.Errorf("the purge left %q", left)
 	}
+
 	f.control("DELETE", "tenants/acme", "").expect("200")
 	if left := f.stored(record.ProxyTenant); len(left) != 2 {
 		t.Errorf("want only the revision and the tombstone, got %q", left)
@@ -303,6 +318,7 @@ func TestPurgeAndDelete(t *testing.T) {
 	if err := f.node.controlPlane.Sweep(t.Context()); err != nil || len(f.stored(tenant)) > 0 {
 		t.Errorf("the sweep left %q: %v", f.stored(tenant), err)
 	}
+
 	f.control("POST", "provision", `{"tenant_slug":"x","broker_tenant_uuid":"`+tenant+`"}`).expect("409 conflict")
 	f.provision("acme")
 	f.push(key).expect("401 unauthorized")
@@ -330,6 +346,7 @@ func TestForcedDeleteKeepsOnlyTheDefaultTenant(t *testing.T) {
 func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 	const count = 130 // more than one page of a scan
 	f := openProxy(t, t.TempDir())
+
 	var callers sync.WaitGroup
 	for range 3 {
 		handler := controlplane.NewHandler(f.node.newControlPlane(), controlToken, nil, nil)
@@ -338,6 +355,7 @@ func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 				body := strings.NewReader(fmt.Sprintf(`{"tenant_slug":"t%d"}`, i))
 				r := httptest.NewRequest("POST", "/api/cp/provision", body)
 				r.Header.Set(controlplane.TokenHeader, controlToken)
+
 				w := httptest.NewRecorder()
 				handler.ServeHTTP(w, r)
 				if w.Code != http.StatusCreated && w.Code != http.StatusConflict {
@@ -347,6 +365,7 @@ func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 		})
 	}
 	callers.Wait()
+
 	var list controlplane.ClusterList
 	f.control("GET", "clusters", "").decode(&list)
 	if len(list.Clusters) != count {

@@ -26,6 +26,7 @@ func TestEncryptedQueueIsMirroredOnlyWithKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	var transcript strings.Builder
 	startNode := func(settings ...string) (*Node, *logBuffer) {
@@ -41,6 +42,7 @@ func TestEncryptedQueueIsMirroredOnlyWithKey(t *testing.T) {
 		transcript.WriteString(text)
 		return text
 	}
+
 	stopNode := func(n *Node, logs *logBuffer) {
 		for _, path := range []string{
 			"/status", "/metrics", "/metrics/prometheus", "/api/v1/resources/queues", "/health",

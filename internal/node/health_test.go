@@ -70,12 +70,14 @@ func (f *healthFixture) push() {
 func (f *healthFixture) await(skip time.Duration, want string) (overview console.Overview) {
 	f.t.Helper()
 	f.skipped.Add(int64(skip))
+
 	last := "?"
 	waitUntil(f.t, fmt.Sprintf("the problems are %q", want), func() bool {
 		overview = console.Overview{}
 		if err := json.Unmarshal([]byte(f.call(200, "GET", api.ConsolePath+"overview", "")), &overview); err != nil {
 			f.t.Fatal(err)
 		}
+
 		overview.Problems = slices.DeleteFunc(overview.Problems, func(p health.Problem) bool {
 			return p.Cause == health.CauseDiskLow // depends on the machine
 		})
@@ -83,6 +85,7 @@ func (f *healthFixture) await(skip time.Duration, want string) (overview console
 		for _, p := range overview.Problems {
 			problems = append(problems, fmt.Sprint(p.Cause, " ", p.Sink, p.Queues))
 		}
+
 		if got := strings.Join(problems, ", "); got != last {
 			last = got
 			f.t.Logf("problems: %q", got)
@@ -159,6 +162,7 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 			if c.second != nil {
 				mistake = f.sink(c.second...)
 			}
+
 			f.restart(f.sink(c.first...)...)
 			f.push()
 			f.await(pastAllowedLag, "")
@@ -178,6 +182,7 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 			f.restart(mistake...)
 			f.push()
 			f.await(pastAllowedLag, c.problem)
+
 			request := c.unregister
 			if !strings.Contains(request, "tables") {
 				text := f.call(400, "POST", sinkadmin.UnregisterPath, request)

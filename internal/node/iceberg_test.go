@@ -81,6 +81,7 @@ func TestCatalogServesThePublishedVersion(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", path, got, want)
 		}
 	}
+
 	load := func() (table api.IcebergTableResponse) {
 		if err := json.Unmarshal([]byte(reader.expect(t, 200, "GET", tablesPath+"/orders", "")), &table); err != nil {
 			t.Fatal(err)
@@ -104,6 +105,7 @@ func TestCatalogServesThePublishedVersion(t *testing.T) {
 	if got := load(); !reflect.DeepEqual(got, first) {
 		t.Errorf("the catalog serves %s before it is published", got.MetadataLocation)
 	}
+
 	close(release)
 	waitUntil(t, "version 2 is served", func() bool {
 		return strings.Contains(string(load().Metadata), `"total-records":"6"`)
@@ -164,6 +166,7 @@ func TestHungBucketDoesNotLetTheCatalogTakeAllConnections(t *testing.T) {
 	n, reader, store := openCatalog(t, "QUEEN_MAX_CONNECTIONS=8")
 	release := make(chan struct{})
 	store.Script(fakes3.Rule{Op: "get", Key: "v1.metadata.json", Hold: release})
+
 	const mayWait, requests = 6, 7
 	statuses := make(chan int, requests)
 	for range requests {
@@ -175,8 +178,10 @@ func TestHungBucketDoesNotLetTheCatalogTakeAllConnections(t *testing.T) {
 	if status := <-statuses; status != 429 {
 		t.Errorf("request %d got %d", requests, status)
 	}
+
 	withRole(t, n, "write-only").expect(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"other","payload":1}]}`)
 	reader.expect(t, 200, "GET", tablesPath, "")
+
 	close(release)
 	for range mayWait {
 		if status := <-statuses; status != 200 {
@@ -190,6 +195,7 @@ func TestTenantSeesOnlyItsOwnTables(t *testing.T) {
 	_, endpoint := openBucket(t, s3Secret)
 	f := openProxy(t, t.TempDir(), "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20",
 		"QUEEN_TENANCY_HEADER=true", "QUEEN_KV_TRUSTED_PROXY=1")
+
 	keys, tenants := map[string]string{}, map[string]string{}
 	for _, name := range []string{"acme", "globex"} {
 		key, cluster := f.provision(name)
@@ -201,11 +207,13 @@ func TestTenantSeesOnlyItsOwnTables(t *testing.T) {
 		f.withKey(key, "POST", "/api/v1/push",
 			`{"items":[{"queue":"orders","payload":1},{"queue":"`+name+`","payload":1}]}`).expect("201")
 	}
+
 	for name, key := range keys {
 		waitUntil(t, name+" has its tables", func() bool {
 			return strings.Count(f.withKey(key, "GET", tablesPath, "").body, `"name"`) == 2
 		})
 	}
+
 	for name, other := range map[string]string{"acme": "globex", "globex": "acme"} {
 		get := func(path string) proxyResponse {
 			return f.withKey(keys[name], "GET", path, "", "X-Queen-Tenant", tenants[other])
@@ -218,6 +226,7 @@ func TestTenantSeesOnlyItsOwnTables(t *testing.T) {
 		get(tablesPath+"/"+other).expect("404", "NoSuchTableException")
 		get(tablesPath + "/..%2F" + strings.ReplaceAll(tenants[other], "-", "_") + "%2Forders").expect("404")
 	}
+
 	checkIcebergError(t, f.withKey("wrong", "GET", tablesPath, "").body, 401, "NotAuthorizedException", "API key")
 	f.withKey(keys["acme"], "DELETE", tablesPath+"/orders", "").expect("405", "read-only")
 }

@@ -67,6 +67,7 @@ func (n *Node) openSchemaRegistry() (err error) {
 	if n.schemas, err = newSchemaRegistry(c, n.opts.Now); err != nil {
 		return err
 	}
+
 	n.portMetrics.MustRegister(
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "queen_kafka_values_decoded_total",
@@ -85,19 +86,23 @@ func (n *Node) newKafkaLogin(verify func(string) (service.Principal, error)) fun
 	if verify == nil && n.controlPlane == nil {
 		return nil
 	}
+
 	withKey := func(string) (*kafka.Session, error) { return nil, proxy.ErrNoKey }
 	if n.controlPlane != nil {
 		withKey = proxy.NewLogin(n.controlPlane, n.kafka.listener.limit*3/4)
 	}
+
 	return func(password string) (*kafka.Session, error) {
 		session, err := withKey(password)
 		if verify == nil || !errors.Is(err, proxy.ErrNoKey) {
 			return session, err
 		}
+
 		principal, err := verify(password)
 		if err != nil {
 			return nil, err
 		}
+
 		renew := func() (service.Principal, error) {
 			if principal.Expires.IsZero() || n.opts.Now().Before(principal.Expires) {
 				return principal, nil
@@ -148,6 +153,7 @@ func (n *Node) kafkaAddress(client net.Conn) string {
 	case c.Kafka.Advertised != "":
 		return c.Kafka.Advertised
 	}
+
 	var host string
 	if c.Cluster != nil {
 		host, _, _ = net.SplitHostPort(c.Cluster.Self.HTTP) // validated with the settings
@@ -176,6 +182,7 @@ func (n *Node) announceKafka(ctx context.Context) error {
 	if n.opts.Config.Cluster == nil {
 		return nil
 	}
+
 	op := kv.Op{Kind: kv.Delete, NS: kafkaNamespace, Key: strconv.Itoa(n.opts.Config.NodeID)}
 	var stored string
 	err := n.broker.State().Read(func(r *state.Reader) (err error) {
@@ -186,6 +193,7 @@ func (n *Node) announceKafka(ctx context.Context) error {
 	if err != nil || address == stored {
 		return err
 	}
+
 	if address != "" {
 		op.Kind = kv.Put
 		op.Forever = true
@@ -193,6 +201,7 @@ func (n *Node) announceKafka(ctx context.Context) error {
 			return err
 		}
 	}
+
 	batch := command.KV{Tenant: state.RegistrationTenant, Ops: []kv.Op{op}}
 	_, err = n.broker.Propose(ctx, command.KindKV, batch.Append(nil))
 	return err
@@ -208,6 +217,7 @@ func (n *Node) kafkaCluster(client net.Conn) (cluster kafka.Cluster, err error) 
 	if leader != "" {
 		cluster.Leader = self
 	}
+
 	members := n.broker.Node().Members()
 	err = n.broker.State().Read(func(r *state.Reader) error {
 		cluster.ID = uuid.UUID(r.ClusterID()).String()
@@ -218,6 +228,7 @@ func (n *Node) kafkaCluster(client net.Conn) (cluster kafka.Cluster, err error) 
 			if err := cmp.Or(idErr, err); err != nil {
 				return err
 			}
+
 			cluster.Members = append(cluster.Members, int32(id))
 			if address == "" || int32(id) == self.ID {
 				continue
@@ -229,6 +240,7 @@ func (n *Node) kafkaCluster(client net.Conn) (cluster kafka.Cluster, err error) 
 		}
 		return nil
 	})
+
 	if strconv.Itoa(int(cluster.Leader.ID)) == leader {
 		cluster.Coordinator = cluster.Leader
 	}

@@ -38,6 +38,7 @@ func alterRequest(topic string, operations ...string) *kmsg.IncrementalAlterConf
 		ResourceType: kmsg.ConfigResourceTypeTopic,
 		ResourceName: topic,
 	}
+
 	for _, operation := range operations {
 		name, value, hasValue := strings.Cut(operation, "=")
 		config := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: strings.TrimRight(name, "+-"), Value: &value}
@@ -51,6 +52,7 @@ func alterRequest(topic string, operations ...string) *kmsg.IncrementalAlterConf
 		}
 		resource.Configs = append(resource.Configs, config)
 	}
+
 	return &kmsg.IncrementalAlterConfigsRequest{
 		Version:   1,
 		Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource},
@@ -138,12 +140,14 @@ func TestKafkaRefusesAConfigThatItCannotKeep(t *testing.T) {
 		c.expect("create with "+config, c.create(newTopic("new", 1, "flush.ms=1", config)), "INVALID_CONFIG")
 		response := c.roundTrip(alterRequest("orders", "flush.ms=1", config))
 		c.expect("alter "+config, alterOutcome(response), "INVALID_CONFIG")
+
 		name, _, _ := strings.Cut(config, "=")
 		text := response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorMessage
 		if !strings.Contains(*text, name) {
 			t.Errorf("the error for %s is %q", config, *text)
 		}
 	}
+
 	c.expect("remove the last policy", c.alter("orders", "cleanup.policy-=delete"), "INVALID_CONFIG")
 	c.expect("append to a number", c.alter("orders", "retention.ms+=1"), "INVALID_CONFIG")
 	c.expect("nothing has changed", c.topics()+c.configs("orders"), "orders:1")
@@ -158,6 +162,7 @@ func TestKafkaRetentionIsThatOfTheQueue(t *testing.T) {
 		c.expect("the limits after "+what, limitsOf(t, n, "orders"), limits)
 		c.expect("the configs after "+what, c.configs("orders", "retention.ms", "retention.bytes"), configs)
 	}
+
 	check("create", "ok", "86400 s 0 B", "retention.bytes=-1 retention.ms=86400000")
 	check("a size", c.alter("orders", "retention.bytes=1000"), "86400 s 1000 B",
 		"retention.bytes=1000 retention.ms=86400000")
@@ -172,6 +177,7 @@ func TestKafkaRetentionIsThatOfTheQueue(t *testing.T) {
 		"retention.bytes=-1 retention.ms=-1")
 	check("the defaults", c.alter("orders", "retention.ms", "retention.bytes"), "86400 s 0 B",
 		"retention.bytes=-1 retention.ms=86400000")
+
 	largest := []string{"retention.bytes=9223372036854775807", "retention.ms=9223372036854775807"}
 	check("the largest", c.alter("orders", largest...), "9223372036854776 s 9223372036854775806 B",
 		strings.Join(largest, " "))
@@ -193,6 +199,7 @@ func TestKafkaCompactedTopicKeepsEverything(t *testing.T) {
 	f := newHealthFixture(t)
 	f.restart(settings...)
 	c := dialKafka(t, f.node)
+
 	for topic, configs := range map[string][]string{
 		"kept":    {"cleanup.policy=compact", "retention.ms=1", "retention.bytes=1"},
 		"default": {"cleanup.policy=compact"},
@@ -202,6 +209,7 @@ func TestKafkaCompactedTopicKeepsEverything(t *testing.T) {
 		c.expect("produce", c.produce(topic, plainBatch("a")), "offset 0")
 		c.expect("produce", c.produce(topic, plainBatch("b")), "offset 1")
 	}
+
 	for _, options := range []string{`"retentionEnabled":true,"retentionSeconds":1`, `"maxWaitTimeSeconds":1`} {
 		if rejection := f.configure(400, "kept", options); !strings.Contains(rejection, "cleanup.policy=compact") {
 			t.Errorf("the rejection does not give the reason: %s", rejection)
@@ -249,10 +257,12 @@ func TestKafkaChangesAtTheSameTimeAreEachWhole(t *testing.T) {
 	for range names {
 		clients = append(clients, dialKafka(t, n))
 	}
+
 	for i, c := range clients {
 		c.send(createRequest(newTopic("raced", int32(i+1), fmt.Sprint("retention.ms=", 1000*(i+1)))),
 			alterRequest("orders", names[i]+"=7"))
 	}
+
 	var winners []int
 	for i, c := range clients {
 		code := c.receive(createRequest()).(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode
@@ -263,6 +273,7 @@ func TestKafkaChangesAtTheSameTimeAreEachWhole(t *testing.T) {
 		}
 		c.expect("alter", alterOutcome(c.receive(alterRequest("orders"))), "ok")
 	}
+
 	if len(winners) != 1 {
 		t.Fatalf("the clients %v have created the topic", winners)
 	}
@@ -282,10 +293,12 @@ func TestKafkaLimitsOnlyTheTopicsThatARequestChanges(t *testing.T) {
 		names = append(names, fmt.Sprint("t", i))
 		topics = append(topics, newTopic(names[i], 1))
 	}
+
 	for _, want := range []string{"ok " + throttled, "TOPIC_ALREADY_EXISTS ok"} {
 		created := c.roundTrip(createRequest(topics...)).(*kmsg.CreateTopicsResponse).Topics
 		c.expect("create", outcome(created[99].ErrorCode, "ok")+" "+outcome(created[100].ErrorCode, "ok"), want)
 	}
+
 	request := alterRequest("orders", "flush.ms=1")
 	for _, name := range names {
 		unchanged := alterRequest(name, slices.Repeat([]string{"segment.ms"}, 200)...)
@@ -294,6 +307,7 @@ func TestKafkaLimitsOnlyTheTopicsThatARequestChanges(t *testing.T) {
 	for _, resource := range c.roundTrip(request).(*kmsg.IncrementalAlterConfigsResponse).Resources {
 		c.expect("alter "+resource.ResourceName, outcome(resource.ErrorCode, "ok"), "ok")
 	}
+
 	c.expect("delete", c.deleteTopics(names...), strings.Repeat("ok ", 100)+throttled)
 	c.expect("what is left", c.topics()+" "+c.configs("orders"), "orders:1 t100:1 flush.ms=1")
 }
@@ -321,6 +335,7 @@ func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
 	f, _ := newHourFixture(t)
 	f.restart(f.sink(kafkaOn, "QUEEN_S3_QUEUES=t*,t.named")...)
 	c := dialKafka(t, f.node)
+
 	f.configure(200, "t.adopted", "")
 	for _, topic := range []string{"t.adopted", "t.altered", "t.deleted", "t.replaced", "t.named", "other"} {
 		c.expect("create", c.create(newTopic(topic, 1, "cleanup.policy=compact")), "ok")
@@ -328,14 +343,17 @@ func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
 	c.expect("create", c.create(newTopic("t.both", 1, "cleanup.policy=compact,delete")), "ok")
 	c.expect("alter", c.alter("t.altered", "cleanup.policy=delete"), "ok")
 	f.call(200, "POST", "/api/v1/configure", `{"queue":"t.altered","mode":"replace"}`)
+
 	c.expect("delete", c.deleteTopics("t.deleted", "t.replaced"), "ok ok")
 	c.expect("a producer creates it again", c.partitions("t.deleted", true), "1")
 	c.mustCreate("t.replaced", 1)
+
 	c.mustCreate("t.later", 1)
 	c.expect("produce", c.produce("t.later", plainBatch("a")), "offset 0")
 	f.awaitComplete("t.later")
 	c.expect("alter", c.alter("t.later", "cleanup.policy=compact"), "ok")
 	c.expect("produce", c.produce("t.later", plainBatch("b")), "offset 1")
+
 	c.mustCreate("t.empty", 1)
 	f.awaitComplete("t.empty") // the sink is at work on it
 	c.expect("alter", c.alter("t.empty", "cleanup.policy=compact"), "ok")
@@ -345,12 +363,14 @@ func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
 	for _, topic := range slices.Concat(leftOut, mirrored) {
 		c.expect("produce", c.produce(topic, plainBatch("password")), "offset 0")
 	}
+
 	for _, topic := range mirrored {
 		f.awaitComplete(topic)
 		f.expectWindows(topic, "parquet 1")
 	}
 	f.awaitComplete("t.later")
 	f.expectWindows("t.later", "parquet 1, parquet 1")
+
 	f.await(0, listed+"[t.adopted t.altered t.both t.deleted t.empty]")
 	for _, topic := range leftOut {
 		f.expectWindows(topic, "")
@@ -375,12 +395,14 @@ func TestDeleteOfAPausedTopicHidesNoLoss(t *testing.T) {
 	f, _ := newHourFixture(t)
 	f.restart(f.sink(kafkaOn, "QUEEN_S3_QUEUES=*")...)
 	c := dialKafka(t, f.node)
+
 	c.mustCreate("orders", 1)
 	c.mustCreate("configs", 1)
 	for _, topic := range []string{"customers", "unmirrored"} {
 		c.expect("create", c.create(newTopic(topic, 1, "cleanup.policy=compact")), "ok")
 	}
 	f.configure(200, "customers", `"sinkEnabled":true`)
+
 	mirrored := []string{"configs", "customers", "orders"}
 	for _, topic := range mirrored {
 		c.expect("produce", c.produce(topic, plainBatch("a")), "offset 0")
@@ -388,6 +410,7 @@ func TestDeleteOfAPausedTopicHidesNoLoss(t *testing.T) {
 		f.configure(200, topic, `"sinkEnabled":false`)
 		c.expect("produce", c.produce(topic, plainBatch("b")), "offset 1")
 	}
+
 	c.expect("alter", c.alter("configs", "cleanup.policy=compact"), "ok")
 	f.configure(200, "unmirrored", `"sinkEnabled":false`)
 	c.expect("produce", c.produce("unmirrored", plainBatch("password")), "offset 0")
@@ -405,12 +428,14 @@ func TestDeleteOfAPausedTopicHidesNoLoss(t *testing.T) {
 		}
 		f.awaitComplete(topic)
 	}
+
 	c.expect("a worker creates the topic again", c.partitions("configs", true), "1")
 	c.expect("produce", c.produce("configs", plainBatch("password")), "offset 0")
 	f.await(0, "records_lost default[configs customers orders], compacted_topic_not_mirrored [configs]")
 	for _, topic := range mirrored {
 		f.expectWindows(topic, "parquet 1, parquet 0 lost 1")
 	}
+
 	f.configure(200, "configs", `"sinkEnabled":false`)
 	c.expect("the windows are those of the earlier topic", c.deleteTopics("configs"), "ok")
 }
@@ -471,6 +496,7 @@ func TestKafkaGroupAndCompletedRetentionAreRefusedInEitherOrder(t *testing.T) {
 		}})
 		return outcome(response.(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].ErrorCode, "ok")
 	}
+
 	configureQueue(t, n, 200, "orders", options)
 	c.expect("produce", c.produce("orders", plainBatch("a")), "offset 0")
 	c.expect("start", start(), refused)

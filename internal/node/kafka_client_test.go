@@ -199,11 +199,13 @@ func (c *rawClient) receive(request kmsg.Request) kmsg.Response {
 	if _, err := io.ReadFull(c, frame); err != nil {
 		c.t.Fatalf("incomplete response to %s: %v", name, err)
 	}
+
 	c.received++
 	id := int32(binary.BigEndian.Uint32(frame))
 	if id != c.received {
 		c.t.Fatalf("got the response to request %d, want %d", id, c.received)
 	}
+
 	body := frame[4:]
 	response := request.ResponseKind()
 	if response.IsFlexible() && request.Key() != kmsg.ApiVersions.Int16() {

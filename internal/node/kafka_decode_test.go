@@ -39,6 +39,7 @@ func startRegistry(t *testing.T) []string {
 		_, _ = io.WriteString(w, schemas[r.URL.Path])
 	}))
 	t.Cleanup(server.Close)
+
 	return []string{
 		"QUEEN_KAFKA_SCHEMA_REGISTRY_URL=" + server.URL, "QUEEN_KAFKA_DECODE_TOPICS=orders*",
 		"QUEEN_KAFKA_SCHEMA_REGISTRY_USER=ada", "QUEEN_KAFKA_SCHEMA_REGISTRY_PASSWORD=hunter2",
@@ -59,11 +60,13 @@ func TestKafkaValuesAreDecodedAndComeBackUnchanged(t *testing.T) {
 		{`{"valueBase64":"AAAAAAFU"}`, `"value":{"valueBase64":"AAAAAAFU"}}`},
 		{`,"valueBase64":"AAAAAAFU`, `AAAAAAFU"}`},
 	}
+
 	var records []*kgo.Record
 	for _, v := range values {
 		headers := []kgo.RecordHeader{{Key: "h", Value: []byte(avroValue)}}
 		records = append(records, &kgo.Record{Key: []byte(avroValue), Value: []byte(v.value), Headers: headers})
 	}
+
 	produceRecords(t, newKafkaClient(t, n), "orders", records...)
 	checkSameRecords(t, consumeRecords(t, n, "orders", len(records)), records)
 	for i, stored := range fetchOverHTTP(t, n, "orders") {
@@ -71,6 +74,7 @@ func TestKafkaValuesAreDecodedAndComeBackUnchanged(t *testing.T) {
 			t.Errorf("%q is stored as %s", values[i].value, stored.Payload)
 		}
 	}
+
 	c.expect("another topic", c.produce("other", plainBatch(avroValue)), "offset 0")
 	if payload := string(fetchOverHTTP(t, n, "other")[0].Payload); strings.Contains(payload, `"value"`) {
 		t.Errorf("a topic that is not selected has %s", payload)
@@ -123,6 +127,7 @@ func TestKafkaRetryIsRecognizedWhetherOrNotItIsDecoded(t *testing.T) {
 		if i == 0 {
 			c.mustCreate("orders", 1)
 		}
+
 		for sequence := range i + 1 {
 			batch := batchAt(int32(sequence), kmsg.Record{Value: []byte(avroValue)})
 			c.expect("a batch or its retry", c.produce("orders", batch), fmt.Sprint("offset ", sequence))
@@ -130,6 +135,7 @@ func TestKafkaRetryIsRecognizedWhetherOrNotItIsDecoded(t *testing.T) {
 		if stored := fetchOverHTTP(t, n, "orders"); strings.Contains(string(stored[i].Payload), `"n"`) != (i != 1) {
 			t.Errorf("run %d has stored %s", i, stored[i].Payload)
 		}
+
 		if i == 2 {
 			c.produceFiveMore(3, 3)
 			for sequence := range 2 { // with a decoded value, and without

@@ -18,6 +18,7 @@ func TestKafkaConsumerPassesOverGivenUpRecords(t *testing.T) {
 	for _, payload := range []string{`"damaged"`, `"first"`, `"damaged"`, `"second"`} {
 		pushOverHTTP(t, n, "orders", "0", payload)
 	}
+
 	paths, _ := filepath.Glob(filepath.Join(dir, "segments", "*", "*.seg"))
 	data, err := os.ReadFile(paths[0])
 	if err == nil {
@@ -26,6 +27,7 @@ func TestKafkaConsumerPassesOverGivenUpRecords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	admin := identity{url: n.URL()}
 	admin.expect(t, 500, "POST", "/api/v1/fetch", `{"entries":[{"queue":"orders","partition":"0","offset":0}]}`)
 	// The node checks the file in the background, after a reader has met the damage.
@@ -35,6 +37,7 @@ func TestKafkaConsumerPassesOverGivenUpRecords(t *testing.T) {
 			break
 		}
 	}
+
 	got := consumeRecords(t, n, "orders", 2)
 	if len(got) != 2 || got[0].Offset != 1 || got[1].Offset != 3 {
 		t.Errorf("got %d records, the first two at the offsets %d and %d", len(got), got[0].Offset, got[1].Offset)

@@ -152,6 +152,7 @@ func TestKafkaGroupContinuesAfterARestart(t *testing.T) {
 	for _, value := range []string{"a", "b"} {
 		n, _ := openNode(t, dir, kafkaOn)
 		produceRecords(t, newKafkaClient(t, n), "orders", kgo.StringRecord(value))
+
 		member := newKafkaClient(t, n, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
 		fetches := member.PollFetches(kafkaContext(t))
 		records := fetches.Records()
@@ -161,6 +162,7 @@ func TestKafkaGroupContinuesAfterARestart(t *testing.T) {
 		if err := member.CommitRecords(kafkaContext(t), records...); err != nil {
 			t.Fatal(err)
 		}
+
 		c := dialKafka(t, n)
 		c.expect("with a member", c.describeGroup("billing"), "Stable 1")
 		member.Close()
@@ -174,12 +176,14 @@ func TestKafkaCommitNeedsTheCurrentGeneration(t *testing.T) {
 	n, c := openKafka(t)
 	c.mustCreate("events", 1)
 	member := c.join(joinRequest("g", ""))
+
 	commit := func(generation int32, offset int64) string {
 		request := commitRequest("g", "events", offset)
 		request.MemberID = member
 		request.Generation = generation
 		return c.sendCommit(request)
 	}
+
 	// assignAndCommit returns the version of the group's fence.
 	assignAndCommit := func(generation int32) uint64 {
 		c.expect("before the assignment", commit(generation, 0), "REBALANCE_IN_PROGRESS")
@@ -187,11 +191,13 @@ func TestKafkaCommitNeedsTheCurrentGeneration(t *testing.T) {
 		c.expect("after the assignment", commit(generation, 5), "ok")
 		return getJSON[struct{ Version uint64 }](t, n, "/api/v1/kv/queen-kafka/fence/g").Version
 	}
+
 	fence := assignAndCommit(1)
 	c.join(joinRequest("g", member))
 	if assignAndCommit(2) == fence {
 		t.Error("the fence has kept its version through a rebalance")
 	}
+
 	c.expect("an old generation", commit(1, 0), "ILLEGAL_GENERATION")
 	c.expect("not a member", c.commit("g", "events", 0), "UNKNOWN_MEMBER_ID")
 	c.expect("delete the group", c.deleteGroup("g"), "NON_EMPTY_GROUP")
@@ -218,6 +224,7 @@ func TestKafkaOffsetsLastUntilTheirGroupOrTopicIsDeleted(t *testing.T) {
 	const partitions = 600 // more than one KV batch holds
 	n, c := openKafka(t)
 	c.mustCreate("events", partitions)
+
 	for _, group := range []string{"g", "g/0", "h"} {
 		request := commitRequest(group, "events", 1)
 		for p := range int32(partitions) {
@@ -226,6 +233,7 @@ func TestKafkaOffsetsLastUntilTheirGroupOrTopicIsDeleted(t *testing.T) {
 		}
 		c.expect("commit", c.sendCommit(request), "ok")
 	}
+
 	c.expect("an unknown topic", c.commit("g", "none", 1), "UNKNOWN_TOPIC_OR_PARTITION")
 	c.expect("a control character", c.commit("g\t0", "events", 1), "INVALID_GROUP_ID")
 	large := commitRequest("h", "events", 1)
@@ -291,6 +299,7 @@ func TestGroupRoutesShowAKafkaGroupAndRefuseToChangeIt(t *testing.T) {
 	c.mustCreate("events", 1)
 	c.produce("events", plainBatch("a", "b", "c"))
 	c.commit("billing", "events", 1)
+
 	expect := func(status int, method, path, body, want string) {
 		t.Helper()
 		got := identity{url: n.URL()}.expect(t, status, method, "/api/v1/"+path, body)
@@ -298,6 +307,7 @@ func TestGroupRoutesShowAKafkaGroupAndRefuseToChangeIt(t *testing.T) {
 			t.Errorf("%s %s: no %s in %s", method, path, want, got)
 		}
 	}
+
 	const group, depth = "consumer-groups/billing", "resources/queues/events/depth?group=billing"
 	const toEnd = `{"toEnd":true}`
 	expect(200, "GET", group, "", `"totalConsumed":1,"offsetLag":2`)
@@ -306,6 +316,7 @@ func TestGroupRoutesShowAKafkaGroupAndRefuseToChangeIt(t *testing.T) {
 	expect(200, "GET", "consumer-groups/lagging?minLagSeconds=0", "", `"billing","protocol":"kafka"`)
 	expect(200, "GET", depth, "", `"pending":2,"processing":0,"ready":2`)
 	expect(404, "GET", depth+"2&protocol=kafka", "", "first committed offset")
+
 	expect(400, "DELETE", group, "", "--group billing --delete")
 	expect(400, "DELETE", group+"?deleteMetadata=false", "", "--all-topics --reset-offsets")
 	expect(400, "DELETE", group+"/queues/events", "", "--topic events --delete-offsets")
@@ -320,6 +331,7 @@ func TestGroupRoutesShowAKafkaGroupAndRefuseToChangeIt(t *testing.T) {
 		listed = append(listed, fmt.Sprint(g.Protocol, " ", g.TotalLag))
 	}
 	c.expect("the list", strings.Join(listed, ", "), "queen 3, kafka 2")
+
 	expect(200, "GET", group, "", `"protocol":"queen","alsoKafkaGroup":true`)
 	expect(200, "GET", group+"?protocol=kafka", "", `"offsetLag":2`)
 	expect(200, "GET", depth, "", `"pending":3`)

@@ -129,6 +129,7 @@ func TestKafkaWaitingRequestsGiveWayToANewClient(t *testing.T) {
 			for range connections {
 				dialKafka(t, n).send(request, request)
 			}
+
 			c = dialKafka(t, n)
 			c.expect("a new client", c.partitions("events", false), "1")
 		})

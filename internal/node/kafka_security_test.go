@@ -118,6 +118,7 @@ func TestKafkaEnforcesAccessLevels(t *testing.T) {
 	for _, password := range []string{roleToken(t, "admin"), tenantAdmin} {
 		loginKafka(t, f.node, password).mustCreate("orders", 1)
 	}
+
 	for name, caller := range map[string]struct {
 		password    string
 		read, write bool
@@ -138,6 +139,7 @@ func TestKafkaEnforcesAccessLevels(t *testing.T) {
 				t.Errorf("%s as %s: got %s", request, name, got)
 			}
 		}
+
 		check("produce", c.produce("orders", plainBatch("a")), caller.write)
 		check("metadata", c.partitions("orders", false), caller.read || caller.write)
 		c.partitions("auto-"+name, true) // the lists below show who may create a topic in this way
@@ -148,11 +150,13 @@ func TestKafkaEnforcesAccessLevels(t *testing.T) {
 		check("IncrementalAlterConfigs", c.alter(name, "flush.ms=1"), caller.read && caller.write)
 		check("CreatePartitions", c.grow(name, 2), caller.read && caller.write)
 		check("DeleteTopics", c.deleteTopics("orders"), false)
+
 		topics := c.topics()
 		if strings.Contains(topics, "orders") != caller.read {
 			t.Errorf("the topics of %s are %q", name, topics)
 		}
 	}
+
 	for password, want := range map[string]string{
 		roleToken(t, "admin"): "auto-read-write:1 auto-write-only:1 orders:1 read-write:2",
 		tenantAdmin:           "auto-both-key:1 auto-produce-key:1 both-key:2 orders:1",

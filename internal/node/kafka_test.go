@@ -58,6 +58,7 @@ func TestKafkaClientProducesAndConsumesWithEachCodec(t *testing.T) {
 			for i := range 100 {
 				records = append(records, kgo.KeyStringRecord(fmt.Sprint("cust-", i), jsonString(300+i)))
 			}
+
 			recorder := codecRecorder{compressed: make(chan struct{}, 1)}
 			client := newKafkaClient(t, n, kgo.ProducerBatchCompression(codec), kgo.WithHooks(recorder))
 			produceRecords(t, client, name, records[:50]...)
@@ -67,6 +68,7 @@ func TestKafkaClientProducesAndConsumesWithEachCodec(t *testing.T) {
 					t.Fatalf("record %d was acknowledged with offset %d", i, r.Offset)
 				}
 			}
+
 			checkSameRecords(t, consumeRecords(t, n, name, len(records)), records)
 			select {
 			case <-recorder.compressed:
@@ -89,6 +91,7 @@ func TestKafkaRecordsComeBackByteForByte(t *testing.T) {
 	} {
 		fields = append(fields, []byte(text))
 	}
+
 	var records []*kgo.Record
 	for _, field := range fields {
 		header := kgo.RecordHeader{Key: string(field), Value: field}
@@ -102,6 +105,7 @@ func TestKafkaRecordsComeBackByteForByte(t *testing.T) {
 	for i, r := range records { // timestamps need not increase
 		r.Timestamp = time.UnixMilli(1_700_000_000_000 + int64(i%3-1)*int64(i))
 	}
+
 	n, _ := openKafka(t)
 	produceRecords(t, newKafkaClient(t, n), "orders", records...)
 	checkSameRecords(t, consumeRecords(t, n, "orders", len(records)), records)
@@ -112,6 +116,7 @@ func TestKafkaRecordIsStoredAsAnEnvelope(t *testing.T) {
 	n, _ := openKafka(t)
 	client := newKafkaClient(t, n)
 	notUTF8 := []byte{0xff}
+
 	for i, c := range []struct {
 		record kgo.Record
 		fields string
@@ -173,6 +178,7 @@ func TestKafkaConsumerReadsRecordsPushedOverHTTP(t *testing.T) {
 		pushOverHTTP(t, n, "orders", "0", payload)
 	}
 	pushOverHTTP(t, n, "orders", "cust-1", `"not visible"`)
+
 	var want []*kgo.Record
 	for i, stored := range fetchOverHTTP(t, n, "orders") {
 		want = append(want, &kgo.Record{Value: []byte(payloads[i]), Timestamp: stored.TS})
@@ -339,10 +345,12 @@ func TestKafkaCreateTopics(t *testing.T) {
 	n, c := openKafka(t, "QUEEN_MAX_QUEUES=6")
 	pushOverHTTP(t, n, "pushed", "0", "1")
 	configureQueue(t, n, 200, "empty", `{}`)
+
 	replicated := newTopic("bad", 1)
 	replicated.ReplicationFactor = 2
 	assigned := newTopic("bad", -1)
 	assigned.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{1}}}
+
 	for _, step := range []struct {
 		topic kmsg.CreateTopicsRequestTopic
 		want  string
@@ -372,6 +380,7 @@ func TestKafkaCreateTopics(t *testing.T) {
 		c.expect(fmt.Sprintf("%.20s with %d partitions", step.topic.Topic, step.topic.NumPartitions),
 			c.create(step.topic), step.want)
 	}
+
 	c.expect("topics", c.topics(), "configured:3 default:1 empty:4 orders:1 pushed:1 widest:1024")
 	queue := identity{url: n.URL()}.expect(t, 200, "GET", "/api/v1/resources/queues/configured", "")
 	if !strings.Contains(queue, `"retentionEnabled":true,"retentionSeconds":600,`) {
@@ -504,6 +513,7 @@ func TestKafkaDifferentBatchIsNotADuplicate(t *testing.T) {
 	c := dialKafka(t, n)
 	c.mustCreate("orders", 1)
 	c.expect("first batch", c.produce("orders", sequencedBatch(0, 9)), "offset 0")
+
 	for name, batch := range map[string]kmsg.RecordBatch{
 		"other values":    batchAt(0, withValues("a b c")...),
 		"one other value": batchAt(0, withValues("0 1 2 3 4 5 6 7 8 x")...),
@@ -592,6 +602,7 @@ func TestKafkaRetriesAndNewBatchesShareAPipeline(t *testing.T) {
 	_, c := openKafka(t)
 	c.expect("first batch", c.produce("orders", sequencedBatch(0, 1)), "offset 0")
 	c.expect("second batch", c.produce("orders", sequencedBatch(2, 2)), "offset 2")
+
 	other := sequencedBatch(0, 0)
 	other.ProducerID++
 	request := produceRequest("orders", 0, nil)
@@ -603,6 +614,7 @@ func TestKafkaRetriesAndNewBatchesShareAPipeline(t *testing.T) {
 	} {
 		*partitions = append(*partitions, kmsg.ProduceRequestTopicPartition{Records: encodeBatch(batch)})
 	}
+
 	var got []string
 	for _, result := range c.roundTrip(request).(*kmsg.ProduceResponse).Topics[0].Partitions {
 		got = append(got, outcome(result.ErrorCode, result.BaseOffset))
@@ -683,6 +695,7 @@ func TestKafkaPipelinedRequestsKeepTheirOrder(t *testing.T) {
 		requests = append(requests, produceRequest("orders", 0, encodeBatch(sequencedBatch(sequence, sequence))))
 		want = append(want, outcome)
 	}
+
 	for i := range int32(30) {
 		add(i, fmt.Sprint("offset ", i))
 		values = append(values, fmt.Sprint(i))
@@ -690,6 +703,7 @@ func TestKafkaPipelinedRequestsKeepTheirOrder(t *testing.T) {
 			add(i+2, retryLater)
 		}
 	}
+
 	fetch := fetchRequest("orders", 0, 0, 0)
 	c.send(append(requests, fetch)...)
 	for i, request := range requests {
@@ -734,6 +748,7 @@ func TestKafkaMalformedRequestClosesItsConnection(t *testing.T) {
 	frame := func(body []byte) []byte { return kbin.AppendBytes(nil, body) }
 	validBatch := encodeBatch(plainBatch("a", "b"))
 	valid := encodeRequest(produceRequest("orders", 0, validBatch), 1)
+
 	// withBatch returns a request in which a valid batch for another partition comes first.
 	withBatch := func(batch []byte) []byte {
 		request := produceRequest("events", 0, validBatch)
@@ -745,6 +760,7 @@ func TestKafkaMalformedRequestClosesItsConnection(t *testing.T) {
 		change(&batch)
 		return withBatch(encodeBatch(batch))
 	}
+
 	requests := map[string][]byte{
 		"HTTP":             []byte("GET / HTTP/1.1\r\n\r\n"),
 		"negative size":    {0xff, 0xff, 0xff, 0xff, 0, 0, 0, 9, 0, 0, 0, 1},
@@ -764,6 +780,7 @@ func TestKafkaMalformedRequestClosesItsConnection(t *testing.T) {
 	for codec := range int16(7) { // 1 to 4 exist, but the records are not compressed
 		requests[fmt.Sprint("codec ", codec+1)] = changed(func(b *kmsg.RecordBatch) { b.Attributes = codec + 1 })
 	}
+
 	n, healthy := openKafka(t)
 	healthy.mustCreate("events", 1)
 	for name, request := range requests {
@@ -774,6 +791,7 @@ func TestKafkaMalformedRequestClosesItsConnection(t *testing.T) {
 		healthy.expect(name+": the response", string(c.expectClosed(name)), "")
 		healthy.expect(name+": the log", healthy.fetch("events", 0)+healthy.fetch("orders", 0), "")
 	}
+
 	healthy.expect("the valid batch", produceOutcome(healthy.roundTrip(produceRequest("orders", 0, validBatch))),
 		"offset 0")
 }
@@ -785,6 +803,7 @@ func TestKafkaLimitsDecompressedBatches(t *testing.T) {
 		bomb := compressBatch(t, plainBatch(strings.Repeat("x", 2<<20)), codec)
 		c.expect(name, c.produce("orders", bomb), "MESSAGE_TOO_LARGE")
 	}
+
 	// Java sends snappy as a header and then blocks, each of which is small.
 	snappyStream := func(valueBytes int) kmsg.RecordBatch {
 		batch := plainBatch(strings.Repeat("x", valueBytes))
@@ -797,6 +816,7 @@ func TestKafkaLimitsDecompressedBatches(t *testing.T) {
 		batch.Records = stream
 		return batch
 	}
+
 	c.expect("snappy stream", c.produce("orders", snappyStream(2<<20)), "MESSAGE_TOO_LARGE")
 	c.expect("snappy stream within the limit", c.produce("orders", snappyStream(100_000)), "offset 0")
 	c.expect("the log", c.fetch("orders", 0), strings.Repeat("x", 100_000))
@@ -808,6 +828,7 @@ func TestKafkaUnsupportedRequestGetsAnErrorAndOneLogLine(t *testing.T) {
 	n, logs := openNode(t, t.TempDir(), kafkaOn)
 	c := dialKafka(t, n)
 	c.mustCreate("orders", 1)
+
 	for _, feature := range []struct {
 		name string // a word of the log line
 		send func() string

@@ -58,6 +58,7 @@ func (l *limitListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	defer l.waiting.Store(false)
 	for l.count() >= l.limit {
 		l.logLimit()
@@ -68,6 +69,7 @@ func (l *limitListener) Accept() (net.Conn, error) {
 			_ = c.Close() // frees the slot even if it fails
 			continue
 		}
+
 		l.waiting.Store(true)
 		select {
 		case <-l.freed:
@@ -77,6 +79,7 @@ func (l *limitListener) Accept() (net.Conn, error) {
 			return nil, net.ErrClosed
 		}
 	}
+
 	c := &clientConn{Conn: raw, listener: l}
 	c.setPhase(phaseNew)
 	l.mu.Lock()
@@ -113,6 +116,7 @@ func (l *limitListener) remove(c *clientConn) {
 func (l *limitListener) findEvictable() (found *clientConn, useless bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	now := socketNow()
 	if l.evictsNewFirst {
 		found, _ = l.findOldest(phaseNew, now.Add(-idleEvictionAge))
@@ -121,6 +125,7 @@ func (l *limitListener) findEvictable() (found *clientConn, useless bool) {
 			return found, useless
 		}
 	}
+
 	earliest := now
 	flooded := now.Before(l.floodedUntil)
 	for c := range l.conns {
@@ -134,6 +139,7 @@ func (l *limitListener) findEvictable() (found *clientConn, useless bool) {
 	if found != nil {
 		return found, useless
 	}
+
 	// Waiting requests are the last choice, and may keep three quarters of the slots.
 	found, waiting := l.findOldest(phaseWaiting, now.Add(-stalledEvictionAge))
 	if waiting <= l.limit*3/4 {

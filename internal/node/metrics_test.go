@@ -26,6 +26,7 @@ func TestDocMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	doRequest(t, "POST", n.URL()+"/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 	doRequest(t, "GET", n.URL()+"/api/v1/pop/queue/q?consumerGroup=g", "")
 	_, scrape := doRequest(t, "GET", n.URL()+"/metrics/prometheus", "")
@@ -54,6 +55,7 @@ func TestDocMetrics(t *testing.T) {
 	if !ok || !ok2 {
 		t.Fatalf("%s has no markers for the metrics table", name)
 	}
+
 	page := before + begin + metricsTable(t, scrape) + end + after
 	if page == string(text) {
 		return
@@ -77,6 +79,7 @@ func metricsTable(t *testing.T, scrape string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	families := status.Families()
 	for name, f := range scraped {
 		if !strings.HasPrefix(name, "queen_") {
@@ -89,6 +92,7 @@ func metricsTable(t *testing.T, scrape string) string {
 		families = append(families, family)
 	}
 	slices.SortFunc(families, func(a, b status.Family) int { return strings.Compare(a.Name, b.Name) })
+
 	var b strings.Builder
 	b.WriteString("| metric | type | labels | meaning |\n|---|---|---|---|\n")
 	for _, f := range families {

@@ -127,6 +127,7 @@ func New(o Options) (*Node, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
+
 	if o.Rand == nil {
 		o.Rand = rand.Reader
 	}
@@ -136,6 +137,7 @@ func New(o Options) (*Node, error) {
 	if o.DroppedLogLines == nil {
 		o.DroppedLogLines = func() int64 { return 0 }
 	}
+
 	var key *encryption.Key
 	if text := o.Config.EncryptionKey; text.Set() {
 		var err error
@@ -143,6 +145,7 @@ func New(o Options) (*Node, error) {
 			return nil, fmt.Errorf("parse encryption key: %w", err)
 		}
 	}
+
 	return &Node{
 		opts:        o,
 		key:         key,
@@ -180,9 +183,11 @@ func (n *Node) open(ctx context.Context) (err error) {
 	for _, w := range n.opts.Config.Warnings {
 		n.opts.Log.Warn().Str(logline.Component, "boot").Msg(w)
 	}
+
 	if err := n.openCertificates(); err != nil {
 		return err
 	}
+
 	// Bind first, so that a port conflict is reported and /livez responds before the log is
 	// replayed.
 	if n.client, err = n.listen(n.opts.Config.Bind, n.opts.Config.Port, "PORT", n.connectionLimit()); err != nil {
@@ -204,6 +209,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	if err := n.openBroker(ctx); err != nil {
 		return err // the error names the directory, or the raft port
 	}
@@ -215,6 +221,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		}
 	}
 	n.monitor = n.newMonitor()
+
 	security := n.apiSecurity()
 	svc, err := n.newService()
 	if err != nil {
@@ -224,11 +231,13 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if n.opts.Config.Cluster != nil {
 		n.serving.Go(n.registerSinksInCluster)
 	} else if err := n.registerSinks(ctx); err != nil {
 		return err
 	}
+
 	n.client.startup.Finish(handler)
 	if n.proxy != nil {
 		n.serveProxy(handler)
@@ -236,6 +245,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if n.kafka != nil {
 		n.serveKafka(svc, security.Verify)
 	}
+
 	n.serving.Go(n.startSink)
 	n.serving.Go(func() { n.monitor.Run(n.stopping) })
 	return nil
@@ -249,6 +259,7 @@ func (n *Node) connectionLimit() int {
 		n.opts.Log.Warn().Str(logline.Component, "boot").Int("limit", shares.Limit).Int("wanted", fdlimit.Min).
 			Msg("the open file limit is too low, the node may fail under load: raise it (ulimit -Hn, LimitNOFILE)")
 	}
+
 	ports := 1
 	if n.opts.Config.Proxy != nil {
 		ports++
@@ -256,6 +267,7 @@ func (n *Node) connectionLimit() int {
 	if n.opts.Config.Kafka != nil {
 		ports++
 	}
+
 	shares.ClientConns = max(1, shares.ClientConns/ports)
 	if configured := n.opts.Config.Limits.Connections; configured > 0 {
 		return min(configured, shares.ClientConns)
@@ -363,6 +375,7 @@ func (n *Node) logStartup() {
 	if err != nil {
 		dir = n.opts.Config.Dir
 	}
+
 	log.Info().Str("url", n.URL()).Str("listen", n.Addr().String()).Str("version", Version).Msg("listening")
 	n.logSecurity(log)
 	log.Info().Str("dir", dir).Int("node", n.opts.Config.NodeID).Msg("using data directory")
@@ -375,6 +388,7 @@ func (n *Node) logStartup() {
 	if n.key != nil {
 		log.Info().Str("key", n.key.String()).Msg("encryption at rest is on for queues with encryptionEnabled")
 	}
+
 	s := n.opts.Config.Sink
 	if s == nil {
 		log.Info().Msg("the S3 sink is off (QUEEN_S3_EMBEDDED=true starts it)")
@@ -384,6 +398,7 @@ func (n *Node) logStartup() {
 		log.Info().Msg("the S3 sink is on for tenants only (QUEEN_S3_QUEUES is not set)")
 		return
 	}
+
 	event := log.Info()
 	if s.All {
 		event = event.Str("queues", "*")
@@ -410,6 +425,7 @@ func (n *Node) Close(ctx context.Context) error {
 		waitForSinks := n.sink.drain(ctx)
 		n.closeErr = n.stopServing(ctx)
 		waitForSinks()
+
 		if n.broker != nil {
 			n.closeErr = errors.Join(n.closeErr, n.broker.Close())
 		}

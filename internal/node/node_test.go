@@ -56,6 +56,7 @@ func openNodeWithClock(t *testing.T, dir string, now func() time.Time, settings 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	logs := &logBuffer{}
 	n, err := New(Options{
 		Config:           c,
@@ -68,6 +69,7 @@ func openNodeWithClock(t *testing.T, dir string, now func() time.Time, settings 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := n.Open(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -108,6 +110,7 @@ func TestRecordsSurviveRestart(t *testing.T) {
 	if status, text := doRequest(t, "POST", n.URL()+"/api/v1/push", guidePush); status/100 != 2 {
 		t.Fatalf("push: %d %s", status, text)
 	}
+
 	if status, text := doRequest(t, "GET", n.URL()+"/health", ""); status != 200 ||
 		!strings.Contains(text, `"version":"`+Version+`"`) {
 		t.Errorf("health: %d %s", status, text)
@@ -123,12 +126,14 @@ func TestRecordsSurviveRestart(t *testing.T) {
 			t.Errorf("no line %q in\n%s", want, logs)
 		}
 	}
+
 	if err := n.Close(context.Background()); err != nil {
 		t.Fatal(err)
 	}
 	if err := n.Close(context.Background()); err != nil {
 		t.Errorf("closed twice: %v", err)
 	}
+
 	restarted, _ := openNode(t, dir)
 	status, text := doRequest(t, "POST", restarted.URL()+"/api/v1/fetch",
 		`{"entries":[{"queue":"orders","partition":"cust-1","offset":1}]}`)
@@ -168,6 +173,7 @@ func TestOpenFailsIfPortIsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	dir := filepath.Join(t.TempDir(), "data")
 	n, err := New(Options{
 		Config: config.Config{
@@ -240,12 +246,14 @@ func TestStalledRequestDoesNotBlockShutdown(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for { // wait until the handler is reading the first request's body
 		if phases := countPhases(n.client.listener); phases[phaseReceiving] == 1 && phases[phaseNew] == 1 {
 			break
 		}
 		runtime.Gosched()
 	}
+
 	start := time.Now()
 	if err := n.Close(context.Background()); err != nil {
 		t.Errorf("stop: %v", err)
@@ -293,12 +301,14 @@ func TestSinkMirrorsPushedRecords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n, logs := openNode(t, t.TempDir(), "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT="+endpoint,
 		"QUEEN_S3_REGION=us-east-1",
 		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen",
 		"QUEEN_S3_SECRET_KEY=queen-secret-key",
 		"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100", "QUEEN_S3_SAFE_GUARD_MS=0",
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS=20")
+
 	if status, text := doRequest(t, "POST", n.URL()+"/api/v1/push", guidePush); status/100 != 2 {
 		t.Fatalf("push: %d %s", status, text)
 	}
@@ -308,6 +318,7 @@ func TestSinkMirrorsPushedRecords(t *testing.T) {
 		t.Errorf("metrics do not count the records:\n%.2000s", text)
 	}
 	verifyLake(t, n, store, 3)
+
 	if err := n.Close(context.Background()); err != nil {
 		t.Error(err)
 	}
@@ -329,6 +340,7 @@ func awaitRecords(t *testing.T, n *Node, want int) {
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		_, text := doRequest(t, "GET", n.URL()+"/status", "")
 		var s struct {
@@ -339,6 +351,7 @@ func awaitRecords(t *testing.T, n *Node, want int) {
 		if err := json.Unmarshal([]byte(text), &s); err != nil {
 			t.Fatal(err)
 		}
+
 		got := 0
 		for _, sink := range s.S3.Sinks {
 			for _, q := range sink.Queues {
@@ -348,6 +361,7 @@ func awaitRecords(t *testing.T, n *Node, want int) {
 		if got == want {
 			return
 		}
+
 		select {
 		case <-ctx.Done():
 			t.Fatalf("%d of %d records: %s", got, want, text)

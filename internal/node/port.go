@@ -71,6 +71,7 @@ func (n *Node) listen(host string, number int, setting string, maxConns int) (*h
 	if err != nil {
 		return nil, err
 	}
+
 	p := &httpPort{port: bound, startup: api.NewStartup(Version, n.stopping, maxConns/2)}
 	server := newServer(p.startup, log)
 	p.server = server
@@ -103,6 +104,7 @@ func (p *port) shutdown(ctx context.Context, log zerolog.Logger) error {
 	if p.server == nil {
 		return p.listener.Close()
 	}
+
 	graceCtx, cancel := context.WithTimeout(ctx, listenerGrace)
 	defer cancel()
 	timer := time.AfterFunc(bodyGrace, func() {
@@ -111,6 +113,7 @@ func (p *port) shutdown(ctx context.Context, log zerolog.Logger) error {
 		}
 	})
 	defer timer.Stop()
+
 	err := p.server.Shutdown(graceCtx)
 	if err == nil {
 		return nil

@@ -50,6 +50,7 @@ func (n *Node) serveProxy(broker http.Handler) {
 		MaxRequests: n.proxy.listener.limit * 3 / 4,
 		Log:         logline.Named(n.opts.Log, "proxy"),
 	}))
+
 	n.serving.Go(func() {
 		ctx, cancel := n.untilStopping()
 		defer cancel()

@@ -86,12 +86,14 @@ func (f *proxyFixture) send(method, path, body string, headers ...string) proxyR
 		req.Header.Set(pair[0], pair[1])
 	}
 	req.Host = req.Header.Get("Host")
+
 	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
 		out.outcome = err.Error()
 		return out
 	}
 	defer resp.Body.Close()
+
 	text, _ := io.ReadAll(resp.Body)
 	var e controlplane.ErrorResponse
 	_ = json.Unmarshal(text, &e)
@@ -182,6 +184,7 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 			path, body := exampleRequest(route)
 			// An API key may not replace another key's timer, so each key uses its own timer.
 			body = strings.Replace(body, `"timerKey":"k"`, fmt.Sprintf(`"timerKey":"k%d"`, len(f.secrets)), 1)
+
 			resp := f.withKey(key, route.Method, path, body, "Host", "acme.example.com")
 			allowed := route.Scope != api.ScopeNode && slices.Contains(levels, route.Access)
 			if !allowed && strings.HasPrefix(path, api.IcebergPath) { // Iceberg errors have their own format
@@ -193,12 +196,14 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 			}
 		}
 	}
+
 	newKey := func(scopes string) string {
 		var key controlplane.CreatedKey
 		f.control("POST", "keys", `{"cluster_id":"acme","scopes":[`+scopes+`]}`).expect("201").decode(&key)
 		f.secrets = append(f.secrets, key.APIKey)
 		return key.APIKey
 	}
+
 	const read, write, readWrite = service.AccessReadOnly, service.AccessWriteOnly, service.AccessReadWrite
 	check("", "401 unauthorized")
 	check(controlToken, "401 unauthorized")
@@ -209,6 +214,7 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 	check(newKey(`"consume"`), "403 forbidden", read, service.AccessConsume)
 	check(newKey(`"produce","read"`), "403 forbidden", read, write)
 	check(newKey(`"produce","consume"`), "403 forbidden", read, write, readWrite, service.AccessConsume)
+
 	admin := newKey(`"admin"`)
 	check(admin, "403 forbidden", read, write, readWrite, service.AccessConsume, service.AccessAdmin)
 	f.setStatus("clusters/acme", "suspended")
@@ -273,13 +279,16 @@ func TestImportedKeyWorksUntilItIsDeleted(t *testing.T) {
 	create := func(hash string) proxyResponse {
 		return f.control("POST", "keys", `{"cluster_id":"acme","scopes":["produce"],"key_hash":"`+hash+`"}`)
 	}
+
 	var created controlplane.CreatedKey
 	create(key).expect("400 invalid")
 	create(strings.ToUpper(hash)).expect("201").decode(&created)
 	create(hash).expect("409 conflict")
 	f.control("GET", "clusters/acme/keys", "").expect("200", created.ID)
+
 	f.push(hash).expect("401 unauthorized")
 	f.push(key).expect("201")
+
 	f.control("DELETE", "keys/"+key, "").expect("404 key_unknown")
 	f.control("DELETE", "keys/"+created.ID, "").expect("200")
 	f.push(key).expect("401 unauthorized")
@@ -289,6 +298,7 @@ func TestStatusesApplyToRequestsAndSinks(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	key, _ := f.provision("acme")
 	f.control("PUT", "clusters/acme/s3", sinkBody(withSecret)).expect("200")
+
 	const blocked, suspended = "403 push_blocked", "403 cluster_suspended"
 	for _, tt := range []struct{ tenant, cluster, push, read string }{
 		{"active", "push_blocked", blocked, "200"},
@@ -342,6 +352,7 @@ func TestFloodOfLongPollsLeavesRoomForOthers(t *testing.T) {
 	flooder, _ := f.provision("acme")
 	other, _ := f.provision("globex")
 	f.control("POST", "clusters/acme/configure", `{"queue":"orders"}`).expect("200")
+
 	responses := make(chan proxyResponse)
 	for range 2 * share {
 		go func() {
@@ -352,6 +363,7 @@ func TestFloodOfLongPollsLeavesRoomForOthers(t *testing.T) {
 	for range share {
 		(<-responses).expect("429 rate_limited")
 	}
+
 	f.push(other).expect("201")
 	f.close() // completes the long polls
 	for range share {

@@ -52,6 +52,7 @@ func (f *proxyFixture) sendDirect(tenant, method, path, body string) (status, re
 	if body != "" {
 		chunked = io.MultiReader(strings.NewReader(body))
 	}
+
 	req, err := http.NewRequestWithContext(f.t.Context(), method, f.node.URL()+path, chunked)
 	if err != nil {
 		f.t.Fatal(err)
@@ -59,6 +60,7 @@ func (f *proxyFixture) sendDirect(tenant, method, path, body string) (status, re
 	if tenant != "" {
 		req.Header.Set(record.TenantHeader, tenant)
 	}
+
 	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
 		f.t.Fatal(err)
@@ -141,6 +143,7 @@ func TestStorageQuotaStopsPushesAndDeadLetters(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	key, _ := f.provision("acme")
 	f.control("PUT", "clusters/acme/quotas", `{"stored_bytes":100000}`).expect("200")
+
 	noise := make([]byte, 30_000) // the quota counts records after compression
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
 	f.withKey(key, "POST", "/api/v1/push", `{"items":[{"queue":"orders","transactionId":"t40000","payload":"`+
@@ -158,10 +161,12 @@ func TestStorageQuotaStopsPushesAndDeadLetters(t *testing.T) {
 			`{"transactionId":"t40000","partitionId":%q,"leaseId":%q,"consumerGroup":"g%d","status":%q}`,
 			leases[group].PartitionID, leases[group].LeaseID, group, status))
 	}
+
 	ack(0, "dlq").expect("200", `"success":true`)
 	ack(1, "dlq").expect("200", `"success":true`)
 	ack(2, "dlq").expect(overQuota)
 	ack(3, "completed").expect("200", `"success":true`)
+
 	usage := f.usage("acme")
 	if usage.Messages != 1 || usage.Stored.DeadLetters/40_000 != 2 {
 		t.Errorf("usage: %+v", usage)
@@ -181,9 +186,11 @@ func TestBytesPerSecondCountDecompressedBodies(t *testing.T) {
 		f.control("PUT", "clusters/"+slug+"/quotas", `{"bytes_per_second":1000}`).expect("200")
 		f.withKey(key, "POST", "/api/v1/push", gzipped(pushBody(first.size)), "Content-Encoding", "gzip").
 			expect(first.outcome)
+
 		f.push(key).expect(rateLimited, "1000 bytes per second")
 		f.withKey(key, "PUT", "/api/v1/kv/n/k", kvBody(1)).expect(rateLimited)
 		f.withKey(key, "POST", "/api/v1/partitions/changed", `{"entries":[{"queue":"orders"}]}`).expect("200")
+
 		f.control("PUT", "clusters/"+slug+"/quotas", `{}`).expect("200")
 		f.push(key).expect("201")
 	}

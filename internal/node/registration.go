@@ -38,6 +38,7 @@ func (n *Node) registerSinks(ctx context.Context) error {
 	if err := n.announceKafka(ctx); err != nil {
 		return fmt.Errorf("store the address of the Kafka listener: %w", err)
 	}
+
 	n.warnAboutUnusedRegistrations()
 	if n.broker.State().Recovery().Unconfirmed() {
 		log := logline.Named(n.opts.Log, "queen")
@@ -55,6 +56,7 @@ func (n *Node) registerOwnSink(ctx context.Context) error {
 	if cfg == nil || !cfg.HasQueues() {
 		return nil
 	}
+
 	err := n.broker.RegisterSink(ctx, cfg.Tenant, cfg.Spec())
 	_, isOriginal := errors.AsType[*sinkstate.OriginalLakeError](err)
 	switch {
@@ -87,6 +89,7 @@ func (n *Node) registerSinksInCluster() {
 	case <-ctx.Done():
 		return
 	}
+
 	log := logline.Named(n.opts.Log, "queen")
 	backoff := retry.Backoff{First: 100 * time.Millisecond, Max: 2 * time.Second}
 	for attempt := 0; ; attempt++ {
@@ -153,6 +156,7 @@ func (n *Node) warnAboutUnusedRegistrations() {
 			unused = append(unused, s.Names()...)
 		}
 		unused = slices.DeleteFunc(unused, func(queue string) bool { return n.selects(r.Name, queue) })
+
 		checked := n.opts.Config.Cluster == nil || n.selects(r.Name, "")
 		if checked && len(unused) > 0 {
 			log.Warn().Str("sink", r.Name).Str("queue", unused[0]).Int("other_queues", len(unused)-1).
@@ -171,6 +175,7 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 		return api.RequestError(fmt.Sprintf("sink %q is in the settings of this node: remove the sink from the "+
 			"settings (or the queue from QUEEN_S3_QUEUES), restart every node, and try again", req.Sink))
 	}
+
 	if req.Queue == "" {
 		nodes, err := n.broker.LocalKV(record.DefaultTenant).Prefix(ctx, commit.PresencePrefix(req.Sink))
 		if err != nil {
@@ -181,6 +186,7 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 				req.Sink, commit.HolderOf(nodes[0].Entry)))
 		}
 	}
+
 	if err := n.broker.CatchUp(ctx); err != nil {
 		return err
 	}
@@ -188,6 +194,7 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 	before, _ := registered.Find(req.Sink)
 	registered, _ = registered.Remove(req.Sink, req.Queue)
 	after, _ := registered.Find(req.Sink)
+
 	unmirrored, err := n.broker.State().Unmirrored(uuid.MustParse(record.DefaultTenant), before, after)
 	if err != nil {
 		return err
@@ -197,6 +204,7 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 			"(with a new prefix if its lake was a mistake); to leave them out of the lake, add --abandon",
 			unmirrored, req.Sink))
 	}
+
 	found, err := n.broker.UnregisterSink(ctx, record.DefaultTenant, req.Sink, req.Queue)
 	if err == nil && !found {
 		return api.RequestError("no such sink or queue is registered: `queen sink list` shows what is registered")
@@ -217,6 +225,7 @@ func (n *Node) unregisterOutputs(ctx context.Context, req sinkstate.UnregisterRe
 		return api.RequestError(fmt.Sprintf("this node updates Glue for sink %q: unset QUEEN_S3_GLUE_DATABASE, "+
 			"restart every node, and try again", req.Sink))
 	}
+
 	found, err := n.broker.UnregisterOutputs(ctx, record.DefaultTenant, req)
 	if err != nil || found {
 		return err

@@ -59,11 +59,13 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 	if len(archives) == 0 {
 		t.Fatal("no fixtures in", releasesDir)
 	}
+
 	unpack := func(t *testing.T, archive fs.FS, dir string) {
 		data, err := fs.Sub(archive, "data")
 		must(t, err)
 		must(t, os.CopyFS(dir, data))
 	}
+
 	for _, path := range archives {
 		for name, prepare := range map[string]func(t *testing.T, archive fs.FS, dir string){
 			"directory": unpack,
@@ -84,6 +86,7 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 				archive, err := zip.OpenReader(path)
 				must(t, err)
 				defer archive.Close()
+
 				f := &releaseFixture{healthFixture: newHealthFixture(t)}
 				prepare(t, archive, f.dir)
 				f.load(archive)
@@ -97,6 +100,7 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 				f.checkAnswers()
 				f.checkProducers()
 				f.checkKafka()
+
 				f.startAt(f.facts.Killed.Add(2*releaseDelay), f.mirroring()...)
 				f.checkConsumers()
 				f.checkTenant()
@@ -387,6 +391,7 @@ func (f *releaseFixture) checkLake(uploaded []byte) {
 	if uploaded != nil {
 		windows["lake.mixed"] = "parquet 6"
 	}
+
 	for queue, want := range windows {
 		last := ""
 		waitUntil(f.t, fmt.Sprintf("the windows of %s are %q", queue, want), func() bool {
@@ -397,6 +402,7 @@ func (f *releaseFixture) checkLake(uploaded []byte) {
 				micros, _ := strconv.ParseInt(match[1], 10, 64)
 				f.skipped.Add(int64(max(0, record.Micros(micros).Time().Sub(f.now()))))
 			}
+
 			if got := f.windows(queue); got != last {
 				last = got
 				f.t.Logf("windows of %s: %s", queue, got)
@@ -404,6 +410,7 @@ func (f *releaseFixture) checkLake(uploaded []byte) {
 			return last == want
 		})
 	}
+
 	for _, queue := range []string{"lake.orders", "lake.events", "lake.secrets", oddQueue} {
 		f.awaitComplete(queue)
 	}

@@ -123,10 +123,12 @@ func (f *releaseFixture) writeSnapshot() {
 			must(f.t, os.WriteFile(filepath.Join(f.dir, strings.TrimPrefix(name, "data/")), damaged, 0o600))
 		}
 	}
+
 	f.call(500, "POST", "/api/v1/fetch", `{"entries":[{"queue":"damaged","partition":"a","offset":0}]}`)
 	waitUntil(f.t, "the record is given up", func() bool {
 		return strings.Contains(f.send("POST", sinkadmin.GiveUpPath, `{"queue":"damaged","force":true}`), `"records":1`)
 	})
+
 	waitUntil(f.t, "the node has a new snapshot", func() bool {
 		found, _ := filepath.Glob(snapshots)
 		return slices.ContainsFunc(found, func(path string) bool { return !slices.Contains(earlier, path) })
@@ -269,6 +271,7 @@ func (f *releaseFixture) writeLake() {
 			return missingFrom("", []byte(text), fmt.Appendf(nil, `{"value":{"k":%d}}`, k)) == ""
 		})
 	}
+
 	f.pushIDs("lake.deleted", "a", "lost")
 	f.send("DELETE", "/api/v1/resources/queues/lake.deleted?wait=false", "")
 	c := loginKafka(f.t, f.node, mainKey)
@@ -281,6 +284,7 @@ func (f *releaseFixture) recordAnswers() {
 		f.facts.Answers = append(f.facts.Answers,
 			recordedAnswer{Method: method, Path: path, Body: body, Response: f.send(method, path, body)})
 	}
+
 	for _, path := range []string{
 		"/api/v1/resources/queues?stats=lanes", "/api/v1/sinks", "/api/v1/dlq?queue=jobs",
 		"/api/v1/consumer-groups/workers", "/api/v1/consumer-groups/audit", "/api/v1/consumer-groups/late",
@@ -294,6 +298,7 @@ func (f *releaseFixture) recordAnswers() {
 		`"keys":["ключ","for a day","expired","deleted","runs"]}]}`)
 	ask("POST", "/api/v1/locks", `{"operations":[{"op":"get","name":"report"}]}`)
 	ask("POST", sinkadmin.AcknowledgePath, `{"sink":"default"}`) // only lists the losses
+
 	list := getJSON[struct{ Queues []struct{ Name string } }](f.t, f.node, "/api/v1/resources/queues")
 	for _, q := range list.Queues {
 		path := "/api/v1/resources/queues/" + url.PathEscape(q.Name)
@@ -356,6 +361,7 @@ func (f *releaseFixture) checkTables(files fstest.MapFS) {
 		found['e'] = erasure.Time > 0
 		return err
 	}))
+
 	specification, err := os.ReadFile("../../docs/internals/formats.md")
 	must(f.t, err)
 	for _, row := range regexp.MustCompile("(?m)^\\| `([a-zA-Z])` ").FindAllSubmatch(specification, -1) {
@@ -374,6 +380,7 @@ func checkCommands(t *testing.T, files fstest.MapFS) {
 	defer log.Close()
 	index, err := log.FirstIndex()
 	must(t, err)
+
 	found := strings.Fields(commandsNotInRelease)
 	for entry := (raft.Log{}); log.GetLog(index, &entry) == nil; index++ {
 		if entry.Type == raft.LogCommand {
@@ -384,6 +391,7 @@ func checkCommands(t *testing.T, files fstest.MapFS) {
 			}
 		}
 	}
+
 	for kind := range command.Kind(255) {
 		if !strings.HasPrefix(kind.String(), "kind ") && !slices.Contains(found, kind.String()) {
 			t.Errorf("the raft log of the fixture has no %s command: extend writeRelease", kind)

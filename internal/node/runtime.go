@@ -19,6 +19,7 @@ func Tune(environ []string) func(Tuning) {
 		tuneGC = tuneGC && !strings.HasPrefix(entry, "GOGC=") && !strings.HasPrefix(entry, "GOMEMLIMIT=")
 		tuneProcs = tuneProcs && !strings.HasPrefix(entry, "GOMAXPROCS=")
 	}
+
 	return func(t Tuning) {
 		if tuneGC {
 			debug.SetGCPercent(t.GCPercent)

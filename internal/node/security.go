@@ -27,6 +27,7 @@ func (n *Node) apiSecurity() api.Security {
 	if bind := n.opts.Config.Bind; net.ParseIP(bind) == nil { // a name of this machine
 		sec.AllowedHosts = append([]string{bind}, c.AllowedHosts...)
 	}
+
 	if c.JWT.Enabled {
 		roles := map[service.Access]string{}
 		for level, role := range c.JWT.Roles() {
@@ -61,6 +62,7 @@ func (n *Node) newAuthGuard(port string, connections int) *authfail.Guard {
 		Now:        n.opts.Now,
 		Log:        logline.Named(n.opts.Log, "auth"),
 	})
+
 	register := func(name, help string, value func() int64) {
 		opts := prometheus.CounterOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"port": port}}
 		n.portMetrics.MustRegister(prometheus.NewCounterFunc(opts, func() float64 { return float64(value()) }))

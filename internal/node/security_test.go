@@ -46,11 +46,13 @@ func (id identity) send(t *testing.T, method, path, body string) (int, string) {
 		req.Header.Add(name, value)
 	}
 	req.Host = req.Header.Get("Host")
+
 	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
@@ -122,6 +124,7 @@ func TestEveryRouteNeedsAValidToken(t *testing.T) {
 		"Unsupported token algorithm": anonymous.with("Authorization: bEARER " +
 			signJWT(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, admin)),
 	}
+
 	for _, route := range append(api.Routes(), api.Route{Method: "POST", Pattern: "/api/v1/unknown"}) {
 		path := routePath(route)
 		for reason, id := range invalid {
@@ -134,6 +137,7 @@ func TestEveryRouteNeedsAValidToken(t *testing.T) {
 			}
 		}
 	}
+
 	anonymous.expect(t, 401, "HEAD", "/status", "")
 	anonymous.expect(t, 401, "POST", "/api/v1/push", strings.Repeat(" ", 1<<20))
 	for _, path := range []string{
@@ -167,6 +171,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 		"/api/v1/configure":          `{"queue":"q","namespace":"OWNER"}`,
 	}
 	changesOverTime := regexp.MustCompile(`"timeRange":{[^}]*}|"(lagSeconds|diskBytes|now)":\d+`)
+
 	// call sends a request to each tenant route with one of the given access levels, and returns
 	// the responses.
 	call := func(id identity, owner string, deletes bool, levels ...service.Access) (responses string) {
@@ -176,11 +181,13 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 				strings.HasPrefix(route.Pattern, api.ConsolePath) { // varies over time; see console_test.go
 				continue
 			}
+
 			path := routePath(route)
 			query, body := consumerRequest(route, "q")
 			if bodies[path] != "" && (route.Method == "POST" || route.Method == "PUT") {
 				body = strings.ReplaceAll(bodies[path], "OWNER", owner)
 			}
+
 			status, text := id.send(t, route.Method, path+query, body)
 			if status >= 300 && status != 404 {
 				t.Errorf("%s %s: %d %s", route.Method, path, status, text)
@@ -203,9 +210,11 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 			t.Fatalf("tenant %s cannot read its record:\n%s", tenant, stored[tenant])
 		}
 	}
+
 	if got := read(attacker); got != empty {
 		t.Errorf("the data of other tenants changed the responses from\n%s\nto\n%s", empty, got)
 	}
+
 	seen := call(attacker, "attacker", true, service.AccessPublic, service.AccessWriteOnly, service.AccessReadWrite,
 		service.AccessConsume, service.AccessAdmin)
 	for tenant, victim := range victims {
@@ -223,6 +232,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 	if strings.Contains(seen, "victim") || strings.Contains(seen, `"duplicate"`) {
 		t.Errorf("the attacker saw:\n%s", seen)
 	}
+
 	for _, route := range api.Routes() {
 		if strings.HasPrefix(route.Pattern, "/api/v1/system/") || strings.HasPrefix(route.Pattern, "/metrics") {
 			attacker.expect(t, 403, route.Method, routePath(route), "")
@@ -238,6 +248,7 @@ func TestJWTSettings(t *testing.T) {
 			base64.RawURLEncoding.EncodeToString(key[32:]))
 	}))
 	defer provider.Close()
+
 	for _, source := range []string{
 		"JWT_JWKS_URL=" + provider.URL,
 		"JWT_PUBLIC_KEY=-----BEGIN PUBLIC KEY-----\n" + base64.StdEncoding.EncodeToString(der) +
@@ -246,6 +257,7 @@ func TestJWTSettings(t *testing.T) {
 		n := openSecureNode(t, source, "JWT_ALGORITHM=EdDSA", "JWT_ISSUER=i", "JWT_AUDIENCE=a", "JWT_CLOCK_SKEW=3600",
 			"JWT_ROLES_CLAIM=g", "JWT_ROLES_ARRAY_CLAIM=gs", "JWT_ROLE_ADMIN=root", "JWT_ROLE_READ_ONLY=r")
 		anonymous := identity{url: n.URL()}
+
 		for _, c := range []struct {
 			claim  string
 			value  any
@@ -259,6 +271,7 @@ func TestJWTSettings(t *testing.T) {
 			anonymous.with("Authorization: "+signJWT(t, jwt.SigningMethodEdDSA, key, claims)).
 				expect(t, c.status, "GET", "/status", "")
 		}
+
 		metrics := anonymous.expect(t, 200, "GET", "/metrics/prometheus", "")
 		if !strings.Contains(metrics, "queen_http_denied_total 4\n") {
 			t.Errorf("metrics:\n%s", metrics)

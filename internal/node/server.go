@@ -39,12 +39,14 @@ func trackRequests(next http.Handler) http.Handler {
 		if conn.listener.waiting.Load() {
 			w.Header().Set("Connection", "close")
 		}
+
 		conn.setPhase(phaseReceiving)
 		if r.Body == http.NoBody {
 			conn.setPhase(phaseHandling)
 			next.ServeHTTP(w, r)
 			return
 		}
+
 		conn.renewReadDeadline()
 		clone := *r // a handler may not change the request
 		clone.Body = trackedBody{ReadCloser: r.Body, conn: conn}

@@ -62,12 +62,14 @@ func startPipeServerFor(t *testing.T, limit int, handler http.Handler) (send fun
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	server := newServer(handler, zerolog.Nop())
 	go func() { _ = server.Serve(newLimitListener(l, limit, zerolog.Nop())) }()
 	t.Cleanup(func() {
 		server.Close()
 		time.Sleep(time.Hour) // until sleeping clients and handlers have ended
 	})
+
 	return func(text string) net.Conn {
 		c, err := network.Dialer("client")(t.Context(), "server")
 		if err != nil {
@@ -117,6 +119,7 @@ func TestProgressRenewsReadDeadline(t *testing.T) {
 						fmt.Fprint(conn, c.tail)
 					}
 				}()
+
 				expectStatus(t, conn, c.want)
 				if time.Since(start) > c.within {
 					t.Errorf("response after %s", time.Since(start))
@@ -184,12 +187,14 @@ func TestLagGrowsOnlyForSlowClients(t *testing.T) {
 					_, _ = io.Copy(io.Discard, r.Body)
 					w.Write(make([]byte, size))
 				}))
+
 				client := send(map[string]string{"send": postHeader(size), "read": plainRequest}[direction])
 				transfer := map[string]func([]byte) (int, error){
 					"send": client.Write,
 					"read": func(b []byte) (int, error) { return io.ReadFull(client, b) },
 				}[direction]
 				conn := <-conns
+
 				_, _ = transfer(make([]byte, size/2)) // a fast start must not make up for later slowness
 				for range 20 {
 					_, _ = transfer(make([]byte, rate/10))

@@ -21,6 +21,7 @@ func TestEveryNodeNamesTheNodeWithOtherSettings(t *testing.T) {
 	now := func() time.Time { return time.Now().Add(time.Duration(f.skipped.Load())) }
 	raft := []string{freeport.Address(t), freeport.Address(t), freeport.Address(t)}
 	peers := fmt.Sprintf("QUEEN_RAFT_PEERS=1=%s/a:1,2=%s/a:2,3=%s/a:3", raft[0], raft[1], raft[2])
+
 	var nodes []*Node
 	for i, settings := range [][]string{
 		{"QUEEN_S3_QUEUES=clicks,orders", "QUEEN_S3_ALIGN=hourly"},
@@ -35,10 +36,12 @@ func TestEveryNodeNamesTheNodeWithOtherSettings(t *testing.T) {
 	for _, n := range nodes {
 		<-n.ready
 	}
+
 	f.skipped.Add(int64(3 * time.Minute))
 	const want = `QUEEN_ENCRYPTION_KEY differs between node 2 and nodes 1, 3. ` +
 		`QUEEN_S3_FORMAT is "jsonl" on node 2, and "parquet" on nodes 1, 3. ` +
 		`QUEEN_S3_SSE is "aws:kms" on node 2, and not set on nodes 1, 3.`
+
 	for _, f.node = range nodes {
 		var body string
 		waitUntil(t, "the status says: "+want, func() bool {

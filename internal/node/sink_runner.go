@@ -43,6 +43,7 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 		Override:   n.fetchConcurrencyOverride,
 		Standalone: n.opts.Config.Cluster == nil,
 	})
+
 	connect := func(cfg *config.Sink) sink.Options {
 		return sink.Options{
 			Config:  cfg,
@@ -60,6 +61,7 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 			TenantPolicy: *n.tenantPolicy(),
 		}
 	}
+
 	var err error
 	files := fdlimit.Current()
 	r.Manager, err = sink.NewManager(sink.ManagerOptions{
@@ -97,6 +99,7 @@ func (r *sinkRunner) start() {
 	if r == nil {
 		return
 	}
+
 	r.once.Do(func() {
 		var ctx context.Context
 		ctx, r.abort = context.WithCancel(context.Background())

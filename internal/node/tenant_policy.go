@@ -26,12 +26,14 @@ func (n *Node) ownAddresses() (addresses []string) {
 	for _, p := range n.ports {
 		addresses = append(addresses, p.addr().String())
 	}
+
 	addListener := func(address string) {
 		if host, port, err := net.SplitHostPort(address); err == nil {
 			addresses = append(addresses, net.JoinHostPort(cmp.Or(host, "0.0.0.0"), port))
 		}
 	}
 	addListener(n.opts.Config.PprofAddr)
+
 	c := n.opts.Config.Cluster
 	if c == nil {
 		return addresses

@@ -89,6 +89,7 @@ func (t *tuner) run(ctx context.Context, interval time.Duration, pushes func() u
 	polls, samples := time.Tick(interval), time.Tick(heapSampleInterval)
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	last := pushes()
+
 	for sampled := last; ; {
 		select {
 		case <-ctx.Done():
@@ -100,6 +101,7 @@ func (t *tuner) run(ctx context.Context, interval time.Duration, pushes func() u
 			} else if t.pushingFor.Load() > 0 {
 				t.pushingFor.Add(-1)
 			}
+
 			metrics.Read(live)
 			t.setLive(int64(live[0].Value.Uint64()))
 		case <-polls:

@@ -33,11 +33,13 @@ func TestTunerAppliesOnlyChanges(t *testing.T) {
 		applied = nil
 	}
 	want("startup restores the defaults", Tuning{100, false})
+
 	u.onPoll(1)
 	for _, held := range []int64{0, 10 << 20, 100 << 20, 110 << 20, 700 << 20, 10 << 20, 0, 10 << 20, 0} {
 		u.setHeld(held)
 	}
 	want("windows", Tuning{100, true}, Tuning{25, true}, Tuning{6, true})
+
 	u.setHeld(70 << 20)
 	u.onPoll(1)
 	want("poll while a window is being written", Tuning{25, true})

@@ -28,6 +28,7 @@ func TestNewNodeDelaysRetriesFromItsFirstRequest(t *testing.T) {
 		}
 		return text
 	}
+
 	call("POST", "configure", `{"queue":"q","options":{"retryDelay":3600000}}`, http.StatusOK)
 	call("POST", "push", `{"items":[{"queue":"q","transactionId":"a","payload":1}]}`, http.StatusCreated)
 	var popped struct {
@@ -36,6 +37,7 @@ func TestNewNodeDelaysRetriesFromItsFirstRequest(t *testing.T) {
 	if err := json.Unmarshal([]byte(call("GET", "pop/queue/q", "", http.StatusOK)), &popped); err != nil {
 		t.Fatal(err)
 	}
+
 	m := popped.Messages[0]
 	nack := fmt.Sprintf(`{"transactionId":"a","partitionId":%q,"leaseId":%q,"status":"failed"}`,
 		m.PartitionID, m.LeaseID)
@@ -65,6 +67,7 @@ func TestDirectoryOfADevelopmentBuildIsRefusedUntouched(t *testing.T) {
 			}
 		}
 		before := describeFiles(t, dir)
+
 		c, err := config.FromEnv([]string{"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + dir})
 		if err != nil {
 			t.Fatal(err)
@@ -79,12 +82,14 @@ func TestDirectoryOfADevelopmentBuildIsRefusedUntouched(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		refusal := fmt.Sprint(n.Open(t.Context()))
 		for _, want := range []string{dir, "development build", fmt.Sprint("queen data ", format), "QUEEN_RAFT_DIR"} {
 			if !strings.Contains(refusal, want) {
 				t.Errorf("the error lacks %q: %s", want, refusal)
 			}
 		}
+
 		if result := Check(t.Context(), c, nil, time.Now)[0]; result.OK {
 			t.Errorf("the check passes: %+v", result)
 		}

@@ -46,6 +46,7 @@ func TestOperationsMatchRouteTables(t *testing.T) {
 	if err := yaml.Unmarshal([]byte(readDescription(t)), &description); err != nil {
 		t.Fatal(err)
 	}
+
 	got := map[string]security{}
 	for path, item := range description.Paths {
 		for method, node := range item {
@@ -59,6 +60,7 @@ func TestOperationsMatchRouteTables(t *testing.T) {
 			got[strings.ToUpper(method)+" "+path] = operation.Security
 		}
 	}
+
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("edit the paths of docs/reference/openapi.yaml (-route tables +file):\n%s", diff)
 	}
@@ -86,11 +88,13 @@ func TestQueryParametersMatchRouteTables(t *testing.T) {
 	if err := yaml.Unmarshal([]byte(readDescription(t)), &description); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, query := range want {
 		method, path, _ := strings.Cut(name, " ")
 		if method == "GET" && len(query) == 0 {
 			continue
 		}
+
 		var shared []declared
 		var operation struct{ Parameters []declared }
 		item := description.Paths[path]
@@ -98,6 +102,7 @@ func TestQueryParametersMatchRouteTables(t *testing.T) {
 		if err := errors.Join(new(item["parameters"]).Decode(&shared), node.Decode(&operation)); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
+
 		var got []string
 		for _, p := range append(shared, operation.Parameters...) {
 			if p.Ref != "" {

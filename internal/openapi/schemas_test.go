@@ -124,9 +124,11 @@ func TestSchemasMatchTypes(t *testing.T) {
 	if !ok {
 		t.Fatalf("openapi.yaml lacks the line %q", marker)
 	}
+
 	d := &deriver{t: t, types: parseTypes(t), schemas: map[string]schema{}}
 	d.addQueueOptions()
 	d.addSinkSettings()
+
 	// Each round adds the types that the text so far refers to.
 	var want string
 	for previous := "-"; want != previous; {
@@ -136,6 +138,7 @@ func TestSchemasMatchTypes(t *testing.T) {
 		}
 		want = d.String()
 	}
+
 	if *update {
 		if err := os.WriteFile(descriptionFile, []byte(written+marker+want), 0o644); err != nil {
 			t.Fatal(err)
@@ -164,6 +167,7 @@ func parseTypes(t *testing.T) map[string]*doc.Type {
 			}
 			files = append(files, file)
 		}
+
 		p, err := doc.NewFromFiles(set, files, dir, doc.AllDecls)
 		if err != nil {
 			t.Fatal(err)
@@ -232,6 +236,7 @@ func (d *deriver) add(name string) {
 			return true
 		})
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(overrides)) {
 		if field, ok := strings.CutPrefix(key, name+"."); ok {
 			override := overrides[key]
@@ -243,6 +248,7 @@ func (d *deriver) add(name string) {
 			s.Properties[field] = override
 		}
 	}
+
 	if strings.HasSuffix(name, "Request") { // a flag that is left out is false
 		s.Required = slices.DeleteFunc(s.Required, func(m string) bool { return s.Properties[m].Type == "boolean" })
 	}
@@ -264,6 +270,7 @@ func (d *deriver) schemaOf(pkg string, expr ast.Expr) schema {
 			return s
 		}
 	}
+
 	switch e := expr.(type) {
 	case *ast.StarExpr:
 		return d.schemaOf(pkg, e.X).orNull()
@@ -278,6 +285,7 @@ func (d *deriver) schemaOf(pkg string, expr ast.Expr) schema {
 		}
 		return s
 	}
+
 	name := qualify(pkg, expr)
 	pkg, definition := d.declaration(name)
 	if _, isStruct := definition.(*ast.StructType); isStruct || len(d.types[name].Consts) > 0 {
@@ -292,6 +300,7 @@ func (d *deriver) addField(s *schema, pkg string, field *ast.Field) {
 	if isPointer {
 		target = pointer.X
 	}
+
 	if field.Names == nil {
 		embedded := d.schemaOf(d.declaration(qualify(pkg, target)))
 		maps.Copy(s.Properties, embedded.Properties)
@@ -300,6 +309,7 @@ func (d *deriver) addField(s *schema, pkg string, field *ast.Field) {
 		}
 		return
 	}
+
 	if field.Tag == nil {
 		return
 	}
@@ -307,6 +317,7 @@ func (d *deriver) addField(s *schema, pkg string, field *ast.Field) {
 	if name == "-" {
 		return
 	}
+
 	if !strings.Contains(options, "omit") { // without omitempty or omitzero, a nil pointer becomes null
 		s.Required = append(s.Required, name)
 		target = field.Type
@@ -345,6 +356,7 @@ func (d *deriver) addQueueOptions() {
 		case spec.Min > math.MinInt64:
 			s.Minimum = &spec.Min
 		}
+
 		if spec.Ignored {
 			s.Description = "Stored, but has no effect."
 		}
@@ -359,10 +371,12 @@ func (d *deriver) addQueueOptions() {
 		}
 		all[spec.Name] = s
 	}
+
 	nullable := map[string]schema{}
 	for name, s := range all {
 		nullable[name] = s.orNull()
 	}
+
 	isOptional := func(name string) bool { return slices.Contains(optional, name) }
 	required := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), isOptional)
 	d.schemas["QueueOptions"] = schema{Type: "object", Required: required, Properties: all}
@@ -379,10 +393,12 @@ func (d *deriver) addSinkSettings() {
 		Type:        "object",
 		Properties:  map[string]schema{},
 	}
+
 	for _, setting := range config.Settings() {
 		if setting.Field() == "" {
 			continue
 		}
+
 		s := schema{Description: "As " + setting.Env + ".", Type: []string{"string", "null"}}
 		switch {
 		case setting.Kind == config.Number:
@@ -393,12 +409,14 @@ func (d *deriver) addSinkSettings() {
 			s.Type = []string{"array", "string", "null"}
 			s.Items = &schema{Type: "string"}
 		}
+
 		if setting.Default != "" {
 			s.Description += " The default is " + strconv.Quote(setting.Default) + "."
 		}
 		settings.Properties[setting.Field()] = s
 	}
 	d.schemas["SinkSettings"] = settings
+
 	settings.Properties = maps.Clone(settings.Properties)
 	settings.Properties["enabled"] = schema{Type: "boolean", Default: true}
 	settings.Properties["secretKey"] = schema{Description: "Leave it out to keep the stored one.", Type: "string"}

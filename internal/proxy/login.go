@@ -21,10 +21,12 @@ func NewLogin(store *controlplane.Store, maxConns int) func(apiKey string) (*kaf
 		if err != nil {
 			return nil, err
 		}
+
 		cluster := caller.Cluster
 		if !conns.tryAcquire(cluster) {
 			return nil, fmt.Errorf("%w: cluster %s has too many connections", kafka.ErrBusy, cluster)
 		}
+
 		var checked uint64 // the revision at the last renewal, as in newRecheck
 		renew := func() (service.Principal, error) {
 			revision, err := store.Revision()
@@ -37,6 +39,7 @@ func NewLogin(store *controlplane.Store, maxConns int) func(apiKey string) (*kaf
 			}
 			return caller.Principal, nil
 		}
+
 		return &kafka.Session{Principal: caller.Principal, Renew: renew, End: func() { conns.release(cluster) }}, nil
 	}
 }

@@ -89,6 +89,7 @@ func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 		p.opts.Broker.ServeHTTP(w, r.WithContext(ctx))
 		return nil
 	}
+
 	caller, err := p.authenticate(r)
 	if err != nil {
 		return err
@@ -99,11 +100,13 @@ func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 	if err := authorize(caller, route); err != nil {
 		return p.deny(r, caller, err)
 	}
+
 	if !p.requests.tryAcquire(caller.Cluster) {
 		return controlplane.CodeRateLimited.Errorf("cluster %s has too many requests in progress: try again",
 			caller.Cluster)
 	}
 	defer p.requests.release(caller.Cluster)
+
 	ctx := api.WithRecheck(api.WithPrincipal(r.Context(), caller.Principal), p.newRecheck(r, route))
 	p.opts.Broker.ServeHTTP(w, r.WithContext(ctx))
 	return nil
@@ -117,11 +120,13 @@ func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	host := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), "."))
 	slug, _, _ := strings.Cut(host, ".")
 	if slices.Contains(p.opts.SharedHosts, host) || (caller != nil && caller.Cluster == slug) {
 		return caller, nil
 	}
+
 	switch known, err := p.opts.Store.HasCluster(slug); {
 	case err != nil:
 		return nil, err

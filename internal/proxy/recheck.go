@@ -17,6 +17,7 @@ func (p *proxy) newRecheck(r *http.Request, route *api.Route) func() http.Handle
 			return nil
 		}
 		checked = revision
+
 		caller, err := p.authenticate(r)
 		if err == nil && caller != nil {
 			if err = authorize(caller, route); err == nil {
@@ -24,6 +25,7 @@ func (p *proxy) newRecheck(r *http.Request, route *api.Route) func() http.Handle
 			}
 			err = p.deny(r, caller, err)
 		}
+
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if err == nil {
 				err = p.unauthorized(w, r)

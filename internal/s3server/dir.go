@@ -84,6 +84,7 @@ func (d *Dir) takeStaging() (err error) {
 	if err != nil {
 		return fmt.Errorf("lock %s: %w", d.staging.Name(), err)
 	}
+
 	names, err := d.stagingDir.Readdirnames(0)
 	for _, name := range names {
 		if strings.HasPrefix(name, stagedPrefix) {
@@ -141,11 +142,13 @@ func (d *Dir) write(key string, fill func(io.Writer) error) (Info, error) {
 	if err := checkKey(key); err != nil {
 		return Info{}, err
 	}
+
 	staged, file, err := d.stage(fill)
 	if err != nil {
 		return Info{}, err
 	}
 	defer d.discard(staged)
+
 	err = d.publish(staged, key)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -184,11 +187,13 @@ func (d *Dir) publish(staged, key string) error {
 	if err != nil {
 		return err
 	}
+
 	dir, err := d.objects.Open(path.Dir(key))
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
+
 	// os.Root cannot rename into another root.
 	if err := unix.Renameat(int(d.stagingDir.Fd()), staged, int(dir.Fd()), path.Base(key)); err != nil {
 		return err
@@ -201,12 +206,14 @@ func (d *Dir) mkdir(name string) error {
 	if _, err := d.objects.Stat(name); !errors.Is(err, fs.ErrNotExist) || name == "." {
 		return err
 	}
+
 	if err := d.mkdir(path.Dir(name)); err != nil {
 		return err
 	}
 	if err := d.objects.Mkdir(name, 0o777); err != nil {
 		return err
 	}
+
 	parent, err := d.objects.Open(path.Dir(name))
 	if err != nil {
 		return err
@@ -220,6 +227,7 @@ func (d *Dir) Open(key string) (io.ReadSeekCloser, Info, error) {
 	if !isPath(key) {
 		return nil, Info{}, ErrNoSuchKey
 	}
+
 	f, err := d.objects.Open(key)
 	if isMissing(err) {
 		return nil, Info{}, ErrNoSuchKey
@@ -227,6 +235,7 @@ func (d *Dir) Open(key string) (io.ReadSeekCloser, Info, error) {
 	if err != nil {
 		return nil, Info{}, err
 	}
+
 	file, err := f.Stat()
 	if err == nil && !file.Mode().IsRegular() {
 		err = ErrNoSuchKey
@@ -265,6 +274,7 @@ func (d *Dir) walk(dir, prefix, after string, yield func(Info, error) bool) bool
 	if err != nil {
 		return isMissing(err) || yield(Info{}, err)
 	}
+
 	for _, key := range keys {
 		if strings.HasSuffix(key, "/") {
 			overlaps := strings.HasPrefix(key, prefix) || strings.HasPrefix(prefix, key)
@@ -273,9 +283,11 @@ func (d *Dir) walk(dir, prefix, after string, yield func(Info, error) bool) bool
 			}
 			continue
 		}
+
 		if !strings.HasPrefix(key, prefix) || key <= after {
 			continue
 		}
+
 		var info Info
 		file, err := d.objects.Lstat(key)
 		if isMissing(err) {

@@ -33,6 +33,7 @@ func (h Handler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err := h.authenticate(r); err != nil {
 		return err
 	}
+
 	bucket, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	if bucket != h.Name {
 		return Errorf(http.StatusNotFound, "NoSuchBucket",
@@ -41,6 +42,7 @@ func (h Handler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err := rejectUnsupported(r); err != nil {
 		return err
 	}
+
 	switch op := Operation(r); {
 	case key != "" || op == "list":
 	case op == "head":
@@ -53,6 +55,7 @@ func (h Handler) serve(w http.ResponseWriter, r *http.Request) error {
 	default:
 		return notImplemented("this request for a bucket; it lists objects with ListObjectsV2")
 	}
+
 	if want := r.Header.Get(PayloadHashHeader); want != "UNSIGNED-PAYLOAD" {
 		r = r.Clone(r.Context())
 		r.Body = &verifiedBody{ReadCloser: r.Body, hash: sha256.New(), want: want}
@@ -97,6 +100,7 @@ func rejectUnsupported(r *http.Request) error {
 		}
 		return nil
 	}
+
 	for name := range r.URL.Query() {
 		if !slices.Contains([]string{"uploads", "uploadId", "partNumber", "x-id"}, name) {
 			return notImplemented("the parameter " + name)

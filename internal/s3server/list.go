@@ -45,10 +45,12 @@ func list(w http.ResponseWriter, query url.Values, b Bucket) error {
 		}
 		after = string(decoded)
 	}
+
 	limit, err := strconv.Atoi(query.Get("max-keys"))
 	if err != nil || limit < 1 || limit > maxKeys {
 		limit = maxKeys
 	}
+
 	result := listResult{MaxKeys: limit}
 	encode := func(key string) string { return key }
 	if query.Get("encoding-type") == "url" {
@@ -69,18 +71,21 @@ func list(w http.ResponseWriter, query url.Values, b Bucket) error {
 			result.NextContinuationToken = base64.RawURLEncoding.EncodeToString([]byte(after))
 			break
 		}
+
 		result.KeyCount++
 		after = item.end()
 		if item.isPrefix {
 			result.CommonPrefixes = append(result.CommonPrefixes, commonPrefix{Prefix: encode(item.Key)})
 			continue
 		}
+
 		entry := listEntry{Key: encode(item.Key), ETag: item.ETag, Size: item.Size}
 		if !item.Modified.IsZero() {
 			entry.LastModified = item.Modified.UTC().Format("2006-01-02T15:04:05.000Z")
 		}
 		result.Contents = append(result.Contents, entry)
 	}
+
 	writeXML(w, http.StatusOK, result)
 	return nil
 }
@@ -111,6 +116,7 @@ func listItems(b Bucket, prefix, delimiter, after string) iter.Seq2[listItem, er
 				if found && delimiter != "" {
 					item = listItem{Info: Info{Key: prefix + name + delimiter}, isPrefix: true}
 				}
+
 				if !yield(item, err) {
 					return
 				}

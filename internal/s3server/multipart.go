@@ -90,6 +90,7 @@ func completeUpload(w http.ResponseWriter, r *http.Request, u Upload, key string
 	if err := xml.Unmarshal(body, &request); err != nil || len(request.Parts) == 0 {
 		return badRequest("MalformedXML", "The XML you provided was not well-formed.")
 	}
+
 	var parts []int
 	for i, p := range request.Parts {
 		info, ok := u.Part(p.PartNumber)
@@ -103,6 +104,7 @@ func completeUpload(w http.ResponseWriter, r *http.Request, u Upload, key string
 		}
 		parts = append(parts, p.PartNumber)
 	}
+
 	info, err := u.Complete(parts)
 	if err == nil {
 		writeXML(w, http.StatusOK, completeResult{Key: key, ETag: info.ETag})

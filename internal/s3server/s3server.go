@@ -125,6 +125,7 @@ func get(w http.ResponseWriter, r *http.Request, b Bucket, key string) error {
 		return err
 	}
 	defer content.Close()
+
 	// ServeContent rejects these two requests as well, but without S3's error codes.
 	if tag := r.Header.Get("If-Match"); tag != "" && tag != "*" && !sameETag(tag, info.ETag) {
 		return Errorf(http.StatusPreconditionFailed, "PreconditionFailed", "The object has another ETag.")
@@ -133,6 +134,7 @@ func get(w http.ResponseWriter, r *http.Request, b Bucket, key string) error {
 	if n, _ := fmt.Sscanf(r.Header.Get("Range"), "bytes=%d-", &from); n == 1 && from >= info.Size {
 		return Errorf(http.StatusRequestedRangeNotSatisfiable, "InvalidRange", "The requested range is not satisfiable")
 	}
+
 	r = r.Clone(r.Context())
 	r.Header.Del("If-Match")
 	w.Header().Set("ETag", info.ETag)

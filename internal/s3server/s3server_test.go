@@ -155,12 +155,14 @@ func TestObjectAppearsWholeOrNotAtAll(t *testing.T) {
 	s := newStore(t)
 	_, err := s.dir.Put("a", "", strings.NewReader("old"))
 	check(t, err)
+
 	body, writer := io.Pipe()
 	done := make(chan error)
 	go func() {
 		_, err := s.dir.Put("a", "", body)
 		done <- err
 	}()
+
 	for _, piece := range []string{"n", "e", "w"} {
 		_, err := io.WriteString(writer, piece)
 		check(t, err)
@@ -176,6 +178,7 @@ func TestObjectAppearsWholeOrNotAtAll(t *testing.T) {
 	if _, err := s.dir.Put("a", "", truncated); err == nil {
 		t.Error("a truncated body was accepted")
 	}
+
 	r := s.request("PUT", "/lake/a", "bad")
 	r.Header.Set(s3server.PayloadHashHeader, hexSum([]byte("sad")))
 	if status, body := s.send(s.sign(r, "id", "key")); status != 400 {
@@ -190,11 +193,13 @@ func TestMultipartUpload(t *testing.T) {
 	parts := [][]byte{bytes.Repeat([]byte("a"), 5<<20), []byte("end")}
 	id, err := c.CreateMultipart(t.Context(), "d/big", "")
 	check(t, err)
+
 	etags := make([]string, len(parts))
 	for i, part := range slices.Backward(parts) {
 		etags[i], err = c.UploadPart(t.Context(), "d/big", id, int32(i+1), [][]byte{part}, hexSum(part))
 		check(t, err)
 	}
+
 	if entries, err := os.ReadDir(filepath.Join(s.root, "lake")); len(entries) > 0 {
 		t.Errorf("before the upload is complete, the bucket has %v (%v)", entries, err)
 	}
@@ -204,6 +209,7 @@ func TestMultipartUpload(t *testing.T) {
 	if err := c.CompleteMultipart(t.Context(), "d/big", id, []string{etags[1], etags[0]}, 0); err == nil {
 		t.Error("parts with wrong ETags were accepted")
 	}
+
 	check(t, c.CompleteMultipart(t.Context(), "d/big", id, etags, 0))
 	if data, _, err := c.Get(t.Context(), "d/big", 6<<20); !bytes.Equal(data, bytes.Join(parts, nil)) {
 		t.Errorf("the object has %d bytes, %v", len(data), err)
@@ -218,12 +224,14 @@ func TestOpenLocksTheDirectoryAndRemovesOnlyItsOldUploads(t *testing.T) {
 	if status, body := s.do("PUT", "/lake/a?partNumber=1&uploadId="+id, "part"); status != 200 {
 		t.Fatal(status, body)
 	}
+
 	open := func() (*s3server.Dir, error) {
 		return s3server.OpenDir(filepath.Join(s.root, "lake"), filepath.Join(s.root, "uploads"))
 	}
 	if _, err := open(); !errors.Is(err, s3server.ErrLocked) {
 		t.Errorf("while the directory is open: %v", err)
 	}
+
 	s.dir.Close()
 	check(t, os.WriteFile(filepath.Join(s.root, "uploads", "photo.jpg"), []byte("precious"), 0o600))
 	dir, err := open()
@@ -240,6 +248,7 @@ func TestListingsInPages(t *testing.T) {
 		check(t, err)
 	}
 	check(t, s.dir.Delete("b/gone/5"))
+
 	for _, c := range []struct{ prefix, delimiter, after, want string }{
 		{want: "a+b c,a.txt,a/1,a/b/2,a/b/3,a/c/4,a/d,a0,é/6"},
 		{prefix: "a/b", want: "a/b/2,a/b/3"},
@@ -252,6 +261,7 @@ func TestListingsInPages(t *testing.T) {
 			Bucket: new("lake"), Prefix: &c.prefix, Delimiter: &c.delimiter, StartAfter: &c.after,
 			MaxKeys: new(int32(1)),
 		})
+
 		var got []string
 		for pages.HasMorePages() && len(got) <= len(keys) {
 			page, err := pages.NextPage(t.Context())
@@ -266,10 +276,12 @@ func TestListingsInPages(t *testing.T) {
 				got = append(got, *p.Prefix)
 			}
 		}
+
 		if strings.Join(got, ",") != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}
+
 	page, err := s.sdk().ListObjectsV2(t.Context(),
 		&s3.ListObjectsV2Input{Bucket: new("lake"), Prefix: new("a+"), EncodingType: types.EncodingTypeUrl})
 	if err != nil || len(page.Contents) != 1 || *page.Contents[0].Key != "a%2Bb%20c" {
@@ -282,6 +294,7 @@ func TestNoKeyLeavesTheDirectory(t *testing.T) {
 	for name, target := range map[string]string{"up": "..", "root": s.root, "link": "../secret"} {
 		check(t, os.Symlink(target, filepath.Join(s.root, "lake", name)))
 	}
+
 	for _, key := range []string{
 		"../secret", "a/../../secret", "..", "./../secret", "../uploads/x", "../new/x", s.root + "/secret", "a%00b",
 		"up/secret", "up/new/x", "root/secret",
@@ -296,6 +309,7 @@ func TestNoKeyLeavesTheDirectory(t *testing.T) {
 			t.Errorf("the listing of %s: %s", key, body)
 		}
 	}
+
 	if status, body := s.do("GET", "/lake/link", ""); status == 200 {
 		t.Errorf("a symbolic link was followed: %s", body)
 	}
@@ -312,6 +326,7 @@ func TestRejectedRequestsChangeNothing(t *testing.T) {
 	if status, body := s.do("PUT", "/lake/a", "kept"); status != 200 {
 		t.Fatal(status, body)
 	}
+
 	for name, c := range map[string]struct {
 		target, host, header, id, key, want string
 	}{
@@ -337,6 +352,7 @@ func TestRejectedRequestsChangeNothing(t *testing.T) {
 			t.Errorf("%s: got %q, want %s", name, body, c.want)
 		}
 	}
+
 	for _, method := range []string{"GET", "PUT", "OPTIONS"} {
 		if status, body := s.send(s.request(method, "/lake/a", "")); status != 403 {
 			t.Errorf("%s without a signature: %d %s", method, status, body)

@@ -27,12 +27,14 @@ func CheckSignature(r *http.Request, secretKey string) error {
 		return Errorf(http.StatusForbidden, "AccessDenied",
 			"The request is not signed: give your client the access key and the secret key of this store.")
 	}
+
 	auth := map[string]string{}
 	for field := range strings.SplitSeq(fields, ",") {
 		name, value, _ := strings.Cut(strings.TrimSpace(field), "=")
 		auth[name] = value
 	}
 	_, scope, _ := strings.Cut(auth["Credential"], "/")
+
 	canonical := strings.Join([]string{
 		r.Method, escapePath(r.URL.Path), canonicalQuery(r.URL.Query()), canonicalHeaders(r, auth["SignedHeaders"]),
 		auth["SignedHeaders"], r.Header.Get(PayloadHashHeader),
@@ -41,6 +43,7 @@ func CheckSignature(r *http.Request, secretKey string) error {
 	text := strings.Join([]string{
 		algorithm, r.Header.Get("X-Amz-Date"), scope, hex.EncodeToString(canonicalSum[:]),
 	}, "\n")
+
 	key := []byte("AWS4" + secretKey)
 	for part := range strings.SplitSeq(scope, "/") {
 		key = sign(key, part)

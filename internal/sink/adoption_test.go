@@ -34,6 +34,7 @@ func TestNewQueuesDoNotDelayARunningOne(t *testing.T) {
 				if c.busy {
 					w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/*/queue=orders/*/*/*", Delay: 5 * time.Second})
 				}
+
 				stop := w.pushSteadily("orders")
 				l := w.start(func(cfg *config.Sink) {
 					cfg.All = true
@@ -43,6 +44,7 @@ func TestNewQueuesDoNotDelayARunningOne(t *testing.T) {
 					cfg.MemoryBytes = c.memory
 				})
 				w.waitFor(time.Minute, "window 3", func() bool { return l.k("orders") >= 3 })
+
 				w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/*/queue=new*/*/*/*", Delay: 3 * time.Second})
 				for i := range newQueues {
 					w.broker.push(fmt.Sprint("new", i), "p", 1)
@@ -63,6 +65,7 @@ func TestNewQueuesDoNotDelayARunningOne(t *testing.T) {
 						worst = max(worst, inARow)
 					}
 				}
+
 				if worst > c.wantAtMost {
 					t.Errorf("the running queue waited for %d new ones, want at most %d", worst, c.wantAtMost)
 				}

@@ -46,12 +46,14 @@ func TestNextWindowIsEncodedButNotSentDuringAnUpload(t *testing.T) {
 					w.t.Errorf("before window 1 is committed: intent %d, %s %s", w.intentNumber(), r.Op, r.Key)
 				}
 			}
+
 			release()
 			w.waitFor(time.Minute, "the backlog", func() bool { return l.k("orders") == 4 })
 			w.checkExactlyOnce("orders")
 			if report := l.queue("orders"); report.LastError != nil {
 				w.t.Errorf("last error: %+v", report.LastError)
 			}
+
 			l.stop()
 			if used, chunks := l.s.shared.budget.Used(), l.s.shared.chunks.InUse(); used != 0 || chunks != 0 {
 				w.t.Errorf("%d bytes are charged, and %d are in chunks", used, chunks)

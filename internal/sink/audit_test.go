@@ -63,11 +63,13 @@ func (w *fixture) pointerProblems(queue string) []string {
 	if err != nil {
 		return []string{err.Error()}
 	}
+
 	var problems []string
 	if _, ok := w.s3.Object(p.Manifest); !ok {
 		problems = append(problems, fmt.Sprintf("window %d is committed and its manifest %s is not in the bucket",
 			p.K, p.Manifest))
 	}
+
 	have := strings.Join(w.s3.Keys(), "\n")
 	for k := uint64(1); k < p.K; k++ {
 		if !strings.Contains(have, fmt.Sprintf("/queue=%s/windows/%010d.json", record.EscapeName(queue), k)) {
@@ -84,11 +86,13 @@ func (w *fixture) manifestProblems(queue string, keys []string) []string {
 	var problems []string
 	named := map[string]bool{}
 	objects := w.objects()
+
 	for _, key := range keys {
 		if !strings.Contains(key, "/_queen/") ||
 			!strings.Contains(key, "/queue="+record.EscapeName(queue)+"/windows/") {
 			continue
 		}
+
 		text, _ := w.s3.Object(key)
 		m, err := upload.ParseManifest(text)
 		if err != nil {
@@ -103,6 +107,7 @@ func (w *fixture) manifestProblems(queue string, keys []string) []string {
 			}
 		}
 	}
+
 	for _, key := range keys {
 		if isData(key, queue) && !named[key] {
 			problems = append(problems, key+" is in no manifest")
@@ -123,6 +128,7 @@ func (w *fixture) recordProblems(queue string, keys []string) []string {
 		if !isData(key, queue) {
 			continue
 		}
+
 		data, _ := w.s3.Object(key)
 		kind := map[string][2]string{"zst": {"jsonl", "zstd"}, "gz": {"jsonl", "gzip"}, "jsonl": {"jsonl", "none"},
 			"parquet": {"parquet", "zstd"}}[key[strings.LastIndexByte(key, '.')+1:]]
@@ -130,6 +136,7 @@ func (w *fixture) recordProblems(queue string, keys []string) []string {
 		if err != nil {
 			return []string{err.Error()}
 		}
+
 		for row, err := range decodetest.Decode(format, bytes.NewReader(data)) {
 			if err != nil {
 				problems = append(problems, fmt.Sprintf("%s cannot be read: %v", key, err))
@@ -139,6 +146,7 @@ func (w *fixture) recordProblems(queue string, keys []string) []string {
 			found[id] = append(found[id], fmt.Sprintf("%s %s %s", row.TxID, row.TS.ISO(), row.Payload))
 		}
 	}
+
 	w.broker.mu.Lock()
 	defer w.broker.mu.Unlock()
 	q := w.broker.queue(queue)
@@ -161,6 +169,7 @@ func (w *fixture) recordProblems(queue string, keys []string) []string {
 			delete(found, id)
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(found)) {
 		problems = append(problems, fmt.Sprintf("record %s was never pushed", id))
 	}
@@ -180,6 +189,7 @@ func (w *fixture) uploadProblems() []string {
 		}
 		sent[r.Key][r.Header.Get("X-Amz-Content-Sha256")] = true
 	}
+
 	var problems []string
 	for key, sums := range sent {
 		if len(sums) > 1 {

@@ -17,6 +17,7 @@ const testRole = "arn:aws:iam::123456789012:role/writer"
 // awsCases returns the cases of TestEverySetting for the features of AWS.
 func awsCases() map[string][]settingCase {
 	const owner = "123456789012"
+
 	// assumes returns an observer that reports whether the sink assumes a role with this external ID.
 	assumes := func(externalID string) observer {
 		return func(r *settingsFixture) string {
@@ -28,6 +29,7 @@ func awsCases() map[string][]settingCase {
 			return fmt.Sprint(r.s3.Sessions() > 0)
 		}
 	}
+
 	role := []string{"QUEEN_S3_ROLE_ARN=" + testRole}
 	return map[string][]settingCase{
 		"QUEEN_S3_ROLE_ARN":    {{nil, "", "false", assumes("")}, {nil, testRole, "true", assumes("")}},
@@ -49,6 +51,7 @@ func TestEveryObjectGetsTheACLAndOnlyDataTheStorageClass(t *testing.T) {
 		l := r.first()
 		elapse(70 * time.Minute)
 		l.stop()
+
 		var written string
 		for _, q := range w.s3.Requests() {
 			var class, acl string
@@ -64,6 +67,7 @@ func TestEveryObjectGetsTheACLAndOnlyDataTheStorageClass(t *testing.T) {
 				t.Errorf("%s %s has %v", q.Op, q.Key, q.Header)
 			}
 		}
+
 		for _, kind := range []string{".parquet", "/windows/", "/checkpoint/", ".metadata.json", "/hours/"} {
 			if !strings.Contains(written, kind) {
 				t.Errorf("no %s in %s", kind, written)
@@ -81,6 +85,7 @@ func TestRotatedKeyFilesNeedNoRestart(t *testing.T) {
 			}
 			return "QUEEN_S3_" + name + "_FILE=" + filepath.Join(dir, name)
 		}
+
 		c, err := config.FromEnv([]string{
 			"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=" + w.s3.Endpoint(),
 			"QUEEN_S3_REGION=us-east-1", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_START=earliest",
@@ -90,6 +95,7 @@ func TestRotatedKeyFilesNeedNoRestart(t *testing.T) {
 		if err != nil {
 			w.t.Fatal(err)
 		}
+
 		w.s3.SetCredentials(fakes3.Credentials{Access: "old", Secret: "old", Token: "old"})
 		l := (&settingsFixture{w, c.Sink}).run()
 		defer l.stop()

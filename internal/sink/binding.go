@@ -82,6 +82,7 @@ func (s *Sink) waitForBinding(ctx context.Context) bool {
 		case ctx.Err() == nil:
 			s.reporter.Retrying("kv", err)
 		}
+
 		if retry.Sleep(ctx, s.bindInterval()) != nil {
 			return false
 		}
@@ -146,6 +147,7 @@ func (o *queueOutput) checkEmptied(ctx context.Context, p commit.Position) error
 	if err := o.checkHistory(ctx, p); err != nil {
 		return err
 	}
+
 	for _, dir := range sinkstate.QueueDirectories(o.cfg.Prefix, o.cfg.Tenant, o.name) {
 		key, err := firstKey(ctx, o.leased, dir, "")
 		if err != nil {

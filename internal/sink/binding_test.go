@@ -43,8 +43,10 @@ func TestSinkMirrorsOnlyWhileItsSettingsMatchTheBinding(t *testing.T) {
 		if err != nil {
 			w.t.Fatal(err)
 		}
+
 		binder.mismatched.Store(true)
 		defer supervisor.start(w.t.Context(), func(err error) { w.t.Error(err) })()
+
 		for k := range uint64(2) {
 			binder.mismatched.Store(true)
 			elapse(5 * time.Second)
@@ -56,6 +58,7 @@ func TestSinkMirrorsOnlyWhileItsSettingsMatchTheBinding(t *testing.T) {
 				!strings.Contains(string(report.Error), "the remedy") || len(w.s3.Requests()) != requests {
 				w.t.Fatalf("%d requests; %+v", len(w.s3.Requests())-requests, report)
 			}
+
 			binder.mismatched.Store(false)
 			elapse(time.Minute)
 			if report = supervisor.Status().Sinks[0]; !report.OK || report.Error != "" || report.Queues[0].K != k+1 {
@@ -179,6 +182,7 @@ func TestPausedQueueIsMirroredAgainOnceItsDirectoriesAreEmpty(t *testing.T) {
 			c.Iceberg = true
 		})
 		defer l.stop()
+
 		for len(w.s3.Keys()) > 0 {
 			keys := w.s3.Keys()
 			elapse(time.Minute)
@@ -187,6 +191,7 @@ func TestPausedQueueIsMirroredAgainOnceItsDirectoriesAreEmpty(t *testing.T) {
 			}
 			w.s3.Delete(keys[len(keys)-1])
 		}
+
 		w.waitFor(time.Minute, "the table", func() bool {
 			table := l.queue("orders").Iceberg
 			return table != nil && table.K == 2 && table.Records == 5 && table.MissingWindows == 0

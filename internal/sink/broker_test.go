@@ -104,6 +104,7 @@ func (m *fakeBroker) advanceClock(d time.Duration) {
 func (m *fakeBroker) push(queue, partition string, n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	q := m.queue(queue)
 	if q == nil {
 		m.nextID++
@@ -114,12 +115,14 @@ func (m *fakeBroker) push(queue, partition string, n int) {
 		}
 		m.queues = append(m.queues, q)
 	}
+
 	id, ok := q.parts[partition]
 	if !ok {
 		m.parts++
 		id = m.parts
 		q.parts[partition], q.names[id] = id, partition
 	}
+
 	m.clock = max(m.safe(), m.clock+1) + 1
 	a := memAppend{h: record.Header{TS: m.clock, Partition: id, Base: q.next[id], Count: int32(n)}}
 	padding := strings.Repeat("0", max(0, m.pad-32))
@@ -128,6 +131,7 @@ func (m *fakeBroker) push(queue, partition string, n int) {
 		_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // never fails
 		padding = hex.EncodeToString(noise)
 	}
+
 	for i := range n {
 		offset := q.next[id] + int64(i)
 		r := record.Record{Offset: offset, TxID: fmt.Appendf(nil, "tx-%d-%d", id, offset),
@@ -135,6 +139,7 @@ func (m *fakeBroker) push(queue, partition string, n int) {
 		a.h.Weight += int32(record.Weight(len(r.TxID), len(partition), len(r.Payload)))
 		a.records = append(a.records, r)
 	}
+
 	q.next[id] += int64(n)
 	q.appends = append(q.appends, a)
 }
@@ -360,12 +365,14 @@ func (m *fakeBroker) Positions(
 func (m *fakeBroker) Listing(_ context.Context, id record.QueueID, sink string, k uint64) (record.Listing, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	q := m.byID(id)
 	keys := commit.NewKeys(sink, record.EscapeName(q.info.Name))
 	in, err := sinkapi.ParseIntent(m.kv.Get(keys.Intent()).Value)
 	if err != nil || in.K != k || m.behind {
 		return record.Listing{}, sinkapi.ErrNoIntent
 	}
+
 	start := record.Beginning
 	if in.From != nil {
 		start = *in.From
@@ -391,6 +398,7 @@ func (m *fakeBroker) listLocked(id record.QueueID, k uint64, start, end record.M
 	q := m.byID(id)
 	l := record.Listing{K: k, Start: start, End: end, Queue: id}
 	places := map[record.PartitionID]uint32{}
+
 	for _, a := range m.between(id, start, end) {
 		part, ok := places[a.h.Partition]
 		if !ok {
@@ -398,17 +406,20 @@ func (m *fakeBroker) listLocked(id record.QueueID, k uint64, start, end record.M
 			places[a.h.Partition] = part
 			l.Partitions = append(l.Partitions, record.Partition{ID: a.h.Partition, Name: q.names[a.h.Partition]})
 		}
+
 		if len(l.Appends) == 0 {
 			l.MinTS = a.h.TS
 		}
 		l.MaxTS = a.h.TS
 		l.Records += int64(a.h.Count)
 		l.Weight += int64(a.h.Weight)
+
 		// The fake has no segment files, so Seg and Off hold the two halves of the timestamp.
 		l.Appends = append(l.Appends, record.Append{
 			Partition: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Weight: a.h.Weight,
 		})
 	}
+
 	for _, lost := range q.lost {
 		if start <= lost.first && lost.first < end {
 			l.Lost = append(l.Lost, lost.r)
@@ -442,12 +453,14 @@ func (m *fakeBroker) Bodies(
 	if err := m.waitUntilReadable(ctx, list.Queue); err != nil {
 		return err
 	}
+
 	for i, a := range appends {
 		ts := record.Micros(uint64(a.Seg)<<32 | uint64(a.Off))
 		m.mu.Lock()
 		found := m.between(list.Queue, ts, ts+1)
 		err, panics := m.readErr, m.panics
 		m.mu.Unlock()
+
 		if panics {
 			panic("in the log")
 		}
@@ -460,6 +473,7 @@ func (m *fakeBroker) Bodies(
 		if m.failFrom > 0 && found[0].h.Base >= m.failFrom {
 			return record.ErrCorrupt
 		}
+
 		if err := into(i, memBody(found[0])); err != nil {
 			return err
 		}

@@ -82,10 +82,12 @@ func (m *bucketMonitor) run(ctx context.Context, onRecovery func()) {
 		case <-time.After(min(maxProbeInterval, m.leaseTTL()) - m.probeDelay()):
 			send, result = m.client.Probe, placement.AccessUnknown
 		}
+
 		outcome := m.probe(ctx, send)
 		if ctx.Err() != nil {
 			return
 		}
+
 		if outcome.err != nil || (outcome.late && !m.link().Saturated) {
 			result = placement.AccessFailing
 			m.RequestProbe()
@@ -93,6 +95,7 @@ func (m *bucketMonitor) run(ctx context.Context, onRecovery func()) {
 		if m.setResult(result) {
 			onRecovery()
 		}
+
 		if retry.Sleep(ctx, m.probeDelay()) != nil {
 			return
 		}
@@ -135,6 +138,7 @@ func (m *bucketMonitor) probe(ctx context.Context, send probeFunc) probeOutcome 
 	if outcome.err != nil && ctx.Err() != nil {
 		return outcome
 	}
+
 	// After any response, even an error, an upload may still succeed.
 	s3Err, ok := errors.AsType[*s3client.Error](outcome.err)
 	noResponse := ok && s3Err.Status == 0
@@ -147,6 +151,7 @@ func (m *bucketMonitor) probe(ctx context.Context, send probeFunc) probeOutcome 
 		m.responded = nil
 	}
 	m.mu.Unlock()
+
 	m.reporter.Probed(outcome.err)
 	return outcome
 }
@@ -160,6 +165,7 @@ func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome 
 	defer probes.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	outcomes := make(chan probeOutcome, 1)
 	attempt := func(ctx context.Context) {
 		started := m.now()
@@ -173,6 +179,7 @@ func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome 
 		default:
 		}
 	}
+
 	probes.Go(func() { attempt(ctx) })
 	for n := 0; ; n++ {
 		select {
@@ -182,12 +189,14 @@ func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome 
 			return outcome
 		case <-time.After(hedgeDelay(n)):
 		}
+
 		if m.link().Saturated { // the probe shares the link with uploads that make progress
 			continue
 		}
 		if n > 0 {
 			m.setResult(placement.AccessFailing)
 		}
+
 		probes.Go(func() {
 			short, cancel := context.WithTimeout(ctx, hedgeDelay(n+1))
 			defer cancel()
@@ -231,6 +240,7 @@ func (m *bucketMonitor) watchAttempt(op s3client.Op) (done func(*s3client.Error)
 			m.RequestProbe()
 		}
 	})
+
 	return func(err *s3client.Error) {
 		slow.Stop()
 		switch {

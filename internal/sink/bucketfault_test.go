@@ -20,6 +20,7 @@ func TestBucketFaults(t *testing.T) {
 	const data = "queen/tenant=*/*/*/*/*"
 	// The simulated clock starts at midnight, so this date is two hours ahead of it.
 	ahead := time.Date(2000, 1, 1, 2, 0, 0, 0, time.UTC).Format(http.TimeFormat)
+
 	for _, f := range []struct {
 		name, wantText string
 		lag            float64 // minimum lag in seconds at the end of the fault
@@ -60,11 +61,13 @@ func TestBucketFaults(t *testing.T) {
 				l := w.start(func(c *config.Sink) { c.MaxWindow, c.SafeGuard = 2*time.Second, time.Second })
 				stop := w.pushSteadily("orders")
 				w.waitFor(time.Minute, "a window", func() bool { return l.k("orders") > 0 })
+
 				over := make(chan struct{})
 				if f.name == "hangs" {
 					f.rule.Hold = over
 				}
 				w.s3.Script(f.rule)
+
 				worst, message, released := 0.0, false, false
 				for start := time.Now(); time.Since(start) < 2*time.Minute; elapse(50 * time.Millisecond) {
 					synctest.Wait()
@@ -80,6 +83,7 @@ func TestBucketFaults(t *testing.T) {
 					w.t.Errorf("lag up to %.0f s (want %v), reported: %v, memory released: %v; status: %s",
 						worst, f.lag, message, released, statusErrors(l))
 				}
+
 				w.s3.ClearRules()
 				close(over)
 				stop()
@@ -87,6 +91,7 @@ func TestBucketFaults(t *testing.T) {
 					return w.complete(l, "orders") && l.report().OK
 				})
 				w.checkExactlyOnce("orders")
+
 				l.stop()
 				if b := w.shared.budget; b.Used() != 0 || b.Waiting() {
 					w.t.Errorf("%d bytes are charged", b.Used())

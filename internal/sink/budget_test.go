@@ -66,6 +66,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 				}
 				defer dead.s3.Close()
 				good.shared = dead.shared
+
 				queues := []string{"q0", "q1", "q2"}
 				windows := func(c *config.Sink) { c.MaxWindow = span }
 				d := dead.start(func(c *config.Sink) {
@@ -77,9 +78,11 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 				dead.waitFor(5*time.Minute, "window 1 of each", func() bool {
 					return d.k("q0") > 0 && d.k("q1") > 0 && d.k("q2") > 0 && h.k("orders") > 0
 				})
+
 				open := make(chan struct{})
 				hole.Hold = open
 				dead.s3.Script(hole)
+
 				worst, k, healthy := 0.0, d.k("q0"), h.k("orders")
 				for start := time.Now(); time.Since(start) < 10*time.Minute; elapse(time.Second) {
 					synctest.Wait()
@@ -89,6 +92,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 					}
 					worst = max(worst, lag)
 				}
+
 				if worst > 2*span.Seconds() {
 					t.Errorf("the healthy queue was %.0f s behind", worst)
 				}
@@ -98,6 +102,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 				if lag, _ := lagOf(d.queue("q0")); lag < 500 || d.k("q0") > k+1 {
 					t.Errorf("the hole lets windows through: lag %v, k %d", lag, d.k("q0"))
 				}
+
 				stopDead()
 				stopGood()
 				dead.s3.ClearRules()
@@ -105,6 +110,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 				dead.waitFor(10*time.Minute, "the backlog", func() bool {
 					return dead.complete(d, queues...) && good.complete(h, "orders")
 				})
+
 				for _, q := range queues {
 					dead.checkExactlyOnce(q)
 				}
@@ -129,9 +135,11 @@ func TestManyQueuesAtOnce(t *testing.T) {
 			names = append(names, fmt.Sprintf("q%04d", i))
 			w.broker.push(names[i], "p", 1)
 		}
+
 		w.s3.Script(fakes3.Rule{Op: "put", Delay: time.Second}) // so that pipeline runs overlap
 		base := runtime.NumGoroutine()
 		l := w.start(func(c *config.Sink) { c.Queues, c.MemoryBytes = names, 512<<20 })
+
 		peak, pipelines := 0, 0
 		for start := time.Now(); time.Since(start) < 8*time.Second; elapse(100 * time.Millisecond) {
 			peak = max(peak, runtime.NumGoroutine()-base)
@@ -140,6 +148,7 @@ func TestManyQueuesAtOnce(t *testing.T) {
 		if st := l.queue(names[n-1]); w.runningPipelines(l) != 0 || st.BufferedBytes == 0 || st.State != "filling" {
 			t.Errorf("while all fill: %d pipeline runs, entry %v", w.runningPipelines(l), st)
 		}
+
 		w.waitFor(10*time.Minute, "all", func() bool {
 			peak, pipelines = max(peak, runtime.NumGoroutine()-base), max(pipelines, w.runningPipelines(l))
 			return w.logged("window committed") == n
@@ -147,6 +156,7 @@ func TestManyQueuesAtOnce(t *testing.T) {
 		if pipelines > maxWorkers || pipelines < maxWorkers/2 || peak > 20*maxWorkers {
 			t.Errorf("%d pipeline runs and %d goroutines at once", pipelines, peak)
 		}
+
 		for _, name := range names[:3] {
 			w.checkExactlyOnce(name)
 		}
@@ -173,6 +183,7 @@ func TestBacklogsTakeTurns(t *testing.T) {
 				w.broker.push(names[i], "p", 5)
 			}
 		}
+
 		hold := make(chan struct{})
 		// Hold the uploads until every queue is running or waits for a worker. A queue yields its
 		// worker only if another queue is waiting.
@@ -182,9 +193,11 @@ func TestBacklogsTakeTurns(t *testing.T) {
 			workers := queueLimits(0).NewWorkers
 			return l.s.pool.Workers() == workers && l.s.pool.Queued() == n-workers
 		})
+
 		w.s3.ClearRules()
 		close(hold)
 		w.waitFor(5*time.Minute, "all", func() bool { return w.complete(l, names...) })
+
 		// In one turn, a queue writes at most two windows: the current window, and the next if that
 		// was already cut. A queue that has just been claimed skips one turn. So other queues can
 		// have two turns before that queue writes its first window.
@@ -194,6 +207,7 @@ func TestBacklogsTakeTurns(t *testing.T) {
 			if !strings.Contains(line, "window committed") {
 				continue
 			}
+
 			_, name, _ := strings.Cut(line, `"queue":"`)
 			name = name[:4]
 			if peak[name] == 0 {
@@ -204,6 +218,7 @@ func TestBacklogsTakeTurns(t *testing.T) {
 				t.Fatalf("%s had %d windows when %d queues had none", name, peak[name], n-firsts)
 			}
 		}
+
 		if peak["q000"] < backlog-2 {
 			t.Errorf("%d windows of q000: no backlog", peak["q000"])
 		}
@@ -221,6 +236,7 @@ func TestDrainWaitsForUnresponsiveBucket(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Hold: hold})
 		for range 900 {
@@ -232,6 +248,7 @@ func TestDrainWaitsForUnresponsiveBucket(t *testing.T) {
 			l.s.output.bucket.mu.Unlock()
 			return unresponsive && l.queue("orders").State == "intent"
 		})
+
 		go func() {
 			elapse(3 * time.Second)
 			w.s3.ClearRules()
@@ -253,6 +270,7 @@ func TestLeaseLostBetweenPasses(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 && w.runningPipelines(l) == 0 })
+
 		q := l.s.queues.all()[0]
 		q.mu.Lock()
 		q.task.Begin() // simulate the moment between a pipeline run and the next attempt
@@ -262,12 +280,14 @@ func TestLeaseLostBetweenPasses(t *testing.T) {
 		if q.markIdle(a) {
 			t.Error("the runner goes idle without a lease")
 		}
+
 		q.mu.Lock()
 		q.task.Idle()
 		q.task.Start()
 		q.mu.Unlock()
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+
 		l.stop()
 		q.mu.Lock()
 		defer q.mu.Unlock()
@@ -292,6 +312,7 @@ func TestFailingQueueHoldsNoWorkerOrMemory(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 503, Code: "SlowDown"})
 		l := w.start(nil)
+
 		w.waitFor(5*time.Minute, "waits", func() bool {
 			q := l.s.queues.all()[0]
 			q.mu.Lock()
@@ -302,6 +323,7 @@ func TestFailingQueueHoldsNoWorkerOrMemory(t *testing.T) {
 		if busy != 0 || l.s.shared.budget.Used() != 0 {
 			t.Errorf("%d goroutines, %d bytes are charged", busy, l.s.shared.budget.Used())
 		}
+
 		w.s3.ClearRules()
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.checkExactlyOnce("orders")

@@ -38,6 +38,7 @@ func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow)
 	if !checkpointDue(c.out.cfg, w.Pointer.K) {
 		return
 	}
+
 	backoff := retry.Backoff{First: time.Second, Max: time.Minute}
 	positions, err := c.write(ctx, w)
 	for n := 0; n < checkpointAttempts-1 && err != nil && ctx.Err() == nil; n++ {
@@ -48,6 +49,7 @@ func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow)
 		}
 		positions, err = c.write(ctx, w)
 	}
+
 	switch {
 	case err == nil:
 		c.out.status.CheckpointWritten(w.Pointer.K, positions)
@@ -65,6 +67,7 @@ func (c checkpointer) write(ctx context.Context, w commit.CommittedWindow) (int,
 	if err != nil {
 		return 0, err
 	}
+
 	key := upload.CheckpointKey(w.Intent.Prefix, c.out.cfg.Tenant, c.out.name, w.Pointer.K)
 	object := upload.NewSidecar(c.out.uploadOptions(c.out.leased.ForMetadata()), key, encode.CheckpointType)
 	defer object.Abort()

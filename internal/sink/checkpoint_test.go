@@ -75,6 +75,7 @@ func TestCheckpoints(t *testing.T) {
 			t.Errorf("age %s", w.age(l))
 		}
 		l.stop()
+
 		for k := uint64(1); k <= pointer.K; k++ {
 			text := w.checkpoint("orders", k)
 			if k%2 == 1 {
@@ -83,11 +84,13 @@ func TestCheckpoints(t *testing.T) {
 				}
 				continue
 			}
+
 			manifest, _ := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", k))
 			m, err := upload.ParseManifest(manifest)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			var doc struct {
 				K, TEnd   int64
 				Positions [][]any
@@ -100,6 +103,7 @@ func TestCheckpoints(t *testing.T) {
 				t.Errorf("window %d: %s", k, text)
 			}
 		}
+
 		if n := w.audit("orders"); n < 8 {
 			t.Errorf("%d records", n)
 		}
@@ -109,6 +113,7 @@ func TestCheckpoints(t *testing.T) {
 				t.Errorf("%s %s as %s", r.Op, r.Key, r.Header.Get("Content-Type"))
 			}
 		}
+
 		l = w.start(checkpointEvery(2))
 		w.waitFor(time.Minute, "restored", func() bool {
 			return w.logged(
@@ -129,6 +134,7 @@ func TestCheckpointNotWritten(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Key: "0000000002.json.zst", Op: "put", Status: 403, Code: "AccessDenied"})
 		l := w.start(checkpointEvery(2))
 		w.windows(l, 3)
+
 		puts := 0
 		for _, r := range w.s3.Requests() {
 			if r.Op == "put" && strings.Contains(r.Key, "/checkpoint/") {
@@ -142,10 +148,12 @@ func TestCheckpointNotWritten(t *testing.T) {
 		if st := l.queue("orders"); st.State == "failed" || st.LastError != nil {
 			t.Errorf("the queue failed for it: %v", st)
 		}
+
 		w.windows(l, 4)
 		if w.checkpoint("orders", 4) == "" || w.age(l) != "0" {
 			t.Errorf("the next one: %q, age %s", w.checkpoint("orders", 4), w.age(l))
 		}
+
 		l.stop()
 		if used := l.s.shared.budget.Used(); used != 0 {
 			t.Errorf("%d bytes are still held", used)
@@ -161,12 +169,14 @@ func TestForeignCheckpoint(t *testing.T) {
 		for k := range uint64(3) {
 			w.s3.Put(upload.CheckpointKey("queen", record.DefaultTenant, "orders", k), []byte("\x28\xb5\x2f\xfdjunk"))
 		}
+
 		w.broker.push("orders", "p", 1)
 		l := w.start(checkpointEvery(2))
 		w.windows(l, 3)
 		if text := w.checkpoint("orders", 2); !strings.HasPrefix(text, `{"k":2,`) {
 			t.Errorf("checkpoint %q", text)
 		}
+
 		for _, r := range w.s3.Requests() {
 			if strings.Contains(r.Key, "/checkpoint/") && r.Op != "put" {
 				t.Errorf("%s of %s", r.Op, r.Key)
@@ -195,8 +205,10 @@ func TestCheckpointOfARedo(t *testing.T) {
 				elapse(time.Minute)
 				l = w.start(checkpointEvery(1))
 			}
+
 			w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") >= 1 })
 			l.stop()
+
 			text := w.checkpoint("orders", 1)
 			if (text == "") != (crash == "after_commit") {
 				t.Errorf("%s: checkpoint %q", crash, text)
@@ -206,6 +218,7 @@ func TestCheckpointOfARedo(t *testing.T) {
 			}
 		})
 	}
+
 	if len(content) != 1 {
 		t.Errorf("%d contents: %v", len(content), content)
 	}

@@ -37,6 +37,7 @@ func newScenario(w *fixture, seed uint64) *scenario {
 	window, guard := pick(200*time.Millisecond, 2*time.Second, time.Minute, 20*time.Minute),
 		pick(0, 300*time.Millisecond, 5*time.Second)
 	align := []string{"hour", "day", "none"}[rng.IntN(3)]
+
 	s := &scenario{fixture: w, rng: rng, wrote: map[uint64]record.Micros{}}
 	s.change = func(c *config.Sink) {
 		c.TargetBytes, c.MaxWindow, c.SafeGuard, c.Align, c.MemoryBytes, c.DiscoveryInterval = target, window, guard,
@@ -44,6 +45,7 @@ func newScenario(w *fixture, seed uint64) *scenario {
 	}
 	s.cfg = settings("")
 	s.change(s.cfg)
+
 	w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 		if op := ops[len(ops)-1]; op.Kind == sinkapi.OpPut && strings.HasSuffix(op.Key, ":orders:intent") {
 			s.intent(op.Value)
@@ -96,8 +98,10 @@ func (s *scenario) run() {
 	s.push()
 	elapse(time.Millisecond)
 	s.backlogEnd = s.broker.SafeTime().Add(-s.cfg.SafeGuard)
+
 	l := s.start(s.change)
 	s.maxAppends = l.s.output.rules(l.s.output.format, 0, 3).MaxAppends
+
 	for range 10 + s.rng.IntN(10) {
 		switch s.rng.IntN(6) {
 		case 0:
@@ -113,6 +117,7 @@ func (s *scenario) run() {
 			s.pause()
 		}
 	}
+
 	for n := 0; !s.complete(l, "orders") || s.runningPipelines(l) > 0 || l.queue("orders").BufferedBytes != 0; n++ {
 		elapse(10 * time.Second)
 		if n > 1000 {
@@ -136,6 +141,7 @@ func (s *scenario) checkWindows() (n int) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		n++
 		var weight, appends, records int64
 		s.broker.mu.Lock()
@@ -146,6 +152,7 @@ func (s *scenario) checkWindows() (n int) {
 			}
 		}
 		s.broker.mu.Unlock()
+
 		switch {
 		case m.Start < end || m.End <= m.Start:
 			t.Errorf("window %d from %d to %d comes after %d", k, m.Start, m.End, end)
@@ -154,6 +161,7 @@ func (s *scenario) checkWindows() (n int) {
 		case s.wrote[k] != m.End:
 			t.Errorf("window %d ends at %d, its intent at %d", k, m.End, s.wrote[k])
 		}
+
 		boundary := unitOf(s.cfg.Align, m.End) == m.End && s.cfg.Align != "none"
 		full := weight >= s.cfg.TargetBytes || appends+1 > s.maxAppends
 		if m.End < s.backlogEnd && !boundary && !full {
@@ -162,6 +170,7 @@ func (s *scenario) checkWindows() (n int) {
 		}
 		end = m.End
 	}
+
 	if len(s.wrote) != n {
 		t.Errorf("%d windows, and intents of %d", n, len(s.wrote))
 	}
@@ -199,6 +208,7 @@ func TestClosingRulesHoldInRandomHistories(t *testing.T) {
 			t.Fatalf("seed %d", seed)
 		}
 	}
+
 	t.Logf("%d windows", windows)
 	if windows < 60*seasons {
 		t.Error("too few windows")
@@ -239,6 +249,7 @@ func TestPressureClosesOneQueue(t *testing.T) {
 		for range 3000 {
 			w.broker.push("large", "p", 1)
 		}
+
 		l := w.start(small)
 		w.waitFor(time.Minute, "two windows", func() bool { return l.k("large") == 2 && w.runningPipelines(l) == 0 })
 		for _, q := range []string{"orders", "other"} {
@@ -261,17 +272,20 @@ func TestPressureOfNewPartitions(t *testing.T) {
 		w.broker.push("orders", "p", 1)
 		l := w.start(func(c *config.Sink) { c.MemoryBytes, c.TargetBytes, c.MaxWindow = 1<<20, 1<<30, time.Hour })
 		w.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
+
 		const partitions = 4000
 		for i := range partitions {
 			w.broker.push("orders", fmt.Sprint(i), 1)
 		}
 		w.waitFor(time.Minute, "counted", func() bool { return l.queue("orders").Partitions == partitions+1 })
+
 		peak := l.s.output.plan.maxAppends(partitions+1, "merged")
 		for i := range partitions {
 			w.broker.push("orders", fmt.Sprint(i), 1)
 		}
 		w.waitFor(time.Minute, "a window", func() bool { return l.k("orders") > 0 })
 		elapse(10 * time.Second)
+
 		q := l.s.queues.all()[0]
 		q.mu.Lock()
 		if open := q.cursor.cutter.Status().Appends; open >= peak {

@@ -39,6 +39,7 @@ func (w *fixture) pushPeriodically(queues []string) (stop func()) {
 	for _, q := range queues {
 		w.broker.push(q, "p", 1)
 	}
+
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -55,6 +56,7 @@ func (w *fixture) pushPeriodically(queues []string) (stop func()) {
 			}
 		}
 	}()
+
 	return func() { close(done); <-ended }
 }
 
@@ -94,12 +96,14 @@ func (w *fixture) stopAndAudit(queues []string, procs ...*process) {
 		}
 		return true
 	})
+
 	for _, l := range procs {
 		l.stop()
 	}
 	for _, q := range queues {
 		w.checkExactlyOnce(q)
 	}
+
 	if keys := strings.Join(w.broker.kv.Keys(), " "); strings.Contains(keys, ":lease") ||
 		strings.Contains(keys, ":node=") {
 		w.t.Errorf("left behind: %s", keys)
@@ -115,6 +119,7 @@ func TestQueuesMoveWhenNodesComeAndGo(t *testing.T) {
 		a, b, c := w.node(1, queues, nil), w.node(2, queues, nil), w.node(3, queues, nil)
 		w.waitFor(5*time.Second, "two each", holds(2, 2, 2)(a, b, c))
 		elapse(time.Second)
+
 		for _, q := range queues {
 			owners, others := 0, 0
 			for i, l := range []*process{a, b, c} {
@@ -129,6 +134,7 @@ func TestQueuesMoveWhenNodesComeAndGo(t *testing.T) {
 				t.Errorf("%s: %d owners, %d who know them", q, owners, others)
 			}
 		}
+
 		if got := placementOf(a); got != (status.Placement{Held: 2, Nodes: 3, Queues: 6, Share: 2}) {
 			t.Error(got)
 		}
@@ -140,6 +146,7 @@ func TestQueuesMoveWhenNodesComeAndGo(t *testing.T) {
 		if took := time.Since(start); took < ttl/2 {
 			t.Errorf("the queues of a node that was killed are claimed after %v", took)
 		}
+
 		c = w.node(3, queues, nil)
 		w.waitFor(2*ttl+5*time.Second, "its share", holds(2, 2, 2)(a, b, c))
 		for _, l := range []*process{a, b} {
@@ -156,6 +163,7 @@ func TestQueuesMoveWhenNodesComeAndGo(t *testing.T) {
 
 		b.stop()
 		w.waitFor(time.Second, "those of the one that stopped", holds(3, 3)(a, c))
+
 		quiet()
 		w.stopAndAudit(queues, a, c)
 		if n := w.logged("queue fenced"); n != 0 {
@@ -180,6 +188,7 @@ func TestNodeAboveItsShareHandsOffAQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := names(2)
 		change := func(c *config.Sink) { c.MaxWindow, c.TargetBytes = time.Hour, 64<<20 }
+
 		// q1 gets over 1 MiB, so its window is finished before a handoff. q2 gets even more, so q1
 		// is the queue that is handed off.
 		for range 900 {
@@ -188,9 +197,11 @@ func TestNodeAboveItsShareHandsOffAQueue(t *testing.T) {
 		for range 1000 {
 			w.broker.push("q2", "p", 20)
 		}
+
 		a := w.node(1, queues, change)
 		w.waitFor(5*time.Second, "both", holds(2)(a))
 		elapse(5 * time.Second)
+
 		b := w.node(2, queues, change)
 		w.waitFor(ttl+time.Second, "released", func() bool {
 			return a.queue("q1").State == "released" || a.queue("q1").State == "held"
@@ -200,6 +211,7 @@ func TestNodeAboveItsShareHandsOffAQueue(t *testing.T) {
 		if st := a.queue("q1"); st.HeldBy != "node-2@h" || st.K != 1 || a.k("q2") != 0 {
 			t.Errorf("status %+v, other %v", st, a.queue("q2"))
 		}
+
 		for line, n := range map[string]int{
 			`"held":2,"share":1,"nodes":2,"queues":2,"message":"this node holds more than its share: giving one queue back"`: 1,
 			`"closing":true,"state":"filling","message":"giving the queue back: stopping the reads"`:                         1,
@@ -210,6 +222,7 @@ func TestNodeAboveItsShareHandsOffAQueue(t *testing.T) {
 				t.Errorf("%d times %s\n%s", w.logged(line), line, w.logs.String())
 			}
 		}
+
 		w.waitFor(time.Second, "over", func() bool { return placementOf(a).GivingBack == "" })
 		w.checkStable(3*ttl, a, b)
 		b.stop()
@@ -234,10 +247,12 @@ func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
 			for _, q := range queues {
 				w.broker.push(q, "p", 3)
 			}
+
 			a := w.node(1, queues, grace)
 			w.waitFor(5*time.Second, "both", holds(2)(a))
 			w.waitFor(time.Minute, "the upload", hasState(a, "q1", "upload", "failed"))
 			w.waitFor(time.Minute, "the other's window", hasState(a, "q2", "filling"))
+
 			for range 20 {
 				w.broker.push("q2", "p", 3) // q2 now has more data, so q1 is handed off
 			}
@@ -248,6 +263,7 @@ func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
 			})
 			w.waitFor(time.Second, "to be redone", func() bool { return b.queue("q1").Redo })
 			w.checkStable(3*ttl, a, b)
+
 			w.s3.ClearRules()
 			w.waitFor(3*time.Minute, "the window", func() bool { return b.k("q1") > a.k("q1") })
 			if text := metricsText(t, a.s); !strings.Contains(text, "queen_s3_queues_given_back_total 1") {
@@ -271,12 +287,14 @@ func TestPausedOwnerIsFenced(t *testing.T) {
 		w.waitFor(time.Minute, "the upload", func() bool { return w.requests("put") == 1 })
 		b := w.node(2, queues, nil)
 		elapse(time.Second)
+
 		a.stall.begin(true)
 		w.failRefreshes(1)
 		w.waitFor(ttl+2*time.Second, "taken", holds(1)(b))
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "two windows", func() bool { return b.k("orders") == 2 })
 		before := w.objects()
+
 		a.stall.end()
 		close(hold)
 		w.waitFor(2*time.Second, "rejected", hasState(a, "orders", "fenced"))
@@ -288,10 +306,12 @@ func TestPausedOwnerIsFenced(t *testing.T) {
 				t.Errorf("%s has changed", key)
 			}
 		}
+
 		elapse(ttl - time.Second)
 		if st := a.queue("orders"); st.State != "fenced" || st.HeldBy != "node-2@h" {
 			t.Errorf("within a TTL: %v", st)
 		}
+
 		w.broker.kv.Script(nil)
 		w.waitFor(2*time.Second, "held", hasState(a, "orders", "held"))
 		w.stopAndAudit(queues, a, b)
@@ -310,19 +330,23 @@ func TestPausedOwnerSendsNothing(t *testing.T) {
 		w.waitFor(time.Minute, "two parts", func() bool { return w.requests("multipart_part") >= 2 })
 		b := w.node(2, queues, change)
 		elapse(time.Second)
+
 		a.stall.begin(false)
 		w.failRefreshes(1)
 		w.waitFor(ttl+2*time.Second, "taken", holds(1)(b))
 		w.waitFor(time.Minute, "the window", func() bool { return b.k("orders") == 1 })
+
 		sends := func() int {
 			return w.requests("put") + w.requests("multipart_part") + w.requests("multipart_complete")
 		}
 		before := sends()
+
 		a.stall.end()
 		close(hold)
 		elapse(ttl)
 		w.broker.kv.Script(nil)
 		w.waitFor(ttl, "noticed", hasState(a, "orders", "fenced", "held"))
+
 		if n := sends() - before; n != 0 {
 			t.Errorf("%d requests after the lease's TTL", n)
 		}
@@ -376,10 +400,12 @@ func TestClusterSurvivesRandomFaults(t *testing.T) {
 				queues := names(4)
 				quiet := w.pushPeriodically(queues)
 				procs := make([]*process, 3)
+
 				for range 60 {
 					elapse(time.Duration(r.IntN(4000)) * time.Millisecond)
 					w.injectFault(r, procs, queues)
 				}
+
 				quiet()
 				for i, l := range procs {
 					if l == nil {
@@ -399,6 +425,7 @@ func (w *fixture) injectFault(r *rand.Rand, procs []*process, queues []string) {
 		procs[i] = w.node(i+1, queues, func(c *config.Sink) { c.MaxWindow = 3 * time.Second })
 		return
 	}
+
 	switch r.IntN(4) {
 	case 0:
 		l.killAndWait()

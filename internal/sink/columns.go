@@ -26,6 +26,7 @@ func (s columnScanner) inferColumns(
 		return schema, err
 	}
 	defer encoders.Release(1)
+
 	workers := s.memory.workers(w.K)
 	list := func(ctx context.Context) (record.Listing, error) {
 		list, err := s.out.log.Preview(ctx, s.queue, s.out.cfg.Name, w.K, w.Start, w.End)
@@ -34,6 +35,7 @@ func (s columnScanner) inferColumns(
 		}
 		return list, err
 	}
+
 	window := infer.Window{
 		List: list, Read: s.out.log.Bodies, Start: w.KeyStart, Now: s.out.log.SafeTime(), Workers: workers,
 	}

@@ -92,6 +92,7 @@ func TestLargestIntentAndPointerFitTheKVStore(t *testing.T) {
 	format := slices.MaxFunc(encode.NewRegistry(), func(a, b encode.Format) int {
 		return len(a.Encoder()) - len(b.Encoder())
 	})
+
 	in := sinkapi.Intent{
 		K: k, Start: now, End: now, From: new(now), At: now.ISO(), NotBefore: now, OmitEmpty: true,
 		Format: "parquet", Compression: "snappy", Layout: "per-partition", Align: "hour",

@@ -142,6 +142,7 @@ func TestHungCompactionTakesNoSlotFromItsQueue(t *testing.T) {
 		defer l.killAndWait()
 		l.mirror(1)
 		l.mirror(1)
+
 		w.broker.advanceClock(24 * time.Hour)
 		w.broker.push("orders", "p", 1)
 		w.broker.advanceClock(time.Minute)
@@ -149,6 +150,7 @@ func TestHungCompactionTakesNoSlotFromItsQueue(t *testing.T) {
 			isCompacted := func(r fakes3.Request) bool { return r.Op == "put" && strings.HasSuffix(r.Key, ".pq") }
 			return slices.ContainsFunc(w.s3.Requests(), isCompacted)
 		})
+
 		w.broker.push("orders", "p", 1)
 		w.broker.advanceClock(time.Minute)
 		w.waitFor(compactionTimeout/2, "window 4", func() bool { return l.k("orders") == 4 })

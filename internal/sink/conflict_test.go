@@ -74,6 +74,7 @@ func TestConflictIsDetectedDespiteBucketErrors(t *testing.T) {
 			withFixture(t, func(w *fixture) {
 				before := w.leaveEarlierIncarnation()
 				w.s3.Script(rule, fakes3.Rule{Op: "list", Status: 403, Code: "AccessDenied"})
+
 				l := w.start(nil)
 				elapse(30 * time.Second)
 				if entry := w.broker.kv.Get(intentKey); entry.Version != 0 {
@@ -108,12 +109,14 @@ func TestConflictIsDetectedBeforeRedo(t *testing.T) {
 					w.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"},
 						fakes3.Rule{Op: "list", Status: 403, Code: "AccessDenied"},
 						fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"})
+
 					l := w.start(nil)
 					w.waitFor(time.Minute, "the rejected upload", hasState(l, "orders", "failed"))
 					in, err := sinkapi.ParseIntent(w.broker.kv.Get(intentKey).Value)
 					if err != nil {
 						t.Fatal(err)
 					}
+
 					key := upload.ManifestKey("queen", record.DefaultTenant, "orders", 1)
 					text, _ := w.s3.Object(key)
 					m, err := upload.ParseManifest(text)
@@ -122,11 +125,13 @@ func TestConflictIsDetectedBeforeRedo(t *testing.T) {
 					}
 					change(&in, m)
 					w.s3.Put(key, m.Append(nil))
+
 					if restart {
 						l.killAndWait()
 						l = w.start(nil)
 						elapse(time.Second)
 					}
+
 					before := w.objects()
 					w.s3.ClearRules()
 					w.checkRejectedAsConflict(l, before)
@@ -183,6 +188,7 @@ func TestConflictIsDetectedAfterPrefixChange(t *testing.T) {
 		l := w.start(elsewhere)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		l.stop()
+
 		before := w.objects()
 		w.broker.push("orders", "p", 5)
 		l = w.start(nil)
@@ -191,10 +197,12 @@ func TestConflictIsDetectedAfterPrefixChange(t *testing.T) {
 			!strings.Contains(message, "only up to window 1") {
 			t.Error(message)
 		}
+
 		elapse(5 * time.Minute)
 		if !maps.Equal(before, w.objects()) {
 			t.Errorf("the bucket has changed: %v", w.s3.Keys())
 		}
+
 		l.stop()
 		l = w.start(elsewhere)
 		w.waitFor(2*time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
@@ -217,6 +225,7 @@ func TestEntryWithFutureTimeStopsQueue(t *testing.T) {
 			withFixture(t, func(w *fixture) {
 				w.broker.push("orders", "p", 5)
 				w.broker.kv.Put(key, value, 0)
+
 				l := w.start(nil)
 				w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
 				if message := fmt.Sprint(l.queue("orders").LastError); !strings.Contains(message, key) ||
@@ -227,6 +236,7 @@ func TestEntryWithFutureTimeStopsQueue(t *testing.T) {
 				if w.requests("put") != 0 || string(w.broker.kv.Get(key).Value) != value {
 					t.Error("something was written")
 				}
+
 				w.broker.kv.Delete(key)
 				w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				w.checkExactlyOnce("orders")

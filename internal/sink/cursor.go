@@ -50,11 +50,13 @@ func newCursor(
 	if err != nil {
 		return nil, err
 	}
+
 	rules := out.rules(format, settings.maxWindow, queue.Partitions)
 	cutter, err := window.New(rules, position.At, position.K+1, position.Redo)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &cursor{
 		out:           out,
 		queue:         queue,
@@ -130,6 +132,7 @@ func (c *cursor) progress() status.Progress {
 	if !c.valid() {
 		return progress
 	}
+
 	position := c.committed()
 	// Discovery fills the window concurrently. Read the feed first, so that every append that the
 	// feed has passed on is visible in the cutter.
@@ -137,6 +140,7 @@ func (c *cursor) progress() status.Progress {
 	open := c.cutter.Status()
 	progress.Buffered = open.Weight
 	progress.MaxWindow = c.settings.maxWindow
+
 	// Between cutting a window and committing it, the cutter is ahead of the position.
 	if position.Redo != nil || open.Appends != 0 || open.K != position.K+1 {
 		return progress
@@ -144,6 +148,7 @@ func (c *cursor) progress() status.Progress {
 	if !quiet {
 		through = open.Watermark
 	}
+
 	// Check last that the queue still exists. If the queue is recreated after this check, all its
 	// new records are later than the reported time, so the result stays true.
 	if c.isCurrent() {

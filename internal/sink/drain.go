@@ -28,6 +28,7 @@ func (s *Sink) Drain(ctx context.Context) error {
 	if !s.running.Load() {
 		return nil
 	}
+
 	timer := time.NewTimer(s.cfg.ShutdownGrace * 9 / 10)
 	defer timer.Stop()
 	for {
@@ -84,6 +85,7 @@ func (s *Sink) drainResult(cause error) status.DrainResult {
 			result.OpenWindows = append(result.OpenWindows, fmt.Sprintf("%s %d", q.name, openWindow))
 		}
 	}
+
 	if errors.Is(cause, errGraceExpired) {
 		result.Cause = cause
 	}

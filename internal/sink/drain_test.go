@@ -29,6 +29,7 @@ func TestDrainFinishesOnlyLargeWindows(t *testing.T) {
 					w.broker.push("orders", "p", 10)
 				}
 				elapse(8 * time.Second)
+
 				l.stop()
 				if k := l.k("orders"); k != c.windows {
 					t.Errorf("k = %d after the drain, want %d", k, c.windows)
@@ -42,6 +43,7 @@ func TestDrainFinishesOnlyLargeWindows(t *testing.T) {
 				if line := `"committed_k":0,"redo":false,"checkpoint_k":"none","positions":0,"message":"queue restored"`; w.logged(line) != 1 {
 					t.Errorf("no %s in %s", line, w.logs.String())
 				}
+
 				l = w.start(func(c *config.Sink) { long(c); c.MaxWindow = 10 * time.Second })
 				w.waitFor(time.Minute, "the rest", func() bool { return w.audit("orders") == c.appends*10 })
 				l.stop()
@@ -59,6 +61,7 @@ func TestDrainFinishesTheOpenWindow(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
+
 		go func() {
 			elapse(2 * time.Second)
 			fails := 6
@@ -71,6 +74,7 @@ func TestDrainFinishesTheOpenWindow(t *testing.T) {
 			})
 			close(hold)
 		}()
+
 		l.stop()
 		if k := l.k("orders"); k != 1 {
 			t.Errorf("k = %d, want 1", k)
@@ -90,6 +94,7 @@ func TestDrainEndsAfterGracePeriod(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
+
 		start := time.Now()
 		l.stop()
 		if took := time.Since(start); took < 25*time.Second || took > 30*time.Second {
@@ -104,6 +109,7 @@ func TestDrainEndsAfterGracePeriod(t *testing.T) {
 		if line := `"level":"warn","queues":["orders"],"open_windows":["orders 1"],"why":"the shutdown grace period expired"`; w.logged(line) != 1 {
 			t.Errorf("no %s in %s", line, w.logs.String())
 		}
+
 		l = w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.audit("orders")
@@ -196,6 +202,7 @@ func TestIdleQueueRunsNoPipeline(t *testing.T) {
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		elapse(10 * time.Second)
+
 		batches := 0
 		w.broker.kv.Trace(func(string) { batches++ })
 		for range 300 {
@@ -210,6 +217,7 @@ func TestIdleQueueRunsNoPipeline(t *testing.T) {
 				t.Fatal("red")
 			}
 		}
+
 		if batches < 50 || batches > 64 {
 			t.Errorf("%d batches in 300 s, one refresh and one presence entry each 10 s are expected", batches)
 		}
@@ -225,6 +233,7 @@ func TestStatusAndMetrics(t *testing.T) {
 		elapse(10*time.Second + 320*time.Millisecond)
 		golden(t, "status.json", statusText(t, l.s))
 		golden(t, "metrics.txt", metricsText(t, l.s))
+
 		l.stop()
 		text := metricsText(t, l.s)
 		for _, gauge := range []string{
@@ -249,6 +258,7 @@ func TestDrainOfMultipartUploadEndsAfterGracePeriod(t *testing.T) {
 			Op: "multipart_abort", Hold: make(chan struct{}),
 		})
 		w.waitFor(time.Minute, "the upload", func() bool { return w.requests("multipart_part") > 0 })
+
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second) // as the node does
 		defer cancel()

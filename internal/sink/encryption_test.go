@@ -37,6 +37,7 @@ func TestOnlyNodeWithKeyMirrorsEncryptedQueue(t *testing.T) {
 			w.broker.encrypt("orders", rightKey)
 			w.broker.push("open", "p", 3)
 			queues := func(cfg *config.Sink) { cfg.Queues = []string{"orders", "open"} }
+
 			w.key = c.key
 			l := w.start(queues)
 			w.waitFor(time.Minute, "left alone",
@@ -56,6 +57,7 @@ func TestOnlyNodeWithKeyMirrorsEncryptedQueue(t *testing.T) {
 			if err != nil || in.Key != rightKey || in.Unknown != "" {
 				t.Fatalf("intent %+v, %v", in, err)
 			}
+
 			before := w.requests("put")
 			w.key = c.key
 			elapse(time.Minute) // the lease of the dead process expires
@@ -88,6 +90,7 @@ func TestQueueIsReleasedWhenItBecomesEncrypted(t *testing.T) {
 		w.broker.push("orders", "p", 1)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 		w.broker.push("orders", "p", 1)
 		w.broker.encrypt("orders", rightKey)
 		w.waitFor(time.Minute, "released", failedFor(l, "orders", "this node has none"))
@@ -98,6 +101,7 @@ func TestQueueIsReleasedWhenItBecomesEncrypted(t *testing.T) {
 			t.Error("the lease is held")
 		}
 		l.stop()
+
 		w.key = rightKey
 		l = w.start(nil)
 		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })

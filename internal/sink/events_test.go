@@ -45,6 +45,7 @@ func TestRedoCausesAtMostTwoEqualBucketEvents(t *testing.T) {
 					w.broker.push("orders", "p", 20)
 					w.broker.push("orders", "q", 20)
 				}
+
 				l := w.start(func(s *config.Sink) { change(s); s.CrashAt = c.point })
 				<-l.ended
 				elapse(time.Second)
@@ -52,6 +53,7 @@ func TestRedoCausesAtMostTwoEqualBucketEvents(t *testing.T) {
 				w.waitFor(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				records := w.audit("orders")
 				l.stop()
+
 				events := map[string][]string{}
 				for _, event := range w.created() {
 					key, sum, _ := strings.Cut(event, " ")

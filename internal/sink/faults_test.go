@@ -17,6 +17,7 @@ func TestUnreachableBucket(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
 		w.s3.Script(fakes3.Rule{Op: "head", Status: 503, Times: 5})
+
 		l := w.start(nil)
 		elapse(500 * time.Millisecond)
 		if r := l.report(); r.OK || !reachableIs(r.Bucket, false) ||
@@ -26,6 +27,7 @@ func TestUnreachableBucket(t *testing.T) {
 		if keys := w.broker.kv.Keys(); len(keys) != 0 {
 			t.Errorf("claimed before the bucket responded: %v", keys)
 		}
+
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		if r := l.report(); !r.OK || !reachableIs(r.Bucket, true) {
 			t.Errorf("bucket %v", r.Bucket)
@@ -55,6 +57,7 @@ func TestWindowSurvivesFiftyFailedPuts(t *testing.T) {
 			fakes3.Rule{Op: "put", Key: "w-*", Status: 503, Code: "SlowDown", Times: 15},
 			fakes3.Rule{Op: "put", Key: "w-*", Disconnect: fakes3.MidBody, Times: 10},
 			fakes3.Rule{Op: "put", Key: "w-*", Disconnect: fakes3.BeforeBody, Times: 10})
+
 		l := w.start(nil)
 		w.waitFor(time.Hour, "a red health", func() bool { return !l.report().OK })
 		w.waitFor(2*time.Hour, "window 1", func() bool { return l.k("orders") == 1 })
@@ -64,6 +67,7 @@ func TestWindowSurvivesFiftyFailedPuts(t *testing.T) {
 		if n := w.audit("orders"); n != 500 {
 			t.Errorf("%d records, want 500", n)
 		}
+
 		w.waitFor(time.Minute, "green", func() bool { return l.report().OK })
 		if n := w.requests("put"); n < 52 {
 			t.Errorf("%d puts", n)
@@ -100,12 +104,14 @@ func TestFencedByAnotherInstance(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 		second := w.start(func(c *config.Sink) { c.Instance = "node-2@h" })
 		w.waitFor(time.Minute, "held", hasState(second, "orders", "held"))
 		if st := second.queue("orders"); st.HeldBy != "node-1@h" || st.CompleteThrough != "" ||
 			st.LagSeconds != nil {
 			t.Errorf("status %+v", st)
 		}
+
 		// The first process cannot reach the cluster for a while.
 		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if strings.Contains(string(ops[0].Value), "node-1@h") {
@@ -116,6 +122,7 @@ func TestFencedByAnotherInstance(t *testing.T) {
 		w.waitFor(2*time.Minute, "the second owns it", func() bool { return second.queue("orders").OwnedHere })
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "window 2", func() bool { return second.k("orders") == 2 })
+
 		w.broker.kv.Script(nil)
 		w.waitFor(2*time.Minute, "the first has noticed", hasState(l, "orders", "fenced", "held"))
 		if w.logged("queue fenced") == 0 {
@@ -124,6 +131,7 @@ func TestFencedByAnotherInstance(t *testing.T) {
 		if n := w.audit("orders"); n != 10 {
 			t.Errorf("%d records, want 10", n)
 		}
+
 		second.stop()
 		w.waitFor(2*time.Minute, "the first has it back", func() bool { return l.queue("orders").OwnedHere })
 		w.waitFor(time.Second, "restored", func() bool { return l.k("orders") == 2 })
@@ -149,11 +157,13 @@ func TestUnknownOutcomesSkipNoWindow(t *testing.T) {
 			}
 			return committest.None
 		})
+
 		l := w.start(nil)
 		for i := range 6 {
 			w.broker.push("orders", "p", 5)
 			w.waitFor(2*time.Minute, "a window", func() bool { return l.k("orders") == uint64(i+1) })
 		}
+
 		if n := w.audit("orders"); n != 30 {
 			t.Errorf("%d records, want 30", n)
 		}
@@ -236,12 +246,14 @@ func TestUnknownIntent(t *testing.T) {
 			w.broker.push("orders", "p", 1)
 			w.broker.kv.Put("s3:default:orders:start", `{"start":"earliest"}`, 0)
 			w.broker.kv.Put("s3:default:orders:intent", c.intent, 0)
+
 			l := w.start(nil)
 			w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
 			if st := l.queue("orders"); st.OwnedHere ||
 				!strings.Contains(fmt.Sprint(st.LastError.Message), c.wantText) {
 				t.Errorf("status %+v", st)
 			}
+
 			elapse(5 * time.Minute)
 			if w.requests("put") != 0 || string(w.broker.kv.Get("s3:default:orders:intent").Value) != c.intent {
 				t.Error("put under an unknown intent, or written over it")
@@ -258,10 +270,12 @@ func TestChangedSettings(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
 		<-l.ended
+
 		l = w.start(func(c *config.Sink) { c.Compression, c.Align = "gzip", "day" })
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+
 		var kinds []string
 		for _, key := range w.s3.Keys() {
 			extension := key[strings.LastIndexByte(key, '.'):]
@@ -283,6 +297,7 @@ func TestLostIsNeverSilent(t *testing.T) {
 		elapse(10 * time.Second)
 		w.broker.trim("orders")
 		w.broker.push("orders", "p", 2)
+
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		if st := l.queue("orders"); st.RecordsLost != 5 || st.Records != 2 {
 			t.Errorf("status %+v", st)
@@ -290,6 +305,7 @@ func TestLostIsNeverSilent(t *testing.T) {
 		if w.logged("records went away before the sink read them") != 1 {
 			t.Error(w.logs.String())
 		}
+
 		// With 25 lost ranges, the log lines name only the first 10. The manifest has all of them.
 		for n := range 25 {
 			w.broker.push("orders", fmt.Sprint("p", n), 1)

@@ -22,6 +22,7 @@ func TestNothingIsSentAfterTheDeadline(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 500})
 		l := w.start(func(c *config.Sink) { c.LeaseTTL = 6 * time.Second })
 		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
+
 		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		elapse(8 * time.Second)
 		sent := w.requests("put")
@@ -29,6 +30,7 @@ func TestNothingIsSentAfterTheDeadline(t *testing.T) {
 		if n := w.requests("put"); sent == 0 || n != sent {
 			t.Errorf("%d requests before the deadline, %d after", sent, n-sent)
 		}
+
 		w.broker.kv.Script(nil)
 		w.s3.ClearRules()
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
@@ -48,12 +50,14 @@ func TestPartitionedNodeReportsNoOwnership(t *testing.T) {
 		if st := l.queue("orders"); !st.OwnedHere || st.State != "filling" {
 			t.Fatal(st)
 		}
+
 		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		elapse(7 * time.Second)
 		st := l.queue("orders")
 		if st.OwnedHere || st.State != "claiming" {
 			t.Errorf("cut off: %v", st)
 		}
+
 		w.broker.kv.Script(nil)
 		w.waitFor(time.Minute, "it owns the queue again", func() bool { return l.queue("orders").OwnedHere })
 		l.stop()
@@ -67,6 +71,7 @@ func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: hold})
 		w.broker.push("orders", "p", 5)
@@ -76,10 +81,12 @@ func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 		if string(at) > pushed {
 			t.Errorf("complete through %v with a record of %v on its way", at, pushed)
 		}
+
 		elapse(20 * time.Second)
 		if st := l.queue("orders"); st.CompleteThrough != at || *st.LagSeconds < 20 {
 			t.Errorf("from %v to %v, lag %v", at, st.CompleteThrough, st.LagSeconds)
 		}
+
 		close(hold)
 		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
 		l.stop()
@@ -139,11 +146,13 @@ func TestAnotherEncoder(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
 		<-l.ended
+
 		key := "s3:default:orders:intent"
 		var in sinkapi.Intent
 		if err := json.Unmarshal(w.broker.kv.Get(key).Value, &in); err != nil {
 			t.Fatal(err)
 		}
+
 		have, at := in.Encoder, in.At
 		in.Encoder = "an older one"
 		text, err := json.Marshal(in)
@@ -151,6 +160,7 @@ func TestAnotherEncoder(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.broker.kv.Put(key, string(text), 0)
+
 		before := w.requests("put")
 		elapse(time.Second)
 		l = w.start(nil)
@@ -158,6 +168,7 @@ func TestAnotherEncoder(t *testing.T) {
 		if n := w.requests("put"); n != before {
 			t.Errorf("%d requests before the deadline of the old owner's had passed", n-before)
 		}
+
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		if err := json.Unmarshal(w.broker.kv.Get(key).Value, &in); err != nil || in.Encoder != have || in.At == at {
 			t.Errorf("intent %+v: %v", in, err)
@@ -181,6 +192,7 @@ func TestStalledOwnerSendsNothing(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Hold: hold})
 		l := w.start(nil)
 		w.waitFor(time.Minute, "the first try", func() bool { return w.requests("put") == 1 })
+
 		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		stood.Store(int64(time.Minute))
 		close(hold)
@@ -188,6 +200,7 @@ func TestStalledOwnerSendsNothing(t *testing.T) {
 		if n := w.requests("put"); n != 1 {
 			t.Errorf("%d requests, the second after the lease's TTL", n)
 		}
+
 		w.broker.kv.Script(nil)
 		w.s3.ClearRules()
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })

@@ -64,6 +64,7 @@ func (g *fakeGlue) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if json.NewDecoder(r.Body).Decode(&request) != nil {
 		return
 	}
+
 	action := strings.TrimPrefix(r.Header.Get("X-Amz-Target"), "AWSGlue.")
 	g.mu.Lock()
 	g.requests = append(g.requests, r.Host+" "+action)
@@ -72,6 +73,7 @@ func (g *fakeGlue) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if intercept != nil && intercept(action, w, r) {
 		return
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	table := request.TableInput
@@ -228,10 +230,12 @@ func TestGlueNeverDelaysMirroringOrTheTable(t *testing.T) {
 				defer l.stop()
 				l.publish()
 				l.waitForGlue(1)
+
 				glue.setIntercept(func(_ string, w http.ResponseWriter, r *http.Request) bool {
 					fault(w, r)
 					return true
 				})
+
 				began := time.Now()
 				for range 4 {
 					l.publish()
@@ -239,6 +243,7 @@ func TestGlueNeverDelaysMirroringOrTheTable(t *testing.T) {
 				if took := time.Since(began); took > 4*14*time.Second || !l.report().OK {
 					t.Errorf("four versions took %v: %+v", took, l.report())
 				}
+
 				l.waitForGlueError(want)
 				if g := l.report().Glue; g.LagSeconds < 25 || g.TablesBehind != 1 {
 					t.Errorf("%+v", g)
@@ -250,6 +255,7 @@ func TestGlueNeverDelaysMirroringOrTheTable(t *testing.T) {
 				if w.logged(token) > 0 || w.logged("cannot update Glue") == 0 {
 					t.Error(w.logs.String())
 				}
+
 				glue.setIntercept(nil)
 				l.waitForGlue(5)
 			})
@@ -264,6 +270,7 @@ func TestLateUpdateDoesNotSetGlueBack(t *testing.T) {
 		first := w.start(withGlue)
 		first.publish()
 		first.waitForGlue(1)
+
 		held, release := make(chan struct{}), make(chan struct{})
 		glue.setIntercept(func(action string, _ http.ResponseWriter, _ *http.Request) bool {
 			if action == "UpdateTable" {
@@ -273,6 +280,7 @@ func TestLateUpdateDoesNotSetGlueBack(t *testing.T) {
 			}
 			return false
 		})
+
 		first.mirror(1)
 		<-held
 		if pin := w.pin(); pin != 1 {
@@ -285,6 +293,7 @@ func TestLateUpdateDoesNotSetGlueBack(t *testing.T) {
 		second.waitForTable(2)
 		second.publish()
 		second.waitForGlue(3)
+
 		close(release)
 		elapse(time.Second)
 		if version := versionIn(glue.get("orders")); version != 3 {
@@ -306,6 +315,7 @@ func TestGlueReplacesOnlyOlderVersionsOfTheTable(t *testing.T) {
 			defer l.stop()
 			l.publish()
 			l.waitForGlue(1)
+
 			newer := strings.TrimPrefix(metadataURL(50), "s3://lake/")
 			w.s3.Put(newer, []byte("{}"))
 			glue.set(map[string]string{"metadata_location": c.url})
@@ -337,6 +347,7 @@ func TestConfirmationEndsWhenGlueLacksTheTable(t *testing.T) {
 			})
 		}
 	}
+
 	for want, lose := range map[string]func(*fakeGlue){
 		"left alone":               func(g *fakeGlue) { g.set(nil) },
 		"allow glue:":              freezeAt(1, "AccessDeniedException"),     // an older version
@@ -355,17 +366,20 @@ func TestConfirmationEndsWhenGlueLacksTheTable(t *testing.T) {
 				_ = json.Unmarshal(w.broker.kv.Get(sinkstate.GlueKey("default", "orders")).Value, &entry)
 				return entry.K
 			}
+
 			l := w.start(withGlue)
 			defer l.stop()
 			l.publish()
 			l.publish()
 			l.waitForGlue(2)
+
 			lose(glue)
 			elapse(glueCheckInterval)
 			l.waitForGlueError(want)
 			if k := confirmed(); k != 0 {
 				t.Errorf("%s: window %d is still confirmed", want, k)
 			}
+
 			glue.setIntercept(nil)
 			glue.set(map[string]string{"metadata_location": metadataURL(2)})
 			l.waitForGlue(2)
@@ -418,6 +432,7 @@ func TestDropSucceedsOnlyWhenGlueHasIt(t *testing.T) {
 		defer l.stop()
 		l.publish()
 		l.waitForGlue(1)
+
 		drop := func() (failure string) {
 			resp, err := l.s.tables.DropDays(w.t.Context(), sinkadmin.DropRequest{Before: "2100-01-01"})
 			if err != nil {
@@ -425,6 +440,7 @@ func TestDropSucceedsOnlyWhenGlueHasIt(t *testing.T) {
 			}
 			return resp.Tables[0].Error
 		}
+
 		glue.setIntercept(func(_ string, w http.ResponseWriter, _ *http.Request) bool {
 			glueError(w, "AccessDeniedException", "")
 			return true
@@ -432,6 +448,7 @@ func TestDropSucceedsOnlyWhenGlueHasIt(t *testing.T) {
 		if failure := drop(); !strings.Contains(failure, "Glue may name an older version") {
 			t.Errorf("while Glue refuses, the error is %q", failure)
 		}
+
 		glue.setIntercept(nil)
 		if failure, version := drop(), versionIn(glue.get("orders")); failure != "" || version != 2 {
 			t.Errorf("Glue names version %d, and the error is %q", version, failure)

@@ -129,6 +129,7 @@ func (w *fixture) start(change func(*config.Sink)) *process {
 	if change != nil {
 		change(cfg)
 	}
+
 	ctx, cancel := context.WithCancel(w.t.Context())
 	l := &process{w: w, cancel: cancel, ended: make(chan struct{})}
 	l.link.Store(w.link)
@@ -137,6 +138,7 @@ func (w *fixture) start(change func(*config.Sink)) *process {
 		w.t.Fatal(err)
 	}
 	l.s = s
+
 	go func() {
 		defer close(l.ended)
 		l.err = s.Run(ctx)
@@ -233,6 +235,7 @@ func (l *process) dial(ctx context.Context, network, addr string) (net.Conn, err
 		l.w.glue.dialed.Store(addr)
 		return l.w.glue.net.Dialer("sink")(ctx, "glue")
 	}
+
 	server := l.w.s3
 	link := l.link.Load()
 	if link != nil && link.refuses {
@@ -241,6 +244,7 @@ func (l *process) dial(ctx context.Context, network, addr string) (net.Conn, err
 	if link != nil && link.server != nil {
 		server = link.server
 	}
+
 	c, err := server.Dial(ctx, network, addr)
 	if err == nil && link != nil && link.uplink != nil {
 		c = link.uplink.Wrap(c)
@@ -338,6 +342,7 @@ func (w *fixture) audit(queue string) int {
 	named := map[string]bool{}
 	objects := w.objects()
 	lost := 0
+
 	for k := uint64(1); ; k++ {
 		key := upload.ManifestKey("queen", record.DefaultTenant, queue, k)
 		text, ok := w.s3.Object(key)
@@ -348,6 +353,7 @@ func (w *fixture) audit(queue string) int {
 		if err != nil {
 			w.t.Fatal(err)
 		}
+
 		for _, o := range m.Objects {
 			named[o.Key] = true
 			if objects[o.Key] != o.SHA256 {
@@ -358,6 +364,7 @@ func (w *fixture) audit(queue string) int {
 			lost += int(r.To - r.From + 1)
 		}
 	}
+
 	records := 0
 	for key := range objects {
 		if !strings.Contains(key, "/tenant=") || strings.Contains(key, "/_queen/") ||
@@ -367,6 +374,7 @@ func (w *fixture) audit(queue string) int {
 		if !named[key] {
 			w.t.Errorf("%s is in no manifest", key)
 		}
+
 		data, _ := w.s3.Object(key)
 		codec := map[string]string{"zst": "zstd", "gz": "gzip", "jsonl": "none"}[key[strings.LastIndexByte(key,
 			'.')+1:]]
@@ -382,6 +390,7 @@ func (w *fixture) audit(queue string) int {
 			seen[fmt.Sprintf("%s %d %s %s", row.Partition, row.Offset, row.TxID, row.Payload)]++
 		}
 	}
+
 	w.compare(queue, seen, lost)
 	return records
 }

@@ -30,6 +30,7 @@ func TestQueueThatIsNotMirroredIsUnhealthy(t *testing.T) {
 				prepare(w)
 				l := w.start(func(c *config.Sink) { c.All, c.Queues = true, nil })
 				defer l.stop()
+
 				elapse(45 * time.Second)
 				if health := l.report().Health; health.OK || health.Reason != reason || health.Queue != "orders" {
 					t.Errorf("health %+v", health)
@@ -42,6 +43,7 @@ func TestQueueThatIsNotMirroredIsUnhealthy(t *testing.T) {
 						t.Errorf("the metrics lack %s", want)
 					}
 				}
+
 				w.s3.ClearRules()
 				w.broker.kv.Script(nil)
 				w.broker.encrypt("orders", "")

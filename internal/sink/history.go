@@ -58,6 +58,7 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 	if err := o.lease.Check(); err != nil {
 		return err // the next owner may have written the object
 	}
+
 	position := "has no commit pointer for it"
 	if committed > 0 {
 		position = fmt.Sprintf("has committed only up to window %d", committed)
@@ -66,6 +67,7 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 	if o.cfg.Tenant != record.DefaultTenant {
 		command += " --tenant " + o.cfg.Tenant
 	}
+
 	return &blockedError{err: fmt.Errorf(
 		"the bucket already holds windows of queue %q (%s), but this broker %s: "+
 			"if the broker runs on the wrong data directory, correct QUEEN_RAFT_DIR; "+
@@ -82,6 +84,7 @@ func FindBlockedQueue(ctx context.Context, client *s3client.Client, cfg *config.
 		if err != nil {
 			return "", err
 		}
+
 		identity := upload.Identity{Sink: cfg.Name, Tenant: cfg.Tenant, Queue: queue}
 		history := upload.History{Client: client, Identity: identity, Prefix: cfg.Prefix}
 		key, err := commit.Position{}.FindUnexplained(ctx, history)
@@ -104,6 +107,7 @@ func selectedQueues(ctx context.Context, client *s3client.Client, cfg *config.Si
 				return
 			}
 		}
+
 		if !cfg.All && len(cfg.Patterns) == 0 {
 			return
 		}
@@ -120,6 +124,7 @@ func selectedQueues(ctx context.Context, client *s3client.Client, cfg *config.Si
 				if key == "" {
 					break
 				}
+
 				escaped, _, _ := strings.Cut(strings.TrimPrefix(key, root), "/")
 				after = max(key, root+escaped+"0") // skips the rest of the directory: 0 follows / in ASCII
 				queue, err := url.PathUnescape(escaped)
@@ -161,9 +166,11 @@ func (s *Sink) Resume(ctx context.Context, req sinkadmin.ResumeRequest) (sinkadm
 	}
 	slices.Sort(names)
 	names = slices.Compact(names)
+
 	results := make([]sinkadmin.ResumedQueue, len(names))
 	comparer, cancel := resume.NewComparer(ctx, s.log)
 	defer cancel()
+
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentResumes)
 	for i, name := range names {
@@ -176,6 +183,7 @@ func (s *Sink) Resume(ctx context.Context, req sinkadmin.ResumeRequest) (sinkadm
 		})
 	}
 	_ = group.Wait() // errors are in the results
+
 	results = slices.DeleteFunc(results, func(r sinkadmin.ResumedQueue) bool { return r.LakeK == 0 && r.Error == "" })
 	return sinkadmin.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}, nil
 }
@@ -190,11 +198,13 @@ func (s *Sink) resumeQueue(
 	if err != nil {
 		return err
 	}
+
 	history := s.output.history(s.output.client, name)
 	key, err := position.FindUnexplained(ctx, history)
 	if err != nil {
 		return err
 	}
+
 	if key == "" {
 		if _, exists := s.catalog.Find(name); !exists && position.K == 0 && req.Queue != "" {
 			return errors.New("neither the broker nor the lake has such a queue: check the name and the tenant")
@@ -205,6 +215,7 @@ func (s *Sink) resumeQueue(
 		}
 		return nil
 	}
+
 	if current, err := position.Current(ctx); !current {
 		return err // the queue is running, and has just written that object
 	}
@@ -213,6 +224,7 @@ func (s *Sink) resumeQueue(
 	if err != nil {
 		return err
 	}
+
 	pointer := sinkapi.Pointer{
 		K:             last.K,
 		End:           max(last.End, position.At), // never mirror a record twice
@@ -225,6 +237,7 @@ func (s *Sink) resumeQueue(
 	pointer.Series = pointer.NextSeries(s.output.spec.Location(), sinkapi.OriginResume)
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
+
 	if info, exists := s.catalog.Find(name); exists {
 		err := comparer.ListSkipped(ctx, result, info.ID, history, position.Position, last)
 		accepted := req.AcceptLoss && errors.Is(err, resume.ErrNotInLake)
@@ -235,6 +248,7 @@ func (s *Sink) resumeQueue(
 	if req.DryRun {
 		return nil
 	}
+
 	// MarkResumed writes an object that warns readers that offsets may repeat. Write it before
 	// moving the pointer, so that a crash in between cannot leave a resumed lake without a warning.
 	if err := history.MarkResumed(ctx, last); err != nil {
@@ -243,6 +257,7 @@ func (s *Sink) resumeQueue(
 	if err := position.MovePointer(ctx, pointer); err != nil {
 		return err
 	}
+
 	s.reporter.Resumed(*result)
 	if q := s.queues.get(name); q != nil {
 		// An owner on another node is not told. It notices the resume when it renews its lease.
@@ -261,6 +276,7 @@ func (s *Sink) findResumePoint(
 	if last != nil {
 		unexplained, err = history.DataAfter(ctx, last.K, last.End)
 	}
+
 	switch safe := s.log.SafeTime(); {
 	case err != nil:
 		return nil, err

@@ -26,6 +26,7 @@ func TestNoIntegerIsRounded(t *testing.T) {
 		w.broker.push("orders", "p", 2)
 		w.broker.trim("orders")
 		w.broker.push("orders", "p", 1)
+
 		l := w.start(func(c *config.Sink) { c.Compression = "none" })
 		w.waitFor(time.Minute, "the window", func() bool { return w.logged(`"window committed"`) == 1 })
 		if text := statusText(t, l.s); !strings.Contains(text, fmt.Sprintf(`"k": %d,`, aboveFloat53)) {
@@ -39,6 +40,7 @@ func TestNoIntegerIsRounded(t *testing.T) {
 				t.Errorf("the log does not say %s:\n%s", want, w.logs.String())
 			}
 		}
+
 		manifest, _ := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", aboveFloat53))
 		for _, want := range []string{
 			fmt.Sprintf(`"k":%d,`, aboveFloat53), fmt.Sprintf(`{"partition":"p","from":%d,"to":%d}`,
@@ -48,6 +50,7 @@ func TestNoIntegerIsRounded(t *testing.T) {
 				t.Errorf("the manifest rounds: want %s in %s", want, manifest)
 			}
 		}
+
 		lines := ""
 		for _, key := range w.s3.Keys() {
 			if strings.Contains(key, fmt.Sprintf("/w-%d-", aboveFloat53)) {

@@ -112,11 +112,13 @@ func TestRedoIsTheSameOnAnyNode(t *testing.T) {
 				w.broker.push("orders", "b", 10)
 				w.broker.push("orders", "a", 10)
 			}
+
 			runtime.GOMAXPROCS(2)
 			large := func(c *config.Sink) { c.TargetBytes = 64 << 20 }
 			l := w.start(func(c *config.Sink) { large(c); c.CrashAt = point })
 			<-l.ended
 			elapse(time.Minute)
+
 			runtime.GOMAXPROCS(1)
 			l = w.start(func(c *config.Sink) { large(c); c.FetchConcurrency, c.Threads = 1, 1 })
 			w.drainAndAudit(l)
@@ -164,6 +166,7 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 		for range 3 {
 			w.broker.push("orders", "p", 2)
 		}
+
 		cfg := settings(w.s3.Endpoint())
 		ctx, cancel := context.WithCancel(w.t.Context())
 		defer cancel()
@@ -177,6 +180,7 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		l.s = s
 		go func() {
 			defer close(l.ended)
@@ -202,11 +206,13 @@ func TestPointerWithUnknownOutcomeIsReadBack(t *testing.T) {
 			}
 			return committest.None
 		})
+
 		l := w.start(shortWindows)
 		for range 30 {
 			w.broker.push("orders", "p", 1)
 			elapse(time.Second)
 		}
+
 		l.killAndWait()
 		w.broker.push("orders", "p", 1)
 		elapse(time.Minute)
@@ -344,6 +350,7 @@ func TestNextWindowWaitsForThePointer(t *testing.T) {
 		for range 40 {
 			w.broker.push("orders", "p", 10)
 		}
+
 		var blocked atomic.Bool
 		blocked.Store(true)
 		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
@@ -352,6 +359,7 @@ func TestNextWindowWaitsForThePointer(t *testing.T) {
 			}
 			return committest.None
 		})
+
 		// Give the sink memory for many windows, so that window 2 is not waiting for memory.
 		l := w.start(func(c *config.Sink) { c.TargetBytes, c.MemoryBytes = 16<<10, 1<<30 })
 		elapse(time.Minute)
@@ -361,6 +369,7 @@ func TestNextWindowWaitsForThePointer(t *testing.T) {
 		if entry := string(w.broker.kv.Get(intentKey).Value); !strings.HasPrefix(entry, `{"k":1,`) {
 			t.Errorf("the intent is %s", entry)
 		}
+
 		blocked.Store(false)
 		w.drainAndAudit(l)
 		if k := l.k("orders"); k < 3 {

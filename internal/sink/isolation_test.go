@@ -32,15 +32,18 @@ func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
 			hanging, _ := w.addSink(fakes3.Rule{Op: "put", Key: "w-*", Hold: make(chan struct{})})
 			hanging.broker.push("orders", "p", 6)
 		}
+
 		l := w.start(nil)
 		stop := w.pushSteadily("orders")
 		w.waitFor(time.Minute, "the first record", func() bool { _, known := lagOf(l.queue("orders")); return known })
+
 		worst := 0.0
 		for range 150 { // long enough for the first timeout and retry
 			elapse(time.Second)
 			lag, _ := lagOf(l.queue("orders"))
 			worst = max(worst, lag)
 		}
+
 		if !w.shared.budget.Waiting() {
 			w.t.Error("the hanging windows do not compete for memory")
 		}
@@ -48,6 +51,7 @@ func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
 			w.t.Errorf("the lag was %.1f s, want at most %.0f s (two windows of 10 s, plus the guard of 2 s)",
 				worst, limit)
 		}
+
 		stop()
 		l.stop()
 	})
@@ -62,14 +66,17 @@ func TestBucketThatStalledOnceDoesNotWaitForHangingOnes(t *testing.T) {
 			elapse(5 * time.Second)
 			return hanging, s
 		}
+
 		for range 6 {
 			addHanging()
 		}
 		stalling, s := addHanging()
+
 		// These three sinks wait for the stalling sink's memory, so its upload is cancelled.
 		for range 3 {
 			addHanging()
 		}
+
 		stalling.waitFor(time.Minute, "the stall", func() bool { return s.s.output.Slow() })
 		stalling.s3.ClearRules()
 		stalling.waitFor(30*time.Second, "window 1", func() bool { return s.k("orders") == 1 })
@@ -85,18 +92,21 @@ func TestSlowBucketGetsItsWindowsWhileOthersWaitForMemory(t *testing.T) {
 		// The sink must still count as slow while the queue "quick" commits windows.
 		stopQuick := slow.pushSteadily("quick")
 		defer stopQuick()
+
 		l := w.start(nil)
 		stop := w.pushSteadily("orders")
 		slow.waitFor(time.Minute, "window 1", func() bool { return s.k("orders") == 1 })
 		if n := slow.logged("other sinks waited for memory"); n != 1 || !s.s.output.Slow() {
 			w.t.Errorf("%d attempts were cancelled, want 1; slow: %v", n, s.s.output.Slow())
 		}
+
 		slow.s3.ClearRules()
 		slow.broker.push("orders", "p", 1)
 		slow.waitFor(time.Minute, "window 2", func() bool { return s.k("orders") == 2 })
 		if s.s.output.Slow() {
 			w.t.Error("the sink still counts as slow")
 		}
+
 		slow.checkExactlyOnce("orders")
 		stop()
 		l.stop()
@@ -114,8 +124,10 @@ func TestSlowLinksOfOtherSinksDelayNoWindow(t *testing.T) {
 			s.link.Store(&link{uplink: uplink})
 			slow.broker.push("orders", "p", 6)
 		}
+
 		l := w.start(nil)
 		defer l.stop()
+
 		competed := false
 		for range 16 {
 			began := time.Now()

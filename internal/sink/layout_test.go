@@ -34,6 +34,7 @@ func TestPerPartition(t *testing.T) {
 		l := w.start(perPartition)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.checkExactlyOnce("orders")
+
 		text, _ := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", 1))
 		m, err := upload.ParseManifest(text)
 		if err != nil || len(m.Objects) != 16 || len(w.s3.Keys()) != 17 || m.Layout != "per-partition" ||
@@ -49,6 +50,7 @@ func TestPerPartition(t *testing.T) {
 		if st := l.report(); st.Layout != "per-partition" {
 			t.Errorf("status says %v", st.Layout)
 		}
+
 		w.pushToPartitions(3, 2)
 		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
 		w.checkExactlyOnce("orders")
@@ -69,6 +71,7 @@ func TestRedoAcrossSettings(t *testing.T) {
 			}
 		}
 	}
+
 	for i, c := range []struct {
 		point    string
 		from, to func(*config.Sink)
@@ -105,10 +108,12 @@ func TestRedoAcrossSettings(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				w.pushToPartitions(8, 3)
 				elapse(time.Minute)
 				l = w.start(c.to)
 				w.drainAndAudit(l)
+
 				now := *settings("")
 				c.to(&now)
 				var old, fresh int
@@ -124,6 +129,7 @@ func TestRedoAcrossSettings(t *testing.T) {
 						}
 						continue
 					}
+
 					fresh++
 					if !strings.HasPrefix(key, now.Prefix+"/") ||
 						strings.Contains(key, "-p-") != (now.Layout == "per-partition") ||
@@ -131,6 +137,7 @@ func TestRedoAcrossSettings(t *testing.T) {
 						t.Errorf("%s is not as the settings say", key)
 					}
 				}
+
 				count := map[string]int{"merged": 1, "per-partition": 8}
 				if old != count[first.Layout] || fresh != count[now.Layout] {
 					t.Errorf("%d objects of the redone window, %d of the next", old, fresh)
@@ -148,12 +155,14 @@ func TestCrashBetweenObjects(t *testing.T) {
 		withFixture(t, func(w *fixture) {
 			w.pushToPartitions(40, 2)
 			w.s3.Script(fakes3.Rule{Op: "put", Skip: n, Hold: make(chan struct{})})
+
 			runtime.GOMAXPROCS(8)
 			l := w.start(perPartition)
 			w.waitFor(time.Minute, "the object", func() bool { return w.requests("put") > n })
 			l.killAndWait()
 			w.s3.ClearRules()
 			elapse(time.Minute)
+
 			runtime.GOMAXPROCS(1)
 			l = w.start(func(c *config.Sink) {
 				perPartition(c)
@@ -177,12 +186,14 @@ func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 				for range 5 {
 					w.pushToPartitions(30, 4)
 				}
+
 				l := w.start(func(c *config.Sink) {
 					c.Layout, c.TargetBytes, c.MemoryBytes, c.FetchConcurrency = layout, 64<<20, memory, readers
 				})
 				w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				w.checkExactlyOnce("orders")
 				l.stop()
+
 				for key, sum := range w.objects() {
 					if isData(key, "orders") {
 						data[key] = sum
@@ -191,6 +202,7 @@ func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 			})
 			return data
 		}
+
 		want := run(1, 32<<20, 1)
 		if got := run(8, 512<<20, 8); len(got) == 0 || !maps.Equal(got, want) {
 			t.Errorf("%s: %d objects here, %d there, not the same", layout, len(want), len(got))
@@ -206,12 +218,14 @@ func TestManyPartitionsInAWindow(t *testing.T) {
 		w.pushToPartitions(partitions, 1)
 		w.shared = NewShared(SharedOptions{Memory: 64 << 20, Threads: 1})
 		l := w.start(func(c *config.Sink) { perPartition(c); c.TargetBytes = 64 << 20 })
+
 		var used, out int64
 		w.waitFor(10*time.Minute, "window 1", func() bool {
 			used, out = max(used, w.shared.budget.Used()), max(out, w.shared.chunks.InUse())
 			return l.k("orders") == 1
 		})
 		w.checkExactlyOnce("orders")
+
 		l.stop()
 		if used > 64<<20 || out > l.s.output.plan.fixedBytes("per-partition") || w.shared.budget.Used() != 0 ||
 			w.shared.chunks.InUse() != 0 {
@@ -257,9 +271,11 @@ func TestWindowEmptiedByRetentionIsCommitted(t *testing.T) {
 					c.Layout, c.Compression, c.CrashAt = layout, codec, "after_intent"
 				})
 				<-l.ended
+
 				w.broker.trim("orders")
 				l = w.start(nil)
 				w.waitFor(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 				text, _ := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", 1))
 				m, err := upload.ParseManifest(text)
 				if err != nil || len(m.Lost) != 3 || m.Records != 0 || m.Partitions != 0 || m.MinTS != nil ||

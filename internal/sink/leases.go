@@ -83,6 +83,7 @@ func (k *leaseKeeper) refresh(ctx context.Context) {
 	if err != nil && ctx.Err() == nil {
 		k.reporter.Retrying("refresh", err)
 	}
+
 	isLost := map[*commit.Lease]bool{}
 	for _, lease := range lost {
 		isLost[lease] = true

@@ -77,6 +77,7 @@ func NewManager(opts ManagerOptions) (*Manager, error) {
 func (m *Manager) Run(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+
 	var running sync.WaitGroup
 	slots := semaphore.NewWeighted(int64(m.opts.MaxTenants))
 	if supervisor := m.supervisor(m.opts.Config.Tenant); supervisor != nil {
@@ -86,6 +87,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			drain()
 		})
 	}
+
 	defer context.AfterFunc(ctx, m.stop)()
 	m.setPhase(status.PhaseRunning)
 	for stopped := false; !stopped; {
@@ -98,6 +100,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			stopped = true
 		}
 	}
+
 	for _, t := range m.list("") {
 		t.remove()
 	}
@@ -114,6 +117,7 @@ func (m *Manager) Stop() { m.stop() }
 // new sink. If the read fails, nothing changes.
 func (m *Manager) reconcile(ctx context.Context) (added []*tenantSink) {
 	wanted, err := m.opts.Tenants(ctx)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err != nil && m.readErr == nil && ctx.Err() == nil {
@@ -122,6 +126,7 @@ func (m *Manager) reconcile(ctx context.Context) (added []*tenantSink) {
 	if m.readErr = err; err != nil {
 		return nil
 	}
+
 	maps.DeleteFunc(m.tenants, func(_ string, t *tenantSink) bool { return t.ended.Load() })
 	unwanted := maps.Clone(m.tenants)
 	for _, settings := range wanted {
@@ -134,6 +139,7 @@ func (m *Manager) reconcile(ctx context.Context) (added []*tenantSink) {
 		m.tenants[settings.Tenant] = t
 		added = append(added, t)
 	}
+
 	delete(unwanted, m.opts.Config.Tenant)
 	for _, t := range unwanted {
 		t.remove()
@@ -207,6 +213,7 @@ func (m *Manager) Status(tenant string) status.Report {
 		report.ControlPlane.Error = status.NullString(m.readErr.Error())
 	}
 	m.mu.Unlock()
+
 	for _, t := range m.list(tenant) {
 		report.Sinks = append(report.Sinks, t.report())
 	}

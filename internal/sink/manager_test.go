@@ -40,6 +40,7 @@ func withManager(t *testing.T, tenants int, test func(n *managedNode)) {
 		node := settings("")
 		node.Queues, node.MemoryBytes = nil, 512<<20
 		shared := NewShared(SharedOptions{Memory: node.MemoryBytes, Threads: 1})
+
 		for i := range tenants {
 			s3 := fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})
 			defer s3.Close()
@@ -48,6 +49,7 @@ func withManager(t *testing.T, tenants int, test func(n *managedNode)) {
 			}
 			n.put(fmt.Sprint("t", i), testSecret, "")
 		}
+
 		var err error
 		n.Manager, err = NewManager(ManagerOptions{
 			Config:     node,
@@ -70,6 +72,7 @@ func withManager(t *testing.T, tenants int, test func(n *managedNode)) {
 		if err != nil {
 			w.t.Fatal(err)
 		}
+
 		result := make(chan error)
 		go func() { result <- n.Run(w.t.Context()) }()
 		defer func() {
@@ -158,6 +161,7 @@ func TestUnusableSettingsLeaveTheOldSinkRunning(t *testing.T) {
 		tenant := n.tenants["t0"]
 		tenant.s3.Script(fakes3.Rule{Op: "put", Key: "new/*/*", Status: 403, Code: "AccessDenied"})
 		elapse(time.Second)
+
 		for i, c := range []struct {
 			key          secret.String
 			fields, want string
@@ -174,6 +178,7 @@ func TestUnusableSettingsLeaveTheOldSinkRunning(t *testing.T) {
 				n.t.Errorf("want %q: %+v", c.want, got)
 			}
 		}
+
 		tenant.s3.ClearRules()
 		if got := n.after(time.Minute, "t0"); got.Error != "" || got.Bucket.Prefix != "new" ||
 			!strings.Contains(n.metrics(), `queen_s3_settings_applied{tenant="t0"} 1`) {
@@ -186,6 +191,7 @@ func TestUnusableSettingsThatAddAQueueAreUnhealthy(t *testing.T) {
 	withManager(t, 1, func(n *managedNode) {
 		n.tenants["t0"].broker.push("orders", "p", 1)
 		elapse(time.Second)
+
 		for _, c := range []struct {
 			key     secret.String
 			queues  string
@@ -235,6 +241,7 @@ func TestHangingBucketsDoNotDelayAnotherTenant(t *testing.T) {
 					}
 				}
 			}
+
 			pushToAll()
 			elapse(5 * time.Second)
 			for name, tenant := range n.tenants {
@@ -243,6 +250,7 @@ func TestHangingBucketsDoNotDelayAnotherTenant(t *testing.T) {
 				}
 			}
 			elapse(10 * time.Second)
+
 			for range 6 {
 				pushToAll()
 				for _, q := range n.after(5*time.Second, "t0").Queues {

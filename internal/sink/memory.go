@@ -66,6 +66,7 @@ func NewShared(opts SharedOptions) *Shared {
 	if opts.Override == nil {
 		opts.Override = func() int { return 0 }
 	}
+
 	return &Shared{
 		standalone: opts.Standalone,
 		budget:     stages.NewBudget(opts.Memory, opts.Held),
@@ -255,6 +256,7 @@ func (r *reservation) Acquire(ctx context.Context, w stages.Window, columns []si
 			}
 		}
 	}
+
 	r.add(w, r.estimate(w, format, layout, columns, 1))
 	return r.reacquire(ctx, w.K)
 }
@@ -298,6 +300,7 @@ func (r *reservation) estimate(
 		m.needed += encode.ColumnMemory(format, columns, m.workers, weight)
 		return m
 	}
+
 	m := withColumns(cmp.Or(shared.override(), configured))
 	fewest := configured
 	if encode.ColumnMemory(format, columns, m.workers, weight) > 0 {
@@ -309,6 +312,7 @@ func (r *reservation) estimate(
 			}
 		}
 	}
+
 	for m.workers > fewest && m.needed > shared.budget.Limit() {
 		m = withColumns(m.workers - 1)
 	}
@@ -324,6 +328,7 @@ func (r *reservation) estimateWith(
 	if sizeKnown && w.Weight < smallWindowBytes {
 		workers = 1
 	}
+
 	plan := out.shared.planFor(out.cfg, format, workers)
 	partitions := out.partitions.Load()
 	objects := int64(1)
@@ -335,6 +340,7 @@ func (r *reservation) estimateWith(
 		w.Appends = out.shared.planFor(out.cfg, format, out.cfg.FetchConcurrency).maxAppends(partitions, layout)
 		unused = 0
 	}
+
 	needed := plan.fixedBytes(layout) - unused + listings*listingBytes(w.Appends, partitions)
 	if checkpointDue(out.cfg, w.K) {
 		needed += partitions*sinkapi.PositionBytes + min(unused, upload.SidecarMemory) +
@@ -461,6 +467,7 @@ func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stage
 	if err := acquire(ctx, e.permits); err != nil {
 		return err
 	}
+
 	held := true
 	release := func() {
 		if held {
@@ -469,6 +476,7 @@ func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stage
 		}
 	}
 	defer release()
+
 	var chunks int64
 	err := e.Stage.Do(ctx, job, func(c stages.Chunk) error {
 		release()
@@ -476,6 +484,7 @@ func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stage
 		if c.EndOfJob && e.encoded != nil {
 			e.encoded(job, chunks)
 		}
+
 		if err := emit(c); err != nil || c.EndOfJob {
 			return err
 		}
@@ -486,6 +495,7 @@ func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stage
 	if err == nil {
 		return nil
 	}
+
 	// A job that is encoded ahead has no intent yet, so retention may have removed its records.
 	// Such a failure must not abort the previous window. Wait until the job is confirmed or
 	// rejected.

@@ -34,6 +34,7 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 				t.Errorf("%d MiB, threshold %d, %d readers: parts of %d MiB above %d, %d readers",
 					c.memory, c.threshold, readers, n.part>>20, n.threshold>>20, n.workers)
 			}
+
 			for _, partitions := range []int64{1, 1000, 100_000, 10_000_000} {
 				for _, l := range encode.Layouts() {
 					appends := n.maxAppends(partitions, l.Name)
@@ -41,6 +42,7 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 						t.Errorf("%d MiB, %d readers, %d partitions, %s: a window may have %d appends only",
 							c.memory, readers, partitions, l.Name, appends)
 					}
+
 					// With 64 MiB, the largest window can need a little more than the limit. That
 					// happens if the encoder's memory peaks while a manifest is sent.
 					over, little := n.windowBytes(appends, partitions, l.Name)-c.memory<<20, int64(12<<20)
@@ -80,12 +82,14 @@ func TestParquetWorkersFitTheBudget(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		out := s.queues.get("orders").out
 		window := stages.Window{K: 1, Appends: 1000, Weight: 128 << 20}
 		columns := make([]sinkapi.LakeColumn, c.columns)
 		for i := range columns {
 			columns[i].Column = sinkapi.Column{Type: sinkapi.String, Path: []string{fmt.Sprint("field", i)}}
 		}
+
 		m := newReservation(out, nil).estimate(window, out.format, "merged", columns, 1)
 		plain := newReservation(out, nil).estimateWith(m.workers, window, out.format, "merged", 1)
 		cells := int64(min(c.columns, 1)*m.workers) * 8 << 20 // strings may be as large as the payloads
@@ -127,6 +131,7 @@ func TestThresholdBelowAPart(t *testing.T) {
 					s.Compression, s.TargetBytes, s.MultipartThreshold, s.MemoryBytes = "none", 64<<20,
 						c.threshold<<20, 512<<20
 				})
+
 				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				if n := w.requests("multipart_part"); n != c.parts || w.requests("multipart_complete") != c.parts ||
 					w.requests("put") != 2-c.parts {
@@ -186,6 +191,7 @@ func TestHungQueueSharesTheOnlySlot(t *testing.T) {
 				t.Errorf("status %+v", st)
 			}
 		}
+
 		for k := range uint64(three) {
 			w.waitFor(5*time.Minute, "windows of the others", func() bool { return l.k("q1") > k && l.k("q2") > k })
 			if k < three-1 {
@@ -193,10 +199,12 @@ func TestHungQueueSharesTheOnlySlot(t *testing.T) {
 				w.broker.push("q2", "p", 5)
 			}
 		}
+
 		w.s3.ClearRules()
 		w.waitFor(10*time.Minute, "window 1 of q0", func() bool { return l.k("q0") == 1 })
 		w.checkExactlyOnce("q0")
 		w.checkExactlyOnce("q1")
+
 		l.stop()
 		if n := l.s.shared.budget.Used(); n != 0 || l.s.contended() || !l.s.shared.encoders.TryAcquire(1) {
 			t.Errorf("%d bytes are charged, or a worker or permit is still in use", n)
@@ -242,6 +250,7 @@ func TestEncoderLimitCannotDeadlock(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		gone := errors.New("gone")
 		results := make(chan error, three)
+
 		hung := make(chan error, 1)
 		go func() {
 			hung <- limit(fakeEncoder{n: 5, running: &now, peak: &peak}).
@@ -250,18 +259,21 @@ func TestEncoderLimitCannotDeadlock(t *testing.T) {
 					return context.Cause(ctx)
 				})
 		}()
+
 		for i, err := range []error{nil, errors.New("boom"), nil} {
 			go func() {
 				results <- limit(fakeEncoder{n: 2 + i, running: &now, peak: &peak, err: err}).
 					Do(t.Context(), &stages.Job{}, func(stages.Chunk) error { return nil })
 			}()
 		}
+
 		failed := 0
 		for range three {
 			if err := <-results; err != nil {
 				failed++
 			}
 		}
+
 		cancel(gone)
 		if err := <-hung; !errors.Is(err, gone) {
 			t.Errorf("the hung one: %v", err)
@@ -284,6 +296,7 @@ func TestBucketErrorIsReportedSoon(t *testing.T) {
 				w.broker.push("orders", "p", 5)
 				l := w.start(nil)
 				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 				w.s3.Script(fakes3.Rule{Status: c.status, Code: c.code})
 				w.broker.push("orders", "p", 5)
 				w.waitFor(time.Minute, "the queue's error", func() bool {
@@ -295,11 +308,13 @@ func TestBucketErrorIsReportedSoon(t *testing.T) {
 				if r.OK || !reachableIs(b, false) || !strings.Contains(fmt.Sprint(b.Error), c.code) {
 					t.Errorf("ok %v, bucket %v", r.OK, b)
 				}
+
 				probes := w.requests("head")
 				elapse(5 * time.Minute)
 				if n := w.requests("head") - probes; n > 100 {
 					t.Errorf("%d probes in five minutes", n)
 				}
+
 				w.s3.ClearRules()
 				w.waitFor(5*time.Minute, "recovered", func() bool {
 					return l.k("orders") == 2 && l.report().OK
@@ -318,12 +333,14 @@ func TestWaitForAnotherEncoderReleasesMemory(t *testing.T) {
 		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
 		<-l.ended
 		elapse(time.Second)
+
 		w.redoWithOtherEncoder()
 		w.broker.push("q1", "p", 5)
 		l = w.start(func(c *config.Sink) { c.Queues = []string{"orders", "q1"} })
 		w.waitFor(10*time.Second, "the intent is rewritten", func() bool {
 			return strings.Contains(string(w.broker.kv.Get(intentKey).Value), "notBefore")
 		})
+
 		w.waitFor(30*time.Second, "the other queue", func() bool { return l.k("q1") == 1 })
 		w.waitFor(3*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.checkExactlyOnce("q1")
@@ -345,16 +362,19 @@ func TestMemoryOfADeletedQueue(t *testing.T) {
 		all := func(c *config.Sink) { c.TargetBytes, c.MemoryBytes = 1<<30, 512<<20 }
 		l := w.start(func(c *config.Sink) { all(c); c.CrashAt = "after_intent" })
 		<-l.ended
+
 		w.broker.mu.Lock()
 		w.broker.hidden = true
 		hold := make(chan struct{})
 		w.broker.stuck, w.broker.reads = hold, map[record.QueueID]int{}
 		w.broker.mu.Unlock()
+
 		l = w.start(all)
 		w.waitFor(time.Minute, "the encoder", hasState(l, "orders", "upload"))
 		if used, need := l.s.shared.budget.Used(), l.s.output.plan.windowBytes(appends, 1, "merged"); used < need {
 			t.Errorf("%d bytes are charged, the window takes %d", used, need)
 		}
+
 		close(hold)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.checkExactlyOnce("orders")

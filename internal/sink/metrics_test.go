@@ -23,6 +23,7 @@ func TestQueueCountersByFormatAndResult(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	st := s.queues.get("orders").status
 	window := func(format string, records, bytes int64, lost ...record.Range) {
 		st.WindowCommitted(commit.CommittedWindow{
@@ -34,12 +35,14 @@ func TestQueueCountersByFormatAndResult(t *testing.T) {
 	if got := queueSamples(t, s); !slices.Equal(got, []string{`queen_s3_records_lost_total{queue="orders"} 0`}) {
 		t.Errorf("an idle queue has the samples: %q", got)
 	}
+
 	st.Fetched(errors.New("torn"))
 	window("jsonl", 3, 100)
 	window("other", 4, 1000, record.Range{From: 5, To: 6})
 	window("jsonl", 1, 10)
 	st.Fetched(nil)
 	st.Fetched(nil)
+
 	want := []string{
 		`queen_s3_bytes_written_total{format="jsonl",queue="orders"} 110`,
 		`queen_s3_bytes_written_total{format="other",queue="orders"} 1000`,
@@ -71,6 +74,7 @@ func TestMetricsOfATenant(t *testing.T) {
 		w.broker.push("orders", "p", 7)
 		l := w.start(func(c *config.Sink) { c.Tenant = "t-1" })
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 		text := metricsText(t, l.s)
 		for _, line := range []string{
 			`queen_s3_bytes_written_total{format="jsonl",queue="orders",tenant="t-1"} `,
@@ -82,6 +86,7 @@ func TestMetricsOfATenant(t *testing.T) {
 				t.Errorf("no %s in\n%s", line, text)
 			}
 		}
+
 		for line := range strings.Lines(text) {
 			node := strings.HasPrefix(line, "queen_s3_safe_lag_seconds ") ||
 				strings.HasPrefix(line, "queen_s3_buffer_bytes ")
@@ -89,6 +94,7 @@ func TestMetricsOfATenant(t *testing.T) {
 				t.Errorf("no tenant label in %s", line)
 			}
 		}
+
 		if w.logged(`"tenant":"t-1","queue":"orders"`) == 0 {
 			t.Errorf("a line of a queue does not name its tenant: %s", w.logs.String())
 		}

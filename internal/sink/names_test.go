@@ -36,6 +36,7 @@ func TestAmbiguousNamesAreLoggedOnce(t *testing.T) {
 			w.broker.push(name, "p", 1)
 		}
 		l := w.start(func(c *config.Sink) { c.Queues, c.All = nil, true })
+
 		warned := func(want map[string]int) {
 			t.Helper()
 			for text, n := range want {
@@ -44,6 +45,7 @@ func TestAmbiguousNamesAreLoggedOnce(t *testing.T) {
 				}
 			}
 		}
+
 		w.waitFor(time.Minute, "all", func() bool {
 			return l.k("orders") == 1 && l.k("Orders") == 1 && l.k("2024-01-01") == 1 && l.k("plain") == 1 &&
 				l.k("ÄRGER") == 1
@@ -52,12 +54,14 @@ func TestAmbiguousNamesAreLoggedOnce(t *testing.T) {
 			`"level":"warn"`: 3, `"queue":"2024-01-01","taken_for":"a date"`: 1, `"queue":"orders","other":"Orders"`: 1,
 			`"queue":"Orders","other":"orders"`: 1,
 		})
+
 		w.broker.drop("ÄRGER")
 		w.waitFor(time.Minute, "forgotten", func() bool { return len(l.report().Queues) == 4 })
 		w.broker.push("ärger", "p", 1)
 		w.broker.push("PLAIN", "p", 1)
 		w.waitFor(time.Minute, "new ones", func() bool { return l.k("ärger") == 1 && l.k("PLAIN") == 1 })
 		warned(map[string]int{`"level":"warn"`: 4, `"queue":"PLAIN","other":"plain"`: 1})
+
 		// A failure makes the queue recover its position again. That must not repeat the warning.
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Times: 1})
 		w.broker.push("2024-01-01", "p", 1)

@@ -42,6 +42,7 @@ func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
 	if !q.cfg.Iceberg {
 		return true, nil
 	}
+
 	q.historyChecked.Store(false) // so that a new queue of this name opens the table again
 	entries, err := q.out.applied.Entries(ctx, []string{q.openTableKey()})
 	if err != nil || len(entries) == 0 {
@@ -50,6 +51,7 @@ func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
 	if err := q.claim(ctx); err != nil || !q.table.Settle() {
 		return false, err
 	}
+
 	op := sinkapi.Op{Kind: sinkapi.OpDelete, Key: q.openTableKey(), Expect: &entries[0].Version, Required: true}
 	_, conflict, err := q.kv.Batch(ctx, []sinkapi.Op{op})
 	if err != nil {
@@ -64,11 +66,13 @@ func (s *Sink) addOpenTables(ctx context.Context) map[string]bool {
 	if !s.cfg.Iceberg {
 		return nil
 	}
+
 	prefix := sinkstate.OpenTablePrefix(s.cfg.Name)
 	entries, err := s.output.applied.Prefix(ctx, prefix)
 	if err != nil {
 		s.reporter.Retrying("list", err)
 	}
+
 	names := make(map[string]bool, len(entries))
 	for _, entry := range entries {
 		name, err := url.PathUnescape(strings.TrimPrefix(entry.Key, prefix))
@@ -76,6 +80,7 @@ func (s *Sink) addOpenTables(ctx context.Context) map[string]bool {
 		if err != nil || (!matches && s.catalog.Options(name).Changed == 0) {
 			continue
 		}
+
 		names[name] = true
 		if q := s.tryAddQueue(name); q != nil {
 			q.wake()

@@ -110,9 +110,11 @@ func TestQueuesStayWhileNoNodeCanUseTheBucket(t *testing.T) {
 		if !holds(1, 1, 0)(a, b, idle)() || w.claims() != 2 || a.report().OK || b.report().OK {
 			w.t.Errorf("%d claims, want 2 and two owners that report the fault:\n%s", w.claims(), w.logs.String())
 		}
+
 		// The queue of a node that stops still gets an owner.
 		b.killAndWait()
 		w.waitFor(2*ttl, "an owner for each queue", holds(1, 1)(a, idle))
+
 		for _, repair := range repairs {
 			repair()
 		}
@@ -129,6 +131,7 @@ func TestMirroringResumesSoonAfterOutage(t *testing.T) {
 	forEachOutage(t, func(w *fixture, begin outage) {
 		l := w.start(func(c *config.Sink) { shortWindows(c); withIceberg(c) })
 		l.mirror(1)
+
 		records := int64(1)
 		lengths := []time.Duration{13 * time.Second, 40 * time.Second, 71 * time.Second, 7 * time.Minute}
 		for _, length := range rounds.Every(3, lengths) {
@@ -143,6 +146,7 @@ func TestMirroringResumesSoonAfterOutage(t *testing.T) {
 			l.mirror(1)
 			records++
 		}
+
 		l.waitForTable(records)
 		l.stop()
 	})
@@ -173,16 +177,19 @@ func TestQueuesBackOffDuringOutage(t *testing.T) {
 		queues := names(20)
 		l := w.start(func(c *config.Sink) { c.Queues, c.MemoryBytes = queues, 512<<20 })
 		elapse(time.Second)
+
 		w.s3.Script(fakes3.Rule{Status: 500})
 		for _, q := range queues {
 			w.broker.push(q, "p", 1)
 		}
 		elapse(4 * time.Minute)
+
 		before := len(w.s3.Requests())
 		elapse(2 * time.Minute)
 		if n, most := len(w.s3.Requests())-before, 40+12*len(queues); n > most {
 			t.Errorf("%d requests in two minutes, want at most %d: 40 probes, and 12 for each queue", n, most)
 		}
+
 		w.s3.ClearRules()
 		w.waitFor(10*time.Second, "all queues", func() bool { return w.complete(l, queues...) })
 		l.stop()

@@ -79,6 +79,7 @@ func newOutput(
 		newWindows: semaphore.NewWeighted(maxNewWaiters),
 	}
 	o.bucket = &bucketMonitor{env: env, reporter: reporter, requested: make(chan struct{}, 1)}
+
 	client := BucketOptions(cfg)
 	if cfg.Tenant != record.DefaultTenant {
 		client.Policy = &opts.TenantPolicy
@@ -91,6 +92,7 @@ func newOutput(
 	client.Observe = func(op s3client.Op, code int) { reporter.CountRequest(string(op), code) }
 	client.OnAttempt = o.bucket.watchAttempt
 	client.OnEncryption = reporter.EncryptionChecked
+
 	var err error
 	o.client, err = s3client.New(client)
 	if err != nil {
@@ -178,6 +180,7 @@ func (o *output) adaptIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if _, err := upload.DataPattern(in, o.cfg.Tenant, "q"); err != nil {
 		return in, err
 	}
+
 	_, err := o.shared.formats.Check(in)
 	if other, ok := errors.AsType[*encode.EncoderError](err); !ok || other == nil {
 		return in, err
@@ -186,6 +189,7 @@ func (o *output) adaptIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if err != nil {
 		return in, err
 	}
+
 	in.Writer = format.Writer()
 	in.Encoder = format.Encoder()
 	in.Level = format.Level()
@@ -238,6 +242,7 @@ func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, 
 	// The encoder works on one window at a time, and a failure ends its pipeline.
 	var payload payloadCounter
 	var workers, readAhead int
+
 	chooseWorkers := func(job *stages.Job) int {
 		workers = memory.workers(job.Intent.K)
 		readAhead = 0
@@ -246,6 +251,7 @@ func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, 
 		}
 		return workers
 	}
+
 	read := func(
 		ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
 	) error {
@@ -253,6 +259,7 @@ func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, 
 		advised.ReadAhead = readAhead
 		return o.readBodies(ctx, &advised, appends, into)
 	}
+
 	encoded := func(job *stages.Job, chunks int64) {
 		memory.shrink(job, chunks)
 		if job.Finished == nil && len(job.Sorted) > 0 {
@@ -260,6 +267,7 @@ func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, 
 			o.status.WindowEncoded(status.Encoding{K: job.Intent.K, PayloadBytes: bytes, Workers: workers})
 		}
 	}
+
 	encoder := encode.New(o.shared.formats, payload.count(read), chooseWorkers, &o.shared.chunks, o.cfg.Tenant)
 	return limitedEncoder{Stage: encoder, permits: o.shared.encoders, encoded: encoded}
 }
@@ -314,6 +322,7 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *st
 			checkpointer{out: o, queue: cur.queue.ID, memory: memory}.afterCommit(ctx, w)
 		},
 	}
+
 	if cur.settings.autoColumns {
 		opts.InferColumns = columnScanner{out: o, queue: cur.queue.ID, memory: memory}.inferColumns
 	}

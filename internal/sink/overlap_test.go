@@ -98,6 +98,7 @@ func TestEarlyPartsAreCompletedOnlyAfterTheIntent(t *testing.T) {
 				w.t.Error("three windows overlap")
 			}
 		}
+
 		check(1)
 		w.setBehind(true)
 		release()
@@ -153,12 +154,14 @@ func TestFailedEarlyPartsDoNotAbortThePreviousWindow(t *testing.T) {
 			if failure := l.queue("orders").LastError; failure != nil {
 				w.t.Errorf("%s: window 1 was interrupted: %+v", rule.Op, failure)
 			}
+
 			release()
 			w.waitFor(time.Minute, "an error", func() bool { return l.queue("orders").LastError != nil })
 			failure := fmt.Sprint(l.queue("orders").LastError)
 			if l.k("orders") == 0 || !strings.Contains(failure, "upload window 2") {
 				w.t.Errorf("%s: %d windows are committed: %s", rule.Op, l.k("orders"), failure)
 			}
+
 			w.finishOverlap(l)
 			if n := w.sent("multipart_create", 1); n != 1 {
 				w.t.Errorf("%s: window 1 was uploaded %d times", rule.Op, n)
@@ -227,6 +230,7 @@ func TestHungPartsLeaveConnectionsToAnotherQueue(t *testing.T) {
 		w.broker.push("orders", "p", 30)
 		w.s3.Script(fakes3.Rule{Op: "multipart_part", Stall: make(chan struct{})})
 		elapse(time.Minute)
+
 		l := w.start(func(c *config.Sink) {
 			overlapSettings(c)
 			c.MemoryBytes = 2 << 30
@@ -235,6 +239,7 @@ func TestHungPartsLeaveConnectionsToAnotherQueue(t *testing.T) {
 		})
 		defer l.killAndWait()
 		elapse(10 * time.Second)
+
 		w.broker.pad = 0
 		w.broker.push("clicks", "p", 1)
 		w.waitFor(30*time.Second, "the window of clicks", func() bool { return l.k("clicks") == 1 })
@@ -248,6 +253,7 @@ func TestHungObjectsOfManyPartitionsLeaveConnectionsToAnotherQueue(t *testing.T)
 			w.broker.push("orders", partition, 1)
 		}
 		w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/*/queue=orders/*/*/*", Stall: make(chan struct{})})
+
 		l := w.start(func(c *config.Sink) {
 			overlapSettings(c)
 			c.Layout = "per-partition"
@@ -255,6 +261,7 @@ func TestHungObjectsOfManyPartitionsLeaveConnectionsToAnotherQueue(t *testing.T)
 		})
 		defer l.killAndWait()
 		elapse(20 * time.Second)
+
 		w.broker.push("clicks", "p", 1)
 		w.waitFor(30*time.Second, "the window of clicks", func() bool { return l.k("clicks") == 1 })
 		if l.k("orders") != 0 {
@@ -352,17 +359,20 @@ func TestOnlyTheFirstObjectOfAWindowIsSentEarly(t *testing.T) {
 			w.broker.push("orders", "a", recordsInTwoParts)
 		}
 		elapse(time.Minute)
+
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Op: "put", Key: "0000000001.json", Hold: hold})
 		l := w.start(func(c *config.Sink) {
 			overlapSettings(c)
 			c.Layout, c.MultipartThreshold = "per-partition", 5<<20
 		})
+
 		elapse(20 * time.Second)
 		parts, completed := w.sent("multipart_part", 2), w.sent("multipart_complete", 2)+w.sent("put", 2)
 		if parts != 2 || completed != 0 {
 			w.t.Errorf("before its intent, window 2 has sent %d parts and %d objects, want 2 and 0", parts, completed)
 		}
+
 		close(hold)
 		w.finishOverlap(l)
 	})
@@ -390,6 +400,7 @@ func TestPartBuffersFollowTheBudget(t *testing.T) {
 				overlapSettings(c)
 				c.MemoryBytes = memory << 20
 			})
+
 			elapse(20 * time.Second)
 			if parts := w.requests("multipart_part"); parts != want {
 				w.t.Errorf("%d MiB: %d parts are in flight, want %d", memory, parts, want)

@@ -50,11 +50,13 @@ func TestPacingWritesUnderATenthOfTheMetadata(t *testing.T) {
 					t.Fatalf("the table waits for more than an interval: %+v", table)
 				}
 			}
+
 			written[interval] = w.tableBytes()
 			t.Logf("a version every %v: %d windows, %d versions, %d bytes",
 				interval, l.k("orders"), l.table().Version, written[interval])
 		})
 	}
+
 	if written[time.Minute] >= written[time.Second]/10 {
 		t.Errorf("the bytes by interval are %v", written)
 	}
@@ -90,6 +92,7 @@ func TestWindowsThatWaitForTheirVersionArePublished(t *testing.T) {
 				if table := l.table(); table.LagWindows < 2 {
 					t.Fatalf("no windows are waiting: %+v", table)
 				}
+
 				if next := c.event(w, l); next != nil {
 					defer next.stop()
 				}

@@ -141,10 +141,12 @@ func (p *placer) heartbeat(ctx context.Context) error {
 		}
 		return err
 	}
+
 	nodes := make([]placement.Entry, len(entries))
 	for i, entry := range entries {
 		nodes[i] = placementEntry(sinkstate.LiveEntry{Entry: entry, TTL: -1})
 	}
+
 	now := p.instant()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -183,6 +185,7 @@ func (p *placer) run(ctx context.Context) {
 				p.reporter.Retrying("placement", err)
 			}
 		}
+
 		delay := max(minDelay, p.applyPlan(now))
 		select {
 		case <-ctx.Done():
@@ -203,6 +206,7 @@ func (p *placer) poll(ctx context.Context, now placement.Instant) error {
 	for i, entry := range entries {
 		nodes[i] = placementEntry(entry)
 	}
+
 	p.mu.Lock()
 	p.planner.ObserveNodes(now, nodes)
 	due := p.planner.Due(now)
@@ -222,6 +226,7 @@ func (p *placer) poll(ctx context.Context, now placement.Instant) error {
 	for _, entry := range entries {
 		leases[entry.Key] = placementEntry(entry)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, queue := range due {
@@ -238,6 +243,7 @@ func (p *placer) applyPlan(now placement.Instant) time.Duration {
 		p.access = access
 		notify(p.announce)
 	}
+
 	p.mu.Lock()
 	p.planner.SetAccess(p.access)
 	shouldProbe := p.planner.ShouldProbe()
@@ -261,12 +267,14 @@ func (p *placer) applyPlan(now placement.Instant) time.Duration {
 			q.onClaimGranted()
 		}
 	}
+
 	if q := p.queues.get(released); q != nil && settled {
 		q.status.HandoffSettled(newOwner)
 	}
 	if q := p.queues.get(handoff); q != nil && elapsed >= p.cfg.ShutdownGrace {
 		q.abandon(errHandoffOverdue)
 	}
+
 	if overShare {
 		p.beginHandoff(now)
 	}
@@ -276,6 +284,7 @@ func (p *placer) applyPlan(now placement.Instant) time.Duration {
 	if giveUp {
 		p.giveUpQueues()
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.planner.NextWakeup(now, p.counts, placementInterval)
@@ -309,12 +318,14 @@ func (p *placer) beginHandoff(now placement.Instant) {
 			held = append(held, placement.HeldQueue{Queue: q.name, Buffered: q.Progress().Buffered})
 		}
 	}
+
 	report := p.report()
 	report.Held = len(held)
 	q := p.queues.get(placement.LeastBuffered(held))
 	if q == nil || report.Held <= report.Share { // a lease was lost in the meantime
 		return
 	}
+
 	p.mu.Lock()
 	p.planner.BeginHandoff(now, q.name)
 	p.mu.Unlock()

@@ -24,11 +24,13 @@ func TestHeartbeatBacksOff(t *testing.T) {
 		for _, q := range queues {
 			w.broker.push(q, "p", 1)
 		}
+
 		long := func(c *config.Sink) { c.LeaseTTL = 30 * time.Second }
 		a := w.node(1, queues, long)
 		b := w.node(2, queues, long)
 		w.waitFor(time.Minute, "all", func() bool { return held(a)+held(b) == 4 })
 		w.waitFor(time.Minute, "two nodes", func() bool { return placementOf(a).Nodes == 2 })
+
 		var beats []time.Time
 		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if strings.HasSuffix(ops[0].Key, ":node=node-1%40h") {
@@ -37,11 +39,13 @@ func TestHeartbeatBacksOff(t *testing.T) {
 			}
 			return committest.None
 		})
+
 		fewest := 2
 		// Check often: the next poll of the local KV state would soon hide a wrong count.
 		for start := time.Now(); time.Since(start) < 70*time.Second; elapse(50 * time.Millisecond) {
 			fewest = min(fewest, placementOf(a).Nodes)
 		}
+
 		var waits []string
 		for i := range beats[1:] {
 			waits = append(waits, fmt.Sprint(beats[i+1].Sub(beats[i])))
@@ -52,6 +56,7 @@ func TestHeartbeatBacksOff(t *testing.T) {
 		if fewest != 2 {
 			t.Errorf("%d nodes, 2 were read last", fewest)
 		}
+
 		w.broker.kv.Script(nil)
 		w.stopAndAudit(queues, a, b)
 	})
@@ -90,6 +95,7 @@ func TestIdleNodeOnlyRefreshesLeasesAndPresence(t *testing.T) {
 		a := w.start(func(c *config.Sink) { c.Queues = queues })
 		w.waitFor(time.Minute, "all", holds(300)(a))
 		elapse(time.Minute)
+
 		kinds := map[string]int{}
 		w.broker.kv.Trace(func(line string) {
 			kinds[strings.Fields(line)[1]+" "+strings.SplitN(strings.Fields(line)[2], "=", 2)[0]]++
@@ -98,6 +104,7 @@ func TestIdleNodeOnlyRefreshesLeasesAndPresence(t *testing.T) {
 		if got := fmt.Sprint(kinds); got != "map[put lease:20 put node:10]" {
 			t.Errorf("batches in 100 s: %s", got)
 		}
+
 		w.broker.kv.Trace(nil)
 		a.stop()
 	})
@@ -131,12 +138,14 @@ func TestPresenceGoesLast(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.node(1, []string{"orders"}, nil)
 		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
+
 		var deletes []string
 		w.broker.kv.Trace(func(line string) {
 			if f := strings.Fields(line); f[1] == "delete" {
 				deletes = append(deletes, f[2])
 			}
 		})
+
 		go func() {
 			elapse(2 * ttl) // longer than the entry lives without a heartbeat
 			if entry := w.broker.kv.Get("s3:default:node=node-1%40h"); entry.Version == 0 {
@@ -144,6 +153,7 @@ func TestPresenceGoesLast(t *testing.T) {
 			}
 			close(hold)
 		}()
+
 		l.stop()
 		if got := strings.Join(deletes, " "); got != "lease node=node-1%40h" {
 			t.Errorf("deleted: %s", got)
@@ -161,14 +171,17 @@ func TestShutdownDuringHandoffDrainsQueue(t *testing.T) {
 			w.broker.push(q, "p", 3)
 		}
 		w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/tenant=*/queue=q1/*/*/*", Times: 1, Hold: hold})
+
 		a := w.node(1, queues, nil)
 		w.waitFor(time.Minute, "the upload", hasState(a, "q1", "upload"))
 		w.waitFor(time.Minute, "the other's window", hasState(a, "q2", "filling"))
+
 		for range 20 {
 			w.broker.push("q2", "p", 3) // q2 now has more data, so q1 is handed off
 		}
 		b := w.node(2, queues, nil)
 		w.waitFor(ttl+2*time.Second, "giving back", func() bool { return placementOf(a).GivingBack == "q1" })
+
 		go func() {
 			elapse(time.Second)
 			close(hold)
@@ -177,6 +190,7 @@ func TestShutdownDuringHandoffDrainsQueue(t *testing.T) {
 		if st := a.queue("q1"); st.State != "drained" || a.k("q1") != 1 {
 			t.Errorf("status %+v", st)
 		}
+
 		w.waitFor(2*time.Second, "both", holds(2)(b))
 		w.stopAndAudit(queues, b)
 	})
@@ -205,12 +219,14 @@ func TestFailedPollKeepsItsInterval(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ended := make(chan error, 1)
 		go func() { ended <- s.Run(w.t.Context()) }()
 		elapse(10 * time.Second)
 		if n := blind.asked.Load(); n < 10 || n > 50 {
 			t.Errorf("it polled %d times in 10 s", n)
 		}
+
 		if err := s.Drain(w.t.Context()); err != nil || <-ended != nil {
 			t.Error(err)
 		}

@@ -21,6 +21,7 @@ func TestOneFailedProbeIsNoOutage(t *testing.T) {
 				w.s3.Script(rule)
 				l := w.start(nil)
 				defer l.stop()
+
 				watch := func(d time.Duration) {
 					for start := time.Now(); time.Since(start) < d; elapse(100 * time.Millisecond) {
 						if r := l.report(); !r.OK {
@@ -29,6 +30,7 @@ func TestOneFailedProbeIsNoOutage(t *testing.T) {
 					}
 				}
 				watch(5 * time.Second)
+
 				// The end of an outage would restart this upload.
 				w.s3.Script(rule, fakes3.Rule{Op: "put", Key: "w-*", Delay: 15 * time.Second})
 				w.broker.push("orders", "p", 5)
@@ -47,6 +49,7 @@ func TestProbeDoesNotWriteAfterASuccessfulUpload(t *testing.T) {
 		l := w.start(nil)
 		defer l.stop()
 		l.mirror(1)
+
 		before := len(w.s3.Requests())
 		bucket := l.s.output.bucket
 		bucket.RequestProbe()
@@ -55,6 +58,7 @@ func TestProbeDoesNotWriteAfterASuccessfulUpload(t *testing.T) {
 		if err := l.s.output.client.Put(w.t.Context(), "other", "text/plain", nil); err != nil {
 			w.t.Fatal(err)
 		}
+
 		elapse(maxProbeDelay + time.Second)
 		sent := fakes3.Transcript(w.s3.Requests()[before:])
 		if strings.Count(sent, "head queen/ ") != 2 || strings.Count(sent, "put queen/_queen/probe") != 1 {
@@ -80,6 +84,7 @@ func TestUnconfirmedEncryptionIsReportedAndMirroringContinues(t *testing.T) {
 			} else {
 				n.put("t0", testSecret, c.fields)
 			}
+
 			tenant.broker.push("orders", "p", 1)
 			got := n.after(time.Minute, "t0")
 			if !got.OK || got.Error != "" || got.Queues[0].K != uint64(i+1) ||

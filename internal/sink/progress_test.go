@@ -19,11 +19,13 @@ func TestCompleteThroughDuringDiscovery(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w.broker.push("orders", "p", 1)
 	w.broker.advanceClock(time.Minute)
 	info, _ := w.broker.Find("orders")
 	q := s.queues.all()[0]
 	q.status.Claimed()
+
 	for i := range 5000 {
 		at := w.broker.SafeTime().Add(-cfg.SafeGuard)
 		a, err := newCursor(q.out, info, nil, commit.Position{K: 1, At: at})
@@ -35,9 +37,11 @@ func TestCompleteThroughDuringDiscovery(t *testing.T) {
 		q.mu.Lock()
 		q.cursor = a
 		q.mu.Unlock()
+
 		w.broker.advanceClock(time.Minute)
 		w.broker.push("orders", "p", 1)
 		w.broker.advanceClock(time.Minute)
+
 		looked := make(chan error, 1)
 		go func() { looked <- s.discovery.Poll(t.Context()) }()
 		for done := false; !done; {
@@ -52,6 +56,7 @@ func TestCompleteThroughDuringDiscovery(t *testing.T) {
 			}
 			q.status.Lag(q.Progress())
 		}
+
 		if through := s.Status().Sinks[0].Queues[0].CompleteThrough; string(through) > w.broker.last("orders").ISO() {
 			t.Fatalf("poll %d: complete through %s, and the record of %s is in no window",
 				i, through, w.broker.last("orders").ISO())

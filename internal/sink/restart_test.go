@@ -23,12 +23,14 @@ func TestDuplicateInstanceNameDoesNotMoveQueueBackAndForth(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 		twin := w.start(nil)
 		w.waitFor(time.Minute, "the twin owns it", func() bool { return twin.queue("orders").OwnedHere })
 		w.waitFor(time.Minute, "the first is fenced", hasState(l, "orders", "fenced"))
 		if w.logged("give each its own QUEEN_S3_INSTANCE") == 0 {
 			t.Error(w.logs.String())
 		}
+
 		for range 10 {
 			w.broker.push("orders", "p", 5)
 			elapse(30 * time.Second)
@@ -36,6 +38,7 @@ func TestDuplicateInstanceNameDoesNotMoveQueueBackAndForth(t *testing.T) {
 				t.Fatalf("the queue moved: %v", l.queue("orders"))
 			}
 		}
+
 		w.audit("orders")
 		l.stop()
 		twin.stop()
@@ -63,6 +66,7 @@ func TestIdleQueueIsFenced(t *testing.T) {
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.waitFor(time.Minute, "idle", func() bool { return w.runningPipelines(l) == 0 })
+
 		w.broker.kv.Put("s3:default:orders:lease", `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`,
 			40*time.Second)
 		w.waitFor(15*time.Second, "noticed", hasState(l, "orders", "fenced"))
@@ -70,10 +74,12 @@ func TestIdleQueueIsFenced(t *testing.T) {
 		if st := l.queue("orders"); st.State != "fenced" || st.HeldBy != "node-2@h" {
 			t.Errorf("within a TTL of the loss: %v", st)
 		}
+
 		w.waitFor(2*time.Second, "it is polled again", hasState(l, "orders", "held", "claiming"))
 		if w.logged("queue fenced") != 1 {
 			t.Error(w.logs.String())
 		}
+
 		// A refresh renews each lease independently, so the lost lease did not roll back a batch.
 		if text := metricsText(t, l.s); !strings.Contains(text, "queen_s3_commit_precondition_lost_total 0") {
 			t.Error(text)
@@ -107,6 +113,7 @@ func TestRecreatedQueueContinuesWindowNumbers(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 		w.broker.push("orders", "p", 1)
 		elapse(3 * time.Second)
 		w.broker.drop("orders")
@@ -115,6 +122,7 @@ func TestRecreatedQueueContinuesWindowNumbers(t *testing.T) {
 		if st := l.queue("orders"); st.Records != 12 {
 			t.Errorf("status %+v", st)
 		}
+
 		w.broker.drop("orders")
 		w.waitFor(2*time.Minute, "missing", hasState(l, "orders", "missing"))
 		if entry := w.broker.kv.Get("s3:default:orders:lease"); entry.Version != 0 {
@@ -151,11 +159,13 @@ func TestBucketChanged(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
 		<-l.ended
+
 		other := fakes3.New(fakes3.Options{Bucket: "pond", Secret: testSecret})
 		defer other.Close()
 		old := w.s3
 		w.s3 = other
 		other.Script(fakes3.Rule{Op: "put", Status: 500, Times: 20}) // several pipeline runs redo the window
+
 		l = w.start(func(c *config.Sink) { c.Bucket = "pond" })
 		w.waitFor(time.Hour, "window 1", func() bool { return l.k("orders") == 1 })
 		if message, where := w.logged("was begun in another bucket"),
@@ -163,6 +173,7 @@ func TestBucketChanged(t *testing.T) {
 			t.Errorf("that objects are left in the old bucket is reported %d times, where %d times:\n%s",
 				message, where, w.logs.String())
 		}
+
 		w.audit("orders")
 		l.stop()
 		w.s3 = old
@@ -180,6 +191,7 @@ func TestBacklogsStayWithinMemoryLimit(t *testing.T) {
 				w.broker.push(names[i], "p", 5)
 			}
 		}
+
 		l := w.start(func(c *config.Sink) { c.Queues, c.TargetBytes = names, 4<<10 })
 		peak := int64(0)
 		w.waitFor(5*time.Minute, "all", func() bool {
@@ -191,6 +203,7 @@ func TestBacklogsStayWithinMemoryLimit(t *testing.T) {
 			}
 			return true
 		})
+
 		for _, n := range names {
 			w.audit(n)
 		}
@@ -232,12 +245,14 @@ func TestThrottledLines(t *testing.T) {
 			}
 			return committest.NotLeader
 		})
+
 		l := w.start(func(c *config.Sink) {
 			c.Queues = []string{"orders", "o2", "o3"}
 			w.broker.push("o2", "p", 1)
 			w.broker.push("o3", "p", 1)
 		})
 		elapse(30 * time.Second)
+
 		if n := w.logged(`"step":"kv"`); n < 2 || n > 7 {
 			t.Errorf("%d lines in half a minute: %s", n, w.logs.String())
 		}

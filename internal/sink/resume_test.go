@@ -54,12 +54,14 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 				if variant == "open intent" {
 					restore = w.backupEntries()
 				}
+
 				w.broker.push("orders", "new", 2)
 				w.waitAndDrain(w.start(nil))
 				restore()
 				if variant == "listing denied" {
 					w.s3.Script(fakes3.Rule{Op: "list", Status: 403, Code: "AccessDenied"})
 				}
+
 				before := w.objects()
 				w.broker.push("orders", "p", 1)
 
@@ -70,6 +72,7 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 					admin = w.start(func(c *config.Sink) { c.Instance = "node-2@h" })
 					defer admin.stop()
 				}
+
 				want := []sinkadmin.SkippedRange{
 					{Partition: "new", From: 0, To: 1, InLake: sinkadmin.Present},
 					{Partition: "p", From: 5, To: 9, InLake: sinkadmin.Present},
@@ -84,6 +87,7 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 					}
 					elapse(2 * time.Minute)
 				}
+
 				if again := admin.resume(false); len(again) != 0 || !owner.report().OK || !admin.report().OK {
 					t.Errorf("resumed again: %+v; health %+v", again, owner.report().Health)
 				}
@@ -136,6 +140,7 @@ func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 						w.broker.push("orders", "p", n)
 					}
 				}
+
 				w.crashAt("after_commit")
 				push(c.shared)
 				restoreOlder := w.backupLog()
@@ -157,6 +162,7 @@ func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 						t.Fatalf("dry run %v: %+v", dryRun, got)
 					}
 				}
+
 				resp, err := l.s.Resume(w.t.Context(), sinkadmin.ResumeRequest{AcceptLoss: true})
 				if err != nil || resp.Queues[0].Error != "" || !slices.Equal(resp.Queues[0].Skipped, c.want) {
 					t.Fatalf("accepted: %+v, %v", resp, err)
@@ -199,10 +205,12 @@ func TestResumeReadsTheWindowThatWasOpenDuringTheBackup(t *testing.T) {
 					c.Compression = shape[1]
 				}
 			}
+
 			w.broker.pad = lineBuffer // each line is longer than the buffer
 			w.restoreMidWindow(change)
 			l := w.start(change)
 			defer l.stop()
+
 			want := []sinkadmin.SkippedRange{
 				{Partition: "p", From: 5, To: 7, InLake: sinkadmin.Present},
 				{Partition: "q", From: 0, To: 1, InLake: sinkadmin.Present},
@@ -240,6 +248,7 @@ func TestResumeStaysUndecidedIfTheWindowCannotBeReadSafely(t *testing.T) {
 		data, _ := w.s3.Object(key)
 		w.s3.Put(key, []byte(strings.Replace(string(data), from, to, 1)))
 	}
+
 	for reason, c := range map[string]struct {
 		settings func(*config.Sink)
 		damage   func(w *fixture, key string)
@@ -281,12 +290,14 @@ func TestResumeAfterAWindowWithOnlyLosses(t *testing.T) {
 			Format: "jsonl", Layout: "merged", Lost: []upload.LostRange{{Partition: "p", From: 5, To: 6}},
 		}
 		w.s3.Put(upload.ManifestKey("queen", record.DefaultTenant, "orders", 2), m.Append(nil))
+
 		l := w.start(nil)
 		defer l.stop()
 		want := []sinkadmin.SkippedRange{{Partition: "p", From: 5, To: 6, InLake: sinkadmin.Absent}}
 		if got := l.resume(false); len(got) != 1 || got[0].Error == "" || !slices.Equal(got[0].Skipped, want) {
 			t.Errorf("%+v", got)
 		}
+
 		resp, err := l.s.Resume(w.t.Context(), sinkadmin.ResumeRequest{AcceptLoss: true})
 		if err != nil || resp.Queues[0].Error != "" {
 			t.Fatalf("accepted: %+v, %v", resp, err)
@@ -356,9 +367,11 @@ func TestUnsafeResumeIsRejected(t *testing.T) {
 			restore := w.backupEntries()
 			prepare(w)
 			restore()
+
 			before := w.objects()
 			l := w.start(nil)
 			defer l.stop()
+
 			got := l.resume(false)
 			elapse(90 * time.Second)
 			if len(got) != 1 || !strings.Contains(got[0].Error, want) || l.report().OK ||
@@ -426,12 +439,15 @@ func TestLossBeforeAResumeIsCountedOnce(t *testing.T) {
 		w.crashAt("after_commit")
 		restore()
 		w.broker.queue("orders").appends = nil // the backup has no records of window 2
+
 		l := w.start(nil)
 		defer l.stop()
 		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+
 		w.broker.push("orders", "p", 3)
 		w.broker.trim("orders")
 		before := l.queue("orders").RecordsLost
+
 		l.resume(false)
 		w.broker.push("orders", "p", 1)
 		w.waitFor(5*time.Minute, "window 3", func() bool { return l.k("orders") == 3 })

@@ -125,6 +125,7 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 		q.status.Retrying(string(s3Err.Op), err)
 		return retryDecision{delay: q.out.bucket.RetryDelay(s3Err, failures), bucket: true}
 	}
+
 	q.status.Retrying("pipeline", err)
 	if errors.Is(err, errStalled) {
 		return retryDecision{delay: q.backoff.Delay(failures), bucket: true}
@@ -148,6 +149,7 @@ func (q *queueRunner) handleCommitError(
 	case commit.Corrupt:
 		return q.failAndRelease(ctx, err, q.nextCorruptionDelay())
 	}
+
 	q.status.Retrying("kv", err)
 	if cause.Delay >= 0 && failures == 0 {
 		return retryDecision{delay: cause.Delay}
@@ -204,6 +206,7 @@ func (q *queueRunner) sleep(decision retryDecision) bool {
 	if stopping && !decision.startOver {
 		return false
 	}
+
 	delay := decision.delay
 	if decision.startOver {
 		q.retries.failures = 0
@@ -212,6 +215,7 @@ func (q *queueRunner) sleep(decision retryDecision) bool {
 			q.placer.withdrawClaim(q.name)
 		}
 	}
+
 	q.awaitsBucket = decision.bucket
 	_, recoveries := q.out.bucket.State()
 	switch {

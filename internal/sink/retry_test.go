@@ -66,8 +66,10 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 						}
 					}
 				}()
+
 				l := w.start(func(c *config.Sink) { c.TargetBytes = 4 << 10 })
 				w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") >= 2 })
+
 				for i := range c.blips {
 					repair := w.breakReads(fmt.Errorf("number %d: %w", i, c.err))
 					w.waitFor(2*time.Minute, "the blip", func() bool {
@@ -75,6 +77,7 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 					})
 					elapse(10 * time.Millisecond)
 					repair()
+
 					k, start := l.k("orders"), time.Now()
 					w.waitFor(time.Hour, "the next windows", func() bool { return l.k("orders") >= k+2 })
 					if took := time.Since(start); took > c.most {
@@ -110,10 +113,12 @@ func TestCommittedWindowIsReportedOnce(t *testing.T) {
 					q.pipeline.cancel(errors.New("the pipeline run ends here"))
 					return fault
 				})
+
 				l = w.start(nil)
 				w.waitFor(time.Minute, "the end of the pipeline run", ended.Load)
 				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				elapse(time.Minute)
+
 				if st := l.queue("orders"); st.WindowsCommitted != 1 || st.Records != 5 {
 					t.Errorf("status %+v", st)
 				}
@@ -124,6 +129,7 @@ func TestCommittedWindowIsReportedOnce(t *testing.T) {
 					`queen_s3_windows_committed_total{queue="orders"} 1`) {
 					t.Error(text)
 				}
+
 				w.checkExactlyOnce("orders")
 				l.stop()
 			})
@@ -182,16 +188,19 @@ func TestDrainReportsOnlyOwnedQueues(t *testing.T) {
 		w.broker.push("mine", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 		second := w.start(func(c *config.Sink) {
 			c.Instance, c.Queues = "node-2@h", []string{"orders", "mine", "none"}
 		})
 		w.waitFor(time.Minute, "window 1", func() bool { return second.k("mine") == 1 })
 		w.waitFor(time.Minute, "held", hasState(second, "orders", "held"))
+
 		// Make the KV batches fail for a while before the sink stops.
 		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		elapse(11 * time.Second)
 		w.broker.kv.Script(nil)
 		second.stop()
+
 		for queue, state := range map[string]status.State{"mine": "drained", "none": "missing"} {
 			if got := second.queue(queue).State; got != state {
 				t.Errorf("%s is %v, want %s", queue, got, state)
@@ -201,6 +210,7 @@ func TestDrainReportsOnlyOwnedQueues(t *testing.T) {
 			w.logged(`"queue":"none","message":"queue drained"`); n != 0 {
 			t.Error(w.logs.String())
 		}
+
 		l.stop()
 		if n := w.logged(`"queue":"orders","message":"queue drained"`); n != 1 {
 			t.Error(w.logs.String())
@@ -215,11 +225,13 @@ func TestCrashedQueue(t *testing.T) {
 		l := w.start(nil)
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+
 		panics := func(yes bool) {
 			w.broker.mu.Lock()
 			defer w.broker.mu.Unlock()
 			w.broker.panics = yes
 		}
+
 		panics(true)
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "crashed", hasState(l, "orders", "crashed"))
@@ -234,6 +246,7 @@ func TestCrashedQueue(t *testing.T) {
 		if w.logged("in the log") == 0 || w.logged("Bodies") == 0 {
 			t.Error(w.logs.String())
 		}
+
 		elapse(50 * time.Second)
 		if k := l.k("orders"); k != 1 {
 			t.Errorf("k = %d within the minute", k)
@@ -242,6 +255,7 @@ func TestCrashedQueue(t *testing.T) {
 		if st := l.queue("orders"); st.LagSeconds == nil {
 			t.Errorf("status %+v", st)
 		}
+
 		w.checkExactlyOnce("orders")
 		l.stop()
 	})
@@ -276,9 +290,11 @@ func TestCrashedClaim(t *testing.T) {
 			}
 			return committest.None
 		})
+
 		l := w.start(func(c *config.Sink) { c.Queues = []string{"orders", "other"} })
 		w.waitFor(time.Minute, "crashed", hasState(l, "orders", "crashed"))
 		w.waitFor(time.Minute, "the other", func() bool { return l.k("other") == 1 })
+
 		broken.Store(false)
 		w.waitFor(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.checkExactlyOnce("orders")

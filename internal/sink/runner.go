@@ -86,6 +86,7 @@ func (q *queueRunner) Run(ctx context.Context) {
 		if q.tryFinishHandoff(ctx) {
 			return
 		}
+
 		done, err := q.attempt(ctx)
 		if done {
 			return
@@ -93,6 +94,7 @@ func (q *queueRunner) Run(ctx context.Context) {
 		if err == nil {
 			continue
 		}
+
 		decision := q.handleError(ctx, err)
 		if decision.startOver {
 			q.historyChecked.Store(false) // a bucket that denied access may have hidden objects from the check
@@ -101,6 +103,7 @@ func (q *queueRunner) Run(ctx context.Context) {
 		if q.sleep(decision) {
 			return
 		}
+
 		// The sink is stopping and a window is open: retry until the grace period expires.
 		if q.backoff.Wait(ctx, decision.delay) != nil {
 			q.sleep(suspend(scheduler.Forever))
@@ -133,6 +136,7 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		if cur, recovered, err = q.prepare(ctx); err != nil {
 			return err
 		}
+
 		if q.lifecycle.isStopping() || q.state().inHandoff() {
 			due = cur.cutter.EmitsOnDrain() // true only if the window has an intent or was forced to close
 			if !due {
@@ -141,6 +145,7 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		} else if due, err = cur.feed.Fill(ctx); err != nil {
 			return err
 		}
+
 		if !q.historyChecked.Load() {
 			if err = q.checkHistory(ctx, cur); err == nil {
 				err = cmp.Or(q.openTable(ctx), q.table.OpenMarkers(ctx))
@@ -152,6 +157,7 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		}
 		return err
 	})
+
 	switch {
 	case err != nil:
 		return false, err
@@ -163,9 +169,11 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		// than writing this queue's window.
 		return true, nil
 	}
+
 	if err := stages.CatchPanic(func() error { return q.runPipeline(ctx, cur) }); err != nil {
 		return false, err
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.retries = retryCounts{}
@@ -200,6 +208,7 @@ func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool,
 	if previous.valid() {
 		return previous, false, nil
 	}
+
 	info, ok := q.catalog.Find(q.name)
 	if !ok || !q.out.settings().active {
 		// The commit pointer stays, so window numbers continue if the queue is created or enabled again.
@@ -212,12 +221,14 @@ func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool,
 		}
 		return nil, false, cmp.Or(err, errQueueMissing)
 	}
+
 	if err := q.out.checkName(); err != nil {
 		return nil, false, err
 	}
 	if err := q.out.checkEncryptionKey(info); err != nil {
 		return nil, false, err
 	}
+
 	if err := q.claim(ctx); err != nil {
 		return nil, false, err
 	}
@@ -231,6 +242,7 @@ func (q *queueRunner) claim(ctx context.Context) error {
 	if q.lease.Held() && q.lease.Check() == nil {
 		return nil
 	}
+
 	before := q.state()
 	if before.isOwner() {
 		if err := q.lease.Lost(); commit.KindOf(err) == commit.Fenced {
@@ -240,11 +252,13 @@ func (q *queueRunner) claim(ctx context.Context) error {
 		q.placer.requestClaim(q.name)
 		return errAwaitingGrant
 	}
+
 	q.status.Enter(status.Claiming)
 	result, err := q.leases.acquire(ctx, q.lease, !q.claimedBefore)
 	if err != nil {
 		return fmt.Errorf("claim queue %q: %w", q.name, err)
 	}
+
 	q.claimedBefore = true
 	q.historyChecked.Store(false)
 	if result.Held {
@@ -254,6 +268,7 @@ func (q *queueRunner) claim(ctx context.Context) error {
 		q.status.Claimed()
 		return nil
 	}
+
 	q.transition(leaseGone)
 	if result.SameInstance || before.isOwner() {
 		return &commit.Error{
@@ -276,6 +291,7 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	} else {
 		ledger = commit.NewLedger(q.lease, info, ledgerListener{q: q})
 	}
+
 	position, err := ledger.Recover(ctx, func() (record.Micros, error) { return q.catalog.Start(q.name) })
 	if err == nil && position.Paused {
 		if err = q.out.checkEmptied(ctx, position); err == nil {
@@ -285,15 +301,18 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	if err != nil {
 		return nil, fmt.Errorf("recover queue %q: %w", q.name, err)
 	}
+
 	cur, err := newCursor(q.out, info, ledger, position)
 	if err != nil {
 		return nil, &commit.Error{Kind: commit.Fatal, Err: err}
 	}
+
 	q.status.Restored(position)
 	q.out.warnIfShapeChanges(ctx, cur.settings.format)
 	if previous == nil {
 		q.status.WarnAboutName(inferredType(q.name), q.names.findSimilar(q.name))
 	}
+
 	cur.feed = q.discovery.Watch(info.ID, cur, q.wake)
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -334,6 +353,7 @@ func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 		q.status.PipelineEnded()
 		q.pipeline = nil
 	}()
+
 	if err := p.run(ctx); err != nil {
 		return err
 	}
@@ -530,10 +550,12 @@ func (q *queueRunner) onHandoffRequested() {
 func (q *queueRunner) abandon(cause error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	q.transitionLocked(handoffForced)
 	if q.ownership != abandoning {
 		return
 	}
+
 	if q.pipeline != nil {
 		q.pipeline.cancel(cause)
 	}
@@ -581,6 +603,7 @@ func (q *queueRunner) onResumed() {
 func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if exists {
 		q.out.partitions.Store(int64(info.Partitions))
 	}
@@ -590,11 +613,13 @@ func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
 		}
 		return
 	}
+
 	if cur := q.cursor; exists && info.ID == cur.queue.ID && !cur.outdated() {
 		rules := q.out.rules(cur.format, cur.settings.maxWindow, info.Partitions)
 		cur.cutter.SetMaxAppends(rules.MaxAppends) // partitions take memory too
 		return
 	}
+
 	q.invalidateLocked()
 	if q.pipeline != nil {
 		q.pipeline.stopReading()

@@ -76,6 +76,7 @@ func TestEverySetting(t *testing.T) {
 		}
 		maps.Copy(cases, group)
 	}
+
 	known := map[string]bool{}
 	for _, s := range config.Settings() {
 		known[s.Env] = true
@@ -83,10 +84,12 @@ func TestEverySetting(t *testing.T) {
 			t.Errorf("%s has no test case", s.Env)
 		}
 	}
+
 	for _, env := range slices.Sorted(maps.Keys(cases)) {
 		if !known[env] {
 			t.Errorf("%s is no setting", env)
 		}
+
 		seen := map[string]bool{}
 		for _, f := range cases[env] {
 			t.Run(env+"="+f.env, func(t *testing.T) {
@@ -102,6 +105,7 @@ func TestEverySetting(t *testing.T) {
 			})
 			seen[f.want] = true
 		}
+
 		if len(seen) < 2 {
 			t.Errorf("%s: whatever it is, the same is seen", env)
 		}
@@ -163,6 +167,7 @@ func requestCases() map[string][]settingCase {
 	)
 	big := []string{"QUEEN_S3_COMPRESSION=none"}
 	small := append(big, "QUEEN_S3_MULTIPART_THRESHOLD_MB=5")
+
 	return map[string][]settingCase{
 		"QUEEN_S3_ENDPOINT": {{nil, "", "fakes3.test/lake/queen", sent(1, where)},
 			{nil, "http://other.test:9000", "other.test:9000/lake/queen", sent(1, where)}},
@@ -235,6 +240,7 @@ func objectCases() map[string][]settingCase {
 		}
 		return m.Compression + ", no zstd"
 	})
+
 	return map[string][]settingCase{
 		"QUEEN_S3_FORMAT": {{nil, "", `"(\xb5/\xfd" zst`, stored(magicAndExtension)},
 			{nil, "parquet", `"PAR1" parquet`, stored(magicAndExtension)}},
@@ -282,6 +288,7 @@ func windowCases() map[string][]settingCase {
 		defer l.stop()
 		return fmt.Sprint(l.queue("orders").Records)
 	}
+
 	windows := func(r *settingsFixture) string {
 		for range 20 {
 			r.broker.push("orders", "p", 1000) // 3 MiB in all
@@ -291,12 +298,14 @@ func windowCases() map[string][]settingCase {
 		r.waitFor(10*time.Minute, "all", func() bool { return r.complete(l, "orders") })
 		return fmt.Sprint(l.k("orders"))
 	}
+
 	age := func(r *settingsFixture) string {
 		r.broker.push("orders", "p", 1)
 		start := time.Now()
 		defer r.first().stop()
 		return time.Since(start).Truncate(10 * time.Second).String()
 	}
+
 	behind := func(r *settingsFixture) string { // how far the lake of an idle queue is behind the log
 		r.broker.push("orders", "p", 1)
 		l := r.first()
@@ -310,6 +319,7 @@ func windowCases() map[string][]settingCase {
 		}
 		return fmt.Sprintf("%.0f", worst)
 	}
+
 	return map[string][]settingCase{
 		"QUEEN_S3_START": {{[]string{"QUEEN_S3_START="}, "earliest", "7", records},
 			{nil, "latest", "2", records}},
@@ -327,6 +337,7 @@ func nodeCases() map[string][]settingCase {
 		}
 		l := r.run()
 		defer l.stop()
+
 		var all []string
 		r.waitFor(time.Minute, "all recovered", func() bool {
 			all = all[:0]
@@ -339,11 +350,13 @@ func nodeCases() map[string][]settingCase {
 		})
 		return strings.Join(all, " ")
 	}
+
 	polls := func(r *settingsFixture) string {
 		r.broker.push("orders", "p", 1)
 		l := r.run()
 		defer l.stop()
 		r.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
+
 		count := func() int {
 			r.broker.mu.Lock()
 			defer r.broker.mu.Unlock()
@@ -353,12 +366,14 @@ func nodeCases() map[string][]settingCase {
 		elapse(time.Minute + time.Second)
 		return fmt.Sprint(count() - before)
 	}
+
 	columns := func(r *settingsFixture) string {
 		r.broker.push("orders", "p", 1)
 		l := r.first()
 		defer l.stop()
 		return r.committedColumns()
 	}
+
 	markers := func(r *settingsFixture) string {
 		r.broker.push("orders", "p", 1)
 		defer r.first().stop()
@@ -366,6 +381,7 @@ func nodeCases() map[string][]settingCase {
 		elapse(time.Minute)
 		return fmt.Sprint(strings.Count(strings.Join(r.s3.Keys(), " "), "/hours/"), " markers")
 	}
+
 	withTables := []string{"QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true"}
 	withDatabase := append([]string{"QUEEN_S3_GLUE_DATABASE=db"}, withTables...)
 	return map[string][]settingCase{
@@ -416,10 +432,12 @@ func leaseTTL(r *settingsFixture) string {
 		}
 		return committest.None
 	})
+
 	l := r.run()
 	defer l.stop()
 	r.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 	elapse(time.Minute)
+
 	mu.Lock()
 	defer mu.Unlock()
 	return fmt.Sprintf("%v every %v", ttl, at[len(at)-1].Sub(at[len(at)-2]))

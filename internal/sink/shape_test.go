@@ -24,6 +24,7 @@ func isKind(kind string, v any) bool {
 	if v == nil {
 		return nullable
 	}
+
 	text, isText := v.(string)
 	number, isNumber := v.(json.Number)
 	switch kind {
@@ -99,6 +100,7 @@ func checkReport(t *testing.T, status any) {
 	if err := dec.Decode(&all); err != nil {
 		t.Fatal(err)
 	}
+
 	block, sink, bucket, placement, memory, st := shapes()
 	checkShape(t, "s3", block, all)
 	checkShape(t, "controlPlane", shape{"error": "text|null"}, all["controlPlane"])
@@ -108,6 +110,7 @@ func checkReport(t *testing.T, status any) {
 		checkShape(t, "bucket", bucket, s["bucket"])
 		checkShape(t, "placement", placement, s["placement"])
 		checkShape(t, "memory", memory, s["memory"])
+
 		health := s["health"].(map[string]any)
 		switch {
 		case health["reason"] == "missing":
@@ -119,6 +122,7 @@ func checkReport(t *testing.T, status any) {
 				"ok": "bool", "queue": "text", "reason": "text", "staleMs": "int", "limitMs": "int",
 			}, health)
 		}
+
 		reachable := s["bucket"].(map[string]any)["reachable"]
 		if want := health["ok"] == true && reachable != false; s["ok"] != want {
 			t.Errorf("ok is %v: health %v, reachable %v", s["ok"], health["ok"], reachable)
@@ -126,6 +130,7 @@ func checkReport(t *testing.T, status any) {
 		if s["running"] != true && fmt.Sprint(s["uptimeMs"]) != "0" {
 			t.Errorf("uptimeMs is %v while it does not run", s["uptimeMs"])
 		}
+
 		var names []string
 		for _, q := range s["queues"].([]any) {
 			checkQueueReport(t, st, q.(map[string]any))
@@ -158,6 +163,7 @@ func checkQueueReport(t *testing.T, want shape, st map[string]any) {
 	t.Helper()
 	checkShape(t, "queue", want, st)
 	state := st["state"].(string)
+
 	check := func(bad bool, what string) {
 		if bad {
 			t.Errorf("%s: %v", what, st)
@@ -166,11 +172,13 @@ func checkQueueReport(t *testing.T, want shape, st map[string]any) {
 	zero := func(names ...string) bool {
 		return !slices.ContainsFunc(names, func(n string) bool { return fmt.Sprint(st[n]) != "0" })
 	}
+
 	check((fmt.Sprint(st["k"]) == "0") != (st["tEnd"] == nil) && st["tEnd"] == nil, "a window and no end of it")
 	check((st["lagSeconds"] == nil) != (st["completeThrough"] == nil), "lag without what it is counted from")
 	check(state == "held" && st["heldBy"] == nil, "held by nobody")
 	check(slices.Contains([]string{"filling", "intent", "upload", "commit", "restoring"}, state) &&
 		(st["ownedHere"] != true || st["heldBy"] != nil), "runs and is not owned")
+
 	if slices.Contains([]string{"held", "missing", "fenced", "drained", "released"}, state) {
 		gone := st["completeThrough"] == nil && st["safeTime"] == nil && st["lagSeconds"] == nil &&
 			st["redo"] == false
@@ -178,6 +186,7 @@ func checkQueueReport(t *testing.T, want shape, st map[string]any) {
 			"does not run here, and has statistics of a queue that does")
 		check(st["ownedHere"] != false, "does not run here and is owned")
 	}
+
 	if e := st["lastError"]; e != nil {
 		checkShape(t, "lastError", shape{"at": "timestamp", "message": "text"}, e)
 	}

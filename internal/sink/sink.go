@@ -117,16 +117,19 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		opts.Queues == nil || opts.Now == nil {
 		return nil, errors.New("the options Config, Log, Binder, Applied, Queues and Now are required")
 	}
+
 	if opts.Rand == nil {
 		opts.Rand = rand.Reader
 	}
 	if opts.Shared == nil {
 		opts.Shared = NewShared(SharedOptions{Memory: cfg.MemoryBytes, Threads: cfg.Threads})
 	}
+
 	random, err := newRandom(opts.Rand)
 	if err != nil {
 		return nil, err
 	}
+
 	lifecycle := newLifecycle()
 	bound := newBoundKV(opts.Binder)
 	s := &Sink{
@@ -152,10 +155,12 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		done:   make(chan struct{}),
 		stuck:  make(chan struct{}),
 	}
+
 	format, err := s.shared.formats.Lookup(cfg.Format, cfg.Codec(), cfg.CompressionLevel)
 	if err != nil {
 		return nil, err
 	}
+
 	s.reporter = status.NewReporter(status.Options{
 		Config:   cfg,
 		Version:  Version,
@@ -175,6 +180,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		return nil, err
 	}
 	s.tables = s.newTables(opts)
+
 	store := &commit.Store{
 		KV:       s.kv,
 		Log:      s.log,
@@ -189,6 +195,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		return nil, err
 	}
 	s.placer = newPlacer(s.env, commit.NewPresence(store, incarnation), opts.Applied, s.queues, s.output)
+
 	s.leases = &leaseKeeper{
 		env:      s.env,
 		store:    store,
@@ -197,6 +204,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		reporter: s.reporter,
 		claims:   semaphore.NewWeighted(maxConcurrentClaims),
 	}
+
 	s.discovery, err = source.NewDiscovery(source.Options{
 		Log:      s.log,
 		Guard:    cfg.SafeGuard,
@@ -206,6 +214,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range cfg.Queues {
 		if _, err := s.addQueue(name); err != nil {
 			return nil, err
@@ -239,6 +248,7 @@ func (s *Sink) Run(ctx context.Context) error {
 	defer watcher.Wait()
 	watching, stopWatching := context.WithCancel(ctx)
 	defer stopWatching()
+
 	var reachable bool
 	s.lifecycle.abortOnPanic("probe", func() {
 		if !s.waitForBinding(serving) {
@@ -249,6 +259,7 @@ func (s *Sink) Run(ctx context.Context) error {
 		// show them as waiting.
 		reachable = s.output.bucket.waitForBucket(serving, func() { s.addNewQueues(s.catalog.List()) })
 	})
+
 	var result status.DrainResult
 	if reachable {
 		s.reachedBucket.Store(true)
@@ -257,6 +268,7 @@ func (s *Sink) Run(ctx context.Context) error {
 		s.reporter.SetPhase(status.PhaseRunning)
 		result = s.serve(ctx, serving, work)
 	}
+
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
@@ -314,11 +326,13 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 	if s.queues.get(name) != nil {
 		return nil, nil
 	}
+
 	name = strings.Clone(name)
 	lease, err := s.leases.newLease(name)
 	if err != nil {
 		return nil, err
 	}
+
 	q := &queueRunner{
 		env:       s.env,
 		name:      name,
@@ -328,6 +342,7 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 		discovery: s.discovery,
 		names:     &s.queues.names,
 	}
+
 	q.status = s.reporter.NewQueue(name, q)
 	q.out = &queueOutput{output: s.output, name: name, lease: lease, status: q.status}
 	q.out.named = slices.Contains(s.cfg.Queues, name)
@@ -345,6 +360,7 @@ func (s *Sink) listLoop(ctx context.Context) {
 	defer all.Stop()
 	urgent := time.NewTicker(urgentInterval)
 	defer urgent.Stop()
+
 	s.syncQueues(ctx)
 	var newest record.QueueID
 	for {
@@ -368,6 +384,7 @@ func (s *Sink) syncQueues(ctx context.Context) {
 	for _, q := range s.addNewQueues(s.catalog.List()) {
 		q.wake()
 	}
+
 	openTables := s.addOpenTables(ctx)
 	for _, q := range s.queues.all() {
 		info, exists := s.catalog.Find(q.name)

@@ -20,6 +20,7 @@ func TestShipsFromTheBeginning(t *testing.T) {
 		if n := w.audit("orders"); n != 7 {
 			t.Errorf("%d records, want 7", n)
 		}
+
 		w.waitFor(time.Minute, "idle", func() bool { return w.runningPipelines(l) == 0 })
 		st := l.queue("orders")
 		if st.State != "filling" || !st.OwnedHere || st.HeldBy != "" || st.Redo || st.Records != 7 ||
@@ -29,6 +30,7 @@ func TestShipsFromTheBeginning(t *testing.T) {
 		if r := l.report(); !r.OK {
 			t.Errorf("not ok: %v", r)
 		}
+
 		l.stop()
 		if entry := w.broker.kv.Get("s3:default:orders:lease"); entry.Version != 0 {
 			t.Errorf("the lease is not released: %s", entry.Value)
@@ -134,19 +136,23 @@ func TestClosingRules(t *testing.T) {
 		for range 40 {
 			w.broker.push("orders", "p", 10) // about 1.5 KiB each
 		}
+
 		l := w.start(func(c *config.Sink) { c.TargetBytes, c.Align, c.MaxWindow = 16<<10, "hour", 2*time.Minute })
 		w.waitFor(30*time.Second, "three windows by size", func() bool { return l.k("orders") >= 3 })
+
 		by := l.k("orders")
 		w.waitFor(time.Minute, "the boundary", func() bool { return l.k("orders") == by+1 })
 		if end := l.queue("orders").TEnd; end != "2000-01-01T01:00:00.000000Z" {
 			t.Errorf("the last window ends at %v", end)
 		}
+
 		w.broker.push("orders", "p", 1)
 		start := time.Now()
 		w.waitFor(5*time.Minute, "age", func() bool { return l.k("orders") == by+2 })
 		if took := time.Since(start); took < 2*time.Minute || took > 2*time.Minute+6*time.Second {
 			t.Errorf("a window of one record closed after %v", took)
 		}
+
 		if n := w.audit("orders"); n != 402 {
 			t.Errorf("%d records, want 402", n)
 		}
@@ -172,10 +178,12 @@ func TestCrashPoints(t *testing.T) {
 				<-l.ended
 				elapse(time.Second)
 			}
+
 			l := w.start(change)
 			w.waitFor(time.Minute, "all windows", func() bool { return l.k("orders") >= 4 && w.audit("orders") == 400 })
 			l.stop()
 			objects = w.objects()
+
 			if n := w.logged(`"window committed"`); n != int(l.k("orders")) && point != "after_commit" {
 				t.Errorf("%d windows committed in the log, k is %d", n, l.k("orders"))
 			}
@@ -186,6 +194,7 @@ func TestCrashPoints(t *testing.T) {
 		})
 		return objects
 	}
+
 	clean := run(t, "never")
 	for _, point := range []string{"after_intent", "mid_upload", "after_upload", "before_commit", "after_commit"} {
 		t.Run(point, func(t *testing.T) {
@@ -233,8 +242,10 @@ func TestMissingQueueAppearsLater(t *testing.T) {
 		if r := l.report(); !r.OK {
 			t.Error("a missing queue is no error of the sink")
 		}
+
 		w.broker.push("orders", "p", 5)
 		start := time.Now()
+
 		// Fail one KV batch. Its retry must be quick, because the earlier polls for the missing
 		// queue do not count as failures.
 		blips := 0
@@ -245,6 +256,7 @@ func TestMissingQueueAppearsLater(t *testing.T) {
 			}
 			return committest.NotLeader
 		})
+
 		w.waitFor(time.Minute, "owned", func() bool { return l.queue("orders").OwnedHere })
 		if took := time.Since(start); took > 8*time.Second {
 			t.Errorf("found after %v", took)

@@ -84,8 +84,10 @@ func TestBacklogUsesASlowLinkWell(t *testing.T) {
 				defer uplink.Close()
 				test.push(w)
 				elapse(time.Minute)
+
 				l := test.start(w, uplink)
 				defer l.killAndWait()
+
 				took := test.waitForWindow(l, 1)
 				sent := float64(uplink.Sent())
 				used := sent / took.Seconds() / test.rate
@@ -146,6 +148,7 @@ func TestTableKeepsUpDuringABacklogOnASlowLink(t *testing.T) {
 		uplink := slowlink.New(math.MaxFloat64, slowlink.SocketBuffer)
 		defer uplink.Close()
 		w.link = &link{uplink: uplink}
+
 		l := w.start(func(c *config.Sink) {
 			withIceberg(c)
 			c.Queues = append(names(b.queues), "orders")
@@ -154,6 +157,7 @@ func TestTableKeepsUpDuringABacklogOnASlowLink(t *testing.T) {
 		for range versions {
 			l.mirror(1)
 		}
+
 		uplink.SetRate(10_000)
 		w.broker.noise = true
 		for minute := 0; l.table().Records <= versions; minute++ {

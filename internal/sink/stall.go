@@ -68,6 +68,7 @@ func (s *stallWatch) watch(confirmed <-chan struct{}) (done func()) {
 			case <-time.After(stallTimeout):
 			}
 		}
+
 		s.stalled.Store(true)
 		poll := time.Tick(stallTimeout / 8)
 		for !s.memory.revocable() || !s.out.account.OthersWaiting() {
@@ -77,10 +78,12 @@ func (s *stallWatch) watch(confirmed <-chan struct{}) (done func()) {
 			case <-poll:
 			}
 		}
+
 		s.out.stalls.Add(1)
 		s.out.setSlow(true)
 		s.cancel(errStalled)
 	})
+
 	return func() {
 		timer.Stop()
 		finish()

@@ -76,6 +76,7 @@ func healthyStates() []stateCase {
 			w.s3.Script(fakes3.Rule{Op: op, Times: 1, Hold: make(chan struct{})})
 		}
 	}
+
 	return []stateCase{
 		{name: "a window fills", state: "filling", ok: true, change: large,
 			until: func(_ *fixture, l *process) bool { return l.queue("orders").BufferedBytes != 0 }},
@@ -283,12 +284,14 @@ func (w *fixture) renderState(p stateCase) string {
 		p.prepare = func(w *fixture) { w.broker.push("orders", "p", 5) }
 	}
 	p.prepare(w)
+
 	before := w.logs.Len()
 	l := w.start(p.change)
 	defer l.killAndWait()
 	if p.then != nil {
 		p.then(w, l)
 	}
+
 	name := l.s.queues.all()[0].name
 	w.waitFor(10*time.Minute, p.name, func() bool {
 		return hasState(l, name, p.state)() && (p.until == nil || p.until(w, l))
@@ -297,6 +300,7 @@ func (w *fixture) renderState(p stateCase) string {
 	report := l.report()
 	st := l.queue(name)
 	checkReport(w.t, l.s.Status())
+
 	text := fmt.Sprintf("== %s\n", p.name)
 	for _, part := range []struct {
 		name string
@@ -309,6 +313,7 @@ func (w *fixture) renderState(p stateCase) string {
 		text += fmt.Sprintf("%-7s%s\n", part.name, asJSON(w.t, part.of))
 	}
 	text += w.renderLog(before)
+
 	if report.OK != p.ok || !strings.Contains(text, p.wantText) {
 		w.t.Errorf("ok %v, says %q:\n%s", report.OK, p.wantText, text)
 	}

@@ -67,10 +67,12 @@ func (v *Supervisor) Run(ctx context.Context) error {
 			}
 			continue
 		}
+
 		crash, ok := err.(*crashError) //nolint:errorlint // a wrapped one comes from a sink that is stuck
 		if !ok {
 			return err
 		}
+
 		if s.now().Sub(s.lifecycle.started) >= stableUptime {
 			crashes = 0
 		}
@@ -91,6 +93,7 @@ func (v *Supervisor) start(ctx context.Context, fail context.CancelCauseFunc) (d
 			fail(err)
 		}
 	})
+
 	return func() {
 		defer abort()
 		timer := time.AfterFunc(v.opts.Config.ShutdownGrace, abort)
@@ -113,6 +116,7 @@ func runSink(ctx context.Context, s *Sink) error {
 		return err
 	case <-s.lifecycle.crashed:
 	}
+
 	select {
 	case err := <-result:
 		return err
@@ -131,11 +135,13 @@ func (v *Supervisor) restart(ctx context.Context, s *Sink, delay time.Duration) 
 	case <-ctx.Done():
 	}
 	s.reporter.SetPhase(status.PhaseStopped)
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.draining || ctx.Err() != nil {
 		return false, context.Cause(ctx)
 	}
+
 	next, err := newSink(v.opts, s.reporter.History())
 	if err != nil {
 		return false, fmt.Errorf("restart the sink: %w", err)

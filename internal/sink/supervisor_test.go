@@ -101,6 +101,7 @@ func TestSinkRestartsAfterPanic(t *testing.T) {
 		l := w.supervise(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
 		puts := requestsCounted(t, l)
+
 		w.broker.hooks.set("poll", panicInPoll)
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "backoff", func() bool { return l.sinkReport().Phase == "backoff" })
@@ -113,11 +114,13 @@ func TestSinkRestartsAfterPanic(t *testing.T) {
 		if block := l.v.Status(); block.Phase != "running" {
 			t.Errorf("the block's phase is %v", block.Phase)
 		}
+
 		w.waitFor(2*time.Second, "running again", func() bool { return l.sinkReport().Phase == "running" })
 		if u := l.sinkReport(); u.Restarts != 1 || u.BackoffMs != 0 ||
 			u.LastExit != "discovery: panic: in a poll" {
 			t.Errorf("after it restarted: %v", u)
 		}
+
 		w.waitFor(time.Minute, "window 2", func() bool { return l.committed() == 2 })
 		l.s = l.v.current()
 		if st := l.queue("orders"); st.Records != 10 || st.WindowsCommitted != 2 {
@@ -126,6 +129,7 @@ func TestSinkRestartsAfterPanic(t *testing.T) {
 		if now := requestsCounted(t, l); now <= puts {
 			t.Errorf("%d PUTs are counted, and there were %d before", now, puts)
 		}
+
 		w.checkExactlyOnce("orders")
 		if w.logged("S3 sink panicked") != 1 || w.logged("sink.panicInPoll") == 0 {
 			t.Errorf("the log does not say it with its stack:\n%s", w.logs.String())
@@ -167,6 +171,7 @@ func TestRestartsBackOff(t *testing.T) {
 		l := w.supervise(nil)
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
+
 		fall := func() int64 {
 			w.waitFor(10*time.Second, "backoff", func() bool { return l.sinkReport().Phase == "backoff" })
 			u := l.sinkReport()
@@ -175,6 +180,7 @@ func TestRestartsBackOff(t *testing.T) {
 			})
 			return u.BackoffMs
 		}
+
 		w.broker.hooks.set("poll", panicInPoll)
 		var waits []int64
 		for range 7 {
@@ -183,18 +189,21 @@ func TestRestartsBackOff(t *testing.T) {
 		if got := fmt.Sprint(waits); got != "[1000 2000 4000 8000 16000 30000 30000]" {
 			t.Errorf("it waited %s ms", got)
 		}
+
 		w.broker.hooks.set("poll", nil)
 		elapse(59 * time.Minute)
 		w.broker.hooks.set("poll", panicInPoll)
 		if wait := fall(); wait != 30000 {
 			t.Errorf("after 59 minutes it waited %d ms", wait)
 		}
+
 		w.broker.hooks.set("poll", nil)
 		elapse(61 * time.Minute)
 		w.broker.hooks.set("poll", panicInPoll)
 		if wait := fall(); wait != 1000 {
 			t.Errorf("after an hour without a fault it waited %d ms", wait)
 		}
+
 		w.waitFor(10*time.Second, "backoff", func() bool { return l.sinkReport().Phase == "backoff" })
 		before := time.Now()
 		l.drain()
@@ -220,6 +229,7 @@ func TestPanicInAnyComponentRestartsSink(t *testing.T) {
 				w.broker.push("orders", "p", 5)
 				l := w.supervise(func(c *config.Sink) { c.Queues, c.All = nil, true })
 				w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
+
 				fault := func() { panic("in a part") }
 				l.hooks.set(point, fault)
 				w.broker.hooks.set(point, fault)
@@ -231,6 +241,7 @@ func TestPanicInAnyComponentRestartsSink(t *testing.T) {
 				if exit := l.sinkReport().LastExit; string(exit) != part+": panic: in a part" {
 					t.Errorf("last exit: %v", exit)
 				}
+
 				l.hooks.set(point, nil)
 				w.broker.hooks.set(point, nil)
 				w.logs.hooks.set(point, nil)
@@ -251,10 +262,12 @@ func TestStuckSinkEndsSupervisor(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.supervise(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
+
 		held := make(chan struct{})
 		l.hooks.set(leaseKey, func() { <-held })
 		elapse(20 * time.Second) // a refresh has started
 		w.broker.hooks.set("poll", panicInPoll)
+
 		before := time.Now()
 		<-l.ended
 		if l.err == nil || !strings.Contains(l.err.Error(), "did not stop within 30s") {
@@ -263,12 +276,14 @@ func TestStuckSinkEndsSupervisor(t *testing.T) {
 		if took := time.Since(before); took < crashStopTimeout || took > crashStopTimeout+5*time.Second {
 			t.Errorf("it took %v", took)
 		}
+
 		before = time.Now()
 		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
 		defer cancel()
 		if err := l.v.Drain(ctx); err != nil || time.Since(before) > 0 {
 			t.Errorf("the stop of the process waits %v for it: %v", time.Since(before), err)
 		}
+
 		close(held)
 		<-l.v.current().done
 		l.cancel()

@@ -154,6 +154,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		defer l.stop()
 		l.mirror(3)
 		l.waitForTable(3)
+
 		remove := func(dryRun bool) string {
 			req := sinkadmin.DropRequest{Queue: "orders", Remove: true, DryRun: dryRun}
 			resp, err := l.s.tables.DropDays(w.t.Context(), req)
@@ -162,9 +163,11 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 			}
 			return resp.Tables[0].Error
 		}
+
 		if refusal := remove(false); !strings.Contains(refusal, "the queue exists") {
 			t.Errorf("the table of a queue that exists: %q", refusal)
 		}
+
 		w.broker.drop("orders")
 		w.checkTableClosed(3)
 		w.removeTableFiles("")
@@ -182,6 +185,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		if refusal != "" || len(tables) > 0 || !errors.Is(err, sinkstate.ErrNoTable) {
 			t.Errorf("after the removal: %q, %+v, %v", refusal, tables, err)
 		}
+
 		written := w.tableBytes()
 		w.broker.advanceClock(48 * time.Hour)
 		elapse(2 * dropInterval)

@@ -140,10 +140,12 @@ func TestPublishingNeverBlocksMirroring(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(w *fixture) {
 				w.s3.Script(rule)
+
 				// A window needs all the memory, so it has to wait while the table's publisher
 				// holds any.
 				l := w.start(func(c *config.Sink) { withIceberg(c); c.MemoryBytes = 16 << 20 })
 				defer l.stop()
+
 				began := time.Now()
 				for range 4 {
 					l.mirror(1)
@@ -161,6 +163,7 @@ func TestPublishingNeverBlocksMirroring(t *testing.T) {
 						t.Errorf("no %s", series)
 					}
 				}
+
 				w.s3.ClearRules()
 				l.waitForTable(4)
 				if table := l.table(); table.LagSeconds != 0 || l.report().Memory.BufferedBytes != 0 {
@@ -206,12 +209,14 @@ func TestLastWindowsArePublished(t *testing.T) {
 			w.checkTable(3)
 		})
 	})
+
 	t.Run("of a deleted queue", func(t *testing.T) {
 		withFixture(t, func(w *fixture) {
 			w.s3.Script(fakes3.Rule{Op: "put", Key: "*.avro", Status: 403, Code: "AccessDenied"})
 			l := w.start(func(c *config.Sink) { withIceberg(c); c.All, c.Queues = true, nil })
 			defer l.stop()
 			l.mirror(3)
+
 			w.broker.drop("orders")
 			elapse(time.Minute)
 			w.s3.ClearRules()
@@ -258,6 +263,7 @@ func TestTableOfADeletedQueueOutlivesItsOwner(t *testing.T) {
 				if c.listed {
 					queues = []string{"orders"}
 				}
+
 				w.s3.Script(fakes3.Rule{
 					Op: cmp.Or(c.deniedOp, "put"), Key: cmp.Or(c.deniedKey, "*.avro"),
 					Status: 403, Code: "AccessDenied",
@@ -265,6 +271,7 @@ func TestTableOfADeletedQueueOutlivesItsOwner(t *testing.T) {
 				former := w.node(1, queues, configure)
 				former.mirror(1)
 				former.mirror(2)
+
 				if c.otherIsUp {
 					defer w.node(2, queues, configure).stop()
 				}
@@ -276,6 +283,7 @@ func TestTableOfADeletedQueueOutlivesItsOwner(t *testing.T) {
 				if c.deleteLater {
 					w.broker.drop("orders")
 				}
+
 				w.s3.ClearRules()
 				if !c.otherIsUp {
 					defer w.node(2, queues, configure).stop()
@@ -313,16 +321,19 @@ func TestHintOfADeletedQueueIsRepaired(t *testing.T) {
 				configure := func(c *config.Sink) { withIceberg(c); c.All = true }
 				l := w.node(1, nil, configure)
 				defer func() { l.stop() }()
+
 				l.mirror(1)
 				l.waitForTable(1)
 				l.mirror(1)
 				l.waitForTable(2)
+
 				w.broker.drop("orders")
 				elapse(20 * time.Second)
 				if restart {
 					l.killAndWait()
 					l = w.node(2, nil, configure)
 				}
+
 				elapse(90 * time.Second)
 				w.s3.Put(hintKey, []byte("1")) // a delayed PUT sets the hint back to version 1
 				w.checkTableClosed(2)
@@ -355,11 +366,13 @@ func TestIdleTableHasNoGoroutineAndRepairsItsHint(t *testing.T) {
 		l.waitForTable(1)
 		l.mirror(1)
 		l.waitForTable(2)
+
 		for _, wait := range []time.Duration{sinkapi.RequestDeadline + time.Second, idleCheckInterval} {
 			w.s3.Put(hintKey, []byte("1")) // a delayed PUT sets the hint back to version 1
 			elapse(wait)
 			w.checkTable(2)
 		}
+
 		stacks := make([]byte, 1<<20)
 		if strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), "table.(*Runner)") {
 			t.Error("the table has a goroutine")
@@ -376,6 +389,7 @@ func (w *fixture) takeOverDuringHintPut(rule fakes3.Rule) (former, owner *proces
 	rule.Key = hintKey
 	rule.Times = 1
 	w.s3.Script(rule)
+
 	former = w.start(func(c *config.Sink) { withIceberg(c); c.LeaseTTL = 10 * time.Second })
 	w.broker.push("orders", "p", 1)
 	w.waitFor(time.Minute, "the PUT of the hint", func() bool {
@@ -383,6 +397,7 @@ func (w *fixture) takeOverDuringHintPut(rule fakes3.Rule) (former, owner *proces
 			return r.Op == "put" && r.Key == hintKey
 		})
 	})
+
 	former.stall.begin(false)
 	owner = w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
 	owner.waitForTable(1)
@@ -436,6 +451,7 @@ func TestStatusShowsTheLagThatAFormerOwnerHasLeft(t *testing.T) {
 				l := w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
 				defer l.stop()
 				elapse(20 * time.Second)
+
 				table := l.table()
 				if table.LagWindows != 2 || table.LagSeconds < 20 {
 					t.Errorf("the status shows %+v", table)
@@ -446,6 +462,7 @@ func TestStatusShowsTheLagThatAFormerOwnerHasLeft(t *testing.T) {
 				if !strings.Contains(metricsText(t, l.s), "queen_s3_iceberg_lag_windows{queue=\"orders\"} 2\n") {
 					t.Error("the metrics show no lag")
 				}
+
 				w.s3.ClearRules()
 				l.waitForTable(2)
 			})

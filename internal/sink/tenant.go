@@ -88,6 +88,7 @@ func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc, slot
 			slots.Release(1)
 		}
 	}()
+
 	for {
 		t.mu.Lock()
 		if t.removed || ctx.Err() != nil {
@@ -149,6 +150,7 @@ func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supe
 	if previous == nil || !previous.current().reachedBucket.Load() {
 		return next // there is no working sink to protect, so skip the trial
 	}
+
 	out := next.current().output
 	defer out.client.Close()
 	backoff := retry.Backoff{First: firstTrialDelay, Max: maxTrialDelay}
@@ -166,6 +168,7 @@ func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supe
 			return nil
 		}
 	}
+
 	// Give the new keys to the old sink. Its own keys may be revoked already, and it still has to
 	// finish its windows during the drain.
 	if old := previous.current().output; old.cfg.Endpoint == out.cfg.Endpoint && old.cfg.Bucket == out.cfg.Bucket {
@@ -219,6 +222,7 @@ func (t *tenantSink) report() status.SinkReport {
 	t.mu.Lock()
 	supervisor, settings, problem, uncovered := t.supervisor, t.settings, t.problem, t.uncovered
 	t.mu.Unlock()
+
 	report := status.SinkReport{Tenant: settings.Tenant, Phase: status.PhaseStarting, Queues: []status.QueueReport{}}
 	if supervisor != nil {
 		report = supervisor.Status().Sinks[0]
@@ -226,6 +230,7 @@ func (t *tenantSink) report() status.SinkReport {
 		report.Phase = status.PhaseError
 		report.Health.Reason = status.ReasonSettings
 	}
+
 	if uncovered && report.Health.OK {
 		report.OK = false
 		report.Health = status.Health{Reason: status.ReasonSettings}

@@ -35,6 +35,7 @@ func TestRunningSinkFollowsTheOverride(t *testing.T) {
 		r := &settingsFixture{fixture: w, cfg: cfg}
 		w.broker.pad = 600_000
 		l := r.run()
+
 		for i, c := range []struct {
 			override int32
 			pushing  bool
@@ -53,6 +54,7 @@ func TestRunningSinkFollowsTheOverride(t *testing.T) {
 				w.broker.push("orders", "p", 1)
 			}
 			w.waitFor(10*time.Minute, "a read", func() bool { return len(count()) > 0 })
+
 			reads := 0
 			for _, n := range count() {
 				reads += n
@@ -66,6 +68,7 @@ func TestRunningSinkFollowsTheOverride(t *testing.T) {
 				t.Errorf("%+v: %d reads at once; the status has %d and the override %d",
 					c, reads, reported, report.FetchOverride)
 			}
+
 			release()
 			w.waitFor(time.Minute, "the window", func() bool { return l.k("orders") == uint64(i+1) })
 		}
@@ -81,6 +84,7 @@ func TestObjectsDoNotDependOnTheOverride(t *testing.T) {
 			for range 3 {
 				w.pushToPartitions(30, 4)
 			}
+
 			l := w.start(func(c *config.Sink) { c.TargetBytes = 3 << 20 })
 			w.waitFor(time.Minute, "all records", func() bool { return l.queue("orders").Records == 360 })
 			l.stop()
@@ -89,6 +93,7 @@ func TestObjectsDoNotDependOnTheOverride(t *testing.T) {
 		})
 		return objects
 	}
+
 	want := run(0)
 	for _, override := range []int32{1, 8} {
 		if got := run(override); len(got) < 2 || !maps.Equal(got, want) {
@@ -140,6 +145,7 @@ func TestThroughputCountsCommittedPayload(t *testing.T) {
 		withFixture(t, func(w *fixture) {
 			w.broker.pad = 100_000
 			l := w.start(func(s *config.Sink) { s.Format, s.Layout, s.ParquetCodec = c.format, c.layout, "snappy" })
+
 			// Two pushes fill a window of 1 MiB.
 			for range 20 {
 				w.broker.push("orders", "p", 6)
@@ -149,6 +155,7 @@ func TestThroughputCountsCommittedPayload(t *testing.T) {
 			if got := l.queue("orders").PayloadMBPerSecond; got < 0.59 || got > 0.61 {
 				t.Errorf("%v: %v MB/s while 0.6 MB/s are pushed", c, got)
 			}
+
 			w.waitFor(time.Minute, "all records", func() bool { return l.queue("orders").Records == 120 })
 			elapse(time.Minute)
 			if got := l.queue("orders").PayloadMBPerSecond; got != 0 {
@@ -162,6 +169,7 @@ func TestThroughputCountsCommittedPayload(t *testing.T) {
 					payload += int64(len(r.Payload))
 				}
 			}
+
 			for text := range strings.Lines(w.logs.String()) {
 				var line struct {
 					K       int     `json:"k"`
@@ -176,6 +184,7 @@ func TestThroughputCountsCommittedPayload(t *testing.T) {
 					t.Errorf("%v: want 0.6 MB/s in %s", c, text)
 				}
 			}
+
 			if payload != 0 {
 				t.Errorf("%v: the log lines miss %d bytes of payload", c, payload)
 			}

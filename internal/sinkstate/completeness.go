@@ -76,6 +76,7 @@ func AddSpans(list []Span, spans ...Span) (union []Span) {
 			union[last].To = max(union[last].To, s.To)
 		}
 	}
+
 	if extra := len(union) - maxSpans; extra > 0 {
 		union[extra].From = union[0].From
 		union = union[extra:]

@@ -31,6 +31,7 @@ func CheckNoRegexp(entries []string) error {
 		if !plainlyRegexp.MatchString(text) {
 			continue
 		}
+
 		text = strings.TrimSuffix(strings.TrimPrefix(text, "^"), "$")
 		parts := strings.Split(text, `\.`)
 		for i, part := range parts {
@@ -40,6 +41,7 @@ func CheckNoRegexp(entries []string) error {
 		if excludes {
 			pattern = "!" + pattern
 		}
+
 		advice := fmt.Sprintf("write `%.80s`", pattern)
 		if pattern == "" || strings.ContainsAny(pattern, notInPattern+"+") {
 			advice = "list each alternative"

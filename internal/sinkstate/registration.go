@@ -101,6 +101,7 @@ func (r Registration) Coverage(queue string, o QueueOptions) (c Coverage, ok boo
 	if !ok {
 		return Coverage{}, false
 	}
+
 	if o.Enabled != nil {
 		c.Start = record.Beginning
 	}
@@ -208,6 +209,7 @@ func (rs Registrations) configure(spec sinkapi.SinkSpec, now record.Micros) (r R
 	if !found {
 		r = Registration{Name: spec.Name, Endpoint: spec.Endpoint, Lake: spec.Lake}
 	}
+
 	if r.Accepts(spec.Name, spec.Location()) { // other settings mirror nothing
 		r.Wait = spec.Wait
 		if spec.Iceberg {
@@ -220,6 +222,7 @@ func (rs Registrations) configure(spec sinkapi.SinkSpec, now record.Micros) (r R
 	if spec.Markers {
 		r.Markers = cmp.Or(r.Markers, now)
 	}
+
 	covered = coverageByQueue{}
 	covered.addAll(r)
 	return r, covered
@@ -262,11 +265,13 @@ func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bo
 	if queue == "" {
 		return rest, true
 	}
+
 	covered := coverageByQueue{}
 	covered.addAll(r)
 	_, found = covered[queue]
 	delete(covered, queue)
 	r.Selections = covered.selections()
+
 	if len(r.Selections) == 0 {
 		return rest, found
 	}
@@ -280,6 +285,7 @@ func (rs Registrations) RemoveOutputs(req UnregisterRequest) (rest Registrations
 	if !found || (req.Tables && !r.Iceberg) || (req.Markers && r.Markers == 0) || (req.Glue && r.Glue == "") {
 		return rs, false
 	}
+
 	if req.Tables {
 		r.Iceberg = false
 	}
@@ -351,6 +357,7 @@ func (m coverageByQueue) selectedBy(spec sinkapi.SinkSpec, now record.Micros) co
 			keys = append(keys, key)
 		}
 	}
+
 	known := patternsOf(maps.Keys(m))
 	selected := coverageByQueue{}
 	for _, key := range keys {
@@ -370,6 +377,7 @@ func (m coverageByQueue) selections() (list []Selection) {
 	keys := slices.SortedFunc(maps.Keys(m), func(a, b string) int {
 		return cmp.Or(cmp.Compare(m[a].Since, m[b].Since), cmp.Compare(m[a].Start, m[b].Start), cmp.Compare(a, b))
 	})
+
 	for i, key := range keys {
 		if i == 0 || m[key] != m[keys[i-1]] {
 			list = append(list, Selection{Start: sinkapi.StartAt(m[key].Start, 0).Start, Since: m[key].Since})

@@ -43,6 +43,7 @@ func TestRegistrationsKeepTheTimeAtWhichAQueueWasFirstSelected(t *testing.T) {
 				sinks = sinks.Replace(spec, record.Micros(i))
 			}
 		}
+
 		var lines []string
 		for _, r := range sinks {
 			var selections []string

@@ -51,10 +51,12 @@ func ParseSelectors(entries []string) (names, patterns []string, _ error) {
 			names = append(names, text)
 		}
 	}
+
 	if n := len(patterns) + len(exclusions); n > maxPatterns {
 		return nil, nil, fmt.Errorf("has %d patterns and exclusions, and the limit is %d: "+
 			"use the queue option sinkEnabled for single queues", n, maxPatterns)
 	}
+
 	slices.Sort(exclusions) // so that their order does not change the registration
 	selectors := slices.Clone(patterns)
 	for _, exclusion := range exclusions {
@@ -64,6 +66,7 @@ func ParseSelectors(entries []string) (names, patterns []string, _ error) {
 			return nil, nil, fmt.Errorf("both selects %.80q and excludes it with %.80q: remove one of them",
 				entries[i], "!"+exclusion)
 		}
+
 		used := false
 		for i, pattern := range patterns {
 			if overlap(pattern, exclusion) {

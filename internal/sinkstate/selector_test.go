@@ -89,6 +89,7 @@ func TestRegularExpressionIsRefusedWithThePatternThatWasMeant(t *testing.T) {
 			t.Errorf("%s: got %v, want %s", entry, err, want)
 		}
 	}
+
 	valid := []string{"*", "events.*", "*.*", "*.debug", "a.*.b", "!a.*", ".hidden", "a|b", "events.[a]", "c++", "$sys"}
 	if err := CheckNoRegexp(valid); err != nil {
 		t.Error(err)

@@ -65,6 +65,7 @@ func TableName(queue string) string {
 	if stem == queue && stem != "" && !strings.Contains(stem, "__") {
 		return stem
 	}
+
 	sum := sha256.Sum256([]byte(queue))
 	return fmt.Sprintf("%s__%x", stem, sum[:6])
 }

@@ -113,10 +113,12 @@ func (g *Guard) Fail(ctx context.Context, address, reason string) (throttled boo
 	if g == nil {
 		return false
 	}
+
 	g.failures.Add(1)
 	if g.record(address, reason) {
 		return false
 	}
+
 	g.throttled.Add(1)
 	if g.delayed.TryAcquire(1) {
 		defer g.delayed.Release(1)

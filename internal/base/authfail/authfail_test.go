@@ -21,11 +21,13 @@ func TestFailuresAreCountedLoggedAndDelayed(t *testing.T) {
 		for i := range 200 {
 			g.Fail(t.Context(), fmt.Sprintf("192.0.2.1:%d", 1000+i), "wrong token")
 		}
+
 		// The first 20 failures are not delayed. Half of the other 180 are delayed, because each
 		// delay of 1 s refills the limiter for one more failure.
 		if g.Failures() != 200 || g.Throttled() != 90 || time.Since(start) != 90*time.Second {
 			t.Errorf("%d failures, %d throttled, in %v", g.Failures(), g.Throttled(), time.Since(start))
 		}
+
 		lines := strings.Split(strings.TrimSpace(logs.String()), "\n")
 		const first = `"port":"proxy","client":"192.0.2.1:1000","reason":"wrong token"`
 		if len(lines) != 5+9 || !strings.Contains(lines[0], first) || !strings.Contains(lines[13], `"more":19`) {

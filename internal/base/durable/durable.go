@@ -33,6 +33,7 @@ func Replace(disk vfs.FS, dir, name string, data []byte, category vfs.DiskWriteC
 	if err != nil {
 		return fmt.Errorf("create %s: %w", temp, err)
 	}
+
 	_, err = f.Write(data)
 	if err == nil {
 		err = f.Sync()
@@ -40,6 +41,7 @@ func Replace(disk vfs.FS, dir, name string, data []byte, category vfs.DiskWriteC
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("write %s: %w", temp, err)
 	}
+
 	if err := disk.Rename(temp, path); err != nil {
 		return fmt.Errorf("rename %s: %w", temp, err)
 	}

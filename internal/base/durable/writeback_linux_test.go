@@ -20,6 +20,7 @@ func TestStartWritebackAcceptsAnyFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// The system call fails with EBADF for badFdFile.
 	for name, f := range map[string]vfs.File{
 		"on disk": disk, "in memory": memory, "that is not open": badFdFile{disk},
@@ -34,6 +35,7 @@ func TestStartWritebackAcceptsAnyFile(t *testing.T) {
 			t.Errorf("a file %s: %v", name, err)
 		}
 	}
+
 	for _, f := range []vfs.File{disk, memory} {
 		if err := f.Close(); err != nil {
 			t.Error(err)

@@ -30,6 +30,7 @@ func (v Value) Kind() Kind {
 	if len(v.Text) == 0 {
 		return 0
 	}
+
 	switch v.Text[0] {
 	case 'n':
 		return Null
@@ -131,6 +132,7 @@ func (c *Cursor) Object(read func(name Name) error) error {
 			c.pos = end + 1
 			return read(Name{Raw: c.b[start+1 : end-1 : end-1], Offset: start, plain: true})
 		}
+
 		if start < len(c.b) && c.b[start] != '"' {
 			return &Error{Offset: start, Reason: "a field name in quotes was expected"}
 		}
@@ -138,6 +140,7 @@ func (c *Cursor) Object(read func(name Name) error) error {
 		if err != nil {
 			return err
 		}
+
 		// Search backwards for the name's closing quote, across the white space and the colon.
 		end := next - 1
 		for c.b[end] != '"' {
@@ -163,16 +166,19 @@ func (c *Cursor) walk(open byte, item func(i int) error) error {
 		}
 		return &Error{Offset: start, Reason: "'" + string(open) + "' was expected"}
 	}
+
 	c.pos, _ = skipSpace(c.b, c.pos+1)
 	closer := open + 2 // in ASCII, '}' is '{'+2 and ']' is '['+2
 	if c.pos < len(c.b) && c.b[c.pos] == closer {
 		c.pos++
 		return nil
 	}
+
 	for i := 0; ; i++ {
 		if err := item(i); err != nil {
 			return err
 		}
+
 		c.pos, _ = skipSpace(c.b, c.pos)
 		if c.pos >= len(c.b) {
 			return &Error{Offset: c.pos, Reason: reasonEnd}

@@ -8,6 +8,7 @@ import (
 func TestCursorExtractsValues(t *testing.T) {
 	body := ` {"items":[ {"queue":"o\u0072ders","payload": {"t":42.00} }, {"p\u0061yload":null}],"x":[1,[2]] } `
 	c := NewCursor([]byte(body))
+
 	var got []string
 	err := c.Object(func(n Name) error {
 		if !n.Is("items") {
@@ -15,6 +16,7 @@ func TestCursorExtractsValues(t *testing.T) {
 			got = append(got, string(n.Raw)+"="+string(v.Text))
 			return err
 		}
+
 		return c.Array(func(int) error {
 			return c.Object(func(n Name) error {
 				v, err := c.Value()
@@ -41,6 +43,7 @@ func TestCursorExtractsValues(t *testing.T) {
 	if err := c.End(); err != nil {
 		t.Fatal(err)
 	}
+
 	if want := `queue:orders payload:{"t":42.00} payload:null x=[1,[2]]`; strings.Join(got, " ") != want {
 		t.Errorf("got %v", got)
 	}
@@ -79,6 +82,7 @@ func TestUnquote(t *testing.T) {
 			t.Errorf("Unquote(%s) = %q, %v", in, got, err)
 		}
 	}
+
 	for _, in := range []string{`"\ud800"`, `"\udc00x"`, `"\ud800\u0041"`, `"\ud800\ud800"`, `5`} {
 		v, err := Scan([]byte(in))
 		if err != nil {

@@ -28,6 +28,7 @@ func TestStringsOfEveryLength(t *testing.T) {
 					if err == nil {
 						checkUnquote(t, v)
 					}
+
 					c := NewCursor(text)
 					if werr := walk(c, 0); (werr == nil) != (err == nil) {
 						t.Fatalf("walk(%q): %v, Scan says %v", text, werr, err)

@@ -39,6 +39,7 @@ func appendUnescaped(dst, s []byte) (out []byte, ok bool) {
 			i += 2
 			continue
 		}
+
 		r := hex4(s[i+2:])
 		i += 6
 		if utf16.IsSurrogate(r) {
@@ -121,6 +122,7 @@ func AppendEscaped[T string | []byte](dst []byte, s T) []byte {
 		if c >= 0x20 && c != '"' && c != '\\' {
 			continue
 		}
+
 		dst = append(dst, s[start:i]...)
 		start = i + 1
 		switch c {

@@ -68,6 +68,7 @@ func scanValue(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 	depth := 0      // number of open levels; level n is bit n-1 of st
 	object := false // whether the innermost level is an object
 	key := false
+
 	for {
 		// At this point, i must be the start of a value, or of a field's name if key is set.
 		if key {
@@ -77,6 +78,7 @@ func scanValue(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 				return i, breaks, err
 			}
 		}
+
 		if next := plainStringEnd(b, i); next > 0 {
 			i = next
 		} else {
@@ -84,6 +86,7 @@ func scanValue(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 			if i, opened, err = scanToken(b, i, depth, st); err != nil {
 				return i, breaks, err
 			}
+
 			if opened {
 				depth++
 				var nl bool
@@ -94,16 +97,19 @@ func scanValue(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 					key = object
 					continue
 				}
+
 				i++ // an empty object or array
 				depth--
 				object = depth > 0 && st.isObject(depth-1)
 			}
 		}
+
 		if depth > 0 && i+1 < len(b) && b[i] == ',' && b[i+1] > ' ' {
 			i++
 			key = object
 			continue
 		}
+
 		i, depth, breaks, err = scanAfterValue(b, i, depth, breaks, st)
 		if depth == 0 || err != nil {
 			return i, breaks, err
@@ -144,6 +150,7 @@ func scanAfterValue(b []byte, i, depth int, breaks bool, st *stack) (int, int, b
 		if i >= len(b) {
 			return i, depth, breaks, &Error{Offset: i, Reason: reasonEnd}
 		}
+
 		object := st.isObject(depth - 1)
 		switch b[i] {
 		case ',':
@@ -174,6 +181,7 @@ func scanName(b []byte, i int, breaks bool) (int, bool, error) {
 	if err != nil {
 		return i, breaks, err
 	}
+
 	i, nl := skipSpace(b, i)
 	if i >= len(b) {
 		return i, breaks, &Error{Offset: i, Reason: reasonEnd}
@@ -191,6 +199,7 @@ func scanToken(b []byte, i, depth int, st *stack) (next int, opened bool, err er
 	if i >= len(b) {
 		return i, false, &Error{Offset: i, Reason: reasonEnd}
 	}
+
 	switch c := b[i]; c {
 	case '"':
 		i, err = scanString(b, i)
@@ -236,6 +245,7 @@ func scanNumber(b []byte, i int) (int, error) {
 	if b[i] == '-' {
 		i++
 	}
+
 	var err error
 	if i < len(b) && b[i] == '0' {
 		i++
@@ -245,11 +255,13 @@ func scanNumber(b []byte, i int) (int, error) {
 	} else if i, err = scanDigits(b, i); err != nil {
 		return i, err
 	}
+
 	if i < len(b) && b[i] == '.' {
 		if i, err = scanDigits(b, i+1); err != nil {
 			return i, err
 		}
 	}
+
 	if i < len(b) && b[i]|0x20 == 'e' {
 		i++
 		if i < len(b) && (b[i] == '+' || b[i] == '-') {
@@ -301,6 +313,7 @@ func skipPlain(b []byte, i int) int {
 		}
 		i += 8
 	}
+
 	// Skip four words at a time. In a long string, the first special byte is usually the closing
 	// quote.
 	for i+32 <= len(b) {
@@ -311,6 +324,7 @@ func skipPlain(b []byte, i int) int {
 		}
 		i += 32
 	}
+
 	for i+8 <= len(b) {
 		if m := specialMask(binary.LittleEndian.Uint64(b[i:])); m != 0 {
 			return i + bits.TrailingZeros64(m)>>3
@@ -328,6 +342,7 @@ func scanString(b []byte, i int) (int, error) {
 		if i >= len(b) {
 			return i, &Error{Offset: i, Reason: reasonEnd}
 		}
+
 		switch c := b[i]; {
 		case c == '"':
 			return i + 1, nil
@@ -357,6 +372,7 @@ func scanEscape(b []byte, i int) (int, error) {
 	if i >= len(b) {
 		return i, &Error{Offset: i, Reason: reasonEnd}
 	}
+
 	switch b[i] {
 	case '"', '\\', '/', 'b', 'f', 'n', 'r', 't':
 		return i + 1, nil

@@ -111,11 +111,13 @@ func TestDepth(t *testing.T) {
 	objects := func(n int) []byte {
 		return []byte(strings.Repeat(`{"a":`, n) + "1" + strings.Repeat("}", n))
 	}
+
 	for _, b := range [][]byte{nest(MaxDepth), objects(MaxDepth)} {
 		if _, err := Scan(b); err != nil {
 			t.Errorf("depth %d rejected: %v", MaxDepth, err)
 		}
 	}
+
 	for _, b := range [][]byte{
 		nest(MaxDepth + 1), objects(MaxDepth + 1), nest(1_000_000), bytes.Repeat([]byte(`[{"a":`), 1_000_000),
 	} {
@@ -127,6 +129,7 @@ func TestDepth(t *testing.T) {
 			t.Errorf("%d bytes of brackets were read up to byte %d", len(b), e.Offset)
 		}
 	}
+
 	// A cursor reads many values. The nesting of one value must not affect the next value.
 	c := NewCursor([]byte(`[{"a":[1]},[[{}]],{"b":{}}]`))
 	if err := c.Array(func(int) error { _, err := c.Value(); return err }); err != nil {
@@ -164,17 +167,20 @@ func FuzzAgrees(f *testing.F) {
 	} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		v, err := Scan(b)
 		want := json.Valid(b) && utf8.Valid(b)
 		if (err == nil) != want {
 			t.Fatalf("Scan(%q): %v, encoding/json and utf8 say %v", b, err, want)
 		}
+
 		c := NewCursor(b)
 		werr := walk(c, 0)
 		if werr == nil {
 			werr = c.End()
 		}
+
 		var deep *Error
 		if errors.As(err, &deep) && deep.Reason == reasonDepth {
 			// walk may accept this text, because the levels that it enters do not count towards
@@ -194,6 +200,7 @@ func FuzzAgrees(f *testing.F) {
 			}
 			return
 		}
+
 		if !bytes.Equal(v.Text, bytes.Trim(b, " \t\r\n")) || !bytes.HasPrefix(b[v.Offset:], v.Text) {
 			t.Fatalf("Scan(%q) cut %q at %d", b, v.Text, v.Offset)
 		}
@@ -208,6 +215,7 @@ func checkUnquote(t *testing.T, v Value) {
 	if v.Kind() != String {
 		return
 	}
+
 	got, err := v.Unquote()
 	var want string
 	if jerr := json.Unmarshal(v.Text, &want); jerr != nil {
@@ -222,6 +230,7 @@ func checkUnquote(t *testing.T, v Value) {
 	if string(got) != want {
 		t.Fatalf("Unquote(%q) = %q, want %q", v.Text, got, want)
 	}
+
 	var again string
 	quoted := AppendQuoted(nil, got)
 	if jerr := json.Unmarshal(quoted, &again); jerr != nil || again != want {

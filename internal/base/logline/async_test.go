@@ -19,15 +19,18 @@ func TestStalledOutputDropsLinesAndReportsThem(t *testing.T) {
 			var reports []int64
 			w := NewAsyncWriter(out, func(n int64) { reports = append(reports, n) })
 			defer w.Close(time.Second)
+
 			var all strings.Builder
 			for i := range kept + 3 {
 				fmt.Fprintf(io.MultiWriter(w, &all), "%*d\n", size-1, i)
 				synctest.Wait()
 			}
+
 			got := make([]byte, kept*size)
 			if _, err := io.ReadFull(r, got); err != nil || !strings.HasPrefix(all.String(), string(got)) {
 				t.Errorf("the output is not the first %d lines: %v", kept, err)
 			}
+
 			synctest.Wait()
 			if w.Dropped() != 3 || !slices.Equal(reports, []int64{3}) {
 				t.Errorf("dropped %d lines and reported %v, want 3", w.Dropped(), reports)

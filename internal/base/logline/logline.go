@@ -71,10 +71,12 @@ var _ io.Writer = (*textWriter)(nil)
 func (w *textWriter) Write(event []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	l, err := parseEvent(event)
 	if err != nil {
 		return w.out.Write(event)
 	}
+
 	w.line.Reset()
 	fmt.Fprintf(&w.line, "%s %s ", l.time, strings.ToUpper(l.level))
 	if l.component != "" {
@@ -85,6 +87,7 @@ func (w *textWriter) Write(event []byte) (int, error) {
 		fmt.Fprintf(&w.line, " %s=%s", pair[0], pair[1])
 	}
 	w.line.WriteByte('\n')
+
 	if _, err := w.out.Write(w.line.Bytes()); err != nil {
 		return 0, err
 	}
@@ -103,6 +106,7 @@ func parseEvent(event []byte) (line, error) {
 	if _, err := dec.Token(); err != nil {
 		return l, fmt.Errorf("log event: %w", err)
 	}
+
 	for dec.More() {
 		key, err := dec.Token()
 		if err != nil {
@@ -124,6 +128,7 @@ func (l *line) addField(key string, raw json.RawMessage) {
 			text = string(raw)
 		}
 	}
+
 	switch key {
 	case zerolog.TimestampFieldName:
 		l.time = text
@@ -159,6 +164,7 @@ func escapeJSON(text string) string {
 	if !strings.ContainsFunc(text, isUnprintable) {
 		return text
 	}
+
 	var out strings.Builder
 	for _, r := range text {
 		if !isUnprintable(r) {

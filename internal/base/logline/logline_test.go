@@ -26,6 +26,7 @@ func TestTextFormat(t *testing.T) {
 	boot.Error().Msg("FATAL: QUEEN_S3_EMBEDDED=true: no")
 	log.Info().Strs("list", []string{"a", "b"}).Err(errors.New("x\ny")).Msg("two\nlines")
 	log.Info().Str("zählwerk", "größe").Msg("naïve")
+
 	want := `2026-10-03T06:37:44.741Z INFO queen-s3: window committed queue=orders k=1 records=3 lag_seconds=6.25 redo=false
 2026-10-03T06:37:44.741Z WARN queen-s3: queue fenced queue="a b" why="say \"x\"=1" empty=""
 2026-10-03T06:37:44.741Z ERROR boot: FATAL: QUEEN_S3_EMBEDDED=true: no
@@ -71,17 +72,20 @@ func FuzzOneLine(f *testing.F) {
 	f.Add("a\nb", "\xff", "\r\n")
 	// Some readers treat U+0085 and U+2028 as line ends, and U+202E reverses the text.
 	f.Add("a\u0085b", "a\u2028b", "\u202etxet")
+
 	f.Fuzz(func(t *testing.T, first, second, msg string) {
 		var out bytes.Buffer
 		log := New(&out, false, clock)
 		log.Info().Msg(msg)
 		head := strings.TrimSuffix(out.String(), "\n") // what comes before the values
 		out.Reset()
+
 		log.Info().Str("k", first).Str("q", second).Strs("l", []string{first, second}).Msg(msg)
 		line, ended := strings.CutSuffix(out.String(), "\n")
 		if !ended || strings.ContainsFunc(line, isUnprintable) {
 			t.Fatalf("not one line: %q", out.String())
 		}
+
 		rest, ok := strings.CutPrefix(line, head)
 		if !ok {
 			t.Fatalf("%q does not start with %q", line, head)
@@ -96,6 +100,7 @@ func FuzzOneLine(f *testing.F) {
 				t.Fatalf("%s%q is read back as %q from %q", want[0], valid, got, line)
 			}
 		}
+
 		var list []string
 		if err := json.Unmarshal([]byte(strings.TrimPrefix(rest, " l=")), &list); err != nil ||
 			!slices.Equal(list, []string{string([]rune(first)), string([]rune(second))}) {

@@ -56,6 +56,7 @@ func (c *codec) EncodeLevel(dst, src []byte, level int) []byte {
 		}
 	}
 	defer c.encoders[speed].Put(z)
+
 	out := bytes.NewBuffer(dst[:0])
 	z.ResetContentSize(out, int64(len(src)))
 	_, err := z.Write(src)

@@ -46,6 +46,7 @@ func TestDoRetriesUntilSuccessOrDeadline(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
+
 			start := time.Now()
 			calls := 0
 			err := retry.Backoff{First: time.Second, Max: time.Minute}.Do(ctx, func() error {

@@ -15,6 +15,7 @@ func TestMinKeepsOneValuePerStepOfItsSpan(t *testing.T) {
 	if len(m.steps) != 60 {
 		t.Errorf("%d steps are kept", len(m.steps))
 	}
+
 	now := start.Add(last * time.Second)
 	for _, c := range []struct {
 		ago, period time.Duration

@@ -72,6 +72,7 @@ func (s Status) Rejects(peer Status) bool {
 func (r *Reloader) Status() Status {
 	b := r.current.Load()
 	now := r.opts.Now()
+
 	certs, leaf := b.path, b.path[0]
 	early := now.Before(leaf.NotBefore)
 	if early {
@@ -81,6 +82,7 @@ func (r *Reloader) Status() Status {
 	if len(expiring) > 0 {
 		certs = expiring
 	}
+
 	first := slices.MinFunc(certs, compareExpiry)
 	s := Status{
 		File:        r.opts.Cert,

@@ -95,17 +95,20 @@ func (r *Reloader) Mutual() *tls.Config {
 func (r *Reloader) Run(stop <-chan struct{}) {
 	ticker := time.NewTicker(reloadInterval)
 	defer ticker.Stop()
+
 	var warned time.Time
 	for {
 		if s := r.Status(); s.Advice() != "" && r.opts.Now().Sub(warned) >= day {
 			warned = r.opts.Now()
 			r.opts.Log.Warn().Msg(s.String() + ": " + s.Advice())
 		}
+
 		select {
 		case <-ticker.C:
 		case <-stop:
 			return
 		}
+
 		var failure string
 		if err := r.reload(); err != nil {
 			failure = err.Error()
@@ -150,6 +153,7 @@ func (r *Reloader) read(old *bundle) (b *bundle, err error) {
 	if old != nil && slices.EqualFunc(b.text[:], old.text[:], bytes.Equal) {
 		return old, nil
 	}
+
 	if b.pair, err = tls.X509KeyPair(b.text[0], b.text[1]); err != nil {
 		return nil, fmt.Errorf("certificate %s with key %s: %w", r.opts.Cert, r.opts.Key, err)
 	}
@@ -159,6 +163,7 @@ func (r *Reloader) read(old *bundle) (b *bundle, err error) {
 	if b.cas, err = parseCertificates(r.opts.CA, b.text[2]); err != nil {
 		return nil, err
 	}
+
 	for _, ca := range b.cas {
 		b.roots.AddCert(ca)
 	}
@@ -182,12 +187,14 @@ func parseCertificates(file string, text []byte) (certs []*x509.Certificate, err
 			incomplete++
 		}
 	}
+
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		incomplete--
 		if cert, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
 			certs = append(certs, cert)
 		}
 	}
+
 	if incomplete > 0 {
 		return nil, fmt.Errorf("%s has an incomplete or damaged PEM block: write the whole file again", file)
 	}
@@ -211,12 +218,14 @@ func (r *Reloader) verify(b *bundle) error {
 	if r.opts.CA == "" {
 		return nil
 	}
+
 	opts := x509.VerifyOptions{
 		DNSName: r.opts.Host, Roots: b.roots, Intermediates: x509.NewCertPool(), CurrentTime: now,
 	}
 	for _, cert := range b.chain[1:] {
 		opts.Intermediates.AddCert(cert)
 	}
+
 	opts.KeyUsages = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 	_, asServer := leaf.Verify(opts)
 	opts.KeyUsages = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}

@@ -103,9 +103,11 @@ func TestSwapOfASymbolicLinkIsNoticed(t *testing.T) {
 			write(t, at(host+"/tls.key"), key)
 			must(t, errors.Join(os.Symlink(host, at("..tmp")), os.Rename(at("..tmp"), at("..data"))))
 		}
+
 		publish("old")
 		must(t, errors.Join(os.Symlink("..data/tls.crt", at("tls.crt")), os.Symlink("..data/tls.key", at("tls.key"))))
 		server := run(t, tlsfiles.Options{Cert: at("tls.crt"), Key: at("tls.key")}).Server()
+
 		publish("new")
 		pass(time.Second)
 		if got := servedHost(server); got != "new" {
@@ -156,6 +158,7 @@ func TestBrokenRenewalKeepsThePreviousFiles(t *testing.T) {
 		write(t, cert, newCert)
 		write(t, key, newKey)
 	}
+
 	for want, renew := range map[string]renewal{
 		"no such file": func(t *testing.T, _ *certtest.Authority, _, key string) { must(t, os.Remove(key)) },
 		"any PEM data": func(t *testing.T, _ *certtest.Authority, cert, _ string) { write(t, cert) },
@@ -183,6 +186,7 @@ func TestBrokenRenewalKeepsThePreviousFiles(t *testing.T) {
 				cert, key := ca.Node(t, "node")
 				r := run(t, tlsfiles.Options{Cert: cert, Key: key, CA: ca.CA, Host: "node"})
 				peer := ca.Open(t, cert, key)
+
 				renew(t, ca, cert, key)
 				pass(time.Second)
 				err := errors.Join(connect(r, peer), connect(peer, r))
@@ -214,6 +218,7 @@ func TestStatusNamesWhatHasToBeRenewed(t *testing.T) {
 		ca := certtest.NewUntil(t, now.Add(c.caLeft))
 		ca.NotAfter = now.Add(c.left)
 		ca.NotBefore = ca.NotAfter.Add(-c.lifetime)
+
 		opts := tlsfiles.Options{Now: func() time.Time { return now }}
 		opts.Cert, opts.Key = ca.Node(t, "node")
 		if c.inChain {
@@ -222,9 +227,11 @@ func TestStatusNamesWhatHasToBeRenewed(t *testing.T) {
 			opts.CA = ca.CA
 			write(t, ca.CA, certtest.NewUntil(t, now.Add(-day)).CA, ca.CA) // an expired CA that is not in use
 		}
+
 		r, err := tlsfiles.Open(opts)
 		must(t, err)
 		s := r.Status()
+
 		file := map[string]string{opts.Cert: "cert", ca.CA: "CA"}[s.File]
 		got := ""
 		if s.Expired {
@@ -261,11 +268,13 @@ func TestHalfWrittenFileIsKeptOut(t *testing.T) {
 				ca := certtest.New(t)
 				cert, key := ca.Node(t, "node")
 				r := run(t, tlsfiles.Options{Cert: cert, Key: key, CA: ca.CA})
+
 				path := map[string]string{"cert": cert, "CA": ca.CA}[file]
 				before, err := os.Stat(path)
 				must(t, err)
 				write(t, path, path, certtest.New(t).CA)
 				must(t, os.Truncate(path, before.Size()+int64(written)))
+
 				pass(time.Second)
 				if got := r.Status().ReloadError; !strings.Contains(got, path+" has an incomplete") {
 					t.Errorf("%s with %d bytes of another block: the status has %q", file, written, got)
@@ -285,6 +294,7 @@ func TestExpiredCertificateThatIsNotNeededIsIgnored(t *testing.T) {
 				opts.CA = ca.CA
 			}
 			r := run(t, opts)
+
 			cert, key := ca.Node(t, "new")
 			write(t, opts.Cert, cert, ca.CA, certtest.NewUntil(t, time.Now().Add(-day)).CA)
 			write(t, opts.Key, key)

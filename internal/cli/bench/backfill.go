@@ -92,6 +92,7 @@ func (r *Runner) RunRounds(ctx context.Context, trials []Trial, builds []Build, 
 			return err
 		}
 	}
+
 	for round := 1; round <= rounds; round++ {
 		begin := time.Now()
 		for i, t := range trials {
@@ -103,6 +104,7 @@ func (r *Runner) RunRounds(ctx context.Context, trials []Trial, builds []Build, 
 					}
 					label += " (" + bin.Name + ")"
 				}
+
 				s, err := r.runTrial(ctx, t, bin)
 				if err != nil {
 					return fmt.Errorf("%s: %w", label, err)
@@ -111,6 +113,7 @@ func (r *Runner) RunRounds(ctx context.Context, trials []Trial, builds []Build, 
 				r.logDetail("run %d, %2d/%d  %s: %v", round, i+1, len(trials), label, s)
 			}
 		}
+
 		if time.Since(begin) > time.Until(deadline) {
 			break
 		}
@@ -132,6 +135,7 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	if err != nil {
 		return Sample{}, err
 	}
+
 	queues := backlogName + "-0"
 	if t.Shape.Queues > 1 {
 		queues = "*"
@@ -141,6 +145,7 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 			return Sample{}, err
 		}
 	}
+
 	sink := r.newSink(r.destination(t.Distant), queues)
 	p, err := Start(ctx, bin, d.Dirs[bin.Name], noWaits.With(bin.Settings, sink, t.Settings, shortDrain))
 	if err != nil {
@@ -153,6 +158,7 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	group, groupCtx := errgroup.WithContext(ctx)
 	running, finish := context.WithCancel(groupCtx)
 	defer finish()
+
 	group.Go(func() error {
 		defer finish()
 		return waitMirrored(groupCtx, p, d.Records)
@@ -178,6 +184,7 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	if err := group.Wait(); err != nil {
 		return s, err
 	}
+
 	seen := p.Observed()
 	s.Seconds = seen.workTime().Seconds()
 	s.MBPerSecond = Ratio(d.MB, s.Seconds)
@@ -187,11 +194,13 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	if !t.Pushes { // pushes take memory of their own
 		s.MemoryMiB = seen.PeakMiB - d.idle[bin.Name].PeakMiB
 	}
+
 	if t.After != nil {
 		if err := t.After(ctx, p); err != nil {
 			return s, err
 		}
 	}
+
 	err = p.Stop()
 	s.Cores = Ratio(max(0, p.usedCPU()-d.idle[bin.Name].cpu).Seconds(), s.Seconds)
 	return s, err
@@ -223,6 +232,7 @@ func watchStatus(ctx context.Context, done <-chan struct{}, p *Process) error {
 			last = true
 		case <-time.After(statusInterval):
 		}
+
 		sinks, err := p.Sinks(ctx)
 		if err != nil {
 			return err
@@ -252,6 +262,7 @@ func (r *Runner) NoSinkTrial(name string, duration time.Duration) Trial {
 			return Sample{}, err
 		}
 		defer p.Kill()
+
 		ctx, cancel := context.WithTimeout(ctx, duration)
 		defer cancel()
 		p99Ms, ackedRate, err := r.pushLive(ctx, p)

@@ -54,6 +54,7 @@ func (t *Tuning) charts() []Chart {
 		Title: fmt.Sprintf("Push latency, p99 in ms (line: %v times that without a sink)", LatencyTarget),
 		Bars:  []Bar{{Label: "no sink", Value: t.NoSinkP99Ms.Median, Text: t.NoSinkP99Ms.String(), Color: ColorMuted}},
 	}
+
 	for _, s := range t.Steps {
 		label := fmt.Sprint("concurrency ", s.Setting)
 		if s.Setting == t.Recommended {
@@ -65,6 +66,7 @@ func (t *Tuning) charts() []Chart {
 			Text:  s.MBPerSecond.String(),
 			Color: ColorNormal,
 		})
+
 		color := ColorNormal
 		if s.SlowsPushes {
 			color = ColorMissed
@@ -77,6 +79,7 @@ func (t *Tuning) charts() []Chart {
 			Mark:  LatencyTarget * t.NoSinkP99Ms.Median,
 		})
 	}
+
 	if t.PushRate == 0 {
 		return []Chart{throughput}
 	}
@@ -90,6 +93,7 @@ func SVG(caption string, charts ...Chart) string {
 	text := func(x float64, attributes, content string) {
 		fmt.Fprintf(&body, `<text x="%.0f" y="%d"%s>%s</text>`+"\n", x, y, attributes, html.EscapeString(content))
 	}
+
 	for _, c := range charts {
 		text(10, ` font-weight="bold"`, c.Title)
 		var largest float64
@@ -97,6 +101,7 @@ func SVG(caption string, charts ...Chart) string {
 			largest = max(largest, b.Value, b.Mark)
 		}
 		scale := Ratio(barsWidth, largest)
+
 		for _, b := range c.Bars {
 			y += lineHeight
 			text(labelWidth-8, ` text-anchor="end"`, b.Label)
@@ -110,6 +115,7 @@ func SVG(caption string, charts ...Chart) string {
 		}
 		y += lineHeight * 3 / 2
 	}
+
 	text(10, ` font-size="11" fill="#555555"`, caption)
 	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" `+
 		`font-size="13">`+"\n"+`<rect width="100%%" height="100%%" fill="white"/>`+"\n%s</svg>\n",

@@ -67,10 +67,12 @@ func (p *producer) Push(ctx context.Context, first, n int) error {
 		group := i / p.shape.PerAppend
 		body = append(body, `{"queue":"`+p.name+"-"+strconv.Itoa(group%p.shape.Queues)+
 			`","partition":"customer-`+strconv.Itoa(group/p.shape.Queues%p.shape.Partitions)...)
+
 		var id uuid.UUID
 		binary.LittleEndian.PutUint64(id[:8], ids.Uint64())
 		binary.LittleEndian.PutUint64(id[8:], ids.Uint64())
 		body = append(body, `","transactionId":"`+id.String()...)
+
 		body = append(body, `","payload":`...)
 		before := len(body)
 		body = p.source.AppendPayload(body, i)
@@ -78,6 +80,7 @@ func (p *producer) Push(ctx context.Context, first, n int) error {
 		body = append(body, "},"...)
 	}
 	body = append(body[:len(body)-1], "]}"...)
+
 	resp, err := Request(ctx, http.MethodPost, p.url+"/api/v1/push", body)
 	if err != nil {
 		return err
@@ -124,12 +127,14 @@ func (p *producer) pushAtRate(ctx context.Context, rate int) (p99Ms, ackedRate f
 	inFlight := context.WithoutCancel(ctx)
 	batch := p.fitting(p.shape.PerAppend)
 	interval := time.Duration(batch) * time.Second / time.Duration(rate)
+
 	begin := time.Now()
 	for i := 0; ; i++ {
 		due := begin.Add(time.Duration(i) * interval)
 		if i > 0 && (ctx.Err() != nil || Sleep(ctx, time.Until(due)) != nil) {
 			break
 		}
+
 		group.Go(func() error {
 			err := p.Push(inFlight, i*batch, batch)
 			mu.Lock()
@@ -139,6 +144,7 @@ func (p *producer) pushAtRate(ctx context.Context, rate int) (p99Ms, ackedRate f
 		})
 	}
 	err = group.Wait()
+
 	// Each push stands for a whole interval, even if ctx ended early in the last interval.
 	pushes := len(latencies)
 	elapsed := max(time.Since(begin), time.Duration(pushes)*interval)
@@ -200,6 +206,7 @@ func (r *Runner) recordsIn(mb int) int {
 func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 	r.logDetail("pushing %d records (queues: %d, partitions: %d)",
 		records-d.Records, d.shape.Queues, d.shape.Partitions)
+
 	begin := time.Now()
 	builds := r.opts.Builds
 	oldest := builds[len(builds)-1]
@@ -208,6 +215,7 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 		return err
 	}
 	defer p.Kill()
+
 	producer := newProducer(p.URL, backlogName, d.shape, d.source)
 	if err := producer.pushRange(ctx, d.Records, records); err != nil {
 		return err
@@ -217,18 +225,21 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 			return err
 		}
 	}
+
 	d.fillSeconds = time.Since(begin).Seconds() * float64(records) / float64(records-d.Records)
 	d.Records = records
 	d.MB += float64(producer.bytes.Load()) / 1e6
 	if err := p.Stop(); err != nil {
 		return err
 	}
+
 	for _, bin := range builds[:len(builds)-1] {
 		if err := os.CopyFS(d.Dirs[bin.Name], os.DirFS(d.Dirs[oldest.Name])); err != nil {
 			return err
 		}
 		syscall.Sync() // flush now, so that the kernel does not write the files during a measurement
 	}
+
 	for _, bin := range builds {
 		// Measure twice and keep the second result. The first start may do extra work that is left
 		// from the pushes, or upgrade the directory.

@@ -41,6 +41,7 @@ func TestLivePushesUseTheUsersPayloadsAndReportTheRealRate(t *testing.T) {
 	const perPush = 4
 	const latency = 10 * time.Millisecond
 	payload := `"` + strings.Repeat("x", maxPushBytes/perPush-2) + `"`
+
 	broker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		body, _ := io.ReadAll(req.Body) // a short body fails the push
 		time.Sleep(latency)
@@ -50,6 +51,7 @@ func TestLivePushesUseTheUsersPayloadsAndReportTheRealRate(t *testing.T) {
 		}
 	}))
 	defer broker.Close()
+
 	r, err := NewRunner(Options{
 		Dir: t.TempDir(), Payloads: writePayloads(t, payload), SizeMB: 1, PushRate: 1e6, Progress: io.Discard,
 	})

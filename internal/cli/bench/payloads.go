@@ -48,6 +48,7 @@ func (Events) AppendPayload(dst []byte, i int) []byte {
 		i, r.IntN(50_000), statuses[r.IntN(len(statuses))], 1+r.IntN(900), r.IntN(100),
 		currencies[r.IntN(len(currencies))], r.IntN(4000))
 	dst = strconv.AppendInt(dst, 1+r.Int64N(9), 10)
+
 	dst = append(dst, `,"note":"`...)
 	for end-len(dst) > 12 {
 		dst = append(dst, words[r.IntN(len(words))]...)
@@ -81,6 +82,7 @@ func readPayloads(path string, limit int) (*payloadFile, error) {
 		return nil, fmt.Errorf("read payloads: %w", err)
 	}
 	defer file.Close()
+
 	f := &payloadFile{offsets: []int{0}}
 	lines := bufio.NewScanner(file)
 	lines.Buffer(nil, maxLineMiB<<20)
@@ -96,10 +98,12 @@ func readPayloads(path string, limit int) (*payloadFile, error) {
 		if !json.Valid(line) {
 			return nil, fmt.Errorf("line %d of %s is not JSON: put one JSON value on each line", n, path)
 		}
+
 		f.data = append(f.data, line...)
 		f.offsets = append(f.offsets, len(f.data))
 		f.largest = max(f.largest, len(line))
 	}
+
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
 		return nil, fmt.Errorf("line %d of %s is too long: put one JSON value of less than %d MiB on each line",
 			n, path, maxLineMiB)

@@ -72,23 +72,27 @@ func launch(bin Build, dir string, s Settings) (*Process, error) {
 	// unfinished uploads in the bucket.
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	dieWithParent(p.cmd.SysProcAttr)
+
 	base := Settings{"PORT": "0", "QUEEN_BIND_ADDR": "127.0.0.1", "QUEEN_RAFT_DIR": dir, "QUEEN_LOG_FORMAT": "json"}
 	p.cmd.Env = base.With(bin.Settings, s).environ(bin.Environ)
 	log, err := p.cmd.StderrPipe()
 	if err != nil {
 		return nil, err
 	}
+
 	started := make(chan error)
 	p.wg.Go(func() {
 		// For dieWithParent, the parent is the thread that starts the broker. Reserve this thread,
 		// so that the Go runtime cannot end the thread while the broker runs.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
+
 		err := p.cmd.Start()
 		started <- err
 		if err != nil {
 			return
 		}
+
 		p.readLog(log)
 		_ = p.cmd.Wait() // the exit code is in ProcessState
 		close(p.exited)
@@ -97,6 +101,7 @@ func launch(bin Build, dir string, s Settings) (*Process, error) {
 		p.wg.Wait()
 		return nil, fmt.Errorf("cannot start a broker: %w", err)
 	}
+
 	if bin.MemoryMiB != nil {
 		p.wg.Go(func() { p.sampleMemory(bin.MemoryMiB) })
 	}
@@ -133,11 +138,13 @@ func (p *Process) waitRestored(ctx context.Context) error {
 func (p *Process) Wait(ctx context.Context, what string, done func() (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
+
 	for {
 		ok, err := done()
 		if ok || err != nil {
 			return err
 		}
+
 		select {
 		case <-time.After(pollInterval):
 		case <-p.exited:
@@ -210,6 +217,7 @@ func (o *Observed) addLogLine(line []byte, now func() time.Time) {
 	if json.Unmarshal(line, &event) != nil {
 		return
 	}
+
 	switch event.Message {
 	case "listening":
 		o.url = event.URL
@@ -281,11 +289,13 @@ func Request(ctx context.Context, method, url string, body []byte) ([]byte, erro
 		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/json")
+
 	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	text, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode/100 != 2 {
 		err = fmt.Errorf("%s %s: %s: %.300s", method, url, resp.Status, text)

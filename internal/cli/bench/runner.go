@@ -70,6 +70,7 @@ func NewRunner(o Options) (*Runner, error) {
 	for _, bin := range o.Builds {
 		r.Samples[bin.Name] = Samples{}
 	}
+
 	var err error
 	if o.Payloads != "" {
 		if r.Source, err = readPayloads(o.Payloads, min(o.SizeMB, maxPayloadFileMB)*1e6); err != nil {
@@ -79,6 +80,7 @@ func NewRunner(o Options) (*Runner, error) {
 	if r.Work, err = os.MkdirTemp(o.Dir, "queen-bench-"); err != nil {
 		return nil, err
 	}
+
 	r.instant, err = r.serve(&FakeStore{})
 	if err == nil && o.Bucket == nil {
 		r.distant, err = r.serve(newDistantStore())
@@ -87,6 +89,7 @@ func NewRunner(o Options) (*Runner, error) {
 		r.Close()
 		return nil, err
 	}
+
 	r.Logf("the temporary data is in %s", r.Work)
 	if o.Bucket != nil {
 		r.Logf("writing to s3://%s/%s/", o.Bucket["QUEEN_S3_BUCKET"], o.Prefix)

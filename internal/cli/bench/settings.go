@@ -86,6 +86,7 @@ func ReadSetup(environ []string, prefix string) (Setup, error) {
 			user[name] = strings.TrimSpace(value)
 		}
 	}
+
 	setup := Setup{Settings: user}
 	sink := Settings{"QUEEN_S3_EMBEDDED": "true", "QUEEN_S3_QUEUES": cmp.Or(user["QUEEN_S3_QUEUES"], "*")}
 	if user["QUEEN_S3_BUCKET"] == "" && user["QUEEN_S3_ENDPOINT"] == "" {
@@ -96,12 +97,14 @@ func ReadSetup(environ []string, prefix string) (Setup, error) {
 			setup.Bucket[name] = user[name]
 		}
 	}
+
 	// First check the settings with the user's own prefix. The benchmark replaces the prefix, but a
 	// real broker would reject an invalid one.
 	_, err := config.FromEnv(user.With(sink).environ(environ))
 	if err != nil {
 		return Setup{}, err
 	}
+
 	setup.Config, err = config.FromEnv(user.With(sink, Settings{"QUEEN_S3_PREFIX": prefix}).environ(environ))
 	maps.DeleteFunc(user, func(name, _ string) bool {
 		_, isTimer := noWaits[name]

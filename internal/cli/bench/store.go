@@ -45,6 +45,7 @@ func (s *FakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+
 	query := r.URL.Query()
 	switch {
 	case r.Method == http.MethodPut:
@@ -80,6 +81,7 @@ func copyAtRate(ctx context.Context, dst io.Writer, src io.Reader, rate float64)
 		if n == 0 || err != nil {
 			return err
 		}
+
 		if rate > 0 {
 			due = due.Add(time.Duration(float64(n) / rate * float64(time.Second)))
 			if err := Sleep(ctx, time.Until(due)); err != nil {

@@ -39,6 +39,7 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 	if err != nil {
 		return nil, err
 	}
+
 	sink := setup.Config.Sink
 	t := &Tuning{
 		Cores:    runtime.GOMAXPROCS(0), // unlike NumCPU, this respects the CPU limit of a container
@@ -53,12 +54,14 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 	limit -= min(limit/10, cleanupTime)
 	limited, cancel := context.WithDeadline(ctx, r.started.Add(limit))
 	defer cancel()
+
 	d := r.newDataset(r.shape())
 	overloaded := isOverloaded()
 	err = r.sweepConcurrency(limited, d, t, limit)
 	if err != nil && (ctx.Err() != nil || limited.Err() == nil) {
 		return nil, err
 	}
+
 	t.Overloaded = overloaded || isOverloaded()
 	r.collect(t, d)
 
@@ -75,12 +78,14 @@ func (r *Runner) sweepConcurrency(ctx context.Context, d *Dataset, t *Tuning, li
 	if err := r.fill(ctx, d, min(r.recordsIn(min(r.opts.SizeMB, firstBacklogMB)), firstBacklogRecords)); err != nil {
 		return err
 	}
+
 	noSinkTime := min(limit/30, 5*time.Second)
 	rounds := maxRuns
 	if r.opts.SizeMB < minEvidenceMB { // more runs would not change the verdict
 		noSinkTime /= 10
 		rounds = 1
 	}
+
 	var trials []Trial
 	backfillsEnd := deadline
 	if t.PushRate > 0 {
@@ -90,6 +95,7 @@ func (r *Runner) sweepConcurrency(ctx context.Context, d *Dataset, t *Tuning, li
 	for _, s := range t.Steps {
 		trials = append(trials, t.trial(d, s))
 	}
+
 	if err := r.growBacklog(ctx, d, t, backfillsEnd); err != nil {
 		return err
 	}
@@ -103,6 +109,7 @@ func (r *Runner) collect(t *Tuning, d *Dataset) {
 	results := r.Samples[r.opts.Builds[0].Name]
 	t.BacklogMB = d.MB
 	t.Runs = maxRuns
+
 	if t.PushRate > 0 {
 		if t.FewPushes = t.PushRate < minPushesPerSecond*d.shape.PerAppend; t.FewPushes {
 			t.Notes = append(t.Notes, fmt.Sprintf("Push p99 was not judged: that takes %d pushes per second. "+
@@ -111,6 +118,7 @@ func (r *Runner) collect(t *Tuning, d *Dataset) {
 		t.NoSinkP99Ms = newSpread(results.values(noSinkTrialName, pushP99))
 		t.AckedRate = results.Summary(noSinkTrialName).AckedRate
 	}
+
 	for i := range t.Steps {
 		s := &t.Steps[i]
 		name := t.trial(d, *s).Name
@@ -118,6 +126,7 @@ func (r *Runner) collect(t *Tuning, d *Dataset) {
 		t.AckedRate = min(t.AckedRate, results.Summary(name).AckedRate)
 		t.Runs = min(t.Runs, len(results[name]))
 	}
+
 	if t.Runs > 0 && results.Summary(t.trial(d, t.Steps[0]).Name).Windows < steadyWindows {
 		t.Notes = append(t.Notes, fmt.Sprintf(
 			"The backlog filled fewer than %d windows. A longer backfill may be faster.", steadyWindows))
@@ -184,6 +193,7 @@ func (r *Runner) growBacklog(ctx context.Context, d *Dataset, t *Tuning, deadlin
 		if err != nil {
 			return err
 		}
+
 		// growth is the factor by which the backlog can still grow. The remaining time must suffice
 		// to push the new records, time the backfills again, and run minRuns rounds. A tenth of the
 		// time is kept for runs that are slower than predicted.

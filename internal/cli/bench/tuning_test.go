@@ -142,6 +142,7 @@ func TestOnlyEvidenceChangesTheConcurrency(t *testing.T) {
 		tuning := exampleTuning(100, 0.01, minRuns)
 		tuning.Current = 1
 		change(tuning)
+
 		tuning.Evaluate()
 		lines := strings.Split(strings.TrimSpace((&Advice{Busy: tuning}).Text()), "\n")
 		if !strings.HasPrefix(lines[len(lines)-1], want) || len(lines) > 15 {

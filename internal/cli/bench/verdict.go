@@ -51,6 +51,7 @@ func (t *Tuning) choose() (_ Step, reason string) {
 		return s, fmt.Sprintf("push p99 falls from %s to %s ms",
 			Number(current.PushP99Ms.Median), Number(s.PushP99Ms.Median))
 	}
+
 	faster := slices.DeleteFunc(slices.Clone(t.Steps), func(s Step) bool {
 		return t.workers(s) <= t.workers(current) || s.SlowsPushes ||
 			!current.MBPerSecond.below(nearBest, s.MBPerSecond)
@@ -129,6 +130,7 @@ func isOverloaded() bool {
 		_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // cannot fail
 		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 	}
+
 	cores := runtime.GOMAXPROCS(0)
 	for range 3 { // a short burst of other work does not count
 		begin, before := time.Now(), usedCPU()
@@ -140,6 +142,7 @@ func isOverloaded() bool {
 			})
 		}
 		spinners.Wait()
+
 		if (usedCPU() - before).Seconds() >= minIdleShare*float64(cores)*time.Since(begin).Seconds() {
 			return false
 		}

@@ -101,6 +101,7 @@ func New(opts Options) (*Client, error) {
 	if opts.Transport != nil {
 		return &Client{opts: opts, transport: opts.Transport}, nil
 	}
+
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	if opts.CAFile != "" {
 		text, err := os.ReadFile(opts.CAFile)
@@ -132,8 +133,10 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Response != nil && (req.URL.Scheme != c.opts.URL.Scheme || req.URL.Host != c.opts.URL.Host) {
 		return nil, errors.New("redirected to another server: pass its URL as " + c.addressSource())
 	}
+
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { c.reached.Store(true) }}
 	req = req.Clone(httptrace.WithClientTrace(req.Context(), trace))
+
 	token := c.opts.Token
 	if c.opts.NewToken != nil {
 		var err error
@@ -141,6 +144,7 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
+
 	if token.Set() {
 		req.Header.Set("Authorization", "Bearer "+token.Reveal())
 	}
@@ -150,6 +154,7 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 	if c.opts.Tenant != "" {
 		req.Header.Set(record.TenantHeader, c.opts.Tenant)
 	}
+
 	resp, err := c.transport.RoundTrip(req)
 	if errors.As(err, new(x509.UnknownAuthorityError)) {
 		err = fmt.Errorf("%w: set --ca-file or QUEEN_CA_FILE", err)
@@ -185,6 +190,7 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 	if len(body) > maxUnconfirmedBody {
 		req.Header.Set("Expect", "100-continue")
 	}
+
 	resp, err := (&http.Client{Transport: c}).Do(req)
 	if isDialError(err) && ctx.Err() == nil {
 		return nil, fmt.Errorf("cannot reach the broker: %w: check that it runs, and %s",
@@ -194,6 +200,7 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 		return resp, err
 	}
 	defer resp.Body.Close()
+
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 2000))
 	var failure struct {
 		api.ErrorResponse
@@ -201,6 +208,7 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 	}
 	_ = json.Unmarshal(text, &failure) // a body that is not JSON is shown as it is
 	message := string(cmp.Or(failure.Detail, failure.Error, api.Text(bytes.TrimSpace(text))))
+
 	hasToken := c.opts.Token.Set() || c.opts.NewToken != nil || c.opts.ControlPlaneToken.Set()
 	if resp.StatusCode == http.StatusUnauthorized && !hasToken {
 		message += `: set QUEEN_TOKEN or --token-file; "queen token" makes a token from the broker's secret`
@@ -218,6 +226,7 @@ func (c *Client) Call(ctx context.Context, method, target string, request, respo
 			return err
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	resp, err := c.Do(ctx, method, target, body)
@@ -229,6 +238,7 @@ func (c *Client) Call(ctx context.Context, method, target string, request, respo
 	if err != nil {
 		return &url.Error{Op: method, URL: resp.Request.URL.Redacted(), Err: err}
 	}
+
 	switch to := response.(type) {
 	case nil:
 		return nil

@@ -51,11 +51,13 @@ func (c *Client) Pop(ctx context.Context, request PopRequest) (Lease, error) {
 		"timeout":          {fmt.Sprint(request.Wait.Milliseconds())},
 		"leaseSeconds":     {fmt.Sprint(int64(request.LeaseTime.Seconds()))},
 	}
+
 	lease := Lease{Group: request.Group}
 	var body []byte
 	if err := c.Get(ctx, path+"?"+query.Encode(), &body); err != nil || len(body) == 0 {
 		return lease, err
 	}
+
 	// As in parseFetchResponse, each payload is decoded by itself.
 	d := json.NewDecoder(bytes.NewReader(body))
 	readMessage := func() error {

@@ -35,6 +35,7 @@ func (f LetterFilter) query() url.Values {
 			query.Set(name, value)
 		}
 	}
+
 	for name, at := range map[string]*record.Micros{"from": f.From, "to": f.To} {
 		if at != nil {
 			query.Set(name, max(*at, 0).ISO())
@@ -84,6 +85,7 @@ func (c *Client) DeadLetterPayload(ctx context.Context, id string) ([]byte, erro
 	if err := c.CallWithRetry(ctx, http.MethodGet, target, nil, &body); err != nil {
 		return nil, err
 	}
+
 	var payload json.RawMessage
 	// Decode field by field, because the payload may be nested too deeply to decode the whole
 	// response at once. See parseFetchResponse.

@@ -50,6 +50,7 @@ func (c *Client) Fetch(ctx context.Context, request FetchRequest) ([]FetchResult
 	if err := c.Call(ctx, http.MethodPost, "/api/v1/fetch", request, &body); err != nil {
 		return nil, err
 	}
+
 	results, err := parseFetchResponse(body)
 	if err != nil {
 		return nil, fmt.Errorf("read the response to a fetch: %w", err)
@@ -57,6 +58,7 @@ func (c *Client) Fetch(ctx context.Context, request FetchRequest) ([]FetchResult
 	if len(results) != len(request.Entries) {
 		return nil, fmt.Errorf("a fetch returned %d entries, expected %d", len(results), len(request.Entries))
 	}
+
 	for i, result := range results {
 		for j := range result.Records {
 			result.Records[j].Partition = request.Entries[i].Partition
@@ -80,6 +82,7 @@ func parseFetchResponse(body []byte) (results []FetchResult, err error) {
 		result.Records = append(result.Records, row)
 		return err
 	}
+
 	readEntry := func() error {
 		result = FetchResult{}
 		err := decodeObject(d, map[string]any{
@@ -89,6 +92,7 @@ func parseFetchResponse(body []byte) (results []FetchResult, err error) {
 		results = append(results, result)
 		return err
 	}
+
 	err = decodeObject(d, map[string]any{"entries": readEntry})
 	return results, err
 }
@@ -101,6 +105,7 @@ func decodeObject(d *json.Decoder, targets map[string]any) error {
 		if err != nil {
 			return err
 		}
+
 		name, _ := token.(string)
 		switch target := targets[name].(type) {
 		case nil:
@@ -122,6 +127,7 @@ func decodeEach(d *json.Decoder, opening json.Delim, read func() error) error {
 	if token != opening {
 		return fmt.Errorf("found %v, expected %v", token, opening)
 	}
+
 	for d.More() {
 		if err := read(); err != nil {
 			return err

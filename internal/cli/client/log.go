@@ -102,6 +102,7 @@ func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []l
 		if err != nil {
 			return nil, err
 		}
+
 		for _, p := range page.Partitions {
 			lastWrite, err := record.ParseISO(p.LastWriteAt)
 			if err != nil {
@@ -127,6 +128,7 @@ func (l brokerLog) FirstWrites(ctx context.Context, queue string) (map[string]re
 	if err := l.client.Get(ctx, QueuePath(queue), &resp); err != nil && !HasStatus(err, http.StatusNotFound) {
 		return nil, err
 	}
+
 	times := map[string]record.Micros{}
 	for _, p := range resp.Partitions {
 		times[p.Name] = record.Micros(p.CreatedAt)

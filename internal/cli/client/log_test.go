@@ -65,6 +65,7 @@ func TestFailedReadIsNotAnEmptyLog(t *testing.T) {
 			t.Errorf("Partitions accepts %s", body)
 		}
 	}
+
 	log := logAnswering(t, 200, `{"entries":[{"error":"`+UnknownPartition+`"}]}`)
 	if partitions, err := log.Partitions(t.Context(), "q"); len(partitions) > 0 || err != nil {
 		t.Errorf("a queue that does not exist: %v, %v", partitions, err)

@@ -39,6 +39,7 @@ func QueueNotFound(queue string) error {
 func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	resp, err := c.Do(ctx, http.MethodGet, QueuePath(name), nil)
 	if HasStatus(err, http.StatusNotFound) {
 		return nil, nil
@@ -46,6 +47,7 @@ func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailRespon
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	q := &api.QueueDetailResponse{Name: api.Text(name)}
 	d := json.NewDecoder(resp.Body)
 	_, err = d.Token()
@@ -100,6 +102,7 @@ func (c *Client) Partitions(ctx context.Context, queue, since string) iter.Seq2[
 		Since string `json:"since,omitempty"`
 		After string `json:"after,omitempty"`
 	}
+
 	return func(yield func(PartitionPage, error) bool) {
 		for after := ""; ; {
 			var resp struct {
@@ -109,6 +112,7 @@ func (c *Client) Partitions(ctx context.Context, queue, since string) iter.Seq2[
 					Partitions                 []Partition
 				}
 			}
+
 			request := map[string][]entry{"entries": {{Queue: queue, Since: since, After: after}}}
 			err := c.CallWithRetry(ctx, http.MethodPost, changedPath, request, &resp)
 			switch {
@@ -124,6 +128,7 @@ func (c *Client) Partitions(ctx context.Context, queue, since string) iter.Seq2[
 				yield(PartitionPage{}, err)
 				return
 			}
+
 			e := resp.Entries[0]
 			after = e.Next
 			page := PartitionPage{SafeTime: resp.SafeTime, RemovedBefore: e.RemovedBefore, Partitions: e.Partitions}

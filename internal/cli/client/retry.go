@@ -25,6 +25,7 @@ func (c *Client) Retry(ctx context.Context, attempt func() error) error {
 	if c.opts.Retrying != nil {
 		c.opts.Retrying(err)
 	}
+
 	waiting, cancel := context.WithTimeout(ctx, RetryTime)
 	defer cancel()
 	backoff := retry.Backoff{First: 50 * time.Millisecond, Max: 2 * time.Second}

@@ -29,6 +29,7 @@ func Parse(arg string) (sinkapi.Column, error) {
 		path = name
 	}
 	columnType, unit, hasUnit := strings.Cut(columnType, "/")
+
 	c := sinkapi.Column{
 		Name: name, Type: sinkapi.ColumnType(columnType), Unit: sinkapi.TimeUnit(unit), Path: strings.Split(path, "."),
 	}
@@ -101,6 +102,7 @@ func Add(
 		if rejection != nil && len(existing) == len(previous) { // no other client caused the rejection
 			break
 		}
+
 		all, err := merge(existing, wanted)
 		if err != nil {
 			return AddResult{}, fmt.Errorf("%w. Nothing was changed", err)
@@ -109,17 +111,20 @@ func Add(
 		if len(result.Added) == 0 {
 			return result, nil
 		}
+
 		if rejection == nil {
 			if err := approve(result.Added, exists); err != nil {
 				return AddResult{}, err
 			}
 		}
+
 		resp, err := broker.Configure(ctx, queue, map[string]any{"columns": all})
 		if !client.HasStatus(err, http.StatusBadRequest) {
 			result.QueueCreated = !exists
 			result.Warnings = resp.Warnings
 			return result, err
 		}
+
 		rejection = err
 		previous = existing
 	}
@@ -133,6 +138,7 @@ func merge(existing, wanted []sinkapi.Column) ([]sinkapi.Column, error) {
 		if slices.ContainsFunc(all, c.Equal) {
 			continue
 		}
+
 		for _, old := range existing {
 			if sinkapi.IsSameName(old.Name, c.Name) {
 				return nil, fmt.Errorf("the queue has the column %s:%s:%s, and a column cannot be changed: "+

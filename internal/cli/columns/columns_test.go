@@ -87,6 +87,7 @@ func TestAddKeepsAConcurrentColumn(t *testing.T) {
 			Options struct{ Columns []sinkapi.Column }
 		}
 		_ = json.NewDecoder(r.Body).Decode(&body) // a GET has no body
+
 		switch {
 		case r.Method == http.MethodGet:
 		case stored == nil:
@@ -95,15 +96,18 @@ func TestAddKeepsAConcurrentColumn(t *testing.T) {
 		default:
 			stored = body.Options.Columns
 		}
+
 		list, _ := json.Marshal(stored)
 		fmt.Fprintf(w, `{"id":"1","createdAt":"now","options":{"columns":%s}}`, list)
 	}))
 	defer server.Close()
+
 	address, _ := url.Parse(server.URL)
 	broker, err := client.New(client.Options{URL: address})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	approvals := 0
 	result, err := Add(t.Context(), broker, "q", mustParse(t, "ours:long"), func([]sinkapi.Column, bool) error {
 		approvals++

@@ -25,6 +25,7 @@ func Sample(ctx context.Context, broker *client.Client, queue string) (payloads 
 		if err != nil {
 			return nil, err
 		}
+
 		partitions = append(partitions, page.Partitions...)
 		partitions = slices.DeleteFunc(partitions, func(p client.Partition) bool { return size(p) <= 0 })
 		slices.SortStableFunc(partitions, func(a, b client.Partition) int {
@@ -51,11 +52,13 @@ func Sample(ctx context.Context, broker *client.Client, queue string) (payloads 
 			MaxBytes:  sampleBytes / int64(len(partitions)),
 		})
 	}
+
 	var results []client.FetchResult
 	err := broker.Retry(ctx, func() (err error) {
 		results, err = broker.Fetch(ctx, request)
 		return err
 	})
+
 	for i, result := range results {
 		// Retention may have removed the records or their partition in the meantime.
 		if result.Error != "" && result.Error != client.OffsetOutOfRange && result.Error != client.UnknownPartition {

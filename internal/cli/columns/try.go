@@ -31,6 +31,7 @@ func Try(payloads [][]byte, columns []sinkapi.Column) []Trial {
 		warn := func(format string, args ...any) {
 			trials[i].Warnings = append(trials[i].Warnings, fmt.Sprintf(format, args...))
 		}
+
 		path := FormatSource(t.Column)
 		switch {
 		case t.Mismatches > 0:

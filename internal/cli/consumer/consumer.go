@@ -47,6 +47,7 @@ func Run(ctx context.Context, broker *client.Client, opts Options, handle func([
 	if err := queue.check(ctx); err != nil {
 		return err
 	}
+
 	request := client.PopRequest{
 		Queue:      opts.Queue,
 		Group:      opts.Group,
@@ -58,6 +59,7 @@ func Run(ctx context.Context, broker *client.Client, opts Options, handle func([
 	if opts.Follow {
 		request.Wait = pollTime
 	}
+
 	// A cancelled pop could leave a lease behind, and a cancelled ack would repeat a batch.
 	uncancelled := context.WithoutCancel(ctx)
 	for count := 0; opts.Limit == 0 || count < opts.Limit; {
@@ -67,6 +69,7 @@ func Run(ctx context.Context, broker *client.Client, opts Options, handle func([
 		if opts.Limit > 0 {
 			request.Batch = min(batchSize, opts.Limit-count)
 		}
+
 		var lease client.Lease
 		err := broker.Retry(ctx, func() (err error) {
 			lease, err = broker.Pop(uncancelled, request)
@@ -109,6 +112,7 @@ func (c *queueCheck) check(ctx context.Context) error {
 	if c.forbidden {
 		return nil
 	}
+
 	switch queue, err := c.broker.Queue(ctx, c.name); {
 	case client.HasStatus(err, http.StatusForbidden):
 		c.forbidden = true

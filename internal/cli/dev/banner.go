@@ -49,6 +49,7 @@ func (e *Environment) PrintBanner(w io.Writer, n Node, demo bool) {
 	if demo {
 		row("Demo", "a small shop pushes and consumes records for the next %.0f minutes", demoTime.Minutes())
 	}
+
 	if sink.Selects(exampleQueue) != sinkstate.NotSelected {
 		e.printCommands(w, n)
 	}
@@ -61,15 +62,18 @@ func (e *Environment) printCommands(w io.Writer, n Node) {
 	if address := strings.TrimPrefix(n.URL, "http://"); address != client.DefaultAddress {
 		broker = " --broker " + shell.Quote(address)
 	}
+
 	fmt.Fprint(w, "\nIn a second terminal, push a record and wait until it is in the lake:\n\n")
 	fmt.Fprintf(w, `  %s push %s '{"order":1,"customer":"ada","status":"new","total":42.00}'%s`+"\n",
 		queen, exampleQueue, broker)
 	fmt.Fprintf(w, "  %s sink flush %s%s\n", queen, exampleQueue, broker)
+
 	lake := shell.Quote(e.LakeDir) + " --queue " + exampleQueue
 	if prefix := e.config.Sink.Prefix; prefix != "queen" {
 		lake += " --prefix " + shell.Quote(prefix)
 	}
 	fmt.Fprintf(w, "\nPrint the records in the lake:\n\n  %s lake cat %s\n", queen, lake)
+
 	if _, err := exec.LookPath("duckdb"); err != nil {
 		fmt.Fprintln(w, "\nFor SQL, install DuckDB (https://duckdb.org). The console has a query to copy.")
 		return

@@ -48,11 +48,13 @@ func RunDemo(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
+
 	demo, cancel := context.WithTimeout(ctx, demoTime)
 	defer cancel()
 	if err := createQueues(demo, c); err != nil {
 		return err
 	}
+
 	group, groupCtx := errgroup.WithContext(demo)
 	group.Go(func() error { return produce(groupCtx, c) })
 	group.Go(func() error { return sendEmails(groupCtx, c) })
@@ -172,6 +174,7 @@ func (s *shop) step() (items []item) {
 		}
 		items = append(items, item{Queue: viewsQueue, Partition: view.Customer, Payload: view})
 	}
+
 	record := func(o order) {
 		items = append(items, item{Queue: ordersQueue, Partition: o.Customer, Payload: o})
 	}
@@ -182,6 +185,7 @@ func (s *shop) step() (items []item) {
 		}
 	}
 	s.open = slices.DeleteFunc(s.open, func(o order) bool { return o.Status == "shipped" || o.Status == "cancelled" })
+
 	if s.random.IntN(2) == 0 {
 		o := s.newOrder()
 		s.open = append(s.open, o)
@@ -225,6 +229,7 @@ func sendEmails(ctx context.Context, c *client.Client) error {
 			if json.Unmarshal(r.Payload, &o) != nil || o.Status != "shipped" {
 				continue
 			}
+
 			message := email{
 				Recipient: o.Customer + "@example.com",
 				Subject:   fmt.Sprintf("Your order %d is on its way", o.Order),

@@ -66,6 +66,7 @@ func Open(o Options) (_ *Environment, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	listener, err := listen(o.StorePort)
 	if err != nil {
 		return nil, err
@@ -75,6 +76,7 @@ func Open(o Options) (_ *Environment, err error) {
 			listener.Close()
 		}
 	}()
+
 	e := &Environment{LakeDir: filepath.Join(dir, "lake")}
 	own := locations(dir, listener.Addr())
 	e.configure(o.Environ, append(own, defaults()...))
@@ -84,6 +86,7 @@ func Open(o Options) (_ *Environment, err error) {
 	if err := e.openBucket(dir); err != nil {
 		return nil, err
 	}
+
 	store := s3server.Handler{Name: bucketName, Bucket: e.bucket, AccessKey: accessKey, SecretKey: secretKey}
 	e.server = &http.Server{Handler: store, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 5 * time.Minute}
 	// If Serve fails, the sink reports that it cannot reach its bucket.
@@ -150,6 +153,7 @@ func (e *Environment) configure(environ, defaults []string) {
 			e.overridden = append(e.overridden, s.Env)
 		}
 	}
+
 	e.Environ = withDefaults(environ, defaults...)
 	// Columns and Iceberg are on by default only where they can be, so that QUEEN_S3_FORMAT=jsonl works by itself.
 	c, _ := config.FromEnv(e.Environ)
@@ -171,11 +175,13 @@ func (e *Environment) rejectUnsupported(locations []string) error {
 			names = append(names, name)
 		}
 	}
+
 	for _, entry := range locations {
 		name, value, _ := strings.Cut(entry, "=")
 		reject(name, lookup(e.Environ, name) != value)
 		reject(name+"_FILE", true)
 	}
+
 	c := e.config
 	reject("QUEEN_S3_EMBEDDED", c.Sink == nil)
 	reject("QUEEN_S3_SSE", true)
@@ -187,6 +193,7 @@ func (e *Environment) rejectUnsupported(locations []string) error {
 	reject("QUEEN_RAFT_JOIN", c.Cluster != nil)
 	reject("QUEEN_TLS_CERT", true)
 	reject("JWT_ENABLED", c.Security.JWT.Enabled)
+
 	if len(names) == 0 {
 		return nil
 	}
@@ -225,6 +232,7 @@ func (e *Environment) openBucket(dir string) (err error) {
 	if len(entries) > 0 && !isOurs {
 		return fmt.Errorf("%s has files that queen dev did not write: choose a new or empty directory with --dir", dir)
 	}
+
 	// Half of the data would make the sink stop, or leave a lake that lacks its first windows.
 	log, _ := os.ReadDir(e.config.Dir)
 	lake, lakeErr := os.ReadDir(e.LakeDir)
@@ -234,6 +242,7 @@ func (e *Environment) openBucket(dir string) (err error) {
 	case len(log) == 0 && len(lake) > 0:
 		return fmt.Errorf("%s has a lake, but its log is gone: to start over, delete the whole directory", dir)
 	}
+
 	e.bucket, err = s3server.OpenDir(e.LakeDir, filepath.Join(dir, stagingDir))
 	if errors.Is(err, s3server.ErrLocked) {
 		return fmt.Errorf("another queen dev is running in %s: stop it, or choose another directory with --dir", dir)

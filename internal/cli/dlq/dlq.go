@@ -30,11 +30,13 @@ func List(
 		if err != nil {
 			return 0, err
 		}
+
 		// Only the total of the first page counts all matches.
 		total = max(total, page.Total)
 		for _, letter := range page.Letters {
 			each(letter)
 		}
+
 		if page.Next == "" {
 			break
 		}
@@ -144,6 +146,7 @@ func (s *Selection) Groups() []Group {
 			Newest: max(g.Newest, l.failedAt),
 		}
 	}
+
 	return slices.SortedFunc(maps.Values(groups), func(a, b Group) int {
 		return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Name, b.Name))
 	})

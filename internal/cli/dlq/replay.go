@@ -50,6 +50,7 @@ func (s *Selection) Replay(ctx context.Context, groupOnly bool, advance func()) 
 		}
 		return order
 	}
+
 	// A pop ends before a record for another group. So keep the records of each group together, or
 	// two groups that failed on the same messages would get one message per pop.
 	letters := slices.Clone(s.letters)
@@ -64,6 +65,7 @@ func (s *Selection) Replay(ctx context.Context, groupOnly bool, advance func()) 
 		if compareStreams(l, failed) == 0 {
 			continue
 		}
+
 		result.NotTried--
 		resp, unknown, err := s.replay(ctx, l, api.ReplayRequest{GroupOnly: groupOnly})
 		advance()
@@ -101,6 +103,7 @@ func (s *Selection) replay(
 		unknown = unknown || client.OutcomeUnknown(err)
 		return err
 	})
+
 	if unknown && client.HasStatus(err, http.StatusNotFound) {
 		// A response was lost, and now the dead letter is gone. If the partition has a record with
 		// the replay's transaction ID, the replay has succeeded.

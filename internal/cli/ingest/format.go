@@ -193,6 +193,7 @@ func (o *Options) explainFormat(line string) error {
 	case o.extension() != ".csv" && !strings.ContainsAny(line, ",;|"):
 		return nil
 	}
+
 	return fmt.Errorf("the input looks like %s. Convert it, and push the result:\n  %s",
 		format, fmt.Sprintf(command, file))
 }

@@ -94,6 +94,7 @@ func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Option
 		}
 		return context.Cause(ctx)
 	})
+
 	// Damaged data can look like a bad line. Only the checksum at the end tells them apart.
 	if plain.codec != "" && errors.As(err, new(*LineError)) {
 		_, damage := io.Copy(io.Discard, plain)
@@ -102,6 +103,7 @@ func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Option
 	if err != nil || largest.number == 0 {
 		return err
 	}
+
 	// The broker does not publish its limit, so probe it with an empty push that is padded to the
 	// size of the largest line. Other errors are ignored here, because Push will report them.
 	const empty = `{"items":[]}`
@@ -119,6 +121,7 @@ func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Option
 func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	in = newDecompressor(in, opts.File)
 	p := &pusher{broker: broker, queue: opts.Queue, result: Result{LastLine: opts.Skip}}
 	err := opts.scan(newReadAhead(ctx, in, func() error { return p.flush(ctx) }), func(l line) error {
@@ -131,6 +134,7 @@ func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options
 		}
 		return p.flush(ctx)
 	})
+
 	if ctx.Err() == nil {
 		if flushErr := p.flush(ctx); flushErr != nil {
 			err = flushErr // this error concerns earlier lines, so it takes precedence
@@ -191,6 +195,7 @@ func (o *Options) parse(text []byte, at line) (client.Item, error) {
 	if o.IDField != "" && err == nil {
 		item.TxID, err = field(value, o.IDField)
 	}
+
 	if err == nil && len(item.TxID) > service.MaxTransactionID {
 		err = fmt.Errorf("the transaction ID has %d bytes, at most %d are allowed",
 			len(item.TxID), service.MaxTransactionID)
@@ -213,6 +218,7 @@ func field(value jsontext.Value, path string) (string, error) {
 			return err
 		})
 	}
+
 	if value.Text == nil {
 		return "", fmt.Errorf("the field %q is missing", path)
 	}
@@ -249,6 +255,7 @@ func (p *pusher) store(ctx context.Context, lines []line) error {
 	if len(lines) == 0 {
 		return nil
 	}
+
 	err := p.send(ctx, lines)
 	e, ok := errors.AsType[*client.Error](err)
 	rejected := ok && (e.Status == http.StatusRequestEntityTooLarge || e.Code == "bad_request")
@@ -258,6 +265,7 @@ func (p *pusher) store(ctx context.Context, lines []line) error {
 	case len(lines) == 1:
 		return lines[0].errorOf(err)
 	}
+
 	if err := p.store(ctx, lines[:len(lines)/2]); err != nil {
 		return err
 	}
@@ -277,12 +285,14 @@ func (p *pusher) send(ctx context.Context, lines []line) error {
 	body := appendRequest(nil, p.queue, lines...)
 	last := lines[len(lines)-1].number
 	var results []struct{ Status string }
+
 	err := p.broker.Retry(ctx, func() error {
 		if p.result.UnknownUntil > 0 {
 			if err := p.checkDeduplication(ctx); err != nil {
 				return err
 			}
 		}
+
 		err := p.broker.Call(ctx, http.MethodPost, pushPath, body, &results)
 		if client.OutcomeUnknown(err) {
 			p.result.UnknownUntil = max(p.result.UnknownUntil, last)
@@ -292,6 +302,7 @@ func (p *pusher) send(ctx context.Context, lines []line) error {
 	if err != nil {
 		return err
 	}
+
 	for _, r := range results {
 		if r.Status == "duplicate" {
 			p.result.Duplicates++
@@ -299,6 +310,7 @@ func (p *pusher) send(ctx context.Context, lines []line) error {
 			p.result.Stored++
 		}
 	}
+
 	p.result.LastLine = last
 	if last >= p.result.UnknownUntil {
 		p.result.UnknownUntil = 0

@@ -47,6 +47,7 @@ func (r *readAhead) Read(p []byte) (int, error) {
 				return 0, err
 			}
 		}
+
 		select {
 		case chunk, open := <-r.chunks:
 			if !open {
@@ -57,6 +58,7 @@ func (r *readAhead) Read(p []byte) (int, error) {
 			return 0, context.Cause(r.ctx)
 		}
 	}
+
 	n := copy(p, r.rest)
 	r.rest = r.rest[n:]
 	return n, nil

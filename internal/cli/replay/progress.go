@@ -95,6 +95,7 @@ func lastProgress(ctx context.Context, broker *client.Client, queueID string) (k
 		if err != nil {
 			return "", span{}, fmt.Errorf("read the progress: %w", err)
 		}
+
 		page := resp.Results[0]
 		for _, doc := range page.Rows {
 			for _, s := range doc.Value {
@@ -104,6 +105,7 @@ func lastProgress(ctx context.Context, broker *client.Client, queueID string) (k
 				}
 			}
 		}
+
 		if page.NextAfter == "" {
 			return key, last, nil
 		}

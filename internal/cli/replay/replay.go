@@ -59,6 +59,7 @@ func (r *Replayer) Replay(ctx context.Context, q lake.Queue) (Result, error) {
 	if t == nil {
 		return result, err
 	}
+
 	for _, w := range q.Windows {
 		c := &windowCopy{
 			Replayer: r,
@@ -73,6 +74,7 @@ func (r *Replayer) Replay(ctx context.Context, q lake.Queue) (Result, error) {
 			return result, err
 		}
 	}
+
 	return result, r.Broker.Retry(ctx, func() error {
 		now, err := r.Broker.Queue(ctx, result.Into)
 		if err == nil && (now == nil || now.ID != t.id) {
@@ -108,12 +110,14 @@ func (c *windowCopy) run(ctx context.Context) error {
 	if err := c.progress.load(ctx, c.Broker); err != nil {
 		return err
 	}
+
 	w := c.window
 	if c.want.From == w.MinTS && c.want.To > w.MaxTS && c.progress.covers(c.want.upTo(w.Records)) {
 		c.result.Skipped += w.Records
 		c.Advance(w.Records)
 		return nil
 	}
+
 	var read, reported int64
 	flush := func() error {
 		err := c.store(ctx, c.batch, read)
@@ -124,6 +128,7 @@ func (c *windowCopy) run(ctx context.Context) error {
 		reported = read
 		return err
 	}
+
 	err := lake.ReadWindow(ctx, c.Store, c.Lake, w, func(r lake.Row) error {
 		id := [2]string{r.Partition, r.TxID}
 		if c.ids[id] || c.size >= client.BatchBytes || len(c.batch) >= client.BatchItems {
@@ -131,6 +136,7 @@ func (c *windowCopy) run(ctx context.Context) error {
 				return err
 			}
 		}
+
 		if c.want.From <= r.TS && r.TS < c.want.To {
 			item := client.Item{Partition: r.Partition, TxID: r.TxID, Payload: bytes.Clone(r.Payload)}
 			c.batch = append(c.batch, row{index: read, ts: r.TS, Item: item})
@@ -160,11 +166,13 @@ func (c *windowCopy) store(ctx context.Context, rows []row, end int64) error {
 		if len(rows) == 0 {
 			return nil
 		}
+
 		for _, r := range rows {
 			if err := c.checkOrder(r); err != nil {
 				return err
 			}
 		}
+
 		rollback, err := c.commit(ctx, rows, end)
 		tooLarge := client.HasStatus(err, http.StatusRequestEntityTooLarge)
 		switch {
@@ -187,10 +195,12 @@ func (c *windowCopy) store(ctx context.Context, rows []row, end int64) error {
 				return errors.New("the broker rolls the transaction back, although nothing has changed")
 			}
 		}
+
 		if len(rows) == 1 {
 			rows[0].TxID = "" // the broker assigns a new ID
 			continue
 		}
+
 		half := len(rows) / 2
 		if err := c.store(ctx, rows[:half], rows[half].index); err != nil {
 			return err
@@ -207,11 +217,13 @@ func (c *windowCopy) commit(ctx context.Context, rows []row, end int64) (rollbac
 	if err != nil {
 		return false, err
 	}
+
 	body := fmt.Appendf(nil, `{"kv":[%s],"operations":[{"type":"push","items":[`, put)
 	for _, r := range rows {
 		body = append(r.Append(body, c.result.Into), ',')
 	}
 	body = append(body[:len(body)-1], "]}]}"...)
+
 	var resp struct {
 		Success bool
 		Results []struct{ Version uint64 } // the KV operation's result is last
@@ -225,6 +237,7 @@ func (c *windowCopy) commit(ctx context.Context, rows []row, end int64) (rollbac
 	if len(resp.Results) != len(rows)+1 {
 		return false, fmt.Errorf("the broker returned %d results for %d operations", len(resp.Results), len(rows)+1)
 	}
+
 	c.progress.spans = spans
 	c.progress.version = resp.Results[len(rows)].Version
 	c.result.Pushed += int64(len(rows))

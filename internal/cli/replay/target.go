@@ -43,6 +43,7 @@ func (r *Replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*
 	if err != nil || len(q.Windows) == 0 {
 		return nil, err
 	}
+
 	if t.id == "" {
 		if t.id, err = r.createTarget(ctx, name); err != nil {
 			return nil, err
@@ -62,6 +63,7 @@ func (r *Replayer) createTarget(ctx context.Context, name string) (id string, _ 
 	if r.Into == "" || !client.HasStatus(err, http.StatusForbidden) {
 		return created.QueueID, err
 	}
+
 	// Only an administrator may set the option, but it is not needed unless a sink selects the name.
 	registered, sinksErr := r.Broker.Log().Sinks(ctx)
 	if sinksErr != nil {
@@ -73,6 +75,7 @@ func (r *Replayer) createTarget(ctx context.Context, name string) (id string, _ 
 				"sinkEnabled=false, and replay again: %w", sink.Name, name, err)
 		}
 	}
+
 	delete(options, "sinkEnabled")
 	created, err = r.Broker.Configure(ctx, name, options)
 	return created.QueueID, err
@@ -94,6 +97,7 @@ func (r *Replayer) checkTarget(ctx context.Context, q lake.Queue, t *target) err
 	if err != nil || (key == "" && !used) {
 		return err
 	}
+
 	// since holds the lake's windows from the last replayed window up to r.From.
 	var since lake.Queue
 	if key != "" {
@@ -109,6 +113,7 @@ func (r *Replayer) checkTarget(ctx context.Context, q lake.Queue, t *target) err
 			"so the replay could duplicate them: name another queue with --into, or replay anyway with --append",
 			t.name, q.Name)
 	}
+
 	t.newest = last.From
 	w := since.Windows[0]
 	before := span{From: last.From, To: min(r.From, w.MaxTS+1), Rows: w.Records}

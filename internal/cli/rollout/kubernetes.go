@@ -38,6 +38,7 @@ func InCluster() (*API, error) {
 		return nil, errors.New("this command must run in a Kubernetes pod that has a service account, " +
 			"as in the Helm chart")
 	}
+
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca) // without a certificate, each request reports an unknown authority
 	host := net.JoinHostPort(os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT"))
@@ -145,23 +146,27 @@ func (a *API) call(ctx context.Context, method, path string, request, response a
 	if err != nil {
 		return err
 	}
+
 	var body []byte
 	if request != nil {
 		if body, err = json.Marshal(request); err != nil {
 			return err
 		}
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, a.url+path, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
 	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	req.Header.Set("Content-Type", "application/json")
+
 	resp, err := a.client.Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	decoder := json.NewDecoder(io.LimitReader(resp.Body, 8<<20))
 	switch {
 	case resp.StatusCode/100 == 2:
@@ -169,6 +174,7 @@ func (a *API) call(ctx context.Context, method, path string, request, response a
 	case resp.StatusCode == http.StatusNotFound:
 		return fmt.Errorf("%s %s: %w", method, path, errNotFound)
 	}
+
 	var failure struct{ Message string }
 	_ = decoder.Decode(&failure) // the status is enough
 	return fmt.Errorf("%s %s: %s: %s", method, path, resp.Status, failure.Message)

@@ -37,6 +37,7 @@ func (c *Controller) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		next, err := c.step(ctx)
 		c.complete.Store(err == nil && next.complete)
+
 		level := zerolog.InfoLevel
 		if err != nil {
 			level = zerolog.WarnLevel
@@ -46,6 +47,7 @@ func (c *Controller) Run(ctx context.Context) {
 			c.Log.WithLevel(level).Str("statefulset", c.StatefulSet).Msg(next.reason)
 			logged = next.reason
 		}
+
 		select {
 		case <-time.After(pollInterval):
 		case <-ctx.Done():
@@ -65,12 +67,14 @@ func (c *Controller) step(ctx context.Context) (decision, error) {
 	if err != nil {
 		return decision{}, err
 	}
+
 	pods := make([]pod, set.Spec.Replicas)
 	for i := range pods {
 		if pods[i], err = c.API.pod(ctx, fmt.Sprintf("%s-%d", c.StatefulSet, i)); err != nil {
 			return decision{}, err
 		}
 	}
+
 	next := decide(set, pods)
 	if next.evict != nil {
 		err = c.API.evict(ctx, *next.evict)
@@ -89,6 +93,7 @@ func decide(set statefulSet, pods []pod) decision {
 	if set.Status.ObservedGeneration < set.Metadata.Generation {
 		return decision{reason: "waiting for Kubernetes to process the new revision"}
 	}
+
 	var down, outdated []string
 	for _, p := range pods {
 		if p.ready() {
@@ -99,12 +104,14 @@ func decide(set statefulSet, pods []pod) decision {
 			outdated = append(outdated, p.Metadata.Name)
 		}
 	}
+
 	// A pod is available once it has been ready for minReadySeconds.
 	settled := len(down) == 0 && set.Status.AvailableReplicas >= len(pods)
 	for _, p := range slices.Backward(pods) {
 		if !p.exists() || p.revision() == set.Status.UpdateRevision {
 			continue
 		}
+
 		// The new revision may be what repairs a pod that is not ready. But if several pods are down, the new
 		// revision may also be the cause. A pod then keeps its revision if it runs, and so votes, or if it
 		// has worked with that revision before.
@@ -114,12 +121,14 @@ func decide(set statefulSet, pods []pod) decision {
 				p.Metadata.Name, set.Status.UpdateRevision)}
 		}
 	}
+
 	switch {
 	case settled:
 		return decision{complete: true, reason: "all pods are ready, and have revision " + set.Status.UpdateRevision}
 	case len(down) == 0:
 		return decision{reason: "waiting until all pods have been ready for minReadySeconds"}
 	}
+
 	reason := "waiting for pods to become ready: " + strings.Join(down, ", ")
 	if len(outdated) > 0 {
 		reason += "; outdated, and kept in case the new revision does not work: " + strings.Join(outdated, ", ") +

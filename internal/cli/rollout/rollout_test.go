@@ -19,6 +19,7 @@ func podsOf(words string) (pods []pod) {
 			p.Metadata.Labels = map[string]string{"controller-revision-hash": revision}
 			p.Status.ContainerStatuses = make([]containerStatus, 1)
 		}
+
 		if state != "missing" && state != "crashed" && state != "killed" {
 			p.Status.ContainerStatuses[0].State.Running = &struct{}{}
 		}
@@ -78,6 +79,7 @@ func TestAWorkingPodIsStoppedOnlyWhileAllOthersAreReady(t *testing.T) {
 		if c.stale {
 			set.Metadata.Generation++
 		}
+
 		got := "wait"
 		switch d := decide(set, pods); {
 		case d.evict != nil:

@@ -61,11 +61,13 @@ func Read(ctx context.Context, broker *client.Client, opts Options, emit func([]
 	if err := r.narrow(ctx, cursors); err != nil {
 		return err
 	}
+
 	if opts.From == nil {
 		err = r.readLast(ctx, cursors, emit)
 	} else {
 		err = r.read(ctx, cursors, emit)
 	}
+
 	for err == nil && opts.Follow && retry.Sleep(ctx, pollInterval) == nil {
 		if cursors, err = r.poll(ctx); err == nil {
 			err = r.read(ctx, cursors, emit)
@@ -99,6 +101,7 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 		if err != nil {
 			return nil, err
 		}
+
 		safeTime = cmp.Or(safeTime, page.SafeTime)
 		for _, p := range page.Partitions {
 			hasPartition = hasPartition || p.Name == r.opts.Partition
@@ -116,6 +119,7 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 			}
 		}
 	}
+
 	if !hasPartition && !r.opts.Follow { // with Follow, a later push may create the partition
 		return nil, client.PartitionNotFound(r.opts.Queue, r.opts.Partition)
 	}
@@ -138,6 +142,7 @@ func (r *reader) readLast(ctx context.Context, cursors []cursor, emit func([]Rec
 	for i := range cursors {
 		cursors[i].Offset = max(cursors[i].Offset, cursors[i].end-int64(n))
 	}
+
 	var last []Record
 	err := r.read(ctx, cursors, func(records []Record) error {
 		last = append(last, records...)
@@ -173,10 +178,12 @@ func (r *reader) seek(ctx context.Context, cursors []cursor, at *record.Micros, 
 	if at == nil {
 		return nil
 	}
+
 	for chunk := range slices.Chunk(cursors, fetchEntries) {
 		for i := range chunk {
 			chunk[i].Timestamp = max(*at, 0).ISO()
 		}
+
 		var resp struct{ Entries []struct{ Offset *int64 } }
 		request := map[string]any{"entries": chunk}
 		if err := r.broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/fetch/offsets", request, &resp); err != nil {
@@ -203,6 +210,7 @@ func (r *reader) read(ctx context.Context, cursors []cursor, emit func([]Record)
 			if err != nil {
 				return err
 			}
+
 			Sort(records)
 			if err := emit(records); err != nil {
 				return err
@@ -219,6 +227,7 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 	for _, c := range cursors {
 		request.Entries = append(request.Entries, c.FetchEntry)
 	}
+
 	var results []client.FetchResult
 	err := r.broker.Retry(ctx, func() (err error) {
 		results, err = r.broker.Fetch(ctx, request)
@@ -227,6 +236,7 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 	if err != nil {
 		return nil, err
 	}
+
 	var short []*cursor // the node is behind, or retention has removed these partitions meanwhile
 	for i, result := range results {
 		c := &cursors[i]
@@ -239,6 +249,7 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 			}
 			c.Offset = row.Offset + 1
 		}
+
 		switch {
 		case result.Error == client.UnknownPartition:
 			return nil, client.QueueNotFound(r.opts.Queue)
@@ -259,6 +270,7 @@ func (r *reader) endRemoved(ctx context.Context, cursors []*cursor) error {
 	if len(cursors) == 0 {
 		return nil
 	}
+
 	oldest := slices.MinFunc(cursors, func(a, b *cursor) int { return cmp.Compare(a.lastWrite, b.lastWrite) })
 	for page, err := range r.broker.Partitions(ctx, r.opts.Queue, oldest.lastWrite) {
 		if err != nil {
@@ -269,6 +281,7 @@ func (r *reader) endRemoved(ctx context.Context, cursors []*cursor) error {
 			return listed || page.SafeTime < c.lastWrite
 		})
 	}
+
 	for _, c := range cursors {
 		c.Offset = c.end
 	}

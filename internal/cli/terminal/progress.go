@@ -33,6 +33,7 @@ func startProgress(w io.Writer, label string, total int64, unit string) Progress
 	if unit == Bytes {
 		rate = progressbar.OptionShowBytes(true)
 	}
+
 	p := Progress{bar: progressbar.NewOptions64(total, rate,
 		progressbar.OptionSetWriter(w),
 		progressbar.OptionSetDescription(Escape(label)),
@@ -44,6 +45,7 @@ func startProgress(w io.Writer, label string, total int64, unit string) Progress
 		progressbar.OptionSetSpinnerChangeInterval(0), // otherwise the bar starts a goroutine
 		progressbar.OptionClearOnFinish(),
 	)}
+
 	// Start the bar's clock now. Otherwise the first units would seem to take no time, and the rate
 	// would be too high.
 	p.Add(0)

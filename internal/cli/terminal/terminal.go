@@ -109,6 +109,7 @@ func Shorten[T any](list []T, n int, hasProblem func(T) bool) (kept []T, omitted
 			problems++
 		}
 	}
+
 	room := map[bool]int{true: n, false: n - problems} // by whether an item has a problem
 	for _, item := range list {
 		isProblem := hasProblem != nil && hasProblem(item)

@@ -40,6 +40,7 @@ func readFooter(r io.ReaderAt, at, size, limit int64) (*metadata.FileMetaData, e
 	if err := raw.Read(context.Background(), in); err != nil {
 		return nil, fmt.Errorf("invalid footer: %w", err)
 	}
+
 	if len(raw.Schema) > 1+len(columns)+sinkapi.MaxColumns {
 		return nil, fmt.Errorf("its schema has %d columns", len(raw.Schema)-1)
 	}

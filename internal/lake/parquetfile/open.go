@@ -78,6 +78,7 @@ func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f 
 	open := func(p *parquet.ReaderProperties) (*file.Reader, error) {
 		return file.NewParquetReader(io.NewSectionReader(r, 0, size), file.WithReadProps(p), file.WithMetadata(meta))
 	}
+
 	f = &File{payloadProperties: properties(min(maxPayload, limit)), typedLimit: limit}
 	if f.ids, err = open(properties(maxIDPage)); err != nil {
 		return nil, err
@@ -88,6 +89,7 @@ func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f 
 	if err := f.checkFooter(); err != nil {
 		return nil, err
 	}
+
 	codec, known := map[string]compress.Compression{
 		"zstd":   compress.Codecs.Zstd,
 		"snappy": compress.Codecs.Snappy,
@@ -114,6 +116,7 @@ func locateFooter(r io.ReaderAt, size, limit int64) (int64, error) {
 	if size < int64(len(head)+len(tail)) {
 		return 0, fmt.Errorf("%d bytes are too few for a Parquet file", size)
 	}
+
 	if _, err := r.ReadAt(head[:], 0); err != nil {
 		return 0, err
 	}
@@ -123,6 +126,7 @@ func locateFooter(r io.ReaderAt, size, limit int64) (int64, error) {
 	if string(head[:]) != magic || string(tail[4:]) != magic {
 		return 0, fmt.Errorf("invalid magic bytes %q and %q, expected %s", head, tail[4:], magic)
 	}
+
 	length := int64(uint32(tail[0]) | uint32(tail[1])<<8 | uint32(tail[2])<<16 | uint32(tail[3])<<24)
 	at := size - int64(len(tail)) - length
 	if length > limit || at < int64(len(head)) {
@@ -136,12 +140,14 @@ func (f *File) checkFooter() error {
 	if m.GetVersion() != 1 || m.GetCreatedBy() != "queen-s3" {
 		return fmt.Errorf("unexpected format version %d or creator %q", m.GetVersion(), m.GetCreatedBy())
 	}
+
 	pairs := m.KeyValueMetadata()
 	keys := pairs.Keys()
 	values := pairs.Values()
 	if !slices.Equal(keys, []string{"queen.envelope", "queen.queue", "queen.tenant"}) || values[0] != "1" {
 		return fmt.Errorf("unexpected footer metadata %q = %q", keys, values)
 	}
+
 	f.Queue = values[1]
 	f.Tenant = values[2]
 	f.Records = m.GetNumRows()
@@ -212,6 +218,7 @@ func (f *File) readSchema(m *metadata.FileMetaData) error {
 			return fmt.Errorf("column %s has another name or type in the schema %s", want.name, m.Schema)
 		}
 	}
+
 	f.specs = slices.Clone(columns[:])
 	for i := len(columns); i < n; i++ {
 		if err := f.addColumn(m.Schema.Column(i)); err != nil {
@@ -237,6 +244,7 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 				g, group.Ordinal(), group.FileOffset(), at)
 		}
 		rows += group.NumRows()
+
 		for c, spec := range f.specs {
 			chunk, err := group.ColumnChunk(c)
 			if err == nil {
@@ -248,6 +256,7 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 			at += chunk.TotalCompressedSize()
 		}
 	}
+
 	if at != footer {
 		return fmt.Errorf("its row groups end at byte %d, its footer begins at %d", at, footer)
 	}
@@ -269,6 +278,7 @@ func checkChunk(
 			return errors.New("unexpected dictionary page")
 		}
 	}
+
 	switch {
 	case begin != at || chunk.TotalCompressedSize() < 1:
 		return fmt.Errorf("has %d bytes at byte %d, expected at %d", chunk.TotalCompressedSize(), begin, at)

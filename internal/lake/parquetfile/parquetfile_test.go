@@ -33,6 +33,7 @@ func encodeColumns(t testing.TB, codec string, typed []sinkapi.LakeColumn, names
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var list record.Listing
 	var bodies []rowstest.Append
 	for i, name := range names {
@@ -48,10 +49,12 @@ func encodeColumns(t testing.TB, codec string, typed []sinkapi.LakeColumn, names
 				Offset: int64(i + j), TxID: fmt.Appendf(nil, "tx-%d", j), Payload: []byte(p),
 			})
 		}
+
 		bodies = append(bodies, b)
 		list.Appends = append(list.Appends, record.Append{Partition: uint32(i), Off: uint32(i), Weight: 100})
 		list.Records += int64(len(payloads))
 	}
+
 	var out bytes.Buffer
 	_, err = f.Encode(t.Context(), &out, encode.Rows{
 		Appends: list.Appends, List: &list, Workers: 1, Queue: "q", Tenant: "t", Columns: typed,
@@ -115,6 +118,7 @@ func TestCorruptBytesAreDetected(t *testing.T) {
 			t.Errorf("%d bytes of %d are read as %d rows", at, len(good), n)
 		}
 	}
+
 	if undetected > len(good)/4 {
 		t.Errorf("%d of %d changed bytes are not noticed", undetected, len(good))
 	}
@@ -147,10 +151,12 @@ func TestSpool(t *testing.T) {
 	if _, err := s.ReadAt(got, 0); err != nil || string(got) != "object" {
 		t.Errorf("%q, %v", got, err)
 	}
+
 	boom := errors.New("boom")
 	if _, err := parquetfile.Spool(failingReader{boom}); !errors.Is(err, boom) {
 		t.Error(err)
 	}
+
 	if left, err := os.ReadDir(os.TempDir()); err != nil || len(left) > 0 {
 		t.Errorf("%v are left, %v", left, err)
 	}
@@ -175,6 +181,7 @@ func TestHostileFiles(t *testing.T) {
 			if i%3 == 0 { // damage the footer, which decides what is allocated
 				at = len(data) - 9 - r.IntN(500)
 			}
+
 			switch r.IntN(3) {
 			case 0:
 				data[at] = byte(r.IntN(256))

@@ -45,6 +45,7 @@ func (f *File) rows(cells int) iter.Seq2[Row, error] {
 		if cells > 0 {
 			r.cells = make([]Cell, cells)
 		}
+
 		for n := int64(1); n <= f.Records; n++ {
 			row, err := r.next()
 			if err != nil {
@@ -55,6 +56,7 @@ func (f *File) rows(cells int) iter.Seq2[Row, error] {
 				return
 			}
 		}
+
 		if err := errors.Join(r.finishGroup(), r.checkNameStats()); err != nil {
 			yield(Row{}, err)
 		}
@@ -91,6 +93,7 @@ func (r *reader) next() (row Row, err error) {
 		}
 	}
 	r.left--
+
 	name, _, err := r.strings[0].next()
 	if err != nil {
 		return Row{}, err
@@ -110,6 +113,7 @@ func (r *reader) next() (row Row, err error) {
 	if err != nil {
 		return Row{}, err
 	}
+
 	if string(name) != r.name { // otherwise the old string is reused
 		r.name = string(name)
 	}
@@ -119,6 +123,7 @@ func (r *reader) next() (row Row, err error) {
 	if present {
 		row.Payload = nonNil(payload)
 	}
+
 	for i, chunk := range r.typed {
 		if r.cells[i], err = chunk.next(); err != nil {
 			return Row{}, err
@@ -168,11 +173,13 @@ func (r *reader) openGroup() error {
 	if r.group == f.ids.NumRowGroups() {
 		return errors.New("there are no more row groups")
 	}
+
 	ids := f.ids.RowGroup(r.group)
 	payloads := f.payloads.RowGroup(r.group)
 	r.group++
 	r.left = ids.NumRows()
 	r.firstRow = true
+
 	for c := range columns {
 		from := ids
 		if columns[c].name == "payload" {
@@ -186,6 +193,7 @@ func (r *reader) openGroup() error {
 		if err != nil {
 			return err
 		}
+
 		r.chunks[c] = chunk
 		r.strings[c] = nil
 		r.ints[c] = nil
@@ -198,6 +206,7 @@ func (r *reader) openGroup() error {
 			return fmt.Errorf("column %s is read as %T", columns[c].name, column)
 		}
 	}
+
 	if r.cells == nil {
 		return nil
 	}
@@ -213,6 +222,7 @@ func (r *reader) finishGroup() (err error) {
 	if r.group == 0 {
 		return nil
 	}
+
 	for c, column := range columns {
 		if (r.strings[c] != nil && r.strings[c].more()) || (r.ints[c] != nil && r.ints[c].more()) {
 			return fmt.Errorf("row group %d, column %s: has more values than rows", r.group-1, column.name)
@@ -221,6 +231,7 @@ func (r *reader) finishGroup() (err error) {
 		if err != nil {
 			return fmt.Errorf("row group %d, column %s: %w", r.group-1, column.name, err)
 		}
+
 		wantLow, wantHigh, required := r.expectedStats(c)
 		if c == 0 && low != nil {
 			r.groupsWithStats++
@@ -232,6 +243,7 @@ func (r *reader) finishGroup() (err error) {
 				r.group-1, column.name, low, high, wantLow, wantHigh)
 		}
 	}
+
 	for _, chunk := range r.typed {
 		if err := chunk.finish(); err != nil {
 			return fmt.Errorf("row group %d, column %s: %w", r.group-1, chunk.column.Name, err)
@@ -299,10 +311,12 @@ func (t *valueReader[T]) next() (v T, present bool, err error) {
 		if err != nil {
 			return v, false, fmt.Errorf("column %s: %w", t.spec.name, err)
 		}
+
 		t.rows = int(n)
 		t.at = 0
 		t.value = 0
 	}
+
 	t.at++
 	if t.spec.optional && t.levels[t.at-1] == 0 {
 		return v, false, nil

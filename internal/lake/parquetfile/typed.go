@@ -69,6 +69,7 @@ func (f *File) addColumn(found *schema.Column) error {
 			f.specs = append(f.specs, spec)
 		}
 	}
+
 	switch {
 	case c.Type == "":
 		return errors.New("is not an optional column with one of the five types")
@@ -77,6 +78,7 @@ func (f *File) addColumn(found *schema.Column) error {
 	case slices.ContainsFunc(f.Columns, func(other Column) bool { return strings.EqualFold(other.Name, c.Name) }):
 		return errors.New("is in the schema twice")
 	}
+
 	f.Columns = append(f.Columns, c)
 	return sinkapi.Column{Name: c.Name, Type: c.Type, Path: []string{"unknown"}}.Check()
 }
@@ -99,6 +101,7 @@ type typedChunk struct {
 func (f *File) openTyped(group *file.RowGroupReader) ([]*typedChunk, error) {
 	limit := f.typedLimit
 	defer func(saved parquet.ReaderProperties) { *f.payloadProperties = saved }(*f.payloadProperties)
+
 	left := limit
 	chunks := make([]*typedChunk, len(f.Columns))
 	for i, c := range f.Columns {
@@ -107,11 +110,13 @@ func (f *File) openTyped(group *file.RowGroupReader) ([]*typedChunk, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		size := chunk.TotalUncompressedSize()
 		if size < 1 || size > left {
 			return nil, fmt.Errorf("the typed columns of a row group have more than %d bytes", limit)
 		}
 		left -= size
+
 		// The library copies these limits when it opens a column. Compression can expand a page.
 		f.payloadProperties.MaxUncompressedPageSize = size
 		f.payloadProperties.MaxCompressedPageSize = 2*size + 1024
@@ -119,6 +124,7 @@ func (f *File) openTyped(group *file.RowGroupReader) ([]*typedChunk, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		t := &typedChunk{column: c, metadata: chunk}
 		switch r := reader.(type) {
 		case *file.ByteArrayColumnChunkReader:
@@ -209,6 +215,7 @@ func (t *typedChunk) expectedStats() (low, high []byte, nulls int64) {
 	if t.values == 0 {
 		return nil, nil, t.nulls
 	}
+
 	lowBits := t.low
 	highBits := t.high
 	if t.column.Type == sinkapi.Double { // Parquet writes a minimum of zero as -0, and a maximum as +0

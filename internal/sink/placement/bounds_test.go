@@ -36,6 +36,7 @@ func TestStaggeredStartRebalancesOneQueueAtATime(t *testing.T) {
 	if w.assignment() != "a=6 b=0 c=0" {
 		t.Fatalf("after the start: %s", w.assignment())
 	}
+
 	peak := 0
 	w.until(3*time.Minute, "two each", func() bool {
 		free := 0
@@ -50,6 +51,7 @@ func TestStaggeredStartRebalancesOneQueueAtATime(t *testing.T) {
 	if peak > 1 {
 		t.Errorf("%d queues without an owner at once", peak)
 	}
+
 	w.checkStable(20 * 30 * time.Second)
 	for name, want := range map[string]int{"a": 4, "b": 0, "c": 0} {
 		if n := w.nodes[name].handoffs; n != want {
@@ -111,6 +113,7 @@ func TestQueuesOfKilledNodeAreClaimedAfterExpiry(t *testing.T) {
 		w := newTestCluster(t, 30*time.Second, 6)
 		w.startThree(0)
 		w.until(5*time.Second, "two each", w.hasAssignment("a=2 b=2 c=2"))
+
 		w.run(time.Duration(died) * 1300 * time.Millisecond)
 		if died%2 == 1 { // make the node's presence entry outlive its leases
 			w.nodes["c"].heartbeat()
@@ -120,12 +123,14 @@ func TestQueuesOfKilledNodeAreClaimedAfterExpiry(t *testing.T) {
 		if err != nil || len(entries) != 1 {
 			t.Fatal(entries, err)
 		}
+
 		ends := entries[0].TTL // the time until the leases expire; they were refreshed at most 10 s ago
 		took := w.until(ends+2*time.Second, "three each", w.hasAssignment("a=3 b=3"))
 		if took < ends {
 			t.Errorf("claimed after %v, the lease had %v to live", took, ends)
 		}
 		w.checkStable(90 * time.Second)
+
 		w.start("c", 0.4)
 		w.until(60*time.Second, "its share", w.hasAssignment("a=2 b=2 c=2"))
 		if a, b := w.nodes["a"].handoffs, w.nodes["b"].handoffs; a != 1 || b != 1 {
@@ -196,6 +201,7 @@ func TestShortLivedNodeMovesNoQueue(t *testing.T) {
 		w.start("a", 0.7)
 		w.start("b", 0.2)
 		w.until(5*time.Second, "three each", w.hasAssignment("a=3 b=3"))
+
 		w.start("c", 0.4)
 		before := w.moves()
 		w.run(12 * time.Second)
@@ -204,6 +210,7 @@ func TestShortLivedNodeMovesNoQueue(t *testing.T) {
 		} else {
 			w.nodes["c"].kill()
 		}
+
 		w.run(3 * time.Minute)
 		if w.moves() != before || w.nodes["a"].handoffs+w.nodes["b"].handoffs != 0 {
 			t.Errorf("stops=%v: %d claims, %s\n%s", stops, w.moves()-before, w.assignment(), w.out.String())

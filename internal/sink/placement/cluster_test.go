@@ -62,12 +62,14 @@ func (w *testCluster) start(name string, jitter float64) *member {
 	if m == nil {
 		m = &member{name: name, buffered: map[string]int64{}}
 	}
+
 	next := *m
 	next.w, next.jitter, next.runs, next.leases, next.nextHeartbeat, next.looked = w, jitter, m.runs+1,
 		map[string]*commit.Lease{}, w.now, false
 	next.planner = placement.New(placement.Options{Instance: name, TTL: w.ttl, Jitter: func() float64 {
 		return next.jitter
 	}})
+
 	store := &commit.Store{
 		KV: w.kv, Now: w.kv.Now, Sink: "s", Instance: name, TTL: w.ttl, Backoff: commit.Backoff{Random: func() float64 {
 			return 0
@@ -78,6 +80,7 @@ func (w *testCluster) start(name string, jitter float64) *member {
 		next.leases[q] = commit.NewLease(store, commit.NewKeys("s", q), fmt.Sprintf("%s%d", name, next.runs))
 		next.planner.Want(q)
 	}
+
 	w.nodes[name] = &next
 	return &next
 }
@@ -146,6 +149,7 @@ func (m *member) poll() (due []string) {
 		nodes = append(nodes, toEntry(r))
 	}
 	m.planner.ObserveNodes(m.w.now, nodes)
+
 	due = m.planner.Due(m.w.now)
 	for _, q := range due {
 		entries, err := m.w.kv.Entries(m.w.t.Context(), []string{commit.NewKeys("s", q).Lease()})
@@ -171,6 +175,7 @@ func (m *member) step() {
 			m.planner.MarkReleased(w.now, q)
 		}
 	}
+
 	for _, q := range m.planner.Claims(w.now, m.size()) {
 		w.printf("%s claims %s", m.name, q)
 		c, err := m.leases[q].Acquire(w.t.Context(), true)
@@ -185,14 +190,17 @@ func (m *member) step() {
 		m.claims++
 		m.planner.Drop(q)
 	}
+
 	if queue, holder, ok := m.planner.HandoffResult(w.now); ok {
 		w.printf("%s settled %s: %q has it", m.name, queue, holder)
 	}
+
 	if m.planner.ShouldHandOff(w.now, m.size()) {
 		var held []placement.HeldQueue
 		for _, q := range m.holds() {
 			held = append(held, placement.HeldQueue{Queue: q, Buffered: m.buffered[q]})
 		}
+
 		q := placement.LeastBuffered(held)
 		w.printf("%s gives %s back", m.name, q)
 		m.planner.BeginHandoff(w.now, q)

@@ -44,6 +44,7 @@ func (p *Planner) Due(now Instant) []string {
 			soon = append(soon, name)
 		}
 	}
+
 	if len(due) > 0 {
 		due = append(due, soon...)
 	}
@@ -253,12 +254,14 @@ func (p *Planner) HandoffResult(now Instant) (queue, holder string, ok bool) {
 	if g.queue == "" || g.released == never {
 		return "", "", false
 	}
+
 	w := p.wanted[g.queue]
 	if w != nil && w.holder != "" && w.holder != p.opts.Instance && w.polledAt > g.released {
 		holder = w.holder
 	} else if now-g.released < p.opts.TTL {
 		return "", "", false
 	}
+
 	p.handoff = handoff{}
 	if holder != "" || w == nil {
 		p.failedHandoffs = 0

@@ -23,6 +23,7 @@ func TestHandoffsBackOffIfNoNodeAccepts(t *testing.T) {
 			}
 		}
 		w.run(20 * time.Minute)
+
 		before, free, samples := w.moves(), 0, 0
 		hours := rounds.Of(3, 1)
 		for range hours * 3600 * 2 {
@@ -34,6 +35,7 @@ func TestHandoffsBackOffIfNoNodeAccepts(t *testing.T) {
 				}
 			}
 		}
+
 		moves, mean := w.moves()-before, 6*float64(free)/float64(samples)
 		t.Logf("nodes %v: %s; %d hours, %d claims; on average %.3f queues had no owner",
 			names, w.assignment(), hours, moves, mean)

@@ -123,12 +123,14 @@ func (p *Planner) ObserveNodes(now Instant, entries []Entry) {
 		if r.Node == p.opts.Instance {
 			continue
 		}
+
 		present[r.Node] = true
 		n := p.nodes[r.Node]
 		if n == nil {
 			n = &node{}
 			p.nodes[r.Node], p.failedHandoffs = n, 0
 		}
+
 		fresh := n.version != r.Version
 		n.expires = p.expiry(now, r, fresh, n.expires)
 		if fresh {
@@ -140,6 +142,7 @@ func (p *Planner) ObserveNodes(now Instant, entries []Entry) {
 		}
 		n.access = r.Access
 	}
+
 	for name := range p.nodes {
 		if !present[name] {
 			delete(p.nodes, name)
@@ -217,6 +220,7 @@ func (p *Planner) ObserveLease(now Instant, queue string, r Entry) {
 	if w == nil {
 		return
 	}
+
 	if r.Node == "" {
 		if w.holder != "" && now >= w.expires {
 			p.markSuspect(w.holder)

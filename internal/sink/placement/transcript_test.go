@@ -28,6 +28,7 @@ func (w *testCluster) command(t *testing.T, d *datadriven.TestData) {
 		name = d.CmdArgs[0].Key
 	}
 	m := w.nodes[name]
+
 	switch d.Cmd {
 	case "queues":
 		for _, a := range d.CmdArgs {

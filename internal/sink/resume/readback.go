@@ -61,6 +61,7 @@ func readWindow(ctx context.Context, history upload.History, k uint64, visit rec
 		// The Parquet library can allocate gigabytes for a crafted file of a few hundred KB.
 		return errors.New("the broker does not parse Parquet from a tenant's bucket")
 	}
+
 	for object, err := range m.All(ctx) {
 		if err != nil {
 			return err
@@ -78,11 +79,13 @@ func readObject(
 	if !history.OwnsObject(object.Key) {
 		return errors.New("the manifest names an object outside of its queue")
 	}
+
 	body, err := history.Client.Open(ctx, object.Key)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
+
 	sum := sha256.New()
 	stored := io.TeeReader(io.LimitReader(body, object.Bytes), sum)
 	scan := scanJSONL
@@ -105,6 +108,7 @@ func scanJSONL(ctx context.Context, object io.Reader, compression string, visit 
 		return err
 	}
 	defer plain.Close()
+
 	in := bufio.NewReaderSize(plain, lineBuffer)
 	for inPayload := false; ctx.Err() == nil; {
 		part, err := in.ReadSlice('\n')
@@ -114,6 +118,7 @@ func scanJSONL(ctx context.Context, object io.Reader, compression string, visit 
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			return err
 		}
+
 		if !inPayload {
 			if err := scanLine(part, visit); err != nil {
 				return err
@@ -135,6 +140,7 @@ func scanLine(line []byte, visit recordVisitor) error {
 	if end < 0 || json.Unmarshal(append(line[:end:end], '}'), &envelope) != nil {
 		return errors.New("a line is not a record")
 	}
+
 	ts, err := record.ParseISO(envelope.TS)
 	if err != nil {
 		return errors.New("a line has no valid timestamp")
@@ -155,6 +161,7 @@ func scanParquet(ctx context.Context, object io.Reader, compression string, visi
 	if err != nil {
 		return err
 	}
+
 	for row, err := range file.Rows() {
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err

@@ -78,6 +78,7 @@ func (c *Comparer) ListSkipped(
 	if err != nil {
 		return err
 	}
+
 	if len(spans) == 0 && p.Redo != nil {
 		// If the queue was deleted, only the records of its open window can still be read. The
 		// resume discards that window, so its records count as skipped.
@@ -90,6 +91,7 @@ func (c *Comparer) ListSkipped(
 				skippedSpan{first: list.MinTS, last: list.MaxTS, records: list.Records, inLake: sinkadmin.Unknown})
 		}
 	}
+
 	for _, presence := range []sinkadmin.Presence{sinkadmin.Absent, sinkadmin.Unknown, sinkadmin.Present} {
 		for _, span := range spans {
 			if span.inLake != presence {
@@ -100,6 +102,7 @@ func (c *Comparer) ListSkipped(
 			}
 		}
 	}
+
 	if result.AbsentRecords+result.UnknownRecords == 0 {
 		return nil
 	}
@@ -126,12 +129,14 @@ func (c *Comparer) compareWithLake(
 		if err != nil {
 			return nil, err
 		}
+
 		// The window has no record outside of [begin, end).
 		begin, end := m.End, m.End
 		if m.MinTS != nil {
 			begin = max(next, *m.MinTS)
 			end = max(next, *m.MaxTS+1)
 		}
+
 		for _, bounds := range [][2]record.Micros{{next, begin}, {begin, end}, {end, m.End}} {
 			span, err := c.measureSpan(ctx, queue, bounds[0], bounds[1])
 			if err != nil {
@@ -146,6 +151,7 @@ func (c *Comparer) compareWithLake(
 				spans = appendSpan(spans, part)
 			}
 		}
+
 		k = m.K
 		from = m.End
 	}
@@ -207,6 +213,7 @@ func (c *Comparer) compareWithObjects(
 		if err != nil {
 			return nil, err
 		}
+
 		n := len(pieces)
 		if n == 0 || (h.TS != pieces[n-1].last && pieces[n-1].log.records > span.records/maxPieces) {
 			pieces = append(pieces, piece{first: h.TS})
@@ -217,6 +224,7 @@ func (c *Comparer) compareWithObjects(
 			p.log.add(seed, h.Base+i, h.TS)
 		}
 	}
+
 	err = readWindow(ctx, history, k, func(offset int64, ts record.Micros) {
 		i := sort.Search(len(pieces), func(i int) bool { return pieces[i].last >= ts })
 		if i < len(pieces) && pieces[i].first <= ts {
@@ -226,6 +234,7 @@ func (c *Comparer) compareWithObjects(
 	if err != nil {
 		return nil, err
 	}
+
 	for _, p := range pieces {
 		spans = appendSpan(spans, p.span())
 		if len(spans) > maxSpansPerWindow {
@@ -300,6 +309,7 @@ func (c *Comparer) addSkipped(
 	case sinkadmin.Unknown:
 		result.UnknownRecords += span.records
 	}
+
 	starts, err := c.log.Positions(ctx, queue, span.first)
 	if err != nil {
 		return err
@@ -308,6 +318,7 @@ func (c *Comparer) addSkipped(
 	if err != nil {
 		return err
 	}
+
 	for _, end := range ends {
 		skipped := sinkadmin.SkippedRange{Partition: end.Name, To: end.Offset - 1, InLake: span.inLake}
 		i, found := slices.BinarySearchFunc(starts, end.Name, func(p sinkapi.Position, name string) int {
@@ -319,6 +330,7 @@ func (c *Comparer) addSkipped(
 		if skipped.From > skipped.To {
 			continue
 		}
+
 		result.SkippedRanges++
 		if result.SkippedRanges <= sinkadmin.MaxSkippedRanges {
 			result.Skipped = append(result.Skipped, skipped)

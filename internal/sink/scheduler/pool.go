@@ -115,6 +115,7 @@ func (p *Pool) dispatchLocked() {
 		if task == nil {
 			return
 		}
+
 		p.countLocked(isNew, 1)
 		ctx := p.ctx
 		p.group.Go(func() {

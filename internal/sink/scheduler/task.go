@@ -94,6 +94,7 @@ func (t *Task) Sleep(d time.Duration) {
 	if d == Forever {
 		return
 	}
+
 	var timer *time.Timer
 	timer = time.AfterFunc(d, func() {
 		t.pool.protect("queue "+t.name, func() {

@@ -28,6 +28,7 @@ func Families() []Family {
 		mib                       = 1 << 20
 	)
 	queue := []string{"queue"}
+
 	return []Family{
 		{
 			Name: "queen_s3_lag_seconds", Type: gauge, Labels: queue,
@@ -199,6 +200,7 @@ func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
 	if len(sinks) == 1 {
 		return sinks[0].Gather()
 	}
+
 	const buffer, safeLag = "queen_s3_buffer_bytes", "queen_s3_safe_lag_seconds"
 	first := map[string]*dto.Gauge{}
 	mergeIntoFirst := func(f *dto.MetricFamily) (merged bool) {
@@ -215,6 +217,7 @@ func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
 		}
 		return true
 	}
+
 	var all prometheus.Gatherers
 	for _, sink := range sinks {
 		all = append(all, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
@@ -237,6 +240,7 @@ func TenantMetrics(tenant string, sink prometheus.Gatherer, applied, covered boo
 			Gauge: &dto.Gauge{Value: new(oneIf(value))},
 		}}}
 	}
+
 	return prometheus.GathererFunc(func() (all []*dto.MetricFamily, err error) {
 		if sink != nil {
 			all, err = sink.Gather()

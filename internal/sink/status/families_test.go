@@ -18,12 +18,14 @@ func TestMergeAddsBuffersAndSurvivesAFailingSink(t *testing.T) {
 		}
 		return registry
 	}
+
 	broken := errors.New("broken")
 	failing := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return nil, broken })
 	families, err := Merge(sink(10), failing, sink(20))
 	if !errors.Is(err, broken) {
 		t.Errorf("error %v", err)
 	}
+
 	got := map[string][]float64{}
 	for _, f := range families {
 		for _, m := range f.Metric {

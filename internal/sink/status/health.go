@@ -65,6 +65,7 @@ func (r *Reporter) newHealthCheck() *healthCheck {
 		named:     r.opts.Config.Queues,
 		verdict:   Health{OK: true, Queues: new(0)},
 	}
+
 	r.observeSafeTimeLocked()
 	switch {
 	case r.phase == PhaseBackoff:

@@ -31,6 +31,7 @@ func newRegistry(r *Reporter) *prometheus.Registry {
 	if tenant := r.opts.Config.Tenant; tenant != record.DefaultTenant {
 		labelled = prometheus.WrapRegistererWith(prometheus.Labels{tenantLabel: tenant}, registry)
 	}
+
 	c := r.counters
 	labelled.MustRegister(c.windowRecords, c.windowBytes, c.requests, c.precondition, c.givenBack)
 	labelled.MustRegister(newQueueMetrics(r))
@@ -67,6 +68,7 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(name string, value float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(g.descs[name], prometheus.GaugeValue, value, labels...)
 	}
+
 	health := g.reporter.newHealthCheck()
 	var mismatches mismatchLimit
 	for queue := range g.reporter.opts.Queues {
@@ -76,6 +78,7 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(g.descs["queen_s3_column_mismatches_total"],
 				prometheus.CounterValue, float64(n), q.Name, column)
 		}
+
 		healthy := health.add(q)
 		if q.owned || !healthy {
 			gauge("queen_s3_queue_healthy", oneIf(healthy), q.Name)
@@ -88,6 +91,7 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 		} else if !healthy && !q.State.exempt() { // export an estimate, so that an alert on the lag still fires
 			gauge("queen_s3_lag_seconds", seconds(health.staleness(q)), q.Name)
 		}
+
 		if table := queue.tableReport(q); table != nil {
 			gauge("queen_s3_iceberg_lag_seconds", table.LagSeconds, q.Name)
 			gauge("queen_s3_iceberg_lag_windows", float64(table.LagWindows), q.Name)
@@ -97,6 +101,7 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 			gauge("queen_s3_iceberg_compactions", float64(table.Compactions), q.Name)
 			gauge("queen_s3_iceberg_compaction_failing", oneIf(table.CompactionError != ""), q.Name)
 		}
+
 		if !q.hasGauges() {
 			continue
 		}
@@ -105,6 +110,7 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 			gauge("queen_s3_checkpoint_age_windows", float64(q.K-min(q.K, q.checkpointK)), q.Name)
 		}
 	}
+
 	gauge("queen_s3_healthy", oneIf(health.verdict.OK))
 	if link := g.reporter.opts.Link(); link != nil {
 		gauge("queen_s3_saturated_link_bytes_per_second", link.BytesPerSecond)
@@ -132,6 +138,7 @@ func (g *queueMetrics) collectCounters(ch chan<- prometheus.Metric, queue string
 		ch <- prometheus.MustNewConstMetric(g.descs[name], prometheus.CounterValue, float64(n),
 			append([]string{queue}, labels...)...)
 	}
+
 	if stats.windows > 0 {
 		count("queen_s3_windows_committed_total", stats.windows)
 		count("queen_s3_records_written_total", stats.records)

@@ -20,6 +20,7 @@ func (m mismatchCounts) plus(c commit.CommittedWindow) mismatchCounts {
 	if len(c.Mismatches) == 0 {
 		return mismatchCounts{}
 	}
+
 	next := mismatchCounts{byName: map[string]int64{}}
 	for i, n := range c.Mismatches {
 		column := c.Intent.Columns[i]

@@ -157,6 +157,7 @@ func (q *Queue) Restored(position commit.Position) {
 		if q.stats != nil && (position.Resumed || q.k == 0) {
 			q.stats.unreportedK = position.K // the losses counted so far are still in no window
 		}
+
 		q.state = Filling
 		q.k = position.K
 		q.redo = position.Redo != nil
@@ -165,12 +166,14 @@ func (q *Queue) Restored(position commit.Position) {
 			q.end = position.At
 		}
 		q.through = max(q.through, position.At)
+
 		due := position.K - position.K%uint64(max(1, q.reporter.opts.Config.CheckpointEvery))
 		if due != q.failedCheckpoint && due > q.checkpoint.k {
 			q.checkpoint = checkpoint{k: due}
 		}
 		last = q.checkpoint
 	})
+
 	// Nothing is restored from a checkpoint. The checkpoint fields of this log line describe the
 	// last checkpoint that this process wrote.
 	line := q.logInfo().Uint64("committed_k", position.K).Bool("redo", position.Redo != nil)
@@ -257,6 +260,7 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 	lost := c.Lost.Records
 	var encoding Encoding
 	var elapsed time.Duration
+
 	q.update(func() {
 		encoding, elapsed = q.statsLocked().throughput.committed(p.K, q.since, p.MinTS.Time(), q.reporter.opts.Now())
 		q.state = Filling
@@ -266,6 +270,7 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 			q.lastError = new(*q.lastError) // copy it, because earlier reports point to the old value
 			q.lastError.Recovered = true
 		}
+
 		q.k = p.K
 		q.end = p.End
 		q.through = max(q.through, p.End)
@@ -274,6 +279,7 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 			q.lostAt = q.reporter.opts.Now()
 		}
 	})
+
 	q.reporter.counters.windowRecords.Observe(float64(p.Records))
 	q.reporter.counters.windowBytes.Observe(float64(p.Bytes))
 
@@ -289,6 +295,7 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 		line = line.Dict("mismatches", mismatchesByName(c))
 	}
 	line.Msg("window committed")
+
 	for _, r := range c.Lost.Examples {
 		q.logWarn().Uint64("k", p.K).Str("partition", r.Partition).Int64("from", r.From).Int64("to", r.To).
 			Msg("records went away before the sink read them")
@@ -525,6 +532,7 @@ func (q *Queue) snapshot() queueSnapshot {
 	progress := q.source.Progress()
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	lag, lagKnown := q.lagLocked(progress)
 	stats := q.stats.clone()
 	report := QueueReport{
@@ -542,6 +550,7 @@ func (q *Queue) snapshot() queueSnapshot {
 		TEnd:             timestamp(q.end),
 		WindowsCommitted: stats.windows,
 	}
+
 	for _, b := range stats.bytes {
 		report.Bytes += b.n
 	}
@@ -557,6 +566,7 @@ func (q *Queue) snapshot() queueSnapshot {
 	if lagKnown {
 		report.LagSeconds = new(seconds(lag))
 	}
+
 	return queueSnapshot{
 		QueueReport: report,
 		owned:       q.owned,

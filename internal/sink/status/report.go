@@ -191,6 +191,7 @@ func (r *Reporter) Report(placement Placement) Report {
 		Tenant:           cfg.Tenant,
 		Version:          r.opts.Version,
 	}
+
 	if sink.Running {
 		sink.UptimeMs = r.opts.Now().Sub(r.started).Milliseconds()
 	}
@@ -214,6 +215,7 @@ func (r *Reporter) Report(placement Placement) Report {
 	sink.Glue = r.opts.Glue()
 	sink.Link = r.opts.Link()
 	sink.Memory = Memory{BufferedBytes: r.opts.Budget.Used(), LimitBytes: cfg.MemoryBytes}
+
 	health := r.newHealthCheck()
 	var mismatches mismatchLimit
 	for queue := range r.opts.Queues {
@@ -227,6 +229,7 @@ func (r *Reporter) Report(placement Placement) Report {
 		}
 		health.add(q)
 	}
+
 	sink.Health = health.verdict
 	sink.OK = sink.Health.OK && sink.Bucket.Error == ""
 

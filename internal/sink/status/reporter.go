@@ -126,12 +126,14 @@ func (r *Reporter) History() History {
 		stats:      map[string]*queueStats{},
 		lastErrors: map[string]*LastError{},
 	}
+
 	for q := range r.opts.Queues {
 		q.mu.Lock()
 		h.stats[q.name] = new(q.stats.clone())
 		h.lastErrors[q.name] = q.lastError
 		q.mu.Unlock()
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h.lastExit = r.lastExit
@@ -165,6 +167,7 @@ func (r *Reporter) Starting() {
 	if id := c.SSEKMSKeyID; id != "" {
 		sse += " ***" + id[max(0, len(id)-4):]
 	}
+
 	r.opts.Logger.Info().
 		Str("tenant", c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).
 		Strs("queues", sinkstate.Selectors(c.Spec())).Str("partitions", "discovery").
@@ -228,6 +231,7 @@ func (r *Reporter) Refused(reason Reason, err error) {
 	r.refusal = err
 	r.refusalReason = reason
 	r.mu.Unlock()
+
 	var message string
 	switch reason {
 	case ReasonMismatch:
@@ -237,6 +241,7 @@ func (r *Reporter) Refused(reason Reason, err error) {
 	default: // the node logs that the cluster is unconfirmed
 		return
 	}
+
 	if _, ok := r.throttle.allow(string(reason), longInterval); ok {
 		r.log.Error().AnErr("why", err).Msg(message)
 	}
@@ -289,6 +294,7 @@ func (r *Reporter) Polled(err error) {
 		r.observeSafeTimeLocked()
 		return
 	}
+
 	r.Retrying("discovery", err)
 	for q := range r.opts.Queues {
 		q.update(func() {

@@ -55,6 +55,7 @@ func (q *Queue) tableReport(snapshot queueSnapshot) *TableReport {
 	if progress == nil {
 		return nil
 	}
+
 	v := progress.Published
 	// snapshot.K is out of date until this node has claimed and restored the queue.
 	committed := max(snapshot.K, progress.Pointer.K)
@@ -66,6 +67,7 @@ func (q *Queue) tableReport(snapshot queueSnapshot) *TableReport {
 	if !publishes && !awaitsOwner {
 		return nil
 	}
+
 	report := &TableReport{
 		CompactionSkips: progress.Compaction.SkippedObjects,
 		Compactions:     progress.Compaction.Files,
@@ -78,6 +80,7 @@ func (q *Queue) tableReport(snapshot queueSnapshot) *TableReport {
 		Table:           sinkstate.TableName(q.name),
 		Version:         v.Version,
 	}
+
 	if report.LagWindows > 0 {
 		report.LagSeconds = seconds(progress.lag(q.reporter.opts.Now()))
 	}

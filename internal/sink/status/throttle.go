@@ -37,6 +37,7 @@ type throttledKind struct {
 func (t *throttle) allow(kind string, interval time.Duration) (suppressed int, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	now := t.now()
 	if last := t.kinds[kind]; last != nil {
 		if now.Sub(last.loggedAt) < interval {
@@ -45,6 +46,7 @@ func (t *throttle) allow(kind string, interval time.Duration) (suppressed int, o
 		}
 		suppressed = last.suppressed
 	}
+
 	if len(t.kinds) >= sweepThreshold && now.Sub(t.sweptAt) >= longInterval {
 		t.sweptAt = now
 		maps.DeleteFunc(t.kinds, func(_ string, k *throttledKind) bool { return now.Sub(k.loggedAt) >= longInterval })

@@ -39,6 +39,7 @@ func (s *Set) readTables(ctx context.Context, op sinkapi.Op, allPages bool) (tab
 		if err != nil {
 			return nil, fmt.Errorf("read the KV entries of tables: %w", err)
 		}
+
 		for _, entry := range results[0].Entries {
 			table, err := sinkstate.ParseTable(entry.Value)
 			if err == nil && table.InCatalog() && table.Location == s.table(table.Queue).Location() {
@@ -90,10 +91,12 @@ func (s *Set) LoadTable(ctx context.Context, name string) (sinkstate.Table, []by
 	if err != nil {
 		return table, nil, err
 	}
+
 	if err := s.catalogReads.Acquire(ctx, 1); err != nil {
 		return table, nil, fmt.Errorf("wait for other reads from the bucket: %w", err)
 	}
 	defer s.catalogReads.Release(1)
+
 	key := s.table(table.Queue).MetadataKey(table.Published.Version)
 	metadata, found, err := s.env.Client.Get(ctx, key, iceberg.MaxMetadataBytes)
 	if err == nil && !found {
@@ -125,6 +128,7 @@ func (s *Set) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmi
 	if err != nil {
 		return sinkadmin.DropResponse{}, err
 	}
+
 	results := make([]sinkadmin.DroppedTable, len(tables))
 	var group errgroup.Group
 	group.SetLimit(s.workers)
@@ -134,6 +138,7 @@ func (s *Set) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmi
 		// The count leaves out abandoned compacted files, and a restored broker may have an older
 		// count.
 		result.Compacted = s.env.Config.IcebergCompact || table.Compaction.Files > 0
+
 		group.Go(func() (err error) {
 			if req.Remove {
 				result.Records = table.Published.Records
@@ -150,6 +155,7 @@ func (s *Set) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmi
 			return nil
 		})
 	}
+
 	_ = group.Wait() // errors are in the results
 	return sinkadmin.DropResponse{DryRun: req.DryRun, Tables: results}, nil
 }
@@ -190,6 +196,7 @@ func (s *Set) removeTable(ctx context.Context, queue string, dryRun bool) error 
 		}
 		return nil
 	}
+
 	if dryRun {
 		return check()
 	}

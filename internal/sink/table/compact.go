@@ -61,6 +61,7 @@ func (t *Runner) compact(ctx context.Context) (started bool) {
 	if !t.set.env.Config.IcebergCompact || !isParquet || t.givingUp() || t.set.env.Now().Before(state.next) {
 		return false
 	}
+
 	publisher := t.set.publisher(t.queue.Leased, t.queue.Name)
 	publisher.WithMemory = func(ctx context.Context, bytes int64, fn func(context.Context) error) error {
 		return t.withFreeMemory(ctx, bytes, func(ctx context.Context) error {
@@ -68,11 +69,13 @@ func (t *Runner) compact(ctx context.Context) (started bool) {
 			return fn(ctx)
 		})
 	}
+
 	var more bool
 	err := stages.CatchPanic(func() (err error) {
 		more, err = publisher.Compact(ctx, merger{set: t.set, queue: t.queue, format: format})
 		return err
 	})
+
 	switch {
 	case t.givingUp() || (err == nil && !more):
 		state = compactionState{}
@@ -91,6 +94,7 @@ func (t *Runner) compact(ctx context.Context) (started bool) {
 		state.err = err
 		t.queue.Status.CompactionFailed(err)
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.compaction = state
@@ -116,6 +120,7 @@ func (t *Runner) withFreeMemory(ctx context.Context, bytes int64, fn func(contex
 		return errOtherCompaction
 	}
 	defer t.set.env.Compacting.Unlock()
+
 	// With an account of its own, the compaction sees the windows of its own sink as other waiters.
 	account := t.set.env.Budget.NewAccount()
 	if !account.TryAcquire(bytes) {
@@ -129,6 +134,7 @@ func (t *Runner) withFreeMemory(ctx context.Context, bytes int64, fn func(contex
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	defer cancel(nil)
+
 	watcher.Go(func() {
 		ticker := time.NewTicker(compactionCheckInterval)
 		defer ticker.Stop()
@@ -146,5 +152,6 @@ func (t *Runner) withFreeMemory(ctx context.Context, bytes int64, fn func(contex
 			}
 		}
 	})
+
 	return fn(ctx)
 }

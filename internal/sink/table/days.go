@@ -22,6 +22,7 @@ func (s *Set) dropOldDays(ctx context.Context, tables []sinkstate.Table) {
 	now := s.env.Log.SafeTime()
 	var drops errgroup.Group
 	drops.SetLimit(s.workers)
+
 	for _, table := range tables {
 		options := s.env.Queues.Options(table.Queue)
 		if _, due := options.DropDue(table, now); !due {
@@ -34,6 +35,7 @@ func (s *Set) dropOldDays(ctx context.Context, tables []sinkstate.Table) {
 			}
 			continue
 		}
+
 		drops.Go(func() error {
 			if _, err := s.dropDays(ctx, table.Queue, options.DropBefore(now), false); err != nil && ctx.Err() == nil {
 				s.env.Reporter.Retrying("drop", fmt.Errorf("drop old days of queue %q: %w", table.Queue, err))

@@ -74,16 +74,19 @@ func (g *glueUpdater) run(ctx context.Context) {
 	defer g.client.Close()
 	tick := time.NewTicker(g.env.Config.DiscoveryInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		due, err := g.findDue(ctx)
 		if err != nil && ctx.Err() == nil {
 			g.env.Reporter.Retrying("glue", err)
 		}
+
 		var updates errgroup.Group
 		updates.SetLimit(glueWorkers)
 		for _, p := range due {
@@ -102,8 +105,10 @@ func (g *glueUpdater) findDue(ctx context.Context) (due []*glueProgress, err err
 	if err != nil {
 		return nil, err
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	now := g.env.Now()
 	tables := make(map[string]*glueProgress, len(entries))
 	for _, entry := range entries {
@@ -121,6 +126,7 @@ func (g *glueUpdater) findDue(ctx context.Context) (due []*glueProgress, err err
 			p.published = table.Published
 		}
 		tables[entry.Key] = p
+
 		isBehind := p.published != p.sent
 		if !isBehind && now.Before(p.next) {
 			continue
@@ -129,6 +135,7 @@ func (g *glueUpdater) findDue(ctx context.Context) (due []*glueProgress, err err
 			*p = glueProgress{entry: p.entry, queue: p.queue, published: p.published}
 			continue
 		}
+
 		if isBehind && p.since.IsZero() {
 			p.since = now
 		}
@@ -136,6 +143,7 @@ func (g *glueUpdater) findDue(ctx context.Context) (due []*glueProgress, err err
 			due = append(due, p)
 		}
 	}
+
 	g.tables = tables
 	return due, nil
 }
@@ -157,6 +165,7 @@ func (g *glueUpdater) attempt(ctx context.Context, p *glueProgress) {
 	if err != nil {
 		g.env.Reporter.GlueFailed(err)
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	p.err = err
@@ -167,6 +176,7 @@ func (g *glueUpdater) attempt(ctx context.Context, p *glueProgress) {
 		p.next = g.env.Now().Add(time.Duration((1 - g.random()/2) * float64(glueCheckInterval)))
 		return
 	}
+
 	if p.since.IsZero() {
 		p.since = g.env.Now()
 	}
@@ -197,6 +207,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 		return fmt.Errorf("read KV entry %s: %w", key, err)
 	}
 	stored := results[0].Entry
+
 	// Read Glue before the table. A version that another node has sent is then no newer than the table's.
 	old, err := g.client.GetTable(ctx, name)
 	if err != nil {
@@ -208,11 +219,13 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 	} else if err != nil {
 		return err
 	}
+
 	version := entry.Published.Version
 	columns, err := table.Columns(metadata, version)
 	if err != nil {
 		return err
 	}
+
 	named := version
 	if old != nil {
 		named, err = g.checkReplaceable(ctx, table, old.Parameters["metadata_location"], version)
@@ -224,6 +237,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 			return err
 		}
 	}
+
 	lake := tableLake{g.history(g.env.Client, queue)}
 	next := glueTable(old, entry, columns)
 	if old == nil || named != version || !slices.Equal(old.StorageDescriptor.Columns, next.StorageDescriptor.Columns) {
@@ -234,6 +248,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 			return err
 		}
 	}
+
 	confirmed := sinkstate.GlueEntry{
 		Database: g.env.Config.GlueDatabase, Location: entry.Location, Version: version,
 		K: entry.Published.K, End: entry.Published.End, DroppedBefore: entry.Published.DroppedBefore,
@@ -251,6 +266,7 @@ func (g *glueUpdater) store(ctx context.Context, key string, stored *sinkapi.Ent
 	if err != nil || bytes.Equal(value, stored.Value) {
 		return err
 	}
+
 	op := sinkapi.Op{
 		Kind: sinkapi.OpPut, Key: key, Value: value, Forever: true, Expect: new(stored.Version), Required: true,
 	}
@@ -261,6 +277,7 @@ func (g *glueUpdater) store(ctx context.Context, key string, stored *sinkapi.Ent
 	case conflict != nil:
 		return s3client.ErrGlueConflict
 	}
+
 	*stored = sinkapi.Entry{Value: value, Version: results[0].Entry.Version}
 	return nil
 }
@@ -278,6 +295,7 @@ func (g *glueUpdater) checkReplaceable(
 	if named <= published {
 		return named, nil
 	}
+
 	// After a remirror, the versions may start again at 1.
 	_, exists, err := g.env.Client.Get(ctx, table.MetadataKey(named), iceberg.MaxMetadataBytes)
 	if exists {
@@ -297,10 +315,12 @@ func glueTable(old *s3client.GlueTable, entry sinkstate.Table, columns []iceberg
 	}
 	parameters["table_type"] = "ICEBERG"
 	parameters["metadata_location"] = entry.MetadataLocation()
+
 	t.Name = sinkstate.TableName(entry.Queue)
 	t.TableType = "EXTERNAL_TABLE"
 	t.Parameters = parameters
 	t.StorageDescriptor = s3client.GlueStorage{Location: entry.Location}
+
 	hiveTypes := map[sinkapi.ColumnType]string{
 		sinkapi.String: "string", sinkapi.Long: "bigint", sinkapi.Double: "double",
 		sinkapi.Boolean: "boolean", sinkapi.Timestamp: "timestamp",
@@ -317,8 +337,10 @@ func (g *glueUpdater) report() *status.GlueReport {
 	if g == nil {
 		return nil
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	report := &status.GlueReport{Database: g.env.Config.GlueDatabase}
 	now := g.env.Now()
 	var firstFailed string // the same table in each report

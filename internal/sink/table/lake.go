@@ -44,6 +44,7 @@ func (l tableLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error
 	if m == nil {
 		return nil, err
 	}
+
 	w := &iceberg.Window{
 		Start:   m.Start,
 		End:     m.End,
@@ -57,6 +58,7 @@ func (l tableLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error
 		w.MinTS = *m.MinTS
 		w.MaxTS = *m.MaxTS
 	}
+
 	w.Objects = func(yield func(iceberg.Object, error) bool) {
 		for o, err := range m.All(ctx) {
 			object := iceberg.Object{Key: o.Key, Bytes: o.Bytes, Records: o.Records}

@@ -46,6 +46,7 @@ type markerSchedule struct {
 func (s *Set) markerLoop(ctx context.Context) {
 	tick := time.NewTicker(markerInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -55,6 +56,7 @@ func (s *Set) markerLoop(ctx context.Context) {
 		if down, _ := s.env.Bucket.State(); down {
 			continue
 		}
+
 		var steps errgroup.Group
 		steps.SetLimit(s.workers)
 		for _, t := range s.all() {
@@ -196,12 +198,14 @@ func (t *Runner) loadMarkers(ctx context.Context, c sinkstate.Completeness) (ent
 	if err != nil {
 		return entry, fmt.Errorf("read KV entry %s: %w", key, err)
 	}
+
 	entry.version = results[0].Entry.Version
 	series := c.Pointer.SeriesIn(t.set.env.Lake())
 	isValid := json.Unmarshal(results[0].Entry.Value, &entry.Markers) == nil
 	if isValid && entry.Lake == series.Lake && entry.First == series.First {
 		return entry, nil
 	}
+
 	entry.Markers = sinkstate.Markers{Lake: series.Lake, First: series.First, K: c.Pointer.K}
 	switch {
 	case c.Pointer.K >= series.First: // the markers were turned on later
@@ -220,6 +224,7 @@ func (t *Runner) storeMarkers(ctx context.Context, entry *markersEntry) error {
 	if err != nil {
 		return err
 	}
+
 	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: value, Forever: true, Expect: &entry.version, Required: true}
 	results, conflict, err := t.set.env.KV.Batch(ctx, []sinkapi.Op{op})
 	switch {
@@ -228,6 +233,7 @@ func (t *Runner) storeMarkers(ctx context.Context, entry *markersEntry) error {
 	case conflict != nil:
 		return errMarkersChanged
 	}
+
 	entry.version = results[0].Entry.Version
 	return nil
 }

@@ -65,6 +65,7 @@ func (m merger) Merge(
 		sum:    sha256.New(),
 	}
 	defer w.upload.Abort()
+
 	result := iceberg.CompactedFile{Compression: m.format.Compression()}
 	options := parquet.CompactedOptions{Tenant: m.set.env.Config.Tenant, Queue: m.queue.Name, Columns: columns}
 	stats, err := m.format.EncodeCompacted(w, options, func(add func(parquet.Row) error) error {
@@ -76,6 +77,7 @@ func (m merger) Merge(
 	case err != nil:
 		return result, err
 	}
+
 	result.Stats = stats
 	result.Bytes = w.bytes
 	result.SHA256 = hex.EncodeToString(w.sum.Sum(nil))
@@ -97,6 +99,7 @@ func (m merger) addObjects(
 		if total >= maxCompactedWeight || outOfTime {
 			break
 		}
+
 		if len(ahead) == 0 {
 			var err error
 			if ahead, err = m.prefetch(ctx, objects[i:]); err != nil {
@@ -106,6 +109,7 @@ func (m merger) addObjects(
 		object := ahead[0]
 		ahead[0] = download{} // frees the data before the next prefetch
 		ahead = ahead[1:]
+
 		var weight int64
 		problem := object.problem
 		if problem == nil {
@@ -120,11 +124,13 @@ func (m merger) addObjects(
 			result.Skipped++
 			continue
 		}
+
 		if _, err := m.scan(ctx, o, object.data, add); err != nil {
 			return err
 		}
 		result.Originals = append(result.Originals, o)
 	}
+
 	if len(result.Originals) < 2 {
 		return errTooFewObjects
 	}
@@ -144,6 +150,7 @@ func (m merger) prefetch(ctx context.Context, objects []iceberg.Original) ([]dow
 		size += objects[n].Bytes
 		n++
 	}
+
 	downloads := make([]download, n)
 	group, ctx := errgroup.WithContext(ctx)
 	for i := range downloads {
@@ -160,11 +167,13 @@ func (m merger) download(ctx context.Context, o iceberg.Original) (download, err
 	if !m.set.history(client, m.queue.Name).OwnsObject(o.Key) {
 		return download{problem: errors.New("it belongs to another queue")}, nil
 	}
+
 	data := make([]byte, o.Bytes+1) // the extra byte reveals an object that is too long
 	var n int
 	found, err := client.Stream(ctx, o.Key, func(body io.Reader) {
 		n, _ = io.ReadFull(body, data) // Stream reports a failed read
 	})
+
 	s3Err, isS3Err := errors.AsType[*s3client.Error](err)
 	switch {
 	case isS3Err && s3Err.Code == "InvalidObjectState":
@@ -193,6 +202,7 @@ func (m merger) scan(
 	case file.Records != o.Records:
 		return 0, fmt.Errorf("it has %d records, but the table lists %d", file.Records, o.Records)
 	}
+
 	for r, err := range file.Rows() {
 		row := parquet.Row{Partition: r.Partition, Offset: r.Offset, TxID: r.TxID, TS: r.TS, Payload: r.Payload}
 		weight += int64(row.Weight())

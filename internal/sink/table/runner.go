@@ -97,12 +97,14 @@ func (t *Runner) Wake() {
 	if t.task == nil {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.task.Notify()
 	if !t.pending.IsZero() {
 		return // the runner is running, or its timer is set
 	}
+
 	t.pending = t.set.env.Now()
 	if !t.task.Active() {
 		t.task.StopTimer()
@@ -173,6 +175,7 @@ func (t *Runner) step(ctx context.Context) (again bool) {
 			return err
 		})
 	}
+
 	responsible = responsible && (t.queue.Lease.Held() || t.queue.Lease.Check() == nil)
 	if !responsible {
 		err = nil // the next owner finishes the version
@@ -193,6 +196,7 @@ func (t *Runner) step(ctx context.Context) (again bool) {
 	if t.err = err; err == nil {
 		t.failures = 0
 	}
+
 	if !wasPending || caughtUp {
 		t.pending = started
 	}
@@ -203,6 +207,7 @@ func (t *Runner) step(ctx context.Context) (again bool) {
 		t.quietSince = t.set.env.Now()
 	}
 	t.settled = responsible && started.Sub(t.quietSince) >= sinkapi.RequestDeadline
+
 	switch {
 	case err != nil:
 		t.sleepLocked(t.retryDelay(recoveriesBefore))
@@ -289,12 +294,14 @@ func (t *Runner) Progress() *status.TableProgress {
 	t.mu.Lock()
 	progress := &status.TableProgress{PendingSince: t.pending, Err: t.err, CompactionErr: t.compaction.err}
 	t.mu.Unlock()
+
 	table := t.set.table(t.queue.Name)
 	if entry, err := t.set.findTable(context.Background(), table.EntryKey()); err == nil &&
 		entry.Location == table.Location() {
 		progress.Published = entry.Published
 		progress.Compaction = entry.Compaction
 	}
+
 	pointerKey := t.set.kvKeys(t.queue.Name).Committed()
 	entries, err := t.set.env.Applied.Entries(context.Background(), []string{pointerKey})
 	if err == nil && len(entries) > 0 {

@@ -129,6 +129,7 @@ func New(env Env) *Set {
 		catalogReads: semaphore.NewWeighted(catalogReadLimit(workers, env.MaxConns)),
 		runners:      map[string]*Runner{},
 	}
+
 	if cfg.GlueDatabase != "" {
 		s.glue = &glueUpdater{Set: s, client: env.Client.Glue(cfg.GlueEndpoint, cfg.GlueDatabase, env.Now)}
 	}
@@ -313,10 +314,12 @@ func (s *Set) withTableMemory(ctx context.Context, bytes int64, fn func(context.
 		return fmt.Errorf("the table is so large that a version takes %d MiB, and tables get %d MiB: "+
 			"raise QUEEN_S3_MEMORY_MB to %d", bytes>>20, share>>20, 4*(bytes>>20+1))
 	}
+
 	if err := s.memory.Acquire(ctx, bytes); err != nil {
 		return context.Cause(ctx)
 	}
 	defer s.memory.Release(bytes)
+
 	granted, err := s.env.Account.Acquire(ctx, bytes)
 	if err != nil {
 		return err
@@ -327,6 +330,7 @@ func (s *Set) withTableMemory(ctx context.Context, bytes int64, fn func(context.
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	defer cancel(nil)
+
 	stalled := time.NewTimer(s.env.StallTimeout)
 	deadline := s.env.Now().Add(maxTableHold)
 	watcher.Go(func() {
@@ -342,6 +346,7 @@ func (s *Set) withTableMemory(ctx context.Context, bytes int64, fn func(context.
 			stalled.Reset(s.env.StallTimeout / 8)
 		}
 	})
+
 	return fn(s3client.WithWatch(ctx, func() func() {
 		stalled.Reset(min(s.env.StallTimeout, deadline.Sub(s.env.Now())))
 		return func() {}

@@ -71,6 +71,7 @@ func (a *Authority) Node(t *testing.T, host string) (cert, key string) {
 	} else {
 		template.DNSNames = []string{host}
 	}
+
 	signed := a.sign(t, template, &k.PublicKey)
 	der, err := x509.MarshalECPrivateKey(k)
 	if err != nil {
@@ -105,6 +106,7 @@ func (a *Authority) sign(t *testing.T, c *x509.Certificate, key *ecdsa.PublicKey
 	c.Subject = pkix.Name{CommonName: "queen"}
 	c.NotBefore = a.NotBefore
 	c.NotAfter = a.NotAfter
+
 	parent := a.cert
 	if parent == nil {
 		parent = c

@@ -82,12 +82,14 @@ func (k *KV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *si
 	if err := ctx.Err(); err != nil {
 		return nil, nil, context.Cause(ctx)
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	fault := None
 	if k.fault != nil {
 		fault = k.fault(ops)
 	}
+
 	var results []sinkapi.Result
 	var conflict *sinkapi.Conflict
 	var err error
@@ -105,6 +107,7 @@ func (k *KV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *si
 			results, conflict, err = nil, nil, fmt.Errorf("kv: %w", sinkapi.ErrOutcomeUnknown)
 		}
 	}
+
 	if k.trace != nil {
 		k.trace(render(ops, results, conflict, err))
 	}
@@ -221,11 +224,13 @@ func (k *KV) apply(ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict) {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return strings.Compare(ops[a].Key, ops[b].Key) })
+
 	undo := map[string]storedEntry{}
 	beforeVersion := k.version
 	for _, op := range ops {
 		undo[op.Key] = k.entries[op.Key]
 	}
+
 	results := make([]sinkapi.Result, len(ops))
 	for _, i := range order {
 		results[i] = k.applySingleKey(ops[i])
@@ -236,6 +241,7 @@ func (k *KV) apply(ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict) {
 			return nil, &sinkapi.Conflict{Index: i, Reason: r.Reason, Version: r.Entry.Version, Value: r.Entry.Value}
 		}
 	}
+
 	for i, op := range ops {
 		k.applyMultiKey(op, &results[i])
 	}
@@ -265,6 +271,7 @@ func (k *KV) applySingleKey(op sinkapi.Op) (r sinkapi.Result) {
 	default:
 		return r
 	}
+
 	if expect != nil && *expect != now.Version {
 		reason := "version"
 		if *expect == 0 {
@@ -274,6 +281,7 @@ func (k *KV) applySingleKey(op sinkapi.Op) (r sinkapi.Result) {
 		}
 		return sinkapi.Result{Reason: reason, Entry: now}
 	}
+
 	if op.Kind == sinkapi.OpDelete {
 		delete(k.entries, op.Key)
 		return sinkapi.Result{Applied: true, Entry: now}
@@ -321,6 +329,7 @@ func mustBeValid(ops []sinkapi.Op) {
 				op.Key, op.TTL, op.Forever))
 		}
 	}
+
 	if len(ops) > 256 {
 		panic("more than 256 operations")
 	}

@@ -22,6 +22,7 @@ func render(ops []sinkapi.Op, results []sinkapi.Result, conflict *sinkapi.Confli
 			b.WriteString(renderResult(op, results[i]))
 		}
 	}
+
 	switch {
 	case err != nil:
 		fmt.Fprintf(&b, "\n   => error: %v", err)
@@ -42,6 +43,7 @@ func renderOp(op sinkapi.Op) string {
 		}
 		return b.String()
 	}
+
 	b.WriteString(" " + lastSegment(op.Key))
 	if op.Expect != nil {
 		fmt.Fprintf(&b, " expect=%d", *op.Expect)
@@ -76,6 +78,7 @@ func renderResult(op sinkapi.Op, r sinkapi.Result) string {
 		}
 		return b.String()
 	}
+
 	if r.Applied {
 		return fmt.Sprintf(" -> @%d", r.Entry.Version)
 	}

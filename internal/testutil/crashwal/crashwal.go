@@ -169,6 +169,7 @@ func (d *FS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	if err := checkDir("open", dir); err != nil {
 		return nil, err
 	}
+
 	var f *file
 	err := d.mutate(Create, name, func() error {
 		if d.live[name] != nil {
@@ -295,6 +296,7 @@ func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 	defer d.mu.Unlock()
 	c := New(hook)
 	c.meta = d.meta.clone(keep)
+
 	names := make([]string, 0, len(d.live)+len(d.synced))
 	for name := range d.live {
 		names = append(names, name)
@@ -303,6 +305,7 @@ func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 		names = append(names, name)
 	}
 	slices.Sort(names) // a seed gives the same clone each time
+
 	for _, name := range slices.Compact(names) {
 		f := d.synced[name]
 		if f == nil {
@@ -313,6 +316,7 @@ func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 		}
 		c.live[name] = f.clone(keep)
 	}
+
 	c.syncDir()
 	return c
 }
@@ -322,6 +326,7 @@ func (f *file) clone(keep func() bool) *file {
 	if len(f.data) > len(data) && keep() { // the length may survive without the data
 		data = append(data, make([]byte, len(f.data)-len(data))...)
 	}
+
 	for _, e := range f.dirty {
 		for off := e.off; off < e.end; off = (off/sectorSize + 1) * sectorSize {
 			end := min((off/sectorSize+1)*sectorSize, e.end)

@@ -64,6 +64,7 @@ func checkOpen(w *wal.WAL, want ackedState, term int) error {
 	if last < want.last && (want.deleteFrom == 0 || last < want.deleteFrom-1) {
 		return fmt.Errorf("last index %d, %d was acknowledged", last, want.last)
 	}
+
 	for i := max(first, 1); i <= min(last, want.last); i++ {
 		var got raft.Log
 		if err := w.GetLog(i, &got); err != nil {
@@ -73,6 +74,7 @@ func checkOpen(w *wal.WAL, want ackedState, term int) error {
 			return fmt.Errorf("entry %d differs", i)
 		}
 	}
+
 	vote, err := w.Get([]byte("vote"))
 	if err != nil {
 		return err
@@ -99,6 +101,7 @@ func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	update := func(f func()) { mu.Lock(); defer mu.Unlock(); f() }
 	must := func(err error) {
 		t.Helper()
@@ -106,12 +109,14 @@ func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 			t.Fatal(err)
 		}
 	}
+
 	next := uint64(1)
 	for round := range 40 {
 		vote := fmt.Sprint(round)
 		update(func() { ack.pendingVote = vote })
 		must(w.Set([]byte("vote"), []byte(vote)))
 		update(func() { ack.vote = vote })
+
 		var batch []*raft.Log
 		for range 1 + round%4 {
 			batch = append(batch, entry(next, 1))
@@ -119,6 +124,7 @@ func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 		}
 		must(w.StoreLogs(batch))
 		update(func() { ack.last, ack.first = next-1, max(ack.first, 1) })
+
 		switch round % 10 {
 		case 7: // delete the oldest entries, as after a snapshot
 			to := ack.first + (next-ack.first)/2
@@ -132,6 +138,7 @@ func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 			update(func() { ack.last, ack.deleteFrom = next-1, 0 })
 		}
 	}
+
 	must(w.Close())
 	if err := checkLog(disk, ack, 1); err != nil {
 		t.Errorf("closed and opened again: %v", err)
@@ -153,6 +160,7 @@ func TestAcknowledgedEntriesSurvive(t *testing.T) {
 		if at.Done && at.Op == Write {
 			return // the event before the next sync has the same disk, and is tested
 		}
+
 		for _, percent := range []int{0, 50, 95} {
 			n++
 			clone := disk.CrashClone(percent, rng, nil)
@@ -170,6 +178,7 @@ func TestAcknowledgedEntriesSurvive(t *testing.T) {
 			}
 		}
 	})
+
 	for _, op := range []Op{Create, Write, Sync, Delete, CommitState, SetStable} {
 		if ops[op] == 0 {
 			t.Errorf("no %s happened", op)
@@ -191,6 +200,7 @@ func appendAndCrash(disk *FS) error {
 	if err := w.StoreLogs([]*raft.Log{entry(last+1, 1), entry(last+2, 1)}); err != nil {
 		return errors.Join(err, w.Close())
 	}
+
 	clone := disk.CrashClone(0, nil, nil)
 	if err := w.Close(); err != nil {
 		return err
@@ -198,6 +208,7 @@ func appendAndCrash(disk *FS) error {
 	if w, err = Open(clone); err != nil {
 		return err
 	}
+
 	for i := last + 1; i <= last+2; i++ {
 		var got raft.Log
 		if err := w.GetLog(i, &got); err != nil {
@@ -230,6 +241,7 @@ func TestOnlySyncedDataSurvives(t *testing.T) {
 		n, _ := r.ReadAt(b, 0)
 		return string(b[:n])
 	}
+
 	a, err := disk.Create(Dir, "a", 4)
 	if err != nil {
 		t.Fatal(err)
@@ -239,10 +251,12 @@ func TestOnlySyncedDataSurvives(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	write("1234")
 	if !lost("a") {
 		t.Error("a name is durable before any sync")
 	}
+
 	opened, err := disk.OpenWriter(Dir, "a")
 	if err != nil {
 		t.Fatal(err)
@@ -250,6 +264,7 @@ func TestOnlySyncedDataSurvives(t *testing.T) {
 	if err := opened.Sync(); err != nil || !lost("a") {
 		t.Error("Sync of a handle from OpenWriter made the name durable", err)
 	}
+
 	if _, err := disk.Create(Dir, "b", 4); err != nil {
 		t.Fatal(err)
 	}
@@ -259,6 +274,7 @@ func TestOnlySyncedDataSurvives(t *testing.T) {
 	if got := content("b"); got != "" {
 		t.Errorf("a file that was never synced holds %q", got)
 	}
+
 	write("56789")
 	if got := content("a"); got != "1234" {
 		t.Errorf("unsynced bytes are durable: %q", got)
@@ -301,6 +317,7 @@ func TestCheckLogDetectsLostEntry(t *testing.T) {
 	if err := w.StoreLogs([]*raft.Log{entry(1, 1), entry(2, 1)}); err != nil {
 		t.Fatal(err)
 	}
+
 	before := disk.CrashClone(0, nil, nil)
 	if err := w.StoreLogs([]*raft.Log{entry(3, 1)}); err != nil {
 		t.Fatal(err)
@@ -308,6 +325,7 @@ func TestCheckLogDetectsLostEntry(t *testing.T) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := checkLog(before, ackedState{first: 1, last: 3}, 1); err == nil {
 		t.Error("checkLog missed a lost entry")
 	}
@@ -325,6 +343,7 @@ func TestCloneIsDeterministic(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	a, b := disk.CrashClone(50, rand.New(rand.NewPCG(3, 3)), nil), disk.CrashClone(50, rand.New(rand.NewPCG(3, 3)), nil)
 	if len(a.live) != len(b.live) || len(a.live) == 0 || len(a.live) == 20 {
 		t.Fatalf("%d and %d files", len(a.live), len(b.live))

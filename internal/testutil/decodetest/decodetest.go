@@ -44,6 +44,7 @@ func read(f Format, object io.Reader, each func(int64, Row) error) error {
 	if f.Name() != "parquet" {
 		return fmt.Errorf("unknown format %q", f.Name())
 	}
+
 	spooled, err := parquetfile.Spool(object)
 	if err != nil {
 		return err
@@ -53,6 +54,7 @@ func read(f Format, object io.Reader, each func(int64, Row) error) error {
 	if err != nil {
 		return err
 	}
+
 	for row, err := range file.Rows() {
 		if err == nil {
 			err = each(0, Row{

@@ -30,6 +30,7 @@ func (s *Server) authenticate(r *http.Request, bodyHash string) error {
 				"The difference between the request time and the current time is too large.")
 		}
 	}
+
 	s.mu.Lock()
 	want := s.accepted
 	s.mu.Unlock()
@@ -44,6 +45,7 @@ func (s *Server) authenticate(r *http.Request, bodyHash string) error {
 			return s3server.Errorf(http.StatusBadRequest, "ExpiredToken", "The provided token has expired.")
 		}
 	}
+
 	if secret == "" {
 		return nil
 	}

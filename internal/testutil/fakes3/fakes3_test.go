@@ -48,6 +48,7 @@ func TestObjectsOverTCPAndPipe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tcp := &http.Client{Transport: &http.Transport{}}
 	defer tcp.CloseIdleConnections()
 	pipe := client(s)
@@ -62,6 +63,7 @@ func TestObjectsOverTCPAndPipe(t *testing.T) {
 	if keys := s.Keys(); len(keys) != 1 || keys[0] != "a%20b/x=y" {
 		t.Fatalf("keys %q: the path must be unescaped once", keys)
 	}
+
 	if code, text := do(t, pipe, "GET", s.Endpoint()+"/b/none", nil); code != 404 ||
 		!strings.Contains(text, "<Code>NoSuchKey</Code>") {
 		t.Fatalf("GET of a missing key: %d %q", code, text)
@@ -69,6 +71,7 @@ func TestObjectsOverTCPAndPipe(t *testing.T) {
 	if code, _ := do(t, pipe, "DELETE", s.Endpoint()+"/b/a", nil); code != 405 {
 		t.Fatalf("DELETE: %d", code)
 	}
+
 	reqs := s.Requests()
 	if len(reqs) != 4 || reqs[0].Op != "put" || reqs[0].Bytes != 5 || reqs[3].Op != "delete" || reqs[1].Status != 200 {
 		t.Fatalf("record: %+v", reqs)
@@ -100,11 +103,13 @@ func TestCompleteValidatesParts(t *testing.T) {
 	defer s.Close()
 	c := client(s)
 	defer c.CloseIdleConnections()
+
 	url := s.Endpoint() + "/b/k"
 	_, text := do(t, c, "POST", url+"?uploads=", nil)
 	if !strings.Contains(text, "<UploadId>upload-1</UploadId>") {
 		t.Fatalf("create: %s", text)
 	}
+
 	big := bytes.Repeat([]byte("x"), minPart)
 	do(t, c, "PUT", url+"?uploadId=upload-1&partNumber=1", big)
 	do(t, c, "PUT", url+"?uploadId=upload-1&partNumber=2", []byte("end"))
@@ -116,6 +121,7 @@ func TestCompleteValidatesParts(t *testing.T) {
 		}
 		return []byte(b.String() + "</CompleteMultipartUpload>")
 	}
+
 	if code, text := do(t, c, "POST", url+"?uploadId=upload-1", list("tag-1", "tag-3")); code != 400 ||
 		!strings.Contains(text, "InvalidPart") {
 		t.Fatalf("complete with a wrong tag: %d %s", code, text)
@@ -123,6 +129,7 @@ func TestCompleteValidatesParts(t *testing.T) {
 	if s.OpenUploads() != 1 {
 		t.Fatalf("open uploads: %d", s.OpenUploads())
 	}
+
 	if code, text := do(t, c, "POST", url+"?uploadId=upload-1",
 		list(fmt.Sprintf("tag-%d", minPart), "tag-3")); code != 200 {
 		t.Fatalf("complete: %d %s", code, text)
@@ -142,6 +149,7 @@ func TestRulesApplyInOrder(t *testing.T) {
 		defer s.Close()
 		c := client(s)
 		defer c.CloseIdleConnections()
+
 		url := s.Endpoint() + "/b/dir/k"
 		never := make(chan struct{})
 		s.Script(
@@ -154,6 +162,7 @@ func TestRulesApplyInOrder(t *testing.T) {
 			Rule{Op: "head", Times: 1, Hold: never},
 			Rule{Op: "get", Times: 1, Disconnect: MidResponse},
 		)
+
 		if code, _ := do(t, c, "PUT", url, []byte("1")); code != 200 {
 			t.Errorf("first put: %d", code)
 		}
@@ -161,10 +170,12 @@ func TestRulesApplyInOrder(t *testing.T) {
 			!strings.Contains(text, "<Message>busy</Message>") {
 			t.Errorf("second put: %d %s", code, text)
 		}
+
 		start := time.Now()
 		if code, _ := do(t, c, "PUT", url, []byte("3")); code != 200 || time.Since(start) != time.Hour {
 			t.Errorf("third put: %d after %v", code, time.Since(start))
 		}
+
 		if code, _ := do(t, c, "PUT", url, []byte("4444")); code != 0 {
 			t.Errorf("fourth put got a response: %d", code)
 		}
@@ -174,6 +185,7 @@ func TestRulesApplyInOrder(t *testing.T) {
 		if code, text := do(t, c, "GET", url, nil); code != 200 || !strings.HasPrefix(text, "broken: ") {
 			t.Errorf("truncated response: %d %q", code, text)
 		}
+
 		c.Timeout = time.Minute
 		if code, text := do(t, c, "HEAD", url, nil); code != 0 {
 			t.Errorf("held head: %d %s", code, text)
@@ -190,16 +202,19 @@ func TestCloseEndsHeldRequests(t *testing.T) {
 		s := New(Options{Bucket: "b"})
 		c := client(s)
 		s.Script(Rule{Hold: make(chan struct{})})
+
 		done := make(chan int)
 		go func() {
 			code, _ := do(t, c, "PUT", s.Endpoint()+"/b/k", []byte("x"))
 			done <- code
 		}()
 		synctest.Wait()
+
 		s.Close()
 		if code := <-done; code != 0 {
 			t.Errorf("got status %d, want no response", code)
 		}
+
 		s.Close()
 		if _, err := s.Dial(t.Context(), "", ""); err == nil {
 			t.Error("Dial succeeded after Close")

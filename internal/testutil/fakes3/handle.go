@@ -29,10 +29,12 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	s.handlers.Add(1)
 	s.mu.Unlock()
 	defer s.handlers.Done()
+
 	if isSTS(r) {
 		s.assumeRole(w, r)
 		return
 	}
+
 	rec, rule := s.record(r)
 	if !s.sleep(r, rule.Delay) {
 		disconnect()
@@ -46,6 +48,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 			disconnect()
 		}
 	}
+
 	data, err := s.readBody(rec, r, -1)
 	if err != nil {
 		disconnect()
@@ -98,6 +101,7 @@ func (s *Server) respond(rec *Request, rule Rule, r *http.Request, data []byte) 
 	if err := s.authenticate(r, rec.SHA256); err != nil {
 		return errorResponse(r, err)
 	}
+
 	if rule.Status != 0 {
 		if rule.Apply {
 			s.execute(rec, r, data)
@@ -108,9 +112,11 @@ func (s *Server) respond(rec *Request, rule Rule, r *http.Request, data []byte) 
 		}
 		return resp
 	}
+
 	if rule.EmptyPage && !rec.Query.Has("continuation-token") {
 		return emptyPage(rec)
 	}
+
 	resp := s.execute(rec, r, data)
 	if rule.EditHeader != nil {
 		rule.EditHeader(resp.header)
@@ -129,9 +135,11 @@ func (s *Server) writeResponse(w http.ResponseWriter, r *http.Request, rec *Requ
 	if rule.Disconnect == BeforeResponse {
 		disconnect()
 	}
+
 	s.mu.Lock()
 	rec.Status = resp.status
 	s.mu.Unlock()
+
 	for k, v := range resp.header {
 		w.Header()[k] = v
 	}
@@ -142,6 +150,7 @@ func (s *Server) writeResponse(w http.ResponseWriter, r *http.Request, rec *Requ
 		w.Header().Set("Date", s.opts.Now().UTC().Format(http.TimeFormat))
 	}
 	w.WriteHeader(resp.status)
+
 	if rule.Trickle > 0 {
 		s.trickle(w, r, resp.body, rule.Trickle)
 		return
@@ -160,6 +169,7 @@ func (s *Server) trickle(w http.ResponseWriter, r *http.Request, body []byte, in
 	if !s.sleep(r, time.Millisecond) {
 		disconnect()
 	}
+
 	_ = http.NewResponseController(w).Flush()
 	for i := range body {
 		if !s.sleep(r, interval) {
@@ -181,12 +191,14 @@ func (s *Server) execute(rec *Request, r *http.Request, data []byte) response {
 	if s.opts.Bucket == "" {
 		b.listRoot = strings.TrimSuffix(rec.Key, "/") + "/"
 	}
+
 	r = r.Clone(r.Context())
 	r.Body = body{data: data, Reader: bytes.NewReader(data)}
 	if want := r.Header.Get("Content-Md5"); want != "" && want != contentMD5(data) {
 		return errorResponse(r, s3server.Errorf(http.StatusBadRequest, "BadDigest",
 			"The Content-MD5 you specified did not match what we received."))
 	}
+
 	return capture(func(w http.ResponseWriter) {
 		const encryption = "X-Amz-Server-Side-Encryption" // Rule.EditHeader can remove the confirmation
 		if mode := r.Header.Get(encryption); mode != "" {

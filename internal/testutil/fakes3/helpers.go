@@ -21,6 +21,7 @@ func Transcript(reqs []Request, headers ...string) string {
 		}
 		return strings.Compare(a.Query.Get("partNumber"), b.Query.Get("partNumber"))
 	})
+
 	for _, r := range reqs {
 		fmt.Fprintf(&out, "%s %s", r.Op, r.Key)
 		if n := r.Query.Get("partNumber"); n != "" {

@@ -112,11 +112,13 @@ func (s *Server) matchRule(rec *Request) Rule {
 	if r := s.sick[rec.Conn]; r != nil {
 		return *r
 	}
+
 	for _, r := range s.rules {
 		if (r.Op != "" && r.Op != rec.Op) || (r.Key != "" && !matches(r.Key, rec.Key)) ||
 			(r.Part != 0 && rec.Query.Get("partNumber") != strconv.Itoa(r.Part)) {
 			continue
 		}
+
 		r.seen++
 		if r.seen <= r.Skip || (r.Times > 0 && r.seen > r.Skip+r.Times) {
 			continue
@@ -124,6 +126,7 @@ func (s *Server) matchRule(rec *Request) Rule {
 		if r.SkipEvery > 0 && (r.seen-r.Skip)%r.SkipEvery == 0 {
 			continue
 		}
+
 		if r.Sticky {
 			s.sick[rec.Conn] = r
 		}
@@ -157,11 +160,13 @@ func (s *Server) readBody(rec *Request, r *http.Request, limit int64) ([]byte, e
 	if limit >= 0 {
 		src = io.LimitReader(src, limit)
 	}
+
 	// Growing a buffer to many megabytes is slow under the race detector.
 	body := bytes.NewBuffer(make([]byte, 0, max(0, r.ContentLength)+bytes.MinRead))
 	_, err := body.ReadFrom(src)
 	data := body.Bytes()
 	sum := sha256.Sum256(data)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	rec.Bytes = int64(len(data))

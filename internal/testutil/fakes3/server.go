@@ -121,12 +121,14 @@ func (s *Server) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	if blackhole {
 		return client, nil
 	}
+
 	select {
 	case s.pipes.conns <- server:
 		return client, nil
 	case <-s.closed:
 	case <-ctx.Done():
 	}
+
 	client.Close()
 	server.Close()
 	return nil, errors.New("connection refused")

@@ -44,6 +44,7 @@ func (s *Server) assumeRole(w http.ResponseWriter, r *http.Request) {
 			"authorized to perform: sts:AssumeRole on resource: "+r.FormValue("RoleArn"))
 		return
 	}
+
 	s.sessions++
 	c := Credentials{
 		Access: fmt.Sprint("ASIA", s.sessions),
@@ -51,6 +52,7 @@ func (s *Server) assumeRole(w http.ResponseWriter, r *http.Request) {
 		Token:  fmt.Sprint("session-token-", s.sessions),
 	}
 	s.accepted = &c
+
 	fmt.Fprintf(w, `<AssumeRoleResponse><AssumeRoleResult><Credentials><AccessKeyId>%s</AccessKeyId>`+
 		`<SecretAccessKey>%s</SecretAccessKey><SessionToken>%s</SessionToken><Expiration>%s</Expiration>`+
 		`</Credentials></AssumeRoleResult></AssumeRoleResponse>`,

@@ -35,6 +35,7 @@ func Bounded(t testing.TB, input, times int, decode func()) {
 		runtime.ReadMemStats(&before)
 		decode()
 		runtime.ReadMemStats(&after)
+
 		least = min(least, after.TotalAlloc-before.TotalAlloc)
 		if least <= limit {
 			return

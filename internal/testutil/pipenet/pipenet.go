@@ -52,12 +52,14 @@ func (n *Net) Dialer(from string) func(ctx context.Context, to string) (net.Conn
 			blocked := n.blocked(from, to)
 			changed := n.changeSignal()
 			n.mu.Unlock()
+
 			if !blocked && l == nil {
 				return nil, fmt.Errorf("dial %s: connection refused", to)
 			}
 			if !blocked {
 				return n.connect(ctx, from, l)
 			}
+
 			select {
 			case <-changed:
 			case <-ctx.Done():
@@ -103,6 +105,7 @@ func (n *Net) Kill(address string) {
 		}
 	}
 	n.mu.Unlock()
+
 	if l != nil {
 		_ = l.Close() // it never fails
 	}
@@ -116,16 +119,19 @@ func (n *Net) Kill(address string) {
 func (n *Net) Cut(from, to string, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.cut == nil {
 		n.cut = map[[2]string]bool{}
 	}
 	n.cut[[2]string{from, to}] = cut
+
 	for c := range n.pendingClose {
 		if !n.cut[[2]string{c.from, c.to}] {
 			delete(n.pendingClose, c)
 			_ = c.Conn.Close() // closing a pipe cannot fail
 		}
 	}
+
 	close(n.changeSignal())
 	n.changed = nil
 }
@@ -216,6 +222,7 @@ func (c *conn) Write(b []byte) (int, error) {
 		if !cut {
 			return c.Conn.Write(b)
 		}
+
 		c.mu.Lock()
 		deadline := c.deadline
 		c.mu.Unlock()
@@ -225,6 +232,7 @@ func (c *conn) Write(b []byte) (int, error) {
 			defer timer.Stop()
 			timeout = timer.C
 		}
+
 		select {
 		case <-changed:
 		case <-timeout:
@@ -266,12 +274,14 @@ func (c *conn) Close() error {
 		return nil
 	}
 	close(c.done)
+
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
 	delete(c.net.conns, c)
 	if !c.net.cut[[2]string{c.from, c.to}] {
 		return c.Conn.Close()
 	}
+
 	if c.net.pendingClose == nil {
 		c.net.pendingClose = map[*conn]bool{}
 	}

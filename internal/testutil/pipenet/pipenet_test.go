@@ -24,6 +24,7 @@ func TestCutLinkBlocksWritesAndClose(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer l.Close()
+
 		accepted := make(chan net.Conn, 1)
 		go func() {
 			if c, err := l.Accept(); err == nil {
@@ -36,6 +37,7 @@ func TestCutLinkBlocksWritesAndClose(t *testing.T) {
 		}
 		b := <-accepted
 		defer b.Close()
+
 		n.Cut("a", "b", true)
 		if err := a.SetWriteDeadline(time.Now().Add(time.Second)); err != nil {
 			t.Fatal(err)
@@ -43,6 +45,7 @@ func TestCutLinkBlocksWritesAndClose(t *testing.T) {
 		if _, err := a.Write([]byte("x")); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("written on a cut link: %v", err)
 		}
+
 		localErr, remoteErr := make(chan error, 1), make(chan error, 1)
 		go func() { _, err := a.Read(make([]byte, 1)); localErr <- err }()
 		go func() { _, err := b.Read(make([]byte, 1)); remoteErr <- err }()
@@ -58,12 +61,14 @@ func TestCutLinkBlocksWritesAndClose(t *testing.T) {
 		if _, err := a.Write([]byte("x")); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("write after Close: %v", err)
 		}
+
 		time.Sleep(time.Hour)
 		select {
 		case err := <-remoteErr:
 			t.Errorf("the end of a stream crossed a cut link: %v", err)
 		default:
 		}
+
 		n.Cut("a", "b", false)
 		if err := <-remoteErr; !errors.Is(err, io.EOF) {
 			t.Errorf("remote read after healing: %v, want EOF", err)

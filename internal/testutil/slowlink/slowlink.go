@@ -62,10 +62,12 @@ func (l *Link) Wrap(c net.Conn) net.Conn {
 		closed:  make(chan struct{}),
 		broken:  make(chan struct{}),
 	}
+
 	l.senders.Go(func() {
 		defer context.AfterFunc(l.ctx, func() { c.Close() })()
 		defer c.Close()
 		defer close(wrapped.broken)
+
 		for packet := wrapped.next(l.ctx); packet != nil; packet = wrapped.next(l.ctx) {
 			if l.limiter.WaitN(l.ctx, len(packet)) != nil {
 				return
@@ -111,6 +113,7 @@ func (c *conn) Write(p []byte) (n int, _ error) {
 			return n, net.ErrClosed
 		default:
 		}
+
 		select {
 		case c.packets <- bytes.Clone(packet):
 			n += len(packet)

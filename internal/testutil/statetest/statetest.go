@@ -34,6 +34,7 @@ func New(t testing.TB, fs vfs.FS) (*state.State, *segment.Store) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := errors.Join(s.Close(), segments.Close()); err != nil {
 			t.Error(err)

@@ -68,6 +68,7 @@ func Check(b Bucket) (map[string]Head, error) {
 		if !strings.Contains(key, "/_queen/iceberg/") {
 			continue
 		}
+
 		isHint := path.Base(key) == "version-hint.text"
 		if isHint {
 			hint, _ := b.Object(key)
@@ -150,10 +151,12 @@ func (c checker) checkMetadata(key string) (queue string, head Head, err error) 
 	if err := json.Unmarshal(text, &m); err != nil {
 		return "", head, err
 	}
+
 	queue = m.Properties["queen.queue"]
 	prefix, _, _ := strings.Cut(key, "/_queen/iceberg/")
 	windows := fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/windows/",
 		prefix, m.Properties["queen.tenant"], record.EscapeName(queue))
+
 	for _, s := range m.Snapshots {
 		if s.ID == m.Current {
 			head = Head{Version: s.ID, K: uint64(s.number("queen.k")), Records: s.number("total-records")}
@@ -165,6 +168,7 @@ func (c checker) checkMetadata(key string) (queue string, head Head, err error) 
 			}
 		}
 	}
+
 	if head.Version == 0 {
 		return "", head, errors.New("no current snapshot")
 	}
@@ -181,6 +185,7 @@ func (c checker) checkSnapshot(s snapshot, windows string) error {
 	counts := map[string]int64{
 		"total-records": 0, "queen.excluded-records": 0, "queen.dropped-records": 0, "queen.missing-windows": 0,
 	}
+
 	var leading int64 // windows before the first manifest
 	for k := range s.number("queen.k") {
 		w := c.window(fmt.Sprintf("%s%010d.json", windows, k+1))
@@ -203,9 +208,11 @@ func (c checker) checkSnapshot(s snapshot, windows string) error {
 			}
 		}
 	}
+
 	if err := c.checkObjects(s.List, want); err != nil {
 		return err
 	}
+
 	// Windows that were replaced by mirroring the queue again do not count as missing.
 	replaced := counts["queen.missing-windows"] - s.number("queen.missing-windows")
 	counts["queen.missing-windows"] -= min(max(replaced, 0), leading)
@@ -228,6 +235,7 @@ func (c checker) checkObjects(list string, want map[string]object) error {
 	if err != nil {
 		return err
 	}
+
 	for _, m := range manifests {
 		if file, _ := c.bucket.Object(keyOf(m.Path)); len(file) != m.Length {
 			return fmt.Errorf("%s has %d bytes, the list says %d", m.Path, len(file), m.Length)
@@ -237,6 +245,7 @@ func (c checker) checkObjects(list string, want map[string]object) error {
 				return err
 			}
 		}
+
 		for _, e := range c.entries[m.Path] {
 			key := keyOf(e.File.Path)
 			got := object{day: date(e.File.Partition.Day.UnixMicro()), bytes: e.File.Bytes, records: e.File.Records}
@@ -246,12 +255,14 @@ func (c checker) checkObjects(list string, want map[string]object) error {
 				}
 				continue
 			}
+
 			if got != want[key] || e.Status > 1 {
 				return fmt.Errorf("%s is listed twice, is in no such window, or is not %+v", key, got)
 			}
 			delete(want, key)
 		}
 	}
+
 	for key := range want {
 		return fmt.Errorf("%s is not listed", key)
 	}
@@ -269,10 +280,12 @@ func (c checker) checkCompacted(key string, got object, want map[string]object) 
 	if err := json.Unmarshal(text, &manifest); err != nil {
 		return err
 	}
+
 	data, _ := c.bucket.Object(key)
 	if int64(len(data)) != got.bytes || fmt.Sprintf("%x", sha256.Sum256(data)) != manifest.SHA256 {
 		return errors.New("is missing, or has another size or hash")
 	}
+
 	var records int64
 	for _, o := range manifest.Replaces {
 		original := o.Key
@@ -313,6 +326,7 @@ func decode[T any](b Bucket, url string, schema *avro.Schema) (records []T, err 
 		return nil, fmt.Errorf("%s: %w", url, err)
 	}
 	defer r.Close()
+
 	for {
 		var v T
 		if err := r.Decode(&v); errors.Is(err, io.EOF) {
