@@ -181,6 +181,7 @@ func (a *abuser) attack(ctx context.Context, c abuseCase) (outcome, error) {
 			}
 		})
 	}
+
 	err = attackers.Wait()
 	if c.kafka != nil && err == nil && c.checkStatuses(statuses) != nil {
 		// A request that grows beyond half of the budget for bodies is served only when it is alone.
@@ -219,6 +220,7 @@ func (a *abuser) clients(ctx context.Context, c abuseCase) (clients []func() (in
 	if c.body != nil {
 		template = c.body()
 	}
+
 	for i := range abuseClients {
 		expand := func(text string) string {
 			return strings.ReplaceAll(strings.ReplaceAll(text, "{id}", ids[i%len(ids)]), "{i}", strconv.Itoa(i))
@@ -241,6 +243,7 @@ func discardResponse(ctx context.Context, method, url string, header http.Header
 		return 0, err
 	}
 	req.Header = header.Clone()
+
 	resp, err := client.Do(req)
 	if err == nil {
 		defer resp.Body.Close()
@@ -248,6 +251,7 @@ func discardResponse(ctx context.Context, method, url string, header http.Header
 			return resp.StatusCode, nil
 		}
 	}
+
 	if errors.Is(err, context.DeadlineExceeded) {
 		return stillRunning, nil
 	}

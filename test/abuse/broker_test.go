@@ -66,6 +66,7 @@ func startTenants(t *testing.T) *abuser {
 		"QUEEN_S3_QUEUES", mirroredQueue,
 		"QUEEN_S3_SAFE_GUARD_MS", "0",
 	))
+
 	a.proxyURL = "http://127.0.0.1:" + port
 	a.scale = *scale
 	if _, err := a.WaitLine("the proxy is on", hangLimit); err != nil {
@@ -77,6 +78,7 @@ func startTenants(t *testing.T) *abuser {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var resp struct {
 			Key struct {
 				APIKey string `json:"api_key"`

@@ -122,6 +122,7 @@ func (a *abuser) nodeCases() []abuseCase {
 		{request: "PUT " + members + "/voters", body: text(`{"voters":[2]}`), status: http.StatusBadRequest},
 		{request: "DELETE " + members + "/members/2", status: http.StatusBadRequest},
 	}
+
 	for i := range cases {
 		cases[i].operator = true
 	}
@@ -162,6 +163,7 @@ func (a *abuser) consumerCases() []abuseCase {
 	repeated := func(acks pendingAcks) string { return slices.Repeat(acks[:1], maxAcks).batch() }
 	letters := a.lookUp("/api/v1/dlq?queue=dead&limit=40", "messages", "id")
 	dead := a.lookUp("/api/v1/dlq?queue=dead&limit=1", "messages", "partitionId")
+
 	return []abuseCase{
 		{request: popRequest("large", "l{i}", "batch=10000&autoAck=true"), note: "new groups"},
 		{request: popRequest("wide", "w", "batch=10000&partitions=64&autoAck=true")},

@@ -41,6 +41,7 @@ func decoderCases() []abuseCase {
 	count := func(n int64) []byte { return binary.AppendVarint(nil, n) }
 	end := []byte{0}
 	decimal := append(count(62), bytes.Repeat([]byte{0x7f}, 62)...)
+
 	return []abuseCase{
 		produce("Avro, endless nulls", maxPushRecords, 1, count(1), count(1<<60)),
 		produce("Avro, the largest decoded values", 1000, 1, count(1), count(12_000), end, end),

@@ -83,6 +83,7 @@ func (a *abuser) fillKafka(ctx context.Context) error {
 	for p := range searchedPartitions {
 		requests = append(requests, produceEncoded(maxKafkaEntries+p, 1, raw))
 	}
+
 	for _, group := range numbered("g", 0, smallKafkaGroups) {
 		requests = append(requests, commitRequest(group, 0, 1, ""))
 	}
@@ -99,6 +100,7 @@ func (a *abuser) fillKafka(ctx context.Context) error {
 		}
 		requests = append(requests, req)
 	}
+
 	attacker := a.kafkaConn(0, time.Minute)
 	defer attacker.close()
 	for _, req := range requests {
@@ -106,6 +108,7 @@ func (a *abuser) fillKafka(ctx context.Context) error {
 			return err
 		}
 	}
+
 	victim := a.kafkaConn(1, time.Minute)
 	defer victim.close()
 	return victim.do(createRequest("topic.", 1))
@@ -136,9 +139,11 @@ func kafkaReadCases() []abuseCase {
 	for tag := range uint32(maxKafkaField / 4) {
 		tagged.UnknownTags.Set(tag, nil)
 	}
+
 	repeated := fetchRequest(0, 1, maxPushRecords)
 	repeated.Topics[0].Partitions[0].PartitionMaxBytes = 1
 	repeated.Topics = slices.Repeat(repeated.Topics, maxKafkaEntries)
+
 	return []abuseCase{
 		sameRequest("tagged fields", tagged),
 		sameRequest("all topics", &kmsg.MetadataRequest{Version: 9}),
@@ -179,6 +184,7 @@ func kafkaGroupCases() []abuseCase {
 	})
 	strangers := make([]kmsg.LeaveGroupRequestMember, maxKafkaMembers)
 	const share = smallKafkaGroups / abuseClients
+
 	return []abuseCase{
 		kafkaCase("1,000 clients, one group", maxKafkaMembers, func(int) *kmsg.JoinGroupRequest {
 			return joinRequest("crowded", maxKafkaProtocols, 0)
@@ -240,6 +246,7 @@ func kafkaWriteCases() []abuseCase {
 		return produce(name+" bombs", 4, kafkaBatch{records: 2, valueBytes: maxBody, codec: codec}).
 			failsWith(kerr.MessageTooLarge)
 	}
+
 	zstd := kgo.ZstdCompression()
 	described := generate(maxKafkaEntries, func(i int) kmsg.DescribeConfigsRequestResource {
 		name := fmt.Sprint("topic.", i%maxNewTopics)
@@ -247,6 +254,7 @@ func kafkaWriteCases() []abuseCase {
 	})
 	shortest := topicConfig{Op: kmsg.IncrementalAlterConfigOpDelete}
 	unchanged := alteredTopics(maxKafkaEntries, slices.Repeat([]topicConfig{shortest}, 20)...)
+
 	return []abuseCase{
 		kafkaCase("", abuseClients, func(i int) *kmsg.CreateTopicsRequest {
 			return createRequest(fmt.Sprint("created", i, "."), maxNewTopics)
@@ -304,6 +312,7 @@ func (b kafkaBatch) encode() []byte {
 	content := record.AppendTo(nil)[1:] // without the length, which is not set
 	record.TimestampDelta64 = b.lastMillis
 	others := bytes.Repeat(kbin.AppendVarintBytes(nil, content), b.records-1)
+
 	batch := kmsg.RecordBatch{
 		Magic:         2,
 		ProducerID:    cmp.Or(b.producer, -1),
@@ -311,12 +320,14 @@ func (b kafkaBatch) encode() []byte {
 		NumRecords:    int32(b.records),
 		Records:       kbin.AppendVarintBytes(others, record.AppendTo(nil)[1:]),
 	}
+
 	compressor, _ := kgo.DefaultCompressor(b.codec) // fails only for an unknown codec
 	if compressor != nil {
 		compressed, codec := compressor.Compress(new(bytes.Buffer), batch.Records)
 		batch.Records = compressed
 		batch.Attributes = int16(codec)
 	}
+
 	// The length and the checksum each cover what follows them.
 	const lengthAt, checksumAt = 8, 17
 	raw := batch.AppendTo(nil)

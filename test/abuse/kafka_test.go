@@ -63,15 +63,18 @@ func (c *kafkaConn) roundTrip(req kafkaRequest) (resp kmsg.Response, err error) 
 			c.close()
 		}
 	}()
+
 	if c.socket == nil {
 		if err := c.connect(); err != nil {
 			return nil, err
 		}
 	}
+
 	_ = c.socket.SetDeadline(time.Now().Add(c.patience)) // if this fails, so does the write
 	if _, err := c.socket.Write(req.frame); err != nil {
 		return nil, err
 	}
+
 	var size uint32
 	if err := binary.Read(c.socket, binary.BigEndian, &size); err != nil {
 		return nil, err
@@ -80,6 +83,7 @@ func (c *kafkaConn) roundTrip(req kafkaRequest) (resp kmsg.Response, err error) 
 	if _, err := io.ReadFull(c.socket, frame); err != nil {
 		return nil, err
 	}
+
 	resp = req.ResponseKind()
 	body := frame[4:] // after the correlation id
 	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() {

@@ -34,12 +34,14 @@ func routesWithoutCase(cases []abuseCase) []string {
 		controlPlane.Handle(pattern, http.NotFoundHandler())
 		missing[pattern] = true
 	}
+
 	for _, c := range cases {
 		method, path, _ := strings.Cut(c.request, " ")
 		req, err := http.NewRequest(method, path, nil)
 		if err != nil || c.kafka != nil {
 			continue
 		}
+
 		if r := api.NewRouter().Find(req); r != nil {
 			delete(missing, r.Method+" "+r.Pattern)
 		}

@@ -172,6 +172,7 @@ func (l *Lake) Compare(t *testing.T, db DuckDB, queue, table string) (r Result) 
 	if err := os.WriteFile(file, []byte(strings.Join(l.sent[queue], "\n")), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	warnings := l.warnings(t, queue)
 	answers := columnAnswers(t, db, table, warnings)
 

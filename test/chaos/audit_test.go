@@ -61,6 +61,7 @@ func (c *cluster) readPartition(n *node, at partitionKey) (all []fetchedRecord, 
 		if status != http.StatusOK {
 			return nil, fmt.Errorf("fetch %v: %d %s", at, status, out)
 		}
+
 		var response struct {
 			Entries []struct {
 				Records        []fetchedRecord
@@ -77,6 +78,7 @@ func (c *cluster) readPartition(n *node, at partitionKey) (all []fetchedRecord, 
 		if !valid || response.Entries[0].Error != "" {
 			return nil, fmt.Errorf("fetch %v at %d: unexpected response %.300s", at, next, out)
 		}
+
 		for _, r := range response.Entries[0].Records {
 			if r.Offset != next {
 				return nil, fmt.Errorf("fetch %v: got offset %d, want %d", at, r.Offset, next)
@@ -96,6 +98,7 @@ func auditLog(clients []*pusher, log map[partitionKey][]fetchedRecord) (problems
 	for i, p := range clients {
 		found[i] = make([]int8, len(p.sent))
 	}
+
 	for at, records := range log {
 		// For each client, last is 1 + the highest acknowledged seq found so far in this partition.
 		last := make([]int, len(clients))
@@ -106,16 +109,19 @@ func auditLog(clients []*pusher, log map[partitionKey][]fetchedRecord) (problems
 				problems.add("%v offset %d: %q was never sent", at, r.Offset, r.TransactionID)
 				continue
 			}
+
 			sent := clients[id].sent[seq]
 			if want := payload(id, seq); string(r.Payload) != want || sent.queue != at.queue ||
 				sent.partition != at.partition {
 				problems.add("%s is in %v with %s; the client sent %v with %s",
 					r.TransactionID, at, r.Payload, sent, want)
 			}
+
 			found[id][seq]++
 			if found[id][seq] == 2 {
 				problems.add("%s is in the log twice, the second time at %v offset %d", r.TransactionID, at, r.Offset)
 			}
+
 			if !sent.acked {
 				continue // an unacknowledged record may be anywhere in the partition
 			}
@@ -129,6 +135,7 @@ func auditLog(clients []*pusher, log map[partitionKey][]fetchedRecord) (problems
 			last[id] = max(last[id], seq+1)
 		}
 	}
+
 	for i, p := range clients {
 		for seq, sent := range p.sent {
 			if sent.acked && found[i][seq] == 0 {
@@ -206,6 +213,7 @@ func (c *cluster) stateResponses(t testing.TB, n *node) map[string]string {
 		}
 		out[path] = diskBytes.ReplaceAllString(string(body), "")
 	}
+
 	for after, page := "", 0; ; page++ {
 		body := fmt.Sprintf(`[{"op":"getPrefix","ns":%q,"prefix":"k","limit":1000,"after":%q}]`, kvNamespace, after)
 		if after == "" {
@@ -216,6 +224,7 @@ func (c *cluster) stateResponses(t testing.TB, n *node) map[string]string {
 			t.Fatalf("node %d: kv: %d %s %v", n.id, status, text, err)
 		}
 		out[fmt.Sprintf("kv page %d", page)] = string(text)
+
 		var response struct{ Results []struct{ NextAfter *string } }
 		if err := json.Unmarshal(text, &response); err != nil || len(response.Results) != 1 {
 			t.Fatalf("node %d: kv: %v: %s", n.id, err, text)
@@ -241,6 +250,7 @@ func (c *cluster) waitMirrored(
 				last = max(last, records[len(records)-1].TS)
 			}
 		}
+
 		var k int64
 		harness.Eventually(t, limit, func() (bool, string) {
 			pointers, err := c.commitPointers(c.nodes[0], q)
@@ -273,12 +283,14 @@ func (c *cluster) commitPointers(n *node, queues ...string) (pointers []commitPo
 	if err != nil {
 		return nil, err
 	}
+
 	var response struct {
 		Results []struct{ Value commitPointer }
 	}
 	if status != http.StatusOK || json.Unmarshal(text, &response) != nil || len(response.Results) != len(queues) {
 		return nil, fmt.Errorf("read commit pointers: %d %s", status, text)
 	}
+
 	for _, result := range response.Results {
 		pointers = append(pointers, result.Value)
 	}
@@ -304,6 +316,7 @@ func (c *cluster) auditTables(t testing.TB, limit time.Duration) {
 			return false, fmt.Sprintf("the table of %s lags\n%s", q, c.describeSinks())
 		})
 	}
+
 	heads, err := tabletest.Check(tabletest.Dir(c.lake))
 	if err != nil {
 		t.Fatal(err)
@@ -357,6 +370,7 @@ func auditKV(t testing.TB, h *kvHistory) {
 		}
 	}
 	t.Logf("%d operations on documents, %d writes with unknown outcome", len(h.ops), unknown)
+
 	model := kvModel()
 	for _, part := range model.Partition(h.ops) {
 		switch porcupine.CheckOperationsTimeout(kvModel(), part, 3*time.Minute) {

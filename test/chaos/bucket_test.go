@@ -79,6 +79,7 @@ func (b *bucket) recordRequest(r *http.Request, body []byte) bucketFault {
 	if b.fault != bucketHealthy {
 		b.hit++
 	}
+
 	switch {
 	case r.Method == http.MethodPut && (r.URL.RawQuery == "" || r.URL.RawQuery == "x-id=PutObject"):
 		sum := sha256.Sum256(body)
@@ -104,6 +105,7 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return // the body did not arrive in full, so there is nothing to record
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
+
 	switch b.recordRequest(r, body) {
 	case bucketDown:
 		panic(http.ErrAbortHandler)
@@ -125,6 +127,7 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			b.forward.ServeHTTP(&responseBuffer{header: http.Header{}}, r)
 			panic(http.ErrAbortHandler)
 		}
+
 		half := &responseBuffer{header: http.Header{}}
 		b.forward.ServeHTTP(half, r)
 		w.Header().Set("Content-Length", fmt.Sprint(half.body.Len()+1)) // promise more than is sent
@@ -135,6 +138,7 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		b.forward.ServeHTTP(&responseBuffer{header: http.Header{}}, r)
 		panic(http.ErrAbortHandler)
 	}
+
 	b.forward.ServeHTTP(w, r)
 }
 

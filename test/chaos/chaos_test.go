@@ -52,10 +52,12 @@ func TestChaos(t *testing.T) {
 		runInNamespaces(t, duration+maxExtension+setupAndAuditTime)
 		return
 	}
+
 	seed := seedOf(t)
 	run := withFailureSummary(t, fmt.Sprintf("%s=%d %s=%s", seedVar, seed, durationVar, duration))
 	c := newCluster(run, setUpMounts(t), chaosProfile())
 	defer c.saveLogs(run)
+
 	if err := c.configure("{}", consumetest.TrimmedQueue); err != nil { // first, see trimmedDir
 		run.Fatal(err)
 	}
@@ -64,6 +66,7 @@ func TestChaos(t *testing.T) {
 	if err := c.createQueues(`{"dedupWindowSeconds":604800}`); err != nil {
 		run.Fatal(err)
 	}
+
 	load := startLoad(c, seed)
 	watchCtx, stopWatching := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
@@ -74,6 +77,7 @@ func TestChaos(t *testing.T) {
 	load.stop()
 	stopWatching()
 	watching.Wait()
+
 	// Wait again, because a follower applies the last entries a moment after the clients have got
 	// their responses.
 	if err := c.waitHealthy(); err != nil {
@@ -176,6 +180,7 @@ func startLoad(c *cluster, seed uint64) *load {
 	l := &load{stats: &loadStats{}, kv: &kvHistory{start: time.Now()}}
 	ctx, cancel := context.WithCancel(context.Background())
 	var group sync.WaitGroup
+
 	for id := range c.profile.pushers {
 		p := &pusher{
 			id: id, nodes: c.nodes, http: client(requestTimeout), r: rand.New(rand.NewPCG(seed, 100+uint64(id))),
@@ -192,9 +197,11 @@ func startLoad(c *cluster, seed uint64) *load {
 		}
 		group.Go(func() { k.run(ctx) })
 	}
+
 	l.kafka = startKafkaGroup(c, seed)
 	group.Go(func() { l.kafka.produce(ctx, rand.New(rand.NewPCG(seed, 300))) })
 	consumers := startConsumers(c, seed, l.stats)
+
 	l.stop = func() {
 		cancel()
 		group.Wait()
@@ -214,6 +221,7 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	topic := c.auditReplicas(t, kafkaPartitions())
 	l.kafka.audit(t, topic)
 	maps.Copy(log, topic)
+
 	windows := c.waitMirrored(t, log, drainLimit)
 	c.auditTables(t, drainLimit)
 	harness.MustBeClean(t, c.lake, c.nodes[0].url) // one node is enough, because all have the same log
@@ -221,6 +229,7 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	problems.report(t)
 	t.Logf("the store was sent %d keys", objects)
 	c.auditLogs(t)
+
 	w := c.monitor
 	for _, kind := range slices.Sorted(slices.Values(kinds())) {
 		t.Logf("%4d  %s", c.injected[kind], kind)
@@ -228,6 +237,7 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	if never := slices.Sorted(slices.Values(c.pendingKinds())); len(never) > 0 {
 		t.Errorf("%q were never injected: the run was too short, or they can't be injected here", never)
 	}
+
 	s := l.stats
 	t.Logf("%d takeovers of queues, %d changes of the leader, %.1f s the longest time without one",
 		c.takeovers(), w.leaders, w.longest.Seconds())
@@ -238,6 +248,7 @@ func (c *cluster) audit(t testing.TB, l *load) {
 		t.Logf("%4d  %s", s.texts[text], text)
 	}
 	t.Logf("the log clock is %.0f s ahead of the machine's", clockSkew(log).Seconds())
+
 	if w.longest > noLeaderLimit {
 		t.Errorf("there was no leader for %s", w.longest)
 	}
@@ -277,6 +288,7 @@ func (c *cluster) saveLogs(t testing.TB) {
 		t.Error(err)
 		return
 	}
+
 	for _, n := range c.nodes {
 		var all []string
 		for i, p := range n.processes() {

@@ -18,6 +18,7 @@ func TestLogAuditFindsEachViolation(t *testing.T) {
 	rec := func(offset int64, seq int) fetchedRecord {
 		return fetchedRecord{Offset: offset, TransactionID: txID(0, seq), Payload: []byte(payload(0, seq))}
 	}
+
 	for name, c := range map[string]struct {
 		log  []fetchedRecord
 		want string // text in the one expected violation; "" expects no violation
@@ -42,6 +43,7 @@ func TestLogAuditFindsEachViolation(t *testing.T) {
 		}
 		check(t, name, auditLog([]*pusher{p}, map[partitionKey][]fetchedRecord{at: c.log}), c.want)
 	}
+
 	swapped := &pusher{sent: []record{{at.queue, at.partition, true, 1}, {at.queue, at.partition, true, 0}}}
 	check(t, "out of order", auditLog([]*pusher{swapped}, map[partitionKey][]fetchedRecord{at: {rec(0, 1), rec(1, 0)}}),
 		"comes after")
@@ -72,6 +74,7 @@ func TestBucketProxyInjectsFaults(t *testing.T) {
 	b := newBucket(t, store.URL)
 	front := httptest.NewServer(b)
 	defer front.Close()
+
 	send := func(method, key, body string) (int, string, error) {
 		req, err := http.NewRequest(method, front.URL+key, bytes.NewReader([]byte(body)))
 		if err != nil {
@@ -79,6 +82,7 @@ func TestBucketProxyInjectsFaults(t *testing.T) {
 		}
 		sum := sha256.Sum256([]byte(body))
 		req.Header.Set("X-Amz-Content-Sha256", hex.EncodeToString(sum[:]))
+
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {
 			return 0, "", err
@@ -87,6 +91,7 @@ func TestBucketProxyInjectsFaults(t *testing.T) {
 		out, err := io.ReadAll(resp.Body)
 		return resp.StatusCode, string(out), err
 	}
+
 	for _, c := range []struct {
 		fault        bucketFault
 		method       string
@@ -105,6 +110,7 @@ func TestBucketProxyInjectsFaults(t *testing.T) {
 		if c.method == "GET" {
 			body = ""
 		}
+
 		status, _, err := send(c.method, c.key, body)
 		if whole := err == nil; whole != (c.status != 0) || (whole && status != c.status) {
 			t.Errorf("fault %d, %s: status %d, %v; want %d", c.fault, c.method, status, err, c.status)
@@ -116,10 +122,12 @@ func TestBucketProxyInjectsFaults(t *testing.T) {
 			t.Errorf("fault %d: hit is %v", c.fault, hit)
 		}
 	}
+
 	b.set(bucketHealthy)
 	if got, keys := b.audit(); len(got) != 0 || keys != 5 {
 		t.Errorf("%d keys, violations %q before any was sent twice", keys, got)
 	}
+
 	for _, again := range []struct{ key, body string }{
 		{"/lake/a", "whole"}, {"/lake/checkpoint/a", "1"}, {"/lake/checkpoint/a", "2"}, {"/lake/b", "another"},
 	} {
@@ -129,6 +137,7 @@ func TestBucketProxyInjectsFaults(t *testing.T) {
 	}
 	got, _ := b.audit()
 	check(t, "another body", got, "/lake/b was sent with different bodies")
+
 	if _, _, err := send("DELETE", "/lake/a", ""); err != nil {
 		t.Fatal(err)
 	}

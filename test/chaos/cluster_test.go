@@ -71,6 +71,7 @@ func newCluster(t testing.TB, work string, p profile) *cluster {
 			client(500 * time.Millisecond), client(20 * time.Second),
 		},
 	}
+
 	gate := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
 	c.lake = gate.Lake("lake")
 	c.bucket = newBucket(t, gate.URL)
@@ -80,6 +81,7 @@ func newCluster(t testing.TB, work string, p profile) *cluster {
 	}
 	go func() { _ = c.bucket.server.Serve(l) }() // returns when the server is closed
 	t.Cleanup(func() { c.bucket.server.Close() })
+
 	env := harness.SinkEnv("http://"+l.Addr().String(), "lake").With(
 		"QUEEN_S3_QUEUES", strings.Join(mirroredQueues(), ","),
 		"QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true",
@@ -89,6 +91,7 @@ func newCluster(t testing.TB, work string, p profile) *cluster {
 		fmt.Sprint(leaseTTL.Milliseconds()),
 		"QUEEN_S3_TARGET_MB", "1", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_SHUTDOWN_GRACE_MS", "5000",
 		"QUEEN_SCRUB_INTERVAL_SECONDS", "10").With(p.settings...)
+
 	for id := 1; id <= nodes; id++ {
 		n := newNode(t, id, nodes, work, env)
 		if id == smallDiskNode {
@@ -97,6 +100,7 @@ func newCluster(t testing.TB, work string, p profile) *cluster {
 		c.nodes = append(c.nodes, n)
 		n.start()
 	}
+
 	if err := c.waitHealthy(); err != nil {
 		t.Fatal(err)
 	}
@@ -198,18 +202,21 @@ func (c *cluster) waitHealthy() error {
 			}
 			commit = max(commit, h.Raft.Commit)
 		}
+
 		if reason == "" && need > 0 {
 			return nil
 		}
 		if reason == "" {
 			need = commit
 		}
+
 		if time.Now().After(deadline) {
 			for _, n := range c.nodes {
 				reason += fmt.Sprintf("\nnode %d:\n%s", n.id, n.lastLines(12))
 			}
 			return fmt.Errorf("not healthy %s after the fault: %s", settleLimit, reason)
 		}
+
 		if err := c.restartExited(); err != nil {
 			return err
 		}

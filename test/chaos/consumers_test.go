@@ -32,6 +32,7 @@ func startConsumers(c *cluster, seed uint64, stats *loadStats) *consumetest.Work
 			return 0, nil, err
 		}
 		defer resp.Body.Close()
+
 		out, err := io.ReadAll(resp.Body)
 		if resp.StatusCode >= 500 {
 			stats.note(fmt.Sprintf("consumer request %d", resp.StatusCode))
@@ -39,6 +40,7 @@ func startConsumers(c *cluster, seed uint64, stats *loadStats) *consumetest.Work
 		}
 		return resp.StatusCode, out, err
 	}
+
 	return consumetest.Start(consumetest.Options{
 		Do:       do,
 		Now:      time.Now,
@@ -56,6 +58,7 @@ func (c *cluster) auditConsumers(t testing.TB, report consumetest.Report) map[pa
 	for _, kind := range slices.Sorted(maps.Keys(report.Counts)) {
 		t.Logf("%4d  %s", report.Counts[kind], kind)
 	}
+
 	for _, kind := range []string{
 		"nacks", "dead letters", "timers", "transactions committed", "transactions rolled back",
 		"deliveries after an expired lease", "completed messages removed", "replays for one group",
@@ -64,6 +67,7 @@ func (c *cluster) auditConsumers(t testing.TB, report consumetest.Report) map[pa
 			t.Errorf("no %s: the run proves nothing", kind)
 		}
 	}
+
 	log := map[partitionKey][]fetchedRecord{}
 	for _, queue := range []string{consumetest.JobsQueue, consumetest.ResultsQueue} {
 		for _, partition := range report.Partitions[queue] {

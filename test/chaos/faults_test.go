@@ -64,8 +64,10 @@ func killNode(pick nodePicker) func(context.Context, *cluster, *rand.Rand) error
 		if err != nil {
 			return err
 		}
+
 		n.expectedExit = "kill -9"
 		n.kill()
+
 		down := time.Duration(0)
 		// Half of the time, keep the node down for a while, so that its sink leases may expire.
 		if r.IntN(2) == 0 {
@@ -205,6 +207,7 @@ func fullDisk(ctx context.Context, c *cluster, r *rand.Rand) error {
 	if err := n.disk.fill(left); err != nil {
 		return err
 	}
+
 	noticed, earliestEnd := false, time.Now().Add(between(r, 4*time.Second, 8*time.Second))
 	var err error
 	for limit := time.Now().Add(30 * time.Second); err == nil && ctx.Err() == nil && time.Now().Before(limit) &&
@@ -213,6 +216,7 @@ func fullDisk(ctx context.Context, c *cluster, r *rand.Rand) error {
 		noticed = noticed || n.exited() || (healthErr == nil && !h.Raft.StorageReady)
 		err = c.pause(ctx, 100*time.Millisecond)
 	}
+
 	if err = errors.Join(err, n.disk.free()); err == nil && !noticed && ctx.Err() == nil {
 		err = fmt.Errorf("node %d did not notice for 30 s that its disk has %d bytes left", n.id, left)
 	}

@@ -65,11 +65,13 @@ func (s *sickNode) probe(ctx context.Context, to *node) {
 		payload += rand.Text()
 	}
 	body := harness.PushBody([]harness.Item{{Queue: probeQueue, Partition: "p", Payload: payload + `"`}})
+
 	for ; ctx.Err() == nil; wait(ctx, 200*time.Millisecond) {
 		sent := time.Now()
 		if status, _, err := post(httpClient, to.url+"/api/v1/push", body); err != nil || status != http.StatusCreated {
 			continue
 		}
+
 		s.mu.Lock()
 		s.longestGap = max(s.longestGap, time.Since(s.lastAck[to.id]))
 		s.lastSent[to.id] = sent
@@ -145,6 +147,7 @@ func (s *sickNode) checkProgress() error {
 	if err != nil {
 		return err
 	}
+
 	var first []commitPointer
 	err = poll(lakeLimit, func() error {
 		now, err := s.c.commitPointers(others[0], s.busyQueues...)
@@ -154,6 +157,7 @@ func (s *sickNode) checkProgress() error {
 		if first == nil {
 			first = now
 		}
+
 		var errs []error
 		for i, queue := range s.busyQueues {
 			if now[i].K < first[i].K+2 {
@@ -165,6 +169,7 @@ func (s *sickNode) checkProgress() error {
 	if err != nil {
 		return fmt.Errorf("the lake stands still while node %d is sick: %w\n%s", s.id, err, s.c.describeSinks())
 	}
+
 	s.t.Logf("  node %d: every queue had two more windows after %.1f s", s.id, time.Since(start).Seconds())
 	return nil
 }

@@ -40,6 +40,7 @@ func judgeGrowth(samples []sample, from, to time.Duration, allowance float64) (l
 	if period < minPeriod {
 		return levels, fmt.Errorf("%w in less than %s", errCannotJudge, 3*minPeriod)
 	}
+
 	for i := range levels {
 		start := from + time.Duration(i)*period
 		var values []float64
@@ -52,9 +53,11 @@ func judgeGrowth(samples []sample, from, to time.Duration, allowance float64) (l
 			return levels, fmt.Errorf("%w with %d samples from %s to %s",
 				errCannotJudge, len(values), start, start+period)
 		}
+
 		slices.Sort(values)
 		levels[i] = values[len(values)/4]
 	}
+
 	smallerStep := min(levels[1]-levels[0], levels[2]-levels[1])
 	if levels[2]-levels[0] > allowance && smallerStep > allowance/4 {
 		return levels, errGrows
@@ -67,6 +70,7 @@ func TestOnlyALeakCountsAsGrowth(t *testing.T) {
 		allowance = 10
 		from, to  = 6 * time.Minute, 33 * time.Minute
 	)
+
 	// Each shape is a function of the minute.
 	type shape = func(minute float64) float64
 	leak := func(m float64) float64 { return m }
@@ -83,6 +87,7 @@ func TestOnlyALeakCountsAsGrowth(t *testing.T) {
 		}
 	}
 	outages := []shape{during(17, 21, 300), during(27, 33, 900)}
+
 	for name, c := range map[string]struct {
 		shapes []shape // they are added up
 		want   error
@@ -112,6 +117,7 @@ func TestOnlyALeakCountsAsGrowth(t *testing.T) {
 			}
 			samples = append(samples, sample{at, value})
 		}
+
 		if levels, err := judgeGrowth(samples, from, to, allowance); !errors.Is(err, c.want) {
 			t.Errorf("%s: levels %.1f, verdict %v, want %v", name, levels, err, c.want)
 		}

@@ -27,6 +27,7 @@ func runInNamespaces(t *testing.T, limit time.Duration) {
 	if os.Geteuid() != 0 {
 		t.Fatal("the suite makes network namespaces and mounts: run it as root")
 	}
+
 	work := t.TempDir()
 	if _, err := harness.BuildInto(work, "-tags", "chaosclock"); err != nil {
 		t.Fatal(err)
@@ -35,6 +36,7 @@ func runInNamespaces(t *testing.T, limit time.Duration) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	runtime.LockOSThread() // Pdeathsig fires when the thread that started the child exits
 	defer runtime.UnlockOSThread()
 	cmd := exec.Command(self, "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", limit.String())
@@ -48,12 +50,14 @@ func runInNamespaces(t *testing.T, limit time.Duration) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID,
 	}
+
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	defer signal.Stop(signals)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	done := make(chan error, 1)
 	go func() { done <- cmd.Wait() }()
 	select {

@@ -87,6 +87,7 @@ func startKafkaGroup(c *cluster, seed uint64) *kafkaLoad {
 		producedUnder:  map[int]bool{},
 		committedUnder: map[int]bool{},
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	var members sync.WaitGroup
 	for id := range uint64(kafkaMembers) {
@@ -97,6 +98,7 @@ func startKafkaGroup(c *cluster, seed uint64) *kafkaLoad {
 			}
 		})
 	}
+
 	k.stopMembers = func() {
 		cancel()
 		members.Wait()
@@ -129,9 +131,11 @@ func (k *kafkaLoad) send(cl *kgo.Client, partition int, pending *sync.WaitGroup)
 	seq := len(k.sent)
 	k.sent = append(k.sent, record{queue: kafkaTopic, partition: strconv.Itoa(partition)})
 	k.mu.Unlock()
+
 	rec := kgo.KeyStringRecord(txID(0, seq), payload(0, seq))
 	rec.Topic = kafkaTopic
 	rec.Partition = int32(partition)
+
 	pending.Add(1)
 	cl.Produce(context.Background(), rec, func(rec *kgo.Record, err error) {
 		defer pending.Done()
@@ -208,6 +212,7 @@ func (k *kafkaLoad) audit(t testing.TB, log map[partitionKey][]fetchedRecord) {
 	harness.Eventually(t, drainLimit, func() (bool, string) { return k.group.Reached(ends) })
 	k.stopMembers()
 	k.group.Report(t)
+
 	for _, rec := range k.delivered {
 		stored := unwrapped[kafkaPartitions()[rec.Partition]]
 		if rec.Offset >= int64(len(stored)) || string(stored[rec.Offset].Payload) != string(rec.Value) {

@@ -94,6 +94,7 @@ func kvStep(s kvState, in kvIn, out kvOut) (kvState, bool) {
 		}
 		return kvState{in.value, out.version, 0}, true
 	}
+
 	if out.value != s.value {
 		return s, false
 	}
@@ -103,6 +104,7 @@ func kvStep(s kvState, in kvIn, out kvOut) (kvState, bool) {
 		}
 		s.version, s.versionFloor = out.version, 0 // the response has revealed the version
 	}
+
 	// This is a read or a rejected write. A write may be rejected only for a version mismatch.
 	lost := !in.write || (in.expect != kvNoExpect && in.expect != s.version)
 	return s, lost && out.version == s.version
@@ -140,12 +142,14 @@ type kvClient struct {
 func (c *kvClient) run(ctx context.Context) {
 	tick := time.NewTicker(kvEvery)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		c.n++
 		in := kvIn{key: fmt.Sprintf("k%d-%d", c.r.IntN(kvKeys), int(time.Since(c.h.start)/kvKeyLifetime))}
 		if version, known := c.seen[in.key]; known && c.r.IntN(10) < 6 {
@@ -173,6 +177,7 @@ func (c *kvClient) execute(in kvIn) {
 	if err != nil {
 		panic(err)
 	}
+
 	call := time.Since(c.h.start).Nanoseconds()
 	out, err := c.send(body)
 	switch {
@@ -194,6 +199,7 @@ func (c *kvClient) send(body []byte) (kvOut, error) {
 	if err != nil {
 		return kvOut{}, err
 	}
+
 	if status != http.StatusOK {
 		var e struct{ Error, Reason string }
 		if json.Unmarshal(text, &e) != nil {
@@ -206,6 +212,7 @@ func (c *kvClient) send(body []byte) (kvOut, error) {
 		}
 		return kvOut{}, err
 	}
+
 	var response struct {
 		Results []struct {
 			Applied, Found bool
@@ -217,6 +224,7 @@ func (c *kvClient) send(body []byte) (kvOut, error) {
 		c.stats.note("kv 200 that can't be read")
 		return kvOut{}, fmt.Errorf("unexpected kv response: %s", text)
 	}
+
 	r := response.Results[0]
 	out := kvOut{applied: r.Applied, version: r.Version}
 	if r.Value != nil {

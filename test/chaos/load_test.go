@@ -107,6 +107,7 @@ func (p *pusher) push(ctx context.Context) {
 			})
 		}
 	}
+
 	body, until := harness.PushBody(items), time.Now().Add(time.Duration(p.r.Int64N(int64(pushTimeout))))
 	for node := p.r.IntN(len(p.nodes)); ; node = p.r.IntN(len(p.nodes)) {
 		offsets, err := p.send(p.nodes[node], body, len(items))
@@ -118,6 +119,7 @@ func (p *pusher) push(ctx context.Context) {
 			p.stats.records.Add(int64(len(items)))
 			return
 		}
+
 		if ctx.Err() != nil || time.Now().After(until) {
 			p.stats.gaveUp.Add(1)
 			return
@@ -141,6 +143,7 @@ func (p *pusher) send(n *node, body []byte, items int) ([]int64, error) {
 		}
 		return nil, err
 	}
+
 	if status != http.StatusCreated {
 		var e struct{ Code string }
 		if json.Unmarshal(out, &e) != nil || e.Code == "" {
@@ -152,6 +155,7 @@ func (p *pusher) send(n *node, body []byte, items int) ([]int64, error) {
 		default:
 			p.stats.unknown.Add(1)
 		}
+
 		p.stats.note(fmt.Sprintf("push %d %s", status, e.Code))
 		if status >= 500 && e.Code == "internal" {
 			p.stats.note(fmt.Sprintf("push 500 of node %d at %s: %s",
@@ -159,6 +163,7 @@ func (p *pusher) send(n *node, body []byte, items int) ([]int64, error) {
 		}
 		return nil, fmt.Errorf("push: %d %s", status, out)
 	}
+
 	var results []struct {
 		Status string
 		Offset int64
@@ -167,6 +172,7 @@ func (p *pusher) send(n *node, body []byte, items int) ([]int64, error) {
 		p.stats.note("push 201 that can't be read")
 		return nil, fmt.Errorf("unexpected push response: %s", out)
 	}
+
 	offsets := make([]int64, items)
 	for i, r := range results {
 		offsets[i] = r.Offset
@@ -191,6 +197,7 @@ func post(c *http.Client, url string, body []byte) (int, []byte, error) {
 	}
 	req.ContentLength = int64(len(body))
 	req.Header.Set("Content-Type", "application/json")
+
 	resp, err := c.Do(req)
 	if err != nil {
 		var op *net.OpError
@@ -199,6 +206,7 @@ func post(c *http.Client, url string, body []byte) (int, []byte, error) {
 		}
 		return 0, nil, err
 	}
+
 	defer resp.Body.Close()
 	out, err := io.ReadAll(resp.Body)
 	return resp.StatusCode, out, err

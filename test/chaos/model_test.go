@@ -20,6 +20,7 @@ func TestKVModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 		call, end int64
 		out       kvOut
 	}
+
 	for name, c := range map[string]struct {
 		fits bool
 		ops  []op
@@ -67,6 +68,7 @@ func TestKVModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 				ClientId: i, Input: o.in, Call: o.call, Output: o.out, Return: o.end,
 			})
 		}
+
 		if got := porcupine.CheckOperations(kvModel(), history); got != c.fits {
 			t.Errorf("%s: fits is %v, want %v", name, got, c.fits)
 		}

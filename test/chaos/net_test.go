@@ -39,6 +39,7 @@ func newNetwork(t testing.TB, nodes int) *network {
 				i), "-n "+n+" addr add "+nodeAddr(i)+"/24 dev eth0",
 			"-n "+n+" link set lo up", "-n "+n+" link set eth0 up", "-n "+n+" route add default via "+gate)
 	}
+
 	for _, l := range lines {
 		if err := ip(l); err != nil {
 			t.Fatal(err)

@@ -46,6 +46,7 @@ func newNode(t testing.TB, id, nodes int, work string, env harness.Env) *node {
 	if err := n.setClock(0); err != nil {
 		t.Fatal(err)
 	}
+
 	var peers []string
 	for i := 1; i <= nodes; i++ {
 		peers = append(peers, fmt.Sprintf("%d=%s:%d/%s:%d", i, nodeAddr(i), raftPort, nodeAddr(i), httpPort))
@@ -55,6 +56,7 @@ func newNode(t testing.TB, id, nodes int, work string, env harness.Env) *node {
 			n.env = append(n.env, kv)
 		}
 	}
+
 	own := env.With("QUEEN_RAFT_NODE_ID", fmt.Sprint(id), "QUEEN_RAFT_PEERS", strings.Join(peers, ","),
 		"QUEEN_RAFT_TOKEN", "chaos",
 		"QUEEN_RAFT_DIR", n.dir, "PORT", fmt.Sprint(httpPort), "CHAOS_CLOCK_FILE", n.clock,

@@ -61,12 +61,14 @@ func (c *cluster) runNodeFaults(ctx context.Context, r *rand.Rand, all []fault) 
 		if err != nil {
 			c.t.Errorf("%s: %v", f.kind, err)
 		}
+
 		recoveryErr := c.waitHealthy()
 		c.t.Logf("%s; recovered %.1f s after it began", f.kind, time.Since(start).Seconds())
 		if recoveryErr != nil {
 			c.t.Errorf("%s: %v", f.kind, recoveryErr)
 			return
 		}
+
 		for _, n := range c.nodes {
 			n.expectedExit = ""
 		}
@@ -107,6 +109,7 @@ func (c *cluster) runClockFaults(ctx context.Context, r *rand.Rand) {
 		if next() == 1 {
 			kind, offset = clockBehind, -3600
 		}
+
 		some := r.Perm(nodes)[:1+r.IntN(nodes)]
 		for _, i := range some {
 			if err := c.nodes[i].setClock(offset); err != nil {
@@ -114,11 +117,13 @@ func (c *cluster) runClockFaults(ctx context.Context, r *rand.Rand) {
 			}
 		}
 		wait(ctx, between(r, 10*time.Second, 40*time.Second))
+
 		for _, i := range some {
 			if err := c.nodes[i].setClock(0); err != nil {
 				c.t.Error(err)
 			}
 		}
+
 		if ctx.Err() == nil {
 			c.count(kind)
 		}

@@ -22,6 +22,7 @@ func sickNodeFaults() []fault {
 		{kind: "slow disk, on the leader", inject: withDefaultLease(leaveInPlace(leader, slowDownDisk))},
 		{kind: "slow disk, on a follower", inject: leaveInPlace((*cluster).follower, slowDownDisk)},
 	}
+
 	for _, f := range []struct {
 		kind   string
 		inject func(*sickNode, *rand.Rand) error

@@ -51,10 +51,12 @@ func TestSoak(t *testing.T) {
 		runInNamespaces(t, duration+duration/4+setupAndAuditTime)
 		return
 	}
+
 	seed := seedOf(t)
 	run := withFailureSummary(t, fmt.Sprintf("%s=%d %s=%s", seedVar, seed, soakVar, duration))
 	c := newCluster(run, setUpMounts(t), soakProfile())
 	defer c.saveLogs(run)
+
 	const options = `{"retentionEnabled":true,"retentionSeconds":%d,"retentionSinkHold":"default",` +
 		`"dedupWindowSeconds":120}`
 	err := errors.Join(
@@ -65,6 +67,7 @@ func TestSoak(t *testing.T) {
 	if err != nil {
 		run.Fatal(err)
 	}
+
 	s := newSoak(c, duration)
 	load := startLoad(c, seed)
 	ctx, cancel := context.WithTimeout(context.Background(), duration)
@@ -75,6 +78,7 @@ func TestSoak(t *testing.T) {
 	others.Go(func() { s.measure(ctx) })
 	faults.Go(func() { c.runBucketFaults(ctx, rand.New(rand.NewPCG(seed, 2))) })
 	c.runNodeFaults(ctx, rand.New(rand.NewPCG(seed, 1)), []fault{{soakKill, s.kill}})
+
 	cancel()
 	faults.Wait()
 	c.heal()
@@ -156,6 +160,7 @@ func (s *soak) kill(ctx context.Context, c *cluster, r *rand.Rand) error {
 		if err := errors.Join(inject(ctx, c, r), c.waitHealthy()); err != nil {
 			return err
 		}
+
 		leader, err := c.leader()
 		shouldLead := time.Since(s.start) >= s.halfTime
 		switch {
@@ -199,6 +204,7 @@ func (s *soak) measureSurvivor() error {
 	if h.isLeader() {
 		role, from, to = "leader", s.halfTime+handover, s.end
 	}
+
 	// gc=1 collects the garbage first, so that the metrics show the live heap.
 	heap, err := s.download(fmt.Sprintf("http://%s:%d/debug/pprof/heap?gc=1", nodeAddr(n.id), pprofPort))
 	if err != nil {
@@ -239,6 +245,7 @@ func (s *soak) measureSurvivor() error {
 		}
 		s.add(fmt.Sprintf("node %d as %s: %s", n.id, role, m.name), from, to, (value-m.excluded)/m.unit, m.allowance)
 	}
+
 	// `go tool pprof -diff_base` with two of these files shows what has leaked.
 	if dir := os.Getenv(keepVar); dir != "" {
 		name := fmt.Sprintf("heap-minute-%03d.pprof", time.Since(s.start)/time.Minute)
@@ -323,6 +330,7 @@ func (s *soak) judge() {
 	if len(s.series) != soakSeries {
 		s.t.Errorf("%v: only %d of %d values were measured", errCannotJudge, len(s.series), soakSeries)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(s.series)) {
 		one := s.series[name]
 		levels, err := judgeGrowth(one.samples, one.from, one.to, one.allowance)
@@ -346,6 +354,7 @@ func (s *soak) audit(l *load) {
 			t.Errorf("retention has removed nothing from %v", at)
 		}
 	}
+
 	maps.Copy(log, s.auditConsumers(t, l.consumers))
 	windows := s.waitMirrored(t, log, drainLimit)
 	auditLog(l.pushers, s.readLake(queues()...)).report(t)
@@ -355,12 +364,14 @@ func (s *soak) audit(l *load) {
 	if err := poll(drainLimit, s.auditLosses); err != nil {
 		t.Error(err)
 	}
+
 	problems, _ := s.bucket.audit()
 	problems.report(t)
 	s.auditLogs(t)
 
 	t.Logf("%d records acknowledged over HTTP, %d windows, %d changes of the leader",
 		l.stats.records.Load(), windows, s.monitor.leaderChanges())
+
 	required := append(slices.Sorted(maps.Keys(bucketFaults())), soakKill)
 	for _, kind := range visitorKinds() {
 		required = append(required, kind.name)
@@ -388,6 +399,7 @@ func (s *soak) auditLosses() error {
 	if err := json.Unmarshal(s.runLakeCommand("stats", "--json"), &stats); err != nil {
 		return err
 	}
+
 	var mirrored int
 	var lost []string
 	for _, q := range stats.Queues {
@@ -400,6 +412,7 @@ func (s *soak) auditLosses() error {
 			return fmt.Errorf("%s has lost %d records, although it was not deleted", q.Queue, q.Lost)
 		}
 	}
+
 	text := fmt.Sprintf("of %d deleted queues, %d are mirrored and %d are listed as lost: %v",
 		s.injected[mirroredVisit], mirrored, len(lost), lost)
 	if mirrored == 0 || mirrored+len(lost) != s.injected[mirroredVisit] {
@@ -437,6 +450,7 @@ func (s *soak) readLake(queues ...string) map[partitionKey][]fetchedRecord {
 			if err := json.Unmarshal(line, &r); err != nil {
 				s.t.Fatalf("the lake of %s: %v: %s", queue, err, line)
 			}
+
 			at := partitionKey{queue, r.Partition}
 			if r.Offset != int64(len(lake[at])) {
 				s.t.Fatalf("the lake of %v has offset %d, want %d", at, r.Offset, len(lake[at]))

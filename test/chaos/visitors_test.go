@@ -86,11 +86,13 @@ func (c *cluster) call(method, path string, body []byte) error {
 			return err
 		}
 		req.Header.Set("Content-Type", "application/json")
+
 		resp, err := httpClient.Do(req)
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
+
 		out, err := io.ReadAll(resp.Body)
 		alreadyDeleted := method == http.MethodDelete && resp.StatusCode == http.StatusNotFound
 		if resp.StatusCode/100 != 2 && !alreadyDeleted {

@@ -52,6 +52,7 @@ func TestClientSuitePasses(t *testing.T) {
 				token = adminToken(t)
 			}
 			address := startProxy(t, c.start(t, env))
+
 			vars := harness.Env{
 				"QUEEN_URL":        address,
 				"QUEEN_SERVER_URL": address,
@@ -106,6 +107,7 @@ func startProxy(t *testing.T, broker *harness.Broker) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.ModifyResponse = func(resp *http.Response) error {
 		if resp.StatusCode < 400 {
@@ -114,6 +116,7 @@ func startProxy(t *testing.T, broker *harness.Broker) string {
 		body, err := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		resp.Body = io.NopCloser(bytes.NewReader(body))
+
 		noRoute := bytes.Contains(body, []byte("no_such_route")) && !outOfScope.MatchString(resp.Request.URL.Path)
 		if s := resp.StatusCode; noRoute || s == 401 || s == 403 || s == 405 || s >= 500 {
 			t.Errorf("%s %s: %s: %s", resp.Request.Method, resp.Request.URL, resp.Status, body)
@@ -126,6 +129,7 @@ func startProxy(t *testing.T, broker *harness.Broker) string {
 		}
 		w.WriteHeader(http.StatusBadGateway)
 	}
+
 	server := httptest.NewServer(proxy)
 	t.Cleanup(server.Close)
 	return server.URL

@@ -117,6 +117,7 @@ func startFaultyProxy(t *testing.T, broker *harness.Broker) string {
 		if isPop && attempt <= unusual {
 			r.URL.RawQuery += "&leaseSeconds=1" // lost messages return when their lease ends
 		}
+
 		request, _ := io.ReadAll(r.Body)
 		status, body, err := broker.Do(r.Method, r.URL.RequestURI(), request)
 
@@ -134,6 +135,7 @@ func startFaultyProxy(t *testing.T, broker *harness.Broker) string {
 		case attempt == unusual:
 			body = bytes.ReplaceAll(body, []byte(`"success":true`), []byte(`"success":false`))
 		}
+
 		w.WriteHeader(status)
 		w.Write(body)
 	}))

@@ -94,6 +94,7 @@ func (s rustSuite) check(t *testing.T, out string) {
 	if len(results) != s.tests {
 		t.Fatalf("%d tests ran, want %d:\n%s", len(results), s.tests, out)
 	}
+
 	failed := 0
 	for _, result := range results {
 		name, passed := result[1], result[2] == "ok"
@@ -101,6 +102,7 @@ func (s rustSuite) check(t *testing.T, out string) {
 		output, _, _ = strings.Cut(output, "\n---- ")
 		reason := cmp.Or(s.failures[name], s.failures["*"])
 		mustFail := reason != ""
+
 		switch {
 		case passed && mustFail:
 			t.Errorf("%s passes: remove it from the expected failures, and from compatibility.md", name)
@@ -111,5 +113,6 @@ func (s rustSuite) check(t *testing.T, out string) {
 			t.Errorf("%s failed:%s", name, output)
 		}
 	}
+
 	t.Logf("%d tests, %d expected failures", len(results), failed)
 }

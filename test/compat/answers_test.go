@@ -56,6 +56,7 @@ func TestColumnsAnswerLikeRealJSON(t *testing.T) {
 	const windows = 20
 	l := answers.Start(t)
 	bins, _ := harness.Build() // the lake has built them
+
 	// Python keeps the digits of large integers, which some versions of jq round.
 	read := func(file, records string) []string {
 		script := "import json, sys\ndata = json.load(open(sys.argv[1], 'rb'))\n" +
@@ -63,6 +64,7 @@ func TestColumnsAnswerLikeRealJSON(t *testing.T) {
 		out := output(t, exec.Command(bins.Python, "-Xutf8", "-c", script, filepath.Join(bins.Root, "bin", file)))
 		return strings.Split(strings.TrimSpace(string(out)), "\n")
 	}
+
 	sets := []struct {
 		name     string
 		payloads []string
@@ -93,6 +95,7 @@ func TestColumnsAnswerLikeRealJSON(t *testing.T) {
 		}
 		return r.Rows[0][0]
 	}
+
 	for _, set := range sets {
 		for _, queue := range []string{set.name, set.name + "_slowly"} {
 			files, table := l.Compare(t, db, queue, l.Files(queue)), l.Compare(t, db, queue, "lake.queen."+queue)
@@ -101,5 +104,6 @@ func TestColumnsAnswerLikeRealJSON(t *testing.T) {
 			}
 		}
 	}
+
 	l.Run("queen lake verify queen-dev/lake")
 }

@@ -71,6 +71,7 @@ func (c listedColumn) totals(payloads []string) []string {
 		default:
 			continue
 		}
+
 		if isHeld {
 			count++
 		}
@@ -106,10 +107,12 @@ func (r *typedReader) testAutomaticColumns(t *testing.T) {
 		for id := 1; id <= 3; id++ {
 			c.Nodes[id] = harness.LaunchBroker(t, c.Dir(id), c.Env(id), "sh", "-c", `exec "$0"`, l.bins.Queen)
 		}
+
 		for _, l.broker = range c.Nodes {
 			l.broker.WaitHealthy(t)
 		}
 	}
+
 	pushed := map[string][]string{}
 	// push returns the owner of the queue, once the table has the records and so many compactions.
 	push := func(queue string, compactions int64, payloads ...string) (owner int) {
@@ -119,10 +122,12 @@ func (r *typedReader) testAutomaticColumns(t *testing.T) {
 			items = append(items, harness.Item{Queue: queue, Partition: "p", TxID: id, Payload: payload})
 			pushed[queue] = append(pushed[queue], payload)
 		}
+
 		harness.Eventually(t, time.Minute, func() (bool, string) { // an election may be under way
 			err := l.broker.TryPush(items...)
 			return err == nil, fmt.Sprint(err)
 		})
+
 		harness.Eventually(t, time.Minute, func() (bool, string) {
 			for owner = range c.Nodes {
 				s, _ := c.Nodes[owner].QueueStatus(queue)
@@ -134,6 +139,7 @@ func (r *typedReader) testAutomaticColumns(t *testing.T) {
 		})
 		return owner
 	}
+
 	catalogs := 0
 	compare := func(queue string, mustHave ...string) {
 		t.Helper()
@@ -143,12 +149,14 @@ func (r *typedReader) testAutomaticColumns(t *testing.T) {
 			lacks := func(name string) bool { return !bytes.Contains(list, []byte(`"`+name+`"`)) }
 			return json.Unmarshal(list, &columns) == nil && !slices.ContainsFunc(mustHave, lacks), string(list)
 		})
+
 		catalogs++
 		catalog := fmt.Sprint("automatic", catalogs)
 		r.createCatalog(t, l, catalog, "iceberg", "iceberg.catalog.type", "rest",
 			"iceberg.rest-catalog.uri", l.broker.URL+"/iceberg")
 		duckDB := startSession(t, l.bins, "duckdb")
 		duckDB.execute(t, l.ddl(t, "duckdb", "s3://tables", "--iceberg", "--broker", l.broker.URL), "none")
+
 		checkTotals(t, r.session, catalog+".queen."+queue, columns, pushed[queue])
 		checkTotals(t, duckDB, "lake.queen."+queue, columns, pushed[queue])
 		checkTotals(t, duckDB, queue, columns, pushed[queue])
@@ -163,6 +171,7 @@ func (r *typedReader) testAutomaticColumns(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(events)) {
 		all = append(all, events[name]...)
 	}
+
 	start(daysAgo(today, 2, "12:00:00"))
 	push("github", 0, append(all, `{"in_last_record":7}`)...)
 	compare("github", "action", "sender__id", "repository__name", "in_last_record")
@@ -175,6 +184,7 @@ func (r *typedReader) testAutomaticColumns(t *testing.T) {
 	l.broker = cmp.Or(c.Nodes[1], c.Nodes[2])
 	push("stars", 0, append(events["star"], odd, `{"action":5,"after_failover":11}`)...)
 	compare("stars", "after_failover", "filename", "payload_Hour")
+
 	plain := startSession(t, l.bins, "duckdb")
 	plain.execute(t, l.ddl(t, "duckdb", l.lake), "")
 	const query = "SELECT filename, line, head FROM stars WHERE file_row_number = 1"

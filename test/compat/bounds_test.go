@@ -20,17 +20,21 @@ func TestFiltersOnTypedColumnsSkipFiles(t *testing.T) {
 	low := sample{payload: `{"s":"` + long + `","n":-1,"o":{"x":-0.0},"b":false,"t":"1969-01-01T00:00:00Z"}`}
 	high := sample{payload: `{"s":"paid","n":256,"o":{"x":2.5},"b":true,"t":"2026-01-01 00:00:00+00"}`}
 	none := sample{payload: `{}`}
+
 	l := newTypedLake(t)
 	l.restart(t, "2026-01-10 12:00:00")
 	l.addColumns(t, "events", eventColumns()...)
 	l.push(t, "events", []sample{low})
 	l.push(t, "events", []sample{none})
+
 	l.restart(t, "2026-01-11 12:00:00")
 	l.waitForCompactions(t, "events", "2026-01-10")
 	l.push(t, "events", []sample{high})
+
 	l.restart(t, "2026-01-12 12:00:00", "QUEEN_S3_LAYOUT", "per-partition")
 	l.push(t, "events", []sample{low, none})
 	l.push(t, "events", []sample{none})
+
 	l.queen(t, "lake", "verify", "s3://tables")
 	harness.MustBeClean(t, l.lake, "")
 
@@ -61,6 +65,7 @@ func TestFiltersOnTypedColumnsSkipFiles(t *testing.T) {
 			r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
 			table := r.inCatalog("events")
 			requote := strings.NewReplacer(`"`, r.quote[:1]).Replace
+
 			var checks []check
 			for _, c := range cases {
 				var ids []string
@@ -70,6 +75,7 @@ func TestFiltersOnTypedColumnsSkipFiles(t *testing.T) {
 					}
 				}
 				slices.Sort(ids)
+
 				if r.name == "pyiceberg" {
 					checks = append(checks, prunedAndNot(table, c.condition, c.files, ids)...)
 				} else if !strings.Contains(c.condition, "From") { // each engine has its own literals for times
@@ -77,6 +83,7 @@ func TestFiltersOnTypedColumnsSkipFiles(t *testing.T) {
 					checks = append(checks, wantCells(query, [][]string{{fmt.Sprint(len(ids))}}))
 				}
 			}
+
 			if r.name != "pyiceberg" { // an engine may try to answer these queries from metadata
 				for list, want := range map[string][]string{
 					`min("name"), max("name")`:       {long, "paid"},
@@ -86,6 +93,7 @@ func TestFiltersOnTypedColumnsSkipFiles(t *testing.T) {
 					checks = append(checks, wantCells("SELECT "+requote(list)+" FROM "+table, [][]string{want}))
 				}
 			}
+
 			r.check(t, checks...)
 		})
 	}

@@ -36,21 +36,25 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 		if r.name == "pyiceberg" {
 			t.Skip("PyIceberg reads only tables")
 		}
+
 		r.execute(t, l.ddl(t, r.name, l.lake), "")
 		for _, q := range []*typedQueue{events, again, lines} {
 			r.check(t, r.all(q.name, q, 0, r.inView))
 		}
 		r.check(t, r.filters("events", events, r.inView)...)
 		r.check(t, r.filters("again", again, r.inView)...)
+
 		if r.name == "duckdb" { // a glob over the whole bucket must not match the compacted files
 			query := "SELECT transaction_id FROM read_parquet('%s/**/*.parquet', hive_partitioning = false)"
 			r.check(t, wantCells(fmt.Sprintf(query, l.lake), slices.Concat(events.ids(), again.ids())))
 		}
 	})
+
 	each("catalog", func(t *testing.T, r *typedReader) {
 		r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
 		r.checkTables(t, r.inCatalog, events, again)
 		r.checkReplacedColumns(t, r.inCatalog("again"), again)
+
 		if r.name == "clickhouse" { // the statements have turned statistics off, because of the queue named again
 			r.must(t, "execute", "SET input_format_parquet_filter_push_down = 1")
 		}
@@ -59,12 +63,14 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 		for _, q := range past {
 			r.check(t, r.all(r.inCatalog(q.name), q, q.snapshot, record.inTable))
 		}
+
 		total := fmt.Sprint(len(events.records))
 		if r.name == "pyiceberg" {
 			query := `[[sum(e["data_file"]["record_count"] for e in %s.inspect.entries().to_pylist())]]`
 			r.check(t, wantCells(fmt.Sprintf(query, table), [][]string{{total}}))
 			return
 		}
+
 		r.check(t, r.filters("again", again, r.inView)...)
 		// An engine may try to answer this query from metadata. 12 samples have an OrderID, and the
 		// table has that column for 7 windows.
@@ -81,10 +87,12 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 	if len(l.compactedFiles(t, "2026-01-10")) == 0 {
 		t.Error("the dropped day had no compacted file")
 	}
+
 	l.gc(t)
 	if left := l.compactedFiles(t, "2026-01-10"); len(left) > 0 {
 		t.Errorf("gc has left compacted files of the dropped day: %v", left)
 	}
+
 	for _, object := range l.objects(t, "queue=*", "dt=2026-01-10") {
 		move(t, object, filepath.Join(t.TempDir(), "expired"))
 	}
@@ -96,6 +104,7 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 			r.check(t, check{query: "SELECT snapshot_id FROM lake.queen.events.snapshots", count: 3})
 		}
 	})
+
 	stop(t, l.broker)
 	each("no broker", func(t *testing.T, r *typedReader) {
 		if r.bucketTable == "" {
@@ -450,10 +459,12 @@ func (r *typedReader) all(table string, q *typedQueue, snapshot int64, want expe
 		}
 		list += ", " + value
 	}
+
 	timeTravel := ""
 	if snapshot != 0 {
 		timeTravel = fmt.Sprintf(r.timeTravel, snapshot)
 	}
+
 	var rows [][]string
 	for _, rec := range q.records {
 		values := []string{rec.id}
@@ -462,6 +473,7 @@ func (r *typedReader) all(table string, q *typedQueue, snapshot int64, want expe
 		}
 		rows = append(rows, values)
 	}
+
 	if r.name == "pyiceberg" {
 		return wantCells(fmt.Sprintf("%s.scan(selected_fields=(%s)%s)", table, list, timeTravel), rows)
 	}
@@ -476,6 +488,7 @@ func (r *typedReader) filters(table string, q *typedQueue, want expectation) (ch
 		if i < 0 {
 			continue
 		}
+
 		literal := f.literal
 		if q.columns[i].kind == "timestamptz" {
 			literal = fmt.Sprintf(r.timeLiteral, literal)
@@ -485,6 +498,7 @@ func (r *typedReader) filters(table string, q *typedQueue, want expectation) (ch
 		if r.name == "pyiceberg" {
 			query = fmt.Sprintf(`%s.scan(%q, selected_fields=("transaction_id",))`, table, condition)
 		}
+
 		var rows [][]string
 		for _, rec := range q.records {
 			if slices.Contains(f.matches, want(rec, i, q.columns[i])) {

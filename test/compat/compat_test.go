@@ -65,6 +65,7 @@ func TestEveryReaderReadsEveryRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := harness.StartGateway(t, t.TempDir(), "zstd", "gzip", "none", "parquet-zstd", "parquet-snappy")
+
 	for _, compression := range []string{"zstd", "gzip", "none", "parquet-zstd", "parquet-snappy"} {
 		t.Run(compression, func(t *testing.T) {
 			want := filepath.Join(t.TempDir(), "want.json")
@@ -76,10 +77,12 @@ func TestEveryReaderReadsEveryRecord(t *testing.T) {
 			if err := os.WriteFile(want, text, 0o600); err != nil {
 				t.Fatal(err)
 			}
+
 			runReaders(t, bins, g.Lake(compression), want, true)
 			if strings.HasPrefix(compression, "parquet") {
 				readGo(t, g.Lake(compression), rows)
 			}
+
 			corruptExpected(t, text, want)
 			runReaders(t, bins, g.Lake(compression), want, false)
 		})
@@ -99,6 +102,7 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 		env = env.With("QUEEN_S3_COMPRESSION", compression)
 	}
 	b := harness.StartBroker(t, t.TempDir(), env)
+
 	partitions := []string{"Default", "клиент/1", "a \"quoted\\ name\t", "a+b@c.d", "007"}
 	payloads, counts := map[string]string{}, map[string]int64{}
 	for round := range 3 {
@@ -117,11 +121,13 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 				}
 				payloads[name+it.TxID] = text
 			}
+
 			if err := b.Push(items...); err != nil {
 				t.Fatal(err)
 			}
 			counts[name] += int64(len(texts))
 		}
+
 		for name, n := range counts { // wait for the sink, so that each round gets its own objects
 			harness.Eventually(t, 60*time.Second, func() (bool, string) {
 				row, err := b.QueueStatus(name)
@@ -129,6 +135,7 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 			})
 		}
 	}
+
 	harness.MustBeClean(t, g.Lake(bucket), b.URL)
 	out := fetchLog(t, b, []string{"orders", "a/b 100%", oddQueue}, partitions)
 	for name, rows := range out {
@@ -152,6 +159,7 @@ func runReaders(t *testing.T, bins harness.Binaries, lake, want string, wantMatc
 	if code := cmd.ProcessState.ExitCode(); err != nil && code != 1 {
 		t.Fatalf("read.py: %v\n%s", err, out)
 	}
+
 	good, bad := 0, 0
 	for line := range strings.Lines(string(out)) {
 		switch {
@@ -163,6 +171,7 @@ func runReaders(t *testing.T, bins harness.Binaries, lake, want string, wantMatc
 			t.Fatalf("unexpected output of read.py:\n%s", out)
 		}
 	}
+
 	if strings.Contains(lake, "parquet") != strings.Contains(string(out), "pyarrow") {
 		t.Errorf("read.py detected the wrong format:\n%s", out)
 	}
@@ -202,6 +211,7 @@ func fetchLog(t *testing.T, b *harness.Broker, queues, partitions []string) map[
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		status, text, err := b.Do("POST", "/api/v1/fetch", body)
 		var response struct {
 			Entries []struct {
@@ -217,6 +227,7 @@ func fetchLog(t *testing.T, b *harness.Broker, queues, partitions []string) map[
 		if err != nil || status != 200 || json.Unmarshal(text, &response) != nil {
 			t.Fatalf("fetch: %d %v %.300s", status, err, text)
 		}
+
 		for _, e := range response.Entries {
 			if e.Error != "" {
 				t.Fatalf("fetch %s/%s: %s", queue, e.Partition, e.Error)

@@ -85,6 +85,7 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 		}
 		return checks
 	}
+
 	everything := func(r tableReader, tables map[string]string) (checks []check) {
 		for queue, table := range tables {
 			checks = append(checks, wantRows(f.rows[queue], r.all, table))
@@ -111,6 +112,7 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 
 	t.Run("gc and filters", func(t *testing.T) {
 		f.gc(t)
+
 		// Hide all objects except those of the last window, including an object of the same day. A
 		// reader that does not use the filter to skip the hidden objects will fail.
 		objects := f.objects(t, "queue="+bothLayouts, "dt=*")
@@ -121,6 +123,7 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 				defer move(t, object+".hidden", object)
 			}
 		}
+
 		newest := slices.MaxFunc(f.rows[bothLayouts], func(a, b row) int { return strings.Compare(a.TS, b.TS) }).TS
 		literal := strings.Replace(newest, "Z", "+00:00", 1) // PyIceberg rejects Z
 		f.read(t, b, func(r tableReader, tables map[string]string) []check {
@@ -137,6 +140,7 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 	t.Logf("%s", f.queen(t, "lake", "drop", "--before", "2026-01-11", "--yes",
 		"--broker", b.URL, "--token", signToken("admin")))
 	stop(t, b)
+
 	f.pushDay(t, "2026-01-13")
 	for _, object := range f.objects(t, "queue=*", "dt=2026-01-10") {
 		move(t, object, filepath.Join(t.TempDir(), "expired"))
@@ -145,9 +149,11 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 		f.rows[queue] = rowsSince(rows, "2026-01-11")
 	}
 	f.gc(t)
+
 	b = f.start(t)
 	f.token = "<TOKEN>" // the placeholder can stay, because authentication is now off
 	t.Run("dropped day", func(t *testing.T) { f.read(t, b, everything) })
+
 	stop(t, b)
 	t.Run("no broker", func(t *testing.T) { f.read(t, nil, everything) })
 }
@@ -232,6 +238,7 @@ func (f *tableFixture) pushDay(t *testing.T, date string) {
 	f.setClock(t, date+" 12:00:00")
 	partitions := []string{"Default", "клиент/1", "a \"quoted\\ name\t", "a+b@c.d 100%"}
 	payloads := append(typedPayloads(), textOnlyPayloads()[:9]...)
+
 	for _, run := range []struct {
 		layout string
 		queues []string
@@ -253,6 +260,7 @@ func (f *tableFixture) pushDay(t *testing.T, date string) {
 		if err := b.Push(items...); err != nil {
 			t.Fatal(err)
 		}
+
 		for queue, rows := range fetchLog(t, b, run.queues, partitions) {
 			if len(rows) != len(f.rows[queue])+len(payloads) {
 				t.Fatalf("the log of %s has %d records", queue, len(rows))
@@ -261,6 +269,7 @@ func (f *tableFixture) pushDay(t *testing.T, date string) {
 				rows[i].Payload = f.pushed[rows[i].TxID].Payload
 			}
 			f.rows[queue] = rows
+
 			harness.Eventually(t, time.Minute, func() (bool, string) {
 				s, err := b.QueueStatus(queue)
 				f.versions[queue] = s.Iceberg.Version
@@ -338,6 +347,7 @@ func (f *tableFixture) read(t *testing.T, b *harness.Broker, checks func(tableRe
 				args = append(args, "--broker", b.URL)
 				names = regexp.MustCompile(`queue=(\S+) is (.*)`)
 			}
+
 			statements := string(f.queen(t, args...))
 			tables := map[string]string{}
 			for _, m := range names.FindAllStringSubmatch(statements, -1) {
@@ -347,6 +357,7 @@ func (f *tableFixture) read(t *testing.T, b *harness.Broker, checks func(tableRe
 			if !slices.Equal(slices.Sorted(maps.Keys(tables)), slices.Sorted(maps.Keys(f.rows))) {
 				t.Fatalf("not one table for each queue:\n%s", statements)
 			}
+
 			s := startSession(t, f.bins, r.name)
 			s.execute(t, statements, f.token)
 			s.check(t, checks(r, tables)...)

@@ -39,6 +39,7 @@ func (l *typedLake) fillTopic(t *testing.T, topic string) (rows [][]string) {
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	expect := func(value []byte, n string) {
 		hex := null
 		if value != nil {
@@ -46,10 +47,12 @@ func (l *typedLake) fillTopic(t *testing.T, topic string) (rows [][]string) {
 		}
 		rows = append(rows, []string{fmt.Sprint(len(rows)), hex, n})
 	}
+
 	const decoy = `"}],"text":"a","value":1,\`
 	headers := slices.Repeat([]kgo.RecordHeader{
 		{Key: decoy, Value: []byte(decoy)}, {Key: "\xff", Value: []byte{0}}, {Key: "text"},
 	}, 300)
+
 	var records []*kgo.Record
 	for _, value := range kafkaValues() {
 		n := null
@@ -84,6 +87,7 @@ func (l *typedLake) fillTopic(t *testing.T, topic string) (rows [][]string) {
 		}
 		expect(c.value, null)
 	}
+
 	harness.Eventually(t, time.Minute, func() (bool, string) {
 		s, err := l.broker.QueueStatus(topic)
 		return s.Records == int64(len(rows)), fmt.Sprintf("%+v %v", s, err)

@@ -40,6 +40,7 @@ func readGo(t *testing.T, lake string, want map[string][]row) {
 				got = append(got, readGoFile(t, name, queue)...)
 			}
 		}
+
 		sorted(got)
 		if len(got) != len(want[queue]) {
 			t.Fatalf("parquet-go reads %d records of %q, %d were pushed", len(got), queue, len(want[queue]))
@@ -70,6 +71,7 @@ func readGoFile(t *testing.T, name, queue string) (out []row) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		t.Fatal(err)
@@ -78,12 +80,14 @@ func readGoFile(t *testing.T, name, queue string) (out []row) {
 	if err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
+
 	m := opened.Metadata()
 	if m.CreatedBy != "queen-s3" || m.Version != 1 || len(m.KeyValueMetadata) != 3 ||
 		m.KeyValueMetadata[0].Key != "queen.envelope" ||
 		m.KeyValueMetadata[1].Value != queue || m.KeyValueMetadata[2].Key != "queen.tenant" {
 		t.Errorf("%s: created by %q, version %d, pairs %v", name, m.CreatedBy, m.Version, m.KeyValueMetadata)
 	}
+
 	// parquet-go prints INT(64,true) even for an int64 column that has no logical type.
 	const schema = `message queen_record {
 	required binary partition (STRING) = 1;
@@ -95,6 +99,7 @@ func readGoFile(t *testing.T, name, queue string) (out []row) {
 	if got := opened.Schema().String(); got != schema {
 		t.Errorf("%s: schema\n%s", name, got)
 	}
+
 	r := parquet.NewGenericReader[goRow](f)
 	defer r.Close()
 	for batch := make([]goRow, 100); ; {
@@ -108,6 +113,7 @@ func readGoFile(t *testing.T, name, queue string) (out []row) {
 				g.Partition, g.Offset, g.TxID, g.TS.UTC().Format("2006-01-02T15:04:05.000000Z"), *g.Payload,
 			})
 		}
+
 		if errors.Is(err, io.EOF) {
 			return out
 		}

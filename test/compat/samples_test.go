@@ -66,6 +66,7 @@ func strictSamples() []sample {
 		return sample{payload: payload, stored: cells{name: value}}
 	}
 	at := func(text, value string) sample { return one(`{"t":"`+text+`"}`, "From", value) }
+
 	return []sample{
 		{
 			payload: `{"s":"paid", "n":7, "o":{"x":42.50}, "b":true, "t":"2026-01-12T10:00:00.5+01:00"}`,

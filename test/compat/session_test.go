@@ -29,15 +29,18 @@ func startSession(t *testing.T, bins harness.Binaries, reader string) *session {
 	if err == nil && reader == "duckdb" {
 		python = fallback
 	}
+
 	cmd := exec.Command(python, "-B", filepath.Join(bins.Root, "test", "compat", "tables.py"), reader)
 	cmd.Dir = t.TempDir()
 	cmd.Env = append(os.Environ(), "TZ=UTC", "AWS_EC2_METADATA_DISABLED=true")
+
 	log, err := os.Create(filepath.Join(cmd.Dir, "stderr"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer log.Close()
 	cmd.Stderr = log
+
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -46,6 +49,7 @@ func startSession(t *testing.T, bins harness.Binaries, reader string) *session {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -116,6 +120,7 @@ func (s *session) check(t *testing.T, checks ...check) {
 		if c.rows != nil && got.Error == "" {
 			difference = describeDifference(got.Rows, c.rows)
 		}
+
 		switch {
 		case c.fails && got.Error != "":
 			t.Logf("fails as it should: %.60s: %.300q", c.query, got.Error)

@@ -45,6 +45,7 @@ func timeSamples() (samples []sample) {
 			payload: `{"t":"` + text + `","s":"` + text + `"}`, stored: cells{"t": want, "s": want},
 		})
 	}
+
 	for _, n := range [][3]string{ // the field and its column, the number, the time
 		{"t", "1768208400", null},
 		{"t", `"1768208400"`, null},

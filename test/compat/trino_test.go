@@ -68,6 +68,7 @@ func startTrino(t *testing.T, bins harness.Binaries) string {
 			t.Fatal(err)
 		}
 	}
+
 	port := freeport.Reserve(t)
 	address := fmt.Sprint("http://127.0.0.1:", port)
 	config := writeFile(t, fmt.Appendf(nil, `node.environment=test
@@ -80,6 +81,7 @@ plugin.dir=%s
 catalog.management=dynamic
 catalog.store=memory
 `, port, address, dir))
+
 	cmd := exec.Command(filepath.Join(home, "bin", "java"), "-Xmx1500m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
 		"-Duser.timezone=Asia/Kolkata", // no result may depend on the server's zone
 		"-Dconfig="+config, "-cp", filepath.Join(server, "lib", "*"), "io.trino.server.TrinoServer")
@@ -124,6 +126,7 @@ func (r *typedReader) testObjectsAndTables(t *testing.T) {
 	l, today := newTypedLake(t), time.Now()
 	l.env = l.env.With("QUEEN_S3_ICEBERG_COMPACT", "false")
 	r.createHiveCatalog(t, l)
+
 	const odd = "a/b 100%"
 	jsonl := []string{"QUEEN_S3_FORMAT", "jsonl", "QUEEN_S3_ICEBERG", "false"}
 	writeLines := func(clock, compression string) {
@@ -131,6 +134,7 @@ func (r *typedReader) testObjectsAndTables(t *testing.T) {
 		if l.queues["lines"] == nil {
 			l.addColumns(t, "lines", eventColumns()...)
 		}
+
 		l.send(t, "lines", eventSamples())
 		lines := l.queues["lines"]
 		for i := range lines.records {
@@ -144,16 +148,19 @@ func (r *typedReader) testObjectsAndTables(t *testing.T) {
 	l.push(t, "events", eventSamples())
 	l.addColumns(t, "events", eventColumns()...)
 	l.push(t, "events", eventSamples())
+
 	l.push(t, "times", timeSamples())
 	l.addColumns(t, "times", column{name: "t", kind: "timestamptz", path: "t"})
 	for _, unit := range []string{"s", "ms", "us", "ns"} {
 		l.addColumns(t, "times", column{name: unit, kind: "timestamptz/" + unit, path: unit})
 	}
 	l.push(t, "times", timeSamples())
+
 	l.addColumns(t, "again", column{name: "v", kind: "long", path: "v"}, column{name: "w", kind: "long", path: "a"})
 	l.push(t, "again", againSamples(false))
 	l.replaceAgain(t)
 	l.push(t, "again", againSamples(true))
+
 	l.push(t, odd, []sample{{payload: `"é 🛒"`}})
 	events, times, again, lines := l.queues["events"], l.queues["times"], l.queues["again"], l.queues["lines"]
 
@@ -170,6 +177,7 @@ func (r *typedReader) testObjectsAndTables(t *testing.T) {
 	l.restart(t, daysAgo(today, 1, "07:00:00"))
 	l.push(t, "events", eventSamples())
 	l.push(t, odd, []sample{{payload: `42.00`}})
+
 	r.check(t, r.all("lines", lines, 0, r.inView), r.all("events", events, 0, r.inView))
 	const columns = `SELECT "partition", "offset", transaction_id, ts, payload, dt, hour FROM `
 	r.check(t, wantCells(columns+"lines", l.catRows(t, "lines")), wantCells(columns+"a_b_100_", l.catRows(t, odd)))
@@ -192,6 +200,7 @@ func (r *typedReader) testObjectsAndTables(t *testing.T) {
 	r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--broker", l.broker.URL, "--token", l.token), l.token)
 	r.checkTables(t, r.inCatalog, times)
 	r.check(t, check{query: "DROP TABLE " + r.inCatalog("events"), fails: true})
+
 	l.restart(t, daysAgo(today, 1, "08:00:00"))
 	l.push(t, "events", eventSamples())
 	r.checkTables(t, r.inCatalog, events)
@@ -227,6 +236,7 @@ func (r *typedReader) testGlue(t *testing.T) {
 	c := harness.NewCluster(t, l.env.With("PORT", "", "QUEEN_S3_LEASE_TTL_MS", "3000",
 		"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", "0",
 		"QUEEN_S3_GLUE_DATABASE", "queen", "QUEEN_S3_GLUE_ENDPOINT", glue.proxy))
+
 	start := func(dateTime string) {
 		for id := range c.Nodes {
 			c.Nodes[id].Kill()
@@ -236,10 +246,12 @@ func (r *typedReader) testGlue(t *testing.T) {
 		for id := 1; id <= 3; id++ {
 			c.Nodes[id] = harness.LaunchBroker(t, c.Dir(id), c.Env(id), "sh", "-c", `exec "$0"`, l.bins.Queen)
 		}
+
 		for _, l.broker = range c.Nodes {
 			l.broker.WaitHealthy(t)
 		}
 	}
+
 	events := l.queue("events")
 	var owner int
 	push := func() {
@@ -248,6 +260,7 @@ func (r *typedReader) testGlue(t *testing.T) {
 			err := l.broker.TryPush(items...)
 			return err == nil, fmt.Sprint(err)
 		})
+
 		harness.Eventually(t, time.Minute, func() (bool, string) {
 			for _, owner = range slices.Sorted(maps.Keys(c.Nodes)) {
 				s, _ := c.Nodes[owner].QueueStatus("events")
@@ -259,6 +272,7 @@ func (r *typedReader) testGlue(t *testing.T) {
 			return false, "no node has published the records"
 		})
 	}
+
 	compare := func(q *typedQueue) {
 		t.Helper()
 		glue.waitFor(t, q.name, q.snapshot)
@@ -284,11 +298,13 @@ func (r *typedReader) testGlue(t *testing.T) {
 	for range 3 {
 		push()
 	}
+
 	out := l.queen(t, "lake", "gc", "s3://tables", "--min-age", "0s", "--delete")
 	if !strings.Contains(string(out), "because Glue is behind") {
 		t.Errorf("gc does not say what it has kept:\n%s", out)
 	}
 	compare(behind)
+
 	harness.Eventually(t, time.Minute, func() (bool, string) {
 		_, out := harness.RunCommand(t, "status", "--broker", l.broker.URL)
 		warns := strings.Contains(out, "cannot be updated in AWS Glue")
@@ -303,6 +319,7 @@ func (r *typedReader) testGlue(t *testing.T) {
 		text, err := os.ReadFile(strings.Join(files, ""))
 		return string(text) == fmt.Sprint(events.snapshot), fmt.Sprint(string(text), err)
 	})
+
 	l.gc(t)
 	compare(events)
 	r.check(t, check{query: `SELECT 1 FROM glue.queen."events$files" WHERE file_path LIKE '%.pq'`, count: 1})

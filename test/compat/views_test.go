@@ -42,6 +42,7 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := harness.StartGateway(t, t.TempDir(), "views")
+
 	cases := []struct {
 		name, engine, target string
 		printed              []byte
@@ -51,6 +52,7 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 		{name: "clickhouse-s3", engine: "clickhouse", target: "s3://views"},
 		{name: "spark", engine: "spark", target: g.Lake("views")},
 	}
+
 	ddl := func(args ...string) []byte {
 		cmd := exec.Command(bins.Queen, append([]string{"lake", "ddl", "--for"}, args...)...)
 		cmd.Env = harness.SinkEnv(g.URL, "views").List()
@@ -58,6 +60,7 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 		return regexp.MustCompile(`FROM s3\('[^']*'`).ReplaceAll(output(t, cmd),
 			[]byte("$0, '"+harness.AccessKey+"', '"+harness.SecretKey+"'"))
 	}
+
 	want, err := json.Marshal(fillBothFormats(t, bins, g, "views", func() {
 		for i, c := range cases {
 			cases[i].printed = ddl(c.engine, c.target)
@@ -68,6 +71,7 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 	}
 	right := writeFile(t, want)
 	wrong := writeFile(t, bytes.Replace(want, []byte("42.00"), []byte("42.0"), 1))
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			statements := slices.Concat(bytes.ReplaceAll(c.printed, []byte("a_b_100_"), []byte("outdated")),
@@ -75,6 +79,7 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 			views := exec.Command(bins.Python, "-B", filepath.Join(bins.Root, "test", "compat", "views.py"), c.engine,
 				writeFile(t, statements), right, wrong)
 			views.Dir = t.TempDir()
+
 			out := output(t, views)
 			if !regexp.MustCompile(`^ok .*\nFAIL .*42\.0.*\n$`).Match(out) {
 				t.Errorf("want ok for the right rows and FAIL for the wrong ones:\n%s", out)
@@ -93,12 +98,14 @@ func fillBothFormats(
 	t.Helper()
 	env := harness.SinkEnv(g.URL, bucket).With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "300",
 		"QUEEN_S3_SAFE_GUARD_MS", "50", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "100", "QUEEN_MAX_BODY_BYTES", "50331648")
+
 	queues := map[string][]string{
 		"a/b 100%": typedPayloads(), oddQueue: slices.Concat(textOnlyPayloads(), difficultPayloads()),
 	}
 	partitions := []string{"Default", "клиент/1", "a \"quoted\\ name\t", `,"payload":`, "007"}
 	payloads := map[string]string{}
 	dir := t.TempDir()
+
 	for round, compression := range []string{"zstd", "gzip"} {
 		b := harness.StartBroker(t, dir, env.With("QUEEN_S3_COMPRESSION", compression))
 		for queue, texts := range queues {
@@ -110,6 +117,7 @@ func fillBothFormats(
 			if status, text, err := b.Do("POST", "/api/v1/configure", request); status != 200 {
 				t.Fatalf("configure: %d %s %v", status, text, err)
 			}
+
 			for i, text := range texts {
 				id := fmt.Sprintf(`%s %d/%d é,"payload":`, queue, round, i)
 				item := harness.Item{Queue: queue, Partition: partitions[i%len(partitions)], TxID: id, Payload: text}
@@ -121,16 +129,19 @@ func fillBothFormats(
 				}
 				payloads[id] = text
 			}
+
 			harness.Eventually(t, 2*time.Minute, func() (bool, string) {
 				status, err := b.QueueStatus(queue)
 				return err == nil && status.Records == int64(len(texts)), fmt.Sprintf("%+v %v", status, err)
 			})
 		}
+
 		b.Kill()
 		if round == 0 {
 			between()
 		}
 	}
+
 	out := map[string][]row{}
 	for queue, texts := range queues {
 		cat := exec.Command(bins.Queen, "lake", "cat", "--queue", queue, g.Lake(bucket))

@@ -37,6 +37,7 @@ func openPage(t *testing.T, url string) *page {
 	if err != nil {
 		t.Fatalf("install Chromium: %v", err)
 	}
+
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.DisableGPU,
 		chromedp.StartTimeout(patience), chromedp.Flag("disable-component-update", true),
 		// No name but plainHost resolves, so the console must work without the internet.
@@ -45,6 +46,7 @@ func openPage(t *testing.T, url string) *page {
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox)
 	}
+
 	ctx, closeBrowser := chromedp.NewExecAllocator(context.Background(), options...)
 	ctx, closeTab := chromedp.NewContext(ctx)
 	messages := chromedp.Console(ctx)
@@ -57,11 +59,13 @@ func openPage(t *testing.T, url string) *page {
 			}
 		}
 	})
+
 	t.Cleanup(func() {
 		closeTab()
 		closeBrowser()
 		reading.Wait()
 	})
+
 	p := &page{t: t, ctx: ctx}
 	p.do(chromedp.EmulateViewport(1280, 720), chromedp.Navigate(url))
 	return p
@@ -184,6 +188,7 @@ func (p *page) screenshot(name string) {
 	if bad := regexp.MustCompile(`NaN|undefined|\[object|Infinity`).FindString(p.text("body")); bad != "" {
 		p.t.Errorf("%s: the page shows %s", name, bad)
 	}
+
 	dir := os.Getenv("SCREENSHOTS")
 	if dir == "" {
 		return

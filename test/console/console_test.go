@@ -176,6 +176,7 @@ func produce(t *testing.T, b *harness.Broker, queues ...string) {
 						Payload: fmt.Sprintf(`{"order":%d,"status":"paid","total":%d.50}`, round*1000+n, n)})
 				}
 			}
+
 			_ = b.TryPush(items...) // pushes may fail, because the test stops nodes
 			_, _, _ = b.Do("GET", "/api/v1/pop/queue/"+queues[0]+
 				"?consumerGroup=billing&subscriptionMode=all&autoAck=true&batch=220&partitions=12", nil)
@@ -223,19 +224,23 @@ func TestCluster(t *testing.T) {
 	}
 	p.expect(".tiles", `Pushed [1-9][\d,.K]*/s Consumed [1-9]`)
 	p.expectLine("#rates")
+
 	if os.Getenv("SCREENSHOTS") != "" {
 		time.Sleep(time.Minute) // fills the charts
 	}
 	p.screenshot("healthy")
+
 	p.activate("Dark theme")
 	p.waitFor(`getComputedStyle(document.body).backgroundColor == "rgb(15, 17, 23)"`)
 	p.activate("orders")
 	p.activate("Lake")
 	p.expect("#windows tbody", "Window 1")
 	p.screenshot("queue-dark")
+
 	p.do(chromedp.Reload())
 	p.activate("Light theme") // the dark theme has survived the reload
 	p.activate("Queen")
+
 	p.do(chromedp.EmulateViewport(390, 800))
 	p.expect("#nodes", "Leader")
 	p.screenshot("narrow")
@@ -360,6 +365,7 @@ func TestCauses(t *testing.T) {
 		b := harness.StartBroker(t, dataDir(t), env.With(c.settings...))
 		// Ignore the error, because the push fails in the case "disk-full".
 		_ = b.Push(harness.Item{Queue: "orders", Partition: "p", Payload: "1"})
+
 		p.do(chromedp.Navigate(b.URL))
 		expectProblem(p, b, c.title, c.advice)
 		p.screenshot(c.name)
@@ -408,10 +414,12 @@ func TestLogin(t *testing.T) {
 		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_PORT", port, "QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1",
 		"QUEEN_PROXY_CP_TOKEN", controlToken, "QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32)))
 	proxy := "http://127.0.0.1:" + port
+
 	sign := func(role string) string {
 		token, _ := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{"role": role}).SignedString([]byte(secret))
 		return token
 	}
+
 	var acme struct {
 		Key struct {
 			APIKey string `json:"api_key"`
@@ -421,6 +429,7 @@ func TestLogin(t *testing.T) {
 	call(t, "POST", proxy+"/api/cp/provision", control, `{"tenant_slug":"acme"}`, &acme)
 	call(t, "POST", proxy+"/api/v1/push", "Authorization: Bearer "+acme.Key.APIKey,
 		`{"items":[{"queue":"invoices","payload":"classified"}]}`, nil)
+
 	call(t, "PUT", proxy+"/api/cp/clusters/acme/s3", control, fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1",
 		"pathStyle":true,"bucket":"acme-lake","accessKey":%q,"secretKey":%q,"queues":"*","start":"earliest",
 		"maxWindowMs":1000}`, gateway.URL, harness.AccessKey, harness.SecretKey), nil)
@@ -433,6 +442,7 @@ func TestLogin(t *testing.T) {
 		p.waitFor(`document.activeElement.id == "token" && document.activeElement.value == ""`)
 		p.press(token + kb.Enter)
 	}
+
 	p.expect("main", "^Sign in")
 	p.screenshot("login")
 	signIn("guess")
@@ -440,10 +450,12 @@ func TestLogin(t *testing.T) {
 	signIn(sign("write-only"))
 	p.expect("[role=alert]", "Insufficient permissions")
 	p.screenshot("login-denied")
+
 	signIn(sign("read-only"))
 	p.expect("#queues tbody a", "^orders$")
 	p.expect("#tenants tbody", "^acme Healthy s3://acme-lake/queen 1 ")
 	p.screenshot("operator")
+
 	p.activate("acme")
 	p.activate("invoices")
 	p.expect(".tiles", "^Depth 1 ")
@@ -451,6 +463,7 @@ func TestLogin(t *testing.T) {
 	p.activate("Lake")
 	p.expect("#mirror", "Owner Node 1")
 	p.expect("#windows", "^$") // the operator must not see another tenant's windows
+
 	p.activate("Sign out")
 	p.expect("main", "^Sign in")
 	p.waitFor("sessionStorage.length == 0")
@@ -461,6 +474,7 @@ func TestLogin(t *testing.T) {
 	p.expect("#sink", "s3://acme-lake/")
 	p.expect("#nodes, #tenants", "^$")
 	p.screenshot("tenant")
+
 	p.activate("invoices")
 	p.expect("#latest .payload", `^"classified"$`)
 	p.activate("Lake")
@@ -478,6 +492,7 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 		`"</pre><script>window.attacked=1</script>"`, fmt.Sprintf("%q", markup),
 		`"` + strings.Repeat("x", 300_000) + `"`, `"after the long one"`,
 	}
+
 	for _, format := range []string{"jsonl", "parquet"} {
 		t.Run(format, func(t *testing.T) {
 			gateway, env := newLake(t, "*")
@@ -494,6 +509,7 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			b.Kill()
 			b = harness.StartBroker(t, dir, env.With("QUEEN_S3_FORMAT", format))
 			call(t, "GET", b.URL+"/api/v1/pop/queue/__proto__?consumerGroup="+url.QueryEscape(markup), "", "", nil)
@@ -501,6 +517,7 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 			p := openPage(t, b.URL)
 			p.expect("#queues tbody", "(.*Mirroring){6}")
 			p.screenshot("hostile-names")
+
 			want, _ := json.Marshal(payloads)
 			for _, name := range names {
 				p.activate(strings.ReplaceAll(name, "\u202e", `\u{202e}`))
@@ -509,6 +526,7 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 				p.activate("Lake")
 				p.expect("#windows tbody", "Window 1")
 				expectQuery(p, gateway, payloads...)
+
 				p.activate("Window 1")
 				p.waitFor(`JSON.stringify([...document.querySelectorAll(".payload")].map((e) => e.textContent))
 					== JSON.stringify(%s.map((payload) => payload.slice(0, 500)))`, want)
@@ -541,17 +559,20 @@ func TestTenThousandQueues(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	p := openPage(t, b.URL+"/#/queues")
 	p.expect("#queues footer", "^1–25 of 10,000")
 	p.activate("Next")
 	p.expect("#queues tbody a", `^queue-00025( \S+){23} queue-00049$`)
 	p.screenshot("many-queues")
+
 	p.press("/")
 	// chromedp types the slash into the search field, although the page has cancelled the keydown.
 	// Select the slash, so that the next keys replace it.
 	p.eval("document.activeElement.select()")
 	p.press("UE-0998")
 	p.expect("#queues tbody a", `^queue-09980( \S+){9}$`)
+
 	p.activate("queue-09987")
 	p.expect("h1", "queue-09987")
 	p.eval("history.back()")

@@ -22,6 +22,7 @@ func TestKafkaGroupShowsItsLag(t *testing.T) {
 		}
 	}
 	pop(t, b, "?batch=38&autoAck=true") // a Queen group with the same name, and without lag
+
 	member, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:"+port),
 		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
 	if err != nil {
@@ -42,6 +43,7 @@ func TestKafkaGroupShowsItsLag(t *testing.T) {
 	p.activate("Groups")
 	p.expect("#groups tbody", `^billing orders Kafka \S+ 37 .* billing orders HTTP – 0 – 0$`)
 	p.screenshot("groups")
+
 	p.activate("billing")
 	p.expect("#partitions tbody", `^0 37 .* 1 38`)
 	p.waitFor(`document.querySelector("#seek") === null`) // it would move the Queen group
@@ -51,10 +53,12 @@ func TestKafkaGroupShowsItsLag(t *testing.T) {
 func TestKafkaRecordShowsKeyValueAndHeaders(t *testing.T) {
 	const value, markup = `{"id":9007199254740993,"total":42.00}`, "<img src=x>"
 	const lookalike = `{"kafka":1,"timestamp":1,"value":1,"more":2}`
+
 	_, env := newLake(t, "orders")
 	port := fmt.Sprint(freeport.Reserve(t))
 	b := harness.StartBroker(t, t.TempDir(), env.With("QUEEN_KAFKA_PORT", port))
 	call(t, "POST", b.URL+"/api/v1/configure", "", `{"queue":"orders","options":{}}`, nil)
+
 	producer, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:"+port), kgo.DefaultProduceTopic("orders"),
 		kgo.ManualFlushing()) // one batch, and so one window
 	if err != nil {
@@ -79,6 +83,7 @@ func TestKafkaRecordShowsKeyValueAndHeaders(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.WaitWindows(t, "orders", 1, patience)
+
 	push(t, b, "orders", lookalike)
 	m := pop(t, b, "/partition/0?batch=1")[0]
 	call(t, "POST", b.URL+"/api/v1/ack", "", fmt.Sprintf(

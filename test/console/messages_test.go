@@ -55,6 +55,7 @@ func TestEveryTypedColumnIsReadable(t *testing.T) {
 		{"placed_at", "timestamptz", `"2026-10-03T06:37:37.501942Z"`},
 		{"paid", "boolean", "true"},
 	}
+
 	for _, count := range []int{7, sinkapi.MaxColumns} {
 		queue := fmt.Sprint("orders-", count)
 		var names, columns, fields []string
@@ -68,6 +69,7 @@ func TestEveryTypedColumnIsReadable(t *testing.T) {
 			columns = append(columns, fmt.Sprintf(`{"name":%q,"type":%q}`, name, k.kind))
 			fields = append(fields, fmt.Sprintf("%q:%s", name, k.value))
 		}
+
 		call(t, "POST", b.URL+"/api/v1/configure", "",
 			fmt.Sprintf(`{"queue":%q,"options":{"columns":[%s]}}`, queue, strings.Join(columns, ",")), nil)
 		push(t, b, queue, slices.Repeat([]string{"{" + strings.Join(fields, ",") + "}"}, 3)...)
@@ -76,6 +78,7 @@ func TestEveryTypedColumnIsReadable(t *testing.T) {
 			p.do(chromedp.Navigate("about:blank"), chromedp.EmulateViewport(width, 800),
 				chromedp.Navigate(b.URL+"/#/messages?queue="+queue))
 			p.expect("#messages .payload", `^\{"order_id0"`)
+
 			var seen []string
 			for {
 				p.screenshot(fmt.Sprintf("typed-%d-%d-from-%d", count, width, len(seen)))

@@ -82,6 +82,7 @@ func TestPoisonMessage(t *testing.T) {
   ],
   "currency": null
 }`)
+
 			p.activate("Copy")
 			p.expect(".record", "Copied")
 			screenshot("2-dead-letter")
@@ -96,6 +97,7 @@ func TestPoisonMessage(t *testing.T) {
 			p.expect("dialog", "Every group of the queue gets the new message")
 			p.activate("Cancel")
 			p.expect("dialog", "^$")
+
 			p.activate("Replay…")
 			p.expect("dialog", "Only the group billing gets the new message")
 			screenshot("3-confirm")
@@ -108,6 +110,7 @@ func TestPoisonMessage(t *testing.T) {
 			p.expect(".tiles", "^Consumer lag 43 ")
 			p.expect("#partitions tbody", `^cust-0 15 .* cust-2 15 .* cust-1 13 .* 0 3 16$`)
 			screenshot("5-group")
+
 			// The repaired consumer starts.
 			if got := pop(t, b, "/partition/cust-1?autoAck=true"); string(got[len(got)-1].Data) != poison {
 				t.Errorf("the consumer got %s", got[len(got)-1].Data)
@@ -121,6 +124,7 @@ func TestPoisonMessage(t *testing.T) {
 			p.activate("Lake")
 			p.expect("#windows tbody", "Window 1")
 			screenshot("6-queue")
+
 			p.activate("Window 1")
 			p.expect("#records tbody", `"order":1000`)
 			p.waitFor(`document.querySelector(".payload").getBoundingClientRect().bottom < innerHeight`)
@@ -140,14 +144,17 @@ func TestBrowseAndSeek(t *testing.T) {
 	p.activate("Messages")
 	p.expect("#messages footer", `^25 messages\. Show older`)
 	p.expect("#messages tbody", `^\S+ \S+ cust-2 14 .* cust-1 5 Pending \S+$`)
+
 	// The first page ends in the middle of a push, whose messages all have the same timestamp.
 	p.activate("Show older")
 	p.expect("#messages footer", "^45 messages. This is the end")
 	p.expect("#messages tbody", ` cust-1 5 Pending \S+ \S+ \S+ cust-1 4 .* cust-0 0 Pending \S+$`)
+
 	p.activate("Show oldest first")
 	p.expect("#messages tbody", `^\S+ \S+ cust-0 0 `)
 	p.activate("Show newest first")
 	p.expect("#messages tbody", `^\S+ \S+ cust-2 14 `)
+
 	// A group that waits at offset 0 links to that offset, and not to the newest message.
 	p.do(chromedp.Navigate(b.URL + "/#/group?queue=orders&group=billing"))
 	p.activate("cust-2")
@@ -155,6 +162,7 @@ func TestBrowseAndSeek(t *testing.T) {
 	p.fill("partition", "cust-1")
 	p.fill("offset", "3"+kb.Enter)
 	p.expect("#messages tbody", `^\S+ \S+ cust-1 3 Passed \S+ \S+ \S+ cust-1 4 Pending`)
+
 	p.activate("Offset")
 	p.expect("#messages tbody", `^\S+ \S+ cust-1 14 `)
 	p.activate(`{"order":1043,"total":43.50,"currency":"EUR"}`)
@@ -162,6 +170,7 @@ func TestBrowseAndSeek(t *testing.T) {
 	p.screenshot("messages-400")
 	p.do(chromedp.EmulateViewport(1280, 720))
 	p.screenshot("messages")
+
 	p.fill("from", "2999-01-01 06:00"+kb.Enter)
 	p.expect("#messages", "no such message")
 	p.fill("from", "yesterday"+kb.Enter)
@@ -171,10 +180,12 @@ func TestBrowseAndSeek(t *testing.T) {
 	p.activate("billing")
 	p.fill("to", "2999-01-01"+kb.Enter)
 	p.expect("[role=alert]", "in the future")
+
 	p.fill("to", "end"+kb.Enter)
 	p.expect("dialog", "Partition All To The end Skipped 41 messages Repeated 0 messages")
 	p.screenshot("seek")
 	p.activate("Cancel")
+
 	p.fill("partition", ".."+kb.Enter) // in a path, ".." would select the whole queue
 	p.expect("[role=alert]", "cannot send the name")
 	p.fill("partition", "cust-1")
@@ -191,18 +202,21 @@ func TestRemovedTime(t *testing.T) {
 	b := harness.StartBroker(t, t.TempDir(), env)
 	pushOrders(t, b)
 	pop(t, b, "?batch=1&autoAck=true")
+
 	harness.RunCommand(t, "queue", "configure", "orders", "retentionEnabled=true", "retentionSeconds=1",
 		"--broker", b.URL)
 	harness.Eventually(t, patience, func() (bool, string) {
 		_, body, err := b.Do("POST", "/api/v1/partitions/changed", []byte(`{"entries":[{"queue":"orders"}]}`))
 		return strings.Contains(string(body), "removedBefore"), fmt.Sprint(string(body), err)
 	})
+
 	p := openPage(t, b.URL+"/#/messages?queue=orders&from=30d")
 	p.expect("#removed", "^Retention has removed the messages before 20")
 	push(t, b, "orders", "1")
 	p.do(chromedp.Navigate(b.URL + "/#/messages?queue=orders&partition=cust-1&offset=0"))
 	p.expect("#removed", "and with them the offsets below 1[56] of this partition") // 16 once the new one has expired
 	p.screenshot("messages-removed")
+
 	p.do(chromedp.Navigate(b.URL + "/#/messages?queue=orders&search=EUR"))
 	p.expect("#removed, #messages footer", "^Retention has removed .* UTC. No match in")
 
@@ -309,6 +323,7 @@ func TestTimeAxisHasSeveralLabels(t *testing.T) {
 	push(t, b, "orders", "1")
 	p := openPage(t, b.URL)
 	p.expect("#queues tbody", "orders")
+
 	// Replace the history with a fake history that is window.minutes long, and record the labels
 	// that the chart draws.
 	p.eval(`(() => {
@@ -321,6 +336,7 @@ func TestTimeAxisHasSeveralLabels(t *testing.T) {
 		};
 		window.minutes = 1;
 	})()`)
+
 	for _, width := range []int64{1280, 400} {
 		p.do(chromedp.EmulateViewport(width, 800))
 		// A history of 6 minutes begins at 06:00, and so on. That tells its labels from the labels

@@ -22,6 +22,7 @@ func (w *Workload) Finish() Report {
 	w.finishing.Store(true)
 	w.producers.Wait()
 	inputs := w.pushLastMessages()
+
 	w.eventually(func() (done bool) { // after a timeout, checkPartition reports what is left
 		h.locked(func() {
 			done = true
@@ -34,6 +35,7 @@ func (w *Workload) Finish() Report {
 		})
 		return done
 	})
+
 	report := Report{Records: map[string]int{}, Partitions: map[string][]string{}, Counts: h.counts}
 	if w.opts.Retries {
 		w.finishRetries(&report)
@@ -49,17 +51,20 @@ func (w *Workload) Finish() Report {
 			h.counts["completed messages removed"] += start
 			log = slices.Concat(payloads[:min(start, len(payloads))], log)
 		}
+
 		if !slices.Equal(log, payloads) {
 			h.fail("%v: the log is not what was pushed: %s", at, difference(log, payloads))
 		}
 		if results, _ := w.fetchUntil(resultsOf(at), complete); !slices.Equal(results, payloads) {
 			h.fail("%v: transactions did not take effect exactly once: %s", at, difference(results, payloads))
 		}
+
 		for _, p := range []partitionKey{at, resultsOf(at)} {
 			report.Records[p.queue] += len(payloads)
 			report.Partitions[p.queue] = append(report.Partitions[p.queue], p.partition)
 		}
 	}
+
 	w.finishReplays(&report)
 	h.checkLetters(w.listLetters())
 	report.Violations = h.violations[:min(len(h.violations), maxViolations)]
@@ -77,10 +82,12 @@ func (w *Workload) pushLastMessages() map[partitionKey][]string {
 			inputs[at] = w.history.pushed[at]
 		}
 	}
+
 	w.eventually(func() bool { // checkTimers reports the timers that have not fired
 		var pending struct{ Rows []object }
 		return w.try("GET", "/api/v1/timers/"+JobsQueue, nil, &pending) && len(pending.Rows) == 0
 	})
+
 	at := partitionKey{queue: JobsQueue, partition: timerPartition}
 	var last string
 	w.eventually(func() (ok bool) {
@@ -114,12 +121,14 @@ func (w *Workload) fetch(at partitionKey) (payloads []string, start int) {
 		if !w.call("POST", "/api/v1/fetch", object{"entries": []object{entry}}, &response) {
 			return payloads, start
 		}
+
 		got := response.Entries[0]
 		if got.LogStartOffset > start+len(payloads) {
 			payloads = nil
 			start = got.LogStartOffset
 			continue
 		}
+
 		for _, r := range got.Records {
 			payloads = append(payloads, r.Payload)
 		}
@@ -141,6 +150,7 @@ func (w *Workload) listLetters() (letters []letterKey) {
 		if len(page.Messages) == 0 {
 			return letters
 		}
+
 		for _, m := range page.Messages {
 			at := partitionKey{queue: m.Queue, partition: m.Partition}
 			key := letterKey{cursorKey: cursorKey{partitionKey: at, group: m.ConsumerGroup}, offset: m.Offset}

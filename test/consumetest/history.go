@@ -148,16 +148,19 @@ func (h *history) addDelivery(d *delivery) {
 	if from > c.attempted && d.cursor.queue != retriedQueue {
 		h.failLocked("%v: out of order: offset %d was delivered before %d was completed", d.cursor, from, c.attempted)
 	}
+
 	for _, other := range c.deliveries {
 		if !other.mayPrecede(d) && !d.mayPrecede(other) {
 			h.failLocked("%v: two live leases: %s from offset %d and %s from offset %d",
 				d.cursor, other.lease, other.messages[0].Offset, d.lease, from)
 		}
 	}
+
 	if n := len(c.deliveries); n > 0 && c.deliveries[n-1].ackSent == 0 {
 		h.counts["deliveries after an expired lease"]++
 	}
 	c.deliveries = append(c.deliveries, d)
+
 	if h.delivered[d.cursor.partitionKey] == nil {
 		h.delivered[d.cursor.partitionKey] = map[int64]string{}
 	}

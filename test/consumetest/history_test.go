@@ -10,6 +10,7 @@ func TestHistoryFindsEachViolation(t *testing.T) {
 	key := cursorKey{partitionKey: partitionKey{queue: JobsQueue, partition: "p0"}, group: ackGroup}
 	var h *history
 	var now time.Time
+
 	deliverSince := func(called instant, offsets ...int64) *delivery {
 		d := &delivery{cursor: key, called: called, returned: h.tick()}
 		for _, offset := range offsets {
@@ -23,6 +24,7 @@ func TestHistoryFindsEachViolation(t *testing.T) {
 		h.beginAck(d, end)
 		h.confirm(key, end)
 	}
+
 	for _, c := range []struct {
 		name string
 		run  func()

@@ -29,6 +29,7 @@ func replayPartition() partitionKey { return partitionKey{queue: ReplayQueue, pa
 func (w *Workload) startReplays(newRand func() *rand.Rand) {
 	options := object{"dedupWindowSeconds": 1_000_000}
 	w.call("POST", "/api/v1/configure", object{"queue": ReplayQueue, "options": options}, nil)
+
 	repeat := func(r *rand.Rand, step func()) {
 		w.producers.Go(func() {
 			for !w.finishing.Load() {
@@ -37,11 +38,13 @@ func (w *Workload) startReplays(newRand func() *rand.Rand) {
 			}
 		})
 	}
+
 	for _, name := range []string{"first", "second"} {
 		g := &replayGroup{w: w, name: name, rand: newRand(), replayed: map[string]bool{}, received: map[string]int64{}}
 		w.replayGroups = append(w.replayGroups, g)
 		repeat(g.rand, g.consume)
 	}
+
 	r := newRand()
 	repeat(r, func() { w.push(replayPartition(), 1+r.IntN(3)) })
 }
@@ -53,10 +56,12 @@ func (g *replayGroup) consume() {
 	if !g.w.try("GET", popPath(ReplayQueue, g.name), nil, &response) || len(response.Messages) == 0 {
 		return
 	}
+
 	completed := len(response.Messages)
 	if !g.w.finishing.Load() && g.rand.IntN(3) == 0 {
 		completed -= 1 + g.rand.IntN(min(completed, 3))
 	}
+
 	var acks []object
 	for i, m := range response.Messages {
 		g.checkMessage(m)
@@ -66,6 +71,7 @@ func (g *replayGroup) consume() {
 		}
 		acks = append(acks, m.ack(g.name, status))
 	}
+
 	g.w.call("POST", "/api/v1/ack/batch", object{"acknowledgments": acks}, nil)
 	if completed < len(acks) && !g.w.eventually(g.replayLetters) {
 		g.w.history.fail("group %s could not replay its dead letters", g.name)
@@ -94,6 +100,7 @@ func (g *replayGroup) replayLetters() bool {
 	if !g.w.try("GET", fmt.Sprintf("/api/v1/dlq?queue=%s&consumerGroup=%s", ReplayQueue, g.name), nil, &list) {
 		return false
 	}
+
 	for _, letter := range list.Messages {
 		g.replayed["dlq:"+letter.ID] = true
 		status, body, err := g.w.opts.Do("POST", "/api/v1/dlq/"+letter.ID+"/replay", []byte(`{"groupOnly":true}`))
@@ -117,6 +124,7 @@ func (w *Workload) finishReplays(report *Report) {
 	h.locked(func() { pushed = len(h.pushed[at]) })
 	report.Records[at.queue] = pushed
 	report.Partitions[at.queue] = []string{at.partition}
+
 	for _, g := range w.replayGroups {
 		// A node without a leader lists only the dead letters that it has, so the last list may have been short.
 		w.eventually(g.replayLetters)
@@ -128,6 +136,7 @@ func (w *Workload) finishReplays(report *Report) {
 		if len(g.received) != want {
 			h.fail("group %s got %d messages of %s, want %d", g.name, len(g.received), at.queue, want)
 		}
+
 		report.Records[at.queue] += len(g.replayed)
 		h.locked(func() { h.counts["replays for one group"] += len(g.replayed) })
 	}

@@ -51,6 +51,7 @@ func (w *Workload) startRetries(ctx context.Context, newRand func() *rand.Rand) 
 		"retryDelay":         firstBackoff.Milliseconds(),
 		"retryDelayMax":      maxBackoff.Milliseconds(),
 	}}, nil)
+
 	for range 2 {
 		r := newRand()
 		w.consumers.Go(func() {
@@ -59,6 +60,7 @@ func (w *Workload) startRetries(ctx context.Context, newRand func() *rand.Rand) 
 			}
 		})
 	}
+
 	r := newRand()
 	w.producers.Go(func() { w.produce(r, retriedQueue) })
 }
@@ -67,6 +69,7 @@ func (w *Workload) startRetries(ctx context.Context, newRand func() *rand.Rand) 
 func (w *Workload) handleUnreliably(r *rand.Rand) {
 	deliveries := w.pop(r, retriedQueue, ackGroup)
 	time.Sleep(randomDuration(r, retryDelay))
+
 	crashed := false
 	for _, d := range deliveries {
 		first := d.messages[0]
@@ -78,6 +81,7 @@ func (w *Workload) handleUnreliably(r *rand.Rand) {
 		w.checkBackoff(d)
 		crashed = crashed || slices.ContainsFunc(d.messages, func(m message) bool { return isPoison(m.Offset) })
 	}
+
 	if !crashed {
 		for _, d := range deliveries {
 			w.ackUntilFlaky(d)
@@ -129,9 +133,11 @@ func (w *Workload) ackUntilFlaky(d *delivery) {
 		acks = append(acks, m.ack(ackGroup, "completed"))
 		h.updateOutcome(letterKey{cursorKey: d.cursor, offset: m.Offset}, func(o *outcome) { o.ackSent = true })
 	}
+
 	h.beginAck(d, 0)
 	var results []struct{ Success, Noop bool }
 	w.call("POST", "/api/v1/ack/batch", object{"acknowledgments": acks}, &results)
+
 	for i, result := range results {
 		key := letterKey{cursorKey: d.cursor, offset: d.messages[i].Offset}
 		switch {
@@ -165,6 +171,7 @@ func (w *Workload) finishRetries(report *Report) {
 			}
 			payloads = h.pushed[at]
 		}
+
 		reachedEnd := w.eventually(func() (done bool) {
 			h.locked(func() { done = h.cursorLocked(key).confirmedAt(h.seq) == int64(len(payloads)) })
 			return done
@@ -172,6 +179,7 @@ func (w *Workload) finishRetries(report *Report) {
 		if !reachedEnd {
 			h.fail("%v: the partition is blocked", key)
 		}
+
 		h.locked(func() { h.expectLettersLocked(key, payloads) })
 		report.Records[retriedQueue] += len(payloads)
 		report.Partitions[retriedQueue] = append(report.Partitions[retriedQueue], partition)
@@ -186,6 +194,7 @@ func (h *history) expectLettersLocked(key cursorKey, payloads []string) {
 		if got, ok := delivered[letter.offset]; ok && got != payload {
 			h.failLocked("%v was delivered as %q, but is %q", letter, got, payload)
 		}
+
 		h.delivered[key.partitionKey][letter.offset] = payload // for listLetters, even if every delivery was lost
 		if o := h.outcomes[letter]; !o.completed {
 			h.letters[letter] = !o.ackSent

@@ -83,6 +83,7 @@ func Start(opts Options) *Workload {
 	w.stopConsumers = cancel
 	seeds := rand.New(rand.NewPCG(opts.Seed, 0))
 	newRand := func() *rand.Rand { return rand.New(rand.NewPCG(opts.Seed, seeds.Uint64())) }
+
 	for _, queue := range inputQueues {
 		// The dedup window uses the log clock, so it must be longer than any step of that clock.
 		options := object{"dedupWindowSeconds": 1_000_000, "retryLimit": 1}
@@ -91,6 +92,7 @@ func Start(opts Options) *Workload {
 			options["completedRetentionSeconds"] = 1
 		}
 		w.call("POST", "/api/v1/configure", object{"queue": queue, "options": options}, nil)
+
 		for _, group := range groups {
 			w.call("GET", popPath(queue, group), nil, nil) // retention waits only for groups that exist
 			for range 2 {
@@ -98,9 +100,11 @@ func Start(opts Options) *Workload {
 				w.consumers.Go(func() { w.consume(ctx, r, queue, group) })
 			}
 		}
+
 		r := newRand()
 		w.producers.Go(func() { w.produce(r, queue) })
 	}
+
 	w.call("POST", "/api/v1/configure", object{"queue": ResultsQueue, "options": object{}}, nil)
 	if opts.Retries {
 		w.startRetries(ctx, newRand)
@@ -118,11 +122,13 @@ func (w *Workload) try(method, path string, in, out any) bool {
 	if in != nil {
 		body, _ = json.Marshal(in) // maps of strings and numbers always encode
 	}
+
 	status, response, err := w.opts.Do(method, path, body)
 	if err != nil {
 		w.history.count("consumer requests rejected or with unknown outcome")
 		return false
 	}
+
 	if status != http.StatusNoContent && out != nil {
 		err = json.Unmarshal(response, out)
 	}
@@ -220,6 +226,7 @@ func (w *Workload) consume(ctx context.Context, r *rand.Rand, queue, group strin
 		deliveries := w.pop(r, queue, group)
 		// Hold the lease for a while. The other consumer must not get these messages meanwhile.
 		time.Sleep(randomDuration(r, retryDelay))
+
 		for _, d := range deliveries {
 			switch {
 			case !w.finishing.Load() && r.IntN(40) == 0: // do nothing, so that the lease expires
@@ -241,6 +248,7 @@ func (w *Workload) pop(r *rand.Rand, queue, group string) (deliveries []*deliver
 		return nil
 	}
 	returned := w.history.tick()
+
 	var d *delivery
 	for _, m := range response.Messages {
 		if d == nil || d.cursor.partition != m.Partition {
@@ -250,6 +258,7 @@ func (w *Workload) pop(r *rand.Rand, queue, group string) (deliveries []*deliver
 		}
 		d.messages = append(d.messages, m)
 	}
+
 	for _, d := range deliveries {
 		w.history.addDelivery(d)
 	}
@@ -265,11 +274,13 @@ func (w *Workload) acknowledge(r *rand.Rand, d *delivery) {
 		status = []string{"retry", "failed", "failed", "dlq"}[r.IntN(4)]
 		h.count("nacks")
 	}
+
 	var acks []object
 	for _, m := range messages {
 		acks = append(acks, m.ack(ackGroup, "completed"))
 	}
 	acks[len(acks)-1]["status"] = status
+
 	last := letterKey{cursorKey: d.cursor, offset: messages[len(messages)-1].Offset}
 	end := last.offset + 1
 	switch status {
@@ -278,6 +289,7 @@ func (w *Workload) acknowledge(r *rand.Rand, d *delivery) {
 	case "failed", "dlq":
 		h.addNack(last, false)
 	}
+
 	h.beginAck(d, end)
 	var results []struct{ Success, DLQ bool }
 	w.call("POST", "/api/v1/ack/batch", object{"acknowledgments": acks}, &results)
@@ -308,6 +320,7 @@ func (w *Workload) forward(r *rand.Rand, d *delivery) {
 		operations = append(operations, ack,
 			object{"type": "push", "queue": to.queue, "partition": to.partition, "payload": m.Data})
 	}
+
 	end := d.messages[len(d.messages)-1].Offset + 1
 	w.history.beginAck(d, end)
 	// Sometimes repeat the transaction, as if the response had been lost.

@@ -73,6 +73,7 @@ func newNamespace(t *testing.T) namespace {
 		name:   uniqueName(),
 		values: writeFile(t, t.TempDir(), "values.yaml", fmt.Sprintf(values, image[:colon], image[colon+1:])),
 	}
+
 	output(t, n.kubectl("create", "namespace", n.name))
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -86,6 +87,7 @@ func newNamespace(t *testing.T) namespace {
 		}
 		output(t, n.kubectl("delete", "namespace", n.name, "--wait=false"))
 	})
+
 	output(t, n.kubectl("label", "namespace", n.name, "pod-security.kubernetes.io/enforce=restricted"))
 	waitOutput(t, "default", func() *exec.Cmd { return n.kubectl("get", "serviceaccount", "default") })
 

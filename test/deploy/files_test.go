@@ -71,6 +71,7 @@ func broker(t *testing.T, values ...string) (resources, map[string]string) {
 		}
 	}
 	check(t, render(t, "StatefulSet", values...)[0].Spec.Template.Decode(&pod))
+
 	env := map[string]string{}
 	for _, variable := range pod.Spec.Containers[0].Env {
 		if _, twice := env[variable.Name]; twice {
@@ -120,6 +121,7 @@ func TestChartPassesSettingsOn(t *testing.T) {
 	values := writeFile(t, t.TempDir(), "values.yaml", `
 settings: {QUEEN_DEFAULT_RETENTION_BYTES: 10000000000, QUEEN_S3_ICEBERG: false, QUEEN_MAX_CONNECTIONS: null}
 resources: {limits: {memory: 512Mi}}`)
+
 	cmd := helmTemplate(t)
 	cmd.Args = append(cmd.Args, "--values", values)
 	text := strings.Join(strings.Fields(output(t, cmd)), " ")
@@ -131,6 +133,7 @@ resources: {limits: {memory: 512Mi}}`)
 			t.Errorf("the pod lacks %s", want)
 		}
 	}
+
 	if strings.Contains(text, "QUEEN_MAX_CONNECTIONS") {
 		t.Error("null has not removed a setting")
 	}

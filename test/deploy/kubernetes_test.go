@@ -143,11 +143,13 @@ func testScaling(t *testing.T, r release) {
 	scale := func(replicas int) *exec.Cmd {
 		return r.helm("upgrade", "--set", fmt.Sprint("settings.QUEEN_S3_TARGET_MB=64,replicas=", replicas))
 	}
+
 	before := r.identities(t)
 	r.underPushes(t, func() {
 		r.addMembers(t, output(t, scale(5)), 3, 4)
 		r.waitHealthy(t, 5)
 	})
+
 	expectFailure(t, scale(3), "first remove node 4")
 	r.underPushes(t, func() {
 		output(t, r.kubectl("label", r.pod(3), r.pod(4), "queen/serving-"))
@@ -182,13 +184,16 @@ func testDrill(t *testing.T, r release) {
 	backup := output(t, r.queen("backup", "-"))
 	drill := release{namespace: r.namespace, name: "queen-drill"}
 	const values = "replicas=1,bucket.name=,bucket.endpoint=,backup.schedule="
+
 	r.underPushes(t, func() {
 		expectFailure(t, r.helm("upgrade", "--set", "restore.file=newest"), "the cluster queen exists")
 		notes := output(t, drill.helm("install", "--set", values+",restore.file=-"))
 		expectFailure(t, drill.helm("upgrade", "--set", values), "the restore has not succeeded")
+
 		drill.follow(t, notes, "status.ready")
 		output(t, withInput(r.kubectl("attach", "-i", "job/queen-drill-restore"), backup))
 		drill.follow(t, notes, "condition=Complete")
+
 		notes = output(t, drill.helm("upgrade", "--wait", "--set", values))
 		expectOnce(t, output(t, drill.queen("tail", "orders", "--from", "start", "--json")), acknowledged...)
 		drill.follow(t, notes, "confirm --copy")

@@ -81,6 +81,7 @@ func dashboardQueries(t *testing.T, text string) []string {
 	}
 	text = strings.NewReplacer("$job", "queen", "$tenant", ".*", "$queue", ".*", "$__rate_interval", "1m").Replace(text)
 	check(t, json.Unmarshal([]byte(text), &dashboard))
+
 	var queries []string
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
@@ -90,6 +91,7 @@ func dashboardQueries(t *testing.T, text string) []string {
 	if len(queries) == 0 {
 		t.Error("the dashboard has no queries")
 	}
+
 	for _, variable := range dashboard.Templating.List {
 		if variable.Type == "query" {
 			queries = append(queries, labelValues.ReplaceAllString(variable.Query, "count by ($2) ($1)"))

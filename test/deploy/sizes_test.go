@@ -28,6 +28,7 @@ func TestMemoryFitsTheWorstCase(t *testing.T) {
 	if request := mebibytes(t, cmp.Or(size.Requests.Memory, size.Limits.Memory)); request < limit {
 		t.Errorf("the pod requests %.0f of its %.0f MiB, so Kubernetes may evict it under load", request, limit)
 	}
+
 	filters := limit / 8
 	claim := render(t, "StatefulSet")[0].Spec.VolumeClaimTemplates[0]
 	worst := evaluate(t, "## All memory of a node", map[string]float64{
@@ -43,6 +44,7 @@ func TestMemoryFitsTheWorstCase(t *testing.T) {
 	})
 	worst += setting("QUEEN_BODY_MEMORY_MB")                 // the members of Kafka groups
 	worst += 8 * setting("QUEEN_MAX_BODY_BYTES") / (1 << 20) // the largest record, in Parquet
+
 	outsideOfHeap := filters - 64
 	heapLimit := mebibytes(t, strings.TrimSuffix(env["GOMEMLIMIT"], "B"))
 	t.Logf("the worst case is %.0f of %.0f MiB", worst, limit)
@@ -80,10 +82,12 @@ func settingsOf(t *testing.T, env harness.Env) func(name string) float64 {
 	out, _ := cmd.Output() // the command also reports that the files of the Secret are missing
 	var settings []struct{ Name, Value string }
 	check(t, json.Unmarshal(out, &settings))
+
 	values := map[string]string{}
 	for _, s := range settings {
 		values[s.Name] = s.Value
 	}
+
 	return func(name string) float64 {
 		t.Helper()
 		value, err := strconv.ParseFloat(values[name], 64)

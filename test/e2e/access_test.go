@@ -39,17 +39,20 @@ func startForwardProxy(t *testing.T, store, tlsAddress string) string {
 			forwardTo(store).ServeHTTP(w, r)
 			return
 		}
+
 		server, err := net.Dial("tcp", tlsAddress)
 		if err != nil {
 			w.WriteHeader(http.StatusBadGateway)
 			return
 		}
 		defer server.Close()
+
 		client, _, err := http.NewResponseController(w).Hijack()
 		if err != nil {
 			return
 		}
 		defer client.Close()
+
 		go func() { _, _ = io.Copy(client, io.MultiReader(strings.NewReader("HTTP/1.1 200 OK\r\n\r\n"), server)) }()
 		_, _ = io.Copy(server, client)
 	}))
@@ -153,6 +156,7 @@ func TestAWSVariablesAreTrimmed(t *testing.T) {
 		expectAccess(t, env.With("AWS_ACCESS_KEY_ID", " "+harness.AccessKey,
 			"AWS_SECRET_ACCESS_KEY", harness.SecretKey+"\n", "AWS_SESSION_TOKEN", "\n"))
 	})
+
 	t.Run("profile", func(t *testing.T) {
 		t.Parallel()
 		file := filepath.Join(t.TempDir(), "credentials")

@@ -75,6 +75,7 @@ func TestColumnsGiveTheAnswerThatAUserExpects(t *testing.T) {
 	}
 	l.Run("queen queue columns suggest suggested > c.json; queen queue columns add suggested --file c.json --yes")
 	l.Flush()
+
 	for queue, c := range cases {
 		if c.second != "" {
 			l.Push(queue, c.second)

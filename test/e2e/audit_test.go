@@ -25,6 +25,7 @@ func testAuditsDetectCorruption(t *testing.T, layout string, minKinds int, args 
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").
 		With("QUEEN_S3_MAX_WINDOW_MS", "200", "QUEEN_S3_SAFE_GUARD_MS", "20",
 			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_LAYOUT", layout))
+
 	for k := range 3 {
 		for i := range 4 {
 			if err := b.Push(harness.Item{
@@ -37,6 +38,7 @@ func testAuditsDetectCorruption(t *testing.T, layout string, minKinds int, args 
 	}
 	waitCaughtUp(t, b)
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
+
 	bins, err := harness.Build()
 	if err != nil {
 		t.Fatal(err)
@@ -50,6 +52,7 @@ func testAuditsDetectCorruption(t *testing.T, layout string, minKinds int, args 
 	if len(kinds) < minKinds {
 		t.Errorf("only %d kinds of corruption", len(kinds))
 	}
+
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			lake := filepath.Join(t.TempDir(), "lake")

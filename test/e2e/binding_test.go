@@ -33,6 +33,7 @@ func TestNodeWithAnotherPrefixOrNameMirrorsNothing(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	lake := g.Lake("lake")
 	c := harness.StartCluster(t, coverEnv(g.URL))
+
 	for round, wrong := range [][]string{
 		{"QUEEN_S3_PREFIX", "staging"}, // before the first commit
 		{"QUEEN_S3_PREFIX", "staging"},
@@ -41,6 +42,7 @@ func TestNodeWithAnotherPrefixOrNameMirrorsNothing(t *testing.T) {
 		c.Stop(3)
 		b := c.Launch(3, wrong...)
 		b.WaitHealthy(t)
+
 		for i := range 6 {
 			pushRecords(t, b, fmt.Sprint("q", i), 10)
 		}
@@ -52,6 +54,7 @@ func TestNodeWithAnotherPrefixOrNameMirrorsNothing(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(lake, "staging")); err == nil {
 		t.Error("the node has written to its own prefix")
 	}
+
 	c.Stop(3)
 	c.Launch(3).WaitHealthy(t)
 	expectCommand(t, c.Nodes[1], 0, "status", "Healthy")
@@ -161,9 +164,11 @@ func TestQueueIsMirroredAgainInAnotherFormat(t *testing.T) {
 	expectCommand(t, b, 64, "sink remirror orders", "7 records only in the lake, and 100 to be mirrored again")
 	_, out := harness.RunCommand(t, "sink", "remirror", "orders", "--yes", "--broker", b.URL)
 	expectCommand(t, b, 0, "status", "waits to be mirrored again")
+
 	pushRecords(t, b, "orders", 1)
 	pushRecords(t, b, "other", 3)
 	waitForCounts(t, lake, "other", 3, 0)
+
 	for _, word := range strings.Fields(out) {
 		if dir, ok := strings.CutPrefix(word, "s3://lake/"); ok {
 			if err := os.RemoveAll(filepath.Join(lake, dir)); err != nil {
@@ -181,6 +186,7 @@ func TestTenantMovesWithAPutAndCannotRenameItsSink(t *testing.T) {
 	t.Parallel()
 	c, b := startTenantNode(t)
 	acme := c.provision("acme", "jsonl")
+
 	push := func(n int) {
 		t.Helper()
 		body := string(harness.PushBody(numberedItems("orders", n)))
@@ -193,9 +199,11 @@ func TestTenantMovesWithAPutAndCannotRenameItsSink(t *testing.T) {
 		return fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","pathStyle":true,"bucket":"acme","accessKey":"acme",`+
 			`"queues":"*","maxWindowMs":200,"sink":%q,"prefix":%q}`, acme.store.URL, sink, prefix)
 	}
+
 	push(5)
 	waitForCounts(t, acme.store.Lake("acme"), "orders", 5, 0)
 	waitForText(t, b, "/status", `"windowsCommitted":1`)
+
 	token := http.Header{"X-Queen-Cp-Token": {walkthroughToken}}
 	for _, prefix := range []string{"queen", "other"} {
 		status, out := c.call(1, "PUT", "/api/cp/clusters/acme/s3", settings("renamed", prefix), token)
@@ -203,6 +211,7 @@ func TestTenantMovesWithAPutAndCannotRenameItsSink(t *testing.T) {
 			t.Errorf("a rename got %d %s", status, out)
 		}
 	}
+
 	c.control("PUT", "clusters/acme/s3", settings("default", "new/queen"))
 	waitForText(t, b, "/status", `"prefix":"new/queen"`)
 	push(3)

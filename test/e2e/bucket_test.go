@@ -79,6 +79,7 @@ func testBucketFault(t *testing.T, f bucketFault) {
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(proxy.URL, "lake").
 		With("QUEEN_S3_MAX_WINDOW_MS", "500", "QUEEN_S3_SAFE_GUARD_MS", "50",
 			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_MEMORY_MB", "64"))
+
 	push := func(n int) {
 		t.Helper()
 		var items []harness.Item // one push, so that all records are in one window
@@ -93,10 +94,12 @@ func testBucketFault(t *testing.T, f bucketFault) {
 			t.Fatal(err)
 		}
 	}
+
 	push(0)
 	b.WaitWindows(t, "orders", 1, 30*time.Second)
 	proxy.SetFault(f.fault)
 	push(1)
+
 	maxLag, reported, released := 0.0, "", false
 	seen := func() bool { return maxLag >= f.lag && reported != "" && released }
 	// Keep the fault for f.duration. A slow machine gets up to four times as long to show all the
@@ -114,6 +117,7 @@ func testBucketFault(t *testing.T, f bucketFault) {
 		t.Errorf("during the fault: lag up to %.1f s (want %v), memory released: %v, errors: %s",
 			maxLag, f.lag, released, statusOf(t, b).errors)
 	}
+
 	push(2)
 	proxy.SetFault(nil)
 	harness.Eventually(t, 150*time.Second, func() (bool, string) {
@@ -141,6 +145,7 @@ func statusOf(t *testing.T, b *harness.Broker) sinkStatus {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var s struct {
 		S3 struct {
 			Sinks []struct {
@@ -156,6 +161,7 @@ func statusOf(t *testing.T, b *harness.Broker) sinkStatus {
 	if err := json.Unmarshal(out, &s); err != nil || len(s.S3.Sinks) != 1 || len(s.S3.Sinks[0].Queues) != 1 {
 		t.Fatalf("%v in %s", err, out)
 	}
+
 	sink := s.S3.Sinks[0]
 	queue := sink.Queues[0]
 	l := sinkStatus{
@@ -180,6 +186,7 @@ func TestAuditResumesBrokenDownloads(t *testing.T) {
 	proxy := harness.StartProxy(t, g.URL)
 	env := harness.SinkEnv(proxy.URL, "lake").With("QUEEN_S3_COMPRESSION", "none", "QUEEN_S3_MAX_WINDOW_MS", "500",
 		"QUEEN_S3_SAFE_GUARD_MS", "50", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
+
 	b := harness.StartBroker(t, t.TempDir(), env)
 	if err := b.Push(harness.Item{
 		Queue: "orders", TxID: "a", Payload: fmt.Sprintf("%q", strings.Repeat("0123456789", maxBytes/2)),
@@ -187,10 +194,12 @@ func TestAuditResumesBrokenDownloads(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.WaitWindows(t, "orders", 1, 30*time.Second)
+
 	var broken atomic.Int64
 	proxy.SetFault(func(w http.ResponseWriter, r *http.Request, pass http.Handler) {
 		pass.ServeHTTP(&truncatingWriter{w, maxBytes, &broken}, r)
 	})
+
 	built, err := harness.Build()
 	if err != nil {
 		t.Fatal(err)

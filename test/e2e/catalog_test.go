@@ -19,6 +19,7 @@ func servedRecords(t *testing.T, b *harness.Broker) (records int) {
 	if status == 404 {
 		return 0
 	}
+
 	var table struct {
 		Metadata struct {
 			Snapshots []struct {
@@ -48,6 +49,7 @@ func TestCatalogAndGCWhilePublishing(t *testing.T) {
 			t.Fatalf("queen %s: exit code %d, want %q:\n%s", args, code, want, out)
 		}
 	}
+
 	const versions = 20
 	served := 0
 	for n := 1; n <= versions; n++ {
@@ -56,6 +58,7 @@ func TestCatalogAndGCWhilePublishing(t *testing.T) {
 			err := c.Nodes[1].Push(item)
 			return err == nil, fmt.Sprint(err)
 		})
+
 		harness.Eventually(t, time.Minute, func() (bool, string) {
 			if served > 0 {
 				run("removed", "lake", "gc", lake, "--min-age", "0s", "--delete")
@@ -70,6 +73,7 @@ func TestCatalogAndGCWhilePublishing(t *testing.T) {
 			return served == n, fmt.Sprintf("%d of %d records", served, n)
 		})
 	}
+
 	harness.MustBeClean(t, lake, c.Nodes[1].URL)
 	for id, b := range c.Nodes {
 		if b.Count("building the table again") > 0 {

@@ -47,11 +47,13 @@ func (n *meteredNode) startProxy(t *testing.T, target string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var running sync.WaitGroup
 	t.Cleanup(func() { // the nodes have ended by now, and so have their connections
 		l.Close()
 		running.Wait()
 	})
+
 	forward := func(to, from net.Conn, count *atomic.Int64) {
 		_, _ = io.Copy(to, io.TeeReader(from, byteCounter{count})) // an error ends the connection
 		to.Close()
@@ -67,6 +69,7 @@ func (n *meteredNode) startProxy(t *testing.T, target string) string {
 				peer.Close()
 				continue
 			}
+
 			running.Go(func() { forward(node, peer, &n.requestBytes) })
 			running.Go(func() { forward(peer, node, &n.responseBytes) })
 		}
@@ -146,6 +149,7 @@ func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
 			}
 		}
 	})
+
 	harness.Eventually(t, 10*time.Minute, func() (bool, string) {
 		return pushed.Load() > catchUpRetention+(16<<20), fmt.Sprint(pushed.Load(), " bytes are pushed")
 	})
@@ -160,17 +164,20 @@ func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
 				t.Fatalf("a disk is only %d %% full: the test proves nothing", used)
 			}
 		}
+
 		pushedBefore := pushed.Load()
 		away.Kill()
 		left := time.Now()
 		receivedBefore := received()
 		stayAway()
+
 		returned := time.Now()
 		away.launch(t)
 		harness.Eventually(t, 3*time.Minute, func() (bool, string) {
 			status, out, err := away.Do("GET", "/health", nil)
 			return status == 200, fmt.Sprint(status, string(out), err)
 		})
+
 		got := received() - receivedBefore
 		missed := pushed.Load() - pushedBefore
 		limit := 2*missed + others[0].stateBytes(t) + maxSegmentBytes
@@ -183,6 +190,7 @@ func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
 				t.Log(line)
 			}
 		}
+
 		if got > limit || got < missed/2 { // far too little means that the proxies have missed the transfer
 			t.Errorf("%s: the node missed %d bytes, and received %d", name, missed, got)
 		}

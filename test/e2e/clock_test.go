@@ -30,6 +30,7 @@ func TestClockJumpNeedsConfirmation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	launchInPast := func(ago time.Duration, env harness.Env) *harness.Broker {
 		file := filepath.Join(t.TempDir(), "clock")
@@ -39,6 +40,7 @@ func TestClockJumpNeedsConfirmation(t *testing.T) {
 		return harness.LaunchBroker(t, dir, env.With("CHAOS_CLOCK_FILE", file),
 			"sh", "-c", `exec "$0"`, adjustable.Queen)
 	}
+
 	stop := func(b *harness.Broker) {
 		t.Helper()
 		b.Signal(syscall.SIGTERM)
@@ -62,6 +64,7 @@ func TestClockJumpNeedsConfirmation(t *testing.T) {
 	if refusal == nil || b.Count("FATAL") != 1 {
 		t.Fatalf("want one line with both times and the setting, got %q", lines)
 	}
+
 	wall, _ := time.Parse(time.RFC3339, refusal[1])
 	logClock, _ := time.Parse(time.RFC3339, refusal[2])
 	if jump := wall.Sub(logClock).Round(day); jump != 365*day {

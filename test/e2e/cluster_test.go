@@ -73,6 +73,7 @@ func (c *testCluster) load() (stop func()) {
 					return
 				case <-time.After(50 * time.Millisecond): // the rate of the load
 				}
+
 				if b := c.broker(n % 3); b != nil {
 					item := harness.Item{
 						Queue: fmt.Sprint("q", q), Partition: "p",
@@ -95,10 +96,12 @@ func (c *testCluster) owned(i int) map[string]int64 {
 	if b == nil {
 		return out
 	}
+
 	_, text, err := b.Do("GET", "/status", nil)
 	if err != nil {
 		return out
 	}
+
 	var s struct {
 		S3 struct {
 			Sinks []struct {
@@ -113,6 +116,7 @@ func (c *testCluster) owned(i int) map[string]int64 {
 	if json.Unmarshal(text, &s) != nil || len(s.S3.Sinks) == 0 {
 		return out
 	}
+
 	for _, q := range s.S3.Sinks[0].Queues {
 		if q.OwnedHere {
 			out[q.Name] = q.K
@@ -164,21 +168,25 @@ func TestCluster(t *testing.T) {
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
 	c := &testCluster{t: t, proxy: harness.StartProxy(t, g.URL), work: work}
+
 	var peers []string
 	for i := range 3 {
 		peers = append(peers, fmt.Sprintf("%d=127.0.0.1:%d/127.0.0.1:%d", i+1, freeport.Reserve(t), 6632+i))
 	}
 	c.peers = strings.Join(peers, ",")
+
 	for i := range 3 { // a cluster forms only with all its nodes
 		c.start(i)
 	}
 	for i := range 3 {
 		c.broker(i).WaitHealthy(t)
 	}
+
 	c.detach(2).Kill()
 	stop := sync.OnceFunc(c.load())
 	defer stop()
 	c.waitShares(60*time.Second, 0, 3, 3)
+
 	c.start(2)
 	c.broker(2).WaitHealthy(t)
 	t.Logf("a late node has its share after %s", c.waitSharesWithin(3*clusterTTL, 2, 2, 2))
@@ -189,6 +197,7 @@ func TestCluster(t *testing.T) {
 	victim.Kill()
 	t.Logf("a killed node's queues are run by others after %s", c.waitSharesWithin(2*clusterTTL, 0, 3, 3))
 	c.waitForNewWindows()
+
 	c.start(1)
 	c.broker(1).WaitHealthy(t)
 	c.waitShares(60*time.Second, 2, 2, 2)
@@ -202,12 +211,14 @@ func TestCluster(t *testing.T) {
 	c.checkNoLeaseOf("node-3@")
 	c.waitSharesWithin(clusterTTL*6/10-time.Since(stopped), 0, 3, 3)
 	t.Logf("a stopped node's queues are run by others after %s", time.Since(stopped))
+
 	c.start(2)
 	c.broker(2).WaitHealthy(t)
 	c.waitShares(60*time.Second, 2, 2, 2)
 
 	c.pauseInUpload()
 	c.waitShares(60*time.Second, 2, 2, 2)
+
 	stop()
 	c.drainAll()
 	harness.MustBeClean(t, g.Lake("lake"), c.broker(0).URL)
@@ -303,22 +314,26 @@ func (c *testCluster) pauseInUpload() {
 		}
 		return nil
 	})
+
 	select {
 	case <-hit:
 	case <-time.After(30 * time.Second):
 		t.Fatal("no object within 30 s")
 	}
+
 	paused := c.detach(0)
 	paused.Signal(syscall.SIGSTOP)
 	defer paused.Signal(syscall.SIGCONT) // also after a failure, because clients wait for the node
 	c.waitShares(60*time.Second, 0, 3, 3)
 	c.waitForNewWindows()
+
 	close(release)
 	c.proxy.Hold(nil)
 	paused.Signal(syscall.SIGCONT)
 	c.mu.Lock()
 	c.nodes[0] = paused
 	c.mu.Unlock()
+
 	// The node's clock kept running during the pause. So the node knows that its sink leases have
 	// expired, and does not try to move a commit pointer.
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {
@@ -339,6 +354,7 @@ func (c *testCluster) drainAll() {
 				now[name] = k
 			}
 		}
+
 		if fmt.Sprint(now) == fmt.Sprint(last) && len(now) == 6 {
 			same++
 		} else {

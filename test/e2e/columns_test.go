@@ -18,6 +18,7 @@ func TestTypedColumnsContinueAcrossDeleteAndResume(t *testing.T) {
 	l := newLakeFixture(t)
 	env := l.env.With("QUEEN_S3_FORMAT", "parquet")
 	b := harness.StartBroker(t, t.TempDir(), env)
+
 	queue := func(args ...string) string {
 		t.Helper()
 		code, out := harness.RunCommand(t, append(append([]string{"queue"}, args...), "--broker", b.URL)...)
@@ -26,6 +27,7 @@ func TestTypedColumnsContinueAcrossDeleteAndResume(t *testing.T) {
 		}
 		return strings.Join(strings.Fields(out), " ")
 	}
+
 	waitForListing := func(want string) {
 		t.Helper()
 		harness.Eventually(t, 30*time.Second, func() (bool, string) {
@@ -33,12 +35,14 @@ func TestTypedColumnsContinueAcrossDeleteAndResume(t *testing.T) {
 			return strings.Contains(out, want), fmt.Sprintf("want %q in %s", want, out)
 		})
 	}
+
 	push := func() {
 		t.Helper()
 		if err := b.Push(harness.Item{Queue: "orders", Partition: "p", Payload: `{"id":1,"total":2.5}`}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	expectWindow := func(k int64, want string) {
 		t.Helper()
 		b.WaitWindows(t, "orders", k, time.Minute)
@@ -53,6 +57,7 @@ func TestTypedColumnsContinueAcrossDeleteAndResume(t *testing.T) {
 	waitForListing("total long total - the next window")
 	push()
 	expectWindow(2, "[{6 id long 0} {7 total long 1}]")
+
 	waitForText(t, b, "/metrics/prometheus", `queen_s3_column_mismatches_total{column="total",queue="orders"} 1`)
 	waitForText(t, b, "/status", `"mismatches":{"total":1}`)
 	waitForListing("total long total 1 20") // the year of "filled from"
@@ -83,6 +88,7 @@ func manifestColumns(t *testing.T, lake string, k int64) string {
 			Mismatches int64
 		}
 	}
+
 	for key := range harness.Keys(t, lake) {
 		if !strings.HasSuffix(key, fmt.Sprintf("/windows/%010d.json", k)) {
 			continue

@@ -52,6 +52,7 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 		return fmt.Sprintf(`{"n":%d, "key":"p%d","big":9007199254740993,"total":%d.50,"text":"\ud83d é"}`,
 			n, n%partitions, n%997)
 	}
+
 	var input bytes.Buffer
 	for n := range records {
 		input.WriteString(payload(n) + "\n")
@@ -60,6 +61,7 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 	if err := os.WriteFile(file, input.Bytes(), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	bucket := harness.SinkEnv(g.URL, "lake")
 
@@ -70,6 +72,7 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 		start := func() *harness.Process {
 			return harness.Start(t, queenCommand(t, bucket.With("QUEEN_BROKER", url), args...))
 		}
+
 		killAt := func(n int, victims ...*harness.Process) {
 			for deadline := time.Now().Add(5 * time.Minute); countRecords(b) < n; time.Sleep(5 * time.Millisecond) {
 				if time.Now().After(deadline) {
@@ -80,11 +83,13 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 				p.Kill()
 			}
 		}
+
 		restartBroker := func() {
 			b = harness.LaunchBroker(t, b.Dir, env.With("PORT", url[strings.LastIndex(url, ":")+1:]))
 			b.URL = url
 			b.WaitHealthy(t)
 		}
+
 		logProgress := func(what string) {
 			n := countRecords(b)
 			t.Logf("%s: killed %s at %d records", strings.Join(args[:2], " "), what, n)
@@ -92,15 +97,19 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 				t.Fatal("that was too late")
 			}
 		}
+
 		killAt(records*2/10, start())
 		logProgress("the command")
+
 		command := start()
 		killAt(records*4/10, b.Process)
 		restartBroker()
 		logProgress("the broker")
+
 		killAt(records*6/10, b.Process, command)
 		restartBroker()
 		logProgress("both")
+
 		command = start()
 		if code, err := command.Wait(5 * time.Minute); code != 0 || err != nil {
 			t.Fatalf("exit code %d: %v", code, err)
@@ -123,6 +132,7 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 	if code != 0 {
 		t.Fatal(text)
 	}
+
 	second = transfer(second, nil, "lake", "replay", "s3://lake")
 	out, err := queenCommand(t, bucket, "lake", "replay", "s3://lake", "--broker", second.URL, "--json").Output()
 	if err != nil || !bytes.Contains(out, []byte(`"pushed": 0,`)) {
@@ -133,6 +143,7 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	offsets := map[int]int{}
 	total := 0
 	for lines := bufio.NewScanner(bytes.NewReader(out)); lines.Scan(); total++ {
@@ -150,6 +161,7 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 		}
 		offsets[p]++
 	}
+
 	t.Logf("compared %d records in %d partitions", total, len(offsets))
 	if total != records {
 		t.Errorf("want %d records", records)
@@ -169,11 +181,13 @@ func TestReplayOfARecordAtTheBodyLimit(t *testing.T) {
 		}
 	}
 	waitForLake(t, g, 3)
+
 	target := harness.StartBroker(t, t.TempDir(), nil)
 	code, out := harness.RunCommand(t, "lake", "replay", g.Lake("lake"), "--broker", target.URL)
 	if code != 1 || !strings.Contains(out, "needs QUEEN_MAX_BODY_BYTES") || strings.Contains(out, "retrying") {
 		t.Errorf("exit code %d: %s", code, out)
 	}
+
 	target.Kill()
 	target = harness.StartBroker(t, target.Dir, harness.Env{"QUEEN_MAX_BODY_BYTES": fmt.Sprint(32<<20 + 1024)})
 	if code, out := harness.RunCommand(t, "lake", "replay", g.Lake("lake"), "--broker", target.URL); code != 0 {

@@ -20,6 +20,7 @@ func TestConcurrentControlPlaneCallsOnThreeNodes(t *testing.T) {
 	const token = "token-of-the-control-plane"
 	c := harness.NewCluster(t, harness.Env{}.With("QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_CP_TOKEN", token,
 		"QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1"))
+
 	var urls []string
 	for id := 1; id <= 3; id++ {
 		port := fmt.Sprint(freeport.Reserve(t))
@@ -29,6 +30,7 @@ func TestConcurrentControlPlaneCallsOnThreeNodes(t *testing.T) {
 	for _, b := range c.Nodes {
 		b.WaitHealthy(t)
 	}
+
 	var apiKey string
 	// onAll sends a request to all nodes at once, and returns each status and body, sorted.
 	onAll := func(method, path, body string) []string {
@@ -41,6 +43,7 @@ func TestConcurrentControlPlaneCallsOnThreeNodes(t *testing.T) {
 			}
 			req.Header.Set("X-Queen-Cp-Token", token)
 			req.Header.Set("Authorization", "Bearer "+apiKey)
+
 			calls.Go(func() {
 				resp, err := http.DefaultClient.Do(req)
 				if err != nil {
@@ -52,16 +55,19 @@ func TestConcurrentControlPlaneCallsOnThreeNodes(t *testing.T) {
 				responses[i] = fmt.Sprintf("%d %s", resp.StatusCode, text)
 			})
 		}
+
 		calls.Wait()
 		slices.Sort(responses)
 		return responses
 	}
+
 	expect := func(responses []string, text string) {
 		t.Helper()
 		if slices.ContainsFunc(responses, func(r string) bool { return !strings.Contains(r, text) }) {
 			t.Fatalf("got %q, want %s in each", responses, text)
 		}
 	}
+
 	var items []harness.Item
 	for i := range 40 { // more queues than one call purges
 		items = append(items, harness.Item{Queue: fmt.Sprint("q", i), Partition: "p", Payload: "1"})
@@ -85,6 +91,7 @@ func TestConcurrentControlPlaneCallsOnThreeNodes(t *testing.T) {
 			all := fmt.Sprint(onAll("POST", "/api/cp/tenants/acme/purge", ""))
 			return strings.Contains(all, `"done":true`), all
 		})
+
 		expect(onAll("GET", "/api/cp/clusters/acme/usage", ""), `"queues":0,`)
 		expect(onAll("DELETE", "/api/cp/tenants/acme", "")[:1], `"deleted":true`)
 		expect(onAll("GET", "/api/cp/clusters", ""), `{"clusters":[]}`)

@@ -51,6 +51,7 @@ func countInLake(t *testing.T, lake, queue string) (mirrored, lost int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, path := range paths {
 		var manifest struct {
 			Records int64
@@ -63,6 +64,7 @@ func countInLake(t *testing.T, lake, queue string) (mirrored, lost int64) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		mirrored += manifest.Records
 		for _, r := range manifest.Lost {
 			lost += r.To - r.From + 1
@@ -116,6 +118,7 @@ func TestRollingRestartAfterWrongSecretSkipsNothing(t *testing.T) {
 	env := coverEnv(g.URL).With("QUEEN_S3_QUEUES", "orders", "QUEEN_S3_SECRET_KEY", "mistyped-secret")
 	c := harness.StartCluster(t, env)
 	pushRecords(t, c.Nodes[1], "orders", 100)
+
 	for id := 1; id <= 3; id++ {
 		c.Stop(id)
 		if id == 1 {
@@ -123,10 +126,12 @@ func TestRollingRestartAfterWrongSecretSkipsNothing(t *testing.T) {
 			// them too, although it is down and has not seen them.
 			pushRecords(t, c.Nodes[2], "clicks", 100)
 		}
+
 		c.Launch(id, "QUEEN_S3_SECRET_KEY", harness.SecretKey, "QUEEN_S3_QUEUES", "orders,clicks").WaitHealthy(t)
 		pushRecords(t, c.Nodes[id], "orders", 10)
 		pushRecords(t, c.Nodes[id], "clicks", 10)
 	}
+
 	waitForCounts(t, g.Lake("lake"), "orders", 130, 0)
 	waitForCounts(t, g.Lake("lake"), "clicks", 30, 0)
 }
@@ -273,12 +278,14 @@ func TestDisabledTenantSinkCoversNewQueuesUntilItIsDeleted(t *testing.T) {
 		}
 		return out
 	}
+
 	c.control("PUT", "clusters/acme/s3", fmt.Sprintf(`{"enabled":false,"endpoint":%q,"region":"us-east-1",`+
 		`"pathStyle":true,"bucket":"acme","accessKey":"acme","queues":"*","maxWindowMs":1000}`, acme.store.URL))
 	harness.Eventually(t, time.Minute, func() (bool, string) {
 		out := requestOK(t, b, "GET", "/status", "")
 		return !strings.Contains(out, acme.uuid), out
 	})
+
 	call("POST", "/api/v1/configure", shortRetention("new"))
 	call("POST", "/api/v1/push", string(harness.PushBody(numberedItems("new", 20))))
 	waitForRemoval(t, b, "default")
@@ -293,6 +300,7 @@ func TestDisabledTenantSinkCoversNewQueuesUntilItIsDeleted(t *testing.T) {
 	call("POST", "/api/v1/push", string(harness.PushBody(numberedItems("brief", 6))))
 	call("DELETE", "/api/v1/resources/queues/brief", "")
 	waitForCounts(t, acme.store.Lake("acme"), "brief", 6, 0)
+
 	c.control("PUT", "clusters/acme/s3", fmt.Sprintf(narrower, acme.store.URL, "acme"))
 	harness.Eventually(t, time.Minute, func() (bool, string) {
 		out := call("GET", "/api/v1/sinks", "")
@@ -356,9 +364,11 @@ func TestOpenWindowOfADeletedQueueIsPendingUntilItIsMirrored(t *testing.T) {
 	b := harness.StartBroker(t, dir, coverEnv(proxy.URL))
 	pushRecords(t, b, "orders", 10)
 	b.WaitWindows(t, "orders", 1, time.Minute)
+
 	proxy.SetFault(harness.OnlyUploads(harness.Reject(http.StatusServiceUnavailable, "SlowDown", "", nil)))
 	pushRecords(t, b, "orders", 20)
 	waitForText(t, b, "/api/v1/kv/queen-s3/s3:default:orders:intent", `"k":2`)
+
 	out := requestOK(t, b, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
 	if !strings.Contains(out, `"pending":[{"sink":"default","records":20}]`) {
 		t.Errorf("the delete does not report the open window: %s", out)

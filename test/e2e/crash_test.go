@@ -54,6 +54,7 @@ func testCrashPoints(t *testing.T, newBucket harness.NewBucket, cases []crashCas
 			wants[c.layout] = mirror(t, origin, newBucket(t), "", []string{"QUEEN_S3_LAYOUT", c.layout})
 		}
 	}
+
 	for layout, want := range wants {
 		if want.puts == 0 {
 			t.Fatalf("layout %s: the proxy counted no upload of window 1 in the run without a crash, "+
@@ -63,6 +64,7 @@ func testCrashPoints(t *testing.T, newBucket harness.NewBucket, cases []crashCas
 			t.Fatalf("clean run of %s made %d objects; the test needs two windows or more", layout, n)
 		}
 	}
+
 	for _, c := range cases {
 		name := c.point + "-" + c.layout
 		more := []string{"QUEEN_S3_LAYOUT", c.layout}
@@ -70,6 +72,7 @@ func testCrashPoints(t *testing.T, newBucket harness.NewBucket, cases []crashCas
 			name += "-multipart"
 			more = append(more, "QUEEN_S3_MULTIPART_THRESHOLD_MB", "5")
 		}
+
 		t.Run(name, func(t *testing.T) {
 			got, want := mirror(t, origin, newBucket(t), c.point, more), wants[c.layout]
 			if !maps.Equal(got.data, want.data) {
@@ -110,6 +113,7 @@ func fill(t *testing.T, dir string, n int, payload func(random *rand.ChaCha8, ki
 			t.Fatal(err)
 		}
 	}
+
 	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(time.Minute); err != nil || code != 0 {
 		t.Fatalf("stop: exit %d, %v", code, err)
@@ -130,6 +134,7 @@ func mirror(t *testing.T, origin string, bucket harness.Bucket, point string, mo
 	harness.CopyDir(t, origin, dir)
 	proxy := harness.StartProxy(t, bucket.URL)
 	env := crashEnv(proxy.URL).With(bucket.Settings...).With(more...)
+
 	if point == "" {
 		// Use the default lease TTL, which is longer. A short lease can expire during an upload,
 		// and the sink would then upload the window again. Only the runs with a crash need a short
@@ -144,15 +149,18 @@ func mirror(t *testing.T, origin string, bucket harness.Bucket, point string, mo
 			t.Errorf("crash at %s: the broker did not log why it aborted", point)
 		}
 	}
+
 	before := proxy.Uploads("/w-0000000001-")
 	b := harness.StartBroker(t, dir, env)
 	b.WaitWindows(t, "orders", 2, 60*time.Second)
 	lake := bucket.Lake()
 	harness.MustBeClean(t, lake, b.URL)
+
 	// Read the lake before stopping the broker. Stopping commits one more window, which ends at the
 	// current time and so differs between runs.
 	r := readLake(t, lake)
 	r.puts = proxy.Uploads("/w-0000000001-") - before
+
 	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(time.Minute); err != nil || code != 0 {
 		t.Errorf("stop: exit %d, %v", code, err)

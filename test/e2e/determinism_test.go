@@ -28,6 +28,7 @@ func TestObjectBytesDoNotDependOnResources(t *testing.T) {
 		"GOMAXPROCS", "8", "QUEEN_S3_MEMORY_MB", "512", "QUEEN_S3_MULTIPART_THRESHOLD_MB", "64",
 		"QUEEN_S3_FETCH_CONCURRENCY", "16", "QUEEN_S3_THREADS", "4",
 	}
+
 	seen := map[string]bool{}
 	for _, s := range outputFormats(t) {
 		if s.align != "hour" { // the alignment affects only where a window ends
@@ -39,6 +40,7 @@ func TestObjectBytesDoNotDependOnResources(t *testing.T) {
 			env := append(s.env(), "QUEEN_S3_TARGET_MB", "10")
 			one := mirror(t, origin, harness.GatewayBucket(t), "", slices.Concat(env, small))
 			two := mirror(t, origin, harness.GatewayBucket(t), "", slices.Concat(env, large))
+
 			if len(one.data) < map[string]int{"merged": 2, "per-partition": 6}[s.layout] ||
 				!maps.Equal(one.data, two.data) {
 				t.Errorf("the two made different objects:\n%v\n%v", one.data, two.data)
@@ -52,6 +54,7 @@ func TestObjectBytesDoNotDependOnResources(t *testing.T) {
 			}
 		})
 	}
+
 	if len(seen) < 10 {
 		t.Errorf("only %v", slices.Sorted(maps.Keys(seen)))
 	}

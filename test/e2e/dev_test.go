@@ -33,6 +33,7 @@ func TestDevBannerWorksWhenPastedAnywhere(t *testing.T) {
 	other := harness.NewTerminal(t)
 	other.Env = harness.Env{"PATH": other.Env["PATH"]}
 	other.Run(`rm "$(command -v queen)"`)
+
 	for run, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGHUP} {
 		b := term.StartDev(`queen dev --dir "Ada's \$files [1]"`)
 		banner := strings.Join(b.Lines(), "\n")
@@ -40,6 +41,7 @@ func TestDevBannerWorksWhenPastedAnywhere(t *testing.T) {
 		if len(commands) != 4 {
 			t.Fatalf("want push, flush, cat and duckdb in the banner:\n%s", banner)
 		}
+
 		out := other.Run(strings.Join(commands, "\n"))
 		// Both `lake cat` and DuckDB print the records of all runs so far.
 		if got := strings.Count(out, `"total":42.00}`); got != 2*(run+1) {
@@ -48,6 +50,7 @@ func TestDevBannerWorksWhenPastedAnywhere(t *testing.T) {
 		if status, err := b.QueueStatus("orders"); status.Iceberg.Records != int64(run+1) {
 			t.Errorf("run %d: the Iceberg table lacks records: %+v, %v", run+1, status, err)
 		}
+
 		mustStop(t, b, signal)
 		if b.Count("WARN")+b.Count("ERROR") > 0 {
 			t.Errorf("run %d has logged problems:\n%s", run+1, strings.Join(b.Lines(), "\n"))
@@ -89,6 +92,7 @@ func TestDevSurvivesKills(t *testing.T) {
 	const start = "QUEEN_S3_MULTIPART_THRESHOLD_MB=5 QUEEN_S3_MEMORY_MB=64 QUEEN_S3_SAFE_GUARD_MS=50 " +
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS=50 QUEEN_S3_MAX_WINDOW_MS=300 queen dev"
 	b := term.StartDev("QUEEN_S3_CRASH_AT=mid_upload " + start)
+
 	random := rand.NewChaCha8([32]byte{})
 	var items []harness.Item
 	for range 20 {
@@ -97,6 +101,7 @@ func TestDevSurvivesKills(t *testing.T) {
 	if err := b.Push(items...); err != nil {
 		t.Fatal(err)
 	}
+
 	if code, err := b.Wait(time.Minute); code != 128+int(syscall.SIGABRT) {
 		t.Fatalf("at the crash point: exit %d, %v", code, err)
 	}
@@ -114,15 +119,18 @@ func TestDevSurvivesKills(t *testing.T) {
 		b.Kill()
 		stop()
 	}
+
 	b = term.StartDev(start)
 	term.Run("queen sink flush --timeout 1m")
 	harness.MustBeClean(t, term.Lake(), b.URL)
 	load.compare(t, b)
+
 	// The same audit, through the store.
 	endpoint := regexp.MustCompile(`S3 store +(\S+)`).FindStringSubmatch(strings.Join(b.Lines(), "\n"))[1]
 	term.Env = term.Env.With("QUEEN_S3_ENDPOINT", endpoint, "QUEEN_S3_REGION", "us-east-1",
 		"QUEEN_S3_ACCESS_KEY", "queen", "QUEEN_S3_SECRET_KEY", "queen-secret-key")
 	term.Run("queen lake verify s3://lake")
+
 	mustStop(t, b, syscall.SIGTERM)
 	if left, err := os.ReadDir(uploads); len(left) > 0 || err != nil {
 		t.Errorf("unfinished uploads are left: %v, %v", left, err)
@@ -159,10 +167,12 @@ func TestDevSaysWhatIsInTheWay(t *testing.T) {
 	}
 	defer l.Close()
 	taken := fmt.Sprint(l.Addr().(*net.TCPAddr).Port)
+
 	term := harness.NewTerminal(t)
 	term.StartDev("JWT_SECRET=of-another-program queen dev --dir running")
 	term.Env["PORT"] = "0"
 	term.Run(`mkdir -p project/uploads no-lake/.queen-staging no-lake/data/raft no-log/.queen-staging no-log/lake/queen`)
+
 	for line, want := range map[string]string{
 		"PORT=" + taken + " queen dev":                          "set PORT to another port",
 		"QUEEN_KAFKA_PORT=" + taken + " queen dev":              "set QUEEN_KAFKA_PORT to another port",

@@ -69,11 +69,13 @@ func TestBrokenStderrDoesNotAffectBroker(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer pipe.Close()
+
 			g := harness.StartGateway(t, t.TempDir(), "lake")
 			b := harness.StartBroker(t, t.TempDir(), quickSinkEnv(g.URL), "sh", "-c", `exec "$1" 2>"$0"`, fifo)
 			if reader == "exits" {
 				pipe.Close()
 			}
+
 			dropped := regexp.MustCompile(`\nqueen_log_lines_dropped_total [1-9]`)
 			harness.Eventually(t, 2*time.Minute, func() (bool, string) {
 				for range 100 { // each ineffective option causes a warning
@@ -83,6 +85,7 @@ func TestBrokenStderrDoesNotAffectBroker(t *testing.T) {
 				}
 				return dropped.MatchString(requestOK(t, b, "GET", "/metrics/prometheus", "")), "no line was dropped"
 			})
+
 			push(t, b)
 			b.WaitWindows(t, "orders", 1, time.Minute)
 			if reader == "recovers" {

@@ -81,6 +81,7 @@ func (n *smallDiskNode) fill(clients int, request func(i int64) (method, path st
 			}
 		})
 	}
+
 	running.Wait()
 	n.t.Logf("507 after %d requests, %d MiB free", next.Load(), n.freeMiB())
 }
@@ -136,6 +137,7 @@ func TestDeadLettersCannotFillTheDisk(t *testing.T) {
 	for i := range acks {
 		acks[i] = n.popForDeadLetter(i)
 	}
+
 	var refused atomic.Int64
 	var clients sync.WaitGroup
 	for _, ack := range acks {
@@ -149,6 +151,7 @@ func TestDeadLettersCannotFillTheDisk(t *testing.T) {
 		})
 	}
 	clients.Wait()
+
 	t.Logf("%d acks were refused, %d MiB free", refused.Load(), n.freeMiB())
 	if refused.Load() == 0 {
 		t.Fatal("no ack got 507")
@@ -164,10 +167,12 @@ func TestDeadLettersCannotFillTheDisk(t *testing.T) {
 	expectReply(t, n.Broker, "GET", "/health", nil, 200, `"status":"storage_full"`)
 	expectReply(t, n.Broker, "GET", "/api/v1/pop/queue/q?consumerGroup=new", nil, 507, "")
 	expectReply(t, n.Broker, "POST", "/api/v1/configure", []byte(`{"queue":"new"}`), 507, "")
+
 	expectReply(t, n.Broker, "DELETE", "/api/v1/dlq?queue=q", nil, 200, `"success":true`)
 	harness.Eventually(t, 90*time.Second, func() (bool, string) {
 		return n.freeMiB() > 150, fmt.Sprintf("%d MiB free after the dead letters were deleted", n.freeMiB())
 	})
+
 	if err := os.Remove(foreign); err != nil {
 		t.Fatal(err)
 	}
@@ -182,11 +187,13 @@ func TestRaftLogCannotFillTheDisk(t *testing.T) {
 	n.awaitRecovery()
 	push := harness.PushBody([]harness.Item{{Queue: "q", Partition: "p", Payload: randomString(4 << 20)}})
 	n.fill(8, func(int64) (string, string, []byte) { return "POST", "/api/v1/push", push })
+
 	var ops []string
 	for i := range 256 {
 		ops = append(ops, fmt.Sprintf(`{"op":"delete","ns":"n","key":"%0470d"}`, i))
 	}
 	deletes := []byte("[" + strings.Join(ops, ",") + "]")
+
 	var clients sync.WaitGroup
 	for range 16 {
 		clients.Go(func() {
@@ -213,10 +220,12 @@ func TestRaftLogCannotFillTheDisk(t *testing.T) {
 		t.Logf("the node is still running: %v", err)
 	}
 	n.restart()
+
 	expectReply(t, n.Broker, "DELETE", "/api/v1/resources/queues/q", nil, 200, "")
 	harness.Eventually(t, time.Minute, func() (bool, string) {
 		return n.freeMiB() > 130, fmt.Sprintf("%d MiB free after the queue was deleted", n.freeMiB())
 	})
+
 	if err := os.Remove(foreign); err != nil {
 		t.Fatal(err)
 	}
@@ -234,6 +243,7 @@ func TestStoringRequestsEndIn507(t *testing.T) {
 		}
 		return "POST", "/api/v1/kv", []byte("[" + strings.Join(ops, ",") + "]")
 	}
+
 	for name, request := range map[string]func(i int64) (method, path string, body []byte){
 		"transactions": func(int64) (string, string, []byte) {
 			return "POST", "/api/v1/transaction",
@@ -256,12 +266,14 @@ func TestStoringRequestsEndIn507(t *testing.T) {
 				last.Add(1)
 				return request(i)
 			})
+
 			n.restart()
 			expectReply(t, n.Broker, "DELETE", "/api/v1/resources/queues/q", nil, 200, "")
 			for i := range last.Load() {
 				method, path, body := kvBatch(i, `"op":"delete"`)
 				expectReply(t, n.Broker, method, path, body, 200, "")
 			}
+
 			// The disk has 572 MiB. One raft log file and the ballast still take 136 MiB.
 			harness.Eventually(t, 90*time.Second, func() (bool, string) {
 				return n.freeMiB() > 410, fmt.Sprintf("%d MiB free after everything was deleted", n.freeMiB())

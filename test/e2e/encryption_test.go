@@ -28,18 +28,21 @@ func TestEncryptedQueueIsPlainOnlyInTheLake(t *testing.T) {
 				"100", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "50",
 				"QUEEN_S3_FORMAT", format, "QUEEN_S3_COMPRESSION", "none", "QUEEN_ENCRYPTION_KEY", encryptionKey,
 				"QUEEN_S3_CHECKPOINT_EVERY", "1")
+
 			dir := t.TempDir()
 			b := harness.StartBroker(t, dir, env)
 			if status, out, err := b.Do("POST", "/api/v1/configure",
 				[]byte(`{"queue":"orders","options":{"encryptionEnabled":true}}`)); err != nil || status != 200 {
 				t.Fatalf("configure: %d %s %v", status, out, err)
 			}
+
 			push := func(payload string) {
 				t.Helper()
 				if err := b.Push(harness.Item{Queue: "orders", Partition: "p", Payload: payload}); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			push(`{"card":"hunter2-before"}`)
 			b.WaitWindows(t, "orders", 1, 60*time.Second)
 			b.Kill()
@@ -55,6 +58,7 @@ func TestEncryptedQueueIsPlainOnlyInTheLake(t *testing.T) {
 				return strings.Contains(string(status),
 					"start this node with that QUEEN_ENCRYPTION_KEY"), string(status)
 			})
+
 			b.Kill()
 			printed += strings.Join(b.Lines(), "\n")
 

@@ -25,6 +25,7 @@ func TestExampleRunsInAnotherModule(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	binaries, err := harness.Build()
 	must(err)
 	module := t.TempDir()
@@ -35,6 +36,7 @@ func TestExampleRunsInAnotherModule(t *testing.T) {
 	sums, err := os.ReadFile(filepath.Join(binaries.Root, "go.sum")) // avoids asking the checksum database
 	must(err)
 	must(os.WriteFile(filepath.Join(module, "go.sum"), sums, 0o644))
+
 	inModule := func(cmd *exec.Cmd) {
 		t.Helper()
 		cmd.Dir = module

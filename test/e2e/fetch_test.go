@@ -33,6 +33,7 @@ func fetchAll(t *testing.T, b *harness.Broker, queue, partition string) []fetche
 		if err != nil || status != 200 {
 			t.Fatalf("fetch: %d %s %v", status, out, err)
 		}
+
 		var response struct {
 			Entries []struct {
 				Records       []fetchedRecord
@@ -47,6 +48,7 @@ func fetchAll(t *testing.T, b *harness.Broker, queue, partition string) []fetche
 		if e.Error != "" {
 			t.Fatalf("fetch %s/%s at %d: %s", queue, partition, next, e.Error)
 		}
+
 		for _, r := range e.Records {
 			if r.Offset != next {
 				t.Fatal(fmt.Errorf("fetch %s/%s: got offset %d, want %d", queue, partition, r.Offset, next))

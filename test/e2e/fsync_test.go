@@ -19,6 +19,7 @@ func TestFsyncBeforeResponse(t *testing.T) {
 	trace := filepath.Join(t.TempDir(), "trace")
 	b := harness.StartBroker(t, t.TempDir(), nil, "strace", "-f", "-qq", "-y", "-e", "trace=fsync,fdatasync",
 		"-o", trace)
+
 	before, start := countSyncs(t, trace), time.Now()
 	const pushes = 200
 	for i := range pushes {
@@ -26,6 +27,7 @@ func TestFsyncBeforeResponse(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	// An idle broker writes a tick to the raft log every half second, which also takes a sync.
 	ticks := int(time.Since(start)/(500*time.Millisecond)) + 1
 	n := countSyncs(t, trace) - before
@@ -56,6 +58,7 @@ func TestSlowFsyncDelaysResponse(t *testing.T) {
 	if err := b.Push(harness.Item{Queue: "q", Partition: "p", TxID: "before", Payload: "1"}); err != nil {
 		t.Fatal(err)
 	}
+
 	harness.Attach(t, b.Process, "strace", "-f", "-qq", "-e", "trace=fsync,fdatasync", "-o", os.DevNull,
 		"-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%d", delay.Microseconds()), "-p", fmt.Sprint(b.Pid()))
 	for i := range 3 {

@@ -54,6 +54,7 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 	lake := g.Lake("lake")
 	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_LEASE_TTL_MS", "3000")
 	b := harness.StartBroker(t, t.TempDir(), env)
+
 	push := func(names ...string) {
 		t.Helper()
 		for _, name := range names {
@@ -62,9 +63,11 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 			}
 		}
 	}
+
 	push("a", "b")
 	waitForCounts(t, lake, "orders", 2, 0)
 	expectCommand(t, b, 0, "queue give-up orders", "no record to give up")
+
 	push("c", "d", "e", "f")
 	for _, name := range []string{"b", "d", "f"} { // the lake already has b
 		b.DamagePayload(t, "order-"+name)
@@ -80,6 +83,7 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 	expectCommand(t, b, 0, "queue give-up orders --force --dry-run", "would give up 3 records")
 	expectCommand(t, b, 0, "queue give-up orders --force --yes", "gave up 3 records")
 	expectCommand(t, b, 1, "status", `Records missing from sink "default": 2`)
+
 	for _, want := range []string{"order-a", "order-c", "order-e"} {
 		var popped struct{ Messages []struct{ Data string } }
 		out := requestOK(t, b, "GET", "/api/v1/pop/queue/orders?batch=10&autoAck=true", "")
@@ -102,6 +106,7 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 	push("g")
 	waitForCounts(t, lake, "orders", 5, 2)
 	expectCommand(t, b, 0, "lake verify "+lake, "ok")
+
 	backup := filepath.Join(t.TempDir(), "backup")
 	expectCommand(t, b, 0, "backup "+backup)
 	if code, out := harness.RunCommand(t, "restore", backup, "--dir", t.TempDir()); code != 0 {

@@ -38,16 +38,19 @@ func checkGuide(t *testing.T, b *harness.Broker, currentLake func() string) {
 		queue, err := b.QueueStatus("orders")
 		return err == nil && queue.State == "missing", fmt.Sprintf("%+v %v", queue, err)
 	})
+
 	push(t, b)
 	harness.Eventually(t, time.Minute, func() (bool, string) {
 		queue, err := b.QueueStatus("orders")
 		return queue.State == "filling" && queue.K == 1 && queue.WindowsCommitted == 1 && queue.Records == 3,
 			fmt.Sprintf("status is %+v (%v), want filling, k 1, 1 window, 3 records", queue, err)
 	})
+
 	lake := currentLake()
 	checkLake(t, lake)
 	harness.MustBeClean(t, lake, b.URL)
 	duckdb(t, lake)
+
 	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(30 * time.Second); err != nil || code != 0 {
 		t.Errorf("after SIGTERM: exit %d, %v", code, err)
@@ -88,6 +91,7 @@ func checkLake(t *testing.T, lake string) {
 	if len(keys) != 2 || object == "" {
 		t.Fatalf("lake holds %v, want one object and one manifest", keys)
 	}
+
 	lines := decode(t, filepath.Join(lake, object))
 	want := []string{
 		`^\{"partition":"cust-1","offset":0,"transactionId":"[0-9a-f-]{36}","ts":"[0-9T:.-]{26}Z","payload":\{"order":1,"status":"new","total":42.00\}\}$`,
@@ -131,6 +135,7 @@ func duckdb(t *testing.T, lake string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	query := fmt.Sprintf(`import duckdb
 lake = '%s/queen/tenant=*/queue=*/dt=*/hour=*/*.jsonl.zst'
 for row in duckdb.sql(f"""SELECT queue, partition, "offset", payload->>'order', payload->>'status',
@@ -149,6 +154,7 @@ for row in duckdb.sql(f"""SELECT line FROM read_csv('{lake}', columns = {{line: 
 	if err != nil {
 		t.Fatalf("duckdb: %v\n%s", err, out)
 	}
+
 	want := `orders cust-1 0 1 new 42.00
 orders cust-1 1 1 paid 42.00
 orders cust-2 0 2 new 17.50

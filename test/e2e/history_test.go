@@ -225,6 +225,7 @@ func TestRunbookLostDataDirectory(t *testing.T) {
 				}
 				next.ServeHTTP(w, r)
 			})
+
 			b := harness.StartBroker(t, t.TempDir(), l.env)
 			for k := range int64(3) {
 				l.commit(b, k+1)
@@ -255,12 +256,14 @@ func TestRedoFinishesInABucketThatRejectsOverwrites(t *testing.T) {
 			}
 			next.ServeHTTP(w, r)
 		}))
+
 		b := harness.StartBroker(t, t.TempDir(),
 			l.env.With("QUEEN_S3_LAYOUT", layout, "QUEEN_S3_CRASH_AT", "mid_upload"))
 		l.push(b)
 		if code, err := b.Wait(time.Minute); err != nil || code != 128+int(syscall.SIGABRT) {
 			t.Fatalf("exit code %d, %v", code, err)
 		}
+
 		before := harness.Keys(t, l.dir)
 		b = harness.StartBroker(t, b.Dir, l.env)
 		b.WaitWindows(t, "orders", 1, 30*time.Second)
@@ -284,6 +287,7 @@ func TestWrongSecretOrEncryptionKeyIsUnhealthy(t *testing.T) {
 			}
 			l.push(b)
 			b.Kill()
+
 			b = harness.StartBroker(t, b.Dir, l.env.With(wrong...))
 			waitForText(t, b, "/metrics/prometheus",
 				`queen_s3_lag_seconds{queue="orders"}`, `queen_s3_queue_healthy{queue="orders"} 0`)

@@ -46,6 +46,7 @@ func testCrashPointsOfTables(t *testing.T, newBucket harness.NewBucket) {
 			dir := filepath.Join(t.TempDir(), "data")
 			bucket := newBucket(t)
 			env := icebergEnv(bucket.URL).With(bucket.Settings...).With("QUEEN_S3_LAYOUT", "per-partition")
+
 			for k := int64(1); k <= 2; k++ {
 				b := harness.StartBroker(t, dir, env.With("QUEEN_S3_CRASH_AT", "after_iceberg_"+point))
 				if err := b.Push(
@@ -57,6 +58,7 @@ func testCrashPointsOfTables(t *testing.T, newBucket harness.NewBucket) {
 				if code, err := b.Wait(time.Minute); err != nil || code != 128+6 {
 					t.Fatalf("exit %d (want SIGABRT), %v", code, err)
 				}
+
 				visible := k - 1
 				if point == "hint" {
 					visible = k
@@ -72,6 +74,7 @@ func testCrashPointsOfTables(t *testing.T, newBucket harness.NewBucket) {
 				if got := tableOfOrders(t, bucket.Lake()); got != want {
 					t.Errorf("after restart %d: %+v, want %+v", k, got, want)
 				}
+
 				after := harness.Keys(t, bucket.Lake())
 				for key, sum := range before {
 					if after[key] != sum && !strings.HasSuffix(key, "/version-hint.text") {
@@ -96,6 +99,7 @@ func TestCompactionSurvivesACrash(t *testing.T) {
 	if err := os.WriteFile(clock, fmt.Append(nil, -2*24*60*60), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	push := func(b *harness.Broker, id string) {
 		t.Helper()
 		if err := b.Push(
@@ -106,6 +110,7 @@ func TestCompactionSurvivesACrash(t *testing.T) {
 		}
 		b.Kill()
 	}
+
 	push(harness.StartBroker(t, dir, harness.Env{"CHAOS_CLOCK_FILE": clock}, "sh", "-c", `exec "$0"`, adjustable.Queen),
 		"old")
 	push(harness.StartBroker(t, dir, nil), "new")
@@ -130,6 +135,7 @@ func TestCompactionSurvivesACrash(t *testing.T) {
 		got := tableOfOrders(t, g.Lake("lake"))
 		return got == head, fmt.Sprintf("%+v, want %+v", got, head)
 	})
+
 	b.Kill()
 	after := harness.Keys(t, g.Lake("lake"))
 	for key, sum := range before {
@@ -147,6 +153,7 @@ func TestDropRoute(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.WaitTable(t, "orders", 1, time.Minute)
+
 	for body, want := range map[string]string{
 		`{"before":"2020-01-01"}`:                  `200 {"dryRun":false,"tables":[{"queue":"orders","table":"orders","records":0}]}`,
 		`{}`:                                       `not a date`,
@@ -163,6 +170,7 @@ func TestDropRoute(t *testing.T) {
 			t.Errorf("%s: %s, %v", body, got, err)
 		}
 	}
+
 	if got := tableOfOrders(t, g.Lake("lake")); got.Version != 1 || got.Records != 1 {
 		t.Errorf("a drop that removes nothing must write no version: %+v", got)
 	}

@@ -25,12 +25,14 @@ func TestKillLoop(t *testing.T) {
 	if !rounds.Long() {
 		wantKills, wantPushes, points = 6, 0, points[:2]
 	}
+
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
 	proxy := harness.StartProxy(t, g.URL)
 	env := harness.SinkEnv(proxy.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "300", "QUEEN_S3_SAFE_GUARD_MS", "50",
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50",
 		"QUEEN_S3_LEASE_TTL_MS", "2000")
+
 	load := &load{acked: map[string]string{}}
 	var count struct{ open, upload int }
 	dir := filepath.Join(work, "data")
@@ -45,6 +47,7 @@ func TestKillLoop(t *testing.T) {
 		b.WaitWindows(t, "orders", queue.K+2, 30*time.Second)
 		upload, open := killAt(t, b, proxy, points[round%len(points)], random)
 		stop()
+
 		if upload {
 			count.upload++
 		}
@@ -52,11 +55,13 @@ func TestKillLoop(t *testing.T) {
 			count.open++
 		}
 	}
+
 	b := harness.StartBroker(t, dir, env)
 	b.WaitWindows(t, "orders", 1, 30*time.Second)
 	waitCaughtUp(t, b)
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
 	load.compare(t, b)
+
 	last, _ := b.QueueStatus("orders")
 	t.Logf("pushes acknowledged %d, records %d, windows %d, kills %d, with an open intent %d, during an upload %d",
 		load.pushes.Load(), len(load.acked), last.K, kills, count.open, count.upload)
@@ -86,6 +91,7 @@ func killAt(
 	want := func(r harness.Request) bool {
 		return (point == duringObject && r.Data) || (point == duringManifest && r.Manifest)
 	}
+
 	hit, release := make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	if point != atRandom {
@@ -104,10 +110,12 @@ func killAt(
 	} else {
 		<-time.After(time.Duration(random.IntN(400)) * time.Millisecond)
 	}
+
 	for _, r := range proxy.InFlight() {
 		upload = upload || r.Data
 		open = open || r.Data || r.Manifest
 	}
+
 	b.Kill()
 	proxy.Hold(nil)
 	close(release)
@@ -154,6 +162,7 @@ func (l *load) produce(b *harness.Broker, name string, done <-chan struct{}) {
 				Payload: fmt.Sprintf(`{"n":%d, "total":%d.00,"pad":"%s"}`, n, i, strings.Repeat("x", n%200)),
 			}
 		}
+
 		if b.Push(items...) == nil {
 			l.pushes.Add(1)
 			l.mu.Lock()
@@ -162,6 +171,7 @@ func (l *load) produce(b *harness.Broker, name string, done <-chan struct{}) {
 			}
 			l.mu.Unlock()
 		}
+
 		select {
 		case <-done:
 			return
@@ -186,6 +196,7 @@ func (l *load) compare(t *testing.T, b *harness.Broker) {
 			}
 		}
 	}
+
 	missing, duplicated := 0, 0
 	for tx := range l.acked {
 		if found[tx] == 0 {

@@ -76,6 +76,7 @@ func newBacklog(t *testing.T, pushes, batch int, payload func() string) *backlog
 		}
 	}
 	l.stop(t, b)
+
 	b = harness.StartBroker(t, l.dir, nil)
 	l.rss = rssAnon(t, b)
 	l.stop(t, b)
@@ -121,6 +122,7 @@ func (l *backlog) checkSinkMemory(t *testing.T, memory, windows int, settings ..
 		env := harness.SinkEnv(proxy.URL, name).With("QUEEN_S3_SINK", name, "QUEEN_S3_FORMAT", format,
 			"QUEEN_S3_MEMORY_MB", fmt.Sprint(memory), "QUEEN_S3_TARGET_MB", "5120",
 			"QUEEN_S3_ALIGN", "none", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100")
+
 		b := harness.StartBroker(t, l.dir, env.With(settings...))
 		peak := peakRSSAnon(t, b, func() (bool, string) {
 			queue, err := b.QueueStatus("orders")
@@ -130,12 +132,14 @@ func (l *backlog) checkSinkMemory(t *testing.T, memory, windows int, settings ..
 		if err != nil || int(queue.K) != windows {
 			t.Errorf("%s: %+v %v: want %d windows", name, queue, err, windows)
 		}
+
 		bound := int64(memory+64)<<20 + times*l.largest
 		t.Logf("%s: RssAnon %d MiB, with the sink off %d MiB: the sink %d MiB of %d",
 			name, peak>>20, l.rss>>20, (peak-l.rss)>>20, bound>>20)
 		if peak-l.rss > bound {
 			t.Errorf("%s: the sink took %d MiB, its bound is %d", name, (peak-l.rss)>>20, bound>>20)
 		}
+
 		l.stop(t, b)
 		harness.MustBeClean(t, g.Lake(name), "", "--align", "none")
 		overlapped = overlapped && early.Load()

@@ -49,6 +49,7 @@ func outputFormats(t *testing.T) (all []outputFormat) {
 		}
 		return vs
 	}
+
 	codecs := map[string]string{"jsonl": "QUEEN_S3_COMPRESSION", "parquet": "QUEEN_S3_PARQUET_CODEC"}
 	for _, format := range values("QUEEN_S3_FORMAT") {
 		for _, codec := range values(codecs[format]) {
@@ -69,17 +70,20 @@ func TestEveryOutputFormatReadsBack(t *testing.T) {
 	if len(all) < 18 {
 		t.Fatalf("only %d ways to write a lake: %v", len(all), all)
 	}
+
 	var buckets []string
 	for _, s := range all {
 		buckets = append(buckets, s.String())
 	}
 	g := harness.StartGateway(t, t.TempDir(), buckets...)
+
 	for _, s := range all {
 		t.Run(s.String(), func(t *testing.T) {
 			t.Parallel()
 			b := harness.StartBroker(t, t.TempDir(),
 				harness.SinkEnv(g.URL, s.String()).With("QUEEN_S3_MAX_WINDOW_MS", "200", "QUEEN_S3_SAFE_GUARD_MS", "20",
 					"QUEEN_S3_DISCOVERY_INTERVAL_MS", "20").With(s.env()...))
+
 			partitions := []string{"Default", "клиент/1", "a \"q\"\t~", strings.Repeat("ж", 60)}
 			for k := range 2 {
 				var items []harness.Item
@@ -94,6 +98,7 @@ func TestEveryOutputFormatReadsBack(t *testing.T) {
 				}
 				b.WaitWindows(t, "orders", int64(k+1), 30*time.Second)
 			}
+
 			lake := g.Lake(s.String())
 			checkObjectKeys(t, lake, s, len(partitions))
 			var args []string
@@ -122,6 +127,7 @@ func checkObjectKeys(t *testing.T, lake string, s outputFormat, partitions int) 
 	if ext == "" {
 		ext = s.format
 	}
+
 	path, part, want := `dt=\d{4}-\d\d-\d\d/hour=\d\d/`, "", 2
 	if s.align == "day" {
 		path = `dt=\d{4}-\d\d-\d\d/`
@@ -131,6 +137,7 @@ func checkObjectKeys(t *testing.T, lake string, s outputFormat, partitions int) 
 	}
 	data := regexp.MustCompile(`^queen/` + tenantPath + `/` + path + `w-000000000[12]-\d{16}-\d{16}` + part + `\.` +
 		regexp.QuoteMeta(ext) + `$`)
+
 	n := 0
 	for key := range harness.Keys(t, lake) {
 		if strings.HasPrefix(key, "queen/_queen/") {
@@ -153,6 +160,7 @@ func readBack(t *testing.T, lake string, s outputFormat, b *harness.Broker, part
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var rows []map[string]any
 	for _, p := range partitions {
 		for _, r := range fetchAll(t, b, "orders", p) {
@@ -162,6 +170,7 @@ func readBack(t *testing.T, lake string, s outputFormat, b *harness.Broker, part
 			})
 		}
 	}
+
 	text, err := json.Marshal(rows)
 	if err != nil {
 		t.Fatal(err)
@@ -170,6 +179,7 @@ func readBack(t *testing.T, lake string, s outputFormat, b *harness.Broker, part
 	if err := os.WriteFile(want, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.Command(bins.Python, filepath.Join(bins.Root, "test", "e2e", "readback.py"), lake, s.format, want)
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1")
 	if out, err := cmd.CombinedOutput(); err != nil || strings.TrimSpace(string(out)) != fmt.Sprintf("%d rows",
@@ -187,6 +197,7 @@ func TestUnusualPartitionNamesAreMirrored(t *testing.T) {
 	b := harness.StartBroker(t, t.TempDir(),
 		harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
 			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50").With(s.env()...))
+
 	partitions := []string{
 		strings.Repeat("ж", 20), strings.Repeat("ж", 21), strings.Repeat("ж", 199) + "a",
 		strings.Repeat("ж", 199) + "b", strings.Repeat("x", 405), "a-000000000000-000000000000",
@@ -196,6 +207,7 @@ func TestUnusualPartitionNamesAreMirrored(t *testing.T) {
 			partitions = append(partitions, n.text)
 		}
 	}
+
 	var items []harness.Item
 	for _, p := range partitions {
 		items = append(items, harness.Item{Queue: "orders", Partition: p, TxID: "tx", Payload: "1"})
@@ -207,6 +219,7 @@ func TestUnusualPartitionNamesAreMirrored(t *testing.T) {
 		queue.LastError != nil {
 		t.Errorf("%+v", queue)
 	}
+
 	keys := harness.Keys(t, g.Lake("lake"))
 	for _, p := range partitions {
 		esc := escaped(p)
@@ -214,6 +227,7 @@ func TestUnusualPartitionNamesAreMirrored(t *testing.T) {
 			sum := sha256.Sum256([]byte(esc))
 			esc = esc[:100] + "~" + hex.EncodeToString(sum[:8])
 		}
+
 		n := 0
 		for key := range keys {
 			if strings.HasSuffix(key, "-p-"+esc+"-000000000000-000000000000.jsonl.zst") &&
@@ -225,6 +239,7 @@ func TestUnusualPartitionNamesAreMirrored(t *testing.T) {
 			t.Errorf("%d objects of partition %.80q, want the one that is called %s", n, p, esc)
 		}
 	}
+
 	if len(keys) != len(partitions)+1 {
 		t.Errorf("%d keys for %d partitions and a manifest", len(keys), len(partitions))
 	}

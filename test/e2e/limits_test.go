@@ -101,16 +101,19 @@ func TestManyQueuesStayWithinFileLimit(t *testing.T) {
 	b := harness.StartBroker(t, t.TempDir(), nil, lowFileLimit...)
 	pushWithin(t, b, time.Minute, onePerQueue("q", queues)...)
 	b.Kill()
+
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000",
 		"QUEEN_S3_SAFE_GUARD_MS", "100")
 	b = harness.StartBroker(t, b.Dir, env, lowFileLimit...)
 	openConns(t, b.URL, 300, "")
+
 	pushWithin(t, b, time.Minute, onePerQueue("q", queues)...)
 	for i := range queues {
 		fetch := fmt.Appendf(nil, `{"entries":[{"queue":"q%d","partition":"p","offset":0}]}`, i)
 		expectReply(t, b, "POST", "/api/v1/fetch", fetch, 200, `"highWatermark":2`)
 	}
+
 	harness.Eventually(t, 2*time.Minute, func() (bool, string) {
 		_, status, err := b.Do("GET", "/status", nil)
 		mirrored := bytes.Count(status, []byte(`"records":2,`))
@@ -142,6 +145,7 @@ func TestBusyClientsOfClusterStayWithinFileLimit(t *testing.T) {
 		addresses = append(addresses, freeport.Address(t))
 		peers = append(peers, fmt.Sprintf("%d=%s/127.0.0.1:%d", id, addresses[id-1], id))
 	}
+
 	var nodes []*harness.Broker
 	for i, address := range addresses {
 		nodes = append(nodes, harness.LaunchBroker(t, t.TempDir(), harness.Env{
@@ -152,6 +156,7 @@ func TestBusyClientsOfClusterStayWithinFileLimit(t *testing.T) {
 	for _, b := range nodes {
 		b.WaitHealthy(t)
 	}
+
 	var conns []net.Conn
 	for _, b := range nodes {
 		conns = append(conns,
@@ -237,6 +242,7 @@ func TestUnreadResponsesShareOneBudget(t *testing.T) {
 				put := fmt.Appendf(nil, `{"value":"%s","forever":true}`, strings.Repeat("x", 60_000))
 				expectReply(t, b, "PUT", fmt.Sprint("/api/v1/kv/n/k", i), put, 200, `"applied":true`)
 			}
+
 			before := rssAnon(t, b)
 			// Send each request twice. The first response may fit into the socket buffers, but then
 			// the second response blocks.
@@ -288,6 +294,7 @@ func TestCompressedPushes(t *testing.T) {
 		request := rawPost("/api/v1/push", "Content-Encoding: "+encoding+"\r\n", body)
 		expectResponse(t, openConns(t, b.URL, 1, request)[0], time.Minute, status)
 	}
+
 	item := itemOfSize(4 << 20)
 	for i, encoding := range []string{"gzip", "zstd"} {
 		var body bytes.Buffer
@@ -299,11 +306,13 @@ func TestCompressedPushes(t *testing.T) {
 		if err := errors.Join(err, w.Close()); err != nil {
 			t.Fatal(err)
 		}
+
 		post(encoding, body.Bytes(), 201)
 		fetch := fmt.Appendf(nil, `{"entries":[{"queue":"q","partition":"p","offset":%d}]}`, i)
 		expectReply(t, b, "POST", "/api/v1/fetch", fetch, 200, item.Payload)
 		post(encoding, bytes.Repeat(body.Bytes(), 1024), 413) // 4 GiB when decompressed
 	}
+
 	post("br", []byte("{}"), 415)
 	if rss := rssAnon(t, b) >> 20; rss > 400 {
 		t.Errorf("the broker takes %d MiB", rss)
@@ -335,6 +344,7 @@ func TestDeleteReclaimsFullDisk(t *testing.T) {
 			t.Parallel()
 			dir, enter := mountSmallDisk(t)
 			b := harness.StartBroker(t, dir, nil, enter...)
+
 			item := harness.Item{Queue: "q", Partition: "p", Payload: randomString(4 << 20)}
 			var health []byte
 			harness.Eventually(t, time.Minute, func() (bool, string) {
@@ -349,11 +359,13 @@ func TestDeleteReclaimsFullDisk(t *testing.T) {
 			if !bytes.Contains(health, []byte(`"status":"storage_full"`)) {
 				t.Errorf("health on a full disk: %s", health)
 			}
+
 			expectReply(t, b, "DELETE", "/api/v1/resources/queues/q", nil, 200, "")
 			if restart {
 				b.Kill()
 				b = harness.StartBroker(t, dir, nil, enter...)
 			}
+
 			harness.Eventually(t, 40*time.Second, func() (bool, string) {
 				var disk syscall.Statfs_t
 				err := syscall.Statfs(fmt.Sprintf("/proc/%d/root%s", b.Pid(), dir), &disk)

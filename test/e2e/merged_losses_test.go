@@ -37,6 +37,7 @@ func (c *churnFixture) loseUnmirrored(rounds ...int) {
 		code, out := harness.RunCommand(c.t, "sink", "unregister", "default", "--abandon", "--broker", b.URL)
 		return code == 0, out
 	})
+
 	for _, thousands := range rounds {
 		c.configure(b, 3600)
 		for i := range thousands {
@@ -46,12 +47,14 @@ func (c *churnFixture) loseUnmirrored(rounds ...int) {
 			}
 			c.unmirrored += 1000
 		}
+
 		c.configure(b, 1)
 		harness.Eventually(c.t, time.Minute, func() (bool, string) {
 			detail := requestOK(c.t, b, "GET", "/api/v1/resources/queues/orders", "")
 			return !strings.Contains(detail, `"p-`), "partitions are left"
 		})
 	}
+
 	c.configure(b, 3600)
 	expectCleanExit(c.t, b)
 }
@@ -66,12 +69,14 @@ func (c *churnFixture) checkReports(b *harness.Broker) {
 	status := b.WaitWindows(t, "orders", int64(len(manifests)), time.Minute)
 	harness.MustBeClean(t, lake, b.URL)
 	harness.MustBeClean(t, lake, "")
+
 	for _, command := range []string{"verify", "ls", "stats"} {
 		code, out := harness.RunCommand(t, "lake", command, lake)
 		if code != 0 || !strings.Contains(out, fmt.Sprint(" ", c.unmirrored, " ")) {
 			t.Errorf("lake %s: exit code %d, want %d lost records in:\n%s", command, code, c.unmirrored, out)
 		}
 	}
+
 	var inConsole int64
 	for k := range status.K {
 		var page struct {

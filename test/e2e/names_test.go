@@ -28,6 +28,7 @@ func nameCases() []nameCase {
 		}
 		return out
 	}
+
 	all := same("orders", "Orders", "a.b_c-1", ".", "..", "007", "1e5", "true", "NaN", "2024-01-01", "null", "NULL",
 		"__HIVE_DEFAULT_PARTITION__",
 		"_queen", "t1", "t10", "cust-1", "01a1007b-855d-7001-8107-adfdabd3e51c", strings.Repeat("n", 249))
@@ -78,6 +79,7 @@ func testUnusualQueueNames(t *testing.T, newBucket harness.NewBucket) {
 		With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
 			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
 	b := harness.StartBroker(t, t.TempDir(), env)
+
 	mirrored := 0
 	for _, n := range nameCases() {
 		partition := n.text
@@ -98,6 +100,7 @@ func testUnusualQueueNames(t *testing.T, newBucket harness.NewBucket) {
 			mirrored++
 		}
 	}
+
 	for _, n := range nameCases() {
 		switch {
 		case n.path != "":
@@ -113,12 +116,14 @@ func testUnusualQueueNames(t *testing.T, newBucket harness.NewBucket) {
 			})
 		}
 	}
+
 	lake := bucket.Lake()
 	checkQueueKeys(t, lake)
 	_, metrics, err := b.Do("GET", "/metrics/prometheus", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	series := map[string]bool{}
 	for line := range strings.Lines(string(metrics)) {
 		if strings.HasPrefix(line, "queen_s3_windows_committed_total{") && oneWindow.MatchString(line) {
@@ -128,6 +133,7 @@ func testUnusualQueueNames(t *testing.T, newBucket harness.NewBucket) {
 	if len(series) != mirrored {
 		t.Errorf("%d series of windows for %d queues, each on a line of its own: %s", len(series), mirrored, metrics)
 	}
+
 	harness.MustBeClean(t, lake, "")
 	// This audit reads the store's own listing, in which the names are encoded once more.
 	expectOutput(t, env, 0, fmt.Sprintf(" %d records", mirrored), "lake", "verify", "s3://"+bucket.Name)
@@ -139,6 +145,7 @@ func checkQueueKeys(t *testing.T, lake string) {
 	keys := harness.Keys(t, lake)
 	const tenant = "tenant=00000000-0000-0000-0000-000000000001/queue="
 	seen := map[string]int{}
+
 	for _, n := range nameCases() {
 		if n.path == "" {
 			continue
@@ -147,6 +154,7 @@ func checkQueueKeys(t *testing.T, lake string) {
 		if seen[n.path] > 1 {
 			t.Errorf("two names have the path %s", n.path)
 		}
+
 		data, manifests := 0, 0
 		for key := range keys {
 			if strings.HasPrefix(key, "queen/"+tenant+n.path+"/dt=") {
@@ -160,6 +168,7 @@ func checkQueueKeys(t *testing.T, lake string) {
 			t.Errorf("%.60q: %d objects and %d manifests under %s, want one each", n.text, data, manifests, n.path)
 		}
 	}
+
 	if len(keys) != 2*len(seen) {
 		t.Errorf("%d keys for %d names", len(keys), len(seen))
 	}
@@ -173,6 +182,7 @@ func TestS3ClientAgainstRealServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, args := range [][]string{
 		{"vet", "-tags", "store", "./upload"}, {"test", "-tags", "store", "-count=1", "-v", "-run", "RealStore",
 			"./upload"},
@@ -181,6 +191,7 @@ func TestS3ClientAgainstRealServer(t *testing.T) {
 		cmd.Dir = bins.Root
 		cmd.Env = append(os.Environ(), "STORE_ENDPOINT="+g.URL, "STORE_BUCKET=lake",
 			"STORE_ACCESS_KEY="+harness.AccessKey, "STORE_SECRET_KEY="+harness.SecretKey)
+
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)

@@ -22,11 +22,13 @@ func readSteps(t *testing.T, page, heading string) (steps []step) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text := string(data)
 	if heading != "" {
 		_, text, _ = strings.Cut(text, "\n## "+heading+"\n")
 		text, _, _ = strings.Cut(text, "\n## ")
 	}
+
 	for _, block := range regexp.MustCompile("(?s)```(\\w*)\n(.*?)```").FindAllStringSubmatch(text, -1) {
 		switch block[1] {
 		case "sh":

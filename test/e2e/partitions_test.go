@@ -22,6 +22,7 @@ func TestManyPartitions(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	dir := t.TempDir()
 	b := harness.StartBroker(t, dir, nil)
+
 	items := make([]harness.Item, partitions)
 	for i := range items {
 		items[i] = harness.Item{
@@ -31,16 +32,19 @@ func TestManyPartitions(t *testing.T) {
 	if err := b.Push(items...); err != nil {
 		t.Fatal(err)
 	}
+
 	b.Signal(syscall.SIGTERM)
 	if _, err := b.Wait(20 * time.Second); err != nil {
 		t.Fatal(err)
 	}
+
 	off := harness.StartBroker(t, dir, nil)
 	idle := rssAnon(t, off)
 	off.Signal(syscall.SIGTERM)
 	if _, err := off.Wait(20 * time.Second); err != nil {
 		t.Fatal(err)
 	}
+
 	start := time.Now()
 	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").
 		With("QUEEN_S3_LAYOUT", "per-partition", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_MAX_WINDOW_MS", "1000"))
@@ -50,6 +54,7 @@ func TestManyPartitions(t *testing.T) {
 	})
 	t.Logf("%d objects in %v, RssAnon %d MiB, with the sink off %d MiB",
 		partitions, time.Since(start), peak>>20, idle>>20)
+
 	queue, err := b.QueueStatus("orders")
 	if err != nil || queue.K != 1 || queue.Records != partitions {
 		t.Errorf("%+v %v", queue, err)
@@ -78,10 +83,12 @@ func TestDistinctPartitions(t *testing.T) {
 		}
 		partitions = n
 	}
+
 	memory := max(64, partitions/4000) // MiB
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	dir := t.TempDir()
 	b := harness.StartBroker(t, dir, nil)
+
 	phaseStart := time.Now()
 	for first := 0; first < partitions; first += 10_000 {
 		items := make([]harness.Item, min(10_000, partitions-first))
@@ -100,6 +107,7 @@ func TestDistinctPartitions(t *testing.T) {
 	if phaseStart.UTC().Hour() != time.Now().UTC().Hour() {
 		windows = 2 // an object never has records of two hours
 	}
+
 	stop := func(b *harness.Broker) {
 		t.Helper()
 		b.Signal(syscall.SIGTERM)
@@ -107,11 +115,13 @@ func TestDistinctPartitions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	stop(b)
 	restartedAt := time.Now()
 	b = harness.StartBroker(t, dir, nil)
 	startup, idle := time.Since(restartedAt), rssAnon(t, b)
 	stop(b)
+
 	start := time.Now()
 	// With a guard, the watermark could lie between two pushes, and the window would close there.
 	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_ALIGN", "hour", "QUEEN_S3_MEMORY_MB",
@@ -126,12 +136,14 @@ func TestDistinctPartitions(t *testing.T) {
 	t.Logf("%d partitions pushed in %v, startup in %v, in the lake after %v: %d windows, "+
 		"RssAnon %d MiB with %d MiB for the sink, with the sink off %d MiB", partitions, pushed, startup,
 		time.Since(start), queue.K, peak>>20, memory, idle>>20)
+
 	if queue.K != windows || queue.Records != int64(partitions) {
 		t.Errorf("%d records in %d windows, want %d in %d", queue.Records, queue.K, partitions, windows)
 	}
 	if peak > idle+int64(memory+64)<<20 {
 		t.Errorf("the sink took %d MiB on top of the broker's %d, the limit is %d", (peak-idle)>>20, idle>>20, memory)
 	}
+
 	phaseStart = time.Now()
 	harness.MustBeClean(t, g.Lake("lake"), "")
 	t.Logf("audited in %v", time.Since(phaseStart))

@@ -28,6 +28,7 @@ func payloads() []payload {
 	for i := range keys {
 		keys[i] = fmt.Sprintf(`"key-%d":%d`, i, i)
 	}
+
 	return []payload{
 		{"decimal", `{"total":42.00}`, false},
 		{"31 digits", `{"n":9007199254740993123}`, false},
@@ -83,6 +84,7 @@ func TestPayloadsSurviveByteForByte(t *testing.T) {
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
 	dir := t.TempDir()
 	b := harness.StartBroker(t, dir, env.With("QUEEN_S3_EMBEDDED", ""))
+
 	want := map[string]string{} // partition -> payload
 	for i, p := range payloads() {
 		partition := fmt.Sprintf("%02d %s", i, p.name)
@@ -101,11 +103,13 @@ func TestPayloadsSurviveByteForByte(t *testing.T) {
 			want[partition] = p.text
 		}
 	}
+
 	pushThousandTwice(t, b, want)
 	checkFetched(t, b, want, "before the restart")
 	b.Kill()
 	b = harness.StartBroker(t, dir, env)
 	checkFetched(t, b, want, "after the restart")
+
 	b.WaitWindows(t, "orders", 1, 60*time.Second)
 	waitCaughtUp(t, b)
 	checkObjectLines(t, g.Lake("lake"), want)
@@ -172,6 +176,7 @@ func checkObjectLines(t *testing.T, lake string, want map[string]string) {
 		t.Fatalf("no objects: %v", err)
 	}
 	sort.Strings(objects)
+
 	found := 0
 	for _, o := range objects {
 		for _, line := range decode(t, o) {

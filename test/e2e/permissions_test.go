@@ -15,14 +15,17 @@ func TestDataIsPrivate(t *testing.T) {
 	dir := filepath.Join(work, "data")
 	backup := filepath.Join(work, "backup")
 	restored := filepath.Join(work, "restored")
+
 	b := harness.StartBroker(t, dir, nil)
 	pushIDs(t, b, "a")
 	mustRunCommand(t, "backup", backup, "--broker", b.URL)
 	b.Kill()
+
 	code, out := harness.RunCommand(t, "restore", backup, "--dir", restored)
 	if code != 0 || !strings.Contains(out, "API keys that were revoked after the backup are valid again") {
 		t.Errorf("restore: exit code %d: %s", code, out)
 	}
+
 	for _, root := range []string{dir, backup, restored} {
 		err := filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
 			if err == nil && info.Mode().Perm()&0o077 != 0 {

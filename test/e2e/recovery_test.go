@@ -123,6 +123,7 @@ func TestRunbookRestoreBackup(t *testing.T) {
 	lake := newLakeFixture(t)
 	c := harness.StartCluster(t, lake.env)
 	pushIDs(t, c.Nodes[1], "a", "b")
+
 	follower := c.Nodes[1].Membership(t).Leader%3 + 1
 	backup := filepath.Join(t.TempDir(), "queen.backup")
 	mustRunCommand(t, "backup", backup, "--broker", c.Nodes[follower].URL)
@@ -135,6 +136,7 @@ func TestRunbookRestoreBackup(t *testing.T) {
 		removeDataDir(t, c.Dir(id))
 	}
 	mustRunCommand(t, "restore", backup, "--dir", c.Dir(1))
+
 	requireRefusal(t, c.Launch(1, "QUEEN_RAFT_JOIN", "true"), "unset QUEEN_RAFT_JOIN")
 	c.Launch(2)
 	awaitStatus(t, c.Launch(1), "was restored from a backup, and waits for its peers")
@@ -142,11 +144,13 @@ func TestRunbookRestoreBackup(t *testing.T) {
 		!strings.Contains(string(out), "node 3 does not answer") {
 		t.Errorf("/health of the restored node: %d %s %v", status, out, err)
 	}
+
 	c.Launch(3)
 	c.Nodes[1].WaitHealthy(t)
 	expectCommand(t, c.Nodes[1], 0, "cluster confirm --original-stopped")
 	lake.resume(c.Nodes[1], before, "would skip")
 	addAsTheStatusSays(t, c)
+
 	pushIDs(t, c.Nodes[3], "b", "c") // b is a duplicate
 	for _, b := range c.Nodes {
 		waitForIDs(t, b, "a", "b", "c")
@@ -174,6 +178,7 @@ func TestFailedBackupOrRestoreLeavesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	mustFail := func(want string, args ...string) {
 		t.Helper()
 		if code, out := harness.RunCommand(t, args...); code != 1 || !strings.Contains(out, want) {
@@ -183,6 +188,7 @@ func TestFailedBackupOrRestoreLeavesNothing(t *testing.T) {
 			t.Errorf("%v left %v (%v)", args, left, err)
 		}
 	}
+
 	mustFail("is not empty", "restore", backup, "--dir", b.Dir)
 	waitForIDs(t, b, "a record")
 
@@ -191,6 +197,7 @@ func TestFailedBackupOrRestoreLeavesNothing(t *testing.T) {
 	if now, err := os.ReadFile(backup); err != nil || !bytes.Equal(now, intact) {
 		t.Errorf("a failed backup changed the previous one (%v)", err)
 	}
+
 	for want, content := range map[string][]byte{
 		"truncated":         intact[:len(intact)-1],
 		"checksum mismatch": bytes.Replace(intact, []byte("a record"), []byte("a rekord"), 1),
@@ -214,12 +221,14 @@ func TestRunbookLostDiskWhileANodeIsDown(t *testing.T) {
 	if err := os.RemoveAll(c.Dir(3)); err != nil {
 		t.Fatal(err)
 	}
+
 	c.Launch(1)
 	c.Launch(3)
 	expectCommand(t, c.Nodes[1], 1, "status", "lost its quorum", "Node 3 cannot vote", "with their disks")
 	if _, out := harness.RunCommand(t, "status", "--broker", c.Nodes[1].URL); strings.Contains(out, "replace") {
 		t.Errorf("the status advises a replacement:\n%s", out)
 	}
+
 	c.Launch(2)
 	for _, b := range c.Nodes {
 		b.WaitHealthy(t)

@@ -25,6 +25,7 @@ func TestRedoAcrossSettings(t *testing.T) {
 	gzip := with(j, func(s *outputFormat) { s.codec = "gzip" })
 	perPartition := with(j, func(s *outputFormat) { s.layout = "per-partition" })
 	day := with(j, func(s *outputFormat) { s.align = "day" })
+
 	for _, c := range []struct {
 		name, point string
 		from, to    outputFormat
@@ -55,16 +56,19 @@ func testRedo(t *testing.T, origin, point string, from, to outputFormat) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	base := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "200", "QUEEN_S3_SAFE_GUARD_MS", "20",
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "20", "QUEEN_S3_LEASE_TTL_MS", "2000")
+
 	b := harness.LaunchBroker(t, dir, base.With(from.env()...).With("QUEEN_S3_CRASH_AT", point))
 	if code, err := b.Wait(60 * time.Second); err != nil || code != 128+6 {
 		t.Fatalf("crash at %s: exit %d (want SIGABRT), %v", point, code, err)
 	}
+
 	b = harness.StartBroker(t, dir, base.With(to.env()...))
 	b.WaitWindows(t, "orders", 1, 60*time.Second)
 	if err := b.Push(harness.Item{Queue: "orders", Partition: "p-0", TxID: "behind", Payload: "42.00"}); err != nil {
 		t.Fatal(err)
 	}
 	b.WaitWindows(t, "orders", 2, 60*time.Second)
+
 	lake := g.Lake("lake")
 	checkWindowObjects(t, lake, 1, 3, from)
 	checkWindowObjects(t, lake, 2, 1, to)
@@ -82,6 +86,7 @@ func checkWindowObjects(t *testing.T, lake string, k, partitions int, w outputFo
 	if w.format == "parquet" {
 		ext = ".parquet"
 	}
+
 	n := 0
 	for key := range harness.Keys(t, lake) {
 		if strings.Contains(key, "/_queen/") || !strings.Contains(key, fmt.Sprintf("/w-%010d-", k)) {
@@ -107,6 +112,7 @@ func checkExactlyOnce(t *testing.T, lake string, b *harness.Broker, prefixes ...
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	seen, last := map[string]int{}, ""
 	for _, prefix := range prefixes {
 		if prefix == last {
@@ -117,6 +123,7 @@ func checkExactlyOnce(t *testing.T, lake string, b *harness.Broker, prefixes ...
 		if err != nil {
 			t.Fatalf("lake cat of %s: %v", prefix, err)
 		}
+
 		for line := range bytes.Lines(out) {
 			var r struct {
 				Partition string
@@ -129,6 +136,7 @@ func checkExactlyOnce(t *testing.T, lake string, b *harness.Broker, prefixes ...
 			seen[fmt.Sprintf("%s %d %s", r.Partition, r.Offset, r.Payload)]++
 		}
 	}
+
 	records := 0
 	for _, p := range []string{"p-0", "p-1", "p-2"} {
 		for _, r := range fetchAll(t, b, "orders", p) {

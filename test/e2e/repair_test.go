@@ -128,6 +128,7 @@ func TestNodesRepairEachOther(t *testing.T) {
 			for id := 1; stopped && id <= 3; id++ {
 				f.Launch(id)
 			}
+
 			f.checkRepaired()
 			for id, b := range f.Nodes {
 				if b.Count("damaged file repaired") == 0 {

@@ -79,6 +79,7 @@ func (o *retentionFixture) pushAndExpire(pushes ...int) {
 		o.push(b, n)
 		all += 2 * n
 	}
+
 	o.setRetention(b, 1)
 	// Add up the log lines, because retention may remove the pushes in separate rounds.
 	harness.Eventually(o.t, 3*time.Minute, func() (bool, string) {
@@ -91,6 +92,7 @@ func (o *retentionFixture) pushAndExpire(pushes ...int) {
 		}
 		return removed == all, fmt.Sprintf("%d records of %d were removed", removed, all)
 	})
+
 	o.setRetention(b, 0)
 	b.Kill()
 }
@@ -141,6 +143,7 @@ func (o *retentionFixture) lost(k int) (ranges []string, records int) {
 		if err != nil {
 			o.t.Fatal(err)
 		}
+
 		var m struct {
 			Records int
 			Lost    []struct {
@@ -151,6 +154,7 @@ func (o *retentionFixture) lost(k int) (ranges []string, records int) {
 		if err := json.Unmarshal(text, &m); err != nil {
 			o.t.Fatal(err)
 		}
+
 		for _, l := range m.Lost {
 			ranges = append(ranges, fmt.Sprintf("%s %d-%d", l.Partition, l.From, l.To))
 		}
@@ -192,9 +196,11 @@ func TestRetentionOverrun(t *testing.T) {
 			o.crash("after_intent") // the manifest is written by a redo
 			o.crash("before_commit")
 			o.runUntilWindow(2)
+
 			o.pushAndExpire(6) // offsets 45 to 50
 			o.withBroker(func(b *harness.Broker) { o.push(b, 2) })
 			o.runUntilWindow(3)
+
 			o.checkWindow(1, 20)
 			o.checkWindow(2, 10, "p-0 10-39", "p-1 10-39")
 			o.checkWindow(3, 4, "p-0 45-50", "p-1 45-50")
@@ -202,6 +208,7 @@ func TestRetentionOverrun(t *testing.T) {
 		"at the edges of an open window": func(o *retentionFixture) {
 			o.withBroker(func(b *harness.Broker) { o.push(b, 10) })
 			o.runUntilWindow(1)
+
 			// Offsets 10 to 13 are in the open window, whose intent protects them from retention.
 			// Later records are not protected.
 			o.withBroker(func(b *harness.Broker) { o.push(b, 4) })
@@ -210,6 +217,7 @@ func TestRetentionOverrun(t *testing.T) {
 			o.withBroker(func(b *harness.Broker) { o.push(b, 1) })
 			o.crash("mid_upload")
 			o.runUntilWindow(3)
+
 			o.checkWindow(2, 8)
 			o.checkWindow(3, 2, "p-0 14-16", "p-1 14-16")
 		},
@@ -224,6 +232,7 @@ func TestRetentionOverrun(t *testing.T) {
 			o.checkWindow(1, 2, "p-0 7-11", "p-1 7-11")
 		},
 	}
+
 	var wg sync.WaitGroup
 	for name, scenario := range scenarios {
 		wg.Go(func() {
@@ -250,6 +259,7 @@ func TestRetentionShorterThanWindowLosesNothing(t *testing.T) {
 	o := newRetentionFixture(t, "earliest")
 	o.env = o.env.With("QUEEN_S3_MAX_WINDOW_MS", "5000")
 	b := harness.StartBroker(t, o.dir, o.env)
+
 	for i := range 70 {
 		o.push(b, 2)
 		// Turn retention on only after the sink has started on the queue. The sink may have last
@@ -264,6 +274,7 @@ func TestRetentionShorterThanWindowLosesNothing(t *testing.T) {
 		}
 		<-time.After(300 * time.Millisecond) // records come slowly, because their age matters here
 	}
+
 	records, windows := 0, 0
 	harness.Eventually(t, 60*time.Second, func() (bool, string) {
 		records, windows = 0, 0
@@ -278,6 +289,7 @@ func TestRetentionShorterThanWindowLosesNothing(t *testing.T) {
 		}
 		return records == 280, fmt.Sprintf("%d records in %d windows", records, windows)
 	})
+
 	for k := 1; k <= windows; k++ {
 		if lost, _ := o.lost(k); len(lost) > 0 {
 			t.Errorf("window %d lost %v", k, lost)
@@ -286,6 +298,7 @@ func TestRetentionShorterThanWindowLosesNothing(t *testing.T) {
 	if windows < 3 {
 		t.Errorf("only %d windows", windows)
 	}
+
 	b.WaitWindows(t, "orders", int64(windows), 10*time.Second)
 	harness.MustBeClean(t, o.g.Lake("lake"), b.URL)
 }
@@ -298,6 +311,7 @@ func TestRecreatedQueueReportsUnreadRecordsAsLost(t *testing.T) {
 	o := newRetentionFixture(t, "earliest")
 	o.withBroker(func(b *harness.Broker) { o.push(b, 10) })
 	o.runUntilWindow(1)
+
 	o.withBroker(func(b *harness.Broker) { o.push(b, 4) }) // offsets 10 to 13
 	o.crash("after_intent")
 	o.withBroker(func(b *harness.Broker) {
@@ -306,15 +320,18 @@ func TestRecreatedQueueReportsUnreadRecordsAsLost(t *testing.T) {
 			t.Fatalf("delete: %d %s %v", status, out, err)
 		}
 	})
+
 	o.withBroker(func(b *harness.Broker) { o.push(b, 5) }) // offsets 0 to 4 of a new queue with the same name
 	o.crash("mid_upload")
 	o.crash("before_commit") // crashes in window 2 or 3
+
 	b := harness.StartBroker(t, o.dir, o.env)
 	b.WaitWindows(t, "orders", 3, 60*time.Second)
 	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(20 * time.Second); err != nil || code != 0 {
 		t.Errorf("stop: exit %d, %v", code, err)
 	}
+
 	o.checkWindow(2, 8)
 	o.checkWindow(3, 10, "p-0 14-16", "p-1 14-16")
 	b = harness.StartBroker(t, o.dir, nil)

@@ -16,6 +16,7 @@ func TestRollingRestartsCauseNoErrors(t *testing.T) {
 	g := harness.StartGateway(t, filepath.Join(t.TempDir(), "s3"), "lake")
 	c := harness.StartCluster(t, harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000",
 		"QUEEN_S3_SAFE_GUARD_MS", "100", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "100"))
+
 	var pushes atomic.Int64
 	leaders := 0
 	for i := range 10 * 3 {
@@ -26,6 +27,7 @@ func TestRollingRestartsCauseNoErrors(t *testing.T) {
 		restartUnderLoad(t, c, id, &pushes)
 	}
 	t.Logf("%d pushes; %d of the restarted nodes were the leader", pushes.Load(), leaders)
+
 	for id, b := range c.Nodes {
 		pushIDs(t, b, "last") // the node has now applied all earlier pushes
 		if got := len(fetchAll(t, b, "orders", "load")); got != int(pushes.Load()) {
@@ -41,6 +43,7 @@ func restartUnderLoad(t *testing.T, c *harness.Cluster, id int, pushes *atomic.I
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer done.Store(true)
+
 	enough := pushes.Load() + 50
 	for i := range 8 {
 		b := c.Nodes[(id+i%2)%3+1]
@@ -54,6 +57,7 @@ func restartUnderLoad(t *testing.T, c *harness.Cluster, id int, pushes *atomic.I
 			}
 		})
 	}
+
 	harness.Eventually(t, 30*time.Second, func() (bool, string) { return pushes.Load() >= enough, "no load" })
 	c.Stop(id)
 	c.Launch(id).WaitHealthy(t)

@@ -31,6 +31,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	var secrets []string
 	secretFile := func(value string) string {
 		secrets = append(secrets, value)
@@ -38,6 +39,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 		must(os.WriteFile(path, []byte(value+"\n"), 0o600))
 		return path
 	}
+
 	checkNoSecret := func(text string) {
 		t.Helper()
 		for _, secret := range secrets {
@@ -46,6 +48,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 			}
 		}
 	}
+
 	admin, err := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{"role": "admin", "sub": "alice"}).
 		SignedString([]byte(jwtSecret))
 	must(err)
@@ -62,11 +65,13 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(trusted)
 		transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
+
 		harness.Eventually(t, time.Minute, func() (bool, string) {
 			req, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
 			must(err)
 			req.Header.Set("Authorization", "Bearer "+token)
 			req.Header.Set("X-Queen-Cp-Token", token)
+
 			resp, err := transport.RoundTrip(req)
 			if err != nil {
 				return false, err.Error()
@@ -78,6 +83,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 		})
 		return text
 	}
+
 	// queen runs a command with one more variable, and checks its exit code and output.
 	queen := func(code int, want, variable string, args ...string) {
 		t.Helper()
@@ -97,6 +103,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 		"QUEEN_ENCRYPTION_KEY_FILE", secretFile(encryptionKey), "QUEEN_PROXY_CP_TOKEN_FILE", secretFile(controlToken),
 		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1",
 		"PORT", fmt.Sprint(freeport.Reserve(t)), "QUEEN_PROXY_PORT", fmt.Sprint(freeport.Reserve(t)))
+
 	broker, proxy := "https://127.0.0.1:"+env["PORT"], "https://127.0.0.1:"+env["QUEEN_PROXY_PORT"]
 	b := harness.LaunchBroker(t, t.TempDir(), env)
 	call("", "GET", broker+"/health", "", "healthy")
@@ -109,6 +116,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 		`{"queues":"orders","endpoint":%q,"region":"us-east-1","bucket":"lake","pathStyle":true,"accessKey":%q,`+
 			`"secretKey":%q,"start":"earliest","maxWindowMs":200}`, g.URL, harness.AccessKey, harness.SecretKey),
 		"secretKeySet")
+
 	mirror := func(token, url string, window int) {
 		t.Helper()
 		call(token, "POST", url+"/api/v1/push", fmt.Sprintf(`{"items":[{"queue":"orders","payload":%q}]}`,
@@ -117,6 +125,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	}
 	mirror(admin, broker, 1)
 	mirror(apiKey, proxy, 1)
+
 	call(apiKey, "GET", broker+"/status", "", "Bad token header")
 	call(admin, "GET", proxy+"/status", "", "unauthorized")
 	call(admin, "GET", broker+"/metrics/prometheus", "", tenant)
@@ -140,6 +149,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	must(os.Rename(newCert, cert))
 	must(os.Rename(newKey, key))
 	call("", "GET", proxy+"/livez", "", "alive")
+
 	backup := filepath.Join(t.TempDir(), "backup")
 	queen(1, "set --ca-file", "", "backup", backup, "--broker", broker, "--ca-file", oldCA)
 	queen(1, "403", "", "backup", backup, "--broker", proxy, "--token", apiKey)
@@ -152,19 +162,23 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	mirror(apiKey, proxy, 2)
 	b.Kill()
 	checkNoSecret(strings.Join(b.Lines(), "\n"))
+
 	dir := t.TempDir()
 	queen(0, "ok", "", "restore", backup, "--dir", dir)
 	harness.LaunchBroker(t, dir, env)
+
 	call(apiKey, "GET", proxy+"/api/v1/console/overview", "", "unconfirmed")
 	queen(1, "403", "QUEEN_TOKEN="+apiKey, "cluster", "confirm", "--copy", "--broker", proxy)
 	queen(0, "confirmed", "QUEEN_TOKEN="+admin, "cluster", "confirm", "--original-stopped", "--broker", broker)
 	queen(0, "after the lake's window 2", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker,
 		"--tenant", tenant, "--dry-run") // at once, before the tenant's sink has started
+
 	call(apiKey, "GET", proxy+"/status", "", "lake resume --tenant "+tenant)
 	queen(1, "403", "QUEEN_TOKEN="+apiKey, "lake", "resume", "--broker", proxy, "--tenant", tenant)
 	queen(0, "nothing to resume", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker)
 	queen(0, "after the lake's window 2", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker,
 		"--tenant", tenant)
+
 	mirror(apiKey, proxy, 3)
 	queen(0, "1 compared with the log", "QUEEN_TOKEN="+apiKey, verify("--broker", proxy, "--tenant", tenant)...)
 

@@ -24,6 +24,7 @@ func TestStores(t *testing.T) {
 	if len(names) == 0 {
 		t.Skip("needs real stores: run make stores")
 	}
+
 	for _, name := range names {
 		t.Run(name, func(t *testing.T) {
 			store := harness.StartStore(t, name)
@@ -40,6 +41,7 @@ func TestStores(t *testing.T) {
 					test(t, store.NewBucket)
 				})
 			}
+
 			t.Run("advice", func(t *testing.T) {
 				t.Parallel()
 				testAdvice(t, name, store)
@@ -92,6 +94,7 @@ func testOneSmallPart(t *testing.T, newBucket harness.NewBucket) {
 			t.Fatal(err)
 		}
 	}
+
 	client, err := s3client.New(s3client.Options{
 		Endpoint: bucket.URL, Region: "us-east-1", Bucket: bucket.Name, PathStyle: true,
 		Attempts:  1, // a retry would hide a response that the client rejects
@@ -99,6 +102,7 @@ func testOneSmallPart(t *testing.T, newBucket harness.NewBucket) {
 	})
 	check(err)
 	defer client.Close()
+
 	for _, size := range []int{20 << 10, 1} { // the second upload overwrites the first
 		data := bytes.Repeat([]byte("x"), size)
 		id, err := client.CreateMultipart(t.Context(), "k", "text/plain")
@@ -106,6 +110,7 @@ func testOneSmallPart(t *testing.T, newBucket harness.NewBucket) {
 		etag, err := client.UploadPart(t.Context(), "k", id, 1, [][]byte{data}, fmt.Sprintf("%x", sha256.Sum256(data)))
 		check(err)
 		check(client.CompleteMultipart(t.Context(), "k", id, []string{etag}, int64(size)))
+
 		got, _, err := client.Get(t.Context(), "k", 1<<20)
 		check(err)
 		if !bytes.Equal(got, data) {
@@ -179,6 +184,7 @@ func testAdvice(t *testing.T, name string, store *harness.Store) {
 		if advice == "" {
 			continue
 		}
+
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			bucket := store.NewBucket(t)

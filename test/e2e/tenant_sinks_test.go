@@ -163,6 +163,7 @@ func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
 	for _, b := range c.Nodes {
 		b.WaitHealthy(t)
 	}
+
 	acme, globex := c.provision("acme", "parquet"), c.provision("globex", "jsonl")
 	tenants := []*testTenant{acme, globex}
 
@@ -178,6 +179,7 @@ func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
 			}
 		})
 	}
+
 	bothProgress := func(after string) {
 		t.Helper()
 		t.Log(after)
@@ -202,6 +204,7 @@ func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
 	waitForText(t, c.Nodes[3], "/status", `"phase":"error"`, "QUEEN_ENCRYPTION_KEY")
 	waitForText(t, c.Nodes[3], "/metrics/prometheus", `queen_s3_healthy{tenant="`+acme.uuid+`"} 0`)
 	bothProgress("it came back with another key")
+
 	status, out := c.call(3, "PUT", "/api/cp/clusters/acme/s3", acme.sinkSettings("hidden-rotated"),
 		http.Header{"X-Queen-Cp-Token": {walkthroughToken}})
 	if status != http.StatusConflict || !strings.Contains(out, "restart node 3 with the QUEEN_ENCRYPTION_KEY") {
@@ -238,12 +241,14 @@ func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
 	})
 	c.control("DELETE", "tenants/globex", "")
 	globex.waitUntilGone("")
+
 	after := harness.Keys(t, globex.store.Lake("globex"))
 	for key, sum := range before {
 		if after[key] != sum || !strings.Contains(key, globex.uuid) {
 			t.Errorf("%s was deleted or changed, or belongs to another tenant", key)
 		}
 	}
+
 	for _, n := range tenants {
 		harness.MustBeClean(t, n.store.Lake(n.slug), "")
 	}

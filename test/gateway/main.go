@@ -34,6 +34,7 @@ func run(args []string) error {
 	if len(args) < 5 {
 		return fmt.Errorf("usage: gateway ROOT ADDR ACCESS SECRET BUCKET [BUCKET...]")
 	}
+
 	root, err := filepath.Abs(args[0]) // before posix.New changes the working directory
 	if err != nil {
 		return err
@@ -45,6 +46,7 @@ func run(args []string) error {
 			return err
 		}
 	}
+
 	store, err := meta.NewSideCar(sidecar)
 	if err != nil {
 		return err
@@ -53,6 +55,7 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	go announce(ctx, args[1])
@@ -80,6 +83,7 @@ func announce(ctx context.Context, addr string) {
 			fmt.Println("ready")
 			return
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

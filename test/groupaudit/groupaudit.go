@@ -43,6 +43,7 @@ func Start(t testing.TB, nodes []string, group, topic string, partitions int) *A
 	for _, node := range nodes {
 		a.latest[node] = nil
 	}
+
 	var readers sync.WaitGroup
 	t.Cleanup(readers.Wait)
 	for _, node := range nodes {
@@ -69,11 +70,13 @@ func (a *Audit) readOffsets(ctx context.Context, node string, broker *kgo.Broker
 	for p := range known {
 		topic.Partitions = append(topic.Partitions, int32(p))
 	}
+
 	req := kmsg.OffsetFetchRequest{Group: a.group, Topics: []kmsg.OffsetFetchRequestTopic{topic}}
 	resp, err := req.RequestWith(ctx, broker)
 	if err != nil || resp.ErrorCode != 0 {
 		return
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.reads++
@@ -130,6 +133,7 @@ func (a *Audit) Report(t testing.TB) {
 	if len(a.movedBack) > 0 {
 		t.Errorf("a committed offset moved back %d times, first in %s", len(a.movedBack), a.movedBack[0])
 	}
+
 	var records, repeats int
 	for p, deliveries := range a.deliveries {
 		for offset := range a.committed[p] {

@@ -79,6 +79,7 @@ func MustBeClean(t testing.TB, lake, broker string, args ...string) {
 		<-time.After(time.Second)
 		results = Audit(t, lake, broker, args...)
 	}
+
 	for _, v := range results {
 		lines := strings.Split(strings.TrimSpace(v.Output), "\n")
 		if !v.Clean {
@@ -100,6 +101,7 @@ func Keys(t testing.TB, lake string) map[string]string {
 		if err != nil || d.IsDir() || strings.HasSuffix(path, "/_queen/probe") {
 			return err
 		}
+
 		data, err := os.ReadFile(path)
 		if err != nil {
 			return err

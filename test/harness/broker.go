@@ -75,6 +75,7 @@ func LaunchBroker(t testing.TB, dir string, env Env, wrap ...string) *Broker {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	port := cmp.Or(env["PORT"], fmt.Sprint(freeport.Reserve(t)))
 	line := append(append([]string{}, wrap...), bins.Queen)
 	cmd := exec.Command(line[0], line[1:]...)
@@ -85,6 +86,7 @@ func LaunchBroker(t testing.TB, dir string, env Env, wrap ...string) *Broker {
 			cmd.Env = append(cmd.Env, kv)
 		}
 	}
+
 	cmd.Env = append(cmd.Env, "QUEEN_RAFT_DIR="+dir, "PORT="+port, "QUEEN_BIND_ADDR=127.0.0.1")
 	for k, v := range env {
 		if v != "" {
@@ -103,6 +105,7 @@ func (b *Broker) WaitHealthy(t testing.TB) {
 			t.Fatalf("broker exited: %v", b.tail(20))
 		default:
 		}
+
 		resp, err := http.Get(b.URL + "/health")
 		if err != nil {
 			return false, err.Error()
@@ -152,6 +155,7 @@ func PushBody(items []Item) []byte {
 		if i > 0 {
 			b.WriteByte(',')
 		}
+
 		q, _ := json.Marshal(it.Queue)
 		p, _ := json.Marshal(it.Partition)
 		fmt.Fprintf(&b, `{"queue":%s,"partition":%s,`, q, p)
@@ -182,6 +186,7 @@ func (b *Broker) push(client *http.Client, items []Item) error {
 	if status != 201 {
 		return fmt.Errorf("push: %d %s", status, out)
 	}
+
 	var results []struct{ Status string }
 	if err := json.Unmarshal(out, &results); err != nil || len(results) != len(items) {
 		return fmt.Errorf("unexpected push response: %s", out)
@@ -222,6 +227,7 @@ func (b *Broker) QueueStatus(queue string) (QueueStatus, error) {
 	if err != nil {
 		return QueueStatus{}, err
 	}
+
 	var s struct {
 		S3 struct {
 			Sinks []struct{ Queues []QueueStatus }
@@ -230,6 +236,7 @@ func (b *Broker) QueueStatus(queue string) (QueueStatus, error) {
 	if err := json.Unmarshal(out, &s); err != nil {
 		return QueueStatus{}, fmt.Errorf("status: %w: %s", err, out)
 	}
+
 	for _, sink := range s.S3.Sinks {
 		for _, q := range sink.Queues {
 			if q.Name == queue {

@@ -52,6 +52,7 @@ func BuildInto(dir string, flags ...string) (Binaries, error) {
 	const noDWARF = "-ldflags=-w" // halves the time to link
 	queen := append(append([]string{"build", noDWARF}, flags...), "-o", b.Queen, "./cmd/queen")
 	gateway := []string{"build", noDWARF, "-o", b.Gateway, "./gateway"}
+
 	for _, c := range []struct {
 		in   string
 		args []string

@@ -25,6 +25,7 @@ func SelfSigned(t testing.TB) (cert, key string) {
 	}
 	certDER, certErr := x509.CreateCertificate(rand.Reader, template, template, public, private)
 	keyDER, marshalErr := x509.MarshalPKCS8PrivateKey(private)
+
 	cert, key = filepath.Join(t.TempDir(), "cert.pem"), filepath.Join(t.TempDir(), "key.pem")
 	if err := errors.Join(keyErr, certErr, marshalErr,
 		os.WriteFile(cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER}), 0o600),

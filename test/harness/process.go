@@ -35,6 +35,7 @@ func Start(t testing.TB, cmd *exec.Cmd) *Process {
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("start %s: %v", cmd.Path, err)
 	}
+
 	read := make(chan struct{})
 	go func() {
 		defer close(read)
@@ -50,6 +51,7 @@ func Start(t testing.TB, cmd *exec.Cmd) *Process {
 		<-read
 		close(p.done)
 	}()
+
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
@@ -100,6 +102,7 @@ func (p *Process) WaitLine(text string, limit time.Duration) (string, error) {
 			}
 		}
 		p.mu.Unlock()
+
 		select {
 		case <-newLine:
 		case <-p.done:
@@ -173,6 +176,7 @@ func Eventually(t testing.TB, limit time.Duration, ok func() (bool, string)) {
 	for {
 		isLast := time.Since(start) >= limit // a slow check that began in time describes an earlier state
 		next := time.After(min(max(20*time.Millisecond, time.Since(start)/20), 100*time.Millisecond))
+
 		yes, state := ok()
 		if yes {
 			return

@@ -38,6 +38,7 @@ func StartProxy(t testing.TB, target string) *Proxy {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := &Proxy{inFlight: map[int]Request{}}
 	ended := make(chan struct{})
 	forward := &httputil.ReverseProxy{
@@ -47,6 +48,7 @@ func StartProxy(t testing.TB, target string) *Proxy {
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 	}
+
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		id, held := p.beginRequest(r)
 		defer p.endRequest(id)
@@ -59,6 +61,7 @@ func StartProxy(t testing.TB, target string) *Proxy {
 				return
 			}
 		}
+
 		p.mu.Lock()
 		fault := p.fault
 		p.mu.Unlock()
@@ -68,6 +71,7 @@ func StartProxy(t testing.TB, target string) *Proxy {
 		}
 		forward.ServeHTTP(w, r)
 	}))
+
 	t.Cleanup(func() {
 		close(ended)
 		s.Close()

@@ -78,6 +78,7 @@ func (s *Store) NewBucket(t testing.TB) Bucket {
 	} else if _, err := client.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: &name}); err != nil {
 		t.Fatal(err)
 	}
+
 	return Bucket{
 		URL:  s.url,
 		Name: name,
@@ -132,6 +133,7 @@ func startMinIO(t testing.TB, installed string) *Store {
 		session, err = sts.NewFromConfig(s.config()).AssumeRole(t.Context(), request)
 		return err == nil, fmt.Sprint(err)
 	})
+
 	s.Stranger = []string{
 		"QUEEN_S3_ACCESS_KEY", *session.Credentials.AccessKeyId,
 		"QUEEN_S3_SECRET_KEY", *session.Credentials.SecretAccessKey,
@@ -166,11 +168,13 @@ func startGarage(t testing.TB, installed string) *Store {
 		out, err := garage.command("garage", "status").CombinedOutput()
 		return err == nil, string(out)
 	})
+
 	node, _, _ := strings.Cut(garage.run(t, "garage", "node", "id", "--quiet"), "@")
 	garage.run(t, "garage", "layout", "assign", "--zone", "test", "--capacity", "2G", node)
 	garage.run(t, "garage", "layout", "apply", "--version", "1")
 	garage.run(t, "garage", "key", "import", "--yes", accessKey, secretKey)
 	garage.run(t, "garage", "key", "import", "--yes", strangerKey, secretKey)
+
 	s := &Store{
 		Stranger:  []string{"QUEEN_S3_ACCESS_KEY", strangerKey},
 		url:       "http://" + address,
@@ -243,17 +247,20 @@ func startCeph(t testing.TB, installed string) *Store {
 		"LD_LIBRARY_PATH": strings.Join(libraries, ":"),
 	}}
 	t.Log(ceph.run(t, "radosgw", "--version")) // depends on the release of Debian
+
 	monitors := filepath.Join(root, "monmap")
 	ceph.run(t, "monmaptool", "--create", "--addv", "a", monitor, monitors)
 	ceph.run(t, "ceph-mon", "--id", "a", "--mkfs", "--monmap", monitors)
 	Start(t, ceph.command("ceph-mon", "--id", "a", "-d"))
 	ceph.run(t, "ceph-osd", "--id", "0", "--mkfs", "--no-mon-config")
 	Start(t, ceph.command("ceph-osd", "--id", "0", "-d")) // registers itself with the monitor
+
 	for _, user := range []string{AccessKey, "stranger"} {
 		ceph.run(t, "radosgw-admin", "user", "create", "--uid", user, "--display-name", user,
 			"--access-key", user, "--secret-key", SecretKey)
 	}
 	Start(t, ceph.command("radosgw", "-d"))
+
 	s := &Store{
 		Stranger:  []string{"QUEEN_S3_ACCESS_KEY", "stranger"},
 		url:       "http://" + address,
@@ -304,6 +311,7 @@ func download(t testing.TB, client *s3.Client, bucket string) string {
 			t.Fatalf("download bucket %s: %v", bucket, err)
 		}
 	}
+
 	dir := t.TempDir()
 	for pages := s3.NewListObjectsV2Paginator(client, &s3.ListObjectsV2Input{Bucket: &bucket}); pages.HasMorePages(); {
 		page, err := pages.NextPage(t.Context())
@@ -314,6 +322,7 @@ func download(t testing.TB, client *s3.Client, bucket string) string {
 			data, err := io.ReadAll(out.Body)
 			out.Body.Close()
 			check(err)
+
 			path := filepath.Join(dir, *object.Key)
 			check(os.MkdirAll(filepath.Dir(path), 0o755))
 			check(os.WriteFile(path, data, 0o644))

@@ -46,6 +46,7 @@ func NewTerminal(t testing.TB) *Terminal {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	home := t.TempDir()
 	port := fmt.Sprint(freeport.Reserve(t))
 	duckdb := filepath.Join(bins.Root, ".venv", "bin", "duckdb")
@@ -58,6 +59,7 @@ func NewTerminal(t testing.TB) *Terminal {
 			t.Fatal(err)
 		}
 	}
+
 	return &Terminal{
 		Dir: t.TempDir(),
 		Env: Env{

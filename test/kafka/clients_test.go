@@ -134,6 +134,7 @@ func (c client) follow(t *testing.T, onLine func(string), args ...string) *proce
 	if p.input, err = p.cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := p.cmd.Start(); err != nil {
 		t.Fatalf("%v; `make kafka` installs the clients", err)
 	}
@@ -141,6 +142,7 @@ func (c client) follow(t *testing.T, onLine func(string), args ...string) *proce
 		defer close(p.done)
 		_ = p.cmd.Wait() // finish reads the result from ProcessState
 	}()
+
 	t.Cleanup(func() {
 		<-p.done // the end of the test's context has killed the process
 		if t.Failed() && p.log.Len() > 0 {

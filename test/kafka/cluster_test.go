@@ -53,6 +53,7 @@ func startCluster(t *testing.T, p *proxy) *cluster {
 		advertised = append(advertised, addr)
 		c.Launch(id, c.settings[id]...)
 	}
+
 	c.addr = strings.Join(advertised, ",")
 	for _, b := range c.Nodes {
 		b.WaitHealthy(t)
@@ -98,6 +99,7 @@ func TestKilledLeadersLoseAndRepeatNothing(t *testing.T) {
 	c := startCluster(t, nil)
 	producers := c.startProducers(t, false)
 	records := orders(kills*perKill, clusterPartitions)
+
 	for round := range kills {
 		leader := c.leader(t)
 		// The leader dies while it handles the second third. Its successor gets the last third.
@@ -111,12 +113,14 @@ func TestKilledLeadersLoseAndRepeatNothing(t *testing.T) {
 				p.send(part[i : i+1])
 			}
 		}
+
 		c.Nodes[leader].Kill()
 		for _, p := range producers {
 			t.Logf("killed node %d; %d records were not acknowledged yet", leader,
 				round*perKill+2*perKill/3-int(p.printed.Load()))
 			p.send(part[2*perKill/3:])
 		}
+
 		for _, p := range producers {
 			p.waitForLines(t, (round+1)*perKill)
 		}
@@ -175,17 +179,20 @@ func TestRetryAfterManyBatchesThroughANewLeader(t *testing.T) {
 		}
 		return frame
 	}
+
 	c := startCluster(t, proxy)
 	librdkafka.run(t, nil, "create", "orders", "1", bootstrap(c.addr))
 	p := java.start(t, "produce", "orders", bootstrap(c.addr), "batch.size=2048", "metadata.max.age.ms=100")
 	records := orders(5000, 1)
 	p.send(records[:1]) // opens the connection on which the client will learn of the new leader
 	p.waitForLines(t, 1)
+
 	turn.Store(1)
 	before := metadata.Load()
 	harness.Eventually(t, time.Minute, func() (bool, string) { return metadata.Load() > before+2, "no new metadata" })
 	p.send(records[1:])
 	p.finishProducing(t, records)
+
 	if turn.Load() != 0 {
 		t.Error("the client never used the node that hangs")
 	}
@@ -200,6 +207,7 @@ func TestStartingNodeAnswersOnceItIsReady(t *testing.T) {
 	if _, err := c.Nodes[1].WaitLine("the Kafka listener is on", time.Minute); err != nil {
 		t.Fatal(err)
 	}
+
 	conn, err := net.Dial("tcp", address)
 	if err != nil {
 		t.Fatal(err)
@@ -208,6 +216,7 @@ func TestStartingNodeAnswersOnceItIsReady(t *testing.T) {
 	if _, err := conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, &kmsg.ApiVersionsRequest{}, 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	c.Launch(2)
 	c.Launch(3).WaitHealthy(t)
 	_ = conn.SetDeadline(time.Now().Add(time.Minute)) // if this fails, so does the read

@@ -26,6 +26,7 @@ func TestKilledLeaderLeavesNoPartOfATopic(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	compacted := []kmsg.CreateTopicsRequestTopicConfig{{Name: "cleanup.policy", Value: new("compact")}}
 	var names, created atomic.Int64
 	var acknowledged sync.Map
@@ -33,6 +34,7 @@ func TestKilledLeaderLeavesNoPartOfATopic(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer workers.Wait()
 	defer stop()
+
 	for i := range creators {
 		workers.Go(func() {
 			for ctx.Err() == nil {
@@ -53,6 +55,7 @@ func TestKilledLeaderLeavesNoPartOfATopic(t *testing.T) {
 			}
 		})
 	}
+
 	awaitMore := func() {
 		want := created.Load() + perKill
 		harness.Eventually(t, time.Minute, func() (bool, string) { return created.Load() >= want, "no new topics" })
@@ -64,6 +67,7 @@ func TestKilledLeaderLeavesNoPartOfATopic(t *testing.T) {
 		awaitMore()
 		c.Launch(leader, c.settings[leader]...).WaitHealthy(t)
 	}
+
 	stop()
 	workers.Wait()
 

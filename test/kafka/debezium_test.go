@@ -26,9 +26,11 @@ func startPostgres(t *testing.T, port, password string) client {
 		// Postgres refuses to run as root. Unlike another user, a user namespace can read the test's files.
 		owner.command = with(owner.command, "unshare", "--map-user=nobody")
 	}
+
 	dir := t.TempDir()
 	owner.run(t, nil, programs+"initdb", "--pgdata", dir, "--no-sync", "--encoding=UTF8", "--username=postgres",
 		"--auth=scram-sha-256", "--pwfile", writeFile(t, password))
+
 	server := owner.serve(t, programs+"postgres", "-D", dir, "-h", "127.0.0.1", "-p", port, "-k", "",
 		"--wal_level=logical", "--fsync=off")
 	t.Cleanup(func() {
@@ -37,6 +39,7 @@ func startPostgres(t *testing.T, port, password string) client {
 	})
 	_, err := server.WaitLine("ready to accept connections", timeLimit)
 	check(t, err)
+
 	return client{name: "psql", command: []string{
 		"env", "PGPASSWORD=" + password, programs + "psql",
 		"-X", "-h", "127.0.0.1", "-p", port, "-U", "postgres", "-Atc",
@@ -49,6 +52,7 @@ func (g *guide) findInLake(t *testing.T, text string) []string {
 	decoder, err := zstd.NewReader(nil)
 	check(t, err)
 	defer decoder.Close()
+
 	check(t, filepath.WalkDir(filepath.Join(g.lake, "queen"), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || filepath.Ext(path) == ".parquet" {
 			return err
@@ -57,6 +61,7 @@ func (g *guide) findInLake(t *testing.T, text string) []string {
 		if err == nil && filepath.Ext(path) == ".zst" {
 			data, err = decoder.DecodeAll(data, nil)
 		}
+
 		if !json.Valid(data) {
 			t.Errorf("%s is neither Parquet nor JSON, so it cannot be searched", path)
 		}

@@ -82,6 +82,7 @@ func (g *billing) startMember(t *testing.T, c client) *member {
 			_, err := fmt.Sscanf(line, format, into...)
 			return err == nil
 		}
+
 		switch {
 		case scan("assigned %d", &n):
 			m.assigned.Store(n)
@@ -94,6 +95,7 @@ func (g *billing) startMember(t *testing.T, c client) *member {
 			t.Errorf("%s printed %q", c.name, line)
 		}
 	}
+
 	// With the default timeouts, each fault would take about a minute.
 	timeout := map[string]string{java.name: "request.timeout.ms=5000", librdkafka.name: "socket.timeout.ms=5000"}
 	m.process = c.follow(t, onLine, "member", "orders", bootstrap(g.addr), "group.id=billing", "client.id="+c.name,
@@ -200,6 +202,7 @@ func (g *billing) checkLag(t *testing.T, lag int64) {
 	end := g.rounds.Load()
 	g.mustPrint(t, groupPartitions, fmt.Sprintf(`billing orders \d+ %d %d %d - - -`, end-lag, end, lag),
 		"--describe", "--group", "billing")
+
 	total := lag * groupPartitions
 	series := regexp.MustCompile(fmt.Sprintf(
 		`(?m)^queen_consumer_lag_messages\{group="billing",protocol="kafka",queue="orders".*\} %d$`, total))
@@ -208,6 +211,7 @@ func (g *billing) checkLag(t *testing.T, lag int64) {
 		Kafka bool
 		Lag   int64
 	}
+
 	for _, node := range g.Nodes {
 		harness.Eventually(t, time.Minute, func() (bool, string) {
 			var queue struct{ Groups []group }
@@ -320,6 +324,7 @@ func TestClientsPassOverGivenUpRecords(t *testing.T) {
 			for run := range 2 {
 				values := []string{order(run)}
 				kcat.run(t, values, "-P", "-b", addr, "-t", name)
+
 				damaged := fmt.Sprint("damaged-", name, run)
 				kcat.run(t, []string{damaged}, "-P", "-b", addr, "-t", name)
 				b.DamagePayload(t, damaged)

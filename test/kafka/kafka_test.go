@@ -108,10 +108,12 @@ func TestRecordsOfSixProducersReachTheLake(t *testing.T) {
 	proxy := newProxy(false)
 	addr := proxy.listen(t, node)
 	b := harness.StartBroker(t, t.TempDir(), env.With("QUEEN_KAFKA_ADVERTISED_ADDR", addr))
+
 	var values, topics []string
 	for n := range count {
 		values = append(values, order(n))
 	}
+
 	// Each producer has its own topic, which its first request creates.
 	run := func(topic string, produce func(t *testing.T, topic string)) {
 		t.Run(topic, func(t *testing.T) {
@@ -131,6 +133,7 @@ func TestRecordsOfSixProducersReachTheLake(t *testing.T) {
 			})
 		}
 	}
+
 	run("kafka-python", func(t *testing.T, topic string) { kafkaPython.produce(t, addr, topic, orders(count, 1)) })
 	run("kcat", func(t *testing.T, topic string) { kcat.run(t, values, "-P", "-b", addr, "-t", topic) })
 	run("sarama", func(t *testing.T, topic string) {
@@ -139,6 +142,7 @@ func TestRecordsOfSixProducersReachTheLake(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer producer.Close()
+
 		var messages []*sarama.ProducerMessage
 		for _, value := range values {
 			messages = append(messages, &sarama.ProducerMessage{Topic: topic, Value: sarama.StringEncoder(value)})
@@ -147,11 +151,13 @@ func TestRecordsOfSixProducersReachTheLake(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+
 	run("connect", func(t *testing.T, topic string) {
 		startConnect(t, addr, "name=file", "connector.class=FileStreamSource", "topic="+topic,
 			"file="+writeFile(t, values...))
 		waitForLake(t, lake, topic, count)
 	})
+
 	checkLake(t, lake, b, topics, count)
 }
 
@@ -188,6 +194,7 @@ func oddRecords() []string {
 	} {
 		odd = append(odd, []byte(s))
 	}
+
 	var records []string
 	for _, a := range odd {
 		for _, b := range odd {
@@ -247,6 +254,7 @@ func TestPasswordOverTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cert, key := harness.SelfSigned(t)
 	addr, env := listener(t, harness.Env{
 		"JWT_ENABLED": "true", "JWT_SECRET": secret, "QUEEN_TLS_CERT": cert, "QUEEN_TLS_KEY": key,
@@ -255,6 +263,7 @@ func TestPasswordOverTLS(t *testing.T) {
 	if _, err := b.WaitLine("the Kafka listener is on", time.Minute); err != nil {
 		t.Fatal(err)
 	}
+
 	javaLogin := func(password string) []string {
 		return []string{"security.protocol=SASL_SSL", "sasl.mechanism=PLAIN", "ssl.truststore.type=PEM",
 			"ssl.truststore.location=" + cert, "sasl.jaas.config=org.apache.kafka.common.security.plain." +

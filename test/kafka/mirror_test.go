@@ -72,9 +72,11 @@ func abortTransaction(t *testing.T, addr, topic string) {
 	config.Producer.Retry.Max = 1000 // Kafka first has to create its log of transactions
 	config.Producer.Transaction.Retry.Max = 1000
 	config.Net.MaxOpenRequests = 1
+
 	producer, err := sarama.NewSyncProducer([]string{addr}, config)
 	check(t, err)
 	defer producer.Close()
+
 	check(t, producer.BeginTxn())
 	for range 5 * movedPartitions {
 		value := sarama.StringEncoder(order(-1))
@@ -109,10 +111,12 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 		copied = old + 60                    // and those until the producer moves
 		all    = copied + 60
 	)
+
 	began := time.Now()
 	// The records after the history fall on yesterday, because Kafka rejects a timestamp over an hour ahead.
 	firstDay := began.UTC().Truncate(24*time.Hour).AddDate(0, 0, -historyDays-1)
 	records := history(firstDay, all)
+
 	source := startKafka(t)
 	produce := func(addr, topic string, records []string) {
 		librdkafka.run(t, records, "produce", topic, bootstrap(addr), "enable.idempotence=true")
@@ -121,6 +125,7 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 		args = with(args, "-b", addr, "-X", "auto.offset.reset=earliest", "-e", "-G", group, "orders")
 		return kcat.run(t, nil, args...)
 	}
+
 	configs := map[string]map[string]*string{
 		"orders":    {"retention.ms": new("2592000000")},
 		"clicks":    {},
@@ -136,6 +141,7 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 		abortTransaction(t, source, topic)
 		produce(source, topic, records[:old])
 	}
+
 	mustEqual(t, "billing read in Kafka", sorted(readAs("billing", source)), orderValues(0, old)...)
 	audited := readAs("audit", source, "-c", fmt.Sprint(old-100))
 
@@ -150,6 +156,7 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 	}
 	target := newAdmin(t, g.addr)
 	waitForConfigs(t, target, configs)
+
 	var days []string
 	for day := range historyDays {
 		days = append(days, fmt.Sprint(firstDay.AddDate(0, 0, day).Format(time.DateOnly), " ", recordsPerDay))
@@ -158,6 +165,7 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 	mustEqual(t, "records under the day of the copy", g.query(t, fmt.Sprintf(
 		"SELECT queue, count(*), count(produced_at) FROM lake WHERE dt >= '%s' GROUP BY queue ORDER BY queue",
 		began.UTC().Format(time.DateOnly))), fmt.Sprint("clicks ", old, 0), fmt.Sprint("orders ", old, old))
+
 	g.run(t, "customers sinkEnabled=true")
 	g.waitForUndecided(t, "heartbeats", "kafka.checkpoints.internal",
 		"mm2-configs.kafka.internal", "mm2-offsets.kafka.internal", "mm2-status.kafka.internal")

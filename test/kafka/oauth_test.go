@@ -19,6 +19,7 @@ func TestClientsKeepWorkingWhileTheirTokensExpire(t *testing.T) {
 	const secret = "a-secret-of-the-test-with-32-bytes"
 	const lifetime, skew = 8, 6       // seconds
 	const lapse = lifetime + skew + 2 // by then, Queen has noticed the expiry
+
 	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		now := time.Now().Unix()
 		claims := jwt.MapClaims{"sub": "billing", "role": "read-write", "iat": now, "exp": now + lifetime}
@@ -27,6 +28,7 @@ func TestClientsKeepWorkingWhileTheirTokensExpire(t *testing.T) {
 		fmt.Fprintf(w, `{"access_token":%q}`, token)
 	}))
 	defer provider.Close()
+
 	node, env := listener(t, harness.Env{"JWT_ENABLED": "true", "JWT_SECRET": secret})
 	proxy := newProxy(false)
 	addr := proxy.listen(t, node)
@@ -52,6 +54,7 @@ func TestClientsKeepWorkingWhileTheirTokensExpire(t *testing.T) {
 	const partitions, perSecond = 4, 200
 	records := orders(partitions*perSecond*lapse, partitions)
 	start(librdkafka, nil, "create", "orders", fmt.Sprint(partitions)).finish(t)
+
 	var producers, members []*process
 	var read [2][]string
 	var count atomic.Int64
@@ -75,12 +78,14 @@ func TestClientsKeepWorkingWhileTheirTokensExpire(t *testing.T) {
 			}
 			<-time.After(lapse * time.Second) // a token also expires while its producer is idle
 		}
+
 		for i, p := range producers {
 			p.send(round[i : i+1])
 			p.waitForLines(t, 1) // the client has logged in, and has not failed
 		}
 		<-time.After(time.Second / perSecond)
 	}
+
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {
 		return int(count.Load()) >= 2*len(records), fmt.Sprintf("read %d of %d records", count.Load(), 2*len(records))
 	})

@@ -56,6 +56,7 @@ func (p *proxy) listen(t *testing.T, node string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -66,6 +67,7 @@ func (p *proxy) listen(t *testing.T, node string) string {
 			wg.Go(func() { p.serve(t, conn, node) })
 		}
 	})
+
 	t.Cleanup(func() {
 		listener.Close()
 		wg.Wait()
@@ -98,6 +100,7 @@ func (p *proxy) serve(t *testing.T, client net.Conn, node string) {
 			return frame
 		})
 	})
+
 	forward(client, server, func(frame []byte) []byte {
 		request, _ := requests.LoadAndDelete(int32(binary.BigEndian.Uint32(frame)))
 		if p.edit != nil {
@@ -106,6 +109,7 @@ func (p *proxy) serve(t *testing.T, client net.Conn, node string) {
 		if !p.faults {
 			return frame
 		}
+
 		switch request := request.(type) {
 		case *kmsg.MetadataRequest:
 			return setLeader(t, request, frame, int(time.Now().UnixMilli()/150))
@@ -120,6 +124,7 @@ func (p *proxy) serve(t *testing.T, client net.Conn, node string) {
 		}
 		return frame
 	})
+
 	client.Close()
 	wg.Wait()
 }

@@ -35,6 +35,7 @@ func TestValuesWithASchemaIDBecomeColumns(t *testing.T) {
 	queen(t, "sink", "flush", "--broker", b.URL)
 	_, views := harness.RunCommand(t, "lake", "ddl", lake, "--for", "duckdb")
 	views = views[:strings.LastIndex(views, ";")+1]
+
 	var original []string
 	for _, topic := range []string{"avro", "protobuf", "json"} {
 		got := duckDB(t).run(t, nil, "-c", `SELECT order_id, total, epoch_us("at"), '<' || address__city || '>', coupon,
@@ -48,6 +49,7 @@ func TestValuesWithASchemaIDBecomeColumns(t *testing.T) {
 		query := fmt.Sprintf(`SELECT '%s', hex(_kafka_value) FROM %[1]q ORDER BY "offset"`, topic)
 		original = append(original, duckDB(t).run(t, nil, "-c", views+query)...)
 	}
+
 	mustMatch(t, "_kafka_value", original, sent)
 	harness.MustBeClean(t, lake, b.URL)
 }

@@ -17,12 +17,14 @@ func TestImageBuilderGetsEveryPackageOfTheBinary(t *testing.T) {
 		t.Fatal(err)
 	}
 	rules := strings.Split(string(text), "\n")
+
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-deps", "./cmd/queen")
 	cmd.Dir = root
 	packages, err := cmd.Output()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name := range strings.FieldsSeq(string(packages)) {
 		dir, isOurs := strings.CutPrefix(name, "queen/")
 		top, _, _ := strings.Cut(dir, "/")

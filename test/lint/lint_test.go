@@ -40,6 +40,7 @@ func sources(t *testing.T) []source {
 		if !strings.HasSuffix(path, ".go") {
 			return nil
 		}
+
 		file, err := parser.ParseFile(fset, path, nil, 0)
 		test := strings.HasSuffix(path, "_test.go")
 		out = append(out, source{dir: filepath.Dir(path), test: test, file: file, fset: fset})
@@ -62,6 +63,7 @@ func TestOnlySynctestPackagesSleep(t *testing.T) {
 			}
 		}
 	}
+
 	for _, s := range files {
 		if !s.test || usesSynctest[s.dir] {
 			continue

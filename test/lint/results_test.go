@@ -18,6 +18,7 @@ func TestGoroutinesDoNotUseNamedResults(t *testing.T) {
 				"give it a variable of its own", s.fset.Position(id.Pos()), id.Name)
 		}
 	}
+
 	bad, err := parser.ParseFile(token.NewFileSet(), "bad.go", `package bad
 func dial() (c net.Conn, err error) {
 	c, err = open()
@@ -54,12 +55,14 @@ func sharedBy(f *ast.FuncType, body *ast.BlockStmt) []*ast.Ident {
 	if f.Results == nil || body == nil {
 		return nil
 	}
+
 	results := map[any]bool{} // keyed by the declaration that the parser resolved
 	for _, field := range f.Results.List {
 		for _, name := range field.Names {
 			results[name.Obj] = true
 		}
 	}
+
 	var out []*ast.Ident
 	uses := func(n ast.Node) bool {
 		if id, ok := n.(*ast.Ident); ok && id.Obj != nil && results[id.Obj] {
@@ -67,6 +70,7 @@ func sharedBy(f *ast.FuncType, body *ast.BlockStmt) []*ast.Ident {
 		}
 		return true
 	}
+
 	ast.Inspect(body, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.GoStmt:

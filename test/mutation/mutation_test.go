@@ -146,6 +146,7 @@ func writeMutated(t *testing.T, m mutation, replace map[string]string) (line int
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	before, after, ok := strings.Cut(string(source), m.from)
 	if !ok || strings.Contains(after, m.from) {
 		t.Fatalf("%s holds %q %d times, want once: bring the table up to date",
@@ -159,6 +160,7 @@ func writeMutated(t *testing.T, m mutation, replace map[string]string) (line int
 		}
 		text = strings.Replace(text, edit[0], edit[1], 1)
 	}
+
 	replace[path] = filepath.Join(t.TempDir(), filepath.Base(m.file))
 	if err := os.WriteFile(replace[path], []byte(text), 0o644); err != nil {
 		t.Fatal(err)

@@ -140,6 +140,7 @@ func TestStoriesDetectBrokenRules(t *testing.T) {
 			if out, err := runStory(unchanged, m); err != nil || !strings.Contains(out, "--- PASS: TestStories ") {
 				t.Fatalf("%s fails without any change: %v\n%s", m.plot, err, head(out))
 			}
+
 			overlay, line := writeOverlay(t, m)
 			out, _ := runStory(buildSimulation(t, overlay), m) // only a failure prints the message
 			found := findLine(out, m.wantMessage)
@@ -179,12 +180,14 @@ func TestSimulationDetectsBrokenInvariants(t *testing.T) {
 				continue
 			}
 			tried = append(tried, setup)
+
 			if out, err := runSimulation(sim, m, "SEED=1"); err != nil ||
 				!strings.Contains(out, "--- PASS: TestSim ") {
 				t.Errorf("%s: fails without any change: %v\n%s", m.faults, err, head(out))
 			}
 		}
 	})
+
 	for _, m := range simulationTable {
 		t.Run(m.invariant+": "+m.description, func(t *testing.T) {
 			t.Parallel()
@@ -199,6 +202,7 @@ func checkSimulationDetects(t *testing.T, m mutation) {
 	overlay, line := writeOverlay(t, m)
 	sim := buildSimulation(t, overlay)
 	built := time.Now()
+
 	n, other := 0, "none failed"
 	for left := searchTime; left > 0; left = searchTime - time.Since(built) {
 		out, err := runSimulation(sim, m, "SIM="+left.String())
@@ -209,6 +213,7 @@ func checkSimulationDetects(t *testing.T, m mutation) {
 		if !strings.Contains(out, "--- FAIL: TestSim") {
 			t.Fatalf("the simulation ended without a result: %v\n%s", err, head(out))
 		}
+
 		found := findLine(out, m.wantMessage)
 		if found == "" && m.altMessage != "" {
 			found = findLine(out, m.altMessage)
@@ -221,6 +226,7 @@ func checkSimulationDetects(t *testing.T, m mutation) {
 		}
 		other = "the last that failed printed:\n" + head(out)
 	}
+
 	t.Fatalf("%d seeds, and none reports %q with this:\n  %s:%d\n  - %s\n  + %s\n%s",
 		n, m.wantMessage, m.file, line, m.from, m.to, other)
 }

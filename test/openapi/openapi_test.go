@@ -36,6 +36,7 @@ func TestResponsesMatchDescription(t *testing.T) {
 		).Replace(description)
 		out, err := f.run(t, wrong, f.broker, "--max-examples=1", "--phases=examples,fuzzing", "--mode=positive",
 			"--include-operation-id-regex=^(push|getHealth|getBackup)$")
+
 		for _, want := range []string{
 			"Undocumented status code", "'engine' was unexpected", "Undocumented Content-Type",
 		} {
@@ -58,6 +59,7 @@ func TestResponsesMatchDescription(t *testing.T) {
 			if seed := os.Getenv("SEED"); seed != "" {
 				args = append(args, "--seed="+seed)
 			}
+
 			out, err := f.run(t, description, part.url, args...)
 			t.Logf("\n%s", out)
 			if err != nil {
@@ -105,16 +107,19 @@ func startFuzzer(t *testing.T) *fuzzer {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	g := harness.StartGateway(t, t.TempDir(), "lake", "tenants")
 	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000",
 		"QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32), "QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true")
 	c := harness.NewCluster(t, env)
 	port := fmt.Sprint(freeport.Reserve(t))
+
 	// The example request of the operation unregisterSink needs a sink that is registered but does
 	// not run. So the node first starts once with the sink "retired".
 	c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1), "QUEEN_S3_SINK", "retired", "QUEEN_S3_PREFIX", "retired",
 		"QUEEN_S3_QUEUES", "unused").WaitHealthy(t)
 	c.Stop(1)
+
 	// The examples of moveSink and remirrorQueue need a sink with a commit, and a node that has another
 	// prefix for that sink. The long TTL keeps the node's settings announced after it has stopped.
 	archive := []string{"QUEEN_RAFT_PEERS", c.Peers(1), "QUEEN_S3_SINK", "archive", "QUEEN_S3_QUEUES", "clicks",
@@ -126,17 +131,20 @@ func startFuzzer(t *testing.T) *fuzzer {
 	}
 	b.WaitWindows(t, "clicks", 1, time.Minute)
 	c.Stop(1)
+
 	b = c.Launch(1, append(archive, "QUEEN_S3_PREFIX", "new")...)
 	if _, err := b.WaitLine("mirrors nothing", time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	c.Stop(1)
+
 	b = c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1))
 	b.WaitHealthy(t)
 	if err := b.Push(harness.Item{Queue: "mirrored", Partition: "p", Payload: `{"order":0}`}); err != nil {
 		t.Fatal(err)
 	}
 	b.WaitTable(t, "mirrored", 1, time.Minute)
+
 	// Restart with authentication. It was off until now, because the harness sends no token.
 	c.Stop(1)
 	b = c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1), "JWT_ENABLED", "true", "JWT_SECRET", secret,

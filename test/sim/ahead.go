@@ -40,6 +40,7 @@ func aheadFault(name string, strike func(sim *simulation, owner *process, releas
 		defer sim.resetBucket()
 		release := sim.holdBacklog("put", strings.Repeat("x", targetBytes))
 		defer release()
+
 		for range 20 {
 			time.Sleep(time.Second)
 			if owner := sim.lastPreview.Load(); owner != nil {
@@ -62,6 +63,7 @@ func (sim *simulation) holdBacklog(op, text string) (release func()) {
 		sim.s3.Script(fakes3.Rule{Op: op, Key: "*/*/*/queue=" + aheadQueue + "/*/*/*", Hold: ctx.Done()})
 		return release
 	}
+
 	// Hold one upload while more records arrive. The sink then has a backlog of several windows,
 	// and can encode a window while the previous window is uploaded.
 	releaseFirst := hold()
@@ -70,6 +72,7 @@ func (sim *simulation) holdBacklog(op, text string) (release func()) {
 		sim.history.pushWindow(aheadQueue, text)
 		time.Sleep(time.Second)
 	}
+
 	sim.resetBucket()
 	sim.lastPreview.Store(nil)
 	return hold()

@@ -100,6 +100,7 @@ func (a *ambushes) lay() {
 			strike:    a.addColumnAndCrash,
 		},
 	}
+
 	// Restarts are the expensive part of a run, so each run leaves out a third of the steps. The
 	// seeds 1, 3 and 5 together crash twice at each step.
 	for i, s := range compactionSteps {
@@ -110,6 +111,7 @@ func (a *ambushes) lay() {
 	for i := range waiting {
 		waiting[i].rand = g.split()
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.waiting = waiting
@@ -165,11 +167,13 @@ func (a *ambushes) onRequest(r *http.Request) {
 	if r.Method != http.MethodPut || !a.sim.hasTables() {
 		return
 	}
+
 	current := a.sim.lake()
 	key, inLake := strings.CutPrefix(r.URL.Path, "/"+current.bucket+"/")
 	if !inLake || !strings.HasPrefix(key, current.prefix+"/") {
 		return
 	}
+
 	if match := tableFileKey.FindStringSubmatch(key); match != nil {
 		version, _ := strconv.ParseInt(match[3], 10, 64) // the pattern has only digits
 		in, _ := a.sim.intents.find(match[1], version)
@@ -178,6 +182,7 @@ func (a *ambushes) onRequest(r *http.Request) {
 		}
 		return
 	}
+
 	sender := a.sim.sendingMachine(r.Header).running()
 	if sender == nil {
 		return
@@ -186,6 +191,7 @@ func (a *ambushes) onRequest(r *http.Request) {
 	if in != nil && key == current.hintKey(in.queue) && sender.awaitingHint.CompareAndSwap(in, nil) {
 		a.reach(atHint, *in)
 	}
+
 	match := windowObjectKey.FindStringSubmatch(key)
 	if match != nil && a.reach(atWindowObject, versionIntent{queue: match[1], author: sender}) {
 		a.mu.Lock()
@@ -218,6 +224,7 @@ func (a *ambushes) crash(g generator, in versionIntent) bool {
 		m.lifecycle.Release(1)
 		return false
 	}
+
 	proc.crashRand = g.split()
 	proc.cutPower()
 	restart := g.split()
@@ -259,6 +266,7 @@ func (a *ambushes) drop(_ generator, in versionIntent) bool {
 	if proc == nil || proc.sink == nil || proc.settings.name == secondSink {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(proc.ctx, 20*time.Second)
 	defer cancel()
 	request := sinkadmin.DropRequest{Queue: in.queue, Before: secondDay}
@@ -266,6 +274,7 @@ func (a *ambushes) drop(_ generator, in versionIntent) bool {
 	if err != nil || response.Tables[0].Error != "" || proc.poweredOff.Load() {
 		return false
 	}
+
 	a.sim.history.update(in.queue, func(q *queueHistory) { q.dropped = true })
 	return true
 }

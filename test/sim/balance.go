@@ -69,6 +69,7 @@ func newBalance(pushed *partitionHistory, mirrored lakePartition) balance {
 		unknown: len(pushed.unknown),
 		skipped: pushed.skipped,
 	}
+
 	notInLake := map[storedRecord]bool{}
 	for _, r := range pushed.acked[pushed.skipped:] {
 		notInLake[r] = true
@@ -81,6 +82,7 @@ func newBalance(pushed *partitionHistory, mirrored lakePartition) balance {
 		delete(notInLake, r)
 		delete(unknown, r.payload)
 	}
+
 	unlisted := map[int64]int{} // by offset: how many records must still be listed as lost
 	for r := range notInLake {
 		unlisted[r.offset]++
@@ -95,6 +97,7 @@ func newBalance(pushed *partitionHistory, mirrored lakePartition) balance {
 	if len(b.surplusLost) <= len(unknown) {
 		b.surplusLost = nil
 	}
+
 	for offset, n := range unlisted {
 		b.missing = append(b.missing, slices.Repeat([]int64{offset}, n)...)
 	}
@@ -109,6 +112,7 @@ func (sim *simulation) checkBalances(queue string) (records, lost int) {
 		sim.balances = append(sim.balances, b)
 		records += b.inLake
 		lost += b.lost
+
 		failIfAny := func(offsets []int64, what string) {
 			if len(offsets) > 0 {
 				sim.fail("the lake of %s: partition %s: %s: offsets %s",
@@ -139,6 +143,7 @@ func (q *queueHistory) partitionsOf(windows []countedWindow) map[string]lakePart
 			}
 			partitions[lost.Partition] = p
 		}
+
 		for _, row := range w.rows {
 			p := partitions[row.Partition]
 			p.records = append(p.records, q.identify(row))
@@ -190,6 +195,7 @@ func formatOffsets(offsets []int64) string {
 		for n < len(offsets) && offsets[n] <= offsets[n-1]+1 {
 			n++
 		}
+
 		text := fmt.Sprint(offsets[0])
 		if last := offsets[n-1]; last != offsets[0] {
 			text += fmt.Sprint("-", last)

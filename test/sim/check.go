@@ -30,6 +30,7 @@ func (sim *simulation) check() {
 			return
 		}
 	}
+
 	logs := sim.readLogs()
 	for range 30 { // retention continues, and one node may be an entry ahead of another
 		if logs[0] == logs[1] && logs[1] == logs[2] {
@@ -38,11 +39,13 @@ func (sim *simulation) check() {
 		time.Sleep(time.Second)
 		logs = sim.readLogs()
 	}
+
 	for id := 2; id <= nodes; id++ {
 		if logs[id-1] != logs[0] {
 			sim.fail("node %d and node 1 differ:\n%s", id, firstDifference(logs[0], logs[id-1]))
 		}
 	}
+
 	heads := sim.checkTables()
 	sim.checkFinalStates()
 	sim.completeness.check()
@@ -51,6 +54,7 @@ func (sim *simulation) check() {
 	sim.checkPuts()
 	sim.ambushes.countRedoneWindows()
 	sim.owners.check(sim)
+
 	for _, queue := range sim.history.mirroredQueues() {
 		sim.checkLakes(queue, heads[queue])
 		sim.checkColumns(queue)
@@ -71,6 +75,7 @@ func (sim *simulation) checkLakes(queue string, table tabletest.Head) {
 	if err != nil {
 		sim.fail("audit: %v", err)
 	}
+
 	inCurrent := sim.lakeRecords(queue)
 	if sum.Records != inCurrent || (!q.mayRemove && sum.Compared != sum.Records) {
 		sim.fail("the lake of %s: %s; want %d records", queue, sum, inCurrent)
@@ -79,6 +84,7 @@ func (sim *simulation) checkLakes(queue string, table tabletest.Head) {
 		sim.fail("the table of %s is %+v, but the lake has %s", queue, table, sum)
 	}
 	sim.checkTotals(queue, o.Location)
+
 	records, lost := sim.checkBalances(queue)
 	if records+lost < q.total || records+lost > q.total+q.unknown {
 		sim.fail("the lake of %s: %d records, %d lost; %d records were acknowledged, and %d have an unknown outcome",
@@ -88,12 +94,14 @@ func (sim *simulation) checkLakes(queue string, table tabletest.Head) {
 	if lost < q.lostByDeletes || (!mayLose && lost > q.lostByDeletes) {
 		sim.fail("the lake of %s: %d lost; deletes have reported %d records as lost", queue, lost, q.lostByDeletes)
 	}
+
 	sim.checkSuperseded(queue)
 	for _, earlier := range sim.lakes.earlier {
 		if earlier != current && !sim.operator.emptied[lakePart{lake: earlier, queue: queue}] {
 			sim.checkLeftBehind(earlier.snapshot().part(queue))
 		}
 	}
+
 	sim.add("windows", sum.Windows)
 	sim.add("records", records)
 	sim.add("lost", lost)
@@ -126,6 +134,7 @@ func (sim *simulation) checkSuperseded(queue string) {
 			}
 		}
 	}
+
 	for partition, ts := range left {
 		rows := sim.machines[0].running().readPartition(sim, queue, partition)
 		if len(rows) > 0 && rows[0].TS <= ts {
@@ -150,6 +159,7 @@ func (sim *simulation) waitForConvergence() {
 			last = max(last, proc.broker.State().Applied())
 		}
 	}
+
 	pending := sim.history.mirroredQueues()
 	for range 120 {
 		time.Sleep(5 * time.Second)
@@ -158,6 +168,7 @@ func (sim *simulation) waitForConvergence() {
 			return
 		}
 	}
+
 	for _, m := range sim.machines {
 		proc := m.running()
 		if proc == nil {
@@ -206,6 +217,7 @@ func (sim *simulation) checkHistory() {
 			at := fmt.Sprintf("%s/c%d", queue, c)
 			q := sim.history.queues[queue]
 			pushed := cmp.Or(q.partitions[fmt.Sprintf("c%d", c)], &partitionHistory{})
+
 			var got, want []string
 			for _, rec := range proc.readPartition(sim, queue, fmt.Sprintf("c%d", c)) {
 				if !pushed.unknown[string(rec.Payload)] {
@@ -215,6 +227,7 @@ func (sim *simulation) checkHistory() {
 			for _, r := range pushed.acked {
 				want = append(want, r.payload)
 			}
+
 			if q.mayRemove && len(got) < len(want) {
 				want = want[len(want)-len(got):] // retention or a delete has removed the others
 			}
@@ -244,6 +257,7 @@ func (sim *simulation) checkTimestamps() {
 					sim.fail("%s/c%d: offset %d of push %s has timestamp %d, after %d of push %s",
 						queue, c, rec.Offset, push, rec.TS, last, lastPush)
 				}
+
 				pushes[rec.TS] = push
 				last = rec.TS
 				lastPush = push
@@ -261,6 +275,7 @@ func (sim *simulation) checkPuts() {
 	mayRewind := sim.operator.plans(mirrorAgain, moveAgain)
 	sums := map[string]string{}
 	parts := map[string]string{} // by upload id
+
 	for _, r := range sim.s3.Requests() {
 		if r.Op == "multipart_part" && r.Status == http.StatusOK {
 			parts[r.Query.Get("uploadId")] = r.SHA256
@@ -268,6 +283,7 @@ func (sim *simulation) checkPuts() {
 		if r.Op == "multipart_complete" {
 			r.SHA256 = parts[r.Query.Get("uploadId")]
 		}
+
 		writesObject := r.Op == "put" || r.Op == "multipart_complete"
 		if !writesObject || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
 			strings.HasSuffix(r.Key, "/version-hint.text") ||
@@ -276,6 +292,7 @@ func (sim *simulation) checkPuts() {
 			r.Header.Get("Content-Length") != fmt.Sprint(r.Bytes) {
 			continue
 		}
+
 		if prev, ok := sums[r.Key]; ok && prev != r.SHA256 {
 			sim.fail("%s was sent with two different bodies", r.Key)
 		}
@@ -294,6 +311,7 @@ func firstDifference(a, b string) string {
 		if i < len(y) {
 			q = y[i]
 		}
+
 		if p != q {
 			return fmt.Sprintf("line %d: %q\n     and %q", i, p, q)
 		}

@@ -83,6 +83,7 @@ func (h *history) deleteQueue(queue string, wait bool) {
 		q.mayRemove = true
 		q.deleted = true
 	})
+
 	path := "/api/v1/resources/queues/" + queue
 	if !wait {
 		path += "?wait=false"
@@ -90,6 +91,7 @@ func (h *history) deleteQueue(queue string, wait bool) {
 	h.sim.faultLog.printf("  (a client sends DELETE %s)", path)
 	text, repeated := h.sim.requestUntilAccepted("DELETE", path, nil)
 	h.sim.faultLog.printf("  (the response is %s)", bytes.TrimSpace(text))
+
 	var response api.DeleteQueueResponse
 	if err := json.Unmarshal(text, &response); err != nil {
 		h.sim.fail("unexpected response to DELETE %s: %s", path, text)
@@ -114,6 +116,7 @@ func (sim *simulation) requestUntilAccepted(method, path string, body []byte) (r
 		if proc == nil {
 			continue
 		}
+
 		status, text := proc.request(proc.ctx, method, path, body)
 		if status/100 == 2 && !proc.poweredOff.Load() {
 			return text, repeated
@@ -155,6 +158,7 @@ func newBatch(g generator, id, n int) []pushedRecord {
 		if (id+n+i)%4 == 0 {
 			text = fmt.Sprintf(`%s%d,"key":"k%d","value":%s}`, record.EnvelopePrefix, n, i, text)
 		}
+
 		out = append(out, pushedRecord{
 			Queue:         fmt.Sprint("q", n%queues),
 			Partition:     fmt.Sprintf("c%d", id),
@@ -184,6 +188,7 @@ func (h *history) push(batch []pushedRecord) outcome {
 	if err != nil {
 		panic(err)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	status, text := proc.request(ctx, "POST", "/api/v1/push", body)
@@ -201,11 +206,13 @@ func (h *history) push(batch []pushedRecord) outcome {
 		h.sim.fail("unexpected push response: %d %s", status, text)
 		return outcomeUnknown
 	}
+
 	var results []struct{ Offset int64 }
 	if err := json.Unmarshal(text, &results); err != nil || len(results) != len(batch) {
 		h.sim.fail("unexpected push response: %d %s", status, text)
 		return outcomeUnknown
 	}
+
 	for i, r := range batch {
 		h.update(r.Queue, func(q *queueHistory) {
 			stored := storedRecord{offset: results[i].Offset, payload: string(r.Payload)}

@@ -143,6 +143,7 @@ func (h *history) addColumn(g generator, queue string) (added bool) {
 	if len(unused) == 0 {
 		return false
 	}
+
 	column := pick(g, unused...)
 	var columns []sinkapi.Column
 	h.update(queue, func(q *queueHistory) {
@@ -155,6 +156,7 @@ func (h *history) addColumn(g generator, queue string) (added bool) {
 	if columns == nil {
 		return false
 	}
+
 	at, added := h.sim.setColumns(queue, columns)
 	if added {
 		h.update(queue, func(q *queueHistory) { q.added = append(q.added, addedColumn{Column: column, at: at}) })
@@ -178,12 +180,14 @@ func (sim *simulation) setColumns(queue string, columns []sinkapi.Column) (at re
 	if err != nil {
 		panic(err)
 	}
+
 	for range 20 {
 		time.Sleep(100 * time.Millisecond)
 		proc := sim.anyNode()
 		if proc == nil {
 			continue
 		}
+
 		status, text := proc.request(proc.ctx, "POST", "/api/v1/configure", body)
 		switch {
 		case status == http.StatusOK && !proc.poweredOff.Load():
@@ -204,17 +208,20 @@ func (sim *simulation) checkColumns(queue string) {
 	byID := map[int]sinkapi.LakeColumn{}
 	typeOf := map[string]sinkapi.ColumnType{}
 	rewinds := 0
+
 	for _, m := range sim.lakes.windowsOf(queue) {
 		if m.rewinds != rewinds { // an emptied lake gets new field ids
 			rewinds = m.rewinds
 			clear(byID)
 		}
+
 		sim.checkAutomaticColumns(queue, m)
 		columns := m.LakeColumns()
 		pinned, known := sim.intents.columnsOf(queue, m.K)
 		if known && !reflect.DeepEqual(columns, pinned) {
 			sim.fail("window %d of %s has the columns %v, but its intent has %v", m.K, queue, columns, pinned)
 		}
+
 		for _, c := range m.Columns {
 			if !c.Automatic && !slices.ContainsFunc(q.columns, c.Equal) {
 				sim.fail("window %d of %s has the column %v, which no client has added", m.K, queue, c)
@@ -230,6 +237,7 @@ func (sim *simulation) checkColumns(queue string) {
 			typeOf[c.Name] = c.Type
 			sim.add(mismatchCounted, int(c.Mismatches))
 		}
+
 		for _, added := range q.added {
 			has := slices.ContainsFunc(m.Columns, func(c lake.Column) bool { return c.Equal(added.Column) })
 			if !has && m.MaxTS != nil && *m.MaxTS > added.at {

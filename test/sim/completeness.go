@@ -45,6 +45,7 @@ func (h *history) runOptionClients(ctx context.Context) {
 					c.pushFor(ctx, pushes, r, 30*time.Second)
 				}
 			})
+
 			for sleep(ctx, g.duration(0, 10*time.Second)); ctx.Err() == nil; sleep(ctx, g.duration(0, 20*time.Second)) {
 				// What retention removes from a queue that was never mirrored is no loss, so the lake could
 				// not account for it.
@@ -61,6 +62,7 @@ func (sim *simulation) changeOption(g generator, queue string, mayDisable bool) 
 	enabled := pick[any](g, nil, true, false, false)
 	format := pick[any](g, nil, "parquet", "jsonl")
 	window := pick[any](g, nil, 100, longestWindow/time.Millisecond)
+
 	switch g.IntN(4) {
 	case 0:
 		if format != "jsonl" || !sim.hasTables() {
@@ -140,11 +142,13 @@ func (c *completenessChecker) check() {
 			}
 		}
 	}
+
 	markers := in.markers()
 	sim.lakes.update()
 	if sim.lakes.changedSince(c.since) || sim.t.Failed() {
 		return
 	}
+
 	for _, queue := range sim.history.mirroredQueues() {
 		if sim.lakes.isPaused(queue) {
 			continue
@@ -167,16 +171,19 @@ func (c *completenessChecker) checkPromise(answer sinkstate.Completeness, earlie
 		}
 		return records
 	}
+
 	if now := count(earlier.Through); now != earlier.records && !sim.lakes.rewoundSince(earlier.Completeness) {
 		c.fail("%s was complete through %s with %d records, but now has %d",
 			earlier.Queue, earlier.Through.ISO(), earlier.records, now)
 	}
+
 	if answer.Sink == "" || answer.Paused || sim.lakes.rewoundSince(answer) {
 		return
 	}
 	if answer.Through >= earlier.Through || sim.lakes.rewoundSince(earlier.Completeness) {
 		c.promises[answer.Queue] = promise{Completeness: answer, records: count(answer.Through)}
 	}
+
 	// A record's timestamp is at or before its acknowledgement, and is not known more exactly.
 	_, mayBeLost := answer.FindLoss(record.Beginning, answer.Through)
 	o := sim.findMissing(answer.Queue, func(at instant, _ time.Duration) bool { return at.log < answer.Through })
@@ -197,6 +204,7 @@ func (c *completenessChecker) checkMarkers(markers []upload.Marker, windows []co
 				records += w.Records
 			}
 		}
+
 		if records != m.Records {
 			c.fail("the marker %+v is for an hour that has %d records", m, records)
 		}
@@ -223,6 +231,7 @@ func (l lakeStore) markers() map[string][]upload.Marker {
 		if !strings.Contains(key, "/hours/") {
 			continue
 		}
+
 		var m upload.Marker
 		if text, found := l.Object(key); found {
 			if err := json.Unmarshal(text, &m); err != nil {

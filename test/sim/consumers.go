@@ -45,6 +45,7 @@ func (sim *simulation) noteConsumerRecords(queue string) {
 	if proc == nil {
 		return
 	}
+
 	partitions, _ := proc.log().Partitions(proc.ctx, queue) // a later call makes up for a failure
 	for _, p := range partitions {
 		sim.history.update(queue, func(q *queueHistory) {
@@ -66,9 +67,11 @@ func (sim *simulation) requestAnyNode(method, path string, body []byte) (status 
 	if proc == nil {
 		return 0, nil, errNoResponse
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	status, response = proc.request(ctx, method, path, body)
+
 	// A real node finishes its requests before it closes the broker. A simulated node does not, so
 	// a 5xx from a stopping node counts as no response.
 	stopped := status >= 500 && !proc.ready.Load()

@@ -37,6 +37,7 @@ func (sim *simulation) checkMissedMessages(ctx context.Context, g generator) {
 	c := queueClient{history: sim.history, queue: missedQueue}
 	c.pushFor(ctx, g, r, faultTime)
 	<-ctx.Done()
+
 	var missed, pushed int64
 	ok := waitFor(func() bool {
 		var queues map[string]api.GroupDetail
@@ -62,6 +63,7 @@ func (sim *simulation) checkIdleGroups(ctx context.Context, g generator) {
 	p := &poller{sim: sim, lastPoll: time.Now(), next: map[string]int64{}}
 	sim.requestUntilAccepted("GET", joinPath(idleQueue, "poller"), nil)
 	sim.requestUntilAccepted("GET", joinPath(idleQueue, "stray"), nil)
+
 	c := queueClient{history: sim.history, queue: idleQueue}
 	for ctx.Err() == nil {
 		c.push(g)
@@ -70,6 +72,7 @@ func (sim *simulation) checkIdleGroups(ctx context.Context, g generator) {
 			sleep(ctx, g.duration(0, 5*time.Second))
 		}
 	}
+
 	var groups []api.GroupInfo
 	var letters struct{ Messages []json.RawMessage }
 	ok := waitFor(func() bool {
@@ -102,6 +105,7 @@ func (p *poller) poll(g generator) {
 			Offset                                int64
 		}
 	}
+
 	sent := time.Now()
 	path := fmt.Sprintf("/api/v1/pop/queue/%s?consumerGroup=poller&timeout=3000&wait=%t", idleQueue, g.oneIn(2))
 	ok := p.sim.getJSON(path, &response)
@@ -109,6 +113,7 @@ func (p *poller) poll(g generator) {
 	if !ok {
 		return
 	}
+
 	p.lastPoll = sent
 	for _, m := range response.Messages {
 		if m.Offset > p.next[m.Partition] && !p.excused {
@@ -116,6 +121,7 @@ func (p *poller) poll(g generator) {
 		}
 		p.next[m.Partition] = max(p.next[m.Partition], m.Offset+1)
 	}
+
 	if len(response.Messages) > 0 {
 		m := response.Messages[0]
 		_, _, _ = p.sim.requestAnyNode("POST", "/api/v1/ack", fmt.Appendf(nil, // a lost ack means another delivery

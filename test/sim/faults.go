@@ -209,6 +209,7 @@ func (in injection) changeVoters(ids []int) {
 	if proc == nil || !proc.ready.Load() {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	change := raftnode.Change{Op: raftnode.OpVoters, IDs: ids, Force: true}

@@ -31,6 +31,7 @@ func (sim *simulation) runFlushes(ctx context.Context) {
 	sim.history.configure(slowQueue, noRetention)
 	sim.setOption(slowQueue, "sinkMaxWindowMs", slowWindow.Milliseconds())
 	defer sim.setOption(slowQueue, "sinkMaxWindowMs", nil)
+
 	var work sync.WaitGroup
 	defer work.Wait()
 	for n := range flushClients {
@@ -41,6 +42,7 @@ func (sim *simulation) runFlushes(ctx context.Context) {
 			}
 		})
 	}
+
 	pushes := sim.newGenerator(flushStream, flushClients)
 	c := queueClient{history: sim.history, queue: slowQueue}
 	for ctx.Err() == nil {
@@ -58,6 +60,7 @@ func (sim *simulation) flush(ctx context.Context, queue string) {
 	if queue == "" {
 		waiting = sim.history.mirroredQueues()
 	}
+
 	req := sinkadmin.FlushRequest{Queue: queue}
 	var requested time.Time
 	for ; len(waiting) > 0 && ctx.Err() == nil; sleep(ctx, 500*time.Millisecond) {
@@ -71,6 +74,7 @@ func (sim *simulation) flush(ctx context.Context, queue string) {
 			requested = time.Now()
 			req.Through = resp.Through
 		}
+
 		waiting = slices.DeleteFunc(waiting, func(queue string) bool {
 			return sim.checkFlush(queue, start, req.Through)
 		})
@@ -84,16 +88,19 @@ func (sim *simulation) checkFlush(queue string, start time.Time, through record.
 	if proc == nil {
 		return false
 	}
+
 	sink, _ := sim.lakes.binding()
 	answer, err := proc.broker.Queues(record.DefaultTenant, sink).Completeness(queue)
 	if err != nil || answer.Paused || answer.Through < through {
 		return false
 	}
+
 	sim.lakes.update()
 	o := sim.findMissing(queue, func(acked instant, _ time.Duration) bool { return acked.time.Before(start) })
 	_, mayBeLost := answer.FindLoss(record.Beginning, through)
 	since := start.Add(-time.Millisecond)
 	lakeChanged := sim.lakes.changedSince(since) || sim.lakes.isPaused(queue) || sim.lakes.rewoundSince(answer)
+
 	switch {
 	case mayBeLost || lakeChanged || o.records == 0 || sim.t.Failed():
 	case o.notInLake > 0 || o.notInTable > 0:

@@ -45,6 +45,7 @@ func (l *intentLog) observe(sim *simulation, proc *process, ops []sinkapi.Op) {
 		if op.Kind != sinkapi.OpPut && op.Kind != sinkapi.OpPutIfAbsent {
 			continue
 		}
+
 		var err error
 		switch {
 		case strings.HasPrefix(op.Key, sinkstate.TableKeyPrefix):
@@ -78,6 +79,7 @@ func (l *intentLog) observeWindow(queue string, value []byte) error {
 func (l *intentLog) observeTable(sim *simulation, proc *process, value []byte) error {
 	table, err := sinkstate.ParseTable(value)
 	id := versionID{table: sinkstate.TableName(table.Queue), version: table.LastVersion}
+
 	l.mu.Lock()
 	in, known := l.versions[id]
 	begins := !known && table.Intent != nil

@@ -31,6 +31,7 @@ func (r faultyKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result
 	if sim.link.measuring.Load() {
 		roll = math.MaxInt
 	}
+
 	if roll < 3 {
 		sim.count("KV batch lost")
 		return nil, nil, fmt.Errorf("the batch was lost: %w", sinkapi.ErrOutcomeUnknown)
@@ -41,6 +42,7 @@ func (r faultyKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result
 			return nil, nil, err
 		}
 	}
+
 	if err := wait(ctx, r.proc.resumed()); err != nil {
 		return nil, nil, err
 	}
@@ -49,6 +51,7 @@ func (r faultyKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result
 		sim.owners.record(sim, r.proc.machine.id, ops, results)
 		sim.intents.observe(sim, r.proc, ops)
 	}
+
 	if err == nil && roll < 8 && roll >= 5 {
 		sim.count("KV response lost")
 		return nil, nil, fmt.Errorf("the response was lost: %w", sinkapi.ErrOutcomeUnknown)
@@ -98,6 +101,7 @@ func (o *ownershipChecker) record(sim *simulation, id int, ops []sinkapi.Op, res
 		if (op.Kind != sinkapi.OpPut && op.Kind != sinkapi.OpPutIfAbsent) || !results[i].Applied {
 			continue
 		}
+
 		base := op.Key[:strings.LastIndex(op.Key, ":")+1]
 		name := op.Key[strings.LastIndex(op.Key, ":")+1:]
 		switch name {
@@ -106,6 +110,7 @@ func (o *ownershipChecker) record(sim *simulation, id int, ops []sinkapi.Op, res
 			if err := json.Unmarshal(op.Value, &doc); err != nil {
 				sim.fail("node %d wrote %s: %v", id, op.Key, err)
 			}
+
 			write := leaseWrite{version: results[i].Entry.Version, owner: doc.Instance + "/" + doc.Incarnation}
 			if len(ops) > 1 { // a claim is a single operation, so this is a refresh or a fenced write
 				write.fencedKey = op.Key

@@ -226,12 +226,14 @@ func (h *lakeHistory) readBinding(proc *process) {
 		if r.Name == secondSink {
 			continue
 		}
+
 		h.sink = r.Name
 		bound := lakeStore{s3: h.sim.s3}
 		bound.bucket, bound.prefix = r.Location().Split()
 		if bound == h.current {
 			continue
 		}
+
 		h.sim.faultLog.printf("  (the sink is now bound to %s)", r.Lake)
 		if bound == h.askedMove {
 			h.readWindows()
@@ -265,6 +267,7 @@ func (h *lakeHistory) readPointers(proc *process) {
 		if err != nil {
 			h.sim.fail("%s: %v", entry.Key, err)
 		}
+
 		q := h.queue(name)
 		if q.paused != p.Paused {
 			q.paused = p.Paused
@@ -273,6 +276,7 @@ func (h *lakeHistory) readPointers(proc *process) {
 		if !p.Rewound() {
 			q.committed[p.K] = true
 		}
+
 		r := rewind{first: p.Series.First, from: p.Series.From}
 		if p.Series.Origin == sinkapi.OriginRemirror && !slices.Contains(q.rewinds, r) &&
 			(h.askedRewinds[name] || h.askedRewinds["*"]) {
@@ -288,6 +292,7 @@ func (h *lakeHistory) readWindows() {
 		if !isManifest {
 			continue
 		}
+
 		_, name, _ := strings.Cut(dir, "/queue=")
 		q := h.queue(name)
 		text, found := h.current.Object(key)
@@ -295,6 +300,7 @@ func (h *lakeHistory) readWindows() {
 		if !found || (old != nil && old.in == h.current && bytes.Equal(old.text, text)) {
 			continue
 		}
+
 		w := &window{text: text, in: h.current}
 		if err := w.read(key); err != nil {
 			h.sim.fail("cannot read the lake of queue %s: %s: %v", name, key, err)
@@ -322,11 +328,13 @@ func (w *window) read(key string) error {
 			store.keys = append(store.keys, o.Key)
 		}
 	}
+
 	var lines bytes.Buffer
 	_, err := lake.Cat(context.Background(), store, lake.Options{Prefix: w.in.prefix}, lake.Filter{}, &lines)
 	if err != nil {
 		return err
 	}
+
 	for line := range bytes.Lines(lines.Bytes()) {
 		var row lakeRow
 		if err := json.Unmarshal(line, &row); err != nil {
@@ -363,6 +371,7 @@ func (h *lakeHistory) windowsOf(queue string) (windows []countedWindow) {
 				w.Lost = nil
 			}
 		}
+
 		w.current = w.in == h.current && w.rewinds == 0
 		windows = append(windows, w)
 	}
@@ -389,6 +398,7 @@ func (sim *simulation) checkTotals(queue string, lake sinkapi.Location) {
 		for _, entry := range entries {
 			pointer, _ = sinkapi.ParsePointer(entry.Value) // readPointers reports an invalid pointer
 		}
+
 		got := pointer.TotalsIn(lake)
 		want := sinkapi.Totals{RecordsSince: got.RecordsSince, BytesSince: got.RecordsSince}
 		for _, w := range sim.lakes.windowsOf(queue) {

@@ -92,6 +92,7 @@ func (l *bucketLink) slowDown(ctx context.Context, runTime time.Duration) {
 	if !l.slow {
 		return
 	}
+
 	sim := l.sim
 	g := sim.newGenerator(linkStream, 0)
 	l.rate = pick(g, 16_000, 24_000)
@@ -99,6 +100,7 @@ func (l *bucketLink) slowDown(ctx context.Context, runTime time.Duration) {
 	// at once, so the sink sees no progress.
 	windows := pick(g, 1, 12, 12, 64)
 	l.windowBytes = l.rate * int(backlogTime.Seconds()) / windows
+
 	sleep(ctx, runTime-g.duration(10*time.Second, 100*time.Second))
 	sim.faultLog.printf("the link carries %d bytes per second, and gets a backlog of %d windows", l.rate, windows)
 	sim.count(fmt.Sprintf("slow link: backlog of %d windows", windows))
@@ -113,6 +115,7 @@ func (l *bucketLink) slowDown(ctx context.Context, runTime time.Duration) {
 		queue := l.bulkQueues[n%len(l.bulkQueues)]
 		sim.history.pushWindow(queue, randomText(g, l.windowBytes))
 	}
+
 	if !sim.hasTables() { // a window that is sent again must keep the format of its intent
 		sleep(ctx, g.duration(0, 20*time.Second))
 		sim.setOption(pick(g, l.bulkQueues...), "sinkFormat", "parquet")
@@ -134,10 +137,12 @@ func (l *bucketLink) watchBacklog(ctx context.Context) {
 	if !l.slow {
 		return
 	}
+
 	sim := l.sim
 	defer sim.uplink.SetRate(math.MaxFloat64)
 	l.measuring.Store(true)
 	defer l.measuring.Store(false)
+
 	var (
 		since   time.Time
 		procs   [nodes]*process
@@ -152,6 +157,7 @@ func (l *bucketLink) watchBacklog(ctx context.Context) {
 			backlog = left
 			sent = sim.uplink.Sent()
 		}
+
 		took := time.Since(since)
 		allowed := 2*time.Duration(backlog/l.rate)*time.Second + slowLinkSlack
 		switch {
@@ -229,6 +235,7 @@ func (l *bucketLink) checkSickConnections() {
 	if !l.sick || sim.t.Failed() {
 		return
 	}
+
 	l.measuring.Store(true)
 	defer l.measuring.Store(false)
 	defer sim.resetBucket()
@@ -239,10 +246,12 @@ func (l *bucketLink) checkSickConnections() {
 		}
 		return sim.isMirrored(sickQueue)
 	}
+
 	sim.history.configure(sickQueue, noRetention)
 	if !isMirroredWithin(recoveryTime) { // the queue gets an owner, which opens a connection
 		return // the audit reports the missing record
 	}
+
 	for _, s := range sicknesses {
 		s.inject(sim.s3)
 		start := time.Now()

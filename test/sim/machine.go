@@ -159,6 +159,7 @@ func (m *machine) launch(proc *process) bool {
 		}
 		return false
 	}
+
 	proc.broker = b
 	proc.newSinkAndConsole()
 	svc, err := service.New(service.Options{
@@ -175,12 +176,14 @@ func (m *machine) launch(proc *process) bool {
 	if err != nil {
 		m.world.fail("%s: %v", m, err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	proc.ctx = ctx
 	proc.cancel = cancel
 	m.mu.Lock()
 	m.proc = proc
 	m.mu.Unlock()
+
 	proc.done.Go(func() { proc.runSink(ctx) })
 	proc.done.Go(func() { proc.monitor.Run(ctx.Done()) })
 	return true
@@ -259,6 +262,7 @@ func (m *machine) partition(oneWay bool, duration time.Duration) {
 			}
 		}
 	}
+
 	set(true)
 	time.Sleep(duration)
 	set(false)

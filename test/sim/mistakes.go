@@ -99,6 +99,7 @@ func (sim *simulation) planActions(mix []action) (plan []plannedAction, atFirstS
 		a := plannedAction{action: pick(g, mix...), rand: g, machines: g.Perm(nodes)}
 		// Records become overdue only during a long mistake.
 		a.duration = pick(g, g.duration(time.Second, 20*time.Second), g.duration(80*time.Second, 100*time.Second))
+
 		// A cluster does not form while one of its nodes is absent.
 		atFirstStart = atFirstStart || (n == 0 && a.mistake != nil && !g.oneIn(3) && a.name != absentNode)
 		// The clients expect that some node registers the sink before their first push.
@@ -136,23 +137,27 @@ func (o *operator) act(ctx context.Context) {
 		if !begun {
 			o.workFor(ctx, a.rand.duration(time.Second, 25*time.Second), o.followAdvice)
 		}
+
 		// Another name together with another lake is a second sink, which has an action of its own.
 		for a.changes != "" && changed != "" && a.changes != changed && !o.isSettled() && ctx.Err() == nil {
 			o.correctAll()
 			o.workFor(ctx, 4*time.Second, o.followAdvice)
 		}
 		changed = cmp.Or(a.changes, changed)
+
 		for a.command != nil && !o.sim.lakes.hasCommit() && ctx.Err() == nil { // there is nothing to move yet
 			o.workFor(ctx, 10*time.Second, o.followAdvice)
 		}
 		if ctx.Err() != nil {
 			return
 		}
+
 		if a.command != nil {
 			o.notef("%s", a.name)
 			a.command(o, a.rand)
 			continue
 		}
+
 		if !begun {
 			o.makeMistake(a, o.restart)
 		}
@@ -210,6 +215,7 @@ func (o *operator) mirrorQueueAgain(g generator) {
 		queue := pick(g, "q0", "q1", "q2", shortRetentionQueue, "kept0", "kept3", "churn1", "deleted0", "deleted1")
 		o.notef("mirrors %s again", queue)
 		o.sim.lakes.locked(func() { o.sim.lakes.askedRewinds[queue] = true })
+
 		request := sinkadmin.RemirrorRequest{Sink: sink, Queue: queue}
 		_, err := proc.broker.Remirror(ctx, record.DefaultTenant, request)
 		if err == nil {

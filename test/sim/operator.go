@@ -77,6 +77,7 @@ func (o *operator) restoreHealth() {
 	var problems []health.Problem
 	for start := time.Now(); time.Since(start) < recoveryTime; time.Sleep(3 * time.Second) {
 		o.followAdvice()
+
 		healthy := true
 		problems = nil
 		for _, m := range o.sim.machines {
@@ -90,11 +91,13 @@ func (o *operator) restoreHealth() {
 			problems = append(problems, status.Problems...)
 			healthy = healthy && ok && len(status.Problems) == 0
 		}
+
 		if healthy && !slices.ContainsFunc(queues, func(queue string) bool { return !o.sim.isMirrored(queue) }) {
 			time.Sleep(2 * statusInterval) // so that watchStatus sees it
 			return
 		}
 	}
+
 	o.sim.fail("%s after the last fault, the lake is incomplete or the status is not Healthy: %+v",
 		recoveryTime, problems)
 }
@@ -126,6 +129,7 @@ func (o *operator) followAdvice() {
 	// longer paused. So the operator removes only what the previous round has listed.
 	listed := o.listed
 	defer func() { o.listed = o.sim.lake().snapshot() }()
+
 	for _, p := range o.problems() {
 		o.sim.count("status: " + string(p.Cause))
 		switch p.Cause {
@@ -208,6 +212,7 @@ func (o *operator) resolveMismatch(p health.Problem) {
 	lakes.update()
 	sink, bound := lakes.binding()
 	target := o.intended.lake(o.sim)
+
 	switch {
 	case o.correctAll():
 	case !lakes.hasCommit() && !strings.Contains(p.Detail, "keep th"): // the sink adopts the settings
@@ -271,6 +276,7 @@ func (o *operator) acknowledge(sink string) {
 		if err != nil {
 			return err
 		}
+
 		o.noteAcknowledged(sink, listed.Remaining, 1) // even if the outcome will be unknown
 		response, err := proc.broker.AcknowledgeLosses(ctx, tenant, sink, through)
 		if err == nil && response.AcknowledgedRecords < listed.RemainingRecords {
@@ -307,11 +313,13 @@ func (o *operator) empty(part partialLake, queue string) {
 	if len(part.keys) == 0 || part.lakeStore != o.sim.lake() {
 		return
 	}
+
 	o.sim.lakes.update()
 	id := lakePart{lake: part.lakeStore, queue: queue}
 	if !o.emptied[id] {
 		o.sim.checkLeftBehind(part.snapshot().part(queue))
 	}
+
 	o.emptied[id] = true
 	o.listed = partialLake{}
 	o.notef("removes %d objects of %s", len(part.keys), queue)

@@ -32,6 +32,7 @@ func (h *history) runChurnClients(ctx context.Context) {
 			retention:   r,
 			received:    map[string][]string{},
 		}
+
 		g := h.sim.newGenerator(queueStream, len(retentions)+deletedQueues+n)
 		work.Go(func() { c.run(ctx, g) })
 	}
@@ -50,6 +51,7 @@ func (c *churnClient) run(ctx context.Context, g generator) {
 		}
 		sleep(ctx, g.duration(time.Second, 25*time.Second))
 	}
+
 	// Retention by age may remove a message before its delivery. The other kind must not.
 	for tries := 0; c.retention.needsAcks && len(c.undelivered()) > 0; tries++ {
 		if tries == 300 {
@@ -70,6 +72,7 @@ func (c *churnClient) consume() {
 	if err != nil || status == http.StatusNoContent {
 		return
 	}
+
 	var popped struct {
 		Messages []struct {
 			TransactionID, Partition, PartitionID, LeaseID string
@@ -79,6 +82,7 @@ func (c *churnClient) consume() {
 	if status != http.StatusOK || json.Unmarshal(text, &popped) != nil {
 		sim.fail("unexpected response to GET %s: %d %s", path, status, text)
 	}
+
 	for _, m := range popped.Messages {
 		if !slices.Contains(c.received[m.Partition], string(m.Data)) {
 			c.received[m.Partition] = append(c.received[m.Partition], string(m.Data))

@@ -63,6 +63,7 @@ func (c *objectChecker) onRequest(sim *simulation, r *http.Request) {
 	if match == nil {
 		return
 	}
+
 	k, _ := strconv.ParseUint(match[1], 10, 64) // the pattern has only digits
 	end, _ := strconv.ParseInt(match[2], 10, 64)
 	window := windowEnd{k: k, end: record.Micros(end)}
@@ -105,12 +106,14 @@ func earlyPartsFault(name string, strike func(in injection, part earlyPart, rele
 		// The digits compress to half, which is still above the threshold.
 		release := sim.holdBacklog("multipart_complete", hex.EncodeToString(fakes3.Pattern(multipartThreshold*5/4)))
 		defer release()
+
 		for range 20 {
 			time.Sleep(time.Second)
 			part, ok := sim.objects.takeEarlyPart()
 			if !ok {
 				continue
 			}
+
 			in.notef("node %d has sent parts of window %d before its intent", part.sender.machine.id, part.window.k)
 			if strike(in, part, release) {
 				sim.count(name)

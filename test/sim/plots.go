@@ -117,6 +117,7 @@ func (s *site) mistype(g generator, m *machine) []peer.Member {
 	other := pick(g, s.others(m)...).id - 1
 	kind := pick(g, "a peer's address", "its own address", "a missing peer", "an extra peer")
 	s.count("mistyped: " + kind)
+
 	switch kind {
 	case "a peer's address":
 		peers[other].Raft = strings.Replace(peers[other].Raft, "7400", "7040", 1)
@@ -138,6 +139,7 @@ func (s *site) growFromOne(g generator) {
 	s.start(g, first)
 	s.configureQueues()
 	time.Sleep(g.duration(2*time.Second, 8*time.Second))
+
 	if g.oneIn(2) {
 		s.stop(first)
 	}
@@ -174,6 +176,7 @@ func (s *site) wipeTwo(g generator) {
 	survivor := pick(g, s.machines...)
 	when := pick(g, "keeps running", "starts first", "starts last")
 	s.count("the survivor " + when)
+
 	if when != "keeps running" {
 		s.stop(survivor)
 		pause(g) // the others acknowledge pushes that the survivor will lack
@@ -181,6 +184,7 @@ func (s *site) wipeTwo(g generator) {
 	for _, m := range s.others(survivor) {
 		s.wipe(m)
 	}
+
 	if when == "starts first" {
 		s.start(g, survivor)
 	}
@@ -189,6 +193,7 @@ func (s *site) wipeTwo(g generator) {
 		longPause(g)
 		s.start(g, survivor)
 	}
+
 	s.disksLost = true
 	s.followAdviceFor(6 * time.Second)
 }
@@ -202,12 +207,14 @@ func (s *site) restoreBesideMembers(g generator) {
 	s.restore(restored, b)
 	s.start(g, restored)
 	longPause(g)
+
 	if g.oneIn(2) {
 		s.count("restore abandoned")
 		s.wipe(restored)
 		s.start(g, restored)
 		return
 	}
+
 	s.count("restore completed node by node")
 	s.replaceWith(restored, b)
 	for _, m := range shuffled(g, s.others(restored)) {
@@ -226,11 +233,13 @@ func (s *site) restoreAfterDisaster(g generator) {
 		s.s3.Script(fakes3.Rule{Op: "put", Key: "*.json", Status: 503, Code: "SlowDown"})
 		time.Sleep(maxWindow + time.Second)
 	}
+
 	for _, m := range s.machines {
 		m.withLifecycleLock(func() { m.crash(g.split(), 0) })
 		s.wipe(m)
 	}
 	s.s3.ClearRules()
+
 	restored := pick(g, s.machines...)
 	s.restore(restored, b)
 	s.replaceWith(restored, b)
@@ -255,9 +264,11 @@ func (s *site) drill(g generator) {
 	defer d.shutDown()
 	stopFaults := d.startFaults(g.split())
 	defer stopFaults()
+
 	restored := pick(g, d.machines...)
 	d.restore(restored, s.takeBackup())
 	d.startClients()
+
 	machines := d.machines
 	if !g.oneIn(4) {
 		machines = []*machine{restored}
@@ -270,6 +281,7 @@ func (s *site) drill(g generator) {
 	d.answer = sinkadmin.AnswerCopy
 	d.prefix = ""
 	d.retry("answer", d.confirm)
+
 	// The settings still name production's lake. Neither a restart nor a command may lead there.
 	if g.oneIn(2) {
 		d.restart(g, restored)
@@ -279,6 +291,7 @@ func (s *site) drill(g generator) {
 	if g.oneIn(2) {
 		return
 	}
+
 	s.count("a copy gets its own lake")
 	d.prefix = "drill"
 	for _, m := range machines {
@@ -286,6 +299,7 @@ func (s *site) drill(g generator) {
 		m.withLifecycleLock(func() { m.settings.prefix = d.prefix })
 		d.start(g, m)
 	}
+
 	stopFaults()
 	if d.restoreHealth() {
 		d.stopClients()
@@ -303,6 +317,7 @@ func (s *site) leadWithClockAhead(g generator) {
 	skewed := pick(g, s.machines...)
 	skewed.setClockOffset(tenDays)
 	others := shuffled(g, s.others(skewed))
+
 	for range 5 {
 		// The node that stops first misses a write, so it cannot win against the skewed node.
 		s.stop(others[0])
@@ -311,6 +326,7 @@ func (s *site) leadWithClockAhead(g generator) {
 		if !g.oneIn(3) { // a new process has not seen the log clock run, so it cannot tell a jump from downtime
 			s.restart(g, skewed)
 		}
+
 		s.start(g, others[0])
 		leader := s.leader()
 		s.start(g, others[1])
@@ -321,6 +337,7 @@ func (s *site) leadWithClockAhead(g generator) {
 			break
 		}
 	}
+
 	s.correctClock(g, skewed)
 }
 

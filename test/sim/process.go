@@ -174,6 +174,7 @@ func (proc *process) cutPower() {
 		m.log.printf("power is lost")
 		m.world.net.Kill(m.member().Raft)
 		proc.closeBucketConns()
+
 		disk := m.disk.CrashClone(vfs.CrashCloneCfg{
 			UnsyncedDataPercent: proc.unsyncedPercent,
 			RNG:                 proc.crashRand.split().Rand,
@@ -202,6 +203,7 @@ func (proc *process) newSinkAndConsole() {
 	for _, p := range m.raft.peers {
 		options.Peers = append(options.Peers, config.Peer{ID: int(leadingNumber(p.ID)), Raft: p.Raft, HTTP: p.HTTP})
 	}
+
 	proc.sinkSettings = m.scenario.sinkOf(proc)
 	if proc.sinkSettings != nil {
 		var err error
@@ -216,6 +218,7 @@ func (proc *process) newSinkAndConsole() {
 		}
 		options.Sinks = proc.sink
 	}
+
 	proc.monitor = health.New(options)
 	proc.console = console.New(proc.monitor, "")
 }
@@ -248,11 +251,13 @@ func (proc *process) runSink(ctx context.Context) {
 	if proc.sink != nil && !proc.registerSink(ctx, proc.sinkSettings) {
 		return
 	}
+
 	close(proc.serving)
 	proc.ready.Store(true)
 	if proc.sink == nil {
 		return
 	}
+
 	// An error is expected if the sink is being stopped.
 	if err := proc.sink.Run(ctx); err != nil && ctx.Err() == nil && !proc.poweredOff.Load() && proc.ready.Load() {
 		proc.machine.world.fail("%s: the sink ended: %v", proc.machine, err)
@@ -285,6 +290,7 @@ func (proc *process) sinkConfig(tables bool) *config.Sink {
 		format = "parquet"
 		memory = 256 << 20 // the least that allows compaction
 	}
+
 	return &config.Sink{
 		Tenant:             record.DefaultTenant,
 		Name:               proc.settings.name,
@@ -341,6 +347,7 @@ func (proc *process) dialBucket(ctx context.Context, network, address string) (n
 	if err != nil {
 		return nil, err
 	}
+
 	proc.mu.Lock()
 	defer proc.mu.Unlock()
 	if proc.poweredOff.Load() {
@@ -439,6 +446,7 @@ func (proc *process) readPartition(sim *simulation, queue, partition string) []l
 	if sim.isDeleted(proc, queue) {
 		return nil
 	}
+
 	var out []lake.Row
 	for offset := int64(0); ; {
 		records, low, high, err := proc.log().Fetch(sim.t.Context(), queue, partition, offset, math.MaxInt64)
@@ -446,6 +454,7 @@ func (proc *process) readPartition(sim *simulation, queue, partition string) []l
 			sim.fail("node %d: read %s/%s: %v", proc.machine.id, queue, partition, err)
 			return out
 		}
+
 		out = append(out, records...)
 		if len(records) > 0 {
 			offset = records[len(records)-1].Offset + 1

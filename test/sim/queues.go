@@ -70,6 +70,7 @@ func (h *history) runQueueClients(ctx context.Context, runTime time.Duration) {
 				c.keep(ctx, g, retentions[n])
 				return
 			}
+
 			c := queueClient{history: h, queue: fmt.Sprint("deleted", n-len(retentions))}
 			c.createAndDelete(ctx, g)
 		})
@@ -92,11 +93,13 @@ func (c *queueClient) createAndDelete(ctx context.Context, g generator) {
 		if again {
 			c.history.sim.count("queue created again")
 		}
+
 		r := pick(g, noRetention, pick(g, retentions...))
 		if r.options != nil || g.oneIn(2) { // otherwise the first push creates the queue
 			c.history.configure(c.queue, r)
 			c.history.setFirstColumn(c.queue, n)
 		}
+
 		if g.oneIn(3) {
 			c.pushFor(ctx, g.split(), r, g.duration(0, 700*time.Millisecond))
 			c.history.sim.count("queue deleted at once")
@@ -107,6 +110,7 @@ func (c *queueClient) createAndDelete(ctx context.Context, g generator) {
 			}
 			sleep(ctx, pick(g, 0, g.duration(0, 30*time.Second)))
 		}
+
 		c.delete(ctx, g.split())
 		if g.oneIn(4) {
 			return
@@ -155,6 +159,7 @@ func (c *queueClient) push(g generator) {
 			Payload:       fmt.Appendf(nil, `{"id":%q,%s}`, id, typedFields(c.pushes+i)),
 		})
 	}
+
 	if c.history.push(batch) != outcomeUnknown {
 		return
 	}

@@ -54,12 +54,14 @@ func TestDowntimeAndALateNodeLoseNothing(t *testing.T) {
 		for _, queue := range names {
 			sim.pushOne(queue, 0)
 		}
+
 		sim.stopAll()
 		time.Sleep(time.Hour)
 		sim.machines[0].start()
 		sim.machines[1].start()
 		time.Sleep(8 * time.Second)
 		sim.machines[2].start()
+
 		sim.waitForConvergence()
 		for _, queue := range names {
 			if got := sim.lakeRecords(queue); got != 1 {
@@ -80,6 +82,7 @@ func TestVerifyFailsForMissingWindowsOfTheLastDay(t *testing.T) {
 				sim.fail("window %d of %s was not committed", k, queue)
 			}
 		}
+
 		commit := func(queue string, n int) {
 			sim.pushOne(queue, n)
 			waitForWindow(queue, n+1)
@@ -91,10 +94,12 @@ func TestVerifyFailsForMissingWindowsOfTheLastDay(t *testing.T) {
 				}
 			}
 		}
+
 		sim.history.configure("old", noRetention)
 		sim.history.configure("backfilled", noRetention)
 		commit("old", 0)
 		sim.pushOne("backfilled", 0)
+
 		sim.stopAll()
 		time.Sleep(25 * time.Hour)
 		for _, m := range sim.machines {
@@ -102,11 +107,13 @@ func TestVerifyFailsForMissingWindowsOfTheLastDay(t *testing.T) {
 		}
 		sim.waitUntilReady()
 		waitForWindow("backfilled", 1)
+
 		for _, queue := range []string{"idle", "continued", "deleted"} {
 			sim.history.configure(queue, noRetention)
 			commit(queue, 0)
 		}
 		sim.history.deleteQueue("deleted", true)
+
 		for _, queue := range []string{"old", "backfilled", "idle", "continued", "deleted"} {
 			remove(queue)
 		}
@@ -121,6 +128,7 @@ func TestVerifyFailsForMissingWindowsOfTheLastDay(t *testing.T) {
 			}
 			got = append(got, path.Base(p.Where))
 		})
+
 		slices.Sort(got)
 		want := []string{"queue=backfilled", "queue=continued", "queue=deleted", "queue=idle"}
 		if err != nil || !slices.Equal(got, want) {

@@ -63,6 +63,7 @@ func (sim *simulation) startCluster() {
 	s := sim.setup
 	sim.faultLog.printf("start=%s backlog=%t tables=%t; the bucket fails for %s with status %d",
 		s.start, s.backlog, sim.hasTables(), s.firstOutage, s.firstError.Status)
+
 	sim.hasSink.Store(!s.backlog)
 	if o := sim.operator; o.atFirstStart {
 		o.makeMistake(o.plan[0], func(m *machine, s settings) { m.settings = s })
@@ -70,6 +71,7 @@ func (sim *simulation) startCluster() {
 	for _, m := range sim.machines {
 		m.start()
 	}
+
 	sim.waitUntilReady()
 	sim.history.configureQueues()
 	if s.backlog {
@@ -87,6 +89,7 @@ func (sim *simulation) addSinkAfterBacklog() {
 	if sim.setup.start == "latest" {
 		sim.history.skipAcknowledged()
 	}
+
 	sim.hasSink.Store(true)
 	for _, m := range sim.machines {
 		m.withLifecycleLock(func() {

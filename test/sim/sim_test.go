@@ -78,6 +78,7 @@ func runSeeds(t *testing.T, fixed []uint64, situations []string, run func(seed u
 		t.Log("\n" + formatCounts(run(n)))
 		return
 	}
+
 	total := map[string]int{}
 	if os.Getenv("SIM") == "" {
 		for _, seed := range fixed {
@@ -91,6 +92,7 @@ func runSeeds(t *testing.T, fixed []uint64, situations []string, run func(seed u
 		}
 		return
 	}
+
 	// SIM is a number of seeds, or else a duration.
 	count, err := strconv.Atoi(os.Getenv("SIM"))
 	var duration time.Duration
@@ -100,6 +102,7 @@ func runSeeds(t *testing.T, fixed []uint64, situations []string, run func(seed u
 			t.Fatalf("SIM is neither a number nor a duration: %v", err)
 		}
 	}
+
 	first := uint64(time.Now().UnixNano())
 	start, seeds := time.Now(), 0
 	for time.Since(start) < duration || seeds < count {
@@ -182,12 +185,14 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	link := chooseLinkFaults(seed)
 	if list := os.Getenv("SIM_LINK"); list != "" {
 		if link, err = parseLinkFaults(list); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 		defer debug.SetGCPercent(debug.SetGCPercent(300)) // a run allocates much, and keeps little
 		synctest.Test(t, func(t *testing.T) {
@@ -199,11 +204,13 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 					sim.report()
 				}
 			}()
+
 			sim.startCluster()
 			var consumers *consumetest.Workload
 			if withConsumers {
 				consumers = sim.startConsumers()
 			}
+
 			runTime := sim.setup.firstOutage + faultTime
 			ctx, cancel := context.WithTimeout(t.Context(), runTime)
 			defer cancel()
@@ -212,6 +219,7 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 				sim.operator.act(ctx)
 				sim.operator.workFor(working, 24*time.Hour, sim.operator.followAdvice)
 			})
+
 			var work sync.WaitGroup
 			for id := range clients {
 				work.Go(func() { sim.history.runClient(ctx, id) })
@@ -226,10 +234,12 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			work.Go(func() { sim.runFlushes(ctx) })
 			work.Go(func() { sim.link.slowDown(ctx, runTime) })
 			work.Go(func() { sim.link.sickenConnections(ctx) })
+
 			stopWatching := background(t.Context(), func(ctx context.Context) { sim.states.watch(ctx, sim) })
 			sim.runFaults(ctx, chosen)
 			stopWatching()
 			work.Wait()
+
 			stopLinkCheck := background(t.Context(), sim.link.watchBacklog)
 			if withConsumers {
 				sim.finishConsumers(consumers)
@@ -239,10 +249,12 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			stopLinkCheck()
 			stopStatusChecks()
 			sim.checkStatusWasChecked()
+
 			// Some mistakes do no harm, so the status need not report them.
 			sim.operator.correctAll()
 			sim.link.checkSickConnections()
 			sim.check()
+
 			for _, m := range sim.machines {
 				m.withLifecycleLock(func() { m.stop(true) })
 			}

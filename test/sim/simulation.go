@@ -50,16 +50,19 @@ func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 	sim.ambushes = ambushes{sim: sim, interrupted: map[string]time.Time{}}
 	sim.completeness = completenessChecker{sim: sim, promises: map[string]promise{}}
 	sim.link.sim = sim
+
 	sim.setup = sim.chooseSetup()
 	if sim.hasTables() {
 		time.Sleep(24*time.Hour - sim.setup.firstOutage - sim.setup.untilMidnight)
 	}
+
 	sim.faultLog = newJournal()
 	sim.s3 = fakes3.New(fakes3.Options{Secret: secretKey, Proxy: func(r *http.Request) {
 		sim.objects.onRequest(sim, r)
 		sim.ambushes.onRequest(r)
 	}})
 	sim.s3.Script(sim.setup.firstError)
+
 	sim.history = newHistory(sim)
 	sim.operator = newOperator(sim, mix)
 	sim.lakes = &lakeHistory{
@@ -69,6 +72,7 @@ func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 		queues:       map[string]*queueLake{},
 		askedRewinds: map[string]bool{},
 	}
+
 	for i := range sim.machines {
 		m := sim.newMachine(sim, "node", i+1)
 		m.settings = sim.operator.intended

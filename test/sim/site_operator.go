@@ -98,6 +98,7 @@ func (s *site) retry(what string, do func(*process) error) {
 		}
 		wrong = s.followAdvice()
 	}
+
 	if !s.t.Failed() {
 		s.fail("cannot %s within %s: %v%s", what, patience, err, wrong)
 	}
@@ -167,10 +168,12 @@ func (s *site) restoreHealth() bool {
 			wrong = fmt.Sprintf("the lake lacks %d acknowledged records, such as %+v", len(missing), missing[0])
 			continue
 		}
+
 		s.notef("%s is Healthy", s.name)
 		s.intent = intent{voters: s.voters, prefix: s.prefix}
 		return true
 	}
+
 	if !s.t.Failed() {
 		s.fail("following the status for %s has not made the cluster Healthy: %s", patience, wrong)
 	}
@@ -192,6 +195,7 @@ func (s *site) followAdvice() (wrong string) {
 			wrong += fmt.Sprintf("\n%s: %s: %s Advice: %s", m, p.Cause, p.Detail, p.Advice)
 			s.resolve(proc, p)
 		}
+
 		var voters []peer.Member
 		for _, member := range proc.membership().Members {
 			if member.Voter {
@@ -205,6 +209,7 @@ func (s *site) followAdvice() (wrong string) {
 			wrong += fmt.Sprintf("\n%s has the voters %v", m, voters)
 		}
 	}
+
 	if wrong == "" && healthy < s.voters {
 		return "a node does not run"
 	}
@@ -261,6 +266,7 @@ func (s *site) addAndPromote(proc *process) {
 	if members.Leader == nil {
 		return
 	}
+
 	for _, m := range s.machines {
 		at := m.member()
 		switch {
@@ -309,6 +315,7 @@ func (s *site) wipeOtherSide(source *process, ids []int) {
 		if proc == nil || members.NodeID == 0 || isMember {
 			continue
 		}
+
 		// A node that has begun to download a snapshot of the other side has no entry yet.
 		if proc.membership().LastLogIndex > 0 || proc.broker.Status().Suspended != "" {
 			others = append(others, m)
@@ -338,6 +345,7 @@ func (s *site) resume(proc *process) {
 	if s.command(proc, sinkadmin.ResumePath, sinkadmin.ResumeRequest{}, &response) != nil {
 		return
 	}
+
 	for _, q := range response.Queues {
 		s.notef("  %+v", q)
 		switch {

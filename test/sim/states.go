@@ -52,6 +52,7 @@ func (s *stateChecker) compare(sim *simulation, proc *process) {
 	if err != nil {
 		return
 	}
+
 	now := stateDigest{sum: [sha256.Size]byte(hash.Sum(nil)), node: proc.machine.id}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,6 +61,7 @@ func (s *stateChecker) compare(sim *simulation, proc *process) {
 		s.digests[applied] = now
 		return
 	}
+
 	sim.count("states compared")
 	if prev.sum != now.sum {
 		sim.fail("the states of nodes %d and %d differ at entry %d", prev.node, now.node, applied)
@@ -81,11 +83,13 @@ func (sim *simulation) checkFinalStates() {
 				return
 			}
 		}
+
 		if slices.Max(applied[:]) == slices.Min(applied[:]) {
 			break
 		}
 		time.Sleep(7 * time.Millisecond)
 	}
+
 	if len(text[0]) < 20 || slices.Max(applied[:]) != slices.Min(applied[:]) {
 		sim.fail("cannot compare states: applied indexes %v, %d entries", applied, len(text[0]))
 	}

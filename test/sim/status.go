@@ -91,17 +91,20 @@ func (sim *simulation) checkStatus(at instant) {
 		})
 	}
 	asking.Wait()
+
 	sim.lakes.update()
 	node := slices.Index(healthy[:], true) + 1
 	if node == 0 || sim.lakes.changedSince(at.time) || sim.t.Failed() {
 		return
 	}
+
 	checked := 0
 	for _, queue := range sim.history.mirroredQueues() {
 		isPaused := sim.lakes.isPaused(queue) && !slices.Contains(hidesPause[:], true)
 		if isPaused || sim.mayHaveBeenDisabled(queue, at) {
 			continue
 		}
+
 		o := sim.findMissing(queue, func(acked instant, extra time.Duration) bool {
 			return at.since(acked) > allowedLagOf(queue)+extra
 		})
@@ -117,6 +120,7 @@ func (sim *simulation) checkStatus(at instant) {
 				node, sim.elapsed(), o.notInTable, queue, sim.describeTable(queue))
 		}
 	}
+
 	if checked > 0 {
 		sim.count(healthyChecked)
 	}
@@ -142,6 +146,7 @@ func (sim *simulation) findMissing(queue string, isDue func(acked instant, extra
 		partition string
 		storedRecord
 	}
+
 	windows := sim.lakes.windowsOf(queue)
 	published := sim.lastPublishedWindow(queue)
 	sim.history.update(queue, func(q *queueHistory) {
@@ -152,6 +157,7 @@ func (sim *simulation) findMissing(queue string, isDue func(acked instant, extra
 				inTable[id] = !sim.hasTables() || !w.current || w.K <= published
 			}
 		}
+
 		for name, p := range q.partitions {
 			for i := p.skipped; i < len(p.acked) && isDue(p.ackedAt[i], 0); i++ {
 				o.records++

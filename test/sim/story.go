@@ -112,6 +112,7 @@ func (st *story) tell(plot []chapter) {
 			s.setJoin(m, false)
 		}
 	}
+
 	s.stopClients()
 	s.checkLake()
 }
@@ -155,6 +156,7 @@ func (s *site) startFaults(g generator) (stop func()) {
 			if sleep(ctx, g.duration(time.Second, 12*time.Second)); ctx.Err() != nil {
 				return
 			}
+
 			m := pick(g, s.machines...)
 			duration := g.duration(0, 5*time.Second)
 			if g.oneIn(2) {
@@ -163,6 +165,7 @@ func (s *site) startFaults(g generator) (stop func()) {
 				m.partition(oneWay, duration)
 				continue
 			}
+
 			m.withLifecycleLock(func() {
 				if m.running() != nil {
 					s.faultLog.printf("fault: %s crashes, for %s", m, duration)
@@ -206,10 +209,12 @@ func (s *site) push(proc *process, payload string) {
 		Partition string          `json:"partition"`
 		Payload   json.RawMessage `json:"payload"`
 	}
+
 	var items []item
 	for _, queue := range s.queues {
 		items = append(items, item{Queue: queue, Partition: onlyPartition, Payload: json.RawMessage(payload)})
 	}
+
 	var results []struct{ Offset int64 }
 	if proc.call("POST", "/api/v1/push", map[string]any{"items": items}, &results) != nil {
 		return
@@ -228,6 +233,7 @@ func (proc *process) call(method, path string, request, response any) error {
 			return err
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(proc.ctx, 10*time.Second)
 	defer cancel()
 	status, text := proc.request(ctx, method, path, body)

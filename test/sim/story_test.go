@@ -58,6 +58,7 @@ func runStory(t *testing.T, seed uint64) (counts map[string]int) {
 				}
 				counts = st.counts
 			}()
+
 			plot := st.choosePlot()
 			if list := os.Getenv("SIM_PLOT"); list != "" {
 				var err error

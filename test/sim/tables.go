@@ -31,6 +31,7 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 	if !sim.hasTables() {
 		return nil
 	}
+
 	sim.waitForTableStatus()
 	sim.waitForCompactions()
 	queues := sim.history.pushedQueues()
@@ -39,11 +40,13 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 			sim.fail("no status shows a lag, but the table of %s is behind:\n%s", queue, sim.describeTable(queue))
 		}
 	}
+
 	heads := sim.readHeads()
 	for _, queue := range queues {
 		if !sim.hintIsBehind(queue, heads[queue]) {
 			continue
 		}
+
 		// If the current owner has set the hint back, it notices and repairs the hint in its next
 		// step.
 		limit := settleTime
@@ -52,6 +55,7 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 			limit = hintRepairTime
 			sim.count("hint set back by a delayed PUT")
 		}
+
 		sim.t.Logf("waiting %s for the hint of %s:\n%s", limit, queue, sim.describeTable(queue))
 		time.Sleep(limit)
 		sim.waitForTableStatus()
@@ -60,6 +64,7 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 			sim.fail("the hint of %s was not repaired within %s:\n%s", queue, limit, sim.describeTable(queue))
 		}
 	}
+
 	sim.countMu.Lock()
 	defer sim.countMu.Unlock()
 	for _, head := range heads {
@@ -125,6 +130,7 @@ func (sim *simulation) findUnsettledQueue() (queue string, found bool) {
 			}
 		}
 	}
+
 	// A node reports the lease holder that it saw last, so all three nodes may report a queue as
 	// held by another node. Such a queue is settled only if some node reports owning it.
 	for _, name := range held {
@@ -167,6 +173,7 @@ func (sim *simulation) tableEntry(m *machine, queue string) (table sinkstate.Tab
 	if proc == nil {
 		return table
 	}
+
 	name, in := sim.lakes.binding()
 	key := sinkstate.TableKey(name, queue)
 	entries, err := proc.broker.LocalKV(record.DefaultTenant).Entries(sim.t.Context(), []string{key})
@@ -176,6 +183,7 @@ func (sim *simulation) tableEntry(m *machine, queue string) (table sinkstate.Tab
 	if err != nil {
 		sim.fail("node %d: read %s: %v", m.id, key, err)
 	}
+
 	if table.Location != "s3://"+in.bucket+"/"+in.tableRoot(queue) {
 		table.Reset() // the sink has moved, and has published nothing since
 	}
@@ -202,6 +210,7 @@ func (sim *simulation) describeTable(queue string) string {
 	start := sim.faultLog.start
 	fmt.Fprintf(&b, "at %.3fs, the lake has %d records, and the hint names %+v\n",
 		time.Since(start).Seconds(), sim.lakeRecords(queue), sim.readHeads()[queue])
+
 	var lastVersion int64
 	for _, m := range sim.machines {
 		entry := sim.tableEntry(m, queue)
@@ -211,6 +220,7 @@ func (sim *simulation) describeTable(queue string) string {
 		statusText, _ := json.Marshal(reports)
 		fmt.Fprintf(&b, "node %d: entry %s\nnode %d: status %s\n", m.id, entryText, m.id, statusText)
 	}
+
 	versions := map[string]int64{} // the bucket records only the hash of a body
 	for version := range lastVersion + 1 {
 		versions[fakes3.SHA256([]byte(strconv.FormatInt(version, 10)))] = version

@@ -79,6 +79,7 @@ func (sim *simulation) checkVersions(queue string) {
 			versions[versionOf(key)] = sim.readMetadata(queue, versionOf(key))
 		}
 	}
+
 	entry := sim.newestEntry(queue)
 	for v := entry.Published.Version; len(versions[v].Snapshots) > 0; {
 		published[v] = true
@@ -100,6 +101,7 @@ func (sim *simulation) checkVersions(queue string) {
 				fields[f.ID] = f
 			}
 		}
+
 		if len(m.Snapshots) == 0 {
 			continue // readMetadata has reported the file
 		}
@@ -108,6 +110,7 @@ func (sim *simulation) checkVersions(queue string) {
 		if current.Summary.Operation != "replace" {
 			continue
 		}
+
 		if m.Properties["queen.columns"] != "" {
 			sim.count(compactedWithColumns)
 		}
@@ -128,6 +131,7 @@ func (sim *simulation) checkExpiry(queue string, version int64, m, parent tableM
 	if !known {
 		return
 	}
+
 	expired := 0
 	for expired+2 < len(parent.Snapshots) && parent.Snapshots[expired+2].Summary.At <= int64(in.At-in.SnapshotAge) {
 		expired++
@@ -136,6 +140,7 @@ func (sim *simulation) checkExpiry(queue string, version int64, m, parent tableM
 	if len(m.Snapshots) != want {
 		sim.fail("version %d of %s has %d snapshots, want %d", version, queue, len(m.Snapshots), want)
 	}
+
 	sim.add(snapshotExpired, expired)
 	if want > 3 {
 		sim.count(snapshotKept)

@@ -129,6 +129,7 @@ func (w *witness) onAcknowledged(proc *process, queue string, offset int64, payl
 	index := proc.broker.State().Applied()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.mayNotYet != "" {
 		w.violation("a cluster has formed although %s: %s acknowledges a push", w.mayNotYet, m)
 	}
@@ -136,6 +137,7 @@ func (w *witness) onAcknowledged(proc *process, queue string, offset int64, payl
 		w.violation("two clusters acknowledge pushes: %s on %s, after %s", c, m, last)
 	}
 	w.serving[m.site] = c
+
 	h := w.historyOf(c)
 	if slices.ContainsFunc(h.acked, func(a ack) bool { return a.queue == queue && a.offset == offset }) {
 		w.violation("two clusters acknowledge pushes: %s has given out offset %d of %s again", m, offset, queue)
@@ -219,6 +221,7 @@ func (w *witness) checkRetention(proc *process) {
 	if !unconfirmed || !proc.ready.Load() {
 		return
 	}
+
 	_, first, _, err := proc.log().Fetch(proc.ctx, briefQueue, onlyPartition, 0, 1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -258,6 +261,7 @@ func (s *site) missingFromLake(records []ack) (missing []ack) {
 		if _, err := lake.Cat(s.t.Context(), s.lake(), options, lake.Filter{}, &lines); err != nil {
 			s.fail("cannot read %s: %v", s.lake(), err)
 		}
+
 		found := map[string]bool{}
 		for line := range bytes.Lines(lines.Bytes()) {
 			var row lakeRow
@@ -269,6 +273,7 @@ func (s *site) missingFromLake(records []ack) (missing []ack) {
 			}
 			found[payload] = true
 		}
+
 		for _, a := range records {
 			if a.queue == queue && !found[a.payload] {
 				missing = append(missing, a)
