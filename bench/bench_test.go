@@ -37,12 +37,14 @@ func TestOnlyWrongOutputAndMemoryFailTheReport(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("the benchmarks need Linux")
 	}
+
 	queen := filepath.Join(t.TempDir(), "queen")
 	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", queen,
 		"../cmd/queen")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+
 	start := func(t *testing.T, queen string) *suite {
 		t.Parallel()
 		o, err := parseOptions([]string{"-only", "parquet", "-mb", "1", "-runs", "1", "-python", "/missing",
@@ -66,6 +68,7 @@ exec '` + queen + `' "$@"`
 	if err := os.WriteFile(damaging, []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Run("wrong output", func(t *testing.T) {
 		err := start(t, damaging).run(t.Context(), new(strings.Builder))
 		if err == nil || !strings.Contains(err.Error(), "WRONG OUTPUT") || !strings.Contains(err.Error(), ".parquet") {
@@ -82,6 +85,7 @@ exec '` + queen + `' "$@"`
 			}
 			return memoryMiB(pid)
 		}
+
 		err := b.run(t.Context(), new(strings.Builder))
 		if err == nil || !strings.Contains(err.Error(), parquetName+": OVER MEMORY") {
 			t.Errorf("got %v, want OVER MEMORY", err)
@@ -93,10 +97,12 @@ exec '` + queen + `' "$@"`
 		// These runs decide the medians, which miss the target for the distant store.
 		b.Samples[measuredBuild][parquetName] = slices.Repeat([]bench.Sample{{MBPerSecond: 2}}, minRuns)
 		b.Samples[measuredBuild][parquetName+distantSuffix] = slices.Repeat([]bench.Sample{{MBPerSecond: 1}}, minRuns)
+
 		var out strings.Builder
 		if err := b.run(t.Context(), &out); err != nil {
 			t.Fatal(err)
 		}
+
 		chart := filepath.Join(b.out, "backfill.svg")
 		text := out.String()
 		if !strings.Contains(text, "Parquet+zstd  2 MB/s  (1 MB/s to") || !strings.HasSuffix(text, chart+"\n") {
@@ -128,6 +134,7 @@ func TestTableVerdicts(t *testing.T) {
 		throttledName:             thrice(bench.Sample{PushP99Ms: 16}),
 		fullSpeedName:             thrice(bench.Sample{MBPerSecond: 40}),
 	}}
+
 	want := map[string]struct{ byDefault, withCheckSpeed string }{
 		jsonlName:                 {byDefault: "ok", withCheckSpeed: "ok"},
 		jsonlName + distantSuffix: {byDefault: "ok", withCheckSpeed: "MISSED"},
@@ -140,6 +147,7 @@ func TestTableVerdicts(t *testing.T) {
 		fullSpeedName:             {},
 		producersName:             {},
 	}
+
 	rows := b.tableRows(measuredBuild, 2)
 	if len(rows) != len(want) {
 		t.Errorf("got %d rows, want %d", len(rows), len(want))

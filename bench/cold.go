@@ -24,6 +24,7 @@ func (b *suite) coldTrials() []bench.Trial {
 		if err := evict(d.Dirs[bin.Name]); err != nil {
 			return bench.Sample{}, err
 		}
+
 		begin := time.Now()
 		err = forEachFile(filepath.Join(d.Dirs[bin.Name], "segments"), ".seg", func(f *os.File) error {
 			_, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{f}, make([]byte, 1<<20))
@@ -32,6 +33,7 @@ func (b *suite) coldTrials() []bench.Trial {
 		seconds := time.Since(begin).Seconds()
 		return bench.Sample{Seconds: seconds, MBPerSecond: d.MB / seconds}, err
 	}
+
 	return []bench.Trial{
 		{Name: coldReadName, Shape: scattered, Reference: true, Run: read},
 		{Name: coldName, Shape: scattered, Settings: jsonlZstd, Before: evict},

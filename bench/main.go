@@ -87,6 +87,7 @@ func parseOptions(args []string) (options, error) {
 	f.IntVar(&o.runs, "runs", 3, "how often to repeat each backfill")
 	f.DurationVar(&o.time, "time", 5*time.Minute,
 		"skip the remaining -runs if they would end after this time; ignored with -check-speed")
+
 	// Collect the arguments of -set here and check them later. Package flag prints any value that
 	// it rejects, and the value may be a secret.
 	var pairs []string
@@ -95,6 +96,7 @@ func parseOptions(args []string) (options, error) {
 			pairs = append(pairs, pair)
 			return nil
 		})
+
 	f.StringVar(&o.bucket, "bucket", "", "your own bucket; endpoint, region and keys come from the environment")
 	f.StringVar(&o.payloads, "payloads", "", "a file of your own payloads, one JSON value per line")
 	f.StringVar(&o.python, "python", ".venv/bin/python", "a Python that can import duckdb")
@@ -103,6 +105,7 @@ func parseOptions(args []string) (options, error) {
 	f.StringVar(&o.profile, "profile", "", "a directory for a CPU profile of each backfill, taken in an extra run")
 	f.BoolVar(&o.checkSpeed, "check-speed", false,
 		"also judge the speed targets by the median of -runs, and fail if one is missed; needs an idle machine")
+
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -115,6 +118,7 @@ func parseOptions(args []string) (options, error) {
 	if o.checkSpeed && o.runs < minRuns {
 		return o, fmt.Errorf("-runs %d is too few to tell a miss from noise: -check-speed needs %d", o.runs, minRuns)
 	}
+
 	for _, pair := range pairs {
 		if err := addSetting(o.Settings, pair); err != nil {
 			return o, err
@@ -191,6 +195,7 @@ func newSuite(o options) (*suite, error) {
 	if _, err := exec.LookPath(o.queen); err != nil {
 		return nil, fmt.Errorf("%w (`make build` builds bin/queen)", err)
 	}
+
 	newBuild := func(name, path string, s bench.Settings) bench.Build {
 		s = s.With(bench.Settings{"QUEEN_S3_MEMORY_MB": strconv.Itoa(o.MemoryMB)})
 		return bench.Build{Name: name, Path: path, Environ: os.Environ(), Settings: s, MemoryMiB: memoryMiB}
@@ -204,6 +209,7 @@ func newSuite(o options) (*suite, error) {
 	if o.baseline != "" {
 		b.builds = append(b.builds, newBuild(baselineBuild, o.baseline, nil))
 	}
+
 	b.setup = bench.Options{
 		Builds:   b.builds,
 		Dir:      o.dir,
@@ -220,6 +226,7 @@ func newSuite(o options) (*suite, error) {
 		}
 		b.setup.Bucket = user.Bucket
 	}
+
 	if err := os.MkdirAll(o.dir, 0o755); err != nil {
 		return nil, err
 	}
@@ -227,6 +234,7 @@ func newSuite(o options) (*suite, error) {
 	if b.Runner, err = bench.NewRunner(b.setup); err != nil {
 		return nil, err
 	}
+
 	b.report.Samples = b.Samples
 	b.report.Notes = append(b.report.Notes, b.Notes(float64(o.SizeMB))...)
 	return b, nil
@@ -251,6 +259,7 @@ func (b *suite) tune(ctx context.Context) error {
 		return err
 	}
 	defer runner.Close()
+
 	if b.report.Tuning, err = runner.Tune(ctx, b.time); err != nil {
 		return err
 	}

@@ -22,8 +22,10 @@ func (r *report) plots() map[string]string {
 		case row.Reference > 0:
 			b.Text += fmt.Sprintf(" = %.2f of %s", row.Ratio, row.Against)
 		}
+
 		backfill.Bars = append(backfill.Bars, b)
 	}
+
 	if len(backfill.Bars) > 0 {
 		files["backfill.svg"] = bench.SVG(r.conditions(), backfill)
 	}

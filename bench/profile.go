@@ -19,10 +19,12 @@ func (b *suite) saveProfiles(ctx context.Context, trials []bench.Trial) error {
 	if err := os.MkdirAll(b.profile, 0o755); err != nil {
 		return err
 	}
+
 	for _, t := range trials {
 		if t.Run != nil {
 			continue
 		}
+
 		seconds := math.Ceil(b.Samples[measuredBuild].Summary(t.Name).Seconds)
 		file := filepath.Join(b.profile, strings.NewReplacer(", ", "-", " ", "-").Replace(t.Name)+".pprof")
 		b.Logf("writing %s", file)
@@ -42,6 +44,7 @@ func addProfile(t *bench.Trial, seconds float64, file string) error {
 	if err != nil {
 		return err
 	}
+
 	t.Settings = t.Settings.With(bench.Settings{"QUEEN_PPROF_ADDR": address})
 	url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%.0f", address, seconds)
 	t.Alongside = func(ctx context.Context) error {

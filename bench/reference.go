@@ -39,20 +39,24 @@ func (b *suite) finishedLines(ctx context.Context) (string, error) {
 	if _, err := b.Dataset(ctx, bench.OneQueue); err != nil {
 		return "", err
 	}
+
 	b.Logf("collecting the finished lines")
 	dir, err := os.MkdirTemp(b.Work, "objects-")
 	if err != nil {
 		return "", err
 	}
+
 	keeper := &keepingStore{dir: dir}
 	keeper.Server = httptest.NewServer(keeper)
 	defer keeper.Close()
+
 	plain := keeper.settings().With(bench.Settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "none"})
 	bin := b.builds[0]
 	bin.Settings = nil
 	if _, err := b.Backfill(ctx, bench.Trial{Shape: bench.OneQueue, Settings: plain}, bin); err != nil {
 		return "", err
 	}
+
 	defer syscall.Sync()
 	return path, concatenate(path, dir)
 }
@@ -84,11 +88,13 @@ func concatenate(path, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	dst, err := os.Create(path)
 	if err != nil {
 		return err
 	}
 	defer dst.Close()
+
 	for _, entry := range entries {
 		data, err := os.ReadFile(filepath.Join(dir, entry.Name()))
 		if err != nil {
@@ -98,6 +104,7 @@ func concatenate(path, dir string) error {
 			return err
 		}
 	}
+
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
@@ -159,12 +166,14 @@ func (b *suite) duckdbTrial(ctx context.Context) (trial bench.Trial, stop func()
 	if err != nil {
 		return trial, stop, err
 	}
+
 	// DuckDB may replace or remove its output file, so give it a link to /dev/null instead of
 	// /dev/null itself.
 	output := filepath.Join(b.Work, "null.parquet")
 	if err := os.Symlink(os.DevNull, output); err != nil {
 		return trial, stop, err
 	}
+
 	b.Logf("loading the lines into DuckDB")
 	cmd := exec.CommandContext(ctx, b.python, "-c", duckdbScript, lines, output, b.zstdLevel())
 	cmd.Stderr = os.Stderr
@@ -176,6 +185,7 @@ func (b *suite) duckdbTrial(ctx context.Context) (trial bench.Trial, stop func()
 	if err != nil {
 		return trial, stop, err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return trial, stop, err
 	}
@@ -183,6 +193,7 @@ func (b *suite) duckdbTrial(ctx context.Context) (trial bench.Trial, stop func()
 		stdin.Close()
 		_ = cmd.Wait() // copyTable has already reported any failure
 	}
+
 	replies := bufio.NewReader(stdout)
 	copyTable := func(context.Context) error {
 		_, err := io.WriteString(stdin, "copy\n")
@@ -194,6 +205,7 @@ func (b *suite) duckdbTrial(ctx context.Context) (trial bench.Trial, stop func()
 		}
 		return nil
 	}
+
 	// Run the first copy here, untimed, because it also waits for DuckDB to load the table.
 	return b.referenceTrial(duckdbName, copyTable), stop, copyTable(ctx)
 }

@@ -124,6 +124,7 @@ func (r row) cells() []string {
 	if r.Reference > 0 {
 		against = r.Against + " (" + bench.Number(r.Reference) + ")"
 	}
+
 	result := bench.Number(r.Value) + " " + r.Unit
 	switch {
 	case r.Baseline:
@@ -143,12 +144,14 @@ func newReport(o options) report {
 		Cores:   runtime.NumCPU(),
 		Options: o,
 	}
+
 	if !o.checkSpeed {
 		r.notef(`Speed is reported, not judged: "ok" means that the memory stayed within its bound.`)
 	}
 	if o.SizeMB < 1000 {
 		r.notef("A backfill of less than 1000 MB has few windows, and is slower than a long one.")
 	}
+
 	loadavg, _ := os.ReadFile("/proc/loadavg") // an unreadable file only omits the warning
 	if load, _, _ := strings.Cut(string(loadavg), " "); parseFloat(load) > float64(r.Cores)/2 {
 		r.notef("The load average was %s at the start: other work may have distorted the results.", load)
@@ -194,9 +197,11 @@ func (r *report) text() string {
 			fmt.Fprintf(&out, "\nRuns of each case: %d. Memory is their maximum, all else their median.\n", runs)
 		}
 	}
+
 	if r.Tuning != nil {
 		fmt.Fprint(&out, "\n", r.Tuning.Text())
 	}
+
 	fmt.Fprint(&out, "\n", strings.Join(r.Notes, "\n"), "\n")
 	fmt.Fprint(&out, r.throughputText())
 	return out.String()
@@ -219,11 +224,13 @@ func withoutEmptyColumns(table [][]string) [][]string {
 func (r *report) throughputText() string {
 	samples := r.Samples[measuredBuild]
 	speed := func(name string) string { return bench.Number(samples.Summary(name).MBPerSecond) + " MB/s" }
+
 	var table [][]string
 	for _, f := range formats {
 		if len(samples[f.name]) == 0 {
 			continue
 		}
+
 		cells := []string{"  " + f.name, speed(f.name), ""}
 		if len(samples[f.name+distantSuffix]) > 0 {
 			cells[2] = "(" + speed(f.name+distantSuffix) + " to the distant store)"
@@ -233,6 +240,7 @@ func (r *report) throughputText() string {
 			table = append(table, []string{"  " + name, speed(name), "(single records in 100,000 partitions)"})
 		}
 	}
+
 	if len(table) == 0 {
 		return ""
 	}
@@ -245,9 +253,11 @@ func (r *report) save(dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	charts := r.plots()
 	files := map[string]string{"results.json": string(results) + "\n", "results.txt": r.text()}
 	maps.Copy(files, charts)
+
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
@@ -256,6 +266,7 @@ func (r *report) save(dir string) (string, error) {
 			return "", err
 		}
 	}
+
 	paths := [][]string{{"Results:", filepath.Join(dir, "results.txt")}}
 	for _, name := range slices.Sorted(maps.Keys(charts)) {
 		paths = append(paths, []string{"Chart:", filepath.Join(dir, name)})

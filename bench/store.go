@@ -58,6 +58,7 @@ func (s *memoryStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.store.ServeHTTP(w, r)
 		return
 	}
+
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return
@@ -67,6 +68,7 @@ func (s *memoryStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.store.ServeHTTP(w, r)
 		return
 	}
+
 	data, found := s.access(r.Method, key, body)
 	if found && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
 		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
@@ -124,6 +126,7 @@ func (s *memoryStore) list(w io.Writer, prefix, after string, limit int) {
 		}
 	}
 	s.mu.Unlock()
+
 	slices.Sort(keys)
 	fmt.Fprintf(w, `<ListBucketResult><IsTruncated>%t</IsTruncated>`, len(keys) > limit)
 	for _, key := range keys[:min(len(keys), limit)] {

@@ -79,6 +79,7 @@ func (b *suite) table(ctx context.Context) error {
 	if !slices.ContainsFunc(tableGroups, b.selected) {
 		return nil
 	}
+
 	if b.checkSpeed {
 		if err := b.checkReferences(ctx); err != nil {
 			return err
@@ -101,6 +102,7 @@ func (b *suite) table(ctx context.Context) error {
 		trials = append(trials,
 			bench.Trial{Name: name + distantSuffix, Shape: bench.OneQueue, Settings: s, Distant: true})
 	}
+
 	if b.selected("jsonl") {
 		if b.checkSpeed {
 			reference, err := b.zstdTrial(ctx)
@@ -111,6 +113,7 @@ func (b *suite) table(ctx context.Context) error {
 		}
 		addBothStores(jsonlName, jsonlZstd)
 	}
+
 	if b.selected("parquet") {
 		if b.checkSpeed {
 			reference, stop, err := b.duckdbTrial(ctx)
@@ -122,6 +125,7 @@ func (b *suite) table(ctx context.Context) error {
 		}
 		addBothStores(parquetName, parquetZstd)
 	}
+
 	if b.selected("columns") {
 		s := newMemoryStore(metadataKeys)
 		defer s.Close()
@@ -129,26 +133,31 @@ func (b *suite) table(ctx context.Context) error {
 		trials = append(trials,
 			bench.Trial{Name: columnsName, Shape: ownQueue, Settings: settings, After: waitPublished})
 	}
+
 	if b.selected("gzip") {
 		add(gzipName, jsonlGzip)
 		if b.checkSpeed {
 			add(gzipOneName, jsonlGzip.With(bench.Concurrency(1)))
 		}
 	}
+
 	if b.selected("scattered") {
 		trials = append(trials,
 			bench.Trial{Name: jsonlName + scatteredSuffix, Shape: scattered, Settings: jsonlZstd},
 			bench.Trial{Name: parquetName + scatteredSuffix, Shape: scattered, Settings: parquetZstd})
 		trials = append(trials, b.coldTrials()...)
 	}
+
 	if b.selected("queues") {
 		trials = append(trials, bench.Trial{Name: queuesName, Shape: manyQueues, Settings: jsonlZstd, Distant: true})
 	}
+
 	if b.selected("concurrency") {
 		for _, n := range concurrencySteps {
 			add(concurrencyName(n), jsonlZstd.With(bench.Concurrency(n)))
 		}
 	}
+
 	if b.selected("latency") {
 		throttled := jsonlZstd.With(bench.Concurrency(1))
 		trials = append(trials,
@@ -156,6 +165,7 @@ func (b *suite) table(ctx context.Context) error {
 			bench.Trial{Name: throttledName, Shape: bench.OneQueue, Settings: throttled, Pushes: true},
 			bench.Trial{Name: fullSpeedName, Shape: bench.OneQueue, Settings: jsonlZstd, Pushes: true})
 	}
+
 	// Report the rows measured so far, even if the run fails or is interrupted.
 	err := b.RunRounds(ctx, trials, b.builds, b.runs, b.deadline())
 	var rows [][]row
@@ -198,12 +208,14 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 	own := b.Samples[buildName]
 	measured := b.Samples[measuredBuild]
 	var rows []row
+
 	add := func(r row) {
 		if len(own[r.Name]) > 0 {
 			r.Runs = len(own[r.Name])
 			rows = append(rows, r)
 		}
 	}
+
 	throughput := func(name string, copies int) row {
 		s := own.Summary(name)
 		return row{
@@ -254,6 +266,7 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 			add(r)
 			continue
 		}
+
 		// A higher concurrency must be 10% faster while there are idle cores. Once all cores are
 		// busy, it may be at most 10% slower.
 		previous := concurrencySteps[i-1]

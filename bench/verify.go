@@ -25,11 +25,13 @@ func (b *suite) verifyOutput(ctx context.Context) error {
 	setup.Dir = b.Work
 	setup.SizeMB = min(b.SizeMB, verifiedMB)
 	setup.Progress = io.Discard
+
 	runner, err := bench.NewRunner(setup)
 	if err != nil {
 		return err
 	}
 	defer runner.Close()
+
 	for _, f := range formats {
 		if !b.selected(f.group) {
 			continue
@@ -45,11 +47,13 @@ func (b *suite) verifyOutput(ctx context.Context) error {
 func verifyFormat(ctx context.Context, runner *bench.Runner, bin bench.Build, f format) error {
 	s := newMemoryStore(everyKey)
 	defer s.Close()
+
 	verify := func(ctx context.Context, p *bench.Process) error {
 		dir := filepath.Join(runner.Work, f.group)
 		if err := s.save(dir); err != nil {
 			return err
 		}
+
 		// With --wait, a record that is not in the lake is an error.
 		cmd := exec.CommandContext(ctx, bin.Path, "lake", "verify", dir, "--prefix", f.group,
 			"--broker", p.URL, "--wait", "10s")
@@ -62,6 +66,7 @@ func verifyFormat(ctx context.Context, runner *bench.Runner, bin bench.Build, f 
 		}
 		return nil
 	}
+
 	settings := f.settings.With(s.settings(), bench.Settings{"QUEEN_S3_PREFIX": f.group})
 	_, err := runner.Backfill(ctx, bench.Trial{Shape: bench.OneQueue, Settings: settings, After: verify}, bin)
 	return err

@@ -61,6 +61,7 @@ var (
 func Sections(path string) (sections []Section) {
 	content, _ := Pages.ReadFile(path)
 	page := string(content)
+
 	var levels []int // of each section; 0 once the section has ended
 	inCode := false
 	offset := 0
@@ -72,12 +73,14 @@ func Sections(path string) (sections []Section) {
 		if inCode || match == nil {
 			continue
 		}
+
 		for i, level := range levels {
 			if level >= len(match[1]) {
 				sections[i].Text = strings.TrimSuffix(sections[i].Text, rest)
 				levels[i] = 0
 			}
 		}
+
 		anchor := notInAnchor.ReplaceAllString(strings.ToLower(match[2]), "")
 		anchor = strings.NewReplacer(" ", "-", "_", "-").Replace(anchor)
 		sections = append(sections, Section{Title: match[2], Anchor: anchor, Text: rest})

@@ -80,6 +80,7 @@ func (e *entry) setText(markdown string) {
 			text.WriteString(word + " ")
 		}
 	}
+
 	e.text = text.String()
 	e.foldedText = fold(e.text)
 }

@@ -70,6 +70,7 @@ func newBackupCommand(environ []string) *cobra.Command {
 	})
 	cmd.Flags().IntVar(&keep, "keep", 0, "FILE is a directory, which keeps the newest `N` backups")
 	cmd.Flags().BoolVar(&stale, "stale", false, "save what the node has, even if it is behind or has lost its quorum")
+
 	do := func(ctx context.Context, cmd *cobra.Command, from *client.Client, args []string) (err error) {
 		path := args[0]
 		switch rotates := cmd.Flags().Changed("keep"); {
@@ -82,6 +83,7 @@ func newBackupCommand(environ []string) *cobra.Command {
 				return fmt.Errorf("backup failed: %w", err)
 			}
 		}
+
 		err = runTransfer(cmd, 0, func(progress io.Writer) (*snapshot.Manifest, error) {
 			download := func(to io.Writer) (*snapshot.Manifest, error) {
 				return downloadBackup(ctx, from, stale, io.MultiWriter(to, progress))
@@ -94,6 +96,7 @@ func newBackupCommand(environ []string) *cobra.Command {
 		if err != nil || keep == 0 {
 			return err
 		}
+
 		kept, err := backupdir.Prune(path, keep)
 		if err != nil {
 			return fmt.Errorf("the backup is saved as %s, but older backups were not deleted: %w", path, err)
@@ -116,11 +119,13 @@ func newRestoreCommand() *cobra.Command {
 			if dir == "" {
 				return usagef("restore needs --dir: the data directory to make")
 			}
+
 			in, size, err := openBackup(cmd, args[0])
 			if err != nil {
 				return fmt.Errorf("restore failed: %w", err)
 			}
 			defer in.Close()
+
 			err = runTransfer(cmd, size, func(progress io.Writer) (*snapshot.Manifest, error) {
 				return broker.Restore(ctx, dir, io.TeeReader(readerFunc(func(b []byte) (int, error) {
 					if ctx.Err() != nil {
@@ -135,6 +140,7 @@ func newRestoreCommand() *cobra.Command {
 			return err
 		}),
 	})
+
 	cmd.Flags().StringVar(&dir, "dir", "", "the data `directory` to make (required)")
 	return cmd
 }
@@ -174,10 +180,12 @@ func saveBackup(path string, download func(io.Writer) (*snapshot.Manifest, error
 		return nil, fmt.Errorf("%s is not a regular file: name a file, or - for standard output, "+
 			"or add --keep for a directory", path)
 	}
+
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*"+durable.TempExt)
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := download(f)
 	if err == nil {
 		err = f.Sync()
@@ -199,11 +207,13 @@ func downloadBackup(ctx context.Context, from *client.Client, stale bool, w io.W
 		cancel(fmt.Errorf("no progress for %s", backupStallTimeout))
 	})
 	defer stalled.Stop()
+
 	resp, err := from.Do(ctx, http.MethodGet, api.BackupPath+"?stale="+strconv.FormatBool(stale), nil)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	m, err := snapshot.Verify(io.TeeReader(readerFunc(func(b []byte) (int, error) {
 		stalled.Reset(backupStallTimeout)
 		return resp.Body.Read(b)

@@ -61,6 +61,7 @@ func newBenchCommand(environ []string) *cobra.Command {
 		Example:    benchExamples,
 		Args:       cobra.NoArgs,
 	})
+
 	flags := cmd.Flags()
 	flags.StringVar(&o.Payloads, "payloads", "",
 		"a `file` with one JSON payload per line (default: synthetic events of 300 bytes)")
@@ -74,6 +75,7 @@ func newBenchCommand(environ []string) *cobra.Command {
 	flags.IntVar(&o.SizeMB, "max-mb", 2000, "the largest backlog, in MB of payload")
 	flags.StringVar(&o.Dir, "dir", "", "keep the temporary data in this `directory` (default: $TMPDIR or /tmp)")
 	flags.StringVar(&parent, "prefix", "", "create the new prefix below this `prefix` (default: the bucket's root)")
+
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
 		switch {
 		case o.Partitions < 1 || o.Partitions > maxBenchPartitions:
@@ -85,6 +87,7 @@ func newBenchCommand(environ []string) *cobra.Command {
 		case o.PushRate < 0:
 			return usagef("--rate must not be negative")
 		}
+
 		if columnsFile != "" {
 			columns, err := readColumns(cmd, "--columns", columnsFile)
 			if err != nil {
@@ -93,6 +96,7 @@ func newBenchCommand(environ []string) *cobra.Command {
 			text, _ := json.Marshal(columns) // strings cannot fail
 			o.Columns = string(text)
 		}
+
 		if chartFile != "" { // fail now, and not after the measurement
 			if info, err := os.Stat(filepath.Dir(chartFile)); err != nil || !info.IsDir() {
 				return usagef("--chart %s: its directory does not exist", chartFile)
@@ -101,6 +105,7 @@ func newBenchCommand(environ []string) *cobra.Command {
 				return usagef("--chart %s is a directory: name a file, such as backfill.svg", chartFile)
 			}
 		}
+
 		o.Prefix = bench.ScratchPrefix(parent)
 		o.Dir = cmp.Or(o.Dir, os.TempDir())
 		ctx, progress, stop := watchTerminal(ctx, cmd.ErrOrStderr())
@@ -152,6 +157,7 @@ func (w cancelOnError) Write(p []byte) (int, error) {
 func warnOnForcedExit(cmd *cobra.Command, leftovers string) (stop func()) {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+
 	var handler sync.WaitGroup
 	done := make(chan struct{})
 	handler.Go(func() {
@@ -166,6 +172,7 @@ func warnOnForcedExit(cmd *cobra.Command, leftovers string) (stop func()) {
 		warnf(cmd, "interrupted twice, so the cleanup did not finish: delete %s", leftovers)
 		os.Exit(exitFailed)
 	})
+
 	return func() {
 		signal.Stop(signals)
 		close(done)
@@ -183,12 +190,14 @@ func runBench(
 	if err != nil {
 		return exitError{code: exitConfig, err: err}
 	}
+
 	if o.Columns != "" && setup.Config.Sink.Format != "parquet" {
 		return usagef("only Parquet objects store typed columns: set QUEEN_S3_FORMAT=parquet, or leave out --columns")
 	}
 	for _, warning := range setup.Config.Warnings {
 		warnf(cmd, "%s", warning)
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -199,6 +208,7 @@ func runBench(
 	if err != nil {
 		return err
 	}
+
 	leftovers := runner.Work
 	if o.Bucket != nil {
 		if err := node.CheckBucket(ctx, setup.Config.Sink); err != nil {
@@ -217,6 +227,7 @@ func runBench(
 	if err != nil {
 		return err
 	}
+
 	err = report(cmd, result, func(w io.Writer) { fmt.Fprint(w, result.Text()) })
 	warning := result.RateWarning()
 	if warning != "" {

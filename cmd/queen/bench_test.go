@@ -115,6 +115,7 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	chart := filepath.Join(t.TempDir(), "chart.svg")
 	args := u.args("--json", "--payloads", "../../examples/orders.jsonl", "--rate=1000",
 		"--partitions=500", "--batch=1", "--chart", chart)
+
 	// With one core, the benchmark tries only the default concurrency, whatever the machine.
 	c := selfCommand(t, "queen", append(u.environ, "GOMAXPROCS=1")...)
 	c.Args = append(c.Args, args...)
@@ -123,6 +124,7 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	if err := c.Run(); err != nil {
 		t.Fatalf("%v:\n%s", err, &stderr)
 	}
+
 	var advice bench.Advice
 	if err := json.Unmarshal(stdout.Bytes(), &advice); err != nil {
 		t.Fatal(err)
@@ -137,6 +139,7 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	if svg, err := os.ReadFile(chart); err != nil || !bytes.Contains(svg, []byte("(recommended) concurrency 4")) {
 		t.Errorf("the chart is %s (%v)", svg, err)
 	}
+
 	if !u.hasSent("put") {
 		t.Error("nothing was written to the bucket")
 	}
@@ -221,19 +224,23 @@ func TestInterruptedBenchRemovesItsDataAndNamesWhatItCannotDelete(t *testing.T) 
 			if s == syscall.SIGHUP && signal.Ignored(s) {
 				t.Skip("under nohup, the benchmark ignores SIGHUP")
 			}
+
 			u := newBenchUser(t)
 			upload := make(chan struct{})
 			u.bucket.Script(
 				fakes3.Rule{Op: "put", Key: benchObjects, Hold: upload},
 				fakes3.Rule{Op: "delete", Status: http.StatusForbidden, Code: "AccessDenied"})
+
 			var output bytes.Buffer
 			c := u.command(t, &output)
 			exited := u.startUntil(t, c, "put")
+
 			signalBench(t, c, s)
 			close(upload)
 			if err := <-exited; err == nil {
 				t.Error("exit code 0 after an interrupt")
 			}
+
 			for _, want := range []string{"queen: interrupted", "objects are left under s3://lake/queen-bench-"} {
 				if !strings.Contains(output.String(), want) {
 					t.Errorf("missing %q in:\n%s", want, &output)
@@ -265,13 +272,16 @@ func TestBenchNamesItsLeftoversAtTheSecondInterrupt(t *testing.T) {
 	deletes := make(chan struct{})
 	defer close(deletes)
 	u.bucket.Script(fakes3.Rule{Op: "put", Key: benchObjects, Hold: upload}, fakes3.Rule{Op: "delete", Hold: deletes})
+
 	var output bytes.Buffer
 	c := u.command(t, &output)
 	exited := u.startUntil(t, c, "put")
+
 	signalBench(t, c, syscall.SIGINT)
 	close(upload)
 	u.waitForRequest(t, exited, "delete")
 	signalBench(t, c, syscall.SIGINT)
+
 	if err := <-exited; err == nil {
 		t.Error("exit code 0 after two interrupts")
 	}
@@ -285,20 +295,24 @@ func TestKilledBenchLeavesNoBrokerRunning(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux can kill a child when its parent ends")
 	}
+
 	u := newBenchUser(t)
 	upload := make(chan struct{})
 	defer close(upload)
 	u.bucket.Script(fakes3.Rule{Op: "put", Key: benchObjects, Hold: upload})
+
 	// The benchmark and its broker inherit the pipe, so the reader gets EOF once both have ended.
 	reader, writer := newPipe(t)
 	c := u.command(t, io.Discard)
 	c.ExtraFiles = []*os.File{writer}
 	exited := u.startUntil(t, c, "put")
 	writer.Close()
+
 	signalBench(t, c, syscall.SIGKILL)
 	if err := <-exited; err == nil {
 		t.Fatal("the benchmark ended before it was killed")
 	}
+
 	if err := reader.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}

@@ -35,6 +35,7 @@ func (f *clientFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.tokenFile, "token-file", "", "`file` that holds the token (default: QUEEN_TOKEN_FILE)")
 	flags.StringVar(&f.caFile, "ca-file", "", "PEM `file` of the CA of an https broker (default: QUEEN_CA_FILE)")
 	cmd.MarkFlagsMutuallyExclusive("token", "token-file")
+
 	// An empty --broker is an error. Otherwise a script with an unset variable would silently use
 	// the default broker.
 	cmd.PreRunE = func(*cobra.Command, []string) error {
@@ -58,6 +59,7 @@ type brokerAction func(ctx context.Context, cmd *cobra.Command, broker *client.C
 func withBroker(environ []string, cmd *cobra.Command, do brokerAction) *cobra.Command {
 	var flags clientFlags
 	flags.register(cmd)
+
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 		flags.retrying = func(err error) { warnf(cmd, "%v; retrying for up to %s", err, client.RetryTime) }
 		broker, err := flags.newClient(environ)
@@ -66,6 +68,7 @@ func withBroker(environ []string, cmd *cobra.Command, do brokerAction) *cobra.Co
 		}
 		return do(ctx, cmd, broker, args)
 	})
+
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		broker, err := flags.newClient(environ)
 		if err != nil || len(args) > 0 {
@@ -84,6 +87,7 @@ const completionTimeout = 2 * time.Second
 func completeName(cmd *cobra.Command, broker *client.Client) (names []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
+
 	var queues api.QueueSummaryResponse
 	var groups []api.GroupInfo
 	// Errors are ignored: the lists stay empty, so the shell offers nothing.
@@ -95,12 +99,14 @@ func completeName(cmd *cobra.Command, broker *client.Client) (names []string, _ 
 	default:
 		return nil, cobra.ShellCompDirectiveDefault
 	}
+
 	for _, q := range queues.Queues {
 		names = append(names, string(q.Name))
 	}
 	for _, g := range groups {
 		names = append(names, string(g.Name))
 	}
+
 	// Offer only names without special characters. Any client can choose a name, and a shell's
 	// completion script might expand a name such as $(command).
 	names = slices.DeleteFunc(names, func(name string) bool { return record.EscapeName(name) != name })
@@ -132,6 +138,7 @@ func (f *clientFlags) newClient(environ []string) (_ *client.Client, err error) 
 	if err != nil {
 		return nil, exitError{code: exitConfig, err: fmt.Errorf("QUEEN_BROKER is invalid: %w", err)}
 	}
+
 	if opts.Token, err = f.readToken(environ); err != nil {
 		return nil, err
 	}

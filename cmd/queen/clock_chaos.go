@@ -31,10 +31,12 @@ func clock(environ []string) (func() time.Time, error) {
 	if path == "" {
 		return time.Now, nil
 	}
+
 	first, err := clockOffset(path)
 	if err != nil {
 		return nil, err
 	}
+
 	var seconds atomic.Int64
 	seconds.Store(first)
 	go func() { // runs until the process exits

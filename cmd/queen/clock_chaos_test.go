@@ -38,6 +38,7 @@ func TestClock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	checkOffset := func(seconds int64) {
 		t.Helper()
 		// The next second may begin during the check, so accept a range.
@@ -48,6 +49,7 @@ func TestClock(t *testing.T) {
 		}
 	}
 	checkOffset(-3600)
+
 	if _, err := clock([]string{clockFile + "=" + path + ".not-there"}); err == nil {
 		t.Error("got no error for a missing file")
 	}

@@ -34,6 +34,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 		Long:    clusterHelp,
 		Example: "  queen cluster list\n  queen cluster add 4 --raft 10.0.0.4:7400 --http 10.0.0.4:6632",
 	}
+
 	// add registers a subcommand that sends one request, built from the node IDs in its arguments.
 	// ask is nil for a change that needs no confirmation.
 	add := func(cmd *cobra.Command, ask confirmation, request func(ids []int) (method, path string, body any)) {
@@ -45,6 +46,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			method, path, body := request(ids)
 			var resp api.MembershipResponse
 			if err := c.Call(ctx, method, membershipPath+path, body, &resp); err != nil {
@@ -54,6 +56,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 		}
 		parent.AddCommand(withBroker(environ, withJSON(cmd), do))
 	}
+
 	add(&cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls", "describe", "members"},
@@ -94,6 +97,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 	}), nil, func(ids []int) (string, string, any) {
 		return http.MethodPost, "/promote", api.PromoteRequest{IDs: ids, Force: force}
 	})
+
 	add(withConfirmation(withForce(&cobra.Command{
 		Use:     "set-voters ID...",
 		Short:   "Make exactly these members the voters",
@@ -103,6 +107,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 	})), describeDemotion, func(ids []int) (string, string, any) {
 		return http.MethodPut, "/voters", api.SetVotersRequest{Voters: ids, Force: force}
 	})
+
 	add(withConfirmation(&cobra.Command{
 		Use:     "remove ID",
 		Aliases: []string{"rm"},
@@ -112,6 +117,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 	}), describeRemoval, func(ids []int) (string, string, any) {
 		return http.MethodDelete, "/members/" + strconv.Itoa(ids[0]), nil
 	})
+
 	parent.AddCommand(newConfirmCommand(environ))
 	return parent
 }
@@ -183,6 +189,7 @@ func printMembers(w io.Writer, m raftnode.Membership) {
 		t.Row(member.NodeID, role, member.HTTP, member.Raft, cell(member.Live), cell(member.Lag))
 	}
 	t.Flush()
+
 	if m.Leader == nil {
 		fmt.Fprintf(w, "\nnode %d knows no leader\n", m.NodeID)
 	}

@@ -59,6 +59,7 @@ func newColumnsCommand(environ []string) *cobra.Command {
 		Short:   "Suggest, add and list the typed columns that the lake has beside the payload",
 		Example: "  queen queue columns suggest orders\n  queen queue columns add orders total:double",
 	}
+
 	suggest := withJSON(&cobra.Command{
 		Use:   "suggest QUEUE",
 		Short: "Propose typed columns from recent records",
@@ -67,6 +68,7 @@ func newColumnsCommand(environ []string) *cobra.Command {
 			"  queen queue columns suggest orders | queen queue columns add orders --file - --yes",
 		Args: exactArgs(0, "QUEUE"),
 	})
+
 	add := withConfirmation(withJSON(&cobra.Command{
 		Use:   "add QUEUE [NAME:TYPE[:PATH]...]",
 		Short: "Add typed columns",
@@ -77,6 +79,7 @@ func newColumnsCommand(environ []string) *cobra.Command {
 	}))
 	add.Flags().String("file", "", "read a JSON list of columns from this `file`, or from standard input for -")
 	add.Flags().String("from", "", "begin the paths at this `root` of a Kafka record: value or envelope")
+
 	list := withJSON(&cobra.Command{
 		Use:     "list QUEUE",
 		Aliases: []string{"ls"},
@@ -85,6 +88,7 @@ func newColumnsCommand(environ []string) *cobra.Command {
 		Example: "  queen queue columns list orders",
 		Args:    exactArgs(0, "QUEUE"),
 	})
+
 	parent.AddCommand(
 		withBroker(environ, suggest, suggestColumns),
 		withBroker(environ, add, addColumns),
@@ -143,6 +147,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	if err != nil {
 		return err
 	}
+
 	result, err := columns.Add(ctx, c, args[0], wanted, func(added []sinkapi.Column, queueExists bool) (err error) {
 		var payloads [][]byte
 		change := fmt.Sprintf("add %s that cannot be removed to queue %q",
@@ -152,6 +157,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 		} else if payloads, err = columns.Sample(ctx, c, args[0]); err != nil {
 			return err
 		}
+
 		explainTrial(cmd, payloads, added)
 		if queueExists {
 			if err := warnOfReplacedColumns(ctx, cmd, c, args[0], added); err != nil {
@@ -163,6 +169,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	if err != nil {
 		return err
 	}
+
 	warnAboutOptions(cmd, result.Warnings)
 	return report(cmd, result, func(w io.Writer) {
 		queue := terminal.Escape(result.Queue)
@@ -170,6 +177,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 			fmt.Fprintf(w, "no new columns for queue %s: nothing was changed\n", queue)
 			return
 		}
+
 		if result.QueueCreated {
 			fmt.Fprintf(w, "created queue %s, which did not exist\n", queue)
 		}
@@ -229,6 +237,7 @@ func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, 
 	if (path == "") == (len(args) == 0) {
 		return nil, usagef("name the columns either as NAME:TYPE[:PATH] or with --file")
 	}
+
 	if path != "" {
 		if wanted, err = readColumns(cmd, "--file", path); err != nil {
 			return nil, err
@@ -261,6 +270,7 @@ func readColumns(cmd *cobra.Command, flag, path string) ([]sinkapi.Column, error
 	if err != nil {
 		return nil, err
 	}
+
 	wanted, err := sinkapi.ParseColumns(text)
 	if err != nil {
 		return nil, exitError{code: exitData, err: fmt.Errorf("%s %s: %w", flag, path, err)}

@@ -18,10 +18,12 @@ func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
 	if !strings.Contains(explanation, "an array") {
 		t.Errorf("the explanation does not mention tags:\n%s", explanation)
 	}
+
 	sh.run(exitOK, list, "queue columns add orders --file - --yes")
 	sh.expect(exitOK, "queue columns add orders id:long id2:string:id --yes", "added 1 column to queue orders: id2")
 	sh.expect(exitFailed, "queue columns add orders id:double", "has the column id:long:id", "Nothing was changed")
 	sh.expect(exitOK, "queue columns list orders", "order__total double order.total - no sink mirrors", "id2 string id")
+
 	sh.expect(exitUsage, "queue columns add orders at:timestamptz/sec:id", `the unit "sec" is not one of`)
 	sh.expect(exitUsage, "queue columns add orders at:timestamptz/:id", "the unit is empty")
 	sh.expect(exitOK, "queue columns add orders at:timestamptz/s:id --yes", "added 1 column")

@@ -79,9 +79,11 @@ func action(do func(context.Context, *cobra.Command, []string) error) func(*cobr
 		if err := rejectEmptyFlags(cmd); err != nil {
 			return err
 		}
+
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
 		context.AfterFunc(ctx, stop)
+
 		err := do(ctx, cmd, args)
 		if err == nil || errors.As(err, new(exitError)) {
 			return err
@@ -240,6 +242,7 @@ func confirm(ctx context.Context, cmd *cobra.Command, change string) error {
 	if !terminal.Is(cmd.InOrStdin()) {
 		return usagef("add --yes to %s", change)
 	}
+
 	fmt.Fprintf(cmd.ErrOrStderr(), "Really %s? [y/N] ", change)
 	answer := make(chan string, 1)
 	// A read of standard input cannot be cancelled, so this goroutine may run until the process
@@ -248,6 +251,7 @@ func confirm(ctx context.Context, cmd *cobra.Command, change string) error {
 		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
+
 	select {
 	case text := <-answer:
 		if text == "y" || text == "yes" {
@@ -282,18 +286,21 @@ func (f *timeFlag) Set(text string) error {
 		f.at = new(record.Micros(0))
 		return nil
 	}
+
 	// "0" and "+2h" are not accepted as ages. The user may mean offset 0, or a time in the future.
 	if ago, err := parseDuration(text); err == nil && text != "0" && text[0] != '+' {
 		f.age = new(ago.Abs())
 		f.countFrom(record.MicrosOf(time.Now()))
 		return nil
 	}
+
 	for _, layout := range []string{time.RFC3339, time.DateOnly} {
 		if t, err := time.Parse(layout, text); err == nil {
 			f.at = new(record.MicrosOf(t))
 			return nil
 		}
 	}
+
 	// Reject a timestamp without a zone. The user may mean UTC or local time, and a wrong guess
 	// would be off by hours.
 	if t, err := time.Parse(time.DateTime, strings.Replace(text, "T", " ", 1)); err == nil {
@@ -371,11 +378,13 @@ func rejectUnknownCommands(cmd *cobra.Command) {
 	if !cmd.HasSubCommands() {
 		return
 	}
+
 	var names []string
 	for _, sub := range cmd.Commands() {
 		rejectUnknownCommands(sub)
 		names = append(names, sub.Name())
 	}
+
 	cmd.SuggestionsMinimumDistance = 2
 	cmd.Args = unknownCommand
 	// For "queen pusj --partition a", report the unknown command, not the unknown flag.
@@ -385,6 +394,7 @@ func rejectUnknownCommands(cmd *cobra.Command) {
 		}
 		return err
 	})
+
 	if !cmd.Runnable() {
 		cmd.RunE = func(*cobra.Command, []string) error {
 			return fmt.Errorf("%s requires a command: %s", cmd.Name(), strings.Join(names, ", "))

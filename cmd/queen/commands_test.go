@@ -212,6 +212,7 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 	sh.run(exitOK, "1\n2\n", "push q -p a")
 	sh.run(exitOK, "3\n", "push q -p b")
 	sh.run(exitOK, "4\n", "push q -p a")
+
 	if got, _ := sh.run(exitOK, "", "tail q -n 3 --raw"); got != "2\n3\n4\n" {
 		t.Errorf("the last three are %q", got)
 	}
@@ -220,6 +221,7 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 	}
 	sh.expect(exitOK, "tail q --from 7d --raw -p a", "1 2 4")
 	sh.expect(exitFailed, "tail q -p typo", `has no partition "typo"`)
+
 	tail, push := selfCommand(t, "queen", sh.with().env...), selfCommand(t, "queen", sh.with().env...)
 	tail.Args = append(tail.Args, "tail", "q", "-n", "1", "-f", "--raw")
 	push.Args = append(push.Args, "push", "q", "-p", "new")
@@ -228,6 +230,7 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 	if err := errors.Join(tail.Start(), push.Start()); err != nil {
 		t.Fatal(err)
 	}
+
 	lines := bufio.NewReader(out)
 	for n := 4; n < 7; n++ {
 		if got, err := lines.ReadString('\n'); got != fmt.Sprintln(n) {
@@ -237,6 +240,7 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 			fmt.Fprintln(in, n+1)
 		}
 	}
+
 	_ = tail.Process.Signal(syscall.SIGINT)
 	_ = push.Process.Signal(syscall.SIGINT) // push is waiting for input
 	if err := tail.Wait(); err != nil || push.Wait() == nil || push.ProcessState.ExitCode() != exitFailed {
@@ -252,6 +256,7 @@ func TestTailAndCatFilterByPartitionAndTime(t *testing.T) {
 		request(t, l.broker, "POST", "/api/v1/push",
 			fmt.Sprintf(`{"items":[{"queue":"q","partition":%q,"payload":%d}]}`, partition, n))
 	}
+
 	stdout, _ := l.run(exitOK, "", "tail q --json")
 	lines := strings.SplitAfter(stdout, "\n")
 	timeOf := func(n int) string {
@@ -261,6 +266,7 @@ func TestTailAndCatFilterByPartitionAndTime(t *testing.T) {
 		}
 		return line.TS
 	}
+
 	l.wait(5)
 	between := " --from " + timeOf(1) + " --to " + timeOf(4)
 	for line, want := range map[string]string{
@@ -286,6 +292,7 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitUsage, "queue configure a/b retentionSeconds=-5", "0 or more")
 	sh.expect(exitOK, "queue configure a/b retentionEnabled= retryLimit=9",
 		"warning: retentionSeconds=60 has no effect")
+
 	sh.run(exitOK, "1\n2\n3\n", "push a/b -p p")
 	sh.expect(exitOK, "queue describe a/b", "leaseTime 7", "retentionEnabled false", "retryLimit 9", "p 3 - -")
 	sh.expect(exitOK, "queue configure a/b retryDelay=1000")
@@ -351,6 +358,7 @@ func TestSetVotersAsksOnlyBeforeADemotion(t *testing.T) {
 	for id := 1; id <= 4; id++ {
 		members.Members = append(members.Members, raftnode.Member{NodeID: id, Voter: id <= 3})
 	}
+
 	var changes atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {
@@ -359,6 +367,7 @@ func TestSetVotersAsksOnlyBeforeADemotion(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(api.MembershipResponse{OK: true, Membership: members})
 	}))
 	defer server.Close()
+
 	sh := shell{t: t, env: []string{"QUEEN_BROKER=" + server.URL}}
 	sh.expect(exitUsage, "cluster set-voters 1 4",
 		"add --yes to take the vote from node 2 and node 3, and leave 2 voters, of which 0 may fail")
@@ -366,6 +375,7 @@ func TestSetVotersAsksOnlyBeforeADemotion(t *testing.T) {
 	if changes.Load() != 0 {
 		t.Error("the voters were changed without a confirmation")
 	}
+
 	sh.expect(exitOK, "cluster set-voters 1 2 3 4")
 	sh.expect(exitOK, "cluster set-voters 1 2 4 --yes")
 	if changes.Load() != 2 {
@@ -379,6 +389,7 @@ func TestNamesAreEscaped(t *testing.T) {
 	const name = "\x1b[2J\u009b\u202e"
 	sh.run(exitOK, "1", "push "+name+" -p "+name)
 	request(t, broker, "GET", "/api/v1/pop/queue/"+url.PathEscape(name)+"?consumerGroup="+url.QueryEscape(name), "")
+
 	for _, line := range []string{
 		"queue list", "queue list --json", "queue describe " + name, "group list", "group describe " + name,
 		"tail " + name, "push " + name,
@@ -388,6 +399,7 @@ func TestNamesAreEscaped(t *testing.T) {
 			t.Errorf("%q: %q", line, stdout)
 		}
 	}
+
 	var queues []struct{ Name string }
 	stdout, _ := sh.run(exitOK, "", "queue list --json")
 	if err := json.Unmarshal([]byte(stdout), &queues); err != nil || queues[0].Name != name {
@@ -421,6 +433,7 @@ func TestCheck(t *testing.T) {
 	if _, err := os.Stat(dir); err == nil || !slices.Equal(store.Keys(), []string{"queen/_queen/probe"}) {
 		t.Errorf("the check left something else than its object behind: %v %v", err, store.Keys())
 	}
+
 	sh.with("PORT=x").expect(exitConfig, "check --json", `"ok": false`, "PORT=x")
 	sh.with("QUEEN_S3_SECRET_KEY=wrong").expect(exitFailed, "check", "FAILED bucket", "the secret key is wrong")
 	sh.with("QUEEN_S3_ENDPOINT=http://127.0.0.1:1").expect(exitFailed, "check", "connection refused")
@@ -428,6 +441,7 @@ func TestCheck(t *testing.T) {
 	sh.with("QUEEN_DISK_RESERVE_MB=2000000000").expect(exitFailed, "check", "FAILED data directory", "MiB free")
 	shell{t: t}.expect(exitConfig, "lake ls s3://lake", "QUEEN_S3_ENDPOINT is not set", "QUEEN_S3_REGION is not set")
 	sh.with("QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").expect(exitFailed, "check", "FAILED TLS")
+
 	shell{t: t, env: []string{"PORT=8080"}}.expect(exitConfig, "check", "none of the broker's settings")
 	shell{t: t}.expect(exitConfig, "check", "FAILED settings this environment has none of the broker's settings")
 	sh.with("QUEEN_S3_EMBEDDED=", "QUEEN_S3_FORMAT=csv").expect(exitConfig, "check",
@@ -436,6 +450,7 @@ func TestCheck(t *testing.T) {
 	sh.with("QUEEN_S3_BUCKET=", "QUEEN_S3_BUKET=lake", "QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").
 		expect(exitConfig, "check", "did you mean QUEEN_S3_BUCKET", "ok data directory", "FAILED TLS", "skipped bucket")
 	shell{t: t, env: []string{"QUEEN_RAFT_DIR=" + dir}}.expect(exitOK, "check", "skipped bucket the sink is off")
+
 	sh.expect(exitOK, "lake stats s3://lake", "the lake is empty")
 	sh.expect(exitOK, "lake ls s3://lake --json", `"empty": true`)
 	sh.expect(exitFailed, "lake verify s3://lake", "the lake is empty", "nothing was verified")
@@ -453,9 +468,11 @@ func TestCheckWarnsOfASchemaRegistryThatFails(t *testing.T) {
 	})
 	registry := httptest.NewServer(mux)
 	defer registry.Close()
+
 	const prefix, warning = "QUEEN_KAFKA_SCHEMA_REGISTRY_", "warning schema registry"
 	sh := shell{t: t}.with("QUEEN_RAFT_DIR="+t.TempDir(), "QUEEN_KAFKA_PORT=9092", "QUEEN_KAFKA_DECODE_TOPICS=*",
 		prefix+"URL="+registry.URL, prefix+"USER=ada", prefix+"PASSWORD=right")
+
 	sh.expect(exitOK, "check", "ok schema registry")
 	sh.with(prefix+"PASSWORD=wrong").expect(exitOK, "check", warning, "401")
 	sh.with(prefix+"URL="+registry.URL+"/v2").expect(exitOK, "check", warning, "404")
@@ -513,6 +530,7 @@ func TestSettingsAreEffectiveAndMasked(t *testing.T) {
 	sh := shell{t: t, env: []string{"PORT=7000", "QUEEN_LOG_FORMAT=JSON", "QUEEN_S3_BUCKET=b"}}
 	sh.expect(exitOK, "settings", "PORT environment 7000", "QUEEN_LOG_FORMAT environment json",
 		"QUEEN_BIND_ADDR default 127.0.0.1 ", "QUEEN_S3_BUCKET ignored b")
+
 	sh = sh.with("JWT_JWKS_URL=https://h/keys?key=hunter2", "QUEEN_S3_ENDPOINT=user:hunter2@host",
 		"QUEEN_TLS_KEY=-----BEGIN PRIVATE KEY----- hunter2", "JWT_SECRET_FILE="+writeFile(t, "hunter2"))
 	for _, name := range []string{
@@ -521,6 +539,7 @@ func TestSettingsAreEffectiveAndMasked(t *testing.T) {
 	} {
 		sh = sh.with(name + "=hunter2")
 	}
+
 	for _, line := range []string{"settings", "settings --json"} {
 		if stdout, stderr := sh.run(exitConfig, "", line); strings.Contains(stdout+stderr, "hunter2") ||
 			strings.Count(stdout, "***") != 10 {

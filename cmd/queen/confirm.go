@@ -43,11 +43,13 @@ func newConfirmCommand(environ []string) *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&originalStopped, "original-stopped", false, "the original is stopped, so the sinks continue")
 	cmd.Flags().BoolVar(&isCopy, "copy", false, "this is a copy, so all its sinks are removed")
+
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 		if originalStopped == isCopy {
 			return usagef("give one answer: --original-stopped if this cluster replaces the original, " +
 				"or --copy if the original goes on running")
 		}
+
 		req := sinkadmin.ConfirmRequest{Answer: sinkadmin.AnswerOriginalStopped}
 		if isCopy {
 			req.Answer = sinkadmin.AnswerCopy
@@ -56,6 +58,7 @@ func newConfirmCommand(environ []string) *cobra.Command {
 		if err := c.CallWithRetry(ctx, http.MethodPost, sinkadmin.ConfirmPath, req, &resp); err != nil {
 			return err
 		}
+
 		return report(cmd, resp, func(w io.Writer) {
 			switch {
 			case resp.Repeated:

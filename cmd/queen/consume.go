@@ -46,6 +46,7 @@ func newConsumeCommand(environ []string) *cobra.Command {
 		Example:    consumeExamples,
 		Args:       exactArgs(0, "QUEUE"),
 	}
+
 	flags := cmd.Flags()
 	// The broker's default group is not used, because the command would take an application's records.
 	flags.StringVarP(&opts.Group, "group", "g", "queen-cli", "`name` of the consumer group")
@@ -53,6 +54,7 @@ func newConsumeCommand(environ []string) *cobra.Command {
 	flags.BoolVarP(&opts.Follow, "follow", "f", false, "wait for new records until interrupted")
 	flags.StringVarP(&opts.Partition, "partition", "p", "", "read only the partition with this `name`")
 	addRecordFormatFlags(cmd)
+
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if flags.Changed("limit") && opts.Limit < 1 {
 			return usagef("--limit is %d: it must be at least 1", opts.Limit)
@@ -66,6 +68,7 @@ func newConsumeCommand(environ []string) *cobra.Command {
 func consumeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, opts consumer.Options) error {
 	// A closed pipe must fail the write instead of ending the process, so that the lease is released.
 	signal.Ignore(syscall.SIGPIPE)
+
 	printed := 0
 	err := consumer.Run(ctx, c, opts, func(records []tail.Record) error {
 		err := printRecords(cmd, records)
@@ -79,6 +82,7 @@ func consumeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, opt
 		printed += len(records)
 		return nil
 	})
+
 	switch {
 	case opts.Follow && errors.Is(err, context.Canceled):
 		return nil
@@ -102,6 +106,7 @@ func explainEnd(ctx context.Context, cmd *cobra.Command, c *client.Client, opts 
 			leased++
 		}
 	}
+
 	switch {
 	case leased > 0:
 		warnf(cmd, "skipped %s that another consumer of group %q has leased: add --follow to wait",

@@ -23,6 +23,7 @@ func TestConsume(t *testing.T) {
 			t.Errorf("consume %s: got %.200q, want %.200q", line, got, want)
 		}
 	}
+
 	sh.expect(exitFailed, "consume orders", `queue "orders"`)
 	sh.expect(exitOK, "queue list", "no queues")
 
@@ -33,11 +34,13 @@ func TestConsume(t *testing.T) {
 	}
 	all := odd + many.String()
 	sh.run(exitOK, all, "push orders")
+
 	expectRecords(sh, "orders -n 1", odd)
 	expectRecords(sh, "orders", many.String())
 	sh.expect(exitOK, "consume orders", `no new records for group "queen-cli"`)
 	sh.expect(exitOK, "consume orders -p Default", "no new records")
 	sh.expect(exitFailed, "consume orders -p mistyped", "has no partition")
+
 	want, _ := sh.run(exitOK, "", "tail orders --from start --json")
 	if got, _ := sh.run(exitOK, "", "consume orders -g json --json"); got != want {
 		t.Errorf("the output differs from that of tail: %.200q", got)
@@ -54,6 +57,7 @@ func TestConsume(t *testing.T) {
 	}
 	r.Close()
 	defer w.Close()
+
 	c := selfCommand(t, "queen", slices.Clone(sh.env)...)
 	c.Args = append(c.Args, "consume", "orders", "-g", "piped")
 	c.Stdout = w
@@ -72,6 +76,7 @@ func TestConsume(t *testing.T) {
 		}
 		forward(w, r)
 	})
+
 	var out strings.Builder
 	c = selfCommand(t, "queen", interrupting.env...)
 	c.Args = append(c.Args, "consume", "orders", "-g", "interrupted", "--raw", "--follow")
@@ -79,6 +84,7 @@ func TestConsume(t *testing.T) {
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	started <- c.Process
 	close(started)
 	if err := c.Wait(); err != nil || out.Len() == 0 {
@@ -101,6 +107,7 @@ func TestConsume(t *testing.T) {
 func TestConsumeEndsWhenItsQueueIsDeleted(t *testing.T) {
 	t.Parallel()
 	sh, broker := startBroker(t)
+
 	// The first request of the command looks for the queue. A pop, an ack and an empty pop follow.
 	for _, c := range []struct {
 		deleteBefore int64
@@ -123,6 +130,7 @@ func TestConsumeEndsWhenItsQueueIsDeleted(t *testing.T) {
 			}
 			forward(w, r)
 		})
+
 		deleting.expect(exitFailed, "consume orders --follow", c.message)
 		sh.expect(exitOK, "queue list", c.queues)
 	}
@@ -142,6 +150,7 @@ func TestPushRecordAndGzip(t *testing.T) {
 	fmt.Fprint(z, "[1]\n[2]\n")
 	z.Close()
 	whole := packed.String()
+
 	path := filepath.Join(t.TempDir(), "input.jsonl.gz")
 	for _, c := range []struct {
 		content string

@@ -80,10 +80,12 @@ func TestTokenFitsTheSettingsOfTheBroker(t *testing.T) {
 		token, _ := inside.run(exitOK, "", "token "+flags)
 		return client.with("QUEEN_TOKEN=" + token)
 	}
+
 	inside.expect(exitFailed, "push orders {}", "401", "queen token")
 	producer := withToken("--role write-only --subject checkout --ttl 90d")
 	producer.expect(exitOK, "push orders {}")
 	producer.expect(exitFailed, "queue list", "403")
+
 	consumer := withToken("--role consume --queues orders,events.*")
 	consumer.expect(exitOK, "tail orders", "{}")
 	consumer.expect(exitFailed, "tail payments", "403", "claim queues")
@@ -107,6 +109,7 @@ func TestBackupKeepsTheNewestFilesOfADirectory(t *testing.T) {
 	t.Parallel()
 	sh, _ := startBroker(t)
 	sh.expect(exitOK, "push orders {}")
+
 	dir := t.TempDir()
 	const older, newer, foreign = "queen-20200101T000000Z.backup", "queen-20200102T000000Z.backup", "queen-old.backup"
 	for _, name := range []string{older, newer, foreign, newer + ".123.tmp"} {
@@ -114,6 +117,7 @@ func TestBackupKeepsTheNewestFilesOfADirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	list := func() []string {
 		paths, _ := filepath.Glob(dir + "/*")
 		for i := range paths {
@@ -121,17 +125,20 @@ func TestBackupKeepsTheNewestFilesOfADirectory(t *testing.T) {
 		}
 		return paths
 	}
+
 	sh.expect(exitFailed, "backup "+dir, "add --keep")
 	sh.expect(exitUsage, "backup --keep 0 "+dir, "at least 1")
 	sh.expect(exitFailed, "backup --keep 1 --broker 127.0.0.1:1 "+dir)
 	if got := list(); !slices.Equal(got, []string{older, newer, foreign}) {
 		t.Fatalf("after a failed backup, the directory has %v", got)
 	}
+
 	sh.expect(exitOK, "backup --keep 2 "+dir, "kept: "+newer)
 	got := list()
 	if len(got) != 3 || got[0] != newer || got[2] != foreign {
 		t.Fatalf("the directory has %v", got)
 	}
+
 	sh.expect(exitOK, "restore "+dir+" --dir "+t.TempDir(), got[1], "ok: restore")
 	sh.expect(exitFailed, "restore "+t.TempDir()+" --dir "+t.TempDir(), "has no backup")
 	if err := os.Rename(filepath.Join(dir, newer), filepath.Join(dir, "queen-29990101T000000Z.backup")); err != nil {

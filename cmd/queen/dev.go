@@ -48,6 +48,7 @@ func newDevCommand(environ []string) *cobra.Command {
 	cmd.Flags().StringVar(&dir, "dir", defaultDir, "`directory` for the log and the lake")
 	cmd.Flags().Uint16Var(&storePort, "s3-port", dev.DefaultStorePort, "`port` of the S3 store; 0 picks a free one")
 	cmd.Flags().BoolVar(&demo, "demo", false, "also push and consume the records of a small shop, for an hour")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := rejectEmptyFlags(cmd); err != nil {
 			return err
@@ -73,6 +74,7 @@ func runDev(cmd *cobra.Command, options dev.Options, demo bool) error {
 	if !signal.Ignored(syscall.SIGHUP) {
 		o.stopSignals = []os.Signal{syscall.SIGHUP}
 	}
+
 	o.whileOpen = func(ctx context.Context, n *node.Node) {
 		env.PrintBanner(cmd.OutOrStdout(), dev.Node{URL: n.URL(), Kafka: n.KafkaAddr().String()}, demo)
 		if demo {

@@ -46,6 +46,7 @@ func openLog(stderr io.Writer, c config.Config, now func() time.Time) (log zerol
 func ignoreHangups(log zerolog.Logger) (stop func()) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
+
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -58,6 +59,7 @@ func ignoreHangups(log zerolog.Logger) (stop func()) {
 			}
 		}
 	})
+
 	return func() {
 		close(done)
 		wg.Wait()
@@ -71,18 +73,21 @@ func servePprof(address string, log zerolog.Logger) (stop func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("QUEEN_PPROF_ADDR: %w", err)
 	}
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Second}
+
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			log.Error().Err(err).Msg("pprof server failed")
 		}
 	})
+
 	log.Info().Str("listen", listener.Addr().String()).Msg("serving /debug/pprof/ without authentication")
 	return func() {
 		server.Close()

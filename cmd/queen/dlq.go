@@ -55,6 +55,7 @@ func newDLQCommand(environ []string) *cobra.Command {
 		Example:    "  queen dlq list --queue orders\n  queen dlq replay --queue orders --group billing",
 	}
 	add := func(cmd *cobra.Command, do brokerAction) { parent.AddCommand(withBroker(environ, withJSON(cmd), do)) }
+
 	var f letterFlags
 	list := f.register(&cobra.Command{
 		Use:     "list",
@@ -82,6 +83,7 @@ func newDLQCommand(environ []string) *cobra.Command {
 		cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "count the dead letters, and change nothing")
 		add(withConfirmation(f.register(cmd)), do)
 	}
+
 	replay := &cobra.Command{
 		Use:        "replay [ID...]",
 		SuggestFor: []string{"redrive", "retry"},
@@ -93,6 +95,7 @@ func newDLQCommand(environ []string) *cobra.Command {
 	replay.Flags().BoolVar(&f.allGroups, "all-groups", false,
 		"deliver to every group, not only to the group that failed")
 	addChange(replay, f.replay)
+
 	addChange(&cobra.Command{
 		Use:        "delete [ID...]",
 		Aliases:    []string{"rm"},
@@ -142,6 +145,7 @@ func (f *letterFlags) list(ctx context.Context, cmd *cobra.Command, c *client.Cl
 	if err != nil {
 		return err
 	}
+
 	limit := math.MaxInt
 	if f.limit > 0 {
 		limit = int(min(f.limit, math.MaxInt))
@@ -151,11 +155,13 @@ func (f *letterFlags) list(ctx context.Context, cmd *cobra.Command, c *client.Cl
 	if err != nil {
 		return err
 	}
+
 	err = report(cmd, letters, func(w io.Writer) {
 		if len(letters) == 0 {
 			fmt.Fprintln(w, "no dead letters")
 			return
 		}
+
 		t := terminal.NewTable(w, "ID", "FAILED", "QUEUE", "GROUP", "PARTITION", "OFFSET", "ERROR")
 		for _, l := range letters {
 			reason := []rune(string(l.ErrorMessage))
@@ -166,6 +172,7 @@ func (f *letterFlags) list(ctx context.Context, cmd *cobra.Command, c *client.Cl
 		}
 		t.Flush()
 	})
+
 	if total > int64(limit) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "these are the newest %d of %d dead letters: -n 0 lists all\n", limit, total)
 	}
@@ -190,6 +197,7 @@ func showLetter(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	if err != nil {
 		return err
 	}
+
 	l, err := c.DeadLetter(ctx, ids[0])
 	if err != nil {
 		return err
@@ -198,6 +206,7 @@ func showLetter(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	if err != nil {
 		return err
 	}
+
 	// This does not use report, which would re-encode the payload.
 	var b strings.Builder
 	switch raw, _ := cmd.Flags().GetBool("raw"); {
@@ -223,6 +232,7 @@ func showLetter(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 		t.Flush()
 		fmt.Fprintf(&b, "\n%s", payload)
 	}
+
 	_, err = fmt.Fprintln(payloadOutput(cmd), b.String())
 	return err
 }
@@ -234,6 +244,7 @@ func (f *letterFlags) selectLetters(ctx context.Context, c *client.Client, args 
 	if err != nil {
 		return nil, err
 	}
+
 	filter, err := f.filter(ctx, c)
 	switch hasFilter := filter != (client.LetterFilter{}); {
 	case err != nil:
@@ -243,6 +254,7 @@ func (f *letterFlags) selectLetters(ctx context.Context, c *client.Client, args 
 	case !hasFilter:
 		return dlq.SelectIDs(ctx, c, ids)
 	}
+
 	s, err := dlq.Select(ctx, c, filter)
 	// A misspelled name selects nothing. Only a range of time may be empty, as in a nightly cleanup.
 	if err == nil && s.Len() == 0 && (f.group != "" || f.partition != "") && filter.From == nil && filter.To == nil {
@@ -291,6 +303,7 @@ func (f *letterFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.
 	if err := confirmSelection(ctx, cmd, s, "delete"); err != nil {
 		return err
 	}
+
 	deleted, err := s.Delete(ctx)
 	if err != nil {
 		if ctx.Err() != nil {
@@ -299,6 +312,7 @@ func (f *letterFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.
 		return fmt.Errorf("%w\nAt least %d of %d dead letters were deleted: --dry-run counts the rest",
 			err, deleted, s.Len())
 	}
+
 	return report(cmd, map[string]int{"selected": s.Len(), "deleted": deleted}, func(w io.Writer) {
 		fmt.Fprintf(w, "deleted %d of %s\n", deleted, terminal.Count(s.Len(), "dead letter"))
 	})
@@ -313,6 +327,7 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 		warnf(cmd, "some records have several dead letters, so every group gets %s: select one group with --group",
 			terminal.Count(s.Copies(), "duplicate"))
 	}
+
 	if f.dryRun {
 		if err := f.warnOfMissingGroups(ctx, cmd, c, s); err != nil {
 			return err
@@ -322,6 +337,7 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 	if err := confirmSelection(ctx, cmd, s, "replay"); err != nil {
 		return err
 	}
+
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "replaying", int64(s.Len()), "dead letters")
 	result := s.Replay(ctx, !f.allGroups, func() { bar.Add(1) })
 	bar.Close()
@@ -329,6 +345,7 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 	if err != nil || len(result.Failed)+result.NotTried == 0 {
 		return err
 	}
+
 	err = errors.New("some dead letters were not replayed")
 	if ctx.Err() != nil {
 		err = errInterrupted
@@ -347,6 +364,7 @@ func (f *letterFlags) warnOfMissingGroups(
 	if f.allGroups || s.Len() == 0 {
 		return nil
 	}
+
 	var existing []api.GroupInfo
 	if err := c.Get(ctx, groupsPath, &existing); err != nil {
 		return err
@@ -385,6 +403,7 @@ func printReplayResult(w io.Writer, r dlq.ReplayResult) {
 	if r.Gone > 0 {
 		fmt.Fprintf(w, "%d replayed or deleted by someone else in the meantime\n", r.Gone)
 	}
+
 	for _, f := range r.Failed {
 		outcome := "failed"
 		if f.OutcomeUnknown {

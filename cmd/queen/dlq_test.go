@@ -28,6 +28,7 @@ func failMessages(t *testing.T, broker *process, source, group string, n int) {
 	if err := json.Unmarshal([]byte(body), &popped); err != nil {
 		t.Errorf("pop %s: %v", source, err)
 	}
+
 	var acks []string
 	for _, m := range popped.Messages {
 		const ack = `{"partitionId":%q,"transactionId":%q,"leaseId":%q,"status":"dlq","error":"boom"}`
@@ -113,6 +114,7 @@ func TestReplayKeepsOrderAndEndsWhileMessagesFailAgain(t *testing.T) {
 			forward(w, r)
 			return
 		}
+
 		resp := httptest.NewRecorder()
 		forward(resp, r)
 		if resp.Code == http.StatusOK {
@@ -124,6 +126,7 @@ func TestReplayKeepsOrderAndEndsWhileMessagesFailAgain(t *testing.T) {
 		w.WriteHeader(resp.Code)
 		_, _ = resp.Body.WriteTo(w)
 	})
+
 	failing.expect(exitOK, "dlq replay --queue q --all-groups --yes", "retrying", "replayed 4 of 4 dead letters")
 	sh.expectPayloads("q", "0\n1\n2\n"+"0\n0\n1\n2\n")
 	if left := sh.deadLetters(""); len(left) != 4 || left[0].Offset != 3 {
@@ -176,6 +179,7 @@ func TestReplayReportsWhatItDid(t *testing.T) {
 		}
 		forward(w, r)
 	})
+
 	rejecting.expect(exitFailed, "dlq replay --queue q --yes", "replayed 3 of 6", "1 replayed or deleted by",
 		letters[1].ID+` (queue "q", partition "a") failed: the broker returned 409 Conflict: wrong key`, "1 not tried")
 	sh.expectPayloads("q -p b", "10\n11\n12\n"+"10\n12\n")
@@ -196,6 +200,7 @@ func TestReplayReportsWhatItDid(t *testing.T) {
 		}
 		forward(w, r)
 	})
+
 	var out strings.Builder
 	replay.Env = append(replay.Env, interrupting.env...)
 	replay.Args = append(replay.Args, "dlq", "replay", "--queue", "q", "--yes")
@@ -206,6 +211,7 @@ func TestReplayReportsWhatItDid(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = replay.Wait()
 	hint := regexp.MustCompile(`(?s)replayed 1 of 2 .*interrupted\n.*again with (.*)`).FindStringSubmatch(out.String())
 	if hint == nil || replay.ProcessState.ExitCode() != exitFailed {

@@ -23,6 +23,7 @@ func newDocsCommand() *cobra.Command {
 	for _, path := range docs.Paths() {
 		pages = append(pages, strings.TrimSuffix(path, ".md"))
 	}
+
 	return &cobra.Command{
 		Use:        "docs [PAGE [SECTION] | WORD...]",
 		SuggestFor: []string{"guide", "man", "manual"},
@@ -91,9 +92,11 @@ func printMatches(w io.Writer, results []docs.Result, total int) {
 			}
 			line += " " + word
 		}
+
 		address := strings.TrimSpace(strings.TrimSuffix(r.Path, ".md") + " " + r.Anchor)
 		fmt.Fprintf(w, "%s\n  $ queen docs %s\n\n", line, address)
 	}
+
 	fmt.Fprintf(w, "%d of %s, best first. To read one, run the command below it.\n",
 		len(results), terminal.Count(total, "section"))
 }

@@ -54,6 +54,7 @@ func newFlushCommand(environ []string) *cobra.Command {
 		Args:    exactArgs(1),
 	})
 	f.register(cmd)
+
 	flush := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if slices.Contains(args, "") {
 			return usagef("QUEUE must not be empty: leave it out to flush all queues")
@@ -72,6 +73,7 @@ func (f *waitFlags) requestFlush(ctx context.Context, c *client.Client, queue st
 	if err := c.Call(ctx, http.MethodPost, sinkadmin.FlushPath, req, &resp); err != nil {
 		return err
 	}
+
 	f.flushed = time.Now()
 	if f.through.at == nil {
 		f.through.at = &resp.Through
@@ -109,6 +111,7 @@ func (f *waitFlags) explainWait(
 ) string {
 	ctx, cancel := context.WithTimeout(ctx, explainWaitTimeout)
 	defer cancel()
+
 	r := results[slices.IndexFunc(results, func(r waitResult) bool { return r.Outcome == outcomeWaiting })]
 	why := r.Detail
 	switch m := readMirror(ctx, c, r.Queue); {
@@ -154,6 +157,7 @@ func describeProblem(p health.Problem) string {
 func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) (_ string, expected bool) {
 	ctx, cancel := context.WithTimeout(ctx, explainEmptyTimeout)
 	defer cancel()
+
 	flush := fmt.Sprintf("To close the window now, run `%s`.", flushCommand(cmd))
 	general := "A sink writes records when their window closes, after at most five minutes by default. " + flush
 	c, err := l.broker.newClient(l.environ)
@@ -161,6 +165,7 @@ func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) (_ stri
 	if err != nil || c.Get(ctx, api.ConsolePath+"overview", &overview) != nil {
 		return general, false
 	}
+
 	i := slices.IndexFunc(overview.Sinks, func(s health.Sink) bool {
 		isTenant := s.Tenant == overview.Tenant && (l.options.Tenant == "" || l.options.Tenant == s.Tenant)
 		isBucket := s.Bucket == l.location.Bucket || s.Bucket == filepath.Base(l.location.Dir)
@@ -169,6 +174,7 @@ func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) (_ stri
 	if i < 0 {
 		return general, false
 	}
+
 	sink := overview.Sinks[i]
 	due := sink.WindowDueSeconds
 	if l.options.Queue != "" {
@@ -178,6 +184,7 @@ func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) (_ stri
 		}
 		due = m.WindowDueSeconds
 	}
+
 	switch {
 	case sink.Off || sink.Paused || sink.Severity != "":
 		return "The sink is not running normally: `queen status` says why.", true

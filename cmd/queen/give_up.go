@@ -37,6 +37,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 	addTenantFlag(cmd, &req.Tenant, "use the queue of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "list the records, and give up nothing")
 	cmd.Flags().BoolVar(&req.Force, "force", false, "give up the records even if a node's raft log still has them")
+
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
 		var resp sinkadmin.GiveUpResponse
@@ -45,6 +46,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 		if err := postAndWait(ctx, c, sinkadmin.GiveUpPath, first, &resp); err != nil {
 			return err
 		}
+
 		if first.DryRun && !req.DryRun && resp.Records > 0 {
 			printUnreadable(cmd.ErrOrStderr(), resp)
 			change := fmt.Sprintf("give up %s of queue %q", terminal.Count(resp.Records, "record"), req.Queue)
@@ -56,11 +58,13 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 				return err
 			}
 		}
+
 		return report(cmd, resp, func(w io.Writer) {
 			if resp.Records == 0 {
 				fmt.Fprintf(w, "queue %q has no record to give up\n", req.Queue)
 				return
 			}
+
 			if req.Records == 0 { // otherwise the question has shown the table
 				printUnreadable(w, resp)
 			}

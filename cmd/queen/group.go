@@ -47,6 +47,7 @@ func newGroupCommand(environ []string) *cobra.Command {
 		Example:    "  queen group list\n  queen group describe billing",
 	}
 	add := func(cmd *cobra.Command, do brokerAction) { parent.AddCommand(withBroker(environ, withJSON(cmd), do)) }
+
 	add(withAll(&cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
@@ -107,11 +108,13 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Protocol, b.Protocol),
 			cmp.Compare(a.QueueName, b.QueueName))
 	})
+
 	return report(cmd, groups, func(w io.Writer) {
 		if len(groups) == 0 {
 			fmt.Fprintln(w, "no consumer groups: a group begins with its first pop, or its first Kafka commit")
 			return
 		}
+
 		t := terminal.NewTable(w, "GROUP", "PROTOCOL", "QUEUE", "STATE", "LEASES", "LAG", "OLDEST", "MISSED")
 		shown, omitted := shorten(cmd, groups, func(g api.GroupInfo) bool {
 			return g.TotalLag > 0 || g.MissedMessages > 0
@@ -123,6 +126,7 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		}
 		t.Flush()
 		printOmitted(w, omitted, "groups", "with lag or missed messages")
+
 		if slices.ContainsFunc(shown, func(g api.GroupInfo) bool { return g.Name == consume.DefaultGroup }) {
 			fmt.Fprintf(w, "\n%s is the group of the consumers that do not name a group\n", consume.DefaultGroup)
 		}
@@ -151,6 +155,7 @@ func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client
 	if err := c.Get(ctx, path, &queues); err != nil {
 		return err
 	}
+
 	return report(cmd, queues, func(w io.Writer) {
 		printPositions(cmd, w, queues)
 		var g api.GroupDetail
@@ -166,6 +171,7 @@ func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client
 			}
 			fmt.Fprintln(w)
 		}
+
 		if g.Protocol == api.ProtocolKafka {
 			fmt.Fprintln(w, "\nthis is a Kafka group: kafka-consumer-groups.sh shows its members, and changes it")
 		} else if g.AlsoKafkaGroup {
@@ -180,6 +186,7 @@ func printPositions(cmd *cobra.Command, w io.Writer, queues map[string]api.Group
 		cells []any
 		lags  bool
 	}
+
 	var rows []row
 	for _, queue := range slices.Sorted(maps.Keys(queues)) {
 		for _, p := range queues[queue].Partitions {
@@ -189,6 +196,7 @@ func printPositions(cmd *cobra.Command, w io.Writer, queues map[string]api.Group
 			rows = append(rows, row{cells: cells, lags: p.OffsetLag > 0})
 		}
 	}
+
 	rows, omitted := shorten(cmd, rows, func(r row) bool { return r.lags })
 	t := terminal.NewTable(w, "QUEUE", "PARTITION", "NEXT OFFSET", "LAG", "OLDEST", "LEASED")
 	for _, r := range rows {
@@ -230,6 +238,7 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 	if f.partition != "" && f.queue == "" {
 		return usagef("--partition needs --queue")
 	}
+
 	request := api.SeekRequest{ToEnd: f.to == "end"}
 	if !request.ToEnd {
 		var to timeFlag
@@ -238,10 +247,12 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 		}
 		request.Timestamp = api.RawJSON(strconv.Quote(to.at.ISO()))
 	}
+
 	path := f.path(args[0]) + "/seek"
 	if f.queue == "" {
 		path = f.path(args[0]) + "/subscription"
 	}
+
 	var resp api.SeekResponse
 	send := func(dryRun bool) error {
 		request.DryRun = dryRun
@@ -251,6 +262,7 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 		}
 		return err
 	}
+
 	if err := send(true); err != nil {
 		return err
 	}
@@ -262,6 +274,7 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 			return err
 		}
 	}
+
 	err := report(cmd, resp, func(w io.Writer) {
 		printRemoved(cmd, w, resp.Removed)
 		if resp.Updated {
@@ -273,6 +286,7 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 			fmt.Fprintln(w, alsoKafkaGroup)
 		}
 	})
+
 	switch {
 	case len(resp.Removed) == 0:
 		return err
@@ -288,12 +302,14 @@ func printRemoved(cmd *cobra.Command, w io.Writer, removed []api.RemovedRecords)
 	if flag := cmd.Flag("broker"); flag.Changed {
 		broker = " --broker " + flag.Value.String()
 	}
+
 	for _, r := range removed {
 		oldest := "the queue is empty"
 		if r.Oldest != nil {
 			oldest = "the oldest record is from " + *r.Oldest
 		}
 		fmt.Fprintf(w, "queue %q: retention has removed the records before %s, and %s\n", r.Queue, r.Before, oldest)
+
 		if r.ReplayCommand == "" {
 			fmt.Fprintln(w, "no sink mirrors this queue")
 			continue
@@ -323,6 +339,7 @@ func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.C
 	if err := confirm(ctx, cmd, change); err != nil {
 		return err
 	}
+
 	var resp api.DeleteGroupResponse
 	if err := c.Call(ctx, http.MethodDelete, f.path(args[0]), nil, &resp); err != nil {
 		return err
@@ -331,6 +348,7 @@ func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.C
 		return fmt.Errorf(`found no group %q: "queen group list" shows the groups of each queue, `+
 			"except Kafka groups that have committed no offset", args[0])
 	}
+
 	return report(cmd, resp, func(w io.Writer) {
 		fmt.Fprintf(w, "deleted group %s from %s\n",
 			terminal.Escape(args[0]), terminal.Count(len(resp.Queues), "queue"))

@@ -52,11 +52,13 @@ func TestGroupCommandsShowAKafkaGroupAndNameTheToolThatChangesIt(t *testing.T) {
 	port := fmt.Sprint(freeport.Reserve(t))
 	sh, broker := startBroker(t, "QUEEN_KAFKA_PORT="+port)
 	sh.run(exitOK, "1\n2\n3\n", "push q -p 0")
+
 	kafka, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:" + port))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer kafka.Close()
+
 	// Like MirrorMaker, commit an offset for a group that has no members.
 	commit := kmsg.OffsetCommitRequest{Group: "g", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
 		{Topic: "q", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}},
@@ -64,6 +66,7 @@ func TestGroupCommandsShowAKafkaGroupAndNameTheToolThatChangesIt(t *testing.T) {
 	if _, err := commit.RequestWith(t.Context(), kafka); err != nil {
 		t.Fatal(err)
 	}
+
 	sh.expect(exitOK, "group list", "g kafka q Stable - 2")
 	sh.expect(exitOK, "group describe g", "q 0 1 2", "this is a Kafka group")
 	sh.expect(exitFailed, "group seek g --to end --dry-run", "is a Kafka group", "--reset-offsets")

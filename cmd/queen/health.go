@@ -51,6 +51,7 @@ func newHealthCommand(environ []string) *cobra.Command {
 		"`address` of the node, as HOST:PORT or a URL (default: QUEEN_BROKER)")
 	cmd.Flags().StringVar(&caFile, "ca-file", "", "PEM `file` of the CA of an https broker (default: QUEEN_CA_FILE)")
 	cmd.Flags().BoolVar(&live, "live", false, "only check that the process responds (/livez instead of /health)")
+
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, _ []string) (err error) {
 		opts := client.Options{CAFile: cmp.Or(caFile, config.ClientCAFile(environ))}
 		if named := cmp.Or(address, config.ClientBroker(environ)); named == "" {
@@ -65,6 +66,7 @@ func newHealthCommand(environ []string) *cobra.Command {
 		if err != nil {
 			return err
 		}
+
 		path := "/health"
 		if live {
 			path = "/livez"
@@ -87,6 +89,7 @@ func localNode(environ []string) client.Options {
 	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host = "127.0.0.1"
 	}
+
 	scheme := "http"
 	if c.Security.TLSCert != "" {
 		scheme = "https"
@@ -108,6 +111,7 @@ func localNode(environ []string) client.Options {
 func askHealth(ctx context.Context, node *client.Client, path string) (string, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, healthTimeout, fmt.Errorf("no response within %v", healthTimeout))
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, node.URL().String()+path, nil)
 	if err != nil {
 		return "", err
@@ -117,6 +121,7 @@ func askHealth(ctx context.Context, node *client.Client, path string) (string, e
 		return "", fmt.Errorf("cannot reach the node at %s: %w", node.URL().Host, cmp.Or(errors.Unwrap(err), err))
 	}
 	defer resp.Body.Close()
+
 	var health api.HealthResponse
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&health); err != nil || health.Status == "" {
 		return "", fmt.Errorf("%s answered %s, but not with the health of a node", req.URL.Redacted(), resp.Status)

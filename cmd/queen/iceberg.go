@@ -33,6 +33,7 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if l.location.Bucket == "" {
 		return usagef("with --iceberg, TARGET must be s3://BUCKET, because a table names its objects by their URLs")
 	}
+
 	catalog := ""
 	if flag := cmd.Flag("broker"); flag.Changed {
 		broker, err := client.ParseAddress(flag.Value.String())
@@ -41,6 +42,7 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		}
 		catalog = broker.JoinPath(api.IcebergPath).String()
 	}
+
 	var text strings.Builder
 	warnings := l.collectWarnings(cmd)
 	err := lake.Attach(ctx, l.store, l.options, reader, l.location, catalog, &text)
@@ -51,6 +53,7 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if err != nil {
 		return err
 	}
+
 	document := map[string]any{"ok": true, "sql": text.String(), "warnings": warnings}
 	return report(cmd, document, func(w io.Writer) { fmt.Fprint(w, &text) })
 }
@@ -79,6 +82,7 @@ func newGCCommand(environ []string) *cobra.Command {
 	flags.register(withAll(cmd))
 	cmd.Flags().DurationVar(&minAge, "min-age", 24*time.Hour, "keep the table versions that were current this recently")
 	cmd.Flags().BoolVar(&remove, "delete", false, "remove the files; the default is a dry run")
+
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 		if minAge < 0 {
 			return usagef("--min-age is %v: it must not be negative", minAge)
@@ -87,6 +91,7 @@ func newGCCommand(environ []string) *cobra.Command {
 		if err != nil {
 			return err
 		}
+
 		opts := lake.GCOptions{Cutoff: time.Now().Add(-minAge)}
 		bar := terminal.NewProgress(cmd.ErrOrStderr(), "removing", 0, "files")
 		if remove {
@@ -96,11 +101,13 @@ func newGCCommand(environ []string) *cobra.Command {
 				return store.Delete(ctx, key)
 			}
 		}
+
 		tables, err := lake.GC(ctx, l.store, l.options, opts)
 		bar.Close()
 		if err != nil {
 			return err
 		}
+
 		err = report(cmd, map[string]any{"dryRun": !remove, "tables": tables}, func(w io.Writer) {
 			printGarbage(cmd, w, tables, remove)
 		})
@@ -122,6 +129,7 @@ func printGarbage(cmd *cobra.Command, w io.Writer, tables []lake.Garbage, remove
 	}
 	t.Flush()
 	printOmitted(w, omitted, "tables", "")
+
 	for _, g := range tables {
 		files += g.Files
 		bytes += g.Bytes
@@ -133,6 +141,7 @@ func printGarbage(cmd *cobra.Command, w io.Writer, tables []lake.Garbage, remove
 				"If you no longer use Glue, delete %s\n", g.Table, g.GlueVersion, terminal.Escape(g.GlueKey))
 		}
 	}
+
 	format := "dry run: --delete would remove %s, %s\n"
 	if removed {
 		format = "removed %s, %s\n"
@@ -167,12 +176,14 @@ func newDropCommand(environ []string) *cobra.Command {
 			"  queen lake drop --remove-table --queue orders",
 		Args: cobra.NoArgs,
 	}))
+
 	withAll(cmd)
 	addTenantFlag(cmd, &req.Tenant, "change the tables of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Before, "before", "", "first UTC `date` that stays, such as 2026-01-31")
 	cmd.Flags().BoolVar(&req.Remove, "remove-table", false, "remove the table of a deleted queue from the catalog")
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "change only the table of this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show how many records would be dropped, and change nothing")
+
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 		if req.Remove {
 			return removeTable(ctx, cmd, c, req)
@@ -180,6 +191,7 @@ func newDropCommand(environ []string) *cobra.Command {
 		if _, err := time.Parse(time.DateOnly, req.Before); err != nil {
 			return usagef("--before is %q: it must be a date such as 2026-01-31", req.Before)
 		}
+
 		which := fmt.Sprintf("the table of queue %q", req.Queue)
 		if req.Queue == "" {
 			which = "all tables"
@@ -189,6 +201,7 @@ func newDropCommand(environ []string) *cobra.Command {
 				return err
 			}
 		}
+
 		var result sinkadmin.DropResponse
 		if err := postAndWait(ctx, c, sinkadmin.DropPath, req, &result); err != nil {
 			return err
@@ -210,6 +223,7 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 			return err
 		}
 	}
+
 	verb := "would remove"
 	if !req.DryRun {
 		verb = "removed"
@@ -218,6 +232,7 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 			return err
 		}
 	}
+
 	var result sinkadmin.DropResponse
 	if err := postAndWait(ctx, c, sinkadmin.DropPath, req, &result); err != nil {
 		return err
@@ -262,6 +277,7 @@ func printDropped(cmd *cobra.Command, w io.Writer, resp sinkadmin.DropResponse, 
 	if resp.DryRun {
 		dropped = "would drop"
 	}
+
 	// The result of a real drop cannot be asked for again, so it is never shortened.
 	tables := resp.Tables
 	var omitted terminal.Omitted
@@ -270,6 +286,7 @@ func printDropped(cmd *cobra.Command, w io.Writer, resp sinkadmin.DropResponse, 
 			return t.Error != "" || t.Records > 0
 		})
 	}
+
 	for _, t := range tables {
 		if t.Error != "" {
 			fmt.Fprintf(w, "queue %q: cannot drop days: %s\n", t.Queue, terminal.Escape(t.Error))
@@ -279,6 +296,7 @@ func printDropped(cmd *cobra.Command, w io.Writer, resp sinkadmin.DropResponse, 
 		}
 	}
 	printOmitted(w, omitted, "tables", "with records to drop or an error")
+
 	switch {
 	case len(resp.Tables) == 0:
 		fmt.Fprintln(w, "nothing to drop: no table has been published")

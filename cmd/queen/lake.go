@@ -70,6 +70,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 		Example: "  queen lake stats\n  queen lake ls queen-dev/lake\n" +
 			"  queen lake verify s3://lake --broker 127.0.0.1:6632",
 	}
+
 	var flags lakeFlags
 	add := func(cmd *cobra.Command, do func(context.Context, *cobra.Command, *openLake) error) *cobra.Command {
 		cmd.Long = cmp.Or(cmd.Long, cmd.Short+".") + "\n\n" + targetHelp
@@ -85,10 +86,12 @@ func newLakeCommand(environ []string) *cobra.Command {
 			}
 			return err
 		})
+
 		flags.register(cmd)
 		parent.AddCommand(cmd)
 		return cmd
 	}
+
 	ls := add(withJSON(&cobra.Command{
 		Use:     "ls [TARGET]",
 		Aliases: []string{"list"},
@@ -96,6 +99,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 		Example: "  queen lake ls\n  queen lake ls s3://lake --queue orders",
 	}), listLake)
 	withAll(ls)
+
 	var catOptions catFlags
 	cat := add(&cobra.Command{
 		Use:   "cat [TARGET]",
@@ -106,6 +110,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 	}, catOptions.cat)
 	cat.Flags().StringVarP(&catOptions.partition, "partition", "p", "", "print only the partition with this `name`")
 	catOptions.times.register(cat, "print the records")
+
 	stats := add(withJSON(&cobra.Command{
 		Use:     "stats [TARGET]",
 		Short:   "Print the windows, records, bytes, gaps and losses of each queue",
@@ -153,6 +158,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 	verify.Flags().Var(&from, "from", "skip the windows that were committed before this time, except the last")
 	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"none"})
+
 	parent.AddCommand(newWaitCommand(environ), newReplayCommand(environ), newResumeCommand(environ))
 	parent.AddCommand(newGCCommand(environ), newDropCommand(environ), newLifecycleCommand(environ))
 	return parent
@@ -172,6 +178,7 @@ func listLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if err != nil {
 		return err
 	}
+
 	if short {
 		printNewestEntries(cmd, out, entries)
 	}
@@ -189,6 +196,7 @@ func printNewestEntries(cmd *cobra.Command, w io.Writer, entries []lake.Entry) {
 		}
 		queues[len(queues)-1] = append(queues[len(queues)-1], e)
 	}
+
 	var omittedQueues terminal.Omitted
 	perQueue := len(entries)
 	if len(entries) > longList {
@@ -197,6 +205,7 @@ func printNewestEntries(cmd *cobra.Command, w io.Writer, entries []lake.Entry) {
 		})
 		perQueue = shortList / len(queues)
 	}
+
 	for _, q := range queues {
 		fmt.Fprintln(w, q[0])
 		slices.Reverse(q[1:])
@@ -222,6 +231,7 @@ func (f *catFlags) cat(ctx context.Context, cmd *cobra.Command, l *openLake) err
 	if err := f.times.check(); err != nil {
 		return err
 	}
+
 	filter := lake.Filter{Partition: f.partition, From: f.times.from.at, To: f.times.to.at}
 	var bar terminal.Progress
 	if !terminal.Is(cmd.OutOrStdout()) {
@@ -232,6 +242,7 @@ func (f *catFlags) cat(ctx context.Context, cmd *cobra.Command, l *openLake) err
 	if err != nil {
 		return err
 	}
+
 	// The summary goes to standard error, so that standard output has only records.
 	return l.finish(ctx, cmd, summary, map[string]any{}, cmd.ErrOrStderr())
 }
@@ -259,6 +270,7 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if !slices.Contains(lake.Engines(), engine) {
 		return usagef("--for must be one of %s", strings.Join(lake.Engines(), ", "))
 	}
+
 	var sql strings.Builder
 	warnings := l.collectWarnings(cmd)
 	bar := l.showProgress(cmd)
@@ -267,6 +279,7 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if err != nil {
 		return err
 	}
+
 	l.ifEmpty = errors.New("printed no SQL, because a view needs at least one window of its queue")
 	if sql.Len() == 0 {
 		summary.WithoutTable = summary.Queues
@@ -291,10 +304,12 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	case l.options.Log == nil:
 		return usagef("--wait needs --broker or QUEEN_BROKER")
 	}
+
 	l.ifEmpty = errors.New("nothing was verified")
 	if l.options.Log != nil {
 		l.ifEmpty = errors.New("nothing was compared with the broker")
 	}
+
 	problems := []lake.Problem{}
 	warnings := l.collectWarnings(cmd)
 	bar := l.showProgress(cmd)
@@ -317,6 +332,7 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if err != nil {
 		return err
 	}
+
 	if summary.Broker != nil && !wantsJSON(cmd) {
 		var lines []string
 		for _, earlier := range summary.Broker.EarlierWindows {
@@ -324,6 +340,7 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		}
 		printLines(cmd, cmd.OutOrStdout(), lines, "queues with earlier windows that are not in this lake")
 	}
+
 	// Print the queues that are behind. With --wait, they have already been printed as problems.
 	if summary.Broker != nil && l.options.Wait == 0 && !wantsJSON(cmd) {
 		var lines []string
@@ -386,6 +403,7 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 	if err != nil {
 		return nil, err
 	}
+
 	l := &openLake{target: target, environ: environ, options: lake.Options{Tenant: f.tenant, Queue: f.queue}}
 	path, remote := strings.CutPrefix(l.target, "s3://")
 	bucket, inTarget, _ := strings.Cut(path, "/")
@@ -397,6 +415,7 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 		}
 		prefix = inTarget
 	}
+
 	// The bucket and the prefix from the command line must override the environment. They go first
 	// in the list, because the first occurrence of a variable wins.
 	env := []string{"QUEEN_S3_BUCKET=" + bucket}
@@ -409,6 +428,7 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 	if prefix != "" {
 		env = append(env, "QUEEN_S3_PREFIX="+prefix)
 	}
+
 	c, err := config.BucketFromEnv(append(env, environ...))
 	if err != nil {
 		return nil, exitError{code: exitConfig, err: err}
@@ -416,12 +436,14 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 	for _, warning := range c.Warnings {
 		warnf(cmd, "%s", warning)
 	}
+
 	l.options.Prefix = c.Sink.Prefix
 	if !remote {
 		l.store = lake.Dir(l.target)
 		l.location.Dir, err = filepath.Abs(l.target)
 		return l, err
 	}
+
 	client, err := s3client.New(sink.BucketOptions(c.Sink))
 	if err != nil {
 		return nil, exitError{code: exitConfig, err: fmt.Errorf("%s: %w", l.target, err)}
@@ -464,6 +486,7 @@ func (l *openLake) takeColumnsFrom(
 	if err != nil {
 		return err
 	}
+
 	resolveTenant := sync.OnceValues(func() (string, error) { return c.ResolveTenant(ctx) })
 	failed := false
 	l.options.QueueColumns = func(tenant, queue string) (list []sinkapi.Column) {
@@ -553,6 +576,7 @@ func (l *openLake) finish(
 	case cmd.Name() == "verify":
 		text = "ok: " + text
 	}
+
 	document["ok"] = failure == nil
 	document["empty"] = summary.Queues == 0
 	document["summary"] = summary

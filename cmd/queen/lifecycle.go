@@ -66,6 +66,7 @@ func newLifecycleCommand(environ []string) *cobra.Command {
 			"  aws s3api put-bucket-lifecycle-configuration --bucket lake --lifecycle-configuration file://new.json",
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	cmd.Flags().Int64Var(&f.margin, "margin-days", 5,
 		"`days` between a drop and the deletion; must exceed QUEEN_S3_ICEBERG_SNAPSHOT_HOURS and any outage")
 	cmd.Flags().Int64Var(&f.uploadDays, "upload-days", 7,
@@ -87,6 +88,7 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 	case f.uploadDays < 0 || f.uploadDays > 1000:
 		return usagef("--upload-days is %d: it must be between 0 and 1000", f.uploadDays)
 	}
+
 	rules, err := readLifecycleRules(f.merge)
 	if err != nil {
 		return usagef("--merge: %v", err)
@@ -99,11 +101,13 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 	if err != nil {
 		return err
 	}
+
 	// Read this after the options, so that a table has dropped at least what those options exclude.
 	queues, err := c.Log().Completeness(ctx, "")
 	if err != nil {
 		return err
 	}
+
 	dropsDays := slices.ContainsFunc(slices.Collect(maps.Values(registered.Options)),
 		func(o sinkstate.QueueOptions) bool { return o.TableDays > 0 })
 	found := false
@@ -112,11 +116,13 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 		if sinkBucket != bucket {
 			continue
 		}
+
 		found = true
 		rules = f.replaceUploadRule(rules, prefix)
 		if !sink.Iceberg {
 			continue
 		}
+
 		if hours := int64(sink.SnapshotAge.Sub(0).Hours()); dropsDays && f.margin*24 <= hours {
 			return usagef("--margin-days is %d, but the tables of sink %q keep snapshots for %d hours, "+
 				"so a rule would delete objects that they list: pass at least %d",
@@ -130,6 +136,7 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 		}
 		rules = f.replaceRules(rules, prefix, tenant, registered.Options)
 	}
+
 	switch {
 	case !found:
 		return fmt.Errorf("no sink writes to bucket %q: `queen sink list` shows the sinks", bucket)
@@ -145,6 +152,7 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 	case f.merge == "":
 		warnf(cmd, "applying these rules removes all other rules of the bucket: use --merge to keep them")
 	}
+
 	out := json.NewEncoder(payloadOutput(cmd))
 	out.SetEscapeHTML(false)
 	out.SetIndent("", "  ")
@@ -189,11 +197,13 @@ func (f *lifecycleFlags) replaceRules(
 	lake := sha256.Sum256([]byte(prefix + "/" + tenant))
 	idPrefix := fmt.Sprintf("queen-%x-", lake[:6])
 	rules = deleteRules(rules, idPrefix)
+
 	for _, queue := range slices.Sorted(maps.Keys(options)) {
 		days := options[queue].TableDays
 		if days == 0 {
 			continue
 		}
+
 		add := func(kind, keyPrefix string) {
 			rule := lifecycleRule{ID: idPrefix + sinkstate.TableName(queue) + "-" + kind, Status: "Enabled"}
 			rule.Filter.Prefix = keyPrefix

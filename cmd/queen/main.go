@@ -86,6 +86,7 @@ func newRootCommand(environ []string) *cobra.Command {
 		},
 	}
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "print the version")
+
 	addGroup(root, "Run a broker",
 		newDevCommand(environ),
 		newServeCommand(environ),
@@ -118,6 +119,7 @@ func newRootCommand(environ []string) *cobra.Command {
 		newTenantCommand(environ),
 		newTokenCommand(environ),
 	)
+
 	root.AddCommand(
 		&cobra.Command{Use: "exit-codes", Short: "What each exit code means", Long: exitCodesHelp},
 		newDocsCommand(),

@@ -167,6 +167,7 @@ func TestTargetSelectsPrefix(t *testing.T) {
 			t.Errorf("%s: %+v %v", target, l, err)
 		}
 	}
+
 	l, err := new(lakeFlags).open(&cobra.Command{}, env, nil)
 	if err != nil || l.location.Bucket != "other" || l.options.Prefix != "root" {
 		t.Errorf("without a target: %+v %v", l, err)
@@ -185,6 +186,7 @@ func TestInvalidSettingsFailStartup(t *testing.T) {
 	if !errors.As(err, &exit) || exit.ExitCode() != config.ExitCode {
 		t.Errorf("%v", err)
 	}
+
 	const fatal = "ERROR boot: FATAL: QUEEN_S3_EMBEDDED=true: "
 	want := []string{
 		"WARN boot: QUEEN_S3_BUKET is not a setting, and is ignored; did you mean QUEEN_S3_BUCKET?\n",
@@ -227,6 +229,7 @@ func startQueen(t *testing.T, env ...string) *process {
 	c := selfCommand(t, "queen", append([]string{
 		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + t.TempDir(),
 	}, env...)...)
+
 	pipe, err := c.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -234,6 +237,7 @@ func startQueen(t *testing.T, env ...string) *process {
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	r := &process{Cmd: c, stderr: bufio.NewReader(pipe)}
 	for r.url == "" {
 		line, err := r.stderr.ReadString('\n')
@@ -308,12 +312,14 @@ func TestUnusableDataDirFailsStartup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	lines := bufio.NewReader(pipe)
 	for line := ""; !strings.Contains(line, "listening url="); {
 		if line, err = lines.ReadString('\n'); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := os.Symlink(dataDir, linkDir+"/data"); err != nil {
 		t.Fatal(err)
 	}
@@ -327,10 +333,12 @@ func TestUnusableDataDirFailsStartup(t *testing.T) {
 			t.Errorf("exit code %d\n%s", c.ProcessState.ExitCode(), text)
 		}
 	}
+
 	checkFails(linkDir+"/data", " is in use by another process")
 	_ = r.Process.Kill()
 	_, _ = io.Copy(io.Discard, pipe)
 	_ = r.Wait()
+
 	if err := os.WriteFile(dataDir+"/FORMAT", []byte("queen data 11\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -345,6 +353,7 @@ func TestSecondSignalForcesExit(t *testing.T) {
 	if result := request(t, r, "POST", "/api/v1/push", push); !strings.HasPrefix(result, "201 ") {
 		t.Fatal(result)
 	}
+
 	// Post returns as soon as the response headers arrive.
 	resp, err := http.Post(r.url+"/api/v1/fetch", "application/json",
 		strings.NewReader(`{"entries":[{"queue":"q","partition":"p","offset":0}]}`))
@@ -352,6 +361,7 @@ func TestSecondSignalForcesExit(t *testing.T) {
 		t.Fatal(resp, err)
 	}
 	defer resp.Body.Close()
+
 	if err := r.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
@@ -361,6 +371,7 @@ func TestSecondSignalForcesExit(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := r.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}

@@ -52,16 +52,19 @@ func newMoveCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&continuing, "continue", false, "mirror only the records that are not in the old lake")
 	cmd.Flags().BoolVar(&again, "again", false, "mirror again what the log still has")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show what the new lake would lack, and change nothing")
+
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if continuing == again {
 			return usagef("give either --continue (only new records go to the new lake) or --again " +
 				"(all records that the log still has)")
 		}
+
 		req.Sink = args[0]
 		req.Mode = sinkadmin.MoveContinue
 		if again {
 			req.Mode = sinkadmin.MoveAgain
 		}
+
 		var resp sinkadmin.MoveResponse
 		if !req.DryRun && !isConfirmed(cmd) {
 			trial := req
@@ -75,9 +78,11 @@ func newMoveCommand(environ []string) *cobra.Command {
 			}
 			req.To = resp.To.Lake
 		}
+
 		if err := postAndWait(ctx, c, sinkadmin.MovePath, req, &resp); err != nil {
 			return err
 		}
+
 		return report(cmd, resp, func(w io.Writer) {
 			printLeftBehind(w, resp)
 			if resp.DryRun {
@@ -118,6 +123,7 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 	addTenantFlag(cmd, &req.Tenant, "use the sink of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Sink, "sink", "", "the `NAME` of the sink, if several are registered")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "count the records, and change nothing")
+
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
 		var resp sinkadmin.RemirrorResponse
@@ -133,9 +139,11 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 				return err
 			}
 		}
+
 		if err := postAndWait(ctx, c, sinkadmin.RemirrorPath, req, &resp); err != nil {
 			return err
 		}
+
 		return report(cmd, resp, func(w io.Writer) {
 			printContents(w, resp.QueueContents, "the lake")
 			if resp.DryRun {

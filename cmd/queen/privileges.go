@@ -34,6 +34,7 @@ func dropPrivileges(args, environ []string, stderr io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("QUEEN_RUN_AS: %w", err)
 	}
+
 	var chownErr error
 	cmd, _, err := newRootCommand(environ).Find(args)
 	if dir != "" && err == nil && slices.Contains([]string{"queen", "serve", "dev", "check", "restore"}, cmd.Name()) {
@@ -43,6 +44,7 @@ func dropPrivileges(args, environ []string, stderr io.Writer) error {
 		return fmt.Errorf("cannot continue as user %d (QUEEN_RUN_AS): %w: start the container with --user %s, "+
 			"or set QUEEN_RUN_AS to an empty value to stay root", user.UID, err, user)
 	}
+
 	// The directory may be writable even if its owner cannot be changed.
 	if chownErr != nil && unix.Access(dir, unix.W_OK) != nil {
 		fmt.Fprintf(stderr, "queen: warning: cannot give the data directory to user %d: %v\n", user.UID, chownErr)

@@ -55,6 +55,7 @@ func newPushCommand(environ []string) *cobra.Command {
 		Example:    pushExamples,
 		Args:       exactArgs(1, "QUEUE"),
 	})
+
 	flags := cmd.Flags()
 	flags.StringVarP(&opts.Partition, "partition", "p", "", "`name` of the partition (default: Default)")
 	flags.StringVar(&opts.PartitionField, "partition-field", "", "JSON `field` with the partition, such as user.id")
@@ -64,6 +65,7 @@ func newPushCommand(environ []string) *cobra.Command {
 	flags.BoolVar(&opts.JSONL, "jsonl", false, "push each line as a record, even if the only line is an array")
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
 	cmd.MarkFlagsMutuallyExclusive("id", "id-field")
+
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		opts.Queue = args[0]
 		source := append(args, "-")[1]
@@ -79,11 +81,13 @@ func newPushCommand(environ []string) *cobra.Command {
 			return usagef("%.40q is a record: name a queue first; if the queue has this name, add - as FILE",
 				opts.Queue)
 		}
+
 		if opts.ID == "" && opts.IDField == "" {
 			opts.ID = strings.ToLower(rand.Text()[:16])
 		} else if window, known, _ := ingest.DedupWindow(ctx, c, opts.Queue); known && window == 0 {
 			warnf(cmd, "queue %q has dedupWindowSeconds=0, so it stores records with the same ID again", opts.Queue)
 		}
+
 		result, err := push(ctx, cmd, c, source, opts)
 		return errors.Join(reportPush(cmd, opts, result, err), explainPush(ctx, opts, result, err))
 	}
@@ -108,6 +112,7 @@ func push(
 	if opts.OneRecord {
 		return ingest.Push(ctx, to, strings.NewReader(source), opts)
 	}
+
 	if source != "-" {
 		opts.File = source
 	}
@@ -119,6 +124,7 @@ func push(
 		return ingest.Result{LastLine: opts.Skip}, err
 	}
 	defer input.Close()
+
 	var in io.Reader = input
 	if file, ok := in.(io.ReaderAt); ok && size > 0 {
 		in = io.NewSectionReader(file, 0, size)
@@ -133,6 +139,7 @@ func push(
 		opts.JSONL = true
 		return ingest.Push(ctx, to, in, opts)
 	}
+
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "pushing", size, terminal.Bytes)
 	defer bar.Close()
 	return ingest.Push(ctx, to, io.TeeReader(in, bar), opts)
@@ -148,6 +155,7 @@ func reportPush(cmd *cobra.Command, opts ingest.Options, result ingest.Result, f
 	if bad, ok := errors.AsType[*ingest.LineError](failure); ok {
 		value.BadLine = bad.Line
 	}
+
 	return report(cmd, value, func(w io.Writer) {
 		if failure != nil && result.Stored+result.Duplicates == 0 {
 			return
@@ -169,6 +177,7 @@ func explainPush(ctx context.Context, opts ingest.Options, result ingest.Result,
 	if err == nil {
 		return nil
 	}
+
 	code := exitFailed
 	bad, isBadLine := errors.AsType[*ingest.LineError](err)
 	switch {
@@ -180,6 +189,7 @@ func explainPush(ctx context.Context, opts ingest.Options, result ingest.Result,
 	case ctx.Err() != nil:
 		err = errInterrupted
 	}
+
 	if result.LastLine == opts.Skip && result.UnknownUntil == 0 {
 		return exitError{code: code, err: fmt.Errorf("%w\nNothing was stored.", err)} //nolint:staticcheck // sentences
 	}

@@ -37,6 +37,7 @@ func newQueueCommand(environ []string) *cobra.Command {
 		Example:    "  queen queue list\n  queen queue describe orders",
 	}
 	add := func(cmd *cobra.Command, do brokerAction) { parent.AddCommand(withBroker(environ, withJSON(cmd), do)) }
+
 	add(withAll(&cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
@@ -69,6 +70,7 @@ func newQueueCommand(environ []string) *cobra.Command {
 		Example:    "  queen queue configure orders retentionEnabled=true retentionSeconds=604800",
 		Args:       exactArgs(anyNumber, "QUEUE", "OPTION=VALUE"),
 	}, configureQueue)
+
 	remove := withConfirmation(&cobra.Command{
 		Use:     "delete QUEUE",
 		Aliases: []string{"rm"},
@@ -79,6 +81,7 @@ func newQueueCommand(environ []string) *cobra.Command {
 	})
 	remove.Flags().Bool("no-wait", false, "do not wait for the sink: what it has not mirrored yet is lost")
 	add(remove, deleteQueue)
+
 	parent.AddCommand(newColumnsCommand(environ), newGiveUpCommand(environ))
 	return parent
 }
@@ -89,11 +92,13 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		return err
 	}
 	slices.SortFunc(resp.Queues, func(a, b api.QueueInfo) int { return cmp.Compare(a.Name, b.Name) })
+
 	return report(cmd, orEmpty(resp.Queues), func(w io.Writer) {
 		if len(resp.Queues) == 0 {
 			fmt.Fprintln(w, `no queues: "queen push" and "queen queue create" make one`)
 			return
 		}
+
 		t := terminal.NewTable(w, "QUEUE", "PARTITIONS", "DEPTH", "PENDING", "LEASED", "DEAD LETTERS", "DISK")
 		queues, omitted := shorten(cmd, resp.Queues, func(q api.QueueInfo) bool { return q.Messages.DeadLetter > 0 })
 		for _, q := range queues {
@@ -121,6 +126,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	} else if err != nil {
 		return err
 	}
+
 	var options map[string]json.RawMessage
 	if err := json.Unmarshal(q.Options, &options); err != nil {
 		return err
@@ -129,6 +135,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	if options["columns"] == nil {
 		options["columns"] = []byte("[]")
 	}
+
 	// Print the warnings after the tables, which may be long.
 	defer warnAboutOptions(cmd, q.Warnings)
 	return report(cmd, q, func(w io.Writer) {
@@ -145,6 +152,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 			t.Row("Oldest pending:", fmt.Sprintf("%s, for group %s in partition %s", b.Since, b.Group, b.Partition))
 		}
 		t.Flush()
+
 		fmt.Fprintln(w)
 		t = terminal.NewTable(w, "OPTION", "VALUE")
 		for _, name := range optionNames() {
@@ -155,6 +163,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 			t.Row(name, cmp.Or(string(options[name]), unset))
 		}
 		t.Flush()
+
 		if len(q.Partitions) == 0 {
 			return
 		}
@@ -177,6 +186,7 @@ func configureQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	if err != nil {
 		return err
 	}
+
 	create := cmd.Name() == "create"
 	if _, hasColumns := options["columns"]; hasColumns && !create {
 		return usagef(`a column cannot be removed: use "queen queue columns add", which checks the columns first`)
@@ -189,6 +199,7 @@ func configureQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	case existing == nil && !create:
 		return client.QueueNotFound(name)
 	}
+
 	resp, err := c.Configure(ctx, name, options)
 	if err != nil {
 		return err
@@ -275,6 +286,7 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args
 	if err := confirm(ctx, cmd, fmt.Sprintf("delete queue %q and its records (the lake stays)", args[0])); err != nil {
 		return err
 	}
+
 	var resp api.DeleteQueueResponse
 	path := client.QueuePath(args[0])
 	if cmd.Flag("no-wait").Value.String() == "true" {
@@ -286,6 +298,7 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args
 	if !resp.Existed {
 		return client.QueueNotFound(args[0])
 	}
+
 	return report(cmd, resp, func(w io.Writer) {
 		fmt.Fprintf(w, "deleted queue %s: its lake stays, and a new queue of this name adds to it\n",
 			terminal.Escape(args[0]))

@@ -65,12 +65,14 @@ func newReplayCommand(environ []string) *cobra.Command {
 		Long:    replayHelp,
 		Example: replayExamples,
 	})
+
 	source.register(withAll(cmd))
 	times.register(cmd, "replay the records")
 	flags := cmd.Flags()
 	flags.StringVar(&r.Into, "into", "", "push to the queue with this `name`; needs --queue")
 	flags.BoolVar(&r.Append, "append", false, "replay even if that mixes sources, leaves a gap or breaks the order")
 	flags.BoolVar(&dryRun, "dry-run", false, "show what the lake has for the range, and push nothing")
+
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if err := times.check(); err != nil {
 			return err
@@ -78,12 +80,14 @@ func newReplayCommand(environ []string) *cobra.Command {
 		if r.Into != "" && source.queue == "" {
 			return usagef("--into needs --queue")
 		}
+
 		r.From = times.from.or(record.Beginning)
 		r.To = times.to.or(math.MaxInt64)
 		l, err := source.open(cmd, environ, args)
 		if err != nil {
 			return err
 		}
+
 		queues, summary, err := lake.Windows(ctx, l.store, l.options, r.From, r.To)
 		switch {
 		case err != nil:
@@ -94,6 +98,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 		case slices.ContainsFunc(queues, func(q lake.Queue) bool { return q.Tenant != queues[0].Tenant }):
 			return usagef("the lake has several tenants, such as %s: select one with --tenant", queues[0].Tenant)
 		}
+
 		for _, q := range queues {
 			warnIncomplete(cmd, q)
 		}
@@ -103,6 +108,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 		if err := c.Retry(ctx, func() error { return checkNotMirrored(ctx, c, l, queues, r.Into) }); err != nil {
 			return err
 		}
+
 		r.Store = l.store
 		r.Lake = l.options
 		r.Broker = c
@@ -119,6 +125,7 @@ func checkNotMirrored(ctx context.Context, c *client.Client, l *openLake, queues
 	if err != nil {
 		return err
 	}
+
 	for _, q := range queues {
 		if q.Tenant != tenant || cmp.Or(into, q.Name) != q.Name || len(q.Windows) == 0 {
 			continue
@@ -166,6 +173,7 @@ func reportRange(cmd *cobra.Command, queues []lake.Queue) error {
 	for _, q := range queues {
 		rows = append(rows, map[string]any{"queue": q.Name, "windows": len(q.Windows), "maxRecords": countRecords(q)})
 	}
+
 	return report(cmd, map[string]any{"queues": rows}, func(w io.Writer) {
 		t := terminal.NewTable(w, "QUEUE", "WINDOWS", "RECORDS AT MOST")
 		shown, omitted := shorten(cmd, queues, nil)
@@ -181,6 +189,7 @@ func reportRange(cmd *cobra.Command, queues []lake.Queue) error {
 func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queues []lake.Queue) (failure error) {
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "replaying", countRecords(queues...), "records")
 	r.Advance = bar.Add
+
 	var results []replay.Result
 	for _, q := range queues {
 		result, err := r.Replay(ctx, q)
@@ -195,6 +204,7 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queu
 		}
 	}
 	bar.Close()
+
 	return errors.Join(failure, report(cmd, map[string]any{"queues": results}, func(w io.Writer) {
 		t := terminal.NewTable(w, "QUEUE", "INTO", "PUSHED", "ALREADY THERE")
 		for _, result := range results {
@@ -212,6 +222,7 @@ func explainReplay(ctx context.Context, r *replay.Replayer, err error) error {
 	} else if !r.Broker.IsTemporary(ctx, err) && !client.HasStatus(err, http.StatusInsufficientStorage) {
 		return err
 	}
+
 	// Print absolute times, because an age such as 6h would mean a later time in the next run.
 	var times string
 	if r.From != record.Beginning {

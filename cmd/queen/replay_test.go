@@ -85,9 +85,11 @@ func TestReplayEveryFormatAndLayout(t *testing.T) {
 				source.run(exitOK, `{"p":"b"}`+"\n"+`{"p":"a/é"}`, "push q --partition-field p")
 				source.run(exitOK, "1", "push other")
 				source.wait(8)
+
 				target, broker := startBroker(t, "QUEEN_ENCRYPTION_KEY="+strings.Repeat("ab", 32))
 				target = target.with(source.bucket...)
 				target.expect(exitOK, "queue create q encryptionEnabled=true")
+
 				target.expect(exitOK, "lake replay s3://lake", "other other 1 0 q q 7 0")
 				target.expectPayloads("q -p a/é", oddPayloads+`{"p":"a/é"}`+"\n")
 				target.expectPayloads("q -p b", `{"p":"b"}`+"\n")
@@ -170,12 +172,14 @@ func TestReplayOnlyContinuesItsTarget(t *testing.T) {
 					source.wait(int64(n + 1))
 				}
 			}
+
 			source.run(exitOK, "9", "push other")
 			source.wait(4)
 			stdout, _ := source.run(exitOK, "", "tail q")
 			for line := range strings.Lines(stdout) {
 				times = append(times, strings.Fields(line)[0])
 			}
+
 			const into = "lake replay s3://lake --queue q --into "
 			target, _ := startBroker(t)
 			target = target.with(source.bucket...)
@@ -244,6 +248,7 @@ func TestReplayStopsAtWhatItCannotPush(t *testing.T) {
 		source.run(exitOK, "", "push q "+writeFile(t, lines))
 		source.wait([]int64{1, 2, 504}[i])
 	}
+
 	target, _ := startBroker(t, "QUEEN_MAX_BODY_BYTES=20000")
 	without := func(text string) string {
 		return source.copy(func(key string, data []byte) []byte {
@@ -253,11 +258,13 @@ func TestReplayStopsAtWhatItCannotPush(t *testing.T) {
 			return data
 		})
 	}
+
 	target.expect(exitFailed, "lake replay "+without("/0000000002.json"), "windows 2 to 2 have no manifest")
 	target.expect(exitFailed, "lake replay "+source.copy(func(_ string, data []byte) []byte {
 		return bytes.Replace(data, []byte(":222}"), []byte(":223}"), 1)
 	}), "sha256 is")
 	target.expectPayloads("q", "111\n")
+
 	target.expect(exitOK, "lake replay "+without("/0000000003.json"), "q q 1 1", "leaving out 1 data object")
 	target.expect(exitFailed, "lake replay "+without("/_queen/"), "3 data objects but no manifest")
 	target.expect(exitFailed, "lake replay "+without("nothing"), "20002 bytes", "QUEEN_MAX_BODY_BYTES")

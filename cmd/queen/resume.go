@@ -43,6 +43,7 @@ func newResumeCommand(environ []string) *cobra.Command {
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "resume only this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
 	cmd.Flags().BoolVar(&req.AcceptLoss, "accept-loss", false, "also skip records that the lake lacks or may lack")
+
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 		var result sinkadmin.ResumeResponse
 		if err := postAndWait(ctx, c, sinkadmin.ResumePath, req, &result); err != nil {
@@ -67,6 +68,7 @@ func printResume(w io.Writer, resp sinkadmin.ResumeResponse) {
 		sinkadmin.Absent:  "NOT in the lake",
 		sinkadmin.Unknown: "may not be in the lake",
 	}
+
 	for _, q := range resp.Queues {
 		if q.Error != "" {
 			fmt.Fprintf(w, "queue %q: cannot resume: %s\n", q.Queue, q.Error)
@@ -75,6 +77,7 @@ func printResume(w io.Writer, resp sinkadmin.ResumeResponse) {
 				q.Queue, q.BrokerK, resumed, q.LakeK, q.TEnd)
 			fmt.Fprintf(w, "  %s %d record(s) from before that time\n", skipped, q.SkippedRecords)
 		}
+
 		for _, r := range q.Skipped {
 			fmt.Fprintf(w, "    partition %q: offsets %d to %d: %s\n", r.Partition, r.From, r.To, presence[r.InLake])
 		}
@@ -82,6 +85,7 @@ func printResume(w io.Writer, resp sinkadmin.ResumeResponse) {
 			fmt.Fprintf(w, "    and %d more range(s)\n", more)
 		}
 	}
+
 	switch {
 	case len(resp.Queues) == 0:
 		fmt.Fprintf(w, "nothing to resume: checked %d queue(s), and none is behind its lake\n", resp.Checked)

@@ -30,6 +30,7 @@ func newRolloutCommand() *cobra.Command {
 		Hidden:  true,
 	}
 	cmd.Flags().StringVar(&address, "listen", ":8080", "`address` of the readiness probe")
+
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 		api, err := rollout.InCluster()
 		if err != nil {
@@ -39,9 +40,11 @@ func newRolloutCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+
 		log := logline.Named(logline.New(cmd.ErrOrStderr(), false, time.Now), "rollout")
 		controller := &rollout.Controller{API: api, StatefulSet: args[0], Log: log}
 		server := &http.Server{Handler: controller, ReadTimeout: 10 * time.Second}
+
 		var serving sync.WaitGroup
 		defer serving.Wait()
 		defer server.Close()

@@ -67,6 +67,7 @@ type serveOptions struct {
 func (o serveOptions) lifecycle(n *node.Node) (open, closeNode func(context.Context) error) {
 	running, stop := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
+
 	open = func(ctx context.Context) error {
 		err := n.Open(ctx)
 		if err == nil && o.whileOpen != nil {
@@ -74,6 +75,7 @@ func (o serveOptions) lifecycle(n *node.Node) (open, closeNode func(context.Cont
 		}
 		return err
 	}
+
 	return open, func(ctx context.Context) error {
 		stop()
 		wg.Wait()
@@ -91,6 +93,7 @@ func serve(environ []string, stderr io.Writer, o serveOptions) int {
 	if err != nil {
 		return failStartup(logline.New(stderr, false, time.Now), err, exitConfig)
 	}
+
 	c, err := config.FromEnv(environ)
 	log, logOutput := openLog(stderr, c, now)
 	defer logOutput.Close(logFlushTimeout)
@@ -105,6 +108,7 @@ func serve(environ []string, stderr io.Writer, o serveOptions) int {
 		}
 		return failStartup(log, err, exitConfig)
 	}
+
 	if c.PprofAddr != "" {
 		stop, err := servePprof(c.PprofAddr, logline.Named(log, "queen"))
 		if err != nil {
@@ -112,10 +116,12 @@ func serve(environ []string, stderr io.Writer, o serveOptions) int {
 		}
 		defer stop()
 	}
+
 	grace := stopGrace
 	if c.Sink != nil {
 		grace += c.Sink.ShutdownGrace
 	}
+
 	for {
 		fatal := make(chan error, 1)
 		restart := make(chan struct{}, 1)
@@ -148,6 +154,7 @@ func serve(environ []string, stderr io.Writer, o serveOptions) int {
 		if err != nil {
 			return failStartup(log, err, exitFailed)
 		}
+
 		open, closeNode := o.lifecycle(n)
 		code := service{
 			open:    open,
@@ -189,6 +196,7 @@ func (s service) run() int {
 	defer cancel()
 	opened := make(chan error, 1)
 	go func() { opened <- s.open(openCtx) }()
+
 	select {
 	case err := <-opened:
 		if err != nil {
@@ -207,6 +215,7 @@ func (s service) run() int {
 			return s.close(ctx)
 		})
 	}
+
 	select {
 	case <-s.restart:
 		return s.closeForRestart()
@@ -228,12 +237,14 @@ func (s service) closeForRestart() int {
 	defer cancel(nil)
 	deadline := time.AfterFunc(restartGrace, func() { cancel(context.DeadlineExceeded) })
 	defer deadline.Stop()
+
 	stopping := false
 	s.onFirstSignal = func(sig os.Signal) {
 		deadline.Stop()
 		stopping = true
 		s.logSignal(sig)
 	}
+
 	code := s.awaitClose(func() error { return s.close(ctx) }, s.grace, exitOK)
 	if code != exitOK || stopping {
 		return code
@@ -283,6 +294,7 @@ func (s service) awaitClose(closeNode func() error, limit time.Duration, code in
 	logger := logline.Named(s.log, "queen")
 	done := make(chan error, 1)
 	go func() { done <- closeNode() }()
+
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	for {
@@ -304,6 +316,7 @@ func (s service) awaitClose(closeNode func() error, limit time.Duration, code in
 				timer.Reset(limit)
 				continue
 			}
+
 			logger.Warn().Str("signal", second.String()).Msg("forcing exit")
 			if sig, ok := second.(syscall.Signal); ok && code == exitOK {
 				return 128 + int(sig)

@@ -41,6 +41,7 @@ func TestServiceAlwaysExits(t *testing.T) {
 			return nil
 		}
 	}
+
 	type restartEvent struct{}
 	for _, c := range []struct {
 		name        string
@@ -95,6 +96,7 @@ func TestServiceAlwaysExits(t *testing.T) {
 				open: c.open(hang), close: c.close(hang), log: logline.New(&stdout, false, time.Now), signals: signals,
 				fatal: fatal, restart: restart, grace: grace,
 			}
+
 			start := time.Now()
 			code := make(chan int, 1)
 			go func() { code <- s.run() }()
@@ -109,9 +111,11 @@ func TestServiceAlwaysExits(t *testing.T) {
 					restart <- struct{}{}
 				}
 			}
+
 			if got, took := <-code, time.Since(start); got != c.code || took != c.after {
 				t.Errorf("%s: exit code %d after %s, want %d after %s", c.name, got, took, c.code, c.after)
 			}
+
 			lines := strings.Split(strings.TrimSuffix(stdout.String(), "\n"), "\n")
 			want := strings.Split(c.lines, "|")
 			if len(lines) != len(want) {

@@ -35,6 +35,7 @@ func newSettingsCommand(environ []string) *cobra.Command {
 	withAll(cmd)
 	cmd.Flags().BoolVar(&describe, "describe", false, "explain all settings, with their defaults and valid values")
 	cmd.MarkFlagsMutuallyExclusive("describe", "json")
+
 	cmd.RunE = action(func(_ context.Context, cmd *cobra.Command, args []string) error {
 		switch {
 		case len(args) > 0 && describe:
@@ -42,12 +43,14 @@ func newSettingsCommand(environ []string) *cobra.Command {
 		case describe:
 			return report(cmd, nil, func(w io.Writer) { fmt.Fprint(w, config.Table()) })
 		}
+
 		values, invalid := config.Effective(environ)
 		text := strings.ToUpper(strings.Join(args, ""))
 		values = slices.DeleteFunc(values, func(v config.Value) bool { return !strings.Contains(v.Name, text) })
 		if len(values) == 0 {
 			return usagef("no setting has %q in its name", text)
 		}
+
 		short := len(args) == 0 && shortens(cmd)
 		err := report(cmd, values, func(w io.Writer) { printSettings(w, values, short) })
 		if err != nil || invalid == nil {
@@ -70,6 +73,7 @@ func printSettings(w io.Writer, values []config.Value, short bool) {
 		fmt.Fprintf(w, "none of the %d settings is set: add --all to see their defaults, or --describe\n", total)
 		return
 	}
+
 	t := terminal.NewTable(w, "SETTING", "SOURCE", "VALUE")
 	for _, v := range values {
 		if v.Value == "" {
@@ -123,6 +127,7 @@ func newCheckCommand(environ []string) *cobra.Command {
 					invalid = append(invalid, &config.Error{Message: err.Error(), Settings: []string{"AWS_CA_BUNDLE"}})
 				}
 			}
+
 			checks := runChecks(ctx, c, invalid, hasSettings(environ))
 			code := exitOK
 			if !checks[0].OK {
@@ -130,6 +135,7 @@ func newCheckCommand(environ []string) *cobra.Command {
 			} else if slices.ContainsFunc(checks, node.CheckResult.Failed) {
 				code = exitFailed
 			}
+
 			result := map[string]any{"ok": code == exitOK, "checks": checks, "warnings": orEmpty(c.Warnings)}
 			if err := report(cmd, result, func(w io.Writer) { printChecks(w, checks, c.Warnings) }); err != nil {
 				return err
@@ -158,6 +164,7 @@ func printChecks(w io.Writer, checks []node.CheckResult, warnings []string) {
 	for _, warning := range warnings {
 		t.Row("warning", "settings", warning)
 	}
+
 	for _, r := range checks {
 		outcome := "ok"
 		switch {

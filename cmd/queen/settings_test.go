@@ -35,6 +35,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		_, err := os.Stat(filepath.Join(dir, "FORMAT"))
 		return fmt.Sprint(err == nil)
 	}
+
 	node := func(t *testing.T, r *process) string {
 		return between(request(t, r, "GET", "/status", ""), `"instance":"`, `"`)
 	}
@@ -51,6 +52,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 	block := func(t *testing.T, r *process) string {
 		return fmt.Sprint(strings.Contains(request(t, r, "GET", "/status", ""), `"s3":{`))
 	}
+
 	sink := []string{
 		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=q", "QUEEN_S3_ENDPOINT=http://" + freeport.Address(t),
 		"QUEEN_S3_REGION=r",
@@ -58,6 +60,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		"HOSTNAME=h-2",
 	}
 	with := func(more ...string) []string { return append(more, sink...) }
+
 	raft := fmt.Sprint(freeport.Reserve(t))
 	cluster := []string{
 		"QUEEN_RAFT_PEERS=1=127.0.0.1:" + raft + "/127.0.0.1:1", "QUEEN_RAFT_TOKEN=a-token-of-this-cluster",
@@ -77,6 +80,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 			}
 		}
 	}
+
 	listenAt := fmt.Sprint(freeport.Reserve(t))
 	reached := func(_ *testing.T, _ *process) string {
 		c, err := net.Dial("tcp", "127.0.0.1:"+listenAt)
@@ -85,6 +89,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		}
 		return fmt.Sprint(err == nil)
 	}
+
 	// pushEncrypted returns the status of a push to an encrypted queue, and whether the plaintext
 	// is on disk.
 	pushEncrypted := func(t *testing.T, r *process) string {
@@ -93,6 +98,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 			`{"items":[{"queue":"q","partition":"p","payload":"plain-to-be-seen"}]}`)
 		return fmt.Sprint(between(" "+text, " ", " "), " ", filesContain(t, dataDir(r), "plain-to-be-seen"))
 	}
+
 	debugLines := func(t *testing.T, r *process) string {
 		return fmt.Sprint(strings.Contains(strings.Join(r.lines, ""), " DEBUG "))
 	}
@@ -103,6 +109,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		}
 		return request(t, &process{url: url}, "GET", "/debug/pprof/goroutine", "")[:3]
 	}
+
 	return map[string][]settingCase{
 		"QUEEN_LOG_LEVEL":  {{nil, "false", debugLines}, {[]string{"QUEEN_LOG_LEVEL=debug"}, "true", debugLines}},
 		"QUEEN_PPROF_ADDR": {{nil, "404", profiles}, {[]string{"QUEEN_PPROF_ADDR=127.0.0.1:0"}, "200", profiles}},
@@ -258,6 +265,7 @@ func TestEveryBrokerSettingTakesEffect(t *testing.T) {
 			}
 		}
 	}
+
 	for env, list := range cases {
 		if !slices.Contains(known, env) {
 			t.Errorf("%s is not a broker setting", env)

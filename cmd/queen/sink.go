@@ -75,6 +75,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 		Short:      "List, flush, tune, move and unregister sinks, and acknowledge their losses",
 		Example:    "  queen sink list",
 	}
+
 	list := withJSON(&cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
@@ -83,6 +84,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 		Example: "  queen sink list",
 		Args:    cobra.NoArgs,
 	})
+
 	unregister := withJSON(&cobra.Command{
 		Use:     "unregister SINK",
 		Short:   "End the registration of a sink that is gone for good",
@@ -95,6 +97,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 	unregister.Flags().Bool("markers", false, "end only the registration of the sink's hour markers")
 	unregister.Flags().Bool("glue", false, "end only the registration of the sink's Glue database")
 	unregister.Flags().Bool("abandon", false, "unregister even though the lake lacks records of the queues")
+
 	concurrency := withJSON(&cobra.Command{
 		Use:     "concurrency [N]",
 		Short:   "Override the fetch concurrency of the whole cluster",
@@ -103,6 +106,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 		Args:    exactArgs(1),
 	})
 	concurrency.Flags().Bool("clear", false, "remove the override, so that each node uses its own setting again")
+
 	parent.AddCommand(
 		withBroker(environ, withAll(list), listSinks),
 		newFlushCommand(environ),
@@ -127,12 +131,14 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 	})
 	addTenantFlag(cmd, &req.Tenant, "the sink belongs to the tenant with this `UUID`, not to the default tenant")
 	cmd.Flags().StringVar(&req.Through, "through", "", "acknowledge the losses up to this `TIME` from the status")
+
 	acknowledge := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Sink = args[0]
 		var resp sinkadmin.AcknowledgeResponse
 		if err := c.Call(ctx, http.MethodPost, sinkadmin.AcknowledgePath, req, &resp); err != nil {
 			return err
 		}
+
 		// A mistyped name has no losses either. The route of the sinks lists only the caller's own.
 		if resp.AcknowledgedRecords+resp.RemainingRecords == 0 && req.Tenant == "" {
 			registered, err := c.Log().Sinks(ctx)
@@ -144,6 +150,7 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 					req.Sink)
 			}
 		}
+
 		err := report(cmd, resp, func(w io.Writer) { printLosses(w, req, resp) })
 		if err == nil && req.Through != "" && resp.RemainingRecords > 0 {
 			return errors.New("more records have been lost since that time")
@@ -161,6 +168,7 @@ func printLosses(w io.Writer, req sinkadmin.AcknowledgeRequest, resp sinkadmin.A
 		fmt.Fprintf(w, "sink %q has no unacknowledged losses\n", req.Sink)
 		return
 	}
+
 	t := terminal.NewTable(w, "QUEUE", "RECORDS", "MISSING FROM", "LAST LOSS")
 	for _, loss := range resp.Remaining {
 		place := "lake"
@@ -170,6 +178,7 @@ func printLosses(w io.Writer, req sinkadmin.AcknowledgeRequest, resp sinkadmin.A
 		t.Row(loss.Queue, loss.Records, place, loss.Last)
 	}
 	t.Flush()
+
 	req.Through = resp.Through
 	fmt.Fprintf(w, "%d lost record(s) are unacknowledged. To acknowledge them, run:\n  %s\n",
 		resp.RemainingRecords, health.AcknowledgeCommand(req))
@@ -180,6 +189,7 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	if clearing == (len(args) == 1) {
 		return usagef("give either a number or --clear; `queen status` shows the current fetch concurrency")
 	}
+
 	var resp api.FetchConcurrencyResponse
 	if clearing {
 		if err := c.Call(ctx, http.MethodDelete, api.FetchConcurrencyPath, nil, &resp); err != nil {
@@ -189,6 +199,7 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 			fmt.Fprintln(w, "override cleared: new windows use each node's QUEEN_S3_FETCH_CONCURRENCY")
 		})
 	}
+
 	n, err := strconv.Atoi(args[0])
 	if err != nil {
 		return usagef("the fetch concurrency must be a whole number, not %q", args[0])
@@ -231,6 +242,7 @@ func printSinks(cmd *cobra.Command, w io.Writer, resp sinkadmin.SinksResponse) {
 		fmt.Fprintln(w, "no sink is registered")
 		return
 	}
+
 	t := terminal.NewTable(w, "SINK", "LAKE", "START", "SINCE", "QUEUES")
 	for _, r := range resp.Sinks {
 		for _, s := range r.Selections {
@@ -248,6 +260,7 @@ func printSinks(cmd *cobra.Command, w io.Writer, resp sinkadmin.SinksResponse) {
 		}
 	}
 	t.Flush()
+
 	var on, off []string
 	for _, queue := range slices.Sorted(maps.Keys(resp.Options)) {
 		o := resp.Options[queue]

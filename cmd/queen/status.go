@@ -59,19 +59,23 @@ func newStatusCommand(environ []string) *cobra.Command {
 			"  queen status --broker 10.0.0.2:6632 --json | jq '.problems[].cause'",
 		Args: cobra.NoArgs,
 	})
+
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "repeat every two seconds; with --json, print one line each time")
 	cmd.Flags().StringVar(&search, "search", "", "show only queues whose names contain this `text`")
 	cmd.Flags().UintVar(&limit, "limit", 20, "show at most this `number` of queues, up to 200")
 	cmd.Flags().Bool("all", false, "show all problems, sinks and tables, also on a terminal")
 	addTenantFlag(cmd, &tenant, "as an operator, show the queues of the tenant with this `UUID`")
+
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 		if limit == 0 || limit > 200 {
 			return usagef(`--limit must be from 1 to 200: "queen queue list" shows all queues`)
 		}
+
 		query := url.Values{"tenant": {tenant}, "search": {search}, "limit": {fmt.Sprint(limit)}}
 		if watch {
 			return watchStatus(ctx, cmd, c, query)
 		}
+
 		s, err := readStatus(ctx, c, query)
 		if err == nil {
 			err = report(cmd, s, func(w io.Writer) { s.write(cmd, w) })
@@ -89,6 +93,7 @@ func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clus
 	if err := c.Get(ctx, api.ConsolePath+"overview?"+query.Encode(), &s.Overview); err != nil {
 		return s, err
 	}
+
 	s.Healthy = len(s.Problems) == 0
 	node := *c.URL()
 	node.User = nil
@@ -113,6 +118,7 @@ func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, quer
 		if terminal.Is(cmd.OutOrStdout()) && !wantsJSON(cmd) && ctx.Err() == nil {
 			fmt.Fprint(cmd.OutOrStdout(), clearScreen)
 		}
+
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -127,6 +133,7 @@ func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, quer
 				fmt.Fprintln(w)
 			})
 		}
+
 		if client.HasStatus(err, 401) || client.HasStatus(err, 403) {
 			return exitWith(exitFailed)
 		}
@@ -145,6 +152,7 @@ func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
 	default:
 		fmt.Fprintln(w, "Healthy")
 	}
+
 	problems, omitted := shortenTo(cmd, s.Problems, maxProblemsShown, func(p health.Problem) bool {
 		return p.Severity == health.SeverityError
 	})
@@ -155,6 +163,7 @@ func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
 		fmt.Fprintln(w)
 	}
 	printOmitted(w, omitted, "problem(s)", "with the severity ERROR")
+
 	if len(s.Nodes) > 0 {
 		writeNodes(w, s.Nodes)
 	}
@@ -171,6 +180,7 @@ func (s clusterStatus) writeProblem(w io.Writer, p health.Problem) {
 			fmt.Fprintf(w, "  %-12s%s\n", label, terminal.Escape(text))
 		}
 	}
+
 	if p.Tenant != s.Tenant {
 		line("Tenant:", p.Tenant)
 	}
@@ -195,15 +205,18 @@ func writeNodes(w io.Writer, nodes []health.Node) {
 		if !n.Voter && role == "follower" {
 			role = "learner"
 		}
+
 		note := cmp.Or(n.Error, n.Failure)
 		if n.DiskFull {
 			note = cmp.Or(note, "disk full")
 		}
+
 		var size, free string
 		if n.DiskUsedBytes+n.DiskFreeBytes > 0 {
 			size = health.FormatBytes(n.DiskUsedBytes + n.DiskFreeBytes)
 			free = health.FormatBytes(n.DiskFreeBytes)
 		}
+
 		if n.Error != "" {
 			table.Row(n.ID, role, "", "", "", "", "", note)
 		} else {
@@ -219,6 +232,7 @@ func writeSinks(cmd *cobra.Command, w io.Writer, sinks []health.Sink) {
 		fmt.Fprintln(w, "No sink is set up, so nothing is mirrored.")
 		return
 	}
+
 	table := terminal.NewTable(w,
 		"SINK", "LAKE", "FORMAT", "QUEUES", "FETCH CONCURRENCY", "MIRRORED", "LAKE LAG", "STATE")
 	shown, omitted := shorten(cmd, sinks, func(s health.Sink) bool { return s.Severity != "" })
@@ -232,6 +246,7 @@ func writeSinks(cmd *cobra.Command, w io.Writer, sinks []health.Sink) {
 		case s.Severity == "" && len(s.Links) > 0:
 			state = "ok, slow link"
 		}
+
 		lake := ""
 		if s.Bucket != "" {
 			lake = "s3://" + s.Bucket + "/" + s.Prefix
@@ -241,6 +256,7 @@ func writeSinks(cmd *cobra.Command, w io.Writer, sinks []health.Sink) {
 	}
 	table.Flush()
 	printOmitted(w, omitted, "sinks", "with problems")
+
 	for _, s := range shown {
 		for _, link := range s.Links {
 			from := ""
@@ -251,6 +267,7 @@ func writeSinks(cmd *cobra.Command, w io.Writer, sinks []health.Sink) {
 				terminal.Escape(cmp.Or(s.Cluster, s.Name)), from, link.Rate())
 		}
 	}
+
 	for _, s := range sinks {
 		if g := s.Glue; g != nil {
 			fmt.Fprintf(w, "Glue database %s: lag %s\n", terminal.Escape(g.Database), formatSeconds(&g.LagSeconds))
@@ -264,6 +281,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 		fmt.Fprintln(w, "No queues found.")
 		return
 	}
+
 	table := terminal.NewTable(w, "QUEUE", "PUSHED/S", "DEPTH", "DISK", "CONSUMER LAG", "DEAD LETTERS",
 		"WINDOW", "MIRRORED", "LAKE LAG", "OWNER", "STATE")
 	for _, q := range page.Queues {
@@ -272,6 +290,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 		if q.Slowest != nil {
 			consumerLag = fmt.Sprint(q.Slowest.Lag)
 		}
+
 		if m := q.Mirror; m != nil {
 			lag = formatSeconds(m.LagSeconds)
 			owner = m.Owner
@@ -288,6 +307,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 				state = strings.ToLower(m.Problem.Label)
 			}
 		}
+
 		for _, p := range q.Problems {
 			state += ", " + strings.ToLower(p.Label)
 		}
@@ -295,6 +315,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 			q.DeadLetters, window, throughput, lag, owner, state)
 	}
 	table.Flush()
+
 	if more := page.Total - len(page.Queues); more > 0 {
 		fmt.Fprintf(w, "and %d more: use --search or --limit\n", more)
 	}
@@ -322,6 +343,7 @@ func writeTables(cmd *cobra.Command, w io.Writer, queues []console.Queue) {
 	if len(queues) == 0 {
 		return
 	}
+
 	fmt.Fprintln(w)
 	table := terminal.NewTable(w, "ICEBERG TABLE", "SNAPSHOT", "RECORDS", "WINDOWS BEHIND", "EXCLUDED RECORDS")
 	shown, omitted := shortenTo(cmd, queues, maxTablesShown, func(q console.Queue) bool {
@@ -333,6 +355,7 @@ func writeTables(cmd *cobra.Command, w io.Writer, queues []console.Queue) {
 	}
 	table.Flush()
 	printOmitted(w, omitted, "table(s) of these queues", "behind or incomplete")
+
 	for _, q := range queues {
 		t := q.Mirror.Iceberg
 		if t.CompactionError != "" {
@@ -362,6 +385,7 @@ func formatConcurrency(c health.FetchConcurrency) string {
 	if c.Effective == 0 {
 		return ""
 	}
+
 	var notes []string
 	if c.Override != 0 {
 		notes = append(notes, fmt.Sprint("override: ", c.Override))

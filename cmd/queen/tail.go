@@ -42,6 +42,7 @@ func newTailCommand(environ []string) *cobra.Command {
 		Example:    tailExamples,
 		Args:       exactArgs(0, "QUEUE"),
 	}
+
 	flags := cmd.Flags()
 	flags.IntVarP(&opts.Last, "lines", "n", 10, "print the last `N` records")
 	times.register(cmd, "print the records")
@@ -50,6 +51,7 @@ func newTailCommand(environ []string) *cobra.Command {
 	addRecordFormatFlags(cmd)
 	cmd.MarkFlagsMutuallyExclusive("lines", "from")
 	cmd.MarkFlagsMutuallyExclusive("follow", "to")
+
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if opts.Last < 0 {
 			return usagef("--lines must not be negative")
@@ -57,12 +59,14 @@ func newTailCommand(environ []string) *cobra.Command {
 		if err := times.check(); err != nil {
 			return err
 		}
+
 		opts.Queue = args[0]
 		opts.From = times.from.at
 		opts.To = times.to.at
 		if err := warnIfRemoved(ctx, cmd, c, opts.Queue, cmp.Or(times.from.or(0), times.to.or(0))); err != nil {
 			return err
 		}
+
 		printed := 0
 		err := tail.Read(ctx, c, opts, func(records []tail.Record) error {
 			printed += len(records)
@@ -104,6 +108,7 @@ func printRecords(cmd *cobra.Command, records []tail.Record) error {
 		}
 		text = append(text, '\n')
 	}
+
 	_, err := payloadOutput(cmd).Write(text)
 	return err
 }

@@ -74,6 +74,7 @@ func newTenantCommand(environ []string) *cobra.Command {
 	}
 	flags := &controlFlags{environ: environ}
 	flags.register(parent)
+
 	list := withAll(&cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
@@ -89,6 +90,7 @@ func newTenantCommand(environ []string) *cobra.Command {
 		Example:    "  queen tenant describe acme",
 		Args:       exactArgs(0, "TENANT"),
 	}
+
 	provision := &cobra.Command{
 		Use:        "provision TENANT",
 		SuggestFor: []string{"add", "create"},
@@ -100,6 +102,7 @@ func newTenantCommand(environ []string) *cobra.Command {
 	provision.Flags().String("account", "", "the `slug` of the account that owns the tenant")
 	provision.Flags().String("uuid", "", "give the tenant this `UUID`, to continue an existing lake or existing queues")
 	provision.Flags().StringSlice("scopes", scopeNames(), "the `scopes` of the key")
+
 	status := &cobra.Command{
 		Use:        "status TENANT [STATUS]",
 		SuggestFor: []string{"block", "resume", "suspend"},
@@ -109,6 +112,7 @@ func newTenantCommand(environ []string) *cobra.Command {
 		Args:       exactArgs(1, "TENANT"),
 	}
 	status.Flags().Bool("account", false, "TENANT is the slug of an account, whose status applies to all its tenants")
+
 	quotas := &cobra.Command{
 		Use:     "quotas TENANT [QUOTA=VALUE...]",
 		Aliases: []string{"quota"},
@@ -125,6 +129,7 @@ func newTenantCommand(environ []string) *cobra.Command {
 		Example:    "  queen tenant status globex deleting --account\n  queen tenant delete-account globex",
 		Args:       exactArgs(0, "ACCOUNT"),
 	})
+
 	parent.AddCommand(
 		flags.with(list, listTenants),
 		flags.with(describe, describeTenant),
@@ -181,6 +186,7 @@ func (f *controlFlags) newClient(ctx context.Context, cmd *cobra.Command) (_ *cl
 	default:
 		opts.ControlPlaneToken, err = config.ClientControlPlaneToken(f.environ)
 	}
+
 	if err == nil && !opts.ControlPlaneToken.Set() {
 		err = errors.New("the control plane needs its token: set QUEEN_PROXY_CP_TOKEN or --token-file")
 	}
@@ -205,6 +211,7 @@ func readSecret(ctx context.Context, cmd *cobra.Command, flag string) (secret.St
 		}
 		done <- err
 	}()
+
 	select {
 	case <-ctx.Done():
 		return "", errInterrupted
@@ -271,11 +278,13 @@ func listTenants(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []
 	if err != nil {
 		return err
 	}
+
 	return report(cmd, orEmpty(tenants), func(w io.Writer) {
 		if len(tenants) == 0 {
 			fmt.Fprintln(w, `no tenants: "queen tenant provision" creates one`)
 			return
 		}
+
 		t := terminal.NewTable(w, "TENANT", "ACCOUNT", "STATUS", "UUID", "CREATED")
 		shown, omitted := shorten(cmd, tenants, func(c *controlplane.ClusterInfo) bool {
 			return c.EffectiveStatus != controlplane.StatusActive
@@ -306,6 +315,7 @@ func describeTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	if err := c.Get(ctx, tenantPath(args[0])+"/usage", &usage); err != nil {
 		return err
 	}
+
 	return report(cmd, map[string]any{"cluster": tenant, "usage": usage}, func(w io.Writer) {
 		t := terminal.NewTable(w)
 		t.Row("Tenant:", tenant.Slug)
@@ -328,6 +338,7 @@ func provisionTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, 
 	if err != nil {
 		return err
 	}
+
 	account := cmd.Flag("account").Value.String()
 	req := controlplane.ProvisionRequest{
 		TenantSlug:   cmp.Or(account, args[0]),
@@ -335,6 +346,7 @@ func provisionTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, 
 		BrokerTenant: cmd.Flag("uuid").Value.String(),
 		Scopes:       scopes,
 	}
+
 	var resp controlplane.ProvisionResponse
 	if account != "" {
 		err := c.Get(ctx, accountPath(account), &resp.Tenant)
@@ -350,6 +362,7 @@ func provisionTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, 
 	if err != nil {
 		return err
 	}
+
 	created := fmt.Sprintf("created tenant %s in account %s, with", resp.Cluster.Slug, resp.Tenant.Slug)
 	return reportKey(cmd, resp, resp.Key, created)
 }
@@ -383,6 +396,7 @@ func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 		req := controlplane.StatusRequest{Status: controlplane.Status(args[1])}
 		return c.Call(ctx, http.MethodPut, path+"/status", req, response)
 	}
+
 	if ofAccount, _ := cmd.Flags().GetBool("account"); ofAccount {
 		var account controlplane.Tenant
 		if err := call(accountPath(args[0]), &account); err != nil {
@@ -392,6 +406,7 @@ func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 			fmt.Fprintf(w, "account %s is %s\n", account.Slug, account.Status)
 		})
 	}
+
 	var tenant controlplane.ClusterInfo
 	if err := call(tenantPath(args[0]), &tenant); err != nil {
 		return err
@@ -416,6 +431,7 @@ func tenantQuotas(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 			return err
 		}
 	}
+
 	var usage controlplane.Usage
 	if err := c.Get(ctx, path+"/usage", &usage); err != nil {
 		return err
@@ -430,6 +446,7 @@ func setQuotas(q *controlplane.Quotas, args []string) error {
 		"requests_per_second": &q.RequestsPerSecond,
 		"bytes_per_second":    &q.BytesPerSecond,
 	}
+
 	seen := map[string]bool{}
 	for _, arg := range args {
 		name, value, hasValue := strings.Cut(arg, "=")
@@ -477,6 +494,7 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		return fmt.Errorf(`account %s is %s: first run "queen tenant status %[1]s deleting --account"`,
 			account.Slug, account.Status)
 	}
+
 	tenants, err := allTenants(ctx, c)
 	if err != nil {
 		return err
@@ -491,6 +509,7 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	if err := confirm(ctx, cmd, change); err != nil {
 		return err
 	}
+
 	// Use the account's ID, because a new account may take over the slug in the meantime.
 	path := accountPath(account.ID)
 	if err := purgeAccount(ctx, cmd, c, path); err != nil {
@@ -500,6 +519,7 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	if err := c.Call(ctx, http.MethodDelete, path, nil, &resp); err != nil {
 		return err
 	}
+
 	return report(cmd, resp, func(w io.Writer) {
 		fmt.Fprintf(w, "deleted account %s and %s\n", account.Slug, terminal.Count(len(owned), "tenant"))
 	})
@@ -516,6 +536,7 @@ func purgeAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, pat
 		if resp.WaitingForSink == "" {
 			continue
 		}
+
 		if resp.WaitingForSink != waitingFor {
 			waitingFor = resp.WaitingForSink
 			fmt.Fprintf(cmd.ErrOrStderr(), "waiting for the sink of tenant %s to stop\n", terminal.Escape(waitingFor))

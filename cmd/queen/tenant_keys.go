@@ -28,6 +28,7 @@ func newKeysCommand(flags *controlFlags) *cobra.Command {
 		Short:   "Create, list and revoke the API keys of a tenant",
 		Example: "  queen tenant keys list acme",
 	}
+
 	create := &cobra.Command{
 		Use:     "create TENANT --scopes SCOPES",
 		Short:   "Create an API key",
@@ -38,6 +39,7 @@ func newKeysCommand(flags *controlFlags) *cobra.Command {
 	create.Flags().String("name", "", "a `name` that says who uses the key")
 	create.Flags().StringSlice("scopes", nil, "the `scopes` of the key (required): "+strings.Join(scopeNames(), ", "))
 	completeFlag(create, "scopes", scopeNames())
+
 	list := &cobra.Command{
 		Use:     "list TENANT",
 		Aliases: []string{"ls"},
@@ -52,6 +54,7 @@ func newKeysCommand(flags *controlFlags) *cobra.Command {
 		Example:    "  queen tenant keys revoke acme 01a1007b-855d-7001-8107-adfdabd3e51c",
 		Args:       exactArgs(0, "TENANT", "KEY_ID"),
 	})
+
 	parent.AddCommand(flags.with(create, createKey), flags.with(list, listKeys), flags.with(revoke, revokeKey))
 	return parent
 }
@@ -104,11 +107,13 @@ func listKeys(ctx context.Context, cmd *cobra.Command, c *client.Client, args []
 	if err := c.Get(ctx, tenantPath(args[0])+"/keys", &resp); err != nil {
 		return err
 	}
+
 	return report(cmd, resp.Keys, func(w io.Writer) {
 		if len(resp.Keys) == 0 {
 			fmt.Fprintln(w, `no keys: "queen tenant keys create" makes one`)
 			return
 		}
+
 		t := terminal.NewTable(w, "KEY ID", "NAME", "SCOPES", "CREATED")
 		for _, key := range resp.Keys {
 			t.Row(key.ID, key.Name, strings.Trim(fmt.Sprint(key.Scopes), "[]"), key.CreatedAt)
@@ -124,15 +129,18 @@ func revokeKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args [
 	if err := c.Get(ctx, tenantPath(args[0])+"/keys", &list); err != nil {
 		return err
 	}
+
 	i := slices.IndexFunc(list.Keys, func(key controlplane.Key) bool { return key.ID == args[1] })
 	// The error does not quote the ID, because the user may have passed the secret key by mistake.
 	if i < 0 {
 		return fmt.Errorf(`tenant %q has no key with this ID: "queen tenant keys list" shows the IDs`, args[0])
 	}
+
 	key := list.Keys[i]
 	if err := confirm(ctx, cmd, fmt.Sprintf("revoke key %s (%q) of tenant %q", key.ID, key.Name, args[0])); err != nil {
 		return err
 	}
+
 	var resp controlplane.DeleteResponse
 	if err := c.Call(ctx, http.MethodDelete, keysPath+"/"+key.ID, nil, &resp); err != nil {
 		return err

@@ -45,6 +45,7 @@ func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 		Short:   "Show, set and delete the sink of a tenant",
 		Example: "  queen tenant sink show acme",
 	}
+
 	show := &cobra.Command{
 		Use:        "show TENANT",
 		SuggestFor: []string{"describe", "get"},
@@ -52,6 +53,7 @@ func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 		Example:    "  queen tenant sink show acme",
 		Args:       exactArgs(0, "TENANT"),
 	}
+
 	setHelp := setSinkHelp
 	for names := range slices.Chunk(sinkFieldNames(), 6) {
 		setHelp += "\n  " + strings.Join(names, ", ")
@@ -67,6 +69,7 @@ func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 		Args: exactArgs(anyNumber, "TENANT"),
 	}
 	set.Flags().String("secret-key-file", "", "`file` that holds the S3 secret key, or - for standard input")
+
 	remove := withConfirmation(&cobra.Command{
 		Use:     "delete TENANT",
 		Aliases: []string{"rm"},
@@ -75,6 +78,7 @@ func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 		Example: "  queen tenant sink delete acme",
 		Args:    exactArgs(0, "TENANT"),
 	})
+
 	set.Flags().Bool("abandon", false, "drop queues even though the lake lacks records of them")
 	remove.Flags().Bool("abandon", false, "delete the sink even though the lake lacks records")
 	parent.AddCommand(flags.with(show, showSink), flags.with(set, setSink), flags.with(remove, deleteSink))
@@ -171,6 +175,7 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 	if len(changes) == 0 && !hasSecret {
 		return usagef("give SETTING=VALUE or --secret-key-file")
 	}
+
 	// The PUT replaces all settings, so start from the current settings.
 	path := tenantPath(args[0]) + "/s3"
 	sink := controlplane.SinkResponse{Enabled: true, Config: json.RawMessage("{}")}
@@ -181,6 +186,7 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 	if err != nil {
 		return err
 	}
+
 	oldAccessKey := settings["accessKey"]
 	maps.Copy(settings, changes)
 	maps.DeleteFunc(settings, func(_ string, value any) bool { return value == nil })
@@ -194,6 +200,7 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 	case !sink.SecretKeySet || settings["accessKey"] != oldAccessKey:
 		return usagef("a new sink or a new accessKey needs its secret key: add --secret-key-file")
 	}
+
 	path += "?abandon=" + cmd.Flag("abandon").Value.String()
 	if err := c.Call(ctx, http.MethodPut, path, settings, &sink); err != nil {
 		return err
@@ -211,6 +218,7 @@ func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 		return fmt.Errorf("%s: first stop the pushes (`queen tenant status %s push_blocked`) and let the enabled "+
 			"sink catch up; or add --abandon to leave the records out of the lake", trial.Unmirrored, args[0])
 	}
+
 	if err := confirm(ctx, cmd, fmt.Sprintf("delete the sink of tenant %q and its settings", args[0])); err != nil {
 		return err
 	}
@@ -220,6 +228,7 @@ func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	if !resp.Removed {
 		return fmt.Errorf("tenant %q has no sink", args[0])
 	}
+
 	return report(cmd, resp, func(w io.Writer) {
 		fmt.Fprintln(w, "deleted the sink of tenant", resp.Cluster)
 		printUnmirrored(w, resp.Unmirrored)

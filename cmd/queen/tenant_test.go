@@ -72,6 +72,7 @@ func TestTenantSinkKeepsItsOtherSettingsAndHidesItsSecret(t *testing.T) {
 	sh.run(exitOK, "", "tenant provision acme")
 	const create = "tenant sink set acme endpoint=http://127.0.0.1:1 region=r bucket=lake queues=* accessKey=key " +
 		"maxWindowMs=5000 format=parquet enabled=false"
+
 	for _, c := range []struct {
 		code       int
 		line, want string

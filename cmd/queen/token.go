@@ -44,6 +44,7 @@ func newTokenCommand(environ []string) *cobra.Command {
 			"  queen token --role write-only --queues orders --subject checkout --ttl 90d",
 		Args: cobra.NoArgs,
 	})
+
 	cmd.Flags().StringVar(&role, "role", "admin",
 		"`role`: admin, read-write, consume, read-only, write-only or metrics")
 	lists := cmd.Flags().StringArray("queues", nil,
@@ -57,11 +58,13 @@ func newTokenCommand(environ []string) *cobra.Command {
 		return nil
 	})
 	completeFlag(cmd, "role", slices.Sorted(maps.Keys(config.JWT{}.Roles())))
+
 	cmd.RunE = action(func(_ context.Context, cmd *cobra.Command, _ []string) error {
 		signer, err := newSigner(environ, "--role", role, exitUsage)
 		if err != nil {
 			return err
 		}
+
 		for _, list := range *lists {
 			for entry := range strings.SplitSeq(list, ",") {
 				queues = append(queues, strings.TrimSpace(entry))
@@ -110,6 +113,7 @@ func newSigner(environ []string, source, role string, code int) (jwtauth.Signer,
 		return jwtauth.Signer{}, exitError{code: code, err: fmt.Errorf("%s is %q: use one of %s",
 			source, role, strings.Join(slices.Sorted(maps.Keys(settings.Roles())), ", "))}
 	}
+
 	return jwtauth.Signer{
 		Algorithm: settings.Algorithms()[0],
 		Secret:    settings.Secret,

@@ -17,6 +17,7 @@ func TestVerifyFromSkipsOnlyWindowsThatWereWrittenEarlier(t *testing.T) {
 		l.run(exitOK, "1\n2", "push q -p p")
 		l.wait(2*n + 2)
 	}
+
 	isOf := func(key string, k int) bool { return strings.Contains(filepath.Base(key), fmt.Sprintf("%010d", k)) }
 	// aged copies the lake, as if its first two windows had been written two days ago.
 	aged := func(change func(key string, data []byte) []byte) string {
@@ -33,12 +34,14 @@ func TestVerifyFromSkipsOnlyWindowsThatWereWrittenEarlier(t *testing.T) {
 		}
 		return " " + dir
 	}
+
 	verify := "lake verify --broker " + l.broker.url + " --from "
 	intact := aged(func(_ string, data []byte) []byte { return data })
 	l.expect(exitOK, verify+"25h"+intact, "2 windows, 2 data objects, 4 records", "2 windows before --from")
 	l.expect(exitOK, verify+"0s"+intact, "1 window, 1 data object", "3 windows before --from")
 	l.expect(exitOK, verify+"3d"+intact, "4 windows")
 	l.expect(exitOK, verify+"0s s3://lake", "4 windows") // this store reports no modification times
+
 	for k, want := range map[int]int{2: exitOK, 3: exitFailed} {
 		damaged := aged(func(key string, data []byte) []byte {
 			if isOf(key, k) && strings.Contains(key, "/dt=") {
@@ -49,6 +52,7 @@ func TestVerifyFromSkipsOnlyWindowsThatWereWrittenEarlier(t *testing.T) {
 		l.expect(want, verify+"25h"+damaged)
 		l.expect(exitFailed, "lake verify"+damaged)
 	}
+
 	without := aged(func(key string, data []byte) []byte {
 		if isOf(key, 3) {
 			return nil

@@ -114,10 +114,12 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	case slices.Contains(f.queues, ""):
 		return usagef("--queue must not be empty")
 	}
+
 	results, err := f.poll(ctx, cmd, c)
 	if err != nil {
 		return err
 	}
+
 	var failure error
 	switch {
 	case hasOutcome(results, outcomeFailed):
@@ -136,6 +138,7 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 		}
 		failure = exitError{code: exitLoss, err: err}
 	}
+
 	err = report(cmd, map[string]any{"ok": failure == nil, "queues": results}, func(w io.Writer) {
 		notable := slices.DeleteFunc(slices.Clone(results), func(r waitResult) bool {
 			return r.Outcome == outcomeComplete && r.Since == ""
@@ -156,6 +159,7 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(n, "other queue"), through)
 		}
 	})
+
 	if failure != nil {
 		return failure
 	}
@@ -188,6 +192,7 @@ func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *client.Clie
 		if !goOn || time.Now().After(deadline) {
 			return results, err
 		}
+
 		// With thousands of queues, an answer is expensive for the broker.
 		delay := max(waitInterval, 4*time.Since(asked))
 		if waited := time.Since(start); waited >= nextNotice {
@@ -211,12 +216,14 @@ func (f *waitFlags) useLogClock(cmd *cobra.Command, now record.Micros) error {
 	if now == 0 {
 		return errors.New("the broker runs an older version, which does not report its log clock: upgrade it")
 	}
+
 	f.onLogClock = true
 	f.from.countFrom(now)
 	f.through.countFrom(now)
 	if f.from.or(record.Beginning) >= *f.through.at {
 		return usagef("--from must be before --through")
 	}
+
 	// Any record so far may have been acknowledged before --through, as this machine counts time.
 	ahead := now.Sub(record.MicrosOf(time.Now()))
 	if ahead > raftnode.ClockTolerance && f.through.age == nil && *f.through.at < now {
@@ -237,6 +244,7 @@ func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Clien
 			return nil, err
 		}
 	}
+
 	for _, name := range names {
 		resp, err := c.Completeness(ctx, name)
 		if err == nil && !f.onLogClock {
@@ -252,6 +260,7 @@ func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Clien
 			return nil, fmt.Errorf("queue %q does not exist, or no sink mirrors it: "+
 				"`queen sink list` shows the sinks and their queues", name)
 		}
+
 		for _, q := range resp.Queues {
 			r := waitResult{Sink: q.Sink, Queue: q.Queue, tableBehind: q.TableBehind}
 			r.Outcome, r.Detail = f.judge(q)
@@ -260,6 +269,7 @@ func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Clien
 			if q.Unconfirmed && (r.Outcome == outcomeWaiting || (f.flush && r.Outcome == outcomeLoss)) {
 				return nil, sinkstate.ErrUnconfirmed
 			}
+
 			since := max(q.Since, q.UnknownBefore)
 			if f.from.at == nil && since > 0 {
 				why := "the queue has no window yet"

@@ -119,6 +119,7 @@ func startBrokerWithClock(t *testing.T, ahead time.Duration) shell {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n, err := node.New(node.Options{
 		Config:  c,
 		Now:     func() time.Time { return time.Now().Add(ahead) },
@@ -131,6 +132,7 @@ func startBrokerWithClock(t *testing.T, ahead time.Duration) shell {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := n.Close(context.Background()); err != nil {
 			t.Error(err)

@@ -32,10 +32,12 @@ func (csvFormat) Encode(ctx context.Context, w io.Writer, rows encode.Rows) (sta
 	if err != nil {
 		return stages.Stats{}, err
 	}
+
 	table := csv.NewWriter(w)
 	if err := table.Write([]string{"partition", "offset", "ts", "payload"}); err != nil {
 		return stages.Stats{}, err
 	}
+
 	// An append is the records that one push put into one partition.
 	err = rows.Read(ctx, rows.Appends, func(i int, body record.Body) error {
 		partition := rows.List.Partitions[rows.Appends[i].Partition].Name
@@ -54,6 +56,7 @@ func (csvFormat) Encode(ctx context.Context, w io.Writer, rows encode.Rows) (sta
 	if err != nil {
 		return stages.Stats{}, err
 	}
+
 	table.Flush()
 	return stats, table.Error()
 }

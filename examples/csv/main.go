@@ -39,6 +39,7 @@ const (
 func main() {
 	dir := flag.String("dir", "csv-data", "the broker's data directory")
 	flag.Parse()
+
 	bucket := s3client.Options{
 		Endpoint:  os.Getenv("QUEEN_S3_ENDPOINT"),
 		Region:    os.Getenv("QUEEN_S3_REGION"),
@@ -47,6 +48,7 @@ func main() {
 		SecretKey: s3client.Secret(os.Getenv("QUEEN_S3_SECRET_KEY")),
 		PathStyle: true,
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if err := run(ctx, *dir, bucket, os.Stdin, os.Stdout); err != nil {
@@ -65,6 +67,7 @@ func run(ctx context.Context, dir string, bucket s3client.Options, in io.Reader,
 	if err != nil {
 		return err
 	}
+
 	if err := b.Open(ctx); err != nil {
 		return err
 	}
@@ -88,5 +91,6 @@ func run(ctx context.Context, dir string, bucket s3client.Options, in io.Reader,
 	if err := lines.Err(); err != nil {
 		return err
 	}
+
 	return mirror(ctx, b, bucket, stages.NewBudget(memoryMiB<<20, nil), out)
 }

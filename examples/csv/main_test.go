@@ -30,6 +30,7 @@ func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 		PathStyle: true,
 		Attempts:  1,
 	}
+
 	dir := t.TempDir()
 	large := `{"order":2,"note":"` + strings.Repeat("x", 100_000) + `"}`
 	payloads := []string{`{"order":1,"note":"a, b"}`, large, `{"order":3}`, `{"order":4}`}
@@ -42,10 +43,12 @@ func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 	if err := runWith(payloads[:2], &out); err != nil || !strings.HasPrefix(out.String(), "uploaded window 1: ") {
 		t.Fatalf("the first run printed %q and returned %v", out.String(), err)
 	}
+
 	server.Script(fakes3.Rule{Op: "put", Key: "*.json", Status: http.StatusForbidden, Code: "AccessDenied"})
 	if err := runWith(payloads[2:3], io.Discard); err == nil {
 		t.Fatal("the second run succeeded without a manifest")
 	}
+
 	server.ClearRules()
 	if err := runWith(payloads[3:], io.Discard); err != nil {
 		t.Fatal(err)
@@ -61,6 +64,7 @@ func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 		if !strings.HasSuffix(key, ".csv") {
 			continue
 		}
+
 		object, _ := server.Object(key)
 		rows, err := csv.NewReader(bytes.NewReader(object)).ReadAll()
 		if err != nil {
@@ -70,6 +74,7 @@ func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 			got = append(got, row[3])
 		}
 	}
+
 	if !slices.Equal(got, payloads) {
 		t.Errorf("the bucket has %.50q, want %.50q", got, payloads)
 	}

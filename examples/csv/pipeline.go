@@ -31,10 +31,12 @@ func mirror(
 		return err
 	}
 	defer client.Close()
+
 	queue, found := b.FindQueue(tenant, sinkName, queueName)
 	if !found {
 		return fmt.Errorf("queue %q does not exist: push a record first", queueName)
 	}
+
 	// The sink lease makes this process the only writer of the queue's windows. Each intent and
 	// each commit renews the lease, so a window has 10 minutes for its upload.
 	store := &commit.Store{
@@ -50,6 +52,7 @@ func mirror(
 	if err != nil {
 		return err
 	}
+
 	memory := commit.NewReservation(w.Options.Ledger, budget.NewAccount(), windowSize)
 	defer memory.Close()
 	w.Options.Memory = memory
@@ -75,6 +78,7 @@ func runPipeline(
 		return err
 	}
 	headers.From = cutter.From()
+
 	formats := encode.Registry{csvFormat{}}
 	workers := func(*stages.Job) int { return 1 }
 	encoder := encode.New(formats, headers.Log.Bodies, workers, &stages.ChunkPool{}, tenant)

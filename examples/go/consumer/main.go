@@ -59,6 +59,7 @@ func consumeBatch() error {
 		if failed[m.PartitionID] {
 			continue // it is delivered again, after the message that failed
 		}
+
 		ack := map[string]string{"consumerGroup": m.ConsumerGroup, "partitionId": m.PartitionID,
 			"transactionId": m.TransactionID, "leaseId": m.LeaseID, "status": "completed"}
 		if err := bill(m.Data); err != nil {
@@ -77,6 +78,7 @@ func consumeBatch() error {
 	if err := call("POST", "/api/v1/ack/batch", body, &results); err != nil {
 		return err
 	}
+
 	for _, result := range results {
 		if !result.Success { // despite status 200; the message may be delivered again
 			log.Println("ack rejected:", result.TransactionID, result.Error)
@@ -94,6 +96,7 @@ func call(method, path string, body []byte, result any) error {
 			return err
 		}
 		req.Header.Set("Content-Type", "application/json")
+
 		resp, err := client.Do(req)
 		if err != nil {
 			log.Println("retrying:", err)
