@@ -6581,7 +6581,10 @@ components:
           description: small objects that compaction could not merge
           type: integer
           format: int64
-        compactions: {description: compacted files that were added to the table, type: integer, format: int64}
+        compactions:
+          description: compacted files that were added to the table
+          type: integer
+          format: int64
         droppedBefore: {description: days before this UTC date were dropped, type: [string, "null"]}
         excludedRecords:
           description: records that are not Parquet, or whose window spans days
