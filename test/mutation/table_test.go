@@ -532,7 +532,7 @@ var table = []mutation{
 	{
 		invariant: pointer, description: "an object that fails while its window checks for free memory counts as sent",
 		file: "upload/requestgroup.go",
-		from: "g.mu.Lock()\n\t\tok := g.held == 0 || ready(g.held)\n\t\tg.mu.Unlock()\n\t\tif g.ctx.Err() != nil {",
+		from: "g.mu.Lock()\n\t\tok := g.held == 0 || ready(g.held)\n\t\tg.mu.Unlock()\n\n\t\tif g.ctx.Err() != nil {",
 		to: "failed := g.ctx.Err() != nil; g.mu.Lock(); ok := g.held == 0 || ready(g.held); g.mu.Unlock(); " +
 			"if failed {",
 		pkg: "upload", test: "TestFailureDuringWaitIsReported", wantMessage: "<nil>",
