@@ -1,5 +1,6 @@
 // Package timer stores records that are pushed later (docs/consumers.md). It is part of the state
-// machine, so it is deterministic. broker/state pushes the timers that are due.
+// machine, so it is deterministic. broker/state/fire.go pushes the timers that are due, and decides
+// the order among queues.
 //
 // A timer belongs to a queue and has a key that is unique in that queue. A timer is stored as two
 // entries: the timer itself, and an entry in an index by due time (docs/internals/formats.md
