@@ -258,18 +258,18 @@ func observeStore(opts *Options, beforeVoting, beforeFirstEntry func()) {
 	open := opts.OpenStore
 	opts.OpenStore = func(dir string) (raftlog.Store, error) {
 		store, err := open(dir)
-		delayed := delayedStore{Store: store, Wait: func() {
+		delayed := crashwal.DelayedStore{Store: store, Wait: func() {
 			if last, _ := store.LastIndex(); last == raftnode.BootstrapEntries {
 				beforeFirstEntry()
 			}
 		}}
-		return observedStore{delayedStore: delayed, beforeVoting: beforeVoting}, err
+		return observedStore{DelayedStore: delayed, beforeVoting: beforeVoting}, err
 	}
 }
 
 // observedStore calls Wait only before entries, and not before numbers.
 type observedStore struct {
-	delayedStore
+	crashwal.DelayedStore
 	beforeVoting func()
 }
 

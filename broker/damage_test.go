@@ -31,6 +31,7 @@ import (
 	"queen/broker/state/retention"
 	"queen/internal/base/durable"
 	"queen/internal/sinkadmin"
+	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
@@ -368,7 +369,7 @@ func TestDamagedLogEntryDoesNotKeepAFollowerBehind(t *testing.T) {
 				if id == 3 {
 					return store, err
 				}
-				return corruptStore{Store: store, Index: missed}, err
+				return crashwal.CorruptStore{Store: store, Index: missed}, err
 			}
 		}
 

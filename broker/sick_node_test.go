@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"queen/broker/raftnode/raftlog"
+	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/pipenet"
 )
 
@@ -27,7 +28,7 @@ type sickCluster struct {
 
 // hungVoteStore is the store of a node that may be sickCluster.hungVotes.
 type hungVoteStore struct {
-	delayedStore
+	crashwal.DelayedStore
 	isHung func() bool
 }
 
@@ -35,7 +36,7 @@ func (s hungVoteStore) SetUint64(key []byte, value uint64) error {
 	for s.isHung() {
 		time.Sleep(100 * time.Millisecond)
 	}
-	return s.delayedStore.SetUint64(key, value)
+	return s.DelayedStore.SetUint64(key, value)
 }
 
 // laggyConn is a connection to a node that may be sickCluster.laggy.
@@ -60,7 +61,7 @@ func startSickCluster(t *testing.T) (c *sickCluster, leader int, followers [2]in
 		open := opts.OpenStore
 		opts.OpenStore = func(dir string) (raftlog.Store, error) {
 			store, err := open(dir)
-			delayed := delayedStore{Store: store, Wait: func() { c.delayWrite(id) }}
+			delayed := crashwal.DelayedStore{Store: store, Wait: func() { c.delayWrite(id) }}
 			return hungVoteStore{delayed, func() bool { return c.hungVotes.Load() == int64(id) }}, err
 		}
 		opts.Fatal = c.fatal[id].set
