@@ -4809,6 +4809,8 @@ components:
       description: Cause identifies a kind of Problem. Scripts may branch on it.
       type: string
       enum:
+        - no_credentials
+        - encryption_unconfirmed
         - certificate_expired
         - certificate_expiring
         - certificate_reload
@@ -4846,6 +4848,7 @@ components:
         - wrong_credentials
         - access_denied
         - missing_bucket
+        - wrong_region
         - bucket_unreachable
         - bucket_error
         - lake_ahead
@@ -4855,14 +4858,17 @@ components:
         - name_too_long
         - queue_error
         - sink_off
+        - unclaimed
         - lag
         - backfill
         - table_behind
         - table_incomplete
         - table_broken
+        - glue_behind
         - drop_behind
         - markers_behind
         - iceberg
+        - glue
         - remirror
         - records_lost
         - missing_queue
@@ -4881,7 +4887,6 @@ components:
         - large_packets_lost
         - settings_differ
         - slow_link
-        - encryption_unconfirmed
     console.Column:
       description: Column is a typed column of a queue.
       type: object

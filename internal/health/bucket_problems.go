@@ -2,8 +2,17 @@ package health
 
 import "queen/stages/record"
 
-// CauseUnencrypted means that the store accepts uploads without confirming their encryption.
-const CauseUnencrypted Cause = "encryption_unconfirmed"
+// The causes that concern a sink's access to its bucket, although the store reports no error.
+const (
+	CauseNoCredentials Cause = "no_credentials"
+	CauseUnencrypted   Cause = "encryption_unconfirmed"
+)
+
+var noCredentials = causeSpec{
+	CauseNoCredentials, SeverityError, "No credentials", "The node cannot get credentials for the bucket",
+	"No request reaches the store. `queen check` tests the credentials. The sink keeps retrying, so only a " +
+		"changed variable needs a restart.", "#wrong-credentials",
+}
 
 var unencrypted = causeSpec{
 	CauseUnencrypted, SeverityWarning, "Not encrypted", "The store does not confirm that it encrypts the lake",

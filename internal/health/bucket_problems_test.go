@@ -11,7 +11,7 @@ import (
 
 func TestMissingCredentialsAreNotBlamedOnTheBucket(t *testing.T) {
 	p := diagnose(record.DefaultTenant, &s3client.Error{Cause: s3client.CauseNoCredentials, Hint: "check the role"})
-	if p.Cause != CauseWrongCredentials || !strings.HasPrefix(p.Advice, "Check the role. ") {
+	if p.Cause != CauseNoCredentials || !strings.HasPrefix(p.Advice, "Check the role. ") {
 		t.Errorf("%+v", p)
 	}
 }

@@ -25,7 +25,7 @@ var (
 		severity: SeverityError,
 		label:    "Certificate not valid",
 		title:    "A TLS certificate has expired or is not valid yet, so new connections fail",
-		advice:   "Check the node's clock first. " + renewAdvice,
+		advice:   renewAdvice + " If the certificate's dates are right, correct the node's clock instead.",
 		docs:     "#certificate-expires",
 	}
 	certificateUntrusted = causeSpec{

@@ -510,29 +510,22 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 
 	unregister := "queen sink unregister " + argument(s.name, "SINK")
 	var cause Cause
-	var setting string
-	m := run.mirror(b.Queue)
-	switch {
+	switch m := run.mirror(b.Queue); {
 	case run == nil:
 		cause = CauseSinkOff
-		setting = "QUEEN_S3_EMBEDDED=true and the settings of this sink"
 	case marker && m != nil:
 		cause = CauseMarkersBehind
-		setting = "QUEEN_S3_HOUR_MARKERS=true, and a key that may read the manifests"
 		unregister += " --markers"
 	case glue && (m != nil || b.Deleted):
-		cause = CauseTableBehind
-		setting = "the same QUEEN_S3_GLUE_DATABASE, and fix any error of Glue"
+		cause = CauseGlueBehind
 		unregister += " --glue"
 	case !lake && (m != nil || b.Deleted):
 		cause = CauseTableBehind
-		setting = "QUEEN_S3_ICEBERG=true"
 		unregister += " --tables"
 	case lake && run.link(b) != nil:
 		return run.link(b).problem(s.name, detail)
 	case m == nil:
-		cause = CauseSinkOff
-		setting = "the queue in QUEEN_S3_QUEUES"
+		cause = CauseUnclaimed
 		unregister += " --queue " + s.selection(b.Queue)
 	case m.Backfill != nil && m.Backfill.ETASeconds != nil:
 		cause = CauseBackfill
@@ -542,18 +535,17 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 
 	p := newProblem(cause, "%s", detail)
 	p.Sink = s.name
-	unselected := cause == CauseSinkOff && run != nil
 	switch {
 	case cause == CauseLag || cause == CauseBackfill:
-	case unselected && b.Options.Enabled != nil:
+	case cause == CauseUnclaimed && b.Options.Enabled != nil:
 		p.Advice = "The queue has sinkEnabled=true, and the sink takes it up within ten discovery intervals. " +
 			"If this lasts, look for errors in the logs."
-	case unselected && b.Options.ByNameOnly: // the registration has the name from earlier settings
+	case cause == CauseUnclaimed && b.Options.ByNameOnly: // the registration has the name from earlier settings
 		p.Advice = fmt.Sprintf("No pattern selects a compacted Kafka topic, because it may have passwords. An "+
 			"administrator decides with `queen queue configure %s sinkEnabled=true`, or sinkEnabled=false.",
 			argument(b.Queue, "QUEUE"))
 	case s.tenant == record.DefaultTenant:
-		p.Advice = fmt.Sprintf(p.Advice, setting, unregister)
+		p.Advice = fmt.Sprintf(p.Advice, unregister)
 	default: // the settings of a tenant's sink are in the log, so only a node can be at fault
 		p.Advice = "The operator has to start every node with QUEEN_S3_EMBEDDED=true and the proxy, and to look " +
 			"for errors in the logs. If the sink is no longer wanted, disable or delete it (docs/tenants.md)."

@@ -209,7 +209,7 @@ func TestGlueIsAWarningThatHidesNoOtherProblem(t *testing.T) {
 	for _, p := range s.Problems {
 		got = append(got, fmt.Sprint(p.Severity, " ", p.Cause, " ", p.Nodes))
 	}
-	diff := cmp.Diff([]string{"warning lag [1 2 3]", "warning iceberg [2]"}, got)
+	diff := cmp.Diff([]string{"warning lag [1 2 3]", "warning glue [2]"}, got)
 	if diff != "" || *s.Sinks[0].Glue != failing {
 		t.Errorf("%+v\n%s", s.Sinks[0].Glue, diff)
 	}

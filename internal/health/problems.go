@@ -40,6 +40,7 @@ const (
 	CauseWrongCredentials  Cause = "wrong_credentials"
 	CauseAccessDenied      Cause = "access_denied"
 	CauseMissingBucket     Cause = "missing_bucket"
+	CauseWrongRegion       Cause = "wrong_region"
 	CauseBucketUnreachable Cause = "bucket_unreachable"
 	CauseBucketError       Cause = "bucket_error"
 	CauseLakeAhead         Cause = "lake_ahead"
@@ -49,14 +50,17 @@ const (
 	CauseNameTooLong       Cause = "name_too_long"
 	CauseQueueError        Cause = "queue_error"
 	CauseSinkOff           Cause = "sink_off"
+	CauseUnclaimed         Cause = "unclaimed"
 	CauseLag               Cause = "lag"
 	CauseBackfill          Cause = "backfill"
 	CauseTableBehind       Cause = "table_behind"
 	CauseTableIncomplete   Cause = "table_incomplete"
 	CauseTableBroken       Cause = "table_broken"
+	CauseGlueBehind        Cause = "glue_behind"
 	CauseDropBehind        Cause = "drop_behind"
 	CauseMarkersBehind     Cause = "markers_behind"
 	CauseIceberg           Cause = "iceberg"
+	CauseGlue              Cause = "glue"
 	CauseRemirror          Cause = "remirror"
 	CauseRecordsLost       Cause = "records_lost"
 	CauseMissingQueue      Cause = "missing_queue"
@@ -72,9 +76,6 @@ const (
 		"`queen queue configure QUEUE retentionEnabled=true retentionBytes=BYTES`. If a sink mirrors the queue, " +
 		"add retentionSinkHold=SINK. The lake keeps its records, but consumers miss those that are removed. " +
 		"Or enlarge the volume."
-	// The arguments are a setting, and the command that ends the registration.
-	registeredAdvice = "Start every node with %s. The sink then catches up by itself. If that is no longer " +
-		"wanted, run `%s`."
 )
 
 // causeSpec is the text for one cause.
@@ -86,7 +87,7 @@ type causeSpec struct {
 
 // causes lists every cause, in the order in which problems of one severity are shown. A root cause
 // comes before its usual consequences. In the advice for a queue's consumers, %[1]s stands for the
-// queue and %[2]s for the group. In the advice for a loss, %s stands for a command.
+// queue and %[2]s for the group. In the advice for a lag or a loss, %s stands for a command.
 var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
 		"This node serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
@@ -126,7 +127,8 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseStale, SeverityError, "Out of date", "A node is out of date",
 		"Ask another node for the status. If this lasts, read the node's log, and check its connection to the " +
 			"leader, its disk and its clock.", "#node-out-of-date"},
-	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The sink has no valid credentials",
+	noCredentials,
+	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The bucket rejects the credentials",
 		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart " +
 			"unless they are in files. " +
 			"If they are not set, correct the source of the process's AWS credentials instead.",
@@ -134,9 +136,10 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseAccessDenied, SeverityError, "Access denied", "The bucket denies access",
 		"Grant the permission in the policy of the bucket or the key. The sink then continues by itself.",
 		"#missing-permission"},
-	{CauseMissingBucket, SeverityError, "Missing bucket", "The bucket does not exist at this endpoint and region",
-		"The sink starts as soon as the bucket exists there. Or correct QUEEN_S3_BUCKET, QUEEN_S3_REGION and " +
-			"QUEEN_S3_ENDPOINT, try them with `queen check`, and restart.", "#missing-bucket"},
+	{CauseMissingBucket, SeverityError, "Missing bucket", "The bucket does not exist",
+		"The sink starts as soon as the bucket exists. The bucket's name is in QUEEN_S3_BUCKET.", "#missing-bucket"},
+	{CauseWrongRegion, SeverityError, "Wrong region", "The bucket is in another region",
+		"Correct QUEEN_S3_REGION and QUEEN_S3_ENDPOINT, try them with `queen check`, and restart.", "#missing-bucket"},
 	{CauseBucketUnreachable, SeverityError, "Bucket unreachable", "The bucket is unreachable",
 		"Make sure that the store is running and not overloaded, and that no firewall or proxy holds up the " +
 			"requests. `queen check` tests the connection. The sink keeps retrying, and catches up by itself.",
@@ -161,8 +164,12 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"mirroring it, run `queen queue configure QUEUE sinkEnabled=false`.", "#queue-stopped"},
 	{CauseQueueError, SeverityError, "Error", "Mirroring has stopped on an error",
 		"Fix what the message names. The queue is tried again every minute.", "#queue-stopped"},
-	{CauseSinkOff, SeverityError, "Not mirrored", "No node mirrors a registered queue",
-		registeredAdvice, "#registered-but-not-mirrored"},
+	{CauseSinkOff, SeverityError, "Sink off", "No node runs a registered sink",
+		"Start the nodes with QUEEN_S3_EMBEDDED=true and the settings of this sink. If the sink is gone for " +
+			"good, run `%s`.", "#registered-but-not-mirrored"},
+	{CauseUnclaimed, SeverityError, "Not selected", "No node mirrors a registered queue",
+		"Add the queue to QUEEN_S3_QUEUES, and restart the nodes. If it should no longer be mirrored, run `%s`.",
+		"#registered-but-not-mirrored"},
 	{CauseRemirror, SeverityWarning, "Paused", "A queue waits to be mirrored again",
 		"Empty the queue's directories in the lake. They may have the only copy of older records, so move the " +
 			"objects out of the prefix instead of deleting them. The sink then starts by itself, but no earlier than " +
@@ -225,7 +232,8 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 		"Fix what the message names. Mirroring goes on, readers see the last snapshot, and the table catches up " +
 			"by itself (docs/iceberg.md).", "#table-not-published"},
 	{CauseTableBehind, SeverityWarning, "Table behind", "The Iceberg table lacks records that are in the lake",
-		registeredAdvice, "#registered-but-not-mirrored"},
+		"Start every node with QUEEN_S3_ICEBERG=true. The table then catches up by itself. If the tables are no " +
+			"longer wanted, run `%s`.", "#registered-but-not-mirrored"},
 	{CauseTableBroken, SeverityWarning, "Table broken", "The Iceberg table lists a file that was deleted",
 		"Queries that need the file fail. Check the bucket's lifecycle rules. Drop the expired days with " +
 			"`queen lake drop --queue QUEUE --before DATE`, and set sinkTableDays so that days leave the table " +
@@ -235,8 +243,16 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"Iceberg tables, and with Glue if it is registered. Look for errors in the logs. Until then, " +
 			"disable the rule.",
 		"#old-days-not-dropped"},
+	{CauseGlue, SeverityWarning, "Glue error", "An Iceberg table cannot be updated in AWS Glue",
+		"Fix what the message names. Mirroring goes on, queries through Glue see an older version, and Glue " +
+			"catches up by itself (docs/iceberg.md).", "#table-not-published"},
+	{CauseGlueBehind, SeverityWarning, "Glue behind", "AWS Glue lacks records that are in the Iceberg table",
+		"Start every node with the same QUEEN_S3_GLUE_DATABASE, and fix any error of Glue. Glue then catches up by " +
+			"itself. If it is no longer wanted, run `%s`.", "#registered-but-not-mirrored"},
 	{CauseMarkersBehind, SeverityWarning, "Markers behind", "An hour is in the lake, but has no marker",
-		registeredAdvice, "#registered-but-not-mirrored"},
+		"Start every node with QUEEN_S3_HOUR_MARKERS=true, and check that the key may read the manifests. The " +
+			"markers then catch up by themselves. If they are no longer wanted, run `%s`.",
+		"#registered-but-not-mirrored"},
 	{CauseTableIncomplete, SeverityWarning, "Table incomplete", "The Iceberg table leaves out records of the lake",
 		"A table cannot have a window that is JSONL or spans two days, so read those windows from the lake " +
 			"(docs/iceberg.md). An operator clears this problem with `%s`.", "#records-lost"},
@@ -293,12 +309,16 @@ func diagnose(tenant string, err error) *Problem {
 
 	cause := CauseBucketError
 	switch {
-	case s3Err.Cause == s3client.CauseNoCredentials, s3Err.Cause == s3client.CauseCredentials:
+	case s3Err.Cause == s3client.CauseNoCredentials:
+		cause = CauseNoCredentials
+	case s3Err.Cause == s3client.CauseCredentials:
 		cause = CauseWrongCredentials
 	case s3Err.Cause == s3client.CausePermission:
 		cause = CauseAccessDenied
-	case s3Err.Cause == s3client.CauseNoBucket, s3Err.Cause == s3client.CauseRegion:
+	case s3Err.Cause == s3client.CauseNoBucket:
 		cause = CauseMissingBucket
+	case s3Err.Cause == s3client.CauseRegion:
+		cause = CauseWrongRegion
 	case s3Err.Status == 0:
 		cause = CauseBucketUnreachable
 	}

@@ -246,9 +246,7 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 					glue[tenant] = g
 				}
 				if g.LastError != "" {
-					p := newProblem(CauseIceberg, "A table cannot be updated in AWS Glue: %s", g.LastError)
-					p.Sink = sink.Sink.Name // so that p does not merge with the error of a queue, and hide it
-					problems.add(p, tenant, r.Node.ID, "")
+					problems.add(newProblem(CauseGlue, "%s", g.LastError), tenant, r.Node.ID, "")
 				}
 			}
 

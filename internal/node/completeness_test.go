@@ -211,7 +211,7 @@ func TestCompletenessWaitsForGlue(t *testing.T) {
 	f.push()
 	awaitOnlyGlueBehind()
 	f.skipHours(1, withoutGlue...)
-	problems := f.await(0, "table_behind default[clicks orders]").Problems
+	problems := f.await(0, "glue_behind default[clicks orders]").Problems
 	if !strings.Contains(problems[0].Advice, "`queen sink unregister default --glue`") {
 		t.Error(problems[0].Advice)
 	}

@@ -118,7 +118,7 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 		},
 		"queue dropped": {
 			second:     []string{"QUEEN_S3_QUEUES=orders"},
-			problem:    "sink_off default[clicks]",
+			problem:    "unclaimed default[clicks]",
 			advice:     "`queen sink unregister default --queue clicks`",
 			metric:     `queen_sink_overdue_queues{sink="default"} 1`,
 			unregister: `{"sink":"default","queue":"clicks"}`,
@@ -126,7 +126,7 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 		"list instead of all": {
 			first:      []string{"QUEEN_S3_QUEUES=*"},
 			second:     []string{"QUEEN_S3_QUEUES=orders"},
-			problem:    "sink_off default[clicks]",
+			problem:    "unclaimed default[clicks]",
 			advice:     "`queen sink unregister default --queue '*'`",
 			metric:     `queen_sink_overdue_queues{sink="default"} 1`,
 			unregister: `{"sink":"default","queue":"*"}`,
@@ -134,7 +134,7 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 		"new exclusion": {
 			first:      []string{"QUEEN_S3_QUEUES=*s"},
 			second:     []string{"QUEEN_S3_QUEUES=*s,!clicks"},
-			problem:    "sink_off default[clicks]",
+			problem:    "unclaimed default[clicks]",
 			advice:     "`queen sink unregister default --queue '*s'`",
 			metric:     `queen_sink_overdue_queues{sink="default"} 1`,
 			unregister: `{"sink":"default","queue":"*s"}`,

@@ -475,7 +475,7 @@ func TestCompactedTopicThatIsNoLongerNamedAwaitsAChoice(t *testing.T) {
 	c.expect("create", c.create(newTopic("customers", 1, "cleanup.policy=compact")), "ok")
 	c.expect("produce", c.produce("customers", plainBatch("password")), "offset 0")
 
-	advice := f.await(15*time.Minute, "sink_off default[customers]").Problems[0].Advice
+	advice := f.await(15*time.Minute, "unclaimed default[customers]").Problems[0].Advice
 	if !strings.Contains(advice, "queen queue configure customers sinkEnabled=true") {
 		t.Errorf("the advice is %q", advice)
 	}

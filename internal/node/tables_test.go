@@ -163,7 +163,7 @@ func TestDeletedQueueIsBehindUntilGlueHasItsTable(t *testing.T) {
 		t.Errorf("the answer for all queues is %s", text)
 	}
 	f.skipHours(1, withoutGlue...)
-	f.await(0, "table_behind default[clicks]")
+	f.await(0, "glue_behind default[clicks]")
 	f.restart(withGlue...)
 	f.await(0, "")
 }

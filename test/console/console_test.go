@@ -353,9 +353,9 @@ func TestCauses(t *testing.T) {
 		title, advice string
 	}{
 		{"wrong-secret", []string{"QUEEN_S3_SECRET_KEY", harness.SecretKey + "-wrong"},
-			"The sink has no valid credentials", "secret key is wrong.*QUEEN_S3_SECRET_KEY"},
+			"The bucket rejects the credentials", "secret key is wrong.*QUEEN_S3_SECRET_KEY"},
 		{"missing-bucket", []string{"QUEEN_S3_BUCKET", "typo"},
-			"The bucket does not exist at this endpoint and region", `no bucket "typo" at ` + gateway.URL},
+			"The bucket does not exist", `no bucket "typo" at ` + gateway.URL},
 		{"wrong-region", []string{"QUEEN_S3_REGION", "eu-west-1"},
 			"The bucket does not exist at this endpoint and region", "QUEEN_S3_REGION"},
 		{"disk-full", []string{"QUEEN_DISK_RESERVE_MB", "2000000000", "QUEEN_S3_EMBEDDED", ""},

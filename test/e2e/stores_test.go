@@ -147,7 +147,7 @@ func testAdvice(t *testing.T, name string, store *harness.Store) {
 		},
 		{
 			name: "region", settings: []string{"QUEEN_S3_REGION", "eu-west-1"}, // Ceph accepts any region
-			cause:    "missing_bucket",
+			cause:    "wrong_region",
 			adviceOf: byStore{"minio": "bucket is in region us-east-1", "garage": "set the region to s3_region"},
 		},
 		{

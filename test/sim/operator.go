@@ -142,7 +142,8 @@ func (o *operator) followAdvice() {
 			}
 		case health.CauseWrongCredentials:
 			o.correct(p.Nodes, func(s settings) bool { return s.secret != o.intended.secret })
-		case health.CauseSinkOff, health.CauseTableBehind, health.CauseMissingQueue, health.CauseMarkersBehind:
+		case health.CauseSinkOff, health.CauseUnclaimed, health.CauseTableBehind, health.CauseMissingQueue,
+			health.CauseMarkersBehind:
 			o.correctAll()
 			if p.Sink == secondSink {
 				o.unregister(secondSink)
