@@ -34,6 +34,7 @@ type logAudit struct {
 	whole      bool          // the lake has every window of this log, starting with the first
 
 	firstWrites map[string]record.Micros // by partition; read on first use
+	gaps        []*gap
 	tails       []tail
 }
 
@@ -84,7 +85,7 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 	}
 
 	for _, p := range partitions {
-		created := l.createdAt
+		created := l.createdAt // earlier records belong to an earlier partition of the same name
 		if removedBefore > 0 {
 			var exists bool
 			created, exists = l.firstWrites[p.Name]
@@ -93,12 +94,15 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 			}
 		}
 
-		if err := l.checkStart(ctx, p, created); err != nil {
-			return err
+		if first, late := h.lateStarts[p.Name]; late && first.TS >= created {
+			l.addGap(p.Name, p.Low, first.Offset, func(g *gap) error { return l.checkStart(ctx, p, g) })
 		}
 		if err := l.checkTail(ctx, p, created); err != nil {
 			return err
 		}
+	}
+	if err := l.checkGaps(ctx); err != nil {
+		return err
 	}
 
 	l.warnOfLateStarts()
@@ -157,28 +161,17 @@ func (l *logAudit) isCovered(ctx context.Context, partition string) (_ bool, err
 
 // checkStart audits the offsets before a partition's first record in the lake. If it can decide
 // whether those offsets belong in the lake, it removes the partition from history.lateStarts, so
-// that warnOfLateStarts ignores the partition. Records from before the time created belong to an
-// earlier partition of the same name.
-func (l *logAudit) checkStart(ctx context.Context, p Partition, created record.Micros) error {
-	first, late := l.history.lateStarts[p.Name]
-	if !late || first.TS < created {
-		return nil
-	}
-
-	missing, _, err := l.reportMissing(ctx, p.Name, p.Low, first.Offset)
-	if err != nil {
-		return err
-	}
-
+// that warnOfLateStarts ignores the partition.
+func (l *logAudit) checkStart(ctx context.Context, p Partition, g *gap) error {
 	covered, err := l.isCovered(ctx, p.Name)
 	switch {
 	case err != nil:
 		return err
-	case missing > 0:
+	case g.missing > 0:
 	case covered:
 		l.audit.reportf(l.keys.String(), "partition %q begins at offset %d, and nothing explains that: "+
 			"the earlier records were written while the sink covered the queue, and not all are listed as lost",
-			p.Name, first.Offset)
+			p.Name, l.history.lateStarts[p.Name].Offset)
 	case l.since == never && p.Low > 0:
 		return nil
 	case l.whole:
@@ -236,15 +229,17 @@ func (l *logAudit) checkTail(ctx context.Context, p Partition, created record.Mi
 		t.records = removed
 	}
 
-	_, newer, err := l.reportMissing(ctx, p.Name, max(next, p.Low), p.High)
-	if newer != nil {
-		t.records += p.High - newer.Offset
-		t.oldest = newer.TS
-	}
-	if t.records > 0 {
-		l.tails = append(l.tails, t)
-	}
-	return err
+	l.addGap(p.Name, max(next, p.Low), p.High, func(g *gap) error {
+		if g.newer != nil {
+			t.records += p.High - g.newer.Offset
+			t.oldest = g.newer.TS
+		}
+		if t.records > 0 {
+			l.tails = append(l.tails, t)
+		}
+		return nil
+	})
+	return nil
 }
 
 // nextOffset returns the first offset of a partition that the lake has yet to account for.
@@ -263,74 +258,122 @@ func (l *logAudit) nextOffset(ctx context.Context, p Partition, created record.M
 	return h.skipLost(p.Name, 0, p.Low), err
 }
 
-// reportMissing reads the offsets [from, to) of a partition from the log, and reports and counts
-// the records that should be in the lake. It stops at the first record that is newer than the
-// lake's last window, and returns that record too.
-func (l *logAudit) reportMissing(
-	ctx context.Context, partition string, from, to int64,
-) (missing int64, newer *Row, _ error) {
-	var first Row
-	if l.keys.skipped > 0 {
-		var err error
-		if from, _, err = skipOlder(ctx, l.log, l.queue, partition, from, to, l.begin); err != nil {
-			return 0, nil, err
-		}
-	}
-
-	for size := int64(firstPage); from < to && newer == nil; size = min(size*pageGrowth, largestPage) {
-		rows, low, _, err := l.log.Fetch(ctx, l.queue, partition, from, size)
-		if err != nil {
-			return 0, nil, err
-		}
-		if len(rows) == 0 && from >= low {
-			break
-		}
-
-		from = max(from, low) // retention may have removed more records meanwhile
-		for _, row := range rows {
-			from = row.Offset + 1
-			switch {
-			case row.Offset >= to || row.TS < l.begin || newer != nil:
-			case row.TS >= l.end:
-				newer = &row
-			case missing == 0:
-				first = row
-				missing = 1
-			default:
-				missing++
-			}
-		}
-	}
-
-	if missing > 0 {
-		l.audit.reportf(l.keys.String(), "lacks %s of partition %q that the log has, from offset %d, %s",
-			count64(missing, "record"), partition, first.Offset, iso(first.TS))
-	}
-	return missing, newer, nil
+// addGap leaves the offsets [from, to) of a partition to checkGaps, which then calls finish.
+func (l *logAudit) addGap(partition string, from, to int64, finish func(*gap) error) {
+	l.gaps = append(l.gaps, &gap{audit: l, partition: partition, from: from, to: to, size: 1, finish: finish})
 }
 
-// skipOlder returns the first offset in [from, to) that is not older than bound, or to. It also
-// returns that record's timestamp, or never. It looks at the last offset first, because usually all
-// are older.
-func skipOlder(
-	ctx context.Context, log Log, queue, partition string, from, to int64, bound record.Micros,
-) (int64, record.Micros, error) {
-	ts := never
-	for probe := to - 1; from < to; probe = from + (to-from)/2 {
-		rows, _, _, err := log.Fetch(ctx, queue, partition, probe, 1)
-		switch {
-		case err != nil:
-			return 0, 0, err
-		case len(rows) == 0:
-			to = probe
-		case rows[0].TS < bound:
-			from = probe + 1
-		default:
-			to = probe
-			ts = rows[0].TS
+// checkGaps reads the gaps from the log, and reports the records that should be in the lake.
+func (l *logAudit) checkGaps(ctx context.Context) error {
+	if l.keys.skipped > 0 { // the records of the skipped windows need not be read
+		searches := make([]*search, len(l.gaps))
+		for i, g := range l.gaps {
+			searches[i] = newSearch(g.partition, g.from, g.to, l.begin)
+		}
+		if err := readPages(ctx, l.log, l.queue, searches); err != nil {
+			return err
+		}
+		for i, g := range l.gaps {
+			g.from = searches[i].from
 		}
 	}
-	return from, ts, nil
+
+	if err := readPages(ctx, l.log, l.queue, l.gaps); err != nil {
+		return err
+	}
+	for _, g := range l.gaps {
+		if g.missing > 0 {
+			l.audit.reportf(l.keys.String(), "lacks %s of partition %q that the log has, from offset %d, %s",
+				count64(g.missing, "record"), g.partition, g.first.Offset, iso(g.first.TS))
+		}
+		if err := g.finish(g); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// The first record of a gap is usually newer than the lake, so the first page has only that record.
+// The second page has 32 KiB of payload, and each further page is 4 times larger.
+const (
+	secondPage = 32 << 10
+	pageGrowth = 4
+)
+
+// gap is a pageReader of offsets that the lake does not have. It counts the records that should be
+// in the lake, and stops at the first record that is newer than the lake's last window.
+type gap struct {
+	audit     *logAudit
+	partition string
+	from, to  int64 // the offsets that are left to read
+	size      int64 // of the next page
+	finish    func(*gap) error
+
+	missing      int64
+	first, newer *Row // the first missing and the first newer record, or nil
+}
+
+func (g *gap) isDone() bool { return g.from >= g.to || g.newer != nil }
+
+func (g *gap) nextPage() PageRequest {
+	return PageRequest{Partition: g.partition, Offset: g.from, MaxBytes: g.size}
+}
+
+func (g *gap) consume(_ context.Context, page Page) error {
+	if len(page.Rows) == 0 && g.from >= page.Low {
+		g.to = g.from
+	}
+	g.from = max(g.from, page.Low) // retention may have removed more records meanwhile
+	g.size = min(max(g.size*pageGrowth, secondPage), MaxFetchBytes)
+
+	for _, row := range page.Rows {
+		g.from = row.Offset + 1
+		switch {
+		case row.Offset >= g.to || row.TS < g.audit.begin || g.newer != nil:
+		case row.TS >= g.audit.end:
+			g.newer = &Row{Offset: row.Offset, TS: row.TS}
+		case g.missing == 0:
+			g.first = &Row{Offset: row.Offset, TS: row.TS}
+			g.missing = 1
+		default:
+			g.missing++
+		}
+	}
+	return nil
+}
+
+// search is a pageReader that finds the first offset in [from, to) that is not older than bound.
+// It leaves that offset, or the end, in from. It tries the last offset first, because usually all
+// are older.
+type search struct {
+	partition       string
+	from, to, probe int64
+	bound           record.Micros
+	ts              record.Micros // of the record that was found, or never
+}
+
+func newSearch(partition string, from, to int64, bound record.Micros) *search {
+	return &search{partition: partition, from: from, to: to, probe: to - 1, bound: bound, ts: never}
+}
+
+func (s *search) isDone() bool { return s.from >= s.to }
+
+func (s *search) nextPage() PageRequest {
+	return PageRequest{Partition: s.partition, Offset: s.probe, MaxBytes: 1}
+}
+
+func (s *search) consume(_ context.Context, page Page) error {
+	switch {
+	case len(page.Rows) == 0:
+		s.to = s.probe
+	case page.Rows[0].TS < s.bound:
+		s.from = s.probe + 1
+	default:
+		s.to = s.probe
+		s.ts = page.Rows[0].TS
+	}
+	s.probe = s.from + (s.to-s.from)/2
+	return nil
 }
 
 // addBacklog keeps a backlog for countBacklog, and reports it if it has outlasted Options.Wait.
@@ -377,21 +420,23 @@ func (a *audit) countBacklog(ctx context.Context, b queueBacklog) error {
 		return err
 	}
 
+	searches := make([]*search, len(b.tails))
 	for i, t := range b.tails {
-		if t.oldest >= end {
-			continue
+		from := t.High
+		if t.oldest < end && end <= t.LastWrite { // only a part of the tail was committed
+			from = max(t.Low, t.High-t.records)
 		}
+		searches[i] = newSearch(t.Name, from, t.High, end)
+	}
+	if err := readPages(ctx, log, unescapeName(b.keys.queue), searches); err != nil {
+		return err
+	}
 
-		next, oldest := t.High, never
-		if t.LastWrite >= end {
-			from := max(t.Low, t.High-t.records)
-			next, oldest, err = skipOlder(ctx, log, unescapeName(b.keys.queue), t.Name, from, t.High, end)
-			if err != nil {
-				return err
-			}
+	for i, t := range b.tails {
+		if t.oldest < end {
+			b.tails[i] = tail{records: t.High - searches[i].from, oldest: searches[i].ts}
+			summary.DuringAudit += t.records - b.tails[i].records
 		}
-		b.tails[i] = tail{records: t.High - next, oldest: oldest}
-		summary.DuringAudit += t.records - b.tails[i].records
 	}
 
 	total, err := b.sum(ctx, log)

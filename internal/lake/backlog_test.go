@@ -102,17 +102,17 @@ func (l *memLog) FirstWrites(_ context.Context, queue string) (map[string]record
 
 func (l *memLog) RemovedBefore(context.Context, string) (record.Micros, error) { return 0, nil }
 
-func (l *memLog) Fetch(_ context.Context, queue, _ string, offset, _ int64) (rows []Row, low, high int64, _ error) {
+func (l *memLog) Fetch(_ context.Context, queue string, requests ...PageRequest) ([]Page, error) {
 	l.onRead()
 	q := l.queues[queue]
 	if q == nil {
-		return nil, 0, 0, nil
+		return []Page{{}}, nil
 	}
-	high = int64(len(q.times))
-	for i := offset; i >= q.low && i < min(high, offset+2); i++ {
-		rows = append(rows, testRow(i, second(q.times[i])))
+	p := Page{Low: q.low, High: int64(len(q.times))}
+	for i := requests[0].Offset; i >= p.Low && i < p.High && len(p.Rows) < 2; i++ {
+		p.Rows = append(p.Rows, testRow(i, second(q.times[i])))
 	}
-	return rows, q.low, high, q.err
+	return []Page{p}, q.err
 }
 
 // verifyWith runs Verify. It returns the text of Summary.Broker, and the problems and warnings, one

@@ -2,7 +2,6 @@ package lake
 
 import (
 	"context"
-	"fmt"
 
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -116,10 +115,7 @@ func (r *objectChecker) checkRow(ctx context.Context, n int64, row Row) error {
 	r.last.Payload = nil
 
 	if r.history.compare != nil {
-		if err := r.history.compare.compareRow(ctx, r, n, row); err != nil {
-			return fmt.Errorf("%w: %w", errLog, err)
-		}
-		return nil
+		return r.history.compare.hold(ctx, r, n, row)
 	}
 	if r.audit.options.Log != nil {
 		r.audit.summary.BeforeResume++

@@ -8,32 +8,28 @@ import (
 	"queen/stages/record"
 )
 
-// Sizes of the pages in which the log is fetched, in bytes of payload. A window may need only a few
-// records of a partition, and the rest of a large page would be wasted. So the first page for a
-// partition is 32 KiB, and each further page is 4 times larger, up to 8 MiB.
-const (
-	firstPage   = 32 << 10
-	pageGrowth  = 4
-	largestPage = 8 << 20
-)
+// heldRowBytes is about the memory of a held record, without its names and its payload.
+const heldRowBytes = 256
 
-// comparison compares the lake's records with the log. The records of a window are sorted by
-// partition and offset, so the comparison holds only one page of the log at a time.
+// comparison compares the lake's records with the log. It holds up to MaxFetchBytes of an object's
+// records, and then fetches exactly these records from the log.
 type comparison struct {
 	log           Log
 	queue         string
 	safeTime      record.Micros // the log's safeTime when it was last read
 	createdAt     record.Micros // when the current queue of this name was created
 	removedBefore record.Micros // see Log.RemovedBefore
-	partition     string
-	page          []Row
-	last          int64 // offset of the previous row in this partition
-	size          int64 // size that was requested for the current page
+	held          []*run        // not compared yet
+	heldBytes     int
 	// low holds each partition's lowest offset in the log, as of the last fetch. Partitions that
 	// begin at 0 have no entry.
 	low map[string]int64
 	// firstWrites is Log.FirstWrites. It is nil unless retention may have removed partitions.
 	firstWrites map[string]record.Micros
+}
+
+func newComparison(log Log, queue string) *comparison {
+	return &comparison{log: log, queue: queue, safeTime: record.Beginning, low: map[string]int64{}}
 }
 
 // checkCaughtUp fails unless the node has applied the log up to the end of the window. On a node
@@ -88,45 +84,96 @@ func (c *comparison) skipIfGone(r *objectChecker, row Row) bool {
 	return row.TS < c.removedBefore
 }
 
-// fetchPage fetches the page of the log that begins at the partition and offset of row.
-func (c *comparison) fetchPage(ctx context.Context, row Row) (low int64, err error) {
-	if row.Partition == c.partition && row.Offset == c.last+1 {
-		c.size = min(c.size*pageGrowth, largestPage)
-	} else {
-		c.size = firstPage
-	}
-
-	c.partition = row.Partition
-	c.page, low, _, err = c.log.Fetch(ctx, c.queue, row.Partition, row.Offset, c.size)
-	if low > 0 {
-		if c.low == nil {
-			c.low = map[string]int64{}
-		}
-		c.low[row.Partition] = low
-	}
-	return low, err
-}
-
-// compareRow compares one record of the lake with the log. It skips a record that retention has
-// removed from the log, or that belongs to a deleted queue.
-func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, row Row) error {
+// hold keeps record n of an object for compareHeld. It skips a record that retention has removed
+// from the log, or that belongs to a deleted queue.
+func (c *comparison) hold(ctx context.Context, r *objectChecker, n int64, row Row) error {
 	if c.skipIfGone(r, row) || row.Offset < c.low[row.Partition] {
 		return nil
 	}
 
-	if row.Partition != c.partition || len(c.page) == 0 || c.page[0].Offset != row.Offset {
-		low, err := c.fetchPage(ctx, row)
-		if err != nil {
-			return err
-		}
-		if row.Offset < low {
-			c.page = nil
-			return nil
-		}
+	if len(c.held) == 0 || !c.held[len(c.held)-1].isFollowedBy(n, row) {
+		c.held = append(c.held, &run{checker: r, n: n})
+	}
+	last := c.held[len(c.held)-1]
+	row.Payload = bytes.Clone(row.Payload) // the object's reader reuses the bytes
+	last.rows = append(last.rows, row)
+
+	c.heldBytes += heldRowBytes + len(row.Partition) + len(row.TxID) + len(row.Payload)
+	if c.heldBytes < MaxFetchBytes {
+		return nil
+	}
+	return c.compareHeld(ctx)
+}
+
+// compareHeld compares the held records with the log.
+func (c *comparison) compareHeld(ctx context.Context) error {
+	if c == nil {
+		return nil
 	}
 
-	c.last = row.Offset
-	difference := c.difference(r, row)
+	runs := c.held
+	c.held = nil
+	c.heldBytes = 0
+	if err := readPages(ctx, c.log, c.queue, runs); err != nil {
+		return fmt.Errorf("%w: %w", errLog, err)
+	}
+	return nil
+}
+
+// run is a pageReader that compares consecutive records of one partition.
+type run struct {
+	checker *objectChecker
+	rows    []Row // not compared yet
+	n       int64 // the number of rows[0] in its object
+}
+
+func (r *run) isFollowedBy(n int64, row Row) bool {
+	first, length := r.rows[0], int64(len(r.rows))
+	return row.Partition == first.Partition && row.Offset == first.Offset+length && n == r.n+length
+}
+
+func (r *run) isDone() bool { return len(r.rows) == 0 }
+
+func (r *run) nextPage() PageRequest {
+	request := PageRequest{Partition: r.rows[0].Partition, Offset: r.rows[0].Offset}
+	for _, row := range r.rows {
+		request.MaxBytes += int64(max(len(row.Payload), 1))
+	}
+	return request
+}
+
+func (r *run) consume(ctx context.Context, page Page) error {
+	c := r.checker.history.compare
+	if page.Low > 0 {
+		c.low[r.rows[0].Partition] = page.Low
+	}
+
+	for i, row := range r.rows {
+		var want *Row
+		if len(page.Rows) > 0 && page.Rows[0].Offset == row.Offset {
+			want = &page.Rows[0]
+			page.Rows = page.Rows[1:]
+		} else if i > 0 && page.Low <= row.Offset && row.Offset < page.High {
+			return nil // only a page that begins at this offset can show that the log lacks the record
+		}
+
+		if row.Offset >= page.Low {
+			if err := c.compareRow(ctx, r.checker, r.n, row, want); err != nil {
+				return err
+			}
+		}
+		r.rows = r.rows[1:]
+		r.n++
+	}
+	return nil
+}
+
+// compareRow reports record n of an object if it differs from want, the log's record or nil.
+func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, row Row, want *Row) error {
+	if c.skipIfGone(r, row) { // the bounds may have changed while the record was held
+		return nil
+	}
+	difference := r.difference(row, want)
 	if difference == "" {
 		return nil
 	}
@@ -140,15 +187,12 @@ func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, 
 	return nil
 }
 
-// difference takes the next record from the page, and describes how row differs from that record.
-// It returns "" if the two are equal.
-func (c *comparison) difference(r *objectChecker, row Row) string {
-	if len(c.page) == 0 || c.page[0].Offset != row.Offset {
+// difference describes how row differs from want. It returns "" if the two are equal.
+func (r *objectChecker) difference(row Row, want *Row) string {
+	if want == nil {
 		return fmt.Sprintf("has offset %d of partition %q, which the log does not have", row.Offset, row.Partition)
 	}
 
-	want := c.page[0]
-	c.page = c.page[1:]
 	r.audit.summary.Compared++
 	switch {
 	case want.TxID != row.TxID:

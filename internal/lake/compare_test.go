@@ -2,91 +2,83 @@ package lake
 
 import (
 	"context"
-	"strings"
+	"strconv"
 	"testing"
 )
 
-// longLog is a log whose partitions all have the same length. It counts the records that it
-// returns.
+// longLog is a log whose partitions all have the same offsets. It counts what is fetched.
 type longLog struct {
-	Log      // only Fetch is used
-	rows     int64
-	low      int64 // retention has removed the offsets below low
-	returned int64
-	pages    int
+	Log                      // only Fetch is used
+	low, high                int64
+	givenUp                  int64 // an offset, or 0
+	fetches, pages, returned int64
 }
 
-const longPayload = 100
-
-func (l *longLog) Fetch(
-	_ context.Context, _, partition string, offset, maxBytes int64,
-) (page []Row, low, high int64, err error) {
-	for size := int64(0); offset >= l.low && offset < l.rows && (size == 0 || size+longPayload <= maxBytes); offset++ {
-		page = append(page, longRow(partition, offset))
-		size += longPayload
-	}
-	l.returned += int64(len(page))
-	l.pages++
-	return page, l.low, l.rows, nil
-}
-
-func longRow(partition string, offset int64) Row {
-	return Row{Partition: partition, Offset: offset, Payload: []byte(strings.Repeat("1", longPayload))}
-}
-
-// TestCompareReadsInProportion checks that the comparison fetches pages and records in proportion
-// to the size of the lake. The work must not grow with the number of windows times the length of a
-// partition. The test covers many small windows, and a few large windows.
-func TestCompareReadsInProportion(t *testing.T) {
-	const partitions = 4
-	for _, c := range []struct{ windows, each int64 }{{500, 100}, {2, 25_000}} {
-		log := &longLog{rows: c.windows * c.each}
-		cmp := &comparison{log: log, queue: "q"}
-		a := &audit{}
-		r := &objectChecker{audit: a, manifest: &Manifest{Format: "jsonl"}, limit: 10}
-
-		for w := range c.windows {
-			for p := range partitions {
-				for i := range c.each {
-					if err := cmp.compareRow(t.Context(), r, i, longRow(string(rune('a'+p)), w*c.each+i)); err != nil {
-						t.Fatal(err)
-					}
-				}
+func (l *longLog) Fetch(_ context.Context, _ string, requests ...PageRequest) (pages []Page, _ error) {
+	l.fetches++
+	for _, r := range requests {
+		p := Page{Low: l.low, High: l.high}
+		for i := r.Offset; i >= l.low && i < l.high && int64(len(p.Rows)) < r.MaxBytes; i++ {
+			if i == 0 || i != l.givenUp {
+				p.Rows = append(p.Rows, Row{Offset: i, Payload: []byte{'0' + byte(i%10)}})
+			} else if i == r.Offset {
+				p.Low = i + 1
 			}
 		}
 
-		all := partitions * log.rows
-		if a.summary.Compared != all || r.limit != 10 {
-			t.Errorf("%d of %d records compared, budget for %d problems", a.summary.Compared, all, r.limit)
-		}
-		if visits := int(c.windows) * partitions; log.returned > 6*all || log.pages > 8*visits {
-			t.Errorf("%d windows of %d: %d records read for %d, %d pages for %d visits",
-				c.windows, c.each, log.returned, all, log.pages, visits)
-		}
+		l.pages++
+		l.returned += int64(len(p.Rows))
+		pages = append(pages, p)
 	}
+	return pages, nil
 }
 
-// TestRemovedRecordsAreNotFetched checks that the comparison does not ask the log for each record
-// that retention has removed. A lake may hold years of such records.
-func TestRemovedRecordsAreNotFetched(t *testing.T) {
-	const windows, each, partitions = 20, 100, 4
-	log := &longLog{rows: windows * each, low: windows*each - 10}
-	cmp := &comparison{log: log, queue: "q"}
-	a := &audit{}
-	r := &objectChecker{audit: a, manifest: &Manifest{Format: "jsonl"}, limit: 10}
+// The work of a comparison must depend on the records that both the lake and the log have, however
+// they are spread over windows and partitions. A lake may hold years of removed records.
+func TestCompareReadsInProportion(t *testing.T) {
+	type work struct{ fetches, pages, returned, compared int64 }
+	for name, c := range map[string]struct {
+		windows, partitions, each, low, givenUp int64
+		want                                    work
+	}{
+		"small windows":        {50, 4, 100, 0, 0, work{50, 200, 20_000, 20_000}},
+		"large windows":        {2, 2, 25_000, 0, 0, work{4, 6, 100_000, 100_000}},
+		"one record per visit": {3, 1500, 1, 0, 0, work{6, 4500, 4500, 4500}},
+		"removed records":      {20, 4, 100, 1990, 0, work{2, 8, 40, 40}},
+		"a given-up record":    {1, 1, 10, 0, 5, work{2, 2, 13, 9}},
+	} {
+		log := &longLog{low: c.low, high: c.windows * c.each, givenUp: c.givenUp}
+		cmp := newComparison(log, "q")
+		r := &objectChecker{audit: &audit{}, manifest: &Manifest{}, history: &history{compare: cmp}}
 
-	for w := range int64(windows) {
-		for p := range partitions {
-			for i := range int64(each) {
-				if err := cmp.compareRow(t.Context(), r, i, longRow(string(rune('a'+p)), w*each+i)); err != nil {
+		payload := make([]byte, 1) // reused, as by the reader of an object
+		for w := range c.windows {
+			for n := range c.partitions * c.each {
+				row := Row{Partition: strconv.FormatInt(n/c.each, 10), Offset: w*c.each + n%c.each, Payload: payload}
+				payload[0] = '0' + byte(row.Offset%10)
+				if err := cmp.hold(t.Context(), r, n, row); err != nil {
 					t.Fatal(err)
 				}
 			}
+			if err := cmp.compareHeld(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		got := work{log.fetches, log.pages, log.returned, r.audit.summary.Compared}
+		if got != c.want || r.suppressed > 0 {
+			t.Errorf("%s: %+v and %d problems, want %+v", name, got, r.suppressed, c.want)
 		}
 	}
+}
 
-	if a.summary.Compared != 10*partitions || r.limit != 10 || log.pages > 2*partitions {
-		t.Errorf("%d records compared, budget for %d problems, %d pages of the log",
-			a.summary.Compared, r.limit, log.pages)
+func TestLargePagesDoNotAllShareOneFetch(t *testing.T) {
+	log := &longLog{high: 1}
+	var gaps []*gap
+	for range 100 {
+		gaps = append(gaps, &gap{audit: &logAudit{}, to: 1, size: secondPage})
+	}
+	if err := readPages(t.Context(), log, "q", gaps); err != nil || log.fetches != 4 || log.pages != 100 {
+		t.Errorf("%d pages in %d fetches, %v", log.pages, log.fetches, err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
@@ -42,11 +43,70 @@ type Log interface {
 	// an earlier timestamp belongs to a deleted queue of the same name. If the queue does not
 	// exist, the result is the largest timestamp, so that every record counts as deleted.
 	CreatedAt(ctx context.Context, queue string) (record.Micros, error)
-	// Fetch returns about maxBytes bytes of records, and at least one record, starting at offset.
-	// It also returns the partition's bounds: the log has the offsets low <= offset < high. A
-	// partition that does not exist is treated as empty. If the record at offset was given up, low
-	// is the next offset that was not. The records may also pass over given-up offsets.
-	Fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (rows []Row, low, high int64, err error)
+	// Fetch returns a page for each of 1 to 1,024 requests. If the pages do not fit into one
+	// response, it returns only the first pages, and at least one.
+	Fetch(ctx context.Context, queue string, requests ...PageRequest) ([]Page, error)
+}
+
+// Limits of a Fetch.
+const (
+	maxFetchPages = 1024
+	maxPageRows   = 10_000  // the broker's limit
+	maxFetchRows  = 250_000 // bounds the memory for tiny payloads
+	// MaxFetchBytes limits the payloads of all pages together, unless one record is larger.
+	MaxFetchBytes = 8 << 20
+)
+
+// PageRequest asks for the records of a partition from Offset on, with up to MaxBytes of payload.
+type PageRequest struct {
+	Partition        string
+	Offset, MaxBytes int64
+}
+
+// Page is the answer to a PageRequest. A partition that does not exist is treated as empty.
+type Page struct {
+	// Rows may end early, and may pass over given-up offsets. If the log has the requested record,
+	// Rows begins with that record, however large it is.
+	Rows []Row
+	// The log has the offsets Low <= offset < High. If the requested record was given up, Low is
+	// the next offset that was not.
+	Low, High int64
+}
+
+// pageReader reads a part of one partition, page by page.
+type pageReader interface {
+	isDone() bool
+	nextPage() PageRequest
+	consume(ctx context.Context, page Page) error
+}
+
+// readPages runs readers until all are done. A queue may have a partition for each customer, and a
+// fetch for each partition would cost far more than its few records. So the readers share fetches.
+func readPages[R pageReader](ctx context.Context, log Log, queue string, readers []R) error {
+	for chunk := range slices.Chunk(readers, maxFetchPages) {
+		active := slices.DeleteFunc(slices.Clone(chunk), R.isDone)
+		for len(active) > 0 {
+			var requests []PageRequest
+			for rows := int64(0); len(requests) < len(active) && rows < maxFetchRows; {
+				request := active[len(requests)].nextPage()
+				requests = append(requests, request)
+				rows += min(request.MaxBytes, maxPageRows) // a payload may be a single byte
+			}
+
+			pages, err := log.Fetch(ctx, queue, requests...)
+			if err != nil {
+				return err
+			}
+
+			for i, page := range pages {
+				if err := active[i].consume(ctx, page); err != nil {
+					return err
+				}
+			}
+			active = slices.DeleteFunc(active, R.isDone)
+		}
+	}
+	return nil
 }
 
 // Pointer describes the last window that a sink has committed (docs/reference/formats.md section

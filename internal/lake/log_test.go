@@ -77,18 +77,19 @@ func (l *lineLog) Partitions(context.Context, string) (partitions []Partition, _
 	return partitions, nil
 }
 
-func (l *lineLog) Fetch(
-	_ context.Context, _, partition string, offset, _ int64,
-) (rows []Row, low, high int64, _ error) {
-	lines := l.lines[partition]
-	high = int64(len(lines))
-	for low < high && lines[low] == "" {
-		low++
+func (l *lineLog) Fetch(_ context.Context, _ string, requests ...PageRequest) (pages []Page, _ error) {
+	for _, r := range requests {
+		lines := l.lines[r.Partition]
+		p := Page{High: int64(len(lines))}
+		for p.Low < p.High && lines[p.Low] == "" {
+			p.Low++
+		}
+		for i := r.Offset; i >= p.Low && i < min(p.High, r.Offset+2); i++ {
+			p.Rows = append(p.Rows, rowOf(r.Partition, lines[i]))
+		}
+		pages = append(pages, p)
 	}
-	for i := offset; offset >= low && i < min(high, offset+2); i++ {
-		rows = append(rows, rowOf(partition, lines[i]))
-	}
-	return rows, low, high, l.fetchErr
+	return pages, l.fetchErr
 }
 
 // rowOf parses a line whose payload may have line breaks.
@@ -203,5 +204,16 @@ func TestFailedFetchIsNotDamageToAnObject(t *testing.T) {
 	if len(problems) != 1 ||
 		!strings.HasSuffix(problems[0], "could not be verified: read the broker's log: unreachable") {
 		t.Errorf("%q", problems)
+	}
+}
+
+func TestRecordsBeforeAReadErrorAreCompared(t *testing.T) {
+	m, b := logOf()
+	m.put(t, 1, strings.TrimSuffix(lines1, "\n"))
+	b["cust-1"][1] = strings.Replace(b["cust-1"][1], "42.00", "42.0", 1)
+
+	_, findings := verifyWith(t, m, Options{Log: b.log()})
+	if !strings.Contains(findings, "line 2 has payload") || !strings.Contains(findings, "cannot be read") {
+		t.Error(findings)
 	}
 }

@@ -102,8 +102,8 @@ func (l *pointerLog) Pointer(_ context.Context, _, queue string) (*Pointer, erro
 	return &Pointer{K: 2, End: end, Manifest: manifest}, err
 }
 
-func (*pointerLog) Fetch(context.Context, string, string, int64, int64) ([]Row, int64, int64, error) {
-	return nil, 9, 9, nil
+func (*pointerLog) Fetch(context.Context, string, ...PageRequest) ([]Page, error) {
+	return []Page{{Low: 9, High: 9}}, nil
 }
 
 func TestFullyExpiredQueueIsNamedWithoutABroker(t *testing.T) {

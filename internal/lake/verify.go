@@ -398,7 +398,7 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	next := q.unaudited() + 1
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		if a.options.Log != nil && h.compare == nil && k > lastResume {
-			h.compare = &comparison{log: a.options.Log, queue: unescapeName(q.queue), safeTime: record.Beginning}
+			h.compare = newComparison(a.options.Log, unescapeName(q.queue))
 		}
 
 		if k != next {
@@ -631,6 +631,9 @@ func (a *audit) checkObject(
 
 	r := &objectChecker{audit: a, manifest: m, object: o, key: o.Key, history: h, limit: maxLineProblems}
 	s, err := r.read(ctx)
+	if err := h.compare.compareHeld(ctx); err != nil { // also the records before a read error
+		return nil, err
+	}
 	if err != nil {
 		if ctx.Err() != nil || errors.Is(err, errLog) || errors.Is(err, errStore) {
 			return nil, err

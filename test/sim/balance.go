@@ -167,8 +167,8 @@ func (sim *simulation) nextOffset(queue, partition string) (next int64) {
 		if proc == nil {
 			continue
 		}
-		if _, _, high, err := proc.log().Fetch(sim.t.Context(), queue, partition, 0, 1); err == nil {
-			next = max(next, high)
+		if page, err := proc.fetch(sim.t.Context(), queue, partition, 0, 1); err == nil {
+			next = max(next, page.High)
 		}
 	}
 	return next

@@ -442,6 +442,15 @@ func (proc *process) log() lake.Log {
 	return c.Log()
 }
 
+func (proc *process) fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (lake.Page, error) {
+	request := lake.PageRequest{Partition: partition, Offset: offset, MaxBytes: maxBytes}
+	pages, err := proc.log().Fetch(ctx, queue, request)
+	if err != nil {
+		return lake.Page{}, err
+	}
+	return pages[0], nil
+}
+
 func (proc *process) readPartition(sim *simulation, queue, partition string) []lake.Row {
 	if sim.isDeleted(proc, queue) {
 		return nil
@@ -449,21 +458,22 @@ func (proc *process) readPartition(sim *simulation, queue, partition string) []l
 
 	var out []lake.Row
 	for offset := int64(0); ; {
-		records, low, high, err := proc.log().Fetch(sim.t.Context(), queue, partition, offset, math.MaxInt64)
+		page, err := proc.fetch(sim.t.Context(), queue, partition, offset, math.MaxInt64)
 		if err != nil {
 			sim.fail("node %d: read %s/%s: %v", proc.machine.id, queue, partition, err)
 			return out
 		}
 
+		records := page.Rows
 		out = append(out, records...)
 		if len(records) > 0 {
 			offset = records[len(records)-1].Offset + 1
 		}
-		if len(records) == 0 && offset < low {
-			offset = low
+		if len(records) == 0 && offset < page.Low {
+			offset = page.Low
 			continue
 		}
-		if len(records) == 0 || offset >= high {
+		if len(records) == 0 || offset >= page.High {
 			return out
 		}
 	}

@@ -222,7 +222,8 @@ func (w *witness) checkRetention(proc *process) {
 		return
 	}
 
-	_, first, _, err := proc.log().Fetch(proc.ctx, briefQueue, onlyPartition, 0, 1)
+	page, err := proc.fetch(proc.ctx, briefQueue, onlyPartition, 0, 1)
+	first := page.Low
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch h := w.historyOf(c); {

@@ -165,17 +165,31 @@ func (l brokerLog) CreatedAt(ctx context.Context, queue string) (record.Micros, 
 	return record.ParseISO(q.CreatedAt)
 }
 
-func (l brokerLog) Fetch(
-	ctx context.Context, queue, partition string, offset, maxBytes int64,
-) (rows []lake.Row, low, high int64, err error) {
-	entry := FetchEntry{Queue: queue, Partition: partition, Offset: offset, MaxBytes: maxBytes}
-	results, err := l.client.Fetch(ctx, FetchRequest{Entries: []FetchEntry{entry}})
+func (l brokerLog) Fetch(ctx context.Context, queue string, requests ...lake.PageRequest) ([]lake.Page, error) {
+	entries := make([]FetchEntry, len(requests))
+	for i, r := range requests {
+		entries[i] = FetchEntry{Queue: queue, Partition: r.Partition, Offset: r.Offset, MaxBytes: r.MaxBytes}
+	}
+	results, err := l.client.Fetch(ctx, FetchRequest{Entries: entries, MaxBytes: lake.MaxFetchBytes})
+	if HasStatus(err, http.StatusRequestEntityTooLarge) && len(requests) > 1 { // a low QUEEN_MAX_BODY_BYTES
+		return l.Fetch(ctx, queue, requests[:len(requests)/2]...)
+	}
 	if err != nil {
-		return nil, 0, 0, err
+		return nil, err
 	}
-	r := results[0]
-	if r.Error != "" && r.Error != OffsetOutOfRange && r.Error != UnknownPartition {
-		return nil, 0, 0, fmt.Errorf("fetch partition %q of queue %q: %s", partition, queue, r.Error)
+
+	pages := make([]lake.Page, 0, len(results))
+	for i, r := range results {
+		if r.Error != "" && r.Error != OffsetOutOfRange && r.Error != UnknownPartition {
+			return nil, fmt.Errorf("fetch partition %q of queue %q: %s", requests[i].Partition, queue, r.Error)
+		}
+
+		// Once a fetch has returned or read too much, the broker leaves the other entries empty.
+		hasRecords := r.Error == "" && max(requests[i].Offset, r.SkippedTo) < r.High
+		if i > 0 && hasRecords && len(r.Records) == 0 {
+			break
+		}
+		pages = append(pages, lake.Page{Rows: r.Records, Low: max(r.Low, r.SkippedTo), High: r.High})
 	}
-	return r.Records, max(r.Low, r.SkippedTo), r.High, nil
+	return pages, nil
 }

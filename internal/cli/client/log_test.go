@@ -37,11 +37,11 @@ func TestFetchKeepsPayloadsByteForByte(t *testing.T) {
 	for _, payload := range []string{"{\r\n \"a\": 42.00,\"a\":\"\\u0041\"}", "null", deepest} {
 		log := logAnswering(t, 200, fmt.Sprintf(`{"entries":[{"new":[1],"records":[{"offset":7,"transactionId":"t",`+
 			`"payload":%s,"ts":%q}],"highWatermark":8,"logStartOffset":5}]}`, payload, ts))
-		rows, low, high, err := log.Fetch(t.Context(), "q", "p", 7, 1)
-		if err != nil || len(rows) != 1 || low != 5 || high != 8 {
-			t.Fatalf("%d rows, offsets %d to %d, %v", len(rows), low, high, err)
+		pages, err := log.Fetch(t.Context(), "q", lake.PageRequest{Partition: "p", Offset: 7})
+		if err != nil || len(pages[0].Rows) != 1 || pages[0].Low != 5 || pages[0].High != 8 {
+			t.Fatalf("%.200v, %v", pages, err)
 		}
-		r := rows[0]
+		r := pages[0].Rows[0]
 		if r.Partition != "p" || r.Offset != 7 || r.TxID != "t" || r.TS.ISO() != ts || string(r.Payload) != payload {
 			t.Errorf("%.200v", r)
 		}
@@ -58,7 +58,7 @@ func TestFailedReadIsNotAnEmptyLog(t *testing.T) {
 		`{"entries":[{"error":"BROKEN"}]}`: 200,
 	} {
 		log := logAnswering(t, status, body)
-		if _, _, _, err := log.Fetch(t.Context(), "q", "p", 0, 1); err == nil {
+		if _, err := log.Fetch(t.Context(), "q", lake.PageRequest{}); err == nil {
 			t.Errorf("Fetch accepts %s", body)
 		}
 		if _, err := log.Partitions(t.Context(), "q"); err == nil {

@@ -3,9 +3,12 @@ package main
 import (
 	"fmt"
 	"io/fs"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -60,4 +63,49 @@ func TestVerifyFromSkipsOnlyWindowsThatWereWrittenEarlier(t *testing.T) {
 		return data
 	})
 	l.expect(exitFailed, verify+"25h"+without, "windows 3 to 3 have no manifest")
+}
+
+func TestVerifyFetchesManyPartitionsAtOnce(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		env                 string
+		partitions, padding int
+		fetches             int64 // for each of the backlog and the window
+	}{
+		"JSONL":          {"QUEEN_S3_FORMAT=jsonl", 1100, 0, 2},
+		"Parquet":        {"QUEEN_S3_FORMAT=parquet", 1100, 0, 2},
+		"small requests": {"QUEEN_MAX_BODY_BYTES=4096", 100, 0, 3},
+		"large records":  {"QUEEN_S3_FORMAT=parquet", 2, 4 << 20, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := startSlowLake(t, c.env, "QUEEN_ENCRYPTION_KEY="+strings.Repeat("ab", 32))
+			l.expect(exitOK, "queue create q encryptionEnabled=true")
+			var lines strings.Builder
+			for p := range c.partitions {
+				fmt.Fprintf(&lines, `{"p":%d,"x":"%s"}`+"\n", p, strings.Repeat("x", c.padding))
+			}
+			l.run(exitOK, lines.String(), "push q --partition-field p")
+
+			var fetches atomic.Int64
+			faulty := l.intercept(l.broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
+				if r.URL.Path == "/api/v1/fetch" {
+					fetches.Add(1)
+				}
+				r.Header.Del("Accept-Encoding")
+				response := httptest.NewRecorder()
+				forward(response, r)
+				w.WriteHeader(response.Code)
+				fmt.Fprint(w, strings.Replace(response.Body.String(), `{"p":1,`, `{"p":-1,`, 1))
+			})
+
+			n := fmt.Sprint(c.partitions)
+			faulty.expect(exitFailed, "lake verify s3://lake", "is empty", n+" records not mirrored yet")
+			l.expect(exitOK, "sink flush --timeout 1m")
+			faulty.expect(exitFailed, "lake verify s3://lake", n+" compared", " 2 has payload", "FAULTS: 1 in")
+			if fetches.Load() != 2*c.fetches {
+				t.Errorf("%d fetches, want %d", fetches.Load(), 2*c.fetches)
+			}
+		})
+	}
 }
