@@ -263,3 +263,11 @@ func TestLowSpaceShortensTheWaitForALaggingFollower(t *testing.T) {
 		t.Errorf("the next snapshot waits for %d more ticks", b.snapshots.delayTicks)
 	}
 }
+
+func TestReserveBelowTheDefaultCountsAsSmall(t *testing.T) {
+	for reserve, want := range map[int64]bool{0: true, 511 << 20: true, 512 << 20: false} { // 0: half of the disk
+		if diskspace.HasSmallReserve(&reportingFS{}, "", reserve) != want {
+			t.Errorf("a reserve of %d: want %v", reserve, want)
+		}
+	}
+}

@@ -147,7 +147,7 @@ func (b *Broker) compactLoop(ctx context.Context) {
 		if b.failure.Load() != nil {
 			return
 		}
-		if _, err := b.state.CompactDeleted(ctx); err != nil && ctx.Err() == nil {
+		if _, err := b.state.CompactDeleted(ctx, b.space.Low()); err != nil && ctx.Err() == nil {
 			b.fatal(err)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"queen/broker/datadir"
+	"queen/broker/datadir/diskspace"
 	"queen/broker/datadir/repair"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
@@ -114,6 +115,7 @@ func (b *Broker) load(clusterID [16]byte) error {
 			Fatal:       b.fatal,
 			Repair:      b.repairForApply,
 
+			SmallReserve:      diskspace.HasSmallReserve(b.disk, b.opts.Dir, b.opts.DiskReserve),
 			WithoutSegments:   b.suspension != nil,
 			MaxClusterVersion: b.opts.maxClusterVersion,
 		})

@@ -31,10 +31,19 @@ func (s *State) DeletesPending() bool { return s.unflushedGarbage.Load() >= minG
 
 // CompactDeleted compacts the table whose tombstones free the most space, if that is worth the
 // writes. It reports whether a table was compacted, and must not run concurrently with Close.
-func (s *State) CompactDeleted(ctx context.Context) (bool, error) {
+func (s *State) CompactDeleted(ctx context.Context, lowDisk bool) (bool, error) {
 	levels, err := s.db.SSTables()
 	if err != nil {
 		return false, fmt.Errorf("list tables: %w", err)
+	}
+
+	// pebble's estimates leave out what a tombstone frees in its own level. A low disk cannot wait
+	// for a late compaction of level 0, so a tombstone there counts as freeing the whole level.
+	var level0 uint64
+	if lowDisk && !s.opts.SmallReserve {
+		for i := range levels[0] {
+			level0 += levels[0][i].Size
+		}
 	}
 
 	var start []byte
@@ -49,6 +58,9 @@ func (s *State) CompactDeleted(ctx context.Context) (bool, error) {
 			stats := &tables[i].TableStats
 			frees := stats.PointDeletionsBytesEstimate + stats.RangeDeletionsBytesEstimate
 			garbage += frees
+			if level == 0 && stats.NumDeletions > 0 {
+				frees += level0
+			}
 			if frees > most {
 				most = frees
 				start = tables[i].Smallest.UserKey

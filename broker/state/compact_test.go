@@ -23,9 +23,10 @@ type compactFixture struct {
 	t     *testing.T
 	state *State
 	free  atomic.Uint64
+	low   bool
 }
 
-func newCompactFixture(t *testing.T) *compactFixture {
+func newCompactFixture(t *testing.T, smallReserve bool) *compactFixture {
 	f := &compactFixture{FS: vfs.NewMem(), t: t}
 	f.free.Store(1 << 30)
 	segments, err := segment.Open(segment.Options{FS: f, Dir: "segments", Generation: 1})
@@ -33,7 +34,7 @@ func newCompactFixture(t *testing.T) *compactFixture {
 	t.Cleanup(func() { segments.Close() })
 
 	fatal := func(err error) { t.Error(err) }
-	f.state, err = Load(Options{FS: f, Dir: "state", Segments: segments, Fatal: fatal})
+	f.state, err = Load(Options{FS: f, Dir: "state", Segments: segments, Fatal: fatal, SmallReserve: smallReserve})
 	f.must(err)
 	f.must(f.state.Recover())
 	t.Cleanup(func() { f.state.Close() })
@@ -64,7 +65,7 @@ func (f *compactFixture) write(change func(consumerTx)) {
 func (f *compactFixture) tableBytes() (n int64) {
 	for range 3 {
 		time.Sleep(compactionPause) // pebble collects the statistics of new tables in the background
-		_, err := f.state.CompactDeleted(context.Background())
+		_, err := f.state.CompactDeleted(context.Background(), f.low)
 		f.must(err)
 	}
 	synctest.Wait()
@@ -98,7 +99,7 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newCompactFixture(t)
+				f := newCompactFixture(t, false)
 				key := func(i int) []byte { return fmt.Appendf(nil, "%c%016d", c.table, i) }
 				f.write(func(tx consumerTx) {
 					value := make([]byte, c.valueBytes)
@@ -143,7 +144,7 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 // because they do not overlap.
 func TestGradualDeletesFreeTheirSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newCompactFixture(t)
+		f := newCompactFixture(t, false)
 		value := make([]byte, 3<<20)
 		_, _ = rand.NewChaCha8([32]byte{}).Read(value)
 		for i := range 3 {
@@ -159,4 +160,60 @@ func TestGradualDeletesFreeTheirSpace(t *testing.T) {
 			t.Errorf("%d bytes are left", n)
 		}
 	})
+}
+
+func TestCompactionsWaitOnlyIfTheReserveHasRoom(t *testing.T) {
+	for smallReserve, depth := range map[bool]int32{true: 2, false: 8} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newCompactFixture(t, smallReserve)
+			var flushes atomic.Int32
+			flush := func(n int32) {
+				for range n {
+					f.must(f.state.db.Set([]byte("J"), nil, pebble.NoSync))
+					f.must(f.state.db.Flush())
+					flushes.Add(1)
+				}
+			}
+
+			for n := int32(1); n <= depth; n++ {
+				flush(1)
+				synctest.Wait()
+				if got := f.state.db.Metrics().Levels[0].Sublevels; got != n%depth {
+					t.Errorf("%d of %d flushes are not compacted, want %d", got, n, n%depth)
+				}
+			}
+
+			// With either reserve, writes stall 10 flushes after the first refused compaction.
+			f.free.Store(minCompactionRoom - 1)
+			flushes.Store(-depth)
+			go flush(depth + 11)
+			for _, want := range []int32{10, 11} {
+				time.Sleep(time.Minute)
+				if got := flushes.Load(); got != want {
+					t.Errorf("%d flushes with %d bytes free, want %d", got, f.free.Load(), want)
+				}
+				f.free.Store(minCompactionRoom)
+			}
+		})
+	}
+}
+
+// A value and its tombstone may both be in level 0, where pebble leaves them for several flushes.
+func TestRecentValuesLeaveTheDiskWithoutFurtherWrites(t *testing.T) {
+	for _, size := range []int{minGarbageBytes / 4, minGarbageBytes} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newCompactFixture(t, false)
+			f.low = true
+			key := fmt.Appendf(nil, "J%016d", 0)
+			f.write(func(tx consumerTx) { f.must(tx.Set(key, make([]byte, size))) })
+			f.write(func(tx consumerTx) { f.must(tx.DeleteRange(key, append(key, 0))) })
+
+			if size < minGarbageBytes { // only an erasure removes so little
+				f.must(f.state.CompactPayloads(t.Context()))
+			}
+			if n := f.tableBytes(); n > 8<<10 {
+				t.Errorf("%d of %d bytes are left", n, size)
+			}
+		})
+	}
 }

@@ -41,6 +41,15 @@ const (
 	blockCacheBytes = 16 << 20
 	cacheBytes      = 2*memTableBytes + blockCacheBytes
 
+	// Transaction IDs are hashed, so each flush overlaps the earlier flushes, and each compaction
+	// rewrites the earlier IDs. pebble compacts after 2 flushes; waiting for 8 writes less than
+	// half as much. Such a compaction may need room for 8 memtables, 64 MiB of the next level and
+	// minCompactionRoom. These 368 MiB fit into the disk's default reserve.
+	lateCompactionDepth = 8
+	// stallFlushes is how many flushes may follow a compaction that is due, before writes wait for
+	// it. This is pebble's default. More flushes could use up a disk that has no room to compact.
+	stallFlushes = 10
+
 	// defaultFilterBytes is the memory for the Bloom filters of transaction IDs. The filters take 2
 	// to 8 bytes for each ID that was pushed in the last hour or two, and fewer bytes per ID if
 	// memory is short. Without a filter each pushed ID is looked up on disk, and a push takes many
@@ -189,6 +198,11 @@ func (s *State) pebbleOptions() *pebble.Options {
 			// also call Fatalf.
 			DataCorruption: func(pebble.DataCorruptionInfo) {},
 		},
+	}
+
+	if !s.opts.SmallReserve {
+		o.L0CompactionThreshold = 2 * lateCompactionDepth // pebble compacts at half of this number
+		o.L0StopWritesThreshold = lateCompactionDepth + stallFlushes
 	}
 
 	// Do not compress level 0. It is soon rewritten to a lower level, and most of its data is

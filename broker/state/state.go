@@ -22,6 +22,8 @@ type Options struct {
 	Dir         string         // pebble directory, created if missing
 	Segments    *segment.Store // record bodies; the caller closes it after the State
 	FilterBytes int64          // memory for deduplication filters; 0 means 512 MiB
+	// SmallReserve says that a full disk has no room for large compactions (open.go).
+	SmallReserve bool
 	// MaxClusterVersion is the highest cluster version that the state accepts; 0 means
 	// command.MaxClusterVersion. Tests set it to stand in for a later release.
 	MaxClusterVersion int

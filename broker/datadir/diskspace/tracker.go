@@ -90,6 +90,12 @@ func Reserve(option int64, total uint64) uint64 {
 	return cmp.Or(uint64(option), min(defaultReserve, total/2))
 }
 
+// HasSmallReserve reports whether Reserve is below 512 MiB for the disk of dir.
+func HasSmallReserve(disk vfs.FS, dir string, option int64) bool {
+	usage, err := disk.GetDiskUsage(dir)
+	return err == nil && Reserve(option, usage.TotalBytes) < defaultReserve
+}
+
 // Check checks whether the disk still has its reserve. A file system that does not report
 // its free space (such as an in-memory file system) is never full.
 func (t *Tracker) Check() {
