@@ -197,6 +197,16 @@ func TestPush(t *testing.T) {
 	sh.expect(exitOK, "push long "+long, "pushed 2 records")
 	sh.expect(exitUsage, "push "+long, "is a file")
 
+	// The response repeats IDs and names, which must not count as results.
+	const status = `","status":"queued","status":"duplicate`
+	for _, want := range []string{`"stored": 1, "duplicates": 0`, `"stored": 0, "duplicates": 1`} {
+		sh.expect(exitOK, "push q"+status+" {} --json --id "+status, want)
+	}
+	short := sh.intercept(broker, func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
+		fmt.Fprint(w, `[{"status":"queued"},{"status":"failed"}]`)
+	})
+	short.expect(exitFailed, "push q "+writeFile(t, "1\n2\n"), "confirmed 1 of 2 records", "Lines 1 to 2 may be")
+
 	lossy := sh.loseResponses(broker, "/api/v1/push", func(n int64) bool { return n%2 == 1 })
 	lossy.expect(exitOK, "push retried "+writeFile(t, "1\n2\n"), "retrying")
 	sh.expectPayloads("retried", "1\n2\n")

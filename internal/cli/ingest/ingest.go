@@ -243,7 +243,7 @@ type pusher struct {
 
 func (p *pusher) flush(ctx context.Context) error {
 	batch := p.batch
-	p.batch = nil
+	p.batch = p.batch[:0]
 	p.size = 0
 	return p.store(ctx, batch)
 }
@@ -282,9 +282,12 @@ func appendRequest(dst []byte, queue string, lines ...line) []byte {
 }
 
 func (p *pusher) send(ctx context.Context, lines []line) error {
-	body := appendRequest(nil, p.queue, lines...)
+	size := 0
+	for _, l := range lines {
+		size += l.Size() + len(p.queue)
+	}
+	body := appendRequest(make([]byte, 0, size), p.queue, lines...)
 	last := lines[len(lines)-1].number
-	var results []struct{ Status string }
 
 	err := p.broker.Retry(ctx, func() error {
 		if p.result.UnknownUntil > 0 {
@@ -293,7 +296,11 @@ func (p *pusher) send(ctx context.Context, lines []line) error {
 			}
 		}
 
-		err := p.broker.Call(ctx, http.MethodPost, pushPath, body, &results)
+		var response []byte
+		err := p.broker.Call(ctx, http.MethodPost, pushPath, body, &response)
+		if err == nil {
+			err = p.count(response, len(lines))
+		}
 		if client.OutcomeUnknown(err) {
 			p.result.UnknownUntil = max(p.result.UnknownUntil, last)
 		}
@@ -303,18 +310,25 @@ func (p *pusher) send(ctx context.Context, lines []line) error {
 		return err
 	}
 
-	for _, r := range results {
-		if r.Status == "duplicate" {
-			p.result.Duplicates++
-		} else {
-			p.result.Stored++
-		}
-	}
-
 	p.result.LastLine = last
 	if last >= p.result.UnknownUntil {
 		p.result.UnknownUntil = 0
 	}
+	return nil
+}
+
+// count adds the response to a push of n records to the result. Decoding the response would cost
+// far more. No ID or name can match, because JSON escapes the quotes in a string.
+func (p *pusher) count(response []byte, n int) error {
+	stored := bytes.Count(response, []byte(`"status":"queued"`))
+	duplicates := bytes.Count(response, []byte(`"status":"duplicate"`))
+	if stored+duplicates != n {
+		return fmt.Errorf("%s confirmed %d of %d records: check that it is a broker, and that no proxy "+
+			"changes its responses", p.broker.URL().Redacted(), stored+duplicates, n)
+	}
+
+	p.result.Stored += int64(stored)
+	p.result.Duplicates += int64(duplicates)
 	return nil
 }
 
