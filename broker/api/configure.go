@@ -311,7 +311,7 @@ func optionValues(c *jsontext.Cursor, top map[string]jsontext.Value) (map[string
 		}
 	}
 
-	c.Seek(v.Offset)
+	c.Seek(int(v.Offset))
 	options, err := optionFields().Values(c)
 	return options, asBadBody(err)
 }

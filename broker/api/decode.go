@@ -79,7 +79,7 @@ func (f field) decode(c *jsontext.Cursor) error {
 	if e, ok := f.to.(envelope); ok {
 		_, start := c.Peek()
 		err := skipValue(c, e.levels)
-		*e.to = jsontext.Value{Text: c.Text()[start:max(start, c.Offset())], Offset: start}
+		*e.to = jsontext.Value{Text: c.Text()[start:max(start, c.Offset())], Offset: uint32(start)}
 		return err
 	}
 
@@ -96,7 +96,7 @@ func (f field) decode(c *jsontext.Cursor) error {
 		if v.Kind() == jsontext.Bool {
 			*to = v.Text[0] == 't'
 		} else if !v.Absent() {
-			return &jsontext.Error{Offset: v.Offset, Reason: f.name + " must be true or false"}
+			return &jsontext.Error{Offset: int(v.Offset), Reason: f.name + " must be true or false"}
 		}
 	}
 	return nil
@@ -110,11 +110,11 @@ func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int,
 		return nil
 	}
 	if list.Kind() != jsontext.Array {
-		return &jsontext.Error{Offset: list.Offset, Reason: name + " must be a list"}
+		return &jsontext.Error{Offset: int(list.Offset), Reason: name + " must be a list"}
 	}
 
 	defer c.Seek(c.Offset())
-	c.Seek(list.Offset)
+	c.Seek(int(list.Offset))
 	return c.Array(func(i int) error {
 		if i == limit {
 			return service.NewError(service.CodeTooLarge,

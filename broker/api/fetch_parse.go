@@ -116,7 +116,7 @@ func parseInteger(c *jsontext.Cursor, name string, to *int64) error {
 	}
 	n, perr := strconv.ParseInt(string(v.Text), 10, 64) // saturates when out of range
 	if perr != nil && (v.Kind() != jsontext.Number || !errors.Is(perr, strconv.ErrRange)) {
-		return &jsontext.Error{Offset: v.Offset, Reason: name + " must be an integer"}
+		return &jsontext.Error{Offset: int(v.Offset), Reason: name + " must be an integer"}
 	}
 	*to = n
 	return nil

@@ -26,7 +26,7 @@ type pushRequest struct {
 }
 
 func spanOf(v jsontext.Value) service.Span {
-	return service.Span{Offset: uint32(v.Offset), Size: uint32(len(v.Text))}
+	return service.Span{Offset: v.Offset, Size: uint32(len(v.Text))}
 }
 
 // estimatedItemSize is a lower estimate of the size of an item in a push, in bytes.
@@ -115,7 +115,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 			return set.CheckUnknown(name, v)
 		}
 		if to.Text != nil {
-			return &jsontext.Error{Offset: name.Offset, Reason: string(name.Raw) + " is given twice"}
+			return &jsontext.Error{Offset: int(name.Offset), Reason: string(name.Raw) + " is given twice"}
 		}
 		*to = v
 		return nil
@@ -144,7 +144,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 	}
 
 	if len(tx)+2 == len(f.tx.Text) { // the ID has no escapes
-		it.TxID = service.Span{Offset: uint32(f.tx.Offset) + 1, Size: uint32(len(tx))}
+		it.TxID = service.Span{Offset: f.tx.Offset + 1, Size: uint32(len(tx))}
 	} else if len(tx) > 0 {
 		it.TxID = p.Keep(tx)
 	}
@@ -212,11 +212,11 @@ func parseString(v jsontext.Value, name string) ([]byte, error) {
 		return nil, nil
 	}
 	if v.Kind() != jsontext.String {
-		return nil, &jsontext.Error{Offset: v.Offset, Reason: name + " must be a string"}
+		return nil, &jsontext.Error{Offset: int(v.Offset), Reason: name + " must be a string"}
 	}
 	b, err := v.Unquote()
 	if err != nil {
-		return nil, &jsontext.Error{Offset: v.Offset, Reason: name + " has an unpaired surrogate"}
+		return nil, &jsontext.Error{Offset: int(v.Offset), Reason: name + " has an unpaired surrogate"}
 	}
 	return b, nil
 }

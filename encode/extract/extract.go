@@ -168,7 +168,7 @@ func (e *Extractor) readField(field *node) error {
 	v, err := e.cursor.Value()
 	isHeld := false
 	for _, i := range field.ends {
-		e.values[i] = Convert(v, &e.columns[i])
+		e.values[i].set(v, &e.columns[i])
 		isHeld = isHeld || e.values[i].State == Present
 	}
 
@@ -183,59 +183,64 @@ func (e *Extractor) readField(field *node) error {
 }
 
 // Convert returns what a column holds for the JSON value v.
-func Convert(v jsontext.Value, c *sinkapi.LakeColumn) Value {
+func Convert(v jsontext.Value, c *sinkapi.LakeColumn) (out Value) {
+	out.set(v, c)
+	return out
+}
+
+// set is Convert in place, which saves copying the result. out must be zero.
+func (out *Value) set(v jsontext.Value, c *sinkapi.LakeColumn) {
 	if v.Absent() {
-		return Value{State: Missing}
+		return
 	}
 
+	text, bits, ok := convert(v, c)
+	if !ok {
+		out.State = Mismatch
+		return
+	}
+	out.State = Present
+	out.Text = text
+	out.Bits = bits
+}
+
+func convert(v jsontext.Value, c *sinkapi.LakeColumn) (text []byte, bits uint64, ok bool) {
 	isString := v.Kind() == jsontext.String
 	if isString && c.Type == sinkapi.String {
 		text, err := v.Unquote()
-		return valueIf(err == nil, text, 0)
+		return text, 0, err == nil
 	}
 	if isString && c.Type == sinkapi.Timestamp {
 		if micros, ok := parseTime(v, c.Lenient); ok {
-			return Value{State: Present, Bits: uint64(micros)}
+			return nil, uint64(micros), true
 		}
 	}
 
 	literal := Literal(v.Text)
-	if literal == nil || (isString && !c.Converts) {
-		return Value{State: Mismatch}
-	}
-	return convertLiteral(literal, c)
-}
-
-func convertLiteral(literal []byte, c *sinkapi.LakeColumn) Value {
 	switch {
+	case literal == nil || (isString && !c.Converts):
+		return nil, 0, false
 	case c.Type == sinkapi.String:
-		return valueIf(c.Converts, literal, 0)
+		return literal, 0, c.Converts
 	case literal[0] == 't':
-		return valueIf(c.Type == sinkapi.Boolean, nil, 1)
+		return nil, 1, c.Type == sinkapi.Boolean
 	case literal[0] == 'f':
-		return valueIf(c.Type == sinkapi.Boolean, nil, 0)
+		return nil, 0, c.Type == sinkapi.Boolean
 	case c.Type == sinkapi.Timestamp:
 		micros, ok := parseEpoch(literal, c.Unit)
-		return valueIf(ok, nil, uint64(micros))
+		return nil, uint64(micros), ok
 	case c.Type == sinkapi.Double:
 		f, err := strconv.ParseFloat(string(literal), 64)
-		return valueIf(err == nil, nil, math.Float64bits(f))
+		return nil, math.Float64bits(f), err == nil
 	case c.Type == sinkapi.Long:
 		if n, err := strconv.ParseInt(string(literal), 10, 64); err == nil {
-			return Value{State: Present, Bits: uint64(n)}
+			return nil, uint64(n), true
 		}
 		// The views must compute the same value, and query engines keep only the double of 7.0.
 		f, _ := strconv.ParseFloat(string(literal), 64)
-		return valueIf(c.Converts && f == math.Trunc(f) && math.Abs(f) < 1<<53, nil, uint64(int64(f)))
+		return nil, uint64(int64(f)), c.Converts && f == math.Trunc(f) && math.Abs(f) < 1<<53
 	}
-	return Value{State: Mismatch}
-}
-
-func valueIf(ok bool, text []byte, bits uint64) Value {
-	if !ok {
-		return Value{State: Mismatch}
-	}
-	return Value{State: Present, Text: text, Bits: bits}
+	return nil, 0, false
 }
 
 // Literal returns the text of a number or a boolean, which may be the whole content of a string. It returns

@@ -107,9 +107,10 @@ func (b *groupBuilder) add(name string, ts record.Micros, offset int64, txID, pa
 	b.rows++
 
 	if len(b.typed) > 0 {
-		for i, v := range b.extractor.Extract(payload) {
-			b.typed[i].add(v, &b.spec.columns[i], &b.stats[i])
-			if v.State == extract.Mismatch {
+		values := b.extractor.Extract(payload)
+		for i := range values {
+			b.typed[i].add(&values[i], &b.spec.columns[i], &b.stats[i])
+			if values[i].State == extract.Mismatch {
 				b.mismatches[i]++
 			}
 		}

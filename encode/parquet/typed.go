@@ -38,7 +38,7 @@ type cells struct {
 }
 
 // add appends the cell of a column, and includes the cell in stats.
-func (c *cells) add(v extract.Value, column *sinkapi.LakeColumn, stats *sinkapi.ColumnStats) {
+func (c *cells) add(v *extract.Value, column *sinkapi.LakeColumn, stats *sinkapi.ColumnStats) {
 	switch t := column.Type; {
 	case v.State != extract.Present:
 		c.addNull()

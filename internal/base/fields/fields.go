@@ -32,7 +32,7 @@ func (s *Set) Read(c *jsontext.Cursor, read func(i int) error) error {
 				continue
 			}
 			if seen&(1<<i) != 0 {
-				return &jsontext.Error{Offset: name.Offset, Reason: known + " is given twice"}
+				return &jsontext.Error{Offset: int(name.Offset), Reason: known + " is given twice"}
 			}
 			seen |= 1 << i
 			return read(i)
@@ -56,7 +56,7 @@ func (s *Set) CheckUnknown(name jsontext.Name, v jsontext.Value) error {
 	if slices.Contains(s.Ignored, string(text)) {
 		return nil
 	}
-	return &jsontext.Error{Offset: name.Offset, Reason: "unknown field " + Explain(string(text), s.Known)}
+	return &jsontext.Error{Offset: int(name.Offset), Reason: "unknown field " + Explain(string(text), s.Known)}
 }
 
 // Values reads the next value like Read, and returns its known fields by name.

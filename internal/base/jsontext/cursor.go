@@ -17,9 +17,12 @@ const (
 
 // Value is one validated JSON value within a larger text. The zero Value means absent; its Text is
 // nil.
+//
+// The compiler keeps a struct in registers only up to four fields and 32 bytes. Value and Name stay
+// within that limit, because copying them would cost more than scanning a short value.
 type Value struct {
 	Text          []byte // the value's own bytes, a slice of the whole text; no white space around it
-	Offset        int    // where it starts in the whole text
+	Offset        uint32 // where it starts in the whole text, if that is shorter than 4 GiB
 	HasLineBreaks bool   // there is a raw CR or LF between its tokens
 
 	plain bool // set for a string that is known to contain no escape
@@ -99,14 +102,14 @@ func (c *Cursor) Value() (Value, error) {
 	start, _ := skipSpace(c.b, c.pos)
 	if end := plainStringEnd(c.b, start); end > 0 {
 		c.pos = end
-		return Value{Text: c.b[start:end:end], Offset: start, plain: true}, nil
+		return Value{Text: c.b[start:end:end], Offset: uint32(start), plain: true}, nil
 	}
 	end, breaks, err := scanValue(c.b, start, &c.st)
 	if err != nil {
 		return Value{}, err
 	}
 	c.pos = end
-	return Value{Text: c.b[start:end:end], Offset: start, HasLineBreaks: breaks}, nil
+	return Value{Text: c.b[start:end:end], Offset: uint32(start), HasLineBreaks: breaks}, nil
 }
 
 // Peek returns the kind and the offset of the next value, without consuming the value. The kind is
@@ -130,7 +133,7 @@ func (c *Cursor) Object(read func(name Name) error) error {
 		start := c.pos
 		if end := plainStringEnd(c.b, start); end > 0 && end+1 < len(c.b) && c.b[end] == ':' && c.b[end+1] > ' ' {
 			c.pos = end + 1
-			return read(Name{Raw: c.b[start+1 : end-1 : end-1], Offset: start, plain: true})
+			return read(Name{Raw: c.b[start+1 : end-1 : end-1], Offset: uint32(start), plain: true})
 		}
 
 		if start < len(c.b) && c.b[start] != '"' {
@@ -147,7 +150,7 @@ func (c *Cursor) Object(read func(name Name) error) error {
 			end--
 		}
 		c.pos = next
-		return read(Name{Raw: c.b[start+1 : end : end], Offset: start})
+		return read(Name{Raw: c.b[start+1 : end : end], Offset: uint32(start)})
 	})
 }
 
@@ -207,7 +210,7 @@ func (c *Cursor) End() error {
 // Name is a field's name as it appears in the text.
 type Name struct {
 	Raw    []byte // between the quotes, escapes not decoded
-	Offset int    // position of the opening quote
+	Offset uint32 // position of the opening quote
 
 	plain bool // known to hold no escape
 }

@@ -22,7 +22,7 @@ func TestCursorExtractsValues(t *testing.T) {
 				v, err := c.Value()
 				if n.Is("payload") {
 					got = append(got, "payload:"+string(v.Text))
-					if body[v.Offset:v.Offset+len(v.Text)] != string(v.Text) {
+					if body[v.Offset:][:len(v.Text)] != string(v.Text) {
 						t.Errorf("offset %d of %q", v.Offset, v.Text)
 					}
 				}

@@ -11,7 +11,7 @@ import (
 // UTF-8 form, and replacing it with U+FFFD could make two distinct names equal.
 func (v Value) Unquote() ([]byte, error) {
 	if v.Kind() != String {
-		return nil, &Error{Offset: v.Offset, Reason: "a string was expected"}
+		return nil, &Error{Offset: int(v.Offset), Reason: "a string was expected"}
 	}
 	inner := v.Text[1 : len(v.Text)-1]
 	if v.plain || bytes.IndexByte(inner, '\\') < 0 {
@@ -19,7 +19,7 @@ func (v Value) Unquote() ([]byte, error) {
 	}
 	out, ok := appendUnescaped(make([]byte, 0, len(inner)), inner)
 	if !ok {
-		return nil, &Error{Offset: v.Offset, Reason: "an unpaired surrogate in a string"}
+		return nil, &Error{Offset: int(v.Offset), Reason: "an unpaired surrogate in a string"}
 	}
 	return out, nil
 }

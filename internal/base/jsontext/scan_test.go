@@ -40,7 +40,7 @@ func TestScanAccepts(t *testing.T) {
 		if err != nil || string(v.Text) != c.text || v.Kind() != c.kind || v.HasLineBreaks != c.breaks {
 			t.Errorf("Scan(%q) = %q kind %d breaks %v, %v", c.in, v.Text, v.Kind(), v.HasLineBreaks, err)
 		}
-		if want := strings.Index(c.in, c.text); v.Offset != want {
+		if want := strings.Index(c.in, c.text); int(v.Offset) != want {
 			t.Errorf("Scan(%q) starts at %d, want %d", c.in, v.Offset, want)
 		}
 	}
