@@ -4,19 +4,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/file"
 )
 
 // This file writes the columns whose values the library encodes.
-
-// batchBuffers holds one batch of values. The library copies the values, so the buffers can be
-// reused.
-type batchBuffers struct {
-	strings [batchRows]parquet.ByteArray
-	levels  [batchRows]int16
-	ints    [batchRows]int64
-}
 
 // writeColumn builds a column chunk with the library's column writer, to which write passes the
 // values.
@@ -46,66 +37,52 @@ func (p *pageSize) add(size int) {
 	p.bytes += size
 }
 
-// stringColumn writes a column of strings that needs a dictionary or statistics.
-type stringColumn struct {
-	w        *file.ByteArrayColumnChunkWriter
-	scratch  *batchBuffers
-	optional bool // a nil value is NULL
-	page     pageSize
-	rows, n  int // rows and non-NULL values in the current batch
+// batchWriter is the library's writer for a column with values of type T.
+type batchWriter[T any] interface {
+	WriteBatch(values []T, definitionLevels, repetitionLevels []int16) (int64, error)
+	FlushCurrentPage() error
 }
 
-// add appends v to the batch. v must not change until the batch is flushed.
-func (t *stringColumn) add(v []byte) error {
-	size := 4 + len(v)
-	if t.optional && v == nil {
-		size = 0
+// batcher passes the rows of a column to the library in batches, and ends the pages.
+type batcher[T any] struct {
+	to     batchWriter[T]
+	values []T
+	levels []int16 // 0 for NULL, and otherwise 1; the library ignores them in a required column
+	page   pageSize
+}
+
+func newBatcher[T any](to batchWriter[T], rows int) *batcher[T] {
+	rows = min(rows, batchRows)
+	return &batcher[T]{to: to, values: make([]T, 0, rows), levels: make([]int16, 0, rows)}
+}
+
+// add appends a value that takes size bytes in the PLAIN encoding, or a NULL if size is 0. The
+// value must not change until the batch is flushed.
+func (b *batcher[T]) add(value T, size int) (err error) {
+	if b.page.full(size) {
+		err = errors.Join(b.flush(), b.to.FlushCurrentPage())
+		b.page = pageSize{}
+	} else if len(b.levels) == batchRows {
+		err = b.flush()
 	}
 
-	if t.page.full(size) {
-		if err := t.flush(); err != nil {
-			return err
-		}
-		if err := t.w.FlushCurrentPage(); err != nil {
-			return err
-		}
-		t.page = pageSize{}
-	}
-
-	t.page.add(size)
-	if size > 0 {
-		t.scratch.strings[t.n] = v
-		t.n++
-		t.scratch.levels[t.rows] = 1
+	b.page.add(size)
+	if size == 0 {
+		b.levels = append(b.levels, 0)
 	} else {
-		t.scratch.levels[t.rows] = 0
+		b.levels = append(b.levels, 1)
+		b.values = append(b.values, value)
 	}
-
-	t.rows++
-	if t.rows == batchRows {
-		return t.flush()
-	}
-	return nil
+	return err
 }
 
-// flush writes the batch.
-func (t *stringColumn) flush() error {
-	if t.rows == 0 {
-		return nil
+func (b *batcher[T]) flush() error {
+	n, err := b.to.WriteBatch(b.values, b.levels, nil)
+	if err == nil && n != int64(len(b.values)) {
+		err = fmt.Errorf("the Parquet library accepted %d of %d values", n, len(b.values))
 	}
-
-	var levels []int16
-	if t.optional {
-		levels = t.scratch.levels[:t.rows]
-	}
-	n, err := t.w.WriteBatch(t.scratch.strings[:t.n], levels, nil)
-	if err == nil && n != int64(t.n) {
-		err = fmt.Errorf("the Parquet library accepted %d of %d values", n, t.n)
-	}
-
-	clear(t.scratch.strings[:t.n])
-	t.rows = 0
-	t.n = 0
+	b.values = b.values[:0]
+	b.levels = b.levels[:0]
 	return err
 }
 
@@ -114,24 +91,23 @@ func (b *groupBuilder) writePartitions(c file.ColumnChunkWriter) error {
 	if !ok {
 		return fmt.Errorf("%T is not a string column", c)
 	}
-
-	t := &stringColumn{w: to, scratch: &b.buffers.batch}
 	if b.nameBytes > dictionaryBytes {
 		to.FallbackToPlain()
 	}
 
+	batch := newBatcher(to, b.rows)
 	name := []byte{} // the library treats a nil name as NULL
 	for _, s := range b.spans {
 		if s.name != string(name) {
 			name = []byte(s.name)
 		}
 		for range s.count {
-			if err := t.add(name); err != nil {
+			if err := batch.add(name, 4+len(name)); err != nil {
 				return err
 			}
 		}
 	}
-	return t.flush()
+	return batch.flush()
 }
 
 // writeInts returns a function that writes an integer column. valueAt computes the value for the
@@ -143,38 +119,14 @@ func (b *groupBuilder) writeInts(valueAt func(s *span, nth int64) int64) func(fi
 			return fmt.Errorf("%T is not an integer column", c)
 		}
 
-		batch := b.buffers.batch.ints[:0]
-		var p pageSize
-		flush := func() error {
-			if len(batch) == 0 {
-				return nil
-			}
-			n, err := to.WriteBatch(batch, nil, nil)
-			if err == nil && n != int64(len(batch)) {
-				err = fmt.Errorf("the Parquet library accepted %d of %d values", n, len(batch))
-			}
-			batch = batch[:0]
-			return err
-		}
-
+		batch := newBatcher(to, b.rows)
 		for i := range b.spans {
 			for nth := range b.spans[i].count {
-				if p.full(8) {
-					if err := errors.Join(flush(), to.FlushCurrentPage()); err != nil {
-						return err
-					}
-					p = pageSize{}
-				}
-
-				p.add(8)
-				batch = append(batch, valueAt(&b.spans[i], nth))
-				if len(batch) == batchRows {
-					if err := flush(); err != nil {
-						return err
-					}
+				if err := batch.add(valueAt(&b.spans[i], nth), 8); err != nil {
+					return err
 				}
 			}
 		}
-		return flush()
+		return batch.flush()
 	}
 }

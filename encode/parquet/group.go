@@ -44,7 +44,6 @@ func (c *chunk) Tell() int64 { return c.size }
 type buffers struct {
 	txIDs, payloads []byte // the open page of each column
 	compressed      []byte
-	batch           batchBuffers
 }
 
 // groupBuilder builds one row group from records. It copies transaction ids and payloads straight

@@ -3,7 +3,6 @@ package parquet
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"iter"
 	"math"
@@ -101,111 +100,57 @@ func (c *cells) take() iter.Seq[[]byte] {
 	}
 }
 
-// suitsDictionary reports whether the strings of the closed blocks repeat enough for a dictionary.
-// The encoding is chosen before the chunk is written, for the reason given at dictionaryBytes.
-func (c *cells) suitsDictionary(rows int) bool {
-	distinct := map[string]struct{}{}
-	size := 0
-	for _, block := range c.blocks {
-		for len(block) > 0 {
-			var value []byte
-			value, _, block = cutCell(block)
-			if _, known := distinct[string(value)]; known || value == nil {
-				continue
-			}
-
-			size += 4 + len(value)
-			if size > dictionaryBytes || len(distinct) == rows/rowsPerDistinctString {
-				return false
-			}
-			distinct[string(value)] = struct{}{}
-		}
-	}
-	return len(distinct) > 0
-}
-
 // writeTyped builds the chunk of the nth typed column. The payload column must be closed, because
 // its buffer is reused.
 func (b *groupBuilder) writeTyped(nth int) error {
 	index := payloadColumn + 1 + nth
 	c := &b.typed[nth]
 	c.closeBlock()
-	if b.spec.columns[nth].Type == sinkapi.String && !c.suitsDictionary(b.rows) {
-		column := b.newPlainColumn(index, &b.buffers.payloads)
-		for value := range c.take() {
-			if err := column.add(value); err != nil {
-				return err
-			}
-		}
-		return column.close()
+	if b.spec.columns[nth].Type != sinkapi.String {
+		return b.writeColumn(index, func(to file.ColumnChunkWriter) error { return b.writeCells(to, c) })
 	}
-	return b.writeColumn(index, func(to file.ColumnChunkWriter) error { return b.writeCells(to, c) })
+
+	d := newDictionary(c, b.rows)
+	if d != nil {
+		c.blocks = nil
+		return b.writeColumn(index, d.write)
+	}
+
+	column := b.newPlainColumn(index, &b.buffers.payloads)
+	for value := range c.take() {
+		if err := column.add(value); err != nil {
+			return err
+		}
+	}
+	return column.close()
 }
 
-// writeCells passes the values of a typed column to the library.
+// writeCells passes the values of a typed column, other than strings, to the library.
 func (b *groupBuilder) writeCells(w file.ColumnChunkWriter, c *cells) error {
-	batch := &b.buffers.batch
 	switch to := w.(type) {
-	case *file.ByteArrayColumnChunkWriter:
-		column := &stringColumn{w: to, scratch: batch, optional: true}
-		for value := range c.take() {
-			if err := column.add(value); err != nil {
-				return err
-			}
-		}
-		return column.flush()
 	case *file.Int64ColumnChunkWriter:
-		return writeFixed(to, c, batch, func(bits uint64) int64 { return int64(bits) })
+		return writeFixed(to, c, b.rows, func(bits uint64) int64 { return int64(bits) })
 	case *file.Float64ColumnChunkWriter:
-		return writeFixed(to, c, batch, math.Float64frombits)
+		return writeFixed(to, c, b.rows, math.Float64frombits)
 	case *file.BooleanColumnChunkWriter:
-		return writeFixed(to, c, batch, func(bits uint64) bool { return bits != 0 })
+		return writeFixed(to, c, b.rows, func(bits uint64) bool { return bits != 0 })
 	}
 	return fmt.Errorf("%T is not a typed column", w)
 }
 
-// fixedWriter is the library's writer for a column whose values have a fixed size.
-type fixedWriter[T any] interface {
-	WriteBatch(values []T, definitionLevels, repetitionLevels []int16) (int64, error)
-	FlushCurrentPage() error
-}
-
-// writeFixed writes a typed column whose values have at most 8 bytes. pageRows such values always
-// fit into a page.
-func writeFixed[T any](to fixedWriter[T], c *cells, batch *batchBuffers, fromBits func(uint64) T) error {
-	values := make([]T, 0, batchRows)
-	levels := batch.levels[:0]
-	flush := func() error {
-		n, err := to.WriteBatch(values, levels, nil)
-		if err == nil && n != int64(len(values)) {
-			err = fmt.Errorf("the Parquet library accepted %d of %d values", n, len(values))
-		}
-		values = values[:0]
-		levels = levels[:0]
-		return err
-	}
-
-	rows := 0
+// writeFixed writes a typed column whose cells have 8 bytes.
+func writeFixed[T any](to batchWriter[T], c *cells, rows int, fromBits func(uint64) T) error {
+	batch := newBatcher(to, rows)
 	for cell := range c.take() {
-		var err error
-		if rows > 0 && rows%pageRows == 0 {
-			err = errors.Join(flush(), to.FlushCurrentPage())
-		} else if len(levels) == batchRows {
-			err = flush()
+		var value T
+		if cell != nil {
+			value = fromBits(binary.LittleEndian.Uint64(cell))
 		}
-		if err != nil {
+		if err := batch.add(value, len(cell)); err != nil {
 			return err
 		}
-
-		rows++
-		if cell == nil {
-			levels = append(levels, 0)
-			continue
-		}
-		levels = append(levels, 1)
-		values = append(values, fromBits(binary.LittleEndian.Uint64(cell)))
 	}
-	return flush()
+	return batch.flush()
 }
 
 // ColumnMemory is how many bytes the typed columns add to Format.Memory, for a window of the given

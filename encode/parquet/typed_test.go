@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"math"
 	"reflect"
 	"slices"
@@ -63,6 +64,22 @@ func readColumn(t *testing.T, f *file.Reader, index int) (cells []string) {
 		}
 	}
 	return cells
+}
+
+// The first page has only NULLs, and each later page needs more bits for an index.
+func TestBytesOfAGrowingDictionaryStayTheSame(t *testing.T) {
+	w := &window{}
+	all := repeatRecord(2*pageRows+1, "t", "{}")
+	for i := range pageRows + 1 {
+		all[pageRows+i].Payload = fmt.Appendf(nil, `{"kind":"%d"}`, 4*i/pageRows)
+	}
+	w.add("p", 1, 0, all...)
+	r := w.rows(1)
+	r.Columns = typedColumns()[:1]
+
+	if got := crc32.ChecksumIEEE(mustEncode(t, zstd(), r)); got != 0xdb8f199c {
+		t.Errorf("the checksum is %#x: other bytes need another encoder id", got)
+	}
 }
 
 // The window has two row groups, and the first group has several pages in each column.
