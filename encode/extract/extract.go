@@ -58,6 +58,7 @@ type node struct {
 	children []*node
 	ends     []int  // the indexes of the columns whose paths end here
 	converts bool   // one of those columns has Converts
+	isPlain  bool   // a payload had the name without escapes
 	columns  int    // how many paths end here or below
 	seen     uint64 // the number of the last payload that had this field
 	expected int    // the index of the child after the one that was found last
@@ -134,10 +135,13 @@ var errDecided = errors.New("all columns are decided")
 
 // readObject consumes an object, and fills the columns whose paths continue below parent.
 func (e *Extractor) readObject(parent *node) error {
-	return e.cursor.Object(func(name jsontext.Name) error {
-		text, valid := name.Text()
-		field := parent.child(text)
-		if !valid || field == nil || field.seen == e.payloads {
+	parent.expected = 0
+	return e.cursor.Fields(func(int) error {
+		field, err := e.readName(parent)
+		if err != nil {
+			return err
+		}
+		if field == nil || field.seen == e.payloads {
 			_, err := e.cursor.Value()
 			return err
 		}
@@ -154,6 +158,26 @@ func (e *Extractor) readObject(parent *node) error {
 		}
 		return nil
 	})
+}
+
+// readName consumes the name of a field, and returns that child of parent, or nil.
+func (e *Extractor) readName(parent *node) (*node, error) {
+	if parent.expected < len(parent.children) {
+		guess := parent.children[parent.expected]
+		if guess.isPlain && e.cursor.SkipName(guess.name) {
+			parent.expected++
+			return guess, nil
+		}
+	}
+
+	name, err := e.cursor.Name()
+	text, valid := name.Text()
+	field := parent.child(text)
+	if err != nil || !valid || field == nil {
+		return nil, err
+	}
+	field.isPlain = field.name == string(name.Raw)
+	return field, nil
 }
 
 // readField consumes the value of a field that is part of a path.

@@ -91,11 +91,12 @@ func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
 
 // toMicros converts a year, month, day, hour, minute and second at an offset from UTC.
 func toMicros(f [6]int, offset time.Duration) (micros int64, ok bool) {
+	const year1, year10000 = -62_135_596_800e6, 253_402_300_800e6
 	t := time.Date(f[0], time.Month(f[1]), f[2], f[3], f[4], f[5], 0, time.UTC)
-	// time.Date turns February 30 into a day in March, and hour 24 into the next day.
-	exists := int(t.Month()) == f[1] && t.Day() == f[2] && f[4] < 60 && f[5] < 60
-	t = t.Add(-offset)
-	return t.UnixMicro(), exists && t.Year() >= 1 && t.Year() <= 9999
+	// time.Date turns February 30 into a day in March.
+	exists := 1 <= f[1] && f[1] <= 12 && t.Day() == f[2] && f[3] < 24 && f[4] < 60 && f[5] < 60
+	micros = t.UnixMicro() - offset.Microseconds()
+	return micros, exists && year1 <= micros && micros < year10000
 }
 
 const (

@@ -44,7 +44,8 @@ type field struct {
 
 	children []*field // in the order of their first appearance
 	// first is the child that came first in the last object, and next is the sibling that followed this
-	// field. Most payloads repeat the order of their fields, so these save a lookup in survey.fields.
+	// field. Most payloads repeat the order of their fields, so these save scanning the name and
+	// looking it up. They only point to fields whose names came without escapes.
 	first, next *field
 
 	columns [origins][]*sinkapi.LakeColumn // those that read the field; set by survey.attach
@@ -151,20 +152,30 @@ func (s *survey) read(f *field, level int) error {
 
 func (s *survey) readObject(f *field, level int) error {
 	expected := &f.first
-	return s.cursor.Object(func(name jsontext.Name) error {
+	return s.cursor.Fields(func(int) error {
 		child := *expected
-		if text, valid := name.Text(); !valid {
-			f.hasUnusable = true
+		if child == nil || !s.cursor.SkipName(child.name) {
+			name, err := s.cursor.Name()
+			if err != nil {
+				return err
+			}
+
 			child = nil
-		} else if child == nil || child.name != string(text) {
-			child = s.track(f, level, text)
+			if text, valid := name.Text(); valid {
+				child = s.track(f, level, text)
+			} else {
+				f.hasUnusable = true
+			}
+			if child != nil && child.name == string(name.Raw) {
+				*expected = child
+			}
 		}
+
 		if child == nil || child.seen == s.payloads { // of two fields with one name, the first counts
 			_, err := s.cursor.Value()
 			return err
 		}
 
-		*expected = child
 		expected = &child.next
 		return s.read(child, level+1)
 	})

@@ -33,20 +33,14 @@ func (v Value) Kind() Kind {
 	if len(v.Text) == 0 {
 		return 0
 	}
+	return kinds[v.Text[0]]
+}
 
-	switch v.Text[0] {
-	case 'n':
-		return Null
-	case 't', 'f':
-		return Bool
-	case '"':
-		return String
-	case '[':
-		return Array
-	case '{':
-		return Object
-	}
-	return Number
+// kinds has the kind of the values that start with a byte, or else 0.
+var kinds = [256]Kind{
+	'n': Null, 't': Bool, 'f': Bool, '"': String, '[': Array, '{': Object, '-': Number,
+	'0': Number, '1': Number, '2': Number, '3': Number, '4': Number,
+	'5': Number, '6': Number, '7': Number, '8': Number, '9': Number,
 }
 
 // Absent reports whether the value was not there or is null.
@@ -119,39 +113,55 @@ func (c *Cursor) Peek() (Kind, int) {
 	if c.pos >= len(c.b) {
 		return 0, c.pos
 	}
-	switch c.b[c.pos] {
-	case '{', '[', '"', 't', 'f', 'n', '-', '0', '1', '2', '3', '4', '5', '6', '7', '8', '9':
-		return Value{Text: c.b[c.pos:]}.Kind(), c.pos
-	}
-	return 0, c.pos
+	return kinds[c.b[c.pos]], c.pos
 }
 
 // Object enters the next value, which must be an object, and calls read for each field. During
 // the call, the cursor is just before the field's value.
 func (c *Cursor) Object(read func(name Name) error) error {
-	return c.walk('{', func(int) error {
-		start := c.pos
-		if end := plainStringEnd(c.b, start); end > 0 && end+1 < len(c.b) && c.b[end] == ':' && c.b[end+1] > ' ' {
-			c.pos = end + 1
-			return read(Name{Raw: c.b[start+1 : end-1 : end-1], Offset: uint32(start), plain: true})
-		}
-
-		if start < len(c.b) && c.b[start] != '"' {
-			return &Error{Offset: start, Reason: "a field name in quotes was expected"}
-		}
-		next, _, err := scanName(c.b, start, false)
+	return c.Fields(func(int) error {
+		name, err := c.Name()
 		if err != nil {
 			return err
 		}
-
-		// Search backwards for the name's closing quote, across the white space and the colon.
-		end := next - 1
-		for c.b[end] != '"' {
-			end--
-		}
-		c.pos = next
-		return read(Name{Raw: c.b[start+1 : end : end], Offset: uint32(start)})
+		return read(name)
 	})
+}
+
+// Fields is like Object, but read must first consume the field's name, with Name or SkipName.
+func (c *Cursor) Fields(read func(i int) error) error { return c.walk('{', read) }
+
+// Name consumes the name of a field, and the colon.
+func (c *Cursor) Name() (Name, error) {
+	start := c.pos
+	if end := plainStringEnd(c.b, start); end > 0 && end+1 < len(c.b) && c.b[end] == ':' && c.b[end+1] > ' ' {
+		c.pos = end + 1
+		return Name{Raw: c.b[start+1 : end-1 : end-1], Offset: uint32(start), plain: true}, nil
+	}
+
+	next, _, err := scanName(c.b, start, false)
+	if err != nil {
+		return Name{}, err
+	}
+
+	// Search backwards for the name's closing quote, across the white space and the colon.
+	end := next - 1
+	for c.b[end] != '"' {
+		end--
+	}
+	c.pos = next
+	return Name{Raw: c.b[start+1 : end : end], Offset: uint32(start)}, nil
+}
+
+// SkipName consumes "raw": if the text continues with exactly that. It is faster than Name for a
+// caller that can guess the name. raw is not validated, so it must be the Raw of an earlier Name.
+func (c *Cursor) SkipName(raw string) bool {
+	b, n := c.b[c.pos:], len(raw)
+	found := len(b) > n+2 && b[0] == '"' && b[n+1] == '"' && b[n+2] == ':' && string(b[1:n+1]) == raw
+	if found {
+		c.pos += n + len(`"":`)
+	}
+	return found
 }
 
 // Array enters the next value, which must be an array, and calls element for each element. During

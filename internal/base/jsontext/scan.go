@@ -48,7 +48,7 @@ func (s *stack) isObject(depth int) bool { return s[depth>>6]>>(depth&63)&1 != 0
 
 // skipSpace consumes white space from index i, and reports whether it contained a CR or LF.
 func skipSpace(b []byte, i int) (next int, breaks bool) {
-	for i < len(b) {
+	for i < len(b) && b[i] <= ' ' {
 		switch b[i] {
 		case ' ', '\t':
 		case '\n', '\r':
