@@ -52,6 +52,7 @@ func TestOnlyValuesOfTheColumnsTypeAreKept(t *testing.T) {
 			`"0001-01-01T00:00:00+00:01"`:         "!",
 			`"9999-12-31T23:59:59-00:01"`:         "!",
 			`"2026-02-29T00:00:00Z"`:              "!",
+			`"2026-13-01T00:00:00Z"`:              "!",
 			`"2026-01-12T24:00:00Z"`:              "!",
 			`"2016-12-31T22:59:60-01:00"`:         "!",
 			`"2026-01-12T10:00:00"`:               "!",
@@ -243,6 +244,18 @@ func TestNewColumnsConvertWhereNothingIsLost(t *testing.T) {
 			if got := show(e, `{"v":`+value+`}`); got != want {
 				t.Errorf("%s as %s: got %s, want %s", value, definition, got, want)
 			}
+		}
+	}
+}
+
+func TestEarlierPayloadsDoNotChangeWhichNamesMatch(t *testing.T) {
+	for payload, want := range map[string]string{
+		`{"ab":3}`: "- -", `{"b":3}`: "- -", `{"a" : 3}`: "3 -", `{"a": 3,"\n":4}`: "3 -", `{"a"`: "- -",
+	} {
+		e := New([]sinkapi.LakeColumn{column(sinkapi.Long, "a"), column(sinkapi.Long, `\n`)})
+		show(e, `{"a":1,"\\n":2}`)
+		if got := show(e, payload); got != want {
+			t.Errorf("%s: got %s, want %s", payload, got, want)
 		}
 	}
 }

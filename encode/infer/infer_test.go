@@ -81,6 +81,13 @@ func names(schema sinkapi.Schema) (all []string) {
 	return all
 }
 
+func TestNameIsNotMistakenForAnEarlierEscapedName(t *testing.T) {
+	got := names(extend(t, sinkapi.Schema{}, `{"a\\u006e":1}`, `{"a\u006e":1}`))
+	if !slices.Contains(got, "an") {
+		t.Errorf("got the columns %q", got)
+	}
+}
+
 // TestRules has these commands, which print the columns and the notices that they add:
 //
 //	window [new]   scans one payload per line; new begins another queue
