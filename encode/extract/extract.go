@@ -196,7 +196,7 @@ func (e *Extractor) readField(field *node) error {
 		isHeld = isHeld || e.values[i].State == Present
 	}
 
-	if isHeld && field.converts {
+	if len(field.ends) > 1 && isHeld && field.converts {
 		for _, i := range field.ends {
 			if e.values[i].State == Mismatch {
 				e.values[i].State = Missing
