@@ -174,7 +174,7 @@ func TestCheckSpeedNeedsRepeatedRuns(t *testing.T) {
 }
 
 func TestPlotsAreWellFormed(t *testing.T) {
-	tuning := &bench.Tuning{Runs: 1, Reason: "a < b", Steps: []bench.Step{{Setting: 1}}}
+	tuning := &bench.Tuning{Runs: 1, Verdict: bench.Verdict{Change: "a < b"}, Steps: []bench.Step{{Setting: 1}}}
 	r := report{Rows: []row{{Name: "a < b & c", Value: 1, Unit: "MB/s"}}, Tuning: &bench.Advice{Busy: tuning}}
 	for _, name := range []string{"backfill.svg", "concurrency.svg"} {
 		if err := xml.NewDecoder(strings.NewReader(r.plots()[name])).Decode(new(struct{})); err != nil {

@@ -23,24 +23,26 @@ import (
 	"queen/upload/s3client"
 )
 
-const benchHelp = `Measure how fast this machine backfills a bucket, and say whether to change
-QUEEN_S3_FETCH_CONCURRENCY. It takes about a minute. Run it on an idle machine.
+const benchHelp = `Measure how fast this machine backfills a bucket. Say what limits the backfill (the cores, the
+setting QUEEN_S3_FETCH_CONCURRENCY, the bucket or the memory), and what to change. It takes about a
+minute. Run it on an idle machine.
 
-The command starts a broker of its own, in a temporary directory and on a free loopback port, and
-pushes a backlog. It then mirrors the backlog several times with your concurrency, and with 1, 2, 4
-and so on, up to the number of cores. With --rate, a producer pushes to another queue meanwhile.
+The command starts a broker of its own, in a temporary directory, and pushes a backlog. It mirrors
+the backlog with the QUEEN_S3_* settings of this environment, such as the format, automatic columns
+and Iceberg. It then tries other concurrencies, more memory, and a bucket that answers at once.
+With --rate, a producer pushes to another queue meanwhile. A run ends with its last window, and does
+not wait for the Iceberg table.
 
-It advises another value only if that value was clearly faster, or clearly better for the pushes, in
-at least three runs. It advises no change if the machine is busy, or the backlog is below 50 MB.
+A difference counts only if it is clear in at least three runs. The command advises no change if
+the machine is busy, or the backlog is below 50 MB.
 
-The sink uses the QUEEN_S3_* settings of this environment, but publishes no Iceberg table. Without
-QUEEN_S3_BUCKET and QUEEN_S3_ENDPOINT, the bucket is simulated. Your data directory, cluster and
-lake are not touched: all objects go under a new prefix, queen-bench-DATE-TIME-RANDOM/. The objects
-are deleted at the end, even after an interrupt. If the bucket denies the deletes, a warning names
-the prefix.`
+The bucket is simulated, and your own gets no request. With --real-bucket, the objects go to
+QUEEN_S3_BUCKET, under a new prefix, queen-bench-DATE-TIME-RANDOM/. They are deleted at the end, even
+after an interrupt. If the bucket denies the deletes, a warning names the prefix. Your data
+directory, cluster, lake and Glue database are never touched.`
 
 const benchExamples = `  queen bench
-  queen bench --payloads orders.jsonl --rate 5000
+  queen bench --real-bucket --payloads orders.jsonl --rate 5000
   QUEEN_S3_FORMAT=parquet queen bench --payloads orders.jsonl --columns columns.json
   queen bench --partitions 100000 --batch 1 --chart backfill.svg`
 
@@ -52,11 +54,12 @@ const (
 func newBenchCommand(environ []string) *cobra.Command {
 	o := bench.Options{Brief: true}
 	var limit time.Duration
+	var realBucket bool
 	var parent, columnsFile, chartFile string
 	cmd := withJSON(&cobra.Command{
 		Use:        "bench",
 		SuggestFor: []string{"benchmark", "tune"},
-		Short:      "Measure a backfill, and recommend a fetch concurrency",
+		Short:      "Measure a backfill, and say what limits it",
 		Long:       benchHelp,
 		Example:    benchExamples,
 		Args:       cobra.NoArgs,
@@ -74,7 +77,8 @@ func newBenchCommand(environ []string) *cobra.Command {
 	flags.StringVar(&chartFile, "chart", "", "save a chart of the result in this SVG `file`")
 	flags.IntVar(&o.SizeMB, "max-mb", 2000, "the largest backlog, in MB of payload")
 	flags.StringVar(&o.Dir, "dir", "", "keep the temporary data in this `directory` (default: $TMPDIR or /tmp)")
-	flags.StringVar(&parent, "prefix", "", "create the new prefix below this `prefix` (default: the bucket's root)")
+	flags.BoolVar(&realBucket, "real-bucket", false, "write to QUEEN_S3_BUCKET instead of a simulated bucket")
+	flags.StringVar(&parent, "prefix", "", "with --real-bucket, write below this `prefix` (default: the bucket's root)")
 
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
 		switch {
@@ -86,6 +90,8 @@ func newBenchCommand(environ []string) *cobra.Command {
 			return usagef("--time and --max-mb must be positive")
 		case o.PushRate < 0:
 			return usagef("--rate must not be negative")
+		case parent != "" && !realBucket:
+			return usagef("--prefix applies only to your own bucket: add --real-bucket")
 		}
 
 		if columnsFile != "" {
@@ -111,7 +117,7 @@ func newBenchCommand(environ []string) *cobra.Command {
 		ctx, progress, stop := watchTerminal(ctx, cmd.ErrOrStderr())
 		defer stop()
 		o.Progress = terminal.NewWriter(progress)
-		err := runBench(ctx, cmd, environ, o, limit, chartFile)
+		err := runBench(ctx, cmd, environ, o, limit, chartFile, realBucket)
 		if err != nil && ctx.Err() != nil {
 			return errInterrupted
 		}
@@ -181,16 +187,23 @@ func warnOnForcedExit(cmd *cobra.Command, leftovers string) (stop func()) {
 }
 
 func runBench(
-	ctx context.Context, cmd *cobra.Command, environ []string, o bench.Options, limit time.Duration, chartFile string,
+	ctx context.Context, cmd *cobra.Command, environ []string, o bench.Options,
+	limit time.Duration, chartFile string, realBucket bool,
 ) error {
+	if !realBucket {
+		environ = bench.WithoutBucket(environ)
+	}
 	setup, err := bench.ReadSetup(environ, o.Prefix)
-	if err == nil {
+	if err == nil && realBucket {
 		err = s3client.CheckCABundle()
 	}
 	if err != nil {
 		return exitError{code: exitConfig, err: err}
 	}
 
+	if realBucket && setup.Bucket == nil {
+		return usagef("--real-bucket needs a bucket: set QUEEN_S3_BUCKET, QUEEN_S3_ENDPOINT and QUEEN_S3_REGION")
+	}
 	if o.Columns != "" && setup.Config.Sink.Format != "parquet" {
 		return usagef("only Parquet objects store typed columns: set QUEEN_S3_FORMAT=parquet, or leave out --columns")
 	}
@@ -204,6 +217,7 @@ func runBench(
 	}
 	o.Builds = []bench.Build{{Name: "queen", Path: self, Environ: environ, Settings: setup.Settings}}
 	o.Bucket = setup.Bucket
+	o.Iceberg = setup.Config.Sink.Iceberg
 	runner, err := bench.NewRunner(o)
 	if err != nil {
 		return err
@@ -211,6 +225,8 @@ func runBench(
 
 	leftovers := runner.Work
 	if o.Bucket != nil {
+		runner.Logf("the objects at %s are deleted at the end, but a bucket with versioning keeps their versions",
+			setup.Config.Sink.Endpoint)
 		if err := node.CheckBucket(ctx, setup.Config.Sink); err != nil {
 			runner.Close()
 			return err

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -12,6 +13,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -55,7 +57,7 @@ func newBenchUser(t *testing.T) benchUser {
 
 // args returns a command line for the shortest possible benchmark. more overrides its flags.
 func (u benchUser) args(more ...string) []string {
-	args := append([]string{"bench"}, more...)
+	args := append([]string{"bench", "--real-bucket"}, more...)
 	for flag, value := range map[string]string{"--time": "1h", "--max-mb": "1", "--dir": u.dir} {
 		if !strings.Contains(strings.Join(more, " "), flag) {
 			args = append(args, flag, value)
@@ -140,11 +142,44 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 		t.Errorf("the chart is %s (%v)", svg, err)
 	}
 
-	if !u.hasSent("put") {
-		t.Error("nothing was written to the bucket")
+	if !u.hasSent("put") || !strings.Contains(stderr.String(), "writing to s3://lake/queen-bench-") {
+		t.Errorf("want objects in the bucket, and their location in:\n%s", &stderr)
 	}
 	u.checkObjectsDeleted(t)
 	u.checkUntouched(t, stdout.String()+stderr.String())
+}
+
+func TestPlainBenchUsesTheSettingsButSendsNoRequest(t *testing.T) {
+	var requests atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
+	defer server.Close()
+
+	// The README's variables, and every other one that leads to a server.
+	environ := strings.Fields(strings.ReplaceAll(`GOMAXPROCS=1
+		QUEEN_S3_EMBEDDED=true QUEEN_S3_QUEUES=* QUEEN_S3_FORMAT=parquet QUEEN_S3_AUTO_COLUMNS=true
+		QUEEN_S3_ENDPOINT=@ QUEEN_S3_REGION=eu-central-1 QUEEN_S3_PATH_STYLE=true
+		QUEEN_S3_BUCKET=my-lake QUEEN_S3_ACCESS_KEY=your-key-id QUEEN_S3_SECRET_KEY=your-secret
+		QUEEN_S3_START=earliest QUEEN_S3_MAX_WINDOW_MS=10000 QUEEN_S3_ICEBERG=true
+		QUEEN_S3_GLUE_DATABASE=lake QUEEN_S3_GLUE_ENDPOINT=@ QUEEN_S3_ROLE_ARN=arn:aws:iam::123456789012:role/lake
+		AWS_ENDPOINT_URL_STS=@ AWS_EC2_METADATA_SERVICE_ENDPOINT=@ AWS_CONTAINER_CREDENTIALS_FULL_URI=@
+		QUEEN_KAFKA_SCHEMA_REGISTRY_URL=@ JWT_ENABLED=true JWT_JWKS_URL=@ HTTP_PROXY=@ HTTPS_PROXY=@`, "@", server.URL))
+	c := selfCommand(t, "queen", environ...)
+	c.Args = append(c.Args, "bench", "--time=1h", "--max-mb=1", "--dir", t.TempDir())
+
+	out, err := c.CombinedOutput()
+	const format = "parquet with compression zstd, automatic columns on, Iceberg on"
+	if err != nil || requests.Load() > 0 || !strings.Contains(string(out), format) {
+		t.Errorf("%d requests, error %v:\n%s", requests.Load(), err, out)
+	}
+}
+
+func TestBenchRejectsFlagsWithoutABucket(t *testing.T) {
+	for _, flag := range []string{"--real-bucket", "--prefix=scratch"} {
+		var output bytes.Buffer
+		if run([]string{"bench", flag}, nil, &output, &output) != exitUsage {
+			t.Errorf("%s: %s", flag, &output)
+		}
+	}
 }
 
 func TestBenchWritesTypedColumnsOnlyWithParquet(t *testing.T) {
@@ -354,7 +389,7 @@ func TestBenchEndsAtItsTimeWithAVerdict(t *testing.T) {
 	u.bucket.Script(confirmDeletes)
 	var output bytes.Buffer
 	code := run(u.args("--time=1ms"), u.environ, &output, &output)
-	if code != exitOK || !strings.Contains(output.String(), "Keep QUEEN_S3_FETCH_CONCURRENCY=4: ") {
+	if code != exitOK || !strings.Contains(output.String(), "The limit is unknown: ") {
 		t.Errorf("exit code %d:\n%s", code, &output)
 	}
 	u.checkUntouched(t, output.String())

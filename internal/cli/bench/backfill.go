@@ -224,7 +224,7 @@ func waitMirrored(ctx context.Context, p *Process, records int) error {
 	return nil
 }
 
-// watchStatus polls /status until done is closed. It fails if /status reports an error of the bucket.
+// watchStatus polls /status until done is closed. It fails at an error of the bucket or of a table.
 func watchStatus(ctx context.Context, done <-chan struct{}, p *Process) error {
 	for last := false; !last; {
 		select {
@@ -240,6 +240,11 @@ func watchStatus(ctx context.Context, done <-chan struct{}, p *Process) error {
 		for _, sink := range sinks {
 			if sink.Bucket.Error != "" {
 				return errors.New(sink.Bucket.Error)
+			}
+			for _, queue := range sink.Queues {
+				if queue.Iceberg.LastError != "" {
+					return errors.New("the Iceberg table failed: " + queue.Iceberg.LastError)
+				}
 			}
 		}
 	}

@@ -41,9 +41,9 @@ type Bar struct {
 func (a *Advice) SVG() string {
 	t := cmp.Or(a.Busy, a.Quiet)
 	if t.Runs == 0 {
-		return SVG(t.Verdict())
+		return SVG(t.Change)
 	}
-	return SVG(t.Verdict(), t.charts()...)
+	return SVG(t.Change, t.charts()...)
 }
 
 func (t *Tuning) charts() []Chart {

@@ -7,7 +7,7 @@
 // whole backlog again. The Runner sees only the broker's log output, its HTTP interface and the CPU
 // time that it used.
 //
-// Tune repeats such trials with several values of the fetch concurrency, and recommends one.
+// Tune repeats such trials with other settings, and says what limits the backfill.
 package bench
 
 import (
@@ -17,9 +17,12 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strconv"
 	"sync"
 	"time"
+
+	"queen/internal/s3server"
 )
 
 // Options say what a Runner measures, and where.
@@ -37,6 +40,7 @@ type Options struct {
 	// Partitions and PerPush are the shape of Tune's backlog, and of the timed pushes. 0 is as in OneQueue.
 	Partitions, PerPush int
 	Brief               bool // Progress receives only the main steps
+	Iceberg             bool // the simulated stores keep what a table needs
 }
 
 // Runner runs trials, one at a time.
@@ -53,6 +57,7 @@ type Runner struct {
 	// instant selects a simulated store without latency. distant selects the user's bucket, or else
 	// a simulated store with the latency and bandwidth of a cloud bucket.
 	instant, distant Settings
+	metadata         *s3server.Dir // of both simulated stores, with Options.Iceberg
 	servers          []*http.Server
 	serving          sync.WaitGroup
 }
@@ -81,6 +86,14 @@ func NewRunner(o Options) (*Runner, error) {
 		return nil, err
 	}
 
+	if o.Iceberg {
+		r.metadata, err = s3server.OpenDir(filepath.Join(r.Work, "metadata"), filepath.Join(r.Work, "staging"))
+		if err != nil {
+			r.Close()
+			return nil, err
+		}
+	}
+
 	r.instant, err = r.serve(&FakeStore{})
 	if err == nil && o.Bucket == nil {
 		r.distant, err = r.serve(newDistantStore())
@@ -103,6 +116,8 @@ func (r *Runner) serve(store *FakeStore) (Settings, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	store.metadata = r.metadata
 	server := &http.Server{Handler: store}
 	r.servers = append(r.servers, server)
 	r.serving.Go(func() { _ = server.Serve(listener) }) // a failure shows as an error of the sink
@@ -115,6 +130,10 @@ func (r *Runner) Close() {
 		server.Close()
 	}
 	r.serving.Wait()
+	if r.metadata != nil {
+		r.metadata.Close()
+	}
+
 	if err := os.RemoveAll(r.Work); err != nil {
 		r.Logf("cannot remove the temporary data: %v", err)
 	}

@@ -13,7 +13,10 @@ import (
 // Settings are environment variables.
 type Settings map[string]string
 
-const concurrencySetting = "QUEEN_S3_FETCH_CONCURRENCY"
+const (
+	concurrencySetting = "QUEEN_S3_FETCH_CONCURRENCY"
+	memorySetting      = "QUEEN_S3_MEMORY_MB"
+)
 
 // Concurrency returns the setting for a fetch concurrency of n.
 func Concurrency(n int) Settings { return Settings{concurrencySetting: strconv.Itoa(n)} }
@@ -26,6 +29,15 @@ var ConnectionSettings = []string{
 	"QUEEN_S3_ROLE_ARN", "QUEEN_S3_EXTERNAL_ID", "QUEEN_S3_EXTERNAL_ID_FILE", "QUEEN_S3_EXPECTED_BUCKET_OWNER",
 	"QUEEN_S3_ACCESS_KEY", "QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN",
 	"QUEEN_S3_ACCESS_KEY_FILE", "QUEEN_S3_SECRET_KEY_FILE", "QUEEN_S3_SESSION_TOKEN_FILE",
+}
+
+// WithoutBucket returns environ without the variables that lead to the user's bucket or AWS
+// account.
+func WithoutBucket(environ []string) []string {
+	return slices.DeleteFunc(slices.Clone(environ), func(pair string) bool {
+		name, _, _ := strings.Cut(pair, "=")
+		return slices.Contains(ConnectionSettings, name) || strings.HasPrefix(name, "AWS_")
+	})
 }
 
 // With returns a copy of s with the other settings added. If a name occurs twice, the later value
@@ -114,9 +126,25 @@ func ReadSetup(environ []string, prefix string) (Setup, error) {
 }
 
 // ignoredSettings are the user's settings that the benchmark does not pass to its brokers. Each
-// trial decides for itself whether the sink runs. Iceberg is off because a simulated bucket keeps
-// no objects to build a table from.
+// trial decides for itself whether the sink runs. Compaction is no part of a backfill, and Glue
+// must never learn of a temporary table.
 var ignoredSettings = []string{
-	"QUEEN_S3_EMBEDDED", "QUEEN_S3_QUEUES", "QUEEN_S3_PREFIX", "QUEEN_S3_ICEBERG", "QUEEN_S3_CRASH_AT",
+	"QUEEN_S3_EMBEDDED", "QUEEN_S3_QUEUES", "QUEEN_S3_PREFIX", "QUEEN_S3_CRASH_AT",
 	"QUEEN_S3_ICEBERG_COMPACT", "QUEEN_S3_GLUE_DATABASE", "QUEEN_S3_GLUE_ENDPOINT",
+}
+
+// describe names the settings that decide what a backfill costs.
+func describe(s *config.Sink, declaredColumns bool) string {
+	parts := []string{s.Format + " with compression " + s.Codec()}
+	if s.CompressionLevel > 0 {
+		parts[0] += " at level " + strconv.Itoa(s.CompressionLevel)
+	}
+	if declaredColumns {
+		parts = append(parts, "declared columns")
+	}
+	if s.Format == "parquet" {
+		onOff := map[bool]string{true: "on", false: "off"}
+		parts = append(parts, "automatic columns "+onOff[s.AutoColumns], "Iceberg "+onOff[s.Iceberg])
+	}
+	return strings.Join(append(parts, "layout "+s.Layout), ", ")
 }

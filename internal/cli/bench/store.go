@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
+
+	"queen/internal/s3server"
 )
 
 // The latency and bandwidth of the distant store, which simulates a cloud bucket.
@@ -17,10 +20,14 @@ const (
 // StoreBucket is the name of the bucket in a simulated store.
 const StoreBucket = "bench"
 
-// FakeStore is an S3 server that accepts every upload, checks nothing and always looks empty.
+// FakeStore is an S3 server that accepts every upload, checks nothing and discards the data.
 type FakeStore struct {
 	latency   time.Duration // per request
 	bandwidth float64       // bytes per second on each connection; 0 is unlimited
+
+	// metadata, if set, keeps the objects under _queen/, from which a sink builds its Iceberg
+	// tables.
+	metadata *s3server.Dir
 }
 
 // newDistantStore returns a store that is as slow as a cloud bucket.
@@ -41,6 +48,15 @@ func StoreSettings(url string) Settings {
 }
 
 func (s *FakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	key := strings.TrimPrefix(r.URL.Path, "/"+StoreBucket+"/")
+	if s.metadata != nil && (strings.Contains(key, "/_queen/") || s3server.Operation(r) == "list") {
+		time.Sleep(s.latency)
+		if err := s3server.Serve(w, r, s.metadata, key); err != nil {
+			s3server.WriteError(w, r, err)
+		}
+		return
+	}
+
 	if err := s.receive(r); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return

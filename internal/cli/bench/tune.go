@@ -5,7 +5,11 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"strconv"
 	"time"
+
+	"queen/internal/base/fdlimit"
+	"queen/internal/config"
 )
 
 // DefaultTime is how long Tune may take, unless the user says otherwise.
@@ -32,8 +36,9 @@ const (
 	cleanupTime = 5 * time.Second // for stopping a broker, and for removing its files
 )
 
-// Tune compares the user's fetch concurrency with other values, under pushes if Options.PushRate is
-// set. It stops measuring at the limit. The Runner must have exactly one build.
+// Tune compares the user's settings with other concurrencies, with more memory, and with a bucket
+// that answers at once. It does so under pushes if Options.PushRate is set, and stops measuring at
+// the limit. The Runner must have exactly one build.
 func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error) {
 	setup, err := ReadSetup(r.opts.Builds[0].Settings.List(), r.opts.Prefix)
 	if err != nil {
@@ -42,14 +47,15 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 
 	sink := setup.Config.Sink
 	t := &Tuning{
-		Cores:    runtime.GOMAXPROCS(0), // unlike NumCPU, this respects the CPU limit of a container
-		Current:  sink.FetchConcurrency,
-		Threads:  sink.Threads,
-		PushRate: r.opts.PushRate,
+		Cores:      runtime.GOMAXPROCS(0), // unlike NumCPU, this respects the CPU limit of a container
+		Current:    sink.FetchConcurrency,
+		Threads:    sink.Threads,
+		PushRate:   r.opts.PushRate,
+		Measured:   describe(sink, r.opts.Columns != ""),
+		OpenFiles:  fdlimit.Current().Limit,
+		RealBucket: r.opts.Bucket != nil,
 	}
-	for _, n := range concurrencies(t.Current, t.Cores) {
-		t.Steps = append(t.Steps, Step{Setting: n})
-	}
+	t.planSteps(int(sink.MemoryBytes>>20), int(config.MemoryLimit()>>20))
 
 	limit -= min(limit/10, cleanupTime)
 	limited, cancel := context.WithDeadline(ctx, r.started.Add(limit))
@@ -57,7 +63,7 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 
 	d := r.newDataset(r.shape())
 	overloaded := isOverloaded()
-	err = r.sweepConcurrency(limited, d, t, limit)
+	err = r.measure(limited, d, t, limit)
 	if err != nil && (ctx.Err() != nil || limited.Err() == nil) {
 		return nil, err
 	}
@@ -71,9 +77,27 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 	return &Advice{Quiet: t, Notes: r.Notes(d.MB)}, nil
 }
 
-// sweepConcurrency measures the Steps of t against the bucket, until limit has passed since the
-// Runner was created.
-func (r *Runner) sweepConcurrency(ctx context.Context, d *Dataset, t *Tuning, limit time.Duration) error {
+// planSteps chooses the settings to try. machineMB is 0 if the machine's memory is unknown.
+func (t *Tuning) planSteps(memoryMB, machineMB int) {
+	for _, n := range concurrencies(t.Current, t.Cores) {
+		t.Steps = append(t.Steps, Step{Setting: n, MemoryMB: memoryMB})
+	}
+	t.InstantStore = t.current()
+
+	// Like the setting's default, the trial takes at most a quarter of the machine. It has the
+	// highest concurrency, because memory for more workers is of no use unless the setting allows
+	// them too.
+	more := max(2*memoryMB, 512)
+	if machineMB > 0 {
+		more = min(more, machineMB/4)
+	}
+	if more > memoryMB {
+		t.MoreMemory = Step{Setting: t.Steps[len(t.Steps)-1].Setting, MemoryMB: more}
+	}
+}
+
+// measure runs the steps of t, until limit has passed since the Runner was created.
+func (r *Runner) measure(ctx context.Context, d *Dataset, t *Tuning, limit time.Duration) error {
 	deadline := r.started.Add(limit)
 	if err := r.fill(ctx, d, min(r.recordsIn(min(r.opts.SizeMB, firstBacklogMB)), firstBacklogRecords)); err != nil {
 		return err
@@ -92,18 +116,18 @@ func (r *Runner) sweepConcurrency(ctx context.Context, d *Dataset, t *Tuning, li
 		trials = append(trials, r.NoSinkTrial(noSinkTrialName, noSinkTime))
 		backfillsEnd = deadline.Add(-minRuns * noSinkTime)
 	}
-	for _, s := range t.Steps {
+	for _, s := range t.allSteps() {
 		trials = append(trials, t.trial(d, s))
 	}
 
 	if err := r.growBacklog(ctx, d, t, backfillsEnd); err != nil {
 		return err
 	}
-	r.Logf("mirroring %s MB with each value", Number(d.MB))
+	r.Logf("mirroring %s MB with each setting", Number(d.MB))
 	return r.RunRounds(ctx, trials, r.opts.Builds, rounds, deadline)
 }
 
-// collect fills in the results of sweepConcurrency, which the time limit may have interrupted, and
+// collect fills in the results of measure, which the time limit may have interrupted, and
 // evaluates them.
 func (r *Runner) collect(t *Tuning, d *Dataset) {
 	results := r.Samples[r.opts.Builds[0].Name]
@@ -119,29 +143,36 @@ func (r *Runner) collect(t *Tuning, d *Dataset) {
 		t.AckedRate = results.Summary(noSinkTrialName).AckedRate
 	}
 
-	for i := range t.Steps {
-		s := &t.Steps[i]
-		name := t.trial(d, *s).Name
+	for _, s := range t.allSteps() {
+		name := t.trial(d, s).Name
 		s.setResults(results, name)
 		t.AckedRate = min(t.AckedRate, results.Summary(name).AckedRate)
 		t.Runs = min(t.Runs, len(results[name]))
 	}
 
-	if t.Runs > 0 && results.Summary(t.trial(d, t.Steps[0]).Name).Windows < steadyWindows {
+	if t.Runs > 0 && results.Summary(t.trial(d, &t.Steps[0]).Name).Windows < steadyWindows {
 		t.Notes = append(t.Notes, fmt.Sprintf(
 			"The backlog filled fewer than %d windows. A longer backfill may be faster.", steadyWindows))
 	}
-	t.Evaluate()
+	t.evaluate()
 }
 
-func (t *Tuning) trial(d *Dataset, s Step) Trial {
-	return Trial{
-		Name:     fmt.Sprint("concurrency ", s.Setting),
+func (t *Tuning) trial(d *Dataset, s *Step) Trial {
+	trial := Trial{
+		Name:     fmt.Sprintf("concurrency %d with %d MB", s.Setting, s.MemoryMB),
 		Shape:    d.shape,
-		Settings: Concurrency(s.Setting),
-		Distant:  true,
+		Settings: s.settings(),
+		Distant:  s != &t.InstantStore,
 		Pushes:   t.PushRate > 0,
 	}
+	if !trial.Distant {
+		trial.Name = "instant bucket"
+	}
+	return trial
+}
+
+func (s *Step) settings() Settings {
+	return Settings{concurrencySetting: strconv.Itoa(s.Setting), memorySetting: strconv.Itoa(s.MemoryMB)}
 }
 
 func throughput(s Sample) float64 { return s.MBPerSecond }
@@ -157,28 +188,17 @@ func (s *Step) setResults(results Samples, name string) {
 	s.Cores = summary.Cores
 }
 
-// timeBackfill returns the seconds that a trial takes, including the start and the stop of the
-// broker.
-func (r *Runner) timeBackfill(ctx context.Context, d *Dataset, t Trial) (float64, error) {
-	begin := time.Now()
-	s, err := r.Backfill(ctx, t, r.opts.Builds[0])
-	if err != nil {
-		return 0, err
-	}
-	r.logDetail("sizing the backlog: %.0f MB, %s: %v", d.MB, t.Name, s)
-	return time.Since(begin).Seconds(), nil
-}
-
-// estimateRound times the lowest and the highest concurrency, and returns the seconds that one run
-// of all Steps would take.
+// estimateRound times the highest concurrency, and returns the seconds that one run of all steps
+// would take, including the starts and stops of the broker.
 func (r *Runner) estimateRound(ctx context.Context, d *Dataset, t *Tuning) (seconds float64, err error) {
-	lowest, err := r.timeBackfill(ctx, d, t.trial(d, t.Steps[0]))
-	if err != nil {
-		return 0, err
-	}
-	highest, err := r.timeBackfill(ctx, d, t.trial(d, t.Steps[len(t.Steps)-1]))
-	for _, s := range t.Steps {
-		seconds += max(lowest/float64(s.Setting), highest)
+	begin := time.Now()
+	run, err := r.Backfill(ctx, t.trial(d, &t.Steps[len(t.Steps)-1]), r.opts.Builds[0])
+	elapsed := time.Since(begin).Seconds()
+
+	cpuSeconds := run.Cores * run.Seconds
+	workers := float64(max(1, run.Concurrency))
+	for _, s := range t.allSteps() {
+		seconds += elapsed + max(0, cpuSeconds/float64(s.Setting)-cpuSeconds/workers)
 	}
 	return seconds, err
 }

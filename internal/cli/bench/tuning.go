@@ -49,10 +49,10 @@ type Advice struct {
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Text returns the table, and at the end the concurrency to use.
+// Text returns the table, and at the end what limits the backfill and what to change.
 func (a *Advice) Text() string {
 	t := cmp.Or(a.Busy, a.Quiet)
-	return t.table() + strings.Join(slices.Concat(t.Notes, a.Notes, []string{t.Verdict()}), "\n") + "\n"
+	return t.table() + strings.Join(slices.Concat(t.Notes, a.Notes, []string{t.Reason, t.Change}), "\n") + "\n"
 }
 
 // RateWarning returns a warning if the broker did not keep up with the pushes, and "" otherwise.
@@ -67,6 +67,8 @@ func (a *Advice) RateWarning() string {
 
 // Tuning holds the measurements and the verdict for one rate of pushes.
 type Tuning struct {
+	Measured   string  `json:"measured"`  // the format and its options
+	OpenFiles  int     `json:"openFiles"` // the limit of the process
 	Cores      int     `json:"cores"`
 	Current    int     `json:"current"`            // the user's QUEEN_S3_FETCH_CONCURRENCY, or its default
 	FewPushes  bool    `json:"fewPushes,omitzero"` // too few for their p99 to count
@@ -81,16 +83,21 @@ type Tuning struct {
 	NoSinkP99Ms Spread  `json:"noSinkP99Ms,omitzero"`
 	Steps       []Step  `json:"steps"` // by ascending concurrency
 
-	// Recommended is Current, unless the runs show that another value is better. Reason says why.
-	Recommended int    `json:"recommended"`
-	Reason      string `json:"reason"`
+	// These two steps show what holds back a backfill that a higher concurrency does not speed up.
+	MoreMemory   Step `json:"moreMemory,omitzero"` // zero if the machine has no memory to spare
+	InstantStore Step `json:"instantStore"`        // the current settings, without the bucket's delays
+	RealBucket   bool `json:"realBucket"`
+
+	Recommended int `json:"recommended"` // Current, unless the runs show that another value is better
+	Verdict
 
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Step is the result for one fetch concurrency.
+// Step is the result for one combination of settings.
 type Step struct {
-	Setting     int     `json:"setting"`
+	Setting     int     `json:"setting"` // the fetch concurrency
+	MemoryMB    int     `json:"memoryMB"`
 	Effective   int     `json:"effective"` // the most workers that a window had
 	MBPerSecond Spread  `json:"mbPerSecond"`
 	PushP99Ms   Spread  `json:"pushP99Ms,omitzero"`
@@ -99,20 +106,16 @@ type Step struct {
 	SlowsPushes bool `json:"slowsPushes"`
 }
 
-// Evaluate derives the recommendation from the measurements.
-func (t *Tuning) Evaluate() {
-	t.Recommended = t.Current
-	t.Reason = t.doubt()
-	if t.Reason != "" {
-		return
+// allSteps returns the steps that are measured.
+func (t *Tuning) allSteps() []*Step {
+	var all []*Step
+	for i := range t.Steps {
+		all = append(all, &t.Steps[i])
 	}
-
-	for i, s := range t.Steps {
-		t.Steps[i].SlowsPushes = !t.FewPushes && t.NoSinkP99Ms.below(1/LatencyTarget, s.PushP99Ms)
+	if t.MoreMemory.MemoryMB > 0 {
+		all = append(all, &t.MoreMemory)
 	}
-	recommended, reason := t.choose()
-	t.Recommended = recommended.Setting
-	t.Reason = reason
+	return append(all, &t.InstantStore)
 }
 
 // harmless returns the steps that do not slow pushes, or the first step if all do.

@@ -84,7 +84,7 @@ func exampleTuning(noSinkP99Ms, share float64, runs int) *Tuning {
 	for i, s := range t.Steps {
 		t.Steps[i].Effective = s.Setting
 	}
-	t.Evaluate()
+	t.evaluate()
 	return t
 }
 
@@ -92,15 +92,15 @@ func TestTuningRecommendsWhatPushesTolerate(t *testing.T) {
 	for noSinkP99Ms, want := range map[float64]int{1: 1, 10: 2, 100: 4} {
 		got := exampleTuning(noSinkP99Ms, 0.01, 3)
 		if got.Recommended != want {
-			t.Errorf("want %d recommended: %s", want, got.Verdict())
+			t.Errorf("want %d recommended: %s", want, got.Verdict)
 		}
 	}
 }
 
 func TestTuningDoesNotMistakeNoiseForADifference(t *testing.T) {
-	got := exampleTuning(10, 0.6, 3).Verdict()
-	if got != "Keep QUEEN_S3_FETCH_CONCURRENCY=4: no other value was clearly better." {
-		t.Error(got)
+	got := exampleTuning(10, 0.6, 3)
+	if got.Limit != "unknown" || got.Recommended != got.Current {
+		t.Error(got.Verdict)
 	}
 }
 
@@ -129,24 +129,75 @@ func TestNumberHasNoExponent(t *testing.T) {
 	}
 }
 
-func TestOnlyEvidenceChangesTheConcurrency(t *testing.T) {
-	for want, change := range map[string]func(*Tuning){
-		"Set QUEEN_S3_FETCH_CONCURRENCY=4: it is 3.0 times as fast as 1": func(*Tuning) {},
-		"Keep QUEEN_S3_FETCH_CONCURRENCY=1: other work":                  func(t *Tuning) { t.Overloaded = true },
-		"Keep QUEEN_S3_FETCH_CONCURRENCY=1: a backlog of 1 MB":           func(t *Tuning) { t.BacklogMB = 1 },
-		"Keep QUEEN_S3_FETCH_CONCURRENCY=1: it takes 3 runs":             func(t *Tuning) { t.Runs = 2 },
-		"Keep QUEEN_S3_FETCH_CONCURRENCY=8: no other":                    func(t *Tuning) { t.Current = 8 },
-		// Under pushes on two cores, every value runs one worker. So the differences are chance.
-		"Keep QUEEN_S3_FETCH_CONCURRENCY=1: no other": func(t *Tuning) { t.Cores = 2 },
-	} {
-		tuning := exampleTuning(100, 0.01, minRuns)
-		tuning.Current = 1
-		change(tuning)
+func TestVerdictFollowsTheEvidence(t *testing.T) {
+	// result gives a step runs that vary by 5 %, at 100 MB/s for each busy core.
+	result := func(s *Step, workers int, cores float64) {
+		s.Effective = workers
+		s.Cores = cores
+		s.MBPerSecond = around(100*cores, 0.05)
+	}
+	slowBucket := func(t *Tuning) {
+		for _, s := range t.allSteps() {
+			result(s, s.Effective, 0.5)
+		}
+		result(&t.InstantStore, 4, 3.8)
+	}
+	oneWorker := func(t *Tuning) {
+		for _, s := range []*Step{&t.Steps[1], &t.Steps[2], &t.InstantStore} {
+			result(s, 1, 0.9)
+		}
+	}
+	lowSetting := func(t *Tuning) { t.Current = 1 }
+	nothing := func(*Tuning) {}
 
-		tuning.Evaluate()
-		lines := strings.Split(strings.TrimSpace((&Advice{Busy: tuning}).Text()), "\n")
-		if !strings.HasPrefix(lines[len(lines)-1], want) || len(lines) > 15 {
-			t.Errorf("want %q at the end of a short text:\n%s", want, strings.Join(lines, "\n"))
+	for i, c := range []struct {
+		limit, change string
+		cause, detail func(*Tuning)
+	}{
+		{"cores", "add cores", nothing, nothing},
+		{"cores", "add cores", nothing, func(t *Tuning) { t.MoreMemory.MBPerSecond = around(500, 0) }}, // by chance
+		{"cores", "QUEEN_S3_THREADS=1", lowSetting, func(t *Tuning) {
+			t.PushRate = 1 // every value now runs one worker, so the differences are chance
+			result(&t.InstantStore, 1, 1)
+		}},
+		{"setting", "Set QUEEN_S3_FETCH_CONCURRENCY=4.", lowSetting, nothing},
+		{"setting", "unless push p99 may rise", func(t *Tuning) { t.Current = 2 },
+			func(t *Tuning) { t.Steps[2].PushP99Ms = around(50, 0) }},
+		{"memory", "Set QUEEN_S3_MEMORY_MB=512.", oneWorker, nothing},
+		{"memory", "CONCURRENCY=4 and QUEEN_S3_MEMORY_MB=512.", oneWorker, lowSetting},
+		{"memory", "container more memory", oneWorker, func(t *Tuning) { t.MoreMemory = Step{} }},
+		{"bucket", "--real-bucket", slowBucket, nothing},
+		{"bucket", "closer bucket", slowBucket, func(t *Tuning) { t.RealBucket = true }},
+		{"bucket", "ulimit -n from 1024", slowBucket, func(t *Tuning) { t.OpenFiles = 1024 }},
+		{"unknown", "Keep", slowBucket, func(t *Tuning) { t.InstantStore.MBPerSecond.Min = 50 }},
+		{"unknown", "Keep", oneWorker, func(t *Tuning) { t.MoreMemory.MBPerSecond.Min = 90 }},
+		{"unknown", "faster disk", slowBucket, func(t *Tuning) { result(&t.InstantStore, 4, 0.5) }},
+		{"unknown", "idle machine", lowSetting, func(t *Tuning) { t.Overloaded = true }},
+		{"unknown", "--max-mb", lowSetting, func(t *Tuning) { t.BacklogMB = 1 }},
+		{"unknown", "--time", lowSetting, func(t *Tuning) { t.Runs = 2 }},
+	} {
+		tuning := &Tuning{Cores: 4, Current: 4, Threads: 2, BacklogMB: 500, Runs: minRuns, OpenFiles: 8192}
+		tuning.planSteps(64, 8192)
+		for _, s := range tuning.allSteps() {
+			result(s, s.Setting, 0.9*float64(s.Setting))
+		}
+		c.cause(tuning)
+		c.detail(tuning)
+
+		tuning.evaluate()
+		text := (&Advice{Quiet: tuning}).Text()
+		if tuning.Limit != c.limit || !strings.Contains(text, c.change) {
+			t.Errorf("case %d: want the limit %s and %q:\n%s", i, c.limit, c.change, text)
+		}
+	}
+}
+
+func TestMoreMemoryFitsTheMachine(t *testing.T) {
+	for machineMB, want := range map[int]int{0: 1024, 2048: 0, 3072: 768, 65536: 1024} {
+		tuning := Tuning{Cores: 2, Current: 4}
+		tuning.planSteps(512, machineMB)
+		if tuning.MoreMemory.MemoryMB != want {
+			t.Errorf("with %d MB: tried %d, want %d", machineMB, tuning.MoreMemory.MemoryMB, want)
 		}
 	}
 }
