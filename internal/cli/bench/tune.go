@@ -47,13 +47,15 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 
 	sink := setup.Config.Sink
 	t := &Tuning{
-		Cores:      runtime.GOMAXPROCS(0), // unlike NumCPU, this respects the CPU limit of a container
-		Current:    sink.FetchConcurrency,
-		Threads:    sink.Threads,
-		PushRate:   r.opts.PushRate,
-		Measured:   describe(sink, r.opts.Columns != ""),
-		OpenFiles:  fdlimit.Current().Limit,
-		RealBucket: r.opts.Bucket != nil,
+		Cores:    runtime.GOMAXPROCS(0), // unlike NumCPU, this respects the CPU limit of a container
+		Current:  sink.FetchConcurrency,
+		Threads:  sink.Threads,
+		PushRate: r.opts.PushRate,
+
+		Format:       describe(sink, r.opts.Columns != ""),
+		OpenFiles:    fdlimit.Current().Limit,
+		RealBucket:   r.opts.Bucket != nil,
+		smallObjects: sink.TargetBytes < 64<<20 || sink.Layout != "merged",
 	}
 	t.planSteps(int(sink.MemoryBytes>>20), int(config.MemoryLimit()>>20))
 
@@ -194,6 +196,7 @@ func (r *Runner) estimateRound(ctx context.Context, d *Dataset, t *Tuning) (seco
 	begin := time.Now()
 	run, err := r.Backfill(ctx, t.trial(d, &t.Steps[len(t.Steps)-1]), r.opts.Builds[0])
 	elapsed := time.Since(begin).Seconds()
+	t.first = cmp.Or(t.first, run)
 
 	cpuSeconds := run.Cores * run.Seconds
 	workers := float64(max(1, run.Concurrency))
@@ -219,7 +222,7 @@ func (r *Runner) growBacklog(ctx context.Context, d *Dataset, t *Tuning, deadlin
 		// time is kept for runs that are slower than predicted.
 		left := 0.9 * time.Until(deadline).Seconds()
 		growth := (left + d.fillSeconds) / (d.fillSeconds + time.Since(begin).Seconds() + minRuns*roundSeconds)
-		if growth < 1.5 {
+		if growth < 1.25 {
 			return nil
 		}
 		if err := r.fill(ctx, d, min(most, int(float64(d.Records)*min(growth, maxGrowth))+1)); err != nil {

@@ -67,8 +67,6 @@ func (a *Advice) RateWarning() string {
 
 // Tuning holds the measurements and the verdict for one rate of pushes.
 type Tuning struct {
-	Measured   string  `json:"measured"`  // the format and its options
-	OpenFiles  int     `json:"openFiles"` // the limit of the process
 	Cores      int     `json:"cores"`
 	Current    int     `json:"current"`            // the user's QUEEN_S3_FETCH_CONCURRENCY, or its default
 	FewPushes  bool    `json:"fewPushes,omitzero"` // too few for their p99 to count
@@ -86,7 +84,12 @@ type Tuning struct {
 	// These two steps show what holds back a backfill that a higher concurrency does not speed up.
 	MoreMemory   Step `json:"moreMemory,omitzero"` // zero if the machine has no memory to spare
 	InstantStore Step `json:"instantStore"`        // the current settings, without the bucket's delays
-	RealBucket   bool `json:"realBucket"`
+
+	Format       string `json:"format"`    // with its options, in words
+	OpenFiles    int    `json:"openFiles"` // the limit of the process
+	RealBucket   bool   `json:"realBucket"`
+	smallObjects bool   // the settings cause many more requests than the defaults do
+	first        Sample // the backfill of the first backlog
 
 	Recommended int `json:"recommended"` // Current, unless the runs show that another value is better
 	Verdict

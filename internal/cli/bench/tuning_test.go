@@ -160,6 +160,10 @@ func TestVerdictFollowsTheEvidence(t *testing.T) {
 			t.PushRate = 1 // every value now runs one worker, so the differences are chance
 			result(&t.InstantStore, 1, 1)
 		}},
+		{"cores", "add cores", nothing, func(t *Tuning) { // the run waited only at its start and end
+			t.InstantStore.MBPerSecond = around(600, 0)
+			t.first = Sample{Seconds: 0.5, MBPerSecond: 32}
+		}},
 		{"setting", "Set QUEEN_S3_FETCH_CONCURRENCY=4.", lowSetting, nothing},
 		{"setting", "unless push p99 may rise", func(t *Tuning) { t.Current = 2 },
 			func(t *Tuning) { t.Steps[2].PushP99Ms = around(50, 0) }},
@@ -168,6 +172,7 @@ func TestVerdictFollowsTheEvidence(t *testing.T) {
 		{"memory", "container more memory", oneWorker, func(t *Tuning) { t.MoreMemory = Step{} }},
 		{"bucket", "--real-bucket", slowBucket, nothing},
 		{"bucket", "closer bucket", slowBucket, func(t *Tuning) { t.RealBucket = true }},
+		{"bucket", "larger objects", slowBucket, func(t *Tuning) { t.smallObjects = true }},
 		{"bucket", "ulimit -n from 1024", slowBucket, func(t *Tuning) { t.OpenFiles = 1024 }},
 		{"unknown", "Keep", slowBucket, func(t *Tuning) { t.InstantStore.MBPerSecond.Min = 50 }},
 		{"unknown", "Keep", oneWorker, func(t *Tuning) { t.MoreMemory.MBPerSecond.Min = 90 }},

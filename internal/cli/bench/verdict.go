@@ -24,8 +24,7 @@ const (
 const (
 	// memoryGain is how many times as fast a backfill must become to be worth more memory.
 	memoryGain = 1.2
-	// bucketGain is how many times as fast a backfill must be without the bucket to be limited by
-	// it. Every backfill waits for its first and last requests, which a run of seconds exaggerates.
+	// bucketGain is the slowdown from which the bucket is the limit.
 	bucketGain = 1.5
 	// busyShare is the share of the time from which cores count as busy.
 	busyShare = 0.75
@@ -132,21 +131,24 @@ func (t *Tuning) advise(limit string, s Step) (concurrency int, _ Verdict) {
 func (t *Tuning) fixedLimit() Verdict {
 	current := t.current()
 	workers := t.workers(current)
-	gain := Ratio(t.InstantStore.MBPerSecond.Median, current.MBPerSecond.Median)
-	busy := gain < bucketGain && t.InstantStore.Cores >= busyShare*float64(workers)
+	gain := t.bucketSlowdown()
+	// A run that mostly waited is too short to show that the bucket keeps up.
+	keepsUp := gain < bucketGain && current.MBPerSecond.Median > t.InstantStore.MBPerSecond.Median/2
+	busy := keepsUp && t.InstantStore.Cores >= busyShare*float64(workers)
 
 	switch {
-	case current.MBPerSecond.below(1/bucketGain, t.InstantStore.MBPerSecond):
+	case gain >= bucketGain && current.MBPerSecond.below(1/bucketGain, t.InstantStore.MBPerSecond):
 		return Verdict{
-			Limit:  "bucket",
-			Reason: fmt.Sprintf("The bucket limits the backfill: without its delays, it was %.1f times as fast.", gain),
+			Limit: "bucket",
+			Reason: fmt.Sprintf("The bucket limits the backfill: without its delays, it was %.1f times as fast.",
+				t.InstantStore.MBPerSecond.Median/current.MBPerSecond.Median),
 			Change: t.bucketAdvice(),
 		}
 	case busy && workers == t.usableCores():
 		v := Verdict{
 			Limit: "cores",
-			Reason: fmt.Sprintf("The cores limit the backfill: it may use %d of %d, and keeps them busy.",
-				workers, t.Cores),
+			Reason: fmt.Sprintf("The cores limit a long backfill: between its first and last requests, "+
+				"it keeps %d of %d mostly busy.", workers, t.Cores),
 			Change: "Keep your settings, and add cores for a faster backfill.",
 		}
 		if workers < t.Cores-1 {
@@ -164,8 +166,19 @@ func (t *Tuning) fixedLimit() Verdict {
 		"Keep your settings. Try a longer --time, or a faster disk with --dir.")
 }
 
+// bucketSlowdown returns the factor by which the bucket slows a long backfill. Every backfill waits
+// for its first and last requests, which can be half of a run of seconds. So only the time beyond
+// that of the first, small backlog counts.
+func (t *Tuning) bucketSlowdown() float64 {
+	seconds := t.BacklogMB/t.current().MBPerSecond.Median - t.first.Seconds
+	mb := t.BacklogMB - t.first.Seconds*t.first.MBPerSecond
+	return t.InstantStore.MBPerSecond.Median * seconds / mb
+}
+
 func (t *Tuning) bucketAdvice() string {
 	switch {
+	case t.smallObjects:
+		return "Write fewer, larger objects, with QUEEN_S3_TARGET_MB=128 and QUEEN_S3_LAYOUT=merged."
 	case t.OpenFiles < enoughOpenFiles:
 		return fmt.Sprintf("Raise ulimit -n from %d to 8192, which allows more requests at once, "+
 			"and run the command again.", t.OpenFiles)
@@ -198,7 +211,7 @@ func (t *Tuning) table() string {
 func (t *Tuning) heading() string {
 	return fmt.Sprintf("Format: %s.\nCores: %d. Backlog: %s MB. Pushes: %s.\n"+
 		"Runs of each row: %d, shown as median (lowest-highest).\n",
-		t.Measured, t.Cores, Number(t.BacklogMB), t.pushesText(), t.Runs)
+		t.Format, t.Cores, Number(t.BacklogMB), t.pushesText(), t.Runs)
 }
 
 // label names a step in a table.
