@@ -173,12 +173,14 @@ func TestCheckSpeedNeedsRepeatedRuns(t *testing.T) {
 	}
 }
 
-func TestPlotsAreWellFormed(t *testing.T) {
-	tuning := &bench.Tuning{Runs: 1, Verdict: bench.Verdict{Change: "a < b"}, Steps: []bench.Step{{Setting: 1}}}
-	r := report{Rows: []row{{Name: "a < b & c", Value: 1, Unit: "MB/s"}}, Tuning: &bench.Advice{Busy: tuning}}
-	for _, name := range []string{"backfill.svg", "concurrency.svg"} {
-		if err := xml.NewDecoder(strings.NewReader(r.plots()[name])).Decode(new(struct{})); err != nil {
-			t.Errorf("%s: %v", name, err)
+func TestPlotIsWellFormedAndItsAxisCoversTheBars(t *testing.T) {
+	for value, lastTick := range map[float64]string{0: "1", 0.23: "0.25", 58: "60", 100: "100", 212: "250"} {
+		r := report{Rows: []row{{Name: "a < b & c", Value: value, Unit: "MB/s"}}}
+		var svg struct {
+			Texts []string `xml:"text"`
+		}
+		if err := xml.Unmarshal([]byte(r.plot()), &svg); err != nil || !slices.Contains(svg.Texts, lastTick) {
+			t.Errorf("%v: got the texts %q (%v), want the tick %s", value, svg.Texts, err, lastTick)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func main() {
 
 func parseOptions(args []string) (options, error) {
 	o := options{Settings: bench.Settings{}}
-	names := slices.Concat([]string{"table"}, tableGroups, []string{"tune"})
+	names := slices.Concat([]string{"table"}, tableGroups)
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := f.String("only", "table", "what to measure, comma-separated: "+strings.Join(names, ", "))
 	f.StringVar(&o.queen, "queen", "bin/queen", "the binary to measure")
@@ -168,8 +168,8 @@ func run(ctx context.Context, args []string) error {
 // run measures, prints the report to out, and saves it.
 func (b *suite) run(ctx context.Context, out io.Writer) error {
 	// What was measured before a failure is still reported.
-	err := b.measureAll(ctx)
-	if len(b.report.Rows) == 0 && b.report.Tuning == nil {
+	err := b.table(ctx)
+	if len(b.report.Rows) == 0 {
 		return err
 	}
 	b.report.dropTargets(b.checkSpeed)
@@ -247,35 +247,4 @@ func (b *suite) close() {
 		fmt.Fprintf(os.Stderr, "\nTo delete the benchmark's objects:\n"+
 			"  aws s3 rm --recursive --endpoint-url \"$QUEEN_S3_ENDPOINT\" s3://%s/%s/\n", b.bucket, b.setup.Prefix)
 	}
-}
-
-// tune does what "queen bench --rate" does, with a backlog of its own.
-func (b *suite) tune(ctx context.Context) error {
-	setup := b.setup
-	setup.Builds = b.builds[:1]
-	setup.Prefix += "/tune"
-	runner, err := bench.NewRunner(setup)
-	if err != nil {
-		return err
-	}
-	defer runner.Close()
-
-	if b.report.Tuning, err = runner.Tune(ctx, b.time); err != nil {
-		return err
-	}
-	warning := b.report.Tuning.RateWarning()
-	if warning != "" {
-		b.report.notef("Warning: %s.", warning)
-	}
-	return nil
-}
-
-func (b *suite) measureAll(ctx context.Context) error {
-	if err := b.table(ctx); err != nil {
-		return err
-	}
-	if b.selected("tune") {
-		return b.tune(ctx)
-	}
-	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -23,7 +22,6 @@ type report struct {
 	Options options                  `json:"options"`
 	Notes   []string                 `json:"notes,omitempty"`
 	Rows    []row                    `json:"rows,omitempty"`
-	Tuning  *bench.Advice            `json:"tuning,omitempty"`
 	Samples map[string]bench.Samples `json:"samples"` // by build
 }
 
@@ -198,10 +196,6 @@ func (r *report) text() string {
 		}
 	}
 
-	if r.Tuning != nil {
-		fmt.Fprint(&out, "\n", r.Tuning.Text())
-	}
-
 	fmt.Fprint(&out, "\n", strings.Join(r.Notes, "\n"), "\n")
 	fmt.Fprint(&out, r.throughputText())
 	return out.String()
@@ -247,17 +241,18 @@ func (r *report) throughputText() string {
 	return "\nBackfill throughput, in MB of payload per second:\n" + bench.Align(table)
 }
 
-// save writes the results and their charts into a directory, and returns lines that name the files.
+// save writes the results and their chart into a directory, and returns lines that name the files.
 func (r *report) save(dir string) (string, error) {
 	results, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return "", err
 	}
 
-	charts := r.plots()
-	files := map[string]string{"results.json": string(results) + "\n", "results.txt": r.text()}
-	maps.Copy(files, charts)
-
+	files := map[string]string{
+		"results.json": string(results) + "\n",
+		"results.txt":  r.text(),
+		"backfill.svg": r.plot(),
+	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
@@ -267,9 +262,8 @@ func (r *report) save(dir string) (string, error) {
 		}
 	}
 
-	paths := [][]string{{"Results:", filepath.Join(dir, "results.txt")}}
-	for _, name := range slices.Sorted(maps.Keys(charts)) {
-		paths = append(paths, []string{"Chart:", filepath.Join(dir, name)})
-	}
-	return bench.Align(paths), nil
+	return bench.Align([][]string{
+		{"Results:", filepath.Join(dir, "results.txt")},
+		{"Chart:", filepath.Join(dir, "backfill.svg")},
+	}), nil
 }

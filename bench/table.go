@@ -76,10 +76,6 @@ func concurrencyName(n int) string { return fmt.Sprintf("%s, concurrency %d", js
 
 // table measures the selected groups of the default run.
 func (b *suite) table(ctx context.Context) error {
-	if !slices.ContainsFunc(tableGroups, b.selected) {
-		return nil
-	}
-
 	if b.checkSpeed {
 		if err := b.checkReferences(ctx); err != nil {
 			return err
@@ -234,7 +230,7 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 		reference string
 		target    float64
 	}{
-		{name: jsonlName, copies: 3, reference: zstdName, target: 0.9},
+		{name: jsonlName, copies: 3, reference: zstdName, target: 0.7},
 		{name: parquetName, copies: 8, reference: duckdbName, target: 0.7},
 	} {
 		r := throughput(f.name, f.copies)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"html"
+	"math"
 	"strings"
 )
 
@@ -11,16 +12,23 @@ import (
 const (
 	plotWidth  = 820
 	labelWidth = 250
-	barsWidth  = 290
+	barsWidth  = 420
 	lineHeight = 24
 )
 
 // The colors of bars.
 const (
-	ColorNormal = "#0072b2"
+	ColorNormal = "#2f8bd0"
 	ColorMissed = "#d55e00"
 	ColorMuted  = "#999999"
 )
+
+// plotStyle follows the reader's color scheme. The plot has a background of its own, because the
+// page around it may not follow that scheme.
+const plotStyle = `<style>
+svg { fill: #1f2328 } .page { fill: #ffffff }
+@media (prefers-color-scheme: dark) { svg { fill: #e6edf3 } .page { fill: #0d1117 } }
+</style>`
 
 // Chart is a titled list of horizontal bars on one scale that starts at 0.
 type Chart struct {
@@ -86,6 +94,23 @@ func (t *Tuning) charts() []Chart {
 	return []Chart{throughput, latency}
 }
 
+// axis returns a round distance between ticks, such as 10 or 50, and how many steps cover the bars.
+func (c Chart) axis() (step float64, steps int) {
+	var largest float64
+	for _, b := range c.Bars {
+		largest = max(largest, b.Value, b.Mark)
+	}
+	if largest == 0 {
+		return 1, 1
+	}
+
+	step = math.Pow(10, math.Floor(math.Log10(largest)))
+	if largest < 3*step {
+		step /= 2
+	}
+	return step, int(math.Ceil(largest / step))
+}
+
 // SVG draws charts below each other, and a caption below them.
 func SVG(caption string, charts ...Chart) string {
 	var body strings.Builder
@@ -96,11 +121,9 @@ func SVG(caption string, charts ...Chart) string {
 
 	for _, c := range charts {
 		text(10, ` font-weight="bold"`, c.Title)
-		var largest float64
-		for _, b := range c.Bars {
-			largest = max(largest, b.Value, b.Mark)
-		}
-		scale := Ratio(barsWidth, largest)
+		top := y + lineHeight/4
+		step, steps := c.axis()
+		scale := barsWidth / (step * float64(steps))
 
 		for _, b := range c.Bars {
 			y += lineHeight
@@ -113,11 +136,19 @@ func SVG(caption string, charts ...Chart) string {
 			}
 			text(labelWidth+max(b.Value, b.Mark)*scale+8, "", b.Text)
 		}
+
+		y += lineHeight
+		fmt.Fprintf(&body, `<path d="M%d %dV%dh%d" fill="none" stroke="gray"/>`+"\n", labelWidth, top, y-16, barsWidth)
+		for i := range steps + 1 {
+			x := labelWidth + float64(i)*step*scale
+			fmt.Fprintf(&body, `<path d="M%.0f %dv5" stroke="gray"/>`+"\n", x, y-16)
+			text(x, ` text-anchor="middle" font-size="11"`, Number(float64(i)*step))
+		}
 		y += lineHeight * 3 / 2
 	}
 
-	text(10, ` font-size="11" fill="#555555"`, caption)
+	text(10, ` font-size="11"`, caption)
 	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" `+
-		`font-size="13">`+"\n"+`<rect width="100%%" height="100%%" fill="white"/>`+"\n%s</svg>\n",
-		plotWidth, y+lineHeight/2, body.String())
+		`font-size="13">`+"\n%s\n"+`<rect class="page" width="100%%" height="100%%"/>`+"\n%s</svg>\n",
+		plotWidth, y+lineHeight/2, plotStyle, body.String())
 }
