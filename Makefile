@@ -11,6 +11,10 @@ CHAOS ?= 5m
 # The length of `make soak`.
 SOAK ?= 1h
 
+# The backlog of `make bench-peers`, and how often each row of its table is measured.
+PEER_RECORDS ?= 2000000
+PEER_RUNS    ?= 3
+
 # `make stress` repeats each test that matches RUN up to STRESS times, for up to STRESS_SECONDS.
 RUN            ?= .
 STRESS         ?= 200
@@ -64,7 +68,7 @@ NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestC
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
-.PHONY: help build dev demo generate bench bench-docs deps vulncheck compile lint test e2e-core \
+.PHONY: help build dev demo generate bench bench-peers deps vulncheck compile lint test e2e-core \
 	sim-fixed static image version release package deploy-tools deploy-files deploy-test \
 	ci-full test-long race e2e console stores corruption compat \
 	openapi clients kafka abuse mutation chaos chaos-checks soak sim sim-stories fuzz stress release-check
@@ -216,8 +220,9 @@ static: ## build bin/queen-static, the binary of the image
 image: ## build the container image, named IMAGE=queen:dev (needs Docker)
 	docker build --build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) --tag $(IMAGE) $(IMAGE_FLAGS) .
 
-bench-docs: build .venv/ready ## regenerate bench/results; fails at the end if a target is missed (needs zstd)
-	$(GO) run ./bench -only table,tune -runs 5 -check-speed -out bench/results $(BENCH)
+bench-peers: bin/peers/kafka/ready bin/peers/plugins/iceberg/ready
+bench-peers: .venv/compat ## measure Queen beside Kafka with Iceberg's connector, and rewrite the README's figures (needs Java 17, mvn)
+	cd test && PEER_RECORDS=$(PEER_RECORDS) PEER_RUNS=$(PEER_RUNS) $(GO) test -count=1 -vet=off -timeout 2h -v ./peers
 
 vulncheck: $(GOVULNCHECK) ## check dependencies for known vulnerabilities (needs the network)
 	$(GOVULNCHECK) $(if $(VULNDB),-db $(VULNDB)) ./...

@@ -67,7 +67,9 @@ bin/rust-client/ready: test/clients/crate.sha256
 
 bin/kafka/jars/ready: test/kafka/pom.xml
 bin/kafka/plugins/debezium/ready: test/kafka/debezium.xml
-bin/kafka/jars/ready bin/kafka/plugins/debezium/ready:
+bin/peers/kafka/ready: test/peers/kafka.xml
+bin/peers/plugins/iceberg/ready: test/peers/iceberg.xml
+bin/kafka/jars/ready bin/kafka/plugins/debezium/ready bin/peers/kafka/ready bin/peers/plugins/iceberg/ready:
 	rm -rf $(@D)
 	mvn --batch-mode --quiet --strict-checksums --file $< \
 		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory="$(CURDIR)/$(@D)"
@@ -144,7 +146,7 @@ bin/promtool:
 	.venv/bin/pip install --quiet --retries 10 -r $<
 	touch $@
 
-# The readers take over a gigabyte, so only `make compat` installs them.
+# The readers take over a gigabyte, so only `make compat` and `make bench-peers` install them.
 .venv/compat: .venv/ready test/compat/requirements.txt
 	.venv/bin/pip install --quiet --retries 10 -r test/compat/requirements.txt
 	touch $@

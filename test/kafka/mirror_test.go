@@ -11,39 +11,8 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
-
-// kafkaProperties configures a single node. The last two lines are in the file that Kafka ships.
-const kafkaProperties = `process.roles=broker,controller
-node.id=1
-listeners=PLAINTEXT://%[1]s,CONTROLLER://%[2]s
-controller.listener.names=CONTROLLER
-controller.quorum.voters=1@%[2]s
-log.dirs=%[3]s
-log.cleaner.dedupe.buffer.size=2097152
-group.initial.rebalance.delay.ms=0
-offsets.topic.num.partitions=1
-offsets.topic.replication.factor=1
-transaction.state.log.num.partitions=1
-transaction.state.log.replication.factor=1
-transaction.state.log.min.isr=1
-log.retention.hours=168
-log.segment.bytes=1073741824`
-
-// startKafka starts Apache Kafka, and returns its address.
-func startKafka(t *testing.T) string {
-	addr := freeport.Address(t)
-	file := writeFile(t, fmt.Sprintf(kafkaProperties, addr, freeport.Address(t), t.TempDir()))
-	kafka := client{name: "kafka", command: jvm}
-	kafka.run(t, nil, "kafka.tools.StorageTool", "format", "--config", file, "--cluster-id", "source")
-	const ready = "kafka.server.KafkaRaftServer"
-	server := kafka.serve(t, "-Dorg.slf4j.simpleLogger.log."+ready+"=info", "kafka.Kafka", file)
-	_, err := server.WaitLine("Kafka Server started", timeLimit)
-	check(t, err)
-	return addr
-}
 
 func newAdmin(t *testing.T, addr string) sarama.ClusterAdmin {
 	config := sarama.NewConfig()
@@ -117,7 +86,7 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 	firstDay := began.UTC().Truncate(24*time.Hour).AddDate(0, 0, -historyDays-1)
 	records := history(firstDay, all)
 
-	source := startKafka(t)
+	_, source := harness.StartKafka(t, jvm[1:])
 	produce := func(addr, topic string, records []string) {
 		librdkafka.run(t, records, "produce", topic, bootstrap(addr), "enable.idempotence=true")
 	}

@@ -1,0 +1,131 @@
+package peers
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/internal/cli/bench"
+)
+
+const (
+	readmeFile = "../../README.md"
+	chartFile  = "../../bench/results/backfill.svg"
+	runsFile   = "../../bench/results/results.txt"
+
+	tableStart = "<!-- make bench-peers writes this table. -->"
+	tableEnd   = "<!-- End of the table. -->"
+)
+
+// A column is a figure that is computed from each sample.
+type column struct {
+	heading string
+	value   func(sample) float64
+}
+
+func (c column) median(samples []sample) float64 {
+	var values []float64
+	for _, s := range samples {
+		values = append(values, c.value(s))
+	}
+	return bench.Percentile(values, 50)
+}
+
+// publish writes the README's table, its chart, and the file with every run.
+func publish(t *testing.T, candidates []*candidate, input totals) {
+	mb := float64(input.bytes) / 1e6
+	cpu := column{heading: "CPU seconds per GB", value: func(s sample) float64 { return s.cpuSeconds / mb * 1000 }}
+	speed := column{heading: "MB/s", value: func(s sample) float64 { return mb / s.seconds }}
+	seconds := column{heading: "seconds", value: func(s sample) float64 { return s.seconds }}
+	idle := column{heading: "of which idle", value: func(s sample) float64 { return s.idleSeconds }}
+	output := column{heading: "output, MB", value: func(s sample) float64 { return s.outputBytes / 1e6 }}
+	memory := column{heading: "memory, MB", value: func(s sample) float64 { return s.memoryBytes / 1e6 }}
+	jit := column{heading: "JIT seconds, not counted", value: func(s sample) float64 { return s.jitSeconds }}
+	columns := []column{cpu, speed, seconds, idle, output, memory}
+
+	conditions := fmt.Sprintf("%v million records of %d bytes (%.0f MB), on %d cores of %s. Runs of each row: %d.",
+		float64(input.records)/1e6, input.bytes/input.records, mb,
+		runtime.NumCPU(), procValue("/proc/cpuinfo", "model name"), len(candidates[0].samples))
+	versions := fmt.Sprintf("Measured on %s, with Kafka %s and Iceberg %s.", time.Now().UTC().Format(time.DateOnly),
+		jarVersion(t, "kafka/kafka-clients-"), jarVersion(t, "plugins/iceberg/iceberg-core-"))
+	caption := conditions + "\n" + versions + "\n\n"
+
+	runs := caption + everyRun(candidates, append(columns, jit))
+	t.Log("\n" + runs)
+	check(t, os.WriteFile(runsFile, []byte(runs), 0o644))
+
+	svg := bench.SVG(conditions,
+		chart(candidates, cpu, "CPU seconds per GB of payload (less is better)"),
+		chart(candidates, speed, "MB of payload per second (more is better)"),
+		chart(candidates, output, "MB in the bucket (less is better)"))
+	check(t, os.WriteFile(chartFile, []byte(svg), 0o644))
+
+	readme, err := os.ReadFile(readmeFile)
+	check(t, err)
+	before, rest, _ := strings.Cut(string(readme), tableStart)
+	_, after, found := strings.Cut(rest, tableEnd)
+	if !found {
+		t.Fatalf("README.md has no place for the table: add the lines %s and %s", tableStart, tableEnd)
+	}
+	table := tableStart + "\n\n" + caption + markdown(candidates, columns) + "\n" + tableEnd
+	check(t, os.WriteFile(readmeFile, []byte(before+table+after), 0o644))
+}
+
+func headings(columns []column) []string {
+	cells := []string{"backfill"}
+	for _, c := range columns {
+		cells = append(cells, c.heading)
+	}
+	return cells
+}
+
+// row returns a name, and the median of the samples in each column.
+func row(name string, columns []column, samples ...sample) []string {
+	cells := []string{name}
+	for _, c := range columns {
+		cells = append(cells, figure(c.median(samples)))
+	}
+	return cells
+}
+
+func figure(v float64) string {
+	if v >= 100 {
+		return fmt.Sprintf("%.0f", v)
+	}
+	return fmt.Sprintf("%.1f", v)
+}
+
+func everyRun(candidates []*candidate, columns []column) string {
+	table := [][]string{headings(columns)}
+	for _, c := range candidates {
+		for _, s := range c.samples {
+			table = append(table, row(c.name, columns, s))
+		}
+	}
+	return bench.Align(table)
+}
+
+func markdown(candidates []*candidate, columns []column) string {
+	line := func(cells []string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
+	table := line(headings(columns)) + "|---|" + strings.Repeat("--:|", len(columns)) + "\n"
+	for _, c := range candidates {
+		table += line(row(c.name, columns, c.samples...))
+	}
+	return table
+}
+
+func chart(candidates []*candidate, of column, title string) bench.Chart {
+	var bars []bench.Bar
+	for _, c := range candidates {
+		value := of.median(c.samples)
+		bar := bench.Bar{Label: c.name, Value: value, Text: figure(value), Color: bench.ColorNormal}
+		if c.name == peerName {
+			bar.Color = bench.ColorMuted
+		}
+		bars = append(bars, bar)
+	}
+	return bench.Chart{Title: title, Bars: bars}
+}
