@@ -13,7 +13,7 @@ SOAK ?= 1h
 
 # The backlog of `make bench-peers`, and how often each row of its table is measured.
 PEER_RECORDS ?= 2000000
-PEER_RUNS    ?= 3
+PEER_RUNS    ?= 5
 
 # `make stress` repeats each test that matches RUN up to STRESS times, for up to STRESS_SECONDS.
 RUN            ?= .

@@ -23,9 +23,11 @@ const (
 	perAppend  = 100 // consecutive records that go to the same partition
 
 	// commitInterval is the time between two commits of a table, for both systems. A longer one
-	// adds waiting to the time. A shorter one makes the connector write many small files.
-	commitInterval = 2 * time.Second
-	timeLimit      = 10 * time.Minute
+	// adds idle time. A shorter one costs the connector CPU, because each commit closes its files.
+	commitInterval = 5 * time.Second
+
+	warmUps   = 3 // after one backfill, the JIT compilers are still busy
+	timeLimit = 10 * time.Minute
 )
 
 // A candidate is a row of the table.
@@ -68,7 +70,9 @@ func TestPeers(t *testing.T) {
 		peer,
 	}
 
-	peer.run(t, want) // warms both JVMs
+	for range warmUps {
+		peer.run(t, want)
+	}
 	for range runs {
 		for _, c := range candidates {
 			c.samples = append(c.samples, c.run(t, want))
@@ -98,7 +102,7 @@ func (c *candidate) run(t *testing.T, want totals) sample {
 		if records != want.records || ids != want.records || cents != want.cents {
 			t.Fatalf("the output has %d records, %d distinct ids and %d cents, want %+v", records, ids, cents, want)
 		}
-		t.Logf("%.1f s, %.1f s of CPU", s.seconds, s.cpuSeconds)
+		t.Logf("%.1f s, %.1f s of CPU, and %.1f s of JIT", s.seconds, s.cpuSeconds, s.jitSeconds)
 	})
 	if !passed {
 		t.FailNow()

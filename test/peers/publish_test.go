@@ -38,7 +38,9 @@ func (c column) median(samples []sample) float64 {
 func publish(t *testing.T, candidates []*candidate, input totals) {
 	mb := float64(input.bytes) / 1e6
 	cpu := column{heading: "CPU seconds per GB", value: func(s sample) float64 { return s.cpuSeconds / mb * 1000 }}
-	speed := column{heading: "MB/s", value: func(s sample) float64 { return mb / s.seconds }}
+	speed := column{heading: "MB/s while busy", value: func(s sample) float64 {
+		return bench.Ratio(mb, s.seconds-s.idleSeconds)
+	}}
 	seconds := column{heading: "seconds", value: func(s sample) float64 { return s.seconds }}
 	idle := column{heading: "of which idle", value: func(s sample) float64 { return s.idleSeconds }}
 	output := column{heading: "output, MB", value: func(s sample) float64 { return s.outputBytes / 1e6 }}
@@ -59,7 +61,7 @@ func publish(t *testing.T, candidates []*candidate, input totals) {
 
 	svg := bench.SVG(conditions,
 		chart(candidates, cpu, "CPU seconds per GB of payload (less is better)"),
-		chart(candidates, speed, "MB of payload per second (more is better)"),
+		chart(candidates, speed, "MB of payload per second, without idle time (more is better)"),
 		chart(candidates, output, "MB in the bucket (less is better)"))
 	check(t, os.WriteFile(chartFile, []byte(svg), 0o644))
 
