@@ -154,7 +154,7 @@ func TestVerdictFollowsTheEvidence(t *testing.T) {
 		limit, change string
 		cause, detail func(*Tuning)
 	}{
-		{"cores", "add cores", nothing, nothing},
+		{"cores", "add cores, and then raise QUEEN_S3_FETCH_CONCURRENCY", nothing, nothing},
 		{"cores", "add cores", nothing, func(t *Tuning) { t.MoreMemory.MBPerSecond = around(500, 0) }}, // by chance
 		{"cores", "QUEEN_S3_THREADS=1", lowSetting, func(t *Tuning) {
 			t.PushRate = 1 // every value now runs one worker, so the differences are chance

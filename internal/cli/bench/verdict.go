@@ -153,6 +153,8 @@ func (t *Tuning) fixedLimit() Verdict {
 		}
 		if workers < t.Cores-1 {
 			v.Change = "Set QUEEN_S3_THREADS=1 if only one queue has a backlog, or add cores."
+		} else if workers == t.Current { // the setting would leave new cores unused
+			v.Change = "For a faster backfill, add cores, and then raise " + concurrencySetting + "."
 		}
 		return v
 	case busy && workers < t.Current && t.MoreMemory.MemoryMB == 0:
