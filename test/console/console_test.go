@@ -357,7 +357,7 @@ func TestCauses(t *testing.T) {
 		{"missing-bucket", []string{"QUEEN_S3_BUCKET", "typo"},
 			"The bucket does not exist", `no bucket "typo" at ` + gateway.URL},
 		{"wrong-region", []string{"QUEEN_S3_REGION", "eu-west-1"},
-			"The bucket does not exist at this endpoint and region", "QUEEN_S3_REGION"},
+			"The bucket is in another region", "QUEEN_S3_REGION"},
 		{"disk-full", []string{"QUEEN_DISK_RESERVE_MB", "2000000000", "QUEEN_S3_EMBEDDED", ""},
 			"The disk is full", "Set a retention"},
 		{"lake-ahead", nil, "The lake is ahead of the broker", "queen lake resume"},
