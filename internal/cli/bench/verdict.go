@@ -182,8 +182,8 @@ func (t *Tuning) bucketAdvice() string {
 	case t.smallObjects:
 		return "Write fewer, larger objects, with QUEEN_S3_TARGET_MB=128 and QUEEN_S3_LAYOUT=merged."
 	case t.OpenFiles < enoughOpenFiles:
-		return fmt.Sprintf("Raise ulimit -n from %d to 8192, which allows more requests at once, "+
-			"and run the command again.", t.OpenFiles)
+		return fmt.Sprintf("Raise ulimit -n from %d to 8192 (as root, or with systemd's LimitNOFILE), "+
+			"which allows more requests at once, and run the command again.", t.OpenFiles)
 	case !t.RealBucket:
 		return "Keep your settings, and measure your own bucket with --real-bucket."
 	}
