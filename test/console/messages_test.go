@@ -113,6 +113,36 @@ func TestQueuePageShowsNotices(t *testing.T) {
 	p.screenshot("column-notices-400")
 }
 
+// A busy browser can get a key at any time after a field has appeared. This test types at the earliest.
+func TestFieldKeepsTheFirstKeysAndTheFocus(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	push(t, b, "orders", "1", "2")
+	p := openPage(t, b.URL+"/#/")
+	p.expect("#health", ".")
+
+	for _, page := range []struct{ address, loaded string }{
+		{address: "#/messages?queue=orders", loaded: "2 messages"},
+		{address: "#/queues", loaded: "orders"},
+	} {
+		p.eval(`((previous) => new MutationObserver((_, observer) => {
+			const field = document.getElementById("search");
+			if (!field || field === previous) return;
+			observer.disconnect();
+			field.focus();
+			document.execCommand("insertText", false, "ord");
+			window.typedAt = %q;
+		}).observe(document.body, { childList: true, subtree: true }))(document.getElementById("search"))`, page.address)
+		p.eval(`location.assign(%q)`, page.address)
+		p.waitFor(`window.typedAt == %q`, page.address)
+		p.expect("main", page.loaded)
+
+		p.press("ers")
+		if got := p.eval(`document.getElementById("search").value`); got != "orders" {
+			t.Errorf("%s: the field has %q, want %q", page.address, got, "orders")
+		}
+	}
+}
+
 func TestSearchSaysHowFarItHasLooked(t *testing.T) {
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	push(t, b, "orders", `{"note":"the oldest needle"}`)

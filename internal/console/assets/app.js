@@ -11,7 +11,7 @@ import { QUEUE_TABS, QueuePage } from "./queue.js";
 import { QueuesPage } from "./queues.js";
 import { WindowPage } from "./window.js";
 
-const { useEffect, useLayoutEffect, useRef, useState } = preactHooks;
+const { useLayoutEffect, useRef, useState } = preactHooks;
 
 const PAGES = new Map([
   ["queues", QueuesPage], ["groups", GroupsPage], ["group", GroupPage], ["dead-letters", DeadLettersPage],
@@ -30,7 +30,7 @@ function findPage({ page, params }) {
 }
 
 function useEvent(target, type, listener) {
-  useEffect(() => {
+  useLayoutEffect(() => {
     target.addEventListener(type, listener);
     return () => target.removeEventListener(type, listener);
   }, []);
@@ -68,7 +68,7 @@ function Health({ result: { data, error } }) {
 
 function Login({ error, onToken }) {
   const field = useRef();
-  useEffect(() => field.current.focus(), []);
+  useLayoutEffect(() => field.current.focus(), []);
   function submit(event) {
     event.preventDefault();
     onToken(field.current.value.trim().replace(/^Bearer\s+/i, ""));
@@ -101,7 +101,7 @@ function Session({ theme, toggleTheme, onToken }) {
   // Keyboards and screen readers then start there.
   const main = useRef();
   const shown = useRef(identity);
-  useEffect(() => {
+  useLayoutEffect(() => {
     document.title = [params.queue && format.visible(params.queue), "Queen"].filter(Boolean).join(" · ");
     if (shown.current === identity) return;
     shown.current = identity;

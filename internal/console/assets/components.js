@@ -4,7 +4,7 @@
 import { docLink, link } from "./api.js";
 import * as format from "./format.js";
 
-const { useEffect, useLayoutEffect, useRef, useState } = preactHooks;
+const { useLayoutEffect, useRef, useState } = preactHooks;
 
 export const html = htm.bind(preact.h);
 
@@ -100,7 +100,7 @@ export const Alert = ({ error }) =>
 // it into view.
 export function Notice({ children }) {
   const element = useRef();
-  useEffect(() => element.current.focus(), []);
+  useLayoutEffect(() => element.current.focus(), []);
   return html`<div class="notice ok" role="status" tabindex="-1" ref=${element}>${children}</div>`;
 }
 

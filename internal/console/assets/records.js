@@ -8,7 +8,7 @@ import { parseKafka } from "./kafka.js";
 import { indent } from "./payload.js";
 import { Table } from "./table.js";
 
-const { useEffect, useMemo, useRef, useState } = preactHooks;
+const { useLayoutEffect, useMemo, useRef, useState } = preactHooks;
 
 export const PAGE_SIZE = 25;
 // A browser needs seconds to lay out a payload of several megabytes. So a row shows only
@@ -160,7 +160,8 @@ export function useBrowsing(params) {
 // Filters is a form whose fields are parameters of the page's address.
 export function Filters({ page, params, fields, onSubmit }) {
   const form = useRef();
-  useEffect(() => form.current.reset(), [JSON.stringify(params)]);
+  // useEffect would run after the form is shown, and erase what has been typed by then.
+  useLayoutEffect(() => form.current.reset(), [JSON.stringify(params)]);
   function submit(event) {
     event.preventDefault();
     location.assign(link(page, { ...params, ...Object.fromEntries(new FormData(form.current)) }));
