@@ -143,6 +143,21 @@ func TestFieldKeepsTheFirstKeysAndTheFocus(t *testing.T) {
 	}
 }
 
+func TestSearchFieldFollowsTheAddress(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	push(t, b, "orders", "1")
+	p := openPage(t, b.URL+"/#/queues")
+	p.expect("main", "orders")
+	p.eval(`document.getElementById("search").focus()`)
+	p.press("ord")
+	p.waitFor(`location.hash == "#/queues?search=ord"`)
+
+	p.activate("Queues")
+	p.waitFor(`document.getElementById("search").value == ""`)
+	p.eval(`history.back()`)
+	p.waitFor(`document.getElementById("search").value == "ord"`)
+}
+
 func TestSearchSaysHowFarItHasLooked(t *testing.T) {
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	push(t, b, "orders", `{"note":"the oldest needle"}`)

@@ -33,6 +33,12 @@ function queryString(params) {
 // browser would remove a name such as ".." from a path.
 export const link = (page, params = {}) => `#/${page}${queryString(params)}`;
 
+// currentRoute returns the page and the parameters of the browser's address.
+export function currentRoute() {
+  const [page, query] = location.hash.slice(2).split("?");
+  return { page, params: Object.fromEntries(new URLSearchParams(query)) };
+}
+
 // docLink returns the address of a reference such as docs/reference/status.md#disk-full (see docs/docs.go).
 export const docLink = (reference) =>
   `console/${reference.replace("docs/", "").replaceAll("/", "-").replace(".md", ".html")}`;

@@ -1,6 +1,6 @@
 // The entry point: routing, the header, themes and signing in. There is no build step.
 
-import { docLink, link, token, useView } from "./api.js";
+import { currentRoute, docLink, link, token, useView } from "./api.js";
 import { Alert, Badge, Empty, Pending, html } from "./components.js";
 import { DeadLettersPage } from "./dead-letters.js";
 import * as format from "./format.js";
@@ -37,10 +37,9 @@ function useEvent(target, type, listener) {
 }
 
 function useRoute() {
-  const [hash, setHash] = useState(location.hash);
-  useEvent(window, "hashchange", () => setHash(location.hash));
-  const [page, query] = hash.slice(2).split("?");
-  return { page, params: Object.fromEntries(new URLSearchParams(query)) };
+  const [route, setRoute] = useState(currentRoute);
+  useEvent(window, "hashchange", () => setRoute(currentRoute()));
+  return route;
 }
 
 // useTheme follows the system until the user chooses a theme.

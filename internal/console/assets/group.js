@@ -87,6 +87,8 @@ function Seek({ queue, group, onDone }) {
   const [busy, setBusy] = useState(false); // a second dry run could replace the plan in the dialog
   async function dryRun(event) {
     event.preventDefault();
+    if (busy) return;
+
     const { to, partition } = Object.fromEntries(new FormData(event.target));
     const path = ["consumer-groups", group, "queues", queue, ...(partition ? ["partitions", partition] : []), "seek"];
     const body = to.trim().toLowerCase() === "end" ? { toEnd: true } : { timestamp: format.parseTime(to) };
@@ -105,7 +107,7 @@ function Seek({ queue, group, onDone }) {
       <form class="fields" onSubmit=${dryRun}>
         <${Field} name="to" label="To (UTC)" placeholder=${format.TIME_EXAMPLE} required />
         <${Field} name="partition" label="Partition" placeholder="All" />
-        <button disabled=${busy}>Seek…</button>
+        <button aria-disabled=${busy}>Seek…</button>
       </form>
       ${error && html`<div class="body"><${Alert} error=${error} /></div>`}
     <//>

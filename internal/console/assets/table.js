@@ -1,6 +1,6 @@
 // The table that all pages use. No column is ever cut off.
 
-import { link } from "./api.js";
+import { currentRoute, link } from "./api.js";
 import { Pager, html } from "./components.js";
 import * as format from "./format.js";
 
@@ -177,11 +177,10 @@ export function serverList(page, params, limit) {
     query: { search, sort, reverse, offset, limit },
     table: { order: { sort, reverse }, onOrder: (next) => update({ sort: next.sort, reverse: next.reverse }) },
     pager: { offset, limit, onOffset: (next) => update({ offset: next }) },
-    // The field uses defaultValue and not value. The address changes asynchronously, so a value
-    // from the address could overwrite a key that was just pressed.
+    // `params` follows the address with a delay, so it could overwrite a key just pressed.
     searchField: (label) => html`
       <input id="search" type="search" aria-label=${label} placeholder="${label} (press /)"
-        defaultValue=${search ?? ""} onInput=${(event) => update({ search: event.target.value })} />
+        value=${currentRoute().params.search ?? ""} onInput=${(event) => update({ search: event.target.value })} />
     `,
   };
 }
