@@ -262,8 +262,16 @@ func TestSearchInALargePayloadTakesManyTurns(t *testing.T) {
 
 		got := 0
 		for synctest.Wait(); !done; synctest.Wait() {
+			// Queue up behind the search before it runs. While nobody waits, it may take turn after turn.
+			next := make(chan func())
+			go func() {
+				another, _ := f.st.BeginTurn(t.Context(), tenant)
+				next <- another
+			}()
+			synctest.Wait()
+
 			end()
-			end, _ = f.st.BeginTurn(t.Context(), tenant)
+			end = <-next
 			got++
 		}
 		end()
