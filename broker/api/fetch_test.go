@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/broker/service"
 	"queen/internal/testutil/hostile"
 	"queen/stages/record"
 )
@@ -213,7 +214,8 @@ func TestFetchMemoryIsBounded(t *testing.T) {
 	payload := []byte(`"` + strings.Repeat("x", 8<<20) + `"`)
 	sent := 0
 	hostile.Bounded(t, 3*flushThreshold, 1, func() {
-		out := &stream{w: countingWriter{&sent}, status: http.StatusOK, threshold: flushThreshold}
+		call := new(service.Call)
+		out := &stream{w: countingWriter{&sent}, call: call, status: http.StatusOK, threshold: flushThreshold}
 		out.writeRecord(record.Record{Payload: payload}, nil)
 		out.finish()
 	})

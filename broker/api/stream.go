@@ -68,6 +68,10 @@ func (s *stream) writeChunked(b []byte) {
 
 func (s *stream) flush() {
 	if !s.headerSent {
+		// What the request has stored is counted by now. The client may read slowly, or send its
+		// next request before the handler has returned.
+		s.call.ReleaseStorage()
+
 		s.headerSent = true
 		s.w.Header().Set("Content-Type", "application/json")
 		s.w.WriteHeader(s.status)

@@ -78,7 +78,7 @@ func (s *Service) Begin(ctx context.Context, client Client, req Request) (*Call,
 // End releases the memory of the call, and its reservation in the storage quota.
 func (c *Call) End() {
 	c.ReleaseMemory()
-	c.quota.finish(c.ctx)
+	c.quota.finish()
 }
 
 // ReleaseMemory releases the memory that the call holds in all budgets.

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"queen/broker/command"
 	"queen/broker/service/quota"
 	"queen/stages/record"
 )
@@ -37,6 +38,46 @@ func TestCallWaitsForAQuotaOnlyAsLongAsItsClientWould(t *testing.T) {
 			if err == nil {
 				call.End()
 			}
+		}
+	})
+}
+
+// stalledBroker applies no proposal while its caller waits.
+type stalledBroker struct{ Broker }
+
+func (stalledBroker) Propose(ctx context.Context, _ command.Kind, _ []byte) (any, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestAbandonedProposalKeepsItsReservation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, func(o *Options) {
+			o.Broker = stalledBroker{Broker: o.Broker}
+			o.Quotas = quota.NewLimiter(o.Broker.State(), time.Now)
+		})
+		client := admin(record.DefaultTenant)
+		client.Quotas.StoredBytes = 1000
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		call, err := s.Begin(ctx, client, Request{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := call.ReserveStorage(600); err != nil {
+			t.Fatal(err)
+		}
+		_, _ = Propose[any](ctx, call, command.KindKV, nil)
+		call.End()
+
+		next := begin(t, s, client)
+		if err := next.ReserveStorage(600); err == nil || AsError(err).Code != CodeRateLimited {
+			t.Errorf("while the command may still be applied: got %v, want rate_limited", err)
+		}
+		time.Sleep(abandonedHold + time.Second)
+		if err := next.ReserveStorage(600); err != nil {
+			t.Errorf("after the hold: %v", err)
 		}
 	})
 }

@@ -21,6 +21,10 @@ const commandTimeout = 30 * time.Second
 // a command that can store records or create a queue or a group must go through a method of Call.
 func Propose[T any](ctx context.Context, c *Call, kind command.Kind, body []byte) (T, error) {
 	applied, err := c.service.opts.Broker.Propose(ctx, kind, body)
+	if err != nil && c.quota != nil && c.ctx.Err() != nil {
+		c.quota.abandoned = true
+	}
+
 	result, ok := applied.(T)
 	if err == nil && !ok {
 		err = fmt.Errorf("%v: unexpected result type %T", kind, applied)

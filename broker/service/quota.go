@@ -27,7 +27,8 @@ type quotaUse struct {
 	bodyRead      bool  // the body was read completely
 	chargedBytes  int64 // bytes of a throttled call that have been counted
 
-	reserved int64 // bytes reserved in the storage quota
+	reserved  int64 // bytes reserved in the storage quota
+	abandoned bool  // the client has left during a proposal
 }
 
 // admitRequest counts a tenant's request against the tenant's rate limits. With req.Throttle, it
@@ -85,8 +86,8 @@ func (c *Call) AdmitBody() error { return c.quota.admitBody(c.ctx) }
 
 // CheckStorage fails with push_blocked, storage_quota_exceeded or rate_limited if the caller may
 // not store more data at the moment. Otherwise it reserves the size of the body in the storage
-// quota, until the call ends. It may be called repeatedly, and before the body is read. ctx limits
-// the wait for the tenant's other reservations.
+// quota, until ReleaseStorage or End. It may be called repeatedly, and before the body is read. ctx
+// limits the wait for the tenant's other reservations.
 func (c *Call) CheckStorage(ctx context.Context) error {
 	if c.client.PushBlocked {
 		return NewError(CodePushBlocked, "")
@@ -214,7 +215,7 @@ func (u *quotaUse) endReservation() {
 
 // finish releases the storage reservation. If the body broke off or was too large after
 // decompression, finish also counts its bytes against the bytes per second.
-func (u *quotaUse) finish(ctx context.Context) {
+func (u *quotaUse) finish() {
 	if u == nil {
 		return
 	}
@@ -223,7 +224,7 @@ func (u *quotaUse) finish(ctx context.Context) {
 	}
 	switch {
 	case u.reserved == 0:
-	case ctx.Err() != nil && u.bodyBytes >= u.declaredBytes:
+	case u.abandoned:
 		time.AfterFunc(abandonedHold, u.release)
 	default:
 		u.release()
