@@ -160,7 +160,7 @@ func TestVerdictFollowsTheEvidence(t *testing.T) {
 			t.PushRate = 1 // every value now runs one worker, so the differences are chance
 			result(&t.InstantStore, 1, 1)
 		}},
-		{"cores", "add cores", nothing, func(t *Tuning) { // the run waited only at its start and end
+		{"cores", "600 MB/s", nothing, func(t *Tuning) { // the run waited only at its start and end
 			t.InstantStore.MBPerSecond = around(600, 0)
 			t.first = Sample{Seconds: 0.5, MBPerSecond: 32}
 		}},

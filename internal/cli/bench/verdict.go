@@ -147,8 +147,8 @@ func (t *Tuning) fixedLimit() Verdict {
 	case busy && workers == t.usableCores():
 		v := Verdict{
 			Limit: "cores",
-			Reason: fmt.Sprintf("The cores limit a long backfill: between its first and last requests, "+
-				"it keeps %d of %d mostly busy.", workers, t.Cores),
+			Reason: fmt.Sprintf("The cores limit a long backfill to the instant bucket's %s MB/s; "+
+				"a short one also waits for its first and last requests.", Number(t.InstantStore.MBPerSecond.Median)),
 			Change: "Keep your settings, and add cores for a faster backfill.",
 		}
 		if workers < t.Cores-1 {
