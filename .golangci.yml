@@ -272,7 +272,12 @@ linters:
             - {pkg: github.com/cockroachdb/pebble, desc: "use broker/state"}
         franz-go:
           list-mode: lax
-          files: ["$all", "!${base-path}/broker/kafka/*.go", "!${base-path}/test/**", "!$test"]
+          files:
+            - "$all"
+            - "!${base-path}/broker/kafka/*.go"
+            - "!${base-path}/broker/kafka/envelope/*.go"
+            - "!${base-path}/test/**"
+            - "!$test"
           allow: [github.com/twmb/franz-go/pkg/sr]
           deny:
             - {pkg: github.com/twmb/franz-go, desc: "only broker/kafka speaks Kafka's protocol"}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/kafka/envelope"
 )
 
 // The format of a record batch is specified at https://kafka.apache.org/documentation/#recordbatch.
@@ -58,21 +60,21 @@ func parseBatch(b []byte) (batch kmsg.RecordBatch, err error) {
 
 // readRecords passes each record of a batch to visit. records is the decompressed batch.Records,
 // and the messages refer to it.
-func readRecords(batch *kmsg.RecordBatch, records []byte, visit func(i int32, m *message) error) error {
+func readRecords(batch *kmsg.RecordBatch, records []byte, visit func(i int32, m *envelope.Message) error) error {
 	all := kbin.Reader{Src: records}
-	var m message
+	var m envelope.Message
 	for i := range batch.NumRecords {
 		in := kbin.Reader{Src: all.VarintBytes()}
 		in.Int8() // attributes, which are unused
-		m = message{timestamp: batch.FirstTimestamp + in.Varlong()}
+		m = envelope.Message{Timestamp: batch.FirstTimestamp + in.Varlong()}
 		in.Varint() // the offset within the batch, which follows from the order
-		m.key = in.VarintBytes()
-		m.value = in.VarintBytes()
-		m.headerCount = int(in.Varint())
-		m.headers = in.Src
+		m.Key = in.VarintBytes()
+		m.Value = in.VarintBytes()
+		m.HeaderCount = int(in.Varint())
+		m.Headers = in.Src
 
-		valid := m.headerCount >= 0
-		for n := 0; valid && n < m.headerCount; n++ {
+		valid := m.HeaderCount >= 0
+		for n := 0; valid && n < m.HeaderCount; n++ {
 			valid = in.VarintBytes() != nil // the name may not be null
 			in.VarintBytes()
 		}
@@ -117,25 +119,25 @@ func (w *batchWriter) reserve(n int) {
 }
 
 // add adds a record to the current batch. The offsets of a batch must increase.
-func (w *batchWriter) add(offset int64, m *message) {
+func (w *batchWriter) add(offset int64, m *envelope.Message) {
 	h := &w.header
 	if h.NumRecords == 0 {
 		h.FirstOffset = offset
-		h.FirstTimestamp = m.timestamp
-		h.MaxTimestamp = m.timestamp
+		h.FirstTimestamp = m.Timestamp
+		h.MaxTimestamp = m.Timestamp
 	}
 	h.NumRecords++
 	h.LastOffsetDelta = int32(offset - h.FirstOffset)
-	h.MaxTimestamp = max(h.MaxTimestamp, m.timestamp)
+	h.MaxTimestamp = max(h.MaxTimestamp, m.Timestamp)
 
-	timeDelta := m.timestamp - h.FirstTimestamp
-	size := 1 + kbin.VarlongLen(timeDelta) + kbin.VarintLen(h.LastOffsetDelta) + varintBytesLen(m.key) +
-		varintBytesLen(m.value) + kbin.VarintLen(int32(m.headerCount)) + len(m.headers)
+	timeDelta := m.Timestamp - h.FirstTimestamp
+	size := 1 + kbin.VarlongLen(timeDelta) + kbin.VarintLen(h.LastOffsetDelta) + varintBytesLen(m.Key) +
+		varintBytesLen(m.Value) + kbin.VarintLen(int32(m.HeaderCount)) + len(m.Headers)
 	w.reserve(binary.MaxVarintLen32 + size)
 	b := append(kbin.AppendVarint(w.buf, int32(size)), 0) // no attributes
 	b = kbin.AppendVarint(kbin.AppendVarlong(b, timeDelta), h.LastOffsetDelta)
-	b = kbin.AppendVarintBytes(kbin.AppendVarintBytes(b, m.key), m.value)
-	w.buf = append(kbin.AppendVarint(b, int32(m.headerCount)), m.headers...)
+	b = kbin.AppendVarintBytes(kbin.AppendVarintBytes(b, m.Key), m.Value)
+	w.buf = append(kbin.AppendVarint(b, int32(m.HeaderCount)), m.Headers...)
 }
 
 // varintBytesLen returns how many bytes kbin.AppendVarintBytes appends. Both null and empty take 1.

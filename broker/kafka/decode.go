@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
+	"queen/broker/kafka/envelope"
 	"queen/broker/kafka/schemaregistry"
 	"queen/stages/record"
 )
@@ -129,7 +130,7 @@ func (rw *rewriter) rewrite(b *batch) {
 			b.decoding.add(err)
 		}
 
-		hasMemory = hasMemory && rw.makeRoom(len(stored)+len(typedField)+len(valueField)+len(text))
+		hasMemory = hasMemory && rw.makeRoom(len(stored)+envelope.DecodedOverhead+len(text))
 		if !hasMemory {
 			continue
 		}
@@ -137,11 +138,7 @@ func (rw *rewriter) rewrite(b *batch) {
 		before := len(rw.rewritten)
 		rw.rewritten = append(rw.rewritten, stored...)
 		if text != nil {
-			rw.rewritten = rw.rewritten[:len(rw.rewritten)-1]
-			if rw.decoder.IsTyped() {
-				rw.rewritten = append(rw.rewritten, typedField...)
-			}
-			rw.rewritten = append(appendJSONValue(rw.rewritten, text), '}')
+			rw.rewritten = envelope.AppendDecoded(rw.rewritten, text, rw.decoder.IsTyped())
 		}
 		sizes[i].Payload += uint32(len(rw.rewritten) - before - len(stored))
 	}
@@ -180,12 +177,12 @@ func (rw *rewriter) makeRoom(n int) (ok bool) {
 // decode returns the JSON for a value in base64. The log takes only valid JSON, so it checks every
 // decoded value.
 func (rw *rewriter) decode(encoded []byte) ([]byte, error) {
-	rw.value, _ = base64.StdEncoding.AppendDecode(rw.value[:0], encoded) // appendEnvelope has written it
+	rw.value, _ = base64.StdEncoding.AppendDecode(rw.value[:0], encoded) // AppendEnvelope has written it
 	text, err := rw.decoder.Decode(rw.value)
 	if err != nil {
 		return nil, err
 	}
-	v, isJSON := scanJSON(text)
+	v, isJSON := envelope.ScanJSON(text)
 	if !isJSON {
 		return nil, errDecodedNotJSON
 	}
@@ -193,7 +190,7 @@ func (rw *rewriter) decode(encoded []byte) ([]byte, error) {
 }
 
 // valueWithID returns the schema id and the base64 of the value in a record that ends with a result of
-// appendEnvelope. id is 0 if the value has none.
+// AppendEnvelope. id is 0 if the value has none.
 func valueWithID(stored []byte) (id uint32, encoded []byte) {
 	rest, endsWithString := bytes.CutSuffix(stored, []byte(`"}`))
 	start := bytes.LastIndexByte(rest, '"') + 1

@@ -4,7 +4,7 @@
 // https://kafka.apache.org/protocol.
 //
 // Partition n of topic T is partition "n" of queue T, with the same offsets. A record is stored as
-// a JSON envelope (envelope.go), which may get a decoded value (decode.go).
+// a JSON envelope (package envelope), which may get a decoded value (decode.go).
 //
 // The hard part is the idempotent producer. Such a producer numbers its records, sends several
 // batches without waiting, and sends a batch again if it gets no response. As in Kafka, the

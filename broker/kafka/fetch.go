@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"queen/broker/kafka/envelope"
 	"queen/broker/service"
 	"queen/stages/record"
 )
@@ -123,7 +124,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 		if batches[i].end == 0 {
 			batches[i].start = writer.begin()
 		}
-		m := readPayload(rec.Payload, h.TS, h.Flags&record.FlagKafka != 0)
+		m := envelope.Read(rec.Payload, h)
 		writer.add(rec.Offset, &m)
 		batches[i].end = len(writer.buf)
 	})

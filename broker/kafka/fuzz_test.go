@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"reflect"
 	"slices"
 	"testing"
 	"unicode/utf8"
@@ -14,7 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"queen/broker/kafka/envelope"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 )
 
 // The listener as a whole is tested in internal/node.
@@ -144,16 +147,16 @@ func TestCraftedRequestTakesLimitedMemory(t *testing.T) {
 func exampleBatch() []byte {
 	var w batchWriter
 	w.begin()
-	w.add(0, &message{timestamp: 1798249336793, key: []byte("k"), value: []byte(`{"total":42}`)})
-	w.add(1, &message{timestamp: -1, headers: []byte("\x02h\x01"), headerCount: 1})
+	w.add(0, &envelope.Message{Timestamp: 1798249336793, Key: []byte("k"), Value: []byte(`{"total":42}`)})
+	w.add(1, &envelope.Message{Timestamp: -1, Headers: []byte("\x02h\x01"), HeaderCount: 1})
 	return w.finish()
 }
 
 // describe returns the content of a message. It distinguishes null from empty.
-func describe(m *message) string {
-	text := fmt.Sprintf("%d %#v %#v", m.timestamp, m.key, m.value)
-	in := kbin.Reader{Src: m.headers}
-	for range m.headerCount {
+func describe(m *envelope.Message) string {
+	text := fmt.Sprintf("%d %#v %#v", m.Timestamp, m.Key, m.Value)
+	in := kbin.Reader{Src: m.Headers}
+	for range m.HeaderCount {
 		text += fmt.Sprintf(" %#v=%#v", in.VarintBytes(), in.VarintBytes())
 	}
 	return text
@@ -169,19 +172,19 @@ func FuzzBatch(f *testing.F) {
 			binary.BigEndian.PutUint32(raw[crcOffset:], crc32.Checksum(raw[crcStart:], castagnoli))
 		}
 
-		decode := func(raw []byte, visit func(i int32, m *message)) error {
+		decode := func(raw []byte, visit func(i int32, m *envelope.Message)) error {
 			batch, err := parseBatch(raw)
 			if err != nil {
 				return err
 			}
-			return readRecords(&batch, batch.Records, func(i int32, m *message) error {
+			return readRecords(&batch, batch.Records, func(i int32, m *envelope.Message) error {
 				visit(i, m)
 				return nil
 			})
 		}
 
 		var err error
-		hostile.Bounded(t, len(raw), 0, func() { err = decode(raw, func(int32, *message) {}) })
+		hostile.Bounded(t, len(raw), 0, func() { err = decode(raw, func(int32, *envelope.Message) {}) })
 		if err != nil {
 			return
 		}
@@ -189,11 +192,11 @@ func FuzzBatch(f *testing.F) {
 		var produced, fetched []string
 		var w batchWriter
 		w.begin()
-		_ = decode(raw, func(i int32, m *message) { // has succeeded above
+		_ = decode(raw, func(i int32, m *envelope.Message) { // has succeeded above
 			produced = append(produced, describe(m))
-			w.add(int64(i), new(readPayload(m.appendEnvelope(nil), 0, true)))
+			w.add(int64(i), new(envelope.Read(m.AppendEnvelope(nil), &record.Header{Flags: record.FlagKafka})))
 		})
-		err = decode(w.finish(), func(_ int32, m *message) { fetched = append(fetched, describe(m)) })
+		err = decode(w.finish(), func(_ int32, m *envelope.Message) { fetched = append(fetched, describe(m)) })
 		if err != nil || !slices.Equal(fetched, produced) {
 			t.Errorf("produced %q, fetched %q, %v", produced, fetched, err)
 		}
@@ -203,15 +206,36 @@ func FuzzBatch(f *testing.F) {
 // checkValueField checks that a query finds JSON in the field "value" if the record's value is JSON,
 // and that the two differ only in white space.
 func checkValueField(t *testing.T, payload, value []byte) {
-	var envelope struct{ Value json.RawMessage }
-	_ = json.Unmarshal(payload, &envelope) // the caller has validated the payload
+	var fields struct{ Value json.RawMessage }
+	_ = json.Unmarshal(payload, &fields) // the caller has validated the payload
 	var got, want bytes.Buffer
-	_ = json.Compact(&got, envelope.Value) // writes nothing if there is no such field
+	_ = json.Compact(&got, fields.Value) // writes nothing if there is no such field
 	if utf8.Valid(value) && json.Valid(fmt.Appendf(nil, "[%s]", value)) {
 		_ = json.Compact(&want, value)
 	}
 	if got.String() != want.String() {
 		t.Errorf("%q has the value %q, want %q", payload, &got, &want)
+	}
+}
+
+// checkSplit checks that the value and the rest of an envelope, which an HTTP consumer gets, have all its fields.
+func checkSplit(t *testing.T, payload []byte, flags uint32) {
+	e, ok := envelope.Parse(payload, flags)
+	var want, got map[string]json.RawMessage
+	if !ok || json.Unmarshal(payload, &want) != nil { // encoding/json has a lower limit for nesting
+		return
+	}
+
+	rest := e.Rest()
+	if err := json.Unmarshal(slices.Concat(rest[:]...), &got); err != nil {
+		t.Fatalf("the rest of %q is %q: %v", payload, rest, err)
+	}
+	if e.JSON != nil {
+		got["value"] = e.JSON
+	}
+	got["kafka"] = want["kafka"]
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%q gives the value %q and the rest %q", payload, e.JSON, rest)
 	}
 }
 
@@ -225,15 +249,16 @@ func FuzzEnvelope(f *testing.F) {
 			f.Add(int64(-5), []byte(key), []byte(value), []byte{}, []byte{}, uint8(9))
 		}
 	}
-	for _, unit := range []string{"\n", "\x00", "\x1b", `"\\",`} { // maxEnvelopeSize measures large values
+	for _, unit := range []string{"\n", "\x00", "\x1b", `"\\",`} { // MaxEnvelopeSize measures large values
 		large := bytes.Repeat([]byte(unit), 5000)
 		f.Add(int64(1), large, fmt.Appendf(nil, "[%s1]", large), []byte{}, large, uint8(0))
 		f.Add(int64(1), []byte{}, fmt.Appendf(nil, " [%s1]", large), []byte{}, []byte{}, uint8(9))
 		f.Add(int64(1), []byte{}, fmt.Appendf(nil, "1%s", large), []byte{}, []byte{}, uint8(9))
 	}
-	f.Add(int64(0), []byte(""), []byte(envelopePrefix+`1,"suffix":"\n","value":1}`), []byte{}, []byte{}, uint8(9))
+	f.Add(int64(0), []byte(""), []byte(record.EnvelopePrefix+`1,"suffix":"\n","value":1}`), []byte{}, []byte{}, uint8(9))
+	f.Add(int64(0), []byte(""), []byte(record.EnvelopePrefix+`1 , "value" : [1] ,"key":"k"}`), []byte{}, []byte{}, uint8(9))
 	f.Add(int64(-1), []byte("\xff"), []byte("{\n}"), []byte(""), []byte("\x00"), uint8(4))
-	f.Add(int64(0), []byte(""), []byte(envelopePrefix+`1,"headers":[{"name":"h"}],"text":""}`),
+	f.Add(int64(0), []byte(""), []byte(record.EnvelopePrefix+`1,"headers":[{"name":"h"}],"text":""}`),
 		[]byte("\xff"), []byte(""), uint8(1))
 
 	f.Fuzz(func(t *testing.T, timestamp int64, key, value, headerName, headerValue []byte, nulls uint8) {
@@ -245,40 +270,44 @@ func FuzzEnvelope(f *testing.F) {
 		}
 
 		header := kbin.AppendVarintBytes(kbin.AppendVarintString(nil, string(headerName)), field(headerValue, 2))
-		m := &message{
-			timestamp:   timestamp,
-			key:         field(key, 0),
-			value:       field(value, 1),
-			headers:     bytes.Repeat(header, 2),
-			headerCount: 2,
+		m := &envelope.Message{
+			Timestamp:   timestamp,
+			Key:         field(key, 0),
+			Value:       field(value, 1),
+			Headers:     bytes.Repeat(header, 2),
+			HeaderCount: 2,
 		}
 		if nulls&8 != 0 {
-			m.headers = nil
-			m.headerCount = 0
+			m.Headers = nil
+			m.HeaderCount = 0
 		}
 
-		payload := m.appendEnvelope(nil)
+		payload := m.AppendEnvelope(nil)
 		if !json.Valid(payload) || !utf8.Valid(payload) || bytes.ContainsAny(payload, "\r\n") {
 			t.Fatalf("%q is not JSON on one line", payload)
 		}
-		if len(payload) > m.maxEnvelopeSize() {
-			t.Errorf("%q has more than %d bytes", payload, m.maxEnvelopeSize())
+		if len(payload) > m.MaxEnvelopeSize() {
+			t.Errorf("%q has more than %d bytes", payload, m.MaxEnvelopeSize())
 		}
 
-		for _, isOwn := range []bool{false, true} {
-			if got := describe(new(readPayload(payload, 0, isOwn))); got != describe(m) {
+		for _, flags := range []uint32{0, record.FlagKafka} {
+			if got := describe(new(envelope.Read(payload, &record.Header{Flags: flags}))); got != describe(m) {
 				t.Errorf("%s\ngives %s\nwant  %s", payload, got, describe(m))
 			}
+			checkSplit(t, payload, flags)
 		}
-		checkValueField(t, payload, m.value)
+		checkValueField(t, payload, m.Value)
+		if json.Valid(value) && utf8.Valid(value) {
+			checkSplit(t, value, 0)
+		}
 
 		// Over HTTP, anybody can push a payload that only looks like an envelope.
 		var w batchWriter
 		w.begin()
-		w.add(0, new(readPayload(value, 0, false)))
+		w.add(0, new(envelope.Read(value, &record.Header{})))
 		batch, err := parseBatch(w.finish())
 		if err == nil {
-			err = readRecords(&batch, batch.Records, func(int32, *message) error { return nil })
+			err = readRecords(&batch, batch.Records, func(int32, *envelope.Message) error { return nil })
 		}
 		if err != nil {
 			t.Errorf("the payload %q gives an invalid batch: %v", value, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/command"
+	"queen/broker/kafka/envelope"
 	"queen/broker/service"
 	"queen/broker/state/dedup"
 )
@@ -227,7 +228,7 @@ func (p *produceRequest) convertBatch(b *batch) error {
 		if p.data, err = p.call.Grow(p.data, min(len(records)+count*typicalOverhead, command.MaxEntry)); err != nil {
 			return err
 		}
-		return readRecords(&b.header, records, func(i int32, m *message) error { return p.addRecord(b, i, m) })
+		return readRecords(&b.header, records, func(i int32, m *envelope.Message) error { return p.addRecord(b, i, m) })
 	}
 
 	codec := codecs[b.header.Attributes&codecMask]
@@ -237,8 +238,8 @@ func (p *produceRequest) convertBatch(b *batch) error {
 	return p.call.DecompressBatch(codec, b.header.Records, convert)
 }
 
-func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
-	size := dedup.MaxProducerID + m.maxEnvelopeSize()
+func (p *produceRequest) addRecord(b *batch, i int32, m *envelope.Message) (err error) {
+	size := dedup.MaxProducerID + m.MaxEnvelopeSize()
 	if len(p.data)+size > command.MaxEntry {
 		return errTooLarge
 	}
@@ -251,12 +252,12 @@ func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
 		p.data = dedup.AppendProducerID(p.data, b.header.ProducerID, b.header.ProducerEpoch, b.header.FirstSequence+i)
 	}
 	payload := len(p.data)
-	p.data = m.appendEnvelope(p.data)
+	p.data = m.AppendEnvelope(p.data)
 	b.end = len(p.data)
 
 	if b.isIdempotent() {
 		const odd = 0x9e3779b97f4a7c15 // makes the hash depend on the order of the records
-		b.hash = bits.RotateLeft64(b.hash, 31)*odd + xxhash.Sum64(withoutTimestamp(p.data[payload:]))
+		b.hash = bits.RotateLeft64(b.hash, 31)*odd + xxhash.Sum64(envelope.WithoutTimestamp(p.data[payload:]))
 	}
 
 	b.records.Records = append(b.records.Records, service.RecordSize{

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"queen/broker/kafka/envelope"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/producer"
@@ -136,7 +137,7 @@ func (c *conn) settleRefused(call *service.Call, b *batch, refusal *state.Refusa
 	case producer.TooOld:
 		// The Java client allows five requests on each connection. So while it waits for the old leader's
 		// response, it may store any number of batches through the new leader.
-		switch offset, found, err := call.FindBatch(b.records, isSameRecord); {
+		switch offset, found, err := call.FindBatch(b.records, envelope.IsSameRecord); {
 		case err != nil:
 			b.failure = c.translate(call, err, retryLater)
 		case found:

@@ -1,6 +1,10 @@
-package kafka
+package envelope
 
-import "testing"
+import (
+	"testing"
+
+	"queen/stages/record"
+)
 
 func TestIsSameRecord(t *testing.T) {
 	const binary = `,"valueBase64":"AAAAAAEC"` // with the schema id 1
@@ -20,8 +24,8 @@ func TestIsSameRecord(t *testing.T) {
 		{`,"value":1`, `,"value":12`, false},
 		{binary, `,"valueBase64":"AAAAAAEE","value":{"n":2}`, false},
 	} {
-		a, b := []byte(envelopePrefix+"1"+c.a+"}"), []byte(envelopePrefix+"22"+c.b+"}")
-		if isSameRecord(a, b) != c.want || isSameRecord(b, a) != c.want {
+		a, b := []byte(record.EnvelopePrefix+"1"+c.a+"}"), []byte(record.EnvelopePrefix+"22"+c.b+"}")
+		if IsSameRecord(a, b) != c.want || IsSameRecord(b, a) != c.want {
 			t.Errorf("%s and %s: want %t", a, b, c.want)
 		}
 	}
