@@ -155,7 +155,7 @@ compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/r
 openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
 	cd test && $(GO) test -count=1 -timeout 40m -v ./openapi
 
-clients: bin/clients/ready bin/rust-client/ready ## run the tests of the public Python and Rust clients (needs cargo), and the example producers and consumers (needs node)
+clients: bin/clients/ready bin/rust-client/ready bin/kafka/kcat ## run the tests of the public Python and Rust clients (needs cargo), and the example producers and consumers (needs node, apt-get)
 	cp test/clients/conftest.py bin/clients/source/tests/
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 

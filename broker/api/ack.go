@@ -57,7 +57,7 @@ func (f *ackFields) fields() []field {
 // poppedFields are the other fields of a popped message, which may be sent back as its own ack.
 func poppedFields() []string {
 	return []string{
-		"id", "traceId", "data", "producerSub", "createdAt", "queue", "partition", "deliveryAttempt", "offset",
+		"id", "traceId", "data", "kafka", "producerSub", "createdAt", "queue", "partition", "deliveryAttempt", "offset",
 	}
 }
 

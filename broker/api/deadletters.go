@@ -68,8 +68,8 @@ type MessageListResponse struct {
 	Mode *ConsumerMode `json:"mode,omitempty"` // only in a list of messages
 }
 
-// DeadLetterInfo describes a dead letter. The JSON object also has the payload, in both of the
-// fields "data" and "payload".
+// DeadLetterInfo describes a dead letter. The JSON object also has "data" and "kafka" as in a
+// pop, and the stored payload in "payload".
 type DeadLetterInfo struct {
 	ID            string `json:"id"`
 	Queue         Text   `json:"queue"`
@@ -360,7 +360,7 @@ func (s *server) writeLetter(r *request, list *listStream, id consume.LetterID, 
 		ErrorMessage:  Text(d.Error),
 		RetryCount:    d.Retries,
 		FailedAt:      d.FailedAt.ISO(),
-	}, payload, "data", "payload")
+	}, payload, d.record.Flags)
 }
 
 // DeleteLettersResponse is the body of the routes that delete dead letters.

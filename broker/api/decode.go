@@ -16,16 +16,16 @@ import (
 )
 
 // field says where to store the value of one field of a JSON object. The destination is a
-// *string, *int64, *bool, *jsontext.Value or envelope, or a func() error that reads the value
+// *string, *int64, *bool, *jsontext.Value or payloadContainer, or a func() error that reads the value
 // itself. A JSON null leaves a *string, *int64 or *bool unchanged.
 type field struct {
 	name string
 	to   any
 }
 
-// envelope is a JSON value that has payloads nested some levels down. These outer levels do not
+// payloadContainer is a JSON value that has payloads nested some levels down. These outer levels do not
 // count against the depth limit of the payloads.
-type envelope struct {
+type payloadContainer struct {
 	to     *jsontext.Value
 	levels int
 }
@@ -76,7 +76,7 @@ func (f field) decode(c *jsontext.Cursor) error {
 	if to, ok := f.to.(*int64); ok {
 		return parseInteger(c, f.name, to)
 	}
-	if e, ok := f.to.(envelope); ok {
+	if e, ok := f.to.(payloadContainer); ok {
 		_, start := c.Peek()
 		err := skipValue(c, e.levels)
 		*e.to = jsontext.Value{Text: c.Text()[start:max(start, c.Offset())], Offset: uint32(start)}

@@ -20,8 +20,8 @@ import (
 	"queen/stages/record"
 )
 
-// MessageInfo describes a message. The JSON object also has the payload, in both of the fields
-// "data" and "payload".
+// MessageInfo describes a message. The JSON object also has "data" and "kafka" as in a pop, and
+// the stored payload in "payload".
 type MessageInfo struct {
 	ID            string  `json:"id"`
 	TransactionID Text    `json:"transactionId"`
@@ -233,7 +233,7 @@ func (s *server) writeMessage(out *stream, p *partitionSnapshot, info MessageInf
 	if err != nil {
 		return err
 	}
-	return out.writeWithPayload(info, payload, "data", "payload")
+	return out.writeWithPayload(info, payload, flags)
 }
 
 func messageNotFound() error { return service.NewError(service.CodeNotFound, "Message not found") }

@@ -59,6 +59,7 @@ type popRequest struct {
 	autoAck         bool
 	autopilot       bool
 	conflationGiven bool
+	raw             bool // "data" is the stored payload, even for a Kafka record
 
 	began     record.Micros // safe time when the pop first looked for messages
 	joined    bool          // the group was seen to exist
@@ -136,6 +137,7 @@ func (s *server) parsePop(r *request, params []string) (*popRequest, error) {
 		autoAck:         q.flag("autoAck", false) || q.flag("commitOnDelivery", false),
 		autopilot:       q.flag("autopilot", false),
 		conflationGiven: q.has("conflation"),
+		raw:             q.flag("raw", false),
 		rejected:        make(map[string]error),
 	}
 
@@ -562,7 +564,7 @@ func (s *server) deliver(w http.ResponseWriter, r *request, p *popRequest, resul
 	return nil
 }
 
-// writeClaim writes the messages of one partition. Payloads are copied as they were pushed.
+// writeClaim writes the messages of one partition. Their JSON is copied as it was sent.
 func (s *server) writeClaim(
 	r *request, out *stream, p *popRequest, result *state.PopResult, claim *consume.Claim, first bool,
 ) error {
@@ -603,8 +605,13 @@ func (s *server) writeClaim(
 			b = append(appendUUID(append(b, '"'), [16]byte(m.Trace)), '"')
 		}
 
-		out.buf = append(b, `,"data":`...)
-		out.writeChunked(payload)
+		out.buf = b
+		if p.raw {
+			out.writeField("data", payload)
+		} else {
+			out.writeData(payload, h.Flags)
+		}
+
 		b = append(out.buf, `,"producerSub":`...)
 		if len(m.Producer) == 0 {
 			b = append(b, "null"...)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"queen/broker/kafka/envelope"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
 	"queen/broker/service"
@@ -112,17 +113,42 @@ func wrongKey(queue *state.QueueConfig) error {
 		queue.Name, queue.Key))
 }
 
-// writeWithPayload writes the struct v as a JSON object, and adds one field for each of the names.
-// The value of each added field is the unchanged payload.
-func (s *stream) writeWithPayload(v any, payload []byte, names ...string) (err error) {
+// writeData writes the field "data" of a message, which is what the producer sent: the payload, or the
+// JSON value of a Kafka record. The rest of a Kafka record follows in the field "kafka". flags are those of
+// the message's append.
+func (s *stream) writeData(payload []byte, flags uint32) {
+	e, isEnvelope := envelope.Parse(payload, flags)
+	if !isEnvelope {
+		s.writeField("data", payload)
+		return
+	}
+
+	if e.JSON == nil {
+		s.writeField("data", []byte("null"))
+	} else {
+		s.writeField("data", e.JSON)
+	}
+	rest := e.Rest()
+	s.writeField("kafka", rest[:]...)
+}
+
+// writeField writes a comma and a field, whose JSON value is given in pieces.
+func (s *stream) writeField(name string, value ...[]byte) {
+	s.buf = append(append(append(s.buf, `,"`...), name...), `":`...)
+	for _, piece := range value {
+		s.writeChunked(piece)
+	}
+}
+
+// writeWithPayload writes the struct v as a JSON object. It adds the fields of writeData, and the
+// unchanged payload in the field "payload".
+func (s *stream) writeWithPayload(v any, payload []byte, flags uint32) (err error) {
 	if s.buf, err = appendJSON(s.buf, v); err != nil {
 		return err
 	}
 	s.buf = s.buf[:len(s.buf)-1]
-	for _, name := range names {
-		s.buf = append(s.buf, `,"`+name+`":`...)
-		s.writeChunked(payload)
-	}
+	s.writeData(payload, flags)
+	s.writeField("payload", payload)
 	s.buf = append(s.buf, '}')
 	return s.err
 }

@@ -172,7 +172,7 @@ const (
 	// The public clients send frames, and also send namespace and task when the path names a queue.
 	// Neither has an effect.
 	popQuery = "?namespace task consumerGroup subscriptionMode subscriptionFrom conflation batch partitions " +
-		"autopilot wait timeout leaseSeconds autoAck commitOnDelivery frames"
+		"autopilot wait timeout leaseSeconds autoAck commitOnDelivery frames raw"
 )
 
 // membershipPath is the prefix of the routes that manage nodes, not data.

@@ -80,7 +80,7 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string
 func (s *server) parseTransaction(w http.ResponseWriter, r *request) (*transaction, error) {
 	var operations, leases, kvOps, timers, positions jsontext.Value
 	body, err := s.decodeBody(w, r,
-		field{name: "operations", to: envelope{to: &operations, levels: 4}},
+		field{name: "operations", to: payloadContainer{to: &operations, levels: 4}},
 		field{name: "requiredLeases", to: &leases},
 		field{name: "kv", to: &kvOps},
 		field{name: "timers", to: &timers},

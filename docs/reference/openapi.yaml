@@ -473,6 +473,7 @@ paths:
         - {$ref: '#/components/parameters/autoAck'}
         - {$ref: '#/components/parameters/commitOnDelivery'}
         - {$ref: '#/components/parameters/frames'}
+        - {$ref: '#/components/parameters/raw'}
       responses:
         '200': {$ref: '#/components/responses/Messages'}
         '204':
@@ -506,6 +507,7 @@ paths:
         - {$ref: '#/components/parameters/autoAck'}
         - {$ref: '#/components/parameters/commitOnDelivery'}
         - {$ref: '#/components/parameters/frames'}
+        - {$ref: '#/components/parameters/raw'}
       responses:
         '200': {$ref: '#/components/responses/Messages'}
         '204':
@@ -540,6 +542,7 @@ paths:
         - {$ref: '#/components/parameters/autoAck'}
         - {$ref: '#/components/parameters/commitOnDelivery'}
         - {$ref: '#/components/parameters/frames'}
+        - {$ref: '#/components/parameters/raw'}
       responses:
         '200': {$ref: '#/components/responses/Messages'}
         '204':
@@ -2698,6 +2701,11 @@ components:
       in: query
       description: The broker chooses `partitions` unless it is given.
       schema: {type: boolean, default: false}
+    raw:
+      name: raw
+      in: query
+      description: Return the whole envelope of a Kafka record as `data`, without the field `kafka`.
+      schema: {type: boolean, default: false}
     wait:
       name: wait
       in: query
@@ -2984,6 +2992,31 @@ components:
       minimum: 1
     Payload:
       description: Any JSON, nested up to 10,000 levels. It is returned as it was sent, byte for byte.
+    Data:
+      description: The payload. For a Kafka record, its JSON value or its decoded value, or null if it has neither.
+    KafkaRecord:
+      description: >-
+        Only for a Kafka record: the fields of its envelope (formats.md 11.1), without `kafka` and `value`. A
+        tombstone has null in `data`, and neither `text` nor `valueBase64`.
+      type: object
+      required: [timestamp]
+      properties:
+        timestamp: {type: integer, format: int64, description: "The producer's, in milliseconds since the Unix epoch."}
+        key: {type: string}
+        keyBase64: {type: string}
+        headers:
+          type: array
+          items:
+            type: object
+            properties:
+              name: {type: string}
+              nameBase64: {type: string}
+              value: {type: string}
+              valueBase64: {type: string}
+        suffix: {type: string, description: White space after a JSON value.}
+        text: {type: string, description: "The value, if it is text other than JSON on one line."}
+        valueBase64: {type: string, description: "The value, if it is binary."}
+        typed: {type: boolean, description: "`data` was decoded from Avro or Protobuf."}
     Timestamp:
       description: UTC with microseconds, from the clock of the log.
       type: string
@@ -3155,7 +3188,8 @@ components:
         id: {type: string, format: uuid}
         transactionId: {type: string}
         traceId: {type: [string, 'null'], format: uuid}
-        data: {$ref: '#/components/schemas/Payload'}
+        data: {$ref: '#/components/schemas/Data'}
+        kafka: {$ref: '#/components/schemas/KafkaRecord'}
         producerSub: {type: [string, 'null'], description: The subject of the token that pushed it.}
         createdAt: {$ref: '#/components/schemas/Timestamp'}
         queue: {type: string}
@@ -3844,7 +3878,7 @@ components:
         batchesConsumed: {type: integer, format: int64}
         totalConsumed: {type: integer, format: int64}
     api.DeadLetterInfo:
-      description: DeadLetterInfo describes a dead letter. The JSON object also has the payload, in both of the fields "data" and "payload".
+      description: DeadLetterInfo describes a dead letter. The JSON object also has "data" and "kafka" as in a pop, and the stored payload in "payload".
       type: object
       required:
         - id
@@ -3864,10 +3898,11 @@ components:
       properties:
         consumerGroup: {type: string}
         createdAt: {description: same as FailedAt, type: string}
-        data: {$ref: '#/components/schemas/Payload'}
+        data: {$ref: '#/components/schemas/Data'}
         errorMessage: {type: string}
         failedAt: {type: string}
         id: {type: string}
+        kafka: {$ref: '#/components/schemas/KafkaRecord'}
         messageId: {type: string}
         offset: {type: integer, format: int64}
         partition: {type: string}
@@ -4239,7 +4274,7 @@ components:
         processing: {type: integer, format: int64}
         total: {type: integer, format: int64}
     api.MessageInfo:
-      description: MessageInfo describes a message. The JSON object also has the payload, in both of the fields "data" and "payload".
+      description: MessageInfo describes a message. The JSON object also has "data" and "kafka" as in a pop, and the stored payload in "payload".
       type: object
       required:
         - id
@@ -4266,12 +4301,13 @@ components:
       properties:
         consumerGroups: {type: array, items: {$ref: '#/components/schemas/api.MessageStatus'}}
         createdAt: {type: string}
-        data: {$ref: '#/components/schemas/Payload'}
+        data: {$ref: '#/components/schemas/Data'}
         errorMessage:
           description: ErrorMessage comes from the message's newest dead letter. It is set only in the lookup of a single message.
           type: [string, "null"]
         id: {type: string}
         isEncrypted: {type: boolean}
+        kafka: {$ref: '#/components/schemas/KafkaRecord'}
         namespace: {type: string}
         offset: {type: integer, format: int64}
         partition: {type: string}

@@ -79,10 +79,12 @@ var overrides = map[string]schema{
 	"api.QueueOptions":  ref("QueueOptions"),
 	"status.NullString": {Type: []string{"string", "null"}},
 
-	"api.DeadLetterInfo.data":                   ref("Payload"),
+	"api.DeadLetterInfo.data":                   ref("Data"),
+	"api.DeadLetterInfo.kafka":                  ref("KafkaRecord"),
 	"api.DeadLetterInfo.payload":                ref("Payload"),
 	"api.KVErrorResponse.error":                 {Type: "string"}, // has more codes than service.Code
-	"api.MessageInfo.data":                      ref("Payload"),
+	"api.MessageInfo.data":                      ref("Data"),
+	"api.MessageInfo.kafka":                     ref("KafkaRecord"),
 	"api.MessageInfo.payload":                   ref("Payload"),
 	"api.ReplayResponse.replayedAs":             ref("PushResult"),
 	"api.StatusResponse.s3":                     ref("status.Report"),
@@ -241,7 +243,7 @@ func (d *deriver) add(name string) {
 		if field, ok := strings.CutPrefix(key, name+"."); ok {
 			override := overrides[key]
 			declared, ok := s.Properties[field]
-			if !ok {
+			if !ok && field != "kafka" { // only a Kafka record has that field
 				s.Required = append(s.Required, field)
 			}
 			override.Description = declared.Description

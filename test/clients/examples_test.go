@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -49,7 +50,8 @@ func TestExamplesHandleEachInvoiceOnce(t *testing.T) {
 }
 
 func checkExamples(t *testing.T, example func(program, url string) *exec.Cmd) {
-	broker := startNode(t, nil)
+	kafkaPort := fmt.Sprint(freeport.Reserve(t))
+	broker := startNode(t, harness.Env{"QUEEN_KAFKA_PORT": kafkaPort})
 	proxy := startFaultyProxy(t, broker)
 	for _, program := range []string{"producer", "consumer"} {
 		out, err := example(program, broker.URL+"/wrong").CombinedOutput()
@@ -66,6 +68,13 @@ func checkExamples(t *testing.T, example func(program, url string) *exec.Cmd) {
 		if out, err := example("producer", proxy).CombinedOutput(); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
+	}
+
+	kcat := exec.CommandContext(t.Context(), filepath.Join(root, "bin", "kafka", "kcat"),
+		"-b", "127.0.0.1:"+kafkaPort, "-P", "-t", "invoices", "-k", "chen")
+	kcat.Stdin = strings.NewReader(`{"number":7,"total":42}` + "\n")
+	if out, err := kcat.CombinedOutput(); err != nil {
+		t.Fatalf("kcat: %v\n%s", err, out)
 	}
 
 	output, err := os.Create(filepath.Join(t.TempDir(), "output"))
@@ -89,8 +98,8 @@ func checkExamples(t *testing.T, example func(program, url string) *exec.Cmd) {
 	})
 	billed := regexp.MustCompile(`billed .*`).FindAllString(string(out), -1)
 	slices.Sort(billed)
-	if !slices.Equal(billed, []string{"billed invoice 1", "billed invoice 2", "billed invoice 3"}) ||
-		!bytes.Contains(out, []byte("ack rejected")) {
+	want := []string{"billed invoice 1", "billed invoice 2", "billed invoice 3", "billed invoice 7"}
+	if !slices.Equal(billed, want) || !bytes.Contains(out, []byte("ack rejected")) {
 		t.Errorf("want each invoice once, and a rejected ack:\n%s", out)
 	}
 	if _, dead, err := broker.Do("GET", "/api/v1/dlq", nil); bytes.Count(dead, []byte("negative total")) != 1 {

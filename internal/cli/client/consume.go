@@ -29,7 +29,7 @@ type Lease struct {
 	Messages  []Message
 }
 
-// Message is a record that a consumer has leased.
+// Message is a record that a consumer has leased. The payload of a Kafka record is its envelope.
 type Message struct {
 	lake.Row
 	PartitionID string
@@ -49,6 +49,7 @@ func (c *Client) Pop(ctx context.Context, request PopRequest) (Lease, error) {
 		"partitions":       {strconv.Itoa(request.Partitions)},
 		"wait":             {strconv.FormatBool(request.Wait > 0)},
 		"timeout":          {fmt.Sprint(request.Wait.Milliseconds())},
+		"raw":              {"true"},
 		"leaseSeconds":     {fmt.Sprint(int64(request.LeaseTime.Seconds()))},
 	}
 

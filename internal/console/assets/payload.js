@@ -29,7 +29,7 @@ export function valueEnd(text, start) {
 // parseMessages parses a list of messages or dead letters, and returns each payload as text. If
 // `complete` is false, the text may end in the middle of a message, and that message is left out.
 export function parseMessages(text, complete) {
-  // Each message ends with two copies of its payload, in the fields `data` and `payload`. The
+  // Each message ends with the fields `data`, `kafka` if it is a Kafka record, and `payload`. The
   // pattern cannot match inside a string, because quotes in a string are escaped.
   const field = /,"(data|payload)":/g;
   const payloads = [];
@@ -37,7 +37,8 @@ export function parseMessages(text, complete) {
   let position = 0;
   let lastMessageEnd = 0; // an index into envelope
   for (let match = field.exec(text); match; match = field.exec(text)) {
-    const end = valueEnd(text, field.lastIndex);
+    let end = valueEnd(text, field.lastIndex);
+    if (end >= 0 && text.startsWith(',"kafka":', end)) end = valueEnd(text, end + 1);
     if (end < 0) break;
     envelope += text.slice(position, match.index);
     if (match[1] === "payload") {

@@ -70,7 +70,7 @@ function KafkaRecord({ record: { timestamp, key, headers, value } }) {
   `;
 }
 
-// Payload shows an opened payload. A Kafka record can also be shown as HTTP consumers get it.
+// Payload shows an opened payload. A Kafka record can also be shown as it is stored.
 export function Payload({ text, truncated }) {
   const [raw, setRaw] = useState(false);
   const record = useMemo(() => parseKafka(text, truncated), [text]);
