@@ -259,6 +259,39 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 	sh.expect(exitOK, "group list", "no consumer groups")
 }
 
+func TestTailAndConsumeShowTheKeyAndValueOfKafkaRecords(t *testing.T) {
+	t.Parallel()
+	sh, _ := startBroker(t)
+	var stored string
+	var shown []string
+	for _, c := range [][2]string{
+		{`,"key":"a b","headers":[{"name":"h"}],"value":{"total":42.00}`, `key="a b"  {"total":42.00}`},
+		{`,"valueBase64":"AAAAAAFU","typed":true,"value":{"n":42}`, `{"n":42}`},
+		{`,"text":"two\nlines"`, `"two\nlines"`},
+		{`,"keyBase64":"/wA=","valueBase64":"AAE="`, `key=0xff00  0x0001`},
+		{`,"key":""`, `key=""  (tombstone)`},
+		{`,"more":2`, `{"kafka":1,"timestamp":5,"more":2}`},
+	} {
+		stored += `{"kafka":1,"timestamp":5` + c[0] + "}\n"
+		shown = append(shown, c[1])
+	}
+	sh.run(exitOK, stored, "push q -p 0")
+
+	for _, command := range []string{"tail q", "consume q"} {
+		stdout, _ := sh.run(exitOK, "", command)
+		for offset, want := range shown {
+			if !strings.Contains(stdout, fmt.Sprintf("Z  0  %d  %s\n", offset, want)) {
+				t.Errorf("%s does not show %s:\n%s", command, want, stdout)
+			}
+		}
+	}
+	for _, command := range []string{"tail q --raw", "consume q --raw --group raw"} {
+		if stdout, _ := sh.run(exitOK, "", command); stdout != stored {
+			t.Errorf("%s prints\n%s", command, stdout)
+		}
+	}
+}
+
 func TestTailAndCatFilterByPartitionAndTime(t *testing.T) {
 	t.Parallel()
 	l := startLake(t)

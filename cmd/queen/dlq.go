@@ -230,7 +230,7 @@ func showLetter(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 		t.Row("Retries:", l.RetryCount)
 		t.Row("Error:", l.ErrorMessage)
 		t.Flush()
-		fmt.Fprintf(&b, "\n%s", payload)
+		fmt.Fprintf(&b, "\n%s", describePayload(payload))
 	}
 
 	_, err = fmt.Fprintln(payloadOutput(cmd), b.String())

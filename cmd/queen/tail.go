@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/kafka/envelope"
+	"queen/internal/base/jsontext"
 	"queen/internal/cli/client"
 	"queen/internal/cli/tail"
 	"queen/internal/cli/terminal"
@@ -21,7 +23,8 @@ The command reads by offset, so it creates no consumer group and consumes nothin
 time, the partition, the offset and the payload. The records of each partition are in order.
 
 Payloads are printed as they were stored, except that each line break becomes a space. On a
-terminal, their control characters are shown as \uXXXX.
+terminal, their control characters are shown as \uXXXX. A Kafka record is shown as its key and its
+value, with text in quotes and binary data in hex. --raw and --json print its whole envelope.
 
 ` + timeHelp
 
@@ -87,7 +90,7 @@ func newTailCommand(environ []string) *cobra.Command {
 
 // addRecordFormatFlags adds --raw and --json to a command that calls printRecords.
 func addRecordFormatFlags(cmd *cobra.Command) {
-	cmd.Flags().Bool("raw", false, "print only the payloads")
+	cmd.Flags().Bool("raw", false, "print only the stored payloads")
 	cmd.Flags().Bool("json", false, "print JSON lines, as in a lake")
 	cmd.MarkFlagsMutuallyExclusive("raw", "json")
 }
@@ -104,13 +107,42 @@ func printRecords(cmd *cobra.Command, records []tail.Record) error {
 		case raw:
 			text = append(text, r.Payload...)
 		default:
-			text = fmt.Appendf(text, "%s  %s  %d  %s", r.TS, terminal.Escape(r.Partition), r.Offset, r.Payload)
+			text = fmt.Appendf(text, "%s  %s  %d  %s", r.TS, terminal.Escape(r.Partition), r.Offset,
+				describePayload(r.Payload))
 		}
 		text = append(text, '\n')
 	}
 
 	_, err := payloadOutput(cmd).Write(text)
 	return err
+}
+
+// describePayload returns a payload for a person to read. Of a Kafka record, that is the key,
+// unless it is null, and the value.
+func describePayload(payload []byte) []byte {
+	e, isEnvelope := envelope.Parse(payload, 0)
+	if !isEnvelope {
+		return payload
+	}
+
+	var text []byte
+	if e.Key != nil {
+		text = append(appendTextOrHex([]byte("key="), e.Key), "  "...)
+	}
+	switch {
+	case e.JSON != nil:
+		return append(text, e.JSON...)
+	case e.Value != nil:
+		return appendTextOrHex(text, e.Value)
+	}
+	return append(text, "(tombstone)"...)
+}
+
+func appendTextOrHex(dst, b []byte) []byte {
+	if envelope.IsText(b) {
+		return jsontext.AppendQuoted(dst, b)
+	}
+	return fmt.Appendf(dst, "%#x", b)
 }
 
 // warnIfRemoved warns if retention has removed the time at from a queue. The time 0 stands for
