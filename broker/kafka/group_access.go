@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/kafka/kafkastore"
@@ -59,6 +60,32 @@ func (h groupHandle) authorizeJoin(call *service.Call, protocolType string, m *m
 		return err
 	}
 	return h.authorizeOutsider(call)
+}
+
+// authorizeMember checks a member again if its token has other queues than before, because the client
+// has renewed the token or has reconnected. Its heartbeats would otherwise keep partitions that it may no
+// longer read. A member that fails the check is removed, so it gives up its partitions, and its next join
+// is denied.
+func (h groupHandle) authorizeMember(call *service.Call, who identity) error {
+	changed := false
+	err := h.use(func(g *group, _ time.Time) error {
+		i, unknown := g.find(who)
+		changed = unknown == nil && g.members[i].queues.Claim() != call.Queues().Claim()
+		if !changed {
+			return nil
+		}
+		g.members[i].queues = call.Queues() // before the check, so that removeStrangers covers later joins
+		return g.reserve(g.members)
+	})
+	if !changed {
+		return err
+	}
+
+	if err = cmp.Or(err, h.authorizeOutsider(call)); err == nil {
+		return nil
+	}
+	_ = h.use(func(g *group, now time.Time) error { return g.leave(now, who) }) // fails if the member is gone
+	return fmt.Errorf("%w The member was removed after its token changed: %s", kerr.UnknownMemberID, err.Error())
 }
 
 // removeStrangers removes the members whose tokens lack a topic of a consumer that is about to join.

@@ -43,13 +43,16 @@ func checkGroupName(name string) error {
 }
 
 // openAsMember is like openGroup, for a client that consumes, perhaps only in some queues. It also
-// restores the group.
-func (c *conn) openAsMember(call *service.Call, name string) (groupHandle, error) {
+// restores the group. who need not be a member.
+func (c *conn) openAsMember(call *service.Call, name string, who identity) (groupHandle, error) {
 	h := groupHandle{coordinator: c.server.coordinatorOf(call), store: call, name: name}
 	if err := cmp.Or(call.RequireIn(service.AccessConsume), checkGroupName(name)); err != nil {
 		return h, err
 	}
-	return h, c.server.restoreGroup(call, h)
+	if err := c.server.restoreGroup(call, h); err != nil {
+		return h, err
+	}
+	return h, h.authorizeMember(call, who)
 }
 
 // groupCode returns the error code of a group request. err is nil, a *kerr.Error, an error of an
@@ -107,7 +110,7 @@ func (c *conn) await(call *service.Call, h groupHandle, waiting chan reply, subm
 func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
 	protocolType := req.ProtocolType
-	h, err := c.openAsMember(call, req.Group)
+	h, err := c.openAsMember(call, req.Group, identity{id: req.MemberID, instanceID: req.InstanceID})
 	m, invalid := c.newMember(req)
 	r := reply{err: cmp.Or(err, invalid)}
 	if r.err == nil {
@@ -195,7 +198,7 @@ func (c *conn) syncGroup(call *service.Call, req *kmsg.SyncGroupRequest) (kmsg.R
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
 	who := identity{id: req.MemberID, instanceID: req.InstanceID}
 	generation := req.Generation
-	h, err := c.openAsMember(call, req.Group)
+	h, err := c.openAsMember(call, req.Group, who)
 	if err == nil {
 		err = storeAssignments(call, h, req)
 	}
@@ -252,7 +255,7 @@ func (c *conn) heartbeat(call *service.Call, req *kmsg.HeartbeatRequest) (kmsg.R
 	beat := func(g *group, now time.Time) error { return g.heartbeat(now, who, req.Generation) }
 	renew := false
 
-	h, err := c.openAsMember(call, req.Group)
+	h, err := c.openAsMember(call, req.Group, who)
 	if err == nil {
 		err = h.use(func(g *group, now time.Time) error {
 			err := beat(g, now)
@@ -279,7 +282,7 @@ func (c *conn) leaveGroup(call *service.Call, req *kmsg.LeaveGroupRequest) (kmsg
 	}
 
 	resp := req.ResponseKind().(*kmsg.LeaveGroupResponse)
-	h, err := c.openAsMember(call, req.Group)
+	h, err := c.openAsMember(call, req.Group, identity{})
 	byInstance := func(m kmsg.LeaveGroupRequestMember) bool { return m.MemberID == "" }
 	if err == nil && slices.ContainsFunc(req.Members, byInstance) {
 		err = h.authorizeOutsider(call)

@@ -63,14 +63,13 @@ func (c *conn) offsetCommit(call *service.Call, req *kmsg.OffsetCommitRequest) (
 
 // commitOffsets gives a failure to each commit that is invalid, and stores the others.
 func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, commits []commit) error {
-	h, err := c.openAsMember(call, req.Group)
+	who := identity{id: req.MemberID, instanceID: req.InstanceID}
+	h, err := c.openAsMember(call, req.Group, who)
 	if err != nil {
 		return err
 	}
 
-	allowed := func(g *group, now time.Time) error {
-		return g.mayCommit(now, identity{id: req.MemberID, instanceID: req.InstanceID}, req.Generation)
-	}
+	allowed := func(g *group, now time.Time) error { return g.mayCommit(now, who, req.Generation) }
 	if err := h.use(allowed); err != nil {
 		return err
 	}
