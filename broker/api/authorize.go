@@ -107,7 +107,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 	}
 
 	if !c.Allows(route.Access) {
-		return req, deny(format, service.CodeForbidden, "")
+		return req, deny(format, service.CodeForbidden, c.Denial)
 	}
 	if c.Queues != nil && route.Scope != ScopeQueues {
 		return req, &denial{format: format, err: service.LimitedTokenError()}
@@ -128,7 +128,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 			"tenants cannot access system routes: use the broker's own port, without the x-queen-tenant header")
 	}
 
-	if req.recheck != nil || !c.Expires.IsZero() {
+	if req.recheck != nil || !c.VerifyAt.IsZero() {
 		req.checked = s.shared.Now()
 	}
 	return req, nil

@@ -33,9 +33,11 @@ func (s *server) recheck(r *request) error {
 	switch {
 	case r.recheck != nil:
 		r.rejection = r.recheck()
-	case r.checked.Before(r.client.Expires):
+	case r.checked.Before(r.client.VerifyAt):
 	default:
-		if _, _, denied := s.opts.Security.authenticate(r.Request); denied != nil {
+		principal, _, denied := s.opts.Security.authenticate(r.Request)
+		r.client.VerifyAt = principal.VerifyAt
+		if denied != nil {
 			route, _, _ := findRoute(s.routes, r.Method, rawPath(r.URL))
 			r.rejection = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				s.writeDenial(w, r, &route.Route, denied)

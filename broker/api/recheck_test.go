@@ -35,7 +35,7 @@ func newExpiringFixture(t *testing.T) *fixture {
 			if !time.Now().Before(expires) {
 				return service.Principal{}, errors.New("expired")
 			}
-			p.Expires = expires
+			p.VerifyAt = time.Now().Add(tokenLifetime / 5) // as for a key that is removed later
 			return p, nil
 		}
 	})

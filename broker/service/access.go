@@ -38,8 +38,13 @@ type Principal struct {
 	Subject string
 	// Expires is when the caller's token stops being valid. Zero means never.
 	Expires time.Time
+	// VerifyAt is when a connection or a request that is still open must verify the token again,
+	// because it expires or its key may have been removed. It is zero without a token.
+	VerifyAt time.Time
 	// Levels are the access levels that the caller was granted.
 	Levels []Access
+	// Denial, if not empty, tells the caller why it lacks the levels of its roles.
+	Denial string
 	// Queues, if not nil, limits the caller to producing and consuming in these queues.
 	Queues *QueueSet
 	// PushBlocked denies every request that would store data: messages, timers, KV values, dead

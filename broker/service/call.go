@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -124,7 +125,7 @@ func (c *Call) Require(level Access) error {
 // queues it checks only the level, and the request must check each queue that it goes on to use.
 func (c *Call) RequireIn(level Access, queues ...string) error {
 	if !c.client.Allows(level) {
-		return NewError(CodeForbidden, fmt.Sprintf("this request needs %s access", level))
+		return NewError(CodeForbidden, cmp.Or(c.client.Denial, fmt.Sprintf("this request needs %s access", level)))
 	}
 
 	for _, queue := range queues {

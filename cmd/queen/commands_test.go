@@ -467,6 +467,22 @@ func startBucket(t *testing.T) (*fakes3.Server, []string) {
 	}
 }
 
+func TestCheckNeedsAKeyOfTheIdentityProvider(t *testing.T) {
+	t.Parallel()
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"keys":[{"kid":"k","kty":"OKP","crv":"Ed25519","x":%q}]}`, strings.Repeat("A", 43))
+	}))
+	defer provider.Close()
+	sh := shell{t: t, env: []string{
+		"QUEEN_RAFT_DIR=" + t.TempDir(), "JWT_ENABLED=true", "JWT_AUDIENCE=queen", "JWT_ALGORITHM=EdDSA",
+		"JWT_JWKS_URL=" + provider.URL,
+	}}
+
+	sh.expect(exitOK, "check", "ok identity provider")
+	sh.with("JWT_ALGORITHM=ES256").expect(exitFailed, "check", "FAILED identity provider", `key "k" is for EdDSA`)
+	sh.with("JWT_JWKS_URL=http://127.0.0.1:1").expect(exitFailed, "check", "JWT_JWKS_URL", "connection refused")
+}
+
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	store, env := startBucket(t)

@@ -72,7 +72,7 @@ func TestTokenFitsTheSettingsOfTheBroker(t *testing.T) {
 	t.Parallel()
 	settings := []string{
 		"JWT_ENABLED=true", testSecret, "JWT_ALGORITHM=HS512", "JWT_ISSUER=us", "JWT_AUDIENCE=queen",
-		"JWT_ROLES_CLAIM=group", "JWT_ROLE_WRITE_ONLY=producers",
+		"JWT_ROLES_CLAIM=group", "JWT_ROLE_WRITE_ONLY=producers", "JWT_QUEUES_CLAIM=https://example.com/queues",
 	}
 	client, _ := startBroker(t, settings...)
 	inside := client.with(settings...)

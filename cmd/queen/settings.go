@@ -91,7 +91,8 @@ The command reports every missing or invalid setting, loads the TLS certificates
 directory, its free space and the bucket. To test the bucket, it writes and reads the small object
 PREFIX/_queen/probe, which stays there. With QUEEN_S3_SSE, the store must confirm the encryption. If
 the data directory is new, it also looks for an existing lake, which the sink would refuse to continue.
-It warns of a schema registry that does not answer, or that rejects the credentials.
+JWT_JWKS_URL must answer with a key for JWT_ALGORITHM. The command only warns of a schema registry that
+does not answer, or that rejects the credentials.
 
 You can run the command while a broker is running. It does not ask that broker for its settings, so
 run it in the broker's environment.

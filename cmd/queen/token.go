@@ -22,8 +22,8 @@ import (
 const tokenHelp = `Print a JSON Web Token that is signed with JWT_SECRET or JWT_SECRET_FILE.
 
 Run the command with the broker's JWT_* settings, for example in its container. The token then has the
-algorithm, the issuer, the audience and the names of the roles that the broker expects. No broker is
-contacted.
+algorithm, the issuer, the audience and the names of the claims and roles that the broker expects. No
+broker is contacted.
 
 A token cannot be revoked, except by changing the secret. So give it the smallest role and the shortest
 lifetime that its user needs. See "queen docs security roles".`
@@ -115,12 +115,13 @@ func newSigner(environ []string, source, role string, code int) (jwtauth.Signer,
 	}
 
 	return jwtauth.Signer{
-		Algorithm: settings.Algorithms()[0],
-		Secret:    settings.Secret,
-		Issuer:    settings.Issuer,
-		Audience:  settings.Audience,
-		RoleClaim: settings.RolesClaim,
-		Role:      name,
+		Algorithm:   settings.Algorithms()[0],
+		Secret:      settings.Secret,
+		Issuer:      settings.Issuer,
+		Audience:    settings.Audience,
+		RoleClaim:   settings.RolesClaim,
+		Role:        name,
+		QueuesClaim: settings.QueuesClaim,
 	}, nil
 }
 

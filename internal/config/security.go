@@ -3,7 +3,9 @@ package config
 import (
 	"cmp"
 	"crypto"
+	"crypto/ecdsa"
 	"crypto/ed25519"
+	"crypto/elliptic"
 	"crypto/rsa"
 	"crypto/x509"
 	"encoding/pem"
@@ -11,6 +13,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -32,7 +35,7 @@ type JWT struct {
 	Algorithm      string
 	Secret         secret.String
 	PreviousSecret secret.String
-	PublicKey      crypto.PublicKey // *rsa.PublicKey, ed25519.PublicKey or nil
+	PublicKey      crypto.PublicKey // *rsa.PublicKey, *ecdsa.PublicKey, ed25519.PublicKey or nil
 	JWKSURL        string
 
 	Issuer, Audience string
@@ -42,13 +45,15 @@ type JWT struct {
 	RolesClaim, RolesArrayClaim                           string
 	RoleAdmin, RoleReadWrite, RoleReadOnly, RoleWriteOnly string
 	RoleConsume, RoleMetrics                              string
+
+	QueuesClaim string // empty unless JWT_QUEUES_CLAIM is set
 }
 
 // Algorithms returns the accepted values of a token's alg.
 func (j JWT) Algorithms() []string {
 	switch j.Algorithm {
 	case "auto":
-		return []string{"HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "EdDSA"}
+		return []string{"HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "ES256", "EdDSA"}
 	case "RS256":
 		return []string{"RS256", "RS384", "RS512"}
 	}
@@ -149,6 +154,7 @@ func securitySettings() []Setting {
 				{Value: "RS256", Description: "RSA with SHA-256, SHA-384 or SHA-512"},
 				{Value: "RS384", Description: "RSA with SHA-384"},
 				{Value: "RS512", Description: "RSA with SHA-512"},
+				{Value: "ES256", Description: "ECDSA with P-256 and SHA-256"},
 				{Value: "EdDSA", Description: "Ed25519"},
 				{Value: "auto", Description: "any of these for which there is a key"},
 			},
@@ -167,7 +173,7 @@ func securitySettings() []Setting {
 		},
 		{
 			Env: "JWT_PUBLIC_KEY", Scope: Broker, Shared: true, FromFile: true,
-			Purpose:   "the RSA or Ed25519 public key that verifies tokens, as PEM text",
+			Purpose:   "the RSA, P-256 or Ed25519 public key that verifies tokens, as PEM text",
 			parse:     parsePublicKey,
 			effective: effectivePublicKey,
 		},
@@ -211,6 +217,12 @@ func securitySettings() []Setting {
 			Env: "JWT_ROLES_ARRAY_CLAIM", Scope: Broker, Shared: true, Default: "roles",
 			Purpose: "the claim that holds a list of further roles",
 			field:   func(c *Config) any { return &c.Security.JWT.RolesArrayClaim },
+		},
+		{
+			Env: "JWT_QUEUES_CLAIM", Scope: Broker, Shared: true,
+			Purpose: "the claim or path that lists a token's queues, such as `custom:queues`; once it is set, only " +
+				"an admin's token can use queues without it. If unset, the claim is `queues`, and is optional",
+			field: func(c *Config) any { return &c.Security.JWT.QueuesClaim },
 		},
 		{
 			Env: "JWT_ROLE_ADMIN", Scope: Broker, Shared: true, Default: "admin",
@@ -321,11 +333,27 @@ func parsePublicKey(s *Setting, c *Config, _ environment, v string) error {
 			s.Env)
 	}
 
-	rsaKey, isRSA := key.(*rsa.PublicKey)
-	if _, isEd25519 := key.(ed25519.PublicKey); !isEd25519 && (!isRSA || rsaKey.N.BitLen() < minRSABits) {
-		return fmt.Errorf("%s is neither an Ed25519 key nor an RSA key of at least %d bits", s.Env, minRSABits)
+	if algorithmsOf(key) == nil {
+		return fmt.Errorf("%s is not an Ed25519 key, a P-256 key or an RSA key of at least %d bits", s.Env, minRSABits)
 	}
 	c.Security.JWT.PublicKey = key
+	return nil
+}
+
+// algorithmsOf returns the algorithms that a public key may verify, or nil.
+func algorithmsOf(key crypto.PublicKey) []string {
+	switch key := key.(type) {
+	case *rsa.PublicKey:
+		if key.N.BitLen() >= minRSABits {
+			return []string{"RS256", "RS384", "RS512"}
+		}
+	case *ecdsa.PublicKey:
+		if key.Curve == elliptic.P256() {
+			return []string{"ES256"}
+		}
+	case ed25519.PublicKey:
+		return []string{"EdDSA"}
+	}
 	return nil
 }
 
@@ -392,7 +420,6 @@ func isLoopback(host string) bool {
 
 // checkKeys returns an error unless there is a suitable key for the algorithm.
 func (j JWT) checkKeys() error {
-	_, isRSA := j.PublicKey.(*rsa.PublicKey)
 	hasPublicKeys := j.PublicKey != nil || j.JWKSURL != ""
 	var missing string
 	switch {
@@ -412,7 +439,7 @@ func (j JWT) checkKeys() error {
 		}
 	case !hasPublicKeys:
 		missing = "JWT_PUBLIC_KEY or JWT_JWKS_URL"
-	case j.PublicKey != nil && isRSA != strings.HasPrefix(j.Algorithm, "RS"):
+	case j.PublicKey != nil && !slices.Contains(algorithmsOf(j.PublicKey), j.Algorithm):
 		missing = "another type of key in JWT_PUBLIC_KEY"
 	}
 

@@ -35,7 +35,7 @@ var securityEnv = []string{
 	"JWT_PUBLIC_KEY=" + zeroPublicKey, "JWT_JWKS_URL=http://idp/keys", "JWT_ISSUER=i", "JWT_AUDIENCE=a",
 	"JWT_CLOCK_SKEW=5", "JWT_SKIP_PATHS=/status,/api/v1/push", "JWT_ROLES_CLAIM=g", "JWT_ROLES_ARRAY_CLAIM=gs",
 	"JWT_ROLE_ADMIN=root", "JWT_ROLE_READ_WRITE=rw", "JWT_ROLE_READ_ONLY=r", "JWT_ROLE_WRITE_ONLY=w",
-	"JWT_ROLE_CONSUME=c", "JWT_ROLE_METRICS=m", "JWT_SECRET_PREVIOUS=old",
+	"JWT_ROLE_CONSUME=c", "JWT_ROLE_METRICS=m", "JWT_SECRET_PREVIOUS=old", "JWT_QUEUES_CLAIM=q",
 }
 
 func TestSecuritySettings(t *testing.T) {
@@ -50,7 +50,7 @@ func TestSecuritySettings(t *testing.T) {
 			JWKSURL: "http://idp/keys", Issuer: "i", Audience: "a", ClockSkew: 5 * time.Second,
 			SkipPaths: []string{"/status", "/api/v1/push"}, RolesClaim: "g", RolesArrayClaim: "gs",
 			RoleAdmin: "root", RoleReadWrite: "rw", RoleReadOnly: "r", RoleWriteOnly: "w",
-			RoleConsume: "c", RoleMetrics: "m", PreviousSecret: "old",
+			RoleConsume: "c", RoleMetrics: "m", PreviousSecret: "old", QueuesClaim: "q",
 		},
 	}
 	if d := cmp.Diff(want, c.Security); d != "" {
@@ -65,6 +65,7 @@ func TestUnsafeSecuritySettingsAreRejected(t *testing.T) {
 		"needs JWT_SECRET,":            {"JWT_ENABLED=1", "JWT_ALGORITHM=auto"},
 		"needs JWT_PUBLIC_KEY":         {"JWT_ENABLED=1", "JWT_ALGORITHM=RS256", "JWT_SECRET=hunter2"},
 		"another type of key":          {"JWT_ENABLED=1", "JWT_ALGORITHM=RS256", "JWT_PUBLIC_KEY=" + zeroPublicKey},
+		"ES256 needs another type":     {"JWT_ENABLED=1", "JWT_ALGORITHM=ES256", "JWT_PUBLIC_KEY=" + zeroPublicKey},
 		"JWT_SECRET is PEM":            {"JWT_ENABLED=1", "JWT_SECRET=" + zeroPublicKey},
 		"use JWT_PUBLIC_KEY_FILE":      {"JWT_PUBLIC_KEY=hunter2"},
 		"is not a public key":          {`JWT_PUBLIC_KEY=-----BEGIN KEY-----\nhunter2A\n-----END KEY-----`},

@@ -19,6 +19,7 @@ import (
 	"queen/broker"
 	"queen/broker/datadir"
 	"queen/broker/datadir/diskspace"
+	"queen/broker/service/jwtauth"
 	"queen/internal/base/privileges"
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
@@ -60,10 +61,10 @@ func skipCheck(name, reason string) CheckResult {
 // needsSettings is the reason to skip a check that depends on a setting with an error.
 const needsSettings = "this check needs a setting that is missing or invalid"
 
-// Check tests what a node needs besides valid settings: its data directory, TLS files, schema registry,
-// bucket and lake. c and invalid are the results of config.Review; a check that depends on an invalid
-// setting is skipped. Check binds no port and does not open the data directory, so it is safe while a
-// node is running.
+// Check tests what a node needs besides valid settings: its data directory, TLS files, identity provider,
+// schema registry, bucket and lake. c and invalid are the results of config.Review; a check that depends
+// on an invalid setting is skipped. Check binds no port and does not open the data directory, so it is
+// safe while a node is running.
 func Check(ctx context.Context, c config.Config, invalid config.Errors, now func() time.Time) (results []CheckResult) {
 	// add runs a check, unless a setting whose name has this prefix is invalid.
 	add := func(name, settings string, check func(name string) CheckResult) {
@@ -89,6 +90,16 @@ func Check(ctx context.Context, c config.Config, invalid config.Errors, now func
 		add("TLS between nodes", "QUEEN_RAFT_TLS_", func(name string) CheckResult {
 			files, err := openRaftTLS(c, now, zerolog.Nop())
 			return certificateResult(name, files, err)
+		})
+	}
+	if jwt := c.Security.JWT; jwt.Enabled && jwt.JWKSURL != "" {
+		add("identity provider", "JWT_ALGORITHM", func(name string) CheckResult {
+			err := jwtauth.CheckJWKS(ctx, jwt.JWKSURL, jwt.Algorithms())
+			if err != nil {
+				err = fmt.Errorf("JWT_JWKS_URL: %.500w. The provider's tokens would get 401: "+
+					"compare the settings with jwks_uri and the algorithms in its OpenID configuration", err)
+			}
+			return resultOf(name, "JWT_JWKS_URL has a key for JWT_ALGORITHM="+jwt.Algorithm, err)
 		})
 	}
 	if c.Kafka != nil && c.SchemaRegistry.URL != "" {

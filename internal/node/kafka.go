@@ -103,11 +103,11 @@ func (n *Node) newKafkaLogin(verify func(string) (service.Principal, error)) fun
 			return nil, err
 		}
 
-		renew := func() (service.Principal, error) {
-			if principal.Expires.IsZero() || n.opts.Now().Before(principal.Expires) {
-				return principal, nil
+		renew := func() (_ service.Principal, err error) {
+			if !n.opts.Now().Before(principal.VerifyAt) {
+				principal, err = verify(password)
 			}
-			return verify(password)
+			return principal, err
 		}
 		return &kafka.Session{Principal: principal, Operator: true, Renew: renew}, nil
 	}

@@ -2,7 +2,12 @@ package node
 
 import (
 	"context"
+	"crypto/ed25519"
+	"encoding/base64"
 	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -84,5 +89,74 @@ func TestKafkaConnectionKeepsItsIdentity(t *testing.T) {
 		c.expect("the same token", c.useToken(tokens[0]), "0s")
 		c.sendToken(tokens[1])
 		c.expect(name, string(c.expectClosed(name)), "")
+	}
+}
+
+func TestKafkaConnectionOutlastsAnOutageButNotItsKey(t *testing.T) {
+	t.Parallel()
+	key := ed25519.NewKeyFromSeed(make([]byte, 32))
+	var now, fetches atomic.Int64
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		switch fetches.Add(1) {
+		case 1:
+			fmt.Fprintf(w, `{"keys":[{"kty":"OKP","crv":"Ed25519","x":%q}]}`,
+				base64.RawURLEncoding.EncodeToString(key[32:]))
+		case 2:
+			w.WriteHeader(http.StatusServiceUnavailable)
+		default:
+			fmt.Fprint(w, `{"keys":[]}`)
+		}
+	}))
+	defer provider.Close()
+
+	now.Store(time.Now().Unix())
+	n, _ := openNodeWithClock(t, t.TempDir(), func() time.Time { return time.Unix(now.Load(), 0) },
+		kafkaOn, "JWT_ENABLED=true", "JWT_ALGORITHM=EdDSA", "JWT_AUDIENCE=*", "JWT_JWKS_URL="+provider.URL)
+	c := loginKafka(t, n, signJWT(t, jwt.SigningMethodEdDSA, key, jwt.MapClaims{"role": "admin"}))
+
+	// Only a connection that has survived the outage can cause the third fetch.
+	waitUntil(t, "the token is verified twice more", func() bool {
+		now.Add(60)
+		return fetches.Load() >= 3
+	})
+	c.expectClosed("a token whose key was removed")
+}
+
+func TestKafkaMemberThatLosesATopicLeavesItsGroup(t *testing.T) {
+	t.Parallel()
+	n := openSecureNode(t, kafkaOn)
+	admin := loginKafka(t, n, roleToken(t, "admin"))
+	admin.mustCreate("b", 1)
+	limitedTo := func(queues string) string {
+		claims := jwt.MapClaims{"role": "consume", "sub": "me", "queues": queues}
+		return signJWT(t, jwt.SigningMethodHS256, []byte(jwtSecret), claims)
+	}
+
+	for _, group := range []string{"renewed", "reconnected", "rejoining"} {
+		c := dialKafka(t, n)
+		c.useToken(roleToken(t, "consume"))
+		join := joinRequest(group, "")
+		join.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{"a", "b"}}).AppendTo(nil)
+		member := c.join(join)
+		c.expect("sync", c.sync(group, member, 1, "p"), "p")
+		heartbeat := func() string {
+			response := c.roundTrip(&kmsg.HeartbeatRequest{Group: group, MemberID: member, Generation: 1})
+			return outcome(response.(*kmsg.HeartbeatResponse).ErrorCode, "ok")
+		}
+
+		c.useToken(limitedTo("a,b"))
+		c.expect("with both topics", heartbeat(), "ok")
+
+		if group == "reconnected" {
+			c = dialKafka(t, n)
+		}
+		c.useToken(limitedTo("a"))
+		if group == "rejoining" {
+			c.expect(group, c.join(joinRequest(group, member)), "UNKNOWN_MEMBER_ID")
+		} else {
+			c.expect(group, heartbeat(), "UNKNOWN_MEMBER_ID")
+		}
+		admin.expect(group, admin.describeGroup(group), "Dead 0")
+		c.expect("a new join", c.join(join), groupDenied)
 	}
 }

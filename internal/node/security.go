@@ -44,6 +44,7 @@ func (n *Node) apiSecurity() api.Security {
 			ClockSkew:      c.JWT.ClockSkew,
 			RoleClaims:     []string{c.JWT.RolesClaim, c.JWT.RolesArrayClaim},
 			Roles:          roles,
+			QueuesClaim:    c.JWT.QueuesClaim,
 			Now:            n.opts.Now,
 			Log:            logline.Named(n.opts.Log, "auth"),
 		}).Verify

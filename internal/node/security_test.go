@@ -1,9 +1,13 @@
 package node
 
 import (
+	"crypto/ecdsa"
 	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/x509"
 	"encoding/base64"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"net/http"
@@ -277,6 +281,41 @@ func TestJWTSettings(t *testing.T) {
 			t.Errorf("metrics:\n%s", metrics)
 		}
 	}
+}
+
+func TestES256PublicKeyIsAccepted(t *testing.T) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	der, _ := x509.MarshalPKIXPublicKey(key.Public())
+	token := signJWT(t, jwt.SigningMethodES256, key, jwt.MapClaims{"role": "admin"})
+
+	for _, algorithm := range []string{"ES256", "auto"} {
+		n := openSecureNode(t, "JWT_ALGORITHM="+algorithm, "JWT_AUDIENCE=*",
+			"JWT_PUBLIC_KEY="+string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})))
+		identity{url: n.URL()}.with("Authorization: "+token).expect(t, 200, "GET", "/status", "")
+	}
+}
+
+func TestTokenWithoutTheNamedClaimOnlyReadsMetrics(t *testing.T) {
+	t.Parallel()
+	n := openSecureNode(t, kafkaOn, "JWT_QUEUES_CLAIM=custom:queues", "JWT_SKIP_PATHS=/")
+	loginKafka(t, n, roleToken(t, "admin")).mustCreate("q", 1)
+
+	client := withRole(t, n, "read-write")
+	for _, route := range api.Routes() {
+		status, text := client.send(t, route.Method, routePath(route), "")
+		denied := status == 403 && strings.Contains(text, "lacks the claim custom:queues")
+		if denied == (route.Access == service.AccessPublic || route.Access == service.AccessMetrics) {
+			t.Errorf("%s %s: %d %.200s", route.Method, route.Pattern, status, text)
+		}
+	}
+
+	c := loginKafka(t, n, roleToken(t, "read-write"))
+	c.expect("produce", c.produce("q", plainBatch("a")), topicDenied)
+	c.expect("fetch", c.fetch("q", 0), topicDenied)
+	c.expect("topics", c.topics(), "")
 }
 
 func TestPreviousSecretIsAccepted(t *testing.T) {

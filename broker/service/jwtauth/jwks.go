@@ -2,34 +2,38 @@ package jwtauth
 
 import (
 	"context"
+	"crypto/ecdsa"
+	"crypto/ed25519"
 	"crypto/rsa"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/MicahParks/jwkset"
-	"github.com/MicahParks/keyfunc/v3"
 	"github.com/golang-jwt/jwt/v5"
-	"github.com/rs/zerolog"
 )
 
 const (
-	maxKeyAge        = time.Hour
+	maxKeyAge        = 5 * time.Minute // how long a key that the provider has removed stays valid
 	minFetchInterval = 5 * time.Second
 	fetchTimeout     = 5 * time.Second
+	maxKeySetBytes   = 1 << 20
 	minRSABits       = 2048 // RFC 7518, section 3.3
 )
 
-// keyCache holds the keys of a JSON Web Key Set (JWKS). The keys are fetched again after an hour,
+// keyCache holds the keys of a JSON Web Key Set (JWKS). The keys are fetched again after maxKeyAge,
 // or when a token's key is missing. If a fetch fails, the old keys stay in use.
 //
-// The keyfunc library can refresh keys itself, but its fetch timeout includes the wait for its rate
-// limiter. A stream of tokens with unknown key IDs could then make every fetch time out, and a new
-// key would never be loaded.
+// The jwkset library only parses single keys here. Its own client rejects a whole set because of one
+// key, or because of a field that verification does not need.
 type keyCache struct {
 	opts    Options
 	current atomic.Pointer[keySet] // nil until a fetch succeeds
@@ -40,8 +44,16 @@ type keyCache struct {
 
 // keySet is the result of one fetch.
 type keySet struct {
-	keys    keyfunc.Keyfunc
+	keys    []publicKey
+	ignored []string // why each other signing key cannot be used
 	fetched time.Time
+}
+
+// publicKey is a key of a JWKS that can verify tokens.
+type publicKey struct {
+	id         string
+	algorithms []string // the values of alg that it verifies
+	key        jwt.VerificationKey
 }
 
 func newKeyCache(opts Options) *keyCache {
@@ -50,8 +62,8 @@ func newKeyCache(opts Options) *keyCache {
 	return c
 }
 
-// find returns the key that a token names, or all keys if the token names no key. The only possible
-// error is ErrUnknownKey.
+// find returns the keys that fit a token's algorithm and, if it names one, its key ID. The only
+// possible error is ErrUnknownKey.
 func (c *keyCache) find(token *jwt.Token) (any, error) {
 	set := c.current.Load()
 	key, err := set.find(token)
@@ -72,60 +84,147 @@ func (s *keySet) find(token *jwt.Token) (any, error) {
 	if s == nil {
 		return nil, ErrUnknownKey
 	}
-	key, err := s.keys.Keyfunc(token)
-	if all, ok := key.(jwt.VerificationKeySet); err != nil || (ok && len(all.Keys) == 0) {
+
+	var found jwt.VerificationKeySet
+	id, hasID := token.Header["kid"]
+	for _, k := range s.keys {
+		if (!hasID || id == k.id) && slices.Contains(k.algorithms, token.Method.Alg()) {
+			found.Keys = append(found.Keys, k.key)
+		}
+	}
+	if len(found.Keys) == 0 {
 		return nil, ErrUnknownKey
 	}
-	return key, nil
+	return found, nil
 }
 
 // refresh replaces the keys, or logs why it cannot. The caller holds mu.
 func (c *keyCache) refresh() {
-	keys, err := fetchKeys(c.opts.JWKSURL, c.opts.Log)
+	set, err := fetchKeys(context.Background(), c.opts.JWKSURL)
 	c.lastAttempt = c.opts.Now()
 	if err != nil {
 		c.opts.Log.Warn().Err(err).Msg("cannot fetch JWT_JWKS_URL: only keys that were fetched earlier are accepted")
 		return
 	}
-	c.current.Store(&keySet{keys: keys, fetched: c.lastAttempt})
+
+	set.fetched = c.lastAttempt
+	old := c.current.Swap(set)
+	if len(set.ignored) > 0 && (old == nil || !slices.Equal(old.ignored, set.ignored)) {
+		c.opts.Log.Warn().Strs("reasons", set.ignored).Msg("ignoring keys of JWT_JWKS_URL")
+	}
 }
 
-func fetchKeys(address string, log zerolog.Logger) (keyfunc.Keyfunc, error) {
-	storage, err := jwkset.NewStorageFromHTTP(address, jwkset.HTTPClientStorageOptions{
-		Client: &http.Client{
-			Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
-		},
-		HTTPTimeout: fetchTimeout,
-	})
+// CheckJWKS fetches a JWKS, and fails unless it has a key for one of the algorithms. The error does not
+// contain the address, which may have credentials.
+func CheckJWKS(ctx context.Context, address string, algorithms []string) error {
+	set, err := fetchKeys(ctx, address)
+	if err != nil {
+		return err
+	}
+
+	found := set.ignored
+	for _, k := range set.keys {
+		if slices.ContainsFunc(k.algorithms, func(alg string) bool { return slices.Contains(algorithms, alg) }) {
+			return nil
+		}
+		found = append(found, fmt.Sprintf("key %.80q is for %s", k.id, k.algorithms[0]))
+	}
+	return errors.New(strings.Join(append([]string{"no key fits JWT_ALGORITHM"}, found...), "; "))
+}
+
+// fetchKeys fails unless the response is a JWKS, so that an error page cannot revoke the keys. A
+// JWKS without usable keys does revoke them.
+func fetchKeys(ctx context.Context, address string) (*keySet, error) {
+	body, err := download(ctx, address)
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err // the URL may contain credentials
-	}
-	if err == nil {
-		err = removeWeakKeys(storage, log)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return keyfunc.New(keyfunc.Options{Storage: storage, UseWhitelist: []jwkset.USE{jwkset.UseSig, ""}})
+
+	var document struct{ Keys []json.RawMessage }
+	if json.Unmarshal(body, &document) != nil || document.Keys == nil {
+		return nil, errors.New("the response is not a JSON Web Key Set")
+	}
+
+	set := &keySet{}
+	for _, text := range document.Keys {
+		switch key, err := parseKey(text); {
+		case err == nil:
+			set.keys = append(set.keys, key)
+		case !errors.Is(err, errNotForSigning):
+			set.ignored = append(set.ignored, fmt.Sprintf("key %.80q: %.200s", key.id, err))
+		}
+	}
+	return set, nil
 }
 
-// removeWeakKeys removes the RSA keys that are too short to be trusted, and keeps all others.
-func removeWeakKeys(storage jwkset.Storage, log zerolog.Logger) error {
-	keys, err := storage.KeyReadAll(context.Background())
+func download(ctx context.Context, address string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return storage.KeyReplaceAll(context.Background(), slices.DeleteFunc(keys, func(key jwkset.JWK) bool {
-		public, _ := key.Key().(*rsa.PublicKey)
-		if private, ok := key.Key().(*rsa.PrivateKey); ok { // keyfunc would use the public part of this key
-			public = &private.PublicKey
-		}
+	client := http.Client{
+		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
+		Timeout:   fetchTimeout,
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
 
-		weak := public != nil && public.N.BitLen() < minRSABits
-		if weak {
-			log.Warn().Str("kid", key.Marshal().KID).Int("bits", public.N.BitLen()).
-				Msgf("ignoring an RSA key of JWT_JWKS_URL: replace it with one of at least %d bits", minRSABits)
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("the response has status %d", resp.StatusCode)
+	}
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxKeySetBytes+1))
+	if len(body) > maxKeySetBytes {
+		return nil, fmt.Errorf("the response has more than %d bytes", maxKeySetBytes)
+	}
+	return body, err
+}
+
+// errNotForSigning is no reason for a warning, because many providers also publish encryption keys.
+var errNotForSigning = errors.New("not a signing key")
+
+// parseKey parses a JSON Web Key. It reads only the fields that verification needs. With an error,
+// the result has only its id.
+func parseKey(text []byte) (publicKey, error) {
+	var f struct{ Kid, Use, Alg, Kty, Crv, X, Y, N, E string }
+	err := json.Unmarshal(text, &f)
+	k := publicKey{id: f.Kid}
+	if err != nil {
+		return k, errors.New("it is not an object whose parameters are strings")
+	}
+	if f.Use != "" && f.Use != "sig" {
+		return k, errNotForSigning
+	}
+
+	fields := jwkset.JWKMarshal{KTY: jwkset.KTY(f.Kty), CRV: jwkset.CRV(f.Crv), X: f.X, Y: f.Y, N: f.N, E: f.E}
+	jwk, err := jwkset.NewJWKFromMarshal(fields, jwkset.JWKMarshalOptions{}, jwkset.JWKValidateOptions{})
+	if err != nil {
+		return k, err
+	}
+
+	var algorithms []string
+	switch key := jwk.Key().(type) {
+	case *rsa.PublicKey:
+		if bits := key.N.BitLen(); bits < minRSABits {
+			return k, fmt.Errorf("it has %d bits, and an RSA key needs at least %d", bits, minRSABits)
 		}
-		return weak
-	}))
+		algorithms = []string{"RS256", "RS384", "RS512"}
+	case *ecdsa.PublicKey:
+		if f.Crv == "P-256" {
+			algorithms = []string{"ES256"}
+		}
+	case ed25519.PublicKey:
+		algorithms = []string{"EdDSA"}
+	}
+
+	algorithms = slices.DeleteFunc(algorithms, func(alg string) bool { return f.Alg != "" && alg != f.Alg })
+	if len(algorithms) == 0 {
+		return k, fmt.Errorf("its algorithm %.20q or its curve %.20q is not supported", f.Alg, f.Crv)
+	}
+	return publicKey{id: f.Kid, algorithms: algorithms, key: jwk.Key()}, nil
 }

@@ -64,7 +64,7 @@ func TestShortRSAKeyOfJWKSIsIgnored(t *testing.T) {
 	if _, err := v.Verify(sign(t, "EdDSA", edKey(1), nil, nil)); err != nil {
 		t.Errorf("the other key: %v", err)
 	}
-	if !strings.Contains(logs.String(), `"kid":"weak","bits":1024`) {
+	if !strings.Contains(logs.String(), `key \"weak\": it has 1024 bits`) {
 		t.Errorf("log: %s", &logs)
 	}
 }

@@ -1,6 +1,7 @@
 package jwtauth
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -16,6 +17,7 @@ type Signer struct {
 	Issuer, Audience string // left out if empty
 	RoleClaim, Role  string
 	Queues           []string // see service.NewQueueSet; nil allows all queues
+	QueuesClaim      string   // as in Options
 }
 
 // Sign returns a token for a subject of at most 255 bytes. The token has no iat claim, so a broker whose
@@ -37,7 +39,9 @@ func (s Signer) Sign(subject string, expires time.Time) (secret.String, error) {
 		claims["aud"] = s.Audience
 	}
 	if s.Queues != nil {
-		claims[queuesClaim] = s.Queues
+		claims[cmp.Or(s.QueuesClaim, defaultQueuesClaim)] = s.Queues
+	} else if s.QueuesClaim != "" {
+		claims[s.QueuesClaim] = []string{"*"}
 	}
 
 	token, err := jwt.NewWithClaims(method, claims).SignedString([]byte(s.Secret.Reveal()))

@@ -11,6 +11,7 @@ import (
 	"crypto"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -49,8 +50,11 @@ const (
 // maxSubjectBytes is OpenID Connect's limit. The subject is stored with every pushed record.
 const maxSubjectBytes = 255
 
-// queuesClaim limits a token to some queues.
-const queuesClaim = "queues"
+// defaultQueuesClaim limits a token to some queues, unless Options.QueuesClaim names another claim.
+const defaultQueuesClaim = "queues"
+
+// verifyInterval is how long a connection or a request may rely on one verification of its token.
+const verifyInterval = time.Minute
 
 // maxTimeClaim is the largest magnitude of exp, nbf and iat, in seconds.
 const maxTimeClaim = 1 << 62
@@ -60,7 +64,7 @@ type Options struct {
 	Algorithms     []string         // accepted values of alg
 	Secret         secret.String    // for HMAC; may be unset
 	PreviousSecret secret.String    // is accepted like Secret; may be unset
-	PublicKey      crypto.PublicKey // *rsa.PublicKey, ed25519.PublicKey or nil
+	PublicKey      crypto.PublicKey // *rsa.PublicKey, *ecdsa.PublicKey, ed25519.PublicKey or nil
 	JWKSURL        string           // provides further public keys; may be empty
 
 	Issuer, Audience string        // not checked if empty
@@ -68,6 +72,9 @@ type Options struct {
 
 	RoleClaims []string                  // claims that hold roles; see findClaim and hasRole
 	Roles      map[service.Access]string // the role that grants each level
+	// QueuesClaim is the claim that every token but an admin's needs to use queues; see findClaim. If
+	// it is empty, the claim is queues, and is optional.
+	QueuesClaim string
 
 	Now func() time.Time
 	Log zerolog.Logger
@@ -111,9 +118,12 @@ func (v *Verifier) Verify(text string) (service.Principal, error) {
 	}
 
 	claims := token.Claims.(jwt.MapClaims)
-	p := service.Principal{Tenant: record.DefaultTenant}
+	p := service.Principal{Tenant: record.DefaultTenant, VerifyAt: v.opts.Now().Add(verifyInterval)}
 	if exp, _ := claims.GetExpirationTime(); exp != nil { // the parser has checked its type
 		p.Expires = exp.Add(v.opts.ClockSkew)
+		if p.Expires.Before(p.VerifyAt) {
+			p.VerifyAt = p.Expires
+		}
 	}
 	switch sub := claims["sub"].(type) {
 	case string:
@@ -131,19 +141,46 @@ func (v *Verifier) Verify(text string) (service.Principal, error) {
 		return service.Principal{}, ErrSubject
 	}
 
-	if claim, limited := claims[queuesClaim]; limited {
-		if p.Queues, err = parseQueues(claim); err != nil {
-			return service.Principal{}, ErrQueues
-		}
-	}
-
 	for level, role := range v.opts.Roles {
 		if slices.ContainsFunc(v.opts.RoleClaims, func(name string) bool { return hasRole(claims, name, role) }) {
 			p.Levels = append(p.Levels, level)
 		}
 	}
 	slices.Sort(p.Levels)
+
+	if err := v.limitToQueues(&p, claims); err != nil {
+		return service.Principal{}, ErrQueues
+	}
 	return p, nil
+}
+
+// limitToQueues applies the claim that lists a token's queues to p, which has the levels of its roles.
+func (v *Verifier) limitToQueues(p *service.Principal, claims jwt.MapClaims) (err error) {
+	if name := v.opts.QueuesClaim; name != "" {
+		if claim := findClaim(claims, name); claim != nil {
+			p.Queues, err = parseQueues(claim)
+			if p.Queues.Claim() == `["*"]` {
+				p.Queues = nil
+			}
+			return err
+		}
+
+		if !p.Allows(service.AccessAdmin) {
+			readsMetrics := p.Allows(service.AccessMetrics)
+			p.Levels = nil
+			if readsMetrics {
+				p.Levels = []service.Access{service.AccessMetrics}
+			}
+			p.Denial = fmt.Sprintf(`the token lacks the claim %s: list its queues there, or "*" for all`, name)
+			return nil
+		}
+	}
+
+	// This also holds with QueuesClaim, which must not lift the limit of an admin's older token.
+	if claim, limited := claims[defaultQueuesClaim]; limited {
+		p.Queues, err = parseQueues(claim)
+	}
+	return err
 }
 
 // configuredKey checks the header of a token and returns the secret or the public key for that
@@ -183,13 +220,16 @@ func isHMAC(token *jwt.Token) bool {
 	return ok
 }
 
-// parseQueues parses a list of strings, or one string with commas.
+// parseQueues parses a list of strings. Some providers can only send a string, which then has
+// entries between commas, or the list as JSON.
 func parseQueues(claim any) (*service.QueueSet, error) {
 	var entries []string
 	switch claim := claim.(type) {
 	case string:
-		for entry := range strings.SplitSeq(claim, ",") {
-			entries = append(entries, strings.TrimSpace(entry))
+		if !strings.HasPrefix(strings.TrimSpace(claim), "[") {
+			entries = strings.Split(claim, ",")
+		} else if err := json.Unmarshal([]byte(claim), &entries); err != nil {
+			return nil, err
 		}
 	case []any:
 		for _, value := range claim {
@@ -201,6 +241,14 @@ func parseQueues(claim any) (*service.QueueSet, error) {
 		}
 	default:
 		return nil, ErrQueues
+	}
+
+	// A mistyped exclusion would exclude nothing. So " !a" is trimmed, and "!a !b" is an error.
+	for i, entry := range entries {
+		entries[i] = strings.TrimSpace(entry)
+		if name, excludes := strings.CutPrefix(entries[i], "!"); excludes && strings.ContainsAny(name, ",!") {
+			return nil, ErrQueues
+		}
 	}
 	return service.NewQueueSet(entries)
 }

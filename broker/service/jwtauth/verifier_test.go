@@ -2,7 +2,9 @@ package jwtauth
 
 import (
 	"bytes"
+	"crypto/ecdsa"
 	"crypto/ed25519"
+	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
@@ -33,7 +35,7 @@ type fields = map[string]any
 
 func testOptions() Options {
 	return Options{
-		Algorithms: []string{"HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "EdDSA"},
+		Algorithms: []string{"HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "ES256", "EdDSA"},
 		Now:        func() time.Time { return time.Unix(now, 0) },
 	}
 }
@@ -108,7 +110,7 @@ func TestTokenCannotChooseHowItIsVerified(t *testing.T) {
 		"empty secret":     {noSecret, "HS256", []byte{0}, nil, ErrAlgorithm}, // HMAC pads keys with zeros
 		"secret in JWKS":   {withJWKS, "HS256", der, fields{"kid": "oct"}, ErrSignature},
 		"encryption key":   {withJWKS, "RS256", private, fields{"kid": "enc"}, ErrUnknownKey},
-		"key in header":    {withJWKS, "EdDSA", edKey(2), ownKey, ErrSignature},
+		"key in header":    {withJWKS, "EdDSA", edKey(2), ownKey, ErrUnknownKey},
 		"crit":             {both, "RS256", private, fields{"crit": []string{"x"}}, ErrMalformed},
 	} {
 		if _, err := c.verifier.Verify(sign(t, c.alg, c.key, c.header, nil)); err != c.want {
@@ -147,6 +149,8 @@ func TestClaims(t *testing.T) {
 		{"aud", []string{"a", "queen"}, nil}, {"aud", "a", ErrAudience}, {"aud", nil, ErrAudience},
 		{"sub", 7, nil}, {"sub", strings.Repeat("s", 256), ErrSubject},
 		{"queues", nil, ErrQueues}, {"queues", []any{"a", 1}, ErrQueues}, {"queues", "!a", ErrQueues},
+		{"queues", "*, !a !b", ErrQueues}, {"queues", []string{"*", "!a, b"}, ErrQueues},
+		{"queues", "[a, *, !b]", ErrQueues},
 	} {
 		claims := fields{"iss": "idp", "aud": "queen", "sub": "7", "role": "r", "groups": []any{"admin", fields{}, "w"}}
 		claims[c.claim] = c.value
@@ -181,11 +185,92 @@ func TestRolesAndQueuesAsProvidersWriteThem(t *testing.T) {
 		{fields{"role": "admin", "queues": []string{"order", "orders.*"}}, false},
 		{fields{"role": "admin", "queues": []string{}}, false},
 		{fields{"role": "admin", "queues": ""}, false},
+		{fields{"role": "admin", "queues": []string{"*", " !orders"}}, false},
+		{fields{"role": "admin", "queues": []string{"*", "\t!ord*\n"}}, false},
+		{fields{"role": "admin", "queues": []string{" ord* "}}, true},
+		{fields{"role": "admin", "queues": `["a", "orders"]`}, true},
+		{fields{"role": "admin", "queues": `["*", " !orders"]`}, false},
 	} {
 		p, err := New(opts).Verify(sign(t, "HS256", []byte(sharedSecret), nil, c.claims))
 		if err != nil || (p.Allows(service.AccessAdmin) && p.Queues.Has("orders")) != c.allowed {
 			t.Errorf("%v: got %+v, %v", c.claims, p, err)
 		}
+	}
+}
+
+func TestNamedQueuesClaimIsRequired(t *testing.T) {
+	opts := testOptions()
+	opts.Secret = sharedSecret
+	opts.RoleClaims = []string{"role"}
+	opts.Roles = map[service.Access]string{
+		service.AccessAdmin: "admin", service.AccessReadWrite: "rw", service.AccessWriteOnly: "w",
+	}
+
+	for _, c := range []struct {
+		name   string
+		claims fields
+		want   string // the levels, and the queues if they are limited
+	}{
+		{"https://a.b/queues", fields{"role": "rw", "https://a.b/queues": []string{"a"}}, `[read-write]["a"]`},
+		{"https://a.b/app.queues", fields{"role": "rw", "https://a.b/app": fields{"queues": "a"}}, `[read-write]["a"]`},
+		{"custom:queues", fields{"role": "rw", "custom:queues": "a, b"}, `[read-write]["a","b"]`},
+		{"q", fields{"role": "rw", "q": []string{"*"}}, `[read-write]`},
+		{"q", fields{"role": "rw", "q": "*"}, `[read-write]`},
+		{"q", fields{"role": "rw", "q": "*,!a"}, `[read-write]["*","!a"]`},
+		{"q", fields{"role": "rw", "q": []string{}}, `[read-write][]`},
+		{"q", fields{"role": "rw", "q": 1}, `[]`},
+		{"q", fields{"role": "rw", "q": nil}, `[metrics]`},
+		{"q", fields{"role": "rw", "queues": "*"}, `[metrics]`},
+		{"queues", fields{"role": "rw"}, `[metrics]`},
+		{"q", fields{"role": "w"}, `[]`},
+		{"q", fields{"role": "admin"}, `[admin]`},
+		{"q", fields{"role": "admin", "q": "a"}, `[admin]["a"]`},
+		{"q", fields{"role": "admin", "queues": "a"}, `[admin]["a"]`},
+		{"", fields{"role": "admin", "queues": "*"}, `[admin]["*"]`},
+	} {
+		opts.QueuesClaim = c.name
+		p, err := New(opts).Verify(sign(t, "HS256", []byte(sharedSecret), nil, c.claims))
+		if got := fmt.Sprint(p.Levels) + p.Queues.Claim(); got != c.want {
+			t.Errorf("%q in %v: got %s, %v, want %s", c.name, c.claims, got, err, c.want)
+		}
+	}
+}
+
+func TestOddKeysAndResponsesLeaveOtherKeysValid(t *testing.T) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	point, _ := key.PublicKey.Bytes()
+	var body atomic.Value
+	body.Store(fmt.Sprintf(`{"keys":[7, {"kid":7}, {"kty":"AKP"}, {"kty":"RSA","n":"!","e":"AQAB"},
+		{"kid":"k","kty":"OKP","crv":"Ed25519","x":%q},
+		{"kid":"k","kty":"EC","crv":"P-256","x":%q,"y":%q,"x5t":"0a1b2c","x5c":["?"],"x5u":1,"key_ops":["x"]}]}`,
+		encode(edKey(1)[32:]), encode(point[1:33]), encode(point[33:])))
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, body.Load())
+	}))
+	defer provider.Close()
+
+	clock := time.Unix(now, 0)
+	opts := testOptions()
+	opts.JWKSURL = provider.URL
+	opts.Now = func() time.Time { return clock }
+	v := New(opts)
+	token := sign(t, "ES256", key, fields{"kid": "k"}, nil)
+
+	for _, response := range []string{"<html>", `{"error":"down"}`, `{"keys":[]}` + strings.Repeat(" ", 1<<20)} {
+		body.Store(response)
+		clock = clock.Add(time.Hour)
+		if _, err := v.Verify(token); err != nil {
+			t.Errorf("after the response %.20s: %v", response, err)
+		}
+	}
+
+	body.Store(`{"keys":[]}`)
+	clock = clock.Add(time.Hour)
+	if _, err := v.Verify(token); err != ErrUnknownKey {
+		t.Errorf("after the last key was removed: %v", err)
 	}
 }
 
@@ -222,7 +307,7 @@ func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
 		{"unknown key", 5 * time.Second, 1, 9, 8, ErrUnknownKey, 3},
 		{"too soon", 4 * time.Second, 2, 2, 8, ErrUnknownKey, 3},
 		{"rotated", time.Second, 2, 2, 8, nil, 4},
-		{"cached", 59 * time.Minute, 0, 2, 8, nil, 4},
+		{"cached", 4 * time.Minute, 0, 2, 8, nil, 4},
 		{"outage", time.Minute, 0, 2, 8, nil, 5},
 		{"revoked", 5 * time.Second, 3, 2, 1, ErrUnknownKey, 6},
 	} {
