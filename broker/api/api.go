@@ -148,7 +148,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else if IsIceberg(r) {
 		// A read-only client that tries to write must learn that the catalog is read-only, instead
 		// of being denied.
-		policy.Access = service.AccessReadOnly
+		policy = &Route{Access: service.AccessReadOnly, Scope: ScopeQueues}
 	}
 
 	req, denied := s.authorize(r, policy)

@@ -47,7 +47,8 @@ const (
 	// ScopeTenant routes expose or change only the data of the caller's own tenant.
 	ScopeTenant
 	// ScopeQueues routes are like those of ScopeTenant, but are open to a token that is limited to
-	// some queues. ServeHTTP checks the parameter :queue, and the handler every other queue.
+	// some queues. ServeHTTP checks the parameter :queue, and the handler checks or leaves out every
+	// other queue.
 	ScopeQueues
 )
 

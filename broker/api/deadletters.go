@@ -223,13 +223,16 @@ func (s *server) loadLetter(r *request, id consume.LetterID) (*deadLetter, error
 }
 
 // selectQueues returns the caller's queue with this name, if it exists, or all the caller's queues
-// if name is empty.
+// if name is empty. A limited token gets only its own queues, and forbidden for any other name.
 func (s *server) selectQueues(r *request, name string) (queues []*state.QueueConfig, err error) {
 	tenant := r.call.Tenant()
 	if name == "" {
-		if err := r.call.ReserveResponse(s.queueCount(r) * queueMemory); err != nil {
-			return nil, err
-		}
+		err = r.call.ReserveResponse(s.queueCount(r) * queueMemory)
+	} else {
+		err = r.call.RequireIn(service.AccessReadOnly, name)
+	}
+	if err != nil {
+		return nil, err
 	}
 
 	err = s.readCurrent(r, func(rd *state.Reader) error {
@@ -240,7 +243,7 @@ func (s *server) selectQueues(r *request, name string) (queues []*state.QueueCon
 		}
 		return nil
 	})
-	return queues, err
+	return slices.DeleteFunc(queues, func(q *state.QueueConfig) bool { return !r.call.Queues().Has(q.Name) }), err
 }
 
 // handleListLetters serves GET /api/v1/dlq, newest first.

@@ -66,10 +66,6 @@ func (s *server) findGroups(r *request, name, queue string) (namedGroups, error)
 
 	reader := s.groupReader(r)
 	for _, config := range queues {
-		if !r.call.Queues().Has(config.Name) {
-			continue
-		}
-
 		isQueen, queenErr := reader.Has(r.Context(), config, groups.ID{Name: name})
 		isKafka, kafkaErr := reader.Has(r.Context(), config, groups.ID{Name: name, Kafka: true})
 		if err := cmp.Or(queenErr, kafkaErr); err != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -113,7 +114,7 @@ func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 }
 
 // catalogError converts an error of sinkadmin.Tables. The text of a bucket error is safe to send: it
-// contains no secret, and /status shows the same text to the same callers.
+// contains no secret, and is about a table that the caller may read.
 func catalogError(err error) error {
 	if errors.Is(err, sinkstate.ErrNoIceberg) {
 		return service.NewError(service.CodeNotFound, err.Error())
@@ -197,6 +198,7 @@ func (s *server) handleListTables(w http.ResponseWriter, r *request, params []st
 
 	resp, err := loadReserved(r, func() (IcebergTablesResponse, int, error) {
 		tables, err := s.opts.Tables.Tables(r.Context(), r.client.Tenant)
+		tables = slices.DeleteFunc(tables, func(t sinkstate.Table) bool { return !r.call.Queues().Has(t.Queue) })
 		resp := IcebergTablesResponse{Identifiers: make([]IcebergIdentifier, len(tables))}
 		if err != nil {
 			return resp, 0, catalogError(err)
@@ -230,7 +232,7 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []str
 	}
 
 	resp, err := loadReserved(r, func() (resp IcebergTableResponse, size int, _ error) {
-		table, metadata, err := s.opts.Tables.LoadTable(poll.Context(), r.client.Tenant, name)
+		table, metadata, err := s.opts.Tables.LoadTable(poll.Context(), r.client.Tenant, name, r.call.Queues().Has)
 		switch {
 		case errors.Is(err, sinkstate.ErrNoTable):
 			return resp, 0, noSuchTable(namespace, name, table.Queue)

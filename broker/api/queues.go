@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"queen/broker/command"
@@ -13,8 +14,8 @@ import (
 	"queen/stages/record"
 )
 
-// handleListQueues serves GET /api/v1/resources/queues: all queues in creation order. With
-// ?stats=lanes, the response counts only partitions, not messages.
+// handleListQueues serves GET /api/v1/resources/queues: the caller's queues in creation order.
+// With ?stats=lanes, the response counts only partitions, not messages.
 func (s *server) handleListQueues(w http.ResponseWriter, r *request, _ []string) error {
 	summaryOnly := r.URL.Query().Get("stats") == "lanes"
 	type listedQueue struct {
@@ -34,6 +35,7 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *request, _ []string)
 	if err != nil {
 		return err
 	}
+	queues = slices.DeleteFunc(queues, func(q listedQueue) bool { return !r.call.Queues().Has(q.meta.Name) })
 
 	var resp any = QueueListResponse{}
 	if summaryOnly {

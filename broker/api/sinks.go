@@ -85,6 +85,11 @@ func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) 
 
 // handleCompleteness serves GET /api/v1/sinks/completeness.
 func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []string) error {
+	query := r.URL.Query()
+	if err := r.call.RequireIn(service.AccessReadOnly, query["queue"]...); err != nil {
+		return err
+	}
+
 	// An old state would be true, but could miss a new queue or a pause.
 	if err := r.call.CatchUp(); err != nil {
 		return err
@@ -104,11 +109,12 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 	resp := sinkadmin.CompletenessResponse{Queues: []sinkstate.Completeness{}, Now: st.Now() + 1}
 	entries := 0
 	for _, sink := range registered {
-		names := []string{r.URL.Query().Get("queue")}
-		if !r.URL.Query().Has("queue") {
+		names := []string{query.Get("queue")}
+		if !query.Has("queue") {
 			if names, err = st.CompletenessNames(r.Context(), tenant, sink); err != nil {
 				return err
 			}
+			names = slices.DeleteFunc(names, func(name string) bool { return !r.call.Queues().Has(name) })
 		}
 
 		for _, name := range names {

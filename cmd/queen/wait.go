@@ -27,8 +27,9 @@ no more records from before --through, unless an operator mirrors the queue agai
 which the broker has stored the records, not those in the payloads. An age counts back from the broker's
 log clock, so "--through 0s" covers every record that was acknowledged before the command.
 
-Without --queue, the command waits for all mirrored queues. Without --from, the range begins where
-this lake begins, so a single loss since then fails every later run. Give --from in a scheduled job.
+Without --queue, the command waits for all mirrored queues that the token may read. Without --from, the
+range begins where this lake begins, so a single loss since then fails every later run. Give --from in a
+scheduled job.
 
 The command closes no window. To get the newest records into the lake now, use "queen sink flush".
 
@@ -255,7 +256,7 @@ func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Clien
 			return nil, err
 		case len(resp.Queues) > 0:
 		case name == "":
-			return nil, errors.New("no sink mirrors any queue: `queen sink list` shows the sinks")
+			return nil, errors.New("no sink mirrors any queue that you may read: `queen sink list` shows the sinks")
 		default:
 			return nil, fmt.Errorf("queue %q does not exist, or no sink mirrors it: "+
 				"`queen sink list` shows the sinks and their queues", name)

@@ -416,7 +416,7 @@ paths:
       parameters:
         - name: queue
           in: query
-          description: Answer only for this queue. By default, all mirrored and paused queues are listed.
+          description: Answer only for this queue. By default, the token's mirrored and paused queues are listed.
           schema: {type: string}
       responses:
         '200':
@@ -1931,7 +1931,7 @@ paths:
         - {$ref: '#/components/parameters/icebergNamespace'}
       responses:
         '200':
-          description: All tables of the tenant.
+          description: All tables of the tenant, or of the queues to which the token is limited.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/api.IcebergTablesResponse'}

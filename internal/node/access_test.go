@@ -29,15 +29,16 @@ write-only own: POST push, POST timers, Produce
 write-only always: InitProducerID
 read-only own: POST fetch, POST fetch/offsets, POST partitions/changed, GET resources/queues/:queue
 read-only own: GET timers/:queue, GET timers/:queue/*key, Fetch, ListOffsets, OffsetFetch
-read-only never: GET dlq, GET messages, GET messages/:partitionId/:transactionId, GET kv/:ns/*key
+read-only own: GET dlq, GET resources/queues/:queue/depth, GET resources/partitions, GET status/queues/:queue
+read-only own: GET sinks/completeness
+read-only always: GET resources/queues, GET status/queues
+read-only never: GET messages, GET messages/:partitionId/:transactionId, GET kv/:ns/*key
 read-only never: GET consumer-groups, GET consumer-groups/lagging
 read-only always: GET consumer-groups/:group
-read-only never: GET resources/queues, GET resources/queues/:queue/depth, GET resources/overview
-read-only never: GET resources/namespaces, GET resources/tasks, GET resources/partitions
-read-only never: GET /status, GET status, GET status/queues, GET status/queues/:queue
-read-only never: GET sinks, GET sinks/completeness, DescribeGroups, ListGroups, DescribeConfigs
-read-only never: GET /iceberg/v1/config, GET /iceberg/v1/namespaces, GET /iceberg/v1/namespaces/:namespace
-read-only never: GET /iceberg/v1/namespaces/:namespace/tables, GET /iceberg/v1/namespaces/:namespace/tables/:table
+read-only never: GET resources/overview, GET resources/namespaces, GET resources/tasks
+read-only never: GET /status, GET status, GET sinks, DescribeGroups, ListGroups, DescribeConfigs
+read-only always: GET /iceberg/v1/config, GET /iceberg/v1/namespaces, GET /iceberg/v1/namespaces/:namespace
+read-only always: GET /iceberg/v1/namespaces/:namespace/tables, GET /iceberg/v1/namespaces/:namespace/tables/:table
 read-only never: GET console/overview, GET console/queues, GET console/queue, GET console/group
 read-only never: GET console/history, GET console/windows, GET console/window, GET console/messages
 consume own: GET pop/queue/:queue, GET pop/queue/:queue/partition/:partition, POST ack, POST ack/batch
@@ -109,6 +110,9 @@ var accessBodies = map[string][]string{
 	},
 }
 
+// queueInQuery has the requests that name a queue in a query parameter.
+var queueInQuery = []string{"GET /api/v1/dlq", "GET /api/v1/resources/partitions", "GET /api/v1/sinks/completeness"}
+
 const (
 	accessAck   = `"partitionId":":partitionId","transactionId":"1"`
 	accessTimer = `"queue":":queue","timerKey":"k","delayMs":1000000000,"payload":"MQ=="`
@@ -174,8 +178,12 @@ func TestEveryRequestKeepsToRolesAndQueues(t *testing.T) {
 				if bodies == nil {
 					bodies = []string{""}
 				}
+				target := route.Pattern
+				if slices.Contains(queueInQuery, route.Method+" "+target) {
+					target += "?queue=:queue"
+				}
 				for _, body := range bodies {
-					status, text := client.send(t, route.Method, fill(route.Pattern), fill(body))
+					status, text := client.send(t, route.Method, fill(target), fill(body))
 					check(route.Method+" "+route.Pattern, status == 403, body+text)
 				}
 			}
@@ -215,6 +223,76 @@ func TestLimitedTokenSeesOnlyItsQueues(t *testing.T) {
 	metrics := withRole(t, n, "metrics").expect(t, 200, "GET", "/metrics/prometheus", "")
 	if strings.Contains(seen, `"other"`) || !strings.Contains(metrics, `"other"`) {
 		t.Errorf("the limited token sees\n%s\nand the role metrics\n%s", seen, metrics)
+	}
+}
+
+// addDeadLetter pushes a message to a queue, and gives it up.
+func addDeadLetter(t *testing.T, admin identity, queue string) {
+	admin.expect(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"`+queue+`","payload":1}]}`)
+	var pop struct {
+		Messages []struct{ PartitionID, TransactionID, LeaseID string }
+	}
+	if err := json.Unmarshal([]byte(admin.expect(t, 200, "GET", "/api/v1/pop/queue/"+queue, "")), &pop); err != nil {
+		t.Fatal(err)
+	}
+	m := pop.Messages[0]
+	admin.expect(t, 200, "POST", "/api/v1/ack", fmt.Sprintf(
+		`{"partitionId":%q,"transactionId":%q,"leaseId":%q,"status":"dlq"}`, m.PartitionID, m.TransactionID, m.LeaseID))
+}
+
+func TestLimitedTokenReadsDepthDeadLettersAndCompleteness(t *testing.T) {
+	t.Parallel()
+	n, _, _ := openCatalog(t)
+	admin := withRole(t, n, "admin")
+	limited := identity{url: n.URL()}.with("Authorization: " + limitedToken(t, "read-only"))
+	noQueues := signJWT(t, jwt.SigningMethodHS256, []byte(jwtSecret),
+		jwt.MapClaims{"role": "read-only", "queues": []string{}})
+	withoutQueues := identity{url: n.URL()}.with("Authorization: " + noQueues)
+	for _, queue := range []string{"other", "own", "other", "own", "other"} {
+		addDeadLetter(t, admin, queue)
+	}
+
+	for _, path := range []string{
+		"dlq", "resources/queues", "resources/queues?stats=lanes", "status/queues", "resources/partitions",
+		"sinks/completeness",
+	} {
+		get := func(caller identity) string { return caller.expect(t, 200, "GET", "/api/v1/"+path, "") }
+		all, own, none := get(admin), get(limited), get(withoutQueues)
+		if !strings.Contains(all, `"other"`) || strings.Contains(own, `"other"`) || !strings.Contains(own, `"own"`) ||
+			strings.Contains(none, `"queue"`) {
+			t.Errorf("%s: all queues:\n%s\nlimited:\n%s\nno queues:\n%s", path, all, own, none)
+		}
+	}
+
+	// Neither the total nor the cursor may count the dead letters of the other queue.
+	for _, query := range []string{"limit=1", "limit=2", "offset=1", "offset=2"} {
+		got := limited.expect(t, 200, "GET", "/api/v1/dlq?"+query, "")
+		if want := admin.expect(t, 200, "GET", "/api/v1/dlq?queue=own&"+query, ""); got != want {
+			t.Errorf("%s: got %s, want %s", query, got, want)
+		}
+	}
+	var other struct{ Next string }
+	page := admin.expect(t, 200, "GET", "/api/v1/dlq?queue=other&limit=1", "")
+	if err := json.Unmarshal([]byte(page), &other); err != nil {
+		t.Fatal(err)
+	}
+	byID := limited.expect(t, 200, "GET", "/api/v1/dlq?id="+other.Next, "")
+	if want := withoutQueues.expect(t, 200, "GET", "/api/v1/dlq", ""); byID != want {
+		t.Errorf("the ID of another queue's dead letter: got %s, want %s", byID, want)
+	}
+
+	for _, path := range []string{
+		"dlq?queue=%s", "resources/queues/%s/depth", "status/queues/%s", "resources/partitions?queue=%s",
+		"sinks/completeness?queue=%s",
+	} {
+		get := func(status int, queue string) string {
+			text := limited.expect(t, status, "GET", "/api/v1/"+fmt.Sprintf(path, queue), "")
+			return strings.ReplaceAll(text, queue, "Q")
+		}
+		get(200, "own")
+		if existing, missing := get(403, "other"), get(403, "missing"); existing != missing {
+			t.Errorf("%s shows that a queue exists: %s, against %s", path, existing, missing)
+		}
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/golang-jwt/jwt/v5"
+
 	"queen/broker/api"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
@@ -160,6 +162,51 @@ func TestCatalogErrors(t *testing.T) {
 	off, _ := openNode(t, t.TempDir())
 	checkIcebergError(t, identity{url: off.URL()}.expect(t, 404, "GET", tablesPath, ""), 404, "NotFoundException",
 		"QUEEN_S3_ICEBERG=true")
+}
+
+func TestLimitedTokenSeesOnlyTheTablesOfItsQueues(t *testing.T) {
+	n, reader, store := openCatalog(t)
+	token := signJWT(t, jwt.SigningMethodHS256, []byte(jwtSecret),
+		jwt.MapClaims{"role": "read-only", "queues": []string{"page-views", "user_*"}})
+	limited := identity{url: n.URL()}.with("Authorization: " + token)
+	publish := func(queue string) {
+		withRole(t, n, "write-only").expect(t, 201, "POST", "/api/v1/push",
+			`{"items":[{"queue":"`+queue+`","payload":1}]}`)
+		waitUntil(t, queue+" has a table", func() bool {
+			status, _ := reader.send(t, "HEAD", tablesPath+"/"+sinkstate.TableName(queue), "")
+			return status == 200
+		})
+	}
+
+	own := sinkstate.TableName("page-views")
+	publish("page-views")
+	limited.expect(t, 200, "GET", tablesPath+"/"+own, "")
+	limited.expect(t, 405, "POST", tablesPath+"/"+own, "")
+
+	// These queues have names, or tables, that resemble those of the token.
+	others := []string{"page_views", "Page.Views", "page.views", own, "user-events"}
+	look := func() string {
+		seen := limited.expect(t, 200, "GET", tablesPath, "")
+		seen += limited.expect(t, 404, "GET", tablesPath+"/user_events", "")
+		for _, queue := range others {
+			seen += limited.expect(t, 404, "GET", tablesPath+"/"+sinkstate.TableName(queue), "")
+		}
+		return seen
+	}
+	before := look()
+	if strings.Contains(before, "orders") || !strings.Contains(before, `"name":"`+own) ||
+		!strings.Contains(before, "is queen."+own) {
+		t.Errorf("want only the table %s, in the list and in a hint: %s", own, before)
+	}
+
+	for _, queue := range others {
+		publish(queue)
+	}
+	// An error of the bucket must not reveal a table either.
+	store.Script(fakes3.Rule{Op: "get", Key: "v1.metadata.json", Status: 403, Code: "AccessDenied"})
+	if after := look(); after != before {
+		t.Errorf("other queues have changed the responses from\n%s\nto\n%s", before, after)
+	}
 }
 
 func TestHungBucketDoesNotLetTheCatalogTakeAllConnections(t *testing.T) {

@@ -122,7 +122,7 @@ func TestSlowBucketGetsSmallerCompactedFiles(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Op: "get", Key: "*.parquet", Delay: maxMergeTime})
 		l.finishDay(maxPrefetch + 1)
 		l.waitForCompaction()
-		entry, _, err := l.s.tables.LoadTable(w.t.Context(), "orders")
+		entry, _, err := l.s.tables.LoadTable(w.t.Context(), "orders", nil)
 		if err != nil || entry.Published.Files != 3 {
 			w.t.Errorf("want a compacted file, the last object of its day, and one of the next day: %+v, %v",
 				entry, err)

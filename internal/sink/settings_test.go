@@ -472,7 +472,7 @@ func snapshots(r *settingsFixture) string {
 		r.broker.push("orders", "p", 1)
 	}
 	r.waitFor(time.Hour, "published", func() bool { return l.table().Version == 4 })
-	_, metadata, _ := l.s.tables.LoadTable(r.t.Context(), "orders")
+	_, metadata, _ := l.s.tables.LoadTable(r.t.Context(), "orders", nil)
 	return fmt.Sprint(strings.Count(string(metadata), `"manifest-list"`), " snapshots")
 }
 

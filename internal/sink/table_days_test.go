@@ -172,7 +172,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		w.checkTableClosed(3)
 		w.removeTableFiles("")
 		refusal := remove(true)
-		_, _, err := l.s.tables.LoadTable(w.t.Context(), "orders")
+		_, _, err := l.s.tables.LoadTable(w.t.Context(), "orders", nil)
 		if refusal != "" || err == nil || !strings.Contains(err.Error(), "--remove-table") {
 			t.Errorf("after a dry run: %q, %v", refusal, err)
 		}
@@ -181,7 +181,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		refusal = remove(false)
 		w.s3.ClearRules()
 		tables, _ := l.s.tables.Tables(w.t.Context())
-		_, _, err = l.s.tables.LoadTable(w.t.Context(), "orders")
+		_, _, err = l.s.tables.LoadTable(w.t.Context(), "orders", nil)
 		if refusal != "" || len(tables) > 0 || !errors.Is(err, sinkstate.ErrNoTable) {
 			t.Errorf("after the removal: %q, %+v, %v", refusal, tables, err)
 		}
@@ -196,7 +196,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		w.broker.push("orders", "p", 1)
 		w.broker.advanceClock(time.Minute)
 		l.waitForTable(4)
-		if _, _, err := l.s.tables.LoadTable(w.t.Context(), "orders"); err != nil {
+		if _, _, err := l.s.tables.LoadTable(w.t.Context(), "orders", nil); err != nil {
 			t.Errorf("the table of a new queue with that name: %v", err)
 		}
 	})

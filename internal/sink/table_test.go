@@ -184,11 +184,12 @@ func TestNextOwnerFinishesAVersion(t *testing.T) {
 
 				l := w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
 				defer l.stop()
-				if _, _, err := l.s.tables.LoadTable(w.t.Context(), "orders"); !errors.Is(err, sinkstate.ErrNoTable) {
+				_, _, err := l.s.tables.LoadTable(w.t.Context(), "orders", nil)
+				if !errors.Is(err, sinkstate.ErrNoTable) {
 					t.Errorf("the catalog before the takeover: %v", err)
 				}
 				l.waitForTable(5)
-				table, metadata, err := l.s.tables.LoadTable(w.t.Context(), "orders")
+				table, metadata, err := l.s.tables.LoadTable(w.t.Context(), "orders", nil)
 				if stored, _ := w.s3.Object(strings.TrimPrefix(table.MetadataLocation(), "s3://lake/")); err != nil ||
 					string(metadata) != string(stored) || table.Published.Version != 1 {
 					t.Errorf("the catalog has %+v: %v", table, err)

@@ -60,12 +60,14 @@ func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkstate.Table,
 }
 
 // LoadTable implements sinkadmin.Tables.
-func (m *Manager) LoadTable(ctx context.Context, tenant, name string) (sinkstate.Table, []byte, error) {
+func (m *Manager) LoadTable(
+	ctx context.Context, tenant, name string, visible func(queue string) bool,
+) (sinkstate.Table, []byte, error) {
 	tables, err := m.tablesOf(tenant)
 	if err != nil {
 		return sinkstate.Table{}, nil, err
 	}
-	return tables.LoadTable(ctx, name)
+	return tables.LoadTable(ctx, name, visible)
 }
 
 // DropDays implements sinkadmin.Tables.

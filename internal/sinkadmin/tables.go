@@ -43,7 +43,10 @@ type Tables interface {
 	Tables(ctx context.Context, tenant string) ([]sinkstate.Table, error)
 	// LoadTable returns a table and the JSON of its published metadata, or ErrNoTable. With that error,
 	// it returns the table that may have been meant, if any: for page_views, that of the queue page-views.
-	LoadTable(ctx context.Context, tenant, table string) (sinkstate.Table, []byte, error)
+	// The result is as if only the tables of the visible queues existed. With nil, all are visible.
+	LoadTable(
+		ctx context.Context, tenant, table string, visible func(queue string) bool,
+	) (sinkstate.Table, []byte, error)
 	// DropDays carries out a request that is valid. It fails with ErrNoTable if the request
 	// names a queue without a table; other failures are in the response.
 	DropDays(ctx context.Context, tenant string, req DropRequest) (DropResponse, error)

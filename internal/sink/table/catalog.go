@@ -59,34 +59,33 @@ func (s *Set) Tables(ctx context.Context) ([]sinkstate.Table, error) {
 	return s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: prefix, Limit: 1000}, true)
 }
 
-// readTable returns one table, or sinkstate.ErrNoTable.
-func (s *Set) readTable(ctx context.Context, name string) (sinkstate.Table, error) {
-	if !sinkstate.IsTableName(name) {
-		return sinkstate.Table{}, sinkstate.ErrNoTable
+// firstVisible returns the first table that op reads and whose queue is visible, or ErrNoTable.
+// The name of a table does not decide that: the pattern "page_*" matches the table of "page-views",
+// but not the queue.
+func (s *Set) firstVisible(ctx context.Context, op sinkapi.Op, visible func(string) bool) (sinkstate.Table, error) {
+	tables, err := s.readTables(ctx, op, false)
+	for _, table := range tables {
+		if visible == nil || visible(table.Queue) {
+			return table, nil
+		}
 	}
-	key := sinkstate.SinkTablesPrefix(s.env.Config.Name) + name
-	tables, err := s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetMany, Keys: []string{key}}, false)
-	if len(tables) == 0 {
-		return sinkstate.Table{}, cmp.Or(err, sinkstate.ErrNoTable)
-	}
-	return tables[0], nil
-}
-
-// similarTable returns a table that is named stem and a hash, or else the zero Table.
-func (s *Set) similarTable(ctx context.Context, stem string) sinkstate.Table {
-	prefix := sinkstate.SinkTablesPrefix(s.env.Config.Name) + stem + "__"
-	tables, err := s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: prefix, Limit: 4}, false)
-	if err != nil || len(tables) == 0 {
-		return sinkstate.Table{}
-	}
-	return tables[0]
+	return sinkstate.Table{}, cmp.Or(err, sinkstate.ErrNoTable)
 }
 
 // LoadTable is sinkadmin.Tables.LoadTable for this sink.
-func (s *Set) LoadTable(ctx context.Context, name string) (sinkstate.Table, []byte, error) {
-	table, err := s.readTable(ctx, name)
-	if errors.Is(err, sinkstate.ErrNoTable) && sinkstate.IsTableName(name) {
-		return s.similarTable(ctx, name), nil, err
+func (s *Set) LoadTable(
+	ctx context.Context, name string, visible func(queue string) bool,
+) (sinkstate.Table, []byte, error) {
+	if !sinkstate.IsTableName(name) {
+		return sinkstate.Table{}, nil, sinkstate.ErrNoTable
+	}
+
+	entryKey := sinkstate.SinkTablesPrefix(s.env.Config.Name) + name
+	table, err := s.firstVisible(ctx, sinkapi.Op{Kind: sinkapi.OpGetMany, Keys: []string{entryKey}}, visible)
+	if errors.Is(err, sinkstate.ErrNoTable) {
+		withHash := sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: entryKey + "__", Limit: 100}
+		similar, _ := s.firstVisible(ctx, withHash, visible) // only a hint
+		return similar, nil, err
 	}
 	if err != nil {
 		return table, nil, err

@@ -213,7 +213,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 	if err != nil {
 		return err
 	}
-	entry, metadata, err := g.LoadTable(ctx, name)
+	entry, metadata, err := g.LoadTable(ctx, name, nil)
 	if errors.Is(err, sinkstate.ErrNoTable) {
 		return nil // the table has just left the catalog
 	} else if err != nil {
