@@ -2,9 +2,12 @@ package service
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/google/uuid"
 
 	"queen/broker/command"
 	"queen/broker/service/quota"
@@ -51,33 +54,63 @@ func (stalledBroker) Propose(ctx context.Context, _ command.Kind, _ []byte) (any
 }
 
 func TestAbandonedProposalKeepsItsReservation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newService(t, func(o *Options) {
-			o.Broker = stalledBroker{Broker: o.Broker}
-			o.Quotas = quota.NewLimiter(o.Broker.State(), time.Now)
+	payload := []byte(`"` + strings.Repeat("x", 598) + `"`)
+	batch := Batch{Queue: "q", Partition: "0", Data: payload, Records: []RecordSize{{Payload: 600}}}
+	propose := func(call *Call) {
+		_ = call.ReserveStorage(600) // the next call's error shows that it has succeeded
+		_, _ = Propose[any](call.ctx, call, command.KindKV, nil)
+	}
+
+	for name, abandon := range map[string]func(*Call){
+		"a command":       propose,
+		"a Kafka produce": func(call *Call) { _, _ = call.PushBatches([]Batch{batch}) },
+		"a command whose response is streamed": func(call *Call) {
+			propose(call)
+			call.ReleaseStorage()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testAbandonedProposal(t, abandon) })
 		})
-		client := admin(record.DefaultTenant)
-		client.Quotas.StoredBytes = 1000
+	}
+}
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		call, err := s.Begin(ctx, client, Request{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := call.ReserveStorage(600); err != nil {
-			t.Fatal(err)
-		}
-		_, _ = Propose[any](ctx, call, command.KindKV, nil)
-		call.End()
-
-		next := begin(t, s, client)
-		if err := next.ReserveStorage(600); err == nil || AsError(err).Code != CodeRateLimited {
-			t.Errorf("while the command may still be applied: got %v, want rate_limited", err)
-		}
-		time.Sleep(abandonedHold + time.Second)
-		if err := next.ReserveStorage(600); err != nil {
-			t.Errorf("after the hold: %v", err)
-		}
+func testAbandonedProposal(t *testing.T, abandon func(*Call)) {
+	var stalled stalledBroker
+	s := newService(t, func(o *Options) {
+		stalled.Broker = o.Broker
+		o.Quotas = quota.NewLimiter(o.Broker.State(), time.Now)
 	})
+	client := admin(record.DefaultTenant)
+	first := Batch{Queue: "q", Partition: "0", Data: []byte("1"), Records: []RecordSize{{Payload: 1}}}
+	if _, err := begin(t, s, client).PushBatches([]Batch{first}); err != nil {
+		t.Fatal(err) // a push that creates a partition would not be cancelled
+	}
+	s.opts.Broker = stalled
+	stored, err := stalled.State().Storage(t.Context(), uuid.MustParse(record.DefaultTenant), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	client.Quotas.StoredBytes = stored.Total() + 1000
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	call, err := s.Begin(ctx, client, Request{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	abandon(call)
+	call.End()
+
+	next := begin(t, s, client)
+	if err := next.ReserveStorage(600); err == nil || AsError(err).Code != CodeRateLimited {
+		t.Errorf("while the command may still be applied: got %v, want rate_limited", err)
+	}
+	time.Sleep(abandonedHold + time.Second)
+	if err := next.ReserveStorage(600); err != nil {
+		t.Errorf("after the hold: %v", err)
+	}
+	if err := begin(t, s, client).ReserveStorage(600); err == nil {
+		t.Error("the reservation was released twice")
+	}
 }

@@ -206,11 +206,22 @@ func (u *quotaUse) reserve(ctx context.Context, n int64) error {
 }
 
 // endReservation releases the storage reservation, so that reserveStorage checks the quota again.
+// The bytes of an abandoned proposal stay reserved for abandonedHold.
 func (u *quotaUse) endReservation() {
-	if u != nil {
-		u.release()
-		u.reserved = 0
+	if u == nil {
+		return
 	}
+
+	tenant, n := u.tenant, u.reserved
+	switch {
+	case n == 0:
+	case u.abandoned:
+		time.AfterFunc(abandonedHold, func() { tenant.Release(n) })
+	default:
+		tenant.Release(n)
+	}
+	u.reserved = 0
+	u.abandoned = false
 }
 
 // finish releases the storage reservation. If the body broke off or was too large after
@@ -222,16 +233,8 @@ func (u *quotaUse) finish() {
 	if !u.bodyRead && u.bodyBytes > max(u.freeBytes, u.chargedBytes) {
 		u.tenant.ChargeBytes(u.limits, u.bodyBytes-u.chargedBytes)
 	}
-	switch {
-	case u.reserved == 0:
-	case u.abandoned:
-		time.AfterFunc(abandonedHold, u.release)
-	default:
-		u.release()
-	}
+	u.endReservation()
 }
-
-func (u *quotaUse) release() { u.tenant.Release(u.reserved) }
 
 // quotaError converts an error of package quota.
 func quotaError(err error) error {
