@@ -194,7 +194,9 @@ func FuzzBatch(f *testing.F) {
 		w.begin()
 		_ = decode(raw, func(i int32, m *envelope.Message) { // has succeeded above
 			produced = append(produced, describe(m))
-			w.add(int64(i), new(envelope.Read(m.AppendEnvelope(nil), &record.Header{Flags: record.FlagKafka})))
+			v, isJSON := envelope.ScanJSON(m.Value)
+			payload := m.AppendEnvelope(nil, v, isJSON)
+			w.add(int64(i), new(envelope.Read(payload, &record.Header{Flags: record.FlagKafka})))
 		})
 		err = decode(w.finish(), func(_ int32, m *envelope.Message) { fetched = append(fetched, describe(m)) })
 		if err != nil || !slices.Equal(fetched, produced) {
@@ -282,12 +284,13 @@ func FuzzEnvelope(f *testing.F) {
 			m.HeaderCount = 0
 		}
 
-		payload := m.AppendEnvelope(nil)
+		v, isJSON := envelope.ScanJSON(m.Value)
+		payload := m.AppendEnvelope(nil, v, isJSON)
 		if !json.Valid(payload) || !utf8.Valid(payload) || bytes.ContainsAny(payload, "\r\n") {
 			t.Fatalf("%q is not JSON on one line", payload)
 		}
-		if len(payload) > m.MaxEnvelopeSize() {
-			t.Errorf("%q has more than %d bytes", payload, m.MaxEnvelopeSize())
+		if bound := m.MaxEnvelopeSize(v, isJSON); len(payload) > bound {
+			t.Errorf("%q has more than %d bytes", payload, bound)
 		}
 
 		for _, flags := range []uint32{0, record.FlagKafka} {

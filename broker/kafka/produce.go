@@ -239,7 +239,8 @@ func (p *produceRequest) convertBatch(b *batch) error {
 }
 
 func (p *produceRequest) addRecord(b *batch, i int32, m *envelope.Message) (err error) {
-	size := dedup.MaxProducerID + m.MaxEnvelopeSize()
+	v, isJSON := envelope.ScanJSON(m.Value)
+	size := dedup.MaxProducerID + m.MaxEnvelopeSize(v, isJSON)
 	if len(p.data)+size > command.MaxEntry {
 		return errTooLarge
 	}
@@ -252,7 +253,7 @@ func (p *produceRequest) addRecord(b *batch, i int32, m *envelope.Message) (err 
 		p.data = dedup.AppendProducerID(p.data, b.header.ProducerID, b.header.ProducerEpoch, b.header.FirstSequence+i)
 	}
 	payload := len(p.data)
-	p.data = m.AppendEnvelope(p.data)
+	p.data = m.AppendEnvelope(p.data, v, isJSON)
 	b.end = len(p.data)
 
 	if b.isIdempotent() {

@@ -41,34 +41,43 @@ type Message struct {
 	HeaderCount int
 }
 
-// MaxEnvelopeSize returns an upper bound for the size of the envelope, in bytes.
-func (m *Message) MaxEnvelopeSize() int {
-	const fixed, perHeader, maxEscape = 128, 48, 6
-	size := fixed + perHeader*m.HeaderCount + maxEscape*len(m.Headers)
+// maxEscape is the size of the longest escape of a byte in a JSON string, such as \u001b.
+const maxEscape = 6
 
+// MaxEnvelopeSize returns an upper bound for the size of the envelope, in bytes. v and isJSON are
+// the results of ScanJSON(m.Value), which takes most of the time of a conversion.
+func (m *Message) MaxEnvelopeSize(v jsontext.Value, isJSON bool) int {
+	const fixed, perHeader = 128, 48
+	size := fixed + perHeader*m.HeaderCount + maxEscape*len(m.Headers) + maxStringSize(m.Key)
+
+	switch {
+	case !isJSON:
+		return size + maxStringSize(m.Value)
+	case needsText(v):
+		return size + maxStringSize(m.Value) + len(v.Text)
+	}
+	return size + maxStringSize(m.Value[len(v.Text):]) + len(v.Text)
+}
+
+// maxStringSize returns an upper bound for the size of b between the quotes that appendBytes writes.
+func maxStringSize(b []byte) int {
 	const small = 4 << 10 // measuring is slower, but does not reserve six times as much
-	for _, b := range [][]byte{m.Key, m.Value} {
-		switch {
-		case len(b) <= small:
-			size += maxEscape * len(b) // JSON has only escapes of two bytes, so its copy fits too
-		case IsText(b):
-			size += jsontext.LossyLen(b)
-		default:
-			size += base64.StdEncoding.EncodedLen(len(b))
-		}
+	switch {
+	case len(b) <= small:
+		return maxEscape * len(b)
+	case !IsText(b):
+		return base64.StdEncoding.EncodedLen(len(b))
 	}
 
-	if len(m.Value) > small {
-		v, isJSON := ScanJSON(m.Value)
-		if isJSON && needsText(v) {
-			size += len(v.Text)
-		}
+	size := len(b) + (maxEscape-1)*bytes.Count(b, []byte("\x1b"))
+	for _, escaped := range []byte("\"\\\t\n\r") {
+		size += bytes.Count(b, []byte{escaped})
 	}
 	return size
 }
 
-// AppendEnvelope appends the payload that stores m.
-func (m *Message) AppendEnvelope(dst []byte) []byte {
+// AppendEnvelope appends the payload that stores m. v and isJSON are as for MaxEnvelopeSize.
+func (m *Message) AppendEnvelope(dst []byte, v jsontext.Value, isJSON bool) []byte {
 	dst = strconv.AppendInt(append(dst, record.EnvelopePrefix...), m.Timestamp, 10)
 	dst = appendBytes(dst, `,"key`, m.Key)
 	if m.HeaderCount > 0 {
@@ -80,12 +89,11 @@ func (m *Message) AppendEnvelope(dst []byte) []byte {
 		}
 		dst[len(dst)-1] = ']'
 	}
-	return append(appendValue(dst, m.Value), '}')
+	return append(appendValue(dst, m.Value, v, isJSON), '}')
 }
 
 // appendValue appends the fields that store the value of a record.
-func appendValue(dst, value []byte) []byte {
-	v, isJSON := ScanJSON(value)
+func appendValue(dst, value []byte, v jsontext.Value, isJSON bool) []byte {
 	switch {
 	case !isJSON && IsText(value):
 		return appendBytes(dst, `,"text`, value)
@@ -165,7 +173,9 @@ func ScanJSON(value []byte) (v jsontext.Value, ok bool) {
 		return v, false
 	}
 	v, err := jsontext.Scan(value)
-	if err == nil && len(value) >= 2*jsontext.MaxDepth { // the envelope adds a level
+	mayBeDeepest := err == nil && len(value) >= 2*jsontext.MaxDepth &&
+		bytes.Count(value, []byte("["))+bytes.Count(value, []byte("{")) >= jsontext.MaxDepth
+	if mayBeDeepest { // the envelope adds a level
 		c := jsontext.NewCursor(slices.Concat([]byte("["), value, []byte("]")))
 		_, err = c.Value()
 	}
