@@ -209,7 +209,7 @@ func (c *conn) readPrefix() (key int16, size int, err error) {
 	return int16(binary.BigEndian.Uint16(prefix[4:])), int(binary.BigEndian.Uint32(prefix[:])) - 2, nil
 }
 
-func (c *conn) readRequest() (*request, error) {
+func (c *conn) readRequest() (_ *request, err error) {
 	key, size, err := c.readPrefix()
 	if err != nil {
 		return nil, err
@@ -225,6 +225,7 @@ func (c *conn) readRequest() (*request, error) {
 		ctx = c.open
 		limit = c.server.opts.MaxBody
 		memory = produceMemory(size)
+		defer func() { c.countClosed(err) }()
 	}
 
 	if size < 0 || size > limit {

@@ -65,6 +65,7 @@ func (c *conn) answerProduce(first *request) error {
 	for size := 0; ; {
 		p, err := c.convert(taken[len(taken)-1])
 		if err != nil {
+			c.countClosed(err)
 			invalid = err
 			break
 		}
@@ -109,7 +110,11 @@ func (c *conn) storeAndRespond(merged []*produceRequest) error {
 		}
 	}
 
-	if err := c.store(merged[0].call, batches, new(maxPushes)); err != nil {
+	err := c.store(merged[0].call, batches, new(maxPushes))
+	for _, p := range merged {
+		c.reportRefused(p)
+	}
+	if err != nil {
 		return err
 	}
 	c.recordDecoding(batches)
@@ -347,8 +352,6 @@ func (c *conn) respond(requests []*produceRequest) (err error) {
 		for i, b := range p.batches {
 			if b.failed() && p.acks == 0 {
 				// Such a producer reads no response, so it can only learn from a closed connection.
-				c.server.warn(p.call.Log(), "acks=0").Str("error", b.code.Message).Str("reason", b.text).
-					Msg("records of a Kafka producer with acks=0 were not stored")
 				err = b.code
 			}
 

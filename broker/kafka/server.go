@@ -35,6 +35,8 @@ type Options struct {
 	Schemas *schemaregistry.Registry
 	// PartialFetch is told of each Fetch from a queue that has partitions which Kafka cannot see.
 	PartialFetch func(record.QueueID)
+	// Refused is told of each refused batch of a producer, with one of RefusalCodes.
+	Refused func(code string)
 	// Cluster describes the nodes to the client of a connection.
 	Cluster func(net.Conn) (Cluster, error)
 	// LeaderTerm returns the raft term in which this node leads, or 0.

@@ -42,6 +42,7 @@ func (n *Node) serveKafka(svc *service.Service, verify func(token string) (servi
 		Log:        logline.Named(n.opts.Log, "kafka"),
 
 		PartialFetch: n.monitor.NotePartialFetch,
+		Refused:      n.newRefusalCounter(),
 	})
 	p.server = server
 	p.listener.evictsNewFirst = true
@@ -50,6 +51,20 @@ func (n *Node) serveKafka(svc *service.Service, verify func(token string) (servi
 		p.tls.NextProtos = nil
 	}
 	server.Start(p.secured())
+}
+
+// newRefusalCounter returns kafka.Options.Refused, and registers its metric.
+func (n *Node) newRefusalCounter() func(code string) {
+	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "queen_kafka_produce_refused_total",
+		Help: "Batches of Kafka producers that this node has refused, by Kafka's error code. Each retry counts. " +
+			"CONNECTION_CLOSED counts whole requests that were malformed, too large, or over a rate or memory limit.",
+	}, []string{"code"})
+	for _, code := range kafka.RefusalCodes() {
+		refused.WithLabelValues(code) // Prometheus sees no increase in the first sample of a series
+	}
+	n.portMetrics.MustRegister(refused)
+	return func(code string) { refused.WithLabelValues(code).Inc() }
 }
 
 func newSchemaRegistry(c config.SchemaRegistry, now func() time.Time) (*schemaregistry.Registry, error) {
