@@ -52,6 +52,8 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 		"Consumer lag: messages of a queue that a consumer group has not completed yet.")
 	seconds := newGauge("queen_consumer_lag_seconds",
 		"Consumer lag: the age in seconds of the oldest message that a consumer group has not completed yet.")
+	unknown := newGauge("queen_consumer_unknown_lag_partitions",
+		"Partitions in which a Kafka group has committed no offset. The group's other metrics leave them out.")
 	leased := newGauge("queen_consumer_leased_messages",
 		"Messages that the consumers of a group have popped and still hold under a consumer lease.")
 	stalled := newGauge("queen_consumer_stalled_seconds",
@@ -116,7 +118,9 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 			addSeries(seconds, labels, s.age(l.oldest))
 			addSeries(stalled, labels, s.age(status.StalledSince))
 			addSeries(missed, labels, float64(status.Missed.Messages))
-			if !id.Kafka {
+			if id.Kafka {
+				addSeries(unknown, labels, float64(len(status.Uncommitted)))
+			} else {
 				addSeries(leased, labels, float64(l.leased))
 			}
 			return nil
@@ -124,7 +128,7 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 		complete = complete && err == nil
 	}
 
-	return []*dto.MetricFamily{messages, seconds, leased, stalled, missed, deadLetters, diskBytes}, complete
+	return []*dto.MetricFamily{messages, seconds, unknown, leased, stalled, missed, deadLetters, diskBytes}, complete
 }
 
 // countKafkaGroups sets kafkaGroups of each queue, and reports whether it has found all groups.

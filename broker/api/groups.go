@@ -149,6 +149,9 @@ func (s *server) readKafkaOffsets(r *request, queue record.QueueID) (kafkaOffset
 		prefix := kafkastore.Subscription{Queue: queue, Group: names[i]}.Prefix()
 		err = reader.Scan(r.Context(), prefix, func(page []kafkastore.Offset) error {
 			for _, o := range page {
+				if !o.IsSet() {
+					continue
+				}
 				partition := strconv.Itoa(int(o.Partition))
 				offsets[partition] = append(offsets[partition], kafkaOffset{group: names[i], next: o.Offset})
 			}
@@ -213,6 +216,9 @@ type GroupInfo struct {
 	// MissedMessages counts the messages that retention removed before the group completed them.
 	MissedMessages int64   `json:"missedMessages"`
 	LastMissedAt   *string `json:"lastMissedAt"`
+	// PartitionsWithUnknownLag counts the partitions in which a Kafka group has committed no offset.
+	// They count for no other field.
+	PartitionsWithUnknownLag int `json:"partitionsWithUnknownLag,omitempty"`
 }
 
 // maxMembers limits how many leases are counted for a group, because a group may have a million.
@@ -270,6 +276,7 @@ func (s *server) groupInfo(r *request, queue *state.QueueConfig, id groups.ID) (
 	}
 	if id.Kafka {
 		info.PartitionCursors = partitions
+		info.PartitionsWithUnknownLag = len(status.Uncommitted)
 		return info, nil
 	}
 
@@ -311,14 +318,15 @@ type GroupDetail struct {
 	LastMissedAt   *string `json:"lastMissedAt"`
 }
 
-// GroupPartition is the position of a group in a partition.
+// GroupPartition is the position of a group in a partition. TotalConsumed, OffsetLag and
+// TimeLagSeconds are null if a Kafka group has committed no offset there.
 type GroupPartition struct {
 	Partition      Text    `json:"partition"`
 	WorkerID       *string `json:"workerId"`       // always null
 	LastConsumedAt *string `json:"lastConsumedAt"` // always null
-	TotalConsumed  int64   `json:"totalConsumed"`  // the next offset
-	OffsetLag      int64   `json:"offsetLag"`
-	TimeLagSeconds int64   `json:"timeLagSeconds"`
+	TotalConsumed  *int64  `json:"totalConsumed"`  // the next offset
+	OffsetLag      *int64  `json:"offsetLag"`
+	TimeLagSeconds *int64  `json:"timeLagSeconds"`
 	LeaseActive    bool    `json:"leaseActive"`
 }
 
@@ -375,12 +383,15 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 			func(p state.Partition, progress consume.Progress) error {
 				return list.add(GroupPartition{
 					Partition:      Text(p.Name),
-					TotalConsumed:  progress.Next,
-					OffsetLag:      p.Next - progress.Next,
-					TimeLagSeconds: int64(s.age(progress.Head)),
+					TotalConsumed:  new(progress.Next),
+					OffsetLag:      new(p.Next - progress.Next),
+					TimeLagSeconds: new(int64(s.age(progress.Head))),
 					LeaseActive:    progress.Leased() > 0,
 				})
 			})
+		for i := 0; i < len(status.Uncommitted) && err == nil; i++ {
+			err = list.add(GroupPartition{Partition: Text(status.Uncommitted[i].Name)})
+		}
 
 		detail.MissedMessages = status.Missed.Messages
 		detail.LastMissedAt = optionalTime(status.Missed.Last)
@@ -460,12 +471,13 @@ type DepthResponse struct {
 	OldestUncompleted *Backlog `json:"oldestUncompleted"`
 }
 
-// PartitionDepth is one partition of a DepthResponse.
+// PartitionDepth is one partition of a DepthResponse. Pending and Ready are null if a Kafka group has
+// committed no offset there. The sums of the DepthResponse leave such a partition out.
 type PartitionDepth struct {
-	Partition  Text  `json:"partition"`
-	Pending    int64 `json:"pending"`
-	Processing int64 `json:"processing"`
-	Ready      int64 `json:"ready"`
+	Partition  Text   `json:"partition"`
+	Pending    *int64 `json:"pending"`
+	Processing int64  `json:"processing"`
+	Ready      *int64 `json:"ready"`
 }
 
 // Backlog is the oldest message of a queue that some group has not completed.
@@ -540,16 +552,20 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 	}
 
 	var sum lag
-	_, err = s.groupReader(r).Scan(r.Context(), queue, id, func(p state.Partition, progress consume.Progress) error {
+	reader := s.groupReader(r)
+	status, err := reader.Scan(r.Context(), queue, id, func(p state.Partition, progress consume.Progress) error {
 		before := sum
 		sum.add(p, progress)
 		return list.add(PartitionDepth{
 			Partition:  Text(p.Name),
-			Pending:    sum.open - before.open,
+			Pending:    new(sum.open - before.open),
 			Processing: sum.leased - before.leased,
-			Ready:      sum.ready - before.ready,
+			Ready:      new(sum.ready - before.ready),
 		})
 	})
+	for i := 0; i < len(status.Uncommitted) && err == nil; i++ {
+		err = list.add(PartitionDepth{Partition: Text(status.Uncommitted[i].Name)})
+	}
 
 	resp.Pending, resp.Processing, resp.Ready = sum.open, sum.leased, sum.ready
 	resp.PartitionsPending, resp.PartitionsReady = sum.openPartitions, sum.readyPartitions

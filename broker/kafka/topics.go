@@ -106,34 +106,13 @@ func readTopic(rd *state.Reader, tenant [16]byte, name string) topic {
 		return t
 	}
 
-	numbered, end := numberedPartitions(rd, q)
-	t.partitions = max(q.Topic.Partitions, end, defaultPartitions)
-	t.numbered = numbered
-	t.hidden = rd.PartitionCount(q.ID) - numbered
+	t.partitions = max(q.Topic.Partitions, defaultPartitions)
+	kafkastore.EachPartition(rd, q.ID, func(number int32, _ state.Partition) {
+		t.numbered++
+		t.partitions = max(t.partitions, number+1)
+	})
+	t.hidden = rd.PartitionCount(q.ID) - t.numbered
 	return t
-}
-
-// numberedPartitions counts the partitions of a queue whose names are numbers below maxPartitions.
-// end is 1 more than the highest of these numbers, or 0. At most maxPartitions names are looked at.
-func numberedPartitions(rd *state.Reader, q *state.QueueConfig) (count int, end int32) {
-	if rd.PartitionCount(q.ID) > maxPartitions {
-		for n := range int32(maxPartitions) {
-			if _, ok := rd.Partition(q.ID, partitionName(n)); ok {
-				count++
-				end = n + 1
-			}
-		}
-		return count, end
-	}
-
-	for i := range rd.PartitionCount(q.ID) {
-		n, visible := kafkastore.PartitionNumber(rd.PartitionAt(q.ID, i).Name)
-		if visible {
-			count++
-			end = max(end, n+1)
-		}
-	}
-	return count, end
 }
 
 // asTopic returns the command that makes a queue a topic with the default configs. version is that of the

@@ -117,12 +117,12 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 
 		t := terminal.NewTable(w, "GROUP", "PROTOCOL", "QUEUE", "STATE", "LEASES", "LAG", "OLDEST", "MISSED")
 		shown, omitted := shorten(cmd, groups, func(g api.GroupInfo) bool {
-			return g.TotalLag > 0 || g.MissedMessages > 0
+			return g.TotalLag > 0 || g.PartitionsWithUnknownLag > 0 || g.MissedMessages > 0
 		})
 		for _, g := range shown {
 			age := time.Duration(g.MaxTimeLag) * time.Second
 			t.Row(g.Name, g.Protocol, g.QueueName, g.State, leaseCell(g.Protocol, g.Members),
-				g.TotalLag, age, g.MissedMessages)
+				lagCell(g.TotalLag, g.PartitionsWithUnknownLag), age, g.MissedMessages)
 		}
 		t.Flush()
 		printOmitted(w, omitted, "groups", "with lag or missed messages")
@@ -134,6 +134,14 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 }
 
 func groupPath(group string) string { return groupsPath + "/" + url.PathEscape(group) }
+
+// lagCell returns the lag of a group whose lag is unknown in some number of partitions.
+func lagCell(lag int64, unknownPartitions int) string {
+	if unknownPartitions > 0 {
+		return fmt.Sprint(lag, " + unknown")
+	}
+	return fmt.Sprint(lag)
+}
 
 // leaseCell returns the value for a column about leases, which a Kafka group does not have.
 func leaseCell(protocol string, value any) any {
@@ -188,12 +196,19 @@ func printPositions(cmd *cobra.Command, w io.Writer, queues map[string]api.Group
 	}
 
 	var rows []row
+	hasUnknown := false
 	for _, queue := range slices.Sorted(maps.Keys(queues)) {
 		for _, p := range queues[queue].Partitions {
-			age := time.Duration(p.TimeLagSeconds) * time.Second
+			if p.TotalConsumed == nil || p.OffsetLag == nil || p.TimeLagSeconds == nil {
+				rows = append(rows, row{cells: []any{queue, p.Partition, "-", "unknown", "-", "-"}, lags: true})
+				hasUnknown = true
+				continue
+			}
+
+			age := time.Duration(*p.TimeLagSeconds) * time.Second
 			leased := leaseCell(queues[queue].Protocol, p.LeaseActive)
-			cells := []any{queue, p.Partition, p.TotalConsumed, p.OffsetLag, age, leased}
-			rows = append(rows, row{cells: cells, lags: p.OffsetLag > 0})
+			cells := []any{queue, p.Partition, *p.TotalConsumed, *p.OffsetLag, age, leased}
+			rows = append(rows, row{cells: cells, lags: *p.OffsetLag > 0})
 		}
 	}
 
@@ -204,6 +219,9 @@ func printPositions(cmd *cobra.Command, w io.Writer, queues map[string]api.Group
 	}
 	t.Flush()
 	printOmitted(w, omitted, "partitions", "with lag")
+	if hasUnknown {
+		fmt.Fprintln(w, "\nthe lag is unknown where the group has committed no offset")
+	}
 }
 
 // groupFlags are the flags of the commands for one group.

@@ -78,4 +78,8 @@ func TestGroupCommandsShowAKafkaGroupAndNameTheToolThatChangesIt(t *testing.T) {
 	sh.expect(exitOK, "group describe g --protocol kafka", "q 0 1 2")
 	sh.expect(exitOK, "group seek g --to start --yes", "a Kafka group has the same name, and was not changed")
 	sh.expect(exitOK, "group delete g --yes", "a Kafka group has the same name, and was not changed")
+
+	sh.run(exitOK, "1\n2\n3\n", "push q -p 1")
+	sh.expect(exitOK, "group list", "g kafka q Stable - 2 + unknown")
+	sh.expect(exitOK, "group describe g", "q 0 1 2", "q 1 - unknown - -", "has committed no offset")
 }

@@ -288,7 +288,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 		var consumerLag, window, throughput, lag, owner string
 		state := "not mirrored"
 		if q.Slowest != nil {
-			consumerLag = fmt.Sprint(q.Slowest.Lag)
+			consumerLag = lagCell(q.Slowest.Lag, q.Slowest.PartitionsWithUnknownLag)
 		}
 
 		if m := q.Mirror; m != nil {

@@ -4065,6 +4065,9 @@ components:
         name: {type: string}
         partitionCursors: {type: integer}
         partitionsWithLag: {type: integer}
+        partitionsWithUnknownLag:
+          description: PartitionsWithUnknownLag counts the partitions in which a Kafka group has committed no offset. They count for no other field.
+          type: integer
         protocol: {description: queen or kafka, type: string}
         queueName: {type: string}
         state: {description: 'Lagging, Missed (within the last hour) or Stable', type: string}
@@ -4082,7 +4085,7 @@ components:
       required: [count]
       properties: {count: {type: integer}, names: {type: array, items: {type: string}}}
     api.GroupPartition:
-      description: GroupPartition is the position of a group in a partition.
+      description: GroupPartition is the position of a group in a partition. TotalConsumed, OffsetLag and TimeLagSeconds are null if a Kafka group has committed no offset there.
       type: object
       required:
         - partition
@@ -4095,10 +4098,10 @@ components:
       properties:
         lastConsumedAt: {description: always null, type: [string, "null"]}
         leaseActive: {type: boolean}
-        offsetLag: {type: integer, format: int64}
+        offsetLag: {type: [integer, "null"], format: int64}
         partition: {type: string}
-        timeLagSeconds: {type: integer, format: int64}
-        totalConsumed: {description: the next offset, type: integer, format: int64}
+        timeLagSeconds: {type: [integer, "null"], format: int64}
+        totalConsumed: {description: the next offset, type: [integer, "null"], format: int64}
         workerId: {description: always null, type: [string, "null"]}
     api.HealthResponse:
       description: HealthResponse is the body of GET /health.
@@ -4422,14 +4425,14 @@ components:
         processing: {type: integer, format: int64}
         queue: {type: string}
     api.PartitionDepth:
-      description: PartitionDepth is one partition of a DepthResponse.
+      description: PartitionDepth is one partition of a DepthResponse. Pending and Ready are null if a Kafka group has committed no offset there. The sums of the DepthResponse leave such a partition out.
       type: object
       required: [partition, pending, processing, ready]
       properties:
         partition: {type: string}
-        pending: {type: integer, format: int64}
+        pending: {type: [integer, "null"], format: int64}
         processing: {type: integer, format: int64}
-        ready: {type: integer, format: int64}
+        ready: {type: [integer, "null"], format: int64}
     api.PartitionInfo:
       description: PartitionInfo is one partition of a QueueDetailResponse.
       type: object
@@ -4985,6 +4988,9 @@ components:
           format: int64
         missedRecently: {description: Missed has risen within the last hour, type: boolean}
         name: {type: string}
+        partitionsWithUnknownLag:
+          description: PartitionsWithUnknownLag counts the partitions in which a Kafka group has committed no offset. They count for no other field.
+          type: integer
         stalledSeconds:
           description: StalledSeconds is how long the group has had messages waiting without completing any.
           type: number
@@ -5012,6 +5018,9 @@ components:
           type: integer
           format: int64
         lagSeconds: {description: age of the oldest such message, type: number}
+        lagUnknown:
+          description: LagUnknown says that a Kafka group has committed no offset here. Only Name and End are then set.
+          type: boolean
         leased: {type: integer, format: int64}
         name: {type: string}
         next:

@@ -74,6 +74,9 @@ type Group struct {
 	// Missed counts the messages that retention removed before the group had completed them.
 	Missed         int64 `json:"missed"`
 	MissedRecently bool  `json:"missedRecently"` // Missed has risen within the last hour
+	// PartitionsWithUnknownLag counts the partitions in which a Kafka group has committed no offset.
+	// They count for no other field.
+	PartitionsWithUnknownLag int `json:"partitionsWithUnknownLag,omitempty"`
 }
 
 // GroupDetail is the body of GET group: a consumer group, and one page of its partitions.
@@ -92,6 +95,8 @@ type GroupPartition struct {
 	Leased     int64   `json:"leased"`
 	Next       int64   `json:"next"` // the lowest offset that the group has not completed
 	End        int64   `json:"end"`  // the offset that the next push will get
+	// LagUnknown says that a Kafka group has committed no offset here. Only Name and End are then set.
+	LagUnknown bool `json:"lagUnknown,omitempty"`
 }
 
 // QueueDetail is the body of GET queue.

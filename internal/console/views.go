@@ -374,6 +374,14 @@ func (c *Console) measureGroup(
 	}
 
 	status, err := c.groupReader(q).Scan(ctx, q, groups.ID{Name: g.Name, Kafka: g.Kafka}, add)
+	g.PartitionsWithUnknownLag = len(status.Uncommitted)
+	for _, p := range status.Uncommitted {
+		messages += p.Next - p.Start
+		if visit != nil {
+			visit(GroupPartition{Name: p.Name, End: p.Next, LagUnknown: true})
+		}
+	}
+
 	stalled := health.StalledFor(status.StalledSince, now)
 	g.StalledSeconds = stalled.Round(time.Millisecond).Seconds()
 	g.Stuck = stalled >= health.StuckAfter

@@ -111,6 +111,7 @@ func (f *groupFindings) checkKafkaGroup(
 		}
 		return nil
 	})
+	visited += len(status.Uncommitted)
 	s.since = status.StalledSince
 	if err == nil { // a log that cannot be read is reported as damage
 		f.stuck = stuckGroupProblem(queue.Name, id, s, now)

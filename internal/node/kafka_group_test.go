@@ -293,6 +293,51 @@ func TestKafkaGroupLagShowsInTheConsoleAndTheMetrics(t *testing.T) {
 	}
 }
 
+func TestPartitionWithoutACommitIsListedWithUnknownLag(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	c.mustCreate("events", 3) // partition 2 is never written
+	c.produce("events", plainBatch("a"))
+	c.roundTrip(produceRequest("events", 1, encodeBatch(plainBatch("a", "b", "c"))))
+	operator := identity{url: n.URL()}
+	operator.expect(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"events","partition":"hidden","payload":1}]}`)
+	c.commit("billing", "events", 1)
+
+	expect := func(path string, texts ...string) {
+		t.Helper()
+		got := operator.expect(t, 200, "GET", path, "")
+		for _, want := range texts {
+			if !strings.Contains(got, want) {
+				t.Errorf("%s: no %s in %.1000s", path, want, got)
+			}
+		}
+	}
+	commitInPartition1 := func(offset int64) {
+		request := commitRequest("billing", "events", offset)
+		request.Topics[0].Partitions[0].Partition = 1
+		c.expect("the commit", c.sendCommit(request), "ok")
+	}
+
+	const labels = `{group="billing",protocol="kafka",queue="events"} `
+	for range 2 {
+		expect("/api/v1/consumer-groups", `"partitionsWithUnknownLag":1`, `"totalLag":0,`, `"Stable"`)
+		expect("/api/v1/consumer-groups/billing", `{"partition":"1","workerId":null,"lastConsumedAt":null,`+
+			`"totalConsumed":null,"offsetLag":null,"timeLagSeconds":null,"leaseActive":false}]`)
+		expect("/api/v1/consumer-groups/lagging?minLagSeconds=0", "[]")
+		expect("/api/v1/resources/queues/events/depth?group=billing",
+			`{"partition":"1","pending":null,"processing":0,"ready":null}],"pending":0,`)
+		expect("/api/v1/console/group?queue=events&group=billing&kafka=true",
+			`"partitionsWithUnknownLag":1`, `"stalledSeconds":0,`, `"total":2`, `"end":3,"lagUnknown":true`)
+		expect("/metrics/prometheus",
+			"queen_consumer_unknown_lag_partitions"+labels+"1\n", "queen_consumer_stalled_seconds"+labels+"0\n")
+		commitInPartition1(-1) // means "no offset"
+	}
+
+	commitInPartition1(1)
+	expect("/api/v1/consumer-groups", `"partitionsWithLag":1,"totalLag":2,`)
+	expect("/metrics/prometheus", "queen_consumer_unknown_lag_partitions"+labels+"0\n")
+}
+
 func TestGroupRoutesShowAKafkaGroupAndRefuseToChangeIt(t *testing.T) {
 	t.Parallel()
 	n, c := openKafka(t)

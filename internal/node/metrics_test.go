@@ -21,7 +21,8 @@ var update = flag.Bool("update", false, "write the table of metrics in docs/refe
 
 // TestDocMetrics checks that the table in docs/reference/metrics.md lists the metrics of a node.
 func TestDocMetrics(t *testing.T) {
-	n, _ := openNode(t, t.TempDir())
+	n, kafka := openKafka(t)
+	kafka.commit("g", "orders", 0)
 	err := n.broker.RegisterSink(t.Context(), record.DefaultTenant, sinkapi.SinkSpec{Name: "default", All: true})
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +41,7 @@ func TestDocMetrics(t *testing.T) {
 	optional := append(startRegistry(t), kafkaOn, "QUEEN_TLS_CERT="+cert, "QUEEN_TLS_KEY="+key)
 	secured, _ := openNode(t, t.TempDir(), optional...)
 	for line := range strings.Lines(getOverTLS(t, secured.URL()+"/metrics/prometheus")) {
-		if strings.Contains(line, "queen_tls_") || strings.Contains(line, "queen_kafka_") {
+		if strings.Contains(line, "queen_tls_") || strings.Contains(line, "queen_kafka_values_") {
 			scrape += line
 		}
 	}

@@ -48,6 +48,14 @@ func TestKafkaGroupShowsItsLag(t *testing.T) {
 	p.expect("#partitions tbody", `^0 37 .* 1 38`)
 	p.waitFor(`document.querySelector("#seek") === null`) // it would move the Queen group
 	p.screenshot("kafka-group")
+
+	member.Close()
+	if err := b.Push(harness.Item{Queue: "orders", Partition: "1", Payload: "1"}); err != nil {
+		t.Fatal(err)
+	}
+	p.expect("#partitions tbody", `^0 37 .* 1 38 1 unknown – – 1$`)
+	p.activate("Groups")
+	p.expect("#groups tbody", `^billing orders Kafka \S+ 37 \+ unknown `)
 }
 
 func TestKafkaRecordShowsKeyValueAndHeaders(t *testing.T) {

@@ -46,10 +46,10 @@ func (sim *simulation) checkMissedMessages(ctx context.Context, g generator) {
 		}
 		missed, pushed = queues[missedQueue].MissedMessages, 0
 		for _, p := range queues[missedQueue].Partitions {
-			pushed += p.TotalConsumed + p.OffsetLag
+			pushed += *p.TotalConsumed + *p.OffsetLag
 		}
 		return !slices.ContainsFunc(queues[missedQueue].Partitions,
-			func(p api.GroupPartition) bool { return p.OffsetLag > 0 }) && missed >= pushed
+			func(p api.GroupPartition) bool { return *p.OffsetLag > 0 }) && missed >= pushed
 	})
 	if !ok || missed != pushed {
 		sim.fail("a group has completed none of %d messages, but has missed %d", pushed, missed)

@@ -67,10 +67,14 @@ func (p Position) find(rd *state.Reader) state.Partition {
 	return partition
 }
 
+// IsSet reports whether the group has a position. A negative offset is Kafka's way to say that it
+// has none.
+func (o Offset) IsSet() bool { return o.Offset >= 0 }
+
 // removedBelow returns how many records lie between the offset and start, below which retention has
-// removed all records. A negative offset is Kafka's way to say that there is no position.
+// removed all records.
 func (o Offset) removedBelow(start int64) int64 {
-	if o.Offset < 0 || o.Offset >= start {
+	if !o.IsSet() || o.Offset >= start {
 		return 0
 	}
 	return start - o.Offset
@@ -95,7 +99,7 @@ type Summary struct {
 func (s *Summary) add(o Offset, p state.Partition, now record.Micros) {
 	s.Offsets++
 	s.Passed += min(max(o.Offset, 0), p.Next)
-	s.HasBacklog = s.HasBacklog || o.next(p) < p.Next
+	s.HasBacklog = s.HasBacklog || (o.IsSet() && o.next(p) < p.Next)
 	s.LastProgress = max(s.LastProgress, o.Since)
 	removed := o.removedBelow(p.Start)
 	s.Missed.Messages += o.Missed + removed

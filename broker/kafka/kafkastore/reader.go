@@ -2,6 +2,7 @@ package kafkastore
 
 import (
 	"context"
+	"strconv"
 	"strings"
 
 	"queen/broker/segment"
@@ -156,13 +157,36 @@ func (r Reader) Summarize(ctx context.Context, s Subscription) (summary Summary,
 	return summary, err
 }
 
+// EachPartition visits the partitions of a queue that have been written, and that Kafka clients can
+// see. It looks at no more than MaxPartitions names.
+func EachPartition(rd *state.Reader, queue record.QueueID, visit func(number int32, p state.Partition)) {
+	if rd.PartitionCount(queue) > MaxPartitions {
+		for n := range MaxPartitions {
+			p, exists := rd.Partition(queue, strconv.Itoa(n))
+			if exists {
+				visit(int32(n), p)
+			}
+		}
+		return
+	}
+
+	for i := range rd.PartitionCount(queue) {
+		p := rd.PartitionAt(queue, i)
+		n, visible := PartitionNumber(p.Name)
+		if visible {
+			visit(n, p)
+		}
+	}
+}
+
 // ScanProgress is like state.State.ScanProgress, for a Kafka group, and also returns what Summarize
 // would. A Progress has no lease, and its StalledSince ignores Summary.LastProgress, which is known
-// only at the end. As in Kafka's tools, a partition without a committed offset is left out, because
-// the group may not want to read that partition.
+// only at the end. A partition without a committed offset has no Progress. It is not visited, but
+// returned in uncommitted, if it has been written.
 func (r Reader) ScanProgress(
 	ctx context.Context, s Subscription, visit func(state.Partition, consume.Progress) error,
-) (summary Summary, err error) {
+) (summary Summary, uncommitted []state.Partition, err error) {
+	committed := map[int32]bool{}
 	err = r.Scan(ctx, s.Prefix(), func(page []Offset) error {
 		for i := range page {
 			page[i].Metadata = "" // may be large, and no budget covers the wait for a turn
@@ -179,11 +203,29 @@ func (r Reader) ScanProgress(
 
 		for i := 0; i < len(page) && err == nil; i++ {
 			summary.add(page[i], partitions[i], r.State.Now())
-			err = visit(partitions[i], progress[i])
+			if page[i].IsSet() {
+				committed[page[i].Partition] = true
+				err = visit(partitions[i], progress[i])
+			}
 		}
 		return err
 	})
-	return summary, err
+	if err != nil {
+		return summary, nil, err
+	}
+
+	err = r.State.Read(func(rd *state.Reader) error {
+		if _, exists := rd.QueueByID(s.Queue); !exists {
+			return nil
+		}
+		EachPartition(rd, s.Queue, func(number int32, p state.Partition) {
+			if !committed[number] {
+				uncommitted = append(uncommitted, p)
+			}
+		})
+		return nil
+	})
+	return summary, uncommitted, err
 }
 
 // measure compares an offset with its partition.

@@ -27,6 +27,10 @@ type Status struct {
 	// any. It is 0 if no message waits, and may be in the future (consume.Progress.StalledSince).
 	StalledSince record.Micros
 	Missed       consume.Missed
+	// Uncommitted has the partitions, at most 1,024, in which a Kafka group has committed no offset.
+	// Its lag there is unknown: the group may be reading them, or skip them on purpose. So they do not
+	// count for StalledSince.
+	Uncommitted []state.Partition
 }
 
 // Reader reads groups from a node's applied state. It works in pages, and each page waits for a turn
@@ -101,11 +105,12 @@ func (r Reader) Scan(
 
 	if id.Kafka {
 		sub := kafkastore.Subscription{Queue: queue.ID, Group: id.Name}
-		summary, err := r.Offsets(queue.Tenant).ScanProgress(ctx, sub, add)
+		summary, uncommitted, err := r.Offsets(queue.Tenant).ScanProgress(ctx, sub, add)
 		if status.StalledSince != 0 {
 			status.StalledSince = max(status.StalledSince, summary.LastProgress)
 		}
 		status.Missed = summary.Missed
+		status.Uncommitted = uncommitted
 		return status, err
 	}
 

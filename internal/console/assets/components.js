@@ -76,10 +76,10 @@ export const StuckBadge = ({ group }) =>
 export const MissedBadge = ({ group }) =>
   group.missedRecently && html`<${Badge} tone="warning">Missed ${format.plural(group.missed, "message")}<//>`;
 
-// GroupLag shows the consumer lag of a queue's slowest group. A lag above 0 links to that group.
+// GroupLag shows the consumer lag of a queue's slowest group. Any lag but 0 links to that group.
 export function GroupLag({ queue: { name, slowest }, tenant }) {
-  const text = format.count(slowest?.lag);
-  if (!slowest?.lag) return text;
+  const text = format.lag(slowest?.lag, slowest);
+  if (!slowest?.lag && !slowest?.partitionsWithUnknownLag) return text;
   return html`<${GroupLink} queue=${name} group=${slowest.name} kafka=${slowest.kafka} tenant=${tenant}>${text}<//>`;
 }
 

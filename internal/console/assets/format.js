@@ -4,6 +4,9 @@ const orDash = (format) => (value) => (value == null || value === "" ? "–" : f
 
 export const count = orDash((n) => n.toLocaleString("en-US"));
 
+// lag is the lag of a group. A Kafka group's lag is unknown in partitions without a committed offset.
+export const lag = (n, group) => count(n) + (group?.partitionsWithUnknownLag ? " + unknown" : "");
+
 export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
 
 export const compact = orDash((n) =>

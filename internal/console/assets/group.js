@@ -36,10 +36,10 @@ export function GroupPage({ params }) {
   }
   const columns = [
     { label: "Partition", key: "name", wide: true, cell: partitionCell },
-    { label: "Lag", key: "lag", numeric: true, cell: (p) => format.count(p.lag) },
+    { label: "Lag", key: "lag", numeric: true, cell: (p) => (p.lagUnknown ? "unknown" : format.count(p.lag)) },
     { label: "Oldest", key: "oldest", numeric: true, cell: (p) => format.duration(p.lag ? p.lagSeconds : null) },
     !kafka && { label: "Leased", key: "leased", numeric: true, cell: (p) => format.count(p.leased) },
-    { label: "Next offset", key: "next", numeric: true, cell: (p) => p.next },
+    { label: "Next offset", key: "next", numeric: true, cell: (p) => (p.lagUnknown ? "–" : p.next) },
     { label: "End offset", key: "end", numeric: true, cell: (p) => p.end },
   ].filter(Boolean);
   const g = data.group;
@@ -49,7 +49,7 @@ export function GroupPage({ params }) {
     ${moved?.removed && html`<div class="card"><div class="body"><${Removed} ...${moved.removed[0]} /></div></div>`}
     <${Tiles}
       items=${[
-        ["Consumer lag", format.count(g.lag)],
+        ["Consumer lag", format.lag(g.lag, g)],
         ["Oldest", format.duration(g.lag ? g.lagSeconds : null)],
         !kafka && ["Leased", format.count(g.leased)],
         ["Missed", format.count(g.missed)],
@@ -59,6 +59,8 @@ export function GroupPage({ params }) {
       ${data.partitions.length > 0
         ? html`<${Table} columns=${columns} rows=${data.partitions} rowKey=${(p) => p.name} ...${list.table} />`
         : html`<${Empty}>${params.search ? "No partition matches the search." : "There are no partitions here."}<//>`}
+      ${g.partitionsWithUnknownLag > 0 &&
+      html`<p class="body muted">The lag is unknown where the group has committed no offset.</p>`}
       <${OffsetPager} total=${data.total} maxOffset=${MAX_OFFSET} ...${list.pager} />
     <//>
     ${hasActions && html`<${Seek} queue=${queue} group=${group} onDone=${setMoved} />`}

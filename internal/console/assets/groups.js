@@ -24,7 +24,7 @@ const COLUMNS = [
     // To a Kafka user, Stable would mean that consumers are connected.
     cell: (g) => (g.state === "Stable" ? "–" : html`<${Badge} tone="warning">${g.state}<//>`),
   },
-  numberColumn("Lag", (g) => g.totalLag),
+  { ...numberColumn("Lag", (g) => g.totalLag), cell: (g) => format.lag(g.totalLag, g) },
   numberColumn("Oldest", (g) => (g.totalLag ? g.maxTimeLag : null), format.duration),
   numberColumn("Missed", (g) => g.missedMessages),
 ];

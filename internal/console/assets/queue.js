@@ -202,7 +202,7 @@ function ConsumersTab({ queue, tenant, data: { groups, queue: { groupCount: tota
         <${StuckBadge} group=${g} /> <${MissedBadge} group=${g} />
       `,
     },
-    numberColumn("Lag", (g) => g.lag),
+    { ...numberColumn("Lag", (g) => g.lag), cell: (g) => format.lag(g.lag, g) },
     numberColumn("Oldest", (g) => (g.lag ? g.lagSeconds : null), format.duration),
     numberColumn("Leased", (g) => (g.kafka ? null : g.leased)),
   ];
