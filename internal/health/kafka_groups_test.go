@@ -158,3 +158,13 @@ func TestConsumeRateCountsKafkaCommits(t *testing.T) {
 		}
 	})
 }
+
+func TestPartitionWithoutACommitDoesNotMakeAKafkaGroupStuck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		n.push("q", 2)
+		n.commit("q", "first-only", 1, 1)
+		n.commit("q", "no-position", 2, -1)
+		n.expectProblems(2*StuckAfter, "")
+	})
+}
