@@ -138,7 +138,7 @@ func (s *server) resolveCursor(r *request, items []*ackItem) (inLease bool, err 
 
 // otherQueueError denies the use of a partition or a lease, without revealing the name of its queue.
 func otherQueueError(what string) error {
-	return ForbiddenError(what + " belongs to a queue that the token's claim queues does not include")
+	return ForbiddenError(what + " belongs to a queue that the token's list of queues does not include")
 }
 
 // authorizeLeases fails if a lease is in a queue that the caller may not use.

@@ -172,5 +172,6 @@ func (h groupHandle) authorizeTopic(call *service.Call, topic string) error {
 		return nil
 	}
 	return service.NewError(service.CodeForbidden, fmt.Sprintf("group %q reads %.255q, which the token's "+
-		"claim queues does not include: add it, delete the group's offsets there, or use another group", h.name, topic))
+		"list of queues does not include: add it, delete the group's offsets there, or use another group",
+		h.name, topic))
 }

@@ -130,7 +130,7 @@ func (c *Call) RequireIn(level Access, queues ...string) error {
 
 	for _, queue := range queues {
 		if !c.client.Queues.Has(queue) {
-			return NewError(CodeForbidden, fmt.Sprintf("the token's claim queues does not include %.255q", queue))
+			return NewError(CodeForbidden, fmt.Sprintf("the token's list of queues does not include %.255q", queue))
 		}
 	}
 	return nil

@@ -88,7 +88,7 @@ func TestTokenFitsTheSettingsOfTheBroker(t *testing.T) {
 
 	consumer := withToken("--role consume --queues orders,events.*")
 	consumer.expect(exitOK, "tail orders", "{}")
-	consumer.expect(exitFailed, "tail payments", "403", "claim queues")
+	consumer.expect(exitFailed, "tail payments", "403", "list of queues")
 	withToken("").expect(exitOK, "queue delete orders --yes")
 
 	inside.with("QUEEN_TOKEN_ROLE=admin").expect(exitOK, "cluster list")
@@ -97,6 +97,7 @@ func TestTokenFitsTheSettingsOfTheBroker(t *testing.T) {
 	inside.with("QUEEN_TOKEN_ROLE=root").expect(exitConfig, "cluster list", `QUEEN_TOKEN_ROLE is "root"`)
 
 	inside.expect(exitUsage, "token --role producers", "use one of admin, consume, metrics, read-only")
+	inside.expect(exitUsage, "token --queues *,!a!b", "an entry of its own")
 	inside.expect(exitUsage, "token --queues=", "has an empty name")
 	inside.expect(exitUsage, "token --queues events-.*", "write `events-*`")
 	inside.expect(exitUsage, "token --ttl 0s", "at least 1s")

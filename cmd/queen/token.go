@@ -98,7 +98,7 @@ func checkTokenQueues(role string, queues []string) error {
 	}
 
 	_, _, err := sinkstate.ParseSelectors(queues)
-	return cmp.Or(sinkstate.CheckNoRegexp(queues), err)
+	return cmp.Or(sinkstate.CheckNoRegexp(queues), jwtauth.CheckExclusions(queues), err)
 }
 
 // newSigner returns a signer of tokens that a broker with this environment accepts. source names the flag or

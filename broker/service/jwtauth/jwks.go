@@ -38,8 +38,8 @@ type keyCache struct {
 	opts    Options
 	current atomic.Pointer[keySet] // nil until a fetch succeeds
 
-	mu          sync.Mutex // held during a fetch
-	lastAttempt time.Time  // when the last fetch ended
+	mu          sync.Mutex                // held during a fetch
+	lastAttempt atomic.Pointer[time.Time] // when the last fetch ended
 }
 
 // keySet is the result of one fetch.
@@ -65,16 +65,18 @@ func newKeyCache(opts Options) *keyCache {
 // find returns the keys that fit a token's algorithm and, if it names one, its key ID. The only
 // possible error is ErrUnknownKey.
 func (c *keyCache) find(token *jwt.Token) (any, error) {
+	// An idle node has not looked for removed keys, perhaps for days, so all its requests wait for the fetch.
+	wasIdle := c.opts.Now().Sub(*c.lastAttempt.Load()) > maxKeyAge+fetchTimeout
 	set := c.current.Load()
 	key, err := set.find(token)
-	if err != nil {
+	if err != nil || wasIdle {
 		c.mu.Lock()
 	} else if c.opts.Now().Sub(set.fetched) < maxKeyAge || !c.mu.TryLock() {
 		// The key is fresh, or another request is already fetching new keys.
 		return key, nil
 	}
 	defer c.mu.Unlock()
-	if c.opts.Now().Sub(c.lastAttempt) >= minFetchInterval {
+	if c.opts.Now().Sub(*c.lastAttempt.Load()) >= minFetchInterval {
 		c.refresh()
 	}
 	return c.current.Load().find(token)
@@ -101,13 +103,14 @@ func (s *keySet) find(token *jwt.Token) (any, error) {
 // refresh replaces the keys, or logs why it cannot. The caller holds mu.
 func (c *keyCache) refresh() {
 	set, err := fetchKeys(context.Background(), c.opts.JWKSURL)
-	c.lastAttempt = c.opts.Now()
+	now := c.opts.Now()
+	defer c.lastAttempt.Store(&now) // after the keys, for a request that reads both without mu
 	if err != nil {
 		c.opts.Log.Warn().Err(err).Msg("cannot fetch JWT_JWKS_URL: only keys that were fetched earlier are accepted")
 		return
 	}
 
-	set.fetched = c.lastAttempt
+	set.fetched = now
 	old := c.current.Swap(set)
 	if len(set.ignored) > 0 && (old == nil || !slices.Equal(old.ignored, set.ignored)) {
 		c.opts.Log.Warn().Strs("reasons", set.ignored).Msg("ignoring keys of JWT_JWKS_URL")

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -44,7 +45,7 @@ const (
 	ErrIssuer       Error = "Invalid token issuer"
 	ErrAudience     Error = "Invalid token audience"
 	ErrSubject      Error = "Token subject is longer than 255 bytes"
-	ErrQueues       Error = "Token claim queues is not a valid list of names and patterns"
+	ErrQueues       Error = "Token's list of queues is not a valid list of names and patterns"
 )
 
 // maxSubjectBytes is OpenID Connect's limit. The subject is stored with every pushed record.
@@ -243,14 +244,25 @@ func parseQueues(claim any) (*service.QueueSet, error) {
 		return nil, ErrQueues
 	}
 
-	// A mistyped exclusion would exclude nothing. So " !a" is trimmed, and "!a !b" is an error.
 	for i, entry := range entries {
 		entries[i] = strings.TrimSpace(entry)
-		if name, excludes := strings.CutPrefix(entries[i], "!"); excludes && strings.ContainsAny(name, ",!") {
-			return nil, ErrQueues
-		}
+	}
+	if err := CheckExclusions(entries); err != nil {
+		return nil, err
 	}
 	return service.NewQueueSet(entries)
+}
+
+// joinedExclusion matches an entry that joins an exclusion with something else, such as "!a b" or "a,!b".
+var joinedExclusion = regexp.MustCompile(`^!.*[\s,!]|[\s,]!`)
+
+// CheckExclusions fails if an entry of a token's queues looks like a mistyped exclusion, which would exclude
+// nothing. The error is the rest of a sentence that begins with the source of the entries.
+func CheckExclusions(entries []string) error {
+	if i := slices.IndexFunc(entries, joinedExclusion.MatchString); i >= 0 {
+		return fmt.Errorf("has %.80q: give each exclusion an entry of its own, and write * for a space", entries[i])
+	}
+	return nil
 }
 
 // findClaim returns the claim at a path such as realm_access.roles, or nil. A dot may also be part

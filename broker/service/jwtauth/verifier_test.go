@@ -150,7 +150,8 @@ func TestClaims(t *testing.T) {
 		{"sub", 7, nil}, {"sub", strings.Repeat("s", 256), ErrSubject},
 		{"queues", nil, ErrQueues}, {"queues", []any{"a", 1}, ErrQueues}, {"queues", "!a", ErrQueues},
 		{"queues", "*, !a !b", ErrQueues}, {"queues", []string{"*", "!a, b"}, ErrQueues},
-		{"queues", "[a, *, !b]", ErrQueues},
+		{"queues", "[a, *, !b]", ErrQueues}, {"queues", []string{"*", "a,!b"}, ErrQueues},
+		{"queues", []string{"*", "a !b"}, ErrQueues}, {"queues", "*,!a b", ErrQueues},
 	} {
 		claims := fields{"iss": "idp", "aud": "queen", "sub": "7", "role": "r", "groups": []any{"admin", fields{}, "w"}}
 		claims[c.claim] = c.value
@@ -310,6 +311,7 @@ func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
 		{"cached", 4 * time.Minute, 0, 2, 8, nil, 4},
 		{"outage", time.Minute, 0, 2, 8, nil, 5},
 		{"revoked", 5 * time.Second, 3, 2, 1, ErrUnknownKey, 6},
+		{"revoked while idle", time.Hour, 4, 3, 64, ErrUnknownKey, 7},
 	} {
 		clock = clock.Add(step.wait)
 		published.Store(int32(step.published))
