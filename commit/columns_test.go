@@ -114,12 +114,12 @@ func TestColumnOfAnEarlierBuildDoesNotBecomeLenient(t *testing.T) {
 		p := newColumnsProcess(t)
 		startColumnsRun(t, p).begin(1, stages.Size, "a", sinkapi.Timestamp)
 		const key = "s3:default:q:intent"
-		p.fixture.kv.Put(key, strings.Replace(string(p.fixture.kv.Get(key).Value), `,"lenient":true`, "", 1), 0)
+		p.fixture.kv.Put(key, strings.Replace(string(p.fixture.kv.Get(key).Value), `,"rules":3`, "", 1), 0)
 
 		r := startColumnsRun(t, p)
 		for i, reason := range []stages.Reason{stages.Redo, stages.Size} {
 			job := r.begin(uint64(i+1), reason, "a", sinkapi.Timestamp)
-			if job.Intent.Columns[0].Lenient {
+			if job.Intent.Columns[0].Rules() != sinkapi.Strict {
 				t.Errorf("the column is lenient in window %d", job.Intent.K)
 			}
 			r.finish(job, "[{6 {a timestamptz [a]} 1000000}]")

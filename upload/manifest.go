@@ -207,10 +207,13 @@ func (c Column) append(dst []byte, first bool) []byte {
 	}
 	dst = appendIntField(dst, `],"since":`, int64(c.Since))
 
-	if c.Lenient {
+	if c.Version != 0 {
+		dst = appendIntField(dst, `,"rules":`, int64(c.Version))
+	}
+	if c.LenientFlag {
 		dst = append(dst, `,"lenient":true`...)
 	}
-	if c.Converts {
+	if c.ConvertsFlag {
 		dst = append(dst, `,"converts":true`...)
 	}
 	if c.Automatic {

@@ -64,7 +64,7 @@ func TestManifestWithColumnsGolden(t *testing.T) {
 	m.Columns = []Column{
 		{LakeColumn: sinkapi.LakeColumn{ID: 6, Column: total, Since: m.Start - 1}, Mismatches: 2},
 		{LakeColumn: sinkapi.LakeColumn{ID: 9, Column: paid, Since: m.Start}},
-		{LakeColumn: sinkapi.LakeColumn{ID: 10, Column: at, Lenient: true}, Stats: &sinkapi.ColumnStats{Nulls: 3}},
+		{LakeColumn: sinkapi.LakeColumn{ID: 10, Column: at, LenientFlag: true}, Stats: &sinkapi.ColumnStats{Nulls: 3}},
 		{LakeColumn: sinkapi.LakeColumn{ID: 11, Column: text}, Stats: &textStats},
 	}
 

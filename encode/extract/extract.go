@@ -6,7 +6,7 @@
 // is lost.
 //
 // These rules decide the bytes of Parquet objects, and the rules of an existing column never change. A
-// new rule needs a flag in sinkapi.LakeColumn, such as Converts.
+// new rule needs a new version of sinkapi.Rules.
 //
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package extract
@@ -57,7 +57,7 @@ type node struct {
 	name     string
 	children []*node
 	ends     []int  // the indexes of the columns whose paths end here
-	converts bool   // one of those columns has Converts
+	converts bool   // one of those columns has at least the rules sinkapi.Converts
 	isPlain  bool   // a payload had the name without escapes
 	columns  int    // how many paths end here or below
 	seen     uint64 // the number of the last payload that had this field
@@ -68,8 +68,8 @@ type node struct {
 func New(columns []sinkapi.LakeColumn) *Extractor {
 	e := &Extractor{columns: columns, values: make([]Value, len(columns))}
 	for i, c := range columns {
-		e.plain.add(c.PathIn(false), i, c.Converts)
-		e.envelope.add(c.PathIn(true), i, c.Converts)
+		e.plain.add(c.PathIn(false), i, c.Rules() >= sinkapi.Converts)
+		e.envelope.add(c.PathIn(true), i, c.Rules() >= sinkapi.Converts)
 	}
 	return e
 }
@@ -182,14 +182,16 @@ func (e *Extractor) readName(parent *node) (*node, error) {
 
 // readField consumes the value of a field that is part of a path.
 func (e *Extractor) readField(field *node) error {
-	if kind, _ := e.cursor.Peek(); kind == jsontext.Object && len(field.children) > 0 {
-		for _, i := range field.ends {
-			e.values[i].State = Mismatch
-		}
-		return e.readObject(field)
+	var v jsontext.Value
+	var err error
+	if kind, start := e.cursor.Peek(); kind == jsontext.Object && len(field.children) > 0 {
+		// While columns end at this field, they are undecided, so the whole object is read.
+		err = e.readObject(field)
+		v.Text = e.cursor.Text()[start:e.cursor.Offset()]
+	} else {
+		v, err = e.cursor.Value()
 	}
 
-	v, err := e.cursor.Value()
 	isHeld := false
 	for _, i := range field.ends {
 		e.values[i].set(v, &e.columns[i])
@@ -230,22 +232,25 @@ func (out *Value) set(v jsontext.Value, c *sinkapi.LakeColumn) {
 
 func convert(v jsontext.Value, c *sinkapi.LakeColumn) (text []byte, bits uint64, ok bool) {
 	isString := v.Kind() == jsontext.String
+	converts := c.Rules() >= sinkapi.Converts
 	if isString && c.Type == sinkapi.String {
 		text, err := v.Unquote()
 		return text, 0, err == nil
 	}
 	if isString && c.Type == sinkapi.Timestamp {
-		if micros, ok := parseTime(v, c.Lenient); ok {
+		if micros, ok := parseTime(v, c.Rules() >= sinkapi.Lenient); ok {
 			return nil, uint64(micros), true
 		}
 	}
 
 	literal := Literal(v.Text)
 	switch {
-	case literal == nil || (isString && !c.Converts):
+	case c.HoldsJSON():
+		return v.Text, 0, true
+	case literal == nil || (isString && !converts):
 		return nil, 0, false
 	case c.Type == sinkapi.String:
-		return literal, 0, c.Converts
+		return literal, 0, converts
 	case literal[0] == 't':
 		return nil, 1, c.Type == sinkapi.Boolean
 	case literal[0] == 'f':
@@ -262,7 +267,7 @@ func convert(v jsontext.Value, c *sinkapi.LakeColumn) (text []byte, bits uint64,
 		}
 		// The views must compute the same value, and query engines keep only the double of 7.0.
 		f, _ := strconv.ParseFloat(string(literal), 64)
-		return nil, uint64(int64(f)), c.Converts && f == math.Trunc(f) && math.Abs(f) < 1<<53
+		return nil, uint64(int64(f)), converts && f == math.Trunc(f) && math.Abs(f) < 1<<53
 	}
 	return nil, 0, false
 }

@@ -78,7 +78,7 @@ func TestOnlyValuesOfTheColumnsTypeAreKept(t *testing.T) {
 func TestOnlyALenientColumnAcceptsTheTimesOfCommonLanguages(t *testing.T) {
 	strict := column(sinkapi.Timestamp, "v")
 	lenient := strict
-	lenient.Lenient = true
+	lenient.LenientFlag = true
 	e := New([]sinkapi.LakeColumn{strict, lenient})
 
 	const nine, andAHalf = "2026-01-12T09:00:00.000000Z", "2026-01-12T09:00:00.500000Z"
@@ -225,9 +225,31 @@ func newColumns(t *testing.T, list string) *Extractor {
 	return New(sinkapi.NextColumns(nil, columns, 0))
 }
 
+func TestObjectFillsItsOwnColumnAndThoseOfItsFields(t *testing.T) {
+	e := newColumns(t, `[{"name":"a","type":"long","path":["o","a"]},{"name":"o","type":"string"},
+		{"name":"n","type":"double","path":["o"]}]`)
+	const payload = `{"o": {"a":1, "b":[]} ,"more":2}`
+	for _, payload := range []string{payload, record.EnvelopePrefix + `1,"value":` + payload + "}"} {
+		got := e.Extract([]byte(payload))
+		if got[0].Bits != 1 || string(got[1].Text) != `{"a":1, "b":[]}` || got[2].State != Missing {
+			t.Errorf("%s gives %s", payload, show(e, payload))
+		}
+	}
+}
+
+func TestOlderStringColumnRejectsArraysAndObjects(t *testing.T) {
+	column := sinkapi.Column{Name: "v", Type: sinkapi.String, Path: []string{"v"}}
+	e := New([]sinkapi.LakeColumn{{Column: column, ConvertsFlag: true}})
+	for value, want := range map[string]string{`[1]`: "!", `{"a":1}`: "!", `7`: `"7"`} {
+		if got := show(e, `{"v":`+value+`}`); got != want {
+			t.Errorf("%s: got %s, want %s", value, got, want)
+		}
+	}
+}
+
 func TestNewColumnsConvertWhereNothingIsLost(t *testing.T) {
 	for definition, cases := range map[string]map[string]string{
-		`"string"`: {`300`: `"300"`, `1.50`: `"1.50"`, `true`: `"true"`, `[1]`: "!"},
+		`"string"`: {`300`: `"300"`, `1.50`: `"1.50"`, `true`: `"true"`, `[1, 2.50]`: `"[1, 2.50]"`, `{}`: `"{}"`},
 		`"long"`: {
 			`7.0`: "7", `1e3`: "1000", `"-7"`: "-7", `"\u0037.0"`: "7", `"9223372036854775807"`: "9223372036854775807",
 			`7.5`: "!", `9007199254740993.0`: "!", `9223372036854775808`: "!", `1e400`: "!", `true`: "!",

@@ -19,16 +19,29 @@ var envelopeColumns = []sinkapi.Column{
 	{Name: "kafka_key_base64", Type: sinkapi.String, From: sinkapi.FromEnvelope, Path: []string{"keyBase64"}},
 }
 
+// The ranks of candidates, in the order in which they get room.
+const (
+	// rankUrgent is for the time and the key of Kafka records, and for a column without which a query by the
+	// field's name gives a wrong answer: a further column of the field, or one whose name is taken.
+	rankUrgent = iota
+	rankTop
+	rankNested
+	// The remaining columns have JSON text.
+	rankTopJSON
+	rankNestedJSON
+	// Whether an object has lost fields is known only once the columns inside it are decided.
+	rankInnerObject
+	rankOuterObject
+)
+
 // candidate is a column that some values of a window need.
 type candidate struct {
 	sinkapi.Column        // has the name that it wants, until it is accepted
 	field          *field // nil for the time and the key of a Kafka record
-	// rank is 1 for a field at the top, and 2 for a nested one. It is 0 for a column that is needed
-	// more: the time or the key of Kafka records, or a further column of a field that users may query.
-	rank       int
-	values     int32
-	limits     []*keyLimit // of the maps that the field is in
-	isAccepted bool
+	rank           int
+	values         int32
+	limits         []*keyLimit // of the maps that the field is in
+	isAccepted     bool
 }
 
 // chooser decides on the new columns of a window.
@@ -67,23 +80,29 @@ func choose(schema sinkapi.Schema, s *survey, since, now record.Micros) sinkapi.
 	}
 
 	c.addNotices(&s.root, nil)
+	if hasUnreadValues(s, schema.Columns) {
+		c.notices = append(c.notices, sinkapi.Notice{Reason: sinkapi.NoticeValue})
+	}
 	return schema.WithNotices(c.notices, added, now)
+}
+
+// hasUnreadValues reports whether some records fill no column, although a reader would expect it. All columns
+// must be attached.
+func hasUnreadValues(s *survey, columns []sinkapi.LakeColumn) bool {
+	isUnread := func(kind int, envelopeField string) bool {
+		reads := func(c sinkapi.LakeColumn) bool { return slices.Equal(c.PathIn(true), []string{envelopeField}) }
+		return s.unparsed[kind] > 0 && !slices.ContainsFunc(columns, reads)
+	}
+
+	hasFieldColumns := s.root.countColumns() > len(s.root.allColumns())
+	hasArrays := s.root.isOpaque && !slices.ContainsFunc(s.root.allColumns(), (*sinkapi.LakeColumn).HoldsJSON)
+	hasOthers := s.unparsed[plainValue] > 0 || isUnread(textValue, "text") || isUnread(binaryValue, "valueBase64")
+	return isUnread(encodedValue, "valueBase64") || (hasFieldColumns && (hasArrays || hasOthers))
 }
 
 // addField adds the candidates for f and for the fields below it.
 func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
-	hasColumn := len(f.allColumns()) > 0
-	for i, t := range f.missingTypes() {
-		next := &candidate{Column: c.column(path, t), field: f, values: f.values()}
-		if hasColumn || i > 0 {
-			next.Name += "_" + string(t)
-		}
-		if !hasColumn {
-			next.rank = min(len(path), 2)
-			next.limits = limits
-		}
-		c.candidates = append(c.candidates, next)
-	}
+	c.addCandidates(f, path, limits)
 
 	lostKeys := func(n sinkapi.Notice) bool { return n.Reason == sinkapi.NoticeKeys && slices.Equal(n.Path, path) }
 	limit := limitKeys(f, len(path), slices.ContainsFunc(c.earlier, lostKeys))
@@ -110,6 +129,51 @@ func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 		}
 	}
 }
+
+// addCandidates adds the columns that the values of f need.
+func (c *chooser) addCandidates(f *field, path []string, limits []*keyLimit) {
+	types := f.missingTypes()
+	for i, t := range types {
+		next := &candidate{Column: c.column(path, t), field: f, values: f.values()}
+		if !f.isNew() || i > 0 {
+			next.Name += "_" + string(t)
+		}
+		if f.isNew() {
+			next.limits = limits
+			if !c.isTaken(ownName(path)) {
+				next.rank = min(len(path), rankNested)
+			}
+		}
+		c.candidates = append(c.candidates, next)
+	}
+
+	if len(path) == 0 || slices.Contains(types, sinkapi.String) || f.holdsContainers(f.allColumns()) {
+		return
+	}
+
+	next := &candidate{Column: c.column(path, sinkapi.String), field: f, values: sum(f.containers[:])}
+	switch {
+	case !f.needsJSON() || (!f.isOpaque && len(f.children) > 0):
+		next.rank = rankInnerObject
+		if len(path) == 1 {
+			next.rank = rankOuterObject
+		}
+	case len(path) == 1:
+		next.rank = rankTopJSON
+	default:
+		next.rank = rankNestedJSON
+	}
+	if !f.isNew() || len(types) > 0 {
+		next.Name += "_" + string(sinkapi.String)
+	}
+	if f.isNew() {
+		next.limits = limits
+	}
+	c.candidates = append(c.candidates, next)
+}
+
+// isTaken reports whether a query for this name reads a column that the lake already has.
+func (c *chooser) isTaken(name string) bool { return freeName(name, c.names) != name }
 
 // column returns a column that reads a field from both protocols. It has a From only where that is needed,
 // so it equals the column that a user would add.
@@ -163,6 +227,10 @@ func (c *chooser) accept() (accepted []*candidate) {
 
 	bytes := sinkapi.SizeOfColumns(c.existing)
 	for _, next := range ranked {
+		if next.rank >= rankTopJSON && !next.field.needsJSON() {
+			continue
+		}
+
 		full := slices.IndexFunc(next.limits, func(l *keyLimit) bool { return l.room <= 0 })
 		if full >= 0 {
 			next.limits[full].object.hasKeys = true
@@ -171,7 +239,9 @@ func (c *chooser) accept() (accepted []*candidate) {
 
 		size := next.Size() + len(freeName(next.Name, nil)) - len(next.Name) + len("_256")
 		isFull := len(c.existing)+len(accepted) >= sinkapi.MaxColumns || bytes+size > sinkapi.MaxColumnBytes
-		if isFull || c.unplaced[next.field] != "" {
+		// Two columns may not differ only in their rules. That is left to the user, whose column replaces the old one.
+		isTwin := slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool { return old.Duplicates(next.Column) })
+		if isFull || isTwin || c.unplaced[next.field] != "" {
 			c.unplaced[next.field] = cmp.Or(c.unplaced[next.field], next.Type)
 			if next.field == nil {
 				c.notices = append(c.notices, sinkapi.Notice{Path: []string{next.Name}, Reason: sinkapi.NoticeLimit})
@@ -224,26 +294,45 @@ func (c *chooser) addNotices(f *field, path []string) {
 		}
 	}
 
+	own := ownName(path)
+	isHidden := !hasName(names, own) && c.isTaken(own)
 	if len(names) > 0 {
-		own := ownName(path)
 		firstHasAll := slices.Equal(types, []sinkapi.ColumnType{sinkapi.Double, sinkapi.Long}) &&
 			slices.Equal(f.columns[inPayload], f.columns[inEnvelope])
-		isSplit := !f.fits(all[:1]) || (all[len(all)-1].Automatic && !firstHasAll)
-		add(len(names) > 1 && isSplit, sinkapi.NoticeSplit, names...)
+		isSplit := !f.fits(all[:1]) || (len(path) > 0 && !f.holdsContainers(all[:1])) ||
+			(all[len(all)-1].Automatic && !firstHasAll)
+		add((len(names) > 1 && isSplit) || c.lacksEarlierObjects(f, path), sinkapi.NoticeSplit, names...)
 		add(f.isInexact && slices.Contains(types, sinkapi.Double), sinkapi.NoticeRounded, names...)
-		add(!hasName(names, own) && freeName(own, c.names) != own, sinkapi.NoticeHidden, names...)
+		add(isHidden, sinkapi.NoticeHidden, names...)
 	}
 
-	if c.unplaced[f] != "" {
-		n := sinkapi.Notice{Path: path, Reason: sinkapi.NoticeLimit, Columns: names, Type: c.unplaced[f]}
+	// The keys of a map have one notice together, unless a key's name leads to another column.
+	missing := c.unplaced[f]
+	if isHidden && len(names) == 0 && f.values() > 0 {
+		missing = f.missingTypes()[0]
+	}
+	if missing != "" {
+		n := sinkapi.Notice{Path: path, Reason: sinkapi.NoticeLimit, Columns: names, Type: missing}
+		if isHidden && len(names) == 0 {
+			n.Reason = sinkapi.NoticeHidden
+		}
 		c.notices = append(c.notices, n)
 	}
 	add(f.hasKeys, sinkapi.NoticeKeys)
 	add(f.hasUnusable, sinkapi.NoticeNames)
-	add(f.arrays > 0 && len(path) > 0, sinkapi.NoticeArray)
-	add(f.objects > 0 && len(path) == levels, sinkapi.NoticeDeep)
 
 	for _, child := range f.children {
 		c.addNotices(child, append(slices.Clip(path), child.name))
 	}
+}
+
+// lacksEarlierObjects reports whether this window gives f its first column, for JSON text, although earlier
+// windows had objects there. For a map, the notice about its keys says so.
+func (c *chooser) lacksEarlierObjects(f *field, path []string) bool {
+	first := f.allColumns()[0]
+	isAdded := !slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool { return old.ID == first.ID })
+	return len(path) > 0 && isAdded && first.HoldsJSON() && !f.hasKeys && !f.hasUnusable &&
+		slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool {
+			return old.Automatic && len(old.Path) > len(path) && slices.Equal(old.Path[:len(path)], path)
+		})
 }

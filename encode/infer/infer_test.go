@@ -198,6 +198,44 @@ func TestCommonFieldsAtTheTopComeFirst(t *testing.T) {
 	}
 }
 
+func TestJSONColumnsGetRoomLast(t *testing.T) {
+	const common = `{"items":[1],"m":{"17":1}}`
+	schema := extend(t, sinkapi.Schema{}, common, common, object("once", 0, 254), `{"o":{"x":1}}`)
+	if all := names(schema); !slices.Contains(all, "o__x") || !slices.Contains(all, "items") || len(all) != 256 {
+		t.Errorf("the columns are %v", all)
+	}
+	if got := fmt.Sprint(schema.Notices); got != "[{[m] names []  1} {[m] limit [] string 1}]" {
+		t.Errorf("the notices are %s", got)
+	}
+}
+
+// Without a notice, sum("Limit") would add up the other field.
+func TestFieldWithoutRoomWhoseNameIsTakenIsNamedFirst(t *testing.T) {
+	schema := extend(t, sinkapi.Schema{}, `{"limit":1}`, object("m", 0, 900))
+	schema = extend(t, schema, `{"Limit":2,"hour":3}`)
+	if got := fmt.Sprint(schema.Notices[:2]); got != "[{[Limit] hidden [] double 1} {[hour] hidden [] double 1}]" {
+		t.Fatalf("the first notices are %s", got)
+	}
+
+	advised := infer.ColumnFor(schema.Notices[0], schema.Columns)
+	schema.Columns = sinkapi.NextColumns(schema.Columns, []sinkapi.Column{advised}, 0)
+	if first := extend(t, schema, `{"Limit":2}`).Notices[0]; first.Path[0] != "hour" {
+		t.Errorf("after adding %v, the first notice is %v", advised, first)
+	}
+
+	schema = extend(t, extend(t, sinkapi.Schema{}, `{"limit":1}`, object("m", 0, 254)), `{"a":1,"Limit":2}`, `{"a":1}`)
+	if last := schema.Columns[255].Name; last != "Limit_2" {
+		t.Errorf("the last room went to %s", last)
+	}
+}
+
+func TestNoticesAboutArraysOfAnEarlierBuildEnd(t *testing.T) {
+	old := sinkapi.Schema{Notices: []sinkapi.Notice{{Path: []string{"items"}, Reason: "array", At: 5}}}
+	if next := extend(t, old, `{}`); len(next.Notices) > 0 || sinkapi.LastWarning(old.Notices) != 0 {
+		t.Errorf("the notices are %v", next.Notices)
+	}
+}
+
 func TestDeclaredColumnDisplacesTheNewestAutomaticOneAndSettlesItsNotice(t *testing.T) {
 	schema := extend(t, extend(t, sinkapi.Schema{}, object("m", 0, 256)), `{"mine":"x"}`)
 	wanted := []sinkapi.Column{schema.Columns[0].Column, {Name: "mine", Type: sinkapi.String, Path: []string{"mine"}}}
@@ -219,7 +257,7 @@ func TestKeysOfAMapGetNoColumnsNowOrLater(t *testing.T) {
 	}
 	schema := extend(t, sinkapi.Schema{}, append(payloads, `{"late":{"x":1}}`)...)
 	all := names(schema)
-	if !slices.Equal(all, []string{"scores__best", "late__x"}) {
+	if !slices.Equal(all, []string{"scores", "scores__best", "late__x"}) {
 		t.Errorf("the columns are %v", all)
 	}
 
@@ -255,6 +293,7 @@ func TestOneMapDoesNotUseUpTheColumnsOverManyWindows(t *testing.T) {
 		"many keys":  {192, func(n int) string { return `{"m":` + object("k", 100*n, 100) + `}` }},
 		"growing":    {192, func(n int) string { return `{"m":` + object("k", 0, 5*n) + `}` }},
 		"objects":    {64, func(n int) string { return fmt.Sprintf(`{"m":{"k%s":%s}}`, letters(n), object("f", 0, 5)) }},
+		"arrays":     {64, func(n int) string { return fmt.Sprintf(`{"m":{"k%s":[1]}}`, letters(n)) }},
 		"at the top": {128, func(n int) string { return object("k", 5*n, 5) }},
 		"mixed": {192, func(n int) string {
 			return fmt.Sprintf(`{"m":{"a%[1]s":1,"b%[1]s":"x","c%[1]s":true,"d%[1]s":2,"e%[1]s":"y"}}`, letters(n))
@@ -264,7 +303,11 @@ func TestOneMapDoesNotUseUpTheColumnsOverManyWindows(t *testing.T) {
 		for window := range 70 {
 			schema = extend(t, schema, c.payload(window))
 		}
-		if len(schema.Columns) > c.most || len(schema.Notices) != 1 || schema.Notices[0].Reason != sinkapi.NoticeKeys {
+		keys := slices.DeleteFunc(names(schema), func(name string) bool { return name == "m" })
+		if hasMap := len(keys) < len(schema.Columns); hasMap == (name == "at the top") {
+			t.Errorf("%s: a nested map must have a column, and the payload none: %v", name, names(schema))
+		}
+		if len(keys) > c.most || len(schema.Notices) != 1 || schema.Notices[0].Reason != sinkapi.NoticeKeys {
 			t.Errorf("%s: %d columns, and the notices %v", name, len(schema.Columns), schema.Notices)
 		}
 		if !slices.Contains(names(extend(t, schema, `{"status":"paid"}`)), "status") {
@@ -380,6 +423,7 @@ func TestScanStaysWithinOverhead(t *testing.T) {
 func FuzzExtend(f *testing.F) {
 	f.Add(`{"a":1,"A":"x","a":true,"o":{"id":9007199254740993,"":1.5},"ts":"2026-01-12T10:00:00Z"}`, `{"a":"7"}`)
 	f.Add(record.EnvelopePrefix+`1,"value":{"kafka_timestamp":1,"\u0000":2,"\ud800":3}}`, `{"value":1}`)
+	f.Add(`{"a":[],"m":{"17":1,"k":[1]},"o":{"p":{"q":{"r":1}}}}`, `{"a":1,"m":2,"o":[{}]}`)
 	f.Fuzz(func(t *testing.T, first, second string) {
 		_, err1 := jsontext.Scan([]byte(first))
 		_, err2 := jsontext.Scan([]byte(second))
@@ -398,7 +442,7 @@ func FuzzExtend(f *testing.F) {
 // long beside a double, which is there only for the integers that the double rounds.
 func TestOneColumnHoldsAllValuesOfAField(t *testing.T) {
 	values := strings.Fields(`true "true" 7 "7" 7.0 0.5 9007199254740993 18446744073709551615 1e400 "a" ` +
-		`"2026-01-12T10:00:00Z"`)
+		`"2026-01-12T10:00:00Z" [1]`)
 	n := len(values)
 	for i := range 4 * n * n * n {
 		name, cut := []string{"total", "id"}[i%2], 1+i/2%2

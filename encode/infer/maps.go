@@ -106,6 +106,8 @@ func (f *field) mainType() sinkapi.ColumnType {
 		return columns[0].Type
 	case f.values() > 0:
 		return f.missingTypes()[0]
+	case f.needsJSON():
+		return sinkapi.String
 	}
 	return ""
 }

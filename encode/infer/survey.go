@@ -1,7 +1,9 @@
 package infer
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/base64"
 	"slices"
 
 	"queen/internal/base/jsontext"
@@ -28,17 +30,28 @@ const (
 	origins
 )
 
+// The kinds of payloads and Kafka values that have no fields. Empty values and tombstones are not counted.
+const (
+	plainValue   = iota // a payload that is neither an envelope nor an object
+	textValue           // a Kafka value that is text, but not JSON
+	binaryValue         // a binary Kafka value that was not decoded
+	encodedValue        // the same, if it begins with a schema id
+	unparsedKinds
+)
+
 // field counts the values at one path.
 type field struct {
-	name            string
-	counts          [origins]counts
-	present         int32 // how many payloads have the field, even as null
-	arrays, objects int32
-	blanks          int32 // how many values are ""
-	seen            int32 // the number of the last payload that had the field
+	name       string
+	counts     [origins]counts
+	present    int32 // how many payloads have the field, even as null
+	objects    int32
+	containers [origins]int32 // how many values are arrays or objects
+	blanks     int32          // how many values are ""
+	seen       int32          // the number of the last payload that had the field
 
 	isTyped     bool // a value has come with a schema, so it is an integer only if the schema says so
 	isInexact   bool // a double would round a value
+	isOpaque    bool // a value has content that no child counts: an array, or an object at the last level
 	hasKeys     bool // some children get no column, because they look like the keys of a map
 	hasUnusable bool // some children get no column, because their names look like data or fit no path
 
@@ -73,6 +86,7 @@ type survey struct {
 
 	payloads, envelopes  int32
 	textKeys, binaryKeys int32 // of Kafka records
+	unparsed             [unparsedKinds]int32
 
 	// Of the current payload:
 	cursor  jsontext.Cursor
@@ -99,30 +113,60 @@ func (s *survey) add(payload []byte) {
 	s.origin = inPayload
 	s.isTyped = false
 	if !record.IsEnvelope(payload) {
-		if next, _ := s.cursor.Peek(); next == jsontext.Object {
+		switch next, _ := s.cursor.Peek(); next {
+		case jsontext.Object:
 			_ = s.read(&s.root, 0)
+		case 0, jsontext.Null:
+		default:
+			s.unparsed[plainValue]++
 		}
 		return
 	}
 
 	s.envelopes++
 	s.origin = inEnvelope
+	var text, binary []byte
 	_ = s.cursor.Object(func(name jsontext.Name) error {
 		if name.Is(record.EnvelopeValue) && s.root.seen != s.payloads {
 			return s.read(&s.root, 0)
 		}
 
+		v, err := s.cursor.Value()
 		switch string(name.Raw) {
 		case "key":
 			s.textKeys++
 		case "keyBase64":
 			s.binaryKeys++
+		case "text":
+			text = v.Text
+		case "valueBase64":
+			binary = v.Text
 		case record.EnvelopeTyped:
 			s.isTyped = true
 		}
-		_, err := s.cursor.Value()
 		return err
 	})
+
+	switch {
+	case s.root.seen == s.payloads:
+	case hasSchemaID(binary):
+		s.unparsed[encodedValue]++
+	case len(binary) > len(`""`):
+		s.unparsed[binaryValue]++
+	case len(text) > len(`""`):
+		s.unparsed[textValue]++
+	}
+}
+
+// hasSchemaID reports whether a JSON string has the base64 of a zero byte and four bytes other than 0
+// (docs/reference/formats.md 11.3).
+func hasSchemaID(quoted []byte) bool {
+	var head [6]byte
+	if len(quoted) < len(`"AAAAAAE="`) {
+		return false
+	}
+	n, _ := base64.StdEncoding.Decode(head[:], quoted[1:9])
+	return n >= 5 && head[0] == 0 && [4]byte(head[1:5]) != [4]byte{}
 }
 
 // read consumes the next value, which belongs to f. The children of f are at the given level.
@@ -132,16 +176,16 @@ func (s *survey) read(f *field, level int) error {
 	next, _ := s.cursor.Peek()
 	if next == jsontext.Object && level < levels {
 		f.objects++
+		f.containers[s.origin]++
 		return s.readObject(f, level)
 	}
 
 	v, err := s.cursor.Value()
 	switch {
 	case v.Absent():
-	case next == jsontext.Object:
-		f.objects++
-	case next == jsontext.Array:
-		f.arrays++
+	case next == jsontext.Object || next == jsontext.Array:
+		f.containers[s.origin]++
+		f.isOpaque = f.isOpaque || len(bytes.TrimSpace(v.Text[1:])) > 1
 	default:
 		seen := &f.counts[s.origin]
 		seen[f.kindOf(v, seen)]++
@@ -251,6 +295,9 @@ func (s *survey) merge(later *survey) {
 	s.envelopes += later.envelopes
 	s.textKeys += later.textKeys
 	s.binaryKeys += later.binaryKeys
+	for kind, count := range later.unparsed {
+		s.unparsed[kind] += count
+	}
 	s.mergeField(&s.root, &later.root, 0)
 }
 
@@ -259,13 +306,14 @@ func (s *survey) mergeField(f, later *field, level int) {
 		for k, count := range later.counts[from] {
 			f.counts[from][k] += count
 		}
+		f.containers[from] += later.containers[from]
 	}
 	f.present += later.present
 	f.blanks += later.blanks
-	f.arrays += later.arrays
 	f.objects += later.objects
 	f.isTyped = f.isTyped || later.isTyped
 	f.isInexact = f.isInexact || later.isInexact
+	f.isOpaque = f.isOpaque || later.isOpaque
 	f.hasKeys = f.hasKeys || later.hasKeys
 	f.hasUnusable = f.hasUnusable || later.hasUnusable
 

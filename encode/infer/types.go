@@ -185,6 +185,23 @@ func (f *field) fits(columns []*sinkapi.LakeColumn) bool {
 	return true
 }
 
+// holdsContainers reports whether each array and object of f is accepted by one of the given columns.
+func (f *field) holdsContainers(columns []*sinkapi.LakeColumn) bool {
+	holds := func(c *sinkapi.LakeColumn) bool { return c.HoldsJSON() && slices.Contains(columns, c) }
+	for from, n := range f.containers {
+		if n > 0 && !slices.ContainsFunc(f.columns[from], holds) {
+			return false
+		}
+	}
+	return true
+}
+
+// needsJSON reports whether the arrays and objects of f need a column. An object does not if its fields have
+// columns, and neither do [] and {}. But once f has a column for scalars, a query by its name expects all values.
+func (f *field) needsJSON() bool {
+	return f.isOpaque || f.hasKeys || f.hasUnusable || f.values() > 0 || !f.isNew()
+}
+
 // isSplitByOrigin reports whether f has columns for each protocol but none for both, as in older lakes.
 func (f *field) isSplitByOrigin() bool {
 	plain, kafka := len(f.columns[inPayload]), len(f.columns[inEnvelope])

@@ -267,9 +267,16 @@ func TestColumnMemoryCoversTheWorstPayloads(t *testing.T) {
 	}
 
 	const digits = `{"a":1,"b":1,"c":1,"d":1,"e":1,"f":1,"g":1,"h":1,"i":1}`
+	nested, _ := sinkapi.ParseColumns([]byte(`[{"name":"m","type":"string"},
+		{"name":"k","type":"string","path":["m","k"]},{"name":"a","type":"string","path":["m","k","a"]},
+		{"name":"n","type":"long","path":["m","n"]}]`))
+	large := "[" + strings.Repeat("12345,", 1_000_000/6) + "1]"
 	for payload, columns := range map[string][]sinkapi.LakeColumn{
-		"{}":             numberedColumns(sinkapi.MaxColumns, sinkapi.Long),
-		envelope(digits): overlappingColumns("abcdefghi", kinds...),
+		`{"c0":` + large + "}":                  numberedColumns(1, sinkapi.String),
+		`{"m":{"n":1,"k":{"a":` + large + "}}}": sinkapi.NextColumns(nil, nested, 0),
+		`{"m":{"n":1,"k":{"a":1}}}`:             sinkapi.NextColumns(nil, nested, 0),
+		"{}":                                    numberedColumns(sinkapi.MaxColumns, sinkapi.Long),
+		envelope(digits):                        overlappingColumns("abcdefghi", kinds...),
 		envelope(`{"a":"` + strings.Repeat("x", 5000) + `"}`): overlappingColumns("a", kinds[0]),
 	} {
 		w := &window{}

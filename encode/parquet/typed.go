@@ -182,14 +182,15 @@ const minWeight = 64
 // cellShare returns how many bytes of cells any record needs at most, per minWeight of its weight.
 //
 // The result is usually minWeight, because a string column may copy almost the whole payload. It is
-// twice that if two string columns read one field. Many short fields raise it too: the 6 bytes
-// "a":1, take cellBytes in each column that reads them.
+// twice that if two string columns read one field, or if one reads the field and another the object
+// around it. Many short fields raise it too: the 6 bytes "a":1, take cellBytes in each column that
+// reads them.
 func cellShare(columns []sinkapi.LakeColumn) int64 {
 	share := 0
 	for _, isEnvelope := range []bool{false, true} {
 		fields := fieldsOf(columns, isEnvelope)
 		for _, f := range fields {
-			share = max(share, f.stringColumns*minWeight)
+			share = max(share, (f.stringColumns+f.outerCopies)*minWeight)
 		}
 		for excessCells(fields, share)+(len(columns)+maxNullRun-1)/maxNullRun > share {
 			share += minWeight / 8
@@ -202,10 +203,12 @@ func cellShare(columns []sinkapi.LakeColumn) int64 {
 type field struct {
 	columns, stringColumns int
 	minBytes               int // of the name and the shortest value
+	outerCopies            int // the columns that hold the JSON of an object around the field
 }
 
 func fieldsOf(columns []sinkapi.LakeColumn, isEnvelope bool) map[string]field {
 	fields := make(map[string]field, len(columns))
+	jsonColumns := map[string]int{}
 	for _, c := range columns {
 		path := c.PathIn(isEnvelope)
 		if path == nil {
@@ -220,6 +223,18 @@ func fieldsOf(columns []sinkapi.LakeColumn, isEnvelope bool) map[string]field {
 			f.stringColumns++
 		}
 		fields[key] = f
+		if c.HoldsJSON() {
+			jsonColumns[key]++
+		}
+	}
+
+	for key, f := range fields {
+		for i := range len(key) {
+			if key[i] == 0 {
+				f.outerCopies += jsonColumns[key[:i]]
+			}
+		}
+		fields[key] = f
 	}
 	return fields
 }
@@ -228,7 +243,7 @@ func fieldsOf(columns []sinkapi.LakeColumn, isEnvelope bool) map[string]field {
 // payload has only those fields whose cells exceed the share of their own bytes.
 func excessCells(fields map[string]field, share int) (size int) {
 	for _, f := range fields {
-		size += max(0, f.columns*cellBytes-f.minBytes*share/minWeight)
+		size += max(0, f.columns*cellBytes+f.outerCopies*f.minBytes-f.minBytes*share/minWeight)
 	}
 	return size
 }

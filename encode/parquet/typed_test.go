@@ -259,7 +259,9 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 				w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", "{"+strings.Join(fields, ",")+"}")...)
 			}
 			for i := range columns {
-				columns[i].Converts = false // the bytes of a column from an earlier build must not change
+				// The bytes of a column from an earlier build must not change.
+				columns[i].Version = 0
+				columns[i].LenientFlag = true
 			}
 
 			for _, f := range []Format{zstd(), snappy()} {

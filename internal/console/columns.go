@@ -44,11 +44,11 @@ func (c *Console) listColumns(
 
 	var columns []Column
 	for _, wanted := range config.Columns {
-		columns = append(columns, Column{Column: wanted, State: unwritten, Converts: true})
+		columns = append(columns, Column{Column: wanted, State: unwritten, Rules: sinkapi.LatestRules})
 	}
 	for _, w := range written.Columns {
 		column := Column{
-			Column: w.Column, State: ColumnFilled, Since: max(w.Since, 0).ISO(), ID: w.ID, Converts: w.Converts,
+			Column: w.Column, State: ColumnFilled, Since: max(w.Since, 0).ISO(), ID: w.ID, Rules: w.Rules(),
 		}
 		if mirror.Mismatches != nil {
 			column.Mismatches = new(mirror.Mismatches[w.Name])

@@ -57,13 +57,12 @@ func (c *Console) nameFields(ctx context.Context, tenant uuid.UUID, p *health.Pr
 	queue := p.Queues[0]
 	// Ignore the error: a state that has failed is a problem of its own.
 	schema, declared, _ := c.monitor.NextSchema(ctx, health.QueueKey{Tenant: tenant, Queue: queue}, p.Sink)
-	warnings := slices.DeleteFunc(schema.Notices, func(n sinkapi.Notice) bool { return !n.Reason.IsWarning() })
+	warnings := schema.Notices
 	if len(warnings) == 0 {
 		return
 	}
 
 	slices.SortStableFunc(warnings, func(a, b sinkapi.Notice) int { return cmp.Compare(b.At, a.At) })
-	schema.Notices = warnings
 
 	p.Detail = fmt.Sprintf("In queue %.256q:", queue)
 	var remedies []string
@@ -121,6 +120,12 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 	}
 	addSome := fmt.Sprintf("Add those that you need with `queen queue columns add %s NAME:TYPE:PATH`.", w.queue)
 
+	readSome := "Read them from `payload`, or add a column for a name that `queen queue columns add` accepts."
+	if i := slices.IndexFunc(w.columns, func(c sinkapi.LakeColumn) bool { return c.HoldsJSON() && c.Reads(n.Path) }); i >= 0 {
+		readSome = fmt.Sprintf("Read them from the JSON in the column `%s`.", w.columns[i].Name) + onlyInViews
+		addSome = readSome
+	}
+
 	switch n.Reason {
 	case sinkapi.NoticeSplit, sinkapi.NoticeRounded, sinkapi.NoticeHidden, sinkapi.NoticeLimit:
 		detail, advice = w.describeScalar(n)
@@ -129,14 +134,13 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 		return fields + " have no room: their names look like the keys of a map.", addSome
 	case sinkapi.NoticeNames:
 		return fields + " have no room: their names look like numbers, dates or ids, are too long, or have control " +
-				"characters.",
-			"Read them from `payload`, or add a column for a name that `queen queue columns add` accepts."
+			"characters.", readSome
 	case sinkapi.NoticeMore:
 		return "This list has no room for further fields.", "Read a field from `payload` if its column lacks values."
-	case sinkapi.NoticeArray:
-		return field + " is an array.", queryPayload
-	case sinkapi.NoticeDeep:
-		return fields + " are below the third level.", addSome
+	case sinkapi.NoticeValue:
+		return "Some records fill no column, because they are not JSON objects.",
+			"Read an array from `payload`, and other Kafka values from `_kafka_value` in a view of `queen lake ddl`. " +
+				"For values with a schema id, set QUEEN_KAFKA_SCHEMA_REGISTRY_URL and QUEEN_KAFKA_DECODE_TOPICS."
 	}
 	return fmt.Sprintf("Another version has left out values of %s.", cmp.Or(FormatPath(n.Path), "the payload")),
 		"The sink decides again when more such values arrive."
@@ -153,7 +157,7 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 		if c.Reads(n.Path) && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name)) {
 			names = append(names, c.Name)
 			newest = c.Name
-			if c.Converts {
+			if c.Rules() >= sinkapi.Converts {
 				byType[c.Type] = c.Name
 			}
 		}
@@ -171,6 +175,8 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 	case n.Reason == sinkapi.NoticeSplit && len(names) > 1:
 		return "is split over the columns " + strings.Join(names, ", "),
 			fmt.Sprintf("Query `%s`, which accepts all its values.", widest) + onlyInViews
+	case n.Reason == sinkapi.NoticeSplit && len(names) > 0 && len(n.Columns) == 1:
+		return "was an object before it got the column " + newest, strings.TrimSpace(onlyInViews)
 	case n.Reason == sinkapi.NoticeRounded && len(names) > 0:
 		predicate = "is rounded in the column " + cmp.Or(byType[sinkapi.Double], names[0])
 		if byType[sinkapi.String] != "" {
@@ -185,6 +191,8 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 	predicate = "has no room for a column"
 	if len(names) > 0 {
 		predicate += " for the values that do not fit " + widest
+	} else if n.Reason == sinkapi.NoticeHidden {
+		predicate += ", and a query by its name reads another column"
 	}
 	return predicate, w.adviseColumn(n, "Run `%s`. That removes an automatic column."+onlyInViews)
 }
@@ -192,7 +200,8 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 // adviseColumn puts the command into format that adds a column for the field of a notice.
 func (w noticeWriter) adviseColumn(n sinkapi.Notice, format string) string {
 	c := infer.ColumnFor(n, w.columns)
-	if c.Size() > w.room {
+	isDeclared := func(old sinkapi.LakeColumn) bool { return !old.Automatic && old.Duplicates(c) }
+	if c.Size() > w.room || slices.ContainsFunc(w.columns, isDeclared) {
 		return queryPayload
 	}
 

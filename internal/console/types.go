@@ -139,8 +139,9 @@ type Column struct {
 	Automatic bool `json:"automatic,omitempty"`
 	// ID is the field id in Parquet and Iceberg. It is set if Since is.
 	ID int `json:"id,omitempty"`
-	// Converts is false if an earlier version has added the column, which then accepts only one JSON type.
-	Converts bool `json:"converts"`
+	// Rules is the version of the rules by which the column reads payloads. A column that an earlier version
+	// of Queen has added accepts fewer values.
+	Rules sinkapi.Rules `json:"rules"`
 }
 
 // ColumnState says whether the lake's objects have a typed column.

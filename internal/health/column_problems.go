@@ -63,8 +63,8 @@ func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 			}
 		}
 
-		p := newProblem(CauseColumnNotice, "A field of queue %.256q is split, rounded, hidden or without a column.",
-			w.key.Queue)
+		p := newProblem(CauseColumnNotice,
+			"A field of queue %.256q is split, rounded or hidden, or some values have no column.", w.key.Queue)
 		p.Sink = w.sink
 		p.Advice = fmt.Sprintf(p.Advice, argument(w.key.Queue, "QUEUE"))
 		queues = append(queues, queueProblems{key: w.key, problems: []Problem{*p}})

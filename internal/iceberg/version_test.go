@@ -24,7 +24,7 @@ func TestVersionsMatchGoldenBytes(t *testing.T) {
 	f.commit("parquet", 24*time.Hour, 1)
 	f.publish()
 	f.addColumn("total", sinkapi.Double, "order", "total")
-	f.columns[0].Converts = false // as an earlier build has added it
+	f.columns[0].Version = 0 // as an earlier build has added it
 	f.commit("parquet", time.Hour, 2)
 	f.windows[f.k].Stats = []sinkapi.ColumnStats{{Min: doubleBound(0), Max: doubleBound(2.5)}}
 	f.publish()

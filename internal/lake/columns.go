@@ -118,7 +118,7 @@ func (c *cellChecker) cellsOf(payload []byte) []parquetfile.Cell {
 		for _, i := range field.columns {
 			c.want[i] = cellOf(field.text, &c.columns[i])
 			isHeld = isHeld || c.want[i].Present
-			converts = converts || c.columns[i].Converts
+			converts = converts || c.columns[i].Rules() >= sinkapi.Converts
 		}
 		if isHeld && converts {
 			continue
@@ -162,25 +162,27 @@ func formatCell(cell parquetfile.Cell, t sinkapi.ColumnType) string {
 // numberPattern matches a number of JSON, in Go and in all query engines.
 const numberPattern = `-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?`
 
-// literalText matches the strings that a column with Converts takes for a number or a boolean.
+// literalText matches the strings that a column with the rules sinkapi.Converts takes for a number or a boolean.
 var literalText = regexp.MustCompile(`^(?:true|false|` + numberPattern + `)\z`)
 
 // cellOf returns the cell that a column has for a field that is not null.
 func cellOf(field json.RawMessage, c *sinkapi.LakeColumn) (cell parquetfile.Cell) {
-	if c.Converts && c.Type != sinkapi.String && field[0] == '"' && literalText.Match(unquote(field)) {
+	converts := c.Rules() >= sinkapi.Converts
+	if converts && c.Type != sinkapi.String && field[0] == '"' && literalText.Match(unquote(field)) {
 		field = unquote(field)
 	}
 
 	switch c.Type {
 	case sinkapi.String:
-		cell = parquetfile.Cell{Present: c.Converts && field[0] != '{' && field[0] != '[', Text: field}
+		isScalar := field[0] != '{' && field[0] != '['
+		cell = parquetfile.Cell{Present: c.Rules() >= sinkapi.HoldsJSON || (converts && isScalar), Text: field}
 		if field[0] == '"' {
 			cell = parquetfile.Cell{Present: !hasUnpairedSurrogate(field), Text: unquote(field)}
 		}
 	case sinkapi.Long:
 		n, err := strconv.ParseInt(string(field), 10, 64)
 		cell = parquetfile.Cell{Present: err == nil, Bits: uint64(n)}
-		if err != nil && c.Converts {
+		if err != nil && converts {
 			f, err := strconv.ParseFloat(string(field), 64)
 			isWhole := err == nil && math.Abs(f) < 1<<53 && float64(int64(f)) == f
 			cell = parquetfile.Cell{Present: isWhole, Bits: uint64(int64(f))}
@@ -272,7 +274,7 @@ func timestampCell(field json.RawMessage, c *sinkapi.LakeColumn) parquetfile.Cel
 		return parquetfile.Cell{Present: true, Bits: uint64(at.UnixMicro())}
 	}
 
-	if c.Lenient {
+	if c.Rules() >= sinkapi.Lenient {
 		for _, r := range lenientRewrites {
 			text = r.from.ReplaceAllString(text, r.to)
 		}

@@ -132,7 +132,7 @@ func TestVerifyReportsWrongTypedColumns(t *testing.T) {
 		`other values in column "select" than`:                func(m *Manifest) { m.Columns[1].Stats.Max[0]-- },
 		`column "n" has -1 mismatches`:                        func(m *Manifest) { m.Columns[0].Mismatches = -1 },
 		"the id 6, which had another definition":              func(m *Manifest) { m.Columns[0].Since++ },
-		"which had another definition up to window 2":         func(m *Manifest) { m.Columns[0].Lenient = true },
+		"which had another definition up to window 2":         func(m *Manifest) { m.Columns[0].Version = sinkapi.Lenient },
 		`the new column "select" has since`:                   func(m *Manifest) { m.Columns[1].Since-- },
 		"expected [{6 n long} {8 select string}]":             func(m *Manifest) { m.Columns[1].ID++ },
 		"expected [{6 n long} {7 select long}]":               func(m *Manifest) { m.Columns[1].Type = sinkapi.Long },
@@ -205,17 +205,17 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 	}
 	for _, unit := range []sinkapi.TimeUnit{"", "s", "ms", "us", "ns"} {
 		c := sinkapi.Column{Type: sinkapi.Timestamp, Unit: unit}
-		kinds = append(kinds, sinkapi.LakeColumn{Column: c, Lenient: true})
+		kinds = append(kinds, sinkapi.LakeColumn{Column: c, LenientFlag: true})
 	}
 
 	// The columns of a path affect each other's mismatches. So the lists have each kind alone, all old
 	// kinds, and all new kinds beside an old one.
 	var lists [][]sinkapi.LakeColumn
-	for _, converts := range []bool{false, true} {
+	for _, version := range []sinkapi.Rules{0, sinkapi.Converts, sinkapi.HoldsJSON} {
 		var all []sinkapi.LakeColumn
 		for _, c := range kinds {
 			var list []sinkapi.LakeColumn
-			c.Converts = converts
+			c.Version = version
 			for _, c.From = range []sinkapi.Root{"", sinkapi.FromValue, sinkapi.FromEnvelope} {
 				for _, c.Path = range [][]string{{"a"}, {"b"}, {"b", "a"}, {"b", ""}, {"value", "a"}} {
 					list = append(list, c)
@@ -293,7 +293,10 @@ func TestViewsKeepTheRulesOfAColumnThatIsNotLenient(t *testing.T) {
 	o := Options{Prefix: "queen", QueueColumns: func(_, _ string) []sinkapi.Column { return parseColumns(t, option) }}
 	for _, engine := range []string{"duckdb", "clickhouse", "spark"} {
 		for _, lenient := range []bool{false, true} {
-			store := typedLake(t, func(m *Manifest) { m.Columns[0].Lenient = lenient }, window)
+			store := typedLake(t, func(m *Manifest) {
+				m.Columns[0].Version = 0
+				m.Columns[0].LenientFlag = lenient
+			}, window)
 			var sql strings.Builder
 			_, err := DDL(t.Context(), store, o, engine, Location{Dir: "/lake"}, &sql)
 			if err != nil || strings.Contains(sql.String(), "[Zz]|UTC") != lenient {

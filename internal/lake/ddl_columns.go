@@ -355,6 +355,7 @@ func duckDBField(json string, path []string) (f jsonField) {
 	}
 
 	f.text = call("json_extract_string")
+	f.anyText = f.text
 	f.isString = call("json_type") + " = 'VARCHAR'"
 	f.isScalar = call("json_type") + " NOT IN ('OBJECT', 'ARRAY')"
 	return f
@@ -438,7 +439,9 @@ func clickHouseField(json string, path []string) jsonField {
 
 	kind, text := "JSONType("+arguments+")", "JSONExtractString("+arguments+")"
 	return jsonField{
-		text:       text,
+		text: text,
+		anyText: fmt.Sprintf("multiIf(%s IN ('Object', 'Array'), JSONExtractRaw(%s), %[1]s != 'Null', %[3]s, NULL)",
+			kind, arguments, text),
 		numberText: fmt.Sprintf("if(%s = 'Double', "+clickHouseWithFraction+", %[2]s)", kind, text),
 		isString:   kind + " = 'String'",
 		isScalar:   kind + " NOT IN ('Object', 'Array', 'Null')",
@@ -485,5 +488,6 @@ func sparkField(json string, path []string) jsonField {
 	}
 
 	kind := "schema_of_variant(" + parse("VARIANT") + ")" // such as STRING or ARRAY<BIGINT>
-	return jsonField{text: parse("STRING"), isString: kind + " = 'STRING'", isScalar: kind + " NOT LIKE '%>'"}
+	text := parse("STRING")
+	return jsonField{text: text, anyText: text, isString: kind + " = 'STRING'", isScalar: kind + " NOT LIKE '%>'"}
 }

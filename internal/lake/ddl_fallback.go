@@ -17,7 +17,8 @@ import (
 
 // jsonField has an engine's expressions for one field of a payload.
 type jsonField struct {
-	text       string // the content of a string, or else the field's JSON
+	text       string // the content of a string, or else the JSON of a scalar
+	anyText    string // like text, but also the JSON of an array or an object, and NULL for null
 	numberText string // replaces text if that would turn 5.0 into 5
 	isString   string
 	isScalar   string   // "" if text is NULL for objects, arrays and null
@@ -82,18 +83,20 @@ func (f *fallback) find(c sinkapi.LakeColumn) jsonField {
 func (f *fallback) compute(c sinkapi.LakeColumn) string {
 	field := f.find(c)
 	isText, isLiteral := field.isScalar, ""
-	if !c.Converts {
+	if c.Rules() < sinkapi.Converts {
 		isText = field.isString
 		isLiteral = "NOT (" + field.isString + ")"
 	}
 
 	switch {
+	case c.HoldsJSON():
+		return field.when("", field.anyText)
 	case c.Type == sinkapi.String:
 		return field.when(isText, field.text)
 	case c.Type == sinkapi.Boolean:
 		return field.when(isLiteral, "CASE "+field.text+" WHEN 'true' THEN true WHEN 'false' THEN false END")
 	case c.Type == sinkapi.Timestamp && c.Unit == "":
-		return f.parseTime(field, c.Lenient)
+		return f.parseTime(field, c.Rules())
 	}
 
 	number := f.helper(fmt.Sprint("number", c.ID))
@@ -103,10 +106,10 @@ func (f *fallback) compute(c sinkapi.LakeColumn) string {
 
 	switch {
 	case c.Type == sinkapi.Timestamp:
-		return "coalesce(" + f.parseTime(field, c.Lenient) + ",\n      " + f.fromEpoch(long, double, c.Unit) + ")"
+		return "coalesce(" + f.parseTime(field, c.Rules()) + ",\n      " + f.fromEpoch(long, double, c.Unit) + ")"
 	case c.Type == sinkapi.Double:
 		return fmt.Sprintf("CASE WHEN abs(%s) <= %g THEN %[1]s END", double, math.MaxFloat64)
-	case c.Converts:
+	case c.Rules() >= sinkapi.Converts:
 		return fmt.Sprintf("coalesce(%s,\n      CASE WHEN abs(%s) < %d AND %[2]s %% 1 = 0\n      THEN %[4]s END)",
 			long, double, int64(1<<53), fmt.Sprintf(f.toLong, double))
 	}
@@ -122,9 +125,9 @@ func (f *fallback) matchOf(text, pattern string) string {
 const dateTimePattern = `^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})` + afterYearPattern
 
 // parseTime returns the time that a field has as text.
-func (f *fallback) parseTime(field jsonField, lenient bool) string {
+func (f *fallback) parseTime(field jsonField, rules sinkapi.Rules) string {
 	text := field.when("", field.text)
-	if lenient {
+	if rules >= sinkapi.Lenient {
 		for _, r := range lenientRewrites {
 			to := strings.NewReplacer("${", f.groupSign, "}", "").Replace(r.to)
 			text = fmt.Sprintf(f.replace, text, f.literal(r.from.String()), f.literal(to))

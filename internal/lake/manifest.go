@@ -209,10 +209,13 @@ func (c Column) append(b []byte) []byte {
 	}
 	b = fmt.Appendf(b, `],"since":%d`, c.Since)
 
-	if c.Lenient {
+	if c.Version != 0 {
+		b = fmt.Appendf(b, `,"rules":%d`, c.Version)
+	}
+	if c.LenientFlag {
 		b = append(b, `,"lenient":true`...)
 	}
-	if c.Converts {
+	if c.ConvertsFlag {
 		b = append(b, `,"converts":true`...)
 	}
 	if c.Automatic {

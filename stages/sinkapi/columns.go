@@ -117,7 +117,8 @@ func (c Column) Reads(path []string) bool {
 	return inEnvelope || (c.From != FromEnvelope && slices.Equal(c.Path, path))
 }
 
-// Size returns an upper bound for the bytes that the column takes in an intent, as a LakeColumn.
+// Size returns an upper bound for the bytes that the column takes in an intent, as a LakeColumn. Stored
+// lists were checked against this bound, so it must never grow.
 func (c Column) Size() int {
 	size := len(`{"id":1000000,"name":"","type":"","path":[],"since":1768208400000000,`)
 	size += len(`"converts":true,"automatic":true}`) + len(c.Name) + len(c.Type)
@@ -280,6 +281,26 @@ func ParseColumns(text []byte) ([]Column, error) {
 	return columns, CheckColumns(columns)
 }
 
+// Rules is a version of the rules by which a column reads payloads (docs/reference/formats.md 7.4). Each
+// version includes the earlier ones. A new column gets LatestRules, and keeps them for ever, because a payload
+// must give the same value in all objects, compacted files and views.
+type Rules int
+
+// The versions of the rules.
+const (
+	// Strict columns accept one JSON type, and times in RFC 3339.
+	Strict Rules = iota
+	// Lenient timestamptz columns accept more forms of text.
+	Lenient
+	// Converts means that a column accepts a value of another JSON type if nothing is lost, and reads both
+	// protocols (see Root).
+	Converts
+	// HoldsJSON means that a string column also accepts an array or an object, and stores its JSON text.
+	HoldsJSON
+
+	LatestRules = HoldsJSON
+)
+
 // LakeColumn is a typed column as the windows of a queue have it.
 type LakeColumn struct {
 	ID int `json:"id"` // the field id in Parquet and Iceberg, from FirstColumnID on
@@ -287,16 +308,30 @@ type LakeColumn struct {
 	// Since is the start of the first window that has the column. The objects of earlier windows
 	// lack the column, so readers see NULL there.
 	Since record.Micros `json:"since"`
-	// Lenient makes a timestamptz column accept more forms of text than RFC 3339. Every new
-	// timestamptz column is lenient. A column that an earlier build has added to a lake is not, because
-	// a payload must give the same value in all objects, compacted files and views.
-	Lenient bool `json:"lenient,omitempty"`
-	// Converts makes a column accept a value of another JSON type if nothing is lost, and read both
-	// protocols (see Root). Like Lenient, it is set for every new column, and never changes.
-	Converts bool `json:"converts,omitempty"`
+	// Version is that of the column's rules. Earlier builds wrote one of the two flags instead, or both, or
+	// nothing. Manifests repeat what was written, so call Rules instead of reading these fields.
+	Version      Rules `json:"rules,omitempty"`
+	LenientFlag  bool  `json:"lenient,omitempty"`
+	ConvertsFlag bool  `json:"converts,omitempty"`
 	// Automatic means that the sink has chosen the column, and not the queue option `columns`.
 	Automatic bool `json:"automatic,omitempty"`
 }
+
+// Rules returns the version of the column's rules.
+func (c *LakeColumn) Rules() Rules {
+	switch {
+	case c.Version != 0:
+		return c.Version
+	case c.ConvertsFlag:
+		return Converts
+	case c.LenientFlag:
+		return Lenient
+	}
+	return Strict
+}
+
+// HoldsJSON reports whether the column accepts arrays and objects.
+func (c *LakeColumn) HoldsJSON() bool { return c.Type == String && c.Rules() >= HoldsJSON }
 
 // HasBounds reports whether manifests and tables store the lowest and the highest value of the column. They
 // outlive the records, and nobody has checked that an automatic string column is free of personal data.
@@ -305,7 +340,7 @@ func (c *LakeColumn) HasBounds() bool { return !c.Automatic || c.Type != String 
 // PathIn returns the names that lead from a stored payload to the column's value, or nil if the column is
 // NULL for such payloads. isEnvelope is the result of record.IsEnvelope.
 func (c *LakeColumn) PathIn(isEnvelope bool) []string {
-	readsValue := c.From == FromValue || (c.From == "" && c.Converts && !record.IsEnvelopeField(c.Path[0]))
+	readsValue := c.From == FromValue || (c.From == "" && c.Rules() >= Converts && !record.IsEnvelopeField(c.Path[0]))
 	switch {
 	case isEnvelope && readsValue:
 		return slices.Concat([]string{record.EnvelopeValue}, c.Path)
@@ -325,7 +360,7 @@ func SizeOfColumns(columns []LakeColumn) (bytes int) {
 
 // NewLakeColumn returns a column with the current rules, for the windows from start on.
 func NewLakeColumn(id int, c Column, start record.Micros) LakeColumn {
-	return LakeColumn{ID: id, Column: c, Since: start, Lenient: c.Type == Timestamp, Converts: true}
+	return LakeColumn{ID: id, Column: c, Since: start, Version: LatestRules}
 }
 
 func nextID(columns []LakeColumn) int {
@@ -344,6 +379,10 @@ func CheckLakeColumns(columns []LakeColumn) error {
 	for i, c := range columns {
 		if c.ID <= last || c.ID > maxID {
 			return fmt.Errorf("columns[%d] (%.70q): the id %d is not between %d and %d", i, c.Name, c.ID, last+1, maxID)
+		}
+		if c.Version < 0 || c.Version > LatestRules {
+			return fmt.Errorf("columns[%d] (%.70q): the rules have version %d: use a newer version of queen",
+				i, c.Name, c.Version)
 		}
 		last = c.ID
 		definitions[i] = c.Column

@@ -91,8 +91,8 @@ func TestOnlyNewColumnsFollowTheNewRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = `[{"id":6,"name":"a","type":"timestamptz","path":["a"],"since":0},` +
-		`{"id":7,"name":"b","type":"timestamptz","path":["b"],"since":1,"lenient":true,"converts":true},` +
-		`{"id":8,"name":"c","type":"timestamptz","unit":"ms","path":["a"],"since":1,"lenient":true,"converts":true}]`
+		`{"id":7,"name":"b","type":"timestamptz","path":["b"],"since":1,"rules":3},` +
+		`{"id":8,"name":"c","type":"timestamptz","unit":"ms","path":["a"],"since":1,"rules":3}]`
 	if got, _ := MarshalEntry(NextColumns(old.Columns, wanted, 1)); string(got) != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -113,5 +113,13 @@ func TestListIsBoundedInBytes(t *testing.T) {
 	text, _ := MarshalEntry(columns)
 	if len(text) > MaxColumnBytes || len(text) < MaxColumnBytes*9/10 || CheckColumns(wanted) == nil {
 		t.Errorf("the lake's list has %d bytes, and the option got the error %v", len(text), CheckColumns(wanted))
+	}
+}
+
+func TestUnknownRulesAreLeftToANewerBuild(t *testing.T) {
+	in, err := ParseIntent([]byte(`{"k":1,"tStart":0,"tEnd":1,` +
+		`"columns":[{"id":6,"name":"a","type":"string","path":["a"],"since":0,"rules":4}]}`))
+	if err != nil || in.Unknown == "" || CheckLakeColumns(in.Columns) == nil {
+		t.Errorf("got %+v, %v", in, err)
 	}
 }

@@ -172,6 +172,9 @@ func ParseIntent(value []byte) (Intent, error) {
 			in.Unknown = fmt.Sprintf("the value of field %q", name)
 		}
 	}
+	if slices.ContainsFunc(in.Columns, func(c LakeColumn) bool { return c.Version > LatestRules }) {
+		in.Unknown = "the rules of a column"
+	}
 	return in, nil
 }
 

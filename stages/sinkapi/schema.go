@@ -23,12 +23,12 @@ const MaxNoticeBytes = 7 << 10
 // Notice names a field whose values are not all in the column with the field's name.
 type Notice struct {
 	// Path leads to the field, from the value of a Kafka record or else from the payload. For NoticeKeys
-	// and NoticeNames, it leads to the object that has such fields, and may be empty.
+	// and NoticeNames, it leads to the object that has such fields, and may be empty. NoticeValue has none.
 	Path   []string     `json:"path,omitempty"`
 	Reason NoticeReason `json:"reason"`
 	// Columns names the field's columns, from the oldest.
 	Columns []string `json:"in,omitempty"`
-	// Type is that of the column for which a NoticeLimit has found no room.
+	// Type is that of the column for which a NoticeLimit or a NoticeHidden has found no room.
 	Type ColumnType `json:"type,omitempty"`
 	// At is when the sink first met the case. It is 0 if an earlier build has written the notice.
 	At record.Micros `json:"at,omitempty"`
@@ -46,18 +46,16 @@ const (
 	NoticeNames   NoticeReason = "names"   // the names look like data, are too long, or have control characters
 	NoticeLimit   NoticeReason = "limit"   // the list of columns is full
 	NoticeMore    NoticeReason = "more"    // the list of notices is full, and lacks some of the above
-	NoticeArray   NoticeReason = "array"   // the field is an array
-	NoticeDeep    NoticeReason = "deep"    // the field is an object at the third level
+	NoticeValue   NoticeReason = "value"   // a payload or a Kafka value is not an object, and fills no column
 )
 
-// IsWarning reports whether the status announces the reason. Nobody expects a column for an array, or for
-// a fourth level.
-func (r NoticeReason) IsWarning() bool { return r != NoticeArray && r != NoticeDeep }
+// isObsolete reports whether an earlier build has written the notice for a case that now gets a column.
+func (n Notice) isObsolete() bool { return n.Reason == "array" || n.Reason == "deep" }
 
-// LastWarning returns the latest At of the notices that are warnings, or 0.
+// LastWarning returns the latest At of the notices, or 0.
 func LastWarning(notices []Notice) (at record.Micros) {
 	for _, n := range notices {
-		if n.Reason.IsWarning() {
+		if !n.isObsolete() {
 			at = max(at, n.At)
 		}
 	}
@@ -67,9 +65,7 @@ func LastWarning(notices []Notice) (at record.Micros) {
 // rank is lowest for the reasons that make a query give a wrong answer instead of an error.
 func (n Notice) rank() int {
 	switch {
-	case !n.Reason.IsWarning():
-		return 4
-	case len(n.Columns) > 0:
+	case len(n.Columns) > 0, n.Reason == NoticeHidden, n.Reason == NoticeValue:
 		return 0
 	case n.Reason == NoticeLimit:
 		return 2
@@ -137,9 +133,7 @@ func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) S
 
 		room -= n.size()
 		if room < 0 {
-			if n.Reason.IsWarning() {
-				s.Notices = append(s.Notices, more)
-			}
+			s.Notices = append(s.Notices, more)
 			break
 		}
 		s.Notices = append(s.Notices, n)
@@ -150,7 +144,10 @@ func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) S
 // IsSettled reports whether a notice no longer applies. That is so if the user has added the column that had
 // no room, or has chosen all columns of the field.
 func (s Schema) IsSettled(n Notice) bool {
-	if n.Reason != NoticeLimit {
+	if n.isObsolete() {
+		return true
+	}
+	if n.Reason != NoticeLimit && n.Type == "" {
 		isAutomatic := func(c LakeColumn) bool { return c.Automatic && slices.Contains(n.Columns, c.Name) }
 		return len(n.Columns) > 0 && !slices.ContainsFunc(s.Columns, isAutomatic)
 	}

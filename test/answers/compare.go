@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// fieldsSQL lists the scalar values in the first three levels of a file of JSON lines.
+// fieldsSQL lists the values in the first three levels of a file of JSON lines.
 const fieldsSQL = `
 WITH RECURSIVE fields(path, node) AS (
 	SELECT []::VARCHAR[], json FROM read_ndjson_objects('%s')
@@ -22,14 +22,16 @@ WITH RECURSIVE fields(path, node) AS (
 	SELECT list_append(path, unnest(json_keys(node))), unnest(json_extract(node, '$.*'))
 	FROM fields WHERE len(path) < 3 AND json_type(node) = 'OBJECT'
 )
-SELECT path, node->>'$' AS text, json_type(node) AS type FROM fields WHERE type NOT IN ('OBJECT', 'ARRAY', 'NULL')`
+SELECT path, node->>'$' AS text, json_type(node) AS type FROM fields WHERE type != 'NULL' AND len(path) > 0`
 
 // answersSQL returns an answer for each path in a list of values. It converts only where nothing is lost:
 // 7, 7.0 and "7" are one value, but "007" is another. Booleans and times are added up as numbers.
+// Arrays count by their JSON without white space. Objects are counted apart, and [] and {} not at all.
 const answersSQL = `
 SELECT path, count(text) AS count, fsum(number) AS sum, fsum(abs(number)) AS magnitude,
 	count(DISTINCT if(number IS NULL OR is_rounded OR text IN ('true', 'false'), text, number::VARCHAR)) AS "distinct",
-	bool_and(type IN ('BIGINT', 'UBIGINT', 'DOUBLE')) AS isNumeric
+	bool_and(type IN ('BIGINT', 'UBIGINT', 'DOUBLE')) AS isNumeric,
+	count(object) AS objects, count(DISTINCT object) AS distinctObjects
 FROM (
 	SELECT *, CASE
 		WHEN regexp_full_match(text, '-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d\d?)?') THEN text::DOUBLE
@@ -37,7 +39,14 @@ FROM (
 		WHEN regexp_full_match(text, '\d{4}-\d\d-\d\d[T ][\d:.]+(Z|[-+][\d:]+)') THEN epoch(text::TIMESTAMPTZ)
 	END AS number,
 	regexp_full_match(text, '-?\d+') AND try_cast(text AS HUGEINT) != try_cast(number AS HUGEINT) AS is_rounded
-	FROM (%s)
+	FROM (
+		SELECT path, type, if(compact LIKE '{%%', NULL, compact) AS text, if(compact LIKE '{%%', compact, NULL) AS object
+		FROM (
+			SELECT *, if(text[1] IN ('[', '{') AND json_valid(text),
+				nullif(nullif(json(text)::VARCHAR, '[]'), '{}'), text) AS compact
+			FROM (%s)
+		)
+	)
 ) GROUP BY path`
 
 type answer struct {
@@ -45,10 +54,16 @@ type answer struct {
 	Count, Distinct int
 	Sum, Magnitude  float64
 	IsNumeric       bool // sum() needs no cast
+
+	Objects, DistinctObjects int
 }
 
+// equals compares the answer of the JSON with that of a column. Above the third level, the fields of an
+// object have the columns.
 func (a answer) equals(b answer) bool {
-	return a.Count == b.Count && a.Distinct == b.Distinct && math.Abs(a.Sum-b.Sum) <= 1e-12*a.Magnitude
+	hasObjects := len(a.Path) < 3 || (a.Objects == b.Objects && a.DistinctObjects == b.DistinctObjects)
+	return hasObjects &&
+		a.Count == b.Count && a.Distinct == b.Distinct && math.Abs(a.Sum-b.Sum) <= 1e-12*a.Magnitude
 }
 
 var (
@@ -91,9 +106,7 @@ func (l *Lake) warnings(t *testing.T, queue string) []notice {
 	if err := cmp.Or(err, json.Unmarshal(body, &entry)); err != nil || status != 200 {
 		t.Fatalf("read the commit pointer: %d %s %v", status, body, err)
 	}
-
-	isSilent := func(n notice) bool { return n.Reason == "array" || n.Reason == "deep" }
-	return slices.DeleteFunc(entry.Value.LeftOut, isSilent)
+	return entry.Value.LeftOut
 }
 
 // about returns the reasons that apply to a field, and the columns that are said to have its values.
@@ -154,7 +167,7 @@ func columnAnswers(t *testing.T, db DuckDB, table string, warnings []notice) map
 
 // Result says how much a comparison has covered.
 type Result struct {
-	Fields    int // scalar fields in the first three levels
+	Fields    int // fields in the first three levels, except for objects whose fields are counted
 	ByName    int // fields whose name gives the right answer
 	Elsewhere int // fields for which the columns in a warning give the right answer
 	NoRoom    int // fields that a warning reports as lacking a column
@@ -164,7 +177,7 @@ type Result struct {
 	InColumns int // values of the fields in ByName and Elsewhere
 }
 
-// Compare queries each scalar field of a queue's payloads by its name in table. The count, the distinct count
+// Compare queries each field of a queue's payloads by its name in table. The count, the distinct count
 // and the sum must equal those of the JSON, unless Queen warns of the field.
 func (l *Lake) Compare(t *testing.T, db DuckDB, queue, table string) (r Result) {
 	t.Helper()
@@ -186,6 +199,16 @@ func (l *Lake) Compare(t *testing.T, db DuckDB, queue, table string) (r Result) 
 		}
 		needsCast := want.IsNumeric && !got.IsNumeric && !idName.MatchString(name)
 
+		isMap := slices.ContainsFunc(warnings, func(n notice) bool {
+			return slices.Equal(n.Path, want.Path) && (n.Reason == "keys" || n.Reason == "names")
+		})
+		if isMap && got.Objects+elsewhere.Objects == 0 && len(reasons) == 0 {
+			t.Errorf("%s: some fields of %q have no column, and the object has none either", queue, want.Path)
+		}
+		if want.Count == 0 && (len(want.Path) < 3 || want.Objects == 0) {
+			continue
+		}
+
 		r.Fields++
 		r.Values += want.Count
 		switch {
@@ -195,7 +218,7 @@ func (l *Lake) Compare(t *testing.T, db DuckDB, queue, table string) (r Result) 
 		case want.equals(elsewhere):
 			r.Elsewhere++
 			r.InColumns += want.Count
-		case reasons["limit"], !hasColumn && (reasons["keys"] || reasons["names"]):
+		case reasons["limit"], reasons["hidden"] && len(columns) == 0, !hasColumn && (reasons["keys"] || reasons["names"]):
 			r.NoRoom++
 		case reasons["more"] && !hasColumn: // the query fails, so it gives no wrong answer
 			r.Unlisted++

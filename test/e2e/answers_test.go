@@ -59,6 +59,11 @@ func TestColumnsGiveTheAnswerThatAUserExpects(t *testing.T) {
 			kafka: `{"before":` + row + `,"after":` + row + `,"op":"u"}`,
 			query: "before__c24 + after__c24, op, kafka_key", want: "48|u|k",
 		},
+		"items": {
+			first: `{"items":[{"sku":"a"},{"sku":"b"}]}`, kafka: strings.Repeat(`{"items":[1,2]} `, 9),
+			query: "sum(json_array_length(items))", want: "20",
+		},
+		"rcpt":   {first: `{"rcpt":"a"}`, second: `{"rcpt":["a","b"]}`, query: "count(rcpt)", want: "2"},
 		"stripe": {first: `{"data":{"object":{"amount":2000}}}`, query: "data__object__amount", want: "2000"},
 		"digits": {first: `{"status_200":5}`, query: "status_200", want: "5"},
 		"suggested": {
@@ -109,7 +114,7 @@ func randomScalar(random *rand.Rand) generator {
 		`900719925474099#`, `-922337203685477580#`, `1844674407370955161# #`, `#000000000000000000 #0000000000000000000`,
 		`"123456789012345678#"`, `0.1234567890123456789# #E-30`, `true false`, `true "true" "false"`,
 		`"n/a" "é#" "\u00e9#" "\"#\n" "NaN" "True"`, `"2026-01-1#T10:00:00Z" "2026-01-1#T11:00:00.#+01:00"`,
-		`"2026-01-1#"`, `null [#] {}`))
+		`"2026-01-1#"`, `null [#] {}`, `[#] [] ["a#",#.0]`, `[{"sku":"é#","qty":#},{"sku":null}] [[#]]`))
 	digit := func(c rune) rune {
 		if c == '#' {
 			return '1' + random.Int32N(9)
@@ -126,6 +131,9 @@ func randomValue(random *rand.Rand, level int) generator {
 	if level <= 3 && random.IntN(5) == 0 {
 		usual = randomObject(random, level+1, 1+random.IntN(9))
 	}
+	if level <= 3 && random.IntN(25) == 0 {
+		usual = randomMap(random, randomValue(random, level+1))
+	}
 	if random.IntN(4) > 0 {
 		return usual
 	}
@@ -136,6 +144,18 @@ func randomValue(random *rand.Rand, level int) generator {
 			return other(window)
 		}
 		return usual(window)
+	}
+}
+
+// randomMap returns a generator of objects whose keys are words or dates.
+func randomMap(random *rand.Rand, value generator) generator {
+	form, keys := pick(random, "k%d", "2026-01-%02d"), pick(random, 6, 12)
+	return func(window int) string {
+		var pairs []string
+		for _, key := range random.Perm(keys)[:random.IntN(3)] {
+			pairs = append(pairs, fmt.Sprintf(`"`+form+`":%s`, key, value(window)))
+		}
+		return "{" + strings.Join(pairs, ",") + "}"
 	}
 }
 

@@ -28,7 +28,7 @@ var (
 	// fieldValues has values of every column type, and values that no column accepts.
 	fieldValues = []string{
 		`7`, `"x"`, `-2.5`, `true`, `"2000-01-01T01:00:00+02:00"`, `null`, `[1]`,
-		`"12"`, `7.0`, `18446744073709551615`,
+		`"12"`, `7.0`, `18446744073709551615`, `{"17":[2],"b":{"c":{"d":3}}}`,
 	}
 )
 
@@ -94,8 +94,8 @@ func (sim *simulation) checkAutomaticColumns(queue string, w countedWindow) {
 				return slices.Equal(c.PathIn(isEnvelope), path) &&
 					extract.Convert(value, &c.LakeColumn).State != extract.Mismatch
 			}
-			isScalar := value.Kind() == jsontext.String || (!value.Absent() && extract.Literal(value.Text) != nil)
-			if isScalar && !slices.ContainsFunc(w.Columns, holds) {
+			needsColumn := !value.Absent() && value.Kind() != jsontext.Object && string(text) != "[]"
+			if needsColumn && !slices.ContainsFunc(w.Columns, holds) {
 				sim.fail("window %d of %s has no column for %q: %s", w.K, queue, path, text)
 			}
 		}

@@ -18,7 +18,7 @@ import (
 )
 
 const noArrays = "a path names fields of objects, and cannot select an element of an array: " +
-	"read arrays from the payload with your engine's JSON functions"
+	"add a string column for the array, and use your engine's JSON functions"
 
 // Parse parses an argument of the form NAME:TYPE or NAME:TYPE:PATH. TYPE and PATH are as
 // console.FormatType and console.FormatPath return them.

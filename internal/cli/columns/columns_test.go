@@ -33,12 +33,12 @@ func mustParse(t *testing.T, args ...string) (columns []sinkapi.Column) {
 const envelope = `{"kafka":1,"timestamp":1,"key":"k","value":%s}`
 
 func TestSuggestKnowsWhatAnExistingColumnReads(t *testing.T) {
-	for converts, want := range map[bool]string{true: "kafka_timestamp", false: "total_double"} {
-		total := console.Column{Column: mustParse(t, "total:double")[0], ID: 6, Converts: converts}
+	for rules, want := range map[sinkapi.Rules]string{sinkapi.Converts: "kafka_timestamp", 0: "total_double"} {
+		total := console.Column{Column: mustParse(t, "total:double")[0], ID: 6, Rules: rules}
 		payloads := [][]byte{fmt.Appendf(nil, envelope, `{"total":1}`)}
 		proposed, _ := Suggest(payloads, console.QueueDetail{Columns: []console.Column{total}})
 		if proposed[0].Name != want || proposed[0].Filled != 1 {
-			t.Errorf("converts is %t: %+v", converts, proposed)
+			t.Errorf("with the rules %d: %+v", rules, proposed)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func Existing(queue console.QueueDetail) (next []sinkapi.LakeColumn, declared []
 	for _, c := range queue.Columns {
 		if c.ID != 0 {
 			written = append(written,
-				sinkapi.LakeColumn{ID: c.ID, Column: c.Column, Converts: c.Converts, Automatic: c.Automatic})
+				sinkapi.LakeColumn{ID: c.ID, Column: c.Column, Version: c.Rules, Automatic: c.Automatic})
 		}
 		if !c.Automatic && c.State != console.ColumnKept {
 			declared = append(declared, c.Column)
