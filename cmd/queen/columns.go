@@ -287,6 +287,28 @@ func readQueueDetail(ctx context.Context, c *client.Client, queue string) (detai
 	return detail, err
 }
 
+// noticesFrom returns a function that reads the notices of a queue. After a failed request, it prints a
+// warning and sends no further request.
+func noticesFrom(ctx context.Context, cmd *cobra.Command, c *client.Client) func(queue string) []sinkapi.Hint {
+	failed := false
+	return func(queue string) (hints []sinkapi.Hint) {
+		if failed {
+			return nil
+		}
+
+		var detail console.QueueDetail
+		err := c.Get(ctx, api.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail)
+		if err != nil && !client.HasStatus(err, http.StatusNotFound) { // a lake outlives its queue
+			failed = true
+			warnf(cmd, "the comments may lack the broker's notices about columns: %v", err)
+		}
+		for _, n := range detail.Notices {
+			hints = append(hints, sinkapi.Hint{Path: n.Path, Reason: n.Reason, Text: n.Detail + " " + n.Advice})
+		}
+		return hints
+	}
+}
+
 func listColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	detail, err := readQueueDetail(ctx, c, args[0])
 	if err != nil {

@@ -43,6 +43,9 @@ The views have the typed columns of each queue's newest window. With --broker or
 also have the columns that were added since, and compute those from the payload. If the broker does
 not answer, the command prints a warning and leaves those columns out.
 
+Comments say how to query each field that is split over several columns, or hidden by another
+column. With --broker, they also have the other notices of "queen queue columns list".
+
 With --iceberg and --broker, the statements use the broker's catalog.
 
 The command warns of each queue that gets no table, and of each Iceberg table that lacks records of
@@ -472,8 +475,8 @@ func (l *openLake) compareWith(ctx context.Context, cmd *cobra.Command, environ 
 	return err
 }
 
-// takeColumnsFrom sets l.options.QueueColumns, if --broker or QUEEN_BROKER is set. The views are
-// correct without the broker's columns, and a lake must stay readable while the broker is down. So
+// takeColumnsFrom sets l.options.QueueColumns and QueueNotices, if --broker or QUEEN_BROKER is set. The views
+// are correct without the broker's columns, and a lake must stay readable while the broker is down. So
 // the first failed request only causes a warning, and no further request is sent.
 func (l *openLake) takeColumnsFrom(
 	ctx context.Context, cmd *cobra.Command, environ []string, broker clientFlags,
@@ -503,6 +506,15 @@ func (l *openLake) takeColumnsFrom(
 			return nil
 		}
 		return list
+	}
+
+	notices := noticesFrom(ctx, cmd, c)
+	l.options.QueueNotices = func(tenant, queue string) []sinkapi.Hint {
+		served, _ := resolveTenant() // QueueColumns reports the error
+		if failed || tenant != served {
+			return nil
+		}
+		return notices(queue)
 	}
 	return nil
 }

@@ -140,7 +140,7 @@ func (c *chooser) addCandidates(f *field, path []string, limits []*keyLimit) {
 		}
 		if f.isNew() {
 			next.limits = limits
-			if !c.isTaken(ownName(path)) {
+			if !c.isTaken(sinkapi.OwnName(path)) {
 				next.rank = min(len(path), rankNested)
 			}
 		}
@@ -178,7 +178,7 @@ func (c *chooser) isTaken(name string) bool { return freeName(name, c.names) != 
 // column returns a column that reads a field from both protocols. It has a From only where that is needed,
 // so it equals the column that a user would add.
 func (c *chooser) column(path []string, t sinkapi.ColumnType) sinkapi.Column {
-	column := sinkapi.Column{Name: ownName(path), Type: t, Path: path}
+	column := sinkapi.Column{Name: sinkapi.OwnName(path), Type: t, Path: path}
 	isOlderTwin := func(old sinkapi.LakeColumn) bool { return old.Duplicates(column) }
 	switch {
 	case len(path) == 0:
@@ -294,7 +294,7 @@ func (c *chooser) addNotices(f *field, path []string) {
 		}
 	}
 
-	own := ownName(path)
+	own := sinkapi.OwnName(path)
 	isHidden := !hasName(names, own) && c.isTaken(own)
 	if len(names) > 0 {
 		firstHasAll := slices.Equal(types, []sinkapi.ColumnType{sinkapi.Double, sinkapi.Long}) &&

@@ -204,7 +204,7 @@ func TestJSONColumnsGetRoomLast(t *testing.T) {
 	if all := names(schema); !slices.Contains(all, "o__x") || !slices.Contains(all, "items") || len(all) != 256 {
 		t.Errorf("the columns are %v", all)
 	}
-	if got := fmt.Sprint(schema.Notices); got != "[{[m] names []  1} {[m] limit [] string 1}]" {
+	if got := fmt.Sprint(schema.Notices); got != "[{[m] names []  1 262} {[m] limit [] string 1 0}]" {
 		t.Errorf("the notices are %s", got)
 	}
 }
@@ -213,7 +213,7 @@ func TestJSONColumnsGetRoomLast(t *testing.T) {
 func TestFieldWithoutRoomWhoseNameIsTakenIsNamedFirst(t *testing.T) {
 	schema := extend(t, sinkapi.Schema{}, `{"limit":1}`, object("m", 0, 900))
 	schema = extend(t, schema, `{"Limit":2,"hour":3}`)
-	if got := fmt.Sprint(schema.Notices[:2]); got != "[{[Limit] hidden [] double 1} {[hour] hidden [] double 1}]" {
+	if got := fmt.Sprint(schema.Notices[:2]); got != "[{[Limit] hidden [] double 1 0} {[hour] hidden [] double 1 0}]" {
 		t.Fatalf("the first notices are %s", got)
 	}
 
@@ -231,7 +231,7 @@ func TestFieldWithoutRoomWhoseNameIsTakenIsNamedFirst(t *testing.T) {
 
 func TestNoticesAboutArraysOfAnEarlierBuildEnd(t *testing.T) {
 	old := sinkapi.Schema{Notices: []sinkapi.Notice{{Path: []string{"items"}, Reason: "array", At: 5}}}
-	if next := extend(t, old, `{}`); len(next.Notices) > 0 || sinkapi.LastWarning(old.Notices) != 0 {
+	if next := extend(t, old, `{}`); len(next.Notices) > 0 || old.LastWarning() != 0 {
 		t.Errorf("the notices are %v", next.Notices)
 	}
 }

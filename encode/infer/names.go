@@ -2,7 +2,6 @@ package infer
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -11,25 +10,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-var (
-	punctuation      = regexp.MustCompile(`[^` + sinkapi.NameCharacters + `]+`)
-	finalPunctuation = regexp.MustCompile(punctuation.String() + `$`)
-	idName           = regexp.MustCompile(`(?i:(^|[_. @$-])id)$|Id$|[\p{Ll}0-9]ID$`)
-)
-
-// ownName returns the name of a field's column, unless that name is taken. The path
-// ["order","Total (EUR)"] gives order__Total_EUR.
-func ownName(path []string) string {
-	if len(path) == 0 {
-		return "kafka_value" // a number or a string that is the whole value
-	}
-
-	words := make([]string, len(path))
-	for i, name := range path {
-		words[i] = cmp.Or(punctuation.ReplaceAllString(finalPunctuation.ReplaceAllString(name, ""), "_"), "_")
-	}
-	return strings.Join(words, "__")
-}
+var idName = regexp.MustCompile(`(?i:(^|[_. @$-])id)$|Id$|[\p{Ll}0-9]ID$`)
 
 // freeName returns name if that is free. Otherwise it returns payload_ts for a name that every lake has,
 // and total_2 for the name of a typed column.

@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf16"
 
 	"github.com/google/uuid"
 
@@ -28,35 +27,14 @@ const (
 	onlyInPayload = " For earlier records, the exact digits are in the text of `payload`."
 )
 
-var (
-	plainName     = regexp.MustCompile(`^[` + sinkapi.NameCharacters + `@-]+$`)
-	plainArgument = regexp.MustCompile(`^[` + sinkapi.NameCharacters + `][` + sinkapi.NameCharacters + `./:@-]*$`)
-	// unsafeCharacter is invisible, or ends a quotation in a shell or in an advice.
-	unsafeCharacter = regexp.MustCompile("['`]|[^\\pL\\pM\\pN\\pP\\pS ]")
-)
-
-// FormatPath returns a path with dots between its names, or as a JSON list if a name has punctuation.
-// Producers choose the names, so the result is safe to show, and to paste between single quotes.
-func FormatPath(path []string) string {
-	if !slices.ContainsFunc(path, func(name string) bool { return !plainName.MatchString(name) }) {
-		return strings.Join(path, ".")
-	}
-
-	list, _ := sinkapi.MarshalEntry(path)                       // encoding strings cannot fail
-	text := strings.ReplaceAll(string(list), "docs/", `docs\/`) // would become a link
-	return unsafeCharacter.ReplaceAllStringFunc(text, func(character string) (escaped string) {
-		for _, unit := range utf16.Encode([]rune(character)) {
-			escaped += fmt.Sprintf(`\u%04x`, unit)
-		}
-		return escaped
-	})
-}
+var plainArgument = regexp.MustCompile(`^[` + sinkapi.NameCharacters + `][` + sinkapi.NameCharacters + `./:@-]*$`)
 
 // nameFields adds the latest notices of its first queue to a problem with health.CauseColumnNotice.
 func (c *Console) nameFields(ctx context.Context, tenant uuid.UUID, p *health.Problem) {
 	queue := p.Queues[0]
 	// Ignore the error: a state that has failed is a problem of its own.
 	schema, declared, _ := c.monitor.NextSchema(ctx, health.QueueKey{Tenant: tenant, Queue: queue}, p.Sink)
+	schema.Notices = schema.Warnings()
 	warnings := schema.Notices
 	if len(warnings) == 0 {
 		return
@@ -113,10 +91,9 @@ type noticeWriter struct {
 }
 
 func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
-	field, fields := "The value of Kafka records", "Some fields"
+	fields := "Some fields"
 	if len(n.Path) > 0 {
-		field = "The field " + FormatPath(n.Path)
-		fields += " of " + FormatPath(n.Path)
+		fields += " of " + sinkapi.FormatPath(n.Path)
 	}
 	addSome := fmt.Sprintf("Add those that you need with `queen queue columns add %s NAME:TYPE:PATH`.", w.queue)
 
@@ -129,7 +106,7 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 	switch n.Reason {
 	case sinkapi.NoticeSplit, sinkapi.NoticeRounded, sinkapi.NoticeHidden, sinkapi.NoticeLimit:
 		detail, advice = w.describeScalar(n)
-		return field + " " + detail + ".", advice
+		return sinkapi.NameField(n.Path) + " " + detail + ".", advice
 	case sinkapi.NoticeKeys:
 		return fields + " have no room: their names look like the keys of a map.", addSome
 	case sinkapi.NoticeNames:
@@ -142,19 +119,21 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 			"Read an array from `payload`, and other Kafka values from `_kafka_value` in a view of `queen lake ddl`. " +
 				"For values with a schema id, set QUEEN_KAFKA_SCHEMA_REGISTRY_URL and QUEEN_KAFKA_DECODE_TOPICS."
 	}
-	return fmt.Sprintf("Another version has left out values of %s.", cmp.Or(FormatPath(n.Path), "the payload")),
+	return fmt.Sprintf("Another version has left out values of %s.", cmp.Or(sinkapi.FormatPath(n.Path), "the payload")),
 		"The sink decides again when more such values arrive."
 }
 
 // describeScalar describes a notice about one field. The field may have gained or lost columns since the
 // notice was written.
 func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string) {
+	var columns []sinkapi.LakeColumn
 	var names []string
 	var newest string
 	byType := map[sinkapi.ColumnType]string{} // of the columns that convert
 	for _, c := range w.columns {
 		mayReadEnvelope := c.From == "" && record.IsEnvelopeField(c.Path[0])
-		if c.Reads(n.Path) && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name)) {
+		if c.Reads(n.Path) && c.Unit == "" && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name)) {
+			columns = append(columns, c)
 			names = append(names, c.Name)
 			newest = c.Name
 			if c.Rules() >= sinkapi.Converts {
@@ -164,17 +143,14 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 	}
 
 	widest := cmp.Or(byType[sinkapi.String], byType[sinkapi.Double], newest)
-	numeric := cmp.Or(byType[sinkapi.Double], byType[sinkapi.Long])
+	sql := sinkapi.StandardSQL()
+	sql.Code = "`%s`"
 
 	switch {
 	case n.Reason == sinkapi.NoticeHidden && len(names) > 0:
-		return "is hidden by another column with its name", "Query `" + strings.Join(names, "` or `") + "` instead."
-	case n.Reason == sinkapi.NoticeSplit && byType[sinkapi.String] != "" && numeric != "":
-		return "is split over the columns " + strings.Join(names, ", "),
-			fmt.Sprintf("`%s` has all values as text, and `%s` the numbers that fit it.", widest, numeric) + onlyInViews
+		return sql.DescribeHidden(columns)
 	case n.Reason == sinkapi.NoticeSplit && len(names) > 1:
-		return "is split over the columns " + strings.Join(names, ", "),
-			fmt.Sprintf("Query `%s`, which accepts all its values.", widest) + onlyInViews
+		return sql.DescribeSplit(columns)
 	case n.Reason == sinkapi.NoticeSplit && len(names) > 0 && len(n.Columns) == 1:
 		return "was an object before it got the column " + newest, strings.TrimSpace(onlyInViews)
 	case n.Reason == sinkapi.NoticeRounded && len(names) > 0:
@@ -205,7 +181,7 @@ func (w noticeWriter) adviseColumn(n sinkapi.Notice, format string) string {
 		return queryPayload
 	}
 
-	argument := fmt.Sprintf("%s:%s:%s", c.Name, FormatType(c.Type, c.Unit), FormatPath(c.Path))
+	argument := fmt.Sprintf("%s:%s:%s", c.Name, FormatType(c.Type, c.Unit), sinkapi.FormatPath(c.Path))
 	if !plainArgument.MatchString(argument) {
 		argument = "'" + argument + "'"
 	}

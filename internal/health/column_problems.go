@@ -58,7 +58,7 @@ func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 	for i, w := range warnings {
 		if i < maxSchemaReads {
 			next, _, err := mon.NextSchema(context.Background(), w.key, w.sink)
-			if err == nil && sinkapi.LastWarning(next.Notices) <= since {
+			if err == nil && next.LastWarning() <= since {
 				continue
 			}
 		}

@@ -12,8 +12,9 @@ import (
 
 // Column is a column of a table.
 type Column struct {
-	Name string
-	Type sinkapi.ColumnType
+	Name  string
+	Type  sinkapi.ColumnType
+	Hints string // the sentences of sinkapi.Hints about the column, or ""
 }
 
 // Columns returns the columns in the metadata file of a version.
@@ -22,8 +23,8 @@ func (t Table) Columns(file []byte, version int64) (columns []Column, err error)
 	if err != nil {
 		return nil, t.unreadable(t.MetadataKey(version), err)
 	}
-	for _, f := range h.schema.fields() {
-		columns = append(columns, Column{Name: f.Name, Type: f.Type})
+	for _, f := range h.schema.fieldsWithHints() {
+		columns = append(columns, Column{Name: f.Name, Type: f.Type, Hints: f.hints})
 	}
 	return columns, nil
 }

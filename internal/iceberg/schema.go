@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"queen/internal/base/jsontext"
 	"queen/stages/sinkapi"
@@ -41,6 +42,8 @@ type field struct {
 	Required bool               `json:"required"`
 	Type     sinkapi.ColumnType `json:"type"`
 	Doc      string             `json:"doc,omitempty"`
+
+	hints string // the end of Doc
 }
 
 func (s schema) fields() []field {
@@ -74,13 +77,55 @@ func describe(c sinkapi.LakeColumn) string {
 	return string(text) + "; may be NULL for records before " + c.Since.ISO()
 }
 
+// fieldsWithHints is like fields, but each Doc also has the hints about its column, as far as maxSchemaBytes
+// allows. The columns that a query by a field's name reads get their hints first.
+//
+// A schema's id must keep its text, because older manifest files repeat the schema, and a reader may compare
+// the two. So a schema has hints only if a build that writes hints has added its last column.
+func (s schema) fieldsWithHints() []field {
+	fields := s.fields()
+	if len(s) == 0 || s[len(s)-1].Rules() < sinkapi.HoldsJSON {
+		return fields
+	}
+
+	room := maxSchemaBytes - len(s.encodeFields(fields))
+	add := func(text string, names []string) {
+		size := len(mustMarshal(text)) + len(`,"doc":`)
+		for _, name := range names {
+			i := slices.IndexFunc(fields, func(f field) bool { return sinkapi.IsSameName(f.Name, name) })
+			if i >= 0 && size <= room {
+				fields[i].hints = strings.TrimSpace(fields[i].hints + " " + text)
+				room -= size
+			}
+		}
+	}
+
+	hints := sinkapi.Hints(s, sinkapi.StandardSQL())
+	for _, h := range hints {
+		add(h.Text, h.Columns[:1])
+	}
+	for _, h := range hints {
+		add(h.Text, h.Columns[1:])
+	}
+
+	for i, f := range fields {
+		if f.Doc != "" && f.hints != "" {
+			fields[i].Doc += ". "
+		}
+		fields[i].Doc += f.hints
+	}
+	return fields
+}
+
 // encode returns the schema as it appears in metadata files and in the headers of manifest files.
-func (s schema) encode() json.RawMessage {
+func (s schema) encode() json.RawMessage { return s.encodeFields(s.fieldsWithHints()) }
+
+func (s schema) encodeFields(fields []field) json.RawMessage {
 	return mustMarshal(struct {
 		Type   string  `json:"type"`
 		ID     int     `json:"schema-id"`
 		Fields []field `json:"fields"`
-	}{Type: "struct", ID: s.id(), Fields: s.fields()})
+	}{Type: "struct", ID: s.id(), Fields: fields})
 }
 
 // nameMapping lets readers find the columns of files that were written without field ids.

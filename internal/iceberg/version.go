@@ -18,7 +18,7 @@ import (
 // writer whenever the encoded bytes change (TestVersionsMatchGoldenBytes then fails). If an open
 // intent has another value, the publisher abandons the intent and does not reuse its version
 // number.
-const writer = 3
+const writer = 4
 
 // These limits affect the output.
 const (

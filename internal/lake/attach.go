@@ -202,6 +202,7 @@ func Attach(
 					r.comment, c.Name, iso(c.Since))
 			}
 		}
+		b.WriteString(typed.comments(o, reader, r.comment, unescapeName(t.tenant), m.Properties["queen.queue"]))
 		if typed.hasLostAColumn() {
 			b.WriteString(r.afterReplacement)
 		}

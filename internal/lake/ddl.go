@@ -126,7 +126,8 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 			continue
 		}
 
-		if _, err := fmt.Fprintf(to, "%s-- %s\n%s\n", d.header, title, statements); err != nil {
+		hints := t.typed.comments(o, engine, "--", unescapeName(q.tenant), unescapeName(q.queue))
+		if _, err := fmt.Fprintf(to, "%s-- %s\n%s%s\n", d.header, title, hints, statements); err != nil {
 			return a.summary, err
 		}
 		d.header = ""

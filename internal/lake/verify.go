@@ -48,6 +48,9 @@ type Options struct {
 	// QueueColumns, which may be nil, returns the queue option `columns` as the broker has it now.
 	// The list must be valid (sinkapi.CheckColumns). DDL and Attach add it to their views.
 	QueueColumns func(tenant, queue string) []sinkapi.Column
+	// QueueNotices, which may be nil, returns the notices that the broker has for a queue. DDL and Attach
+	// print them as comments.
+	QueueNotices func(tenant, queue string) []sinkapi.Hint
 }
 
 // maxManifest limits how many bytes of a manifest are read. A larger manifest is reported as a

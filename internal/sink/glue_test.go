@@ -190,8 +190,8 @@ func TestGlueFollowsTheTable(t *testing.T) {
 		want := "{orders ours  EXTERNAL_TABLE map[metadata_location:" + metadataURL(2) +
 			" table_type:ICEBERG team:data] {s3://lake/" +
 			sinkstate.TableRoot("queen", record.DefaultTenant, "orders") +
-			" [{partition string} {offset bigint} {transaction_id string} {ts timestamp} {payload string} " +
-			"{total double}]} 101}"
+			" [{partition string } {offset bigint } {transaction_id string } {ts timestamp } {payload string } " +
+			"{total double }]} 101}"
 		if got := fmt.Sprint(glue.get("orders")); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
@@ -206,6 +206,30 @@ func TestGlueFollowsTheTable(t *testing.T) {
 		glue.mu.Unlock()
 		elapse(glueCheckInterval)
 		l.waitForGlue(2)
+	})
+}
+
+func TestGlueCommentsHaveTheWholeSentencesThatFit(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		glue := w.startGlue()
+		l := w.start(withGlue)
+		defer l.stop()
+		l.publish()
+
+		name := strings.Repeat("n", 25)
+		w.broker.mu.Lock()
+		w.broker.queue("orders").info.Columns = []sinkapi.Column{
+			{Name: name, Type: sinkapi.Long, Path: []string{"n"}},
+			{Name: name + "2", Type: sinkapi.String, Path: []string{"n"}},
+		}
+		w.broker.mu.Unlock()
+		l.publish()
+		l.waitForGlue(2)
+
+		got := glue.get("orders").StorageDescriptor.Columns[5].Comment
+		if len(got) > s3client.MaxGlueComment || !strings.HasSuffix(got, `AS DOUBLE), "`+name+`").`) {
+			t.Errorf("the comment is %q", got)
+		}
 	})
 }
 

@@ -117,6 +117,17 @@ func (c Column) Reads(path []string) bool {
 	return inEnvelope || (c.From != FromEnvelope && slices.Equal(c.Path, path))
 }
 
+// readsInside reports whether the column reads a field at any depth inside the object at path.
+func (c Column) readsInside(path []string) bool {
+	for len(c.Path) > 0 {
+		c.Path = c.Path[:len(c.Path)-1]
+		if c.Reads(path) {
+			return true
+		}
+	}
+	return false
+}
+
 // Size returns an upper bound for the bytes that the column takes in an intent, as a LakeColumn. Stored
 // lists were checked against this bound, so it must never grow.
 func (c Column) Size() int {

@@ -73,7 +73,7 @@ func (p Pointer) Encode() ([]byte, error) {
 		Recent:        p.Recent,
 		Paused:        p.Paused,
 		MinTS:         p.MinTS,
-		WarnedAt:      LastWarning(p.Notices),
+		WarnedAt:      Schema{Columns: p.Columns, Notices: p.Notices}.LastWarning(),
 		Columns:       p.Columns,
 		Notices:       p.Notices,
 	})

@@ -32,6 +32,8 @@ type Notice struct {
 	Type ColumnType `json:"type,omitempty"`
 	// At is when the sink first met the case. It is 0 if an earlier build has written the notice.
 	At record.Micros `json:"at,omitempty"`
+	// NextID is the lowest id of a column that came after a NoticeKeys or a NoticeNames.
+	NextID int `json:"nextId,omitempty"`
 }
 
 // NoticeReason says what is special about a field.
@@ -52,12 +54,19 @@ const (
 // isObsolete reports whether an earlier build has written the notice for a case that now gets a column.
 func (n Notice) isObsolete() bool { return n.Reason == "array" || n.Reason == "deep" }
 
-// LastWarning returns the latest At of the notices, or 0.
-func LastWarning(notices []Notice) (at record.Micros) {
-	for _, n := range notices {
-		if !n.isObsolete() {
-			at = max(at, n.At)
-		}
+// Warnings returns the notices that the user has not acted on. A notice about the fields of an object stays
+// when the user adds a column for one of them, because the others still have none. But it no longer warns.
+func (s Schema) Warnings() []Notice {
+	return slices.DeleteFunc(slices.Clone(s.Notices), func(n Notice) bool {
+		isAnswer := func(c LakeColumn) bool { return !c.Automatic && c.ID >= n.NextID && c.readsInside(n.Path) }
+		return n.isObsolete() || (n.NextID > 0 && slices.ContainsFunc(s.Columns, isAnswer))
+	})
+}
+
+// LastWarning returns the latest At of the warnings, or 0.
+func (s Schema) LastWarning() (at record.Micros) {
+	for _, n := range s.Warnings() {
+		at = max(at, n.At)
 	}
 	return at
 }
@@ -94,8 +103,15 @@ func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) S
 	all := slices.DeleteFunc(slices.Clone(s.Notices), func(n Notice) bool { return n.At == 0 })
 	known := len(all)
 	firstNames := slices.IndexFunc(all, func(n Notice) bool { return n.Reason == NoticeNames })
+	hasAddedColumn := func(n Notice) bool {
+		return slices.ContainsFunc(added, func(c Column) bool { return slices.Contains(n.Columns, c.Name) })
+	}
+
 	for _, n := range found {
 		n.At = now
+		if n.Reason == NoticeKeys || n.Reason == NoticeNames {
+			n.NextID = nextID(s.Columns)
+		}
 		if n.Reason == NoticeNames && firstNames >= 0 { // below a map, each new key brings such a notice
 			n.At = all[firstNames].At
 		}
@@ -105,13 +121,15 @@ func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) S
 		if i < 0 {
 			all = append(all, n)
 		} else if len(n.Columns) > len(all[i].Columns) {
+			if !hasAddedColumn(n) { // the user knows of a declared column
+				n.At = all[i].At
+			}
 			all[i] = n
 		}
 	}
 
 	rank := func(n Notice) int {
-		isAdded := func(c Column) bool { return slices.Contains(n.Columns, c.Name) }
-		if len(n.Columns) > 0 && slices.ContainsFunc(added, isAdded) {
+		if len(n.Columns) > 0 && hasAddedColumn(n) {
 			return -1
 		}
 		return n.rank()
@@ -142,9 +160,12 @@ func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) S
 }
 
 // IsSettled reports whether a notice no longer applies. That is so if the user has added the column that had
-// no room, or has chosen all columns of the field.
+// no room, or a string for a rounded field, or has chosen all columns of the field.
 func (s Schema) IsSettled(n Notice) bool {
-	if n.isObsolete() {
+	hasDigits := func(c LakeColumn) bool {
+		return !c.Automatic && c.Type == String && c.Rules() >= Converts && c.Reads(n.Path)
+	}
+	if n.isObsolete() || (n.Reason == NoticeRounded && slices.ContainsFunc(s.Columns, hasDigits)) {
 		return true
 	}
 	if n.Reason != NoticeLimit && n.Type == "" {

@@ -51,6 +51,39 @@ func TestPolarsAndPandasReadColumnsThatCameLater(t *testing.T) {
 	}
 }
 
+func TestEachEngineAcceptsTheAdviceForASplitField(t *testing.T) {
+	l := answers.Start(t)
+	for _, value := range []string{"1000000000000000000", `"NaN"`, `"-"`, "20000000000000000000"} {
+		l.Push("orders", `{"order":`+value+"}")
+		l.Flush()
+	}
+	l.Run("queen queue columns add orders n:double:order --yes")
+	l.Push("orders", `{"order":3000000000000000000}`)
+	l.Flush()
+
+	advice := regexp.MustCompile(`For numbers, use (.*)\. For all values, use (.*)\.`)
+	for _, engine := range []string{"duckdb", "clickhouse", "spark"} {
+		views := l.Run("queen lake ddl queen-dev/lake --for " + engine)
+		match := advice.FindStringSubmatch(views)
+		if match == nil {
+			t.Fatalf("no advice in\n%s", views)
+		}
+
+		var headings []string
+		tables := []string{"orders"}
+		if engine == "duckdb" {
+			headings = []string{"DuckDB"}
+			tables = append(tables, "lake.queen.orders")
+		}
+		s := followGuide(t, l, engine, headings...)
+		s.must(t, "execute", views)
+		for _, table := range tables {
+			query := "FROM (SELECT sum(" + match[1] + ") AS s, count(" + match[2] + ") AS c FROM " + table + ")"
+			s.check(t, check{query: "SELECT * " + query + " WHERE s = 24e18 AND c = 5", count: 1})
+		}
+	}
+}
+
 // Each data set goes to one queue in a single window, and to another queue in many windows.
 func TestColumnsAnswerLikeRealJSON(t *testing.T) {
 	const windows = 20

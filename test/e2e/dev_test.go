@@ -69,7 +69,7 @@ func TestDevShowsAutomaticColumnsAndWhatTheyLack(t *testing.T) {
 	out = strings.Join(strings.Fields(out), " ")
 	for _, want := range []string{
 		"total double total 0", "total_string string total 0", "total is split over the columns total, total_string",
-		"the numbers that fit it",
+		"For numbers, use `\"total\"`",
 		"tags is an array", "by_user have no room", "the automatic column total (double) will be removed",
 	} {
 		if !strings.Contains(out, want) {

@@ -24,7 +24,7 @@ import (
 
 const (
 	glueTimeout = 10 * time.Second
-	// maxGlueResponse limits a response, in bytes. A table with 256 typed columns takes about 60 KB.
+	// maxGlueResponse limits a response, in bytes. A table with 256 typed columns takes up to 150 KB.
 	maxGlueResponse = 256 << 10
 )
 
@@ -84,7 +84,13 @@ type GlueStorage struct {
 }
 
 // GlueColumn is a column with a type of Hive, such as bigint.
-type GlueColumn struct{ Name, Type string }
+type GlueColumn struct {
+	Name, Type string
+	Comment    string `json:",omitempty"` // at most MaxGlueComment bytes
+}
+
+// MaxGlueComment is the length of the longest comment that Glue accepts for a column.
+const MaxGlueComment = 255
 
 // ErrGlueConflict means that somebody else has created or changed a table since it was read.
 var ErrGlueConflict = errors.New("the table was changed at the same time")

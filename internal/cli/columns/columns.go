@@ -21,7 +21,7 @@ const noArrays = "a path names fields of objects, and cannot select an element o
 	"add a string column for the array, and use your engine's JSON functions"
 
 // Parse parses an argument of the form NAME:TYPE or NAME:TYPE:PATH. TYPE and PATH are as
-// console.FormatType and console.FormatPath return them.
+// console.FormatType and sinkapi.FormatPath return them.
 func Parse(arg string) (sinkapi.Column, error) {
 	name, rest, hasType := strings.Cut(arg, ":")
 	columnType, path, hasPath := strings.Cut(rest, ":")
@@ -57,9 +57,9 @@ func Parse(arg string) (sinkapi.Column, error) {
 // FormatSource returns the path of a column with its root, if it has one: key (from envelope).
 func FormatSource(c sinkapi.Column) string {
 	if c.From == "" {
-		return console.FormatPath(c.Path)
+		return sinkapi.FormatPath(c.Path)
 	}
-	return fmt.Sprintf("%s (from %s)", console.FormatPath(c.Path), c.From)
+	return fmt.Sprintf("%s (from %s)", sinkapi.FormatPath(c.Path), c.From)
 }
 
 // Read returns the columns of a queue, and whether the queue exists.

@@ -68,9 +68,9 @@ func TestAdvisedCommandHoldsTheValueAndSettlesItsNotice(t *testing.T) {
 				added[0].From = sinkapi.Root(match[3])
 				next := sinkapi.Schema{Columns: sinkapi.NextColumns(schema.Columns, added, 0)}
 				trial := Try(payloads, added)[0]
-				stillRounds := n.Reason == sinkapi.NoticeRounded
-				if trial.Filled != 1 || trial.Warnings != nil || next.IsSettled(schema.Notices[i]) == stillRounds ||
-					(added[0].Type == sinkapi.String) != (stillRounds || added[0].Name == "kafka_key") {
+				isRounded := n.Reason == sinkapi.NoticeRounded
+				if trial.Filled != 1 || trial.Warnings != nil || !next.IsSettled(schema.Notices[i]) ||
+					(added[0].Type == sinkapi.String) != (isRounded || added[0].Name == "kafka_key") {
 					t.Errorf("%s: %+v gives %+v", value, n, trial)
 				}
 			}

@@ -326,7 +326,10 @@ func glueTable(old *s3client.GlueTable, entry sinkstate.Table, columns []iceberg
 		sinkapi.Boolean: "boolean", sinkapi.Timestamp: "timestamp",
 	}
 	for _, c := range columns { // Glue stores names in lower case
-		column := s3client.GlueColumn{Name: strings.ToLower(c.Name), Type: hiveTypes[c.Type]}
+		column := s3client.GlueColumn{Name: strings.ToLower(c.Name), Type: hiveTypes[c.Type], Comment: c.Hints}
+		for len(column.Comment) > s3client.MaxGlueComment { // drop whole sentences, so that no SQL is cut
+			column.Comment = column.Comment[:strings.LastIndex(column.Comment, ". ")+1]
+		}
 		t.StorageDescriptor.Columns = append(t.StorageDescriptor.Columns, column)
 	}
 	return t

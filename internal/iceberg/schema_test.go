@@ -1,0 +1,59 @@
+package iceberg
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	"queen/stages/sinkapi"
+)
+
+// If the texts change, increment the constant writer.
+func TestDocsNameSplitAndHiddenFields(t *testing.T) {
+	f := newFixture(t)
+	f.addColumn("wei", sinkapi.Long, "wei")
+	f.addColumn("payload_ts", sinkapi.String, "ts")
+	f.addDays(1)
+	f.addColumn("wei_double", sinkapi.Double, "wei")
+	f.addDays(1)
+
+	const hidden = "The field ts is hidden by another column with its name. Query payload_ts instead."
+	const split = `The field wei is split over the columns wei, wei_double. ` +
+		`For numbers, use coalesce("wei_double", "wei").`
+	file := f.objects[f.table.MetadataKey(2)]
+	columns, err := f.table.Columns(file, 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := map[string]string{"ts": hidden, "payload_ts": hidden, "wei": split, "wei_double": split}
+	for _, c := range columns {
+		if c.Hints != want[c.Name] || !bytes.Contains(file, mustMarshal(c.Hints)[1:]) {
+			t.Errorf("%s has the hints %q in %s", c.Name, c.Hints, file)
+		}
+	}
+
+	for i := range f.columns { // as an earlier build has added them
+		f.columns[i].Version = 0
+		f.columns[i].ConvertsFlag = true
+	}
+	if text := schema(f.columns).encode(); bytes.Contains(text, []byte("The field")) {
+		t.Errorf("an existing schema has changed: %s", text)
+	}
+}
+
+func TestHintsKeepASchemaReadable(t *testing.T) {
+	for _, padding := range []string{"", strings.Repeat(`"`, 30), strings.Repeat("'", 60)} {
+		f := newFixture(t)
+		for i := range sinkapi.MaxColumns / 2 {
+			f.addColumn(fmt.Sprint("long", i), sinkapi.Long, fmt.Sprint(i, padding))
+			f.addColumn(fmt.Sprint("text", i), sinkapi.String, fmt.Sprint(i, padding))
+		}
+		f.addDays(2) // the second version reads the first
+
+		columns, err := f.table.Columns(f.objects[f.table.MetadataKey(2)], 2)
+		if err != nil || columns[5].Hints == "" || (padding == "" && columns[len(columns)-2].Hints == "") {
+			t.Errorf("with the padding %s: %v, %v", padding, err, columns)
+		}
+	}
+}

@@ -1,0 +1,223 @@
+package sinkapi
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf16"
+
+	"queen/stages/record"
+)
+
+// This file tells a reader of the lake how to query the fields that are split or hidden. The texts are part of
+// Iceberg schemas, so a change to them changes the bytes of tables (see writer in internal/iceberg).
+
+var (
+	punctuation      = regexp.MustCompile(`[^` + NameCharacters + `]+`)
+	finalPunctuation = regexp.MustCompile(punctuation.String() + `$`)
+	plainName        = regexp.MustCompile(`^[` + NameCharacters + `@-]+$`)
+	// unsafeCharacter is invisible, or ends a quotation in a shell or in an advice.
+	unsafeCharacter = regexp.MustCompile("['`]|[^\\pL\\pM\\pN\\pP\\pS ]")
+)
+
+// OwnName returns the name of a field's automatic column, unless that name is taken. The path
+// ["order","Total (EUR)"] gives order__Total_EUR.
+func OwnName(path []string) string {
+	if len(path) == 0 {
+		return "kafka_value" // a number or a string that is the whole value
+	}
+
+	words := make([]string, len(path))
+	for i, name := range path {
+		words[i] = cmp.Or(punctuation.ReplaceAllString(finalPunctuation.ReplaceAllString(name, ""), "_"), "_")
+	}
+	return strings.Join(words, "__")
+}
+
+// FormatPath returns a path with dots between its names, or as a JSON list if a name has punctuation.
+// Producers choose the names, so the result is safe to show, and to paste between single quotes.
+func FormatPath(path []string) string {
+	if !slices.ContainsFunc(path, func(name string) bool { return !plainName.MatchString(name) }) {
+		return strings.Join(path, ".")
+	}
+
+	list, _ := MarshalEntry(path)                               // encoding strings cannot fail
+	text := strings.ReplaceAll(string(list), "docs/", `docs\/`) // would become a link
+	return unsafeCharacter.ReplaceAllStringFunc(text, EscapeUnicode)
+}
+
+// EscapeUnicode returns each character of text as an escape of JSON, such as \u0027.
+func EscapeUnicode(text string) (escaped string) {
+	for _, unit := range utf16.Encode([]rune(text)) {
+		escaped += fmt.Sprintf(`\u%04x`, unit)
+	}
+	return escaped
+}
+
+// NameField returns the subject of a sentence about a field. The path is as in a Notice.
+func NameField(path []string) string {
+	if len(path) == 0 {
+		return "The value of Kafka records"
+	}
+	return "The field " + FormatPath(path)
+}
+
+// Dialect has the formats with which an advice spells SQL. Each has one %s.
+type Dialect struct {
+	Code       string // sets an expression apart from the sentence around it
+	Name       string // quotes the name of a column
+	FromLong   string // makes a long comparable with a double
+	FromString string // gives the double in a string, or NULL
+	ToString   string
+}
+
+// NumberPattern is a literal for the strings that an advice casts to numbers. A plain cast would also accept
+// the placeholder "NaN", and one such value spoils a sum.
+const NumberPattern = `'^-?[0-9][-+.0-9eE]*$'`
+
+// StandardSQL returns the dialect of DuckDB, Trino and Athena.
+func StandardSQL() Dialect {
+	return Dialect{
+		Code:       "%s",
+		Name:       `"%s"`,
+		FromLong:   "%s",
+		FromString: "try_cast(regexp_extract(%s, " + NumberPattern + ", 0) AS DOUBLE)",
+		ToString:   "cast(%s AS VARCHAR)",
+	}
+}
+
+// Hint says how to query a field whose name does not give all its values.
+type Hint struct {
+	Path   []string // as in a Notice
+	Reason NoticeReason
+	// Columns names the columns that the hint is about. The first is what a query by the field's name reads.
+	Columns []string
+	Text    string // whole sentences, on one line
+}
+
+// Hints returns a hint for each field that has several columns, and for each field whose name belongs to
+// another column.
+func Hints(columns []LakeColumn, d Dialect) (hints []Hint) {
+	for _, f := range groupByField(columns) {
+		own := OwnName(f.path)
+		isOwn := func(c LakeColumn) bool { return IsSameName(c.Name, own) }
+		if !slices.ContainsFunc(f.columns, isOwn) && (IsReservedName(own) || slices.ContainsFunc(columns, isOwn)) {
+			predicate, advice := d.DescribeHidden(f.columns)
+			hints = append(hints, f.hint(NoticeHidden, predicate, advice, own))
+		}
+		if len(f.columns) > 1 {
+			predicate, advice := d.DescribeSplit(f.columns)
+			hints = append(hints, f.hint(NoticeSplit, predicate, advice))
+		}
+	}
+	return hints
+}
+
+// fieldColumns is a field with its columns, from the oldest.
+type fieldColumns struct {
+	path    []string
+	columns []LakeColumn
+}
+
+func (f fieldColumns) hint(reason NoticeReason, predicate, advice string, hiddenBy ...string) Hint {
+	text := NameField(f.path) + " " + predicate + ". " + advice
+	return Hint{Path: f.path, Reason: reason, Columns: append(hiddenBy, namesOf(f.columns)...), Text: text}
+}
+
+// groupByField leaves out the columns for the rest of Kafka's envelope, and the times that a user has made
+// of numbers.
+func groupByField(columns []LakeColumn) (fields []fieldColumns) {
+	indexes := map[string]int{}
+	for _, c := range columns {
+		path := c.Path
+		// Such a path may mean a part of the envelope, so it is not the field of that name in a Kafka value.
+		isAmbiguous := c.From == "" && record.IsEnvelopeField(path[0])
+		readsEnvelope := c.From == FromEnvelope || (isAmbiguous && c.Automatic)
+		if c.Unit != "" || (readsEnvelope && path[0] != record.EnvelopeValue) {
+			continue
+		}
+		if readsEnvelope {
+			path = path[1:]
+		}
+
+		key := fmt.Sprintf("%t %q", isAmbiguous && !readsEnvelope, path)
+		i, exists := indexes[key]
+		if !exists {
+			i = len(fields)
+			indexes[key] = i
+			fields = append(fields, fieldColumns{path: path})
+		}
+		fields[i].columns = append(fields[i].columns, c)
+	}
+	return fields
+}
+
+func namesOf(columns []LakeColumn) (names []string) {
+	for _, c := range columns {
+		names = append(names, c.Name)
+	}
+	return names
+}
+
+// DescribeHidden returns what follows NameField for a hidden field with these columns, and an advice.
+func (d Dialect) DescribeHidden(columns []LakeColumn) (predicate, advice string) {
+	names := namesOf(columns)
+	for i, name := range names {
+		names[i] = fmt.Sprintf(d.Code, name)
+	}
+	return "is hidden by another column with its name", "Query " + strings.Join(names, " or ") + " instead."
+}
+
+// DescribeSplit returns what follows NameField for a field with several columns, and an advice. The
+// expressions in the advice give the same values on the objects, the table and the views.
+func (d Dialect) DescribeSplit(columns []LakeColumn) (predicate, advice string) {
+	isNumeric := func(c LakeColumn) bool { return c.Type == Long || c.Type == Double }
+	var sentences []string
+	if slices.ContainsFunc(columns, isNumeric) {
+		numbers := d.coalesce(columns, Double, map[ColumnType]string{Long: d.FromLong, String: d.FromString})
+		sentences = append(sentences, "For numbers, use "+numbers+".")
+	}
+
+	switch {
+	case !slices.ContainsFunc(columns, func(c LakeColumn) bool { return !isNumeric(c) }):
+	case !slices.ContainsFunc(columns, func(c LakeColumn) bool { return c.Type != columns[0].Type }):
+		sentences = append(sentences, "For all values, use "+d.coalesce(columns, columns[0].Type, nil)+".")
+	default:
+		casts := map[ColumnType]string{Long: d.ToString, Double: d.ToString, Boolean: d.ToString, Timestamp: d.ToString}
+		sentences = append(sentences, "For all values, use "+d.coalesce(columns, String, casts)+".")
+	}
+	return "is split over the columns " + strings.Join(namesOf(columns), ", "), strings.Join(sentences, " ")
+}
+
+// coalesce returns an expression for the values that the columns have of one type. casts has the formats for
+// the other types that count.
+//
+// A column is NULL in the objects before its first window, so the expression needs the older columns too. It
+// converts no column that came after one that accepts all values of the type.
+func (d Dialect) coalesce(columns []LakeColumn, t ColumnType, casts map[ColumnType]string) string {
+	isComplete := func(c LakeColumn) bool {
+		plain := c.PathIn(false)
+		readsBoth := plain != nil && len(c.PathIn(true)) > len(plain)
+		return c.Type == t && readsBoth && c.Rules() >= Converts
+	}
+	complete := slices.IndexFunc(columns, isComplete)
+
+	var exact, converted []string
+	for _, c := range slices.Backward(columns) {
+		name := fmt.Sprintf(d.Name, c.Name)
+		switch {
+		case c.Type == t:
+			exact = append(exact, name)
+		case casts[c.Type] != "" && (complete < 0 || c.Since < columns[complete].Since):
+			converted = append(converted, fmt.Sprintf(casts[c.Type], name))
+		}
+	}
+
+	terms := slices.Concat(exact, converted)
+	if len(terms) == 1 {
+		return fmt.Sprintf(d.Code, terms[0])
+	}
+	return fmt.Sprintf(d.Code, "coalesce("+strings.Join(terms, ", ")+")")
+}
