@@ -44,6 +44,7 @@ type batch struct {
 	start, end int
 	records    service.Batch
 	hash       uint64 // see producer.Batch
+	mayRepair  bool   // envelope.MayRepair is true for one of the values
 	decoding   decodeResult
 
 	failure       // once it is set, the batch is not stored
@@ -260,6 +261,7 @@ func (p *produceRequest) addRecord(b *batch, i int32, m *envelope.Message) (err 
 	payload := len(p.data)
 	p.data = m.AppendEnvelope(p.data, v, isJSON)
 	b.end = len(p.data)
+	b.mayRepair = b.mayRepair || (!isJSON && envelope.MayRepair(m.Value))
 
 	if b.isIdempotent() {
 		const odd = 0x9e3779b97f4a7c15 // makes the hash depend on the order of the records

@@ -59,6 +59,8 @@ func TestKafkaValuesAreDecodedAndComeBackUnchanged(t *testing.T) {
 		{"\x00\x00\x00\x00", `"valueBase64":"AAAAAA=="}`},
 		{`{"valueBase64":"AAAAAAFU"}`, `"value":{"valueBase64":"AAAAAAFU"}}`},
 		{`,"valueBase64":"AAAAAAFU`, `AAAAAAFU"}`},
+		{jsonPrefix + `{"n":NaN}`, `","value":{"n":null}}`},
+		{`{"n":NaN}`, `"text":"{\"n\":NaN}","value":{"n":null}}`},
 	}
 
 	var records []*kgo.Record
@@ -83,7 +85,7 @@ func TestKafkaValuesAreDecodedAndComeBackUnchanged(t *testing.T) {
 	get := func(path string) string { return identity{url: n.URL()}.expect(t, 200, "GET", path, "") }
 	shown := get("/metrics/prometheus") + get(api.ConsolePath+"overview")
 	for _, want := range []string{
-		"queen_kafka_values_decoded_total 2", "queen_kafka_values_undecoded_total 2",
+		"queen_kafka_values_decoded_total 3", "queen_kafka_values_undecoded_total 2",
 		"could not decode 2 of the values", "schema 9: the registry has answered 404",
 	} {
 		if !strings.Contains(shown, want) {
@@ -145,6 +147,68 @@ func TestKafkaRetryIsRecognizedWhetherOrNotItIsDecoded(t *testing.T) {
 		}
 		closeNode(t, n)
 	}
+}
+
+func TestKafkaRetryOfAnObjectWithNaNIsRecognized(t *testing.T) {
+	t.Parallel()
+	_, c := openKafka(t)
+	batch := batchAt(0, kmsg.Record{Value: []byte(`{"n":NaN}`)})
+	c.expect("the batch", c.produce("orders", batch), "offset 0")
+	c.expect("a retry", c.produce("orders", batch), "offset 0")
+	c.produceFiveMore(1, 1)
+	c.expect("an old retry", c.produce("orders", batch), "offset 0")
+	c.expect("another value with the same decoded value",
+		c.produce("orders", batchAt(0, kmsg.Record{Value: []byte(`{"n":Infinity}`)})), "INVALID_RECORD")
+}
+
+func TestKafkaObjectWithNaNOrAByteOrderMarkGetsADecodedValue(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.restart(f.sink(kafkaOn)...)
+	f.configure(200, "orders", `"sinkAutoColumns":true`)
+
+	values := []struct{ value, end string }{
+		{`{"rain": 7.99, "wind": NaN, "note": "NaN"}`, `,"value":{"rain": 7.99, "wind": null, "note": "NaN"}}`},
+		{`{"low":-Infinity,"high":Infinity}`, `Infinity}","value":{"low":null,"high":null}}`},
+		{"\ufeff{\"marked\":\r\n1}\n", `1}\n","value":{"marked":  1}}`},
+		{`{"a":1,"text":"{NaN}"}`, `}],"value":{"a":1,"text":"{NaN}"}}`},
+		{` "{\"a\":NaN}"`, `","value":"{\"a\":NaN}"}`},
+		{`{"a":NaN`, `"text":"{\"a\":NaN"}`},
+		{`[NaN]`, `"text":"[NaN]"}`},
+		{avroValue, `"valueBase64":"AAAAAAFU"}`},
+	}
+	var records []*kgo.Record
+	for _, v := range values {
+		decoy := []byte(`,"text":"{\"b\":NaN}"}`)
+		headers := []kgo.RecordHeader{{Key: "text", Value: decoy}}
+		records = append(records, &kgo.Record{Key: decoy, Value: []byte(v.value), Headers: headers})
+	}
+
+	produceRecords(t, newKafkaClient(t, f.node), "orders", records...)
+	checkSameRecords(t, consumeRecords(t, f.node, "orders", len(records)), records)
+	for i, stored := range fetchOverHTTP(t, f.node, "orders") {
+		if !strings.HasSuffix(string(stored.Payload), values[i].end) {
+			t.Errorf("%q is stored as %s", values[i].value, stored.Payload)
+		}
+	}
+
+	f.awaitComplete("orders")
+	pointer := f.call(200, "GET", "/api/v1/kv/queen-s3/s3:default:orders:committed", "")
+	for _, name := range []string{"rain", "marked"} {
+		if !strings.Contains(pointer, fmt.Sprintf(`"name":%q,"type":"double"`, name)) {
+			t.Errorf("%s has no column: %s", name, pointer)
+		}
+	}
+}
+
+// With all its decoded values, the batch would have 52 MiB, which is more than a push may have.
+func TestKafkaBatchIsStoredIfItsRepairedValuesDoNotFit(t *testing.T) {
+	t.Parallel()
+	_, c := openKafka(t, "QUEEN_BODY_MEMORY_MB=512")
+	c.setTimeout(decodeTimeout)
+	value := `{"pad":"` + strings.Repeat("x", 1<<20) + `","n":NaN}`
+	batch := plainBatch(slices.Repeat([]string{value}, 26)...)
+	c.expect("the batch", c.produce("orders", batch), "offset 0")
 }
 
 // decodeTimeout is for tests that write many megabytes of decoded values, which is slow under the

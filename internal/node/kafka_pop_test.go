@@ -43,6 +43,7 @@ func TestHTTPConsumerGetsTheValueOfAKafkaRecord(t *testing.T) {
 			kafka:  `,"keyBase64":"/w==","headers":[{"name":"h"}],"suffix":"\n"}`,
 		},
 		{record: kgo.StringRecord("[\n1]"), data: `[ 1]`, kafka: `,"text":"[\n1]"}`},
+		{record: kgo.StringRecord(`{"n":NaN}`), data: `{"n":null}`, kafka: `,"text":"{\"n\":NaN}"}`},
 		{record: kgo.StringRecord("hello"), data: `null`, kafka: `,"text":"hello"}`},
 		{record: kgo.StringRecord("\xff"), data: `null`, kafka: `,"valueBase64":"/w=="}`},
 		{record: &kgo.Record{Key: []byte("ada")}, data: `null`, kafka: `,"key":"ada"}`},

@@ -14,12 +14,13 @@ import (
 )
 
 // kafkaValues returns values for every field of an envelope. A value that starts with {"n":2, after
-// any white space, is JSON whose field n is 2.
+// any white space or byte-order mark, has a field n that is 2.
 func kafkaValues() [][]byte {
 	values := [][]byte{nil}
 	for _, text := range []string{
 		`{"n":2}`, "{\"n\":2}\n", "{\"n\":2, \"é😀\":42.00} \t\r\n", ` {"n":2}`, "{\"n\":2,\r\n\t\"value\": 1\n}\n",
 		`{"n":2,"value":1e2,"text":"\u00e9\/","suffix":" ","valueBase64":"AA=="}`,
+		`{"n":2,"gap":NaN,"s":"NaN"}`, "\ufeff{\"n\":2}\r\n",
 		"\x00\x00\x00\x00\x01\x7e", "\x00\x00\x00\x00\x01\x80\x01", // 63 and 64 in Avro
 		"", "null", `"null"`, `"\ud83d"`, "[\"\\ud83d\",\n1e400]", "\n", "\xff", "\x1b[0m\"\\ é\u2028😀\r\n",
 		`,"value":1}`, strings.Repeat("[", 9000) + "\n" + strings.Repeat("]", 9000),
@@ -56,7 +57,7 @@ func (l *typedLake) fillTopic(t *testing.T, topic string) (rows [][]string) {
 	var records []*kgo.Record
 	for _, value := range kafkaValues() {
 		n := null
-		if strings.HasPrefix(strings.TrimSpace(string(value)), `{"n":2`) {
+		if strings.HasPrefix(strings.TrimLeft(string(value), " \ufeff"), `{"n":2`) {
 			n = "2"
 		}
 		for _, r := range []*kgo.Record{{}, {Key: []byte(decoy), Headers: headers}, {Key: []byte{0}}} {

@@ -12,8 +12,8 @@
 // "value" cannot keep all white space: a parser skips the space around a value, and a JSONL lake
 // has no line breaks. So white space after the JSON, such as a final newline, is in the field
 // "suffix". If the JSON follows white space or has several lines, "text" has the producer's bytes,
-// and "value" is a copy for queries. A value with a schema id may get a decoded value there
-// (AppendDecoded). "value" is always the last field.
+// and "value" is a copy for queries. A value that has a schema id, or is nearly JSON (Repair), may
+// get a decoded value there (AppendDecoded). "value" is always the last field.
 //
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package envelope
@@ -210,7 +210,7 @@ func IsSameRecord(a, b []byte) bool {
 			return errValueSliced
 		}
 		_, err := c.Value()
-		if name.Is("valueBase64") { // only a decoded value can follow
+		if name.Is("text") || name.Is("valueBase64") { // only a value for queries can follow
 			a = a[:c.Offset()]
 		}
 		return err

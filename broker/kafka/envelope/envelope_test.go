@@ -22,6 +22,8 @@ func TestIsSameRecord(t *testing.T) {
 		{binary + `,"value":1`, binary + `,"typed":true,"value":1.0`, true},
 		{`,"value":{"a":1` + binary + `,"value":1}`, `,"value":{"a":1` + binary + `,"value":2}`, false},
 		{binary, `,"valueBase64":"AAAAAAECAAAA"`, false},
+		{`,"text":"{NaN}"`, `,"text":"{NaN}","value":{}`, true},
+		{`,"text":"{NaN}"`, `,"text":"{NaN} ","value":{}`, false},
 		{``, `,"value":1`, false},
 		{`,"key":"k"`, `,"key":"k","value":1`, false},
 		{`,"value":1`, `,"value":12`, false},
