@@ -143,7 +143,7 @@ func (f *releaseFixture) load(archive *zip.ReadCloser) {
 func (f *releaseFixture) checkFormatIsRaised() {
 	for _, subdir := range []string{"", "raft", "segments"} {
 		text, err := os.ReadFile(filepath.Join(f.dir, subdir, "FORMAT"))
-		if !bytes.HasPrefix(text, []byte("queen data 10\n")) {
+		if !bytes.HasPrefix(text, []byte("queen data 11\n")) {
 			f.t.Errorf("FORMAT in %q is %q, %v", subdir, text, err)
 		}
 	}
@@ -330,7 +330,7 @@ func (f *releaseFixture) checkTenant() {
 func (f *releaseFixture) pushMixed() {
 	var items []string
 	for _, value := range []string{
-		`{"orderTotal":1,"user":{"id":7}}`, `{"orderTotal":2,"user":{"id":8}}`,
+		`{"orderTotal":1,"user":{"id":7},"items":[{"sku":"a"}, 2]}`, `{"orderTotal":2,"user":{"id":8}}`,
 		`{"orderTotal":"32.5","user":{"id":7.0}}`,
 	} {
 		for _, payload := range []string{value, record.EnvelopePrefix + `1,"value":` + value + "}"} {
@@ -351,8 +351,8 @@ func (f *releaseFixture) mixedObject() (data []byte) {
 }
 
 // checkAutomaticColumns checks that the open window of lake.mixed is repeated with the same bytes,
-// and that the same payloads keep their columns. Each of the two fields must then have one column for both
-// protocols, which format 9 lacks.
+// and that the same payloads keep their columns. Each field must then have one column for both protocols.
+// Format 9 lacks those of the two numbers, and formats 9 and 10 lack that of the array.
 func (f *releaseFixture) checkAutomaticColumns(uploaded []byte) {
 	columns := func() string {
 		f.awaitComplete("lake.mixed")
@@ -369,11 +369,16 @@ func (f *releaseFixture) checkAutomaticColumns(uploaded []byte) {
 	f.pushMixed()
 	after := columns()
 	added, keepsAll := strings.CutPrefix(after, strings.TrimSuffix(before, "]"))
-	want := 2
-	if strings.Contains(before, `"converts"`) {
+	const latest = `"rules":3`
+	want := 3
+	switch {
+	case strings.Contains(before, latest):
 		want = 0
+	case strings.Contains(before, `"converts"`):
+		want = 1
 	}
-	if before == "" || !keepsAll || strings.Count(added, `"converts"`) != want {
+	hasArray := strings.Contains(after, `"name":"items","type":"string"`)
+	if before == "" || !keepsAll || !hasArray || strings.Count(added, latest) != want {
 		f.t.Errorf("the columns were %s, and are now %s", before, after)
 	}
 }
