@@ -148,7 +148,7 @@ func addColumn(_ context.Context, w stages.Window, s sinkapi.Schema) (sinkapi.Sc
 		name := fmt.Sprint("c", w.K)
 		s = s.WithAutomatic([]sinkapi.Column{{Name: name, Type: sinkapi.Long, Path: []string{name}}}, w.KeyStart)
 	}
-	return s.WithNotices([]sinkapi.Notice{{Path: []string{"b"}, Reason: sinkapi.NoticeArray}}, nil, 1), nil
+	return s.WithNotices([]sinkapi.Notice{{Path: []string{"b"}, Reason: sinkapi.NoticeKeys}}, nil, 1), nil
 }
 
 // A window takes 1,000 bytes, and 1,000 for each column. Window 2 begins before window 1 is committed.

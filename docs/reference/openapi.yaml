@@ -4929,13 +4929,10 @@ components:
     console.Column:
       description: Column is a typed column of a queue.
       type: object
-      required: [name, type, path, state, mismatches, converts]
+      required: [name, type, path, state, mismatches, rules]
       properties:
         automatic:
           description: Automatic means that the sink has chosen the column, and that the queue option `columns` lacks it.
-          type: boolean
-        converts:
-          description: Converts is false if an earlier version has added the column, which then accepts only one JSON type.
           type: boolean
         from: {$ref: '#/components/schemas/sinkapi.Root'}
         id:
@@ -4950,6 +4947,9 @@ components:
           description: 'Path has the names of the fields that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
           type: array
           items: {type: string}
+        rules:
+          $ref: '#/components/schemas/sinkapi.Rules'
+          description: Rules is the version of the rules by which the column reads payloads. A column that an earlier version of Queen has added accepts fewer values.
         since:
           description: Since is the start of the first window that has the column. It is set if State is filled or kept.
           type: string
@@ -6107,7 +6107,7 @@ components:
     sinkapi.NoticeReason:
       description: NoticeReason says what is special about a field.
       type: string
-      enum: [split, rounded, hidden, keys, names, limit, more, array, deep]
+      enum: [split, rounded, hidden, keys, names, limit, more, value]
     sinkapi.Presence:
       description: Presence says whether the lake has the records of a range.
       type: string
@@ -6268,6 +6268,9 @@ components:
       description: Root says where the path of a column begins.
       type: string
       enum: [value, envelope]
+    sinkapi.Rules:
+      description: Rules is a version of the rules by which a column reads payloads (docs/reference/formats.md 7.4). Each version includes the earlier ones. A new column gets LatestRules, and keeps them for ever, because a payload must give the same value in all objects, compacted files and views.
+      type: integer
     sinkapi.Selection:
       description: Selection is a set of queues that were added to a sink at the same time.
       type: object

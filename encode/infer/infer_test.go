@@ -223,7 +223,9 @@ func TestFieldWithoutRoomWhoseNameIsTakenIsNamedFirst(t *testing.T) {
 		t.Errorf("after adding %v, the first notice is %v", advised, first)
 	}
 
-	schema = extend(t, extend(t, sinkapi.Schema{}, `{"limit":1}`, object("m", 0, 254)), `{"a":1,"Limit":2}`, `{"a":1}`)
+	texts := strings.ReplaceAll(object("t", 0, 127), "1", `"a"`) // so that the payload is no map
+	schema = extend(t, sinkapi.Schema{}, `{"limit":1}`, object("m", 0, 127), texts)
+	schema = extend(t, schema, `{"a":1,"Limit":2}`, `{"a":1}`)
 	if last := schema.Columns[255].Name; last != "Limit_2" {
 		t.Errorf("the last room went to %s", last)
 	}

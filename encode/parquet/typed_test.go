@@ -93,7 +93,7 @@ func TestTypedColumnsHaveTheValuesOfThePayloads(t *testing.T) {
 			`"padding":%s}`, kind, i, -i, i, i%2 == 0, i, jsonString(60))
 		cells := []any{kind, i, -i, float64(i) + 0.5, i%2 == 0, i, "NULL", "NULL"}
 		if i%7 >= 5 {
-			payload = []string{"", `{"kind":[],"n":"01","x":null}`}[i%7-5]
+			payload = []string{"", `{"kind":"\ud800","n":"01","x":null}`}[i%7-5]
 			cells = slices.Repeat([]any{"NULL"}, len(cells))
 		}
 

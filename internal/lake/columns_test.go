@@ -263,7 +263,7 @@ func TestDDLWithTypedColumns(t *testing.T) {
 		{payloads: []string{"{}"}, option: option + `,{"name":"at","type":"timestamptz"}`},
 		{payloads: []string{"{}"}, format: "jsonl"},
 	}
-	fallbacks := map[string]string{"duckdb": "json_type", "clickhouse": "JSONType", "spark": "VARIANT"}
+	fallbacks := map[string]string{"duckdb": "json_extract_string", "clickhouse": "JSONType", "spark": "#number"}
 	for _, engine := range []string{"trino", "athena"} {
 		golden(t, engine+"-columns.sql", typedDDL(t, typedLake(t, nil, windows[:2]...), engine))
 	}

@@ -10,8 +10,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS "#head"
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN JSONType("#envelope", 'value', 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0') NOT IN ('Object', 'Array', 'Null')
-      THEN JSONExtractString("#envelope", 'value', 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0') END AS "select",
+    multiIf(JSONType("#envelope", 'value', 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0') IN ('Object', 'Array'), JSONExtractRaw("#envelope", 'value', 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0'), JSONType("#envelope", 'value', 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0') != 'Null', JSONExtractString("#envelope", 'value', 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0'), NULL) AS "select",
     coalesce(accurateCastOrNull(extract("#number7", '^[-0-9]+\x5cz'), 'Int64'),
       CASE WHEN abs(JSONExtract(replaceRegexpOne("#number7", '^-?[0-9]+$', '\\0.0'), 'Nullable(Float64)')) < 9007199254740992 AND JSONExtract(replaceRegexpOne("#number7", '^-?[0-9]+$', '\\0.0'), 'Nullable(Float64)') % 1 = 0
       THEN accurateCastOrNull(JSONExtract(replaceRegexpOne("#number7", '^-?[0-9]+$', '\\0.0'), 'Nullable(Float64)'), 'Int64') END) AS "n",

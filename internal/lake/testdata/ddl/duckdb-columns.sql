@@ -10,7 +10,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "
   FROM (SELECT *, nullif(regexp_extract("#text", '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
-    CASE WHEN json_type("#envelope", '/value/it''s "a.b"; \ ${x} ~0~1`') = 'OBJECT' AND json_type("#envelope", '/value/it''s "a.b"; \ ${x} ~0~1`/0') NOT IN ('OBJECT', 'ARRAY')
+    CASE WHEN json_type("#envelope", '/value/it''s "a.b"; \ ${x} ~0~1`') = 'OBJECT'
       THEN json_extract_string("#envelope", '/value/it''s "a.b"; \ ${x} ~0~1`/0') END AS "select",
     coalesce(try_cast(regexp_extract("#number7", '^[-0-9]+\z') AS BIGINT),
       CASE WHEN abs(try_cast("#number7" AS DOUBLE)) < 9007199254740992 AND try_cast("#number7" AS DOUBLE) % 1 = 0

@@ -20,8 +20,7 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS `#head`
   FROM (
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    CASE WHEN schema_of_variant(from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: VARIANT>>>')['value']['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0']) NOT LIKE '%>'
-      THEN from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: STRING>>>')['value']['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0'] END AS `select`,
+    from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: STRING>>>')['value']['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0'] AS `select`,
     coalesce(try_cast(regexp_extract(`#number7`, '^[-0-9]+\u005cz', 0) AS BIGINT),
       CASE WHEN abs(try_cast(`#number7` AS DOUBLE)) < 9007199254740992 AND try_cast(`#number7` AS DOUBLE) % 1 = 0
       THEN try_cast(try_cast(`#number7` AS DOUBLE) AS BIGINT) END) AS `n`,
