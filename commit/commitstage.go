@@ -3,6 +3,7 @@ package commit
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"queen/stages"
 	"queen/stages/sinkapi"
@@ -44,6 +45,12 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	series.Records += up.Records
 	series.Bytes += up.Bytes
 
+	burst := s.ledger.pointer.Burst
+	followsPause := up.MinTS > up.Job.Intent.Start.Add(time.Minute)
+	if up.MinTS != 0 && (followsPause || series.First == up.Job.Intent.K) {
+		burst = sinkapi.Burst{K: up.Job.Intent.K, MinTS: up.MinTS}
+	}
+
 	p := sinkapi.Pointer{
 		K:             up.Job.Intent.K,
 		End:           up.Job.Intent.End,
@@ -53,6 +60,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 		CommittedAtMs: s.ledger.store().Now().UnixMilli(),
 		Series:        series,
 		MinTS:         up.MinTS,
+		Burst:         burst,
 		Recent:        s.ledger.pointer.Recent.Add(up.Job.Intent.K, s.ledger.store().Log.SafeTime()),
 		Columns:       up.Job.Intent.Columns,
 		Notices:       up.Job.Intent.Notices,

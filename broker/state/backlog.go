@@ -262,7 +262,8 @@ func (r sinkReader) readGlue(sink sinkstate.Registration, table sinkstate.Table)
 
 // oldestUnpublished returns Backlog.Table. The log may no longer have the records of a committed
 // window, so the result comes from the commit pointer and the table's entry alone. It is exact if
-// the table lacks one window. Otherwise it is the end of the table's last window.
+// the table lacks one window, or all windows of the last burst. Otherwise it is the end of the
+// table's last window.
 func oldestUnpublished(
 	sink sinkstate.Registration, published sinkstate.TableVersion, pointer sinkapi.Pointer,
 ) record.Micros {
@@ -277,6 +278,8 @@ func oldestUnpublished(
 		return retention.Forever
 	case lacksOne:
 		return max(published.End, pointer.MinTS)
+	case published.K+1 == pointer.Burst.K:
+		return max(published.End, pointer.Burst.MinTS)
 	}
 	return published.End
 }

@@ -519,6 +519,8 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 	case glue && (m != nil || b.Deleted):
 		cause = CauseGlueBehind
 		unregister += " --glue"
+	case !lake && s.isPublishing(m): // the records were already old when they reached the lake
+		cause = CauseBackfill
 	case !lake && (m != nil || b.Deleted):
 		cause = CauseTableBehind
 		unregister += " --tables"
@@ -551,6 +553,12 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 			"for errors in the logs. If the sink is no longer wanted, disable or delete it (docs/tenants.md)."
 	}
 	return p
+}
+
+// isPublishing reports whether a queue's owner publishes each committed window in time. m may be nil.
+func (s *sinkCheck) isPublishing(m *Mirror) bool {
+	return m != nil && m.OwnerNode != 0 && m.Iceberg != nil && m.Iceberg.LastError == "" &&
+		m.Iceberg.LagSeconds <= s.tableAllowance().Seconds()
 }
 
 // selection returns the entry of QUEEN_S3_QUEUES that has registered a queue, quoted for a shell.

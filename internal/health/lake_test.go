@@ -257,6 +257,32 @@ func TestOverdueQueueIsAProblemWhateverItsOwnerReports(t *testing.T) {
 	}
 }
 
+func TestBackfillThatWaitsForItsTableIsNeitherHealthyNorAFault(t *testing.T) {
+	now := record.Micros(0).Add(time.Hour)
+	check := &lakeCheck{at: now, sinks: []*sinkCheck{{
+		sinkKey:      sinkKey{tenant: "t", name: "s"},
+		registration: &sinkstate.Registration{Wait: 1, Iceberg: true},
+		backlogs:     []state.Backlog{{Queue: "q", Lake: retention.Forever, Table: 1}},
+	}}}
+
+	for table, want := range map[*status.TableReport]Cause{
+		{LagWindows: 9, LagSeconds: 2}:                      CauseBackfill,
+		{LagWindows: 9, LagSeconds: 2, LastError: "denied"}: CauseTableBehind,
+		{LagWindows: 9, LagSeconds: 60}:                     CauseTableBehind,
+		nil:                                                 CauseTableBehind,
+	} {
+		m := Mirror{State: status.Filling, OwnerNode: 1, Iceberg: table}
+		sink := sinkReport{Sink: Sink{Tenant: "t", Name: "s"}, Queues: []queueReport{{Name: "q", Mirror: m}}}
+		reports := []nodeReport{{Node: Node{ID: 1, Voter: true, CaughtUp: true}, Sinks: []sinkReport{sink}}}
+
+		s := merge(reports, true)
+		s.addLakes(check, reports, now, nil)
+		if len(s.Problems) != 1 || s.Problems[0].Cause != want {
+			t.Errorf("with the table %+v: %+v, want %s", table, s.Problems, want)
+		}
+	}
+}
+
 func TestQueueThatTheSinkHasNotFoundYetHasAStateAndADueTime(t *testing.T) {
 	now := record.Micros(0).Add(58 * time.Minute)
 	backlog := func(queue string, age time.Duration, o sinkstate.QueueOptions) state.Backlog {

@@ -14,6 +14,7 @@ import (
 	"queen/internal/health"
 	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/record"
 )
 
 // pastAllowedLag is more than the allowed lag of a lake or a table with windows of 100 ms.
@@ -246,6 +247,44 @@ func TestRecordsThatATableLeavesOutAreAProblem(t *testing.T) {
 	f.call(200, "POST", sinkadmin.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
 	f.push()
 	f.await(pastAllowedLag, "")
+}
+
+// The end of the table's last window, which may be long ago or missing, is not the age of what the table lacks.
+func TestTableThatLacksSeveralNewWindowsIsNotBehindYet(t *testing.T) {
+	for _, when := range []string{"before the first version", "after an idle hour"} {
+		t.Run(when, func(t *testing.T) {
+			t.Parallel()
+			f := newHealthFixture(t)
+			f.restart(f.sink("QUEEN_S3_ICEBERG=true")...)
+			var records int64
+			if when == "after an idle hour" {
+				f.push()
+				records += 2
+				f.awaitComplete("orders")
+				f.awaitComplete("clicks")
+			}
+			f.skipHours(1, f.sink()...) // the tables stay registered, but get no version
+
+			var overview console.Overview
+			var committed []record.Micros
+			for range 3 {
+				f.push()
+				records += 2
+				waitUntil(t, "the lake has the records", func() bool {
+					_ = json.Unmarshal([]byte(f.call(200, "GET", api.ConsolePath+"overview", "")), &overview)
+					return len(overview.Sinks) == 1 && overview.Sinks[0].Lake != nil &&
+						overview.Sinks[0].Lake.Records == records
+				})
+				committed = append(committed, f.node.broker.State().Now())
+			}
+
+			f.await(0, "")
+			if c, _ := f.completeness("orders"); !c.TableBehind || c.Through > committed[0] {
+				t.Errorf("the table lacks a record from before %d, but: %+v", committed[0], c)
+			}
+			f.await(pastAllowedLag, "table_behind default[clicks orders]")
+		})
+	}
 }
 
 func TestTableOfAQueueThatWasDeletedWhileIcebergWasOffIsPublishedLater(t *testing.T) {

@@ -33,11 +33,20 @@ type Pointer struct {
 	// MinTS is the timestamp of the window's oldest record, or 0 if it has none or a resume has
 	// written the pointer. The status uses it for the lag of an Iceberg table.
 	MinTS record.Micros
+	// Burst is for the same purpose, while the table lacks several windows.
+	Burst Burst
 	// Columns are the window's typed columns, which the next window continues (see NextColumns).
 	Columns []LakeColumn
 	Notices []Notice // as in Schema
 	// WarnedAt is the LastWarning of Notices, for readers that skip them. Encode computes it.
 	WarnedAt record.Micros
+}
+
+// Burst describes the last window that began a series, or that followed more than a minute without a record.
+// The end of the window before it says nothing about the age of its records.
+type Burst struct {
+	K     uint64        `json:"k"`
+	MinTS record.Micros `json:"minTs"` // as in Pointer
 }
 
 type pointerJSON struct {
@@ -51,6 +60,7 @@ type pointerJSON struct {
 	Recent        RecentCommits   `json:"recent,omitempty"`
 	Paused        bool            `json:"paused,omitempty"`
 	MinTS         record.Micros   `json:"minTs,omitempty"`
+	Burst         Burst           `json:"burst,omitzero"`
 	WarnedAt      record.Micros   `json:"warnedAt,omitempty"`
 	Columns       []LakeColumn    `json:"columns,omitempty"` // see cutColumns
 	Notices       []Notice        `json:"leftOut,omitempty"`
@@ -73,6 +83,7 @@ func (p Pointer) Encode() ([]byte, error) {
 		Recent:        p.Recent,
 		Paused:        p.Paused,
 		MinTS:         p.MinTS,
+		Burst:         p.Burst,
 		WarnedAt:      Schema{Columns: p.Columns, Notices: p.Notices}.LastWarning(),
 		Columns:       p.Columns,
 		Notices:       p.Notices,
@@ -112,7 +123,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 	}{
 		{"manifest", &p.Manifest}, {"records", &p.Records}, {"bytes", &p.Bytes}, {"committedAtMs", &p.CommittedAtMs},
 		{"series", &p.Series}, {"recent", &p.Recent}, {"paused", &p.Paused}, {"minTs", &p.MinTS},
-		{"warnedAt", &p.WarnedAt}, {"columns", &p.Columns}, {"leftOut", &p.Notices},
+		{"burst", &p.Burst}, {"warnedAt", &p.WarnedAt}, {"columns", &p.Columns}, {"leftOut", &p.Notices},
 	} {
 		if text, ok := fields[f.name]; ok {
 			if err := json.Unmarshal(text, f.into); err != nil {
