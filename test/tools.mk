@@ -65,11 +65,13 @@ bin/rust-client/ready: test/clients/crate.sha256
 		$(addprefix --test ,admin core coverage docs kv_timers locks reads semantics streams)
 	touch $@
 
+bin/iceberg/fixture/ready: test/compat/fixture.xml
 bin/kafka/jars/ready: test/kafka/pom.xml
 bin/kafka/plugins/debezium/ready: test/kafka/debezium.xml
 bin/peers/kafka/ready: test/peers/kafka.xml
 bin/peers/plugins/iceberg/ready: test/peers/iceberg.xml
-bin/kafka/jars/ready bin/kafka/plugins/debezium/ready bin/peers/kafka/ready bin/peers/plugins/iceberg/ready:
+bin/iceberg/fixture/ready bin/kafka/jars/ready bin/kafka/plugins/debezium/ready bin/peers/kafka/ready \
+		bin/peers/plugins/iceberg/ready:
 	rm -rf $(@D)
 	mvn --batch-mode --quiet --strict-checksums --file $< \
 		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory="$(CURDIR)/$(@D)"

@@ -68,7 +68,7 @@ type IcebergIdentifier struct {
 // IcebergTableResponse has the published version of a table.
 type IcebergTableResponse struct {
 	MetadataLocation string          `json:"metadata-location"` // s3://bucket/key
-	Metadata         json.RawMessage `json:"metadata"`          // the content of that object
+	Metadata         json.RawMessage `json:"metadata"`          // the content of that object, with write.data.path
 	Config           struct{}        `json:"config"`
 }
 

@@ -4160,7 +4160,7 @@ components:
       required: [metadata-location, metadata, config]
       properties:
         config: {type: object}
-        metadata: {description: the content of that object}
+        metadata: {description: 'the content of that object, with write.data.path'}
         metadata-location: {description: 's3://bucket/key', type: string}
     api.IcebergTablesResponse:
       description: IcebergTablesResponse lists the tables of a namespace, sorted by name, in one page.

@@ -1,6 +1,7 @@
 package iceberg
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -44,6 +45,15 @@ func (t Table) url(key string) string { return "s3://" + t.Bucket + "/" + key }
 
 // keyOf is the inverse of url.
 func (t Table) keyOf(url string) string { return strings.TrimPrefix(url, t.url("")) }
+
+// WithDataPath returns a metadata file as the catalog serves it: with the property write.data.path. The data
+// objects are outside the table's location, and other catalogs hand out keys only for that location and for
+// such properties. The stored files lack the property, because Lakekeeper refuses to register a table with it.
+func (t Table) WithDataPath(file []byte) []byte {
+	const start = `"properties":{"` // cannot be inside a string, where quotes are escaped
+	path := t.url(strings.TrimSuffix(sinkapi.DataRoot(t.Prefix, t.Tenant, t.Queue), "/"))
+	return bytes.Replace(file, []byte(start), fmt.Appendf(nil, `%swrite.data.path":%s,"`, start, mustMarshal(path)), 1)
+}
 
 // metadata is a metadata file.
 type metadata struct {

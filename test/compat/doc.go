@@ -7,6 +7,7 @@
 // iceberg_test.go and tables.py read Iceberg tables, also with PyIceberg. columns_test.go adds
 // typed columns and compaction, and stream_test.go follows a table with Spark.
 // trino_test.go runs the statements in a Trino server, and reads a table through a stand-in for Glue.
+// federation_test.go reads a table through another catalog.
 // kafka_test.go reads the values of Kafka records through the views.
 // upgrade_test.go continues a lake that an earlier version of the Parquet layout has written.
 package compat

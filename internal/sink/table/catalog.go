@@ -110,7 +110,7 @@ func (s *Set) LoadTable(
 	if err != nil {
 		return table, nil, err
 	}
-	return table, metadata, nil
+	return table, s.table(table.Queue).WithDataPath(metadata), nil
 }
 
 // DropDays removes old days from one table or from all tables, or removes one table. It fails with
