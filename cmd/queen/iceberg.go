@@ -15,6 +15,7 @@ import (
 
 	"queen/broker/api"
 	"queen/internal/cli/client"
+	"queen/internal/cli/dev"
 	"queen/internal/cli/terminal"
 	"queen/internal/lake"
 	"queen/internal/sinkadmin"
@@ -30,8 +31,13 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if !slices.Contains(lake.IcebergReaders(), reader) {
 		return usagef("with --iceberg, --for must be one of %s", strings.Join(lake.IcebergReaders(), ", "))
 	}
-	if l.location.Bucket == "" {
-		return usagef("with --iceberg, TARGET must be s3://BUCKET, because a table names its objects by their URLs")
+	at, found := l.location, true
+	if at.Bucket == "" {
+		at, found = dev.FindStore(at.Dir)
+	}
+	if !found {
+		return usagef("with --iceberg, TARGET must be s3://BUCKET, or the lake's directory that `queen dev` "+
+			"prints when it starts, because a table names its objects by their URLs. %s is neither", l.target)
 	}
 
 	catalog := ""
@@ -45,7 +51,7 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 
 	var text strings.Builder
 	warnings := l.collectWarnings(cmd)
-	err := lake.Attach(ctx, l.store, l.options, reader, l.location, catalog, &text)
+	err := lake.Attach(ctx, l.store, l.options, reader, at, catalog, &text)
 	if errors.Is(err, lake.ErrNoWindow) {
 		when, _ := l.explainEmpty(ctx, cmd)
 		return fmt.Errorf("%w. %s", err, when)

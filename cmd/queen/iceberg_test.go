@@ -34,6 +34,20 @@ func TestChangeFromJSONLToIcebergHidesNoRecords(t *testing.T) {
 	l.expect(exitFailed, "lake ddl s3://lake --for athena --json", `"ok": false`, `"what": "gets no table`)
 }
 
+func TestEndpointThatIsAnIPAddressMeansPathStyleInSQL(t *testing.T) {
+	t.Parallel()
+	l := startLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
+	l.run(exitOK, "1", "push orders")
+	l.run(exitOK, "", "sink flush")
+
+	var out, stderr strings.Builder
+	environ := append([]string{"QUEEN_S3_PATH_STYLE=false"}, l.bucket...)
+	run(strings.Fields("lake ddl s3://lake --iceberg --for duckdb"), environ, &out, &stderr)
+	if !strings.Contains(out.String(), "URL_STYLE 'path'") || !strings.Contains(out.String(), "'<SECRET_KEY>'") {
+		t.Errorf("want path style, and no key:\n%s%s", &out, &stderr)
+	}
+}
+
 func TestLifecycleRulesMatchTheOption(t *testing.T) {
 	t.Parallel()
 	l := startLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")

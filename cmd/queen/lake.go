@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/internal/cli/columns"
+	"queen/internal/cli/dev"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/lake"
@@ -46,7 +47,8 @@ not answer, the command prints a warning and leaves those columns out.
 Comments say how to query each field that is split over several columns, or hidden by another
 column. With --broker, they also have the other notices of "queen queue columns list".
 
-With --iceberg and --broker, the statements use the broker's catalog.
+With --iceberg and --broker, the statements use the broker's catalog. For the directory of "queen dev",
+--iceberg prints the address and the public keys of its store, which must run during the queries.
 
 The command warns of each queue that gets no table, and of each Iceberg table that lacks records of
 the lake. It exits with code 1 if the lake is empty, or if the engine cannot read a queue: Athena and
@@ -128,6 +130,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 		Short: "Print SQL statements that define a view or table for each queue",
 		Long:  ddlHelp,
 		Example: "  queen lake ddl s3://lake --for duckdb --broker 127.0.0.1:6632 > views.sql\n" +
+			"  queen lake ddl queen-dev/lake --for duckdb --iceberg\n" +
 			"  queen lake ddl s3://lake --for spark --iceberg --broker 127.0.0.1:6632",
 	}), func(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		if err := l.takeColumnsFrom(ctx, cmd, environ, broker); err != nil {
@@ -434,6 +437,10 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 
 	c, err := config.BucketFromEnv(append(env, environ...))
 	if err != nil {
+		_, devDir := devDefaults(environ)
+		if at, found := dev.FindStore(devDir + "/lake"); found && at.Bucket == bucket && remote {
+			err = fmt.Errorf("%w\nFor the lake of `queen dev`, name its directory instead: %s/lake", err, devDir)
+		}
 		return nil, exitError{code: exitConfig, err: err}
 	}
 	for _, warning := range c.Warnings {
@@ -454,7 +461,7 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 	l.store = lake.Bucket{Client: client}
 	l.options.Location = sinkapi.NewLocation(c.Sink.Endpoint, bucket, c.Sink.Prefix)
 	l.location = lake.Location{Bucket: bucket, Endpoint: c.Sink.Endpoint, Region: c.Sink.Region}
-	l.location.PathStyle = c.Sink.PathStyle
+	l.location.PathStyle = c.Sink.UsesPathStyle()
 	return l, nil
 }
 

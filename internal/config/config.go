@@ -7,6 +7,8 @@
 package config
 
 import (
+	"net"
+	"net/url"
 	"slices"
 	"time"
 
@@ -164,6 +166,13 @@ func (s Sink) Selects(queue string) sinkstate.Selected {
 
 // RetentionWait is how long retention keeps an expired record that the sink has not mirrored yet.
 func (s Sink) RetentionWait() record.Micros { return sinkapi.RetentionWait(s.MaxWindow, s.SafeGuard) }
+
+// UsesPathStyle reports whether the bucket goes into the path of a URL. It always does if the endpoint is an
+// IP address, which cannot have the bucket's name in front of it.
+func (s Sink) UsesPathStyle() bool {
+	endpoint, err := url.Parse(s.Endpoint)
+	return s.PathStyle || (err == nil && net.ParseIP(endpoint.Hostname()) != nil)
+}
 
 // Spec returns the settings that are registered in the log.
 func (s Sink) Spec() sinkapi.SinkSpec {

@@ -398,8 +398,9 @@ func targetSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_S3_PATH_STYLE", Scope: PerSink, Kind: Boolean, Default: "false",
-			Purpose: "whether to use path-style URLs, which MinIO and most gateways require",
-			field:   func(c *Config) any { return &c.Sink.PathStyle },
+			Purpose: "whether to use path-style URLs, which MinIO and most gateways require. An endpoint that " +
+				"is an IP address always gets them",
+			field: func(c *Config) any { return &c.Sink.PathStyle },
 		},
 		{
 			Env: "QUEEN_S3_SSE", Scope: PerSink, Shared: true, Kind: Choice, Noun: "mode of encryption",

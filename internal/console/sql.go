@@ -13,7 +13,7 @@ import (
 // sampleQuery returns a DuckDB script that shows ten records of a queue. The script reads objects like
 // those of the newest window, because settings that have changed since then match no object yet.
 func (c *Console) sampleQuery(cfg *config.Sink, queue *state.QueueConfig, newest sinkapi.Intent) string {
-	at := lake.Location{Bucket: cfg.Bucket, Endpoint: cfg.Endpoint, Region: cfg.Region, PathStyle: cfg.PathStyle}
+	at := lake.Location{Bucket: cfg.Bucket, Endpoint: cfg.Endpoint, Region: cfg.Region, PathStyle: cfg.UsesPathStyle()}
 	if c.lakeDir != "" && cfg.Tenant == record.DefaultTenant {
 		at = lake.Location{Dir: c.lakeDir}
 	}

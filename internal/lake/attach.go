@@ -72,8 +72,8 @@ func icebergReaders() map[string]icebergReader {
 			reference: `lake."` + namespace + `.%s"`,
 			setUp:     func(Location) string { return "" },
 			open: func(at Location, name, root string) string {
-				return fmt.Sprintf("CREATE OR REPLACE TABLE \"%s\" ENGINE = IcebergS3(\n  %s,\n"+
-					"  '<ACCESS_KEY>', '<SECRET_KEY>');\n", name, quoted(at.address()+"/"+root))
+				return fmt.Sprintf("CREATE OR REPLACE TABLE \"%s\" ENGINE = IcebergS3(\n  %s,\n  '%s', '%s');\n",
+					name, quoted(at.address()+"/"+root), at.keys().Access, at.keys().Secret)
 			},
 			typedView: func(name, table string, t typedColumns) string {
 				return clickHouseColumns().tableView(`VIEW "`+name+`"`, t, table, "payload")
@@ -101,6 +101,10 @@ func icebergReaders() map[string]icebergReader {
 // preamble returns what precedes the statements of the first table.
 func (r icebergReader) preamble(at Location, catalog string) string {
 	keys := r.comment + " Replace <ACCESS_KEY> and <SECRET_KEY> with keys that can only read the bucket.\n"
+	if at.PublicKeys != (Keys{}) {
+		keys = r.comment + " These are the public keys of queen dev, which must run during the queries.\n"
+	}
+
 	switch {
 	case r.catalog == nil:
 		return r.comment + " Run the statements one at a time, in the database that QUEEN_S3_GLUE_DATABASE names.\n" +
@@ -119,7 +123,7 @@ var ErrNoWindow = errors.New("found no window")
 
 // Attach prints the statements with which a reader opens the Iceberg tables of a bucket. catalog is
 // the URI of the REST catalog. If catalog is "", the statements open the tables directly from the
-// bucket. Credentials appear as placeholders. A table with typed columns also gets a view, which
+// bucket. Secrets appear as placeholders. A table with typed columns also gets a view, which
 // fills the columns for the records from before they were added. Options.Warn receives each queue
 // that has no table, or whose table lacks records of the lake.
 func Attach(
@@ -285,10 +289,10 @@ func pyIcebergStore(at Location) string {
 	return fmt.Sprintf(`s3 = {
     "s3.endpoint": %q,
     "s3.region": %q,
-%s    "s3.access-key-id": "<ACCESS_KEY>",
-    "s3.secret-access-key": "<SECRET_KEY>",
+%s    "s3.access-key-id": %q,
+    "s3.secret-access-key": %q,
 }
-`, at.endpoint(), at.Region, virtual)
+`, at.endpoint(), at.Region, virtual, at.keys().Access, at.keys().Secret)
 }
 
 func pyIcebergCatalog(at Location, uri string) string {
@@ -302,9 +306,9 @@ func duckDBStore(at Location) string {
 	if at.PathStyle {
 		style = "path"
 	}
-	return fmt.Sprintf(`CREATE OR REPLACE SECRET lake (TYPE s3, KEY_ID '<ACCESS_KEY>', SECRET '<SECRET_KEY>',
+	return fmt.Sprintf(`CREATE OR REPLACE SECRET lake (TYPE s3, KEY_ID '%s', SECRET '%s',
   ENDPOINT %s, USE_SSL %t, URL_STYLE '%s', REGION %s);
-`, quoted(endpoint.Host), endpoint.Scheme == "https", style, quoted(at.Region))
+`, at.keys().Access, at.keys().Secret, quoted(endpoint.Host), endpoint.Scheme == "https", style, quoted(at.Region))
 }
 
 func duckDBCatalog(at Location, uri string) string {
@@ -315,10 +319,10 @@ func duckDBCatalog(at Location, uri string) string {
 
 func clickHouseCatalog(at Location, uri string) string {
 	return fmt.Sprintf(`SET allow_experimental_database_iceberg = 1;
-CREATE DATABASE lake ENGINE = DataLakeCatalog(%s, '<ACCESS_KEY>', '<SECRET_KEY>')
+CREATE DATABASE lake ENGINE = DataLakeCatalog(%s, '%s', '%s')
 SETTINGS catalog_type = 'rest', warehouse = 'lake', auth_header = 'Authorization: Bearer <TOKEN>',
   storage_endpoint = %s, vended_credentials = 0;
-`, quoted(uri), quoted(at.address()))
+`, quoted(uri), at.keys().Access, at.keys().Secret, quoted(at.address()))
 }
 
 // clickHouseAfterReplacement works around ClickHouse 26.11, which reads the columns of a table by
@@ -340,8 +344,8 @@ func sparkCatalog(at Location, uri string) (statements string) {
 		{".client.region", at.Region},
 		{".s3.endpoint", at.endpoint()},
 		{".s3.path-style-access", fmt.Sprint(at.PathStyle)},
-		{".s3.access-key-id", "<ACCESS_KEY>"},
-		{".s3.secret-access-key", "<SECRET_KEY>"},
+		{".s3.access-key-id", at.keys().Access},
+		{".s3.secret-access-key", at.keys().Secret},
 	} {
 		statements += fmt.Sprintf("SET `spark.sql.catalog.lake%s` = %s;\n", s[0], s[1])
 	}

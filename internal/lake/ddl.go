@@ -1,6 +1,7 @@
 package lake
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -20,6 +21,15 @@ type Location struct {
 	Region    string
 	PathStyle bool   // the bucket is in the path of a URL, not in its host name
 	Dir       string // path of the directory, if Bucket is ""
+	// PublicKeys are printed in place of the placeholders. Only the store of `queen dev` has such keys.
+	PublicKeys Keys
+}
+
+// Keys are the keys of a bucket, as statements show them. They must never be a secret.
+type Keys struct{ Access, Secret string }
+
+func (p Location) keys() Keys {
+	return cmp.Or(p.PublicKeys, Keys{Access: "<ACCESS_KEY>", Secret: "<SECRET_KEY>"})
 }
 
 // Engines returns the engines that DDL supports, by the names that --for takes.

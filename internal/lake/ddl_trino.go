@@ -181,8 +181,8 @@ func trinoCatalog(at Location, uri string) string {
 		{"s3.endpoint", at.endpoint()},
 		{"s3.region", at.Region},
 		{"s3.path-style-access", fmt.Sprint(at.PathStyle)},
-		{"s3.aws-access-key", "<ACCESS_KEY>"},
-		{"s3.aws-secret-key", "<SECRET_KEY>"},
+		{"s3.aws-access-key", at.keys().Access},
+		{"s3.aws-secret-key", at.keys().Secret},
 	} {
 		properties = append(properties, fmt.Sprintf("  %q = %s", p[0], quoted(p[1])))
 	}

@@ -116,7 +116,7 @@ func BucketOptions(s *config.Sink) s3client.Options {
 		UseDefaultCredentials: s.Ambient,
 		RoleARN:               s.RoleARN,
 		ExternalID:            s.ExternalID,
-		PathStyle:             s.PathStyle,
+		PathStyle:             s.UsesPathStyle(),
 		ExpectedOwner:         s.ExpectedOwner,
 		SSE:                   s.SSE,
 		KMSKeyID:              s.SSEKMSKeyID,

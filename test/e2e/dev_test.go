@@ -78,6 +78,27 @@ func TestDevShowsAutomaticColumnsAndWhatTheyLack(t *testing.T) {
 	}
 }
 
+// test/compat runs the statements, because DuckDB needs extensions for them.
+func TestDevLakeGetsStatementsForItsTables(t *testing.T) {
+	t.Parallel()
+	term := harness.NewTerminal(t)
+	b := term.StartDev("queen dev")
+	endpoint := regexp.MustCompile(`S3 store +http://(\S+)`).FindStringSubmatch(strings.Join(b.Lines(), "\n"))[1]
+	out := term.Run(`queen push orders '{}' && queen sink flush
+		queen lake ddl queen-dev/lake --iceberg --for duckdb
+		! queen lake ddl s3://lake --iceberg --for duckdb 2>&1
+		mkdir lake
+		! queen lake ddl lake --iceberg --for duckdb 2>&1`)
+	for _, want := range []string{
+		"SECRET 'queen-secret-key'", "ENDPOINT '" + endpoint + "'",
+		"name its directory instead: queen-dev/lake", "lake is neither",
+	} {
+		if !strings.Contains(out, want) {
+			t.Errorf("the output lacks %q:\n%s", want, out)
+		}
+	}
+}
+
 func TestDevStorePassesTheGuide(t *testing.T) {
 	t.Parallel()
 	term := harness.NewTerminal(t)

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"queen/internal/config"
+	"queen/internal/lake"
 	"queen/internal/s3server"
 )
 
@@ -31,13 +32,17 @@ const (
 
 // The bucket and the keys of the local store. They are no secret: the banner and the guides show them.
 const (
-	bucketName = "lake"
+	bucketName = "lake" // also the name of its directory
+	region     = "us-east-1"
 	accessKey  = "queen"
 	secretKey  = "queen-secret-key"
 )
 
 // stagingDir holds the store's unfinished uploads. It also marks a directory as one of `queen dev`.
 const stagingDir = ".queen-staging"
+
+// portFile has the port on which the store was last started, for FindStore.
+const portFile = ".queen-s3-port"
 
 // Options configures an Environment.
 type Options struct {
@@ -77,13 +82,18 @@ func Open(o Options) (_ *Environment, err error) {
 		}
 	}()
 
-	e := &Environment{LakeDir: filepath.Join(dir, "lake")}
+	e := &Environment{LakeDir: filepath.Join(dir, bucketName)}
 	own := locations(dir, listener.Addr())
 	e.configure(o.Environ, append(own, defaults()...))
 	if err := e.rejectUnsupported(own); err != nil {
 		return nil, err
 	}
 	if err := e.openBucket(dir); err != nil {
+		return nil, err
+	}
+	port := strconv.Itoa(listener.Addr().(*net.TCPAddr).Port)
+	if err := os.WriteFile(filepath.Join(dir, portFile), []byte(port), 0o666); err != nil {
+		e.bucket.Close()
 		return nil, err
 	}
 
@@ -99,6 +109,24 @@ func (e *Environment) Close() {
 	e.server.Close()
 	e.serving.Wait()
 	e.bucket.Close()
+}
+
+// FindStore returns the store that serves a directory as its bucket, with the store's public keys. found is
+// false unless the directory is the lake of a `queen dev`, which need not be running.
+func FindStore(lakeDir string) (_ lake.Location, found bool) {
+	if filepath.Base(lakeDir) != bucketName {
+		return lake.Location{}, false
+	}
+
+	text, _ := os.ReadFile(filepath.Join(filepath.Dir(lakeDir), portFile)) // a missing file is no number either
+	port, err := strconv.ParseUint(string(text), 10, 16)
+	return lake.Location{
+		Bucket:     bucketName,
+		Endpoint:   fmt.Sprint("http://127.0.0.1:", port),
+		Region:     region,
+		PathStyle:  true,
+		PublicKeys: lake.Keys{Access: accessKey, Secret: secretKey},
+	}, err == nil
 }
 
 func listen(port int) (net.Listener, error) {
@@ -130,7 +158,7 @@ func defaults() []string {
 		"QUEEN_LOG_LEVEL=warn",
 		"QUEEN_MAX_CLOCK_JUMP_DAYS=36500", // the directory may lie unused for any time
 		"QUEEN_S3_EMBEDDED=true",
-		"QUEEN_S3_REGION=us-east-1",
+		"QUEEN_S3_REGION=" + region,
 		"QUEEN_S3_PATH_STYLE=true",
 		"QUEEN_S3_QUEUES=*",
 		"QUEEN_S3_START=earliest",
@@ -235,11 +263,11 @@ func (e *Environment) openBucket(dir string) (err error) {
 
 	// Half of the data would make the sink stop, or leave a lake that lacks its first windows.
 	log, _ := os.ReadDir(e.config.Dir)
-	lake, lakeErr := os.ReadDir(e.LakeDir)
+	objects, lakeErr := os.ReadDir(e.LakeDir)
 	switch {
 	case len(log) > 0 && errors.Is(lakeErr, os.ErrNotExist):
 		return fmt.Errorf("%s has a log, but its lake is gone: to start over, delete the whole directory", dir)
-	case len(log) == 0 && len(lake) > 0:
+	case len(log) == 0 && len(objects) > 0:
 		return fmt.Errorf("%s has a lake, but its log is gone: to start over, delete the whole directory", dir)
 	}
 

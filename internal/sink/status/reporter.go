@@ -156,7 +156,7 @@ func (r *Reporter) Starting() {
 
 	c := r.opts.Config
 	addressing := "virtual-host"
-	if c.PathStyle {
+	if c.UsesPathStyle() {
 		addressing = "path-style"
 	}
 	credentials := "static"
