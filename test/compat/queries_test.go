@@ -1,0 +1,129 @@
+package compat
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"queen/docs"
+	"queen/internal/testutil/freeport"
+	"queen/test/harness"
+)
+
+// example returns the first block in the given language under a heading of docs/queries.md.
+func example(t *testing.T, anchor, language string) string {
+	t.Helper()
+	block := regexp.MustCompile("(?s)```" + language + "\n(.*?);?\n```")
+	for _, section := range docs.Sections("queries.md") {
+		match := block.FindStringSubmatch(section.Text)
+		if section.Anchor == anchor && match != nil {
+			return match[1]
+		}
+	}
+	t.Fatalf("docs/queries.md#%s has no block of %s", anchor, language)
+	return ""
+}
+
+// TestCommonQueries runs the examples of docs/queries.md on automatic columns.
+func TestCommonQueries(t *testing.T) {
+	l, today := newTypedLake(t), time.Now()
+	l.env = l.env.With("QUEEN_KAFKA_PORT", fmt.Sprint(freeport.Reserve(t)), "QUEEN_S3_AUTO_COLUMNS", "true",
+		"QUEEN_S3_ICEBERG", "false", "QUEEN_S3_ICEBERG_COMPACT", "false")
+
+	l.restart(t, daysAgo(today, 1, "09:00:00"))
+	l.pushTogether(t, "orders",
+		`{"order_id":1,"status":"new","items":[{"sku":"tea","qty":2,"price":4.35}]}`,
+		`{"order_id":1,"status":"paid","items":null}`,
+		`{"order_id":1,"status":"delivered"}`,
+		`{"order_id":2,"status":"new","items":"n/a"}`,
+		`{"order_id":2,"status":"new","items":"[{\"sku\":\"cut"}`,
+		`{"order_id":2,"status":"paid","items":{"sku":"object","qty":1,"price":1}}`)
+	l.pushTogether(t, "flights",
+		`{"flight":12,"departed":1768176000000}`, `{"flight":12,"departed":1768262399999}`,
+		`{"flight":12,"departed":1768262400000}`, `{"flight":7,"departed":1768262400000}`)
+
+	// Invoice 1 is updated, 2 is deleted, 3 is deleted without a tombstone, and 4 is deleted and created again.
+	change := func(id int, op, total string) *kgo.Record {
+		r := &kgo.Record{Key: fmt.Appendf(nil, `{"id":%d}`, id)}
+		if op == "d" {
+			r.Value = fmt.Appendf(nil, `{"before":{"id":%d},"after":null,"op":"d"}`, id)
+		} else if op != "tombstone" {
+			r.Value = fmt.Appendf(nil, `{"before":null,"after":{"id":%d,"total":%s},"op":%q}`, id, total, op)
+		}
+		return r
+	}
+	l.produce(t, "shop.public.invoices",
+		change(1, "r", "1.25"), change(1, "u", "9.5"), change(1, "u", "null"),
+		change(2, "c", "2.25"), change(2, "d", ""), change(2, "tombstone", ""),
+		change(3, "c", "3.25"), change(3, "d", ""),
+		change(4, "c", "4.25"), change(4, "d", ""), change(4, "tombstone", ""), change(4, "c", "0.5"))
+
+	l.restart(t, daysAgo(today, 1, "10:00:00"))
+	l.produce(t, "orders",
+		kgo.StringRecord(`{"order_id":3,"status":"new","items":[{"sku":"tea","qty":1,"price":4.35},`+
+			` {"sku":"café", "qty":"3", "price":19.99}, {"sku":"tea","qty":1,"price":"n/a"}]}`),
+		kgo.StringRecord(`{"order_id":3,"status":"cancelled","items":[]}`))
+
+	l.restart(t, daysAgo(today, 1, "11:00:00"))
+	l.pushTogether(t, "orders",
+		`{"order_id":2,"status":"lost","items":5}`,
+		`{"order_id":4,"status":"new","items":[{"sku":"cup","qty":10,"price":0.29},{"sku":"cup","qty":1,"price":3}]}`)
+
+	yesterday := strings.NewReplacer("2026-10-02", l.day).Replace
+	wait := strings.Fields(yesterday(example(t, "read-only-new-records", "sh")))
+	l.queen(t, append(wait[1:], "--broker", l.broker.URL)...)
+
+	for _, engine := range []string{"duckdb", "clickhouse", "spark", "trino"} {
+		t.Run(engine, func(t *testing.T) {
+			r := &typedReader{name: engine}
+			target := r.start(t, l)
+			r.execute(t, l.ddl(t, engine, target), "")
+			want := func(anchor string, rows [][]string) {
+				t.Helper()
+				r.check(t, wantCells(yesterday(example(t, anchor, "sql")), rows))
+			}
+
+			want(engine, [][]string{{"tea", "13.05"}, {"café", "59.97"}, {"cup", "5.90"}})
+			want("latest-state-per-key", [][]string{{"1", "delivered"}, {"2", "lost"}, {"3", "cancelled"}, {"4", "new"}})
+			want("debezium", [][]string{{"1", null}, {"4", "0.5"}})
+			if engine == "duckdb" {
+				want("events-per-day",
+					[][]string{{"2026-01-12", "XY12", "2"}, {"2026-01-13", "XY12", "1"}, {"2026-01-13", "XY7", "1"}})
+				want("read-only-new-records", [][]string{{"3", "new"}, {"3", "cancelled"}})
+			}
+		})
+	}
+}
+
+// pushTogether pushes the payloads to one partition in one request, and waits until the lake has them.
+func (l *typedLake) pushTogether(t *testing.T, queue string, payloads ...string) {
+	q := l.queue(queue)
+	var items []harness.Item
+	for _, payload := range payloads {
+		items = append(items, harness.Item{Queue: queue, Partition: "0", TxID: fmt.Sprint(q.sent), Payload: payload})
+		q.sent++
+	}
+	if err := l.broker.Push(items...); err != nil {
+		t.Fatal(err)
+	}
+	l.queen(t, "sink", "flush", queue, "--broker", l.broker.URL)
+}
+
+// produce sends the records over Kafka's protocol, and waits until the lake has them.
+func (l *typedLake) produce(t *testing.T, topic string, records ...*kgo.Record) {
+	client, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:"+l.env["QUEEN_KAFKA_PORT"]),
+		kgo.DefaultProduceTopic(topic), kgo.AllowAutoTopicCreation())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+
+	if err := client.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	l.queen(t, "sink", "flush", topic, "--broker", l.broker.URL)
+}
