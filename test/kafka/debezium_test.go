@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -81,9 +82,10 @@ func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
 	port, rest := fmt.Sprint(freeport.Reserve(t)), freeport.Address(t)
 	psql := startPostgres(t, port, password)
 	insert := func(from, to int) {
-		psql.run(t, nil, fmt.Sprintf("INSERT INTO invoices SELECT n, n FROM generate_series(%d, %d) n", from, to))
+		const statement = "INSERT INTO invoices SELECT n, n + 0.25 FROM generate_series(%d, %d) n"
+		psql.run(t, nil, fmt.Sprintf(statement, from, to))
 	}
-	columns := []string{"id int PRIMARY KEY", "total int"}
+	columns := []string{"id int PRIMARY KEY", "total numeric(10, 2)"}
 	for len(columns) < 25 {
 		columns = append(columns, fmt.Sprintf("note_%c text DEFAULT 'x'", 'a'+len(columns)))
 	}
@@ -120,12 +122,17 @@ func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
 	stop(t, worker)
 
 	mustEqual(t, "the guide's query", g.run(t, "shop_public_invoices"), "c 300", "d 50", "r 1000", "u 130")
+	latest := regexp.MustCompile("(?s)### Debezium\n.*?```sql\n(.*?)```").
+		FindStringSubmatch(readFile(t, "../../docs/queries.md"))[1]
+	script := writeFile(t, readFile(t, filepath.Join(g.dir, "views.sql")), latest)
+	mustEqual(t, "the latest state", sorted(g.shell().run(t, nil, "duckdb < "+script)),
+		sorted(psql.run(t, nil, "SELECT id || ' ' || total FROM invoices"))...)
 	mustEqual(t, "rows that a snapshot read",
 		g.query(t, "SELECT count(*) FROM lake WHERE (payload->>'$.value.op') = 'r'"), "1000")
 	mustEqual(t, "columns of the table", g.query(t,
 		"SELECT count(*) FROM (DESCRIBE lake) WHERE column_name SIMILAR TO '(before|after)__.*'"), "50")
 	mustEqual(t, "the snapshot in columns",
-		g.query(t, "SELECT count(DISTINCT kafka_key), sum(after__total) FROM lake WHERE op = 'r'"), "1000 500500.0")
+		g.query(t, "SELECT count(DISTINCT kafka_key), sum(after__total) FROM lake WHERE op = 'r'"), "1000 500750.0")
 	harness.MustBeClean(t, g.lake, g.broker.URL)
 
 	mustEqual(t, "the lake's queues", g.query(t, "SELECT DISTINCT queue FROM lake"), topic)
