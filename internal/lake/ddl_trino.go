@@ -166,7 +166,8 @@ func trinoField(json string, names []string) jsonField {
 	}
 
 	text := fmt.Sprintf("json_extract_scalar(%s, %s)", json, quoted(path))
-	anyText := fmt.Sprintf("coalesce(%s,\n      nullif(json_format(json_extract(%s, %s)), 'null'))", text, json, quoted(path))
+	anyText := fmt.Sprintf("coalesce(%s,\n      nullif(json_format(json_extract(%s, %s)), 'null'))",
+		text, json, quoted(path))
 	return jsonField{text: text, anyText: anyText, isString: startsWith(`"`), guards: guards}
 }
 

@@ -68,7 +68,7 @@ func (c listedColumn) totals(payloads []string) []string {
 		case string:
 			_, err := time.Parse(time.RFC3339, v)
 			isHeld = isHeld || (c.Type == "timestamptz" && err == nil)
-		default:
+		case nil:
 			continue
 		}
 
@@ -182,8 +182,9 @@ func (r *typedReader) testAutomaticColumns(t *testing.T) {
 	c.Nodes[owner].Kill()
 	delete(c.Nodes, owner)
 	l.broker = cmp.Or(c.Nodes[1], c.Nodes[2])
-	push("stars", 0, append(events["star"], odd, `{"action":5,"after_failover":11}`)...)
-	compare("stars", "after_failover", "filename", "payload_Hour")
+	push("stars", 0, append(events["star"], odd, `{"action":5,"after_failover":11,"tags":["a",{"b":1}]}`,
+		`{"action":["started"],"tags":[]}`, `{"action":{"a":1},"tags":null}`)...)
+	compare("stars", "after_failover", "filename", "payload_Hour", "tags")
 
 	plain := startSession(t, l.bins, "duckdb")
 	plain.execute(t, l.ddl(t, "duckdb", l.lake), "")

@@ -1,9 +1,12 @@
 package compat
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -48,6 +51,21 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 			query := "SELECT transaction_id FROM read_parquet('%s/**/*.parquet', hive_partitioning = false)"
 			r.check(t, wantCells(fmt.Sprintf(query, l.lake), slices.Concat(events.ids(), again.ids())))
 		}
+	})
+
+	earlier := l.withEarlierRules(t, "lines")
+	each("earlier rules", func(t *testing.T, r *typedReader) {
+		if r.name == "pyiceberg" {
+			t.Skip("PyIceberg reads only tables")
+		}
+
+		r.execute(t, l.ddl(t, r.name, earlier, "--queue", "lines"), "")
+		r.check(t, r.all("lines", lines, 0, func(rec record, i int, c column) string {
+			if strings.IndexAny(rec.stored.get(c.name), "[{") == 0 {
+				return null
+			}
+			return r.inView(rec, i, c)
+		}))
 	})
 
 	each("catalog", func(t *testing.T, r *typedReader) {
@@ -172,6 +190,27 @@ func (l *typedLake) fill(t *testing.T) (past []*typedQueue) {
 	l.push(t, "events", eventSamples())
 	l.push(t, "again", againSamples(true))
 	return past
+}
+
+// withEarlierRules returns a copy of the lake in which the columns of a queue with one window of JSONL
+// convert scalars, but hold no arrays or objects.
+func (l *typedLake) withEarlierRules(t *testing.T, queue string) (dir string) {
+	dir = t.TempDir()
+	for _, pattern := range []string{"queen/_queen/*/queue=%s/windows/*", "queen/*/queue=%s/*/*/*"} {
+		files, _ := filepath.Glob(filepath.Join(l.lake, fmt.Sprintf(pattern, queue))) // the patterns are valid
+		for _, file := range files {
+			data, err := os.ReadFile(file)
+			if filepath.Ext(file) == ".json" {
+				data = regexp.MustCompile(`"rules":\d+`).ReplaceAll(data, []byte(`"lenient":true,"converts":true`))
+			}
+			copied := filepath.Join(dir, strings.TrimPrefix(file, l.lake))
+			err = cmp.Or(err, os.MkdirAll(filepath.Dir(copied), 0o700), os.WriteFile(copied, data, 0o600))
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	return dir
 }
 
 // againSamples returns the payloads of the queue named again, with their values before or after

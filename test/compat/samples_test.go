@@ -44,7 +44,7 @@ func eventSamples() []sample {
 
 	return slices.Concat(samples, []sample{
 		{payload: `{"n":"007","o":{"x":""},"b":"True"}`},
-		{payload: `{"n":7.5,"o":{"x":"5\n"},"b":"1","s":[]}`},
+		{payload: `{"n":7.5,"o":{"x":"5\n"},"b":"1","s":[]}`, stored: cells{"name": "[]"}},
 		{payload: `{"n":1e18,"o":{"x":"1e400"},"value":{"s":"not an envelope"}}`},
 		{
 			payload: `{"kafka":1,"timestamp":1,"value":{"s":18446744073709551617,"n":"7.0","o":{"x":"4.25e1"}}}`,
@@ -55,6 +55,25 @@ func eventSamples() []sample {
 			stored:  cells{"name": "42.00"},
 			fallback: map[string]cells{
 				"duckdb": {"name": "42.0"}, "clickhouse": {"name": "42"}, "spark": {"name": "42.0"},
+			},
+		},
+
+		// A string column holds arrays and objects as JSON text.
+		{payload: `{"s":{},"n":[1],"t":{}}`, stored: cells{"name": "{}"}},
+		{payload: `{"s":"null"}`, stored: cells{"name": "null"}},
+		{payload: `{"kafka":1,"timestamp":1,"value":{"s":null}}`},
+		{
+			payload: `{"kafka":1,"timestamp":1,"value":{"s":[null,{"b":"é\"","a":[true]},9007199254740993]}}`,
+			stored:  cells{"name": `[null,{"b":"é\"","a":[true]},9007199254740993]`},
+		},
+		{
+			payload: `{"s": [42.00, 1e2, 0.12345678901234567890, "\u00e9\/🛒"] }`,
+			stored:  cells{"name": `[42.00, 1e2, 0.12345678901234567890, "\u00e9\/🛒"]`},
+			fallback: map[string]cells{
+				"duckdb":     {"name": `[42.0,100.0,0.12345678901234568,"é/🛒"]`},
+				"clickhouse": {"name": `[42,100,0.12345678901234568,"é/🛒"]`},
+				"spark":      {"name": `[42.0,100.0,0.12345678901234568,"é/\uD83D\uDED2"]`},
+				"trino":      {"name": `[42.0,100.0,0.12345678901234568,"é/\uD83D\uDED2"]`},
 			},
 		},
 	})
@@ -92,7 +111,7 @@ func strictSamples() []sample {
 		},
 		{
 			payload:   `{"s":{"a":1},"n":5.0,"o":{"x":"NaN"},"b":"true","t":"2026-01-12"}`,
-			converted: cells{"OrderID": "5", "select": "True"},
+			converted: cells{"name": `{"a":1}`, "OrderID": "5", "select": "True"},
 		},
 		{
 			payload:   `{"s":true,"n":1e2,"o":[{"x":1}],"b":[true],"t":"2026-01-12T10:00:00"}`,
