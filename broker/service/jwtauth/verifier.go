@@ -254,7 +254,7 @@ func parseQueues(claim any) (*service.QueueSet, error) {
 }
 
 // joinedExclusion matches an entry that joins an exclusion with something else, such as "!a b" or "a,!b".
-var joinedExclusion = regexp.MustCompile(`^!.*[\s,!]|[\s,]!`)
+var joinedExclusion = regexp.MustCompile(`^!.*[\s\pZ,;!]|[\s\pZ,;]!`)
 
 // CheckExclusions fails if an entry of a token's queues looks like a mistyped exclusion, which would exclude
 // nothing. The error is the rest of a sentence that begins with the source of the entries.

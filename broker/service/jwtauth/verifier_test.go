@@ -152,6 +152,7 @@ func TestClaims(t *testing.T) {
 		{"queues", "*, !a !b", ErrQueues}, {"queues", []string{"*", "!a, b"}, ErrQueues},
 		{"queues", "[a, *, !b]", ErrQueues}, {"queues", []string{"*", "a,!b"}, ErrQueues},
 		{"queues", []string{"*", "a !b"}, ErrQueues}, {"queues", "*,!a b", ErrQueues},
+		{"queues", "*,!a\u00a0b", ErrQueues}, {"queues", "*,!a;b", ErrQueues},
 	} {
 		claims := fields{"iss": "idp", "aud": "queen", "sub": "7", "role": "r", "groups": []any{"admin", fields{}, "w"}}
 		claims[c.claim] = c.value
