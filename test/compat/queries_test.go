@@ -71,7 +71,8 @@ func TestCommonQueries(t *testing.T) {
 	l.restart(t, daysAgo(today, 1, "11:00:00"))
 	l.pushTogether(t, "orders",
 		`{"order_id":2,"status":"lost","items":5}`,
-		`{"order_id":4,"status":"new","items":[{"sku":"cup","qty":10,"price":0.29},{"sku":"cup","qty":1,"price":3}]}`)
+		`{"order_id":4,"status":"new","items":[{"sku":"cup","qty":10,"price":0.29},{"sku":"cup","qty":1,"price":3}]}`,
+		`{"order_id":4,"status":"new","items":[{"sku":"rice","qty":1.5,"price":0.125}]}`)
 
 	yesterday := strings.NewReplacer("2026-10-02", l.day).Replace
 	wait := strings.Fields(yesterday(example(t, "read-only-new-records", "sh")))
@@ -87,8 +88,11 @@ func TestCommonQueries(t *testing.T) {
 				r.check(t, wantCells(yesterday(example(t, anchor, "sql")), rows))
 			}
 
-			want(engine, [][]string{{"tea", "13.05"}, {"café", "59.97"}, {"cup", "5.90"}})
-			want("latest-state-per-key", [][]string{{"1", "delivered"}, {"2", "lost"}, {"3", "cancelled"}, {"4", "new"}})
+			want(engine, [][]string{
+				{"tea", "13.05000000"}, {"café", "59.97000000"}, {"cup", "5.90000000"}, {"rice", "0.18750000"},
+			})
+			want("latest-state-per-key",
+				[][]string{{"1", "delivered"}, {"2", "lost"}, {"3", "cancelled"}, {"4", "new"}})
 			want("debezium", [][]string{{"1", null}, {"4", "0.5"}})
 			if engine == "duckdb" {
 				want("events-per-day",
