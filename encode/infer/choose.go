@@ -96,8 +96,9 @@ func hasUnreadValues(s *survey, columns []sinkapi.LakeColumn) bool {
 
 	hasFieldColumns := s.root.countColumns() > len(s.root.allColumns())
 	hasArrays := s.root.isOpaque && !slices.ContainsFunc(s.root.allColumns(), (*sinkapi.LakeColumn).HoldsJSON)
+	hasFields := isUnread(encodedValue, "valueBase64") || isUnread(eventArray, record.EnvelopeValue)
 	hasOthers := s.unparsed[plainValue] > 0 || isUnread(textValue, "text") || isUnread(binaryValue, "valueBase64")
-	return isUnread(encodedValue, "valueBase64") || (hasFieldColumns && (hasArrays || hasOthers))
+	return hasFields || (hasFieldColumns && (hasArrays || hasOthers))
 }
 
 // addField adds the candidates for f and for the fields below it.
@@ -239,8 +240,10 @@ func (c *chooser) accept() (accepted []*candidate) {
 
 		size := next.Size() + len(freeName(next.Name, nil)) - len(next.Name) + len("_256")
 		isFull := len(c.existing)+len(accepted) >= sinkapi.MaxColumns || bytes+size > sinkapi.MaxColumnBytes
-		// Two columns may not differ only in their rules. That is left to the user, whose column replaces the old one.
-		isTwin := slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool { return old.Duplicates(next.Column) })
+		// Two columns may not differ only in their rules.
+		isTwin := slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool {
+			return old.Duplicates(next.Column)
+		})
 		if isFull || isTwin || c.unplaced[next.field] != "" {
 			c.unplaced[next.field] = cmp.Or(c.unplaced[next.field], next.Type)
 			if next.field == nil {
@@ -301,7 +304,7 @@ func (c *chooser) addNotices(f *field, path []string) {
 			slices.Equal(f.columns[inPayload], f.columns[inEnvelope])
 		isSplit := !f.fits(all[:1]) || (len(path) > 0 && !f.holdsContainers(all[:1])) ||
 			(all[len(all)-1].Automatic && !firstHasAll)
-		add((len(names) > 1 && isSplit) || c.lacksEarlierObjects(f, path), sinkapi.NoticeSplit, names...)
+		add((len(names) > 1 && isSplit) || c.lacksEarlierValues(f, path), sinkapi.NoticeSplit, names...)
 		add(f.isInexact && slices.Contains(types, sinkapi.Double), sinkapi.NoticeRounded, names...)
 		add(isHidden, sinkapi.NoticeHidden, names...)
 	}
@@ -326,13 +329,19 @@ func (c *chooser) addNotices(f *field, path []string) {
 	}
 }
 
-// lacksEarlierObjects reports whether this window gives f its first column, for JSON text, although earlier
-// windows had objects there. For a map, the notice about its keys says so.
-func (c *chooser) lacksEarlierObjects(f *field, path []string) bool {
+// lacksEarlierValues reports whether this window gives f its first column, for JSON text, although earlier
+// windows had arrays or objects there. Those have left a notice, or columns for their fields.
+func (c *chooser) lacksEarlierValues(f *field, path []string) bool {
 	first := f.allColumns()[0]
-	isAdded := !slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool { return old.ID == first.ID })
-	return len(path) > 0 && isAdded && first.HoldsJSON() && !f.hasKeys && !f.hasUnusable &&
-		slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool {
-			return old.Automatic && len(old.Path) > len(path) && slices.Equal(old.Path[:len(path)], path)
-		})
+	isOld := slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool { return old.ID == first.ID })
+	if len(path) == 0 || isOld || !first.HoldsJSON() {
+		return false
+	}
+
+	isBelow := func(old sinkapi.LakeColumn) bool {
+		return old.Automatic && len(old.Path) > len(path) && slices.Equal(old.Path[:len(path)], path)
+	}
+	isMap := f.hasKeys || f.hasUnusable // the new notice about its keys says the same
+	return slices.ContainsFunc(c.earlier, func(n sinkapi.Notice) bool { return slices.Equal(n.Path, path) }) ||
+		(!isMap && slices.ContainsFunc(c.existing, isBelow))
 }

@@ -231,10 +231,16 @@ func TestFieldWithoutRoomWhoseNameIsTakenIsNamedFirst(t *testing.T) {
 	}
 }
 
-func TestNoticesAboutArraysOfAnEarlierBuildEnd(t *testing.T) {
+func TestArraysFromBeforeAnUpgradeAreAnnouncedWithTheirColumn(t *testing.T) {
 	old := sinkapi.Schema{Notices: []sinkapi.Notice{{Path: []string{"items"}, Reason: "array", At: 5}}}
-	if next := extend(t, old, `{}`); len(next.Notices) > 0 || old.LastWarning() != 0 {
-		t.Errorf("the notices are %v", next.Notices)
+	schema := extend(t, old, `{"total":1}`)
+	if len(schema.Warnings()) > 0 {
+		t.Errorf("without a column, the warnings are %v", schema.Warnings())
+	}
+
+	schema = extend(t, schema, `{"items":[1]}`)
+	if got := fmt.Sprint(schema.Notices); got != "[{[items] split [items]  1 0}]" {
+		t.Errorf("the notices are %s", got)
 	}
 }
 

@@ -36,6 +36,7 @@ const (
 	textValue           // a Kafka value that is text, but not JSON
 	binaryValue         // a binary Kafka value that was not decoded
 	encodedValue        // the same, if it begins with a schema id
+	eventArray          // a payload or a Kafka value that is an array, and begins with an object
 	unparsedKinds
 )
 
@@ -118,6 +119,7 @@ func (s *survey) add(payload []byte) {
 			_ = s.read(&s.root, 0)
 		case 0, jsontext.Null:
 		default:
+			s.countEventArray()
 			s.unparsed[plainValue]++
 		}
 		return
@@ -128,6 +130,7 @@ func (s *survey) add(payload []byte) {
 	var text, binary []byte
 	_ = s.cursor.Object(func(name jsontext.Name) error {
 		if name.Is(record.EnvelopeValue) && s.root.seen != s.payloads {
+			s.countEventArray()
 			return s.read(&s.root, 0)
 		}
 
@@ -155,6 +158,14 @@ func (s *survey) add(payload []byte) {
 		s.unparsed[binaryValue]++
 	case len(text) > len(`""`):
 		s.unparsed[textValue]++
+	}
+}
+
+// countEventArray counts the next value if it is an eventArray.
+func (s *survey) countEventArray() {
+	next, offset := s.cursor.Peek()
+	if next == jsontext.Array && bytes.HasPrefix(bytes.TrimSpace(s.cursor.Text()[offset+1:]), []byte("{")) {
+		s.unparsed[eventArray]++
 	}
 }
 

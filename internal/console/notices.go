@@ -73,6 +73,9 @@ func DescribeNotices(queue string, schema sinkapi.Schema, declared []sinkapi.Col
 	}
 
 	for _, n := range schema.Notices {
+		if n.IsObsolete() {
+			continue
+		}
 		if n.At == 0 { // the rules that gave the reason no longer apply
 			n.Reason = ""
 		}
@@ -98,7 +101,8 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 	addSome := fmt.Sprintf("Add those that you need with `queen queue columns add %s NAME:TYPE:PATH`.", w.queue)
 
 	readSome := "Read them from `payload`, or add a column for a name that `queen queue columns add` accepts."
-	if i := slices.IndexFunc(w.columns, func(c sinkapi.LakeColumn) bool { return c.HoldsJSON() && c.Reads(n.Path) }); i >= 0 {
+	i := slices.IndexFunc(w.columns, func(c sinkapi.LakeColumn) bool { return c.HoldsJSON() && c.Reads(n.Path) })
+	if i >= 0 {
 		readSome = fmt.Sprintf("Read them from the JSON in the column `%s`.", w.columns[i].Name) + onlyInViews
 		addSome = readSome
 	}
@@ -152,7 +156,9 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 	case n.Reason == sinkapi.NoticeSplit && len(names) > 1:
 		return sql.DescribeSplit(columns)
 	case n.Reason == sinkapi.NoticeSplit && len(names) > 0 && len(n.Columns) == 1:
-		return "was an object before it got the column " + newest, strings.TrimSpace(onlyInViews)
+		return "had arrays or objects before it got the column " + newest,
+			fmt.Sprintf("Query `%s`, because the columns of an object's fields are NULL for an array.", newest) +
+				onlyInViews
 	case n.Reason == sinkapi.NoticeRounded && len(names) > 0:
 		predicate = "is rounded in the column " + cmp.Or(byType[sinkapi.Double], names[0])
 		if byType[sinkapi.String] != "" {
@@ -162,6 +168,14 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 			advice = fmt.Sprintf("`%s` is exact for integers of 64 signed bits. ", byType[sinkapi.Long])
 		}
 		return predicate, advice + w.adviseColumn(n, "For all digits, run `%s`."+onlyInPayload)
+	}
+
+	// Adding a column that differs only in its rules would remove the one that users query.
+	missing := infer.ColumnFor(n, w.columns)
+	i := slices.IndexFunc(w.columns, func(c sinkapi.LakeColumn) bool { return c.Duplicates(missing) })
+	if i >= 0 {
+		return "has arrays or objects, but an earlier version has added its column " + w.columns[i].Name +
+			", which is NULL for those", queryPayload
 	}
 
 	predicate = "has no room for a column"
@@ -176,8 +190,7 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 // adviseColumn puts the command into format that adds a column for the field of a notice.
 func (w noticeWriter) adviseColumn(n sinkapi.Notice, format string) string {
 	c := infer.ColumnFor(n, w.columns)
-	isDeclared := func(old sinkapi.LakeColumn) bool { return !old.Automatic && old.Duplicates(c) }
-	if c.Size() > w.room || slices.ContainsFunc(w.columns, isDeclared) {
+	if c.Size() > w.room {
 		return queryPayload
 	}
 

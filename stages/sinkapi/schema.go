@@ -51,15 +51,16 @@ const (
 	NoticeValue   NoticeReason = "value"   // a payload or a Kafka value is not an object, and fills no column
 )
 
-// isObsolete reports whether an earlier build has written the notice for a case that now gets a column.
-func (n Notice) isObsolete() bool { return n.Reason == "array" || n.Reason == "deep" }
+// IsObsolete reports whether an earlier build has written the notice for a case that now gets a column. Such a
+// notice is not shown. It stays until the field gets its column, which then lacks the earlier values.
+func (n Notice) IsObsolete() bool { return n.Reason == "array" || n.Reason == "deep" }
 
 // Warnings returns the notices that the user has not acted on. A notice about the fields of an object stays
 // when the user adds a column for one of them, because the others still have none. But it no longer warns.
 func (s Schema) Warnings() []Notice {
 	return slices.DeleteFunc(slices.Clone(s.Notices), func(n Notice) bool {
 		isAnswer := func(c LakeColumn) bool { return !c.Automatic && c.ID >= n.NextID && c.readsInside(n.Path) }
-		return n.isObsolete() || (n.NextID > 0 && slices.ContainsFunc(s.Columns, isAnswer))
+		return n.IsObsolete() || (n.NextID > 0 && slices.ContainsFunc(s.Columns, isAnswer))
 	})
 }
 
@@ -74,6 +75,8 @@ func (s Schema) LastWarning() (at record.Micros) {
 // rank is lowest for the reasons that make a query give a wrong answer instead of an error.
 func (n Notice) rank() int {
 	switch {
+	case n.IsObsolete():
+		return 4
 	case len(n.Columns) > 0, n.Reason == NoticeHidden, n.Reason == NoticeValue:
 		return 0
 	case n.Reason == NoticeLimit:
@@ -151,7 +154,9 @@ func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) S
 
 		room -= n.size()
 		if room < 0 {
-			s.Notices = append(s.Notices, more)
+			if !n.IsObsolete() {
+				s.Notices = append(s.Notices, more)
+			}
 			break
 		}
 		s.Notices = append(s.Notices, n)
@@ -165,8 +170,11 @@ func (s Schema) IsSettled(n Notice) bool {
 	hasDigits := func(c LakeColumn) bool {
 		return !c.Automatic && c.Type == String && c.Rules() >= Converts && c.Reads(n.Path)
 	}
-	if n.isObsolete() || (n.Reason == NoticeRounded && slices.ContainsFunc(s.Columns, hasDigits)) {
+	if n.Reason == NoticeRounded && slices.ContainsFunc(s.Columns, hasDigits) {
 		return true
+	}
+	if n.IsObsolete() {
+		return slices.ContainsFunc(s.Columns, func(c LakeColumn) bool { return c.HoldsJSON() && c.Reads(n.Path) })
 	}
 	if n.Reason != NoticeLimit && n.Type == "" {
 		isAutomatic := func(c LakeColumn) bool { return c.Automatic && slices.Contains(n.Columns, c.Name) }
