@@ -57,7 +57,7 @@ func longestEntries(t testing.TB, count int) (intent, pointer []byte) {
 		c := sinkapi.Column{Name: name, Type: sinkapi.Long, Path: []string{name}}
 		columns = append(columns, sinkapi.NewLakeColumn(1e6+i, c, 1e15))
 	}
-	notices := slices.Repeat([]sinkapi.Notice{{Path: []string{"a"}, Reason: sinkapi.NoticeArray, At: 1e15}}, 180)
+	notices := slices.Repeat([]sinkapi.Notice{{Path: []string{"a"}, Reason: sinkapi.NoticeNames, At: 1e15}}, 180)
 
 	intent, err := sinkapi.MarshalEntry(sinkapi.Intent{K: 1, End: 1e15, Columns: columns, Notices: notices})
 	if err != nil {

@@ -13,10 +13,10 @@ import (
 func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
 	t.Parallel()
 	sh, _ := startBroker(t)
-	sh.run(exitOK, `{"id":1,"order":{"total":2.5},"tags":[]}`+"\n", "push orders")
+	sh.run(exitOK, `{"id":1,"order":{"total":2.5},"tags":["a"],"17":1}`+"\n", "push orders")
 	list, explanation := sh.run(exitOK, "", "queue columns suggest orders")
-	if !strings.Contains(explanation, "an array") {
-		t.Errorf("the explanation does not mention tags:\n%s", explanation)
+	if !strings.Contains(list, `"tags"`) || !strings.Contains(explanation, "look like numbers") {
+		t.Errorf("want a column for tags, and a notice for 17:\n%s%s", list, explanation)
 	}
 
 	sh.run(exitOK, list, "queue columns add orders --file - --yes")

@@ -121,7 +121,7 @@ func TestWideQueueHasASmallPageAndAWarningThatSurvivesARestart(t *testing.T) {
 		fields = append(fields, fmt.Sprintf(`"цена%d":"%0300d"`, i, i))
 	}
 	items := strings.Repeat(`,{"queue":"orders","payload":{`+strings.Join(fields, ",")+`}}`, 25)
-	f.call(201, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":{"цена0":[]}}`+items+`]}`)
+	f.call(201, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":{"цена0":"\ud800"}}`+items+`]}`)
 	f.expectMetrics(`queen_s3_column_mismatches_total{column="цена0",queue="orders"} 1`)
 
 	f.restart(settings...)

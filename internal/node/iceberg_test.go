@@ -13,6 +13,7 @@ import (
 	"queen/broker/api"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/record"
 )
 
 const tablesPath = "/iceberg/v1/namespaces/queen/tables"
@@ -92,7 +93,9 @@ func TestCatalogServesThePublishedVersion(t *testing.T) {
 	}
 	first := load()
 	key := strings.TrimPrefix(first.MetadataLocation, "s3://lake/")
-	if file, _ := store.Object(key); string(file) != string(first.Metadata) {
+	const dataPath = `"write.data.path":"s3://lake/queen/tenant=` + record.DefaultTenant + `/queue=orders",`
+	before, after, hasDataPath := strings.Cut(string(first.Metadata), dataPath)
+	if file, _ := store.Object(key); string(file) != before+after || !hasDataPath {
 		t.Errorf("%s is\n%s\nbut the catalog returns\n%s", key, file, first.Metadata)
 	}
 

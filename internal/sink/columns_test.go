@@ -80,7 +80,9 @@ func TestLargestIntentAndPointerFitTheKVStore(t *testing.T) {
 			Path: []string{fmt.Sprint(i), "\"\\<\u2028 long enough"},
 		}
 		if sinkapi.SizeOfColumns(schema.Columns[1:])+c.Size() <= sinkapi.MaxColumnBytes {
-			schema = schema.WithAutomatic([]sinkapi.Column{c}, now)
+			schema.Columns = append(schema.Columns, sinkapi.LakeColumn{ // the flags are longer than a version
+				ID: 1e6 + 1 + i, Column: c, Since: now, LenientFlag: true, ConvertsFlag: true, Automatic: true,
+			})
 		}
 		notices = append(notices, sinkapi.Notice{Path: c.Path, Reason: sinkapi.NoticeLimit})
 	}
@@ -104,6 +106,7 @@ func TestLargestIntentAndPointerFitTheKVStore(t *testing.T) {
 	pointer, _ := sinkapi.Pointer{
 		K: k, End: now, Manifest: upload.ManifestKey(prefix, tenant, "q", k), Records: most, Bytes: most,
 		CommittedAtMs: most, Paused: true, MinTS: now, Columns: in.Columns, Notices: in.Notices,
+		Burst:  sinkapi.Burst{K: k, MinTS: now},
 		Recent: slices.Repeat(sinkapi.RecentCommits{{First: k, Last: 9e9}}, 25),
 		Series: sinkapi.Series{
 			Location: in.Location(), Earlier: in.Location(), Origin: sinkapi.OriginRemirror,

@@ -170,11 +170,12 @@ type Result struct {
 	Fields    int // fields in the first three levels, except for objects whose fields are counted
 	ByName    int // fields whose name gives the right answer
 	Elsewhere int // fields for which the columns in a warning give the right answer
+	InJSON    int // keys of a map whose column has all its objects
 	NoRoom    int // fields that a warning reports as lacking a column
 	Unlisted  int // fields without a column, for which the list of warnings had no room either
 
 	Values    int // of all fields
-	InColumns int // values of the fields in ByName and Elsewhere
+	InColumns int // values of the fields in ByName, Elsewhere and InJSON
 }
 
 // Compare queries each field of a queue's payloads by its name in table. The count, the distinct count
@@ -189,6 +190,7 @@ func (l *Lake) Compare(t *testing.T, db DuckDB, queue, table string) (r Result) 
 	warnings := l.warnings(t, queue)
 	answers := columnAnswers(t, db, table, warnings)
 
+	var wholeMaps [][]string // have all their objects in a column; each comes before its fields
 	for _, want := range rows[answer](t, db, fmt.Sprintf(answersSQL, fmt.Sprintf(fieldsSQL, file))) {
 		name := nameOf(want.Path)
 		reasons, columns := about(warnings, want.Path)
@@ -205,6 +207,12 @@ func (l *Lake) Compare(t *testing.T, db DuckDB, queue, table string) (r Result) 
 		if isMap && got.Objects+elsewhere.Objects == 0 && len(reasons) == 0 {
 			t.Errorf("%s: some fields of %q have no column, and the object has none either", queue, want.Path)
 		}
+		if isMap && max(got.Objects, elsewhere.Objects) == want.Objects {
+			wholeMaps = append(wholeMaps, want.Path)
+		}
+		isInMap := slices.ContainsFunc(wholeMaps, func(path []string) bool {
+			return len(path) < len(want.Path) && slices.Equal(path, want.Path[:len(path)])
+		})
 		if want.Count == 0 && (len(want.Path) < 3 || want.Objects == 0) {
 			continue
 		}
@@ -214,6 +222,9 @@ func (l *Lake) Compare(t *testing.T, db DuckDB, queue, table string) (r Result) 
 		switch {
 		case want.equals(got) && !needsCast:
 			r.ByName++
+			r.InColumns += want.Count
+		case !hasColumn && isInMap && !want.equals(elsewhere):
+			r.InJSON++
 			r.InColumns += want.Count
 		case want.equals(elsewhere):
 			r.Elsewhere++

@@ -215,7 +215,7 @@ func TestColumnsAnswerLikeGeneratedJSON(t *testing.T) {
 	var fields, byName, elsewhere int
 	for _, queue := range queues {
 		r := l.Compare(t, duckDB(t, l), queue, l.Files(queue))
-		fields += r.Fields
+		fields += r.Fields - r.InJSON
 		byName += r.ByName
 		elsewhere += r.Elsewhere
 	}
