@@ -43,6 +43,7 @@ const (
 	OptSinkMaxWindowMs
 	OptSinkTableDays
 	OptSinkAutoColumns
+	OptSinkHistoryDays
 )
 
 // OptionType is the type of an option's value.
@@ -75,7 +76,7 @@ func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	case OptRetentionSinkHold, OptColumns, OptSinkFormat:
 		return TypeString, true
 	}
-	return TypeInt, number >= OptLeaseTime && number <= OptSinkTableDays
+	return TypeInt, number >= OptLeaseTime && number <= OptSinkHistoryDays
 }
 
 // AppendOptions appends a list of options, sorted by number. If an option occurs several times, the

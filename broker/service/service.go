@@ -68,7 +68,9 @@ type Options struct {
 	// Key encrypts the payloads of queues with encryptionEnabled. If Key is nil, the payloads are
 	// stored as plaintext.
 	Key *encryption.Key
-	Log zerolog.Logger
+	// History reads removed records from the lake. If it is nil, reading them fails with bucket_error.
+	History sinkapi.History
+	Log     zerolog.Logger
 	// Ready is closed when the node has replayed its log and registered its sinks; until then Begin
 	// fails with no_leader. If nil, the node is ready.
 	Ready <-chan struct{}

@@ -1,0 +1,70 @@
+package sinkapi
+
+import (
+	"errors"
+
+	"queen/stages/record"
+)
+
+// History gives the broker the records that retention has removed, from the lake of the default tenant
+// (the queue option sinkHistoryDays).
+//
+// No method waits for the bucket. A method that needs an object starts its download, and fails with
+// ErrHistoryPending. The caller repeats the call when a download of the queue has ended. Any other error is
+// worth a retry too, because the bucket may recover. A History is safe for concurrent use.
+type History interface {
+	// Start returns the lowest offset that can be read from a partition. It is at most p.LogStart.
+	Start(p *HistoryPartition) (int64, error)
+	// KnownStart returns the last result of Start for a partition, if this node remembers it.
+	KnownStart(id record.PartitionID) (offset int64, known bool)
+	// Seek sets the results of the reads of one request.
+	Seek(reads []*HistoryRead)
+	// Read passes the records that Seek has found to visit, in order, until visit returns an error or their
+	// window ends. It may pass none, if the window has left the cache. visit must not keep a record's bytes.
+	Read(r *HistoryRead, visit func(rec record.Record, ts record.Micros) error) error
+	// SeekTime returns the first record that was stored at or after the time at. If timeOf is not nil, it
+	// gives the time of a record instead, but only in the window that covers at, so the result may be early.
+	// found is false if the log has the record, or if there is none.
+	SeekTime(
+		p *HistoryPartition, at record.Micros, timeOf func(payload []byte, ts record.Micros) record.Micros,
+	) (offset int64, time record.Micros, found bool, _ error)
+}
+
+// ErrHistoryPending means that a History is downloading an object.
+var ErrHistoryPending = errors.New("the records are being read from the bucket")
+
+// HistoryQueue says which windows are the history of a queue. It comes from the replicated state.
+type HistoryQueue struct {
+	Queue string
+	Lake  Location
+	// First and Last are the windows of the current Series. First is above Last if it has none.
+	First, Last uint64
+	// Since is the start of the oldest day that is served.
+	Since record.Micros
+}
+
+// HistoryPartition describes a partition with a history. All fields are from one view of the state.
+type HistoryPartition struct {
+	HistoryQueue
+	Name string
+	ID   record.PartitionID
+	UUID [16]byte // as in a checkpoint
+	// Created separates the partition's records from those of an earlier partition with its name.
+	Created record.Micros
+	// LogStart is the lowest offset that the log has.
+	LogStart int64
+}
+
+// HistoryRead asks for the records of a partition from an offset below its LogStart.
+type HistoryRead struct {
+	HistoryPartition
+	Offset int64
+
+	// History.Seek sets the following fields. If Err is nil and Offset is below Start, it sets only Start.
+	Err   error
+	Start int64 // as from History.Start, or -1 if that has failed
+	// Next is the offset of the first record at or after Offset. It is LogStart if the lake has none.
+	Next    int64
+	Window  uint64 // has the record Next
+	Largest int    // the size of the window's largest record, in bytes
+}
