@@ -438,6 +438,12 @@ func (b *Broker) awaitState(ctx context.Context, done func() bool) error {
 	return nil
 }
 
+// SpareDisk returns how many bytes a cache may add to the data directory. It is negative if the disk is low.
+func (b *Broker) SpareDisk() int64 {
+	b.space.Check()
+	return b.space.Room() - diskspace.LowMargin
+}
+
 // State returns the applied state of this node.
 func (b *Broker) State() *state.State { return b.state }
 

@@ -25,7 +25,8 @@ func parseFetch(body []byte) (*service.Fetch, error) {
 	err := parseEntries(body, entry,
 		field{name: "maxWaitMs", to: &waitMs},
 		field{name: "minBytes", to: &f.MinBytes},
-		field{name: "maxBytes", to: &f.MaxBytes})
+		field{name: "maxBytes", to: &f.MaxBytes},
+		field{name: "history", to: &f.History})
 	if err != nil {
 		return nil, err
 	}

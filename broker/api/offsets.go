@@ -64,6 +64,7 @@ func appendFoundOffset(b []byte, e *service.OffsetSearch) []byte {
 // parseOffsets parses the body. Every error is an *Error.
 func parseOffsets(body []byte) ([]service.OffsetSearch, error) {
 	var entries []service.OffsetSearch
+	history := false
 	err := parseEntries(body, func(c *jsontext.Cursor, i int) error {
 		e := service.OffsetSearch{Partition: service.DefaultPartition}
 		var timestamp jsontext.Value
@@ -90,7 +91,11 @@ func parseOffsets(body []byte) ([]service.OffsetSearch, error) {
 		e.From = from
 		entries = append(entries, e)
 		return nil
-	})
+	}, field{name: "history", to: &history})
+
+	for i := range entries {
+		entries[i].History = history
+	}
 	return entries, err
 }
 

@@ -92,6 +92,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 		Wait:     service.Wait{Timeout: time.Duration(req.MaxWaitMillis) * time.Millisecond},
 		MinBytes: int64(req.MinBytes),
 		MaxBytes: int64(req.MaxBytes),
+		History:  true,
 	}
 	for i := range partitions {
 		w := &partitions[i]
@@ -219,6 +220,7 @@ func (c *conn) listOffsets(call *service.Call, req *kmsg.ListOffsetsRequest) (km
 		searches[i] = service.EventTimeSearch{Queue: w.topic, Partition: partitionName(w.partition), From: -1}
 		if !w.failed() {
 			searches[i].From = w.position
+			searches[i].History = w.position != latestOffset
 		}
 	}
 	if err == nil {

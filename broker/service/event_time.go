@@ -3,12 +3,14 @@ package service
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"queen/broker/kafka/eventtime"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Limits on the work of one call of FindEventTimes. A search usually counts two or three index
@@ -23,11 +25,14 @@ const (
 type EventTimeSearch struct {
 	Queue, Partition string
 	From             int64
+	History          bool // as in Fetch
 
 	// FindEventTimes sets the following fields.
 	FetchResult
 	Found        bool
 	Offset, Time int64
+
+	history *sinkapi.HistoryPartition // nil unless it is searched
 }
 
 // FindEventTimes completes the searches, from this node's applied state. The caller needs read-only
@@ -35,7 +40,40 @@ type EventTimeSearch struct {
 // fail with overloaded. The caller can repeat just these.
 func (c *Call) FindEventTimes(searches []EventTimeSearch) error {
 	f := &timeFinder{call: c, indexReads: maxSearchIndexReads, bytes: maxSearchBytes}
-	return f.find(searches)
+	if err := f.find(searches); err != nil {
+		return err
+	}
+
+	histories := make([]*sinkapi.HistoryPartition, len(searches))
+	for i := range searches {
+		if searches[i].Err == nil {
+			histories[i] = searches[i].history
+		}
+	}
+	c.searchHistory(histories,
+		func(i int, h sinkapi.History) error { return searches[i].searchHistory(h) },
+		func(i int, err error) { searches[i].Err = err })
+	return nil
+}
+
+// searchHistory replaces what was found in the log, if the history has an earlier record.
+func (e *EventTimeSearch) searchHistory(h sinkapi.History) (err error) {
+	if e.From < 0 {
+		e.Low, err = h.Start(e.history)
+		return err
+	}
+
+	micros := func(millis int64) record.Micros {
+		return record.Micros(min(max(millis, math.MinInt64/1000), math.MaxInt64/1000) * 1000)
+	}
+	offset, time, found, err := h.SeekTime(e.history, micros(e.From),
+		func(payload []byte, ts record.Micros) record.Micros { return micros(eventtime.Of(payload, ts)) })
+	if found {
+		e.Found = true
+		e.Offset = offset
+		e.Time = int64(time) / 1000
+	}
+	return err
 }
 
 // timeFinder holds what remains of the limits of FindEventTimes.
@@ -75,7 +113,11 @@ func (f *timeFinder) find(searches []EventTimeSearch) error {
 // open finds the bounds of a partition, and lists the first append that may have the record.
 func (f *timeFinder) open(e *EventTimeSearch, cur *fetchCursor) error {
 	err := f.call.service.opts.Broker.State().Read(func(rd *state.Reader) error {
-		cur.loadBounds(rd, f.call.tenantID, e.Queue, e.Partition)
+		p, ok := cur.loadBounds(rd, f.call.tenantID, e.Queue, e.Partition)
+		if ok && e.History {
+			e.history, cur.err = historyFinder{}.find(rd, cur.queue, p)
+		}
+
 		cur.next = cur.high
 		if e.From >= 0 && cur.low < cur.high {
 			removed := rd.Removed(cur.queue)

@@ -12,6 +12,7 @@ import (
 	"queen/broker/state/retention"
 	"queen/broker/state/watch"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Limits of a fetch.
@@ -38,6 +39,8 @@ type Fetch struct {
 	Wait     Wait
 	MinBytes int64
 	MaxBytes int64 // for the payloads of all partitions
+	// History lets the fetch read removed records from the lake, if their queue has the option sinkHistoryDays.
+	History bool
 }
 
 // FetchPartition asks for the records of one partition, starting at an offset.
@@ -47,14 +50,15 @@ type FetchPartition struct {
 	MaxBytes         int // for the payloads of this partition
 }
 
-// Bounds has the lowest readable offset of a partition, and the offset of its next record.
+// Bounds has the lowest readable offset of a partition, and the offset of its next record. In a read
+// with a history, Low is -1 while this node does not know it.
 type Bounds struct{ Low, High int64 }
 
 // FetchResult describes one partition of a fetch. Records may have been visited before Err.
 type FetchResult struct {
 	Bounds
-	// SkippedTo is 0, unless the requested offset was given up. Then it is the next offset that was
-	// not.
+	// SkippedTo is 0, unless the requested offset was given up, or is missing from the history. Then
+	// it is the next offset to read.
 	SkippedTo int64
 	Err       error
 }
@@ -77,7 +81,9 @@ type fetchCursor struct {
 	appends   []record.Header // listed but not read yet
 	next      int64           // offset after the listed appends
 	ts        record.Micros   // timestamp of the last append that was listed; 0 if there was none
-	err       error           // nil, ErrNoQueue or ErrOutOfRange
+	err       error           // nil, ErrNoQueue, ErrOutOfRange or an error of the history
+
+	history *sinkapi.HistoryRead // set instead of view and appends if the records are in the lake
 
 	givenUp   retention.GivenUp
 	skippedTo int64 // if the entry's offset is given up, the next offset that is not; otherwise 0
@@ -104,6 +110,11 @@ func (c *Call) OpenFetch(f *Fetch) (FetchStream, error) {
 		return FetchStream{}, err
 	}
 	cursors, err := c.waitForRecords(f)
+	for i := range cursors {
+		if _, isBucket := errors.AsType[*Error](cursors[i].err); isBucket && err == nil {
+			err = cursors[i].err
+		}
+	}
 	return FetchStream{call: c, partitions: f.Partitions, cursors: cursors, budget: fetchBudget{left: f.MaxBytes}}, err
 }
 
@@ -197,8 +208,14 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 	err = c.InTurnIf(len(f.Partitions) > freeLookups, func() error {
 		cursors = make([]fetchCursor, len(f.Partitions))
 		return c.service.opts.Broker.State().Read(func(rd *state.Reader) error {
+			histories := historyFinder{}
 			for i := range cursors {
 				cursors[i].seek(rd, c.tenantID, &f.Partitions[i])
+				if f.History && cursors[i].low > 0 {
+					if err := c.extendIntoHistory(&cursors[i], rd, &f.Partitions[i], histories); err != nil {
+						return err
+					}
+				}
 			}
 			return nil
 		})
@@ -215,6 +232,8 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 			unread = append(unread, i)
 		}
 	}
+
+	ready = c.seekHistory(cursors) || ready
 
 	var size int64
 	listed := 0
@@ -389,34 +408,55 @@ func (c *Call) readEntry(
 ) error {
 	count, size := 0, 0 // records and payload bytes so far
 	var h record.Header
+	add := func(rec record.Record) error {
+		if count == maxFetchRecords || (count > 0 && size+len(rec.Payload) > e.MaxBytes) ||
+			!budget.take(len(rec.Payload)) {
+			return errEntryFull
+		}
+		count++
+		size += len(rec.Payload)
+		return visit(rec, &h)
+	}
 	readAppend := func(_ int, body record.Body) error {
 		h = body.Header()
 		budget.read += int64(h.Ref.Len)
 		for rec, err := range body.Records() {
-			switch {
-			case err != nil:
-				return err
-			case count == maxFetchRecords || (count > 0 && size+len(rec.Payload) > e.MaxBytes),
-				!budget.take(len(rec.Payload)):
-				return errEntryFull
+			if err == nil {
+				err = add(rec)
 			}
-
-			count++
-			size += len(rec.Payload)
-			if err := visit(rec, &h); err != nil {
+			if err != nil {
 				return err
 			}
 		}
 		return nil
 	}
 
-	for len(cur.appends) > 0 && budget.left > 0 && budget.read < maxFetchRead {
-		memory := held + cur.readMemory(e.MaxBytes)
-		if budget.keepsRecords && budget.started && !c.TryReserveResponse(memory) {
+	// reserve reports whether the entry may read with this much more memory.
+	reserve := func(memory int) (bool, error) {
+		if budget.keepsRecords && budget.started && !c.TryReserveResponse(held+memory) {
 			budget.left = 0
-			break
+			return false, nil
 		}
-		if err := c.ReserveResponse(memory); err != nil {
+		err := c.ReserveResponse(held + memory)
+		return err == nil, err
+	}
+
+	if cur.history != nil && budget.left > 0 {
+		if ok, err := reserve(historyBuffer + cur.history.Largest); !ok {
+			return err
+		}
+		err := c.service.opts.History.Read(cur.history, func(rec record.Record, ts record.Micros) error {
+			h.TS = ts
+			return add(rec)
+		})
+		if errors.Is(err, errEntryFull) {
+			return nil
+		}
+		return err
+	}
+
+	for len(cur.appends) > 0 && budget.left > 0 && budget.read < maxFetchRead {
+		if ok, err := reserve(cur.readMemory(e.MaxBytes)); !ok {
 			return err
 		}
 
@@ -440,6 +480,7 @@ func (c *Call) readEntry(
 type OffsetSearch struct {
 	Queue, Partition string
 	From             record.Micros
+	History          bool // as in Fetch
 
 	// FindOffsets sets the following fields. TS is 0 if there is no such record.
 	FetchResult
@@ -450,35 +491,58 @@ type OffsetSearch struct {
 // FindOffsets completes the searches, from this node's applied state. The caller needs read-only
 // access.
 func (c *Call) FindOffsets(searches []OffsetSearch) error {
-	return c.InPages(len(searches), func(i int) error {
+	histories := make([]*sinkapi.HistoryPartition, len(searches))
+	err := c.InPages(len(searches), func(i int) (err error) {
 		if err := c.RequireIn(AccessReadOnly, searches[i].Queue); err != nil {
 			return err
 		}
-		return searches[i].lookUp(c.service.opts.Broker.State(), c.tenantID)
-	})
-}
-
-// lookUp finds the record of a search, and the bounds of its partition.
-func (e *OffsetSearch) lookUp(st *state.State, tenant [16]byte) error {
-	var cur fetchCursor
-	var view segment.View // an empty view has no records
-	err := st.Read(func(rd *state.Reader) error {
-		p, ok := cur.loadBounds(rd, tenant, e.Queue, e.Partition)
-		if ok && p.Last >= e.From {
-			view = rd.Segments(cur.queue)
-		}
-		return nil
+		histories[i], err = searches[i].lookUp(c.service.opts.Broker.State(), c.tenantID)
+		return err
 	})
 	if err != nil {
 		return err
 	}
 
+	c.searchHistory(histories, func(i int, h sinkapi.History) (err error) {
+		e := &searches[i]
+		if e.Low, err = h.Start(histories[i]); err != nil {
+			return err
+		}
+		offset, ts, found, err := h.SeekTime(histories[i], e.From, nil)
+		if found {
+			e.Offset = offset
+			e.TS = ts
+		}
+		return err
+	}, func(_ int, failure error) { err = failure })
+	return err
+}
+
+// lookUp finds the record of a search in the log, and the bounds of its partition. It returns the
+// partition's history, if that is to be searched too.
+func (e *OffsetSearch) lookUp(st *state.State, tenant [16]byte) (history *sinkapi.HistoryPartition, _ error) {
+	var cur fetchCursor
+	var view segment.View // an empty view has no records
+	err := st.Read(func(rd *state.Reader) (err error) {
+		p, ok := cur.loadBounds(rd, tenant, e.Queue, e.Partition)
+		if ok && p.Last >= e.From {
+			view = rd.Segments(cur.queue)
+		}
+		if ok && e.History {
+			history, err = historyFinder{}.find(rd, cur.queue, p)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
 	e.FetchResult = cur.result()
 	h, _, err := view.First(cur.part, e.From, cur.low)
 	if err != nil {
-		return fmt.Errorf("offset of %s/%s at %s: %w", e.Queue, e.Partition, e.From.ISO(), err)
+		return nil, fmt.Errorf("offset of %s/%s at %s: %w", e.Queue, e.Partition, e.From.ISO(), err)
 	}
 	e.Offset = max(h.Base, cur.low)
 	e.TS = h.TS
-	return nil
+	return history, nil
 }

@@ -57,6 +57,9 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 		if len(cur.appends) > 0 { // the first record may exceed every limit
 			bytes = max(bytes, int64(cur.appends[0].Weight)/int64(cur.appends[0].Count))
 		}
+		if cur.history != nil {
+			bytes = max(bytes, int64(cur.history.Largest))
+		}
 		held := len(cursors)*entryMemory + fetchCopies*int(bytes)
 
 		err := c.readEntry(e, cur, held, budget, func(rec record.Record, h *record.Header) error {

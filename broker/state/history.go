@@ -44,11 +44,14 @@ func (r *Reader) History(q *QueueConfig) (h sinkapi.HistoryQueue, ok bool, _ err
 		since := r.s.meta.now.Floor(day).Add(-time.Duration(q.Int(command.OptSinkHistoryDays)) * day)
 		table.Published.DroppedBefore = max(table.Published.DroppedBefore, table.DropBefore)
 		return sinkapi.HistoryQueue{
-			Queue: q.Name,
-			Lake:  sink.Location(),
-			First: pointer.SeriesIn(sink.Location()).First,
-			Last:  pointer.K,
-			Since: max(since, table.Published.FirstDay()),
+			Queue:   q.Name,
+			QueueID: q.ID,
+			Lake:    sink.Location(),
+			First:   pointer.SeriesIn(sink.Location()).First,
+			Last:    pointer.K,
+			Since:   max(since, table.Published.FirstDay()),
+
+			RemovedBefore: r.Removed(q.ID).Below,
 		}, true, nil
 	}
 	return h, false, nil

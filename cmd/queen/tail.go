@@ -3,7 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,7 +19,8 @@ import (
 
 const tailHelp = `Print the last records of a queue. With --from, print all records from that time on. With --to but
 no --from, print the last records before that time. With --follow, keep printing new records. The
-command warns if retention has removed that time.
+command warns if retention has removed that time. If the queue has the option sinkHistoryDays, the broker
+reads removed records from the lake.
 
 The command reads by offset, so it creates no consumer group and consumes nothing. Each line has the
 time, the partition, the offset and the payload. The records of each partition are in order.
@@ -66,12 +69,22 @@ func newTailCommand(environ []string) *cobra.Command {
 		opts.Queue = args[0]
 		opts.From = times.from.at
 		opts.To = times.to.at
-		if err := warnIfRemoved(ctx, cmd, c, opts.Queue, cmp.Or(times.from.or(0), times.to.or(0))); err != nil {
+		days, err := historyDays(ctx, c, opts.Queue)
+		if err != nil {
 			return err
+		}
+		opts.History = days > 0
+
+		at := cmp.Or(times.from.or(0), times.to.or(0))
+		oldestDay := record.MicrosOf(time.Now().AddDate(0, 0, -days)).Floor(24 * time.Hour)
+		if !opts.History || at < oldestDay {
+			if err := warnIfRemoved(ctx, cmd, c, opts.Queue, at); err != nil {
+				return err
+			}
 		}
 
 		printed := 0
-		err := tail.Read(ctx, c, opts, func(records []tail.Record) error {
+		err = tail.Read(ctx, c, opts, func(records []tail.Record) error {
 			printed += len(records)
 			return printRecords(cmd, records)
 		})
@@ -86,6 +99,17 @@ func newTailCommand(environ []string) *cobra.Command {
 		return err
 	}
 	return withBroker(environ, cmd, do)
+}
+
+// historyDays returns the option sinkHistoryDays of a queue, or 0.
+func historyDays(ctx context.Context, c *client.Client, queue string) (int, error) {
+	q, err := c.Queue(ctx, queue)
+	if q == nil {
+		return 0, err
+	}
+	var options struct{ SinkHistoryDays int }
+	err = json.Unmarshal(q.Options, &options)
+	return options.SinkHistoryDays, err
 }
 
 // addRecordFormatFlags adds --raw and --json to a command that calls printRecords.

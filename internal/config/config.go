@@ -130,6 +130,7 @@ type Sink struct {
 
 	TargetBytes        int64 // QUEEN_S3_TARGET_MB in bytes
 	MaxWindow          time.Duration
+	HistoryCacheBytes  int64
 	MemoryBytes        int64
 	FetchConcurrency   int
 	DiscoveryInterval  time.Duration

@@ -567,6 +567,12 @@ func nodeSettings() []Setting {
 			field:      func(c *Config) any { return &c.Sink.MemoryBytes },
 		},
 		{
+			Env: "QUEEN_S3_HISTORY_CACHE_MB", Scope: Node, Kind: Number, Min: 1, Max: 1_048_576, Unit: mib,
+			Default: "1024",
+			Purpose: "the number of MiB in the data directory for the windows that consumers read from the lake",
+			field:   func(c *Config) any { return &c.Sink.HistoryCacheBytes },
+		},
+		{
 			// A tenant cannot set this, because compaction parses the Parquet objects in the
 			// bucket. The Parquet library can allocate gigabytes for a crafted file.
 			Env: "QUEEN_S3_ICEBERG_COMPACT", Scope: Node, Shared: true, Kind: Boolean, Default: "false",

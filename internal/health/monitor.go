@@ -25,6 +25,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
+	"queen/internal/history"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -74,6 +75,8 @@ type Options struct {
 	Settings     []config.SharedValue
 	Certificates []*tlsfiles.Reloader     // of this node's ports
 	Schemas      *schemaregistry.Registry // nil unless this node decodes Kafka values
+
+	HistoryFailures func() []history.Failure // nil unless this node can read a lake
 }
 
 // Monitor watches the cluster from one node. It is safe for concurrent use.

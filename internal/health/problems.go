@@ -262,6 +262,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"QUEEN_S3_START=earliest (for a tenant's sink, start=earliest), or the lake will lack the records that " +
 			"were pushed before the correction.", "#queue-or-pattern-not-found"},
 	undecodedValues,
+	historyUnreadable,
 	columnNotice,
 	repartitionTopic,
 	hiddenPartitions,

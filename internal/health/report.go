@@ -16,6 +16,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
+	"queen/internal/history"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -43,6 +44,7 @@ type nodeReport struct {
 	Certificates []tlsfiles.Status
 	Undecoded    []schemaregistry.Undecoded
 	Hidden       []hiddenPartition
+	History      []history.Failure
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
 	// CannotVote and LargePacketsLost are as in raftnode.Status.
@@ -133,6 +135,10 @@ func (mon *Monitor) report(all bool) nodeReport {
 
 	r.Settings = mon.opts.Settings
 	r.Hidden = mon.hidden.findings()
+	if mon.opts.HistoryFailures != nil {
+		failures := mon.opts.HistoryFailures()
+		r.History = failures[:min(len(failures), maxProblemQueues)]
+	}
 	if mon.opts.Schemas != nil {
 		r.Undecoded = mon.opts.Schemas.Undecoded()
 	}

@@ -92,6 +92,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		mon.latest.addProblems(agreementProblems(reports))
 		mon.latest.addProblems(certificateProblems(reports))
 		mon.latest.addProblems(undecodedProblems(reports))
+		mon.latest.addProblems(historyProblems(reports))
 		mon.latest.addProblems(mon.limits.Load().problems())
 		mon.latest.addQueueProblems(
 			slices.Concat(mon.consumers.problems(), mon.columnProblems(check), hiddenProblems(reports)))

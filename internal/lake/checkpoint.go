@@ -30,7 +30,7 @@ func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end r
 	defer body.Close()
 
 	stored := &hashingReader{from: body, sum: sha256.New()}
-	c, err := readCheckpoint(stored)
+	c, err := readCheckpoint(stored, func(string, int64, string) error { return nil })
 	switch {
 	case stored.err != nil:
 		return fmt.Errorf("read %s: %w", key, stored.err)
@@ -46,20 +46,50 @@ func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end r
 	return nil
 }
 
+// ErrInvalidCheckpoint means that a checkpoint was downloaded, but is damaged or belongs to another window.
+var ErrInvalidCheckpoint = errors.New("the checkpoint is invalid")
+
+// PositionFunc gets a partition's name, the offset of its next record, and its UUID, which may be "".
+type PositionFunc func(name string, offset int64, id string) error
+
+// ReadCheckpoint passes the positions in the checkpoint of window k to each, sorted by name, and returns the
+// end of the window. The positions are valid only if there is no error.
+func ReadCheckpoint(ctx context.Context, store Store, key string, k uint64, each PositionFunc) (record.Micros, error) {
+	body, err := store.Open(ctx, key)
+	if err != nil {
+		return 0, fmt.Errorf("read %s: %w", key, err)
+	}
+	defer body.Close()
+
+	var eachErr error
+	stored := &hashingReader{from: body, sum: sha256.New()}
+	c, err := readCheckpoint(stored, func(name string, offset int64, id string) error {
+		eachErr = each(name, offset, id)
+		return eachErr
+	})
+	if failure := errors.Join(stored.err, eachErr); failure != nil {
+		return 0, fmt.Errorf("read %s: %w", key, failure)
+	}
+	if err != nil || c.k != k {
+		return 0, ErrInvalidCheckpoint
+	}
+	return c.end, nil
+}
+
 // checkpointHeader holds the fields of a checkpoint other than its positions.
 type checkpointHeader struct {
 	k   uint64
 	end record.Micros
 }
 
-func readCheckpoint(stored *hashingReader) (c checkpointHeader, err error) {
+func readCheckpoint(stored *hashingReader, each PositionFunc) (c checkpointHeader, err error) {
 	plain, err := Decompress(stored, "zstd")
 	if err != nil {
 		return c, err
 	}
 	defer plain.Close()
 	d := json.NewDecoder(io.LimitReader(plain, maxCheckpoint))
-	if err := c.parse(d); err != nil {
+	if err := c.parse(d, each); err != nil {
 		return c, err
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
@@ -70,7 +100,7 @@ func readCheckpoint(stored *hashingReader) (c checkpointHeader, err error) {
 
 // parse reads {"k":...,"tEnd":...,"positions":[...]} field by field: there may be millions of
 // positions.
-func (c *checkpointHeader) parse(d *json.Decoder) error {
+func (c *checkpointHeader) parse(d *json.Decoder, each PositionFunc) error {
 	if err := expectDelim(d, '{'); err != nil {
 		return err
 	}
@@ -90,7 +120,7 @@ func (c *checkpointHeader) parse(d *json.Decoder) error {
 		case "tEnd":
 			err = d.Decode(&c.end)
 		case "positions":
-			err = checkPositions(d)
+			err = readPositions(d, each)
 		default:
 			var other json.RawMessage
 			err = d.Decode(&other)
@@ -108,8 +138,8 @@ func (c *checkpointHeader) parse(d *json.Decoder) error {
 	return expectDelim(d, '}')
 }
 
-// checkPositions reads [["name",offset,"id"],...], sorted by name.
-func checkPositions(d *json.Decoder) error {
+// readPositions reads [["name",offset,"id"],...], sorted by name.
+func readPositions(d *json.Decoder, each PositionFunc) error {
 	if err := expectDelim(d, '['); err != nil {
 		return err
 	}
@@ -140,6 +170,14 @@ func checkPositions(d *json.Decoder) error {
 			return fmt.Errorf("position %d, %q at %d, comes after %q", n, name, offset, last)
 		}
 		last = name
+
+		var id string
+		if len(entry) > 2 {
+			_ = json.Unmarshal(entry[2], &id) // a reader ignores what it does not know
+		}
+		if err := each(name, offset, id); err != nil {
+			return err
+		}
 	}
 	return expectDelim(d, ']')
 }

@@ -13,7 +13,7 @@ import (
 func readParquet(
 	ctx context.Context, store Store, key string, m *Manifest, cells *cellChecker, row func(n int64, row Row) error,
 ) (objectStats, error) {
-	object, sum, err := spool(ctx, store, key)
+	object, sum, err := spool(ctx, store, key, "")
 	if err != nil {
 		return objectStats{}, err
 	}

@@ -143,12 +143,38 @@ func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func
 		return err
 	}
 
+	return ReadObjects(ctx, store, &m, "", func(row Row) error {
+		if len(row.Payload) == 0 {
+			row.Payload = []byte("null")
+		}
+		return each(row)
+	})
+}
+
+// ReadManifest reads the manifest at a key of the lake under prefix, and fails unless it is valid and its
+// format can be read.
+func ReadManifest(ctx context.Context, store Store, prefix, key string) (Manifest, error) {
+	m, err := (&audit{store: store, options: Options{Prefix: prefix}}).readManifest(ctx, key)
+	if err != nil {
+		return m, err
+	}
+	return m, m.checkReadable()
+}
+
+// WindowOf returns the number of the window to which a data object belongs, or 0 for any other key.
+func WindowOf(prefix, key string) uint64 {
+	if parsed := parseKey(prefix+"/", key); parsed.kind == dataKey {
+		return parsed.k
+	}
+	return 0
+}
+
+// ReadObjects is like ReadWindow for a valid manifest, but a NULL payload stays nil. The temporary files are
+// in dir, or in the system's directory if dir is "".
+func ReadObjects(ctx context.Context, store Store, m *Manifest, dir string, each func(Row) error) error {
 	for _, object := range m.Objects {
 		var eachErr error
-		err := readVerified(ctx, store, &m, object, func(_ int64, row Row) error {
-			if len(row.Payload) == 0 {
-				row.Payload = []byte("null")
-			}
+		err := readVerified(ctx, store, m, object, dir, func(_ int64, row Row) error {
 			eachErr = each(row)
 			return eachErr
 		})
@@ -159,8 +185,10 @@ func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func
 	return nil
 }
 
-func readVerified(ctx context.Context, store Store, m *Manifest, o DataObject, row func(int64, Row) error) error {
-	file, sum, err := spool(ctx, store, o.Key)
+func readVerified(
+	ctx context.Context, store Store, m *Manifest, o DataObject, dir string, row func(int64, Row) error,
+) error {
+	file, sum, err := spool(ctx, store, o.Key, dir)
 	if err != nil {
 		return err
 	}
@@ -178,15 +206,15 @@ func readVerified(ctx context.Context, store Store, m *Manifest, o DataObject, r
 	})
 }
 
-// spool copies an object to a temporary file, and returns its SHA-256 too.
-func spool(ctx context.Context, store Store, key string) (*parquetfile.SpoolFile, string, error) {
+// spool copies an object to a temporary file in dir, and returns its SHA-256 too.
+func spool(ctx context.Context, store Store, key, dir string) (*parquetfile.SpoolFile, string, error) {
 	body, err := store.Open(ctx, key)
 	if err != nil {
 		return nil, "", fmt.Errorf("%w: %w", errStore, err)
 	}
 	defer body.Close()
 	sum := sha256.New()
-	file, err := parquetfile.Spool(io.TeeReader(body, sum))
+	file, err := parquetfile.SpoolIn(dir, io.TeeReader(body, sum))
 	if err != nil { // an error of the store or of this machine's disk, not a problem of the lake
 		return nil, "", fmt.Errorf("%w: read %s: %w", errStore, key, err)
 	}

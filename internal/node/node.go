@@ -38,6 +38,8 @@ import (
 	"queen/internal/console"
 	"queen/internal/controlplane"
 	"queen/internal/health"
+	"queen/internal/history"
+	"queen/stages/sinkapi"
 )
 
 // Version is the version of this program, as /health shows it. The sink has a separate version,
@@ -115,6 +117,11 @@ type Node struct {
 	proxy        *httpPort           // nil: the proxy is off
 	controlPlane *controlplane.Store // nil: the proxy is off
 	quotas       *quota.Limiter
+
+	// These are nil unless the settings name a lake.
+	history         sinkapi.History
+	historyFailures func() []history.Failure
+	closeHistory    func()
 
 	raftTLS      func() *tls.Config       // nil if TLS between nodes is off
 	schemas      *schemaregistry.Registry // nil unless the Kafka listener decodes values
@@ -220,6 +227,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if err := n.openHistory(); err != nil {
+		return err
+	}
 	n.monitor = n.newMonitor()
 
 	security := n.apiSecurity()
@@ -293,6 +303,7 @@ func (n *Node) newService() (*service.Service, error) {
 		Now:     n.opts.Now,
 		Rand:    n.opts.Rand,
 		Key:     n.key,
+		History: n.history,
 		Log:     logline.Named(n.opts.Log, "api"),
 		Stop:    n.stopping,
 		Ready:   n.ready,
@@ -341,9 +352,10 @@ func (n *Node) newMonitor() *health.Monitor {
 		Key:     n.key.Fingerprint(),
 		Limits:  state.Counts{Queues: n.opts.Config.Limits.Queues, Partitions: n.opts.Config.Limits.Partitions},
 
-		Settings:     n.opts.Config.SharedValues(),
-		Certificates: n.certificates,
-		Schemas:      n.schemas,
+		Settings:        n.opts.Config.SharedValues(),
+		Certificates:    n.certificates,
+		Schemas:         n.schemas,
+		HistoryFailures: n.historyFailures,
 	}
 	if n.sink != nil {
 		o.Sinks = n.sink
@@ -446,6 +458,9 @@ func (n *Node) stopServing(ctx context.Context) error {
 	n.serving.Wait()
 	if n.schemas != nil {
 		n.schemas.Close()
+	}
+	if n.closeHistory != nil {
+		n.closeHistory()
 	}
 	return err
 }

@@ -35,12 +35,13 @@ var ErrHistoryPending = errors.New("the records are being read from the bucket")
 
 // HistoryQueue says which windows are the history of a queue. It comes from the replicated state.
 type HistoryQueue struct {
-	Queue string
-	Lake  Location
+	Queue   string
+	QueueID record.QueueID
+	Lake    Location
 	// First and Last are the windows of the current Series. First is above Last if it has none.
 	First, Last uint64
-	// Since is the start of the oldest day that is served.
-	Since record.Micros
+	// Since is the start of the oldest day that is served. Every removed record is older than RemovedBefore.
+	Since, RemovedBefore record.Micros
 }
 
 // HistoryPartition describes a partition with a history. All fields are from one view of the state.

@@ -22,6 +22,8 @@ const (
 type FetchRequest struct {
 	Entries  []FetchEntry `json:"entries"`
 	MaxBytes int64        `json:"maxBytes,omitempty"` // the limit for all entries together
+	// History asks for removed records too, if their queue has a history. An audit of the lake must not.
+	History bool `json:"history,omitempty"`
 }
 
 // FetchEntry asks for the records of one partition, from Offset on.

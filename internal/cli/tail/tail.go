@@ -32,6 +32,7 @@ type Options struct {
 	To        *record.Micros // end before this time; must be nil with Follow
 	Last      int
 	Follow    bool // wait for new records until the context ends
+	History   bool // the queue has the option sinkHistoryDays, so the broker reads removed records from the lake
 }
 
 // Record is a stored record.
@@ -106,12 +107,13 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 		for _, p := range page.Partitions {
 			hasPartition = hasPartition || p.Name == r.opts.Partition
 			c := cursor{
-				FetchEntry: client.FetchEntry{
-					Queue: r.opts.Queue, Partition: p.Name, Offset: max(p.LogStart, r.next[p.ID]),
-				},
-				id:        p.ID,
-				end:       p.LastOffset + 1,
-				lastWrite: p.LastWriteAt,
+				FetchEntry: client.FetchEntry{Queue: r.opts.Queue, Partition: p.Name, Offset: r.next[p.ID]},
+				id:         p.ID,
+				end:        p.LastOffset + 1,
+				lastWrite:  p.LastWriteAt,
+			}
+			if !r.opts.History {
+				c.Offset = max(c.Offset, p.LogStart)
 			}
 			if c.Offset < c.end && cmp.Or(r.opts.Partition, p.Name) == p.Name {
 				cursors = append(cursors, c)
@@ -185,7 +187,7 @@ func (r *reader) seek(ctx context.Context, cursors []cursor, at *record.Micros, 
 		}
 
 		var resp struct{ Entries []struct{ Offset *int64 } }
-		request := map[string]any{"entries": chunk}
+		request := map[string]any{"entries": chunk, "history": r.opts.History}
 		if err := r.broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/fetch/offsets", request, &resp); err != nil {
 			return err
 		}
@@ -202,8 +204,8 @@ func (r *reader) read(ctx context.Context, cursors []cursor, emit func([]Record)
 	for chunk := range slices.Chunk(cursors, fetchEntries) {
 		for chunk = slices.DeleteFunc(chunk, isDone); len(chunk) > 0; chunk = slices.DeleteFunc(chunk, isDone) {
 			records, err := r.fetch(ctx, chunk)
-			// A load balancer may have picked a node that lacks the records so far. Wait, and try
-			// again.
+			// A load balancer may have picked a node that lacks the records so far, or the node is
+			// downloading them. Wait, and try again.
 			if err == nil && len(records) == 0 {
 				err = retry.Sleep(ctx, pollInterval)
 			}
@@ -223,7 +225,7 @@ func (r *reader) read(ctx context.Context, cursors []cursor, emit func([]Record)
 // fetch reads the next records of the cursors in one request, and moves the cursors past those
 // records.
 func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record, _ error) {
-	request := client.FetchRequest{MaxBytes: fetchBytes}
+	request := client.FetchRequest{MaxBytes: fetchBytes, History: r.opts.History}
 	for _, c := range cursors {
 		request.Entries = append(request.Entries, c.FetchEntry)
 	}

@@ -15,8 +15,11 @@ type SpoolFile struct {
 }
 
 // Spool copies an object to a temporary file.
-func Spool(r io.Reader) (*SpoolFile, error) {
-	f, err := os.CreateTemp("", "queen-lake-*")
+func Spool(r io.Reader) (*SpoolFile, error) { return SpoolIn("", r) }
+
+// SpoolIn is like Spool, with the file in dir.
+func SpoolIn(dir string, r io.Reader) (*SpoolFile, error) {
+	f, err := os.CreateTemp(dir, "queen-lake-*")
 	if err != nil {
 		return nil, err
 	}

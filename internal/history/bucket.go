@@ -1,0 +1,240 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"sort"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/internal/lake"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+	"queen/upload"
+	"queen/upload/s3client"
+)
+
+// This file has the loads of the cache. Each reads only committed windows, which never change.
+
+// never is later than any record.
+const never = record.Micros(math.MaxInt64)
+
+// countingStore counts the bytes that are read from the bucket.
+type countingStore struct {
+	lake.Bucket
+	history *History
+}
+
+func (s countingStore) Open(ctx context.Context, key string) (io.ReadCloser, error) {
+	body, err := s.Bucket.Open(ctx, key)
+	return countingBody{ReadCloser: body, history: s.history}, err
+}
+
+type countingBody struct {
+	io.ReadCloser
+	history *History
+}
+
+func (b countingBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	b.history.downloaded.Add(int64(n))
+	return n, err
+}
+
+func (h *History) readManifest(ctx context.Context, queue string, k uint64) (lake.Manifest, error) {
+	return lake.ReadManifest(ctx, h.store, h.prefix, upload.ManifestKey(h.prefix, record.DefaultTenant, queue, k))
+}
+
+// window returns the records of window k. With an error, the result may have the time at which the window ends.
+func (h *History) window(q sinkapi.HistoryQueue, k uint64, when need) (value, error) {
+	load := func(ctx context.Context, reserve func(int64) error) (value, error) {
+		v, err := h.unpackWindow(ctx, q.Queue, k, reserve)
+		if s3client.IsNotFound(err) { // it may have expired since the start of the history was found
+			h.cache.removeIf(func(e *entry) bool { return e.queue == q.QueueID && e.kind == oldestKind })
+		}
+		return v, err
+	}
+	return h.cache.get(q.Queue, key{queue: q.QueueID, kind: windowKind, k: k}, when, load)
+}
+
+func (h *History) unpackWindow(ctx context.Context, queue string, k uint64, reserve func(int64) error) (value, error) {
+	m, err := h.readManifest(ctx, queue, k)
+	if err != nil {
+		end, _ := h.readEnd(ctx, queue, k) // only for the advice
+		return value{time: end}, err
+	}
+
+	var spooled int64 // one object at a time is copied to the disk, and checked before it is unpacked
+	for _, o := range m.Objects {
+		spooled = max(spooled, o.Bytes)
+	}
+	if err := reserve(spooled); err != nil {
+		return value{}, err
+	}
+
+	w := tableWriter{dir: h.opts.Dir, reserve: reserve}
+	err = lake.ReadObjects(ctx, h.store, &m, h.opts.Dir, func(r lake.Row) error {
+		return w.add(r.Partition, r.Offset, r.TS, r.TxID, r.Payload)
+	})
+	t, err := w.finish(cmp.Or(err, reserve(-spooled)))
+	return value{table: t, time: m.End}, err
+}
+
+// position returns the offset of a partition's first record after window k. A checkpoint is only a hint, so
+// known is false if it is missing or damaged, or belongs to another series or partition.
+func (h *History) position(p *sinkapi.HistoryPartition, k uint64) (offset int64, known bool, _ error) {
+	if k < p.First {
+		return 0, false, nil
+	}
+
+	queue := p.Queue
+	load := func(ctx context.Context, reserve func(int64) error) (value, error) {
+		w := tableWriter{dir: h.opts.Dir, reserve: reserve}
+		objectKey := upload.CheckpointKey(h.prefix, record.DefaultTenant, queue, k)
+		end, err := lake.ReadCheckpoint(ctx, h.store, objectKey, k, func(name string, offset int64, id string) error {
+			parsed, _ := uuid.Parse(id) // zero matches no partition
+			return w.add(name, offset, 0, "", parsed[:])
+		})
+
+		t, err := w.finish(err)
+		// Without the permission to list, a store denies access to a missing object.
+		if s3client.IsNotFound(err) || s3client.IsAccessDenied(err) || errors.Is(err, lake.ErrInvalidCheckpoint) {
+			return value{}, nil
+		}
+		return value{table: t, time: end}, err
+	}
+
+	v, err := h.cache.get(queue, key{queue: p.QueueID, kind: checkpointKind, k: k}, now, load)
+	switch {
+	case err != nil || v.table == nil:
+		return 0, false, err
+	case v.time <= p.Created: // the partition has no record yet
+		return 0, true, nil
+	}
+
+	s := v.table.find(p.Name, func(row) bool { return true })
+	known = s.scan() && string(s.record().Payload) == string(p.UUID[:])
+	return s.offset, known, nil
+}
+
+// end returns the time at which window k ends.
+func (h *History) end(q sinkapi.HistoryQueue, k uint64) (record.Micros, error) {
+	load := func(ctx context.Context, _ func(int64) error) (value, error) {
+		end, err := h.readEnd(ctx, q.Queue, k)
+		return value{time: end}, err
+	}
+	v, err := h.cache.get(q.Queue, key{queue: q.QueueID, kind: endKind, k: k}, now, load)
+	return v.time, err
+}
+
+// readEnd takes the end of a window whose manifest cannot be read from a later manifest, so that a search by
+// time can get past such a window.
+func (h *History) readEnd(ctx context.Context, queue string, k uint64) (record.Micros, error) {
+	m, err := h.readManifest(ctx, queue, k)
+	if err == nil {
+		return m.End, nil
+	}
+
+	const maxMissing = 16
+	for next, failure := k+1, err; next <= k+maxMissing && !isOutage(failure); next++ {
+		if m, failure = h.readManifest(ctx, queue, next); failure == nil {
+			return m.Start, nil
+		}
+	}
+	return 0, err
+}
+
+// isOutage reports whether an error says nothing about one object.
+func isOutage(err error) bool {
+	_, isRequest := errors.AsType[*s3client.Error](err)
+	isMissing := s3client.IsNotFound(err) || s3client.IsAccessDenied(err)
+	return (isRequest && !isMissing) || errors.Is(err, context.Canceled)
+}
+
+// oldest returns the number of the oldest window that is served, and the time of its oldest record. If there
+// is none yet, the result is a later number and the time never.
+func (h *History) oldest(q sinkapi.HistoryQueue) (value, error) {
+	load := func(ctx context.Context, _ func(int64) error) (value, error) {
+		v, err := h.findOldest(ctx, q)
+		if err == nil { // failures to read the earlier windows no longer matter
+			h.cache.removeIf(func(e *entry) bool { return e.queue == q.QueueID && e.kind == windowKind && e.k < v.first })
+		}
+		return v, err
+	}
+	return h.cache.get(q.Queue, key{queue: q.QueueID, kind: oldestKind, k: q.First, since: q.Since}, now, load)
+}
+
+// findOldest passes the windows that are too old, and then those whose objects have expired.
+//
+// Bisecting the windows by whether they exist could meet one deleted object, and take all earlier windows for
+// expired. So a missing manifest never moves the search ahead. Only a listing does, which shows what is left.
+func (h *History) findOldest(ctx context.Context, q sinkapi.HistoryQueue) (_ value, err error) {
+	k := q.First + uint64(sort.Search(int(q.Last+1-q.First), func(i int) bool {
+		if err != nil {
+			return true
+		}
+		m, failure := h.readManifest(ctx, q.Queue, q.First+uint64(i))
+		if isOutage(failure) {
+			err = failure
+		}
+		return failure != nil || m.End > q.Since
+	}))
+
+	for err == nil && k <= q.Last {
+		m, err := h.readManifest(ctx, q.Queue, k)
+		switch {
+		case s3client.IsNotFound(err):
+		case isOutage(err):
+			return value{}, err
+		case err != nil: // reading the window reports the damage
+			return value{first: k, time: never}, nil
+		case m.Records == 0:
+			k++
+			continue
+		case m.End > q.Since:
+			if exists, err := h.hasObjects(ctx, m.Objects); exists || err != nil {
+				return value{first: k, time: *m.MinTS}, err
+			}
+		}
+
+		if k, err = h.nextStored(ctx, q, k); err != nil {
+			return value{}, err
+		}
+	}
+	return value{first: k, time: never}, err
+}
+
+// hasObjects looks for the first and the last object of a window.
+func (h *History) hasObjects(ctx context.Context, objects []lake.DataObject) (exists bool, err error) {
+	_, exists, err = h.opts.Client.Head(ctx, objects[0].Key)
+	if exists && len(objects) > 1 {
+		_, exists, err = h.opts.Client.Head(ctx, objects[len(objects)-1].Key)
+	}
+	return exists, err
+}
+
+// nextStored returns the first window after k that has a data object on a day that is served, or q.Last+1.
+func (h *History) nextStored(ctx context.Context, q sinkapi.HistoryQueue, k uint64) (uint64, error) {
+	// Keys are sorted by window, except on a day on which QUEEN_S3_ALIGN has changed. So look a little further.
+	const maxCandidates = 500
+	root := sinkapi.DataRoot(h.prefix, record.DefaultTenant, q.Queue)
+	next, candidates := q.Last+1, 0
+	for o, err := range h.opts.Client.List(ctx, root, root+"dt="+q.Since.Time().UTC().Format(time.DateOnly)) {
+		if err != nil {
+			return 0, fmt.Errorf("window %d is missing, and the later ones cannot be listed: %w", k, err)
+		}
+		if stored := lake.WindowOf(h.prefix, o.Key); stored > k {
+			next = min(next, stored)
+			candidates++
+		}
+		if candidates == maxCandidates {
+			break
+		}
+	}
+	return next, nil
+}

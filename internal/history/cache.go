@@ -1,0 +1,350 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"queen/internal/base/retry"
+	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// Limits of the cache, besides those in Options.
+const (
+	maxEntries = 512 // each may hold a table of maxInMemory bytes
+	maxLoading = 128 // including the loads that wait for their turn
+	// maxDownloads limits the windows that are unpacked at once, and maxLookups the loads of metadata.
+	maxDownloads = 2
+	maxLookups   = 8
+)
+
+const (
+	// retryDelay is how long a failed load is not repeated.
+	retryDelay = 3 * time.Second
+	// abandonTime is how long a load waits for its turn, and a failure is reported, after the last request.
+	abandonTime = time.Minute
+	// idleTime is how long an entry stays without a request.
+	idleTime = 5 * time.Minute
+	// A window gives up its space once it has had no request for inUseTime. If a reader waits, it also does so
+	// turnTime after it was loaded. So readers take turns if their windows do not fit together.
+	inUseTime = time.Second
+	turnTime  = 10 * time.Second
+)
+
+type kind uint8
+
+const (
+	windowKind     kind = iota // the records of window k
+	checkpointKind             // the positions after window k
+	endKind                    // the end of window k
+	oldestKind                 // the oldest window from k on that is served
+)
+
+type key struct {
+	queue record.QueueID
+	kind  kind
+	k     uint64
+	since record.Micros // only for oldestKind
+}
+
+// value is what a load has read. The kind says which fields are set.
+type value struct {
+	table *table
+	first uint64
+	time  record.Micros
+}
+
+// loadFunc reads a value from the bucket. It calls reserve before it writes to the disk, and may return
+// bytes with a negative number.
+type loadFunc func(ctx context.Context, reserve func(bytes int64) error) (value, error)
+
+type entry struct {
+	key
+	name string // of the queue
+	value
+	err error // of the last load; stays while the load is repeated
+
+	isLoading    bool
+	isWanted     bool      // a reader has asked for it, as opposed to a read-ahead
+	loaded, used time.Time // loaded is zero before the first load has ended
+	held         int64     // bytes on the disk
+}
+
+// need says what get does for an entry that the cache lacks.
+type need uint8
+
+const (
+	ifCached need = iota // fail with errNotCached
+	soon                 // load it, if a download is free
+	now                  // load it
+)
+
+var (
+	errNotCached = errors.New("not in the cache")
+	// errAbandoned ends a load that nobody waits for, or that has to let another load go first.
+	errAbandoned = errors.New("the load was abandoned")
+	errDiskLow   = errors.New("the window does not fit on this node's disk, above its reserve")
+)
+
+// cache loads values in the background, and keeps them. A load outlives the request that has started it,
+// because a download may take longer than a consumer lets a fetch wait.
+//
+// The bytes of all entries and loads stay within Options.CacheBytes, unless one window alone is larger.
+// Readers pin nothing: a reader whose table is evicted gets fewer records, and asks again.
+type cache struct {
+	opts      *Options
+	ctx       context.Context
+	cancel    context.CancelFunc
+	running   sync.WaitGroup
+	downloads chan struct{}
+	lookups   chan struct{}
+
+	mu      sync.Mutex
+	entries map[key]*entry
+	loading int
+	held    int64  // the sum of entry.held
+	blocked *entry // a load that holds bytes and waits for more
+}
+
+func newCache(opts *Options) *cache {
+	c := &cache{
+		opts:      opts,
+		downloads: make(chan struct{}, maxDownloads),
+		lookups:   make(chan struct{}, maxLookups),
+		entries:   map[key]*entry{},
+	}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.running.Go(func() {
+		for retry.Sleep(c.ctx, time.Second) == nil {
+			c.expire()
+		}
+	})
+	return c
+}
+
+func (c *cache) close() {
+	c.mu.Lock()
+	c.cancel()
+	c.mu.Unlock()
+	c.running.Wait()
+	c.removeIf(func(*entry) bool { return true })
+}
+
+// get returns a value, the error of its last load, or sinkapi.ErrHistoryPending.
+func (c *cache) get(queue string, k key, when need, load loadFunc) (value, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	e := c.entries[k]
+	mayLoad := c.loading < maxLoading && c.ctx.Err() == nil
+	switch {
+	case e == nil && when == ifCached:
+		return value{}, errNotCached
+	case e == nil && (!mayLoad || (when == soon && len(c.downloads) == maxDownloads)):
+		return value{}, sinkapi.ErrHistoryPending
+	case e == nil:
+		e = &entry{key: k, name: queue}
+		c.entries[k] = e
+		c.start(e, load)
+	case e.err != nil && !e.isLoading && mayLoad && c.opts.Now().Sub(e.loaded) >= retryDelay:
+		c.start(e, load)
+	}
+
+	e.used = c.opts.Now()
+	e.isWanted = e.isWanted || when != soon
+	if e.loaded.IsZero() {
+		return value{}, sinkapi.ErrHistoryPending
+	}
+	return e.value, e.err
+}
+
+// start runs a load. The caller holds mu.
+func (c *cache) start(e *entry, load loadFunc) {
+	e.isLoading = true
+	c.loading++
+	slots := c.lookups
+	if e.kind == windowKind {
+		slots = c.downloads
+	}
+
+	c.running.Go(func() {
+		var v value
+		slots <- struct{}{} // after close, every load ends at once
+		err := c.reserve(e, 0)
+		if err == nil {
+			err = stages.CatchPanic(func() (err error) {
+				v, err = load(c.ctx, func(bytes int64) error { return c.reserve(e, bytes) })
+				return err
+			})
+		}
+		<-slots
+
+		c.finish(e, v, err)
+		c.opts.Loaded(e.name)
+	})
+}
+
+func (c *cache) finish(e *entry, v value, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	isNew := err != nil && (e.err == nil || e.err.Error() != err.Error())
+	e.value = v
+	e.err = err
+	e.isLoading = false
+	e.loaded = c.opts.Now()
+	c.loading--
+	switch {
+	case errors.Is(err, errAbandoned) || c.ctx.Err() != nil:
+		c.remove(e)
+	case err != nil:
+		c.held -= e.held
+		e.held = 0
+		if isNew {
+			c.opts.Log.Warn().Str("queue", e.name).Err(err).Msg("cannot read the history from the bucket, retrying")
+		}
+	default:
+		e.used = e.loaded
+	}
+
+	for len(c.entries) > maxEntries && c.evict(func(*entry) bool { return true }) {
+	}
+	files := 0
+	for _, other := range c.entries {
+		if other.held > 0 {
+			files++
+		}
+	}
+	for ; files > c.opts.MaxFiles; files-- {
+		c.evict(func(other *entry) bool { return other.held > 0 })
+	}
+}
+
+// reserve waits until a load may put more bytes on the disk.
+func (c *cache) reserve(e *entry, bytes int64) error {
+	for {
+		isDone, err := c.tryReserve(e, bytes)
+		if err == nil && isDone && bytes > 0 && bytes > c.opts.Room() {
+			return errDiskLow
+		}
+		if isDone {
+			return err
+		}
+		_ = retry.Sleep(c.ctx, 50*time.Millisecond) // tryReserve notices a close
+	}
+}
+
+func (c *cache) tryReserve(e *entry, bytes int64) (isDone bool, _ error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.blocked == e {
+		c.blocked = nil
+	}
+
+	at := c.opts.Now()
+	hasHadItsTurn := func(other *entry) bool {
+		return other.held > 0 && (at.Sub(other.used) >= inUseTime || (e.isWanted && at.Sub(other.loaded) >= turnTime))
+	}
+	fits := func() bool { return bytes <= 0 || c.held+bytes <= c.opts.CacheBytes || c.held == e.held }
+	for !fits() && c.evict(hasHadItsTurn) {
+	}
+
+	switch {
+	case c.ctx.Err() != nil, (bytes == 0 || !fits()) && at.Sub(e.used) > abandonTime:
+		return true, errAbandoned
+	case fits():
+		c.held += bytes
+		e.held += bytes
+		return true, nil
+	case e.held > 0 && c.blocked != nil: // each would wait for the bytes of the other
+		return true, errAbandoned
+	case e.held > 0:
+		c.blocked = e
+	}
+	return false, nil
+}
+
+// evict removes the least recently used entry for which may is true, and reports whether there was one. The
+// caller holds mu.
+func (c *cache) evict(may func(*entry) bool) bool {
+	var oldest *entry
+	for _, e := range c.entries {
+		if !e.isLoading && may(e) && (oldest == nil || e.used.Before(oldest.used)) {
+			oldest = e
+		}
+	}
+	if oldest != nil {
+		c.remove(oldest)
+	}
+	return oldest != nil
+}
+
+// remove requires mu.
+func (c *cache) remove(e *entry) {
+	delete(c.entries, e.key)
+	c.held -= e.held
+	if e.table != nil {
+		e.table.close()
+	}
+}
+
+// removeIf removes the entries that match, except for those that are being loaded.
+func (c *cache) removeIf(matches func(*entry) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, e := range c.entries {
+		if !e.isLoading && matches(e) {
+			c.remove(e)
+		}
+	}
+}
+
+func (c *cache) heldBytes() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.held
+}
+
+// expire removes what is idle or too old, and gives the disk back to the log if that needs it.
+func (c *cache) expire() {
+	at := c.opts.Now()
+	isDiskLow := c.heldBytes() > 0 && c.opts.Room() < 0
+	c.removeIf(func(e *entry) bool {
+		maxAge := c.opts.MaxAge
+		if e.kind == oldestKind && e.err == nil { // objects expire without notice
+			maxAge = idleTime
+		}
+		return at.Sub(e.used) >= idleTime || at.Sub(e.loaded) >= maxAge || (isDiskLow && e.held > 0)
+	})
+}
+
+// recent is a map that forgets the entries that were set longest ago. The zero value is empty.
+type recent[K comparable, V any] struct {
+	mu         sync.Mutex
+	young, old map[K]V
+}
+
+// maxRecent is how many entries a recent map keeps at least. It keeps at most twice as many.
+const maxRecent = 16 << 10
+
+func (r *recent[K, V]) get(k K) (v V, found bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if v, found = r.young[k]; !found {
+		v, found = r.old[k]
+	}
+	return v, found
+}
+
+func (r *recent[K, V]) set(k K, v V) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.young == nil || len(r.young) >= maxRecent {
+		r.old = r.young
+		r.young = map[K]V{}
+	}
+	r.young[k] = v
+}

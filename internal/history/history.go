@@ -1,0 +1,343 @@
+// Package history serves the records that retention has removed, from the lake (docs/history.md). It implements
+// sinkapi.History. The lake is the only copy, and there is no index besides what the sink writes anyway.
+//
+// A read takes three steps:
+//
+//  1. The commit pointer bounds the windows of the current series. Of those, the oldest window within the
+//     queue's days whose objects still exist begins the history (bucket.go).
+//  2. A bisection of the checkpoints finds the first window that may have the offset (seek.go).
+//  3. That window is downloaded, checked against its hashes, and unpacked into a table (table.go).
+//
+// No request waits here. A step that lacks an object starts a load in the cache (cache.go), and fails with
+// sinkapi.ErrHistoryPending. What a seek has learned is kept by offset, so that the next attempt continues
+// there. Nothing is kept for a reader.
+//
+// Offsets repeat after a queue is deleted, and after a resume. So only the windows and checkpoints of the
+// current series count, and in them only what is not older than the partition.
+package history
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"queen/internal/lake"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+	"queen/upload/s3client"
+)
+
+// Options configures a History. All fields are required.
+type Options struct {
+	// Client reads the bucket of Lake. It must not be the sink's client, or uploads would wait for downloads.
+	Client *s3client.Client
+	Lake   string // s3://bucket/prefix
+	// CheckpointEvery is QUEEN_S3_CHECKPOINT_EVERY. A seek tries its multiples first.
+	CheckpointEvery int
+
+	Dir        string        // for files without a name
+	CacheBytes int64         // limits those files together
+	MaxFiles   int           // limits their number
+	Room       func() int64  // how many more bytes the disk may take; if negative, the files are freed
+	MaxAge     time.Duration // of anything in the cache
+
+	// Loaded is called when a load for a queue has ended, with or without an error. It must not block.
+	Loaded func(queue string)
+	Now    func() time.Time
+	Log    zerolog.Logger
+}
+
+// History implements sinkapi.History. The caller must call Close.
+type History struct {
+	opts   Options
+	prefix string
+	store  lake.Store
+	cache  *cache
+
+	seeks  recent[seekKey, progress]
+	starts recent[record.PartitionID, start]
+
+	downloaded, skipped atomic.Int64
+}
+
+var _ sinkapi.History = (*History)(nil)
+
+// start is the lowest offset of a partition, while its history begins with a certain window.
+type start struct {
+	window uint64
+	offset int64
+}
+
+// New returns a History. It sends no request until a method needs an object.
+func New(opts Options) *History {
+	h := &History{opts: opts}
+	_, h.prefix = sinkapi.Location{Lake: opts.Lake}.Split()
+	h.store = countingStore{Bucket: lake.Bucket{Client: opts.Client}, history: h}
+	h.cache = newCache(&h.opts)
+	return h
+}
+
+// Close ends the downloads, and frees the cache.
+func (h *History) Close() { h.cache.close() }
+
+// Start implements sinkapi.History.
+func (h *History) Start(p *sinkapi.HistoryPartition) (int64, error) {
+	s, err := h.findStart(p)
+	return s.offset, err
+}
+
+// KnownStart implements sinkapi.History.
+func (h *History) KnownStart(id record.PartitionID) (int64, bool) {
+	s, known := h.starts.get(id)
+	return s.offset, known
+}
+
+func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
+	if p.LogStart == 0 || p.First > p.Last {
+		s := start{window: p.Last + 1, offset: p.LogStart}
+		h.starts.set(p.ID, start{offset: s.offset})
+		return s, nil
+	}
+	if p.Lake.Lake != h.opts.Lake {
+		return start{}, fmt.Errorf("the history is in %s, but this node's settings name %s", p.Lake.Lake, h.opts.Lake)
+	}
+
+	oldest, err := h.oldest(p.HistoryQueue)
+	if err != nil {
+		return start{}, err
+	}
+	s, known := h.starts.get(p.ID)
+	if known && s.window == oldest.first {
+		h.starts.set(p.ID, s)
+		return s, nil
+	}
+
+	s = start{window: oldest.first}
+	known = oldest.time <= p.Created // the partition has begun within the history, at offset 0
+	if !known {
+		s.offset, known, err = h.position(p, oldest.first-1)
+	}
+	if err == nil && !known {
+		var found progress
+		found, _, err = h.seek(p, seekKey{partition: p.ID, window: oldest.first}, now)
+		s.offset = found.offset
+	}
+	if err != nil {
+		return start{}, err
+	}
+
+	remembered := s
+	if s.offset >= p.LogStart { // the history has no record yet, so this changes with the log
+		s.offset = p.LogStart
+		remembered = start{offset: p.LogStart}
+	}
+	h.starts.set(p.ID, remembered)
+	return s, nil
+}
+
+// maxLead is the distance, in windows, within which the partitions of a request move together.
+const maxLead = 64
+
+// Seek implements sinkapi.History.
+//
+// A window has the records of all partitions. If a small partition ran ahead of a large one, the windows between
+// them would leave the cache, and be downloaded again. So while a request gets records from window 7, it may
+// load window 8, but its other partitions wait before they load window 9.
+func (h *History) Seek(reads []*sinkapi.HistoryRead) {
+	lowest := map[record.QueueID]uint64{} // of the windows that have records for the request
+	tables := make([]*table, len(reads))
+	for i, r := range reads {
+		tables[i], r.Err = h.seekCached(r)
+		if tables[i] != nil {
+			lowest[r.QueueID] = min(r.Window, cmp.Or(lowest[r.QueueID], r.Window))
+		}
+	}
+
+	for i, r := range reads {
+		served := lowest[r.QueueID]
+		switch {
+		case errors.Is(r.Err, errNotCached):
+			r.Err = sinkapi.ErrHistoryPending
+			if isAhead := served > 0 && r.Window > served+1 && r.Window <= served+maxLead; !isAhead {
+				_, _ = h.window(r.HistoryQueue, r.Window, now) // the next Seek gets the result
+			}
+		case tables[i] != nil && r.Window == served && served < r.Last && 3*tables[i].size <= h.opts.CacheBytes:
+			_, _ = h.window(r.HistoryQueue, served+1, soon)
+		}
+	}
+}
+
+// seekCached sets the results of a read, and returns the table that has its records, if there are any. With
+// errNotCached, r.Window is the window that it needs.
+func (h *History) seekCached(r *sinkapi.HistoryRead) (*table, error) {
+	r.Start = -1
+	s, err := h.findStart(&r.HistoryPartition)
+	if err != nil {
+		return nil, err
+	}
+	r.Start = s.offset
+	if r.Offset < s.offset {
+		return nil, nil
+	}
+
+	k := seekKey{partition: r.ID, offset: r.Offset}
+	known, _ := h.seeks.get(k)
+	if known.window < s.window {
+		h.seeks.set(k, progress{window: s.window, limit: r.Last + 1, offset: r.Offset})
+	}
+
+	found, t, err := h.seek(&r.HistoryPartition, k, ifCached)
+	r.Window = found.window
+	if err != nil {
+		return nil, err
+	}
+
+	r.Next = found.offset
+	if r.Next > r.Offset && !found.isCounted {
+		found, _ = h.seeks.get(k)
+		found.isCounted = true
+		h.seeks.set(k, found)
+		h.skipped.Add(r.Next - r.Offset)
+		h.opts.Log.Warn().Str("queue", r.Queue).Str("partition", r.Name).Int64("from", r.Offset).Int64("to", r.Next-1).
+			Msg("a consumer skips records that neither the lake nor the log has")
+	}
+	if t != nil {
+		r.Largest = t.largest
+	}
+	return t, nil
+}
+
+// Read implements sinkapi.History.
+func (h *History) Read(r *sinkapi.HistoryRead, visit func(record.Record, record.Micros) error) error {
+	v, err := h.window(r.HistoryQueue, r.Window, ifCached)
+	if err != nil {
+		return nil // the next Seek loads the window again
+	}
+
+	// The consumer will ask for the offset after its last record, which then needs no bisection.
+	next := progress{window: r.Window, offset: r.Next}
+	defer func() {
+		if next.offset > r.Next {
+			h.seeks.set(seekKey{partition: r.ID, offset: next.offset}, next)
+		}
+	}()
+
+	s := findOffset(v.table, &r.HistoryPartition, r.Next)
+	for s.scan() {
+		// Seek passes a gap, and counts it.
+		if s.offset != next.offset || s.offset >= r.LogStart {
+			return nil
+		}
+		rec := s.record()
+		if s.err != nil {
+			break
+		}
+		if err := visit(rec, s.ts); err != nil {
+			return err
+		}
+		next.offset++
+	}
+
+	switch {
+	case s.err == nil:
+		next.window++
+	case !errors.Is(s.err, os.ErrClosed):
+		return s.err
+	}
+	return nil
+}
+
+// SeekTime implements sinkapi.History.
+func (h *History) SeekTime(
+	p *sinkapi.HistoryPartition, at record.Micros, timeOf func(payload []byte, ts record.Micros) record.Micros,
+) (offset int64, time record.Micros, found bool, _ error) {
+	if at >= p.RemovedBefore {
+		return 0, 0, false, nil
+	}
+	first, err := h.findStart(p)
+	if err != nil || first.offset == p.LogStart {
+		return 0, 0, false, err
+	}
+	k, err := h.windowAt(p.HistoryQueue, first.window, max(at, p.Created))
+	if err != nil || k > p.Last {
+		return 0, 0, false, err
+	}
+
+	// search reports whether a scanner has a record at or after a time, and sets the results.
+	search := func(s *scanner, at record.Micros) bool {
+		for s.scan() {
+			offset, time = s.offset, s.ts
+			if timeOf != nil {
+				time = timeOf(s.record().Payload, s.ts)
+			}
+			if time >= at {
+				return s.err == nil
+			}
+		}
+		return false
+	}
+
+	// Once the search has gone on to the later windows, this one need not stay in the cache.
+	later := seekKey{partition: p.ID, window: k + 1, at: at, hasTimeOf: timeOf != nil}
+	if _, hasGoneOn := h.seeks.get(later); !hasGoneOn {
+		v, err := h.window(p.HistoryQueue, k, now)
+		if err != nil {
+			return 0, 0, false, err
+		}
+		s := v.table.find(p.Name, func(r row) bool { return r.ts >= p.Created && (timeOf != nil || r.ts >= at) })
+		if search(s, at) || s.err != nil {
+			return offset, time, s.err == nil && offset < p.LogStart, pendingIfEvicted(s.err)
+		}
+	}
+
+	next, t, err := h.seek(p, later, now)
+	if t == nil {
+		return 0, 0, false, err
+	}
+	s := findOffset(t, p, next.offset)
+	found = search(s, record.Beginning)
+	return offset, time, found, pendingIfEvicted(s.err)
+}
+
+// Failure describes an object that a consumer waits for, but that this node cannot read.
+type Failure struct {
+	Queue  string
+	Reason string // names the object
+	// End is the time at which the object's window ends. It is 0 if that is unknown, or the object is no window.
+	End record.Micros
+}
+
+// Failures returns one failure for each queue that has any, sorted by queue.
+func (h *History) Failures() (failures []Failure) {
+	c := h.cache
+	c.mu.Lock()
+	for _, e := range c.entries {
+		if e.err != nil && e.isWanted && h.opts.Now().Sub(e.used) < abandonTime {
+			failures = append(failures, Failure{Queue: e.name, Reason: fmt.Sprintf("%.1500s", e.err), End: e.time})
+		}
+	}
+	c.mu.Unlock()
+
+	slices.SortFunc(failures, func(a, b Failure) int {
+		return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(b.End, a.End), cmp.Compare(a.Reason, b.Reason))
+	})
+	return slices.CompactFunc(failures, func(a, b Failure) bool { return a.Queue == b.Queue })
+}
+
+// Stats are the numbers of a History.
+type Stats struct {
+	Downloaded int64 // bytes that were read from the bucket
+	Skipped    int64 // offsets that consumers have passed, because neither the lake nor the log has them
+	Cached     int64 // bytes on the disk, including downloads in progress
+}
+
+// Stats returns the current numbers.
+func (h *History) Stats() Stats {
+	return Stats{Downloaded: h.downloaded.Load(), Skipped: h.skipped.Load(), Cached: h.cache.heldBytes()}
+}

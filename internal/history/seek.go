@@ -1,0 +1,146 @@
+package history
+
+import (
+	"errors"
+	"os"
+
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// seekKey names a search for the first record of a partition that has at least an offset, and is in a certain
+// window or a later one.
+type seekKey struct {
+	partition record.PartitionID
+	offset    int64
+	window    uint64
+
+	// These fields keep apart the searches that continue different calls of SeekTime.
+	at        record.Micros
+	hasTimeOf bool
+}
+
+// progress is how far a search has come. The record is not before this window and offset.
+type progress struct {
+	window uint64
+	offset int64
+	// limit ends a bisection: the checkpoints from window to limit-1 may still move the search ahead.
+	limit uint64
+	// isCounted means that the offsets before the record were reported as skipped.
+	isCounted bool
+}
+
+// seek continues a search. It returns the window and the offset of the record, and the table that has it. If
+// the lake has no such record below p.LogStart, the offset is p.LogStart and the table is nil. when applies to
+// the windows that it needs.
+//
+// A checkpoint only ever lets the search pass windows. So a missing one costs time, but no record.
+func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progress, *table, error) {
+	at, known := h.seeks.get(k)
+	if !known {
+		at = progress{window: k.window, offset: k.offset}
+	}
+	defer func() { h.seeks.set(k, at) }()
+
+	for {
+		if err := h.bisect(p, &at); err != nil {
+			return at, nil, err
+		}
+		found := at
+		found.offset = p.LogStart
+		if at.window > p.Last || at.offset >= p.LogStart {
+			return found, nil, nil
+		}
+
+		v, err := h.window(p.HistoryQueue, at.window, ifCached)
+		if err == nil {
+			s := findOffset(v.table, p, at.offset)
+			switch isFound := s.scan(); {
+			case s.err != nil:
+				return at, nil, pendingIfEvicted(s.err)
+			case isFound && s.offset >= p.LogStart:
+				return found, nil, nil
+			case isFound:
+				found.offset = s.offset
+				return found, v.table, nil
+			}
+		}
+		if errors.Is(err, sinkapi.ErrHistoryPending) {
+			return at, nil, err
+		}
+
+		// The window lacks the record, or its checkpoint may show that without a download.
+		position, known, checkpointErr := h.position(p, at.window)
+		switch {
+		case checkpointErr != nil:
+			return at, nil, checkpointErr
+		case known && (err == nil || position <= at.offset):
+			at.window++
+			at.offset = max(at.offset, position)
+			at.limit = p.Last + 1
+		case err == nil:
+			at.window++
+		case errors.Is(err, errNotCached) && when == now:
+			_, _ = h.window(p.HistoryQueue, at.window, now)
+			return at, nil, sinkapi.ErrHistoryPending
+		default:
+			return at, nil, err
+		}
+	}
+}
+
+// bisect moves a search past the last checkpoint that is not beyond its offset. It tries the multiples of
+// CheckpointEvery first, because only those exist for the windows from before the queue had a history.
+func (h *History) bisect(p *sinkapi.HistoryPartition, at *progress) error {
+	every := uint64(h.opts.CheckpointEvery)
+	for at.window < at.limit {
+		k := at.window + (at.limit-at.window)/2
+		if below := k - k%every; below >= at.window {
+			k = below
+		} else if below+every < at.limit {
+			k = below + every
+		}
+
+		position, known, err := h.position(p, k)
+		switch {
+		case err != nil:
+			return err
+		case known && position <= at.offset:
+			at.window = k + 1
+		default:
+			at.limit = k
+		}
+	}
+	return nil
+}
+
+// windowAt returns the first window from first on that ends after a time, or q.Last+1.
+func (h *History) windowAt(q sinkapi.HistoryQueue, first uint64, at record.Micros) (uint64, error) {
+	for limit := q.Last + 1; first < limit; {
+		k := first + (limit-first)/2
+		end, err := h.end(q, k)
+		switch {
+		case err != nil:
+			return 0, err
+		case end <= at:
+			first = k + 1
+		default:
+			limit = k
+		}
+	}
+	return first, nil
+}
+
+// findOffset returns a scanner at the first record of a partition from an offset on. It passes the records of
+// an earlier partition with the same name.
+func findOffset(t *table, p *sinkapi.HistoryPartition, offset int64) *scanner {
+	return t.find(p.Name, func(r row) bool { return r.ts >= p.Created && r.offset >= offset })
+}
+
+// pendingIfEvicted converts the error of a scanner.
+func pendingIfEvicted(err error) error {
+	if errors.Is(err, os.ErrClosed) {
+		return sinkapi.ErrHistoryPending
+	}
+	return err
+}

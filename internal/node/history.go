@@ -1,0 +1,73 @@
+package node
+
+import (
+	"fmt"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"queen/broker/state/watch"
+	"queen/internal/base/fdlimit"
+	"queen/internal/base/logline"
+	"queen/internal/history"
+	"queen/internal/sink"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+	"queen/upload/s3client"
+)
+
+// historyConns limits the connections with which the history is read.
+const historyConns = 10
+
+// openHistory lets consumers read from the default tenant's lake, if this node's settings name one.
+func (n *Node) openHistory() error {
+	cfg := n.opts.Config.Sink
+	if cfg == nil || !cfg.HasQueues() {
+		return nil
+	}
+
+	bucket := sink.BucketOptions(cfg)
+	bucket.MaxConns = historyConns
+	client, err := s3client.New(bucket)
+	if err != nil {
+		return fmt.Errorf("open the bucket for the history: %w", err)
+	}
+
+	tenant := uuid.MustParse(record.DefaultTenant)
+	h := history.New(history.Options{
+		Client:          client,
+		Lake:            sinkapi.NewLocation(cfg.Endpoint, cfg.Bucket, cfg.Prefix).Lake,
+		CheckpointEvery: cfg.CheckpointEvery,
+
+		Dir:        n.opts.Config.Dir,
+		CacheBytes: cfg.HistoryCacheBytes,
+		MaxFiles:   fdlimit.Current().ReadFiles / 2,
+		Room:       n.broker.SpareDisk,
+		MaxAge:     n.opts.Config.EraseDeadline / 2,
+
+		Loaded: func(queue string) { n.broker.State().Watches().NotifyAll(watch.Key{Tenant: tenant, Queue: queue}) },
+		Now:    n.opts.Now,
+		Log:    logline.Named(n.opts.Log, "history"),
+	})
+	n.history = h
+	n.historyFailures = h.Failures
+	n.closeHistory = func() {
+		h.Close()
+		client.Close()
+	}
+
+	n.portMetrics.MustRegister(
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "queen_history_downloaded_bytes_total",
+			Help: "Bytes that this node has read from the bucket for consumers.",
+		}, func() float64 { return float64(h.Stats().Downloaded) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "queen_history_skipped_records_total",
+			Help: "Records that consumers of a history have skipped, because neither the lake nor the log has them.",
+		}, func() float64 { return float64(h.Stats().Skipped) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "queen_history_cache_bytes",
+			Help: "Bytes of the data directory's disk that hold windows for consumers, including downloads.",
+		}, func() float64 { return float64(h.Stats().Cached) }))
+	return nil
+}
