@@ -19,8 +19,8 @@ const maxCheckpoint = 512 << 20
 const maxPosition = 64 << 10
 
 // checkCheckpoint audits the checkpoint of window k, which ends at the time end. A checkpoint lists
-// the next offset (position) of each partition; see docs/reference/formats.md 7.5. Nothing else in
-// a lake depends on a checkpoint, so a damaged checkpoint does not affect any record.
+// the next offset (position) of each partition; see docs/reference/formats.md 7.5. A checkpoint is only
+// a hint for finding an offset, so a damaged checkpoint does not affect any record.
 func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end record.Micros) error {
 	a.summary.Checkpoints++
 	body, err := a.store.Open(ctx, key)

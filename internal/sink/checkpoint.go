@@ -9,7 +9,6 @@ import (
 	"queen/commit"
 	"queen/encode"
 	"queen/internal/base/retry"
-	"queen/internal/config"
 	"queen/stages/record"
 	"queen/upload"
 )
@@ -17,9 +16,14 @@ import (
 // checkpointAttempts is how often a checkpoint is tried before it is skipped.
 const checkpointAttempts = 3
 
+// maxHistoryPartitions is the most partitions with which a queue with a history gets a checkpoint after
+// every window. A checkpoint lists all partitions, however few of them the window has.
+const maxHistoryPartitions = 1024
+
 // checkpointer writes checkpoints. A checkpoint is an object next to the manifests, and holds the
-// next offset of each partition after a window. Queen never reads checkpoints. They help users to
-// migrate to another mirroring tool, or to read the log from the point where the lake ends.
+// next offset of each partition after a window. The sink never reads checkpoints. The broker uses
+// them to find an offset in a queue's history (sinkHistoryDays). They also help users to migrate to
+// another mirroring tool, or to read the log from the point where the lake ends.
 type checkpointer struct {
 	out    *queueOutput
 	queue  record.QueueID
@@ -27,15 +31,19 @@ type checkpointer struct {
 }
 
 // checkpointDue reports whether window k gets a checkpoint.
-func checkpointDue(cfg *config.Sink, k uint64) bool {
-	return k%uint64(max(1, cfg.CheckpointEvery)) == 0
+// The answer can change, so it is kept with the window's memory.
+func (o *queueOutput) checkpointDue(k uint64) bool {
+	if k%uint64(max(1, o.cfg.CheckpointEvery)) == 0 {
+		return true
+	}
+	return o.partitions.Load() <= maxHistoryPartitions && o.catalog.Options(o.name).HistoryDays > 0
 }
 
 // afterCommit writes the checkpoint of a window if a checkpoint is due. Each attempt reserves as
 // much memory as the window did. If all attempts fail, the checkpoint is skipped and the window
 // stays committed.
 func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow) {
-	if !checkpointDue(c.out.cfg, w.Pointer.K) {
+	if !c.memory.window(w.Pointer.K).checkpoint {
 		return
 	}
 

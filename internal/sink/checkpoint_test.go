@@ -11,6 +11,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/lake"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -221,5 +222,30 @@ func TestCheckpointOfARedo(t *testing.T) {
 
 	if len(content) != 1 {
 		t.Errorf("%d contents: %v", len(content), content)
+	}
+}
+
+func TestQueueWithHistoryGetsACheckpointAfterEveryWindow(t *testing.T) {
+	for partitions, want := range map[int]string{1024: "[1 2 3 4]", 1025: "[3]"} {
+		withFixture(t, func(w *fixture) {
+			w.broker.options.Store("orders", sinkstate.QueueOptions{HistoryDays: 1})
+			w.broker.push("orders", "p", 1)
+			for i := 1; i < partitions; i++ {
+				w.broker.push("orders", fmt.Sprint(i), 1)
+			}
+			l := w.start(checkpointEvery(3))
+			w.windows(l, 5)
+			l.stop()
+
+			var got []uint64
+			for k := uint64(1); k <= 4; k++ {
+				if w.checkpoint("orders", k) != "" {
+					got = append(got, k)
+				}
+			}
+			if fmt.Sprint(got) != want {
+				t.Errorf("with %d partitions, the windows %v have checkpoints, want %s", partitions, got, want)
+			}
+		})
 	}
 }

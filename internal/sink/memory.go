@@ -233,6 +233,7 @@ type windowMemory struct {
 	needed, held int64
 	listings     int64 // 2 if the window is encoded ahead, otherwise 1
 	workers      int
+	checkpoint   bool // the window gets a checkpoint, and needed includes its memory
 	slow         bool // the memory was granted while the sink counted as slow (see stallWatch)
 }
 
@@ -279,7 +280,7 @@ func (r *reservation) add(w stages.Window, m *windowMemory) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.windows[w.K] = m
-	r.exclusive = w.Reason == stages.Redo || checkpointDue(r.out.cfg, w.K)
+	r.exclusive = w.Reason == stages.Redo || m.checkpoint
 }
 
 // estimate chooses the number of workers for a window, and returns what the window then needs.
@@ -342,11 +343,12 @@ func (r *reservation) estimateWith(
 	}
 
 	needed := plan.fixedBytes(layout) - unused + listings*listingBytes(w.Appends, partitions)
-	if checkpointDue(out.cfg, w.K) {
+	checkpoint := out.checkpointDue(w.K)
+	if checkpoint {
 		needed += partitions*sinkapi.PositionBytes + min(unused, upload.SidecarMemory) +
 			max(0, out.shared.formats.CheckpointMemory()-plan.encoder)
 	}
-	return &windowMemory{needed: needed, listings: listings, workers: plan.workers}
+	return &windowMemory{needed: needed, listings: listings, workers: plan.workers, checkpoint: checkpoint}
 }
 
 // reacquire releases what window k holds, and waits for all of its memory.

@@ -16,6 +16,7 @@ type QueueOptions struct {
 	MaxWindowMs int64  `json:"maxWindowMs,omitempty"` // the option sinkMaxWindowMs
 	TableDays   int64  `json:"tableDays,omitempty"`   // the option sinkTableDays
 	AutoColumns *bool  `json:"autoColumns,omitempty"` // the option sinkAutoColumns
+	HistoryDays int64  `json:"historyDays,omitempty"` // the option sinkHistoryDays
 	// ByNameOnly means that no pattern selects the queue, because it was created as a compacted Kafka topic.
 	// Programs keep their own state in such topics, and Kafka Connect keeps passwords there.
 	ByNameOnly bool `json:"byNameOnly,omitempty"`
@@ -32,6 +33,14 @@ type QueueOptions struct {
 
 // IsDisabled reports whether the queue has sinkEnabled=false.
 func (o QueueOptions) IsDisabled() bool { return o.Enabled != nil && !*o.Enabled }
+
+// Unpaused returns the options as they would be after a pause, which is sinkEnabled=false, has ended.
+func (o QueueOptions) Unpaused() QueueOptions {
+	if o.IsDisabled() {
+		o.Enabled = new(true)
+	}
+	return o
+}
 
 // Mirrored reports whether a sink mirrors the queue. selected says how the sink's settings choose it.
 func (o QueueOptions) Mirrored(selected Selected) bool {

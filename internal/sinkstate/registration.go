@@ -109,6 +109,16 @@ func (r Registration) Coverage(queue string, o QueueOptions) (c Coverage, ok boo
 	return c, true
 }
 
+// Covering returns the names of the sinks that cover a queue.
+func (rs Registrations) Covering(queue string, o QueueOptions) (names []string) {
+	for _, r := range rs {
+		if _, covered := r.Coverage(queue, o); covered {
+			names = append(names, r.Name)
+		}
+	}
+	return names
+}
+
 // AwaitsChoice reports whether a pattern of the sink would cover a queue but for its ByNameOnly, and
 // no administrator has set sinkEnabled yet.
 func (r Registration) AwaitsChoice(queue string, o QueueOptions) bool {
