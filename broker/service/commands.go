@@ -69,7 +69,7 @@ func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err e
 			return nil
 		case *state.ColumnConflict:
 			return badRequestf("%s. Nothing was changed", result.Message())
-		case *state.TopicConflict:
+		case *state.OptionConflict:
 			return badRequestf("%s. Nothing was changed", result.Message)
 		case state.TopicChanged:
 			return ErrTopicChanged

@@ -15,13 +15,19 @@ type configureEffect struct {
 	columns []sinkapi.Column // decoded from Options
 }
 
+// OptionConflict is the result of a configure command whose options exclude each other, or would break a
+// promise to the clients of a Kafka topic. Such a command changes nothing.
+type OptionConflict struct {
+	Message string // what is wrong, and what to do
+}
+
 func newConfigureEffect(c command.Configure) (configureEffect, error) {
 	columns, err := decodeColumns(c.Options)
 	return configureEffect{Configure: c, columns: columns}, err
 }
 
-// apply returns the new *QueueConfig. A command that changes nothing returns a *ColumnConflict, a
-// *TopicConflict or TopicChanged.
+// apply returns the new *QueueConfig. A command that changes nothing returns a *ColumnConflict, an
+// *OptionConflict or TopicChanged.
 func (c configureEffect) apply(tx *transaction) (any, error) {
 	q := tx.s.findQueue(c.Tenant, c.Queue)
 	if !c.expects(q) {
@@ -32,9 +38,14 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	topicConflict := config.findTopicConflict()
-	if topicConflict != nil {
-		return topicConflict, nil
+	registered, err := tx.sinkReader(c.Tenant).readRegistrations()
+	if err != nil {
+		return nil, err
+	}
+	hadHistory := q != nil && q.config.HasHistory()
+	optionConflict := cmp.Or(config.findTopicConflict(), config.findHistoryConflict(registered.sinks, hadHistory))
+	if optionConflict != nil {
+		return optionConflict, nil
 	}
 
 	if q == nil {

@@ -171,7 +171,7 @@ func TestOptionTable(t *testing.T) {
 		}
 	}
 
-	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 31 {
+	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 32 {
 		t.Errorf("%d options", len(names))
 	}
 

@@ -87,7 +87,7 @@ func (q *QueueConfig) checkOption(
 		}
 		return q.checkSinkHold(sinks)
 	case command.OptRetentionSinkHoldMaxSeconds:
-		if q.Option(command.OptRetentionSinkHold).Str == "" {
+		if q.Option(command.OptRetentionSinkHold).Str == "" && !q.HasHistory() {
 			return "has no effect: set retentionSinkHold too"
 		}
 	case command.OptRemoveEmptyPartitions:
@@ -118,6 +118,8 @@ func (q *QueueConfig) checkOption(
 			return "has no effect, because only Parquet has columns: remove sinkFormat=jsonl"
 		}
 		return q.checkSinkOption(o, sinks)
+	case command.OptSinkHistoryDays:
+		return q.checkHistory(sinks)
 	case command.OptSinkTableDays:
 		if !hasTables(sinks) {
 			return "has no effect without Iceberg tables: set QUEEN_S3_ICEBERG=true, or iceberg in the tenant's sink"
@@ -130,11 +132,6 @@ func (q *QueueConfig) checkOption(
 // checkSinkOption is checkOption for the options of the sinks (IsSinkOption).
 func (q *QueueConfig) checkSinkOption(o command.Option, sinks sinkstate.Registrations) string {
 	options := q.SinkOptions()
-	isMirroring := func(sink sinkstate.Registration) bool {
-		_, covered := sink.Coverage(q.Name, options)
-		return covered
-	}
-
 	switch {
 	case options.IsDisabled():
 		return ""
@@ -142,7 +139,7 @@ func (q *QueueConfig) checkSinkOption(o command.Option, sinks sinkstate.Registra
 		return "has no effect, because the queue's name is too long for a bucket: use a shorter name"
 	case len(sinks) == 0:
 		return "has no effect without a sink: set up a sink first"
-	case !slices.ContainsFunc(sinks, isMirroring):
+	case len(sinks.Covering(q.Name, options)) == 0:
 		return "has no effect, because no sink mirrors the queue: set sinkEnabled=true too"
 	}
 	return CheckSinkFormat(o, sinks)
@@ -210,36 +207,35 @@ func (q *QueueConfig) CheckEncryptionKey(key encryption.Fingerprint) string {
 
 // checkSinkHold is checkOption for a retentionSinkHold of a queue with retentionEnabled.
 func (q *QueueConfig) checkSinkHold(sinks sinkstate.Registrations) string {
-	rules := q.retentionRules()
-	sink, _ := sinks.Find(rules.Hold)
-	options := q.SinkOptions()
-	if options.IsDisabled() { // a hold makes a pause lose nothing
-		options.Enabled = new(true)
-	}
-	if _, mirrored := sink.Coverage(q.Name, options); !mirrored {
+	if !slices.Contains(sinks.Covering(q.Name, q.SinkOptions().Unpaused()), q.retentionRules().Hold) {
 		return "names no sink that mirrors the queue: `queen sink list` shows the sinks and their queues"
 	}
-	if rules.Bytes > 0 { // a record of any age may exceed the size
-		return ""
-	}
-
-	// A hold protects a record from the age at which retention would remove it until the age at
-	// which the hold ends. With retentionSeconds of 30 days and the default end of 7 days, the hold
-	// ends before it begins.
-	begins := rules.Seconds
-	if rules.Completed > 0 && (begins <= 0 || rules.Completed < begins) {
-		begins = rules.Completed
-	}
-	name, ends := "retentionSinkHoldMaxSeconds", rules.HoldMax
-	if rules.MaxWait > 0 && rules.MaxWait < ends {
-		name, ends = "maxWaitTimeSeconds", rules.MaxWait
-	}
-
-	if ends <= begins {
+	if name, ends, begins := q.holdSpan(); begins > 0 && ends <= begins {
 		return fmt.Sprintf("has no effect, because %s=%d ends the hold before any record expires: "+
 			"raise %s above %d, or remove the hold", name, ends, name, begins)
 	}
 	return ""
+}
+
+// holdSpan returns the option that ends a hold, and the ages in seconds at which a hold ends and begins.
+//
+// A hold protects a record from the age at which retention would remove it until the age at
+// which the hold ends. With retentionSeconds of 30 days and the default end of 7 days, the hold
+// ends before it begins.
+func (q *QueueConfig) holdSpan() (option string, ends, begins int64) {
+	rules := q.retentionRules()
+	begins = rules.Seconds
+	if rules.Completed > 0 && (begins <= 0 || rules.Completed < begins) {
+		begins = rules.Completed
+	}
+	if rules.Bytes > 0 { // a record of any age may exceed the size
+		begins = 0
+	}
+
+	if rules.MaxWait > 0 && rules.MaxWait < rules.HoldMax {
+		return "maxWaitTimeSeconds", rules.MaxWait, begins
+	}
+	return "retentionSinkHoldMaxSeconds", rules.HoldMax, begins
 }
 
 // maxAge returns the age in seconds at which retention removes a record even if it is not

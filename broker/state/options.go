@@ -109,6 +109,17 @@ func withoutDefault(spec OptionSpec) OptionSpec {
 	return spec
 }
 
+// UnsetMeaning says, for display, what applies while the named option without a default is not set.
+func UnsetMeaning(name string) string {
+	switch name {
+	case "sinkTableDays":
+		return "all days"
+	case "sinkHistoryDays":
+		return "no history"
+	}
+	return "as the sink's settings"
+}
+
 // sinkName matches the values of retentionSinkHold.
 var sinkName = regexp.MustCompile(`^[A-Za-z0-9._-]{0,64}$`)
 

@@ -110,18 +110,25 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 		return p, nil
 	}
 
-	var end record.Micros
-	var known bool
-	if rules.Hold != "" {
-		if end, known, err = reader.readPointer(sinkKeyPrefix(rules.Hold, q.config.Name)); err != nil {
-			return p, err
-		}
+	holds, err := reader.holds(q.config)
+	if err != nil {
+		return p, err
 	}
-
 	if err := reader.s.measureExcess(q, &rules, p.sinks); err != nil {
 		return p, err
 	}
-	p.before = max(rules.Cutoff(reader.s.retentionClock(), p.sinks, end, known), q.removed.Below)
+
+	rules.Hold = ""
+	cutoff := rules.Cutoff(reader.s.retentionClock(), p.sinks, 0, false)
+	for _, sink := range holds {
+		end, known, err := reader.readPointer(sinkKeyPrefix(sink, q.config.Name))
+		if err != nil {
+			return p, err
+		}
+		rules.Hold = sink
+		cutoff = min(cutoff, rules.Cutoff(reader.s.retentionClock(), p.sinks, end, known))
+	}
+	p.before = max(cutoff, q.removed.Below)
 	return p, nil
 }
 

@@ -22,7 +22,7 @@ func sinkOptionsKey(queue string) string { return sinkOptionsPrefix + record.Esc
 func IsSinkOption(o command.Option) bool {
 	return o.Number == command.OptSinkEnabled || o.Number == command.OptSinkFormat ||
 		o.Number == command.OptSinkMaxWindowMs || o.Number == command.OptSinkTableDays ||
-		o.Number == command.OptSinkAutoColumns
+		o.Number == command.OptSinkAutoColumns || o.Number == command.OptSinkHistoryDays
 }
 
 // SinkOptions returns the queue's options for its sinks, without the history of their changes.
@@ -36,6 +36,7 @@ func (q *QueueConfig) SinkOptions() (o sinkstate.QueueOptions) {
 	o.Format = q.Option(command.OptSinkFormat).Str
 	o.MaxWindowMs = q.Int(command.OptSinkMaxWindowMs)
 	o.TableDays = q.Int(command.OptSinkTableDays)
+	o.HistoryDays = q.Int(command.OptSinkHistoryDays)
 	o.ByNameOnly = q.ByNameOnly
 	return o
 }
@@ -71,7 +72,8 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 	next := config.SinkOptions()
 	sameChoice := reflect.DeepEqual(old.Enabled, next.Enabled) && old.ByNameOnly == next.ByNameOnly
 	unchanged := sameChoice && old.Format == next.Format && old.MaxWindowMs == next.MaxWindowMs &&
-		old.TableDays == next.TableDays && reflect.DeepEqual(old.AutoColumns, next.AutoColumns)
+		old.TableDays == next.TableDays && old.HistoryDays == next.HistoryDays &&
+		reflect.DeepEqual(old.AutoColumns, next.AutoColumns)
 	if err != nil || unchanged || !canMirrorName(config.Name) {
 		return err
 	}
@@ -93,8 +95,14 @@ func (tx *transaction) dropSinkOptions(config *QueueConfig, left sinkstate.Queue
 	o, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
 	key := sinkOptionsKey(config.Name)
 	switch {
-	case err != nil || o.Changed == 0 || config.Bool(command.OptSinkEnabled):
+	case err != nil || o.Changed == 0:
 		return err
+	case config.Bool(command.OptSinkEnabled):
+		if o.HistoryDays == 0 {
+			return nil
+		}
+		o.HistoryDays = 0
+		return tx.putJSON(config.Tenant, key, o)
 	case hasSinks || o.TableDays > 0 || config.leavesByNameOnly():
 		left.TableDays = o.TableDays
 		left.Changed = tx.now()

@@ -10,12 +10,6 @@ import (
 // configuration than the queue has now. Such a command changes nothing.
 type TopicChanged struct{}
 
-// TopicConflict is the result of a configure command that would give a Kafka topic an option that
-// breaks a promise to its clients. Such a command changes nothing.
-type TopicConflict struct {
-	Message string // what is wrong, and what to do
-}
-
 // IsTopic reports whether a Kafka client has created, written or read the queue.
 func (q *QueueConfig) IsTopic() bool { return q.Topic.Partitions > 0 }
 
@@ -33,13 +27,13 @@ func (c configureEffect) expects(q *queue) bool {
 }
 
 // findTopicConflict returns nil if the options of the queue suit its topic, or if it is no topic.
-func (q *QueueConfig) findTopicConflict() *TopicConflict {
+func (q *QueueConfig) findTopicConflict() *OptionConflict {
 	switch {
 	case q.IsTopic() && q.Bool(command.OptRemoveEmptyPartitions):
-		return &TopicConflict{Message: fmt.Sprintf("removeEmptyPartitions cannot be set, because queue %q is a "+
+		return &OptionConflict{Message: fmt.Sprintf("removeEmptyPartitions cannot be set, because queue %q is a "+
 			"Kafka topic, whose consumers keep offsets", q.Name)}
 	case q.Topic.KeepsAll && q.retentionRules().Enabled():
-		return &TopicConflict{Message: fmt.Sprintf("queue %q cannot have a retention, because it is a Kafka topic "+
+		return &OptionConflict{Message: fmt.Sprintf("queue %q cannot have a retention, because it is a Kafka topic "+
 			"with cleanup.policy=compact: first add delete to that policy, with kafka-configs.sh", q.Name)}
 	}
 	return nil

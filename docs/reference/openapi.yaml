@@ -3513,6 +3513,12 @@ components:
         sinkFormat:
           description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
           type: string
+        sinkHistoryDays:
+          description: For how many days fetches can read removed records from the lake. Only an administrator may change it. Absent if not set.
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 10000
         sinkMaxWindowMs:
           description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
           type: integer
@@ -3609,6 +3615,12 @@ components:
         sinkFormat:
           description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
           type: [string, "null"]
+        sinkHistoryDays:
+          description: For how many days fetches can read removed records from the lake. Only an administrator may change it. Absent if not set.
+          type: [integer, "null"]
+          format: int64
+          minimum: 1
+          maximum: 10000
         sinkMaxWindowMs:
           description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
           type: [integer, "null"]
@@ -6136,6 +6148,7 @@ components:
         changed: {type: integer, format: int64}
         enabled: {description: the option sinkEnabled, type: boolean}
         format: {description: the option sinkFormat, type: string}
+        historyDays: {description: the option sinkHistoryDays, type: integer, format: int64}
         longestWindowMs:
           description: LongestWindowMs is the highest MaxWindowMs before Changed.
           type: integer

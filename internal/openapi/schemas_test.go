@@ -371,6 +371,10 @@ func (d *deriver) addQueueOptions() {
 				"Absent if not set."
 			optional = append(optional, spec.Name)
 		}
+		if spec.Number == command.OptSinkHistoryDays {
+			s.Description = "For how many days fetches can read removed records from the lake. " +
+				"Only an administrator may change it. Absent if not set."
+		}
 		all[spec.Name] = s
 	}
 
