@@ -84,7 +84,7 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 		addSeries(diskBytes, queueLabels(q.config), float64(size))
 	}
 
-	reader := groups.Reader{State: s.opts.Broker.State(), Turns: owner}
+	reader := groups.Reader{State: s.opts.Broker.State(), Turns: owner, History: s.shared.History}
 	complete = countKafkaGroups(ctx, reader, queues) && complete
 	sortByCost(queues)
 	allowed := shareGroups(queues, maxMetricGroups)

@@ -47,7 +47,7 @@ func (q *query) protocol() string {
 }
 
 func (s *server) groupReader(r *request) groups.Reader {
-	return groups.Reader{State: s.opts.Broker.State(), Turns: r.call.Tenant()}
+	return groups.Reader{State: s.opts.Broker.State(), Turns: r.call.Tenant(), History: s.shared.History}
 }
 
 // namedGroups has the queues in which a name is that of a Queen group, and of a Kafka group.

@@ -148,11 +148,12 @@ func encodeOffsets(
 	positions := slices.Collect(maps.Keys(commits))
 	others = encodedOffsets{}
 	added = encodedOffsets{}
-	now := call.Offsets().State.Now()
+	offsets := call.Offsets()
+	now := offsets.State.Now()
 
-	return others, added, call.LookUp(len(positions), func(rd *state.Reader, i int) error {
+	return others, added, call.InPages(len(positions), func(i int) error {
 		at := positions[i]
-		value, addsData, err := kafkastore.Encode(rd, call.Tenant(), at, commits[at], now)
+		value, addsData, err := offsets.Encode(at, commits[at], now)
 		if addsData {
 			added[at] = value
 		} else {

@@ -54,7 +54,8 @@ func (c *Call) checkKafkaGroups(cmd *command.Configure) error {
 
 // Offsets returns a reader of the offsets that the caller's Kafka groups have committed.
 func (c *Call) Offsets() kafkastore.Reader {
-	return kafkastore.Reader{State: c.service.opts.Broker.State(), Tenant: c.tenantID, Turns: c.tenantID}
+	opts := &c.service.opts
+	return kafkastore.Reader{State: opts.Broker.State(), Tenant: c.tenantID, Turns: c.tenantID, History: opts.History}
 }
 
 // Barrier passes a command through the log. Afterwards, this node has applied every earlier write.

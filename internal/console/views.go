@@ -345,7 +345,7 @@ func (c *Console) describeQueue(
 }
 
 func (c *Console) groupReader(q *state.QueueConfig) groups.Reader {
-	return groups.Reader{State: c.opts.Broker.State(), Turns: q.Tenant}
+	return groups.Reader{State: c.opts.Broker.State(), History: c.opts.History, Turns: q.Tenant}
 }
 
 // measureGroup completes g, which has only Name and Kafka. It also returns the number of messages
@@ -465,10 +465,7 @@ func listOptions(config *state.QueueConfig) []Option {
 func optionText(o command.Option) string {
 	switch o.Type {
 	case command.TypeDefault:
-		if o.Number == command.OptSinkTableDays {
-			return "all days"
-		}
-		return "as the sink's settings"
+		return state.UnsetMeaning(state.OptionSpecs()[o.Number-1].Name)
 	case command.TypeBool:
 		return strconv.FormatBool(o.Bool)
 	case command.TypeString:

@@ -16,6 +16,7 @@ import (
 	"queen/broker/state/consume"
 	"queen/internal/base/rolling"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // deploy/chart/files/alerts.yaml has the same thresholds.
@@ -45,10 +46,11 @@ const (
 // For a Kafka group, even the test for a suspect reads all offsets. A kafkaSweep spreads that work
 // over several checks.
 type consumerChecker struct {
-	state  *state.State
-	queues map[record.QueueID]*checkedQueue // used only by check
-	sweeps map[[16]byte]*kafkaSweep         // by tenant; used only by check
-	found  atomic.Pointer[[]queueProblems]  // sorted by queue name; replaced, never modified
+	state   *state.State
+	history sinkapi.History                  // may be nil
+	queues  map[record.QueueID]*checkedQueue // used only by check
+	sweeps  map[[16]byte]*kafkaSweep         // by tenant; used only by check
+	found   atomic.Pointer[[]queueProblems]  // sorted by queue name; replaced, never modified
 
 	// kafkaConsumed counts the records that Kafka groups have passed. Only Monitor.Run uses it.
 	kafkaConsumed map[record.QueueID]int64
@@ -135,7 +137,7 @@ func (c *consumerChecker) check(now time.Time) (visited int) {
 // advanceSweeps advances the sweep of each tenant that has a queue, and returns the number of visits.
 func (c *consumerChecker) advanceSweeps(queues map[record.QueueID]*state.QueueConfig) (visited int) {
 	// With the turns of the internal tenant, the check does not wait behind the reads of a real tenant.
-	reader := groups.Reader{State: c.state, Turns: uuid.MustParse(record.InternalTenant)}
+	reader := groups.Reader{State: c.state, Turns: uuid.MustParse(record.InternalTenant), History: c.history}
 	sweeps := map[[16]byte]*kafkaSweep{}
 	consumed := make(map[record.QueueID]int64, len(queues))
 	for id, q := range queues {

@@ -27,20 +27,20 @@ func (n *testNode) commit(queue, group string, partitions int, offset int64) {
 	n.must(err)
 	defer call.End()
 
-	var ops []kv.Op
+	var config *state.QueueConfig
 	st := n.broker.State()
 	n.must(st.Read(func(rd *state.Reader) error {
-		config, _ := rd.Queue(call.Tenant(), queue)
-		for p := range int32(partitions) {
-			at := kafkastore.Subscription{Queue: config.ID, Group: group}.At(p)
-			value, _, err := kafkastore.Encode(rd, call.Tenant(), at, kafkastore.Commit{Offset: offset}, st.Now())
-			if err != nil {
-				return err
-			}
-			ops = append(ops, kv.Op{Kind: kv.Put, Key: at.Key(), Value: value, Forever: true})
-		}
+		config, _ = rd.Queue(call.Tenant(), queue)
 		return nil
 	}))
+
+	var ops []kv.Op
+	for p := range int32(partitions) {
+		at := kafkastore.Subscription{Queue: config.ID, Group: group}.At(p)
+		value, _, err := call.Offsets().Encode(at, kafkastore.Commit{Offset: offset}, st.Now())
+		n.must(err)
+		ops = append(ops, kv.Op{Kind: kv.Put, Key: at.Key(), Value: value, Forever: true})
+	}
 
 	for batch := range slices.Chunk(ops, kv.MaxOps) {
 		_, err := call.ChangeEntries(batch...)

@@ -77,6 +77,7 @@ type Options struct {
 	Schemas      *schemaregistry.Registry // nil unless this node decodes Kafka values
 
 	HistoryFailures func() []history.Failure // nil unless this node can read a lake
+	History         sinkapi.History          // for the lag of Kafka groups; nil if the sink is off
 }
 
 // Monitor watches the cluster from one node. It is safe for concurrent use.
@@ -112,7 +113,7 @@ func New(opts Options) *Monitor {
 		sampler: &sampler{state: opts.Broker.State(), sinks: opts.Sinks},
 		queries: semaphore.NewWeighted(maxHistoryQueries),
 
-		consumers: &consumerChecker{state: opts.Broker.State()},
+		consumers: &consumerChecker{state: opts.Broker.State(), history: opts.History},
 		hidden:    &hiddenChecker{fetches: map[record.QueueID]fetchSpan{}},
 		lakes:     &lakeChecker{opts: opts},
 	}

@@ -86,6 +86,7 @@ type testNode struct {
 	service *service.Service
 	handler http.Handler
 	limits  state.Counts
+	history fakeHistory
 	skipped atomic.Int64 // nanoseconds by which the node's clock is ahead of the bubble's clock
 }
 
@@ -118,9 +119,11 @@ func startNodeWith(t *testing.T, sinks func(*testNode) Sinks) *testNode {
 	n.broker = b
 
 	s := sinks(n)
-	n.monitor = New(Options{Broker: b, Sinks: s, Now: n.now, Limits: n.limits})
+	n.monitor = New(Options{Broker: b, Sinks: s, Now: n.now, Limits: n.limits, History: &n.history})
 	n.console = NewConsole(n.monitor)
-	svc, err := service.New(service.Options{Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader})
+	svc, err := service.New(service.Options{
+		Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader, History: &n.history,
+	})
 	if err == nil {
 		n.handler, err = api.New(api.Options{Service: svc, Broker: b})
 	}

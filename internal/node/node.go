@@ -355,6 +355,7 @@ func (n *Node) newMonitor() *health.Monitor {
 		Settings:        n.opts.Config.SharedValues(),
 		Certificates:    n.certificates,
 		Schemas:         n.schemas,
+		History:         n.history,
 		HistoryFailures: n.historyFailures,
 	}
 	if n.sink != nil {

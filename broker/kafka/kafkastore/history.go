@@ -6,7 +6,9 @@ import (
 
 	"queen/broker/state"
 	"queen/broker/state/consume"
+	"queen/broker/state/kv"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // An offset alone cannot show that a group is stuck or has missed records. Many clients commit the
@@ -32,23 +34,31 @@ type storedOffset struct {
 }
 
 // Encode returns the value with which a commit replaces the entry at p, and whether that value adds
-// data (AddsData). now is the log clock.
-func Encode(
-	rd *state.Reader, tenant [16]byte, p Position, commit Commit, now record.Micros,
-) (value []byte, addsData bool, err error) {
-	entry, _, err := rd.Document(tenant, Namespace, p.Key())
+// data (AddsData). now is the log clock. Encode does not wait for a turn.
+func (r Reader) Encode(p Position, commit Commit, now record.Micros) (value []byte, addsData bool, _ error) {
+	var entry kv.Entry
+	var old Offset
+	var found bool
+	var at place
+	err := r.State.Read(func(rd *state.Reader) (err error) {
+		entry, _, err = rd.Document(r.Tenant, Namespace, p.Key())
+		old, found = parseEntry(entry)
+		if found && commit.Offset != old.Offset {
+			at = old.locate(rd)
+		}
+		return err
+	})
 	if err != nil {
 		return nil, false, err
 	}
 
 	next := storedOffset{Commit: commit}
-	old, found := parseEntry(entry)
 	if found {
 		next.history = old.history
 	}
 	if found && commit.Offset != old.Offset {
 		next.Since = 0
-		passed := old.removedBelow(min(commit.Offset, p.find(rd).Start))
+		passed := old.removedBelow(min(commit.Offset, r.start(at)))
 		if passed > 0 {
 			next.Missed += passed
 			next.MissedAt = now
@@ -59,20 +69,62 @@ func Encode(
 	return value, AddsData(entry.Value, value), err
 }
 
-// find returns the partition of a position. The partition may never have been written.
-func (p Position) find(rd *state.Reader) state.Partition {
-	name := strconv.Itoa(int(p.Partition))
-	partition, _ := rd.Partition(p.Queue, name)
-	partition.Name = name
-	return partition
+// place is the partition of an offset. The partition may never have been written.
+type place struct {
+	state.Partition
+	// lake is set if the offset is below the log's start, and the queue has a history in the lake.
+	lake *sinkapi.HistoryPartition
+	// unknown means that the queue has sinkHistoryDays, but that the sink's entries cannot be read.
+	unknown bool
+}
+
+// locate returns the place of an offset.
+func (o Offset) locate(rd *state.Reader) (at place) {
+	name := strconv.Itoa(int(o.Partition))
+	at.Partition, _ = rd.Partition(o.Queue, name)
+	at.Name = name
+
+	q, exists := rd.QueueByID(o.Queue)
+	if !exists || o.removedBelow(at.Start) == 0 {
+		return at
+	}
+	windows, hasHistory, err := rd.History(q)
+	at.unknown = err != nil
+	if hasHistory {
+		at.lake = new(rd.HistoryOf(windows, at.Partition))
+	}
+	return at
+}
+
+// start returns the offset from which a group's lag and missed records count: the start of the history if
+// the group needs it, and otherwise that of the log. If the start of the history is unknown, the result
+// is 0. Nothing then counts as missed, because a commit would store a false loss for good.
+//
+// The caller must not hold the state's lock.
+func (r Reader) start(at place) int64 {
+	switch {
+	case at.lake == nil && !at.unknown:
+		return at.Start
+	case r.History == nil:
+		return 0
+	case at.lake != nil:
+		if start, err := r.History.Start(at.lake); err == nil {
+			return start
+		}
+	}
+
+	if start, known := r.History.KnownStart(at.ID); known {
+		return start
+	}
+	return 0
 }
 
 // IsSet reports whether the group has a position. A negative offset is Kafka's way to say that it
 // has none.
 func (o Offset) IsSet() bool { return o.Offset >= 0 }
 
-// removedBelow returns how many records lie between the offset and start, below which retention has
-// removed all records.
+// removedBelow returns how many records lie between the offset and start, below which no record can be
+// read.
 func (o Offset) removedBelow(start int64) int64 {
 	if !o.IsSet() || o.Offset >= start {
 		return 0
@@ -80,9 +132,9 @@ func (o Offset) removedBelow(start int64) int64 {
 	return start - o.Offset
 }
 
-// next returns the lowest offset of p that exists and that the group has not committed. A client may
-// commit any number.
-func (o Offset) next(p state.Partition) int64 { return min(max(o.Offset, p.Start), p.Next) }
+// next returns the lowest offset from start on that the group has not committed, but at most the end of
+// p. A client may commit any number.
+func (o Offset) next(p state.Partition, start int64) int64 { return min(max(o.Offset, start), p.Next) }
 
 // Summary sums up the offsets of a subscription.
 type Summary struct {
@@ -90,18 +142,18 @@ type Summary struct {
 	Passed       int64         // records below the offsets, including removed ones
 	HasBacklog   bool          // some partition has records at or after its offset
 	LastProgress record.Micros // when an offset last changed
-	// Missed counts the records that retention has removed before the group committed them. Nothing
-	// records when retention passes an offset, so Missed.Last is the present until the group moves
-	// that offset.
+	// Missed counts the records that retention has removed before the group committed them, and that
+	// the queue's history does not have. Nothing records when retention passes an offset, so Missed.Last
+	// is the present until the group moves that offset.
 	Missed consume.Missed
 }
 
-func (s *Summary) add(o Offset, p state.Partition, now record.Micros) {
+func (s *Summary) add(o Offset, p state.Partition, start int64, now record.Micros) {
 	s.Offsets++
 	s.Passed += min(max(o.Offset, 0), p.Next)
-	s.HasBacklog = s.HasBacklog || (o.IsSet() && o.next(p) < p.Next)
+	s.HasBacklog = s.HasBacklog || (o.IsSet() && o.next(p, start) < p.Next)
 	s.LastProgress = max(s.LastProgress, o.Since)
-	removed := o.removedBelow(p.Start)
+	removed := o.removedBelow(start)
 	s.Missed.Messages += o.Missed + removed
 	s.Missed.Last = max(s.Missed.Last, o.MissedAt)
 	if removed > 0 {

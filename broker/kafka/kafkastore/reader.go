@@ -10,6 +10,7 @@ import (
 	"queen/broker/state/consume"
 	"queen/broker/state/kv"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // pageSize is how many offsets or subscriptions are read in one turn.
@@ -22,6 +23,8 @@ type Reader struct {
 	Tenant [16]byte
 	// Turns is the tenant whose turns are used. That is usually Tenant.
 	Turns [16]byte
+	// History says where the history of a queue with sinkHistoryDays starts. It may be nil.
+	History sinkapi.History
 }
 
 // Scan passes the offsets whose keys have a prefix to visit, until visit returns an error. A page
@@ -147,12 +150,17 @@ func (r Reader) Has(ctx context.Context, s Subscription) (has bool, err error) {
 // Summarize sums up the offsets of a subscription, without reading the log.
 func (r Reader) Summarize(ctx context.Context, s Subscription) (summary Summary, err error) {
 	err = r.Scan(ctx, s.Prefix(), func(page []Offset) error {
-		return r.State.Read(func(rd *state.Reader) error {
-			for _, o := range page {
-				summary.add(o, o.find(rd), r.State.Now())
+		places := make([]place, len(page))
+		err := r.State.Read(func(rd *state.Reader) error {
+			for i, o := range page {
+				places[i] = o.locate(rd)
 			}
 			return nil
 		})
+		for i := 0; i < len(page) && err == nil; i++ {
+			summary.add(page[i], places[i].Partition, r.start(places[i]), r.State.Now())
+		}
+		return err
 	})
 	return summary, err
 }
@@ -193,16 +201,17 @@ func (r Reader) ScanProgress(
 		}
 
 		partitions := make([]state.Partition, len(page))
+		starts := make([]int64, len(page))
 		progress := make([]consume.Progress, len(page))
 		err := r.State.InTurn(ctx, r.Turns, func() (err error) {
 			for i := 0; i < len(page) && err == nil; i++ {
-				partitions[i], progress[i], err = r.measure(page[i])
+				partitions[i], starts[i], progress[i], err = r.measure(page[i])
 			}
 			return err
 		})
 
 		for i := 0; i < len(page) && err == nil; i++ {
-			summary.add(page[i], partitions[i], r.State.Now())
+			summary.add(page[i], partitions[i], starts[i], r.State.Now())
 			if page[i].IsSet() {
 				committed[page[i].Partition] = true
 				err = visit(partitions[i], progress[i])
@@ -228,23 +237,39 @@ func (r Reader) ScanProgress(
 	return summary, uncommitted, err
 }
 
-// measure compares an offset with its partition.
-func (r Reader) measure(o Offset) (p state.Partition, progress consume.Progress, err error) {
+// measure compares an offset with its partition. start is the result of Reader.start.
+func (r Reader) measure(o Offset) (p state.Partition, start int64, progress consume.Progress, err error) {
+	var at place
 	var log segment.View
+	var logBegins record.Micros
 	err = r.State.Read(func(rd *state.Reader) error {
-		p = o.find(rd)
+		at = o.locate(rd)
+		if at.Start > 0 { // so the queue exists
+			logBegins = rd.Removed(o.Queue).Below
+		}
 		log = rd.Segments(o.Queue)
 		return nil
 	})
 
-	progress.Next = o.next(p)
+	p = at.Partition
+	start = r.start(at)
+	progress.Next = o.next(p, start)
 	if err != nil || progress.Next == p.Next {
-		return p, progress, err
+		return p, start, progress, err
+	}
+
+	if progress.Next < p.Start {
+		// Only the bucket has the time of this record. The lag in seconds gets the latest possible time.
+		// The stall gets the earliest, so that the group's last progress alone says whether it is stuck.
+		progress.Head = max(logBegins, p.Created)
+		progress.StalledSince = p.Created
+		progress.Ready = true
+		return p, start, progress, nil
 	}
 
 	header, _, err := log.Find(p.ID, progress.Next)
 	progress.Head = header.TS
 	progress.StalledSince = header.TS
 	progress.Ready = header.TS != 0
-	return p, progress, err
+	return p, start, progress, err
 }

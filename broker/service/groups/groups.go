@@ -12,6 +12,7 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/consume"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // ID identifies a group among the groups of a queue. A Kafka group and a Queen group with the same
@@ -38,11 +39,13 @@ type Status struct {
 type Reader struct {
 	State *state.State
 	Turns [16]byte // the tenant whose turns are used
+	// History is for the lag of Kafka groups (kafkastore.Reader). It may be nil.
+	History sinkapi.History
 }
 
 // Offsets returns a reader of the offsets of a tenant's Kafka groups.
 func (r Reader) Offsets(tenant [16]byte) kafkastore.Reader {
-	return kafkastore.Reader{State: r.State, Tenant: tenant, Turns: r.Turns}
+	return kafkastore.Reader{State: r.State, Tenant: tenant, Turns: r.Turns, History: r.History}
 }
 
 // Each visits the groups of a queue until visit returns an error: Queen's groups by name, and then
