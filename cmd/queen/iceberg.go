@@ -198,6 +198,8 @@ func newDropCommand(environ []string) *cobra.Command {
 			return usagef("--before is %q: it must be a date such as 2026-01-31", req.Before)
 		}
 
+		warnAboutHistory(cmd, historyQueues(ctx, c, req.Tenant, req.Queue),
+			"consumers can no longer read its history from before "+req.Before)
 		which := fmt.Sprintf("the table of queue %q", req.Queue)
 		if req.Queue == "" {
 			which = "all tables"

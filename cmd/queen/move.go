@@ -65,6 +65,7 @@ func newMoveCommand(environ []string) *cobra.Command {
 			req.Mode = sinkadmin.MoveAgain
 		}
 
+		warnAboutHistory(cmd, historyQueuesOf(ctx, c, req.Sink, ""), historyBeginsAgain)
 		var resp sinkadmin.MoveResponse
 		if !req.DryRun && !isConfirmed(cmd) {
 			trial := req
@@ -126,6 +127,7 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
+		warnAboutHistory(cmd, historyQueues(ctx, c, req.Tenant, req.Queue), historyBeginsAgain)
 		var resp sinkadmin.RemirrorResponse
 		if !req.DryRun && !isConfirmed(cmd) {
 			trial := req

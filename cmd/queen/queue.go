@@ -156,11 +156,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		fmt.Fprintln(w)
 		t = terminal.NewTable(w, "OPTION", "VALUE")
 		for _, name := range optionNames() {
-			unset := "as the sink's settings"
-			if name == "sinkTableDays" {
-				unset = "all days"
-			}
-			t.Row(name, cmp.Or(string(options[name]), unset))
+			t.Row(name, cmp.Or(string(options[name]), state.UnsetMeaning(name)))
 		}
 		t.Flush()
 
@@ -283,6 +279,7 @@ func parseOptions(args []string) (map[string]any, error) {
 }
 
 func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	warnAboutHistory(cmd, historyQueues(ctx, c, "", args[0]), "its history ends, also for a new queue of this name")
 	if err := confirm(ctx, cmd, fmt.Sprintf("delete queue %q and its records (the lake stays)", args[0])); err != nil {
 		return err
 	}

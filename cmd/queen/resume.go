@@ -24,6 +24,8 @@ the command first looks for these records in the lake: in the manifests, and if 
 data objects. It resumes a queue only if the lake has all of them. Otherwise it lists the records
 that the lake lacks or may lack. Save those records, and then repeat the command with --accept-loss.
 
+The history of a queue with sinkHistoryDays begins again, so the command then asks first.
+
 Make sure that no other broker writes to the same prefix. The command can be repeated, because it
 changes a queue only if the lake is ahead of the broker. See
 "queen docs recovery resume-the-lake".
@@ -32,19 +34,23 @@ changes a queue only if the lake is ahead of the broker. See
 
 func newResumeCommand(environ []string) *cobra.Command {
 	var req sinkadmin.ResumeRequest
-	cmd := withJSON(&cobra.Command{
+	cmd := withConfirmation(withJSON(&cobra.Command{
 		Use:     "resume",
 		Short:   "Continue mirroring after the last window of the lake",
 		Long:    resumeHelp,
 		Example: "  queen lake resume --dry-run\n  queen lake resume --broker 10.0.0.1:6632 --queue orders",
 		Args:    cobra.NoArgs,
-	})
+	}))
 	addTenantFlag(cmd, &req.Tenant, "resume the sink of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "resume only this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
 	cmd.Flags().BoolVar(&req.AcceptLoss, "accept-loss", false, "also skip records that the lake lacks or may lack")
 
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+		if err := confirmResume(ctx, cmd, c, req); err != nil {
+			return err
+		}
+
 		var result sinkadmin.ResumeResponse
 		if err := postAndWait(ctx, c, sinkadmin.ResumePath, req, &result); err != nil {
 			return err
@@ -55,6 +61,33 @@ func newResumeCommand(environ []string) *cobra.Command {
 		}
 		return err
 	})
+}
+
+// confirmResume asks the user if a request would make the history of a queue begin again.
+func confirmResume(ctx context.Context, cmd *cobra.Command, c *client.Client, req sinkadmin.ResumeRequest) error {
+	withHistory := historyQueues(ctx, c, req.Tenant, req.Queue)
+	if len(withHistory) == 0 {
+		return nil
+	}
+
+	trial := req
+	trial.DryRun = true
+	var result sinkadmin.ResumeResponse
+	if err := postAndWait(ctx, c, sinkadmin.ResumePath, trial, &result); err != nil {
+		return err
+	}
+
+	var affected []string
+	for _, q := range result.Queues {
+		if q.Error == "" && slices.Contains(withHistory, q.Queue) {
+			affected = append(affected, q.Queue)
+		}
+	}
+	warnAboutHistory(cmd, affected, historyBeginsAgain)
+	if req.DryRun || len(affected) == 0 {
+		return nil
+	}
+	return confirm(ctx, cmd, "resume, and begin the history again")
 }
 
 // printResume prints the result for each queue.

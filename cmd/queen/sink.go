@@ -227,6 +227,11 @@ func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	req.Markers, _ = cmd.Flags().GetBool("markers")
 	req.Glue, _ = cmd.Flags().GetBool("glue")
 	req.Abandon, _ = cmd.Flags().GetBool("abandon")
+	if len(req.Outputs()) == 0 {
+		warnAboutHistory(cmd, historyQueuesOf(ctx, c, req.Sink, req.Queue),
+			"its history ends with this sink, and retention no longer waits for the lake")
+	}
+
 	var resp sinkadmin.SinksResponse
 	if err := c.Call(ctx, http.MethodPost, sinkadmin.UnregisterPath, req, &resp); err != nil {
 		return err
