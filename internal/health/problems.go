@@ -255,7 +255,8 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 		"#registered-but-not-mirrored"},
 	{CauseTableIncomplete, SeverityWarning, "Table incomplete", "The Iceberg table leaves out records of the lake",
 		"A table cannot have a window that is JSONL or spans two days, so read those windows from the lake " +
-			"(docs/iceberg.md). An operator clears this problem with `%s`.", "#records-lost"},
+			"(docs/iceberg.md). A repaired table also leaves out missing objects, which `queen lake verify` names. " +
+			"An operator clears this problem with `%s`.", "#records-lost"},
 	{CauseMissingQueue, SeverityWarning, "Missing queue", "A name or a pattern of the sink matches no queue",
 		"If the queue is yet to be created, there is nothing to do. Otherwise compare the settings with " +
 			"`queen queue list`, and correct them: `*` is the only wildcard. In the same change, set " +

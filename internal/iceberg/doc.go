@@ -16,9 +16,9 @@
 //
 // Before each version, the Publisher compares the table's KV entry with the bucket. After a restore
 // of the broker, the bucket may have a newer version, and the Publisher continues from there. If
-// files of the table are missing, it builds the table again from the manifests of the windows. If
-// another engine has committed a version, the Publisher stops with an error, because its next
-// version would undo that commit.
+// files of the table are missing, it builds the table again from the manifests of the windows,
+// without the objects that are gone (missing.go). If another engine has committed a version, the
+// Publisher stops with an error, because its next version would undo that commit.
 package iceberg
 
 import (
@@ -34,6 +34,8 @@ type Lake interface {
 	// Get reads an object, and fails if it has more than limit bytes. A missing object is not an
 	// error.
 	Get(ctx context.Context, key string, limit int64) (data []byte, found bool, err error)
+	// Exists returns false only if the store has answered that there is no such key.
+	Exists(ctx context.Context, key string) (bool, error)
 	Put(ctx context.Context, key, contentType string, data []byte) error
 	// ListKeys yields the keys that begin with prefix.
 	ListKeys(ctx context.Context, prefix string) iter.Seq2[string, error]

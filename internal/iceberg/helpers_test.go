@@ -31,6 +31,7 @@ type fixture struct {
 	objects map[string][]byte
 	sent    map[string][]byte
 	windows map[uint64]*Window
+	deleted map[string]bool // data objects, which objects does not hold
 	k       uint64
 	clock   record.Micros // the end of window k
 	now     record.Micros // the log's time is at least clock, and advances whenever it is read
@@ -223,6 +224,11 @@ func (f *fixture) Get(_ context.Context, key string, limit int64) (data []byte, 
 		return nil, false, fmt.Errorf("%s has more than %d bytes", key, limit)
 	}
 	return data, found, nil
+}
+
+func (f *fixture) Exists(_ context.Context, key string) (exists bool, err error) {
+	err = f.do(func() { exists = !f.deleted[key] })
+	return exists && err == nil, err
 }
 
 func (f *fixture) Put(_ context.Context, key, _ string, data []byte) error {

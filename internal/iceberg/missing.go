@@ -5,8 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
+	"path"
 	"slices"
 	"strings"
+
+	"queen/internal/sinkstate"
 )
 
 // maxSearchedManifests limits the manifest files that FindMissing reads. It needs more than one only
@@ -90,4 +94,92 @@ func older(a, b *dataFile) *dataFile {
 		return b
 	}
 	return a
+}
+
+const (
+	// maxMissingRanges limits the size of an intent. Beyond it, the last range grows, so the version
+	// leaves out and counts some objects that exist.
+	maxMissingRanges = 256
+	// maxListedObjects limits the memory for the listing of a window to about 2 MiB.
+	maxListedObjects = 100_000
+)
+
+// findMissingObjects returns the objects that the bucket lacks, out of those that a version would add.
+// windows[0] is window k. Only a table that is being built again is checked, so publishing a new window
+// costs no extra request.
+func (p *Publisher) findMissingObjects(
+	ctx context.Context, s *state, k uint64, windows []*Window,
+) (missing []sinkstate.ObjectRange, _ error) {
+	firstDay, err := parseDay(s.Published.DroppedBefore)
+	if err != nil {
+		return nil, err
+	}
+
+	var n int64
+	for i, window := range windows {
+		if k+uint64(i) > s.CheckThrough {
+			break
+		}
+		if window.Records == 0 || !window.fitsTable() || dayOf(window.MinTS) < firstDay {
+			continue
+		}
+
+		err := p.checkObjects(ctx, window, func(exists bool) {
+			last := len(missing) - 1
+			switch {
+			case exists:
+			case last >= 0 && (missing[last].Last == n-1 || len(missing) == maxMissingRanges):
+				missing[last].Last = n
+			default:
+				missing = append(missing, sinkstate.ObjectRange{First: n, Last: n})
+			}
+			n++
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return missing, nil
+}
+
+// checkObjects calls visit for each object of a window that has records. A window may have an object for
+// each of 10,000 partitions, so one listing finds most of them. A listing may be incomplete, so every
+// other object gets a request of its own.
+func (p *Publisher) checkObjects(ctx context.Context, window *Window, visit func(exists bool)) error {
+	seed := maphash.MakeSeed()
+	var listed map[uint64]bool // by the hash of the key
+	for object, err := range window.Objects {
+		if err != nil {
+			return err
+		}
+		if object.Records <= 0 {
+			continue
+		}
+
+		if listed == nil {
+			listed = map[uint64]bool{}
+			dir, name := path.Split(object.Key)
+			stem, _, _ := strings.Cut(name, "-p-")
+			remaining := maxListedObjects
+			for key, err := range p.Lake.ListKeys(ctx, dir+stem) {
+				if err != nil {
+					return err
+				}
+				listed[maphash.String(seed, key)] = true
+				remaining--
+				if remaining == 0 {
+					break
+				}
+			}
+		}
+
+		exists := listed[maphash.String(seed, object.Key)]
+		if !exists {
+			if exists, err = p.Lake.Exists(ctx, object.Key); err != nil {
+				return err
+			}
+		}
+		visit(exists)
+	}
+	return nil
 }

@@ -322,6 +322,9 @@ func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err 
 				return nil, err
 			}
 		}
+		if in.Missing, err = p.findMissingObjects(ctx, s, in.From, windows); err != nil {
+			return nil, err
+		}
 	}
 
 	s.LastVersion++
@@ -399,6 +402,7 @@ func (p *Publisher) checkLastWindow(ctx context.Context, s *state) (rebuilt bool
 
 func (p *Publisher) rebuild(ctx context.Context, s *state, reason string) error {
 	s.Reset()
+	s.CheckThrough = s.pointer.K
 	if err := p.store(ctx, s); err != nil {
 		return err
 	}
@@ -454,6 +458,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 
 	known := s.Table
 	s.Reset()
+	s.CheckThrough = s.pointer.K
 	if found {
 		h, v, err := parseMetadata(file, version)
 		if err != nil {

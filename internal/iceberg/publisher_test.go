@@ -159,7 +159,7 @@ func TestIntentThatCannotBeRepeatedIsAbandoned(t *testing.T) {
 		"a manifest has expired": {func(f *fixture) { f.removeWindow(2) }, 20},
 		"another writer": {func(f *fixture) {
 			key := f.table.EntryKey()
-			f.kv.Put(key, strings.Replace(string(f.kv.Get(key).Value), `"writer":4`, `"writer":3`, 1), 0)
+			f.kv.Put(key, strings.Replace(string(f.kv.Get(key).Value), `"writer":5`, `"writer":4`, 1), 0)
 		}, 30},
 	} {
 		f := newFixture(t)
@@ -409,5 +409,49 @@ func TestRestoredBrokerKnowsWhereRecordsMayBeLeftOut(t *testing.T) {
 	f.publish()
 	if got := f.entry().Excluded; !slices.Equal(got, want) {
 		t.Errorf("the excluded spans are %v, want %v", got, want)
+	}
+}
+
+// A rebuild fails at each request in turn. The missing objects then return, which must not change the
+// bytes of a version that has an intent. A failed request must not make an object count as missing.
+func TestIntentPinsTheMissingObjects(t *testing.T) {
+	for failAt, failed := 1, true; failed; failAt++ {
+		f := newFixture(t)
+		f.commit("jsonl", time.Minute, 1)
+		f.commit("parquet", time.Minute, 3)
+		f.commit("parquet", time.Minute, 3)
+		f.publish()
+
+		f.deleted = map[string]bool{}
+		for o := range f.windows[3].Objects {
+			f.deleted[o.Key] = o.Partition != "p/é 0"
+		}
+		f.removeFiles("v1.")
+		f.commit("parquet", time.Minute, 1)
+
+		f.requests = 0
+		f.intercept = func(request func()) error {
+			if f.requests == failAt {
+				return errCrash
+			}
+			request()
+			return nil
+		}
+		failed = f.tryPublish() != nil
+		f.intercept = nil
+
+		var missing int64
+		if e := f.entry(); e.ResetAfter > 0 && (e.Intent != nil || e.Published.K > 0) {
+			missing = 20
+		}
+		f.deleted = nil
+		f.publish()
+
+		e := f.entry()
+		loss, found := sinkstate.Completeness{Losses: e.Excluded}.FindLoss(f.windows[2].Start, f.clock)
+		isReported := found && loss.From == f.windows[3].MinTS && loss.To == f.windows[3].End
+		if v := e.Published; v.Records != 70-missing || v.ExcludedRecords != 10+missing || isReported != (missing > 0) {
+			t.Errorf("request %d: %d records are missing, and the entry is %+v", failAt, missing, e)
+		}
 	}
 }

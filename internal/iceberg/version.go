@@ -18,7 +18,7 @@ import (
 // writer whenever the encoded bytes change (TestVersionsMatchGoldenBytes then fails). If an open
 // intent has another value, the publisher abandons the intent and does not reuse its version
 // number.
-const writer = 4
+const writer = 5
 
 // These limits affect the output.
 const (
@@ -90,7 +90,7 @@ func (w *versionWriter) write(
 	default:
 		w.next.MissingWindows += int64(in.From - w.base.K - 1)
 		w.next.K = in.To
-		err = w.addWindows(ctx, windows)
+		err = w.addWindows(ctx, windows, in.Missing)
 	}
 	if err == nil {
 		err = w.finish(ctx, in)
@@ -139,8 +139,8 @@ func (w *versionWriter) readBase(ctx context.Context) error {
 }
 
 // addWindows adds the objects of the windows to the table. It only counts the records of a window
-// that is not Parquet, spans two days, or belongs to a dropped day.
-func (w *versionWriter) addWindows(ctx context.Context, windows []*Window) error {
+// that is not Parquet, spans two days, or belongs to a dropped day, and those of a missing object.
+func (w *versionWriter) addWindows(ctx context.Context, windows []*Window, missing []sinkstate.ObjectRange) error {
 	firstDay, err := parseDay(w.base.DroppedBefore)
 	if err != nil {
 		return err
@@ -154,30 +154,46 @@ func (w *versionWriter) addWindows(ctx context.Context, windows []*Window) error
 	}
 
 	var added manifestBuffer
+	var n int64 // the number of the next object (see sinkstate.ObjectRange)
+	isMissing := func(r sinkstate.ObjectRange) bool { return r.First <= n && n <= r.Last }
 	for _, window := range windows {
 		w.next.End = window.End
-		switch day := dayOf(window.MinTS); {
+		switch {
 		case window.Records == 0:
 			continue
-		case window.Format != "parquet" || day != dayOf(window.MaxTS):
-			w.next.ExcludedRecords += window.Records
-			w.excluded = append(w.excluded, sinkstate.Span{From: window.MinTS, To: window.MaxTS + 1})
+		case !window.fitsTable():
+			w.exclude(window, window.Records)
 			continue
-		case day < firstDay:
+		case dayOf(window.MinTS) < firstDay:
 			w.next.DroppedRecords += window.Records
 			continue
 		}
 
 		for object, err := range window.Objects {
-			if err == nil && object.Records > 0 {
+			switch {
+			case err != nil:
+			case object.Records <= 0:
+				continue
+			case slices.ContainsFunc(missing, isMissing):
+				w.exclude(window, object.Records)
+			default:
 				err = w.addObject(ctx, &added, window, object)
 			}
 			if err != nil {
 				return err
 			}
+			n++
 		}
 	}
 	return w.mergeAndFlush(ctx, &added)
+}
+
+func (w *Window) fitsTable() bool { return w.Format == "parquet" && dayOf(w.MinTS) == dayOf(w.MaxTS) }
+
+// exclude counts records of a window as left out.
+func (w *versionWriter) exclude(window *Window, records int64) {
+	w.next.ExcludedRecords += records
+	w.excluded = sinkstate.AddSpans(w.excluded, sinkstate.Span{From: window.MinTS, To: window.MaxTS + 1})
 }
 
 func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, window *Window, o Object) error {

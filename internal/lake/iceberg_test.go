@@ -163,6 +163,11 @@ func (l *tableLake) Put(_ context.Context, key, _ string, data []byte) error {
 	return nil
 }
 
+func (l *tableLake) Exists(_ context.Context, key string) (bool, error) {
+	_, exists := l.memStore[key]
+	return exists, nil
+}
+
 func (l *tableLake) Window(_ context.Context, k uint64) (*iceberg.Window, error) {
 	m := l.windows[k-1]
 	if m.Records == 0 {
@@ -603,4 +608,36 @@ func (l *tableLake) ListKeys(ctx context.Context, prefix string) iter.Seq2[strin
 			}
 		}
 	}
+}
+
+func TestRepairedTableMayLeaveOutOnlyMissingObjects(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(4)
+	key := l.dataKey(2)
+	data := l.memStore[key]
+	delete(l.memStore, key)
+	for version := range 4 {
+		delete(l.memStore, l.file(fmt.Sprintf("v%d.metadata.json", version+1)))
+	}
+	l.publisher.Notice = func(string) {}
+	l.commit()
+	if _, err := l.publisher.Step(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	l.publish(1)
+
+	problems, warnings := l.audit()
+	if strings.Contains(problems, tableDir) || !strings.Contains(problems, key) ||
+		!strings.Contains(warnings, "leaves out 1 record") {
+		t.Errorf("problems:\n%s\nwarnings:\n%s", problems, warnings)
+	}
+
+	l.memStore[key] = data
+	if problems, _ := l.audit(); !strings.Contains(problems, "does not list "+key) {
+		t.Errorf("after the object was restored:\n%s", problems)
+	}
+
+	delete(l.memStore, key)
+	l.drop("2026-10-04")
+	l.mustBeClean()
 }

@@ -31,8 +31,8 @@ const (
 //
 // A snapshot's summary has a window number, queen.k. The snapshot must list each non-empty object
 // of the windows up to that number exactly once. The exceptions are windows that are not Parquet,
-// that span days, or whose day was dropped. A compacted file counts as the objects that it
-// replaces.
+// that span days, or whose day was dropped, and objects that were missing when the table was built
+// again. A compacted file counts as the objects that it replaces.
 //
 // Snapshots are audited from newest to oldest. They share most of their files, so the audit stops
 // at the first snapshot with a problem instead of repeating that problem. For the same reason, only
@@ -44,6 +44,8 @@ type tableAudit struct {
 
 	windows []*tableWindow          // the valid manifests, in order
 	objects map[string]windowObject // the objects that have records, by key
+	// lacksObjects is set if one of objects is not in the lake.
+	lacksObjects bool
 	// checked holds the manifest files that were already audited, by URL. Snapshots share manifest
 	// files, and this avoids reading a file again.
 	checked map[string]*checkedFile
@@ -183,6 +185,8 @@ func (t *tableAudit) readWindows(ctx context.Context) error {
 		for _, o := range m.Objects {
 			if o.Records > 0 && m.Records > 0 {
 				t.objects[o.Key] = windowObject{DataObject: o, window: w}
+				_, exists := t.data[o.Key]
+				t.lacksObjects = t.lacksObjects || !exists
 			}
 		}
 	}
@@ -208,7 +212,8 @@ func (s snapshot) omissions(last uint64) (texts []string) {
 			fmt.Sprintf("has windows up to %d of %d; the sink has not published the rest yet", k, last))
 	}
 	if n := s.number("queen.excluded-records"); n > 0 {
-		texts = append(texts, "leaves out "+count64(n, "record")+" of windows that are not Parquet or span days")
+		texts = append(texts, "leaves out "+count64(n, "record")+
+			" of windows that are not Parquet or span days, or of objects that were missing")
 	}
 	if n := s.number("queen.missing-windows"); n > 0 {
 		texts = append(texts, "leaves out "+count64(n, "window")+" whose manifests were not in this lake")
@@ -344,10 +349,18 @@ func (t *tableAudit) setListed(files map[*checkedFile]int) (duplicates []string)
 
 // checkWindows checks that a snapshot lists every object that belongs in the table, and no object
 // of an excluded or dropped window. It also counts the excluded and the dropped records, and stores
-// both counts in totals. It omits the counts if the manifest of any window of the snapshot is gone.
+// both counts in totals. It omits the counts if the manifest of any window of the snapshot is gone,
+// or if the snapshot leaves out missing objects: once their day is dropped, nothing says which they were.
 func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]int64) {
 	last, droppedBefore := s.number("queen.k"), s.Summary["queen.dropped-before"]
 	var windows, excluded, dropped int64
+	for _, w := range t.windows {
+		if int64(w.K) <= last && w.day == "" {
+			excluded += w.Records
+		}
+	}
+	omitsMissing := t.lacksObjects && s.number("queen.excluded-records") > excluded
+
 	for _, w := range t.windows {
 		if int64(w.K) > last {
 			break
@@ -359,7 +372,6 @@ func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]in
 		case w.Records == 0:
 			continue
 		case w.day == "":
-			excluded += w.Records
 			reason = "is not Parquet or spans days"
 		case w.day < droppedBefore:
 			dropped += w.Records
@@ -374,6 +386,9 @@ func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]in
 
 		for _, o := range w.Objects {
 			listed := t.listed[o.Key] > 0
+			if _, exists := t.data[o.Key]; omitsMissing && !exists && !listed {
+				continue // the audit of the queue reports the object
+			}
 			if listed && reason != "" {
 				t.reportf(where, "lists %s, which %s", o.Key, reason)
 			} else if !listed && reason == "" && o.Records > 0 && !t.droppedCompacted[w.day] {
@@ -382,7 +397,7 @@ func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]in
 		}
 	}
 
-	if windows == last {
+	if windows == last && !omitsMissing {
 		totals["queen.excluded-records"] = excluded
 		totals["queen.dropped-records"] = dropped
 	}
@@ -468,7 +483,7 @@ func (t *tableAudit) checkEntry(key string, e fileEntry) string {
 		return ""
 	case !exists:
 		return "which is not an object of its queue, so queries fail " +
-			"(if it has expired, drop its day with queen lake drop)"
+			"(if it has expired, drop its day with queen lake drop; otherwise see queen docs lake repair-a-table)"
 	case w == nil && len(t.windows) > 0 && k >= t.windows[0].K:
 		return "which no manifest names"
 	case object.Size != e.File.Bytes:

@@ -94,6 +94,9 @@ type Table struct {
 	// ResetAfter is the last version that was published before the table started again. The files of the
 	// versions up to it may be gone, and a later version may have fewer windows.
 	ResetAfter int64 `json:"resetAfter,omitempty"`
+	// CheckThrough is the last window that was committed when the table was last built again. An object of
+	// the windows up to it is added only if the bucket still has it.
+	CheckThrough uint64 `json:"checkThrough,omitempty"`
 	// Intent fixes the content of version LastVersion while that version is being written.
 	Intent *TableIntent `json:"intent,omitempty"`
 	// DropBefore is a UTC date, formatted as 2006-01-02. An operator has asked to drop all earlier
@@ -129,7 +132,7 @@ type TableVersion struct {
 	Bytes     int64         `json:"bytes"`     // total size of the data objects
 	Manifests int64         `json:"manifests"` // Avro files in the manifest list
 	// ExcludedRecords counts the records that the table leaves out, because their window is not
-	// Parquet or spans more than one UTC day.
+	// Parquet or spans more than one UTC day, or because their object is missing.
 	ExcludedRecords int64 `json:"excludedRecords"`
 	// MissingWindows counts the windows that had no manifest in this bucket and prefix. The number
 	// of their records is unknown.
@@ -149,6 +152,8 @@ type TableIntent struct {
 	From       uint64 `json:"from,omitempty"`
 	To         uint64 `json:"to,omitempty"`
 	DropBefore string `json:"dropBefore,omitempty"`
+	// Missing has the objects that the version leaves out because the bucket lacked them.
+	Missing []ObjectRange `json:"missing,omitempty"`
 	// Compact means that the version replaces small objects by a compacted file instead. Such an
 	// intent does not fix the bytes, so its Writer is 0 and it is never repeated.
 	Compact bool `json:"compact,omitempty"`
@@ -156,6 +161,13 @@ type TableIntent struct {
 	// were current within SnapshotAge before that time.
 	At          record.Micros `json:"at"`
 	SnapshotAge record.Micros `json:"snapshotAge"`
+}
+
+// ObjectRange is the objects with First <= n <= Last. The objects that a version would add are numbered from
+// 0, in the order of the windows and their manifests.
+type ObjectRange struct {
+	First int64 `json:"first"`
+	Last  int64 `json:"last"`
 }
 
 // ParseTable parses a Table entry.

@@ -37,7 +37,7 @@ type TableReport struct {
 	CompactionSkips int64      `json:"compactionSkips"` // small objects that compaction could not merge
 	Compactions     int64      `json:"compactions"`     // compacted files that were added to the table
 	DroppedBefore   NullString `json:"droppedBefore"`   // days before this UTC date were dropped
-	ExcludedRecords int64      `json:"excludedRecords"` // records that are not Parquet, or whose window spans days
+	ExcludedRecords int64      `json:"excludedRecords"` // not Parquet, spanning days, or in a missing object
 	K               uint64     `json:"k"`               // the last window in the table
 	LagSeconds      float64    `json:"lagSeconds"`      // at least how long the table has been behind
 	LagWindows      uint64     `json:"lagWindows"`      // windows that are committed but not published

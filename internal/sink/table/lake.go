@@ -3,6 +3,7 @@ package table
 import (
 	"context"
 	"fmt"
+	"io"
 	"iter"
 
 	"queen/internal/iceberg"
@@ -19,6 +20,11 @@ func (l tableLake) Get(ctx context.Context, key string, limit int64) ([]byte, bo
 		err = fmt.Errorf("%w; Iceberg tables need s3:GetObject, and s3:ListBucket to tell what is missing", err)
 	}
 	return data, found, err
+}
+
+// Exists sends a GET, because the response to a HEAD does not tell a missing key from a missing bucket.
+func (l tableLake) Exists(ctx context.Context, key string) (bool, error) {
+	return l.history.Client.Stream(ctx, key, func(io.Reader) {})
 }
 
 func (l tableLake) Put(ctx context.Context, key, contentType string, data []byte) error {
