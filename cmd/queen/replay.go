@@ -38,8 +38,12 @@ its windows.
 An age such as --from 6h means a later time in each run. If that would leave a gap, the command
 prints the time to continue from.
 
-A lake holds unencrypted payloads and no queue options. To encrypt the target queue, or to set other
-options, run "queen queue create" first.
+A lake holds unencrypted payloads, no queue options, and no partition counts or configs of Kafka
+topics. To set them, create the queue or the topic first. A queue that the replay creates has no
+retention, not even the broker's default.
+
+If a queue cannot be replayed completely, the command goes on with the others, lists the incomplete
+queues, and exits with code 1.
 
 The queue that --into creates has sinkEnabled=false, so that the lake does not get the records a
 second time under the new name.
@@ -53,6 +57,16 @@ queue under another name with --into, or first move the sink to another prefix.
 const replayExamples = `  queen lake replay s3://lake --broker 10.0.1.1:6632
   queen lake replay s3://lake --queue orders --from 2026-10-01 --to 2026-10-02 --into orders-again
   queen lake replay s3://lake --queue orders --from 6h --dry-run`
+
+// settingsAdvice follows a dry run, and a replay that has created a queue.
+const settingsAdvice = `A lake does not store queue options, such as retention, encryption and typed columns,
+nor the partition count and the configs of a Kafka topic. With too few partitions, producers send
+keys to other partitions. To set them first, run one of these before the replay:
+  queen queue create NAME OPTION=VALUE
+  kafka-topics.sh --bootstrap-server HOST:PORT --create --topic NAME --partitions N [--config cleanup.policy=compact]
+After the replay, use "queen queue configure", kafka-configs.sh, and before producers start:
+  kafka-topics.sh --bootstrap-server HOST:PORT --alter --topic NAME --partitions N
+`
 
 func newReplayCommand(environ []string) *cobra.Command {
 	var source lakeFlags
@@ -170,11 +184,18 @@ func countRecords(queues ...lake.Queue) (n int64) {
 // first and the last window may have records outside the time range.
 func reportRange(cmd *cobra.Command, queues []lake.Queue) error {
 	var rows []map[string]any
+	var failure error
 	for _, q := range queues {
-		rows = append(rows, map[string]any{"queue": q.Name, "windows": len(q.Windows), "maxRecords": countRecords(q)})
+		row := map[string]any{"queue": q.Name, "windows": len(q.Windows), "maxRecords": countRecords(q)}
+		if q.Err != nil {
+			row["error"] = q.Err.Error()
+			failure = errors.Join(failure, q.Err)
+		}
+		rows = append(rows, row)
 	}
 
-	return report(cmd, map[string]any{"queues": rows}, func(w io.Writer) {
+	fmt.Fprint(cmd.ErrOrStderr(), settingsAdvice)
+	return errors.Join(failure, report(cmd, map[string]any{"queues": rows}, func(w io.Writer) {
 		t := terminal.NewTable(w, "QUEUE", "WINDOWS", "RECORDS AT MOST")
 		shown, omitted := shorten(cmd, queues, nil)
 		for _, q := range shown {
@@ -183,43 +204,79 @@ func reportRange(cmd *cobra.Command, queues []lake.Queue) error {
 		t.Flush()
 		printOmitted(w, omitted, "queues", "")
 		fmt.Fprintln(w, "dry run: nothing was pushed")
-	})
+	}))
 }
 
-func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queues []lake.Queue) (failure error) {
+// runReplay replays the queues one by one. A failure of one queue does not stop the others, unless they
+// would fail in the same way.
+func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queues []lake.Queue) error {
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "replaying", countRecords(queues...), "records")
 	r.Advance = bar.Add
 
 	var results []replay.Result
+	var failures []error
+	var created int64
+	stopped := false
 	for _, q := range queues {
+		if stopped {
+			results = append(results, replay.Result{Queue: q.Name, Into: q.Name, Lost: q.Lost, Error: "not started"})
+			continue
+		}
+
 		result, err := r.Replay(ctx, q)
-		results = append(results, result)
+		if result.Created {
+			created++
+		}
 		if result.NewIDs > 0 {
 			warnf(cmd, "%s of queue %q got a new transaction ID, because the partition already had the original one",
 				terminal.Count(result.NewIDs, "record"), q.Name)
 		}
 		if err != nil {
-			failure = fmt.Errorf("replay queue %q: %w", q.Name, explainReplay(ctx, r, err))
-			break
+			stopped = mayBeTemporary(ctx, r, err)
+			err = explainReplay(ctx, r, q.Name, err)
+			result.Error = err.Error()
+			failures = append(failures, fmt.Errorf("replay queue %q: %w", q.Name, err))
 		}
+		results = append(results, result)
 	}
 	bar.Close()
 
-	return errors.Join(failure, report(cmd, map[string]any{"queues": results}, func(w io.Writer) {
-		t := terminal.NewTable(w, "QUEUE", "INTO", "PUSHED", "ALREADY THERE")
+	if created > 0 {
+		warnf(cmd, "created %s without a retention, even if the broker has a default", terminal.Count(created, "queue"))
+		fmt.Fprint(cmd.ErrOrStderr(), settingsAdvice)
+	}
+	return errors.Join(append(failures, report(cmd, map[string]any{"queues": results}, func(w io.Writer) {
+		t := terminal.NewTable(w, "QUEUE", "INTO", "PUSHED", "ALREADY THERE", "COMPLETE")
 		for _, result := range results {
-			t.Row(result.Queue, result.Into, result.Pushed, result.Skipped)
+			complete := "yes"
+			if result.Error != "" {
+				complete = "NO"
+			}
+			t.Row(result.Queue, result.Into, result.Pushed, result.Skipped, complete)
 		}
 		t.Flush()
-	}))
+	}))...)
 }
 
-// explainReplay extends an error that may be temporary: it says how to continue the replay. It
-// returns any other error unchanged.
-func explainReplay(ctx context.Context, r *replay.Replayer, err error) error {
-	if ctx.Err() != nil {
+// mayBeTemporary reports whether the same command may succeed later.
+func mayBeTemporary(ctx context.Context, r *replay.Replayer, err error) bool {
+	return ctx.Err() != nil || r.Broker.IsTemporary(ctx, err) || client.HasStatus(err, http.StatusInsufficientStorage)
+}
+
+// explainReplay says how to continue after an error that may be temporary, or after an unreadable
+// object. It returns any other error unchanged.
+func explainReplay(ctx context.Context, r *replay.Replayer, queue string, err error) error {
+	unreadable, isUnreadable := errors.AsType[*replay.UnreadableError](err)
+	switch {
+	case ctx.Err() != nil:
 		err = errInterrupted
-	} else if !r.Broker.IsTemporary(ctx, err) && !client.HasStatus(err, http.StatusInsufficientStorage) {
+	case mayBeTemporary(ctx, r, err):
+	case isUnreadable:
+		w := unreadable.Window
+		return fmt.Errorf("%w\nRestore the object, and run the command again. Or give up window %d, with %s: "+
+			"run it with --queue %q --from %s --append",
+			err, w.K, terminal.Count(w.Records, "record"), queue, (w.MaxTS + 1).ISO())
+	default:
 		return err
 	}
 

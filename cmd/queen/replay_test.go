@@ -90,7 +90,7 @@ func TestReplayEveryFormatAndLayout(t *testing.T) {
 				target = target.with(source.bucket...)
 				target.expect(exitOK, "queue create q encryptionEnabled=true")
 
-				target.expect(exitOK, "lake replay s3://lake", "other other 1 0 q q 7 0")
+				target.expect(exitOK, "lake replay s3://lake", "other other 1 0 yes q q 7 0 yes")
 				target.expectPayloads("q -p a/é", oddPayloads+`{"p":"a/é"}`+"\n")
 				target.expectPayloads("q -p b", `{"p":"b"}`+"\n")
 				target.expect(exitOK, "tail q --json", `"offset":0,"transactionId":"x:1"`)
@@ -208,14 +208,14 @@ func TestReplaySaysHowToContinueOnlyIfThatHelps(t *testing.T) {
 	interrupted, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, err := range []error{
-		explainReplay(interrupted, r, context.Canceled),
-		explainReplay(t.Context(), r, &client.Error{Status: http.StatusServiceUnavailable}),
+		explainReplay(interrupted, r, "q", context.Canceled),
+		explainReplay(t.Context(), r, "q", &client.Error{Status: http.StatusServiceUnavailable}),
 	} {
 		if !strings.HasSuffix(err.Error(), hint) {
 			t.Error(err)
 		}
 	}
-	if err := explainReplay(t.Context(), r, errors.New("refused")); err.Error() != "refused" {
+	if err := explainReplay(t.Context(), r, "q", errors.New("refused")); err.Error() != "refused" {
 		t.Error(err)
 	}
 }

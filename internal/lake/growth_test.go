@@ -86,9 +86,12 @@ func TestReadersRejectAnUnknownFormat(t *testing.T) {
 	convertToCSV(m, 2, key2)
 	o := Options{Prefix: "queen"}
 	_, catErr := Cat(t.Context(), m, o, Filter{}, io.Discard)
-	_, _, replayErr := Windows(t.Context(), m, o, record.Beginning, never)
+	queues, _, err := Windows(t.Context(), m, o, record.Beginning, never)
+	if err != nil {
+		t.Fatal(err)
+	}
 	_, ddlErr := DDL(t.Context(), m, o, "duckdb", Location{Dir: "lake"}, io.Discard)
-	for _, err := range []error{catErr, replayErr, ddlErr} {
+	for _, err := range []error{catErr, queues[0].Err, ddlErr} {
 		if err == nil || !strings.Contains(err.Error(), `window 2 has the format "csv"`) {
 			t.Errorf("got %v", err)
 		}

@@ -24,6 +24,7 @@ type Queue struct {
 	Lost         int64    // records that retention removed before the sink read them
 	Expired      bool     // the range begins before the oldest window that has not expired
 	Uncommitted  int      // data objects after the last manifest; 0 if the time range ends earlier
+	Err          error    // why the windows cannot be selected; Windows is then empty
 
 	audit *audit
 	keys  *queueKeys
@@ -42,8 +43,8 @@ type Window struct {
 	manifest     string // key of the window's manifest
 }
 
-// Windows returns the committed windows that overlap the time range [from, to). It fails if a
-// window in the range is missing or has an invalid manifest. Only manifests are read.
+// Windows returns the committed windows that overlap the time range [from, to). It sets Queue.Err
+// if a window in the range is missing or has an invalid manifest. Only manifests are read.
 func Windows(ctx context.Context, store Store, o Options, from, to record.Micros) ([]Queue, Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	listed, err := a.list(ctx)
@@ -54,10 +55,11 @@ func Windows(ctx context.Context, store Store, o Options, from, to record.Micros
 	for i, q := range listed {
 		a.summary.Queues++
 		if queues[i], err = a.selectWindows(ctx, q, from, to); err != nil {
-			return nil, a.summary, err
+			queues[i].Windows = nil
+			queues[i].Err = err
 		}
 	}
-	return queues, a.summary, nil
+	return queues, a.summary, ctx.Err()
 }
 
 func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record.Micros) (out Queue, err error) {

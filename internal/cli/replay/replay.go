@@ -46,19 +46,34 @@ type Result struct {
 	Queue   string `json:"queue"`
 	Into    string `json:"into"`
 	Pushed  int64  `json:"pushed"`
-	Skipped int64  `json:"skipped"` // already pushed, by another run or a request that got no response
-	NewIDs  int64  `json:"newIds"`  // pushed with a new transaction ID, because the original was taken
-	Lost    int64  `json:"lost"`    // listed as lost in the lake
+	Skipped int64  `json:"skipped"`         // already pushed, by another run or a request that got no response
+	NewIDs  int64  `json:"newIds"`          // pushed with a new transaction ID, because the original was taken
+	Lost    int64  `json:"lost"`            // listed as lost in the lake
+	Created bool   `json:"created"`         // this run has created the target queue
+	Error   string `json:"error,omitempty"` // why the queue is incomplete; the caller sets it
 }
+
+// UnreadableError means that an object of a window is missing or damaged, or that the store has failed.
+type UnreadableError struct {
+	Window lake.Window
+	Err    error
+}
+
+func (e *UnreadableError) Error() string { return e.Err.Error() }
+func (e *UnreadableError) Unwrap() error { return e.Err }
 
 // Replay pushes the records of q that the target queue does not have yet. The result is valid even
 // after an error.
 func (r *Replayer) Replay(ctx context.Context, q lake.Queue) (Result, error) {
 	result := Result{Queue: q.Name, Into: cmp.Or(r.Into, q.Name), Lost: q.Lost}
+	if q.Err != nil {
+		return result, q.Err
+	}
 	t, err := r.openTarget(ctx, q, result.Into)
 	if t == nil {
 		return result, err
 	}
+	result.Created = t.created
 
 	for _, w := range q.Windows {
 		c := &windowCopy{
@@ -119,14 +134,15 @@ func (c *windowCopy) run(ctx context.Context) error {
 	}
 
 	var read, reported int64
+	var pushErr error
 	flush := func() error {
-		err := c.store(ctx, c.batch, read)
+		pushErr = c.store(ctx, c.batch, read)
 		c.batch = nil
 		c.size = 0
 		clear(c.ids)
 		c.Advance(read - reported)
 		reported = read
-		return err
+		return pushErr
 	}
 
 	err := lake.ReadWindow(ctx, c.Store, c.Lake, w, func(r lake.Row) error {
@@ -147,7 +163,7 @@ func (c *windowCopy) run(ctx context.Context) error {
 		return nil
 	})
 	if err != nil {
-		return err
+		return cmp.Or[error](pushErr, &UnreadableError{Window: w, Err: err})
 	}
 	return flush()
 }

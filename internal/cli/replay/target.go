@@ -22,7 +22,8 @@ type target struct {
 	// queue that was deleted and created again starts without progress.
 	id string
 	// newest is a timestamp inside the newest window that earlier replays had pushed to the queue.
-	newest record.Micros
+	newest  record.Micros
+	created bool // by this replay
 }
 
 // openTarget returns the target queue, and creates the queue if necessary. Unless r.Append is set,
@@ -48,14 +49,16 @@ func (r *Replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*
 		if t.id, err = r.createTarget(ctx, name); err != nil {
 			return nil, err
 		}
+		t.created = true
 	}
 	return t, nil
 }
 
 // createTarget creates the target queue and returns its ID. A copy under another name is not mirrored,
-// because the lake has its records already.
+// because the lake has its records already. The queue gets no default retention, because it may have been a
+// compacted topic, whose only copy of a key would expire.
 func (r *Replayer) createTarget(ctx context.Context, name string) (id string, _ error) {
-	options := map[string]any{"leaseTime": pushLeaseTime}
+	options := map[string]any{"leaseTime": pushLeaseTime, "retentionEnabled": false}
 	if r.Into != "" {
 		options["sinkEnabled"] = false
 	}
