@@ -119,8 +119,20 @@ func printResume(w io.Writer, resp sinkadmin.ResumeResponse) {
 		}
 	}
 
+	for _, name := range resp.Absent {
+		fmt.Fprintf(w, "queue %q: is in the lake, but not in this broker\n", name)
+	}
+	if len(resp.Absent) > 0 {
+		fmt.Fprintln(w, "to continue such a queue's lake, create the queue and resume again, or resume it with "+
+			"--queue NAME; to get its records back, see `queen docs operations start-again-without-the-data-directory`")
+	}
+	if resp.AbsentError != "" {
+		fmt.Fprintf(w, "cannot name all queues that only the lake has (`queen lake stats` lists them): %s\n",
+			resp.AbsentError)
+	}
+
 	switch {
-	case len(resp.Queues) == 0:
+	case len(resp.Queues) == 0 && len(resp.Absent) == 0:
 		fmt.Fprintf(w, "nothing to resume: checked %d queue(s), and none is behind its lake\n", resp.Checked)
 	case resp.DryRun:
 		fmt.Fprintln(w, "dry run: nothing was changed")

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -30,6 +31,12 @@ import (
 
 // maxConcurrentResumes limits how many queues one call of Resume handles at the same time.
 const maxConcurrentResumes = 16
+
+// These limit the search for queues that only the lake has, which takes a few requests per queue.
+const (
+	maxAbsentQueues   = 100
+	absentSearchLimit = 10 * time.Second
+)
 
 func (o *output) history(client *s3client.Client, queue string) upload.History {
 	return upload.History{Client: client, Identity: o.identity(queue), Prefix: o.cfg.Prefix}
@@ -185,7 +192,48 @@ func (s *Sink) Resume(ctx context.Context, req sinkadmin.ResumeRequest) (sinkadm
 	_ = group.Wait() // errors are in the results
 
 	results = slices.DeleteFunc(results, func(r sinkadmin.ResumedQueue) bool { return r.LakeK == 0 && r.Error == "" })
-	return sinkadmin.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}, nil
+	resp := sinkadmin.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}
+	if req.Queue == "" {
+		var err error
+		if resp.Absent, err = s.findAbsentQueues(ctx, names); err != nil {
+			resp.AbsentError = err.Error()
+		}
+		slices.Sort(resp.Absent)
+	}
+	return resp, nil
+}
+
+// findAbsentQueues returns the queues that the sink would block as soon as they are created. checked has
+// the queues that Resume has handled. After an error, the result has the queues found until then.
+func (s *Sink) findAbsentQueues(ctx context.Context, checked []string) (absent []string, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, absentSearchLimit)
+	defer cancel()
+
+	for name, err := range selectedQueues(ctx, s.output.client, s.cfg) {
+		if err != nil {
+			return absent, err
+		}
+		_, exists := s.catalog.Find(name)
+		_, isChecked := slices.BinarySearch(checked, name)
+		if exists || isChecked || slices.Contains(absent, name) {
+			continue
+		}
+
+		position, err := commit.Inspect(ctx, s.kv, kvKeys(s.cfg, name))
+		if err != nil {
+			return absent, err
+		}
+		switch key, err := position.FindUnexplained(ctx, s.output.history(s.output.client, name)); {
+		case err != nil:
+			return absent, err
+		case key == "": // a deleted queue, or one that was resumed by name
+		case len(absent) == maxAbsentQueues:
+			return absent, fmt.Errorf("there are more than %d", maxAbsentQueues)
+		default:
+			absent = append(absent, name)
+		}
+	}
+	return absent, nil
 }
 
 // resumeQueue resumes one queue and fills in result. If the lake is not ahead of the broker, there

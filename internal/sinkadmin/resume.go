@@ -18,6 +18,11 @@ type ResumeResponse struct {
 	DryRun  bool           `json:"dryRun"`
 	Checked int            `json:"checked"` // number of queues
 	Queues  []ResumedQueue `json:"queues"`
+	// Absent names up to 100 queues that have windows in the lake, match a pattern of the sink, and do not
+	// exist in the broker. They were not resumed. It is empty if the request names a queue.
+	Absent []string `json:"absent,omitempty"`
+	// AbsentError says why Absent may be incomplete.
+	AbsentError string `json:"absentError,omitempty"`
 }
 
 // ResumedQueue is the result for one queue. If Error is set, the other fields may be incomplete.
