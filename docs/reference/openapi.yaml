@@ -4935,6 +4935,7 @@ components:
         - hidden_partitions
         - clock_differs
         - column_notice
+        - history_unreadable
         - large_packets_lost
         - settings_differ
         - slow_link
@@ -6239,6 +6240,11 @@ components:
       type: object
       required: [dryRun, checked, queues]
       properties:
+        absent:
+          description: Absent names up to 100 queues that have windows in the lake, match a pattern of the sink, and do not exist in the broker. They were not resumed. It is empty if the request names a queue.
+          type: array
+          items: {type: string}
+        absentError: {description: AbsentError says why Absent may be incomplete., type: string}
         checked: {description: number of queues, type: integer}
         dryRun: {type: boolean}
         queues: {type: array, items: {$ref: '#/components/schemas/sinkapi.ResumedQueue'}}
@@ -6653,7 +6659,7 @@ components:
           format: int64
         droppedBefore: {description: days before this UTC date were dropped, type: [string, "null"]}
         excludedRecords:
-          description: records that are not Parquet, or whose window spans days
+          description: not Parquet, spanning days, or in a missing object
           type: integer
           format: int64
         k: {description: the last window in the table, type: integer, minimum: 0}
