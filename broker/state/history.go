@@ -1,6 +1,7 @@
 package state
 
 import (
+	"slices"
 	"time"
 
 	"queen/broker/command"
@@ -11,7 +12,7 @@ import (
 func (q *QueueConfig) HasHistory() bool { return q.Int(command.OptSinkHistoryDays) > 0 }
 
 // History returns the windows from which a queue's removed records are served. ok is false if the queue
-// has no history, or no sink is registered. Pausing the sink keeps the history.
+// has no history, or no registered sink covers it. Pausing the sink keeps the history.
 func (r *Reader) History(q *QueueConfig) (h sinkapi.HistoryQueue, ok bool, _ error) {
 	if !q.HasHistory() {
 		return h, false, nil
@@ -22,7 +23,11 @@ func (r *Reader) History(q *QueueConfig) (h sinkapi.HistoryQueue, ok bool, _ err
 	}
 
 	reader := r.sinkReader(q.Tenant)
+	covering := sinks.Covering(q.Name, q.SinkOptions().Unpaused())
 	for _, sink := range sinks {
+		if !slices.Contains(covering, sink.Name) {
+			continue
+		}
 		value, err := reader.get(sinkKeyPrefix(sink.Name, q.Name) + "committed")
 		if err != nil {
 			return h, false, err

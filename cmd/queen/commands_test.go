@@ -324,6 +324,37 @@ func TestTailAndCatFilterByPartitionAndTime(t *testing.T) {
 	}
 }
 
+func TestTailReadsTheHistory(t *testing.T) {
+	t.Parallel()
+	l := startLake(t)
+	l.run(exitOK, "1\n2\n", "push q -p a")
+	l.run(exitOK, "3\n", "push q -p b")
+	last := l.lastTime("q")
+	l.wait(3)
+
+	l.run(exitOK, "", "queue configure q maxWaitTimeSeconds=1")
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		if stdout, _ := l.run(exitOK, "", "tail q --raw"); stdout == "" {
+			break
+		} else if time.Now().After(deadline) {
+			t.Fatalf("the log still has %q", stdout)
+		}
+	}
+
+	l.run(exitOK, "", "queue configure q maxWaitTimeSeconds= sinkHistoryDays=1")
+	l.run(exitOK, "4\n", "push q -p a")
+	for line, want := range map[string]string{
+		"tail q --raw":                "1\n2\n3\n4\n",
+		"tail q --raw -p a -n 2":      "2\n4\n",
+		"tail q --raw --from " + last: "3\n4\n",
+		"tail q --raw --to " + last:   "1\n2\n",
+	} {
+		if got, _ := l.run(exitOK, "", line); got != want {
+			t.Errorf("%s: got %q, want %q", line, got, want)
+		}
+	}
+}
+
 func TestQueueGroupAndCluster(t *testing.T) {
 	t.Parallel()
 	sh, broker := startBroker(t)

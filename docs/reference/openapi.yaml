@@ -96,6 +96,7 @@ paths:
                 maxBytes: {type: integer, format: int64, description: Limits the payloads of all entries together.}
                 maxWaitMs: {type: integer, default: 0, description: How long to wait for minBytes; 30000 at most.}
                 minBytes: {type: integer, default: 1}
+                history: {$ref: '#/components/schemas/ReadHistory'}
             example: {entries: [{queue: orders, partition: cust-1, offset: 0}]}
       responses:
         '200':
@@ -133,6 +134,7 @@ paths:
               required: [entries]
               properties:
                 entries: {type: array, maxItems: 1024, items: {$ref: '#/components/schemas/OffsetEntry'}}
+                history: {$ref: '#/components/schemas/ReadHistory'}
             example: {entries: [{queue: orders, partition: cust-1, timestamp: '2026-10-02T10:00:00Z'}]}
       responses:
         '200':
@@ -3058,6 +3060,15 @@ components:
         queueName: {type: string}
         status: {type: string, enum: [queued, duplicate]}
         offset: {type: integer, format: int64, minimum: 0, description: 'For a duplicate, that of the first.'}
+    ReadHistory:
+      type: boolean
+      default: false
+      description: Also read removed records from the lake, for a queue with the option sinkHistoryDays.
+    StartOffset:
+      type: integer
+      format: int64
+      minimum: -1
+      description: The oldest offset that can be read. With `history`, it is -1 while the node does not know it.
     FetchEntry:
       type: object
       required: [queue]
@@ -3077,11 +3088,11 @@ components:
         partition: {type: string}
         records: {type: array, items: {$ref: '#/components/schemas/Record'}}
         highWatermark: {type: integer, format: int64, minimum: 0, description: The offset of the next record.}
-        logStartOffset: {type: integer, format: int64, minimum: 0, description: The oldest stored offset.}
+        logStartOffset: {$ref: '#/components/schemas/StartOffset'}
         skippedTo:
           type: integer
           format: int64
-          description: Only if the requested offset was given up. The next offset that was not.
+          description: Only if the requested offset was given up, or is missing in the history. The next offset that exists.
         error: {type: string, enum: [OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION]}
     Record:
       type: object
@@ -3109,7 +3120,7 @@ components:
         offset: {type: [integer, 'null'], format: int64}
         ts: {type: [string, 'null'], format: date-time}
         highWatermark: {type: integer, format: int64, minimum: 0, description: The offset of the next record.}
-        logStartOffset: {type: integer, format: int64, minimum: 0, description: The oldest stored offset.}
+        logStartOffset: {$ref: '#/components/schemas/StartOffset'}
         error: {type: string, enum: [UNKNOWN_TOPIC_OR_PARTITION]}
     ChangedEntry:
       type: object

@@ -324,7 +324,6 @@ func TestKafkaListOffsets(t *testing.T) {
 // After OFFSET_OUT_OF_RANGE a consumer resets its position, so other errors must not use that code.
 func TestKafkaOffsetIsOutOfRangeOnlyIfItDoesNotExist(t *testing.T) {
 	t.Parallel()
-	const outOfRange = "OFFSET_OUT_OF_RANGE"
 	_, c := openKafka(t)
 	c.expect("start of an empty partition", c.fetch("orders", 0), "")
 	c.expect("beyond an empty partition", c.fetch("orders", 1), outOfRange)
