@@ -94,6 +94,7 @@ func (sim *simulation) checkVersions(queue string) {
 		m := versions[version]
 		for _, schema := range m.Schemas {
 			for _, f := range schema.Fields {
+				f.Doc, _, _ = strings.Cut(f.Doc, ". The ") // the rest changes with the other columns
 				old, seen := fields[f.ID]
 				if seen && old != f {
 					sim.fail("the field id %d of %s has two definitions: %v and %v", f.ID, queue, old, f)
