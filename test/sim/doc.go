@@ -36,6 +36,10 @@
 // Two clients flush a queue, or all queues, at random times (flush.go). When a flush has succeeded, every
 // record that was acknowledged before it must be in the lake and the table.
 //
+// If the bucket can be read, three queues have a history, and one of them is deleted again and again
+// (readers.go). Readers seek at random on random nodes. They must never get a wrong record, and may skip only
+// what is lost, dropped, or from before a move or a remirror. After the faults, every node serves all the rest.
+//
 // In a quarter of the runs, the link to the bucket has faults too (link.go). Connections become sick: they
 // answer 503 for good, while new connections work. Towards the end of the faults, the link becomes slow and
 // gets a backlog that needs about three minutes. After the last other fault, the rest of that backlog must
@@ -87,6 +91,7 @@
 // Meanwhile nodes crash, also while they start, links are cut, and a client pushes to each node. An
 // operator does what the status advises (site_operator.go), and always answers truthfully whether the
 // original is stopped. After each chapter, the cluster must become Healthy with three voters.
+// Each node must then serve all records that the cluster has acknowledged in a queue with a history.
 //
 // A witness (witness.go) sees every acknowledgement and every request to the bucket, and checks that:
 //   - no cluster forms until every listed node has run with the same list;

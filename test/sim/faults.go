@@ -243,9 +243,13 @@ func (in injection) failSomeRequests() {
 // true listing.
 func (sim *simulation) resetBucket() {
 	sim.s3.ClearRules()
-	if sim.seed%2 == 0 && !sim.operator.plans(moveAgain, mirrorAgain) {
+	if sim.bucketAppearsEmpty() {
 		const empty = "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"
 		sim.s3.Script(fakes3.Rule{Op: "list", Status: 200, Body: empty},
 			fakes3.Rule{Op: "get", Status: 404, Code: "NoSuchKey"})
 	}
+}
+
+func (sim *simulation) bucketAppearsEmpty() bool {
+	return sim.seed%2 == 0 && !sim.operator.plans(moveAgain, mirrorAgain)
 }

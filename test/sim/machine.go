@@ -160,16 +160,23 @@ func (m *machine) launch(proc *process) bool {
 		return false
 	}
 
+	ctx, cancel := context.WithCancel(context.Background())
+	proc.ctx = ctx
+	proc.cancel = cancel
 	proc.broker = b
 	proc.newSinkAndConsole()
-	svc, err := service.New(service.Options{
+	options := service.Options{
 		Broker:  b,
 		MaxBody: maxRequestBytes,
 		Now:     m.now,
 		Rand:    randomReader{},
 		Log:     proc.logger(),
 		Ready:   b.Ready(),
-	})
+	}
+	if proc.history != nil {
+		options.History = proc.history
+	}
+	svc, err := service.New(options)
 	if err == nil {
 		proc.handler, err = api.New(proc.apiOptions(svc))
 	}
@@ -177,9 +184,6 @@ func (m *machine) launch(proc *process) bool {
 		m.world.fail("%s: %v", m, err)
 	}
 
-	ctx, cancel := context.WithCancel(context.Background())
-	proc.ctx = ctx
-	proc.cancel = cancel
 	m.mu.Lock()
 	m.proc = proc
 	m.mu.Unlock()

@@ -205,14 +205,20 @@ func (o *operator) moveLake(g generator, mode sinkadmin.MoveMode) {
 	o.correctAll()
 }
 
-// mirrorQueueAgain mirrors a random queue again. The operator may empty the queue's part of the
-// lake at once, although requests may still be on their way.
+// mirrorQueueAgain mirrors a random queue again, and a queue with a history. The operator may empty
+// a queue's part of the lake at once, although requests may still be on their way.
 func (o *operator) mirrorQueueAgain(g generator) {
 	tooEarly := g.oneIn(2)
+	o.remirror(g, tooEarly, "q0", "q1", "q2", shortRetentionQueue, "kept0", "kept3", "churn1", "deleted0", "deleted1")
+	o.remirror(g, tooEarly, heldQueue, lossyQueue)
+}
+
+// remirror mirrors one of the queues again.
+func (o *operator) remirror(g generator, tooEarly bool, queues ...string) {
 	sink, _ := o.sim.lakes.binding()
 	o.command("remirror", func(ctx context.Context, proc *process) error {
 		// A queue that has no commit is refused, and the next attempt takes another.
-		queue := pick(g, "q0", "q1", "q2", shortRetentionQueue, "kept0", "kept3", "churn1", "deleted0", "deleted1")
+		queue := pick(g, queues...)
 		o.notef("mirrors %s again", queue)
 		o.sim.lakes.locked(func() { o.sim.lakes.askedRewinds[queue] = true })
 

@@ -32,6 +32,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/console"
 	"queen/internal/health"
+	nodehistory "queen/internal/history"
 	"queen/internal/lake"
 	"queen/internal/sink"
 	"queen/internal/sinkstate"
@@ -57,6 +58,7 @@ type process struct {
 	handler      http.Handler
 	sink         *sink.Manager // nil if the sink is off
 	sinkSettings *config.Sink
+	history      *nodehistory.History // nil if the sink is off
 	monitor      *health.Monitor
 	console      *console.Console
 	asking       *semaphore.Weighted // held while the console is asked, which holds a mutex for seconds
@@ -196,7 +198,7 @@ func (proc *process) closeBucketConns() {
 	}
 }
 
-// newSinkAndConsole connects the sink and the console to the broker, as internal/node does.
+// newSinkAndConsole connects the sink, the history and the console to the broker, as internal/node does.
 func (proc *process) newSinkAndConsole() {
 	m := proc.machine
 	options := health.Options{Broker: proc.broker, Now: m.now, Ready: proc.serving}
@@ -217,6 +219,9 @@ func (proc *process) newSinkAndConsole() {
 			panic(err) // the settings are valid
 		}
 		options.Sinks = proc.sink
+
+		proc.openHistory(proc.ctx)
+		options.HistoryFailures = proc.history.Failures
 	}
 
 	proc.monitor = health.New(options)
@@ -434,12 +439,14 @@ func (proc *process) sinkStatus() string {
 }
 
 // log reads the node's records through its API.
-func (proc *process) log() lake.Log {
+func (proc *process) log() lake.Log { return proc.client().Log() }
+
+func (proc *process) client() *cli.Client {
 	c, err := cli.New(cli.Options{URL: &url.URL{Scheme: "http", Host: "node"}, Transport: proc})
 	if err != nil {
 		panic(err) // only a CA file can fail
 	}
-	return c.Log()
+	return c
 }
 
 func (proc *process) fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (lake.Page, error) {

@@ -28,6 +28,7 @@ const (
 	plotStream
 	chapterStream
 	linkStream
+	historyStream
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the

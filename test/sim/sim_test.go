@@ -125,7 +125,7 @@ func situations() []string {
 		secondColumnAdded, latePut, lostResponse, takeover, concurrentDrop, snapshotExpired, snapshotKept,
 		mistakeOn(1, "before"), mistakeOn(1, "after"), mistakeOn(nodes, "before"), mistakeOn(nodes, "after"),
 		lakeMoved, queueRewound, queueDisabled, markerChecked, lossExplained, flushChecked, slowQueueFlushed,
-		slowLinkChecked, sickConnChecked, columnsFull,
+		slowLinkChecked, sickConnChecked, columnsFull, readFromLake, readAfterDelete, skippedLost, skippedOldSeries,
 	}
 	for _, s := range compactionSteps {
 		situations = append(situations, crashAt(s))
@@ -232,6 +232,8 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			work.Go(func() { sim.history.runColumnClient(ctx) })
 			work.Go(func() { sim.history.runOptionClients(ctx) })
 			work.Go(func() { sim.runFlushes(ctx) })
+			var checkHistoryReaders func()
+			work.Go(func() { checkHistoryReaders = sim.runHistoryClients(ctx) })
 			work.Go(func() { sim.link.slowDown(ctx, runTime) })
 			work.Go(func() { sim.link.sickenConnections(ctx) })
 
@@ -254,6 +256,7 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			sim.operator.correctAll()
 			sim.link.checkSickConnections()
 			sim.check()
+			checkHistoryReaders()
 
 			for _, m := range sim.machines {
 				m.withLifecycleLock(func() { m.stop(true) })

@@ -124,14 +124,15 @@ func (s *site) leader() (leader *machine) {
 }
 
 func (s *site) configureQueues() {
-	retain := func(queue string, age time.Duration) {
-		request := map[string]any{"queue": queue, "options": retentionByAge(int(age.Seconds())).options}
+	retain := func(queue string, r retention) {
+		request := map[string]any{"queue": queue, "options": r.options}
 		s.retry("configure "+queue, func(proc *process) error {
 			return proc.call("POST", "/api/v1/configure", request, nil)
 		})
 	}
-	retain(weekQueue, 7*24*time.Hour)
-	retain(briefQueue, 10*time.Second)
+	retain(weekQueue, retentionByAge(7*24*3600))
+	retain(briefQueue, retentionByAge(10))
+	retain(heldQueue, retentionWithHistory(heldQueue))
 }
 
 // command sends a request that changes something, and notes the result.

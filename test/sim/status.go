@@ -38,7 +38,7 @@ const (
 var unrelatedCauses = []health.Cause{
 	health.CauseMissedMessages, health.CauseDeadLetters, health.CauseStuckGroup, health.CauseQueueOption,
 	health.CauseNodeDown, health.CauseRemirror, health.CauseClockDiffers,
-	health.CauseLearner, health.CauseTwoVoters, health.CauseUnencrypted,
+	health.CauseLearner, health.CauseTwoVoters, health.CauseUnencrypted, health.CauseHistoryUnreadable,
 }
 
 // status returns what `queen status` shows on this node. ok is false if the node has stopped.

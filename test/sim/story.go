@@ -64,7 +64,7 @@ func newStory(t *testing.T, seed uint64) *story {
 	st.faultLog = newJournal()
 	st.witness = newWitness(st)
 	st.s3 = fakes3.New(fakes3.Options{Secret: secretKey, Proxy: st.witness.onBucketRequest})
-	st.production = st.addSite("node", weekQueue, briefQueue)
+	st.production = st.addSite("node", weekQueue, briefQueue, heldQueue)
 	return st
 }
 
@@ -108,6 +108,7 @@ func (st *story) tell(plot []chapter) {
 		if st.t.Failed() || !s.restoreHealth() {
 			return
 		}
+		s.checkServedRecords()
 		for _, m := range s.machines {
 			s.setJoin(m, false)
 		}

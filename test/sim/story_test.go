@@ -18,7 +18,7 @@ var storySituations = []string{
 	"grown with the first node last", "the survivor keeps running", "the survivor starts first",
 	"the survivor starts last", "forced recovery", "restore abandoned", "restore completed node by node",
 	"answered late", "answer: original-stopped", "answer: copy", "lake resumed", "a copy gets its own lake",
-	"node promoted", "crash during a start", skewedLeader,
+	"node promoted", "crash during a start", skewedLeader, readAfterRestore,
 }
 
 // failedStories are run by `make sim`, like failedSeeds.

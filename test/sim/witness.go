@@ -159,6 +159,19 @@ func (w *witness) lastAcknowledged(c cluster, on ...*machine) (index uint64) {
 	return index
 }
 
+// acknowledged returns the payloads that a cluster has acknowledged in a queue, by offset.
+func (w *witness) acknowledged(c cluster, queue string) map[int64]string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	payloads := map[int64]string{}
+	for _, a := range w.historyOf(c).acked {
+		if a.queue == queue {
+			payloads[a.offset] = a.payload
+		}
+	}
+	return payloads
+}
+
 func (w *witness) servingAt(site string) cluster {
 	w.mu.Lock()
 	defer w.mu.Unlock()

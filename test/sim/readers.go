@@ -1,0 +1,347 @@
+package sim
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/state"
+	"queen/broker/state/watch"
+	cli "queen/internal/cli/client"
+	nodehistory "queen/internal/history"
+	"queen/internal/sink"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+	"queen/upload/s3client"
+)
+
+// This file has the consumers that read removed records from the lake (the option sinkHistoryDays).
+
+// The queues with a history. A story has only heldQueue.
+const (
+	heldQueue      = "history-held"
+	lossyQueue     = "history-lossy" // its hold ends after a minute, so a long outage loses records
+	recreatedQueue = "history-recreated"
+)
+
+// The situations that the fixed seeds must reach.
+const (
+	readFromLake     = "history: records read from the lake"
+	readAfterDelete  = "history: records read from the lake after a delete"
+	readAfterRestore = "history: records read from the lake after a restore"
+	skippedLost      = "history: records skipped that the lake lacks"
+	skippedOldSeries = "history: records skipped from before the series"
+)
+
+// historyPatience is how long a node may take to serve a whole partition, once the faults have ended.
+const historyPatience = 2 * time.Minute
+
+// retentionWithHistory removes records soon. Under a hold, a retention by age keeps the lake's last minute,
+// which is longer than recreatedQueue lives.
+func retentionWithHistory(queue string) retention {
+	r := retention{options: map[string]any{"retentionEnabled": true, "retentionBytes": 1}, lossless: true}
+	if queue == lossyQueue {
+		r = retentionByAge(1)
+		r.options["retentionSinkHoldMaxSeconds"] = 60
+	}
+	r.options["sinkHistoryDays"] = 1
+	return r
+}
+
+// openHistory connects a history to the broker, as internal/node does. It is closed when ctx ends.
+func (proc *process) openHistory(ctx context.Context) {
+	cfg := proc.sinkSettings
+	bucket := sink.BucketOptions(cfg)
+	bucket.Dial = proc.dialBucket
+	client, err := s3client.New(bucket)
+	if err != nil {
+		panic(err) // the settings are valid
+	}
+
+	proc.history = nodehistory.New(nodehistory.Options{
+		Client:          client,
+		Lake:            sinkapi.NewLocation(cfg.Endpoint, cfg.Bucket, cfg.Prefix).Lake,
+		CheckpointEvery: cfg.CheckpointEvery,
+
+		Dir:        proc.machine.world.t.TempDir(),
+		CacheBytes: 4 << 10, // so that downloads wait for each other
+		MaxFiles:   4,
+		Room:       func() int64 { return 1 << 30 },
+		MaxAge:     time.Minute,
+
+		Loaded: func(queue string) {
+			proc.broker.State().Watches().NotifyAll(watch.Key{Tenant: uuid.MustParse(cfg.Tenant), Queue: queue})
+		},
+		Now: time.Now,
+		Log: proc.logger(),
+	})
+	proc.done.Go(func() {
+		<-ctx.Done()
+		proc.history.Close()
+		client.Close()
+	})
+}
+
+// historyPage is the response to a fetch that has asked for the history.
+type historyPage struct {
+	cli.FetchResult
+	partition state.Partition // as it was before the fetch
+	first     int64           // the offsets from the requested one to first-1 were skipped
+}
+
+func (p historyPage) next() int64 { return p.first + int64(len(p.Records)) }
+
+// fromLake returns how many of the records the log did not have.
+func (p historyPage) fromLake() int { return int(max(0, min(p.next(), p.partition.Start)-p.first)) }
+
+// fetchHistory reads as a consumer does that resets its offset to the start. ok is false if the request has
+// failed, or the queue was deleted meanwhile.
+func (proc *process) fetchHistory(queue, partition string, offset, maxBytes int64) (page historyPage, ok bool) {
+	lookUp := func() (p state.Partition) {
+		_ = proc.broker.State().Read(func(r *state.Reader) error { // the node may have stopped
+			if q, exists := r.Queue(uuid.MustParse(record.DefaultTenant), queue); exists {
+				p, _ = r.Partition(q.ID, partition)
+			}
+			return nil
+		})
+		return p
+	}
+
+	page.partition = lookUp()
+	entry := cli.FetchEntry{Queue: queue, Partition: partition, Offset: offset, MaxBytes: maxBytes}
+	results, err := proc.client().Fetch(proc.ctx, cli.FetchRequest{Entries: []cli.FetchEntry{entry}, History: true})
+	if err != nil || proc.poweredOff.Load() || page.partition.Name == "" || lookUp().ID != page.partition.ID {
+		return page, false
+	}
+
+	page.FetchResult = results[0]
+	page.first = max(offset, page.SkippedTo)
+	if page.Error == cli.OffsetOutOfRange {
+		page.first = max(offset, page.Low)
+	}
+	for i, row := range page.Records {
+		if row.Offset != page.first+int64(i) {
+			proc.machine.world.fail("%s serves offset %d of %s/%s in place of %d",
+				proc.machine, row.Offset, queue, partition, page.first+int64(i))
+		}
+	}
+	return page, true
+}
+
+// historyReader reads one queue of the long scenario, at random offsets and from random nodes.
+type historyReader struct {
+	sim    *simulation
+	queue  string
+	served map[servedID]string // the payloads
+}
+
+// servedID identifies a record. A partition that is created again gets another ID.
+type servedID struct {
+	partition string
+	id        record.PartitionID
+	offset    int64
+}
+
+// runHistoryClients pushes to the queues with a history, and reads them, until ctx ends. check must be called
+// after the last fault.
+func (sim *simulation) runHistoryClients(ctx context.Context) (check func()) {
+	if sim.bucketAppearsEmpty() {
+		return func() {}
+	}
+
+	var readers []*historyReader
+	var work sync.WaitGroup
+	for n, queue := range []string{heldQueue, lossyQueue, recreatedQueue} {
+		g := sim.newGenerator(historyStream, n)
+		reads := g.split()
+		r := &historyReader{sim: sim, queue: queue, served: map[servedID]string{}}
+		readers = append(readers, r)
+		work.Go(func() { r.run(ctx, reads) })
+		work.Go(func() {
+			c := queueClient{history: sim.history, queue: queue}
+			for ctx.Err() == nil {
+				sim.history.configure(queue, retentionWithHistory(queue))
+				c.pushFor(ctx, g.split(), noRetention, g.duration(20*time.Second, 50*time.Second))
+				if queue == recreatedQueue && ctx.Err() == nil {
+					c.delete(ctx, g.split())
+				}
+			}
+		})
+	}
+	work.Wait()
+
+	return func() {
+		for _, r := range readers {
+			r.readAll()
+			r.checkPayloads()
+		}
+	}
+}
+
+func (r *historyReader) run(ctx context.Context, g generator) {
+	var high int64
+	for ; ctx.Err() == nil; sleep(ctx, g.duration(0, 2*time.Second)) {
+		g := g.split() // the next seek does not depend on how far this one gets
+		partition, offset := pick(g, "c0", "c1"), pick(g, 0, g.Int64N(high+1))
+		proc := r.sim.anyNode()
+		for n := 0; n < 10 && proc != nil; n++ {
+			if page, ok := r.read(proc, partition, offset, pick[int64](g, 1, 1<<20)); ok {
+				offset = page.next()
+				high = page.High
+			}
+			sleep(ctx, 100*time.Millisecond)
+		}
+	}
+}
+
+// readAll checks that every node serves each partition to its end.
+func (r *historyReader) readAll() {
+	for _, m := range r.sim.machines {
+		for _, partition := range []string{"c0", "c1"} {
+			end := r.sim.nextOffset(r.queue, partition)
+			start := time.Now()
+			for offset := int64(0); offset < end; time.Sleep(10 * time.Millisecond) {
+				if time.Since(start) > historyPatience {
+					r.sim.fail("%s does not serve offset %d of %s/%s", m, offset, r.queue, partition)
+					return
+				}
+				if proc := m.running(); proc != nil {
+					page, _ := r.read(proc, partition, offset, 1<<20)
+					offset = max(offset, page.next())
+				}
+			}
+		}
+	}
+}
+
+// read fetches once, and checks the response.
+func (r *historyReader) read(proc *process, partition string, offset, maxBytes int64) (historyPage, bool) {
+	sim := r.sim
+	committed := sim.lastCommit(proc, r.queue)
+	page, ok := proc.fetchHistory(r.queue, partition, offset, maxBytes)
+	if !ok {
+		return page, false
+	}
+
+	for _, row := range page.Records {
+		id := servedID{partition: partition, id: page.partition.ID, offset: row.Offset}
+		r.served[id] = cmp.Or(r.served[id], string(row.Payload))
+		if row.TS < page.partition.Created || r.served[id] != string(row.Payload) {
+			sim.fail("%s serves a wrong record at offset %d of %s/%s: %s",
+				proc.machine, row.Offset, r.queue, partition, row.Payload)
+		}
+	}
+
+	sim.add(readFromLake, page.fromLake())
+	sim.history.update(r.queue, func(q *queueHistory) {
+		if q.deleted {
+			sim.add(readAfterDelete, page.fromLake())
+		}
+	})
+	if page.first > offset {
+		r.checkSkip(proc, page, offset, committed)
+	}
+	return page, true
+}
+
+// checkSkip fails if a skipped record is in a window that the node had to serve: a window up to the number
+// committed, in the current series, on a day that was not dropped. The audit of the lake checks that the other
+// records are listed as lost, or were left behind by the operator.
+func (r *historyReader) checkSkip(proc *process, page historyPage, from int64, committed uint64) {
+	sim := r.sim
+	time.Sleep(time.Millisecond) // so that the node finishes the command that it is applying
+	table := sim.tableEntry(proc.machine, r.queue)
+	table.Published.DroppedBefore = max(table.Published.DroppedBefore, table.DropBefore)
+	sim.lakes.update()
+	windows := sim.lakes.windowsOf(r.queue)
+	if proc.poweredOff.Load() || proc.machine.running() != proc { // the other nodes may not know of a move yet
+		return
+	}
+
+	lacking := int(page.first - from)
+	for _, w := range windows {
+		for _, row := range w.rows {
+			ts := record.MicrosOf(row.TS)
+			isSkipped := row.Partition == page.partition.Name && from <= row.Offset && row.Offset < page.first
+			if !isSkipped || ts < page.partition.Created || w.K > committed {
+				continue
+			}
+
+			lacking--
+			switch {
+			case !w.current:
+				sim.count(skippedOldSeries)
+			case ts < table.Published.FirstDay():
+				sim.count("history: records skipped on a dropped day")
+			default:
+				sim.fail("at %s, %s skips from offset %d to %d of %s/%s, but window %d has offset %d",
+					sim.elapsed(), proc.machine, from, page.first, r.queue, row.Partition, w.K, row.Offset)
+				return
+			}
+		}
+	}
+	sim.add(skippedLost, max(0, lacking))
+}
+
+// lastCommit returns the number of a queue's last window in the node's state, or 0.
+func (sim *simulation) lastCommit(proc *process, queue string) uint64 {
+	name, _ := sim.lakes.binding()
+	key := fmt.Sprintf("s3:%s:%s:committed", name, queue)
+	entries, _ := proc.broker.LocalKV(record.DefaultTenant).Entries(proc.ctx, []string{key}) // it may have stopped
+	var pointer sinkapi.Pointer
+	for _, entry := range entries {
+		pointer, _ = sinkapi.ParsePointer(entry.Value) // readPointers reports an invalid pointer
+	}
+	return pointer.K
+}
+
+// checkPayloads checks that each served record was pushed, and at that offset.
+func (r *historyReader) checkPayloads() {
+	r.sim.history.update(r.queue, func(q *queueHistory) {
+		for id, payload := range r.served {
+			pushed := q.partition(id.partition)
+			isAcked := slices.Contains(pushed.acked, storedRecord{offset: id.offset, payload: payload})
+			if !isAcked && !pushed.unknown[payload] {
+				r.sim.fail("offset %d of %s/%s was served as %s", id.offset, r.queue, id.partition, payload)
+			}
+		}
+	})
+}
+
+// checkServedRecords reads heldQueue from each node of a story. The cluster must serve every record that it has
+// acknowledged itself, although the lake may have others at the same offsets, from before a restore.
+func (s *site) checkServedRecords() {
+	for _, m := range s.machines {
+		proc := m.running()
+		if proc == nil {
+			continue
+		}
+
+		acked := s.witness.acknowledged(proc.cluster(), heldQueue)
+		start := time.Now()
+		for offset := int64(0); len(acked) > 0 && m.running() == proc; time.Sleep(10 * time.Millisecond) {
+			page, _ := proc.fetchHistory(heldQueue, onlyPartition, offset, 1<<20)
+			offset = max(offset, page.next())
+			for _, row := range page.Records {
+				if payload, isOwn := acked[row.Offset]; isOwn && payload != string(row.Payload) {
+					s.fail("%s serves %s at offset %d, in place of %s", m, row.Payload, row.Offset, payload)
+				}
+				delete(acked, row.Offset)
+			}
+
+			s.add(readFromLake, page.fromLake())
+			if proc.cluster().recovery != [16]byte{} {
+				s.add(readAfterRestore, page.fromLake())
+			}
+			if time.Since(start) > historyPatience {
+				s.fail("%s is at offset %d of %s, and has not served %v", m, offset, heldQueue, acked)
+				return
+			}
+		}
+	}
+}
