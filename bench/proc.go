@@ -13,6 +13,17 @@ func memoryMiB(pid int) float64 {
 	return parseFloat(strings.TrimSuffix(kib, " kB")) / 1024
 }
 
+// cpuSeconds returns the user and system time of a process, or 0 if it has exited.
+func cpuSeconds(pid int) float64 {
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	_, afterName, _ := strings.Cut(string(stat), ") ")
+	fields := strings.Fields(afterName)
+	if len(fields) < 13 {
+		return 0
+	}
+	return (parseFloat(fields[11]) + parseFloat(fields[12])) / 100
+}
+
 // procValue returns the value of the first "name: value" line in a file, or "".
 func procValue(path, name string) string {
 	text, _ := os.ReadFile(path)

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing/fstest"
 	"time"
 
@@ -36,6 +37,10 @@ const (
 type memoryStore struct {
 	store
 	keep string // objects are discarded unless their key contains this text
+
+	distant   atomic.Bool // a GET of an object is as slow as in the distant store
+	sentBytes atomic.Int64
+	sentData  atomic.Int64 // GETs of data objects
 
 	mu      sync.Mutex
 	objects map[string][]byte
@@ -70,6 +75,16 @@ func (s *memoryStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	data, found := s.access(r.Method, key, body)
+	if found && r.Method == http.MethodGet {
+		s.sentBytes.Add(int64(len(data)))
+		if !strings.Contains(key, metadataKeys) {
+			s.sentData.Add(1)
+		}
+		if s.distant.Load() {
+			_ = bench.SendDistant(r.Context(), w, bytes.NewReader(data)) // the broker may have stopped
+			return
+		}
+	}
 	if found && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
 		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
 		return
@@ -92,6 +107,16 @@ func (s *memoryStore) multipart(method, key, part string, body []byte) {
 		}
 		s.objects[key] = object
 	}
+}
+
+// size returns the bytes of all objects.
+func (s *memoryStore) size() (size int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, data := range s.objects {
+		size += len(data)
+	}
+	return size
 }
 
 // save writes all objects into a directory.

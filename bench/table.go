@@ -11,7 +11,9 @@ import (
 )
 
 // tableGroups are the parts of the default run, by the names that -only takes.
-var tableGroups = []string{"jsonl", "parquet", "columns", "gzip", "scattered", "queues", "concurrency", "latency"}
+var tableGroups = []string{
+	"jsonl", "parquet", "columns", "gzip", "scattered", "queues", "concurrency", "latency", "history",
+}
 
 // The names of the table's trials.
 const (
@@ -69,6 +71,9 @@ var formats = []format{
 	{group: "columns", name: columnsName, settings: columnsAndIceberg},
 	{group: "gzip", name: gzipName, settings: jsonlGzip},
 }
+
+// historyFormats are the formats whose history is read.
+var historyFormats = formats[:2]
 
 func (b *suite) selected(group string) bool { return slices.Contains(b.only, group) }
 
@@ -160,6 +165,29 @@ func (b *suite) table(ctx context.Context) error {
 			b.NoSinkTrial(noSinkName, time.Duration(max(b.SizeMB/noSinkMBPerSecond, 5))*time.Second),
 			bench.Trial{Name: throttledName, Shape: bench.OneQueue, Settings: throttled, Pushes: true},
 			bench.Trial{Name: fullSpeedName, Shape: bench.OneQueue, Settings: jsonlZstd, Pushes: true})
+	}
+
+	if b.selected("history") {
+		d, err := b.Dataset(ctx, historyShape)
+		if err != nil {
+			return err
+		}
+		trials = append(trials, logReadTrial(d))
+		for _, f := range historyFormats {
+			s := newMemoryStore(everyKey)
+			defer s.Close()
+			reads, err := b.historyTrials(ctx, d, f, s)
+			if err != nil {
+				return err
+			}
+			trials = append(trials, reads...)
+		}
+
+		backfill := func(name string, s bench.Settings) {
+			trials = append(trials, bench.Trial{Name: name, Shape: historyShape, Settings: s, Distant: true})
+		}
+		backfill(fewCheckpointsName, jsonlZstd)
+		backfill(allCheckpointsName, jsonlZstd.With(bench.Settings{"QUEEN_S3_CHECKPOINT_EVERY": "1"}))
 	}
 
 	// Report the rows measured so far, even if the run fails or is interrupted.
@@ -286,5 +314,10 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 	}
 	add(latency(throttledName).atMost(bench.LatencyTarget, own.Summary(noSinkName).PushP99Ms, "no sink"))
 	add(latency(fullSpeedName).compare(own.Summary(noSinkName).PushP99Ms, "no sink"))
+
+	for _, f := range historyFormats {
+		rows = append(rows, historyRows(own, f)...)
+	}
+	add(throughput(allCheckpointsName, 3).compare(own.Summary(fewCheckpointsName).MBPerSecond, fewCheckpointsName))
 	return rows
 }

@@ -24,7 +24,7 @@ type Trial struct {
 	After     func(context.Context, *Process) error // if set, runs after the last commit
 
 	Run       func(ctx context.Context, bin Build) (Sample, error)
-	Reference bool // true if Run measures another program; one sample then serves all builds
+	Reference bool // true if only the first build runs it, for example because Run measures another program
 }
 
 // Sample is the result of one run of a trial.
@@ -38,6 +38,11 @@ type Sample struct {
 	PushP99Ms   float64 `json:"pushP99Ms,omitzero"`
 	AckedRate   float64 `json:"ackedRate,omitzero"`   // pushed records per second that were acknowledged
 	Concurrency int     `json:"concurrency,omitzero"` // the fetch concurrency that the sink really used
+
+	// These fields are for a consumer.
+	CPUSeconds   float64 `json:"cpuSeconds,omitzero"`
+	DownloadedMB float64 `json:"downloadedMB,omitzero"`
+	Downloads    float64 `json:"downloads,omitzero"` // of data objects
 }
 
 // Samples holds the runs of each trial, by the name of the trial.
@@ -52,8 +57,8 @@ func (s Samples) values(name string, field func(Sample) float64) []float64 {
 	return values
 }
 
-// Summary combines the runs of a trial. MemoryMiB and Concurrency are maximums, and the
-// other fields are medians.
+// Summary combines the runs of a trial. MemoryMiB, Concurrency and Downloads are maximums, and
+// the other fields are medians.
 func (s Samples) Summary(name string) Sample {
 	of := func(p float64, field func(Sample) float64) float64 { return Percentile(s.values(name, field), p) }
 	return Sample{
@@ -66,6 +71,10 @@ func (s Samples) Summary(name string) Sample {
 		PushP99Ms:   of(50, func(s Sample) float64 { return s.PushP99Ms }),
 		AckedRate:   of(50, func(s Sample) float64 { return s.AckedRate }),
 		Concurrency: int(of(100, func(s Sample) float64 { return float64(s.Concurrency) })),
+
+		CPUSeconds:   of(50, func(s Sample) float64 { return s.CPUSeconds }),
+		DownloadedMB: of(50, func(s Sample) float64 { return s.DownloadedMB }),
+		Downloads:    of(100, func(s Sample) float64 { return s.Downloads }),
 	}
 }
 

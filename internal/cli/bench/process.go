@@ -172,6 +172,9 @@ func (p *Process) Kill() {
 	p.wg.Wait()
 }
 
+// PID returns the id of the process.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
+
 // usedCPU returns the CPU time of a process that has exited.
 func (p *Process) usedCPU() time.Duration {
 	return p.cmd.ProcessState.UserTime() + p.cmd.ProcessState.SystemTime()

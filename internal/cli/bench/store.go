@@ -88,6 +88,14 @@ func (s *FakeStore) receive(r *http.Request) error {
 	return Sleep(r.Context(), s.latency)
 }
 
+// SendDistant writes the body of a response, and takes as long as the distant store would.
+func SendDistant(ctx context.Context, w io.Writer, body io.Reader) error {
+	if err := Sleep(ctx, distantLatency); err != nil {
+		return err
+	}
+	return copyAtRate(ctx, w, body, distantBandwidth)
+}
+
 // copyAtRate copies at most rate bytes per second on average, or at full speed if rate is 0.
 func copyAtRate(ctx context.Context, dst io.Writer, src io.Reader, rate float64) error {
 	const chunk = 256 << 10
