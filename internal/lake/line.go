@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"unicode/utf8"
 
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 
@@ -23,7 +24,24 @@ type Row struct {
 // parseLine parses one line, without its LF. The fields around the payload must be exactly what the
 // sink writes for these values: no spaces, no alternative escapes, no other field order
 // (docs/reference/formats.md 7.2). The payload must be one JSON value without CR.
-func parseLine(line []byte) (Row, error) {
+func parseLine(line []byte) (Row, error) { return (&lineParser{isJSON: json.Valid}).parse(line) }
+
+// lineParser parses the lines of one object.
+type lineParser struct {
+	isJSON func(payload []byte) bool
+
+	// The records of a push share a timestamp, so the last one is kept.
+	timestamp string
+	ts        record.Micros
+}
+
+// scansAsJSON is a faster json.Valid. The sink has the same scanner, so an audit must not use it.
+func scansAsJSON(payload []byte) bool {
+	_, err := jsontext.Scan(payload)
+	return err == nil
+}
+
+func (l *lineParser) parse(line []byte) (Row, error) {
 	if !utf8.Valid(line) {
 		return Row{}, errors.New("is not UTF-8")
 	}
@@ -43,11 +61,15 @@ func parseLine(line []byte) (Row, error) {
 		return r, p.err
 	}
 
-	ts, err := parseISO(timestamp)
-	if err != nil {
-		return r, fmt.Errorf("ts %w", err)
+	if timestamp != l.timestamp || timestamp == "" {
+		ts, err := parseISO(timestamp)
+		if err != nil {
+			return r, fmt.Errorf("ts %w", err)
+		}
+		l.timestamp = timestamp
+		l.ts = ts
 	}
-	r.TS = ts
+	r.TS = l.ts
 
 	payload, closed := bytes.CutSuffix(p.rest, []byte("}"))
 	switch {
@@ -55,7 +77,7 @@ func parseLine(line []byte) (Row, error) {
 		return r, errors.New("does not end with }")
 	case bytes.IndexByte(payload, '\r') >= 0:
 		return r, errors.New("payload holds a raw CR")
-	case !json.Valid(payload):
+	case !l.isJSON(payload):
 		return r, errors.New("payload is not one JSON value")
 	}
 	r.Payload = payload
@@ -108,7 +130,7 @@ func (c *cursor) text() string {
 		return ""
 	}
 
-	var out []byte
+	out := make([]byte, 0, 64) // on the stack
 	for i := 0; i < len(c.rest); {
 		switch b := c.rest[i]; {
 		case b == '"':

@@ -8,6 +8,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"hash"
@@ -73,13 +74,17 @@ func readBody(stored *hashingReader, compression string, row func(n int64, line 
 // from 1. It stops at the first line that the sink would not have written, or when the callback
 // returns an error.
 func ReadJSONL(object io.Reader, compression string, row func(n int64, row Row) error) error {
+	return (&lineParser{isJSON: json.Valid}).readJSONL(object, compression, row)
+}
+
+func (l *lineParser) readJSONL(object io.Reader, compression string, row func(n int64, row Row) error) error {
 	plain, err := Decompress(object, compression)
 	if err != nil {
 		return err
 	}
 	defer plain.Close()
 	_, err = readLines(plain, func(n int64, line []byte) error {
-		r, err := parseLine(line)
+		r, err := l.parse(line)
 		if err != nil {
 			return fmt.Errorf("line %d %w", n, err)
 		}

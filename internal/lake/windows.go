@@ -203,7 +203,8 @@ func readVerified(
 		_, err := readParquetRows(ctx, file, m, nil, row)
 		return err
 	}
-	return ReadJSONL(io.NewSectionReader(file, 0, file.Size), m.Compression, func(n int64, r Row) error {
+	lines := lineParser{isJSON: scansAsJSON}
+	return lines.readJSONL(io.NewSectionReader(file, 0, file.Size), m.Compression, func(n int64, r Row) error {
 		return cmp.Or(ctx.Err(), row(n, r))
 	})
 }
