@@ -71,6 +71,7 @@ type entry struct {
 	isWanted     bool      // a reader has asked for it, as opposed to a read-ahead
 	loaded, used time.Time // loaded is zero before the first load has ended
 	held         int64     // bytes on the disk
+	number       uint64    // of its last load
 }
 
 // need says what get does for an entry that the cache lacks.
@@ -105,8 +106,9 @@ type cache struct {
 	mu      sync.Mutex
 	entries map[key]*entry
 	loading int
+	started uint64 // counts the loads
 	held    int64  // the sum of entry.held
-	blocked *entry // a load that holds bytes and waits for more
+	blocked *entry // the oldest load that waits for bytes
 }
 
 func newCache(opts *Options) *cache {
@@ -163,6 +165,8 @@ func (c *cache) get(queue string, k key, when need, load loadFunc) (value, error
 
 // start runs a load. The caller holds mu.
 func (c *cache) start(e *entry, load loadFunc) {
+	c.started++
+	e.number = c.started
 	e.isLoading = true
 	c.loading++
 	slots := c.lookups
@@ -226,30 +230,45 @@ func (c *cache) finish(e *entry, v value, err error) {
 // reserve waits until a load may put more bytes on the disk.
 func (c *cache) reserve(e *entry, bytes int64) error {
 	for {
-		isDone, err := c.tryReserve(e, bytes)
-		if err == nil && isDone && bytes > 0 && bytes > c.opts.Room() {
-			return errDiskLow
+		var room int64
+		if bytes > 0 {
+			room = c.opts.Room()
 		}
-		if isDone {
+		if isDone, err := c.tryReserve(e, bytes, room); isDone {
 			return err
 		}
 		_ = retry.Sleep(c.ctx, 50*time.Millisecond) // tryReserve notices a close
 	}
 }
 
-func (c *cache) tryReserve(e *entry, bytes int64) (isDone bool, _ error) {
+// tryReserve serves the loads in the order in which they have started. Otherwise a stream of small windows
+// would keep a large one out for ever.
+func (c *cache) tryReserve(e *entry, bytes, room int64) (isDone bool, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.blocked == e {
 		c.blocked = nil
 	}
+	isBehind := c.blocked != nil && c.blocked.number < e.number
+
+	// A read-ahead that waits takes up a download, so it also acts for the loads that wait for one.
+	var isReaderWaiting, hasFiles bool
+	for _, other := range c.entries {
+		isReaderWaiting = isReaderWaiting || (other.isLoading && other.isWanted)
+		hasFiles = hasFiles || (!other.isLoading && other.held > 0)
+	}
 
 	at := c.opts.Now()
 	hasHadItsTurn := func(other *entry) bool {
-		return other.held > 0 && (at.Sub(other.used) >= inUseTime || (e.isWanted && at.Sub(other.loaded) >= turnTime))
+		isTurnOver := isReaderWaiting && at.Sub(other.loaded) >= turnTime
+		return other.held > 0 && (at.Sub(other.used) >= inUseTime || isTurnOver)
 	}
-	fits := func() bool { return bytes <= 0 || c.held+bytes <= c.opts.CacheBytes || c.held == e.held }
-	for !fits() && c.evict(hasHadItsTurn) {
+	heldBefore := c.held
+	fits := func() bool {
+		isWithinLimit := c.held+bytes <= c.opts.CacheBytes || c.held == e.held
+		return bytes <= 0 || (!isBehind && isWithinLimit && c.held+bytes-heldBefore <= room)
+	}
+	for !isBehind && !fits() && c.evict(hasHadItsTurn) {
 	}
 
 	switch {
@@ -259,9 +278,12 @@ func (c *cache) tryReserve(e *entry, bytes int64) (isDone bool, _ error) {
 		c.held += bytes
 		e.held += bytes
 		return true, nil
-	case e.held > 0 && c.blocked != nil: // each would wait for the bytes of the other
+	case isBehind && e.held > 0 && !hasFiles: // each would wait for the bytes of the other
 		return true, errAbandoned
-	case e.held > 0:
+	case isBehind:
+	case c.held == e.held:
+		return true, errDiskLow
+	default:
 		c.blocked = e
 	}
 	return false, nil

@@ -1,0 +1,97 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"math"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// newTestCache returns a cache of 100 bytes, on a disk that has room for diskBytes.
+func newTestCache(t *testing.T, diskBytes int64) (c *cache) {
+	c = newCache(&Options{
+		CacheBytes: 100,
+		MaxFiles:   100,
+		MaxAge:     time.Hour,
+		Room:       func() int64 { return diskBytes - c.heldBytes() },
+		Loaded:     func(string) {},
+		Now:        time.Now,
+	})
+	t.Cleanup(c.close)
+	return c
+}
+
+// ask asks for window k, whose load writes ten bytes at a time.
+func ask(c *cache, queue record.QueueID, k uint64, size int64, when need) error {
+	load := func(_ context.Context, reserve func(int64) error) (_ value, err error) {
+		for left := size; left > 0 && err == nil; left -= 10 {
+			time.Sleep(10 * time.Millisecond)
+			err = reserve(10)
+		}
+		return value{}, err
+	}
+	_, err := c.get("orders", key{queue: queue, kind: windowKind, k: k}, when, load)
+	return err
+}
+
+// mustLoad asks for a window of queue 1 until it is loaded. The other readers act before each attempt.
+func mustLoad(t *testing.T, c *cache, k uint64, size int64, others func()) {
+	t.Helper()
+	err := sinkapi.ErrHistoryPending
+	for begin := time.Now(); errors.Is(err, sinkapi.ErrHistoryPending) && time.Since(begin) < 3*turnTime; {
+		time.Sleep(7 * time.Millisecond)
+		others()
+		err = ask(c, 1, k, size, now)
+	}
+	if err != nil {
+		t.Fatalf("window %d: %v", k, err)
+	}
+}
+
+func TestSmallWindowsDoNotKeepALargeOneOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCache(t, math.MaxInt32)
+		k := uint64(100)
+		mustLoad(t, c, 1, 300, func() {
+			if ask(c, 1, k, 20, now) == nil {
+				k++
+			}
+		})
+	})
+}
+
+func TestReadAheadsDoNotKeepAReaderWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCache(t, math.MaxInt32)
+		mustLoad(t, c, 1, 100, func() {})
+		others := func() {
+			_ = ask(c, 1, 1, 100, ifCached)
+			for k := range uint64(maxDownloads) {
+				_ = ask(c, 1, 10+k, 10, soon)
+			}
+		}
+		others()
+		synctest.Wait()
+		mustLoad(t, c, 2, 10, others)
+	})
+}
+
+func TestWindowsTakeTurnsOnADiskThatIsSmallerThanTheCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCache(t, 50)
+		for k := range uint64(5) {
+			mustLoad(t, c, k, 40, func() {})
+		}
+
+		_ = ask(c, 1, 9, 60, now)
+		time.Sleep(2 * inUseTime)
+		if err := ask(c, 1, 9, 60, now); !errors.Is(err, errDiskLow) {
+			t.Errorf("a window that is larger than the disk: %v", err)
+		}
+	})
+}
