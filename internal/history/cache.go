@@ -15,7 +15,7 @@ import (
 // Limits of the cache, besides those in Options.
 const (
 	maxEntries = 512 // each may hold a table of maxInMemory bytes
-	maxLoading = 128 // including the loads that wait for their turn
+	maxLoading = 256 // including the loads that wait for their turn; see share
 	// maxDownloads limits the windows that are unpacked at once, and maxLookups the loads of metadata.
 	maxDownloads = 2
 	maxLookups   = 8
@@ -49,6 +49,10 @@ type key struct {
 	k     uint64
 	since record.Micros // only for oldestKind
 }
+
+// share names the loads of one kind for one queue. They may take half of what the other shares leave of
+// maxLoading, so that a request for a thousand windows does not lock out the other queues.
+func (k key) share() key { return key{queue: k.queue, kind: k.kind} }
 
 // value is what a load has read. The kind says which fields are set.
 type value struct {
@@ -106,9 +110,10 @@ type cache struct {
 	mu      sync.Mutex
 	entries map[key]*entry
 	loading int
-	started uint64 // counts the loads
-	held    int64  // the sum of entry.held
-	blocked *entry // the oldest load that waits for bytes
+	shares  map[key]int // loading, by key.share
+	started uint64      // counts the loads
+	held    int64       // the sum of entry.held
+	blocked *entry      // the oldest load that waits for bytes
 }
 
 func newCache(opts *Options) *cache {
@@ -117,6 +122,7 @@ func newCache(opts *Options) *cache {
 		downloads: make(chan struct{}, maxDownloads),
 		lookups:   make(chan struct{}, maxLookups),
 		entries:   map[key]*entry{},
+		shares:    map[key]int{},
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.running.Go(func() {
@@ -141,7 +147,7 @@ func (c *cache) get(queue string, k key, when need, load loadFunc) (value, error
 	defer c.mu.Unlock()
 
 	e := c.entries[k]
-	mayLoad := c.loading < maxLoading && c.ctx.Err() == nil
+	mayLoad := c.shares[k.share()] < maxLoading-c.loading && c.ctx.Err() == nil
 	switch {
 	case e == nil && when == ifCached:
 		return value{}, errNotCached
@@ -169,6 +175,7 @@ func (c *cache) start(e *entry, load loadFunc) {
 	e.number = c.started
 	e.isLoading = true
 	c.loading++
+	c.shares[e.share()]++
 	slots := c.lookups
 	if e.kind == windowKind {
 		slots = c.downloads
@@ -201,6 +208,11 @@ func (c *cache) finish(e *entry, v value, err error) {
 	e.isLoading = false
 	e.loaded = c.opts.Now()
 	c.loading--
+	c.shares[e.share()]--
+	if c.shares[e.share()] == 0 {
+		delete(c.shares, e.share())
+	}
+
 	switch {
 	case errors.Is(err, errAbandoned) || c.ctx.Err() != nil:
 		c.remove(e)

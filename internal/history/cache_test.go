@@ -95,3 +95,16 @@ func TestWindowsTakeTurnsOnADiskThatIsSmallerThanTheCache(t *testing.T) {
 		}
 	})
 }
+
+func TestOneQueueDoesNotTakeAllLoads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCache(t, math.MaxInt32)
+		k := uint64(0)
+		mustLoad(t, c, 1, 10, func() {
+			for range maxLoading {
+				k++
+				_ = ask(c, 2, k, 10, now)
+			}
+		})
+	})
+}
