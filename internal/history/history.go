@@ -253,6 +253,8 @@ func (h *History) Read(r *sinkapi.HistoryRead, visit func(record.Record, record.
 	return nil
 }
 
+const millisecond record.Micros = 1000
+
 // SeekTime implements sinkapi.History.
 func (h *History) SeekTime(
 	p *sinkapi.HistoryPartition, at record.Micros, timeOf func(payload []byte, ts record.Micros) record.Micros,
@@ -283,9 +285,22 @@ func (h *History) SeekTime(
 		return false
 	}
 
+	// The status advises a search for the end of an unreadable window, rounded up to a millisecond. That must
+	// skip no record of the next window, whatever its time.
+	isAtWindowStart := false
+	if timeOf != nil && k > first.window {
+		end, err := h.end(p.HistoryQueue, k-1)
+		if err != nil {
+			return 0, 0, false, err
+		}
+		isAtWindowStart = at-end < millisecond
+	}
+
 	// Once the search has gone on to the later windows, this one need not stay in the cache.
 	later := seekKey{partition: p.ID, window: k + 1, at: at, hasTimeOf: timeOf != nil}
-	if _, hasGoneOn := h.seeks.get(later); !hasGoneOn {
+	if isAtWindowStart {
+		later.window = k
+	} else if _, hasGoneOn := h.seeks.get(later); !hasGoneOn {
 		v, err := h.window(p.HistoryQueue, k, now)
 		if err != nil {
 			return 0, 0, false, err
