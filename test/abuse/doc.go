@@ -5,7 +5,7 @@
 // every Kafka request, 40 clients repeat the most expensive legal request for a second, while the
 // second tenant pushes single records. A case fails if it is not served, if a request of the second
 // tenant fails, or if the broker exceeds the sum of its memory budgets. At the end, the broker is
-// killed and must start again.
+// killed and must start again. TestHistory has 100 readers of a history that is larger than the cache.
 //
 //	make abuse RUN='push|seek'                # select cases; a few need the state of earlier ones
 //	make abuse ABUSE='-scale 1 -check-speed'  # a million partitions, and judge the times too
