@@ -65,6 +65,7 @@ func TestHistory(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.Broker = harness.StartBroker(t, a.Dir, a.env)
+		a.proxyURL = a.URL
 		a.attackHistory(t, bucket)
 	})
 }
