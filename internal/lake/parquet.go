@@ -3,6 +3,7 @@ package lake
 import (
 	"context"
 	"fmt"
+	"math"
 
 	"queen/internal/lake/parquetfile"
 )
@@ -13,7 +14,7 @@ import (
 func readParquet(
 	ctx context.Context, store Store, key string, m *Manifest, cells *cellChecker, row func(n int64, row Row) error,
 ) (objectStats, error) {
-	object, sum, err := spool(ctx, store, key, "")
+	object, sum, err := spool(ctx, store, key, "", math.MaxInt64)
 	if err != nil {
 		return objectStats{}, err
 	}

@@ -190,7 +190,7 @@ func ReadObjects(ctx context.Context, store Store, m *Manifest, dir string, each
 func readVerified(
 	ctx context.Context, store Store, m *Manifest, o DataObject, dir string, row func(int64, Row) error,
 ) error {
-	file, sum, err := spool(ctx, store, o.Key, dir)
+	file, sum, err := spool(ctx, store, o.Key, dir, o.Bytes+1) // one more byte changes the hash
 	if err != nil {
 		return err
 	}
@@ -209,15 +209,15 @@ func readVerified(
 	})
 }
 
-// spool copies an object to a temporary file in dir, and returns its SHA-256 too.
-func spool(ctx context.Context, store Store, key, dir string) (*parquetfile.SpoolFile, string, error) {
+// spool copies up to limit bytes of an object to a temporary file in dir, and returns their SHA-256 too.
+func spool(ctx context.Context, store Store, key, dir string, limit int64) (*parquetfile.SpoolFile, string, error) {
 	body, err := store.Open(ctx, key)
 	if err != nil {
 		return nil, "", fmt.Errorf("%w: %w", errStore, err)
 	}
 	defer body.Close()
 	sum := sha256.New()
-	file, err := parquetfile.SpoolIn(dir, io.TeeReader(body, sum))
+	file, err := parquetfile.SpoolIn(dir, io.TeeReader(io.LimitReader(body, limit), sum))
 	if err != nil { // an error of the store or of this machine's disk, not a problem of the lake
 		return nil, "", fmt.Errorf("%w: read %s: %w", errStore, key, err)
 	}
