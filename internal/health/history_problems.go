@@ -29,9 +29,10 @@ func historyProblems(reports []nodeReport) problemSet {
 			if f.End != 0 {
 				// Kafka has milliseconds, and an earlier time would still be in the window.
 				after := f.End.Add(time.Millisecond - time.Microsecond).Time().UTC().Format("2006-01-02T15:04:05.000Z")
-				p.Advice += fmt.Sprintf(" If the object is gone for good, stop the group, and skip the window's "+
-					"records with `kafka-consumer-groups.sh --bootstrap-server BROKER --group GROUP --topic %s "+
-					"--reset-offsets --to-datetime %s --execute`, or read on with `queen tail %[1]s --from %[2]s`.",
+				p.Advice += fmt.Sprintf(" If the object is gone for good, stop the group once none of its partitions "+
+					"moves any more, and skip the window's records with `kafka-consumer-groups.sh "+
+					"--bootstrap-server BROKER --group GROUP --topic %s --reset-offsets --to-datetime %s --execute`, "+
+					"or read on with `queen tail %[1]s --from %[2]s`.",
 					argument(f.Queue, "QUEUE"), after)
 			}
 			problems.add(p, record.DefaultTenant, r.Node.ID, f.Queue)

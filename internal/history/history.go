@@ -313,7 +313,7 @@ func (h *History) SeekTime(
 
 	next, t, err := h.seek(p, later, now)
 	if t == nil {
-		return 0, 0, false, err
+		return p.LogStart, at, isAtWindowStart && err == nil, err
 	}
 	s := findOffset(t, p, next.offset)
 	found = search(s, record.Beginning)

@@ -321,6 +321,21 @@ func TestDamagedOrMissingObjectIsRetriedAndNamed(t *testing.T) {
 	}
 }
 
+// The advice for an unreadable window is such a search. The log's record has a producer's time of long before.
+func TestSearchForTheEndOfAWindowSkipsNoLaterRecord(t *testing.T) {
+	f := newHistoryFixture(t)
+	f.windows("0")
+	time.Sleep(2 * time.Millisecond) // Kafka's times have milliseconds
+	f.windows("1:0")
+	f.removeAll(2)
+	produceRecords(t, newKafkaClient(t, f.node), "orders", &kgo.Record{Timestamp: time.Unix(1, 0)})
+
+	data, _ := f.store.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", 1))
+	var manifest struct{ TEnd int64 }
+	must(t, json.Unmarshal(data, &manifest))
+	f.expectOffset(0, (manifest.TEnd+999)/1000, "1")
+}
+
 func TestNodeThatCannotReadTheBucketGivesARetriableError(t *testing.T) {
 	f := newHistoryFixture(t)
 	f.windows("0")
