@@ -10,9 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"queen/internal/base/jsontext"
 	"queen/internal/cli/bench"
-	"queen/internal/cli/client"
 )
 
 // The names of the trials. Those with a suffix begin with the name of the format.
@@ -31,15 +29,21 @@ var historyShape = bench.Shape{Name: "history", Queues: 1, Partitions: 16, PerAp
 
 // consumer reads all partitions of historyQueue over HTTP.
 type consumer struct {
-	entries   []client.FetchEntry // with the next offset of each partition
+	entries   []fetchEntry // with the next offset of each partition
 	low, high []int64
+}
+
+type fetchEntry struct {
+	Queue     string `json:"queue"`
+	Partition string `json:"partition"`
+	Offset    int64  `json:"offset"`
 }
 
 func newConsumer(offset int64) *consumer {
 	c := &consumer{low: make([]int64, historyShape.Partitions), high: make([]int64, historyShape.Partitions)}
 	for i := range historyShape.Partitions {
 		c.entries = append(c.entries,
-			client.FetchEntry{Queue: historyQueue, Partition: fmt.Sprint("customer-", i), Offset: offset})
+			fetchEntry{Queue: historyQueue, Partition: fmt.Sprint("customer-", i), Offset: offset})
 	}
 	return c
 }
@@ -53,27 +57,19 @@ func (c *consumer) fetch(ctx context.Context, p *bench.Process, history bool) (r
 		return 0, err
 	}
 
-	text := jsontext.NewCursor(response)
-	readField := func(i int, name string) error {
-		if name == "records" {
-			return text.Array(func(int) error {
-				c.entries[i].Offset++
-				records++
-				_, err := text.Value()
-				return err
-			})
+	var result struct {
+		Entries []struct {
+			Records                       []struct{}
+			LogStartOffset, HighWatermark int64
 		}
-		v, err := text.Value()
-		if bounds := map[string][]int64{"logStartOffset": c.low, "highWatermark": c.high}[name]; bounds != nil {
-			bounds[i] = int64(parseFloat(string(v.Text)))
-		}
-		return err
 	}
-	err = text.Object(func(jsontext.Name) error {
-		return text.Array(func(i int) error {
-			return text.Object(func(name jsontext.Name) error { return readField(i, string(name.Raw)) })
-		})
-	})
+	err = json.Unmarshal(response, &result)
+	for i, e := range result.Entries {
+		records += len(e.Records)
+		c.entries[i].Offset += int64(len(e.Records))
+		c.low[i] = e.LogStartOffset
+		c.high[i] = e.HighWatermark
+	}
 	return records, err
 }
 

@@ -162,7 +162,9 @@ func (h *History) oldest(q sinkapi.HistoryQueue) (value, error) {
 	load := func(ctx context.Context, _ func(int64) error) (value, error) {
 		v, err := h.findOldest(ctx, q)
 		if err == nil { // failures to read the earlier windows no longer matter
-			h.cache.removeIf(func(e *entry) bool { return e.queue == q.QueueID && e.kind == windowKind && e.k < v.first })
+			h.cache.removeIf(func(e *entry) bool {
+				return e.queue == q.QueueID && e.kind == windowKind && e.k < v.first
+			})
 		}
 		return v, err
 	}

@@ -25,7 +25,8 @@ func TestTableFindsEveryRow(t *testing.T) {
 		var err error
 		for _, partition := range []string{"1", "10", "b"} {
 			for offset := range int64(rows) {
-				err = errors.Join(err, w.add(partition, offset, record.Micros(offset), "t", payloadOf(partition, offset, size)))
+				payload := payloadOf(partition, offset, size)
+				err = errors.Join(err, w.add(partition, offset, record.Micros(offset), "t", payload))
 			}
 		}
 		table, err := w.finish(err)

@@ -423,7 +423,10 @@ func TestIntentPinsTheMissingObjects(t *testing.T) {
 		f.publish()
 
 		f.deleted = map[string]bool{}
-		for o := range f.windows[3].Objects {
+		for o, err := range f.windows[3].Objects {
+			if err != nil {
+				t.Fatal(err)
+			}
 			f.deleted[o.Key] = o.Partition != "p/é 0"
 		}
 		f.removeFiles("v1.")

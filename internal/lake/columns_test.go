@@ -132,12 +132,14 @@ func TestVerifyReportsWrongTypedColumns(t *testing.T) {
 		`other values in column "select" than`:                func(m *Manifest) { m.Columns[1].Stats.Max[0]-- },
 		`column "n" has -1 mismatches`:                        func(m *Manifest) { m.Columns[0].Mismatches = -1 },
 		"the id 6, which had another definition":              func(m *Manifest) { m.Columns[0].Since++ },
-		"which had another definition up to window 2":         func(m *Manifest) { m.Columns[0].Version = sinkapi.Lenient },
-		`the new column "select" has since`:                   func(m *Manifest) { m.Columns[1].Since-- },
-		"expected [{6 n long} {8 select string}]":             func(m *Manifest) { m.Columns[1].ID++ },
-		"expected [{6 n long} {7 select long}]":               func(m *Manifest) { m.Columns[1].Type = sinkapi.Long },
-		"lacks a column of window 2":                          func(m *Manifest) { m.Columns = nil },
-		"the path must have 1 to 8 names":                     func(m *Manifest) { m.Columns[1].Path = nil },
+		"which had another definition up to window 2": func(m *Manifest) {
+			m.Columns[0].Version = sinkapi.Lenient
+		},
+		`the new column "select" has since`:       func(m *Manifest) { m.Columns[1].Since-- },
+		"expected [{6 n long} {8 select string}]": func(m *Manifest) { m.Columns[1].ID++ },
+		"expected [{6 n long} {7 select long}]":   func(m *Manifest) { m.Columns[1].Type = sinkapi.Long },
+		"lacks a column of window 2":              func(m *Manifest) { m.Columns = nil },
+		"the path must have 1 to 8 names":         func(m *Manifest) { m.Columns[1].Path = nil },
 	} {
 		store := typedLake(t, func(m *Manifest) {
 			if m.K == 3 {

@@ -192,7 +192,8 @@ func TestHTTPReadsTheHistoryOnlyOnRequest(t *testing.T) {
 	if e := f.fetchOverHTTP(0, false); e.Error != outOfRange || e.LogStartOffset != 3 {
 		t.Errorf("without the field: %+v", e)
 	}
-	if e := f.fetchOverHTTP(1, true); len(e.Records) != 1 || string(e.Records[0].Payload) != "2" || e.LogStartOffset != 0 {
+	e := f.fetchOverHTTP(1, true)
+	if len(e.Records) != 1 || string(e.Records[0].Payload) != "2" || e.LogStartOffset != 0 {
 		t.Errorf("with the field: %+v", e)
 	}
 
