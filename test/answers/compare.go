@@ -40,7 +40,8 @@ FROM (
 	END AS number,
 	regexp_full_match(text, '-?\d+') AND try_cast(text AS HUGEINT) != try_cast(number AS HUGEINT) AS is_rounded
 	FROM (
-		SELECT path, type, if(compact LIKE '{%%', NULL, compact) AS text, if(compact LIKE '{%%', compact, NULL) AS object
+		SELECT path, type, if(compact LIKE '{%%', NULL, compact) AS text,
+			if(compact LIKE '{%%', compact, NULL) AS object
 		FROM (
 			SELECT *, if(text[1] IN ('[', '{') AND json_valid(text),
 				nullif(nullif(json(text)::VARCHAR, '[]'), '{}'), text) AS compact
@@ -229,7 +230,8 @@ func (l *Lake) Compare(t *testing.T, db DuckDB, queue, table string) (r Result) 
 		case want.equals(elsewhere):
 			r.Elsewhere++
 			r.InColumns += want.Count
-		case reasons["limit"], reasons["hidden"] && len(columns) == 0, !hasColumn && (reasons["keys"] || reasons["names"]):
+		case reasons["limit"], reasons["hidden"] && len(columns) == 0,
+			!hasColumn && (reasons["keys"] || reasons["names"]):
 			r.NoRoom++
 		case reasons["more"] && !hasColumn: // the query fails, so it gives no wrong answer
 			r.Unlisted++
