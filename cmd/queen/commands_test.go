@@ -353,6 +353,19 @@ func TestTailReadsTheHistory(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", line, got, want)
 		}
 	}
+	if _, stderr := l.run(exitOK, "", "tail q --from 2020-01-01"); stderr != "" {
+		t.Errorf("with the whole history: %s", stderr)
+	}
+
+	for _, key := range l.store.Keys() {
+		if strings.Contains(key, "/w-0000000001-") {
+			l.store.Delete(key)
+		}
+	}
+	l.run(exitOK, "", "queue configure q sinkHistoryDays=2") // the start is looked up again
+	if _, stderr := l.run(exitOK, "", "tail q --from 2020-01-01"); !strings.Contains(stderr, "begins at offset 2") {
+		t.Errorf("after the oldest object has expired: %q", stderr)
+	}
 }
 
 func TestQueueGroupAndCluster(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"time"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -76,10 +76,17 @@ func newTailCommand(environ []string) *cobra.Command {
 		opts.History = days > 0
 
 		at := cmp.Or(times.from.or(0), times.to.or(0))
-		oldestDay := record.MicrosOf(time.Now().AddDate(0, 0, -days)).Floor(24 * time.Hour)
-		if !opts.History || at < oldestDay {
+		if !opts.History {
 			if err := warnIfRemoved(ctx, cmd, c, opts.Queue, at); err != nil {
 				return err
+			}
+		} else if at != 0 {
+			var once sync.Once
+			opts.AtStart = func(partition string, offset int64) {
+				once.Do(func() {
+					warnf(cmd, "records since --from may have expired: the history of partition %q begins at offset %d",
+						partition, offset)
+				})
 			}
 		}
 

@@ -45,6 +45,7 @@ func defaults() Config {
 			IcebergSnapshotAge: 24 * time.Hour, IcebergInterval: time.Minute,
 
 			TargetBytes: 128 << 20, MaxWindow: 5 * time.Minute, MemoryBytes: 512 << 20, FetchConcurrency: 4,
+			HistoryCacheBytes: 1 << 30,
 			DiscoveryInterval: 2 * time.Second, SafeGuard: 5 * time.Second, LeaseTTL: 30 * time.Second,
 			MultipartThreshold: 64 << 20, CheckpointEvery: 20, Instance: "node-1@pod-7", CrashAt: "never",
 			Threads: 1, ShutdownGrace: 30 * time.Second,
@@ -220,9 +221,10 @@ func TestEverySetting(t *testing.T) {
 			"beginning": withStart("earliest"), "now": withStart("latest"), "END": withStart("latest"),
 			"Earliest": withStart("earliest"),
 		},
-		"QUEEN_S3_TARGET_MB":     {"5120": func(c *Config) { c.Sink.TargetBytes = 5120 << 20 }},
-		"QUEEN_S3_MAX_WINDOW_MS": {"10000": func(c *Config) { c.Sink.MaxWindow = 10 * time.Second }},
-		"QUEEN_S3_MEMORY_MB":     {"1": func(c *Config) { c.Sink.MemoryBytes = 1 << 20 }},
+		"QUEEN_S3_TARGET_MB":        {"5120": func(c *Config) { c.Sink.TargetBytes = 5120 << 20 }},
+		"QUEEN_S3_MAX_WINDOW_MS":    {"10000": func(c *Config) { c.Sink.MaxWindow = 10 * time.Second }},
+		"QUEEN_S3_MEMORY_MB":        {"1": func(c *Config) { c.Sink.MemoryBytes = 1 << 20 }},
+		"QUEEN_S3_HISTORY_CACHE_MB": {"1": func(c *Config) { c.Sink.HistoryCacheBytes = 1 << 20 }},
 		"QUEEN_S3_FETCH_CONCURRENCY": {
 			"256": func(c *Config) { c.Sink.FetchConcurrency = 256 }},
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {

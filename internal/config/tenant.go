@@ -90,6 +90,7 @@ func CheckTenantQueues(document []byte) error {
 func (s Sink) nodeWide() *Sink {
 	return &Sink{
 		MemoryBytes:        s.MemoryBytes,
+		HistoryCacheBytes:  s.HistoryCacheBytes,
 		FetchConcurrency:   s.FetchConcurrency,
 		DiscoveryInterval:  s.DiscoveryInterval,
 		SafeGuard:          s.SafeGuard,

@@ -136,8 +136,10 @@ func (mon *Monitor) report(all bool) nodeReport {
 	r.Settings = mon.opts.Settings
 	r.Hidden = mon.hidden.findings()
 	if mon.opts.HistoryFailures != nil {
-		failures := mon.opts.HistoryFailures()
-		r.History = failures[:min(len(failures), maxProblemQueues)]
+		r.History = mon.opts.HistoryFailures() // the cache's entries bound their number
+		for i := maxProblemQueues; i < len(r.History); i++ {
+			r.History[i].Reason = "" // these queues are only counted
+		}
 	}
 	if mon.opts.Schemas != nil {
 		r.Undecoded = mon.opts.Schemas.Undecoded()

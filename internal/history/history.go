@@ -98,6 +98,8 @@ func (h *History) KnownStart(id record.PartitionID) (int64, bool) {
 	return s.offset, known
 }
 
+// findStart returns where a partition's history begins. If it fails only because the oldest records cannot be
+// read, the result still has their window, and the offset -1. Later windows can then be served.
 func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
 	if p.LogStart == 0 || p.First > p.Last {
 		s := start{window: p.Last + 1, offset: p.LogStart}
@@ -127,6 +129,9 @@ func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
 		var found progress
 		found, _, err = h.seek(p, seekKey{partition: p.ID, window: oldest.first}, now)
 		s.offset = found.offset
+		if isDamage(err) {
+			return start{window: oldest.first, offset: -1}, err
+		}
 	}
 	if err != nil {
 		return start{}, err
@@ -178,7 +183,7 @@ func (h *History) Seek(reads []*sinkapi.HistoryRead) {
 func (h *History) seekCached(r *sinkapi.HistoryRead) (*table, error) {
 	r.Start = -1
 	s, err := h.findStart(&r.HistoryPartition)
-	if err != nil {
+	if err != nil && s.window == 0 {
 		return nil, err
 	}
 	r.Start = s.offset
@@ -263,7 +268,7 @@ func (h *History) SeekTime(
 		return 0, 0, false, nil
 	}
 	first, err := h.findStart(p)
-	if err != nil || first.offset == p.LogStart {
+	if (err != nil && first.window == 0) || first.offset == p.LogStart {
 		return 0, 0, false, err
 	}
 	k, err := h.windowAt(p.HistoryQueue, first.window, max(at, p.Created))
@@ -313,7 +318,7 @@ func (h *History) SeekTime(
 
 	next, t, err := h.seek(p, later, now)
 	if t == nil {
-		return p.LogStart, at, isAtWindowStart && err == nil, err
+		return 0, 0, false, err
 	}
 	s := findOffset(t, p, next.offset)
 	found = search(s, record.Beginning)
@@ -324,7 +329,7 @@ func (h *History) SeekTime(
 type Failure struct {
 	Queue  string
 	Reason string // names the object
-	// End is the time at which the object's window ends. It is 0 if that is unknown, or the object is no window.
+	// End is the time at which the object's window ends. It is 0 unless skipping that window would help.
 	End record.Micros
 }
 
@@ -334,7 +339,11 @@ func (h *History) Failures() (failures []Failure) {
 	c.mu.Lock()
 	for _, e := range c.entries {
 		if e.err != nil && e.isWanted && h.opts.Now().Sub(e.used) < abandonTime {
-			failures = append(failures, Failure{Queue: e.name, Reason: fmt.Sprintf("%.1500s", e.err), End: e.time})
+			f := Failure{Queue: e.name, Reason: fmt.Sprintf("%.1500s", e.err)}
+			if e.kind == windowKind && isDamage(e.err) {
+				f.End = e.time
+			}
+			failures = append(failures, f)
 		}
 	}
 	c.mu.Unlock()

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"errors"
 	"os"
 
@@ -83,10 +84,43 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 		case errors.Is(err, errNotCached) && when == now:
 			_, _ = h.window(p.HistoryQueue, at.window, now)
 			return at, nil, sinkapi.ErrHistoryPending
-		default:
+		case known || at.offset == 0 || !isDamage(err):
 			return at, nil, err
+		default:
+			later, laterErr := h.windowAfterDamage(p, at)
+			if later == 0 {
+				return at, nil, cmp.Or(laterErr, err)
+			}
+			at.window = later
 		}
 	}
+}
+
+// isDamage reports whether an error of a search means that a certain window cannot be read.
+func isDamage(err error) bool {
+	return err != nil && !isOutage(err) && !errors.Is(err, errNotCached) && !errors.Is(err, sinkapi.ErrHistoryPending)
+}
+
+// windowAfterDamage lets a search pass a window that cannot be read and has no checkpoint. It returns the next
+// window with a record of the partition, or 0 if the search needs an earlier record than that.
+func (h *History) windowAfterDamage(p *sinkapi.HistoryPartition, at progress) (uint64, error) {
+	for k := at.window + 1; k <= min(p.Last, at.window+uint64(h.opts.CheckpointEvery)); k++ {
+		v, err := h.window(p.HistoryQueue, k, now)
+		if isDamage(err) {
+			continue
+		} else if err != nil {
+			return 0, err
+		}
+
+		s := findOffset(v.table, p, 0)
+		switch isFound := s.scan(); {
+		case s.err != nil || (isFound && s.offset > at.offset):
+			return 0, pendingIfEvicted(s.err)
+		case isFound:
+			return k, nil
+		}
+	}
+	return 0, nil
 }
 
 // bisect moves a search past the last checkpoint that is not beyond its offset. It tries the multiples of

@@ -139,6 +139,14 @@ func (f *historyFixture) object(k int) string {
 	return keys[slices.IndexFunc(keys, func(key string) bool { return strings.Contains(key, name) })]
 }
 
+// endMillis returns the end of window k, rounded up as in the advice of the status.
+func (f *historyFixture) endMillis(k uint64) int64 {
+	data, _ := f.store.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", k))
+	var manifest struct{ TEnd int64 }
+	must(f.t, json.Unmarshal(data, &manifest))
+	return (manifest.TEnd + 999) / 1000
+}
+
 // downloads returns how many data objects were requested during do.
 func (f *historyFixture) downloads(do func()) (n int) {
 	before := len(f.store.Requests())
@@ -325,16 +333,29 @@ func TestDamagedOrMissingObjectIsRetriedAndNamed(t *testing.T) {
 // The advice for an unreadable window is such a search. The log's record has a producer's time of long before.
 func TestSearchForTheEndOfAWindowSkipsNoLaterRecord(t *testing.T) {
 	f := newHistoryFixture(t)
-	f.windows("0")
-	time.Sleep(2 * time.Millisecond) // Kafka's times have milliseconds
-	f.windows("1:0")
+	f.windows("0", "1:0")
 	f.removeAll(2)
 	produceRecords(t, newKafkaClient(t, f.node), "orders", &kgo.Record{Timestamp: time.Unix(1, 0)})
 
-	data, _ := f.store.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", 1))
-	var manifest struct{ TEnd int64 }
-	must(t, json.Unmarshal(data, &manifest))
-	f.expectOffset(0, (manifest.TEnd+999)/1000, "1")
+	for k := range uint64(2) {
+		f.expectOffset(0, f.endMillis(k+1), "1")
+	}
+}
+
+// The windows are from before the queue had a history, so they have no checkpoints.
+func TestWindowsAfterADamagedOldestOneCanBeRead(t *testing.T) {
+	f := newHistoryFixture(t)
+	f.configure(200, "orders", `"sinkHistoryDays":null`)
+	f.windows("0", "1", "1:0", "2")
+	f.configure(200, "orders", `"sinkHistoryDays":2`)
+	f.removeAll(2)
+	f.store.Delete(f.object(1))
+	f.store.Put(f.object(2), []byte("damaged"))
+
+	f.expectFetch(1, retriable)
+	f.expectOffset(0, earliestOffset, retriable)
+	f.expectOffset(0, f.endMillis(2), "2")
+	f.expectFetch(2, "2")
 }
 
 func TestNodeThatCannotReadTheBucketGivesARetriableError(t *testing.T) {
@@ -362,6 +383,9 @@ func TestNodeThatCannotReadTheBucketGivesARetriableError(t *testing.T) {
 	f.restart(f.settings...)
 	f.store.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"})
 	expectErrors()
+	if p := f.await(0, "history_unreadable [orders]").Problems[0]; strings.Contains(p.Advice, "--reset-offsets") {
+		t.Errorf("the advice for a bucket that refuses everything: %s", p.Advice)
+	}
 	f.store.ClearRules()
 	f.expectAll("0=0 1=1")
 }

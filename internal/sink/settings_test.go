@@ -80,7 +80,8 @@ func TestEverySetting(t *testing.T) {
 	known := map[string]bool{}
 	for _, s := range config.Settings() {
 		known[s.Env] = true
-		if s.Scope != config.Broker && len(cases[s.Env]) < 2 {
+		isForReaders := s.Env == "QUEEN_S3_HISTORY_CACHE_MB" // tested in internal/node
+		if s.Scope != config.Broker && !isForReaders && len(cases[s.Env]) < 2 {
 			t.Errorf("%s has no test case", s.Env)
 		}
 	}

@@ -33,6 +33,9 @@ type Options struct {
 	Last      int
 	Follow    bool // wait for new records until the context ends
 	History   bool // the queue has the option sinkHistoryDays, so the broker reads removed records from the lake
+
+	// AtStart, if not nil, is called for each partition that has lost its oldest records, and has none before From.
+	AtStart func(partition string, offset int64)
 }
 
 // Record is a stored record.
@@ -186,13 +189,22 @@ func (r *reader) seek(ctx context.Context, cursors []cursor, at *record.Micros, 
 			chunk[i].Timestamp = max(*at, 0).ISO()
 		}
 
-		var resp struct{ Entries []struct{ Offset *int64 } }
+		var resp struct {
+			Entries []struct {
+				Offset         *int64
+				LogStartOffset int64
+			}
+		}
 		request := map[string]any{"entries": chunk, "history": r.opts.History}
 		if err := r.broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/fetch/offsets", request, &resp); err != nil {
 			return err
 		}
 		for i, e := range resp.Entries[:min(len(chunk), len(resp.Entries))] {
 			move(&chunk[i], *cmp.Or(e.Offset, &chunk[i].end))
+			isAtStart := e.Offset != nil && *e.Offset == e.LogStartOffset && *e.Offset > 0
+			if isAtStart && at == r.opts.From && r.opts.AtStart != nil {
+				r.opts.AtStart(chunk[i].Partition, *e.Offset)
+			}
 		}
 	}
 	return nil
