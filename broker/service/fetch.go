@@ -505,8 +505,10 @@ func (c *Call) FindOffsets(searches []OffsetSearch) error {
 
 	c.searchHistory(histories, func(i int, h sinkapi.History) (err error) {
 		e := &searches[i]
-		if e.Low, err = h.Start(histories[i]); err != nil {
+		if e.Low, err = h.Start(histories[i]); errors.Is(err, sinkapi.ErrHistoryPending) {
 			return err
+		} else if err != nil { // the search may not need the oldest records
+			e.Low = unknownOffset
 		}
 		offset, ts, found, err := h.SeekTime(histories[i], e.From, nil)
 		if found {

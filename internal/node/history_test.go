@@ -356,6 +356,12 @@ func TestWindowsAfterADamagedOldestOneCanBeRead(t *testing.T) {
 	f.expectOffset(0, earliestOffset, retriable)
 	f.expectOffset(0, f.endMillis(2), "2")
 	f.expectFetch(2, "2")
+
+	search := `{"entries":[{"queue":"orders","partition":"0","timestamp":%d}],"history":true}`
+	got := f.call(200, "POST", "/api/v1/fetch/offsets", fmt.Sprintf(search, f.endMillis(2)))
+	if !strings.Contains(got, `"offset":2,`) {
+		t.Errorf("over HTTP: %s", got)
+	}
 }
 
 func TestNodeThatCannotReadTheBucketGivesARetriableError(t *testing.T) {
