@@ -62,7 +62,7 @@ func TestDevShowsAutomaticColumnsAndWhatTheyLack(t *testing.T) {
 	t.Parallel()
 	term := harness.NewTerminal(t)
 	term.StartDev("queen dev")
-	out := term.Run(`queen push orders '{"total":42,"tags":[],"by_user":{"user_471100":1}}' && queen sink flush
+	out := term.Run(`queen push orders '{"total":42,"tags":["a"],"by_user":{"user_471100":1}}' && queen sink flush
 		queen push orders '{"total":"n/a"}' && queen sink flush
 		queen queue columns list orders
 		queen queue columns add orders total:long --yes 2>&1`)
@@ -70,7 +70,7 @@ func TestDevShowsAutomaticColumnsAndWhatTheyLack(t *testing.T) {
 	for _, want := range []string{
 		"total double total 0", "total_string string total 0", "total is split over the columns total, total_string",
 		"For numbers, use `\"total\"`",
-		"tags is an array", "by_user have no room", "the automatic column total (double) will be removed",
+		"tags string tags 0", "by_user have no room", "the automatic column total (double) will be removed",
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output lacks %q:\n%s", want, out)
