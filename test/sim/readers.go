@@ -34,9 +34,12 @@ const (
 	readFromLake     = "history: records read from the lake"
 	readAfterDelete  = "history: records read from the lake after a delete"
 	readAfterRestore = "history: records read from the lake after a restore"
-	skippedLost      = "history: records skipped that the lake lacks"
 	skippedOldSeries = "history: records skipped from before the series"
 )
+
+// skippedLost is only counted, because whether a fixed seed reaches it depends on the order of goroutines.
+// TestGapsAreSkippedAndCounted in internal/node always does.
+const skippedLost = "history: records skipped that the lake lacks"
 
 // historyPatience is how long a node may take to serve a whole partition, once the faults have ended.
 const historyPatience = 2 * time.Minute

@@ -125,7 +125,7 @@ func situations() []string {
 		secondColumnAdded, latePut, lostResponse, takeover, concurrentDrop, snapshotExpired, snapshotKept,
 		mistakeOn(1, "before"), mistakeOn(1, "after"), mistakeOn(nodes, "before"), mistakeOn(nodes, "after"),
 		lakeMoved, queueRewound, queueDisabled, markerChecked, lossExplained, flushChecked, slowQueueFlushed,
-		slowLinkChecked, sickConnChecked, columnsFull, readFromLake, readAfterDelete, skippedLost, skippedOldSeries,
+		slowLinkChecked, sickConnChecked, columnsFull, readFromLake, readAfterDelete, skippedOldSeries,
 	}
 	for _, s := range compactionSteps {
 		situations = append(situations, crashAt(s))
