@@ -25,7 +25,7 @@ import (
 // The queues with a history. A story has only heldQueue.
 const (
 	heldQueue      = "history-held"
-	lossyQueue     = "history-lossy" // its hold ends after a minute, so a long outage loses records
+	lossyQueue     = "history-lossy" // loses records in a long outage
 	recreatedQueue = "history-recreated"
 )
 
@@ -35,11 +35,8 @@ const (
 	readAfterDelete  = "history: records read from the lake after a delete"
 	readAfterRestore = "history: records read from the lake after a restore"
 	skippedOldSeries = "history: records skipped from before the series"
+	skippedLost      = "history: records skipped that the lake lacks"
 )
-
-// skippedLost is only counted, because whether a fixed seed reaches it depends on the order of goroutines.
-// TestGapsAreSkippedAndCounted in internal/node always does.
-const skippedLost = "history: records skipped that the lake lacks"
 
 // historyPatience is how long a node may take to serve a whole partition, once the faults have ended.
 const historyPatience = 2 * time.Minute
@@ -49,8 +46,8 @@ const historyPatience = 2 * time.Minute
 func retentionWithHistory(queue string) retention {
 	r := retention{options: map[string]any{"retentionEnabled": true, "retentionBytes": 1}, lossless: true}
 	if queue == lossyQueue {
-		r = retentionByAge(1)
-		r.options["retentionSinkHoldMaxSeconds"] = 60
+		// This option ignores the hold. With a hold of a minute, few outages would last long enough.
+		r = retention{options: map[string]any{"maxWaitTimeSeconds": 10}}
 	}
 	r.options["sinkHistoryDays"] = 1
 	return r
