@@ -33,7 +33,6 @@ type EventTimeSearch struct {
 	Offset, Time int64
 
 	history *sinkapi.HistoryPartition // nil unless it is searched
-	logFrom int64                     // From, for the search in the log
 }
 
 // FindEventTimes completes the searches, from this node's applied state. The caller needs read-only
@@ -134,21 +133,6 @@ func (f *timeFinder) open(e *EventTimeSearch, cur *fetchCursor) error {
 	}
 
 	e.FetchResult = cur.result()
-	e.logFrom = e.From
-	if e.history != nil {
-		// A history is searched by the time at which records were stored. For a time that is within it, the log
-		// must continue with its first record, or a seek past a window would skip records that producers had
-		// stamped earlier.
-		e.logFrom = math.MinInt64
-		first := *cur
-		err := f.listNext(e, &first)
-		if err != nil {
-			return err
-		}
-		if len(first.appends) > 0 && int64(first.ts)/1000+1 < e.From {
-			e.logFrom = e.From
-		}
-	}
 	return f.listNext(e, cur)
 }
 
@@ -156,7 +140,7 @@ func (f *timeFinder) open(e *EventTimeSearch, cur *fetchCursor) error {
 func (f *timeFinder) listNext(e *EventTimeSearch, cur *fetchCursor) error {
 	cur.appends = cur.appends[:0]
 	for len(cur.appends) == 0 && cur.next < cur.high {
-		h, ok, err := cur.view.FirstReaching(cur.part, cur.ts, cur.next, e.logFrom, &f.indexReads)
+		h, ok, err := cur.view.FirstReaching(cur.part, cur.ts, cur.next, e.From, &f.indexReads)
 		switch {
 		case errors.Is(err, segment.ErrReadLimit):
 			return errSearchLimit(e)
@@ -212,7 +196,7 @@ func (f *timeFinder) examine(e *EventTimeSearch, body record.Body) error {
 		}
 
 		f.bytes -= int64(record.Weight(len(rec.TxID), 0, len(rec.Payload)))
-		if millis := eventtime.Of(rec.Payload, ts); millis >= e.logFrom {
+		if millis := eventtime.Of(rec.Payload, ts); millis >= e.From {
 			e.Found = true
 			e.Offset = rec.Offset
 			e.Time = millis

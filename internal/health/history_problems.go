@@ -2,8 +2,12 @@ package health
 
 import (
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
+	"queen/internal/history"
 	"queen/stages/record"
 )
 
@@ -26,17 +30,32 @@ func historyProblems(reports []nodeReport) problemSet {
 		for _, f := range r.History {
 			p := newProblem(CauseHistoryUnreadable, "Node %d cannot read the history of queue %.256q: %s.",
 				r.Node.ID, f.Queue, f.Reason)
-			if f.End != 0 {
-				// Kafka has milliseconds, and an earlier time would still be in the window.
-				after := f.End.Add(time.Millisecond - time.Microsecond).Time().UTC().Format("2006-01-02T15:04:05.000Z")
-				p.Advice += fmt.Sprintf(" If the object is gone for good, stop the group once none of its partitions "+
-					"moves any more, and skip the window's records with `kafka-consumer-groups.sh "+
-					"--bootstrap-server BROKER --group GROUP --topic %s --reset-offsets --to-datetime %s --execute`, "+
-					"or read on with `queen tail %[1]s --from %[2]s`.",
-					argument(f.Queue, "QUEUE"), after)
-			}
+			p.Advice += adviceToSkip(f)
 			problems.add(p, record.DefaultTenant, r.Node.ID, f.Queue)
 		}
 	}
 	return problems
+}
+
+// adviceToSkip gives offsets for Kafka, because its search by time goes by the producers' timestamps.
+func adviceToSkip(f history.Failure) string {
+	if f.End == 0 {
+		return ""
+	}
+
+	queue := argument(f.Queue, "QUEUE")
+	advice := fmt.Sprintf(" If the object is gone for good, `queen tail %s --from %s` reads on after its window.",
+		queue, f.End.Time().UTC().Format(time.RFC3339Nano))
+	if len(f.Next) == 0 {
+		return advice
+	}
+
+	var offsets []string
+	for _, partition := range slices.Sorted(maps.Keys(f.Next)) {
+		offsets = append(offsets, fmt.Sprintf("%d,%d", partition, f.Next[partition]))
+	}
+	return advice + fmt.Sprintf(" To let a Kafka group skip the window, stop the group once none of its partitions "+
+		"moves any more, and run `printf '%s,%%s\\n' %s >skip.csv && kafka-consumer-groups.sh "+
+		"--bootstrap-server BROKER --group GROUP --reset-offsets --from-file skip.csv --execute`.",
+		queue, strings.Join(offsets, " "))
 }

@@ -69,7 +69,8 @@ type entry struct {
 	key
 	name string // of the queue
 	value
-	err error // of the last load; stays while the load is repeated
+	err  error           // of the last load; stays while the load is repeated
+	next map[int32]int64 // for Failure.Next
 
 	isLoading    bool
 	isWanted     bool      // a reader has asked for it, as opposed to a read-ahead

@@ -21,7 +21,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -199,6 +198,9 @@ func (h *History) seekCached(r *sinkapi.HistoryRead) (*table, error) {
 
 	found, t, err := h.seek(&r.HistoryPartition, k, ifCached)
 	r.Window = found.window
+	if isDamage(err) && r.Start >= 0 { // without a start, Kafka's tools cannot move a group
+		h.noteWayPast(&r.HistoryPartition, r.Window)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -258,8 +260,6 @@ func (h *History) Read(r *sinkapi.HistoryRead, visit func(record.Record, record.
 	return nil
 }
 
-const millisecond record.Micros = 1000
-
 // SeekTime implements sinkapi.History.
 func (h *History) SeekTime(
 	p *sinkapi.HistoryPartition, at record.Micros, timeOf func(payload []byte, ts record.Micros) record.Micros,
@@ -290,22 +290,9 @@ func (h *History) SeekTime(
 		return false
 	}
 
-	// The status advises a search for the end of an unreadable window, rounded up to a millisecond. That must
-	// skip no record of the next window, whatever its time.
-	isAtWindowStart := false
-	if timeOf != nil && k > first.window {
-		end, err := h.end(p.HistoryQueue, k-1)
-		if err != nil {
-			return 0, 0, false, err
-		}
-		isAtWindowStart = at-end < millisecond
-	}
-
 	// Once the search has gone on to the later windows, this one need not stay in the cache.
 	later := seekKey{partition: p.ID, window: k + 1, at: at, hasTimeOf: timeOf != nil}
-	if isAtWindowStart {
-		later.window = k
-	} else if _, hasGoneOn := h.seeks.get(later); !hasGoneOn {
+	if _, hasGoneOn := h.seeks.get(later); !hasGoneOn {
 		v, err := h.window(p.HistoryQueue, k, now)
 		if err != nil {
 			return 0, 0, false, err
@@ -323,35 +310,6 @@ func (h *History) SeekTime(
 	s := findOffset(t, p, next.offset)
 	found = search(s, record.Beginning)
 	return offset, time, found, pendingIfEvicted(s.err)
-}
-
-// Failure describes an object that a consumer waits for, but that this node cannot read.
-type Failure struct {
-	Queue  string
-	Reason string // names the object
-	// End is the time at which the object's window ends. It is 0 unless skipping that window would help.
-	End record.Micros
-}
-
-// Failures returns one failure for each queue that has any, sorted by queue.
-func (h *History) Failures() (failures []Failure) {
-	c := h.cache
-	c.mu.Lock()
-	for _, e := range c.entries {
-		if e.err != nil && e.isWanted && h.opts.Now().Sub(e.used) < abandonTime {
-			f := Failure{Queue: e.name, Reason: fmt.Sprintf("%.1500s", e.err)}
-			if e.kind == windowKind && isDamage(e.err) {
-				f.End = e.time
-			}
-			failures = append(failures, f)
-		}
-	}
-	c.mu.Unlock()
-
-	slices.SortFunc(failures, func(a, b Failure) int {
-		return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(b.End, a.End), cmp.Compare(a.Reason, b.Reason))
-	})
-	return slices.CompactFunc(failures, func(a, b Failure) bool { return a.Queue == b.Queue })
 }
 
 // Stats are the numbers of a History.

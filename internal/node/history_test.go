@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"queen/internal/health"
 	"queen/internal/history"
 	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
@@ -139,12 +140,28 @@ func (f *historyFixture) object(k int) string {
 	return keys[slices.IndexFunc(keys, func(key string) bool { return strings.Contains(key, name) })]
 }
 
-// endMillis returns the end of window k, rounded up as in the advice of the status.
-func (f *historyFixture) endMillis(k uint64) int64 {
-	data, _ := f.store.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", k))
-	var manifest struct{ TEnd int64 }
-	must(f.t, json.Unmarshal(data, &manifest))
-	return (manifest.TEnd + 999) / 1000
+// expectAdvice waits until the status advises these pairs of a partition and an offset.
+func (f *historyFixture) expectAdvice(offsets string) health.Problem {
+	f.t.Helper()
+	var p health.Problem
+	waitUntil(f.t, "the status advises "+offsets, func() bool {
+		f.client().fetch("orders", 1) // consumers keep asking
+		p = f.await(0, "history_unreadable [orders]").Problems[0]
+		return strings.Contains(p.Advice, `'orders,%s\n' `+offsets+" >")
+	})
+	return p
+}
+
+// expectTailFrom checks the offset at which the advised `queen tail` begins in partition 0.
+func (f *historyFixture) expectTailFrom(p health.Problem, offset int) {
+	f.t.Helper()
+	_, from, _ := strings.Cut(p.Advice, "--from ")
+	from, _, _ = strings.Cut(from, "`")
+	search := fmt.Sprintf(`{"entries":[{"queue":"orders","partition":"0","timestamp":%q}],"history":true}`, from)
+	got := f.call(200, "POST", "/api/v1/fetch/offsets", search)
+	if !strings.Contains(got, fmt.Sprintf(`"offset":%d,`, offset)) {
+		f.t.Errorf("from %s: %s", from, got)
+	}
 }
 
 // downloads returns how many data objects were requested during do.
@@ -312,13 +329,11 @@ func TestDamagedOrMissingObjectIsRetriedAndNamed(t *testing.T) {
 			f.expectOffset(0, earliestOffset, "0")
 			f.expectFetch(0, "0")
 			f.expectFetch(1, retriable)
-			p := f.await(0, "history_unreadable [orders]").Problems[0]
-			_, advised, _ := strings.Cut(p.Advice, "--to-datetime ")
-			after, err := time.Parse(time.RFC3339, strings.Fields(advised)[0])
-			if !strings.Contains(p.Detail, key) || err != nil {
-				t.Fatalf("the status says: %s %s", p.Detail, p.Advice)
+			p := f.expectAdvice("0,2")
+			if !strings.Contains(p.Detail, key) {
+				t.Errorf("the status says: %s", p.Detail)
 			}
-			f.expectOffset(0, after.UnixMilli(), "2")
+			f.expectTailFrom(p, 2)
 			f.expectFetch(2, "2")
 
 			for key, content := range saved {
@@ -330,16 +345,58 @@ func TestDamagedOrMissingObjectIsRetriedAndNamed(t *testing.T) {
 	}
 }
 
-// The advice for an unreadable window is such a search. The log's record has a producer's time of long before.
-func TestSearchForTheEndOfAWindowSkipsNoLaterRecord(t *testing.T) {
-	f := newHistoryFixture(t)
-	f.windows("0", "1:0")
-	f.removeAll(2)
-	produceRecords(t, newKafkaClient(t, f.node), "orders", &kgo.Record{Timestamp: time.Unix(1, 0)})
+// Partition 2 does not wait, so it must not be moved.
+func TestAdviceSkipsOnlyWhatCannotBeRead(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		hasCheckpoints bool
+		damaged        []int
+		want           string
+	}{
+		"with checkpoints":               {hasCheckpoints: true, damaged: []int{2}, want: "0,2 1,2"},
+		"without checkpoints":            {damaged: []int{2}, want: "0,2 1,2"},
+		"a later window is damaged too":  {hasCheckpoints: true, damaged: []int{2, 4}, want: "0,2 1,2"},
+		"two windows without checkpoint": {damaged: []int{2, 3}, want: "0,3 1,2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newHistoryFixture(t)
+			if !c.hasCheckpoints {
+				f.configure(200, "orders", `"sinkHistoryDays":null`)
+			}
+			f.windows("0", "1 1:0 1:1 2:0", "2", "3", "4")
+			f.configure(200, "orders", `"sinkHistoryDays":2`)
+			f.removeAll(2)
+			for _, k := range c.damaged {
+				f.store.Delete(f.object(k))
+			}
 
-	for k := range uint64(2) {
-		f.expectOffset(0, f.endMillis(k+1), "1")
+			if slices.Contains(c.damaged, 4) {
+				f.expectFetch(3, retriable)
+			}
+			f.expectFetch(1, retriable)
+			waitUntil(t, "partition 1 has its offset", func() bool {
+				f.client().roundTrip(fetchRequest("orders", 1, 0, 100*time.Millisecond))
+				return strings.Contains(f.await(0, "history_unreadable [orders]").Problems[0].Advice, " 1,")
+			})
+			f.expectAdvice(c.want)
+		})
 	}
+}
+
+func TestAdviceSkipsNothingThatTheLogHas(t *testing.T) {
+	f := newHistoryFixture(t)
+	f.configure(200, "orders", `"sinkEnabled":false`)
+	f.send("0", "1")
+	f.send("2")
+	f.send("3")
+	f.configure(200, "orders", `"sinkEnabled":true`)
+	f.awaitComplete("orders")
+	f.store.Put(f.object(1), []byte("damaged"))
+	f.configure(200, "orders", `"retentionEnabled":true,"retentionBytes":1`) // the newest push stays
+	waitUntil(t, "retention has removed a part", func() bool { return f.fetchOverHTTP(0, false).LogStartOffset == 3 })
+
+	f.expectFetch(1, retriable)
+	f.expectAdvice("0,3")
 }
 
 // The windows are from before the queue had a history, so they have no checkpoints.
@@ -354,14 +411,13 @@ func TestWindowsAfterADamagedOldestOneCanBeRead(t *testing.T) {
 
 	f.expectFetch(1, retriable)
 	f.expectOffset(0, earliestOffset, retriable)
-	f.expectOffset(0, f.endMillis(2), "2")
 	f.expectFetch(2, "2")
+	f.expectTailFrom(f.await(0, "history_unreadable [orders]").Problems[0], 2)
 
-	search := `{"entries":[{"queue":"orders","partition":"0","timestamp":%d}],"history":true}`
-	got := f.call(200, "POST", "/api/v1/fetch/offsets", fmt.Sprintf(search, f.endMillis(2)))
-	if !strings.Contains(got, `"offset":2,`) {
-		t.Errorf("over HTTP: %s", got)
-	}
+	// docs/reference/status.md advises this.
+	f.store.Delete(f.object(2))
+	waitUntil(t, "the start has moved", func() bool { return f.client().fetch("orders", 1) == outOfRange })
+	f.expectAll("2=2")
 }
 
 func TestNodeThatCannotReadTheBucketGivesARetriableError(t *testing.T) {

@@ -207,11 +207,16 @@ func TestAdviceForADeletedObjectSkipsOnlyItsRecords(t *testing.T) {
 	read(records[:from], func() {
 		harness.Eventually(t, time.Minute, func() (bool, string) {
 			_, status := harness.RunCommand(t, "status", "--json", "--broker", b.URL)
-			advice = regexp.MustCompile("`kafka-consumer-groups.sh ([^`]+)`").FindStringSubmatch(status)
+			advice = regexp.MustCompile("`(printf [^`]+)`").FindStringSubmatch(status)
 			return advice != nil && strings.Contains(status, filepath.Base(object[0])), status
 		})
 	})
-	args := strings.Fields(strings.NewReplacer("BROKER", addr, "GROUP", java.name).Replace(advice[1]))
-	t.Log(args, consumerGroups.run(t, nil, args...))
+
+	var command string
+	check(t, json.Unmarshal([]byte(`"`+advice[1]+`"`), &command))
+	g := &guide{dir: t.TempDir()}
+	g.install(t, consumerGroups.name+".sh", consumerGroups)
+	command = strings.NewReplacer("BROKER", addr, "GROUP", java.name).Replace(command)
+	t.Log(command, g.shell().run(t, nil, "cd "+g.dir+"; "+command))
 	read(records[to:], func() {})
 }
