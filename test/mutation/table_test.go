@@ -16,6 +16,9 @@ const consumers = "consumers"
 // to some k.
 const tables = "tables"
 
+// history stands for the rule that a consumer never gets a wrong record from the lake.
+const history = "history"
+
 // health stands for the rule that the status is Healthy only while the lakes are complete.
 const health = "health"
 
