@@ -30,7 +30,10 @@ func historyProblems(reports []nodeReport) problemSet {
 		for _, f := range r.History {
 			p := newProblem(CauseHistoryUnreadable, "Node %d cannot read the history of queue %.256q: %s.",
 				r.Node.ID, f.Queue, f.Reason)
-			p.Advice += adviceToSkip(f)
+			if f.End != 0 {
+				p.Advice += adviceToSkip(f)
+				p.subject = p.Detail
+			}
 			problems.add(p, record.DefaultTenant, r.Node.ID, f.Queue)
 		}
 	}
@@ -39,23 +42,20 @@ func historyProblems(reports []nodeReport) problemSet {
 
 // adviceToSkip gives offsets for Kafka, because its search by time goes by the producers' timestamps.
 func adviceToSkip(f history.Failure) string {
-	if f.End == 0 {
-		return ""
-	}
-
 	queue := argument(f.Queue, "QUEUE")
 	advice := fmt.Sprintf(" If the object is gone for good, `queen tail %s --from %s` reads on after its window.",
 		queue, f.End.Time().UTC().Format(time.RFC3339Nano))
-	if len(f.Next) == 0 {
+	if len(f.Skips) == 0 {
 		return advice
 	}
 
 	var offsets []string
-	for _, partition := range slices.Sorted(maps.Keys(f.Next)) {
-		offsets = append(offsets, fmt.Sprintf("%d,%d", partition, f.Next[partition]))
+	partitions := slices.Sorted(maps.Keys(f.Skips))
+	for _, partition := range partitions {
+		offsets = append(offsets, fmt.Sprintf("%d,%d", partition, f.Skips[partition].To))
 	}
-	return advice + fmt.Sprintf(" To let a Kafka group skip the window, stop the group once none of its partitions "+
-		"moves any more, and run `printf '%s,%%s\\n' %s >skip.csv && kafka-consumer-groups.sh "+
-		"--bootstrap-server BROKER --group GROUP --reset-offsets --from-file skip.csv --execute`.",
-		queue, strings.Join(offsets, " "))
+	return advice + fmt.Sprintf(" A Kafka group that waits at offset %d of partition %d can skip the object. Stop "+
+		"the group once none of its partitions moves any more, and run `printf '%s,%%s\\n' %s >skip.csv && "+
+		"kafka-consumer-groups.sh --bootstrap-server BROKER --group GROUP --reset-offsets --from-file skip.csv "+
+		"--execute`.", f.Skips[partitions[0]].From, partitions[0], queue, strings.Join(offsets, " "))
 }

@@ -338,18 +338,18 @@ func diagnose(tenant string, err error) *Problem {
 	return p
 }
 
-// problemSet merges problems that have the same cause, tenant and sink. The first problem added
+// problemSet merges problems that have the same cause, tenant, sink and subject. The first one added
 // provides the text.
 type problemSet map[problemKey]*Problem
 
 type problemKey struct {
-	cause        Cause
-	tenant, sink string
+	cause                 Cause
+	tenant, sink, subject string
 }
 
 // add adds a problem that affects a node, a queue, or both. Pass 0 for no node and "" for no queue.
 func (s problemSet) add(p *Problem, tenant string, node int, queue string) {
-	key := problemKey{cause: p.Cause, tenant: tenant, sink: p.Sink}
+	key := problemKey{cause: p.Cause, tenant: tenant, sink: p.Sink, subject: p.subject}
 	merged := s[key]
 	if merged == nil {
 		merged = new(*p)

@@ -313,7 +313,8 @@ func (s *Snapshot) addProblems(problems problemSet) {
 	}
 	slices.SortStableFunc(s.Problems, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Severity, b.Severity), // "error" comes before "warning"
-			a.Cause.rank()-b.Cause.rank(), cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Sink, b.Sink))
+			a.Cause.rank()-b.Cause.rank(), cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Sink, b.Sink),
+			cmp.Compare(a.subject, b.subject))
 	})
 }
 

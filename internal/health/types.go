@@ -28,6 +28,8 @@ type Problem struct {
 	// Through is the value for sinkadmin.AcknowledgeRequest that acknowledges a problem's losses.
 	Through string `json:"through,omitempty"`
 
+	// subject keeps problems apart that each need their own advice (see problemSet).
+	subject string
 	// adminDetail and adminAdvice, if set, are the texts for administrators, who may see addresses.
 	adminDetail, adminAdvice string
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"sort"
 	"time"
 
@@ -50,23 +51,42 @@ func (h *History) readManifest(ctx context.Context, queue string, k uint64) (lak
 	return lake.ReadManifest(ctx, h.store, h.prefix, upload.ManifestKey(h.prefix, record.DefaultTenant, queue, k))
 }
 
-// window returns the records of window k. With an error, the result may have the time at which the window ends.
-func (h *History) window(q sinkapi.HistoryQueue, k uint64, when need) (value, error) {
-	load := func(ctx context.Context, reserve func(int64) error) (value, error) {
-		v, err := h.unpackWindow(ctx, q.Queue, k, reserve)
-		if s3client.IsNotFound(err) { // it may have expired since the start of the history was found
-			h.cache.removeIf(func(e *entry) bool { return e.queue == q.QueueID && e.kind == oldestKind })
-		}
+// window returns a table with a partition's records in window k. With an error, the result may have the time at
+// which the window ends.
+func (h *History) window(p *sinkapi.HistoryPartition, k uint64, when need) (value, error) {
+	get := func(part key) (value, error) {
+		queue := p.Queue
+		return h.cache.get(queue, part, when, func(ctx context.Context, reserve func(int64) error) (value, error) {
+			v, err := h.unpackWindow(ctx, queue, part, reserve)
+			if s3client.IsNotFound(err) { // it may have expired since the start of the history was found
+				h.cache.removeIf(func(e *entry) bool { return e.queue == part.queue && e.kind == oldestKind })
+			}
+			return v, err
+		})
+	}
+
+	part := key{queue: p.QueueID, kind: windowKind, k: k}
+	v, err := get(part)
+	if err != nil || v.table != nil {
 		return v, err
 	}
-	return h.cache.get(q.Queue, key{queue: q.QueueID, kind: windowKind, k: k}, when, load)
+	part.partition = p.Name
+	return get(part)
 }
 
-func (h *History) unpackWindow(ctx context.Context, queue string, k uint64, reserve func(int64) error) (value, error) {
+// unpackWindow returns neither a table nor an error if the partitions must be read one by one: each has an
+// object of its own, and one of those objects cannot be read.
+func (h *History) unpackWindow(ctx context.Context, queue string, part key, reserve func(int64) error) (value, error) {
+	k := part.k
 	m, err := h.readManifest(ctx, queue, k)
 	if err != nil {
 		end, _ := h.readEnd(ctx, queue, k) // only for the advice
 		return value{time: end}, err
+	}
+
+	if part.partition != "" {
+		isOther := func(o lake.DataObject) bool { return o.Partition != nil && *o.Partition != part.partition }
+		m.Objects = slices.DeleteFunc(m.Objects, isOther)
 	}
 
 	var spooled int64 // one object at a time is copied to the disk, and checked before it is unpacked
@@ -82,6 +102,9 @@ func (h *History) unpackWindow(ctx context.Context, queue string, k uint64, rese
 		return w.add(r.Partition, r.Offset, r.TS, r.TxID, r.Payload)
 	})
 	t, err := w.finish(cmp.Or(err, reserve(-spooled)))
+	if isDamage(err) && part.partition == "" && len(m.Objects) > 0 && m.Objects[0].Partition != nil {
+		return value{}, nil
+	}
 	return value{table: t, time: m.End}, err
 }
 

@@ -48,6 +48,8 @@ type key struct {
 	kind  kind
 	k     uint64
 	since record.Micros // only for oldestKind
+	// partition limits a windowKind to the object of one partition; see unpackWindow.
+	partition string
 }
 
 // share names the loads of one kind for one queue. They may take half of what the other shares leave of
@@ -69,8 +71,8 @@ type entry struct {
 	key
 	name string // of the queue
 	value
-	err  error           // of the last load; stays while the load is repeated
-	next map[int32]int64 // for Failure.Next
+	err   error          // of the last load; stays while the load is repeated
+	skips map[int32]Skip // for Failure.Skips
 
 	isLoading    bool
 	isWanted     bool      // a reader has asked for it, as opposed to a read-ahead
@@ -214,16 +216,17 @@ func (c *cache) finish(e *entry, v value, err error) {
 		delete(c.shares, e.share())
 	}
 
+	if v.table == nil {
+		c.held -= e.held
+		e.held = 0
+	}
+
 	switch {
 	case errors.Is(err, errAbandoned) || c.ctx.Err() != nil:
 		c.remove(e)
-	case err != nil:
-		c.held -= e.held
-		e.held = 0
-		if isNew {
-			c.opts.Log.Warn().Str("queue", e.name).Err(err).Msg("cannot read the history from the bucket, retrying")
-		}
-	default:
+	case isNew:
+		c.opts.Log.Warn().Str("queue", e.name).Err(err).Msg("cannot read the history from the bucket, retrying")
+	case err == nil:
 		e.used = e.loaded
 	}
 

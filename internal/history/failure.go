@@ -11,18 +11,24 @@ import (
 	"queen/stages/sinkapi"
 )
 
+// maxFailures limits the problems that one node adds to the status.
+const maxFailures = 20
+
 // Failure describes an object that a consumer waits for, but that this node cannot read.
 type Failure struct {
 	Queue  string
 	Reason string // names the object
 	// End is the time at which the object's window ends. It is 0 unless skipping that window would help.
 	End record.Micros
-	// Next has the first offset after the window, for each of Kafka's partitions in which a consumer has waited.
-	Next map[int32]int64
+	// Skips has an entry for each of Kafka's partitions in which a consumer has waited for the object.
+	Skips map[int32]Skip
 }
 
-// Failures returns one failure for each queue that has any, sorted by queue. Of several unreadable windows, it
-// is the oldest, because a group that skipped a later one would also skip the records between them.
+// Skip leads from the offset at which a consumer waits to the first offset after the window.
+type Skip struct{ From, To int64 }
+
+// Failures returns the failures, sorted by queue and window. Of those that skipping would not help, it returns
+// one for each queue.
 func (h *History) Failures() (failures []Failure) {
 	c := h.cache
 	c.mu.Lock()
@@ -31,7 +37,7 @@ func (h *History) Failures() (failures []Failure) {
 			f := Failure{Queue: e.name, Reason: fmt.Sprintf("%.1500s", e.err)}
 			if e.kind == windowKind && isDamage(e.err) {
 				f.End = e.time
-				f.Next = maps.Clone(e.next)
+				f.Skips = maps.Clone(e.skips)
 			}
 			failures = append(failures, f)
 		}
@@ -39,20 +45,20 @@ func (h *History) Failures() (failures []Failure) {
 	c.mu.Unlock()
 
 	slices.SortFunc(failures, func(a, b Failure) int {
-		byWindow := cmp.Compare(cmp.Or(a.End, never), cmp.Or(b.End, never))
-		return cmp.Or(cmp.Compare(a.Queue, b.Queue), byWindow, cmp.Compare(a.Reason, b.Reason))
+		return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.End, b.End), cmp.Compare(a.Reason, b.Reason))
 	})
-	return slices.CompactFunc(failures, func(a, b Failure) bool { return a.Queue == b.Queue })
+	failures = slices.CompactFunc(failures, func(a, b Failure) bool { return a.Queue == b.Queue && a.End+b.End == 0 })
+	return failures[:min(len(failures), maxFailures)]
 }
 
-// noteWayPast finds Failure.Next for a partition that waits for window k. If that needs a download, the
+// noteSkip finds the Skip of a read that waits for an unreadable window. If that needs a download, the
 // consumer's next attempt continues.
-func (h *History) noteWayPast(p *sinkapi.HistoryPartition, k uint64) {
-	number, isVisible := kafkastore.PartitionNumber(p.Name)
+func (h *History) noteSkip(r *sinkapi.HistoryRead) {
+	number, isVisible := kafkastore.PartitionNumber(r.Name)
 	if !isVisible {
 		return
 	}
-	offset, err := h.offsetAfter(p, k)
+	offset, err := h.offsetAfter(&r.HistoryPartition, r.Window)
 	if err != nil {
 		return
 	}
@@ -60,11 +66,14 @@ func (h *History) noteWayPast(p *sinkapi.HistoryPartition, k uint64) {
 	c := h.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e := c.entries[key{queue: p.QueueID, kind: windowKind, k: k}]; e != nil {
-		if e.next == nil {
-			e.next = map[int32]int64{}
+	whole := key{queue: r.QueueID, kind: windowKind, k: r.Window}
+	part := whole
+	part.partition = r.Name
+	if e := cmp.Or(c.entries[part], c.entries[whole]); e != nil {
+		if e.skips == nil {
+			e.skips = map[int32]Skip{}
 		}
-		e.next[number] = min(offset, p.LogStart) // the log may still have a part of the window
+		e.skips[number] = Skip{From: r.Offset, To: min(offset, r.LogStart)} // the log may have a part of the window
 	}
 }
 

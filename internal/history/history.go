@@ -169,10 +169,10 @@ func (h *History) Seek(reads []*sinkapi.HistoryRead) {
 		case errors.Is(r.Err, errNotCached):
 			r.Err = sinkapi.ErrHistoryPending
 			if isAhead := served > 0 && r.Window > served+1 && r.Window <= served+maxLead; !isAhead {
-				_, _ = h.window(r.HistoryQueue, r.Window, now) // the next Seek gets the result
+				_, _ = h.window(&r.HistoryPartition, r.Window, now) // the next Seek gets the result
 			}
 		case tables[i] != nil && r.Window == served && served < r.Last && 3*tables[i].size <= h.opts.CacheBytes:
-			_, _ = h.window(r.HistoryQueue, served+1, soon)
+			_, _ = h.window(&r.HistoryPartition, served+1, soon)
 		}
 	}
 }
@@ -199,7 +199,7 @@ func (h *History) seekCached(r *sinkapi.HistoryRead) (*table, error) {
 	found, t, err := h.seek(&r.HistoryPartition, k, ifCached)
 	r.Window = found.window
 	if isDamage(err) && r.Start >= 0 { // without a start, Kafka's tools cannot move a group
-		h.noteWayPast(&r.HistoryPartition, r.Window)
+		h.noteSkip(r)
 	}
 	if err != nil {
 		return nil, err
@@ -222,7 +222,7 @@ func (h *History) seekCached(r *sinkapi.HistoryRead) (*table, error) {
 
 // Read implements sinkapi.History.
 func (h *History) Read(r *sinkapi.HistoryRead, visit func(record.Record, record.Micros) error) error {
-	v, err := h.window(r.HistoryQueue, r.Window, ifCached)
+	v, err := h.window(&r.HistoryPartition, r.Window, ifCached)
 	if err != nil {
 		return nil // the next Seek loads the window again
 	}
@@ -293,7 +293,7 @@ func (h *History) SeekTime(
 	// Once the search has gone on to the later windows, this one need not stay in the cache.
 	later := seekKey{partition: p.ID, window: k + 1, at: at, hasTimeOf: timeOf != nil}
 	if _, hasGoneOn := h.seeks.get(later); !hasGoneOn {
-		v, err := h.window(p.HistoryQueue, k, now)
+		v, err := h.window(p, k, now)
 		if err != nil {
 			return 0, 0, false, err
 		}

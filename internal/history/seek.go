@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"os"
+	"slices"
 
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -53,7 +54,7 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 			return found, nil, nil
 		}
 
-		v, err := h.window(p.HistoryQueue, at.window, ifCached)
+		v, err := h.window(p, at.window, ifCached)
 		if err == nil {
 			s := findOffset(v.table, p, at.offset)
 			switch isFound := s.scan(); {
@@ -82,7 +83,7 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 		case err == nil:
 			at.window++
 		case errors.Is(err, errNotCached) && when == now:
-			_, _ = h.window(p.HistoryQueue, at.window, now)
+			_, _ = h.window(p, at.window, now)
 			return at, nil, sinkapi.ErrHistoryPending
 		case known || at.offset == 0 || !isDamage(err):
 			return at, nil, err
@@ -98,14 +99,16 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 
 // isDamage reports whether an error of a search means that a certain window cannot be read.
 func isDamage(err error) bool {
-	return err != nil && !isOutage(err) && !errors.Is(err, errNotCached) && !errors.Is(err, sinkapi.ErrHistoryPending)
+	isOfCache := func(target error) bool { return errors.Is(err, target) }
+	ofCache := []error{sinkapi.ErrHistoryPending, errNotCached, errAbandoned, errDiskLow}
+	return err != nil && !isOutage(err) && !slices.ContainsFunc(ofCache, isOfCache)
 }
 
 // windowAfterDamage lets a search pass a window that cannot be read and has no checkpoint. It returns the next
 // window with a record of the partition, or 0 if the search needs an earlier record than that.
 func (h *History) windowAfterDamage(p *sinkapi.HistoryPartition, at progress) (uint64, error) {
 	for k := at.window + 1; k <= min(p.Last, at.window+uint64(h.opts.CheckpointEvery)); k++ {
-		v, err := h.window(p.HistoryQueue, k, now)
+		v, err := h.window(p, k, now)
 		if isDamage(err) {
 			continue
 		} else if err != nil {

@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"queen/broker/api"
+	"queen/internal/console"
 	"queen/internal/health"
 	"queen/internal/history"
 	"queen/internal/sinkadmin"
@@ -140,14 +142,21 @@ func (f *historyFixture) object(k int) string {
 	return keys[slices.IndexFunc(keys, func(key string) bool { return strings.Contains(key, name) })]
 }
 
-// expectAdvice waits until the status advises these pairs of a partition and an offset.
-func (f *historyFixture) expectAdvice(offsets string) health.Problem {
+// expectAdvice fetches at some offsets, one for each partition from 0 on, until the status advises skipping to
+// the given pairs of a partition and an offset.
+func (f *historyFixture) expectAdvice(want string, offsets ...int64) (p health.Problem) {
 	f.t.Helper()
-	var p health.Problem
-	waitUntil(f.t, "the status advises "+offsets, func() bool {
-		f.client().fetch("orders", 1) // consumers keep asking
-		p = f.await(0, "history_unreadable [orders]").Problems[0]
-		return strings.Contains(p.Advice, `'orders,%s\n' `+offsets+" >")
+	c := f.client()
+	waitUntil(f.t, "the status advises "+want, func() bool {
+		for partition, offset := range offsets {
+			c.roundTrip(fetchRequest("orders", int32(partition), offset, 50*time.Millisecond))
+		}
+		var overview console.Overview
+		must(f.t, json.Unmarshal([]byte(f.call(200, "GET", api.ConsolePath+"overview", "")), &overview))
+		return slices.ContainsFunc(overview.Problems, func(found health.Problem) bool {
+			p = found
+			return strings.Contains(p.Advice, `'orders,%s\n' `+want+" >")
+		})
 	})
 	return p
 }
@@ -329,7 +338,7 @@ func TestDamagedOrMissingObjectIsRetriedAndNamed(t *testing.T) {
 			f.expectOffset(0, earliestOffset, "0")
 			f.expectFetch(0, "0")
 			f.expectFetch(1, retriable)
-			p := f.expectAdvice("0,2")
+			p := f.expectAdvice("0,2", 1)
 			if !strings.Contains(p.Detail, key) {
 				t.Errorf("the status says: %s", p.Detail)
 			}
@@ -370,15 +379,11 @@ func TestAdviceSkipsOnlyWhatCannotBeRead(t *testing.T) {
 				f.store.Delete(f.object(k))
 			}
 
+			f.expectAdvice(c.want, 1, 0)
 			if slices.Contains(c.damaged, 4) {
-				f.expectFetch(3, retriable)
+				f.expectAdvice("0,4", 3)
+				f.expectAdvice(c.want)
 			}
-			f.expectFetch(1, retriable)
-			waitUntil(t, "partition 1 has its offset", func() bool {
-				f.client().roundTrip(fetchRequest("orders", 1, 0, 100*time.Millisecond))
-				return strings.Contains(f.await(0, "history_unreadable [orders]").Problems[0].Advice, " 1,")
-			})
-			f.expectAdvice(c.want)
 		})
 	}
 }
@@ -395,8 +400,19 @@ func TestAdviceSkipsNothingThatTheLogHas(t *testing.T) {
 	f.configure(200, "orders", `"retentionEnabled":true,"retentionBytes":1`) // the newest push stays
 	waitUntil(t, "retention has removed a part", func() bool { return f.fetchOverHTTP(0, false).LogStartOffset == 3 })
 
-	f.expectFetch(1, retriable)
-	f.expectAdvice("0,3")
+	f.expectAdvice("0,3", 1)
+}
+
+func TestUnreadableObjectOfOnePartitionStopsNoOther(t *testing.T) {
+	f := newHistoryFixture(t, "QUEEN_S3_LAYOUT=per-partition")
+	f.windows("0 1:0", "1 1:1", "2 1:2")
+	f.removeAll(2)
+	f.store.Delete(f.object(2)) // that of partition 0
+
+	f.expectAdvice("0,2", 1, 1)
+	c := f.client()
+	c.expect("partition 1", fetchOutcome(c.roundTrip(fetchRequest("orders", 1, 1, time.Minute))), "1")
+	f.expectFetch(2, "2")
 }
 
 // The windows are from before the queue had a history, so they have no checkpoints.
