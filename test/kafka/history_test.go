@@ -216,7 +216,7 @@ func TestAdviceForADeletedObjectSkipsOnlyItsRecords(t *testing.T) {
 	check(t, json.Unmarshal([]byte(`"`+advice[1]+`"`), &command))
 	g := &guide{dir: t.TempDir()}
 	g.install(t, consumerGroups.name+".sh", consumerGroups)
-	command = strings.NewReplacer("BROKER", addr, "GROUP", java.name).Replace(command)
-	t.Log(command, g.shell().run(t, nil, "cd "+g.dir+"; "+command))
+	command = strings.NewReplacer("BROKER", addr, "GROUP", java.name, "skip.csv", g.dir+"/skip.csv").Replace(command)
+	t.Log(command, g.shell().run(t, nil, command))
 	read(records[to:], func() {})
 }
