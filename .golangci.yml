@@ -316,7 +316,10 @@ linters:
           list-mode: lax
           files:
             - "$all"
+            - "!${base-path}/encode/batches/**"
             - "!${base-path}/encode/parquet/**"
+            - "!${base-path}/examples/csv/**"
+            - "!${base-path}/test/compat/**"
             - "!${base-path}/internal/lake/parquetfile/**"
             - "!${base-path}/internal/base/pagecodec/**"
           deny:

@@ -88,7 +88,7 @@ var golden = map[string]string{
 
 const jsonlEncoder = "jsonl/1 klauspost/compress v1.20.4 "
 
-const parquetEncoder = "parquet/4 groups 8388608 weight, pages 20000 rows 1048576 bytes, " +
+const parquetEncoder = "parquet/5 groups 8388608 weight, pages 20000 rows 1048576 bytes, " +
 	"arrow-go v18.8.0, klauspost/compress v1.20.4 "
 
 // The output has the hash in golden, for any number of workers and cores.

@@ -12,10 +12,12 @@
 package extract
 
 import (
-	"errors"
+	"bytes"
 	"math"
+	"slices"
 	"strconv"
 
+	"queen/encode/shape"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -33,8 +35,9 @@ const (
 
 // Value is the value of one column in one payload. Text and Bits are valid if State is Present.
 type Value struct {
-	State State
-	Text  []byte // of a string column; may be a slice of the payload
+	Column int // the index in the Extractor's columns
+	State  State
+	Text   []byte // of a string column; may be a slice of the payload
 	// Bits holds a long, the IEEE 754 bits of a double, 0 or 1 for a boolean, or the microseconds
 	// since the epoch of a timestamp.
 	Bits uint64
@@ -43,30 +46,27 @@ type Value struct {
 // Extractor finds all columns in one pass over a payload, and stops as soon as every path is
 // decided. An Extractor is not safe for concurrent use.
 type Extractor struct {
-	columns   []sinkapi.LakeColumn
-	envelope  node // the paths in a Kafka record
-	plain     node // the paths in any other payload
-	cursor    jsontext.Cursor
-	values    []Value
-	payloads  uint64 // how many payloads Extract has seen
-	undecided int    // columns that the rest of the current payload could still fill
+	columns  []sinkapi.LakeColumn
+	envelope node // the paths in a Kafka record
+	plain    node // the paths in any other payload
+	walker   shape.Walker[*node]
+	values   []Value
 }
 
 // node is a field name in the tree of all paths.
 type node struct {
-	name     string
-	children []*node
-	ends     []int  // the indexes of the columns whose paths end here
-	converts bool   // one of those columns has at least the rules sinkapi.Converts
-	isPlain  bool   // a payload had the name without escapes
-	columns  int    // how many paths end here or below
-	seen     uint64 // the number of the last payload that had this field
-	expected int    // the index of the child after the one that was found last
+	shape.Field[*node]
+	children map[string]*node
+	ends     []int // the indexes of the columns whose paths end here
+	converts bool  // one of those columns has at least the rules sinkapi.Converts
 }
 
 // New returns an Extractor. The columns must be valid (sinkapi.CheckColumns).
 func New(columns []sinkapi.LakeColumn) *Extractor {
 	e := &Extractor{columns: columns, values: make([]Value, len(columns))}
+	e.walker.Lookup = lookup
+	e.plain.Owner = &e.plain
+	e.envelope.Owner = &e.envelope
 	for i, c := range columns {
 		e.plain.add(c.PathIn(false), i, c.Rules() >= sinkapi.Converts)
 		e.envelope.add(c.PathIn(true), i, c.Rules() >= sinkapi.Converts)
@@ -80,149 +80,104 @@ func (n *node) add(path []string, column int, converts bool) {
 	}
 
 	at := n
-	at.columns++
 	for _, name := range path {
-		child := at.child([]byte(name))
-		if child == nil {
-			child = &node{name: name}
-			at.children = append(at.children, child)
+		if at.children == nil {
+			at.children = map[string]*node{}
 		}
-		child.columns++
+		child := at.children[name]
+		if child == nil {
+			child = &node{}
+			child.Owner = child
+			at.children[name] = child
+			at.Children++
+		}
 		at = child
 	}
 	at.ends = append(at.ends, column)
 	at.converts = at.converts || converts
+	at.NeedsText = true
 }
 
-// child continues the search where the last one ended, because most payloads have their fields in the
-// order of the columns.
-func (n *node) child(name []byte) *node {
-	i := n.expected
-	for range n.children {
-		if i == len(n.children) {
-			i = 0
-		}
-		if n.children[i].name == string(name) {
-			n.expected = i + 1
-			return n.children[i]
-		}
-		i++
+func lookup(parent *shape.Field[*node], name jsontext.Name) *shape.Field[*node] {
+	text, isValid := name.Text()
+	if child := parent.Owner.children[string(text)]; isValid && child != nil {
+		return &child.Field
 	}
 	return nil
 }
 
-// Extract returns one Value per column. The result is valid until the next call, and only while the
-// payload is unchanged. If an object repeats a name, the first field counts, as in DuckDB and
-// ClickHouse.
+// Extract returns a Value for each column that is not Missing, in the order of the payload. The result
+// is valid until the next call, and only while the payload is unchanged.
 func (e *Extractor) Extract(payload []byte) []Value {
 	root := &e.plain
 	if record.IsEnvelope(payload) {
 		root = &e.envelope
 	}
 
-	clear(e.values)
-	e.payloads++
-	e.undecided = root.columns
-	e.cursor.Reset(payload)
-	if kind, _ := e.cursor.Peek(); kind == jsontext.Object {
-		_ = e.readObject(root) // the broker stores only valid JSON, so the only error is errDecided
-	}
-	return e.values
-}
-
-// errDecided ends the pass over a payload early.
-var errDecided = errors.New("all columns are decided")
-
-// readObject consumes an object, and fills the columns whose paths continue below parent.
-func (e *Extractor) readObject(parent *node) error {
-	parent.expected = 0
-	return e.cursor.Fields(func(int) error {
-		field, err := e.readName(parent)
-		if err != nil {
-			return err
-		}
-		if field == nil || field.seen == e.payloads {
-			_, err := e.cursor.Value()
-			return err
+	n := 0
+	fields := e.walker.Walk(payload, &root.Field)
+	for f := range fields {
+		found := &fields[f]
+		if found.Text[0] == 'n' {
+			continue
 		}
 
-		field.seen = e.payloads
-		remaining := e.undecided - field.columns
-		if err := e.readField(field); err != nil {
-			return err
-		}
-
-		e.undecided = remaining
-		if remaining == 0 {
-			return errDecided
-		}
-		return nil
-	})
-}
-
-// readName consumes the name of a field, and returns that child of parent, or nil.
-func (e *Extractor) readName(parent *node) (*node, error) {
-	if parent.expected < len(parent.children) {
-		guess := parent.children[parent.expected]
-		if guess.isPlain && e.cursor.SkipName(guess.name) {
-			parent.expected++
-			return guess, nil
-		}
-	}
-
-	name, err := e.cursor.Name()
-	text, valid := name.Text()
-	field := parent.child(text)
-	if err != nil || !valid || field == nil {
-		return nil, err
-	}
-	field.isPlain = field.name == string(name.Raw)
-	return field, nil
-}
-
-// readField consumes the value of a field that is part of a path.
-func (e *Extractor) readField(field *node) error {
-	var v jsontext.Value
-	var err error
-	if kind, start := e.cursor.Peek(); kind == jsontext.Object && len(field.children) > 0 {
-		// While columns end at this field, they are undecided, so the whole object is read.
-		err = e.readObject(field)
-		v.Text = e.cursor.Text()[start:e.cursor.Offset()]
-	} else {
-		v, err = e.cursor.Value()
-	}
-
-	isHeld := false
-	for _, i := range field.ends {
-		e.values[i].set(v, &e.columns[i])
-		isHeld = isHeld || e.values[i].State == Present
-	}
-
-	if len(field.ends) > 1 && isHeld && field.converts {
+		field, first := found.Field.Owner, n
 		for _, i := range field.ends {
-			if e.values[i].State == Mismatch {
-				e.values[i].State = Missing
-			}
+			e.values[n].Column = i
+			e.values[n].setField(found, &e.columns[i])
+			n++
+		}
+		if n-first > 1 && field.converts {
+			n = first + len(withoutHeldMismatches(e.values[first:n]))
 		}
 	}
-	return err
+	return e.values[:n]
+}
+
+// withoutHeldMismatches removes the mismatches from the values of one field, if another column accepts the field.
+func withoutHeldMismatches(values []Value) []Value {
+	if !slices.ContainsFunc(values, func(v Value) bool { return v.State == Present }) {
+		return values
+	}
+	return slices.DeleteFunc(values, func(v Value) bool { return v.State == Mismatch })
 }
 
 // Convert returns what a column holds for the JSON value v.
 func Convert(v jsontext.Value, c *sinkapi.LakeColumn) (out Value) {
-	out.set(v, c)
+	if !v.Absent() {
+		out.set(v.Text, c)
+	}
 	return out
 }
 
-// set is Convert in place, which saves copying the result. out must be zero.
-func (out *Value) set(v jsontext.Value, c *sinkapi.LakeColumn) {
-	if v.Absent() {
-		return
+// setField is like set, but faster for the most common values.
+func (out *Value) setField(v *shape.Value[*node], c *sinkapi.LakeColumn) {
+	out.State = Present
+	switch {
+	case v.Form == shape.PlainString && c.Type == sinkapi.String:
+		out.Text = v.Text[1 : len(v.Text)-1]
+		out.Bits = 0
+	case v.Form == shape.ShortNumber && c.Type == sinkapi.Double:
+		// Both operands are exact, so the quotient is the nearest double (Clinger, "How to Read Floating Point
+		// Numbers Accurately", 1990).
+		out.Text = nil
+		out.Bits = math.Float64bits(float64(v.Digits) / powersOfTen[v.Decimals])
+	case v.Form == shape.ShortNumber && c.Type == sinkapi.Long && v.Decimals == 0:
+		out.Text = nil
+		out.Bits = uint64(v.Digits)
+	default:
+		out.set(v.Text, c)
 	}
+}
 
-	text, bits, ok := convert(v, c)
+var powersOfTen = [...]float64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14}
+
+// set is Convert in place, which saves copying the result. The value must not be null.
+func (out *Value) set(value []byte, c *sinkapi.LakeColumn) {
+	text, bits, ok := convert(value, c)
 	if !ok {
-		out.State = Mismatch
+		*out = Value{Column: out.Column, State: Mismatch}
 		return
 	}
 	out.State = Present
@@ -230,23 +185,23 @@ func (out *Value) set(v jsontext.Value, c *sinkapi.LakeColumn) {
 	out.Bits = bits
 }
 
-func convert(v jsontext.Value, c *sinkapi.LakeColumn) (text []byte, bits uint64, ok bool) {
-	isString := v.Kind() == jsontext.String
+func convert(value []byte, c *sinkapi.LakeColumn) (text []byte, bits uint64, ok bool) {
+	isString := value[0] == '"'
 	converts := c.Rules() >= sinkapi.Converts
 	if isString && c.Type == sinkapi.String {
-		text, err := v.Unquote()
-		return text, 0, err == nil
+		text, ok := unquote(value)
+		return text, 0, ok
 	}
 	if isString && c.Type == sinkapi.Timestamp {
-		if micros, ok := parseTime(v, c.Rules() >= sinkapi.Lenient); ok {
+		if micros, ok := parseTime(value, c.Rules() >= sinkapi.Lenient); ok {
 			return nil, uint64(micros), true
 		}
 	}
 
-	literal := Literal(v.Text)
+	literal := Literal(value)
 	switch {
 	case c.HoldsJSON():
-		return v.Text, 0, true
+		return value, 0, true
 	case literal == nil || (isString && !converts):
 		return nil, 0, false
 	case c.Type == sinkapi.String:
@@ -272,6 +227,15 @@ func convert(v jsontext.Value, c *sinkapi.LakeColumn) (text []byte, bits uint64,
 	return nil, 0, false
 }
 
+// unquote decodes a JSON string. ok is false if it has an unpaired surrogate.
+func unquote(value []byte) (text []byte, ok bool) {
+	if bytes.IndexByte(value, '\\') < 0 {
+		return value[1 : len(value)-1], true
+	}
+	text, err := jsontext.Value{Text: value}.Unquote()
+	return text, err == nil
+}
+
 // Literal returns the text of a number or a boolean, which may be the whole content of a string. It returns
 // nil for any other JSON value, such as "007", " 7" or "".
 func Literal(value []byte) []byte {
@@ -286,7 +250,7 @@ func Literal(value []byte) []byte {
 	if !isDigit(first) && first != '-' && first != 't' && first != 'f' && first != '\\' {
 		return nil
 	}
-	text, _ := jsontext.Value{Text: value}.Unquote()
+	text, _ := unquote(value)
 	if isNumber(text) || string(text) == "true" || string(text) == "false" {
 		return text
 	}

@@ -16,10 +16,19 @@ func column(t sinkapi.ColumnType, path ...string) sinkapi.LakeColumn {
 	return sinkapi.LakeColumn{Column: sinkapi.Column{Type: t, Path: path}}
 }
 
+// extractAll returns a Value for each column.
+func extractAll(e *Extractor, payload string) []Value {
+	all := make([]Value, len(e.columns))
+	for _, v := range e.Extract([]byte(payload)) {
+		all[v.Column] = v
+	}
+	return all
+}
+
 // show returns the values of a payload as text: "-" is missing, and "!" is a mismatch.
 func show(e *Extractor, payload string) string {
 	var cells []string
-	for i, v := range e.Extract([]byte(payload)) {
+	for i, v := range extractAll(e, payload) {
 		cell := map[sinkapi.ColumnType]any{
 			sinkapi.String:    fmt.Sprintf("%q", v.Text),
 			sinkapi.Long:      int64(v.Bits),
@@ -230,7 +239,7 @@ func TestObjectFillsItsOwnColumnAndThoseOfItsFields(t *testing.T) {
 		{"name":"n","type":"double","path":["o"]}]`)
 	const payload = `{"o": {"a":1, "b":[]} ,"more":2}`
 	for _, payload := range []string{payload, record.EnvelopePrefix + `1,"value":` + payload + "}"} {
-		got := e.Extract([]byte(payload))
+		got := extractAll(e, payload)
 		if got[0].Bits != 1 || string(got[1].Text) != `{"a":1, "b":[]}` || got[2].State != Missing {
 			t.Errorf("%s gives %s", payload, show(e, payload))
 		}

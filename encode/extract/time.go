@@ -6,18 +6,17 @@ import (
 	"strconv"
 	"time"
 
-	"queen/internal/base/jsontext"
 	"queen/stages/sinkapi"
 )
 
-// IsTime reports whether a new timestamptz column accepts the string v as a date and a time.
-func IsTime(v jsontext.Value) bool {
-	_, ok := parseTime(v, true)
+// IsTime reports whether a new timestamptz column accepts a JSON string as a date and a time.
+func IsTime(value []byte) bool {
+	_, ok := parseTime(value, true)
 	return ok
 }
 
-func parseTime(v jsontext.Value, lenient bool) (micros int64, ok bool) {
-	text, _ := v.Unquote() // an empty text is no timestamp either
+func parseTime(value []byte, lenient bool) (micros int64, ok bool) {
+	text, _ := unquote(value) // an empty text is no timestamp either
 	micros, ok = parseTimestamp(text, lenient)
 	if !ok && lenient {
 		return parseWithMonthName(text)
@@ -50,22 +49,26 @@ func parseEpoch(text []byte, unit sinkapi.TimeUnit) (micros int64, ok bool) {
 // If lenient is set, a space may replace the T, the seconds may be missing, and the offset may be
 // as for parseLenientOffset.
 func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
-	const dateBytes, minuteBytes = len("2026-01-12"), len("2026-01-12T10:00")
+	const minuteBytes = len("2026-01-12T10:00")
 	if len(text) <= minuteBytes {
 		return 0, false
 	}
 
-	shape := "dddd-dd-ddTdd:dd:dd"
-	if lenient && text[dateBytes] == ' ' {
-		shape = "dddd-dd-dd dd:dd:dd"
+	// The year, month, day, hour, minute and second.
+	f := [6]int{
+		100*twoDigits(text[0:]) + twoDigits(text[2:]), twoDigits(text[5:]), twoDigits(text[8:]),
+		twoDigits(text[11:]), twoDigits(text[14:]),
 	}
-	if lenient && text[minuteBytes] != ':' && text[minuteBytes] != '.' {
-		shape = shape[:minuteBytes]
+	rest := text[minuteBytes:]
+	if len(rest) > len(":00") && rest[0] == ':' {
+		f[5] = twoDigits(rest[1:])
+		rest = rest[len(":00"):]
+	} else if !lenient || rest[0] == '.' {
+		return 0, false
 	}
 
-	var f [6]int // year, month, day, hour, minute, second
-	rest, ok := cutNumbers(text, shape, f[:])
-	if !ok || len(rest) == 0 {
+	hasT := text[10] == 'T' || text[10] == 't' || (lenient && text[10] == ' ')
+	if !hasT || text[4] != '-' || text[7] != '-' || text[13] != ':' || f[0]|f[1]|f[2]|f[3]|f[4]|f[5] < 0 {
 		return 0, false
 	}
 
@@ -89,12 +92,21 @@ func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
 	return whole + micros, ok && exists
 }
 
+// twoDigits returns the number at the start of text, or -10,000 if that has no two digits.
+func twoDigits(text []byte) int {
+	if !isDigit(text[0]) || !isDigit(text[1]) {
+		return -10_000
+	}
+	return 10*int(text[0]-'0') + int(text[1]-'0')
+}
+
 // toMicros converts a year, month, day, hour, minute and second at an offset from UTC.
 func toMicros(f [6]int, offset time.Duration) (micros int64, ok bool) {
 	const year1, year10000 = -62_135_596_800e6, 253_402_300_800e6
 	t := time.Date(f[0], time.Month(f[1]), f[2], f[3], f[4], f[5], 0, time.UTC)
 	// time.Date turns February 30 into a day in March.
-	exists := 1 <= f[1] && f[1] <= 12 && t.Day() == f[2] && f[3] < 24 && f[4] < 60 && f[5] < 60
+	dayExists := (1 <= f[2] && f[2] <= 28) || t.Day() == f[2]
+	exists := 1 <= f[1] && f[1] <= 12 && dayExists && f[3] < 24 && f[4] < 60 && f[5] < 60
 	micros = t.UnixMicro() - offset.Microseconds()
 	return micros, exists && year1 <= micros && micros < year10000
 }
@@ -231,7 +243,7 @@ func cutNumbers(text []byte, shape string, numbers []int) (rest []byte, ok bool)
 		switch c := text[i]; {
 		case want == 'd' && isDigit(c):
 			numbers[0] = numbers[0]*10 + int(c-'0')
-		case (want != 'd' && c == want) || (want == 'T' && c == 't'):
+		case want != 'd' && c == want:
 			numbers = numbers[1:]
 		default:
 			return nil, false

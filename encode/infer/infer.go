@@ -49,7 +49,7 @@ func Extend(ctx context.Context, schema sinkapi.Schema, w Window) (sinkapi.Schem
 		return schema, err
 	}
 
-	found := &survey{}
+	found := newSurvey()
 	for len(list.Appends) > 0 {
 		failed, err := found.scan(ctx, w, &list)
 		if err != nil {
@@ -73,11 +73,11 @@ func Extend(ctx context.Context, schema sinkapi.Schema, w Window) (sinkapi.Schem
 
 // FromSample is like Extend, for a window that has these payloads.
 func FromSample(schema sinkapi.Schema, payloads [][]byte) sinkapi.Schema {
-	var found survey
+	found := newSurvey()
 	for _, payload := range payloads {
 		found.add(payload)
 	}
-	return choose(schema, &found, 0, 1)
+	return choose(schema, found, 0, 1)
 }
 
 // failures are the parts of a listing that could not be read.
@@ -102,7 +102,7 @@ func (s *survey) scan(ctx context.Context, w Window, list *record.Listing) (fail
 		appends := rest[:rows.CountUpTo(rest, taskWeight)]
 		rest = rest[len(appends):]
 
-		part := &survey{}
+		part := newSurvey()
 		var readErr error
 		read := func() error {
 			readErr = w.Read(ctx, list, appends, func(_ int, body record.Body) error { return part.addBody(body) })

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"slices"
 
+	"queen/encode/shape"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -18,7 +19,6 @@ const (
 	maxTopNames       = 1024
 	maxNestedNames    = 3072 // at each further level
 	maxNamesPerObject = 512  // of a nested object
-
 )
 
 // origin says where a value was found. Most columns read both origins, but older ones read only one.
@@ -42,13 +42,14 @@ const (
 
 // field counts the values at one path.
 type field struct {
+	shape      shape.Field[*field]
 	name       string
+	level      int // of its children
 	counts     [origins]counts
 	present    int32 // how many payloads have the field, even as null
 	objects    int32
 	containers [origins]int32 // how many values are arrays or objects
 	blanks     int32          // how many values are ""
-	seen       int32          // the number of the last payload that had the field
 
 	isTyped     bool // a value has come with a schema, so it is an integer only if the schema says so
 	isInexact   bool // a double would round a value
@@ -57,10 +58,6 @@ type field struct {
 	hasUnusable bool // some children get no column, because their names look like data or fit no path
 
 	children []*field // in the order of their first appearance
-	// first is the child that came first in the last object, and next is the sibling that followed this
-	// field. Most payloads repeat the order of their fields, so these save scanning the name and
-	// looking it up. They only point to fields whose names came without escapes.
-	first, next *field
 
 	columns [origins][]*sinkapi.LakeColumn // those that read the field; set by survey.attach
 }
@@ -89,10 +86,22 @@ type survey struct {
 	textKeys, binaryKeys int32 // of Kafka records
 	unparsed             [unparsedKinds]int32
 
-	// Of the current payload:
-	cursor  jsontext.Cursor
-	origin  origin
-	isTyped bool
+	walker   shape.Walker[*field]
+	envelope envelopeFields
+}
+
+// envelopeFields are an envelope, and those of its fields that say something about the Kafka record. They have no
+// owner. The record's value is survey.root.
+type envelopeFields struct {
+	root, key, keyBase64, text, valueBase64, typed shape.Field[*field]
+}
+
+func newSurvey() *survey {
+	s := &survey{fields: map[fieldKey]*field{}}
+	s.walker.Lookup = s.lookup
+	s.root.shape = shape.Field[*field]{Owner: &s.root, Children: shape.Any}
+	s.envelope.root.Children = shape.Any
+	return s
 }
 
 func (s *survey) addBody(body record.Body) error {
@@ -107,51 +116,61 @@ func (s *survey) addBody(body record.Body) error {
 	return nil
 }
 
-// add counts the fields of a payload. It ignores errors, because the broker stores only valid JSON.
+// add counts the fields of a payload.
 func (s *survey) add(payload []byte) {
 	s.payloads++
-	s.cursor.Reset(payload)
-	s.origin = inPayload
-	s.isTyped = false
-	if !record.IsEnvelope(payload) {
-		switch next, _ := s.cursor.Peek(); next {
-		case jsontext.Object:
-			_ = s.read(&s.root, 0)
-		case 0, jsontext.Null:
-		default:
-			s.countEventArray()
-			s.unparsed[plainValue]++
-		}
+	if record.IsEnvelope(payload) {
+		s.addEnvelope(payload)
 		return
 	}
 
+	values := s.walker.Walk(payload, &s.root.shape)
+	for i := range values {
+		values[i].Field.Owner.count(&values[i], inPayload, false)
+	}
+	if len(values) > 0 {
+		return
+	}
+
+	if text := bytes.TrimSpace(payload); len(text) > 0 && text[0] != 'n' {
+		s.countEventArray(text)
+		s.unparsed[plainValue]++
+	}
+}
+
+func (s *survey) addEnvelope(payload []byte) {
 	s.envelopes++
-	s.origin = inEnvelope
+	var hasValue, isTyped bool
 	var text, binary []byte
-	_ = s.cursor.Object(func(name jsontext.Name) error {
-		if name.Is(record.EnvelopeValue) && s.root.seen != s.payloads {
-			s.countEventArray()
-			return s.read(&s.root, 0)
+	values := s.walker.Walk(payload, &s.envelope.root)
+	for i := range values {
+		v := &values[i]
+		if f := v.Field.Owner; f != nil {
+			f.count(v, inEnvelope, isTyped)
+			if f != &s.root {
+				continue
+			}
 		}
 
-		v, err := s.cursor.Value()
-		switch string(name.Raw) {
-		case "key":
+		switch v.Field {
+		case &s.root.shape:
+			hasValue = true
+			s.countEventArray(v.Text)
+		case &s.envelope.key:
 			s.textKeys++
-		case "keyBase64":
+		case &s.envelope.keyBase64:
 			s.binaryKeys++
-		case "text":
+		case &s.envelope.text:
 			text = v.Text
-		case "valueBase64":
+		case &s.envelope.valueBase64:
 			binary = v.Text
-		case record.EnvelopeTyped:
-			s.isTyped = true
+		case &s.envelope.typed:
+			isTyped = true
 		}
-		return err
-	})
+	}
 
 	switch {
-	case s.root.seen == s.payloads:
+	case hasValue:
 	case hasSchemaID(binary):
 		s.unparsed[encodedValue]++
 	case len(binary) > len(`""`):
@@ -161,10 +180,9 @@ func (s *survey) add(payload []byte) {
 	}
 }
 
-// countEventArray counts the next value if it is an eventArray.
-func (s *survey) countEventArray() {
-	next, offset := s.cursor.Peek()
-	if next == jsontext.Array && bytes.HasPrefix(bytes.TrimSpace(s.cursor.Text()[offset+1:]), []byte("{")) {
+// countEventArray counts a value if it is an eventArray.
+func (s *survey) countEventArray(text []byte) {
+	if text[0] == '[' && bytes.HasPrefix(bytes.TrimSpace(text[1:]), []byte("{")) {
 		s.unparsed[eventArray]++
 	}
 }
@@ -180,64 +198,62 @@ func hasSchemaID(quoted []byte) bool {
 	return n >= 5 && head[0] == 0 && [4]byte(head[1:5]) != [4]byte{}
 }
 
-// read consumes the next value, which belongs to f. The children of f are at the given level.
-func (s *survey) read(f *field, level int) error {
-	f.seen = s.payloads
+// count adds a JSON value to f. isTyped says that it has come with a schema.
+func (f *field) count(v *shape.Value[*field], from origin, isTyped bool) {
 	f.present++
-	next, _ := s.cursor.Peek()
-	if next == jsontext.Object && level < levels {
+	switch first := v.Text[0]; {
+	case first == 'n':
+	case first == '{' && f.level < levels:
 		f.objects++
-		f.containers[s.origin]++
-		return s.readObject(f, level)
-	}
-
-	v, err := s.cursor.Value()
-	switch {
-	case v.Absent():
-	case next == jsontext.Object || next == jsontext.Array:
-		f.containers[s.origin]++
+		f.containers[from]++
+	case first == '{' || first == '[':
+		f.containers[from]++
 		f.isOpaque = f.isOpaque || len(bytes.TrimSpace(v.Text[1:])) > 1
 	default:
-		seen := &f.counts[s.origin]
+		seen := &f.counts[from]
 		seen[f.kindOf(v, seen)]++
-		f.isTyped = f.isTyped || s.isTyped
+		f.isTyped = f.isTyped || isTyped
 	}
-	return err
 }
 
-func (s *survey) readObject(f *field, level int) error {
-	expected := &f.first
-	return s.cursor.Fields(func(int) error {
-		child := *expected
-		if child == nil || !s.cursor.SkipName(child.name) {
-			name, err := s.cursor.Name()
-			if err != nil {
-				return err
-			}
-
-			child = nil
-			if text, valid := name.Text(); valid {
-				child = s.track(f, level, text)
-			} else {
-				f.hasUnusable = true
-			}
-			if child != nil && child.name == string(name.Raw) {
-				*expected = child
-			}
+// lookup is the Lookup of the walker.
+func (s *survey) lookup(parent *shape.Field[*field], name jsontext.Name) *shape.Field[*field] {
+	text, isValid := name.Text()
+	switch {
+	case parent.Owner == nil && isValid:
+		return s.lookupInEnvelope(text)
+	case parent.Owner == nil:
+	case !isValid:
+		parent.Owner.hasUnusable = true
+	default:
+		if child := s.track(parent.Owner, text); child != nil {
+			return &child.shape
 		}
+	}
+	return nil
+}
 
-		if child == nil || child.seen == s.payloads { // of two fields with one name, the first counts
-			_, err := s.cursor.Value()
-			return err
-		}
-
-		expected = &child.next
-		return s.read(child, level+1)
-	})
+func (s *survey) lookupInEnvelope(name []byte) *shape.Field[*field] {
+	switch string(name) {
+	case record.EnvelopeValue:
+		return &s.root.shape
+	case "key":
+		return &s.envelope.key
+	case "keyBase64":
+		return &s.envelope.keyBase64
+	case "text":
+		return &s.envelope.text
+	case "valueBase64":
+		return &s.envelope.valueBase64
+	case record.EnvelopeTyped:
+		return &s.envelope.typed
+	}
+	return nil
 }
 
 // track returns the child of parent with this name, or nil if the name gets no column.
-func (s *survey) track(parent *field, level int, name []byte) *field {
+func (s *survey) track(parent *field, name []byte) *field {
+	level := parent.level
 	if len(name) > sinkapi.MaxPathBytes {
 		parent.hasUnusable = true
 		return nil
@@ -265,13 +281,15 @@ func (s *survey) track(parent *field, level int, name []byte) *field {
 
 // child returns the child of parent with this name, and adds it if necessary.
 func (s *survey) child(parent *field, name string) *field {
-	if s.fields == nil {
-		s.fields = map[fieldKey]*field{}
-	}
 	key := fieldKey{parent: parent, name: name}
 	if s.fields[key] == nil {
-		s.fields[key] = &field{name: name}
-		parent.children = append(parent.children, s.fields[key])
+		f := &field{name: name, level: parent.level + 1}
+		f.shape.Owner = f
+		if f.level < levels {
+			f.shape.Children = shape.Any
+		}
+		s.fields[key] = f
+		parent.children = append(parent.children, f)
 	}
 	return s.fields[key]
 }
@@ -309,10 +327,10 @@ func (s *survey) merge(later *survey) {
 	for kind, count := range later.unparsed {
 		s.unparsed[kind] += count
 	}
-	s.mergeField(&s.root, &later.root, 0)
+	s.mergeField(&s.root, &later.root)
 }
 
-func (s *survey) mergeField(f, later *field, level int) {
+func (s *survey) mergeField(f, later *field) {
 	for from := range later.counts {
 		for k, count := range later.counts[from] {
 			f.counts[from][k] += count
@@ -329,8 +347,8 @@ func (s *survey) mergeField(f, later *field, level int) {
 	f.hasUnusable = f.hasUnusable || later.hasUnusable
 
 	for _, laterChild := range later.children {
-		if child := s.track(f, level, []byte(laterChild.name)); child != nil {
-			s.mergeField(child, laterChild, level+1)
+		if child := s.track(f, []byte(laterChild.name)); child != nil {
+			s.mergeField(child, laterChild)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"queen/encode/extract"
+	"queen/encode/shape"
 	"queen/internal/base/jsontext"
 	"queen/stages/sinkapi"
 )
@@ -71,16 +72,24 @@ func sum(counts []int32) (n int32) {
 }
 
 // kindOf classifies a boolean, a number or a string of f. seen has the earlier values.
-func (f *field) kindOf(v jsontext.Value, seen *counts) kind {
-	literal := extract.Literal(v.Text)
+func (f *field) kindOf(v *shape.Value[*field], seen *counts) kind {
+	switch {
+	case v.Form == shape.ShortNumber && v.Decimals == 0:
+		return integer
+	case v.Form == shape.ShortNumber && v.Digits%10 != 0:
+		return fraction
+	}
+
+	value := v.Text
+	literal := extract.Literal(value)
 	k := boolean
 	switch {
-	case len(v.Text) == len(`""`) && literal == nil:
+	case len(value) == len(`""`) && literal == nil:
 		f.blanks++
 		return text
 	case literal == nil:
 		// Once the field needs a string column, that column also holds its times.
-		if seen[text] == 0 && extract.IsTime(v) {
+		if seen[text] == 0 && extract.IsTime(value) {
 			return timeText
 		}
 		return text
@@ -89,7 +98,7 @@ func (f *field) kindOf(v jsontext.Value, seen *counts) kind {
 		f.isInexact = f.isInexact || (k != text && isRoundedByDouble(literal, k))
 	}
 
-	if v.Kind() == jsontext.String && k != text {
+	if value[0] == '"' && k != text {
 		return quoted + k
 	}
 	return k
@@ -100,19 +109,8 @@ const exactDigits = 15
 
 func kindOfNumber(number []byte) kind {
 	const maxExact = 1 << 53
-	hasPoint, hasExponent := false, false
-	for _, c := range number {
-		hasPoint = hasPoint || c == '.'
-		hasExponent = hasExponent || c > '9'
-	}
-	isInteger := !hasPoint && !hasExponent
-
-	switch isShort := len(number) <= exactDigits; {
-	case isShort && isInteger:
-		return integer
-	case isShort && !hasExponent && number[len(number)-1] != '0':
-		return fraction
-	case isInteger:
+	isInteger := !bytes.ContainsAny(number, ".eE")
+	if isInteger {
 		n, err := strconv.ParseInt(string(number), 10, 64)
 		if err == nil && -maxExact <= n && n <= maxExact {
 			return integer

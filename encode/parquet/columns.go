@@ -40,7 +40,7 @@ func (p *pageSize) add(size int) {
 // batchWriter is the library's writer for a column with values of type T.
 type batchWriter[T any] interface {
 	WriteBatch(values []T, definitionLevels, repetitionLevels []int16) (int64, error)
-	FlushCurrentPage() error
+	pageWriter
 }
 
 // batcher passes the rows of a column to the library in batches, and ends the pages.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 
+	"queen/encode/batches"
 	"queen/encode/rows"
 	"queen/stages"
 	"queen/stages/record"
@@ -49,16 +50,16 @@ type CompactedOptions struct {
 
 // CompactedMemory is the peak memory of EncodeCompacted in bytes, for records of the given total
 // weight. Besides the memory of one worker, it covers the largest record in two page buffers, the
-// cells of a row group, and the typed columns' part of the footer.
+// arrays of a row group, and the typed columns' part of the footer.
 func (f Format) CompactedMemory(columns []sinkapi.LakeColumn, weight int64) int64 {
-	return f.Memory(1) + pageBufferBytes + 2*maxCompactedRowWeight + cellMemory(groupWeight, len(columns)) +
+	return f.Memory(1) + pageBufferBytes + 2*maxCompactedRowWeight + arrayMemory(groupWeight, columns, 1) +
 		typedFooterMemory(columns, weight*groupWeight/compactedGroupWeight(columns))
 }
 
 // compactedGroupWeight limits the row groups of a compacted file, so that neither the records of a
-// group nor their cells exceed groupWeight.
+// group nor their arrays exceed groupWeight.
 func compactedGroupWeight(columns []sinkapi.LakeColumn) int64 {
-	return groupWeight * minWeight / max(minWeight, cellShare(columns))
+	return groupWeight * batches.MinWeight / max(batches.MinWeight, batches.ValueShare(columns))
 }
 
 // EncodeCompacted writes one file to w, on the caller's goroutine. It calls fill, which passes the

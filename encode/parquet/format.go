@@ -1,8 +1,8 @@
 // Package parquet writes data objects as Parquet files (docs/reference/formats.md 7.4).
 //
-// Each worker builds a whole row group: it reads the group's records once, extracts the typed
-// columns, and keeps the compressed pages in memory. The caller's goroutine only writes finished
-// groups in order, so it does not limit how many cores an object can use.
+// Each worker builds a whole row group: it reads the group's records once, collects the typed
+// columns as Arrow arrays (package batches), and keeps the compressed pages in memory. The caller's
+// goroutine only writes finished groups in order, so it does not limit how many cores an object can use.
 //
 // The matching reader is internal/lake/parquetfile.
 //
@@ -30,7 +30,7 @@ const arrowVersion = "v18.8.0"
 
 // layoutVersion identifies the file layout in encoder ids. Increment it when page or row group
 // boundaries, an encoding, the footer, the rules of package extract or the Stats change.
-const layoutVersion = "parquet/4"
+const layoutVersion = "parquet/5"
 
 // writerID begins the `writer` field of manifests. It includes the major version of arrow-go.
 const writerID = "queen-s3/2.0.0 parquet/18 "

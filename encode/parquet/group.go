@@ -7,7 +7,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 
-	"queen/encode/extract"
+	"queen/encode/batches"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -44,11 +44,12 @@ func (c *chunk) Tell() int64 { return c.size }
 type buffers struct {
 	txIDs, payloads []byte // the open page of each column
 	compressed      []byte
+	levels          []int16
 }
 
 // groupBuilder builds one row group from records. It copies transaction ids and payloads straight
 // into pages, and compresses each page when it is full. The other columns are small. They are
-// collected as spans and cells, and encoded at the end.
+// collected as spans and Arrow arrays, and encoded at the end.
 type groupBuilder struct {
 	rowGroup
 	spec            *fileSpec
@@ -56,8 +57,8 @@ type groupBuilder struct {
 	txIDs, payloads plainColumn
 	spans           []span
 	nameBytes       int // size of a dictionary of the group's partition names
-	extractor       *extract.Extractor
-	typed           []cells // one for each typed column
+	typed           *batches.Builder
+	columns         []batches.Column // from typed, once the group is complete
 }
 
 // span describes records of one partition that share a timestamp and have consecutive offsets, as
@@ -72,15 +73,10 @@ type span struct {
 // builder uses buf until finish has returned.
 func newGroupBuilder(spec *fileSpec, buf *buffers, appends int) (*groupBuilder, error) {
 	b := &groupBuilder{
-		rowGroup: rowGroup{
-			mismatches: make([]int64, len(spec.columns)),
-			stats:      make([]sinkapi.ColumnStats, len(spec.columns)),
-		},
-		spec:      spec,
-		buffers:   buf,
-		spans:     make([]span, 0, appends),
-		extractor: extract.New(spec.columns),
-		typed:     make([]cells, len(spec.columns)),
+		spec:    spec,
+		buffers: buf,
+		spans:   make([]span, 0, appends),
+		typed:   batches.NewBuilder(spec.columns, arrayLimits),
 	}
 
 	for i := range spec.schema.NumColumns() {
@@ -105,14 +101,8 @@ func (b *groupBuilder) add(name string, ts record.Micros, offset int64, txID, pa
 	b.addToSpan(name, ts, offset)
 	b.rows++
 
-	if len(b.typed) > 0 {
-		values := b.extractor.Extract(payload)
-		for i := range values {
-			b.typed[i].add(&values[i], &b.spec.columns[i], &b.stats[i])
-			if values[i].State == extract.Mismatch {
-				b.mismatches[i]++
-			}
-		}
+	if len(b.spec.columns) > 0 {
+		b.typed.Add(payload)
 	}
 
 	if err := b.txIDs.add(txID); err != nil {
@@ -141,6 +131,13 @@ func (b *groupBuilder) finish() (rowGroup, error) {
 	if b.rows == 0 {
 		return rowGroup{}, nil
 	}
+
+	b.columns = b.typed.Finish()
+	for _, c := range b.columns {
+		b.mismatches = append(b.mismatches, c.Mismatches)
+		b.stats = append(b.stats, c.Stats)
+	}
+
 	for index, c := range b.chunks {
 		if err := b.finishColumn(index); err != nil {
 			return rowGroup{}, fmt.Errorf("column %s: %w", c.metadata.Descr().Name(), err)
@@ -162,6 +159,7 @@ func (b *groupBuilder) finishColumn(index int) error {
 	case payloadColumn:
 		return b.payloads.close()
 	default:
-		return b.writeTyped(index - payloadColumn - 1)
+		typed := &b.columns[index-payloadColumn-1]
+		return b.writeColumn(index, func(w file.ColumnChunkWriter) error { return b.writeTyped(w, typed) })
 	}
 }

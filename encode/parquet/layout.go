@@ -23,13 +23,13 @@ const (
 	// PLAIN encoding above pageBytes. A page has at least one value.
 	pageRows  = 20_000
 	pageBytes = 1 << 20
+	// typedPageBytes replaces pageBytes for a typed string column. The library holds up to four
+	// times a page, which libraryMemory must cover.
+	typedPageBytes = 256 << 10
 	// dictionaryBytes limits the PLAIN size of a group's partition dictionary. A group with a
 	// larger dictionary uses no dictionary at all. The library would otherwise mix two encodings in
 	// one chunk and list them in random order, so two attempts could write different bytes.
 	dictionaryBytes = 512 << 10
-	// A typed string column gets a dictionary only if the group has at least this many rows for
-	// each distinct string.
-	rowsPerDistinctString = 4
 	// statsBytes is the maximum length of a partition name in statistics; see omitNameStats.
 	statsBytes = 1024
 )

@@ -193,7 +193,7 @@ func heapAtEndOfReads(t *testing.T, r rows.Rows) (peak int64) {
 	return peak
 }
 
-// A worker holds the cells of its row group after reading the group, and then their pages.
+// A worker holds the arrays of its row group after reading the group, and then their pages.
 func TestMemoryOfTypedColumns(t *testing.T) {
 	rounds.SkipUnlessLong(t, "encodes several full row groups")
 
@@ -236,6 +236,48 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 		t.Logf("%s: %d KiB of %d", c.name, peak>>10, limit>>10)
 		if peak > limit || peak < limit/10 {
 			t.Errorf("%s: %d bytes are held, the limit is %d", c.name, peak, limit)
+		}
+	}
+}
+
+// With a slot for each NULL, the sparse columns would take 230 MiB. If each column kept its largest buffer, the
+// heavy ones would take 84 MiB.
+func TestMemoryOfSparseColumnsAndOfAHeavyColumnThatChanges(t *testing.T) {
+	heavy := jsonString(100_000)
+	for name, c := range map[string]struct {
+		groups  int
+		columns []sinkapi.LakeColumn
+		payload func(group, i int) string
+	}{
+		"sparse": {
+			groups:  1,
+			columns: numberedColumns(sinkapi.MaxColumns, sinkapi.Long, sinkapi.String),
+			payload: func(_, i int) string { return fmt.Sprintf(`{"c%d":1}`, i%sinkapi.MaxColumns) },
+		},
+		"heavy": {
+			groups:  8,
+			columns: numberedColumns(8, sinkapi.String),
+			payload: func(group, _ int) string { return fmt.Sprintf(`{"c%d":%s}`, group, heavy) },
+		},
+	} {
+		w := &window{}
+		offset := 0
+		for group := range c.groups {
+			all := make([]record.Record, groupWeight/record.Weight(1, 1, len(c.payload(group, 255))))
+			for i := range all {
+				all[i] = record.Record{TxID: []byte("t"), Payload: []byte(c.payload(group, i))}
+			}
+			w.add("p", record.Micros(group+1), int64(offset), all...)
+			offset += len(all)
+		}
+
+		r := w.rows(1)
+		without := heapAtEndOfReads(t, r)
+		r.Columns = c.columns
+		held, limit := heapAtEndOfReads(t, r)-without, ColumnMemory(r.Columns, 1, r.List.Weight)
+		t.Logf("%s: %d KiB of %d", name, held>>10, limit>>10)
+		if held > limit || held < 1<<20 || limit > 24<<20 {
+			t.Errorf("%s: the columns hold %d bytes, the limit is %d", name, held, limit)
 		}
 	}
 }
@@ -328,7 +370,7 @@ func TestMemoryOfALargeRecord(t *testing.T) {
 	}
 }
 
-// A compacted file holds the pages and the cells of one row group, however many groups it has.
+// A compacted file holds the pages and the arrays of one row group, however many groups it has.
 func TestMemoryOfACompactedFile(t *testing.T) {
 	rounds.SkipUnlessLong(t, "encodes several full row groups")
 

@@ -9,8 +9,8 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 )
 
-// plainColumn builds a column chunk of strings in the PLAIN encoding, without statistics. Almost
-// all bytes of an object are in such chunks. The library's column writer would need the values in
+// plainColumn builds the chunk of the payloads or the transaction ids, in the PLAIN encoding. Most
+// bytes of an object are in such chunks. The library's column writer would need the values in
 // batches, and would copy each value twice.
 //
 // A page of an optional column begins with its definition levels: their size (4 bytes), and then

@@ -66,7 +66,7 @@ func readColumn(t *testing.T, f *file.Reader, index int) (cells []string) {
 	return cells
 }
 
-// The first page has only NULLs, and each later page needs more bits for an index.
+// The first page has only NULLs, and each later page has further strings.
 func TestBytesOfAGrowingDictionaryStayTheSame(t *testing.T) {
 	w := &window{}
 	all := repeatRecord(2*pageRows+1, "t", "{}")
@@ -77,7 +77,7 @@ func TestBytesOfAGrowingDictionaryStayTheSame(t *testing.T) {
 	r := w.rows(1)
 	r.Columns = typedColumns()[:1]
 
-	if got := crc32.ChecksumIEEE(mustEncode(t, zstd(), r)); got != 0xdb8f199c {
+	if got := crc32.ChecksumIEEE(mustEncode(t, zstd(), r)); got != 0x4fea566f {
 		t.Errorf("the checksum is %#x: other bytes need another encoder id", got)
 	}
 }
@@ -153,6 +153,37 @@ func TestTypedColumnsHaveTheValuesOfThePayloads(t *testing.T) {
 	}
 }
 
+// Each group begins with other shapes than the group before, and the last ones fill the parser's cache. A worker
+// that has built other groups before must write the same bytes.
+func TestBytesDoNotDependOnEarlierShapes(t *testing.T) {
+	w := &window{}
+	for group := range 6 {
+		all := make([]record.Record, 300)
+		for i := range all {
+			var fields []string
+			for n := range 3 * group {
+				fields = append(fields, fmt.Sprintf(`"c%d":%*d`, (i*(n+1)+group)%200, n%3, i))
+			}
+			all[i] = record.Record{TxID: []byte("t"), Payload: []byte("{" + strings.Join(fields, ",") + "}")}
+		}
+		w.add("p", record.Micros(group+1), int64(group*len(all)), all...)
+	}
+	r := w.rows(1)
+	r.Columns = numberedColumns(200, sinkapi.String, sinkapi.Long, sinkapi.Double)
+	for i := range r.Appends {
+		r.Appends[i].Weight = groupWeight
+	}
+
+	f := zstd()
+	object := mustEncode(t, f, r)
+	checkCells(t, f, object, r.Columns)
+	for _, r.Workers = range []int{1, 2, 4} {
+		if !bytes.Equal(mustEncode(t, f, r), object) {
+			t.Errorf("%d workers write other bytes", r.Workers)
+		}
+	}
+}
+
 // numberedColumns returns the columns c0, c1 and so on. Their types repeat the given types.
 func numberedColumns(n int, types ...sinkapi.ColumnType) []sinkapi.LakeColumn {
 	var columns []sinkapi.Column
@@ -177,7 +208,11 @@ func checkCells(t *testing.T, f Format, object []byte, columns []sinkapi.LakeCol
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, want := range extractor.Extract(row.Payload) {
+		all := make([]extract.Value, len(columns))
+		for _, v := range extractor.Extract(row.Payload) {
+			all[v.Column] = v
+		}
+		for i, want := range all {
 			got := row.Cells[i]
 			same := got.Bits == want.Bits && bytes.Equal(got.Text, want.Text)
 			if got.Present != (want.State == extract.Present) || (got.Present && !same) {
@@ -190,7 +225,7 @@ func checkCells(t *testing.T, f Format, object []byte, columns []sinkapi.LakeCol
 // Each case gives the same JSON value to a column of each type. The hash covers the zstd objects of
 // the fast cases. If it changes, layoutVersion must change too.
 func TestEdgeCasesOfTypedColumns(t *testing.T) {
-	const golden = "5f74ac561a5aceb56717306f99f21bc8158b17d197005d527c5575fca44c5aa6"
+	const golden = "e60816f2ed3a53082269852586545f3a9b09eb8a5dd07cc317b186f1b8879f29"
 	cycle := func(values ...string) func(int) string {
 		return func(i int) string { return values[i%len(values)] }
 	}

@@ -107,7 +107,8 @@ func (c *Console) TypedColumns(
 			return values
 		}
 
-		for i, v := range extractor.Extract(payload) {
+		for _, v := range extractor.Extract(payload) {
+			i := v.Column
 			values[i].Mismatch = v.State == extract.Mismatch
 			if v.State == extract.Present {
 				values[i].Text = new(formatValue(v, columns[i].Type, len(columns)))

@@ -51,9 +51,9 @@ func typedLake(t testing.TB, change func(m *Manifest), windows ...typedWindow) m
 			offset++
 			rows = append(rows, row)
 			lines = appendLine(lines, row)
-			for i, v := range extract.New(columns).Extract(row.Payload) {
+			for _, v := range extract.New(columns).Extract(row.Payload) {
 				if v.State == extract.Mismatch && w.format == "" {
-					m.Columns[i].Mismatches++
+					m.Columns[v.Column].Mismatches++
 				}
 			}
 		}
@@ -237,7 +237,11 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 		for _, columns := range lists {
 			checker := newCellChecker(columns, nil)
 			cells := checker.cellsOf(payload)
-			for i, want := range extract.New(columns).Extract(payload) {
+			all := make([]extract.Value, len(columns))
+			for _, v := range extract.New(columns).Extract(payload) {
+				all[v.Column] = v
+			}
+			for i, want := range all {
 				got, mismatch := cells[i], checker.mismatches[i] > 0
 				if got.Present != (want.State == extract.Present) || mismatch != (want.State == extract.Mismatch) ||
 					got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) {

@@ -68,12 +68,12 @@ func TestMemoryPlanLimitsThePartsInMemory(t *testing.T) {
 }
 
 // With 16 workers configured, a Parquet window gets as many as fit into the budget, together with
-// the cells of their row groups. With five columns, two windows fit only with six workers each.
+// the arrays of their row groups. With five columns, two windows fit only with six workers each.
 func TestParquetWorkersFitTheBudget(t *testing.T) {
 	for _, c := range []struct {
 		memory           int64 // MiB
 		columns, workers int
-	}{{64, 0, 1}, {64, 5, 1}, {512, 0, 7}, {512, 5, 6}, {512, 64, 6}, {512, 256, 5}, {2048, 5, 16}} {
+	}{{64, 0, 1}, {64, 5, 1}, {512, 0, 7}, {512, 5, 6}, {512, 64, 5}, {512, 256, 5}, {2048, 5, 16}} {
 		w := &fixture{broker: newFakeBroker()}
 		w.overridable(c.memory<<20, 16, nil)
 		cfg := settings("http://fakes3.test")

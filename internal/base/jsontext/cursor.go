@@ -119,8 +119,8 @@ func (c *Cursor) Peek() (Kind, int) {
 // Object enters the next value, which must be an object, and calls read for each field. During
 // the call, the cursor is just before the field's value.
 func (c *Cursor) Object(read func(name Name) error) error {
-	return c.Fields(func(int) error {
-		name, err := c.Name()
+	return c.walk('{', func(int) error {
+		name, err := c.name()
 		if err != nil {
 			return err
 		}
@@ -128,11 +128,8 @@ func (c *Cursor) Object(read func(name Name) error) error {
 	})
 }
 
-// Fields is like Object, but read must first consume the field's name, with Name or SkipName.
-func (c *Cursor) Fields(read func(i int) error) error { return c.walk('{', read) }
-
-// Name consumes the name of a field, and the colon.
-func (c *Cursor) Name() (Name, error) {
+// name consumes the name of a field, and the colon.
+func (c *Cursor) name() (Name, error) {
 	start := c.pos
 	if end := plainStringEnd(c.b, start); end > 0 && end+1 < len(c.b) && c.b[end] == ':' && c.b[end+1] > ' ' {
 		c.pos = end + 1
@@ -151,17 +148,6 @@ func (c *Cursor) Name() (Name, error) {
 	}
 	c.pos = next
 	return Name{Raw: c.b[start+1 : end : end], Offset: uint32(start)}, nil
-}
-
-// SkipName consumes "raw": if the text continues with exactly that. It is faster than Name for a
-// caller that can guess the name. raw is not validated, so it must be the Raw of an earlier Name.
-func (c *Cursor) SkipName(raw string) bool {
-	b, n := c.b[c.pos:], len(raw)
-	found := len(b) > n+2 && b[0] == '"' && b[n+1] == '"' && b[n+2] == ':' && string(b[1:n+1]) == raw
-	if found {
-		c.pos += n + len(`"":`)
-	}
-	return found
 }
 
 // Array enters the next value, which must be an array, and calls element for each element. During

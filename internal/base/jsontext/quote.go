@@ -40,6 +40,9 @@ func appendUnescaped(dst, s []byte) (out []byte, ok bool) {
 			continue
 		}
 
+		if len(s)-i < 6 { // only if s was not validated
+			return dst, false
+		}
 		r := hex4(s[i+2:])
 		i += 6
 		if utf16.IsSurrogate(r) {

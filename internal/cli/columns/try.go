@@ -63,12 +63,12 @@ func count(payloads [][]byte, columns []sinkapi.Column) []Trial {
 
 	extractor := extract.New(lake)
 	for _, payload := range payloads {
-		for i, v := range extractor.Extract(payload) {
+		for _, v := range extractor.Extract(payload) {
 			switch v.State {
 			case extract.Present:
-				trials[i].Filled++
+				trials[v.Column].Filled++
 			case extract.Mismatch:
-				trials[i].Mismatches++
+				trials[v.Column].Mismatches++
 			}
 		}
 	}
