@@ -4,14 +4,24 @@ import (
 	"context"
 	"encoding/csv"
 	"io"
-	"strconv"
+
+	"github.com/apache/arrow-go/v18/arrow"
 
 	"queen/encode"
+	"queen/encode/batches"
 	"queen/stages"
-	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
-// csvFormat is an encode.Format that writes one CSV row for each record.
+// columns are the fields of the payloads that get a column of their own.
+func columns() []sinkapi.Column {
+	return []sinkapi.Column{
+		{Name: "customer", Type: sinkapi.String, Path: []string{"customer"}},
+		{Name: "total", Type: sinkapi.Double, Path: []string{"total"}},
+	}
+}
+
+// csvFormat is an encode.Format that writes one CSV row for each record, from Arrow record batches.
 type csvFormat struct{}
 
 func (csvFormat) Name() string        { return "csv" }
@@ -23,30 +33,29 @@ func (csvFormat) Writer() string      { return "example csv" }
 func (csvFormat) Memory(int) int64    { return 4096 } // the buffer of a csv.Writer
 
 // Encoder identifies the bytes that Encode writes. Change the id whenever those bytes change.
-func (csvFormat) Encoder() string { return "csv/1" }
+// The Arrow library formats the values, so its version is a part of the id.
+func (csvFormat) Encoder() string { return "csv/1 arrow-go " + arrow.PkgVersion }
 
 // Encode writes one object. The same rows must always give the same bytes, because a window that
 // was interrupted is written again under the same key.
 func (csvFormat) Encode(ctx context.Context, w io.Writer, rows encode.Rows) (stages.Stats, error) {
-	stats, err := rows.Check()
-	if err != nil {
-		return stages.Stats{}, err
-	}
-
 	table := csv.NewWriter(w)
-	if err := table.Write([]string{"partition", "offset", "ts", "payload"}); err != nil {
+	var row []string
+	for _, field := range batches.Schema(rows.Columns).Fields() {
+		row = append(row, field.Name)
+	}
+	if err := table.Write(row); err != nil {
 		return stages.Stats{}, err
 	}
 
-	// An append is the records that one push put into one partition.
-	err = rows.Read(ctx, rows.Appends, func(i int, body record.Body) error {
-		partition := rows.List.Partitions[rows.Appends[i].Partition].Name
-		ts := body.Header().TS.ISO()
-		for rec, err := range body.Records() {
-			if err != nil {
-				return err
+	stats, err := batches.Read(ctx, rows, func(batch arrow.RecordBatch) error {
+		for i := range int(batch.NumRows()) {
+			for n, column := range batch.Columns() {
+				row[n] = ""
+				if column.IsValid(i) {
+					row[n] = column.ValueStr(i)
+				}
 			}
-			row := []string{partition, strconv.FormatInt(rec.Offset, 10), ts, string(rec.Payload)}
 			if err := table.Write(row); err != nil {
 				return err
 			}

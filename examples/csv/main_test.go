@@ -33,7 +33,7 @@ func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 
 	dir := t.TempDir()
 	large := `{"order":2,"note":"` + strings.Repeat("x", 100_000) + `"}`
-	payloads := []string{`{"order":1,"note":"a, b"}`, large, `{"order":3}`, `{"order":4}`}
+	payloads := []string{`{"order":1,"note":"a, b"}`, large, `{"total":42.50}`, `{"customer":"ada"}`}
 	runWith := func(lines []string, out io.Writer) error {
 		input := strings.Join(lines, "\n\n") // blank lines are skipped
 		return run(t.Context(), dir, bucket, strings.NewReader(input), out)
@@ -59,7 +59,7 @@ func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 		t.Errorf("a run with a new data directory returned %v", err)
 	}
 
-	var got []string
+	var got, typed []string
 	for _, key := range slices.Sorted(slices.Values(server.Keys())) {
 		if !strings.HasSuffix(key, ".csv") {
 			continue
@@ -71,11 +71,15 @@ func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 			t.Fatalf("%s: %v", key, err)
 		}
 		for _, row := range rows[1:] {
-			got = append(got, row[3])
+			got = append(got, row[4])
+			typed = append(typed, row[5:]...)
 		}
 	}
 
 	if !slices.Equal(got, payloads) {
 		t.Errorf("the bucket has %.50q, want %.50q", got, payloads)
+	}
+	if want := []string{"", "", "", "", "", "42.5", "ada", ""}; !slices.Equal(typed, want) {
+		t.Errorf("the columns have %q, want %q", typed, want)
 	}
 }

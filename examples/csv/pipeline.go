@@ -12,7 +12,7 @@ import (
 	"queen/broker"
 	"queen/commit"
 	"queen/encode"
-	"queen/encode/rows"
+	"queen/encode/batches"
 	"queen/source"
 	"queen/stages"
 	"queen/stages/sinkapi"
@@ -56,13 +56,14 @@ func mirror(
 	memory := commit.NewReservation(w.Options.Ledger, budget.NewAccount(), windowSize)
 	defer memory.Close()
 	w.Options.Memory = memory
+	w.Options.Columns = columns
 	return runPipeline(ctx, w, source.Headers{Log: store.Log, Queue: queue.ID}, client, out)
 }
 
-// windowSize is the memory of one window: the encoder with one worker, the chunk that it fills, the chunk
-// that waits for the upload, and the parts of the upload. That is about 21 MiB.
-func windowSize(stages.Window, []sinkapi.LakeColumn) int64 {
-	return csvFormat{}.Memory(1) + rows.Memory(1) + 2*stages.ChunkBytes +
+// windowSize is the memory of one window: the encoder, its record batch, the chunk that it fills, the chunk
+// that waits for the upload, and the parts of the upload. That is about 24 MiB.
+func windowSize(_ stages.Window, columns []sinkapi.LakeColumn) int64 {
+	return csvFormat{}.Memory(1) + batches.Memory(columns) + 2*stages.ChunkBytes +
 		upload.Memory(upload.MinPart, upload.MinPartsInMemory)
 }
 
