@@ -52,12 +52,19 @@ func TestPeers(t *testing.T) {
 
 	kafka := startKafka(t)
 	broker := harness.StartBroker(t, t.TempDir(), nil)
+	withIDs := harness.StartBroker(t, t.TempDir(), nil)
 	want := generate(records, func(items []harness.Item) {
 		check(t, broker.Push(items...))
 		kafka.produce(t, items)
+		for i := range items {
+			items[i].TxID = uuid.NewString()
+		}
+		check(t, withIDs.Push(items...))
 	})
-	broker.Signal(syscall.SIGTERM)
-	<-broker.Done()
+	for _, b := range []*harness.Broker{broker, withIDs} {
+		b.Signal(syscall.SIGTERM)
+		<-b.Done()
+	}
 
 	parquet := harness.Env{"QUEEN_S3_FORMAT": "parquet"}
 	table := parquet.With("QUEEN_S3_AUTO_COLUMNS", "true", "QUEEN_S3_ICEBERG", "true",
@@ -69,16 +76,17 @@ func TestPeers(t *testing.T) {
 		{name: "Queen, columns and Iceberg", output: "iceberg", backfill: queenBackfill(broker.Dir, records, table)},
 		peer,
 	}
+	uuids := &candidate{name: "with UUIDs", output: "iceberg", backfill: queenBackfill(withIDs.Dir, records, table)}
 
 	for range warmUps {
 		peer.run(t, want)
 	}
 	for range runs {
-		for _, c := range candidates {
+		for _, c := range append(candidates, uuids) {
 			c.samples = append(c.samples, c.run(t, want))
 		}
 	}
-	publish(t, candidates, want)
+	publish(t, candidates, uuids, want)
 }
 
 // run measures one backfill into an empty store, and checks its output.
@@ -158,7 +166,7 @@ func generate(records int, send func([]harness.Item)) totals {
 		sum.bytes += len(payload)
 
 		name := strconv.Itoa(i / perAppend % partitions)
-		batch = append(batch, harness.Item{Queue: queue, Partition: name, TxID: uuid.NewString(), Payload: payload})
+		batch = append(batch, harness.Item{Queue: queue, Partition: name, Payload: payload})
 		if len(batch) == partitions*perAppend || i == records-1 {
 			send(batch)
 			batch = nil

@@ -34,8 +34,9 @@ func (c column) median(samples []sample) float64 {
 	return bench.Percentile(values, 50)
 }
 
-// publish writes the README's table, its chart, and the file with every run.
-func publish(t *testing.T, candidates []*candidate, input totals) {
+// publish writes the README's table, its chart, and the file with every run. uuids is the table's row with
+// columns, for records with transaction ids.
+func publish(t *testing.T, candidates []*candidate, uuids *candidate, input totals) {
 	mb := float64(input.bytes) / 1e6
 	cpu := column{heading: "CPU seconds per GB", value: func(s sample) float64 { return s.cpuSeconds / mb * 1000 }}
 	speed := column{heading: "MB/s while busy", value: func(s sample) float64 {
@@ -55,14 +56,15 @@ func publish(t *testing.T, candidates []*candidate, input totals) {
 		jarVersion(t, "kafka/kafka-clients-"), jarVersion(t, "plugins/iceberg/iceberg-core-"))
 	caption := conditions + "\n" + versions + "\n\n"
 
-	runs := caption + everyRun(candidates, append(columns, jit))
+	runs := caption + everyRun(append(candidates, uuids), append(columns, jit))
 	t.Log("\n" + runs)
 	check(t, os.WriteFile(runsFile, []byte(runs), 0o644))
 
 	svg := bench.SVG(conditions,
 		chart(candidates, cpu, "CPU seconds per GB of payload (less is better)"),
 		chart(candidates, speed, "MB of payload per second, without idle time (more is better)"),
-		chart(candidates, output, "MB in the bucket (less is better)"))
+		chart(candidates, output, "MB in the bucket (less is better)"),
+		chart(candidates, memory, "MB of memory (the JVMs have their default heaps, and might do with less)"))
 	check(t, os.WriteFile(chartFile, []byte(svg), 0o644))
 
 	readme, err := os.ReadFile(readmeFile)
@@ -72,7 +74,9 @@ func publish(t *testing.T, candidates []*candidate, input totals) {
 	if !found {
 		t.Fatalf("README.md has no place for the table: add the lines %s and %s", tableStart, tableEnd)
 	}
-	table := tableStart + "\n\n" + caption + markdown(candidates, columns) + "\n" + tableEnd
+	note := fmt.Sprintf("With a random UUID as each record's transaction id, columns and Iceberg take %s CPU seconds "+
+		"per GB and %s MB.\n\n", figure(cpu.median(uuids.samples)), figure(output.median(uuids.samples)))
+	table := tableStart + "\n\n" + caption + markdown(candidates, columns) + "\n" + note + tableEnd
 	check(t, os.WriteFile(readmeFile, []byte(before+table+after), 0o644))
 }
 
