@@ -147,6 +147,13 @@ func TestMemoryOfRead(t *testing.T) {
 	for name, payload := range map[string]func(i int) string{
 		"sparse columns":              func(i int) string { return fmt.Sprintf(`{"c%d":1}`, i%256) },
 		"a heavy column that changes": func(i int) string { return fmt.Sprintf(`{"c%d":%s}`, i/2*2%256, heavy) },
+		"fewer and fewer fields": func(i int) string { // a string with an escape is a copy
+			fields := ""
+			for n := range 100 - i {
+				fields += fmt.Sprintf(`"c%d":1,`, n)
+			}
+			return "{" + fields + `"c200":"\n` + heavy[1:] + "}"
+		},
 	} {
 		var payloads []string
 		for size := 0; size < 40<<20 && len(payloads) < 5000; size += len(payloads[len(payloads)-1]) {

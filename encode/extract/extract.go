@@ -51,6 +51,7 @@ type Extractor struct {
 	plain    node // the paths in any other payload
 	walker   shape.Walker[*node]
 	values   []Value
+	count    int // of the last result
 }
 
 // node is a field name in the tree of all paths.
@@ -132,6 +133,9 @@ func (e *Extractor) Extract(payload []byte) []Value {
 			n = first + len(withoutHeldMismatches(e.values[first:n]))
 		}
 	}
+
+	clear(e.values[n:max(n, e.count)]) // or they would keep the strings of many payloads
+	e.count = n
 	return e.values[:n]
 }
 

@@ -102,8 +102,10 @@ func (w *Walker[T]) Walk(payload []byte, root *Field[T]) []Value[T] {
 
 	w.payload = payload
 	w.payloads++
+	earlier := len(w.values)
 	w.values = w.values[:0]
 	w.enter(root, start, true)
+	clear(w.values[len(w.values):max(len(w.values), earlier)]) // or they would keep many payloads in memory
 	return w.values
 }
 
