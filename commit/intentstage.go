@@ -330,6 +330,7 @@ func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t reco
 
 		if !waited {
 			s.opts.Memory.Release(w.K)
+			s.opts.Waiting(w.K, remaining)
 		}
 		if err := s.ledger.lease.Check(); err != nil {
 			return err

@@ -100,6 +100,8 @@ type Options struct {
 	// Moved, if set, is called with the intent of a window that was begun in another lake, and is
 	// now redone in the lake of Output.
 	Moved func(begun sinkapi.Intent)
+	// Waiting, if set, is called when the redo of window k begins to wait for MaxRequestDuration.
+	Waiting func(k uint64, remaining time.Duration)
 	// Crash, if set, is called at each crash point.
 	Crash func(point string)
 	// BeforeWindow, if set, is called once for each window, after the previous window is committed.
@@ -125,6 +127,9 @@ type Options struct {
 func (o Options) withDefaults() Options {
 	if o.Columns == nil {
 		o.Columns = func() []sinkapi.Column { return o.Ledger.queue.Columns }
+	}
+	if o.Waiting == nil {
+		o.Waiting = func(uint64, time.Duration) {}
 	}
 	if o.Uploads == nil {
 		o.Uploads = noUploads{}

@@ -24,8 +24,8 @@ type Reservation interface {
 }
 
 // WindowSize returns how many bytes a window needs at most while it is encoded and uploaded, without its
-// listing. It is the sum of the Memory of the format, rows.Memory, encode.ColumnMemory, upload.Memory, and
-// one stages.ChunkBytes for the encoder and for each chunk that may wait for the upload.
+// listing. It is the sum of the Memory of the format, rows.Memory or batches.Memory, encode.ColumnMemory,
+// upload.Memory, and one stages.ChunkBytes for the encoder and for each chunk that may wait for the upload.
 type WindowSize func(w stages.Window, columns []sinkapi.LakeColumn) (bytes int64)
 
 // BudgetReservation is a Reservation that takes the memory of each window from a stages.Budget. Many

@@ -168,6 +168,9 @@ func TestAnotherEncoder(t *testing.T) {
 		if n := w.requests("put"); n != before {
 			t.Errorf("%d requests before the deadline of the old owner's had passed", n-before)
 		}
+		if n := w.logged("another version began this window"); n != 1 {
+			t.Errorf("the wait was logged %d times", n)
+		}
 
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		if err := json.Unmarshal(w.broker.kv.Get(key).Value, &in); err != nil || in.Encoder != have || in.At == at {

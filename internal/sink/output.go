@@ -308,6 +308,7 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *st
 		Uploads:            o,
 		ResolveIntent:      o.adaptIntent,
 		Moved:              o.reportMoved,
+		Waiting:            o.status.WaitingForOldUploads,
 		Crash:              o.crashPoint,
 		Memory:             memory,
 		BeforeWindow: func(ctx context.Context, w stages.Window) error {

@@ -232,6 +232,12 @@ func (q *Queue) BucketChanged(k uint64, oldBucket, keys string) {
 		Msg("the window being redone was begun in another bucket; its objects there are orphaned")
 }
 
+// WaitingForOldUploads logs that the redo of a window waits, because its encoder has changed.
+func (q *Queue) WaitingForOldUploads(k uint64, remaining time.Duration) {
+	q.logWarn().Uint64("k", k).Stringer("wait", remaining.Round(time.Second)).
+		Msg("another version began this window; waiting until none of its uploads can arrive any more")
+}
+
 // FormatChanged logs that the queue's next window will have another format than its last one.
 func (q *Queue) FormatChanged(from, to string) {
 	q.logWarn().Str("from", from).Str("to", to).
