@@ -119,6 +119,58 @@ func (v View) SizeFrom(from record.Micros) (size, plain int64, err error) {
 	return size, plain, err
 }
 
+// weightSamples is how many index entries EstimateLast reads.
+const weightSamples = 64
+
+// EstimateLast estimates the total Frame.Weight and the number of records in the last size bytes of
+// the log. Compression differs from append to append, so the samples are spread evenly over those bytes.
+func (v View) EstimateLast(size int64) (weight, records float64, err error) {
+	size = min(size, v.Size())
+	if size == 0 {
+		return 0, 0, nil
+	}
+
+	start := v.Size() - size
+	step := float64(size) / weightSamples
+	for i := range weightSamples {
+		h, err := v.headerAt(start + int64((float64(i)+0.5)*step))
+		if err != nil {
+			return 0, 0, err
+		}
+		share := step / float64(h.Ref.Len)
+		weight += share * float64(h.Weight)
+		records += share * float64(h.Count)
+	}
+	return weight, records, nil
+}
+
+// headerAt returns the append at a position below v.Size(), counted through all segments.
+func (v View) headerAt(pos int64) (h record.Header, err error) {
+	find := func(seg uint32, entries []byte) record.Header {
+		i := sort.Search(len(entries)/entryLen-1, func(i int) bool { return entryEnd(entryAt(entries, i)) > pos })
+		return entryHeader(entryAt(entries, i), v.store.opts.Generation, seg)
+	}
+
+	for _, sealed := range v.sealed {
+		if pos >= sealed.size {
+			pos -= sealed.size
+			continue
+		}
+
+		t, err := v.tablesOf(sealed)
+		if err != nil {
+			return h, err
+		}
+		c := sort.Search(len(t.chunks)-1, func(c int) bool { return int64(t.chunks[c+1].off) > pos })
+		_, err = v.readChunks(sealed, c, c+1, func(entries []byte) (bool, error) {
+			h = find(sealed.seg, entries)
+			return false, nil
+		})
+		return h, err
+	}
+	return find(v.tail.Seg, v.entries), nil
+}
+
 // Headers yields the appends with from <= TS < before in timestamp order. An error ends the
 // sequence.
 func (v View) Headers(from, before record.Micros) iter.Seq2[record.Header, error] {

@@ -1,9 +1,12 @@
 package segment
 
 import (
+	"math"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"queen/stages/record"
 )
 
 func TestSizeFromCountsTheAppendsFromATimestampOn(t *testing.T) {
@@ -34,5 +37,32 @@ func TestSizeFromCountsTheAppendsFromATimestampOn(t *testing.T) {
 
 	if got, _, err := v.SizeFrom(headers[len(headers)-1].TS + 1); got != 0 || err != nil {
 		t.Errorf("after the last append: %d, %v", got, err)
+	}
+}
+
+func TestEstimateLastCoversAppendsThatCompressDifferently(t *testing.T) {
+	s := openStore(t, vfs.NewMem(), 256<<10)
+	small := Frame{Count: 1, Weight: 250, Body: blockOf(events(1))}
+	large := Frame{
+		Count: 200, Weight: 50_000, Flags: record.FlagCompressed, Body: mustCompress(t, blockOf(events(200))),
+	}
+	for i := range 2100 {
+		frame := small
+		if i >= 2000 {
+			frame = large
+		}
+		frame.Partition = 1
+		frame.TS = record.Micros(i + 1)
+		frame.Base = int64(i) * 200
+		mustAppend(t, s, 1, []Frame{frame})
+	}
+
+	v := s.View(1)
+	for from, want := range map[record.Micros]float64{1: 22_000, 1001: 21_000, 2051: 10_000, 2100: 200} {
+		size, _, _ := v.SizeFrom(from)
+		weight, records, err := v.EstimateLast(size)
+		if err != nil || math.Abs(records/want-1) > 0.03 || math.Abs(weight/(250*want)-1) > 0.03 {
+			t.Errorf("from %d: got %.0f records of %.0f bytes, %v, want %.0f records", from, records, weight, err, want)
+		}
 	}
 }
