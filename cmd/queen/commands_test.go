@@ -387,7 +387,7 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitOK, "queue configure a/b retryDelay=")
 	sh.expect(exitOK, "queue describe a/b", "retryDelay 0")
 	sh.expect(exitOK, "queue describe a/b", "Disk: ")
-	sh.expect(exitOK, "status", "DISK SIZE DISK FREE", "DEPTH DISK", "iB ")
+	sh.expect(exitOK, "status", "DISK SIZE DISK FREE", "DEPTH DISK", "B ")
 
 	request(t, broker, "GET", "/api/v1/pop/queue/a%2Fb?consumerGroup=g&subscriptionMode=all&batch=1&autoAck=true", "")
 	sh.expect(exitOK, "group list", "g queen a/b Stable 0 2")

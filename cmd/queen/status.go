@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"net/url"
 	"slices"
 	"strconv"
@@ -53,6 +54,7 @@ func newStatusCommand(environ []string) *cobra.Command {
 			"LAKE LAG is how far the lake trails the log. It grows while records wait in an open window, and\n" +
 			"STATE says when that window is due. \"queen sink flush\" closes it sooner.\n\n" +
 			"MIRRORED is how fast the recent windows brought payload to the lake, before compression.\n" +
+			"The size of a backfill is an estimate of its payload.\n" +
 			"FETCH CONCURRENCY is the value in force on the node that reports.\n\n" +
 			"The exit code is 1 if any problem is reported as ERROR, and 0 if there are only warnings.",
 		Example: "  queen status\n  queen status --watch --search orders\n" +
@@ -306,6 +308,9 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 			if m.Problem != nil {
 				state = strings.ToLower(m.Problem.Label)
 			}
+			if m.Problem != nil && m.Problem.Cause == health.CauseBackfill && m.Backfill != nil {
+				state += ", " + formatBackfill(m.Backfill)
+			}
 		}
 
 		for _, p := range q.Problems {
@@ -369,15 +374,10 @@ func formatRate(perSecond float64) string { return strconv.FormatFloat(perSecond
 // formatThroughput returns a text like "1.5 kB/s". It returns "" for 0, which only means that no
 // window was committed recently.
 func formatThroughput(mbPerSecond float64) string {
-	switch {
-	case mbPerSecond == 0:
+	if mbPerSecond == 0 {
 		return ""
-	case mbPerSecond < 0.001:
-		return fmt.Sprintf("%.0f B/s", mbPerSecond*1e6)
-	case mbPerSecond < 0.1:
-		return formatRate(mbPerSecond*1e3) + " kB/s"
 	}
-	return formatRate(mbPerSecond) + " MB/s"
+	return health.FormatBytes(int64(math.Round(mbPerSecond*1e6))) + "/s"
 }
 
 // formatConcurrency returns a text like "4 (override: 8, 3 under pushes)".
@@ -407,12 +407,13 @@ func formatSeconds(seconds *float64) string {
 	return time.Duration(*seconds * float64(time.Second)).Round(time.Second).String()
 }
 
-// formatBackfill returns a text like "backfill 40%, 5m0s left", or "" for nil.
+// formatBackfill returns a text like "backfill 40% of 304 MB, 5m0s left", or "" for nil.
 func formatBackfill(b *health.Backfill) string {
 	if b == nil {
 		return ""
 	}
-	text := fmt.Sprintf("backfill %d%%", 100*(b.TotalBytes-b.RemainingBytes)/max(b.TotalBytes, 1))
+	percent := 100 * (b.TotalBytes - b.RemainingBytes) / max(b.TotalBytes, 1)
+	text := fmt.Sprintf("backfill %d%% of %s", percent, health.FormatBytes(b.TotalBytes))
 	if b.ETASeconds != nil {
 		text += ", " + formatSeconds(b.ETASeconds) + " left"
 	}

@@ -4852,12 +4852,12 @@ components:
         timerKey: {type: string}
         txn: {description: the transaction ID of the timer's message, type: [string, "null"]}
     console.Backfill:
-      description: Backfill is the progress of a sink that is behind. Sizes are measured in the broker's log, not in the lake.
+      description: Backfill is the progress of a sink that is behind. Sizes are estimates of the payload, before compression.
       type: object
       required: [totalBytes, remainingBytes, bytesPerSecond, etaSeconds]
       properties:
         bytesPerSecond:
-          description: BytesPerSecond is how fast the backlog has shrunk since its peak.
+          description: 'BytesPerSecond is how fast the backlog shrinks: the mirror rate minus the pushes.'
           type: number
         etaSeconds:
           description: null while the backlog is not shrinking, or waits for a Link
@@ -5054,13 +5054,19 @@ components:
     console.History:
       description: 'History is the body of GET history: about ten minutes of samples, for one queue or for all queues of a tenant.'
       type: object
-      required: [pushed, consumed, lag]
+      required: [pushed, consumed, lag, payloadMBPerSecond, fetchConcurrency]
       properties:
         consumed: {$ref: '#/components/schemas/console.Series'}
+        fetchConcurrency:
+          $ref: '#/components/schemas/console.Series'
+          description: FetchConcurrency is the effective value on the node that responded, or 0 if it runs no sink.
         lag:
           description: lake lag in seconds; one series per node that has been an owner
           type: array
           items: {$ref: '#/components/schemas/console.Series'}
+        payloadMBPerSecond:
+          $ref: '#/components/schemas/console.Series'
+          description: PayloadMBPerSecond is the mirror rate of all nodes together; see Mirror.
         pushed: {$ref: '#/components/schemas/console.Series'}
     console.LakeSum:
       description: LakeSum is the sum of Mirror.Lake over several queues.

@@ -39,16 +39,20 @@ func diskProblem(n Node) *Problem {
 	return nil
 }
 
-// FormatBytes returns a size like "512 B" or "1.5 GiB".
+// FormatBytes returns a size in decimal units, like "512 B", "1.5 GB" or "304 MB". The console's format.js
+// does the same.
 func FormatBytes(n int64) string {
-	if n < 1024 {
+	if n < 1000 {
 		return fmt.Sprintf("%d B", n)
 	}
-	size := float64(n) / 1024
-	prefixes := "KMGTPE"
-	for size >= 1024 {
-		size /= 1024
+	size := float64(n) / 1000
+	prefixes := "kMGTPE"
+	for size >= 999.5 {
+		size /= 1000
 		prefixes = prefixes[1:]
 	}
-	return fmt.Sprintf("%.1f %ciB", size, prefixes[0])
+	if size >= 99.95 {
+		return fmt.Sprintf("%.0f %cB", size, prefixes[0])
+	}
+	return fmt.Sprintf("%.1f %cB", size, prefixes[0])
 }

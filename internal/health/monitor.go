@@ -158,29 +158,51 @@ func (noSinks) Bucket(string) (*config.Sink, *s3client.Client) { return nil, nil
 // History returns the recent samples of a queue. Nodes that do not respond are left out.
 func (mon *Monitor) History(ctx context.Context, key QueueKey) History {
 	nodes := mon.Snapshot().Nodes
-	lags := make([]Series, len(nodes))
+	owners := make([]ownerHistory, len(nodes))
 	ctx, cancel := withPeerTimeout(ctx)
 	defer cancel()
 
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		if n.Self {
-			lags[i] = mon.lagSeries(key)
+			owners[i] = mon.ownerHistory(key)
 		} else if n.Error == "" && mon.queries.Acquire(ctx, 1) == nil {
 			wg.Go(func() {
 				defer mon.queries.Release(1)
-				_ = mon.ask(ctx, n.ID, query{Lag: &key}, &lags[i]) // the overview reports nodes that are down
+				_ = mon.ask(ctx, n.ID, query{Lag: &key}, &owners[i]) // the overview reports nodes that are down
 			})
 		}
 	}
 	wg.Wait()
 
-	return History{
-		Pushed:   mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.pushed }),
-		Consumed: mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.consumed }),
-		Lag: slices.DeleteFunc(lags, func(s Series) bool {
-			return !slices.ContainsFunc(s.Values, func(v *float32) bool { return v != nil })
-		}),
+	own := func(value func(sample) float32) Series { return mon.sampler.series(key, mon.nodeID(), value) }
+	h := History{
+		Pushed:             own(func(s sample) float32 { return s.pushed }),
+		Consumed:           own(func(s sample) float32 { return s.consumed }),
+		PayloadMBPerSecond: own(func(sample) float32 { return 0 }),
+		FetchConcurrency:   own(func(s sample) float32 { return s.concurrency }),
+		Lag:                []Series{},
+	}
+	for _, owner := range owners {
+		h.PayloadMBPerSecond.add(owner.MirrorRate)
+		if slices.ContainsFunc(owner.Values, func(v *float32) bool { return v != nil }) {
+			h.Lag = append(h.Lag, owner.Series)
+		}
+	}
+	return h
+}
+
+// add adds the values of another series. Nodes sample at different times, so each value of s gets the
+// latest value of other that is not newer. s must have no null values.
+func (s Series) add(other Series) {
+	for i, at := range s.Times {
+		j, exact := slices.BinarySearch(other.Times, at)
+		if !exact {
+			j--
+		}
+		if j >= 0 && j < len(other.Values) && other.Values[j] != nil {
+			*s.Values[i] += *other.Values[j]
+		}
 	}
 }
 

@@ -136,21 +136,27 @@ func TestRatesAndBackfillEstimate(t *testing.T) {
 	a, b, all := QueueKey{Queue: "a"}, QueueKey{Queue: "b"}, QueueKey{}
 	notOwned := float32(math.NaN())
 	now := time.Unix(1000, 0)
-	step := func(pushed, backlog int64) *Backfill {
+	q := &status.QueueReport{RecordOverhead: 100}
+	step := func(pushed, stored int64) *Backfill {
 		now = now.Add(10 * time.Second)
+		// A record takes 10 bytes in the log, and has a payload of 50 bytes.
+		behind := backlog{stored: stored, weight: 15 * float64(stored), records: float64(stored) / 10}
 		s.record(now, map[QueueKey]observation{
-			a: {pushed: pushed, lag: 7, backlog: backlog},
+			a: {pushed: pushed, lag: 7, backlog: behind, mirrored: 700},
 			b: {pushed: pushed, consumed: pushed / 2, lag: notOwned},
 		})
-		return s.backfill(a)
+		if state := s.backfill(a); state.peak.stored > 0 {
+			return state.progress(stored, q, 20)
+		}
+		return nil
 	}
 
 	// The first million pushes come from the replay of the log, and must not count as a rate.
 	step(1e6, 500)
-	if got := step(1e6+300, 1000); got.TotalBytes != 1000 || got.ETASeconds != nil {
+	if got := step(1e6+300, 1000); got.TotalBytes != 700+5000 || got.ETASeconds != nil {
 		t.Errorf("a growing backlog: %+v", got)
 	}
-	if got := step(1e6+600, 800); got.TotalBytes != 1000 || got.BytesPerSecond != 20 || *got.ETASeconds != 40 {
+	if got := step(1e6+600, 800); got.RemainingBytes != 4000 || got.BytesPerSecond != 100 || *got.ETASeconds != 40 {
 		t.Errorf("a shrinking backlog: %+v", got)
 	}
 	if pushed, consumed := s.rates(all); pushed != 40 || consumed != 10 {
@@ -164,12 +170,27 @@ func TestRatesAndBackfillEstimate(t *testing.T) {
 		t.Errorf("lags: %v and %v", lag(b), lag(all))
 	}
 
+	q.PayloadMBPerSecond = 0.003
+	if got := step(1e6+900, 800); *got.ETASeconds != 2 {
+		t.Errorf("3,000 bytes per second are mirrored, and 1,000 pushed: %+v", got)
+	}
+
 	// The counters return to 0, as if the queues had been deleted and created again.
 	if got := step(0, 0); got != nil {
 		t.Errorf("caught up: %+v", got)
 	}
 	if pushed, _ := s.rates(a); pushed != 20 {
 		t.Errorf("a counter that went back gives the rate %v", pushed)
+	}
+}
+
+func TestMirrorRatesOfNodesAddUp(t *testing.T) {
+	values := func(a, b, c float32) []*float32 { return []*float32{&a, &b, &c} }
+	sum := Series{Times: []float64{3, 6, 9}, Values: values(1, 2, 3)}
+	sum.add(Series{Times: []float64{5, 9, 11}, Values: values(10, 20, 30)})
+	sum.add(Series{}) // from an earlier version
+	if diff := cmp.Diff(values(1, 12, 23), sum.Values); diff != "" {
+		t.Error(diff)
 	}
 }
 

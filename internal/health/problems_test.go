@@ -316,7 +316,7 @@ func TestGrowingDiskIsAProblemOnlyForOperators(t *testing.T) {
 			n.expectProblems(11*time.Minute, "")
 		}
 		n.disk.used.Add(7 * gib)
-		n.expectProblems(11*time.Minute, "disk_low[]", "per hour", "Node 1 has 72.0 GiB of 100.0 GiB free")
+		n.expectProblems(11*time.Minute, "disk_low[]", "per hour", "Node 1 has 77.3 GB of 107 GB free")
 		n.expectTexts(n.do("GET", "/metrics/prometheus", ""),
 			fmt.Sprint("\nqueen_disk_free_bytes ", float64(72*gib)),
 			fmt.Sprint("\nqueen_disk_used_bytes ", float64(28*gib)),
@@ -328,9 +328,9 @@ func TestGrowingDiskIsAProblemOnlyForOperators(t *testing.T) {
 			t.Errorf("a tenant sees %+v", seen)
 		}
 		n.disk.used.Store(100*gib - gib/4)
-		n.expectProblems(10*time.Second, "disk_full[]", "256.0 MiB")
+		n.expectProblems(10*time.Second, "disk_full[]", "268 MB")
 		seen = n.overview(tenant)
-		if len(seen.Problems) != 1 || strings.Contains(fmt.Sprint(seen), "iB") {
+		if len(seen.Problems) != 1 || strings.Contains(fmt.Sprint(seen), "B free") {
 			t.Errorf("a tenant sees %+v", seen)
 		}
 	})
@@ -344,12 +344,12 @@ func TestDiskProblems(t *testing.T) {
 	}{
 		{},
 		{free: 7, used: 43},
-		{free: 5, used: 45, want: CauseDiskLow, detail: "of 50.0 GiB free, and pushes are rejected below 1.0 GiB"},
+		{free: 5, used: 45, want: CauseDiskLow, detail: "of 53.7 GB free, and pushes are rejected below 1.1 GB"},
 		{free: 300, used: 4000},
-		{free: 10, used: 4000, want: CauseDiskLow, detail: "of 3.9 TiB"},
+		{free: 10, used: 4000, want: CauseDiskLow, detail: "of 4.3 TB"},
 		{free: 62, used: 38, perHour: 10},
 		{free: 51, used: 49, perHour: 10, want: CauseDiskLow,
-			detail: "10.0 GiB per hour, that happens in about 300 min"},
+			detail: "10.7 GB per hour, that happens in about 300 min"},
 	} {
 		p := diskProblem(Node{
 			DiskFreeBytes: c.free * gib, DiskUsedBytes: c.used * gib, DiskReserveBytes: gib,

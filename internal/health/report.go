@@ -26,11 +26,17 @@ import (
 // recentError is how long an error counts as a problem while the sink retries.
 const recentError = time.Minute
 
-// query is a JSON request from another node. The response is a Series if Lag is set, and otherwise
-// a nodeReport. Nodes of different versions exchange these types, so fields may be added but not
-// changed or removed.
+// query is a JSON request from another node. The response is an ownerHistory if Lag is set, and
+// otherwise a nodeReport. Nodes of different versions exchange these types, so fields may be added but
+// not changed or removed.
 type query struct {
 	Lag *QueueKey `json:",omitempty"`
+}
+
+// ownerHistory has the samples that only the owner of a queue can take.
+type ownerHistory struct {
+	Series     // the lake lag
+	MirrorRate Series
 }
 
 // nodeReport is what a node knows about itself.
@@ -97,7 +103,7 @@ func (mon *Monitor) handleQuery(request []byte) ([]byte, error) {
 		return nil, err
 	}
 	if q.Lag != nil {
-		return json.Marshal(mon.lagSeries(*q.Lag))
+		return json.Marshal(mon.ownerHistory(*q.Lag))
 	}
 	return json.Marshal(mon.report(false))
 }
@@ -107,8 +113,11 @@ func (mon *Monitor) nodeID() int {
 	return id
 }
 
-func (mon *Monitor) lagSeries(key QueueKey) Series {
-	return mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.lag })
+func (mon *Monitor) ownerHistory(key QueueKey) ownerHistory {
+	return ownerHistory{
+		Series:     mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.lag }),
+		MirrorRate: mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.mirrorRate }),
+	}
 }
 
 // report describes this node. Queues that another node mirrors are included only if all is set.
@@ -282,16 +291,16 @@ func (mon *Monitor) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Que
 
 		tenant, _ := uuid.Parse(s.Tenant)
 		key := QueueKey{Tenant: tenant, Queue: q.Name}
-		if b := mon.sampler.backfill(key); b != nil && cfg != nil {
-			rate := b.BytesPerSecond
+		if b := mon.sampler.backfill(key); b.peak.stored > 0 && cfg != nil {
 			if s.Link != nil { // the queues take turns, so the rate of one queue predicts nothing
-				rate = 0
+				b.shrinkRate = 0
 			}
 
 			// Measure the backlog again, because the sink has moved on since the last sample.
-			remaining := mon.sampler.backlog(key, *q, cfg)
-			if remaining > 0 {
-				m.Backfill = newBackfill(max(b.TotalBytes, remaining), remaining, rate)
+			stored := mon.sampler.backlog(key, *q, cfg)
+			if stored > 0 {
+				pushRate, _ := mon.sampler.rates(key)
+				m.Backfill = b.progress(stored, q, pushRate)
 			}
 		}
 	}

@@ -40,22 +40,23 @@ type sample struct {
 	unixMilli        int64
 	pushed, consumed float32 // per second, since the previous sample
 	lag              float32 // lake lag in seconds; NaN unless this node owns the queue
+	mirrorRate       float32 // MB of payload per second; 0 unless this node owns the queue
+	concurrency      float32 // the sink's fetch concurrency on this node; 0 without a sink
 }
 
 // timeline has the samples of one queue.
 type timeline struct {
-	samples          []sample // oldest first
-	pushed, consumed int64    // counters at the last sample
-
-	backfill *Backfill // nil unless the queue is behind; replaced, never modified
-	peakAt   time.Time // when the queue's backlog was largest
+	samples                    []sample // oldest first
+	pushed, consumed, mirrored int64    // counters at the last sample
+	backfill                   backfill
 }
 
 // observation is what one round of sampling finds for a queue.
 type observation struct {
-	pushed, consumed int64
-	lag              float32
-	backlog          int64 // bytes; 0 unless the queue is behind
+	pushed, consumed             int64
+	mirrored                     int64 // bytes of payload
+	lag, mirrorRate, concurrency float32
+	backlog                      backlog // zero unless the queue is behind
 }
 
 // sampler keeps the recent history of this node, in memory.
@@ -95,17 +96,39 @@ func (s *sampler) observe(kafkaConsumed map[record.QueueID]int64) map[QueueKey]o
 		cfg, _ := s.sinks.Bucket(sink.Tenant)
 		for _, q := range sink.Queues {
 			key := QueueKey{Tenant: tenant, Queue: q.Name}
-			if o, exists := observations[key]; exists && q.LagSeconds != nil && cfg != nil {
-				o.lag = float32(*q.LagSeconds)
-				o.backlog = s.backlog(key, q, cfg)
-				observations[key] = o
+			o, exists := observations[key]
+			if !exists {
+				continue
 			}
+
+			o.mirrored = q.PayloadBytes
+			o.mirrorRate = float32(q.PayloadMBPerSecond)
+			o.concurrency = float32(sink.FetchConcurrency)
+			if q.LagSeconds != nil && cfg != nil {
+				o.lag = float32(*q.LagSeconds)
+				o.backlog = s.weigh(key, s.backlog(key, q, cfg))
+			}
+			observations[key] = o
 		}
 	}
 	return observations
 }
 
-// backlog returns how many bytes of a queue are not mirrored yet. It returns 0 if the lake lag and
+// weigh describes the last bytes of a queue's log. It reads the index only if they are a new peak.
+func (s *sampler) weigh(key QueueKey, stored int64) backlog {
+	b := backlog{stored: stored, weight: float64(stored)}
+	if stored == 0 || stored < s.backfill(key).peak.stored {
+		return b
+	}
+	log, _ := s.log(key)
+	if weight, records, err := log.EstimateLast(stored); err == nil { // the sink reports an unreadable log
+		b.weight = weight
+		b.records = records
+	}
+	return b
+}
+
+// backlog returns how many bytes of a queue's log are not mirrored yet. It returns 0 if the lake lag and
 // the number of bytes are both normal for a window that is still filling.
 func (s *sampler) backlog(key QueueKey, q status.QueueReport, cfg *config.Sink) int64 {
 	through, err := record.ParseISO(string(q.CompleteThrough))
@@ -158,7 +181,7 @@ func (s *sampler) record(now time.Time, observations map[QueueKey]observation) {
 
 	totals := map[uuid.UUID]sample{}
 	for key, o := range observations {
-		next := sample{unixMilli: now.UnixMilli(), lag: o.lag}
+		next := sample{unixMilli: now.UnixMilli(), lag: o.lag, mirrorRate: o.mirrorRate, concurrency: o.concurrency}
 		// The first sample has no rates, because its counters include the replay of the log.
 		if !first {
 			var previous timeline
@@ -172,11 +195,14 @@ func (s *sampler) record(now time.Time, observations map[QueueKey]observation) {
 		t := add(key, next)
 		t.pushed = o.pushed
 		t.consumed = o.consumed
-		t.updateBackfill(now, o.backlog)
+		t.backfill.update(now, o.backlog, max(0, o.mirrored-t.mirrored))
+		t.mirrored = o.mirrored
 
 		if total, ok := totals[key.Tenant]; ok {
 			next.pushed += total.pushed
 			next.consumed += total.consumed
+			next.mirrorRate += total.mirrorRate
+			next.concurrency = max(next.concurrency, total.concurrency)
 			if isNaN(next.lag) || total.lag > next.lag {
 				next.lag = total.lag
 			}
@@ -190,27 +216,6 @@ func (s *sampler) record(now time.Time, observations map[QueueKey]observation) {
 
 	s.timelines = timelines
 	s.sampledAt = now
-}
-
-func (t *timeline) updateBackfill(now time.Time, backlog int64) {
-	switch {
-	case backlog == 0:
-		t.backfill = nil
-	case t.backfill == nil || backlog >= t.backfill.TotalBytes:
-		t.backfill = newBackfill(backlog, backlog, 0)
-		t.peakAt = now
-	default:
-		total := t.backfill.TotalBytes
-		t.backfill = newBackfill(total, backlog, float64(total-backlog)/max(now.Sub(t.peakAt), time.Second).Seconds())
-	}
-}
-
-func newBackfill(total, remaining int64, bytesPerSecond float64) *Backfill {
-	b := &Backfill{TotalBytes: total, RemainingBytes: remaining, BytesPerSecond: math.Round(bytesPerSecond)}
-	if b.BytesPerSecond > 0 {
-		b.ETASeconds = new(math.Ceil(float64(remaining) / b.BytesPerSecond))
-	}
-	return b
 }
 
 // rates returns the current messages per second.
@@ -230,14 +235,14 @@ func (s *sampler) rates(key QueueKey) (pushed, consumed float64) {
 	return average(pushed), average(consumed)
 }
 
-// backfill returns the progress of a queue that this node owns, or nil if it is not behind.
-func (s *sampler) backfill(key QueueKey) *Backfill {
+// backfill returns the state of the backfill of a queue that this node owns.
+func (s *sampler) backfill(key QueueKey) backfill {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t := s.timelines[key]; t != nil {
 		return t.backfill
 	}
-	return nil
+	return backfill{}
 }
 
 // series returns a queue's samples as a time series. value selects the field of each sample.

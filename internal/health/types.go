@@ -145,12 +145,12 @@ type FetchConcurrency struct {
 	Override    int `json:"override,omitempty"` // what an administrator has set for the cluster
 }
 
-// Backfill is the progress of a sink that is behind. Sizes are measured in the broker's log, not in
-// the lake.
+// Backfill is the progress of a sink that is behind. Sizes are estimates of the payload, before
+// compression.
 type Backfill struct {
 	TotalBytes     int64 `json:"totalBytes"` // the largest backlog since the sink fell behind
 	RemainingBytes int64 `json:"remainingBytes"`
-	// BytesPerSecond is how fast the backlog has shrunk since its peak.
+	// BytesPerSecond is how fast the backlog shrinks: the mirror rate minus the pushes.
 	BytesPerSecond float64  `json:"bytesPerSecond"`
 	ETASeconds     *float64 `json:"etaSeconds"` // null while the backlog is not shrinking, or waits for a Link
 }
@@ -203,6 +203,10 @@ type History struct {
 	Pushed   Series   `json:"pushed"`
 	Consumed Series   `json:"consumed"`
 	Lag      []Series `json:"lag"` // lake lag in seconds; one series per node that has been an owner
+	// PayloadMBPerSecond is the mirror rate of all nodes together; see Mirror.
+	PayloadMBPerSecond Series `json:"payloadMBPerSecond"`
+	// FetchConcurrency is the effective value on the node that responded, or 0 if it runs no sink.
+	FetchConcurrency Series `json:"fetchConcurrency"`
 }
 
 // Series is a time series that one node has sampled.

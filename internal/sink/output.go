@@ -264,7 +264,12 @@ func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, 
 		memory.shrink(job, chunks)
 		if job.Finished == nil && len(job.Sorted) > 0 {
 			bytes := payload.take(&job.Listing)
-			o.status.WindowEncoded(status.Encoding{K: job.Intent.K, PayloadBytes: bytes, Workers: workers})
+			o.status.WindowEncoded(status.Encoding{
+				K:              job.Intent.K,
+				PayloadBytes:   bytes,
+				RecordOverhead: float64(job.Listing.Weight-bytes) / float64(max(job.Listing.Records, 1)),
+				Workers:        workers,
+			})
 		}
 	}
 

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -224,6 +225,7 @@ func TestCluster(t *testing.T) {
 	}
 	p.expect(".tiles", `Pushed [1-9][\d,.K]*/s Consumed [1-9]`)
 	p.expectLine("#rates")
+	p.expectLine("#mirror-rate")
 
 	if os.Getenv("SCREENSHOTS") != "" {
 		time.Sleep(time.Minute) // fills the charts
@@ -270,25 +272,37 @@ func TestBackfill(t *testing.T) {
 	gateway, env := newLake(t, "orders")
 	dir := dataDir(t)
 	b := harness.StartBroker(t, dir, nil)
-	for range 100 {
-		push(t, b, "orders", fmt.Sprintf("%q", strings.Repeat(fmt.Sprint(rand.Uint64()), 15_000)))
+	for range 75 { // 22.5 MB of payload, which the log compresses to a fraction
+		payload := fmt.Sprintf(`"%0*d"`, 298, rand.Uint64())
+		push(t, b, "orders", slices.Repeat([]string{payload}, 1000)...)
 	}
 	b.Kill()
 
 	proxy := harness.StartProxy(t, gateway.URL)
 	proxy.SetFault(harness.OnlyUploads(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		time.Sleep(500 * time.Millisecond)
+		time.Sleep(time.Second)
 		next.ServeHTTP(w, r)
 	}))
-	b = harness.StartBroker(t, dir, env.With("QUEEN_S3_ENDPOINT", proxy.URL, "QUEEN_S3_TARGET_MB", "1"))
+	b = harness.StartBroker(t, dir, env.With("QUEEN_S3_ENDPOINT", proxy.URL, "QUEEN_S3_TARGET_MB", "1",
+		"QUEEN_S3_FETCH_CONCURRENCY", "1", "GOMAXPROCS", "2"))
 	p := openPage(t, b.URL)
-	p.expect(".backfill", `Backfill [1-9]\d% [\d.]+ MiB of [\d.]+ MiB `+
-		`Catching up at [\d.]+ \w+/s · About .+ left · Fetch concurrency [1-9]`)
+	p.expect(".backfill", `^Backfill [1-9]\d% [\d.]+ MB of about 22\.[456] MB of payload `+
+		`About [^/]+ left · Fetch concurrency 1$`)
 	p.expect("#queues tbody", `Backfill \d+%`)
-	p.expect(".tiles", `Mirror rate (0\.)?[1-9][\d.]* MB/s`)
-	p.expect("#sink", `Fetch concurrency [1-9]`)
+	p.expect(".tiles", `Mirror rate [1-9][\d.]* [kM]B/s`)
+	p.expect("#sink", `Fetch concurrency 1`)
+	expectStatus(t, b, 0, `orders .* [kM]B/s .* backfill \d+% of 22\.[456] MB, \S+ left`)
+
+	harness.RunCommand(t, "sink", "concurrency", "2", "--broker", b.URL)
+	p.expectLine("#mirror-rate")
+	p.waitFor(`/ [1-9].*B.s, concurrency 1 → 2$/.test(document.querySelector("#mirror-rate .chart").ariaLabel)`)
 	p.screenshot("backfill")
-	expectStatus(t, b, 0, `orders .* backfill \d+%, \S+ left`)
+	p.do(chromedp.EmulateViewport(390, 800))
+	p.screenshot("backfill-narrow")
+	p.do(chromedp.EmulateViewport(1280, 720))
+	if strings.Contains(p.text("body"), "iB") {
+		t.Errorf("the page has binary units: %s", p.text("body"))
+	}
 
 	proxy.SetFault(nil)
 	p.expect(".backfill", "^$")

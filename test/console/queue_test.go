@@ -26,7 +26,7 @@ func TestQueueHasTabs(t *testing.T) {
 	p.waitFor("document.documentElement.scrollHeight <= innerHeight")
 
 	for _, tab := range [][2]string{
-		{"Messages", "Stored messages"}, {"Consumers", "Consumer groups"}, {"Lake", "Sink"}, {"Settings", "Options"},
+		{"Messages", "Stored messages"}, {"Consumers", "Consumer groups"}, {"Lake", "Sink"}, {"Settings", "Storage"},
 	} {
 		p.activate(tab[0])
 		p.expect(".tabs [aria-current]:focus", tab[0])
@@ -39,6 +39,25 @@ func TestSettingsHaveOnlyChangedOptions(t *testing.T) {
 	b, p := openOrders(t, nil, "settings?queue=orders")
 	harness.RunCommand(t, "queue", "configure", "orders", "leaseTime=7", "--broker", b.URL)
 	p.expect("#options tbody", "^leaseTime 7 300$")
+}
+
+func TestSettingsAlwaysHaveRetentionHistoryAndMirroring(t *testing.T) {
+	_, env := newLake(t, "orders")
+	b, p := openOrders(t, env, "settings?queue=orders")
+	p.expect("#storage", `Retention Off: .* History Off: .* Mirroring To s3://lake/\S+, as JSONL, .* up to 1 s\.$`)
+	p.screenshot("settings")
+
+	configure := func(options string) {
+		call(t, "POST", b.URL+"/api/v1/configure", "", `{"queue":"orders","options":{`+options+`}}`, nil)
+	}
+	configure(`"retentionEnabled":true,"retentionSeconds":3600,"retentionBytes":5000000000,"sinkHistoryDays":365,` +
+		`"sinkFormat":"parquet","sinkMaxWindowMs":60000`)
+	p.expect("#storage", `older than 1 h, .* above 5.0 GB .* History .* 365 days .* as Parquet, .* up to 1 min\.$`)
+	p.do(chromedp.EmulateViewport(390, 800))
+	p.screenshot("settings-narrow")
+
+	configure(`"retentionEnabled":false,"sinkEnabled":false`)
+	p.expect("#storage", `Retention Off: .* Mirroring Paused\.$`)
 }
 
 func TestOnlyTheSortedColumnHasAnArrow(t *testing.T) {

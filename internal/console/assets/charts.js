@@ -19,7 +19,39 @@ function color(name) {
   return value;
 }
 
-function createPlot(element, lines, formatValue) {
+// drawMarks draws a dashed line for each mark of the form { time, label }. The newest marks get their
+// labels first, and a label that would cover another one is left out.
+function drawMarks({ ctx, bbox, valToPos }, marks, { stroke, font }) {
+  const px = devicePixelRatio;
+  ctx.save();
+  Object.assign(ctx, { strokeStyle: stroke, fillStyle: stroke, lineWidth: px, textAlign: "left", textBaseline: "top" });
+  ctx.font = font.replace(/\d+/, (size) => size * px);
+  ctx.setLineDash([3 * px, 3 * px]);
+  const edge = ctx.canvas.width - 12 * px;
+  let free = edge; // labels must end before this position
+  for (const { time, label } of marks.toReversed()) {
+    const x = valToPos(time, "x", true);
+    ctx.beginPath();
+    ctx.moveTo(x, bbox.top);
+    ctx.lineTo(x, bbox.top + bbox.height);
+    ctx.stroke();
+
+    const { width } = ctx.measureText(label);
+    const right = Math.min(x + width / 2, edge);
+    if (right > free) continue;
+    ctx.fillText(label, right - width, 0);
+    free = right - width - 8 * px;
+  }
+  ctx.restore();
+}
+
+// concurrencyMarks returns a mark for each change of the fetch concurrency.
+const concurrencyMarks = ({ times, values }) =>
+  values.flatMap((n, i) => (n && values[i - 1] && n !== values[i - 1]
+    ? [{ time: times[i], label: `concurrency ${values[i - 1]} → ${n}` }]
+    : []));
+
+function createPlot(element, lines, formatValue, marks) {
   const clock = (seconds) => new Date(seconds * 1000).toISOString().slice(11, 19);
   const timeLabels = (_, ticks) => ticks.map((t) => clock(t).slice(0, ticks.some((u) => u % 60) ? 8 : 5));
   const axis = {
@@ -31,7 +63,8 @@ function createPlot(element, lines, formatValue) {
   const options = {
     width: element.clientWidth,
     height: HEIGHT,
-    padding: [10, 28, 0, 0],
+    padding: [14, 28, 0, 0],
+    hooks: { draw: [(plot) => drawMarks(plot, marks.current, axis)] },
     cursor: { y: false, drag: { x: false } },
     scales: {
       x: { time: false, range: (_, min, max) => [Math.min(min, max - MIN_SPAN_SECONDS), max] },
@@ -57,12 +90,14 @@ function createPlot(element, lines, formatValue) {
 }
 
 // Chart draws lines of the form { label, color, times, values }.
-function Chart({ title, lines, formatValue, theme }) {
+function Chart({ title, lines, formatValue, marks = [], theme }) {
   const element = useRef();
   const plot = useRef();
+  const latestMarks = useRef();
+  latestMarks.current = marks;
   useEffect(() => {
-    const p = (plot.current = createPlot(element.current, lines, formatValue));
-    const resize = new ResizeObserver(([e]) => p.setSize({ width: e.contentRect.width, height: HEIGHT }));
+    const p = (plot.current = createPlot(element.current, lines, formatValue, latestMarks));
+    const resize = new ResizeObserver(([e]) => p.setSize({ width: Math.floor(e.contentRect.width), height: HEIGHT }));
     resize.observe(element.current);
     return () => {
       resize.disconnect();
@@ -70,7 +105,10 @@ function Chart({ title, lines, formatValue, theme }) {
     };
   }, [theme, lines.map((line) => line.label).join()]);
   useEffect(() => plot.current.setData(uPlot.join(lines.map((line) => [line.times, line.values]))));
-  const latest = lines.map((line) => `${line.label} ${formatValue(line.values.at(-1))}`).join(", ");
+  const latest = lines
+    .map((line) => `${line.label} ${formatValue(line.values.at(-1))}`)
+    .concat(marks.map((mark) => mark.label))
+    .join(", ");
   return html`<div class="chart" ref=${element} role="img" aria-label="${title}: ${latest}"></div>`;
 }
 
@@ -78,10 +116,10 @@ function Chart({ title, lines, formatValue, theme }) {
 // queues.
 export function Charts({ queue, tenant, theme }) {
   const { data } = useView("history", { queue, tenant });
-  const card = (id, title, lines, formatValue, otherwise) => html`
+  const card = (id, title, lines, formatValue, otherwise, marks) => html`
     <${Card} id=${id} title=${title}>
       ${lines.some((line) => line.values.filter((value) => value !== null).length > 1)
-        ? html`<${Chart} ...${{ title, lines, formatValue, theme }} />`
+        ? html`<${Chart} ...${{ title, lines, formatValue, marks, theme }} />`
         : html`<div class="chart"><${Empty}>${otherwise}<//></div>`}
     <//>
   `;
@@ -90,11 +128,20 @@ export function Charts({ queue, tenant, theme }) {
     { ...data.consumed, label: "Consumed", color: "series-1" },
   ];
   const lags = data?.lag.map((s) => ({ ...s, label: `Node ${s.node}`, color: `series-${(s.node + 4) % 5}` }));
+  // During an upgrade, a node that has no mirror rate and no concurrency in its history may respond.
+  const mirrored = lags?.length > 0 && data.payloadMBPerSecond && {
+    times: data.payloadMBPerSecond.times,
+    values: data.payloadMBPerSecond.values.map((mb) => mb * 1e6),
+    label: "Payload",
+    color: "series-0",
+  };
+  const marks = data?.fetchConcurrency && concurrencyMarks(data.fetchConcurrency);
   const waiting = "Waiting for the first samples…";
   const noLag = lags?.length === 0 && data.pushed.times.length > 2 ? "Nothing is being mirrored." : waiting;
   return html`
-    <div class="columns">
+    <div class="charts">
       ${card("rates", "Messages per second", rates ?? [], format.compact, waiting)}
+      ${card("mirror-rate", "Mirror rate", mirrored ? [mirrored] : [], format.bytesPerSecond, noLag, marks)}
       ${card("lag", "Lake lag", lags ?? [], format.duration, noLag)}
     </div>
   `;

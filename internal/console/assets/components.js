@@ -218,12 +218,11 @@ export function concurrencyText({ effective, underPushes, override }) {
   return text ? `${effective} (${text})` : `${effective}`;
 }
 
-// BackfillBar shows the backfill of a sink, or of one of its queues.
+// BackfillBar shows the backfill of a sink, or of one of its queues. Its rate is in mirrorRateTile.
 export function BackfillBar({ backfill: b, sink }) {
   const done = b.totalBytes - b.remainingBytes;
   const unknown = sink?.links ? "Limited by a slow link" : "No estimate until the backlog shrinks";
   const notes = [
-    b.bytesPerSecond > 0 && `Catching up at ${format.bytes(b.bytesPerSecond)}/s`,
     b.etaSeconds == null ? unknown : `About ${format.duration(Math.ceil(b.etaSeconds))} left`,
     sink?.fetchConcurrency.effective > 0 && `Fetch concurrency ${concurrencyText(sink.fetchConcurrency)}`,
   ];
@@ -231,7 +230,8 @@ export function BackfillBar({ backfill: b, sink }) {
   return html`
     <section class="card backfill" aria-label="Backfill">
       <p>
-        <strong>Backfill ${percentDone(b)}%</strong><span>${format.bytes(done)} of ${format.bytes(b.totalBytes)}</span>
+        <strong>Backfill ${percentDone(b)}%</strong>
+        <span>${format.bytes(done)} of about ${format.bytes(b.totalBytes)} of payload</span>
         <span class="muted">${notes.filter(Boolean).join(" · ")}</span>
       </p>
       <progress max=${b.totalBytes} value=${done} aria-label="Backfill progress"></progress>
@@ -287,6 +287,10 @@ export function WindowDue({ of: { lake, windowDueSeconds: seconds }, subject, te
     </p>
   `;
 }
+
+export const FORMATS = { jsonl: "JSONL", parquet: "Parquet" };
+
+export const lakeURL = (sink) => (sink.bucket ? `s3://${sink.bucket}/${sink.prefix}` : "–");
 
 export const ownerOf = (mirror) => (mirror?.ownerNode ? `Node ${mirror.ownerNode}` : mirror?.owner || "–");
 

@@ -15,19 +15,18 @@ export const compact = orDash((n) =>
 
 export const rate = orDash((n) => `${compact(n)}/s`);
 
-// A sink's rate is measured at its commits. So 0 only means that there is no recent commit.
-export function megabytesPerSecond(n) {
-  if (!n) return "–";
-  if (n < 0.001) return `${compact(n * 1e6)} B/s`;
-  return n < 0.1 ? `${compact(n * 1000)} kB/s` : `${compact(n)} MB/s`;
-}
-
+// Sizes have decimal units, as in `queen status` and `queen bench`.
 export const bytes = orDash((n) => {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
-  const i = Math.min(Math.floor(Math.log2(Math.max(n, 1)) / 10), units.length - 1);
-  const value = n / 1024 ** i;
-  return `${value.toFixed(i > 0 && value < 100 ? 1 : 0)} ${units[i]}`;
+  const units = ["B", "kB", "MB", "GB", "TB"];
+  const i = Math.min(Math.floor(Math.log10(Math.max(n / 0.9995, 1)) / 3), units.length - 1);
+  const value = n / 1000 ** i;
+  return `${value.toFixed(i > 0 && value < 99.95 ? 1 : 0)} ${units[i]}`;
 });
+
+export const bytesPerSecond = orDash((n) => `${bytes(n)}/s`);
+
+// A sink's rate is measured at its commits. So 0 only means that there is no recent commit.
+export const megabytesPerSecond = (n) => bytesPerSecond(n ? n * 1e6 : null);
 
 // lakeRecords and lakeBytes show what a lake has. A total that is counted only from some window on is
 // a lower bound.

@@ -1,8 +1,8 @@
 import { link } from "./api.js";
 import { Charts } from "./charts.js";
 import {
-  BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, Facts, Name, ProblemBox, Prose, Tiles, WindowDue,
-  concurrencyText, html, lakeTile, mirrorRateTile,
+  BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, FORMATS, Facts, Name, ProblemBox, Prose, Tiles, WindowDue,
+  concurrencyText, html, lakeTile, lakeURL, mirrorRateTile,
 } from "./components.js";
 import * as format from "./format.js";
 import { QueueList } from "./queues.js";
@@ -47,12 +47,11 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
 }
 
 function SlowLink({ link: l }) {
-  const rate = (n) => (n < 1e6 ? `${Math.ceil(n / 1e3)} kB/s` : format.megabytesPerSecond(n / 1e6));
   return html`
     <section class="card backfill" aria-label="Slow link">
       <p>
         <strong>Slow link${l.node && ` on node ${l.node}`}</strong>
-        <span>The link to the bucket carries ${rate(l.bytesPerSecond)}</span>
+        <span>The link to the bucket carries ${format.bytesPerSecond(l.bytesPerSecond)}, after compression</span>
       </p>
     </section>
   `;
@@ -103,15 +102,12 @@ function Nodes({ nodes }) {
 }
 
 const SINK_STATES = { error: "Failing", warning: "Warning", ok: "Healthy" };
-const FORMATS = { jsonl: "JSONL", parquet: "Parquet" };
 
 function SinkBadge({ sink: { severity, paused, off } }) {
   if (paused && !severity) return html`<${Badge} tone="none">Paused<//>`;
   if (off && !severity) return html`<${Badge} tone="warning">Not running<//>`;
   return html`<${Badge} tone=${severity ?? "ok"}>${SINK_STATES[severity ?? "ok"]}<//>`;
 }
-
-const lakeURL = (sink) => (sink.bucket ? `s3://${sink.bucket}/${sink.prefix}` : "–");
 
 function Sink({ sink }) {
   if (!sink) {
@@ -156,7 +152,7 @@ function OtherSinks({ sinks, ownTenant }) {
     { label: "State", value: urgency, cell: (s) => html`<${SinkBadge} sink=${s} />` },
     { label: "Lake", value: lakeURL, cell: (s) => html`<${Name} text=${lakeURL(s)} />` },
     numberColumn("Queues", (s) => s.queues),
-    numberColumn("Mirrored payload", (s) => s.payloadMBPerSecond, format.megabytesPerSecond),
+    numberColumn("Mirror rate", (s) => s.payloadMBPerSecond, format.megabytesPerSecond),
     numberColumn("Lake lag", (s) => s.lagSeconds, format.duration),
   ];
   const rows = sinks.toSorted((a, b) => urgency(a) - urgency(b));

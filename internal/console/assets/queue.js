@@ -1,9 +1,9 @@
 import { link, useView } from "./api.js";
 import { Charts } from "./charts.js";
 import {
-  BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, KafkaBadge, MirrorBadge,
-  MissedBadge, Name, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName, html, isEmptyLake,
-  lakeTile, mirrorRateTile, ownerOf,
+  BackfillBar, Card, Code, DeadLetterCount, Empty, FORMATS, Facts, GroupLag, GroupLink, Heading, KafkaBadge,
+  MirrorBadge, MissedBadge, Name, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName, html,
+  isEmptyLake, lakeTile, lakeURL, mirrorRateTile, ownerOf,
 } from "./components.js";
 import * as format from "./format.js";
 import { LatestMessages, MessagesTab } from "./messages.js";
@@ -273,8 +273,44 @@ const Query = ({ sql, mirror: { lake, problem } }) => html`
 
 const OPTIONS_NOTE = "Change options with `queen queue configure`. See docs/reference/queue-options.md.";
 
-function SettingsTab({ data: { options } }) {
+// The functions below describe a queue's options in words. `set` has the options that differ from their defaults.
+
+function retentionText(set) {
+  const enabled = (name) => set.retentionEnabled && set[name] > 0;
+  const age = (name) => format.duration(Number(set[name]));
+  const removed = [
+    enabled("retentionSeconds") && `records older than ${age("retentionSeconds")}`,
+    enabled("retentionBytes") && `the oldest records above ${format.bytes(Number(set.retentionBytes))} on disk`,
+    enabled("completedRetentionSeconds") && `completed records older than ${age("completedRetentionSeconds")}`,
+    set.maxWaitTimeSeconds > 0 && `any record older than ${age("maxWaitTimeSeconds")}, mirrored or not`,
+  ].filter(Boolean);
+  if (removed.length > 0) return `Removes ${removed.join(", and ")}.`;
+  return "Off: the broker keeps every record. See `retentionEnabled` and `retentionSeconds`.";
+}
+
+function historyText({ sinkHistoryDays: days }) {
+  if (days) return `Consumers can read ${format.plural(Number(days), "day")} from the lake.`;
+  return "Off: consumers read only what the broker has. See `sinkHistoryDays`.";
+}
+
+function mirroringText(set, mirror, sink) {
+  if (mirror?.state === "paused") return "Paused.";
+  if (!mirror || !sink) return "Off: no sink mirrors this queue. See `sinkEnabled`.";
+  if (mirror.state === "off" || !sink.format) return "No node runs the sink for this queue.";
+  const span = format.duration(set.sinkMaxWindowMs / 1000 || sink.maxWindowSeconds);
+  const table = mirror.iceberg ? " with an Iceberg table" : "";
+  return `To ${lakeURL(sink)}, as ${FORMATS[set.sinkFormat ?? sink.format]}${table}, in windows of up to ${span}.`;
+}
+
+function SettingsTab({ data: { options, queue }, overview }) {
   const changed = options.filter((o) => o.value !== o.default);
+  const set = Object.fromEntries(changed.map((o) => [o.name, o.value]));
+  const sink = overview.sinks.find((s) => s.tenant === overview.tenant);
+  const storage = [
+    ["Retention", retentionText(set)],
+    ["History", historyText(set)],
+    ["Mirroring", mirroringText(set, queue.mirror, sink)],
+  ];
   const leaseNote = changed.some((o) => o.name === "leaseTime" && o.value === "60") &&
     "A queue that a push or a pop creates starts with a leaseTime of 60. ";
   const columns = [
@@ -284,6 +320,9 @@ function SettingsTab({ data: { options } }) {
   ];
 
   return html`
+    <${Card} id="storage" title="Storage">
+      <${Facts} items=${storage.map(([label, text]) => [label, html`<${Prose} text=${text} />`])} />
+    <//>
     <${Card} id="options" title="Options that differ from their defaults">
       ${changed.length > 0
         ? html`<${Table} columns=${columns} rows=${changed} rowKey=${(o) => o.name} />`

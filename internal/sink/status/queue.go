@@ -258,7 +258,12 @@ func (q *Queue) UploadFound(k uint64) {
 }
 
 // WindowEncoded reports a window that has been encoded, but not committed yet.
-func (q *Queue) WindowEncoded(e Encoding) { q.update(func() { q.statsLocked().throughput.encoded(e) }) }
+func (q *Queue) WindowEncoded(e Encoding) {
+	q.update(func() {
+		q.statsLocked().throughput.encoded(e)
+		q.statsLocked().recordOverhead = e.RecordOverhead
+	})
+}
 
 // WindowCommitted reports a committed window.
 func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
@@ -281,6 +286,7 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 		q.end = p.End
 		q.through = max(q.through, p.End)
 		q.statsLocked().addWindow(c, lost)
+		q.statsLocked().payloadBytes += encoding.PayloadBytes
 		if lost > 0 {
 			q.lostAt = q.reporter.opts.Now()
 		}
@@ -555,6 +561,8 @@ func (q *Queue) snapshot() queueSnapshot {
 		State:            q.state,
 		TEnd:             timestamp(q.end),
 		WindowsCommitted: stats.windows,
+		PayloadBytes:     stats.payloadBytes,
+		RecordOverhead:   stats.recordOverhead,
 	}
 
 	for _, b := range stats.bytes {
@@ -621,6 +629,8 @@ type queueStats struct {
 	windows, records, lost int64
 	fetches, fetchErrors   int64
 	bytes                  []formatBytes // almost always one element
+	payloadBytes           int64
+	recordOverhead         float64
 	throughput             throughput
 	mismatches             mismatchCounts
 	// unreported is how many of the records in lost are not listed by any window up to unreportedK.

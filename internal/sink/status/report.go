@@ -124,6 +124,10 @@ type QueueReport struct {
 	// PayloadMBPerSecond is how fast this node commits payload to the lake, in 10^6 bytes before
 	// compression.
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
+	// PayloadBytes is the payload that this process has committed. RecordOverhead is that of its last
+	// Encoding, or 0. Package health needs both for the size of a backfill.
+	PayloadBytes   int64   `json:"-"`
+	RecordOverhead float64 `json:"-"`
 
 	Records          int64      `json:"records"`
 	RecordsLost      int64      `json:"recordsLost"`

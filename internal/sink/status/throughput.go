@@ -17,7 +17,9 @@ const maxRatePause = time.Minute
 type Encoding struct {
 	K            uint64
 	PayloadBytes int64 // before compression
-	Workers      int   // the number of workers that encoded the window's last object
+	// RecordOverhead is by how many bytes the weight of an average record exceeds its payload.
+	RecordOverhead float64
+	Workers        int // the number of workers that encoded the window's last object
 }
 
 // throughput measures how fast the payload of a queue reaches the lake.
