@@ -17,6 +17,7 @@ import (
 type backlog struct {
 	stored          int64   // bytes in the log
 	weight, records float64 // estimates
+	sampled         int64   // the value of stored when the index was read
 }
 
 // backfill follows a queue that is behind. It is zero for any other queue.

@@ -114,12 +114,19 @@ func (s *sampler) observe(kafkaConsumed map[record.QueueID]int64) map[QueueKey]o
 	return observations
 }
 
-// weigh describes the last bytes of a queue's log. It reads the index only if they are a new peak.
+// weigh describes the last bytes of a queue's log. During an outage, thousands of backlogs may grow with every
+// sample. So it reads the index again only once a backlog has grown by an eighth.
 func (s *sampler) weigh(key QueueKey, stored int64) backlog {
-	b := backlog{stored: stored, weight: float64(stored)}
-	if stored == 0 || stored < s.backfill(key).peak.stored {
-		return b
+	peak := s.backfill(key).peak
+	if stored <= peak.sampled+peak.sampled/8 {
+		scale := float64(stored) / float64(max(peak.stored, 1))
+		peak.stored = stored
+		peak.weight *= scale
+		peak.records *= scale
+		return peak
 	}
+
+	b := backlog{stored: stored, weight: float64(stored), sampled: stored}
 	log, _ := s.log(key)
 	if weight, records, err := log.EstimateLast(stored); err == nil { // the sink reports an unreadable log
 		b.weight = weight
