@@ -22,45 +22,75 @@ type backlog struct {
 
 // backfill follows a queue that is behind. It is zero for any other queue.
 type backfill struct {
-	peak       backlog // the largest backlog that was sampled
+	backlog backlog // at the last sample
+	// start is the sink's counter of mirrored payload (status.QueueReport.PayloadBytes) before the queue fell behind.
+	start int64
+
+	peak       int64 // the largest backlog.stored
 	peakAt     time.Time
 	shrinkRate float64 // stored bytes per second, since peakAt
-	// unsampled is the payload that the sink had mirrored before the first sample found the backlog.
-	unsampled int64
 }
 
-// update adds a sample. mirrored is the payload that was committed since the previous sample.
+// update adds a sample. mirrored is the sink's counter at the previous sample.
 func (b *backfill) update(now time.Time, current backlog, mirrored int64) {
-	if b.peak.stored == 0 {
-		b.unsampled = mirrored
+	if b.peak == 0 || mirrored < b.start {
+		b.start = mirrored
 	}
 
+	b.backlog = current
 	switch {
 	case current.stored == 0:
 		*b = backfill{}
-	case current.stored >= b.peak.stored:
-		*b = backfill{peak: current, peakAt: now, unsampled: b.unsampled}
+	case current.stored >= b.peak:
+		b.peak = current.stored
+		b.peakAt = now
+		b.shrinkRate = 0
 	default:
-		b.shrinkRate = float64(b.peak.stored-current.stored) / max(now.Sub(b.peakAt), time.Second).Seconds()
+		b.shrinkRate = float64(b.peak-current.stored) / max(now.Sub(b.peakAt), time.Second).Seconds()
 	}
 }
 
-// progress describes the backfill in bytes of payload. stored is the current size of the backlog in the
-// log, and pushRate is in records per second.
+// progress describes the backfill in bytes of payload. The part that is done is exact, and the rest is an
+// estimate. stored is the current size of the backlog in the log, and pushRate is in records per second.
 func (b *backfill) progress(stored int64, q *status.QueueReport, pushRate float64) *Backfill {
 	// Until the sink has encoded a window, assume records without a transaction id.
 	overhead := cmp.Or(q.RecordOverhead, float64(segment.Weight(0, 0, 1)-1))
-	peak := max(b.peak.weight-b.peak.records*overhead, b.peak.records, 1)
-	scale := peak / float64(b.peak.stored)
-	remaining := math.Ceil(float64(stored) * scale)
+	payload := max(b.backlog.weight-b.backlog.records*overhead, b.backlog.records, 1)
+	scale := payload / float64(b.backlog.stored)
+	remaining := int64(math.Ceil(float64(stored) * scale))
 
 	// Prefer the current rate to the average, so that the time left follows a change of the concurrency.
 	rate := b.shrinkRate * scale
-	current := q.PayloadMBPerSecond*1e6 - pushRate*peak/max(b.peak.records, 1)
+	current := q.PayloadMBPerSecond*1e6 - pushRate*payload/max(b.backlog.records, 1)
 	if rate > 0 && current > 0 {
 		rate = current
 	}
-	return newBackfill(int64(max(peak, remaining))+b.unsampled, int64(remaining), rate)
+	return newBackfill(max(0, q.PayloadBytes-b.start)+remaining, remaining, rate)
+}
+
+// keepFinished adds to each sink's backfill the queues that have caught up since it began. Otherwise its progress
+// would go back whenever a queue finishes. earlier is the previous snapshot, or nil.
+func (s *Snapshot) keepFinished(earlier *Snapshot) {
+	if earlier == nil || s.taken.Sub(earlier.taken) > time.Minute { // it may have shown another backfill
+		return
+	}
+
+	for _, sink := range s.Sinks {
+		if sink.Backfill == nil {
+			continue
+		}
+		for _, before := range earlier.Sinks {
+			if before.Tenant == sink.Tenant && before.Backfill != nil {
+				sink.Backfill.finished = before.Backfill.finished
+			}
+		}
+		for name, before := range earlier.mirrors[sink.Tenant] {
+			if m := s.mirrors[sink.Tenant][name]; before.Backfill != nil && m != nil && m.Backfill == nil {
+				sink.Backfill.finished += before.Backfill.TotalBytes
+			}
+		}
+		sink.Backfill.TotalBytes += sink.Backfill.finished
+	}
 }
 
 func newBackfill(total, remaining int64, bytesPerSecond float64) *Backfill {

@@ -19,8 +19,8 @@ const (
 func diskProblem(n Node) *Problem {
 	size := n.DiskFreeBytes + n.DiskUsedBytes
 	room := n.DiskFreeBytes - n.DiskReserveBytes
-	space := fmt.Sprintf("Node %d has %s of %s free, and pushes are rejected below %s.",
-		n.ID, FormatBytes(n.DiskFreeBytes), FormatBytes(size), FormatBytes(n.DiskReserveBytes))
+	space := fmt.Sprintf("Node %d has %s of %s free, and pushes are rejected below %s (%d MiB).", n.ID,
+		FormatBytes(n.DiskFreeBytes), FormatBytes(size), FormatBytes(n.DiskReserveBytes), n.DiskReserveBytes>>20)
 	growth := n.DiskGrowthBytesPerSecond
 
 	switch {

@@ -136,7 +136,7 @@ func TestRatesAndBackfillEstimate(t *testing.T) {
 	a, b, all := QueueKey{Queue: "a"}, QueueKey{Queue: "b"}, QueueKey{}
 	notOwned := float32(math.NaN())
 	now := time.Unix(1000, 0)
-	q := &status.QueueReport{RecordOverhead: 100}
+	q := &status.QueueReport{RecordOverhead: 100, PayloadBytes: 700}
 	step := func(pushed, stored int64) *Backfill {
 		now = now.Add(10 * time.Second)
 		// A record takes 10 bytes in the log, and has a payload of 50 bytes.
@@ -145,7 +145,7 @@ func TestRatesAndBackfillEstimate(t *testing.T) {
 			a: {pushed: pushed, lag: 7, backlog: behind, mirrored: 700},
 			b: {pushed: pushed, consumed: pushed / 2, lag: notOwned},
 		})
-		if state := s.backfill(a); state.peak.stored > 0 {
+		if state := s.backfill(a); state.peak > 0 {
 			return state.progress(stored, q, 20)
 		}
 		return nil
@@ -181,6 +181,47 @@ func TestRatesAndBackfillEstimate(t *testing.T) {
 	}
 	if pushed, _ := s.rates(a); pushed != 20 {
 		t.Errorf("a counter that went back gives the rate %v", pushed)
+	}
+}
+
+// The first half of the payload takes almost no space in the log.
+func TestProgressCountsThePayloadThatWasMirrored(t *testing.T) {
+	var b backfill
+	q := &status.QueueReport{RecordOverhead: 100, PayloadBytes: 50}
+	b.update(time.Unix(0, 0), backlog{stored: 1010, weight: 2200, records: 2}, q.PayloadBytes)
+	b.update(time.Unix(3, 0), backlog{stored: 1000, weight: 1100, records: 1}, q.PayloadBytes)
+	q.PayloadBytes += 1000
+	if got := b.progress(1000, q, 0); got.TotalBytes != 2000 || got.RemainingBytes != 1000 {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestProgressOfASinkKeepsTheQueuesThatHaveFinished(t *testing.T) {
+	var earlier *Snapshot
+	for _, c := range []struct {
+		a, b *Backfill
+		want string
+	}{
+		{a: newBackfill(60, 10, 10), b: newBackfill(40, 30, 1), want: "40 of 100 in 30 s"},
+		{b: newBackfill(40, 20, 1), want: "20 of 100 in 20 s"},
+		{b: newBackfill(40, 10, 1), want: "10 of 100 in 10 s"},
+		{},
+		{a: newBackfill(5, 5, 1), want: "5 of 5 in 5 s"},
+	} {
+		sink, mirrors := &Sink{}, map[string]*Mirror{"a": {Backfill: c.a}, "b": {Backfill: c.b}}
+		summarize(sink, mirrors, problemSet{}, nil)
+		s := &Snapshot{mirrors: map[string]map[string]*Mirror{"": mirrors}}
+		s.Sinks = []*Sink{sink}
+		s.keepFinished(earlier)
+		earlier = s
+
+		got := ""
+		if b := sink.Backfill; b != nil {
+			got = fmt.Sprintf("%d of %d in %.0f s", b.RemainingBytes, b.TotalBytes, *b.ETASeconds)
+		}
+		if got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
 	}
 }
 

@@ -291,7 +291,7 @@ func (mon *Monitor) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Que
 
 		tenant, _ := uuid.Parse(s.Tenant)
 		key := QueueKey{Tenant: tenant, Queue: q.Name}
-		if b := mon.sampler.backfill(key); b.peak.stored > 0 && cfg != nil {
+		if b := mon.sampler.backfill(key); b.peak > 0 && cfg != nil {
 			if s.Link != nil { // the queues take turns, so the rate of one queue predicts nothing
 				b.shrinkRate = 0
 			}

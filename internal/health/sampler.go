@@ -115,15 +115,14 @@ func (s *sampler) observe(kafkaConsumed map[record.QueueID]int64) map[QueueKey]o
 }
 
 // weigh describes the last bytes of a queue's log. During an outage, thousands of backlogs may grow with every
-// sample. So it reads the index again only once a backlog has grown by an eighth.
+// sample. So it reads the index again only if a backlog has shrunk, or has grown by an eighth.
 func (s *sampler) weigh(key QueueKey, stored int64) backlog {
-	peak := s.backfill(key).peak
-	if stored <= peak.sampled+peak.sampled/8 {
-		scale := float64(stored) / float64(max(peak.stored, 1))
-		peak.stored = stored
-		peak.weight *= scale
-		peak.records *= scale
-		return peak
+	if stored == 0 {
+		return backlog{}
+	}
+	if b := s.backfill(key).backlog; b.stored <= stored && stored <= b.sampled+b.sampled/8 {
+		scale := float64(stored) / float64(b.stored)
+		return backlog{stored: stored, weight: b.weight * scale, records: b.records * scale, sampled: b.sampled}
 	}
 
 	b := backlog{stored: stored, weight: float64(stored), sampled: stored}
@@ -202,7 +201,7 @@ func (s *sampler) record(now time.Time, observations map[QueueKey]observation) {
 		t := add(key, next)
 		t.pushed = o.pushed
 		t.consumed = o.consumed
-		t.backfill.update(now, o.backlog, max(0, o.mirrored-t.mirrored))
+		t.backfill.update(now, o.backlog, min(t.mirrored, o.mirrored))
 		t.mirrored = o.mirrored
 
 		if total, ok := totals[key.Tenant]; ok {

@@ -158,7 +158,7 @@ func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkstate
 
 	if size >= largeTopicBytes {
 		problem := newProblem(CauseTopicLarge,
-			"Topic %q takes %d MiB, and has cleanup.policy=compact.", q.Name, size>>20)
+			"Topic %q takes %s, and has cleanup.policy=compact.", q.Name, FormatBytes(size))
 		problems.add(problem, tenant, 0, q.Name)
 	}
 }

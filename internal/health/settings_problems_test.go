@@ -52,7 +52,7 @@ func TestCompactedTopicIsReportedFromOneGiB(t *testing.T) {
 	}
 	addTopicProblems(problems, topic, nil, 1<<30)
 	for _, p := range problems {
-		if p.Cause == CauseTopicLarge && strings.Contains(p.Detail, `"connect-offsets" takes 1024 MiB`) {
+		if p.Cause == CauseTopicLarge && strings.Contains(p.Detail, `"connect-offsets" takes 1.1 GB`) {
 			return
 		}
 	}

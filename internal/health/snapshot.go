@@ -67,6 +67,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		}
 		reports := mon.collect(members)
 		catchingUp.Wait()
+		earlier := mon.latest
 		mon.latest = merge(reports, hasLeader)
 
 		check := mon.lakes.check()
@@ -97,6 +98,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		mon.latest.addQueueProblems(
 			slices.Concat(mon.consumers.problems(), mon.columnProblems(check), hiddenProblems(reports)))
 		mon.latest.taken = mon.opts.Now()
+		mon.latest.keepFinished(earlier)
 	}
 	return mon.latest
 }
@@ -418,7 +420,7 @@ func addClusterProblems(
 // to problems, unless that problem is noLeader.
 func summarize(sink *Sink, mirrors map[string]*Mirror, problems problemSet, noLeader *Problem) {
 	var total, remaining int64
-	var rate float64
+	var rate, longest float64
 	for _, name := range slices.Sorted(maps.Keys(mirrors)) {
 		m := mirrors[name]
 		if m.Problem != nil && m.Problem != noLeader {
@@ -436,6 +438,9 @@ func summarize(sink *Sink, mirrors map[string]*Mirror, problems problemSet, noLe
 			total += b.TotalBytes
 			remaining += b.RemainingBytes
 			rate += b.BytesPerSecond
+			if b.ETASeconds != nil {
+				longest = max(longest, *b.ETASeconds)
+			}
 		}
 	}
 
@@ -444,6 +449,9 @@ func summarize(sink *Sink, mirrors map[string]*Mirror, problems problemSet, noLe
 	}
 	if total > 0 {
 		sink.Backfill = newBackfill(total, remaining, rate)
+		if eta := sink.Backfill.ETASeconds; eta != nil { // a queue may not get the share of those that finish
+			*eta = max(*eta, longest)
+		}
 	}
 	if noLeader != nil {
 		sink.Severity = SeverityError

@@ -102,7 +102,7 @@ type Sink struct {
 	Severity   Severity  `json:"severity,omitempty"` // the severity of the sink's worst problem
 	Queues     int       `json:"queues"`
 	LagSeconds *float64  `json:"lagSeconds"` // the largest lake lag of any queue
-	Backfill   *Backfill `json:"backfill"`   // the sum over all queues that are behind
+	Backfill   *Backfill `json:"backfill"`   // the sum over all queues that have fallen behind
 	// Links has the links that limit the uploads, one for each such node. That alone is not a problem.
 	Links []Link `json:"links,omitempty"`
 	// MaxWindowSeconds is the age at which a window closes, unless its queue overrides that. It is 0 if no
@@ -148,11 +148,13 @@ type FetchConcurrency struct {
 // Backfill is the progress of a sink that is behind. Sizes are estimates of the payload, before
 // compression.
 type Backfill struct {
-	TotalBytes     int64 `json:"totalBytes"` // the largest backlog since the sink fell behind
+	TotalBytes     int64 `json:"totalBytes"` // what was mirrored since the sink fell behind, plus the rest
 	RemainingBytes int64 `json:"remainingBytes"`
 	// BytesPerSecond is how fast the backlog shrinks: the mirror rate minus the pushes.
 	BytesPerSecond float64  `json:"bytesPerSecond"`
 	ETASeconds     *float64 `json:"etaSeconds"` // null while the backlog is not shrinking, or waits for a Link
+
+	finished int64 // see Snapshot.keepFinished
 }
 
 // Mirror is the state of a queue in its sink.
