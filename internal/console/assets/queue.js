@@ -280,16 +280,19 @@ function retentionText(set) {
   const age = (name) => format.duration(Number(set[name]));
   const removed = [
     enabled("retentionSeconds") && `records older than ${age("retentionSeconds")}`,
-    enabled("retentionBytes") && `the oldest records above ${format.bytes(Number(set.retentionBytes))} on disk`,
+    enabled("retentionBytes") && `the oldest records above ${format.bytes(Number(set.retentionBytes))} of log`,
     enabled("completedRetentionSeconds") && `completed records older than ${age("completedRetentionSeconds")}`,
     set.maxWaitTimeSeconds > 0 && `any record older than ${age("maxWaitTimeSeconds")}, mirrored or not`,
   ].filter(Boolean);
-  if (removed.length > 0) return `Removes ${removed.join(", and ")}.`;
-  return "Off: the broker keeps every record. See `retentionEnabled` and `retentionSeconds`.";
+  if (removed.length === 0) return "Off: the broker keeps every record. See docs/operate.md#set-a-retention.";
+
+  const isHeld = set.retentionEnabled && (set.retentionSinkHold || set.sinkHistoryDays);
+  const wait = format.duration(Number(set.retentionSinkHoldMaxSeconds ?? 7 * 24 * 3600));
+  return `Removes ${removed.join(", and ")}.${isHeld ? ` Waits up to ${wait} for the sink.` : ""}`;
 }
 
 function historyText({ sinkHistoryDays: days }) {
-  if (days) return `Consumers can read ${format.plural(Number(days), "day")} from the lake.`;
+  if (days) return `Kafka consumers and fetches can read ${format.plural(Number(days), "day")} back, from the lake.`;
   return "Off: consumers read only what the broker has. See `sinkHistoryDays`.";
 }
 
