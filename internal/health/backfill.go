@@ -68,8 +68,8 @@ func (b *backfill) progress(stored int64, q *status.QueueReport, pushRate float6
 	return newBackfill(max(0, q.PayloadBytes-b.start)+remaining, remaining, rate)
 }
 
-// keepFinished adds to each sink's backfill the queues that have caught up since it began. Otherwise its progress
-// would go back whenever a queue finishes. earlier is the previous snapshot, or nil.
+// keepFinished adds to each sink's backfill what was mirrored of the queues that have left it. Otherwise its
+// progress would go back whenever a queue finishes. earlier is the previous snapshot, or nil.
 func (s *Snapshot) keepFinished(earlier *Snapshot) {
 	if earlier == nil || s.taken.Sub(earlier.taken) > time.Minute { // it may have shown another backfill
 		return
@@ -85,8 +85,14 @@ func (s *Snapshot) keepFinished(earlier *Snapshot) {
 			}
 		}
 		for name, before := range earlier.mirrors[sink.Tenant] {
-			if m := s.mirrors[sink.Tenant][name]; before.Backfill != nil && m != nil && m.Backfill == nil {
-				sink.Backfill.finished += before.Backfill.TotalBytes
+			m := s.mirrors[sink.Tenant][name]
+			if before.Backfill == nil || (m != nil && m.Backfill != nil) {
+				continue
+			}
+
+			sink.Backfill.finished += before.Backfill.TotalBytes
+			if m == nil || m.State == status.Paused || m.OwnerNode != before.OwnerNode { // it has not caught up
+				sink.Backfill.finished -= before.Backfill.RemainingBytes
 			}
 		}
 		sink.Backfill.TotalBytes += sink.Backfill.finished

@@ -199,16 +199,22 @@ func TestProgressCountsThePayloadThatWasMirrored(t *testing.T) {
 func TestProgressOfASinkKeepsTheQueuesThatHaveFinished(t *testing.T) {
 	var earlier *Snapshot
 	for _, c := range []struct {
-		a, b *Backfill
-		want string
+		a, b     *Backfill
+		isPaused bool
+		want     string
 	}{
 		{a: newBackfill(60, 10, 10), b: newBackfill(40, 30, 1), want: "40 of 100 in 30 s"},
 		{b: newBackfill(40, 20, 1), want: "20 of 100 in 20 s"},
 		{b: newBackfill(40, 10, 1), want: "10 of 100 in 10 s"},
 		{},
 		{a: newBackfill(5, 5, 1), want: "5 of 5 in 5 s"},
+		{a: newBackfill(5, 4, 1), b: newBackfill(40, 30, 1), want: "34 of 45 in 30 s"},
+		{a: newBackfill(5, 4, 1), isPaused: true, want: "4 of 15 in 4 s"},
 	} {
 		sink, mirrors := &Sink{}, map[string]*Mirror{"a": {Backfill: c.a}, "b": {Backfill: c.b}}
+		if c.isPaused {
+			mirrors["b"].State = status.Paused
+		}
 		summarize(sink, mirrors, problemSet{}, nil)
 		s := &Snapshot{mirrors: map[string]map[string]*Mirror{"": mirrors}}
 		s.Sinks = []*Sink{sink}

@@ -287,7 +287,8 @@ function retentionText(set) {
   if (removed.length === 0) return "Off: the broker keeps every record. See docs/operate.md#set-a-retention.";
 
   const isHeld = set.retentionEnabled && (set.retentionSinkHold || set.sinkHistoryDays);
-  const wait = format.duration(Number(set.retentionSinkHoldMaxSeconds ?? 7 * 24 * 3600));
+  const hold = Number(set.retentionSinkHoldMaxSeconds ?? 7 * 24 * 3600);
+  const wait = format.duration(set.maxWaitTimeSeconds > 0 ? Math.min(hold, set.maxWaitTimeSeconds) : hold);
   return `Removes ${removed.join(", and ")}.${isHeld ? ` Waits up to ${wait} for the sink.` : ""}`;
 }
 
