@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,7 +32,7 @@ func TestExampleRunsInAnotherModule(t *testing.T) {
 	module := t.TempDir()
 	must(os.CopyFS(module, os.DirFS(filepath.Join(binaries.Root, "examples/csv"))))
 	must(os.Remove(filepath.Join(module, "main_test.go")))
-	goMod := fmt.Appendf(nil, "module example.com/csv\n\nreplace queen => %q\n", binaries.Root)
+	goMod := fmt.Appendf(nil, "module example.com/csv\n\nrequire queen v0.0.0\n\nreplace queen => %q\n", binaries.Root)
 	must(os.WriteFile(filepath.Join(module, "go.mod"), goMod, 0o644))
 	sums, err := os.ReadFile(filepath.Join(binaries.Root, "go.sum")) // avoids asking the checksum database
 	must(err)
@@ -73,7 +74,7 @@ func TestExampleRunsInAnotherModule(t *testing.T) {
 		rows, err := csv.NewReader(bytes.NewReader(object)).ReadAll()
 		must(err)
 		for _, row := range rows[1:] {
-			fmt.Fprintln(&payloads, row[3])
+			fmt.Fprintln(&payloads, row[slices.Index(rows[0], "payload")])
 		}
 	}
 	if payloads.String() != string(orders) {
