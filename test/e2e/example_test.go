@@ -32,8 +32,6 @@ func TestExampleRunsInAnotherModule(t *testing.T) {
 	module := t.TempDir()
 	must(os.CopyFS(module, os.DirFS(filepath.Join(binaries.Root, "examples/csv"))))
 	must(os.Remove(filepath.Join(module, "main_test.go")))
-	goMod := fmt.Appendf(nil, "module example.com/csv\n\nrequire queen v0.0.0\n\nreplace queen => %q\n", binaries.Root)
-	must(os.WriteFile(filepath.Join(module, "go.mod"), goMod, 0o644))
 	sums, err := os.ReadFile(filepath.Join(binaries.Root, "go.sum")) // avoids asking the checksum database
 	must(err)
 	must(os.WriteFile(filepath.Join(module, "go.sum"), sums, 0o644))
@@ -45,6 +43,8 @@ func TestExampleRunsInAnotherModule(t *testing.T) {
 			t.Fatalf("%v: %v\n%s", cmd, err, out)
 		}
 	}
+	inModule(exec.Command("go", "mod", "init", "example.com/csv"))
+	inModule(exec.Command("go", "mod", "edit", "-require", "queen@v0.0.0", "-replace", "queen="+binaries.Root))
 	inModule(exec.Command("go", "mod", "tidy"))
 	inModule(exec.Command("go", "build", "-o", "csv", "."))
 
