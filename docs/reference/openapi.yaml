@@ -4864,7 +4864,7 @@ components:
           type: [number, "null"]
         remainingBytes: {type: integer, format: int64}
         totalBytes:
-          description: the largest backlog since the sink fell behind
+          description: what was mirrored since the sink fell behind, plus the rest
           type: integer
           format: int64
     console.Cause:
@@ -5397,7 +5397,7 @@ components:
           description: AllowedTableLagSeconds is the same for the Iceberg tables. It is 0 if none are registered.
           type: number
         backfill:
-          description: the sum over all queues that are behind
+          description: the sum over all queues that have fallen behind
           anyOf: [{$ref: '#/components/schemas/console.Backfill'}, {type: "null"}]
         bucket: {type: string}
         cluster: {description: the tenant's name in the control plane, type: string}
