@@ -119,10 +119,10 @@ func ColumnMemory(columns []sinkapi.LakeColumn, workers int, weight int64) int64
 // arrayMemory is the memory for size bytes of values, which some workers collect and encode. The headers of
 // the arrays and the allocator's rounding add at most a quarter.
 func arrayMemory(size int64, columns []sinkapi.LakeColumn, workers int) int64 {
-	if len(columns) == 0 {
-		return 0
+	perWorker := int64(len(columns) * (2*arrayLimits.Bytes + openChunkMemory))
+	if len(columns) > 0 {
+		perWorker += batches.CacheMemory
 	}
-	perWorker := int64(len(columns)*(2*arrayLimits.Bytes+openChunkMemory)) + batches.CacheMemory
 	return size*5/4 + int64(workers)*perWorker
 }
 
