@@ -303,7 +303,7 @@ linters:
             - "$all"
             - "!${base-path}/broker/segment/block.go"
             - "!${base-path}/broker/service/decompress.go"
-            - "!${base-path}/internal/cli/ingest/decompress.go"
+            - "!${base-path}/internal/cli/push/decompress.go"
             - "!${base-path}/encode/**"
             - "!${base-path}/internal/lake/**"
             - "!${base-path}/internal/base/pagecodec/**"

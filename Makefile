@@ -43,7 +43,7 @@ PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 
 # Only the binaries that we ship use -trimpath. Go caches packages per set of flags, so with it, any
 # other target would compile all dependencies again instead of sharing them with `go test`.
-BUILD_STATIC  = $(GO) build -trimpath -ldflags '-s -w -X main.commit=$(COMMIT)'
+BUILD_STATIC  = $(GO) build -trimpath -ldflags '-s -w -X queen/internal/cli/root.commit=$(COMMIT)'
 CHECKSUMS    := $$(command -v sha256sum || echo shasum -a 256) queen* > SHA256SUMS
 
 # On two threads, Go's race detector can crash when timers of one synctest bubble fire at the same time
@@ -97,7 +97,7 @@ lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutatio
 
 generate: ## regenerate the reference of settings, commands, metrics and OpenAPI schemas
 	$(GO) test -count=1 ./internal/config -run DocsAreGenerated -update
-	$(GO) test -count=1 ./cmd/queen -run ReferenceIsCurrent -update
+	$(GO) test -count=1 ./internal/cli/root -run ReferenceIsCurrent -update
 	$(GO) test -count=1 ./internal/node -run DocMetrics -update
 	$(GO) test -count=1 ./internal/openapi -run Schemas -update
 
@@ -128,7 +128,7 @@ deps: $(GOLANGCI) .venv/ready ## download the Go modules, the linter and the Pyt
 
 compile: ## build every package of every module, and the files that need a build tag
 	for module in $(MODULES); do $(GO) -C $$module build -o /dev/null ./... || exit; done
-	$(GO) vet -tags chaosclock,store ./cmd/queen ./upload
+	$(GO) vet -tags chaosclock,store ./internal/cli/serve ./upload
 
 e2e-core: .venv/ready ## run the core end-to-end tests: Queen MQ's guide, crash points, fsync, a cluster, kill -9
 	cd test && $(GO) test -count=1 -vet=off -parallel 8 -timeout 20m -run '^($(CORE_E2E))' ./e2e
@@ -173,7 +173,7 @@ sim-fixed: ## run both scenarios of the simulation with fixed seeds
 	cd test && $(LONG) $(GO) test -count=1 -vet=off -timeout 40m ./sim
 
 chaos-checks: ## test the clock, the audits and the growth check that chaos and soak rely on
-	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./cmd/queen
+	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./internal/cli/serve
 	cd test && $(GO) test -count=1 -skip '^(TestChaos|TestSoak)$$' ./chaos
 
 deploy-tools: bin/deploy-tools/ready $(PROMTOOL) ## download the programs of the next two targets (needs micromamba, apt-get)

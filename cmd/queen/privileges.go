@@ -7,20 +7,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"queen/broker/datadir"
 	"queen/internal/base/privileges"
 	"queen/internal/cli/dev"
+	"queen/internal/cli/root"
 	"queen/internal/config"
-)
-
-// The volume of the container image, and its default data directory.
-const (
-	imageVolume  = "/var/lib/queen"
-	imageDataDir = imageVolume + "/raft"
 )
 
 // dropPrivileges does nothing unless the process runs as root and QUEEN_RUN_AS is set, as in the container
@@ -36,7 +30,7 @@ func dropPrivileges(args, environ []string, stderr io.Writer) error {
 	}
 
 	var chownErr error
-	cmd, _, err := newRootCommand(environ).Find(args)
+	cmd, _, err := root.NewCommand(environ).Find(args)
 	if dir != "" && err == nil && slices.Contains([]string{"queen", "serve", "dev", "check", "restore"}, cmd.Name()) {
 		chownErr = takeOver(dir, user)
 	}
@@ -53,27 +47,17 @@ func dropPrivileges(args, environ []string, stderr io.Writer) error {
 }
 
 func takeOver(dir string, user privileges.User) error {
-	if err := datadir.Chown(dir, user.UID, user.GID); err != nil || filepath.Clean(dir) != imageDataDir {
+	if err := datadir.Chown(dir, user.UID, user.GID); err != nil || filepath.Clean(dir) != dev.ImageDataDir {
 		return err
 	}
 	// A directory of the host that is mounted as the volume may have mode 0700, and would hide the data
 	// directory. One with other files may have been mounted by mistake.
-	entries, err := os.ReadDir(imageVolume)
-	isOther := func(e fs.DirEntry) bool { return e.Name() != filepath.Base(imageDataDir) && e.Name() != "lost+found" }
+	entries, err := os.ReadDir(dev.ImageVolume)
+	isOther := func(e fs.DirEntry) bool {
+		return e.Name() != filepath.Base(dev.ImageDataDir) && e.Name() != "lost+found"
+	}
 	if err != nil || slices.ContainsFunc(entries, isOther) {
 		return err
 	}
-	return os.Chown(imageVolume, user.UID, user.GID)
-}
-
-// devDefaults returns the environment and the default directory of "queen dev". That command refuses a
-// QUEEN_RAFT_DIR of the user. If the container image has set the variable, the command works below that
-// directory instead, so that a mount at either of the image's paths keeps its data.
-func devDefaults(environ []string) (_ []string, dir string) {
-	isRunAs := func(entry string) bool { return strings.HasPrefix(entry, "QUEEN_RUN_AS=") }
-	i := slices.Index(environ, "QUEEN_RAFT_DIR="+imageDataDir)
-	if i < 0 || !slices.ContainsFunc(environ, isRunAs) {
-		return environ, dev.DefaultDir
-	}
-	return slices.Concat(environ[:i], environ[i+1:]), filepath.Join(imageDataDir, dev.DefaultDir)
+	return os.Chown(dev.ImageVolume, user.UID, user.GID)
 }

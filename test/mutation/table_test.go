@@ -225,8 +225,8 @@ var table = []mutation{
 	},
 	{
 		invariant: majority, description: "`lake wait` counts an age on the client's clock",
-		file: "cmd/queen/wait.go", from: "f.through.countFrom(now)", to: "",
-		pkg: "cmd/queen", test: "TestLakeWaitTakesNowFromTheLogClock", wantMessage: "want exit code",
+		file: "internal/cli/lake/wait.go", from: "f.through.countFrom(now)", to: "",
+		pkg: "internal/cli/lake", test: "TestLakeWaitTakesNowFromTheLogClock", wantMessage: "want exit code",
 	},
 	{
 		invariant: tables, description: "a publisher that is out of date may write the table's entry",

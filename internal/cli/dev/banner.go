@@ -15,15 +15,15 @@ import (
 // exampleQueue is the queue of the banner's commands.
 const exampleQueue = "orders"
 
-// Node has the addresses of a running node.
-type Node struct {
+// nodeAddresses has the addresses of a running node.
+type nodeAddresses struct {
 	URL   string // of the HTTP API and the console
 	Kafka string // host:port
 }
 
 // PrintBanner says where everything is, and shows the commands from a push to a query. The commands
 // work when they are pasted together, in any directory and without any variable.
-func (e *Environment) PrintBanner(w io.Writer, n Node, demo bool) {
+func (e *environment) PrintBanner(w io.Writer, n nodeAddresses, demo bool) {
 	sink := e.config.Sink
 	queues := "every queue"
 	if !sink.All {
@@ -56,7 +56,7 @@ func (e *Environment) PrintBanner(w io.Writer, n Node, demo bool) {
 	fmt.Fprintln(w, "\nPress Ctrl-C to stop. The next start continues with the same data.")
 }
 
-func (e *Environment) printCommands(w io.Writer, n Node) {
+func (e *environment) printCommands(w io.Writer, n nodeAddresses) {
 	queen := commandName()
 	broker := ""
 	if address := strings.TrimPrefix(n.URL, "http://"); address != client.DefaultAddress {

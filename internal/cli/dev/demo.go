@@ -14,8 +14,7 @@ import (
 
 	"queen/internal/base/retry"
 	"queen/internal/cli/client"
-	"queen/internal/cli/consumer"
-	"queen/internal/cli/tail"
+	"queen/internal/cli/consume"
 )
 
 const (
@@ -36,10 +35,10 @@ const (
 	emailsQueue = "emails"
 )
 
-// RunDemo simulates a shop on the broker at url, for demoTime or until ctx ends. Customers view pages
+// runDemo simulates a shop on the broker at url, for demoTime or until ctx ends. Customers view pages
 // and place orders. One consumer group reads the orders, and pushes an email for each shipped order.
 // Another group reads the page views in batches.
-func RunDemo(ctx context.Context, url string) error {
+func runDemo(ctx context.Context, url string) error {
 	address, err := client.ParseAddress(url)
 	if err != nil {
 		return err
@@ -220,8 +219,8 @@ func (s *shop) advance(o *order) {
 
 // sendEmails consumes the orders, and pushes an email for each one that has been shipped.
 func sendEmails(ctx context.Context, c *client.Client) error {
-	options := consumer.Options{Queue: ordersQueue, Group: "mailer", Follow: true}
-	return consumer.Run(ctx, c, options, func(records []tail.Record) error {
+	options := consume.Options{Queue: ordersQueue, Group: "mailer", Follow: true}
+	return consume.Run(ctx, c, options, func(records []consume.Record) error {
 		var items []item
 		for _, r := range records {
 			// The user may push anything to this queue.
@@ -242,10 +241,10 @@ func sendEmails(ctx context.Context, c *client.Client) error {
 
 // readViews consumes the page views as a batch job would, so that the console has a lag to show.
 func readViews(ctx context.Context, c *client.Client) error {
-	options := consumer.Options{Queue: viewsQueue, Group: "analytics"}
-	discard := func([]tail.Record) error { return nil }
+	options := consume.Options{Queue: viewsQueue, Group: "analytics"}
+	discard := func([]consume.Record) error { return nil }
 	for {
-		if err := consumer.Run(ctx, c, options, discard); err != nil {
+		if err := consume.Run(ctx, c, options, discard); err != nil {
 			return err
 		}
 		if err := retry.Sleep(ctx, analyticsInterval); err != nil {

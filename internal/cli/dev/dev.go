@@ -26,8 +26,8 @@ import (
 
 // Defaults of Options. The store avoids port 9000, which MinIO and ClickHouse use.
 const (
-	DefaultDir       = "queen-dev"
-	DefaultStorePort = 6639
+	defaultDirName   = "queen-dev"
+	defaultStorePort = 6639
 )
 
 // The bucket and the keys of the local store. They are no secret: the banner and the guides show them.
@@ -44,15 +44,15 @@ const stagingDir = ".queen-staging"
 // portFile has the port on which the store was last started, for FindStore.
 const portFile = ".queen-s3-port"
 
-// Options configures an Environment.
-type Options struct {
+// options configures an Environment.
+type options struct {
 	Dir       string   // holds the log and the lake; it is created if missing
 	StorePort int      // 0 lets the system pick a free port
 	Environ   []string // the variables of the process, which override the defaults
 }
 
-// Environment is what a node of `queen dev` runs in.
-type Environment struct {
+// environment is what a node of `queen dev` runs in.
+type environment struct {
 	Environ []string // the node's settings, in the form of os.Environ
 	LakeDir string   // the absolute path of the directory that has the bucket's objects
 
@@ -64,9 +64,9 @@ type Environment struct {
 	serving sync.WaitGroup
 }
 
-// Open works out the settings, and starts the local store. A setting that `queen dev` does not support
+// openEnvironment works out the settings, and starts the local store. A setting that `queen dev` does not support
 // is a *config.Error. The caller must close the Environment after the node.
-func Open(o Options) (_ *Environment, err error) {
+func openEnvironment(o options) (_ *environment, err error) {
 	dir, err := filepath.Abs(o.Dir)
 	if err != nil {
 		return nil, err
@@ -82,9 +82,9 @@ func Open(o Options) (_ *Environment, err error) {
 		}
 	}()
 
-	e := &Environment{LakeDir: filepath.Join(dir, bucketName)}
+	e := &environment{LakeDir: filepath.Join(dir, bucketName)}
 	own := locations(dir, listener.Addr())
-	e.configure(o.Environ, append(own, defaults()...))
+	e.configure(o.Environ, append(own, defaultSettings()...))
 	if err := e.rejectUnsupported(own); err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func Open(o Options) (_ *Environment, err error) {
 }
 
 // Close stops the local store.
-func (e *Environment) Close() {
+func (e *environment) Close() {
 	e.server.Close()
 	e.serving.Wait()
 	e.bucket.Close()
@@ -150,8 +150,8 @@ func locations(dir string, store net.Addr) []string {
 	}
 }
 
-// defaults returns the settings that the user may override.
-func defaults() []string {
+// defaultSettings returns the settings that the user may override.
+func defaultSettings() []string {
 	return []string{
 		"JWT_ENABLED=false", // a developer's shell may have the JWT_SECRET of another program
 		"QUEEN_KAFKA_PORT=9092",
@@ -175,7 +175,7 @@ func defaults() []string {
 
 // configure merges the user's variables with the defaults. It ignores invalid settings, because the
 // node reports them when it starts.
-func (e *Environment) configure(environ, defaults []string) {
+func (e *environment) configure(environ, defaults []string) {
 	for _, s := range config.Settings() {
 		if isSet(environ, s.Env) {
 			e.overridden = append(e.overridden, s.Env)
@@ -196,7 +196,7 @@ func (e *Environment) configure(environ, defaults []string) {
 
 // rejectUnsupported fails if the user has changed one of the locations, or has made a setting with which
 // the banner's commands or the store would not work.
-func (e *Environment) rejectUnsupported(locations []string) error {
+func (e *environment) rejectUnsupported(locations []string) error {
 	var names []string
 	reject := func(name string, isUsed bool) {
 		if isUsed && lookup(e.Environ, name) != "" {
@@ -253,7 +253,7 @@ func withDefaults(environ []string, defaults ...string) []string {
 	return append(missing, environ...)
 }
 
-func (e *Environment) openBucket(dir string) (err error) {
+func (e *environment) openBucket(dir string) (err error) {
 	// In a project's directory, data and lake could be the user's own.
 	entries, _ := os.ReadDir(dir)
 	isOurs := slices.ContainsFunc(entries, func(entry os.DirEntry) bool { return entry.Name() == stagingDir })

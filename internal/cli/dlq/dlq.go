@@ -19,10 +19,10 @@ import (
 	"queen/internal/cli/client"
 )
 
-// List passes the dead letters that match f to the function each, newest first, and stops after
+// listLetters passes the dead letters that match f to the function each, newest first, and stops after
 // limit of them. total is the number of dead letters that matched when List started, whatever the
 // limit.
-func List(
+func listLetters(
 	ctx context.Context, broker *client.Client, f client.LetterFilter, limit int, each func(api.DeadLetterInfo),
 ) (total int64, _ error) {
 	for limit > 0 {
@@ -54,26 +54,26 @@ type letter struct {
 	failedAt               string // in the format of record.Micros.ISO
 }
 
-// Selection is a fixed set of dead letters.
-type Selection struct {
+// selection is a fixed set of dead letters.
+type selection struct {
 	broker  *client.Client
 	filter  *client.LetterFilter // nil if the dead letters were selected by ID
 	letters []letter             // sorted by queue, partition and offset
 }
 
-// Select returns the dead letters that match a filter now.
-func Select(ctx context.Context, broker *client.Client, f client.LetterFilter) (*Selection, error) {
-	s := &Selection{broker: broker, filter: &f}
-	if _, err := List(ctx, broker, f, math.MaxInt, s.add); err != nil {
+// selectLetters returns the dead letters that match a filter now.
+func selectLetters(ctx context.Context, broker *client.Client, f client.LetterFilter) (*selection, error) {
+	s := &selection{broker: broker, filter: &f}
+	if _, err := listLetters(ctx, broker, f, math.MaxInt, s.add); err != nil {
 		return nil, err
 	}
 	s.sort()
 	return s, nil
 }
 
-// SelectIDs returns the dead letters with these IDs. It fails unless all of them exist.
-func SelectIDs(ctx context.Context, broker *client.Client, ids []string) (*Selection, error) {
-	s := &Selection{broker: broker}
+// selectIDs returns the dead letters with these IDs. It fails unless all of them exist.
+func selectIDs(ctx context.Context, broker *client.Client, ids []string) (*selection, error) {
+	s := &selection{broker: broker}
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
 		info, err := broker.DeadLetter(ctx, id)
 		if err != nil {
@@ -85,7 +85,7 @@ func SelectIDs(ctx context.Context, broker *client.Client, ids []string) (*Selec
 	return s, nil
 }
 
-func (s *Selection) add(info api.DeadLetterInfo) {
+func (s *selection) add(info api.DeadLetterInfo) {
 	s.letters = append(s.letters, letter{
 		id:          info.ID,
 		queue:       string(info.Queue),
@@ -99,7 +99,7 @@ func (s *Selection) add(info api.DeadLetterInfo) {
 
 // sort orders the dead letters of each partition by offset. They may have failed in another order:
 // one group can give up on offset 5 before a slower group gives up on offset 3.
-func (s *Selection) sort() {
+func (s *selection) sort() {
 	slices.SortFunc(s.letters, func(a, b letter) int {
 		return cmp.Or(cmp.Compare(a.queue, b.queue), cmp.Compare(a.partitionID, b.partitionID),
 			cmp.Compare(a.offset, b.offset), cmp.Compare(a.id, b.id))
@@ -107,12 +107,12 @@ func (s *Selection) sort() {
 }
 
 // Len returns the number of dead letters.
-func (s *Selection) Len() int { return len(s.letters) }
+func (s *selection) Len() int { return len(s.letters) }
 
 // Copies returns how many duplicates a replay to all groups would push. A record has several dead
 // letters if several groups gave up on it, and a replay pushes each of them. A record with two dead
 // letters counts as 1.
-func (s *Selection) Copies() (n int) {
+func (s *selection) Copies() (n int) {
 	for i := 1; i < len(s.letters); i++ {
 		a, b := s.letters[i-1], s.letters[i]
 		if a.partitionID == b.partitionID && a.offset == b.offset {
@@ -122,8 +122,8 @@ func (s *Selection) Copies() (n int) {
 	return n
 }
 
-// Group counts the selected dead letters of one consumer group in one queue.
-type Group struct {
+// letterGroup counts the selected dead letters of one consumer group in one queue.
+type letterGroup struct {
 	Queue string `json:"queue"`
 	Name  string `json:"consumerGroup"`
 	Count int    `json:"count"`
@@ -133,12 +133,12 @@ type Group struct {
 }
 
 // Groups returns the counts, sorted by queue and group.
-func (s *Selection) Groups() []Group {
-	groups := map[[2]string]Group{}
+func (s *selection) Groups() []letterGroup {
+	groups := map[[2]string]letterGroup{}
 	for _, l := range s.letters {
 		key := [2]string{l.queue, l.group}
 		g := groups[key]
-		groups[key] = Group{
+		groups[key] = letterGroup{
 			Queue:  l.queue,
 			Name:   l.group,
 			Count:  g.Count + 1,
@@ -147,14 +147,14 @@ func (s *Selection) Groups() []Group {
 		}
 	}
 
-	return slices.SortedFunc(maps.Values(groups), func(a, b Group) int {
+	return slices.SortedFunc(maps.Values(groups), func(a, b letterGroup) int {
 		return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Name, b.Name))
 	})
 }
 
 // Delete deletes the dead letters, and returns the number of deletions that the broker has
 // confirmed. After an error, more may have been deleted.
-func (s *Selection) Delete(ctx context.Context) (deleted int, _ error) {
+func (s *selection) Delete(ctx context.Context) (deleted int, _ error) {
 	for _, f := range s.deleteFilters() {
 		n, err := s.broker.DeleteDeadLetters(ctx, f)
 		if err != nil {
@@ -166,7 +166,7 @@ func (s *Selection) Delete(ctx context.Context) (deleted int, _ error) {
 }
 
 // deleteFilters returns filters that together match the selected dead letters, and no newer ones.
-func (s *Selection) deleteFilters() (filters []client.LetterFilter) {
+func (s *selection) deleteFilters() (filters []client.LetterFilter) {
 	for i, l := range s.letters {
 		if s.filter == nil {
 			filters = append(filters, client.LetterFilter{Queue: l.queue, ID: l.id})

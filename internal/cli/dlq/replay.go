@@ -12,21 +12,21 @@ import (
 	"queen/internal/cli/client"
 )
 
-// ReplayResult says what happened to each selected dead letter. Selected equals the sum of the
+// replayResult says what happened to each selected dead letter. Selected equals the sum of the
 // other counts, including len(Failed).
-type ReplayResult struct {
+type replayResult struct {
 	Selected int `json:"selected"`
 	Replayed int `json:"replayed"`
 	// Duplicates counts the dead letters that were removed without a push, because the partition
 	// already had a record with the replay's transaction ID, "dlq:<id>".
-	Duplicates int       `json:"duplicates"`
-	Gone       int       `json:"gone"` // replayed or deleted by someone else
-	Failed     []Failure `json:"failed"`
-	NotTried   int       `json:"notTried"`
+	Duplicates int             `json:"duplicates"`
+	Gone       int             `json:"gone"` // replayed or deleted by someone else
+	Failed     []replayFailure `json:"failed"`
+	NotTried   int             `json:"notTried"`
 }
 
-// Failure is a dead letter whose replay failed.
-type Failure struct {
+// replayFailure is a dead letter whose replay failed.
+type replayFailure struct {
 	ID        string `json:"id"`
 	Queue     string `json:"queue"`
 	Partition string `json:"partition"`
@@ -41,7 +41,7 @@ type Failure struct {
 // Each group gets the messages of a partition in offset order. So after a failure, Replay skips
 // the messages that would overtake the failed message. Replay stops early when ctx ends, or after
 // an error that would also affect the other partitions, such as a full disk.
-func (s *Selection) Replay(ctx context.Context, groupOnly bool, advance func()) ReplayResult {
+func (s *selection) Replay(ctx context.Context, groupOnly bool, advance func()) replayResult {
 	// compareStreams returns 0 for dead letters that must keep their order.
 	compareStreams := func(a, b letter) int {
 		order := cmp.Or(cmp.Compare(a.queue, b.queue), cmp.Compare(a.partitionID, b.partitionID))
@@ -56,7 +56,7 @@ func (s *Selection) Replay(ctx context.Context, groupOnly bool, advance func()) 
 	letters := slices.Clone(s.letters)
 	slices.SortStableFunc(letters, compareStreams)
 
-	result := ReplayResult{Selected: s.Len(), NotTried: s.Len(), Failed: []Failure{}}
+	result := replayResult{Selected: s.Len(), NotTried: s.Len(), Failed: []replayFailure{}}
 	var failed letter
 	for _, l := range letters {
 		if ctx.Err() != nil {
@@ -77,7 +77,7 @@ func (s *Selection) Replay(ctx context.Context, groupOnly bool, advance func()) 
 		case client.HasStatus(err, http.StatusNotFound) && !unknown:
 			result.Gone++
 		default:
-			result.Failed = append(result.Failed, Failure{
+			result.Failed = append(result.Failed, replayFailure{
 				ID: l.id, Queue: l.queue, Partition: l.partition, Error: err.Error(), OutcomeUnknown: unknown,
 			})
 			if s.affectsAll(ctx, err) {
@@ -94,7 +94,7 @@ func (s *Selection) Replay(ctx context.Context, groupOnly bool, advance func()) 
 // A retry is safe, because the broker pushes the message and removes the dead letter in one
 // transaction. When ctx ends, replay stops retrying, but still waits for the response to the
 // request that it has sent. Otherwise the outcome of every interrupted command would be unknown.
-func (s *Selection) replay(
+func (s *selection) replay(
 	ctx context.Context, l letter, req api.ReplayRequest,
 ) (resp api.ReplayResponse, unknown bool, err error) {
 	uninterrupted := context.WithoutCancel(ctx)
@@ -117,7 +117,7 @@ func (s *Selection) replay(
 
 // affectsAll reports whether every other dead letter would fail with err too, for example because
 // the broker is down or rejects the token.
-func (s *Selection) affectsAll(ctx context.Context, err error) bool {
+func (s *selection) affectsAll(ctx context.Context, err error) bool {
 	e, ok := errors.AsType[*client.Error](err)
 	return !ok || s.broker.IsTemporary(ctx, err) || e.Status == http.StatusUnauthorized ||
 		e.Status == http.StatusForbidden || e.Status == http.StatusInsufficientStorage

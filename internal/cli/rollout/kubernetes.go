@@ -23,15 +23,15 @@ const accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 
 var errNotFound = errors.New("not found")
 
-// API is a client for the three requests that a Controller sends to Kubernetes.
-type API struct {
+// kubernetesAPI is a client for the three requests that a Controller sends to Kubernetes.
+type kubernetesAPI struct {
 	url, namespace, tokenFile string
 	client                    *http.Client
 }
 
-// InCluster returns a client that uses the service account and the namespace of the pod that runs this
+// inCluster returns a client that uses the service account and the namespace of the pod that runs this
 // process. It fails outside a pod.
-func InCluster() (*API, error) {
+func inCluster() (*kubernetesAPI, error) {
 	namespace, namespaceErr := os.ReadFile(filepath.Join(accountDir, "namespace"))
 	ca, caErr := os.ReadFile(filepath.Join(accountDir, "ca.crt"))
 	if namespaceErr != nil || caErr != nil {
@@ -42,7 +42,7 @@ func InCluster() (*API, error) {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca) // without a certificate, each request reports an unknown authority
 	host := net.JoinHostPort(os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT"))
-	return &API{
+	return &kubernetesAPI{
 		url:       "https://" + host,
 		namespace: string(namespace),
 		tokenFile: filepath.Join(accountDir, "token"),
@@ -113,12 +113,12 @@ func (p pod) running() bool {
 	return slices.ContainsFunc(p.Status.ContainerStatuses, isRunning)
 }
 
-func (a *API) statefulSet(ctx context.Context, name string) (set statefulSet, err error) {
+func (a *kubernetesAPI) statefulSet(ctx context.Context, name string) (set statefulSet, err error) {
 	err = a.call(ctx, http.MethodGet, "/apis/apps/v1/namespaces/"+a.namespace+"/statefulsets/"+name, nil, &set)
 	return set, err
 }
 
-func (a *API) pod(ctx context.Context, name string) (p pod, err error) {
+func (a *kubernetesAPI) pod(ctx context.Context, name string) (p pod, err error) {
 	p.Metadata.Name = name
 	if err = a.call(ctx, http.MethodGet, a.podPath(name), nil, &p); errors.Is(err, errNotFound) {
 		return p, nil
@@ -127,7 +127,7 @@ func (a *API) pod(ctx context.Context, name string) (p pod, err error) {
 }
 
 // evict deletes a pod, unless the disruption budget forbids that or the pod has been replaced meanwhile.
-func (a *API) evict(ctx context.Context, p pod) error {
+func (a *kubernetesAPI) evict(ctx context.Context, p pod) error {
 	return a.call(ctx, http.MethodPost, a.podPath(p.Metadata.Name)+"/eviction", map[string]any{
 		"apiVersion":    "policy/v1",
 		"kind":          "Eviction",
@@ -136,12 +136,12 @@ func (a *API) evict(ctx context.Context, p pod) error {
 	}, new(struct{}))
 }
 
-func (a *API) podPath(name string) string {
+func (a *kubernetesAPI) podPath(name string) string {
 	return "/api/v1/namespaces/" + a.namespace + "/pods/" + name
 }
 
 // call sends request as JSON, unless it is nil, and decodes the response.
-func (a *API) call(ctx context.Context, method, path string, request, response any) error {
+func (a *kubernetesAPI) call(ctx context.Context, method, path string, request, response any) error {
 	token, err := os.ReadFile(a.tokenFile) // Kubernetes replaces the token every hour
 	if err != nil {
 		return err

@@ -21,10 +21,10 @@ import (
 
 const pollInterval = 3 * time.Second
 
-// Controller replaces the outdated pods of one StatefulSet. As an http.Handler, it is a readiness probe that
+// controller replaces the outdated pods of one StatefulSet. As an http.Handler, it is a readiness probe that
 // succeeds while all pods are current and available. That is how `helm upgrade --wait` follows a rollout.
-type Controller struct {
-	API         *API
+type controller struct {
+	API         *kubernetesAPI
 	StatefulSet string
 	Log         zerolog.Logger
 
@@ -32,7 +32,7 @@ type Controller struct {
 }
 
 // Run works until ctx ends. It retries after errors, and logs each change of what it does or waits for.
-func (c *Controller) Run(ctx context.Context) {
+func (c *controller) Run(ctx context.Context) {
 	logged := ""
 	for ctx.Err() == nil {
 		next, err := c.step(ctx)
@@ -55,14 +55,14 @@ func (c *Controller) Run(ctx context.Context) {
 	}
 }
 
-func (c *Controller) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+func (c *controller) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	if !c.complete.Load() {
 		http.Error(w, "the rollout is not complete; the log says why", http.StatusServiceUnavailable)
 	}
 }
 
 // step evicts at most one pod.
-func (c *Controller) step(ctx context.Context) (decision, error) {
+func (c *controller) step(ctx context.Context) (decision, error) {
 	set, err := c.API.statefulSet(ctx, c.StatefulSet)
 	if err != nil {
 		return decision{}, err

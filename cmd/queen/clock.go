@@ -1,8 +1,0 @@
-//go:build !chaosclock
-
-package main
-
-import "time"
-
-// clock returns the system clock. Builds for chaos tests replace it (clock_chaos.go).
-func clock([]string) (func() time.Time, error) { return time.Now, nil }

@@ -1,0 +1,253 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/broker/service/jwtauth"
+	"queen/internal/base/secret"
+	"queen/internal/cli/client"
+	"queen/internal/config"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// BrokerFlags are the flags of every command that sends requests to a broker.
+type BrokerFlags struct {
+	address, token, tokenFile, caFile string
+	Tenant                            string // set by commands that have --tenant
+	retrying                          func(error)
+}
+
+// Register adds the flags to cmd.
+func (f *BrokerFlags) Register(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.address, "broker", "",
+		"`address` of any node, as HOST:PORT or a URL (default: QUEEN_BROKER, or "+client.DefaultAddress+")")
+	flags.StringVar(&f.token, "token", "", "JWT or API key; other users can see it in ps (default: QUEEN_TOKEN)")
+	flags.StringVar(&f.tokenFile, "token-file", "", "`file` that holds the token (default: QUEEN_TOKEN_FILE)")
+	flags.StringVar(&f.caFile, "ca-file", "", "PEM `file` of the CA of an https broker (default: QUEEN_CA_FILE)")
+	cmd.MarkFlagsMutuallyExclusive("token", "token-file")
+
+	// An empty --broker is an error. Otherwise a script with an unset variable would silently use
+	// the default broker.
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if _, err := client.ParseAddress(f.address); err != nil && flags.Changed("broker") {
+			return fmt.Errorf("--broker is invalid: %w", err)
+		}
+		return nil
+	}
+}
+
+// IsSet reports whether --broker or QUEEN_BROKER names a broker.
+func (f *BrokerFlags) IsSet(environ []string) bool {
+	return f.address != "" || config.ClientBroker(environ) != ""
+}
+
+// BrokerAction is the body of a command that sends requests to a broker.
+type BrokerAction func(ctx context.Context, cmd *cobra.Command, broker *client.Client, args []string) error
+
+// WithBroker adds the client flags to cmd, and sets cmd.RunE to call do with a client of the
+// broker. It also sets up shell completion for the first argument.
+func WithBroker(environ []string, cmd *cobra.Command, do BrokerAction) *cobra.Command {
+	var flags BrokerFlags
+	flags.Register(cmd)
+
+	cmd.RunE = Action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
+		flags.retrying = func(err error) { Warnf(cmd, "%v; retrying for up to %s", err, client.RetryTime) }
+		broker, err := flags.NewClient(environ)
+		if err != nil {
+			return err
+		}
+		return do(ctx, cmd, broker, args)
+	})
+
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+		broker, err := flags.NewClient(environ)
+		if err != nil || len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveDefault
+		}
+		return completeName(cmd, broker)
+	}
+	return cmd
+}
+
+// completionTimeout is how long a shell waits for the names of queues or groups.
+const completionTimeout = 2 * time.Second
+
+// completeName offers the names of the broker's queues or groups, if the first argument of cmd is
+// QUEUE or GROUP.
+func completeName(cmd *cobra.Command, broker *client.Client) (names []string, _ cobra.ShellCompDirective) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
+	defer cancel()
+
+	var queues api.QueueSummaryResponse
+	var groups []api.GroupInfo
+	// Errors are ignored: the lists stay empty, so the shell offers nothing.
+	switch {
+	case strings.HasPrefix(cmd.Use, cmd.Name()+" QUEUE"):
+		_ = broker.Get(ctx, client.QueuesPath+"?stats=lanes", &queues)
+	case strings.HasPrefix(cmd.Use, cmd.Name()+" GROUP"):
+		_ = broker.Get(ctx, GroupsPath, &groups)
+	default:
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+
+	for _, q := range queues.Queues {
+		names = append(names, string(q.Name))
+	}
+	for _, g := range groups {
+		names = append(names, string(g.Name))
+	}
+
+	// Offer only names without special characters. Any client can choose a name, and a shell's
+	// completion script might expand a name such as $(command).
+	names = slices.DeleteFunc(names, func(name string) bool { return record.EscapeName(name) != name })
+	slices.Sort(names)
+	return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp
+}
+
+// AddTenantFlag adds --tenant to cmd. The flag's value is stored in *tenant as a lower-case UUID.
+func AddTenantFlag(cmd *cobra.Command, tenant *string, usage string) {
+	cmd.Flags().Func("tenant", usage, func(value string) error {
+		id, err := uuid.Parse(strings.TrimSpace(value))
+		if err != nil {
+			return errors.New("use the UUID that follows tenant= in the keys of the lake")
+		}
+		*tenant = id.String()
+		return nil
+	})
+}
+
+// NewClient returns a client that is configured by the flags and the environment. A flag overrides
+// its environment variable.
+func (f *BrokerFlags) NewClient(environ []string) (_ *client.Client, err error) {
+	opts := client.Options{
+		Tenant:   f.Tenant,
+		CAFile:   cmp.Or(f.caFile, config.ClientCAFile(environ)),
+		Retrying: f.retrying,
+	}
+	opts.URL, err = client.ParseAddress(cmp.Or(f.address, config.ClientBroker(environ), client.DefaultAddress))
+	if err != nil {
+		return nil, ExitError{Code: ExitConfig, Err: fmt.Errorf("QUEEN_BROKER is invalid: %w", err)}
+	}
+
+	if opts.Token, err = f.readToken(environ); err != nil {
+		return nil, err
+	}
+	if !opts.Token.Set() {
+		if opts.NewToken, err = tokenSource(environ); err != nil {
+			return nil, err
+		}
+	}
+	return client.New(opts)
+}
+
+func (f *BrokerFlags) readToken(environ []string) (secret.String, error) {
+	switch {
+	case f.token != "":
+		return secret.String(strings.TrimSpace(f.token)), nil
+	case f.tokenFile == "":
+		return config.ClientToken(environ)
+	}
+	token, err := config.ReadSecretFile(f.tokenFile)
+	if err != nil {
+		return "", fmt.Errorf("--token-file: %w", err)
+	}
+	return token, nil
+}
+
+// FlushCommandLine returns the command line that flushes the broker of cmd.
+func FlushCommandLine(cmd *cobra.Command) string {
+	if flag := cmd.Flag("broker"); flag != nil && flag.Changed {
+		if broker, err := client.ParseAddress(flag.Value.String()); err == nil {
+			broker.User = nil
+			return "queen sink flush --broker " + broker.String()
+		}
+	}
+	return "queen sink flush"
+}
+
+const GroupsPath = "/api/v1/consumer-groups"
+
+func GroupPath(group string) string { return GroupsPath + "/" + url.PathEscape(group) }
+
+// PostAndWait sends a POST like Client.Call, but waits for the response without a time limit.
+func PostAndWait(ctx context.Context, c *client.Client, path string, request, response any) error {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	resp, err := c.Do(ctx, http.MethodPost, path, body)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	return json.NewDecoder(resp.Body).Decode(response)
+}
+
+// DefaultSubject is the subject of the tokens that commands sign.
+const DefaultSubject = "queen-cli"
+
+// NewSigner returns a signer of tokens that a broker with this environment accepts. source names the flag or
+// the variable that has the role, and code is the exit code for an unknown role.
+func NewSigner(environ []string, source, role string, code int) (jwtauth.Signer, error) {
+	settings, err := config.SigningFromEnv(environ)
+	if err != nil {
+		return jwtauth.Signer{}, ExitError{Code: ExitConfig, Err: err}
+	}
+	name, known := settings.Roles()[role]
+	if !known {
+		return jwtauth.Signer{}, ExitError{Code: code, Err: fmt.Errorf("%s is %q: use one of %s",
+			source, role, strings.Join(slices.Sorted(maps.Keys(settings.Roles())), ", "))}
+	}
+
+	return jwtauth.Signer{
+		Algorithm:   settings.Algorithms()[0],
+		Secret:      settings.Secret,
+		Issuer:      settings.Issuer,
+		Audience:    settings.Audience,
+		RoleClaim:   settings.RolesClaim,
+		Role:        name,
+		QueuesClaim: settings.QueuesClaim,
+	}, nil
+}
+
+// tokenSource returns the function that signs a token for each request of a command, or nil if
+// QUEEN_TOKEN_ROLE is not set.
+func tokenSource(environ []string) (func() (secret.String, error), error) {
+	role := config.ClientTokenRole(environ)
+	if role == "" {
+		return nil, nil
+	}
+	signer, err := NewSigner(environ, "QUEEN_TOKEN_ROLE", role, ExitConfig)
+	if err != nil {
+		return nil, err
+	}
+	// The token has to outlast the longest request, which the broker may authorize again while it waits.
+	return func() (secret.String, error) { return signer.Sign(DefaultSubject, time.Now().Add(15*time.Minute)) }, nil
+}
+
+// QueueColumns returns the columns of a queue, and whether the queue exists.
+func QueueColumns(ctx context.Context, broker *client.Client, queue string) (_ []sinkapi.Column, exists bool, err error) {
+	q, err := broker.Queue(ctx, queue)
+	if q == nil {
+		return nil, false, err
+	}
+	var options struct{ Columns []sinkapi.Column }
+	err = json.Unmarshal(q.Options, &options)
+	return options.Columns, true, cmp.Or(err, sinkapi.CheckColumns(options.Columns)) // the names may go into SQL
+}

@@ -1,0 +1,75 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/spf13/cobra"
+
+	"queen/internal/cli"
+	"queen/internal/cli/client"
+	"queen/internal/sinkadmin"
+)
+
+const confirmHelp = `Say whether a restored or recovered cluster replaces the original, or is a copy of it.
+
+After a restore or a forced recovery, a cluster is unconfirmed. It serves clients, but no sink runs,
+and retention removes nothing. This command ends that, with one of two answers.
+
+--original-stopped: the original is stopped for good. The sinks continue, and retention's wait for
+them starts now. If the original does still run, both clusters write to one lake and ruin it.
+
+--copy: the original goes on running, as in a drill. All sinks are removed from this cluster, with
+the settings and secrets of tenants' sinks. The copy may then get a lake of its own, but never a lake
+or a Glue database of the original.
+
+After either answer, retention removes the records that have expired. That may be all records of an
+old backup, so first raise the retention of the queues that you want to keep.
+
+An answer can be repeated, but not changed. The command changes nothing in a cluster that is not
+unconfirmed. See "queen docs recovery confirm-the-cluster".
+
+` + cli.AdminHelp
+
+func newConfirmCommand(environ []string) *cobra.Command {
+	var originalStopped, isCopy bool
+	cmd := cli.WithJSON(&cobra.Command{
+		Use:     "confirm --original-stopped | --copy",
+		Short:   "Say whether a restored cluster replaces the original, or is a copy",
+		Long:    confirmHelp,
+		Example: "  queen cluster confirm --original-stopped\n  queen cluster confirm --copy --broker drill:6632",
+		Args:    cobra.NoArgs,
+	})
+	cmd.Flags().BoolVar(&originalStopped, "original-stopped", false, "the original is stopped, so the sinks continue")
+	cmd.Flags().BoolVar(&isCopy, "copy", false, "this is a copy, so all its sinks are removed")
+
+	return cli.WithBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+		if originalStopped == isCopy {
+			return cli.Usagef("give one answer: --original-stopped if this cluster replaces the original, " +
+				"or --copy if the original goes on running")
+		}
+
+		req := sinkadmin.ConfirmRequest{Answer: sinkadmin.AnswerOriginalStopped}
+		if isCopy {
+			req.Answer = sinkadmin.AnswerCopy
+		}
+		var resp sinkadmin.ConfirmResponse
+		if err := c.CallWithRetry(ctx, http.MethodPost, sinkadmin.ConfirmPath, req, &resp); err != nil {
+			return err
+		}
+
+		return cli.Report(cmd, resp, func(w io.Writer) {
+			switch {
+			case resp.Repeated:
+				fmt.Fprintf(w, "the cluster is already confirmed with --%s\n", resp.Answer)
+			case isCopy:
+				fmt.Fprintln(w, "confirmed as a copy: the original's sinks are removed, and retention resumes")
+			default:
+				fmt.Fprintln(w, "confirmed: the sinks continue, and retention's wait for them starts now\n"+
+					"next: if the cluster has a sink, run `queen lake resume`, because the lake may be ahead")
+			}
+		})
+	})
+}

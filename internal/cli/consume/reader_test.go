@@ -1,0 +1,50 @@
+package consume
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"queen/internal/cli/client"
+)
+
+// removingBroker lists one partition with one record, and removes the partition before the first
+// fetch.
+type removingBroker struct{ fetched bool }
+
+func (b *removingBroker) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	partitions := `{"name":"p","id":"1","lastOffset":0,"logStart":0,"lastWriteAt":"2026-10-02T10:00:01.000000Z"}`
+	if b.fetched {
+		partitions = ""
+	}
+	if strings.HasSuffix(r.URL.Path, "/fetch") {
+		b.fetched = true
+		fmt.Fprint(w, `{"entries":[{"queue":"q","partition":"p","records":[],"highWatermark":0,"logStartOffset":0}]}`)
+	} else {
+		fmt.Fprintf(w, `{"safeTime":"2026-10-02T10:00:09.000000Z","entries":[{"partitions":[%s]}]}`, partitions)
+	}
+	return w.Result(), nil
+}
+
+func TestReadEndsIfAPartitionIsRemovedMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		broker := &removingBroker{}
+		c, err := client.New(client.Options{URL: &url.URL{Scheme: "http", Host: "node"}, Transport: broker})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		err = readRecords(ctx, c, readOptions{Queue: "q", Last: 10}, func([]Record) error { return nil })
+		if err != nil || !broker.fetched {
+			t.Errorf("fetched: %t, error: %v", broker.fetched, err)
+		}
+	})
+}

@@ -1,0 +1,3 @@
+package lake
+
+type LifecycleRule = lifecycleRule

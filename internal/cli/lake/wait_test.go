@@ -1,0 +1,158 @@
+package lake_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"queen/internal/cli"
+	"queen/internal/config"
+	"queen/internal/node"
+	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/fakes3"
+)
+
+func TestLakeWaitHasAnExitCodeForEachOutcome(t *testing.T) {
+	t.Parallel()
+	l := clitest.StartLake(t)
+	l.Expect(cli.ExitUsage, "lake wait", "--through is required")
+	l.Expect(cli.ExitUsage, "lake wait --from 1h --through 2h", "--from must be before --through")
+	l.Expect(cli.ExitFailed, "lake wait --through 0s", "no sink mirrors any queue")
+	l.Expect(cli.ExitOK, "queue create orders")
+	l.Expect(cli.ExitOK, "lake wait --through 0s", "were not checked")
+	l.Expect(cli.ExitLoss, "lake wait --through 1h", "knows nothing about records from before")
+	l.Expect(cli.ExitLoss, "lake wait --from 1h --through 0s", "knows nothing about records from before")
+	l.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
+	l.Expect(cli.ExitOK, "lake wait --from 1h --through 0s", "1 queue complete through")
+	l.Expect(cli.ExitOK, "lake stats s3://lake", "3 records")
+	l.Expect(cli.ExitFailed, "lake wait --through 0s --queue orders --queue order", `queue "order" does not exist`)
+	l.Expect(cli.ExitTimeout, "lake wait --through 2999-01-01 --timeout 10ms", "complete only through")
+
+	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
+	l.Expect(cli.ExitOK, "sink list", `queue "orders" has sinkEnabled=false since`)
+	l.Run(cli.ExitOK, clitest.Numbers(3, 4), "push orders -")
+	lost := l.LastTime("orders")
+	l.Expect(cli.ExitFailed, "lake wait --through 0s", "paused by sinkEnabled=false")
+	l.Expect(cli.ExitOK, "queue delete orders --yes")
+	l.Expect(cli.ExitLoss, "lake wait --through 0s --json", `"outcome": "loss"`, "records between "+lost)
+
+	l.Run(cli.ExitOK, clitest.Numbers(4, 5), "push orders -")
+	l.Expect(cli.ExitOK, "lake wait --through "+lost)
+	l.Expect(cli.ExitOK, "lake wait --through 0s --from "+l.LastTime("orders"))
+}
+
+func TestLakeWaitWaitsForAQueueThatIsMirroredAgain(t *testing.T) {
+	t.Parallel()
+	l := clitest.StartLake(t)
+	l.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
+	l.Expect(cli.ExitOK, "lake wait --through 0s")
+	mirrored := l.LastTime("orders")
+	l.Expect(cli.ExitOK, "sink remirror orders --yes")
+	l.Expect(cli.ExitTimeout, "lake wait --timeout 0 --through "+mirrored, "waits to be mirrored again")
+}
+
+func TestWaitsIncludeTheTable(t *testing.T) {
+	t.Parallel()
+	l := clitest.StartLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
+	l.Run(cli.ExitOK, clitest.Numbers(0, 1), "push orders -")
+	l.Expect(cli.ExitOK, "lake verify s3://lake --wait 1m", "1 Iceberg table")
+	l.Store.Script(fakes3.Rule{Op: "put", Key: "*.avro", Status: 403, Code: "AccessDenied"})
+	l.Run(cli.ExitOK, clitest.Numbers(1, 100), "push orders -")
+	l.Wait(100)
+	l.Expect(cli.ExitFailed, "lake verify s3://lake --wait 2s", "has records that its Iceberg table lacks")
+	l.Expect(cli.ExitTimeout, "lake wait --through 0s --timeout 0", "the Iceberg table lacks windows")
+	l.Store.ClearRules()
+	l.Expect(cli.ExitOK, "lake wait --through 0s")
+}
+
+func TestCopyOfAReplayIsNotMirrored(t *testing.T) {
+	t.Parallel()
+	l := clitest.StartLake(t)
+	l.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
+	l.Expect(cli.ExitOK, "lake wait --through 0s")
+	l.Expect(cli.ExitOK, "lake replay s3://lake --queue orders --into copy")
+	l.Expect(cli.ExitOK, "queue describe copy", "sinkEnabled false", "sinkFormat as the sink's settings")
+	l.Expect(cli.ExitOK, "lake verify s3://lake --wait 1m", "3 records")
+	l.Expect(cli.ExitFailed, "lake wait --through 0s --queue copy", "no sink mirrors it")
+
+	l.Expect(cli.ExitOK, "queue configure copy sinkEnabled=true")
+	l.Expect(cli.ExitOK, "lake verify s3://lake --wait 1m", "6 records")
+	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
+	l.Expect(cli.ExitFailed, "lake replay s3://lake --queue orders --append", "would get every record again")
+}
+
+// Only an administrator may set sinkEnabled=false, so other users need a name that no sink mirrors.
+func TestReplayWithoutAdminRoleRefusesAMirroredName(t *testing.T) {
+	t.Parallel()
+	const secret = "hunter2-hunter2-hunter2-hunter2-jwt"
+	l := clitest.StartLake(t, "QUEEN_S3_QUEUES=orders,selected", "JWT_ENABLED=true", "JWT_SECRET="+secret)
+	withRole := func(role string) clitest.Shell {
+		claims := jwt.MapClaims{"role": role, "sub": "me"}
+		token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte(secret))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return l.With("QUEEN_TOKEN=" + token)
+	}
+	admin, user := withRole("admin"), withRole("read-write")
+	admin.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
+	admin.Expect(cli.ExitOK, "lake wait --through 0s")
+	admin.Expect(cli.ExitOK, "queue create inherits sinkEnabled=true")
+	admin.Expect(cli.ExitOK, "queue delete inherits --yes")
+
+	const into = "lake replay s3://lake --queue orders --into "
+	for _, name := range []string{"selected", "inherits"} {
+		user.Expect(cli.ExitFailed, into+name, "would mirror the copy")
+		user.Expect(cli.ExitFailed, "queue describe "+name, "does not exist")
+	}
+	user.Expect(cli.ExitOK, into+"copy", "orders copy 3 0")
+}
+
+// startBrokerWithClock starts a broker in this process, whose clock is ahead of this machine's. Its windows
+// close only at a flush.
+func startBrokerWithClock(t *testing.T, ahead time.Duration) clitest.Shell {
+	_, bucket := clitest.StartBucket(t)
+	c, err := config.FromEnv(append([]string{
+		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + t.TempDir(),
+		"QUEEN_S3_MAX_WINDOW_MS=3600000", "QUEEN_S3_ALIGN=none",
+	}, bucket...))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	n, err := node.New(node.Options{
+		Config:  c,
+		Now:     func() time.Time { return time.Now().Add(ahead) },
+		Fatal:   func(err error) { t.Error("fatal:", err) },
+		Restart: func() { t.Error("unexpected restart") },
+	})
+	if err == nil {
+		err = n.Open(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() {
+		if err := n.Close(context.Background()); err != nil {
+			t.Error(err)
+		}
+	})
+	return clitest.Shell{T: t, Env: []string{"QUEEN_BROKER=" + n.URL()}}
+}
+
+func TestLakeWaitTakesNowFromTheLogClock(t *testing.T) {
+	t.Parallel()
+	for _, ahead := range []time.Duration{240 * time.Hour, -240 * time.Hour} {
+		sh := startBrokerWithClock(t, ahead)
+		sh.Run(cli.ExitOK, clitest.Numbers(0, 1), "push orders -")
+		sh.Expect(cli.ExitOK, "sink flush --from 1h")
+		sh.Expect(cli.ExitOK, "lake wait --from 1h --through 0s --timeout 0")
+
+		sh.Run(cli.ExitOK, clitest.Numbers(1, 2), "push orders -")
+		sh.Expect(cli.ExitTimeout, "lake wait --through 0s --timeout 0")
+		sh.Expect(cli.ExitTimeout, "lake wait --timeout 0 --through "+time.Now().UTC().Format(time.RFC3339Nano))
+	}
+}

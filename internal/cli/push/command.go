@@ -1,0 +1,214 @@
+package push
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"queen/internal/cli"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
+)
+
+const pushHelp = `Push one RECORD, or each line of FILE or of standard input, to a queue, which is created if necessary.
+
+An argument that begins with {, [ or " is a RECORD in JSON. Any other argument is a FILE, so write a
+file with such a name as ./NAME. Input in gzip or zstd is decompressed. For CSV, Parquet or UTF-16,
+the command says how to convert it.
+
+Each line must be one JSON value, which is stored unchanged as the payload of a record. Blank lines
+are skipped. Records keep their order within each partition.
+
+If the whole input is one JSON array, each element counts as a line. So if a pipe's first line is an
+array, it waits for the next line. With --jsonl, or a FILE named *.jsonl or *.ndjson, no array is split.
+
+At a bad line, the command prints the line's number and exits with code 65. A line is bad if it is
+not valid JSON, or if the line, its partition name or its ID is too long. A file is checked
+completely before anything is pushed. A pipe cannot be checked first, so the lines before the bad
+line are stored. After any failure, the command says which lines are stored and how to continue.
+
+Each record gets the transaction ID "ID:LINE", or "ID:[ELEMENT]". So the command can retry a failed
+request, for up to a minute, without storing anything twice. By default, ID is random, so pushing a
+file again stores it again. With --id or --id-field, you can safely repeat the command, even after it
+was killed. The queue then drops the records that it has already received within its
+dedupWindowSeconds (one hour by default).`
+
+const pushExamples = `  queen push orders '{"order": 1}' --partition cust-1
+  queen push orders orders.jsonl
+  queen push orders array.json.gz
+  queen push events events.jsonl.zst --partition-field user.id --id import-1`
+
+func NewCommand(environ []string) *cobra.Command {
+	var opts options
+	cmd := cli.WithJSON(&cobra.Command{
+		Use:        "push QUEUE [RECORD | FILE]",
+		SuggestFor: []string{"produce", "publish", "send"},
+		Short:      "Push a JSON record, or the JSON lines or array in a file or standard input",
+		Long:       pushHelp,
+		Example:    pushExamples,
+		Args:       cli.ExactArgs(1, "QUEUE"),
+	})
+
+	flags := cmd.Flags()
+	flags.StringVarP(&opts.Partition, "partition", "p", "", "`name` of the partition (default: Default)")
+	flags.StringVar(&opts.PartitionField, "partition-field", "", "JSON `field` with the partition, such as user.id")
+	flags.StringVar(&opts.ID, "id", "", "the `ID` that begins each transaction ID (default: random)")
+	flags.StringVar(&opts.IDField, "id-field", "", "JSON `field` that holds the transaction ID")
+	flags.Int64Var(&opts.Skip, "skip", 0, "leave out the first `N` lines or elements")
+	flags.BoolVar(&opts.JSONL, "jsonl", false, "push each line as a record, even if the only line is an array")
+	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
+	cmd.MarkFlagsMutuallyExclusive("id", "id-field")
+
+	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+		opts.Queue = args[0]
+		source := append(args, "-")[1]
+		opts.OneRecord = isRecord(source)
+		switch {
+		case opts.Skip < 0:
+			return cli.Usagef("--skip must not be negative")
+		case (opts.Skip > 0 || opts.JSONL) && opts.OneRecord:
+			return cli.Usagef("--skip and --jsonl need a FILE or standard input")
+		case len(args) == 1 && looksLikeFile(opts.Queue):
+			return cli.Usagef("%q is a file: name a queue first; if the queue has this name, add - as FILE", opts.Queue)
+		case len(args) == 1 && isRecord(opts.Queue):
+			return cli.Usagef("%.40q is a record: name a queue first; if the queue has this name, add - as FILE",
+				opts.Queue)
+		}
+
+		if opts.ID == "" && opts.IDField == "" {
+			opts.ID = strings.ToLower(rand.Text()[:16])
+		} else if window, known, _ := readDedupWindow(ctx, c, opts.Queue); known && window == 0 {
+			cli.Warnf(cmd, "queue %q has dedupWindowSeconds=0, so it stores records with the same ID again", opts.Queue)
+		}
+
+		result, err := push(ctx, cmd, c, source, opts)
+		return errors.Join(reportPush(cmd, opts, result, err), explainPush(ctx, opts, result, err))
+	}
+	return cli.WithBroker(environ, cmd, do)
+}
+
+// looksLikeFile reports whether name is an existing file and contains a dot or a slash. Any other
+// name may well be a queue that is named like a file, as in "queen push orders < orders".
+func looksLikeFile(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && !info.IsDir() && strings.ContainsAny(name, "./")
+}
+
+// isRecord reports whether an argument is a record instead of the name of a file. The files that exist
+// play no part, so a command means the same in every directory.
+func isRecord(arg string) bool { return strings.IndexAny(strings.TrimSpace(arg), `{["`) == 0 }
+
+// push pushes source, which is a record, the name of a file, or - for standard input.
+func push(
+	ctx context.Context, cmd *cobra.Command, to *client.Client, source string, opts options,
+) (pushResult, error) {
+	if opts.OneRecord {
+		return pushLines(ctx, to, strings.NewReader(source), opts)
+	}
+
+	if source != "-" {
+		opts.File = source
+	}
+	input, size, err := cli.OpenInput(cmd, source)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w: name a file, or write a record as JSON, such as '{\"total\": 42}'", err)
+	}
+	if err != nil {
+		return pushResult{LastLine: opts.Skip}, err
+	}
+	defer input.Close()
+
+	var in io.Reader = input
+	if file, ok := in.(io.ReaderAt); ok && size > 0 {
+		in = io.NewSectionReader(file, 0, size)
+		bar := terminal.NewProgress(cmd.ErrOrStderr(), "checking", size, terminal.Bytes)
+		err := checkLines(ctx, to, io.TeeReader(io.NewSectionReader(file, 0, size), bar), opts)
+		bar.Close()
+		if err != nil {
+			return pushResult{LastLine: opts.Skip}, err
+		}
+	} else if source == "-" && terminal.Is(cmd.InOrStdin()) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Type one JSON value per line, and Ctrl-D to end.")
+		opts.JSONL = true
+		return pushLines(ctx, to, in, opts)
+	}
+
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "pushing", size, terminal.Bytes)
+	defer bar.Close()
+	return pushLines(ctx, to, io.TeeReader(in, bar), opts)
+}
+
+func reportPush(cmd *cobra.Command, opts options, result pushResult, failure error) error {
+	value := struct {
+		Queue string `json:"queue"`
+		ID    string `json:"id,omitempty"`
+		pushResult
+		BadLine int64 `json:"badLine,omitempty"`
+	}{Queue: opts.Queue, ID: opts.ID, pushResult: result}
+	if bad, ok := errors.AsType[*lineError](failure); ok {
+		value.BadLine = bad.Line
+	}
+
+	return cli.Report(cmd, value, func(w io.Writer) {
+		if failure != nil && result.Stored+result.Duplicates == 0 {
+			return
+		}
+		fmt.Fprintf(w, "pushed %s to %s", terminal.Count(result.Stored, "record"), terminal.Escape(opts.Queue))
+		if result.Array {
+			fmt.Fprint(w, " from the elements of an array")
+		}
+		if result.Duplicates > 0 {
+			fmt.Fprintf(w, "; skipped %d more, whose transaction IDs the queue already had", result.Duplicates)
+		}
+		fmt.Fprintln(w)
+	})
+}
+
+// explainPush extends the error of a failed push: it says which lines are stored and how to
+// continue.
+func explainPush(ctx context.Context, opts options, result pushResult, err error) error {
+	if err == nil {
+		return nil
+	}
+
+	code := cli.ExitFailed
+	bad, isBadLine := errors.AsType[*lineError](err)
+	switch {
+	case isBadLine && opts.OneRecord:
+		code = cli.ExitData
+		err = fmt.Errorf("the record is invalid: %w", bad.Err)
+	case isBadLine || errors.Is(err, errCompression):
+		code = cli.ExitData
+	case ctx.Err() != nil:
+		err = cli.ErrInterrupted
+	}
+
+	if result.LastLine == opts.Skip && result.UnknownUntil == 0 {
+		return cli.ExitError{Code: code, Err: fmt.Errorf("%w\nNothing was stored.", err)} //nolint:staticcheck // sentences
+	}
+
+	unit := "Line"
+	if result.Array {
+		unit = "Element"
+	}
+	var text strings.Builder
+	if result.LastLine > opts.Skip {
+		fmt.Fprintf(&text, "%ss %d to %d are stored. ", unit, opts.Skip+1, result.LastLine)
+	}
+	if result.UnknownUntil > 0 {
+		fmt.Fprintf(&text, "%ss %d to %d may be stored. ", unit, result.LastLine+1, result.UnknownUntil)
+	}
+	fmt.Fprintf(&text, "No later %s is stored.\nTo continue, push the same input with --skip %d",
+		strings.ToLower(unit), result.LastLine)
+	if opts.ID != "" {
+		fmt.Fprintf(&text, " --id %q", opts.ID)
+	}
+	return cli.ExitError{Code: code, Err: fmt.Errorf("%w\n%s", err, &text)}
+}

@@ -1,0 +1,321 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/internal/cli"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
+	"queen/internal/console"
+	"queen/stages/sinkapi"
+)
+
+const suggestColumnsHelp = `Propose typed columns from up to 2,000 recent records of a queue, by the rules of
+automatic columns. The command changes nothing, and does not affect consumers.
+
+Standard output gets a JSON list of the new columns, for "queen queue columns add --file".
+Standard error says how full each column would be, and which fields need care in queries.
+
+A column cannot be removed or changed, so keep only the columns that your queries need.`
+
+const addColumnsHelp = `Add typed columns to a queue. The queue is created if it does not exist. A column that the queue
+already has is skipped, so the command can be repeated.
+
+TYPE is string, long, double, boolean or timestamptz. PATH has the names of nested fields with
+dots between them, or is a JSON list such as ["a.b","c"]. It is NAME by default. A path cannot
+select an element of an array.
+
+In a Kafka record, a path begins at the value. But key, keyBase64, text, timestamp, value and
+valueBase64 mean the parts of the record's envelope, unless you add --from value.
+
+A timestamptz column accepts text with an offset. To accept numbers too, state the unit in which
+they count from 1970: timestamptz/s, timestamptz/ms, timestamptz/us or timestamptz/ns.
+
+A column cannot be removed or changed. So the command first tries the new columns on up to 2,000
+recent records, warns of a path that matches nothing and of values of another type, and asks. With
+--yes, it adds the columns despite any warning. To correct a type, add the same path under a new
+name.`
+
+const listColumnsHelp = `List the typed columns of a queue, and the fields whose values are not all in an automatic
+column with their name.
+
+FILLED FROM is the start of the first window that has the column. Earlier objects have NULL there.
+MISMATCHES counts the values that no column of their field accepts, since the node that
+mirrors the queue started.`
+
+func newColumnsCommand(environ []string) *cobra.Command {
+	parent := &cobra.Command{
+		Use:     "columns",
+		Short:   "Suggest, add and list the typed columns that the lake has beside the payload",
+		Example: "  queen queue columns suggest orders\n  queen queue columns add orders total:double",
+	}
+
+	suggest := cli.WithJSON(&cobra.Command{
+		Use:   "suggest QUEUE",
+		Short: "Propose typed columns from recent records",
+		Long:  suggestColumnsHelp,
+		Example: "  queen queue columns suggest orders > columns.json\n" +
+			"  queen queue columns suggest orders | queen queue columns add orders --file - --yes",
+		Args: cli.ExactArgs(0, "QUEUE"),
+	})
+
+	add := cli.WithConfirmation(cli.WithJSON(&cobra.Command{
+		Use:   "add QUEUE [NAME:TYPE[:PATH]...]",
+		Short: "Add typed columns",
+		Long:  addColumnsHelp,
+		Example: "  queen queue columns add orders status:string total:double:order.total\n" +
+			"  queen queue columns add orders --file columns.json",
+		Args: cli.ExactArgs(cli.AnyNumber, "QUEUE"),
+	}))
+	add.Flags().String("file", "", "read a JSON list of columns from this `file`, or from standard input for -")
+	add.Flags().String("from", "", "begin the paths at this `root` of a Kafka record: value or envelope")
+
+	list := cli.WithJSON(&cobra.Command{
+		Use:     "list QUEUE",
+		Aliases: []string{"ls"},
+		Short:   "List the typed columns, from when they are filled, and their mismatches",
+		Long:    listColumnsHelp,
+		Example: "  queen queue columns list orders",
+		Args:    cli.ExactArgs(0, "QUEUE"),
+	})
+
+	parent.AddCommand(
+		cli.WithBroker(environ, suggest, suggestColumns),
+		cli.WithBroker(environ, add, addColumns),
+		cli.WithBroker(environ, list, listColumns),
+	)
+	return parent
+}
+
+func suggestColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	payloads, err := samplePayloads(ctx, c, args[0])
+	if err != nil {
+		return err
+	}
+	if len(payloads) == 0 {
+		return fmt.Errorf(`queue %q has no records: push some, or name the columns in "queen queue columns add"`,
+			args[0])
+	}
+	detail, err := readQueueDetail(ctx, c, args[0])
+	if err != nil {
+		return err
+	}
+
+	trials, notices := inferColumns(payloads, detail)
+	explainSuggestion(cmd.ErrOrStderr(), trials, len(payloads))
+	printNotices(cmd.ErrOrStderr(), notices)
+
+	proposed := []sinkapi.Column{}
+	var lines []string // one per column, so that a column is easy to delete
+	for _, p := range trials {
+		line, _ := sinkapi.MarshalEntry(p.Column) // encoding strings cannot fail
+		lines = append(lines, "\n  "+string(line))
+		proposed = append(proposed, p.Column)
+	}
+	return cli.Report(cmd, proposed, func(w io.Writer) { fmt.Fprintf(w, "[%s\n]\n", strings.Join(lines, ",")) })
+}
+
+func explainSuggestion(w io.Writer, proposed []columnTrial, records int) {
+	fmt.Fprintf(w, "sampled %s, and found %s\n",
+		terminal.Count(records, "record"), terminal.Count(len(proposed), "new column"))
+	if len(proposed) == 0 {
+		return
+	}
+
+	fmt.Fprintln(w)
+	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "FILLED")
+	for _, p := range proposed {
+		t.Row(p.Name, console.FormatType(p.Type, p.Unit), formatSource(p.Column),
+			fmt.Sprintf("%d%%", 100*p.Filled/records))
+	}
+	t.Flush()
+	fmt.Fprintln(w, "\nA column cannot be removed or changed. Keep only the columns that your queries need.")
+}
+
+func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	wanted, err := wantedColumns(cmd, args[1:])
+	if err != nil {
+		return err
+	}
+
+	result, err := storeColumns(ctx, c, args[0], wanted, func(added []sinkapi.Column, queueExists bool) (err error) {
+		var payloads [][]byte
+		change := fmt.Sprintf("add %s that cannot be removed to queue %q",
+			terminal.Count(len(added), "column"), args[0])
+		if !queueExists {
+			change += ", which does not exist yet"
+		} else if payloads, err = samplePayloads(ctx, c, args[0]); err != nil {
+			return err
+		}
+
+		explainTrial(cmd, payloads, added)
+		if queueExists {
+			if err := warnOfReplacedColumns(ctx, cmd, c, args[0], added); err != nil {
+				return err
+			}
+		}
+		return cli.Confirm(ctx, cmd, change)
+	})
+	if err != nil {
+		return err
+	}
+
+	warnAboutOptions(cmd, result.Warnings)
+	return cli.Report(cmd, result, func(w io.Writer) {
+		queue := terminal.Escape(result.Queue)
+		if len(result.Added) == 0 {
+			fmt.Fprintf(w, "no new columns for queue %s: nothing was changed\n", queue)
+			return
+		}
+
+		if result.QueueCreated {
+			fmt.Fprintf(w, "created queue %s, which did not exist\n", queue)
+		}
+		var names []string
+		for _, column := range result.Added {
+			names = append(names, column.Name)
+		}
+		fmt.Fprintf(w, "added %s to queue %s: %s\n",
+			terminal.Count(len(names), "column"), queue, strings.Join(names, ", "))
+		fmt.Fprintln(w, `to query the new columns, run "queen lake ddl" with --broker`)
+	})
+}
+
+// warnOfReplacedColumns names the automatic columns that leave the lake if columns are added to a queue.
+func warnOfReplacedColumns(
+	ctx context.Context, cmd *cobra.Command, c *client.Client, queue string, added []sinkapi.Column,
+) error {
+	detail, err := readQueueDetail(ctx, c, queue)
+	before, declared := existingColumns(detail)
+	after := sinkapi.NextColumns(before, slices.Concat(declared, added), 0)
+	for _, old := range before {
+		stays := slices.ContainsFunc(after, func(c sinkapi.LakeColumn) bool { return c.Equal(old.Column) })
+		if old.Automatic && !stays {
+			cli.Warnf(cmd, "the automatic column %s (%s) will be removed from the table. Your column is NULL for the "+
+				`earlier records, except in a view. Run "queen lake ddl" again, or the old view shows NULL`,
+				old.Name, console.FormatType(old.Type, old.Unit))
+		}
+	}
+	return err
+}
+
+// explainTrial says what new columns would hold for a sample of payloads.
+func explainTrial(cmd *cobra.Command, payloads [][]byte, added []sinkapi.Column) {
+	trials := tryColumns(payloads, added)
+	if len(payloads) == 0 {
+		cli.Warnf(cmd, "the queue has no records, so the paths and types cannot be checked")
+	} else {
+		fmt.Fprintf(cmd.ErrOrStderr(), "sampled %s\n", terminal.Count(len(payloads), "record"))
+		t := terminal.NewTable(cmd.ErrOrStderr(), "COLUMN", "TYPE", "PATH", "VALUES", "MISMATCHES")
+		for _, trial := range trials {
+			t.Row(trial.Name, console.FormatType(trial.Type, trial.Unit), formatSource(trial.Column),
+				trial.Filled, trial.Mismatches)
+		}
+		t.Flush()
+	}
+
+	for _, trial := range trials {
+		for _, warning := range trial.Warnings {
+			cli.Warnf(cmd, "column %s: %s", trial.Name, warning)
+		}
+	}
+}
+
+// wantedColumns returns the columns that the arguments or --file name.
+func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, err error) {
+	path := cmd.Flag("file").Value.String()
+	if (path == "") == (len(args) == 0) {
+		return nil, cli.Usagef("name the columns either as NAME:TYPE[:PATH] or with --file")
+	}
+
+	if path != "" {
+		if wanted, err = cli.ReadColumnsFile(cmd, "--file", path); err != nil {
+			return nil, err
+		}
+	}
+	for _, arg := range args {
+		column, err := parseColumn(arg)
+		if err != nil {
+			return nil, cli.Usagef("%q: %w", arg, err)
+		}
+		wanted = append(wanted, column)
+	}
+
+	for i, c := range wanted {
+		wanted[i].From = cmp.Or(c.From, sinkapi.Root(cmd.Flag("from").Value.String()))
+	}
+	if err := sinkapi.CheckColumns(wanted); err != nil {
+		return nil, cli.Usagef("%w", err)
+	}
+	return wanted, nil
+}
+
+// readQueueDetail returns what the console shows of a queue.
+func readQueueDetail(ctx context.Context, c *client.Client, queue string) (detail console.QueueDetail, _ error) {
+	err := c.Get(ctx, api.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail)
+	if client.HasStatus(err, http.StatusNotFound) {
+		err = client.QueueNotFound(queue)
+	}
+	return detail, err
+}
+
+func listColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	detail, err := readQueueDetail(ctx, c, args[0])
+	if err != nil {
+		return err
+	}
+	if cli.WantsJSON(cmd) {
+		printNotices(cmd.ErrOrStderr(), detail.Notices)
+	}
+	return cli.Report(cmd, cli.OrEmpty(detail.Columns), func(w io.Writer) {
+		printColumns(w, detail.Columns)
+		printNotices(w, detail.Notices)
+	})
+}
+
+func printColumns(w io.Writer, list []console.Column) {
+	if len(list) == 0 {
+		fmt.Fprintln(w, `no typed columns: "queen docs columns" says how to get them`)
+		return
+	}
+	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "MISMATCHES", "FILLED FROM")
+	for _, column := range list {
+		t.Row(column.Name, console.FormatType(column.Type, column.Unit), formatSource(column.Column),
+			cli.Cell(column.Mismatches), filledFrom(column))
+	}
+	t.Flush()
+}
+
+func printNotices(w io.Writer, notices []console.Notice) {
+	for _, n := range notices {
+		fmt.Fprintf(w, "\n%s\n  %s\n", terminal.Escape(n.Detail), terminal.Escape(n.Advice))
+	}
+}
+
+func filledFrom(c console.Column) string {
+	if c.Automatic {
+		return c.Since + " (automatic)"
+	}
+	switch c.State {
+	case console.ColumnPending:
+		return "the next window"
+	case console.ColumnKept:
+		return c.Since + " (the lake keeps this column from an earlier queue)"
+	case console.ColumnJSONL:
+		return `only in the views of "queen lake ddl": the sink writes JSONL`
+	case console.ColumnUnmirrored:
+		return "no sink mirrors the queue yet"
+	default:
+		return c.Since
+	}
+}

@@ -1,0 +1,211 @@
+// Package columns proposes typed columns for a queue and adds them, for queen queue columns.
+package queue
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"queen/broker/api"
+	"queen/encode/extract"
+	"queen/internal/cli"
+	"queen/internal/cli/client"
+	"queen/internal/console"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+const noArrays = "a path names fields of objects, and cannot select an element of an array: " +
+	"add a string column for the array, and use your engine's JSON functions"
+
+// parseColumn parses an argument of the form NAME:TYPE or NAME:TYPE:PATH. TYPE and PATH are as
+// console.FormatType and sinkapi.FormatPath return them.
+func parseColumn(arg string) (sinkapi.Column, error) {
+	name, rest, hasType := strings.Cut(arg, ":")
+	columnType, path, hasPath := strings.Cut(rest, ":")
+	if !hasPath {
+		path = name
+	}
+	columnType, unit, hasUnit := strings.Cut(columnType, "/")
+
+	c := sinkapi.Column{
+		Name: name, Type: sinkapi.ColumnType(columnType), Unit: sinkapi.TimeUnit(unit), Path: strings.Split(path, "."),
+	}
+	if !hasType {
+		return c, errors.New("use NAME:TYPE or NAME:TYPE:PATH, as in total:double:order.total")
+	}
+
+	const asList = `write the path as a JSON list, as in 'total:double:["order","total [EUR]"]'`
+	switch {
+	case hasUnit && unit == "":
+		return c, errors.New("the unit is empty: use s, ms, us or ns, as in timestamptz/ms")
+	case strings.HasPrefix(path, `["`):
+		c.Path = nil
+		if err := json.Unmarshal([]byte(path), &c.Path); err != nil {
+			return c, fmt.Errorf("%w: %s", err, asList)
+		}
+	case strings.Contains(path, "["):
+		return c, errors.New(noArrays + ". If the field has [ in its name, " + asList)
+	case hasPath && slices.Contains(c.Path, ""):
+		return c, errors.New("the path has an empty name: if that is intended, " + asList)
+	}
+	return c, c.Check()
+}
+
+// formatSource returns the path of a column with its root, if it has one: key (from envelope).
+func formatSource(c sinkapi.Column) string {
+	if c.From == "" {
+		return sinkapi.FormatPath(c.Path)
+	}
+	return fmt.Sprintf("%s (from %s)", sinkapi.FormatPath(c.Path), c.From)
+}
+
+// addResult is what Add has done.
+type addResult struct {
+	Queue        string           `json:"queue"`
+	QueueCreated bool             `json:"queueCreated"`
+	Added        []sinkapi.Column `json:"added"`
+	Columns      []sinkapi.Column `json:"columns"` // all columns of the queue
+	Warnings     []api.Text       `json:"warnings,omitempty"`
+}
+
+// addAttempts is enough for any number of concurrent clients. An attempt is repeated only if
+// another client has added a column, which can happen 256 times.
+const addAttempts = sinkapi.MaxColumns + 1
+
+// storeColumns adds the columns that a queue lacks. If there are any, it creates the queue if necessary.
+// Before the change, it calls approve once with the new columns, and stops if that fails.
+func storeColumns(
+	ctx context.Context, broker *client.Client, queue string, wanted []sinkapi.Column,
+	approve func(added []sinkapi.Column, queueExists bool) error,
+) (addResult, error) {
+	var rejection error
+	var previous []sinkapi.Column
+	for range addAttempts {
+		existing, exists, err := cli.QueueColumns(ctx, broker, queue)
+		if err != nil {
+			return addResult{}, err
+		}
+		if rejection != nil && len(existing) == len(previous) { // no other client caused the rejection
+			break
+		}
+
+		all, err := mergeColumns(existing, wanted)
+		if err != nil {
+			return addResult{}, fmt.Errorf("%w. Nothing was changed", err)
+		}
+		result := addResult{Queue: queue, Added: all[len(existing):], Columns: all}
+		if len(result.Added) == 0 {
+			return result, nil
+		}
+
+		if rejection == nil {
+			if err := approve(result.Added, exists); err != nil {
+				return addResult{}, err
+			}
+		}
+
+		resp, err := broker.Configure(ctx, queue, map[string]any{"columns": all})
+		if !client.HasStatus(err, http.StatusBadRequest) {
+			result.QueueCreated = !exists
+			result.Warnings = resp.Warnings
+			return result, err
+		}
+
+		rejection = err
+		previous = existing
+	}
+	return addResult{}, rejection
+}
+
+// mergeColumns returns the existing columns, followed by the wanted columns that are new.
+func mergeColumns(existing, wanted []sinkapi.Column) ([]sinkapi.Column, error) {
+	all := append([]sinkapi.Column{}, existing...)
+	for _, c := range wanted {
+		if slices.ContainsFunc(all, c.Equal) {
+			continue
+		}
+
+		for _, old := range existing {
+			if sinkapi.IsSameName(old.Name, c.Name) {
+				return nil, fmt.Errorf("the queue has the column %s:%s:%s, and a column cannot be changed: "+
+					"choose another name for the new column", old.Name, console.FormatType(old.Type, old.Unit),
+					formatSource(old))
+			}
+			if old.Duplicates(c) {
+				return nil, fmt.Errorf("the queue's column %s already has the path and type of %s: leave %[2]s out",
+					old.Name, c.Name)
+			}
+		}
+		all = append(all, c)
+	}
+	return all, sinkapi.CheckColumns(all)
+}
+
+// columnTrial is what a column would hold for a sample of payloads.
+type columnTrial struct {
+	sinkapi.Column
+	Filled, Mismatches int
+	Warnings           []string // empty if the column seems right
+}
+
+// tryColumns extracts columns from payloads, as the sink would. The columns must be valid.
+func tryColumns(payloads [][]byte, columns []sinkapi.Column) []columnTrial {
+	fromValue := slices.Clone(columns)
+	for i := range fromValue {
+		fromValue[i].From = sinkapi.FromValue
+	}
+	inValue := count(payloads, fromValue)
+
+	trials := count(payloads, columns)
+	for i, t := range trials {
+		warn := func(format string, args ...any) {
+			trials[i].Warnings = append(trials[i].Warnings, fmt.Sprintf(format, args...))
+		}
+
+		path := formatSource(t.Column)
+		switch {
+		case t.Mismatches > 0:
+			warn("%d of %d values are not a %s, and would be NULL",
+				t.Mismatches, t.Mismatches+t.Filled, console.FormatType(t.Type, t.Unit))
+		case t.Filled > 0 || len(payloads) == 0:
+		case strings.ContainsAny(path, ".["):
+			warn("no sampled record has a value at %s; %s", path, noArrays)
+		default:
+			warn("no sampled record has a value at %s", path)
+		}
+
+		mayMeanValue := t.Filled == 0 || inValue[i].Filled+inValue[i].Mismatches > 0
+		if t.From == "" && record.IsEnvelopeField(t.Path[0]) && mayMeanValue {
+			warn("in a Kafka record, the path %s begins at the envelope. For the field %[1]s of the record's value, "+
+				"add --from value", path)
+		}
+	}
+	return trials
+}
+
+func count(payloads [][]byte, columns []sinkapi.Column) []columnTrial {
+	lake := make([]sinkapi.LakeColumn, len(columns))
+	trials := make([]columnTrial, len(columns))
+	for i, c := range columns {
+		trials[i].Column = c
+		lake[i] = sinkapi.NewLakeColumn(sinkapi.FirstColumnID+i, c, 0)
+	}
+
+	extractor := extract.New(lake)
+	for _, payload := range payloads {
+		for _, v := range extractor.Extract(payload) {
+			switch v.State {
+			case extract.Present:
+				trials[v.Column].Filled++
+			case extract.Mismatch:
+				trials[v.Column].Mismatches++
+			}
+		}
+	}
+	return trials
+}

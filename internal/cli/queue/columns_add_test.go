@@ -1,0 +1,120 @@
+package queue
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"queen/encode/infer"
+	"queen/internal/cli/client"
+	"queen/internal/console"
+	"queen/stages/sinkapi"
+)
+
+func mustParse(t *testing.T, args ...string) (columns []sinkapi.Column) {
+	t.Helper()
+	for _, arg := range args {
+		c, err := parseColumn(arg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		columns = append(columns, c)
+	}
+	return columns
+}
+
+const envelope = `{"kafka":1,"timestamp":1,"key":"k","value":%s}`
+
+func TestSuggestKnowsWhatAnExistingColumnReads(t *testing.T) {
+	for rules, want := range map[sinkapi.Rules]string{sinkapi.Converts: "kafka_timestamp", 0: "total_double"} {
+		total := console.Column{Column: mustParse(t, "total:double")[0], ID: 6, Rules: rules}
+		payloads := [][]byte{fmt.Appendf(nil, envelope, `{"total":1}`)}
+		proposed, _ := inferColumns(payloads, console.QueueDetail{Columns: []console.Column{total}})
+		if proposed[0].Name != want || proposed[0].Filled != 1 {
+			t.Errorf("with the rules %d: %+v", rules, proposed)
+		}
+	}
+}
+
+func TestAdvisedCommandHoldsTheValueAndSettlesItsNotice(t *testing.T) {
+	var full []sinkapi.Column
+	for i := range sinkapi.MaxColumns {
+		full = append(full, mustParse(t, fmt.Sprintf("c%d:long", i))...)
+	}
+	command := regexp.MustCompile("`queen queue columns add q (?:'([^'`\u202e]+)'|([\\pL\\w:./]+))(?: --from (\\w+))?`")
+
+	for _, value := range []string{
+		`N`, `{"цена":N}`, `{"ts":N}`, `{"text":N}`, `{"value":{"a":N}}`, `{"a.b":{"":N}}`, "{\"'`$(x)[\u202e\":N}",
+	} {
+		payloads := [][]byte{fmt.Appendf(nil, envelope, strings.ReplaceAll(value, "N", "20000000000000000001"))}
+		for _, existing := range [][]sinkapi.Column{nil, full} { // the value is rounded, or has no room
+			schema := infer.FromSample(sinkapi.Schema{}.WithAutomatic(existing, 0), payloads)
+			for i, n := range console.DescribeNotices("q", schema, nil) {
+				match := command.FindStringSubmatch(n.Advice)
+				if n.Reason == sinkapi.NoticeHidden {
+					continue
+				} else if match == nil {
+					t.Fatalf("%s: %+v", value, n)
+				}
+
+				added := mustParse(t, match[1]+match[2])
+				added[0].From = sinkapi.Root(match[3])
+				next := sinkapi.Schema{Columns: sinkapi.NextColumns(schema.Columns, added, 0)}
+				trial := tryColumns(payloads, added)[0]
+				isRounded := n.Reason == sinkapi.NoticeRounded
+				if trial.Filled != 1 || trial.Warnings != nil || !next.IsSettled(schema.Notices[i]) ||
+					(added[0].Type == sinkapi.String) != (isRounded || added[0].Name == "kafka_key") {
+					t.Errorf("%s: %+v gives %+v", value, n, trial)
+				}
+			}
+		}
+	}
+}
+
+// Another client adds a column between the read and the write of the first attempt.
+func TestAddKeepsAConcurrentColumn(t *testing.T) {
+	var stored []sinkapi.Column
+	concurrent := mustParse(t, "theirs:long")
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var body struct {
+			Options struct{ Columns []sinkapi.Column }
+		}
+		_ = json.NewDecoder(r.Body).Decode(&body) // a GET has no body
+
+		switch {
+		case r.Method == http.MethodGet:
+		case stored == nil:
+			stored = concurrent
+			w.WriteHeader(http.StatusBadRequest)
+		default:
+			stored = body.Options.Columns
+		}
+
+		list, _ := json.Marshal(stored)
+		fmt.Fprintf(w, `{"id":"1","createdAt":"now","options":{"columns":%s}}`, list)
+	}))
+	defer server.Close()
+
+	address, _ := url.Parse(server.URL)
+	broker, err := client.New(client.Options{URL: address})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	approvals := 0
+	result, err := storeColumns(t.Context(), broker, "q", mustParse(t, "ours:long"), func([]sinkapi.Column, bool) error {
+		approvals++
+		return nil
+	})
+	want := mustParse(t, "theirs:long", "ours:long")
+	if err != nil || !cmp.Equal(result.Columns, want) || !cmp.Equal(result.Added, want[1:]) || approvals != 1 {
+		t.Errorf("%+v, %v, %d approvals", result, err, approvals)
+	}
+}

@@ -1,0 +1,286 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/internal/cli"
+	"queen/internal/cli/client"
+	"queen/internal/cli/lake"
+	"queen/internal/cli/terminal"
+	"queen/internal/health"
+	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
+)
+
+const listSinksHelp = `List the registered sinks, with their queues and the time at which those queues were registered.
+
+A sink is registered when it is first configured, and stays registered while it is off. Retention
+and deletes wait for a registered sink. If they remove records that the sink has not read yet, the
+lake lists those records as lost.`
+
+const unregisterHelp = `End the registration of a sink that is gone for good.
+
+Retention and deletes then no longer wait for the sink. With --queue, the command unregisters only
+one entry that you have removed from QUEEN_S3_QUEUES: a name or a pattern, as "queen sink list" shows
+it. First restart every node with the new settings, because a node with the old settings would
+register the sink again. The lake stays as it is.
+
+If the queues have records that are not in the lake, the command names the oldest and changes
+nothing. Add --abandon to leave those records out of the lake.
+
+After you have turned QUEEN_S3_ICEBERG off on every node, use --tables. The status then no longer
+expects the Iceberg tables to keep up with the lake. --markers does the same for
+QUEEN_S3_HOUR_MARKERS, and --glue for QUEEN_S3_GLUE_DATABASE.
+
+To unregister a tenant's sink, use "queen tenant sink delete" instead.
+
+` + cli.AdminHelp
+
+const acknowledgeHelp = `Confirm that you know of records that were removed before the sink had mirrored them.
+
+"queen status" reports such a loss until it is acknowledged, even after a restart, after the queue
+was deleted, and after the sink was unregistered. The lake's manifests list the lost records either
+way. The command also acknowledges records that are in the lake, but that an Iceberg table has to
+leave out, for example because they were written as JSONL.
+
+Without --through, the command only lists the losses, and prints the command that acknowledges them.
+A queue that loses more records after the time in --through keeps all of its losses unacknowledged.
+
+` + cli.AdminTenantHelp
+
+const concurrencyHelp = `Override QUEEN_S3_FETCH_CONCURRENCY on all nodes, without a restart.
+
+The override applies to the sinks of all tenants. Windows that are being written, at most two per
+queue, finish with the old value. The override stays until you clear it, even across restarts.
+
+A node's cores and memory budget limit the override, just as they limit the setting. One core stays
+free while pushes arrive. "queen status" shows the value in force, and the throughput in MB/s.
+
+` + cli.AdminHelp
+
+func NewCommand(environ []string) *cobra.Command {
+	parent := &cobra.Command{
+		Use:        "sink",
+		Aliases:    []string{"sinks"},
+		SuggestFor: []string{"flush"},
+		Short:      "List, flush, tune, move and unregister sinks, and acknowledge their losses",
+		Example:    "  queen sink list",
+	}
+
+	list := cli.WithJSON(&cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the registered sinks",
+		Long:    listSinksHelp,
+		Example: "  queen sink list",
+		Args:    cobra.NoArgs,
+	})
+
+	unregister := cli.WithJSON(&cobra.Command{
+		Use:     "unregister SINK",
+		Short:   "End the registration of a sink that is gone for good",
+		Long:    unregisterHelp,
+		Example: "  queen sink unregister default\n  queen sink unregister default --queue clicks",
+		Args:    cli.ExactArgs(0, "SINK"),
+	})
+	unregister.Flags().String("queue", "", "end only the registration of this `NAME` or pattern")
+	unregister.Flags().Bool("tables", false, "end only the registration of the sink's Iceberg tables")
+	unregister.Flags().Bool("markers", false, "end only the registration of the sink's hour markers")
+	unregister.Flags().Bool("glue", false, "end only the registration of the sink's Glue database")
+	unregister.Flags().Bool("abandon", false, "unregister even though the lake lacks records of the queues")
+
+	concurrency := cli.WithJSON(&cobra.Command{
+		Use:     "concurrency [N]",
+		Short:   "Override the fetch concurrency of the whole cluster",
+		Long:    concurrencyHelp,
+		Example: "  queen sink concurrency 1\n  queen sink concurrency --clear",
+		Args:    cli.ExactArgs(1),
+	})
+	concurrency.Flags().Bool("clear", false, "remove the override, so that each node uses its own setting again")
+
+	parent.AddCommand(
+		cli.WithBroker(environ, cli.WithAll(list), listSinks),
+		lake.NewFlushCommand(environ),
+		cli.WithBroker(environ, concurrency, overrideConcurrency),
+		newMoveCommand(environ),
+		newRemirrorCommand(environ),
+		cli.WithBroker(environ, unregister, unregisterSink),
+		newAcknowledgeCommand(environ),
+	)
+	return parent
+}
+
+func newAcknowledgeCommand(environ []string) *cobra.Command {
+	var req sinkadmin.AcknowledgeRequest
+	cmd := cli.WithJSON(&cobra.Command{
+		Use:   "acknowledge SINK",
+		Short: "List a sink's lost records, or acknowledge them",
+		Long:  acknowledgeHelp,
+		Example: "  queen sink acknowledge default\n" +
+			"  queen sink acknowledge default --through 2026-01-31T12:00:00.000000Z",
+		Args: cli.ExactArgs(0, "SINK"),
+	})
+	cli.AddTenantFlag(cmd, &req.Tenant, "the sink belongs to the tenant with this `UUID`, not to the default tenant")
+	cmd.Flags().StringVar(&req.Through, "through", "", "acknowledge the losses up to this `TIME` from the status")
+
+	acknowledge := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+		req.Sink = args[0]
+		var resp sinkadmin.AcknowledgeResponse
+		if err := c.Call(ctx, http.MethodPost, sinkadmin.AcknowledgePath, req, &resp); err != nil {
+			return err
+		}
+
+		// A mistyped name has no losses either. The route of the sinks lists only the caller's own.
+		if resp.AcknowledgedRecords+resp.RemainingRecords == 0 && req.Tenant == "" {
+			registered, err := c.Log().Sinks(ctx)
+			if err != nil {
+				return err
+			}
+			if _, found := sinkstate.Registrations(registered.Sinks).Find(req.Sink); !found {
+				return fmt.Errorf("sink %q is not registered, and has no losses: `queen sink list` shows the sinks",
+					req.Sink)
+			}
+		}
+
+		err := cli.Report(cmd, resp, func(w io.Writer) { printLosses(w, req, resp) })
+		if err == nil && req.Through != "" && resp.RemainingRecords > 0 {
+			return errors.New("more records have been lost since that time")
+		}
+		return err
+	}
+	return cli.WithBroker(environ, cmd, acknowledge)
+}
+
+func printLosses(w io.Writer, req sinkadmin.AcknowledgeRequest, resp sinkadmin.AcknowledgeResponse) {
+	if req.Through != "" {
+		fmt.Fprintf(w, "acknowledged %d lost record(s)\n", resp.AcknowledgedRecords)
+	}
+	if resp.RemainingRecords == 0 {
+		fmt.Fprintf(w, "sink %q has no unacknowledged losses\n", req.Sink)
+		return
+	}
+
+	t := terminal.NewTable(w, "QUEUE", "RECORDS", "MISSING FROM", "LAST LOSS")
+	for _, loss := range resp.Remaining {
+		place := "lake"
+		if loss.TableOnly {
+			place = "table"
+		}
+		t.Row(loss.Queue, loss.Records, place, loss.Last)
+	}
+	t.Flush()
+
+	req.Through = resp.Through
+	fmt.Fprintf(w, "%d lost record(s) are unacknowledged. To acknowledge them, run:\n  %s\n",
+		resp.RemainingRecords, health.AcknowledgeCommand(req))
+}
+
+func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	clearing, _ := cmd.Flags().GetBool("clear")
+	if clearing == (len(args) == 1) {
+		return cli.Usagef("give either a number or --clear; `queen status` shows the current fetch concurrency")
+	}
+
+	var resp api.FetchConcurrencyResponse
+	if clearing {
+		if err := c.Call(ctx, http.MethodDelete, api.FetchConcurrencyPath, nil, &resp); err != nil {
+			return err
+		}
+		return cli.Report(cmd, resp, func(w io.Writer) {
+			fmt.Fprintln(w, "override cleared: new windows use each node's QUEEN_S3_FETCH_CONCURRENCY")
+		})
+	}
+
+	n, err := strconv.Atoi(args[0])
+	if err != nil {
+		return cli.Usagef("the fetch concurrency must be a whole number, not %q", args[0])
+	}
+	req := api.FetchConcurrencyRequest{Override: n}
+	if err := c.Call(ctx, http.MethodPut, api.FetchConcurrencyPath, req, &resp); err != nil {
+		return err
+	}
+	return cli.Report(cmd, resp, func(w io.Writer) {
+		fmt.Fprintf(w, "fetch concurrency overridden: new windows use at most %d on every node\n", n)
+	})
+}
+
+func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	var resp sinkadmin.SinksResponse
+	if err := c.Get(ctx, sinkadmin.SinksPath, &resp); err != nil {
+		return err
+	}
+	return cli.Report(cmd, resp.Sinks, func(w io.Writer) { printSinks(cmd, w, resp) })
+}
+
+func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	req := sinkstate.UnregisterRequest{Sink: args[0], Queue: cmd.Flag("queue").Value.String()}
+	req.Tables, _ = cmd.Flags().GetBool("tables")
+	req.Markers, _ = cmd.Flags().GetBool("markers")
+	req.Glue, _ = cmd.Flags().GetBool("glue")
+	req.Abandon, _ = cmd.Flags().GetBool("abandon")
+	if len(req.Outputs()) == 0 {
+		cli.WarnAboutHistory(cmd, cli.HistoryQueuesOf(ctx, c, req.Sink, req.Queue),
+			"its history ends with this sink, and retention no longer waits for the lake")
+	}
+
+	var resp sinkadmin.SinksResponse
+	if err := c.Call(ctx, http.MethodPost, sinkadmin.UnregisterPath, req, &resp); err != nil {
+		return err
+	}
+	return cli.Report(cmd, resp.Sinks, func(w io.Writer) {
+		fmt.Fprintln(w, "unregistered")
+		printSinks(cmd, w, resp)
+	})
+}
+
+func printSinks(cmd *cobra.Command, w io.Writer, resp sinkadmin.SinksResponse) {
+	if len(resp.Sinks) == 0 {
+		fmt.Fprintln(w, "no sink is registered")
+		return
+	}
+
+	t := terminal.NewTable(w, "SINK", "LAKE", "START", "SINCE", "QUEUES")
+	for _, r := range resp.Sinks {
+		for _, s := range r.Selections {
+			// A pattern has a row of its own, because its exclusions follow it after a comma.
+			names := slices.DeleteFunc(slices.Clone(s.Names()), sinkstate.IsPattern)
+			rows := slices.DeleteFunc(slices.Clone(s.Names()), func(n string) bool { return !sinkstate.IsPattern(n) })
+			if names, omitted := cli.Shorten(cmd, names, nil); len(names) > 0 {
+				var text strings.Builder
+				cli.PrintOmitted(&text, omitted, "queues", "")
+				rows = append(rows, strings.TrimSpace(strings.Join(names, ",")+" "+text.String()))
+			}
+			for _, queues := range rows {
+				t.Row(r.Name, r.Lake, s.Start, s.Since.ISO(), queues)
+			}
+		}
+	}
+	t.Flush()
+
+	var on, off []string
+	for _, queue := range slices.Sorted(maps.Keys(resp.Options)) {
+		o := resp.Options[queue]
+		switch {
+		case o.Enabled != nil && *o.Enabled:
+			on = append(on, fmt.Sprintf("queue %q has sinkEnabled=true since %s", queue, o.Since.ISO()))
+		case o.Enabled != nil:
+			off = append(off, fmt.Sprintf("queue %q has sinkEnabled=false since %s", queue, o.Since.ISO()))
+		case o.ByNameOnly:
+			off = append(off, fmt.Sprintf("queue %q was created as a compacted Kafka topic, so no pattern selects it",
+				queue))
+		}
+	}
+	cli.PrintLines(cmd, w, on, "queues with sinkEnabled=true")
+	cli.PrintLines(cmd, w, off, "queues that are paused, or that no pattern selects")
+}

@@ -1,0 +1,135 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/internal/cli"
+	"queen/internal/cli/client"
+	"queen/internal/config"
+)
+
+const healthHelp = `Ask one node whether it can serve requests. The exit code is 0 if it can, and 1 otherwise.
+
+This is the health check of the container image, and needs no token. It does not look at the sink,
+which "queen status" does. Without --broker or QUEEN_BROKER, the command asks the node that the settings
+of this environment describe (PORT, QUEEN_BIND_ADDR and QUEEN_TLS_CERT), and does not verify that
+node's certificate.
+
+Use --live if a failure makes something restart the node. A node without a quorum cannot serve, but a
+restart would only prolong the outage.`
+
+// healthTimeout is shorter than the timeout of the image's health check, so that the check records a reason.
+const healthTimeout = 4 * time.Second
+
+func NewHealthCommand(environ []string) *cobra.Command {
+	var (
+		address, caFile string
+		live            bool
+	)
+	cmd := &cobra.Command{
+		Use:        "health",
+		SuggestFor: []string{"ping", "ready"},
+		Short:      "Exit with 0 if a node can serve requests",
+		Long:       healthHelp,
+		Example:    "  queen health\n  queen health --broker 10.0.0.1:6632",
+		Args:       cobra.NoArgs,
+	}
+	cmd.Flags().StringVar(&address, "broker", "",
+		"`address` of the node, as HOST:PORT or a URL (default: QUEEN_BROKER)")
+	cmd.Flags().StringVar(&caFile, "ca-file", "", "PEM `file` of the CA of an https broker (default: QUEEN_CA_FILE)")
+	cmd.Flags().BoolVar(&live, "live", false, "only check that the process responds (/livez instead of /health)")
+
+	cmd.RunE = cli.Action(func(ctx context.Context, cmd *cobra.Command, _ []string) (err error) {
+		opts := client.Options{CAFile: cmp.Or(caFile, config.ClientCAFile(environ))}
+		if named := cmp.Or(address, config.ClientBroker(environ)); named == "" {
+			if err := cli.RejectConnectionFlags(cmd); err != nil {
+				return err
+			}
+			opts = localNode(environ)
+		} else if opts.URL, err = client.ParseAddress(named); err != nil {
+			return cli.Usagef("--broker or QUEEN_BROKER is invalid: %w", err)
+		}
+		node, err := client.New(opts)
+		if err != nil {
+			return err
+		}
+
+		path := "/health"
+		if live {
+			path = "/livez"
+		}
+		status, err := askHealth(ctx, node, path)
+		if err != nil {
+			return err
+		}
+		return cli.Report(cmd, nil, func(w io.Writer) { fmt.Fprintln(w, status) })
+	})
+	return cmd
+}
+
+// localNode returns the options of a client for the node of this environment. The client must not get a
+// token, because it accepts any certificate: a node's certificate seldom names a local address.
+func localNode(environ []string) client.Options {
+	c, _ := config.FromEnv(environ) // a node with invalid settings does not run, which the request shows
+	port := strconv.Itoa(c.Port)
+	host := c.Bind
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host = "127.0.0.1"
+	}
+
+	scheme := "http"
+	if c.Security.TLSCert != "" {
+		scheme = "https"
+	}
+	return client.Options{
+		// A node accepts the host name localhost whatever QUEEN_ALLOWED_HOSTS says.
+		URL: &url.URL{Scheme: scheme, Host: net.JoinHostPort("localhost", port)},
+		Transport: &http.Transport{
+			DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+				return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(host, port))
+			},
+			TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+		},
+	}
+}
+
+// askHealth returns the status that a probe of the node reports, such as "healthy". It fails unless the
+// probe succeeds.
+func askHealth(ctx context.Context, node *client.Client, path string) (string, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, healthTimeout, fmt.Errorf("no response within %v", healthTimeout))
+	defer cancel()
+
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, node.URL().String()+path, nil)
+	if err != nil {
+		return "", err
+	}
+	resp, err := (&http.Client{Transport: node}).Do(req)
+	if err != nil {
+		return "", fmt.Errorf("cannot reach the node at %s: %w", node.URL().Host, cmp.Or(errors.Unwrap(err), err))
+	}
+	defer resp.Body.Close()
+
+	var health api.HealthResponse
+	if err := json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&health); err != nil || health.Status == "" {
+		return "", fmt.Errorf("%s answered %s, but not with the health of a node", req.URL.Redacted(), resp.Status)
+	}
+	if resp.StatusCode != http.StatusOK {
+		return "", fmt.Errorf("the node is not ready (%s): %s",
+			health.Status, cmp.Or(health.Waiting, `"queen status" says why`))
+	}
+	return health.Status, nil
+}

@@ -1,0 +1,414 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/docs"
+	"queen/internal/base/retry"
+	"queen/internal/cli"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
+	"queen/internal/console"
+	"queen/internal/health"
+)
+
+const (
+	watchInterval = 2 * time.Second
+	statusTimeout = 10 * time.Second
+	clearScreen   = "\x1b[H\x1b[2J"
+	// On a terminal, these lists are shorter than others, so that the queues stay on the screen.
+	maxProblemsShown = 10
+	maxTablesShown   = 5
+)
+
+// clusterStatus is the report of `queen status`.
+type clusterStatus struct {
+	Healthy bool `json:"healthy"` // there is no problem, not even a warning
+	console.Overview
+	Queues console.QueuePage `json:"queues"`
+}
+
+func NewCommand(environ []string) *cobra.Command {
+	var watch bool
+	var tenant, search string
+	var limit uint
+	cmd := cli.WithJSON(&cobra.Command{
+		Use:   "status",
+		Short: "Show the state of the whole cluster, what is wrong, and what to do",
+		Long: "Show the problems, nodes, sinks and queues of the whole cluster, as the console does. Any node\n" +
+			"can report, even without a quorum. Queues with problems come first.\n\n" +
+			"Healthy means that every record of a registered queue that is older than the sink's allowed\n" +
+			"lag is in the lake, unless the sink is paused or you have acknowledged the record's loss.\n\n" +
+			"LAKE LAG is how far the lake trails the log. It grows while records wait in an open window, and\n" +
+			"STATE says when that window is due. \"queen sink flush\" closes it sooner.\n\n" +
+			"MIRRORED is how fast the recent windows brought payload to the lake, before compression.\n" +
+			"The size of a backfill is an estimate of its payload.\n" +
+			"FETCH CONCURRENCY is the value in force on the node that reports.\n\n" +
+			"The exit code is 1 if any problem is reported as ERROR, and 0 if there are only warnings.",
+		Example: "  queen status\n  queen status --watch --search orders\n" +
+			"  queen status --broker 10.0.0.2:6632 --json | jq '.problems[].cause'",
+		Args: cobra.NoArgs,
+	})
+
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "repeat every two seconds; with --json, print one line each time")
+	cmd.Flags().StringVar(&search, "search", "", "show only queues whose names contain this `text`")
+	cmd.Flags().UintVar(&limit, "limit", 20, "show at most this `number` of queues, up to 200")
+	cmd.Flags().Bool("all", false, "show all problems, sinks and tables, also on a terminal")
+	cli.AddTenantFlag(cmd, &tenant, "as an operator, show the queues of the tenant with this `UUID`")
+
+	return cli.WithBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+		if limit == 0 || limit > 200 {
+			return cli.Usagef(`--limit must be from 1 to 200: "queen queue list" shows all queues`)
+		}
+
+		query := url.Values{"tenant": {tenant}, "search": {search}, "limit": {fmt.Sprint(limit)}}
+		if watch {
+			return watchStatus(ctx, cmd, c, query)
+		}
+
+		s, err := readStatus(ctx, c, query)
+		if err == nil {
+			err = cli.Report(cmd, s, func(w io.Writer) { s.write(cmd, w) })
+		}
+		if err == nil && s.hasError() {
+			return cli.ExitWith(cli.ExitFailed)
+		}
+		return err
+	})
+}
+
+func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clusterStatus, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, statusTimeout, fmt.Errorf("no response within %v", statusTimeout))
+	defer cancel()
+	if err := c.Get(ctx, api.ConsolePath+"overview?"+query.Encode(), &s.Overview); err != nil {
+		return s, err
+	}
+
+	s.Healthy = len(s.Problems) == 0
+	node := *c.URL()
+	node.User = nil
+	for i := range s.Problems {
+		p := &s.Problems[i]
+		p.Advice = docs.Link(p.Advice, node.String())
+		p.Docs = docs.Link(p.Docs, node.String())
+	}
+	return s, c.Get(ctx, api.ConsolePath+"queues?"+query.Encode(), &s.Queues)
+}
+
+func (s clusterStatus) hasError() bool {
+	return slices.ContainsFunc(s.Problems, func(p health.Problem) bool { return p.Severity == health.SeverityError })
+}
+
+// watchStatus prints the status repeatedly until ctx ends. It keeps going while the broker
+// restarts.
+func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, query url.Values) error {
+	for {
+		s, err := readStatus(ctx, c, query)
+		out := terminal.NewWriter(cmd.OutOrStdout())
+		if terminal.Is(cmd.OutOrStdout()) && !cli.WantsJSON(cmd) && ctx.Err() == nil {
+			fmt.Fprint(cmd.OutOrStdout(), clearScreen)
+		}
+
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil:
+			fmt.Fprintf(terminal.NewWriter(cmd.ErrOrStderr()), "queen: %v\n", err)
+		case cli.WantsJSON(cmd):
+			err = json.NewEncoder(out).Encode(s)
+		default:
+			err = cli.Report(cmd, s, func(w io.Writer) {
+				fmt.Fprint(w, time.Now().UTC().Format(time.TimeOnly+" UTC  "))
+				s.write(cmd, w)
+				fmt.Fprintln(w)
+			})
+		}
+
+		if client.HasStatus(err, 401) || client.HasStatus(err, 403) {
+			return cli.ExitWith(cli.ExitFailed)
+		}
+		if retry.Sleep(ctx, watchInterval) != nil {
+			return nil
+		}
+	}
+}
+
+func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
+	switch {
+	case s.hasError():
+		fmt.Fprintf(w, "Unhealthy: %s\n", terminal.Count(len(s.Problems), "problem"))
+	case !s.Healthy:
+		fmt.Fprintf(w, "Working, with %s\n", terminal.Count(len(s.Problems), "warning"))
+	default:
+		fmt.Fprintln(w, "Healthy")
+	}
+
+	problems, omitted := cli.ShortenTo(cmd, s.Problems, maxProblemsShown, func(p health.Problem) bool {
+		return p.Severity == health.SeverityError
+	})
+	for _, p := range problems {
+		s.writeProblem(w, p)
+	}
+	if omitted.Items > 0 {
+		fmt.Fprintln(w)
+	}
+	cli.PrintOmitted(w, omitted, "problem(s)", "with the severity ERROR")
+
+	if len(s.Nodes) > 0 {
+		writeNodes(w, s.Nodes)
+	}
+	writeSinks(cmd, w, s.Sinks)
+	writeQueues(w, s.Queues)
+	s.writeWindowDue(cmd, w)
+	writeTables(cmd, w, s.Queues.Queues)
+}
+
+func (s clusterStatus) writeProblem(w io.Writer, p health.Problem) {
+	fmt.Fprintf(w, "\n%s: %s\n", strings.ToUpper(string(p.Severity)), p.Title)
+	line := func(label, text string) {
+		if text != "" {
+			fmt.Fprintf(w, "  %-12s%s\n", label, terminal.Escape(text))
+		}
+	}
+
+	if p.Tenant != s.Tenant {
+		line("Tenant:", p.Tenant)
+	}
+	line("Sink:", p.Sink)
+	line("Nodes:", strings.ReplaceAll(strings.Trim(fmt.Sprint(p.Nodes), "[]"), " ", ", "))
+	queues := strings.Join(p.Queues, ", ")
+	if more := p.QueueCount - len(p.Queues); more > 0 {
+		queues += fmt.Sprintf(" and %d more", more)
+	}
+	line("Queues:", queues)
+	line("Detail:", p.Detail)
+	line("What to do:", p.Advice)
+	line("See:", p.Docs)
+}
+
+func writeNodes(w io.Writer, nodes []health.Node) {
+	fmt.Fprintln(w)
+	table := terminal.NewTable(w,
+		"NODE", "ROLE", "MIRRORED QUEUES", "DISK SIZE", "DISK FREE", "UPTIME", "VERSION", "NOTE")
+	for _, n := range nodes {
+		role := n.Role
+		if !n.Voter && role == "follower" {
+			role = "learner"
+		}
+
+		note := cmp.Or(n.Error, n.Failure)
+		if n.DiskFull {
+			note = cmp.Or(note, "disk full")
+		}
+
+		var size, free string
+		if n.DiskUsedBytes+n.DiskFreeBytes > 0 {
+			size = health.FormatBytes(n.DiskUsedBytes + n.DiskFreeBytes)
+			free = health.FormatBytes(n.DiskFreeBytes)
+		}
+
+		if n.Error != "" {
+			table.Row(n.ID, role, "", "", "", "", "", note)
+		} else {
+			table.Row(n.ID, role, n.OwnedQueues, size, free, cli.FormatSeconds(&n.UptimeSeconds), n.Version, note)
+		}
+	}
+	table.Flush()
+}
+
+func writeSinks(cmd *cobra.Command, w io.Writer, sinks []health.Sink) {
+	fmt.Fprintln(w)
+	if len(sinks) == 0 {
+		fmt.Fprintln(w, "No sink is set up, so nothing is mirrored.")
+		return
+	}
+
+	table := terminal.NewTable(w,
+		"SINK", "LAKE", "FORMAT", "QUEUES", "FETCH CONCURRENCY", "MIRRORED", "LAKE LAG", "STATE")
+	shown, omitted := cli.Shorten(cmd, sinks, func(s health.Sink) bool { return s.Severity != "" })
+	for _, s := range shown {
+		state := cmp.Or(string(s.Severity), formatBackfill(s.Backfill), "ok")
+		switch {
+		case s.Paused:
+			state = "paused"
+		case s.Off:
+			state = "off"
+		case s.Severity == "" && len(s.Links) > 0:
+			state = "ok, slow link"
+		}
+
+		lake := ""
+		if s.Bucket != "" {
+			lake = "s3://" + s.Bucket + "/" + s.Prefix
+		}
+		table.Row(cmp.Or(s.Cluster, s.Name), lake, s.Format, s.Queues, formatConcurrency(s.FetchConcurrency),
+			formatThroughput(s.PayloadMBPerSecond), cli.FormatSeconds(s.LagSeconds), state)
+	}
+	table.Flush()
+	cli.PrintOmitted(w, omitted, "sinks", "with problems")
+
+	for _, s := range shown {
+		for _, link := range s.Links {
+			from := ""
+			if link.Node != 0 {
+				from = fmt.Sprint(" on node ", link.Node)
+			}
+			fmt.Fprintf(w, "Sink %s%s is limited by its link to the bucket. The link carries %s.\n",
+				terminal.Escape(cmp.Or(s.Cluster, s.Name)), from, link.Rate())
+		}
+	}
+
+	for _, s := range sinks {
+		if g := s.Glue; g != nil {
+			fmt.Fprintf(w, "Glue database %s: lag %s\n", terminal.Escape(g.Database), cli.FormatSeconds(&g.LagSeconds))
+		}
+	}
+}
+
+func writeQueues(w io.Writer, page console.QueuePage) {
+	fmt.Fprintln(w)
+	if page.Total == 0 {
+		fmt.Fprintln(w, "No queues found.")
+		return
+	}
+
+	table := terminal.NewTable(w, "QUEUE", "PUSHED/S", "DEPTH", "DISK", "CONSUMER LAG", "DEAD LETTERS",
+		"WINDOW", "MIRRORED", "LAKE LAG", "OWNER", "STATE")
+	for _, q := range page.Queues {
+		var consumerLag, window, throughput, lag, owner string
+		state := "not mirrored"
+		if q.Slowest != nil {
+			consumerLag = cli.LagCell(q.Slowest.Lag, q.Slowest.PartitionsWithUnknownLag)
+		}
+
+		if m := q.Mirror; m != nil {
+			lag = cli.FormatSeconds(m.LagSeconds)
+			owner = m.Owner
+			state = cmp.Or(formatBackfill(m.Backfill), string(m.State))
+			if m.WindowDueSeconds != nil {
+				state += ", due " + cli.FormatDue(*m.WindowDueSeconds)
+			}
+			if m.OwnerNode != 0 {
+				owner = fmt.Sprint("node ", m.OwnerNode)
+				window = fmt.Sprint(m.K)
+				throughput = formatThroughput(m.PayloadMBPerSecond)
+			}
+			if m.Problem != nil {
+				state = strings.ToLower(m.Problem.Label)
+			}
+			if m.Problem != nil && m.Problem.Cause == health.CauseBackfill && m.Backfill != nil {
+				state += ", " + formatBackfill(m.Backfill)
+			}
+		}
+
+		for _, p := range q.Problems {
+			state += ", " + strings.ToLower(p.Label)
+		}
+		table.Row(q.Name, formatRate(q.PushRate), q.Messages, health.FormatBytes(q.DiskBytes), consumerLag,
+			q.DeadLetters, window, throughput, lag, owner, state)
+	}
+	table.Flush()
+
+	if more := page.Total - len(page.Queues); more > 0 {
+		fmt.Fprintf(w, "and %d more: use --search or --limit\n", more)
+	}
+}
+
+// writeWindowDue explains why records are not in the lake yet, if they wait in an open window.
+func (s clusterStatus) writeWindowDue(cmd *cobra.Command, w io.Writer) {
+	for _, sink := range s.Sinks {
+		if sink.Tenant != s.Tenant || sink.WindowDueSeconds == nil || *sink.WindowDueSeconds == 0 {
+			continue
+		}
+		fmt.Fprintf(w, "\nRecords reach the lake when their window closes. The next window is due %s.\n",
+			cli.FormatDue(*sink.WindowDueSeconds))
+		if !cmd.Flags().Changed("tenant") { // a flush is for the tenant of its token
+			fmt.Fprintf(w, "To close the open windows now, run: %s\n", cli.FlushCommandLine(cmd))
+		}
+	}
+}
+
+// writeTables lists the Iceberg tables of the queues. It prints nothing if no queue has a table.
+func writeTables(cmd *cobra.Command, w io.Writer, queues []console.Queue) {
+	queues = slices.DeleteFunc(slices.Clone(queues), func(q console.Queue) bool {
+		return q.Mirror == nil || q.Mirror.Iceberg == nil
+	})
+	if len(queues) == 0 {
+		return
+	}
+
+	fmt.Fprintln(w)
+	table := terminal.NewTable(w, "ICEBERG TABLE", "SNAPSHOT", "RECORDS", "WINDOWS BEHIND", "EXCLUDED RECORDS")
+	shown, omitted := cli.ShortenTo(cmd, queues, maxTablesShown, func(q console.Queue) bool {
+		return q.Mirror.Iceberg.LagWindows > 0 || q.Mirror.Iceberg.ExcludedRecords > 0
+	})
+	for _, q := range shown {
+		t := q.Mirror.Iceberg
+		table.Row(t.Table, t.Version, t.Records, t.LagWindows, t.ExcludedRecords)
+	}
+	table.Flush()
+	cli.PrintOmitted(w, omitted, "table(s) of these queues", "behind or incomplete")
+
+	for _, q := range queues {
+		t := q.Mirror.Iceberg
+		if t.CompactionError != "" {
+			fmt.Fprintf(w, "table %s: compaction failed: %s\n", t.Table, terminal.Escape(string(t.CompactionError)))
+		}
+	}
+}
+
+func formatRate(perSecond float64) string { return strconv.FormatFloat(perSecond, 'f', 1, 64) }
+
+// formatThroughput returns a text like "1.5 kB/s". It returns "" for 0, which only means that no
+// window was committed recently.
+func formatThroughput(mbPerSecond float64) string {
+	if mbPerSecond == 0 {
+		return ""
+	}
+	return health.FormatBytes(int64(math.Round(mbPerSecond*1e6))) + "/s"
+}
+
+// formatConcurrency returns a text like "4 (override: 8, 3 under pushes)".
+func formatConcurrency(c health.FetchConcurrency) string {
+	if c.Effective == 0 {
+		return ""
+	}
+
+	var notes []string
+	if c.Override != 0 {
+		notes = append(notes, fmt.Sprint("override: ", c.Override))
+	}
+	if c.UnderPushes < c.Effective {
+		notes = append(notes, fmt.Sprint(c.UnderPushes, " under pushes"))
+	}
+	if len(notes) == 0 {
+		return fmt.Sprint(c.Effective)
+	}
+	return fmt.Sprintf("%d (%s)", c.Effective, strings.Join(notes, ", "))
+}
+
+// formatBackfill returns a text like "backfill 40% of 304 MB, 5m0s left", or "" for nil.
+func formatBackfill(b *health.Backfill) string {
+	if b == nil {
+		return ""
+	}
+	percent := 100 * (b.TotalBytes - b.RemainingBytes) / max(b.TotalBytes, 1)
+	text := fmt.Sprintf("backfill %d%% of %s", percent, health.FormatBytes(b.TotalBytes))
+	if b.ETASeconds != nil {
+		text += ", " + cli.FormatSeconds(b.ETASeconds) + " left"
+	}
+	return text
+}

@@ -1,0 +1,101 @@
+package tenant_test
+
+import (
+	"encoding/json"
+	"regexp"
+	"strings"
+	"testing"
+
+	"queen/internal/cli"
+	"queen/internal/controlplane"
+	"queen/internal/testutil/clitest"
+)
+
+func TestMain(m *testing.M) { clitest.Main(m) }
+
+// startProxy starts a broker with its proxy, and returns a shell that has the control-plane token.
+// The shell sends all commands to the proxy, not only "queen tenant".
+func startProxy(t *testing.T) clitest.Shell {
+	t.Helper()
+	const token = "QUEEN_PROXY_CP_TOKEN=0123456789abcdef0123456789abcdef"
+	_, p := clitest.StartBroker(t, token, "QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_PORT=0", "QUEEN_S3_EMBEDDED=true",
+		"QUEEN_PROXY_SHARED_HOSTS=127.0.0.1", "QUEEN_ENCRYPTION_KEY="+strings.Repeat("ab", 32))
+	pattern := regexp.MustCompile(`the proxy is on.* url=(\S+)`)
+	for {
+		line, err := p.Stderr.ReadString('\n')
+		if err != nil {
+			t.Fatal(err)
+		}
+		if m := pattern.FindStringSubmatch(line); m != nil {
+			return clitest.Shell{T: t, Env: []string{token, "QUEEN_PROXY=" + m[1], "QUEEN_BROKER=" + m[1]}}
+		}
+	}
+}
+
+func TestTenantsKeysStatusesAndQuotas(t *testing.T) {
+	t.Parallel()
+	sh := startProxy(t)
+	key, stderr := sh.Run(cli.ExitOK, "", "tenant provision acme")
+	if !regexp.MustCompile(`^qk_\S+\n$`).MatchString(key) || strings.Contains(stderr, "qk_") {
+		t.Fatalf("stdout: %q, stderr: %q", key, stderr)
+	}
+	acme := sh.With("QUEEN_TOKEN=" + key)
+	acme.Run(cli.ExitOK, "1", "push orders")
+	sh.Expect(cli.ExitOK, "tenant provision staging --account acme", "created tenant staging in account acme")
+	sh.Expect(cli.ExitFailed, "tenant describe typo", `tenant "typo" does not exist`)
+	sh.Expect(cli.ExitFailed, "tenant list --token-file "+clitest.WriteFile(t, "wrong"), "bad control-plane token: check the token")
+
+	var reader controlplane.CreatedKey
+	stdout, _ := sh.Run(cli.ExitOK, "", "tenant keys create acme --name audit --scopes read --json")
+	if err := json.Unmarshal([]byte(stdout), &reader); err != nil {
+		t.Fatal(err)
+	}
+	sh.With("QUEEN_TOKEN="+reader.APIKey).ExpectPayloads("orders", "1\n")
+	sh.Expect(cli.ExitOK, "tenant keys list acme", reader.ID+" audit read")
+	sh.Expect(cli.ExitFailed, "tenant keys revoke staging --yes "+reader.ID, "has no key with this ID")
+	sh.Expect(cli.ExitOK, "tenant keys revoke acme --yes "+reader.ID, "revoked key")
+	sh.With("QUEEN_TOKEN="+reader.APIKey).Expect(cli.ExitFailed, "tail orders", "401")
+
+	sh.Expect(cli.ExitOK, "tenant quotas acme stored_bytes=1000000 requests_per_second=5000")
+	sh.Expect(cli.ExitOK, "tenant quotas acme requests_per_second=", "1000000 requests_per_second", "none bytes_per_second")
+	sh.Expect(cli.ExitOK, "tenant status acme suspended", "tenant acme is suspended")
+	acme.Expect(cli.ExitFailed, "tail orders", "403")
+	sh.Expect(cli.ExitOK, "tenant list", "acme acme suspended", "staging acme active")
+
+	sh.Expect(cli.ExitFailed, "tenant delete-account acme --yes", "account acme is active: first run")
+	sh.Expect(cli.ExitOK, "tenant status acme deleting --account", "account acme is deleting")
+	sh.Expect(cli.ExitOK, "tenant describe acme", "deleting because of account acme", "Records: 1")
+	sh.Expect(cli.ExitUsage, "tenant delete-account acme", "all data of its tenants (acme, staging)")
+	sh.Expect(cli.ExitOK, "tenant delete-account acme --yes", "deleted account acme and 2 tenants")
+	sh.Expect(cli.ExitOK, "tenant list", "no tenants")
+}
+
+func TestTenantSinkKeepsItsOtherSettingsAndHidesItsSecret(t *testing.T) {
+	t.Parallel()
+	sh := startProxy(t)
+	sh.Run(cli.ExitOK, "", "tenant provision acme")
+	const create = "tenant sink set acme endpoint=http://127.0.0.1:1 region=r bucket=lake queues=* accessKey=key " +
+		"maxWindowMs=5000 format=parquet enabled=false"
+
+	for _, c := range []struct {
+		code       int
+		line, want string
+	}{
+		{cli.ExitFailed, "tenant sink show acme", `tenant "acme" has no sink`},
+		{cli.ExitUsage, create, "add --secret-key-file"},
+		{cli.ExitUsage, create + " secretKey=hunter2", "pass the secret key with --secret-key-file"},
+		{cli.ExitUsage, create + " hunter2", "setting 9 is not SETTING=VALUE"},
+		{cli.ExitOK, create + " --secret-key-file - --json", `"secretKeySet": true`},
+		{cli.ExitUsage, "tenant sink set acme accessKey=new", "add --secret-key-file"},
+		{cli.ExitOK, "tenant sink set acme region=s format=", "accessKey key bucket lake enabled false " +
+			"endpoint http://127.0.0.1:1 maxWindowMs 5000 queues * region s"},
+		{cli.ExitOK, "tenant sink delete acme --yes", "deleted the sink"},
+		{cli.ExitFailed, "tenant sink delete acme --yes", "has no sink"},
+	} {
+		stdout, stderr := sh.Run(c.code, "hunter2\n", c.line)
+		got := strings.Join(strings.Fields(stdout+stderr), " ")
+		if !strings.Contains(got, c.want) || strings.Contains(got, "hunter2") {
+			t.Errorf("queen %s: %s", c.line, got)
+		}
+	}
+}
