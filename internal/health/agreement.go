@@ -13,19 +13,6 @@ import (
 	"queen/stages/record"
 )
 
-// CauseSettingsDiffer means that nodes have different values of a setting that must agree.
-const CauseSettingsDiffer Cause = "settings_differ"
-
-var settingsDiffer = causeSpec{
-	cause:    CauseSettingsDiffer,
-	severity: SeverityWarning,
-	label:    "Settings differ",
-	title:    "The nodes have different settings",
-	advice: "Give every node the same value, and restart the nodes that you have changed, one at a time. " +
-		"That does not change the objects that are already in the lake.",
-	docs: "#settings-differ",
-}
-
 const (
 	// rollingChange is how long nodes may differ without a warning. Settings are read only at startup,
 	// so two nodes have differed for as long as both have been running. No node has to remember that.

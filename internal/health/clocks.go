@@ -7,19 +7,6 @@ import (
 	"queen/stages/record"
 )
 
-// CauseClockDiffers means that a node's clock, or the log clock, differs from those of a majority.
-const CauseClockDiffers Cause = "clock_differs"
-
-var clockDiffers = causeSpec{
-	cause:    CauseClockDiffers,
-	severity: SeverityWarning,
-	label:    "Clock differs",
-	title:    "A clock differs from the others",
-	advice: "Compare `date -u` on the machines, and correct the clock that is wrong. No restart is needed. " +
-		"If all are right, wait: a log clock that is ahead runs at half speed until it is right.",
-	docs: "#clock-differs",
-}
-
 // compareClocks compares the clocks of the nodes with each other and with the log clock. wall is this
 // node's clock. now is wall too, unless a majority of the voters has another time.
 func compareClocks(reports []nodeReport, wall, logClock record.Micros) (now record.Micros, _ problemSet) {

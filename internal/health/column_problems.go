@@ -3,7 +3,6 @@ package health
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -15,19 +14,6 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// CauseColumnNotice announces a new sinkapi.Notice. The names of fields come from payloads, so a Snapshot
-// names only the queue. The console adds the fields for callers who may read that queue.
-const CauseColumnNotice Cause = "column_notice"
-
-var columnNotice = causeSpec{
-	cause:    CauseColumnNotice,
-	severity: SeverityWarning,
-	label:    "Check columns",
-	title:    "A query by a field's name may miss values",
-	advice:   "`queen queue columns list %s` shows each notice and its remedy. The warning ends after a day.",
-	docs:     "#a-column-lacks-values",
-}
-
 const (
 	noticePeriod = 24 * time.Hour
 	// maxSchemaReads limits the schemas that a snapshot parses, because each may take milliseconds. For
@@ -36,6 +22,8 @@ const (
 )
 
 // columnProblems returns the queues whose commit pointers have a recent warning, from the latest.
+// The names of fields come from payloads, so a problem names only the queue. The console adds the
+// fields for callers who may read that queue.
 func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 	type warning struct {
 		key  QueueKey
@@ -66,7 +54,7 @@ func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 		p := newProblem(CauseColumnNotice,
 			"A field of queue %.256q is split, rounded or hidden, or some values have no column.", w.key.Queue)
 		p.Sink = w.sink
-		p.Advice = fmt.Sprintf(p.Advice, argument(w.key.Queue, "QUEUE"))
+		p.Advice = columnNoticeAdvice(w.key.Queue)
 		queues = append(queues, queueProblems{key: w.key, problems: []Problem{*p}})
 	}
 	return queues

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -294,35 +293,15 @@ func stuckGroupProblem(queue string, id groups.ID, s stall, now record.Micros) *
 		"%s %q of queue %q has had messages waiting for %v, and has completed none in that time. "+
 			"Its consumer lag is %s.",
 		kind, id.Name, queue, stalled.Round(time.Second), lag)
-	p.setGroup(queue, id)
-	return p
-}
-
-// setGroup names the affected group, also in the advice.
-func (p *Problem) setGroup(queue string, id groups.ID) {
 	p.Group = id.Name
 	p.Kafka = id.Kafka
-	if id.Kafka {
-		p.Advice = kafkaAdvice[p.Cause]
-	}
-	p.Advice = fmt.Sprintf(p.Advice, argument(queue, "QUEUE"), argument(id.Name, "GROUP"))
+	p.Advice = stuckGroupAdvice(queue, id)
+	return p
 }
 
 func deadLettersProblem(queue string, lowest, current int64) Problem {
 	p := newProblem(CauseDeadLetters, "The dead letters of queue %q have grown from %d to %d within the last hour.",
 		queue, lowest, current)
-	p.Advice = fmt.Sprintf(p.Advice, argument(queue, "QUEUE"))
+	p.Advice = deadLettersAdvice(queue)
 	return *p
-}
-
-var plainArgument = regexp.MustCompile(`^\w[\w./:@-]*$`)
-
-// argument returns a queue or group name for use in a command that the advice suggests. Clients
-// choose the names, and an operator pastes the command into a shell. So a name that could mean
-// something to a shell, or look like a flag, is replaced by the placeholder.
-func argument(name, placeholder string) string {
-	if plainArgument.MatchString(name) {
-		return name
-	}
-	return placeholder
 }

@@ -1,7 +1,6 @@
 package health
 
 import (
-	"fmt"
 	"slices"
 
 	"queen/broker/raftnode"
@@ -34,7 +33,7 @@ func addDamageProblems(problems problemSet, node int, damage []raftnode.Damage) 
 		if tenant != record.DefaultTenant && tenant != "" {
 			args += " --tenant " + tenant
 		}
-		p.Advice = fmt.Sprintf(p.Advice, args)
+		p.Advice = recordsUnreadableAdvice(args)
 
 		known := problems[problemKey{cause: cause, tenant: tenant}]
 		if known != nil && slices.Contains(known.Queues, d.Queue) {

@@ -11,18 +11,6 @@ import (
 	"queen/stages/record"
 )
 
-// CauseHistoryUnreadable means that a consumer waits for an object that a node cannot read.
-const CauseHistoryUnreadable Cause = "history_unreadable"
-
-var historyUnreadable = causeSpec{
-	cause:    CauseHistoryUnreadable,
-	severity: SeverityWarning,
-	label:    "History unreadable",
-	title:    "A consumer waits for records that cannot be read from the lake",
-	advice:   "The consumer continues by itself once the cause is gone.",
-	docs:     "#history-cannot-be-read",
-}
-
 // historyProblems reports the objects that the nodes fail to read for their consumers.
 func historyProblems(reports []nodeReport) problemSet {
 	problems := problemSet{}

@@ -465,8 +465,13 @@ func (s *Snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 	p.Sink = sink.name
 	// The check may have missed a loss that happened while it ran, so the advice stops before that.
 	p.Through = min(last.Last, s.CheckedAt).ISO()
-	p.Advice = fmt.Sprintf(p.Advice,
-		AcknowledgeCommand(sinkadmin.AcknowledgeRequest{Tenant: sink.tenant, Sink: sink.name, Through: p.Through}))
+	command := AcknowledgeCommand(
+		sinkadmin.AcknowledgeRequest{Tenant: sink.tenant, Sink: sink.name, Through: p.Through})
+	if cause == CauseTableIncomplete {
+		p.Advice = tableIncompleteAdvice(command)
+	} else {
+		p.Advice = recordsLostAdvice(command)
+	}
 
 	for i, loss := range losses {
 		if i == 0 || losses[i-1].Queue != loss.Queue { // the tallies of one queue are adjacent
@@ -508,27 +513,28 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 			s.name, b.Queue, s.allowedLagOf(b)+s.tableAllowance())
 	}
 
-	unregister := "queen sink unregister " + argument(s.name, "SINK")
 	var cause Cause
+	var advice string
 	switch m := run.mirror(b.Queue); {
 	case run == nil:
 		cause = CauseSinkOff
+		advice = sinkOffAdvice(s.name)
 	case marker && m != nil:
 		cause = CauseMarkersBehind
-		unregister += " --markers"
+		advice = markersBehindAdvice(s.name)
 	case glue && (m != nil || b.Deleted):
 		cause = CauseGlueBehind
-		unregister += " --glue"
+		advice = glueBehindAdvice(s.name)
 	case !lake && s.isPublishing(m): // the records were already old when they reached the lake
 		cause = CauseBackfill
 	case !lake && (m != nil || b.Deleted):
 		cause = CauseTableBehind
-		unregister += " --tables"
+		advice = tableBehindAdvice(s.name)
 	case lake && run.link(b) != nil:
 		return run.link(b).problem(s.name, detail)
 	case m == nil:
 		cause = CauseUnclaimed
-		unregister += " --queue " + s.selection(b.Queue)
+		advice = unclaimedAdvice(s.name, s.selection(b.Queue))
 	case m.Backfill != nil && m.Backfill.ETASeconds != nil:
 		cause = CauseBackfill
 	default:
@@ -547,7 +553,7 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 			"administrator decides with `queen queue configure %s sinkEnabled=true`, or sinkEnabled=false.",
 			argument(b.Queue, "QUEUE"))
 	case s.tenant == record.DefaultTenant:
-		p.Advice = fmt.Sprintf(p.Advice, unregister)
+		p.Advice = advice
 	default: // the settings of a tenant's sink are in the log, so only a node can be at fault
 		p.Advice = "The operator has to start every node with QUEEN_S3_EMBEDDED=true and the proxy, and to look " +
 			"for errors in the logs. If the sink is no longer wanted, disable or delete it (docs/tenants.md)."

@@ -7,20 +7,6 @@ import (
 	"strings"
 )
 
-// CausePacketsLost means that small packets pass between two nodes, and large packets do not.
-const CausePacketsLost Cause = "large_packets_lost"
-
-var packetsLostCause = causeSpec{
-	cause:    CausePacketsLost,
-	severity: SeverityError,
-	label:    "Packets lost",
-	title:    "A node's link drops large packets",
-	advice: "The usual cause is a wrong MTU. Compare the MTU of the node's interface with that of the other " +
-		"nodes, and of any tunnel or overlay network between them. The node recovers without a restart. If every " +
-		"node names itself, lower the MTU on all nodes.",
-	docs: "#large-packets-lost",
-}
-
 // lossyLinks has, for each node, the nodes with which it can exchange only small packets.
 type lossyLinks map[int][]int
 

@@ -4,17 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"queen/broker/raftnode"
 	"queen/internal/config"
-)
-
-// The causes that lie in the list of members.
-const (
-	CauseNodeMoved Cause = "node_moved"
-	CauseLearner   Cause = "learner_not_promoted"
-	CauseTwoVoters Cause = "two_voters"
 )
 
 // memberProblems checks the list of members. nodes has the same members, and says how they are.
@@ -39,7 +31,7 @@ func (mon *Monitor) memberProblems(m raftnode.Membership, nodes []Node) problemS
 	}
 	for _, id := range learners {
 		p := newProblem(CauseLearner, "Only %d of %d members can vote.", len(m.Voters), len(m.Members))
-		p.Advice = fmt.Sprintf(p.Advice, strings.Join(ids, " "))
+		p.Advice = learnerAdvice(ids)
 		problems.add(p, "", id, "")
 	}
 
@@ -70,8 +62,8 @@ func (mon *Monitor) addressProblem(m raftnode.Membership, n Node) *Problem {
 	p := newProblem(CauseNodeMoved, "The settings of node %d give node %d another address.", m.NodeID, n.ID)
 	p.adminDetail = fmt.Sprintf("The cluster has node %d at %s/%s, but the settings of node %d say %s/%s.",
 		n.ID, stored.Raft, stored.HTTP, m.NodeID, listed.Raft, listed.HTTP)
-	p.adminAdvice = fmt.Sprintf(p.Advice, n.ID, listed.Raft, listed.HTTP)
-	p.Advice = fmt.Sprintf(p.Advice, n.ID, "ADDRESS", "ADDRESS")
+	p.adminAdvice = nodeMovedAdvice(n.ID, listed.Raft, listed.HTTP)
+	p.Advice = nodeMovedAdvice(n.ID, "ADDRESS", "ADDRESS")
 	if !hasMoved || !isCutOff {
 		p.Severity = SeverityWarning
 	}

@@ -43,6 +43,8 @@ func (t *missedTally) problem(queue string) *Problem {
 	if t.affected > 1 {
 		p.Detail += fmt.Sprintf(" %d groups of the queue have missed messages within the last hour.", t.affected)
 	}
-	p.setGroup(queue, t.worst)
+	p.Group = t.worst.Name
+	p.Kafka = t.worst.Kafka
+	p.Advice = missedMessagesAdvice(queue, t.worst)
 	return p
 }

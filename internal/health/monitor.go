@@ -5,7 +5,7 @@
 // problems.go). The node that is asked collects these reports over the raft port and merges them
 // (snapshot.go). It computes what the lakes lack from its own copy of the replicated state (lake.go),
 // which also gives the metrics of the registered sinks (metrics.go). Nothing goes through the log, so
-// there is a verdict without a quorum too.
+// there is a verdict without a quorum too. causes.go lists every kind of problem, with its text.
 package health
 
 import (

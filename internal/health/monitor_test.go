@@ -286,9 +286,14 @@ func TestGlueIsAWarningThatHidesNoOtherProblem(t *testing.T) {
 // A test of the console checks that it serves each section under the same anchor.
 func TestEveryProblemLinksToASectionOfTheDocumentation(t *testing.T) {
 	link := regexp.MustCompile(`docs/([\w/-]+\.md)(?:#([\w-]+))?`)
+	computed := map[Cause]string{ // the computed advice that has links
+		CauseDisksLost:       disksLostAdvice(1),
+		CauseSlowLink:        slowLinkAdvice("s3"),
+		CauseTableIncomplete: tableIncompleteAdvice(""),
+	}
 	for _, spec := range causes {
 		p := newProblem(spec.cause, "")
-		for _, match := range link.FindAllStringSubmatch(p.Advice+" "+p.Docs, -1) {
+		for _, match := range link.FindAllStringSubmatch(p.Advice+computed[p.Cause]+" "+p.Docs, -1) {
 			path, anchor := match[1], match[2]
 			isTarget := func(s docs.Section) bool { return anchor == "" || s.Anchor == anchor }
 			if !slices.Contains(docs.Paths(), path) || !slices.ContainsFunc(docs.Sections(path), isTarget) {

@@ -16,63 +16,6 @@ import (
 // user expects. This file reports those settings as problems. Package state checks the queue
 // options.
 
-// The causes that lie in the settings of a queue or a group.
-const (
-	CauseEncryptionKey  Cause = "encryption_key"
-	CauseQueueOption    Cause = "queue_option"
-	CauseFutureStart    Cause = "future_start"
-	CauseTopicNotChosen Cause = "compacted_topic_not_mirrored"
-	CauseTopicLarge     Cause = "compacted_topic_large"
-)
-
-var settingsCauses = []causeSpec{
-	{
-		cause:    CauseEncryptionKey,
-		severity: SeverityError,
-		label:    "Missing key",
-		title:    "A node lacks the key of an encrypted queue",
-		advice:   "Give every node the same QUEEN_ENCRYPTION_KEY. That does not encrypt the payloads already stored.",
-		docs:     "#missing-encryption-key",
-	},
-	{
-		cause:    CauseQueueOption,
-		severity: SeverityWarning,
-		label:    "Ineffective option",
-		title:    "An option of a queue does not do what it says",
-		advice:   "`queen queue describe` lists all such options of a queue, and `queen queue configure` changes them.",
-		docs:     "#ineffective-option",
-	},
-	{
-		cause:    CauseFutureStart,
-		severity: SeverityWarning,
-		label:    "Future start",
-		title:    "A consumer group starts in the future",
-		advice: "Until its start, the group skips every message and shows no lag. If that is a mistake, move the " +
-			"group with `queen group seek`, and check the time zone of the consumer's subscriptionFrom.",
-		docs: "#group-starts-in-the-future",
-	},
-	{
-		cause:    CauseTopicNotChosen,
-		severity: SeverityWarning,
-		label:    "Not mirrored",
-		title:    "A compacted Kafka topic is left out of the lake",
-		advice: "No pattern selects such a topic, because Kafka Connect keeps passwords in one. An administrator " +
-			"decides for each with `queen queue configure QUEUE sinkEnabled=true`, or sinkEnabled=false. " +
-			"`queen sink list` shows them all.",
-		docs: "#compacted-topic-not-mirrored",
-	},
-	{
-		cause:    CauseTopicLarge,
-		severity: SeverityWarning,
-		label:    "Large topic",
-		title:    "A compacted Kafka topic has grown large",
-		advice: "Queen keeps every record of such a topic, and a program that reads it from the start gets slower. " +
-			"If old records may go, set cleanup.policy=compact,delete and a retention.ms with kafka-configs.sh. " +
-			"The same policy with retention.ms=-1 and retention.bytes=-1 keeps them all, and ends this warning.",
-		docs: "#compacted-topic-is-large",
-	},
-}
-
 // largeTopicBytes is the size in the log at which a topic that keeps all records is reported.
 const largeTopicBytes = 1 << 30
 

@@ -9,15 +9,6 @@ import (
 	"queen/internal/sink/status"
 )
 
-// CauseSlowLink means that records are overdue while the link to the bucket limits the uploads.
-const CauseSlowLink Cause = "slow_link"
-
-var slowLink = causeSpec{CauseSlowLink, SeverityWarning, "Slow link", "A backlog waits for the link to the bucket",
-	"The uploads make progress, and more workers or memory do not help. If the backlog keeps growing, get a " +
-		"faster link, compress more (docs/tuning.md#slow-links), or mirror fewer queues. Retention waits for the " +
-		"sink only for a limited time, so give each queue that has a retention a hold: " +
-		"`queen queue configure QUEUE retentionSinkHold=%s`.", "#slow-link"}
-
 // Link is the link from one node to a sink's bucket, while that link limits the uploads.
 type Link struct {
 	Node           int     `json:"node,omitempty"` // shown only to operators
@@ -51,6 +42,6 @@ func (r *runningSink) link(b state.Backlog) *Link {
 func (l Link) problem(sink, overdue string) *Problem {
 	p := newProblem(CauseSlowLink, "The link carries %s. %s", l.Rate(), overdue)
 	p.Sink = sink
-	p.Advice = fmt.Sprintf(p.Advice, argument(sink, "SINK"))
+	p.Advice = slowLinkAdvice(sink)
 	return p
 }

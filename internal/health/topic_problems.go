@@ -12,43 +12,6 @@ import (
 	"queen/stages/record"
 )
 
-// The causes that lie in Kafka topics.
-const (
-	CauseUndecodedValues  Cause = "undecoded_values"
-	CauseRepartitionTopic Cause = "repartition_topic"
-	CauseHiddenPartitions Cause = "hidden_partitions"
-)
-
-var (
-	undecodedValues = causeSpec{
-		cause:    CauseUndecodedValues,
-		severity: SeverityWarning,
-		label:    "Not decoded",
-		title:    "Kafka values were stored without being decoded",
-		advice: "Their columns are NULL, and `_kafka_value` has their bytes. The reference has the remedy for each " +
-			"reason. The warning ends an hour after the last such value.",
-		docs: "#values-not-decoded",
-	}
-	repartitionTopic = causeSpec{
-		cause:    CauseRepartitionTopic,
-		severity: SeverityWarning,
-		label:    "Repartition topic",
-		title:    "A repartition topic of Kafka Streams grows for ever, or is mirrored",
-		advice: "Kafka Streams cannot trim such a topic in Queen. Run `queen queue configure " +
-			"TOPIC retentionEnabled=true retentionSeconds=604800 sinkEnabled=false`.",
-		docs: "#repartition-topic",
-	}
-	hiddenPartitions = causeSpec{
-		cause:    CauseHiddenPartitions,
-		severity: SeverityWarning,
-		label:    "Hidden from Kafka",
-		title:    "A Kafka consumer does not get all records of a queue",
-		advice: "Push to numbered partitions, as with `queen push QUEUE --partition 0`. The warning then ends " +
-			"within an hour. To get the earlier records, consume them over HTTP, or copy them as documented.",
-		docs: "#records-hidden-from-kafka",
-	}
-)
-
 // maxUndecodedDetails is how many topics the detail of the problem describes.
 const maxUndecodedDetails = 3
 
