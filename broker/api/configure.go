@@ -183,12 +183,14 @@ func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
 	stopsRetention := before.Bool(command.OptRetentionEnabled) && !after.Bool(command.OptRetentionEnabled)
 	oldProblems := s.optionProblems(before)
 	var reasons []string
+	ofRetention := false
 	for _, p := range s.optionProblems(after) {
 		number := p.Option.Number
 		isRequested := slices.ContainsFunc(req.Options, func(o command.Option) bool { return o.Number == number })
 		isOld := slices.ContainsFunc(oldProblems, func(o state.OptionProblem) bool { return o.Option.Number == number })
 		if isRequested || (!isOld && !stopsRetention) {
 			reasons = append(reasons, p.Text)
+			ofRetention = ofRetention || p.OfRetention
 		}
 	}
 	if len(reasons) == 0 {
@@ -197,9 +199,10 @@ func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
 
 	text := strings.Join(reasons, "; ")
 	// A reason may name the default retention, which the user has not asked for.
-	inherited := fmt.Sprintf("retentionSeconds=%d ", before.Int(command.OptRetentionSeconds))
-	if !exists && before.Int(command.OptRetentionSeconds) > 0 && strings.Contains(text, inherited) {
-		text += ". " + inherited + "is the default for new queues, and retentionSeconds=0 leaves it out"
+	inherited := before.Int(command.OptRetentionSeconds)
+	if !exists && ofRetention && inherited > 0 && inherited == after.Int(command.OptRetentionSeconds) {
+		text += fmt.Sprintf(". retentionSeconds=%d is the default for new queues, and retentionSeconds=0 leaves it out",
+			inherited)
 	}
 	return badRequestf("%s. Nothing was changed", text)
 }

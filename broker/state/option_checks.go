@@ -18,6 +18,8 @@ import (
 type OptionProblem struct {
 	Option OptionSpec
 	Text   string // names the option and its value, the reason, and what to do
+	// OfRetention is true if retentionSeconds is this option, or is what defeats this option.
+	OfRetention bool
 }
 
 // OptionProblems checks the options that differ from their defaults. key is the encryption key of
@@ -29,9 +31,16 @@ func (q *QueueConfig) OptionProblems(key encryption.Fingerprint, sinks sinkstate
 		if spec == nil || o == spec.Default {
 			continue
 		}
-		if reason := q.checkOption(spec, o, key, sinks); reason != "" {
+
+		reason := q.checkOption(spec, o, key, sinks)
+		ofRetention := o.Number == command.OptRetentionSeconds
+		if name, age := q.maxAge(); reason == "" && age > 0 {
+			reason = checkAgainstMaxAge(o, name, age)
+			ofRetention = ofRetention || name == specOf(command.OptRetentionSeconds).Name
+		}
+		if reason != "" {
 			text := fmt.Sprintf("%s=%v %s", spec.Name, optionValue(o), reason)
-			problems = append(problems, OptionProblem{Option: *spec, Text: text})
+			problems = append(problems, OptionProblem{Option: *spec, Text: text, OfRetention: ofRetention})
 		}
 	}
 	return problems
@@ -48,7 +57,7 @@ func optionValue(o command.Option) any {
 }
 
 // checkOption returns what is wrong with an option, as the rest of a sentence that begins with
-// "name=value". It returns "" if the option works.
+// "name=value". It returns "" if the option works, apart from what checkAgainstMaxAge finds.
 func (q *QueueConfig) checkOption(
 	spec *OptionSpec, o command.Option, key encryption.Fingerprint, sinks sinkstate.Registrations,
 ) string {
@@ -70,16 +79,9 @@ func (q *QueueConfig) checkOption(
 		if !rules.HasLimit() {
 			return "has no effect: set retentionSeconds, retentionBytes or completedRetentionSeconds too"
 		}
-	case command.OptRetentionBytes:
+	case command.OptRetentionBytes, command.OptRetentionSeconds, command.OptCompletedRetentionSeconds:
 		if !q.Bool(command.OptRetentionEnabled) {
 			return needsRetention
-		}
-	case command.OptRetentionSeconds, command.OptCompletedRetentionSeconds:
-		if !q.Bool(command.OptRetentionEnabled) {
-			return needsRetention
-		}
-		if name, age := q.maxAge(); age > 0 && age < o.Int {
-			return fmt.Sprintf("has no effect, because %s=%d removes the records earlier: change either", name, age)
 		}
 	case command.OptRetentionSinkHold:
 		if !q.Bool(command.OptRetentionEnabled) {
@@ -102,10 +104,6 @@ func (q *QueueConfig) checkOption(
 		if q.Bool(command.OptDeadLetterQueue) {
 			return "has no effect: set deadLetterQueue=false too"
 		}
-	case command.OptDelayedProcessing, command.OptWindowBuffer:
-		if name, age := q.maxAge(); age > 0 && age <= o.Int {
-			return fmt.Sprintf("delays messages until %s=%d has removed them: change either", name, age)
-		}
 	case command.OptRetryLimit, command.OptRetryDelay, command.OptRetryDelayMax:
 		return q.checkRetryOption(o)
 	case command.OptSinkEnabled, command.OptSinkFormat, command.OptSinkMaxWindowMs:
@@ -125,6 +123,25 @@ func (q *QueueConfig) checkOption(
 			return "has no effect without Iceberg tables: set QUEEN_S3_ICEBERG=true, or iceberg in the tenant's sink"
 		}
 		return q.checkSinkOption(o, sinks)
+	}
+	return ""
+}
+
+// checkAgainstMaxAge is checkOption for a queue whose option name removes records after age seconds.
+func checkAgainstMaxAge(o command.Option, name string, age int64) string {
+	switch o.Number {
+	case command.OptRetentionSeconds, command.OptCompletedRetentionSeconds:
+		if age < o.Int {
+			return fmt.Sprintf("has no effect, because %s=%d removes the records earlier: change either", name, age)
+		}
+	case command.OptDelayedProcessing, command.OptWindowBuffer:
+		if age <= o.Int {
+			return fmt.Sprintf("delays messages until %s=%d has removed them: change either", name, age)
+		}
+	case command.OptRetryDelay, command.OptRetryDelayMax:
+		if age <= o.Int/1000 {
+			return fmt.Sprintf("delays failed messages until %s=%d has removed them: change either", name, age)
+		}
 	}
 	return ""
 }
@@ -166,7 +183,6 @@ func (q *QueueConfig) checkRetryOption(o command.Option) string {
 		if limit := q.Int(command.OptDeliveryLimit); limit > 0 && limit <= retries {
 			return fmt.Sprintf("has no effect, because deliveryLimit=%d ends the retries earlier: change either", limit)
 		}
-		return ""
 	case command.OptRetryDelay:
 		if retries <= 0 {
 			return "has no effect without retries: set retryLimit to 1 or more"
@@ -182,10 +198,6 @@ func (q *QueueConfig) checkRetryOption(o command.Option) string {
 		case q.Int(command.OptDeliveryLimit) == 1 || q.Int(command.OptDeliveryLimit) == 2:
 			return "has no effect before the third delivery: set deliveryLimit to 3 or more"
 		}
-	}
-
-	if name, age := q.maxAge(); age > 0 && age <= o.Int/1000 {
-		return fmt.Sprintf("delays failed messages until %s=%d has removed them: change either", name, age)
 	}
 	return ""
 }

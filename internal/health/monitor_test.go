@@ -125,7 +125,7 @@ func TestAdviceToATenantNamesNoVariable(t *testing.T) {
 }
 
 func TestAdviceForAHangingBucketNamesAnAction(t *testing.T) {
-	p := diagnose(record.DefaultTenant, &s3client.Error{Err: os.ErrDeadlineExceeded, Hint: "endpoint http://s3.test"})
+	p := diagnose(record.DefaultTenant, &s3client.Error{Err: os.ErrDeadlineExceeded})
 	if p.Cause != CauseBucketUnreachable || !strings.Contains(p.Advice, "`queen check`") {
 		t.Errorf("%+v", p)
 	}

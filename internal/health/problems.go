@@ -68,8 +68,8 @@ func diagnose(tenant string, err error) *Problem {
 		p.Advice = causes[CauseSinkSettings.rank()].advice // a tenant cannot set environment variables
 	}
 
-	// Move the hint from the detail to the advice, unless the hint only names the endpoint.
-	if hint := s3Err.Hint; hint != "" && !strings.HasPrefix(hint, "endpoint ") {
+	// Move the hint from the detail to the advice.
+	if hint := s3Err.Hint; hint != "" {
 		p.Detail = strings.Replace(p.Detail, " ("+hint+")", "", 1)
 		p.Advice = strings.TrimSpace(strings.ToUpper(hint[:1]) + hint[1:] + ". " + p.Advice)
 	}

@@ -35,6 +35,8 @@ type Error struct {
 
 	// skew is how far the signing clock is ahead of the store's clock, or 0 if unknown.
 	skew time.Duration
+	// endpoint is printed in place of a missing hint, if it is set.
+	endpoint string
 }
 
 // Cause is a common reason for a failed request.
@@ -77,6 +79,8 @@ func (e *Error) Error() string {
 	}
 	if e.Hint != "" {
 		fmt.Fprintf(&b, " (%s)", e.Hint)
+	} else if e.endpoint != "" {
+		fmt.Fprintf(&b, " (endpoint %s)", e.endpoint)
 	}
 	return b.String()
 }

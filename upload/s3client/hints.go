@@ -196,7 +196,7 @@ func (c *Client) transportHint(e *Error) string {
 		return "check that " + c.opts.Endpoint + " can be reached from here"
 	case e.Retryable:
 		// There is no advice. Name the endpoint, because the error itself may not.
-		return "endpoint " + c.opts.Endpoint
+		e.endpoint = c.opts.Endpoint
 	}
 	return ""
 }

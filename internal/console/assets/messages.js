@@ -211,13 +211,13 @@ function MessageTable({ queue, messages, typed = [], live, onOpen }) {
       `,
     },
     { label: "Offset", numeric: true, value: (m) => m.offset },
-    {
+    !live && {
       label: "Status",
       value: (m) => STATUSES[m.status][1],
       cell: (m) => html`<${Badge} tone=${STATUSES[m.status][0]}>${STATUSES[m.status][1]}<//>`,
     },
     ...typed.filter((c) => !repeatsRecord(c)).map(typedColumn),
-  ].filter((c) => !live || c.label !== "Status");
+  ].filter(Boolean);
   const payload = (m) =>
     m.truncated ? html`<${WholePayload} queue=${queue} message=${m} />` : html`<${Payload} text=${m.payload} />`;
 
