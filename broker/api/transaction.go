@@ -262,7 +262,10 @@ func (s *server) authorizeTransaction(r *request, t *transaction) error {
 	for _, op := range t.timers {
 		queues = append(queues, op.Queue)
 	}
-	return cmp.Or(r.call.RequireIn(service.AccessWriteOnly, queues...), s.authorizeLeases(r, t.leases...))
+	if err := r.call.RequireIn(service.AccessWriteOnly, queues...); err != nil {
+		return err
+	}
+	return s.authorizeLeases(r, t.leases...)
 }
 
 // command returns the command without its records, which Call.Transact adds. The command shares its

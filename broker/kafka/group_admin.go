@@ -83,7 +83,10 @@ func (c *conn) findGroups(call *service.Call) (map[string]kmsg.ListGroupsRespons
 	err := c.server.coordinatorOf(call).forEach(func(name string, g *group, _ time.Time) {
 		add(name, g.protocolType, g.state)
 	})
-	if err := cmp.Or(err, call.HoldResponse(len(groups)*listedGroupMemory)); err != nil {
+	if err != nil {
+		return nil, err
+	}
+	if err := call.HoldResponse(len(groups) * listedGroupMemory); err != nil {
 		return nil, err
 	}
 

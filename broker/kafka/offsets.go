@@ -87,7 +87,10 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 	valid := map[kafkastore.Position]kafkastore.Commit{} // a partition may be named twice
 	for i, commit := range commits {
 		t := topics[commit.topic]
-		f := cmp.Or(t.check(commit.partition), c.checkConsumers(call, t))
+		f := t.check(commit.partition)
+		if !f.failed() {
+			f = c.checkConsumers(call, t)
+		}
 		switch {
 		case f.failed():
 			commits[i].failure = f

@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"slices"
 
 	"queen/broker/command"
@@ -51,7 +50,10 @@ func (c *Call) PushBatches(batches []Batch) ([]BatchResult, error) {
 	}
 
 	defer c.ReleaseStorage()
-	if err := cmp.Or(c.RequireIn(AccessWriteOnly), c.ReserveStorage(size)); err != nil {
+	if err := c.RequireIn(AccessWriteOnly); err != nil {
+		return nil, err
+	}
+	if err := c.ReserveStorage(size); err != nil {
 		return nil, err
 	}
 

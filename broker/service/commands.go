@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -201,7 +200,10 @@ func (c *Call) Transact(
 ) (result *state.TransactionResult, err error) {
 	s := c.service
 	cmd.Tenant = c.tenantID
-	if err := cmp.Or(s.assignIDs(push), s.assignIDs(scheduled)); err != nil {
+	if err := s.assignIDs(push); err != nil {
+		return nil, err
+	}
+	if err := s.assignIDs(scheduled); err != nil {
 		return nil, err
 	}
 

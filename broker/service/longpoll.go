@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -53,7 +52,12 @@ func (l *LongPoll) Context() context.Context { return l.ctx }
 // Admit counts the request as waiting, with size bytes of memory in addition to Wait.Memory. It
 // fails with overloaded if too many requests wait. Only a request that waits in another way than
 // with the method Wait has to call Admit.
-func (l *LongPoll) Admit(size int) error { return cmp.Or(l.count(), l.reserve(size)) }
+func (l *LongPoll) Admit(size int) error {
+	if err := l.count(); err != nil {
+		return err
+	}
+	return l.reserve(size)
+}
 
 // count adds the request to the number of waiting requests, unless it is already counted. It fails
 // if too many requests are waiting. A waiting request occupies a connection, and some connections

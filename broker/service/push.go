@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -235,7 +234,10 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 	})
 
 	if err == nil {
-		err = cmp.Or(p.checkCost(costs), s.prepareEncryption(c.ctx, &enc, p, c.tenantID))
+		err = p.checkCost(costs)
+	}
+	if err == nil {
+		err = s.prepareEncryption(c.ctx, &enc, p, c.tenantID)
 	}
 	if err != nil {
 		return nil, err

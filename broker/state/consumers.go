@@ -347,7 +347,9 @@ func (s *State) loadConsumers() error {
 		return nil
 	})
 	for _, q := range s.queues {
-		err = cmp.Or(err, s.timers.load(dbReader{s: s}, q))
+		if err == nil {
+			err = s.timers.load(dbReader{s: s}, q)
+		}
 	}
 	return err
 }

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 
@@ -58,14 +57,17 @@ func (tx *transaction) mergeLostRanges(q *queue, sink retention.Sink, indexes []
 		}
 	}
 
-	var err error
 	for _, l := range merged {
-		err = cmp.Or(err, docs.Delete(l.key(prefix)))
+		if err := docs.Delete(l.key(prefix)); err != nil {
+			return err
+		}
 	}
 	for _, l := range withoutPartitions(merged) {
-		err = cmp.Or(err, docs.Set(l.key(prefix), l.append()))
+		if err := docs.Set(l.key(prefix), l.append()); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // withoutPartitions returns at most two ranges without a partition, which have as many records as

@@ -81,21 +81,26 @@ func (tx *transaction) sweepLost(sweep *lostSweep, limit int) (err error) {
 			sweep.oldestKept = min(sweep.oldestKept, l.first)
 		}
 	})
+	if err != nil {
+		return err
+	}
 	for _, key := range keys {
-		err = cmp.Or(err, docs.Delete(key))
+		if err := docs.Delete(key); err != nil {
+			return err
+		}
 	}
 
 	if sweep.next == (lostPosition{}) {
 		delete(x.sweeps, sweep.lossKey)
 		x.subtract(sweep.sink, sweep.queue, records, sweep.oldestKept)
-		return cmp.Or(err, docs.Delete(prefix))
+		return docs.Delete(prefix)
 	}
 
 	x.subtract(sweep.sink, sweep.queue, records, min(sweep.below, sweep.oldestKept))
 	sweep.steps++
 	value := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(sweep.below))
 	value = binary.AppendUvarint(append(value, sweep.next[:]...), sweep.steps)
-	return cmp.Or(err, docs.Set(prefix, value))
+	return docs.Set(prefix, value)
 }
 
 // completeSweep protects new ranges that begin at the timestamp from. If a running sweep would

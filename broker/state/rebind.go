@@ -66,9 +66,10 @@ func (c rebindEffect) run(tx *transaction) error {
 		return err
 	}
 
-	return cmp.Or(
-		tx.writeEntries(RegistrationTenant, register...),
-		tx.writeEntries(c.Tenant, putSinkEntry(FenceKey(c.From.Name), []byte("{}"))))
+	if err := tx.writeEntries(RegistrationTenant, register...); err != nil {
+		return err
+	}
+	return tx.writeEntries(c.Tenant, putSinkEntry(FenceKey(c.From.Name), []byte("{}")))
 }
 
 func refuseCommitted(sink string, e kv.Entry) error {
@@ -128,19 +129,25 @@ func (tx *transaction) renameSink(old sinkID, name string) error {
 	// Nothing is refused from here on.
 	for i, queue := range queues {
 		for _, l := range lost[i] {
-			err = cmp.Or(err, tx.documents().Set(l.key(lostPrefix(renamed, queue)), l.append()))
+			if err := tx.documents().Set(l.key(lostPrefix(renamed, queue)), l.append()); err != nil {
+				return err
+			}
 			tx.s.losses.add(renamed, queue, l.records(), l.first, l.first)
 		}
-		err = cmp.Or(err, tx.deleteLostRanges(old, queue, tx.now()+1))
+		if err := tx.deleteLostRanges(old, queue, tx.now()+1); err != nil {
+			return err
+		}
 	}
 
 	for _, q := range hidden {
 		if i := slices.IndexFunc(q.holds, func(h windowHold) bool { return h.sink == old.name }); i >= 0 {
 			q.holds[i].sink = name
-			err = cmp.Or(err, tx.set(queueKey(tableHidden, q.config.ID), appendHidden(q.holds)))
+			if err := tx.set(queueKey(tableHidden, q.config.ID), appendHidden(q.holds)); err != nil {
+				return err
+			}
 		}
 	}
-	return cmp.Or(err, tx.moveEntries(old, name, entries))
+	return tx.moveEntries(old, name, entries)
 }
 
 // moveEntries moves the entries of a sink to its new name, except for leases and presence entries.

@@ -147,8 +147,12 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		}
 
 		if !q.historyChecked.Load() {
-			if err = q.checkHistory(ctx, cur); err == nil {
-				err = cmp.Or(q.openTable(ctx), q.table.OpenMarkers(ctx))
+			err = q.checkHistory(ctx, cur)
+			if err == nil {
+				err = q.openTable(ctx)
+			}
+			if err == nil {
+				err = q.table.OpenMarkers(ctx)
 			}
 			q.historyChecked.Store(err == nil)
 			if err == nil {
