@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/state"
 	"queen/broker/state/kv"
@@ -36,7 +34,7 @@ type announcement struct {
 // binder implements sinkstate.Binder.
 type binder struct {
 	broker    *Broker
-	tenant    [16]byte
+	tenant    record.TenantID
 	tenantErr error // set if the tenant name is not a UUID
 
 	recheckedAt atomic.Int64 // the log clock at the last recheckEndpoint
@@ -62,7 +60,7 @@ func (b *binder) KV(binding sinkstate.Binding) sinkapi.KV {
 
 // isDefault reports whether the sinks come from the nodes' environment, and not from the control
 // plane. The control plane registers its sinks itself, and their settings cannot differ by mistake.
-func (b *binder) isDefault() bool { return b.tenant == uuid.MustParse(record.DefaultTenant) }
+func (b *binder) isDefault() bool { return b.tenant == record.DefaultTenantID }
 
 // Bind implements sinkstate.Binder.
 func (b *binder) Bind(ctx context.Context, req sinkstate.BindRequest) (sinkstate.Binding, error) {
@@ -193,7 +191,7 @@ func (b *binder) setEndpoints(ctx context.Context, r sinkstate.Registration, end
 	set := func(rs sinkstate.Registrations, _ record.Micros) sinkstate.Registrations {
 		return rs.SetEndpoints(r, endpoints)
 	}
-	return b.broker.changeRegistrations(ctx, uuid.UUID(b.tenant).String(), set)
+	return b.broker.changeRegistrations(ctx, b.tenant.String(), set)
 }
 
 // announce writes the node's announcement if that has changed, or if a third of its TTL has passed.
@@ -285,7 +283,7 @@ func (b *binder) addEndpoint(ctx context.Context, r sinkstate.Registration, req 
 }
 
 // announcements returns the announcements that have the name or the lake of a registration.
-func (b *Broker) announcements(tenant [16]byte, r sinkstate.Registration) (nodes []announcement, err error) {
+func (b *Broker) announcements(tenant record.TenantID, r sinkstate.Registration) (nodes []announcement, err error) {
 	err = b.state.ScanDocuments(tenant, sinkNamespace, announcementPrefix, func(_ *state.Reader, e kv.Entry) error {
 		var a announcement
 		if json.Unmarshal(e.Value, &a) == nil && (a.Name == r.Name || a.Lake == r.Lake) {
@@ -299,7 +297,7 @@ func (b *Broker) announcements(tenant [16]byte, r sinkstate.Registration) (nodes
 // agreedSettings returns the name and the lake that the running nodes have instead of those of a
 // registration. It returns a sinkstate.Refusal if the nodes differ, or if a node still mirrors to the
 // registered lake. Nodes that run another sink, or none, do not count.
-func (b *Broker) agreedSettings(tenant [16]byte, r sinkstate.Registration) (announcement, error) {
+func (b *Broker) agreedSettings(tenant record.TenantID, r sinkstate.Registration) (announcement, error) {
 	nodes, err := b.announcements(tenant, r)
 	if err != nil {
 		return announcement{}, err
@@ -324,7 +322,7 @@ func (b *Broker) agreedSettings(tenant [16]byte, r sinkstate.Registration) (anno
 
 // rebind binds a sink to another name or lake. Unless move is set, the sink must have no commit.
 func (b *Broker) rebind(
-	ctx context.Context, tenant [16]byte, r sinkstate.Registration, name string, to sinkapi.Location, move bool,
+	ctx context.Context, tenant record.TenantID, r sinkstate.Registration, name string, to sinkapi.Location, move bool,
 ) error {
 	c := command.Rebind{
 		Tenant: tenant,
@@ -335,7 +333,7 @@ func (b *Broker) rebind(
 	if err := refusalOf(b.Propose(ctx, command.KindRebind, c.Append(nil))); err != nil {
 		return err
 	}
-	b.opts.Log.Warn().Stringer("tenant", uuid.UUID(tenant)).Str("sink", name).Str("lake", to.Describe()).
+	b.opts.Log.Warn().Stringer("tenant", tenant).Str("sink", name).Str("lake", to.Describe()).
 		Str("previous_sink", r.Name).Str("previous_lake", r.Location().Describe()).
 		Msg("the sink has a new lake or name")
 	return nil
@@ -350,7 +348,7 @@ func refusalOf(result any, err error) error {
 // newestCommit returns the commit pointer that a sink has written last, out of those that keep
 // accepts. K is 0 if there is none.
 func (b *Broker) newestCommit(
-	tenant [16]byte, sink string, keep func(sinkapi.Pointer) bool,
+	tenant record.TenantID, sink string, keep func(sinkapi.Pointer) bool,
 ) (queue string, newest sinkapi.Pointer, err error) {
 	var version uint64
 	err = b.state.ScanPointers(tenant, sink, func(name string, p sinkapi.Pointer, v uint64) error {

@@ -234,7 +234,7 @@ func TestOnlySettingsThatAreInUseSetTheWait(t *testing.T) {
 	f.wait = time.Hour
 	requireWait := func(want time.Duration) {
 		t.Helper()
-		registered, err := f.b.registrations(uuid.MustParse(f.tenant))
+		registered, err := f.b.registrations(record.TenantID(uuid.MustParse(f.tenant)))
 		if err != nil || registered[0].Wait.Sub(0) != want {
 			t.Errorf("got %+v, %v, want a wait of %v", registered, err, want)
 		}
@@ -279,7 +279,7 @@ func TestCorrectionBeforeTheFirstCommitKeepsStartAndLosses(t *testing.T) {
 			}
 
 			f.expect(binding.Name, 0, "[{p 1 2} {p 6 9}]")
-			if registered, _ := f.b.registrations(uuid.MustParse(f.tenant)); len(registered) != 1 {
+			if registered, _ := f.b.registrations(record.TenantID(uuid.MustParse(f.tenant))); len(registered) != 1 {
 				t.Errorf("registered: %+v", registered)
 			}
 			if binding.Name != old.Name {
@@ -295,12 +295,12 @@ func TestCorrectionBeforeTheFirstCommitKeepsStartAndLosses(t *testing.T) {
 func TestCorrectionDoesNotOvertakeTheFirstCommit(t *testing.T) {
 	f := newBindingFixture(t)
 	old := f.mustBind("node-1", "s http://a queen")
-	registered, err := f.b.registrations(uuid.MustParse(f.tenant))
+	registered, err := f.b.registrations(record.TenantID(uuid.MustParse(f.tenant)))
 	must(t, err)
 	f.commitWindow(old, 0) // after another node has seen that there is no commit
 	for _, settings := range []string{"s http://a team", "renamed http://a queen"} {
 		spec := specOf(settings)
-		err := f.b.rebind(t.Context(), uuid.MustParse(f.tenant), registered[0], spec.Name, spec.Location(), false)
+		err := f.b.rebind(t.Context(), record.TenantID(uuid.MustParse(f.tenant)), registered[0], spec.Name, spec.Location(), false)
 		requireText(t, err, "committed its first window")
 	}
 	f.commitWindow(old, 0)
@@ -444,7 +444,7 @@ func TestRemirrorKeepsTheOpenWindowOfADeletedQueue(t *testing.T) {
 	f.push(2)
 	f.open(binding, 2)
 	f.delete()
-	c := command.Rewind{Tenant: uuid.MustParse(f.tenant), Sink: "s", Queue: "q"}
+	c := command.Rewind{Tenant: record.TenantID(uuid.MustParse(f.tenant)), Sink: "s", Queue: "q"}
 	requireText(t, refusalOf(f.propose(command.KindRewind, c.Append(nil)), nil), "does not exist")
 	f.push(1)
 	requireText(t, refusalOf(f.propose(command.KindRewind, c.Append(nil)), nil), "window 2 was open")

@@ -7,8 +7,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
@@ -62,7 +60,7 @@ func TestContinuedDeletesReportEachRecordOnce(t *testing.T) {
 }
 
 // pushToPartitions returns a push of one record to each of n partitions.
-func pushToPartitions(tenant [16]byte, queue string, n int) []byte {
+func pushToPartitions(tenant record.TenantID, queue string, n int) []byte {
 	p := command.Push{Tenant: tenant, Queues: []command.PushQueue{{Name: queue}}}
 	for i := range n {
 		block := segment.AppendMessage(nil, testMessage(uint64(i+1), 1))
@@ -146,7 +144,7 @@ func TestLeaderContinuesADelete(t *testing.T) {
 	t.Parallel()
 	const partitions = 2500
 	f := newSinkFixture(t)
-	tenant := uuid.MustParse(record.DefaultTenant)
+	tenant := record.DefaultTenantID
 	f.register("s", "earliest")
 	f.propose(command.KindPush, pushToPartitions(tenant, "q", partitions))
 	body := command.Delete{Tenant: tenant, Queue: "q"}.Append(nil)

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
@@ -28,6 +27,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/base/durable"
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -493,8 +493,8 @@ func (b *Broker) FindQueue(tenant, sink, name string) (sinkapi.QueueInfo, bool) 
 
 // parseTenantID parses a tenant's UUID. A tenant whose name is not a UUID has no queues and no KV
 // entries.
-func parseTenantID(tenant string) ([16]byte, error) {
-	id, err := uuid.Parse(tenant)
+func parseTenantID(tenant string) (record.TenantID, error) {
+	id, err := record.ParseTenantID(tenant)
 	if err != nil {
 		return id, fmt.Errorf("tenant %q: %w", tenant, err)
 	}

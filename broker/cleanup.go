@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
@@ -143,7 +142,7 @@ func (l *removalLog) writeDeadLetters() (queues int) {
 
 // withQueue adds a queue to a log line, and its tenant unless that is the default tenant.
 func withQueue(event *zerolog.Event, queue *state.QueueConfig) *zerolog.Event {
-	tenant := uuid.UUID(queue.Tenant).String()
+	tenant := queue.Tenant.String()
 	if tenant != record.DefaultTenant {
 		event = event.Str("tenant", tenant)
 	}

@@ -8,8 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/datadir"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/peer"
@@ -106,7 +104,7 @@ func TestDeleteStopsWaitingForTheSinkWithoutALeader(t *testing.T) {
 
 		done := make(chan error, 1)
 		go func() {
-			tenant := uuid.MustParse(record.DefaultTenant)
+			tenant := record.DefaultTenantID
 			_, err := b.PrepareDelete(t.Context(), tenant, []string{"orders"}, time.Minute)
 			done <- err
 		}()

@@ -5,8 +5,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/raftnode"
 	"queen/broker/state"
@@ -47,7 +45,7 @@ func (c defaultsCluster) requireNewQueueGets(id int, queue string, want int64) {
 	mustPush(c.t, c.nodes[id], queue, "p", 0, 1)
 	must(c.t, c.nodes[id].CatchUp(c.t.Context()))
 	must(c.t, c.nodes[id].State().Read(func(r *state.Reader) error {
-		meta, found := r.Queue(uuid.MustParse(record.DefaultTenant), queue)
+		meta, found := r.Queue(record.DefaultTenantID, queue)
 		if got := meta.Int(command.OptRetentionSeconds); !found || got != want {
 			c.t.Errorf("queue %q has retentionSeconds=%d, want %d", queue, got, want)
 		}

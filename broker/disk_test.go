@@ -68,7 +68,7 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 		return command.Pop{Tenant: tenant, Queue: queue, Pop: claim}.Append(nil)
 	}
 	ack := func(a consume.Ack) []byte { return command.Ack{Tenant: tenant, Cursors: ackCursors(a)}.Append(nil) }
-	batch := func(tenant [16]byte, kind kv.Kind, ns string) []byte {
+	batch := func(tenant record.TenantID, kind kv.Kind, ns string) []byte {
 		op := kv.Op{Kind: kind, NS: ns, Key: "k", Value: []byte("1"), Forever: true}
 		return command.KV{Tenant: tenant, Ops: []kv.Op{op}}.Append(nil)
 	}
@@ -239,7 +239,7 @@ func TestClaimsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 		opts, disk := reportingOptions(t)
 		b := startBroker(t, opts)
 		disk.setFree(b, testReserve+300<<20)
-		ack := command.Ack{Tenant: [16]byte{7}, Cursors: ackCursors(consume.Ack{Status: consume.Failed})}.Append(nil)
+		ack := command.Ack{Tenant: record.TenantID{7}, Cursors: ackCursors(consume.Ack{Status: consume.Failed})}.Append(nil)
 		for range 8 {
 			go func() { _, _ = b.admit(t.Context(), command.KindAck, ack) }()
 		}

@@ -9,6 +9,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state/kv"
+	"queen/stages/record"
 )
 
 // startNodeWithClockOffset starts a cluster of one node, whose wall clock is ahead by offset.
@@ -64,7 +65,7 @@ func TestPurgeDoesNotWaitForExpiredDocuments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, b := startNodeWithClockOffset(t, new(atomic.Int64))
 		defer c.stopAll()
-		batch := command.KV{Tenant: [16]byte{9}, Ops: []kv.Op{
+		batch := command.KV{Tenant: record.TenantID{9}, Ops: []kv.Op{
 			{Kind: kv.Put, NS: "n", Key: "expired", Value: []byte("1"), TTL: 1},
 			{Kind: kv.Put, NS: "n", Key: "live", Value: []byte("1"), Forever: true},
 		}}

@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
@@ -33,11 +32,11 @@ type erasureFixture struct {
 	*testing.T
 	opts   Options
 	b      *Broker
-	tenant [16]byte
+	tenant record.TenantID
 }
 
 func newErasureFixture(t *testing.T, options ...command.Option) *erasureFixture {
-	f := &erasureFixture{T: t, opts: diskOptions(t, t.TempDir()), tenant: uuid.MustParse(record.DefaultTenant)}
+	f := &erasureFixture{T: t, opts: diskOptions(t, t.TempDir()), tenant: record.DefaultTenantID}
 	f.opts.EraseDeadline = testEraseDeadline
 	f.opts.OpenStore = func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, 1<<20, zerolog.Nop()) }
 	f.b = startBroker(t, f.opts)
@@ -223,7 +222,7 @@ func TestSegmentsAreTheSameOnAllNodes(t *testing.T) {
 		defer c.stopAll()
 		c.waitReady(1, 2, 3)
 
-		configure := command.Configure{Tenant: uuid.MustParse(record.DefaultTenant), Queue: "orders"}
+		configure := command.Configure{Tenant: record.DefaultTenantID, Queue: "orders"}
 		configure.Options = []command.Option{intOption(command.OptMaxWaitTimeSeconds, 10)}
 		c.propose(1, command.KindConfigure, configure.Append(nil))
 		time.Sleep(45 * time.Second)

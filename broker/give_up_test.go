@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/state"
 	"queen/broker/state/retention"
@@ -56,7 +54,7 @@ func (f *sinkFixture) giveUp(dryRun bool, want string) {
 
 func (f *sinkFixture) expectTally(sink string, want int64) {
 	f.t.Helper()
-	tallies, err := f.b.state.SinkLossTallies(uuid.MustParse(record.DefaultTenant), sink)
+	tallies, err := f.b.state.SinkLossTallies(record.DefaultTenantID, sink)
 	var got int64
 	for _, tally := range tallies {
 		got += tally.Records

@@ -23,7 +23,7 @@ const sinkNamespace = state.SinkNamespace
 // reads.
 type replicatedKV struct {
 	propose   func(context.Context, command.Kind, []byte) (any, error)
-	tenant    [16]byte
+	tenant    record.TenantID
 	tenantErr error // set if the tenant name is not a UUID
 	// fence, if set, is a required check that is added to every batch.
 	fence *kv.Op
@@ -147,7 +147,7 @@ func toSinkEntry(r kv.Entry) sinkapi.Entry {
 // localKV reads the sink's KV entries from this node's applied state, without going through raft.
 type localKV struct {
 	state     *state.State
-	tenant    [16]byte
+	tenant    record.TenantID
 	tenantErr error // set if the tenant name is not a UUID
 }
 

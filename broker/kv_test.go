@@ -75,7 +75,7 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 		t.Errorf("command %+v", seen.Ops)
 	}
 	if seen.Tenant[15] != 1 {
-		t.Errorf("tenant %x", seen.Tenant)
+		t.Errorf("tenant %s", seen.Tenant)
 	}
 }
 

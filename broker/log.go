@@ -29,7 +29,7 @@ type tenantLog struct {
 	state     *state.State
 	segments  *segment.Store
 	key       *encryption.Key
-	tenant    [16]byte
+	tenant    record.TenantID
 	tenantErr error // set if the tenant name is not a UUID
 }
 

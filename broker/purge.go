@@ -9,6 +9,7 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -25,7 +26,7 @@ var ErrSinkActive = errors.New("a sink still has a lease or a presence entry")
 //
 // While a sink may be writing a window, PurgeTenant removes nothing and returns ErrSinkActive. A
 // purge at that point would leave objects without a manifest in the lake.
-func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, err error) {
+func (b *Broker) PurgeTenant(ctx context.Context, tenant record.TenantID) (done bool, err error) {
 	err = b.state.ScanDocuments(tenant, sinkNamespace, "", func(_ *state.Reader, entry kv.Entry) error {
 		// Of a sink's entries, only sink leases, presence entries and flush requests expire.
 		if entry.Expires != kv.Never {
@@ -70,7 +71,9 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 // Sink registrations and KV entries are removed before the queues. Once the sinks' entries are
 // gone, deleting a queue does not keep the queue for an open window, and does not list its records
 // as lost.
-func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind command.Kind, body []byte, err error) {
+func nextPurgeCommand(
+	r *state.Reader, tenant record.TenantID, names []kv.Name,
+) (kind command.Kind, body []byte, err error) {
 	unregister, err := r.RegistrationOps(tenant, func(sinkstate.Registrations) sinkstate.Registrations { return nil })
 	if err != nil {
 		return 0, nil, err

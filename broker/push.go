@@ -74,7 +74,7 @@ func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payl
 
 // isReservedTenant reports whether a tenant holds Queen's own data. No client can read or delete a queue of
 // such a tenant.
-func isReservedTenant(id uuid.UUID) bool {
+func isReservedTenant(id record.TenantID) bool {
 	tenant := id.String()
 	return tenant == record.ProxyTenant || tenant == record.InternalTenant
 }

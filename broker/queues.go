@@ -15,7 +15,7 @@ import (
 // tenantQueues looks up queues of one tenant for one sink.
 type tenantQueues struct {
 	state     *state.State
-	tenant    [16]byte
+	tenant    record.TenantID
 	sink      string
 	tenantErr error // set if the tenant name is not a UUID
 }
@@ -39,7 +39,7 @@ func (q *tenantQueues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 //  1. a deleted queue that is kept for the sink's open window,
 //  2. the queue that has the name now,
 //  3. an empty placeholder queue, if the sink still has to list lost records of a deleted queue.
-func findForSink(r *state.Reader, tenant [16]byte, sink, name string) (sinkapi.QueueInfo, bool, error) {
+func findForSink(r *state.Reader, tenant record.TenantID, sink, name string) (sinkapi.QueueInfo, bool, error) {
 	meta, exists, err := r.HiddenQueue(tenant, sink, name)
 	if err != nil {
 		return sinkapi.QueueInfo{}, false, err

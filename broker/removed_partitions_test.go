@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
@@ -24,7 +22,7 @@ func newRemovingFixture(t *testing.T) (f *sinkFixture, start record.Micros) {
 	_, err := f.b.UnregisterSink(t.Context(), record.DefaultTenant, "s", "")
 	must(t, err)
 	f.propose(command.KindConfigure, command.Configure{
-		Tenant: uuid.MustParse(record.DefaultTenant),
+		Tenant: record.DefaultTenantID,
 		Queue:  "q",
 		Options: []command.Option{
 			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},

@@ -124,7 +124,7 @@ func (a *retentionAudit) countReportedLoss(removed state.RetainResult) {
 	}
 }
 
-func (a *retentionAudit) tenant() [16]byte {
+func (a *retentionAudit) tenant() record.TenantID {
 	id, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		a.t.Fatal(err)

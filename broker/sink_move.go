@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/state"
 	"queen/broker/state/retention"
@@ -26,7 +24,7 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp 
 			req.Mode, sinkadmin.MoveContinue, sinkadmin.MoveAgain)
 	}
 
-	tenant := uuid.MustParse(record.DefaultTenant)
+	tenant := record.DefaultTenantID
 	registered, r, err := b.findSink(ctx, tenant, req.Sink)
 	if err != nil {
 		return resp, err
@@ -67,7 +65,7 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp 
 func (b *Broker) planMove(
 	ctx context.Context, r sinkstate.Registration, mode sinkadmin.MoveMode,
 ) (queues []sinkadmin.QueueContents, rewinds []string, err error) {
-	tenant := uuid.MustParse(record.DefaultTenant)
+	tenant := record.DefaultTenantID
 	queues = []sinkadmin.QueueContents{}
 	err = b.state.ScanPointers(tenant, r.Name, func(queue string, p sinkapi.Pointer, _ uint64) error {
 		queues = append(queues, contentsOf(queue, p, r.Location()))
@@ -132,7 +130,7 @@ func (b *Broker) Remirror(
 // findSink returns the current registrations of a tenant, and the one with the given name. An empty
 // name stands for the tenant's only sink.
 func (b *Broker) findSink(
-	ctx context.Context, tenant [16]byte, name string,
+	ctx context.Context, tenant record.TenantID, name string,
 ) (registered sinkstate.Registrations, found sinkstate.Registration, err error) {
 	if err := b.barrier(ctx); err != nil {
 		return nil, found, err
@@ -167,7 +165,7 @@ func contentsOf(queue string, p sinkapi.Pointer, lake sinkapi.Location) sinkadmi
 // countRewind counts the committed records of a queue that a rewind would mirror again, and those
 // that it would not. It reads the headers of the queue's appends, and holds no lock meanwhile.
 func (b *Broker) countRewind(
-	ctx context.Context, tenant [16]byte, r sinkstate.Registration, queue string,
+	ctx context.Context, tenant record.TenantID, r sinkstate.Registration, queue string,
 ) (sinkadmin.QueueContents, error) {
 	var before, after sinkapi.Pointer
 	var id record.QueueID
@@ -186,7 +184,7 @@ func (b *Broker) countRewind(
 
 	series := before.SeriesIn(r.Location())
 	contents := contentsOf(queue, before, r.Location())
-	for h, err := range b.Log(uuid.UUID(tenant).String()).Headers(ctx, id, after.End, before.End) {
+	for h, err := range b.Log(tenant.String()).Headers(ctx, id, after.End, before.End) {
 		if err != nil {
 			return contents, err
 		}

@@ -65,7 +65,7 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.S
 }
 
 // registrations returns the sinks of a tenant, as this node has applied them.
-func (b *Broker) registrations(tenant [16]byte) (registered sinkstate.Registrations, err error) {
+func (b *Broker) registrations(tenant record.TenantID) (registered sinkstate.Registrations, err error) {
 	err = b.state.Read(func(r *state.Reader) error {
 		registered, err = r.Registrations(tenant)
 		return err
@@ -154,7 +154,7 @@ type flushRequest struct {
 // FlushSinks asks the sinks of a tenant to close their open windows, and does not wait for them. It
 // writes one KV entry, however many queues the tenant has.
 func (b *Broker) FlushSinks(
-	ctx context.Context, tenant [16]byte, req sinkadmin.FlushRequest,
+	ctx context.Context, tenant record.TenantID, req sinkadmin.FlushRequest,
 ) (resp sinkadmin.FlushResponse, _ error) {
 	if err := b.barrier(ctx); err != nil {
 		return resp, err
@@ -183,7 +183,7 @@ func (b *Broker) FlushSinks(
 
 // clientFlushOps returns the operations that store a request, or none if nothing is to be stored.
 // Concurrent flushes share an entry, so a compare-and-set keeps its timestamp from going back.
-func clientFlushOps(r *state.Reader, tenant [16]byte, request flushRequest) ([]sinkapi.Op, error) {
+func clientFlushOps(r *state.Reader, tenant record.TenantID, request flushRequest) ([]sinkapi.Op, error) {
 	key := clientFlushPrefix + record.EscapeName(request.Queue)
 	_, exists := r.Queue(tenant, request.Queue)
 	registered, err := r.Registrations(tenant)
@@ -221,7 +221,7 @@ const flushPollInterval = 50 * time.Millisecond
 // gone has the names of the queues that another request has deleted in the meantime. Such a name may
 // belong to a new queue, which must not be deleted.
 func (b *Broker) PrepareDelete(
-	ctx context.Context, tenant [16]byte, names []string, wait time.Duration,
+	ctx context.Context, tenant record.TenantID, names []string, wait time.Duration,
 ) (gone []string, err error) {
 	if wait == 0 || b.state.Recovery().Unconfirmed() { // no sink runs in an unconfirmed cluster
 		return nil, nil
@@ -266,13 +266,15 @@ type pendingFlush struct {
 	id record.QueueID
 }
 
-func (f pendingFlush) isGone(r *state.Reader, tenant [16]byte) bool {
+func (f pendingFlush) isGone(r *state.Reader, tenant record.TenantID) bool {
 	queue, exists := r.Queue(tenant, f.Queue)
 	return !exists || queue.ID != f.id
 }
 
 // awaitFlushes requests the flushes that are needed, and waits for one after the other.
-func (b *Broker) awaitFlushes(ctx context.Context, tenant [16]byte, all []pendingFlush, wait time.Duration) error {
+func (b *Broker) awaitFlushes(
+	ctx context.Context, tenant record.TenantID, all []pendingFlush, wait time.Duration,
+) error {
 	timeout := time.NewTimer(wait)
 	defer timeout.Stop()
 
@@ -314,7 +316,7 @@ func (b *Broker) awaitFlushes(ctx context.Context, tenant [16]byte, all []pendin
 }
 
 // checkFlush reports whether every sink is done with the records of a flush, or the queue was deleted.
-func (b *Broker) checkFlush(tenant [16]byte, f pendingFlush) (done bool, err error) {
+func (b *Broker) checkFlush(tenant record.TenantID, f pendingFlush) (done bool, err error) {
 	err = b.state.Read(func(r *state.Reader) error {
 		sinks, err := r.Sinks(tenant, f.Queue)
 		isBehind := func(s retention.Sink) bool { return !s.Retired && s.Position <= f.Through }
@@ -326,7 +328,9 @@ func (b *Broker) checkFlush(tenant [16]byte, f pendingFlush) (done bool, err err
 }
 
 // requestFlushes writes a flushRequest for each flush, which expires after ttl.
-func (b *Broker) requestFlushes(ctx context.Context, tenant [16]byte, all []pendingFlush, ttl time.Duration) error {
+func (b *Broker) requestFlushes(
+	ctx context.Context, tenant record.TenantID, all []pendingFlush, ttl time.Duration,
+) error {
 	var ops []sinkapi.Op
 	for _, f := range all {
 		key := flushPrefix + record.EscapeName(f.Queue)
@@ -354,7 +358,7 @@ func (b *Broker) requestFlushes(ctx context.Context, tenant [16]byte, all []pend
 // before the time through, on the log clock. It returns the losses that are left, so with a time of
 // 0 it only lists the losses. After an error, some losses may have been acknowledged.
 func (b *Broker) AcknowledgeLosses(
-	ctx context.Context, tenant [16]byte, sink string, through record.Micros,
+	ctx context.Context, tenant record.TenantID, sink string, through record.Micros,
 ) (resp sinkadmin.AcknowledgeResponse, _ error) {
 	if err := b.barrier(ctx); err != nil {
 		return resp, err

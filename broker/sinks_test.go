@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/state"
 	"queen/internal/sinkadmin"
@@ -98,7 +96,7 @@ func (f *sinkFixture) commit(sink string, k int) record.Micros {
 func (f *sinkFixture) retainAfter(d time.Duration) {
 	f.t.Helper()
 	f.propose(command.KindConfigure, command.Configure{
-		Tenant: uuid.MustParse(record.DefaultTenant),
+		Tenant: record.DefaultTenantID,
 		Queue:  "q",
 		Options: []command.Option{
 			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
@@ -114,13 +112,13 @@ func (f *sinkFixture) retainAfter(d time.Duration) {
 
 func (f *sinkFixture) delete() *state.DeleteResult {
 	f.t.Helper()
-	body := command.Delete{Tenant: uuid.MustParse(record.DefaultTenant), Queue: "q"}.Append(nil)
+	body := command.Delete{Tenant: record.DefaultTenantID, Queue: "q"}.Append(nil)
 	return f.propose(command.KindDelete, body).(*state.DeleteResult)
 }
 
 // readLostRanges returns all lost ranges of a sink and a queue that begin before a timestamp.
 func readLostRanges(
-	r *state.Reader, tenant [16]byte, sink, queue string, before record.Micros,
+	r *state.Reader, tenant record.TenantID, sink, queue string, before record.Micros,
 ) ([]record.Range, error) {
 	var list state.LostListing
 	for {
@@ -134,7 +132,7 @@ func readLostRanges(
 // expect checks how many records the queue has, and the ranges that a sink has to list as lost.
 func (f *sinkFixture) expect(sink string, stored int64, lost string) {
 	f.t.Helper()
-	tenant := uuid.MustParse(record.DefaultTenant)
+	tenant := record.DefaultTenantID
 	must(f.t, f.b.state.Read(func(r *state.Reader) error {
 		var p state.Partition
 		if q, ok := r.Queue(tenant, "q"); ok {
@@ -223,7 +221,7 @@ func TestDeletingAQueueThatNoSinkCanMirrorLeavesNothing(t *testing.T) {
 	longest := strings.Repeat("n", 249)
 	for _, name := range []string{longest, longest + "n"} {
 		mustPush(t, f.b, name, "p", 0, 1)
-		body := command.Delete{Tenant: uuid.MustParse(record.DefaultTenant), Queue: name}.Append(nil)
+		body := command.Delete{Tenant: record.DefaultTenantID, Queue: name}.Append(nil)
 		f.propose(command.KindDelete, body)
 	}
 	if list := f.b.Queues(record.DefaultTenant, "s").List(); len(list) != 1 || list[0].Name != longest {
@@ -235,7 +233,7 @@ func TestFlushRequestsNeverGoBackAndExpire(t *testing.T) {
 	f := newSinkFixture(t)
 	queues := f.b.Queues(record.DefaultTenant, "s")
 	flush := func(req sinkadmin.FlushRequest) record.Micros {
-		resp, err := f.b.FlushSinks(t.Context(), uuid.MustParse(record.DefaultTenant), req)
+		resp, err := f.b.FlushSinks(t.Context(), record.DefaultTenantID, req)
 		must(t, err)
 		return resp.Through
 	}
@@ -276,7 +274,7 @@ func TestPrepareDeleteReportsThatAnotherRequestWasFaster(t *testing.T) {
 	f.push(1)
 	done := make(chan string)
 	go func() {
-		gone, err := f.b.PrepareDelete(t.Context(), uuid.MustParse(record.DefaultTenant), []string{"q"}, time.Hour)
+		gone, err := f.b.PrepareDelete(t.Context(), record.DefaultTenantID, []string{"q"}, time.Hour)
 		done <- fmt.Sprint(gone, err)
 	}()
 	queues := f.b.Queues(record.DefaultTenant, "s")

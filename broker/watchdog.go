@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
 // stallTimeout is how long applying one raft entry may take before the node counts as stalled.
@@ -64,8 +64,8 @@ func (w *watchdog) report() {
 	w.timer.Reset(w.timeout)
 	activity := w.current()
 	event := w.log.Error().Uint64("index", w.index).Stringer("command", activity.Kind)
-	if activity.Tenant != [16]byte{} {
-		event = event.Stringer("tenant", uuid.UUID(activity.Tenant))
+	if activity.Tenant != record.NoTenant {
+		event = event.Stringer("tenant", activity.Tenant)
 	}
 	event.Dur("limit", w.timeout).Msg("applying a raft entry has stalled, /health fails until it is done")
 }

@@ -193,7 +193,7 @@ func (s *server) matchIDs(items []*ackItem, hashes []uint64, from int64) {
 
 // resolveOutsideLease looks an ack up in the deduplication index. An ack outside the current lease
 // is either repeated or stale.
-func (s *server) resolveOutsideLease(tenant [16]byte, it *ackItem) error {
+func (s *server) resolveOutsideLease(tenant record.TenantID, it *ackItem) error {
 	return s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		at, ok := rd.Locate(tenant, it.partition)
 		if !ok {

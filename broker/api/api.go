@@ -24,10 +24,10 @@ type Broker interface {
 	// AcknowledgeLosses acknowledges a sink's losses up to a time on the log clock, and returns the
 	// losses that are left.
 	AcknowledgeLosses(
-		ctx context.Context, tenant [16]byte, sink string, through record.Micros,
+		ctx context.Context, tenant record.TenantID, sink string, through record.Micros,
 	) (sinkadmin.AcknowledgeResponse, error)
 	// FlushSinks asks a tenant's sinks to close their open windows, and does not wait for them.
-	FlushSinks(ctx context.Context, tenant [16]byte, req sinkadmin.FlushRequest) (sinkadmin.FlushResponse, error)
+	FlushSinks(ctx context.Context, tenant record.TenantID, req sinkadmin.FlushRequest) (sinkadmin.FlushResponse, error)
 	// MoveSink binds a sink to another lake, and Remirror mirrors a queue again. Both may fail with a
 	// sinkstate.Refusal.
 	MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (sinkadmin.MoveResponse, error)

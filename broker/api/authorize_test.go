@@ -182,7 +182,7 @@ func (f *fixture) producerAt(t *testing.T, queue string, offset int64) (producer
 	var view segment.View
 	var partition state.Partition
 	err := f.st.Read(func(rd *state.Reader) error {
-		if q, ok := rd.Queue(uuid.MustParse(tenantA), queue); ok {
+		if q, ok := rd.Queue(record.TenantID(uuid.MustParse(tenantA)), queue); ok {
 			view = rd.Segments(q.ID)
 			partition, _ = rd.Partition(q.ID, service.DefaultPartition)
 		}

@@ -12,8 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -238,7 +236,7 @@ func TestSearchInALargePayloadTakesManyTurns(t *testing.T) {
 		f.expect(t, 201, "POST", "/api/v1/push", string(pushBody([]byte(`"`+strings.Repeat("x", turns*turnBytes)+`"`))))
 
 		// Take all turns of the tenant. Then give one back, and count how often it returns.
-		tenant := uuid.MustParse(record.DefaultTenant)
+		tenant := record.DefaultTenantID
 		var end func()
 		for {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -102,7 +102,7 @@ func (s *server) handleChanged(w http.ResponseWriter, r *request, _ []string) er
 
 // checkChangedScan rejects entries that may have to visit too many partitions. An entry without
 // `since` visits only the partitions that are returned.
-func checkChangedScan(rd *state.Reader, tenant [16]byte, entries []changedEntry) error {
+func checkChangedScan(rd *state.Reader, tenant record.TenantID, entries []changedEntry) error {
 	partitions := 0
 	for _, e := range entries {
 		if q, ok := rd.Queue(tenant, e.queue); ok && e.since != record.Beginning {
@@ -119,7 +119,9 @@ func checkChangedScan(rd *state.Reader, tenant [16]byte, entries []changedEntry)
 
 // readChangedPage reads the page for one entry. If the queue is unknown and the cursor is bad too,
 // the page reports the unknown queue.
-func readChangedPage(ctx context.Context, st *state.State, tenant [16]byte, e *changedEntry) (changedPage, error) {
+func readChangedPage(
+	ctx context.Context, st *state.State, tenant record.TenantID, e *changedEntry,
+) (changedPage, error) {
 	var queue *state.QueueConfig
 	var page changedPage
 	err := st.Read(func(rd *state.Reader) error {

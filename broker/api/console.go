@@ -5,10 +5,9 @@ import (
 	"math"
 	"net/http"
 
-	"github.com/google/uuid"
-
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -43,7 +42,7 @@ type ConsoleRequest struct {
 	// addresses of the nodes.
 	Admin bool
 	// Tenant is the tenant to show. Only an operator may choose a tenant other than its own.
-	Tenant uuid.UUID
+	Tenant record.TenantID
 	// OwnTenant says that Tenant is the caller's own tenant, so the caller may read the tenant's
 	// records.
 	OwnTenant bool

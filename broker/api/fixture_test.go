@@ -99,7 +99,7 @@ func (d *fakeBroker) apply(kind command.Kind, body []byte) (any, error) {
 
 func (d *fakeBroker) CatchUp(context.Context) error { return nil }
 
-func (d *fakeBroker) PrepareDelete(context.Context, [16]byte, []string, time.Duration) ([]string, error) {
+func (d *fakeBroker) PrepareDelete(context.Context, record.TenantID, []string, time.Duration) ([]string, error) {
 	return nil, nil
 }
 
@@ -112,12 +112,14 @@ func (d *fakeBroker) Status() raftnode.Status { return d.status }
 func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }
 
 func (d *fakeBroker) AcknowledgeLosses(
-	context.Context, [16]byte, string, record.Micros,
+	context.Context, record.TenantID, string, record.Micros,
 ) (sinkadmin.AcknowledgeResponse, error) {
 	return sinkadmin.AcknowledgeResponse{Remaining: []sinkadmin.Loss{}}, nil
 }
 
-func (d *fakeBroker) FlushSinks(context.Context, [16]byte, sinkadmin.FlushRequest) (sinkadmin.FlushResponse, error) {
+func (d *fakeBroker) FlushSinks(
+	context.Context, record.TenantID, sinkadmin.FlushRequest,
+) (sinkadmin.FlushResponse, error) {
 	return sinkadmin.FlushResponse{Through: d.st.Now() + 1}, nil
 }
 

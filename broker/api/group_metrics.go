@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
 	dto "github.com/prometheus/client_model/go"
 
 	"queen/broker/service/groups"
@@ -70,7 +69,7 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 	defer cancel()
 	// Long reads wait for their tenant's turn. A scrape uses the turns of the internal tenant, so
 	// that it does not queue behind the reads of a real tenant.
-	owner := uuid.MustParse(record.InternalTenant)
+	owner := record.NoTenant
 	queues := s.meteredQueues()
 	complete = true
 
@@ -175,12 +174,12 @@ func (s *server) meteredQueues() (queues []meteredQueue) {
 // shareGroups divides a limit on groups among the tenants. Each tenant gets an equal part, and what
 // it does not need goes to the others. If three tenants have 5, 50 and 500 groups, a limit of 65
 // gives them 5, 30 and 30.
-func shareGroups(queues []meteredQueue, limit int) map[[16]byte]int {
-	shares := make(map[[16]byte]int)
+func shareGroups(queues []meteredQueue, limit int) map[record.TenantID]int {
+	shares := make(map[record.TenantID]int)
 	for _, q := range queues {
 		shares[q.config.Tenant] += q.groups + q.kafkaGroups
 	}
-	tenants := slices.SortedFunc(maps.Keys(shares), func(a, b [16]byte) int {
+	tenants := slices.SortedFunc(maps.Keys(shares), func(a, b record.TenantID) int {
 		return cmp.Or(cmp.Compare(shares[a], shares[b]), slices.Compare(a[:], b[:]))
 	})
 	for i, tenant := range tenants {
@@ -202,7 +201,7 @@ func groupLabels(queue *state.QueueConfig, id groups.ID) []*dto.LabelPair {
 // queueLabels returns the labels of a queue. The label "tenant" is left out for the default tenant.
 func queueLabels(queue *state.QueueConfig) []*dto.LabelPair {
 	labels := []*dto.LabelPair{{Name: new("queue"), Value: &queue.Name}}
-	if tenant := uuid.UUID(queue.Tenant).String(); tenant != record.DefaultTenant {
+	if tenant := queue.Tenant.String(); tenant != record.DefaultTenant {
 		labels = append(labels, &dto.LabelPair{Name: new("tenant"), Value: &tenant})
 	}
 	return labels

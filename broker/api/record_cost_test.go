@@ -11,6 +11,7 @@ import (
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/kv"
+	"queen/stages/record"
 )
 
 func TestRecordsPerPushAreLimited(t *testing.T) {
@@ -52,7 +53,7 @@ func TestReplacedTimersAreLimitedInBytes(t *testing.T) {
 }
 
 // defaultTenant creates the queue q and returns its tenant.
-func (f *fixture) defaultTenant(t *testing.T) (tenant [16]byte) {
+func (f *fixture) defaultTenant(t *testing.T) (tenant record.TenantID) {
 	t.Helper()
 	f.expect(t, 200, "POST", "/api/v1/configure", `{"queue":"q"}`)
 	if err := f.st.Read(func(rd *state.Reader) error {

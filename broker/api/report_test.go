@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
@@ -67,7 +66,7 @@ func TestSlowStatusesDelayNoOtherTenant(t *testing.T) {
 		// Start more slow requests than the number of long reads that the node runs at once.
 		for i := range 2 * runtime.GOMAXPROCS(0) {
 			slow := &service.Principal{
-				Tenant: uuid.UUID{0: 1, 15: byte(i)}.String(), Levels: []service.Access{service.AccessReadOnly},
+				Tenant: record.TenantID{0: 1, 15: byte(i)}.String(), Levels: []service.Access{service.AccessReadOnly},
 			}
 			clients.Go(func() { f.send(slow, "GET", "/status", "") })
 		}

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
@@ -337,7 +336,7 @@ func TestEachDeadLetterOfAPopMustFitTheQuota(t *testing.T) {
 		f.pop(t, "", partition)
 	}
 	f.run(t, 5, command.KindTick, nil)
-	stored, err := f.st.Storage(t.Context(), uuid.MustParse(record.DefaultTenant), 0)
+	stored, err := f.st.Storage(t.Context(), record.DefaultTenantID, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,7 @@ func (f *fixture) pushPartitions(t testing.TB, n int) {
 func (f *fixture) addGroups(t testing.TB, tenant, queue string, n int) {
 	for i := range n {
 		pop := consume.Pop{Group: fmt.Sprint("g", i), Start: consume.FromNow, Batch: 1, Partitions: 1}
-		f.run(t, 1, command.KindPop, command.Pop{Tenant: uuid.MustParse(tenant), Queue: queue, Pop: pop}.Append(nil))
+		f.run(t, 1, command.KindPop, command.Pop{Tenant: record.TenantID(uuid.MustParse(tenant)), Queue: queue, Pop: pop}.Append(nil))
 	}
 }
 
@@ -54,7 +54,7 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 		defer others.Wait()
 		finish := make(chan struct{})
 		defer close(finish)
-		tenant := uuid.MustParse(record.DefaultTenant)
+		tenant := record.DefaultTenantID
 		for range runtime.GOMAXPROCS(0) {
 			others.Go(func() {
 				_ = f.st.InTurn(t.Context(), tenant, func() error { <-finish; return nil })

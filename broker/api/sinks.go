@@ -30,7 +30,7 @@ func (s *server) handleListSinks(w http.ResponseWriter, r *request, _ []string) 
 	return s.writeSinks(w, r, r.call.Tenant())
 }
 
-func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) error {
+func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant record.TenantID) error {
 	resp := sinkadmin.SinksResponse{Sinks: []sinkstate.Registration{}}
 	err := s.scanCurrent(r, func(rd *state.Reader) error {
 		registered, err := rd.Registrations(tenant)
@@ -160,7 +160,7 @@ func (s *server) handleFlush(w http.ResponseWriter, r *request, _ []string) erro
 // registered sink is writing the window that contains it. If name is not empty, only queues of that
 // name count.
 func (s *server) keptRecords(
-	ctx context.Context, tenant [16]byte, name string,
+	ctx context.Context, tenant record.TenantID, name string,
 ) (kept []sinkstate.DeletedQueue, _ error) {
 	var registered sinkstate.Registrations
 	names := []string{name}
@@ -192,7 +192,7 @@ func (s *server) keptRecords(
 
 // countKept counts the records that the deleted queue kept.Queue still holds for the open window of
 // kept.Sink, and stores the result in kept.
-func (s *server) countKept(ctx context.Context, tenant [16]byte, kept *sinkstate.DeletedQueue) error {
+func (s *server) countKept(ctx context.Context, tenant record.TenantID, kept *sinkstate.DeletedQueue) error {
 	var view segment.View
 	var spans []retention.Span
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -249,7 +249,7 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []str
 
 	s.logChange(r).Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).
 		Bool("markers", req.Markers).Bool("glue", req.Glue).Bool("abandon", req.Abandon).Msg("sink unregistered")
-	return s.writeSinks(w, r, uuid.MustParse(record.DefaultTenant))
+	return s.writeSinks(w, r, record.DefaultTenantID)
 }
 
 // handleAcknowledgeLosses serves POST /api/v1/system/s3/acknowledge.
@@ -280,7 +280,7 @@ func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *request, _ []
 		}
 	}
 
-	resp, err := s.opts.Broker.AcknowledgeLosses(ctx, uuid.MustParse(tenant), req.Sink, through)
+	resp, err := s.opts.Broker.AcknowledgeLosses(ctx, record.TenantID(uuid.MustParse(tenant)), req.Sink, through)
 	if resp.AcknowledgedRecords > 0 {
 		s.logChange(r).Str("sink_tenant", tenant).Str("sink", req.Sink).Str("through", req.Through).
 			Int64("records", resp.AcknowledgedRecords).Msg("lost records acknowledged")

@@ -13,6 +13,7 @@ import (
 	"queen/broker/state/consume"
 	"queen/broker/state/kv"
 	"queen/internal/base/jsontext"
+	"queen/stages/record"
 )
 
 // Limits of a transaction, besides those of its acks, pushes and timers.
@@ -270,7 +271,7 @@ func (s *server) authorizeTransaction(r *request, t *transaction) error {
 
 // command returns the command without its records, which Call.Transact adds. The command shares its
 // acks with t.cursors.
-func (t *transaction) command(tenant [16]byte) command.Transaction {
+func (t *transaction) command(tenant record.TenantID) command.Transaction {
 	cmd := command.Transaction{Tenant: tenant, Acks: t.cursors, Leases: t.leases, DeadLetters: t.deadLetters}
 	cmd.Addressee = t.addressee
 	if len(t.kv) > 0 {

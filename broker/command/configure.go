@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"queen/broker/wire"
+	"queen/stages/record"
 )
 
 // Option numbers are stored, so they must never change. Names, defaults and ranges are in
@@ -148,7 +149,7 @@ const (
 
 // Configure is the body of a configure command. The command creates the queue if necessary.
 type Configure struct {
-	Tenant    [16]byte
+	Tenant    record.TenantID
 	Queue     string
 	Mode      Mode
 	Namespace *string // nil: not set by this command

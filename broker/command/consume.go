@@ -13,7 +13,7 @@ import (
 
 // Pop leases messages to a consumer group. It creates the queue and the group if they do not exist.
 type Pop struct {
-	Tenant    [16]byte
+	Tenant    record.TenantID
 	Queue     string
 	Partition string // empty: any
 	// Key is the fingerprint of the encryption key on the node that received the pop, or 0 if that
@@ -80,7 +80,7 @@ func endBody(r *wire.Reader, kind Kind) error {
 
 // Ack reports the status of messages. Each element of Cursors succeeds or fails independently.
 type Ack struct {
-	Tenant  [16]byte
+	Tenant  record.TenantID
 	Cursors []CursorAcks
 }
 
@@ -177,7 +177,7 @@ func anyAck(cursors []CursorAcks, match func(consume.Ack) bool) bool {
 
 // Lease extends or releases a consumer lease.
 type Lease struct {
-	Tenant   [16]byte
+	Tenant   record.TenantID
 	ID       consume.LeaseID
 	Duration record.Micros // from now; 0 releases the lease
 }
@@ -196,7 +196,7 @@ func DecodeLease(body []byte) (Lease, error) {
 
 // Group deletes a consumer group of one queue, or moves the group's position (a seek).
 type Group struct {
-	Tenant       [16]byte
+	Tenant       record.TenantID
 	Queue, Group string
 	Delete       bool
 	// A seek moves the group to the timestamp To, which may be consume.FromNow. An empty Partition

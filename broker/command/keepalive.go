@@ -13,7 +13,7 @@ const MaxKeepAliveQueues = 1024
 
 // KeepAlive says that a consumer polls a group, so that the group does not expire as idle.
 type KeepAlive struct {
-	Tenant [16]byte
+	Tenant record.TenantID
 	Group  string
 	Wait   record.Micros // how long the consumer waits for messages; at most consume.MaxWait
 	Queues []record.QueueID

@@ -24,7 +24,7 @@ const (
 
 // KV is the body of a KV command: a batch of operations of one tenant.
 type KV struct {
-	Tenant [16]byte
+	Tenant record.TenantID
 	Ops    []kv.Op
 	// Scan, unless it is 0, identifies the node that waits for the result. Only that node runs the
 	// getMany and getPrefix operations (see state.LocalScan).

@@ -1,10 +1,12 @@
 package command
 
+import "queen/stages/record"
+
 // Load says which tenant a command belongs to, and how much work the command may cause. The
 // proposer uses the Load to let tenants take turns. A Load is not part of the log, and no result
 // depends on it.
 type Load struct {
-	Tenant [16]byte // zero for the broker's own commands
+	Tenant record.TenantID // zero for the broker's own commands
 	// Cost estimates the work of storing and applying the command. A cost of 1 is the work of
 	// pushing one small record, about a microsecond.
 	Cost int
@@ -16,7 +18,7 @@ type Load struct {
 
 // TenantOf returns the tenant of a command. ok is false for the broker's own commands, such as
 // retention, and for a body that is too short.
-func TenantOf(kind Kind, body []byte) (tenant [16]byte, ok bool) {
+func TenantOf(kind Kind, body []byte) (tenant record.TenantID, ok bool) {
 	switch kind {
 	case KindPush, KindKV, KindConfigure, KindDelete, KindPop, KindAck, KindLease, KindGroup, KindTransaction,
 		KindKeepAlive, KindRebind, KindRewind:

@@ -26,7 +26,7 @@ const weighedFlags = record.FlagCompressed | record.FlagNumbered
 // Push is the body of a push command. A push is applied completely or not at all, and all its
 // records get the same timestamp.
 type Push struct {
-	Tenant  [16]byte
+	Tenant  record.TenantID
 	Queues  []PushQueue // no queue twice
 	Appends []PushAppend
 	// Key is the fingerprint of the key that encrypted the payloads. Key is 0 unless an append has

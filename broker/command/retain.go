@@ -62,7 +62,7 @@ func DecodeRetain(body []byte) (Retain, error) {
 
 // Delete removes a queue.
 type Delete struct {
-	Tenant [16]byte
+	Tenant record.TenantID
 	Queue  string
 	// MaxAppends limits how many appends the delete examines to list the records that sinks will
 	// lose. Later retain commands examine the rest. Append encodes 0 as DefaultMaxAppends.

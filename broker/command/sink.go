@@ -2,6 +2,7 @@ package command
 
 import (
 	"queen/broker/wire"
+	"queen/stages/record"
 )
 
 // SinkBinding is the name of a sink and the lake that belongs to that name.
@@ -10,7 +11,7 @@ type SinkBinding struct{ Name, Endpoint, Lake string }
 // Rebind gives a registered sink another name, endpoint or lake. The command does nothing unless the
 // sink is still bound as From says.
 type Rebind struct {
-	Tenant   [16]byte
+	Tenant   record.TenantID
 	From, To SinkBinding
 	// Move allows another endpoint or lake even if the sink has committed a window.
 	Move bool
@@ -38,7 +39,7 @@ func DecodeRebind(body []byte) (Rebind, error) {
 
 // Rewind pauses a sink's queue, and moves its commit pointer back to the oldest record in the log.
 type Rewind struct {
-	Tenant      [16]byte
+	Tenant      record.TenantID
 	Sink, Queue string
 	// Moving means that the sink is about to move to another lake, so that late requests to the
 	// current lake do no harm.

@@ -11,7 +11,7 @@ import (
 // Transaction is the body of a transaction command. All its parts are applied with one timestamp,
 // or none is applied. Each part may be empty.
 type Transaction struct {
-	Tenant [16]byte
+	Tenant record.TenantID
 	Push   []byte // the body of a push of the same tenant
 	KV     []byte // the body of a KV command of the same tenant
 	// Scheduled holds the records of Timers, encoded as the body of a push of the same tenant. Each

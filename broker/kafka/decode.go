@@ -7,8 +7,6 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/kafka/envelope"
 	"queen/broker/kafka/schemaregistry"
@@ -62,7 +60,7 @@ type rewriter struct {
 func (c *conn) decodes(p *produceRequest, b *batch) bool {
 	registry := c.server.opts.Schemas
 	return registry != nil && !b.failed() && registry.Selects(b.topic) &&
-		p.call.Tenant() == uuid.MustParse(record.DefaultTenant)
+		p.call.Tenant() == record.DefaultTenantID
 }
 
 // awaitSchemas waits for the schemas of some requests. It runs before any value is decoded, because

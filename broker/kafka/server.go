@@ -108,9 +108,9 @@ type Server struct {
 	serving  sync.WaitGroup
 
 	mu           sync.Mutex
-	lastLogged   map[string]time.Time      // by reason
-	coordinators map[[16]byte]*coordinator // by tenant
-	term         uint64                    // the last raft term in which this node has led
+	lastLogged   map[string]time.Time             // by reason
+	coordinators map[record.TenantID]*coordinator // by tenant
+	term         uint64                           // the last raft term in which this node has led
 	termStart    time.Time
 }
 
@@ -121,7 +121,7 @@ func NewServer(opts Options) *Server {
 		s.requests[t.key.Int16()] = t
 	}
 	s.layouts = layouts()
-	s.coordinators = map[[16]byte]*coordinator{}
+	s.coordinators = map[record.TenantID]*coordinator{}
 	s.closed, s.close = context.WithCancel(context.Background())
 	s.stopping, s.stop = context.WithCancel(s.closed)
 	return s

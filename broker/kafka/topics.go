@@ -11,6 +11,7 @@ import (
 	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
 const (
@@ -84,7 +85,7 @@ func (c *conn) lookUpTopics(call *service.Call, level service.Access, names []st
 	return topics, err
 }
 
-func readTopic(rd *state.Reader, tenant [16]byte, name string) topic {
+func readTopic(rd *state.Reader, tenant record.TenantID, name string) topic {
 	if !isTopicName(name) {
 		return topic{failure: failure{
 			code: kerr.InvalidTopicException,

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
+	"queen/stages/record"
 )
 
 // Amounts of work, in the unit of command.Load.Cost: one small record of a push. The largest push
@@ -26,12 +27,12 @@ const (
 //
 // A fairQueue is not safe for concurrent use. The zero value is an empty queue.
 type fairQueue struct {
-	turns    []*lane          // the lanes, in the order of their next turn; none is empty
-	inflight map[[16]byte]int // cost of the commands in flight, by tenant
+	turns    []*lane                 // the lanes, in the order of their next turn; none is empty
+	inflight map[record.TenantID]int // cost of the commands in flight, by tenant
 }
 
 type laneKey struct {
-	tenant [16]byte
+	tenant record.TenantID
 	kind   command.Kind
 }
 
@@ -50,7 +51,7 @@ func (q *fairQueue) laneOf(c *proposal) int {
 
 func (q *fairQueue) add(c *proposal) {
 	if q.inflight == nil {
-		q.inflight = map[[16]byte]int{}
+		q.inflight = map[record.TenantID]int{}
 	}
 	i := q.laneOf(c)
 	if i < 0 {
@@ -71,7 +72,7 @@ func (q *fairQueue) nextTurn() int {
 // The commands of an entry share one limit on dead letters. One tenant could use up that limit, and
 // the acks of other tenants would fail. So only one tenant may store dead letters in an entry.
 func (q *fairQueue) take(maxBytes int) (group []*proposal, size int) {
-	var letterTenant *[16]byte
+	var letterTenant *record.TenantID
 	for i := q.nextTurn(); i >= 0; i = q.nextTurn() {
 		l := q.turns[i]
 		c := l.commands[0]

@@ -67,10 +67,10 @@ type submission struct {
 func TestTenantsDoNotShareTheDeadLettersOfAnEntry(t *testing.T) {
 	var q fairQueue
 	for _, load := range []command.Load{
-		{Tenant: [16]byte{1}, DeadLetters: true},
-		{Tenant: [16]byte{1}, DeadLetters: true},
-		{Tenant: [16]byte{2}},
-		{Tenant: [16]byte{2}, DeadLetters: true},
+		{Tenant: record.TenantID{1}, DeadLetters: true},
+		{Tenant: record.TenantID{1}, DeadLetters: true},
+		{Tenant: record.TenantID{2}},
+		{Tenant: record.TenantID{2}, DeadLetters: true},
 	} {
 		q.add(&proposal{kind: command.KindAck, load: load})
 	}
@@ -96,7 +96,7 @@ func applyOrder(t *testing.T, submissions ...submission) []string {
 
 		for _, s := range submissions {
 			for range s.n {
-				load := command.Load{Tenant: [16]byte{s.tenant}, Cost: s.cost}
+				load := command.Load{Tenant: record.TenantID{s.tenant}, Cost: s.cost}
 				wg.Go(func() {
 					if _, err := p.propose(ctx, &proposal{kind: s.kind, body: []byte(s.name), load: load}); err != nil {
 						t.Errorf("%s: %v", s.name, err)

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker/service/quota"
@@ -154,8 +153,8 @@ type Conn interface {
 
 // ResolveTenant validates c.Tenant, converts it to lower case and returns it as 16 bytes. It fails
 // with bad_request or reserved_tenant. Begin makes the same check.
-func (c *Client) ResolveTenant() ([16]byte, error) {
-	id, err := uuid.Parse(c.Tenant)
+func (c *Client) ResolveTenant() (record.TenantID, error) {
+	id, err := record.ParseTenantID(c.Tenant)
 	if err != nil || len(c.Tenant) != 36 { // uuid.Parse also accepts braces, a URN prefix and no hyphens
 		return id, NewError(CodeBadRequest, "invalid x-queen-tenant header (must be a UUID)")
 	}

@@ -69,14 +69,14 @@ type memoryBudget struct {
 	mu       sync.Mutex
 	used     int64
 	shares   map[*holder]*share
-	byTenant map[[16]byte]int64
+	byTenant map[record.TenantID]int64
 	waiters  []*waiter // oldest first, by holder.firstWait
 	polling  bool      // a call of poll is scheduled
 }
 
 // holder is a request as the budgets see it.
 type holder struct {
-	tenantID [16]byte
+	tenantID record.TenantID
 	operator bool // as in Client
 	conn     Conn // as in Client
 	// firstWait numbers the requests in the order in which they first waited for a memoryBudget.
@@ -102,7 +102,7 @@ func newMemoryBudget(capacity int64, waits *atomic.Uint64) *memoryBudget {
 		capacity: capacity,
 		waits:    waits,
 		shares:   map[*holder]*share{},
-		byTenant: map[[16]byte]int64{},
+		byTenant: map[record.TenantID]int64{},
 	}
 }
 
@@ -393,7 +393,7 @@ type GroupMemory struct {
 func (c *Call) NewGroupMemory(queues *QueueSet) GroupMemory {
 	owner := &holder{tenantID: c.tenantID}
 	if queues != nil {
-		owner.tenantID = uuid.NewSHA1(c.tenantID, []byte(queues.Claim()))
+		owner.tenantID = record.TenantID(uuid.NewSHA1(uuid.UUID(c.tenantID), []byte(queues.Claim())))
 	}
 	return GroupMemory{budget: c.service.kafkaGroups, owner: owner}
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"queen/stages/record"
 )
 
 // stalledConn is a connection whose client has done nothing since a time.
@@ -17,7 +19,7 @@ func (stalledConn) Close() error         { return nil }
 func TestTenantDoesNotEvictOneThatHoldsLess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		budget := newMemoryBudget(100, new(atomic.Uint64))
-		request := func(tenant byte, conn Conn) *holder { return &holder{tenantID: [16]byte{tenant}, conn: conn} }
+		request := func(tenant byte, conn Conn) *holder { return &holder{tenantID: record.TenantID{tenant}, conn: conn} }
 		budget.grow(request(1, stalledConn{since: time.Now()}), 20)
 		budget.grow(request(2, nil), 40)
 		time.Sleep(2 * maxLag)
@@ -73,7 +75,7 @@ func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
 	var held []*holder
 	acquireAll := func(tenant byte) (n int) {
 		for ; ; n++ {
-			request := &holder{tenantID: [16]byte{tenant}}
+			request := &holder{tenantID: record.TenantID{tenant}}
 			held = append(held, request)
 			if !budget.tryGrow(request, 5) {
 				return n

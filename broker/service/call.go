@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/internal/base/logline"
+	"queen/stages/record"
 )
 
 // Request describes a request before its body is read.
@@ -95,7 +96,7 @@ func (c *Call) ReleaseMemory() {
 func (c *Call) Context() context.Context { return c.ctx }
 
 // Tenant returns the caller's tenant.
-func (c *Call) Tenant() [16]byte { return c.tenantID }
+func (c *Call) Tenant() record.TenantID { return c.tenantID }
 
 // Log returns a logger that names the caller.
 func (c *Call) Log() *zerolog.Logger { return c.client.Logger(c.service.opts.Log) }

@@ -7,8 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/service/quota"
 	"queen/stages/record"
@@ -87,7 +85,7 @@ func testAbandonedProposal(t *testing.T, abandon func(*Call)) {
 		t.Fatal(err) // a push that creates a partition would not be cancelled
 	}
 	s.opts.Broker = stalled
-	stored, err := stalled.State().Storage(t.Context(), uuid.MustParse(record.DefaultTenant), 0)
+	stored, err := stalled.State().Storage(t.Context(), record.DefaultTenantID, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

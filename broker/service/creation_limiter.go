@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
 // maxPushQueues limits how many queues one push may go to, and how many queues all requests in
@@ -28,8 +29,8 @@ type creationLimiter struct {
 	limit  state.Counts
 
 	mu       sync.Mutex
-	pending  map[[16]byte]creation // what the commands in flight may create, by tenant
-	released chan struct{}         // closed and replaced when pending decreases
+	pending  map[record.TenantID]creation // what the commands in flight may create, by tenant
+	released chan struct{}                // closed and replaced when pending decreases
 }
 
 // creation counts what one request creates, or what several requests create together.
@@ -89,7 +90,7 @@ func newCreationLimiter(opts Options) *creationLimiter {
 			Queues:     cmp.Or(opts.MaxQueues, math.MaxInt),
 			Partitions: cmp.Or(opts.MaxPartitions, math.MaxInt),
 		},
-		pending:  make(map[[16]byte]creation),
+		pending:  make(map[record.TenantID]creation),
 		released: make(chan struct{}),
 	}
 }
@@ -164,7 +165,7 @@ func (l *creationLimiter) count(
 		}
 
 		var allKept int
-		var kept map[[16]byte]int
+		var kept map[record.TenantID]int
 		// Counting the deleted queues is slow, and matters only if the request creates a queue.
 		if need.Queues > 0 {
 			allKept, kept = rd.KeptNames()

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
@@ -43,7 +41,7 @@ func (e *pushEncryptor) addQueue(i, queues int, meta *state.QueueConfig) {
 //
 // The first encrypted payload binds the queue for good, so until then a majority of the voters has to
 // have this node's key. If neither has a key, the node stores plaintext and logs a warning.
-func (s *Service) prepareEncryption(ctx context.Context, e *pushEncryptor, p *Push, tenant [16]byte) error {
+func (s *Service) prepareEncryption(ctx context.Context, e *pushEncryptor, p *Push, tenant record.TenantID) error {
 	for _, meta := range e.queues {
 		if meta.Key == 0 || meta.Key == s.opts.Key.Fingerprint() {
 			continue
@@ -67,7 +65,7 @@ func (s *Service) prepareEncryption(ctx context.Context, e *pushEncryptor, p *Pu
 		}
 	}
 	if s.opts.Key == nil {
-		s.warnPlaintext(uuid.UUID(tenant).String(), e.queues[0].Name)
+		s.warnPlaintext(tenant.String(), e.queues[0].Name)
 		e.encrypted = nil
 		return nil
 	}

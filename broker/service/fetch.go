@@ -178,7 +178,7 @@ const watchKeyMemory = 320
 
 // watchKeys returns what a fetch waits for: appends to its partitions, and deletes of their queues.
 // Duplicate keys are removed, because each duplicate would add work to a push.
-func (f *Fetch) watchKeys(tenant [16]byte) []watch.Key {
+func (f *Fetch) watchKeys(tenant record.TenantID) []watch.Key {
 	keys := make(map[watch.Key]bool)
 	for _, e := range f.Partitions {
 		keys[watch.Key{Tenant: tenant, Queue: e.Queue, Partition: e.Partition}] = true
@@ -268,7 +268,7 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 
 // seek fills in the bounds of the partition. If there is a record at the entry's offset, seek also
 // sets the view to read from.
-func (cur *fetchCursor) seek(rd *state.Reader, tenant [16]byte, e *FetchPartition) {
+func (cur *fetchCursor) seek(rd *state.Reader, tenant record.TenantID, e *FetchPartition) {
 	cur.loadBounds(rd, tenant, e.Queue, e.Partition)
 	if cur.err != nil {
 		return
@@ -291,7 +291,7 @@ func (cur *fetchCursor) seek(rd *state.Reader, tenant [16]byte, e *FetchPartitio
 // loadBounds fills in the bounds of a partition. If the partition was never written, both bounds
 // are 0 and ok is false.
 func (cur *fetchCursor) loadBounds(
-	rd *state.Reader, tenant [16]byte, queue, partition string,
+	rd *state.Reader, tenant record.TenantID, queue, partition string,
 ) (p state.Partition, ok bool) {
 	q, ok := rd.Queue(tenant, queue)
 	if !ok {
@@ -522,7 +522,7 @@ func (c *Call) FindOffsets(searches []OffsetSearch) error {
 
 // lookUp finds the record of a search in the log, and the bounds of its partition. It returns the
 // partition's history, if that is to be searched too.
-func (e *OffsetSearch) lookUp(st *state.State, tenant [16]byte) (history *sinkapi.HistoryPartition, _ error) {
+func (e *OffsetSearch) lookUp(st *state.State, tenant record.TenantID) (history *sinkapi.HistoryPartition, _ error) {
 	var cur fetchCursor
 	var view segment.View // an empty view has no records
 	err := st.Read(func(rd *state.Reader) (err error) {

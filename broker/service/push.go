@@ -79,7 +79,7 @@ func (s *Service) countPushed(p *Push, result *state.PushResult) {
 }
 
 // countMissing returns how many queues and partitions the push would create.
-func (p *Push) countMissing(rd *state.Reader, tenant [16]byte) (missing state.Counts) {
+func (p *Push) countMissing(rd *state.Reader, tenant record.TenantID) (missing state.Counts) {
 	ids := make([]record.QueueID, len(p.Queues)) // 0: no such queue
 	groups := make([]int, len(p.Queues))
 	var unknown []string

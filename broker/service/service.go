@@ -14,6 +14,7 @@ import (
 	"queen/broker/segment/encryption"
 	"queen/broker/service/quota"
 	"queen/broker/state"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -32,7 +33,9 @@ type Broker interface {
 	CheckKey(ctx context.Context) error
 	// PrepareDelete waits until the sinks have mirrored some queues, for at most wait. gone has those
 	// that another request has deleted meanwhile.
-	PrepareDelete(ctx context.Context, tenant [16]byte, queues []string, wait time.Duration) (gone []string, err error)
+	PrepareDelete(
+		ctx context.Context, tenant record.TenantID, queues []string, wait time.Duration,
+	) (gone []string, err error)
 	// State returns this node's applied state.
 	State() *state.State
 	// Log returns a reader for the stored records of one tenant.
@@ -55,7 +58,7 @@ type Options struct {
 	Quotas *quota.Limiter
 	// QuotasOf returns the quotas of a tenant on the main port (Client.MainPort). If QuotasOf is
 	// nil, such tenants have no quotas.
-	QuotasOf func(tenant [16]byte) (quota.Limits, error)
+	QuotasOf func(tenant record.TenantID) (quota.Limits, error)
 	// MaxLongPolls is how many fetches and pops on the main port may wait for records at once; 0
 	// means no limit.
 	MaxLongPolls int

@@ -24,7 +24,7 @@ type step struct {
 // Activity names a command.
 type Activity struct {
 	Kind   command.Kind
-	Tenant [16]byte // zero for the broker's own commands
+	Tenant record.TenantID // zero for the broker's own commands
 }
 
 // Applying returns the command that Apply is working on, or worked on last. Applying takes no lock,

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/segment"
 	"queen/broker/state/kv"
 	"queen/broker/state/retention"
@@ -51,7 +49,7 @@ type Backlog struct {
 //
 // The state is locked for one queue at a time, for a few lookups. Commands are applied in between,
 // so each Backlog is from some moment during the call.
-func (s *State) Backlogs(tenant [16]byte, sink sinkstate.Registration) (backlogs []Backlog, _ error) {
+func (s *State) Backlogs(tenant record.TenantID, sink sinkstate.Registration) (backlogs []Backlog, _ error) {
 	names, err := s.backlogNames(tenant, sink)
 	if err != nil {
 		return nil, err
@@ -72,7 +70,9 @@ func (s *State) Backlogs(tenant [16]byte, sink sinkstate.Registration) (backlogs
 
 // Unmirrored describes the records that a sink has not mirrored, in the queues that it would no
 // longer cover if its registration changed from before to after. The result is nil if there are none.
-func (s *State) Unmirrored(tenant [16]byte, before, after sinkstate.Registration) (*sinkstate.Unmirrored, error) {
+func (s *State) Unmirrored(
+	tenant record.TenantID, before, after sinkstate.Registration,
+) (*sinkstate.Unmirrored, error) {
 	backlogs, err := s.Backlogs(tenant, before)
 	backlogs = slices.DeleteFunc(backlogs, func(b Backlog) bool {
 		_, covered := after.Coverage(b.Queue, b.Options)
@@ -86,7 +86,7 @@ func (s *State) Unmirrored(tenant [16]byte, before, after sinkstate.Registration
 }
 
 // backlogNames returns the queue names for which a sink may have a backlog, sorted.
-func (s *State) backlogNames(tenant [16]byte, sink sinkstate.Registration) ([]string, error) {
+func (s *State) backlogNames(tenant record.TenantID, sink sinkstate.Registration) ([]string, error) {
 	names := map[string]bool{}
 	err := s.Read(func(r *Reader) error {
 		if t := s.tenants[tenant]; t != nil {
@@ -123,7 +123,7 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkstate.Registration) ([]st
 
 // addGlueBacklogs adds to names the queues whose tables have windows that Glue lacks. The table of a deleted
 // queue is closed without waiting for Glue.
-func (s *State) addGlueBacklogs(tenant [16]byte, sink sinkstate.Registration, names map[string]bool) error {
+func (s *State) addGlueBacklogs(tenant record.TenantID, sink sinkstate.Registration, names map[string]bool) error {
 	known := make(map[string]bool, len(names))
 	for name := range names {
 		known[sinkstate.TableKey(sink.Name, name)] = true
@@ -145,7 +145,9 @@ func (s *State) addGlueBacklogs(tenant [16]byte, sink sinkstate.Registration, na
 
 // backlog returns the backlog of one queue name. covered is false if the sink neither covers the name
 // nor has paused it, or could never mirror a queue with such a long name.
-func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name string) (b Backlog, covered bool, _ error) {
+func (s *State) backlog(
+	tenant record.TenantID, sink sinkstate.Registration, name string,
+) (b Backlog, covered bool, _ error) {
 	type unreadSpan struct {
 		retention.Span
 		log segment.View
@@ -244,7 +246,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name strin
 func (r sinkReader) readTable(sink sinkstate.Registration, queue string) (sinkstate.Table, error) {
 	value, err := r.get(sinkstate.TableKey(sink.Name, queue))
 	table, invalid := sinkstate.ParseTable(value)
-	if invalid != nil || table.Location != sinkstate.TableRoot(sink.Lake, uuid.UUID(r.tenant).String(), queue) {
+	if invalid != nil || table.Location != sinkstate.TableRoot(sink.Lake, r.tenant.String(), queue) {
 		return sinkstate.Table{}, err
 	}
 	return table, err

@@ -16,7 +16,7 @@ func secondsCmd(queue string, option uint64, seconds int64) command.Command {
 	return configureCmd(command.Configure{Queue: queue, Mode: command.Merge, Options: options})
 }
 
-func keepAliveCmd(tenant [16]byte, group string, queues ...record.QueueID) command.Command {
+func keepAliveCmd(tenant record.TenantID, group string, queues ...record.QueueID) command.Command {
 	body := command.KeepAlive{Tenant: tenant, Group: group, Queues: queues}.Append(nil)
 	return command.Command{Kind: command.KindKeepAlive, Body: body}
 }
@@ -116,7 +116,7 @@ func TestExpireSparesWhatHasChangedSinceTheSearch(t *testing.T) {
 	n.apply(0, popCmd("q", consume.Pop{Group: "stray", Start: consume.FromNow, Batch: 1}))
 	n.tickSeconds(72)
 	expire, _ := n.prepareCleanup(&state.CleanupCursor{})
-	n.apply(0, keepAliveCmd(tenantOne, "g", 1, 99), keepAliveCmd([16]byte{2}, "stray", 1),
+	n.apply(0, keepAliveCmd(tenantOne, "g", 1, 99), keepAliveCmd(record.TenantID{2}, "stray", 1),
 		secondsCmd("q", command.OptDeadLetterRetentionSeconds, 3600))
 	result := n.apply(0, expire)[0].(state.ExpireResult)
 	if len(result.DeadLetters) != 0 || len(result.Groups) != 1 || result.Groups[0].Group != "stray" {

@@ -102,7 +102,9 @@ func (s *State) givenUpSpans(name queueName, window retention.Span) (spans []sin
 
 // CompletenessNames returns the sorted names of a tenant's queues, and of the deleted queues for which a
 // sink has work left or has lost records.
-func (s *State) CompletenessNames(ctx context.Context, tenant [16]byte, sink sinkstate.Registration) ([]string, error) {
+func (s *State) CompletenessNames(
+	ctx context.Context, tenant record.TenantID, sink sinkstate.Registration,
+) ([]string, error) {
 	names, err := s.backlogNames(tenant, sink)
 	if err != nil {
 		return nil, err
@@ -122,7 +124,7 @@ func (s *State) CompletenessNames(ctx context.Context, tenant [16]byte, sink sin
 // if the sink neither selects the name nor has paused it, or if it has never seen such a queue. On a
 // node that is behind, the result is older but still true.
 func (s *State) Completeness(
-	tenant [16]byte, sink sinkstate.Registration, name string,
+	tenant record.TenantID, sink sinkstate.Registration, name string,
 ) (c sinkstate.Completeness, found bool, _ error) {
 	// The order of the three steps matters. The backlog has every record up to a time that was read
 	// before it. Retention turns a backlog into a loss, so the losses are read last.

@@ -251,7 +251,7 @@ func (a ackEffect) apply(tx *transaction) (any, error) {
 
 // settle evaluates acks without changing anything.
 func (tx *transaction) settle(
-	tenant [16]byte, cursors []command.CursorAcks,
+	tenant record.TenantID, cursors []command.CursorAcks,
 ) (settlements []*consume.Settlement, results AckResults, err error) {
 	results = make(AckResults, len(cursors))
 	for i, c := range cursors {
@@ -284,7 +284,7 @@ func (tx *transaction) commitSettlements(settlements []*consume.Settlement) erro
 
 // findOwner returns the queue that a partition belongs to, or nil if the tenant has no such
 // partition.
-func (s *State) findOwner(tenant [16]byte, id record.PartitionID) *queue {
+func (s *State) findOwner(tenant record.TenantID, id record.PartitionID) *queue {
 	q := s.owners.find(id)
 	if q != nil && !q.hidden && q.config.Tenant == tenant {
 		return q

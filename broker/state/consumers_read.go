@@ -34,7 +34,7 @@ type Location struct {
 }
 
 // Locate finds a partition of a tenant by ID.
-func (r *Reader) Locate(tenant [16]byte, id record.PartitionID) (Location, bool) {
+func (r *Reader) Locate(tenant record.TenantID, id record.PartitionID) (Location, bool) {
 	q := r.s.findOwner(tenant, id)
 	if q == nil {
 		return Location{}, false
@@ -77,7 +77,7 @@ const progressPageSize = 256
 // creation order. The partitions are read in pages. Each page waits for the tenant's turn (InTurn),
 // and fn is called after the page was read. A group that does not exist has completed nothing.
 func (s *State) ScanProgress(
-	ctx context.Context, tenant [16]byte, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
+	ctx context.Context, tenant record.TenantID, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
 ) error {
 	var page progressPage
 	for {

@@ -184,7 +184,7 @@ func TestExpiredDocumentsAreRemovedInSteps(t *testing.T) {
 
 func TestBacklogOfExpiredDocumentsDoesNotDelayOtherTenants(t *testing.T) {
 	n := newBufferingNode(t)
-	write := func(tenant [16]byte, pages int, ttl record.Micros) {
+	write := func(tenant record.TenantID, pages int, ttl record.Micros) {
 		batch := command.KV{Tenant: tenant}
 		for _, key := range numberedKeys("k", pages*kv.MaxSweep) {
 			batch.Ops = append(batch.Ops, put(key, "1", ttl))
@@ -192,8 +192,8 @@ func TestBacklogOfExpiredDocumentsDoesNotDelayOtherTenants(t *testing.T) {
 		n.apply(10, command.Command{Kind: command.KindKV, Body: batch.Append(nil)})
 	}
 
-	write([16]byte{0: 7}, 10, 100)
-	write([16]byte{0: 8}, 10, 200)
+	write(record.TenantID{0: 7}, 10, 100)
+	write(record.TenantID{0: 8}, 10, 200)
 	write(tenantOne, 2, 300)
 	n.apply(1000, tickCmd())
 

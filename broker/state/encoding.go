@@ -95,7 +95,7 @@ func decodeMeta(value []byte) (m meta, err error) {
 // QueueConfig is replaced as a whole, never modified.
 type QueueConfig struct {
 	ID              record.QueueID
-	Tenant          [16]byte
+	Tenant          record.TenantID
 	Name            string
 	Namespace, Task string
 	Created         record.Micros
@@ -230,7 +230,7 @@ func queueKey(table byte, q record.QueueID) []byte {
 	return binary.BigEndian.AppendUint64([]byte{table}, uint64(q))
 }
 
-func queueNameKey(tenant [16]byte, name string) []byte {
+func queueNameKey(tenant record.TenantID, name string) []byte {
 	return append(append([]byte{tableQueueByName}, tenant[:]...), name...)
 }
 

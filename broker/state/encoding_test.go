@@ -10,6 +10,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state/retention"
+	"queen/stages/record"
 )
 
 // TestEncodingMatchesSpec compares encoded entries with bytes that were written by hand.
@@ -18,7 +19,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 	m.clusterVersion = 8
 	m.recoveryID = [16]byte{9}
 	q := &QueueConfig{
-		ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Version: 3,
+		ID: 9, Tenant: record.TenantID{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Version: 3,
 		Options: PushDefaults(),
 	}
 	p := Partition{ID: 8, Name: "p", Created: 1, Next: 2, Start: 0, Last: 3}
@@ -44,7 +45,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 		"dropped": {appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
 			"0102" + "00000001" + "00000002" + "00000005" + "00000009"},
 		"lost": {exampleLost().append(), "01" + "0170" + u64(3) + u64(9)},
-		"lost key": {exampleLost().key(lostPrefix(sinkID{tenant: [16]byte{1}, name: "lake"}, "a/b")),
+		"lost key": {exampleLost().key(lostPrefix(sinkID{tenant: record.TenantID{1}, name: "lake"}, "a/b")),
 			"4c01" + strings.Repeat("00", 15) + "046c616b65" + "000561253246" + "62" + u64(4) + u64(5)},
 		"ids up to": {dedupMarker{sealed, 3, 4}.append(), "01" + "00000001" + u64(2) + "01" + u64(3) + u64(4)},
 		"id":        {appendID(5), "01" + u64(5)},

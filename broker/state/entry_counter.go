@@ -49,7 +49,7 @@ type queueCounters struct{ letters, letterRecords, timers entryCounter }
 func (s *State) counterOf(key []byte) *entryCounter {
 	switch key[0] {
 	case kv.Table, tableLost:
-		t := s.storage.tenants[[16]byte(key[1:])]
+		t := s.storage.tenants[record.TenantID(key[1:])]
 		switch {
 		case t == nil:
 			return nil

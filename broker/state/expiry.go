@@ -34,7 +34,7 @@ type ExpiryCursor struct {
 }
 
 type expiryBacklog struct {
-	tenant [16]byte
+	tenant record.TenantID
 	cursor []byte
 }
 
@@ -68,7 +68,7 @@ func (c *ExpiryCursor) next(store kv.Reader, ttlNow record.Micros) (found []kv.D
 	}
 
 	backlog := &c.backlogs[turn]
-	page, err := kv.FindExpired(store, backlog.cursor, ttlNow, func(t [16]byte) bool { return t == backlog.tenant })
+	page, err := kv.FindExpired(store, backlog.cursor, ttlNow, func(t record.TenantID) bool { return t == backlog.tenant })
 	if err != nil {
 		return nil, false, err
 	}
@@ -85,7 +85,7 @@ func (c *ExpiryCursor) next(store kv.Reader, ttlNow record.Micros) (found []kv.D
 }
 
 func (c *ExpiryCursor) searchShared(store kv.Reader, ttlNow record.Micros) ([]kv.DocumentID, bool, error) {
-	page, err := kv.FindExpired(store, c.shared, ttlNow, func(t [16]byte) bool {
+	page, err := kv.FindExpired(store, c.shared, ttlNow, func(t record.TenantID) bool {
 		return !slices.ContainsFunc(c.backlogs, func(b expiryBacklog) bool { return b.tenant == t })
 	})
 	if err != nil {
@@ -100,7 +100,7 @@ func (c *ExpiryCursor) searchShared(store kv.Reader, ttlNow record.Micros) ([]kv
 
 // ExpireAmong returns a command that removes each named document if it has expired. The caller
 // passes at most kv.MaxSweep names.
-func (r *Reader) ExpireAmong(tenant [16]byte, names []kv.Name) (expire command.Expire, err error) {
+func (r *Reader) ExpireAmong(tenant record.TenantID, names []kv.Name) (expire command.Expire, err error) {
 	for _, name := range names {
 		_, live, err := r.Document(tenant, name.NS, name.Key)
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 )
 
 // FuzzEntries checks that decoding a value and encoding the result gives the same bytes. Only the
@@ -14,7 +15,7 @@ import (
 // the input's size.
 func FuzzEntries(f *testing.F) {
 	q := &QueueConfig{
-		ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Version: 3,
+		ID: 9, Tenant: record.TenantID{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Version: 3,
 		Options: append(PushDefaults(),
 			command.Option{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
 			command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "lake"}),

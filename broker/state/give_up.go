@@ -121,7 +121,7 @@ func (tx *transaction) giveUpForSink(q *queue, s retention.Sink, appends retenti
 
 // AwaitsLateRequests reports whether a give-up has changed the sink's open window so recently that
 // requests with the window's earlier bytes may still reach the bucket.
-func (r *Reader) AwaitsLateRequests(tenant [16]byte, sink, queue string) (bool, error) {
+func (r *Reader) AwaitsLateRequests(tenant record.TenantID, sink, queue string) (bool, error) {
 	return r.sinkReader(tenant).awaitsLateRequests(sink, queue)
 }
 
@@ -132,7 +132,7 @@ func (r sinkReader) awaitsLateRequests(sink, queue string) (bool, error) {
 
 // QueuesNamed returns the deleted queues with this name that are still kept, oldest first, and then
 // the current queue with this name.
-func (r *Reader) QueuesNamed(tenant [16]byte, name string) (ids []record.QueueID) {
+func (r *Reader) QueuesNamed(tenant record.TenantID, name string) (ids []record.QueueID) {
 	for _, q := range r.s.hiddenQueues(queueName{tenant: tenant, name: name}) {
 		ids = append(ids, q.config.ID)
 	}

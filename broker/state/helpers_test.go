@@ -6,8 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
@@ -20,7 +18,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-var tenantOne = [16]byte{0: 1}
+var tenantOne = record.TenantID{0: 1}
 
 // node is a state with its segments on a simulated disk.
 type node struct {
@@ -128,7 +126,7 @@ func registerCmd(sinks ...string) command.Command {
 	if err != nil {
 		panic(err)
 	}
-	op := kv.Op{Kind: kv.Put, NS: "sinks", Key: uuid.UUID(tenantOne).String(), Value: value, Forever: true}
+	op := kv.Op{Kind: kv.Put, NS: "sinks", Key: tenantOne.String(), Value: value, Forever: true}
 	return command.Command{
 		Kind: command.KindKV, Body: command.KV{Tenant: state.RegistrationTenant, Ops: []kv.Op{op}}.Append(nil),
 	}
@@ -280,7 +278,7 @@ func (n *node) dump() string {
 
 // readLostRanges returns all lost ranges of a sink and a queue that begin before a timestamp.
 func readLostRanges(
-	r *state.Reader, tenant [16]byte, sink, queue string, before record.Micros,
+	r *state.Reader, tenant record.TenantID, sink, queue string, before record.Micros,
 ) ([]record.Range, error) {
 	var list state.LostListing
 	for {

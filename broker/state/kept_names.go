@@ -1,6 +1,9 @@
 package state
 
-import "queen/internal/sinkstate"
+import (
+	"queen/internal/sinkstate"
+	"queen/stages/record"
+)
 
 // A deleted queue takes memory, here and in a sink, until the sink has committed its open window
 // and listed the lost records. If the sink's bucket stays down, that never happens. To bound this
@@ -11,7 +14,7 @@ import "queen/internal/sinkstate"
 // losses and open window stay in case the sink comes back, but later deletes add nothing to them.
 
 type queueName struct {
-	tenant [16]byte
+	tenant record.TenantID
 	name   string
 }
 
@@ -19,8 +22,8 @@ func (q *queue) name() queueName { return queueName{tenant: q.config.Tenant, nam
 
 // KeptNames returns the number of kept names of all tenants, and of each tenant. It visits every
 // kept name, so a request calls it only if it creates a queue.
-func (r *Reader) KeptNames() (all int, byTenant map[[16]byte]int) {
-	byTenant = map[[16]byte]int{}
+func (r *Reader) KeptNames() (all int, byTenant map[record.TenantID]int) {
+	byTenant = map[record.TenantID]int{}
 	keeps := r.nameKeeper()
 	kept := map[queueName]bool{}
 	add := func(sink sinkID, queue string) {
@@ -50,7 +53,7 @@ func (r *Reader) KeptNames() (all int, byTenant map[[16]byte]int) {
 // NewNames returns how much the queue count grows if queues with these names are created. A kept
 // name counts already, so only the other names add to the count. The names must be distinct and not
 // in use. Unlike KeptNames, NewNames looks up only the given names.
-func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
+func (r *Reader) NewNames(tenant record.TenantID, names ...string) int {
 	if len(names) == 0 {
 		return 0
 	}
@@ -85,7 +88,7 @@ func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
 // nameKeeper returns a function that reports whether a sink keeps the name of a deleted queue. Call
 // the function only for a name for which the sink has losses or an open window.
 func (r *Reader) nameKeeper() func(sink sinkID, queue string) bool {
-	coverage := map[[16]byte]coverageFunc{}
+	coverage := map[record.TenantID]coverageFunc{}
 	return func(sink sinkID, queue string) bool {
 		if r.s.findQueue(sink.tenant, queue) != nil {
 			return false
@@ -104,7 +107,7 @@ type coverageFunc func(r *Reader, sink, queue string) bool
 // coverageOf returns the coverageFunc for the sinks of a tenant. Unlike Registration.Coverage, the
 // function does not search the queues that are selected by name. If the state cannot be read, every
 // sink counts as covering every queue.
-func (r *Reader) coverageOf(tenant [16]byte) coverageFunc {
+func (r *Reader) coverageOf(tenant record.TenantID) coverageFunc {
 	registered, err := r.Registrations(tenant)
 	type selection struct{ sink, queue string }
 	named := map[selection]bool{}

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
@@ -38,11 +36,11 @@ const (
 // tallyEntry is the value of a tally. The time of the last loss is the time of the entry's last
 // update.
 type tallyEntry struct {
-	Tenant  uuid.UUID `json:"tenant"`
-	Sink    string    `json:"sink"`
-	Queue   string    `json:"queue"`
-	Kind    lossKind  `json:"kind"`
-	Records int64     `json:"records"`
+	Tenant  record.TenantID `json:"tenant"`
+	Sink    string          `json:"sink"`
+	Queue   string          `json:"queue"`
+	Kind    lossKind        `json:"kind"`
+	Records int64           `json:"records"`
 }
 
 // tallyLoss adds records to a tally. If records is negative, the tally may end.
@@ -117,7 +115,7 @@ func (tx *transaction) tallyExclusions(exclusions []exclusion, results []kv.Resu
 	return err
 }
 
-func tallyPrefix(tenant [16]byte) string { return uuid.UUID(tenant).String() + ":" }
+func tallyPrefix(tenant record.TenantID) string { return tenant.String() + ":" }
 
 func queueTallyPrefix(sink sinkID, queue string) string {
 	return tallyPrefix(sink.tenant) + sink.name + ":" + record.EscapeName(queue) + ":"
@@ -126,7 +124,7 @@ func queueTallyPrefix(sink sinkID, queue string) string {
 // LossTally counts the records of one queue name that a sink has lost since an operator last
 // acknowledged a loss of that queue. A sink and a queue may have more than one LossTally.
 type LossTally struct {
-	Tenant      [16]byte
+	Tenant      record.TenantID
 	Sink, Queue string
 	Records     int64
 	Last        record.Micros // when the last of the records was lost, on the log clock
@@ -147,12 +145,12 @@ func (t LossTally) AcknowledgeOp() kv.Op {
 func (s *State) LossTallies() ([]LossTally, error) { return s.lossTallies("") }
 
 // SinkLossTallies is LossTallies for one sink.
-func (s *State) SinkLossTallies(tenant [16]byte, sink string) ([]LossTally, error) {
+func (s *State) SinkLossTallies(tenant record.TenantID, sink string) ([]LossTally, error) {
 	return s.lossTallies(tallyPrefix(tenant) + sink + ":")
 }
 
 func (s *State) lossTallies(prefix string) (tallies []LossTally, _ error) {
-	coverage := map[[16]byte]coverageFunc{}
+	coverage := map[record.TenantID]coverageFunc{}
 	err := s.ScanDocuments(RegistrationTenant, tallyNamespace, prefix, func(r *Reader, entry kv.Entry) error {
 		var t tallyEntry
 		if err := json.Unmarshal(entry.Value, &t); err != nil {
@@ -185,7 +183,7 @@ func (s *State) lossTallies(prefix string) (tallies []LossTally, _ error) {
 
 // PurgeTalliesOps returns operations that delete some of a tenant's tallies, for a KV batch of
 // RegistrationTenant. It returns none if the tenant has no tally.
-func (r *Reader) PurgeTalliesOps(tenant [16]byte) (ops []kv.Op, _ error) {
+func (r *Reader) PurgeTalliesOps(tenant record.TenantID) (ops []kv.Op, _ error) {
 	entries, _, err := r.Documents(RegistrationTenant, tallyNamespace, tallyPrefix(tenant), kv.MaxOps)
 	for _, entry := range entries {
 		ops = append(ops, kv.Op{Kind: kv.Delete, NS: tallyNamespace, Key: entry.Key})

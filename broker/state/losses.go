@@ -29,7 +29,7 @@ func IsPlaceholder(id record.QueueID) bool { return id >= firstPlaceholder }
 
 // sinkID names a sink among those of all tenants.
 type sinkID struct {
-	tenant [16]byte
+	tenant record.TenantID
 	name   string
 }
 
@@ -98,7 +98,7 @@ func (s *State) loadLost(key, value []byte) error {
 		return errors.New("bad key")
 	}
 
-	sink := sinkID{tenant: [16]byte(key[1:]), name: string(key[sinkAt : queueAt-2])}
+	sink := sinkID{tenant: record.TenantID(key[1:]), name: string(key[sinkAt : queueAt-2])}
 	queue, err := url.PathUnescape(string(key[queueAt:prefixLen]))
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func (s *State) loadLost(key, value []byte) error {
 
 // Losses returns a sink's losses from the queues with this name. Losses that a committed window has
 // listed no longer count. Records is 0 if there are no losses.
-func (r *Reader) Losses(tenant [16]byte, sink, queue string) Losses {
+func (r *Reader) Losses(tenant record.TenantID, sink, queue string) Losses {
 	if l := r.s.losses.bySink[sinkID{tenant: tenant, name: sink}][queue]; l != nil {
 		return *l
 	}
@@ -124,7 +124,7 @@ func (r *Reader) Losses(tenant [16]byte, sink, queue string) Losses {
 }
 
 // PlaceholderName returns the queue name that a placeholder of this sink stands for.
-func (r *Reader) PlaceholderName(tenant [16]byte, sink string, id record.QueueID) (name string, ok bool) {
+func (r *Reader) PlaceholderName(tenant record.TenantID, sink string, id record.QueueID) (name string, ok bool) {
 	l := r.s.losses.byPlaceholder[id]
 	if l == nil || r.Losses(tenant, sink, l.Queue).Placeholder != id {
 		return "", false
@@ -134,7 +134,7 @@ func (r *Reader) PlaceholderName(tenant [16]byte, sink string, id record.QueueID
 
 // DeletedWithLosses returns each Losses of a sink that includes records of a deleted queue, in any
 // order. A new queue may have taken the deleted queue's name.
-func (r *Reader) DeletedWithLosses(tenant [16]byte, sink string) (deleted []Losses) {
+func (r *Reader) DeletedWithLosses(tenant record.TenantID, sink string) (deleted []Losses) {
 	for name, l := range r.s.losses.bySink[sinkID{tenant: tenant, name: sink}] {
 		if q := r.s.findQueue(tenant, name); q == nil || l.First < q.config.Created {
 			deleted = append(deleted, *l)

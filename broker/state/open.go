@@ -92,7 +92,7 @@ func Load(opts Options) (*State, error) {
 		maxRecentBytes: maxRecentBytes,
 		maxStartupIDs:  maxStartupIDs,
 		maxOpenAppends: maxOpenAppends,
-		tenants:        make(map[[16]byte]*tenant),
+		tenants:        make(map[record.TenantID]*tenant),
 		queues:         make(map[record.QueueID]*queue),
 		owners:         make(ownerTable),
 		heads:          headTracker{purged: make(map[record.QueueID]bool)},

@@ -468,7 +468,7 @@ func removeDuplicates(a *command.PushAppend, dups []Duplicate) ([]byte, error) {
 
 // ensureQueue returns a queue by name, and creates it with the defaults of a push if it does not
 // exist.
-func (tx *transaction) ensureQueue(tenant [16]byte, name string) (*queue, error) {
+func (tx *transaction) ensureQueue(tenant record.TenantID, name string) (*queue, error) {
 	if q := tx.s.findQueue(tenant, name); q != nil {
 		return q, nil
 	}

@@ -129,7 +129,7 @@ func (q *queue) partitionByID(id record.PartitionID) *partition {
 }
 
 // findQueue returns a queue by name, or nil.
-func (s *State) findQueue(tenant [16]byte, name string) *queue {
+func (s *State) findQueue(tenant record.TenantID, name string) *queue {
 	if t := s.tenants[tenant]; t != nil {
 		return t.byName[name]
 	}
@@ -137,7 +137,7 @@ func (s *State) findQueue(tenant [16]byte, name string) *queue {
 }
 
 // newQueueConfig returns the configuration of a new queue, without options.
-func (s *State) newQueueConfig(tenant [16]byte, name string) *QueueConfig {
+func (s *State) newQueueConfig(tenant record.TenantID, name string) *QueueConfig {
 	config := &QueueConfig{
 		ID:      record.QueueID(s.meta.nextQueue),
 		Tenant:  tenant,

@@ -64,10 +64,10 @@ func (r *Reader) Counts() (counts Counts) {
 }
 
 // Tenants returns the tenants that have or had queues, in any order.
-func (r *Reader) Tenants() [][16]byte { return slices.Collect(maps.Keys(r.s.tenants)) }
+func (r *Reader) Tenants() []record.TenantID { return slices.Collect(maps.Keys(r.s.tenants)) }
 
 // Producers returns what counts against MaxProducers.
-func (r *Reader) Producers(tenant [16]byte) int {
+func (r *Reader) Producers(tenant record.TenantID) int {
 	if t := r.s.tenants[tenant]; t != nil {
 		return int(t.producers)
 	}
@@ -75,7 +75,7 @@ func (r *Reader) Producers(tenant [16]byte) int {
 }
 
 // TenantCounts is Counts for one tenant.
-func (r *Reader) TenantCounts(tenant [16]byte) (counts Counts) {
+func (r *Reader) TenantCounts(tenant record.TenantID) (counts Counts) {
 	if t := r.s.tenants[tenant]; t != nil {
 		counts.add(t)
 	}
@@ -83,7 +83,7 @@ func (r *Reader) TenantCounts(tenant [16]byte) (counts Counts) {
 }
 
 // Queue returns a queue by name.
-func (r *Reader) Queue(tenant [16]byte, name string) (*QueueConfig, bool) {
+func (r *Reader) Queue(tenant record.TenantID, name string) (*QueueConfig, bool) {
 	if q := r.s.findQueue(tenant, name); q != nil {
 		return q.config, true
 	}
@@ -99,10 +99,10 @@ func (r *Reader) QueueByID(id record.QueueID) (*QueueConfig, bool) {
 }
 
 // Queues returns the queues of a tenant in creation order.
-func (r *Reader) Queues(tenant [16]byte) []*QueueConfig { return r.QueuesAfter(tenant, 0) }
+func (r *Reader) Queues(tenant record.TenantID) []*QueueConfig { return r.QueuesAfter(tenant, 0) }
 
 // QueuesAfter is like Queues, but returns only the queues with a higher ID than id. These were created later.
-func (r *Reader) QueuesAfter(tenant [16]byte, id record.QueueID) []*QueueConfig {
+func (r *Reader) QueuesAfter(tenant record.TenantID, id record.QueueID) []*QueueConfig {
 	t := r.s.tenants[tenant]
 	if t == nil {
 		return nil
@@ -117,7 +117,7 @@ func (r *Reader) QueuesAfter(tenant [16]byte, id record.QueueID) []*QueueConfig 
 
 // ChangedQueues returns the queues of a tenant that have an append with a timestamp at or after
 // since, in creation order.
-func (r *Reader) ChangedQueues(tenant [16]byte, since record.Micros) []record.QueueID {
+func (r *Reader) ChangedQueues(tenant record.TenantID, since record.Micros) []record.QueueID {
 	t := r.s.tenants[tenant]
 	if t == nil {
 		return nil
@@ -205,13 +205,15 @@ func (p *Partition) WrittenSince(since record.Micros) bool {
 }
 
 // Document returns a document (an entry of the KV store), unless it has expired.
-func (r *Reader) Document(tenant [16]byte, ns, key string) (kv.Entry, bool, error) {
+func (r *Reader) Document(tenant record.TenantID, ns, key string) (kv.Entry, bool, error) {
 	return kv.Find(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, ns, key)
 }
 
 // Documents returns up to limit (at most kv.MaxLimit) live documents whose keys have this prefix,
 // in byte order of the keys. more reports whether the result was truncated.
-func (r *Reader) Documents(tenant [16]byte, ns, prefix string, limit int) (entries []kv.Entry, more bool, err error) {
+func (r *Reader) Documents(
+	tenant record.TenantID, ns, prefix string, limit int,
+) (entries []kv.Entry, more bool, err error) {
 	entries, more, err = kv.List(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, ns, prefix, limit)
 	return entries, more, err
 }
@@ -254,7 +256,7 @@ func (r dbReader) Scan(lower, upper []byte, fn func(key, value []byte) bool) err
 
 // HiddenQueue returns the deleted queue with this name that is kept for the sink's open window. The
 // window was open when the queue was deleted, and the window's records exist nowhere else.
-func (r *Reader) HiddenQueue(tenant [16]byte, sink, name string) (*QueueConfig, bool, error) {
+func (r *Reader) HiddenQueue(tenant record.TenantID, sink, name string) (*QueueConfig, bool, error) {
 	t := r.s.tenants[tenant]
 	if t == nil || len(t.hiddenByName[name]) == 0 {
 		return nil, false, nil
@@ -273,7 +275,7 @@ func (r *Reader) HiddenQueue(tenant [16]byte, sink, name string) (*QueueConfig, 
 }
 
 // HiddenQueues returns all queues that HiddenQueue finds for a sink, one per name.
-func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (configs []*QueueConfig, err error) {
+func (r *Reader) HiddenQueues(tenant record.TenantID, sink string) (configs []*QueueConfig, err error) {
 	t := r.s.tenants[tenant]
 	if t == nil {
 		return nil, nil
@@ -317,7 +319,7 @@ type LostListing struct {
 // ReadPage reads the next page of lost ranges, and reports whether there are more. It keeps the
 // ranges whose first timestamp ts satisfies from <= ts < before.
 func (p *LostListing) ReadPage(
-	r *Reader, tenant [16]byte, sink, queue string, from, before record.Micros,
+	r *Reader, tenant record.TenantID, sink, queue string, from, before record.Micros,
 ) (more bool, err error) {
 	id := sinkID{tenant: tenant, name: sink}
 	if r.s.lossesPending(id, queue, before) {

@@ -218,13 +218,13 @@ func putSinkEntry(key string, value []byte) kv.Op {
 }
 
 // writeEntries applies KV operations whose conditions are known to hold.
-func (tx *transaction) writeEntries(tenant [16]byte, ops ...kv.Op) error {
+func (tx *transaction) writeEntries(tenant record.TenantID, ops ...kv.Op) error {
 	_, err := kvEffect{KV: command.KV{Tenant: tenant, Ops: ops}}.run(tx)
 	return err
 }
 
 // hiddenOf returns the deleted queues of a tenant that are still kept.
-func (s *State) hiddenOf(tenant [16]byte) []*queue {
+func (s *State) hiddenOf(tenant record.TenantID) []*queue {
 	if t := s.tenants[tenant]; t != nil {
 		return t.hidden
 	}

@@ -7,8 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/state/kv"
 	"queen/broker/state/retention"
@@ -154,7 +152,7 @@ func (unconfirmEffect) apply(tx *transaction) (any, error) {
 				found.Glue = append(found.Glue, sink.Glue)
 			}
 		}
-		tenant, _ := uuid.Parse(e.Key)
+		tenant, _ := record.ParseTenantID(e.Key)
 		return tx.sinkReader(tenant).scanEntries("", addPointer)
 	})
 	if err != nil {

@@ -33,7 +33,7 @@ func (n *node) confirm(isCopy bool) any {
 	return n.apply(0, command.Command{Kind: command.KindConfirm, Body: command.Confirm{Copy: isCopy}.Append(nil)})[0]
 }
 
-func (n *node) documentKeys(tenant [16]byte, namespace string) (keys []string) {
+func (n *node) documentKeys(tenant record.TenantID, namespace string) (keys []string) {
 	n.t.Helper()
 	err := n.ScanDocuments(tenant, namespace, "", func(_ *state.Reader, e kv.Entry) error {
 		keys = append(keys, e.Key)
@@ -151,7 +151,7 @@ func TestCopyRemovesAllSinksInSteps(t *testing.T) {
 	n.apply(0, intentCmd(1, atSecond(30)+1))
 	n.apply(0, pushCmd(&next, 0, item{queue: "deleted", partition: "p", messages: []string{"=x"}}))
 
-	store := func(tenant [16]byte, namespace, key string, count int) {
+	store := func(tenant record.TenantID, namespace, key string, count int) {
 		batch := command.KV{Tenant: tenant}
 		for i := range count {
 			op := put(fmt.Sprintf(key, i), "{}", 0)
@@ -163,9 +163,9 @@ func TestCopyRemovesAllSinksInSteps(t *testing.T) {
 
 	store(state.RegistrationTenant, state.TenantSinkNamespace, "#%d", 200)
 	store(tenantOne, state.SinkNamespace, "override:%d", 1)
-	var others [][16]byte // tenants without queues
+	var others []record.TenantID // tenants without queues
 	for i := range byte(20) {
-		others = append(others, [16]byte{0: 0xff, 15: i})
+		others = append(others, record.TenantID{0: 0xff, 15: i})
 		store(others[i], state.SinkNamespace, "s3:s:%d:start", 200)
 	}
 	n.restore()

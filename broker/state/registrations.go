@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/google/uuid"
-
 	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -21,7 +19,7 @@ import (
 const registrationNamespace = "sinks"
 
 // RegistrationTenant is the tenant for a KV batch that contains the result of RegistrationOps.
-var RegistrationTenant = [16]byte(uuid.MustParse(record.ProxyTenant))
+var RegistrationTenant = record.ProxyTenantID
 
 // registrationEntry is the parsed KV entry of a tenant. version is 0 if the tenant has no entry.
 type registrationEntry struct {
@@ -32,7 +30,7 @@ type registrationEntry struct {
 // readRegistrations returns a tenant's entry. Retention reads the entry for every queue, and the
 // entry may name thousands of queues, so each version is parsed only once.
 func (r sinkReader) readRegistrations() (registrationEntry, error) {
-	key := uuid.UUID(r.tenant).String()
+	key := r.tenant.String()
 	doc, ok, err := kv.Find(r.tx, RegistrationTenant, r.s.meta.now, r.s.meta.ttlNow, registrationNamespace, key)
 	if !ok || err != nil {
 		r.s.registrations.Delete(r.tenant)
@@ -55,15 +53,15 @@ func (r sinkReader) readRegistrations() (registrationEntry, error) {
 }
 
 // Registrations returns the registered sinks of a tenant. The caller must not modify them.
-func (r *Reader) Registrations(tenant [16]byte) (sinkstate.Registrations, error) {
+func (r *Reader) Registrations(tenant record.TenantID) (sinkstate.Registrations, error) {
 	entry, err := r.sinkReader(tenant).readRegistrations()
 	return entry.sinks, err
 }
 
 // ScanRegisteredTenants calls fn for every tenant that has a registered sink.
-func (s *State) ScanRegisteredTenants(fn func(tenant [16]byte)) error {
+func (s *State) ScanRegisteredTenants(fn func(tenant record.TenantID)) error {
 	return s.ScanDocuments(RegistrationTenant, registrationNamespace, "", func(_ *Reader, entry kv.Entry) error {
-		tenant, err := uuid.Parse(entry.Key)
+		tenant, err := record.ParseTenantID(entry.Key)
 		if err == nil {
 			fn(tenant)
 		}
@@ -75,7 +73,7 @@ func (s *State) ScanRegisteredTenants(fn func(tenant [16]byte)) error {
 // of change. It returns no operation if the result is the same as before. The operation fails its
 // batch if the registrations have changed since r read them.
 func (r *Reader) RegistrationOps(
-	tenant [16]byte, change func(sinkstate.Registrations) sinkstate.Registrations,
+	tenant record.TenantID, change func(sinkstate.Registrations) sinkstate.Registrations,
 ) ([]kv.Op, error) {
 	return r.sinkReader(tenant).registrationOps(change)
 }
@@ -93,7 +91,7 @@ func (r sinkReader) registrationOps(change func(sinkstate.Registrations) sinksta
 	op := kv.Op{
 		Kind:     kv.Delete,
 		NS:       registrationNamespace,
-		Key:      uuid.UUID(r.tenant).String(),
+		Key:      r.tenant.String(),
 		Expect:   &current.version,
 		Required: true,
 	}

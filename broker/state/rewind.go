@@ -3,8 +3,6 @@ package state
 import (
 	"slices"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/state/kv"
 	"queen/broker/state/retention"
@@ -71,7 +69,7 @@ func (r sinkReader) resetTableOps(sink, queue string) ([]kv.Op, error) {
 
 	table, _ := sinkstate.ParseTable(value)
 	table.Queue = queue
-	table.Location = sinkstate.TableRoot(registration.Lake, uuid.UUID(r.tenant).String(), queue)
+	table.Location = sinkstate.TableRoot(registration.Lake, r.tenant.String(), queue)
 	table.Reset()
 	value, err = sinkapi.MarshalEntry(table)
 	return []kv.Op{putSinkEntry(key, value)}, err
@@ -79,7 +77,7 @@ func (r sinkReader) resetTableOps(sink, queue string) ([]kv.Op, error) {
 
 // PlanRewind returns the commit pointer of a sink's queue as it is, and as a rewind command would
 // leave it. If the queue cannot be rewound, the error is a sinkstate.Refusal.
-func (r *Reader) PlanRewind(tenant [16]byte, sink, queue string) (before, after sinkapi.Pointer, err error) {
+func (r *Reader) PlanRewind(tenant record.TenantID, sink, queue string) (before, after sinkapi.Pointer, err error) {
 	return r.sinkReader(tenant).planRewind(sink, queue)
 }
 

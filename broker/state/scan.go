@@ -22,7 +22,7 @@ type Turns struct {
 	node      chan struct{} // one element per running piece
 
 	mu      sync.Mutex
-	tenants map[[16]byte]*tenantTurns // only tenants with work that runs or waits
+	tenants map[record.TenantID]*tenantTurns // only tenants with work that runs or waits
 }
 
 type tenantTurns struct {
@@ -35,7 +35,7 @@ func NewTurns(perTenant, perNode int) *Turns {
 	return &Turns{
 		perTenant: perTenant,
 		node:      make(chan struct{}, perNode),
-		tenants:   make(map[[16]byte]*tenantTurns),
+		tenants:   make(map[record.TenantID]*tenantTurns),
 	}
 }
 
@@ -49,7 +49,7 @@ func newTurns(cores int) *Turns {
 
 // join returns the semaphore that limits a tenant's work. The semaphore exists until every join
 // has been matched by a leave.
-func (t *Turns) join(tenant [16]byte) chan struct{} {
+func (t *Turns) join(tenant record.TenantID) chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	own := t.tenants[tenant]
@@ -61,7 +61,7 @@ func (t *Turns) join(tenant [16]byte) chan struct{} {
 	return own.running
 }
 
-func (t *Turns) leave(tenant [16]byte) {
+func (t *Turns) leave(tenant record.TenantID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	own := t.tenants[tenant]
@@ -72,7 +72,7 @@ func (t *Turns) leave(tenant [16]byte) {
 }
 
 // Run waits for the tenant's turn and then runs work, unless ctx ends first.
-func (t *Turns) Run(ctx context.Context, tenant [16]byte, work func() error) error {
+func (t *Turns) Run(ctx context.Context, tenant record.TenantID, work func() error) error {
 	end, err := t.begin(ctx, tenant)
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func (t *Turns) Run(ctx context.Context, tenant [16]byte, work func() error) err
 }
 
 // begin waits for the tenant's turn, unless ctx ends first. The turn lasts until end is called.
-func (t *Turns) begin(ctx context.Context, tenant [16]byte) (end func(), err error) {
+func (t *Turns) begin(ctx context.Context, tenant record.TenantID) (end func(), err error) {
 	limits := []chan struct{}{t.join(tenant), t.node}
 	held := 0
 	end = func() {
@@ -109,18 +109,18 @@ func (t *Turns) begin(ctx context.Context, tenant [16]byte) (end func(), err err
 // InTurn waits for the tenant's turn and then runs one page of a long read, unless ctx ends first.
 // Other reads wait while the page function runs, so that function must not write to a client, wait
 // for memory or take another turn.
-func (s *State) InTurn(ctx context.Context, tenant [16]byte, page func() error) error {
+func (s *State) InTurn(ctx context.Context, tenant record.TenantID, page func() error) error {
 	return s.turns.Run(ctx, tenant, page)
 }
 
 // BeginTurn is like InTurn, for a read whose pages end inside a callback. The caller must call end
 // once.
-func (s *State) BeginTurn(ctx context.Context, tenant [16]byte) (end func(), err error) {
+func (s *State) BeginTurn(ctx context.Context, tenant record.TenantID) (end func(), err error) {
 	return s.turns.begin(ctx, tenant)
 }
 
 // ReadInTurn is like Read, but first waits for the tenant's turn (InTurn).
-func (s *State) ReadInTurn(ctx context.Context, tenant [16]byte, fn func(*Reader) error) error {
+func (s *State) ReadInTurn(ctx context.Context, tenant record.TenantID, fn func(*Reader) error) error {
 	return s.InTurn(ctx, tenant, func() error { return s.Read(fn) })
 }
 
@@ -130,7 +130,7 @@ func (s *State) ReadInTurn(ctx context.Context, tenant [16]byte, fn func(*Reader
 //
 // Commands are applied while fn runs. Each Get or Scan sees all or none of a raft entry's writes,
 // but a later call may see later raft entries.
-func (s *State) ReadEntries(ctx context.Context, tenant [16]byte, fn func(kv.Reader) error) error {
+func (s *State) ReadEntries(ctx context.Context, tenant record.TenantID, fn func(kv.Reader) error) error {
 	return s.InTurn(ctx, tenant, func() error {
 		if err := s.Read(func(*Reader) error { s.entryReads.Add(1); return nil }); err != nil {
 			return err
@@ -148,7 +148,7 @@ const partitionPageSize = 4096
 // after, in creation order, until fn returns false. fn runs under the read lock, and each page
 // waits for the tenant's turn (InTurn).
 func (s *State) ScanPartitions(
-	ctx context.Context, tenant [16]byte, id record.QueueID, after record.PartitionID, fn func(*Partition) bool,
+	ctx context.Context, tenant record.TenantID, id record.QueueID, after record.PartitionID, fn func(*Partition) bool,
 ) (err error) {
 	for more := true; more && err == nil; {
 		more = false
@@ -173,7 +173,7 @@ func (s *State) ScanPartitions(
 }
 
 // QueueCount returns the number of a tenant's queues, without deleted ones.
-func (r *Reader) QueueCount(tenant [16]byte) int {
+func (r *Reader) QueueCount(tenant record.TenantID) int {
 	if t := r.s.tenants[tenant]; t != nil {
 		return len(t.queues)
 	}
@@ -182,7 +182,7 @@ func (r *Reader) QueueCount(tenant [16]byte) int {
 
 // HiddenQueueNames returns the names of a tenant's queues that were deleted but are still kept, in
 // sorted order.
-func (r *Reader) HiddenQueueNames(tenant [16]byte) (names []string) {
+func (r *Reader) HiddenQueueNames(tenant record.TenantID) (names []string) {
 	if t := r.s.tenants[tenant]; t != nil {
 		names = slices.Sorted(maps.Keys(t.hiddenByName))
 	}

@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/state"
 	"queen/broker/state/kv"
+	"queen/stages/record"
 )
 
 func TestLongReadsOfOneTenantLeaveTurnsForOthers(t *testing.T) {
@@ -33,7 +34,7 @@ func TestLongReadsOfOneTenantLeaveTurnsForOthers(t *testing.T) {
 		}
 		synctest.Wait()
 
-		if err := n.InTurn(t.Context(), [16]byte{9}, func() error { return nil }); err != nil {
+		if err := n.InTurn(t.Context(), record.TenantID{9}, func() error { return nil }); err != nil {
 			t.Error(err)
 		}
 

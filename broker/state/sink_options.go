@@ -42,7 +42,7 @@ func (q *QueueConfig) SinkOptions() (o sinkstate.QueueOptions) {
 }
 
 // SinkOptions returns the options for the sinks of the named queue, which may be deleted.
-func (r *Reader) SinkOptions(tenant [16]byte, queue string) (sinkstate.QueueOptions, error) {
+func (r *Reader) SinkOptions(tenant record.TenantID, queue string) (sinkstate.QueueOptions, error) {
 	if q, exists := r.Queue(tenant, queue); exists && !canMirrorName(queue) { // such a name has no entry
 		return q.SinkOptions(), nil
 	}
@@ -55,7 +55,7 @@ func (r sinkReader) readOptions(queue string) (o sinkstate.QueueOptions, err err
 }
 
 // ScanSinkOptions calls fn for each queue name of a tenant that has or had options for its sinks.
-func (s *State) ScanSinkOptions(tenant [16]byte, fn func(queue string, o sinkstate.QueueOptions)) error {
+func (s *State) ScanSinkOptions(tenant record.TenantID, fn func(queue string, o sinkstate.QueueOptions)) error {
 	return s.ScanDocuments(tenant, SinkNamespace, sinkOptionsPrefix, func(_ *Reader, entry kv.Entry) error {
 		var o sinkstate.QueueOptions
 		queue, err := url.PathUnescape(entry.Key[len(sinkOptionsPrefix):])

@@ -4,9 +4,8 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"queen/broker/state/kv"
+	"queen/stages/record"
 )
 
 // A copy removes all that it has inherited from the sinks of the original: registrations, the settings
@@ -26,9 +25,9 @@ const removalPages = 16
 
 // sinkRemoval is the position up to which the entries of sinks are deleted.
 type sinkRemoval struct {
-	Tenant    uuid.UUID `json:"tenant"`
-	Namespace int       `json:"namespace"` // an index in namespaces()
-	After     string    `json:"after"`     // a key
+	Tenant    record.TenantID `json:"tenant"`
+	Namespace int             `json:"namespace"` // an index in namespaces()
+	After     string          `json:"after"`     // a key
 }
 
 func (at sinkRemoval) namespaces() []string {

@@ -34,14 +34,14 @@ func canMirrorName(queue string) bool { return len(record.EscapeName(queue)) <= 
 type sinkReader struct {
 	s      *State
 	tx     kv.Reader
-	tenant [16]byte
+	tenant record.TenantID
 }
 
-func (tx *transaction) sinkReader(tenant [16]byte) sinkReader {
+func (tx *transaction) sinkReader(tenant record.TenantID) sinkReader {
 	return sinkReader{s: tx.s, tx: tx.documents(), tenant: tenant}
 }
 
-func (r *Reader) sinkReader(tenant [16]byte) sinkReader {
+func (r *Reader) sinkReader(tenant record.TenantID) sinkReader {
 	return sinkReader{s: r.s, tx: dbReader{s: r.s}, tenant: tenant}
 }
 
@@ -64,7 +64,7 @@ func (r sinkReader) getJSON(key string, value any) error {
 }
 
 // putJSON writes an entry of SinkNamespace that only apply maintains.
-func (tx *transaction) putJSON(tenant [16]byte, key string, value any) error {
+func (tx *transaction) putJSON(tenant record.TenantID, key string, value any) error {
 	text, err := sinkapi.MarshalEntry(value)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (r sinkReader) readCoverage(
 }
 
 // Coverage returns whether and since when a sink covers a queue.
-func (r *Reader) Coverage(tenant [16]byte, sink, queue string) (_ sinkstate.Coverage, covered bool, _ error) {
+func (r *Reader) Coverage(tenant record.TenantID, sink, queue string) (_ sinkstate.Coverage, covered bool, _ error) {
 	_, coverage, covered, err := r.sinkReader(tenant).readCoverage(sink, queue)
 	return coverage, covered, err
 }
@@ -223,12 +223,12 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 }
 
 // Sinks returns the progress of the sinks that cover the named queue, or have ever mirrored it.
-func (r *Reader) Sinks(tenant [16]byte, queue string) ([]retention.Sink, error) {
+func (r *Reader) Sinks(tenant record.TenantID, queue string) ([]retention.Sink, error) {
 	return r.sinkReader(tenant).sinksOf(queue)
 }
 
 // OpenWindow returns the span of a sink's open window, which is empty if it has none.
-func (r *Reader) OpenWindow(tenant [16]byte, sink, queue string) (retention.Span, error) {
+func (r *Reader) OpenWindow(tenant record.TenantID, sink, queue string) (retention.Span, error) {
 	s, _, err := r.sinkReader(tenant).readSink(sink, queue)
 	return s.Open, err
 }
@@ -268,7 +268,7 @@ func parseEntryKey(key, suffix string) (sink, queue string, ok bool) {
 // ScanPointers calls fn with each commit pointer of a sink, without its columns, and with the
 // version of its entry. A pointer that cannot be read is passed as the zero value.
 func (s *State) ScanPointers(
-	tenant [16]byte, sink string, fn func(queue string, p sinkapi.Pointer, version uint64) error,
+	tenant record.TenantID, sink string, fn func(queue string, p sinkapi.Pointer, version uint64) error,
 ) error {
 	return s.ScanDocuments(tenant, SinkNamespace, sinkEntryPrefix(sink), func(_ *Reader, e kv.Entry) error {
 		_, queue, ok := parsePointerKey(e.Key)
@@ -282,7 +282,7 @@ func (s *State) ScanPointers(
 
 // HasCommitted reports whether a sink has the commit pointer of any queue. If so, the search usually
 // ends at the first queue. Otherwise it reads up to three entries per queue.
-func (r *Reader) HasCommitted(tenant [16]byte, sink string) (bool, error) {
+func (r *Reader) HasCommitted(tenant record.TenantID, sink string) (bool, error) {
 	refuse := func(e kv.Entry) error { return refuseCommitted(sink, e) }
 	err := r.sinkReader(tenant).scanEntries(sinkEntryPrefix(sink), refuse)
 	if _, committed := errors.AsType[sinkstate.Refusal](err); committed {
@@ -293,7 +293,7 @@ func (r *Reader) HasCommitted(tenant [16]byte, sink string) (bool, error) {
 
 // RecentlyMirrored returns the sorted names of a tenant's deleted queues of which a sink has
 // committed a window within sinkapi.MinObjectLifetime. It scans the sinks' KV entries in pages.
-func (s *State) RecentlyMirrored(ctx context.Context, tenant [16]byte) (names []string, err error) {
+func (s *State) RecentlyMirrored(ctx context.Context, tenant record.TenantID) (names []string, err error) {
 	err = s.ScanDocuments(tenant, SinkNamespace, sinkPrefix, func(r *Reader, entry kv.Entry) error {
 		_, queue, isPointer := parsePointerKey(entry.Key)
 		if _, exists := r.Queue(tenant, queue); isPointer && !exists {
@@ -311,7 +311,7 @@ func (s *State) RecentlyMirrored(ctx context.Context, tenant [16]byte) (names []
 // handleCommits runs after a KV batch. For each commit pointer in the batch, it updates the lost
 // ranges and purges any deleted queue that was kept only for the window. It also handles a new start
 // entry.
-func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
+func (tx *transaction) handleCommits(tenant record.TenantID, ops []kv.Op) error {
 	for i := range ops {
 		if ops[i].NS != SinkNamespace {
 			continue
@@ -378,7 +378,7 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 
 // releaseHidden removes what is left of deleted queues with this name, unless an open
 // window still needs it. It reads no append: the delete has recorded all losses.
-func (tx *transaction) releaseHidden(tenant [16]byte, name string) error {
+func (tx *transaction) releaseHidden(tenant record.TenantID, name string) error {
 	for _, q := range tx.s.hiddenQueues(queueName{tenant: tenant, name: name}) {
 		if q.deletion != nil { // finishDeletion will release this queue
 			continue

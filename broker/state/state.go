@@ -87,7 +87,7 @@ type State struct {
 
 	mu      sync.RWMutex
 	meta    meta
-	tenants map[[16]byte]*tenant
+	tenants map[record.TenantID]*tenant
 	queues  map[record.QueueID]*queue
 	ids     dedup.Shared
 	heads   headTracker

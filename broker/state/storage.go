@@ -56,7 +56,7 @@ func (s Storage) Total() int64 {
 // write lock. Everyone else must take the state's read lock, and then mu.
 type storageIndex struct {
 	mu      sync.Mutex
-	tenants map[[16]byte]*tenantCounters
+	tenants map[record.TenantID]*tenantCounters
 	rescan  chan struct{} // lets only one repeated scan run at a time; a tenant's first scan does not wait
 }
 
@@ -73,7 +73,7 @@ type tenantCounters struct {
 // Apply, and continues if ctx ends. After a very large delete, the result is too high until another
 // scan has ended. Storage starts that scan, and waits for the scan only if the total is above
 // exactAbove. The wait ends with ctx.
-func (s *State) Storage(ctx context.Context, tenant [16]byte, exactAbove int64) (Storage, error) {
+func (s *State) Storage(ctx context.Context, tenant record.TenantID, exactAbove int64) (Storage, error) {
 	storage, t, err := s.measure(tenant)
 	if err != nil || t.scanDone == nil || (t.scanned && storage.Total() <= exactAbove) {
 		return storage, err
@@ -111,7 +111,7 @@ func (s *State) withCounters(fn func()) error {
 }
 
 // measure adds up what is in memory, and starts a scan if some counter is not exact.
-func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters, err error) {
+func (s *State) measure(tenant record.TenantID) (storage Storage, status tenantCounters, err error) {
 	err = s.withCounters(func() {
 		t := s.storage.countersOf(tenant)
 		storage = Storage{
@@ -147,7 +147,9 @@ func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters
 // Dead letters and timers are estimated from the indexes of pebble's tables, in the tenant's turn
 // (InTurn), and count once pebble has flushed them. The counters of Storage would be exact, but
 // need a scan, and then add a lookup to each of the tenant's writes.
-func (s *State) QueueDiskBytes(ctx context.Context, tenant [16]byte, id record.QueueID) (bytes int64, err error) {
+func (s *State) QueueDiskBytes(
+	ctx context.Context, tenant record.TenantID, id record.QueueID,
+) (bytes int64, err error) {
 	var tables []byte // in which the queue has entries
 	err = s.Read(func(*Reader) error {
 		q := s.queues[id]
@@ -183,7 +185,7 @@ func (s *State) QueueDiskBytes(ctx context.Context, tenant [16]byte, id record.Q
 }
 
 // forEachQueue calls fn for the queues of a tenant, including deleted ones that are still kept.
-func (s *State) forEachQueue(tenant [16]byte, fn func(*queue)) {
+func (s *State) forEachQueue(tenant record.TenantID, fn func(*queue)) {
 	t := s.tenants[tenant]
 	if t == nil {
 		return
@@ -197,14 +199,14 @@ func (s *State) forEachQueue(tenant [16]byte, fn func(*queue)) {
 }
 
 // countersOf returns the counters of a tenant, and creates them if it has none.
-func (x *storageIndex) countersOf(tenant [16]byte) *tenantCounters {
+func (x *storageIndex) countersOf(tenant record.TenantID) *tenantCounters {
 	t := x.tenants[tenant]
 	if t != nil {
 		return t
 	}
 
 	if x.tenants == nil {
-		x.tenants = make(map[[16]byte]*tenantCounters)
+		x.tenants = make(map[record.TenantID]*tenantCounters)
 		x.rescan = make(chan struct{}, 1)
 	}
 	for id, other := range x.tenants {
@@ -222,7 +224,7 @@ func (x *storageIndex) countersOf(tenant [16]byte) *tenantCounters {
 }
 
 // startScan makes the counters of a tenant exact, in the background.
-func (s *State) startScan(tenant [16]byte, t *tenantCounters) {
+func (s *State) startScan(tenant record.TenantID, t *tenantCounters) {
 	done := make(chan struct{})
 	t.scanDone = done
 	first := !t.scanned
@@ -234,7 +236,7 @@ func (s *State) startScan(tenant [16]byte, t *tenantCounters) {
 		}
 		if err := s.scanCounters(tenant, t); err != nil && !errors.Is(err, ErrFailed) {
 			// The error is reported through Options.Fatal.
-			_ = s.abort(fmt.Errorf("count the entries of tenant %x: %w", tenant, err))
+			_ = s.abort(fmt.Errorf("count the entries of tenant %x: %w", tenant[:], err))
 		}
 	})
 }
@@ -251,7 +253,7 @@ type counterScan struct {
 // snapshot. Apply keeps changing the counters during the scan, so a counter cannot simply be set to
 // the result. Instead, scanCounters adds the counter's error at the time of the snapshot: found
 // minus before.
-func (s *State) scanCounters(tenant [16]byte, t *tenantCounters) (err error) {
+func (s *State) scanCounters(tenant record.TenantID, t *tenantCounters) (err error) {
 	var scans []counterScan
 	include := func(c *entryCounter, prefix []byte) {
 		if !c.exact {

@@ -124,7 +124,7 @@ func TestStorageAfterRestartAndRetention(t *testing.T) {
 	if after != before {
 		t.Errorf("after a restart: %+v, want %+v", after, before)
 	}
-	other, err := n.Storage(t.Context(), [16]byte{9}, -1)
+	other, err := n.Storage(t.Context(), record.TenantID{9}, -1)
 	if err != nil || other.Total() != 0 {
 		t.Errorf("another tenant has %+v (%v)", other, err)
 	}

@@ -14,7 +14,7 @@ const scanPageSize = 128
 // ScanDocuments calls fn for every live document whose key has this prefix, in byte order of the
 // keys, until fn returns an error. Commands are applied between pages, so the calls of fn may see
 // different states. Each page steps over only a limited number of deleted keys (limitedReader).
-func (s *State) ScanDocuments(tenant [16]byte, ns, prefix string, fn func(*Reader, kv.Entry) error) error {
+func (s *State) ScanDocuments(tenant record.TenantID, ns, prefix string, fn func(*Reader, kv.Entry) error) error {
 	after := ""
 	for more := true; more; {
 		err := s.Read(func(r *Reader) error {
@@ -41,7 +41,7 @@ func (s *State) ScanDocuments(tenant [16]byte, ns, prefix string, fn func(*Reade
 }
 
 // DocumentPage returns the result of a getPrefix operation.
-func (r *Reader) DocumentPage(tenant [16]byte, op kv.Op) (kv.Result, error) {
+func (r *Reader) DocumentPage(tenant record.TenantID, op kv.Op) (kv.Result, error) {
 	return kv.Page(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, op)
 }
 
@@ -50,7 +50,7 @@ func (r *Reader) DocumentPage(tenant [16]byte, op kv.Op) (kv.Result, error) {
 // tenant's first key may step over millions of deleted keys. DocumentNames therefore holds no lock,
 // and begins at the first name that the previous call returned. If nothing is left from there on,
 // the search begins again at the tenant's first key.
-func (s *State) DocumentNames(ctx context.Context, tenant [16]byte, limit int) (names []kv.Name, err error) {
+func (s *State) DocumentNames(ctx context.Context, tenant record.TenantID, limit int) (names []kv.Name, err error) {
 	err = s.ReadEntries(ctx, tenant, func(entries kv.Reader) (err error) {
 		if from, resume := s.purgeCursors.LoadAndDelete(tenant); resume {
 			names, err = kv.Names(entries, tenant, from.(kv.Name), limit)
@@ -67,7 +67,7 @@ func (s *State) DocumentNames(ctx context.Context, tenant [16]byte, limit int) (
 }
 
 // HiddenQueueIDs returns the queues of a tenant that were deleted but are still kept.
-func (r *Reader) HiddenQueueIDs(tenant [16]byte) (ids []record.QueueID) {
+func (r *Reader) HiddenQueueIDs(tenant record.TenantID) (ids []record.QueueID) {
 	if t := r.s.tenants[tenant]; t != nil {
 		for _, q := range t.hidden {
 			ids = append(ids, q.config.ID)
@@ -79,7 +79,7 @@ func (r *Reader) HiddenQueueIDs(tenant [16]byte) (ids []record.QueueID) {
 // PointerWithLosses finds some sink and queue of a tenant with unreported lost records, and returns
 // the KV key of their commit pointer. The pointer itself need not exist. The result is "" if the
 // tenant has no such losses.
-func (r *Reader) PointerWithLosses(tenant [16]byte) string {
+func (r *Reader) PointerWithLosses(tenant record.TenantID) string {
 	for sink, queues := range r.s.losses.bySink {
 		if sink.tenant != tenant {
 			continue

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/google/uuid"
-
 	"queen/broker/api"
 	"queen/broker/state"
 	"queen/encode/extract"
@@ -23,7 +21,7 @@ import (
 func (c *Console) listColumns(
 	ctx context.Context, s *health.Snapshot, config *state.QueueConfig,
 ) ([]Column, []Notice, error) {
-	tenant := uuid.UUID(config.Tenant).String()
+	tenant := config.Tenant.String()
 	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
 	mirror := s.Mirror(config)
 	sink := slices.IndexFunc(s.Sinks, func(sink *health.Sink) bool { return sink.Tenant == tenant })

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"queen/encode/infer"
 	"queen/internal/health"
 	"queen/stages/record"
@@ -30,7 +28,7 @@ const (
 var plainArgument = regexp.MustCompile(`^[` + sinkapi.NameCharacters + `][` + sinkapi.NameCharacters + `./:@-]*$`)
 
 // nameFields adds the latest notices of its first queue to a problem with health.CauseColumnNotice.
-func (c *Console) nameFields(ctx context.Context, tenant uuid.UUID, p *health.Problem) {
+func (c *Console) nameFields(ctx context.Context, tenant record.TenantID, p *health.Problem) {
 	queue := p.Queues[0]
 	// Ignore the error: a state that has failed is a problem of its own.
 	schema, declared, _ := c.monitor.NextSchema(ctx, health.QueueKey{Tenant: tenant, Queue: queue}, p.Sink)

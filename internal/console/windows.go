@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
@@ -43,14 +42,14 @@ var errBucketTimeout = fmt.Errorf("the bucket did not respond within %v", bucket
 // then occupies 1 of the 4 slots, and other tenants can use the rest.
 type bucketLimiter struct {
 	slots   *semaphore.Weighted
-	tenants sync.Map // maps uuid.UUID to *semaphore.Weighted; has only tenants with a sink
+	tenants sync.Map // maps record.TenantID to *semaphore.Weighted; has only tenants with a sink
 }
 
 func newBucketLimiter() *bucketLimiter {
 	return &bucketLimiter{slots: semaphore.NewWeighted(maxBucketViews)}
 }
 
-func (l *bucketLimiter) acquire(ctx context.Context, tenant uuid.UUID) (release func(), err error) {
+func (l *bucketLimiter) acquire(ctx context.Context, tenant record.TenantID) (release func(), err error) {
 	value, _ := l.tenants.LoadOrStore(tenant, semaphore.NewWeighted(1))
 	own := value.(*semaphore.Weighted)
 	if err := own.Acquire(ctx, 1); err != nil {

@@ -25,11 +25,11 @@ type Cluster struct {
 	ID       string `json:"id"`
 	TenantID string `json:"tenant_id"`
 	// BrokerTenant identifies the cluster in the broker, in metrics and in object keys.
-	BrokerTenant uuid.UUID `json:"broker_tenant_uuid"`
-	Slug         string    `json:"slug"` // unique among the clusters of all tenants
-	Status       Status    `json:"status"`
-	Quotas       Quotas    `json:"quotas,omitzero"`
-	CreatedAt    string    `json:"created_at"`
+	BrokerTenant record.TenantID `json:"broker_tenant_uuid"`
+	Slug         string          `json:"slug"` // unique among the clusters of all tenants
+	Status       Status          `json:"status"`
+	Quotas       Quotas          `json:"quotas,omitzero"`
+	CreatedAt    string          `json:"created_at"`
 }
 
 func (c Cluster) keys() (string, []string) {
@@ -139,8 +139,8 @@ func (tx *transaction) createCluster(t *Tenant, req ClusterRequest) (*ClusterInf
 }
 
 // unusedBrokerTenant parses a UUID, and fails unless a new cluster may use that broker tenant.
-func (tx *transaction) unusedBrokerTenant(text string) (uuid.UUID, error) {
-	id, err := uuid.Parse(text)
+func (tx *transaction) unusedBrokerTenant(text string) (record.TenantID, error) {
+	id, err := record.ParseTenantID(text)
 	if err != nil {
 		return id, CodeInvalid.Errorf("broker_tenant_uuid is not a UUID")
 	}

@@ -6,9 +6,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker"
+	"queen/stages/record"
 )
 
 const (
@@ -38,7 +37,7 @@ type PurgeResponse struct {
 // anything is removed. Data can still arrive at any later time, from a request that was admitted
 // earlier or from a node that is behind. So a tombstone is never deleted.
 type tombstone struct {
-	BrokerTenant uuid.UUID `json:"broker_tenant"`
+	BrokerTenant record.TenantID `json:"broker_tenant"`
 }
 
 func (t tombstone) keys() (string, []string) { return t.BrokerTenant.String(), nil }

@@ -4,9 +4,8 @@ import (
 	"cmp"
 	"net/http"
 
-	"github.com/google/uuid"
-
 	"queen/broker/service/quota"
+	"queen/stages/record"
 )
 
 // maxQuota is the largest integer that every JSON parser reads exactly.
@@ -48,10 +47,10 @@ func (s *Store) limits(c *Cluster) quota.Limits {
 
 // QuotasOf returns the quotas of a broker tenant: the quotas of its cluster, or the defaults if no
 // cluster uses that broker tenant.
-func (s *Store) QuotasOf(brokerTenant [16]byte) (quota.Limits, error) {
+func (s *Store) QuotasOf(brokerTenant record.TenantID) (quota.Limits, error) {
 	limits := s.opts.DefaultQuotas
 	err := s.view(func(tx *transaction) error {
-		c, err := clusters.lookup(tx, byBrokerTenant+uuid.UUID(brokerTenant).String())
+		c, err := clusters.lookup(tx, byBrokerTenant+brokerTenant.String())
 		if c != nil {
 			limits = s.limits(c)
 		}

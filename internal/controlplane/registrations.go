@@ -4,11 +4,10 @@ import (
 	"context"
 	"encoding/json"
 
-	"github.com/google/uuid"
-
 	"queen/internal/base/secret"
 	"queen/internal/config"
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -23,7 +22,7 @@ import (
 // later.
 
 func (tx *transaction) changeRegistrations(
-	tenant uuid.UUID, change func(sinkstate.Registrations) sinkstate.Registrations,
+	tenant record.TenantID, change func(sinkstate.Registrations) sinkstate.Registrations,
 ) error {
 	ops, err := tx.reader.RegistrationOps(tenant, change)
 	tx.writes = append(tx.writes, ops...)
@@ -32,7 +31,7 @@ func (tx *transaction) changeRegistrations(
 
 // register adds the queues of spec to the tenant's registration. If replace is set, it also removes
 // all other queues.
-func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, replace bool) error {
+func (tx *transaction) register(tenant record.TenantID, spec sinkapi.SinkSpec, replace bool) error {
 	return tx.changeRegistrations(tenant, func(rs sinkstate.Registrations) sinkstate.Registrations {
 		if replace {
 			return rs.Replace(spec, tx.reader.SafeTime()+1)
@@ -45,7 +44,7 @@ func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, replace
 // so a new name would abandon the records that the old name has not mirrored yet. The exception is a
 // new name for the same lake before the first commit, which counts as a correction. storedLake is
 // the lake in the previous settings, to which the sink may be about to move.
-func (tx *transaction) checkSinkName(tenant uuid.UUID, spec sinkapi.SinkSpec, storedLake string) error {
+func (tx *transaction) checkSinkName(tenant record.TenantID, spec sinkapi.SinkSpec, storedLake string) error {
 	registered, err := tx.reader.Registrations(tenant)
 	if err != nil || len(registered) == 0 || registered[0].Name == spec.Name {
 		return err
@@ -60,7 +59,7 @@ func (tx *transaction) checkSinkName(tenant uuid.UUID, spec sinkapi.SinkSpec, st
 	return err
 }
 
-func (tx *transaction) unregister(tenant uuid.UUID) error {
+func (tx *transaction) unregister(tenant record.TenantID) error {
 	return tx.changeRegistrations(tenant, func(sinkstate.Registrations) sinkstate.Registrations { return nil })
 }
 
@@ -108,7 +107,7 @@ func (s *Store) findBacklog(ctx context.Context, ref string, settings json.RawMe
 }
 
 // sinkOf returns the sink of a broker tenant, or nil.
-func (tx *transaction) sinkOf(tenant uuid.UUID) (*sinkRow, error) {
+func (tx *transaction) sinkOf(tenant record.TenantID) (*sinkRow, error) {
 	c, err := clusters.lookup(tx, byBrokerTenant+tenant.String())
 	if c == nil {
 		return nil, err
@@ -119,7 +118,7 @@ func (tx *transaction) sinkOf(tenant uuid.UUID) (*sinkRow, error) {
 // SinkStarted is called once a tenant's sink runs with cfg. It unregisters the queues that only
 // earlier settings selected. It does nothing if the settings have changed again since updatedAt.
 func (s *Store) SinkStarted(ctx context.Context, cfg *config.Sink, updatedAt int64) error {
-	tenant, err := uuid.Parse(cfg.Tenant)
+	tenant, err := record.ParseTenantID(cfg.Tenant)
 	if err != nil {
 		return err
 	}

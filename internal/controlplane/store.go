@@ -12,7 +12,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker"
@@ -33,8 +32,8 @@ const (
 )
 
 var (
-	proxyTenant   = uuid.MustParse(record.ProxyTenant)
-	defaultTenant = uuid.MustParse(record.DefaultTenant)
+	proxyTenant   = record.ProxyTenantID
+	defaultTenant = record.DefaultTenantID
 )
 
 // Options configures a Store.
@@ -198,7 +197,7 @@ func putOp(ns, key string, value []byte) kv.Op {
 }
 
 // brokerTenant returns the broker tenant that requests to a cluster use.
-func (s *Store) brokerTenant(c *Cluster) uuid.UUID {
+func (s *Store) brokerTenant(c *Cluster) record.TenantID {
 	if s.opts.SingleTenant {
 		return defaultTenant
 	}

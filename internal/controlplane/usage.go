@@ -6,6 +6,7 @@ import (
 
 	"queen/broker/service/quota"
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
 // Usage is the response to GET clusters/{slug}/usage. It covers the queues and KV entries that
@@ -51,7 +52,7 @@ type QuotaFigure struct {
 
 func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 	var usage Usage
-	var tenant [16]byte
+	var tenant record.TenantID
 	var limits quota.Limits
 	var queues []*state.QueueConfig
 	err := h.store.view(func(tx *transaction) error {

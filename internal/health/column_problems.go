@@ -36,7 +36,7 @@ func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 	for _, sink := range check.sinks {
 		for _, b := range sink.backlogs {
 			if b.WarnedAt > since && !b.Deleted && !b.Paused {
-				key := QueueKey{Tenant: uuid.MustParse(sink.tenant), Queue: b.Queue}
+				key := QueueKey{Tenant: record.TenantID(uuid.MustParse(sink.tenant)), Queue: b.Queue}
 				warnings = append(warnings, warning{key: key, sink: sink.name, at: b.WarnedAt})
 			}
 		}

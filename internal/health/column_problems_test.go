@@ -7,8 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/api"
 	"queen/encode/infer"
 	"queen/stages/record"
@@ -44,7 +42,7 @@ func TestNoticeWarnsForADayOrUntilItIsSettled(t *testing.T) {
 		visitor := api.ConsoleRequest{Operator: true, Admin: true, Tenant: operatorRequest().Tenant, Queue: "hidden"}
 		page, err := view.Queue(t.Context(), visitor)
 		n.must(err)
-		neighbour := api.ConsoleRequest{Operator: true, Tenant: uuid.UUID{1}, OwnTenant: true}
+		neighbour := api.ConsoleRequest{Operator: true, Tenant: record.TenantID{1}, OwnTenant: true}
 		seen := fmt.Sprint(page, n.overview(visitor), n.overview(neighbour))
 		if strings.Contains(seen, "hour") {
 			t.Errorf("other tenants see the field: %s", seen)

@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/service/groups"
 	"queen/broker/state"
 	"queen/broker/state/consume"
@@ -48,7 +46,7 @@ type consumerChecker struct {
 	state   *state.State
 	history sinkapi.History                  // may be nil
 	queues  map[record.QueueID]*checkedQueue // used only by check
-	sweeps  map[[16]byte]*kafkaSweep         // by tenant; used only by check
+	sweeps  map[record.TenantID]*kafkaSweep  // by tenant; used only by check
 	found   atomic.Pointer[[]queueProblems]  // sorted by queue name; replaced, never modified
 
 	// kafkaConsumed counts the records that Kafka groups have passed. Only Monitor.Run uses it.
@@ -136,8 +134,8 @@ func (c *consumerChecker) check(now time.Time) (visited int) {
 // advanceSweeps advances the sweep of each tenant that has a queue, and returns the number of visits.
 func (c *consumerChecker) advanceSweeps(queues map[record.QueueID]*state.QueueConfig) (visited int) {
 	// With the turns of the internal tenant, the check does not wait behind the reads of a real tenant.
-	reader := groups.Reader{State: c.state, Turns: uuid.MustParse(record.InternalTenant), History: c.history}
-	sweeps := map[[16]byte]*kafkaSweep{}
+	reader := groups.Reader{State: c.state, Turns: record.NoTenant, History: c.history}
+	sweeps := map[record.TenantID]*kafkaSweep{}
 	consumed := make(map[record.QueueID]int64, len(queues))
 	for id, q := range queues {
 		consumed[id] += c.kafkaConsumed[id]

@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/kafka/kafkastore"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -58,7 +56,7 @@ func (c *hiddenChecker) check(st *state.State) {
 	// Ignore the errors: a state that has failed is reported as a problem of its node.
 	var found []hiddenPartition
 	var ended []record.QueueID
-	turns := uuid.MustParse(record.InternalTenant)
+	turns := record.NoTenant
 	for _, id := range slices.Sorted(maps.Keys(fetches)) {
 		var key QueueKey
 		_ = st.Read(func(rd *state.Reader) error {

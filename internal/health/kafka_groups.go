@@ -36,7 +36,7 @@ var errVisitsUsedUp = errors.New("the check has used up its visits")
 // advance continues the round, and returns the number of visits. queues are those of the tenant.
 // It adds to consumed how far the groups of each queue have moved since the previous round.
 func (s *kafkaSweep) advance(
-	reader groups.Reader, tenant [16]byte, queues map[record.QueueID]*state.QueueConfig,
+	reader groups.Reader, tenant record.TenantID, queues map[record.QueueID]*state.QueueConfig,
 	consumed map[record.QueueID]int64,
 ) (visited int) {
 	ctx := context.Background() // the number of visits bounds the work

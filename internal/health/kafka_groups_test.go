@@ -7,8 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/api"
 	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
@@ -83,7 +81,7 @@ func TestStalledKafkaGroupIsListedAndIsAProblem(t *testing.T) {
 		if len(orders.Problems) != 1 || !orders.Problems[0].Kafka || !orders.Slowest.Stuck {
 			t.Errorf("%+v", orders)
 		}
-		others := n.overview(api.ConsoleRequest{Tenant: uuid.UUID{1}}).Problems
+		others := n.overview(api.ConsoleRequest{Tenant: record.TenantID{1}}).Problems
 		if len(others) != 0 {
 			t.Errorf("another tenant sees %+v", others)
 		}

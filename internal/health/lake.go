@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/state"
 	"queen/broker/state/retention"
 	"queen/internal/sink/status"
@@ -95,16 +93,16 @@ func (c *lakeChecker) check() *lakeCheck {
 
 func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 	st := c.opts.Broker.State()
-	var tenants [][16]byte
-	err := st.ScanRegisteredTenants(func(tenant [16]byte) { tenants = append(tenants, tenant) })
+	var tenants []record.TenantID
+	err := st.ScanRegisteredTenants(func(tenant record.TenantID) { tenants = append(tenants, tenant) })
 	paused, pausedErr := c.opts.PausedTenants()
 	if err := errors.Join(err, pausedErr); err != nil {
 		return nil, err
 	}
 
 	byKey := map[sinkKey]*sinkCheck{}
-	find := func(tenant [16]byte, name string) *sinkCheck {
-		key := sinkKey{tenant: uuid.UUID(tenant).String(), name: name}
+	find := func(tenant record.TenantID, name string) *sinkCheck {
+		key := sinkKey{tenant: tenant.String(), name: name}
 		if byKey[key] == nil {
 			byKey[key] = &sinkCheck{sinkKey: key}
 			sinks = append(sinks, byKey[key])

@@ -6,8 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/state"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -46,7 +44,7 @@ func (n *testNode) expectLogStart(after time.Duration, queue string, want int64)
 	n.pass(10 * time.Second)
 	var p state.Partition
 	n.must(n.broker.State().Read(func(rd *state.Reader) error {
-		q, _ := rd.Queue(uuid.MustParse(record.DefaultTenant), queue)
+		q, _ := rd.Queue(record.DefaultTenantID, queue)
 		p, _ = rd.Partition(q.ID, "0")
 		return nil
 	}))

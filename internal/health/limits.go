@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"queen/broker/kafka/kafkastore"
 	"queen/broker/state"
 	"queen/broker/state/consume"
@@ -64,7 +62,7 @@ func (mon *Monitor) measureLimits() limitUsage {
 
 		// A tenant may have only deleted queues. It does no harm to visit a tenant twice.
 		for _, id := range slices.AppendSeq(rd.Tenants(), maps.Keys(kept)) {
-			tenant := uuid.UUID(id).String()
+			tenant := id.String()
 			if tenant != record.DefaultTenant { // an operator's own clients may use the whole limit
 				own := rd.TenantCounts(id)
 				own.Queues += kept[id]
@@ -81,13 +79,13 @@ func (mon *Monitor) measureLimits() limitUsage {
 	})
 
 	for id, sweep := range mon.consumers.sweeps {
-		usage.note(uuid.UUID(id).String(), limitSubscriptions, "The tenant", len(sweep.before),
+		usage.note(id.String(), limitSubscriptions, "The tenant", len(sweep.before),
 			kafkastore.MaxSubscriptions)
 	}
 	return usage
 }
 
-func queueWithMostGroups(rd *state.Reader, tenant [16]byte) (name string, most int) {
+func queueWithMostGroups(rd *state.Reader, tenant record.TenantID) (name string, most int) {
 	for _, q := range rd.Queues(tenant) {
 		groups := len(rd.Consumers(q.ID).Groups())
 		if groups > most {

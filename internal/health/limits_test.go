@@ -6,11 +6,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
 func TestLimitIsAProblemFrom80Percent(t *testing.T) {
@@ -35,7 +34,7 @@ func TestLimitIsAProblemFrom80Percent(t *testing.T) {
 		}
 
 		n.do("DELETE", "/api/v1/resources/queues/clicks", "")
-		tenant := uuid.UUID{1}
+		tenant := record.TenantID{1}
 		for queue := range 4 {
 			create := command.Configure{Tenant: tenant, Queue: fmt.Sprint(queue)}
 			_, err := n.broker.Propose(t.Context(), command.KindConfigure, create.Append(nil))

@@ -4,10 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"queen/broker/state"
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 )
 
 // patternProblems checks the patterns in the settings of the running sinks. A pattern that is only
@@ -27,7 +26,7 @@ func (mon *Monitor) patternProblems(reports []nodeReport) problemSet {
 
 	problems := problemSet{}
 	for tenant, list := range patterns {
-		id, _ := uuid.Parse(tenant)
+		id, _ := record.ParseTenantID(tenant)
 		var queues []*state.QueueConfig
 		// Ignore the error: a state that has failed is reported as a problem of its node.
 		_ = mon.opts.Broker.State().Read(func(rd *state.Reader) error {

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker"
@@ -185,7 +184,7 @@ func (n *testNode) consume(queue, group, status string) {
 }
 
 func operatorRequest() api.ConsoleRequest {
-	return api.ConsoleRequest{Operator: true, Tenant: uuid.MustParse(record.DefaultTenant), OwnTenant: true, Limit: 25}
+	return api.ConsoleRequest{Operator: true, Tenant: record.DefaultTenantID, OwnTenant: true, Limit: 25}
 }
 
 func (n *testNode) overview(req api.ConsoleRequest) overview {
@@ -269,7 +268,7 @@ func TestProblemsOfConsumers(t *testing.T) {
 			t.Errorf("%+v", queues[2].Slowest)
 		}
 		own := n.overview(api.ConsoleRequest{Tenant: operatorRequest().Tenant}).Problems
-		others := n.overview(api.ConsoleRequest{Tenant: uuid.UUID{1}}).Problems
+		others := n.overview(api.ConsoleRequest{Tenant: record.TenantID{1}}).Problems
 		if len(own) != 2 || len(others) != 0 {
 			t.Errorf("the tenant sees %+v, and another tenant %+v", own, others)
 		}

@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/kafka/schemaregistry"
 	"queen/broker/raftnode"
 	"queen/broker/segment/encryption"
@@ -220,7 +218,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 }
 
 func (mon *Monitor) hasQueue(tenant, name string) (exists bool) {
-	id, _ := uuid.Parse(tenant)
+	id, _ := record.ParseTenantID(tenant)
 	// Ignore the error: if the state has failed, the report says so.
 	_ = mon.opts.Broker.State().Read(func(rd *state.Reader) error {
 		_, exists = rd.Queue(id, name)
@@ -289,7 +287,7 @@ func (mon *Monitor) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Que
 		m.PayloadMBPerSecond = q.PayloadMBPerSecond
 		m.Mismatches = q.Mismatches
 
-		tenant, _ := uuid.Parse(s.Tenant)
+		tenant, _ := record.ParseTenantID(s.Tenant)
 		key := QueueKey{Tenant: tenant, Queue: q.Name}
 		if b := mon.sampler.backfill(key); b.peak > 0 && cfg != nil {
 			if s.Link != nil { // the queues take turns, so the rate of one queue predicts nothing

@@ -5,8 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/config"
@@ -32,7 +30,7 @@ const (
 
 // QueueKey names a queue. An empty name stands for all queues of the tenant.
 type QueueKey struct {
-	Tenant uuid.UUID
+	Tenant record.TenantID
 	Queue  string
 }
 
@@ -92,7 +90,7 @@ func (s *sampler) observe(kafkaConsumed map[record.QueueID]int64) map[QueueKey]o
 	})
 
 	for _, sink := range s.sinks.Status("").Sinks {
-		tenant, _ := uuid.Parse(sink.Tenant)
+		tenant, _ := record.ParseTenantID(sink.Tenant)
 		cfg, _ := s.sinks.Bucket(sink.Tenant)
 		for _, q := range sink.Queues {
 			key := QueueKey{Tenant: tenant, Queue: q.Name}
@@ -185,7 +183,7 @@ func (s *sampler) record(now time.Time, observations map[QueueKey]observation) {
 		return t
 	}
 
-	totals := map[uuid.UUID]sample{}
+	totals := map[record.TenantID]sample{}
 	for key, o := range observations {
 		next := sample{unixMilli: now.UnixMilli(), lag: o.lag, mirrorRate: o.mirrorRate, concurrency: o.concurrency}
 		// The first sample has no rates, because its counters include the replay of the log.

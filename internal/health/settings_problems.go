@@ -3,8 +3,6 @@ package health
 import (
 	"slices"
 
-	"github.com/google/uuid"
-
 	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/state"
@@ -31,7 +29,7 @@ func (mon *Monitor) settingsProblems(reports []nodeReport) problemSet {
 	})
 
 	problems := problemSet{}
-	sinks := map[[16]byte]sinkstate.Registrations{} // by tenant
+	sinks := map[record.TenantID]sinkstate.Registrations{} // by tenant
 	future := st.Now() + record.Micros(api.MaxClockSkew.Microseconds())
 	for _, id := range ids {
 		var q *state.QueueConfig
@@ -62,7 +60,7 @@ func (mon *Monitor) settingsProblems(reports []nodeReport) problemSet {
 		})
 
 		if futureStart != nil {
-			problems.add(futureStart, uuid.UUID(q.Tenant).String(), 0, q.Name)
+			problems.add(futureStart, q.Tenant.String(), 0, q.Name)
 		}
 		if q != nil {
 			addOptionProblem(problems, q, sinks[q.Tenant])
@@ -79,7 +77,7 @@ func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkstate
 	for _, p := range q.OptionProblems(0, sinks) {
 		if p.Option.Number != command.OptEncryptionEnabled {
 			problem := newProblem(CauseQueueOption, "Queue %.256q: %s.", q.Name, p.Text)
-			problems.add(problem, uuid.UUID(q.Tenant).String(), 0, q.Name)
+			problems.add(problem, q.Tenant.String(), 0, q.Name)
 			return
 		}
 	}
@@ -87,7 +85,7 @@ func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkstate
 
 // addTopicProblems checks a Kafka topic. size is that of its log if it keeps all records.
 func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkstate.Registrations, size int64) {
-	tenant := uuid.UUID(q.Tenant).String()
+	tenant := q.Tenant.String()
 	awaitsChoice := func(sink sinkstate.Registration) bool { return sink.AwaitsChoice(q.Name, q.SinkOptions()) }
 	if q.ByNameOnly && slices.ContainsFunc(sinks, awaitsChoice) {
 		problem := newProblem(CauseTopicNotChosen,
@@ -115,7 +113,7 @@ func addKeyProblem(problems problemSet, q *state.QueueConfig, reports []nodeRepo
 		}
 		if reason := q.CheckEncryptionKey(*r.Key); reason != "" {
 			problem := newProblem(CauseEncryptionKey, "Queue %.256q: encryptionEnabled=true %s.", q.Name, reason)
-			problems.add(problem, uuid.UUID(q.Tenant).String(), r.Node.ID, name)
+			problems.add(problem, q.Tenant.String(), r.Node.ID, name)
 			name = "" // count the queue only once, however many nodes lack the key
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment/encryption"
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
 func TestKeyProblemNamesOnlyTheNodesThatLackTheKey(t *testing.T) {
@@ -29,7 +30,7 @@ func TestKeyProblemNamesOnlyTheNodesThatLackTheKey(t *testing.T) {
 		{QueueKey: key, nodes: []int{2, 3}, detail: "needs the key " + key.String()},
 	} {
 		problems := problemSet{}
-		addKeyProblem(problems, &state.QueueConfig{Name: "plain", Tenant: [16]byte{1}}, reports)
+		addKeyProblem(problems, &state.QueueConfig{Name: "plain", Tenant: record.TenantID{1}}, reports)
 		addKeyProblem(problems, &state.QueueConfig{Name: "q", Options: encrypted, Key: c.QueueKey}, reports)
 
 		if len(problems) != 1 {

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/sink/status"
@@ -106,7 +104,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 // Mirror returns the state of a queue in its sink, or nil if no sink mirrors the queue. The queue may
 // be newer than the snapshot.
 func (s *Snapshot) Mirror(queue *state.QueueConfig) *Mirror {
-	tenant := uuid.UUID(queue.Tenant).String()
+	tenant := queue.Tenant.String()
 	m := s.mirrors[tenant][queue.Name]
 	if m == nil && s.running[tenant].selects(queue.Name, queue.SinkOptions()) {
 		return &Mirror{State: status.Claiming, Problem: s.stopped[tenant]}

@@ -37,7 +37,7 @@ func (f *proxyFixture) sinks() []controlplane.Sink {
 // stored returns one line for each queue and KV entry of a broker tenant.
 func (f *proxyFixture) stored(tenant string) (lines []string) {
 	f.t.Helper()
-	id := uuid.MustParse(tenant)
+	id := record.TenantID(uuid.MustParse(tenant))
 	names, err := f.node.broker.State().DocumentNames(f.t.Context(), id, 1000)
 	if err != nil {
 		f.t.Fatal(err)

@@ -3,7 +3,6 @@ package node
 import (
 	"fmt"
 
-	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"queen/broker/state/watch"
@@ -33,7 +32,7 @@ func (n *Node) openHistory() error {
 		return fmt.Errorf("open the bucket for the history: %w", err)
 	}
 
-	tenant := uuid.MustParse(record.DefaultTenant)
+	tenant := record.DefaultTenantID
 	h := history.New(history.Options{
 		Client:          client,
 		Lake:            sinkapi.NewLocation(cfg.Endpoint, cfg.Bucket, cfg.Prefix).Lake,

@@ -6,6 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
 func TestHistoryOptionIsRefusedWithTheReason(t *testing.T) {
@@ -71,7 +72,7 @@ func TestTenantGetsNoHistory(t *testing.T) {
 	t.Parallel()
 	f := newHealthFixture(t)
 	f.restart(f.sink()...)
-	cmd := command.Configure{Tenant: [16]byte{1}, Queue: "orders", Options: []command.Option{
+	cmd := command.Configure{Tenant: record.TenantID{1}, Queue: "orders", Options: []command.Option{
 		{Number: command.OptSinkHistoryDays, Type: command.TypeInt, Int: 1},
 	}}
 	result, err := f.node.broker.Propose(t.Context(), command.KindConfigure, cmd.Append(nil))

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/state"
@@ -91,7 +90,7 @@ func (c *rawClient) deleteTopics(topics ...string) string {
 func limitsOf(t *testing.T, n *Node, queue string) (text string) {
 	t.Helper()
 	err := n.broker.State().Read(func(rd *state.Reader) error {
-		q, _ := rd.Queue(uuid.MustParse(record.DefaultTenant), queue)
+		q, _ := rd.Queue(record.DefaultTenantID, queue)
 		text = fmt.Sprintf("%d s %d B", q.Limits().Seconds, q.Limits().Bytes)
 		return nil
 	})

@@ -7,6 +7,7 @@ import (
 	"queen/internal/base/logline"
 	"queen/internal/controlplane"
 	"queen/internal/proxy"
+	"queen/stages/record"
 )
 
 // newControlPlane returns nil if the proxy is off. The broker must be open.
@@ -30,7 +31,7 @@ func (n *Node) newControlPlane() *controlplane.Store {
 
 // quotasOf returns the quotas of a tenant, for requests that arrive on the client port instead of
 // the proxy port.
-func (n *Node) quotasOf(tenant [16]byte) (quota.Limits, error) {
+func (n *Node) quotasOf(tenant record.TenantID) (quota.Limits, error) {
 	if n.controlPlane == nil {
 		return quota.Limits(n.opts.Config.Quotas), nil
 	}

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/api"
 	"queen/broker/state"
 	"queen/commit"
@@ -115,7 +113,7 @@ func (n *Node) registerSinksInCluster() {
 func (n *Node) registrations() (registered sinkstate.Registrations) {
 	// Read fails only if the state is closed or has failed, which is reported elsewhere.
 	_ = n.broker.State().Read(func(r *state.Reader) (err error) {
-		registered, err = r.Registrations(uuid.MustParse(record.DefaultTenant))
+		registered, err = r.Registrations(record.DefaultTenantID)
 		return err
 	})
 	return registered
@@ -195,7 +193,7 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 	registered, _ = registered.Remove(req.Sink, req.Queue)
 	after, _ := registered.Find(req.Sink)
 
-	unmirrored, err := n.broker.State().Unmirrored(uuid.MustParse(record.DefaultTenant), before, after)
+	unmirrored, err := n.broker.State().Unmirrored(record.DefaultTenantID, before, after)
 	if err != nil {
 		return err
 	}

@@ -74,7 +74,7 @@ var overrides = map[string]schema{
 	"[]byte":          {Type: "string", Format: "byte"},
 	"any":             {},
 	"json.RawMessage": {},
-	"uuid.UUID":       {Type: "string", Format: "uuid"},
+	"record.TenantID": {Type: "string", Format: "uuid"},
 
 	"api.QueueOptions":  ref("QueueOptions"),
 	"status.NullString": {Type: []string{"string", "null"}},

@@ -14,8 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/state"
 	"queen/internal/lake"
 	"queen/internal/sinkstate"
@@ -249,7 +247,7 @@ func (h *lakeHistory) readBinding(proc *process) {
 // registrations returns the registered sinks, or none if the node has stopped.
 func (proc *process) registrations() (registered sinkstate.Registrations) {
 	_ = proc.broker.State().Read(func(r *state.Reader) (err error) {
-		registered, err = r.Registrations(uuid.MustParse(record.DefaultTenant))
+		registered, err = r.Registrations(record.DefaultTenantID)
 		return err
 	})
 	return registered

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/api"
 	"queen/internal/health"
 	"queen/internal/sinkadmin"
@@ -267,7 +265,7 @@ func (o *operator) unregister(sink string) {
 
 // acknowledge lists the losses of a sink, and acknowledges them.
 func (o *operator) acknowledge(sink string) {
-	tenant := uuid.MustParse(record.DefaultTenant)
+	tenant := record.DefaultTenantID
 	o.command("acknowledge the losses of "+sink, func(ctx context.Context, proc *process) error {
 		listed, err := proc.broker.AcknowledgeLosses(ctx, tenant, sink, 0)
 		if err != nil || len(listed.Remaining) == 0 {

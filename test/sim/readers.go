@@ -75,7 +75,7 @@ func (proc *process) openHistory(ctx context.Context) {
 		MaxAge:     time.Minute,
 
 		Loaded: func(queue string) {
-			proc.broker.State().Watches().NotifyAll(watch.Key{Tenant: uuid.MustParse(cfg.Tenant), Queue: queue})
+			proc.broker.State().Watches().NotifyAll(watch.Key{Tenant: record.TenantID(uuid.MustParse(cfg.Tenant)), Queue: queue})
 		},
 		Now: time.Now,
 		Log: proc.logger(),
@@ -104,7 +104,7 @@ func (p historyPage) fromLake() int { return int(max(0, min(p.next(), p.partitio
 func (proc *process) fetchHistory(queue, partition string, offset, maxBytes int64) (page historyPage, ok bool) {
 	lookUp := func() (p state.Partition) {
 		_ = proc.broker.State().Read(func(r *state.Reader) error { // the node may have stopped
-			if q, exists := r.Queue(uuid.MustParse(record.DefaultTenant), queue); exists {
+			if q, exists := r.Queue(record.DefaultTenantID, queue); exists {
 				p, _ = r.Partition(q.ID, partition)
 			}
 			return nil

@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/api"
 	"queen/internal/console"
 	"queen/internal/health"
@@ -47,7 +45,7 @@ func (proc *process) status() (status console.Overview, ok bool) {
 		return status, false
 	}
 	defer proc.asking.Release(1)
-	request := api.ConsoleRequest{Operator: true, Admin: true, Tenant: uuid.MustParse(record.DefaultTenant)}
+	request := api.ConsoleRequest{Operator: true, Admin: true, Tenant: record.DefaultTenantID}
 	response, err := proc.console.Overview(proc.ctx, request)
 	if err != nil || proc.poweredOff.Load() || proc.machine.running() != proc {
 		return status, false

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/raftnode"
+	"queen/stages/record"
 )
 
 const (
@@ -70,13 +71,13 @@ type Tracker struct {
 	short   atomic.Bool
 
 	mu       sync.Mutex
-	disk     raftnode.DiskStatus  // as of the last check
-	dataRoom int64                // free bytes above the reserve
-	logRoom  int64                // free bytes that growsLog commands may use; may be negative
-	claimed  int64                // bytes claimed by the commands in flight
-	byTenant map[[16]byte]int64   // the claimed bytes of each tenant
-	peers    map[string]peerSpace // free space of the other members, by node ID
-	changed  chan struct{}        // closed when the room or the claims change; nil if nobody waits
+	disk     raftnode.DiskStatus       // as of the last check
+	dataRoom int64                     // free bytes above the reserve
+	logRoom  int64                     // free bytes that growsLog commands may use; may be negative
+	claimed  int64                     // bytes claimed by the commands in flight
+	byTenant map[record.TenantID]int64 // the claimed bytes of each tenant
+	peers    map[string]peerSpace      // free space of the other members, by node ID
+	changed  chan struct{}             // closed when the room or the claims change; nil if nobody waits
 }
 
 // New returns a Tracker that has not checked the disk yet.
@@ -221,7 +222,7 @@ func (t *Tracker) tryClaim(
 
 	if fits {
 		if t.byTenant == nil {
-			t.byTenant = make(map[[16]byte]int64)
+			t.byTenant = make(map[record.TenantID]int64)
 		}
 		t.claimed += use.bytes
 		t.byTenant[use.tenant] += use.bytes

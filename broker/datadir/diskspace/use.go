@@ -27,7 +27,7 @@ const (
 
 // Use is what a command needs of the disk.
 type Use struct {
-	tenant [16]byte // zero for the broker's own commands
+	tenant record.TenantID // zero for the broker's own commands
 	class  diskClass
 	bytes  int64 // about the most that the command writes
 }
@@ -91,7 +91,7 @@ func (t *Tracker) kvClass(st *state.State, body []byte) (diskClass, error) {
 
 // addsData reports whether a KV operation adds data that stays. A Kafka group must advance on a full
 // disk, as a Queen group does. So it may write its fence, which expires, and replace its offsets.
-func (t *Tracker) addsData(st *state.State, tenant [16]byte, op kv.Op) (adds bool) {
+func (t *Tracker) addsData(st *state.State, tenant record.TenantID, op kv.Op) (adds bool) {
 	if !op.Kind.Stores() || op.NS != kafkastore.Namespace || !t.anyFull() {
 		return op.Kind.Stores()
 	}

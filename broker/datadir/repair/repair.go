@@ -26,7 +26,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
@@ -420,7 +419,7 @@ func (r *Repairer) describeDamage(id segment.ID, check SegmentCheck) raftnode.Da
 	var names []string
 	_ = r.State.Read(func(rd *state.Reader) error { // a state that has failed has no names
 		if config, ok := rd.QueueByID(queue); ok {
-			d.Tenant = uuid.UUID(config.Tenant).String()
+			d.Tenant = config.Tenant.String()
 			d.Queue = config.Name
 		}
 		for _, h := range check.damaged[:min(len(check.damaged), maxNamedAppends)] {

@@ -107,7 +107,7 @@ func parseEntry(entry kv.Entry) (o Offset, ok bool) {
 }
 
 // Find returns one committed offset.
-func Find(rd *state.Reader, tenant [16]byte, p Position) (o Offset, found bool, err error) {
+func Find(rd *state.Reader, tenant record.TenantID, p Position) (o Offset, found bool, err error) {
 	entry, found, err := rd.Document(tenant, Namespace, p.Key())
 	if found {
 		o, found = parseEntry(entry)

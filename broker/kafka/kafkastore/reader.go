@@ -20,9 +20,9 @@ const pageSize = 64
 // page waits for a turn (state.State.InTurn).
 type Reader struct {
 	State  *state.State
-	Tenant [16]byte
+	Tenant record.TenantID
 	// Turns is the tenant whose turns are used. That is usually Tenant.
-	Turns [16]byte
+	Turns record.TenantID
 	// History says where the history of a queue with sinkHistoryDays starts. It may be nil.
 	History sinkapi.History
 }

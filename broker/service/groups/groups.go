@@ -38,13 +38,13 @@ type Status struct {
 // (state.State.InTurn).
 type Reader struct {
 	State *state.State
-	Turns [16]byte // the tenant whose turns are used
+	Turns record.TenantID // the tenant whose turns are used
 	// History is for the lag of Kafka groups (kafkastore.Reader). It may be nil.
 	History sinkapi.History
 }
 
 // Offsets returns a reader of the offsets of a tenant's Kafka groups.
-func (r Reader) Offsets(tenant [16]byte) kafkastore.Reader {
+func (r Reader) Offsets(tenant record.TenantID) kafkastore.Reader {
 	return kafkastore.Reader{State: r.State, Tenant: tenant, Turns: r.Turns, History: r.History}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
 const (
@@ -29,7 +30,7 @@ type Limits struct {
 
 // Measurer is the part of state.State that a Limiter needs.
 type Measurer interface {
-	Storage(ctx context.Context, tenant [16]byte, exactAbove int64) (state.Storage, error)
+	Storage(ctx context.Context, tenant record.TenantID, exactAbove int64) (state.Storage, error)
 }
 
 // Limiter keeps track of what each tenant uses. It is safe for concurrent use.
@@ -38,19 +39,19 @@ type Limiter struct {
 	now      func() time.Time
 
 	mu      sync.Mutex
-	tenants map[[16]byte]*Tenant
+	tenants map[record.TenantID]*Tenant
 }
 
 // NewLimiter returns a Limiter that calls now() to get the current time.
 func NewLimiter(measurer Measurer, now func() time.Time) *Limiter {
-	return &Limiter{measurer: measurer, now: now, tenants: make(map[[16]byte]*Tenant)}
+	return &Limiter{measurer: measurer, now: now, tenants: make(map[record.TenantID]*Tenant)}
 }
 
 // Tenant tracks one tenant's usage: stored bytes, requests per second and bytes per second. A
 // Tenant is safe for concurrent use.
 type Tenant struct {
 	limiter *Limiter
-	id      [16]byte
+	id      record.TenantID
 	copies  chan struct{} // semaphore of BeginCopy and EndCopy
 
 	mu              sync.Mutex
@@ -60,7 +61,7 @@ type Tenant struct {
 }
 
 // Tenant returns the tenant with this ID.
-func (l *Limiter) Tenant(id [16]byte) *Tenant {
+func (l *Limiter) Tenant(id record.TenantID) *Tenant {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.tenants[id]

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
 // fixture is a Limiter with its clock and its state.
@@ -21,10 +22,10 @@ type fixture struct {
 func newFixture() (*fixture, *Tenant) {
 	f := &fixture{now: time.Unix(1e9, 0)}
 	f.Limiter = NewLimiter(f, func() time.Time { return f.now })
-	return f, f.Tenant([16]byte{1})
+	return f, f.Tenant(record.TenantID{1})
 }
 
-func (f *fixture) Storage(context.Context, [16]byte, int64) (state.Storage, error) {
+func (f *fixture) Storage(context.Context, record.TenantID, int64) (state.Storage, error) {
 	f.measurements++
 	return f.storage, nil
 }
@@ -52,7 +53,7 @@ func TestRejectedRequestsDoNotCount(t *testing.T) {
 	for range 100 {
 		requireWait(t, tenant.AdmitRequest(limits, false), 250*time.Millisecond)
 	}
-	requireWait(t, f.Tenant([16]byte{2}).AdmitRequest(limits, false), 0)
+	requireWait(t, f.Tenant(record.TenantID{2}).AdmitRequest(limits, false), 0)
 	f.now = f.now.Add(250 * time.Millisecond)
 	requireWait(t, tenant.AdmitRequest(limits, false), 0)
 	requireWait(t, tenant.AdmitRequest(Limits{RequestsPerSecond: 5}, false), 0)
@@ -144,7 +145,7 @@ func TestFloodOfTenantsIsForgottenBeforeABusyOne(t *testing.T) {
 	f, busy := newFixture()
 	requireWait(t, busy.AdmitRequest(Limits{}, false), 0)
 	for i := range uint64(2 * maxTenants) {
-		id := [16]byte{2}
+		id := record.TenantID{2}
 		binary.BigEndian.PutUint64(id[8:], i)
 		f.Tenant(id)
 	}

@@ -187,7 +187,7 @@ func (co *Coordinator) removeFromLease(c *cursor) {
 }
 
 // liveLeases returns the cursors that a tenant holds under a lease.
-func (co *Coordinator) liveLeases(tenant [16]byte, id LeaseID, ttlNow record.Micros) (held []*cursor) {
+func (co *Coordinator) liveLeases(tenant record.TenantID, id LeaseID, ttlNow record.Micros) (held []*cursor) {
 	for _, c := range co.leases[id] {
 		if c.group.queue.tenant == tenant && c.lease.deadline > ttlNow && !c.isDropped() {
 			held = append(held, c)
@@ -197,7 +197,7 @@ func (co *Coordinator) liveLeases(tenant [16]byte, id LeaseID, ttlNow record.Mic
 }
 
 // IsLive reports whether a lease of this tenant still covers a partition.
-func (co *Coordinator) IsLive(tx Tx, tenant [16]byte, id LeaseID) bool {
+func (co *Coordinator) IsLive(tx Tx, tenant record.TenantID, id LeaseID) bool {
 	return len(co.liveLeases(tenant, id, tx.TTLNow())) > 0
 }
 
@@ -216,7 +216,9 @@ type Extension struct {
 }
 
 // Extend makes a lease last for at least the given duration from now.
-func (co *Coordinator) Extend(tx Tx, tenant [16]byte, id LeaseID, duration record.Micros) (out Extension, err error) {
+func (co *Coordinator) Extend(
+	tx Tx, tenant record.TenantID, id LeaseID, duration record.Micros,
+) (out Extension, err error) {
 	for _, c := range co.liveLeases(tenant, id, tx.TTLNow()) {
 		next := c.cursorState
 		next.lease.deadline = max(next.lease.deadline, tx.TTLNow()+duration)
@@ -232,7 +234,7 @@ func (co *Coordinator) Extend(tx Tx, tenant [16]byte, id LeaseID, duration recor
 
 // Release ends a lease whose messages did not reach the consumer. The pop then does not count as a
 // delivery attempt.
-func (co *Coordinator) Release(tx Tx, tenant [16]byte, id LeaseID) error {
+func (co *Coordinator) Release(tx Tx, tenant record.TenantID, id LeaseID) error {
 	for _, c := range co.liveLeases(tenant, id, tx.TTLNow()) {
 		next := c.cursorState
 		next.releaseLease()
@@ -247,7 +249,7 @@ func (co *Coordinator) Release(tx Tx, tenant [16]byte, id LeaseID) error {
 type Queue struct {
 	coordinator *Coordinator
 	id          record.QueueID
-	tenant      [16]byte
+	tenant      record.TenantID
 	source      Source
 	groups      []*Group // sorted by name
 	deadLetters int64
@@ -263,7 +265,7 @@ type Queue struct {
 }
 
 // NewQueue returns the consumer state of a queue that has no groups yet.
-func (co *Coordinator) NewQueue(id record.QueueID, tenant [16]byte, source Source) *Queue {
+func (co *Coordinator) NewQueue(id record.QueueID, tenant record.TenantID, source Source) *Queue {
 	return &Queue{coordinator: co, id: id, tenant: tenant, source: source}
 }
 

@@ -65,7 +65,7 @@ type Tx interface {
 //  3. Run getMany and getPrefix in batch order. They see all writes.
 type batch struct {
 	tx          Tx
-	tenant      [16]byte
+	tenant      record.TenantID
 	now, ttlNow record.Micros
 	results     []Result
 	nextVersion uint64             // version of the next write
@@ -82,7 +82,7 @@ type change struct{ old, next *document }
 
 // Apply runs one tenant's batch at the given log clock and TTL clock times. An error indicates a
 // storage failure or corruption; failed operations are reported in the Outcome.
-func Apply(tx Tx, tenant [16]byte, now, ttlNow record.Micros, ops []Op) (Outcome, error) {
+func Apply(tx Tx, tenant record.TenantID, now, ttlNow record.Micros, ops []Op) (Outcome, error) {
 	b := &batch{
 		tx:          tx,
 		tenant:      tenant,
@@ -118,7 +118,7 @@ func Apply(tx Tx, tenant [16]byte, now, ttlNow record.Micros, ops []Op) (Outcome
 
 // ReadMultiKey runs only the getMany and getPrefix operations of a batch, as the last step of Apply
 // does. The results of the other operations are empty.
-func ReadMultiKey(tx Reader, tenant [16]byte, now, ttlNow record.Micros, ops []Op) ([]Result, error) {
+func ReadMultiKey(tx Reader, tenant record.TenantID, now, ttlNow record.Micros, ops []Op) ([]Result, error) {
 	b := batch{tenant: tenant, now: now, ttlNow: ttlNow, readBudget: MaxRead, results: make([]Result, len(ops))}
 	return b.results, b.evalMultiKey(tx, ops)
 }

@@ -38,7 +38,7 @@ func runCommand(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 	d.MaybeScanArgs(t, "size", &size)
 	d.MaybeScanArgs(t, "limit", &limit)
 	d.MaybeScanArgs(t, "key", &key)
-	id, at, ttlTime := [16]byte{byte(tenant)}, record.Micros(now), record.Micros(ttlNow)
+	id, at, ttlTime := record.TenantID{byte(tenant)}, record.Micros(now), record.Micros(ttlNow)
 
 	switch d.Cmd {
 	case "batch":
@@ -90,12 +90,12 @@ func TestReadsAreBounded(t *testing.T) {
 		key := fmt.Sprintf("k%03d", i)
 		keys = append(keys, key)
 		op := kv.Op{Kind: kv.Put, NS: "n", Key: key, Value: bytes.Repeat([]byte("1"), kv.MaxValue), Forever: true}
-		if _, err := kv.Apply(tx, [16]byte{}, 1, 1, []kv.Op{op}); err != nil {
+		if _, err := kv.Apply(tx, record.TenantID{}, 1, 1, []kv.Op{op}); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	out, err := kv.Apply(tx, [16]byte{}, 1, 1, []kv.Op{
+	out, err := kv.Apply(tx, record.TenantID{}, 1, 1, []kv.Op{
 		{Kind: kv.GetMany, NS: "n", Keys: keys[:40]},
 		{Kind: kv.GetPrefix, NS: "n", Key: "k", Limit: 1000},
 		{Kind: kv.GetPrefix, NS: "n", Key: "k", Limit: 1000},
@@ -143,7 +143,7 @@ func TestScansAreBounded(t *testing.T) {
 		op := kv.Op{
 			Kind: kv.Put, NS: "n", Key: key, Value: bytes.Repeat([]byte("1"), kv.MaxValue), TTL: ttl, Forever: ttl == 0,
 		}
-		if _, err := kv.Apply(tx, [16]byte{}, 1, 1, []kv.Op{op}); err != nil {
+		if _, err := kv.Apply(tx, record.TenantID{}, 1, 1, []kv.Op{op}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -163,7 +163,7 @@ func TestScansAreBounded(t *testing.T) {
 			ops[i] = kv.Op{Kind: kv.GetPrefix, NS: "n", Key: prefix, Limit: 1000, KeysOnly: true}
 		}
 		tx.bytes = 0
-		if _, err := kv.Apply(tx, [16]byte{}, 5, 5, ops); err != nil || tx.bytes > kv.MaxRead+11*(kv.MaxValue+100) {
+		if _, err := kv.Apply(tx, record.TenantID{}, 5, 5, ops); err != nil || tx.bytes > kv.MaxRead+11*(kv.MaxValue+100) {
 			t.Errorf("%s: scanned %d bytes, %v", prefix, tx.bytes, err)
 		}
 	}
@@ -172,7 +172,7 @@ func TestScansAreBounded(t *testing.T) {
 	for _, prefix := range []string{"expired", "live"} {
 		op := kv.Op{Kind: kv.GetPrefix, NS: "n", Key: prefix, Limit: 1000, KeysOnly: true}
 		for more := true; more; {
-			out, err := kv.Apply(tx, [16]byte{}, 5, 5, []kv.Op{op})
+			out, err := kv.Apply(tx, record.TenantID{}, 5, 5, []kv.Op{op})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -208,12 +208,12 @@ func TestRandomBatchesKeepInvariants(t *testing.T) {
 		ttlNow += record.Micros(rng.IntN(3))
 		ops := randomBatch(rng, newest)
 		before := maps.Clone(tx.entries)
-		out, err := kv.Apply(tx, [16]byte{1}, now, ttlNow, ops)
+		out, err := kv.Apply(tx, record.TenantID{1}, now, ttlNow, ops)
 		if err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
 
-		again, err := kv.Apply(twin, [16]byte{1}, now, ttlNow, ops)
+		again, err := kv.Apply(twin, record.TenantID{1}, now, ttlNow, ops)
 		if err != nil || formatOutcome(again) != formatOutcome(out) || !maps.Equal(tx.entries, twin.entries) ||
 			tx.next != twin.next {
 			t.Fatalf("round %d: a second run differs: %v", round, err)
@@ -245,7 +245,7 @@ func TestRandomBatchesKeepInvariants(t *testing.T) {
 
 // removeExpired removes one page of expired documents, as an expire command does.
 func removeExpired(tx kv.Tx, ttlNow record.Micros) error {
-	page, err := kv.FindExpired(tx, nil, ttlNow, func([16]byte) bool { return true })
+	page, err := kv.FindExpired(tx, nil, ttlNow, func(record.TenantID) bool { return true })
 	for _, id := range page.Documents {
 		err = errors.Join(err, kv.RemoveExpired(tx, id, ttlNow))
 	}
@@ -314,7 +314,7 @@ func checkExpiryIndex(t *testing.T, tx *memTx) {
 func TestCorruptEntryIsRejected(t *testing.T) {
 	for _, entry := range []string{"", "\x02" + strings.Repeat("x", 30), "\x01short"} {
 		tx := newMemTx()
-		if _, err := kv.Apply(tx, [16]byte{1}, 1, 1, []kv.Op{
+		if _, err := kv.Apply(tx, record.TenantID{1}, 1, 1, []kv.Op{
 			{Kind: kv.Put, NS: "n", Key: "k", Value: []byte("1"), Forever: true},
 		}); err != nil {
 			t.Fatal(err)
@@ -328,7 +328,7 @@ func TestCorruptEntryIsRejected(t *testing.T) {
 			{Kind: kv.GetMany, NS: "n", Keys: []string{"k"}},
 			{Kind: kv.GetPrefix, NS: "n", Key: "k", Limit: 1},
 		} {
-			if _, err := kv.Apply(tx, [16]byte{1}, 1, 1, []kv.Op{op}); err == nil {
+			if _, err := kv.Apply(tx, record.TenantID{1}, 1, 1, []kv.Op{op}); err == nil {
 				t.Errorf("%v of entry %q: no error", op.Kind, entry)
 			}
 		}

@@ -25,7 +25,7 @@ type document struct {
 }
 
 // documentKey returns the key of a document entry.
-func documentKey(tenant [16]byte, ns, key string) []byte {
+func documentKey(tenant record.TenantID, ns, key string) []byte {
 	b := make([]byte, 0, 1+16+1+len(ns)+len(key))
 	b = append(b, tableDocument)
 	b = append(b, tenant[:]...)

@@ -13,10 +13,12 @@ import (
 type DocumentID []byte
 
 // IDOf returns the ID of a tenant's document.
-func IDOf(tenant [16]byte, name Name) DocumentID { return documentKey(tenant, name.NS, name.Key)[1:] }
+func IDOf(tenant record.TenantID, name Name) DocumentID {
+	return documentKey(tenant, name.NS, name.Key)[1:]
+}
 
 // Tenant returns the tenant of the document.
-func (id DocumentID) Tenant() [16]byte { return [16]byte(id) }
+func (id DocumentID) Tenant() record.TenantID { return record.TenantID(id) }
 
 // Expired is a page of the documents that have expired, earliest expiry first.
 type Expired struct {
@@ -32,7 +34,7 @@ type Expired struct {
 // nil or the Cursor of the previous page. With a cursor, the search need not step over the deleted
 // entries below it.
 func FindExpired(
-	store Reader, cursor []byte, ttlNow record.Micros, selected func(tenant [16]byte) bool,
+	store Reader, cursor []byte, ttlNow record.Micros, selected func(tenant record.TenantID) bool,
 ) (Expired, error) {
 	if cursor == nil {
 		cursor = []byte{tableExpiry}

@@ -62,7 +62,7 @@ func PrefixEnd(prefix []byte) []byte {
 
 // Find returns a document, unless it is missing or has expired by ttlNow. now is the time on the
 // log clock.
-func Find(tx Reader, tenant [16]byte, now, ttlNow record.Micros, ns, key string) (Entry, bool, error) {
+func Find(tx Reader, tenant record.TenantID, now, ttlNow record.Micros, ns, key string) (Entry, bool, error) {
 	d, err := loadDocument(tx, documentKey(tenant, ns, key))
 	if err != nil || d == nil || !d.isLive(ttlNow) {
 		return Entry{}, false, err
@@ -72,7 +72,7 @@ func Find(tx Reader, tenant [16]byte, now, ttlNow record.Micros, ns, key string)
 
 // NextKey returns the first key in a namespace that is at least from. The document may have
 // expired.
-func NextKey(tx Reader, tenant [16]byte, ns, from string) (next string, ok bool, err error) {
+func NextKey(tx Reader, tenant record.TenantID, ns, from string) (next string, ok bool, err error) {
 	base := documentKey(tenant, ns, "")
 	err = tx.Scan(documentKey(tenant, ns, from), PrefixEnd(base), func(key, _ []byte) bool {
 		next = string(key[len(base):])
@@ -83,10 +83,10 @@ func NextKey(tx Reader, tenant [16]byte, ns, from string) (next string, ok bool,
 }
 
 // NextTenant returns the first tenant above the given one that has a document, live or expired.
-func NextTenant(tx Reader, after [16]byte) (next [16]byte, ok bool, err error) {
+func NextTenant(tx Reader, after record.TenantID) (next record.TenantID, ok bool, err error) {
 	from := PrefixEnd(append([]byte{tableDocument}, after[:]...))
 	err = tx.Scan(from, []byte{tableDocument + 1}, func(key, _ []byte) bool {
-		next = [16]byte(key[1:])
+		next = record.TenantID(key[1:])
 		ok = true
 		return false
 	})
@@ -96,14 +96,14 @@ func NextTenant(tx Reader, after [16]byte) (next [16]byte, ok bool, err error) {
 // List returns up to limit live documents whose keys have this prefix, in byte order of the keys.
 // more reports whether the result was truncated.
 func List(
-	tx Reader, tenant [16]byte, now, ttlNow record.Micros, ns, prefix string, limit int,
+	tx Reader, tenant record.TenantID, now, ttlNow record.Micros, ns, prefix string, limit int,
 ) (entries []Entry, more bool, err error) {
 	r, err := Page(tx, tenant, now, ttlNow, Op{NS: ns, Key: prefix, Limit: limit})
 	return r.Entries, r.Truncated, err
 }
 
 // Page runs a getPrefix outside of a batch.
-func Page(tx Reader, tenant [16]byte, now, ttlNow record.Micros, op Op) (Result, error) {
+func Page(tx Reader, tenant record.TenantID, now, ttlNow record.Micros, op Op) (Result, error) {
 	r := Result{Kind: GetPrefix}
 	b := batch{tenant: tenant, now: now, ttlNow: ttlNow, readBudget: MaxRead}
 	err := b.getPrefix(tx, &op, &r)
@@ -115,7 +115,7 @@ type Name struct{ NS, Key string }
 
 // Names returns the names of up to limit documents of a tenant, from all namespaces. Expired
 // documents are included until they are removed. The search begins at the name from.
-func Names(tx Reader, tenant [16]byte, from Name, limit int) (names []Name, err error) {
+func Names(tx Reader, tenant record.TenantID, from Name, limit int) (names []Name, err error) {
 	prefix := append([]byte{tableDocument}, tenant[:]...)
 	err = tx.Scan(documentKey(tenant, from.NS, from.Key), PrefixEnd(prefix), func(key, _ []byte) bool {
 		nsLen := key[len(prefix)]

@@ -8,12 +8,14 @@ import (
 	"container/list"
 	"sync"
 	"sync/atomic"
+
+	"queen/stages/record"
 )
 
 // Key names something that a request can wait for. Empty fields are not wildcards: a key only
 // matches an equal key.
 type Key struct {
-	Tenant                  [16]byte
+	Tenant                  record.TenantID
 	Queue, Group, Partition string
 }
 

@@ -1,0 +1,33 @@
+package record
+
+import "github.com/google/uuid"
+
+// TenantID identifies the tenant that owns a queue, a KV entry or a sink. Its text is a UUID in
+// lower case, also in JSON and in the keys of a lake. The zero value is not the default tenant.
+type TenantID [16]byte
+
+var (
+	// DefaultTenantID is the tenant of a broker without tenancy.
+	DefaultTenantID = TenantID{15: 1}
+	// ProxyTenantID owns the KV entries of the control plane.
+	ProxyTenantID = TenantID{14: 0xff, 15: 0xfe}
+	// NoTenant is the zero value. It marks what belongs to no tenant, such as the broker's own work.
+	NoTenant TenantID
+)
+
+// ParseTenantID parses a UUID. It also accepts upper case, braces, a URN prefix and no hyphens.
+func ParseTenantID(text string) (TenantID, error) {
+	id, err := uuid.Parse(text)
+	return TenantID(id), err
+}
+
+// IsReserved reports whether t is an id that no client can act as.
+func (t TenantID) IsReserved() bool { return t == ProxyTenantID || t == NoTenant }
+
+func (t TenantID) String() string { return uuid.UUID(t).String() }
+
+// MarshalText implements encoding.TextMarshaler.
+func (t TenantID) MarshalText() ([]byte, error) { return uuid.UUID(t).MarshalText() }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (t *TenantID) UnmarshalText(text []byte) error { return (*uuid.UUID)(t).UnmarshalText(text) }
