@@ -235,6 +235,8 @@ linters:
             - "!${base-path}/cmd/**"
             - "!${base-path}/test/**"
             - "!${base-path}/internal/node/**"
+            - "!${base-path}/internal/controlplane/*_test.go"
+            - "!${base-path}/internal/proxy/*_test.go"
           deny:
             - {pkg: queen/internal/node, desc: "only programs start a node"}
         testutil:

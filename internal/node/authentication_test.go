@@ -15,15 +15,16 @@ import (
 	"queen/internal/controlplane"
 	"queen/internal/proxy"
 	"queen/internal/testutil/freeport"
+	"queen/internal/testutil/proxytest"
 )
 
 // openAllPorts starts a node with JWT, the proxy and any further settings.
 func openAllPorts(t *testing.T, settings ...string) (*proxyFixture, *logBuffer) {
 	n, logs := openNode(t, t.TempDir(), append(settings, "JWT_ENABLED=true", "JWT_SECRET="+jwtSecret,
-		"QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_PORT=0", "QUEEN_PROXY_CP_TOKEN="+controlToken,
+		"QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_PORT=0", "QUEEN_PROXY_CP_TOKEN="+proxytest.Token,
 		"QUEEN_PROXY_SHARED_HOSTS=127.0.0.1")...)
 	t.Cleanup(func() { checkNoSecret(t, "the log", logs.String()) })
-	return &proxyFixture{t: t, node: n}, logs
+	return &proxyFixture{Client: proxytest.Client{T: t, URL: n.ProxyURL()}, node: n}, logs
 }
 
 func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
@@ -42,8 +43,8 @@ func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
 	anonymous := identity{url: f.node.URL()}
 	for range 50 {
 		anonymous.with("Authorization: Bearer hunter2").expect(t, 401, "GET", "/status", "")
-		f.send("GET", "/api/cp/tenants", "", controlplane.TokenHeader, "hunter2").expect("401 unauthorized")
-		f.withKey("hunter2", "GET", "/status", "").expect("401 unauthorized")
+		f.Send("GET", "/api/cp/tenants", "", controlplane.TokenHeader, "hunter2").Expect("401 unauthorized")
+		f.WithKey("hunter2", "GET", "/status", "").Expect("401 unauthorized")
 		if isAccepted() {
 			t.Fatal("a wrong raft token was accepted")
 		}
@@ -51,7 +52,7 @@ func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
 
 	// Valid credentials from the same address are not affected.
 	withRole(t, f.node, "admin").expect(t, 200, "GET", "/status", "")
-	f.control("GET", "unknown", "").expect("404 not_found")
+	f.Control("GET", "unknown", "").Expect("404 not_found")
 	intruder.Token = "hunter2"
 	if !isAccepted() {
 		t.Error("the right raft token was rejected")
@@ -93,7 +94,7 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 	for _, route := range controlplane.Routes() {
 		if route.Method != "GET" {
 			expectLine("control-plane", route.Method+" /api/cp/"+route.Pattern, func() {
-				f.control(route.Method, strings.ReplaceAll(route.Pattern, "{ref}", "hunter2"), "")
+				f.Control(route.Method, strings.ReplaceAll(route.Pattern, "{ref}", "hunter2"), "")
 			})
 		}
 	}
@@ -101,10 +102,10 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 
 func TestDenialsAreLoggedWithTheirCaller(t *testing.T) {
 	f, logs := openAllPorts(t, kafkaOn, "QUEEN_LOG_LEVEL=warn")
-	f.provision("acme")
+	f.Provision("acme")
 	key := f.createKey("acme", `"produce"`)
 
-	f.withKey(key.APIKey, "GET", "/status", "").expect("403 forbidden")
+	f.WithKey(key.APIKey, "GET", "/status", "").Expect("403 forbidden")
 	withRole(t, f.node, "metrics").expect(t, 403, "GET", "/status", "")
 	identity{url: f.node.URL()}.with("Authorization: "+limitedToken(t, "admin")).
 		expect(t, 403, "POST", "/api/v1/push", `{"items":[{"queue":"other","payload":1}]}`)
@@ -150,12 +151,12 @@ func TestLongPollEndsWhenItsKeyIsRevoked(t *testing.T) {
 		for _, status := range []string{"push_blocked", "suspended", "revoked"} {
 			var tenant controlplane.ProvisionResponse
 			slug := strings.ToLower(request[0]) + status[:4]
-			f.control("POST", "provision", `{"tenant_slug":"`+slug+`"}`).expect("201").decode(&tenant)
-			f.withKey(tenant.Key.APIKey, "POST", "/api/v1/configure", `{"queue":"q"}`).expect("200")
+			f.Control("POST", "provision", `{"tenant_slug":"`+slug+`"}`).Expect("201").Decode(&tenant)
+			f.WithKey(tenant.Key.APIKey, "POST", "/api/v1/configure", `{"queue":"q"}`).Expect("200")
 
-			change = func() { f.setStatus("clusters/"+slug, status) }
+			change = func() { f.SetStatus("clusters/"+slug, status) }
 			if status == "revoked" {
-				change = func() { f.control("DELETE", "keys/"+tenant.Key.ID, "").expect("200") }
+				change = func() { f.Control("DELETE", "keys/"+tenant.Key.ID, "").Expect("200") }
 			}
 			send := func() *httptest.ResponseRecorder {
 				r := httptest.NewRequest(request[0], request[1], strings.NewReader(request[2]))

@@ -9,6 +9,7 @@ import (
 
 	"queen/broker"
 	"queen/internal/sinkadmin"
+	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 	"queen/upload"
 )
@@ -38,8 +39,8 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	}
 	setTenantSink := func(status int, prefix string) string {
 		t.Helper()
-		operator := identity{url: f.node.ProxyURL()}.with("x-queen-cp-token: " + controlToken)
-		return operator.expect(t, status, "PUT", "/api/cp/clusters/acme/s3", f.tenantSink(prefix, withSecret))
+		operator := identity{url: f.node.ProxyURL()}.with("x-queen-cp-token: " + proxytest.Token)
+		return operator.expect(t, status, "PUT", "/api/cp/clusters/acme/s3", f.tenantSink(prefix, proxytest.WithSecret))
 	}
 
 	start(glue...)

@@ -11,6 +11,7 @@ import (
 	"queen/broker/api"
 	"queen/internal/console"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 	"queen/upload"
 )
@@ -99,7 +100,7 @@ func TestConsoleShowsATenantOnlyItsOwnData(t *testing.T) {
 }
 
 func testConsoleOfTenant(t *testing.T, format string) {
-	store := fakes3.New(fakes3.Options{Bucket: "classified-lake", Secret: s3Secret})
+	store := fakes3.New(fakes3.Options{Bucket: "classified-lake", Secret: proxytest.S3Secret})
 	defer store.Close()
 	endpoint, err := store.ListenTCP()
 	if err != nil {
@@ -107,20 +108,20 @@ func testConsoleOfTenant(t *testing.T, format string) {
 	}
 	f := openProxy(t, t.TempDir(), "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20")
 	defer f.close()
-	key, cluster := f.provision("classified")
-	otherKey, _ := f.provision("globex")
+	key, cluster := f.Provision("classified")
+	otherKey, _ := f.Provision("globex")
 	tenant := cluster.BrokerTenant.String()
-	f.withKey(key, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":"classified-payload"}]}`).
-		expect("201")
-	f.withKey(key, "GET", "/api/v1/pop/queue/orders?consumerGroup=billing&subscriptionMode=all", "").expect("200")
-	f.control("PUT", "clusters/classified/s3", fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","pathStyle":true,
+	f.WithKey(key, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":"classified-payload"}]}`).
+		Expect("201")
+	f.WithKey(key, "GET", "/api/v1/pop/queue/orders?consumerGroup=billing&subscriptionMode=all", "").Expect("200")
+	f.Control("PUT", "clusters/classified/s3", fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","pathStyle":true,
 		"bucket":"classified-lake","accessKey":"queen","secretKey":%q,"queues":"orders,classified-typo",
-		"start":"earliest","maxWindowMs":100,"format":%q}`, endpoint, s3Secret, format)).expect("200")
+		"start":"earliest","maxWindowMs":100,"format":%q}`, endpoint, proxytest.S3Secret, format)).Expect("200")
 
 	await := func(view, text string) {
 		t.Helper()
 		for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-			body := f.withKey(key, "GET", api.ConsolePath+view, "").body
+			body := f.WithKey(key, "GET", api.ConsolePath+view, "").Body
 			if strings.Contains(body, text) {
 				return
 			} else if time.Now().After(deadline) {
@@ -136,12 +137,12 @@ func testConsoleOfTenant(t *testing.T, format string) {
 	operator := identity{url: f.node.URL()}
 	for _, view := range strings.Fields("overview queues queue group history windows window messages") {
 		path := api.ConsolePath + view + "?queue=orders&group=billing"
-		if body := f.withKey(otherKey, "GET", path, "").body; strings.Contains(body, "classified") ||
+		if body := f.WithKey(otherKey, "GET", path, "").Body; strings.Contains(body, "classified") ||
 			strings.Contains(body, tenant) {
 			t.Errorf("another tenant gets from %s: %s", view, body)
 		}
-		f.withKey(otherKey, "GET", path+"&tenant="+tenant, "").expect("403 forbidden")
-		f.withKey(otherKey, "GET", path+"&tenant="+record.DefaultTenant, "").expect("403 forbidden")
+		f.WithKey(otherKey, "GET", path+"&tenant="+tenant, "").Expect("403 forbidden")
+		f.WithKey(otherKey, "GET", path+"&tenant="+record.DefaultTenant, "").Expect("403 forbidden")
 		// The operator sees the state of a tenant, but not its records.
 		status := 200
 		if strings.HasPrefix(view, "window") || view == "messages" {
@@ -169,10 +170,10 @@ func testConsoleOfTenant(t *testing.T, format string) {
 		Tenant: tenant, Queue: "orders", K: 1, End: 1, Format: format, Layout: "merged",
 		Lost: []upload.LostRange{{Partition: "p", From: 0, To: 4}, {Partition: "p", From: 0, To: 1}},
 	}
-	f.withKey(key, "DELETE", "/api/v1/resources/queues/orders", "").expect("200")
+	f.WithKey(key, "DELETE", "/api/v1/resources/queues/orders", "").Expect("200")
 	store.Put(manifestKey, losses.Append(nil))
 	await("windows?queue=orders&k=1", `"lost":7`)
-	body := f.withKey(key, "GET", api.ConsolePath+"window?queue=orders&k=1", "").body
+	body := f.WithKey(key, "GET", api.ConsolePath+"window?queue=orders&k=1", "").Body
 	if !strings.Contains(body, `"lost":7`) || strings.Contains(body, "has been deleted") {
 		t.Errorf("a window without objects: %s", body)
 	}

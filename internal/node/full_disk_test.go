@@ -3,29 +3,31 @@ package node
 import (
 	"strings"
 	"testing"
+
+	"queen/internal/testutil/proxytest"
 )
 
 func TestControlPlaneAddsNothingOnAFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	f := openProxy(t, dir)
-	f.provision("acme")
-	f.provision("globex")
-	f.control("PUT", "clusters/acme/s3", sinkBody(withSecret)).expect("200")
+	f.Provision("acme")
+	f.Provision("globex")
+	f.Control("PUT", "clusters/acme/s3", proxytest.SinkBody(proxytest.WithSecret)).Expect("200")
 	var keys struct{ Keys []struct{ ID string } }
-	f.control("GET", "clusters/acme/keys", "").expect("200").decode(&keys)
+	f.Control("GET", "clusters/acme/keys", "").Expect("200").Decode(&keys)
 	f.close()
 
 	f = openProxy(t, dir, "QUEEN_DISK_RESERVE_MB=2000000000")
 	const full = "507 storage_full"
-	f.control("POST", "provision", `{"tenant_slug":"new"}`).expect(full)
-	f.control("POST", "tenants", `{"slug":"new"}`).expect(full)
-	f.control("POST", "clusters/acme/configure", `{"queue":"new"}`).expect(full)
-	f.control("PUT", "clusters/globex/s3", sinkBody(withSecret)).expect(full)
+	f.Control("POST", "provision", `{"tenant_slug":"new"}`).Expect(full)
+	f.Control("POST", "tenants", `{"slug":"new"}`).Expect(full)
+	f.Control("POST", "clusters/acme/configure", `{"queue":"new"}`).Expect(full)
+	f.Control("PUT", "clusters/globex/s3", proxytest.SinkBody(proxytest.WithSecret)).Expect(full)
 
-	f.control("PUT", "clusters/acme/s3", sinkBody(withSecret)).expect("200")
-	f.control("DELETE", "keys/"+keys.Keys[0].ID, "").expect("200")
-	f.setStatus("tenants/globex", "deleting")
-	f.control("POST", "tenants/globex/purge", "").expect("200")
+	f.Control("PUT", "clusters/acme/s3", proxytest.SinkBody(proxytest.WithSecret)).Expect("200")
+	f.Control("DELETE", "keys/"+keys.Keys[0].ID, "").Expect("200")
+	f.SetStatus("tenants/globex", "deleting")
+	f.Control("POST", "tenants/globex/purge", "").Expect("200")
 }
 
 func TestAdviceForAFullDiskIsARetentionThatCanBeSet(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"queen/internal/health"
 	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 )
 
@@ -31,7 +32,7 @@ type healthFixture struct {
 }
 
 func newHealthFixture(t *testing.T) *healthFixture {
-	store, endpoint := openBucket(t, s3Secret)
+	store, endpoint := openBucket(t, proxytest.S3Secret)
 	return &healthFixture{t: t, dir: t.TempDir(), store: store, endpoint: endpoint}
 }
 
@@ -40,7 +41,7 @@ func (f *healthFixture) sink(overrides ...string) []string {
 	return slices.Concat(overrides, []string{
 		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders,clicks", "QUEEN_S3_REGION=r", "QUEEN_S3_BUCKET=lake",
 		"QUEEN_S3_ENDPOINT=" + f.endpoint, "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_ACCESS_KEY=queen",
-		"QUEEN_S3_SECRET_KEY=" + s3Secret, "QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100",
+		"QUEEN_S3_SECRET_KEY=" + proxytest.S3Secret, "QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100",
 		"QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20", "QUEEN_S3_FORMAT=parquet",
 	})
 }
@@ -304,9 +305,9 @@ func TestDisabledSinkOfATenantIsPaused(t *testing.T) {
 	t.Parallel()
 	f := newHealthFixture(t)
 	p := openProxy(t, f.dir)
-	key, cluster := p.provision("acme")
-	p.control("PUT", "clusters/acme/s3", sinkBody(withSecret+`,"enabled":false`)).expect("200")
-	p.push(key).expect("201")
+	key, cluster := p.Provision("acme")
+	p.Control("PUT", "clusters/acme/s3", proxytest.SinkBody(proxytest.WithSecret+`,"enabled":false`)).Expect("200")
+	p.Push(key).Expect("201")
 	p.close()
 
 	// Even a node without the proxy and the sink knows that the sink is paused.

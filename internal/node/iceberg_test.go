@@ -13,6 +13,7 @@ import (
 	"queen/broker/api"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 )
 
@@ -49,7 +50,7 @@ func openCatalog(t *testing.T, settings ...string) (*Node, identity, *fakes3.Ser
 		"QUEEN_S3_ICEBERG=true")...)
 	reader := withRole(t, n, "read-only")
 	reader.expect(t, 200, "GET", tablesPath, "")
-	withRole(t, n, "write-only").expect(t, 201, "POST", "/api/v1/push", guidePush)
+	withRole(t, n, "write-only").expect(t, 201, "POST", "/api/v1/push", proxytest.GuidePush)
 	waitUntil(t, "the table is published", func() bool {
 		status, _ := reader.send(t, "HEAD", tablesPath+"/orders", "")
 		return status == 200
@@ -102,7 +103,7 @@ func TestCatalogServesThePublishedVersion(t *testing.T) {
 	// The next version is in the bucket before the KV entry publishes it.
 	release := make(chan struct{})
 	store.Script(fakes3.Rule{Op: "put", Key: "version-hint.text", Hold: release})
-	withRole(t, n, "write-only").expect(t, 201, "POST", "/api/v1/push", guidePush)
+	withRole(t, n, "write-only").expect(t, 201, "POST", "/api/v1/push", proxytest.GuidePush)
 	waitUntil(t, "version 2 is written", func() bool {
 		_, ok := store.Object(strings.Replace(key, "/v1.", "/v2.", 1))
 		return ok
@@ -242,41 +243,41 @@ func TestHungBucketDoesNotLetTheCatalogTakeAllConnections(t *testing.T) {
 
 // The tenants share a bucket and a prefix, so only the catalog separates them.
 func TestTenantSeesOnlyItsOwnTables(t *testing.T) {
-	_, endpoint := openBucket(t, s3Secret)
+	_, endpoint := openBucket(t, proxytest.S3Secret)
 	f := openProxy(t, t.TempDir(), "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20",
 		"QUEEN_TENANCY_HEADER=true", "QUEEN_KV_TRUSTED_PROXY=1")
 
 	keys, tenants := map[string]string{}, map[string]string{}
 	for _, name := range []string{"acme", "globex"} {
-		key, cluster := f.provision(name)
+		key, cluster := f.Provision(name)
 		keys[name] = key
 		tenants[name] = cluster.BrokerTenant.String()
-		f.control("PUT", "clusters/"+name+"/s3", fmt.Sprintf(`{"endpoint":%q,"region":"r","bucket":"lake",`+
+		f.Control("PUT", "clusters/"+name+"/s3", fmt.Sprintf(`{"endpoint":%q,"region":"r","bucket":"lake",`+
 			`"pathStyle":true,"accessKey":"queen","queues":"*","start":"earliest","maxWindowMs":100,`+
-			`"format":"parquet","iceberg":true%s}`, endpoint, withSecret)).expect("200")
-		f.withKey(key, "POST", "/api/v1/push",
-			`{"items":[{"queue":"orders","payload":1},{"queue":"`+name+`","payload":1}]}`).expect("201")
+			`"format":"parquet","iceberg":true%s}`, endpoint, proxytest.WithSecret)).Expect("200")
+		f.WithKey(key, "POST", "/api/v1/push",
+			`{"items":[{"queue":"orders","payload":1},{"queue":"`+name+`","payload":1}]}`).Expect("201")
 	}
 
 	for name, key := range keys {
 		waitUntil(t, name+" has its tables", func() bool {
-			return strings.Count(f.withKey(key, "GET", tablesPath, "").body, `"name"`) == 2
+			return strings.Count(f.WithKey(key, "GET", tablesPath, "").Body, `"name"`) == 2
 		})
 	}
 
 	for name, other := range map[string]string{"acme": "globex", "globex": "acme"} {
-		get := func(path string) proxyResponse {
-			return f.withKey(keys[name], "GET", path, "", "X-Queen-Tenant", tenants[other])
+		get := func(path string) proxytest.Response {
+			return f.WithKey(keys[name], "GET", path, "", "X-Queen-Tenant", tenants[other])
 		}
-		seen := get(tablesPath).expect("200", `"`+name+`"`).body +
-			get(tablesPath+"/orders").expect("200", tenants[name]).body
+		seen := get(tablesPath).Expect("200", `"`+name+`"`).Body +
+			get(tablesPath+"/orders").Expect("200", tenants[name]).Body
 		if strings.Contains(seen, other) || strings.Contains(seen, tenants[other]) {
 			t.Errorf("%s sees %s", name, seen)
 		}
-		get(tablesPath+"/"+other).expect("404", "NoSuchTableException")
-		get(tablesPath + "/..%2F" + strings.ReplaceAll(tenants[other], "-", "_") + "%2Forders").expect("404")
+		get(tablesPath+"/"+other).Expect("404", "NoSuchTableException")
+		get(tablesPath + "/..%2F" + strings.ReplaceAll(tenants[other], "-", "_") + "%2Forders").Expect("404")
 	}
 
-	checkIcebergError(t, f.withKey("wrong", "GET", tablesPath, "").body, 401, "NotAuthorizedException", "API key")
-	f.withKey(keys["acme"], "DELETE", tablesPath+"/orders", "").expect("405", "read-only")
+	checkIcebergError(t, f.WithKey("wrong", "GET", tablesPath, "").Body, 401, "NotAuthorizedException", "API key")
+	f.WithKey(keys["acme"], "DELETE", tablesPath+"/orders", "").Expect("405", "read-only")
 }

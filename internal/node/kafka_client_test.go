@@ -461,3 +461,6 @@ func encodeBatch(batch kmsg.RecordBatch) []byte {
 	batch.CRC = int32(crc32.Checksum(encoded[checksumEnd:], crc32.MakeTable(crc32.Castagnoli)))
 	return batch.AppendTo(encoded[:0])
 }
+
+// jsonString returns a JSON string of about n bytes, which compresses very well.
+func jsonString(n int) string { return `"` + strings.Repeat("x", n) + `"` }

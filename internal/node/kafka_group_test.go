@@ -406,7 +406,7 @@ func TestKafkaCommitIsProgressOnlyIfItMovesTheOffset(t *testing.T) {
 func TestKafkaGroupsKeepToAccessLevelsAndQuotas(t *testing.T) {
 	t.Parallel()
 	f := openProxy(t, t.TempDir(), kafkaOn)
-	key, _ := f.provision("acme")
+	key, _ := f.Provision("acme")
 	withScope := func(scope string) *rawClient { return loginKafka(t, f.node, f.createKey("acme", scope).APIKey) }
 	loginKafka(t, f.node, key).mustCreate("orders", 2)
 
@@ -421,7 +421,7 @@ func TestKafkaGroupsKeepToAccessLevelsAndQuotas(t *testing.T) {
 	c = withScope(`"produce"`)
 	c.expect("a producer looks", c.groups()+c.committed("g")+c.describeGroup("g"), strings.Repeat(groupDenied, 3))
 
-	f.control("PUT", "clusters/acme/quotas", `{"stored_bytes":1}`).expect("200")
+	f.Control("PUT", "clusters/acme/quotas", `{"stored_bytes":1}`).Expect("200")
 	c = loginKafka(t, f.node, key)
 	mixed := commitRequest("g", "orders", 100)
 	partitions := &mixed.Topics[0].Partitions
@@ -433,8 +433,8 @@ func TestKafkaGroupsKeepToAccessLevelsAndQuotas(t *testing.T) {
 func TestKafkaTenantsShareNeitherGroupsNorTheirMemory(t *testing.T) {
 	t.Parallel()
 	f := openProxy(t, t.TempDir(), kafkaOn, "QUEEN_BODY_MEMORY_MB=1")
-	acmeKey, _ := f.provision("acme")
-	globexKey, _ := f.provision("globex")
+	acmeKey, _ := f.Provision("acme")
+	globexKey, _ := f.Provision("globex")
 	large := func(group string) *kmsg.JoinGroupRequest {
 		request := joinRequest(group, "")
 		request.Protocols[0].Metadata = make([]byte, 300<<10)
@@ -449,9 +449,9 @@ func TestKafkaTenantsShareNeitherGroupsNorTheirMemory(t *testing.T) {
 	globex := loginKafka(t, f.node, globexKey)
 	globex.mustCreate("orders", 1)
 	globex.expect("what globex sees", globex.groups()+globex.committed("g")+globex.describeGroup("g"), "Dead 0")
-	f.withKey(acmeKey, "GET", "/api/v1/consumer-groups/g", "").expect("200", `"protocol":"kafka"`)
-	f.withKey(globexKey, "GET", "/api/v1/consumer-groups/g", "").expect("404 not_found")
-	listed := f.withKey(globexKey, "GET", "/api/v1/consumer-groups", "").body
+	f.WithKey(acmeKey, "GET", "/api/v1/consumer-groups/g", "").Expect("200", `"protocol":"kafka"`)
+	f.WithKey(globexKey, "GET", "/api/v1/consumer-groups/g", "").Expect("404 not_found")
+	listed := f.WithKey(globexKey, "GET", "/api/v1/consumer-groups", "").Body
 	globex.expect("its list over HTTP", strings.TrimSpace(listed), "[]")
 	globex.expect("delete", globex.deleteGroup("g"), "GROUP_ID_NOT_FOUND")
 	globex.expect("commit", globex.commit("g", "orders", 1), "ok")

@@ -60,8 +60,8 @@ func TestKafkaLimitsThePushesOfOneRequest(t *testing.T) {
 
 func TestKafkaPipelineIsThrottledAndDoesNotDelayShutdown(t *testing.T) {
 	f := openProxy(t, t.TempDir(), kafkaOn)
-	key, _ := f.provision("acme")
-	f.control("PUT", "clusters/acme/quotas", `{"bytes_per_second":40}`).expect("200") // a wait of 27 s
+	key, _ := f.Provision("acme")
+	f.Control("PUT", "clusters/acme/quotas", `{"bytes_per_second":40}`).Expect("200") // a wait of 27 s
 	c := loginKafka(t, f.node, key)
 	c.mustCreate("orders", 1)
 
@@ -83,8 +83,8 @@ func TestKafkaPipelineIsThrottledAndDoesNotDelayShutdown(t *testing.T) {
 func TestKafkaClosesAnAbandonedConnectionThatWaitsForTheQuota(t *testing.T) {
 	t.Parallel()
 	f := openProxy(t, t.TempDir(), kafkaOn)
-	key, _ := f.provision("acme")
-	f.control("PUT", "clusters/acme/quotas", `{"bytes_per_second":1}`).expect("200")
+	key, _ := f.Provision("acme")
+	f.Control("PUT", "clusters/acme/quotas", `{"bytes_per_second":1}`).Expect("200")
 	c := loginKafka(t, f.node, key)
 	c.mustCreate("orders", 1)
 	batch := plainBatch(strings.Repeat("x", 10_000))
@@ -99,8 +99,8 @@ func TestKafkaClosesAnAbandonedConnectionThatWaitsForTheQuota(t *testing.T) {
 
 func TestKafkaCompressionDoesNotEscapeTheQuota(t *testing.T) {
 	f := openProxy(t, t.TempDir(), kafkaOn)
-	key, _ := f.provision("acme")
-	f.control("PUT", "clusters/acme/quotas", `{"bytes_per_second":10000}`).expect("200")
+	key, _ := f.Provision("acme")
+	f.Control("PUT", "clusters/acme/quotas", `{"bytes_per_second":10000}`).Expect("200")
 	c := loginKafka(t, f.node, key)
 	c.mustCreate("orders", 1)
 

@@ -77,8 +77,8 @@ func TestKafkaClientRenewsItsToken(t *testing.T) {
 func TestKafkaConnectionKeepsItsIdentity(t *testing.T) {
 	t.Parallel()
 	f, _ := openAllPorts(t, kafkaOn)
-	acme, _ := f.provision("acme")
-	globex, _ := f.provision("globex")
+	acme, _ := f.Provision("acme")
+	globex, _ := f.Provision("globex")
 	me := roleToken(t, "admin")
 	you := signJWT(t, jwt.SigningMethodHS256, []byte(jwtSecret), jwt.MapClaims{"role": "admin", "sub": "you"})
 	for name, tokens := range map[string][2]string{

@@ -32,9 +32,9 @@ func withPassword(password string) kgo.Opt {
 
 // createKey creates an API key for a tenant. scopes is the content of a JSON array.
 func (f *proxyFixture) createKey(slug, scopes string) (key controlplane.CreatedKey) {
-	f.t.Helper()
-	f.control("POST", "keys", `{"cluster_id":"`+slug+`","scopes":[`+scopes+`]}`).expect("201").decode(&key)
-	f.secrets = append(f.secrets, key.APIKey)
+	f.T.Helper()
+	f.Control("POST", "keys", `{"cluster_id":"`+slug+`","scopes":[`+scopes+`]}`).Expect("201").Decode(&key)
+	f.Secrets = append(f.Secrets, key.APIKey)
 	return key
 }
 
@@ -114,7 +114,7 @@ func TestKafkaWriteOnlyProducerCanRetry(t *testing.T) {
 func TestKafkaEnforcesAccessLevels(t *testing.T) {
 	t.Parallel()
 	f, _ := openAllPorts(t, kafkaOn)
-	tenantAdmin, _ := f.provision("acme")
+	tenantAdmin, _ := f.Provision("acme")
 	for _, password := range []string{roleToken(t, "admin"), tenantAdmin} {
 		loginKafka(t, f.node, password).mustCreate("orders", 1)
 	}
@@ -172,8 +172,8 @@ func TestKafkaIsolatesTenants(t *testing.T) {
 	t.Parallel()
 	const unknown = "UNKNOWN_TOPIC_OR_PARTITION"
 	f := openProxy(t, t.TempDir(), kafkaOn)
-	acmeKey, _ := f.provision("acme")
-	globexKey, _ := f.provision("globex")
+	acmeKey, _ := f.Provision("acme")
+	globexKey, _ := f.Provision("globex")
 	acme := loginKafka(t, f.node, acmeKey)
 	acme.mustCreate("orders", 3)
 	acme.expect("produce", acme.produce("orders", sequencedBatch(0, 1)), "offset 0")
@@ -199,16 +199,16 @@ func TestKafkaIsolatesTenants(t *testing.T) {
 	globex.expect("DeleteTopics", globex.deleteTopics("orders"), "ok")
 	acme.expect("the configs of acme", acme.configs("orders"), "")
 	acme.expect("the log of acme", acme.topics()+" "+acme.fetch("orders", 0), "orders:3 0 1")
-	f.withKey(acmeKey, "POST", "/api/v1/fetch", `{"entries":[{"queue":"orders","partition":"0","offset":0}]}`).
-		expect("200", `"highWatermark":2`)
+	f.WithKey(acmeKey, "POST", "/api/v1/fetch", `{"entries":[{"queue":"orders","partition":"0","offset":0}]}`).
+		Expect("200", `"highWatermark":2`)
 }
 
 func TestKafkaProducerIsStoppedByAQuotaOrABlock(t *testing.T) {
 	t.Parallel()
 	const refused = "POLICY_VIOLATION"
 	f := openProxy(t, t.TempDir(), kafkaOn)
-	key, _ := f.provision("acme")
-	f.control("PUT", "clusters/acme/quotas", `{"stored_bytes":100000}`).expect("200")
+	key, _ := f.Provision("acme")
+	f.Control("PUT", "clusters/acme/quotas", `{"stored_bytes":100000}`).Expect("200")
 	c := loginKafka(t, f.node, key)
 	c.mustCreate("orders", 1)
 	c.expect("within the quota", c.produce("orders", plainBatch("a")), "offset 0")
@@ -217,12 +217,12 @@ func TestKafkaProducerIsStoppedByAQuotaOrABlock(t *testing.T) {
 	c.expect("over the quota once decompressed", c.produce("orders", compressBatch(t, large, kgo.GzipCompression())),
 		refused)
 
-	f.control("PUT", "clusters/acme/quotas", `{}`).expect("200")
-	f.setStatus("clusters/acme", "push_blocked")
+	f.Control("PUT", "clusters/acme/quotas", `{}`).Expect("200")
+	f.SetStatus("clusters/acme", "push_blocked")
 	c = loginKafka(t, f.node, key) // an open connection would see the change only after a second
 	c.expect("blocked", c.produce("orders", plainBatch("b")), refused)
 	c.expect("fetch while blocked", c.fetch("orders", 0), "a")
-	f.setStatus("clusters/acme", "active")
+	f.SetStatus("clusters/acme", "active")
 	c = loginKafka(t, f.node, key)
 	c.expect("without a quota or a block", c.produce("orders", large), "offset 1")
 }
@@ -231,8 +231,8 @@ func TestKafkaProducerIsStoppedByAQuotaOrABlock(t *testing.T) {
 func TestKafkaConnectionEndsWithItsCredentials(t *testing.T) {
 	t.Parallel()
 	f, _ := openAllPorts(t, kafkaOn, "JWT_CLOCK_SKEW=0")
-	validKey, _ := f.provision("acme")
-	suspendedKey, _ := f.provision("globex")
+	validKey, _ := f.Provision("acme")
+	suspendedKey, _ := f.Provision("globex")
 	revokedKey := f.createKey("acme", `"admin"`)
 	valid := loginKafka(t, f.node, validKey)
 	valid.mustCreate("orders", 1)
@@ -247,8 +247,8 @@ func TestKafkaConnectionEndsWithItsCredentials(t *testing.T) {
 		expiring = dialKafka(t, f.node)
 		return expiring.login(signJWT(t, jwt.SigningMethodHS256, []byte(jwtSecret), claims)) == "ok"
 	})
-	f.control("DELETE", "keys/"+revokedKey.ID, "").expect("200")
-	f.setStatus("clusters/globex", "suspended")
+	f.Control("DELETE", "keys/"+revokedKey.ID, "").Expect("200")
+	f.SetStatus("clusters/globex", "suspended")
 
 	for name, c := range map[string]*rawClient{
 		"idle": idle, "waiting": waiting, "suspended": suspended, "expired": expiring,

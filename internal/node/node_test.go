@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/lake"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/proxytest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -81,6 +83,29 @@ func openNodeWithClock(t *testing.T, dir string, now func() time.Time, settings 
 	return n, logs
 }
 
+// proxyFixture is a node with the proxy. It checks that no response or log line has a secret.
+type proxyFixture struct {
+	proxytest.Client
+	node *Node
+}
+
+// openProxy starts a node with the proxy. The given settings override the defaults of the fixture.
+func openProxy(t *testing.T, dir string, settings ...string) *proxyFixture {
+	t.Helper()
+	n, logs := openNode(t, dir, proxytest.Settings(settings...)...)
+	secrets := []string{proxytest.Token, proxytest.S3Secret}
+	f := &proxyFixture{Client: proxytest.Client{T: t, URL: n.ProxyURL(), Secrets: secrets}, node: n}
+	t.Cleanup(func() { f.CheckNoSecret(logs.String()) })
+	return f
+}
+
+func (f *proxyFixture) close() {
+	f.T.Helper()
+	if err := f.node.Close(context.Background()); err != nil {
+		f.T.Fatal(err)
+	}
+}
+
 func doRequest(t *testing.T, method, url, body string) (int, string) {
 	t.Helper()
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
@@ -100,14 +125,10 @@ func doRequest(t *testing.T, method, url, body string) (int, string) {
 	return resp.StatusCode, string(text)
 }
 
-const guidePush = `{"items":[{"queue":"orders","partition":"cust-1","payload":{"order":1,"status":"new","total":42.00}},` +
-	`{"queue":"orders","partition":"cust-2","payload":{"order":2,"status":"new","total":17.50}},` +
-	`{"queue":"orders","partition":"cust-1","payload":{"order":1,"status":"paid","total":42.00}}]}`
-
 func TestRecordsSurviveRestart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "data")
 	n, logs := openNode(t, dir)
-	if status, text := doRequest(t, "POST", n.URL()+"/api/v1/push", guidePush); status/100 != 2 {
+	if status, text := doRequest(t, "POST", n.URL()+"/api/v1/push", proxytest.GuidePush); status/100 != 2 {
 		t.Fatalf("push: %d %s", status, text)
 	}
 
@@ -309,7 +330,7 @@ func TestSinkMirrorsPushedRecords(t *testing.T) {
 		"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100", "QUEEN_S3_SAFE_GUARD_MS=0",
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS=20")
 
-	if status, text := doRequest(t, "POST", n.URL()+"/api/v1/push", guidePush); status/100 != 2 {
+	if status, text := doRequest(t, "POST", n.URL()+"/api/v1/push", proxytest.GuidePush); status/100 != 2 {
 		t.Fatalf("push: %d %s", status, text)
 	}
 	awaitRecords(t, n, 3)
@@ -367,5 +388,22 @@ func awaitRecords(t *testing.T, n *Node, want int) {
 			t.Fatalf("%d of %d records: %s", got, want, text)
 		case <-tick.C:
 		}
+	}
+}
+
+func TestProxyPortInUseIsReported(t *testing.T) {
+	address := strings.TrimPrefix(openProxy(t, t.TempDir()).node.ProxyURL(), "http://")
+	host, port, _ := strings.Cut(address, ":")
+	c, configErr := config.FromEnv([]string{
+		"PORT=0", "QUEEN_BIND_ADDR=localhost", "QUEEN_RAFT_DIR=" + t.TempDir(),
+		"QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_BIND_ADDR=" + host, "QUEEN_PROXY_PORT=" + port,
+	})
+	n, err := New(Options{Config: c, Now: time.Now, Fatal: func(err error) { t.Error(err) }})
+	if err := cmp.Or(configErr, err); err != nil {
+		t.Fatal(err)
+	}
+	got := fmt.Sprint(n.Open(t.Context()))
+	if !strings.Contains(got, address) || !strings.Contains(got, "QUEEN_PROXY_PORT") {
+		t.Error(got)
 	}
 }

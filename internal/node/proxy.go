@@ -61,3 +61,6 @@ func (n *Node) serveProxy(broker http.Handler) {
 
 // ProxyURL returns where a client on this machine reaches the proxy, which must be on.
 func (n *Node) ProxyURL() string { return n.proxy.url() }
+
+// ControlPlane returns the store of the tenants, or nil if the proxy is off.
+func (n *Node) ControlPlane() *controlplane.Store { return n.controlPlane }

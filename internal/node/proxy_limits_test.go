@@ -13,6 +13,7 @@ import (
 
 	"queen/internal/controlplane"
 	"queen/internal/proxy"
+	"queen/internal/testutil/proxytest"
 )
 
 // keylessRequests are what a client without an API key can send to the proxy before the client
@@ -31,7 +32,7 @@ func startPipeProxy(t *testing.T, limit int) (send func(text string) net.Conn) {
 	return startPipeServerFor(t, limit, proxy.New(proxy.Options{
 		Store:       controlplane.NewStore(controlplane.Options{Log: zerolog.Nop()}),
 		Broker:      http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}),
-		Token:       controlToken,
+		Token:       proxytest.Token,
 		SharedHosts: []string{"x"},
 		Log:         zerolog.Nop(),
 	}))

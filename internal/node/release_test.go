@@ -20,6 +20,7 @@ import (
 	cli "queen/internal/cli/client"
 	"queen/internal/lake"
 	"queen/internal/sinkadmin"
+	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 )
 
@@ -160,7 +161,7 @@ func (f *releaseFixture) startAt(start time.Time, settings ...string) {
 	f.skipped.Store(int64(time.Until(start)))
 	f.node, f.logs = openNodeWithClock(f.t, f.dir, f.now, append(settings, kafkaOn,
 		"QUEEN_ENCRYPTION_KEY="+strings.Repeat("ab", 32), "QUEEN_DEFAULT_RETENTION_SECONDS=2592000",
-		"QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_PORT=0", "QUEEN_PROXY_CP_TOKEN="+controlToken,
+		"QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_PORT=0", "QUEEN_PROXY_CP_TOKEN="+proxytest.Token,
 		"QUEEN_PROXY_SHARED_HOSTS=127.0.0.1", "QUEEN_S3_INSTANCE=node-1", "QUEEN_S3_SHUTDOWN_GRACE_MS=100")...)
 }
 
@@ -173,7 +174,7 @@ func (f *releaseFixture) send(method, path, body string) string {
 	f.t.Helper()
 	client := identity{url: f.node.URL()}
 	if strings.HasPrefix(path, "/api/cp/") {
-		client = identity{url: f.node.ProxyURL()}.with("x-queen-cp-token: " + controlToken)
+		client = identity{url: f.node.ProxyURL()}.with("x-queen-cp-token: " + proxytest.Token)
 	}
 	status, text := client.send(f.t, method, path, body)
 	if status/100 != 2 {

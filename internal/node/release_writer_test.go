@@ -27,6 +27,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 )
 
@@ -142,7 +143,7 @@ func (f *releaseFixture) writeTenants() {
 	f.send("POST", "/api/cp/provision",
 		fmt.Sprintf(`{"tenant_slug":"acme","key_hash":"%x"}`, sha256.Sum256([]byte(acmeKey))))
 	f.send("PUT", "/api/cp/clusters/acme/quotas", `{"stored_bytes":1000000,"bytes_per_second":2000000}`)
-	f.send("PUT", "/api/cp/clusters/acme/s3", f.tenantSink("mistake", withSecret))
+	f.send("PUT", "/api/cp/clusters/acme/s3", f.tenantSink("mistake", proxytest.WithSecret))
 	f.send("PUT", "/api/cp/clusters/acme/s3", f.tenantSink("acme", ""))
 	f.mirrorAsTenant(1)
 	// The node that opens the fixture must not connect to the port that the bucket has now.

@@ -22,6 +22,7 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/service"
+	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 )
 
@@ -187,7 +188,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 			}
 
 			path := routePath(route)
-			query, body := consumerRequest(route, "q")
+			query, body := proxytest.ConsumerRequest(route, "q")
 			if bodies[path] != "" && (route.Method == "POST" || route.Method == "PUT") {
 				body = strings.ReplaceAll(bodies[path], "OWNER", owner)
 			}

@@ -78,12 +78,12 @@ func TestAdviceForAMisspelledPatternCompletesTheLake(t *testing.T) {
 func TestRegularExpressionOfATenantIsRefused(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	defer f.close()
-	f.provision("acme")
+	f.Provision("acme")
 	const settings = `{"endpoint":"http://127.0.0.1:1","region":"r","bucket":"b","accessKey":"a","secretKey":"hunter2",
 		"queues":".*","enabled":%t}`
-	response := f.control("PUT", "clusters/acme/s3", fmt.Sprintf(settings, true))
-	if !strings.Contains(response.body, "write `*`") {
-		t.Errorf("the response is %s", response.body)
+	response := f.Control("PUT", "clusters/acme/s3", fmt.Sprintf(settings, true))
+	if !strings.Contains(response.Body, "write `*`") {
+		t.Errorf("the response is %s", response.Body)
 	}
-	f.control("PUT", "clusters/acme/s3", fmt.Sprintf(settings, false)).expect("200")
+	f.Control("PUT", "clusters/acme/s3", fmt.Sprintf(settings, false)).Expect("200")
 }

@@ -157,12 +157,12 @@ var testedElsewhere = map[string]string{
 	"QUEEN_RAFT_TLS_KEY":  "broker/raftnode/peer: an invalid key is rejected",
 	"QUEEN_RAFT_TLS_CA":   "broker/raftnode/peer: a certificate from another CA is rejected",
 
-	"QUEEN_PROXY_EMBEDDED":      "internal/node: every route through the proxy",
+	"QUEEN_PROXY_EMBEDDED":      "internal/proxy: every route through the proxy",
 	"QUEEN_PROXY_PORT":          "internal/node: a proxy port that is in use is reported",
 	"QUEEN_PROXY_BIND_ADDR":     "internal/node: a proxy port that is in use is reported",
-	"QUEEN_PROXY_CP_TOKEN":      "internal/node: the control plane needs its token",
-	"QUEEN_PROXY_SHARED_HOSTS":  "internal/node: host routing",
-	"QUEEN_PROXY_TENANT_HEADER": "internal/node: the responses of the S3 routes",
+	"QUEEN_PROXY_CP_TOKEN":      "internal/controlplane: the control plane needs its token",
+	"QUEEN_PROXY_SHARED_HOSTS":  "internal/proxy: host routing",
+	"QUEEN_PROXY_TENANT_HEADER": "internal/controlplane: the responses of the S3 routes",
 	"QUEEN_PROXY_S3_ALLOW":      "internal/node: a denied endpoint of a tenant's sink",
 
 	"QUEEN_KAFKA_BIND_ADDR":       "internal/node: TestKafkaAddresses",
@@ -176,9 +176,9 @@ var testedElsewhere = map[string]string{
 	"QUEEN_DEFAULT_RETENTION_SECONDS": "internal/node: TestFirstQueueGetsTheDefaultRetention",
 	"QUEEN_DEFAULT_RETENTION_BYTES":   "internal/node: TestFirstQueueGetsTheDefaultRetention",
 
-	"QUEEN_QUOTA_STORED_MB":           "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",
-	"QUEEN_QUOTA_REQUESTS_PER_SECOND": "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",
-	"QUEEN_QUOTA_BYTES_PER_SECOND":    "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",
+	"QUEEN_QUOTA_STORED_MB":           "internal/controlplane: TestDefaultQuotasApplyToEveryoneButOperators",
+	"QUEEN_QUOTA_REQUESTS_PER_SECOND": "internal/controlplane: TestDefaultQuotasApplyToEveryoneButOperators",
+	"QUEEN_QUOTA_BYTES_PER_SECOND":    "internal/controlplane: TestDefaultQuotasApplyToEveryoneButOperators",
 
 	"QUEEN_BODY_MEMORY_MB":  "test/e2e: TestRejectedClientReceivesRetryAfter",
 	"QUEEN_MAX_CONNECTIONS": "test/e2e: TestHeldConnectionsDoNotLockOutClients",

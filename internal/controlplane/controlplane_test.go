@@ -1,4 +1,4 @@
-package node
+package controlplane_test
 
 import (
 	"fmt"
@@ -14,36 +14,21 @@ import (
 
 	"queen/broker/state"
 	"queen/internal/controlplane"
+	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
-const withSecret = `,"secretKey":"` + s3Secret + `"`
-
-// sinkBody returns valid settings of a sink, followed by more fields.
-func sinkBody(more string) string {
-	return `{"endpoint":"http://127.0.0.1:1","region":"r","bucket":"b","accessKey":"id","queues":"*"` + more + `}`
-}
-
-func (f *proxyFixture) sinks() []controlplane.Sink {
-	f.t.Helper()
-	sinks, err := f.node.controlPlane.Sinks(f.t.Context())
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	return sinks
-}
-
 // stored returns one line for each queue and KV entry of a broker tenant.
 func (f *proxyFixture) stored(tenant string) (lines []string) {
-	f.t.Helper()
+	f.T.Helper()
 	id := record.TenantID(uuid.MustParse(tenant))
-	names, err := f.node.broker.State().DocumentNames(f.t.Context(), id, 1000)
+	names, err := f.node.ControlPlane().Broker().State().DocumentNames(f.T.Context(), id, 1000)
 	if err != nil {
-		f.t.Fatal(err)
+		f.T.Fatal(err)
 	}
 
-	err = f.node.broker.State().Read(func(r *state.Reader) error {
+	err = f.node.ControlPlane().Broker().State().Read(func(r *state.Reader) error {
 		for _, q := range r.Queues(id) {
 			lines = append(lines, q.Name)
 		}
@@ -54,20 +39,20 @@ func (f *proxyFixture) stored(tenant string) (lines []string) {
 		return nil
 	})
 	if err != nil {
-		f.t.Fatal(err)
+		f.T.Fatal(err)
 	}
 	return lines
 }
 
 func TestControlPlaneNeedsItsToken(t *testing.T) {
 	f := openProxy(t, t.TempDir())
-	key, _ := f.provision("acme")
+	key, _ := f.Provision("acme")
 	off := openProxy(t, t.TempDir(), "QUEEN_PROXY_CP_TOKEN=")
 	for _, route := range controlplane.Routes() {
 		path := controlplane.PathPrefix + strings.ReplaceAll(route.Pattern, "{ref}", "acme")
-		for _, token := range []string{"", key, controlToken + "x"} {
-			f.withKey(key, route.Method, path, "", controlplane.TokenHeader, token).expect("401 unauthorized")
-			off.send(route.Method, path, "", controlplane.TokenHeader, token).expect("404 not_found")
+		for _, token := range []string{"", key, proxytest.Token + "x"} {
+			f.WithKey(key, route.Method, path, "", controlplane.TokenHeader, token).Expect("401 unauthorized")
+			off.Send(route.Method, path, "", controlplane.TokenHeader, token).Expect("404 not_found")
 		}
 	}
 }
@@ -79,18 +64,18 @@ func TestControlPlaneChangesRejectUnknownParametersAndFields(t *testing.T) {
 			continue
 		}
 		path := strings.Replace(route.Pattern, "{ref}", "acme", 1)
-		f.control(route.Method, path+"?dryrun=true", "").expect("400 invalid", `query parameter \"dryrun\"`)
+		f.Control(route.Method, path+"?dryrun=true", "").Expect("400 invalid", `query parameter \"dryrun\"`)
 		if route.Method == "DELETE" || strings.HasSuffix(path, "/purge") {
-			f.control(route.Method, path, `{"dryRun":true}`).expect("400 invalid", `\"dryRun\"`)
+			f.Control(route.Method, path, `{"dryRun":true}`).Expect("400 invalid", `\"dryRun\"`)
 		}
 	}
-	f.control("DELETE", "clusters/acme/s3?dryRun", "").expect("400 invalid", "true or false")
-	f.control("DELETE", "tenants/acme?force=yes", "").expect("400 invalid", "true or false")
+	f.Control("DELETE", "clusters/acme/s3?dryRun", "").Expect("400 invalid", "true or false")
+	f.Control("DELETE", "tenants/acme?force=yes", "").Expect("400 invalid", "true or false")
 }
 
 func TestTenantsAndClusters(t *testing.T) {
 	f := openProxy(t, t.TempDir())
-	key, acme := f.provision("acme")
+	key, acme := f.Provision("acme")
 	before := f.stored(record.ProxyTenant)
 
 	adopt := func(id string) string { return `{"tenant_id":"acme","slug":"x","broker_tenant_uuid":"` + id + `"}` }
@@ -119,31 +104,31 @@ func TestTenantsAndClusters(t *testing.T) {
 		{"GET", "clusters/acme%00", "", "404 cluster_unknown"},
 		{"PUT", "clusters/acme/overrides", "{}", "404 not_found"},
 	} {
-		f.control(tt.method, tt.path, tt.body).expect(tt.want)
+		f.Control(tt.method, tt.path, tt.body).Expect(tt.want)
 	}
 	if after := f.stored(record.ProxyTenant); !slices.Equal(before, after) {
 		t.Errorf("the entries changed from %q to %q", before, after)
 	}
 
-	f.control("POST", "bootstrap", `{"tenant_slug":"globex"}`).expect("201", `"api_key":"qk_live_`)
-	f.control("GET", "tenants", "").expect("200", `"acme"`, `"globex"`)
-	f.push(key).expect("201")
+	f.Control("POST", "bootstrap", `{"tenant_slug":"globex"}`).Expect("201", `"api_key":"qk_live_`)
+	f.Control("GET", "tenants", "").Expect("200", `"acme"`, `"globex"`)
+	f.Push(key).Expect("201")
 
 	var usage controlplane.Usage
-	f.control("GET", "clusters/acme/usage", "").
-		expect("200", `"queues":1,"partitions":2,"messages":3,"messages_pushed":3`).decode(&usage)
+	f.Control("GET", "clusters/acme/usage", "").
+		Expect("200", `"queues":1,"partitions":2,"messages":3,"messages_pushed":3`).Decode(&usage)
 	if usage.Bytes == 0 {
 		t.Error("the usage has no bytes")
 	}
-	f.control("GET", "clusters/globex/usage", "").expect("200", `"queues":0`)
+	f.Control("GET", "clusters/globex/usage", "").Expect("200", `"queues":0`)
 }
 
 func TestClusterCreatesItsMissingTenantOnce(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	var first, second controlplane.ClusterInfo
-	f.control("POST", "clusters", `{"tenant_slug":"acme","slug":"acme-main"}`).expect("201").decode(&first)
-	f.control("POST", "clusters", `{"tenant_slug":"acme","slug":"acme-test"}`).expect("201").decode(&second)
-	f.control("GET", "tenants/acme", "").expect("200", first.TenantID, `"status":"active"`)
+	f.Control("POST", "clusters", `{"tenant_slug":"acme","slug":"acme-main"}`).Expect("201").Decode(&first)
+	f.Control("POST", "clusters", `{"tenant_slug":"acme","slug":"acme-test"}`).Expect("201").Decode(&second)
+	f.Control("GET", "tenants/acme", "").Expect("200", first.TenantID, `"status":"active"`)
 	if second.TenantID != first.TenantID {
 		t.Errorf("the clusters belong to the tenants %s and %s", first.TenantID, second.TenantID)
 	}
@@ -155,47 +140,48 @@ func TestClusterCreatesItsMissingTenantOnce(t *testing.T) {
 func TestS3ResponseTable(t *testing.T) {
 	dir := t.TempDir()
 	f := openProxy(t, dir, "QUEEN_ENCRYPTION_KEY=")
-	f.provision("acme")
-	f.control("POST", "clusters", `{"tenant_id":"acme","slug":"old","broker_tenant_uuid":"`+record.DefaultTenant+`"}`).
-		expect("201")
+	f.Provision("acme")
+	f.Control("POST", "clusters", `{"tenant_id":"acme","slug":"old","broker_tenant_uuid":"`+record.DefaultTenant+`"}`).
+		Expect("201")
 	everyMethod := func(slug, body, want string) {
 		t.Helper()
 		for method, body := range map[string]string{"PUT": body, "GET": "", "DELETE": ""} {
-			f.control(method, "clusters/"+slug+"/s3", body).expect(want)
+			f.Control(method, "clusters/"+slug+"/s3", body).Expect(want)
 		}
 	}
 
 	for _, body := range []string{
-		``, `[]`, `null`, `{} {}`, `"` + s3Secret + `"`, `{"secretKey":" "}`, `{"secretKey":["` + s3Secret + `"]}`,
-		`{"secretKey":"` + strings.Repeat("s", 4097) + `"}`, `{"enabled":"` + s3Secret + `"}`,
+		``, `[]`, `null`, `{} {}`, `"` + proxytest.S3Secret + `"`,
+		`{"secretKey":" "}`, `{"secretKey":["` + proxytest.S3Secret + `"]}`,
+		`{"secretKey":"` + strings.Repeat("s", 4097) + `"}`, `{"enabled":"` + proxytest.S3Secret + `"}`,
 		`{"prefix":"` + strings.Repeat("p", 32<<10) + `"}`,
 	} {
-		f.control("PUT", "clusters/nobody/s3", body).expect("400 invalid")
+		f.Control("PUT", "clusters/nobody/s3", body).Expect("400 invalid")
 	}
 	everyMethod("nobody", "{}", "404 cluster_unknown")
 
 	const path = "clusters/acme/s3"
 	for _, owner := range []string{"tenants/acme", "clusters/acme"} {
-		f.setStatus(owner, "deleting")
+		f.SetStatus(owner, "deleting")
 		everyMethod("old", "{}", "409 system_tenant")
-		f.control("PUT", path, "{}").expect("409 deleting")
-		f.control("GET", path, "").expect("404 s3_unset")
-		f.control("DELETE", path, "").expect("200", `{"cluster":"acme","removed":false}`)
-		f.setStatus(owner, "active")
+		f.Control("PUT", path, "{}").Expect("409 deleting")
+		f.Control("GET", path, "").Expect("404 s3_unset")
+		f.Control("DELETE", path, "").Expect("200", `{"cluster":"acme","removed":false}`)
+		f.SetStatus(owner, "active")
 	}
 
 	for field, text := range map[string]string{
-		`"secretKey":null`:               "secretKey is required",
-		`"maxWindowMs":50`:               "maxWindowMs=50 is outside 100..=86400000",
-		`"memoryMb":1`:                   "shared by all sinks",
-		`"color":1`:                      "is not a setting",
-		`"secretkey":"` + s3Secret + `"`: "looks like a secret",
-		`"format":"` + s3Secret + `"`:    "format=***",
+		`"secretKey":null`: "secretKey is required",
+		`"maxWindowMs":50`: "maxWindowMs=50 is outside 100..=86400000",
+		`"memoryMb":1`:     "shared by all sinks",
+		`"color":1`:        "is not a setting",
+		`"secretkey":"` + proxytest.S3Secret + `"`: "looks like a secret",
+		`"format":"` + proxytest.S3Secret + `"`:    "format=***",
 	} {
-		f.control("PUT", path, sinkBody(withSecret+","+field)).expect("400 invalid", text)
+		f.Control("PUT", path, proxytest.SinkBody(proxytest.WithSecret+","+field)).Expect("400 invalid", text)
 	}
-	f.control("PUT", path, sinkBody(withSecret)).expect("409 encryption_required")
-	f.control("GET", path, "").expect("404 s3_unset")
+	f.Control("PUT", path, proxytest.SinkBody(proxytest.WithSecret)).Expect("409 encryption_required")
+	f.Control("GET", path, "").Expect("404 s3_unset")
 
 	f.close()
 	f = openProxy(t, dir, "QUEEN_PROXY_TENANT_HEADER=false")
@@ -209,7 +195,7 @@ func TestS3ResponseTable(t *testing.T) {
 func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 	dir := t.TempDir()
 	f := openProxy(t, dir)
-	_, acme := f.provision("acme")
+	_, acme := f.Provision("acme")
 	const path = "clusters/acme/s3"
 
 	var last controlplane.SinkResponse
@@ -218,17 +204,17 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 		writes bool
 		secret string // of the running sink
 	}{
-		{withSecret, true, s3Secret},
-		{` , "enabled": null`, false, s3Secret},
-		{withSecret, true, s3Secret},
+		{proxytest.WithSecret, true, proxytest.S3Secret},
+		{` , "enabled": null`, false, proxytest.S3Secret},
+		{proxytest.WithSecret, true, proxytest.S3Secret},
 		{`,"enabled":false`, true, ""},
-		{`,"format":"parquet"`, true, s3Secret},
-		{`,"secretKey":"new-` + s3Secret + `"`, true, "new-" + s3Secret},
+		{`,"format":"parquet"`, true, proxytest.S3Secret},
+		{`,"secretKey":"new-` + proxytest.S3Secret + `"`, true, "new-" + proxytest.S3Secret},
 	} {
 		before := last.UpdatedAt
-		resp := f.control("PUT", path, sinkBody(tt.fields))
-		resp.expect("200", `"secretKeySet":true`, `"bucket":"b"`, acme.BrokerTenant.String()).decode(&last)
-		f.control("GET", path, "").expect("200", resp.body)
+		resp := f.Control("PUT", path, proxytest.SinkBody(tt.fields))
+		resp.Expect("200", `"secretKeySet":true`, `"bucket":"b"`, acme.BrokerTenant.String()).Decode(&last)
+		f.Control("GET", path, "").Expect("200", resp.Body)
 
 		secret := ""
 		for _, sink := range f.sinks() {
@@ -238,7 +224,7 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 			t.Errorf("%+v: updatedAt went from %s to %s, the secret is %q", tt, before, last.UpdatedAt, secret)
 		}
 	}
-	f.checkNoSecret(fmt.Sprint(f.stored(record.ProxyTenant), f.sinks()))
+	f.CheckNoSecret(fmt.Sprint(f.stored(record.ProxyTenant), f.sinks()))
 
 	f.close()
 	f = openProxy(t, dir, "QUEEN_ENCRYPTION_KEY="+strings.Repeat("cd", 32))
@@ -246,96 +232,97 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 		t.Errorf("with another key: %v", sinks)
 	}
 
-	f.control("PUT", path, sinkBody(`,"enabled":false`)).expect("200")
-	f.control("DELETE", path, "").expect("200", `{"cluster":"acme","removed":true}`)
-	f.control("GET", path, "").expect("404 s3_unset")
+	f.Control("PUT", path, proxytest.SinkBody(`,"enabled":false`)).Expect("200")
+	f.Control("DELETE", path, "").Expect("200", `{"cluster":"acme","removed":true}`)
+	f.Control("GET", path, "").Expect("404 s3_unset")
 }
 
 func TestTenantLearnsWhatItsLakeLacksBeforeItStopsMirroring(t *testing.T) {
 	f := openProxy(t, t.TempDir())
-	key, _ := f.provision("acme")
+	key, _ := f.Provision("acme")
 	const path, unmirrored = "clusters/acme/s3", `"unmirrored":{"queues":1,"queue":"orders","oldest":1`
-	f.control("PUT", path, sinkBody(withSecret+`,"enabled":false`)).expect("200")
-	f.push(key).expect("201")
-	f.control("PUT", path, sinkBody(`,"enabled":false,"queues":"orders"`)).expect("200")
-	f.control("PUT", path, sinkBody(`,"queues":"other"`)).expect("409 conflict", "orders", "abandon=true")
-	f.control("GET", path, "").expect("200", `"queues":"orders"`)
-	f.control("PUT", path, sinkBody("")).expect("200")
-	f.control("PUT", path+"?abandon=false", sinkBody(`,"queues":"other"`)).expect("409 conflict")
-	f.control("PUT", path+"?abandon=true", sinkBody(`,"enabled":false,"queues":"other"`)).expect("200", unmirrored)
-	f.control("PUT", path+"?abandon=false", sinkBody(`,"queues":"other"`)).expect("200")
+	f.Control("PUT", path, proxytest.SinkBody(proxytest.WithSecret+`,"enabled":false`)).Expect("200")
+	f.Push(key).Expect("201")
+	f.Control("PUT", path, proxytest.SinkBody(`,"enabled":false,"queues":"orders"`)).Expect("200")
+	f.Control("PUT", path, proxytest.SinkBody(`,"queues":"other"`)).Expect("409 conflict", "orders", "abandon=true")
+	f.Control("GET", path, "").Expect("200", `"queues":"orders"`)
+	f.Control("PUT", path, proxytest.SinkBody("")).Expect("200")
+	f.Control("PUT", path+"?abandon=false", proxytest.SinkBody(`,"queues":"other"`)).Expect("409 conflict")
+	f.Control("PUT", path+"?abandon=true", proxytest.SinkBody(`,"enabled":false,"queues":"other"`)).
+		Expect("200", unmirrored)
+	f.Control("PUT", path+"?abandon=false", proxytest.SinkBody(`,"queues":"other"`)).Expect("200")
 
-	f.control("PUT", path, sinkBody("")).expect("200")
-	f.push(key).expect("201")
-	f.control("DELETE", path+"?dry_run=true", "").expect("400 invalid")
-	f.control("DELETE", path+"?dryRun=true", "").expect("200", `"removed":false`, unmirrored)
-	f.control("DELETE", path, "").expect("200", `"removed":true`, unmirrored)
+	f.Control("PUT", path, proxytest.SinkBody("")).Expect("200")
+	f.Push(key).Expect("201")
+	f.Control("DELETE", path+"?dry_run=true", "").Expect("400 invalid")
+	f.Control("DELETE", path+"?dryRun=true", "").Expect("200", `"removed":false`, unmirrored)
+	f.Control("DELETE", path, "").Expect("200", `"removed":true`, unmirrored)
 }
 
 func TestPurgeAndDelete(t *testing.T) {
 	f := openProxy(t, t.TempDir())
-	key, acme := f.provision("acme")
+	key, acme := f.Provision("acme")
 	tenant := acme.BrokerTenant.String()
 	writeAsSink := func(op sinkapi.Op) {
-		if _, _, err := f.node.broker.KV(tenant).Batch(t.Context(), []sinkapi.Op{op}); err != nil {
+		if _, _, err := f.node.ControlPlane().Broker().KV(tenant).Batch(t.Context(), []sinkapi.Op{op}); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	f.push(key).expect("201")
-	f.withKey(key, "PUT", "/api/v1/kv/ns/key", `{"value":1,"forever":true}`).expect("200")
-	f.control("PUT", "clusters/acme/s3", sinkBody(withSecret+`,"enabled":false`)).expect("200")
+	f.Push(key).Expect("201")
+	f.WithKey(key, "PUT", "/api/v1/kv/ns/key", `{"value":1,"forever":true}`).Expect("200")
+	f.Control("PUT", "clusters/acme/s3", proxytest.SinkBody(proxytest.WithSecret+`,"enabled":false`)).Expect("200")
 	const newKey = `{"cluster_id":"acme","scopes":["read"]}`
 	for range 90 { // more keys than one KV batch can delete
-		f.control("POST", "keys", newKey).expect("201")
+		f.Control("POST", "keys", newKey).Expect("201")
 	}
 
-	f.control("POST", "tenants/acme/purge", "").expect("409 not_deleting")
-	f.control("DELETE", "tenants/acme?force=true", "").expect("409 not_deleting")
-	f.setStatus("tenants/acme", "deleting")
-	f.control("POST", "keys", newKey).expect("409 deleting")
-	f.control("POST", "clusters", `{"tenant_id":"acme","slug":"x"}`).expect("409 deleting")
-	f.control("POST", "clusters/acme/configure", `{"queue":"x"}`).expect("409 deleting")
+	f.Control("POST", "tenants/acme/purge", "").Expect("409 not_deleting")
+	f.Control("DELETE", "tenants/acme?force=true", "").Expect("409 not_deleting")
+	f.SetStatus("tenants/acme", "deleting")
+	f.Control("POST", "keys", newKey).Expect("409 deleting")
+	f.Control("POST", "clusters", `{"tenant_id":"acme","slug":"x"}`).Expect("409 deleting")
+	f.Control("POST", "clusters/acme/configure", `{"queue":"x"}`).Expect("409 deleting")
 
 	writeAsSink(sinkapi.Op{Kind: sinkapi.OpPut, Key: "lease", Value: []byte("1"), TTL: time.Hour})
-	f.control("POST", "tenants/acme/purge", "").expect("200", `"done":false,"waiting_for_sink":"acme"`)
-	f.control("GET", "clusters/acme/s3", "").expect("404 s3_unset")
-	f.control("PUT", "tenants/acme/status", `{"status":"active"}`).expect("409 deleting")
-	f.control("DELETE", "tenants/acme", "").expect("409 not_purged")
+	f.Control("POST", "tenants/acme/purge", "").Expect("200", `"done":false,"waiting_for_sink":"acme"`)
+	f.Control("GET", "clusters/acme/s3", "").Expect("404 s3_unset")
+	f.Control("PUT", "tenants/acme/status", `{"status":"active"}`).Expect("409 deleting")
+	f.Control("DELETE", "tenants/acme", "").Expect("409 not_purged")
 
 	writeAsSink(sinkapi.Op{Kind: sinkapi.OpDelete, Key: "lease"})
-	f.control("POST", "tenants/acme/purge", "").expect("200", `"done":true`)
+	f.Control("POST", "tenants/acme/purge", "").Expect("200", `"done":true`)
 	if left := f.stored(tenant); len(left) > 0 {
 		t.Errorf("the purge left %q", left)
 	}
 
-	f.control("DELETE", "tenants/acme", "").expect("200")
+	f.Control("DELETE", "tenants/acme", "").Expect("200")
 	if left := f.stored(record.ProxyTenant); len(left) != 2 {
 		t.Errorf("want only the revision and the tombstone, got %q", left)
 	}
 
 	writeAsSink(sinkapi.Op{Kind: sinkapi.OpPut, Key: "late", Value: []byte("1"), Forever: true})
-	if err := f.node.controlPlane.Sweep(t.Context()); err != nil || len(f.stored(tenant)) > 0 {
+	if err := f.node.ControlPlane().Sweep(t.Context()); err != nil || len(f.stored(tenant)) > 0 {
 		t.Errorf("the sweep left %q: %v", f.stored(tenant), err)
 	}
 
-	f.control("POST", "provision", `{"tenant_slug":"x","broker_tenant_uuid":"`+tenant+`"}`).expect("409 conflict")
-	f.provision("acme")
-	f.push(key).expect("401 unauthorized")
+	f.Control("POST", "provision", `{"tenant_slug":"x","broker_tenant_uuid":"`+tenant+`"}`).Expect("409 conflict")
+	f.Provision("acme")
+	f.Push(key).Expect("401 unauthorized")
 }
 
 func TestForcedDeleteKeepsOnlyTheDefaultTenant(t *testing.T) {
 	f := openProxy(t, t.TempDir())
-	key, acme := f.provision("acme")
-	f.push(key).expect("201")
-	f.control("POST", "clusters", `{"tenant_id":"acme","slug":"old","broker_tenant_uuid":"`+record.DefaultTenant+`"}`).
-		expect("201")
-	f.control("POST", "clusters/old/configure", `{"queue":"kept"}`).expect("200")
-	f.setStatus("tenants/acme", "deleting")
-	f.control("POST", "tenants/acme/purge", "").expect("409 system_tenant")
-	f.control("DELETE", "tenants/acme?force=true", "").expect("200")
-	f.control("GET", "clusters", "").expect("200", `{"clusters":[]}`)
-	err := f.node.controlPlane.Sweep(t.Context())
+	key, acme := f.Provision("acme")
+	f.Push(key).Expect("201")
+	f.Control("POST", "clusters", `{"tenant_id":"acme","slug":"old","broker_tenant_uuid":"`+record.DefaultTenant+`"}`).
+		Expect("201")
+	f.Control("POST", "clusters/old/configure", `{"queue":"kept"}`).Expect("200")
+	f.SetStatus("tenants/acme", "deleting")
+	f.Control("POST", "tenants/acme/purge", "").Expect("409 system_tenant")
+	f.Control("DELETE", "tenants/acme?force=true", "").Expect("200")
+	f.Control("GET", "clusters", "").Expect("200", `{"clusters":[]}`)
+	err := f.node.ControlPlane().Sweep(t.Context())
 	if got := fmt.Sprint(f.stored(acme.BrokerTenant.String()), f.stored(record.DefaultTenant)); got != "[] [kept]" {
 		t.Errorf("got %s, %v", got, err)
 	}
@@ -349,12 +336,12 @@ func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 
 	var callers sync.WaitGroup
 	for range 3 {
-		handler := controlplane.NewHandler(f.node.newControlPlane(), controlToken, nil, nil)
+		handler := controlplane.NewHandler(f.node.ControlPlane().Sibling(), proxytest.Token, nil, nil)
 		callers.Go(func() {
 			for i := range count {
 				body := strings.NewReader(fmt.Sprintf(`{"tenant_slug":"t%d"}`, i))
 				r := httptest.NewRequest("POST", "/api/cp/provision", body)
-				r.Header.Set(controlplane.TokenHeader, controlToken)
+				r.Header.Set(controlplane.TokenHeader, proxytest.Token)
 
 				w := httptest.NewRecorder()
 				handler.ServeHTTP(w, r)
@@ -367,7 +354,7 @@ func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 	callers.Wait()
 
 	var list controlplane.ClusterList
-	f.control("GET", "clusters", "").decode(&list)
+	f.Control("GET", "clusters", "").Decode(&list)
 	if len(list.Clusters) != count {
 		t.Errorf("%d clusters, want %d", len(list.Clusters), count)
 	}
