@@ -31,5 +31,7 @@
 // Start reading at conn.go, then requests.go and produce.go. Consumer groups start at group.go, and
 // the administration of topics at topic_admin.go.
 //
+// Most tests need a whole node: go test ./internal/node -run 'Kafka|Topic|Produce|Commit|Schema'
+//
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package kafka

@@ -20,8 +20,6 @@ import (
 	"queen/stages/record"
 )
 
-// The listener as a whole is tested in internal/node.
-
 // encodeFrame returns the part of a request's frame that follows the API key.
 func encodeFrame(req kmsg.Request) []byte {
 	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("test")).AppendRequest(nil, req, 1)[6:]

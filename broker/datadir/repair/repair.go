@@ -11,6 +11,8 @@
 // The node reports a damaged file until the file is repaired or deleted. The file DAMAGED lists these
 // files, so that a restart does not forget them. Meanwhile the node keeps voting. If it leads, it hands
 // the leadership to a voter without damage.
+//
+// Tests: go test ./broker -run 'Damage|Repair|Scrub|Segment|Given?Up|Copy|Copied|Rebuilt'
 package repair
 
 import (

@@ -5,6 +5,8 @@
 // Keys have the ID of a queue instead of its name. So a queue that is deleted and created again
 // inherits nothing.
 //
+// Tests: go test ./internal/node ./internal/health -run 'Kafka|Commit'
+//
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package kafkastore
 

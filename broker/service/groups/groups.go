@@ -2,6 +2,8 @@
 // metrics and the console. The state machine has Queen's own groups (package consume), and KV
 // entries have the offsets of Kafka groups (package kafkastore). Every node has both.
 //
+// Tests: go test ./broker/api ./internal/node ./internal/health -run Group
+//
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package groups
 

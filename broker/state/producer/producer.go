@@ -6,6 +6,8 @@
 //
 // The package is deterministic, and has no storage of its own.
 //
+// Tests: go test ./broker/state ./internal/node -run 'Producer|Kafka.*(Retr|Batch)'
+//
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package producer
 

@@ -6,6 +6,8 @@
 // entries: the timer itself, and an entry in an index by due time (docs/internals/formats.md
 // section 5).
 //
+// Tests: go test ./broker ./broker/state ./broker/api -run Timer
+//
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package timer
 

@@ -13,6 +13,11 @@
 //	catalog.go  serves the Iceberg catalog, and `queen lake drop`
 //	glue.go     keeps the tables current in AWS Glue
 //	markers.go  writes the hour markers
+//
+// The tests need a whole sink:
+//
+//	go test ./internal/sink -run 'Table|Publish|Version|Hint|Owner|Day|Compact|Glue'
+//	go test ./internal/node -run 'Table|Catalog|Glue|Marker'
 package table
 
 import (
