@@ -34,3 +34,28 @@ jobs:
           key: go-${{ hashFiles('go.sum', 'test/go.sum', 'test/tools.mk') }}
       - run: .ci/run
       - run: make vulncheck
+
+  # A release runs the race detector as a part of `make ci-full`.
+  race:
+    if: github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # The image has the C compiler that the detector needs.
+    container:
+      image: golang:1.26-bookworm
+      options: --init --shm-size 1g
+    env:
+      GOTOOLCHAIN: auto
+      GOCACHE: /go/cache
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /go/pkg/mod
+            /go/cache
+          key: race-${{ hashFiles('go.sum') }}
+      - run: make race

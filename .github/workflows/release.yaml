@@ -13,8 +13,58 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yaml
 
+  ci-full:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    # The suites unpack Debian's packages, and create namespaces and mounts as root. The console's tests
+    # keep their data in /dev/shm.
+    container:
+      image: golang:1.26-bookworm
+      options: --init --privileged --shm-size 6g
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
+    env:
+      GOTOOLCHAIN: auto
+      QUEEN_TEST_REQUIRE_TOOLS: "1"
+    steps:
+      - name: Make room on the runner's disk
+        run: find /unused -mindepth 2 -delete
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+
+      # With these programs, test/tools.mk installs all others.
+      - name: Install Debian's packages
+        env:
+          DEBIAN_FRONTEND: noninteractive
+        run: |
+          apt-get -o Acquire::Retries=5 update -qq
+          apt-get -o Acquire::Retries=5 install -y -qq --no-install-recommends bzip2 chromium fonts-dejavu-core \
+            iproute2 jq libssl-dev maven openjdk-17-jdk-headless procps python3-dev python3-venv strace systemd zstd
+      - uses: actions/setup-node@v4
+        with:
+          node-version: "20"
+      - name: Install cargo
+        run: |
+          curl -fsSL --retry 5 -o /tmp/rustup.sh https://sh.rustup.rs
+          sh /tmp/rustup.sh -y --profile minimal --default-toolchain 1.95.0
+          echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
+      - name: Install micromamba
+        working-directory: /tmp
+        env:
+          ARCHIVE: micromamba-2.9.0-0.tar.bz2
+          SHA256: 8761c382127e6363bd9e0a2451aa3ef90d071a79133f736e2f759a3bf13040dd
+        run: |
+          curl -fsSLO --retry 5 "https://conda.anaconda.org/conda-forge/linux-64/$ARCHIVE"
+          echo "$SHA256  $ARCHIVE" | sha256sum --check
+          tar -xjf "$ARCHIVE" -C /usr/local bin/micromamba
+
+      - run: make ci-full
+
   publish:
-    needs: ci
+    needs: [ci, ci-full]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     permissions:
