@@ -76,12 +76,12 @@ func NewCommand(environ []string) *cobra.Command {
 
 		query := url.Values{"tenant": {tenant}, "search": {search}, "limit": {fmt.Sprint(limit)}}
 		if watch {
-			return watchStatus(ctx, cmd, c, query)
+			return watchStatus(ctx, cmd, c, query, environ)
 		}
 
 		s, err := readStatus(ctx, c, query)
 		if err == nil {
-			err = cli.Report(cmd, s, func(w io.Writer) { s.write(cmd, w) })
+			err = s.report(cmd, environ)
 		}
 		if err == nil && s.hasError() {
 			return cli.ExitWith(cli.ExitFailed)
@@ -114,7 +114,7 @@ func (s clusterStatus) hasError() bool {
 
 // watchStatus prints the status repeatedly until ctx ends. It keeps going while the broker
 // restarts.
-func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, query url.Values) error {
+func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, query url.Values, environ []string) error {
 	for {
 		s, err := readStatus(ctx, c, query)
 		out := terminal.NewWriter(cmd.OutOrStdout())
@@ -130,11 +130,9 @@ func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, quer
 		case cli.WantsJSON(cmd):
 			err = json.NewEncoder(out).Encode(s)
 		default:
-			err = cli.Report(cmd, s, func(w io.Writer) {
-				fmt.Fprint(w, time.Now().UTC().Format(time.TimeOnly+" UTC  "))
-				s.write(cmd, w)
-				fmt.Fprintln(w)
-			})
+			fmt.Fprint(out, time.Now().UTC().Format(time.TimeOnly+" UTC  "))
+			err = s.report(cmd, environ)
+			fmt.Fprintln(out)
 		}
 
 		if client.HasStatus(err, 401) || client.HasStatus(err, 403) {
@@ -146,14 +144,25 @@ func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, quer
 	}
 }
 
-func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
+// report prints the status. The text does not go through cli.Report, which would escape its colours.
+func (s clusterStatus) report(cmd *cobra.Command, environ []string) error {
+	if cli.WantsJSON(cmd) {
+		return cli.Report(cmd, s, nil)
+	}
+	page := terminal.NewPage(cmd.OutOrStdout(), environ)
+	s.write(cmd, page)
+	_, err := fmt.Fprint(cmd.OutOrStdout(), page)
+	return err
+}
+
+func (s clusterStatus) write(cmd *cobra.Command, w *terminal.Page) {
 	switch {
 	case s.hasError():
-		fmt.Fprintf(w, "Unhealthy: %s\n", terminal.Count(len(s.Problems), "problem"))
+		w.Line(terminal.Red, "Unhealthy: ", terminal.Count(len(s.Problems), "problem"))
 	case !s.Healthy:
-		fmt.Fprintf(w, "Working, with %s\n", terminal.Count(len(s.Problems), "warning"))
+		w.Line(terminal.Yellow, "Working, with ", terminal.Count(len(s.Problems), "warning"))
 	default:
-		fmt.Fprintln(w, "Healthy")
+		w.Line(terminal.Green, "Healthy", "")
 	}
 
 	problems, omitted := cli.ShortenTo(cmd, s.Problems, maxProblemsShown, func(p health.Problem) bool {
@@ -176,11 +185,17 @@ func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
 	writeTables(cmd, w, s.Queues.Queues)
 }
 
-func (s clusterStatus) writeProblem(w io.Writer, p health.Problem) {
-	fmt.Fprintf(w, "\n%s: %s\n", strings.ToUpper(string(p.Severity)), p.Title)
+func (s clusterStatus) writeProblem(w *terminal.Page, p health.Problem) {
+	style := terminal.Yellow
+	if p.Severity == health.SeverityError {
+		style = terminal.Red
+	}
+	fmt.Fprintln(w)
+	w.Line(style, strings.ToUpper(string(p.Severity))+": ", p.Title)
+
 	line := func(label, text string) {
 		if text != "" {
-			fmt.Fprintf(w, "  %-12s%s\n", label, terminal.Escape(text))
+			w.Line(terminal.Plain, fmt.Sprintf("  %-12s", label), text)
 		}
 	}
 
@@ -328,7 +343,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 }
 
 // writeWindowDue explains why records are not in the lake yet, if they wait in an open window.
-func (s clusterStatus) writeWindowDue(cmd *cobra.Command, w io.Writer) {
+func (s clusterStatus) writeWindowDue(cmd *cobra.Command, w *terminal.Page) {
 	for _, sink := range s.Sinks {
 		if sink.Tenant != s.Tenant || sink.WindowDueSeconds == nil || *sink.WindowDueSeconds == 0 {
 			continue
@@ -336,7 +351,7 @@ func (s clusterStatus) writeWindowDue(cmd *cobra.Command, w io.Writer) {
 		fmt.Fprintf(w, "\nRecords reach the lake when their window closes. The next window is due %s.\n",
 			cli.FormatDue(*sink.WindowDueSeconds))
 		if !cmd.Flags().Changed("tenant") { // a flush is for the tenant of its token
-			fmt.Fprintf(w, "To close the open windows now, run: %s\n", cli.FlushCommandLine(cmd))
+			w.Line(terminal.Plain, "To close the open windows now, run: "+cli.FlushCommandLine(cmd), "")
 		}
 	}
 }

@@ -62,13 +62,22 @@ func (w *escapingWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// columnGap is the number of spaces between two columns.
+const columnGap = 2
+
 // Table aligns rows in columns. Nothing is written before Flush.
-type Table struct{ w *tabwriter.Writer }
+type Table struct {
+	w    *tabwriter.Writer
+	page *Page // replaces w if the table has to fit a terminal
+}
 
 // NewTable starts a table. If columns are given, they form the header row.
 func NewTable(w io.Writer, columns ...any) Table {
-	t := Table{w: tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
+	t := Table{w: tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)}
 	if len(columns) > 0 {
+		if page, ok := w.(*Page); ok && page.width > 0 {
+			t.page = page
+		}
 		t.Row(columns...)
 	}
 	return t
@@ -83,11 +92,20 @@ func (t Table) Row(cells ...any) {
 			texts[i] = "-"
 		}
 	}
+	if t.page != nil {
+		t.page.rows = append(t.page.rows, texts)
+		return
+	}
 	fmt.Fprintln(t.w, strings.Join(texts, "\t"))
 }
 
 // Flush writes the table.
-func (t Table) Flush() { t.w.Flush() }
+func (t Table) Flush() {
+	if t.page != nil {
+		t.page.flushTable()
+	}
+	t.w.Flush()
+}
 
 // Count returns a number with a noun that has a regular plural: "1 queue", "2 queues".
 func Count[N int | int64](n N, noun string) string {
