@@ -145,3 +145,12 @@ func TestEmptyLakeSaysWhenItsFirstWindowIsDue(t *testing.T) {
 	l.Expect(cli.ExitOK, "lake ls s3://lake/other", "five minutes by default")
 	l.Expect(cli.ExitOK, "status", ", due in")
 }
+
+func TestHealthyFlushWaitsForTheGuardInSilence(t *testing.T) {
+	t.Parallel()
+	l := clitest.StartSlowLake(t, "QUEEN_S3_SAFE_GUARD_MS=5000")
+	l.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
+	if _, stderr := l.Run(cli.ExitOK, "", "sink flush --timeout 1m"); strings.Contains(stderr, "guard") {
+		t.Error(stderr)
+	}
+}

@@ -48,6 +48,9 @@ const waitInterval = 250 * time.Millisecond
 // firstNotice is how long a command waits before it says why. It repeats that at doubling intervals.
 const firstNotice = 3 * time.Second
 
+// firstFlushNotice is later, because even a healthy flush waits for the guard, 5 s by default.
+const firstFlushNotice = 15 * time.Second
+
 // waitFlags are the flags of "lake wait" and "sink flush".
 type waitFlags struct {
 	queues        []string
@@ -184,6 +187,10 @@ func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	start := time.Now()
 	deadline := start.Add(f.timeout)
 	nextNotice := firstNotice
+	if f.flush {
+		nextNotice = firstFlushNotice
+	}
+
 	for {
 		asked := time.Now()
 		results, err = f.ask(ctx, cmd, c)
