@@ -61,7 +61,7 @@ func (f *BrokerFlags) IsSet(environ []string) bool {
 type BrokerAction func(ctx context.Context, cmd *cobra.Command, broker *client.Client, args []string) error
 
 // WithBroker adds the client flags to cmd, and sets cmd.RunE to call do with a client of the
-// broker. It also sets up shell completion for the first argument.
+// broker.
 func WithBroker(environ []string, cmd *cobra.Command, do BrokerAction) *cobra.Command {
 	var flags BrokerFlags
 	flags.Register(cmd)
@@ -74,36 +74,68 @@ func WithBroker(environ []string, cmd *cobra.Command, do BrokerAction) *cobra.Co
 		}
 		return do(ctx, cmd, broker, args)
 	})
-
-	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-		broker, err := flags.NewClient(environ)
-		if err != nil || len(args) > 0 {
-			return nil, cobra.ShellCompDirectiveDefault
-		}
-		return completeName(cmd, broker)
-	}
 	return cmd
+}
+
+// CompleteNames lets a shell complete the names of queues and groups, for cmd and all commands below
+// it. That applies to --queue and --group, and to a first argument that is QUEUE or GROUP. A
+// command's own ValidArgsFunction then completes the further arguments.
+func CompleteNames(environ []string, cmd *cobra.Command) {
+	for _, kind := range []string{"queue", "group"} {
+		complete := func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+			return listNames(environ, cmd, kind), cobra.ShellCompDirectiveNoFileComp
+		}
+		_ = cmd.RegisterFlagCompletionFunc(kind, complete) // fails if cmd has no such flag
+
+		_, arguments, _ := strings.Cut(cmd.Use, " ")
+		if strings.HasPrefix(strings.TrimPrefix(arguments, "["), strings.ToUpper(kind)) {
+			cmd.ValidArgsFunction = completeArguments(complete, cmd.ValidArgsFunction)
+		}
+	}
+
+	for _, sub := range cmd.Commands() {
+		CompleteNames(environ, sub)
+	}
+}
+
+func completeArguments(first, further cobra.CompletionFunc) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		switch {
+		case len(args) == 0:
+			return first(cmd, args, prefix)
+		case further != nil:
+			return further(cmd, args, prefix)
+		}
+		return nil, cobra.ShellCompDirectiveDefault
+	}
 }
 
 // completionTimeout is how long a shell waits for the names of queues or groups.
 const completionTimeout = 2 * time.Second
 
-// completeName offers the names of the broker's queues or groups, if the first argument of cmd is
-// QUEUE or GROUP.
-func completeName(cmd *cobra.Command, broker *client.Client) (names []string, _ cobra.ShellCompDirective) {
+// listNames asks the broker of cmd for the names of its queues or groups. A command without
+// --broker, such as "lake ls", gets them from the broker of the environment.
+func listNames(environ []string, cmd *cobra.Command, kind string) (names []string) {
+	var flags BrokerFlags
+	flags.address, _ = cmd.Flags().GetString("broker")
+	flags.token, _ = cmd.Flags().GetString("token")
+	flags.tokenFile, _ = cmd.Flags().GetString("token-file")
+	flags.caFile, _ = cmd.Flags().GetString("ca-file")
+	broker, err := flags.NewClient(environ)
+	if err != nil {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
 
 	var queues api.QueueSummaryResponse
 	var groups []api.GroupInfo
 	// Errors are ignored: the lists stay empty, so the shell offers nothing.
-	switch {
-	case strings.HasPrefix(cmd.Use, cmd.Name()+" QUEUE"):
+	if kind == "queue" {
 		_ = broker.Get(ctx, client.QueuesPath+"?stats=lanes", &queues)
-	case strings.HasPrefix(cmd.Use, cmd.Name()+" GROUP"):
+	} else {
 		_ = broker.Get(ctx, GroupsPath, &groups)
-	default:
-		return nil, cobra.ShellCompDirectiveDefault
 	}
 
 	for _, q := range queues.Queues {
@@ -117,7 +149,7 @@ func completeName(cmd *cobra.Command, broker *client.Client) (names []string, _ 
 	// completion script might expand a name such as $(command).
 	names = slices.DeleteFunc(names, func(name string) bool { return record.EscapeName(name) != name })
 	slices.Sort(names)
-	return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp
+	return slices.Compact(names)
 }
 
 // AddTenantFlag adds --tenant to cmd. The flag's value is stored in *tenant as a lower-case UUID.

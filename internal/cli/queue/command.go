@@ -64,6 +64,8 @@ func NewCommand(environ []string) *cobra.Command {
 		Long:    "Create a queue. It is an error if the queue exists.\n\n" + OptionsHelp(),
 		Example: "  queen queue create orders\n  queen queue create payments encryptionEnabled=true",
 		Args:    cli.ExactArgs(cli.AnyNumber, "QUEUE"),
+
+		ValidArgsFunction: completeOption,
 	}, configureQueue)
 	add(&cobra.Command{
 		Use:        "configure QUEUE OPTION=VALUE...",
@@ -72,6 +74,8 @@ func NewCommand(environ []string) *cobra.Command {
 		Long:       "Change options of a queue. All other options keep their values.\n\n" + OptionsHelp(),
 		Example:    "  queen queue configure orders retentionEnabled=true retentionSeconds=604800",
 		Args:       cli.ExactArgs(cli.AnyNumber, "QUEUE", "OPTION=VALUE"),
+
+		ValidArgsFunction: completeOption,
 	}, configureQueue)
 
 	remove := cli.WithConfirmation(&cobra.Command{
@@ -243,6 +247,16 @@ func OptionsHelp() string {
 		text += "\n  " + strings.Join(names, ", ")
 	}
 	return text
+}
+
+// completeOption offers "OPTION=". No space follows, so that the user can go on with the value.
+func completeOption(_ *cobra.Command, _ []string, prefix string) (options []string, _ cobra.ShellCompDirective) {
+	for _, name := range optionNames() {
+		if strings.HasPrefix(name, prefix) {
+			options = append(options, name+"=")
+		}
+	}
+	return options, cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
 }
 
 // parseOptions parses OPTION=VALUE arguments. The broker checks whether the values work together.

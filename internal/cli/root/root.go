@@ -120,6 +120,7 @@ func NewCommand(environ []string) *cobra.Command {
 		rollout.NewCommand(),
 		newVersionCommand(),
 	)
+	cli.CompleteNames(environ, root)
 	return root
 }
 

@@ -1,0 +1,51 @@
+package root_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"queen/internal/cli"
+	"queen/internal/cli/root"
+	"queen/internal/testutil/clitest"
+)
+
+func TestShellCompletesQueuesGroupsAndOptions(t *testing.T) {
+	t.Parallel()
+	sh, broker := clitest.StartBroker(t)
+	sh.Expect(cli.ExitOK, "queue create orders")
+	sh.Expect(cli.ExitOK, "queue create $(reboot)")
+	clitest.Request(t, broker, "GET", "/api/v1/pop/queue/orders?consumerGroup=billing", "")
+
+	// The number is cobra's directive: 0 offers files, 4 does not, and 6 also adds no space.
+	offers := map[string]string{
+		"sink flush o":                           "orders :4",
+		"push orders f":                          ":0",
+		"consume orders -g b":                    "billing :4",
+		"dlq list --broker 127.0.0.1:1 --queue=": ":4",
+		"queue configure o":                      "orders :4",
+		"queue configure orders retentionE":      "retentionEnabled= :6",
+		"queue create new task=a retentionS":     "retentionSeconds= :6",
+		"queue create new retentionSeconds=":     ":6",
+	}
+	var addFlags func(*cobra.Command)
+	addFlags = func(cmd *cobra.Command) {
+		for flag, want := range map[string]string{"queue": "orders :4", "group": "billing :4"} {
+			if cmd.Flag(flag) != nil {
+				offers[strings.TrimPrefix(cmd.CommandPath(), "queen ")+" --"+flag+"="] = want
+			}
+		}
+		for _, sub := range cmd.Commands() {
+			addFlags(sub)
+		}
+	}
+	addFlags(root.NewCommand(nil))
+
+	for line, want := range offers {
+		got, _ := sh.Run(cli.ExitOK, "", "__complete "+line)
+		if strings.Join(strings.Fields(got), " ") != want {
+			t.Errorf("%s: got %q, want %q", line, got, want)
+		}
+	}
+}
