@@ -17,8 +17,12 @@ linters:
   exclusions:
     presets: [std-error-handling] # unchecked Close, Flush, os.Remove and printing
     rules:
-      - path: ^(cmd|bench|examples|test|internal/(cli/bench|testutil/fakes3))/|_test\.go$
+      - path: ^(cmd|bench|examples|test|internal/(cli/(bench|serve)|testutil/(clitest|fakes3)))/|_test\.go$
         linters: [forbidigo]
+      # The commands are where the clock comes from.
+      - path: ^internal/cli/
+        linters: [forbidigo]
+        text: time\.
       # The S3 client compares durations with its own timers, so both must use the same clock. No such time
       # reaches an object or the log.
       - path: ^upload/s3client/(uplink|pool|probe)\.go$
@@ -232,13 +236,13 @@ linters:
           list-mode: lax
           files:
             - "$all"
-            - "!${base-path}/cmd/**"
+            - "!${base-path}/internal/cli/**"
             - "!${base-path}/test/**"
             - "!${base-path}/internal/node/**"
             - "!${base-path}/internal/controlplane/*_test.go"
             - "!${base-path}/internal/proxy/*_test.go"
           deny:
-            - {pkg: queen/internal/node, desc: "only programs start a node"}
+            - {pkg: queen/internal/node, desc: "only commands start a node"}
         testutil:
           list-mode: lax
           files:

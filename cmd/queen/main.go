@@ -1,3 +1,5 @@
+// Command queen runs the broker and its S3 sink, and is the command line for both. This package
+// only prepares the process: each command has a package under internal/cli.
 package main
 
 import (

@@ -30,8 +30,7 @@ func dropPrivileges(args, environ []string, stderr io.Writer) error {
 	}
 
 	var chownErr error
-	cmd, _, err := root.NewCommand(environ).Find(args)
-	if dir != "" && err == nil && slices.Contains([]string{"queen", "serve", "dev", "check", "restore"}, cmd.Name()) {
+	if dir != "" && root.UsesDataDir(args) {
 		chownErr = takeOver(dir, user)
 	}
 	if err := privileges.Drop(user); err != nil {

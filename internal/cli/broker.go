@@ -77,18 +77,34 @@ func WithBroker(environ []string, cmd *cobra.Command, do BrokerAction) *cobra.Co
 	return cmd
 }
 
+// ArgKind says what an argument names. It is also the name of the flag that takes such a name.
+type ArgKind string
+
+// The arguments that a shell can complete.
+const (
+	QueueArg ArgKind = "queue"
+	GroupArg ArgKind = "group"
+)
+
+const argAnnotation = "first argument"
+
+// WithArg declares what the first argument of cmd names, for CompleteNames.
+func WithArg(kind ArgKind, cmd *cobra.Command) *cobra.Command {
+	cmd.Annotations = map[string]string{argAnnotation: string(kind)}
+	return cmd
+}
+
 // CompleteNames lets a shell complete the names of queues and groups, for cmd and all commands below
-// it. That applies to --queue and --group, and to a first argument that is QUEUE or GROUP. A
+// it. That applies to --queue and --group, and to a first argument that WithArg declares. A
 // command's own ValidArgsFunction then completes the further arguments.
 func CompleteNames(environ []string, cmd *cobra.Command) {
-	for _, kind := range []string{"queue", "group"} {
+	for _, kind := range []ArgKind{QueueArg, GroupArg} {
 		complete := func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 			return listNames(environ, cmd, kind), cobra.ShellCompDirectiveNoFileComp
 		}
-		_ = cmd.RegisterFlagCompletionFunc(kind, complete) // fails if cmd has no such flag
+		_ = cmd.RegisterFlagCompletionFunc(string(kind), complete) // fails if cmd has no such flag
 
-		_, arguments, _ := strings.Cut(cmd.Use, " ")
-		if strings.HasPrefix(strings.TrimPrefix(arguments, "["), strings.ToUpper(kind)) {
+		if cmd.Annotations[argAnnotation] == string(kind) {
 			cmd.ValidArgsFunction = completeArguments(complete, cmd.ValidArgsFunction)
 		}
 	}
@@ -115,7 +131,7 @@ const completionTimeout = 2 * time.Second
 
 // listNames asks the broker of cmd for the names of its queues or groups. A command without
 // --broker, such as "lake ls", gets them from the broker of the environment.
-func listNames(environ []string, cmd *cobra.Command, kind string) (names []string) {
+func listNames(environ []string, cmd *cobra.Command, kind ArgKind) (names []string) {
 	var flags BrokerFlags
 	flags.address, _ = cmd.Flags().GetString("broker")
 	flags.token, _ = cmd.Flags().GetString("token")
@@ -132,7 +148,7 @@ func listNames(environ []string, cmd *cobra.Command, kind string) (names []strin
 	var queues api.QueueSummaryResponse
 	var groups []api.GroupInfo
 	// Errors are ignored: the lists stay empty, so the shell offers nothing.
-	if kind == "queue" {
+	if kind == QueueArg {
 		_ = broker.Get(ctx, client.QueuesPath+"?stats=lanes", &queues)
 	} else {
 		_ = broker.Get(ctx, GroupsPath, &groups)
@@ -234,8 +250,8 @@ func PostAndWait(ctx context.Context, c *client.Client, path string, request, re
 // DefaultSubject is the subject of the tokens that commands sign.
 const DefaultSubject = "queen-cli"
 
-// NewSigner returns a signer of tokens that a broker with this environment accepts. source names the flag or
-// the variable that has the role, and code is the exit code for an unknown role.
+// NewSigner returns a signer of tokens that a broker with this environment accepts. source names
+// the flag or the variable that has the role, and code is the exit code for an unknown role.
 func NewSigner(environ []string, source, role string, code int) (jwtauth.Signer, error) {
 	settings, err := config.SigningFromEnv(environ)
 	if err != nil {
@@ -274,8 +290,8 @@ func tokenSource(environ []string) (func() (secret.String, error), error) {
 }
 
 // QueueColumns returns the columns of a queue, and whether the queue exists.
-func QueueColumns(ctx context.Context, broker *client.Client, queue string) (_ []sinkapi.Column, exists bool, err error) {
-	q, err := broker.Queue(ctx, queue)
+func QueueColumns(ctx context.Context, c *client.Client, queue string) (_ []sinkapi.Column, exists bool, err error) {
+	q, err := c.Queue(ctx, queue)
 	if q == nil {
 		return nil, false, err
 	}

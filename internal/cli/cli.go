@@ -1,3 +1,6 @@
+// Package cli has what the commands share: exit codes, errors, output, flags and the connection to
+// a broker. Each command has a package below this one. Package root joins them, and has the tests
+// of the shared parts.
 package cli
 
 import (
@@ -25,8 +28,6 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file has what all commands share: exit codes, errors, output, flags and suggestions.
-
 // Exit codes. They follow sysexits.h where it has a suitable code.
 const (
 	ExitOK      = 0
@@ -38,6 +39,7 @@ const (
 	ExitConfig  = config.ExitCode
 )
 
+// ExitCodesHelp explains the exit codes.
 const ExitCodesHelp = `Exit codes:
     0  success
     1  the command failed or was interrupted, or it found a problem
@@ -48,7 +50,7 @@ const ExitCodesHelp = `Exit codes:
    78  missing or invalid setting
   130  a second SIGINT ended the command at once (143 for SIGTERM)`
 
-// ExitError ends a command with an exit code. The function run prints err, unless err is nil.
+// ExitError ends a command with an exit code. Err is printed, unless it is nil.
 type ExitError struct {
 	Code int
 	Err  error
@@ -56,6 +58,7 @@ type ExitError struct {
 
 func (e ExitError) Error() string { return fmt.Sprintf("exit code %d: %v", e.Code, e.Err) }
 
+// ErrInterrupted means that a signal has ended a command.
 var ErrInterrupted = errors.New("interrupted")
 
 // ExitWith ends a command with an exit code and no error message. It is for commands that have
@@ -117,12 +120,13 @@ func RejectConnectionFlags(cmd *cobra.Command) error {
 	return nil
 }
 
-// WithJSON adds --json to a command that calls report.
+// WithJSON adds --json to a command that calls Report.
 func WithJSON(cmd *cobra.Command) *cobra.Command {
 	cmd.Flags().Bool("json", false, "print JSON instead of text")
 	return cmd
 }
 
+// WantsJSON reports whether --json was given.
 func WantsJSON(cmd *cobra.Command) bool {
 	on, _ := cmd.Flags().GetBool("json") // false if the command has no such flag
 	return on
@@ -154,6 +158,7 @@ func PayloadOutput(cmd *cobra.Command) io.Writer {
 	return cmd.OutOrStdout()
 }
 
+// Warnf prints a warning to standard error.
 func Warnf(cmd *cobra.Command, format string, args ...any) {
 	terminal.ClearLine(cmd.ErrOrStderr())
 	fmt.Fprintln(cmd.ErrOrStderr(), "queen: warning:", terminal.Escape(fmt.Sprintf(format, args...)))
@@ -186,7 +191,7 @@ func OpenInput(cmd *cobra.Command, path string) (in io.ReadCloser, size int64, e
 	return f, size, nil
 }
 
-// WithConfirmation adds --yes to a command that calls confirm.
+// WithConfirmation adds --yes to a command that calls Confirm.
 func WithConfirmation(cmd *cobra.Command) *cobra.Command {
 	cmd.Flags().BoolP("yes", "y", false, "do not ask for confirmation")
 	return cmd
@@ -227,12 +232,15 @@ func Confirm(ctx context.Context, cmd *cobra.Command, change string) error {
 	return errors.New("nothing was changed")
 }
 
+// AdminHelp ends the help of a command for administrators.
 const AdminHelp = `Connect to the client port (6632 by default), not to the proxy. If authentication is on, you need
 the admin role.`
 
+// AdminTenantHelp is AdminHelp for a command with --tenant.
 const AdminTenantHelp = `Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
 authentication is on, you need the admin role.`
 
+// TimeHelp ends the help of a command with a TimeFlag.
 const TimeHelp = `A time can be a timestamp with a zone (2026-10-02T10:00:00Z, 2026-10-02T12:00:00+02:00), a date
 (2026-10-02, meaning midnight UTC), an age (90s, 15m, 6h, 7d), or the word "start".`
 
@@ -243,8 +251,11 @@ type TimeFlag struct {
 }
 
 func (*TimeFlag) String() string { return "" }
-func (*TimeFlag) Type() string   { return "time" }
 
+// Type implements pflag.Value.
+func (*TimeFlag) Type() string { return "time" }
+
+// Set implements pflag.Value.
 func (f *TimeFlag) Set(text string) error {
 	f.Age = nil
 	if text == "start" {
@@ -292,6 +303,7 @@ func (f *TimeFlag) CountFrom(now record.Micros) {
 	}
 }
 
+// Or returns the time, or otherwise if the flag was not given.
 func (f *TimeFlag) Or(otherwise record.Micros) record.Micros { return *cmp.Or(f.At, &otherwise) }
 
 // TimeRange holds the flags --from and --to. The range includes its start, but not its end.
@@ -336,6 +348,7 @@ func CompleteFlag(cmd *cobra.Command, name string, values []string) {
 	}
 }
 
+// ReadColumnsFile reads a JSON list of typed columns from path, which is the value of flag.
 func ReadColumnsFile(cmd *cobra.Command, flag, path string) ([]sinkapi.Column, error) {
 	in, _, err := OpenInput(cmd, path)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 const HistoryBeginsAgain = "its history begins again, so consumers can no longer read the records that only " +
 	"the lake has now"
 
-// HistoryQueues returns the sorted names of a tenant's queues with the option sinkHistoryDays. If queue is
-// not empty, it considers only that queue.
+// HistoryQueues returns the sorted names of a tenant's queues with the option sinkHistoryDays. If
+// queue is not empty, it considers only that queue.
 func HistoryQueues(ctx context.Context, c *client.Client, tenant, queue string) []string {
 	if tenant != "" && tenant != record.DefaultTenant { // other tenants have no history
 		return nil
@@ -28,8 +28,9 @@ func HistoryQueues(ctx context.Context, c *client.Client, tenant, queue string) 
 	})
 }
 
-// HistoryQueuesOf returns the sorted names of the queues with sinkHistoryDays that a sink mirrors. If
-// selector is not empty, it considers only the queues that the sink mirrors because of that name or pattern.
+// HistoryQueuesOf returns the sorted names of the queues with sinkHistoryDays that a sink mirrors.
+// If selector is not empty, it considers only the queues that the sink mirrors because of that name
+// or pattern.
 func HistoryQueuesOf(ctx context.Context, c *client.Client, sink, selector string) []string {
 	resp := registeredSinks(ctx, c)
 	sinks := sinkstate.Registrations(resp.Sinks)

@@ -31,8 +31,8 @@ func Shortens(cmd *cobra.Command) bool {
 	return err == nil && !all && !WantsJSON(cmd) && terminal.Is(cmd.OutOrStdout())
 }
 
-// Shorten returns the items of list that cmd prints, and what it leaves out. Items with a problem are
-// left out last. hasProblem may be nil.
+// Shorten returns the items of list that cmd prints, and what it leaves out. Items with a problem
+// are left out last. hasProblem may be nil.
 func Shorten[T any](cmd *cobra.Command, list []T, hasProblem func(T) bool) ([]T, terminal.Omitted) {
 	if len(list) <= LongList {
 		return list, terminal.Omitted{}
@@ -61,8 +61,8 @@ func PrintOmitted(w io.Writer, o terminal.Omitted, items, problem string) {
 	fmt.Fprintln(w, ": add --all to see them")
 }
 
-// PrintLines prints a list of lines, which it may shorten. items is a plural that says what the lines
-// are about.
+// PrintLines prints a list of lines, which it may shorten. items is a plural that says what the
+// lines are about.
 func PrintLines(cmd *cobra.Command, w io.Writer, lines []string, items string) {
 	lines, omitted := Shorten(cmd, lines, nil)
 	for _, line := range lines {

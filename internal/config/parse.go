@@ -77,6 +77,18 @@ func BucketFromEnv(environ []string) (Config, error) {
 	return l.c, l.err()
 }
 
+// PrefixFromEnv is like BucketFromEnv for a lake in a directory: it reads only QUEEN_S3_PREFIX.
+func PrefixFromEnv(environ []string) (Config, error) {
+	env := parseEnviron(environ)
+	l := loader{c: Config{Sink: &Sink{}, Warnings: quoteWarnings(env)}, env: env}
+	for _, s := range targetSettings() {
+		if s.Env == "QUEEN_S3_PREFIX" {
+			l.loadSetting(&s)
+		}
+	}
+	return l.c, l.err()
+}
+
 // AffectsBucket reports whether a variable decides where the sink's requests go, or whether the
 // store accepts them.
 func AffectsBucket(name string) bool {

@@ -1,5 +1,5 @@
 // Package node assembles the broker, its HTTP API and the sink from one Config. It is the entry
-// point for cmd/queen and whole-process tests. The broker and the sink do not import each
+// point for commands and whole-process tests. The broker and the sink do not import each
 // other: this package connects them through the interfaces of package sinkapi.
 //
 // See Node.Open for the startup order and Node.Close for the shutdown order.

@@ -63,7 +63,7 @@ func (r *settingsFixture) first() *process {
 
 // TestEverySetting checks that each setting has a visible effect on a running sink, at its
 // default and at another value. The test fails if a sink setting has no case. The broker's settings
-// are tested in cmd/queen.
+// are tested in internal/cli/serve.
 func TestEverySetting(t *testing.T) {
 	cases := map[string][]settingCase{}
 	for _, group := range []map[string][]settingCase{

@@ -3,17 +3,20 @@ package bench
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
 
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
@@ -51,6 +54,7 @@ const (
 	maxBenchBatch      = 10_000
 )
 
+// NewCommand returns the command "queen bench".
 func NewCommand(environ []string) *cobra.Command {
 	o := Options{Brief: true}
 	var limit time.Duration
@@ -73,7 +77,7 @@ func NewCommand(environ []string) *cobra.Command {
 	flags.IntVar(&o.Partitions, "partitions", OneQueue.Partitions, "the `number` of partitions of the queue")
 	flags.IntVar(&o.PerPush, "batch", PushBatch, "the `number` of records per push")
 	flags.IntVar(&o.PushRate, "rate", 0, "`records` per second that a producer pushes during the backfill")
-	flags.DurationVar(&limit, "time", DefaultTime, "the longest `time` to run")
+	flags.DurationVar(&limit, "time", defaultTime, "the longest `time` to run")
 	flags.StringVar(&chartFile, "chart", "", "save a chart of the result in this SVG `file`")
 	flags.IntVar(&o.SizeMB, "max-mb", 2000, "the largest backlog, in MB of payload")
 	flags.StringVar(&o.Dir, "dir", "", "keep the temporary data in this `directory` (default: $TMPDIR or /tmp)")
@@ -191,7 +195,7 @@ func runBench(
 	limit time.Duration, chartFile string, realBucket bool,
 ) error {
 	if !realBucket {
-		environ = WithoutBucket(environ)
+		environ = withoutBucket(environ)
 	}
 	setup, err := ReadSetup(environ, o.Prefix)
 	if err == nil && realBucket {
@@ -205,7 +209,8 @@ func runBench(
 		return cli.Usagef("--real-bucket needs a bucket: set QUEEN_S3_BUCKET, QUEEN_S3_ENDPOINT and QUEEN_S3_REGION")
 	}
 	if o.Columns != "" && setup.Config.Sink.Format != "parquet" {
-		return cli.Usagef("only Parquet objects store typed columns: set QUEEN_S3_FORMAT=parquet, or leave out --columns")
+		return cli.Usagef("only Parquet objects store typed columns: set QUEEN_S3_FORMAT=parquet, " +
+			"or leave out --columns")
 	}
 	for _, warning := range setup.Config.Warnings {
 		cli.Warnf(cmd, "%s", warning)
@@ -268,11 +273,33 @@ func deleteScratch(ctx context.Context, cmd *cobra.Command, s *config.Sink) {
 	client, err := s3client.New(sink.BucketOptions(s))
 	if err == nil {
 		defer client.Close()
-		err = DeleteObjects(ctx, client, s.Prefix)
+		err = deleteObjects(ctx, client, s.Prefix)
 	}
 	if err != nil {
 		cli.Warnf(cmd, "the benchmark's objects are left under %s, and you can delete all of them: %v", location, err)
 		return
 	}
 	fmt.Fprintln(terminal.NewWriter(cmd.ErrOrStderr()), "Deleted the benchmark's objects under", location)
+}
+
+const concurrentDeletes = 16
+
+// ScratchPrefix returns a key prefix below parent, which may be empty. The prefix has a random part,
+// so all objects under it belong to one benchmark and can be deleted.
+func ScratchPrefix(parent string) string {
+	name := "queen-bench-" + time.Now().UTC().Format("20060102-150405-") + strings.ToLower(rand.Text()[:8])
+	return strings.TrimLeft(strings.TrimRight(parent, "/")+"/"+name, "/")
+}
+
+// deleteObjects deletes all objects under a prefix that ScratchPrefix returned.
+func deleteObjects(ctx context.Context, client *s3client.Client, prefix string) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrentDeletes)
+	for object, err := range client.List(ctx, prefix+"/", "") {
+		if err != nil {
+			return cmp.Or(group.Wait(), err)
+		}
+		group.Go(func() error { return client.Delete(ctx, object.Key) })
+	}
+	return group.Wait()
 }

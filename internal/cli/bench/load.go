@@ -18,6 +18,8 @@ import (
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
+
+	"queen/internal/base/retry"
 )
 
 // How a producer pushes.
@@ -131,7 +133,7 @@ func (p *producer) pushAtRate(ctx context.Context, rate int) (p99Ms, ackedRate f
 	begin := time.Now()
 	for i := 0; ; i++ {
 		due := begin.Add(time.Duration(i) * interval)
-		if i > 0 && (ctx.Err() != nil || Sleep(ctx, time.Until(due)) != nil) {
+		if i > 0 && (ctx.Err() != nil || retry.Sleep(ctx, time.Until(due)) != nil) {
 			break
 		}
 
@@ -260,7 +262,7 @@ func measureIdle(ctx context.Context, bin Build, dir string) (idleCost, error) {
 	}
 	defer p.Kill()
 	if bin.MemoryMiB != nil { // the memory takes a moment to settle
-		if err := Sleep(ctx, time.Second); err != nil {
+		if err := retry.Sleep(ctx, time.Second); err != nil {
 			return idleCost{}, err
 		}
 	}

@@ -1,14 +1,12 @@
 package bench
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
-	"time"
 )
 
 // Align formats a table in columns.
@@ -53,14 +51,4 @@ func Percentile(values []float64, p float64) float64 {
 	below := sorted[int(rank)]
 	above := sorted[min(int(rank)+1, len(sorted)-1)]
 	return below + fraction*(above-below)
-}
-
-// Sleep waits for d, or until ctx ends.
-func Sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

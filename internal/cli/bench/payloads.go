@@ -18,8 +18,8 @@ type Payloads interface {
 	Sizes() (mean, largest int)
 }
 
-// EventBytes is the size of each of the Events.
-const EventBytes = 300
+// eventBytes is the size of each of the Events.
+const eventBytes = 300
 
 // Events generates payloads that look like a shop's orders. Each order has fields with few distinct
 // values, random numbers, and a few words of text.
@@ -37,12 +37,12 @@ var (
 )
 
 // Sizes implements Payloads.
-func (Events) Sizes() (mean, largest int) { return EventBytes, EventBytes }
+func (Events) Sizes() (mean, largest int) { return eventBytes, eventBytes }
 
 // AppendPayload implements Payloads.
 func (Events) AppendPayload(dst []byte, i int) []byte {
 	r := rand.New(rand.NewPCG(uint64(i), 0))
-	end := len(dst) + EventBytes - len(`"}`)
+	end := len(dst) + eventBytes - len(`"}`)
 	dst = fmt.Appendf(dst,
 		`{"order":"o-%010d","customer":%d,"status":"%s","amount":%d.%02d,"currency":"%s","sku":"A-%04d","n":`,
 		i, r.IntN(50_000), statuses[r.IntN(len(statuses))], 1+r.IntN(900), r.IntN(100),

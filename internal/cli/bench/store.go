@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/internal/base/retry"
 	"queen/internal/s3server"
 )
 
@@ -85,12 +86,12 @@ func (s *FakeStore) receive(r *http.Request) error {
 	if err := copyAtRate(r.Context(), io.Discard, r.Body, s.bandwidth); err != nil {
 		return err
 	}
-	return Sleep(r.Context(), s.latency)
+	return retry.Sleep(r.Context(), s.latency)
 }
 
 // SendDistant writes the body of a response, and takes as long as the distant store would.
 func SendDistant(ctx context.Context, w io.Writer, body io.Reader) error {
-	if err := Sleep(ctx, distantLatency); err != nil {
+	if err := retry.Sleep(ctx, distantLatency); err != nil {
 		return err
 	}
 	return copyAtRate(ctx, w, body, distantBandwidth)
@@ -108,7 +109,7 @@ func copyAtRate(ctx context.Context, dst io.Writer, src io.Reader, rate float64)
 
 		if rate > 0 {
 			due = due.Add(time.Duration(float64(n) / rate * float64(time.Second)))
-			if err := Sleep(ctx, time.Until(due)); err != nil {
+			if err := retry.Sleep(ctx, time.Until(due)); err != nil {
 				return err
 			}
 		}

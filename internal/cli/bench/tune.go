@@ -12,8 +12,8 @@ import (
 	"queen/internal/config"
 )
 
-// DefaultTime is how long Tune may take, unless the user says otherwise.
-const DefaultTime = time.Minute
+// defaultTime is how long Tune may take, unless the user says otherwise.
+const defaultTime = time.Minute
 
 const (
 	minRuns = 3 // runs of each step, to see how much the results vary

@@ -25,7 +25,7 @@ func TestDistantStoreTakesLatencyPlusTransferTime(t *testing.T) {
 
 func TestEventsAreJSONOfTheStatedSize(t *testing.T) {
 	for i := range 1000 {
-		if event := (Events{}).AppendPayload(nil, i); len(event) != EventBytes || !json.Valid(event) {
+		if event := (Events{}).AppendPayload(nil, i); len(event) != eventBytes || !json.Valid(event) {
 			t.Fatalf("event %d has %d bytes: %s", i, len(event), event)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -55,6 +56,7 @@ suspended or deleted after the backup are back. Repeat those changes before you 
 // backupStallTimeout is how long a backup may go without progress before it fails.
 const backupStallTimeout = 5 * time.Minute
 
+// NewBackupCommand returns the command "queen backup".
 func NewBackupCommand(environ []string) *cobra.Command {
 	var (
 		stale bool
@@ -107,6 +109,7 @@ func NewBackupCommand(environ []string) *cobra.Command {
 	return cli.WithBroker(environ, cmd, do)
 }
 
+// NewRestoreCommand returns the command "queen restore".
 func NewRestoreCommand() *cobra.Command {
 	var dir string
 	cmd := cli.WithJSON(&cobra.Command{
@@ -229,3 +232,74 @@ func downloadBackup(ctx context.Context, from *client.Client, stale bool, w io.W
 type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
+
+// backupLayout names a scheduled backup after the time at which it began, such as
+// queen-20261002T030000Z.backup. The names sort by time. A file with another name is never touched.
+const backupLayout = "queen-20060102T150405Z.backup"
+
+// prepareBackupDir removes what interrupted backups have left in dir, and returns the path for a
+// new backup.
+func prepareBackupDir(dir string, now time.Time) (string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return "", err
+	}
+	for _, e := range entries {
+		name := e.Name()
+		if strings.HasSuffix(name, durable.TempExt) && isBackup(name[:min(len(name), len(backupLayout))]) {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
+		}
+	}
+	return filepath.Join(dir, now.UTC().Format(backupLayout)), err
+}
+
+// pruneBackups removes the oldest backups beside the new backup at path, until at most keep backups
+// remain. It returns their names, oldest first. The new backup remains even if a wrong clock makes
+// it look old.
+func pruneBackups(path string, keep int) ([]string, error) {
+	dir, name := filepath.Split(path)
+	older, err := listBackups(filepath.Clean(dir))
+	if err != nil {
+		return nil, err
+	}
+	older = slices.DeleteFunc(older, func(other string) bool { return other == name })
+	for ; len(older) >= max(keep, 1); older = older[1:] {
+		if err := os.Remove(filepath.Join(dir, older[0])); err != nil {
+			return nil, err
+		}
+	}
+	return append(older, name), nil
+}
+
+// newestBackup returns the path of the newest backup in dir. It fails if there is none, or if a
+// wrong clock has dated a backup more than an hour after now.
+func newestBackup(dir string, now time.Time) (string, error) {
+	names, err := listBackups(dir)
+	if err != nil {
+		return "", err
+	}
+	if len(names) == 0 {
+		return "", fmt.Errorf(`the directory %s has no backup of "queen backup --keep": name a file`, dir)
+	}
+	newest := names[len(names)-1]
+	if newest > now.Add(time.Hour).UTC().Format(backupLayout) {
+		return "", fmt.Errorf("the backup %s is dated in the future, so the newest one is unknown: name a file", newest)
+	}
+	return filepath.Join(dir, newest), nil
+}
+
+// listBackups returns the names of the backups in dir, oldest first.
+func listBackups(dir string) (names []string, _ error) {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if e.Type().IsRegular() && isBackup(e.Name()) {
+			names = append(names, e.Name())
+		}
+	}
+	return names, err
+}
+
+func isBackup(name string) bool {
+	_, err := time.Parse(backupLayout, name)
+	return err == nil
+}

@@ -1,3 +1,4 @@
+// Package cluster has the commands "queen cluster", "queen backup" and "queen restore".
 package cluster
 
 import (
@@ -28,6 +29,7 @@ To add a node, start it on an empty directory with QUEEN_RAFT_JOIN=true and run 
 Once the node has caught up, run "queen cluster promote". The leader rejects a change that would
 leave the cluster without a quorum.`
 
+// NewCommand returns the command "queen cluster".
 func NewCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "cluster",

@@ -45,7 +45,7 @@ func newConfirmCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&originalStopped, "original-stopped", false, "the original is stopped, so the sinks continue")
 	cmd.Flags().BoolVar(&isCopy, "copy", false, "this is a copy, so all its sinks are removed")
 
-	return cli.WithBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 		if originalStopped == isCopy {
 			return cli.Usagef("give one answer: --original-stopped if this cluster replaces the original, " +
 				"or --copy if the original goes on running")
@@ -71,5 +71,6 @@ func newConfirmCommand(environ []string) *cobra.Command {
 					"next: if the cluster has a sink, run `queen lake resume`, because the lake may be ahead")
 			}
 		})
-	})
+	}
+	return cli.WithBroker(environ, cmd, do)
 }

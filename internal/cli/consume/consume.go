@@ -1,3 +1,10 @@
+// Package consume has the two commands that print the records of a queue.
+//
+// "queen tail" reads by offset, which leaves no state in the broker and does not affect consumers.
+//
+// "queen consume" reads as a member of a consumer group. Delivery is at least once: a batch is
+// acked only after its handler has succeeded. If the process dies in between, the group gets the
+// batch again when the lease has expired.
 package consume
 
 import (
@@ -35,16 +42,17 @@ const consumeExamples = `  queen consume orders
   queen consume orders --group billing --limit 1 --raw
   queen consume orders --group audit --follow --json >> orders.jsonl`
 
+// NewCommand returns the command "queen consume".
 func NewCommand(environ []string) *cobra.Command {
 	var opts Options
-	cmd := &cobra.Command{
+	cmd := cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:        "consume QUEUE",
 		SuggestFor: []string{"pop", "receive", "subscribe"},
 		Short:      "Print and ack the records of a queue, in a consumer group",
 		Long:       consumeHelp,
 		Example:    consumeExamples,
 		Args:       cli.ExactArgs(0, "QUEUE"),
-	}
+	})
 
 	flags := cmd.Flags()
 	// The broker's default group is not used, because the command would take an application's records.

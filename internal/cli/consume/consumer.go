@@ -1,7 +1,3 @@
-// Package consumer reads a queue as a member of a consumer group, for queen consume.
-//
-// Delivery is at least once: a batch is acked only after its handler has succeeded. If the process
-// dies in between, the group gets the batch again when the lease has expired.
 package consume
 
 import (

@@ -1,5 +1,3 @@
-// Package tail reads the records of a queue by offset, for queen tail. Reading by offset leaves no
-// state in the broker and does not affect consumers.
 package consume
 
 import (
@@ -47,15 +45,15 @@ type Record struct {
 	Payload   []byte // the stored text, with a space for each line break, as in a JSONL lake
 }
 
-// AppendJSON appends the record to dst as a line of a JSONL lake, but without the line feed.
-func (r Record) AppendJSON(dst []byte) []byte {
+// appendJSON appends the record to dst as a line of a JSONL lake, but without the line feed.
+func (r Record) appendJSON(dst []byte) []byte {
 	dst = jsontext.AppendQuoted(append(dst, `{"partition":`...), r.Partition)
 	dst = jsontext.AppendQuoted(fmt.Appendf(dst, `,"offset":%d,"transactionId":`, r.Offset), r.TxID)
 	return fmt.Appendf(dst, `,"ts":%q,"payload":%s}`, r.TS, r.Payload)
 }
 
-// readRecords passes records to emit, in batches that are sorted by time. Across batches, the records of
-// each partition are in order.
+// readRecords passes records to emit, in batches that are sorted by time. Across batches, the
+// records of each partition are in order.
 func readRecords(ctx context.Context, broker *client.Client, opts readOptions, emit func([]Record) error) error {
 	r := &reader{broker: broker, opts: opts, next: map[string]int64{}}
 	cursors, err := r.poll(ctx)
@@ -132,9 +130,9 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 	return cursors, nil
 }
 
-// readLast emits the newest n records, where n is Options.Last. They are all in the n most recently
+// readLast emits the newest n records, where n is opts.Last. They are all in the n most recently
 // written partitions, so readLast reads only the last n records of each of those partitions. With
-// Options.To, any partition may have the newest records before that time, so all partitions are
+// opts.To, any partition may have the newest records before that time, so all partitions are
 // read.
 func (r *reader) readLast(ctx context.Context, cursors []cursor, emit func([]Record) error) error {
 	n := r.opts.Last
@@ -168,7 +166,7 @@ func sortRecords(records []Record) {
 	})
 }
 
-// narrow limits cursors to the records between Options.From and Options.To.
+// narrow limits cursors to the records between opts.From and opts.To.
 func (r *reader) narrow(ctx context.Context, cursors []cursor) error {
 	if err := r.seek(ctx, cursors, r.opts.From, func(c *cursor, offset int64) { c.Offset = offset }); err != nil {
 		return err

@@ -37,17 +37,18 @@ const tailExamples = `  queen tail orders
   queen tail orders --partition cust-1 --from 2026-10-02T10:00:00Z --to 2026-10-02T10:05:00Z
   queen tail orders --from start --raw | queen push orders-copy --jsonl`
 
+// NewTailCommand returns the command "queen tail".
 func NewTailCommand(environ []string) *cobra.Command {
 	var opts readOptions
 	var times cli.TimeRange
-	cmd := &cobra.Command{
+	cmd := cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:        "tail QUEUE",
 		SuggestFor: []string{"peek", "read"},
 		Short:      "Print the records of a queue without consuming them",
 		Long:       tailHelp,
 		Example:    tailExamples,
 		Args:       cli.ExactArgs(0, "QUEUE"),
-	}
+	})
 
 	flags := cmd.Flags()
 	flags.IntVarP(&opts.Last, "lines", "n", 10, "print the last `N` records")
@@ -84,7 +85,8 @@ func NewTailCommand(environ []string) *cobra.Command {
 			var once sync.Once
 			opts.AtStart = func(partition string, offset int64) {
 				once.Do(func() {
-					cli.Warnf(cmd, "records since --from may have expired: the history of partition %q begins at offset %d",
+					cli.Warnf(cmd,
+						"records since --from may have expired: the history of partition %q begins at offset %d",
 						partition, offset)
 				})
 			}
@@ -134,7 +136,7 @@ func printRecords(cmd *cobra.Command, records []Record) error {
 	for _, r := range records {
 		switch {
 		case asJSON:
-			text = r.AppendJSON(text)
+			text = r.appendJSON(text)
 		case raw:
 			text = append(text, r.Payload...)
 		default:

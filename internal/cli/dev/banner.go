@@ -9,21 +9,16 @@ import (
 
 	"queen/internal/base/shell"
 	"queen/internal/cli/client"
+	"queen/internal/node"
 	"queen/internal/sinkstate"
 )
 
 // exampleQueue is the queue of the banner's commands.
 const exampleQueue = "orders"
 
-// nodeAddresses has the addresses of a running node.
-type nodeAddresses struct {
-	URL   string // of the HTTP API and the console
-	Kafka string // host:port
-}
-
-// PrintBanner says where everything is, and shows the commands from a push to a query. The commands
+// printBanner says where everything is, and shows the commands from a push to a query. The commands
 // work when they are pasted together, in any directory and without any variable.
-func (e *environment) PrintBanner(w io.Writer, n nodeAddresses, demo bool) {
+func (e *environment) printBanner(w io.Writer, n *node.Node, demo bool) {
 	sink := e.config.Sink
 	queues := "every queue"
 	if !sink.All {
@@ -38,8 +33,8 @@ func (e *environment) PrintBanner(w io.Writer, n nodeAddresses, demo bool) {
 	row := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "  %-9s %s\n", name, fmt.Sprintf(format, args...))
 	}
-	row("Console", "%s/", n.URL)
-	row("Kafka", "%s", n.Kafka)
+	row("Console", "%s/", n.URL())
+	row("Kafka", "%s", n.KafkaAddr())
 	row("S3 store", "%s (bucket %s, access key %s, secret key %s)", sink.Endpoint, bucketName, accessKey, secretKey)
 	row("Lake", "%s", e.LakeDir)
 	row("Log", "%s", e.config.Dir)
@@ -56,10 +51,10 @@ func (e *environment) PrintBanner(w io.Writer, n nodeAddresses, demo bool) {
 	fmt.Fprintln(w, "\nPress Ctrl-C to stop. The next start continues with the same data.")
 }
 
-func (e *environment) printCommands(w io.Writer, n nodeAddresses) {
+func (e *environment) printCommands(w io.Writer, n *node.Node) {
 	queen := commandName()
 	broker := ""
-	if address := strings.TrimPrefix(n.URL, "http://"); address != client.DefaultAddress {
+	if address := strings.TrimPrefix(n.URL(), "http://"); address != client.DefaultAddress {
 		broker = " --broker " + shell.Quote(address)
 	}
 

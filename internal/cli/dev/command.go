@@ -34,6 +34,7 @@ const devExamples = `  queen dev
   QUEEN_S3_FORMAT=jsonl queen dev --dir jsonl-test
   PORT=6732 QUEEN_KAFKA_PORT=9192 queen dev --s3-port 6739 --dir second`
 
+// NewCommand returns the command "queen dev".
 func NewCommand(environ []string) *cobra.Command {
 	var (
 		dir       string
@@ -57,14 +58,13 @@ func NewCommand(environ []string) *cobra.Command {
 		if err := cli.RejectEmptyFlags(cmd); err != nil {
 			return err
 		}
-		options := options{Dir: dir, StorePort: int(storePort), Environ: environ}
-		return runDev(cmd, options, demo)
+		return runDev(cmd, dir, int(storePort), environ, demo)
 	}
 	return cmd
 }
 
-func runDev(cmd *cobra.Command, options options, demo bool) error {
-	env, err := openEnvironment(options)
+func runDev(cmd *cobra.Command, dir string, storePort int, environ []string, demo bool) error {
+	env, err := openEnvironment(dir, storePort, environ)
 	if errors.As(err, new(*config.Error)) {
 		return cli.ExitError{Code: cli.ExitConfig, Err: err}
 	}
@@ -80,7 +80,7 @@ func runDev(cmd *cobra.Command, options options, demo bool) error {
 	}
 
 	o.WhileOpen = func(ctx context.Context, n *node.Node) {
-		env.PrintBanner(cmd.OutOrStdout(), nodeAddresses{URL: n.URL(), Kafka: n.KafkaAddr().String()}, demo)
+		env.printBanner(cmd.OutOrStdout(), n, demo)
 		if demo {
 			if err := runDemo(ctx, n.URL()); err != nil && ctx.Err() == nil {
 				cli.Warnf(cmd, "the demo has stopped: %v", err)

@@ -35,9 +35,9 @@ const (
 	emailsQueue = "emails"
 )
 
-// runDemo simulates a shop on the broker at url, for demoTime or until ctx ends. Customers view pages
-// and place orders. One consumer group reads the orders, and pushes an email for each shipped order.
-// Another group reads the page views in batches.
+// runDemo simulates a shop on the broker at url, for demoTime or until ctx ends. Customers view
+// pages and place orders. One consumer group reads the orders, and pushes an email for each shipped
+// order. Another group reads the page views in batches.
 func runDemo(ctx context.Context, url string) error {
 	address, err := client.ParseAddress(url)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package dev has the parts of `queen dev`, which runs Queen on a developer's machine without any
-// set-up: the default settings, a local S3 store, the banner and the traffic of --demo.
+// Package dev has the command "queen dev", which runs Queen on a developer's machine without any
+// set-up. It has the default settings, a local S3 store, the banner and the traffic of --demo.
 //
 // The node is an ordinary node. It gets the store's address and keys as settings, and cannot tell the
 // store from any other.
@@ -24,7 +24,7 @@ import (
 	"queen/internal/s3server"
 )
 
-// Defaults of Options. The store avoids port 9000, which MinIO and ClickHouse use.
+// Defaults of the flags. The store avoids port 9000, which MinIO and ClickHouse use.
 const (
 	defaultDirName   = "queen-dev"
 	defaultStorePort = 6639
@@ -44,13 +44,6 @@ const stagingDir = ".queen-staging"
 // portFile has the port on which the store was last started, for FindStore.
 const portFile = ".queen-s3-port"
 
-// options configures an Environment.
-type options struct {
-	Dir       string   // holds the log and the lake; it is created if missing
-	StorePort int      // 0 lets the system pick a free port
-	Environ   []string // the variables of the process, which override the defaults
-}
-
 // environment is what a node of `queen dev` runs in.
 type environment struct {
 	Environ []string // the node's settings, in the form of os.Environ
@@ -64,15 +57,15 @@ type environment struct {
 	serving sync.WaitGroup
 }
 
-// openEnvironment works out the settings, and starts the local store. A setting that `queen dev` does not support
-// is a *config.Error. The caller must close the Environment after the node.
-func openEnvironment(o options) (_ *environment, err error) {
-	dir, err := filepath.Abs(o.Dir)
+// openEnvironment works out the settings, and starts the local store. A setting that `queen dev`
+// does not support is a *config.Error. The caller must close the environment after the node.
+func openEnvironment(dir string, storePort int, environ []string) (_ *environment, err error) {
+	dir, err = filepath.Abs(dir)
 	if err != nil {
 		return nil, err
 	}
 
-	listener, err := listen(o.StorePort)
+	listener, err := listen(storePort)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +77,7 @@ func openEnvironment(o options) (_ *environment, err error) {
 
 	e := &environment{LakeDir: filepath.Join(dir, bucketName)}
 	own := locations(dir, listener.Addr())
-	e.configure(o.Environ, append(own, defaultSettings()...))
+	e.configure(environ, append(own, defaultSettings()...))
 	if err := e.rejectUnsupported(own); err != nil {
 		return nil, err
 	}

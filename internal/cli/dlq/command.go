@@ -48,6 +48,7 @@ If authentication is on, you need the admin role.
 // maxErrorCell is how many characters of a dead letter's error "queen dlq list" shows.
 const maxErrorCell = 60
 
+// NewCommand returns the command "queen dlq".
 func NewCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:        "dlq",
@@ -64,7 +65,8 @@ func NewCommand(environ []string) *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List dead letters, newest first",
-		Long:    "List dead letters, newest first. --from and --to refer to the time of the failure.\n\n" + cli.TimeHelp,
+		Long: "List dead letters, newest first. --from and --to refer to the time of the failure.\n\n" +
+			cli.TimeHelp,
 		Example: "  queen dlq list --queue orders --from 1h\n  queen dlq list -n 0 --json | jq -r '.[].errorMessage'",
 		Args:    cobra.NoArgs,
 	})
@@ -210,7 +212,7 @@ func showLetter(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 		return err
 	}
 
-	// This does not use report, which would re-encode the payload.
+	// This does not use cli.Report, which would re-encode the payload.
 	var b strings.Builder
 	switch raw, _ := cmd.Flags().GetBool("raw"); {
 	case raw:
@@ -253,7 +255,8 @@ func (f *letterFlags) selectLetters(ctx context.Context, c *client.Client, args 
 	case err != nil:
 		return nil, err
 	case hasFilter == (len(ids) > 0):
-		return nil, cli.Usagef("select dead letters either by ID, or with --queue, --group, --partition, --from or --to")
+		return nil, cli.Usagef("select dead letters either by ID, or with --queue, --group, --partition, " +
+			"--from or --to")
 	case !hasFilter:
 		return selectIDs(ctx, c, ids)
 	}

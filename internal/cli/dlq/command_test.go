@@ -77,7 +77,8 @@ func TestDeadLettersAreSelectedShownAndDeleted(t *testing.T) {
 	sh.Expect(cli.ExitOK, "dlq list -n 1", newest.ID+" "+newest.FailedAt+" q h a 1 boom", "the newest 1 of 1008")
 	sh.Expect(cli.ExitFailed, "dlq list --queue typo", "does not exist")
 	sh.Expect(cli.ExitFailed, "dlq replay --group typo --yes", "no dead letter has this group")
-	sh.Expect(cli.ExitFailed, "dlq delete --queue q --partition typo --yes", "no dead letter has this group or partition")
+	sh.Expect(cli.ExitFailed, "dlq delete --queue q --partition typo --yes",
+		"no dead letter has this group or partition")
 	sh.Expect(cli.ExitOK, "dlq show "+odd.ID, "Group: g", "Error: boom "+payload)
 	sh.Expect(cli.ExitOK, "dlq show --json "+odd.ID, `"queue":"odd"`, `"payload":`+payload+"}")
 	sh.Expect(cli.ExitOK, "dlq replay --queue q --dry-run", "q g 1005", "q h 2", "replay 1007 dead")

@@ -2,7 +2,7 @@
 //
 // The dead letters change while a command runs. Each replay removes a dead letter, and a replayed
 // message that fails again adds a new dead letter. So a command first lists all matching dead
-// letters in a Selection, and then works through that fixed list. This way the command skips no
+// letters in a selection, and then works through that fixed list. This way the command skips no
 // dead letter, ignores the new dead letters that it causes, and changes only what the user has
 // confirmed.
 package dlq
@@ -19,8 +19,8 @@ import (
 	"queen/internal/cli/client"
 )
 
-// listLetters passes the dead letters that match f to the function each, newest first, and stops after
-// limit of them. total is the number of dead letters that matched when List started, whatever the
+// listLetters passes the dead letters that match f to the function each, newest first, and stops
+// after limit of them. total is the number of dead letters that matched at the start, whatever the
 // limit.
 func listLetters(
 	ctx context.Context, broker *client.Client, f client.LetterFilter, limit int, each func(api.DeadLetterInfo),
@@ -46,7 +46,7 @@ func listLetters(
 	return total, nil
 }
 
-// letter is what a Selection keeps of a dead letter, in about 200 bytes.
+// letter is what a selection keeps of a dead letter, in about 200 bytes.
 type letter struct {
 	id, queue, group       string // within a queue, a newer dead letter has a larger id
 	partition, partitionID string

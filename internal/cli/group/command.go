@@ -1,3 +1,4 @@
+// Package group has the command "queen group", which manages consumer groups.
 package group
 
 import (
@@ -37,6 +38,7 @@ group to the oldest record, use --to start.
 
 ` + cli.TimeHelp
 
+// NewCommand returns the command "queen group".
 func NewCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:        "group",
@@ -61,26 +63,26 @@ func NewCommand(environ []string) *cobra.Command {
 	}), listGroups)
 
 	var f groupFlags
-	describe := &cobra.Command{
+	describe := cli.WithArg(cli.GroupArg, &cobra.Command{
 		Use:        "describe GROUP",
 		SuggestFor: []string{"info", "show"},
 		Short:      "Show the position of a group in each partition",
 		Example:    "  queen group describe billing",
 		Args:       cli.ExactArgs(0, "GROUP"),
-	}
+	})
 	describe.Flags().StringVar(&f.protocol, "protocol", "",
 		"show the group with this `protocol`, queen or kafka, if two groups have the name")
 	cli.CompleteFlag(describe, "protocol", []string{api.ProtocolQueen, api.ProtocolKafka})
 	add(cli.WithAll(describe), f.describe)
 
-	seek := cli.WithConfirmation(&cobra.Command{
+	seek := cli.WithConfirmation(cli.WithArg(cli.GroupArg, &cobra.Command{
 		Use:   "seek GROUP --to TIME",
 		Short: "Move a group to a time, the start or the end",
 		Long:  seekHelp,
 		Example: "  queen group seek billing --to 2h --dry-run\n" +
 			"  queen group seek billing --queue orders --to end --yes",
 		Args: cli.ExactArgs(0, "GROUP"),
-	})
+	}))
 	seek.Flags().BoolVar(&f.dryRun, "dry-run", false, "show what would be skipped and repeated, and change nothing")
 	seek.Flags().StringVar(&f.to, "to", "", "the `time` to move to, or \"end\" (required)")
 	seek.Flags().StringVar(&f.queue, "queue", "", "move the group only in the queue with this `name`")
@@ -88,13 +90,13 @@ func NewCommand(environ []string) *cobra.Command {
 	cli.CompleteFlag(seek, "to", []string{"start", "end"})
 	add(seek, f.seek)
 
-	remove := cli.WithConfirmation(&cobra.Command{
+	remove := cli.WithConfirmation(cli.WithArg(cli.GroupArg, &cobra.Command{
 		Use:     "delete GROUP",
 		Aliases: []string{"rm"},
 		Short:   "Delete a group and its positions",
 		Example: "  queen group delete billing --queue orders --yes",
 		Args:    cli.ExactArgs(0, "GROUP"),
-	})
+	}))
 	remove.Flags().StringVar(&f.queue, "queue", "", "delete the group only from the queue with this `name`")
 	add(remove, f.delete)
 	return parent

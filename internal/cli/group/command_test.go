@@ -45,7 +45,8 @@ func TestRemovedTimeIsNoPlainSuccess(t *testing.T) {
 	for flags, want := range map[string]bool{
 		"--from 30d": true, "--to 1d": true, "--from start": false, "--from " + oldest: false, "": false,
 	} {
-		if _, stderr := l.Run(cli.ExitOK, "", "tail q "+flags); strings.Contains(stderr, "retention has removed") != want {
+		_, stderr := l.Run(cli.ExitOK, "", "tail q "+flags)
+		if strings.Contains(stderr, "retention has removed") != want {
 			t.Errorf("tail %s: want a warning: %t, got %q", flags, want, stderr)
 		}
 	}

@@ -1,3 +1,4 @@
+// Package lake has the command "queen lake", and "queen sink flush", which waits like "lake wait".
 package lake
 
 import (
@@ -30,6 +31,7 @@ import (
 	"queen/upload/s3client"
 )
 
+// TargetHelp explains the argument TARGET.
 const TargetHelp = `TARGET is s3://BUCKET[/PREFIX], or a local directory with the contents of a bucket, such as the
 queen-dev/lake of "queen dev". The default is the bucket in QUEEN_S3_BUCKET. A bucket is accessed
 with QUEEN_S3_ENDPOINT, QUEEN_S3_REGION, QUEEN_S3_ACCESS_KEY, QUEEN_S3_SECRET_KEY and
@@ -72,6 +74,7 @@ the per-partition layout, --partition also limits the download to the objects of
 
 ` + cli.TimeHelp
 
+// NewCommand returns the command "queen lake".
 func NewCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:   "lake",
@@ -138,7 +141,7 @@ func NewCommand(environ []string) *cobra.Command {
 			"  queen lake ddl queen-dev/lake --for duckdb --iceberg\n" +
 			"  queen lake ddl s3://lake --for spark --iceberg --broker 127.0.0.1:6632",
 	}), func(ctx context.Context, cmd *cobra.Command, l *openLake) error {
-		if err := l.takeColumnsFrom(ctx, cmd, environ, broker); err != nil {
+		if err := l.takeColumnsFrom(ctx, cmd, broker); err != nil {
 			return err
 		}
 		return lakeDDL(ctx, cmd, l)
@@ -157,7 +160,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Example: "  queen lake verify s3://lake\n  queen lake verify s3://lake --from 25h\n" +
 			"  queen lake verify s3://lake --broker 127.0.0.1:6632 --wait 10m",
 	}), func(ctx context.Context, cmd *cobra.Command, l *openLake) error {
-		if err := l.compareWith(ctx, cmd, environ, broker); err != nil {
+		if err := l.compareWith(ctx, cmd, broker); err != nil {
 			return fmt.Errorf("read the broker's log: %w", err)
 		}
 		l.options.From = from.Or(record.Beginning)
@@ -304,7 +307,8 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	align := cmd.Flag("align").Value.String()
 	if align != "" && align != "none" {
-		return cli.Usagef("--align must be none, not %q: leave it out for hour and day, which the object keys show", align)
+		return cli.Usagef("--align must be none, not %q: leave it out for hour and day, which the object keys show",
+			align)
 	}
 	l.options.Unaligned = align == "none"
 	l.options.Wait, _ = cmd.Flags().GetDuration("wait")
@@ -316,6 +320,7 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		return cli.Usagef("--wait needs --broker or QUEEN_BROKER")
 	}
 
+	l.audited = true
 	l.ifEmpty = errors.New("nothing was verified")
 	if l.options.Log != nil {
 		l.ifEmpty = errors.New("nothing was compared with the broker")
@@ -384,6 +389,8 @@ type openLake struct {
 	// ifEmpty is set by a command that cannot do its job on an empty lake. The command then fails
 	// with this error.
 	ifEmpty error
+	// audited is set by "lake verify". No other command checks enough to call a lake ok.
+	audited bool
 	// broker and environ name the broker that may know why the lake is empty.
 	broker  cli.BrokerFlags
 	environ []string
@@ -395,7 +402,8 @@ func lakeTarget(cmd *cobra.Command, environ, args []string) (string, error) {
 	if len(args) > 0 {
 		target := strings.TrimSpace(args[0])
 		if target == "" || strings.Trim(target, "/") == "s3:" {
-			return "", cli.Usagef("TARGET is %q: name s3://BUCKET, or a directory with the contents of a bucket", target)
+			return "", cli.Usagef("TARGET is %q: name s3://BUCKET, or a directory with the contents of a bucket",
+				target)
 		}
 		return target, nil
 	}
@@ -429,18 +437,17 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 
 	// The bucket and the prefix from the command line must override the environment. They go first
 	// in the list, because the first occurrence of a variable wins.
-	env := []string{"QUEEN_S3_BUCKET=" + bucket}
-	if !remote {
-		env = []string{"QUEEN_S3_BUCKET=none", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none",
-			"QUEEN_S3_ACCESS_KEY=none", "QUEEN_S3_SECRET_KEY=none",
-			"QUEEN_S3_ACCESS_KEY_FILE=", "QUEEN_S3_SECRET_KEY_FILE=", "QUEEN_S3_SESSION_TOKEN_FILE=",
-			"QUEEN_S3_EXTERNAL_ID_FILE="}
+	var env []string
+	load := config.PrefixFromEnv
+	if remote {
+		env = append(env, "QUEEN_S3_BUCKET="+bucket)
+		load = config.BucketFromEnv
 	}
 	if prefix != "" {
 		env = append(env, "QUEEN_S3_PREFIX="+prefix)
 	}
 
-	c, err := config.BucketFromEnv(append(env, environ...))
+	c, err := load(append(env, environ...))
 	if err != nil {
 		_, devDir := dev.Defaults(environ)
 		if at, found := dev.FindStore(devDir + "/lake"); found && at.Bucket == bucket && remote {
@@ -472,13 +479,13 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 
 // compareWith sets l.options.Log and l.options.Tenant, so that the audit compares the lake with the
 // broker's log. It does nothing unless --broker or QUEEN_BROKER is set.
-func (l *openLake) compareWith(ctx context.Context, cmd *cobra.Command, environ []string, broker cli.BrokerFlags) error {
+func (l *openLake) compareWith(ctx context.Context, cmd *cobra.Command, broker cli.BrokerFlags) error {
 	l.broker = broker
-	if !broker.IsSet(environ) {
+	if !broker.IsSet(l.environ) {
 		return cli.RejectConnectionFlags(cmd)
 	}
 	broker.Tenant = l.options.Tenant
-	c, err := broker.NewClient(environ)
+	c, err := broker.NewClient(l.environ)
 	if err != nil {
 		return err
 	}
@@ -490,14 +497,12 @@ func (l *openLake) compareWith(ctx context.Context, cmd *cobra.Command, environ 
 // takeColumnsFrom sets l.options.QueueColumns and QueueNotices, if --broker or QUEEN_BROKER is set. The views
 // are correct without the broker's columns, and a lake must stay readable while the broker is down. So
 // the first failed request only causes a warning, and no further request is sent.
-func (l *openLake) takeColumnsFrom(
-	ctx context.Context, cmd *cobra.Command, environ []string, broker cli.BrokerFlags,
-) error {
+func (l *openLake) takeColumnsFrom(ctx context.Context, cmd *cobra.Command, broker cli.BrokerFlags) error {
 	l.broker = broker
-	if !broker.IsSet(environ) {
+	if !broker.IsSet(l.environ) {
 		return cli.RejectConnectionFlags(cmd)
 	}
-	c, err := broker.NewClient(environ)
+	c, err := broker.NewClient(l.environ)
 	if err != nil {
 		return err
 	}
@@ -591,13 +596,12 @@ func (l *openLake) finish(
 	case summary.Problems > 0:
 		text = fmt.Sprintf("FAULTS: %d in %s", summary.Problems, summary)
 		failure = errors.New("the lake has errors: run queen lake verify for details")
-		if cmd.Name() == "verify" {
+		if l.audited {
 			failure = cli.ExitWith(cli.ExitFailed)
 		}
 	case summary.WithoutTable > 0:
 		failure = fmt.Errorf("no table for %s", terminal.Count(summary.WithoutTable, "queue"))
-	// Only "lake verify" checks enough to call a lake ok.
-	case cmd.Name() == "verify":
+	case l.audited:
 		text = "ok: " + text
 	}
 

@@ -44,15 +44,16 @@ const (
 	explainEmptyTimeout = 3 * time.Second
 )
 
+// NewFlushCommand returns the command "queen sink flush".
 func NewFlushCommand(environ []string) *cobra.Command {
 	f := waitFlags{flush: true}
-	cmd := cli.WithJSON(&cobra.Command{
+	cmd := cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:     "flush [QUEUE]",
 		Short:   "Close the open windows now, and wait until their records are in the lake",
 		Long:    flushHelp,
 		Example: "  queen sink flush\n  queen sink flush orders --timeout 2m",
 		Args:    cli.ExactArgs(1),
-	})
+	}))
 	f.register(cmd)
 
 	flush := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {

@@ -1,12 +1,15 @@
 package lake_test
 
 import (
+	"io"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"queen/internal/cli"
+	"queen/internal/cli/root"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"
 )
@@ -90,12 +93,12 @@ func TestFlushFailsOnASelectedQueueWhoseNameIsTooLong(t *testing.T) {
 	l.Expect(cli.ExitFailed, "sink flush "+long, reason)
 	l.Expect(cli.ExitFailed, "lake wait --through 0s", reason)
 	l.Expect(cli.ExitFailed, "lake verify s3://lake", reason, "FAULTS: 1 ")
-	l.AwaitStatus("a problem", func(text string) bool { return strings.Contains(text, `"name_too_long"`) })
+	awaitStatus(l, "a problem", func(text string) bool { return strings.Contains(text, `"name_too_long"`) })
 
 	l.Expect(cli.ExitOK, "queue configure "+long+" sinkEnabled=false")
 	l.Expect(cli.ExitOK, "sink flush --timeout 1m", "1 queue complete through")
 	l.Expect(cli.ExitOK, "lake verify s3://lake")
-	l.AwaitStatus("no problem", func(text string) bool { return !strings.Contains(text, "too long") })
+	awaitStatus(l, "no problem", func(text string) bool { return !strings.Contains(text, "too long") })
 }
 
 func TestFlushDuringAnOutageTimesOutAndNamesTheCause(t *testing.T) {
@@ -107,7 +110,8 @@ func TestFlushDuringAnOutageTimesOutAndNamesTheCause(t *testing.T) {
 	l.Run(cli.ExitOK, clitest.Numbers(3, 4), "push orders -")
 	// How soon the sink meets the error depends on the machine, and a flush cannot name it earlier.
 	for range 60 {
-		if _, stderr := l.Run(cli.ExitTimeout, "", "sink flush --timeout 1s"); strings.Contains(stderr, "AccessDenied") {
+		_, stderr := l.Run(cli.ExitTimeout, "", "sink flush --timeout 1s")
+		if strings.Contains(stderr, "AccessDenied") {
 			return
 		}
 	}
@@ -125,7 +129,7 @@ func TestFlushNamesSettingsThatDifferFromTheLake(t *testing.T) {
 		env := []string{"QUEEN_RAFT_DIR=" + clitest.DataDir(l.Broker), setting}
 		l.Shell, l.Broker = clitest.StartBroker(t, slices.Concat(l.Bucket, env)...)
 		l.Run(cli.ExitOK, clitest.Numbers(3, 4), "push orders -")
-		l.AwaitStatus("a problem", func(text string) bool { return strings.Contains(text, `"lake_mismatch"`) })
+		awaitStatus(l, "a problem", func(text string) bool { return strings.Contains(text, `"lake_mismatch"`) })
 		l.Expect(cli.ExitTimeout, "sink flush --timeout 0", "this node mirrors nothing")
 	}
 }
@@ -152,5 +156,20 @@ func TestHealthyFlushWaitsForTheGuardInSilence(t *testing.T) {
 	l.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
 	if _, stderr := l.Run(cli.ExitOK, "", "sink flush --timeout 1m"); strings.Contains(stderr, "guard") {
 		t.Error(stderr)
+	}
+}
+
+// awaitStatus waits until ok accepts the output of `queen status --json`.
+func awaitStatus(l clitest.Lake, what string, ok func(text string) bool) {
+	l.T.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+		var out strings.Builder
+		root.Run([]string{"status", "--json"}, l.Env, &out, io.Discard)
+		if out.Len() > 0 && ok(out.String()) {
+			return
+		}
+		if time.Now().After(deadline) {
+			l.T.Fatalf("want %s: %s", what, &out)
+		}
 	}
 }

@@ -189,7 +189,7 @@ func newDropCommand(environ []string) *cobra.Command {
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "change only the table of this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show how many records would be dropped, and change nothing")
 
-	return cli.WithBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 		if req.Remove {
 			return removeTable(ctx, cmd, c, req)
 		}
@@ -218,7 +218,8 @@ func newDropCommand(environ []string) *cobra.Command {
 			return errors.New("some tables may still list those days: run the command again")
 		}
 		return err
-	})
+	}
+	return cli.WithBroker(environ, cmd, do)
 }
 
 func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req sinkadmin.DropRequest) error {

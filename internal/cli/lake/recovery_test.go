@@ -2,6 +2,7 @@ package lake_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,8 +18,9 @@ import (
 func TestReplayCreatesQueuesWithoutTheDefaultRetention(t *testing.T) {
 	t.Parallel()
 	source := clitest.StartLake(t)
-	source.PushWindow("1", "q")
-	target, _ := clitest.StartBroker(t, "QUEEN_DEFAULT_RETENTION_SECONDS=3600", "QUEEN_DEFAULT_RETENTION_BYTES=1000000000")
+	pushWindow(source, "1", "q")
+	target, _ := clitest.StartBroker(t, "QUEEN_DEFAULT_RETENTION_SECONDS=3600",
+		"QUEEN_DEFAULT_RETENTION_BYTES=1000000000")
 	target = target.With(source.Bucket...)
 
 	target.Expect(cli.ExitOK, "lake replay s3://lake", "created 1 queue without a retention")
@@ -35,7 +37,7 @@ func TestReplaySaysHowToKeepThePartitionsOfATopic(t *testing.T) {
 	t.Parallel()
 	source := clitest.StartLake(t)
 	for _, partition := range []string{"0", "1", "5"} {
-		source.PushWindow(partition, "clicks -p "+partition)
+		pushWindow(source, partition, "clicks -p "+partition)
 	}
 
 	port := fmt.Sprint(freeport.Reserve(t))
@@ -81,11 +83,11 @@ func TestReplayGoesOnAfterAnIncompleteQueue(t *testing.T) {
 	t.Parallel()
 	source := clitest.StartLake(t)
 	for _, payload := range []string{"1", "2", "3"} {
-		source.PushWindow(payload, "a")
-		source.PushWindow(payload, "b")
+		pushWindow(source, payload, "a")
+		pushWindow(source, payload, "b")
 	}
-	source.PushWindow("1", "z")
-	object := source.DataObjects("a")[1]
+	pushWindow(source, "1", "z")
+	object := dataObjects(source, "a")[1]
 	source.Store.Delete(object)
 	for _, key := range source.Store.Keys() {
 		if strings.HasSuffix(key, "/queue=b/windows/0000000002.json") {
@@ -97,7 +99,8 @@ func TestReplayGoesOnAfterAnIncompleteQueue(t *testing.T) {
 	target = target.With(source.Bucket...)
 	const replay = "lake replay s3://lake"
 	target.Expect(cli.ExitFailed, replay+" --dry-run", "z 1 1", "windows 2 to 2 have no manifest")
-	target.Expect(cli.ExitFailed, replay, "a a 1 0 NO b b 0 0 NO z z 1 0 yes", object, "windows 2 to 2 have no manifest")
+	target.Expect(cli.ExitFailed, replay, "a a 1 0 NO b b 0 0 NO z z 1 0 yes", object,
+		"windows 2 to 2 have no manifest")
 	target.ExpectPayloads("z", "1\n")
 
 	_, stderr := target.Run(cli.ExitFailed, "", replay)
@@ -114,10 +117,10 @@ func TestRepairedTableLeavesOutADeletedObject(t *testing.T) {
 			t.Parallel()
 			l := clitest.StartLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true", "QUEEN_S3_LAYOUT="+layout)
 			for _, payload := range []string{"1", "2", "3"} {
-				l.PushWindow(payload, "orders")
+				pushWindow(l, payload, "orders")
 			}
 			afterGap := l.LastTime("orders")
-			object := l.DataObjects("orders")[1]
+			object := dataObjects(l, "orders")[1]
 			l.Store.Delete(object)
 			l.Expect(cli.ExitFailed, "lake verify s3://lake", "so queries fail", "queen docs lake repair-a-table")
 			l.Expect(cli.ExitOK, "docs lake repair-a-table", "v*.metadata.json")
@@ -151,7 +154,7 @@ func TestResumeNamesTheQueuesThatOnlyTheLakeHas(t *testing.T) {
 	t.Parallel()
 	l := clitest.StartLake(t)
 	for _, queue := range []string{"a", "b"} {
-		l.PushWindow("1", queue)
+		pushWindow(l, "1", queue)
 	}
 	l.Expect(cli.ExitOK, "queue delete b --yes")
 	l.Expect(cli.ExitOK, "lake resume", "nothing to resume")
@@ -165,4 +168,18 @@ func TestResumeNamesTheQueuesThatOnlyTheLakeHas(t *testing.T) {
 	empty.Expect(cli.ExitOK, "lake resume --json", `"queue": "a"`, `"absent": [ "b" ]`)
 	empty.Expect(cli.ExitOK, "lake resume --queue b", "resumed after")
 	empty.Expect(cli.ExitOK, "lake resume", "nothing to resume")
+}
+
+// pushWindow pushes a record, and waits until it is in the lake. So the record has a window of its own.
+func pushWindow(l clitest.Lake, payload, target string) {
+	l.T.Helper()
+	l.Run(cli.ExitOK, payload, "push "+target)
+	l.Expect(cli.ExitOK, "sink flush")
+}
+
+// dataObjects returns the keys of a queue's data objects, oldest first.
+func dataObjects(l clitest.Lake, queue string) []string {
+	return slices.DeleteFunc(l.Store.Keys(), func(key string) bool {
+		return strings.Contains(key, "/_queen/") || !strings.Contains(key, "/queue="+queue+"/")
+	})
 }

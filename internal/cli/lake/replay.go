@@ -228,7 +228,8 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replayer, queues []la
 			created++
 		}
 		if result.NewIDs > 0 {
-			cli.Warnf(cmd, "%s of queue %q got a new transaction ID, because the partition already had the original one",
+			cli.Warnf(cmd,
+				"%s of queue %q got a new transaction ID, because the partition already had the original one",
 				terminal.Count(result.NewIDs, "record"), q.Name)
 		}
 		if err != nil {
@@ -242,7 +243,8 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replayer, queues []la
 	bar.Close()
 
 	if created > 0 {
-		cli.Warnf(cmd, "created %s without a retention, even if the broker has a default", terminal.Count(created, "queue"))
+		cli.Warnf(cmd, "created %s without a retention, even if the broker has a default",
+			terminal.Count(created, "queue"))
 		fmt.Fprint(cmd.ErrOrStderr(), settingsAdvice)
 	}
 	return errors.Join(append(failures, cli.Report(cmd, map[string]any{"queues": results}, func(w io.Writer) {

@@ -60,7 +60,8 @@ func (p *progress) load(ctx context.Context, broker *client.Client) error {
 		Value   []span
 		Version uint64
 	}
-	if err := broker.CallWithRetry(ctx, http.MethodGet, "/api/v1/kv/"+replayNamespace+"/"+p.key, nil, &doc); err != nil {
+	err := broker.CallWithRetry(ctx, http.MethodGet, "/api/v1/kv/"+replayNamespace+"/"+p.key, nil, &doc)
+	if err != nil {
 		return fmt.Errorf("read the progress: %w", err)
 	}
 	p.spans = doc.Value

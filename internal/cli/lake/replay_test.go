@@ -92,7 +92,8 @@ func TestReplayAddsNoDuplicates(t *testing.T) {
 	target.With(other.Bucket...).Expect(cli.ExitOK, line+" --append", "q concurrent 1 0")
 	source.Expect(cli.ExitFailed, "lake replay s3://lake", `mirrors queue "q" into this lake`)
 	source.Run(cli.ExitOK, "1", "push used")
-	source.Expect(cli.ExitFailed, "lake replay s3://lake --queue q --into used", "already has records that are not from")
+	source.Expect(cli.ExitFailed, "lake replay s3://lake --queue q --into used",
+		"already has records that are not from")
 }
 
 func TestReplayOnlyContinuesItsTarget(t *testing.T) {

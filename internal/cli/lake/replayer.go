@@ -1,18 +1,3 @@
-// Package replay pushes the records of a lake into a broker, each exactly once.
-//
-// A replay may crash, repeat a request, or run concurrently with another replay. So its progress is
-// stored in the broker: for each window and target queue, a KV document says which of the window's
-// records the queue has (progress.go). The invariants are:
-//   - Records are pushed only in a transaction that also updates the document. The transaction
-//     fails if the document has changed since the records were selected. So no record is pushed
-//     twice, however much time has passed.
-//   - Batches and windows are sent one at a time, in the lake's order, which preserves the order of
-//     each partition.
-//   - A batch never has the same transaction ID twice in one partition, because the broker would
-//     drop the second record. If the partition already has one of the batch's IDs, the broker rolls
-//     the transaction back. So no record is dropped silently.
-//   - Unless Append is set, a replay may only continue where the last replay into the target queue
-//     ended. It must have the same source, leave no gap, and not go back in time (target.go).
 package lake
 
 import (
@@ -30,7 +15,21 @@ import (
 	"queen/stages/record"
 )
 
-// replayer copies records from a lake to a broker.
+// replayer pushes the records of a lake into a broker, each exactly once.
+//
+// A replay may crash, repeat a request, or run concurrently with another replay. So its progress is
+// stored in the broker: for each window and target queue, a KV document says which of the window's
+// records the queue has (see progress). The invariants are:
+//   - Records are pushed only in a transaction that also updates the document. The transaction
+//     fails if the document has changed since the records were selected. So no record is pushed
+//     twice, however much time has passed.
+//   - Batches and windows are sent one at a time, in the lake's order, which preserves the order of
+//     each partition.
+//   - A batch never has the same transaction ID twice in one partition, because the broker would
+//     drop the second record. If the partition already has one of the batch's IDs, the broker rolls
+//     the transaction back. So no record is dropped silently.
+//   - Unless Append is set, a replay may only continue where the last replay into the target queue
+//     ended. It must have the same source, leave no gap, and not go back in time (checkTarget).
 type replayer struct {
 	Store    lake.Store
 	Lake     lake.Options
@@ -53,7 +52,8 @@ type replayResult struct {
 	Error   string `json:"error,omitempty"` // why the queue is incomplete; the caller sets it
 }
 
-// unreadableError means that an object of a window is missing or damaged, or that the store has failed.
+// unreadableError means that an object of a window is missing or damaged, or that the store has
+// failed.
 type unreadableError struct {
 	Window lake.Window
 	Err    error

@@ -47,7 +47,7 @@ func newResumeCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
 	cmd.Flags().BoolVar(&req.AcceptLoss, "accept-loss", false, "also skip records that the lake lacks or may lack")
 
-	return cli.WithBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 		if err := confirmResume(ctx, cmd, c, req); err != nil {
 			return err
 		}
@@ -61,7 +61,8 @@ func newResumeCommand(environ []string) *cobra.Command {
 			return errors.New("some queues cannot be resumed")
 		}
 		return err
-	})
+	}
+	return cli.WithBroker(environ, cmd, do)
 }
 
 // confirmResume asks the user if a request would make the history of a queue begin again.

@@ -36,6 +36,7 @@ The command closes no window. To get the newest records into the lake now, use "
 
 ` + WaitExitHelp + "\n\n" + cli.TimeHelp
 
+// WaitExitHelp explains the exit codes of "lake wait" and "sink flush".
 const WaitExitHelp = `The exit code is:
     0  the range is complete
     1  a queue is paused or not mirrored, the cluster is unconfirmed, or the broker cannot be asked

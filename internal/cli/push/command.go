@@ -45,16 +45,17 @@ const pushExamples = `  queen push orders '{"order": 1}' --partition cust-1
   queen push orders array.json.gz
   queen push events events.jsonl.zst --partition-field user.id --id import-1`
 
+// NewCommand returns the command "queen push".
 func NewCommand(environ []string) *cobra.Command {
 	var opts options
-	cmd := cli.WithJSON(&cobra.Command{
+	cmd := cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:        "push QUEUE [RECORD | FILE]",
 		SuggestFor: []string{"produce", "publish", "send"},
 		Short:      "Push a JSON record, or the JSON lines or array in a file or standard input",
 		Long:       pushHelp,
 		Example:    pushExamples,
 		Args:       cli.ExactArgs(1, "QUEUE"),
-	})
+	}))
 
 	flags := cmd.Flags()
 	flags.StringVarP(&opts.Partition, "partition", "p", "", "`name` of the partition (default: Default)")
@@ -191,7 +192,8 @@ func explainPush(ctx context.Context, opts options, result pushResult, err error
 	}
 
 	if result.LastLine == opts.Skip && result.UnknownUntil == 0 {
-		return cli.ExitError{Code: code, Err: fmt.Errorf("%w\nNothing was stored.", err)} //nolint:staticcheck // sentences
+		//nolint:staticcheck // sentences
+		return cli.ExitError{Code: code, Err: fmt.Errorf("%w\nNothing was stored.", err)}
 	}
 
 	unit := "Line"

@@ -21,7 +21,8 @@ func TestPush(t *testing.T) {
 	t.Parallel()
 	sh, broker := clitest.StartBroker(t, "QUEEN_MAX_BODY_BYTES=100000")
 
-	sh.Expect(cli.ExitOK, "push odd "+clitest.WriteFile(t, "\ufeff"+clitest.OddPayloads+" \r\n1\r\n2"), "pushed 7 records to odd")
+	sh.Expect(cli.ExitOK, "push odd "+clitest.WriteFile(t, "\ufeff"+clitest.OddPayloads+" \r\n1\r\n2"),
+		"pushed 7 records to odd")
 	sh.ExpectPayloads("odd", clitest.OddPayloads+"1\n2\n")
 
 	users := `{"user":{"id":"a"},"n":1}` + "\n" + `{"user":{"id":7},"n":2}` + "\n"
@@ -34,8 +35,10 @@ func TestPush(t *testing.T) {
 
 	// If a file has a bad line, nothing is stored. From a pipe, the lines before the bad line are
 	// stored.
-	sh.Expect(cli.ExitData, "push bad "+clitest.WriteFile(t, "1\n\n{3\n4\n"), "line 3: not one JSON value", "Nothing was stored")
-	sh.Expect(cli.ExitData, "push bad "+clitest.WriteFile(t, "[\n  1,\n  2"), "element 2: the input ends", "Nothing was stored")
+	sh.Expect(cli.ExitData, "push bad "+clitest.WriteFile(t, "1\n\n{3\n4\n"), "line 3: not one JSON value",
+		"Nothing was stored")
+	sh.Expect(cli.ExitData, "push bad "+clitest.WriteFile(t, "[\n  1,\n  2"), "element 2: the input ends",
+		"Nothing was stored")
 	sh.Expect(cli.ExitFailed, "tail bad", "does not exist")
 	if _, stderr := sh.Run(cli.ExitData, "1\n\n{3\n4\n", "push bad --id x"); !strings.Contains(stderr, "line 3: ") ||
 		!strings.Contains(stderr, `--skip 1 --id "x"`) {
@@ -46,7 +49,8 @@ func TestPush(t *testing.T) {
 
 	// An array's elements are not duplicates of the array, and an interrupted push can be repeated.
 	sh.Run(cli.ExitOK, "[1,23]", "push array --id x --jsonl")
-	if _, stderr := sh.Run(cli.ExitData, "[1,2", "push array --id x"); !strings.Contains(stderr, "Elements 1 to 1 are") {
+	_, stderr := sh.Run(cli.ExitData, "[1,2", "push array --id x")
+	if !strings.Contains(stderr, "Elements 1 to 1 are") {
 		t.Error(stderr)
 	}
 	sh.Expect(cli.ExitOK, "push array --id x "+clitest.WriteFile(t, "[\n 1,\n 23\n]\n"), "of an array; skipped 1 more")
@@ -55,7 +59,8 @@ func TestPush(t *testing.T) {
 	// Batches shrink to fit the broker's request limit. If a single line exceeds the limit, the
 	// error names that line.
 	large := clitest.Numbers(0, 6000) + `"` + strings.Repeat("x", 100_000) + "\"\n1\n"
-	sh.Expect(cli.ExitData, "push large "+clitest.WriteFile(t, large), "line 6001: the broker returned 413", "Nothing was stored")
+	sh.Expect(cli.ExitData, "push large "+clitest.WriteFile(t, large), "line 6001: the broker returned 413",
+		"Nothing was stored")
 	if _, stderr := sh.Run(cli.ExitData, large, "push large"); !strings.Contains(stderr, "line 6001: ") ||
 		!strings.Contains(stderr, "Lines 1 to 6000 are") {
 		t.Error(stderr)
@@ -75,13 +80,15 @@ func TestPush(t *testing.T) {
 	short := sh.Intercept(broker, func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
 		fmt.Fprint(w, `[{"status":"queued"},{"status":"failed"}]`)
 	})
-	short.Expect(cli.ExitFailed, "push q "+clitest.WriteFile(t, "1\n2\n"), "confirmed 1 of 2 records", "Lines 1 to 2 may be")
+	short.Expect(cli.ExitFailed, "push q "+clitest.WriteFile(t, "1\n2\n"), "confirmed 1 of 2 records",
+		"Lines 1 to 2 may be")
 
 	lossy := sh.LoseResponses(broker, "/api/v1/push", func(n int64) bool { return n%2 == 1 })
 	lossy.Expect(cli.ExitOK, "push retried "+clitest.WriteFile(t, "1\n2\n"), "retrying")
 	sh.ExpectPayloads("retried", "1\n2\n")
 	sh.Expect(cli.ExitOK, "queue create no-dedup dedupWindowSeconds=0")
-	lossy.Expect(cli.ExitFailed, "push no-dedup "+clitest.WriteFile(t, "1\n2\n"), "could store duplicates", "Lines 1 to 2 may be")
+	lossy.Expect(cli.ExitFailed, "push no-dedup "+clitest.WriteFile(t, "1\n2\n"), "could store duplicates",
+		"Lines 1 to 2 may be")
 	sh.ExpectPayloads("no-dedup", "1\n2\n")
 	sh.Expect(cli.ExitOK, "push no-dedup --id x", "has dedupWindowSeconds=0")
 }

@@ -1,5 +1,5 @@
-// Package ingest pushes JSON lines to a queue, for queen push. If the input is one JSON array, each
-// of its elements counts as a line.
+// Package push has the command "queen push", which pushes JSON lines to a queue. If the input is
+// one JSON array, each of its elements counts as a line.
 //
 // Batches are sent one at a time. So records keep the order of their lines, and the stored lines
 // are always a prefix of the input. Every record has a transaction ID, so a batch can be sent
@@ -55,7 +55,7 @@ type pushResult struct {
 // lineError is a line that cannot become a record.
 type lineError struct {
 	Line  int64 // counted from 1
-	Array bool  // as in Result
+	Array bool  // as in pushResult
 	Err   error
 }
 
@@ -76,11 +76,11 @@ type line struct {
 func (l line) errorOf(err error) error { return &lineError{Line: l.number, Array: l.inArray, Err: err} }
 
 // smallRequest is a request size, in bytes, that fits any usable QUEEN_MAX_BODY_BYTES. If every
-// line fits in a request of this size, Check need not test the broker's limit.
+// line fits in a request of this size, checkLines need not test the broker's limit.
 const smallRequest = 4 << 10
 
-// checkLines validates the whole input without storing anything. It returns a *lineError for the first
-// bad line, or for the largest line if that line exceeds the broker's request limit.
+// checkLines validates the whole input without storing anything. It returns a *lineError for the
+// first bad line, or for the largest line if that line exceeds the broker's request limit.
 func checkLines(ctx context.Context, broker *client.Client, in io.Reader, opts options) error {
 	plain := newDecompressor(in, opts.File)
 	var largest line
@@ -105,7 +105,7 @@ func checkLines(ctx context.Context, broker *client.Client, in io.Reader, opts o
 	}
 
 	// The broker does not publish its limit, so probe it with an empty push that is padded to the
-	// size of the largest line. Other errors are ignored here, because Push will report them.
+	// size of the largest line. Other errors are ignored here, because the push reports them.
 	const empty = `{"items":[]}`
 	request = append(bytes.Repeat([]byte(" "), size-len(empty)), empty...)
 	err = broker.Call(ctx, http.MethodPost, pushPath, request, nil)
@@ -348,8 +348,8 @@ func (p *pusher) checkDeduplication(ctx context.Context) error {
 	return err
 }
 
-// readDedupWindow returns the dedupWindowSeconds of a queue. known is false if the queue does not exist
-// or the token may not read it.
+// readDedupWindow returns the dedupWindowSeconds of a queue. known is false if the queue does not
+// exist or the token may not read it.
 func readDedupWindow(ctx context.Context, broker *client.Client, name string) (seconds float64, known bool, _ error) {
 	queue, err := broker.Queue(ctx, name)
 	if client.HasStatus(err, http.StatusForbidden) {

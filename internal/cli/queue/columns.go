@@ -60,34 +60,34 @@ func newColumnsCommand(environ []string) *cobra.Command {
 		Example: "  queen queue columns suggest orders\n  queen queue columns add orders total:double",
 	}
 
-	suggest := cli.WithJSON(&cobra.Command{
+	suggest := cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:   "suggest QUEUE",
 		Short: "Propose typed columns from recent records",
 		Long:  suggestColumnsHelp,
 		Example: "  queen queue columns suggest orders > columns.json\n" +
 			"  queen queue columns suggest orders | queen queue columns add orders --file - --yes",
 		Args: cli.ExactArgs(0, "QUEUE"),
-	})
+	}))
 
-	add := cli.WithConfirmation(cli.WithJSON(&cobra.Command{
+	add := cli.WithConfirmation(cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:   "add QUEUE [NAME:TYPE[:PATH]...]",
 		Short: "Add typed columns",
 		Long:  addColumnsHelp,
 		Example: "  queen queue columns add orders status:string total:double:order.total\n" +
 			"  queen queue columns add orders --file columns.json",
 		Args: cli.ExactArgs(cli.AnyNumber, "QUEUE"),
-	}))
+	})))
 	add.Flags().String("file", "", "read a JSON list of columns from this `file`, or from standard input for -")
 	add.Flags().String("from", "", "begin the paths at this `root` of a Kafka record: value or envelope")
 
-	list := cli.WithJSON(&cobra.Command{
+	list := cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:     "list QUEUE",
 		Aliases: []string{"ls"},
 		Short:   "List the typed columns, from when they are filled, and their mismatches",
 		Long:    listColumnsHelp,
 		Example: "  queen queue columns list orders",
 		Args:    cli.ExactArgs(0, "QUEUE"),
-	})
+	}))
 
 	parent.AddCommand(
 		cli.WithBroker(environ, suggest, suggestColumns),

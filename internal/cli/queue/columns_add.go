@@ -1,4 +1,3 @@
-// Package columns proposes typed columns for a queue and adds them, for queen queue columns.
 package queue
 
 import (
@@ -64,7 +63,7 @@ func formatSource(c sinkapi.Column) string {
 	return fmt.Sprintf("%s (from %s)", sinkapi.FormatPath(c.Path), c.From)
 }
 
-// addResult is what Add has done.
+// addResult is what storeColumns has done.
 type addResult struct {
 	Queue        string           `json:"queue"`
 	QueueCreated bool             `json:"queueCreated"`
@@ -77,8 +76,9 @@ type addResult struct {
 // another client has added a column, which can happen 256 times.
 const addAttempts = sinkapi.MaxColumns + 1
 
-// storeColumns adds the columns that a queue lacks. If there are any, it creates the queue if necessary.
-// Before the change, it calls approve once with the new columns, and stops if that fails.
+// storeColumns adds the columns that a queue lacks. If there are any, it creates the queue if
+// necessary. Before the change, it calls approve once with the new columns, and stops if that
+// fails.
 func storeColumns(
 	ctx context.Context, broker *client.Client, queue string, wanted []sinkapi.Column,
 	approve func(added []sinkapi.Column, queueExists bool) error,

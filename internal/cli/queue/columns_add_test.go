@@ -109,7 +109,8 @@ func TestAddKeepsAConcurrentColumn(t *testing.T) {
 	}
 
 	approvals := 0
-	result, err := storeColumns(t.Context(), broker, "q", mustParse(t, "ours:long"), func([]sinkapi.Column, bool) error {
+	ours := mustParse(t, "ours:long")
+	result, err := storeColumns(t.Context(), broker, "q", ours, func([]sinkapi.Column, bool) error {
 		approvals++
 		return nil
 	})

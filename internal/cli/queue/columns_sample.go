@@ -19,8 +19,8 @@ const (
 	sampleBytes      = 16 << 20
 )
 
-// samplePayloads returns recent payloads from the partitions of a queue that were written last. It reads by
-// offset, so it does not affect consumers.
+// samplePayloads returns recent payloads from the partitions of a queue that were written last. It
+// reads by offset, so it does not affect consumers.
 func samplePayloads(ctx context.Context, broker *client.Client, queue string) (payloads [][]byte, _ error) {
 	size := func(p client.Partition) int64 { return p.LastOffset + 1 - p.LogStart }
 	var partitions []client.Partition
@@ -74,8 +74,8 @@ func samplePayloads(ctx context.Context, broker *client.Client, queue string) (p
 	return payloads, err
 }
 
-// inferColumns proposes the columns that the sink would add to a queue for a sample of payloads. The notices are
-// those that apply once all these columns are added.
+// inferColumns proposes the columns that the sink would add to a queue for a sample of payloads.
+// The notices are those that apply once all these columns are added.
 func inferColumns(payloads [][]byte, queue console.QueueDetail) ([]columnTrial, []console.Notice) {
 	existing, declared := existingColumns(queue)
 	schema := infer.FromSample(sinkapi.Schema{Columns: existing}, payloads)
@@ -84,10 +84,12 @@ func inferColumns(payloads [][]byte, queue console.QueueDetail) ([]columnTrial, 
 	for _, c := range schema.Columns[len(existing):] {
 		added = append(added, c.Column)
 	}
-	return tryColumns(payloads, added), console.DescribeNotices(queue.Queue.Name, schema, slices.Concat(declared, added))
+	notices := console.DescribeNotices(queue.Queue.Name, schema, slices.Concat(declared, added))
+	return tryColumns(payloads, added), notices
 }
 
-// existingColumns returns the columns with which the next window of a queue begins, and the queue option `columns`.
+// existingColumns returns the columns with which the next window of a queue begins, and the queue
+// option `columns`.
 func existingColumns(queue console.QueueDetail) (next []sinkapi.LakeColumn, declared []sinkapi.Column) {
 	var written []sinkapi.LakeColumn
 	for _, c := range queue.Columns {

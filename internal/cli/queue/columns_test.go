@@ -24,7 +24,8 @@ func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
 	sh.Run(cli.ExitOK, list, "queue columns add orders --file - --yes")
 	sh.Expect(cli.ExitOK, "queue columns add orders id:long id2:string:id --yes", "added 1 column to queue orders: id2")
 	sh.Expect(cli.ExitFailed, "queue columns add orders id:double", "has the column id:long:id", "Nothing was changed")
-	sh.Expect(cli.ExitOK, "queue columns list orders", "order__total double order.total - no sink mirrors", "id2 string id")
+	sh.Expect(cli.ExitOK, "queue columns list orders", "order__total double order.total - no sink mirrors",
+		"id2 string id")
 
 	sh.Expect(cli.ExitUsage, "queue columns add orders at:timestamptz/sec:id", `the unit "sec" is not one of`)
 	sh.Expect(cli.ExitUsage, "queue columns add orders at:timestamptz/:id", "the unit is empty")
@@ -61,7 +62,8 @@ func TestColumnsAreTriedAndConfirmedBeforeTheyAreAdded(t *testing.T) {
 	sh.Run(cli.ExitOK, `{"id":1,"resources":[{"ARN":"a"}]}`+"\n"+`{"id":"02"}`, "push q")
 	const arrays = "cannot select an element of an array"
 	sh.Expect(cli.ExitUsage, "queue columns add q arn:string:resources[0].ARN --yes", arrays)
-	sh.Expect(cli.ExitUsage, "queue columns add q arn:string:resources.0.ARN", "value at resources.0.ARN; a path", arrays)
+	sh.Expect(cli.ExitUsage, "queue columns add q arn:string:resources.0.ARN", "value at resources.0.ARN; a path",
+		arrays)
 	_, stderr := sh.Run(cli.ExitUsage, `[{"name":"arn","type":"string","path":["resources[0]","ARN"]}]`,
 		"queue columns add q --file -")
 	if !strings.Contains(stderr, arrays) {

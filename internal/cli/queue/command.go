@@ -1,3 +1,4 @@
+// Package queue has the command "queen queue", which manages queues and their typed columns.
 package queue
 
 import (
@@ -29,6 +30,7 @@ The queue's objects in the lake stay.
 If the queue is mirrored, the broker first waits up to 20 s for the queue's records to reach the
 lake. Records that are not mirrored by then are deleted anyway, and the lake lists them as lost.`
 
+// NewCommand returns the command "queen queue".
 func NewCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:        "queue",
@@ -51,14 +53,14 @@ func NewCommand(environ []string) *cobra.Command {
 		Example: "  queen queue list\n  queen queue list --json | jq -r '.[].name'",
 		Args:    cobra.NoArgs,
 	}), listQueues)
-	add(cli.WithAll(&cobra.Command{
+	add(cli.WithAll(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:        "describe QUEUE",
 		SuggestFor: []string{"info", "show"},
 		Short:      "Show the options and partitions of a queue",
 		Example:    "  queen queue describe orders",
 		Args:       cli.ExactArgs(0, "QUEUE"),
-	}), describeQueue)
-	add(&cobra.Command{
+	})), describeQueue)
+	add(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:     "create QUEUE [OPTION=VALUE...]",
 		Short:   "Create a queue",
 		Long:    "Create a queue. It is an error if the queue exists.\n\n" + OptionsHelp(),
@@ -66,8 +68,8 @@ func NewCommand(environ []string) *cobra.Command {
 		Args:    cli.ExactArgs(cli.AnyNumber, "QUEUE"),
 
 		ValidArgsFunction: completeOption,
-	}, configureQueue)
-	add(&cobra.Command{
+	}), createQueue)
+	add(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:        "configure QUEUE OPTION=VALUE...",
 		SuggestFor: []string{"alter", "edit", "set", "update"},
 		Short:      "Change options of a queue",
@@ -76,16 +78,16 @@ func NewCommand(environ []string) *cobra.Command {
 		Args:       cli.ExactArgs(cli.AnyNumber, "QUEUE", "OPTION=VALUE"),
 
 		ValidArgsFunction: completeOption,
-	}, configureQueue)
+	}), configureQueue)
 
-	remove := cli.WithConfirmation(&cobra.Command{
+	remove := cli.WithConfirmation(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:     "delete QUEUE",
 		Aliases: []string{"rm"},
 		Short:   "Delete a queue and its records",
 		Long:    deleteQueueHelp,
 		Example: "  queen queue delete orders --yes",
 		Args:    cli.ExactArgs(0, "QUEUE"),
-	})
+	}))
 	remove.Flags().Bool("no-wait", false, "do not wait for the sink: what it has not mirrored yet is lost")
 	add(remove, deleteQueue)
 
@@ -107,7 +109,9 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		}
 
 		t := terminal.NewTable(w, "QUEUE", "PARTITIONS", "DEPTH", "PENDING", "LEASED", "DEAD LETTERS", "DISK")
-		queues, omitted := cli.Shorten(cmd, resp.Queues, func(q api.QueueInfo) bool { return q.Messages.DeadLetter > 0 })
+		queues, omitted := cli.Shorten(cmd, resp.Queues, func(q api.QueueInfo) bool {
+			return q.Messages.DeadLetter > 0
+		})
 		for _, q := range queues {
 			m := q.Messages
 			t.Row(q.Name, q.Partitions, m.Total, groupCell(q.NoGroup, m.Pending), groupCell(q.NoGroup, m.Processing),
@@ -182,15 +186,22 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	})
 }
 
-// configureQueue implements "queue create" and "queue configure", which send the same request.
+func createQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	return setOptions(ctx, cmd, c, args, true)
+}
+
 func configureQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	return setOptions(ctx, cmd, c, args, false)
+}
+
+// setOptions implements "queue create" and "queue configure", which send the same request.
+func setOptions(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string, create bool) error {
 	name := args[0]
 	options, err := parseOptions(args[1:])
 	if err != nil {
 		return err
 	}
 
-	create := cmd.Name() == "create"
 	if _, hasColumns := options["columns"]; hasColumns && !create {
 		return cli.Usagef(`a column cannot be removed: use "queen queue columns add", which checks the columns first`)
 	}
@@ -240,6 +251,7 @@ func optionNames() []string {
 	return slices.Sorted(maps.Keys(types))
 }
 
+// OptionsHelp returns the help that lists the options of a queue.
 func OptionsHelp() string {
 	text := "The command rejects an option that would have no effect, such as retentionSeconds without\n" +
 		"retentionEnabled=true. An empty VALUE restores the default. The options are:"
@@ -296,8 +308,10 @@ func parseOptions(args []string) (map[string]any, error) {
 }
 
 func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	cli.WarnAboutHistory(cmd, cli.HistoryQueues(ctx, c, "", args[0]), "its history ends, also for a new queue of this name")
-	if err := cli.Confirm(ctx, cmd, fmt.Sprintf("delete queue %q and its records (the lake stays)", args[0])); err != nil {
+	cli.WarnAboutHistory(cmd, cli.HistoryQueues(ctx, c, "", args[0]),
+		"its history ends, also for a new queue of this name")
+	change := fmt.Sprintf("delete queue %q and its records (the lake stays)", args[0])
+	if err := cli.Confirm(ctx, cmd, change); err != nil {
 		return err
 	}
 

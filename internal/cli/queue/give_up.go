@@ -28,13 +28,13 @@ stuck first waits about two and a half minutes for requests that are still on th
 
 func newGiveUpCommand(environ []string) *cobra.Command {
 	var req sinkadmin.GiveUpRequest
-	cmd := cli.WithConfirmation(cli.WithJSON(&cobra.Command{
+	cmd := cli.WithConfirmation(cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:     "give-up QUEUE",
 		Short:   "Give up the records of a queue that no node can read",
 		Long:    giveUpHelp,
 		Example: "  queen queue give-up orders --dry-run\n  queen queue give-up orders",
 		Args:    cli.ExactArgs(0, "QUEUE"),
-	}))
+	})))
 	cli.AddTenantFlag(cmd, &req.Tenant, "use the queue of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "list the records, and give up nothing")
 	cmd.Flags().BoolVar(&req.Force, "force", false, "give up the records even if a node's raft log still has them")

@@ -29,8 +29,8 @@ type kubernetesAPI struct {
 	client                    *http.Client
 }
 
-// inCluster returns a client that uses the service account and the namespace of the pod that runs this
-// process. It fails outside a pod.
+// inCluster returns a client that uses the service account and the namespace of the pod that runs
+// this process. It fails outside a pod.
 func inCluster() (*kubernetesAPI, error) {
 	namespace, namespaceErr := os.ReadFile(filepath.Join(accountDir, "namespace"))
 	ca, caErr := os.ReadFile(filepath.Join(accountDir, "ca.crt"))

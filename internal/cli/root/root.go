@@ -1,10 +1,5 @@
-// Command queen runs the broker and its S3 sink, and is the command line for both.
-//
-// Without arguments it runs the broker, with settings from the environment. This package only
-// handles arguments, output, signals and exit codes; command.go has what all commands share. The
-// work is done in packages under internal: node runs the broker and the sink, config reads the
-// settings, and lake reads lakes. The packages under internal/cli talk to a broker, format the
-// output and measure a backfill.
+// Package root joins all commands into the program queen, and runs a command line. It also has the
+// commands docs and version.
 package root
 
 import (
@@ -65,6 +60,7 @@ func Run(args, environ []string, stdout, stderr io.Writer) int {
 	return cli.ExitOK
 }
 
+// NewCommand returns the command "queen", with all commands below it.
 func NewCommand(environ []string) *cobra.Command {
 	var showVersion bool
 	root := &cobra.Command{
@@ -82,8 +78,8 @@ func NewCommand(environ []string) *cobra.Command {
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "print the version")
 
 	addGroup(root, "Run a broker",
-		dev.NewCommand(environ),
-		serve.NewCommand(environ),
+		withDataDir(dev.NewCommand(environ)),
+		withDataDir(serve.NewCommand(environ)),
 		status.NewCommand(environ),
 		status.NewHealthCommand(environ),
 	)
@@ -103,12 +99,12 @@ func NewCommand(environ []string) *cobra.Command {
 	)
 	addGroup(root, "Configure and tune",
 		settings.NewCommand(environ),
-		settings.NewCheckCommand(environ),
+		withDataDir(settings.NewCheckCommand(environ)),
 		bench.NewCommand(environ),
 	)
 	addGroup(root, "Operate a cluster",
 		cluster.NewBackupCommand(environ),
-		cluster.NewRestoreCommand(),
+		withDataDir(cluster.NewRestoreCommand()),
 		cluster.NewCommand(environ),
 		tenant.NewCommand(environ),
 		settings.NewTokenCommand(environ),
@@ -121,7 +117,20 @@ func NewCommand(environ []string) *cobra.Command {
 		newVersionCommand(),
 	)
 	cli.CompleteNames(environ, root)
-	return root
+	return withDataDir(root)
+}
+
+const dataDirAnnotation = "data directory"
+
+func withDataDir(cmd *cobra.Command) *cobra.Command {
+	cmd.Annotations = map[string]string{dataDirAnnotation: "used"}
+	return cmd
+}
+
+// UsesDataDir reports whether the command that args name uses the data directory.
+func UsesDataDir(args []string) bool {
+	cmd, _, err := NewCommand(nil).Find(args)
+	return err == nil && cmd.Annotations[dataDirAnnotation] != ""
 }
 
 // addGroup adds commands to parent, whose help lists them in alphabetical order under a title.

@@ -1,3 +1,5 @@
+// Package serve has the command "queen serve", which runs a node until a signal or an error ends
+// it.
 package serve
 
 import (
@@ -41,6 +43,7 @@ const serveHelp = `Run the broker, and the S3 sink if QUEEN_S3_EMBEDDED is true.
 Settings are environment variables: "queen settings" lists them, and "queen check" tests them.
 The first SIGINT or SIGTERM starts a graceful shutdown, and a second one exits at once.`
 
+// NewCommand returns the command "queen serve".
 func NewCommand(environ []string) *cobra.Command {
 	return &cobra.Command{
 		Use:        "serve",

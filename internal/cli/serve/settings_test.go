@@ -93,7 +93,8 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		clitest.Request(t, r, "POST", "/api/v1/configure", `{"queue":"q","options":{"encryptionEnabled":true}}`)
 		text := clitest.Request(t, r, "POST", "/api/v1/push",
 			`{"items":[{"queue":"q","partition":"p","payload":"plain-to-be-seen"}]}`)
-		return fmt.Sprint(clitest.Between(" "+text, " ", " "), " ", clitest.FilesContain(t, clitest.DataDir(r), "plain-to-be-seen"))
+		return fmt.Sprint(clitest.Between(" "+text, " ", " "), " ",
+			clitest.FilesContain(t, clitest.DataDir(r), "plain-to-be-seen"))
 	}
 
 	debugLines := func(t *testing.T, r *clitest.Process) string {

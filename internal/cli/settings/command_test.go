@@ -24,7 +24,8 @@ func TestCommandsAssumeTheRoleAndExpectTheOwner(t *testing.T) {
 	store, bucket := clitest.StartBucket(t)
 	store.SetRole(fakes3.Role{ARN: role, ExternalID: "hunter3", Caller: "key"})
 	i := slices.IndexFunc(bucket, func(v string) bool { return strings.HasPrefix(v, "QUEEN_S3_ENDPOINT=") })
-	sh := clitest.Shell{T: t, Env: bucket}.With(strings.Replace(bucket[i], "QUEEN_S3_ENDPOINT", "AWS_ENDPOINT_URL_STS", 1),
+	sh := clitest.Shell{T: t,
+		Env: bucket}.With(strings.Replace(bucket[i], "QUEEN_S3_ENDPOINT", "AWS_ENDPOINT_URL_STS", 1),
 		"QUEEN_S3_ROLE_ARN="+role, "QUEEN_S3_EXPECTED_BUCKET_OWNER=123456789012", "QUEEN_RAFT_DIR="+t.TempDir())
 	sh.With("QUEEN_S3_EXTERNAL_ID=wrong").Expect(cli.ExitFailed, "check",
 		"FAILED bucket cannot assume role "+role+": STS: 403 AccessDenied", "QUEEN_S3_EXTERNAL_ID")
@@ -59,7 +60,8 @@ func TestCheck(t *testing.T) {
 	store, env := clitest.StartBucket(t)
 	dir := filepath.Join(t.TempDir(), "data")
 	sh := clitest.Shell{T: t, Env: append(env, "QUEEN_RAFT_DIR="+dir)}
-	sh.With("QUEEN_S3_FROMAT=x").Expect(cli.ExitOK, "check", "ok bucket s3://lake/queen/", "did you mean QUEEN_S3_FORMAT")
+	sh.With("QUEEN_S3_FROMAT=x").Expect(cli.ExitOK, "check", "ok bucket s3://lake/queen/",
+		"did you mean QUEEN_S3_FORMAT")
 	if _, err := os.Stat(dir); err == nil || !slices.Equal(store.Keys(), []string{"queen/_queen/probe"}) {
 		t.Errorf("the check left something else than its object behind: %v %v", err, store.Keys())
 	}
@@ -69,17 +71,21 @@ func TestCheck(t *testing.T) {
 	sh.With("QUEEN_S3_ENDPOINT=http://127.0.0.1:1").Expect(cli.ExitFailed, "check", "connection refused")
 	sh.With("QUEEN_RAFT_DIR="+clitest.WriteFile(t, "")).Expect(cli.ExitFailed, "check", "FAILED data directory")
 	sh.With("QUEEN_DISK_RESERVE_MB=2000000000").Expect(cli.ExitFailed, "check", "FAILED data directory", "MiB free")
-	clitest.Shell{T: t}.Expect(cli.ExitConfig, "lake ls s3://lake", "QUEEN_S3_ENDPOINT is not set", "QUEEN_S3_REGION is not set")
+	clitest.Shell{T: t}.Expect(cli.ExitConfig, "lake ls s3://lake", "QUEEN_S3_ENDPOINT is not set",
+		"QUEEN_S3_REGION is not set")
 	sh.With("QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").Expect(cli.ExitFailed, "check", "FAILED TLS")
 
 	clitest.Shell{T: t, Env: []string{"PORT=8080"}}.Expect(cli.ExitConfig, "check", "none of the broker's settings")
-	clitest.Shell{T: t}.Expect(cli.ExitConfig, "check", "FAILED settings this environment has none of the broker's settings")
+	clitest.Shell{T: t}.Expect(cli.ExitConfig, "check",
+		"FAILED settings this environment has none of the broker's settings")
 	sh.With("QUEEN_S3_EMBEDDED=", "QUEEN_S3_FORMAT=csv").Expect(cli.ExitConfig, "check",
 		"FAILED settings QUEEN_S3_EMBEDDED is not set", "FAILED settings QUEEN_S3_FORMAT=csv", "ok bucket")
 	sh.With("QUEEN_S3_EMBEDDED=false").Expect(cli.ExitOK, "check", "warning settings ignoring QUEEN_S3_QUEUES and")
 	sh.With("QUEEN_S3_BUCKET=", "QUEEN_S3_BUKET=lake", "QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").
-		Expect(cli.ExitConfig, "check", "did you mean QUEEN_S3_BUCKET", "ok data directory", "FAILED TLS", "skipped bucket")
-	clitest.Shell{T: t, Env: []string{"QUEEN_RAFT_DIR=" + dir}}.Expect(cli.ExitOK, "check", "skipped bucket the sink is off")
+		Expect(cli.ExitConfig, "check", "did you mean QUEEN_S3_BUCKET", "ok data directory", "FAILED TLS",
+			"skipped bucket")
+	clitest.Shell{T: t, Env: []string{"QUEEN_RAFT_DIR=" + dir}}.Expect(cli.ExitOK, "check",
+		"skipped bucket the sink is off")
 
 	sh.Expect(cli.ExitOK, "lake stats s3://lake", "the lake is empty")
 	sh.Expect(cli.ExitOK, "lake ls s3://lake --json", `"empty": true`)
@@ -100,7 +106,8 @@ func TestCheckWarnsOfASchemaRegistryThatFails(t *testing.T) {
 	defer registry.Close()
 
 	const prefix, warning = "QUEEN_KAFKA_SCHEMA_REGISTRY_", "warning schema registry"
-	sh := clitest.Shell{T: t}.With("QUEEN_RAFT_DIR="+t.TempDir(), "QUEEN_KAFKA_PORT=9092", "QUEEN_KAFKA_DECODE_TOPICS=*",
+	sh := clitest.Shell{T: t}.With("QUEEN_RAFT_DIR="+t.TempDir(), "QUEEN_KAFKA_PORT=9092",
+		"QUEEN_KAFKA_DECODE_TOPICS=*",
 		prefix+"URL="+registry.URL, prefix+"USER=ada", prefix+"PASSWORD=right")
 
 	sh.Expect(cli.ExitOK, "check", "ok schema registry")

@@ -1,3 +1,5 @@
+// Package settings has the commands that work from a broker's settings instead of asking the
+// broker: "queen settings", "queen check" and "queen token".
 package settings
 
 import (
@@ -23,6 +25,7 @@ Secrets are masked. With TEXT, only settings whose name contains TEXT are shown.
 --all, a terminal shows only the settings that are set. A default is shown in parentheses if it
 depends on the machine. If a setting is invalid, the exit code is 78.`
 
+// NewCommand returns the command "queen settings".
 func NewCommand(environ []string) *cobra.Command {
 	var describe bool
 	cmd := cli.WithJSON(&cobra.Command{
@@ -114,6 +117,7 @@ func hasSettings(environ []string) bool {
 	})
 }
 
+// NewCheckCommand returns the command "queen check".
 func NewCheckCommand(environ []string) *cobra.Command {
 	return cli.WithJSON(&cobra.Command{
 		Use:        "check",

@@ -28,6 +28,7 @@ broker is contacted.
 A token cannot be revoked, except by changing the secret. So give it the smallest role and the shortest
 lifetime that its user needs. See "queen docs security roles".`
 
+// NewTokenCommand returns the command "queen token".
 func NewTokenCommand(environ []string) *cobra.Command {
 	var role, subject string
 	var queues []string
@@ -46,7 +47,8 @@ func NewTokenCommand(environ []string) *cobra.Command {
 		"`role`: admin, read-write, consume, read-only, write-only or metrics")
 	lists := cmd.Flags().StringArray("queues", nil,
 		"`list` of the only queues to produce and consume in, such as orders,events.*")
-	cmd.Flags().StringVar(&subject, "subject", cli.DefaultSubject, "`name` of the user, for logs and for pushed records")
+	cmd.Flags().StringVar(&subject, "subject", cli.DefaultSubject,
+		"`name` of the user, for logs and for pushed records")
 	cmd.Flags().Func("ttl", "`lifetime` of the token, such as 15m, 12h or 90d (default 1h)", func(text string) error {
 		var err error
 		if lifetime, err = cli.ParseDuration(text); err != nil || lifetime < time.Second {

@@ -1,3 +1,4 @@
+// Package sink has the command "queen sink", which manages the registered sinks.
 package sink
 
 import (
@@ -69,6 +70,7 @@ free while pushes arrive. "queen status" shows the value in force, and the throu
 
 ` + cli.AdminHelp
 
+// NewCommand returns the command "queen sink".
 func NewCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:        "sink",

@@ -75,7 +75,8 @@ func newMoveCommand(environ []string) *cobra.Command {
 				return err
 			}
 			printLeftBehind(cmd.ErrOrStderr(), resp)
-			if err := cli.Confirm(ctx, cmd, fmt.Sprintf("move sink %q to %s", req.Sink, resp.To.Describe())); err != nil {
+			change := fmt.Sprintf("move sink %q to %s", req.Sink, resp.To.Describe())
+			if err := cli.Confirm(ctx, cmd, change); err != nil {
 				return err
 			}
 			req.To = resp.To.Lake
@@ -115,13 +116,13 @@ func printContents(w io.Writer, q sinkadmin.QueueContents, lake string) {
 
 func newRemirrorCommand(environ []string) *cobra.Command {
 	var req sinkadmin.RemirrorRequest
-	cmd := cli.WithConfirmation(cli.WithJSON(&cobra.Command{
+	cmd := cli.WithConfirmation(cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:     "remirror QUEUE",
 		Short:   "Mirror a queue again, once its part of the lake is empty",
 		Long:    remirrorHelp,
 		Example: "  queen sink remirror orders --dry-run\n  queen sink remirror orders",
 		Args:    cli.ExactArgs(0, "QUEUE"),
-	}))
+	})))
 	cli.AddTenantFlag(cmd, &req.Tenant, "use the sink of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Sink, "sink", "", "the `NAME` of the sink, if several are registered")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "count the records, and change nothing")

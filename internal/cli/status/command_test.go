@@ -37,8 +37,10 @@ func tlsSettings(t *testing.T) []string {
 		t.Fatal(err)
 	}
 	return []string{
-		"QUEEN_TLS_CERT=" + clitest.WriteFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}))),
-		"QUEEN_TLS_KEY=" + clitest.WriteFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))),
+		"QUEEN_TLS_CERT=" +
+			clitest.WriteFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}))),
+		"QUEEN_TLS_KEY=" +
+			clitest.WriteFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))),
 	}
 }
 

@@ -35,6 +35,7 @@ restart would only prolong the outage.`
 // healthTimeout is shorter than the timeout of the image's health check, so that the check records a reason.
 const healthTimeout = 4 * time.Second
 
+// NewHealthCommand returns the command "queen health".
 func NewHealthCommand(environ []string) *cobra.Command {
 	var (
 		address, caFile string

@@ -1,3 +1,4 @@
+// Package status has the commands "queen status" and "queen health".
 package status
 
 import (
@@ -41,6 +42,7 @@ type clusterStatus struct {
 	Queues console.QueuePage `json:"queues"`
 }
 
+// NewCommand returns the command "queen status".
 func NewCommand(environ []string) *cobra.Command {
 	var watch bool
 	var tenant, search string
@@ -69,7 +71,7 @@ func NewCommand(environ []string) *cobra.Command {
 	cmd.Flags().Bool("all", false, "show all problems, sinks and tables, also on a terminal")
 	cli.AddTenantFlag(cmd, &tenant, "as an operator, show the queues of the tenant with this `UUID`")
 
-	return cli.WithBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 		if limit == 0 || limit > 200 {
 			return cli.Usagef(`--limit must be from 1 to 200: "queen queue list" shows all queues`)
 		}
@@ -87,7 +89,8 @@ func NewCommand(environ []string) *cobra.Command {
 			return cli.ExitWith(cli.ExitFailed)
 		}
 		return err
-	})
+	}
+	return cli.WithBroker(environ, cmd, do)
 }
 
 func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clusterStatus, err error) {

@@ -1,3 +1,4 @@
+// Package tenant has the command "queen tenant", which talks to the control plane.
 package tenant
 
 import (
@@ -65,6 +66,7 @@ are. The account must have the status "deleting". If you interrupt the command, 
 // purgeInterval is how long delete-account waits before it asks again whether a sink has stopped.
 const purgeInterval = 200 * time.Millisecond
 
+// NewCommand returns the command "queen tenant".
 func NewCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "tenant",

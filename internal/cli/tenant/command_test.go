@@ -43,7 +43,8 @@ func TestTenantsKeysStatusesAndQuotas(t *testing.T) {
 	acme.Run(cli.ExitOK, "1", "push orders")
 	sh.Expect(cli.ExitOK, "tenant provision staging --account acme", "created tenant staging in account acme")
 	sh.Expect(cli.ExitFailed, "tenant describe typo", `tenant "typo" does not exist`)
-	sh.Expect(cli.ExitFailed, "tenant list --token-file "+clitest.WriteFile(t, "wrong"), "bad control-plane token: check the token")
+	sh.Expect(cli.ExitFailed, "tenant list --token-file "+clitest.WriteFile(t, "wrong"),
+		"bad control-plane token: check the token")
 
 	var reader controlplane.CreatedKey
 	stdout, _ := sh.Run(cli.ExitOK, "", "tenant keys create acme --name audit --scopes read --json")
@@ -57,7 +58,8 @@ func TestTenantsKeysStatusesAndQuotas(t *testing.T) {
 	sh.With("QUEEN_TOKEN="+reader.APIKey).Expect(cli.ExitFailed, "tail orders", "401")
 
 	sh.Expect(cli.ExitOK, "tenant quotas acme stored_bytes=1000000 requests_per_second=5000")
-	sh.Expect(cli.ExitOK, "tenant quotas acme requests_per_second=", "1000000 requests_per_second", "none bytes_per_second")
+	sh.Expect(cli.ExitOK, "tenant quotas acme requests_per_second=", "1000000 requests_per_second",
+		"none bytes_per_second")
 	sh.Expect(cli.ExitOK, "tenant status acme suspended", "tenant acme is suspended")
 	acme.Expect(cli.ExitFailed, "tail orders", "403")
 	sh.Expect(cli.ExitOK, "tenant list", "acme acme suspended", "staging acme active")

@@ -138,7 +138,8 @@ func revokeKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args [
 	}
 
 	key := list.Keys[i]
-	if err := cli.Confirm(ctx, cmd, fmt.Sprintf("revoke key %s (%q) of tenant %q", key.ID, key.Name, args[0])); err != nil {
+	change := fmt.Sprintf("revoke key %s (%q) of tenant %q", key.ID, key.Name, args[0])
+	if err := cli.Confirm(ctx, cmd, change); err != nil {
 		return err
 	}
 

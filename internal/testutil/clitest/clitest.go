@@ -1,7 +1,9 @@
+// Package clitest runs commands and brokers as processes, for the tests under internal/cli.
 package clitest
 
 import (
 	"bufio"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -24,7 +26,33 @@ import (
 
 	"queen/internal/cli"
 	"queen/internal/cli/root"
+	"queen/internal/testutil/fakes3"
 )
+
+// RoleEnv names a variable that makes the test binary act as the queen program instead of running
+// tests. Tests of signals and exit codes need such a real process.
+const RoleEnv = "TEST_ACT_AS"
+
+// Main runs the tests of a package, or acts as the queen program in a process that Command has
+// started. A package that uses this one must call Main from its TestMain.
+func Main(m *testing.M) {
+	if os.Getenv(RoleEnv) == "queen" {
+		os.Exit(root.Run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
+	}
+	os.Exit(m.Run())
+}
+
+// Command returns a process of the test binary that acts in a role, such as "queen".
+func Command(t *testing.T, role string, env ...string) *exec.Cmd {
+	t.Helper()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := exec.CommandContext(t.Context(), self)
+	c.Env = append(env, RoleEnv+"="+role, "HOME="+os.Getenv("HOME"))
+	return c
+}
 
 // Shell runs commands as processes, in one environment.
 type Shell struct {
@@ -45,6 +73,7 @@ func StartBroker(t *testing.T, env ...string) (Shell, *Process) {
 	return Shell{T: t, Env: []string{"QUEEN_BROKER=" + strings.TrimPrefix(p.URL, "http://")}}, p
 }
 
+// With returns a shell with more variables.
 func (s Shell) With(env ...string) Shell { return Shell{T: s.T, Env: slices.Concat(s.Env, env)} }
 
 // Run runs a command line with some input, checks its exit code, and returns its output.
@@ -126,6 +155,7 @@ func (s Shell) Intercept(broker *Process, handle func(http.ResponseWriter, *http
 	return s.With("QUEEN_BROKER=" + server.URL)
 }
 
+// WriteFile writes text to a temporary file, and returns its path.
 func WriteFile(t *testing.T, text string) string {
 	path := filepath.Join(t.TempDir(), "input.json")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -148,33 +178,8 @@ func Numbers(first, end int) string {
 var OddPayloads = "9007199254740993\n{ \"a\" :\t1.50e0, \"a\":\"<\\u00e9\u2028\u009b>\"}\n\"cut \\ud83d\"\nnull\n" +
 	strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000) + "\n"
 
-// These tests run the commands that are meant for a broker's own container, and so have its settings.
-
+// JWTSecret is a valid setting for signing tokens.
 const JWTSecret = "JWT_SECRET=0123456789abcdef0123456789abcdef"
-
-// RoleEnv names a variable that makes the test binary act as the queen program instead of running
-// tests. Tests of signals and exit codes need such a real process.
-const RoleEnv = "TEST_ACT_AS"
-
-// Main runs the tests of a package, or acts as the queen program in a process that Command has
-// started. A package that uses this one must call Main from its TestMain.
-func Main(m *testing.M) {
-	if os.Getenv(RoleEnv) == "queen" {
-		os.Exit(root.Run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
-	}
-	os.Exit(m.Run())
-}
-
-func Command(t *testing.T, role string, env ...string) *exec.Cmd {
-	t.Helper()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := exec.CommandContext(t.Context(), self)
-	c.Env = append(env, RoleEnv+"="+role, "HOME="+os.Getenv("HOME"))
-	return c
-}
 
 // Process is a queen child process that is serving.
 type Process struct {
@@ -282,4 +287,79 @@ func Request(t *testing.T, r *Process, method, path, body string) string {
 		t.Fatal(err)
 	}
 	return fmt.Sprintf("%d %s", resp.StatusCode, text)
+}
+
+// StartBucket starts an S3 server, and returns the settings of a sink that mirrors all queues to
+// that server with almost no delay.
+func StartBucket(t *testing.T) (*fakes3.Server, []string) {
+	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "hunter2"})
+	t.Cleanup(store.Close)
+	endpoint, err := store.ListenTCP()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return store, []string{
+		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT=" + endpoint, "QUEEN_S3_REGION=us-east-1",
+		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_ACCESS_KEY=key", "QUEEN_S3_SECRET_KEY=hunter2",
+		"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100", "QUEEN_S3_SAFE_GUARD_MS=0",
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS=10",
+	}
+}
+
+// Lake is a broker whose sink writes a lake.
+type Lake struct {
+	Shell
+	Broker *Process
+	Store  *fakes3.Server
+	Bucket []string // the QUEEN_S3_* settings of the bucket
+}
+
+// StartLake starts a bucket, and a broker that mirrors all queues to it.
+func StartLake(t *testing.T, env ...string) Lake {
+	store, bucket := StartBucket(t)
+	sh, broker := StartBroker(t, slices.Concat(bucket, env)...)
+	return Lake{Shell: sh.With(bucket...), Broker: broker, Store: store, Bucket: bucket}
+}
+
+// StartSlowLake returns a lake whose windows close only on request.
+func StartSlowLake(t *testing.T, env ...string) Lake {
+	return StartLake(t, append(env, "QUEEN_S3_MAX_WINDOW_MS=3600000", "QUEEN_S3_ALIGN=none")...)
+}
+
+// Wait waits until the lake has this many records.
+func (l Lake) Wait(records int64) {
+	l.T.Helper()
+	var stats struct{ Summary struct{ Records int64 } }
+	for deadline := time.Now().Add(time.Minute); stats.Summary.Records != records; time.Sleep(20 * time.Millisecond) {
+		// Ignore the exit code, because a listing during an upload may find problems.
+		var out strings.Builder
+		root.Run([]string{"lake", "stats", "s3://lake", "--json"}, l.Bucket, &out, io.Discard)
+		_ = json.Unmarshal([]byte(out.String()), &stats)
+		if time.Now().After(deadline) {
+			l.T.Fatalf("want %d records: %s", records, &out)
+		}
+	}
+}
+
+// LastTime returns the timestamp of the last record of a queue.
+func (l Lake) LastTime(queue string) string {
+	stdout, _ := l.Run(cli.ExitOK, "", "tail -n 1 "+queue)
+	return strings.Fields(stdout)[0]
+}
+
+// Copy copies the bucket to a new directory, and returns the directory. Each object is replaced by
+// what the function change returns for it, or is left out if change returns nil.
+func (l Lake) Copy(change func(key string, data []byte) []byte) string {
+	dir := l.T.TempDir()
+	for _, key := range l.Store.Keys() {
+		data, _ := l.Store.Object(key)
+		data = change(key, slices.Clone(data))
+		if data != nil {
+			path := filepath.Join(dir, key)
+			if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600)); err != nil {
+				l.T.Fatal(err)
+			}
+		}
+	}
+	return dir
 }
