@@ -3,6 +3,8 @@ package health
 import (
 	"fmt"
 	"time"
+
+	"queen/internal/base/human"
 )
 
 // deploy/chart/files/alerts.yaml has the same thresholds.
@@ -20,7 +22,7 @@ func diskProblem(n Node) *Problem {
 	size := n.DiskFreeBytes + n.DiskUsedBytes
 	room := n.DiskFreeBytes - n.DiskReserveBytes
 	space := fmt.Sprintf("Node %d has %s of %s free, and pushes are rejected below %s (%d MiB).", n.ID,
-		FormatBytes(n.DiskFreeBytes), FormatBytes(size), FormatBytes(n.DiskReserveBytes), n.DiskReserveBytes>>20)
+		human.Bytes(n.DiskFreeBytes), human.Bytes(size), human.Bytes(n.DiskReserveBytes), n.DiskReserveBytes>>20)
 	growth := n.DiskGrowthBytesPerSecond
 
 	switch {
@@ -32,27 +34,9 @@ func diskProblem(n Node) *Problem {
 		return nil
 	case growth > 0 && room/growth < int64(fillingWithin.Seconds()):
 		return newProblem(CauseDiskLow, "%s At the recent growth of %s per hour, that happens in about %d min.",
-			space, FormatBytes(growth*3600), max(room/growth/60, 1))
+			space, human.Bytes(growth*3600), max(room/growth/60, 1))
 	case room < min(size/10, lowDiskBytes):
 		return newProblem(CauseDiskLow, "%s", space)
 	}
 	return nil
-}
-
-// FormatBytes returns a size in decimal units, like "512 B", "1.5 GB" or "304 MB". The console's format.js
-// does the same.
-func FormatBytes(n int64) string {
-	if n < 1000 {
-		return fmt.Sprintf("%d B", n)
-	}
-	size := float64(n) / 1000
-	prefixes := "kMGTPE"
-	for size >= 999.5 {
-		size /= 1000
-		prefixes = prefixes[1:]
-	}
-	if size >= 99.95 {
-		return fmt.Sprintf("%.0f %cB", size, prefixes[0])
-	}
-	return fmt.Sprintf("%.1f %cB", size, prefixes[0])
 }

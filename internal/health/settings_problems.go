@@ -6,6 +6,7 @@ import (
 	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/internal/base/human"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -99,7 +100,7 @@ func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkstate
 
 	if size >= largeTopicBytes {
 		problem := newProblem(CauseTopicLarge,
-			"Topic %q takes %s, and has cleanup.policy=compact.", q.Name, FormatBytes(size))
+			"Topic %q takes %s, and has cleanup.policy=compact.", q.Name, human.Bytes(size))
 		problems.add(problem, tenant, 0, q.Name)
 	}
 }

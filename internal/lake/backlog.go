@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"queen/internal/base/human"
 	"queen/stages/record"
 )
 
@@ -202,7 +203,7 @@ func (l *logAudit) warnOfLateStarts() {
 	name := slices.Min(slices.Collect(maps.Keys(starts)))
 	l.audit.warnf(l.keys.String(), "lacks the first offsets of %s, such as %q, which begins at offset %d: "+
 		"the broker cannot tell whether they were written before the sink covered the queue",
-		count(len(starts), "partition"), name, starts[name].Offset)
+		human.Count(len(starts), "partition"), name, starts[name].Offset)
 }
 
 // checkTail audits the offsets after a partition's last record in the lake. If the lake has no
@@ -284,7 +285,7 @@ func (l *logAudit) checkGaps(ctx context.Context) error {
 	for _, g := range l.gaps {
 		if g.missing > 0 {
 			l.audit.reportf(l.keys.String(), "lacks %s of partition %q that the log has, from offset %d, %s",
-				count64(g.missing, "record"), g.partition, g.first.Offset, iso(g.first.TS))
+				human.Count(g.missing, "record"), g.partition, g.first.Offset, iso(g.first.TS))
 		}
 		if err := g.finish(g); err != nil {
 			return err

@@ -3,6 +3,7 @@ package lake
 import (
 	"context"
 
+	"queen/internal/base/human"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -185,13 +186,13 @@ func (r *objectChecker) finish(s objectStats) {
 	a.summary.Bytes += s.bytes
 
 	if r.suppressed > 0 {
-		a.reportf(r.key, "has %s more (not shown)", count(r.suppressed, "problem"))
+		a.reportf(r.key, "has %s more (not shown)", human.Count(r.suppressed, "problem"))
 	}
 	if s.sum != o.SHA256 {
 		a.reportf(r.key, "has sha256 %s, its manifest says %s", s.sum, o.SHA256)
 	}
 	if s.records != o.Records {
-		a.reportf(r.key, "has %s, its manifest says %d", count64(s.records, "record"), o.Records)
+		a.reportf(r.key, "has %s, its manifest says %d", human.Count(s.records, "record"), o.Records)
 	}
 	if o.Partition != nil && r.hasRecords && (*o.First != r.low || *o.Last != r.high) {
 		a.reportf(r.key, "has offsets from %d to %d, its manifest says %d to %d", r.low, r.high, *o.First, *o.Last)

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/internal/base/human"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -191,7 +192,7 @@ func (t *tableAudit) checkOriginal(ctx context.Context, compactedKey, key string
 		t.reportf(compactedKey, "replaces %s, which no manifest names", key)
 	case named && o.Records != inCompacted.rows:
 		t.reportf(compactedKey, "has %s of %s, whose manifest says %d",
-			count64(inCompacted.rows, "record"), key, o.Records)
+			human.Count(inCompacted.rows, "record"), key, o.Records)
 	case named && exists:
 		var stored rowDigest
 		_, err := readParquet(ctx, t.store, key, o.window.Manifest, nil, func(_ int64, row Row) error {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/internal/base/human"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -108,7 +109,7 @@ func (a *audit) checkTable(ctx context.Context, keys *tableKeys) error {
 		err = nil
 	}
 	if t.problems > maxLineProblems {
-		a.reportf(t.root, "has %s more (not shown)", count(t.problems-maxLineProblems, "problem"))
+		a.reportf(t.root, "has %s more (not shown)", human.Count(t.problems-maxLineProblems, "problem"))
 	}
 	return err
 }
@@ -212,11 +213,11 @@ func (s snapshot) omissions(last uint64) (texts []string) {
 			fmt.Sprintf("has windows up to %d of %d; the sink has not published the rest yet", k, last))
 	}
 	if n := s.number("queen.excluded-records"); n > 0 {
-		texts = append(texts, "leaves out "+count64(n, "record")+
+		texts = append(texts, "leaves out "+human.Count(n, "record")+
 			" of windows that are not Parquet or span days, or of objects that were missing")
 	}
 	if n := s.number("queen.missing-windows"); n > 0 {
-		texts = append(texts, "leaves out "+count64(n, "window")+" whose manifests were not in this lake")
+		texts = append(texts, "leaves out "+human.Count(n, "window")+" whose manifests were not in this lake")
 	}
 	return texts
 }
@@ -392,7 +393,7 @@ func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]in
 			if listed && reason != "" {
 				t.reportf(where, "lists %s, which %s", o.Key, reason)
 			} else if !listed && reason == "" && o.Records > 0 && !t.droppedCompacted[w.day] {
-				t.reportf(where, "does not list %s, so readers miss %s", o.Key, count64(o.Records, "record"))
+				t.reportf(where, "does not list %s, so readers miss %s", o.Key, human.Count(o.Records, "record"))
 			}
 		}
 	}
@@ -503,7 +504,7 @@ func (t *tableAudit) checkEntry(key string, e fileEntry) string {
 
 	switch {
 	case o.Records != e.File.Records:
-		return fmt.Sprintf("with %s, its manifest says %d", count64(e.File.Records, "record"), o.Records)
+		return fmt.Sprintf("with %s, its manifest says %d", human.Count(e.File.Records, "record"), o.Records)
 	case record.Micros(e.File.Partition.Day) != *w.MinTS/microsPerDay:
 		return "under the wrong day, so filters miss its records"
 	case !equalBounds(e.File.Lower, lower) || !equalBounds(e.File.Upper, upper),

@@ -16,6 +16,7 @@ import (
 	"iter"
 	"time"
 
+	"queen/internal/base/human"
 	"queen/stages/sinkapi"
 )
 
@@ -104,7 +105,7 @@ type Backlog struct {
 }
 
 func (b Backlog) String() string {
-	text := count64(b.Records, "record") + " not mirrored yet"
+	text := human.Count(b.Records, "record") + " not mirrored yet"
 	if b.Records > 0 {
 		age := time.Duration(b.OldestSeconds * float64(time.Second))
 		text += fmt.Sprintf(" (the oldest is %v old)", age.Round(100*time.Millisecond))
@@ -121,34 +122,34 @@ func (s BrokerSummary) String() string {
 
 	text := total.String()
 	if s.DuringAudit > 0 {
-		text += ", " + count64(s.DuringAudit, "record") + " committed during the audit and not checked"
+		text += ", " + human.Count(s.DuringAudit, "record") + " committed during the audit and not checked"
 	}
 	if s.EarlierPartitions > 0 {
-		text += ", " + count(s.EarlierPartitions, "partition") + " without the offsets from before the sink started"
+		text += ", " + human.Count(s.EarlierPartitions, "partition") + " without the offsets from before the sink started"
 	}
 	if s.UncoveredQueues > 0 {
-		text += ", " + count(s.UncoveredQueues, "other queue") + " without a sink"
+		text += ", " + human.Count(s.UncoveredQueues, "other queue") + " without a sink"
 	}
 	return text
 }
 
 func (s Summary) String() string {
-	text := fmt.Sprintf("%s, %s, %s, %s, %s, %s lost", count(s.Queues, "queue"), count(s.Windows, "window"),
-		count(s.Objects, "data object"), count64(s.Records, "record"), count64(s.Bytes, "byte"), fmt.Sprint(s.Lost))
+	text := fmt.Sprintf("%s, %s, %s, %s, %s, %s lost", human.Count(s.Queues, "queue"), human.Count(s.Windows, "window"),
+		human.Count(s.Objects, "data object"), human.Count(s.Records, "record"), human.Count(s.Bytes, "byte"), fmt.Sprint(s.Lost))
 	if s.Checkpoints > 0 {
-		text += ", " + count(s.Checkpoints, "checkpoint")
+		text += ", " + human.Count(s.Checkpoints, "checkpoint")
 	}
 	if s.Tables > 0 {
-		text += ", " + count(s.Tables, "Iceberg table")
+		text += ", " + human.Count(s.Tables, "Iceberg table")
 	}
 	if s.Expired > 0 {
-		text += ", " + count64(s.Expired, "earlier window") + " expired or stored elsewhere"
+		text += ", " + human.Count(s.Expired, "earlier window") + " expired or stored elsewhere"
 	}
 	if s.Skipped > 0 {
-		text += ", " + count64(s.Skipped, "window") + " before --from not verified"
+		text += ", " + human.Count(s.Skipped, "window") + " before --from not verified"
 	}
 	if s.Resumes > 0 {
-		text += ", " + count(s.Resumes, "resume")
+		text += ", " + human.Count(s.Resumes, "resume")
 	}
 	if s.Compared > 0 {
 		text += fmt.Sprintf(", %d compared with the log", s.Compared)
@@ -160,19 +161,10 @@ func (s Summary) String() string {
 		text += fmt.Sprintf(", %d from before a resume, not compared", s.BeforeResume)
 	}
 	if s.OtherTenants > 0 {
-		text += ", " + count(s.OtherTenants, "other tenant") + " skipped"
+		text += ", " + human.Count(s.OtherTenants, "other tenant") + " skipped"
 	}
 	if s.Broker != nil {
 		text += "; " + s.Broker.String()
 	}
 	return text
-}
-
-func count(n int, noun string) string { return count64(int64(n), noun) }
-
-func count64(n int64, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }

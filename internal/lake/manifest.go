@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 
+	"queen/internal/base/human"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -264,9 +265,9 @@ func (m *Manifest) check(at parsedKey) []string {
 
 	onlyLosses := len(m.Objects) == 0 && len(m.Lost) > 0
 	want(len(m.Objects) == 1 || onlyLosses || m.Layout != "merged",
-		"lists %s; a merged window has one, unless it has only losses", count(len(m.Objects), "object"))
+		"lists %s; a merged window has one, unless it has only losses", human.Count(len(m.Objects), "object"))
 	want(len(m.Objects) == m.Partitions || m.Layout != "per-partition", "lists %s for %s",
-		count(len(m.Objects), "object"), count(m.Partitions, "partition"))
+		human.Count(len(m.Objects), "object"), human.Count(m.Partitions, "partition"))
 
 	var records, bytes int64
 	for i, o := range m.Objects {

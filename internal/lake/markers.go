@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"queen/internal/base/human"
 	"queen/stages/record"
 )
 
@@ -60,7 +61,7 @@ func (a *audit) checkMarkers(ctx context.Context, q *queueKeys) error {
 			a.reportf(h.keys[hour], "is not a marker of that hour")
 		case marker.Records != h.records[hour]:
 			a.reportf(h.keys[hour], "says that the hour is complete with %s, but its manifests have %d",
-				count64(marker.Records, "record"), h.records[hour])
+				human.Count(marker.Records, "record"), h.records[hour])
 		}
 	}
 	return nil

@@ -14,6 +14,8 @@ import (
 	"hash"
 	"io"
 
+	"queen/internal/base/human"
+
 	"github.com/klauspost/compress/zstd"
 )
 
@@ -188,7 +190,7 @@ func openZstd(stored io.Reader) (io.ReadCloser, error) {
 			return err
 		}
 		if frame.trailing > 0 {
-			return fmt.Errorf("zstd object has %s after its only frame", count64(frame.trailing, "byte"))
+			return fmt.Errorf("zstd object has %s after its only frame", human.Count(frame.trailing, "byte"))
 		}
 		return nil
 	}}, nil

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/internal/base/human"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -433,7 +434,7 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 
 	for _, format := range slices.Sorted(maps.Keys(q.unread)) {
 		a.warnf(q.String(), "has %s in the unknown format %q: sizes and hashes were verified, but not the records",
-			count(q.unread[format], "window"), format)
+			human.Count(q.unread[format], "window"), format)
 	}
 
 	c, err := a.findCoverage(ctx, q)
@@ -569,7 +570,7 @@ func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *M
 	}
 
 	if sum.partitions != m.Partitions {
-		a.reportf(key, "has %s, its manifest says %d", count(sum.partitions, "partition"), m.Partitions)
+		a.reportf(key, "has %s, its manifest says %d", human.Count(sum.partitions, "partition"), m.Partitions)
 	}
 	for i, c := range m.Columns {
 		if sum.mismatches[i] != c.Mismatches {

@@ -12,6 +12,7 @@ import (
 	"sort"
 	"strings"
 
+	"queen/internal/base/human"
 	"queen/internal/lake/parquetfile"
 	"queen/stages/record"
 )
@@ -66,7 +67,7 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 	out = Queue{Tenant: unescapeName(q.tenant), Name: unescapeName(q.queue), audit: a, keys: q}
 	if q.last == 0 && len(q.data) > 0 {
 		return out, fmt.Errorf("%s has %s but no manifest: unless its first window is still being uploaded, "+
-			"restore %s/_queen/", q, count(len(q.data), "data object"), a.options.Prefix)
+			"restore %s/_queen/", q, human.Count(len(q.data), "data object"), a.options.Prefix)
 	}
 
 	ks := slices.Sorted(maps.Keys(q.manifests))

@@ -18,10 +18,10 @@ import (
 	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/internal/health"
 )
 
 const deleteQueueHelp = `Delete a queue with its records, consumer groups, timers and dead letters.
@@ -115,7 +115,7 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		for _, q := range queues {
 			m := q.Messages
 			t.Row(q.Name, q.Partitions, m.Total, groupCell(q.NoGroup, m.Pending), groupCell(q.NoGroup, m.Processing),
-				m.DeadLetter, health.FormatBytes(q.DiskBytes))
+				m.DeadLetter, human.Bytes(q.DiskBytes))
 		}
 		t.Flush()
 		cli.PrintOmitted(w, omitted, "queues", "with dead letters")
@@ -158,7 +158,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		t.Row("Pending:", groupCell(q.NoGroup, q.Totals.Pending))
 		t.Row("Leased:", groupCell(q.NoGroup, q.Totals.Processing))
 		t.Row("Dead letters:", q.Totals.DeadLetter)
-		t.Row("Disk:", health.FormatBytes(q.DiskBytes))
+		t.Row("Disk:", human.Bytes(q.DiskBytes))
 		if b := q.OldestUncompleted; b != nil {
 			t.Row("Oldest pending:", fmt.Sprintf("%s, for group %s in partition %s", b.Since, b.Group, b.Partition))
 		}

@@ -18,6 +18,7 @@ import (
 
 	"queen/broker/api"
 	"queen/docs"
+	"queen/internal/base/human"
 	"queen/internal/base/retry"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
@@ -234,8 +235,8 @@ func writeNodes(w io.Writer, nodes []health.Node) {
 
 		var size, free string
 		if n.DiskUsedBytes+n.DiskFreeBytes > 0 {
-			size = health.FormatBytes(n.DiskUsedBytes + n.DiskFreeBytes)
-			free = health.FormatBytes(n.DiskFreeBytes)
+			size = human.Bytes(n.DiskUsedBytes + n.DiskFreeBytes)
+			free = human.Bytes(n.DiskFreeBytes)
 		}
 
 		if n.Error != "" {
@@ -335,7 +336,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 		for _, p := range q.Problems {
 			state += ", " + strings.ToLower(p.Label)
 		}
-		table.Row(q.Name, formatRate(q.PushRate), q.Messages, health.FormatBytes(q.DiskBytes), consumerLag,
+		table.Row(q.Name, formatRate(q.PushRate), q.Messages, human.Bytes(q.DiskBytes), consumerLag,
 			q.DeadLetters, window, throughput, lag, owner, state)
 	}
 	table.Flush()
@@ -396,7 +397,7 @@ func formatThroughput(mbPerSecond float64) string {
 	if mbPerSecond == 0 {
 		return ""
 	}
-	return health.FormatBytes(int64(math.Round(mbPerSecond*1e6))) + "/s"
+	return human.Bytes(int64(math.Round(mbPerSecond*1e6))) + "/s"
 }
 
 // formatConcurrency returns a text like "4 (override: 8, 3 under pushes)".
@@ -424,7 +425,7 @@ func formatBackfill(b *health.Backfill) string {
 		return ""
 	}
 	percent := 100 * (b.TotalBytes - b.RemainingBytes) / max(b.TotalBytes, 1)
-	text := fmt.Sprintf("backfill %d%% of %s", percent, health.FormatBytes(b.TotalBytes))
+	text := fmt.Sprintf("backfill %d%% of %s", percent, human.Bytes(b.TotalBytes))
 	if b.ETASeconds != nil {
 		text += ", " + cli.FormatSeconds(b.ETASeconds) + " left"
 	}
