@@ -207,6 +207,7 @@ linters:
           allow:
             - queen/stages/record
             - queen/stages/sinkapi
+            - queen/internal/lake$
             - queen/internal/lake/parquetfile
             - queen/internal/sinkadmin
             - queen/internal/sinkstate

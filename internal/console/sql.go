@@ -5,7 +5,7 @@ import (
 
 	"queen/broker/state"
 	"queen/internal/config"
-	"queen/internal/lake"
+	"queen/internal/lake/sql"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -13,11 +13,11 @@ import (
 // sampleQuery returns a DuckDB script that shows ten records of a queue. The script reads objects like
 // those of the newest window, because settings that have changed since then match no object yet.
 func (c *Console) sampleQuery(cfg *config.Sink, queue *state.QueueConfig, newest sinkapi.Intent) string {
-	at := lake.Location{Bucket: cfg.Bucket, Endpoint: cfg.Endpoint, Region: cfg.Region, PathStyle: cfg.UsesPathStyle()}
+	at := sql.Location{Bucket: cfg.Bucket, Endpoint: cfg.Endpoint, Region: cfg.Region, PathStyle: cfg.UsesPathStyle()}
 	if c.lakeDir != "" && cfg.Tenant == record.DefaultTenant {
-		at = lake.Location{Dir: c.lakeDir}
+		at = sql.Location{Dir: c.lakeDir}
 	}
-	return lake.SampleQuery(at, lake.QueueLayout{
+	return sql.SampleQuery(at, sql.QueueLayout{
 		Prefix: cfg.Prefix,
 		Tenant: cfg.Tenant,
 		Queue:  queue.Name,

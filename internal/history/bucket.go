@@ -126,7 +126,7 @@ func (h *History) position(p *sinkapi.HistoryPartition, k uint64) (offset int64,
 
 		t, err := w.finish(err)
 		// Without the permission to list, a store denies access to a missing object.
-		if s3client.IsNotFound(err) || s3client.IsAccessDenied(err) || errors.Is(err, lake.ErrInvalidCheckpoint) {
+		if s3client.IsNotFound(err) || s3client.IsAccessDenied(err) || errors.As(err, new(lake.Damage)) {
 			return value{}, nil
 		}
 		return value{table: t, time: end}, err

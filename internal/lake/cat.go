@@ -29,31 +29,31 @@ type Filter struct {
 // before that point have already been written. A manifest that is missing between two windows only
 // counts as a problem in the summary, and only if the gap overlaps the filter's range of time.
 func Cat(ctx context.Context, store Store, o Options, f Filter, to io.Writer) (Summary, error) {
-	a := &audit{store: store, options: o, report: func(Problem) {}}
-	queues, err := a.list(ctx)
+	r := NewReader(store, o)
+	queues, err := r.Queues(ctx)
 	if err != nil {
-		return a.summary, err
+		return r.Summary, err
 	}
 
 	p := &printer{
-		audit:     a,
+		Reader:    r,
 		partition: f.Partition,
 		from:      *cmp.Or(f.From, new(record.Beginning)),
 		to:        *cmp.Or(f.To, new(record.Micros(math.MaxInt64))),
 		out:       bufio.NewWriterSize(to, 1<<16),
 	}
 	for _, q := range queues {
-		a.summary.Queues++
+		r.Summary.Queues++
 		if err := p.printQueue(ctx, q); err != nil {
-			return a.summary, errors.Join(err, p.out.Flush())
+			return r.Summary, errors.Join(err, p.out.Flush())
 		}
 	}
-	return a.summary, p.out.Flush()
+	return r.Summary, p.out.Flush()
 }
 
 // printer writes the records that a Filter selects.
 type printer struct {
-	*audit
+	*Reader
 	partition string
 	from, to  record.Micros
 	out       *bufio.Writer
@@ -67,8 +67,8 @@ func (p *printer) wantsRow(row Row) bool {
 	return p.wantsPartition(row.Partition) && p.wantsTime(row.TS)
 }
 
-func (p *printer) printQueue(ctx context.Context, q *queueKeys) (err error) {
-	ks := slices.Sorted(maps.Keys(q.manifests))
+func (p *printer) printQueue(ctx context.Context, q *QueueKeys) (err error) {
+	ks := slices.Sorted(maps.Keys(q.Manifests))
 	first := 0
 	if p.from != record.Beginning {
 		if first, err = p.searchWindows(ctx, q, ks, p.from); err != nil {
@@ -77,23 +77,23 @@ func (p *printer) printQueue(ctx context.Context, q *queueKeys) (err error) {
 	}
 
 	for i := first; i < len(ks); i++ {
-		key := q.manifests[ks[i]]
-		text, err := p.read(ctx, key)
+		key := q.Manifests[ks[i]].Key
+		text, err := ReadText(ctx, p.Store, key)
 		if err != nil {
 			return err
 		}
-		m, err := parseManifest(text)
+		m, err := ParseManifest(text)
 		if err != nil {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 
 		if i > 0 && m.Start > p.from {
-			p.summary.Problems += int(ks[i] - ks[i-1] - 1)
+			p.Summary.Problems += int(ks[i] - ks[i-1] - 1)
 		}
 		if m.Start >= p.to {
 			return nil
 		}
-		if err := m.checkReadable(); err != nil {
+		if err := m.CheckReadable(); err != nil {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 		if err := p.printWindow(ctx, &m); err != nil || m.End >= p.to {
@@ -104,10 +104,10 @@ func (p *printer) printQueue(ctx context.Context, q *queueKeys) (err error) {
 }
 
 func (p *printer) printWindow(ctx context.Context, m *Manifest) error {
-	p.summary.Windows++
+	p.Summary.Windows++
 	for _, l := range m.Lost {
 		if p.wantsPartition(l.Partition) {
-			p.summary.Lost += l.To - l.From + 1
+			p.Summary.Lost += l.To - l.From + 1
 		}
 	}
 
@@ -123,38 +123,38 @@ func (p *printer) printWindow(ctx context.Context, m *Manifest) error {
 
 		wantsAll := p.wantsTime(oldest) && p.wantsTime(newest) && (p.partition == "" || o.Partition != nil)
 		s, err := p.printObject(ctx, o.Key, m, wantsAll)
-		if err == nil && s.sum != o.SHA256 {
-			err = fmt.Errorf("sha256 is %s, its manifest says %s", s.sum, o.SHA256)
+		if err == nil && s.SHA256 != o.SHA256 {
+			err = fmt.Errorf("sha256 is %s, its manifest says %s", s.SHA256, o.SHA256)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", o.Key, err)
 		}
 
-		p.summary.Objects++
-		p.summary.Bytes += s.bytes
+		p.Summary.Objects++
+		p.Summary.Bytes += s.Bytes
 	}
 	return nil
 }
 
 // printObject writes the selected records of one object. If wantsAll is set, lines are copied
 // without being parsed.
-func (p *printer) printObject(ctx context.Context, key string, m *Manifest, wantsAll bool) (objectStats, error) {
+func (p *printer) printObject(ctx context.Context, key string, m *Manifest, wantsAll bool) (ObjectStats, error) {
 	if m.Format == "parquet" {
 		var line []byte
-		return readParquet(ctx, p.store, key, m, nil, func(_ int64, row Row) error {
+		return ReadParquet(ctx, p.Store, key, m, nil, func(_ int64, row Row) error {
 			if !p.wantsRow(row) {
 				return nil
 			}
-			p.summary.Records++
+			p.Summary.Records++
 			line = appendLine(line[:0], row)
 			_, err := p.out.Write(line)
 			return err
 		})
 	}
 
-	return readObject(ctx, p.store, key, m.Compression, func(n int64, line []byte) error {
+	return ReadLines(ctx, p.Store, key, m.Compression, func(n int64, line []byte) error {
 		if !wantsAll {
-			row, err := parseLine(line)
+			row, err := ParseLine(line)
 			if err != nil {
 				return fmt.Errorf("line %d %w", n, err)
 			}
@@ -163,7 +163,7 @@ func (p *printer) printObject(ctx context.Context, key string, m *Manifest, want
 			}
 		}
 
-		p.summary.Records++
+		p.Summary.Records++
 		_, err := p.out.Write(line)
 		return errors.Join(err, p.out.WriteByte('\n'))
 	})

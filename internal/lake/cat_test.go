@@ -2,7 +2,9 @@ package lake
 
 import (
 	"context"
+	"errors"
 	"io"
+	"io/fs"
 	"slices"
 	"strings"
 	"testing"
@@ -33,6 +35,10 @@ func TestCatReadsOnlyTheObjectsThatItsFilterNeeds(t *testing.T) {
 	}
 
 	first, second := strings.SplitAfter(lines1, "\n"), strings.SplitAfter(lines2, "\n")
+	partitioned := memStore{}
+	partitioned.addWindow(t, Manifest{
+		K: 1, Start: 1791007200000000, End: 1791009458377855, Compression: "zstd", Layout: "per-partition",
+	}, first[0]+first[1], first[2])
 	withGap := validLake(t)
 	delete(withGap, manifestDir+"0000000002.json")
 
@@ -58,8 +64,8 @@ func TestCatReadsOnlyTheObjectsThatItsFilterNeeds(t *testing.T) {
 			want: first[0] + first[1] + second[0], opened: []string{key1, key2},
 		},
 		"a partition that has its own objects": {
-			lake: partitioned(t), filter: Filter{Partition: "b"},
-			want: parts[1].lines, opened: []string{stem1 + "-p-" + parts[1].key + ".jsonl.zst"},
+			lake: partitioned, filter: Filter{Partition: "cust-2"}, want: first[2],
+			opened: []string{strings.Replace(key1, ".jsonl", "-p-cust-2-000000000000-000000000000.jsonl", 1)},
 		},
 		"a gap in the range": {
 			lake: withGap, filter: Filter{From: at("06:40"), To: at("06:50")}, problems: 1,
@@ -80,5 +86,25 @@ func TestCatReadsOnlyTheObjectsThatItsFilterNeeds(t *testing.T) {
 		if !slices.Equal(store.keys, c.opened) || s.Problems != c.problems {
 			t.Errorf("%s: %d problems, and read %q", name, s.Problems, store.keys)
 		}
+	}
+}
+
+// TestCat checks that cat prints the lines of all windows in order, whatever their compression, and
+// reports a changed object.
+func TestCat(t *testing.T) {
+	m := validLake(t)
+	var out strings.Builder
+	s, err := Cat(t.Context(), m, Options{Prefix: "queen", Queue: "orders"}, Filter{}, &out)
+	if err != nil || out.String() != lines1+lines2+lines3 || s.Records != 7 || s.Windows != 3 {
+		t.Errorf("%+v %v, got\n%s", s, err, out.String())
+	}
+	m[key3] = []byte(strings.Replace(lines3, "7", "8", 1))
+	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, io.Discard); err == nil ||
+		!strings.Contains(err.Error(), key3) {
+		t.Errorf("an object that changed: %v", err)
+	}
+	delete(m, key3)
+	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, io.Discard); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("an object that is not there: %v", err)
 	}
 }

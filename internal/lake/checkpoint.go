@@ -18,42 +18,12 @@ const maxCheckpoint = 512 << 20
 // much memory as the text, or more. A valid position is small: an escaped name has less than 3 KB.
 const maxPosition = 64 << 10
 
-// checkCheckpoint audits the checkpoint of window k, which ends at the time end. A checkpoint lists
-// the next offset (position) of each partition; see docs/reference/formats.md 7.5. A checkpoint is only
-// a hint for finding an offset, so a damaged checkpoint does not affect any record.
-func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end record.Micros) error {
-	a.summary.Checkpoints++
-	body, err := a.store.Open(ctx, key)
-	if err != nil {
-		return fmt.Errorf("read %s: %w", key, err)
-	}
-	defer body.Close()
-
-	stored := &hashingReader{from: body, sum: sha256.New()}
-	c, err := readCheckpoint(stored, func(string, int64, string) error { return nil })
-	switch {
-	case stored.err != nil:
-		return fmt.Errorf("read %s: %w", key, stored.err)
-	case ctx.Err() != nil:
-		return ctx.Err()
-	case err != nil:
-		a.reportf(key, "cannot be read: %v", err)
-	case c.k != k:
-		a.reportf(key, "belongs to window %d", c.k)
-	case c.end != end:
-		a.reportf(key, "ends at %d, its window at %d", c.end, end)
-	}
-	return nil
-}
-
-// ErrInvalidCheckpoint means that a checkpoint was downloaded, but is damaged or belongs to another window.
-var ErrInvalidCheckpoint = errors.New("the checkpoint is invalid")
-
 // PositionFunc gets a partition's name, the offset of its next record, and its UUID, which may be "".
 type PositionFunc func(name string, offset int64, id string) error
 
 // ReadCheckpoint passes the positions in the checkpoint of window k to each, sorted by name, and returns the
-// end of the window. The positions are valid only if there is no error.
+// end of the window. The positions are valid only if there is no error. The error is a Damage if
+// the checkpoint was downloaded, but is invalid (docs/reference/formats.md 7.5).
 func ReadCheckpoint(ctx context.Context, store Store, key string, k uint64, each PositionFunc) (record.Micros, error) {
 	body, err := store.Open(ctx, key)
 	if err != nil {
@@ -70,8 +40,11 @@ func ReadCheckpoint(ctx context.Context, store Store, key string, k uint64, each
 	if failure := errors.Join(stored.err, eachErr); failure != nil {
 		return 0, fmt.Errorf("read %s: %w", key, failure)
 	}
-	if err != nil || c.k != k {
-		return 0, ErrInvalidCheckpoint
+	if err != nil {
+		return 0, Damagef(key, "cannot be read: %v", err)
+	}
+	if c.k != k {
+		return 0, Damagef(key, "belongs to window %d", c.k)
 	}
 	return c.end, nil
 }

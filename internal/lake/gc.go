@@ -5,6 +5,7 @@ import (
 	"errors"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -50,16 +51,16 @@ type Garbage struct {
 // may run while the sink publishes, and can be interrupted and repeated. On an error, it also
 // returns the results of the tables that it has finished.
 func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, error) {
-	tables, err := listTables(ctx, store, o)
+	tables, err := ListTables(ctx, store, o)
 	if err != nil {
 		return nil, err
 	}
 
 	var results []Garbage
 	for _, t := range tables {
-		result := Garbage{Tenant: t.tenant, Table: t.name}
-		garbage, err := newTableReader(t, store).garbage(ctx, gc.Cutoff, &result)
-		if d, ok := errors.AsType[damage](err); ok {
+		result := Garbage{Tenant: t.Tenant, Table: t.Name}
+		garbage, err := NewTableReader(t, store).garbage(ctx, gc.Cutoff, &result)
+		if d, ok := errors.AsType[Damage](err); ok {
 			result.Error = d.Error()
 			err = nil
 		}
@@ -72,8 +73,8 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 
 		result.Files = len(garbage)
 		result.Bytes = totalSize(garbage)
-		result.KeptFiles = len(t.files) - result.Files
-		result.KeptBytes = totalSize(t.files) - result.Bytes
+		result.KeptFiles = len(t.Files) - result.Files
+		result.KeptBytes = totalSize(t.Files) - result.Bytes
 		results = append(results, result)
 	}
 	return results, nil
@@ -81,17 +82,17 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 
 // garbage returns the files that may be removed. If Glue is behind, garbage moves the cutoff back to the
 // oldest version that Glue may name, and notes that in result.
-func (r tableReader) garbage(ctx context.Context, cutoff time.Time, result *Garbage) ([]tableFile, error) {
-	atCutoff := r.newestVersion(func(f tableFile) bool { return !f.Modified.After(cutoff) })
+func (r TableReader) garbage(ctx context.Context, cutoff time.Time, result *Garbage) ([]TableFile, error) {
+	atCutoff := r.newestVersionWith(func(f TableFile) bool { return !f.Modified.After(cutoff) })
 	pin, err := r.readVersion(ctx, pinName)
-	if err != nil && !isMissing(err) {
+	if err != nil && !IsMissing(err) {
 		return nil, err
 	}
-	for _, f := range r.files { // the pinned version itself is gone if the table was repaired
-		if pin > 0 && f.kind == metadataFile && pin <= f.version && f.version < atCutoff {
-			atCutoff = f.version
-			result.GlueVersion = f.version
-			result.GlueKey = r.key(pinName)
+	for _, f := range r.Files { // the pinned version itself is gone if the table was repaired
+		if pin > 0 && f.Kind == MetadataFile && pin <= f.Version && f.Version < atCutoff {
+			atCutoff = f.Version
+			result.GlueVersion = f.Version
+			result.GlueKey = r.Key(pinName)
 		}
 	}
 	if atCutoff == 0 {
@@ -119,23 +120,23 @@ func (r tableReader) garbage(ctx context.Context, cutoff time.Time, result *Garb
 //   - the version in version-hint.text, which may be older than the base, refers to the file; or
 //   - the file is newer than the hinted version. A broker that was restored from a backup finds out
 //     from these versions that its state is out of date.
-func (r tableReader) superseded(ctx context.Context, atCutoff int64) ([]tableFile, error) {
-	m, err := r.readMetadata(ctx, atCutoff)
+func (r TableReader) superseded(ctx context.Context, atCutoff int64) ([]TableFile, error) {
+	m, err := r.ReadMetadata(ctx, atCutoff)
 	if err != nil {
 		return nil, err
 	}
-	base := m.current().Parent
-	if r.newestVersion(func(f tableFile) bool { return f.version == base }) == 0 {
+	base := m.Current().Parent
+	if r.newestVersionWith(func(f TableFile) bool { return f.Version == base }) == 0 {
 		return nil, nil // there is no base, or a run with a later cutoff has removed the base
 	}
 
-	hint, err := r.readHint(ctx)
+	hint, err := r.ReadHint(ctx)
 	if err != nil {
 		return nil, err
 	}
-	needed := map[string]bool{hintName: true, pinName: true} // by file name
+	needed := map[string]bool{HintName: true, pinName: true} // by file name
 	// If another program wrote the newest version, this read fails, and nothing is removed.
-	if _, err := r.readMetadata(ctx, r.newestVersion(anyFile)); err != nil {
+	if _, err := r.ReadMetadata(ctx, r.NewestVersion()); err != nil {
 		return nil, err
 	}
 
@@ -146,25 +147,25 @@ func (r tableReader) superseded(ctx context.Context, atCutoff int64) ([]tableFil
 		}
 	}
 
-	return slices.DeleteFunc(slices.Clone(r.files), func(f tableFile) bool {
-		return f.kind == compactedFile || f.version >= min(base, hint) || needed[path.Base(f.Key)]
+	return slices.DeleteFunc(slices.Clone(r.Files), func(f TableFile) bool {
+		return f.Kind == CompactedFile || f.Version >= min(base, hint) || needed[path.Base(f.Key)]
 	}), nil
 }
 
 // addReachable adds to names the metadata file of a version, and the files of all snapshots in that
 // version.
-func (r tableReader) addReachable(ctx context.Context, version int64, names map[string]bool) error {
-	m, err := r.readMetadata(ctx, version)
+func (r TableReader) addReachable(ctx context.Context, version int64, names map[string]bool) error {
+	m, err := r.ReadMetadata(ctx, version)
 	if err != nil {
 		return err
 	}
 
-	names[path.Base(r.metadataKey(version))] = true
-	unread := slices.DeleteFunc(slices.Clone(m.Snapshots), func(s snapshot) bool { return names[path.Base(s.List)] })
-	listKey := func(s snapshot) []string { return []string{r.key(path.Base(s.List))} }
-	for _, s := range prefetch(ctx, r.store, unread, listKey) {
+	names[path.Base(r.MetadataKey(version))] = true
+	unread := slices.DeleteFunc(slices.Clone(m.Snapshots), func(s Snapshot) bool { return names[path.Base(s.List)] })
+	listKey := func(s Snapshot) []string { return []string{r.Key(path.Base(s.List))} }
+	for _, s := range Prefetch(ctx, r.Store, unread, listKey) {
 		names[path.Base(s.List)] = true
-		list, _, err := readAvro[listEntry](ctx, r, m, s.List)
+		list, _, err := ReadAvro[ListEntry](ctx, r, m, s.List)
 		if err != nil {
 			return err
 		}
@@ -178,12 +179,12 @@ func (r tableReader) addReachable(ctx context.Context, version int64, names map[
 // deleteFiles removes metadata files first, then manifest lists, then manifest files, then
 // compacted files. In that order, an interrupted run leaves no superseded file that refers to a
 // removed file.
-func deleteFiles(ctx context.Context, files []tableFile, remove func(context.Context, string) error) error {
-	for _, kind := range []tableFileKind{metadataFile, listFile, manifestFile, compactedFile} {
+func deleteFiles(ctx context.Context, files []TableFile, remove func(context.Context, string) error) error {
+	for _, kind := range []TableFileKind{MetadataFile, ListFile, ManifestFile, CompactedFile} {
 		group, failed := errgroup.WithContext(ctx)
 		group.SetLimit(maxConcurrentDeletes)
 		for _, f := range files {
-			if f.kind == kind && failed.Err() == nil {
+			if f.Kind == kind && failed.Err() == nil {
 				group.Go(func() error { return remove(failed, f.Key) })
 			}
 		}
@@ -198,9 +199,107 @@ func deleteFiles(ctx context.Context, files []tableFile, remove func(context.Con
 	return nil
 }
 
-func totalSize(files []tableFile) (bytes int64) {
+func totalSize(files []TableFile) (bytes int64) {
 	for _, f := range files {
 		bytes += f.Size
 	}
 	return bytes
 }
+
+// unusedCompactedFiles returns the compacted files that may be removed, and their JSON files. There
+// are two kinds:
+//
+//   - A compacted file of a day that was dropped before the cutoff. Older snapshots may still list
+//     it. But in an idle table they never expire, and the records must not outlive their originals.
+//   - A compacted file that the table has not listed since the cutoff, because its compaction was
+//     abandoned or the table was built again.
+//
+// A compacted file leaves a table only in these ways. So it is enough to read the current snapshots
+// of a few versions: the newest at the cutoff, the newest now, their parents (see superseded), and
+// the hint's. The sink writes the hint of a drop last, so the catalog has served a drop that the
+// hint names.
+func (r TableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time, atCutoff int64) ([]TableFile, error) {
+	compacted := slices.DeleteFunc(slices.Clone(r.Files), func(f TableFile) bool { return f.Kind != CompactedFile })
+	if len(compacted) == 0 {
+		return nil, nil
+	}
+	hint, err := r.ReadHint(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	hasMetadata := map[int64]bool{}
+	var begun int64 // the last version that was begun before the cutoff; no earlier one is being written
+	var hintIsNew bool
+	for _, f := range r.Files {
+		hasMetadata[f.Version] = hasMetadata[f.Version] || f.Kind == MetadataFile
+		switch {
+		case !f.Modified.After(cutoff):
+			begun = max(begun, f.Version)
+		case f.Kind == HintFile:
+			hintIsNew = true
+		}
+	}
+
+	listed := map[string]bool{}
+	var dates []string
+	for _, version := range []int64{atCutoff, hint, r.NewestVersion()} {
+		current, err := r.addCompactedFiles(ctx, version, listed)
+		parent := current
+		if err == nil && hasMetadata[current.Parent] && current.Parent > 0 {
+			parent, err = r.addCompactedFiles(ctx, current.Parent, listed)
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		if version == hint && hintIsNew { // at the cutoff, the hint may still have named the parent
+			current = parent
+		}
+		dates = append(dates, current.Summary["queen.dropped-before"])
+	}
+
+	droppedBefore := slices.Min(dates)
+	return slices.DeleteFunc(compacted, func(f TableFile) bool {
+		dropped := path.Base(f.Key)[:len(time.DateOnly)] < droppedBefore
+		// A restored broker may use the number of another day's abandoned compaction again, so a
+		// new compacted file can have a lower number than begun.
+		mayBeInFlight := f.Version >= begun || f.Modified.After(cutoff)
+		mayHaveBeenCurrent := f.Version >= atCutoff && hasMetadata[f.Version]
+		return !dropped && (mayBeInFlight || mayHaveBeenCurrent || listed[compactedStem(f.Key)])
+	}), nil
+}
+
+// addCompactedFiles adds to listed the stem of each compacted file in the current snapshot of a
+// version, and returns that snapshot. listed also notes the URLs of the manifest files, so that
+// each file is read once.
+func (r TableReader) addCompactedFiles(ctx context.Context, version int64, listed map[string]bool) (Snapshot, error) {
+	m, err := r.ReadMetadata(ctx, version)
+	if err != nil {
+		return Snapshot{}, err
+	}
+	list, _, err := ReadAvro[ListEntry](ctx, r, m, m.Current().List)
+	if err != nil {
+		return Snapshot{}, err
+	}
+
+	list = slices.DeleteFunc(list, func(file ListEntry) bool { return listed[file.Path] })
+	fileKey := func(file ListEntry) []string { return []string{r.Key(path.Base(file.Path))} }
+	for _, file := range Prefetch(ctx, r.Store, list, fileKey) {
+		listed[file.Path] = true
+		entries, _, err := ReadAvro[FileEntry](ctx, r, m, file.Path)
+		if err != nil {
+			return Snapshot{}, err
+		}
+		for _, e := range entries {
+			key := strings.TrimPrefix(e.File.Path, m.BucketURL)
+			if r.IsCompacted(key) {
+				listed[compactedStem(key)] = true
+			}
+		}
+	}
+	return m.Current(), nil
+}
+
+// compactedStem returns the key of a compacted file or of its JSON file, without the suffix.
+func compactedStem(key string) string { return strings.TrimSuffix(key, path.Ext(key)) }

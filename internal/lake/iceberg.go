@@ -2,6 +2,7 @@ package lake
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -17,6 +19,7 @@ import (
 	"github.com/twmb/avro"
 	"github.com/twmb/avro/ocf"
 
+	"queen/internal/base/human"
 	"queen/internal/sinkstate"
 	"queen/upload/s3client"
 )
@@ -24,51 +27,53 @@ import (
 // This file reads the Iceberg tables of a lake (docs/iceberg.md). Both Iceberg and the sink use the
 // word "manifest". Here, a "manifest file" is Iceberg's, and a plain "manifest" describes a window.
 
-// tableFileKind is the kind of a table's file. A file refers only to files of the kinds that are
+// TableFileKind is the kind of a table's file. A file refers only to files of the kinds that are
 // declared after its own kind.
-type tableFileKind uint8
+type TableFileKind uint8
 
+// The kinds of a table's files.
 const (
-	hintFile      tableFileKind = iota // version-hint.text, glue-version.text
-	metadataFile                       // v<version>.metadata.json
-	listFile                           // snap-<version>-<table id>.avro
-	manifestFile                       // m-<version>-<n>-<table id>.avro
-	compactedFile                      // <day>-<version>-<table id>.pq, and the .json beside it
+	HintFile      TableFileKind = iota // version-hint.text, glue-version.text
+	MetadataFile                       // v<version>.metadata.json
+	ListFile                           // snap-<version>-<table id>.avro
+	ManifestFile                       // m-<version>-<n>-<table id>.avro
+	CompactedFile                      // <day>-<version>-<table id>.pq, and the .json beside it
 )
 
+// The files that name a version.
 const (
-	hintName = "version-hint.text"
+	HintName = "version-hint.text"
 	pinName  = "glue-version.text" // AWS Glue names this version or a later one
 )
 
 // tableFilePattern captures the tenant, the table's name and the version. The version is in one of
-// four groups, which are in the order of tableFileKind, from metadataFile to compactedFile. The
+// four groups, which are in the order of TableFileKind, from MetadataFile to CompactedFile. The
 // Avro files of earlier builds have no table id in their names.
 var tableFilePattern = regexp.MustCompile(`^_queen/iceberg/([0-9a-f_]{36})/([a-z0-9_]+)/(?:metadata/(?:` +
 	`(?:version-hint|glue-version)\.text|v([1-9]\d{0,17})\.metadata\.json|` +
 	`(?:snap-([1-9]\d{0,17})|m-([1-9]\d{0,17})-\d+)(?:-[0-9a-f]{8})?\.avro)|` +
 	`data/\d{4}-\d\d-\d\d-([1-9]\d{0,17})-[0-9a-f]{8}\.(?:pq|json))$`)
 
-// tableFile is a listed file of a table.
-type tableFile struct {
+// TableFile is a listed file of a table.
+type TableFile struct {
 	Object
-	kind    tableFileKind
-	version int64 // the version that wrote the file; 0 for the hint
+	Kind    TableFileKind
+	Version int64 // the version that wrote the file; 0 for the hint
 }
 
-// tableKeys holds the keys that listing the store found for one table.
-type tableKeys struct {
-	root         string // key prefix of the table, without a final slash
-	tenant, name string
-	files        []tableFile
-	// manifests and data hold the listed keys of the table's queue, including the keys of windows
+// TableKeys holds the keys that listing the store found for one table.
+type TableKeys struct {
+	Root         string // key prefix of the table, without a final slash
+	Tenant, Name string
+	Files        []TableFile
+	// Manifests and Data hold the listed keys of the table's queue, including the keys of windows
 	// that have partly expired.
-	manifests map[uint64]string
-	data      map[string]Object
+	Manifests map[uint64]Object
+	Data      map[string]Object
 }
 
 // tableSet maps the root key of a table to the table's files.
-type tableSet map[string]*tableKeys
+type tableSet map[string]*TableKeys
 
 // add reports whether an object is a file of a table. If the options select that table, add also
 // records the object in the set.
@@ -82,29 +87,29 @@ func (s tableSet) add(o Options, object Object) bool {
 		return true
 	}
 
-	file := tableFile{Object: object}
+	file := TableFile{Object: object}
 	for i, digits := range m[3:] {
 		if digits != "" {
-			file.kind = metadataFile + tableFileKind(i)
-			file.version, _ = strconv.ParseInt(digits, 10, 64) // 18 digits fit
+			file.Kind = MetadataFile + TableFileKind(i)
+			file.Version, _ = strconv.ParseInt(digits, 10, 64) // 18 digits fit
 		}
 	}
 
 	root := o.Prefix + "/_queen/iceberg/" + m[1] + "/" + name
 	if s[root] == nil {
-		s[root] = &tableKeys{root: root, tenant: tenant, name: name}
+		s[root] = &TableKeys{Root: root, Tenant: tenant, Name: name}
 	}
-	s[root].files = append(s[root].files, file)
+	s[root].Files = append(s[root].Files, file)
 	return true
 }
 
-func (s tableSet) sorted() []*tableKeys {
-	return slices.SortedFunc(maps.Values(s), func(a, b *tableKeys) int { return strings.Compare(a.root, b.root) })
+func (s tableSet) sorted() []*TableKeys {
+	return slices.SortedFunc(maps.Values(s), func(a, b *TableKeys) int { return strings.Compare(a.Root, b.Root) })
 }
 
-// listTables lists the Iceberg tables of a lake, without listing data objects. It fails if the lake
+// ListTables lists the Iceberg tables of a lake, without listing data objects. It fails if the lake
 // has no table.
-func listTables(ctx context.Context, store Store, o Options) ([]*tableKeys, error) {
+func ListTables(ctx context.Context, store Store, o Options) ([]*TableKeys, error) {
 	tables := tableSet{}
 	for object, err := range store.List(ctx, o.Prefix+"/_queen/iceberg/") {
 		if err != nil {
@@ -119,33 +124,46 @@ func listTables(ctx context.Context, store Store, o Options) ([]*tableKeys, erro
 	return tables.sorted(), nil
 }
 
-// newestVersion returns the highest version whose metadata file satisfies match, or 0.
-func (t *tableKeys) newestVersion(match func(tableFile) bool) (version int64) {
-	for _, f := range t.files {
-		if f.kind == metadataFile && match(f) {
-			version = max(version, f.version)
+// newestVersionWith returns the highest version whose metadata file satisfies match, or 0.
+func (t *TableKeys) newestVersionWith(match func(TableFile) bool) (version int64) {
+	for _, f := range t.Files {
+		if f.Kind == MetadataFile && match(f) {
+			version = max(version, f.Version)
 		}
 	}
 	return version
 }
 
-func anyFile(tableFile) bool { return true }
-
-func (t *tableKeys) key(name string) string { return t.root + "/metadata/" + name }
-
-func (t *tableKeys) metadataKey(version int64) string {
-	return t.key(fmt.Sprintf("v%d.metadata.json", version))
+// NewestVersion returns the highest version that has a metadata file, or 0.
+func (t *TableKeys) NewestVersion() int64 {
+	return t.newestVersionWith(func(TableFile) bool { return true })
 }
 
-// tableMetadata is a metadata file.
-type tableMetadata struct {
+// Key returns the key of a file in the table's metadata directory.
+func (t *TableKeys) Key(name string) string { return t.Root + "/metadata/" + name }
+
+// MetadataKey returns the key of a version's metadata file.
+func (t *TableKeys) MetadataKey(version int64) string {
+	return t.Key(fmt.Sprintf("v%d.metadata.json", version))
+}
+
+// CompactedSuffix ends the key of a compacted file.
+const CompactedSuffix = ".pq"
+
+// IsCompacted reports whether key names a compacted file of the table.
+func (t *TableKeys) IsCompacted(key string) bool {
+	return path.Ext(key) == CompactedSuffix && key == t.Root+"/data/"+path.Base(key)
+}
+
+// TableMetadata is a metadata file.
+type TableMetadata struct {
 	FormatVersion int           `json:"format-version"`
 	Location      string        `json:"location"`
 	UUID          string        `json:"table-uuid"`
 	LastColumn    int           `json:"last-column-id"`
 	CurrentSchema int           `json:"current-schema-id"`
 	DefaultSpec   int           `json:"default-spec-id"`
-	Schemas       []tableSchema `json:"schemas"`
+	Schemas       []TableSchema `json:"schemas"`
 	Specs         []struct {
 		ID     int `json:"spec-id"`
 		Fields []struct {
@@ -154,29 +172,32 @@ type tableMetadata struct {
 		}
 	} `json:"partition-specs"`
 	Properties map[string]string `json:"properties"`
-	Current    int64             `json:"current-snapshot-id"`
+	Version    int64             `json:"current-snapshot-id"`
 	Refs       struct {
 		Main struct {
 			ID int64 `json:"snapshot-id"`
 		}
 	} `json:"refs"`
-	Snapshots []snapshot `json:"snapshots"` // oldest first
+	Snapshots []Snapshot `json:"snapshots"` // oldest first
 
-	bucketURL string // s3://bucket/, according to Location
+	BucketURL string // s3://bucket/, according to Location
 }
 
-type tableSchema struct {
+// TableSchema is one version of the columns of a table.
+type TableSchema struct {
 	ID     int `json:"schema-id"`
-	Fields []tableField
+	Fields []TableField
 }
 
-type tableField struct {
+// TableField is a column of a TableSchema.
+type TableField struct {
 	ID         int
 	Name, Type string
 	Required   bool
 }
 
-type snapshot struct {
+// Snapshot is the content of a table at one version.
+type Snapshot struct {
 	ID      int64             `json:"snapshot-id"` // equals the version that added the snapshot
 	Parent  int64             `json:"parent-snapshot-id"`
 	List    string            `json:"manifest-list"`
@@ -184,10 +205,38 @@ type snapshot struct {
 	Schema  int               `json:"schema-id"`
 }
 
-func (m *tableMetadata) current() snapshot { return m.Snapshots[len(m.Snapshots)-1] }
+// Current returns the current snapshot.
+func (m *TableMetadata) Current() Snapshot { return m.Snapshots[len(m.Snapshots)-1] }
 
-// listEntry describes a manifest file, in a manifest list.
-type listEntry struct {
+// Omissions describes the records that are in the lake but not in the snapshot, apart from dropped
+// days. last is the queue's last window in the lake.
+func (s Snapshot) Omissions(last uint64) (texts []string) {
+	if k := s.Number("queen.k"); int64(last) > k {
+		texts = append(texts,
+			fmt.Sprintf("has windows up to %d of %d; the sink has not published the rest yet", k, last))
+	}
+	if n := s.Number("queen.excluded-records"); n > 0 {
+		texts = append(texts, "leaves out "+human.Count(n, "record")+
+			" of windows that are not Parquet or span days, or of objects that were missing")
+	}
+	if n := s.Number("queen.missing-windows"); n > 0 {
+		texts = append(texts, "leaves out "+human.Count(n, "window")+" whose manifests were not in this lake")
+	}
+	return texts
+}
+
+// Number returns a numeric property of the snapshot's summary. It returns 0 if the property is
+// missing, and -1 if it is invalid.
+func (s Snapshot) Number(name string) int64 {
+	n, err := strconv.ParseInt(cmp.Or(s.Summary[name], "0"), 10, 64)
+	if err != nil {
+		return -1
+	}
+	return n
+}
+
+// ListEntry describes a manifest file, in a manifest list.
+type ListEntry struct {
 	Path            string `avro:"manifest_path"`
 	Length          int64  `avro:"manifest_length"`
 	Content         int32  `avro:"content"` // 0: data
@@ -201,8 +250,8 @@ type listEntry struct {
 	} `avro:"partitions"`
 }
 
-// fileEntry describes a data object, in a manifest file.
-type fileEntry struct {
+// FileEntry describes a data object, in a manifest file.
+type FileEntry struct {
 	Status int32 `avro:"status"` // 0: existing, 1: added, 2: deleted
 	File   struct {
 		Content   int32  `avro:"content"` // 0: data
@@ -213,131 +262,130 @@ type fileEntry struct {
 		} `avro:"partition"`
 		Records int64        `avro:"record_count"`
 		Bytes   int64        `avro:"file_size_in_bytes"`
-		Values  []valueCount `avro:"value_counts"`
-		Nulls   []valueCount `avro:"null_value_counts"`
-		Lower   []bound      `avro:"lower_bounds"`
-		Upper   []bound      `avro:"upper_bounds"`
+		Values  []ValueCount `avro:"value_counts"`
+		Nulls   []ValueCount `avro:"null_value_counts"`
+		Lower   []Bound      `avro:"lower_bounds"`
+		Upper   []Bound      `avro:"upper_bounds"`
 	} `avro:"data_file"`
 }
 
-type valueCount struct {
+// ValueCount is a number of values in a column of a data object.
+type ValueCount struct {
 	Column int32 `avro:"key"`
 	Value  int64 `avro:"value"`
 }
 
-type bound struct {
+// Bound is the minimum or maximum of a column of a data object.
+type Bound struct {
 	Column int32  `avro:"key"`
 	Value  []byte `avro:"value"`
 }
 
-// damage is an error in the content of a table, such as a corrupt or missing file. A failure to
+// Damage is an error in the content of a table or a checkpoint, such as a corrupt file. A failure to
 // read from the store is not damage.
-type damage struct {
+type Damage struct {
 	Problem
 	missing bool
 }
 
-func (d damage) Error() string { return d.String() }
+func (d Damage) Error() string { return d.String() }
 
-func damagef(key, format string, args ...any) damage {
-	return damage{Problem: Problem{Where: key, What: fmt.Sprintf(format, args...)}}
+// Damagef returns a Damage of the file at key.
+func Damagef(key, format string, args ...any) Damage {
+	return Damage{Problem: Problem{Where: key, What: fmt.Sprintf(format, args...)}}
 }
 
-func isMissing(err error) bool {
-	d, ok := errors.AsType[damage](err)
+// IsMissing reports whether err is the Damage of a missing file.
+func IsMissing(err error) bool {
+	d, ok := errors.AsType[Damage](err)
 	return ok && d.missing
 }
 
-func isNotFound(err error) bool { return errors.Is(err, fs.ErrNotExist) || s3client.IsNotFound(err) }
+// IsNotFound reports whether err is the answer of a Store for a missing object.
+func IsNotFound(err error) bool { return errors.Is(err, fs.ErrNotExist) || s3client.IsNotFound(err) }
 
-// tableReader reads the files of one table. It opens files directly instead of looking them up in
+// TableReader reads the files of one table. It opens files directly instead of looking them up in
 // the listing, because the listing may lack a file that was written while the listing ran.
-type tableReader struct {
-	*tableKeys
-	store prefetcher
+type TableReader struct {
+	*TableKeys
+	Store Prefetcher
 }
 
-func newTableReader(keys *tableKeys, store Store) tableReader {
-	return tableReader{tableKeys: keys, store: prefetcher{Store: store, files: map[string][]byte{}}}
+// NewTableReader returns a reader for a listed table.
+func NewTableReader(keys *TableKeys, store Store) TableReader {
+	return TableReader{TableKeys: keys, Store: Prefetcher{Store: store, files: map[string][]byte{}}}
 }
 
 // maxTableFile limits how many bytes are read from one file of a table.
 const maxTableFile = 64 << 20
 
-func (r tableReader) read(ctx context.Context, key string) ([]byte, error) {
-	body, err := r.store.Open(ctx, key)
-	if isNotFound(err) {
-		return nil, damage{Problem: Problem{Where: key, What: "is part of the table but does not exist"}, missing: true}
+// Read returns the content of a file of the table.
+func (r TableReader) Read(ctx context.Context, key string) ([]byte, error) {
+	file, err := readLimited(ctx, r.Store, key, maxTableFile)
+	if IsNotFound(err) {
+		return nil, Damage{Problem: Problem{Where: key, What: "is part of the table but does not exist"}, missing: true}
 	}
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", key, err)
-	}
-	defer body.Close()
-	file, err := io.ReadAll(io.LimitReader(body, maxTableFile))
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", key, err)
-	}
-	return file, nil
+	return file, err
 }
 
-// readHint returns the version in version-hint.text, which query engines use if they have no
+// ReadHint returns the version in version-hint.text, which query engines use if they have no
 // catalog.
-func (r tableReader) readHint(ctx context.Context) (int64, error) {
-	return r.readVersion(ctx, hintName)
+func (r TableReader) ReadHint(ctx context.Context) (int64, error) {
+	return r.readVersion(ctx, HintName)
 }
 
 // readVersion returns the version number in the file with this name.
-func (r tableReader) readVersion(ctx context.Context, name string) (int64, error) {
-	text, err := r.read(ctx, r.key(name))
+func (r TableReader) readVersion(ctx context.Context, name string) (int64, error) {
+	text, err := r.Read(ctx, r.Key(name))
 	if err != nil {
 		return 0, err
 	}
 	version, err := strconv.ParseInt(string(text), 10, 64)
 	if err != nil || version < 1 {
-		return 0, damagef(r.key(name), "is %.30q, not a version number", text)
+		return 0, Damagef(r.Key(name), "is %.30q, not a version number", text)
 	}
 	return version, nil
 }
 
-// readMetadata reads the metadata file of a version. It fails unless the file's last snapshot is
+// ReadMetadata reads the metadata file of a version. It fails unless the file's last snapshot is
 // the current snapshot and has the version as its ID.
-func (r tableReader) readMetadata(ctx context.Context, version int64) (*tableMetadata, error) {
-	key := r.metadataKey(version)
-	file, err := r.read(ctx, key)
+func (r TableReader) ReadMetadata(ctx context.Context, version int64) (*TableMetadata, error) {
+	key := r.MetadataKey(version)
+	file, err := r.Read(ctx, key)
 	if err != nil {
 		return nil, err
 	}
 
-	m := new(tableMetadata)
+	m := new(TableMetadata)
 	if err := json.Unmarshal(file, m); err != nil {
-		return nil, damagef(key, "is not Iceberg metadata: %v", err)
+		return nil, Damagef(key, "is not Iceberg metadata: %v", err)
 	}
-	if len(m.Snapshots) == 0 || m.current().ID != version || m.Current != version || m.Refs.Main.ID != version ||
-		m.current().Parent >= version {
-		return nil, damagef(key, "does not have %d as its last and current snapshot: another program wrote it", version)
+	if len(m.Snapshots) == 0 || m.Current().ID != version || m.Version != version || m.Refs.Main.ID != version ||
+		m.Current().Parent >= version {
+		return nil, Damagef(key, "does not have %d as its last and current snapshot: another program wrote it", version)
 	}
 
-	bucketURL, ok := strings.CutSuffix(m.Location, r.root)
-	m.bucketURL = bucketURL
+	bucketURL, ok := strings.CutSuffix(m.Location, r.Root)
+	m.BucketURL = bucketURL
 	if !ok || !strings.HasPrefix(bucketURL, "s3://") || strings.Count(bucketURL, "/") != 3 {
-		return nil, damagef(key, "has the location %q: a table cannot be copied or moved", m.Location)
+		return nil, Damagef(key, "has the location %q: a table cannot be copied or moved", m.Location)
 	}
 	return m, nil
 }
 
-// readAvro reads the table's Avro file at url, and returns the file's records and size.
-func readAvro[T any](ctx context.Context, r tableReader, m *tableMetadata, url string) ([]T, int64, error) {
+// ReadAvro reads the table's Avro file at url, and returns the file's records and size.
+func ReadAvro[T any](ctx context.Context, r TableReader, m *TableMetadata, url string) ([]T, int64, error) {
 	name, ok := strings.CutPrefix(url, m.Location+"/metadata/")
 	if !ok || strings.Contains(name, "/") {
-		return nil, 0, damagef(r.metadataKey(m.Current), "leads to %q, which is outside the table", url)
+		return nil, 0, Damagef(r.MetadataKey(m.Version), "leads to %q, which is outside the table", url)
 	}
-	file, err := r.read(ctx, r.key(name))
+	file, err := r.Read(ctx, r.Key(name))
 	if err != nil {
 		return nil, 0, err
 	}
 	records, err := decodeAvro[T](file)
 	if err != nil {
-		return nil, 0, damagef(r.key(name), "is not the Avro file that Iceberg requires: %v", err)
+		return nil, 0, Damagef(r.Key(name), "is not the Avro file that Iceberg requires: %v", err)
 	}
 	return records, int64(len(file)), nil
 }

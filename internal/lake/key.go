@@ -25,16 +25,16 @@ const (
 	markerKey
 )
 
-// parsedKey is a key split into its parts.
-type parsedKey struct {
+// Key is a key split into its parts.
+type Key struct {
 	kind          keyKind
 	tenant, queue string // as in the key, percent-encoded
-	k             uint64
-	start, end    record.Micros // data keys only; a marker has the start of its hour
+	K             uint64
+	start, End    record.Micros // data keys only; a marker has the start of its hour
 	part          string        // data keys only: the text between -p- and .ext; "" in a merged window
 	ext           string        // data keys only
-	hour          bool          // data keys only: the path has hour=
-	day           string        // data keys only: YYYY-MM-DD, with /HH when hour is set
+	Hour          bool          // data keys only: the path has hour=
+	Day           string        // data keys only: YYYY-MM-DD, with /HH when Hour is set
 }
 
 // These patterns match the keys that the sink writes (docs/reference/formats.md 7.1). Names stay
@@ -57,49 +57,52 @@ var (
 	}
 )
 
+// ParseKey parses a key of the lake. The result is zero if the sink would not write that key.
+func (o Options) ParseKey(key string) Key { return parseKey(o.Prefix+"/", key) }
+
 // parseKey parses a key below prefix, which ends in a slash. A key that the sink would not write
 // has the kind unknownKey. That includes a name in another encoding, such as %41 for A, which would
 // otherwise appear as a second queue with the same name.
-func parseKey(prefix, key string) parsedKey {
+func parseKey(prefix, key string) Key {
 	p := splitKey(strings.TrimPrefix(key, prefix))
 	if record.EscapeName(unescapeName(p.tenant)) != p.tenant || record.EscapeName(unescapeName(p.queue)) != p.queue {
-		return parsedKey{}
+		return Key{}
 	}
 	return p
 }
 
 // splitKey splits a key, without its prefix, into its parts.
-func splitKey(rest string) parsedKey {
+func splitKey(rest string) Key {
 	if m := dataPattern.FindStringSubmatch(rest); m != nil {
-		p := parsedKey{kind: dataKey, tenant: m[1], queue: m[2], day: m[3], hour: m[4] != "", part: m[8], ext: m[9]}
-		if p.hour {
-			p.day += "/" + m[4]
+		p := Key{kind: dataKey, tenant: m[1], queue: m[2], Day: m[3], Hour: m[4] != "", part: m[8], ext: m[9]}
+		if p.Hour {
+			p.Day += "/" + m[4]
 		}
 		k, err := strconv.ParseUint(m[5], 10, 64)
 		if err != nil {
-			return parsedKey{} // the window number overflows
+			return Key{} // the window number overflows
 		}
-		p.k, p.start, p.end = k, micros(m[6]), micros(m[7])
+		p.K, p.start, p.End = k, micros(m[6]), micros(m[7])
 		return p
 	}
 
 	if m := metadataPattern.FindStringSubmatch(rest); m != nil {
 		kind, known := metadataKinds[[2]string{m[3], m[5]}]
 		if k, err := strconv.ParseUint(m[4], 10, 64); known && err == nil {
-			return parsedKey{kind: kind, tenant: m[1], queue: m[2], k: k}
+			return Key{kind: kind, tenant: m[1], queue: m[2], K: k}
 		}
 	}
 
 	if m := markerPattern.FindStringSubmatch(rest); m != nil {
 		if hour, err := time.Parse(markerHourLayout, m[3]); err == nil {
-			return parsedKey{kind: markerKey, tenant: m[1], queue: m[2], start: record.MicrosOf(hour)}
+			return Key{kind: markerKey, tenant: m[1], queue: m[2], start: record.MicrosOf(hour)}
 		}
 	}
-	return parsedKey{}
+	return Key{}
 }
 
-// queuePath returns how keys name a queue.
-func queuePath(tenant, queue string) string {
+// QueuePath returns how keys name a queue.
+func QueuePath(tenant, queue string) string {
 	return "tenant=" + record.EscapeName(tenant) + "/queue=" + record.EscapeName(queue)
 }
 
@@ -139,23 +142,14 @@ func micros(digits string) record.Micros {
 	return record.Micros(n)
 }
 
-// dayOf returns the expected values of dt= and hour= for a window that starts at t, as YYYY-MM-DD
+// DayOf returns the expected values of dt= and hour= for a window that starts at t, as YYYY-MM-DD
 // or YYYY-MM-DD/HH.
-func dayOf(t record.Micros, hour bool) string {
+func DayOf(t record.Micros, hour bool) string {
 	at := time.UnixMicro(int64(max(t, 0))).UTC()
 	if hour {
 		return at.Format("2006-01-02/15")
 	}
 	return at.Format("2006-01-02")
-}
-
-// dayEnd returns the end of t's day, or the end of t's hour if hour is set.
-func dayEnd(t record.Micros, hour bool) record.Micros {
-	unit := record.Micros(24 * time.Hour / time.Microsecond)
-	if hour {
-		unit = record.Micros(time.Hour / time.Microsecond)
-	}
-	return t - t%unit + unit
 }
 
 // unescapeName undoes record.EscapeName. The patterns above admit only valid escapes.
@@ -169,10 +163,10 @@ func unescapeName(text string) string {
 
 const isoLayout = "2006-01-02T15:04:05.000000Z"
 
-// iso renders a timestamp as the lake does.
-func iso(t record.Micros) string { return time.UnixMicro(int64(t)).UTC().Format(isoLayout) }
+// FormatTime renders a timestamp as the lake does.
+func FormatTime(t record.Micros) string { return time.UnixMicro(int64(t)).UTC().Format(isoLayout) }
 
-// parseISO parses a timestamp that has exactly the form that iso writes.
+// parseISO parses a timestamp that has exactly the form that FormatTime writes.
 func parseISO(text string) (record.Micros, error) {
 	at, err := time.Parse(isoLayout, text)
 	if err != nil || at.Format(isoLayout) != text {
@@ -180,3 +174,6 @@ func parseISO(text string) (record.Micros, error) {
 	}
 	return record.Micros(at.UnixMicro()), nil
 }
+
+// markerHourLayout is the form of the hour in the key of a marker.
+const markerHourLayout = "2006-01-02T15"

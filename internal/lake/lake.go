@@ -1,12 +1,13 @@
-// Package lake reads a lake: the data objects and manifests that the sink writes, in a bucket or in
-// a directory (docs/reference/formats.md section 7). List shows what the lake holds. Verify audits
-// the whole lake, and can compare each record with the broker's log. Only GC changes
-// a lake.
+// Package lake reads a lake: the data objects, manifests and Iceberg tables that the sink writes, in
+// a bucket or in a directory (docs/reference/formats.md section 7). Start with Reader, on which List,
+// Cat, Stats and the packages audit and sql are built. Only GC changes a lake.
 //
 // The package deliberately has its own code for keys, manifests, lines and Iceberg metadata. If it
 // shared that code with the writer, a bug in the writer would pass the audit. It shares only the
 // naming of queues and tables (record.EscapeName, sinkstate.TableName) and the rules for a list of
-// typed columns. Start with verify.go, which describes the order of an audit.
+// typed columns.
+//
+// The tests of GC and of damaged lakes are in package audit, because they audit the result.
 package lake
 
 import (
@@ -14,9 +15,11 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"math"
 	"time"
 
 	"queen/internal/base/human"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -36,6 +39,23 @@ type Store interface {
 	Open(ctx context.Context, key string) (io.ReadCloser, error)
 }
 
+// Options select a lake, or a part of it.
+type Options struct {
+	Prefix string // root of the keys, without outer slashes
+	Tenant string // only this tenant; empty = all
+	Queue  string // only this queue; empty = all
+	// Warn receives warnings: findings that are not problems, such as records that could not be
+	// verified. It may be nil.
+	Warn func(Problem)
+}
+
+// Warnf passes a warning to o.Warn, if that is set.
+func (o Options) Warnf(where, format string, args ...any) {
+	if o.Warn != nil {
+		o.Warn(Problem{Where: where, What: fmt.Sprintf(format, args...)})
+	}
+}
+
 // Problem is one thing that is wrong in a lake.
 type Problem struct {
 	Where string `json:"where"` // object key, or tenant and queue
@@ -51,11 +71,11 @@ type Summary struct {
 	Objects     int `json:"objects"`
 	Checkpoints int `json:"checkpoints"`
 	Resumes     int `json:"resumes"`
-	Tables      int `json:"icebergTables"` // counted only by Verify
+	Tables      int `json:"icebergTables"` // counted only by an audit
 	// Expired counts the windows before the first complete window. They have expired, or are stored
 	// under another prefix.
 	Expired int64 `json:"expired"`
-	Skipped int64 `json:"skipped,omitzero"` // windows that Options.From has left out
+	Skipped int64 `json:"skipped,omitzero"` // windows that audit.Options.From has left out
 	Records int64 `json:"records"`
 	Bytes   int64 `json:"bytes"` // stored, after compression
 	Lost    int64 `json:"lost"`
@@ -68,7 +88,7 @@ type Summary struct {
 	OtherTenants int   `json:"otherTenants"` // skipped because of Options.Tenant
 	OtherQueues  bool  `json:"-"`            // Options.Queue excluded some queues
 	Problems     int   `json:"problems"`
-	WithoutTable int   `json:"-"` // queues that the engine of DDL cannot read
+	WithoutTable int   `json:"-"` // queues that the engine of sql.DDL cannot read
 	// Broker is nil unless the lake was compared with a log.
 	Broker *BrokerSummary `json:"broker,omitempty"`
 }
@@ -125,7 +145,8 @@ func (s BrokerSummary) String() string {
 		text += ", " + human.Count(s.DuringAudit, "record") + " committed during the audit and not checked"
 	}
 	if s.EarlierPartitions > 0 {
-		text += ", " + human.Count(s.EarlierPartitions, "partition") + " without the offsets from before the sink started"
+		text += ", " + human.Count(s.EarlierPartitions, "partition") +
+			" without the offsets from before the sink started"
 	}
 	if s.UncoveredQueues > 0 {
 		text += ", " + human.Count(s.UncoveredQueues, "other queue") + " without a sink"
@@ -134,8 +155,8 @@ func (s BrokerSummary) String() string {
 }
 
 func (s Summary) String() string {
-	text := fmt.Sprintf("%s, %s, %s, %s, %s, %s lost", human.Count(s.Queues, "queue"), human.Count(s.Windows, "window"),
-		human.Count(s.Objects, "data object"), human.Count(s.Records, "record"), human.Count(s.Bytes, "byte"), fmt.Sprint(s.Lost))
+	text := fmt.Sprintf("%s, %s, %s, %s, %s, %d lost", human.Count(s.Queues, "queue"), human.Count(s.Windows, "window"),
+		human.Count(s.Objects, "data object"), human.Count(s.Records, "record"), human.Count(s.Bytes, "byte"), s.Lost)
 	if s.Checkpoints > 0 {
 		text += ", " + human.Count(s.Checkpoints, "checkpoint")
 	}
@@ -168,3 +189,6 @@ func (s Summary) String() string {
 	}
 	return text
 }
+
+// Never is later than every timestamp.
+const Never = record.Micros(math.MaxInt64)

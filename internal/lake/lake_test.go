@@ -2,28 +2,27 @@ package lake
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"io"
 	"io/fs"
 	"iter"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/klauspost/compress/zstd"
+
+	"queen/stages/record"
 )
 
 // memStore is an in-memory lake.
 type memStore map[string][]byte
-
-var _ Store = memStore(nil)
 
 func (m memStore) List(_ context.Context, prefix string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
@@ -77,299 +76,74 @@ func packZstd(t testing.TB, text string) []byte {
 	return z.EncodeAll([]byte(text), nil)
 }
 
-func packGzip(t testing.TB, text, name string) []byte {
-	t.Helper()
-	var b bytes.Buffer
-	z := gzip.NewWriter(&b)
-	z.Name = name
-	if _, err := z.Write([]byte(text)); err != nil {
-		t.Fatal(err)
-	}
-	if err := z.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return b.Bytes()
+func printList(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
+	return List(ctx, store, o, func(e Entry) { fmt.Fprintln(to, e) })
 }
 
-// manifest writes the manifest of one object by hand.
-func manifest(
-	k int, start, end string, codec, key string, data []byte, records, partitions int, minTS, maxTS, lost string,
-) string {
-	writer := map[string]string{"zstd": "jsonl+zstd", "gzip": "jsonl+gzip", "none": "jsonl"}[codec]
-	return fmt.Sprintf(`{"sink":"default","tenant":"%s","queue":"orders","k":%d,"tStart":%s,"tEnd":%s,"format":"jsonl","compression":"%s","layout":"merged",`+
-		`"objects":[{"key":"%s","bytes":%d,"records":%d,"sha256":"%x"}],"records":%d,"bytes":%d,"partitions":%d,"minTs":%s,"maxTs":%s,"lost":[%s],`+
-		`"writer":"queen-s3/2.0.0 %s","committedAt":"2026-10-03T06:37:44.741000Z"}`,
-		tenant, k, start, end, codec, key, len(data), records, sha256.Sum256(data), records, len(data), partitions,
-		minTS, maxTS, lost, writer)
+func printStats(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
+	table, summary, err := Stats(ctx, store, o)
+	fmt.Fprint(to, table)
+	return summary, err
 }
 
-// put stores text as the object of window k, and writes a manifest for it.
-func (m memStore) put(t testing.TB, k int, text string) {
-	t.Helper()
-	switch k {
-	case 1:
-		m[key1] = packZstd(t, text)
-	case 2:
-		m[key2] = packGzip(t, text, "")
-	case 3:
-		m[key3] = []byte(text)
-	}
-	m.describe(k)
-}
+const checkpointKey1 = "queen/_queen/tenant=" + tenant + "/queue=orders/checkpoint/0000000001.json.zst"
 
-// describe writes the manifest of window k. The size and the hash come from the stored object, and
-// the other fields are those of validLake.
-func (m memStore) describe(k int) {
-	metaKey := fmt.Sprintf("%s%010d.json", manifestDir, k)
-	switch k {
-	case 1:
-		m[metaKey] = []byte(manifest(1, "1791007200000000", "1791009458377855", "zstd", key1, m[key1], 3, 2,
-			"1791009457501942", "1791009457501942", ""))
-	case 2:
-		m[metaKey] = []byte(manifest(2, "1791009458377855", "1791010800000000", "gzip", key2, m[key2], 3, 2,
-			"1791009600000000", "1791010799999999",
-			`{"partition":"cust-2","from":1,"to":2},{"partition":"cust-2","from":3,"to":3}`))
-	case 3:
-		m[metaKey] = []byte(manifest(3, "1791010800000000", "1791010801000000", "none", key3, m[key3], 1, 1,
-			"1791010800000000", "1791010800000000", ""))
-	}
-}
+// addWindow stores each text as an object of the window w, and then the completed manifest.
+func (m memStore) addWindow(t testing.TB, w Manifest, texts ...string) {
+	w.Sink, w.Tenant, w.Queue, w.Format = "default", tenant, "orders", "jsonl"
+	w.Layout = cmp.Or(w.Layout, "merged")
+	w.Writer = w.writer()
+	w.CommittedAt = FormatTime(w.End)
+	w.Partitions = len(texts)
+	w.Lost = append([]LostRange{}, w.Lost...)
 
-// The checkpoint of window 1.
-const (
-	checkpointKey1 = "queen/_queen/tenant=" + tenant + "/queue=orders/checkpoint/0000000001.json.zst"
-	checkpoint1    = `{"k":1,"tEnd":1791009458377855,"positions":[["cust-1",2,"5f0c1122-3344-8a55-9b66-778899aabbcc"],["cust-2",1]]}`
-)
-
-func validLake(t testing.TB) memStore {
-	m := memStore{checkpointKey1: packZstd(t, checkpoint1), "other/object": nil}
-	m.put(t, 1, lines1)
-	m.put(t, 2, lines2)
-	m.put(t, 3, lines3)
-	return m
-}
-
-func verify(t testing.TB, store Store, o Options) (Summary, []string) {
-	t.Helper()
-	if o.Prefix == "" {
-		o.Prefix = "queen"
-	}
-	var problems []string
-	s, err := Verify(t.Context(), store, o, func(f Problem) { problems = append(problems, f.String()) })
-	if err != nil {
-		t.Fatal(err)
-	}
-	if s.Problems != len(problems) {
-		t.Errorf("%d problems counted, %d reported", s.Problems, len(problems))
-	}
-	return s, problems
-}
-
-func stores(t *testing.T, m memStore) map[string]Store {
-	dir := t.TempDir()
-	for key, data := range m {
-		path := filepath.Join(dir, filepath.FromSlash(key))
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, data, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return map[string]Store{"memory": m, "directory": Dir(dir)}
-}
-
-func TestValidLakePasses(t *testing.T) {
-	m := validLake(t)
-	size := len(m[key1]) + len(m[key2]) + len(m[key3])
-	for name, store := range stores(t, m) {
-		s, problems := verify(t, store, Options{})
-		if len(problems) > 0 {
-			t.Errorf("%s: %s", name, strings.Join(problems, "\n"))
-		}
-		if want := fmt.Sprintf("1 queue, 3 windows, 3 data objects, 7 records, %d bytes, 3 lost, 1 checkpoint",
-			size); s.String() != want {
-			t.Errorf("%s: %s", name, s)
-		}
-	}
-}
-
-// TestCat checks that cat prints the lines of all windows in order, whatever their compression, and
-// reports a changed object.
-func TestCat(t *testing.T) {
-	m := validLake(t)
-	var out strings.Builder
-	s, err := Cat(t.Context(), m, Options{Prefix: "queen", Queue: "orders"}, Filter{}, &out)
-	if err != nil || out.String() != lines1+lines2+lines3 || s.Records != 7 || s.Windows != 3 {
-		t.Errorf("%+v %v, got\n%s", s, err, out.String())
-	}
-	m[key3] = []byte(strings.Replace(lines3, "7", "8", 1))
-	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, io.Discard); err == nil ||
-		!strings.Contains(err.Error(), key3) {
-		t.Errorf("an object that changed: %v", err)
-	}
-	delete(m, key3)
-	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, io.Discard); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("an object that is not there: %v", err)
-	}
-}
-
-func TestList(t *testing.T) {
-	m := validLake(t)
-	var out strings.Builder
-	s, err := printList(t.Context(), m, Options{Prefix: "queen", Queue: "orders"}, &out)
-	if err != nil || s.Records != 7 || s.Windows != 3 || s.Lost != 3 {
-		t.Errorf("%+v %v", s, err)
-	}
-	want := fmt.Sprintf("tenant=%s/queue=orders\n           1  2026-10-03T06:00:00.000000Z  "+
-		"2026-10-03T06:37:38.377855Z          3 records  %12d bytes  %s\n",
-		tenant, len(m[key1]), key1)
-	want += fmt.Sprintf("           1  checkpoint  %d bytes  %s\n", len(m[checkpointKey1]), checkpointKey1)
-	if !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 5 || s.Checkpoints != 1 {
-		t.Errorf("got\n%swant\n%s", out.String(), want)
-	}
-	if s, err := printList(t.Context(), m, Options{Prefix: "queen", Queue: "other"}, io.Discard); err != nil ||
-		s.Queues != 0 {
-		t.Errorf("another queue: %+v %v", s, err)
-	}
-}
-
-// If a window between two others has no manifest, cat and ls lack that window's records. Both must
-// count a problem, because an incomplete export is a failure.
-func TestGapIsReported(t *testing.T) {
-	m := validLake(t)
-	delete(m, manifestDir+"0000000002.json")
-	var out strings.Builder
-	if s, err := printList(t.Context(), m, Options{Prefix: "queen"}, &out); err != nil || s.Problems != 1 ||
-		!strings.Contains(out.String(), "\n           2  to 2 have no manifest\n") {
-		t.Errorf("ls: %v %+v\n%s", err, s, out.String())
-	}
-	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, io.Discard); err != nil || s.Problems != 1 {
-		t.Errorf("cat: %v %+v", err, s)
-	}
-	// Missing windows at the start are no problem, because they may be under another prefix.
-	delete(m, manifestDir+"0000000001.json")
-	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, io.Discard); err != nil || s.Problems != 0 ||
-		s.Records != 1 {
-		t.Errorf("cat of the last window: %v %+v", err, s)
-	}
-}
-
-const hole = -1
-
-// requireRecords checks that every command finds want records. If want is the constant hole, every
-// command must instead fail or report a problem.
-func requireRecords(t *testing.T, store Store, what string, want int64) {
-	t.Helper()
-	ctx, opts := t.Context(), Options{Prefix: "queen"}
-	commands := map[string]func(Store) (Summary, error){
-		"verify": func(s Store) (Summary, error) { return Verify(ctx, s, opts, func(Problem) {}) },
-		"ls":     func(s Store) (Summary, error) { return printList(ctx, s, opts, io.Discard) },
-		"cat":    func(s Store) (Summary, error) { return Cat(ctx, s, opts, Filter{}, io.Discard) },
-		"stats":  func(s Store) (Summary, error) { return printStats(ctx, s, opts, io.Discard) },
-		"ddl": func(s Store) (Summary, error) {
-			return DDL(ctx, s, opts, "duckdb", Location{Dir: "/lake"}, io.Discard)
-		},
-	}
-
-	for name, command := range commands {
-		s, err := command(store)
-		if err != nil || s.Problems > 0 {
-			s.Records = hole
-		}
-		if s.Records != want {
-			t.Errorf("%s %s: %d records, want %d (%v)", name, what, s.Records, want, err)
-		}
-	}
-}
-
-// The oldest windows may be missing, because they have expired or are under another prefix.
-// Anything that is missing later is a hole, which every command must report.
-func TestEveryCommandAcceptsExpiryAndReportsHoles(t *testing.T) {
-	manifest1, manifest2 := manifestDir+"0000000001.json", manifestDir+"0000000002.json"
-	for _, c := range []struct {
-		deleted []string
-		records int64
-	}{
-		{[]string{key1, manifest1, checkpointKey1}, 4},
-		{[]string{key1}, 4},
-		{[]string{manifest1}, 4},
-		{[]string{key1, manifest1, key2}, 1},
-		{[]string{key1, key2, key3}, 0},
-		{[]string{key2, manifest2}, hole},
-		{[]string{key2}, hole},
-		{[]string{manifest2}, hole},
-		{[]string{key1, key3}, hole},
-	} {
-		m := validLake(t)
-		for _, key := range c.deleted {
-			delete(m, key)
-		}
-		requireRecords(t, m, fmt.Sprintf("without %q", c.deleted), c.records)
-	}
-}
-
-func TestOffsetsMayRepeatOnlyAfterAResume(t *testing.T) {
-	for resumedAfter, wantProblems := range map[int]int{1: 1, 2: 0, 3: 1} {
-		m := validLake(t)
-		m.put(t, 3, strings.Replace(lines3, `"partition":"","offset":7`, `"partition":"cust-1","offset":1`, 1))
-		m[fmt.Sprintf("%s%010d.json",
-			strings.Replace(manifestDir, "windows", "resume", 1), resumedAfter)] = []byte("{}")
-		if s, problems := verify(t, m, Options{}); len(problems) != wantProblems || s.Resumes != 1 {
-			t.Errorf("resumed after window %d: %v: %q", resumedAfter, s, problems)
-		}
-	}
-}
-
-func TestEmptyAndAbsent(t *testing.T) {
-	if s, problems := verify(t, memStore{}, Options{}); len(problems) > 0 || s.Queues != 0 {
-		t.Errorf("empty: %v %v", s, problems)
-	}
-	if _, err := Verify(t.Context(), Dir(filepath.Join(t.TempDir(), "nothing")), Options{Prefix: "queen"},
-		func(Problem) {}); err == nil {
-		t.Error("a directory that is not there is not an error")
-	}
-	if s, err := Verify(t.Context(), Dir(t.TempDir()), Options{Prefix: "queen"}, func(Problem) {}); err != nil ||
-		s.Queues != 0 {
-		t.Errorf("a directory without the prefix is not an empty lake, as a bucket is: %v %v", s, err)
-	}
-}
-
-// TestLostInAnEarlierWindow checks that a lost range explains a gap in a later window. A range is
-// listed in the window that would have had its first record. The partition's next record may come
-// several windows later.
-func TestLostInAnEarlierWindow(t *testing.T) {
-	move := func(first, second string) memStore {
-		m := validLake(t)
-		for metaKey, lost := range map[string][2]string{"1": {`"lost":[]`, `"lost":[` + first + `]`},
-			"2": {`"lost":[{"partition":"cust-2","from":1,"to":2},{"partition":"cust-2","from":3,"to":3}]`,
-				`"lost":[` + second + `]`}} {
-			key := manifestDir + "000000000" + metaKey + ".json"
-			changed := bytes.Replace(m[key], []byte(lost[0]), []byte(lost[1]), 1)
-			if bytes.Equal(changed, m[key]) && lost[0] != lost[1] {
-				t.Fatalf("%s has no %s", key, lost[0])
+	var times []record.Micros
+	for _, text := range texts {
+		data := pack(t, w.Compression, text)
+		o := DataObject{Bytes: int64(len(data)), SHA256: fmt.Sprintf("%x", sha256.Sum256(data))}
+		err := ReadJSONL(strings.NewReader(text), "none", func(n int64, row Row) error {
+			o.Records = n
+			times = append(times, row.TS)
+			if w.Layout == "per-partition" {
+				o.Partition, o.First, o.Last = &row.Partition, cmp.Or(o.First, &row.Offset), &row.Offset
 			}
-			m[key] = changed
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
-		return m
+
+		o.Key = w.ObjectKey("queen", o, Key{Hour: true})
+		m[o.Key] = data
+		w.Objects = append(w.Objects, o)
+		w.Records += o.Records
+		w.Bytes += o.Bytes
 	}
 
-	if _, problems := verify(t, move(`{"partition":"cust-2","from":1,"to":3}`, ""), Options{}); len(problems) > 0 {
-		t.Error(problems)
-	}
-	if _, problems := verify(t,
-		move(`{"partition":"cust-2","from":1,"to":1}`, `{"partition":"cust-2","from":2,"to":3}`),
-		Options{}); len(problems) > 0 {
-		t.Error(problems)
-	}
+	w.MinTS, w.MaxTS = new(slices.Min(times)), new(slices.Max(times))
+	m[fmt.Sprintf("%s%010d.json", manifestDir, w.K)], _ = json.Marshal(w)
+}
 
-	for name, m := range map[string]memStore{
-		"too little": move(`{"partition":"cust-2","from":1,"to":2}`, ""),
-		"another's":  move(`{"partition":"cust-1","from":1,"to":3}`, ""),
-	} {
-		if _, problems := verify(t, m, Options{}); len(problems) != 1 ||
-			!strings.Contains(problems[0], `partition "cust-2": 1 to 3 are missing and not listed as lost`) {
-			t.Errorf("%s: %q", name, problems)
-		}
+func pack(t testing.TB, compression, text string) []byte {
+	switch compression {
+	case "zstd":
+		return packZstd(t, text)
+	case "gzip":
+		var b bytes.Buffer
+		z := gzip.NewWriter(&b)
+		fmt.Fprint(z, text)
+		z.Close()
+		return b.Bytes()
 	}
+	return []byte(text)
+}
+
+// validLake returns a lake whose three windows hold lines1, lines2 and lines3.
+func validLake(t testing.TB) memStore {
+	m := memStore{checkpointKey1: []byte("only listed"), "other/object": nil}
+	lost := []LostRange{{Partition: "cust-2", From: 1, To: 2}, {Partition: "cust-2", From: 3, To: 3}}
+	m.addWindow(t, Manifest{K: 1, Start: 1791007200000000, End: 1791009458377855, Compression: "zstd"}, lines1)
+	m.addWindow(t, Manifest{K: 2, Start: 1791009458377855, End: 1791010800e6, Compression: "gzip", Lost: lost}, lines2)
+	m.addWindow(t, Manifest{K: 3, Start: 1791010800000000, End: 1791010801000000, Compression: "none"}, lines3)
+	return m
 }

@@ -21,10 +21,10 @@ type Row struct {
 	Payload   []byte
 }
 
-// parseLine parses one line, without its LF. The fields around the payload must be exactly what the
+// ParseLine parses one line, without its LF. The fields around the payload must be exactly what the
 // sink writes for these values: no spaces, no alternative escapes, no other field order
 // (docs/reference/formats.md 7.2). The payload must be one JSON value without CR.
-func parseLine(line []byte) (Row, error) { return (&lineParser{isJSON: json.Valid}).parse(line) }
+func ParseLine(line []byte) (Row, error) { return (&lineParser{isJSON: json.Valid}).parse(line) }
 
 // lineParser parses the lines of one object.
 type lineParser struct {
@@ -179,8 +179,8 @@ func unescape(text []byte) (byte, int) {
 	return b, 6
 }
 
-// quote writes a string in the canonical encoding that the lake uses.
-func quote(dst []byte, text string) []byte {
+// AppendQuoted writes a string in the canonical encoding that the lake uses.
+func AppendQuoted(dst []byte, text string) []byte {
 	dst = append(dst, '"')
 	for i := range len(text) {
 		b := text[i]
@@ -194,4 +194,18 @@ func quote(dst []byte, text string) []byte {
 		}
 	}
 	return append(dst, '"')
+}
+
+// SingleLine returns a payload as JSONL stores it. A record must fit on one line, so
+// each raw CR or LF becomes a space. A missing payload becomes null.
+func SingleLine(payload []byte) []byte {
+	if len(payload) == 0 {
+		return []byte("null")
+	}
+	return bytes.Map(func(r rune) rune {
+		if r == '\n' || r == '\r' {
+			return ' '
+		}
+		return r
+	}, payload)
 }

@@ -35,7 +35,7 @@ func (e Entry) String() string {
 	text := fmt.Sprintf("  %10d  ", e.Window)
 	switch e.Kind {
 	case "queue":
-		return queuePath(e.Tenant, e.Queue)
+		return QueuePath(e.Tenant, e.Queue)
 	case "gap":
 		return text + fmt.Sprintf("to %d have no manifest", e.LastWindow)
 	case "checkpoint":
@@ -63,77 +63,78 @@ func (e Entry) String() string {
 // range of the object's window. The summary counts the objects, and counts a problem for each
 // window that is missing between two others. Only manifests are read.
 func List(ctx context.Context, store Store, o Options, each func(Entry)) (Summary, error) {
-	a := &audit{store: store, options: o, report: func(Problem) {}}
-	queues, err := a.list(ctx)
+	r := NewReader(store, o)
+	queues, err := r.Queues(ctx)
 	if err != nil {
-		return a.summary, err
+		return r.Summary, err
 	}
 
 	for _, q := range queues {
-		a.summary.Queues++
+		r.Summary.Queues++
 		emit := func(e Entry) {
-			e.Tenant = unescapeName(q.tenant)
-			e.Queue = unescapeName(q.queue)
+			e.Tenant = q.Tenant
+			e.Queue = q.Queue
 			each(e)
 		}
 		emit(Entry{Kind: "queue"})
 
-		ks := slices.Sorted(maps.Keys(q.manifests))
+		ks := slices.Sorted(maps.Keys(q.Manifests))
 		for i, k := range ks {
 			if i > 0 && k != ks[i-1]+1 {
-				a.summary.Problems += int(k - ks[i-1] - 1)
+				r.Summary.Problems += int(k - ks[i-1] - 1)
 				emit(Entry{Kind: "gap", Window: ks[i-1] + 1, LastWindow: k - 1})
 			}
-			if err := a.listWindow(ctx, q, k, emit); err != nil {
-				return a.summary, err
+			if err := r.listWindow(ctx, q, k, emit); err != nil {
+				return r.Summary, err
 			}
 
-			if point, ok := q.checkpoints[k]; ok {
-				a.summary.Checkpoints++
+			if point, ok := q.Checkpoints[k]; ok {
+				r.Summary.Checkpoints++
 				emit(Entry{Kind: "checkpoint", Window: k, Bytes: point.Size, Key: point.Key})
 			}
-			if slices.Contains(q.resumes, k) {
-				a.summary.Resumes++
+			if slices.Contains(q.Resumes, k) {
+				r.Summary.Resumes++
 				emit(Entry{Kind: "resume", Window: k})
 			}
 		}
 	}
-	return a.summary, nil
+	return r.Summary, nil
 }
 
-func (a *audit) listWindow(ctx context.Context, q *queueKeys, k uint64, emit func(Entry)) error {
-	key := q.manifests[k]
-	text, err := a.read(ctx, key)
+func (r *Reader) listWindow(ctx context.Context, q *QueueKeys, k uint64, emit func(Entry)) error {
+	key := q.Manifests[k].Key
+	text, err := ReadText(ctx, r.Store, key)
 	if err != nil {
 		return err
 	}
-	m, err := parseManifest(text)
+	m, err := ParseManifest(text)
 	if err != nil {
-		a.summary.Problems++
+		r.Summary.Problems++
 		emit(Entry{Kind: "invalid", Window: k, Key: key, Problem: err.Error()})
 		return nil
 	}
 
-	a.summary.Windows++
-	a.summary.Records += m.Records
-	a.summary.Bytes += m.Bytes
-	a.summary.Lost += m.lostRecords()
+	r.Summary.Windows++
+	r.Summary.Records += m.Records
+	r.Summary.Bytes += m.Bytes
+	r.Summary.Lost += m.LostRecords()
 
-	window := Entry{Kind: "window", Window: m.K, Start: iso(max(m.Start, 0)), End: iso(m.End), Lost: m.lostRecords()}
+	window := Entry{Kind: "window", Window: m.K, Start: FormatTime(max(m.Start, 0)), End: FormatTime(m.End)}
+	window.Lost = m.LostRecords()
 	if len(m.Objects) == 0 {
 		emit(window)
 	}
 
 	for _, o := range m.Objects {
-		a.summary.Objects++
+		r.Summary.Objects++
 		e := window
 		window.Lost = 0
 		e.Kind = "object"
 		e.Records = o.Records
 		e.Bytes = o.Bytes
 		e.Key = o.Key
-		if _, ok := q.data[o.Key]; !ok {
-			a.summary.Problems++
+		if _, ok := q.Data[o.Key]; !ok {
+			r.Summary.Problems++
 			e.Problem = "missing"
 		}
 		emit(e)

@@ -1,8 +1,6 @@
 package lake
 
 import (
-	"bytes"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -75,17 +73,17 @@ func (m *Manifest) LakeColumns() (columns []sinkapi.LakeColumn) {
 	return columns
 }
 
-// lostRecords returns how many records the window lists as lost.
-func (m *Manifest) lostRecords() (n int64) {
+// LostRecords returns how many records the window lists as lost.
+func (m *Manifest) LostRecords() (n int64) {
 	for _, l := range m.Lost {
 		n += l.To - l.From + 1
 	}
 	return n
 }
 
-// parseManifest reads a manifest. It ignores unknown fields, so that a newer sink can add fields
+// ParseManifest reads a manifest. It ignores unknown fields, so that a newer sink can add fields
 // without breaking the commands that read a lake.
-func parseManifest(text []byte) (Manifest, error) {
+func ParseManifest(text []byte) (Manifest, error) {
 	var m Manifest
 	if err := json.Unmarshal(text, &m); err != nil {
 		return m, fmt.Errorf("is not a manifest: %w", err)
@@ -103,143 +101,9 @@ func parseManifest(text []byte) (Manifest, error) {
 	return m, nil
 }
 
-// parseCanonicalManifest is the strict parser that Verify uses. The text must be, byte for byte,
-// what this version of the sink writes for the manifest's values, so an unknown field is an error.
-func parseCanonicalManifest(text []byte) (Manifest, error) {
-	m, err := parseManifest(text)
-	if err != nil {
-		return m, err
-	}
-
-	want := m.bytes()
-	if !bytes.Equal(want, text) {
-		at := 0
-		for at < min(len(want), len(text)) && want[at] == text[at] {
-			at++
-		}
-		return m, fmt.Errorf("is not in canonical manifest form: byte %d begins %.30q, not %.30q; "+
-			"if a newer version of queen wrote it, verify with that version", at, text[at:], want[at:])
-	}
-	return m, nil
-}
-
-// bytes writes the manifest as the sink does: compact, fields in order.
-func (m *Manifest) bytes() []byte {
-	var b []byte
-	text := func(name, value string) { b = quote(append(b, `,"`+name+`":`...), value) }
-	appendInt := func(name string, value int64) { b = fmt.Appendf(b, `,"%s":%d`, name, value) }
-
-	text("sink", m.Sink)
-	b[0] = '{'
-	text("tenant", m.Tenant)
-	text("queue", m.Queue)
-	b = fmt.Appendf(b, `,"k":%d`, m.K)
-	appendInt("tStart", int64(m.Start))
-	appendInt("tEnd", int64(m.End))
-	text("format", m.Format)
-	text("compression", m.Compression)
-	text("layout", m.Layout)
-
-	b = append(b, `,"objects":[`...)
-	for i, o := range m.Objects {
-		if i > 0 {
-			b = append(b, ',')
-		}
-		b = quote(append(b, `{"key":`...), o.Key)
-		b = fmt.Appendf(b, `,"bytes":%d,"records":%d,"sha256":`, o.Bytes, o.Records)
-		b = quote(b, o.SHA256)
-		if o.Partition != nil {
-			b = quote(append(b, `,"partition":`...), *o.Partition)
-			b = fmt.Appendf(b, `,"firstOffset":%d,"lastOffset":%d`, *o.First, *o.Last)
-		}
-		b = append(b, '}')
-	}
-	b = append(b, ']')
-
-	appendInt("records", m.Records)
-	appendInt("bytes", m.Bytes)
-	appendInt("partitions", int64(m.Partitions))
-	if m.MinTS != nil {
-		appendInt("minTs", int64(*m.MinTS))
-	}
-	if m.MaxTS != nil {
-		appendInt("maxTs", int64(*m.MaxTS))
-	}
-
-	b = append(b, `,"lost":[`...)
-	for i, l := range m.Lost {
-		if i > 0 {
-			b = append(b, ',')
-		}
-		b = quote(append(b, `{"partition":`...), l.Partition)
-		b = fmt.Appendf(b, `,"from":%d,"to":%d}`, l.From, l.To)
-	}
-	b = append(b, ']')
-
-	if len(m.Columns) > 0 {
-		separator := `,"columns":[`
-		for _, c := range m.Columns {
-			b = c.append(append(b, separator...))
-			separator = ","
-		}
-		b = append(b, ']')
-	}
-
-	text("writer", m.Writer)
-	text("committedAt", m.CommittedAt)
-	return append(b, '}')
-}
-
-// append writes one element of a manifest's columns.
-func (c Column) append(b []byte) []byte {
-	b = quote(fmt.Appendf(b, `{"id":%d,"name":`, c.ID), c.Name)
-	b = quote(append(b, `,"type":`...), string(c.Type))
-	if c.Unit != "" {
-		b = quote(append(b, `,"unit":`...), string(c.Unit))
-	}
-	if c.From != "" {
-		b = quote(append(b, `,"from":`...), string(c.From))
-	}
-
-	b = append(b, `,"path":[`...)
-	for i, name := range c.Path {
-		if i > 0 {
-			b = append(b, ',')
-		}
-		b = quote(b, name)
-	}
-	b = fmt.Appendf(b, `],"since":%d`, c.Since)
-
-	if c.Version != 0 {
-		b = fmt.Appendf(b, `,"rules":%d`, c.Version)
-	}
-	if c.LenientFlag {
-		b = append(b, `,"lenient":true`...)
-	}
-	if c.ConvertsFlag {
-		b = append(b, `,"converts":true`...)
-	}
-	if c.Automatic {
-		b = append(b, `,"automatic":true`...)
-	}
-	if c.Mismatches != 0 {
-		b = fmt.Appendf(b, `,"mismatches":%d`, c.Mismatches)
-	}
-
-	if s := c.Stats; s != nil {
-		b = fmt.Appendf(b, `,"stats":{"nulls":%d`, s.Nulls)
-		if s.Min != nil {
-			encode := base64.StdEncoding.EncodeToString
-			b = fmt.Appendf(b, `,"min":%q,"max":%q`, encode(s.Min), encode(s.Max))
-		}
-		b = append(b, '}')
-	}
-	return append(b, '}')
-}
-
-// check returns everything that is wrong with a manifest: fields that contradict each other, or
+// Check returns everything that is wrong with a manifest: fields that contradict each other, or
 // that contradict the manifest's key.
-func (m *Manifest) check(at parsedKey) []string {
+func (m *Manifest) Check(at Key) []string {
 	var bad []string
 	want := func(ok bool, format string, args ...any) {
 		if !ok {
@@ -249,12 +113,12 @@ func (m *Manifest) check(at parsedKey) []string {
 
 	want(record.EscapeName(m.Tenant) == at.tenant && record.EscapeName(m.Queue) == at.queue,
 		"names tenant %q, queue %q", m.Tenant, m.Queue)
-	want(m.K == at.k, "names window %d", m.K)
+	want(m.K == at.K, "names window %d", m.K)
 	want(m.Start < m.End, "tStart %d is not before tEnd %d", m.Start, m.End)
 	want(m.Sink != "", "names no sink")
 	want(m.Format != "", "names no format")
 	want(m.Layout == "merged" || m.Layout == "per-partition", "layout is %q", m.Layout)
-	if m.hasKnownFormat() {
+	if m.HasKnownFormat() {
 		want(m.ext() != "", "compression is %q", m.Compression)
 		want(m.Writer == m.writer(), "writer is %q, not %q", m.Writer, m.writer())
 	} else { // a corrupt format name must not pass as an unknown format, whose records go unchecked
@@ -304,13 +168,13 @@ func (m *Manifest) check(at parsedKey) []string {
 	return bad
 }
 
-// hasKnownFormat reports whether this package can read the records of the window. A newer sink, or
+// HasKnownFormat reports whether this package can read the records of the window. A newer sink, or
 // a program that composes the stages itself, may write other formats.
-func (m *Manifest) hasKnownFormat() bool { return m.Format == "jsonl" || m.Format == "parquet" }
+func (m *Manifest) HasKnownFormat() bool { return m.Format == "jsonl" || m.Format == "parquet" }
 
-// checkReadable fails if this package cannot read the records of the window.
-func (m *Manifest) checkReadable() error {
-	if !m.hasKnownFormat() {
+// CheckReadable fails if this package cannot read the records of the window.
+func (m *Manifest) CheckReadable() error {
+	if !m.HasKnownFormat() {
 		return fmt.Errorf("window %d has the format %q, which this version of queen cannot read", m.K, m.Format)
 	}
 	return nil
@@ -332,10 +196,10 @@ func (m *Manifest) writer() string {
 	return writerPrefix + m.Format + "+" + m.Compression
 }
 
-// key returns the key that an object of the window must have under a prefix. The manifest does not
+// ObjectKey returns the key that an object of the window must have under a prefix. The manifest does not
 // determine whether the path has hour=, or the extension of an unknown format. These two parts are
 // taken from the argument found, which is the object's actual key.
-func (m *Manifest) key(prefix string, o DataObject, found parsedKey) string {
+func (m *Manifest) ObjectKey(prefix string, o DataObject, found Key) string {
 	at := m.Start
 	if at == record.Beginning {
 		at = m.End
@@ -345,7 +209,7 @@ func (m *Manifest) key(prefix string, o DataObject, found parsedKey) string {
 	}
 
 	ext := found.ext
-	if m.hasKnownFormat() {
+	if m.HasKnownFormat() {
 		ext = m.ext()
 	}
 	part := ""
@@ -355,7 +219,7 @@ func (m *Manifest) key(prefix string, o DataObject, found parsedKey) string {
 
 	return fmt.Sprintf("%s/tenant=%s/queue=%s/dt=%s/w-%010d-%016d-%016d%s.%s",
 		prefix, record.EscapeName(m.Tenant), record.EscapeName(m.Queue),
-		strings.Replace(dayOf(at, found.hour), "/", "/hour=", 1), m.K, max(m.Start, 0), max(m.End, 0), part, ext)
+		strings.Replace(DayOf(at, found.Hour), "/", "/hour=", 1), m.K, max(m.Start, 0), max(m.End, 0), part, ext)
 }
 
 // ext returns the extension of the window's data objects, or "" if the format does not support the

@@ -14,61 +14,57 @@ import (
 	"hash"
 	"io"
 
-	"queen/internal/base/human"
-
 	"github.com/klauspost/compress/zstd"
-)
 
-// maxLineProblems is how many problems are listed for one object or table. Further problems are
-// only counted.
-const maxLineProblems = 10
+	"queen/internal/base/human"
+)
 
 // maxLine limits the length of one line, in bytes, because a few KB in a bucket may decompress to
 // an endless line. A valid record is never larger than a push request (48 MiB).
 const maxLine = 64 << 20
 
-// errStore wraps a failure to read from the store, so that the failure is not reported as damage to
+// ErrStore wraps a failure to read from the store, so that the failure is not reported as damage to
 // the lake.
-var errStore = errors.New("store")
+var ErrStore = errors.New("store")
 
-// objectStats is what reading one data object found.
-type objectStats struct {
-	records int64
-	bytes   int64 // size as stored, after compression
-	sum     string
+// ObjectStats is what reading one data object found.
+type ObjectStats struct {
+	Records int64
+	Bytes   int64 // size as stored, after compression
+	SHA256  string
 }
 
-// readObject streams one data object, decompresses it, and passes each line, without its LF, to the
+// ReadLines streams one data object, decompresses it, and passes each line, without its LF, to the
 // callback row.
-func readObject(
+func ReadLines(
 	ctx context.Context, store Store, key, compression string, row func(n int64, line []byte) error,
-) (objectStats, error) {
+) (ObjectStats, error) {
 	body, err := store.Open(ctx, key)
 	if err != nil {
-		return objectStats{}, fmt.Errorf("%w: %w", errStore, err)
+		return ObjectStats{}, fmt.Errorf("%w: %w", ErrStore, err)
 	}
 	defer body.Close()
 	stored := &hashingReader{from: body, sum: sha256.New()}
 	s, err := readBody(stored, compression, row)
 	if stored.err != nil {
-		return s, fmt.Errorf("%w: read %s: %w", errStore, key, stored.err)
+		return s, fmt.Errorf("%w: read %s: %w", ErrStore, key, stored.err)
 	}
 	return s, err
 }
 
-func readBody(stored *hashingReader, compression string, row func(n int64, line []byte) error) (objectStats, error) {
+func readBody(stored *hashingReader, compression string, row func(n int64, line []byte) error) (ObjectStats, error) {
 	plain, err := Decompress(stored, compression)
 	if err != nil {
-		return objectStats{}, err
+		return ObjectStats{}, err
 	}
 	defer plain.Close()
-	s := objectStats{}
-	s.records, err = readLines(plain, row)
+	s := ObjectStats{}
+	s.Records, err = readLines(plain, row)
 	if err != nil {
 		return s, err
 	}
-	s.bytes = stored.n
-	s.sum = hex.EncodeToString(stored.sum.Sum(nil))
+	s.Bytes = stored.n
+	s.SHA256 = hex.EncodeToString(stored.sum.Sum(nil))
 	return s, nil
 }
 

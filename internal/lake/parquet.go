@@ -3,30 +3,34 @@ package lake
 import (
 	"context"
 	"fmt"
+	"iter"
 	"math"
 
 	"queen/internal/lake/parquetfile"
 )
 
-// readParquet passes each row of a data object to the callback row, with the row's number counted
+// RowsFunc yields the rows of a Parquet file. The audit has one that also checks the typed columns.
+type RowsFunc func(*parquetfile.File) iter.Seq2[parquetfile.Row, error]
+
+// ReadParquet passes each row of a data object to the callback row, with the row's number counted
 // from 1. The object is first copied to a temporary file, because a Parquet reader starts with the
-// footer. cells checks the typed columns. If cells is nil, they are not read.
-func readParquet(
-	ctx context.Context, store Store, key string, m *Manifest, cells *cellChecker, row func(n int64, row Row) error,
-) (objectStats, error) {
+// footer. If rows is nil, the typed columns are not read.
+func ReadParquet(
+	ctx context.Context, store Store, key string, m *Manifest, rows RowsFunc, row func(n int64, row Row) error,
+) (ObjectStats, error) {
 	object, sum, err := spool(ctx, store, key, "", math.MaxInt64)
 	if err != nil {
-		return objectStats{}, err
+		return ObjectStats{}, err
 	}
 	defer object.Close()
-	s := objectStats{bytes: object.Size, sum: sum}
-	s.records, err = readParquetRows(ctx, object, m, cells, row)
+	s := ObjectStats{Bytes: object.Size, SHA256: sum}
+	s.Records, err = readParquetRows(ctx, object, m, rows, row)
 	return s, err
 }
 
-// readParquetRows is like readParquet for a local file.
+// readParquetRows is like ReadParquet for a local file.
 func readParquetRows(
-	ctx context.Context, object *parquetfile.SpoolFile, m *Manifest, cells *cellChecker, row func(int64, Row) error,
+	ctx context.Context, object *parquetfile.SpoolFile, m *Manifest, rows RowsFunc, row func(int64, Row) error,
 ) (n int64, _ error) {
 	f, err := parquetfile.Open(object, object.Size, m.Compression)
 	if err != nil {
@@ -36,11 +40,10 @@ func readParquetRows(
 		return 0, fmt.Errorf("its footer names tenant %q, queue %q", f.Tenant, f.Queue)
 	}
 
-	rows := f.Rows()
-	if cells != nil {
-		rows = cells.rows(f)
+	if rows == nil {
+		rows = (*parquetfile.File).Rows
 	}
-	for r, err := range rows {
+	for r, err := range rows(f) {
 		if err == nil {
 			err = ctx.Err()
 		}
@@ -64,10 +67,10 @@ func readParquetRows(
 
 // appendLine appends a record as the equivalent JSON line.
 func appendLine(dst []byte, row Row) []byte {
-	dst = quote(append(dst, `{"partition":`...), row.Partition)
+	dst = AppendQuoted(append(dst, `{"partition":`...), row.Partition)
 	dst = fmt.Appendf(dst, `,"offset":%d,"transactionId":`, row.Offset)
-	dst = quote(dst, row.TxID)
-	dst = fmt.Appendf(dst, `,"ts":"%s","payload":`, iso(row.TS))
-	dst = append(dst, singleLine(row.Payload)...)
+	dst = AppendQuoted(dst, row.TxID)
+	dst = fmt.Appendf(dst, `,"ts":"%s","payload":`, FormatTime(row.TS))
+	dst = append(dst, SingleLine(row.Payload)...)
 	return append(dst, "}\n"...)
 }

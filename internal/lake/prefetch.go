@@ -16,14 +16,14 @@ const (
 	maxPrefetchBytes = 4 << 20 // a larger file is read again when it is opened
 )
 
-// prefetcher is a Store that holds some files in memory. Only one goroutine may use it.
-type prefetcher struct {
+// Prefetcher is a Store that holds some files in memory. Only one goroutine may use it.
+type Prefetcher struct {
 	Store
 	files map[string][]byte
 }
 
 // Open implements Store.
-func (p prefetcher) Open(ctx context.Context, key string) (io.ReadCloser, error) {
+func (p Prefetcher) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 	file := p.files[key]
 	if file == nil {
 		return p.Store.Open(ctx, key)
@@ -31,9 +31,9 @@ func (p prefetcher) Open(ctx context.Context, key string) (io.ReadCloser, error)
 	return io.NopCloser(bytes.NewReader(file)), nil
 }
 
-// prefetch yields the items and their indexes, in order. keysOf returns the files that the caller
+// Prefetch yields the items and their indexes, in order. keysOf returns the files that the caller
 // will open for an item. Those files are read ahead, for several items at once.
-func prefetch[T any](ctx context.Context, p prefetcher, items []T, keysOf func(T) []string) iter.Seq2[int, T] {
+func Prefetch[T any](ctx context.Context, p Prefetcher, items []T, keysOf func(T) []string) iter.Seq2[int, T] {
 	return func(yield func(int, T) bool) {
 		var keys []string
 		forget := func() {
@@ -61,18 +61,12 @@ func prefetch[T any](ctx context.Context, p prefetcher, items []T, keysOf func(T
 }
 
 // load reads files at the same time. It ignores errors: whoever opens such a file gets the error.
-func (p prefetcher) load(ctx context.Context, keys []string) {
+func (p Prefetcher) load(ctx context.Context, keys []string) {
 	files := make([][]byte, len(keys))
 	var readers sync.WaitGroup
 	for i, key := range keys {
 		readers.Go(func() {
-			body, err := p.Store.Open(ctx, key)
-			if err != nil {
-				return
-			}
-			defer body.Close()
-
-			file, err := io.ReadAll(io.LimitReader(body, maxPrefetchBytes+1))
+			file, err := readLimited(ctx, p.Store, key, maxPrefetchBytes+1)
 			if err == nil && len(file) <= maxPrefetchBytes {
 				files[i] = file
 			}

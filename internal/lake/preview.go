@@ -99,7 +99,8 @@ func PreviewParquet(object io.ReaderAt, size int64, compression string, n int) (
 			return records, err
 		}
 
-		r := PreviewRecord{Partition: row.Partition, Offset: row.Offset, TransactionID: row.TxID, TS: iso(row.TS)}
+		r := PreviewRecord{Partition: row.Partition, Offset: row.Offset, TransactionID: row.TxID}
+		r.TS = FormatTime(row.TS)
 		r.SetPayload(row.Payload)
 		records = append(records, r)
 		if len(records) == n {

@@ -10,11 +10,12 @@ import (
 	"maps"
 	"slices"
 	"sort"
-	"strings"
 
 	"queen/internal/base/human"
 	"queen/internal/lake/parquetfile"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Queue describes the windows of one queue that overlap a time range. The function Windows returns
@@ -27,13 +28,13 @@ type Queue struct {
 	Uncommitted  int      // data objects after the last manifest; 0 if the time range ends earlier
 	Err          error    // why the windows cannot be selected; Windows is then empty
 
-	audit *audit
-	keys  *queueKeys
+	reader *Reader
+	keys   *QueueKeys
 }
 
 // Select is like the function Windows, for another time range of the same queue.
 func (q Queue) Select(ctx context.Context, from, to record.Micros) (Queue, error) {
-	return q.audit.selectWindows(ctx, q.keys, from, to)
+	return q.reader.selectWindows(ctx, q.keys, from, to)
 }
 
 // Window describes a window that has records.
@@ -47,50 +48,50 @@ type Window struct {
 // Windows returns the committed windows that overlap the time range [from, to). It sets Queue.Err
 // if a window in the range is missing or has an invalid manifest. Only manifests are read.
 func Windows(ctx context.Context, store Store, o Options, from, to record.Micros) ([]Queue, Summary, error) {
-	a := &audit{store: store, options: o, report: func(Problem) {}}
-	listed, err := a.list(ctx)
+	r := NewReader(store, o)
+	listed, err := r.Queues(ctx)
 	if err != nil {
-		return nil, a.summary, err
+		return nil, r.Summary, err
 	}
 	queues := make([]Queue, len(listed))
 	for i, q := range listed {
-		a.summary.Queues++
-		if queues[i], err = a.selectWindows(ctx, q, from, to); err != nil {
+		r.Summary.Queues++
+		if queues[i], err = r.selectWindows(ctx, q, from, to); err != nil {
 			queues[i].Windows = nil
 			queues[i].Err = err
 		}
 	}
-	return queues, a.summary, ctx.Err()
+	return queues, r.Summary, ctx.Err()
 }
 
-func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record.Micros) (out Queue, err error) {
-	out = Queue{Tenant: unescapeName(q.tenant), Name: unescapeName(q.queue), audit: a, keys: q}
-	if q.last == 0 && len(q.data) > 0 {
+func (r *Reader) selectWindows(ctx context.Context, q *QueueKeys, from, to record.Micros) (out Queue, err error) {
+	out = Queue{Tenant: q.Tenant, Name: q.Queue, reader: r, keys: q}
+	if q.Last == 0 && len(q.Data) > 0 {
 		return out, fmt.Errorf("%s has %s but no manifest: unless its first window is still being uploaded, "+
-			"restore %s/_queen/", q, human.Count(len(q.data), "data object"), a.options.Prefix)
+			"restore %s/_queen/", q, human.Count(len(q.Data), "data object"), r.options.Prefix)
 	}
 
-	ks := slices.Sorted(maps.Keys(q.manifests))
-	first, err := a.searchWindows(ctx, q, ks, from)
-	out.Expired = q.expired > 0 && first == 0
+	ks := slices.Sorted(maps.Keys(q.Manifests))
+	first, err := r.searchWindows(ctx, q, ks, from)
+	out.Expired = q.Expired > 0 && first == 0
 	for i := first; i < len(ks) && err == nil; i++ {
-		key := q.manifests[ks[i]]
-		m, err := a.readManifest(ctx, key)
+		key := q.Manifests[ks[i]].Key
+		m, err := r.ReadManifest(ctx, key)
 		if err != nil {
 			return out, err
 		}
 
 		if i > 0 && ks[i] != ks[i-1]+1 && m.Start > from {
 			return out, fmt.Errorf("%s: windows %d to %d have no manifest, so records before %s are missing: "+
-				"select a time range without them", q, ks[i-1]+1, ks[i]-1, iso(m.Start))
+				"select a time range without them", q, ks[i-1]+1, ks[i]-1, FormatTime(m.Start))
 		}
 		if m.Start >= to {
 			return out, nil
 		}
 
-		out.Lost += m.lostRecords()
+		out.Lost += m.LostRecords()
 		if m.Records > 0 && *m.MaxTS >= from && *m.MinTS < to {
-			if err := m.checkReadable(); err != nil {
+			if err := m.CheckReadable(); err != nil {
 				return out, fmt.Errorf("%s: %w", q, err)
 			}
 			w := Window{K: m.K, MinTS: *m.MinTS, MaxTS: *m.MaxTS, Records: m.Records, manifest: key}
@@ -101,8 +102,8 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 		}
 	}
 
-	for key := range q.data {
-		if parseKey(a.options.Prefix+"/", key).k > q.last {
+	for key := range q.Data {
+		if r.options.ParseKey(key).K > q.Last {
 			out.Uncommitted++
 		}
 	}
@@ -111,29 +112,13 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 
 // searchWindows returns the index in ks of the first window that ends after from. ks are the sorted
 // numbers of the queue's windows. The search is binary, so it reads 20 of a million manifests.
-func (a *audit) searchWindows(ctx context.Context, q *queueKeys, ks []uint64, from record.Micros) (_ int, err error) {
+func (r *Reader) searchWindows(ctx context.Context, q *QueueKeys, ks []uint64, from record.Micros) (_ int, err error) {
 	first := sort.Search(len(ks), func(i int) bool {
-		m, readErr := a.readManifest(ctx, q.manifests[ks[i]])
+		m, readErr := r.ReadManifest(ctx, q.Manifests[ks[i]].Key)
 		err = cmp.Or(err, readErr)
 		return m.End > from
 	})
 	return first, err
-}
-
-// readManifest reads a manifest, and fails unless it is valid.
-func (a *audit) readManifest(ctx context.Context, key string) (Manifest, error) {
-	text, err := a.read(ctx, key)
-	if err != nil {
-		return Manifest{}, err
-	}
-	m, err := parseManifest(text)
-	if err != nil {
-		return m, fmt.Errorf("%s: %w", key, err)
-	}
-	if bad := m.check(parseKey(a.options.Prefix+"/", key)); len(bad) > 0 {
-		return m, fmt.Errorf("%s: %s", key, strings.Join(bad, "; "))
-	}
-	return m, nil
 }
 
 // ReadWindow passes every record of a window to the callback, ordered by partition and then by
@@ -141,7 +126,7 @@ func (a *audit) readManifest(ctx context.Context, key string) (Manifest, error) 
 // checked against its hash, so no record of a corrupt object is passed on. An error from the
 // callback is returned unwrapped.
 func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func(Row) error) error {
-	m, err := (&audit{store: store, options: o}).readManifest(ctx, w.manifest)
+	m, err := NewReader(store, o).ReadManifest(ctx, w.manifest)
 	if err != nil {
 		return err
 	}
@@ -157,17 +142,17 @@ func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func
 // ReadManifest reads the manifest at a key of the lake under prefix, and fails unless it is valid and its
 // format can be read.
 func ReadManifest(ctx context.Context, store Store, prefix, key string) (Manifest, error) {
-	m, err := (&audit{store: store, options: Options{Prefix: prefix}}).readManifest(ctx, key)
+	m, err := NewReader(store, Options{Prefix: prefix}).ReadManifest(ctx, key)
 	if err != nil {
 		return m, err
 	}
-	return m, m.checkReadable()
+	return m, m.CheckReadable()
 }
 
 // WindowOf returns the number of the window to which a data object belongs, or 0 for any other key.
 func WindowOf(prefix, key string) uint64 {
 	if parsed := parseKey(prefix+"/", key); parsed.kind == dataKey {
-		return parsed.k
+		return parsed.K
 	}
 	return 0
 }
@@ -214,13 +199,78 @@ func readVerified(
 func spool(ctx context.Context, store Store, key, dir string, limit int64) (*parquetfile.SpoolFile, string, error) {
 	body, err := store.Open(ctx, key)
 	if err != nil {
-		return nil, "", fmt.Errorf("%w: %w", errStore, err)
+		return nil, "", fmt.Errorf("%w: %w", ErrStore, err)
 	}
 	defer body.Close()
 	sum := sha256.New()
 	file, err := parquetfile.SpoolIn(dir, io.TeeReader(io.LimitReader(body, limit), sum))
 	if err != nil { // an error of the store or of this machine's disk, not a problem of the lake
-		return nil, "", fmt.Errorf("%w: read %s: %w", errStore, key, err)
+		return nil, "", fmt.Errorf("%w: read %s: %w", ErrStore, key, err)
 	}
 	return file, hex.EncodeToString(sum.Sum(nil)), nil
+}
+
+// Broker says which sinks a broker has, and how far they have come.
+type Broker interface {
+	// Pointer returns the commit pointer that a sink has for a queue, or nil.
+	Pointer(ctx context.Context, sink, queue string) (*sinkapi.Pointer, error)
+	// Sinks returns the registered sinks.
+	Sinks(ctx context.Context) (sinkadmin.SinksResponse, error)
+}
+
+// MirroredBy returns the name of a sink that mirrors the broker's queue q.Name into q's lake, or ""
+// if no sink does. bucket and endpoint locate that lake, and are "" for a directory. b must serve
+// q's tenant. The queue need not exist in the broker.
+//
+// Comparing locations is not enough: a store may have several addresses, and a directory has no
+// bucket name. So a sink also matches if its commit pointer names a window of this lake.
+func (q Queue) MirroredBy(ctx context.Context, b Broker, bucket, endpoint string) (string, error) {
+	registered, err := b.Sinks(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	var candidates []string
+	for _, r := range registered.Sinks {
+		// A paused queue counts too, because it would be mirrored when it is enabled again.
+		options := registered.Options[q.Name]
+		if options.IsDisabled() {
+			options.Enabled = nil
+		}
+
+		_, covered := r.Coverage(q.Name, options)
+		itsBucket, prefix := r.Location().Split()
+		switch {
+		case !covered && options.Changed == 0:
+		case prefix != q.reader.options.Prefix || itsBucket != cmp.Or(bucket, itsBucket):
+		case covered && bucket != "" && endpoint == r.Endpoint:
+			return r.Name, nil
+		default:
+			candidates = append(candidates, r.Name)
+		}
+	}
+
+	for _, sink := range candidates {
+		if wrote, err := q.hasLastWindowOf(ctx, b, sink); wrote || err != nil {
+			return sink, err
+		}
+	}
+	return "", nil
+}
+
+// hasLastWindowOf reports whether the lake has the window that a sink has committed last.
+func (q Queue) hasLastWindowOf(ctx context.Context, b Broker, sink string) (bool, error) {
+	p, err := b.Pointer(ctx, sink, q.Name)
+	if err != nil || !q.reader.IsUnderPrefix(q.keys, p) {
+		return false, err
+	}
+	windows, err := q.reader.ListManifests(ctx, q.keys) // the window may be newer than the first listing
+	if err != nil || !windows[p.K] {
+		return false, err
+	}
+	m, err := q.reader.ReadManifest(ctx, p.Manifest)
+	if err != nil {
+		return false, fmt.Errorf("compare the commit pointer of sink %q with the lake: %w", sink, err)
+	}
+	return m.End == p.End, nil
 }

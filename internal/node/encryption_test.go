@@ -11,6 +11,7 @@ import (
 
 	cli "queen/internal/cli/client"
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
 	"queen/internal/testutil/fakes3"
 )
 
@@ -103,8 +104,8 @@ func verifyLake(t *testing.T, n *Node, store *fakes3.Server, records int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	opts := lake.Options{Prefix: "queen", Log: c.Log()}
-	summary, err := lake.Verify(t.Context(), fakeLakeStore{store}, opts,
+	opts := audit.Options{Options: lake.Options{Prefix: "queen"}, Log: c.Log()}
+	summary, err := audit.Verify(t.Context(), fakeLakeStore{store}, opts,
 		func(f lake.Problem) { problems = append(problems, f.String()) })
 	if err != nil || len(problems) > 0 || summary.Records != records || summary.Compared != records {
 		t.Errorf("%s, %v %q", summary, err, problems)

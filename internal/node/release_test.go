@@ -19,6 +19,7 @@ import (
 	"queen/broker"
 	cli "queen/internal/cli/client"
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
 	"queen/internal/sinkadmin"
 	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
@@ -431,8 +432,8 @@ func (f *releaseFixture) checkLake(uploaded []byte) {
 	must(f.t, err)
 	client, err := cli.New(cli.Options{URL: address, Transport: newClient().Transport})
 	must(f.t, err)
-	summary, err := lake.Verify(f.t.Context(), fakeLakeStore{f.store}, lake.Options{Prefix: "queen", Log: client.Log()},
-		func(p lake.Problem) { f.t.Error(p) })
+	options := audit.Options{Options: lake.Options{Prefix: "queen"}, Log: client.Log()}
+	summary, err := audit.Verify(f.t.Context(), fakeLakeStore{f.store}, options, func(p lake.Problem) { f.t.Error(p) })
 	must(f.t, err)
 	if summary.Compared != records || summary.Lost != 2 || summary.Tables < 4 {
 		f.t.Errorf("the audit has found %+v", summary)

@@ -9,6 +9,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
 	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 )
@@ -68,7 +69,8 @@ func TestCompactionSkipsBadObjectsAndSurvivesACrash(t *testing.T) {
 		w.s3.Put(objects[2], intact)
 		store := lake.Bucket{Client: l.s.output.client}
 		report := func(p lake.Problem) { w.t.Error(p) }
-		if _, err := lake.Verify(w.t.Context(), store, lake.Options{Prefix: "queen"}, report); err != nil {
+		options := audit.Options{Options: lake.Options{Prefix: "queen"}}
+		if _, err := audit.Verify(w.t.Context(), store, options, report); err != nil {
 			w.t.Error(err)
 		}
 	})

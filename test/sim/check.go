@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
 	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -69,9 +70,10 @@ func (sim *simulation) check() {
 func (sim *simulation) checkLakes(queue string, table tabletest.Head) {
 	q := sim.history.queues[queue]
 	current := sim.lake()
-	o := lake.Options{Prefix: current.prefix, Queue: queue, Log: sim.machines[rand.IntN(nodes)].running().log()}
+	o := audit.Options{Options: lake.Options{Prefix: current.prefix, Queue: queue}}
+	o.Log = sim.machines[rand.IntN(nodes)].running().log()
 	o.Location = sinkapi.NewLocation(sim.s3.Endpoint(), current.bucket, current.prefix)
-	sum, err := lake.Verify(sim.t.Context(), current, o, func(f lake.Problem) { sim.fail("%s", f) })
+	sum, err := audit.Verify(sim.t.Context(), current, o, func(f lake.Problem) { sim.fail("%s", f) })
 	if err != nil {
 		sim.fail("audit: %v", err)
 	}
@@ -116,7 +118,7 @@ func (sim *simulation) checkLeftBehind(part partialLake) {
 			sim.fail("left behind in %s: %s", part, p)
 		}
 	}
-	_, err := lake.Verify(sim.t.Context(), part, lake.Options{Prefix: part.prefix}, report)
+	_, err := audit.Verify(sim.t.Context(), part, audit.Options{Options: lake.Options{Prefix: part.prefix}}, report)
 	_, tableErr := tabletest.Check(part)
 	if err := cmp.Or(err, tableErr); err != nil {
 		sim.fail("left behind in %s: %v", part, err)

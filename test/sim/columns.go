@@ -19,7 +19,7 @@ import (
 )
 
 // This file has the clients that add typed columns, and the checks that need to know what those
-// clients did. lake.Verify compares each cell and each count of mismatches with the payloads.
+// clients did. audit.Verify compares each cell and each count of mismatches with the payloads.
 
 var (
 	columnTypes = []sinkapi.ColumnType{sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp}

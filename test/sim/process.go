@@ -34,6 +34,7 @@ import (
 	"queen/internal/health"
 	nodehistory "queen/internal/history"
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
 	"queen/internal/sink"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/crashwal"
@@ -439,7 +440,7 @@ func (proc *process) sinkStatus() string {
 }
 
 // log reads the node's records through its API.
-func (proc *process) log() lake.Log { return proc.client().Log() }
+func (proc *process) log() audit.Log { return proc.client().Log() }
 
 func (proc *process) client() *cli.Client {
 	c, err := cli.New(cli.Options{URL: &url.URL{Scheme: "http", Host: "node"}, Transport: proc})
@@ -449,11 +450,11 @@ func (proc *process) client() *cli.Client {
 	return c
 }
 
-func (proc *process) fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (lake.Page, error) {
-	request := lake.PageRequest{Partition: partition, Offset: offset, MaxBytes: maxBytes}
+func (proc *process) fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (audit.Page, error) {
+	request := audit.PageRequest{Partition: partition, Offset: offset, MaxBytes: maxBytes}
 	pages, err := proc.log().Fetch(ctx, queue, request)
 	if err != nil {
-		return lake.Page{}, err
+		return audit.Page{}, err
 	}
 	return pages[0], nil
 }

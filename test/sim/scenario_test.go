@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
 )
 
 // runScenario runs a script against a cluster that has no random faults and no clients.
@@ -121,8 +122,8 @@ func TestVerifyFailsForMissingWindowsOfTheLastDay(t *testing.T) {
 		commit("continued", 1)
 
 		var got []string
-		options := lake.Options{Prefix: "queen", Log: sim.machines[0].running().log()}
-		_, err := lake.Verify(sim.t.Context(), sim.lake(), options, func(p lake.Problem) {
+		options := audit.Options{Options: lake.Options{Prefix: "queen"}, Log: sim.machines[0].running().log()}
+		_, err := audit.Verify(sim.t.Context(), sim.lake(), options, func(p lake.Problem) {
 			if !strings.HasPrefix(p.What, "windows 1 to 1 are missing") {
 				sim.fail("%s", p)
 			}

@@ -14,12 +14,13 @@ import (
 	"time"
 
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
 // This file checks the history of a table. tabletest.Check compares the objects of every snapshot
-// with the windows, and lake.Verify reads the compacted files of the newest version. The checks
+// with the windows, and audit.Verify reads the compacted files of the newest version. The checks
 // here cover the other compacted files, the schemas and the expiry of snapshots.
 
 // tableMetadata has the parts of a metadata file that the checks read.
@@ -152,7 +153,8 @@ func (sim *simulation) checkExpiry(queue string, version int64, m, parent tableM
 func (sim *simulation) verifyVersion(queue string, version int64) {
 	store := earlierLake{lakeStore: sim.lake(), version: version}
 	report := func(p lake.Problem) { sim.fail("version %d: %s", version, p) }
-	sum, err := lake.Verify(sim.t.Context(), store, lake.Options{Prefix: store.prefix, Queue: queue}, report)
+	options := audit.Options{Options: lake.Options{Prefix: store.prefix, Queue: queue}}
+	sum, err := audit.Verify(sim.t.Context(), store, options, report)
 	if err != nil || sum.Tables != 1 {
 		sim.fail("audit of version %d of %s: %s, %v", version, queue, sum, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
 	"queen/internal/sinkadmin"
 	"queen/stages/sinkapi"
 )
@@ -300,9 +301,9 @@ func (s *site) missingFromLake(records []ack) (missing []ack) {
 // checkLake checks that each surviving record is in the lake once, and audits the lake. The clients must
 // have stopped.
 func (s *site) checkLake() {
-	options := lake.Options{Prefix: s.prefix, Log: s.anyReady().log(), Wait: time.Minute}
+	options := audit.Options{Options: lake.Options{Prefix: s.prefix}, Log: s.anyReady().log(), Wait: time.Minute}
 	options.Location = sinkapi.NewLocation(s.s3.Endpoint(), "lake", s.prefix)
-	sum, err := lake.Verify(s.t.Context(), s.lake(), options, func(p lake.Problem) { s.fail("audit: %s", p) })
+	sum, err := audit.Verify(s.t.Context(), s.lake(), options, func(p lake.Problem) { s.fail("audit: %s", p) })
 	if err != nil {
 		s.fail("audit: %v", err)
 	}

@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"queen/internal/lake"
+	"queen/internal/lake/audit"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -18,9 +18,9 @@ import (
 
 // Log returns a reader for the records that the broker stores for the client's tenant. An audit
 // compares the lake with these records.
-func (c *Client) Log() lake.Log { return brokerLog{client: c} }
+func (c *Client) Log() audit.Log { return brokerLog{client: c} }
 
-// brokerLog implements lake.Log, which documents the methods.
+// brokerLog implements audit.Log, which documents the methods.
 type brokerLog struct{ client *Client }
 
 func (l brokerLog) Queues(ctx context.Context) (names []string, err error) {
@@ -46,7 +46,7 @@ func (l brokerLog) sinkEntry(ctx context.Context, sink, queue, entry string) (js
 	return resp.Value, nil
 }
 
-func (l brokerLog) Pointer(ctx context.Context, sink, queue string) (*lake.Pointer, error) {
+func (l brokerLog) Pointer(ctx context.Context, sink, queue string) (*sinkapi.Pointer, error) {
 	value, err := l.sinkEntry(ctx, sink, queue, "committed")
 	if value == nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (c *Client) Completeness(ctx context.Context, queue string) (sinkadmin.Comp
 	return resp, err
 }
 
-func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []lake.Partition, _ error) {
+func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []audit.Partition, _ error) {
 	for page, err := range l.client.Partitions(ctx, queue, "") {
 		if errors.Is(err, errNoQueue) {
 			return nil, nil
@@ -108,7 +108,7 @@ func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []l
 			if err != nil {
 				return nil, fmt.Errorf("read partition %q of queue %q: %w", p.Name, queue, err)
 			}
-			partitions = append(partitions, lake.Partition{
+			partitions = append(partitions, audit.Partition{
 				Name: p.Name, Low: p.LogStart, High: p.LastOffset + 1, LastWrite: lastWrite,
 			})
 		}
@@ -165,12 +165,12 @@ func (l brokerLog) CreatedAt(ctx context.Context, queue string) (record.Micros, 
 	return record.ParseISO(q.CreatedAt)
 }
 
-func (l brokerLog) Fetch(ctx context.Context, queue string, requests ...lake.PageRequest) ([]lake.Page, error) {
+func (l brokerLog) Fetch(ctx context.Context, queue string, requests ...audit.PageRequest) ([]audit.Page, error) {
 	entries := make([]FetchEntry, len(requests))
 	for i, r := range requests {
 		entries[i] = FetchEntry{Queue: queue, Partition: r.Partition, Offset: r.Offset, MaxBytes: r.MaxBytes}
 	}
-	results, err := l.client.Fetch(ctx, FetchRequest{Entries: entries, MaxBytes: lake.MaxFetchBytes})
+	results, err := l.client.Fetch(ctx, FetchRequest{Entries: entries, MaxBytes: audit.MaxFetchBytes})
 	if HasStatus(err, http.StatusRequestEntityTooLarge) && len(requests) > 1 { // a low QUEEN_MAX_BODY_BYTES
 		return l.Fetch(ctx, queue, requests[:len(requests)/2]...)
 	}
@@ -178,7 +178,7 @@ func (l brokerLog) Fetch(ctx context.Context, queue string, requests ...lake.Pag
 		return nil, err
 	}
 
-	pages := make([]lake.Page, 0, len(results))
+	pages := make([]audit.Page, 0, len(results))
 	for i, r := range results {
 		if r.Error != "" && r.Error != OffsetOutOfRange && r.Error != UnknownPartition {
 			return nil, fmt.Errorf("fetch partition %q of queue %q: %s", requests[i].Partition, queue, r.Error)
@@ -189,7 +189,7 @@ func (l brokerLog) Fetch(ctx context.Context, queue string, requests ...lake.Pag
 		if i > 0 && hasRecords && len(r.Records) == 0 {
 			break
 		}
-		pages = append(pages, lake.Page{Rows: r.Records, Low: max(r.Low, r.SkippedTo), High: r.High})
+		pages = append(pages, audit.Page{Rows: r.Records, Low: max(r.Low, r.SkippedTo), High: r.High})
 	}
 	return pages, nil
 }

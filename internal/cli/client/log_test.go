@@ -8,11 +8,11 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/lake"
+	"queen/internal/lake/audit"
 )
 
 // logAnswering returns the log of a broker that gives the same response to every request.
-func logAnswering(t *testing.T, status int, body string) lake.Log {
+func logAnswering(t *testing.T, status int, body string) audit.Log {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)
@@ -37,7 +37,7 @@ func TestFetchKeepsPayloadsByteForByte(t *testing.T) {
 	for _, payload := range []string{"{\r\n \"a\": 42.00,\"a\":\"\\u0041\"}", "null", deepest} {
 		log := logAnswering(t, 200, fmt.Sprintf(`{"entries":[{"new":[1],"records":[{"offset":7,"transactionId":"t",`+
 			`"payload":%s,"ts":%q}],"highWatermark":8,"logStartOffset":5}]}`, payload, ts))
-		pages, err := log.Fetch(t.Context(), "q", lake.PageRequest{Partition: "p", Offset: 7})
+		pages, err := log.Fetch(t.Context(), "q", audit.PageRequest{Partition: "p", Offset: 7})
 		if err != nil || len(pages[0].Rows) != 1 || pages[0].Low != 5 || pages[0].High != 8 {
 			t.Fatalf("%.200v, %v", pages, err)
 		}
@@ -58,7 +58,7 @@ func TestFailedReadIsNotAnEmptyLog(t *testing.T) {
 		`{"entries":[{"error":"BROKEN"}]}`: 200,
 	} {
 		log := logAnswering(t, status, body)
-		if _, err := log.Fetch(t.Context(), "q", lake.PageRequest{}); err == nil {
+		if _, err := log.Fetch(t.Context(), "q", audit.PageRequest{}); err == nil {
 			t.Errorf("Fetch accepts %s", body)
 		}
 		if _, err := log.Partitions(t.Context(), "q"); err == nil {

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/lake"
+	"queen/internal/lake/sql"
 	"queen/internal/s3server"
 )
 
@@ -106,19 +106,19 @@ func (e *environment) Close() {
 
 // FindStore returns the store that serves a directory as its bucket, with the store's public keys. found is
 // false unless the directory is the lake of a `queen dev`, which need not be running.
-func FindStore(lakeDir string) (_ lake.Location, found bool) {
+func FindStore(lakeDir string) (_ sql.Location, found bool) {
 	if filepath.Base(lakeDir) != bucketName {
-		return lake.Location{}, false
+		return sql.Location{}, false
 	}
 
 	text, _ := os.ReadFile(filepath.Join(filepath.Dir(lakeDir), portFile)) // a missing file is no number either
 	port, err := strconv.ParseUint(string(text), 10, 16)
-	return lake.Location{
+	return sql.Location{
 		Bucket:     bucketName,
 		Endpoint:   fmt.Sprint("http://127.0.0.1:", port),
 		Region:     region,
 		PathStyle:  true,
-		PublicKeys: lake.Keys{Access: accessKey, Secret: secretKey},
+		PublicKeys: sql.Keys{Access: accessKey, Secret: secretKey},
 	}, err == nil
 }
 

@@ -25,6 +25,8 @@ import (
 	"queen/internal/config"
 	"queen/internal/console"
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
+	"queen/internal/lake/sql"
 	"queen/internal/sink"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -148,9 +150,9 @@ func NewCommand(environ []string) *cobra.Command {
 	})
 	broker.Register(ddl)
 	ddl.Flag("broker").Usage = "ask the broker or proxy at this `address` for new columns (default: QUEEN_BROKER)"
-	ddl.Flags().String("for", "", "query `engine` (required): "+strings.Join(lake.Engines(), ", "))
-	cli.CompleteFlag(ddl, "for", append(lake.Engines(), "pyiceberg"))
-	ddl.Flags().Bool("iceberg", false, "open the Iceberg tables instead, in "+strings.Join(lake.IcebergReaders(), ", "))
+	ddl.Flags().String("for", "", "query `engine` (required): "+strings.Join(sql.Engines(), ", "))
+	cli.CompleteFlag(ddl, "for", append(sql.Engines(), "pyiceberg"))
+	ddl.Flags().Bool("iceberg", false, "open the Iceberg tables instead, in "+strings.Join(sql.IcebergReaders(), ", "))
 
 	var from cli.TimeFlag
 	verify := add(cli.WithJSON(&cobra.Command{
@@ -163,7 +165,7 @@ func NewCommand(environ []string) *cobra.Command {
 		if err := l.compareWith(ctx, cmd, broker); err != nil {
 			return fmt.Errorf("read the broker's log: %w", err)
 		}
-		l.options.From = from.Or(record.Beginning)
+		l.audit.From = from.Or(record.Beginning)
 		return verifyLake(ctx, cmd, l)
 	})
 	broker.Register(cli.WithAll(verify))
@@ -281,27 +283,28 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if iceberg, _ := cmd.Flags().GetBool("iceberg"); iceberg || engine == "pyiceberg" {
 		return attachTables(ctx, cmd, l)
 	}
-	if !slices.Contains(lake.Engines(), engine) {
-		return cli.Usagef("--for must be one of %s", strings.Join(lake.Engines(), ", "))
+	if !slices.Contains(sql.Engines(), engine) {
+		return cli.Usagef("--for must be one of %s", strings.Join(sql.Engines(), ", "))
 	}
 
-	var sql strings.Builder
+	var text strings.Builder
 	warnings := l.collectWarnings(cmd)
 	bar := l.showProgress(cmd)
-	summary, err := lake.DDL(ctx, l.store, l.options, engine, l.location, &sql)
+	l.sql.Options = l.options
+	summary, err := sql.DDL(ctx, l.store, l.sql, engine, l.location, &text)
 	bar.Close()
 	if err != nil {
 		return err
 	}
 
 	l.ifEmpty = errors.New("printed no SQL, because a view needs at least one window of its queue")
-	if sql.Len() == 0 {
+	if text.Len() == 0 {
 		summary.WithoutTable = summary.Queues
 	}
 	if !cli.WantsJSON(cmd) {
-		fmt.Fprint(cli.PayloadOutput(cmd), sql.String())
+		fmt.Fprint(cli.PayloadOutput(cmd), text.String())
 	}
-	return l.finish(ctx, cmd, summary, map[string]any{"sql": sql.String(), "warnings": warnings}, cmd.ErrOrStderr())
+	return l.finish(ctx, cmd, summary, map[string]any{"sql": text.String(), "warnings": warnings}, cmd.ErrOrStderr())
 }
 
 func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
@@ -310,19 +313,19 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		return cli.Usagef("--align must be none, not %q: leave it out for hour and day, which the object keys show",
 			align)
 	}
-	l.options.Unaligned = align == "none"
-	l.options.Wait, _ = cmd.Flags().GetDuration("wait")
+	l.audit.Unaligned = align == "none"
+	l.audit.Wait, _ = cmd.Flags().GetDuration("wait")
 	switch {
 	case !cmd.Flags().Changed("wait"):
-	case l.options.Wait <= 0:
+	case l.audit.Wait <= 0:
 		return cli.Usagef("--wait must be positive, such as 10m")
-	case l.options.Log == nil:
+	case l.audit.Log == nil:
 		return cli.Usagef("--wait needs --broker or QUEEN_BROKER")
 	}
 
 	l.audited = true
 	l.ifEmpty = errors.New("nothing was verified")
-	if l.options.Log != nil {
+	if l.audit.Log != nil {
 		l.ifEmpty = errors.New("nothing was compared with the broker")
 	}
 
@@ -331,7 +334,8 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	bar := l.showProgress(cmd)
 	found := 0
 	var omitted terminal.Omitted
-	summary, err := lake.Verify(ctx, l.store, l.options, func(p lake.Problem) {
+	l.audit.Options = l.options
+	summary, err := audit.Verify(ctx, l.store, l.audit, func(p lake.Problem) {
 		found++
 		switch {
 		case cli.WantsJSON(cmd):
@@ -358,7 +362,7 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	}
 
 	// Print the queues that are behind. With --wait, they have already been printed as problems.
-	if summary.Broker != nil && l.options.Wait == 0 && !cli.WantsJSON(cmd) {
+	if summary.Broker != nil && l.audit.Wait == 0 && !cli.WantsJSON(cmd) {
 		var lines []string
 		for _, backlog := range summary.Broker.NotMirrored {
 			lines = append(lines, fmt.Sprintf("queue %q: %s", backlog.Queue, backlog))
@@ -385,7 +389,10 @@ type openLake struct {
 	target   string
 	store    lake.Store
 	options  lake.Options
-	location lake.Location
+	location sql.Location
+	// The command that uses audit or sql copies options into it.
+	audit audit.Options
+	sql   sql.Options
 	// ifEmpty is set by a command that cannot do its job on an empty lake. The command then fails
 	// with this error.
 	ifEmpty error
@@ -471,13 +478,13 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 		return nil, cli.ExitError{Code: cli.ExitConfig, Err: fmt.Errorf("%s: %w", l.target, err)}
 	}
 	l.store = lake.Bucket{Client: client}
-	l.options.Location = sinkapi.NewLocation(c.Sink.Endpoint, bucket, c.Sink.Prefix)
-	l.location = lake.Location{Bucket: bucket, Endpoint: c.Sink.Endpoint, Region: c.Sink.Region}
+	l.audit.Location = sinkapi.NewLocation(c.Sink.Endpoint, bucket, c.Sink.Prefix)
+	l.location = sql.Location{Bucket: bucket, Endpoint: c.Sink.Endpoint, Region: c.Sink.Region}
 	l.location.PathStyle = c.Sink.UsesPathStyle()
 	return l, nil
 }
 
-// compareWith sets l.options.Log and l.options.Tenant, so that the audit compares the lake with the
+// compareWith sets l.audit.Log and l.options.Tenant, so that the audit compares the lake with the
 // broker's log. It does nothing unless --broker or QUEEN_BROKER is set.
 func (l *openLake) compareWith(ctx context.Context, cmd *cobra.Command, broker cli.BrokerFlags) error {
 	l.broker = broker
@@ -489,12 +496,12 @@ func (l *openLake) compareWith(ctx context.Context, cmd *cobra.Command, broker c
 	if err != nil {
 		return err
 	}
-	l.options.Log = c.Log()
+	l.audit.Log = c.Log()
 	l.options.Tenant, err = c.ResolveTenant(ctx)
 	return err
 }
 
-// takeColumnsFrom sets l.options.QueueColumns and QueueNotices, if --broker or QUEEN_BROKER is set. The views
+// takeColumnsFrom sets l.sql.QueueColumns and QueueNotices, if --broker or QUEEN_BROKER is set. The views
 // are correct without the broker's columns, and a lake must stay readable while the broker is down. So
 // the first failed request only causes a warning, and no further request is sent.
 func (l *openLake) takeColumnsFrom(ctx context.Context, cmd *cobra.Command, broker cli.BrokerFlags) error {
@@ -509,7 +516,7 @@ func (l *openLake) takeColumnsFrom(ctx context.Context, cmd *cobra.Command, brok
 
 	resolveTenant := sync.OnceValues(func() (string, error) { return c.ResolveTenant(ctx) })
 	failed := false
-	l.options.QueueColumns = func(tenant, queue string) (list []sinkapi.Column) {
+	l.sql.QueueColumns = func(tenant, queue string) (list []sinkapi.Column) {
 		if failed {
 			return nil
 		}
@@ -526,7 +533,7 @@ func (l *openLake) takeColumnsFrom(ctx context.Context, cmd *cobra.Command, brok
 	}
 
 	notices := noticesFrom(ctx, cmd, c)
-	l.options.QueueNotices = func(tenant, queue string) []sinkapi.Hint {
+	l.sql.QueueNotices = func(tenant, queue string) []sinkapi.Hint {
 		served, _ := resolveTenant() // QueueColumns reports the error
 		if failed || tenant != served {
 			return nil

@@ -17,6 +17,7 @@ import (
 	"queen/internal/cli/dev"
 	"queen/internal/cli/terminal"
 	"queen/internal/lake"
+	"queen/internal/lake/sql"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -27,8 +28,8 @@ import (
 // attachTables implements `queen lake ddl --iceberg`.
 func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	reader := cmd.Flag("for").Value.String()
-	if !slices.Contains(lake.IcebergReaders(), reader) {
-		return cli.Usagef("with --iceberg, --for must be one of %s", strings.Join(lake.IcebergReaders(), ", "))
+	if !slices.Contains(sql.IcebergReaders(), reader) {
+		return cli.Usagef("with --iceberg, --for must be one of %s", strings.Join(sql.IcebergReaders(), ", "))
 	}
 	at, found := l.location, true
 	if at.Bucket == "" {
@@ -50,8 +51,9 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 
 	var text strings.Builder
 	warnings := l.collectWarnings(cmd)
-	err := lake.Attach(ctx, l.store, l.options, reader, at, catalog, &text)
-	if errors.Is(err, lake.ErrNoWindow) {
+	l.sql.Options = l.options
+	err := sql.Attach(ctx, l.store, l.sql, reader, at, catalog, &text)
+	if errors.Is(err, sql.ErrNoWindow) {
 		when, _ := l.explainEmpty(ctx, cmd)
 		return fmt.Errorf("%w. %s", err, when)
 	}

@@ -144,7 +144,7 @@ func checkNotMirrored(ctx context.Context, c *client.Client, l *openLake, queues
 		if q.Tenant != tenant || cmp.Or(into, q.Name) != q.Name || len(q.Windows) == 0 {
 			continue
 		}
-		sink, err := q.MirroredBy(ctx, c.Log(), l.location)
+		sink, err := q.MirroredBy(ctx, c.Log(), l.location.Bucket, l.location.Endpoint)
 		if err != nil {
 			return err
 		}

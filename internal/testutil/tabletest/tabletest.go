@@ -270,7 +270,7 @@ func (c checker) checkObjects(list string, want map[string]object) error {
 }
 
 // checkCompacted compares a compacted file with the JSON file beside it, and removes the objects
-// that it replaces from want. It does not read the records; lake.Verify does.
+// that it replaces from want. It does not read the records; audit.Verify does.
 func (c checker) checkCompacted(key string, got object, want map[string]object) error {
 	var manifest struct {
 		SHA256   string

@@ -1,0 +1,494 @@
+package sql
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"queen/internal/lake"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// This file adds typed columns to the views of DDL and Attach.
+//
+// A typed column is only in the Parquet objects that were written after the column was added. A
+// query on the stored column alone would silently miss all other records, so for those records a
+// view computes the value from the payload (the fallback). But a CASE that chooses between the two
+// would make the engine read the payloads of every object. So a view is a UNION ALL of periods.
+// Each period reads only its own objects, and takes each column either from the objects or from the
+// payload.
+
+// typedColumns describes the typed columns of a view.
+type typedColumns struct {
+	columns []sinkapi.LakeColumn // Since is never for a column that no window has yet
+	// first is the start of window 1, or record.Beginning if that is unknown. A later window would
+	// not do, because an object may outlive its manifest.
+	first record.Micros
+}
+
+// withQueueColumns adds the columns that the broker has for a queue, but that no window has yet.
+// The sink writes a window only for new records, so an idle queue could lack them forever. The
+// result is the list that the next window will have. A view computes the added columns from the
+// payload.
+func (t typedColumns) withQueueColumns(o Options, tenant, queue string) typedColumns {
+	if o.QueueColumns != nil {
+		t.columns = sinkapi.NextColumns(t.columns, o.QueueColumns(tenant, queue), lake.Never)
+	}
+	return t
+}
+
+// written returns the columns that the newest window has.
+func (t typedColumns) written() []sinkapi.LakeColumn {
+	return slices.DeleteFunc(slices.Clone(t.columns), func(c sinkapi.LakeColumn) bool { return c.Since == lake.Never })
+}
+
+// hasLostAColumn reports whether the lake once had a further column. A lake gives out its ids in
+// order, so a column that was replaced leaves a gap.
+func (t typedColumns) hasLostAColumn() bool {
+	n := len(t.columns)
+	return n > 0 && t.columns[n-1].ID >= sinkapi.FirstColumnID+n
+}
+
+// period is the windows that start in [from, to). The first period of a view has no lower bound,
+// and the last period has no upper bound. A missing bound is record.Beginning.
+type period struct {
+	from, to record.Micros
+	stored   []sinkapi.LakeColumn // the columns that all these windows have
+}
+
+// wholeLake is the only period of JSONL objects, which store no columns.
+func wholeLake() period { return period{from: record.Beginning, to: record.Beginning} }
+
+// maxPeriods limits the length of a view, which repeats every column in every period. The engine
+// also lists the objects once for each period.
+const maxPeriods = 6
+
+// periods divides the Parquet objects of a lake at the times when columns were added. If that gives
+// more than limit periods, the shortest join their predecessors, and so use more fallbacks.
+func (t typedColumns) periods(limit int) []period {
+	starts := []record.Micros{t.first}
+	for _, c := range t.written() {
+		starts = append(starts, max(c.Since, t.first))
+	}
+	slices.Sort(starts)
+	starts = slices.Compact(starts)
+
+	for len(starts) > limit {
+		shortest := 1
+		for i := 2; i < len(starts)-1; i++ {
+			if starts[i+1]-starts[i] < starts[shortest+1]-starts[shortest] {
+				shortest = i
+			}
+		}
+		starts = slices.Delete(starts, shortest, shortest+1)
+	}
+
+	periods := slices.Repeat([]period{wholeLake()}, len(starts))
+	for i, start := range starts {
+		if i > 0 {
+			periods[i-1].to = start
+			periods[i].from = start
+		}
+		for _, c := range t.columns {
+			if c.Since <= start {
+				periods[i].stored = append(periods[i].stored, c)
+			}
+		}
+	}
+	return periods
+}
+
+// where returns the WHERE clause of a period, or "" if the period has no bounds. compare returns
+// the condition for one bound; its argument operator is >= or <.
+func (p period) where(compare func(operator string, bound record.Micros) string) string {
+	var conditions []string
+	if p.from != record.Beginning {
+		conditions = append(conditions, compare(">=", p.from))
+	}
+	if p.to != record.Beginning {
+		conditions = append(conditions, compare("<", p.to))
+	}
+	if len(conditions) == 0 {
+		return ""
+	}
+	return "\n  WHERE " + strings.Join(conditions, "\n    AND ")
+}
+
+// eachStored joins the results of format for the stored columns.
+func (p period) eachStored(format func(c sinkapi.LakeColumn) string) (text string) {
+	for _, c := range p.stored {
+		text += format(c)
+	}
+	return text
+}
+
+// columnDialect has an engine's SQL for typed columns.
+type columnDialect struct {
+	quote string // encloses a column's name, which has only letters, digits and underscores
+	types map[sinkapi.ColumnType]string
+	// lowersNames is set if the engine looks up a name in lower case, but keeps the case of an alias.
+	lowersNames bool
+	// maxBytes is the length of the longest view that the engine accepts, or 0.
+	maxBytes int
+	// beforeLongView has the statements that the engine needs before a view of more than longViewBytes.
+	beforeLongView string
+	// field returns the expressions for a path in the JSON text json. The path comes from a bucket, and
+	// may contain any printable character.
+	field func(json string, path []string) jsonField
+	// literal quotes a string.
+	literal func(string) string
+	// The formats for a regular expression: its match in a text, or else '' or NULL; the text with the
+	// match replaced; and what precedes the number of a group in the replacement.
+	match, replace, groupSign string
+	// The formats that convert text, or give NULL. toLong also takes a double, and toTime takes RFC 3339.
+	toLong, toDouble, toTime string
+	// The formats for a column with a unit: the quotient of two integers, a double for which toLong gives
+	// the nearest integer (the even one in a tie), and the time of a number of microseconds.
+	divide, round, fromMicros string
+	// timestamp is the format of a literal, given a time such as 2026-01-12 10:00:00.000000 in UTC.
+	timestamp string
+	// tableTime is the format that converts a time of an Iceberg table for a view. Only Athena has it.
+	tableTime string
+	envelopes envelopeDialect
+	// storedPayload is the column with the stored text of the payload, in the queries over objects.
+	// It is "" if that column is payload itself.
+	storedPayload string
+}
+
+// fixedColumns returns the list of the columns that every object has.
+func (d columnDialect) fixedColumns() string {
+	return fmt.Sprintf("%[1]spartition%[1]s, %[1]soffset%[1]s, transaction_id, ts, payload", d.quote)
+}
+
+func (d columnDialect) name(c sinkapi.LakeColumn) string {
+	if d.lowersNames { // İ is the only letter that no longer matches itself in lower case
+		return d.quote + strings.ReplaceAll(c.Name, "İ", "i\u0307") + d.quote
+	}
+	return d.quote + c.Name + d.quote
+}
+
+// helper returns the name of a column that a view needs only inside. No typed column has such a name.
+func (d columnDialect) helper(name string) string { return d.quote + "#" + name + d.quote }
+
+// listed returns the name of a column as a further element of a list.
+func (d columnDialect) listed(c sinkapi.LakeColumn) string { return ", " + d.name(c) }
+
+// converted returns a function like listed, which converts a stored time with the given format.
+func (d columnDialect) converted(format string) func(sinkapi.LakeColumn) string {
+	return func(c sinkapi.LakeColumn) string {
+		if c.Type != sinkapi.Timestamp {
+			return d.listed(c)
+		}
+		return ",\n    " + fmt.Sprintf(format, d.name(c)) + " AS " + d.name(c)
+	}
+}
+
+// declared is like listed, but adds the column's type.
+func (d columnDialect) declared(c sinkapi.LakeColumn) string {
+	return d.listed(c) + " " + d.types[c.Type]
+}
+
+// compareTS is a function for period.where that compares the timestamps of records.
+func (d columnDialect) compareTS(operator string, bound record.Micros) string {
+	return "ts " + operator + " " + fmt.Sprintf(d.timestamp, bound.Time().UTC().Format("2006-01-02 15:04:05.000000"))
+}
+
+// compareTSAndDay is like compareTS, but also lets the engine skip whole days without opening their
+// objects. The day of a bound belongs to the periods on both sides.
+func (d columnDialect) compareTSAndDay(operator string, bound record.Micros) string {
+	return fmt.Sprintf("%s AND dt %s= DATE '%s'", d.compareTS(operator, bound), operator[:1], lake.DayOf(bound, false))
+}
+
+// selectTyped returns the query for one period of a view. source is a query for the records of the
+// period, with the period's stored columns and the column named json. further is "" or a list
+// of further columns to select, which begins with a comma.
+func (d columnDialect) selectTyped(t typedColumns, p period, source, json, further string) string {
+	f := fallback{columnDialect: d, json: json}
+	var b strings.Builder
+	b.WriteString("SELECT " + d.fixedColumns() + further)
+	for _, c := range t.columns {
+		b.WriteString(",\n    ")
+		if !slices.ContainsFunc(p.stored, func(stored sinkapi.LakeColumn) bool { return stored.ID == c.ID }) {
+			b.WriteString(f.compute(c) + " AS ")
+		}
+		b.WriteString(d.name(c))
+	}
+	return b.String() + "\n  FROM (" + f.withInputs(strings.ReplaceAll(source, "\n", "\n  ")) + ")"
+}
+
+// longViewBytes is a length up to which a view is within the default limits of every engine.
+const longViewBytes = 100_000
+
+// fit returns the result of write for as many periods as the engine accepts. Two always remain, so that
+// new objects need no fallback.
+func (d columnDialect) fit(t typedColumns, write func([]period) string) string {
+	statement := write(t.periods(maxPeriods))
+	for limit := maxPeriods - 1; limit >= 2 && d.maxBytes > 0 && len(statement) > d.maxBytes; limit-- {
+		statement = write(t.periods(limit))
+	}
+
+	if len(statement) > longViewBytes {
+		return d.beforeLongView + statement
+	}
+	return statement
+}
+
+// view returns the statement for a view over a queue's objects. source returns the query for the
+// objects of one shape and period.
+func (t *table) view(name string, d columnDialect, source func(s shape, p period) string) string {
+	const pathColumns = ", dt, hour"
+	text, further := "payload", pathColumns
+	if d.storedPayload != "" {
+		text = d.storedPayload
+		further += ", " + text
+	}
+
+	return d.fit(t.typed, func(parquetPeriods []period) string {
+		return d.view(name, t.typed, pathColumns, text, t.eachShape(func(s shape) string {
+			if len(t.typed.columns) == 0 {
+				return source(s, wholeLake())
+			}
+			periods := []period{wholeLake()}
+			if s.format == "parquet" {
+				periods = parquetPeriods
+			}
+			if len(t.shapes) == 1 && len(periods[0].stored) == len(t.typed.columns) { // no union, no fallback
+				return source(s, periods[0])
+			}
+
+			var selects []string
+			for _, p := range periods {
+				selects = append(selects, d.selectTyped(t.typed, p, source(s, p), "payload", further))
+			}
+			return strings.Join(selects, unionAll)
+		}))
+	})
+}
+
+// tableView returns the statement for a view over an Iceberg table. json is the expression that
+// prepares the payload for the fallback.
+func (d columnDialect) tableView(name string, t typedColumns, table, json string) string {
+	prepared := d.helper("json")
+	selectPeriod := func(p period) string {
+		columns := "*"
+		if d.tableTime != "" {
+			columns = fmt.Sprintf(`"partition", "offset", transaction_id, `+d.tableTime+" AS ts, payload%s,\n"+
+				"    %s AS %s", "ts", p.eachStored(d.converted(d.tableTime)), json, prepared)
+		} else if len(p.stored) < len(t.columns) {
+			// The stored columns are listed because ClickHouse confuses a column with an alias of
+			// that name.
+			columns = fmt.Sprintf("%s%s,\n    %s AS %s", d.fixedColumns(), p.eachStored(d.listed), json, prepared)
+		}
+		return d.selectTyped(t, p, "SELECT "+columns+"\n  FROM "+table+p.where(d.compareTS), prepared, "")
+	}
+
+	return d.fit(t, func(periods []period) string {
+		var selects []string
+		for _, p := range periods {
+			selects = append(selects, selectPeriod(p))
+		}
+		return d.view(name, t, "", "payload", selects)
+	})
+}
+
+// startInKey is a regular expression that captures the start of the window in an object's key.
+const startInKey = `'/w-[0-9]+-([0-9]+)-[^/]*$'`
+
+// compareKey returns a function for period.where that compares the start of an object's window. The
+// expression start must extract that start from the key. The engine then skips the objects of other
+// periods without opening them.
+func compareKey(start string) func(string, record.Micros) string {
+	return func(operator string, bound record.Micros) string {
+		return fmt.Sprintf("%s %s '%016d'", start, operator, bound)
+	}
+}
+
+// escapeWith returns text as an SQL string for an engine whose strings have backslash escapes.
+// format is the escape of one ASCII character. Besides quotes and backslashes, it is applied to
+// what a client may interpret before the engine sees it, such as ${name} in Spark, or a semicolon.
+func escapeWith(format, text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		if strings.ContainsRune(`'"\$;`, r) {
+			fmt.Fprintf(&b, format, r)
+		} else {
+			b.WriteRune(r)
+		}
+	}
+	return "'" + b.String() + "'"
+}
+
+func duckDBColumns() columnDialect {
+	return columnDialect{
+		quote: `"`,
+		types: map[sinkapi.ColumnType]string{
+			sinkapi.String: "VARCHAR", sinkapi.Long: "BIGINT", sinkapi.Double: "DOUBLE",
+			sinkapi.Boolean: "BOOLEAN", sinkapi.Timestamp: "TIMESTAMPTZ",
+		},
+		field:      duckDBField,
+		literal:    quoted,
+		match:      "regexp_extract(%s, %s)",
+		replace:    "regexp_replace(%s,\n        %s, %s)",
+		groupSign:  `\`,
+		toLong:     "try_cast(%s AS BIGINT)",
+		toDouble:   "try_cast(%s AS DOUBLE)",
+		toTime:     "try_cast(%s AS TIMESTAMPTZ)",
+		divide:     "%s // %d",
+		round:      "%s",
+		fromMicros: "make_timestamptz(%s)",
+		timestamp:  "TIMESTAMPTZ '%s+00'",
+		envelopes:  duckDBEnvelopes(),
+
+		storedPayload: `"#text"`, // see duckDBPayload
+	}
+}
+
+// duckDBField uses a JSON pointer (RFC 6901), because JSONPath cannot express every name.
+func duckDBField(json string, path []string) (f jsonField) {
+	pointer := ""
+	call := func(function string) string { return fmt.Sprintf("%s(%s, %s)", function, json, quoted(pointer)) }
+	for _, name := range path {
+		if name != "" && strings.Trim(name, "0123456789") == "" { // a pointer would also accept an array here
+			f.guards = append(f.guards, call("json_type")+" = 'OBJECT'")
+		}
+		pointer += "/" + strings.NewReplacer("~", "~0", "/", "~1").Replace(name)
+	}
+
+	f.text = call("json_extract_string")
+	f.anyText = f.text
+	f.isString = call("json_type") + " = 'VARCHAR'"
+	f.isScalar = call("json_type") + " NOT IN ('OBJECT', 'ARRAY')"
+	return f
+}
+
+// duckDBStored returns the query for the Parquet objects of a period, among those that glob matches. The
+// objects must have field ids, as do all new objects and all objects with typed columns.
+//
+// The query selects the columns by field id. Otherwise DuckDB would take the schema of the oldest
+// object. union_by_name is no alternative: it opens every object, and merges two columns that had
+// the same name at different times. DuckDB 1.5 cannot combine field ids with Hive partitioning, so
+// dt and hour are cut out of the key. A filter on them still skips objects.
+//
+// DuckDB 1.5 skips objects by their key only if the key's column is named filename. A typed column
+// may have that name too, so the typed columns are read under their ids and then renamed.
+func (t *table) duckDBStored(p period, glob string) string {
+	field := func(id int, name string, kind sinkapi.ColumnType) string {
+		return fmt.Sprintf("\n        %d: {name: '%s', type: '%s', default_value: NULL}",
+			id, name, duckDBColumns().types[kind])
+	}
+
+	fields := []string{
+		field(1, "partition", sinkapi.String), field(2, "offset", sinkapi.Long),
+		field(3, "transaction_id", sinkapi.String), field(4, "ts", sinkapi.Timestamp),
+		field(5, "payload", sinkapi.String),
+	}
+	for _, c := range p.stored {
+		fields = append(fields, field(c.ID, fmt.Sprintf("#%d", c.ID), c.Type))
+	}
+
+	renamed := p.eachStored(func(c sinkapi.LakeColumn) string { return fmt.Sprintf(`, "#%d" AS "%s"`, c.ID, c.Name) })
+	where := p.where(compareKey("regexp_extract(filename, " + startInKey + ", 1)"))
+	if !t.onlyParquet {
+		where = "\n  WHERE ends_with(filename, '.parquet')" + strings.Replace(where, "WHERE", "  AND", 1)
+	}
+	return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts%s,
+    payload AS "#text", %s AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
+  FROM read_parquet(%s,
+      hive_partitioning = false, filename = true, schema = MAP {%s})%s`,
+		renamed, duckDBPayload, quoted(glob), strings.Join(fields, ","), where)
+}
+
+func clickHouseColumns() columnDialect {
+	return columnDialect{
+		quote: `"`,
+		types: map[sinkapi.ColumnType]string{
+			sinkapi.String: "Nullable(String)", sinkapi.Long: "Nullable(Int64)", sinkapi.Double: "Nullable(Float64)",
+			sinkapi.Boolean: "Nullable(Bool)", sinkapi.Timestamp: "Nullable(DateTime64(6, ''UTC''))", // within a string
+		},
+		beforeLongView: "SET max_query_size = 20000000, max_ast_elements = 5000000;\n",
+
+		field:     clickHouseField,
+		literal:   clickHouseLiteral,
+		match:     "extract(%s, %s)",
+		replace:   "replaceRegexpOne(%s,\n        %s, %s)",
+		groupSign: `\`,
+		toLong:    "accurateCastOrNull(%s, 'Int64')",
+		// toFloat64 does not always give the nearest double, and the parser of times rejects a long fraction.
+		toDouble:   "JSONExtract(" + clickHouseWithFraction + ", 'Nullable(Float64)')",
+		toTime:     `parseDateTime64BestEffortOrNull(replaceRegexpOne(%s, '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC')`,
+		divide:     "intDiv(%s, %d)",
+		round:      "round(%s)",
+		fromMicros: "fromUnixTimestamp64Micro(%s, 'UTC')",
+		timestamp:  "toDateTime64('%s', 6, 'UTC')",
+		envelopes:  clickHouseEnvelopes(),
+	}
+}
+
+// clickHouseWithFraction is the format that turns the text 5 into 5.0.
+const clickHouseWithFraction = `replaceRegexpOne(%s, '^-?[0-9]+$', '\\0.0')`
+
+func clickHouseLiteral(text string) string { return escapeWith(`\x%02x`, text) }
+
+func clickHouseField(json string, path []string) jsonField {
+	arguments := json
+	for _, name := range path {
+		arguments += ", " + clickHouseLiteral(name)
+	}
+
+	kind, text := "JSONType("+arguments+")", "JSONExtractString("+arguments+")"
+	return jsonField{
+		text: text,
+		anyText: fmt.Sprintf("multiIf(%s IN ('Object', 'Array'), JSONExtractRaw(%s), %[1]s != 'Null', %[3]s, NULL)",
+			kind, arguments, text),
+		numberText: fmt.Sprintf("if(%s = 'Double', "+clickHouseWithFraction+", %[2]s)", kind, text),
+		isString:   kind + " = 'String'",
+		isScalar:   kind + " NOT IN ('Object', 'Array', 'Null')",
+	}
+}
+
+func sparkColumns() columnDialect {
+	return columnDialect{
+		quote: "`",
+		types: map[sinkapi.ColumnType]string{
+			sinkapi.String: "STRING", sinkapi.Long: "BIGINT", sinkapi.Double: "DOUBLE",
+			sinkapi.Boolean: "BOOLEAN", sinkapi.Timestamp: "TIMESTAMP",
+		},
+		field:      sparkField,
+		literal:    sparkLiteral,
+		match:      "regexp_extract(%s, %s, 0)",
+		replace:    "regexp_replace(%s,\n        %s, %s)",
+		groupSign:  "$",
+		toLong:     "try_cast(%s AS BIGINT)",
+		toDouble:   "try_cast(%s AS DOUBLE)",
+		toTime:     "try_cast(%s AS TIMESTAMP)",
+		divide:     "%s div %d",
+		round:      "rint(%s)",
+		fromMicros: "timestamp_micros(%s)",
+		timestamp:  "TIMESTAMP '%sZ'",
+		envelopes:  sparkEnvelopes(),
+	}
+}
+
+func sparkLiteral(text string) string { return escapeWith(`\u%04x`, text) }
+
+// sparkField uses from_json, because a JSON path cannot express every name.
+func sparkField(json string, path []string) jsonField {
+	parse := func(sqlType string) string {
+		schema := sqlType
+		for _, name := range slices.Backward(path) {
+			schema = "STRUCT<`" + strings.ReplaceAll(name, "`", "``") + "`: " + schema + ">"
+		}
+		value := "from_json(" + json + ", " + sparkLiteral(schema) + ")"
+		for _, name := range path {
+			value += "[" + sparkLiteral(name) + "]"
+		}
+		return value
+	}
+
+	kind := "schema_of_variant(" + parse("VARIANT") + ")" // such as STRING or ARRAY<BIGINT>
+	text := parse("STRING")
+	return jsonField{text: text, anyText: text, isString: kind + " = 'STRING'", isScalar: kind + " NOT LIKE '%>'"}
+}

@@ -1,0 +1,46 @@
+package sql
+
+import (
+	"regexp"
+	"slices"
+
+	"queen/stages/sinkapi"
+)
+
+// hintDialect returns the SQL of an engine for hints.
+func hintDialect(engine string) sinkapi.Dialect {
+	d := sinkapi.StandardSQL()
+	switch engine {
+	case "spark":
+		d.Name = "`%s`"
+		d.ToString = "cast(%s AS STRING)"
+	case "clickhouse":
+		d.FromLong = "toFloat64(%s)"
+		d.FromString = "toFloat64OrNull(extract(%s, " + sinkapi.NumberPattern + "))"
+		d.ToString = "toString(%s)"
+	}
+	return d
+}
+
+// endsComment matches what could end a comment: a line break or another invisible character, a semicolon at
+// which a client splits its input, and the brace of ${name}, which Spark replaces before it parses.
+var endsComment = regexp.MustCompile(`[^\pL\pM\pN\pP\pS ]|[;{]`)
+
+// comments returns a line for each split or hidden field of a queue, and for each other notice that the
+// broker has. Each line begins with sign.
+func (t typedColumns) comments(o Options, engine, sign, tenant, queue string) (lines string) {
+	hints := sinkapi.Hints(t.written(), hintDialect(engine))
+	if o.QueueNotices != nil {
+		for _, n := range o.QueueNotices(tenant, queue) {
+			isSame := func(h sinkapi.Hint) bool { return h.Reason == n.Reason && slices.Equal(h.Path, n.Path) }
+			if !slices.ContainsFunc(hints, isSame) {
+				hints = append(hints, n)
+			}
+		}
+	}
+
+	for _, h := range hints {
+		lines += sign + " " + endsComment.ReplaceAllStringFunc(h.Text, sinkapi.EscapeUnicode) + "\n"
+	}
+	return lines
+}

@@ -1,0 +1,32 @@
+package sql
+
+import (
+	"strings"
+	"testing"
+
+	"queen/stages/sinkapi"
+)
+
+func TestNamesAndNoticesStayInsideTheirComments(t *testing.T) {
+	const path = `"path":["\u2028${system:line.separator};DROP'*/\\"]`
+	const first = `{"name":"a","type":"long",` + path + `}`
+	store := newLake(t, nil,
+		testWindow{option: first},
+		testWindow{option: first + `,{"name":"b","type":"double",` + path + `}`})
+	o := Options{Options: allQueues, QueueNotices: func(_, _ string) []sinkapi.Hint {
+		return []sinkapi.Hint{{Reason: sinkapi.NoticeKeys, Text: "One.\r\nDROP TABLE orders;"}}
+	}}
+
+	for engine, numbers := range map[string]string{
+		"duckdb": `coalesce("b", "a")`, "trino": `coalesce("b", "a")`, "athena": `coalesce("b", "a")`,
+		"spark": "coalesce(`b`, `a`)", "clickhouse": `coalesce("b", toFloat64("a"))`,
+	} {
+		var sql strings.Builder
+		_, err := DDL(t.Context(), store, o, engine, Location{Bucket: "lake"}, &sql)
+		want := "\n" + `-- The field ["\u2028$\u007bsystem:line.separator}\u003bDROP\u0027*/\\"] is split over the ` +
+			"columns a, b. For numbers, use " + numbers + ".\n" + `-- One.\u000d\u000aDROP TABLE orders\u003b` + "\n"
+		if err != nil || !strings.Contains(sql.String(), want) {
+			t.Errorf("%s: %v; want %s in\n%s", engine, err, want, &sql)
+		}
+	}
+}
