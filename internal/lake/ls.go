@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"queen/internal/base/human"
 )
 
 // Entry is one line of a listing. Which fields are set depends on its kind.
@@ -39,14 +41,14 @@ func (e Entry) String() string {
 	case "gap":
 		return text + fmt.Sprintf("to %d have no manifest", e.LastWindow)
 	case "checkpoint":
-		return text + fmt.Sprintf("checkpoint  %d bytes  %s", e.Bytes, e.Key)
+		return text + fmt.Sprintf("checkpoint  %s  %s", human.Bytes(e.Bytes), e.Key)
 	case "resume":
 		return text + "resumed after this window; offsets may repeat"
 	case "invalid":
 		return text + e.Key + " " + e.Problem
 	}
 
-	text += fmt.Sprintf("%s  %s  %9d records  %12d bytes", e.Start, e.End, e.Records, e.Bytes)
+	text += fmt.Sprintf("%s  %s  %9d records  %7s", e.Start, e.End, e.Records, human.Bytes(e.Bytes))
 	if e.Key != "" {
 		text += "  " + e.Key
 	}

@@ -15,9 +15,9 @@ func TestList(t *testing.T) {
 		t.Errorf("%+v %v", s, err)
 	}
 	want := fmt.Sprintf("tenant=%s/queue=orders\n           1  2026-10-03T06:00:00.000000Z  "+
-		"2026-10-03T06:37:38.377855Z          3 records  %12d bytes  %s\n",
+		"2026-10-03T06:37:38.377855Z          3 records  %5d B  %s\n",
 		tenant, len(m[key1]), key1)
-	want += fmt.Sprintf("           1  checkpoint  %d bytes  %s\n", len(m[checkpointKey1]), checkpointKey1)
+	want += fmt.Sprintf("           1  checkpoint  %d B  %s\n", len(m[checkpointKey1]), checkpointKey1)
 	if !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 5 || s.Checkpoints != 1 {
 		t.Errorf("got\n%swant\n%s", out.String(), want)
 	}
@@ -58,12 +58,12 @@ func TestStats(t *testing.T) {
 		row   string
 		ok    bool
 	}{
-		{func() {}, fmt.Sprintf("3 0 7 %d 3 2026-10-03T07:00:01.000000Z tenant=%s/queue=orders",
+		{func() {}, fmt.Sprintf("3 0 7 %d B 3 2026-10-03T07:00:01.000000Z tenant=%s/queue=orders",
 			size, tenant), true},
 		{func() { m[manifestDir+"0000000003.json"] = []byte("{}") }, "2 1 6 ", false},
 		{func() { delete(m, manifestDir+"0000000001.json") }, "1 1 3 ", false},
 		{func() { delete(m, manifestDir+"0000000002.json"); delete(m, manifestDir+"0000000003.json") },
-			"0 0 0 0 0 - tenant=", true},
+			"0 0 0 0 B 0 - tenant=", true},
 	} {
 		c.spoil()
 		var out strings.Builder

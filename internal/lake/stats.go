@@ -9,6 +9,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"queen/internal/base/human"
 	"queen/stages/record"
 )
 
@@ -30,10 +31,10 @@ type StatsTable []QueueStats
 func (rows StatsTable) String() string {
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(table, "windows\tgaps\trecords\tbytes\tlost\tlast window ended\t  queue\n")
+	fmt.Fprint(table, "windows\tgaps\trecords\tsize\tlost\tlast window ended\t  queue\n")
 	for _, s := range rows {
-		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%d\t%s\t  %s\n",
-			s.Windows, s.Gaps, s.Records, s.Bytes, s.Lost, cmp.Or(s.LastEnd, "-"), QueuePath(s.Tenant, s.Queue))
+		fmt.Fprintf(table, "%d\t%d\t%d\t%s\t%d\t%s\t  %s\n", s.Windows, s.Gaps, s.Records,
+			human.Bytes(s.Bytes), s.Lost, cmp.Or(s.LastEnd, "-"), QueuePath(s.Tenant, s.Queue))
 	}
 	table.Flush()
 	return text.String()

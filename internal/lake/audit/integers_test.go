@@ -12,8 +12,8 @@ import (
 const aboveFloat53 = 1<<53 + 1
 
 // `queen lake` never rounds an integer. cat prints exact offsets and payloads, from JSONL and from
-// Parquet. ls and stats print exact counts and sizes. verify distinguishes an offset above 2^53
-// from the next offset.
+// Parquet. ls and stats print exact counts, and exact sizes in their summary. verify distinguishes an
+// offset above 2^53 from the next offset.
 func TestNoIntegerIsRounded(t *testing.T) {
 	record := func(offset int64) string {
 		return fmt.Sprintf(`{"partition":"p","offset":%d,"transactionId":"x","ts":"2026-10-03T06:37:37.501942Z","payload":{"n":%d}}`+"\n", offset, aboveFloat53)
@@ -64,13 +64,13 @@ func TestNoIntegerIsRounded(t *testing.T) {
 			Replace(string(m[metaKey]))),
 	}
 	var ls, stats strings.Builder
-	if _, err := printList(t.Context(), large, allQueues, &ls); err != nil ||
-		!strings.Contains(ls.String(), fmt.Sprintf("%d records  %d bytes", aboveFloat53, aboveFloat53+2)) {
+	if s, err := printList(t.Context(), large, allQueues, &ls); err != nil || s.Bytes != aboveFloat53+2 ||
+		!strings.Contains(ls.String(), fmt.Sprintf("%d records   9.0 PB", aboveFloat53)) {
 		t.Errorf("ls: %v %s", err, ls.String())
 	}
 
-	want := fmt.Sprintf(" 1 0 %d %d 1 ", aboveFloat53, aboveFloat53+2)
-	if _, err := printStats(t.Context(), large, allQueues, &stats); err != nil ||
+	want := fmt.Sprintf(" 1 0 %d 9.0 PB 1 ", aboveFloat53)
+	if s, err := printStats(t.Context(), large, allQueues, &stats); err != nil || s.Bytes != aboveFloat53+2 ||
 		!strings.Contains(strings.Join(strings.Fields(stats.String()), " "), want) {
 		t.Errorf("stats: want %s: %v %s", want, err, stats.String())
 	}

@@ -125,7 +125,7 @@ func TestListShowsWhatAWindowWithoutObjectsLost(t *testing.T) {
 	m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{lost: [][2]int64{{0, 4}, {0, 1}}})
 	var out strings.Builder
 	if _, err := printList(t.Context(), m, allQueues, &out); err != nil ||
-		!strings.HasSuffix(out.String(), "0 bytes  7 lost\n") {
+		!strings.HasSuffix(out.String(), " 0 B  7 lost\n") {
 		t.Errorf("%v\n%s", err, &out)
 	}
 }
