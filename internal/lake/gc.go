@@ -14,13 +14,6 @@ import (
 // maxConcurrentDeletes limits how many delete requests GC sends at once.
 const maxConcurrentDeletes = 32
 
-// Deleter is a store that can remove objects. Deleting a missing object is not an error.
-type Deleter interface {
-	Delete(ctx context.Context, key string) error
-}
-
-var _, _ Deleter = Bucket{}, Dir("")
-
 // GCOptions say what GC does.
 type GCOptions struct {
 	// Cutoff protects running queries. GC keeps all files of the version that was the newest at

@@ -11,10 +11,7 @@
 package lake
 
 import (
-	"context"
 	"fmt"
-	"io"
-	"iter"
 	"math"
 	"time"
 
@@ -22,22 +19,6 @@ import (
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
-
-// Object is one object of the store.
-type Object struct {
-	Key      string
-	Size     int64 // bytes
-	Modified time.Time
-}
-
-// Store holds a lake. Keys are as in the bucket, with slashes.
-type Store interface {
-	// List yields every object whose key starts with prefix, in any order. Folder keys, such as
-	// "dir/", are not objects.
-	List(ctx context.Context, prefix string) iter.Seq2[Object, error]
-	// Open reads one object. The caller closes it.
-	Open(ctx context.Context, key string) (io.ReadCloser, error)
-}
 
 // Options select a lake, or a part of it.
 type Options struct {

@@ -45,27 +45,12 @@ func ReadLines(
 	}
 	defer body.Close()
 	stored := &hashingReader{from: body, sum: sha256.New()}
-	s, err := readBody(stored, compression, row)
+	records, err := readLines(stored, compression, row)
+	s := ObjectStats{Records: records, Bytes: stored.n, SHA256: hex.EncodeToString(stored.sum.Sum(nil))}
 	if stored.err != nil {
 		return s, fmt.Errorf("%w: read %s: %w", ErrStore, key, stored.err)
 	}
 	return s, err
-}
-
-func readBody(stored *hashingReader, compression string, row func(n int64, line []byte) error) (ObjectStats, error) {
-	plain, err := Decompress(stored, compression)
-	if err != nil {
-		return ObjectStats{}, err
-	}
-	defer plain.Close()
-	s := ObjectStats{}
-	s.Records, err = readLines(plain, row)
-	if err != nil {
-		return s, err
-	}
-	s.Bytes = stored.n
-	s.SHA256 = hex.EncodeToString(stored.sum.Sum(nil))
-	return s, nil
 }
 
 // ReadJSONL passes each record of a JSONL object to the callback row, with its line number counted
@@ -76,12 +61,7 @@ func ReadJSONL(object io.Reader, compression string, row func(n int64, row Row) 
 }
 
 func (l *lineParser) readJSONL(object io.Reader, compression string, row func(n int64, row Row) error) error {
-	plain, err := Decompress(object, compression)
-	if err != nil {
-		return err
-	}
-	defer plain.Close()
-	_, err = readLines(plain, func(n int64, line []byte) error {
+	_, err := readLines(object, compression, func(n int64, line []byte) error {
 		r, err := l.parse(line)
 		if err != nil {
 			return fmt.Errorf("line %d %w", n, err)
@@ -91,8 +71,14 @@ func (l *lineParser) readJSONL(object io.Reader, compression string, row func(n 
 	return err
 }
 
-func readLines(from io.Reader, row func(n int64, line []byte) error) (int64, error) {
-	in := bufio.NewReaderSize(from, 1<<16)
+func readLines(stored io.Reader, compression string, row func(n int64, line []byte) error) (int64, error) {
+	plain, err := Decompress(stored, compression)
+	if err != nil {
+		return 0, err
+	}
+	defer plain.Close()
+
+	in := bufio.NewReaderSize(plain, 1<<16)
 	var long []byte
 	for n := int64(0); ; {
 		part, err := in.ReadSlice('\n')

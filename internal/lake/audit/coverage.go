@@ -24,11 +24,11 @@ type coverage struct {
 	sink    string           // "" if no sink mirrors the queue into the lake
 	pointer *sinkapi.Pointer // nil before the first window
 	// start is the timestamp from which records belong in the lake. If the broker does not know it,
-	// start is the constant never.
+	// start is lake.Never.
 	start record.Micros
 	// since is the timestamp from which every record must be in the lake or listed as lost, even a
 	// record that was removed before the sink's first window. If the broker does not know it, since
-	// is the constant never.
+	// is lake.Never.
 	since record.Micros
 
 	series sinkapi.Series // the queue's windows in the lake that the sink writes to now

@@ -21,7 +21,7 @@ import (
 
 // typedColumns describes the typed columns of a view.
 type typedColumns struct {
-	columns []sinkapi.LakeColumn // Since is never for a column that no window has yet
+	columns []sinkapi.LakeColumn // Since is lake.Never for a column that no window has yet
 	// first is the start of window 1, or record.Beginning if that is unknown. A later window would
 	// not do, because an object may outlive its manifest.
 	first record.Micros

@@ -10,14 +10,60 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"queen/upload/s3client"
 )
 
+// Object is one object of the store.
+type Object struct {
+	Key      string
+	Size     int64 // bytes
+	Modified time.Time
+}
+
+// Store holds a lake. Keys are as in the bucket, with slashes.
+type Store interface {
+	// List yields every object whose key starts with prefix, in any order. Folder keys, such as
+	// "dir/", are not objects.
+	List(ctx context.Context, prefix string) iter.Seq2[Object, error]
+	// Open reads one object. The caller closes it.
+	Open(ctx context.Context, key string) (io.ReadCloser, error)
+}
+
+// Deleter is a store that can remove objects. Deleting a missing object is not an error.
+type Deleter interface {
+	Store
+	Delete(ctx context.Context, key string) error
+}
+
+var _, _ Deleter = Bucket{}, Dir("")
+
+// Bucket is a lake in an S3 bucket. The client needs permission to list the bucket, although the
+// sink itself does not need that permission.
+type Bucket struct{ Client *s3client.Client }
+
+// List implements Store.
+func (b Bucket) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
+		for o, err := range b.Client.List(ctx, prefix, "") {
+			if !yield(Object(o), err) {
+				return
+			}
+		}
+	}
+}
+
+// Open implements Store.
+func (b Bucket) Open(ctx context.Context, key string) (io.ReadCloser, error) {
+	return b.Client.Open(ctx, key)
+}
+
+// Delete implements Deleter.
+func (b Bucket) Delete(ctx context.Context, key string) error { return b.Client.Delete(ctx, key) }
+
 // Dir is a lake in a directory: the root stands for the bucket, keys are paths below it.
 type Dir string
-
-var _ Store = Dir("")
 
 // List implements Store. Symbolic links are not followed.
 func (f Dir) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
