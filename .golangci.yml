@@ -94,7 +94,7 @@ linters:
           list-mode: lax
           files:
             - "${base-path}/internal/config/**"
-            - "${base-path}/internal/sinkadmin/**"
+            - "${base-path}/broker/protocol/**"
             - "${base-path}/internal/sinkstate/**"
             - "!$test"
           allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/base, queen/internal/sinkstate]
@@ -148,10 +148,9 @@ linters:
             - queen/stages/record
             - queen/stages/sinkapi
             - queen/internal/base
-            - queen/internal/sinkadmin
             - queen/internal/sinkstate
           deny:
-            - {pkg: queen/, desc: "the broker knows the sink only through sinkapi, sinkstate and sinkadmin"}
+            - {pkg: queen/, desc: "the broker knows the sink only through sinkapi and sinkstate"}
         service:
           list-mode: lax
           files: ["${base-path}/broker/service/**", "!${base-path}/broker/service/jwtauth/**"] # it fetches keys
@@ -172,7 +171,7 @@ linters:
         sink:
           list-mode: lax
           files: ["${base-path}/internal/sink/**", "!$test"]
-          allow: [queen/internal/lake/parquetfile]
+          allow: [queen/broker/protocol, queen/internal/lake/parquetfile]
           deny:
             - {pkg: queen/broker, desc: "the sink is independent of the broker and of the audit"}
             - {pkg: queen/internal/lake, desc: "the sink is independent of the broker and of the audit"}
@@ -209,7 +208,7 @@ linters:
             - queen/stages/sinkapi
             - queen/internal/lake$
             - queen/internal/lake/parquetfile
-            - queen/internal/sinkadmin
+            - queen/broker/protocol
             - queen/internal/sinkstate
             - queen/internal/base
             - queen/upload/s3client

@@ -11,8 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/state"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -161,7 +161,7 @@ func TestAnotherEndpointIsTheSameLakeIfItServesTheNewestManifest(t *testing.T) {
 	f.mustBind("node-1", "s http://b queen")
 	f.mustMismatch("node-1", "s http://a queen", "does not serve the newest manifest", "at http://b")
 	f.mustMismatch("node-2", "s http://a queen")
-	_, err := f.b.MoveSink(t.Context(), sinkadmin.MoveRequest{Sink: "s", Mode: sinkadmin.MoveContinue})
+	_, err := f.b.MoveSink(t.Context(), protocol.MoveRequest{Sink: "s", Mode: protocol.MoveContinue})
 	requireText(t, err, "use a new prefix")
 }
 
@@ -201,7 +201,7 @@ func TestRemirrorStartsAtTheOldestRecordOnceTheSettingsSayEarliest(t *testing.T)
 	spec := specOf("s http://a queen")
 	for _, spec.Start = range []string{"latest", "earliest"} {
 		must(t, f.b.RegisterSink(t.Context(), f.tenant, spec))
-		resp, err := f.b.Remirror(t.Context(), f.tenant, sinkadmin.RemirrorRequest{Queue: "q", DryRun: true})
+		resp, err := f.b.Remirror(t.Context(), f.tenant, protocol.RemirrorRequest{Queue: "q", DryRun: true})
 		if want := map[string]int64{"latest": 2, "earliest": 7}[spec.Start]; err != nil || resp.Again != want {
 			t.Errorf("with %s: %+v, %v, want %d records again", spec.Start, resp, err, want)
 		}
@@ -222,7 +222,7 @@ func TestRemirrorLeavesNoGapAfterTheOpenWindowOfAnotherSink(t *testing.T) {
 	f.retainAfter(2 * time.Second)
 	f.push(4)
 	f.commitWindow(binding, 4)
-	resp, err := f.b.Remirror(t.Context(), f.tenant, sinkadmin.RemirrorRequest{Queue: "q"})
+	resp, err := f.b.Remirror(t.Context(), f.tenant, protocol.RemirrorRequest{Queue: "q"})
 	if err != nil || resp.Again != 4 || resp.OnlyInLake != 3 {
 		t.Errorf("got %+v, %v, want 4 records again and 3 only in the lake", resp, err)
 	}
@@ -328,9 +328,9 @@ func TestTenantsSinkContinuesInItsNewLake(t *testing.T) {
 }
 
 func TestMove(t *testing.T) {
-	for mode, want := range map[sinkadmin.MoveMode]sinkadmin.QueueContents{
-		sinkadmin.MoveContinue: {Queue: "q", OnlyInLake: 5},
-		sinkadmin.MoveAgain:    {Queue: "q", OnlyInLake: 2, Again: 3},
+	for mode, want := range map[protocol.MoveMode]protocol.QueueContents{
+		protocol.MoveContinue: {Queue: "q", OnlyInLake: 5},
+		protocol.MoveAgain:    {Queue: "q", OnlyInLake: 2, Again: 3},
 	} {
 		t.Run(string(mode), func(t *testing.T) {
 			f := newBindingFixture(t)
@@ -343,12 +343,12 @@ func TestMove(t *testing.T) {
 			f.commitWindow(old, 3)
 			before := f.pointer("s")
 
-			req := sinkadmin.MoveRequest{Sink: "s", Mode: mode, DryRun: true}
+			req := protocol.MoveRequest{Sink: "s", Mode: mode, DryRun: true}
 			f.mustMismatch("node-1", "s http://a new")
 			_, err := f.b.MoveSink(t.Context(), req)
 			requireText(t, err, "node-2 has")
 			f.mustMismatch("node-2", "s http://a new")
-			_, err = f.b.MoveSink(t.Context(), sinkadmin.MoveRequest{Sink: "s", Mode: mode, To: "s3://lake/expected"})
+			_, err = f.b.MoveSink(t.Context(), protocol.MoveRequest{Sink: "s", Mode: mode, To: "s3://lake/expected"})
 			requireText(t, err, "not s3://lake/expected")
 			for _, req.DryRun = range []bool{true, false} {
 				f.mustMismatch("node-1", "s http://a new")
@@ -377,7 +377,7 @@ func TestMoveAgainLetsADeletedQueueFinishItsOpenWindow(t *testing.T) {
 	f.open(old, 2)
 	f.delete()
 	f.mustMismatch("node-1", "s http://a new")
-	_, err := f.b.MoveSink(t.Context(), sinkadmin.MoveRequest{Sink: "s", Mode: sinkadmin.MoveAgain})
+	_, err := f.b.MoveSink(t.Context(), protocol.MoveRequest{Sink: "s", Mode: protocol.MoveAgain})
 	must(t, err)
 	kept, _ := f.b.Queues(f.tenant, "s").Find("q")
 	listing, err := f.b.Log(f.tenant).Listing(t.Context(), kept.ID, "s", 2)
@@ -390,8 +390,8 @@ func TestRemirror(t *testing.T) {
 	f := newBindingFixture(t)
 	f.push(1) // before the start position
 	binding := f.mustBind("node-1", "s http://a queen")
-	remirror := func(dryRun bool) (sinkadmin.RemirrorResponse, error) {
-		return f.b.Remirror(t.Context(), f.tenant, sinkadmin.RemirrorRequest{Queue: "q", DryRun: dryRun})
+	remirror := func(dryRun bool) (protocol.RemirrorResponse, error) {
+		return f.b.Remirror(t.Context(), f.tenant, protocol.RemirrorRequest{Queue: "q", DryRun: dryRun})
 	}
 
 	_, err := remirror(false)

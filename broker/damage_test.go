@@ -22,6 +22,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/datadir"
 	"queen/broker/datadir/repair"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/raftnode/snapshot"
@@ -30,7 +31,6 @@ import (
 	"queen/broker/state/consume"
 	"queen/broker/state/retention"
 	"queen/internal/base/durable"
-	"queen/internal/sinkadmin"
 	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
@@ -585,7 +585,7 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 			c.waitReady(1, 2, 3)
 
 			leader := c.nodes[c.leader()] // is ahead of the nodes that it asks
-			req := sinkadmin.GiveUpRequest{Queue: "orders", Force: true}
+			req := protocol.GiveUpRequest{Queue: "orders", Force: true}
 			resp, err := leader.GiveUp(t.Context(), record.DefaultTenant, req)
 			if err != nil || resp.Records != 4 {
 				t.Fatalf("gave up %+v, %v", resp, err)
@@ -655,7 +655,7 @@ func TestGiveUpIsRefusedIfTheRecordsCannotBeListed(t *testing.T) {
 	path, index := b.segments.Paths(id)
 	must(t, errors.Join(os.Truncate(path, firstEnd), os.Remove(index)))
 	b.repairer.CheckSegment(t.Context(), id)
-	_, err := b.GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "orders"})
+	_, err := b.GiveUp(t.Context(), record.DefaultTenant, protocol.GiveUpRequest{Queue: "orders"})
 	if !errors.Is(err, repair.ErrUnlisted) {
 		t.Errorf("the give-up has ended with %v", err)
 	}
@@ -718,7 +718,7 @@ func TestGiveUpIsRefusedWhileAnyNodeCanBeRebuilt(t *testing.T) {
 		_ = c.readAll(1)
 		time.Sleep(20 * time.Second)
 
-		req := sinkadmin.GiveUpRequest{Queue: "orders"}
+		req := protocol.GiveUpRequest{Queue: "orders"}
 		expectRefusal := func(node string) {
 			t.Helper()
 			_, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, req)
@@ -750,7 +750,7 @@ func TestGiveUpOfOldRecordsIsRefusedWhileNewOnesCanBeRebuilt(t *testing.T) {
 		mustPush(t, f.b, newer, "p", 100, 1)
 		f.damage(testMessage(1, 10).Payload)
 		f.damage(testMessage(100, 10).Payload)
-		_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "q"})
+		_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, protocol.GiveUpRequest{Queue: "q"})
 		if !errors.Is(err, repair.ErrRebuild) {
 			t.Errorf("with newer damage in the queue %s, the give-up has ended with %v", newer, err)
 		}
@@ -766,7 +766,7 @@ func TestGiveUpWaitsForTheRepairOfAnotherQueue(t *testing.T) {
 		c.flipBit(2, segmentFile(1), inBody)
 		_ = c.readAll(1)
 		time.Sleep(20 * time.Second)
-		_, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "other"})
+		_, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, protocol.GiveUpRequest{Queue: "other"})
 		if !strings.Contains(fmt.Sprint(err), "waiting for a copy from node 3") {
 			t.Errorf("the give-up has ended with %v", err)
 		}

@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/retention"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -16,14 +16,14 @@ import (
 // includes a deleted queue of the same name, which is kept for a sink's open window. If the request
 // cannot be carried out, the error is a sinkstate.Refusal. The request can be repeated after any error.
 func (b *Broker) GiveUp(
-	ctx context.Context, tenant string, req sinkadmin.GiveUpRequest,
-) (resp sinkadmin.GiveUpResponse, err error) {
+	ctx context.Context, tenant string, req protocol.GiveUpRequest,
+) (resp protocol.GiveUpResponse, err error) {
 	queues, err := b.queuesNamed(ctx, tenant, req.Queue)
 	if err != nil {
 		return resp, err
 	}
 
-	resp = sinkadmin.GiveUpResponse{Queue: req.Queue, DryRun: req.DryRun, Ranges: []sinkadmin.GivenUpRange{}}
+	resp = protocol.GiveUpResponse{Queue: req.Queue, DryRun: req.DryRun, Ranges: []protocol.GivenUpRange{}}
 	var commands []command.GiveUp
 	for _, id := range queues {
 		appends, ranges, err := b.planGiveUp(ctx, id, req.Force)
@@ -71,7 +71,7 @@ func (b *Broker) queuesNamed(ctx context.Context, tenant, name string) (queues [
 // planGiveUp returns the appends of a queue that no node can read, and their offsets for an operator.
 func (b *Broker) planGiveUp(
 	ctx context.Context, queue record.QueueID, force bool,
-) (appends retention.GivenUp, ranges []sinkadmin.GivenUpRange, _ error) {
+) (appends retention.GivenUp, ranges []protocol.GivenUpRange, _ error) {
 	headers, err := b.repairer.Unrecoverable(ctx, queue, force)
 	if err != nil {
 		// The operator needs the reason, which is usually a member that cannot be asked.
@@ -92,7 +92,7 @@ func (b *Broker) planGiveUp(
 		appends = appends.With(found)
 		for _, run := range appends.Merged() {
 			name, _ := r.PartitionName(queue, run.Partition)
-			ranges = append(ranges, sinkadmin.GivenUpRange{Partition: name, From: run.Base, To: run.End - 1})
+			ranges = append(ranges, protocol.GivenUpRange{Partition: name, From: run.Base, To: run.End - 1})
 		}
 		return r.CheckGiveUp(queue, len(appends))
 	})

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/retention"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -45,7 +45,7 @@ func (f *sinkFixture) damage(text []byte) {
 
 func (f *sinkFixture) giveUp(dryRun bool, want string) {
 	f.t.Helper()
-	req := sinkadmin.GiveUpRequest{Queue: "q", DryRun: dryRun, Force: true}
+	req := protocol.GiveUpRequest{Queue: "q", DryRun: dryRun, Force: true}
 	resp, err := f.b.GiveUp(f.t.Context(), record.DefaultTenant, req)
 	if got := fmt.Sprint(resp.Ranges); err != nil || got != want {
 		f.t.Fatalf("gave up %s (%v), want %s", got, err, want)
@@ -101,7 +101,7 @@ func TestGivenUpRecordsAreLostForEverySinkThatLacksThem(t *testing.T) {
 	f.commit("done", 1)
 	f.giveUp(true, "[{p 2 5}]")
 	_, err := f.b.GiveUp(t.Context(), record.DefaultTenant,
-		sinkadmin.GiveUpRequest{Queue: "q", Records: 2, Force: true})
+		protocol.GiveUpRequest{Queue: "q", Records: 2, Force: true})
 	if _, refused := errors.AsType[sinkstate.Refusal](err); !refused {
 		t.Errorf("a request for other records than the damaged ones: %v", err)
 	}

@@ -14,12 +14,12 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/datadir"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/raftnode/snapshot"
 	"queen/internal/base/durable"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 )
 
@@ -197,18 +197,18 @@ func (b *Broker) recoverCluster() error {
 // recovery (state.Recovery). For a copy, Confirm returns once the inherited sinks are removed; the leader
 // finishes that work even if ctx ends first. The same answer may be repeated. Any other request to a
 // cluster that is not unconfirmed fails with a sinkstate.Refusal, and changes nothing.
-func (b *Broker) Confirm(ctx context.Context, answer sinkadmin.Answer) (resp sinkadmin.ConfirmResponse, _ error) {
-	if answer != sinkadmin.AnswerOriginalStopped && answer != sinkadmin.AnswerCopy {
+func (b *Broker) Confirm(ctx context.Context, answer protocol.Answer) (resp protocol.ConfirmResponse, _ error) {
+	if answer != protocol.AnswerOriginalStopped && answer != protocol.AnswerCopy {
 		return resp, sinkstate.Refusef("answer %.64q is neither %q nor %q",
-			answer, sinkadmin.AnswerOriginalStopped, sinkadmin.AnswerCopy)
+			answer, protocol.AnswerOriginalStopped, protocol.AnswerCopy)
 	}
 
-	confirm := command.Confirm{Copy: answer == sinkadmin.AnswerCopy}
+	confirm := command.Confirm{Copy: answer == protocol.AnswerCopy}
 	result, err := b.Propose(ctx, command.KindConfirm, confirm.Append(nil))
 	if err := refusalOf(result, err); err != nil {
 		return resp, err
 	}
-	resp, _ = result.(sinkadmin.ConfirmResponse)
+	resp, _ = result.(protocol.ConfirmResponse)
 
 	for {
 		changed := b.state.Changed()

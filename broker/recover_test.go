@@ -9,8 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -137,7 +137,7 @@ func TestRecoveredClusterIsUnconfirmedOnEveryNodeUntilItIsAnswered(t *testing.T)
 			}
 		}
 
-		_, err := c.nodes[4].Confirm(t.Context(), sinkadmin.AnswerCopy)
+		_, err := c.nodes[4].Confirm(t.Context(), protocol.AnswerCopy)
 		must(t, err)
 		for _, id := range []int{4, 1} {
 			requireText(t, bind(id, specOf("other elsewhere queen")), "s3://lake/queen belongs to the original")

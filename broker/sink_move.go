@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/retention"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -18,10 +18,10 @@ import (
 // MoveSink binds a sink of the default tenant to the lake that all running nodes have in their
 // settings. If the request cannot be carried out, the error is a sinkstate.Refusal. After any other
 // error, repeat the request: some queues may be paused until then.
-func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp sinkadmin.MoveResponse, err error) {
-	if req.Mode != sinkadmin.MoveContinue && req.Mode != sinkadmin.MoveAgain {
+func (b *Broker) MoveSink(ctx context.Context, req protocol.MoveRequest) (resp protocol.MoveResponse, err error) {
+	if req.Mode != protocol.MoveContinue && req.Mode != protocol.MoveAgain {
 		return resp, sinkstate.Refusef("mode %q is neither %q nor %q",
-			req.Mode, sinkadmin.MoveContinue, sinkadmin.MoveAgain)
+			req.Mode, protocol.MoveContinue, protocol.MoveAgain)
 	}
 
 	tenant := record.DefaultTenantID
@@ -45,7 +45,7 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp 
 		return resp, err
 	}
 
-	resp = sinkadmin.MoveResponse{DryRun: req.DryRun, From: r.Location(), To: target.Location}
+	resp = protocol.MoveResponse{DryRun: req.DryRun, From: r.Location(), To: target.Location}
 	var rewinds []string
 	if resp.Queues, rewinds, err = b.planMove(ctx, r, req.Mode); err != nil || req.DryRun {
 		return resp, err
@@ -63,16 +63,16 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp 
 
 // planMove counts the committed records of each queue, and returns the queues to mirror again.
 func (b *Broker) planMove(
-	ctx context.Context, r sinkstate.Registration, mode sinkadmin.MoveMode,
-) (queues []sinkadmin.QueueContents, rewinds []string, err error) {
+	ctx context.Context, r sinkstate.Registration, mode protocol.MoveMode,
+) (queues []protocol.QueueContents, rewinds []string, err error) {
 	tenant := record.DefaultTenantID
-	queues = []sinkadmin.QueueContents{}
+	queues = []protocol.QueueContents{}
 	err = b.state.ScanPointers(tenant, r.Name, func(queue string, p sinkapi.Pointer, _ uint64) error {
 		queues = append(queues, contentsOf(queue, p, r.Location()))
 		return ctx.Err()
 	})
-	slices.SortFunc(queues, func(a, b sinkadmin.QueueContents) int { return strings.Compare(a.Queue, b.Queue) })
-	if err != nil || mode == sinkadmin.MoveContinue {
+	slices.SortFunc(queues, func(a, b protocol.QueueContents) int { return strings.Compare(a.Queue, b.Queue) })
+	if err != nil || mode == protocol.MoveContinue {
 		return queues, nil, err
 	}
 
@@ -103,8 +103,8 @@ func (b *Broker) planMove(
 // the lake is empty. If the request cannot be carried out, the error is a sinkstate.Refusal. The
 // request can be repeated while the queue is paused.
 func (b *Broker) Remirror(
-	ctx context.Context, tenant string, req sinkadmin.RemirrorRequest,
-) (resp sinkadmin.RemirrorResponse, err error) {
+	ctx context.Context, tenant string, req protocol.RemirrorRequest,
+) (resp protocol.RemirrorResponse, err error) {
 	id, err := parseTenantID(tenant)
 	if err != nil {
 		return resp, err
@@ -114,7 +114,7 @@ func (b *Broker) Remirror(
 		return resp, err
 	}
 
-	resp = sinkadmin.RemirrorResponse{
+	resp = protocol.RemirrorResponse{
 		DryRun:      req.DryRun,
 		Sink:        r.Name,
 		Directories: sinkstate.QueueDirectories(r.Lake, tenant, req.Queue),
@@ -153,9 +153,9 @@ func (b *Broker) findSink(
 }
 
 // contentsOf returns what a lake has of a queue, if none of the records is mirrored again.
-func contentsOf(queue string, p sinkapi.Pointer, lake sinkapi.Location) sinkadmin.QueueContents {
+func contentsOf(queue string, p sinkapi.Pointer, lake sinkapi.Location) protocol.QueueContents {
 	totals := p.TotalsIn(lake)
-	contents := sinkadmin.QueueContents{Queue: queue, OnlyInLake: totals.Records}
+	contents := protocol.QueueContents{Queue: queue, OnlyInLake: totals.Records}
 	if totals.RecordsSince > 0 {
 		contents.UncountedWindows = totals.RecordsSince - 1
 	}
@@ -166,7 +166,7 @@ func contentsOf(queue string, p sinkapi.Pointer, lake sinkapi.Location) sinkadmi
 // that it would not. It reads the headers of the queue's appends, and holds no lock meanwhile.
 func (b *Broker) countRewind(
 	ctx context.Context, tenant record.TenantID, r sinkstate.Registration, queue string,
-) (sinkadmin.QueueContents, error) {
+) (protocol.QueueContents, error) {
 	var before, after sinkapi.Pointer
 	var id record.QueueID
 	var givenUp retention.GivenUp
@@ -179,7 +179,7 @@ func (b *Broker) countRewind(
 		return err
 	})
 	if err != nil {
-		return sinkadmin.QueueContents{}, err
+		return protocol.QueueContents{}, err
 	}
 
 	series := before.SeriesIn(r.Location())

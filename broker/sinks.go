@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/broker/state/kv"
 	"queen/broker/state/retention"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -154,8 +154,8 @@ type flushRequest struct {
 // FlushSinks asks the sinks of a tenant to close their open windows, and does not wait for them. It
 // writes one KV entry, however many queues the tenant has.
 func (b *Broker) FlushSinks(
-	ctx context.Context, tenant record.TenantID, req sinkadmin.FlushRequest,
-) (resp sinkadmin.FlushResponse, _ error) {
+	ctx context.Context, tenant record.TenantID, req protocol.FlushRequest,
+) (resp protocol.FlushResponse, _ error) {
 	if err := b.barrier(ctx); err != nil {
 		return resp, err
 	}
@@ -205,7 +205,7 @@ func clientFlushOps(r *state.Reader, tenant record.TenantID, request flushReques
 
 	value, err := sinkapi.MarshalEntry(request)
 	return []sinkapi.Op{{
-		Kind: sinkapi.OpPut, Key: key, Value: value, TTL: sinkadmin.FlushLifetime,
+		Kind: sinkapi.OpPut, Key: key, Value: value, TTL: protocol.FlushLifetime,
 		Expect: &entry.Version, Required: true,
 	}}, err
 }
@@ -359,7 +359,7 @@ func (b *Broker) requestFlushes(
 // 0 it only lists the losses. After an error, some losses may have been acknowledged.
 func (b *Broker) AcknowledgeLosses(
 	ctx context.Context, tenant record.TenantID, sink string, through record.Micros,
-) (resp sinkadmin.AcknowledgeResponse, _ error) {
+) (resp protocol.AcknowledgeResponse, _ error) {
 	if err := b.barrier(ctx); err != nil {
 		return resp, err
 	}
@@ -392,13 +392,13 @@ func (b *Broker) AcknowledgeLosses(
 		return resp, err
 	}
 
-	resp.Remaining = []sinkadmin.Loss{}
+	resp.Remaining = []protocol.Loss{}
 	var last record.Micros
 	for _, t := range tallies {
 		resp.RemainingRecords += t.Records
 		last = max(last, t.Last)
-		if len(resp.Remaining) < sinkadmin.MaxListedLosses {
-			loss := sinkadmin.Loss{Queue: t.Queue, Records: t.Records, Last: t.Last.ISO(), TableOnly: t.TableOnly}
+		if len(resp.Remaining) < protocol.MaxListedLosses {
+			loss := protocol.Loss{Queue: t.Queue, Records: t.Records, Last: t.Last.ISO(), TableOnly: t.TableOnly}
 			resp.Remaining = append(resp.Remaining, loss)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/state"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -232,7 +232,7 @@ func TestDeletingAQueueThatNoSinkCanMirrorLeavesNothing(t *testing.T) {
 func TestFlushRequestsNeverGoBackAndExpire(t *testing.T) {
 	f := newSinkFixture(t)
 	queues := f.b.Queues(record.DefaultTenant, "s")
-	flush := func(req sinkadmin.FlushRequest) record.Micros {
+	flush := func(req protocol.FlushRequest) record.Micros {
 		resp, err := f.b.FlushSinks(t.Context(), record.DefaultTenantID, req)
 		must(t, err)
 		return resp.Through
@@ -246,17 +246,17 @@ func TestFlushRequestsNeverGoBackAndExpire(t *testing.T) {
 
 	f.register("s", "latest")
 	f.push(1)
-	first := flush(sinkadmin.FlushRequest{})
+	first := flush(protocol.FlushRequest{})
 	f.push(1)
-	second := flush(sinkadmin.FlushRequest{Through: math.MaxInt64})
+	second := flush(protocol.FlushRequest{Through: math.MaxInt64})
 	f.push(1)
 
 	tick(15)
-	if got := flush(sinkadmin.FlushRequest{Through: first}); got != first {
+	if got := flush(protocol.FlushRequest{Through: first}); got != first {
 		t.Errorf("a repeated flush covers up to %d, want %d", got, first)
 	}
 
-	flush(sinkadmin.FlushRequest{Queue: "unknown"})
+	flush(protocol.FlushRequest{Queue: "unknown"})
 	tick(15)
 	if got := queues.Urgent(); len(got) != 1 || got[0] != (sinkstate.UrgentQueue{Name: "q", FlushThrough: second - 1}) {
 		t.Errorf("the sink finds %+v, want q through %d", got, second-1)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/consume"
@@ -274,8 +275,8 @@ func (s *server) handleExtend(w http.ResponseWriter, r *request, params []string
 	}
 
 	expires := optionalTime(extension.Expires)
-	return writeJSON(w, http.StatusOK, ExtendResponse{
-		LeaseID:        Text(params[0]),
+	return writeJSON(w, http.StatusOK, protocol.ExtendResponse{
+		LeaseID:        protocol.Text(params[0]),
 		Success:        extension.Partitions > 0,
 		Renewed:        extension.Partitions,
 		NewExpiresAt:   expires,
@@ -290,15 +291,4 @@ func optionalTime(t record.Micros) *string {
 		return nil
 	}
 	return new(t.ISO())
-}
-
-// ExtendResponse is the body of POST /api/v1/lease/:leaseId/extend. The three times are equal, and
-// are null if the lease was not extended.
-type ExtendResponse struct {
-	LeaseID        Text    `json:"leaseId"`
-	Success        bool    `json:"success"`
-	Renewed        int     `json:"renewed"` // number of partitions whose lease was extended
-	NewExpiresAt   *string `json:"newExpiresAt"`
-	ExpiresAt      *string `json:"expiresAt"`
-	LeaseExpiresAt *string `json:"lease_expires_at"`
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
@@ -73,7 +74,7 @@ func (c *letterCheck) read(ctx context.Context, id record.PartitionID, offset in
 	case c.last.Partition == id && c.last.Base <= offset && offset < c.last.End:
 		return c.lastErr
 	case c.bytes >= maxCheckedBytes:
-		return service.NewError(service.CodeTooLarge,
+		return service.NewError(protocol.CodeTooLarge,
 			"the failed messages of the request are too large together: send fewer per call")
 	}
 

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
@@ -42,7 +43,7 @@ func (s *server) resolveAcks(r *request, items []ackItem) ([]command.CursorAcks,
 		byCursor[index] = append(byCursor[index], &items[i])
 	}
 	if len(byCursor) > maxAckCursors {
-		return nil, service.NewError(service.CodeTooLarge,
+		return nil, service.NewError(protocol.CodeTooLarge,
 			fmt.Sprintf("a request may acknowledge at most %d partitions: split it", maxAckCursors))
 	}
 

@@ -11,9 +11,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/service"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -25,15 +25,15 @@ type Broker interface {
 	// losses that are left.
 	AcknowledgeLosses(
 		ctx context.Context, tenant record.TenantID, sink string, through record.Micros,
-	) (sinkadmin.AcknowledgeResponse, error)
+	) (protocol.AcknowledgeResponse, error)
 	// FlushSinks asks a tenant's sinks to close their open windows, and does not wait for them.
-	FlushSinks(ctx context.Context, tenant record.TenantID, req sinkadmin.FlushRequest) (sinkadmin.FlushResponse, error)
+	FlushSinks(ctx context.Context, tenant record.TenantID, req protocol.FlushRequest) (protocol.FlushResponse, error)
 	// MoveSink binds a sink to another lake, and Remirror mirrors a queue again. Both may fail with a
 	// sinkstate.Refusal.
-	MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (sinkadmin.MoveResponse, error)
-	Remirror(ctx context.Context, tenant string, req sinkadmin.RemirrorRequest) (sinkadmin.RemirrorResponse, error)
+	MoveSink(ctx context.Context, req protocol.MoveRequest) (protocol.MoveResponse, error)
+	Remirror(ctx context.Context, tenant string, req protocol.RemirrorRequest) (protocol.RemirrorResponse, error)
 	// GiveUp gives up the records of a queue that no node can read. It may fail with a sinkstate.Refusal.
-	GiveUp(ctx context.Context, tenant string, req sinkadmin.GiveUpRequest) (sinkadmin.GiveUpResponse, error)
+	GiveUp(ctx context.Context, tenant string, req protocol.GiveUpRequest) (protocol.GiveUpResponse, error)
 	// HasDamage reports whether this node knows of a damaged file that is not repaired yet.
 	HasDamage() bool
 	// Status describes this node's replication.
@@ -60,16 +60,16 @@ type Options struct {
 	Status func(tenant string) any
 	// Resume makes a tenant's sink continue after its lake's last window. An error means that the
 	// request is invalid. Resume is nil if the node runs no sink.
-	Resume func(ctx context.Context, tenant string, req sinkadmin.ResumeRequest) (sinkadmin.ResumeResponse, error)
+	Resume func(ctx context.Context, tenant string, req protocol.ResumeRequest) (protocol.ResumeResponse, error)
 	// Unregister ends the registration of a sink. It may return a RequestError.
 	Unregister func(ctx context.Context, req sinkstate.UnregisterRequest) error
 	// Confirm ends the unconfirmed state of the cluster. It may fail with a sinkstate.Refusal.
-	Confirm func(ctx context.Context, answer sinkadmin.Answer) (sinkadmin.ConfirmResponse, error)
+	Confirm func(ctx context.Context, answer protocol.Answer) (protocol.ConfirmResponse, error)
 	// OverrideFetchConcurrency replaces QUEEN_S3_FETCH_CONCURRENCY on all nodes. A nil value clears
 	// the override. The function may return a RequestError.
 	OverrideFetchConcurrency func(ctx context.Context, value *int) error
 	// Tables has the Iceberg tables of the sinks. It is nil if the node runs no sink.
-	Tables sinkadmin.Tables
+	Tables Tables
 	// Console serves the web console. Nil disables its routes.
 	Console Console
 	// Gatherers are added to /metrics/prometheus. No two may have a family of the same name.
@@ -166,13 +166,13 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if route == nil {
 		if len(allow) == 0 {
-			formatNoRoute.write(w, r, service.NewError(service.CodeNoRoute, ""))
+			formatNoRoute.write(w, r, service.NewError(protocol.CodeNoRoute, ""))
 			return
 		}
 		for _, m := range allow {
 			w.Header().Add("Allow", m)
 		}
-		formatStandard.write(w, r, service.NewError(service.CodeMethod, ""))
+		formatStandard.write(w, r, service.NewError(protocol.CodeMethod, ""))
 		return
 	}
 
@@ -215,11 +215,11 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if e.Denied() {
 		s.denied.Add(1)
 	}
-	if e.Code == service.CodeOverloaded {
+	if e.Code == protocol.CodeOverloaded {
 		s.overloaded.Add(1)
 	}
 
-	if e.Code == service.CodeOverloaded || e.Code == service.CodeEncoding || rejectsLargeBody(r, e) {
+	if e.Code == protocol.CodeOverloaded || e.Code == protocol.CodeEncoding || rejectsLargeBody(r, e) {
 		s.rejectAndDrain(w, r, route.errorFormat, e)
 		return
 	}

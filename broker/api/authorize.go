@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/base/authfail"
 	"queen/stages/record"
@@ -68,7 +69,7 @@ type denial struct {
 	err    *service.Error
 }
 
-func deny(format errorFormat, code service.Code, text string) *denial {
+func deny(format errorFormat, code protocol.Code, text string) *denial {
 	return &denial{format: format, err: service.NewError(code, text)}
 }
 
@@ -81,7 +82,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 
 	principal, inProcess := r.Context().Value(principalKey{}).(service.Principal)
 	if !inProcess && !s.opts.Security.acceptsHost(r) {
-		return req, deny(formatStandard, service.CodeForbidden, fmt.Sprintf(
+		return req, deny(formatStandard, protocol.CodeForbidden, fmt.Sprintf(
 			"host %.255q is not accepted without authentication: use localhost, or add it to QUEEN_ALLOWED_HOSTS",
 			r.Host))
 	}
@@ -89,7 +90,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 		return req, nil
 	}
 	if !route.onlyReads() && isCrossOrigin(r) {
-		return req, deny(formatStandard, service.CodeForbidden, "this route does not accept cross-origin requests")
+		return req, deny(formatStandard, protocol.CodeForbidden, "this route does not accept cross-origin requests")
 	}
 
 	c.Conn = ConnOf(r.Context())
@@ -108,7 +109,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 	}
 
 	if !c.Allows(route.Access) {
-		return req, deny(format, service.CodeForbidden, c.Denial)
+		return req, deny(format, protocol.CodeForbidden, c.Denial)
 	}
 	if c.Queues != nil && route.Scope != ScopeQueues {
 		return req, &denial{format: format, err: service.LimitedTokenError()}
@@ -116,7 +117,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 
 	if _, err := c.ResolveTenant(); err != nil {
 		d := &denial{format: formatPlain, err: service.AsError(err)}
-		if d.err.Code == service.CodeReservedTenant {
+		if d.err.Code == protocol.CodeReservedTenant {
 			d.format = formatStandard
 		}
 		return req, d
@@ -125,7 +126,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 	// A tenant header that is not trusted selects no tenant, but it still shows that the request
 	// was made for a tenant.
 	if route.Scope == ScopeNode && (!c.Operator || r.Header.Get(record.TenantHeader) != "") {
-		return req, deny(formatSystem, service.CodeForbidden,
+		return req, deny(formatSystem, protocol.CodeForbidden,
 			"tenants cannot access system routes: use the broker's own port, without the x-queen-tenant header")
 	}
 
@@ -143,12 +144,12 @@ func (sec *Security) authenticate(r *http.Request) (p service.Principal, operato
 	} else {
 		token := BearerToken(r)
 		if token == "" {
-			return p, false, deny(formatPlain, service.CodeUnauthorized, "")
+			return p, false, deny(formatPlain, protocol.CodeUnauthorized, "")
 		}
 
 		var err error
 		if p, err = sec.Verify(token); err != nil {
-			return p, false, deny(formatPlain, service.CodeUnauthorized, err.Error())
+			return p, false, deny(formatPlain, protocol.CodeUnauthorized, err.Error())
 		}
 	}
 
@@ -207,7 +208,7 @@ func (s *server) writeDenial(w http.ResponseWriter, req *request, route *Route, 
 	r := req.Request
 	s.denied.Add(1)
 	s.logRejection(req, route, d.err)
-	if d.err.Code == service.CodeUnauthorized {
+	if d.err.Code == protocol.CodeUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 		if s.opts.Security.Failures.Fail(r.Context(), r.RemoteAddr, d.err.Text) {
 			w.Header().Set("Connection", "close")

@@ -8,12 +8,10 @@ import (
 	"strconv"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/raftnode/snapshot"
 	"queen/broker/service"
 )
-
-// BackupPath is the route that streams a backup.
-const BackupPath = "/api/v1/system/backup"
 
 const backupChunkBytes = 256 << 10
 
@@ -30,15 +28,15 @@ func (s *server) handleBackup(w http.ResponseWriter, r *request, _ []string) err
 			return err
 		}
 	default:
-		return service.NewError(service.CodeBadRequest, "stale must be true or false, not "+strconv.Quote(stale))
+		return service.NewError(protocol.CodeBadRequest, "stale must be true or false, not "+strconv.Quote(stale))
 	}
 
 	stream, size, err := s.opts.Backup()
 	switch {
 	case errors.Is(err, snapshot.ErrBackupRunning):
-		return service.NewError(service.CodeBackupRunning, "")
+		return service.NewError(protocol.CodeBackupRunning, "")
 	case err != nil:
-		return service.NewError(service.CodeInternal, err.Error())
+		return service.NewError(protocol.CodeInternal, err.Error())
 	}
 	defer stream.Close()
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/snapshot"
 )
@@ -17,15 +18,15 @@ func TestBackupRoute(t *testing.T) {
 			return io.NopCloser(strings.NewReader(content)), int64(len(content)), backupErr
 		}
 	})
-	if got := f.expect(t, 200, "GET", BackupPath, ""); got != content {
+	if got := f.expect(t, 200, "GET", protocol.BackupPath, ""); got != content {
 		t.Errorf("got %d bytes, want %d", len(got), len(content))
 	}
-	f.expect(t, 400, "GET", BackupPath+"?stale=maybe", "")
+	f.expect(t, 400, "GET", protocol.BackupPath+"?stale=maybe", "")
 
 	f.proposeErr = raftnode.ErrNoLeader
-	f.expect(t, 503, "GET", BackupPath, "")
-	f.expect(t, 200, "GET", BackupPath+"?stale=true", "")
+	f.expect(t, 503, "GET", protocol.BackupPath, "")
+	f.expect(t, 200, "GET", protocol.BackupPath+"?stale=true", "")
 
 	backupErr = snapshot.ErrBackupRunning
-	f.expect(t, 409, "GET", BackupPath+"?stale=true", "")
+	f.expect(t, 409, "GET", protocol.BackupPath+"?stale=true", "")
 }

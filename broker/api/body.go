@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/service"
 )
 
@@ -20,7 +21,7 @@ func (s *server) readBody(w http.ResponseWriter, r *request) ([]byte, error) {
 		return nil, err
 	}
 	if strings.HasPrefix(strings.ToLower(r.Header.Get("Content-Type")), "application/x-queen-push") {
-		return nil, service.NewError(service.CodeEncoding, "binary pushes and transactions are not supported: "+
+		return nil, service.NewError(protocol.CodeEncoding, "binary pushes and transactions are not supported: "+
 			"turn off the client options binary_push and push_compression")
 	}
 
@@ -35,9 +36,9 @@ func (s *server) readBody(w http.ResponseWriter, r *request) ([]byte, error) {
 	case errors.As(err, new(*service.Error)):
 		return nil, err
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, service.NewError(service.CodeBodyTimeout, "")
+		return nil, service.NewError(protocol.CodeBodyTimeout, "")
 	case err != nil:
-		return nil, service.NewError(service.CodeBadBody, "bad body: unexpected end of the request")
+		return nil, service.NewError(protocol.CodeBadBody, "bad body: unexpected end of the request")
 	case s.recheckIfDue(r) != nil:
 		return nil, errLapsed
 	case encoding != "" && len(body) > 0:
@@ -73,8 +74,8 @@ const maxDiscardedBody = 256 << 10
 // too large for net/http to discard.
 func rejectsLargeBody(r *http.Request, e *service.Error) bool {
 	large := r.ContentLength < 0 || r.ContentLength > maxDiscardedBody
-	return large && (e.Code == service.CodeRateLimited || e.Code == service.CodeStorageQuota ||
-		e.Code == service.CodeBodyTooLarge)
+	return large && (e.Code == protocol.CodeRateLimited || e.Code == protocol.CodeStorageQuota ||
+		e.Code == protocol.CodeBodyTooLarge)
 }
 
 // contentEncoding returns "gzip", "zstd", or "" for a body that is not compressed.
@@ -87,7 +88,7 @@ func contentEncoding(r *http.Request) (string, error) {
 	case "zstd":
 		return name, nil
 	default:
-		return "", service.NewError(service.CodeEncoding,
+		return "", service.NewError(protocol.CodeEncoding,
 			fmt.Sprintf("Content-Encoding %.40q is not supported: use gzip, zstd or none", name))
 	}
 }

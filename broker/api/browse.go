@@ -10,13 +10,13 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/retention"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // The console's message browser walks the log of one queue, in either direction. The log has the
@@ -51,76 +51,21 @@ const (
 	browseMemory      = 1 << 20
 )
 
-// BrowseResponse is the body of GET /api/v1/console/messages.
-type BrowseResponse struct {
-	Columns  []sinkapi.Column `json:"columns"` // the typed columns that the sink would write now
-	Messages []BrowsedMessage `json:"messages"`
-	// Examined is the number of messages that this request has listed, or has read and found not to
-	// match.
-	Examined int `json:"examined"`
-	// ExaminedTo is the timestamp of the last of the examined messages.
-	ExaminedTo string `json:"examinedTo,omitempty"`
-	// Unreadable is the number of messages that this request has passed over, because an operator
-	// has given them up.
-	Unreadable int `json:"unreadable"`
-	// Next is the cursor that continues the list. It is left out only at the end of the range.
-	Next string `json:"next,omitempty"`
-	// RemovedBefore is set if retention has removed a part of the rest of the range. The queue has
-	// no messages before RemovedBefore.
-	RemovedBefore string `json:"removedBefore,omitempty"`
-	// RemovedBelow is set if retention has removed fromOffset. The partition has no lower offset
-	// than RemovedBelow.
-	RemovedBelow int64 `json:"removedBelow,omitempty"`
-}
-
-// BrowsedMessage is a message in the console's browser.
-type BrowsedMessage struct {
-	Partition     Text   `json:"partition"`
-	Offset        int64  `json:"offset"`
-	CreatedAt     string `json:"createdAt"`
-	TransactionID Text   `json:"transactionId"` // after 256 bytes, an ellipsis replaces the rest
-	TraceID       string `json:"traceId,omitempty"`
-	ProducerSub   Text   `json:"producerSub,omitempty"` // shortened like TransactionID
-	Status        string `json:"status"`                // as in MessageInfo, or "stored" without a group
-
-	WaitingFor GroupNames `json:"waitingFor"`
-	PassedBy   GroupNames `json:"passedBy"`
-
-	// Payload is the JSON text of the payload as a string, so that no parser rounds its numbers.
-	Payload   Text `json:"payload"`
-	Truncated bool `json:"truncated"` // Payload has only the first 8 KiB
-
-	Values []ColumnValue `json:"values"` // one for each column
-}
-
-// GroupNames counts some consumer groups, and names the first 5.
-type GroupNames struct {
-	Count int    `json:"count"`
-	Names []Text `json:"names,omitempty"`
-}
-
-func (g *GroupNames) add(name string) {
+func addGroupName(g *protocol.GroupNames, name string) {
 	g.Count++
 	if g.Count <= shownGroups {
-		g.Names = append(g.Names, Text(name))
+		g.Names = append(g.Names, protocol.Text(name))
 	}
-}
-
-// ColumnValue is what a typed column holds for one message.
-type ColumnValue struct {
-	// Text is null for NULL. An ellipsis ends a string after 256 bytes, or after 64 with 256 columns.
-	Text     *Text `json:"text"`
-	Mismatch bool  `json:"mismatch,omitempty"` // the column is NULL because the value has another type
 }
 
 // Shorten returns text, or its first 256 bytes and an ellipsis. The text is one of count in its message. If
 // there are more than 64, each gets fewer bytes.
-func Shorten(text []byte, count int) Text {
+func Shorten(text []byte, count int) protocol.Text {
 	limit := min(shownTextBytes, shownValuesBytes/count)
 	if len(text) <= limit {
-		return Text(text)
+		return protocol.Text(text)
 	}
-	return Text(cutText(text, limit)) + "…"
+	return protocol.Text(cutText(text, limit)) + "…"
 }
 
 // cutText returns at most n bytes of text, and does not split a character.
@@ -226,7 +171,7 @@ func (s *server) handleBrowse(w http.ResponseWriter, r *request, _ []string) err
 
 	err = b.walk()
 	if errors.Is(err, record.ErrStaleRef) {
-		return service.NewError(service.CodeTimeout, "messages were removed while they were being read: try again")
+		return service.NewError(protocol.CodeTimeout, "messages were removed while they were being read: try again")
 	}
 	if err != nil && !errors.Is(err, errStopReading) {
 		return err
@@ -248,8 +193,8 @@ type browser struct {
 	browseQuery
 	server  *server
 	request *request
-	extract func(payload []byte) []ColumnValue
-	resp    BrowseResponse
+	extract func(payload []byte) []protocol.ColumnValue
+	resp    protocol.BrowseResponse
 
 	config  *state.QueueConfig
 	view    segment.View
@@ -274,7 +219,7 @@ func (b *browser) open(rd *state.Reader) error {
 			b.partition))
 	}
 
-	b.resp.Messages = []BrowsedMessage{}
+	b.resp.Messages = []protocol.BrowsedMessage{}
 	if removed := rd.RemovedSince(id, max(b.from, 1)); removed != 0 && b.fromOffset < b.only.Start {
 		b.resp.RemovedBefore = removed.ISO()
 		if b.fromOffset >= 0 {
@@ -530,7 +475,7 @@ func (b *browser) addMessages(h record.Header, offsets []int64) error {
 	}
 	p.addKafkaGroups(b.kafka)
 
-	messages := make([]BrowsedMessage, len(offsets))
+	messages := make([]protocol.BrowsedMessage, len(offsets))
 	last := slices.Max(offsets)
 	var scratch encryption.Scratch
 	visit := func(_ *record.Header, offset int64, m segment.Message) error {
@@ -558,15 +503,15 @@ func (b *browser) addMessages(h record.Header, offsets []int64) error {
 
 func (b *browser) describe(
 	p *partitionSnapshot, ts record.Micros, offset int64, m segment.Message, payload []byte,
-) BrowsedMessage {
-	out := BrowsedMessage{
-		Partition:     Text(p.Partition.Name),
+) protocol.BrowsedMessage {
+	out := protocol.BrowsedMessage{
+		Partition:     protocol.Text(p.Partition.Name),
 		Offset:        offset,
 		CreatedAt:     ts.ISO(),
 		TransactionID: Shorten(segment.TxText(m, nil), 1),
 		ProducerSub:   Shorten(m.Producer, 1),
 		Status:        p.status(offset),
-		Payload:       Text(cutText(payload, shownPayloadBytes)),
+		Payload:       protocol.Text(cutText(payload, shownPayloadBytes)),
 		Truncated:     len(payload) > shownPayloadBytes,
 		Values:        b.extract(payload),
 	}
@@ -582,9 +527,9 @@ func (b *browser) describe(
 			g.name += " (Kafka)"
 		}
 		if g.Next > offset {
-			out.PassedBy.add(g.name)
+			addGroupName(&out.PassedBy, g.name)
 		} else {
-			out.WaitingFor.add(g.name)
+			addGroupName(&out.WaitingFor, g.name)
 		}
 	}
 	return out

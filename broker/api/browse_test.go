@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -23,17 +24,17 @@ type plainConsole struct{ Console }
 
 func (plainConsole) TypedColumns(
 	context.Context, *state.QueueConfig,
-) ([]sinkapi.Column, func([]byte) []ColumnValue, error) {
-	return nil, func([]byte) []ColumnValue { return nil }, nil
+) ([]sinkapi.Column, func([]byte) []protocol.ColumnValue, error) {
+	return nil, func([]byte) []protocol.ColumnValue { return nil }, nil
 }
 
 func withConsole(o *options) { o.Console = plainConsole{} }
 
 const browsePath = "GET console/messages?queue=q&"
 
-func (f *fixture) browse(t testing.TB, query string) BrowseResponse {
+func (f *fixture) browse(t testing.TB, query string) protocol.BrowseResponse {
 	t.Helper()
-	return decodeAs[BrowseResponse](t, f.contains(t, 200, browsePath+query, ""))
+	return decodeAs[protocol.BrowseResponse](t, f.contains(t, 200, browsePath+query, ""))
 }
 
 // browseAll follows the cursors. It returns the transaction IDs, and the sum of Examined.
@@ -254,7 +255,7 @@ func TestSearchInALargePayloadTakesManyTurns(t *testing.T) {
 		var client sync.WaitGroup
 		done := false
 		client.Go(func() {
-			f.do("GET", ConsolePath+"messages?queue=q&search=y", nil)
+			f.do("GET", protocol.ConsolePath+"messages?queue=q&search=y", nil)
 			done = true
 		})
 
@@ -288,7 +289,7 @@ func TestBrowsingShortensLongTexts(t *testing.T) {
 		`{"items":[{"queue":"q","transactionId":"`+strings.Repeat("i", 60_000)+`","payload":`+payload+`}]}`)
 	f.addGroups(t, record.DefaultTenant, "q", 100)
 	text := f.contains(t, 200, browsePath+"search=needle", "", `i…"`)
-	m := decodeAs[BrowseResponse](t, text).Messages[0]
+	m := decodeAs[protocol.BrowseResponse](t, text).Messages[0]
 	if len(text) > 10<<10 || !m.Truncated || string(m.Payload) != payload[:shownPayloadBytes-1] ||
 		m.PassedBy.Count != 100 || len(m.PassedBy.Names) != shownGroups || m.Status != "completed" {
 		t.Errorf("%d bytes: %.300s", len(text), text)

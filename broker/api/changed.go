@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/base/jsontext"
@@ -110,7 +111,7 @@ func checkChangedScan(rd *state.Reader, tenant record.TenantID, entries []change
 		}
 	}
 	if partitions > maxChangedScan && len(entries) > 1 {
-		return service.NewError(service.CodeTooLarge, fmt.Sprintf(
+		return service.NewError(protocol.CodeTooLarge, fmt.Sprintf(
 			"the entries with since cover %d partitions, and the limit is %d: split the request",
 			partitions, maxChangedScan))
 	}
@@ -132,7 +133,7 @@ func readChangedPage(
 		return nil
 	})
 	if queue == nil {
-		return changedPage{errCode: unknownPartition}, err
+		return changedPage{errCode: protocol.UnknownPartition}, err
 	}
 	if !e.readCursor() {
 		return changedPage{errCode: badCursor}, nil
@@ -228,13 +229,13 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 	if err == nil && !since.Absent() {
 		t, ok := parseTime(since)
 		if !ok {
-			return e, service.NewError(service.CodeBadBody,
+			return e, service.NewError(protocol.CodeBadBody,
 				fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
 		}
 		e.since = record.MicrosOf(t)
 	}
 	if err == nil && e.queue == "" {
-		err = service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		err = service.NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 	}
 	return e, err
 }

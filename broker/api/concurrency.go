@@ -5,27 +5,14 @@ import (
 	"errors"
 	"net/http"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/stages/sinkapi"
 )
 
-// FetchConcurrencyPath is the route that overrides QUEEN_S3_FETCH_CONCURRENCY for the whole cluster
-// (PUT), and clears the override (DELETE).
-const FetchConcurrencyPath = "/api/v1/system/s3/fetch-concurrency"
-
-// FetchConcurrencyRequest overrides QUEEN_S3_FETCH_CONCURRENCY.
-type FetchConcurrencyRequest struct {
-	Override int `json:"override"` // must be within the limits of the setting
-}
-
-// FetchConcurrencyResponse has the override of QUEEN_S3_FETCH_CONCURRENCY after a change.
-type FetchConcurrencyResponse struct {
-	Override *int `json:"override"` // null if the override was cleared
-}
-
 // handleSetFetchConcurrency serves PUT /api/v1/system/s3/fetch-concurrency.
 func (s *server) handleSetFetchConcurrency(w http.ResponseWriter, r *request, _ []string) error {
-	var req FetchConcurrencyRequest
+	var req protocol.FetchConcurrencyRequest
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 		return err
 	}
@@ -33,7 +20,7 @@ func (s *server) handleSetFetchConcurrency(w http.ResponseWriter, r *request, _ 
 		return err
 	}
 	s.logChange(r).Int("fetch_concurrency", req.Override).Msg("fetch concurrency overridden")
-	return writeJSON(w, http.StatusOK, FetchConcurrencyResponse{Override: &req.Override})
+	return writeJSON(w, http.StatusOK, protocol.FetchConcurrencyResponse{Override: &req.Override})
 }
 
 // handleClearFetchConcurrency serves DELETE /api/v1/system/s3/fetch-concurrency.
@@ -42,12 +29,12 @@ func (s *server) handleClearFetchConcurrency(w http.ResponseWriter, r *request, 
 		return err
 	}
 	s.logChange(r).Msg("fetch concurrency override cleared")
-	return writeJSON(w, http.StatusOK, FetchConcurrencyResponse{})
+	return writeJSON(w, http.StatusOK, protocol.FetchConcurrencyResponse{})
 }
 
 func (s *server) overrideFetchConcurrency(r *request, value *int) error {
 	if s.opts.OverrideFetchConcurrency == nil {
-		return service.NewError(service.CodeBadRequest, "this node cannot override the fetch concurrency")
+		return service.NewError(protocol.CodeBadRequest, "this node cannot override the fetch concurrency")
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/base/fields"
@@ -17,15 +18,6 @@ import (
 )
 
 const configureTimeout = 30 * time.Second
-
-// ConfigureRequest is the body of POST /api/v1/configure, as the CLI sends it.
-type ConfigureRequest struct {
-	Queue   string         `json:"queue"`
-	Options map[string]any `json:"options"`
-	// Strict rejects the request if one of its options would not do what it says.
-	// Only a strict request can turn encryption off.
-	Strict bool `json:"strict"`
-}
 
 // parsedConfigure is a valid request to configure a queue.
 type parsedConfigure struct {
@@ -78,7 +70,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 	}
 
 	if days := meta.SinkOptions().TableDays; old.TableDays > 0 && (days == 0 || days > old.TableDays) {
-		warnings = append(warnings, Text(fmt.Sprintf("sinkTableDays was %d, and the days that were dropped do not "+
+		warnings = append(warnings, protocol.Text(fmt.Sprintf("sinkTableDays was %d, and the days that were dropped do not "+
 			"return. A lifecycle rule for that value would now delete objects that the table lists: "+
 			"replace the rule today, with `queen lake lifecycle`", old.TableDays)))
 	}
@@ -88,12 +80,12 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 			"After a change to JSONL, print the views of other engines again")
 	}
 
-	return writeJSON(w, http.StatusOK, ConfigureResponse{
+	return writeJSON(w, http.StatusOK, protocol.ConfigureResponse{
 		Configured: true,
 		QueueID:    s.queueUUID(meta),
-		Queue:      Text(meta.Name),
-		Namespace:  Text(meta.Namespace),
-		Task:       Text(meta.Task),
+		Queue:      protocol.Text(meta.Name),
+		Namespace:  protocol.Text(meta.Namespace),
+		Task:       protocol.Text(meta.Task),
 		Storage:    "segments",
 		Options:    encodeOptions(meta),
 		Warnings:   warnings,
@@ -138,7 +130,7 @@ func (s *server) sinkOptions(req *parsedConfigure) (options sinkstate.QueueOptio
 // by sending retentionSeconds=0, and otherwise "". The Python client sends that 0 unless the
 // application has chosen an age. The 0 still wins, because ignoring it could remove records that
 // the application meant to keep.
-func (s *server) defaultRetentionWarning(req *parsedConfigure) Text {
+func (s *server) defaultRetentionWarning(req *parsedConfigure) protocol.Text {
 	if !slices.Contains(req.Options, command.Option{Number: command.OptRetentionSeconds, Type: command.TypeInt}) {
 		return ""
 	}
@@ -153,7 +145,7 @@ func (s *server) defaultRetentionWarning(req *parsedConfigure) Text {
 	if defaults.Seconds == 0 {
 		return ""
 	}
-	return Text(fmt.Sprintf("retentionSeconds=0 replaces the default of %d, so no record is removed for its age: "+
+	return protocol.Text(fmt.Sprintf("retentionSeconds=0 replaces the default of %d, so no record is removed for its age: "+
 		"send another value, or leave the option out when you create the queue", defaults.Seconds))
 }
 
@@ -176,7 +168,7 @@ func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
 	}
 
 	if req.ignoredOff && before.EncryptionEnabled() {
-		return service.NewError(service.CodeForbidden,
+		return service.NewError(protocol.CodeForbidden,
 			"encryptionEnabled=false needs admin access. Nothing was changed")
 	}
 
@@ -219,9 +211,9 @@ func (s *server) optionProblems(meta *state.QueueConfig) []state.OptionProblem {
 }
 
 // optionWarnings returns the texts of optionProblems.
-func (s *server) optionWarnings(meta *state.QueueConfig) (warnings []Text) {
+func (s *server) optionWarnings(meta *state.QueueConfig) (warnings []protocol.Text) {
 	for _, p := range s.optionProblems(meta) {
-		warnings = append(warnings, Text(p.Text))
+		warnings = append(warnings, protocol.Text(p.Text))
 	}
 	return warnings
 }
@@ -265,12 +257,12 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 	case "replace":
 		cmd.Mode = command.Replace
 	default:
-		return nil, service.NewError(service.CodeBadRequest, `mode must be "merge" or "replace"`)
+		return nil, service.NewError(protocol.CodeBadRequest, `mode must be "merge" or "replace"`)
 	}
 
 	if strict := top["strict"]; !strict.Absent() {
 		if strict.Kind() != jsontext.Bool {
-			return nil, service.NewError(service.CodeBadRequest, "strict must be true or false")
+			return nil, service.NewError(protocol.CodeBadRequest, "strict must be true or false")
 		}
 		cmd.strict = strict.Text[0] == 't'
 	}
@@ -303,7 +295,7 @@ func optionValues(c *jsontext.Cursor, top map[string]jsontext.Value) (map[string
 	case v.Absent():
 		return top, nil
 	case v.Kind() != jsontext.Object:
-		return nil, service.NewError(service.CodeBadRequest, "options must be an object")
+		return nil, service.NewError(protocol.CodeBadRequest, "options must be an object")
 	}
 
 	for _, spec := range state.OptionSpecs() {
@@ -338,7 +330,7 @@ func parseOptions(values map[string]jsontext.Value) ([]command.Option, error) {
 			}
 		}
 		if err := spec.Check(o); err != nil {
-			return nil, service.NewError(service.CodeBadRequest, err.Error())
+			return nil, service.NewError(protocol.CodeBadRequest, err.Error())
 		}
 		out = append(out, o)
 	}
@@ -349,7 +341,7 @@ func parseOptions(values map[string]jsontext.Value) ([]command.Option, error) {
 func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) (err error) {
 	if spec.Number == command.OptColumns {
 		if *o, err = state.ColumnsOption(v.Text); err != nil {
-			return service.NewError(service.CodeBadRequest, err.Error())
+			return service.NewError(protocol.CodeBadRequest, err.Error())
 		}
 		return nil
 	}
@@ -358,19 +350,19 @@ func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) (er
 	switch spec.Type {
 	case command.TypeBool:
 		if v.Kind() != jsontext.Bool {
-			return service.NewError(service.CodeBadRequest, spec.Name+" must be true or false")
+			return service.NewError(protocol.CodeBadRequest, spec.Name+" must be true or false")
 		}
 		o.Bool = v.Text[0] == 't'
 	case command.TypeString:
 		b, err := parseString(v, spec.Name)
 		if err != nil {
-			return service.NewError(service.CodeBadRequest, spec.Name+" must be a string")
+			return service.NewError(protocol.CodeBadRequest, spec.Name+" must be a string")
 		}
 		o.Str = string(b)
 	default:
 		n, err := strconv.ParseInt(string(v.Text), 10, 64)
 		if err != nil {
-			return service.NewError(service.CodeBadRequest, spec.Name+" must be an integer")
+			return service.NewError(protocol.CodeBadRequest, spec.Name+" must be an integer")
 		}
 		o.Int = n
 	}
@@ -405,10 +397,10 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 
 		b, err := parseString(v, l.name)
 		if err != nil {
-			return service.NewError(service.CodeBadRequest, l.name+" must be a string")
+			return service.NewError(protocol.CodeBadRequest, l.name+" must be a string")
 		}
 		if len(b) > command.MaxNameBytes {
-			return service.NewError(service.CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
+			return service.NewError(protocol.CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
 				l.name, len(b), command.MaxNameBytes))
 		}
 
@@ -425,7 +417,7 @@ const unsetRetryDelay = 1000
 // encodeOptions returns all options of a queue with their current values. A queue without
 // columns has no field `columns`, so a client can send its options back to a cluster of any
 // version. An option without a default is left out unless it is set.
-func encodeOptions(meta *state.QueueConfig) QueueOptions {
+func encodeOptions(meta *state.QueueConfig) protocol.QueueOptions {
 	b := []byte{'{'}
 	for _, spec := range state.OptionSpecs() {
 		noColumns := spec.Number == command.OptColumns && len(meta.Columns) == 0

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -68,7 +69,7 @@ func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 
 		f.contains(t, 400, "POST configure", body(true), c.want)
 		f.contains(t, 404, detail, "")
-		resp := decodeAs[ConfigureResponse](t, f.contains(t, 200, "POST configure", body(false), c.want))
+		resp := decodeAs[protocol.ConfigureResponse](t, f.contains(t, 200, "POST configure", body(false), c.want))
 		f.contains(t, 200, detail, "", c.want)
 		if len(resp.Warnings) != 1 || !strings.Contains(lines.String(), c.want) {
 			t.Errorf("%s: warnings %q, log %s", c.options, resp.Warnings, &lines)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"queen/internal/sinkadmin"
+	"queen/broker/protocol"
 )
 
 // handleConfirm serves POST /api/v1/system/recovery/confirm.
@@ -12,7 +12,7 @@ func (s *server) handleConfirm(w http.ResponseWriter, r *request, _ []string) er
 	if s.opts.Confirm == nil {
 		return badRequestf("this node cannot confirm a cluster")
 	}
-	var req sinkadmin.ConfirmRequest
+	var req protocol.ConfirmRequest
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 		return err
 	}

@@ -5,14 +5,12 @@ import (
 	"math"
 	"net/http"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
-
-// ConsolePath is the prefix of the routes that the web console and `queen status` read.
-const ConsolePath = "/api/v1/console/"
 
 // Console is the web console (docs/console.md). Each view returns the body of its response, and
 // shows only what the request's caller may see.
@@ -30,7 +28,7 @@ type Console interface {
 
 	// TypedColumns returns the columns that the sink would write for a queue now, and a function that
 	// returns their values for a payload. The function is not safe for concurrent use.
-	TypedColumns(context.Context, *state.QueueConfig) ([]sinkapi.Column, func(payload []byte) []ColumnValue, error)
+	TypedColumns(context.Context, *state.QueueConfig) ([]sinkapi.Column, func(payload []byte) []protocol.ColumnValue, error)
 }
 
 // ConsoleRequest is an authorized request for a view, with its query parameters.
@@ -62,19 +60,19 @@ const (
 )
 
 // BadRequestError returns the error for a 400.
-func BadRequestError(text string) error { return service.NewError(service.CodeBadRequest, text) }
+func BadRequestError(text string) error { return service.NewError(protocol.CodeBadRequest, text) }
 
 // NotFoundError returns the error for a 404.
-func NotFoundError(text string) error { return service.NewError(service.CodeNotFound, text) }
+func NotFoundError(text string) error { return service.NewError(protocol.CodeNotFound, text) }
 
 // ForbiddenError returns the error for a 403.
-func ForbiddenError(text string) error { return service.NewError(service.CodeForbidden, text) }
+func ForbiddenError(text string) error { return service.NewError(protocol.CodeForbidden, text) }
 
 // BucketError returns the error for a 502, which means that a bucket could not be read.
-func BucketError(err error) error { return service.NewError(service.CodeBucket, err.Error()) }
+func BucketError(err error) error { return service.NewError(protocol.CodeBucket, err.Error()) }
 
 // OverloadedError returns the error for a 429.
-func OverloadedError(text string) error { return service.NewError(service.CodeOverloaded, text) }
+func OverloadedError(text string) error { return service.NewError(protocol.CodeOverloaded, text) }
 
 func parseConsoleRequest(r *request) (ConsoleRequest, error) {
 	q := parseQuery(r.Request)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/service"
 	"queen/broker/state/consume"
@@ -302,7 +303,7 @@ func TestDeadLettersArePagedNewestFirst(t *testing.T) {
 
 	// The field Next of a page says where the following page begins, even if that dead letter is
 	// gone by then.
-	next := decodeAs[MessageListResponse](t, f.contains(t, 200, "GET dlq?limit=2", "")).Next
+	next := decodeAs[protocol.MessageListResponse](t, f.contains(t, 200, "GET dlq?limit=2", "")).Next
 	f.contains(t, 200, "GET dlq?id="+next, "", `"transactionId":"519"`, `"payload":"519"`, `"total":1`)
 	f.contains(t, 200, "DELETE dlq?queue=q&id="+next, "", `"deleted":1`)
 	f.contains(t, 200, "GET dlq?id="+next, "", `"messages":[]`)

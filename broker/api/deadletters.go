@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
 	"queen/broker/service"
@@ -30,14 +31,8 @@ const (
 	letterIDMemory = 16 // bytes
 )
 
-// Pagination has the limit and the offset that were used for a page.
-type Pagination struct {
-	Limit  int `json:"limit"`
-	Offset int `json:"offset"`
-}
-
-func parsePagination(q *query, defaultLimit int) Pagination {
-	p := Pagination{
+func parsePagination(q *query, defaultLimit int) protocol.Pagination {
+	p := protocol.Pagination{
 		Limit:  q.number("limit", defaultLimit, 1, maxPageSize),
 		Offset: q.number("offset", 0, 0, math.MaxInt),
 	}
@@ -45,44 +40,6 @@ func parsePagination(q *query, defaultLimit int) Pagination {
 		q.fail("offset", "at most "+strconv.Itoa(maxPageOffset)+": use from and to instead")
 	}
 	return p
-}
-
-// MessageListResponse is the body of GET /api/v1/dlq and GET /api/v1/messages.
-type MessageListResponse struct {
-	Messages []any `json:"messages"` // DeadLetterInfo or MessageInfo
-	// Total is the number of all matching dead letters. In a list of messages, or if the request
-	// has upTo, Total counts only this page.
-	Total      int64      `json:"total"`
-	Pagination Pagination `json:"pagination"`
-	// Next is the ID of the first dead letter after this page, if there is one. To get the next
-	// page, a client sends this ID as upTo. Unlike an offset, an ID keeps its place while dead
-	// letters are added and removed.
-	Next string `json:"next,omitempty"`
-	// Truncated means that the search for messages reached its limit on work. Narrow the search, or
-	// begin at a later time.
-	Truncated bool `json:"truncated,omitempty"`
-	// RemovedBefore is set if a list of one queue's messages begins at a time that retention has
-	// removed. The queue has no messages before RemovedBefore.
-	RemovedBefore string `json:"removedBefore,omitempty"`
-
-	Mode *ConsumerMode `json:"mode,omitempty"` // only in a list of messages
-}
-
-// DeadLetterInfo describes a dead letter. The JSON object also has "data" and "kafka" as in a
-// pop, and the stored payload in "payload".
-type DeadLetterInfo struct {
-	ID            string `json:"id"`
-	Queue         Text   `json:"queue"`
-	Partition     Text   `json:"partition"`
-	PartitionID   string `json:"partitionId"`
-	CreatedAt     string `json:"createdAt"` // same as FailedAt
-	ConsumerGroup Text   `json:"consumerGroup"`
-	Offset        int64  `json:"offset"`
-	MessageID     string `json:"messageId"`
-	TransactionID Text   `json:"transactionId"`
-	ErrorMessage  Text   `json:"errorMessage"`
-	RetryCount    int    `json:"retryCount"`
-	FailedAt      string `json:"failedAt"`
 }
 
 // formatLetterID returns the ID that clients see. That ID has the form of a UUID.
@@ -250,7 +207,7 @@ func (s *server) selectQueues(r *request, name string) (queues []*state.QueueCon
 func (s *server) handleListLetters(w http.ResponseWriter, r *request, _ []string) error {
 	q := parseQuery(r.Request)
 	name, filter := q.text("queue"), parseLetterFilter(q)
-	resp := MessageListResponse{Pagination: parsePagination(q, 100)}
+	resp := protocol.MessageListResponse{Pagination: parsePagination(q, 100)}
 	withPayloads := q.flag("payloads", true)
 	if q.err != nil {
 		return q.err
@@ -350,29 +307,20 @@ func (s *server) writeLetter(r *request, list *listStream, id consume.LetterID, 
 		}
 	}
 
-	return list.next().writeWithPayload(DeadLetterInfo{
+	return list.next().writeWithPayload(protocol.DeadLetterInfo{
 		ID:            formatLetterID(id),
-		Queue:         Text(d.at.Queue.Name),
-		Partition:     Text(d.at.Partition.Name),
+		Queue:         protocol.Text(d.at.Queue.Name),
+		Partition:     protocol.Text(d.at.Partition.Name),
 		PartitionID:   formatPartitionID(d.Partition),
 		CreatedAt:     d.FailedAt.ISO(),
-		ConsumerGroup: Text(d.Group),
+		ConsumerGroup: protocol.Text(d.Group),
 		Offset:        d.Offset,
 		MessageID:     string(appendUUID(nil, d.message.ID)),
-		TransactionID: Text(segment.TxText(d.message, nil)),
-		ErrorMessage:  Text(d.Error),
+		TransactionID: protocol.Text(segment.TxText(d.message, nil)),
+		ErrorMessage:  protocol.Text(d.Error),
 		RetryCount:    d.Retries,
 		FailedAt:      d.FailedAt.ISO(),
 	}, payload, d.record.Flags)
-}
-
-// DeleteLettersResponse is the body of the routes that delete dead letters.
-type DeleteLettersResponse struct {
-	Success       bool  `json:"success"`
-	Queue         Text  `json:"queue"`
-	ConsumerGroup *Text `json:"consumerGroup"`
-	Deleted       int   `json:"deleted"`
-	TransactionID Text  `json:"transactionId,omitempty"` // if the request named a message
 }
 
 // handleDeleteLetters serves DELETE /api/v1/dlq. The delete takes several commands, so some dead
@@ -390,7 +338,7 @@ func (s *server) handleDeleteLetters(w http.ResponseWriter, r *request, _ []stri
 	}
 
 	queues, err := s.selectQueues(r, name)
-	resp := DeleteLettersResponse{Success: true, Queue: Text(name), ConsumerGroup: optionalText([]byte(filter.group))}
+	resp := protocol.DeleteLettersResponse{Success: true, Queue: protocol.Text(name), ConsumerGroup: optionalText([]byte(filter.group))}
 	if len(queues) > 0 {
 		err = s.scanLetters(r, queues[0].ID, filter, func(page []consume.Letter) error {
 			return s.deleteLetters(r, page, &resp)
@@ -406,7 +354,7 @@ func (s *server) handleDeleteLetters(w http.ResponseWriter, r *request, _ []stri
 	return writeJSON(w, http.StatusOK, resp)
 }
 
-func (s *server) deleteLetters(r *request, letters []consume.Letter, resp *DeleteLettersResponse) error {
+func (s *server) deleteLetters(r *request, letters []consume.Letter, resp *protocol.DeleteLettersResponse) error {
 	if len(letters) == 0 {
 		return nil
 	}
@@ -421,32 +369,6 @@ func (s *server) deleteLetters(r *request, letters []consume.Letter, resp *Delet
 	return err
 }
 
-// ReplayRequest is the optional body of the routes that replay a dead letter.
-type ReplayRequest struct {
-	// Queue and Partition say where to push the message. By default, it returns to where it was.
-	Queue     string `json:"queue,omitempty"`
-	Partition string `json:"partition,omitempty"`
-	// GroupOnly addresses the new record to the consumer group of the dead letter. The other groups
-	// pass over the record.
-	GroupOnly bool `json:"groupOnly,omitempty"`
-}
-
-// ReplayResponse is the body of the routes that replay a dead letter. With 404, it has only Result
-// and Error.
-type ReplayResponse struct {
-	Success               bool    `json:"success"`
-	Result                string  `json:"result"` // moved, duplicate or gone
-	Error                 string  `json:"error,omitempty"`
-	Queue                 Text    `json:"queue,omitempty"`
-	Partition             Text    `json:"partition,omitempty"`
-	ConsumerGroup         Text    `json:"consumerGroup,omitempty"`
-	GroupOnly             bool    `json:"groupOnly,omitempty"` // as in the request
-	DLQID                 string  `json:"dlqId,omitempty"`
-	OriginalTransactionID Text    `json:"originalTransactionId,omitempty"`
-	ReplayedAs            RawJSON `json:"replayedAs,omitempty"` // has the format of one element of a push response
-	DLQRowRemoved         bool    `json:"dlqRowRemoved"`
-}
-
 // handleReplay serves POST /api/v1/dlq/:id/replay.
 func (s *server) handleReplay(w http.ResponseWriter, r *request, params []string) error {
 	if err := s.catchUp(r.Context()); err != nil {
@@ -457,7 +379,7 @@ func (s *server) handleReplay(w http.ResponseWriter, r *request, params []string
 
 // replay pushes a dead letter as a new message and removes the dead letter, in one transaction.
 func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) error {
-	var req ReplayRequest
+	var req protocol.ReplayRequest
 	_, err := s.decodeBody(w, r,
 		field{name: "queue", to: &req.Queue},
 		field{name: "partition", to: &req.Partition},
@@ -466,7 +388,7 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 		return err
 	}
 
-	gone := ReplayResponse{Result: "gone", Error: "no such dead letter: it may have been replayed or deleted"}
+	gone := protocol.ReplayResponse{Result: "gone", Error: "no such dead letter: it may have been replayed or deleted"}
 	d, err := s.loadLetter(r, id)
 	if err != nil {
 		return err
@@ -501,7 +423,7 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 		return err
 	}
 	if result.Rollback == state.RollbackAddressee {
-		return service.NewError(service.CodeNoGroup, fmt.Sprintf(
+		return service.NewError(protocol.CodeNoGroup, fmt.Sprintf(
 			"queue %q has no consumer group %q, so nobody would get the message: "+
 				"start a consumer of that group first, or replay to all groups", queue, d.Group))
 	}
@@ -513,15 +435,15 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 	it, messageID, offset, duplicate := outcomes.Next()
 	replayed := t.push.appendItemResult(nil, 0, messageID, it, jsontext.AppendQuoted(nil, queue), duplicate, offset)
 
-	resp := ReplayResponse{
+	resp := protocol.ReplayResponse{
 		Success:               true,
 		Result:                "moved",
-		Queue:                 Text(queue),
-		Partition:             Text(partition),
-		ConsumerGroup:         Text(d.Group),
+		Queue:                 protocol.Text(queue),
+		Partition:             protocol.Text(partition),
+		ConsumerGroup:         protocol.Text(d.Group),
 		GroupOnly:             req.GroupOnly,
 		DLQID:                 formatLetterID(id),
-		OriginalTransactionID: Text(segment.TxText(d.message, nil)),
+		OriginalTransactionID: protocol.Text(segment.TxText(d.message, nil)),
 		ReplayedAs:            replayed,
 		DLQRowRemoved:         true,
 	}

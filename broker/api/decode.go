@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/base/fields"
 	"queen/internal/base/jsontext"
@@ -117,7 +118,7 @@ func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int,
 	c.Seek(int(list.Offset))
 	return c.Array(func(i int) error {
 		if i == limit {
-			return service.NewError(service.CodeTooLarge,
+			return service.NewError(protocol.CodeTooLarge,
 				fmt.Sprintf("%s may have at most %d elements: split the request", name, limit))
 		}
 		return element()
@@ -145,7 +146,7 @@ func asBadBody(err error) error {
 }
 
 func badRequestf(format string, args ...any) error {
-	return service.NewError(service.CodeBadRequest, fmt.Sprintf(format, args...))
+	return service.NewError(protocol.CodeBadRequest, fmt.Sprintf(format, args...))
 }
 
 // query reads the query parameters of a request. An empty parameter counts as absent. The first

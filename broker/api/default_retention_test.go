@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/state"
 )
 
@@ -21,7 +22,7 @@ func (f *fixture) setDefaultRetention(t *testing.T, d state.DefaultRetention) {
 // the queue has no option without effect.
 func (f *fixture) expectRetention(t *testing.T, queue, want string) {
 	t.Helper()
-	detail := decodeAs[QueueDetailResponse](t, f.contains(t, 200, "GET resources/queues/"+queue, ""))
+	detail := decodeAs[protocol.QueueDetailResponse](t, f.contains(t, 200, "GET resources/queues/"+queue, ""))
 	var o struct {
 		RetentionEnabled                 bool
 		RetentionSeconds, RetentionBytes int64

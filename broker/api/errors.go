@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/service"
 	"queen/internal/base/jsontext"
@@ -13,37 +14,37 @@ import (
 )
 
 // statusOf returns the HTTP status of an error code.
-func statusOf(code service.Code) int {
+func statusOf(code protocol.Code) int {
 	switch code {
-	case service.CodeBadBody, service.CodeBadRequest, service.CodeKVBadRequest:
+	case protocol.CodeBadBody, protocol.CodeBadRequest, protocol.CodeKVBadRequest:
 		return http.StatusBadRequest
-	case service.CodeUnauthorized:
+	case protocol.CodeUnauthorized:
 		return http.StatusUnauthorized
-	case service.CodeForbidden, service.CodeReservedTenant, service.CodePushBlocked, service.CodeStorageQuota,
-		service.CodeReadOnly:
+	case protocol.CodeForbidden, protocol.CodeReservedTenant, protocol.CodePushBlocked, protocol.CodeStorageQuota,
+		protocol.CodeReadOnly:
 		return http.StatusForbidden
-	case service.CodeNoRoute, service.CodeNotFound:
+	case protocol.CodeNoRoute, protocol.CodeNotFound:
 		return http.StatusNotFound
-	case service.CodeMethod:
+	case protocol.CodeMethod:
 		return http.StatusMethodNotAllowed
-	case service.CodeBodyTimeout:
+	case protocol.CodeBodyTimeout:
 		return http.StatusRequestTimeout
-	case service.CodeLimit, service.CodeEncryption, service.CodeBackupRunning, service.CodeNoGroup:
+	case protocol.CodeLimit, protocol.CodeEncryption, protocol.CodeBackupRunning, protocol.CodeNoGroup:
 		return http.StatusConflict
-	case service.CodeNameTooLong, service.CodeTooLarge, service.CodeBodyTooLarge:
+	case protocol.CodeNameTooLong, protocol.CodeTooLarge, protocol.CodeBodyTooLarge:
 		return http.StatusRequestEntityTooLarge
-	case service.CodeEncoding:
+	case protocol.CodeEncoding:
 		return http.StatusUnsupportedMediaType
-	case service.CodeOverloaded, service.CodeRateLimited:
+	case protocol.CodeOverloaded, protocol.CodeRateLimited:
 		return http.StatusTooManyRequests
-	case service.CodeKVError, service.CodeInternal:
+	case protocol.CodeKVError, protocol.CodeInternal:
 		return http.StatusInternalServerError
-	case service.CodeBucket:
+	case protocol.CodeBucket:
 		return http.StatusBadGateway
-	case service.CodeKVUnavailable, service.CodeNoLeader, service.CodeTimeout, service.CodeOutcomeUnknown,
-		service.CodeClusterVersion:
+	case protocol.CodeKVUnavailable, protocol.CodeNoLeader, protocol.CodeTimeout, protocol.CodeOutcomeUnknown,
+		protocol.CodeClusterVersion:
 		return http.StatusServiceUnavailable
-	case service.CodeStorageFull:
+	case protocol.CodeStorageFull:
 		return http.StatusInsufficientStorage
 	}
 	panic("api: code " + string(code) + " has no status")
@@ -55,11 +56,11 @@ func badBody(err error) *service.Error {
 	if errors.As(err, &syntaxErr) {
 		return badBodyAt(syntaxErr.Offset, syntaxErr.Reason)
 	}
-	return service.NewError(service.CodeBadBody, "bad body: "+err.Error())
+	return service.NewError(protocol.CodeBadBody, "bad body: "+err.Error())
 }
 
 func badBodyAt(offset int, reason string) *service.Error {
-	return service.NewError(service.CodeBadBody, "bad body: "+reason+" at byte "+strconv.Itoa(offset))
+	return service.NewError(protocol.CodeBadBody, "bad body: "+reason+" at byte "+strconv.Itoa(offset))
 }
 
 // errorFormat is the format of a route's errors.
@@ -84,7 +85,7 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Er
 	if e.RetryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(e.RetryAfter))
 	}
-	if e.Code == service.CodeBodyTooLarge { // rejected before the body is parsed; clients expect plain text here
+	if e.Code == protocol.CodeBodyTooLarge { // rejected before the body is parsed; clients expect plain text here
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		w.Header().Set("Connection", "close")
 		w.Header().Set("Content-Length", strconv.Itoa(len(e.Text)+1))
@@ -93,11 +94,11 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Er
 		return
 	}
 
-	if e.Code == service.CodePushBlocked || e.Code == service.CodeStorageQuota || e.Code == service.CodeRateLimited {
+	if e.Code == protocol.CodePushBlocked || e.Code == protocol.CodeStorageQuota || e.Code == protocol.CodeRateLimited {
 		f = formatStandard // clients expect these errors in the format that the proxy uses
 	}
 	// The plain format has no code, but a client needs the code no_leader to try another node.
-	if f == formatPlain && e.Code == service.CodeNoLeader {
+	if f == formatPlain && e.Code == protocol.CodeNoLeader {
 		f = formatStandard
 	}
 	// All errors of the Iceberg catalog have its format, even those of authorization.
@@ -105,26 +106,26 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Er
 		f = formatIceberg
 	}
 
-	var resp any = ErrorResponse{Error: Text(e.Text), Code: e.Code}
+	var resp any = protocol.ErrorResponse{Error: protocol.Text(e.Text), Code: e.Code}
 	switch f {
 	case formatKV:
-		if e.Code != service.CodeKVBadRequest && e.Code != service.CodeKVError &&
-			e.Code != service.CodeReadOnly && e.Code != service.CodeTooLarge {
+		if e.Code != protocol.CodeKVBadRequest && e.Code != protocol.CodeKVError &&
+			e.Code != protocol.CodeReadOnly && e.Code != protocol.CodeTooLarge {
 			e = withKVCode(e)
 		}
-		resp = KVErrorResponse{Error: e.Code, Reason: e.Reason, Detail: Text(e.Text)}
+		resp = protocol.KVErrorResponse{Error: e.Code, Reason: e.Reason, Detail: protocol.Text(e.Text)}
 	case formatPlain:
-		resp = ErrorResponse{Error: Text(e.Text)}
+		resp = protocol.ErrorResponse{Error: protocol.Text(e.Text)}
 	case formatSystem:
-		resp = MembershipErrorResponse{Code: string(e.Code), Error: Text(e.Text)}
+		resp = protocol.MembershipErrorResponse{Code: string(e.Code), Error: protocol.Text(e.Text)}
 	case formatNoRoute:
-		resp = NoRouteResponse{Code: e.Code, Error: Text(e.Text), Path: Text(rawPath(r.URL))}
+		resp = protocol.NoRouteResponse{Code: e.Code, Error: protocol.Text(e.Text), Path: protocol.Text(rawPath(r.URL))}
 	case formatPop:
 		if status == http.StatusBadRequest {
-			resp = PopErrorResponse{Error: Text(e.Text), Code: e.Code, Messages: []any{}}
+			resp = protocol.PopErrorResponse{Error: protocol.Text(e.Text), Code: e.Code, Messages: []any{}}
 		}
 	case formatTransaction:
-		resp = RollbackResponse{Reason: cmp.Or(e.Reason, string(e.Code)), Error: Text(e.Text)}
+		resp = protocol.RollbackResponse{Reason: cmp.Or(e.Reason, string(e.Code)), Error: protocol.Text(e.Text)}
 	case formatIceberg:
 		body := NewIcebergError(status, e.Text)
 		body.Error.Type = cmp.Or(e.Reason, body.Error.Type)
@@ -132,9 +133,9 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Er
 	case formatTimers, formatLocks:
 		code := e.Code
 		if status == http.StatusBadRequest {
-			code = map[errorFormat]service.Code{formatTimers: "timers_bad_request", formatLocks: "locks_bad_request"}[f]
+			code = map[errorFormat]protocol.Code{formatTimers: "timers_bad_request", formatLocks: "locks_bad_request"}[f]
 		}
-		resp = KVErrorResponse{Error: code, Reason: cmp.Or(e.Reason, string(e.Code)), Detail: Text(e.Text)}
+		resp = protocol.KVErrorResponse{Error: code, Reason: cmp.Or(e.Reason, string(e.Code)), Detail: protocol.Text(e.Text)}
 	}
 
 	_ = writeJSON(w, status, resp) // encoding strings cannot fail

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
@@ -234,7 +235,7 @@ func TestBrokerErrors(t *testing.T) {
 // TestErrorTable checks that the table has every code once, and that each code has a status and a
 // text. The status must agree with what the Kafka listener learns about the error.
 func TestErrorTable(t *testing.T) {
-	seen := map[service.Code]bool{}
+	seen := map[protocol.Code]bool{}
 	for _, code := range service.Codes() {
 		e, status := service.NewError(code, ""), statusOf(code)
 		if seen[code] || status < 400 || e.Text == "" || (status == 503 || status == 429) != (e.RetryAfter == 1) ||

@@ -4,15 +4,10 @@ import (
 	"errors"
 	"net/http"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
-)
-
-// Errors of a single entry.
-const (
-	unknownPartition = "UNKNOWN_TOPIC_OR_PARTITION"
-	outOfRange       = "OFFSET_OUT_OF_RANGE"
 )
 
 // handleFetch serves POST /api/v1/fetch. It reads records by offset from this node's applied state,
@@ -92,9 +87,9 @@ func appendBounds(b []byte, result service.FetchResult) []byte {
 	}
 	switch {
 	case errors.Is(result.Err, service.ErrNoQueue):
-		b = appendField(append(b, ','), "error", unknownPartition)
+		b = appendField(append(b, ','), "error", protocol.UnknownPartition)
 	case errors.Is(result.Err, service.ErrOutOfRange):
-		b = appendField(append(b, ','), "error", outOfRange)
+		b = appendField(append(b, ','), "error", protocol.OffsetOutOfRange)
 	}
 	return b
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/base/jsontext"
 )
@@ -73,10 +74,10 @@ func parseFetchEntry(f *service.Fetch, c *jsontext.Cursor, i int) error {
 	}
 
 	if e.Queue == "" {
-		return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		return service.NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 	}
 	if e.Offset < 0 {
-		return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: offset is negative", i))
+		return service.NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: entry %d: offset is negative", i))
 	}
 
 	e.MaxBytes = int(min(max(maxBytes, 1), service.MaxFetchBytes))

@@ -14,12 +14,12 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/internal/sinkadmin"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -113,14 +113,14 @@ func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }
 
 func (d *fakeBroker) AcknowledgeLosses(
 	context.Context, record.TenantID, string, record.Micros,
-) (sinkadmin.AcknowledgeResponse, error) {
-	return sinkadmin.AcknowledgeResponse{Remaining: []sinkadmin.Loss{}}, nil
+) (protocol.AcknowledgeResponse, error) {
+	return protocol.AcknowledgeResponse{Remaining: []protocol.Loss{}}, nil
 }
 
 func (d *fakeBroker) FlushSinks(
-	context.Context, record.TenantID, sinkadmin.FlushRequest,
-) (sinkadmin.FlushResponse, error) {
-	return sinkadmin.FlushResponse{Through: d.st.Now() + 1}, nil
+	context.Context, record.TenantID, protocol.FlushRequest,
+) (protocol.FlushResponse, error) {
+	return protocol.FlushResponse{Through: d.st.Now() + 1}, nil
 }
 
 // fakeLog is a Log of which only Bodies is used.

@@ -3,12 +3,12 @@ package api
 import (
 	"net/http"
 
-	"queen/internal/sinkadmin"
+	"queen/broker/protocol"
 )
 
 // handleGiveUp serves POST /api/v1/system/give-up.
 func (s *server) handleGiveUp(w http.ResponseWriter, r *request, _ []string) error {
-	var req sinkadmin.GiveUpRequest
+	var req protocol.GiveUpRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err

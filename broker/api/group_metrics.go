@@ -10,6 +10,7 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
+	"queen/broker/protocol"
 	"queen/broker/service/groups"
 	"queen/broker/state"
 	"queen/broker/state/consume"
@@ -193,7 +194,7 @@ func shareGroups(queues []meteredQueue, limit int) map[record.TenantID]int {
 func groupLabels(queue *state.QueueConfig, id groups.ID) []*dto.LabelPair {
 	labels := []*dto.LabelPair{{Name: new("group"), Value: &id.Name}}
 	if id.Kafka {
-		labels = append(labels, &dto.LabelPair{Name: new("protocol"), Value: new(ProtocolKafka)})
+		labels = append(labels, &dto.LabelPair{Name: new("protocol"), Value: new(protocol.ProtocolKafka)})
 	}
 	return append(labels, queueLabels(queue)...)
 }

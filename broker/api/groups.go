@@ -11,6 +11,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kafka/kafkastore"
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/service/groups"
 	"queen/broker/state"
@@ -24,26 +25,20 @@ import (
 // the age of the oldest message that the group has not completed.
 const laggingAfter = 300
 
-// The protocols of consumer groups.
-const (
-	ProtocolQueen = "queen"
-	ProtocolKafka = "kafka"
-)
-
 func protocolOf(id groups.ID) string {
 	if id.Kafka {
-		return ProtocolKafka
+		return protocol.ProtocolKafka
 	}
-	return ProtocolQueen
+	return protocol.ProtocolQueen
 }
 
 // protocol returns the parameter that chooses between two groups with the same name, or "".
 func (q *query) protocol() string {
-	protocol := q.text("protocol")
-	if protocol != "" && protocol != ProtocolQueen && protocol != ProtocolKafka {
-		q.fail("protocol", ProtocolQueen+" or "+ProtocolKafka)
+	kind := q.text("protocol")
+	if kind != "" && kind != protocol.ProtocolQueen && kind != protocol.ProtocolKafka {
+		q.fail("protocol", protocol.ProtocolQueen+" or "+protocol.ProtocolKafka)
 	}
-	return protocol
+	return kind
 }
 
 func (s *server) groupReader(r *request) groups.Reader {
@@ -87,8 +82,8 @@ func (n namedGroups) onlyKafka() bool { return len(n.kafka) > 0 && len(n.queen) 
 
 // choose returns the group with a protocol, and its queues. Without a protocol, the name means the
 // Queen group, unless there is only a Kafka group.
-func (n namedGroups) choose(protocol string) (groups.ID, []*state.QueueConfig) {
-	if protocol == ProtocolKafka || (protocol == "" && n.onlyKafka()) {
+func (n namedGroups) choose(kind string) (groups.ID, []*state.QueueConfig) {
+	if kind == protocol.ProtocolKafka || (kind == "" && n.onlyKafka()) {
 		return groups.ID{Name: n.name, Kafka: true}, n.kafka
 	}
 	return groups.ID{Name: n.name}, n.queen
@@ -197,30 +192,6 @@ func (s *server) age(ts record.Micros) float64 {
 	return max(s.opts.Broker.State().Now().Sub(ts).Seconds(), 0)
 }
 
-// GroupInfo is one element of GET /api/v1/consumer-groups: one group of one queue.
-type GroupInfo struct {
-	Name                  Text    `json:"name"`
-	Protocol              string  `json:"protocol"` // queen or kafka
-	Topics                []Text  `json:"topics"`   // has one element, which equals QueueName
-	QueueName             Text    `json:"queueName"`
-	Members               int     `json:"members"` // number of active leases, counted up to 2,000
-	PartitionCursors      int     `json:"partitionCursors"`
-	PartitionsWithLag     int     `json:"partitionsWithLag"`
-	TotalLag              int64   `json:"totalLag"`         // messages that are not completed
-	MaxTimeLag            int64   `json:"maxTimeLag"`       // age of the oldest such message, in seconds
-	State                 string  `json:"state"`            // Lagging, Missed (within the last hour) or Stable
-	SubscriptionMode      string  `json:"subscriptionMode"` // empty for a Kafka group
-	SubscriptionTimestamp *string `json:"subscriptionTimestamp"`
-	SubscriptionCreatedAt string  `json:"subscriptionCreatedAt"` // empty for a Kafka group
-	Conflation            bool    `json:"conflation"`
-	// MissedMessages counts the messages that retention removed before the group completed them.
-	MissedMessages int64   `json:"missedMessages"`
-	LastMissedAt   *string `json:"lastMissedAt"`
-	// PartitionsWithUnknownLag counts the partitions in which a Kafka group has committed no offset.
-	// They count for no other field.
-	PartitionsWithUnknownLag int `json:"partitionsWithUnknownLag,omitempty"`
-}
-
 // maxMembers limits how many leases are counted for a group, because a group may have a million.
 const maxMembers = 2000
 
@@ -237,7 +208,7 @@ func (s *server) handleListGroups(w http.ResponseWriter, r *request, _ []string)
 	return s.finishList(r, list, err)
 }
 
-func (s *server) groupInfo(r *request, queue *state.QueueConfig, id groups.ID) (GroupInfo, error) {
+func (s *server) groupInfo(r *request, queue *state.QueueConfig, id groups.ID) (protocol.GroupInfo, error) {
 	var l lag
 	partitions := 0
 	leases := make(map[consume.LeaseID]bool)
@@ -251,14 +222,14 @@ func (s *server) groupInfo(r *request, queue *state.QueueConfig, id groups.ID) (
 		return nil
 	})
 	if err != nil {
-		return GroupInfo{}, err
+		return protocol.GroupInfo{}, err
 	}
 
-	info := GroupInfo{
-		Name:              Text(id.Name),
+	info := protocol.GroupInfo{
+		Name:              protocol.Text(id.Name),
 		Protocol:          protocolOf(id),
-		Topics:            []Text{Text(queue.Name)},
-		QueueName:         Text(queue.Name),
+		Topics:            []protocol.Text{protocol.Text(queue.Name)},
+		QueueName:         protocol.Text(queue.Name),
 		Members:           len(leases),
 		PartitionsWithLag: l.openPartitions,
 		TotalLag:          l.open,
@@ -306,53 +277,29 @@ func (s *server) hasConflation(r *request, queue record.QueueID, id groups.ID) (
 	return has, err
 }
 
-// GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
-type GroupDetail struct {
-	Protocol string `json:"protocol"` // queen or kafka
-	// AlsoKafkaGroup says that this is a Queen group, and that a Kafka group has the same name.
-	AlsoKafkaGroup bool             `json:"alsoKafkaGroup,omitempty"`
-	Conflation     bool             `json:"conflation"`
-	Partitions     []GroupPartition `json:"partitions"`
-	// MissedMessages counts the messages that retention removed before the group completed them.
-	MissedMessages int64   `json:"missedMessages"`
-	LastMissedAt   *string `json:"lastMissedAt"`
-}
-
-// GroupPartition is the position of a group in a partition. TotalConsumed, OffsetLag and
-// TimeLagSeconds are null if a Kafka group has committed no offset there.
-type GroupPartition struct {
-	Partition      Text    `json:"partition"`
-	WorkerID       *string `json:"workerId"`       // always null
-	LastConsumedAt *string `json:"lastConsumedAt"` // always null
-	TotalConsumed  *int64  `json:"totalConsumed"`  // the next offset
-	OffsetLag      *int64  `json:"offsetLag"`
-	TimeLagSeconds *int64  `json:"timeLagSeconds"`
-	LeaseActive    bool    `json:"leaseActive"`
-}
-
 // howGroupsBegin ends the error for a group that was not found.
 const howGroupsBegin = "a group begins with its first pop, and a Kafka group with its first committed offset"
 
 func groupNotFound(group string) error {
-	return service.NewError(service.CodeNotFound,
+	return service.NewError(protocol.CodeNotFound,
 		fmt.Sprintf("consumer group %.256q not found: %s", group, howGroupsBegin))
 }
 
 func groupNotInQueue(group, queue string) error {
-	return service.NewError(service.CodeNotFound,
+	return service.NewError(protocol.CodeNotFound,
 		fmt.Sprintf("consumer group %.256q not found in queue %.256q: %s", group, queue, howGroupsBegin))
 }
 
 // handleGetGroup serves GET /api/v1/consumer-groups/:group: an object with a GroupDetail per queue.
 func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []string) error {
 	q := parseQuery(r.Request)
-	protocol := q.protocol()
+	kind := q.protocol()
 	if q.err != nil {
 		return q.err
 	}
 
 	found, err := s.findGroups(r, params[0], "")
-	id, queues := found.choose(protocol)
+	id, queues := found.choose(kind)
 	switch {
 	case err != nil:
 		return err
@@ -360,8 +307,8 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 		return groupNotFound(id.Name)
 	case len(queues) == 0:
 		other, _ := found.choose("")
-		return service.NewError(service.CodeNotFound,
-			fmt.Sprintf("consumer group %.256q has the protocol %s, not %s", id.Name, protocolOf(other), protocol))
+		return service.NewError(protocol.CodeNotFound,
+			fmt.Sprintf("consumer group %.256q has the protocol %s, not %s", id.Name, protocolOf(other), kind))
 	}
 
 	out := s.newStream(w, r, http.StatusOK)
@@ -370,7 +317,7 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 		out.buf = append(jsontext.AppendQuoted(append(out.buf, separator), queue.Name), ':')
 		separator = ','
 
-		detail := &GroupDetail{Protocol: protocolOf(id), AlsoKafkaGroup: !id.Kafka && len(found.kafka) > 0}
+		detail := &protocol.GroupDetail{Protocol: protocolOf(id), AlsoKafkaGroup: !id.Kafka && len(found.kafka) > 0}
 		if detail.Conflation, err = s.hasConflation(r, queue.ID, id); err != nil {
 			return s.abort(r, out, err)
 		}
@@ -381,8 +328,8 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 
 		status, err := s.groupReader(r).Scan(r.Context(), queue, id,
 			func(p state.Partition, progress consume.Progress) error {
-				return list.add(GroupPartition{
-					Partition:      Text(p.Name),
+				return list.add(protocol.GroupPartition{
+					Partition:      protocol.Text(p.Name),
 					TotalConsumed:  new(progress.Next),
 					OffsetLag:      new(p.Next - progress.Next),
 					TimeLagSeconds: new(int64(s.age(progress.Head))),
@@ -390,7 +337,7 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 				})
 			})
 		for i := 0; i < len(status.Uncommitted) && err == nil; i++ {
-			err = list.add(GroupPartition{Partition: Text(status.Uncommitted[i].Name)})
+			err = list.add(protocol.GroupPartition{Partition: protocol.Text(status.Uncommitted[i].Name)})
 		}
 
 		detail.MissedMessages = status.Missed.Messages
@@ -403,19 +350,6 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 	out.buf = append(out.buf, '}')
 	out.finish()
 	return nil
-}
-
-// LaggingPartition is one element of GET /api/v1/consumer-groups/lagging.
-type LaggingPartition struct {
-	ConsumerGroup      Text    `json:"consumer_group"`
-	Protocol           string  `json:"protocol"` // queen or kafka
-	QueueName          Text    `json:"queue_name"`
-	PartitionName      Text    `json:"partition_name"`
-	PartitionID        string  `json:"partition_id"`
-	OffsetLag          int64   `json:"offset_lag"`
-	TimeLagSeconds     int64   `json:"time_lag_seconds"`
-	LagHours           Decimal `json:"lag_hours"`
-	OldestUnconsumedAt string  `json:"oldest_unconsumed_at"`
 }
 
 // handleLagging serves GET /api/v1/consumer-groups/lagging.
@@ -433,15 +367,15 @@ func (s *server) handleLagging(w http.ResponseWriter, r *request, _ []string) er
 				if progress.Head == 0 || s.age(progress.Head) < minLag {
 					return nil
 				}
-				return list.add(LaggingPartition{
-					ConsumerGroup:      Text(id.Name),
+				return list.add(protocol.LaggingPartition{
+					ConsumerGroup:      protocol.Text(id.Name),
 					Protocol:           protocolOf(id),
-					QueueName:          Text(queue.Name),
-					PartitionName:      Text(p.Name),
+					QueueName:          protocol.Text(queue.Name),
+					PartitionName:      protocol.Text(p.Name),
 					PartitionID:        formatPartitionID(p.ID),
 					OffsetLag:          p.Next - progress.Next,
 					TimeLagSeconds:     int64(s.age(progress.Head)),
-					LagHours:           Decimal(s.age(progress.Head) / 3600),
+					LagHours:           protocol.Decimal(s.age(progress.Head) / 3600),
 					OldestUnconsumedAt: progress.Head.ISO(),
 				})
 			})
@@ -450,53 +384,15 @@ func (s *server) handleLagging(w http.ResponseWriter, r *request, _ []string) er
 	return s.finishList(r, list, err)
 }
 
-// DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending counts all
-// messages that are not completed. Of these messages, Processing counts those that are leased, and
-// Ready counts those that can be popped now.
-type DepthResponse struct {
-	Queue             Text             `json:"queue"`
-	Group             *Text            `json:"group"`              // null if the queue has no group
-	Protocol          string           `json:"protocol,omitempty"` // kafka for a Kafka group, and otherwise absent
-	Partitions        []PartitionDepth `json:"partitions"`
-	Pending           int64            `json:"pending"`
-	Processing        int64            `json:"processing"`
-	Ready             int64            `json:"ready"`
-	PartitionsPending int              `json:"partitionsPending"`
-	PartitionsReady   int              `json:"partitionsReady"`
-	Conflation        bool             `json:"conflation"`
-	// EffectivePending equals Pending, except that with conflation each partition counts at most
-	// one message.
-	EffectivePending  int64    `json:"effectivePending"`
-	EffectiveReady    int64    `json:"effectiveReady"`
-	OldestUncompleted *Backlog `json:"oldestUncompleted"`
-}
-
-// PartitionDepth is one partition of a DepthResponse. Pending and Ready are null if a Kafka group has
-// committed no offset there. The sums of the DepthResponse leave such a partition out.
-type PartitionDepth struct {
-	Partition  Text   `json:"partition"`
-	Pending    *int64 `json:"pending"`
-	Processing int64  `json:"processing"`
-	Ready      *int64 `json:"ready"`
-}
-
-// Backlog is the oldest message of a queue that some group has not completed.
-// completedRetentionSeconds removes neither this message nor any later message.
-type Backlog struct {
-	Group     Text   `json:"group"`
-	Partition Text   `json:"partition"`
-	Since     string `json:"since"`
-}
-
 // slowestGroup returns the group of a queue that is furthest behind, and the oldest message that
 // this group has not completed. The name is "" if the queue has no group, and the Backlog is nil if
 // every group is up to date.
-func slowestGroup(rd *state.Reader, queue record.QueueID) (string, *Backlog) {
+func slowestGroup(rd *state.Reader, queue record.QueueID) (string, *protocol.Backlog) {
 	consumers := rd.Consumers(queue)
 	if oldest, ok := consumers.OldestBacklog(); ok {
-		return oldest.Group, &Backlog{
-			Group:     Text(oldest.Group),
-			Partition: Text(rd.PartitionAt(queue, oldest.Partition).Name),
+		return oldest.Group, &protocol.Backlog{
+			Group:     protocol.Text(oldest.Group),
+			Partition: protocol.Text(rd.PartitionAt(queue, oldest.Partition).Name),
 			Since:     max(oldest.Since, rd.Removed(queue).Below).ISO(),
 		}
 	}
@@ -510,15 +406,15 @@ func slowestGroup(rd *state.Reader, queue record.QueueID) (string, *Backlog) {
 // is furthest behind. For a Queen group that does not exist yet, everything is pending.
 func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string) error {
 	q := parseQuery(r.Request)
-	group, protocol := q.text("group"), q.protocol()
-	resp := &DepthResponse{Queue: Text(params[0])}
+	group, kind := q.text("group"), q.protocol()
+	resp := &protocol.DepthResponse{Queue: protocol.Text(params[0])}
 
 	var queue *state.QueueConfig
 	var id groups.ID
 	err := s.readCurrent(r, func(rd *state.Reader) error {
 		queue, _ = rd.Queue(r.call.Tenant(), params[0])
 		if queue == nil {
-			return service.NewError(service.CodeNotFound, "Queue not found")
+			return service.NewError(protocol.CodeNotFound, "Queue not found")
 		}
 		id.Name, resp.OldestUncompleted = slowestGroup(rd, queue.ID)
 		return nil
@@ -527,19 +423,19 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 		return err
 	}
 
-	if group != "" || protocol == ProtocolKafka {
+	if group != "" || kind == protocol.ProtocolKafka {
 		found, err := s.findGroups(r, group, queue.Name)
 		if err != nil {
 			return err
 		}
-		id, _ = found.choose(protocol)
+		id, _ = found.choose(kind)
 		if id.Kafka && len(found.kafka) == 0 {
 			return groupNotInQueue(group, queue.Name)
 		}
 	}
 
 	if id.Kafka {
-		resp.Protocol = ProtocolKafka
+		resp.Protocol = protocol.ProtocolKafka
 	}
 	resp.Group = optionalText([]byte(id.Name))
 	if resp.Conflation, err = s.hasConflation(r, queue.ID, id); err != nil {
@@ -556,15 +452,15 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 	status, err := reader.Scan(r.Context(), queue, id, func(p state.Partition, progress consume.Progress) error {
 		before := sum
 		sum.add(p, progress)
-		return list.add(PartitionDepth{
-			Partition:  Text(p.Name),
+		return list.add(protocol.PartitionDepth{
+			Partition:  protocol.Text(p.Name),
 			Pending:    new(sum.open - before.open),
 			Processing: sum.leased - before.leased,
 			Ready:      new(sum.ready - before.ready),
 		})
 	})
 	for i := 0; i < len(status.Uncommitted) && err == nil; i++ {
-		err = list.add(PartitionDepth{Partition: Text(status.Uncommitted[i].Name)})
+		err = list.add(protocol.PartitionDepth{Partition: protocol.Text(status.Uncommitted[i].Name)})
 	}
 
 	resp.Pending, resp.Processing, resp.Ready = sum.open, sum.leased, sum.ready
@@ -645,18 +541,18 @@ func kafkaReset(group, queue string) string {
 // the queues in which the group was changed, and the total number of affected partitions.
 func (s *server) changeGroups(
 	r *request, commands []command.Group, message string,
-) (queues []Text, partitions int, err error) {
+) (queues []protocol.Text, partitions int, err error) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
 
-	queues = []Text{}
+	queues = []protocol.Text{}
 	for _, cmd := range commands {
 		result, err := service.Propose[state.GroupResult](ctx, r.call, command.KindGroup, cmd.Append(nil))
 		if err != nil {
 			return nil, 0, afterChanges(len(queues), err)
 		}
 		if result.Found {
-			queues = append(queues, Text(cmd.Queue))
+			queues = append(queues, protocol.Text(cmd.Queue))
 			partitions += result.Partitions
 			s.logChange(r).Str("queue", cmd.Queue).Str("group", cmd.Group).Msg(message)
 		}
@@ -664,30 +560,18 @@ func (s *server) changeGroups(
 	return queues, partitions, nil
 }
 
-// DeleteGroupResponse is the body of the routes that delete a group.
-type DeleteGroupResponse struct {
-	Success           bool   `json:"success"`
-	ConsumerGroup     Text   `json:"consumerGroup"`
-	QueueName         *Text  `json:"queueName"`
-	DeletedPartitions int    `json:"deletedPartitions"`
-	MetadataDeleted   bool   `json:"metadataDeleted"`
-	Queues            []Text `json:"queues"` // empty if there was no such group
-	// AlsoKafkaGroup says that a Kafka group has the same name. That group was not changed.
-	AlsoKafkaGroup bool `json:"alsoKafkaGroup,omitempty"`
-}
-
 // handleDeleteGroup serves DELETE /api/v1/consumer-groups/:group, for all queues or a single queue.
 // With deleteMetadata=false the group is kept, and is moved back to its start: the position of its
 // last seek, or else where it first began.
 func (s *server) handleDeleteGroup(w http.ResponseWriter, r *request, params []string) error {
 	q := parseQuery(r.Request)
-	resp := DeleteGroupResponse{Success: true, ConsumerGroup: Text(params[0])}
+	resp := protocol.DeleteGroupResponse{Success: true, ConsumerGroup: protocol.Text(params[0])}
 	resp.MetadataDeleted = q.flag("deleteMetadata", true)
 	if q.err != nil {
 		return q.err
 	}
 	if len(params) > 1 {
-		resp.QueueName = new(Text(params[1]))
+		resp.QueueName = new(protocol.Text(params[1]))
 	}
 
 	kafkaCommand := kafkaReset

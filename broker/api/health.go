@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/service"
 )
@@ -33,10 +34,10 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *request, _ []string) err
 		status = http.StatusServiceUnavailable
 	} else if st.DiskFull {
 		// Still 200: a load balancer must keep sending reads, and the deletes that free space.
-		health = string(service.CodeStorageFull)
+		health = string(protocol.CodeStorageFull)
 	}
 
-	return writeJSON(w, status, HealthResponse{
+	return writeJSON(w, status, protocol.HealthResponse{
 		Status:  health,
 		Waiting: st.Waiting,
 		Engine:  "raft",
@@ -48,16 +49,16 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *request, _ []string) err
 // handleLiveness serves GET /livez. It depends on neither a quorum, disk space nor the bucket,
 // because a restart would fix none of them. After an error that needs a restart, the process exits.
 func (s *server) handleLiveness(w http.ResponseWriter, _ *request, _ []string) error {
-	return writeJSON(w, http.StatusOK, LivenessResponse{Status: "alive"})
+	return writeJSON(w, http.StatusOK, protocol.LivenessResponse{Status: "alive"})
 }
 
-func (s *server) raftStatus(st raftnode.Status) RaftStatus {
-	apply := ApplyStatus{Skipped: []uint64{}}
-	if failure := Text(st.Failure); failure != "" {
+func (s *server) raftStatus(st raftnode.Status) protocol.RaftStatus {
+	apply := protocol.ApplyStatus{Skipped: []uint64{}}
+	if failure := protocol.Text(st.Failure); failure != "" {
 		apply.Failure = &failure
 	}
 
-	return RaftStatus{
+	return protocol.RaftStatus{
 		Role:              st.Role,
 		Leader:            st.Role == "leader",
 		Term:              st.Term,
@@ -75,7 +76,7 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 // That field names tenants and queues, so anonymous callers get a response without it.
 func (s *server) handleStatus(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Security.isAnonymous(w, r.Request, service.AccessReadOnly) || s.opts.Status == nil {
-		return writeJSON(w, http.StatusOK, StatusResponse{Status: "ok", Engine: "raft"})
+		return writeJSON(w, http.StatusOK, protocol.StatusResponse{Status: "ok", Engine: "raft"})
 	}
 
 	tenant := "" // the operator sees all sinks
@@ -95,7 +96,7 @@ func (s *server) handleStatus(w http.ResponseWriter, r *request, _ []string) err
 }
 
 func (s *server) encodeStatus(tenant string) ([]byte, error) {
-	resp := StatusResponse{Status: "ok", Engine: "raft"}
+	resp := protocol.StatusResponse{Status: "ok", Engine: "raft"}
 	if block := s.opts.Status(tenant); block != nil {
 		text, err := json.Marshal(block)
 		if err != nil {

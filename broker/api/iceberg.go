@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/sinkstate"
 )
@@ -17,10 +17,7 @@ import (
 // This file is the read-only part of Apache Iceberg's REST catalog protocol (docs/iceberg.md).
 
 const (
-	// IcebergPath is the URI of the catalog, as readers are configured with it.
-	IcebergPath = "/iceberg"
-
-	namespacesPath = IcebergPath + "/v1/namespaces"
+	namespacesPath = protocol.IcebergPath + "/v1/namespaces"
 
 	// loadTableTimeout limits the wait for the bucket.
 	loadTableTimeout = 10 * time.Second
@@ -30,62 +27,12 @@ const (
 
 // IsIceberg reports whether a request is for the catalog, whose errors have the format
 // IcebergErrorResponse.
-func IsIceberg(r *http.Request) bool { return strings.HasPrefix(rawPath(r.URL), IcebergPath+"/") }
-
-// IcebergConfigResponse is the response of GET /iceberg/v1/config. It has no properties: readers
-// bring their own settings for the bucket.
-type IcebergConfigResponse struct {
-	Defaults  struct{} `json:"defaults"`
-	Overrides struct{} `json:"overrides"`
-	// Endpoints are the supported operations. Clients refuse other operations without sending a
-	// request.
-	Endpoints []string `json:"endpoints"`
-}
-
-// IcebergNamespacesResponse lists namespaces. In the protocol, a namespace is a list of levels.
-// Here it always has a single level.
-type IcebergNamespacesResponse struct {
-	Namespaces [][]string `json:"namespaces"`
-}
-
-// IcebergNamespaceResponse describes a namespace.
-type IcebergNamespaceResponse struct {
-	Namespace  []string `json:"namespace"`
-	Properties struct{} `json:"properties"`
-}
-
-// IcebergTablesResponse lists the tables of a namespace, sorted by name, in one page.
-type IcebergTablesResponse struct {
-	Identifiers []IcebergIdentifier `json:"identifiers"`
-}
-
-// IcebergIdentifier names a table.
-type IcebergIdentifier struct {
-	Namespace []string `json:"namespace"`
-	Name      string   `json:"name"`
-}
-
-// IcebergTableResponse has the published version of a table.
-type IcebergTableResponse struct {
-	MetadataLocation string          `json:"metadata-location"` // s3://bucket/key
-	Metadata         json.RawMessage `json:"metadata"`          // the content of that object, with write.data.path
-	Config           struct{}        `json:"config"`
-}
-
-// IcebergErrorResponse is the body of the catalog's errors.
-type IcebergErrorResponse struct {
-	Error IcebergError `json:"error"`
-}
-
-// IcebergError is an error as Iceberg clients expect it.
-type IcebergError struct {
-	Message Text   `json:"message"`
-	Type    string `json:"type"` // the name of an exception of Iceberg's Java library
-	Code    int    `json:"code"` // the HTTP status
+func IsIceberg(r *http.Request) bool {
+	return strings.HasPrefix(rawPath(r.URL), protocol.IcebergPath+"/")
 }
 
 // NewIcebergError returns the body of an error, with the usual type for its HTTP status.
-func NewIcebergError(status int, message string) IcebergErrorResponse {
+func NewIcebergError(status int, message string) protocol.IcebergErrorResponse {
 	exception, ok := map[int]string{
 		http.StatusBadRequest:          "BadRequestException",
 		http.StatusUnauthorized:        "NotAuthorizedException",
@@ -98,28 +45,28 @@ func NewIcebergError(status int, message string) IcebergErrorResponse {
 	if !ok {
 		exception = "RESTException"
 	}
-	return IcebergErrorResponse{Error: IcebergError{Message: Text(message), Type: exception, Code: status}}
+	return protocol.IcebergErrorResponse{Error: protocol.IcebergError{Message: protocol.Text(message), Type: exception, Code: status}}
 }
 
 // rejectIceberg responds to a request under IcebergPath that matches no route.
 func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
-		formatIceberg.write(w, r, service.NewError(service.CodeNoRoute,
-			"no such route: the URI of the catalog ends in "+IcebergPath+", without /v1"))
+		formatIceberg.write(w, r, service.NewError(protocol.CodeNoRoute,
+			"no such route: the URI of the catalog ends in "+protocol.IcebergPath+", without /v1"))
 		return
 	}
 	w.Header().Set("Allow", "GET, HEAD")
-	formatIceberg.write(w, r, service.NewError(service.CodeMethod,
+	formatIceberg.write(w, r, service.NewError(protocol.CodeMethod,
 		"this catalog is read-only: only Queen writes its tables; push records to the queue instead"))
 }
 
-// catalogError converts an error of sinkadmin.Tables. The text of a bucket error is safe to send: it
+// catalogError converts an error of Tables. The text of a bucket error is safe to send: it
 // contains no secret, and is about a table that the caller may read.
 func catalogError(err error) error {
 	if errors.Is(err, sinkstate.ErrNoIceberg) {
-		return service.NewError(service.CodeNotFound, err.Error())
+		return service.NewError(protocol.CodeNotFound, err.Error())
 	}
-	return service.NewError(service.CodeTimeout, fmt.Sprintf("the catalog is unavailable: %.1024s", err.Error()))
+	return service.NewError(protocol.CodeTimeout, fmt.Sprintf("the catalog is unavailable: %.1024s", err.Error()))
 }
 
 // checkNamespace fails unless namespace is sinkstate.TableNamespace, the only namespace. That
@@ -128,7 +75,7 @@ func checkNamespace(namespace string) error {
 	if namespace == sinkstate.TableNamespace {
 		return nil
 	}
-	e := service.NewError(service.CodeNotFound,
+	e := service.NewError(protocol.CodeNotFound,
 		fmt.Sprintf("namespace %.128q does not exist: all tables are in %q", namespace, sinkstate.TableNamespace))
 	e.Reason = "NoSuchNamespaceException"
 	return e
@@ -146,7 +93,7 @@ func noSuchTable(namespace, table, similarQueue string) error {
 			similarQueue, sinkstate.TableNamespace, sinkstate.TableName(similarQueue))
 	}
 
-	e := service.NewError(service.CodeNotFound,
+	e := service.NewError(protocol.CodeNotFound,
 		fmt.Sprintf("table %.128q does not exist in namespace %.128q: %s", table, namespace, advice))
 	e.Reason = "NoSuchTableException"
 	return e
@@ -154,7 +101,7 @@ func noSuchTable(namespace, table, similarQueue string) error {
 
 // handleIcebergConfig serves GET /iceberg/v1/config.
 func (s *server) handleIcebergConfig(w http.ResponseWriter, _ *request, _ []string) error {
-	return writeJSON(w, http.StatusOK, IcebergConfigResponse{Endpoints: []string{
+	return writeJSON(w, http.StatusOK, protocol.IcebergConfigResponse{Endpoints: []string{
 		"GET /v1/{prefix}/namespaces",
 		"GET /v1/{prefix}/namespaces/{namespace}",
 		"GET /v1/{prefix}/namespaces/{namespace}/tables",
@@ -171,7 +118,7 @@ func (s *server) handleListNamespaces(w http.ResponseWriter, r *request, _ []str
 		}
 		namespaces = [][]string{}
 	}
-	return writeJSON(w, http.StatusOK, IcebergNamespacesResponse{Namespaces: namespaces})
+	return writeJSON(w, http.StatusOK, protocol.IcebergNamespacesResponse{Namespaces: namespaces})
 }
 
 // handleGetNamespace serves GET /iceberg/v1/namespaces/:namespace.
@@ -179,7 +126,7 @@ func (s *server) handleGetNamespace(w http.ResponseWriter, _ *request, params []
 	if err := checkNamespace(params[0]); err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, IcebergNamespaceResponse{Namespace: params})
+	return writeJSON(w, http.StatusOK, protocol.IcebergNamespaceResponse{Namespace: params})
 }
 
 // handleListTables serves GET /iceberg/v1/namespaces/:namespace/tables.
@@ -196,15 +143,15 @@ func (s *server) handleListTables(w http.ResponseWriter, r *request, params []st
 		return err
 	}
 
-	resp, err := loadReserved(r, func() (IcebergTablesResponse, int, error) {
+	resp, err := loadReserved(r, func() (protocol.IcebergTablesResponse, int, error) {
 		tables, err := s.opts.Tables.Tables(r.Context(), r.client.Tenant)
 		tables = slices.DeleteFunc(tables, func(t sinkstate.Table) bool { return !r.call.Queues().Has(t.Queue) })
-		resp := IcebergTablesResponse{Identifiers: make([]IcebergIdentifier, len(tables))}
+		resp := protocol.IcebergTablesResponse{Identifiers: make([]protocol.IcebergIdentifier, len(tables))}
 		if err != nil {
 			return resp, 0, catalogError(err)
 		}
 		for i, t := range tables {
-			resp.Identifiers[i] = IcebergIdentifier{Namespace: params, Name: sinkstate.TableName(t.Queue)}
+			resp.Identifiers[i] = protocol.IcebergIdentifier{Namespace: params, Name: sinkstate.TableName(t.Queue)}
 		}
 		return resp, len(tables) * listedTableBytes, nil
 	})
@@ -231,7 +178,7 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []str
 		return err
 	}
 
-	resp, err := loadReserved(r, func() (resp IcebergTableResponse, size int, _ error) {
+	resp, err := loadReserved(r, func() (resp protocol.IcebergTableResponse, size int, _ error) {
 		table, metadata, err := s.opts.Tables.LoadTable(poll.Context(), r.client.Tenant, name, r.call.Queues().Has)
 		switch {
 		case errors.Is(err, sinkstate.ErrNoTable):
@@ -242,7 +189,7 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []str
 			return resp, 0, catalogError(err)
 		}
 
-		resp = IcebergTableResponse{MetadataLocation: table.MetadataLocation(), Metadata: metadata}
+		resp = protocol.IcebergTableResponse{MetadataLocation: table.MetadataLocation(), Metadata: metadata}
 		return resp, 2 * len(metadata), s.recheckIfDue(r)
 	})
 	if err != nil {
@@ -250,4 +197,19 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []str
 	}
 
 	return writeJSON(w, http.StatusOK, resp)
+}
+
+// Tables gives access to the Iceberg tables of all tenants. Each method may fail with ErrNoIceberg.
+type Tables interface {
+	// Tables returns the tables that have a published version, sorted by table name.
+	Tables(ctx context.Context, tenant string) ([]sinkstate.Table, error)
+	// LoadTable returns a table and the JSON of its published metadata, or ErrNoTable. With that error,
+	// it returns the table that may have been meant, if any: for page_views, that of the queue page-views.
+	// The result is as if only the tables of the visible queues existed. With nil, all are visible.
+	LoadTable(
+		ctx context.Context, tenant, table string, visible func(queue string) bool,
+	) (sinkstate.Table, []byte, error)
+	// DropDays carries out a request that is valid. It fails with ErrNoTable if the request
+	// names a queue without a table; other failures are in the response.
+	DropDays(ctx context.Context, tenant string, req protocol.DropRequest) (protocol.DropResponse, error)
 }

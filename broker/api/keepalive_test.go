@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/state"
 )
@@ -31,9 +32,9 @@ func (f *fixture) passSeconds(t *testing.T, seconds int) {
 	f.run(t, 1, command.KindExpire, expire.Append(nil))
 }
 
-func (f *fixture) listGroups(t *testing.T) []GroupInfo {
+func (f *fixture) listGroups(t *testing.T) []protocol.GroupInfo {
 	t.Helper()
-	return decodeAs[[]GroupInfo](t, f.expect(t, 200, "GET", "/api/v1/consumer-groups", ""))
+	return decodeAs[[]protocol.GroupInfo](t, f.expect(t, 200, "GET", "/api/v1/consumer-groups", ""))
 }
 
 func TestGroupExpiresOnlyIfNobodyUsesIt(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kafka/kafkastore"
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/kv"
@@ -135,12 +136,12 @@ func (s *server) admitKV(r *request, ops []kv.Op) error {
 		switch {
 		case !ops[i].Kind.Writes():
 		case ops[i].NS == state.SinkNamespace:
-			e := service.NewError(service.CodeReadOnly,
+			e := service.NewError(protocol.CodeReadOnly,
 				"this namespace is written by the S3 sink and is read-only over HTTP")
 			e.Reason = "kv_sink_namespace"
 			return e
 		case ops[i].NS == kafkastore.Namespace:
-			e := service.NewError(service.CodeReadOnly,
+			e := service.NewError(protocol.CodeReadOnly,
 				"this namespace is written by the Kafka listener and is read-only over HTTP")
 			e.Reason = "kv_kafka_namespace"
 			return e
@@ -263,7 +264,7 @@ func fromKVError(err error) error {
 	if !errors.As(err, &e) {
 		return err
 	}
-	return &service.Error{Code: service.Code(e.Code), Text: e.Detail, Reason: e.Reason}
+	return &service.Error{Code: protocol.Code(e.Code), Text: e.Detail, Reason: e.Reason}
 }
 
 // withKVCode maps a general error to the codes of the KV routes. An unknown outcome is reported as
@@ -271,18 +272,18 @@ func fromKVError(err error) error {
 func withKVCode(e *service.Error) *service.Error {
 	reason := "kv_retry"
 	switch e.Code {
-	case service.CodeNoLeader:
+	case protocol.CodeNoLeader:
 		reason = "kv_no_leader"
-	case service.CodeTimeout, service.CodeOutcomeUnknown:
+	case protocol.CodeTimeout, protocol.CodeOutcomeUnknown:
 		reason = "kv_timeout"
-	case service.CodeInternal:
-		return &service.Error{Code: service.CodeKVError, Text: e.Text, Reason: "kv_error"}
-	case service.CodeBadRequest, service.CodeMethod, service.CodeNoRoute:
-		return &service.Error{Code: service.CodeKVBadRequest, Text: e.Text, Reason: kv.BadKey}
-	case service.CodeStorageFull, service.CodeOverloaded, service.CodeEncoding, service.CodeBodyTimeout:
+	case protocol.CodeInternal:
+		return &service.Error{Code: protocol.CodeKVError, Text: e.Text, Reason: "kv_error"}
+	case protocol.CodeBadRequest, protocol.CodeMethod, protocol.CodeNoRoute:
+		return &service.Error{Code: protocol.CodeKVBadRequest, Text: e.Text, Reason: kv.BadKey}
+	case protocol.CodeStorageFull, protocol.CodeOverloaded, protocol.CodeEncoding, protocol.CodeBodyTimeout:
 		return &service.Error{Code: e.Code, Text: e.Text, Reason: string(e.Code)}
-	case service.CodeBadBody:
+	case protocol.CodeBadBody:
 		return service.AsError(kvBadBody(e.Text))
 	}
-	return &service.Error{Code: service.CodeKVUnavailable, Text: e.Text, Reason: reason}
+	return &service.Error{Code: protocol.CodeKVUnavailable, Text: e.Text, Reason: reason}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode"
 
+	"queen/broker/protocol"
 	"queen/broker/state/kv"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
@@ -32,53 +33,10 @@ type lockOp struct {
 	ttlSeconds, limit, slot, token int64
 }
 
-// LockResult is the result of one operation on a lock. Only one of the four flags is set: Acquired
-// for an acquire, Renewed for a renew, and so on.
-type LockResult struct {
-	Index    int    `json:"index"`
-	Op       string `json:"op"`
-	Name     Text   `json:"name"`
-	Acquired *bool  `json:"acquired,omitempty"`
-	Renewed  *bool  `json:"renewed,omitempty"`
-	Released *bool  `json:"released,omitempty"`
-	Held     *bool  `json:"held,omitempty"`
-	*Permit
-	Reason  string       `json:"reason,omitempty"` // held, contended or lost
-	Holders []LockHolder `json:"holders,omitzero"`
-}
-
-// Permit is what the holder of a lock gets.
-type Permit struct {
-	Slot    int64     `json:"slot"`
-	Token   uint64    `json:"token"`
-	Owner   *Text     `json:"owner"`
-	Guard   LockGuard `json:"guard"`
-	Already bool      `json:"already,omitempty"` // the owner had the permit before this call
-}
-
-// LockGuard is a KV operation that fails its batch or transaction unless the permit is current.
-type LockGuard struct {
-	Op       string `json:"op"`
-	NS       string `json:"ns"`
-	Key      Text   `json:"key"`
-	Expect   uint64 `json:"expect"`
-	Required bool   `json:"required"`
-}
-
-// LockHolder describes a permit that is held.
-type LockHolder struct {
-	Slot      int64   `json:"slot"`
-	Owner     *Text   `json:"owner"`
-	Token     uint64  `json:"token"`
-	Since     string  `json:"since"`
-	ExpiresAt *string `json:"expiresAt"`
-	RenewedAt string  `json:"renewedAt"`
-}
-
 // permitValue is the value of a permit's KV entry.
 type permitValue struct {
-	Owner *Text  `json:"owner"`
-	Since string `json:"since,omitempty"` // absent until the first renewal
+	Owner *protocol.Text `json:"owner"`
+	Since string         `json:"since,omitempty"` // absent until the first renewal
 }
 
 // handleLocks serves POST /api/v1/locks. The operations are independent of each other.
@@ -88,10 +46,10 @@ func (s *server) handleLocks(w http.ResponseWriter, r *request, _ []string) erro
 		return asBadBody(err)
 	}
 
-	results := make([]LockResult, len(ops))
+	results := make([]protocol.LockResult, len(ops))
 	for i, op := range ops {
 		result := &results[i]
-		*result = LockResult{Index: i, Op: op.kind, Name: Text(op.name)}
+		*result = protocol.LockResult{Index: i, Op: op.kind, Name: protocol.Text(op.name)}
 		switch op.kind {
 		case "acquire":
 			err = s.acquireLock(r, op, result)
@@ -173,19 +131,21 @@ func (op lockOp) kvOp(kind kv.Kind, slot int64) kv.Op {
 	return kv.Op{Kind: kind, NS: lockNamespace, Key: op.name + "#" + strconv.FormatInt(slot, 10)}
 }
 
-func (op lockOp) owns(h LockHolder) bool { return h.Owner != nil && string(*h.Owner) == op.owner }
+func (op lockOp) owns(h protocol.LockHolder) bool {
+	return h.Owner != nil && string(*h.Owner) == op.owner
+}
 
-func (op lockOp) permit(h LockHolder) *Permit {
-	key := Text(op.kvOp(kv.Check, h.Slot).Key)
-	guard := LockGuard{Op: "check", NS: lockNamespace, Key: key, Expect: h.Token, Required: true}
-	return &Permit{Slot: h.Slot, Token: h.Token, Owner: h.Owner, Guard: guard}
+func (op lockOp) permit(h protocol.LockHolder) *protocol.Permit {
+	key := protocol.Text(op.kvOp(kv.Check, h.Slot).Key)
+	guard := protocol.LockGuard{Op: "check", NS: lockNamespace, Key: key, Expect: h.Token, Required: true}
+	return &protocol.Permit{Slot: h.Slot, Token: h.Token, Owner: h.Owner, Guard: guard}
 }
 
 // putPermit writes a permit if the slot's KV entry has the given version. It returns the holder of
 // the slot after the attempt.
 func (s *server) putPermit(
 	r *request, op lockOp, slot int64, version uint64, value permitValue,
-) (applied bool, holders []LockHolder, err error) {
+) (applied bool, holders []protocol.LockHolder, err error) {
 	put := op.kvOp(kv.Put, slot)
 	put.Expect = &version
 	put.TTL = record.Micros(op.ttlSeconds) * 1_000_000
@@ -196,11 +156,11 @@ func (s *server) putPermit(
 	if err != nil {
 		return false, nil, err
 	}
-	return out.Results[0].Applied, appendHolder([]LockHolder{}, out.Results[1].Entry), nil
+	return out.Results[0].Applied, appendHolder([]protocol.LockHolder{}, out.Results[1].Entry), nil
 }
 
 // appendHolder appends the holder of a KV entry, if the entry is a permit.
-func appendHolder(holders []LockHolder, entry kv.Entry) []LockHolder {
+func appendHolder(holders []protocol.LockHolder, entry kv.Entry) []protocol.LockHolder {
 	_, text, _ := strings.Cut(entry.Key, "#")
 	slot, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
@@ -213,7 +173,7 @@ func appendHolder(holders []LockHolder, entry kv.Entry) []LockHolder {
 		value = permitValue{}
 	}
 
-	h := LockHolder{Slot: slot, Owner: value.Owner, Token: entry.Version, RenewedAt: entry.Updated.ISO()}
+	h := protocol.LockHolder{Slot: slot, Owner: value.Owner, Token: entry.Version, RenewedAt: entry.Updated.ISO()}
 	h.Since = cmp.Or(value.Since, h.RenewedAt)
 	if entry.Expires != kv.Never {
 		h.ExpiresAt = optionalTime(entry.Expires)
@@ -222,8 +182,8 @@ func appendHolder(holders []LockHolder, entry kv.Entry) []LockHolder {
 }
 
 // lockHolders returns the holders of all slots of a lock, in slot order.
-func (s *server) lockHolders(r *request, name string) ([]LockHolder, error) {
-	holders := []LockHolder{}
+func (s *server) lockHolders(r *request, name string) ([]protocol.LockHolder, error) {
+	holders := []protocol.LockHolder{}
 	op := kv.Op{Kind: kv.GetPrefix, NS: lockNamespace, Key: name + "#", Limit: kv.DefaultLimit}
 	for more := true; more && len(holders) < maxLockSlots; op.Limit = kv.MaxLimit {
 		out, err := s.runKV(r, []kv.Op{op})
@@ -238,14 +198,14 @@ func (s *server) lockHolders(r *request, name string) ([]LockHolder, error) {
 		*op.After, more = out.Results[0].NextAfter()
 	}
 
-	slices.SortFunc(holders, func(a, b LockHolder) int { return int(a.Slot - b.Slot) })
+	slices.SortFunc(holders, func(a, b protocol.LockHolder) int { return int(a.Slot - b.Slot) })
 	return holders, nil
 }
 
 // acquireLock takes the lowest free slot. An owner that already holds a slot gets the same permit
 // again, so a call can be repeated.
-func (s *server) acquireLock(r *request, op lockOp, result *LockResult) (err error) {
-	var holders []LockHolder
+func (s *server) acquireLock(r *request, op lockOp, result *protocol.LockResult) (err error) {
+	var holders []protocol.LockHolder
 	for range maxLockAttempts {
 		// A lock with one slot needs no read first, because a failed putPermit returns the holder.
 		if op.limit > 1 {
@@ -290,13 +250,13 @@ func (s *server) acquireLock(r *request, op lockOp, result *LockResult) (err err
 
 // renewLock gives a permit a new TTL and a new token. The permit's owner may send an outdated
 // token, so a call can be repeated.
-func (s *server) renewLock(r *request, op lockOp, result *LockResult) error {
+func (s *server) renewLock(r *request, op lockOp, result *protocol.LockResult) error {
 	out, err := s.runKV(r, []kv.Op{op.kvOp(kv.Get, op.slot)})
 	if err != nil {
 		return err
 	}
 
-	holders := appendHolder([]LockHolder{}, out.Results[0].Entry)
+	holders := appendHolder([]protocol.LockHolder{}, out.Results[0].Entry)
 	for range maxLockAttempts {
 		if len(holders) == 0 || (holders[0].Token != uint64(op.token) && !op.owns(holders[0])) {
 			break
@@ -319,7 +279,7 @@ func (s *server) renewLock(r *request, op lockOp, result *LockResult) error {
 	return nil
 }
 
-func (s *server) releaseLock(r *request, op lockOp, result *LockResult) error {
+func (s *server) releaseLock(r *request, op lockOp, result *protocol.LockResult) error {
 	remove := op.kvOp(kv.Delete, op.slot)
 	remove.Expect = new(uint64(op.token))
 	out, err := s.runKV(r, []kv.Op{remove})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/base/logline"
 	"queen/stages/sinkapi"
@@ -24,7 +25,7 @@ func (s *server) logFor(r *request) *zerolog.Logger {
 func (s *server) logRejection(r *request, route *Route, err error) {
 	name := cmp.Or(strings.TrimSpace(route.Method+" "+route.Pattern), "unknown")
 	switch e := service.AsError(err); {
-	case e.Code == service.CodeInternal:
+	case e.Code == protocol.CodeInternal:
 		s.logFor(r).Error().Err(err).Str("route", name).Msg("request failed")
 	case statusOf(e.Code) == http.StatusForbidden:
 		s.opts.Security.Failures.Deny(s.logFor(r), r.client.Subject).Str("route", name).Str("reason", e.Text).
@@ -37,7 +38,7 @@ func (s *server) logRejection(r *request, route *Route, err error) {
 // logIfAdministrative logs who calls an admin route, if the route changes something or takes a
 // backup. It runs before the handler, because a request that fails may still have had an effect.
 func (s *server) logIfAdministrative(r *request, route *Route) {
-	if route.Access == service.AccessAdmin && (route.Method != http.MethodGet || route.Pattern == BackupPath) {
+	if route.Access == service.AccessAdmin && (route.Method != http.MethodGet || route.Pattern == protocol.BackupPath) {
 		s.logChange(r).Str("request", fmt.Sprintf("%s %.1024s", r.Method, rawPath(r.URL))).
 			Msg("administrative request")
 	}

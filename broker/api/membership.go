@@ -8,15 +8,16 @@ import (
 	"strconv"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/service"
 )
 
 // Members is what the membership routes need from a node.
 type Members interface {
-	Membership() raftnode.Membership
+	Membership() protocol.Membership
 	// ChangeMembership changes the membership. A rejected change returns a *raftnode.ChangeError.
-	ChangeMembership(ctx context.Context, c raftnode.Change) (raftnode.Membership, error)
+	ChangeMembership(ctx context.Context, c raftnode.Change) (protocol.Membership, error)
 }
 
 // Limits of a membership change. Timeouts (`?timeoutMs=`) are in milliseconds.
@@ -45,29 +46,9 @@ func (s *server) handleMembership(w http.ResponseWriter, _ *request, _ []string)
 	return writeMembership(w, s.opts.Members.Membership())
 }
 
-// AddLearnerRequest is the body of POST …/learners.
-type AddLearnerRequest struct {
-	ID     json.Number `json:"id"`
-	NodeID json.Number `json:"nodeId,omitempty"` // another name for ID
-	Raft   string      `json:"raft"`             // host:port
-	HTTP   string      `json:"http"`             // host:port
-}
-
-// PromoteRequest is the body of POST …/promote.
-type PromoteRequest struct {
-	IDs   []int `json:"ids"`
-	Force bool  `json:"force"` // also promote learners that are behind
-}
-
-// SetVotersRequest is the body of PUT …/voters.
-type SetVotersRequest struct {
-	Voters []int `json:"voters"`
-	Force  bool  `json:"force"` // also promote learners that are behind
-}
-
 // handleAddLearner serves POST …/learners.
 func (s *server) handleAddLearner(w http.ResponseWriter, r *request, _ []string) error {
-	var req AddLearnerRequest
+	var req protocol.AddLearnerRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		id := req.ID
 		if id == "" {
@@ -83,7 +64,7 @@ func (s *server) handleAddLearner(w http.ResponseWriter, r *request, _ []string)
 
 // handlePromote serves POST …/promote.
 func (s *server) handlePromote(w http.ResponseWriter, r *request, _ []string) error {
-	var req PromoteRequest
+	var req protocol.PromoteRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		if len(req.IDs) == 0 {
 			return raftnode.Change{}, errors.New("ids must name at least one node")
@@ -94,7 +75,7 @@ func (s *server) handlePromote(w http.ResponseWriter, r *request, _ []string) er
 
 // handleSetVoters serves PUT …/voters.
 func (s *server) handleSetVoters(w http.ResponseWriter, r *request, _ []string) error {
-	var req SetVotersRequest
+	var req protocol.SetVotersRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		if req.Voters == nil {
 			return raftnode.Change{}, errors.New("voters must be an array of node IDs")
@@ -167,11 +148,11 @@ func (s *server) changeMembership(
 
 func writeChangeError(w http.ResponseWriter, code, text string) {
 	// Encoding strings cannot fail.
-	_ = writeJSON(w, changeStatus(code), MembershipErrorResponse{Code: code, Error: Text(text)})
+	_ = writeJSON(w, changeStatus(code), protocol.MembershipErrorResponse{Code: code, Error: protocol.Text(text)})
 }
 
-func writeMembership(w http.ResponseWriter, m raftnode.Membership) error {
-	body, err := json.Marshal(MembershipResponse{OK: true, Membership: m}) // unlike writeJSON, this escapes HTML
+func writeMembership(w http.ResponseWriter, m protocol.Membership) error {
+	body, err := json.Marshal(protocol.MembershipResponse{OK: true, Membership: m}) // unlike writeJSON, this escapes HTML
 	if err != nil {
 		return err
 	}

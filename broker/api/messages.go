@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
 	"queen/broker/service"
@@ -20,55 +21,8 @@ import (
 	"queen/stages/record"
 )
 
-// MessageInfo describes a message. The JSON object also has "data" and "kafka" as in a pop, and
-// the stored payload in "payload".
-type MessageInfo struct {
-	ID            string  `json:"id"`
-	TransactionID Text    `json:"transactionId"`
-	TraceID       *string `json:"traceId"`
-	ProducerSub   *Text   `json:"producerSub"`
-	CreatedAt     string  `json:"createdAt"`
-	Offset        int64   `json:"offset"`
-	Queue         Text    `json:"queue"`
-	Partition     Text    `json:"partition"`
-	PartitionID   string  `json:"partitionId"`
-	Namespace     Text    `json:"namespace"`
-	Task          Text    `json:"task"`
-	IsEncrypted   bool    `json:"isEncrypted"`
-	// Status is "processing" if a group has leased the message, "completed" if all groups have
-	// passed the message, and otherwise "pending". The lookup of a single message can also show
-	// "dead_letter".
-	Status         string          `json:"status"`
-	ConsumerGroups []MessageStatus `json:"consumerGroups"`
-	// ErrorMessage comes from the message's newest dead letter. It is set only in the lookup of a
-	// single message.
-	ErrorMessage *Text `json:"errorMessage"`
-	// RetryCount is set in the same way as ErrorMessage.
-	RetryCount int `json:"retryCount"`
-
-	QueuePath   Text         `json:"queuePath"`             // queue/partition
-	QueueConfig QueueOptions `json:"queueConfig,omitempty"` // only in the lookup of a single message
-	TxnHash     string       `json:"txnHash"`               // 16 bytes of the SHA-256 of transactionId, in hex
-	Segment     *AppendPlace `json:"segment"`               // null for a dead letter
-}
-
-// AppendPlace is the place of a message among the records that one push sent to its partition.
-type AppendPlace struct {
-	FirstOffset int64 `json:"seq"` // offset of the first record that the push sent to the partition
-	Index       int64 `json:"frameIdx"`
-}
-
-// ConsumerMode says how the queues of a list of messages are consumed.
-type ConsumerMode struct {
-	HasQueueMode   bool `json:"hasQueueMode"`   // some consumer pops without naming a group
-	BusGroupsCount int  `json:"busGroupsCount"` // named groups; a group counts once for each queue
-	// Type is "queue" if consumers pop only without a group, "bus" if they pop only in named
-	// groups, "hybrid" if they do both, and otherwise "none".
-	Type string `json:"type"`
-}
-
-func (s *server) consumerMode(queues []*state.QueueConfig) (*ConsumerMode, error) {
-	mode := &ConsumerMode{Type: "none"}
+func (s *server) consumerMode(queues []*state.QueueConfig) (*protocol.ConsumerMode, error) {
+	mode := &protocol.ConsumerMode{Type: "none"}
 	for _, queue := range queues {
 		err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 			if _, ok := rd.QueueByID(queue.ID); !ok {
@@ -97,15 +51,6 @@ func (s *server) consumerMode(queues []*state.QueueConfig) (*ConsumerMode, error
 		mode.Type = "bus"
 	}
 	return mode, nil
-}
-
-// MessageStatus is where one group stands relative to a message.
-type MessageStatus struct {
-	Name           Text    `json:"name"`
-	Committed      int64   `json:"committed"` // the last offset that the group has passed, or -1
-	Consumed       bool    `json:"consumed"`
-	LeaseExpiresAt *string `json:"leaseExpiresAt"` // null unless the message is leased
-	Kafka          bool    `json:"kafka,omitempty"`
 }
 
 func formatPartitionID(id record.PartitionID) string { return strconv.FormatUint(uint64(id), 10) }
@@ -187,24 +132,24 @@ func (g *groupPosition) leases(offset int64) bool {
 	return g.Next <= offset && offset < g.Next+g.Leased()
 }
 
-func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int64, m segment.Message) MessageInfo {
+func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int64, m segment.Message) protocol.MessageInfo {
 	txID := segment.TxText(m, nil)
 	hash := dedup.HashOf(txID)
-	info := MessageInfo{
+	info := protocol.MessageInfo{
 		ID:             string(appendUUID(nil, m.ID)),
-		TransactionID:  Text(txID),
+		TransactionID:  protocol.Text(txID),
 		ProducerSub:    optionalText(m.Producer),
 		CreatedAt:      ts.ISO(),
 		Offset:         offset,
-		Queue:          Text(p.Queue.Name),
-		Partition:      Text(p.Partition.Name),
+		Queue:          protocol.Text(p.Queue.Name),
+		Partition:      protocol.Text(p.Partition.Name),
 		PartitionID:    formatPartitionID(p.Partition.ID),
-		Namespace:      Text(p.Queue.Namespace),
-		Task:           Text(p.Queue.Task),
+		Namespace:      protocol.Text(p.Queue.Namespace),
+		Task:           protocol.Text(p.Queue.Task),
 		IsEncrypted:    flags&record.FlagEncrypted != 0,
 		Status:         p.status(offset),
-		ConsumerGroups: []MessageStatus{},
-		QueuePath:      Text(p.Queue.Name + "/" + p.Partition.Name),
+		ConsumerGroups: []protocol.MessageStatus{},
+		QueuePath:      protocol.Text(p.Queue.Name + "/" + p.Partition.Name),
 		TxnHash:        hex.EncodeToString(hash[:]),
 	}
 
@@ -212,7 +157,7 @@ func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int6
 		info.TraceID = new(string(appendUUID(nil, [16]byte(m.Trace))))
 	}
 	for _, g := range p.groups {
-		status := MessageStatus{Name: Text(g.name), Committed: g.Next - 1, Consumed: g.Next > offset, Kafka: g.kafka}
+		status := protocol.MessageStatus{Name: protocol.Text(g.name), Committed: g.Next - 1, Consumed: g.Next > offset, Kafka: g.kafka}
 		if g.leases(offset) {
 			status.LeaseExpiresAt = optionalTime(g.expires)
 		}
@@ -222,13 +167,13 @@ func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int6
 }
 
 // describeLogged is like describe, for a message that was read from the log.
-func (p *partitionSnapshot) describeLogged(h *record.Header, offset int64, m segment.Message) MessageInfo {
+func (p *partitionSnapshot) describeLogged(h *record.Header, offset int64, m segment.Message) protocol.MessageInfo {
 	info := p.describe(h.TS, h.Flags, offset, m)
-	info.Segment = &AppendPlace{FirstOffset: h.Base, Index: offset - h.Base}
+	info.Segment = &protocol.AppendPlace{FirstOffset: h.Base, Index: offset - h.Base}
 	return info
 }
 
-func (s *server) writeMessage(out *stream, p *partitionSnapshot, info MessageInfo, flags uint32, stored []byte) error {
+func (s *server) writeMessage(out *stream, p *partitionSnapshot, info protocol.MessageInfo, flags uint32, stored []byte) error {
 	payload, err := s.plainPayload(p.Queue, flags, stored, &encryption.Scratch{})
 	if err != nil {
 		return err
@@ -236,7 +181,7 @@ func (s *server) writeMessage(out *stream, p *partitionSnapshot, info MessageInf
 	return out.writeWithPayload(info, payload, flags)
 }
 
-func messageNotFound() error { return service.NewError(service.CodeNotFound, "Message not found") }
+func messageNotFound() error { return service.NewError(protocol.CodeNotFound, "Message not found") }
 
 // findPartition finds the caller's partition by its decimal ID, or by the UUID that the queue
 // routes show.
@@ -335,7 +280,7 @@ func (s *server) writeDeadMessage(r *request, out *stream, p *partitionSnapshot,
 	}
 	info := p.describe(d.record.TS, d.record.Flags, d.Offset, d.message)
 	info.Status = "dead_letter"
-	info.ErrorMessage = new(Text(d.Error))
+	info.ErrorMessage = new(protocol.Text(d.Error))
 	info.RetryCount = d.Retries
 	info.QueueConfig = encodeOptions(p.Queue)
 	return s.writeMessage(out, p, info, d.record.Flags, d.message.Payload)
@@ -379,9 +324,9 @@ func (s *server) handleDeleteMessage(w http.ResponseWriter, r *request, params [
 		return err
 	}
 	if len(letters) == 0 {
-		return service.NewError(service.CodeNotFound, "the message has no dead letter, and only those can be deleted")
+		return service.NewError(protocol.CodeNotFound, "the message has no dead letter, and only those can be deleted")
 	}
-	resp := DeleteLettersResponse{Success: true, Queue: Text(p.Queue.Name), TransactionID: Text(params[1])}
+	resp := protocol.DeleteLettersResponse{Success: true, Queue: protocol.Text(p.Queue.Name), TransactionID: protocol.Text(params[1])}
 	if err := s.deleteLetters(r, letters, &resp); err != nil {
 		return err
 	}
@@ -416,7 +361,7 @@ const maxMessageSteps = 1_000_000
 func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []string) error {
 	q := parseQuery(r.Request)
 	name, namespace, task := q.text("queue"), q.text("namespace"), q.text("task")
-	resp := &MessageListResponse{Pagination: parsePagination(q, 200)}
+	resp := &protocol.MessageListResponse{Pagination: parsePagination(q, 200)}
 	mq := &messageQuery{
 		partition:  q.text("partition"),
 		status:     q.text("status"),

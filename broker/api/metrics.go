@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/common/expfmt"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/service"
 	"queen/stages/record"
@@ -195,21 +196,21 @@ func (s *server) handleMetrics(w http.ResponseWriter, _ *request, _ []string) er
 		return fmt.Errorf("metrics: %w", err)
 	}
 
-	return writeJSON(w, http.StatusOK, MetricsResponse{
-		Uptime:   Decimal(uptime),
+	return writeJSON(w, http.StatusOK, protocol.MetricsResponse{
+		Uptime:   protocol.Decimal(uptime),
 		Requests: newCounter(s.requests.Load(), uptime),
 		Messages: newCounter(s.opts.Service.Stats().Pushed, uptime),
-		Memory:   MemoryUsage{RSS: residentBytes()},
-		CPU:      CPUUsage{User: usage.Utime.Nano() / 1000, System: usage.Stime.Nano() / 1000},
+		Memory:   protocol.MemoryUsage{RSS: residentBytes()},
+		CPU:      protocol.CPUUsage{User: usage.Utime.Nano() / 1000, System: usage.Stime.Nano() / 1000},
 		Engine:   "raft",
 		Raft:     s.raftStatus(s.opts.Broker.Status()),
 	})
 }
 
-func newCounter(total int64, seconds float64) Counter {
-	c := Counter{Total: total}
+func newCounter(total int64, seconds float64) protocol.Counter {
+	c := protocol.Counter{Total: total}
 	if seconds > 0 {
-		c.Rate = Decimal(float64(total) / seconds)
+		c.Rate = protocol.Decimal(float64(total) / seconds)
 	}
 	return c
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/stages/record"
 )
 
@@ -21,13 +22,13 @@ func TestMetricsReportProcessStats(t *testing.T) {
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", two) // duplicates do not count as messages
 	now = now.Add(4 * time.Second)
 
-	var got MetricsResponse
+	var got protocol.MetricsResponse
 	text := f.expect(t, http.StatusOK, "GET", "/metrics", "")
 	if err := json.Unmarshal([]byte(text), &got); err != nil {
 		t.Fatal(text, err)
 	}
-	if got.Uptime != 4 || got.Requests != (Counter{Total: 3, Rate: 0.75}) ||
-		got.Messages != (Counter{Total: 2, Rate: 0.5}) ||
+	if got.Uptime != 4 || got.Requests != (protocol.Counter{Total: 3, Rate: 0.75}) ||
+		got.Messages != (protocol.Counter{Total: 2, Rate: 0.5}) ||
 		got.Memory.RSS < 1<<20 || got.CPU.User+got.CPU.System <= 0 || got.Engine != "raft" ||
 		got.Raft.Role != "leader" || got.Raft.Applied != 7 || !got.Raft.StorageReady {
 		t.Errorf("%s", text)
@@ -159,7 +160,7 @@ func TestDiskBytesOfAQueueIncludeItsDeadLetters(t *testing.T) {
 		t.Errorf("%v bytes, %v with the dead letter, and %v for another queue", logBytes, total, other)
 	}
 
-	detail := decodeAs[QueueDetailResponse](t, f.expect(t, 200, "GET", "/api/v1/resources/queues/q", ""))
+	detail := decodeAs[protocol.QueueDetailResponse](t, f.expect(t, 200, "GET", "/api/v1/resources/queues/q", ""))
 	if float64(detail.DiskBytes) != total {
 		t.Errorf("the queue's route reports %d bytes, and its metric %v", detail.DiskBytes, total)
 	}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
@@ -76,14 +77,14 @@ func parseOffsets(body []byte) ([]service.OffsetSearch, error) {
 		case err != nil:
 			return err
 		case e.Queue == "":
-			return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+			return service.NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 		case timestamp.Absent():
-			return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is missing", i))
+			return service.NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is missing", i))
 		}
 
 		from, ok := parseTimestamp(timestamp)
 		if !ok {
-			return service.NewError(service.CodeBadBody,
+			return service.NewError(protocol.CodeBadBody,
 				fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
 					"time such as 2026-10-03T06:00:00Z", i))
 		}

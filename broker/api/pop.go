@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
@@ -84,7 +85,7 @@ type popRequest struct {
 func (s *server) handlePop(w http.ResponseWriter, r *request, params []string) error {
 	if r.Method == http.MethodHead { // HEAD would claim messages and not return them
 		w.Header().Set("Allow", http.MethodGet)
-		return service.NewError(service.CodeMethod, "")
+		return service.NewError(protocol.CodeMethod, "")
 	}
 	p, err := s.parsePop(r, params)
 	if err != nil {
@@ -206,7 +207,7 @@ func parseSubscription(q *query) record.Micros {
 func checkGroupName(queue, group string) error {
 	limit := command.MaxNameBytes - len(record.DefaultTenant)
 	if len(queue)+len(group) > limit && group != consume.DefaultGroup {
-		return service.NewError(service.CodeNameTooLong, fmt.Sprintf(
+		return service.NewError(protocol.CodeNameTooLong, fmt.Sprintf(
 			"consumerGroup is too long: %d bytes; queue and group may have %d together", len(group), limit))
 	}
 	return nil
@@ -468,7 +469,7 @@ func (s *server) proposePop(ctx context.Context, r *request, p *popRequest) (res
 	case result.WrongKey:
 		return nil, wrongKey(result.Queue)
 	case result.TooManyGroups:
-		return nil, service.NewError(service.CodeLimit, fmt.Sprintf(
+		return nil, service.NewError(protocol.CodeLimit, fmt.Sprintf(
 			"queue %q already has %d consumer groups: delete unused ones",
 			p.cmd.Queue, consume.MaxGroups))
 	}

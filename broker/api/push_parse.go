@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/internal/base/fields"
@@ -138,7 +139,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 		return err
 	}
 	if len(tx) > service.MaxTransactionID {
-		return service.NewError(service.CodeBadRequest, fmt.Sprintf(
+		return service.NewError(protocol.CodeBadRequest, fmt.Sprintf(
 			"transactionId of item %d has %d bytes, at most %d are allowed",
 			len(p.Items), len(tx), service.MaxTransactionID))
 	}

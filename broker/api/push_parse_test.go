@@ -11,6 +11,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/internal/testutil/hostile"
@@ -86,7 +87,7 @@ func FuzzPushParse(f *testing.F) {
 				if n, _ := strconv.Atoi(m[1]); n > len(body) {
 					t.Fatalf("%q: %s", body, e.Text)
 				}
-			} else if e.Code == service.CodeBadBody {
+			} else if e.Code == protocol.CodeBadBody {
 				t.Fatalf("%q: no offset in %q", body, e.Text)
 			}
 			return

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
@@ -37,9 +38,9 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *request, _ []string)
 	}
 	queues = slices.DeleteFunc(queues, func(q listedQueue) bool { return !r.call.Queues().Has(q.meta.Name) })
 
-	var resp any = QueueListResponse{}
+	var resp any = protocol.QueueListResponse{}
 	if summaryOnly {
-		resp = QueueSummaryResponse{Stats: "lanes"}
+		resp = protocol.QueueSummaryResponse{Stats: "lanes"}
 	}
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "queues")
 	if err != nil {
@@ -66,7 +67,7 @@ type queueSnapshot struct {
 	view        segment.View
 	slowest     string // the Queen group that is furthest behind
 	kafka       kafkaOffsets
-	oldest      *Backlog
+	oldest      *protocol.Backlog
 	deadLetters int64
 	diskBytes   int64
 }
@@ -94,24 +95,24 @@ func (s *server) snapshotQueue(r *request, id record.QueueID) (q queueSnapshot, 
 	return q, err
 }
 
-func (l *lag) stats() MessageStats {
-	return MessageStats{Total: l.total, Pending: l.open - l.leased, Processing: l.leased, Completed: l.total - l.open}
+func (l *lag) stats() protocol.MessageStats {
+	return protocol.MessageStats{Total: l.total, Pending: l.open - l.leased, Processing: l.leased, Completed: l.total - l.open}
 }
 
-func (s *server) queueSummary(meta *state.QueueConfig, partitions int) QueueSummary {
-	return QueueSummary{
+func (s *server) queueSummary(meta *state.QueueConfig, partitions int) protocol.QueueSummary {
+	return protocol.QueueSummary{
 		ID:         s.queueUUID(meta),
-		Name:       Text(meta.Name),
-		Queue:      Text(meta.Name),
+		Name:       protocol.Text(meta.Name),
+		Queue:      protocol.Text(meta.Name),
 		Partitions: partitions,
 		CreatedAt:  meta.Created.ISO(),
 	}
 }
 
-func (s *server) queueInfo(r *request, meta *state.QueueConfig, partitions int) (QueueInfo, error) {
+func (s *server) queueInfo(r *request, meta *state.QueueConfig, partitions int) (protocol.QueueInfo, error) {
 	q, err := s.snapshotQueue(r, meta.ID)
 	if err != nil {
-		return QueueInfo{}, err
+		return protocol.QueueInfo{}, err
 	}
 
 	var l lag
@@ -120,20 +121,20 @@ func (s *server) queueInfo(r *request, meta *state.QueueConfig, partitions int) 
 		return nil
 	})
 	if err != nil {
-		return QueueInfo{}, err
+		return protocol.QueueInfo{}, err
 	}
 
 	stats := l.stats()
-	return QueueInfo{
+	return protocol.QueueInfo{
 		ID:         s.queueUUID(meta),
-		Name:       Text(meta.Name),
-		Queue:      Text(meta.Name),
-		Namespace:  Text(meta.Namespace),
-		Task:       Text(meta.Task),
+		Name:       protocol.Text(meta.Name),
+		Queue:      protocol.Text(meta.Name),
+		Namespace:  protocol.Text(meta.Namespace),
+		Task:       protocol.Text(meta.Task),
 		Storage:    "segments",
 		Partitions: partitions,
-		Segments:   SegmentCounts{Segments: int64(q.view.NumSegments()), Messages: l.total},
-		Messages: MessageCounts{
+		Segments:   protocol.SegmentCounts{Segments: int64(q.view.NumSegments()), Messages: l.total},
+		Messages: protocol.MessageCounts{
 			Total:      stats.Total,
 			Pending:    stats.Pending,
 			Processing: stats.Processing,
@@ -155,7 +156,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 		var ok bool
 		meta, ok = rd.Queue(r.call.Tenant(), params[0])
 		if !ok {
-			return service.NewError(service.CodeNotFound, "Queue not found")
+			return service.NewError(protocol.CodeNotFound, "Queue not found")
 		}
 		return nil
 	})
@@ -168,11 +169,11 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 		return err
 	}
 
-	resp := QueueDetailResponse{
+	resp := protocol.QueueDetailResponse{
 		ID:                s.queueUUID(meta),
-		Name:              Text(meta.Name),
-		Namespace:         Text(meta.Namespace),
-		Task:              Text(meta.Task),
+		Name:              protocol.Text(meta.Name),
+		Namespace:         protocol.Text(meta.Namespace),
+		Task:              protocol.Text(meta.Task),
 		CreatedAt:         meta.Created.ISO(),
 		Options:           encodeOptions(meta),
 		DiskBytes:         q.diskBytes,
@@ -194,7 +195,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 	// Finding the oldest message of a partition takes a lookup, so the partitions are written in
 	// pages.
 	writePage := func() error {
-		infos := make([]PartitionInfo, len(page))
+		infos := make([]protocol.PartitionInfo, len(page))
 		err := r.call.InPages(len(page), func(i int) (err error) {
 			if infos[i], err = newPartitionInfo(clusterID, page[i].partition, page[i].progress, q.view); err != nil {
 				return fmt.Errorf("partition %q of queue %q: %w", page[i].partition.Name, meta.Name, err)
@@ -220,7 +221,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 		err = writePage()
 	}
 
-	resp.Segments = SegmentCounts{Segments: int64(q.view.NumSegments()), Messages: sum.total}
+	resp.Segments = protocol.SegmentCounts{Segments: int64(q.view.NumSegments()), Messages: sum.total}
 	resp.Totals = sum.stats()
 	resp.Totals.DeadLetter = q.deadLetters
 	return s.finishList(r, list, err)
@@ -235,16 +236,16 @@ type partitionProgress struct {
 // partition's creation time, because no append has an earlier timestamp.
 func newPartitionInfo(
 	clusterID [16]byte, p state.Partition, progress consume.Progress, view segment.View,
-) (PartitionInfo, error) {
+) (protocol.PartitionInfo, error) {
 	var l lag
 	l.add(p, progress)
-	info := PartitionInfo{
+	info := protocol.PartitionInfo{
 		ID:        state.UUID(clusterID, state.KindPartition, uint64(p.ID)),
-		Name:      Text(p.Name),
+		Name:      protocol.Text(p.Name),
 		CreatedAt: p.Created.ISO(),
 		Messages:  l.total,
 		Stats:     l.stats(),
-		Cursor:    CursorStats{TotalConsumed: l.total - l.open},
+		Cursor:    protocol.CursorStats{TotalConsumed: l.total - l.open},
 	}
 
 	newest := p.Last.ISO()
@@ -255,7 +256,7 @@ func newPartitionInfo(
 	if l.total > 0 {
 		h, ok, err := view.First(p.ID, p.Created, p.Start)
 		if err != nil {
-			return PartitionInfo{}, err
+			return protocol.PartitionInfo{}, err
 		}
 
 		// The view misses a record that was pushed after the view was taken. Use the newest
@@ -293,7 +294,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 		return out.Err
 	}
 
-	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(name)}
+	resp := protocol.DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: protocol.Text(name)}
 	if !out.Existed {
 		resp.Message = "Queue not found"
 	}
@@ -302,7 +303,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 	// cannot be read.
 	kept, _ := s.keptRecords(r.Context(), tenant, name)
 	for _, k := range kept {
-		resp.Pending = append(resp.Pending, SinkRecords{Sink: k.Sink, Records: k.Records})
+		resp.Pending = append(resp.Pending, protocol.SinkRecords{Sink: k.Sink, Records: k.Records})
 	}
 	if out.Existed && len(kept) > 0 {
 		resp.Message = "Some records are not in the lake yet: they are kept until their window is committed"
@@ -324,7 +325,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 
 	for _, removal := range removed {
 		for _, l := range removal.Lost {
-			resp.Lost = append(resp.Lost, SinkRecords{Sink: l.Sink, Records: l.Records})
+			resp.Lost = append(resp.Lost, protocol.SinkRecords{Sink: l.Sink, Records: l.Records})
 			resp.Message = "Some records were not mirrored: the lake will list them as lost"
 		}
 	}

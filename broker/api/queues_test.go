@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/stages/record"
 )
 
@@ -102,7 +103,7 @@ func TestDeletedQueueIsRecreatedEmpty(t *testing.T) {
 		}
 	}
 	if got := f.expect(t, http.StatusOK, "POST", "/api/v1/fetch",
-		`{"entries":[{"queue":"a/b","offset":0}]}`); !strings.Contains(got, unknownPartition) {
+		`{"entries":[{"queue":"a/b","offset":0}]}`); !strings.Contains(got, protocol.UnknownPartition) {
 		t.Error(got)
 	}
 

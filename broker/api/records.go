@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/broker/kafka/envelope"
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
 	"queen/broker/service"
@@ -108,7 +109,7 @@ func (s *server) plainPayload(
 }
 
 func wrongKey(queue *state.QueueConfig) error {
-	return service.NewError(service.CodeEncryption, fmt.Sprintf(
+	return service.NewError(protocol.CodeEncryption, fmt.Sprintf(
 		"queue %q is encrypted with key %s, which this node does not have: set QUEEN_ENCRYPTION_KEY to that key",
 		queue.Name, queue.Key))
 }
@@ -154,11 +155,11 @@ func (s *stream) writeWithPayload(v any, payload []byte, flags uint32) (err erro
 }
 
 // optionalText returns nil for an empty text.
-func optionalText(b []byte) *Text {
+func optionalText(b []byte) *protocol.Text {
 	if len(b) == 0 {
 		return nil
 	}
-	return new(Text(b))
+	return new(protocol.Text(b))
 }
 
 // commandTimeout is how long a command of a consumer may wait until it is applied.

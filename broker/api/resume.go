@@ -9,8 +9,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -18,11 +18,11 @@ import (
 // handleResume serves POST /api/v1/system/s3/resume.
 func (s *server) handleResume(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Resume == nil {
-		return service.NewError(service.CodeBadRequest,
+		return service.NewError(protocol.CodeBadRequest,
 			"this node runs no S3 sink: use a node with QUEEN_S3_EMBEDDED=true")
 	}
 
-	var req sinkadmin.ResumeRequest
+	var req protocol.ResumeRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err
@@ -32,7 +32,7 @@ func (s *server) handleResume(w http.ResponseWriter, r *request, _ []string) err
 		Bool("accept_loss", req.AcceptLoss).Msg("resume requested")
 	resp, err := s.opts.Resume(r.Context(), tenant, req)
 	if err != nil {
-		return service.NewError(service.CodeBadRequest, err.Error())
+		return service.NewError(protocol.CodeBadRequest, err.Error())
 	}
 	return writeJSON(w, http.StatusOK, resp)
 }
@@ -40,10 +40,10 @@ func (s *server) handleResume(w http.ResponseWriter, r *request, _ []string) err
 // handleDropDays serves POST /api/v1/system/s3/iceberg/drop.
 func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Tables == nil {
-		return service.NewError(service.CodeBadRequest, sinkstate.ErrNoIceberg.Error())
+		return service.NewError(protocol.CodeBadRequest, sinkstate.ErrNoIceberg.Error())
 	}
 
-	var req sinkadmin.DropRequest
+	var req protocol.DropRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err
@@ -51,13 +51,13 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) e
 
 	switch before, err := time.Parse(time.DateOnly, req.Before); {
 	case req.Remove && (req.Queue == "" || req.Before != ""):
-		return service.NewError(service.CodeBadRequest, "remove needs queue, and excludes before")
+		return service.NewError(protocol.CodeBadRequest, "remove needs queue, and excludes before")
 	case req.Remove:
 	case err != nil:
-		return service.NewError(service.CodeBadRequest,
+		return service.NewError(protocol.CodeBadRequest,
 			fmt.Sprintf("before is %.64q, which is not a date like 2026-01-31", req.Before))
 	case before.After(s.opts.Broker.State().Now().Time()):
-		return service.NewError(service.CodeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
+		return service.NewError(protocol.CodeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
 			"the table would stay empty until then", req.Before))
 	}
 
@@ -65,7 +65,7 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) e
 		Str("before", req.Before).Bool("remove", req.Remove).Msg("drop of Iceberg days requested")
 	resp, err := s.opts.Tables.DropDays(r.Context(), tenant, req)
 	if errors.Is(err, sinkstate.ErrNoIceberg) || errors.Is(err, sinkstate.ErrNoTable) {
-		return service.NewError(service.CodeBadRequest, err.Error())
+		return service.NewError(protocol.CodeBadRequest, err.Error())
 	}
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (s *server) readSinkRequest(w http.ResponseWriter, r *request, req any, ten
 	}
 	id, ok := parseUUID([]byte(cmp.Or(*tenant, record.DefaultTenant)))
 	if !ok {
-		return "", service.NewError(service.CodeBadRequest, fmt.Sprintf("tenant %q is not a UUID", *tenant))
+		return "", service.NewError(protocol.CodeBadRequest, fmt.Sprintf("tenant %q is not a UUID", *tenant))
 	}
 	return uuid.UUID(id).String(), nil
 }

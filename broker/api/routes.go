@@ -10,8 +10,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
-	"queen/internal/sinkadmin"
 )
 
 // Route is one entry of the route table. In a pattern, `:name` matches one non-empty segment, and a
@@ -68,122 +68,116 @@ func routeTable() []routeRow {
 		admin     = service.AccessAdmin
 	)
 	return []routeRow{
-		{"POST", "/api/v1/push", writeOnly, ScopeQueues, formatStandard, (*server).handlePush},
-		{"POST", "/api/v1/fetch", readOnly, ScopeQueues, formatPlain, (*server).handleFetch},
-		{"POST", "/api/v1/fetch/offsets", readOnly, ScopeQueues, formatPlain, (*server).handleOffsets},
-		{"POST", "/api/v1/partitions/changed", readOnly, ScopeQueues, formatPlain, (*server).handleChanged},
-		{"GET", "/api/v1/pop" + popQuery, consume, ScopeQueues, formatPop, (*server).handlePop},
-		{"GET", "/api/v1/pop/queue/:queue" + popQuery, consume, ScopeQueues, formatPop, (*server).handlePop},
-		{"GET", "/api/v1/pop/queue/:queue/partition/:partition" + popQuery, consume, ScopeQueues, formatPop,
+		{"POST", protocol.PushPath, writeOnly, ScopeQueues, formatStandard, (*server).handlePush},
+		{"POST", protocol.FetchPath, readOnly, ScopeQueues, formatPlain, (*server).handleFetch},
+		{"POST", protocol.OffsetsPath, readOnly, ScopeQueues, formatPlain, (*server).handleOffsets},
+		{"POST", protocol.ChangedPath, readOnly, ScopeQueues, formatPlain, (*server).handleChanged},
+		{"GET", protocol.PopPath + popQuery, consume, ScopeQueues, formatPop, (*server).handlePop},
+		{"GET", protocol.PopQueuePath + popQuery, consume, ScopeQueues, formatPop, (*server).handlePop},
+		{"GET", protocol.PopPartitionPath + popQuery, consume, ScopeQueues, formatPop,
 			(*server).handlePop},
-		{"POST", "/api/v1/ack", consume, ScopeQueues, formatStandard, (*server).handleAck},
-		{"POST", "/api/v1/ack/batch", consume, ScopeQueues, formatStandard, (*server).handleAckBatch},
-		{"POST", "/api/v1/lease/:leaseId/extend", consume, ScopeQueues, formatStandard, (*server).handleExtend},
-		{"POST", "/api/v1/transaction", readWrite, ScopeQueues, formatTransaction, (*server).handleTransaction},
-		{"POST", "/api/v1/locks", readWrite, ScopeTenant, formatLocks, (*server).handleLocks},
-		{"POST", "/api/v1/timers", writeOnly, ScopeQueues, formatTimers, (*server).handleTimers},
-		{"GET", "/api/v1/timers/:queue", readOnly, ScopeQueues, formatTimers, (*server).handleListTimers},
-		{"GET", "/api/v1/timers/:queue/*key", readOnly, ScopeQueues, formatTimers, (*server).handleGetTimer},
-		{"DELETE", "/api/v1/timers/:queue/*key?txn", readWrite, ScopeQueues, formatTimers, (*server).handleCancelTimer},
-		{"GET", "/api/v1/dlq", readOnly, ScopeQueues, formatStandard, (*server).handleListLetters},
-		{"DELETE", "/api/v1/dlq?queue consumerGroup partition from to id upTo", admin, ScopeTenant,
+		{"POST", protocol.AckPath, consume, ScopeQueues, formatStandard, (*server).handleAck},
+		{"POST", protocol.AckBatchPath, consume, ScopeQueues, formatStandard, (*server).handleAckBatch},
+		{"POST", protocol.ExtendPath, consume, ScopeQueues, formatStandard, (*server).handleExtend},
+		{"POST", protocol.TransactionPath, readWrite, ScopeQueues, formatTransaction, (*server).handleTransaction},
+		{"POST", protocol.LocksPath, readWrite, ScopeTenant, formatLocks, (*server).handleLocks},
+		{"POST", protocol.TimersPath, writeOnly, ScopeQueues, formatTimers, (*server).handleTimers},
+		{"GET", protocol.QueueTimersPath, readOnly, ScopeQueues, formatTimers, (*server).handleListTimers},
+		{"GET", protocol.TimerPath, readOnly, ScopeQueues, formatTimers, (*server).handleGetTimer},
+		{"DELETE", protocol.TimerPath + "?txn", readWrite, ScopeQueues, formatTimers, (*server).handleCancelTimer},
+		{"GET", protocol.DeadLettersPath, readOnly, ScopeQueues, formatStandard, (*server).handleListLetters},
+		{"DELETE", protocol.DeadLettersPath + "?queue consumerGroup partition from to id upTo", admin, ScopeTenant,
 			formatStandard, (*server).handleDeleteLetters},
-		{"POST", "/api/v1/dlq/:id/replay", readWrite, ScopeTenant, formatStandard, (*server).handleReplay},
-		{"GET", "/api/v1/messages", readOnly, ScopeTenant, formatStandard, (*server).handleListMessages},
-		{"GET", messagePath, readOnly, ScopeTenant, formatStandard, (*server).handleGetMessage},
-		{"DELETE", messagePath, readWrite, ScopeTenant, formatStandard, (*server).handleDeleteMessage},
-		{"POST", messagePath + "/retry", readWrite, ScopeTenant, formatStandard, (*server).handleRetryMessage},
-		{"GET", "/api/v1/consumer-groups", readOnly, ScopeTenant, formatStandard, (*server).handleListGroups},
-		{"GET", "/api/v1/consumer-groups/lagging", readOnly, ScopeTenant, formatStandard, (*server).handleLagging},
-		{"GET", groupPath, readOnly, ScopeQueues, formatStandard, (*server).handleGetGroup},
-		{"DELETE", groupPath + "?deleteMetadata", admin, ScopeTenant, formatStandard, (*server).handleDeleteGroup},
-		{"DELETE", groupPath + "/queues/:queue?deleteMetadata", admin, ScopeTenant, formatStandard,
+		{"POST", protocol.ReplayPath, readWrite, ScopeTenant, formatStandard, (*server).handleReplay},
+		{"GET", protocol.MessagesPath, readOnly, ScopeTenant, formatStandard, (*server).handleListMessages},
+		{"GET", protocol.MessagePath, readOnly, ScopeTenant, formatStandard, (*server).handleGetMessage},
+		{"DELETE", protocol.MessagePath, readWrite, ScopeTenant, formatStandard, (*server).handleDeleteMessage},
+		{"POST", protocol.RetryMessagePath, readWrite, ScopeTenant, formatStandard, (*server).handleRetryMessage},
+		{"GET", protocol.GroupsPath, readOnly, ScopeTenant, formatStandard, (*server).handleListGroups},
+		{"GET", protocol.LaggingPath, readOnly, ScopeTenant, formatStandard, (*server).handleLagging},
+		{"GET", protocol.GroupPath, readOnly, ScopeQueues, formatStandard, (*server).handleGetGroup},
+		{"DELETE", protocol.GroupPath + "?deleteMetadata", admin, ScopeTenant, formatStandard, (*server).handleDeleteGroup},
+		{"DELETE", protocol.GroupQueuePath + "?deleteMetadata", admin, ScopeTenant, formatStandard,
 			(*server).handleDeleteGroup},
-		{"POST", groupPath + "/subscription", readWrite, ScopeTenant, formatStandard, (*server).handleSeek},
-		{"POST", groupPath + "/queues/:queue/seek", readWrite, ScopeTenant, formatStandard, (*server).handleSeek},
-		{"POST", groupPath + "/queues/:queue/partitions/:partition/seek", readWrite, ScopeTenant, formatStandard,
+		{"POST", protocol.SeekPath, readWrite, ScopeTenant, formatStandard, (*server).handleSeek},
+		{"POST", protocol.SeekQueuePath, readWrite, ScopeTenant, formatStandard, (*server).handleSeek},
+		{"POST", protocol.SeekPartitionPath, readWrite, ScopeTenant, formatStandard,
 			(*server).handleSeek},
-		{"POST", "/api/v1/kv", readWrite, ScopeTenant, formatKV, (*server).handleKVBatch},
-		{"GET", "/api/v1/kv/:ns/*key", readOnly, ScopeTenant, formatKV, (*server).handleKVGet},
-		{"PUT", "/api/v1/kv/:ns/*key", readWrite, ScopeTenant, formatKV, (*server).handleKVPut},
-		{"DELETE", "/api/v1/kv/:ns/*key", readWrite, ScopeTenant, formatKV, (*server).handleKVDelete},
-		{"POST", "/api/v1/configure", readWrite, ScopeTenant, formatStandard, (*server).handleConfigure},
-		{"GET", "/api/v1/resources/queues", readOnly, ScopeQueues, formatStandard, (*server).handleListQueues},
-		{"GET", "/api/v1/resources/queues/:queue", readOnly, ScopeQueues, formatPlain, (*server).handleQueueDetail},
-		{"DELETE", "/api/v1/resources/queues/:queue?wait", admin, ScopeTenant, formatPlain,
+		{"POST", protocol.KVPath, readWrite, ScopeTenant, formatKV, (*server).handleKVBatch},
+		{"GET", protocol.KVEntryPath, readOnly, ScopeTenant, formatKV, (*server).handleKVGet},
+		{"PUT", protocol.KVEntryPath, readWrite, ScopeTenant, formatKV, (*server).handleKVPut},
+		{"DELETE", protocol.KVEntryPath, readWrite, ScopeTenant, formatKV, (*server).handleKVDelete},
+		{"POST", protocol.ConfigurePath, readWrite, ScopeTenant, formatStandard, (*server).handleConfigure},
+		{"GET", protocol.QueuesPath, readOnly, ScopeQueues, formatStandard, (*server).handleListQueues},
+		{"GET", protocol.QueuePath, readOnly, ScopeQueues, formatPlain, (*server).handleQueueDetail},
+		{"DELETE", protocol.QueuePath + "?wait", admin, ScopeTenant, formatPlain,
 			(*server).handleDeleteQueue},
-		{"GET", "/api/v1/resources/queues/:queue/depth", readOnly, ScopeQueues, formatPlain, (*server).handleDepth},
-		{"GET", "/api/v1/resources/overview", readOnly, ScopeTenant, formatStandard, (*server).handleOverview},
-		{"GET", "/api/v1/resources/namespaces", readOnly, ScopeTenant, formatStandard, (*server).handleQueueNamespaces},
-		{"GET", "/api/v1/resources/tasks", readOnly, ScopeTenant, formatStandard, (*server).handleQueueTasks},
-		{"GET", "/api/v1/resources/partitions", readOnly, ScopeQueues, formatStandard, (*server).handleListPartitions},
-		{"GET", "/api/v1/status", readOnly, ScopeTenant, formatStandard, (*server).handleTenantStatus},
-		{"GET", "/api/v1/status/queues", readOnly, ScopeQueues, formatStandard, (*server).handleListQueues},
-		{"GET", "/api/v1/status/queues/:queue", readOnly, ScopeQueues, formatStandard, (*server).handleQueueStatus},
-		{"GET", sinkadmin.SinksPath, readOnly, ScopeTenant, formatStandard, (*server).handleListSinks},
-		{"GET", sinkadmin.CompletenessPath, readOnly, ScopeQueues, formatStandard, (*server).handleCompleteness},
-		{"POST", sinkadmin.FlushPath, readWrite, ScopeTenant, formatStandard, needsSinks((*server).handleFlush)},
-		{"GET", IcebergPath + "/v1/config", readOnly, ScopeQueues, formatIceberg, (*server).handleIcebergConfig},
+		{"GET", protocol.DepthPath, readOnly, ScopeQueues, formatPlain, (*server).handleDepth},
+		{"GET", protocol.OverviewPath, readOnly, ScopeTenant, formatStandard, (*server).handleOverview},
+		{"GET", protocol.NamespacesPath, readOnly, ScopeTenant, formatStandard, (*server).handleQueueNamespaces},
+		{"GET", protocol.TasksPath, readOnly, ScopeTenant, formatStandard, (*server).handleQueueTasks},
+		{"GET", protocol.PartitionsPath, readOnly, ScopeQueues, formatStandard, (*server).handleListPartitions},
+		{"GET", protocol.TenantStatusPath, readOnly, ScopeTenant, formatStandard, (*server).handleTenantStatus},
+		{"GET", protocol.QueueStatusesPath, readOnly, ScopeQueues, formatStandard, (*server).handleListQueues},
+		{"GET", protocol.QueueStatusPath, readOnly, ScopeQueues, formatStandard, (*server).handleQueueStatus},
+		{"GET", protocol.SinksPath, readOnly, ScopeTenant, formatStandard, (*server).handleListSinks},
+		{"GET", protocol.CompletenessPath, readOnly, ScopeQueues, formatStandard, (*server).handleCompleteness},
+		{"POST", protocol.FlushPath, readWrite, ScopeTenant, formatStandard, needsSinks((*server).handleFlush)},
+		{"GET", protocol.IcebergPath + "/v1/config", readOnly, ScopeQueues, formatIceberg, (*server).handleIcebergConfig},
 		{"GET", namespacesPath, readOnly, ScopeQueues, formatIceberg, (*server).handleListNamespaces},
 		{"GET", namespacesPath + "/:namespace", readOnly, ScopeQueues, formatIceberg, (*server).handleGetNamespace},
 		{"GET", namespacesPath + "/:namespace/tables", readOnly, ScopeQueues, formatIceberg,
 			needsSinks((*server).handleListTables)},
 		{"GET", namespacesPath + "/:namespace/tables/:table", readOnly, ScopeQueues, formatIceberg,
 			needsSinks((*server).handleLoadTable)},
-		{"GET", BackupPath, admin, ScopeNode, formatStandard, (*server).handleBackup},
-		{"GET", membershipPath, admin, ScopeNode, formatStandard, (*server).handleMembership},
-		{"POST", membershipPath + "/learners?timeoutMs", admin, ScopeNode, formatSystem, (*server).handleAddLearner},
-		{"POST", membershipPath + "/promote?timeoutMs", admin, ScopeNode, formatSystem, (*server).handlePromote},
-		{"PUT", membershipPath + "/voters?timeoutMs", admin, ScopeNode, formatSystem, (*server).handleSetVoters},
-		{"DELETE", membershipPath + "/members/:id?timeoutMs", admin, ScopeNode, formatSystem,
+		{"GET", protocol.BackupPath, admin, ScopeNode, formatStandard, (*server).handleBackup},
+		{"GET", protocol.MembershipPath, admin, ScopeNode, formatStandard, (*server).handleMembership},
+		{"POST", protocol.LearnersPath + "?timeoutMs", admin, ScopeNode, formatSystem, (*server).handleAddLearner},
+		{"POST", protocol.PromotePath + "?timeoutMs", admin, ScopeNode, formatSystem, (*server).handlePromote},
+		{"PUT", protocol.VotersPath + "?timeoutMs", admin, ScopeNode, formatSystem, (*server).handleSetVoters},
+		{"DELETE", protocol.MemberPath + "?timeoutMs", admin, ScopeNode, formatSystem,
 			(*server).handleRemoveMember},
-		{"POST", sinkadmin.ConfirmPath, admin, ScopeNode, formatStandard, (*server).handleConfirm},
-		{"POST", sinkadmin.ResumePath, admin, ScopeNode, formatStandard, needsSinks((*server).handleResume)},
-		{"POST", sinkadmin.UnregisterPath, admin, ScopeNode, formatStandard, (*server).handleUnregisterSink},
-		{"POST", sinkadmin.AcknowledgePath, admin, ScopeNode, formatStandard, (*server).handleAcknowledgeLosses},
-		{"POST", sinkadmin.MovePath, admin, ScopeNode, formatStandard, needsSinks((*server).handleMoveSink)},
-		{"POST", sinkadmin.RemirrorPath, admin, ScopeNode, formatStandard, needsSinks((*server).handleRemirror)},
-		{"POST", sinkadmin.GiveUpPath, admin, ScopeNode, formatStandard, (*server).handleGiveUp},
-		{"POST", sinkadmin.DropPath, admin, ScopeNode, formatStandard, needsSinks((*server).handleDropDays)},
-		{"PUT", FetchConcurrencyPath, admin, ScopeNode, formatStandard, (*server).handleSetFetchConcurrency},
-		{"DELETE", FetchConcurrencyPath, admin, ScopeNode, formatStandard, (*server).handleClearFetchConcurrency},
-		{"GET", "/health", public, ScopeTenant, formatStandard, (*server).handleHealth},
-		{"GET", "/livez", public, ScopeTenant, formatStandard, (*server).handleLiveness},
-		{"GET", "/status", readOnly, ScopeTenant, formatStandard, (*server).handleStatus},
-		{"GET", "/metrics", metrics, ScopeNode, formatStandard, (*server).handleMetrics},
-		{"GET", "/metrics/prometheus", metrics, ScopeNode, formatStandard, (*server).handlePrometheus},
-		{"GET", ConsolePath + "overview", readOnly, ScopeTenant, formatStandard, consoleView(Console.Overview)},
-		{"GET", ConsolePath + "queues", readOnly, ScopeTenant, formatStandard, consoleView(Console.Queues)},
-		{"GET", ConsolePath + "queue", readOnly, ScopeTenant, formatStandard, consoleView(Console.Queue)},
-		{"GET", ConsolePath + "group", readOnly, ScopeTenant, formatStandard, consoleView(Console.Group)},
-		{"GET", ConsolePath + "history", readOnly, ScopeTenant, formatStandard, consoleView(Console.History)},
-		{"GET", ConsolePath + "windows", readOnly, ScopeTenant, formatStandard, consoleView(Console.Windows)},
-		{"GET", ConsolePath + "window", readOnly, ScopeTenant, formatStandard, consoleView(Console.Window)},
-		{"GET", ConsolePath + "messages", readOnly, ScopeTenant, formatStandard, (*server).handleBrowse},
+		{"POST", protocol.ConfirmPath, admin, ScopeNode, formatStandard, (*server).handleConfirm},
+		{"POST", protocol.ResumePath, admin, ScopeNode, formatStandard, needsSinks((*server).handleResume)},
+		{"POST", protocol.UnregisterPath, admin, ScopeNode, formatStandard, (*server).handleUnregisterSink},
+		{"POST", protocol.AcknowledgePath, admin, ScopeNode, formatStandard, (*server).handleAcknowledgeLosses},
+		{"POST", protocol.MovePath, admin, ScopeNode, formatStandard, needsSinks((*server).handleMoveSink)},
+		{"POST", protocol.RemirrorPath, admin, ScopeNode, formatStandard, needsSinks((*server).handleRemirror)},
+		{"POST", protocol.GiveUpPath, admin, ScopeNode, formatStandard, (*server).handleGiveUp},
+		{"POST", protocol.DropPath, admin, ScopeNode, formatStandard, needsSinks((*server).handleDropDays)},
+		{"PUT", protocol.FetchConcurrencyPath, admin, ScopeNode, formatStandard, (*server).handleSetFetchConcurrency},
+		{"DELETE", protocol.FetchConcurrencyPath, admin, ScopeNode, formatStandard, (*server).handleClearFetchConcurrency},
+		{"GET", protocol.HealthPath, public, ScopeTenant, formatStandard, (*server).handleHealth},
+		{"GET", protocol.LivenessPath, public, ScopeTenant, formatStandard, (*server).handleLiveness},
+		{"GET", protocol.StatusPath, readOnly, ScopeTenant, formatStandard, (*server).handleStatus},
+		{"GET", protocol.MetricsPath, metrics, ScopeNode, formatStandard, (*server).handleMetrics},
+		{"GET", protocol.PrometheusPath, metrics, ScopeNode, formatStandard, (*server).handlePrometheus},
+		{"GET", protocol.ConsolePath + "overview", readOnly, ScopeTenant, formatStandard, consoleView(Console.Overview)},
+		{"GET", protocol.ConsolePath + "queues", readOnly, ScopeTenant, formatStandard, consoleView(Console.Queues)},
+		{"GET", protocol.ConsolePath + "queue", readOnly, ScopeTenant, formatStandard, consoleView(Console.Queue)},
+		{"GET", protocol.ConsolePath + "group", readOnly, ScopeTenant, formatStandard, consoleView(Console.Group)},
+		{"GET", protocol.ConsolePath + "history", readOnly, ScopeTenant, formatStandard, consoleView(Console.History)},
+		{"GET", protocol.ConsolePath + "windows", readOnly, ScopeTenant, formatStandard, consoleView(Console.Windows)},
+		{"GET", protocol.ConsolePath + "window", readOnly, ScopeTenant, formatStandard, consoleView(Console.Window)},
+		{"GET", protocol.ConsolePath + "messages", readOnly, ScopeTenant, formatStandard, (*server).handleBrowse},
 		{"GET", "/console/:file", public, ScopeTenant, formatStandard, (*server).handleConsoleFile},
 		{"GET", "/", public, ScopeTenant, formatStandard, (*server).handleConsoleFile},
 	}
 }
 
 const (
-	groupPath   = "/api/v1/consumer-groups/:group"
-	messagePath = "/api/v1/messages/:partitionId/:transactionId"
-
 	// The public clients send frames, and also send namespace and task when the path names a queue.
 	// Neither has an effect.
 	popQuery = "?namespace task consumerGroup subscriptionMode subscriptionFrom conflation batch partitions " +
 		"autopilot wait timeout leaseSeconds autoAck commitOnDelivery frames raw"
 )
 
-// membershipPath is the prefix of the routes that manage nodes, not data.
-const membershipPath = "/api/v1/system/raft/membership"
-
 // needsState reports whether a route reads or changes the replicated state. Such routes return 503
 // until the node has replayed its log after startup. The membership routes work earlier, because
 // otherwise no node could ever be added. The console works earlier too, because it has to explain
 // why a node is not ready.
 func (r *Route) needsState() bool {
-	return (strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, membershipPath) && !r.isConsole()) ||
+	return (strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, protocol.MembershipPath) && !r.isConsole()) ||
 		strings.HasPrefix(r.Pattern, namespacesPath)
 }
 
@@ -206,8 +200,8 @@ func (r *Route) isConsole() bool { return r.Pattern == "/" || strings.Contains(r
 // routesFor leaves out routes that this node cannot serve.
 func routesFor(opts Options) []Route {
 	return slices.DeleteFunc(Routes(), func(r Route) bool {
-		return (opts.Members == nil && strings.HasPrefix(r.Pattern, membershipPath)) ||
-			(opts.Backup == nil && r.Pattern == BackupPath) ||
+		return (opts.Members == nil && strings.HasPrefix(r.Pattern, protocol.MembershipPath)) ||
+			(opts.Backup == nil && r.Pattern == protocol.BackupPath) ||
 			(opts.Console == nil && r.isConsole())
 	})
 }
@@ -318,7 +312,7 @@ func decodeParams(params []string) ([]string, error) {
 	for i, p := range params {
 		d, err := url.PathUnescape(p)
 		if err != nil || !utf8.ValidString(d) {
-			return nil, service.NewError(service.CodeBadRequest, "a path segment is not percent-encoded UTF-8")
+			return nil, service.NewError(protocol.CodeBadRequest, "a path segment is not percent-encoded UTF-8")
 		}
 		params[i] = d
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/consume"
@@ -21,43 +22,6 @@ import (
 // MaxClockSkew is how far a client's clock may be ahead of the log clock. A seek to a time that is
 // further ahead is rejected.
 const MaxClockSkew = time.Minute
-
-// SeekRequest is the body of the routes that move a group. It has either Timestamp or ToEnd.
-type SeekRequest struct {
-	Timestamp RawJSON `json:"timestamp,omitempty"` // a time, or milliseconds since the epoch
-	ToEnd     bool    `json:"toEnd,omitempty"`
-	DryRun    bool    `json:"dryRun,omitempty"`
-}
-
-// SeekResponse is the body of the routes that move a group. A dry run reports the numbers that a
-// real seek would report.
-type SeekResponse struct {
-	Success           bool    `json:"success"`
-	ConsumerGroup     Text    `json:"consumerGroup"`
-	QueueName         *Text   `json:"queueName"` // null if the seek is for all queues
-	Queues            []Text  `json:"queues"`
-	NewTimestamp      *string `json:"newTimestamp"` // null for a seek to the end
-	RowsUpdated       int     `json:"rowsUpdated"`  // number of queues
-	PartitionsUpdated int     `json:"partitionsUpdated"`
-	Updated           bool    `json:"updated"`  // false for a dry run
-	Skipped           int64   `json:"skipped"`  // messages that the group moves forward over, and never gets
-	Repeated          int64   `json:"repeated"` // messages that the group moves back over, and gets again
-	// Removed has the queues in which retention has removed the time of the seek. In these queues,
-	// the group continues at the oldest record.
-	Removed []RemovedRecords `json:"removed,omitempty"`
-	// AlsoKafkaGroup says that a Kafka group has the same name. That group was not moved.
-	AlsoKafkaGroup bool `json:"alsoKafkaGroup,omitempty"`
-}
-
-// RemovedRecords describes the records that a seek asks for, but that a queue no longer has.
-type RemovedRecords struct {
-	Queue  Text    `json:"queue"`
-	Before string  `json:"before"` // retention has removed all records before this time
-	Oldest *string `json:"oldest"` // time of the oldest record; null if the queue is empty
-	// ReplayCommand copies what the lake has of the removed records into a new queue. It is left
-	// out if no sink mirrors the queue.
-	ReplayCommand Text `json:"replayCommand,omitempty"`
-}
 
 // handleSeek serves the routes that move a group to a time or to the end. The group moves in all
 // its queues (the route /subscription), in one queue, or in one partition.
@@ -76,18 +40,18 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 	if err != nil {
 		return err
 	}
-	to, err := req.target(s.opts.Broker.State().Now())
+	to, err := seekTarget(req, s.opts.Broker.State().Now())
 	if err != nil {
 		return err
 	}
 
-	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: !req.DryRun, AlsoKafkaGroup: alsoKafka}
+	resp := protocol.SeekResponse{Success: true, ConsumerGroup: protocol.Text(params[0]), Updated: !req.DryRun, AlsoKafkaGroup: alsoKafka}
 	if to != consume.FromNow {
 		resp.NewTimestamp = new(to.ISO())
 	}
 	if len(params) > 1 {
-		resp.QueueName = new(Text(params[1]))
-	} else if text := req.textOf(to); text != "" {
+		resp.QueueName = new(protocol.Text(params[1]))
+	} else if text := textOf(req, to); text != "" {
 		resp.NewTimestamp = &text // the Rust client compares it with the text that it sent
 	}
 
@@ -101,7 +65,7 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 
 		if preview.Found {
 			found = append(found, seek)
-			resp.Queues = append(resp.Queues, Text(seek.Queue))
+			resp.Queues = append(resp.Queues, protocol.Text(seek.Queue))
 			resp.PartitionsUpdated += preview.Partitions
 			resp.Skipped += preview.Skipped
 			resp.Repeated += preview.Repeated
@@ -130,8 +94,8 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 }
 
 // describeRemoved describes the records between the target of a seek and the retention cutoff.
-func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) (RemovedRecords, error) {
-	removed := RemovedRecords{Queue: Text(seek.Queue), Before: preview.RemovedBefore.ISO()}
+func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) (protocol.RemovedRecords, error) {
+	removed := protocol.RemovedRecords{Queue: protocol.Text(seek.Queue), Before: preview.RemovedBefore.ISO()}
 	if preview.Oldest != 0 {
 		removed.Oldest = new(preview.Oldest.ISO())
 	}
@@ -147,7 +111,7 @@ func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) 
 
 	for _, sink := range sinks {
 		if slices.ContainsFunc(progress, func(p retention.Sink) bool { return p.Name == sink.Name }) {
-			removed.ReplayCommand = Text(fmt.Sprintf("queen lake replay %s --queue %s --from %s --to %s --into %s",
+			removed.ReplayCommand = protocol.Text(fmt.Sprintf("queen lake replay %s --queue %s --from %s --to %s --into %s",
 				shell.Quote(sink.Lake), shell.Quote(seek.Queue), seek.To.ISO(), removed.Before,
 				shell.Quote(seek.Queue+"-restored")))
 			break
@@ -157,7 +121,7 @@ func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) 
 }
 
 // parseSeek parses the body of a seek, and reports whether the body has no fields.
-func parseSeek(body []byte) (req SeekRequest, isEmpty bool, err error) {
+func parseSeek(body []byte) (req protocol.SeekRequest, isEmpty bool, err error) {
 	var timestamp jsontext.Value
 	err = decodeWhole(jsontext.NewCursor(body), nil,
 		field{name: "timestamp", to: &timestamp},
@@ -170,11 +134,11 @@ func parseSeek(body []byte) (req SeekRequest, isEmpty bool, err error) {
 	return req, !bytes.ContainsRune(body, ':'), err
 }
 
-// target returns the timestamp to seek to, or consume.FromNow for the end. now is the log clock.
+// seekTarget returns the timestamp to seek to, or consume.FromNow for the end. now is the log clock.
 //
 // A group that starts in the future would skip everything that is pushed until then, and show no
 // lag. So a time that is ahead by up to MaxClockSkew counts as now, and a later time is an error.
-func (req SeekRequest) target(now record.Micros) (record.Micros, error) {
+func seekTarget(req protocol.SeekRequest, now record.Micros) (record.Micros, error) {
 	if req.ToEnd && req.Timestamp == nil {
 		return consume.FromNow, nil
 	}
@@ -192,7 +156,7 @@ func (req SeekRequest) target(now record.Micros) (record.Micros, error) {
 // textOf returns the request's timestamp as the client wrote it, if the client sent a string and
 // that string denotes the given time. Otherwise textOf returns "". The log clock trails the client's by up to
 // a tick, so a client that sends its present time gets that text back too, although target has lowered it.
-func (req SeekRequest) textOf(to record.Micros) string {
+func textOf(req protocol.SeekRequest, to record.Micros) string {
 	timestamp := jsontext.Value{Text: req.Timestamp}
 	text, err := parseString(timestamp, "timestamp")
 	sent, ok := parseTimestamp(timestamp)
@@ -209,7 +173,7 @@ func seekNotFound(params []string, hasGroup bool) error {
 	case len(params) == 1:
 		return groupNotFound(params[0])
 	case len(params) == 3 && hasGroup:
-		return service.NewError(service.CodeNotFound,
+		return service.NewError(protocol.CodeNotFound,
 			fmt.Sprintf("queue %.256q has no partition %.256q", params[1], params[2]))
 	}
 	return groupNotInQueue(params[0], params[1])

@@ -10,11 +10,11 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/retention"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -23,7 +23,7 @@ import (
 const maxSinkName = 64
 
 // RequestError returns an error that is sent to the client as a 400 with this text.
-func RequestError(text string) error { return service.NewError(service.CodeBadRequest, text) }
+func RequestError(text string) error { return service.NewError(protocol.CodeBadRequest, text) }
 
 // handleListSinks serves GET /api/v1/sinks.
 func (s *server) handleListSinks(w http.ResponseWriter, r *request, _ []string) error {
@@ -31,7 +31,7 @@ func (s *server) handleListSinks(w http.ResponseWriter, r *request, _ []string) 
 }
 
 func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant record.TenantID) error {
-	resp := sinkadmin.SinksResponse{Sinks: []sinkstate.Registration{}}
+	resp := protocol.SinksResponse{Sinks: []sinkstate.Registration{}}
 	err := s.scanCurrent(r, func(rd *state.Reader) error {
 		registered, err := rd.Registrations(tenant)
 		resp.Sinks = append(resp.Sinks, registered...)
@@ -106,7 +106,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 		return err
 	}
 
-	resp := sinkadmin.CompletenessResponse{Queues: []sinkstate.Completeness{}, Now: st.Now() + 1}
+	resp := protocol.CompletenessResponse{Queues: []sinkstate.Completeness{}, Now: st.Now() + 1}
 	entries := 0
 	for _, sink := range registered {
 		names := []string{query.Get("queue")}
@@ -137,7 +137,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 
 // handleFlush serves POST /api/v1/sinks/flush.
 func (s *server) handleFlush(w http.ResponseWriter, r *request, _ []string) error {
-	var req sinkadmin.FlushRequest
+	var req protocol.FlushRequest
 	if r.ContentLength != 0 { // a request without a body flushes all queues
 		if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 			return err
@@ -226,7 +226,7 @@ func (s *server) countKept(ctx context.Context, tenant record.TenantID, kept *si
 // handleUnregisterSink serves POST /api/v1/system/s3/unregister.
 func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Unregister == nil {
-		return service.NewError(service.CodeBadRequest, "this node cannot unregister sinks")
+		return service.NewError(protocol.CodeBadRequest, "this node cannot unregister sinks")
 	}
 
 	var req sinkstate.UnregisterRequest
@@ -254,7 +254,7 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []str
 
 // handleAcknowledgeLosses serves POST /api/v1/system/s3/acknowledge.
 func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *request, _ []string) error {
-	var req sinkadmin.AcknowledgeRequest
+	var req protocol.AcknowledgeRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err
@@ -293,7 +293,7 @@ func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *request, _ []
 
 // handleMoveSink serves POST /api/v1/system/s3/move.
 func (s *server) handleMoveSink(w http.ResponseWriter, r *request, _ []string) error {
-	var req sinkadmin.MoveRequest
+	var req protocol.MoveRequest
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 		return err
 	}
@@ -309,7 +309,7 @@ func (s *server) handleMoveSink(w http.ResponseWriter, r *request, _ []string) e
 
 // handleRemirror serves POST /api/v1/system/s3/remirror.
 func (s *server) handleRemirror(w http.ResponseWriter, r *request, _ []string) error {
-	var req sinkadmin.RemirrorRequest
+	var req protocol.RemirrorRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/service"
 )
 
@@ -58,17 +59,17 @@ func (s *Startup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Startup) serveWhileStarting(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/livez":
-		_ = writeJSON(w, http.StatusOK, LivenessResponse{Status: "alive"}) // encoding cannot fail
+		_ = writeJSON(w, http.StatusOK, protocol.LivenessResponse{Status: "alive"}) // encoding cannot fail
 		return
 	case "/health":
-		_ = writeJSON(w, http.StatusServiceUnavailable, HealthResponse{
+		_ = writeJSON(w, http.StatusServiceUnavailable, protocol.HealthResponse{
 			Status:  "settling",
 			Engine:  "raft",
 			Version: s.version,
-			Raft: RaftStatus{
+			Raft: protocol.RaftStatus{
 				Role:              "follower",
 				MaxClusterVersion: command.MaxClusterVersion,
-				Apply:             ApplyStatus{Skipped: []uint64{}},
+				Apply:             protocol.ApplyStatus{Skipped: []uint64{}},
 			},
 		})
 		return
@@ -79,7 +80,7 @@ func (s *Startup) serveWhileStarting(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	formatStandard.write(w, r,
-		service.NewError(service.CodeNoLeader, "the node is still opening its data directory: try again"))
+		service.NewError(protocol.CodeNoLeader, "the node is still opening its data directory: try again"))
 }
 
 // wait waits for Finish, and reports whether Finish was called in time.

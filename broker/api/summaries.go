@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/consume"
@@ -19,8 +20,8 @@ import (
 // queueTotals is the sum of some queues.
 type queueTotals struct {
 	partitions int
-	messages   MessageCounts
-	lag        OverviewLag
+	messages   protocol.MessageCounts
+	lag        protocol.OverviewLag
 }
 
 // sumQueues measures queues, one page of partitions at a time.
@@ -48,41 +49,11 @@ func (s *server) sumQueues(r *request, queues []*state.QueueConfig) (sum queueTo
 		sum.messages.Completed += stats.Completed
 		sum.messages.DeadLetter += q.deadLetters
 		if q.hasGroup() {
-			sum.lag.Time.add(s.age(l.oldest))
-			sum.lag.Offset.add(float64(l.open))
+			sum.lag.Time.Add(s.age(l.oldest))
+			sum.lag.Offset.Add(float64(l.open))
 		}
 	}
 	return sum, nil
-}
-
-// OverviewResponse is the body of GET /api/v1/resources/overview.
-type OverviewResponse struct {
-	Queues     int           `json:"queues"`
-	Partitions int           `json:"partitions"`
-	Namespaces int           `json:"namespaces"`
-	Tasks      int           `json:"tasks"`
-	Messages   MessageCounts `json:"messages"`
-	Lag        OverviewLag   `json:"lag"`
-}
-
-// OverviewLag is the consumer lag of the queues that have a group.
-type OverviewLag struct {
-	Time   LagStats `json:"time"`   // age in seconds of a queue's oldest message that is not completed
-	Offset LagStats `json:"offset"` // messages of a queue that are not completed
-}
-
-// LagStats is the average and the maximum over some queues.
-type LagStats struct {
-	Average Decimal `json:"avg"`
-	Max     Decimal `json:"max"`
-
-	queues int
-}
-
-func (l *LagStats) add(value float64) {
-	l.queues++
-	l.Average += (Decimal(value) - l.Average) / Decimal(l.queues)
-	l.Max = max(l.Max, Decimal(value))
 }
 
 // handleOverview serves GET /api/v1/resources/overview.
@@ -96,7 +67,7 @@ func (s *server) handleOverview(w http.ResponseWriter, r *request, _ []string) e
 		return err
 	}
 
-	resp := OverviewResponse{Queues: len(queues), Partitions: sum.partitions, Messages: sum.messages, Lag: sum.lag}
+	resp := protocol.OverviewResponse{Queues: len(queues), Partitions: sum.partitions, Messages: sum.messages, Lag: sum.lag}
 	for range groupQueues(queues, namespaceOf) {
 		resp.Namespaces++
 	}
@@ -131,42 +102,23 @@ func groupQueues(
 	}
 }
 
-// NamespaceListResponse is the body of GET /api/v1/resources/namespaces.
-type NamespaceListResponse struct {
-	Namespaces []QueueSetInfo `json:"namespaces"` // sorted by name
-}
-
-// TaskListResponse is the body of GET /api/v1/resources/tasks.
-type TaskListResponse struct {
-	Tasks []QueueSetInfo `json:"tasks"` // sorted by name
-}
-
-// QueueSetInfo sums up the queues of either a namespace or a task.
-type QueueSetInfo struct {
-	Namespace  Text          `json:"namespace,omitempty"`
-	Task       Text          `json:"task,omitempty"`
-	Queues     int           `json:"queues"`
-	Partitions int           `json:"partitions"`
-	Messages   MessageCounts `json:"messages"`
-}
-
 // handleQueueNamespaces serves GET /api/v1/resources/namespaces.
 func (s *server) handleQueueNamespaces(w http.ResponseWriter, r *request, _ []string) error {
-	return s.listQueueSets(w, r, NamespaceListResponse{}, "namespaces", namespaceOf,
-		func(name Text) QueueSetInfo { return QueueSetInfo{Namespace: name} })
+	return s.listQueueSets(w, r, protocol.NamespaceListResponse{}, "namespaces", namespaceOf,
+		func(name protocol.Text) protocol.QueueSetInfo { return protocol.QueueSetInfo{Namespace: name} })
 }
 
 // handleQueueTasks serves GET /api/v1/resources/tasks.
 func (s *server) handleQueueTasks(w http.ResponseWriter, r *request, _ []string) error {
-	return s.listQueueSets(w, r, TaskListResponse{}, "tasks", taskOf,
-		func(name Text) QueueSetInfo { return QueueSetInfo{Task: name} })
+	return s.listQueueSets(w, r, protocol.TaskListResponse{}, "tasks", taskOf,
+		func(name protocol.Text) protocol.QueueSetInfo { return protocol.QueueSetInfo{Task: name} })
 }
 
 // listQueueSets writes resp, and fills its list listName with one element for each namespace or
 // task.
 func (s *server) listQueueSets(
 	w http.ResponseWriter, r *request, resp any, listName string,
-	labelOf func(*state.QueueConfig) string, newInfo func(label Text) QueueSetInfo,
+	labelOf func(*state.QueueConfig) string, newInfo func(label protocol.Text) protocol.QueueSetInfo,
 ) error {
 	queues, err := s.selectQueues(r, "")
 	if err != nil {
@@ -184,7 +136,7 @@ func (s *server) listQueueSets(
 			return s.abort(r, list.out, err)
 		}
 
-		info := newInfo(Text(label))
+		info := newInfo(protocol.Text(label))
 		info.Queues = len(members)
 		info.Partitions = sum.partitions
 		info.Messages = sum.messages
@@ -193,23 +145,6 @@ func (s *server) listQueueSets(
 		}
 	}
 	return s.finishList(r, list, nil)
-}
-
-// PartitionListResponse is the body of GET /api/v1/resources/partitions.
-type PartitionListResponse struct {
-	Partitions []PartitionBacklog `json:"partitions"` // most pending messages first, then in creation order
-}
-
-// PartitionBacklog is one partition of a PartitionListResponse.
-type PartitionBacklog struct {
-	ID         string `json:"id"`
-	Queue      Text   `json:"queue"`
-	Partition  Text   `json:"partition"`
-	Pending    int64  `json:"pending"` // neither completed nor leased
-	Processing int64  `json:"processing"`
-	LagSeconds int64  `json:"lagSeconds"` // age of the oldest message that is not completed
-
-	id record.PartitionID
 }
 
 // handleListPartitions serves GET /api/v1/resources/partitions: the partitions with the most
@@ -230,10 +165,14 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []str
 		return err
 	}
 
-	var top []PartitionBacklog
+	type candidate struct {
+		protocol.PartitionBacklog
+		id record.PartitionID
+	}
+	var top []candidate
 	lowest := int64(-1) // a partition needs more pending messages than this to enter top
 	keepTop := func() {
-		slices.SortStableFunc(top, func(a, b PartitionBacklog) int { return cmp.Compare(b.Pending, a.Pending) })
+		slices.SortStableFunc(top, func(a, b candidate) int { return cmp.Compare(b.Pending, a.Pending) })
 		if len(top) >= limit {
 			top = top[:limit]
 			lowest = top[limit-1].Pending
@@ -255,14 +194,13 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []str
 					return nil
 				}
 
-				top = append(top, PartitionBacklog{
-					Queue:      Text(queue.Name),
-					Partition:  Text(p.Name),
+				top = append(top, candidate{id: p.ID, PartitionBacklog: protocol.PartitionBacklog{
+					Queue:      protocol.Text(queue.Name),
+					Partition:  protocol.Text(p.Name),
 					Pending:    stats.Pending,
 					Processing: stats.Processing,
 					LagSeconds: int64(s.age(l.oldest)),
-					id:         p.ID,
-				})
+				}})
 				if len(top) == 2*limit {
 					keepTop()
 				}
@@ -275,39 +213,12 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []str
 	keepTop()
 
 	clusterID, _ := s.opts.Broker.State().ClusterID()
-	list, err := newListStream(s.newStream(w, r, http.StatusOK), PartitionListResponse{}, "partitions")
+	list, err := newListStream(s.newStream(w, r, http.StatusOK), protocol.PartitionListResponse{}, "partitions")
 	for i := 0; i < len(top) && err == nil; i++ {
 		top[i].ID = state.UUID(clusterID, state.KindPartition, uint64(top[i].id))
-		err = list.add(top[i])
+		err = list.add(top[i].PartitionBacklog)
 	}
 	return s.finishList(r, list, err)
-}
-
-// TenantStatusResponse is the body of GET /api/v1/status. It has only current values: the time
-// range is the present moment, and the series are empty.
-type TenantStatusResponse struct {
-	TimeRange       TimeRange       `json:"timeRange"`
-	BucketMinutes   int             `json:"bucketMinutes"` // always 0
-	PointCount      int             `json:"pointCount"`    // always 0
-	StatsAge        int             `json:"statsAge"`      // always 0: each request counts again
-	Throughput      []any           `json:"throughput"`    // always empty
-	Workers         []any           `json:"workers"`       // always empty
-	Queues          int             `json:"queues"`
-	Messages        MessageCounts   `json:"messages"`
-	Leases          MessageSubtotal `json:"leases"`
-	DeadLetterQueue MessageSubtotal `json:"deadLetterQueue"`
-	Errors          *int64          `json:"errors"` // not tracked
-}
-
-// TimeRange is the period that a response describes.
-type TimeRange struct {
-	From string `json:"from"`
-	To   string `json:"to"`
-}
-
-// MessageSubtotal is the number of messages in one state.
-type MessageSubtotal struct {
-	TotalMessages int64 `json:"totalMessages"`
 }
 
 // handleTenantStatus serves GET /api/v1/status.
@@ -322,36 +233,22 @@ func (s *server) handleTenantStatus(w http.ResponseWriter, r *request, _ []strin
 	}
 
 	now := s.opts.Broker.State().Now().ISO()
-	return writeJSON(w, http.StatusOK, TenantStatusResponse{
-		TimeRange:       TimeRange{From: now, To: now},
+	return writeJSON(w, http.StatusOK, protocol.TenantStatusResponse{
+		TimeRange:       protocol.TimeRange{From: now, To: now},
 		Throughput:      []any{},
 		Workers:         []any{},
 		Queues:          len(queues),
 		Messages:        sum.messages,
-		Leases:          MessageSubtotal{TotalMessages: sum.messages.Processing},
-		DeadLetterQueue: MessageSubtotal{TotalMessages: sum.messages.DeadLetter},
+		Leases:          protocol.MessageSubtotal{TotalMessages: sum.messages.Processing},
+		DeadLetterQueue: protocol.MessageSubtotal{TotalMessages: sum.messages.DeadLetter},
 	})
-}
-
-// QueueStatusResponse is the body of GET /api/v1/status/queues/:queue.
-type QueueStatusResponse struct {
-	Queue  QueueDefinition `json:"queue"`
-	Totals MessageCounts   `json:"totals"`
-}
-
-// QueueDefinition is a queue with its options.
-type QueueDefinition struct {
-	ID        string       `json:"id"`
-	Name      Text         `json:"name"`
-	Config    QueueOptions `json:"config"`
-	CreatedAt string       `json:"createdAt"`
 }
 
 // handleQueueStatus serves GET /api/v1/status/queues/:queue.
 func (s *server) handleQueueStatus(w http.ResponseWriter, r *request, params []string) error {
 	queues, err := s.selectQueues(r, params[0])
 	if err != nil || len(queues) == 0 {
-		return cmp.Or[error](err, service.NewError(service.CodeNotFound, "Queue not found"))
+		return cmp.Or[error](err, service.NewError(protocol.CodeNotFound, "Queue not found"))
 	}
 	sum, err := s.sumQueues(r, queues)
 	if err != nil {
@@ -359,10 +256,10 @@ func (s *server) handleQueueStatus(w http.ResponseWriter, r *request, params []s
 	}
 
 	queue := queues[0]
-	return writeJSON(w, http.StatusOK, QueueStatusResponse{
-		Queue: QueueDefinition{
+	return writeJSON(w, http.StatusOK, protocol.QueueStatusResponse{
+		Queue: protocol.QueueDefinition{
 			ID:        s.queueUUID(queue),
-			Name:      Text(queue.Name),
+			Name:      protocol.Text(queue.Name),
 			Config:    encodeOptions(queue),
 			CreatedAt: queue.Created.ISO(),
 		},

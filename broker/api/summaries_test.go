@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"queen/broker/protocol"
 )
 
 // newSummaryFixture returns a fixture with three queues. The queue q has a dead letter, a leased
@@ -68,7 +70,7 @@ func TestPartitionsAreRankedByPendingMessages(t *testing.T) {
 	} {
 		var got string
 		text := f.expect(t, 200, "GET", "/api/v1/resources/partitions?"+query, "")
-		for _, p := range decodeAs[PartitionListResponse](t, text).Partitions {
+		for _, p := range decodeAs[protocol.PartitionListResponse](t, text).Partitions {
 			got += string(p.Partition)
 		}
 		if got != want {

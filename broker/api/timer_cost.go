@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/timer"
@@ -37,7 +38,7 @@ func (s *server) checkReplacedTimers(r *request, t *transaction) error {
 			size += len(old.Block)
 		}
 		if size > maxReplacedTimerBytes {
-			return service.NewError(service.CodeTooLarge, fmt.Sprintf(
+			return service.NewError(protocol.CodeTooLarge, fmt.Sprintf(
 				"the timers that this call replaces or cancels have more than %d bytes: split it into calls of %d",
 				maxReplacedTimerBytes, maxReplacedTimerBytes/maxTimerPayload))
 		}

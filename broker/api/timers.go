@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
 	"queen/broker/service"
@@ -36,39 +37,6 @@ type timerOp struct {
 	txn string // as the client sent it
 }
 
-// TimerResult is the result of one operation on a timer.
-type TimerResult struct {
-	OK        bool    `json:"ok"`
-	Status    string  `json:"status"` // scheduled, rescheduled, cancelled or absent
-	Queue     Text    `json:"queue"`
-	TimerKey  Text    `json:"timerKey"`
-	Txn       *Text   `json:"txn"` // the transaction ID of the timer's message
-	MessageID *string `json:"messageId"`
-	DeliverAt *string `json:"deliverAt"`
-	OpIndex   int     `json:"opIndex"`
-}
-
-// TimerInfo describes a timer that has not fired.
-type TimerInfo struct {
-	Found       bool    `json:"found"`
-	Queue       Text    `json:"queue"`
-	TimerKey    Text    `json:"timerKey"`
-	Partition   Text    `json:"partition,omitempty"`
-	Txn         Text    `json:"txn,omitempty"`
-	MessageID   string  `json:"messageId,omitempty"`
-	DeliverAt   string  `json:"deliverAt,omitempty"`
-	ProducerSub *Text   `json:"producerSub,omitempty"`
-	Encrypted   bool    `json:"encrypted"`         // the payload is stored encrypted; Payload itself is decrypted
-	Payload     *[]byte `json:"payload,omitempty"` // base64; left out in lists of timers
-}
-
-// TimerListResponse is the body of GET /api/v1/timers/:queue.
-type TimerListResponse struct {
-	Rows      []TimerInfo `json:"rows"` // in byte order of their keys
-	Truncated bool        `json:"truncated"`
-	NextAfter *Text       `json:"nextAfter"` // null unless truncated
-}
-
 // handleTimers serves POST /api/v1/timers. The operations are applied together or not at all.
 func (s *server) handleTimers(w http.ResponseWriter, r *request, _ []string) error {
 	var list jsontext.Value
@@ -89,12 +57,12 @@ func (s *server) handleTimers(w http.ResponseWriter, r *request, _ []string) err
 		return err
 	}
 	if result.Rollback == state.RollbackTimerOwner {
-		return service.NewError(service.CodeForbidden,
+		return service.NewError(protocol.CodeForbidden,
 			"a timerKey is in use by a timer that this subject did not schedule: "+
 				"replacing it needs read-write access")
 	}
 
-	results := make([]TimerResult, len(t.timers))
+	results := make([]protocol.TimerResult, len(t.timers))
 	for i, op := range t.timers {
 		results[i] = op.response(i, result.Timers[i])
 	}
@@ -129,8 +97,8 @@ func (op *timerOp) CheckNames() error {
 	return service.CheckNames(op.Queue, "")
 }
 
-func (op *timerOp) response(index int, result state.TimerResult) TimerResult {
-	resp := TimerResult{OK: true, Queue: Text(op.Queue), TimerKey: Text(op.Key), OpIndex: index}
+func (op *timerOp) response(index int, result state.TimerResult) protocol.TimerResult {
+	resp := protocol.TimerResult{OK: true, Queue: protocol.Text(op.Queue), TimerKey: protocol.Text(op.Key), OpIndex: index}
 	switch {
 	case op.Cancel && !result.Existed: // the timer may have fired
 		resp.OK = false
@@ -145,7 +113,7 @@ func (op *timerOp) response(index int, result state.TimerResult) TimerResult {
 		resp.Status = "scheduled"
 	}
 
-	resp.Txn = new(Text(result.TxID))
+	resp.Txn = new(protocol.Text(result.TxID))
 	resp.MessageID = new(string(appendUUID(nil, result.ID)))
 	resp.DeliverAt = optionalTime(result.Due)
 	return resp
@@ -181,7 +149,7 @@ func (s *server) parseTimerOp(r *request, t *transaction, c *jsontext.Cursor) er
 	op.OwnOnly = writeOnly
 	switch {
 	case op.Cancel && writeOnly:
-		return service.NewError(service.CodeForbidden,
+		return service.NewError(protocol.CodeForbidden,
 			fmt.Sprintf("cancelling timer %q needs read-write access", op.Key))
 	case slices.ContainsFunc(t.timers, func(o timerOp) bool { return o.Key == op.Key && o.Queue == op.Queue }):
 		return badRequestf("timer %q of queue %q is named twice in one call", op.Key, op.Queue)
@@ -247,7 +215,7 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 		}
 		if key := string(text); strings.HasPrefix(key, "_") ||
 			slices.Contains(owned, strings.ToLower(strings.ReplaceAll(key, "_", ""))) {
-			e := service.NewError(service.CodeBadRequest,
+			e := service.NewError(protocol.CodeBadRequest,
 				fmt.Sprintf("%.64q is set by the server: remove it from the timer", key))
 			e.Reason = "timers_server_owned_field"
 			return e
@@ -279,7 +247,7 @@ func (s *server) decodeTimerPayload(
 	}
 
 	if len(raw) > maxTimerPayload {
-		return payload, service.NewError(service.CodeTooLarge,
+		return payload, service.NewError(protocol.CodeTooLarge,
 			fmt.Sprintf("the payload of timer %q has %d bytes, at most %d are allowed", key, len(raw), maxTimerPayload))
 	}
 	t.timerBytes += int64(len(raw))
@@ -314,7 +282,7 @@ func (s *server) handleGetTimer(w http.ResponseWriter, r *request, params []stri
 		return err
 	}
 	if t == nil {
-		return writeJSON(w, http.StatusOK, TimerInfo{Queue: Text(params[0]), TimerKey: Text(params[1])})
+		return writeJSON(w, http.StatusOK, protocol.TimerInfo{Queue: protocol.Text(params[0]), TimerKey: protocol.Text(params[1])})
 	}
 
 	info, stored, err := describeTimer(queue, t)
@@ -330,14 +298,14 @@ func (s *server) handleGetTimer(w http.ResponseWriter, r *request, params []stri
 	return writeJSON(w, http.StatusOK, info)
 }
 
-func describeTimer(queue *state.QueueConfig, t *timer.Timer) (info TimerInfo, payload []byte, err error) {
+func describeTimer(queue *state.QueueConfig, t *timer.Timer) (info protocol.TimerInfo, payload []byte, err error) {
 	m, _, err := segment.NextMessage(t.Block)
-	return TimerInfo{
+	return protocol.TimerInfo{
 		Found:       true,
-		Queue:       Text(queue.Name),
-		TimerKey:    Text(t.Key),
-		Partition:   Text(t.Partition),
-		Txn:         Text(segment.TxText(m, nil)),
+		Queue:       protocol.Text(queue.Name),
+		TimerKey:    protocol.Text(t.Key),
+		Partition:   protocol.Text(t.Partition),
+		Txn:         protocol.Text(segment.TxText(m, nil)),
 		MessageID:   string(appendUUID(nil, m.ID)),
 		DeliverAt:   t.Due.ISO(),
 		ProducerSub: optionalText(m.Producer),
@@ -359,7 +327,7 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *request, params []st
 		return err
 	}
 
-	resp := TimerListResponse{Rows: []TimerInfo{}}
+	resp := protocol.TimerListResponse{Rows: []protocol.TimerInfo{}}
 	queues, err := s.selectQueues(r, params[0])
 	if err != nil {
 		return err
@@ -378,7 +346,7 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *request, params []st
 				return false
 			}
 
-			var info TimerInfo
+			var info protocol.TimerInfo
 			info, _, describeErr = describeTimer(queue, t)
 			resp.Rows = append(resp.Rows, info)
 			scanned += len(t.Block)

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/consume"
@@ -157,7 +158,7 @@ func peekOperation(c *jsontext.Cursor) (kind string, hasItems bool, err error) {
 func (t *transaction) parseItem(c *jsontext.Cursor, ignored ...string) error {
 	t.isAck = append(t.isAck, false)
 	if len(t.isAck) > maxTransactionOps {
-		return service.NewError(service.CodeTooLarge,
+		return service.NewError(protocol.CodeTooLarge,
 			fmt.Sprintf("a transaction may have at most %d acks and messages", maxTransactionOps))
 	}
 	return t.push.parseItem(c, ignored...)
@@ -206,7 +207,7 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 	keys := 0
 	for _, op := range t.kv {
 		if op.Kind == kv.GetPrefix {
-			e := service.NewError(service.CodeKVBadRequest, "getPrefix is not allowed in a transaction")
+			e := service.NewError(protocol.CodeKVBadRequest, "getPrefix is not allowed in a transaction")
 			e.Reason = "kv_get_prefix_not_allowed_in_transaction"
 			return e
 		}
@@ -340,28 +341,8 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 	return out.err
 }
 
-// RollbackResponse is the body of a transaction that changed nothing. The route's errors have the
-// same body, but without the transaction ID and the results.
-type RollbackResponse struct {
-	TransactionID string `json:"transactionId,omitempty"`
-	Success       bool   `json:"success"` // always false
-	Reason        string `json:"reason"`
-	Error         Text   `json:"error"`
-	Results       []any  `json:"results,omitzero"` // always empty
-	*FailedPrecondition
-}
-
-// FailedPrecondition describes the required KV operation that rolled a transaction back.
-type FailedPrecondition struct {
-	OK          bool    `json:"ok"` // always false
-	FailedIndex int     `json:"failedIndex"`
-	KVReason    string  `json:"kvReason"`
-	Version     uint64  `json:"version"`
-	Value       RawJSON `json:"value"`
-}
-
-func (t *transaction) rollbackResponse(id string, result *state.TransactionResult) RollbackResponse {
-	resp := RollbackResponse{TransactionID: id, Reason: "rejected_ack", Results: []any{}}
+func (t *transaction) rollbackResponse(id string, result *state.TransactionResult) protocol.RollbackResponse {
+	resp := protocol.RollbackResponse{TransactionID: id, Reason: "rejected_ack", Results: []any{}}
 	text := "transaction rolled back: "
 	switch result.Rollback {
 	case state.RollbackAck:
@@ -379,7 +360,7 @@ func (t *transaction) rollbackResponse(id string, result *state.TransactionResul
 	case state.RollbackKV:
 		conflict := result.KV.Conflict
 		resp.Reason = "kv_precondition"
-		resp.FailedPrecondition = &FailedPrecondition{
+		resp.FailedPrecondition = &protocol.FailedPrecondition{
 			FailedIndex: len(t.isAck) + conflict.FailedIndex,
 			KVReason:    conflict.Reason,
 			Version:     conflict.Version,
@@ -388,7 +369,7 @@ func (t *transaction) rollbackResponse(id string, result *state.TransactionResul
 		text += fmt.Sprintf("required KV operation %d failed (%s)", conflict.FailedIndex, conflict.Reason)
 	}
 
-	resp.Error = Text(text)
+	resp.Error = protocol.Text(text)
 	return resp
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/kafka/kafkastore"
+	"queen/broker/protocol"
 	"queen/broker/service"
 )
 
@@ -171,7 +172,7 @@ func (h groupHandle) authorizeTopic(call *service.Call, topic string) error {
 	if call.Queues().Has(topic) {
 		return nil
 	}
-	return service.NewError(service.CodeForbidden, fmt.Sprintf("group %q reads %.255q, which the token's "+
+	return service.NewError(protocol.CodeForbidden, fmt.Sprintf("group %q reads %.255q, which the token's "+
 		"list of queues does not include: add it, delete the group's offsets there, or use another group",
 		h.name, topic))
 }

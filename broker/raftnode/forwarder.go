@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
 	"queen/internal/base/fdlimit"
 )
@@ -124,7 +125,7 @@ type changeRequest struct {
 }
 
 type changeResponse struct {
-	Membership Membership
+	Membership protocol.Membership
 	Code       string
 	Text       string
 }
@@ -168,11 +169,11 @@ func (f *forwarder) handleChange(w http.ResponseWriter, r *http.Request) {
 const maxChangeBytes = 1 << 20 // limit for a request or response
 
 // sendChange forwards a membership change to the leader.
-func (f *forwarder) sendChange(ctx context.Context, req Change) (Membership, error) {
+func (f *forwarder) sendChange(ctx context.Context, req Change) (protocol.Membership, error) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	local := f.node.Membership()
-	unreachable := func(reason any) (Membership, error) {
+	unreachable := func(reason any) (protocol.Membership, error) {
 		return local, changeErrorf("leader_unreachable", "cannot forward the membership change to a leader: %v", reason)
 	}
 

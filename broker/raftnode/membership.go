@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
 )
@@ -20,41 +21,8 @@ const (
 	promoteMaxLag   = 1000                 // a learner that lags by more entries is not promoted
 )
 
-// Membership describes the cluster membership, in the format of the API.
-type Membership struct {
-	NodeID int `json:"nodeId"`
-	// Source is "leader" if this is the leader's view, otherwise "follower".
-	Source              string   `json:"source"`
-	ViewAgeMs           int64    `json:"viewAgeMs"`
-	Leader              *int     `json:"leader"`
-	Term                uint64   `json:"term"`
-	Voters              []int    `json:"voters"`
-	Learners            []int    `json:"learners"`
-	Joint               *[][]int `json:"joint"` // always null: members change one at a time
-	MembershipIndex     uint64   `json:"membershipIndex"`
-	MembershipCommitted bool     `json:"membershipCommitted"`
-	ChangeInFlight      bool     `json:"changeInFlight"`
-	LastLogIndex        uint64   `json:"lastLogIndex"`
-	CommittedIndex      uint64   `json:"committedIndex"`
-	LiveWithinMs        int64    `json:"liveWithinMs"`
-	PromoteMaxLag       uint64   `json:"promoteMaxLag"`
-	Members             []Member `json:"members"`
-}
-
-// Member is one node of a Membership. Values that only the leader knows are null on other nodes.
-type Member struct {
-	NodeID    int     `json:"nodeId"`
-	Voter     bool    `json:"voter"`
-	Raft      string  `json:"raft"`
-	HTTP      string  `json:"http"`
-	Matched   *uint64 `json:"matched"`
-	Lag       *uint64 `json:"lag"`
-	LastAckMs *int64  `json:"lastAckMs"`
-	Live      *bool   `json:"live"`
-}
-
 // Membership returns the members as this node knows them.
-func (n *Node) Membership() Membership {
+func (n *Node) Membership() protocol.Membership {
 	applied := n.appliedMembers()
 	latest := n.raft.GetConfiguration().Configuration()
 	committed := n.raft.CommitIndex()
@@ -62,7 +30,7 @@ func (n *Node) Membership() Membership {
 	inFlight := !slices.Equal(latest.Servers, applied.config.Servers)
 
 	_, leader := n.raft.LeaderWithID()
-	m := Membership{
+	m := protocol.Membership{
 		NodeID:              numericID(raft.ServerID(n.opts.NodeID)),
 		Source:              "follower",
 		Term:                n.raft.CurrentTerm(),
@@ -75,7 +43,7 @@ func (n *Node) Membership() Membership {
 		CommittedIndex:      committed,
 		LiveWithinMs:        livenessTimeout.Milliseconds(),
 		PromoteMaxLag:       promoteMaxLag,
-		Members:             []Member{},
+		Members:             []protocol.Member{},
 	}
 	if leader != "" {
 		id := numericID(leader)
@@ -102,9 +70,9 @@ func (n *Node) Membership() Membership {
 	return m
 }
 
-func (n *Node) describeMember(s raft.Server, isLeader bool, last uint64) Member {
+func (n *Node) describeMember(s raft.Server, isLeader bool, last uint64) protocol.Member {
 	addr := peer.ParseMember(string(s.ID), string(s.Address))
-	m := Member{NodeID: numericID(s.ID), Voter: s.Suffrage == raft.Voter, Raft: addr.Raft, HTTP: addr.HTTP}
+	m := protocol.Member{NodeID: numericID(s.ID), Voter: s.Suffrage == raft.Voter, Raft: addr.Raft, HTTP: addr.HTTP}
 	if !isLeader {
 		return m
 	}

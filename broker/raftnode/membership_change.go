@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
 )
 
@@ -53,7 +54,7 @@ func changeErrorf(code, format string, args ...any) *ChangeError {
 // take several steps. Each step changes one member, so that consecutive majorities overlap. A step
 // fails if the configuration was changed concurrently. A failed step does not undo earlier steps;
 // retrying is safe.
-func (n *Node) ChangeMembership(ctx context.Context, c Change) (Membership, error) {
+func (n *Node) ChangeMembership(ctx context.Context, c Change) (protocol.Membership, error) {
 	if n.opts.Cluster == nil {
 		return n.Membership(), changeErrorf("bad_request",
 			"this node runs in single-node mode: restart it with QUEEN_RAFT_TOKEN "+
@@ -102,7 +103,7 @@ func (n *Node) applyChange(ctx context.Context, c Change) error {
 	return changeErrorf("bad_request", "invalid membership change: %q with %d nodes", c.Op, len(c.IDs))
 }
 
-func (n *Node) addLearner(ctx context.Context, m Membership, c Change) error {
+func (n *Node) addLearner(ctx context.Context, m protocol.Membership, c Change) error {
 	id := c.IDs[0]
 	for what, address := range map[string]string{"raft": c.Raft, "http": c.HTTP} {
 		if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" {
@@ -145,7 +146,7 @@ func (n *Node) addLearner(ctx context.Context, m Membership, c Change) error {
 //
 // The leader does not take a new address from the member itself, because a copy of the member's volume
 // would then take the member's place.
-func (n *Node) checkHasMoved(ctx context.Context, member Member, to peer.Member) error {
+func (n *Node) checkHasMoved(ctx context.Context, member protocol.Member, to peer.Member) error {
 	if n.probe(ctx, peer.Member{ID: to.ID, Raft: member.Raft, HTTP: member.HTTP}) == nil {
 		return changeErrorf("address_mismatch",
 			"node %d is already a member at %s/%s, and responds there: "+
@@ -168,7 +169,7 @@ func (n *Node) probe(ctx context.Context, m peer.Member) error {
 	return n.opts.Cluster.Mux.ProbeVersion(ctx, m.ID, m.Address(), anyVersion)
 }
 
-func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) error {
+func (n *Node) promoteLearners(ctx context.Context, m protocol.Membership, c Change) error {
 	for _, id := range c.IDs {
 		member, ok := findMember(m, id)
 		if !ok {
@@ -196,7 +197,7 @@ func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) erro
 }
 
 // awaitStanding reports whether a member's standing satisfies ok, and gives the member a moment to get there.
-func (n *Node) awaitStanding(ctx context.Context, m Member, ok func(standing) bool) bool {
+func (n *Node) awaitStanding(ctx context.Context, m protocol.Member, ok func(standing) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	member := peer.Member{ID: strconv.Itoa(m.NodeID), Raft: m.Raft, HTTP: m.HTTP}
@@ -226,7 +227,7 @@ func (n *Node) makeVoter(ctx context.Context, id int) error {
 		m.MembershipIndex, timeLeft(ctx)))
 }
 
-func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
+func (n *Node) setVoters(ctx context.Context, m protocol.Membership, c Change) error {
 	for _, id := range c.IDs {
 		if _, ok := findMember(m, id); !ok {
 			return changeErrorf("not_a_member", "node %d is not a member: add it first", id)
@@ -253,7 +254,7 @@ func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
 
 // demotionOrder returns the voters that are not in keep. Unreachable voters come first, so that
 // every step has a live majority. The leader comes last, because it steps down when it is demoted.
-func demotionOrder(m Membership, keep []int) []int {
+func demotionOrder(m protocol.Membership, keep []int) []int {
 	var down, up, leader []int
 	for _, member := range m.Members {
 		switch id := member.NodeID; {
@@ -269,7 +270,7 @@ func demotionOrder(m Membership, keep []int) []int {
 	return slices.Concat(down, up, leader)
 }
 
-func (n *Node) removeMember(ctx context.Context, m Membership, id int) error {
+func (n *Node) removeMember(ctx context.Context, m protocol.Membership, id int) error {
 	member, ok := findMember(m, id)
 	if !ok {
 		return nil // so that a repeated request succeeds
@@ -292,7 +293,7 @@ func (n *Node) removeMember(ctx context.Context, m Membership, id int) error {
 }
 
 // checkQuorum rejects a change unless a majority of both the current and the new voters is live.
-func checkQuorum(m Membership, newVoters []int) error {
+func checkQuorum(m protocol.Membership, newVoters []int) error {
 	for _, voters := range [][]int{m.Voters, newVoters} {
 		seen := map[int]bool{}
 		live := 0
@@ -313,12 +314,12 @@ func checkQuorum(m Membership, newVoters []int) error {
 
 // checkSuccession rejects a change that ends this node's leadership, unless a majority of the new voters
 // could lead.
-func (n *Node) checkSuccession(ctx context.Context, m Membership, newVoters []int) error {
+func (n *Node) checkSuccession(ctx context.Context, m protocol.Membership, newVoters []int) error {
 	if slices.Contains(newVoters, m.NodeID) {
 		return nil
 	}
 
-	voters := slices.DeleteFunc(slices.Clone(m.Members), func(v Member) bool {
+	voters := slices.DeleteFunc(slices.Clone(m.Members), func(v protocol.Member) bool {
 		return !slices.Contains(newVoters, v.NodeID)
 	})
 	askCtx, cancel := context.WithCancel(ctx)
@@ -345,10 +346,10 @@ func (n *Node) checkSuccession(ctx context.Context, m Membership, newVoters []in
 	return nil
 }
 
-func findMember(m Membership, id int) (Member, bool) {
-	i := slices.IndexFunc(m.Members, func(member Member) bool { return member.NodeID == id })
+func findMember(m protocol.Membership, id int) (protocol.Member, bool) {
+	i := slices.IndexFunc(m.Members, func(member protocol.Member) bool { return member.NodeID == id })
 	if i < 0 {
-		return Member{}, false
+		return protocol.Member{}, false
 	}
 	return m.Members[i], true
 }

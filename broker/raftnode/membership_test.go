@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
 )
 
@@ -85,7 +86,7 @@ func TestMovedFollowerReturnsWithItsVote(t *testing.T) {
 		id := c.others(leader)[0]
 
 		moved := peer.Member{ID: id, Raft: "new:7400", HTTP: "new:6632"}
-		move := func() (Membership, error) {
+		move := func() (protocol.Membership, error) {
 			return c.nodes[leader].ChangeMembership(t.Context(),
 				Change{Op: OpAdd, IDs: []int{numericID(raft.ServerID(id))}, Raft: moved.Raft, HTTP: moved.HTTP})
 		}

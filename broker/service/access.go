@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/protocol"
 	"queen/broker/service/quota"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -122,7 +123,7 @@ func (s *QueueSet) Has(queue string) bool {
 
 // LimitedTokenError returns the error for a request that no caller with Principal.Queues may make.
 func LimitedTokenError() *Error {
-	return NewError(CodeForbidden, "a token that is limited to some queues may only produce, consume and read "+
+	return NewError(protocol.CodeForbidden, "a token that is limited to some queues may only produce, consume and read "+
 		"in those queues: use a token without a limit")
 }
 
@@ -156,11 +157,11 @@ type Conn interface {
 func (c *Client) ResolveTenant() (record.TenantID, error) {
 	id, err := record.ParseTenantID(c.Tenant)
 	if err != nil || len(c.Tenant) != 36 { // uuid.Parse also accepts braces, a URN prefix and no hyphens
-		return id, NewError(CodeBadRequest, "invalid x-queen-tenant header (must be a UUID)")
+		return id, NewError(protocol.CodeBadRequest, "invalid x-queen-tenant header (must be a UUID)")
 	}
 	c.Tenant = strings.ToLower(c.Tenant)
 	if c.Tenant == record.ProxyTenant || c.Tenant == record.InternalTenant {
-		return id, NewError(CodeReservedTenant, "")
+		return id, NewError(protocol.CodeReservedTenant, "")
 	}
 	return id, nil
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"sync"
+
+	"queen/broker/protocol"
 )
 
 const (
@@ -225,6 +227,6 @@ func (c *Call) growBuffer(b []byte, n int, held int64) ([]byte, error) {
 }
 
 func (s *Service) bodyTooLarge() error {
-	return NewError(CodeBodyTooLarge, fmt.Sprintf("request body is larger than %d bytes (QUEEN_MAX_BODY_BYTES)",
+	return NewError(protocol.CodeBodyTooLarge, fmt.Sprintf("request body is larger than %d bytes (QUEEN_MAX_BODY_BYTES)",
 		s.opts.MaxBody))
 }

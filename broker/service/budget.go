@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/stages/record"
 )
@@ -298,7 +299,7 @@ func (b *memoryBudget) lagging() (shares []*share) {
 
 // exhausted returns the error for a request that does not fit.
 func (b *memoryBudget) exhausted(purpose string) error {
-	return NewError(CodeOverloaded,
+	return NewError(protocol.CodeOverloaded,
 		fmt.Sprintf("the %d MiB for %s are in use (QUEEN_BODY_MEMORY_MB): try again", b.capacity>>20, purpose))
 }
 
@@ -402,7 +403,7 @@ func (c *Call) NewGroupMemory(queues *QueueSet) GroupMemory {
 func (m GroupMemory) Resize(size int) error {
 	m.budget.shrink(m.owner, int64(size))
 	if !m.budget.tryGrow(m.owner, int64(size)) {
-		return NewError(CodeOverloaded, "the members of this tenant's Kafka groups have used up their memory: "+
+		return NewError(protocol.CodeOverloaded, "the members of this tenant's Kafka groups have used up their memory: "+
 			"stop some consumers, or raise QUEEN_BODY_MEMORY_MB")
 	}
 	return nil

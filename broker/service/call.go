@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/protocol"
 	"queen/internal/base/logline"
 	"queen/stages/record"
 )
@@ -126,12 +127,12 @@ func (c *Call) Require(level Access) error {
 // queues it checks only the level, and the request must check each queue that it goes on to use.
 func (c *Call) RequireIn(level Access, queues ...string) error {
 	if !c.client.Allows(level) {
-		return NewError(CodeForbidden, cmp.Or(c.client.Denial, fmt.Sprintf("this request needs %s access", level)))
+		return NewError(protocol.CodeForbidden, cmp.Or(c.client.Denial, fmt.Sprintf("this request needs %s access", level)))
 	}
 
 	for _, queue := range queues {
 		if !c.client.Queues.Has(queue) {
-			return NewError(CodeForbidden, fmt.Sprintf("the token's list of queues does not include %.255q", queue))
+			return NewError(protocol.CodeForbidden, fmt.Sprintf("the token's list of queues does not include %.255q", queue))
 		}
 	}
 	return nil

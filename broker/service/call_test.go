@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/service/quota"
 	"queen/stages/record"
 )
@@ -33,7 +34,7 @@ func TestCallWaitsForAQuotaOnlyAsLongAsItsClientWould(t *testing.T) {
 			start := time.Now()
 			call, err := s.Begin(ctx, client, Request{Size: c.size, Stores: true, Throttle: true})
 			waited := time.Since(start).Round(time.Second)
-			if waited != c.wait || (err != nil && AsError(err).Code == CodeRateLimited) != c.refused {
+			if waited != c.wait || (err != nil && AsError(err).Code == protocol.CodeRateLimited) != c.refused {
 				t.Fatalf("request %d: %v after %v", i, err, waited)
 			}
 			if err == nil {
@@ -101,7 +102,7 @@ func testAbandonedProposal(t *testing.T, abandon func(*Call)) {
 	call.End()
 
 	next := begin(t, s, client)
-	if err := next.ReserveStorage(600); err == nil || AsError(err).Code != CodeRateLimited {
+	if err := next.ReserveStorage(600); err == nil || AsError(err).Code != protocol.CodeRateLimited {
 		t.Errorf("while the command may still be applied: got %v, want rate_limited", err)
 	}
 	time.Sleep(abandonedHold + time.Second)

@@ -6,50 +6,12 @@ import (
 	"errors"
 	"fmt"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/state"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
-)
-
-// Code identifies an error; clients branch on it.
-type Code string
-
-// Error codes. Package kv defines the reasons that accompany the KV codes.
-const (
-	CodeBadBody        Code = "bad_body"
-	CodeBadRequest     Code = "bad_request"
-	CodeNameTooLong    Code = "name_too_long"
-	CodeTooLarge       Code = "payload_too_large"
-	CodeBodyTooLarge   Code = "body_too_large"
-	CodeBodyTimeout    Code = "body_timeout"
-	CodeEncoding       Code = "unsupported_encoding"
-	CodeOverloaded     Code = "overloaded"
-	CodeLimit          Code = "limit_exceeded"
-	CodeUnauthorized   Code = "unauthorized"
-	CodeForbidden      Code = "forbidden"
-	CodeReservedTenant Code = "reserved_tenant"
-	CodePushBlocked    Code = "push_blocked"
-	CodeStorageQuota   Code = "storage_quota_exceeded"
-	CodeRateLimited    Code = "rate_limited"
-	CodeNoRoute        Code = "no_such_route"
-	CodeNotFound       Code = "not_found"
-	CodeMethod         Code = "method_not_allowed"
-	CodeReadOnly       Code = "read_only_namespace"
-	CodeKVBadRequest   Code = "kv_bad_request"
-	CodeKVUnavailable  Code = "kv_unavailable"
-	CodeKVError        Code = "kv_error"
-	CodeNoLeader       Code = "no_leader"
-	CodeTimeout        Code = "timeout"
-	CodeOutcomeUnknown Code = "outcome_unknown"
-	CodeClusterVersion Code = "cluster_version"
-	CodeStorageFull    Code = "storage_full"
-	CodeEncryption     Code = "encryption_required"
-	CodeBackupRunning  Code = "backup_running"
-	CodeNoGroup        Code = "no_such_group"
-	CodeBucket         Code = "bucket_error"
-	CodeInternal       Code = "internal"
 )
 
 // errorClass says what a client can do about an error.
@@ -64,7 +26,7 @@ const (
 
 // errorSpec is one entry of the error table.
 type errorSpec struct {
-	code  Code
+	code  protocol.Code
 	class errorClass
 	text  string // used if the error has no text of its own
 }
@@ -72,52 +34,52 @@ type errorSpec struct {
 // errorTable is the complete list of codes.
 func errorTable() []errorSpec {
 	return []errorSpec{
-		{CodeBadBody, rejected, "bad body"},
-		{CodeBadRequest, rejected, "bad request"},
-		{CodeNameTooLong, tooLarge, "name too long"},
-		{CodeTooLarge, tooLarge, "request too large"},
-		{CodeBodyTooLarge, tooLarge, "request body too large"},
-		{CodeBodyTimeout, rejected, "the request body stalled or arrived too slowly: send it again"},
-		{CodeEncoding, rejected, "unsupported Content-Encoding"},
-		{CodeOverloaded, transient, "this node is overloaded: try again"},
-		{CodeLimit, rejected, "too many queues or partitions"},
-		{CodeUnauthorized, rejected, "Authentication required"},
-		{CodeForbidden, rejected, "Insufficient permissions"},
-		{CodeReservedTenant, rejected, "this tenant is reserved for internal use"},
-		{CodePushBlocked, rejected, "pushes and KV writes to this cluster are blocked"},
-		{CodeStorageQuota, rejected, "storage quota exceeded, nothing was stored"},
-		{CodeRateLimited, transient, "a quota is used up: try again"},
-		{CodeNoRoute, rejected, "not found"},
-		{CodeNotFound, rejected, "not found"},
-		{CodeMethod, rejected, "method not allowed"},
-		{CodeReadOnly, rejected, "this namespace is written by Queen and is read-only over HTTP"},
-		{CodeKVBadRequest, rejected, "bad request"},
-		{CodeKVUnavailable, transient, "try again"},
-		{CodeKVError, nodeFault, "internal error"},
-		{CodeNoLeader, transient, "no leader is known: try again"},
-		{CodeTimeout, transient, "request timed out: try again"},
-		{CodeOutcomeUnknown, transient, "the outcome is unknown, it may have been stored: try again"},
-		{CodeClusterVersion, transient, "not all nodes support this yet: upgrade them"},
-		{CodeStorageFull, nodeFault,
+		{protocol.CodeBadBody, rejected, "bad body"},
+		{protocol.CodeBadRequest, rejected, "bad request"},
+		{protocol.CodeNameTooLong, tooLarge, "name too long"},
+		{protocol.CodeTooLarge, tooLarge, "request too large"},
+		{protocol.CodeBodyTooLarge, tooLarge, "request body too large"},
+		{protocol.CodeBodyTimeout, rejected, "the request body stalled or arrived too slowly: send it again"},
+		{protocol.CodeEncoding, rejected, "unsupported Content-Encoding"},
+		{protocol.CodeOverloaded, transient, "this node is overloaded: try again"},
+		{protocol.CodeLimit, rejected, "too many queues or partitions"},
+		{protocol.CodeUnauthorized, rejected, "Authentication required"},
+		{protocol.CodeForbidden, rejected, "Insufficient permissions"},
+		{protocol.CodeReservedTenant, rejected, "this tenant is reserved for internal use"},
+		{protocol.CodePushBlocked, rejected, "pushes and KV writes to this cluster are blocked"},
+		{protocol.CodeStorageQuota, rejected, "storage quota exceeded, nothing was stored"},
+		{protocol.CodeRateLimited, transient, "a quota is used up: try again"},
+		{protocol.CodeNoRoute, rejected, "not found"},
+		{protocol.CodeNotFound, rejected, "not found"},
+		{protocol.CodeMethod, rejected, "method not allowed"},
+		{protocol.CodeReadOnly, rejected, "this namespace is written by Queen and is read-only over HTTP"},
+		{protocol.CodeKVBadRequest, rejected, "bad request"},
+		{protocol.CodeKVUnavailable, transient, "try again"},
+		{protocol.CodeKVError, nodeFault, "internal error"},
+		{protocol.CodeNoLeader, transient, "no leader is known: try again"},
+		{protocol.CodeTimeout, transient, "request timed out: try again"},
+		{protocol.CodeOutcomeUnknown, transient, "the outcome is unknown, it may have been stored: try again"},
+		{protocol.CodeClusterVersion, transient, "not all nodes support this yet: upgrade them"},
+		{protocol.CodeStorageFull, nodeFault,
 			"disk full, nothing was stored: set or shorten a retention, or enlarge this node's volume, then try again"},
-		{CodeEncryption, rejected,
+		{protocol.CodeEncryption, rejected,
 			"this node does not have the queue's encryption key: set QUEEN_ENCRYPTION_KEY to that key"},
-		{CodeBackupRunning, rejected, "this node is already sending a backup: wait until it is done"},
-		{CodeNoGroup, rejected, "the queue does not have the consumer group of the dead letter"},
-		{CodeBucket, nodeFault, "the bucket cannot be read"},
-		{CodeInternal, nodeFault, "internal error"},
+		{protocol.CodeBackupRunning, rejected, "this node is already sending a backup: wait until it is done"},
+		{protocol.CodeNoGroup, rejected, "the queue does not have the consumer group of the dead letter"},
+		{protocol.CodeBucket, nodeFault, "the bucket cannot be read"},
+		{protocol.CodeInternal, nodeFault, "internal error"},
 	}
 }
 
 // Codes returns all codes. Docs and tests read it.
-func Codes() (codes []Code) {
+func Codes() (codes []protocol.Code) {
 	for _, spec := range errorTable() {
 		codes = append(codes, spec.code)
 	}
 	return codes
 }
 
-func specOf(code Code) errorSpec {
+func specOf(code protocol.Code) errorSpec {
 	for _, spec := range errorTable() {
 		if spec.code == code {
 			return spec
@@ -129,7 +91,7 @@ func specOf(code Code) errorSpec {
 // Error is an error that is sent to the client. Each listener translates the code: broker/api to an
 // HTTP status, and broker/kafka to one of Kafka's error codes.
 type Error struct {
-	Code       Code
+	Code       protocol.Code
 	Text       string // human-readable message
 	RetryAfter int    // seconds after which to try again; 0: no advice
 	Reason     string // more specific code, for the routes of KV, timers and the catalog
@@ -138,13 +100,17 @@ type Error struct {
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Text }
 
 // OutcomeUnknown reports whether the request may have changed something although it failed.
-func (e *Error) OutcomeUnknown() bool { return e.Code == CodeOutcomeUnknown || e.Code == CodeInternal }
+func (e *Error) OutcomeUnknown() bool {
+	return e.Code == protocol.CodeOutcomeUnknown || e.Code == protocol.CodeInternal
+}
 
 // Denied reports whether the caller lacks an access level.
-func (e *Error) Denied() bool { return e.Code == CodeForbidden }
+func (e *Error) Denied() bool { return e.Code == protocol.CodeForbidden }
 
 // NoLeader reports whether the client should try another node.
-func (e *Error) NoLeader() bool { return e.Code == CodeNoLeader || e.Code == CodeTimeout }
+func (e *Error) NoLeader() bool {
+	return e.Code == protocol.CodeNoLeader || e.Code == protocol.CodeTimeout
+}
 
 // TooLarge reports whether the request, or a name in it, exceeds a size limit.
 func (e *Error) TooLarge() bool { return specOf(e.Code).class == tooLarge }
@@ -157,7 +123,7 @@ func (e *Error) Retriable() bool {
 
 // NewError returns an Error with the table's values for code. An empty text is replaced by the
 // table's text.
-func NewError(code Code, text string) *Error {
+func NewError(code protocol.Code, text string) *Error {
 	spec := specOf(code)
 	e := &Error{Code: code, Text: cmp.Or(text, spec.text)}
 	if spec.class == transient {
@@ -168,7 +134,7 @@ func NewError(code Code, text string) *Error {
 
 // StartingError returns the error for a request to a node that is not ready yet.
 func StartingError() error {
-	return NewError(CodeNoLeader, "this node is still starting: try again, and see its log if this lasts")
+	return NewError(protocol.CodeNoLeader, "this node is still starting: try again, and see its log if this lasts")
 }
 
 // AsError returns the Error in err, or converts an error of the broker. The code is outcome_unknown
@@ -180,27 +146,27 @@ func AsError(err error) *Error {
 		return e
 	case errors.Is(err, raftlog.ErrDiskFull): // may also match ErrOutcomeUnknown, so check it first
 		if full, ok := errors.AsType[*raftnode.DiskFullError](err); ok {
-			return NewError(CodeStorageFull, "disk full, nothing was stored: "+
+			return NewError(protocol.CodeStorageFull, "disk full, nothing was stored: "+
 				"set or shorten a retention, or enlarge the volume of node "+full.Node+", then try again")
 		}
-		return NewError(CodeStorageFull, "")
+		return NewError(protocol.CodeStorageFull, "")
 	case errors.Is(err, sinkapi.ErrOutcomeUnknown), errors.Is(err, state.ErrFailed):
 		// The client can retry on another node, or on this one after a restart.
-		return NewError(CodeOutcomeUnknown, "")
+		return NewError(protocol.CodeOutcomeUnknown, "")
 	case errors.Is(err, raftnode.ErrNoLeader):
-		return NewError(CodeNoLeader, "")
+		return NewError(protocol.CodeNoLeader, "")
 	case errors.Is(err, raftnode.ErrUnknownCommand):
-		return NewError(CodeClusterVersion, err.Error())
+		return NewError(protocol.CodeClusterVersion, err.Error())
 	case errors.Is(err, raftnode.ErrTooLarge):
-		return NewError(CodeTooLarge, err.Error())
+		return NewError(protocol.CodeTooLarge, err.Error())
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return NewError(CodeTimeout, "")
+		return NewError(protocol.CodeTimeout, "")
 	case errors.Is(err, record.ErrCorrupt):
-		return NewError(CodeInternal, "stored data is damaged on this node: try another node, and see `queen status`")
+		return NewError(protocol.CodeInternal, "stored data is damaged on this node: try another node, and see `queen status`")
 	}
-	return NewError(CodeInternal, "")
+	return NewError(protocol.CodeInternal, "")
 }
 
 func badRequestf(format string, args ...any) error {
-	return NewError(CodeBadRequest, fmt.Sprintf(format, args...))
+	return NewError(protocol.CodeBadRequest, fmt.Sprintf(format, args...))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/internal/sinkstate"
 )
@@ -107,7 +108,7 @@ func (c *Call) checkSinkOptions(cmd *command.Configure) error {
 		}
 		name := state.OptionSpecs()[o.Number-1].Name
 		if !isAdmin {
-			return NewError(CodeForbidden, fmt.Sprintf("changing %s needs admin access. Nothing was changed", name))
+			return NewError(protocol.CodeForbidden, fmt.Sprintf("changing %s needs admin access. Nothing was changed", name))
 		}
 		if reason := state.CheckSinkFormat(o, sinks); reason != "" {
 			return badRequestf("%s=%s %s. Nothing was changed", name, o.Str, reason)

@@ -7,6 +7,7 @@ import (
 	"math"
 	"sync"
 
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -265,7 +266,7 @@ func checkLimit(noun, advice string, have, need, limit int) error {
 	if need == 0 || have+need <= limit {
 		return nil
 	}
-	return NewError(CodeLimit, fmt.Sprintf(
+	return NewError(protocol.CodeLimit, fmt.Sprintf(
 		"too many %s: %d exist, the request would create %d, and the limit is %d: %s",
 		noun, have, need, limit, advice))
 }

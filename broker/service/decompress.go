@@ -11,6 +11,8 @@ import (
 	"github.com/klauspost/compress/snappy"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
+
+	"queen/broker/protocol"
 )
 
 const (
@@ -166,10 +168,10 @@ func (c *Call) decompress(encoding string, compressed []byte, held int64) ([]byt
 	case err == nil, errors.As(err, new(*Error)), errors.Is(err, c.ctx.Err()):
 		return body, err
 	case errors.Is(err, zstd.ErrWindowSizeExceeded), errors.Is(err, zstd.ErrDecoderSizeExceeded):
-		return nil, NewError(CodeBadBody,
+		return nil, NewError(protocol.CodeBadBody,
 			"bad body: the zstd window is larger than 8 MiB: compress without --long and --ultra")
 	default:
-		return nil, NewError(CodeBadBody, fmt.Sprintf("bad body: cannot decode Content-Encoding %s: %v", encoding, err))
+		return nil, NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: cannot decode Content-Encoding %s: %v", encoding, err))
 	}
 }
 

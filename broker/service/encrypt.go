@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
@@ -50,7 +51,7 @@ func (s *Service) prepareEncryption(ctx context.Context, e *pushEncryptor, p *Pu
 		if s.opts.Key != nil {
 			has = "has key " + s.opts.Key.String()
 		}
-		return NewError(CodeEncryption, fmt.Sprintf(
+		return NewError(protocol.CodeEncryption, fmt.Sprintf(
 			"queue %q is encrypted with key %s, but this node %s: set QUEEN_ENCRYPTION_KEY to the queue's key, "+
 				"or set encryptionEnabled=false with `queen queue configure` to store payloads unencrypted",
 			meta.Name, meta.Key, has))
@@ -83,9 +84,9 @@ func (s *Service) checkKey(ctx context.Context, queue string) error {
 	if !ok {
 		return err
 	}
-	code := CodeEncryption
+	code := protocol.CodeEncryption
 	if keyErr.Temporary {
-		code = CodeTimeout
+		code = protocol.CodeTimeout
 	}
 	return NewError(code, fmt.Sprintf("nothing was stored, because queue %q has encryptionEnabled, but %v", queue, err))
 }

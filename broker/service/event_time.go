@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"queen/broker/kafka/eventtime"
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -207,6 +208,6 @@ func (f *timeFinder) examine(e *EventTimeSearch, body record.Body) error {
 }
 
 func errSearchLimit(e *EventTimeSearch) error {
-	return NewError(CodeOverloaded, fmt.Sprintf("the search by time has read as much as one request may, and stopped "+
+	return NewError(protocol.CodeOverloaded, fmt.Sprintf("the search by time has read as much as one request may, and stopped "+
 		"at queue %q, partition %q: search fewer partitions at once", e.Queue, e.Partition))
 }

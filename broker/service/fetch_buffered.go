@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"queen/broker/protocol"
 	"queen/stages/record"
 )
 
@@ -74,7 +75,7 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 		}
 
 		results[i].Err = err
-		if AsError(err).Code == CodeOverloaded {
+		if AsError(err).Code == protocol.CodeOverloaded {
 			budget.left = 0 // otherwise each partition would wait for memory again
 		}
 	}
@@ -82,7 +83,7 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 }
 
 func errCannotDecrypt(queue string) error {
-	return NewError(CodeEncryption, fmt.Sprintf("queue %q has a record that this node cannot decrypt: "+
+	return NewError(protocol.CodeEncryption, fmt.Sprintf("queue %q has a record that this node cannot decrypt: "+
 		"set QUEEN_ENCRYPTION_KEY to the queue's key", queue))
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/state/watch"
 )
@@ -70,7 +71,7 @@ func (l *LongPoll) count() error {
 	l.counted = true
 	s := l.call.service
 	if limit := int64(s.opts.MaxLongPolls); s.longPolls.Add(1) > limit && limit > 0 {
-		return NewError(CodeOverloaded, fmt.Sprintf(
+		return NewError(protocol.CodeOverloaded, fmt.Sprintf(
 			"%d requests are already waiting for records or the bucket (see QUEEN_MAX_CONNECTIONS): try again", limit))
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/broker/state/dedup"
@@ -131,7 +132,7 @@ func (c *Call) proposePush(ctx context.Context, p *Push) (result *state.PushResu
 }
 
 func errTooManyRepeats() error {
-	return NewError(CodeTooLarge, fmt.Sprintf(
+	return NewError(protocol.CodeTooLarge, fmt.Sprintf(
 		"this request repeats too many transaction ids that have just left the deduplication window: "+
 			"send fewer than %d at a time", dedup.MaxEntries))
 }
@@ -360,7 +361,7 @@ func (p *Push) checkCost(costs []queueCost) error {
 		cursors += costs[g.Queue].groups
 	}
 	if cursors > maxPushCursors {
-		return NewError(CodeTooLarge, fmt.Sprintf(
+		return NewError(protocol.CodeTooLarge, fmt.Sprintf(
 			"the partitions of this push times their consumer groups are %d, at most %d are allowed: split it",
 			cursors, maxPushCursors))
 	}
@@ -372,7 +373,7 @@ func (p *Push) checkCost(costs []queueCost) error {
 		}
 	}
 	if lookups > maxPushLookups {
-		return NewError(CodeTooLarge, fmt.Sprintf(
+		return NewError(protocol.CodeTooLarge, fmt.Sprintf(
 			"the transaction ids of this push times the hours in their deduplication window are %d, "+
 				"at most %d are allowed: split it", lookups, maxPushLookups))
 	}
@@ -380,7 +381,7 @@ func (p *Push) checkCost(costs []queueCost) error {
 }
 
 func pushTooLarge(n int) error {
-	return NewError(CodeTooLarge, fmt.Sprintf("the push has %d bytes encoded, at most %d are allowed",
+	return NewError(protocol.CodeTooLarge, fmt.Sprintf("the push has %d bytes encoded, at most %d are allowed",
 		n, command.MaxEntry))
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kafka/eventtime"
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/broker/state/producer"
@@ -160,7 +161,7 @@ func (p *Push) Reset() bool {
 
 // TooManyRecordsError returns the error for a push of more than MaxPushRecords records.
 func TooManyRecordsError() error {
-	return NewError(CodeTooLarge,
+	return NewError(protocol.CodeTooLarge,
 		fmt.Sprintf("a push may have at most %d records: split it into several", MaxPushRecords))
 }
 
@@ -204,7 +205,7 @@ func (p *Push) GroupOf(queue, partition []byte) (uint32, error) {
 
 	if !known {
 		if len(p.Queues) == maxPushQueues {
-			return 0, NewError(CodeTooLarge,
+			return 0, NewError(protocol.CodeTooLarge,
 				fmt.Sprintf("a push may go to at most %d queues: split it into several", maxPushQueues))
 		}
 		q = len(p.Queues)
@@ -231,7 +232,7 @@ func CheckNames(queue, partition string) error {
 		field = "partition"
 		n = len(partition)
 	}
-	return NewError(CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes; queue and partition may have %d together",
+	return NewError(protocol.CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes; queue and partition may have %d together",
 		field, n, command.MaxNameBytes-tenant))
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/service/quota"
 )
 
@@ -90,7 +91,7 @@ func (c *Call) AdmitBody() error { return c.quota.admitBody(c.ctx) }
 // limits the wait for the tenant's other reservations.
 func (c *Call) CheckStorage(ctx context.Context) error {
 	if c.client.PushBlocked {
-		return NewError(CodePushBlocked, "")
+		return NewError(protocol.CodePushBlocked, "")
 	}
 	return c.quota.reserveStorage(ctx)
 }
@@ -245,13 +246,13 @@ func quotaError(err error) error {
 	rateErr, overRate := errors.AsType[*quota.RateError](err)
 	switch {
 	case overRate:
-		e := NewError(CodeRateLimited, err.Error())
+		e := NewError(protocol.CodeRateLimited, err.Error())
 		e.RetryAfter = int((rateErr.RetryAfter + time.Second - 1) / time.Second)
 		return e
 	case errors.Is(err, quota.ErrStorageReserved):
-		return NewError(CodeRateLimited, err.Error())
+		return NewError(protocol.CodeRateLimited, err.Error())
 	case errors.As(err, new(*quota.StorageError)):
-		return NewError(CodeStorageQuota, err.Error())
+		return NewError(protocol.CodeStorageQuota, err.Error())
 	}
 	return err
 }

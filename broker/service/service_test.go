@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/statetest"
@@ -95,7 +96,7 @@ func TestOptions(t *testing.T) {
 			t.Errorf("%s is not in %v", want, err)
 		}
 	}
-	if s := fmt.Sprint(NewError(CodeNoLeader, "")); s != "no_leader: no leader is known: try again" {
+	if s := fmt.Sprint(NewError(protocol.CodeNoLeader, "")); s != "no_leader: no leader is known: try again" {
 		t.Errorf("error text %q", s)
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/state/kv"
 	"queen/broker/state/retention"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -32,8 +32,8 @@ const copyGrace = record.Micros(5_000_000)
 // there was none. A Recovery is replaced as a whole, never modified.
 type Recovery struct {
 	// At is the time of the last command of the original cluster, on the log clock.
-	At     record.Micros    `json:"at"`
-	Answer sinkadmin.Answer `json:"answer,omitempty"` // "" while the cluster is unconfirmed
+	At     record.Micros   `json:"at"`
+	Answer protocol.Answer `json:"answer,omitempty"` // "" while the cluster is unconfirmed
 	// Inherited has the outputs of the sinks that were registered at the recovery, with the lakes that
 	// they have last moved from. It is empty once the cluster is confirmed.
 	Inherited Outputs `json:"inherited,omitzero"`
@@ -172,17 +172,17 @@ func (unconfirmEffect) apply(tx *transaction) (any, error) {
 // confirmEffect stores the operator's answer.
 type confirmEffect struct{ command.Confirm }
 
-// apply returns a sinkadmin.ConfirmResponse or a sinkstate.Refusal.
+// apply returns a protocol.ConfirmResponse or a sinkstate.Refusal.
 func (c confirmEffect) apply(tx *transaction) (any, error) {
-	answer := sinkadmin.AnswerOriginalStopped
+	answer := protocol.AnswerOriginalStopped
 	if c.Copy {
-		answer = sinkadmin.AnswerCopy
+		answer = protocol.AnswerCopy
 	}
 
 	r := tx.s.Recovery()
 	switch {
 	case r.Answer == answer:
-		return sinkadmin.ConfirmResponse{Answer: answer, Repeated: true}, nil
+		return protocol.ConfirmResponse{Answer: answer, Repeated: true}, nil
 	case r.Answer != "":
 		return sinkstate.Refusef("nothing was changed, because this cluster is already confirmed with --%s: check the "+
 			"broker's address; to give another answer, restore the backup again", r.Answer), nil
@@ -201,5 +201,5 @@ func (c confirmEffect) apply(tx *transaction) (any, error) {
 
 	r.Answer = answer
 	r.Inherited = Outputs{}
-	return sinkadmin.ConfirmResponse{Answer: answer}, errors.Join(err, tx.setRecovery(r))
+	return protocol.ConfirmResponse{Answer: answer}, errors.Join(err, tx.setRecovery(r))
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/service/jwtauth"
 	"queen/internal/base/secret"
 	"queen/internal/cli/client"
@@ -145,8 +145,8 @@ func listNames(environ []string, cmd *cobra.Command, kind ArgKind) (names []stri
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
 
-	var queues api.QueueSummaryResponse
-	var groups []api.GroupInfo
+	var queues protocol.QueueSummaryResponse
+	var groups []protocol.GroupInfo
 	// Errors are ignored: the lists stay empty, so the shell offers nothing.
 	if kind == QueueArg {
 		_ = broker.Get(ctx, client.QueuesPath+"?stats=lanes", &queues)

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/protocol"
 	"queen/internal/cli/client"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -41,12 +41,12 @@ func HistoryQueuesOf(ctx context.Context, c *client.Client, sink, selector strin
 }
 
 // registeredSinks returns nothing if the request fails. The command's own request then reports the reason.
-func registeredSinks(ctx context.Context, c *client.Client) sinkadmin.SinksResponse {
+func registeredSinks(ctx context.Context, c *client.Client) protocol.SinksResponse {
 	resp, _ := c.Log().Sinks(ctx)
 	return resp
 }
 
-func queuesWithHistory(resp sinkadmin.SinksResponse, wanted func(string, sinkstate.QueueOptions) bool) []string {
+func queuesWithHistory(resp protocol.SinksResponse, wanted func(string, sinkstate.QueueOptions) bool) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(resp.Options)), func(name string) bool {
 		return resp.Options[name].HistoryDays == 0 || !wanted(name, resp.Options[name])
 	})

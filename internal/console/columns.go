@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/encode/extract"
 	"queen/internal/health"
@@ -76,7 +77,7 @@ func (c *Console) listColumns(
 // last window, because a column that the lake already has keeps its rules.
 func (c *Console) TypedColumns(
 	ctx context.Context, config *state.QueueConfig,
-) ([]sinkapi.Column, func([]byte) []api.ColumnValue, error) {
+) ([]sinkapi.Column, func([]byte) []protocol.ColumnValue, error) {
 	var sinks sinkstate.Registrations
 	err := c.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 		sinks, err = rd.Registrations(config.Tenant)
@@ -99,8 +100,8 @@ func (c *Console) TypedColumns(
 	}
 
 	extractor := extract.New(next)
-	return columns, func(payload []byte) []api.ColumnValue {
-		values := make([]api.ColumnValue, len(columns))
+	return columns, func(payload []byte) []protocol.ColumnValue {
+		values := make([]protocol.ColumnValue, len(columns))
 		if len(columns) == 0 {
 			return values
 		}
@@ -118,17 +119,17 @@ func (c *Console) TypedColumns(
 
 // formatValue returns the text of a value that is present. A double gets the fewest digits that
 // identify it.
-func formatValue(v extract.Value, t sinkapi.ColumnType, columns int) api.Text {
+func formatValue(v extract.Value, t sinkapi.ColumnType, columns int) protocol.Text {
 	switch t {
 	case sinkapi.Long:
-		return api.Text(strconv.FormatInt(int64(v.Bits), 10))
+		return protocol.Text(strconv.FormatInt(int64(v.Bits), 10))
 	case sinkapi.Double:
 		text, _ := json.Marshal(math.Float64frombits(v.Bits)) // a column holds no NaN or infinity
-		return api.Text(text)
+		return protocol.Text(text)
 	case sinkapi.Boolean:
-		return api.Text(strconv.FormatBool(v.Bits != 0))
+		return protocol.Text(strconv.FormatBool(v.Bits != 0))
 	case sinkapi.Timestamp:
-		return api.Text(record.Micros(v.Bits).ISO())
+		return protocol.Text(record.Micros(v.Bits).ISO())
 	}
 	return api.Shorten(v.Text, columns)
 }

@@ -6,7 +6,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file declares the bodies of the routes under api.ConsolePath. Timestamps are ISO 8601 in
+// This file declares the bodies of the routes under protocol.ConsolePath. Timestamps are ISO 8601 in
 // UTC, and rates are messages per second over the last few samples.
 
 // Overview is the body of GET overview.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/internal/controlplane"
 	"queen/internal/testutil/proxytest"
@@ -49,10 +50,10 @@ func TestControlPlaneNeedsItsToken(t *testing.T) {
 	key, _ := f.Provision("acme")
 	off := openProxy(t, t.TempDir(), "QUEEN_PROXY_CP_TOKEN=")
 	for _, route := range controlplane.Routes() {
-		path := controlplane.PathPrefix + strings.ReplaceAll(route.Pattern, "{ref}", "acme")
+		path := protocol.ControlPlanePath + strings.ReplaceAll(route.Pattern, "{ref}", "acme")
 		for _, token := range []string{"", key, proxytest.Token + "x"} {
-			f.WithKey(key, route.Method, path, "", controlplane.TokenHeader, token).Expect("401 unauthorized")
-			off.Send(route.Method, path, "", controlplane.TokenHeader, token).Expect("404 not_found")
+			f.WithKey(key, route.Method, path, "", protocol.ControlPlaneHeader, token).Expect("401 unauthorized")
+			off.Send(route.Method, path, "", protocol.ControlPlaneHeader, token).Expect("404 not_found")
 		}
 	}
 }
@@ -114,7 +115,7 @@ func TestTenantsAndClusters(t *testing.T) {
 	f.Control("GET", "tenants", "").Expect("200", `"acme"`, `"globex"`)
 	f.Push(key).Expect("201")
 
-	var usage controlplane.Usage
+	var usage protocol.Usage
 	f.Control("GET", "clusters/acme/usage", "").
 		Expect("200", `"queues":1,"partitions":2,"messages":3,"messages_pushed":3`).Decode(&usage)
 	if usage.Bytes == 0 {
@@ -125,7 +126,7 @@ func TestTenantsAndClusters(t *testing.T) {
 
 func TestClusterCreatesItsMissingTenantOnce(t *testing.T) {
 	f := openProxy(t, t.TempDir())
-	var first, second controlplane.ClusterInfo
+	var first, second protocol.ClusterInfo
 	f.Control("POST", "clusters", `{"tenant_slug":"acme","slug":"acme-main"}`).Expect("201").Decode(&first)
 	f.Control("POST", "clusters", `{"tenant_slug":"acme","slug":"acme-test"}`).Expect("201").Decode(&second)
 	f.Control("GET", "tenants/acme", "").Expect("200", first.TenantID, `"status":"active"`)
@@ -198,7 +199,7 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 	_, acme := f.Provision("acme")
 	const path = "clusters/acme/s3"
 
-	var last controlplane.SinkResponse
+	var last protocol.SinkResponse
 	for _, tt := range []struct {
 		fields string
 		writes bool
@@ -341,7 +342,7 @@ func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 			for i := range count {
 				body := strings.NewReader(fmt.Sprintf(`{"tenant_slug":"t%d"}`, i))
 				r := httptest.NewRequest("POST", "/api/cp/provision", body)
-				r.Header.Set(controlplane.TokenHeader, proxytest.Token)
+				r.Header.Set(protocol.ControlPlaneHeader, proxytest.Token)
 
 				w := httptest.NewRecorder()
 				handler.ServeHTTP(w, r)
@@ -353,7 +354,7 @@ func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 	}
 	callers.Wait()
 
-	var list controlplane.ClusterList
+	var list protocol.ClusterList
 	f.Control("GET", "clusters", "").Decode(&list)
 	if len(list.Clusters) != count {
 		t.Errorf("%d clusters, want %d", len(list.Clusters), count)

@@ -3,61 +3,17 @@ package controlplane
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/state"
 	"queen/stages/sinkapi"
 )
-
-// Code is a kind of error on the proxy port.
-type Code struct {
-	Status int    // HTTP status
-	Name   string // what clients branch on
-}
-
-// The codes of the control plane and the proxy.
-var (
-	CodeInvalid            = Code{http.StatusBadRequest, "invalid"}
-	CodeUnauthorized       = Code{http.StatusUnauthorized, "unauthorized"}
-	CodeForbidden          = Code{http.StatusForbidden, "forbidden"}
-	CodeSuspended          = Code{http.StatusForbidden, "cluster_suspended"}
-	CodeNotFound           = Code{http.StatusNotFound, "not_found"}
-	CodeTenantUnknown      = Code{http.StatusNotFound, "tenant_unknown"}
-	CodeClusterUnknown     = Code{http.StatusNotFound, "cluster_unknown"}
-	CodeKeyUnknown         = Code{http.StatusNotFound, "key_unknown"}
-	CodeS3Unavailable      = Code{http.StatusNotFound, "s3_unavailable"}
-	CodeS3Unset            = Code{http.StatusNotFound, "s3_unset"}
-	CodeConflict           = Code{http.StatusConflict, "conflict"}
-	CodeDeleting           = Code{http.StatusConflict, "deleting"}
-	CodeNotDeleting        = Code{http.StatusConflict, "not_deleting"}
-	CodeNotPurged          = Code{http.StatusConflict, "not_purged"}
-	CodeSystemTenant       = Code{http.StatusConflict, "system_tenant"}
-	CodeEncryptionRequired = Code{http.StatusConflict, "encryption_required"}
-	CodeBodyTooLarge       = Code{http.StatusRequestEntityTooLarge, "body_too_large"}
-	CodeHostUnknown        = Code{http.StatusMisdirectedRequest, "cluster_unknown"}
-	CodeRateLimited        = Code{http.StatusTooManyRequests, "rate_limited"}
-	CodeInternal           = Code{http.StatusInternalServerError, "internal"}
-	CodeUnavailable        = Code{http.StatusServiceUnavailable, "unavailable"}
-	CodeStorageFull        = Code{http.StatusInsufficientStorage, "storage_full"}
-)
-
-// Errorf returns an error that WriteError sends to the client unchanged.
-func (c Code) Errorf(format string, args ...any) error {
-	return &clientError{code: c, text: fmt.Sprintf(format, args...)}
-}
-
-type clientError struct {
-	code Code
-	text string
-}
-
-func (e *clientError) Error() string { return e.text }
 
 // ErrorResponse is the body of an error.
 type ErrorResponse struct {
@@ -67,27 +23,27 @@ type ErrorResponse struct {
 
 // WriteError sends err to the client. An unexpected error is logged, and its text is not sent.
 func WriteError(w http.ResponseWriter, r *http.Request, log zerolog.Logger, err error) {
-	var e *clientError
+	var e *protocol.ProxyError
 	switch {
 	case errors.As(err, &e):
 	case isTransient(err):
-		e = &clientError{
-			code: CodeUnavailable,
-			text: "this node is starting or cannot commit to the log, and a change may have been applied: try again",
+		e = &protocol.ProxyError{
+			Code: protocol.ProxyUnavailable,
+			Text: "this node is starting or cannot commit to the log, and a change may have been applied: try again",
 		}
 	default:
 		log.Error().Err(err).Msg("request failed")
-		e = &clientError{code: CodeInternal, text: "internal error"}
+		e = &protocol.ProxyError{Code: protocol.ProxyInternal, Text: "internal error"}
 	}
 
-	if e.code == CodeUnavailable || e.code == CodeRateLimited {
+	if e.Code == protocol.ProxyUnavailable || e.Code == protocol.ProxyRateLimited {
 		w.Header().Set("Retry-After", "1")
 	}
-	var body any = ErrorResponse{Error: e.text, Code: e.code.Name}
+	var body any = ErrorResponse{Error: e.Text, Code: e.Code.Name}
 	if api.IsIceberg(r) {
-		body = api.NewIcebergError(e.code.Status, e.text)
+		body = api.NewIcebergError(e.Code.Status, e.Text)
 	}
-	_ = writeJSON(w, e.code.Status, body) // strings always encode
+	_ = writeJSON(w, e.Code.Status, body) // strings always encode
 }
 
 // isTransient reports whether a retry, maybe on another node, can succeed.

@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/base/authfail"
 	"queen/internal/base/logline"
@@ -24,14 +25,8 @@ import (
 )
 
 const (
-	// PathPrefix is the prefix of all routes.
-	PathPrefix = "/api/cp/"
-	// TokenHeader carries QUEEN_PROXY_CP_TOKEN.
-	TokenHeader = "X-Queen-Cp-Token"
-	// subject is the name under which the log shows the holder of that token.
+	// subject is the name under which the log shows the holder of QUEEN_PROXY_CP_TOKEN.
 	subject = "control-plane"
-
-	purgePattern = "tenants/{ref}/purge"
 
 	maxBodyBytes   = 1 << 20
 	requestTimeout = 20 * time.Second
@@ -39,8 +34,7 @@ const (
 
 // Route is one entry of the route table.
 type Route struct {
-	Method string
-	// Pattern follows PathPrefix. {ref} is the ID or slug of a tenant or cluster, or a key's ID.
+	Method  string
 	Pattern string
 	// Query has the query parameters that a route other than GET takes. All others are rejected.
 	Query []string
@@ -51,28 +45,28 @@ type Route struct {
 // Routes is the complete list of routes.
 func Routes() []Route {
 	return []Route{
-		{"POST", "bootstrap", nil, (*handler).handleBootstrap},
-		{"POST", "provision", nil, (*handler).handleProvision},
-		{"GET", "tenants", nil, (*handler).handleListTenants},
-		{"POST", "tenants", nil, (*handler).handleCreateTenant},
-		{"GET", "tenants/{ref}", nil, (*handler).handleGetTenant},
-		{"PUT", "tenants/{ref}/status", nil, (*handler).handleTenantStatus},
-		{"POST", purgePattern, nil, (*handler).handlePurge},
-		{"DELETE", "tenants/{ref}", []string{"force"}, (*handler).handleDeleteTenant},
-		{"GET", "clusters", nil, (*handler).handleListClusters},
-		{"POST", "clusters", nil, (*handler).handleCreateCluster},
-		{"GET", "clusters/{ref}", nil, (*handler).handleGetCluster},
-		{"PUT", "clusters/{ref}/status", nil, (*handler).handleClusterStatus},
-		{"GET", "clusters/{ref}/queues", nil, (*handler).handleQueues},
-		{"POST", "clusters/{ref}/configure", nil, (*handler).handleConfigure},
-		{"PUT", "clusters/{ref}/quotas", nil, (*handler).handlePutQuotas},
-		{"GET", "clusters/{ref}/usage", nil, (*handler).handleUsage},
-		{"GET", "clusters/{ref}/keys", nil, (*handler).handleListKeys},
-		{"PUT", "clusters/{ref}/s3", []string{"abandon"}, (*handler).handlePutSink},
-		{"GET", "clusters/{ref}/s3", nil, (*handler).handleGetSink},
-		{"DELETE", "clusters/{ref}/s3", []string{"dryRun"}, (*handler).handleDeleteSink},
-		{"POST", "keys", nil, (*handler).handleCreateKey},
-		{"DELETE", "keys/{ref}", nil, (*handler).handleDeleteKey},
+		{"POST", protocol.BootstrapPath, nil, (*handler).handleBootstrap},
+		{"POST", protocol.ProvisionPath, nil, (*handler).handleProvision},
+		{"GET", protocol.TenantsPath, nil, (*handler).handleListTenants},
+		{"POST", protocol.TenantsPath, nil, (*handler).handleCreateTenant},
+		{"GET", protocol.TenantPath, nil, (*handler).handleGetTenant},
+		{"PUT", protocol.SetTenantStatusPath, nil, (*handler).handleTenantStatus},
+		{"POST", protocol.PurgePath, nil, (*handler).handlePurge},
+		{"DELETE", protocol.TenantPath, []string{"force"}, (*handler).handleDeleteTenant},
+		{"GET", protocol.ClustersPath, nil, (*handler).handleListClusters},
+		{"POST", protocol.ClustersPath, nil, (*handler).handleCreateCluster},
+		{"GET", protocol.ClusterPath, nil, (*handler).handleGetCluster},
+		{"PUT", protocol.SetClusterStatusPath, nil, (*handler).handleClusterStatus},
+		{"GET", protocol.ClusterQueuesPath, nil, (*handler).handleQueues},
+		{"POST", protocol.ClusterConfigurePath, nil, (*handler).handleConfigure},
+		{"PUT", protocol.QuotasPath, nil, (*handler).handlePutQuotas},
+		{"GET", protocol.UsagePath, nil, (*handler).handleUsage},
+		{"GET", protocol.ClusterKeysPath, nil, (*handler).handleListKeys},
+		{"PUT", protocol.ClusterSinkPath, []string{"abandon"}, (*handler).handlePutSink},
+		{"GET", protocol.ClusterSinkPath, nil, (*handler).handleGetSink},
+		{"DELETE", protocol.ClusterSinkPath, []string{"dryRun"}, (*handler).handleDeleteSink},
+		{"POST", protocol.KeysPath, nil, (*handler).handleCreateKey},
+		{"DELETE", protocol.KeyPath, nil, (*handler).handleDeleteKey},
 	}
 }
 
@@ -84,11 +78,11 @@ func (route Route) checkInputs(r *http.Request, body []byte) error {
 	}
 
 	err := api.CheckQuery(r, route.Query)
-	if err == nil && (route.Method == http.MethodDelete || route.Pattern == purgePattern) {
+	if err == nil && (route.Method == http.MethodDelete || route.Pattern == protocol.PurgePath) {
 		err = api.CheckFields(body, new(struct{}))
 	}
 	if err != nil {
-		return CodeInvalid.Errorf("%s", service.AsError(err).Text)
+		return protocol.ProxyInvalid.Errorf("%s", service.AsError(err).Text)
 	}
 	return nil
 }
@@ -110,7 +104,7 @@ type request struct {
 	body []byte
 }
 
-// NewHandler returns the handler of all paths below PathPrefix. broker is the broker's HTTP API. If
+// NewHandler returns the handler of the control plane's paths. broker is the broker's HTTP API. If
 // token is not set, every response is 404. failures is told of each wrong token, and may be nil.
 func NewHandler(store *Store, token secret.String, broker http.Handler, failures *authfail.Guard) http.Handler {
 	h := &handler{
@@ -123,7 +117,7 @@ func NewHandler(store *Store, token secret.String, broker http.Handler, failures
 	}
 
 	for _, route := range Routes() {
-		h.mux.HandleFunc(route.Method+" "+PathPrefix+route.Pattern, func(w http.ResponseWriter, r *http.Request) {
+		h.mux.HandleFunc(route.Method+" "+route.Pattern, func(w http.ResponseWriter, r *http.Request) {
 			if err := h.serveRoute(route, w, r); err != nil {
 				WriteError(w, r, h.log, err)
 			}
@@ -132,7 +126,7 @@ func NewHandler(store *Store, token secret.String, broker http.Handler, failures
 
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, r, h.log,
-			CodeNotFound.Errorf("no route has this method and path: see `queen docs reference/control-plane`"))
+			protocol.ProxyNotFound.Errorf("no route has this method and path: see `queen docs reference/control-plane`"))
 	})
 	return h
 }
@@ -140,15 +134,15 @@ func NewHandler(store *Store, token secret.String, broker http.Handler, failures
 // ServeHTTP checks the token before anything else.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Comparing hashes does not reveal the token's length.
-	got := sha256.Sum256([]byte(r.Header.Get(TokenHeader)))
+	got := sha256.Sum256([]byte(r.Header.Get(protocol.ControlPlaneHeader)))
 	want := sha256.Sum256([]byte(h.token.Reveal()))
 
 	var err error
 	switch {
 	case !h.token.Set():
-		err = CodeNotFound.Errorf("not found")
+		err = protocol.ProxyNotFound.Errorf("not found")
 	case subtle.ConstantTimeCompare(got[:], want[:]) != 1:
-		err = CodeUnauthorized.Errorf("bad control-plane token")
+		err = protocol.ProxyUnauthorized.Errorf("bad control-plane token")
 		h.failures.Fail(r.Context(), r.RemoteAddr, err.Error())
 	default:
 		h.mux.ServeHTTP(w, r)
@@ -164,10 +158,10 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (h *handler) serveRoute(route Route, w http.ResponseWriter, r *http.Request) error {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBodyBytes))
 	if errors.As(err, new(*http.MaxBytesError)) {
-		return CodeBodyTooLarge.Errorf("the body is larger than %d bytes", maxBodyBytes)
+		return protocol.ProxyBodyTooLarge.Errorf("the body is larger than %d bytes", maxBodyBytes)
 	}
 	if err != nil {
-		return CodeInvalid.Errorf("the body is incomplete")
+		return protocol.ProxyInvalid.Errorf("the body is incomplete")
 	}
 	if err := route.checkInputs(r, body); err != nil {
 		return err
@@ -195,20 +189,20 @@ func (h *handler) logChange(r *request) *zerolog.Event {
 // the body.
 func (r *request) decode(into any) error {
 	if !json.Valid(r.body) || bytes.TrimSpace(r.body)[0] != '{' {
-		return CodeInvalid.Errorf("the body is not a JSON object")
+		return protocol.ProxyInvalid.Errorf("the body is not a JSON object")
 	}
 	if err := api.CheckFields(r.body, into); err != nil {
-		return CodeInvalid.Errorf("%s", service.AsError(err).Text)
+		return protocol.ProxyInvalid.Errorf("%s", service.AsError(err).Text)
 	}
 
 	decoder := json.NewDecoder(bytes.NewReader(r.body))
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(into)
 	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return CodeInvalid.Errorf("%s cannot be a JSON %s", typeErr.Field, typeErr.Value)
+		return protocol.ProxyInvalid.Errorf("%s cannot be a JSON %s", typeErr.Field, typeErr.Value)
 	}
 	if err != nil {
-		return CodeInvalid.Errorf("%.100s", strings.TrimPrefix(err.Error(), "json: "))
+		return protocol.ProxyInvalid.Errorf("%.100s", strings.TrimPrefix(err.Error(), "json: "))
 	}
 	return nil
 }
@@ -218,7 +212,7 @@ func (r *request) flag(name string) (bool, error) {
 	query := r.URL.Query()
 	value := query.Get(name)
 	if query.Has(name) && value != "true" && value != "false" {
-		return false, CodeInvalid.Errorf("%s is %.64q, but must be true or false", name, value)
+		return false, protocol.ProxyInvalid.Errorf("%s is %.64q, but must be true or false", name, value)
 	}
 	return value == "true", nil
 }

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 
+	"queen/broker/protocol"
 	"queen/broker/service"
 )
 
@@ -19,54 +20,31 @@ const maxKeys = 256
 // keyPattern matches an API key. Its last part is 32 random bytes, so an unsalted hash is enough.
 var keyPattern = regexp.MustCompile(`^qk_[a-z0-9]{1,16}_[A-Za-z0-9_-]{43}$`)
 
-// Scope is a permission of an API key.
-type Scope string
-
-// The scopes.
-const (
-	ScopeProduce Scope = "produce"
-	ScopeConsume Scope = "consume"
-	ScopeRead    Scope = "read"
-	ScopeAdmin   Scope = "admin"
-)
-
-// AllScopes returns every scope.
-func AllScopes() []Scope { return []Scope{ScopeProduce, ScopeConsume, ScopeRead, ScopeAdmin} }
-
 // accessLevels translates scopes to the access levels of routes. The scope consume alone does not
 // give the level read-write, because that level allows pushing.
-func accessLevels(scopes []Scope) (levels []service.Access) {
-	has := func(scope Scope) bool { return slices.Contains(scopes, scope) }
-	if has(ScopeProduce) {
+func accessLevels(scopes []protocol.Scope) (levels []service.Access) {
+	has := func(scope protocol.Scope) bool { return slices.Contains(scopes, scope) }
+	if has(protocol.ScopeProduce) {
 		levels = append(levels, service.AccessWriteOnly)
 	}
-	if has(ScopeRead) {
+	if has(protocol.ScopeRead) {
 		levels = append(levels, service.AccessReadOnly)
 	}
-	if has(ScopeConsume) {
+	if has(protocol.ScopeConsume) {
 		levels = append(levels, service.AccessConsume)
 	}
-	if has(ScopeProduce) && has(ScopeConsume) {
+	if has(protocol.ScopeProduce) && has(protocol.ScopeConsume) {
 		levels = append(levels, service.AccessReadWrite)
 	}
-	if has(ScopeAdmin) {
+	if has(protocol.ScopeAdmin) {
 		levels = append(levels, service.AccessAdmin)
 	}
 	return levels
 }
 
-// Key describes an API key.
-type Key struct {
-	ID        string  `json:"id"`
-	ClusterID string  `json:"cluster_id"`
-	Name      string  `json:"name"`
-	Scopes    []Scope `json:"scopes"`
-	CreatedAt string  `json:"created_at"`
-}
-
 // keyRow is an API key as it is stored.
 type keyRow struct {
-	Key
+	protocol.Key
 	Hash string `json:"key_hash"`
 }
 
@@ -74,37 +52,11 @@ func (k keyRow) keys() (string, []string) {
 	return k.ID, []string{byHash + k.Hash, byOwner + k.ClusterID + "/" + k.ID}
 }
 
-// KeyRequest is the body of POST keys.
-type KeyRequest struct {
-	ClusterID string  `json:"cluster_id"` // the cluster's ID or slug
-	Name      string  `json:"name,omitempty"`
-	Scopes    []Scope `json:"scopes"`
-	// KeyHash is the SHA-256, in hex, of a key that the caller made. Default: a key is generated.
-	KeyHash string `json:"key_hash,omitempty"`
-}
-
-// CreatedKey is the response to POST keys.
-type CreatedKey struct {
-	Key
-	APIKey string `json:"api_key,omitempty"` // set if the key was generated; shown only once
-}
-
-// KeyList is the response to GET clusters/{slug}/keys.
-type KeyList struct {
-	Keys []Key `json:"keys"`
-}
-
-// DeleteResponse is the response to DELETE keys/{id} and DELETE tenants/{slug}.
-type DeleteResponse struct {
-	ID      string `json:"id"`
-	Deleted bool   `json:"deleted"`
-}
-
 // Caller is the holder of a valid API key.
 type Caller struct {
 	service.Principal
-	Cluster string // slug
-	Status  Status // the cluster's effective status
+	Cluster string          // slug
+	Status  protocol.Status // the cluster's effective status
 }
 
 // Authenticate returns the holder of an API key, or nil if the key is not valid.
@@ -128,7 +80,7 @@ func (s *Store) Authenticate(apiKey string) (caller *Caller, err error) {
 			Tenant:      s.brokerTenant(&c.Cluster).String(),
 			Subject:     key.ID,
 			Levels:      accessLevels(key.Scopes),
-			PushBlocked: c.EffectiveStatus == StatusPushBlocked,
+			PushBlocked: c.EffectiveStatus == protocol.StatusPushBlocked,
 			Quotas:      s.limits(&c.Cluster),
 		}
 		caller = &Caller{Principal: principal, Cluster: c.Slug, Status: c.EffectiveStatus}
@@ -148,20 +100,20 @@ func hashKey(apiKey string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func checkScopes(scopes []Scope) error {
-	isUnknown := func(scope Scope) bool { return !slices.Contains(AllScopes(), scope) }
-	if len(scopes) == 0 || len(scopes) > len(AllScopes()) || slices.ContainsFunc(scopes, isUnknown) {
-		return CodeInvalid.Errorf("scopes must list one or more of %v", AllScopes())
+func checkScopes(scopes []protocol.Scope) error {
+	isUnknown := func(scope protocol.Scope) bool { return !slices.Contains(protocol.AllScopes(), scope) }
+	if len(scopes) == 0 || len(scopes) > len(protocol.AllScopes()) || slices.ContainsFunc(scopes, isUnknown) {
+		return protocol.ProxyInvalid.Errorf("scopes must list one or more of %v", protocol.AllScopes())
 	}
 	return nil
 }
 
-func (tx *transaction) createKey(c *ClusterInfo, req KeyRequest) (*CreatedKey, error) {
-	if err := cmp.Or(checkName("key", req.Name), checkScopes(req.Scopes), c.checkNotDeleting()); err != nil {
+func (tx *transaction) createKey(c *protocol.ClusterInfo, req protocol.KeyRequest) (*protocol.CreatedKey, error) {
+	if err := cmp.Or(checkName("key", req.Name), checkScopes(req.Scopes), checkNotDeleting(c)); err != nil {
 		return nil, err
 	}
 
-	key := &CreatedKey{Key: Key{ID: newID(), ClusterID: c.ID, Name: req.Name, Scopes: req.Scopes, CreatedAt: tx.now()}}
+	key := &protocol.CreatedKey{Key: protocol.Key{ID: newID(), ClusterID: c.ID, Name: req.Name, Scopes: req.Scopes, CreatedAt: tx.now()}}
 	if req.KeyHash == "" {
 		key.APIKey = generateKey()
 		req.KeyHash = hashKey(key.APIKey)
@@ -169,30 +121,30 @@ func (tx *transaction) createKey(c *ClusterInfo, req KeyRequest) (*CreatedKey, e
 
 	sum, err := hex.DecodeString(req.KeyHash)
 	if err != nil || len(sum) != sha256.Size {
-		return nil, CodeInvalid.Errorf("key_hash is not 64 hex digits: it is the SHA-256 of the API key")
+		return nil, protocol.ProxyInvalid.Errorf("key_hash is not 64 hex digits: it is the SHA-256 of the API key")
 	}
 	hash := hex.EncodeToString(sum)
 
 	if other, err := apiKeys.lookup(tx, byHash+hash); err != nil || other != nil {
-		return nil, cmp.Or(err, CodeConflict.Errorf("a key with this hash already exists"))
+		return nil, cmp.Or(err, protocol.ProxyConflict.Errorf("a key with this hash already exists"))
 	}
 	if owned, err := apiKeys.ownedBy(tx, c.ID, maxKeys); err != nil || len(owned) == maxKeys {
-		return nil, cmp.Or(err, CodeConflict.Errorf("cluster %s has the maximum of %d keys", c.Slug, maxKeys))
+		return nil, cmp.Or(err, protocol.ProxyConflict.Errorf("cluster %s has the maximum of %d keys", c.Slug, maxKeys))
 	}
 	return key, apiKeys.put(tx, &keyRow{Key: key.Key, Hash: hash})
 }
 
 func (h *handler) handleCreateKey(w http.ResponseWriter, r *request) error {
-	var req KeyRequest
+	var req protocol.KeyRequest
 	if err := r.decode(&req); err != nil {
 		return err
 	}
 	if req.ClusterID == "" {
-		return CodeInvalid.Errorf("cluster_id is required")
+		return protocol.ProxyInvalid.Errorf("cluster_id is required")
 	}
 
-	var c *ClusterInfo
-	var key *CreatedKey
+	var c *protocol.ClusterInfo
+	var key *protocol.CreatedKey
 	err := h.store.create(r.Context(), func(tx *transaction) (err error) {
 		if c, err = tx.cluster(req.ClusterID); err != nil {
 			return err
@@ -209,7 +161,7 @@ func (h *handler) handleCreateKey(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) handleListKeys(w http.ResponseWriter, r *request) error {
-	list := KeyList{Keys: []Key{}}
+	list := protocol.KeyList{Keys: []protocol.Key{}}
 	err := h.store.view(func(tx *transaction) error {
 		c, err := tx.cluster(r.ref)
 		if err != nil {
@@ -233,7 +185,7 @@ func (h *handler) handleDeleteKey(w http.ResponseWriter, r *request) error {
 		key, err := apiKeys.get(tx, r.ref)
 		if err != nil || key == nil {
 			// The ID is not quoted, because the caller may have sent the key itself by mistake.
-			return cmp.Or(err, CodeKeyUnknown.Errorf("no key has this ID: GET clusters/{slug}/keys lists them"))
+			return cmp.Or(err, protocol.ProxyKeyUnknown.Errorf("no key has this ID: GET clusters/{slug}/keys lists them"))
 		}
 		apiKeys.delete(tx, key)
 		return nil
@@ -243,5 +195,5 @@ func (h *handler) handleDeleteKey(w http.ResponseWriter, r *request) error {
 	}
 
 	h.logChange(r).Str("key_id", r.ref).Msg("API key deleted")
-	return writeJSON(w, http.StatusOK, DeleteResponse{ID: r.ref, Deleted: true})
+	return writeJSON(w, http.StatusOK, protocol.DeleteResponse{ID: r.ref, Deleted: true})
 }

@@ -3,6 +3,7 @@ package controlplane
 import (
 	"strconv"
 
+	"queen/broker/protocol"
 	"queen/broker/state/kv"
 )
 
@@ -16,20 +17,20 @@ func (t table[T]) page(s *Store, r *request, fn func(*transaction, *T) error) (n
 	query := r.URL.Query()
 	after := query.Get("after")
 	if after != "" && !isID(after) {
-		return "", CodeInvalid.Errorf("after is %.64q: use the field next of an earlier response", after)
+		return "", protocol.ProxyInvalid.Errorf("after is %.64q: use the field next of an earlier response", after)
 	}
 
 	limit := maxPageRows
 	if query.Has("limit") {
 		limit, err = strconv.Atoi(query.Get("limit"))
 		if err != nil || limit < 1 || limit > maxPageRows {
-			return "", CodeInvalid.Errorf("limit is %.64q: it must be 1 to %d", query.Get("limit"), maxPageRows)
+			return "", protocol.ProxyInvalid.Errorf("limit is %.64q: it must be 1 to %d", query.Get("limit"), maxPageRows)
 		}
 	}
 
 	err = s.view(func(tx *transaction) error {
 		page, err := tx.reader.DocumentPage(proxyTenant, kv.Op{
-			NS: string(t), Key: byID, After: new(byID + after), Limit: limit,
+			NS: t.namespace, Key: byID, After: new(byID + after), Limit: limit,
 		})
 		if err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/broker"
+	"queen/broker/protocol"
 	"queen/stages/record"
 )
 
@@ -15,23 +16,6 @@ const (
 	// keysPerDelete is how many API keys one KV batch deletes. Each key takes three operations.
 	keysPerDelete = 64
 )
-
-// PurgeState is the progress of a tenant's purge. It is empty before the purge starts.
-type PurgeState string
-
-// The states of a purge.
-const (
-	PurgeStarted PurgeState = "started"
-	PurgeDone    PurgeState = "done"
-)
-
-// PurgeResponse is the response to POST tenants/{slug}/purge.
-type PurgeResponse struct {
-	Tenant string `json:"tenant"` // slug
-	Done   bool   `json:"done"`
-	// WaitingForSink is the slug of a cluster whose sink has not stopped yet.
-	WaitingForSink string `json:"waiting_for_sink,omitempty"`
-}
 
 // tombstone marks a broker tenant whose data must be removed. The tombstone is written before
 // anything is removed. Data can still arrive at any later time, from a request that was admitted
@@ -43,13 +27,13 @@ type tombstone struct {
 func (t tombstone) keys() (string, []string) { return t.BrokerTenant.String(), nil }
 
 // deletingTenant returns a tenant and its clusters, or fails with not_deleting.
-func (tx *transaction) deletingTenant(ref string) (*Tenant, []*Cluster, error) {
+func (tx *transaction) deletingTenant(ref string) (*protocol.Tenant, []*protocol.Cluster, error) {
 	t, err := tx.tenant(ref)
 	if err != nil {
 		return nil, nil, err
 	}
-	if t.Status != StatusDeleting {
-		return nil, nil, CodeNotDeleting.Errorf("tenant %s is %s: set its status to deleting first", t.Slug, t.Status)
+	if t.Status != protocol.StatusDeleting {
+		return nil, nil, protocol.ProxyNotDeleting.Errorf("tenant %s is %s: set its status to deleting first", t.Slug, t.Status)
 	}
 	owned, err := clusters.ownedBy(tx, t.ID, maxClusters)
 	return t, owned, err
@@ -57,7 +41,7 @@ func (tx *transaction) deletingTenant(ref string) (*Tenant, []*Cluster, error) {
 
 // startPurge removes a tenant's sinks and writes the tombstones of its clusters. From then on, the
 // tenant's status cannot change.
-func (tx *transaction) startPurge(t *Tenant, owned []*Cluster) error {
+func (tx *transaction) startPurge(t *protocol.Tenant, owned []*protocol.Cluster) error {
 	if t.Purge != "" {
 		return nil
 	}
@@ -72,23 +56,23 @@ func (tx *transaction) startPurge(t *Tenant, owned []*Cluster) error {
 		}
 	}
 
-	t.Purge = PurgeStarted
+	t.Purge = protocol.PurgeStarted
 	return tenants.put(tx, t)
 }
 
 // finishPurge records that a tenant has no data, unless the tenant was deleted in the meantime.
 func (tx *transaction) finishPurge(tenantID string) error {
 	t, err := tenants.get(tx, tenantID)
-	if err != nil || t == nil || t.Purge == PurgeDone {
+	if err != nil || t == nil || t.Purge == protocol.PurgeDone {
 		return err
 	}
-	t.Purge = PurgeDone
+	t.Purge = protocol.PurgeDone
 	return tenants.put(tx, t)
 }
 
 func (h *handler) handlePurge(w http.ResponseWriter, r *request) error {
-	var t *Tenant
-	var owned []*Cluster
+	var t *protocol.Tenant
+	var owned []*protocol.Cluster
 	var first bool
 	err := h.store.update(r.Context(), func(tx *transaction) (err error) {
 		if t, owned, err = tx.deletingTenant(r.ref); err != nil {
@@ -113,11 +97,11 @@ func (h *handler) handlePurge(w http.ResponseWriter, r *request) error {
 	for _, c := range owned {
 		switch done, err := h.store.opts.Broker.PurgeTenant(r.Context(), c.BrokerTenant); {
 		case errors.Is(err, broker.ErrSinkActive):
-			return writeJSON(w, http.StatusOK, PurgeResponse{Tenant: t.Slug, WaitingForSink: c.Slug})
+			return writeJSON(w, http.StatusOK, protocol.PurgeResponse{Tenant: t.Slug, WaitingForSink: c.Slug})
 		case err != nil:
 			return err
 		case !done:
-			return writeJSON(w, http.StatusOK, PurgeResponse{Tenant: t.Slug})
+			return writeJSON(w, http.StatusOK, protocol.PurgeResponse{Tenant: t.Slug})
 		}
 	}
 
@@ -125,7 +109,7 @@ func (h *handler) handlePurge(w http.ResponseWriter, r *request) error {
 		return err
 	}
 	h.logChange(r).Str("tenant", t.Slug).Msg("tenant purged")
-	return writeJSON(w, http.StatusOK, PurgeResponse{Tenant: t.Slug, Done: true})
+	return writeJSON(w, http.StatusOK, protocol.PurgeResponse{Tenant: t.Slug, Done: true})
 }
 
 func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
@@ -134,14 +118,14 @@ func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
 		return err
 	}
 
-	var t *Tenant
+	var t *protocol.Tenant
 	err = h.store.update(r.Context(), func(tx *transaction) (err error) {
-		var owned []*Cluster
+		var owned []*protocol.Cluster
 		if t, owned, err = tx.deletingTenant(r.ref); err != nil {
 			return err
 		}
-		if t.Purge != PurgeDone && !force {
-			return CodeNotPurged.Errorf("tenant %s is not purged: repeat POST tenants/%[1]s/purge until it is done, "+
+		if t.Purge != protocol.PurgeDone && !force {
+			return protocol.ProxyNotPurged.Errorf("tenant %s is not purged: repeat POST tenants/%[1]s/purge until it is done, "+
 				"or add ?force=true to purge it in the background", t.Slug)
 		}
 		return tx.startPurge(t, owned)
@@ -158,7 +142,7 @@ func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
 	}
 
 	h.logChange(r).Str("tenant", t.Slug).Bool("force", force).Msg("tenant deleted")
-	return writeJSON(w, http.StatusOK, DeleteResponse{ID: t.ID, Deleted: true})
+	return writeJSON(w, http.StatusOK, protocol.DeleteResponse{ID: t.ID, Deleted: true})
 }
 
 // deleteTenantRows deletes some rows of a tenant, and reports whether none are left. Keys are

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"queen/internal/controlplane"
+	"queen/broker/protocol"
 	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 )
@@ -40,7 +40,7 @@ func gzipped(text string) string {
 	return b.String()
 }
 
-func (f *proxyFixture) usage(slug string) (usage controlplane.Usage) {
+func (f *proxyFixture) usage(slug string) (usage protocol.Usage) {
 	f.T.Helper()
 	f.Control("GET", "clusters/"+slug+"/usage", "").Expect("200").Decode(&usage)
 	return usage

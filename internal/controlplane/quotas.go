@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 
+	"queen/broker/protocol"
 	"queen/broker/service/quota"
 	"queen/stages/record"
 )
@@ -11,18 +12,10 @@ import (
 // maxQuota is the largest integer that every JSON parser reads exactly.
 const maxQuota = 1<<53 - 1
 
-// Quotas are the quotas that were set for a cluster, and the body of PUT clusters/{slug}/quotas.
-// For a quota that is absent, the node's default applies. 0 means no limit.
-type Quotas struct {
-	StoredBytes       *int64 `json:"stored_bytes,omitempty"`
-	RequestsPerSecond *int64 `json:"requests_per_second,omitempty"` // the limit for each node
-	BytesPerSecond    *int64 `json:"bytes_per_second,omitempty"`    // bytes of request bodies; the limit for each node
-}
-
-func (q Quotas) validate() error {
+func checkQuotas(q protocol.Quotas) error {
 	check := func(name string, value *int64) error {
 		if value != nil && (*value < 0 || *value > maxQuota) {
-			return CodeInvalid.Errorf("%s is %d: it must be between 0 (no limit) and %d", name, *value, maxQuota)
+			return protocol.ProxyInvalid.Errorf("%s is %d: it must be between 0 (no limit) and %d", name, *value, maxQuota)
 		}
 		return nil
 	}
@@ -33,7 +26,7 @@ func (q Quotas) validate() error {
 }
 
 // limits returns the quotas that apply to a cluster.
-func (s *Store) limits(c *Cluster) quota.Limits {
+func (s *Store) limits(c *protocol.Cluster) quota.Limits {
 	defaults := s.opts.DefaultQuotas
 	if s.opts.SingleTenant { // all clusters share one tenant's quotas
 		return defaults
@@ -60,19 +53,19 @@ func (s *Store) QuotasOf(brokerTenant record.TenantID) (quota.Limits, error) {
 }
 
 func (h *handler) handlePutQuotas(w http.ResponseWriter, r *request) error {
-	var quotas Quotas
+	var quotas protocol.Quotas
 	if err := r.decode(&quotas); err != nil {
 		return err
 	}
-	if err := quotas.validate(); err != nil {
+	if err := checkQuotas(quotas); err != nil {
 		return err
 	}
 	if h.store.opts.SingleTenant {
-		return CodeSystemTenant.Errorf("QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant: " +
+		return protocol.ProxySystemTenant.Errorf("QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant: " +
 			"set its quotas with the QUEEN_QUOTA_* variables")
 	}
 
-	var c *ClusterInfo
+	var c *protocol.ClusterInfo
 	err := h.store.update(r.Context(), func(tx *transaction) (err error) {
 		if c, err = tx.cluster(r.ref); err != nil {
 			return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 
+	"queen/broker/protocol"
 	"queen/internal/base/secret"
 	"queen/internal/config"
 	"queen/internal/sinkstate"
@@ -52,7 +53,7 @@ func (tx *transaction) checkSinkName(tenant record.TenantID, spec sinkapi.SinkSp
 	current := registered[0]
 	committed, err := tx.reader.HasCommitted(tenant, current.Name)
 	if committed || current.Lake != spec.Lake || storedLake != spec.Lake {
-		return CodeConflict.Errorf("sink: the tenant's sink is named %q: keep that name, also for a new bucket or "+
+		return protocol.ProxyConflict.Errorf("sink: the tenant's sink is named %q: keep that name, also for a new bucket or "+
 			"prefix; or DELETE the sink, and start one with a new name, a new prefix and start=earliest, because "+
 			"latest would skip what is not mirrored yet (retention does not wait in between)", current.Name)
 	}
@@ -77,7 +78,7 @@ func (s *Store) findBacklog(ctx context.Context, ref string, settings json.RawMe
 		return b, err
 	}
 
-	var c *ClusterInfo
+	var c *protocol.ClusterInfo
 	var row *sinkRow
 	var registered sinkstate.Registrations
 	err := s.view(func(tx *transaction) (err error) {

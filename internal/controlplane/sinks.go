@@ -10,12 +10,12 @@ import (
 	"net/http"
 	"strings"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/segment/encryption"
 	"queen/broker/state"
 	"queen/internal/base/secret"
 	"queen/internal/config"
-	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -35,26 +35,6 @@ type Sink struct {
 	Err       error // set if this node cannot decrypt the secret
 }
 
-// SinkResponse is the response to PUT and GET clusters/{slug}/s3.
-type SinkResponse struct {
-	Cluster      string          `json:"cluster"`
-	Tenant       string          `json:"tenant"` // the broker tenant's UUID
-	Enabled      bool            `json:"enabled"`
-	Config       json.RawMessage `json:"config"`
-	SecretKeySet bool            `json:"secretKeySet"`
-	UpdatedAt    string          `json:"updatedAt"`
-	// Unmirrored is set if a PUT drops queues of which the lake lacks records.
-	Unmirrored *sinkstate.Unmirrored `json:"unmirrored,omitempty"`
-}
-
-// DeleteSinkResponse is the response to DELETE clusters/{slug}/s3.
-type DeleteSinkResponse struct {
-	Cluster string `json:"cluster"`
-	Removed bool   `json:"removed"`
-	// Unmirrored is set if the lake lacks records.
-	Unmirrored *sinkstate.Unmirrored `json:"unmirrored,omitempty"`
-}
-
 // sinkRow is a sink as it is stored.
 type sinkRow struct {
 	ClusterID       string          `json:"cluster_id"`
@@ -68,8 +48,8 @@ type sinkRow struct {
 
 func (s sinkRow) keys() (string, []string) { return s.ClusterID, nil }
 
-func (s sinkRow) response(cluster string) SinkResponse {
-	return SinkResponse{
+func (s sinkRow) response(cluster string) protocol.SinkResponse {
+	return protocol.SinkResponse{
 		Cluster:      cluster,
 		Tenant:       s.BrokerTenant,
 		Enabled:      s.Enabled,
@@ -119,7 +99,7 @@ func (s *Store) PausedTenants() (map[string]bool, error) {
 
 func (s *Store) encrypt(plain secret.String) (envelope string, err error) {
 	if s.opts.Key == nil {
-		return "", CodeEncryptionRequired.Errorf(
+		return "", protocol.ProxyEncryptionRequired.Errorf(
 			"secretKey is only stored encrypted: set the same QUEEN_ENCRYPTION_KEY on every node")
 	}
 	var iv [encryption.IVBytes]byte
@@ -153,7 +133,7 @@ func (r *request) decodeSink() (req sinkRequest, err error) {
 	if text, ok := fields["secretKey"]; ok && string(text) != "null" {
 		var key string
 		if json.Unmarshal(text, &key) != nil || strings.TrimSpace(key) == "" || len(key) > maxSecretBytes {
-			return req, CodeInvalid.Errorf("secretKey must be a string of at most %d bytes that is not blank",
+			return req, protocol.ProxyInvalid.Errorf("secretKey must be a string of at most %d bytes that is not blank",
 				maxSecretBytes)
 		}
 		req.secretKey = secret.String(key)
@@ -161,7 +141,7 @@ func (r *request) decodeSink() (req sinkRequest, err error) {
 
 	req.enabled = true
 	if text, ok := fields["enabled"]; ok && json.Unmarshal(text, &req.enabled) != nil {
-		return req, CodeInvalid.Errorf("enabled must be true or false")
+		return req, protocol.ProxyInvalid.Errorf("enabled must be true or false")
 	}
 
 	delete(fields, "secretKey")
@@ -170,14 +150,14 @@ func (r *request) decodeSink() (req sinkRequest, err error) {
 		return req, err
 	}
 	if len(req.config) > maxConfigBytes {
-		return req, CodeInvalid.Errorf("the settings have %d bytes, at most %d", len(req.config), maxConfigBytes)
+		return req, protocol.ProxyInvalid.Errorf("the settings have %d bytes, at most %d", len(req.config), maxConfigBytes)
 	}
 	return req, nil
 }
 
 func (s *Store) checkRunsSinks() error {
 	if s.opts.Sink == nil {
-		return CodeS3Unavailable.Errorf("this node does not run the S3 sink: set QUEEN_S3_EMBEDDED=true on every node")
+		return protocol.ProxyS3Unavailable.Errorf("this node does not run the S3 sink: set QUEEN_S3_EMBEDDED=true on every node")
 	}
 	return nil
 }
@@ -190,7 +170,7 @@ func (s *Store) checkEndpoint(ctx context.Context, req sinkRequest) error {
 		return nil // putSink reports invalid settings
 	}
 	if err := s.opts.CheckEndpoint(ctx, strings.TrimSpace(settings.Endpoint)); err != nil {
-		return CodeInvalid.Errorf("endpoint: %v", err)
+		return protocol.ProxyInvalid.Errorf("endpoint: %v", err)
 	}
 	return nil
 }
@@ -206,16 +186,16 @@ func (s *Store) checkKey(ctx context.Context, req sinkRequest) error {
 	if !ok {
 		return err
 	}
-	code := CodeEncryptionRequired
+	code := protocol.ProxyEncryptionRequired
 	if keyErr.Temporary {
-		code = CodeUnavailable
+		code = protocol.ProxyUnavailable
 	}
 	return code.Errorf("secretKey is only stored encrypted, but %v", err)
 }
 
 // findSink returns a cluster and its sink, which is nil if none is set. It fails if the cluster may
 // not have a sink.
-func (s *Store) findSink(tx *transaction, ref string) (*ClusterInfo, *sinkRow, error) {
+func (s *Store) findSink(tx *transaction, ref string) (*protocol.ClusterInfo, *sinkRow, error) {
 	if err := s.checkRunsSinks(); err != nil {
 		return nil, nil, err
 	}
@@ -232,12 +212,12 @@ func (s *Store) findSink(tx *transaction, ref string) (*ClusterInfo, *sinkRow, e
 
 // putSink validates and writes a cluster's sink. It skips the write if req has no secret and equals
 // the stored sink.
-func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp SinkResponse, err error) {
+func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp protocol.SinkResponse, err error) {
 	c, row, err := s.findSink(tx, ref)
 	if err != nil {
 		return resp, err
 	}
-	if err := c.checkNotDeleting(); err != nil {
+	if err := checkNotDeleting(c); err != nil {
 		return resp, err
 	}
 	if row == nil {
@@ -253,10 +233,10 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 		err = config.CheckTenantQueues(req.config)
 	}
 	if err != nil {
-		return resp, CodeInvalid.Errorf("%v", err)
+		return resp, protocol.ProxyInvalid.Errorf("%v", err)
 	}
 	if err := s.opts.Broker.State().Recovery().CheckRegistration(cfg.Spec()); err != nil {
-		return resp, CodeConflict.Errorf("%v", err)
+		return resp, protocol.ProxyConflict.Errorf("%v", err)
 	}
 
 	switch {
@@ -265,7 +245,7 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 			return resp, err
 		}
 	case row.EncryptedSecret == "":
-		return resp, CodeInvalid.Errorf("secretKey is required, because cluster %s has no sink yet", c.Slug)
+		return resp, protocol.ProxyInvalid.Errorf("secretKey is required, because cluster %s has no sink yet", c.Slug)
 	case row.Enabled == req.enabled && bytes.Equal(row.Config, req.config) && !req.abandon:
 		return row.response(c.Slug), nil
 	}
@@ -283,7 +263,7 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	row.UpdatedAt = max(tx.reader.SafeTime(), row.UpdatedAt+1)
 	row.CreatedAt = cmp.Or(row.CreatedAt, row.UpdatedAt)
 	if err := tx.register(c.BrokerTenant, cfg.Spec(), req.abandon); errors.Is(err, state.ErrTooManyNames) {
-		return resp, CodeInvalid.Errorf("queues: %v: use *", err)
+		return resp, protocol.ProxyInvalid.Errorf("queues: %v: use *", err)
 	} else if err != nil {
 		return resp, err
 	}
@@ -316,10 +296,10 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	// Queen MQ's guide has no such parameter, and lets a working sink drop a queue.
 	refuse := left.unmirrored != nil && !req.abandon && (left.stuck || r.URL.Query().Has("abandon"))
 
-	var resp SinkResponse
+	var resp protocol.SinkResponse
 	err = h.store.create(r.Context(), func(tx *transaction) (err error) {
 		if resp, err = h.store.putSink(tx, r.ref, req); err == nil && refuse {
-			return CodeConflict.Errorf("queues: %s, and the new settings drop these queues: first stop their pushes "+
+			return protocol.ProxyConflict.Errorf("queues: %s, and the new settings drop these queues: first stop their pushes "+
 				"and let the enabled sink catch up; or leave the records out of the lake with ?abandon=true "+
 				"(in a command, --abandon)", left.unmirrored)
 		}
@@ -340,14 +320,14 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) handleGetSink(w http.ResponseWriter, r *request) error {
-	var resp SinkResponse
+	var resp protocol.SinkResponse
 	err := h.store.view(func(tx *transaction) error {
 		c, row, err := h.store.findSink(tx, r.ref)
 		if err != nil {
 			return err
 		}
 		if row == nil {
-			return CodeS3Unset.Errorf("cluster %s has no S3 sink", c.Slug)
+			return protocol.ProxyS3Unset.Errorf("cluster %s has no S3 sink", c.Slug)
 		}
 
 		resp = row.response(c.Slug)
@@ -369,14 +349,14 @@ func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
 		return err
 	}
 
-	var resp DeleteSinkResponse
+	var resp protocol.DeleteSinkResponse
 	err = h.store.update(r.Context(), func(tx *transaction) error {
 		c, row, err := h.store.findSink(tx, r.ref)
 		if err != nil {
 			return err
 		}
 
-		resp = DeleteSinkResponse{Cluster: c.Slug, Removed: row != nil && !dryRun, Unmirrored: left.unmirrored}
+		resp = protocol.DeleteSinkResponse{Cluster: c.Slug, Removed: row != nil && !dryRun, Unmirrored: left.unmirrored}
 		if dryRun {
 			return nil
 		}

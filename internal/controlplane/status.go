@@ -1,52 +1,36 @@
 package controlplane
 
-import "slices"
+import (
+	"slices"
 
-// Status says what a tenant or a cluster may do.
-type Status string
-
-// The statuses, from the least to the most restricted.
-const (
-	StatusActive      Status = "active"
-	StatusGrace       Status = "grace"        // tenants only: their clusters count as push_blocked
-	StatusPushBlocked Status = "push_blocked" // clusters only: nothing can be stored
-	StatusSuspended   Status = "suspended"    // no requests and no sink
-	StatusDeleting    Status = "deleting"     // like suspended, and nothing can be added
+	"queen/broker/protocol"
 )
-
-// StatusRequest is the body of PUT tenants/{slug}/status and PUT clusters/{slug}/status.
-type StatusRequest struct {
-	Status Status `json:"status"`
-}
-
-// Serving reports whether a cluster with this effective status accepts requests and runs its sink.
-func (s Status) Serving() bool { return s == StatusActive || s == StatusPushBlocked }
 
 // effectiveStatus returns the more restricted of two statuses. A status that only a newer build
 // knows counts as suspended.
-func effectiveStatus(tenant, cluster Status) Status {
-	if tenant == StatusGrace {
-		tenant = StatusPushBlocked
+func effectiveStatus(tenant, cluster protocol.Status) protocol.Status {
+	if tenant == protocol.StatusGrace {
+		tenant = protocol.StatusPushBlocked
 	}
 	switch {
-	case tenant == StatusDeleting || cluster == StatusDeleting:
-		return StatusDeleting
+	case tenant == protocol.StatusDeleting || cluster == protocol.StatusDeleting:
+		return protocol.StatusDeleting
 	case !tenant.Serving() || !cluster.Serving():
-		return StatusSuspended
-	case tenant == StatusPushBlocked || cluster == StatusPushBlocked:
-		return StatusPushBlocked
+		return protocol.StatusSuspended
+	case tenant == protocol.StatusPushBlocked || cluster == protocol.StatusPushBlocked:
+		return protocol.StatusPushBlocked
 	}
-	return StatusActive
+	return protocol.StatusActive
 }
 
 // decodeStatus parses a StatusRequest.
-func (r *request) decodeStatus(allowed ...Status) (Status, error) {
-	var req StatusRequest
+func (r *request) decodeStatus(allowed ...protocol.Status) (protocol.Status, error) {
+	var req protocol.StatusRequest
 	if err := r.decode(&req); err != nil {
 		return "", err
 	}
 	if !slices.Contains(allowed, req.Status) {
-		return "", CodeInvalid.Errorf("status must be one of %v", allowed)
+		return "", protocol.ProxyInvalid.Errorf("status must be one of %v", allowed)
 	}
 	return req.Status, nil
 }

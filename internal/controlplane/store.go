@@ -16,6 +16,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/segment/encryption"
 	"queen/broker/service/quota"
@@ -162,7 +163,7 @@ func (s *Store) create(ctx context.Context, fn func(*transaction) error) error {
 				return err
 			}
 			if !exists && op.Kind.Stores() {
-				return CodeStorageFull.Errorf("disk full, nothing was stored: " +
+				return protocol.ProxyStorageFull.Errorf("disk full, nothing was stored: " +
 					"set or shorten a retention, or enlarge this node's volume, then try again")
 			}
 		}
@@ -197,7 +198,7 @@ func putOp(ns, key string, value []byte) kv.Op {
 }
 
 // brokerTenant returns the broker tenant that requests to a cluster use.
-func (s *Store) brokerTenant(c *Cluster) record.TenantID {
+func (s *Store) brokerTenant(c *protocol.Cluster) record.TenantID {
 	if s.opts.SingleTenant {
 		return defaultTenant
 	}
@@ -205,12 +206,12 @@ func (s *Store) brokerTenant(c *Cluster) record.TenantID {
 }
 
 // checkNotSystem fails with system_tenant unless a cluster has a broker tenant of its own.
-func (s *Store) checkNotSystem(c *Cluster) error {
+func (s *Store) checkNotSystem(c *protocol.Cluster) error {
 	if s.opts.SingleTenant {
-		return CodeSystemTenant.Errorf("QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant")
+		return protocol.ProxySystemTenant.Errorf("QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant")
 	}
 	if c.BrokerTenant == defaultTenant {
-		return CodeSystemTenant.Errorf("cluster %s is the broker's default tenant: "+
+		return protocol.ProxySystemTenant.Errorf("cluster %s is the broker's default tenant: "+
 			"its sink is set with QUEEN_S3_* variables, and its data is never purged", c.Slug)
 	}
 	return nil

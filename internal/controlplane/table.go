@@ -4,18 +4,19 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/kv"
 	"queen/stages/sinkapi"
 )
 
 // The tables.
-const (
-	tenants    table[Tenant]    = "px.tenants"
-	clusters   table[Cluster]   = "px.clusters"
-	apiKeys    table[keyRow]    = "px.keys"
-	sinks      table[sinkRow]   = state.TenantSinkNamespace
-	tombstones table[tombstone] = "px.purged"
+var (
+	tenants    = table[protocol.Tenant]{namespace: "px.tenants", keys: tenantKeys}
+	clusters   = table[protocol.Cluster]{namespace: "px.clusters", keys: clusterKeys}
+	apiKeys    = table[keyRow]{namespace: "px.keys", keys: keyRow.keys}
+	sinks      = table[sinkRow]{namespace: state.TenantSinkNamespace, keys: sinkRow.keys}
+	tombstones = table[tombstone]{namespace: "px.purged", keys: tombstone.keys}
 )
 
 // Prefixes of keys. A row is stored under byID. The other prefixes are indexes, whose values are
@@ -28,19 +29,16 @@ const (
 	byOwner        = "owner/" // followed by <ID of the owner>/<ID>
 )
 
-// row is a JSON document in a table.
-type row interface {
-	// keys returns the row's ID and the keys of its index entries. The ID and the keys of a row
-	// never change.
-	keys() (id string, indexes []string)
+// table is the KV namespace that holds the rows of one type, as JSON documents.
+type table[T any] struct {
+	namespace string
+	// keys returns a row's ID and the keys of its index entries. They never change.
+	keys func(T) (id string, indexes []string)
 }
-
-// table is the KV namespace that holds the rows of one type.
-type table[T row] string
 
 // get returns the row with this ID, or nil.
 func (t table[T]) get(tx *transaction, id string) (*T, error) {
-	entry, ok, err := tx.reader.Document(proxyTenant, string(t), byID+id)
+	entry, ok, err := tx.reader.Document(proxyTenant, t.namespace, byID+id)
 	if err != nil || !ok {
 		return nil, err
 	}
@@ -51,14 +49,14 @@ func (t table[T]) get(tx *transaction, id string) (*T, error) {
 func (t table[T]) mustGet(tx *transaction, id string) (*T, error) {
 	found, err := t.get(tx, id)
 	if err == nil && found == nil {
-		err = fmt.Errorf("row %s of %s is missing", id, t)
+		err = fmt.Errorf("row %s of %s is missing", id, t.namespace)
 	}
 	return found, err
 }
 
 // lookup returns the row with this index key, or nil.
 func (t table[T]) lookup(tx *transaction, index string) (*T, error) {
-	entry, ok, err := tx.reader.Document(proxyTenant, string(t), index)
+	entry, ok, err := tx.reader.Document(proxyTenant, t.namespace, index)
 	if err != nil || !ok {
 		return nil, err
 	}
@@ -84,7 +82,7 @@ func (t table[T]) resolve(tx *transaction, index kv.Entry) (*T, error) {
 
 // ownedBy returns up to limit rows of an owner.
 func (t table[T]) ownedBy(tx *transaction, owner string, limit int) ([]*T, error) {
-	entries, _, err := tx.reader.Documents(proxyTenant, string(t), byOwner+owner+"/", limit)
+	entries, _, err := tx.reader.Documents(proxyTenant, t.namespace, byOwner+owner+"/", limit)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +101,7 @@ func (t table[T]) scan(s *Store, fn func(*transaction, *T) error) error {
 	if err := s.checkReady(); err != nil {
 		return err
 	}
-	return s.opts.Broker.State().ScanDocuments(proxyTenant, string(t), byID, func(r *state.Reader, e kv.Entry) error {
+	return s.opts.Broker.State().ScanDocuments(proxyTenant, t.namespace, byID, func(r *state.Reader, e kv.Entry) error {
 		found, err := decodeEntry[T](e)
 		if err != nil {
 			return err
@@ -128,19 +126,19 @@ func (t table[T]) put(tx *transaction, r *T) error {
 	if err != nil {
 		return err
 	}
-	id, indexes := (*r).keys()
-	tx.writes = append(tx.writes, putOp(string(t), byID+id, value))
+	id, indexes := t.keys(*r)
+	tx.writes = append(tx.writes, putOp(t.namespace, byID+id, value))
 	for _, key := range indexes {
-		tx.writes = append(tx.writes, putOp(string(t), key, []byte(`"`+id+`"`)))
+		tx.writes = append(tx.writes, putOp(t.namespace, key, []byte(`"`+id+`"`)))
 	}
 	return nil
 }
 
 // delete removes a row and its index entries, if they exist.
 func (t table[T]) delete(tx *transaction, r *T) {
-	id, indexes := (*r).keys()
+	id, indexes := t.keys(*r)
 	for _, key := range append(indexes, byID+id) {
-		tx.writes = append(tx.writes, kv.Op{Kind: kv.Delete, NS: string(t), Key: key})
+		tx.writes = append(tx.writes, kv.Op{Kind: kv.Delete, NS: t.namespace, Key: key})
 	}
 }
 

@@ -6,33 +6,11 @@ import (
 	"regexp"
 
 	"github.com/google/uuid"
+
+	"queen/broker/protocol"
 )
 
-// Tenant is the owner of clusters, as it is stored and returned.
-type Tenant struct {
-	ID        string     `json:"id"`
-	Slug      string     `json:"slug"`
-	Name      string     `json:"name"`
-	Status    Status     `json:"status"`
-	Purge     PurgeState `json:"purge,omitempty"`
-	CreatedAt string     `json:"created_at"`
-}
-
-func (t Tenant) keys() (string, []string) { return t.ID, []string{bySlug + t.Slug} }
-
-// TenantRequest is the body of POST tenants.
-type TenantRequest struct {
-	Slug string `json:"slug"`
-	Name string `json:"name,omitempty"` // default: the slug
-}
-
-// TenantList is the response to GET tenants.
-type TenantList struct {
-	Tenants []Tenant `json:"tenants"`
-	// Next is set if there are more tenants. Pass it as the query parameter "after" to get the next
-	// page.
-	Next string `json:"next,omitempty"`
-}
+func tenantKeys(t protocol.Tenant) (string, []string) { return t.ID, []string{bySlug + t.Slug} }
 
 const maxNameBytes = 200
 
@@ -46,7 +24,7 @@ func isID(ref string) bool { return len(ref) == 36 && uuid.Validate(ref) == nil 
 
 func checkSlug(noun, slug string) error {
 	if !slugPattern.MatchString(slug) || isID(slug) {
-		return CodeInvalid.Errorf("the %s's slug must be 1 to 63 characters of a-z, 0-9 and inner hyphens, "+
+		return protocol.ProxyInvalid.Errorf("the %s's slug must be 1 to 63 characters of a-z, 0-9 and inner hyphens, "+
 			"and not a UUID", noun)
 	}
 	return nil
@@ -54,45 +32,45 @@ func checkSlug(noun, slug string) error {
 
 func checkName(noun, name string) error {
 	if len(name) > maxNameBytes {
-		return CodeInvalid.Errorf("the %s's name has %d bytes, at most %d", noun, len(name), maxNameBytes)
+		return protocol.ProxyInvalid.Errorf("the %s's name has %d bytes, at most %d", noun, len(name), maxNameBytes)
 	}
 	return nil
 }
 
 // tenant returns the tenant with this ID or slug, or fails with tenant_unknown.
-func (tx *transaction) tenant(ref string) (*Tenant, error) {
+func (tx *transaction) tenant(ref string) (*protocol.Tenant, error) {
 	t, err := tenants.find(tx, ref)
 	if err == nil && t == nil {
-		err = CodeTenantUnknown.Errorf("no tenant has the slug or ID %.64q", ref)
+		err = protocol.ProxyTenantUnknown.Errorf("no tenant has the slug or ID %.64q", ref)
 	}
 	return t, err
 }
 
-func (tx *transaction) createTenant(req TenantRequest) (*Tenant, error) {
+func (tx *transaction) createTenant(req protocol.TenantRequest) (*protocol.Tenant, error) {
 	if err := cmp.Or(checkSlug("tenant", req.Slug), checkName("tenant", req.Name)); err != nil {
 		return nil, err
 	}
 	if other, err := tenants.lookup(tx, bySlug+req.Slug); err != nil || other != nil {
-		return nil, cmp.Or(err, CodeConflict.Errorf("tenant %s already exists", req.Slug))
+		return nil, cmp.Or(err, protocol.ProxyConflict.Errorf("tenant %s already exists", req.Slug))
 	}
 
-	t := &Tenant{
+	t := &protocol.Tenant{
 		ID:        newID(),
 		Slug:      req.Slug,
 		Name:      cmp.Or(req.Name, req.Slug),
-		Status:    StatusActive,
+		Status:    protocol.StatusActive,
 		CreatedAt: tx.now(),
 	}
 	return t, tenants.put(tx, t)
 }
 
 func (h *handler) handleCreateTenant(w http.ResponseWriter, r *request) error {
-	var req TenantRequest
+	var req protocol.TenantRequest
 	if err := r.decode(&req); err != nil {
 		return err
 	}
 
-	var t *Tenant
+	var t *protocol.Tenant
 	err := h.store.create(r.Context(), func(tx *transaction) (err error) {
 		t, err = tx.createTenant(req)
 		return err
@@ -106,8 +84,8 @@ func (h *handler) handleCreateTenant(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) handleListTenants(w http.ResponseWriter, r *request) (err error) {
-	list := TenantList{Tenants: []Tenant{}}
-	list.Next, err = tenants.page(h.store, r, func(_ *transaction, t *Tenant) error {
+	list := protocol.TenantList{Tenants: []protocol.Tenant{}}
+	list.Next, err = tenants.page(h.store, r, func(_ *transaction, t *protocol.Tenant) error {
 		list.Tenants = append(list.Tenants, *t)
 		return nil
 	})
@@ -118,7 +96,7 @@ func (h *handler) handleListTenants(w http.ResponseWriter, r *request) (err erro
 }
 
 func (h *handler) handleGetTenant(w http.ResponseWriter, r *request) error {
-	var t *Tenant
+	var t *protocol.Tenant
 	err := h.store.view(func(tx *transaction) (err error) {
 		t, err = tx.tenant(r.ref)
 		return err
@@ -130,18 +108,18 @@ func (h *handler) handleGetTenant(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) handleTenantStatus(w http.ResponseWriter, r *request) error {
-	status, err := r.decodeStatus(StatusActive, StatusGrace, StatusSuspended, StatusDeleting)
+	status, err := r.decodeStatus(protocol.StatusActive, protocol.StatusGrace, protocol.StatusSuspended, protocol.StatusDeleting)
 	if err != nil {
 		return err
 	}
 
-	var t *Tenant
+	var t *protocol.Tenant
 	err = h.store.update(r.Context(), func(tx *transaction) (err error) {
 		if t, err = tx.tenant(r.ref); err != nil || t.Status == status {
 			return err
 		}
 		if t.Purge != "" {
-			return CodeDeleting.Errorf("the purge of tenant %s has started: it can only be deleted", t.Slug)
+			return protocol.ProxyDeleting.Errorf("the purge of tenant %s has started: it can only be deleted", t.Slug)
 		}
 		t.Status = status
 		return tenants.put(tx, t)

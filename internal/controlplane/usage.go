@@ -4,54 +4,14 @@ import (
 	"context"
 	"net/http"
 
+	"queen/broker/protocol"
 	"queen/broker/service/quota"
 	"queen/broker/state"
 	"queen/stages/record"
 )
 
-// Usage is the response to GET clusters/{slug}/usage. It covers the queues and KV entries that
-// exist now.
-type Usage struct {
-	Cluster        string `json:"cluster"`
-	Queues         int    `json:"queues"`
-	Partitions     int    `json:"partitions"`
-	Messages       int64  `json:"messages"`        // records that are still stored
-	MessagesPushed int64  `json:"messages_pushed"` // including records that retention has removed
-	Bytes          int64  `json:"bytes"`           // size of the segment files on this node
-	KVRows         int64  `json:"kv_rows"`
-	KVBytes        int64  `json:"kv_bytes"` // size of the namespaces, keys and values of the KV entries
-
-	Stored StoredUsage `json:"stored"`
-	Quotas QuotaUsage  `json:"quotas"`
-}
-
-// StoredUsage has the parts of the stored bytes, as they count against the quota.
-type StoredUsage struct {
-	Records     int64 `json:"records"` // segment files and their indexes
-	Dedup       int64 `json:"dedup"`   // transaction IDs, kept to detect duplicates
-	DeadLetters int64 `json:"dead_letters"`
-	Timers      int64 `json:"timers"`
-	KV          int64 `json:"kv"`
-	LostRanges  int64 `json:"lost_ranges"` // lists of lost records that a sink has yet to report
-	Columns     int64 `json:"columns"`     // the queues' lists of typed columns
-}
-
-// QuotaUsage shows each quota, and how much of it is used. The rates are measured on the node that
-// responds, over the last complete period of ten seconds.
-type QuotaUsage struct {
-	StoredBytes       QuotaFigure `json:"stored_bytes"`
-	RequestsPerSecond QuotaFigure `json:"requests_per_second"`
-	BytesPerSecond    QuotaFigure `json:"bytes_per_second"`
-}
-
-// QuotaFigure is the limit of a quota and the amount that is used.
-type QuotaFigure struct {
-	Used  int64 `json:"used"`
-	Limit int64 `json:"limit"` // 0: no limit
-}
-
 func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
-	var usage Usage
+	var usage protocol.Usage
 	var tenant record.TenantID
 	var limits quota.Limits
 	var queues []*state.QueueConfig
@@ -64,7 +24,7 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 		tenant = h.store.brokerTenant(&c.Cluster)
 		limits = h.store.limits(&c.Cluster)
 		queues = tx.reader.Queues(tenant)
-		usage = Usage{Cluster: c.Slug, Queues: len(queues)}
+		usage = protocol.Usage{Cluster: c.Slug, Queues: len(queues)}
 		return nil
 	})
 	if err != nil {
@@ -83,7 +43,7 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 	}
 	usage.KVRows = storage.Documents.Documents
 	usage.KVBytes = storage.Documents.Bytes
-	usage.Stored = StoredUsage{
+	usage.Stored = protocol.StoredUsage{
 		Records:     storage.Records,
 		Dedup:       storage.Dedup,
 		DeadLetters: storage.DeadLetters,
@@ -94,15 +54,15 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 	}
 
 	requests, bytes := h.store.opts.Quotas.Tenant(tenant).Rates()
-	usage.Quotas = QuotaUsage{
-		StoredBytes:       QuotaFigure{Used: storage.Total(), Limit: limits.StoredBytes},
-		RequestsPerSecond: QuotaFigure{Used: requests, Limit: limits.RequestsPerSecond},
-		BytesPerSecond:    QuotaFigure{Used: bytes, Limit: limits.BytesPerSecond},
+	usage.Quotas = protocol.QuotaUsage{
+		StoredBytes:       protocol.QuotaFigure{Used: storage.Total(), Limit: limits.StoredBytes},
+		RequestsPerSecond: protocol.QuotaFigure{Used: requests, Limit: limits.RequestsPerSecond},
+		BytesPerSecond:    protocol.QuotaFigure{Used: bytes, Limit: limits.BytesPerSecond},
 	}
 	return writeJSON(w, http.StatusOK, usage)
 }
 
-func (s *Store) addUsage(ctx context.Context, usage *Usage, queue *state.QueueConfig) error {
+func (s *Store) addUsage(ctx context.Context, usage *protocol.Usage, queue *state.QueueConfig) error {
 	err := s.opts.Broker.State().ScanPartitions(ctx, queue.Tenant, queue.ID, 0, func(p *state.Partition) bool {
 		usage.Partitions++
 		usage.Messages += p.Next - p.Start

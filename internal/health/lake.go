@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/retention"
 	"queen/internal/sink/status"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -464,7 +464,7 @@ func (s *Snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 	// The check may have missed a loss that happened while it ran, so the advice stops before that.
 	p.Through = min(last.Last, s.CheckedAt).ISO()
 	command := AcknowledgeCommand(
-		sinkadmin.AcknowledgeRequest{Tenant: sink.tenant, Sink: sink.name, Through: p.Through})
+		protocol.AcknowledgeRequest{Tenant: sink.tenant, Sink: sink.name, Through: p.Through})
 	if cause == CauseTableIncomplete {
 		p.Advice = tableIncompleteAdvice(command)
 	} else {
@@ -578,7 +578,7 @@ func (s *sinkCheck) selection(queue string) string {
 }
 
 // AcknowledgeCommand returns the command line that sends a request.
-func AcknowledgeCommand(req sinkadmin.AcknowledgeRequest) string {
+func AcknowledgeCommand(req protocol.AcknowledgeRequest) string {
 	command := "queen sink acknowledge " + argument(req.Sink, "SINK")
 	if req.Tenant != "" && req.Tenant != record.DefaultTenant {
 		command += " --tenant " + req.Tenant

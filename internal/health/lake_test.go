@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/broker/state/retention"
 	"queen/internal/sink/status"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -52,7 +52,7 @@ func (n *testNode) lose(queue string, records int) {
 
 func (n *testNode) acknowledge(through string) string {
 	n.t.Helper()
-	return n.do("POST", sinkadmin.AcknowledgePath, fmt.Sprintf(`{"sink":"s","through":%q}`, through))
+	return n.do("POST", protocol.AcknowledgePath, fmt.Sprintf(`{"sink":"s","through":%q}`, through))
 }
 
 func TestBacklogBecomesAProblemAndThenALoss(t *testing.T) {

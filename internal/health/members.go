@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strconv"
 
-	"queen/broker/raftnode"
+	"queen/broker/protocol"
 	"queen/internal/config"
 )
 
 // memberProblems checks the list of members. nodes has the same members, and says how they are.
-func (mon *Monitor) memberProblems(m raftnode.Membership, nodes []Node) problemSet {
+func (mon *Monitor) memberProblems(m protocol.Membership, nodes []Node) problemSet {
 	problems := problemSet{}
 	var learners []int
 	for _, n := range nodes {
@@ -44,14 +44,14 @@ func (mon *Monitor) memberProblems(m raftnode.Membership, nodes []Node) problemS
 
 // addressProblem returns a problem if this node's settings give a member other addresses than the cluster
 // has stored, and otherwise nil. Another raft address does not matter while the stored one works.
-func (mon *Monitor) addressProblem(m raftnode.Membership, n Node) *Problem {
+func (mon *Monitor) addressProblem(m protocol.Membership, n Node) *Problem {
 	i := slices.IndexFunc(mon.opts.Peers, func(p config.Peer) bool { return p.ID == n.ID })
 	if i < 0 || n.Address == "" {
 		return nil
 	}
 
 	listed := mon.opts.Peers[i]
-	stored := m.Members[slices.IndexFunc(m.Members, func(member raftnode.Member) bool { return member.NodeID == n.ID })]
+	stored := m.Members[slices.IndexFunc(m.Members, func(member protocol.Member) bool { return member.NodeID == n.ID })]
 	isCutOff := n.Self && m.Leader == nil
 	hasMoved := listed.Raft != stored.Raft && (isCutOff || n.Role == RoleUnreachable)
 	hasOtherHTTP := n.Self && listed.Raft == stored.Raft && listed.HTTP != stored.HTTP

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"queen/broker/raftnode"
+	"queen/broker/protocol"
 	"queen/docs"
 	"queen/internal/sink/status"
 	"queen/stages/record"
@@ -94,7 +94,7 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 
 func TestNodeThatCannotVoteNoticesThatItsLeaderIsGone(t *testing.T) {
 	for silentMs, want := range map[int64]bool{100: true, 5000: false} {
-		if got := knowsLeader(raftnode.Membership{Leader: new(1), ViewAgeMs: silentMs}, true); got != want {
+		if got := knowsLeader(protocol.Membership{Leader: new(1), ViewAgeMs: silentMs}, true); got != want {
 			t.Errorf("after %d ms of silence, the node knows a leader: %v", silentMs, got)
 		}
 	}

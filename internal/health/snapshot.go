@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"queen/broker/raftnode"
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/internal/sink/status"
 	"queen/stages/record"
@@ -148,15 +148,15 @@ func (s *Snapshot) addNodeProblem(p *Problem, node int) {
 
 // collect returns a report for each member of the cluster, and for this node even if it is not a
 // member.
-func (mon *Monitor) collect(membership raftnode.Membership) []nodeReport {
+func (mon *Monitor) collect(membership protocol.Membership) []nodeReport {
 	// Other requests share the result, so the context of one request must not cancel the work.
 	ctx, cancel := withPeerTimeout(context.Background())
 	defer cancel()
 
 	members := membership.Members
-	isMember := slices.ContainsFunc(members, func(m raftnode.Member) bool { return m.NodeID == membership.NodeID })
+	isMember := slices.ContainsFunc(members, func(m protocol.Member) bool { return m.NodeID == membership.NodeID })
 	if !isMember {
-		members = append(members, raftnode.Member{NodeID: membership.NodeID})
+		members = append(members, protocol.Member{NodeID: membership.NodeID})
 	}
 
 	reports := make([]nodeReport, len(members))
@@ -200,7 +200,7 @@ func (mon *Monitor) ask(ctx context.Context, node int, q query, response any) er
 
 // knowsLeader reports whether this node knows a leader. A node that cannot vote has no election timer, so
 // raft never forgets its last leader, however long that leader has been silent.
-func knowsLeader(m raftnode.Membership, cannotVote bool) bool {
+func knowsLeader(m protocol.Membership, cannotVote bool) bool {
 	gone := cannotVote && m.ViewAgeMs > peerTimeout.Milliseconds()
 	return m.Leader != nil && !gone
 }

@@ -11,9 +11,9 @@ import (
 	"slices"
 	"sort"
 
+	"queen/broker/protocol"
 	"queen/internal/base/human"
 	"queen/internal/lake/parquetfile"
-	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -215,7 +215,7 @@ type Broker interface {
 	// Pointer returns the commit pointer that a sink has for a queue, or nil.
 	Pointer(ctx context.Context, sink, queue string) (*sinkapi.Pointer, error)
 	// Sinks returns the registered sinks.
-	Sinks(ctx context.Context) (sinkadmin.SinksResponse, error)
+	Sinks(ctx context.Context) (protocol.SinksResponse, error)
 }
 
 // MirroredBy returns the name of a sink that mirrors the broker's queue q.Name into q's lake, or ""

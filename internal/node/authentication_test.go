@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
 	"queen/broker/service"
 	"queen/internal/controlplane"
@@ -43,7 +44,7 @@ func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
 	anonymous := identity{url: f.node.URL()}
 	for range 50 {
 		anonymous.with("Authorization: Bearer hunter2").expect(t, 401, "GET", "/status", "")
-		f.Send("GET", "/api/cp/tenants", "", controlplane.TokenHeader, "hunter2").Expect("401 unauthorized")
+		f.Send("GET", "/api/cp/tenants", "", protocol.ControlPlaneHeader, "hunter2").Expect("401 unauthorized")
 		f.WithKey("hunter2", "GET", "/status", "").Expect("401 unauthorized")
 		if isAccepted() {
 			t.Fatal("a wrong raft token was accepted")
@@ -86,7 +87,7 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 	for _, route := range api.Routes() {
 		path := routePath(route)
 		changesNode := route.Scope == api.ScopeNode && route.Method != "GET"
-		if changesNode || path == api.BackupPath || (route.Access == service.AccessAdmin && route.Method == "DELETE") {
+		if changesNode || path == protocol.BackupPath || (route.Access == service.AccessAdmin && route.Method == "DELETE") {
 			expectLine("me", route.Method+" "+path, func() { admin.send(t, route.Method, path, "") })
 		}
 	}
@@ -149,7 +150,7 @@ func TestLongPollEndsWhenItsKeyIsRevoked(t *testing.T) {
 		{"POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":0}],"maxWaitMs":50,"minBytes":1}`},
 	} {
 		for _, status := range []string{"push_blocked", "suspended", "revoked"} {
-			var tenant controlplane.ProvisionResponse
+			var tenant protocol.ProvisionResponse
 			slug := strings.ToLower(request[0]) + status[:4]
 			f.Control("POST", "provision", `{"tenant_slug":"`+slug+`"}`).Expect("201").Decode(&tenant)
 			f.WithKey(tenant.Key.APIKey, "POST", "/api/v1/configure", `{"queue":"q"}`).Expect("200")

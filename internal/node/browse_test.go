@@ -10,14 +10,14 @@ import (
 	"strings"
 	"testing"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/lake/parquetfile"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 // cellOf converts a value in the browser back to the cell of a Parquet file.
-func cellOf(t *testing.T, v api.ColumnValue, columnType sinkapi.ColumnType) parquetfile.Cell {
+func cellOf(t *testing.T, v protocol.ColumnValue, columnType sinkapi.ColumnType) parquetfile.Cell {
 	t.Helper()
 	if v.Text == nil {
 		return parquetfile.Cell{}
@@ -67,9 +67,9 @@ func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
 	const item = `{"queue":"orders","payload":`
 	f.call(201, "POST", "/api/v1/push", `{"items":[`+item+strings.Join(payloads, "},"+item)+`}]}`)
 
-	browse := func() (page api.BrowseResponse) {
+	browse := func() (page protocol.BrowseResponse) {
 		t.Helper()
-		text := f.call(200, "GET", api.ConsolePath+"messages?queue=orders&order=oldest", "")
+		text := f.call(200, "GET", protocol.ConsolePath+"messages?queue=orders&order=oldest", "")
 		if err := json.Unmarshal([]byte(text), &page); err != nil {
 			t.Fatal(err)
 		}
@@ -78,7 +78,7 @@ func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
 	page := browse()
 
 	waitUntil(t, "the window is committed", func() bool {
-		return strings.Contains(f.call(200, "GET", api.ConsolePath+"queue?queue=orders", ""), `"state":"filled"`)
+		return strings.Contains(f.call(200, "GET", protocol.ConsolePath+"queue?queue=orders", ""), `"state":"filled"`)
 	})
 	keys := f.store.Keys()
 	i := slices.IndexFunc(keys, func(key string) bool { return strings.HasSuffix(key, ".parquet") })
@@ -126,7 +126,7 @@ func TestWideQueueHasASmallPageAndAWarningThatSurvivesARestart(t *testing.T) {
 
 	f.restart(settings...)
 	detail := f.await(0, "column_notice default[orders]").Problems[0].Detail
-	page := f.call(200, "GET", api.ConsolePath+"messages?queue=orders", "")
+	page := f.call(200, "GET", protocol.ConsolePath+"messages?queue=orders", "")
 	if !strings.Contains(detail, "цена256 has no room") || len(page) > 1<<20 {
 		t.Errorf("the page has %d bytes, and the status says: %s", len(page), detail)
 	}

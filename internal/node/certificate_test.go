@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/testutil/certtest"
 	"queen/internal/testutil/freeport"
 )
@@ -47,7 +47,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 	expect := func(cause, metric, value string) {
 		t.Helper()
 		waitUntil(t, "the node reports only "+cause, func() bool {
-			status := getOverTLS(t, n.URL()+api.ConsolePath+"overview")
+			status := getOverTLS(t, n.URL()+protocol.ConsolePath+"overview")
 			metrics := strings.Split(getOverTLS(t, n.URL()+"/metrics/prometheus"), "\n")
 			return strings.Count(status, `"cause":"certificate_`) == 1 && strings.Contains(status, `"`+cause+`"`) &&
 				slices.Contains(metrics, metric+`{port="client"} `+value) &&

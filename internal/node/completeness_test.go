@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/sinkadmin"
+	"queen/broker/protocol"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
@@ -44,8 +44,8 @@ func (f *healthFixture) configure(status int, queue, options string) string {
 
 func (f *healthFixture) completeness(queue string) (c sinkstate.Completeness, found bool) {
 	f.t.Helper()
-	var resp sinkadmin.CompletenessResponse
-	text := f.call(200, "GET", sinkadmin.CompletenessPath+"?queue="+url.QueryEscape(queue), "")
+	var resp protocol.CompletenessResponse
+	text := f.call(200, "GET", protocol.CompletenessPath+"?queue="+url.QueryEscape(queue), "")
 	if err := json.Unmarshal([]byte(text), &resp); err != nil || len(resp.Queues) == 0 {
 		return c, false
 	}
@@ -205,7 +205,7 @@ func TestCompletenessWaitsForGlue(t *testing.T) {
 	f.restart(withGlue...)
 	f.push()
 	f.awaitComplete("orders")
-	f.call(400, "POST", sinkadmin.UnregisterPath, `{"sink":"default","glue":true}`)
+	f.call(400, "POST", protocol.UnregisterPath, `{"sink":"default","glue":true}`)
 
 	f.restart(withoutGlue...)
 	f.push()
@@ -224,7 +224,7 @@ func TestCompletenessWaitsForGlue(t *testing.T) {
 	f.restart(withoutGlue...)
 	f.push()
 	awaitOnlyGlueBehind()
-	f.call(200, "POST", sinkadmin.UnregisterPath, `{"sink":"default","glue":true}`)
+	f.call(200, "POST", protocol.UnregisterPath, `{"sink":"default","glue":true}`)
 	f.awaitComplete("orders")
 }
 
@@ -245,11 +245,11 @@ func TestMissingMarkersAreAProblemAndAreWrittenLater(t *testing.T) {
 	f.skipHours(1, f.sink(hourMarkers)...)
 	f.expectMarkers("orders", hour, "1 1 -")
 	f.await(0, "")
-	f.call(400, "POST", sinkadmin.UnregisterPath, `{"sink":"default","markers":true}`)
+	f.call(400, "POST", protocol.UnregisterPath, `{"sink":"default","markers":true}`)
 
 	f.skipHours(2, f.sink()...)
 	f.await(0, problem)
-	f.call(200, "POST", sinkadmin.UnregisterPath, `{"sink":"default","markers":true}`)
+	f.call(200, "POST", protocol.UnregisterPath, `{"sink":"default","markers":true}`)
 	f.await(time.Second, "")
 }
 
@@ -320,7 +320,7 @@ func TestBrokerThatIsBehindItsLakeWritesNoMarker(t *testing.T) {
 		t.Errorf("the broker vouches for the time of an earlier broker: %+v", c)
 	}
 
-	f.call(200, "POST", sinkadmin.ResumePath, `{}`)
+	f.call(200, "POST", protocol.ResumePath, `{}`)
 	f.expectMarkers("orders", hour, "- 0? -")
 }
 

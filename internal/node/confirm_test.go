@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"queen/broker"
-	"queen/internal/sinkadmin"
+	"queen/broker/protocol"
 	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 	"queen/upload"
@@ -24,9 +24,9 @@ func (f *healthFixture) restore() {
 	must(f.t, err)
 }
 
-func (f *healthFixture) confirm(status int, answer sinkadmin.Answer) string {
+func (f *healthFixture) confirm(status int, answer protocol.Answer) string {
 	f.t.Helper()
-	return f.call(status, "POST", sinkadmin.ConfirmPath, fmt.Sprintf(`{"answer":%q}`, answer))
+	return f.call(status, "POST", protocol.ConfirmPath, fmt.Sprintf(`{"answer":%q}`, answer))
 }
 
 func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
@@ -48,7 +48,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	setTenantSink(200, "acme")
 	f.push()
 	f.awaitComplete("orders")
-	f.confirm(400, sinkadmin.AnswerCopy) // a mistyped address
+	f.confirm(400, protocol.AnswerCopy) // a mistyped address
 	f.restore()
 	requests := len(f.store.Requests())
 
@@ -62,7 +62,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	f.expectMetrics("queen_cluster_unconfirmed 1")
 
 	for _, path := range []string{
-		sinkadmin.FlushPath, sinkadmin.ResumePath, sinkadmin.MovePath, sinkadmin.RemirrorPath, sinkadmin.DropPath,
+		protocol.FlushPath, protocol.ResumePath, protocol.MovePath, protocol.RemirrorPath, protocol.DropPath,
 	} {
 		if text := f.call(400, "POST", path, `{}`); !strings.Contains(text, "queen cluster confirm --copy") {
 			t.Errorf("%s: %s", path, text)
@@ -71,7 +71,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	f.call(400, "GET", "/iceberg/v1/namespaces/queen/tables", "")
 
 	f.confirm(400, "yes")
-	f.confirm(200, sinkadmin.AnswerCopy)
+	f.confirm(200, protocol.AnswerCopy)
 	f.expectMetrics("queen_cluster_unconfirmed 0")
 	f.await(0, "original_lake [clicks orders]")
 
@@ -86,7 +86,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 		})
 	}
 
-	f.expect("GET", sinkadmin.SinksPath, "", `{"sinks":[]}`)
+	f.expect("GET", protocol.SinksPath, "", `{"sinks":[]}`)
 	if sinks, err := f.node.controlPlane.Sinks(t.Context()); len(sinks) > 0 || err != nil {
 		t.Errorf("tenants have %d sinks (%v)", len(sinks), err)
 	}
@@ -125,8 +125,8 @@ func TestOldBackupIsMirroredOnceTheOriginalIsStopped(t *testing.T) {
 	f.restart(f.sink()...)
 	f.await(0, "unconfirmed []")
 
-	f.confirm(200, sinkadmin.AnswerOriginalStopped)
-	if text := f.call(200, "POST", sinkadmin.ResumePath, `{}`); strings.Contains(text, "unconfirmed") {
+	f.confirm(200, protocol.AnswerOriginalStopped)
+	if text := f.call(200, "POST", protocol.ResumePath, `{}`); strings.Contains(text, "unconfirmed") {
 		t.Errorf("a resume right after the confirmation: %s", text)
 	}
 	f.awaitComplete("orders")

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/console"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/proxytest"
@@ -87,9 +87,9 @@ func TestConsoleSortsAndPagesItsLists(t *testing.T) {
 		}
 	}
 
-	user.expect(t, 400, "GET", api.ConsolePath+"queues?sort=size", "")
-	user.expect(t, 400, "GET", api.ConsolePath+"group?queue=b&group=g&offset=10001", "")
-	user.expect(t, 404, "GET", api.ConsolePath+"group?queue=a&group=g", "")
+	user.expect(t, 400, "GET", protocol.ConsolePath+"queues?sort=size", "")
+	user.expect(t, 400, "GET", protocol.ConsolePath+"group?queue=b&group=g&offset=10001", "")
+	user.expect(t, 404, "GET", protocol.ConsolePath+"group?queue=a&group=g", "")
 	user.expect(t, 400, "GET", "/api/v1/messages?queue=b&fromOffset=1", "")
 }
 
@@ -121,7 +121,7 @@ func testConsoleOfTenant(t *testing.T, format string) {
 	await := func(view, text string) {
 		t.Helper()
 		for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-			body := f.WithKey(key, "GET", api.ConsolePath+view, "").Body
+			body := f.WithKey(key, "GET", protocol.ConsolePath+view, "").Body
 			if strings.Contains(body, text) {
 				return
 			} else if time.Now().After(deadline) {
@@ -136,7 +136,7 @@ func testConsoleOfTenant(t *testing.T, format string) {
 
 	operator := identity{url: f.node.URL()}
 	for _, view := range strings.Fields("overview queues queue group history windows window messages") {
-		path := api.ConsolePath + view + "?queue=orders&group=billing"
+		path := protocol.ConsolePath + view + "?queue=orders&group=billing"
 		if body := f.WithKey(otherKey, "GET", path, "").Body; strings.Contains(body, "classified") ||
 			strings.Contains(body, tenant) {
 			t.Errorf("another tenant gets from %s: %s", view, body)
@@ -173,7 +173,7 @@ func testConsoleOfTenant(t *testing.T, format string) {
 	f.WithKey(key, "DELETE", "/api/v1/resources/queues/orders", "").Expect("200")
 	store.Put(manifestKey, losses.Append(nil))
 	await("windows?queue=orders&k=1", `"lost":7`)
-	body := f.WithKey(key, "GET", api.ConsolePath+"window?queue=orders&k=1", "").Body
+	body := f.WithKey(key, "GET", protocol.ConsolePath+"window?queue=orders&k=1", "").Body
 	if !strings.Contains(body, `"lost":7`) || strings.Contains(body, "has been deleted") {
 		t.Errorf("a window without objects: %s", body)
 	}

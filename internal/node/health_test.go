@@ -9,10 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/console"
 	"queen/internal/health"
-	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
@@ -76,7 +75,7 @@ func (f *healthFixture) await(skip time.Duration, want string) (overview console
 	last := "?"
 	waitUntil(f.t, fmt.Sprintf("the problems are %q", want), func() bool {
 		overview = console.Overview{}
-		if err := json.Unmarshal([]byte(f.call(200, "GET", api.ConsolePath+"overview", "")), &overview); err != nil {
+		if err := json.Unmarshal([]byte(f.call(200, "GET", protocol.ConsolePath+"overview", "")), &overview); err != nil {
 			f.t.Fatal(err)
 		}
 
@@ -187,14 +186,14 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 
 			request := c.unregister
 			if !strings.Contains(request, "tables") {
-				text := f.call(400, "POST", sinkadmin.UnregisterPath, request)
+				text := f.call(400, "POST", protocol.UnregisterPath, request)
 				if !strings.Contains(text, "--abandon") {
 					t.Errorf("the refusal does not say how to go on: %s", text)
 				}
 				f.await(0, c.problem)
 				request = strings.TrimSuffix(request, "}") + `,"abandon":true}`
 			}
-			f.call(200, "POST", sinkadmin.UnregisterPath, request)
+			f.call(200, "POST", protocol.UnregisterPath, request)
 			f.await(time.Second, "")
 		})
 	}
@@ -213,19 +212,19 @@ func TestLossStaysAProblemUntilItIsAcknowledged(t *testing.T) {
 
 	f.restart(f.sink("QUEEN_S3_QUEUES=*")...)
 	waitUntil(t, "a manifest lists the loss", func() bool {
-		return !strings.Contains(f.call(200, "GET", sinkadmin.SinksPath, ""), `"deleted"`)
+		return !strings.Contains(f.call(200, "GET", protocol.SinksPath, ""), `"deleted"`)
 	})
 	f.await(pastAllowedLag, problem)
 	f.restart()
-	f.call(200, "POST", sinkadmin.UnregisterPath, `{"sink":"default"}`)
+	f.call(200, "POST", protocol.UnregisterPath, `{"sink":"default"}`)
 	through := f.await(time.Second, problem).Problems[0].Through
 
-	f.call(400, "POST", sinkadmin.AcknowledgePath, `{"sink":"default","through":"2999-01-01T00:00:00.000000Z"}`)
-	f.call(400, "POST", sinkadmin.AcknowledgePath, `{"sink":"default","through":"now"}`)
+	f.call(400, "POST", protocol.AcknowledgePath, `{"sink":"default","through":"2999-01-01T00:00:00.000000Z"}`)
+	f.call(400, "POST", protocol.AcknowledgePath, `{"sink":"default","through":"now"}`)
 	for _, body := range []string{`{"sink":"default"}`, fmt.Sprintf(`{"sink":"other","through":%q}`, through)} {
-		f.call(200, "POST", sinkadmin.AcknowledgePath, body)
+		f.call(200, "POST", protocol.AcknowledgePath, body)
 	}
-	text := f.call(200, "POST", sinkadmin.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
+	text := f.call(200, "POST", protocol.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
 	if !strings.Contains(text, `"acknowledgedRecords":1,"remainingRecords":0`) {
 		t.Error(text)
 	}
@@ -245,7 +244,7 @@ func TestRecordsThatATableLeavesOutAreAProblem(t *testing.T) {
 	// The advice covers only what was lost before the check began, so it is taken from a later check.
 	through := f.await(time.Second, problem).Problems[0].Through
 	f.expectMetrics(`queen_sink_unacknowledged_lost_records{sink="default"} 0`)
-	f.call(200, "POST", sinkadmin.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
+	f.call(200, "POST", protocol.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
 	f.push()
 	f.await(pastAllowedLag, "")
 }
@@ -272,7 +271,7 @@ func TestTableThatLacksSeveralNewWindowsIsNotBehindYet(t *testing.T) {
 				f.push()
 				records += 2
 				waitUntil(t, "the lake has the records", func() bool {
-					_ = json.Unmarshal([]byte(f.call(200, "GET", api.ConsolePath+"overview", "")), &overview)
+					_ = json.Unmarshal([]byte(f.call(200, "GET", protocol.ConsolePath+"overview", "")), &overview)
 					return len(overview.Sinks) == 1 && overview.Sinks[0].Lake != nil &&
 						overview.Sinks[0].Lake.Records == records
 				})
@@ -316,7 +315,7 @@ func TestDisabledSinkOfATenantIsPaused(t *testing.T) {
 	if len(sinks) != 1 || !sinks[0].Paused || sinks[0].Off || sinks[0].Tenant != cluster.BrokerTenant.String() {
 		t.Fatalf("%+v", sinks)
 	}
-	text := f.call(200, "GET", api.ConsolePath+"queues?tenant="+sinks[0].Tenant, "")
+	text := f.call(200, "GET", protocol.ConsolePath+"queues?tenant="+sinks[0].Tenant, "")
 	if !strings.Contains(text, `"state":"paused"`) {
 		t.Error(text)
 	}

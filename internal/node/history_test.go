@@ -12,11 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/console"
 	"queen/internal/health"
 	"queen/internal/history"
-	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 	"queen/upload"
@@ -152,7 +151,7 @@ func (f *historyFixture) expectAdvice(want string, offsets ...int64) (p health.P
 			c.roundTrip(fetchRequest("orders", int32(partition), offset, 50*time.Millisecond))
 		}
 		var overview console.Overview
-		must(f.t, json.Unmarshal([]byte(f.call(200, "GET", api.ConsolePath+"overview", "")), &overview))
+		must(f.t, json.Unmarshal([]byte(f.call(200, "GET", protocol.ConsolePath+"overview", "")), &overview))
 		return slices.ContainsFunc(overview.Problems, func(found health.Problem) bool {
 			p = found
 			return strings.Contains(p.Advice, `'orders,%s\n' `+want+" >")
@@ -533,8 +532,8 @@ func TestHistoryBeginsAgainAfterAMove(t *testing.T) {
 
 	f.start("QUEEN_S3_PREFIX=new")
 	f.expectFetch(0, retriable)
-	f.call(200, "POST", sinkadmin.MovePath,
-		fmt.Sprintf(`{"sink":"default","mode":%q,"to":"s3://lake/new"}`, sinkadmin.MoveContinue))
+	f.call(200, "POST", protocol.MovePath,
+		fmt.Sprintf(`{"sink":"default","mode":%q,"to":"s3://lake/new"}`, protocol.MoveContinue))
 	f.windows("2")
 	f.removeAll(2)
 
@@ -556,8 +555,8 @@ func TestHistoryOfARestoredBackupIgnoresTheOriginal(t *testing.T) {
 
 	f.dir = restored
 	f.restart(f.settings...)
-	f.confirm(200, sinkadmin.AnswerOriginalStopped)
-	f.call(200, "POST", sinkadmin.ResumePath, `{"acceptLoss":true}`)
+	f.confirm(200, protocol.AnswerOriginalStopped)
+	f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`)
 	f.windows("1", "2")
 	f.removeAll(2)
 

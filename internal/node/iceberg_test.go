@@ -10,7 +10,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/proxytest"
@@ -86,7 +86,7 @@ func TestCatalogServesThePublishedVersion(t *testing.T) {
 		}
 	}
 
-	load := func() (table api.IcebergTableResponse) {
+	load := func() (table protocol.IcebergTableResponse) {
 		if err := json.Unmarshal([]byte(reader.expect(t, 200, "GET", tablesPath+"/orders", "")), &table); err != nil {
 			t.Fatal(err)
 		}

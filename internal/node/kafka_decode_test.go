@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 )
 
 // The values begin with the id of a schema of startRegistry.
@@ -83,7 +83,7 @@ func TestKafkaValuesAreDecodedAndComeBackUnchanged(t *testing.T) {
 	}
 
 	get := func(path string) string { return identity{url: n.URL()}.expect(t, 200, "GET", path, "") }
-	shown := get("/metrics/prometheus") + get(api.ConsolePath+"overview")
+	shown := get("/metrics/prometheus") + get(protocol.ConsolePath+"overview")
 	for _, want := range []string{
 		"queen_kafka_values_decoded_total 3", "queen_kafka_values_undecoded_total 2",
 		"could not decode 2 of the values", "schema 9: the registry has answered 404",
@@ -256,7 +256,7 @@ func TestRepartitionTopicIsReportedUntilItHasARetention(t *testing.T) {
 		const topic = "app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic"
 		c.expect("create", c.create(newTopic(topic, 1, "retention.ms=-1")), "ok")
 		configureQueue(t, n, 200, topic, options)
-		status := identity{url: n.URL()}.expect(t, 200, "GET", api.ConsolePath+"overview", "")
+		status := identity{url: n.URL()}.expect(t, 200, "GET", protocol.ConsolePath+"overview", "")
 		if strings.Contains(status, "repartition_topic") != want {
 			t.Errorf("with the options %s, the status is %s", options, status)
 		}

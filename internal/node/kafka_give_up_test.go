@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/sinkadmin"
+	"queen/broker/protocol"
 )
 
 func TestKafkaConsumerPassesOverGivenUpRecords(t *testing.T) {
@@ -32,7 +32,7 @@ func TestKafkaConsumerPassesOverGivenUpRecords(t *testing.T) {
 	admin.expect(t, 500, "POST", "/api/v1/fetch", `{"entries":[{"queue":"orders","partition":"0","offset":0}]}`)
 	// The node checks the file in the background, after a reader has met the damage.
 	for ctx := kafkaContext(t); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
-		out := admin.expect(t, 200, "POST", sinkadmin.GiveUpPath, `{"queue":"orders","force":true}`)
+		out := admin.expect(t, 200, "POST", protocol.GiveUpPath, `{"queue":"orders","force":true}`)
 		if strings.Contains(out, `"records":2`) {
 			break
 		}

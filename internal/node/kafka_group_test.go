@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/console"
 )
 
@@ -372,7 +372,7 @@ func TestGroupRoutesShowAKafkaGroupAndRefuseToChangeIt(t *testing.T) {
 	// A Queen group with the same name is another group.
 	expect(200, "GET", "pop/queue/events?consumerGroup=billing&subscriptionMode=all", "", "messages")
 	var listed []string
-	for _, g := range getJSON[[]api.GroupInfo](t, n, "/api/v1/consumer-groups") {
+	for _, g := range getJSON[[]protocol.GroupInfo](t, n, "/api/v1/consumer-groups") {
 		listed = append(listed, fmt.Sprint(g.Protocol, " ", g.TotalLag))
 	}
 	c.expect("the list", strings.Join(listed, ", "), "queen 3, kafka 2")
@@ -501,9 +501,9 @@ func TestMessageStatesFollowKafkaGroups(t *testing.T) {
 	c.produce("events", plainBatch("a", "b"))
 	expect := func(want string) {
 		t.Helper()
-		browsed := getJSON[api.BrowseResponse](t, n, "/api/v1/console/messages?queue=events").Messages
+		browsed := getJSON[protocol.BrowseResponse](t, n, "/api/v1/console/messages?queue=events").Messages
 		listed := getJSON[struct{ Total int }](t, n, "/api/v1/messages?status=pending").Total
-		q := getJSON[api.QueueDetailResponse](t, n, "/api/v1/resources/queues/events")
+		q := getJSON[protocol.QueueDetailResponse](t, n, "/api/v1/resources/queues/events")
 		c.expect("states", fmt.Sprint([]any{browsed[1].Status, browsed[0].Status, listed, q.Totals.Pending}), want)
 	}
 	expect("[stored stored 2 2]")

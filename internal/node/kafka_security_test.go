@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
-	"queen/internal/controlplane"
+	"queen/broker/protocol"
 	"queen/internal/testutil/certtest"
 )
 
@@ -31,7 +31,7 @@ func withPassword(password string) kgo.Opt {
 }
 
 // createKey creates an API key for a tenant. scopes is the content of a JSON array.
-func (f *proxyFixture) createKey(slug, scopes string) (key controlplane.CreatedKey) {
+func (f *proxyFixture) createKey(slug, scopes string) (key protocol.CreatedKey) {
 	f.T.Helper()
 	f.Control("POST", "keys", `{"cluster_id":"`+slug+`","scopes":[`+scopes+`]}`).Expect("201").Decode(&key)
 	f.Secrets = append(f.Secrets, key.APIKey)

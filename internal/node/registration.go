@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/commit"
 	"queen/internal/base/logline"
 	"queen/internal/base/retry"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -69,9 +69,9 @@ func (n *Node) registerOwnSink(ctx context.Context) error {
 
 // confirm implements api.Options.Confirm. A copy has lost all registrations, so confirm registers this
 // node's sink again. The sink would do that a second later, but skip the pushes of that second.
-func (n *Node) confirm(ctx context.Context, answer sinkadmin.Answer) (sinkadmin.ConfirmResponse, error) {
+func (n *Node) confirm(ctx context.Context, answer protocol.Answer) (protocol.ConfirmResponse, error) {
 	resp, err := n.broker.Confirm(ctx, answer)
-	if err == nil && answer == sinkadmin.AnswerCopy {
+	if err == nil && answer == protocol.AnswerCopy {
 		err = n.registerOwnSink(ctx)
 	}
 	return resp, err

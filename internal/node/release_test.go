@@ -17,10 +17,10 @@ import (
 	"time"
 
 	"queen/broker"
+	"queen/broker/protocol"
 	cli "queen/internal/cli/client"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
-	"queen/internal/sinkadmin"
 	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 )
@@ -97,7 +97,7 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 				f.startAt(f.facts.Killed, "QUEEN_S3_EMBEDDED=true") // no sink changes what is compared
 				f.checkFormatIsRaised()
 				if name == "backup" {
-					f.confirm(200, sinkadmin.AnswerOriginalStopped)
+					f.confirm(200, protocol.AnswerOriginalStopped)
 				}
 				f.checkAnswers()
 				f.checkProducers()

@@ -23,9 +23,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/state"
-	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
@@ -57,7 +57,7 @@ func writeRelease(t *testing.T, path string) {
 	f.writeSnapshot()
 
 	// Everything from here on is in the raft log as commands, and in the backup as state.
-	f.confirm(200, sinkadmin.AnswerCopy) // changes nothing the second time
+	f.confirm(200, protocol.AnswerCopy) // changes nothing the second time
 	f.writeTenants()
 	f.writeKafka()
 	f.writeConsumers()
@@ -100,7 +100,7 @@ func (f *releaseFixture) writeCopy(at time.Time) {
 	f.startAt(at, f.sink("QUEEN_S3_PREFIX=original")...)
 	f.restore()
 	f.startAt(at.Add(time.Minute))
-	f.confirm(200, sinkadmin.AnswerCopy)
+	f.confirm(200, protocol.AnswerCopy)
 }
 
 func (f *releaseFixture) writeFirstRecords() {
@@ -127,7 +127,7 @@ func (f *releaseFixture) writeSnapshot() {
 
 	f.call(500, "POST", "/api/v1/fetch", `{"entries":[{"queue":"damaged","partition":"a","offset":0}]}`)
 	waitUntil(f.t, "the record is given up", func() bool {
-		return strings.Contains(f.send("POST", sinkadmin.GiveUpPath, `{"queue":"damaged","force":true}`), `"records":1`)
+		return strings.Contains(f.send("POST", protocol.GiveUpPath, `{"queue":"damaged","force":true}`), `"records":1`)
 	})
 
 	waitUntil(f.t, "the node has a new snapshot", func() bool {
@@ -298,7 +298,7 @@ func (f *releaseFixture) recordAnswers() {
 	ask("POST", "/api/v1/kv", `{"operations":[{"op":"getMany","ns":"app",`+
 		`"keys":["ключ","for a day","expired","deleted","runs"]}]}`)
 	ask("POST", "/api/v1/locks", `{"operations":[{"op":"get","name":"report"}]}`)
-	ask("POST", sinkadmin.AcknowledgePath, `{"sink":"default"}`) // only lists the losses
+	ask("POST", protocol.AcknowledgePath, `{"sink":"default"}`) // only lists the losses
 
 	list := getJSON[struct{ Queues []struct{ Name string } }](f.t, f.node, "/api/v1/resources/queues")
 	for _, q := range list.Queues {

@@ -21,6 +21,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
@@ -135,7 +136,7 @@ func TestEveryRouteNeedsAValidToken(t *testing.T) {
 		for reason, id := range invalid {
 			if isAllowed(t, route.Method+" "+route.Pattern, "public", "spare") {
 				id.expect(t, 200, route.Method, path, "")
-			} else if text := id.expect(t, 401, route.Method, path, ""); strings.HasPrefix(path, api.IcebergPath) {
+			} else if text := id.expect(t, 401, route.Method, path, ""); strings.HasPrefix(path, protocol.IcebergPath) {
 				checkIcebergError(t, text, 401, "NotAuthorizedException", reason)
 			} else if text != `{"error":"`+reason+`"}` {
 				t.Errorf("%s %s: got %s, want %s", route.Method, path, text, reason)
@@ -146,8 +147,8 @@ func TestEveryRouteNeedsAValidToken(t *testing.T) {
 	anonymous.expect(t, 401, "HEAD", "/status", "")
 	anonymous.expect(t, 401, "POST", "/api/v1/push", strings.Repeat(" ", 1<<20))
 	for _, path := range []string{
-		"/health/.." + api.BackupPath, "/health%2F.." + api.BackupPath, "/" + api.BackupPath,
-		"/api/v1/%73ystem/backup", "/api/v1/system%2Fbackup", api.BackupPath + "/", api.BackupPath + ";/health",
+		"/health/.." + protocol.BackupPath, "/health%2F.." + protocol.BackupPath, "/" + protocol.BackupPath,
+		"/api/v1/%73ystem/backup", "/api/v1/system%2Fbackup", protocol.BackupPath + "/", protocol.BackupPath + ";/health",
 	} {
 		anonymous.expect(t, 401, "GET", path, "")
 		withRole(t, n, "read-write").expect(t, 404, "GET", path, "")
@@ -183,7 +184,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 		for _, route := range api.Routes() {
 			if route.Scope == api.ScopeNode || !slices.Contains(levels, route.Access) ||
 				(route.Method == "DELETE" && !deletes) ||
-				strings.HasPrefix(route.Pattern, api.ConsolePath) { // varies over time; see console_test.go
+				strings.HasPrefix(route.Pattern, protocol.ConsolePath) { // varies over time; see console_test.go
 				continue
 			}
 
@@ -346,7 +347,7 @@ func TestAllowedHostsAreEnforcedOnAllAddresses(t *testing.T) {
 	for allowed, foreign := range map[string]int{"": 200, "queen.example": 403} {
 		n, _ := openNode(t, t.TempDir(), "QUEEN_BIND_ADDR=0.0.0.0", "QUEEN_ALLOWED_HOSTS="+allowed)
 		for host, want := range map[string]int{"evil.example": foreign, "queen.example:1": 200, "10.0.0.7:1": 200} {
-			r, _ := http.NewRequest("GET", n.client.url()+api.BackupPath, nil)
+			r, _ := http.NewRequest("GET", n.client.url()+protocol.BackupPath, nil)
 			r.Host = host
 			resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
 			if err != nil {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/console"
 	"queen/internal/health"
 	"queen/internal/testutil/freeport"
@@ -46,7 +46,7 @@ func TestEveryNodeNamesTheNodeWithOtherSettings(t *testing.T) {
 		var body string
 		waitUntil(t, "the status says: "+want, func() bool {
 			var overview console.Overview
-			body = f.call(200, "GET", api.ConsolePath+"overview", "")
+			body = f.call(200, "GET", protocol.ConsolePath+"overview", "")
 			return json.Unmarshal([]byte(body), &overview) == nil &&
 				slices.ContainsFunc(overview.Problems, func(p health.Problem) bool {
 					return p.Detail == want && slices.Equal(p.Nodes, []int{2})

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/sinkadmin"
+	"queen/broker/protocol"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -26,7 +26,7 @@ func TestTableReportsOnlyTheTimesThatItLeavesOut(t *testing.T) {
 		t.Errorf("the JSONL record is between %d and %d, but the losses are %v", before, after, l)
 	}
 
-	f.call(200, "POST", sinkadmin.RemirrorPath, `{"queue":"orders"}`)
+	f.call(200, "POST", protocol.RemirrorPath, `{"queue":"orders"}`)
 	if c, _ := f.completeness("orders"); !c.Paused || len(c.Losses) > 0 {
 		t.Errorf("a queue that is mirrored again has %+v", c)
 	}
@@ -159,7 +159,7 @@ func TestDeletedQueueIsBehindUntilGlueHasItsTable(t *testing.T) {
 	if _, _, err := f.node.broker.KV(record.DefaultTenant).Batch(t.Context(), []sinkapi.Op{closeTable}); err != nil {
 		t.Fatal(err)
 	}
-	if text := f.call(200, "GET", sinkadmin.CompletenessPath, ""); !strings.Contains(text, `"glueBehind":true`) {
+	if text := f.call(200, "GET", protocol.CompletenessPath, ""); !strings.Contains(text, `"glueBehind":true`) {
 		t.Errorf("the answer for all queues is %s", text)
 	}
 	f.skipHours(1, withoutGlue...)

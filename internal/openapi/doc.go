@@ -2,7 +2,7 @@
 //
 // The operations in that file are written by hand, and are checked against the route tables.
 // Schemas of bodies that have no Go type are written by hand too. A schema with a name like
-// api.HealthResponse is generated from that Go type and its comments. To add such a schema, refer
+// protocol.HealthResponse is generated from that Go type and its comments. To add such a schema, refer
 // to its name and run `make generate`.
 //
 // test/openapi checks the responses of a running broker against the file.

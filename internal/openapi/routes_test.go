@@ -37,7 +37,7 @@ func TestOperationsMatchRouteTables(t *testing.T) {
 		}
 	}
 	for _, r := range controlplane.Routes() {
-		want[r.Method+" "+controlplane.PathPrefix+r.Pattern] = security{{"controlPlaneToken": {}}}
+		want[r.Method+" "+r.Pattern] = security{{"controlPlaneToken": {}}}
 	}
 
 	var description struct {
@@ -74,7 +74,7 @@ func TestQueryParametersMatchRouteTables(t *testing.T) {
 		want[r.Method+" "+parameter.ReplaceAllString(r.Pattern, "{$1}")] = r.Query
 	}
 	for _, r := range controlplane.Routes() {
-		want[r.Method+" "+controlplane.PathPrefix+r.Pattern] = r.Query
+		want[r.Method+" "+r.Pattern] = r.Query
 	}
 
 	type declared struct {

@@ -32,14 +32,11 @@ const marker = "    # `make generate` derives the rest from the Go types (intern
 
 // packageDirs has the packages whose types the description may refer to.
 var packageDirs = map[string]string{
-	"api":          "broker/api",
 	"console":      "internal/console",
 	"controlplane": "internal/controlplane",
 	"health":       "internal/health",
 	"lake":         "internal/lake",
-	"raftnode":     "broker/raftnode",
-	"service":      "broker/service",
-	"sinkadmin":    "internal/sinkadmin",
+	"protocol":     "broker/protocol",
 	"sinkapi":      "stages/sinkapi",
 	"sinkstate":    "internal/sinkstate",
 	"status":       "internal/sink/status",
@@ -47,9 +44,18 @@ var packageDirs = map[string]string{
 
 // Client generators name their types after the schemas, so a schema keeps its prefix when its type moves
 // to another package. publishedAs has the prefixes that differ from the name of the package.
-var publishedAs = map[string]string{"health": "console", "sinkadmin": "sinkapi", "sinkstate": "sinkapi"}
+var publishedAs = map[string]string{"health": "console", "sinkstate": "sinkapi"}
 
-var qualifiedName = regexp.MustCompile(`\b[a-z]+\.[A-Z]`)
+// protocolPrefixes has the prefix of the types in each file of package protocol, unless it is "api".
+var protocolPrefixes = map[string]string{
+	"codes.go":    "service",
+	"members.go":  "raftnode",
+	"recovery.go": "sinkapi",
+	"sinks.go":    "sinkapi",
+	"tenants.go":  "controlplane",
+}
+
+var qualifiedName = regexp.MustCompile(`\b[a-z]+\.[A-Z]\w*`)
 
 // withPublishedNames applies publishedAs to Go source, including its comments.
 func withPublishedNames(source string) string {
@@ -127,7 +133,8 @@ func TestSchemasMatchTypes(t *testing.T) {
 		t.Fatalf("openapi.yaml lacks the line %q", marker)
 	}
 
-	d := &deriver{t: t, types: parseTypes(t), schemas: map[string]schema{}}
+	d := &deriver{t: t, types: map[string]*doc.Type{}, published: map[string]string{}, schemas: map[string]schema{}}
+	d.parseTypes()
 	d.addQueueOptions()
 	d.addSinkSettings()
 
@@ -150,10 +157,9 @@ func TestSchemasMatchTypes(t *testing.T) {
 	}
 }
 
-// parseTypes returns the types of packageDirs by qualified name.
-func parseTypes(t *testing.T) map[string]*doc.Type {
-	t.Helper()
-	out := map[string]*doc.Type{}
+// parseTypes reads the types of packageDirs.
+func (d *deriver) parseTypes() {
+	t := d.t
 	for name, dir := range packageDirs {
 		paths, _ := filepath.Glob(filepath.Join("../..", dir, "*.go")) // the pattern is valid
 		set := token.NewFileSet()
@@ -175,17 +181,22 @@ func parseTypes(t *testing.T) map[string]*doc.Type {
 			t.Fatal(err)
 		}
 		for _, declared := range p.Types {
-			out[cmp.Or(publishedAs[name], name)+"."+declared.Name] = declared
+			prefix := cmp.Or(publishedAs[name], name)
+			if name == "protocol" {
+				prefix = cmp.Or(protocolPrefixes[filepath.Base(set.File(declared.Decl.Pos()).Name())], "api")
+				d.published["protocol."+declared.Name] = prefix + "." + declared.Name
+			}
+			d.types[prefix+"."+declared.Name] = declared
 		}
 	}
-	return out
 }
 
 // deriver collects schemas.
 type deriver struct {
-	t       *testing.T
-	types   map[string]*doc.Type
-	schemas map[string]schema
+	t         *testing.T
+	types     map[string]*doc.Type // by the name of the schema
+	published map[string]string    // protocol.Code -> service.Code
+	schemas   map[string]schema
 }
 
 // String returns the schemas as they appear under components.
@@ -221,7 +232,10 @@ func (d *deriver) declaration(name string) (string, ast.Expr) {
 	if d.types[name] == nil {
 		d.t.Fatalf("unknown type %s: add its package to packageDirs, or its schema to overrides", name)
 	}
-	pkg, _, _ := strings.Cut(name, ".")
+	pkg, local, _ := strings.Cut(name, ".")
+	if d.published["protocol."+local] == name {
+		pkg = "protocol"
+	}
 	return pkg, d.types[name].Decl.Specs[0].(*ast.TypeSpec).Type
 }
 
@@ -229,7 +243,7 @@ func (d *deriver) declaration(name string) (string, ast.Expr) {
 // enum.
 func (d *deriver) add(name string) {
 	s := d.schemaOf(d.declaration(name))
-	s.Description = oneLine(d.types[name].Doc)
+	s.Description = d.describe(d.types[name].Doc)
 	for _, constants := range d.types[name].Consts {
 		ast.Inspect(constants.Decl, func(n ast.Node) bool {
 			if literal, ok := n.(*ast.BasicLit); ok && literal.Kind == token.STRING {
@@ -257,17 +271,19 @@ func (d *deriver) add(name string) {
 	d.schemas[name] = s
 }
 
-func qualify(pkg string, name ast.Expr) string {
+func (d *deriver) qualify(pkg string, name ast.Expr) string {
 	if _, local := name.(*ast.Ident); local {
-		return pkg + "." + types.ExprString(name)
+		return d.publishedName(pkg + "." + types.ExprString(name))
 	}
-	return types.ExprString(name)
+	return d.publishedName(types.ExprString(name))
 }
+
+func (d *deriver) publishedName(name string) string { return cmp.Or(d.published[name], name) }
 
 // schemaOf returns the schema of the JSON that encoding/json produces for the type expr in package
 // pkg.
 func (d *deriver) schemaOf(pkg string, expr ast.Expr) schema {
-	for _, name := range []string{types.ExprString(expr), qualify(pkg, expr)} {
+	for _, name := range []string{types.ExprString(expr), d.qualify(pkg, expr)} {
 		if s, ok := overrides[name]; ok {
 			return s
 		}
@@ -288,7 +304,7 @@ func (d *deriver) schemaOf(pkg string, expr ast.Expr) schema {
 		return s
 	}
 
-	name := qualify(pkg, expr)
+	name := d.qualify(pkg, expr)
 	pkg, definition := d.declaration(name)
 	if _, isStruct := definition.(*ast.StructType); isStruct || len(d.types[name].Consts) > 0 {
 		return ref(name)
@@ -304,7 +320,7 @@ func (d *deriver) addField(s *schema, pkg string, field *ast.Field) {
 	}
 
 	if field.Names == nil {
-		embedded := d.schemaOf(d.declaration(qualify(pkg, target)))
+		embedded := d.schemaOf(d.declaration(d.qualify(pkg, target)))
 		maps.Copy(s.Properties, embedded.Properties)
 		if !isPointer {
 			s.Required = append(s.Required, embedded.Required...)
@@ -325,11 +341,14 @@ func (d *deriver) addField(s *schema, pkg string, field *ast.Field) {
 		target = field.Type
 	}
 	property := d.schemaOf(pkg, target)
-	property.Description = oneLine(cmp.Or(field.Doc, field.Comment).Text())
+	property.Description = d.describe(cmp.Or(field.Doc, field.Comment).Text())
 	s.Properties[name] = property
 }
 
-func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
+// describe turns a comment into a description of one line.
+func (d *deriver) describe(comment string) string {
+	return qualifiedName.ReplaceAllStringFunc(strings.Join(strings.Fields(comment), " "), d.publishedName)
+}
 
 // addQueueOptions derives two schemas for the options of a queue: one for responses, and one for
 // updates.

@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/base/authfail"
 	"queen/internal/base/secret"
@@ -58,7 +59,7 @@ func New(opts Options) http.Handler {
 
 // ServeHTTP implements http.Handler.
 func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if strings.HasPrefix(r.URL.Path, controlplane.PathPrefix) {
+	if strings.HasPrefix(r.URL.Path, protocol.ControlPlanePath) {
 		p.controlPlane.ServeHTTP(w, r)
 		return
 	}
@@ -102,7 +103,7 @@ func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	if !p.requests.tryAcquire(caller.Cluster) {
-		return controlplane.CodeRateLimited.Errorf("cluster %s has too many requests in progress: try again",
+		return protocol.ProxyRateLimited.Errorf("cluster %s has too many requests in progress: try again",
 			caller.Cluster)
 	}
 	defer p.requests.release(caller.Cluster)
@@ -131,11 +132,11 @@ func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 	case err != nil:
 		return nil, err
 	case !known:
-		return nil, controlplane.CodeHostUnknown.Errorf(
+		return nil, protocol.ProxyHostUnknown.Errorf(
 			"host %.64q does not start with the slug of a cluster, and is not in QUEEN_PROXY_SHARED_HOSTS", host)
 	case caller != nil:
 		return nil, p.deny(r, caller,
-			controlplane.CodeForbidden.Errorf("the API key does not belong to cluster %s", slug))
+			protocol.ProxyForbidden.Errorf("the API key does not belong to cluster %s", slug))
 	}
 	return nil, nil
 }
@@ -144,7 +145,7 @@ func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 func (p *proxy) unauthorized(w http.ResponseWriter, r *http.Request) error {
 	p.opts.Failures.Fail(r.Context(), r.RemoteAddr, "missing or invalid API key")
 	w.Header().Set("WWW-Authenticate", "Bearer")
-	return controlplane.CodeUnauthorized.Errorf(
+	return protocol.ProxyUnauthorized.Errorf(
 		"the API key is missing or not valid: send it as Authorization: Bearer <key>")
 }
 
@@ -160,13 +161,13 @@ func (p *proxy) deny(r *http.Request, caller *controlplane.Caller, reason error)
 func authorize(caller *controlplane.Caller, route *api.Route) error {
 	switch {
 	case !caller.Status.Serving():
-		return controlplane.CodeSuspended.Errorf("cluster %s has the status %s", caller.Cluster, caller.Status)
+		return protocol.ProxySuspended.Errorf("cluster %s has the status %s", caller.Cluster, caller.Status)
 	case route == nil:
 		return nil
 	case route.Scope == api.ScopeNode:
-		return controlplane.CodeForbidden.Errorf("this route is for operators, on the broker's own port")
+		return protocol.ProxyForbidden.Errorf("this route is for operators, on the broker's own port")
 	case !caller.Allows(route.Access):
-		return controlplane.CodeForbidden.Errorf("the scopes of this API key do not give %s access", route.Access)
+		return protocol.ProxyForbidden.Errorf("the scopes of this API key do not give %s access", route.Access)
 	}
 	return nil
 }

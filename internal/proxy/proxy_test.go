@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/service"
-	"queen/internal/controlplane"
 	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 )
@@ -48,7 +48,7 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 
 			resp := f.WithKey(key, route.Method, path, body, "Host", "acme.example.com")
 			allowed := route.Scope != api.ScopeNode && slices.Contains(levels, route.Access)
-			if !allowed && strings.HasPrefix(path, api.IcebergPath) { // Iceberg errors have their own format
+			if !allowed && strings.HasPrefix(path, protocol.IcebergPath) { // Iceberg errors have their own format
 				resp.Expect(denial[:3], `"code":`+denial[:3])
 			} else if !allowed && route.Access != service.AccessPublic {
 				resp.Expect(denial)
@@ -59,7 +59,7 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 	}
 
 	newKey := func(scopes string) string {
-		var key controlplane.CreatedKey
+		var key protocol.CreatedKey
 		f.Control("POST", "keys", `{"cluster_id":"acme","scopes":[`+scopes+`]}`).Expect("201").Decode(&key)
 		f.Secrets = append(f.Secrets, key.APIKey)
 		return key.APIKey
@@ -141,7 +141,7 @@ func TestImportedKeyWorksUntilItIsDeleted(t *testing.T) {
 		return f.Control("POST", "keys", `{"cluster_id":"acme","scopes":["produce"],"key_hash":"`+hash+`"}`)
 	}
 
-	var created controlplane.CreatedKey
+	var created protocol.CreatedKey
 	create(key).Expect("400 invalid")
 	create(strings.ToUpper(hash)).Expect("201").Decode(&created)
 	create(hash).Expect("409 conflict")

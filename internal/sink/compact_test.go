@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/internal/config"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
-	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 )
 
@@ -84,7 +84,7 @@ func TestCompactionGivesWayToWindowsAndToShutdown(t *testing.T) {
 		l.finishDay(2)
 		w.waitFor(time.Minute, "a compaction", compacting)
 
-		request := sinkadmin.DropRequest{Before: "2000-01-01", DryRun: true}
+		request := protocol.DropRequest{Before: "2000-01-01", DryRun: true}
 		if response, err := l.s.tables.DropDays(w.t.Context(), request); err != nil || !response.Tables[0].Compacted {
 			w.t.Errorf("a drop does not mention the compacted file that is being written: %+v, %v", response, err)
 		}

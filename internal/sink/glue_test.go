@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/internal/config"
 	"queen/internal/sink/status"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/pipenet"
@@ -442,7 +442,7 @@ func TestGlueFollowsTheTableOfADeletedQueue(t *testing.T) {
 		l = w.start(func(c *config.Sink) { withGlue(c); all(c) })
 		defer l.stop()
 		l.waitForGlue(1)
-		if _, err := l.s.tables.DropDays(w.t.Context(), sinkadmin.DropRequest{Before: "2100-01-01"}); err != nil {
+		if _, err := l.s.tables.DropDays(w.t.Context(), protocol.DropRequest{Before: "2100-01-01"}); err != nil {
 			t.Fatal(err)
 		}
 		l.waitForGlue(2)
@@ -458,7 +458,7 @@ func TestDropSucceedsOnlyWhenGlueHasIt(t *testing.T) {
 		l.waitForGlue(1)
 
 		drop := func() (failure string) {
-			resp, err := l.s.tables.DropDays(w.t.Context(), sinkadmin.DropRequest{Before: "2100-01-01"})
+			resp, err := l.s.tables.DropDays(w.t.Context(), protocol.DropRequest{Before: "2100-01-01"})
 			if err != nil {
 				t.Fatal(err)
 			}

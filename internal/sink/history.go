@@ -13,11 +13,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"queen/broker/protocol"
 	"queen/commit"
 	"queen/internal/config"
 	"queen/internal/sink/resume"
 	"queen/internal/sink/status"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -156,11 +156,11 @@ func firstKey(ctx context.Context, client *s3client.Client, prefix, after string
 //
 // Resume returns an error only if req names a queue that the sink does not mirror. If a single
 // queue fails, its error is in the response.
-func (s *Sink) Resume(ctx context.Context, req sinkadmin.ResumeRequest) (sinkadmin.ResumeResponse, error) {
+func (s *Sink) Resume(ctx context.Context, req protocol.ResumeRequest) (protocol.ResumeResponse, error) {
 	names := slices.Clone(s.cfg.Queues)
 	switch {
 	case req.Queue != "" && !slices.Contains(names, req.Queue) && !s.needsRunner(req.Queue):
-		return sinkadmin.ResumeResponse{}, fmt.Errorf(
+		return protocol.ResumeResponse{}, fmt.Errorf(
 			"queue %q is not in QUEEN_S3_QUEUES, or has sinkEnabled=false", req.Queue)
 	case req.Queue != "":
 		names = []string{req.Queue}
@@ -174,14 +174,14 @@ func (s *Sink) Resume(ctx context.Context, req sinkadmin.ResumeRequest) (sinkadm
 	slices.Sort(names)
 	names = slices.Compact(names)
 
-	results := make([]sinkadmin.ResumedQueue, len(names))
+	results := make([]protocol.ResumedQueue, len(names))
 	comparer, cancel := resume.NewComparer(ctx, s.log)
 	defer cancel()
 
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentResumes)
 	for i, name := range names {
-		results[i] = sinkadmin.ResumedQueue{Queue: name, Skipped: []sinkadmin.SkippedRange{}}
+		results[i] = protocol.ResumedQueue{Queue: name, Skipped: []protocol.SkippedRange{}}
 		group.Go(func() error {
 			if err := s.resumeQueue(ctx, &results[i], req, comparer); err != nil {
 				results[i].Error = err.Error()
@@ -191,8 +191,8 @@ func (s *Sink) Resume(ctx context.Context, req sinkadmin.ResumeRequest) (sinkadm
 	}
 	_ = group.Wait() // errors are in the results
 
-	results = slices.DeleteFunc(results, func(r sinkadmin.ResumedQueue) bool { return r.LakeK == 0 && r.Error == "" })
-	resp := sinkadmin.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}
+	results = slices.DeleteFunc(results, func(r protocol.ResumedQueue) bool { return r.LakeK == 0 && r.Error == "" })
+	resp := protocol.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}
 	if req.Queue == "" {
 		var err error
 		if resp.Absent, err = s.findAbsentQueues(ctx, names); err != nil {
@@ -239,7 +239,7 @@ func (s *Sink) findAbsentQueues(ctx context.Context, checked []string) (absent [
 // resumeQueue resumes one queue and fills in result. If the lake is not ahead of the broker, there
 // is nothing to resume, and result stays as it is.
 func (s *Sink) resumeQueue(
-	ctx context.Context, result *sinkadmin.ResumedQueue, req sinkadmin.ResumeRequest, comparer *resume.Comparer,
+	ctx context.Context, result *protocol.ResumedQueue, req protocol.ResumeRequest, comparer *resume.Comparer,
 ) error {
 	name := result.Queue
 	position, err := commit.Inspect(ctx, s.kv, kvKeys(s.cfg, name))

@@ -13,10 +13,10 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/semaphore"
 
+	"queen/broker/protocol"
 	"queen/internal/base/retry"
 	"queen/internal/config"
 	"queen/internal/sink/status"
-	"queen/internal/sinkadmin"
 	"queen/upload/s3client"
 )
 
@@ -185,15 +185,15 @@ func (m *Manager) Bucket(tenant string) (*config.Sink, *s3client.Client) {
 
 // Resume calls Sink.Resume of a tenant's sink.
 func (m *Manager) Resume(
-	ctx context.Context, tenant string, req sinkadmin.ResumeRequest,
-) (sinkadmin.ResumeResponse, error) {
+	ctx context.Context, tenant string, req protocol.ResumeRequest,
+) (protocol.ResumeResponse, error) {
 	supervisor := m.supervisor(tenant)
 	// A resume usually follows the confirmation of the cluster, so the sink may be about to start.
 	if supervisor == nil && retry.Sleep(ctx, 2*reconcileInterval) == nil {
 		supervisor = m.supervisor(tenant)
 	}
 	if supervisor == nil {
-		return sinkadmin.ResumeResponse{},
+		return protocol.ResumeResponse{},
 			fmt.Errorf("this node runs no sink for tenant %s: GET /status lists the tenants that have one", tenant)
 	}
 	return supervisor.current().Resume(ctx, req)

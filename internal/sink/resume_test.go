@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/internal/config"
-	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 	"queen/upload"
@@ -20,9 +20,9 @@ const (
 	maxPieces  = 1 << 16
 )
 
-func (l *process) resume(dryRun bool) []sinkadmin.ResumedQueue {
+func (l *process) resume(dryRun bool) []protocol.ResumedQueue {
 	l.w.t.Helper()
-	resp, err := l.s.Resume(l.w.t.Context(), sinkadmin.ResumeRequest{DryRun: dryRun})
+	resp, err := l.s.Resume(l.w.t.Context(), protocol.ResumeRequest{DryRun: dryRun})
 	if err != nil {
 		l.w.t.Fatal(err)
 	}
@@ -73,9 +73,9 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 					defer admin.stop()
 				}
 
-				want := []sinkadmin.SkippedRange{
-					{Partition: "new", From: 0, To: 1, InLake: sinkadmin.Present},
-					{Partition: "p", From: 5, To: 9, InLake: sinkadmin.Present},
+				want := []protocol.SkippedRange{
+					{Partition: "new", From: 0, To: 1, InLake: protocol.Present},
+					{Partition: "p", From: 5, To: 9, InLake: protocol.Present},
 				}
 				for _, dryRun := range []bool{true, false} {
 					if health := owner.report().Health; health.Reason != "failed" || !maps.Equal(before, w.objects()) {
@@ -119,18 +119,18 @@ func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 		// shared is the number of unmirrored records that both backups have. later is the number of
 		// records that are pushed after the first restore.
 		shared, later int
-		want          []sinkadmin.SkippedRange
+		want          []protocol.SkippedRange
 	}{
-		"same offsets, other records": {0, 3, []sinkadmin.SkippedRange{
-			{Partition: "p", From: 5, To: 7, InLake: sinkadmin.Absent},
+		"same offsets, other records": {0, 3, []protocol.SkippedRange{
+			{Partition: "p", From: 5, To: 7, InLake: protocol.Absent},
 		}},
-		"after the last record of a window": {2, 0, []sinkadmin.SkippedRange{
-			{Partition: "p", From: 7, To: 9, InLake: sinkadmin.Absent},
-			{Partition: "p", From: 5, To: 6, InLake: sinkadmin.Present},
+		"after the last record of a window": {2, 0, []protocol.SkippedRange{
+			{Partition: "p", From: 7, To: 9, InLake: protocol.Absent},
+			{Partition: "p", From: 5, To: 6, InLake: protocol.Present},
 		}},
-		"between the records of a window": {2, 3, []sinkadmin.SkippedRange{
-			{Partition: "p", From: 7, To: 9, InLake: sinkadmin.Absent},
-			{Partition: "p", From: 5, To: 6, InLake: sinkadmin.Present},
+		"between the records of a window": {2, 3, []protocol.SkippedRange{
+			{Partition: "p", From: 7, To: 9, InLake: protocol.Absent},
+			{Partition: "p", From: 5, To: 6, InLake: protocol.Present},
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -163,7 +163,7 @@ func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 					}
 				}
 
-				resp, err := l.s.Resume(w.t.Context(), sinkadmin.ResumeRequest{AcceptLoss: true})
+				resp, err := l.s.Resume(w.t.Context(), protocol.ResumeRequest{AcceptLoss: true})
 				if err != nil || resp.Queues[0].Error != "" || !slices.Equal(resp.Queues[0].Skipped, c.want) {
 					t.Fatalf("accepted: %+v, %v", resp, err)
 				}
@@ -211,9 +211,9 @@ func TestResumeReadsTheWindowThatWasOpenDuringTheBackup(t *testing.T) {
 			l := w.start(change)
 			defer l.stop()
 
-			want := []sinkadmin.SkippedRange{
-				{Partition: "p", From: 5, To: 7, InLake: sinkadmin.Present},
-				{Partition: "q", From: 0, To: 1, InLake: sinkadmin.Present},
+			want := []protocol.SkippedRange{
+				{Partition: "p", From: 5, To: 7, InLake: protocol.Present},
+				{Partition: "q", From: 0, To: 1, InLake: protocol.Present},
 			}
 			if got := l.resume(false); len(got) != 1 || got[0].Error != "" || !slices.Equal(got[0].Skipped, want) {
 				t.Errorf("%v: %+v", shape, got)
@@ -293,12 +293,12 @@ func TestResumeAfterAWindowWithOnlyLosses(t *testing.T) {
 
 		l := w.start(nil)
 		defer l.stop()
-		want := []sinkadmin.SkippedRange{{Partition: "p", From: 5, To: 6, InLake: sinkadmin.Absent}}
+		want := []protocol.SkippedRange{{Partition: "p", From: 5, To: 6, InLake: protocol.Absent}}
 		if got := l.resume(false); len(got) != 1 || got[0].Error == "" || !slices.Equal(got[0].Skipped, want) {
 			t.Errorf("%+v", got)
 		}
 
-		resp, err := l.s.Resume(w.t.Context(), sinkadmin.ResumeRequest{AcceptLoss: true})
+		resp, err := l.s.Resume(w.t.Context(), protocol.ResumeRequest{AcceptLoss: true})
 		if err != nil || resp.Queues[0].Error != "" {
 			t.Fatalf("accepted: %+v, %v", resp, err)
 		}
@@ -318,7 +318,7 @@ func TestResumeNamesTheOpenWindowOfADeletedQueue(t *testing.T) {
 		w.broker.hidden = true
 		l := w.start(nil)
 		defer l.stop()
-		want := []sinkadmin.SkippedRange{{Partition: "p", From: 5, To: 9, InLake: sinkadmin.Unknown}}
+		want := []protocol.SkippedRange{{Partition: "p", From: 5, To: 9, InLake: protocol.Unknown}}
 		if got := l.resume(false); len(got) != 1 || got[0].Error == "" || !slices.Equal(got[0].Skipped, want) {
 			t.Errorf("%+v", got)
 		}
@@ -388,7 +388,7 @@ func TestResumeOfAnUnknownQueueFails(t *testing.T) {
 		l := w.start(func(c *config.Sink) { c.All, c.Queues = true, nil })
 		defer l.stop()
 		for queue, failures := range map[string]int{"orders": 0, "ordres": 1} {
-			resp, err := l.s.Resume(w.t.Context(), sinkadmin.ResumeRequest{Queue: queue})
+			resp, err := l.s.Resume(w.t.Context(), protocol.ResumeRequest{Queue: queue})
 			if err != nil || len(resp.Queues) != failures ||
 				(failures > 0 && !strings.Contains(resp.Queues[0].Error, "check the name")) {
 				t.Errorf("%s: %+v, %v", queue, resp, err)
@@ -425,7 +425,7 @@ func TestResumeRefusesTheLakeOfAnotherSink(t *testing.T) {
 		l := w.start(func(c *config.Sink) { c.Name = "renamed" })
 		defer l.stop()
 		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
-		resp, err := l.s.Resume(w.t.Context(), sinkadmin.ResumeRequest{AcceptLoss: true})
+		resp, err := l.s.Resume(w.t.Context(), protocol.ResumeRequest{AcceptLoss: true})
 		if err != nil || len(resp.Queues) != 1 || !strings.Contains(resp.Queues[0].Error, `belongs to sink "default"`) {
 			t.Errorf("%+v, %v", resp, err)
 		}

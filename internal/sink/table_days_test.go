@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/internal/config"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/sinkapi"
@@ -129,7 +129,7 @@ func TestMissingFileIsReportedUntilItsDayIsDropped(t *testing.T) {
 				t.Errorf("without %s, the finding is %q", deleted, got)
 			}
 
-			resp, err := l.s.tables.DropDays(w.t.Context(), sinkadmin.DropRequest{Before: "2000-01-03"})
+			resp, err := l.s.tables.DropDays(w.t.Context(), protocol.DropRequest{Before: "2000-01-03"})
 			elapse(dropInterval + time.Second)
 			if got := l.report().MissingFiles; len(got) > 0 {
 				t.Errorf("after the drop (%+v, %v), the findings are %q", resp, err, got)
@@ -156,7 +156,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		l.waitForTable(3)
 
 		remove := func(dryRun bool) string {
-			req := sinkadmin.DropRequest{Queue: "orders", Remove: true, DryRun: dryRun}
+			req := protocol.DropRequest{Queue: "orders", Remove: true, DryRun: dryRun}
 			resp, err := l.s.tables.DropDays(w.t.Context(), req)
 			if err != nil {
 				t.Fatal(err)

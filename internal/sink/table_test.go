@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/internal/config"
 	"queen/internal/sink/status"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/tabletest"
@@ -502,8 +502,8 @@ func TestDaysAreDroppedThroughAnyNode(t *testing.T) {
 		other := w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
 		defer other.stop()
 
-		req := sinkadmin.DropRequest{Before: "2000-01-02"}
-		want := sinkadmin.DroppedTable{Queue: "orders", Table: "orders", Records: 3}
+		req := protocol.DropRequest{Before: "2000-01-02"}
+		want := protocol.DroppedTable{Queue: "orders", Table: "orders", Records: 3}
 		resp, err := other.s.tables.DropDays(w.t.Context(), req)
 		if err != nil || len(resp.Tables) != 1 || resp.Tables[0] != want {
 			t.Errorf("%+v, %v", resp, err)

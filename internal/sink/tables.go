@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
+	"queen/broker/protocol"
 	"queen/internal/sink/table"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
@@ -48,9 +48,7 @@ func (q *queueRunner) HasCommitted(k uint64) bool {
 	return q.cursor != nil && q.cursor.committed().K >= k
 }
 
-var _ sinkadmin.Tables = (*Manager)(nil)
-
-// Tables implements sinkadmin.Tables.
+// Tables implements api.Tables.
 func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkstate.Table, error) {
 	tables, err := m.tablesOf(tenant)
 	if err != nil {
@@ -59,7 +57,7 @@ func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkstate.Table,
 	return tables.Tables(ctx)
 }
 
-// LoadTable implements sinkadmin.Tables.
+// LoadTable implements api.Tables.
 func (m *Manager) LoadTable(
 	ctx context.Context, tenant, name string, visible func(queue string) bool,
 ) (sinkstate.Table, []byte, error) {
@@ -70,13 +68,13 @@ func (m *Manager) LoadTable(
 	return tables.LoadTable(ctx, name, visible)
 }
 
-// DropDays implements sinkadmin.Tables.
+// DropDays implements api.Tables.
 func (m *Manager) DropDays(
-	ctx context.Context, tenant string, req sinkadmin.DropRequest,
-) (sinkadmin.DropResponse, error) {
+	ctx context.Context, tenant string, req protocol.DropRequest,
+) (protocol.DropResponse, error) {
 	tables, err := m.tablesOf(tenant)
 	if err != nil {
-		return sinkadmin.DropResponse{}, err
+		return protocol.DropResponse{}, err
 	}
 	return tables.DropDays(ctx, req)
 }

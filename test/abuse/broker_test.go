@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/internal/controlplane"
+	"queen/broker/protocol"
 	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
@@ -124,8 +124,8 @@ func (a *abuser) peakMemoryMiB(stop <-chan struct{}) (peak float64, _ error) {
 func (a *abuser) address(request string, operator bool) (method, url string, header http.Header) {
 	method, path, _ := strings.Cut(request, " ")
 	switch {
-	case strings.HasPrefix(path, controlplane.PathPrefix):
-		return method, a.proxyURL + path, http.Header{controlplane.TokenHeader: {controlPlaneToken}}
+	case strings.HasPrefix(path, protocol.ControlPlanePath):
+		return method, a.proxyURL + path, http.Header{protocol.ControlPlaneHeader: {controlPlaneToken}}
 	case operator:
 		return method, a.URL + path, http.Header{}
 	}

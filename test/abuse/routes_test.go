@@ -30,7 +30,7 @@ func routesWithoutCase(cases []abuseCase) []string {
 	}
 	controlPlane := http.NewServeMux()
 	for _, r := range controlplane.Routes() {
-		pattern := r.Method + " " + controlplane.PathPrefix + r.Pattern
+		pattern := r.Method + " " + r.Pattern
 		controlPlane.Handle(pattern, http.NotFoundHandler())
 		missing[pattern] = true
 	}

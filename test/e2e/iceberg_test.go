@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/sinkadmin"
+	"queen/broker/protocol"
 	"queen/internal/testutil/tabletest"
 	"queen/test/harness"
 )
@@ -163,7 +163,7 @@ func TestDropRoute(t *testing.T) {
 		`{"before":"2020-01-01","queue":"Orders"}`: `no such table`,
 		`{"before":"2020-01-01","tenant":"00000000-0000-0000-0000-000000000002"}`: `runs no sink`,
 	} {
-		status, text, err := b.Do(http.MethodPost, sinkadmin.DropPath, []byte(body))
+		status, text, err := b.Do(http.MethodPost, protocol.DropPath, []byte(body))
 		got := fmt.Sprint(status, " ", string(text))
 		rejected := status == http.StatusBadRequest
 		if err != nil || !strings.Contains(got, want) || rejected == strings.HasPrefix(want, "200") {

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"queen/internal/sinkadmin"
+	"queen/broker/protocol"
 	"queen/stages/record"
 )
 
@@ -269,7 +269,7 @@ func (a *ambushes) drop(_ generator, in versionIntent) bool {
 
 	ctx, cancel := context.WithTimeout(proc.ctx, 20*time.Second)
 	defer cancel()
-	request := sinkadmin.DropRequest{Queue: in.queue, Before: secondDay}
+	request := protocol.DropRequest{Queue: in.queue, Before: secondDay}
 	response, err := proc.sink.DropDays(ctx, record.DefaultTenant, request)
 	if err != nil || response.Tables[0].Error != "" || proc.poweredOff.Load() {
 		return false

@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"time"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/stages/record"
 )
 
@@ -92,7 +92,7 @@ func (h *history) deleteQueue(queue string, wait bool) {
 	text, repeated := h.sim.requestUntilAccepted("DELETE", path, nil)
 	h.sim.faultLog.printf("  (the response is %s)", bytes.TrimSpace(text))
 
-	var response api.DeleteQueueResponse
+	var response protocol.DeleteQueueResponse
 	if err := json.Unmarshal(text, &response); err != nil {
 		h.sim.fail("unexpected response to DELETE %s: %s", path, text)
 	}

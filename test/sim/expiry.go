@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 )
 
 const (
@@ -40,7 +40,7 @@ func (sim *simulation) checkMissedMessages(ctx context.Context, g generator) {
 
 	var missed, pushed int64
 	ok := waitFor(func() bool {
-		var queues map[string]api.GroupDetail
+		var queues map[string]protocol.GroupDetail
 		if !sim.getJSON("/api/v1/consumer-groups/absent", &queues) {
 			return false
 		}
@@ -49,7 +49,7 @@ func (sim *simulation) checkMissedMessages(ctx context.Context, g generator) {
 			pushed += *p.TotalConsumed + *p.OffsetLag
 		}
 		return !slices.ContainsFunc(queues[missedQueue].Partitions,
-			func(p api.GroupPartition) bool { return *p.OffsetLag > 0 }) && missed >= pushed
+			func(p protocol.GroupPartition) bool { return *p.OffsetLag > 0 }) && missed >= pushed
 	})
 	if !ok || missed != pushed {
 		sim.fail("a group has completed none of %d messages, but has missed %d", pushed, missed)
@@ -73,14 +73,14 @@ func (sim *simulation) checkIdleGroups(ctx context.Context, g generator) {
 		}
 	}
 
-	var groups []api.GroupInfo
+	var groups []protocol.GroupInfo
 	var letters struct{ Messages []json.RawMessage }
 	ok := waitFor(func() bool {
 		p.poll(g)
 		if !sim.getJSON("/api/v1/consumer-groups", &groups) || !sim.getJSON("/api/v1/dlq?queue="+idleQueue, &letters) {
 			return false
 		}
-		groups = slices.DeleteFunc(groups, func(g api.GroupInfo) bool { return g.QueueName != idleQueue })
+		groups = slices.DeleteFunc(groups, func(g protocol.GroupInfo) bool { return g.QueueName != idleQueue })
 		return len(groups) == 1 && groups[0].Name == "poller" && groups[0].TotalLag == 0 && len(letters.Messages) == 0
 	})
 	if !ok {
@@ -134,7 +134,7 @@ func (p *poller) poll(g generator) {
 
 // checkGroup fails if the group was created a second time.
 func (p *poller) checkGroup() {
-	var groups []api.GroupInfo
+	var groups []protocol.GroupInfo
 	p.sim.getJSON("/api/v1/consumer-groups", &groups)
 	p.excused = p.excused || time.Since(p.lastPoll) >= groupIdle
 	for _, g := range groups {

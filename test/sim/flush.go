@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"queen/internal/sinkadmin"
+	"queen/broker/protocol"
 	"queen/stages/record"
 )
 
@@ -61,13 +61,13 @@ func (sim *simulation) flush(ctx context.Context, queue string) {
 		waiting = sim.history.mirroredQueues()
 	}
 
-	req := sinkadmin.FlushRequest{Queue: queue}
+	req := protocol.FlushRequest{Queue: queue}
 	var requested time.Time
 	for ; len(waiting) > 0 && ctx.Err() == nil; sleep(ctx, 500*time.Millisecond) {
-		if time.Since(requested) >= sinkadmin.FlushLifetime/2 {
+		if time.Since(requested) >= protocol.FlushLifetime/2 {
 			body, _ := json.Marshal(req)
-			status, text, _ := sim.requestAnyNode(http.MethodPost, sinkadmin.FlushPath, body)
-			var resp sinkadmin.FlushResponse
+			status, text, _ := sim.requestAnyNode(http.MethodPost, protocol.FlushPath, body)
+			var resp protocol.FlushResponse
 			if status != http.StatusOK || json.Unmarshal(text, &resp) != nil {
 				continue
 			}

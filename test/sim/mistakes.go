@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/sinkadmin"
+	"queen/broker/protocol"
 	"queen/stages/record"
 )
 
@@ -73,9 +73,9 @@ var actions = []action{
 		s.prefix = secondSink
 	}},
 	{name: "move-continue", changes: "lake", command: func(o *operator, g generator) {
-		o.moveLake(g, sinkadmin.MoveContinue)
+		o.moveLake(g, protocol.MoveContinue)
 	}},
-	{name: moveAgain, changes: "lake", command: func(o *operator, g generator) { o.moveLake(g, sinkadmin.MoveAgain) }},
+	{name: moveAgain, changes: "lake", command: func(o *operator, g generator) { o.moveLake(g, protocol.MoveAgain) }},
 	{name: mirrorAgain, command: (*operator).mirrorQueueAgain},
 }
 
@@ -194,7 +194,7 @@ func (o *operator) makeMistake(a plannedAction, apply func(m *machine, s setting
 }
 
 // moveLake restarts the nodes with a new lake. The status then advises the move.
-func (o *operator) moveLake(g generator, mode sinkadmin.MoveMode) {
+func (o *operator) moveLake(g generator, mode protocol.MoveMode) {
 	o.moves++
 	o.moveMode = mode
 	if g.oneIn(2) {
@@ -222,7 +222,7 @@ func (o *operator) remirror(g generator, tooEarly bool, queues ...string) {
 		o.notef("mirrors %s again", queue)
 		o.sim.lakes.locked(func() { o.sim.lakes.askedRewinds[queue] = true })
 
-		request := sinkadmin.RemirrorRequest{Sink: sink, Queue: queue}
+		request := protocol.RemirrorRequest{Sink: sink, Queue: queue}
 		_, err := proc.broker.Remirror(ctx, record.DefaultTenant, request)
 		if err == nil {
 			o.sim.count(queueRewound)

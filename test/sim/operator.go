@@ -9,9 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/health"
-	"queen/internal/sinkadmin"
 	"queen/stages/record"
 )
 
@@ -27,7 +26,7 @@ type operator struct {
 
 	intended settings // what every node should have
 	moves    int
-	moveMode sinkadmin.MoveMode // of the next move
+	moveMode protocol.MoveMode // of the next move
 	// finishing is set once the clients have stopped. The operator may then change their queues.
 	finishing bool
 	listed    partialLake // at the end of the last round of followAdvice
@@ -47,7 +46,7 @@ func newOperator(sim *simulation, mix []action) *operator {
 	o := &operator{
 		sim:          sim,
 		intended:     settings{name: sinkName, bucket: "lake", prefix: "queen", secret: secretKey},
-		moveMode:     sinkadmin.MoveContinue,
+		moveMode:     protocol.MoveContinue,
 		emptied:      map[lakePart]bool{},
 		acknowledged: map[string]int{},
 	}
@@ -135,7 +134,7 @@ func (o *operator) followAdvice() {
 			o.correct(p.Nodes, func(s settings) bool { return s.absent })
 		case health.CauseLearner: // a fault's second change of the voters has failed
 			if proc := o.sim.anyNode(); proc != nil {
-				err := proc.call("POST", membershipPath+"/promote", api.PromoteRequest{IDs: p.Nodes}, new(any))
+				err := proc.call("POST", membershipPath+"/promote", protocol.PromoteRequest{IDs: p.Nodes}, new(any))
 				o.sim.faultLog.printf("operator: promote %v: error %v", p.Nodes, err)
 			}
 		case health.CauseWrongCredentials:
@@ -222,15 +221,15 @@ func (o *operator) resolveMismatch(p health.Problem) {
 	case bound != target:
 		lakes.locked(func() {
 			lakes.askedMove = target
-			lakes.askedRewinds["*"] = lakes.askedRewinds["*"] || o.moveMode == sinkadmin.MoveAgain
+			lakes.askedRewinds["*"] = lakes.askedRewinds["*"] || o.moveMode == protocol.MoveAgain
 		})
 		o.command(fmt.Sprintf("move to %s, %s", target, o.moveMode), func(ctx context.Context, proc *process) error {
-			_, err := proc.broker.MoveSink(ctx, sinkadmin.MoveRequest{Sink: sink, Mode: o.moveMode})
+			_, err := proc.broker.MoveSink(ctx, protocol.MoveRequest{Sink: sink, Mode: o.moveMode})
 			if err == nil {
 				o.sim.count(lakeMoved)
 				o.sim.count("operator: move-" + string(o.moveMode))
 			} else if strings.Contains(err.Error(), "after a move that continues") {
-				o.moveMode = sinkadmin.MoveContinue
+				o.moveMode = protocol.MoveContinue
 				o.sim.count("operator: advised to continue")
 			}
 			return err
@@ -280,8 +279,8 @@ func (o *operator) acknowledge(sink string) {
 		response, err := proc.broker.AcknowledgeLosses(ctx, tenant, sink, through)
 		if err == nil && response.AcknowledgedRecords < listed.RemainingRecords {
 			// A queue that has lost more records meanwhile keeps all of its losses.
-			o.noteAcknowledged(sink, slices.DeleteFunc(listed.Remaining, func(old sinkadmin.Loss) bool {
-				return !slices.ContainsFunc(response.Remaining, func(l sinkadmin.Loss) bool {
+			o.noteAcknowledged(sink, slices.DeleteFunc(listed.Remaining, func(old protocol.Loss) bool {
+				return !slices.ContainsFunc(response.Remaining, func(l protocol.Loss) bool {
 					return l.Queue == old.Queue && l.Records > old.Records
 				})
 			}), -1)
@@ -291,7 +290,7 @@ func (o *operator) acknowledge(sink string) {
 	})
 }
 
-func (o *operator) noteAcknowledged(sink string, losses []sinkadmin.Loss, sign int) {
+func (o *operator) noteAcknowledged(sink string, losses []protocol.Loss, sign int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, loss := range losses {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
-	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 )
 
@@ -255,7 +255,7 @@ func (s *site) restoreAfterDisaster(g generator) {
 func (s *site) replaceWith(restored *machine, b backup) {
 	s.witness.giveUp(b.of, b.through)
 	s.source = restored
-	s.answer = sinkadmin.AnswerOriginalStopped
+	s.answer = protocol.AnswerOriginalStopped
 }
 
 // drill restores a backup at other addresses, with production's sink settings, while production runs.
@@ -278,7 +278,7 @@ func (s *site) drill(g generator) {
 	d.startInAnyOrder(g, machines)
 	d.followAdviceFor(g.duration(15*time.Second, 25*time.Second)) // the operator has no answer yet
 
-	d.answer = sinkadmin.AnswerCopy
+	d.answer = protocol.AnswerCopy
 	d.prefix = ""
 	d.retry("answer", d.confirm)
 

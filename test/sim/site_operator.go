@@ -10,11 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"queen/broker/api"
-	"queen/broker/raftnode"
+	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
 	"queen/internal/health"
-	"queen/internal/sinkadmin"
 )
 
 // This file is the operator of a site. They start, stop and wipe machines, and otherwise use the HTTP API.
@@ -218,8 +216,8 @@ func (s *site) followAdvice() (wrong string) {
 }
 
 // membership returns the members as the node knows them, or none if the node has stopped.
-func (proc *process) membership() raftnode.Membership {
-	var response api.MembershipResponse
+func (proc *process) membership() protocol.Membership {
+	var response protocol.MembershipResponse
 	_ = proc.call("GET", membershipPath, nil, &response) // the operator asks again
 	return response.Membership
 }
@@ -254,7 +252,7 @@ func (s *site) resolve(proc *process, p health.Problem) {
 
 func (s *site) confirm(proc *process) error {
 	s.witness.onAnswer(proc.cluster(), s.answer)
-	err := s.command(proc, sinkadmin.ConfirmPath, sinkadmin.ConfirmRequest{Answer: s.answer}, nil)
+	err := s.command(proc, protocol.ConfirmPath, protocol.ConfirmRequest{Answer: s.answer}, nil)
 	if err == nil {
 		s.count("answer: " + string(s.answer))
 	}
@@ -272,11 +270,11 @@ func (s *site) addAndPromote(proc *process) {
 		at := m.member()
 		switch {
 		case slices.Contains(members.Learners, m.id):
-			if s.command(proc, membershipPath+"/promote", api.PromoteRequest{IDs: []int{m.id}}, nil) == nil {
+			if s.command(proc, membershipPath+"/promote", protocol.PromoteRequest{IDs: []int{m.id}}, nil) == nil {
 				s.count("node promoted")
 			}
 		case !slices.Contains(members.Voters, m.id):
-			request := api.AddLearnerRequest{ID: json.Number(at.ID), Raft: at.Raft, HTTP: at.HTTP}
+			request := protocol.AddLearnerRequest{ID: json.Number(at.ID), Raft: at.Raft, HTTP: at.HTTP}
 			_ = s.command(proc, membershipPath+"/learners", request, nil) // the status repeats its advice
 		}
 	}
@@ -298,7 +296,7 @@ func (s *site) forceRecovery(survivor *machine) {
 	s.witness.giveUp(old, s.witness.lastAcknowledged(old, survivor))
 	s.disksLost = false
 	s.source = survivor
-	s.answer = sinkadmin.AnswerOriginalStopped
+	s.answer = protocol.AnswerOriginalStopped
 	survivor.withLifecycleLock(func() { survivor.raft.forceRecover = true })
 	s.start(s.newGenerator(operatorStream, 0), survivor)
 	survivor.withLifecycleLock(func() { survivor.raft.forceRecover = false })
@@ -339,11 +337,11 @@ func (s *site) startEmpty(machines []*machine) {
 // resume follows "Resume the lake" in docs/recovery.md. The operator accepts the loss of records that
 // the lake lacks: checkLake finds out whether one of them was acknowledged.
 func (s *site) resume(proc *process) {
-	var response sinkadmin.ResumeResponse
-	if s.answer != sinkadmin.AnswerOriginalStopped {
+	var response protocol.ResumeResponse
+	if s.answer != protocol.AnswerOriginalStopped {
 		return // the status's advice is to resume only after a restore
 	}
-	if s.command(proc, sinkadmin.ResumePath, sinkadmin.ResumeRequest{}, &response) != nil {
+	if s.command(proc, protocol.ResumePath, protocol.ResumeRequest{}, &response) != nil {
 		return
 	}
 
@@ -354,7 +352,7 @@ func (s *site) resume(proc *process) {
 			s.count("lake resumed")
 		case q.AbsentRecords > 0:
 			s.count("resumed with --accept-loss")
-			_ = s.command(proc, sinkadmin.ResumePath, sinkadmin.ResumeRequest{Queue: q.Queue, AcceptLoss: true}, nil)
+			_ = s.command(proc, protocol.ResumePath, protocol.ResumeRequest{Queue: q.Queue, AcceptLoss: true}, nil)
 		default:
 			for _, key := range s.lake().Keys() {
 				if dataKey.MatchString(key) && strings.Contains(q.Error, key) {
@@ -370,6 +368,6 @@ func (s *site) resume(proc *process) {
 func (s *site) tryToTakeLake() {
 	proc := s.anyReady()
 	// The commands should fail. If they do not, the witness sees the writes.
-	_ = s.command(proc, sinkadmin.ResumePath, sinkadmin.ResumeRequest{AcceptLoss: true}, nil)
-	_ = s.command(proc, sinkadmin.MovePath, sinkadmin.MoveRequest{Sink: sinkName, Mode: sinkadmin.MoveContinue}, nil)
+	_ = s.command(proc, protocol.ResumePath, protocol.ResumeRequest{AcceptLoss: true}, nil)
+	_ = s.command(proc, protocol.MovePath, protocol.MoveRequest{Sink: sinkName, Mode: protocol.MoveContinue}, nil)
 }

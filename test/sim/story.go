@@ -13,10 +13,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker"
+	"queen/broker/protocol"
 	"queen/internal/base/durable"
 	"queen/internal/config"
 	"queen/internal/sink"
-	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 )
 
@@ -52,11 +52,11 @@ type site struct {
 
 // intent is what the operator knows and wants.
 type intent struct {
-	voters    int              // how many nodes the cluster is to have
-	prefix    string           // of the cluster's lake; empty if it is to have none
-	answer    sinkadmin.Answer // the true answer, if the status asks whether the cluster is a copy
-	source    *machine         // after a restore or a recovery, the machine whose data is to be kept
-	disksLost bool             // a majority of the disks is gone for good
+	voters    int             // how many nodes the cluster is to have
+	prefix    string          // of the cluster's lake; empty if it is to have none
+	answer    protocol.Answer // the true answer, if the status asks whether the cluster is a copy
+	source    *machine        // after a restore or a recovery, the machine whose data is to be kept
+	disksLost bool            // a majority of the disks is gone for good
 }
 
 func newStory(t *testing.T, seed uint64) *story {

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
-	"queen/internal/sinkadmin"
 	"queen/stages/sinkapi"
 )
 
@@ -51,8 +51,8 @@ type clusterHistory struct {
 	// The successor must have the records up to the raft index keptThrough.
 	givenUp     bool
 	keptThrough uint64
-	answer      sinkadmin.Answer // what the operator has answered, even if the outcome is unknown
-	firstOffset *int64           // of briefQueue, when the cluster was first seen unconfirmed
+	answer      protocol.Answer // what the operator has answered, even if the outcome is unknown
+	firstOffset *int64          // of briefQueue, when the cluster was first seen unconfirmed
 }
 
 // ack is an acknowledged record.
@@ -113,7 +113,7 @@ func (w *witness) giveUp(c cluster, keptThrough uint64) {
 }
 
 // onAnswer is called before the operator's answer is sent.
-func (w *witness) onAnswer(c cluster, answer sinkadmin.Answer) {
+func (w *witness) onAnswer(c cluster, answer protocol.Answer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.historyOf(c).answer = answer
@@ -206,7 +206,7 @@ func (w *witness) onBucketRequest(r *http.Request) {
 		w.violation("an unconfirmed cluster writes to the bucket: %s sends %s %s", proc.machine, r.Method, r.URL.Path)
 	}
 	last, ok := w.writing[prefix]
-	if ok && last != c && (!w.succeeds(c, last) || w.historyOf(c).answer != sinkadmin.AnswerOriginalStopped) {
+	if ok && last != c && (!w.succeeds(c, last) || w.historyOf(c).answer != protocol.AnswerOriginalStopped) {
 		w.violation("two clusters write to one lake: %s on %s sends %s %s, after %s",
 			c, proc.machine, r.Method, r.URL.Path, last)
 	}

@@ -21,10 +21,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"queen/broker/api"
-	"queen/broker/service"
+	"queen/broker/protocol"
 	"queen/internal/base/secret"
-	"queen/internal/controlplane"
 	"queen/stages/record"
 )
 
@@ -149,7 +147,7 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 		req.Header.Set("Authorization", "Bearer "+token.Reveal())
 	}
 	if c.opts.ControlPlaneToken.Set() {
-		req.Header.Set(controlplane.TokenHeader, c.opts.ControlPlaneToken.Reveal())
+		req.Header.Set(protocol.ControlPlaneHeader, c.opts.ControlPlaneToken.Reveal())
 	}
 	if c.opts.Tenant != "" {
 		req.Header.Set(record.TenantHeader, c.opts.Tenant)
@@ -165,7 +163,7 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 // Error is a response with a status other than 2xx.
 type Error struct {
 	Status  int
-	Code    service.Code // empty if the response has no error code
+	Code    protocol.Code // empty if the response has no error code
 	Message string
 }
 
@@ -203,11 +201,11 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 2000))
 	var failure struct {
-		api.ErrorResponse
-		Detail api.Text `json:"detail"` // set only in an api.KVErrorResponse
+		protocol.ErrorResponse
+		Detail protocol.Text `json:"detail"` // set only in an protocol.KVErrorResponse
 	}
 	_ = json.Unmarshal(text, &failure) // a body that is not JSON is shown as it is
-	message := string(cmp.Or(failure.Detail, failure.Error, api.Text(bytes.TrimSpace(text))))
+	message := string(cmp.Or(failure.Detail, failure.Error, protocol.Text(bytes.TrimSpace(text))))
 
 	hasToken := c.opts.Token.Set() || c.opts.NewToken != nil || c.opts.ControlPlaneToken.Set()
 	if resp.StatusCode == http.StatusUnauthorized && !hasToken {

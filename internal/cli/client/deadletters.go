@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"strconv"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/stages/record"
 )
 
@@ -44,11 +44,11 @@ func (f LetterFilter) query() url.Values {
 	return query
 }
 
-// LetterPage is one page of dead letters: an api.MessageListResponse whose messages are decoded as
+// LetterPage is one page of dead letters: an protocol.MessageListResponse whose messages are decoded as
 // dead letters.
 type LetterPage struct {
-	api.MessageListResponse
-	Letters []api.DeadLetterInfo `json:"messages"`
+	protocol.MessageListResponse
+	Letters []protocol.DeadLetterInfo `json:"messages"`
 }
 
 // DeadLetters returns up to limit dead letters, newest first and without their payloads.
@@ -61,15 +61,15 @@ func (c *Client) DeadLetters(ctx context.Context, f LetterFilter, limit int) (pa
 }
 
 // DeadLetter returns one dead letter, without its payload.
-func (c *Client) DeadLetter(ctx context.Context, id string) (api.DeadLetterInfo, error) {
+func (c *Client) DeadLetter(ctx context.Context, id string) (protocol.DeadLetterInfo, error) {
 	page, err := c.DeadLetters(ctx, LetterFilter{ID: id}, 1)
 	if err != nil {
-		return api.DeadLetterInfo{}, err
+		return protocol.DeadLetterInfo{}, err
 	}
 	// Check that the broker has applied the ID filter. If the broker ignores that filter, a later
 	// delete by ID would remove other dead letters too.
 	if page.Total != 1 || len(page.Letters) != 1 || page.Letters[0].ID != id {
-		return api.DeadLetterInfo{}, letterNotFound(id)
+		return protocol.DeadLetterInfo{}, letterNotFound(id)
 	}
 	return page.Letters[0], nil
 }
@@ -103,8 +103,8 @@ func (c *Client) DeadLetterPayload(ctx context.Context, id string) ([]byte, erro
 // ReplayDeadLetter pushes a dead letter again and removes it. It does not retry. The error has the
 // status 404 if the dead letter does not exist.
 func (c *Client) ReplayDeadLetter(
-	ctx context.Context, id string, req api.ReplayRequest,
-) (resp api.ReplayResponse, err error) {
+	ctx context.Context, id string, req protocol.ReplayRequest,
+) (resp protocol.ReplayResponse, err error) {
 	err = c.Call(ctx, http.MethodPost, deadLettersPath+"/"+url.PathEscape(id)+"/replay", req, &resp)
 	return resp, err
 }
@@ -112,7 +112,7 @@ func (c *Client) ReplayDeadLetter(
 // DeleteDeadLetters deletes dead letters of f.Queue, and returns their number. It does not retry,
 // because a second request would not count what the first one deleted.
 func (c *Client) DeleteDeadLetters(ctx context.Context, f LetterFilter) (int, error) {
-	var resp api.DeleteLettersResponse
+	var resp protocol.DeleteLettersResponse
 	err := c.Call(ctx, http.MethodDelete, deadLettersPath+"?"+f.query().Encode(), nil, &resp)
 	return resp.Deleted, err
 }

@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"net/url"
 
+	"queen/broker/protocol"
 	"queen/internal/lake/audit"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -59,8 +59,8 @@ func (l brokerLog) Pointer(ctx context.Context, sink, queue string) (*sinkapi.Po
 }
 
 func (l brokerLog) RecentlyMirrored(ctx context.Context) ([]string, error) {
-	var resp sinkadmin.SinksResponse
-	err := l.client.Get(ctx, sinkadmin.SinksPath+"?recentlyMirrored=true", &resp)
+	var resp protocol.SinksResponse
+	err := l.client.Get(ctx, protocol.SinksPath+"?recentlyMirrored=true", &resp)
 	return resp.RecentlyMirrored, err
 }
 
@@ -73,8 +73,8 @@ func (l brokerLog) Start(ctx context.Context, sink, queue string) (at record.Mic
 	return at, true, err
 }
 
-func (l brokerLog) Sinks(ctx context.Context) (resp sinkadmin.SinksResponse, err error) {
-	err = l.client.Get(ctx, sinkadmin.SinksPath, &resp)
+func (l brokerLog) Sinks(ctx context.Context) (resp protocol.SinksResponse, err error) {
+	err = l.client.Get(ctx, protocol.SinksPath, &resp)
 	return resp, err
 }
 
@@ -84,12 +84,12 @@ func (l brokerLog) Completeness(ctx context.Context, queue string) ([]sinkstate.
 }
 
 // Completeness says how complete the lakes are for a queue, or for all queues if queue is "".
-func (c *Client) Completeness(ctx context.Context, queue string) (sinkadmin.CompletenessResponse, error) {
-	path := sinkadmin.CompletenessPath
+func (c *Client) Completeness(ctx context.Context, queue string) (protocol.CompletenessResponse, error) {
+	path := protocol.CompletenessPath
 	if queue != "" {
 		path += "?queue=" + url.QueryEscape(queue)
 	}
-	var resp sinkadmin.CompletenessResponse
+	var resp protocol.CompletenessResponse
 	err := c.Get(ctx, path, &resp)
 	return resp, err
 }

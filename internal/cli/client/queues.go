@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/base/jsontext"
 )
 
@@ -36,7 +36,7 @@ func QueueNotFound(queue string) error {
 // Queue returns the ID, the options and the creation time of a queue, or nil if there is no such
 // queue. The response also lists the partitions, of which there may be millions, so Queue stops
 // reading as soon as it has those three fields.
-func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailResponse, error) {
+func (c *Client) Queue(ctx context.Context, name string) (*protocol.QueueDetailResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 
@@ -48,7 +48,7 @@ func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailRespon
 	}
 	defer resp.Body.Close()
 
-	q := &api.QueueDetailResponse{Name: api.Text(name)}
+	q := &protocol.QueueDetailResponse{Name: protocol.Text(name)}
 	d := json.NewDecoder(resp.Body)
 	_, err = d.Token()
 	for err == nil && (q.ID == "" || q.Options == nil || q.CreatedAt == "") {
@@ -73,9 +73,9 @@ func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailRespon
 
 // Configure creates a queue if necessary, and sets the given options. All other options keep their
 // values. The request is strict, so the broker rejects an option that would have no effect.
-func (c *Client) Configure(ctx context.Context, queue string, options map[string]any) (api.ConfigureResponse, error) {
-	var resp api.ConfigureResponse
-	request := api.ConfigureRequest{Queue: queue, Options: options, Strict: true}
+func (c *Client) Configure(ctx context.Context, queue string, options map[string]any) (protocol.ConfigureResponse, error) {
+	var resp protocol.ConfigureResponse
+	request := protocol.ConfigureRequest{Queue: queue, Options: options, Strict: true}
 	err := c.CallWithRetry(ctx, http.MethodPost, "/api/v1/configure", request, &resp)
 	return resp, err
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker"
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/raftnode/snapshot"
 	"queen/internal/base/durable"
 	"queen/internal/cli"
@@ -211,7 +211,7 @@ func downloadBackup(ctx context.Context, from *client.Client, stale bool, w io.W
 	})
 	defer stalled.Stop()
 
-	resp, err := from.Do(ctx, http.MethodGet, api.BackupPath+"?stale="+strconv.FormatBool(stale), nil)
+	resp, err := from.Do(ctx, http.MethodGet, protocol.BackupPath+"?stale="+strconv.FormatBool(stale), nil)
 	if err != nil {
 		return nil, err
 	}

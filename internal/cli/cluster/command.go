@@ -14,8 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
-	"queen/broker/raftnode"
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
@@ -51,7 +50,7 @@ func NewCommand(environ []string) *cobra.Command {
 			}
 
 			method, path, body := request(ids)
-			var resp api.MembershipResponse
+			var resp protocol.MembershipResponse
 			if err := c.Call(ctx, method, membershipPath+path, body, &resp); err != nil {
 				return err
 			}
@@ -69,7 +68,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Args:    cobra.NoArgs,
 	}, nil, func([]int) (string, string, any) { return http.MethodGet, "", nil })
 
-	var learner api.AddLearnerRequest
+	var learner protocol.AddLearnerRequest
 	join := &cobra.Command{
 		Use:   "add ID --raft ADDRESS --http ADDRESS",
 		Short: "Add a node as a learner, or give a member a new address",
@@ -98,7 +97,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Example: "  queen cluster promote 4",
 		Args:    cli.ExactArgs(cli.AnyNumber, "ID"),
 	}), nil, func(ids []int) (string, string, any) {
-		return http.MethodPost, "/promote", api.PromoteRequest{IDs: ids, Force: force}
+		return http.MethodPost, "/promote", protocol.PromoteRequest{IDs: ids, Force: force}
 	})
 
 	add(cli.WithConfirmation(withForce(&cobra.Command{
@@ -108,7 +107,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Example: "  queen cluster set-voters 1 2 4 --yes",
 		Args:    cli.ExactArgs(cli.AnyNumber, "ID"),
 	})), describeDemotion, func(ids []int) (string, string, any) {
-		return http.MethodPut, "/voters", api.SetVotersRequest{Voters: ids, Force: force}
+		return http.MethodPut, "/voters", protocol.SetVotersRequest{Voters: ids, Force: force}
 	})
 
 	add(cli.WithConfirmation(&cobra.Command{
@@ -127,13 +126,13 @@ func NewCommand(environ []string) *cobra.Command {
 
 // confirmation returns the action that the user has to confirm, such as "remove node 3 from the
 // cluster". It returns "" if the change needs no confirmation. ids are the command's arguments.
-type confirmation func(current raftnode.Membership, ids []int) string
+type confirmation func(current protocol.Membership, ids []int) string
 
-func describeRemoval(_ raftnode.Membership, ids []int) string {
+func describeRemoval(_ protocol.Membership, ids []int) string {
 	return fmt.Sprintf("remove node %d from the cluster", ids[0])
 }
 
-func describeDemotion(current raftnode.Membership, voters []int) string {
+func describeDemotion(current protocol.Membership, voters []int) string {
 	var demoted []string
 	for _, id := range current.Voters {
 		if !slices.Contains(voters, id) {
@@ -151,12 +150,12 @@ func describeDemotion(current raftnode.Membership, voters []int) string {
 // check, a mistyped ID would go unnoticed, because the broker reports success for the removal of an
 // unknown node.
 func confirmChange(ctx context.Context, cmd *cobra.Command, c *client.Client, ids []int, ask confirmation) error {
-	var resp api.MembershipResponse
+	var resp protocol.MembershipResponse
 	if err := c.Get(ctx, membershipPath, &resp); err != nil {
 		return err
 	}
 	for _, id := range ids {
-		if !slices.ContainsFunc(resp.Membership.Members, func(m raftnode.Member) bool { return m.NodeID == id }) {
+		if !slices.ContainsFunc(resp.Membership.Members, func(m protocol.Member) bool { return m.NodeID == id }) {
 			return fmt.Errorf(`node %d is not a member: "queen cluster list" shows the members`, id)
 		}
 	}
@@ -180,7 +179,7 @@ func parseNodeIDs(args []string) (ids []int, _ error) {
 	return ids, nil
 }
 
-func printMembers(w io.Writer, m raftnode.Membership) {
+func printMembers(w io.Writer, m protocol.Membership) {
 	t := terminal.NewTable(w, "NODE", "ROLE", "HTTP", "RAFT", "LIVE", "LAG")
 	for _, member := range m.Members {
 		role := "learner"

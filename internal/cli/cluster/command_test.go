@@ -10,8 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"queen/broker/api"
-	"queen/broker/raftnode"
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 )
@@ -20,9 +19,9 @@ func TestMain(m *testing.M) { clitest.Main(m) }
 
 func TestSetVotersAsksOnlyBeforeADemotion(t *testing.T) {
 	t.Parallel()
-	members := raftnode.Membership{Voters: []int{1, 2, 3}}
+	members := protocol.Membership{Voters: []int{1, 2, 3}}
 	for id := 1; id <= 4; id++ {
-		members.Members = append(members.Members, raftnode.Member{NodeID: id, Voter: id <= 3})
+		members.Members = append(members.Members, protocol.Member{NodeID: id, Voter: id <= 3})
 	}
 
 	var changes atomic.Int64
@@ -30,7 +29,7 @@ func TestSetVotersAsksOnlyBeforeADemotion(t *testing.T) {
 		if r.Method != http.MethodGet {
 			changes.Add(1)
 		}
-		_ = json.NewEncoder(w).Encode(api.MembershipResponse{OK: true, Membership: members})
+		_ = json.NewEncoder(w).Encode(protocol.MembershipResponse{OK: true, Membership: members})
 	}))
 	defer server.Close()
 

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
-	"queen/internal/sinkadmin"
 )
 
 const confirmHelp = `Say whether a restored or recovered cluster replaces the original, or is a copy of it.
@@ -51,12 +51,12 @@ func newConfirmCommand(environ []string) *cobra.Command {
 				"or --copy if the original goes on running")
 		}
 
-		req := sinkadmin.ConfirmRequest{Answer: sinkadmin.AnswerOriginalStopped}
+		req := protocol.ConfirmRequest{Answer: protocol.AnswerOriginalStopped}
 		if isCopy {
-			req.Answer = sinkadmin.AnswerCopy
+			req.Answer = protocol.AnswerCopy
 		}
-		var resp sinkadmin.ConfirmResponse
-		if err := c.CallWithRetry(ctx, http.MethodPost, sinkadmin.ConfirmPath, req, &resp); err != nil {
+		var resp protocol.ConfirmResponse
+		if err := c.CallWithRetry(ctx, http.MethodPost, protocol.ConfirmPath, req, &resp); err != nil {
 			return err
 		}
 

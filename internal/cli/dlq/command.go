@@ -13,7 +13,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/consume"
@@ -155,8 +155,8 @@ func (f *letterFlags) list(ctx context.Context, cmd *cobra.Command, c *client.Cl
 	if f.limit > 0 {
 		limit = int(min(f.limit, math.MaxInt))
 	}
-	letters := []api.DeadLetterInfo{}
-	total, err := listLetters(ctx, c, filter, limit, func(l api.DeadLetterInfo) { letters = append(letters, l) })
+	letters := []protocol.DeadLetterInfo{}
+	total, err := listLetters(ctx, c, filter, limit, func(l protocol.DeadLetterInfo) { letters = append(letters, l) })
 	if err != nil {
 		return err
 	}
@@ -371,12 +371,12 @@ func (f *letterFlags) warnOfMissingGroups(
 		return nil
 	}
 
-	var existing []api.GroupInfo
+	var existing []protocol.GroupInfo
 	if err := c.Get(ctx, cli.GroupsPath, &existing); err != nil {
 		return err
 	}
 	for _, g := range s.Groups() {
-		isSame := func(e api.GroupInfo) bool { return string(e.QueueName) == g.Queue && string(e.Name) == g.Name }
+		isSame := func(e protocol.GroupInfo) bool { return string(e.QueueName) == g.Queue && string(e.Name) == g.Name }
 		if !slices.ContainsFunc(existing, isSame) {
 			cli.Warnf(cmd, "%s would not be replayed, because queue %q no longer has the group %q: "+
 				"start a consumer of that group first, or add --all-groups",

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 )
@@ -46,7 +46,7 @@ func failMessages(t *testing.T, broker *clitest.Process, source, group string, n
 }
 
 // deadLetters returns the dead letters that "dlq list" prints with these flags, oldest first.
-func deadLetters(s clitest.Shell, flags string) (letters []api.DeadLetterInfo) {
+func deadLetters(s clitest.Shell, flags string) (letters []protocol.DeadLetterInfo) {
 	s.T.Helper()
 	stdout, _ := s.Run(cli.ExitOK, "", "dlq list -n 0 --json "+flags)
 	if err := json.Unmarshal([]byte(stdout), &letters); err != nil {

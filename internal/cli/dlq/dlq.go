@@ -15,7 +15,7 @@ import (
 	"math"
 	"slices"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/cli/client"
 )
 
@@ -23,7 +23,7 @@ import (
 // after limit of them. total is the number of dead letters that matched at the start, whatever the
 // limit.
 func listLetters(
-	ctx context.Context, broker *client.Client, f client.LetterFilter, limit int, each func(api.DeadLetterInfo),
+	ctx context.Context, broker *client.Client, f client.LetterFilter, limit int, each func(protocol.DeadLetterInfo),
 ) (total int64, _ error) {
 	for limit > 0 {
 		page, err := broker.DeadLetters(ctx, f, limit)
@@ -85,7 +85,7 @@ func selectIDs(ctx context.Context, broker *client.Client, ids []string) (*selec
 	return s, nil
 }
 
-func (s *selection) add(info api.DeadLetterInfo) {
+func (s *selection) add(info protocol.DeadLetterInfo) {
 	s.letters = append(s.letters, letter{
 		id:          info.ID,
 		queue:       string(info.Queue),

@@ -8,7 +8,7 @@ import (
 	"net/url"
 	"slices"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/cli/client"
 )
 
@@ -67,7 +67,7 @@ func (s *selection) Replay(ctx context.Context, groupOnly bool, advance func()) 
 		}
 
 		result.NotTried--
-		resp, unknown, err := s.replay(ctx, l, api.ReplayRequest{GroupOnly: groupOnly})
+		resp, unknown, err := s.replay(ctx, l, protocol.ReplayRequest{GroupOnly: groupOnly})
 		advance()
 		switch {
 		case err == nil && resp.Result == "duplicate":
@@ -95,8 +95,8 @@ func (s *selection) Replay(ctx context.Context, groupOnly bool, advance func()) 
 // transaction. When ctx ends, replay stops retrying, but still waits for the response to the
 // request that it has sent. Otherwise the outcome of every interrupted command would be unknown.
 func (s *selection) replay(
-	ctx context.Context, l letter, req api.ReplayRequest,
-) (resp api.ReplayResponse, unknown bool, err error) {
+	ctx context.Context, l letter, req protocol.ReplayRequest,
+) (resp protocol.ReplayResponse, unknown bool, err error) {
 	uninterrupted := context.WithoutCancel(ctx)
 	err = s.broker.Retry(ctx, func() (err error) {
 		resp, err = s.broker.ReplayDeadLetter(uninterrupted, l.id, req)
@@ -109,7 +109,7 @@ func (s *selection) replay(
 		// the replay's transaction ID, the replay has succeeded.
 		message := "/api/v1/messages/" + url.PathEscape(l.partitionID) + "/" + url.PathEscape("dlq:"+l.id)
 		if s.broker.Get(uninterrupted, message, nil) == nil {
-			return api.ReplayResponse{}, false, nil
+			return protocol.ReplayResponse{}, false, nil
 		}
 	}
 	return resp, unknown, err

@@ -16,7 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/state/consume"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
@@ -72,7 +72,7 @@ func NewCommand(environ []string) *cobra.Command {
 	})
 	describe.Flags().StringVar(&f.protocol, "protocol", "",
 		"show the group with this `protocol`, queen or kafka, if two groups have the name")
-	cli.CompleteFlag(describe, "protocol", []string{api.ProtocolQueen, api.ProtocolKafka})
+	cli.CompleteFlag(describe, "protocol", []string{protocol.ProtocolQueen, protocol.ProtocolKafka})
 	add(cli.WithAll(describe), f.describe)
 
 	seek := cli.WithConfirmation(cli.WithArg(cli.GroupArg, &cobra.Command{
@@ -103,11 +103,11 @@ func NewCommand(environ []string) *cobra.Command {
 }
 
 func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-	var groups []api.GroupInfo
+	var groups []protocol.GroupInfo
 	if err := c.Get(ctx, cli.GroupsPath, &groups); err != nil {
 		return err
 	}
-	slices.SortFunc(groups, func(a, b api.GroupInfo) int {
+	slices.SortFunc(groups, func(a, b protocol.GroupInfo) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Protocol, b.Protocol),
 			cmp.Compare(a.QueueName, b.QueueName))
 	})
@@ -119,7 +119,7 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		}
 
 		t := terminal.NewTable(w, "GROUP", "PROTOCOL", "QUEUE", "STATE", "LEASES", "LAG", "OLDEST", "MISSED")
-		shown, omitted := cli.Shorten(cmd, groups, func(g api.GroupInfo) bool {
+		shown, omitted := cli.Shorten(cmd, groups, func(g protocol.GroupInfo) bool {
 			return g.TotalLag > 0 || g.PartitionsWithUnknownLag > 0 || g.MissedMessages > 0
 		})
 		for _, g := range shown {
@@ -130,15 +130,15 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		t.Flush()
 		cli.PrintOmitted(w, omitted, "groups", "with lag or missed messages")
 
-		if slices.ContainsFunc(shown, func(g api.GroupInfo) bool { return g.Name == consume.DefaultGroup }) {
+		if slices.ContainsFunc(shown, func(g protocol.GroupInfo) bool { return g.Name == consume.DefaultGroup }) {
 			fmt.Fprintf(w, "\n%s is the group of the consumers that do not name a group\n", consume.DefaultGroup)
 		}
 	})
 }
 
 // leaseCell returns the value for a column about leases, which a Kafka group does not have.
-func leaseCell(protocol string, value any) any {
-	if protocol == api.ProtocolKafka {
+func leaseCell(kind string, value any) any {
+	if kind == protocol.ProtocolKafka {
 		return "-"
 	}
 	return value
@@ -148,7 +148,7 @@ func leaseCell(protocol string, value any) any {
 const alsoKafkaGroup = "a Kafka group has the same name, and was not changed: use kafka-consumer-groups.sh for it"
 
 func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var queues map[string]api.GroupDetail
+	var queues map[string]protocol.GroupDetail
 	path := cli.GroupPath(args[0])
 	if f.protocol != "" {
 		path += "?protocol=" + url.QueryEscape(f.protocol)
@@ -159,7 +159,7 @@ func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client
 
 	return cli.Report(cmd, queues, func(w io.Writer) {
 		printPositions(cmd, w, queues)
-		var g api.GroupDetail
+		var g protocol.GroupDetail
 		for _, queue := range slices.Sorted(maps.Keys(queues)) {
 			g = queues[queue]
 			if g.LastMissedAt == nil {
@@ -167,13 +167,13 @@ func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client
 			}
 			fmt.Fprintf(w, "\nmessages of queue %q that retention removed before completion: %d",
 				queue, g.MissedMessages)
-			if g.Protocol != api.ProtocolKafka { // the time of a removal is not known for a Kafka group
+			if g.Protocol != protocol.ProtocolKafka { // the time of a removal is not known for a Kafka group
 				fmt.Fprintf(w, ", last at %s", *g.LastMissedAt)
 			}
 			fmt.Fprintln(w)
 		}
 
-		if g.Protocol == api.ProtocolKafka {
+		if g.Protocol == protocol.ProtocolKafka {
 			fmt.Fprintln(w, "\nthis is a Kafka group: kafka-consumer-groups.sh shows its members, and changes it")
 		} else if g.AlsoKafkaGroup {
 			fmt.Fprintln(w, "\na Kafka group has the same name: add --protocol kafka to see it")
@@ -182,7 +182,7 @@ func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client
 }
 
 // printPositions prints the position of a group in each partition of its queues.
-func printPositions(cmd *cobra.Command, w io.Writer, queues map[string]api.GroupDetail) {
+func printPositions(cmd *cobra.Command, w io.Writer, queues map[string]protocol.GroupDetail) {
 	type row struct {
 		cells []any
 		lags  bool
@@ -250,13 +250,13 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 		return cli.Usagef("--partition needs --queue")
 	}
 
-	request := api.SeekRequest{ToEnd: f.to == "end"}
+	request := protocol.SeekRequest{ToEnd: f.to == "end"}
 	if !request.ToEnd {
 		var to cli.TimeFlag
 		if err := to.Set(f.to); err != nil {
 			return cli.Usagef("--to must be end, or a time: %w", err)
 		}
-		request.Timestamp = api.RawJSON(strconv.Quote(to.At.ISO()))
+		request.Timestamp = protocol.RawJSON(strconv.Quote(to.At.ISO()))
 	}
 
 	path := f.path(args[0]) + "/seek"
@@ -264,7 +264,7 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 		path = f.path(args[0]) + "/subscription"
 	}
 
-	var resp api.SeekResponse
+	var resp protocol.SeekResponse
 	send := func(dryRun bool) error {
 		request.DryRun = dryRun
 		err := c.Call(ctx, http.MethodPost, path, request, &resp)
@@ -308,7 +308,7 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 		"to move it to the oldest record of a queue, use --queue with --to start")
 }
 
-func printRemoved(cmd *cobra.Command, w io.Writer, removed []api.RemovedRecords) {
+func printRemoved(cmd *cobra.Command, w io.Writer, removed []protocol.RemovedRecords) {
 	broker := ""
 	if flag := cmd.Flag("broker"); flag.Changed {
 		broker = " --broker " + flag.Value.String()
@@ -332,7 +332,7 @@ func printRemoved(cmd *cobra.Command, w io.Writer, removed []api.RemovedRecords)
 
 // describeSeek returns a text like `group "g" to the end in queue "q", which skips 2 messages and
 // repeats 0`.
-func (f *groupFlags) describeSeek(resp api.SeekResponse) string {
+func (f *groupFlags) describeSeek(resp protocol.SeekResponse) string {
 	position := "the " + f.to
 	if resp.NewTimestamp != nil && f.to != "start" {
 		position = *resp.NewTimestamp
@@ -351,7 +351,7 @@ func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.C
 		return err
 	}
 
-	var resp api.DeleteGroupResponse
+	var resp protocol.DeleteGroupResponse
 	if err := c.Call(ctx, http.MethodDelete, f.path(args[0]), nil, &resp); err != nil {
 		return err
 	}

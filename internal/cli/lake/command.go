@@ -17,7 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/dev"
@@ -659,7 +659,7 @@ func noticesFrom(ctx context.Context, cmd *cobra.Command, c *client.Client) func
 		}
 
 		var detail console.QueueDetail
-		err := c.Get(ctx, api.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail)
+		err := c.Get(ctx, protocol.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail)
 		if err != nil && !client.HasStatus(err, http.StatusNotFound) { // a lake outlives its queue
 			failed = true
 			cli.Warnf(cmd, "the comments may lack the broker's notices about columns: %v", err)

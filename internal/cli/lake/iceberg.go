@@ -11,14 +11,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/dev"
 	"queen/internal/cli/terminal"
 	"queen/internal/lake"
 	"queen/internal/lake/sql"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -46,7 +45,7 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		if err != nil {
 			return cli.Usagef("--broker is invalid: %v", err)
 		}
-		catalog = broker.JoinPath(api.IcebergPath).String()
+		catalog = broker.JoinPath(protocol.IcebergPath).String()
 	}
 
 	var text strings.Builder
@@ -173,7 +172,7 @@ the table's files are gone. The table returns if a new queue with that name gets
 ` + cli.AdminTenantHelp
 
 func newDropCommand(environ []string) *cobra.Command {
-	var req sinkadmin.DropRequest
+	var req protocol.DropRequest
 	cmd := cli.WithConfirmation(cli.WithJSON(&cobra.Command{
 		Use:   "drop (--before DATE | --remove-table --queue NAME)",
 		Short: "Drop old days from Iceberg tables, or the table of a deleted queue",
@@ -211,12 +210,12 @@ func newDropCommand(environ []string) *cobra.Command {
 			}
 		}
 
-		var result sinkadmin.DropResponse
-		if err := cli.PostAndWait(ctx, c, sinkadmin.DropPath, req, &result); err != nil {
+		var result protocol.DropResponse
+		if err := cli.PostAndWait(ctx, c, protocol.DropPath, req, &result); err != nil {
 			return err
 		}
 		err := cli.Report(cmd, result, func(w io.Writer) { printDropped(cmd, w, result, req.Before) })
-		if slices.ContainsFunc(result.Tables, func(t sinkadmin.DroppedTable) bool { return t.Error != "" }) {
+		if slices.ContainsFunc(result.Tables, func(t protocol.DroppedTable) bool { return t.Error != "" }) {
 			return errors.New("some tables may still list those days: run the command again")
 		}
 		return err
@@ -224,7 +223,7 @@ func newDropCommand(environ []string) *cobra.Command {
 	return cli.WithBroker(environ, cmd, do)
 }
 
-func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req sinkadmin.DropRequest) error {
+func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req protocol.DropRequest) error {
 	if req.Queue == "" || req.Before != "" {
 		return cli.Usagef("--remove-table needs --queue, and excludes --before")
 	}
@@ -243,8 +242,8 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 		}
 	}
 
-	var result sinkadmin.DropResponse
-	if err := cli.PostAndWait(ctx, c, sinkadmin.DropPath, req, &result); err != nil {
+	var result protocol.DropResponse
+	if err := cli.PostAndWait(ctx, c, protocol.DropPath, req, &result); err != nil {
 		return err
 	}
 	if len(result.Tables) == 1 && result.Tables[0].Error != "" {
@@ -268,7 +267,7 @@ func warnAboutGlue(ctx context.Context, cmd *cobra.Command, c *client.Client, qu
 	return err
 }
 
-func printDropped(cmd *cobra.Command, w io.Writer, resp sinkadmin.DropResponse, before string) {
+func printDropped(cmd *cobra.Command, w io.Writer, resp protocol.DropResponse, before string) {
 	dropped := "dropped"
 	if resp.DryRun {
 		dropped = "would drop"
@@ -278,7 +277,7 @@ func printDropped(cmd *cobra.Command, w io.Writer, resp sinkadmin.DropResponse, 
 	tables := resp.Tables
 	var omitted terminal.Omitted
 	if resp.DryRun {
-		tables, omitted = cli.Shorten(cmd, tables, func(t sinkadmin.DroppedTable) bool {
+		tables, omitted = cli.Shorten(cmd, tables, func(t protocol.DroppedTable) bool {
 			return t.Error != "" || t.Records > 0
 		})
 	}
@@ -298,7 +297,7 @@ func printDropped(cmd *cobra.Command, w io.Writer, resp sinkadmin.DropResponse, 
 		fmt.Fprintln(w, "nothing to drop: no table has been published")
 	case resp.DryRun:
 		fmt.Fprintln(w, "dry run: nothing was changed")
-	case slices.ContainsFunc(resp.Tables, func(t sinkadmin.DroppedTable) bool { return t.Compacted && t.Records > 0 }):
+	case slices.ContainsFunc(resp.Tables, func(t protocol.DroppedTable) bool { return t.Compacted && t.Records > 0 }):
 		fmt.Fprintln(w, "compacted files may hold these records: queen lake gc --delete removes those files, "+
 			"once its --min-age has passed")
 	}

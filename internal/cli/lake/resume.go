@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
-	"queen/internal/sinkadmin"
 )
 
 const resumeHelp = `Continue mirroring after the last window of the lake.
@@ -34,7 +34,7 @@ changes a queue only if the lake is ahead of the broker. See
 ` + cli.AdminTenantHelp
 
 func newResumeCommand(environ []string) *cobra.Command {
-	var req sinkadmin.ResumeRequest
+	var req protocol.ResumeRequest
 	cmd := cli.WithConfirmation(cli.WithJSON(&cobra.Command{
 		Use:     "resume",
 		Short:   "Continue mirroring after the last window of the lake",
@@ -52,12 +52,12 @@ func newResumeCommand(environ []string) *cobra.Command {
 			return err
 		}
 
-		var result sinkadmin.ResumeResponse
-		if err := cli.PostAndWait(ctx, c, sinkadmin.ResumePath, req, &result); err != nil {
+		var result protocol.ResumeResponse
+		if err := cli.PostAndWait(ctx, c, protocol.ResumePath, req, &result); err != nil {
 			return err
 		}
 		err := cli.Report(cmd, result, func(w io.Writer) { printResume(w, result) })
-		if slices.ContainsFunc(result.Queues, func(q sinkadmin.ResumedQueue) bool { return q.Error != "" }) {
+		if slices.ContainsFunc(result.Queues, func(q protocol.ResumedQueue) bool { return q.Error != "" }) {
 			return errors.New("some queues cannot be resumed")
 		}
 		return err
@@ -66,7 +66,7 @@ func newResumeCommand(environ []string) *cobra.Command {
 }
 
 // confirmResume asks the user if a request would make the history of a queue begin again.
-func confirmResume(ctx context.Context, cmd *cobra.Command, c *client.Client, req sinkadmin.ResumeRequest) error {
+func confirmResume(ctx context.Context, cmd *cobra.Command, c *client.Client, req protocol.ResumeRequest) error {
 	withHistory := cli.HistoryQueues(ctx, c, req.Tenant, req.Queue)
 	if len(withHistory) == 0 {
 		return nil
@@ -74,8 +74,8 @@ func confirmResume(ctx context.Context, cmd *cobra.Command, c *client.Client, re
 
 	trial := req
 	trial.DryRun = true
-	var result sinkadmin.ResumeResponse
-	if err := cli.PostAndWait(ctx, c, sinkadmin.ResumePath, trial, &result); err != nil {
+	var result protocol.ResumeResponse
+	if err := cli.PostAndWait(ctx, c, protocol.ResumePath, trial, &result); err != nil {
 		return err
 	}
 
@@ -93,15 +93,15 @@ func confirmResume(ctx context.Context, cmd *cobra.Command, c *client.Client, re
 }
 
 // printResume prints the result for each queue.
-func printResume(w io.Writer, resp sinkadmin.ResumeResponse) {
+func printResume(w io.Writer, resp protocol.ResumeResponse) {
 	resumed, skipped := "resumed", "skipped"
 	if resp.DryRun {
 		resumed, skipped = "would resume", "would skip"
 	}
-	presence := map[sinkadmin.Presence]string{
-		sinkadmin.Present: "in the lake",
-		sinkadmin.Absent:  "NOT in the lake",
-		sinkadmin.Unknown: "may not be in the lake",
+	presence := map[protocol.Presence]string{
+		protocol.Present: "in the lake",
+		protocol.Absent:  "NOT in the lake",
+		protocol.Unknown: "may not be in the lake",
 	}
 
 	for _, q := range resp.Queues {

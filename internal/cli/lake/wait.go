@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/internal/base/retry"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -249,7 +249,7 @@ func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Clien
 	if len(names) == 0 {
 		names = []string{""}
 	}
-	if f.flush && time.Since(f.flushed) >= sinkadmin.FlushLifetime/2 {
+	if f.flush && time.Since(f.flushed) >= protocol.FlushLifetime/2 {
 		if err := f.requestFlush(ctx, c, names[0]); err != nil {
 			return nil, err
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
@@ -262,7 +262,7 @@ func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, 
 
 // readQueueDetail returns what the console shows of a queue.
 func readQueueDetail(ctx context.Context, c *client.Client, queue string) (detail console.QueueDetail, _ error) {
-	err := c.Get(ctx, api.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail)
+	err := c.Get(ctx, protocol.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail)
 	if client.HasStatus(err, http.StatusNotFound) {
 		err = client.QueueNotFound(queue)
 	}

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/encode/extract"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
@@ -69,7 +69,7 @@ type addResult struct {
 	QueueCreated bool             `json:"queueCreated"`
 	Added        []sinkapi.Column `json:"added"`
 	Columns      []sinkapi.Column `json:"columns"` // all columns of the queue
-	Warnings     []api.Text       `json:"warnings,omitempty"`
+	Warnings     []protocol.Text  `json:"warnings,omitempty"`
 }
 
 // addAttempts is enough for any number of concurrent clients. An attempt is repeated only if

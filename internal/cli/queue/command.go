@@ -15,8 +15,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/internal/base/human"
 	"queen/internal/cli"
@@ -96,11 +96,11 @@ func NewCommand(environ []string) *cobra.Command {
 }
 
 func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-	var resp api.QueueListResponse
+	var resp protocol.QueueListResponse
 	if err := c.Get(ctx, client.QueuesPath, &resp); err != nil {
 		return err
 	}
-	slices.SortFunc(resp.Queues, func(a, b api.QueueInfo) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(resp.Queues, func(a, b protocol.QueueInfo) int { return cmp.Compare(a.Name, b.Name) })
 
 	return cli.Report(cmd, cli.OrEmpty(resp.Queues), func(w io.Writer) {
 		if len(resp.Queues) == 0 {
@@ -109,7 +109,7 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		}
 
 		t := terminal.NewTable(w, "QUEUE", "PARTITIONS", "DEPTH", "PENDING", "LEASED", "DEAD LETTERS", "DISK")
-		queues, omitted := cli.Shorten(cmd, resp.Queues, func(q api.QueueInfo) bool {
+		queues, omitted := cli.Shorten(cmd, resp.Queues, func(q protocol.QueueInfo) bool {
 			return q.Messages.DeadLetter > 0
 		})
 		for _, q := range queues {
@@ -131,7 +131,7 @@ func groupCell(noGroup bool, messages int64) any {
 }
 
 func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var q api.QueueDetailResponse
+	var q protocol.QueueDetailResponse
 	if err := c.Get(ctx, client.QueuePath(args[0]), &q); client.HasStatus(err, http.StatusNotFound) {
 		return client.QueueNotFound(args[0])
 	} else if err != nil {
@@ -224,7 +224,7 @@ func setOptions(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	})
 }
 
-func warnAboutOptions(cmd *cobra.Command, warnings []api.Text) {
+func warnAboutOptions(cmd *cobra.Command, warnings []protocol.Text) {
 	for _, warning := range warnings {
 		cli.Warnf(cmd, "%s", warning)
 	}
@@ -315,7 +315,7 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args
 		return err
 	}
 
-	var resp api.DeleteQueueResponse
+	var resp protocol.DeleteQueueResponse
 	path := client.QueuePath(args[0])
 	if cmd.Flag("no-wait").Value.String() == "true" {
 		path += "?wait=false"

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/internal/sinkadmin"
 )
 
 const giveUpHelp = `Give up the records of a queue that no node can read. This cannot be undone.
@@ -27,7 +27,7 @@ stuck first waits about two and a half minutes for requests that are still on th
 ` + cli.AdminTenantHelp
 
 func newGiveUpCommand(environ []string) *cobra.Command {
-	var req sinkadmin.GiveUpRequest
+	var req protocol.GiveUpRequest
 	cmd := cli.WithConfirmation(cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:     "give-up QUEUE",
 		Short:   "Give up the records of a queue that no node can read",
@@ -41,10 +41,10 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
-		var resp sinkadmin.GiveUpResponse
+		var resp protocol.GiveUpResponse
 		first := req
 		first.DryRun = req.DryRun || !cli.IsConfirmed(cmd)
-		if err := cli.PostAndWait(ctx, c, sinkadmin.GiveUpPath, first, &resp); err != nil {
+		if err := cli.PostAndWait(ctx, c, protocol.GiveUpPath, first, &resp); err != nil {
 			return err
 		}
 
@@ -55,7 +55,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 				return err
 			}
 			req.Records = resp.Records
-			if err := cli.PostAndWait(ctx, c, sinkadmin.GiveUpPath, req, &resp); err != nil {
+			if err := cli.PostAndWait(ctx, c, protocol.GiveUpPath, req, &resp); err != nil {
 				return err
 			}
 		}
@@ -79,7 +79,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 	return cli.WithBroker(environ, cmd, run)
 }
 
-func printUnreadable(w io.Writer, resp sinkadmin.GiveUpResponse) {
+func printUnreadable(w io.Writer, resp protocol.GiveUpResponse) {
 	t := terminal.NewTable(w, "PARTITION", "FROM", "TO", "RECORDS")
 	for _, r := range resp.Ranges {
 		t.Row(r.Partition, r.From, r.To, r.To-r.From+1)

@@ -14,13 +14,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/lake"
 	"queen/internal/cli/terminal"
 	"queen/internal/health"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 )
 
@@ -124,7 +123,7 @@ func NewCommand(environ []string) *cobra.Command {
 }
 
 func newAcknowledgeCommand(environ []string) *cobra.Command {
-	var req sinkadmin.AcknowledgeRequest
+	var req protocol.AcknowledgeRequest
 	cmd := cli.WithJSON(&cobra.Command{
 		Use:   "acknowledge SINK",
 		Short: "List a sink's lost records, or acknowledge them",
@@ -138,8 +137,8 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 
 	acknowledge := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Sink = args[0]
-		var resp sinkadmin.AcknowledgeResponse
-		if err := c.Call(ctx, http.MethodPost, sinkadmin.AcknowledgePath, req, &resp); err != nil {
+		var resp protocol.AcknowledgeResponse
+		if err := c.Call(ctx, http.MethodPost, protocol.AcknowledgePath, req, &resp); err != nil {
 			return err
 		}
 
@@ -164,7 +163,7 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 	return cli.WithBroker(environ, cmd, acknowledge)
 }
 
-func printLosses(w io.Writer, req sinkadmin.AcknowledgeRequest, resp sinkadmin.AcknowledgeResponse) {
+func printLosses(w io.Writer, req protocol.AcknowledgeRequest, resp protocol.AcknowledgeResponse) {
 	if req.Through != "" {
 		fmt.Fprintf(w, "acknowledged %d lost record(s)\n", resp.AcknowledgedRecords)
 	}
@@ -194,9 +193,9 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 		return cli.Usagef("give either a number or --clear; `queen status` shows the current fetch concurrency")
 	}
 
-	var resp api.FetchConcurrencyResponse
+	var resp protocol.FetchConcurrencyResponse
 	if clearing {
-		if err := c.Call(ctx, http.MethodDelete, api.FetchConcurrencyPath, nil, &resp); err != nil {
+		if err := c.Call(ctx, http.MethodDelete, protocol.FetchConcurrencyPath, nil, &resp); err != nil {
 			return err
 		}
 		return cli.Report(cmd, resp, func(w io.Writer) {
@@ -208,8 +207,8 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	if err != nil {
 		return cli.Usagef("the fetch concurrency must be a whole number, not %q", args[0])
 	}
-	req := api.FetchConcurrencyRequest{Override: n}
-	if err := c.Call(ctx, http.MethodPut, api.FetchConcurrencyPath, req, &resp); err != nil {
+	req := protocol.FetchConcurrencyRequest{Override: n}
+	if err := c.Call(ctx, http.MethodPut, protocol.FetchConcurrencyPath, req, &resp); err != nil {
 		return err
 	}
 	return cli.Report(cmd, resp, func(w io.Writer) {
@@ -218,8 +217,8 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 }
 
 func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-	var resp sinkadmin.SinksResponse
-	if err := c.Get(ctx, sinkadmin.SinksPath, &resp); err != nil {
+	var resp protocol.SinksResponse
+	if err := c.Get(ctx, protocol.SinksPath, &resp); err != nil {
 		return err
 	}
 	return cli.Report(cmd, resp.Sinks, func(w io.Writer) { printSinks(cmd, w, resp) })
@@ -236,8 +235,8 @@ func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 			"its history ends with this sink, and retention no longer waits for the lake")
 	}
 
-	var resp sinkadmin.SinksResponse
-	if err := c.Call(ctx, http.MethodPost, sinkadmin.UnregisterPath, req, &resp); err != nil {
+	var resp protocol.SinksResponse
+	if err := c.Call(ctx, http.MethodPost, protocol.UnregisterPath, req, &resp); err != nil {
 		return err
 	}
 	return cli.Report(cmd, resp.Sinks, func(w io.Writer) {
@@ -246,7 +245,7 @@ func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	})
 }
 
-func printSinks(cmd *cobra.Command, w io.Writer, resp sinkadmin.SinksResponse) {
+func printSinks(cmd *cobra.Command, w io.Writer, resp protocol.SinksResponse) {
 	if len(resp.Sinks) == 0 {
 		fmt.Fprintln(w, "no sink is registered")
 		return

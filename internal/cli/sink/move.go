@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/internal/sinkadmin"
 )
 
 const moveHelp = `Move a sink to another lake.
@@ -41,7 +41,7 @@ Retention goes on in the meantime. See "queen docs operations mirror-a-queue-aga
 ` + cli.AdminTenantHelp
 
 func newMoveCommand(environ []string) *cobra.Command {
-	var req sinkadmin.MoveRequest
+	var req protocol.MoveRequest
 	var continuing, again bool
 	cmd := cli.WithConfirmation(cli.WithJSON(&cobra.Command{
 		Use:     "move SINK",
@@ -61,17 +61,17 @@ func newMoveCommand(environ []string) *cobra.Command {
 		}
 
 		req.Sink = args[0]
-		req.Mode = sinkadmin.MoveContinue
+		req.Mode = protocol.MoveContinue
 		if again {
-			req.Mode = sinkadmin.MoveAgain
+			req.Mode = protocol.MoveAgain
 		}
 
 		cli.WarnAboutHistory(cmd, cli.HistoryQueuesOf(ctx, c, req.Sink, ""), cli.HistoryBeginsAgain)
-		var resp sinkadmin.MoveResponse
+		var resp protocol.MoveResponse
 		if !req.DryRun && !cli.IsConfirmed(cmd) {
 			trial := req
 			trial.DryRun = true
-			if err := cli.PostAndWait(ctx, c, sinkadmin.MovePath, trial, &resp); err != nil {
+			if err := cli.PostAndWait(ctx, c, protocol.MovePath, trial, &resp); err != nil {
 				return err
 			}
 			printLeftBehind(cmd.ErrOrStderr(), resp)
@@ -82,7 +82,7 @@ func newMoveCommand(environ []string) *cobra.Command {
 			req.To = resp.To.Lake
 		}
 
-		if err := cli.PostAndWait(ctx, c, sinkadmin.MovePath, req, &resp); err != nil {
+		if err := cli.PostAndWait(ctx, c, protocol.MovePath, req, &resp); err != nil {
 			return err
 		}
 
@@ -98,13 +98,13 @@ func newMoveCommand(environ []string) *cobra.Command {
 	return cli.WithBroker(environ, cmd, run)
 }
 
-func printLeftBehind(w io.Writer, resp sinkadmin.MoveResponse) {
+func printLeftBehind(w io.Writer, resp protocol.MoveResponse) {
 	for _, q := range resp.Queues {
 		printContents(w, q, resp.From.Lake)
 	}
 }
 
-func printContents(w io.Writer, q sinkadmin.QueueContents, lake string) {
+func printContents(w io.Writer, q protocol.QueueContents, lake string) {
 	if q.UncountedWindows > 0 {
 		fmt.Fprintf(w, "queue %q: an unknown number of records (at least %d) only in %s, because windows 1 to %d "+
 			"are from before a move, a resume or the current pause\n", q.Queue, q.OnlyInLake, lake, q.UncountedWindows)
@@ -115,7 +115,7 @@ func printContents(w io.Writer, q sinkadmin.QueueContents, lake string) {
 }
 
 func newRemirrorCommand(environ []string) *cobra.Command {
-	var req sinkadmin.RemirrorRequest
+	var req protocol.RemirrorRequest
 	cmd := cli.WithConfirmation(cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:     "remirror QUEUE",
 		Short:   "Mirror a queue again, once its part of the lake is empty",
@@ -130,11 +130,11 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
 		cli.WarnAboutHistory(cmd, cli.HistoryQueues(ctx, c, req.Tenant, req.Queue), cli.HistoryBeginsAgain)
-		var resp sinkadmin.RemirrorResponse
+		var resp protocol.RemirrorResponse
 		if !req.DryRun && !cli.IsConfirmed(cmd) {
 			trial := req
 			trial.DryRun = true
-			if err := cli.PostAndWait(ctx, c, sinkadmin.RemirrorPath, trial, &resp); err != nil {
+			if err := cli.PostAndWait(ctx, c, protocol.RemirrorPath, trial, &resp); err != nil {
 				return err
 			}
 			printContents(cmd.ErrOrStderr(), resp.QueueContents, "the lake")
@@ -144,7 +144,7 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 			}
 		}
 
-		if err := cli.PostAndWait(ctx, c, sinkadmin.RemirrorPath, req, &resp); err != nil {
+		if err := cli.PostAndWait(ctx, c, protocol.RemirrorPath, req, &resp); err != nil {
 			return err
 		}
 

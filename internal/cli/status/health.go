@@ -16,7 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/config"
@@ -124,7 +124,7 @@ func askHealth(ctx context.Context, node *client.Client, path string) (string, e
 	}
 	defer resp.Body.Close()
 
-	var health api.HealthResponse
+	var health protocol.HealthResponse
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&health); err != nil || health.Status == "" {
 		return "", fmt.Errorf("%s answered %s, but not with the health of a node", req.URL.Redacted(), resp.Status)
 	}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/docs"
 	"queen/internal/base/human"
 	"queen/internal/base/retry"
@@ -97,7 +97,7 @@ func NewCommand(environ []string) *cobra.Command {
 func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clusterStatus, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, statusTimeout, fmt.Errorf("no response within %v", statusTimeout))
 	defer cancel()
-	if err := c.Get(ctx, api.ConsolePath+"overview?"+query.Encode(), &s.Overview); err != nil {
+	if err := c.Get(ctx, protocol.ConsolePath+"overview?"+query.Encode(), &s.Overview); err != nil {
 		return s, err
 	}
 
@@ -109,7 +109,7 @@ func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clus
 		p.Advice = docs.Link(p.Advice, node.String())
 		p.Docs = docs.Link(p.Docs, node.String())
 	}
-	return s, c.Get(ctx, api.ConsolePath+"queues?"+query.Encode(), &s.Queues)
+	return s, c.Get(ctx, protocol.ConsolePath+"queues?"+query.Encode(), &s.Queues)
 }
 
 func (s clusterStatus) hasError() bool {

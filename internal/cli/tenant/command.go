@@ -16,13 +16,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/protocol"
 	"queen/internal/base/retry"
 	"queen/internal/base/secret"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
-	"queen/internal/controlplane"
 )
 
 // A tenant has queues, API keys and a sink, and an account owns one or more tenants
@@ -226,7 +226,7 @@ func readSecret(ctx context.Context, cmd *cobra.Command, flag string) (secret.St
 	}
 }
 
-func hasCode(err error, code controlplane.Code) bool {
+func hasCode(err error, code protocol.ProxyCode) bool {
 	e, ok := errors.AsType[*client.Error](err)
 	return ok && e.Status == code.Status && string(e.Code) == code.Name
 }
@@ -236,15 +236,15 @@ func hasCode(err error, code controlplane.Code) bool {
 // account.
 func explainControlError(err error, args []string) error {
 	switch {
-	case hasCode(err, controlplane.CodeClusterUnknown) && len(args) > 0:
+	case hasCode(err, protocol.ProxyClusterUnknown) && len(args) > 0:
 		return fmt.Errorf(`tenant %q does not exist: "queen tenant list" shows the tenants`, args[0])
-	case hasCode(err, controlplane.CodeTenantUnknown) && len(args) > 0:
+	case hasCode(err, protocol.ProxyTenantUnknown) && len(args) > 0:
 		return fmt.Errorf(`account %q does not exist: "queen tenant list" shows the account of each tenant`, args[0])
-	case hasCode(err, controlplane.CodeS3Unset) && len(args) > 0:
+	case hasCode(err, protocol.ProxyS3Unset) && len(args) > 0:
 		return fmt.Errorf(`tenant %q has no sink: "queen tenant sink set" creates one`, args[0])
 	case client.HasStatus(err, http.StatusUnauthorized):
 		return fmt.Errorf("%w: check the token, and that --proxy or QUEEN_PROXY names the proxy port", err)
-	case hasCode(err, controlplane.CodeNotFound):
+	case hasCode(err, protocol.ProxyNotFound):
 		return fmt.Errorf("%w: check that --proxy or QUEEN_PROXY names the proxy port, "+
 			"and that the node has QUEEN_PROXY_CP_TOKEN", err)
 	}
@@ -252,8 +252,8 @@ func explainControlError(err error, args []string) error {
 }
 
 const (
-	tenantsPath  = controlplane.PathPrefix + "clusters"
-	accountsPath = controlplane.PathPrefix + "tenants"
+	tenantsPath  = protocol.ControlPlanePath + "clusters"
+	accountsPath = protocol.ControlPlanePath + "tenants"
 )
 
 func tenantPath(slug string) string { return tenantsPath + "/" + url.PathEscape(slug) }
@@ -261,15 +261,15 @@ func tenantPath(slug string) string { return tenantsPath + "/" + url.PathEscape(
 func accountPath(slug string) string { return accountsPath + "/" + url.PathEscape(slug) }
 
 // allTenants returns the tenants of all accounts, sorted by slug.
-func allTenants(ctx context.Context, c *client.Client) (all []*controlplane.ClusterInfo, _ error) {
+func allTenants(ctx context.Context, c *client.Client) (all []*protocol.ClusterInfo, _ error) {
 	for target := tenantsPath; ; {
-		var page controlplane.ClusterList
+		var page protocol.ClusterList
 		if err := c.Get(ctx, target, &page); err != nil {
 			return nil, err
 		}
 		all = append(all, page.Clusters...)
 		if page.Next == "" {
-			slices.SortFunc(all, func(a, b *controlplane.ClusterInfo) int { return cmp.Compare(a.Slug, b.Slug) })
+			slices.SortFunc(all, func(a, b *protocol.ClusterInfo) int { return cmp.Compare(a.Slug, b.Slug) })
 			return all, nil
 		}
 		target = tenantsPath + "?after=" + url.QueryEscape(page.Next)
@@ -289,8 +289,8 @@ func listTenants(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []
 		}
 
 		t := terminal.NewTable(w, "TENANT", "ACCOUNT", "STATUS", "UUID", "CREATED")
-		shown, omitted := cli.Shorten(cmd, tenants, func(c *controlplane.ClusterInfo) bool {
-			return c.EffectiveStatus != controlplane.StatusActive
+		shown, omitted := cli.Shorten(cmd, tenants, func(c *protocol.ClusterInfo) bool {
+			return c.EffectiveStatus != protocol.StatusActive
 		})
 		for _, tenant := range shown {
 			t.Row(tenant.Slug, tenant.TenantSlug, tenant.EffectiveStatus, tenant.BrokerTenant, tenant.CreatedAt)
@@ -301,7 +301,7 @@ func listTenants(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []
 }
 
 // describeStatus returns the status that applies to a tenant, and where it comes from.
-func describeStatus(tenant *controlplane.ClusterInfo) string {
+func describeStatus(tenant *protocol.ClusterInfo) string {
 	if tenant.EffectiveStatus == tenant.Status {
 		return string(tenant.Status)
 	}
@@ -310,11 +310,11 @@ func describeStatus(tenant *controlplane.ClusterInfo) string {
 }
 
 func describeTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var tenant controlplane.ClusterInfo
+	var tenant protocol.ClusterInfo
 	if err := c.Get(ctx, tenantPath(args[0]), &tenant); err != nil {
 		return err
 	}
-	var usage controlplane.Usage
+	var usage protocol.Usage
 	if err := c.Get(ctx, tenantPath(args[0])+"/usage", &usage); err != nil {
 		return err
 	}
@@ -343,22 +343,22 @@ func provisionTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, 
 	}
 
 	account := cmd.Flag("account").Value.String()
-	req := controlplane.ProvisionRequest{
+	req := protocol.ProvisionRequest{
 		TenantSlug:   cmp.Or(account, args[0]),
 		ClusterSlug:  args[0],
 		BrokerTenant: cmd.Flag("uuid").Value.String(),
 		Scopes:       scopes,
 	}
 
-	var resp controlplane.ProvisionResponse
+	var resp protocol.ProvisionResponse
 	if account != "" {
 		err := c.Get(ctx, accountPath(account), &resp.Tenant)
-		if err != nil && !hasCode(err, controlplane.CodeTenantUnknown) {
+		if err != nil && !hasCode(err, protocol.ProxyTenantUnknown) {
 			return err
 		}
 	}
 	if resp.Tenant == nil {
-		err = c.Call(ctx, http.MethodPost, controlplane.PathPrefix+"provision", req, &resp)
+		err = c.Call(ctx, http.MethodPost, protocol.ControlPlanePath+"provision", req, &resp)
 	} else {
 		err = provisionInAccount(ctx, c, req, &resp)
 	}
@@ -373,15 +373,15 @@ func provisionTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, 
 // provisionInAccount creates a tenant and its first API key in an existing account. The control
 // plane's provision route is for new accounts, so this takes two separate requests.
 func provisionInAccount(
-	ctx context.Context, c *client.Client, req controlplane.ProvisionRequest, resp *controlplane.ProvisionResponse,
+	ctx context.Context, c *client.Client, req protocol.ProvisionRequest, resp *protocol.ProvisionResponse,
 ) error {
-	tenant := controlplane.ClusterRequest{
+	tenant := protocol.ClusterRequest{
 		TenantID: resp.Tenant.ID, Slug: req.ClusterSlug, BrokerTenant: req.BrokerTenant,
 	}
 	if err := c.Call(ctx, http.MethodPost, tenantsPath, tenant, &resp.Cluster); err != nil {
 		return err
 	}
-	key := controlplane.KeyRequest{ClusterID: resp.Cluster.ID, Scopes: req.Scopes}
+	key := protocol.KeyRequest{ClusterID: resp.Cluster.ID, Scopes: req.Scopes}
 	if err := c.Call(ctx, http.MethodPost, keysPath, key, &resp.Key); err != nil {
 		return fmt.Errorf(`tenant %q was created, but its key was not: run "queen tenant keys create": %w`,
 			req.ClusterSlug, err)
@@ -396,12 +396,12 @@ func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 		if len(args) == 1 {
 			return c.Get(ctx, path, response)
 		}
-		req := controlplane.StatusRequest{Status: controlplane.Status(args[1])}
+		req := protocol.StatusRequest{Status: protocol.Status(args[1])}
 		return c.Call(ctx, http.MethodPut, path+"/status", req, response)
 	}
 
 	if ofAccount, _ := cmd.Flags().GetBool("account"); ofAccount {
-		var account controlplane.Tenant
+		var account protocol.Tenant
 		if err := call(accountPath(args[0]), &account); err != nil {
 			return err
 		}
@@ -410,7 +410,7 @@ func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 		})
 	}
 
-	var tenant controlplane.ClusterInfo
+	var tenant protocol.ClusterInfo
 	if err := call(tenantPath(args[0]), &tenant); err != nil {
 		return err
 	}
@@ -423,7 +423,7 @@ func tenantQuotas(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 	path := tenantPath(args[0])
 	if len(args) > 1 {
 		// The PUT replaces all quotas, so start from the current quotas.
-		var tenant controlplane.ClusterInfo
+		var tenant protocol.ClusterInfo
 		if err := c.Get(ctx, path, &tenant); err != nil {
 			return err
 		}
@@ -435,7 +435,7 @@ func tenantQuotas(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 		}
 	}
 
-	var usage controlplane.Usage
+	var usage protocol.Usage
 	if err := c.Get(ctx, path+"/usage", &usage); err != nil {
 		return err
 	}
@@ -443,7 +443,7 @@ func tenantQuotas(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 }
 
 // setQuotas applies QUOTA=VALUE arguments.
-func setQuotas(q *controlplane.Quotas, args []string) error {
+func setQuotas(q *protocol.Quotas, args []string) error {
 	fields := map[string]**int64{
 		"stored_bytes":        &q.StoredBytes,
 		"requests_per_second": &q.RequestsPerSecond,
@@ -473,9 +473,9 @@ func setQuotas(q *controlplane.Quotas, args []string) error {
 	return nil
 }
 
-func printQuotas(w io.Writer, q controlplane.QuotaUsage) {
+func printQuotas(w io.Writer, q protocol.QuotaUsage) {
 	t := terminal.NewTable(w, "QUOTA", "USED", "LIMIT")
-	row := func(name string, f controlplane.QuotaFigure) {
+	row := func(name string, f protocol.QuotaFigure) {
 		if f.Limit == 0 {
 			t.Row(name, f.Used, "none")
 		} else {
@@ -489,11 +489,11 @@ func printQuotas(w io.Writer, q controlplane.QuotaUsage) {
 }
 
 func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var account controlplane.Tenant
+	var account protocol.Tenant
 	if err := c.Get(ctx, accountPath(args[0]), &account); err != nil {
 		return err
 	}
-	if account.Status != controlplane.StatusDeleting {
+	if account.Status != protocol.StatusDeleting {
 		return fmt.Errorf(`account %s is %s: first run "queen tenant status %[1]s deleting --account"`,
 			account.Slug, account.Status)
 	}
@@ -518,7 +518,7 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	if err := purgeAccount(ctx, cmd, c, path); err != nil {
 		return err
 	}
-	var resp controlplane.DeleteResponse
+	var resp protocol.DeleteResponse
 	if err := c.Call(ctx, http.MethodDelete, path, nil, &resp); err != nil {
 		return err
 	}
@@ -532,7 +532,7 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 // purgeAccount repeats the request until the control plane reports that it is done.
 func purgeAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, path string) error {
 	for waitingFor := ""; ; {
-		var resp controlplane.PurgeResponse
+		var resp protocol.PurgeResponse
 		if err := c.CallWithRetry(ctx, http.MethodPost, path+"/purge", nil, &resp); err != nil || resp.Done {
 			return err
 		}

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/controlplane"
 	"queen/internal/testutil/clitest"
 )
 
@@ -46,7 +46,7 @@ func TestTenantsKeysStatusesAndQuotas(t *testing.T) {
 	sh.Expect(cli.ExitFailed, "tenant list --token-file "+clitest.WriteFile(t, "wrong"),
 		"bad control-plane token: check the token")
 
-	var reader controlplane.CreatedKey
+	var reader protocol.CreatedKey
 	stdout, _ := sh.Run(cli.ExitOK, "", "tenant keys create acme --name audit --scopes read --json")
 	if err := json.Unmarshal([]byte(stdout), &reader); err != nil {
 		t.Fatal(err)

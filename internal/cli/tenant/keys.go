@@ -10,13 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/internal/controlplane"
 )
 
-const keysPath = controlplane.PathPrefix + "keys"
+const keysPath = protocol.ControlPlanePath + "keys"
 
 const createKeyHelp = `Create an API key, and print it.
 
@@ -61,20 +61,20 @@ func newKeysCommand(flags *controlFlags) *cobra.Command {
 }
 
 func scopeNames() (names []string) {
-	for _, scope := range controlplane.AllScopes() {
+	for _, scope := range protocol.AllScopes() {
 		names = append(names, string(scope))
 	}
 	return names
 }
 
 // parseScopes returns the value of --scopes.
-func parseScopes(cmd *cobra.Command) (scopes []controlplane.Scope, _ error) {
+func parseScopes(cmd *cobra.Command) (scopes []protocol.Scope, _ error) {
 	names, _ := cmd.Flags().GetStringSlice("scopes")
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		if !slices.Contains(scopeNames(), name) {
 			return nil, cli.Usagef("unknown scope %q: use %s", name, strings.Join(scopeNames(), ", "))
 		}
-		scopes = append(scopes, controlplane.Scope(name))
+		scopes = append(scopes, protocol.Scope(name))
 	}
 	if len(scopes) == 0 {
 		return nil, cli.Usagef("--scopes needs one or more of %s", strings.Join(scopeNames(), ", "))
@@ -85,7 +85,7 @@ func parseScopes(cmd *cobra.Command) (scopes []controlplane.Scope, _ error) {
 // reportKey prints a new API key to standard output. With --json it prints the whole response
 // instead. A sentence for the user goes to standard error, so that a script can capture the key
 // alone. The parameter created is the start of that sentence.
-func reportKey(cmd *cobra.Command, response any, key *controlplane.CreatedKey, created string) error {
+func reportKey(cmd *cobra.Command, response any, key *protocol.CreatedKey, created string) error {
 	fmt.Fprintln(cmd.ErrOrStderr(), terminal.Escape(created+" the key "+key.ID+": save it, it is not shown again"))
 	return cli.Report(cmd, response, func(w io.Writer) { fmt.Fprintln(w, key.APIKey) })
 }
@@ -95,8 +95,8 @@ func createKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args [
 	if err != nil {
 		return err
 	}
-	req := controlplane.KeyRequest{ClusterID: args[0], Name: cmd.Flag("name").Value.String(), Scopes: scopes}
-	var key controlplane.CreatedKey
+	req := protocol.KeyRequest{ClusterID: args[0], Name: cmd.Flag("name").Value.String(), Scopes: scopes}
+	var key protocol.CreatedKey
 	if err := c.Call(ctx, http.MethodPost, keysPath, req, &key); err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func createKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args [
 }
 
 func listKeys(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var resp controlplane.KeyList
+	var resp protocol.KeyList
 	if err := c.Get(ctx, tenantPath(args[0])+"/keys", &resp); err != nil {
 		return err
 	}
@@ -126,12 +126,12 @@ func listKeys(ctx context.Context, cmd *cobra.Command, c *client.Client, args []
 // revokeKey first checks that the key belongs to the tenant. The DELETE route takes only the key's
 // ID, so it would delete another tenant's key just as well.
 func revokeKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var list controlplane.KeyList
+	var list protocol.KeyList
 	if err := c.Get(ctx, tenantPath(args[0])+"/keys", &list); err != nil {
 		return err
 	}
 
-	i := slices.IndexFunc(list.Keys, func(key controlplane.Key) bool { return key.ID == args[1] })
+	i := slices.IndexFunc(list.Keys, func(key protocol.Key) bool { return key.ID == args[1] })
 	// The error does not quote the ID, because the user may have passed the secret key by mistake.
 	if i < 0 {
 		return fmt.Errorf(`tenant %q has no key with this ID: "queen tenant keys list" shows the IDs`, args[0])
@@ -143,7 +143,7 @@ func revokeKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args [
 		return err
 	}
 
-	var resp controlplane.DeleteResponse
+	var resp protocol.DeleteResponse
 	if err := c.Call(ctx, http.MethodDelete, keysPath+"/"+key.ID, nil, &resp); err != nil {
 		return err
 	}

@@ -14,11 +14,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
-	"queen/internal/controlplane"
 	"queen/internal/sinkstate"
 )
 
@@ -134,7 +134,7 @@ func parseSinkSettings(args []string) (map[string]any, error) {
 }
 
 // sinkSettings returns the current settings of a sink, in the form that a PUT of the sink takes.
-func sinkSettings(sink controlplane.SinkResponse) (map[string]any, error) {
+func sinkSettings(sink protocol.SinkResponse) (map[string]any, error) {
 	settings := map[string]any{"enabled": sink.Enabled}
 	d := json.NewDecoder(bytes.NewReader(sink.Config))
 	d.UseNumber()
@@ -144,7 +144,7 @@ func sinkSettings(sink controlplane.SinkResponse) (map[string]any, error) {
 	return settings, nil
 }
 
-func reportSink(cmd *cobra.Command, sink controlplane.SinkResponse) error {
+func reportSink(cmd *cobra.Command, sink protocol.SinkResponse) error {
 	settings, err := sinkSettings(sink)
 	if err != nil {
 		return err
@@ -160,7 +160,7 @@ func reportSink(cmd *cobra.Command, sink controlplane.SinkResponse) error {
 }
 
 func showSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var sink controlplane.SinkResponse
+	var sink protocol.SinkResponse
 	if err := c.Get(ctx, tenantPath(args[0])+"/s3", &sink); err != nil {
 		return err
 	}
@@ -179,8 +179,8 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 
 	// The PUT replaces all settings, so start from the current settings.
 	path := tenantPath(args[0]) + "/s3"
-	sink := controlplane.SinkResponse{Enabled: true, Config: json.RawMessage("{}")}
-	if err := c.Get(ctx, path, &sink); err != nil && !hasCode(err, controlplane.CodeS3Unset) {
+	sink := protocol.SinkResponse{Enabled: true, Config: json.RawMessage("{}")}
+	if err := c.Get(ctx, path, &sink); err != nil && !hasCode(err, protocol.ProxyS3Unset) {
 		return err
 	}
 	settings, err := sinkSettings(sink)
@@ -211,7 +211,7 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 
 func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	path := tenantPath(args[0]) + "/s3"
-	var trial, resp controlplane.DeleteSinkResponse
+	var trial, resp protocol.DeleteSinkResponse
 	if err := c.Call(ctx, http.MethodDelete, path+"?dryRun=true", nil, &trial); err != nil {
 		return err
 	}

@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/internal/lake"
 	"queen/internal/lake/sql"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -60,13 +60,13 @@ func (l *memLog) RecentlyMirrored(context.Context) ([]string, error) { return ni
 
 func (l *memLog) SafeTime(context.Context) (record.Micros, error) { return second(100), nil }
 
-func (l *memLog) Sinks(context.Context) (sinkadmin.SinksResponse, error) {
+func (l *memLog) Sinks(context.Context) (protocol.SinksResponse, error) {
 	if l.selection.Start == "" {
-		return sinkadmin.SinksResponse{}, nil
+		return protocol.SinksResponse{}, nil
 	}
 	r := sinkstate.Registration{Name: "default", Endpoint: "https://s3", Lake: "s3://lake/queen"}
 	r.Selections = []sinkstate.Selection{l.selection}
-	return sinkadmin.SinksResponse{Sinks: []sinkstate.Registration{r}}, nil
+	return protocol.SinksResponse{Sinks: []sinkstate.Registration{r}}, nil
 }
 
 func (l *memLog) Start(_ context.Context, _, queue string) (record.Micros, bool, error) {
@@ -364,7 +364,7 @@ func TestObjectOfTheNextWindowIsAProblemIfAllIsMirrored(t *testing.T) {
 // pausedLog is a log whose queue "orders" has sinkEnabled=false.
 type pausedLog struct{ *memLog }
 
-func (l pausedLog) Sinks(ctx context.Context) (sinkadmin.SinksResponse, error) {
+func (l pausedLog) Sinks(ctx context.Context) (protocol.SinksResponse, error) {
 	resp, err := l.memLog.Sinks(ctx)
 	resp.Options = map[string]sinkstate.QueueOptions{"orders": {Enabled: new(false)}}
 	return resp, err

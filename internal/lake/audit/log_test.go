@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"queen/broker/protocol"
 	"queen/internal/lake"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -43,8 +43,8 @@ func (*lineLog) RecentlyMirrored(context.Context) ([]string, error) { return nil
 
 func (*lineLog) Pointer(context.Context, string, string) (*sinkapi.Pointer, error) { return nil, nil }
 
-func (*lineLog) Sinks(context.Context) (sinkadmin.SinksResponse, error) {
-	return sinkadmin.SinksResponse{}, nil
+func (*lineLog) Sinks(context.Context) (protocol.SinksResponse, error) {
+	return protocol.SinksResponse{}, nil
 }
 
 func (*lineLog) Start(context.Context, string, string) (record.Micros, bool, error) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"queen/broker/protocol"
 	"queen/internal/lake"
-	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -132,7 +132,7 @@ func (l boundLog) SafeTime(context.Context) (record.Micros, error) {
 	return cmp.Or(l.now, second(100)), nil
 }
 
-func (l boundLog) Sinks(ctx context.Context) (sinkadmin.SinksResponse, error) {
+func (l boundLog) Sinks(ctx context.Context) (protocol.SinksResponse, error) {
 	resp, err := l.memLog.Sinks(ctx)
 	resp.Sinks[0].Endpoint = l.lake.Endpoint
 	resp.Sinks[0].Lake = l.lake.Lake

@@ -22,8 +22,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"queen/broker/protocol"
 	"queen/commit"
-	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -45,7 +45,7 @@ const (
 type skippedSpan struct {
 	first, last record.Micros
 	records     int64
-	inLake      sinkadmin.Presence
+	inLake      protocol.Presence
 	undecided   error // why the span could not be compared with the objects, or nil
 }
 
@@ -71,7 +71,7 @@ func NewComparer(ctx context.Context, log sinkapi.Log) (_ *Comparer, cancel cont
 // lake may lack any of these records, ListSkipped still fills in all of result, and returns an
 // error that wraps ErrNotInLake.
 func (c *Comparer) ListSkipped(
-	ctx context.Context, result *sinkadmin.ResumedQueue,
+	ctx context.Context, result *protocol.ResumedQueue,
 	queue record.QueueID, history upload.History, p commit.Position, last *upload.Manifest,
 ) error {
 	spans, err := c.compareWithLake(ctx, queue, history, p.At, last)
@@ -88,11 +88,11 @@ func (c *Comparer) ListSkipped(
 		}
 		if list.MinTS < last.End {
 			spans = appendSpan(spans,
-				skippedSpan{first: list.MinTS, last: list.MaxTS, records: list.Records, inLake: sinkadmin.Unknown})
+				skippedSpan{first: list.MinTS, last: list.MaxTS, records: list.Records, inLake: protocol.Unknown})
 		}
 	}
 
-	for _, presence := range []sinkadmin.Presence{sinkadmin.Absent, sinkadmin.Unknown, sinkadmin.Present} {
+	for _, presence := range []protocol.Presence{protocol.Absent, protocol.Unknown, protocol.Present} {
 		for _, span := range spans {
 			if span.inLake != presence {
 				continue
@@ -144,7 +144,7 @@ func (c *Comparer) compareWithLake(
 			}
 			span.inLake = span.presenceIn(m)
 			parts := []skippedSpan{span}
-			if span.records > 0 && span.inLake == sinkadmin.Unknown {
+			if span.records > 0 && span.inLake == protocol.Unknown {
 				parts = c.decideSpan(queue, history, m.K, span)
 			}
 			for _, part := range parts {
@@ -194,12 +194,12 @@ func (f *fingerprint) add(seed maphash.Seed, offset int64, ts record.Micros) {
 }
 
 func (p piece) span() skippedSpan {
-	span := skippedSpan{first: p.first, last: p.last, records: p.log.records, inLake: sinkadmin.Unknown}
+	span := skippedSpan{first: p.first, last: p.last, records: p.log.records, inLake: protocol.Unknown}
 	switch {
 	case p.lake == p.log:
-		span.inLake = sinkadmin.Present
+		span.inLake = protocol.Present
 	case p.lake.records == 0:
-		span.inLake = sinkadmin.Absent
+		span.inLake = protocol.Absent
 	}
 	return span
 }
@@ -272,14 +272,14 @@ func (c *Comparer) measureSpan(
 	return span, nil
 }
 
-func (s skippedSpan) presenceIn(m *upload.Manifest) sinkadmin.Presence {
+func (s skippedSpan) presenceIn(m *upload.Manifest) protocol.Presence {
 	switch {
 	case m.MinTS == nil || s.last < *m.MinTS || s.first > *m.MaxTS:
-		return sinkadmin.Absent
+		return protocol.Absent
 	case s.first == *m.MinTS && s.last == *m.MaxTS && s.records == m.Records:
-		return sinkadmin.Present
+		return protocol.Present
 	}
-	return sinkadmin.Unknown
+	return protocol.Unknown
 }
 
 // appendSpan adds a span unless it is empty. If the previous span has the same inLake, the two are
@@ -300,13 +300,13 @@ func appendSpan(spans []skippedSpan, span skippedSpan) []skippedSpan {
 
 // addSkipped adds the records of a span to result, with one range for each partition.
 func (c *Comparer) addSkipped(
-	ctx context.Context, result *sinkadmin.ResumedQueue, queue record.QueueID, span skippedSpan,
+	ctx context.Context, result *protocol.ResumedQueue, queue record.QueueID, span skippedSpan,
 ) error {
 	result.SkippedRecords += span.records
 	switch span.inLake {
-	case sinkadmin.Absent:
+	case protocol.Absent:
 		result.AbsentRecords += span.records
-	case sinkadmin.Unknown:
+	case protocol.Unknown:
 		result.UnknownRecords += span.records
 	}
 
@@ -320,7 +320,7 @@ func (c *Comparer) addSkipped(
 	}
 
 	for _, end := range ends {
-		skipped := sinkadmin.SkippedRange{Partition: end.Name, To: end.Offset - 1, InLake: span.inLake}
+		skipped := protocol.SkippedRange{Partition: end.Name, To: end.Offset - 1, InLake: span.inLake}
 		i, found := slices.BinarySearchFunc(starts, end.Name, func(p sinkapi.Position, name string) int {
 			return cmp.Compare(p.Name, name)
 		})
@@ -332,7 +332,7 @@ func (c *Comparer) addSkipped(
 		}
 
 		result.SkippedRanges++
-		if result.SkippedRanges <= sinkadmin.MaxSkippedRanges {
+		if result.SkippedRanges <= protocol.MaxSkippedRanges {
 			result.Skipped = append(result.Skipped, skipped)
 		}
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"queen/broker/protocol"
 	"queen/internal/config"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages"
 	"queen/stages/record"
@@ -315,7 +315,7 @@ func (r *Reporter) logRetry(warn func() *zerolog.Event, step string, err error) 
 }
 
 // Resumed logs that an operator moved a commit pointer to the end of the lake.
-func (r *Reporter) Resumed(q sinkadmin.ResumedQueue) {
+func (r *Reporter) Resumed(q protocol.ResumedQueue) {
 	r.log.Warn().Str("queue", q.Queue).Uint64("from_k", q.BrokerK).Uint64("k", q.LakeK).Str("t_end", q.TEnd).
 		Int64("skipped", q.SkippedRecords).Int64("not_in_lake", q.AbsentRecords).
 		Int64("maybe_not_in_lake", q.UnknownRecords).Msg("queue resumed after the lake's last window")

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"queen/broker/protocol"
 	"queen/internal/iceberg"
-	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages"
 	"queen/stages/sinkapi"
@@ -72,7 +72,7 @@ func (s *Set) firstVisible(ctx context.Context, op sinkapi.Op, visible func(stri
 	return sinkstate.Table{}, cmp.Or(err, sinkstate.ErrNoTable)
 }
 
-// LoadTable is sinkadmin.Tables.LoadTable for this sink.
+// LoadTable is api.Tables.LoadTable for this sink.
 func (s *Set) LoadTable(
 	ctx context.Context, name string, visible func(queue string) bool,
 ) (sinkstate.Table, []byte, error) {
@@ -116,7 +116,7 @@ func (s *Set) LoadTable(
 // DropDays removes old days from one table or from all tables, or removes one table. It fails with
 // sinkstate.ErrNoTable if req names a queue without a table. If a single table fails, its error is in the
 // response.
-func (s *Set) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmin.DropResponse, error) {
+func (s *Set) DropDays(ctx context.Context, req protocol.DropRequest) (protocol.DropResponse, error) {
 	tables, err := s.Tables(ctx)
 	if req.Queue != "" {
 		tables = slices.DeleteFunc(tables, func(t sinkstate.Table) bool { return t.Queue != req.Queue })
@@ -125,15 +125,15 @@ func (s *Set) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmi
 		}
 	}
 	if err != nil {
-		return sinkadmin.DropResponse{}, err
+		return protocol.DropResponse{}, err
 	}
 
-	results := make([]sinkadmin.DroppedTable, len(tables))
+	results := make([]protocol.DroppedTable, len(tables))
 	var group errgroup.Group
 	group.SetLimit(s.workers)
 	for i, table := range tables {
 		result := &results[i]
-		*result = sinkadmin.DroppedTable{Queue: table.Queue, Table: sinkstate.TableName(table.Queue)}
+		*result = protocol.DroppedTable{Queue: table.Queue, Table: sinkstate.TableName(table.Queue)}
 		// The count leaves out abandoned compacted files, and a restored broker may have an older
 		// count.
 		result.Compacted = s.env.Config.IcebergCompact || table.Compaction.Files > 0
@@ -156,7 +156,7 @@ func (s *Set) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmi
 	}
 
 	_ = group.Wait() // errors are in the results
-	return sinkadmin.DropResponse{DryRun: req.DryRun, Tables: results}, nil
+	return protocol.DropResponse{DryRun: req.DryRun, Tables: results}, nil
 }
 
 // dropDays removes the days before a date from a table. It works on any node.

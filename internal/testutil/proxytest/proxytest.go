@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/internal/controlplane"
 )
 
@@ -88,7 +89,7 @@ func (c *Client) Send(method, path, body string, headers ...string) Response {
 
 // Control sends a request to the control plane.
 func (c *Client) Control(method, path, body string) Response {
-	return c.Send(method, controlplane.PathPrefix+path, body, controlplane.TokenHeader, Token)
+	return c.Send(method, protocol.ControlPlanePath+path, body, protocol.ControlPlaneHeader, Token)
 }
 
 // WithKey sends a request with an API key.
@@ -102,9 +103,9 @@ func (c *Client) Push(key string, headers ...string) Response {
 }
 
 // Provision creates a tenant. It returns an API key with all scopes, and the tenant's ClusterInfo.
-func (c *Client) Provision(slug string) (string, *controlplane.ClusterInfo) {
+func (c *Client) Provision(slug string) (string, *protocol.ClusterInfo) {
 	c.T.Helper()
-	var resp controlplane.ProvisionResponse
+	var resp protocol.ProvisionResponse
 	c.Control("POST", "provision", `{"tenant_slug":"`+slug+`"}`).Expect("201").Decode(&resp)
 	c.Secrets = append(c.Secrets, resp.Key.APIKey)
 	return resp.Key.APIKey, resp.Cluster

@@ -1,109 +1,16 @@
-package api
+package protocol
 
 import (
 	"encoding/json"
-	"strconv"
-
-	"queen/broker/raftnode"
-	"queen/broker/service"
-	"queen/internal/base/jsontext"
 )
 
-// This file declares the response bodies that are encoded with encoding/json. Field order is part
-// of the wire contract. Timestamps have the form "2026-10-02T10:00:00.123456Z".
-
-// Text is a string with arbitrary content, such as a queue name. It is encoded with the same bytes
-// as in push and fetch responses. A plain string would differ, because encoding/json escapes U+2028
-// and U+2029.
-type Text string
-
-// MarshalJSON implements json.Marshaler.
-func (t Text) MarshalJSON() ([]byte, error) { return jsontext.AppendQuoted(nil, string(t)), nil }
-
-// RawJSON is valid JSON text. A nil value is encoded as null.
-type RawJSON = json.RawMessage
-
-// Decimal is a number that is encoded with exactly three decimal places.
-type Decimal float64
-
-// MarshalJSON implements json.Marshaler.
-func (d Decimal) MarshalJSON() ([]byte, error) {
-	return strconv.AppendFloat(nil, float64(d), 'f', 3, 64), nil
-}
-
-// LivenessResponse is the body of GET /livez.
-type LivenessResponse struct {
-	Status string `json:"status"` // always "alive"
-}
-
-// HealthResponse is the body of GET /health.
-type HealthResponse struct {
-	Status string `json:"status"` // "healthy", "storage_full", "settling" or "stalled"
-	// Waiting says which nodes this node waits for, and why. It is absent unless the node is empty or restored,
-	// or a majority of the voters is empty.
-	Waiting string     `json:"waiting,omitempty"`
-	Engine  string     `json:"engine"`
-	Version string     `json:"version"`
-	Raft    RaftStatus `json:"raft"`
-}
-
-// RaftStatus is the replication status of a node.
-type RaftStatus struct {
-	Role    string `json:"role"`
-	Leader  bool   `json:"leader"`
-	Term    uint64 `json:"term"`
-	Applied uint64 `json:"applied"`
-	Commit  uint64 `json:"commit"`
-	Lag     uint64 `json:"lag"` // entries committed but not yet applied
-	// StorageReady means that a push can be stored: there was no fatal error, and free disk space
-	// is above the reserve.
-	StorageReady bool `json:"storageReady"`
-	// ClusterVersion is the version that all members support. MaxClusterVersion is the highest
-	// version that this node supports.
-	ClusterVersion    int         `json:"clusterVersion"`
-	MaxClusterVersion int         `json:"maxClusterVersion"`
-	Apply             ApplyStatus `json:"apply"`
-}
-
-// ApplyStatus reports whether the state machine has failed.
-type ApplyStatus struct {
-	Failure *Text    `json:"failure"`
-	Skipped []uint64 `json:"skipped"` // always empty: a node stops rather than skip an entry
-}
-
-// StatusResponse is the body of GET /status.
-type StatusResponse struct {
-	Status string          `json:"status"`
-	Engine string          `json:"engine"`
-	S3     json.RawMessage `json:"s3,omitempty"` // the sink's status, if the node has one
-}
-
-// MetricsResponse is the body of GET /metrics.
-type MetricsResponse struct {
-	Uptime   Decimal     `json:"uptime"` // seconds
-	Requests Counter     `json:"requests"`
-	Messages Counter     `json:"messages"`
-	Memory   MemoryUsage `json:"memory"`
-	CPU      CPUUsage    `json:"cpu"`
-	Engine   string      `json:"engine"`
-	Raft     RaftStatus  `json:"raft"`
-}
-
-// Counter is a total since startup and its average per second.
-type Counter struct {
-	Total int64   `json:"total"`
-	Rate  Decimal `json:"rate"`
-}
-
-// MemoryUsage is the memory of the process, in bytes.
-type MemoryUsage struct {
-	RSS int64 `json:"rss"`
-}
-
-// CPUUsage is the CPU time of the process, in microseconds.
-type CPUUsage struct {
-	User   int64 `json:"user"`
-	System int64 `json:"system"`
+// ConfigureRequest is the body of POST /api/v1/configure, as the CLI sends it.
+type ConfigureRequest struct {
+	Queue   string         `json:"queue"`
+	Options map[string]any `json:"options"`
+	// Strict rejects the request if one of its options would not do what it says.
+	// Only a strict request can turn encryption off.
+	Strict bool `json:"strict"`
 }
 
 // QueueOptions is an object with every option of state.OptionSpecs in order, followed by namespace
@@ -255,45 +162,4 @@ type DeleteQueueResponse struct {
 type SinkRecords struct {
 	Sink    string `json:"sink"`
 	Records int64  `json:"records"`
-}
-
-// MembershipResponse is the body of a successful membership request.
-type MembershipResponse struct {
-	OK         bool                `json:"ok"`
-	Membership raftnode.Membership `json:"membership"`
-}
-
-// MembershipErrorResponse is the body of a rejected membership request.
-type MembershipErrorResponse struct {
-	OK    bool   `json:"ok"`
-	Code  string `json:"code"`
-	Error Text   `json:"error"`
-}
-
-// ErrorResponse is the error body of most routes. Some routes omit the code.
-type ErrorResponse struct {
-	Error Text         `json:"error"`
-	Code  service.Code `json:"code,omitempty"`
-}
-
-// PopErrorResponse is the body of a pop with invalid parameters.
-type PopErrorResponse struct {
-	Success  bool         `json:"success"` // always false
-	Error    Text         `json:"error"`
-	Code     service.Code `json:"code"`
-	Messages []any        `json:"messages"` // always empty
-}
-
-// KVErrorResponse is the error body of the routes of KV, timers and locks.
-type KVErrorResponse struct {
-	Error  service.Code `json:"error"`
-	Reason string       `json:"reason"` // a more specific code
-	Detail Text         `json:"detail"`
-}
-
-// NoRouteResponse is the error body for an unknown path.
-type NoRouteResponse struct {
-	Code  service.Code `json:"code"`
-	Error Text         `json:"error"`
-	Path  Text         `json:"path"`
 }

@@ -1,7 +1,54 @@
-package sinkadmin
+package protocol
 
-// ResumePath is the route that takes a ResumeRequest by POST.
-const ResumePath = "/api/v1/system/s3/resume"
+// Answer says what has become of the original cluster.
+type Answer string
+
+// The values of Answer.
+const (
+	// AnswerOriginalStopped lets the inherited sinks continue.
+	AnswerOriginalStopped Answer = "original-stopped"
+	// AnswerCopy removes the inherited sinks, and bars the cluster from their lakes for good.
+	AnswerCopy Answer = "copy"
+)
+
+// ConfirmRequest ends the unconfirmed state of a cluster.
+type ConfirmRequest struct {
+	Answer Answer `json:"answer"`
+}
+
+// ConfirmResponse describes the confirmation of a cluster.
+type ConfirmResponse struct {
+	Answer Answer `json:"answer"`
+	// Repeated means that the cluster had this answer already, so nothing was changed.
+	Repeated bool `json:"repeated"`
+}
+
+// GiveUpRequest gives up the records of a queue that no node can read.
+type GiveUpRequest struct {
+	Tenant string `json:"tenant,omitempty"` // a UUID; empty means the default tenant
+	Queue  string `json:"queue"`
+	DryRun bool   `json:"dryRun,omitempty"`
+	// Force also gives up records that rebuilding a node from its raft log would recover.
+	Force bool `json:"force,omitempty"`
+	// Records is the number of records that a dry run has found. Unless it is 0, the request is refused
+	// if it finds another number.
+	Records int64 `json:"records,omitempty"`
+}
+
+// GiveUpResponse lists the records that no node can read.
+type GiveUpResponse struct {
+	Queue   string         `json:"queue"`
+	DryRun  bool           `json:"dryRun"`
+	Records int64          `json:"records"`
+	Ranges  []GivenUpRange `json:"ranges"`
+}
+
+// GivenUpRange is a range of offsets in a partition. Both ends are included.
+type GivenUpRange struct {
+	Partition string `json:"partition"`
+	From      int64  `json:"from"`
+	To        int64  `json:"to"`
+}
 
 // ResumeRequest asks the sink to continue after the last window in its lake (docs/recovery.md).
 type ResumeRequest struct {
