@@ -26,7 +26,7 @@ func TestShellCompletesQueuesGroupsAndOptions(t *testing.T) {
 		"dlq list --broker 127.0.0.1:1 --queue=": ":4",
 		"queue configure o":                      "orders :4",
 		"queue configure orders retentionE":      "retentionEnabled= :6",
-		"queue create new task=a retentionS":     "retentionSeconds= :6",
+		"queue create new task=a retentionSe":    "retentionSeconds= :6",
 		"queue create new retentionSeconds=":     ":6",
 	}
 	var addFlags func(*cobra.Command)

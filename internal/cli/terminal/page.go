@@ -34,10 +34,11 @@ var word = regexp.MustCompile(" *(`[^`]*`|[^ ])+")
 // Page collects a report, and fits its lines and tables to a terminal. It escapes all text. The
 // zero Page neither wraps nor colours.
 type Page struct {
-	width  int
-	colour bool
-	text   strings.Builder
-	rows   [][]string // of the Table that is not flushed yet
+	width   int
+	colour  bool
+	text    strings.Builder
+	partial string     // the line that Write has begun
+	rows    [][]string // of the Table that is not flushed yet
 }
 
 // NewPage returns a page that suits out. NO_COLOR or TERM=dumb in environ turns colours off.
@@ -55,10 +56,12 @@ func NewPage(out io.Writer, environ []string) *Page {
 // String returns the report.
 func (p *Page) String() string { return p.text.String() }
 
-// Write adds whole lines of plain text.
+// Write adds plain text. A line appears once its line feed is written.
 func (p *Page) Write(text []byte) (int, error) {
-	for line := range strings.Lines(string(text)) {
-		p.Line(Plain, "", strings.TrimSuffix(line, "\n"))
+	lines := strings.Split(p.partial+string(text), "\n")
+	p.partial = lines[len(lines)-1]
+	for _, line := range lines[:len(lines)-1] {
+		p.Line(Plain, "", line)
 	}
 	return len(text), nil
 }
