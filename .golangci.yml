@@ -240,6 +240,7 @@ linters:
             - "!${base-path}/test/**"
             - "!${base-path}/internal/node/**"
             - "!${base-path}/internal/controlplane/*_test.go"
+            - "!${base-path}/internal/openapi/*_test.go"
             - "!${base-path}/internal/proxy/*_test.go"
           deny:
             - {pkg: queen/internal/node, desc: "only commands start a node"}

@@ -69,7 +69,7 @@ func parseLeaseID(text []byte) consume.LeaseID {
 	if len(text) == 0 {
 		return consume.LeaseID{}
 	}
-	id, _ := parseUUID(text)
+	id, _ := ParseUUID(text)
 	return cmp.Or(id, unknownLease)
 }
 
@@ -83,7 +83,7 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 		return ackItem{}, err
 	}
 	if len(txID) == 0 || f.partition.Absent() {
-		return ackItem{}, badRequestf("ack %d needs the transactionId and partitionId of a popped message", index)
+		return ackItem{}, BadRequestf("ack %d needs the transactionId and partitionId of a popped message", index)
 	}
 
 	it := ackItem{txID: txID, group: cmp.Or(group, consume.DefaultGroup), ack: consume.Ack{Lease: parseLeaseID(lease)}}
@@ -92,7 +92,7 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 	}
 
 	if len(status) == 0 && !f.text.Absent() && string(f.text.Text) != `""` {
-		return it, badRequestf(`ack %d has an error, but no status: add "status": "failed" or "completed"`, index)
+		return it, BadRequestf(`ack %d has an error, but no status: add "status": "failed" or "completed"`, index)
 	}
 	switch strings.ToLower(string(status)) {
 	case "", "completed":
@@ -104,7 +104,7 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 	case "dlq":
 		it.ack.Status = consume.DeadLetter
 	default:
-		return it, badRequestf("ack %d has the status %.32q: use completed, failed, retry or dlq", index, status)
+		return it, BadRequestf("ack %d has the status %.32q: use completed, failed, retry or dlq", index, status)
 	}
 
 	text, err := parseString(f.text, "error")
@@ -117,7 +117,7 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 }
 
 // handleAck serves POST /api/v1/ack.
-func (s *server) handleAck(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleAck(w http.ResponseWriter, r *Request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -135,7 +135,7 @@ func (s *server) handleAck(w http.ResponseWriter, r *request, _ []string) error 
 }
 
 // handleAckBatch serves POST /api/v1/ack/batch.
-func (s *server) handleAckBatch(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleAckBatch(w http.ResponseWriter, r *Request, _ []string) error {
 	var list jsontext.Value
 	var group string
 	c, err := s.decodeBody(w, r, field{name: "acknowledgments", to: &list}, field{name: "consumerGroup", to: &group})
@@ -168,7 +168,7 @@ func (s *server) handleAckBatch(w http.ResponseWriter, r *request, _ []string) e
 // serveAcks applies acks and writes one result for each. The status is 200 even if acks are
 // rejected. The exception is a request in which no ack succeeded and a dead letter could not be
 // stored.
-func (s *server) serveAcks(w http.ResponseWriter, r *request, items []ackItem) error {
+func (s *server) serveAcks(w http.ResponseWriter, r *Request, items []ackItem) error {
 	cursors, err := s.resolveAcks(r, items)
 	if err != nil {
 		return err
@@ -176,11 +176,11 @@ func (s *server) serveAcks(w http.ResponseWriter, r *request, items []ackItem) e
 
 	var results state.AckResults
 	if len(cursors) > 0 {
-		cmd := command.Ack{Tenant: r.call.Tenant(), Cursors: cursors}
-		refusal, err := s.proposeAcks(r.Context(), r.call, cursors, func(ctx context.Context) (err error) {
+		cmd := command.Ack{Tenant: r.Call.Tenant(), Cursors: cursors}
+		refusal, err := s.proposeAcks(r.Context(), r.Call, cursors, func(ctx context.Context) (err error) {
 			ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 			defer cancel()
-			results, err = service.Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
+			results, err = service.Propose[state.AckResults](ctx, r.Call, command.KindAck, cmd.Append(nil))
 			return err
 		})
 		if err != nil {
@@ -249,13 +249,13 @@ func (it *ackItem) outcome(results state.AckResults) (result consume.AckResult, 
 
 // handleExtend serves POST /api/v1/lease/:leaseId/extend. The status is 200 even if the lease has
 // ended.
-func (s *server) handleExtend(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleExtend(w http.ResponseWriter, r *Request, params []string) error {
 	seconds := int64(defaultExtensionSeconds)
 	if _, err := s.decodeBody(w, r, field{name: "seconds", to: &seconds}); err != nil {
 		return err
 	}
 	if seconds < 1 || seconds > maxLeaseSeconds {
-		return badRequestf("seconds is %d, but must be between 1 and %d", seconds, maxLeaseSeconds)
+		return BadRequestf("seconds is %d, but must be between 1 and %d", seconds, maxLeaseSeconds)
 	}
 
 	lease := parseLeaseID([]byte(params[0]))
@@ -265,8 +265,8 @@ func (s *server) handleExtend(w http.ResponseWriter, r *request, params []string
 
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
-	extension, err := service.Propose[consume.Extension](ctx, r.call, command.KindLease, command.Lease{
-		Tenant:   r.call.Tenant(),
+	extension, err := service.Propose[consume.Extension](ctx, r.Call, command.KindLease, command.Lease{
+		Tenant:   r.Call.Tenant(),
 		ID:       lease,
 		Duration: record.Micros(seconds) * 1_000_000,
 	}.Append(nil))
@@ -275,7 +275,7 @@ func (s *server) handleExtend(w http.ResponseWriter, r *request, params []string
 	}
 
 	expires := optionalTime(extension.Expires)
-	return writeJSON(w, http.StatusOK, protocol.ExtendResponse{
+	return WriteJSON(w, http.StatusOK, protocol.ExtendResponse{
 		LeaseID:        protocol.Text(params[0]),
 		Success:        extension.Partitions > 0,
 		Renewed:        extension.Partitions,

@@ -24,7 +24,7 @@ import (
 
 // resolveAcks finds the offsets of acks and groups them for a command. If the offset of an ack is
 // not found, the ack is left out and its failure field says why.
-func (s *server) resolveAcks(r *request, items []ackItem) ([]command.CursorAcks, error) {
+func (s *server) resolveAcks(r *Request, items []ackItem) ([]command.CursorAcks, error) {
 	type cursorKey struct {
 		group     string
 		partition record.PartitionID
@@ -43,8 +43,8 @@ func (s *server) resolveAcks(r *request, items []ackItem) ([]command.CursorAcks,
 		byCursor[index] = append(byCursor[index], &items[i])
 	}
 	if len(byCursor) > maxAckCursors {
-		return nil, service.NewError(protocol.CodeTooLarge,
-			fmt.Sprintf("a request may acknowledge at most %d partitions: split it", maxAckCursors))
+		return nil, service.Errorf(protocol.CodeTooLarge,
+			"a request may acknowledge at most %d partitions: split it", maxAckCursors)
 	}
 
 	var cursors []command.CursorAcks
@@ -82,8 +82,8 @@ const unresolvable = "unresolvable transaction: no such message is leased or was
 
 // resolveCursor resolves acks for one group and partition. inLease reports whether all the acks are
 // for the group's last delivery from that partition, as far as this node knows.
-func (s *server) resolveCursor(r *request, items []*ackItem) (inLease bool, err error) {
-	tenant := r.call.Tenant()
+func (s *server) resolveCursor(r *Request, items []*ackItem) (inLease bool, err error) {
+	tenant := r.Call.Tenant()
 	var at state.Location
 	var exists bool
 	var progress consume.Progress
@@ -100,7 +100,7 @@ func (s *server) resolveCursor(r *request, items []*ackItem) (inLease bool, err 
 		}
 		return nil
 	})
-	if exists && !r.call.Queues().Has(at.Queue.Name) {
+	if exists && !r.Call.Queues().Has(at.Queue.Name) {
 		return false, otherQueueError(fmt.Sprintf("partition %d", items[0].partition))
 	}
 
@@ -132,28 +132,29 @@ func (s *server) resolveCursor(r *request, items []*ackItem) (inLease bool, err 
 			outside = append(outside, it)
 		}
 	}
-	return inLease, r.call.InPages(len(outside), func(i int) error {
+	return inLease, r.Call.InPages(len(outside), func(i int) error {
 		return s.resolveOutsideLease(tenant, outside[i])
 	})
 }
 
 // otherQueueError denies the use of a partition or a lease, without revealing the name of its queue.
 func otherQueueError(what string) error {
-	return ForbiddenError(what + " belongs to a queue that the token's list of queues does not include")
+	return service.NewError(protocol.CodeForbidden,
+		what+" belongs to a queue that the token's list of queues does not include")
 }
 
 // authorizeLeases fails if a lease is in a queue that the caller may not use.
-func (s *server) authorizeLeases(r *request, leases ...consume.LeaseID) error {
-	if r.call.Queues() == nil || len(leases) == 0 {
+func (s *server) authorizeLeases(r *Request, leases ...consume.LeaseID) error {
+	if r.Call.Queues() == nil || len(leases) == 0 {
 		return nil
 	}
 
 	if err := s.catchUp(r.Context()); err != nil { // the pop may have gone to a node that is ahead
 		return err
 	}
-	return r.call.LookUp(len(leases), func(rd *state.Reader, i int) error {
+	return r.Call.LookUp(len(leases), func(rd *state.Reader, i int) error {
 		queue, leased := rd.LeasedQueue(leases[i])
-		if leased && !r.call.Queues().Has(queue.Name) {
+		if leased && !r.Call.Queues().Has(queue.Name) {
 			return otherQueueError("the lease")
 		}
 		return nil
@@ -213,7 +214,7 @@ func (s *server) resolveOutsideLease(tenant record.TenantID, it *ackItem) error 
 // belongs to the record at offset from. If some of the records are removed or given up, only the
 // node that delivered them still has their hashes. On other nodes, a given-up record has the hash 0.
 func (s *server) leasedIDs(
-	r *request, view segment.View, givenUp retention.GivenUp, p state.Partition, progress consume.Progress,
+	r *Request, view segment.View, givenUp retention.GivenUp, p state.Partition, progress consume.Progress,
 ) (hashes []uint64, from int64, err error) {
 	rng := recordRange{partition: p.ID, from: progress.LeaseFrom, end: progress.LeaseEnd}
 	hashes = s.leased.get(rng)
@@ -244,7 +245,7 @@ func (s *server) leasedIDs(
 		err = s.readRange(r, view, part, ts, visit)
 		next = givenUp.Skip(p.ID, part.end)
 	}
-	r.call.ShrinkResponse(0)
+	r.Call.ShrinkResponse(0)
 
 	if errors.Is(err, record.ErrStaleRef) {
 		return nil, 0, nil

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -14,26 +13,12 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/service"
-	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
 // Broker is what the routes need from a broker.
 type Broker interface {
 	service.Broker
-	// AcknowledgeLosses acknowledges a sink's losses up to a time on the log clock, and returns the
-	// losses that are left.
-	AcknowledgeLosses(
-		ctx context.Context, tenant record.TenantID, sink string, through record.Micros,
-	) (protocol.AcknowledgeResponse, error)
-	// FlushSinks asks a tenant's sinks to close their open windows, and does not wait for them.
-	FlushSinks(ctx context.Context, tenant record.TenantID, req protocol.FlushRequest) (protocol.FlushResponse, error)
-	// MoveSink binds a sink to another lake, and Remirror mirrors a queue again. Both may fail with a
-	// sinkstate.Refusal.
-	MoveSink(ctx context.Context, req protocol.MoveRequest) (protocol.MoveResponse, error)
-	Remirror(ctx context.Context, tenant string, req protocol.RemirrorRequest) (protocol.RemirrorResponse, error)
-	// GiveUp gives up the records of a queue that no node can read. It may fail with a sinkstate.Refusal.
-	GiveUp(ctx context.Context, tenant string, req protocol.GiveUpRequest) (protocol.GiveUpResponse, error)
 	// HasDamage reports whether this node knows of a damaged file that is not repaired yet.
 	HasDamage() bool
 	// Status describes this node's replication.
@@ -55,23 +40,8 @@ type Options struct {
 	Backup func() (stream io.ReadCloser, size int64, err error)
 	// Version is the program version that /health reports.
 	Version string
-	// Status returns the `s3` field of /status for one tenant, or for all if tenant is empty. If
-	// Status is nil or returns nil, the field is omitted.
-	Status func(tenant string) any
-	// Resume makes a tenant's sink continue after its lake's last window. An error means that the
-	// request is invalid. Resume is nil if the node runs no sink.
-	Resume func(ctx context.Context, tenant string, req protocol.ResumeRequest) (protocol.ResumeResponse, error)
-	// Unregister ends the registration of a sink. It may return a RequestError.
-	Unregister func(ctx context.Context, req sinkstate.UnregisterRequest) error
-	// Confirm ends the unconfirmed state of the cluster. It may fail with a sinkstate.Refusal.
-	Confirm func(ctx context.Context, answer protocol.Answer) (protocol.ConfirmResponse, error)
-	// OverrideFetchConcurrency replaces QUEEN_S3_FETCH_CONCURRENCY on all nodes. A nil value clears
-	// the override. The function may return a RequestError.
-	OverrideFetchConcurrency func(ctx context.Context, value *int) error
-	// Tables has the Iceberg tables of the sinks. It is nil if the node runs no sink.
-	Tables Tables
-	// Console serves the web console. Nil disables its routes.
-	Console Console
+	// Routes are served besides the broker's own, with the same authorization, quotas and metrics.
+	Routes []Route
 	// Gatherers are added to /metrics/prometheus. No two may have a family of the same name.
 	Gatherers []prometheus.Gatherer
 }
@@ -109,12 +79,12 @@ func New(opts Options) (*Handler, error) {
 	s := &server{
 		opts:     opts,
 		shared:   shared,
-		routes:   compileRoutes(routesFor(opts)),
 		leased:   newLeaseCache(),
 		latency:  newLatencyHistogram(),
 		statuses: reportBuilder{now: shared.Now},
 		started:  shared.Now(),
 	}
+	s.routes = compileRoutes(s.servedRoutes())
 
 	scraper, err := newScraper(s)
 	if err != nil {
@@ -124,12 +94,13 @@ func New(opts Options) (*Handler, error) {
 	return &Handler{server: s}, nil
 }
 
-// request is an authorized HTTP request.
-type request struct {
+// Request is an authorized HTTP request.
+type Request struct {
 	*http.Request
-	client service.Client // has no tenant if the route is public
-	call   *service.Call  // nil if the route is public
+	Client service.Client // has no tenant if the route is public
+	Call   *service.Call  // nil if the route is public
 
+	server    *server
 	recheck   func() http.Handler // see WithRecheck; may be nil
 	checked   time.Time           // when the credentials were last found valid; zero if they cannot lapse
 	rejection http.Handler        // the response, if the credentials have lapsed
@@ -156,8 +127,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.writeDenial(w, req, policy, denied)
 		return
 	}
-	if !req.client.Operator && req.client.Tenant != "" {
-		w.Header().Set(record.TenantHeader, req.client.Tenant)
+	if !req.Client.Operator && req.Client.Tenant != "" {
+		w.Header().Set(record.TenantHeader, req.Client.Tenant)
 	}
 
 	if route == nil && IsIceberg(r) {
@@ -179,16 +150,16 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.observeLatency(route, req, start)
 	params, err := decodeParams(params)
 	if err == nil && route.Access != service.AccessPublic {
-		req.call, err = s.opts.Service.Begin(r.Context(), req.client, service.Request{
+		req.Call, err = s.opts.Service.Begin(r.Context(), req.Client, service.Request{
 			Size:       r.ContentLength,
 			Compressed: r.Header.Get("Content-Encoding") != "",
 			Stores:     !route.onlyReads() && route.Access != service.AccessConsume,
-			Stateless:  !route.needsState(),
+			Stateless:  route.has(Stateless),
 		})
 	}
-	if req.call != nil {
-		defer req.call.End()
-		err = req.call.RequireIn(route.Access, route.queuesIn(params)...)
+	if req.Call != nil {
+		defer req.Call.End()
+		err = req.Call.RequireIn(route.Access, route.queuesIn(params)...)
 	}
 
 	if err == nil {
@@ -196,14 +167,14 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = s.checkInputs(w, req, policy)
 	}
 	if err == nil {
-		err = route.handle(s, w, req, params)
+		err = route.handle(w, req, params)
 	}
 	if err == nil {
 		return
 	}
 
-	if req.call != nil {
-		req.call.ReleaseMemory() // sending the error may take long
+	if req.Call != nil {
+		req.Call.ReleaseMemory() // sending the error may take long
 	}
 	if req.rejection != nil {
 		req.rejection.ServeHTTP(w, r)

@@ -75,9 +75,9 @@ func deny(format errorFormat, code protocol.Code, text string) *denial {
 
 // authorize identifies the caller of a request and decides whether it may use the route. The caller
 // of a public route has no tenant. With a denial, the request has what is known of the caller.
-func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
-	req := &request{Request: r}
-	c := &req.client
+func (s *server) authorize(r *http.Request, route *Route) (*Request, *denial) {
+	req := &Request{Request: r, server: s}
+	c := &req.Client
 	c.Address = r.RemoteAddr
 
 	principal, inProcess := r.Context().Value(principalKey{}).(service.Principal)
@@ -204,7 +204,7 @@ func isCrossOrigin(r *http.Request) bool {
 const deniedDrainTimeout = 10 * time.Second
 
 // writeDenial counts, logs and sends a denial.
-func (s *server) writeDenial(w http.ResponseWriter, req *request, route *Route, d *denial) {
+func (s *server) writeDenial(w http.ResponseWriter, req *Request, route *Route, d *denial) {
 	r := req.Request
 	s.denied.Add(1)
 	s.logRejection(req, route, d.err)

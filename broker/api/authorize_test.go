@@ -41,20 +41,15 @@ func (f *fixture) send(
 func TestRouteWithoutAccessLevelIsDenied(t *testing.T) {
 	f := newFixture(t, nil)
 	f.handler.routes = compileRoutes([]Route{
-		{Method: "GET", Pattern: "/new", handle: (*server).handleLiveness},
+		{Method: "GET", Pattern: "/new", handle: f.handler.handleLiveness},
 	})
 	f.expect(t, http.StatusForbidden, "GET", "/new", "")
 }
 
 func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
 	f := newFixture(t, nil)
-	pop := Route{Method: "GET", Pattern: "/pop", Access: service.AccessReadWrite, handle: (*server).handleLiveness}
-	routes := append(Routes(), pop)
-	for i, route := range routes {
-		if route.isConsole() { // the fixture has no console
-			routes[i].handle = (*server).handleLiveness
-		}
-	}
+	pop := Route{Method: "GET", Pattern: "/pop", Access: service.AccessReadWrite, handle: f.handler.handleLiveness}
+	routes := append(f.handler.ownRoutes(), pop)
 	f.handler.routes = compileRoutes(routes)
 
 	for _, route := range routes {

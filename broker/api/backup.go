@@ -18,7 +18,7 @@ const backupChunkBytes = 256 << 10
 // handleBackup serves GET /api/v1/system/backup. The backup has every write that was acknowledged
 // before the request. With ?stale=true the backup has only what this node has applied, and needs no
 // quorum.
-func (s *server) handleBackup(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleBackup(w http.ResponseWriter, r *Request, _ []string) error {
 	switch stale := r.URL.Query().Get("stale"); stale {
 	case "true":
 	case "", "false":
@@ -48,11 +48,11 @@ func (s *server) handleBackup(w http.ResponseWriter, r *request, _ []string) err
 
 	if err := s.sendBackup(w, stream); err != nil {
 		// The client notices the failure, because the body is shorter than its Content-Length.
-		s.logFor(r).Warn().Err(err).Msg("backup failed")
+		r.Logger().Warn().Err(err).Msg("backup failed")
 		return nil
 	}
 
-	s.logChange(r).Int64("bytes", size).Msg("backup sent")
+	r.LogChange().Int64("bytes", size).Msg("backup sent")
 	return nil
 }
 

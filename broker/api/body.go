@@ -2,7 +2,6 @@ package api
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -16,8 +15,8 @@ import (
 // readBody reads the whole request body and decompresses it. A body over the limit is rejected
 // before parsing, or even before reading if the length is known. The caller may pass the result to
 // Call.Recycle after use.
-func (s *server) readBody(w http.ResponseWriter, r *request) ([]byte, error) {
-	if err := r.call.CheckBodySize(r.ContentLength); err != nil {
+func (s *server) readBody(w http.ResponseWriter, r *Request) ([]byte, error) {
+	if err := r.Call.CheckBodySize(r.ContentLength); err != nil {
 		return nil, err
 	}
 	if strings.HasPrefix(strings.ToLower(r.Header.Get("Content-Type")), "application/x-queen-push") {
@@ -31,7 +30,7 @@ func (s *server) readBody(w http.ResponseWriter, r *request) ([]byte, error) {
 		return nil, err
 	}
 
-	body, err := r.call.ReadBody(r.Body, r.ContentLength)
+	body, err := r.Call.ReadBody(r.Body, r.ContentLength)
 	switch {
 	case errors.As(err, new(*service.Error)):
 		return nil, err
@@ -39,17 +38,17 @@ func (s *server) readBody(w http.ResponseWriter, r *request) ([]byte, error) {
 		return nil, service.NewError(protocol.CodeBodyTimeout, "")
 	case err != nil:
 		return nil, service.NewError(protocol.CodeBadBody, "bad body: unexpected end of the request")
-	case s.recheckIfDue(r) != nil:
+	case r.RecheckIfDue() != nil:
 		return nil, errLapsed
 	case encoding != "" && len(body) > 0:
-		defer r.call.Recycle(body)
-		if body, err = r.call.DecompressBody(encoding, body); err != nil {
+		defer r.Call.Recycle(body)
+		if body, err = r.Call.DecompressBody(encoding, body); err != nil {
 			return nil, err
 		}
 	}
 
-	if err := r.call.AdmitBody(); err != nil {
-		r.call.Recycle(body)
+	if err := r.Call.AdmitBody(); err != nil {
+		r.Call.Recycle(body)
 		return nil, err
 	}
 	return body, nil
@@ -88,7 +87,7 @@ func contentEncoding(r *http.Request) (string, error) {
 	case "zstd":
 		return name, nil
 	default:
-		return "", service.NewError(protocol.CodeEncoding,
-			fmt.Sprintf("Content-Encoding %.40q is not supported: use gzip, zstd or none", name))
+		return "", service.Errorf(protocol.CodeEncoding,
+			"Content-Encoding %.40q is not supported: use gzip, zstd or none", name)
 	}
 }

@@ -1,11 +1,11 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"math"
-	"net/http"
 	"slices"
 	"time"
 	"unicode/utf8"
@@ -17,6 +17,7 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/retention"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // The console's message browser walks the log of one queue, in either direction. The log has the
@@ -102,31 +103,31 @@ type browseQuery struct {
 	cursor           browseCursor
 }
 
-func parseBrowseQuery(r *request) (browseQuery, error) {
-	q := parseQuery(r.Request)
+func parseBrowseQuery(r *Request) (browseQuery, error) {
+	q := ParseQuery(r.Request)
 	bq := browseQuery{
-		queue:       q.text("queue"),
-		partition:   q.text("partition"),
-		oldestFirst: q.text("order") == "oldest",
+		queue:       q.Text("queue"),
+		partition:   q.Text("partition"),
+		oldestFirst: q.Text("order") == "oldest",
 		from:        q.timestamp("from", 0),
 		before:      q.timestamp("to", math.MaxInt64),
 		fromOffset:  parseFromOffset(q, -1),
-		search:      newTextSearch(q.text("search")),
+		search:      newTextSearch(q.Text("search")),
 	}
-	if !slices.Contains([]string{"", "newest", "oldest"}, q.text("order")) {
-		q.fail("order", "newest or oldest")
+	if !slices.Contains([]string{"", "newest", "oldest"}, q.Text("order")) {
+		q.Fail("order", "newest or oldest")
 	}
-	if len(q.text("search")) > maxSearchBytes {
-		q.fail("search", fmt.Sprintf("at most %d bytes long", maxSearchBytes))
+	if len(q.Text("search")) > maxSearchBytes {
+		q.Fail("search", fmt.Sprintf("at most %d bytes long", maxSearchBytes))
 	}
 
-	if !q.has("cursor") {
-		return bq, q.err
+	if !q.Has("cursor") {
+		return bq, q.Err
 	}
 	c := &bq.cursor
-	_, err := fmt.Sscanf(q.text("cursor"), browseCursorFormat, &c.ts, &c.partition, &c.offset)
-	if err != nil || c.ts <= 0 || c.ts == math.MaxInt64 || c.String() != q.text("cursor") {
-		q.fail("cursor", "the value of next in an earlier response")
+	_, err := fmt.Sscanf(q.Text("cursor"), browseCursorFormat, &c.ts, &c.partition, &c.offset)
+	if err != nil || c.ts <= 0 || c.ts == math.MaxInt64 || c.String() != q.Text("cursor") {
+		q.Fail("cursor", "the value of next in an earlier response")
 	}
 
 	if bq.oldestFirst {
@@ -134,65 +135,54 @@ func parseBrowseQuery(r *request) (browseQuery, error) {
 	} else {
 		bq.before = min(bq.before, c.ts+1)
 	}
-	return bq, q.err
+	return bq, q.Err
 }
 
-// handleBrowse serves GET /api/v1/console/messages.
-func (s *server) handleBrowse(w http.ResponseWriter, r *request, _ []string) error {
-	if !s.opts.Service.Ready() { // unlike the console's other routes, this one needs the whole log
-		return service.StartingError()
-	}
+// ColumnsFunc returns the columns that the sink would write for a queue now, and a function that
+// returns their values for a payload. That function need not be safe for concurrent use.
+type ColumnsFunc func(context.Context, *state.QueueConfig) (
+	[]sinkapi.Column, func(payload []byte) []protocol.ColumnValue, error)
 
-	req, err := parseConsoleRequest(r)
-	if err != nil {
-		return err
-	}
-	if !req.OwnTenant {
-		return ForbiddenError("only a tenant itself can read its records: sign in with one of its API keys")
-	}
-
-	b := &browser{server: s, request: r, endTurn: func() {}}
+// Browse returns the page of the caller's messages that a request's query asks for, as an encoded
+// protocol.BrowseResponse.
+func Browse(r *Request, columns ColumnsFunc) (body []byte, err error) {
+	b := &browser{request: r, endTurn: func() {}}
 	if b.browseQuery, err = parseBrowseQuery(r); err != nil {
-		return err
+		return nil, err
 	}
-	if err := s.readCurrent(r, b.open); err != nil {
-		return err
+	if err := r.server.readCurrent(r, b.open); err != nil {
+		return nil, err
 	}
 
-	if err := r.call.ReserveResponse(browseMemory); err != nil {
-		return err
+	if err := r.Call.ReserveResponse(browseMemory); err != nil {
+		return nil, err
 	}
-	if b.resp.Columns, b.extract, err = s.opts.Console.TypedColumns(r.Context(), b.config); err != nil {
-		return err
+	if b.resp.Columns, b.extract, err = columns(r.Context(), b.config); err != nil {
+		return nil, err
 	}
-	if b.kafka, err = s.readKafkaOffsets(r, b.config.ID); err != nil {
-		return err
+	if b.kafka, err = r.server.readKafkaOffsets(r, b.config.ID); err != nil {
+		return nil, err
 	}
 
 	err = b.walk()
 	if errors.Is(err, record.ErrStaleRef) {
-		return service.NewError(protocol.CodeTimeout, "messages were removed while they were being read: try again")
+		return nil, service.NewError(protocol.CodeTimeout,
+			"messages were removed while they were being read: try again")
 	}
 	if err != nil && !errors.Is(err, errStopReading) {
-		return err
+		return nil, err
 	}
 
-	body, err := appendJSON(nil, b.resp)
-	if err != nil {
-		return err
+	if body, err = AppendJSON(nil, b.resp); err != nil {
+		return nil, err
 	}
-	if err := r.call.HoldResponse(cap(body)); err != nil {
-		return err
-	}
-	writeConsoleJSON(w, body)
-	return nil
+	return body, r.Call.HoldResponse(cap(body))
 }
 
 // browser is the state of one request.
 type browser struct {
 	browseQuery
-	server  *server
-	request *request
+	request *Request
 	extract func(payload []byte) []protocol.ColumnValue
 	resp    protocol.BrowseResponse
 
@@ -209,14 +199,14 @@ type browser struct {
 // open takes a view of the queue, and narrows the range to what retention has left.
 func (b *browser) open(rd *state.Reader) error {
 	var ok bool
-	if b.config, ok = rd.Queue(b.request.call.Tenant(), b.queue); !ok {
-		return NotFoundError(fmt.Sprintf("there is no queue %.256q", b.queue))
+	if b.config, ok = rd.Queue(b.request.Call.Tenant(), b.queue); !ok {
+		return service.Errorf(protocol.CodeNotFound, "there is no queue %.256q", b.queue)
 	}
 	id := b.config.ID
 	if b.only, ok = rd.Partition(id, b.partition); !ok && b.partition != "" {
-		return NotFoundError(fmt.Sprintf(
+		return service.Errorf(protocol.CodeNotFound,
 			"the queue has no partition %.256q: check the name, or retention has removed the whole partition",
-			b.partition))
+			b.partition)
 	}
 
 	b.resp.Messages = []protocol.BrowsedMessage{}
@@ -245,7 +235,7 @@ func (b *browser) afterTurn(wait func() error) error {
 	if err := wait(); err != nil {
 		return err
 	}
-	end, err := b.server.opts.Broker.State().BeginTurn(b.request.Context(), b.request.call.Tenant())
+	end, err := b.request.server.opts.Broker.State().BeginTurn(b.request.Context(), b.request.Call.Tenant())
 	if err == nil {
 		b.endTurn = end
 	}
@@ -263,7 +253,7 @@ func (b *browser) progress(bytes int) error {
 
 // reserve waits for the memory to read some appends. A turn must not wait for memory.
 func (b *browser) reserve(appends []record.Header) error {
-	return b.afterTurn(func() error { return b.request.call.ReserveRead(b.request.Context(), appends) })
+	return b.afterTurn(func() error { return b.request.Call.ReserveRead(b.request.Context(), appends) })
 }
 
 // appends returns the appends in the order of the list. Those of one partition may continue beyond
@@ -298,7 +288,7 @@ type appendPart struct {
 // walk fills the response. It returns errStopReading if the list continues on another page.
 func (b *browser) walk() error {
 	defer func() { b.endTurn() }()
-	deadline := b.server.shared.Now().Add(browseTime)
+	deadline := b.request.server.shared.Now().Add(browseTime)
 	if err := b.nextTurn(); err != nil {
 		return err
 	}
@@ -332,7 +322,7 @@ func (b *browser) walk() error {
 			}
 			total += batchBytes
 			if b.isFull() || b.resp.Examined >= browseRecords || total >= browseBytes ||
-				!b.server.shared.Now().Before(deadline) {
+				!b.request.server.shared.Now().Before(deadline) {
 				return b.stopAt(part, 0)
 			}
 			batch = batch[:0]
@@ -447,7 +437,7 @@ func (b *browser) findMatches(batch []appendPart) error {
 			return b.progress(len(m.Payload))
 		}
 
-		payload, err := b.server.plainPayload(b.config, h.Flags, m.Payload, &scratch)
+		payload, err := b.request.server.plainPayload(b.config, h.Flags, m.Payload, &scratch)
 		if err == nil {
 			part.matches[offset-part.low], err = b.search.matches(payload, b.progress)
 		}
@@ -466,7 +456,7 @@ func (b *browser) addMessages(h record.Header, offsets []int64) error {
 		return err
 	}
 
-	p, err := b.server.snapshotPartition(b.request, h.Partition)
+	p, err := b.request.server.snapshotPartition(b.request, h.Partition)
 	if err != nil {
 		return err
 	}
@@ -483,7 +473,7 @@ func (b *browser) addMessages(h record.Header, offsets []int64) error {
 			return errStopReading
 		}
 		if i := slices.Index(offsets, offset); i >= 0 {
-			payload, err := b.server.plainPayload(b.config, h.Flags, m.Payload, &scratch)
+			payload, err := b.request.server.plainPayload(b.config, h.Flags, m.Payload, &scratch)
 			if err != nil {
 				return err
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -19,16 +20,22 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// plainConsole is a console whose queues have no typed columns. internal/node tests the columns.
-type plainConsole struct{ Console }
-
-func (plainConsole) TypedColumns(
-	context.Context, *state.QueueConfig,
-) ([]sinkapi.Column, func([]byte) []protocol.ColumnValue, error) {
+// noColumns is a ColumnsFunc for queues without typed columns. internal/node tests the columns.
+func noColumns(context.Context, *state.QueueConfig) ([]sinkapi.Column, func([]byte) []protocol.ColumnValue, error) {
 	return nil, func([]byte) []protocol.ColumnValue { return nil }, nil
 }
 
-func withConsole(o *options) { o.Console = plainConsole{} }
+// withConsole mounts Browse where the console does.
+func withConsole(o *options) {
+	handle := func(w http.ResponseWriter, r *Request, _ []string) error {
+		body, err := Browse(r, noColumns)
+		if err == nil {
+			WriteRawJSON(w, http.StatusOK, body)
+		}
+		return err
+	}
+	o.Routes = []Route{NewRoute("GET", "/api/v1/console/messages", service.AccessReadOnly, ScopeTenant, handle)}
+}
 
 const browsePath = "GET console/messages?queue=q&"
 
@@ -364,7 +371,7 @@ func TestBrowsingDecryptsPayloads(t *testing.T) {
 	f.expectBrowsed(t, "search=authTag", "") // a field of the stored envelope
 
 	// A node without the key must not report that nothing matches.
-	keyless, err := newHandler(options{Broker: f.fakeBroker, Options: Options{Console: plainConsole{}},
+	keyless, err := newHandler(options{Broker: f.fakeBroker, Options: Options{Routes: f.handler.opts.Routes},
 		serviceOptions: service.Options{MaxBody: 1 << 20, Rand: &counterReader{}, Now: time.Now}})
 	if err != nil {
 		t.Fatal(err)
@@ -387,13 +394,4 @@ func TestBrowsingRejectsBadInput(t *testing.T) {
 	}
 	f.contains(t, 404, browsePath+"partition=other", "", `no partition \"other\"`)
 	f.contains(t, 404, "GET console/messages?queue=other", "", `no queue \"other\"`)
-}
-
-// A node that is replaying its log would show old messages as the newest.
-func TestBrowsingWaitsUntilTheNodeHasStarted(t *testing.T) {
-	f := newFixture(t, func(o *options) {
-		withConsole(o)
-		o.Ready = make(chan struct{})
-	})
-	f.contains(t, 503, browsePath, "", "still starting")
 }

@@ -46,7 +46,7 @@ type changedPage struct {
 // creation order, from this node's applied state. With `since`, only partitions written since that
 // time are listed. safeTime is read before the first page, so the pages reflect every write with a
 // timestamp up to safeTime.
-func (s *server) handleChanged(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleChanged(w http.ResponseWriter, r *Request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -57,12 +57,12 @@ func (s *server) handleChanged(w http.ResponseWriter, r *request, _ []string) er
 	}
 
 	for _, e := range entries {
-		if err := r.call.RequireIn(service.AccessReadOnly, e.queue); err != nil {
+		if err := r.Call.RequireIn(service.AccessReadOnly, e.queue); err != nil {
 			return err
 		}
 	}
 
-	tenant := r.call.Tenant()
+	tenant := r.Call.Tenant()
 	st := s.opts.Broker.State()
 	var safe record.Micros
 	err = st.Read(func(rd *state.Reader) error {
@@ -82,9 +82,9 @@ func (s *server) handleChanged(w http.ResponseWriter, r *request, _ []string) er
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		p, err := loadReserved(r, func() (p changedPage, size int, err error) {
+		p, err := LoadReserved(r, func() (p changedPage, size int, err error) {
 			p, err = readChangedPage(r.Context(), st, tenant, &entries[i])
-			return p, len(entries)*entryMemory + cap(p.parts)*partitionMemory, err
+			return p, len(entries)*EntryMemory + cap(p.parts)*partitionMemory, err
 		})
 		if err != nil {
 			return s.abort(r, out, err)
@@ -111,9 +111,9 @@ func checkChangedScan(rd *state.Reader, tenant record.TenantID, entries []change
 		}
 	}
 	if partitions > maxChangedScan && len(entries) > 1 {
-		return service.NewError(protocol.CodeTooLarge, fmt.Sprintf(
+		return service.Errorf(protocol.CodeTooLarge,
 			"the entries with since cover %d partitions, and the limit is %d: split the request",
-			partitions, maxChangedScan))
+			partitions, maxChangedScan)
 	}
 	return nil
 }
@@ -229,13 +229,13 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 	if err == nil && !since.Absent() {
 		t, ok := parseTime(since)
 		if !ok {
-			return e, service.NewError(protocol.CodeBadBody,
-				fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
+			return e, service.Errorf(protocol.CodeBadBody,
+				"bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i)
 		}
 		e.since = record.MicrosOf(t)
 	}
 	if err == nil && e.queue == "" {
-		err = service.NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		err = service.Errorf(protocol.CodeBadBody, "bad body: entry %d: queue is missing", i)
 	}
 	return e, err
 }

@@ -29,7 +29,7 @@ type parsedConfigure struct {
 
 // handleConfigure serves POST /api/v1/configure. It creates a queue or changes its options, and
 // returns all options of the queue.
-func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleConfigure(w http.ResponseWriter, r *Request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 		return err
 	}
 
-	req.Tenant = r.call.Tenant()
+	req.Tenant = r.Call.Tenant()
 	if err := s.keepProtection(r, req); err != nil {
 		return err
 	}
@@ -50,12 +50,12 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 	}
 
 	old, existed := s.sinkOptions(req)
-	meta, err := r.call.Configure(&req.Configure)
+	meta, err := r.Call.Configure(&req.Configure)
 	if err != nil {
 		s.logIfOutcomeUnknown(r, err, req.Queue, "queue may have been configured")
 		return err
 	}
-	s.logChange(r).Str("queue", meta.Name).Dict("options", service.NonDefaultOptions(meta)).Msg("queue configured")
+	r.LogChange().Str("queue", meta.Name).Dict("options", service.NonDefaultOptions(meta)).Msg("queue configured")
 
 	warnings := s.optionWarnings(meta)
 	if req.ignoredOff && meta.EncryptionEnabled() {
@@ -66,7 +66,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 		warnings = append(warnings, warning)
 	}
 	for _, warning := range warnings {
-		s.logFor(r).Warn().Str("queue", meta.Name).Str("problem", string(warning)).Msg("ineffective queue option")
+		r.Logger().Warn().Str("queue", meta.Name).Str("problem", string(warning)).Msg("ineffective queue option")
 	}
 
 	if days := meta.SinkOptions().TableDays; old.TableDays > 0 && (days == 0 || days > old.TableDays) {
@@ -80,7 +80,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 			"After a change to JSONL, print the views of other engines again")
 	}
 
-	return writeJSON(w, http.StatusOK, protocol.ConfigureResponse{
+	return WriteJSON(w, http.StatusOK, protocol.ConfigureResponse{
 		Configured: true,
 		QueueID:    s.queueUUID(meta),
 		Queue:      protocol.Text(meta.Name),
@@ -98,9 +98,9 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 // true, and without JWT every client is an administrator. So that value counts only in an
 // administrator's strict request. It is removed from any other request, even if this node sees no
 // encrypted queue, because another request may turn encryption on first.
-func (s *server) keepProtection(r *request, req *parsedConfigure) error {
+func (s *server) keepProtection(r *Request, req *parsedConfigure) error {
 	turnsOff := func(o command.Option) bool { return o.Number == command.OptEncryptionEnabled && !o.Bool }
-	mayTurnOff := req.strict && r.client.Allows(service.AccessAdmin)
+	mayTurnOff := req.strict && r.Client.Allows(service.AccessAdmin)
 	req.ignoredOff = !mayTurnOff && slices.ContainsFunc(req.Options, turnsOff)
 	if req.ignoredOff {
 		req.Options = slices.DeleteFunc(req.Options, turnsOff)
@@ -152,7 +152,7 @@ func (s *server) defaultRetentionWarning(req *parsedConfigure) protocol.Text {
 // checkStrictly returns an error if an option in the request would not do what it
 // says, or if the request would break another option of the queue. The exception is a request that
 // switches retention off, which always works although it leaves retentionSeconds without effect.
-func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
+func (s *server) checkStrictly(r *Request, req *parsedConfigure) error {
 	var before, after *state.QueueConfig
 	exists := false
 	err := s.readCurrent(r, func(rd *state.Reader) (err error) {
@@ -196,7 +196,7 @@ func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
 		text += fmt.Sprintf(". retentionSeconds=%d is the default for new queues, and retentionSeconds=0 leaves it out",
 			inherited)
 	}
-	return badRequestf("%s. Nothing was changed", text)
+	return BadRequestf("%s. Nothing was changed", text)
 }
 
 // optionProblems returns the options of a queue that do not do what they say on this node.
@@ -301,7 +301,7 @@ func optionValues(c *jsontext.Cursor, top map[string]jsontext.Value) (map[string
 	for _, spec := range state.OptionSpecs() {
 		for _, name := range []string{spec.Name, spec.Alias} {
 			if top[name].Text != nil {
-				return nil, badRequestf("%s is next to options: move it into options", name)
+				return nil, BadRequestf("%s is next to options: move it into options", name)
 			}
 		}
 	}
@@ -400,8 +400,8 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 			return service.NewError(protocol.CodeBadRequest, l.name+" must be a string")
 		}
 		if len(b) > command.MaxNameBytes {
-			return service.NewError(protocol.CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
-				l.name, len(b), command.MaxNameBytes))
+			return service.Errorf(protocol.CodeNameTooLong, "%s is too long: %d bytes, at most %d",
+				l.name, len(b), command.MaxNameBytes)
 		}
 
 		label := string(b)

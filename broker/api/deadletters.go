@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"math"
 	"net/http"
 	"slices"
@@ -31,13 +30,13 @@ const (
 	letterIDMemory = 16 // bytes
 )
 
-func parsePagination(q *query, defaultLimit int) protocol.Pagination {
+func parsePagination(q *Query, defaultLimit int) protocol.Pagination {
 	p := protocol.Pagination{
-		Limit:  q.number("limit", defaultLimit, 1, maxPageSize),
-		Offset: q.number("offset", 0, 0, math.MaxInt),
+		Limit:  q.Number("limit", defaultLimit, 1, maxPageSize),
+		Offset: q.Number("offset", 0, 0, math.MaxInt),
 	}
 	if p.Offset > maxPageOffset {
-		q.fail("offset", "at most "+strconv.Itoa(maxPageOffset)+": use from and to instead")
+		q.Fail("offset", "at most "+strconv.Itoa(maxPageOffset)+": use from and to instead")
 	}
 	return p
 }
@@ -51,7 +50,7 @@ func formatLetterID(id consume.LetterID) string {
 }
 
 func parseLetterID(text string) consume.LetterID {
-	b, _ := parseUUID([]byte(text))
+	b, _ := ParseUUID([]byte(text))
 	return consume.LetterID{
 		Queue:    record.QueueID(binary.BigEndian.Uint64(b[:])),
 		Sequence: binary.BigEndian.Uint64(b[8:]),
@@ -60,12 +59,12 @@ func parseLetterID(text string) consume.LetterID {
 
 // letterID parses the named parameter as the ID of a dead letter. It returns nil if the parameter
 // is absent. An empty value is an error, because a delete would otherwise remove all dead letters.
-func (q *query) letterID(name string) *consume.LetterID {
+func (q *Query) letterID(name string) *consume.LetterID {
 	if !q.values.Has(name) {
 		return nil
 	}
-	if _, ok := parseUUID([]byte(q.values.Get(name))); !ok {
-		q.fail(name, "the ID of a dead letter")
+	if _, ok := ParseUUID([]byte(q.values.Get(name))); !ok {
+		q.Fail(name, "the ID of a dead letter")
 	}
 	return new(parseLetterID(q.values.Get(name)))
 }
@@ -78,10 +77,10 @@ type letterFilter struct {
 	upTo             *consume.LetterID // this dead letter and older ones, of any queue
 }
 
-func parseLetterFilter(q *query) letterFilter {
+func parseLetterFilter(q *Query) letterFilter {
 	return letterFilter{
-		group:     q.text("consumerGroup"),
-		partition: q.text("partition"),
+		group:     q.Text("consumerGroup"),
+		partition: q.Text("partition"),
 		from:      q.timestamp("from", 0),
 		before:    q.timestamp("to", math.MaxInt64),
 		id:        q.letterID("id"),
@@ -93,7 +92,7 @@ func parseLetterFilter(q *query) letterFilter {
 // first, until fn returns an error. errStopReading ends the scan without an error. The letters'
 // Error field is cleared, because the texts could take 2 MiB for a page.
 func (s *server) scanLetters(
-	r *request, queue record.QueueID, f letterFilter, fn func([]consume.Letter) error,
+	r *Request, queue record.QueueID, f letterFilter, fn func([]consume.Letter) error,
 ) error {
 	from := consume.LetterID{Queue: queue, Sequence: math.MaxUint64}
 	if f.upTo != nil {
@@ -115,7 +114,7 @@ func (s *server) scanLetters(
 
 	for more := true; more && err == nil; {
 		var page []consume.Letter
-		err = st.ReadEntries(r.Context(), r.call.Tenant(), func(entries kv.Reader) (err error) {
+		err = st.ReadEntries(r.Context(), r.Call.Tenant(), func(entries kv.Reader) (err error) {
 			page, err = consume.ListLetters(entries, from, letterPageSize)
 			for i := range page {
 				page[i].Error = ""
@@ -150,12 +149,12 @@ type deadLetter struct {
 }
 
 // loadLetter returns a dead letter of the caller, or nil.
-func (s *server) loadLetter(r *request, id consume.LetterID) (*deadLetter, error) {
-	return loadReserved(r, func() (found *deadLetter, size int, err error) {
+func (s *server) loadLetter(r *Request, id consume.LetterID) (*deadLetter, error) {
+	return LoadReserved(r, func() (found *deadLetter, size int, err error) {
 		var d deadLetter
 		var ok bool
 		st := s.opts.Broker.State()
-		tenant := r.call.Tenant()
+		tenant := r.Call.Tenant()
 		err = st.Read(func(rd *state.Reader) (err error) {
 			if d.Letter, ok, err = consume.FindLetter(rd.Entries(), id); ok {
 				d.at, ok = rd.Locate(tenant, d.Partition)
@@ -181,12 +180,12 @@ func (s *server) loadLetter(r *request, id consume.LetterID) (*deadLetter, error
 
 // selectQueues returns the caller's queue with this name, if it exists, or all the caller's queues
 // if name is empty. A limited token gets only its own queues, and forbidden for any other name.
-func (s *server) selectQueues(r *request, name string) (queues []*state.QueueConfig, err error) {
-	tenant := r.call.Tenant()
+func (s *server) selectQueues(r *Request, name string) (queues []*state.QueueConfig, err error) {
+	tenant := r.Call.Tenant()
 	if name == "" {
-		err = r.call.ReserveResponse(s.queueCount(r) * queueMemory)
+		err = r.Call.ReserveResponse(r.QueueCount() * queueMemory)
 	} else {
-		err = r.call.RequireIn(service.AccessReadOnly, name)
+		err = r.Call.RequireIn(service.AccessReadOnly, name)
 	}
 	if err != nil {
 		return nil, err
@@ -200,22 +199,22 @@ func (s *server) selectQueues(r *request, name string) (queues []*state.QueueCon
 		}
 		return nil
 	})
-	return slices.DeleteFunc(queues, func(q *state.QueueConfig) bool { return !r.call.Queues().Has(q.Name) }), err
+	return slices.DeleteFunc(queues, func(q *state.QueueConfig) bool { return !r.Call.Queues().Has(q.Name) }), err
 }
 
 // handleListLetters serves GET /api/v1/dlq, newest first.
-func (s *server) handleListLetters(w http.ResponseWriter, r *request, _ []string) error {
-	q := parseQuery(r.Request)
-	name, filter := q.text("queue"), parseLetterFilter(q)
+func (s *server) handleListLetters(w http.ResponseWriter, r *Request, _ []string) error {
+	q := ParseQuery(r.Request)
+	name, filter := q.Text("queue"), parseLetterFilter(q)
 	resp := protocol.MessageListResponse{Pagination: parsePagination(q, 100)}
-	withPayloads := q.flag("payloads", true)
-	if q.err != nil {
-		return q.err
+	withPayloads := q.Flag("payloads", true)
+	if q.Err != nil {
+		return q.Err
 	}
 
 	end := resp.Pagination.Offset + resp.Pagination.Limit
 	wanted := end + 1 // one more for resp.Next
-	if err := r.call.ReserveResponse(4 * wanted * letterIDMemory); err != nil {
+	if err := r.Call.ReserveResponse(4 * wanted * letterIDMemory); err != nil {
 		return err
 	}
 	queues, err := s.selectQueues(r, name)
@@ -262,7 +261,7 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *request, _ []string
 // matches. If f.upTo is set, counting stops once limit is reached. Otherwise a client that reads a
 // million dead letters in 1,000 pages would cause 1,000 scans of all remaining dead letters.
 func (s *server) newestLetters(
-	r *request, queue record.QueueID, f letterFilter, limit int,
+	r *Request, queue record.QueueID, f letterFilter, limit int,
 ) (ids []consume.LetterID, total int64, err error) {
 	var all int64
 	if err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -293,7 +292,7 @@ func (s *server) newestLetters(
 	return ids, total, err
 }
 
-func (s *server) writeLetter(r *request, list *listStream, id consume.LetterID, withPayload bool) error {
+func (s *server) writeLetter(r *Request, list *listStream, id consume.LetterID, withPayload bool) error {
 	d, err := s.loadLetter(r, id)
 	if d == nil || err != nil { // the dead letter may have been removed meanwhile
 		return err
@@ -325,16 +324,16 @@ func (s *server) writeLetter(r *request, list *listStream, id consume.LetterID, 
 
 // handleDeleteLetters serves DELETE /api/v1/dlq. The delete takes several commands, so some dead
 // letters may already be gone after an error.
-func (s *server) handleDeleteLetters(w http.ResponseWriter, r *request, _ []string) error {
-	q := parseQuery(r.Request)
-	name, filter := q.text("queue"), parseLetterFilter(q)
+func (s *server) handleDeleteLetters(w http.ResponseWriter, r *Request, _ []string) error {
+	q := ParseQuery(r.Request)
+	name, filter := q.Text("queue"), parseLetterFilter(q)
 	for _, param := range []string{"consumerGroup", "partition", "from", "to"} {
-		if q.values.Has(param) && !q.has(param) { // such as an unset variable of a script
-			q.fail(param, "left out to delete without this filter")
+		if q.values.Has(param) && !q.Has(param) { // such as an unset variable of a script
+			q.Fail(param, "left out to delete without this filter")
 		}
 	}
-	if q.err != nil || name == "" {
-		return cmp.Or(q.err, badRequestf("queue is required"))
+	if q.Err != nil || name == "" {
+		return cmp.Or(q.Err, BadRequestf("queue is required"))
 	}
 
 	queues, err := s.selectQueues(r, name)
@@ -346,15 +345,15 @@ func (s *server) handleDeleteLetters(w http.ResponseWriter, r *request, _ []stri
 	}
 
 	if resp.Deleted > 0 {
-		s.logChange(r).Str("queue", name).Int("deleted", resp.Deleted).Msg("dead letters deleted")
+		r.LogChange().Str("queue", name).Int("deleted", resp.Deleted).Msg("dead letters deleted")
 	}
 	if err != nil {
 		return afterChanges(resp.Deleted, err)
 	}
-	return writeJSON(w, http.StatusOK, resp)
+	return WriteJSON(w, http.StatusOK, resp)
 }
 
-func (s *server) deleteLetters(r *request, letters []consume.Letter, resp *protocol.DeleteLettersResponse) error {
+func (s *server) deleteLetters(r *Request, letters []consume.Letter, resp *protocol.DeleteLettersResponse) error {
 	if len(letters) == 0 {
 		return nil
 	}
@@ -370,7 +369,7 @@ func (s *server) deleteLetters(r *request, letters []consume.Letter, resp *proto
 }
 
 // handleReplay serves POST /api/v1/dlq/:id/replay.
-func (s *server) handleReplay(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleReplay(w http.ResponseWriter, r *Request, params []string) error {
 	if err := s.catchUp(r.Context()); err != nil {
 		return err
 	}
@@ -378,7 +377,7 @@ func (s *server) handleReplay(w http.ResponseWriter, r *request, params []string
 }
 
 // replay pushes a dead letter as a new message and removes the dead letter, in one transaction.
-func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) error {
+func (s *server) replay(w http.ResponseWriter, r *Request, id consume.LetterID) error {
 	var req protocol.ReplayRequest
 	_, err := s.decodeBody(w, r,
 		field{name: "queue", to: &req.Queue},
@@ -394,7 +393,7 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 		return err
 	}
 	if d == nil {
-		return writeJSON(w, http.StatusNotFound, gone)
+		return WriteJSON(w, http.StatusNotFound, gone)
 	}
 
 	plain, err := s.plainPayload(d.at.Queue, d.record.Flags, d.message.Payload, &encryption.Scratch{})
@@ -423,12 +422,12 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 		return err
 	}
 	if result.Rollback == state.RollbackAddressee {
-		return service.NewError(protocol.CodeNoGroup, fmt.Sprintf(
+		return service.Errorf(protocol.CodeNoGroup,
 			"queue %q has no consumer group %q, so nobody would get the message: "+
-				"start a consumer of that group first, or replay to all groups", queue, d.Group))
+				"start a consumer of that group first, or replay to all groups", queue, d.Group)
 	}
 	if result.Rollback != 0 {
-		return writeJSON(w, http.StatusNotFound, gone)
+		return WriteJSON(w, http.StatusNotFound, gone)
 	}
 
 	outcomes := t.push.Outcomes(result.Push)
@@ -450,5 +449,5 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 	if duplicate {
 		resp.Result = "duplicate"
 	}
-	return writeJSON(w, http.StatusOK, resp)
+	return WriteJSON(w, http.StatusOK, resp)
 }

@@ -118,8 +118,8 @@ func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int,
 	c.Seek(int(list.Offset))
 	return c.Array(func(i int) error {
 		if i == limit {
-			return service.NewError(protocol.CodeTooLarge,
-				fmt.Sprintf("%s may have at most %d elements: split the request", name, limit))
+			return service.Errorf(protocol.CodeTooLarge,
+				"%s may have at most %d elements: split the request", name, limit)
 		}
 		return element()
 	})
@@ -127,7 +127,7 @@ func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int,
 
 // decodeBody reads a body that is one object, and returns a cursor for decodeList. An empty body
 // has no fields.
-func (s *server) decodeBody(w http.ResponseWriter, r *request, known ...field) (*jsontext.Cursor, error) {
+func (s *server) decodeBody(w http.ResponseWriter, r *Request, known ...field) (*jsontext.Cursor, error) {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return nil, err
@@ -145,41 +145,47 @@ func asBadBody(err error) error {
 	return badBody(err)
 }
 
-func badRequestf(format string, args ...any) error {
-	return service.NewError(protocol.CodeBadRequest, fmt.Sprintf(format, args...))
+// BadRequestf returns an error that is sent to the client as a 400 with this text.
+func BadRequestf(format string, args ...any) error {
+	return service.Errorf(protocol.CodeBadRequest, format, args...)
 }
 
-// query reads the query parameters of a request. An empty parameter counts as absent. The first
-// error is kept in err.
-type query struct {
+// Query reads the query parameters of a request. An empty parameter counts as absent. The first
+// error is kept in Err.
+type Query struct {
 	values url.Values
-	err    error
+	Err    error
 }
 
-func parseQuery(r *http.Request) *query {
+// ParseQuery returns the query parameters of a request.
+func ParseQuery(r *http.Request) *Query {
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		err = badRequestf("the query string is not percent-encoded correctly")
+		err = BadRequestf("the query string is not percent-encoded correctly")
 	}
-	return &query{values: values, err: err}
+	return &Query{values: values, Err: err}
 }
 
-func (q *query) fail(name, want string) {
-	if q.err == nil {
-		q.err = badRequestf("%s is %.64q, but must be %s", name, q.values.Get(name), want)
+// Fail records that a parameter is invalid. want says what it must be, such as "a UUID".
+func (q *Query) Fail(name, want string) {
+	if q.Err == nil {
+		q.Err = BadRequestf("%s is %.64q, but must be %s", name, q.values.Get(name), want)
 	}
 }
 
-func (q *query) has(name string) bool { return q.values.Get(name) != "" }
+// Has reports whether a parameter is present.
+func (q *Query) Has(name string) bool { return q.values.Get(name) != "" }
 
-func (q *query) text(name string) string {
+// Text returns a parameter that must be UTF-8.
+func (q *Query) Text(name string) string {
 	if !utf8.ValidString(q.values.Get(name)) {
-		q.fail(name, "UTF-8")
+		q.Fail(name, "UTF-8")
 	}
 	return q.values.Get(name)
 }
 
-func (q *query) flag(name string, fallback bool) bool {
+// Flag returns a parameter that must be true or false.
+func (q *Query) Flag(name string, fallback bool) bool {
 	switch strings.ToLower(q.values.Get(name)) {
 	case "true":
 		return true
@@ -187,27 +193,27 @@ func (q *query) flag(name string, fallback bool) bool {
 		return false
 	case "":
 	default:
-		q.fail(name, "true or false")
+		q.Fail(name, "true or false")
 	}
 	return fallback
 }
 
-// number returns an integer parameter. A value below low is an error, and a value above high is
+// Number returns an integer parameter. A value below low is an error, and a value above high is
 // lowered to high.
-func (q *query) number(name string, fallback, low, high int) int {
-	if !q.has(name) {
+func (q *Query) Number(name string, fallback, low, high int) int {
+	if !q.Has(name) {
 		return fallback
 	}
 	n, err := strconv.Atoi(q.values.Get(name)) // saturates when out of range
 	if (err != nil && !errors.Is(err, strconv.ErrRange)) || n < low {
-		q.fail(name, fmt.Sprintf("an integer of %d or more", low))
+		q.Fail(name, fmt.Sprintf("an integer of %d or more", low))
 	}
 	return min(n, high)
 }
 
 // timestamp returns a time parameter. A time before the epoch is raised to the epoch.
-func (q *query) timestamp(name string, fallback record.Micros) record.Micros {
-	if !q.has(name) {
+func (q *Query) timestamp(name string, fallback record.Micros) record.Micros {
+	if !q.Has(name) {
 		return fallback
 	}
 	// Clients often leave the plus sign of a zone unescaped, which turns it into a space.
@@ -217,7 +223,7 @@ func (q *query) timestamp(name string, fallback record.Micros) record.Micros {
 	}
 	ts, ok := parseTimestamp(jsontext.Value{Text: jsontext.AppendQuoted(nil, text)})
 	if !ok {
-		q.fail(name, "a time such as 2026-10-03T06:00:00Z")
+		q.Fail(name, "a time such as 2026-10-03T06:00:00Z")
 	}
 	return max(ts, 0)
 }

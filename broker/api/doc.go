@@ -1,14 +1,14 @@
 // Package api is the broker's HTTP interface. It turns requests into commands or reads of the
 // applied state. Its responses have the format of Queen MQ, whose clients must work unchanged.
 //
-// There is one route table (routes.go), and errors.go gives each error code its status. Related
+// routes.go has the broker's routes, and errors.go gives each error code its status. Related
 // routes share a file, such as pop.go, kv.go or queues.go. A handler either returns an error and
 // writes nothing, or writes its whole response. The route determines the error format. Responses
 // are typed structs except on the data path: push, pop, ack, fetch, partitions/changed and KV.
 //
 // Every request is authorized before its handler runs (authorize.go). The access level and the
-// scope of the route decide who may use it. Handlers take the tenant from request.call or
-// request.client, and from nowhere else.
+// scope of the route decide who may use it. Handlers take the tenant from Request.Call or
+// Request.Client, and from nowhere else.
 //
 // Unless its route is public, a request then becomes a service.Call, as a Kafka request does.
 // broker/service has the quotas, the memory budgets, and the code to push and to fetch.
@@ -36,7 +36,7 @@
 //
 // The package makes no decisions about queues, KV entries or offsets. broker/state makes these
 // decisions, at the time when a command is applied. This package uses raft only through Broker and
-// Members, and the sink only through Options.Status.
+// Members. The sink, Iceberg and the console mount their routes with Options.Routes.
 //
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package api

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -14,7 +13,7 @@ import (
 )
 
 // TestDocAPI checks docs/reference/api.md against a broker: each request on the page must get the
-// response shown, in that order, and the page must list every route and every error code.
+// response shown, in that order, and the page must list every error code.
 func TestDocAPI(t *testing.T) {
 	text, err := os.ReadFile("../../docs/reference/api.md")
 	if err != nil {
@@ -35,21 +34,6 @@ func TestDocAPI(t *testing.T) {
 		w := f.do(method, target, []byte(body))
 		if got := fmt.Sprint(w.Code); got != e[2] || !equalJSON(t, w.Body.Bytes(), []byte(e[3])) {
 			t.Errorf("%s: response differs from the page:\n%s\n%s", line, got, w.Body)
-		}
-	}
-
-	var routes []string
-	for _, r := range Routes() {
-		routes = append(routes, r.Method+" "+r.Pattern)
-	}
-	for _, r := range routes {
-		if !strings.Contains(page, "`"+r+"`") {
-			t.Errorf("the page does not name %s", r)
-		}
-	}
-	for _, r := range regexp.MustCompile("`((?:GET|POST|PUT|PATCH|DELETE) [^`]*)`").FindAllStringSubmatch(page, -1) {
-		if !slices.Contains(routes, r[1]) {
-			t.Errorf("the page names %s, which is not a route", r[1])
 		}
 	}
 

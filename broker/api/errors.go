@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"queen/broker/protocol"
 	"queen/broker/raftnode"
@@ -138,7 +139,7 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Er
 		resp = protocol.KVErrorResponse{Error: code, Reason: cmp.Or(e.Reason, string(e.Code)), Detail: protocol.Text(e.Text)}
 	}
 
-	_ = writeJSON(w, status, resp) // encoding strings cannot fail
+	_ = WriteJSON(w, status, resp) // encoding strings cannot fail
 }
 
 // afterChanges returns the error for a request of several commands, which has failed with err after
@@ -148,4 +149,39 @@ func afterChanges(changes int, err error) error {
 		return sinkapi.ErrOutcomeUnknown
 	}
 	return err
+}
+
+// IsIceberg reports whether a request is for the catalog, whose errors have the format
+// IcebergErrorResponse.
+func IsIceberg(r *http.Request) bool {
+	return strings.HasPrefix(rawPath(r.URL), protocol.IcebergPath+"/")
+}
+
+// NewIcebergError returns the body of an error, with the usual type for its HTTP status.
+func NewIcebergError(status int, message string) protocol.IcebergErrorResponse {
+	exception, ok := map[int]string{
+		http.StatusBadRequest:          "BadRequestException",
+		http.StatusUnauthorized:        "NotAuthorizedException",
+		http.StatusForbidden:           "ForbiddenException",
+		http.StatusNotFound:            "NotFoundException",
+		http.StatusMethodNotAllowed:    "UnsupportedOperationException",
+		http.StatusInternalServerError: "ServiceFailureException",
+		http.StatusServiceUnavailable:  "ServiceUnavailableException",
+	}[status]
+	if !ok {
+		exception = "RESTException"
+	}
+	return protocol.IcebergErrorResponse{Error: protocol.IcebergError{Message: protocol.Text(message), Type: exception, Code: status}}
+}
+
+// rejectIceberg responds to a request under IcebergPath that matches no route.
+func rejectIceberg(w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+		formatIceberg.write(w, r, service.NewError(protocol.CodeNoRoute,
+			"no such route: the URI of the catalog ends in "+protocol.IcebergPath+", without /v1"))
+		return
+	}
+	w.Header().Set("Allow", "GET, HEAD")
+	formatIceberg.write(w, r, service.NewError(protocol.CodeMethod,
+		"this catalog is read-only: only Queen writes its tables; push records to the queue instead"))
 }

@@ -12,7 +12,7 @@ import (
 
 // handleFetch serves POST /api/v1/fetch. It reads records by offset from this node's applied state,
 // without a lease or a cursor.
-func (s *server) handleFetch(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleFetch(w http.ResponseWriter, r *Request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -22,8 +22,8 @@ func (s *server) handleFetch(w http.ResponseWriter, r *request, _ []string) erro
 		return err
 	}
 
-	f.Wait = s.waitOf(r, f.Wait.Timeout)
-	records, err := r.call.OpenFetch(f)
+	f.Wait = r.WaitFor(f.Wait.Timeout)
+	records, err := r.Call.OpenFetch(f)
 	if err != nil {
 		return err
 	}

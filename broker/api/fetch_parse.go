@@ -2,7 +2,6 @@ package api
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"strconv"
 	"time"
@@ -48,7 +47,7 @@ func parseEntries(body []byte, entry func(c *jsontext.Cursor, i int) error, othe
 		seen = true
 		return c.Array(func(i int) error {
 			if i == maxFetchEntries {
-				return badRequestf("too many entries: at most %d are allowed", maxFetchEntries)
+				return BadRequestf("too many entries: at most %d are allowed", maxFetchEntries)
 			}
 			return entry(c, i)
 		})
@@ -74,10 +73,10 @@ func parseFetchEntry(f *service.Fetch, c *jsontext.Cursor, i int) error {
 	}
 
 	if e.Queue == "" {
-		return service.NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		return service.Errorf(protocol.CodeBadBody, "bad body: entry %d: queue is missing", i)
 	}
 	if e.Offset < 0 {
-		return service.NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: entry %d: offset is negative", i))
+		return service.Errorf(protocol.CodeBadBody, "bad body: entry %d: offset is negative", i)
 	}
 
 	e.MaxBytes = int(min(max(maxBytes, 1), service.MaxFetchBytes))

@@ -14,7 +14,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
@@ -28,8 +27,6 @@ import (
 // fakeBroker is a broker without raft. It applies proposals at once to a real in-memory state
 // machine. Its clock starts at 2026-10-02T10:00:00Z and advances one second per command.
 type fakeBroker struct {
-	Broker // nil: no test of this package moves a sink
-
 	mu         sync.Mutex
 	fs         vfs.FS
 	st         *state.State
@@ -111,18 +108,6 @@ func (d *fakeBroker) HasDamage() bool         { return len(d.status.Damage) > 0 
 func (d *fakeBroker) Status() raftnode.Status { return d.status }
 func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }
 
-func (d *fakeBroker) AcknowledgeLosses(
-	context.Context, record.TenantID, string, record.Micros,
-) (protocol.AcknowledgeResponse, error) {
-	return protocol.AcknowledgeResponse{Remaining: []protocol.Loss{}}, nil
-}
-
-func (d *fakeBroker) FlushSinks(
-	context.Context, record.TenantID, protocol.FlushRequest,
-) (protocol.FlushResponse, error) {
-	return protocol.FlushResponse{Through: d.st.Now() + 1}, nil
-}
-
 // fakeLog is a Log of which only Bodies is used.
 type fakeLog struct {
 	sinkapi.Log
@@ -177,7 +162,8 @@ type serviceOptions = service.Options
 
 // options configures a handler and its service.
 type options struct {
-	Broker Broker // of both
+	Broker Broker                  // of both
+	Status func(tenant string) any // see StatusHandler
 	Options
 	serviceOptions
 }
@@ -189,6 +175,8 @@ func newHandler(o options) (_ *Handler, err error) {
 	if o.Service, err = service.New(o.serviceOptions); err != nil {
 		return nil, err
 	}
+	o.Routes = append(o.Routes,
+		NewRoute("GET", "/status", service.AccessReadOnly, ScopeTenant, StatusHandler(o.Status), Stateless))
 	return New(o.Options)
 }
 

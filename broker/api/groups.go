@@ -33,16 +33,16 @@ func protocolOf(id groups.ID) string {
 }
 
 // protocol returns the parameter that chooses between two groups with the same name, or "".
-func (q *query) protocol() string {
-	kind := q.text("protocol")
+func (q *Query) protocol() string {
+	kind := q.Text("protocol")
 	if kind != "" && kind != protocol.ProtocolQueen && kind != protocol.ProtocolKafka {
-		q.fail("protocol", protocol.ProtocolQueen+" or "+protocol.ProtocolKafka)
+		q.Fail("protocol", protocol.ProtocolQueen+" or "+protocol.ProtocolKafka)
 	}
 	return kind
 }
 
-func (s *server) groupReader(r *request) groups.Reader {
-	return groups.Reader{State: s.opts.Broker.State(), Turns: r.call.Tenant(), History: s.shared.History}
+func (s *server) groupReader(r *Request) groups.Reader {
+	return groups.Reader{State: s.opts.Broker.State(), Turns: r.Call.Tenant(), History: s.shared.History}
 }
 
 // namedGroups has the queues in which a name is that of a Queen group, and of a Kafka group.
@@ -52,7 +52,7 @@ type namedGroups struct {
 }
 
 // findGroups looks for a name in one of the caller's queues, or in all if queue is "".
-func (s *server) findGroups(r *request, name, queue string) (namedGroups, error) {
+func (s *server) findGroups(r *Request, name, queue string) (namedGroups, error) {
 	found := namedGroups{name: name}
 	queues, err := s.selectQueues(r, queue)
 	if err != nil {
@@ -91,7 +91,7 @@ func (n namedGroups) choose(kind string) (groups.ID, []*state.QueueConfig) {
 
 // forEachGroup calls fn for all groups of the caller. There can be millions of groups, so they are
 // listed one queue at a time.
-func (s *server) forEachGroup(r *request, fn func(*state.QueueConfig, groups.ID) error) error {
+func (s *server) forEachGroup(r *Request, fn func(*state.QueueConfig, groups.ID) error) error {
 	queues, err := s.selectQueues(r, "")
 	for i := 0; i < len(queues) && err == nil; i++ {
 		err = s.groupReader(r).Each(r.Context(), queues[i], func(id groups.ID) error { return fn(queues[i], id) })
@@ -135,9 +135,9 @@ type kafkaOffset struct {
 }
 
 // readKafkaOffsets waits for turns, so the caller must not hold one.
-func (s *server) readKafkaOffsets(r *request, queue record.QueueID) (kafkaOffsets, error) {
+func (s *server) readKafkaOffsets(r *Request, queue record.QueueID) (kafkaOffsets, error) {
 	offsets := kafkaOffsets{}
-	reader := s.groupReader(r).Offsets(r.call.Tenant())
+	reader := s.groupReader(r).Offsets(r.Call.Tenant())
 	names, _, err := reader.Groups(r.Context(), queue, maxKafkaGroups)
 
 	for i := 0; i < len(names) && err == nil; i++ {
@@ -158,7 +158,7 @@ func (s *server) readKafkaOffsets(r *request, queue record.QueueID) (kafkaOffset
 
 // scanSlowest visits each partition with the position of the slowest Queen group, or with that of a
 // Kafka group that is further behind in the partition.
-func (s *server) scanSlowest(r *request, q queueSnapshot, fn func(state.Partition, consume.Progress) error) error {
+func (s *server) scanSlowest(r *Request, q queueSnapshot, fn func(state.Partition, consume.Progress) error) error {
 	visit := func(p state.Partition, progress consume.Progress) error {
 		next := p.Next
 		for _, o := range q.kafka[p.Name] {
@@ -172,7 +172,7 @@ func (s *server) scanSlowest(r *request, q queueSnapshot, fn func(state.Partitio
 		}
 
 		var head record.Header // stays zero if the record is newer than the view
-		err := r.call.InTurnIf(true, func() (err error) {
+		err := r.Call.InTurnIf(true, func() (err error) {
 			head, _, err = q.view.Find(p.ID, next)
 			return err
 		})
@@ -181,7 +181,7 @@ func (s *server) scanSlowest(r *request, q queueSnapshot, fn func(state.Partitio
 		}
 		return fn(p, consume.Progress{Next: next, Head: cmp.Or(head.TS, p.Last)})
 	}
-	return s.opts.Broker.State().ScanProgress(r.Context(), r.call.Tenant(), q.id, q.slowest, visit)
+	return s.opts.Broker.State().ScanProgress(r.Context(), r.Call.Tenant(), q.id, q.slowest, visit)
 }
 
 // age returns the seconds since a timestamp on the log clock, or 0 if ts is 0.
@@ -196,7 +196,7 @@ func (s *server) age(ts record.Micros) float64 {
 const maxMembers = 2000
 
 // handleListGroups serves GET /api/v1/consumer-groups.
-func (s *server) handleListGroups(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleListGroups(w http.ResponseWriter, r *Request, _ []string) error {
 	list := newArrayStream(s.newStream(w, r, http.StatusOK))
 	err := s.forEachGroup(r, func(queue *state.QueueConfig, id groups.ID) error {
 		info, err := s.groupInfo(r, queue, id)
@@ -208,7 +208,7 @@ func (s *server) handleListGroups(w http.ResponseWriter, r *request, _ []string)
 	return s.finishList(r, list, err)
 }
 
-func (s *server) groupInfo(r *request, queue *state.QueueConfig, id groups.ID) (protocol.GroupInfo, error) {
+func (s *server) groupInfo(r *Request, queue *state.QueueConfig, id groups.ID) (protocol.GroupInfo, error) {
 	var l lag
 	partitions := 0
 	leases := make(map[consume.LeaseID]bool)
@@ -270,7 +270,7 @@ func (s *server) groupInfo(r *request, queue *state.QueueConfig, id groups.ID) (
 }
 
 // hasConflation reports whether a group gets only the newest message of each partition.
-func (s *server) hasConflation(r *request, queue record.QueueID, id groups.ID) (has bool, err error) {
+func (s *server) hasConflation(r *Request, queue record.QueueID, id groups.ID) (has bool, err error) {
 	if !id.Kafka {
 		err = s.groupReader(r).ReadOwn(queue, id.Name, func(g *consume.Group) { has = g.Conflation })
 	}
@@ -281,21 +281,20 @@ func (s *server) hasConflation(r *request, queue record.QueueID, id groups.ID) (
 const howGroupsBegin = "a group begins with its first pop, and a Kafka group with its first committed offset"
 
 func groupNotFound(group string) error {
-	return service.NewError(protocol.CodeNotFound,
-		fmt.Sprintf("consumer group %.256q not found: %s", group, howGroupsBegin))
+	return service.Errorf(protocol.CodeNotFound, "consumer group %.256q not found: %s", group, howGroupsBegin)
 }
 
 func groupNotInQueue(group, queue string) error {
-	return service.NewError(protocol.CodeNotFound,
-		fmt.Sprintf("consumer group %.256q not found in queue %.256q: %s", group, queue, howGroupsBegin))
+	return service.Errorf(protocol.CodeNotFound,
+		"consumer group %.256q not found in queue %.256q: %s", group, queue, howGroupsBegin)
 }
 
 // handleGetGroup serves GET /api/v1/consumer-groups/:group: an object with a GroupDetail per queue.
-func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []string) error {
-	q := parseQuery(r.Request)
+func (s *server) handleGetGroup(w http.ResponseWriter, r *Request, params []string) error {
+	q := ParseQuery(r.Request)
 	kind := q.protocol()
-	if q.err != nil {
-		return q.err
+	if q.Err != nil {
+		return q.Err
 	}
 
 	found, err := s.findGroups(r, params[0], "")
@@ -307,8 +306,8 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 		return groupNotFound(id.Name)
 	case len(queues) == 0:
 		other, _ := found.choose("")
-		return service.NewError(protocol.CodeNotFound,
-			fmt.Sprintf("consumer group %.256q has the protocol %s, not %s", id.Name, protocolOf(other), kind))
+		return service.Errorf(protocol.CodeNotFound,
+			"consumer group %.256q has the protocol %s, not %s", id.Name, protocolOf(other), kind)
 	}
 
 	out := s.newStream(w, r, http.StatusOK)
@@ -353,11 +352,11 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 }
 
 // handleLagging serves GET /api/v1/consumer-groups/lagging.
-func (s *server) handleLagging(w http.ResponseWriter, r *request, _ []string) error {
-	q := parseQuery(r.Request)
-	minLag := float64(q.number("minLagSeconds", 3600, 0, math.MaxInt))
-	if q.err != nil {
-		return q.err
+func (s *server) handleLagging(w http.ResponseWriter, r *Request, _ []string) error {
+	q := ParseQuery(r.Request)
+	minLag := float64(q.Number("minLagSeconds", 3600, 0, math.MaxInt))
+	if q.Err != nil {
+		return q.Err
 	}
 
 	list := newArrayStream(s.newStream(w, r, http.StatusOK))
@@ -404,22 +403,22 @@ func slowestGroup(rd *state.Reader, queue record.QueueID) (string, *protocol.Bac
 
 // handleDepth serves GET /api/v1/resources/queues/:queue/depth, by default for the Queen group that
 // is furthest behind. For a Queen group that does not exist yet, everything is pending.
-func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string) error {
-	q := parseQuery(r.Request)
-	group, kind := q.text("group"), q.protocol()
+func (s *server) handleDepth(w http.ResponseWriter, r *Request, params []string) error {
+	q := ParseQuery(r.Request)
+	group, kind := q.Text("group"), q.protocol()
 	resp := &protocol.DepthResponse{Queue: protocol.Text(params[0])}
 
 	var queue *state.QueueConfig
 	var id groups.ID
 	err := s.readCurrent(r, func(rd *state.Reader) error {
-		queue, _ = rd.Queue(r.call.Tenant(), params[0])
+		queue, _ = rd.Queue(r.Call.Tenant(), params[0])
 		if queue == nil {
 			return service.NewError(protocol.CodeNotFound, "Queue not found")
 		}
 		id.Name, resp.OldestUncompleted = slowestGroup(rd, queue.ID)
 		return nil
 	})
-	if err := cmp.Or(q.err, err); err != nil {
+	if err := cmp.Or(q.Err, err); err != nil {
 		return err
 	}
 
@@ -479,7 +478,7 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 // Only the coordinator knows whether a Kafka group has members, whose next commit would undo a change.
 // So if the parameters select only a Kafka group, the error names the command that kafkaCommand returns.
 func (s *server) groupCommands(
-	r *request, params []string, kafkaCommand func(group, queue string) string,
+	r *Request, params []string, kafkaCommand func(group, queue string) string,
 ) (commands []command.Group, alsoKafka bool, _ error) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
@@ -497,7 +496,7 @@ func (s *server) groupCommands(
 		if partition != "" {
 			queue += ":" + partition // as Kafka's tools name a partition
 		}
-		return nil, false, badRequestf("%q is a Kafka group, which only Kafka's tools can change. "+
+		return nil, false, BadRequestf("%q is a Kafka group, which only Kafka's tools can change. "+
 			"Nothing was changed. Stop its consumers, and run: %s", group, kafkaCommand(group, queue))
 	}
 
@@ -540,21 +539,21 @@ func kafkaReset(group, queue string) string {
 // changeGroups proposes the commands one after the other, and logs each with message. It returns
 // the queues in which the group was changed, and the total number of affected partitions.
 func (s *server) changeGroups(
-	r *request, commands []command.Group, message string,
+	r *Request, commands []command.Group, message string,
 ) (queues []protocol.Text, partitions int, err error) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
 
 	queues = []protocol.Text{}
 	for _, cmd := range commands {
-		result, err := service.Propose[state.GroupResult](ctx, r.call, command.KindGroup, cmd.Append(nil))
+		result, err := service.Propose[state.GroupResult](ctx, r.Call, command.KindGroup, cmd.Append(nil))
 		if err != nil {
 			return nil, 0, afterChanges(len(queues), err)
 		}
 		if result.Found {
 			queues = append(queues, protocol.Text(cmd.Queue))
 			partitions += result.Partitions
-			s.logChange(r).Str("queue", cmd.Queue).Str("group", cmd.Group).Msg(message)
+			r.LogChange().Str("queue", cmd.Queue).Str("group", cmd.Group).Msg(message)
 		}
 	}
 	return queues, partitions, nil
@@ -563,12 +562,12 @@ func (s *server) changeGroups(
 // handleDeleteGroup serves DELETE /api/v1/consumer-groups/:group, for all queues or a single queue.
 // With deleteMetadata=false the group is kept, and is moved back to its start: the position of its
 // last seek, or else where it first began.
-func (s *server) handleDeleteGroup(w http.ResponseWriter, r *request, params []string) error {
-	q := parseQuery(r.Request)
+func (s *server) handleDeleteGroup(w http.ResponseWriter, r *Request, params []string) error {
+	q := ParseQuery(r.Request)
 	resp := protocol.DeleteGroupResponse{Success: true, ConsumerGroup: protocol.Text(params[0])}
-	resp.MetadataDeleted = q.flag("deleteMetadata", true)
-	if q.err != nil {
-		return q.err
+	resp.MetadataDeleted = q.Flag("deleteMetadata", true)
+	if q.Err != nil {
+		return q.Err
 	}
 	if len(params) > 1 {
 		resp.QueueName = new(protocol.Text(params[1]))
@@ -592,5 +591,5 @@ func (s *server) handleDeleteGroup(w http.ResponseWriter, r *request, params []s
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, resp)
+	return WriteJSON(w, http.StatusOK, resp)
 }

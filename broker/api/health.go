@@ -22,7 +22,7 @@ func (s *server) stopping() bool {
 }
 
 // handleHealth serves GET /health. It returns 200 if clients may send requests to this node.
-func (s *server) handleHealth(w http.ResponseWriter, _ *request, _ []string) error {
+func (s *server) handleHealth(w http.ResponseWriter, _ *Request, _ []string) error {
 	st := s.opts.Broker.Status()
 	health := "healthy"
 	status := http.StatusOK
@@ -37,7 +37,7 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *request, _ []string) err
 		health = string(protocol.CodeStorageFull)
 	}
 
-	return writeJSON(w, status, protocol.HealthResponse{
+	return WriteJSON(w, status, protocol.HealthResponse{
 		Status:  health,
 		Waiting: st.Waiting,
 		Engine:  "raft",
@@ -48,8 +48,8 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *request, _ []string) err
 
 // handleLiveness serves GET /livez. It depends on neither a quorum, disk space nor the bucket,
 // because a restart would fix none of them. After an error that needs a restart, the process exits.
-func (s *server) handleLiveness(w http.ResponseWriter, _ *request, _ []string) error {
-	return writeJSON(w, http.StatusOK, protocol.LivenessResponse{Status: "alive"})
+func (s *server) handleLiveness(w http.ResponseWriter, _ *Request, _ []string) error {
+	return WriteJSON(w, http.StatusOK, protocol.LivenessResponse{Status: "alive"})
 }
 
 func (s *server) raftStatus(st raftnode.Status) protocol.RaftStatus {
@@ -72,37 +72,36 @@ func (s *server) raftStatus(st raftnode.Status) protocol.RaftStatus {
 	}
 }
 
-// handleStatus serves GET /status. The sink provides the field "s3", which contains no payloads.
-// That field names tenants and queues, so anonymous callers get a response without it.
-func (s *server) handleStatus(w http.ResponseWriter, r *request, _ []string) error {
-	if s.opts.Security.isAnonymous(w, r.Request, service.AccessReadOnly) || s.opts.Status == nil {
-		return writeJSON(w, http.StatusOK, protocol.StatusResponse{Status: "ok", Engine: "raft"})
-	}
+// StatusHandler returns the handler of GET /status. report returns the field "s3" for one tenant, or
+// for all with record.NoTenant. The field contains no payloads, but names tenants and queues, so
+// it is left out for anonymous callers. It is also left out if report is nil.
+func StatusHandler[T any](report func(tenant string) T) HandlerFunc {
+	return func(w http.ResponseWriter, r *Request, _ []string) error {
+		if r.server.opts.Security.isAnonymous(w, r.Request, service.AccessReadOnly) || report == nil {
+			return WriteJSON(w, http.StatusOK, protocol.StatusResponse{Status: "ok", Engine: "raft"})
+		}
 
-	tenant := "" // the operator sees all sinks
-	if !r.client.Operator {
-		tenant = r.client.Tenant
-	}
+		tenant := "" // the operator sees all sinks
+		if !r.Client.Operator {
+			tenant = r.Client.Tenant
+		}
 
-	body, err := loadReserved(r, func() ([]byte, int, error) {
-		body, err := s.statuses.get(tenant, func() ([]byte, error) { return s.encodeStatus(tenant) })
-		return body, cap(body), err
-	})
-	if err != nil {
-		return err
+		body, err := LoadReserved(r, func() ([]byte, int, error) {
+			body, err := r.server.statuses.get(tenant, func() ([]byte, error) { return encodeStatus(report(tenant)) })
+			return body, cap(body), err
+		})
+		if err != nil {
+			return err
+		}
+		WriteRawJSON(w, http.StatusOK, body)
+		return nil
 	}
-	writeRawJSON(w, http.StatusOK, body)
-	return nil
 }
 
-func (s *server) encodeStatus(tenant string) ([]byte, error) {
-	resp := protocol.StatusResponse{Status: "ok", Engine: "raft"}
-	if block := s.opts.Status(tenant); block != nil {
-		text, err := json.Marshal(block)
-		if err != nil {
-			return nil, fmt.Errorf("status of the sink: %w", err)
-		}
-		resp.S3 = text
+func encodeStatus(report any) ([]byte, error) {
+	text, err := json.Marshal(report)
+	if err != nil {
+		return nil, fmt.Errorf("status of the sink: %w", err)
 	}
-	return appendJSON(nil, resp)
+	return AppendJSON(nil, protocol.StatusResponse{Status: "ok", Engine: "raft", S3: text})
 }

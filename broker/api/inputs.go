@@ -26,8 +26,8 @@ func (r *Route) checksQuery() bool { return r.Method != http.MethodGet || len(r.
 
 // checkInputs rejects the query parameters that a route does not take, and the fields of a body
 // that its handler does not read: that of a pop, and of every DELETE except for a KV entry.
-func (s *server) checkInputs(w http.ResponseWriter, r *request, route *Route) error {
-	isKV := route.errorFormat == formatKV
+func (s *server) checkInputs(w http.ResponseWriter, r *Request, route *Route) error {
+	isKV := route.has(kvInputs)
 	if isKV && (r.URL.RawQuery != "" || r.URL.ForceQuery) { // clients know this error, also from GET
 		return fromKVError(&kv.Error{
 			Code:   kv.CodeBadRequest,
@@ -40,7 +40,7 @@ func (s *server) checkInputs(w http.ResponseWriter, r *request, route *Route) er
 	}
 
 	if isKV && r.Header.Get("If-Match")+r.Header.Get("If-None-Match") != "" {
-		return badRequestf("If-Match and If-None-Match are not supported: use the field expect")
+		return BadRequestf("If-Match and If-None-Match are not supported: use the field expect")
 	}
 
 	err := CheckQuery(r.Request, route.Query)
@@ -62,18 +62,18 @@ func CheckQuery(r *http.Request, known []string) error {
 		return nil
 	}
 
-	q := parseQuery(r)
+	q := ParseQuery(r)
 	for _, name := range slices.Sorted(maps.Keys(q.values)) {
 		switch {
 		case len(known) == 0 && r.Method == http.MethodPost:
-			return badRequestf("unknown query parameter %.64q: this route takes no query parameters, only a body", name)
+			return BadRequestf("unknown query parameter %.64q: this route takes no query parameters, only a body", name)
 		case !slices.Contains(known, name):
-			return badRequestf("unknown query parameter %s", fields.Explain(name, known))
+			return BadRequestf("unknown query parameter %s", fields.Explain(name, known))
 		case len(q.values[name]) > 1:
-			return badRequestf("the query parameter %s is given %d times: send it once", name, len(q.values[name]))
+			return BadRequestf("the query parameter %s is given %d times: send it once", name, len(q.values[name]))
 		}
 	}
-	return q.err
+	return q.Err
 }
 
 // CheckFields fails unless a body is empty, or one object with only the fields of the struct that
@@ -93,6 +93,15 @@ func CheckFields(body []byte, into any) error {
 		}
 	}
 	return decodeWhole(jsontext.NewCursor(body), nil, known...)
+}
+
+// Decode reads the small body of an administrative request into a struct. It rejects unknown fields.
+func (r *Request) Decode(w http.ResponseWriter, into any) error {
+	body, err := r.server.readBody(w, r)
+	if err != nil {
+		return err
+	}
+	return decodeStruct(body, into)
 }
 
 // decodeStruct decodes the small body of an administrative request. Every error is an *Error.

@@ -3,7 +3,6 @@ package api
 import (
 	"encoding/json"
 	"net/http/httptest"
-	"regexp"
 	"strings"
 	"testing"
 )
@@ -11,7 +10,6 @@ import (
 func TestChangesRejectUnknownParametersAndFields(t *testing.T) {
 	f := newFixture(t, func(o *options) { o.Members = struct{ Members }{} }) // any use of Members panics
 
-	needsSetup := regexp.MustCompile(`/(retry|confirm|resume|unregister|drop)$`) // these fail before the body
 	for _, route := range Routes() {
 		if route.Method == "GET" && !strings.HasPrefix(route.Pattern, "/api/v1/pop") {
 			continue
@@ -31,7 +29,7 @@ func TestChangesRejectUnknownParametersAndFields(t *testing.T) {
 			want = "kv_no_query_string"
 		}
 		expectRejected("?dryrun=true", "", want)
-		if !needsSetup.MatchString(path) {
+		if !strings.HasSuffix(path, "/retry") { // it fails before the body
 			expectRejected("", `{"dry":true}`, `unknown field \"dry\"`)
 		}
 	}

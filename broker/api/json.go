@@ -12,18 +12,18 @@ import (
 	"queen/stages/record"
 )
 
-// writeJSON writes resp as a complete response. If it returns an error, it has written nothing.
-func writeJSON(w http.ResponseWriter, status int, resp any) error {
-	body, err := appendJSON(nil, resp)
+// WriteJSON writes resp as a complete response. If it returns an error, it has written nothing.
+func WriteJSON(w http.ResponseWriter, status int, resp any) error {
+	body, err := AppendJSON(nil, resp)
 	if err != nil {
 		return err
 	}
-	writeRawJSON(w, status, body)
+	WriteRawJSON(w, status, body)
 	return nil
 }
 
-// appendJSON appends the encoding of v, without HTML escaping or a trailing newline.
-func appendJSON(b []byte, v any) ([]byte, error) {
+// AppendJSON appends the encoding of v, without HTML escaping or a trailing newline.
+func AppendJSON(b []byte, v any) ([]byte, error) {
 	buf := bytes.NewBuffer(b)
 	enc := json.NewEncoder(buf)
 	enc.SetEscapeHTML(false)
@@ -33,9 +33,9 @@ func appendJSON(b []byte, v any) ([]byte, error) {
 	return bytes.TrimSuffix(buf.Bytes(), []byte("\n")), nil
 }
 
-// writeRawJSON writes an encoded body as a complete response. Write errors mean that the client has
+// WriteRawJSON writes an encoded body as a complete response. Write errors mean that the client has
 // disconnected, which the HTTP server handles.
-func writeRawJSON(w http.ResponseWriter, status int, body []byte) {
+func WriteRawJSON(w http.ResponseWriter, status int, body []byte) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
 	h.Set("Content-Length", strconv.Itoa(len(body)))

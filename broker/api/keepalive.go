@@ -52,7 +52,7 @@ func (s *server) proposeKeepAlive(ctx context.Context, poll *service.LongPoll, p
 }
 
 // catchUpPop is catchUp for a pop. It ends at the deadline of ctx, or when the client leaves.
-func (s *server) catchUpPop(ctx context.Context, r *request, poll *service.LongPoll, p *popRequest) error {
+func (s *server) catchUpPop(ctx context.Context, r *Request, poll *service.LongPoll, p *popRequest) error {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithDeadline(r.Context(), deadline)
 	defer cancel()

@@ -24,7 +24,7 @@ const kvTimeout = 30 * time.Second
 
 // handleKVBatch serves POST /api/v1/kv. A failed precondition is a 200, because the status
 // describes the call and not its operations.
-func (s *server) handleKVBatch(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleKVBatch(w http.ResponseWriter, r *Request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -46,7 +46,7 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *request, _ []string) er
 		}
 	}
 	if outcome.Conflict != nil {
-		writeRawJSON(w, http.StatusOK, appendConflict(nil, outcome.Conflict))
+		WriteRawJSON(w, http.StatusOK, appendConflict(nil, outcome.Conflict))
 		return nil
 	}
 
@@ -101,21 +101,21 @@ func outcomeMemory(outcome *kv.Outcome) (size int) {
 
 // runKV proposes a batch and waits until it is applied. Reads go through the log too, which makes
 // them linearizable.
-func (s *server) runKV(r *request, ops []kv.Op) (*kv.Outcome, error) {
+func (s *server) runKV(r *Request, ops []kv.Op) (*kv.Outcome, error) {
 	if err := s.admitKV(r, ops); err != nil {
 		return nil, err
 	}
 
 	ctx, cancel := context.WithTimeout(r.Context(), kvTimeout)
 	defer cancel()
-	cmd := command.KV{Tenant: r.call.Tenant(), Ops: ops}
+	cmd := command.KV{Tenant: r.Call.Tenant(), Ops: ops}
 	scan := s.opts.Broker.State().StartLocalScan(&cmd, rand.Uint64())
 	defer scan.Close()
 
-	out, err := service.Propose[*kv.Outcome](ctx, r.call, command.KindKV, cmd.Append(nil))
+	out, err := service.Propose[*kv.Outcome](ctx, r.Call, command.KindKV, cmd.Append(nil))
 	if err == nil {
 		scan.Complete(out)
-		r.call.ShrinkResponse(outcomeMemory(out))
+		r.Call.ShrinkResponse(outcomeMemory(out))
 	}
 	return out, err
 }
@@ -125,9 +125,9 @@ func (s *server) runKV(r *request, ops []kv.Op) (*kv.Outcome, error) {
 // The sink keeps its leases, intents and commit pointers in KV entries. Clients can read these
 // entries but never write them, even while the sink is off. The next sink trusts these entries, and
 // a moved pointer would leave a hole in the lake.
-func (s *server) admitKV(r *request, ops []kv.Op) error {
+func (s *server) admitKV(r *Request, ops []kv.Op) error {
 	if slices.ContainsFunc(ops, func(op kv.Op) bool { return op.Kind.Stores() }) {
-		if err := r.call.CheckStorage(r.Context()); err != nil {
+		if err := r.Call.CheckStorage(r.Context()); err != nil {
 			return err
 		}
 	}
@@ -149,14 +149,14 @@ func (s *server) admitKV(r *request, ops []kv.Op) error {
 	}
 
 	// Reserve the memory now, because a batch cannot be rejected once it is applied.
-	return r.call.ReserveResponse(maxOutcomeMemory(ops))
+	return r.Call.ReserveResponse(maxOutcomeMemory(ops))
 }
 
-func (s *server) handleKVGet(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleKVGet(w http.ResponseWriter, r *Request, params []string) error {
 	return s.serveSingleKV(w, r, "get", params, nil)
 }
 
-func (s *server) handleKVPut(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleKVPut(w http.ResponseWriter, r *Request, params []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -164,7 +164,7 @@ func (s *server) handleKVPut(w http.ResponseWriter, r *request, params []string)
 	return s.serveSingleKV(w, r, "put", params, body)
 }
 
-func (s *server) handleKVDelete(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleKVDelete(w http.ResponseWriter, r *Request, params []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -178,7 +178,7 @@ func (s *server) handleKVDelete(w http.ResponseWriter, r *request, params []stri
 // serveSingleKV handles the routes that have the key in the path. Such a request is one operation,
 // whose other fields are in the body. The response is the result of that operation. A read returns
 // the version as ETag.
-func (s *server) serveSingleKV(w http.ResponseWriter, r *request, op string, params []string, body []byte) error {
+func (s *server) serveSingleKV(w http.ResponseWriter, r *Request, op string, params []string, body []byte) error {
 	rest, err := pathFields(body)
 	if err != nil {
 		return err
@@ -200,7 +200,7 @@ func (s *server) serveSingleKV(w http.ResponseWriter, r *request, op string, par
 		return err
 	}
 	if out.Conflict != nil {
-		writeRawJSON(w, http.StatusOK, appendConflict(nil, out.Conflict))
+		WriteRawJSON(w, http.StatusOK, appendConflict(nil, out.Conflict))
 		return nil
 	}
 

@@ -40,7 +40,7 @@ type permitValue struct {
 }
 
 // handleLocks serves POST /api/v1/locks. The operations are independent of each other.
-func (s *server) handleLocks(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleLocks(w http.ResponseWriter, r *Request, _ []string) error {
 	ops, err := s.parseLockOps(w, r)
 	if err != nil {
 		return asBadBody(err)
@@ -68,10 +68,10 @@ func (s *server) handleLocks(w http.ResponseWriter, r *request, _ []string) erro
 		}
 	}
 
-	return writeJSON(w, http.StatusOK, map[string]any{"results": results})
+	return WriteJSON(w, http.StatusOK, map[string]any{"results": results})
 }
 
-func (s *server) parseLockOps(w http.ResponseWriter, r *request) (ops []lockOp, err error) {
+func (s *server) parseLockOps(w http.ResponseWriter, r *Request) (ops []lockOp, err error) {
 	var list jsontext.Value
 	c, err := s.decodeBody(w, r, field{name: "operations", to: &list})
 	if err != nil {
@@ -95,10 +95,10 @@ func (s *server) parseLockOps(w http.ResponseWriter, r *request) (ops []lockOp, 
 		}
 
 		if problem := op.problem(); problem != "" {
-			return badRequestf("operation %d: %s", len(ops), problem)
+			return BadRequestf("operation %d: %s", len(ops), problem)
 		}
 		if slices.ContainsFunc(ops, func(other lockOp) bool { return other.name == op.name }) {
-			return badRequestf("lock %q is named twice in one call", op.name)
+			return BadRequestf("lock %q is named twice in one call", op.name)
 		}
 
 		ops = append(ops, op)
@@ -144,12 +144,12 @@ func (op lockOp) permit(h protocol.LockHolder) *protocol.Permit {
 // putPermit writes a permit if the slot's KV entry has the given version. It returns the holder of
 // the slot after the attempt.
 func (s *server) putPermit(
-	r *request, op lockOp, slot int64, version uint64, value permitValue,
+	r *Request, op lockOp, slot int64, version uint64, value permitValue,
 ) (applied bool, holders []protocol.LockHolder, err error) {
 	put := op.kvOp(kv.Put, slot)
 	put.Expect = &version
 	put.TTL = record.Micros(op.ttlSeconds) * 1_000_000
-	if put.Value, err = appendJSON(nil, value); err != nil {
+	if put.Value, err = AppendJSON(nil, value); err != nil {
 		return false, nil, err
 	}
 	out, err := s.runKV(r, []kv.Op{put, op.kvOp(kv.Get, slot)})
@@ -182,7 +182,7 @@ func appendHolder(holders []protocol.LockHolder, entry kv.Entry) []protocol.Lock
 }
 
 // lockHolders returns the holders of all slots of a lock, in slot order.
-func (s *server) lockHolders(r *request, name string) ([]protocol.LockHolder, error) {
+func (s *server) lockHolders(r *Request, name string) ([]protocol.LockHolder, error) {
 	holders := []protocol.LockHolder{}
 	op := kv.Op{Kind: kv.GetPrefix, NS: lockNamespace, Key: name + "#", Limit: kv.DefaultLimit}
 	for more := true; more && len(holders) < maxLockSlots; op.Limit = kv.MaxLimit {
@@ -204,7 +204,7 @@ func (s *server) lockHolders(r *request, name string) ([]protocol.LockHolder, er
 
 // acquireLock takes the lowest free slot. An owner that already holds a slot gets the same permit
 // again, so a call can be repeated.
-func (s *server) acquireLock(r *request, op lockOp, result *protocol.LockResult) (err error) {
+func (s *server) acquireLock(r *Request, op lockOp, result *protocol.LockResult) (err error) {
 	var holders []protocol.LockHolder
 	for range maxLockAttempts {
 		// A lock with one slot needs no read first, because a failed putPermit returns the holder.
@@ -250,7 +250,7 @@ func (s *server) acquireLock(r *request, op lockOp, result *protocol.LockResult)
 
 // renewLock gives a permit a new TTL and a new token. The permit's owner may send an outdated
 // token, so a call can be repeated.
-func (s *server) renewLock(r *request, op lockOp, result *protocol.LockResult) error {
+func (s *server) renewLock(r *Request, op lockOp, result *protocol.LockResult) error {
 	out, err := s.runKV(r, []kv.Op{op.kvOp(kv.Get, op.slot)})
 	if err != nil {
 		return err
@@ -279,7 +279,7 @@ func (s *server) renewLock(r *request, op lockOp, result *protocol.LockResult) e
 	return nil
 }
 
-func (s *server) releaseLock(r *request, op lockOp, result *protocol.LockResult) error {
+func (s *server) releaseLock(r *Request, op lockOp, result *protocol.LockResult) error {
 	remove := op.kvOp(kv.Delete, op.slot)
 	remove.Expect = new(uint64(op.token))
 	out, err := s.runKV(r, []kv.Op{remove})

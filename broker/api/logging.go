@@ -15,46 +15,46 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// logFor returns a logger that names the caller of a request.
-func (s *server) logFor(r *request) *zerolog.Logger {
-	return r.client.Logger(s.shared.Log)
+// Logger returns a logger that names the caller of a request.
+func (r *Request) Logger() *zerolog.Logger {
+	return r.Client.Logger(r.server.shared.Log)
 }
 
 // logRejection logs why a request has failed. Only internal errors are logged as errors. Any other
 // error comes from the client, or from a condition that is reported elsewhere, such as a full disk.
-func (s *server) logRejection(r *request, route *Route, err error) {
+func (s *server) logRejection(r *Request, route *Route, err error) {
 	name := cmp.Or(strings.TrimSpace(route.Method+" "+route.Pattern), "unknown")
 	switch e := service.AsError(err); {
 	case e.Code == protocol.CodeInternal:
-		s.logFor(r).Error().Err(err).Str("route", name).Msg("request failed")
+		r.Logger().Error().Err(err).Str("route", name).Msg("request failed")
 	case statusOf(e.Code) == http.StatusForbidden:
-		s.opts.Security.Failures.Deny(s.logFor(r), r.client.Subject).Str("route", name).Str("reason", e.Text).
+		s.opts.Security.Failures.Deny(r.Logger(), r.Client.Subject).Str("route", name).Str("reason", e.Text).
 			Msg("request denied")
 	default:
-		s.logFor(r).Debug().Str("route", name).Str("code", string(e.Code)).Msg("request rejected")
+		r.Logger().Debug().Str("route", name).Str("code", string(e.Code)).Msg("request rejected")
 	}
 }
 
 // logIfAdministrative logs who calls an admin route, if the route changes something or takes a
 // backup. It runs before the handler, because a request that fails may still have had an effect.
-func (s *server) logIfAdministrative(r *request, route *Route) {
-	if route.Access == service.AccessAdmin && (route.Method != http.MethodGet || route.Pattern == protocol.BackupPath) {
-		s.logChange(r).Str("request", fmt.Sprintf("%s %.1024s", r.Method, rawPath(r.URL))).
+func (s *server) logIfAdministrative(r *Request, route *Route) {
+	if route.Access == service.AccessAdmin && (route.Method != http.MethodGet || route.has(takesBackup)) {
+		r.LogChange().Str("request", fmt.Sprintf("%s %.1024s", r.Method, rawPath(r.URL))).
 			Msg("administrative request")
 	}
 }
 
-// logChange starts the log line of an administrative change. Only the node that received the
+// LogChange starts the log line of an administrative change. Only the node that received the
 // request logs the change, because only that node knows the client. This also means that a replay
 // of the raft log does not repeat the line.
-func (s *server) logChange(r *request) *zerolog.Event {
-	return logline.Audit(s.logFor(r))
+func (r *Request) LogChange() *zerolog.Event {
+	return logline.Audit(r.Logger())
 }
 
 // logIfOutcomeUnknown logs a failed change to a queue that may still have been applied, for example
 // after the client disconnected.
-func (s *server) logIfOutcomeUnknown(r *request, err error, queue, message string) {
+func (s *server) logIfOutcomeUnknown(r *Request, err error, queue, message string) {
 	if errors.Is(err, sinkapi.ErrOutcomeUnknown) {
-		s.logFor(r).Warn().Str("queue", queue).Err(err).Msg(message)
+		r.Logger().Warn().Str("queue", queue).Err(err).Msg(message)
 	}
 }

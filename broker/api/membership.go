@@ -42,12 +42,12 @@ func changeStatus(code string) int {
 }
 
 // handleMembership serves GET /api/v1/system/raft/membership: the members as this node knows them.
-func (s *server) handleMembership(w http.ResponseWriter, _ *request, _ []string) error {
+func (s *server) handleMembership(w http.ResponseWriter, _ *Request, _ []string) error {
 	return writeMembership(w, s.opts.Members.Membership())
 }
 
 // handleAddLearner serves POST …/learners.
-func (s *server) handleAddLearner(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleAddLearner(w http.ResponseWriter, r *Request, _ []string) error {
 	var req protocol.AddLearnerRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		id := req.ID
@@ -63,7 +63,7 @@ func (s *server) handleAddLearner(w http.ResponseWriter, r *request, _ []string)
 }
 
 // handlePromote serves POST …/promote.
-func (s *server) handlePromote(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handlePromote(w http.ResponseWriter, r *Request, _ []string) error {
 	var req protocol.PromoteRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		if len(req.IDs) == 0 {
@@ -74,7 +74,7 @@ func (s *server) handlePromote(w http.ResponseWriter, r *request, _ []string) er
 }
 
 // handleSetVoters serves PUT …/voters.
-func (s *server) handleSetVoters(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleSetVoters(w http.ResponseWriter, r *Request, _ []string) error {
 	var req protocol.SetVotersRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		if req.Voters == nil {
@@ -85,7 +85,7 @@ func (s *server) handleSetVoters(w http.ResponseWriter, r *request, _ []string) 
 }
 
 // handleRemoveMember serves DELETE …/members/:id.
-func (s *server) handleRemoveMember(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleRemoveMember(w http.ResponseWriter, r *Request, params []string) error {
 	return s.changeMembership(w, r, nil, func() (raftnode.Change, error) {
 		n, err := strconv.Atoi(params[0])
 		if err != nil {
@@ -98,7 +98,7 @@ func (s *server) handleRemoveMember(w http.ResponseWriter, r *request, params []
 // changeMembership decodes the body into req, unless req is nil, and applies the change that build
 // returns.
 func (s *server) changeMembership(
-	w http.ResponseWriter, r *request, req any, build func() (raftnode.Change, error),
+	w http.ResponseWriter, r *Request, req any, build func() (raftnode.Change, error),
 ) error {
 	timeoutMs := int64(defaultChangeTimeoutMs)
 	if text := r.URL.Query().Get("timeoutMs"); text != "" {
@@ -132,7 +132,7 @@ func (s *server) changeMembership(
 	defer cancel()
 	m, err := s.opts.Members.ChangeMembership(ctx, c)
 	// Failures are logged too: a change that timed out may still take effect.
-	s.logChange(r).Str("request", r.Method+" "+r.URL.Path).Ints("nodes", c.IDs).Bool("ok", err == nil).Err(err).
+	r.LogChange().Str("request", r.Method+" "+r.URL.Path).Ints("nodes", c.IDs).Bool("ok", err == nil).Err(err).
 		Msg("membership change requested")
 
 	var changeErr *raftnode.ChangeError
@@ -148,14 +148,14 @@ func (s *server) changeMembership(
 
 func writeChangeError(w http.ResponseWriter, code, text string) {
 	// Encoding strings cannot fail.
-	_ = writeJSON(w, changeStatus(code), protocol.MembershipErrorResponse{Code: code, Error: protocol.Text(text)})
+	_ = WriteJSON(w, changeStatus(code), protocol.MembershipErrorResponse{Code: code, Error: protocol.Text(text)})
 }
 
 func writeMembership(w http.ResponseWriter, m protocol.Membership) error {
-	body, err := json.Marshal(protocol.MembershipResponse{OK: true, Membership: m}) // unlike writeJSON, this escapes HTML
+	body, err := json.Marshal(protocol.MembershipResponse{OK: true, Membership: m}) // unlike WriteJSON, this escapes HTML
 	if err != nil {
 		return err
 	}
-	writeRawJSON(w, http.StatusOK, body)
+	WriteRawJSON(w, http.StatusOK, body)
 	return nil
 }

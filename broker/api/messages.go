@@ -74,9 +74,9 @@ type partitionSnapshot struct {
 }
 
 // snapshotPartition returns nil if the caller has no such partition.
-func (s *server) snapshotPartition(r *request, id record.PartitionID) (p *partitionSnapshot, err error) {
+func (s *server) snapshotPartition(r *Request, id record.PartitionID) (p *partitionSnapshot, err error) {
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		at, ok := rd.Locate(r.call.Tenant(), id)
+		at, ok := rd.Locate(r.Call.Tenant(), id)
 		if !ok {
 			return nil
 		}
@@ -185,14 +185,14 @@ func messageNotFound() error { return service.NewError(protocol.CodeNotFound, "M
 
 // findPartition finds the caller's partition by its decimal ID, or by the UUID that the queue
 // routes show.
-func (s *server) findPartition(r *request, text string) (*partitionSnapshot, error) {
-	_ = r.call.CatchUp()
+func (s *server) findPartition(r *Request, text string) (*partitionSnapshot, error) {
+	_ = r.Call.CatchUp()
 	id, err := s.parsePartitionID(r, text)
 	if err != nil {
 		return nil, err
 	}
 	var p *partitionSnapshot
-	err = r.call.InTurnIf(true, func() (err error) {
+	err = r.Call.InTurnIf(true, func() (err error) {
 		p, err = s.snapshotPartition(r, id)
 		return err
 	})
@@ -205,13 +205,13 @@ func (s *server) findPartition(r *request, text string) (*partitionSnapshot, err
 		return nil, err
 	}
 	p.addKafkaGroups(kafka)
-	return p, r.call.ReserveResponse(len(p.groups) * groupMemory)
+	return p, r.Call.ReserveResponse(len(p.groups) * groupMemory)
 }
 
 // parsePartitionID returns the ID for a decimal number or a UUID, or 0. A UUID is a hash of the ID,
 // and cannot be reversed, so the text is compared with the UUID of each of the caller's partitions.
-func (s *server) parsePartitionID(r *request, text string) (id record.PartitionID, _ error) {
-	wanted, ok := parseUUID([]byte(text))
+func (s *server) parsePartitionID(r *Request, text string) (id record.PartitionID, _ error) {
+	wanted, ok := ParseUUID([]byte(text))
 	if !ok {
 		number, _ := strconv.ParseUint(text, 10, 64)
 		return record.PartitionID(number), nil
@@ -234,7 +234,7 @@ func (s *server) parsePartitionID(r *request, text string) (id record.PartitionI
 // findLetters returns the partition of a message and its dead letters, newest first. There is at
 // most one dead letter per group, unless a group was moved back.
 func (s *server) findLetters(
-	r *request, partitionID, txID string,
+	r *Request, partitionID, txID string,
 ) (p *partitionSnapshot, found []consume.Letter, err error) {
 	if p, err = s.findPartition(r, partitionID); err != nil {
 		return nil, nil, err
@@ -253,7 +253,7 @@ func (s *server) findLetters(
 
 // handleGetMessage serves GET /api/v1/messages/:partitionId/:transactionId. A message can be found
 // while its transaction ID is in the deduplication index, or while it has a dead letter.
-func (s *server) handleGetMessage(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleGetMessage(w http.ResponseWriter, r *Request, params []string) error {
 	p, letters, err := s.findLetters(r, params[0], params[1])
 	if err != nil {
 		return err
@@ -273,7 +273,7 @@ func (s *server) handleGetMessage(w http.ResponseWriter, r *request, params []st
 	return nil
 }
 
-func (s *server) writeDeadMessage(r *request, out *stream, p *partitionSnapshot, id consume.LetterID) error {
+func (s *server) writeDeadMessage(r *Request, out *stream, p *partitionSnapshot, id consume.LetterID) error {
 	d, err := s.loadLetter(r, id)
 	if d == nil || err != nil {
 		return cmp.Or(err, messageNotFound())
@@ -286,7 +286,7 @@ func (s *server) writeDeadMessage(r *request, out *stream, p *partitionSnapshot,
 	return s.writeMessage(out, p, info, d.record.Flags, d.message.Payload)
 }
 
-func (s *server) writeIndexedMessage(r *request, out *stream, p *partitionSnapshot, txID string) error {
+func (s *server) writeIndexedMessage(r *Request, out *stream, p *partitionSnapshot, txID string) error {
 	rng := recordRange{partition: p.Partition.ID}
 	var ts record.Micros
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -318,7 +318,7 @@ func (s *server) writeIndexedMessage(r *request, out *stream, p *partitionSnapsh
 
 // handleDeleteMessage serves DELETE /api/v1/messages/:partitionId/:transactionId. It deletes only
 // the dead letters of the message: the log is never edited.
-func (s *server) handleDeleteMessage(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleDeleteMessage(w http.ResponseWriter, r *Request, params []string) error {
 	p, letters, err := s.findLetters(r, params[0], params[1])
 	if err != nil {
 		return err
@@ -330,12 +330,12 @@ func (s *server) handleDeleteMessage(w http.ResponseWriter, r *request, params [
 	if err := s.deleteLetters(r, letters, &resp); err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, resp)
+	return WriteJSON(w, http.StatusOK, resp)
 }
 
 // handleRetryMessage serves POST /api/v1/messages/:partitionId/:transactionId/retry. It replays the
 // newest dead letter of the message.
-func (s *server) handleRetryMessage(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleRetryMessage(w http.ResponseWriter, r *Request, params []string) error {
 	_, letters, err := s.findLetters(r, params[0], params[1])
 	if err != nil {
 		return err
@@ -358,13 +358,13 @@ type messageQuery struct {
 const maxMessageSteps = 1_000_000
 
 // handleListMessages serves GET /api/v1/messages: oldest first, one queue after the other.
-func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []string) error {
-	q := parseQuery(r.Request)
-	name, namespace, task := q.text("queue"), q.text("namespace"), q.text("task")
+func (s *server) handleListMessages(w http.ResponseWriter, r *Request, _ []string) error {
+	q := ParseQuery(r.Request)
+	name, namespace, task := q.Text("queue"), q.Text("namespace"), q.Text("task")
 	resp := &protocol.MessageListResponse{Pagination: parsePagination(q, 200)}
 	mq := &messageQuery{
-		partition:  q.text("partition"),
-		status:     q.text("status"),
+		partition:  q.Text("partition"),
+		status:     q.Text("status"),
 		from:       q.timestamp("from", s.opts.Broker.State().Now().Add(-time.Hour)),
 		before:     q.timestamp("to", math.MaxInt64),
 		fromOffset: parseFromOffset(q, 0),
@@ -374,10 +374,10 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []strin
 	}
 
 	if !slices.Contains([]string{"", "pending", "processing", "completed"}, mq.status) {
-		q.fail("status", "pending, processing or completed; GET /api/v1/dlq lists dead letters")
+		q.Fail("status", "pending, processing or completed; GET /api/v1/dlq lists dead letters")
 	}
-	if q.err != nil {
-		return q.err
+	if q.Err != nil {
+		return q.Err
 	}
 
 	queues, err := s.selectQueues(r, name)
@@ -416,11 +416,11 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []strin
 	return s.finishList(r, list, err)
 }
 
-func parseFromOffset(q *query, fallback int) int64 {
-	if q.has("fromOffset") && !q.has("partition") {
-		q.fail("fromOffset", "sent together with partition, because each partition has its own offsets")
+func parseFromOffset(q *Query, fallback int) int64 {
+	if q.Has("fromOffset") && !q.Has("partition") {
+		q.Fail("fromOffset", "sent together with partition, because each partition has its own offsets")
 	}
-	return int64(q.number("fromOffset", fallback, 0, math.MaxInt))
+	return int64(q.Number("fromOffset", fallback, 0, math.MaxInt))
 }
 
 // inNamespace reports whether a queue has this namespace and task. An empty namespace or task
@@ -431,7 +431,7 @@ func inNamespace(queue *state.QueueConfig, namespace, task string) bool {
 
 // listMessages writes the matching messages of a queue. It returns errStopReading once the page is
 // full or the steps are used up.
-func (s *server) listMessages(r *request, list *listStream, queue record.QueueID, mq *messageQuery) error {
+func (s *server) listMessages(r *Request, list *listStream, queue record.QueueID, mq *messageQuery) error {
 	var view segment.View
 	var only state.Partition
 	var removed retention.Removed
@@ -469,7 +469,7 @@ func (s *server) listMessages(r *request, list *listStream, queue record.QueueID
 
 		var p *partitionSnapshot
 		var offsets []int64
-		err := r.call.InTurnIf(true, func() (err error) {
+		err := r.Call.InTurnIf(true, func() (err error) {
 			if p, err = s.snapshotPartition(r, h.Partition); p != nil {
 				p.addKafkaGroups(kafka)
 				offsets = mq.selectOffsets(p, h)
@@ -487,7 +487,7 @@ func (s *server) listMessages(r *request, list *listStream, queue record.QueueID
 			continue
 		}
 
-		if err := r.call.ReserveResponse(len(p.groups) * groupMemory); err != nil {
+		if err := r.Call.ReserveResponse(len(p.groups) * groupMemory); err != nil {
 			return err
 		}
 		mq.limit -= len(offsets)

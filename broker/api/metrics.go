@@ -117,11 +117,11 @@ func newLatencyHistogram() *prometheus.HistogramVec {
 
 // observeLatency records a request that has been answered. A long poll on an idle queue lasts as
 // long as its client asks, which says nothing about the node, so the idle time is subtracted.
-func (s *server) observeLatency(route *compiledRoute, r *request, start time.Time) {
+func (s *server) observeLatency(route *compiledRoute, r *Request, start time.Time) {
 	route.latencyOnce.Do(func() { route.latency = s.latency.WithLabelValues(route.Method, route.Pattern) })
 	latency := s.shared.Now().Sub(start)
-	if r.call != nil {
-		latency -= r.call.Idle()
+	if r.Call != nil {
+		latency -= r.Call.Idle()
 	}
 	route.latency.Observe(latency.Seconds())
 }
@@ -174,9 +174,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 
 // handlePrometheus serves GET /metrics/prometheus. It always uses text format 0.0.4, whatever the
 // scraper prefers.
-func (s *server) handlePrometheus(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handlePrometheus(w http.ResponseWriter, r *Request, _ []string) error {
 	anonymous := s.opts.Security.isAnonymous(w, r.Request, service.AccessMetrics)
-	text, err := loadReserved(r, func() ([]byte, int, error) {
+	text, err := LoadReserved(r, func() ([]byte, int, error) {
 		text, err := s.scraper.scrape(anonymous)
 		return text, cap(text), err
 	})
@@ -189,14 +189,14 @@ func (s *server) handlePrometheus(w http.ResponseWriter, r *request, _ []string)
 }
 
 // handleMetrics serves GET /metrics: basic process statistics as JSON.
-func (s *server) handleMetrics(w http.ResponseWriter, _ *request, _ []string) error {
+func (s *server) handleMetrics(w http.ResponseWriter, _ *Request, _ []string) error {
 	uptime := s.shared.Now().Sub(s.started).Seconds()
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
 
-	return writeJSON(w, http.StatusOK, protocol.MetricsResponse{
+	return WriteJSON(w, http.StatusOK, protocol.MetricsResponse{
 		Uptime:   protocol.Decimal(uptime),
 		Requests: newCounter(s.requests.Load(), uptime),
 		Messages: newCounter(s.opts.Service.Stats().Pushed, uptime),

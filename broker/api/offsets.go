@@ -2,7 +2,6 @@ package api
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"net/http"
 	"strconv"
@@ -15,7 +14,7 @@ import (
 
 // handleOffsets serves POST /api/v1/fetch/offsets. It converts times to offsets, from this node's
 // applied state. For a time after the last record, offset and ts are null.
-func (s *server) handleOffsets(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleOffsets(w http.ResponseWriter, r *Request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -25,10 +24,10 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *request, _ []string) er
 		return err
 	}
 
-	if err := r.call.ReserveResponse(len(entries) * entryMemory); err != nil {
+	if err := r.Call.ReserveResponse(len(entries) * EntryMemory); err != nil {
 		return err
 	}
-	if err := r.call.FindOffsets(entries); err != nil {
+	if err := r.Call.FindOffsets(entries); err != nil {
 		return err
 	}
 
@@ -77,16 +76,16 @@ func parseOffsets(body []byte) ([]service.OffsetSearch, error) {
 		case err != nil:
 			return err
 		case e.Queue == "":
-			return service.NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+			return service.Errorf(protocol.CodeBadBody, "bad body: entry %d: queue is missing", i)
 		case timestamp.Absent():
-			return service.NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is missing", i))
+			return service.Errorf(protocol.CodeBadBody, "bad body: entry %d: timestamp is missing", i)
 		}
 
 		from, ok := parseTimestamp(timestamp)
 		if !ok {
-			return service.NewError(protocol.CodeBadBody,
-				fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
-					"time such as 2026-10-03T06:00:00Z", i))
+			return service.Errorf(protocol.CodeBadBody,
+				"bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
+					"time such as 2026-10-03T06:00:00Z", i)
 		}
 
 		e.From = from

@@ -82,7 +82,7 @@ type popRequest struct {
 }
 
 // handlePop serves the pop routes: by queue and partition, by queue, and by namespace or task.
-func (s *server) handlePop(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handlePop(w http.ResponseWriter, r *Request, params []string) error {
 	if r.Method == http.MethodHead { // HEAD would claim messages and not return them
 		w.Header().Set("Allow", http.MethodGet)
 		return service.NewError(protocol.CodeMethod, "")
@@ -124,34 +124,34 @@ func (s *server) handlePop(w http.ResponseWriter, r *request, params []string) e
 	// A client that asks for conflation has to learn from its first response whether conflation is
 	// on.
 	b := append(p.appendHead(nil, p.template.Queue, nil), ']')
-	writeRawJSON(w, http.StatusOK, p.appendTail(b, 0))
+	WriteRawJSON(w, http.StatusOK, p.appendTail(b, 0))
 	return nil
 }
 
-func (s *server) parsePop(r *request, params []string) (*popRequest, error) {
-	q := parseQuery(r.Request)
+func (s *server) parsePop(r *Request, params []string) (*popRequest, error) {
+	q := ParseQuery(r.Request)
 	p := &popRequest{
-		namespace:       q.text("namespace"),
-		task:            q.text("task"),
-		wait:            q.flag("wait", false),
-		timeout:         time.Duration(q.number("timeout", defaultPopMillis, 0, maxPopMillis)) * time.Millisecond,
-		autoAck:         q.flag("autoAck", false) || q.flag("commitOnDelivery", false),
-		autopilot:       q.flag("autopilot", false),
-		conflationGiven: q.has("conflation"),
-		raw:             q.flag("raw", false),
+		namespace:       q.Text("namespace"),
+		task:            q.Text("task"),
+		wait:            q.Flag("wait", false),
+		timeout:         time.Duration(q.Number("timeout", defaultPopMillis, 0, maxPopMillis)) * time.Millisecond,
+		autoAck:         q.Flag("autoAck", false) || q.Flag("commitOnDelivery", false),
+		autopilot:       q.Flag("autopilot", false),
+		conflationGiven: q.Has("conflation"),
+		raw:             q.Flag("raw", false),
 		rejected:        make(map[string]error),
 	}
 
 	cmd := &p.template
-	cmd.Tenant = r.call.Tenant()
+	cmd.Tenant = r.Call.Tenant()
 	cmd.Key = uint64(s.shared.Key.Fingerprint())
 	cmd.Pop = consume.Pop{
-		Group:      cmp.Or(q.text("consumerGroup"), consume.DefaultGroup),
+		Group:      cmp.Or(q.Text("consumerGroup"), consume.DefaultGroup),
 		Start:      parseSubscription(q),
-		Conflation: q.flag("conflation", false),
-		Batch:      q.number("batch", defaultBatch, 1, consume.MaxBatch),
-		Partitions: max(q.number("partitions", 1, 0, consume.MaxPartitions), 1),
-		LeaseTime:  record.Micros(q.number("leaseSeconds", 0, 0, maxLeaseSeconds)) * 1_000_000,
+		Conflation: q.Flag("conflation", false),
+		Batch:      q.Number("batch", defaultBatch, 1, consume.MaxBatch),
+		Partitions: max(q.Number("partitions", 1, 0, consume.MaxPartitions), 1),
+		LeaseTime:  record.Micros(q.Number("leaseSeconds", 0, 0, maxLeaseSeconds)) * 1_000_000,
 	}
 	cmd.MaxBytes = maxPopBytes
 	p.conflates = cmd.Conflation
@@ -159,7 +159,7 @@ func (s *server) parsePop(r *request, params []string) (*popRequest, error) {
 	if cmd.Group == consume.DefaultGroup {
 		cmd.Start = 0
 	}
-	if p.autopilot && !q.has("partitions") {
+	if p.autopilot && !q.Has("partitions") {
 		cmd.Partitions = 0
 	}
 	if !p.wait {
@@ -174,31 +174,31 @@ func (s *server) parsePop(r *request, params []string) (*popRequest, error) {
 	}
 
 	switch {
-	case q.err != nil:
-		return nil, q.err
+	case q.Err != nil:
+		return nil, q.Err
 	case cmd.Queue == "" && p.namespace == "" && p.task == "":
-		return nil, badRequestf("namespace or task is required")
-	case q.values.Has("consumerGroup") && !q.has("consumerGroup"): // such as an unset variable of a script
-		return nil, badRequestf("consumerGroup is empty: name a group, or leave it out for the default group")
+		return nil, BadRequestf("namespace or task is required")
+	case q.values.Has("consumerGroup") && !q.Has("consumerGroup"): // such as an unset variable of a script
+		return nil, BadRequestf("consumerGroup is empty: name a group, or leave it out for the default group")
 	case cmd.Conflation && cmd.Group == consume.DefaultGroup:
-		return nil, badRequestf("conflation needs a consumerGroup")
+		return nil, BadRequestf("conflation needs a consumerGroup")
 	case cmd.Conflation && p.autoAck:
-		return nil, badRequestf("conflation cannot be combined with autoAck")
+		return nil, BadRequestf("conflation cannot be combined with autoAck")
 	}
 	return p, cmp.Or(service.CheckNames(cmd.Queue, cmd.Partition), checkGroupName(cmd.Queue, cmd.Group))
 }
 
 // parseSubscription returns where a new group starts.
-func parseSubscription(q *query) record.Micros {
+func parseSubscription(q *Query) record.Micros {
 	start := consume.FromNow
-	switch strings.ToLower(q.text("subscriptionMode")) {
+	switch strings.ToLower(q.Text("subscriptionMode")) {
 	case "all", "from_beginning":
 		start = 0
 	case "", "new", "new-only":
 	default:
-		q.fail("subscriptionMode", "new or all")
+		q.Fail("subscriptionMode", "new or all")
 	}
-	if q.text("subscriptionFrom") == "now" {
+	if q.Text("subscriptionFrom") == "now" {
 		return consume.FromNow
 	}
 	return q.timestamp("subscriptionFrom", start)
@@ -207,8 +207,8 @@ func parseSubscription(q *query) record.Micros {
 func checkGroupName(queue, group string) error {
 	limit := command.MaxNameBytes - len(record.DefaultTenant)
 	if len(queue)+len(group) > limit && group != consume.DefaultGroup {
-		return service.NewError(protocol.CodeNameTooLong, fmt.Sprintf(
-			"consumerGroup is too long: %d bytes; queue and group may have %d together", len(group), limit))
+		return service.Errorf(protocol.CodeNameTooLong,
+			"consumerGroup is too long: %d bytes; queue and group may have %d together", len(group), limit)
 	}
 	return nil
 }
@@ -216,12 +216,12 @@ func checkGroupName(queue, group string) error {
 // awaitMessages returns a result with claims, or nil if nothing can be claimed before the timeout.
 // A claim is a range of messages from one partition. It proposes a command only if this node's
 // state shows something to claim, or the group has to be created.
-func (s *server) awaitMessages(r *request, p *popRequest) (*state.PopResult, error) {
+func (s *server) awaitMessages(r *Request, p *popRequest) (*state.PopResult, error) {
 	// Commands continue after the client has left, because the lease of such a client must be
 	// released.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), p.timeout+popGrace)
 	defer cancel()
-	poll := r.call.NewLongPoll(s.waitOf(r, p.timeout))
+	poll := r.Call.NewLongPoll(r.WaitFor(p.timeout))
 	defer poll.Close()
 
 	if p.wait {
@@ -258,7 +258,7 @@ func (s *server) awaitMessages(r *request, p *popRequest) (*state.PopResult, err
 			}
 
 			// The credentials may have lapsed while the command waited for a leader.
-			if result != nil && !p.autoAck && s.recheckIfDue(r) != nil {
+			if result != nil && !p.autoAck && r.RecheckIfDue() != nil {
 				s.release(r, p)
 				return nil, errLapsed
 			}
@@ -309,7 +309,7 @@ var errGroupDeleted = errors.New("the group was deleted")
 
 // preparePop sets p.cmd to a command that is worth proposing, and reports whether there is such a
 // command.
-func (s *server) preparePop(r *request, p *popRequest) (found bool, err error) {
+func (s *server) preparePop(r *Request, p *popRequest) (found bool, err error) {
 	if p.unknown && !p.autoAck { // a retry with the same lease ID gets the same messages
 		return true, nil
 	}
@@ -321,10 +321,10 @@ func (s *server) preparePop(r *request, p *popRequest) (found bool, err error) {
 	p.cmd = p.template
 	p.creates = false
 	ready := 0
-	err = r.call.InTurnIf(p.template.Queue == "" && s.queueCount(r) >= manyQueues, func() error {
+	err = r.Call.InTurnIf(p.template.Queue == "" && r.QueueCount() >= manyQueues, func() error {
 		return s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 			if p.template.Queue == "" {
-				found, ready, err = p.discover(rd, r.call.Queues())
+				found, ready, err = p.discover(rd, r.Call.Queues())
 			} else {
 				found, ready, err = p.inspect(rd)
 			}
@@ -339,7 +339,7 @@ func (s *server) preparePop(r *request, p *popRequest) (found bool, err error) {
 		p.cmd.Partitions = min(1+ready/autopilotShare, consume.MaxPartitions)
 	}
 	if !p.autoAck {
-		if p.cmd.Lease, err = r.call.NewID(); err != nil {
+		if p.cmd.Lease, err = r.Call.NewID(); err != nil {
 			return false, err
 		}
 	}
@@ -441,9 +441,9 @@ func (p *popRequest) discover(rd *state.Reader, allowed *service.QueueSet) (foun
 }
 
 // proposePop proposes p.cmd, and returns the result if it has messages to deliver.
-func (s *server) proposePop(ctx context.Context, r *request, p *popRequest) (result *state.PopResult, err error) {
+func (s *server) proposePop(ctx context.Context, r *Request, p *popRequest) (result *state.PopResult, err error) {
 	if p.creates && !p.unknown {
-		if err := r.call.CheckStorage(ctx); err != nil {
+		if err := r.Call.CheckStorage(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -451,17 +451,17 @@ func (s *server) proposePop(ctx context.Context, r *request, p *popRequest) (res
 	// With autoAck, the command completes the messages, and the request can no longer be rejected
 	// afterwards. So the memory for the response is reserved first.
 	if p.autoAck {
-		if err := r.call.ReserveResponse(maxReadBytes); err != nil {
+		if err := r.Call.ReserveResponse(maxReadBytes); err != nil {
 			return nil, err
 		}
 		defer func() {
 			if result == nil {
-				r.call.ShrinkResponse(0)
+				r.Call.ShrinkResponse(0)
 			}
 		}()
 	}
 
-	result, err = r.call.Pop(ctx, &p.cmd)
+	result, err = r.Call.Pop(ctx, &p.cmd)
 	p.unknown = err != nil && (p.unknown || errors.Is(err, sinkapi.ErrOutcomeUnknown))
 	switch {
 	case err != nil:
@@ -469,9 +469,8 @@ func (s *server) proposePop(ctx context.Context, r *request, p *popRequest) (res
 	case result.WrongKey:
 		return nil, wrongKey(result.Queue)
 	case result.TooManyGroups:
-		return nil, service.NewError(protocol.CodeLimit, fmt.Sprintf(
-			"queue %q already has %d consumer groups: delete unused ones",
-			p.cmd.Queue, consume.MaxGroups))
+		return nil, service.Errorf(protocol.CodeLimit, "queue %q already has %d consumer groups: delete unused ones",
+			p.cmd.Queue, consume.MaxGroups)
 	}
 
 	p.conflates = result.Conflation
@@ -486,7 +485,7 @@ func (s *server) proposePop(ctx context.Context, r *request, p *popRequest) (res
 
 // release gives up the lease of a pop whose messages the client has not received. If that fails,
 // the lease expires.
-func (s *server) release(r *request, p *popRequest) {
+func (s *server) release(r *Request, p *popRequest) {
 	if p.autoAck {
 		return
 	}
@@ -497,8 +496,8 @@ func (s *server) release(r *request, p *popRequest) {
 }
 
 // readAndAck completes the leased messages of a pop, unless one of them cannot be read.
-func (s *server) readAndAck(r *request, p *popRequest, result *state.PopResult) error {
-	if err := r.call.ReserveResponse(maxReadBytes); err != nil {
+func (s *server) readAndAck(r *Request, p *popRequest, result *state.PopResult) error {
+	if err := r.Call.ReserveResponse(maxReadBytes); err != nil {
 		return err
 	}
 
@@ -517,7 +516,7 @@ func (s *server) readAndAck(r *request, p *popRequest, result *state.PopResult) 
 
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
-	results, err := service.Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
+	results, err := service.Propose[state.AckResults](ctx, r.Call, command.KindAck, cmd.Append(nil))
 	if err != nil {
 		return err
 	}
@@ -537,11 +536,11 @@ func (s *server) readAndAck(r *request, p *popRequest, result *state.PopResult) 
 }
 
 // deliver writes the messages of a pop.
-func (s *server) deliver(w http.ResponseWriter, r *request, p *popRequest, result *state.PopResult) error {
+func (s *server) deliver(w http.ResponseWriter, r *Request, p *popRequest, result *state.PopResult) error {
 	out := s.newStream(w, r, http.StatusOK)
 	out.tryEnlarge()
-	out.buf = p.appendHead(r.call.Buffer(popBufferSize), p.cmd.Queue, &result.Claims[0].Partition)
-	defer func() { r.call.Recycle(out.buf) }()
+	out.buf = p.appendHead(r.Call.Buffer(popBufferSize), p.cmd.Queue, &result.Claims[0].Partition)
+	defer func() { r.Call.Recycle(out.buf) }()
 
 	err := r.Context().Err()
 	var messages int64
@@ -567,7 +566,7 @@ func (s *server) deliver(w http.ResponseWriter, r *request, p *popRequest, resul
 
 // writeClaim writes the messages of one partition. Their JSON is copied as it was sent.
 func (s *server) writeClaim(
-	r *request, out *stream, p *popRequest, result *state.PopResult, claim *consume.Claim, first bool,
+	r *Request, out *stream, p *popRequest, result *state.PopResult, claim *consume.Claim, first bool,
 ) error {
 	common := appendField([]byte(","), "queue", p.cmd.Queue)
 	common = p.appendLease(append(common, ','), &claim.Partition)

@@ -15,7 +15,7 @@ import (
 //
 // If there is no room for the dead letter, the message stays leased. Pops then serve the other
 // partitions, and come back to the message only once per lease time.
-func (s *server) giveUp(ctx context.Context, r *request, p *popRequest, result *state.PopResult) error {
+func (s *server) giveUp(ctx context.Context, r *Request, p *popRequest, result *state.PopResult) error {
 	claim := &result.Claims[0]
 	ack := consume.Ack{Offset: claim.From, Lease: p.cmd.Lease, Status: consume.Completed}
 	if result.Queue.KeepsDeadLetters() {
@@ -28,12 +28,12 @@ func (s *server) giveUp(ctx context.Context, r *request, p *popRequest, result *
 	}}
 
 	// One pop may give up many messages. Each dead letter has to pass the storage quota.
-	r.call.ReleaseStorage()
+	r.Call.ReleaseStorage()
 	var results state.AckResults
 	// The proposal keeps the deadline of the pop. A client that disconnects does not cancel ctx.
-	refusal, err := s.proposeAcks(ctx, r.call, cmd.Cursors, func(context.Context) (err error) {
+	refusal, err := s.proposeAcks(ctx, r.Call, cmd.Cursors, func(context.Context) (err error) {
 		if !command.ForbidsDeadLetters(cmd.Cursors) { // a rejected ack would end the lease
-			results, err = service.Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
+			results, err = service.Propose[state.AckResults](ctx, r.Call, command.KindAck, cmd.Append(nil))
 		}
 		return err
 	})
@@ -45,7 +45,7 @@ func (s *server) giveUp(ctx context.Context, r *request, p *popRequest, result *
 	if refusal == nil && (!anyAccepted(results) || results[0][0].Noop) {
 		return nil // a late ack or a seek came first, or the raft entry had too many dead letters
 	}
-	line := s.logFor(r).Warn().Str("queue", p.cmd.Queue).Str("group", p.cmd.Group).
+	line := r.Logger().Warn().Str("queue", p.cmd.Queue).Str("group", p.cmd.Group).
 		Str("partition", claim.Partition.Name).Int64("offset", claim.From).Int("deliveries", claim.Attempt)
 	if refusal != nil {
 		line.Err(refusal).Msg("delivery limit reached, but no dead letter can be stored: the partition waits")

@@ -11,8 +11,8 @@ import (
 // handlePush serves POST /api/v1/push. A push is one command: all or nothing, with one timestamp
 // for all its partitions. The body is parsed in one pass. Payloads are not copied
 // until they are written into the command.
-func (s *server) handlePush(w http.ResponseWriter, r *request, _ []string) error {
-	if err := r.call.CheckStorage(r.Context()); err != nil {
+func (s *server) handlePush(w http.ResponseWriter, r *Request, _ []string) error {
+	if err := r.Call.CheckStorage(r.Context()); err != nil {
 		return err
 	}
 
@@ -20,7 +20,7 @@ func (s *server) handlePush(w http.ResponseWriter, r *request, _ []string) error
 	if err != nil {
 		return err
 	}
-	defer func() { r.call.Recycle(body) }() // runs last, when the push no longer refers to body
+	defer func() { r.Call.Recycle(body) }() // runs last, when the push no longer refers to body
 
 	p, ok := s.pushes.Get().(*pushRequest)
 	if !ok {
@@ -42,7 +42,7 @@ func (s *server) handlePush(w http.ResponseWriter, r *request, _ []string) error
 		return nil
 	}
 
-	outcomes, err := r.call.Push(&p.Push)
+	outcomes, err := r.Call.Push(&p.Push)
 	if err != nil {
 		return err
 	}
@@ -50,10 +50,10 @@ func (s *server) handlePush(w http.ResponseWriter, r *request, _ []string) error
 }
 
 // checkIdempotencyKey rejects a request that relies on that header to make its retries safe.
-func (p *pushRequest) checkIdempotencyKey(r *request) error {
+func (p *pushRequest) checkIdempotencyKey(r *Request) error {
 	lacksID := func(it service.PushItem) bool { return it.TxID.Size == 0 }
 	if r.Header.Get("Idempotency-Key") != "" && slices.ContainsFunc(p.Items, lacksID) {
-		return badRequestf("the header Idempotency-Key deduplicates nothing: give each item a transactionId")
+		return BadRequestf("the header Idempotency-Key deduplicates nothing: give each item a transactionId")
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package api
 
 import (
 	"bytes"
-	"fmt"
 	"slices"
 	"strconv"
 
@@ -139,9 +138,8 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 		return err
 	}
 	if len(tx) > service.MaxTransactionID {
-		return service.NewError(protocol.CodeBadRequest, fmt.Sprintf(
-			"transactionId of item %d has %d bytes, at most %d are allowed",
-			len(p.Items), len(tx), service.MaxTransactionID))
+		return service.Errorf(protocol.CodeBadRequest, "transactionId of item %d has %d bytes, at most %d are allowed",
+			len(p.Items), len(tx), service.MaxTransactionID)
 	}
 
 	if len(tx)+2 == len(f.tx.Text) { // the ID has no escapes

@@ -17,16 +17,16 @@ import (
 
 // handleListQueues serves GET /api/v1/resources/queues: the caller's queues in creation order.
 // With ?stats=lanes, the response counts only partitions, not messages.
-func (s *server) handleListQueues(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleListQueues(w http.ResponseWriter, r *Request, _ []string) error {
 	summaryOnly := r.URL.Query().Get("stats") == "lanes"
 	type listedQueue struct {
 		meta       *state.QueueConfig
 		partitions int
 	}
 
-	queues, err := loadReserved(r, func() (queues []listedQueue, size int, err error) {
+	queues, err := LoadReserved(r, func() (queues []listedQueue, size int, err error) {
 		err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-			for _, meta := range rd.Queues(r.call.Tenant()) {
+			for _, meta := range rd.Queues(r.Call.Tenant()) {
 				queues = append(queues, listedQueue{meta: meta, partitions: rd.PartitionCount(meta.ID)})
 			}
 			return nil
@@ -36,7 +36,7 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *request, _ []string)
 	if err != nil {
 		return err
 	}
-	queues = slices.DeleteFunc(queues, func(q listedQueue) bool { return !r.call.Queues().Has(q.meta.Name) })
+	queues = slices.DeleteFunc(queues, func(q listedQueue) bool { return !r.Call.Queues().Has(q.meta.Name) })
 
 	var resp any = protocol.QueueListResponse{}
 	if summaryOnly {
@@ -74,7 +74,7 @@ type queueSnapshot struct {
 
 func (q queueSnapshot) hasGroup() bool { return q.slowest != "" || len(q.kafka) > 0 }
 
-func (s *server) snapshotQueue(r *request, id record.QueueID) (q queueSnapshot, err error) {
+func (s *server) snapshotQueue(r *Request, id record.QueueID) (q queueSnapshot, err error) {
 	q.id = id
 	if q.kafka, err = s.readKafkaOffsets(r, id); err != nil {
 		return q, err
@@ -91,7 +91,7 @@ func (s *server) snapshotQueue(r *request, id record.QueueID) (q queueSnapshot, 
 	if err != nil {
 		return q, err
 	}
-	q.diskBytes, err = s.opts.Broker.State().QueueDiskBytes(r.Context(), r.call.Tenant(), id)
+	q.diskBytes, err = s.opts.Broker.State().QueueDiskBytes(r.Context(), r.Call.Tenant(), id)
 	return q, err
 }
 
@@ -109,7 +109,7 @@ func (s *server) queueSummary(meta *state.QueueConfig, partitions int) protocol.
 	}
 }
 
-func (s *server) queueInfo(r *request, meta *state.QueueConfig, partitions int) (protocol.QueueInfo, error) {
+func (s *server) queueInfo(r *Request, meta *state.QueueConfig, partitions int) (protocol.QueueInfo, error) {
 	q, err := s.snapshotQueue(r, meta.ID)
 	if err != nil {
 		return protocol.QueueInfo{}, err
@@ -150,11 +150,11 @@ func (s *server) queueInfo(r *request, meta *state.QueueConfig, partitions int) 
 
 // handleQueueDetail serves GET /api/v1/resources/queues/:queue: one queue with all its partitions,
 // in creation order.
-func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleQueueDetail(w http.ResponseWriter, r *Request, params []string) error {
 	var meta *state.QueueConfig
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var ok bool
-		meta, ok = rd.Queue(r.call.Tenant(), params[0])
+		meta, ok = rd.Queue(r.Call.Tenant(), params[0])
 		if !ok {
 			return service.NewError(protocol.CodeNotFound, "Queue not found")
 		}
@@ -196,7 +196,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 	// pages.
 	writePage := func() error {
 		infos := make([]protocol.PartitionInfo, len(page))
-		err := r.call.InPages(len(page), func(i int) (err error) {
+		err := r.Call.InPages(len(page), func(i int) (err error) {
 			if infos[i], err = newPartitionInfo(clusterID, page[i].partition, page[i].progress, q.view); err != nil {
 				return fmt.Errorf("partition %q of queue %q: %w", page[i].partition.Name, meta.Name, err)
 			}
@@ -276,20 +276,20 @@ const lossWait = 5 * time.Second
 
 // handleDeleteQueue serves DELETE /api/v1/resources/queues/:queue. Deleting a missing queue is not
 // an error, so that a delete can be repeated.
-func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleDeleteQueue(w http.ResponseWriter, r *Request, params []string) error {
 	name := params[0]
-	tenant := r.call.Tenant()
-	query := parseQuery(r.Request)
+	tenant := r.Call.Tenant()
+	query := ParseQuery(r.Request)
 	wait := service.DeleteWait
-	if !query.flag("wait", true) {
+	if !query.Flag("wait", true) {
 		wait = 0
 	}
-	if query.err != nil {
-		return query.err
+	if query.Err != nil {
+		return query.Err
 	}
 
 	respondBy := time.After(service.DeleteWait + lossWait)
-	out := r.call.DeleteQueues([]string{name}, service.DeleteOptions{Wait: wait})[0]
+	out := r.Call.DeleteQueues([]string{name}, service.DeleteOptions{Wait: wait})[0]
 	if out.Err != nil {
 		return out.Err
 	}
@@ -301,7 +301,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 
 	// The error is ignored: the delete has succeeded, and the sink itself reports a window that
 	// cannot be read.
-	kept, _ := s.keptRecords(r.Context(), tenant, name)
+	kept, _ := s.opts.Broker.State().KeptRecords(r.Context(), tenant, name)
 	for _, k := range kept {
 		resp.Pending = append(resp.Pending, protocol.SinkRecords{Sink: k.Sink, Records: k.Records})
 	}
@@ -329,5 +329,5 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 			resp.Message = "Some records were not mirrored: the lake will list them as lost"
 		}
 	}
-	return writeJSON(w, http.StatusOK, resp)
+	return WriteJSON(w, http.StatusOK, resp)
 }

@@ -35,7 +35,7 @@ var errStopReading = errors.New("stop reading")
 // readRange visits the records of a range, all of which must be in the view. ts is at or before the
 // timestamp of the first record; 0 means unknown.
 func (s *server) readRange(
-	r *request, view segment.View, rng recordRange, ts record.Micros, visit visitFunc,
+	r *Request, view segment.View, rng recordRange, ts record.Micros, visit visitFunc,
 ) error {
 	if ts == 0 {
 		h, _, err := view.Find(rng.partition, rng.from)
@@ -82,9 +82,9 @@ func (s *server) readRange(
 
 // readAppends reserves the memory for some appends and reads their records from an offset on.
 func (s *server) readAppends(
-	r *request, view segment.View, appends []record.Header, from int64, visit visitFunc,
+	r *Request, view segment.View, appends []record.Header, from int64, visit visitFunc,
 ) error {
-	if err := r.call.ReserveRead(r.Context(), appends); err != nil {
+	if err := r.Call.ReserveRead(r.Context(), appends); err != nil {
 		return err
 	}
 	return view.ReadFrom(r.Context(), appends, from, visit)
@@ -109,9 +109,9 @@ func (s *server) plainPayload(
 }
 
 func wrongKey(queue *state.QueueConfig) error {
-	return service.NewError(protocol.CodeEncryption, fmt.Sprintf(
+	return service.Errorf(protocol.CodeEncryption,
 		"queue %q is encrypted with key %s, which this node does not have: set QUEEN_ENCRYPTION_KEY to that key",
-		queue.Name, queue.Key))
+		queue.Name, queue.Key)
 }
 
 // writeData writes the field "data" of a message, which is what the producer sent: the payload, or the
@@ -144,7 +144,7 @@ func (s *stream) writeField(name string, value ...[]byte) {
 // writeWithPayload writes the struct v as a JSON object. It adds the fields of writeData, and the
 // unchanged payload in the field "payload".
 func (s *stream) writeWithPayload(v any, payload []byte, flags uint32) (err error) {
-	if s.buf, err = appendJSON(s.buf, v); err != nil {
+	if s.buf, err = AppendJSON(s.buf, v); err != nil {
 		return err
 	}
 	s.buf = s.buf[:len(s.buf)-1]
@@ -175,7 +175,7 @@ func (s *server) catchUp(ctx context.Context) error {
 
 // readCurrent reads the state after Call.CatchUp. Without a leader, the read shows what this node
 // has applied.
-func (s *server) readCurrent(r *request, fn func(*state.Reader) error) error {
-	_ = r.call.CatchUp()
+func (s *server) readCurrent(r *Request, fn func(*state.Reader) error) error {
+	_ = r.Call.CatchUp()
 	return s.opts.Broker.State().Read(fn)
 }

@@ -25,39 +25,51 @@ type Route struct {
 	Query []string
 
 	errorFormat errorFormat
-	handle      routeHandler
+	traits      Traits
+	handle      HandlerFunc
 }
 
-type routeHandler func(*server, http.ResponseWriter, *request, []string) error
+// HandlerFunc serves a route. params are the decoded parameters of the path. It either returns an
+// error and writes nothing, or writes its whole response.
+type HandlerFunc func(w http.ResponseWriter, r *Request, params []string) error
 
-// routeRow is a Route as the table has it. The target is the pattern, followed by the names of
-// Route.Query as in "/path?a b".
-type routeRow struct {
-	method, target string
-	access         service.Access
-	scope          Scope
-	errorFormat    errorFormat
-	handle         routeHandler
-}
+// Traits is a set of ways in which a route differs from most others.
+type Traits uint8
 
-// Routes is the complete list of routes. HEAD is served wherever GET is, except for pops.
-func Routes() (routes []Route) {
-	for _, row := range routeTable() {
-		pattern, query, _ := strings.Cut(row.target, "?")
-		routes = append(routes, Route{
-			Method:      row.method,
-			Pattern:     pattern,
-			Access:      row.access,
-			Scope:       row.scope,
-			Query:       strings.Fields(query),
-			errorFormat: row.errorFormat,
-			handle:      row.handle,
-		})
+const (
+	// Stateless routes work before the node has replayed its log, while other routes that need
+	// credentials return 503. Without that, for example, no node could ever be added.
+	Stateless      Traits = 1 << iota
+	kvInputs              // takes no query string and no conditional header, and a body even with DELETE
+	managesMembers        // needs Options.Members
+	takesBackup           // needs Options.Backup, and is logged like a change
+)
+
+// NewRoute returns a route. The target is the pattern, followed by the names of Route.Query as in
+// "/path?a b".
+func NewRoute(method, target string, access service.Access, scope Scope, handle HandlerFunc, traits ...Traits) Route {
+	pattern, query, _ := strings.Cut(target, "?")
+	r := Route{Method: method, Pattern: pattern, Access: access, Scope: scope, handle: handle}
+	r.Query = strings.Fields(query)
+	for _, t := range traits {
+		r.traits |= t
 	}
-	return routes
+	return r
 }
 
-func routeTable() []routeRow {
+// with returns the route with another format of errors than formatStandard.
+func (r Route) with(format errorFormat) Route {
+	r.errorFormat = format
+	return r
+}
+
+func (r *Route) has(t Traits) bool { return r.traits&t != 0 }
+
+// Routes describes the broker's own routes, to which Options.Routes adds. HEAD is served wherever
+// GET is, except for pops.
+func Routes() []Route { return new(server).ownRoutes() }
+
+func (s *server) ownRoutes() []Route {
 	const (
 		public    = service.AccessPublic
 		metrics   = service.AccessMetrics
@@ -66,120 +78,79 @@ func routeTable() []routeRow {
 		consume   = service.AccessConsume
 		readWrite = service.AccessReadWrite
 		admin     = service.AccessAdmin
+
+		membership = managesMembers | Stateless
 	)
-	return []routeRow{
-		{"POST", protocol.PushPath, writeOnly, ScopeQueues, formatStandard, (*server).handlePush},
-		{"POST", protocol.FetchPath, readOnly, ScopeQueues, formatPlain, (*server).handleFetch},
-		{"POST", protocol.OffsetsPath, readOnly, ScopeQueues, formatPlain, (*server).handleOffsets},
-		{"POST", protocol.ChangedPath, readOnly, ScopeQueues, formatPlain, (*server).handleChanged},
-		{"GET", protocol.PopPath + popQuery, consume, ScopeQueues, formatPop, (*server).handlePop},
-		{"GET", protocol.PopQueuePath + popQuery, consume, ScopeQueues, formatPop, (*server).handlePop},
-		{"GET", protocol.PopPartitionPath + popQuery, consume, ScopeQueues, formatPop,
-			(*server).handlePop},
-		{"POST", protocol.AckPath, consume, ScopeQueues, formatStandard, (*server).handleAck},
-		{"POST", protocol.AckBatchPath, consume, ScopeQueues, formatStandard, (*server).handleAckBatch},
-		{"POST", protocol.ExtendPath, consume, ScopeQueues, formatStandard, (*server).handleExtend},
-		{"POST", protocol.TransactionPath, readWrite, ScopeQueues, formatTransaction, (*server).handleTransaction},
-		{"POST", protocol.LocksPath, readWrite, ScopeTenant, formatLocks, (*server).handleLocks},
-		{"POST", protocol.TimersPath, writeOnly, ScopeQueues, formatTimers, (*server).handleTimers},
-		{"GET", protocol.QueueTimersPath, readOnly, ScopeQueues, formatTimers, (*server).handleListTimers},
-		{"GET", protocol.TimerPath, readOnly, ScopeQueues, formatTimers, (*server).handleGetTimer},
-		{"DELETE", protocol.TimerPath + "?txn", readWrite, ScopeQueues, formatTimers, (*server).handleCancelTimer},
-		{"GET", protocol.DeadLettersPath, readOnly, ScopeQueues, formatStandard, (*server).handleListLetters},
-		{"DELETE", protocol.DeadLettersPath + "?queue consumerGroup partition from to id upTo", admin, ScopeTenant,
-			formatStandard, (*server).handleDeleteLetters},
-		{"POST", protocol.ReplayPath, readWrite, ScopeTenant, formatStandard, (*server).handleReplay},
-		{"GET", protocol.MessagesPath, readOnly, ScopeTenant, formatStandard, (*server).handleListMessages},
-		{"GET", protocol.MessagePath, readOnly, ScopeTenant, formatStandard, (*server).handleGetMessage},
-		{"DELETE", protocol.MessagePath, readWrite, ScopeTenant, formatStandard, (*server).handleDeleteMessage},
-		{"POST", protocol.RetryMessagePath, readWrite, ScopeTenant, formatStandard, (*server).handleRetryMessage},
-		{"GET", protocol.GroupsPath, readOnly, ScopeTenant, formatStandard, (*server).handleListGroups},
-		{"GET", protocol.LaggingPath, readOnly, ScopeTenant, formatStandard, (*server).handleLagging},
-		{"GET", protocol.GroupPath, readOnly, ScopeQueues, formatStandard, (*server).handleGetGroup},
-		{"DELETE", protocol.GroupPath + "?deleteMetadata", admin, ScopeTenant, formatStandard, (*server).handleDeleteGroup},
-		{"DELETE", protocol.GroupQueuePath + "?deleteMetadata", admin, ScopeTenant, formatStandard,
-			(*server).handleDeleteGroup},
-		{"POST", protocol.SeekPath, readWrite, ScopeTenant, formatStandard, (*server).handleSeek},
-		{"POST", protocol.SeekQueuePath, readWrite, ScopeTenant, formatStandard, (*server).handleSeek},
-		{"POST", protocol.SeekPartitionPath, readWrite, ScopeTenant, formatStandard,
-			(*server).handleSeek},
-		{"POST", protocol.KVPath, readWrite, ScopeTenant, formatKV, (*server).handleKVBatch},
-		{"GET", protocol.KVEntryPath, readOnly, ScopeTenant, formatKV, (*server).handleKVGet},
-		{"PUT", protocol.KVEntryPath, readWrite, ScopeTenant, formatKV, (*server).handleKVPut},
-		{"DELETE", protocol.KVEntryPath, readWrite, ScopeTenant, formatKV, (*server).handleKVDelete},
-		{"POST", protocol.ConfigurePath, readWrite, ScopeTenant, formatStandard, (*server).handleConfigure},
-		{"GET", protocol.QueuesPath, readOnly, ScopeQueues, formatStandard, (*server).handleListQueues},
-		{"GET", protocol.QueuePath, readOnly, ScopeQueues, formatPlain, (*server).handleQueueDetail},
-		{"DELETE", protocol.QueuePath + "?wait", admin, ScopeTenant, formatPlain,
-			(*server).handleDeleteQueue},
-		{"GET", protocol.DepthPath, readOnly, ScopeQueues, formatPlain, (*server).handleDepth},
-		{"GET", protocol.OverviewPath, readOnly, ScopeTenant, formatStandard, (*server).handleOverview},
-		{"GET", protocol.NamespacesPath, readOnly, ScopeTenant, formatStandard, (*server).handleQueueNamespaces},
-		{"GET", protocol.TasksPath, readOnly, ScopeTenant, formatStandard, (*server).handleQueueTasks},
-		{"GET", protocol.PartitionsPath, readOnly, ScopeQueues, formatStandard, (*server).handleListPartitions},
-		{"GET", protocol.TenantStatusPath, readOnly, ScopeTenant, formatStandard, (*server).handleTenantStatus},
-		{"GET", protocol.QueueStatusesPath, readOnly, ScopeQueues, formatStandard, (*server).handleListQueues},
-		{"GET", protocol.QueueStatusPath, readOnly, ScopeQueues, formatStandard, (*server).handleQueueStatus},
-		{"GET", protocol.SinksPath, readOnly, ScopeTenant, formatStandard, (*server).handleListSinks},
-		{"GET", protocol.CompletenessPath, readOnly, ScopeQueues, formatStandard, (*server).handleCompleteness},
-		{"POST", protocol.FlushPath, readWrite, ScopeTenant, formatStandard, needsSinks((*server).handleFlush)},
-		{"GET", protocol.IcebergPath + "/v1/config", readOnly, ScopeQueues, formatIceberg, (*server).handleIcebergConfig},
-		{"GET", namespacesPath, readOnly, ScopeQueues, formatIceberg, (*server).handleListNamespaces},
-		{"GET", namespacesPath + "/:namespace", readOnly, ScopeQueues, formatIceberg, (*server).handleGetNamespace},
-		{"GET", namespacesPath + "/:namespace/tables", readOnly, ScopeQueues, formatIceberg,
-			needsSinks((*server).handleListTables)},
-		{"GET", namespacesPath + "/:namespace/tables/:table", readOnly, ScopeQueues, formatIceberg,
-			needsSinks((*server).handleLoadTable)},
-		{"GET", protocol.BackupPath, admin, ScopeNode, formatStandard, (*server).handleBackup},
-		{"GET", protocol.MembershipPath, admin, ScopeNode, formatStandard, (*server).handleMembership},
-		{"POST", protocol.LearnersPath + "?timeoutMs", admin, ScopeNode, formatSystem, (*server).handleAddLearner},
-		{"POST", protocol.PromotePath + "?timeoutMs", admin, ScopeNode, formatSystem, (*server).handlePromote},
-		{"PUT", protocol.VotersPath + "?timeoutMs", admin, ScopeNode, formatSystem, (*server).handleSetVoters},
-		{"DELETE", protocol.MemberPath + "?timeoutMs", admin, ScopeNode, formatSystem,
-			(*server).handleRemoveMember},
-		{"POST", protocol.ConfirmPath, admin, ScopeNode, formatStandard, (*server).handleConfirm},
-		{"POST", protocol.ResumePath, admin, ScopeNode, formatStandard, needsSinks((*server).handleResume)},
-		{"POST", protocol.UnregisterPath, admin, ScopeNode, formatStandard, (*server).handleUnregisterSink},
-		{"POST", protocol.AcknowledgePath, admin, ScopeNode, formatStandard, (*server).handleAcknowledgeLosses},
-		{"POST", protocol.MovePath, admin, ScopeNode, formatStandard, needsSinks((*server).handleMoveSink)},
-		{"POST", protocol.RemirrorPath, admin, ScopeNode, formatStandard, needsSinks((*server).handleRemirror)},
-		{"POST", protocol.GiveUpPath, admin, ScopeNode, formatStandard, (*server).handleGiveUp},
-		{"POST", protocol.DropPath, admin, ScopeNode, formatStandard, needsSinks((*server).handleDropDays)},
-		{"PUT", protocol.FetchConcurrencyPath, admin, ScopeNode, formatStandard, (*server).handleSetFetchConcurrency},
-		{"DELETE", protocol.FetchConcurrencyPath, admin, ScopeNode, formatStandard, (*server).handleClearFetchConcurrency},
-		{"GET", protocol.HealthPath, public, ScopeTenant, formatStandard, (*server).handleHealth},
-		{"GET", protocol.LivenessPath, public, ScopeTenant, formatStandard, (*server).handleLiveness},
-		{"GET", protocol.StatusPath, readOnly, ScopeTenant, formatStandard, (*server).handleStatus},
-		{"GET", protocol.MetricsPath, metrics, ScopeNode, formatStandard, (*server).handleMetrics},
-		{"GET", protocol.PrometheusPath, metrics, ScopeNode, formatStandard, (*server).handlePrometheus},
-		{"GET", protocol.ConsolePath + "overview", readOnly, ScopeTenant, formatStandard, consoleView(Console.Overview)},
-		{"GET", protocol.ConsolePath + "queues", readOnly, ScopeTenant, formatStandard, consoleView(Console.Queues)},
-		{"GET", protocol.ConsolePath + "queue", readOnly, ScopeTenant, formatStandard, consoleView(Console.Queue)},
-		{"GET", protocol.ConsolePath + "group", readOnly, ScopeTenant, formatStandard, consoleView(Console.Group)},
-		{"GET", protocol.ConsolePath + "history", readOnly, ScopeTenant, formatStandard, consoleView(Console.History)},
-		{"GET", protocol.ConsolePath + "windows", readOnly, ScopeTenant, formatStandard, consoleView(Console.Windows)},
-		{"GET", protocol.ConsolePath + "window", readOnly, ScopeTenant, formatStandard, consoleView(Console.Window)},
-		{"GET", protocol.ConsolePath + "messages", readOnly, ScopeTenant, formatStandard, (*server).handleBrowse},
-		{"GET", "/console/:file", public, ScopeTenant, formatStandard, (*server).handleConsoleFile},
-		{"GET", "/", public, ScopeTenant, formatStandard, (*server).handleConsoleFile},
+	return []Route{
+		NewRoute("POST", protocol.PushPath, writeOnly, ScopeQueues, s.handlePush),
+		NewRoute("POST", protocol.FetchPath, readOnly, ScopeQueues, s.handleFetch).with(formatPlain),
+		NewRoute("POST", protocol.OffsetsPath, readOnly, ScopeQueues, s.handleOffsets).with(formatPlain),
+		NewRoute("POST", protocol.ChangedPath, readOnly, ScopeQueues, s.handleChanged).with(formatPlain),
+		NewRoute("GET", protocol.PopPath+popQuery, consume, ScopeQueues, s.handlePop).with(formatPop),
+		NewRoute("GET", protocol.PopQueuePath+popQuery, consume, ScopeQueues, s.handlePop).with(formatPop),
+		NewRoute("GET", protocol.PopPartitionPath+popQuery, consume, ScopeQueues, s.handlePop).with(formatPop),
+		NewRoute("POST", protocol.AckPath, consume, ScopeQueues, s.handleAck),
+		NewRoute("POST", protocol.AckBatchPath, consume, ScopeQueues, s.handleAckBatch),
+		NewRoute("POST", protocol.ExtendPath, consume, ScopeQueues, s.handleExtend),
+		NewRoute("POST", protocol.TransactionPath, readWrite, ScopeQueues, s.handleTransaction).with(formatTransaction),
+		NewRoute("POST", protocol.LocksPath, readWrite, ScopeTenant, s.handleLocks).with(formatLocks),
+		NewRoute("POST", protocol.TimersPath, writeOnly, ScopeQueues, s.handleTimers).with(formatTimers),
+		NewRoute("GET", protocol.QueueTimersPath, readOnly, ScopeQueues, s.handleListTimers).with(formatTimers),
+		NewRoute("GET", protocol.TimerPath, readOnly, ScopeQueues, s.handleGetTimer).with(formatTimers),
+		NewRoute("DELETE", protocol.TimerPath+"?txn", readWrite, ScopeQueues, s.handleCancelTimer).with(formatTimers),
+		NewRoute("GET", protocol.DeadLettersPath, readOnly, ScopeQueues, s.handleListLetters),
+		NewRoute("DELETE", protocol.DeadLettersPath+"?queue consumerGroup partition from to id upTo",
+			admin, ScopeTenant, s.handleDeleteLetters),
+		NewRoute("POST", protocol.ReplayPath, readWrite, ScopeTenant, s.handleReplay),
+		NewRoute("GET", protocol.MessagesPath, readOnly, ScopeTenant, s.handleListMessages),
+		NewRoute("GET", protocol.MessagePath, readOnly, ScopeTenant, s.handleGetMessage),
+		NewRoute("DELETE", protocol.MessagePath, readWrite, ScopeTenant, s.handleDeleteMessage),
+		NewRoute("POST", protocol.RetryMessagePath, readWrite, ScopeTenant, s.handleRetryMessage),
+		NewRoute("GET", protocol.GroupsPath, readOnly, ScopeTenant, s.handleListGroups),
+		NewRoute("GET", protocol.LaggingPath, readOnly, ScopeTenant, s.handleLagging),
+		NewRoute("GET", protocol.GroupPath, readOnly, ScopeQueues, s.handleGetGroup),
+		NewRoute("DELETE", protocol.GroupPath+"?deleteMetadata", admin, ScopeTenant, s.handleDeleteGroup),
+		NewRoute("DELETE", protocol.GroupQueuePath+"?deleteMetadata", admin, ScopeTenant, s.handleDeleteGroup),
+		NewRoute("POST", protocol.SeekPath, readWrite, ScopeTenant, s.handleSeek),
+		NewRoute("POST", protocol.SeekQueuePath, readWrite, ScopeTenant, s.handleSeek),
+		NewRoute("POST", protocol.SeekPartitionPath, readWrite, ScopeTenant, s.handleSeek),
+		NewRoute("POST", protocol.KVPath, readWrite, ScopeTenant, s.handleKVBatch, kvInputs).with(formatKV),
+		NewRoute("GET", protocol.KVEntryPath, readOnly, ScopeTenant, s.handleKVGet, kvInputs).with(formatKV),
+		NewRoute("PUT", protocol.KVEntryPath, readWrite, ScopeTenant, s.handleKVPut, kvInputs).with(formatKV),
+		NewRoute("DELETE", protocol.KVEntryPath, readWrite, ScopeTenant, s.handleKVDelete, kvInputs).with(formatKV),
+		NewRoute("POST", protocol.ConfigurePath, readWrite, ScopeTenant, s.handleConfigure),
+		NewRoute("GET", protocol.QueuesPath, readOnly, ScopeQueues, s.handleListQueues),
+		NewRoute("GET", protocol.QueuePath, readOnly, ScopeQueues, s.handleQueueDetail).with(formatPlain),
+		NewRoute("DELETE", protocol.QueuePath+"?wait", admin, ScopeTenant, s.handleDeleteQueue).with(formatPlain),
+		NewRoute("GET", protocol.DepthPath, readOnly, ScopeQueues, s.handleDepth).with(formatPlain),
+		NewRoute("GET", protocol.OverviewPath, readOnly, ScopeTenant, s.handleOverview),
+		NewRoute("GET", protocol.NamespacesPath, readOnly, ScopeTenant, s.handleQueueNamespaces),
+		NewRoute("GET", protocol.TasksPath, readOnly, ScopeTenant, s.handleQueueTasks),
+		NewRoute("GET", protocol.PartitionsPath, readOnly, ScopeQueues, s.handleListPartitions),
+		NewRoute("GET", protocol.TenantStatusPath, readOnly, ScopeTenant, s.handleTenantStatus),
+		NewRoute("GET", protocol.QueueStatusesPath, readOnly, ScopeQueues, s.handleListQueues),
+		NewRoute("GET", protocol.QueueStatusPath, readOnly, ScopeQueues, s.handleQueueStatus),
+		NewRoute("GET", protocol.BackupPath, admin, ScopeNode, s.handleBackup, takesBackup),
+		NewRoute("GET", protocol.MembershipPath, admin, ScopeNode, s.handleMembership, membership),
+		NewRoute("POST", protocol.LearnersPath+"?timeoutMs", admin, ScopeNode,
+			s.handleAddLearner, membership).with(formatSystem),
+		NewRoute("POST", protocol.PromotePath+"?timeoutMs", admin, ScopeNode,
+			s.handlePromote, membership).with(formatSystem),
+		NewRoute("PUT", protocol.VotersPath+"?timeoutMs", admin, ScopeNode,
+			s.handleSetVoters, membership).with(formatSystem),
+		NewRoute("DELETE", protocol.MemberPath+"?timeoutMs", admin, ScopeNode,
+			s.handleRemoveMember, membership).with(formatSystem),
+		NewRoute("GET", protocol.HealthPath, public, ScopeTenant, s.handleHealth),
+		NewRoute("GET", protocol.LivenessPath, public, ScopeTenant, s.handleLiveness),
+		NewRoute("GET", protocol.MetricsPath, metrics, ScopeNode, s.handleMetrics, Stateless),
+		NewRoute("GET", protocol.PrometheusPath, metrics, ScopeNode, s.handlePrometheus, Stateless),
 	}
 }
 
-const (
-	// The public clients send frames, and also send namespace and task when the path names a queue.
-	// Neither has an effect.
-	popQuery = "?namespace task consumerGroup subscriptionMode subscriptionFrom conflation batch partitions " +
-		"autopilot wait timeout leaseSeconds autoAck commitOnDelivery frames raw"
-)
-
-// needsState reports whether a route reads or changes the replicated state. Such routes return 503
-// until the node has replayed its log after startup. The membership routes work earlier, because
-// otherwise no node could ever be added. The console works earlier too, because it has to explain
-// why a node is not ready.
-func (r *Route) needsState() bool {
-	return (strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, protocol.MembershipPath) && !r.isConsole()) ||
-		strings.HasPrefix(r.Pattern, namespacesPath)
-}
+// The public clients send frames, and also send namespace and task when the path names a queue.
+// Neither has an effect.
+const popQuery = "?namespace task consumerGroup subscriptionMode subscriptionFrom conflation batch partitions " +
+	"autopilot wait timeout leaseSeconds autoAck commitOnDelivery frames raw"
 
 // onlyReads reports whether a route that needs credentials changes nothing.
 func (r *Route) onlyReads() bool {
@@ -195,14 +166,10 @@ func (r *Route) queuesIn(params []string) []string {
 	return params[strings.Count(before, ":"):][:1]
 }
 
-func (r *Route) isConsole() bool { return r.Pattern == "/" || strings.Contains(r.Pattern, "/console/") }
-
-// routesFor leaves out routes that this node cannot serve.
-func routesFor(opts Options) []Route {
-	return slices.DeleteFunc(Routes(), func(r Route) bool {
-		return (opts.Members == nil && strings.HasPrefix(r.Pattern, protocol.MembershipPath)) ||
-			(opts.Backup == nil && r.Pattern == protocol.BackupPath) ||
-			(opts.Console == nil && r.isConsole())
+// servedRoutes returns the broker's routes that this node can serve, and the mounted routes.
+func (s *server) servedRoutes() []Route {
+	return slices.DeleteFunc(append(s.ownRoutes(), s.opts.Routes...), func(r Route) bool {
+		return (s.opts.Members == nil && r.has(managesMembers)) || (s.opts.Backup == nil && r.has(takesBackup))
 	})
 }
 
@@ -229,8 +196,8 @@ func compileRoutes(routes []Route) []compiledRoute {
 // Router finds routes by the same rules as the handler.
 type Router struct{ routes []compiledRoute }
 
-// NewRouter returns a Router for all of Routes.
-func NewRouter() Router { return Router{routes: compileRoutes(Routes())} }
+// NewRouter returns a Router for a list of routes.
+func NewRouter(routes []Route) Router { return Router{routes: compileRoutes(routes)} }
 
 // Find returns the route of a request, or nil.
 func (t Router) Find(r *http.Request) *Route {

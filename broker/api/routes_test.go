@@ -8,7 +8,7 @@ import (
 )
 
 func TestFindRoute(t *testing.T) {
-	routes := compileRoutes(Routes())
+	routes := compileRoutes(append(Routes(), Route{Method: "GET", Pattern: "/"}))
 	for _, c := range []struct {
 		method, path string
 		pattern      string   // pattern of the matching route; empty if none matches

@@ -2,17 +2,17 @@ package api
 
 import "queen/broker/state"
 
-// scanCurrent is like readCurrent, but waits for the caller's turn. It is for a read that visits
+// ScanCurrent is like readCurrent, but waits for the caller's turn. It is for a read that visits
 // all queues of the caller.
-func (s *server) scanCurrent(r *request, fn func(*state.Reader) error) error {
-	_ = r.call.CatchUp()
-	return s.opts.Broker.State().ReadInTurn(r.Context(), r.call.Tenant(), fn)
+func (r *Request) ScanCurrent(fn func(*state.Reader) error) error {
+	_ = r.Call.CatchUp()
+	return r.server.opts.Broker.State().ReadInTurn(r.Context(), r.Call.Tenant(), fn)
 }
 
-// queueCount returns the number of the caller's queues, or 0 if the state has failed.
-func (s *server) queueCount(r *request) (n int) {
-	_ = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		n = rd.QueueCount(r.call.Tenant())
+// QueueCount returns the number of the caller's queues, or 0 if the state has failed.
+func (r *Request) QueueCount() (n int) {
+	_ = r.server.opts.Broker.State().Read(func(rd *state.Reader) error {
+		n = rd.QueueCount(r.Call.Tenant())
 		return nil
 	})
 	return n

@@ -89,7 +89,6 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 			"GET /api/v1/resources/partitions":                   "",
 			"GET /api/v1/status":                                 "",
 			"GET /api/v1/status/queues/q":                        "",
-			"GET /api/v1/sinks":                                  "",
 		} {
 			method, target, _ := strings.Cut(request, " ")
 			ctx, leave := context.WithCancel(t.Context())

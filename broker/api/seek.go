@@ -25,7 +25,7 @@ const MaxClockSkew = time.Minute
 
 // handleSeek serves the routes that move a group to a time or to the end. The group moves in all
 // its queues (the route /subscription), in one queue, or in one partition.
-func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleSeek(w http.ResponseWriter, r *Request, params []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 	if resp.RowsUpdated == 0 {
 		return seekNotFound(params, len(seeks) > 0)
 	}
-	return writeJSON(w, http.StatusOK, resp)
+	return WriteJSON(w, http.StatusOK, resp)
 }
 
 // describeRemoved describes the records between the target of a seek and the retention cutoff.
@@ -145,9 +145,9 @@ func seekTarget(req protocol.SeekRequest, now record.Micros) (record.Micros, err
 	to, ok := parseTimestamp(jsontext.Value{Text: req.Timestamp})
 	switch {
 	case req.ToEnd || !ok:
-		return 0, badRequestf(`send either "toEnd":true or a timestamp such as "2026-10-03T06:00:00Z"`)
+		return 0, BadRequestf(`send either "toEnd":true or a timestamp such as "2026-10-03T06:00:00Z"`)
 	case to > now+record.Micros(MaxClockSkew.Microseconds()):
-		return 0, badRequestf("the timestamp %.64s is in the future, so the group would skip messages that are "+
+		return 0, BadRequestf("the timestamp %.64s is in the future, so the group would skip messages that are "+
 			"not pushed yet. It is now %s: check the time zone, or seek to the end", req.Timestamp, now.ISO())
 	}
 	return min(max(to, 0), now+1), nil
@@ -173,8 +173,7 @@ func seekNotFound(params []string, hasGroup bool) error {
 	case len(params) == 1:
 		return groupNotFound(params[0])
 	case len(params) == 3 && hasGroup:
-		return service.NewError(protocol.CodeNotFound,
-			fmt.Sprintf("queue %.256q has no partition %.256q", params[1], params[2]))
+		return service.Errorf(protocol.CodeNotFound, "queue %.256q has no partition %.256q", params[1], params[2])
 	}
 	return groupNotInQueue(params[0], params[1])
 }

@@ -133,16 +133,15 @@ func TestFollowerMetrics(t *testing.T) {
 }
 
 func TestStatusBlock(t *testing.T) {
-	var block any
-	f := newFixture(t, func(o *options) { o.Status = func(string) any { return block } })
 	for _, c := range []struct {
-		block any
-		want  string
+		report func(string) any
+		want   string
 	}{
 		{nil, `{"status":"ok","engine":"raft"}`},
-		{map[string]any{"mode": "in-process"}, `{"status":"ok","engine":"raft","s3":{"mode":"in-process"}}`},
+		{func(string) any { return map[string]any{"mode": "in-process"} },
+			`{"status":"ok","engine":"raft","s3":{"mode":"in-process"}}`},
 	} {
-		block = c.block
+		f := newFixture(t, func(o *options) { o.Status = c.report })
 		if got := f.expect(t, http.StatusOK, "GET", "/status", ""); got != c.want {
 			t.Errorf("got %s, want %s", got, c.want)
 		}

@@ -59,10 +59,10 @@ func (s *Startup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Startup) serveWhileStarting(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/livez":
-		_ = writeJSON(w, http.StatusOK, protocol.LivenessResponse{Status: "alive"}) // encoding cannot fail
+		_ = WriteJSON(w, http.StatusOK, protocol.LivenessResponse{Status: "alive"}) // encoding cannot fail
 		return
 	case "/health":
-		_ = writeJSON(w, http.StatusServiceUnavailable, protocol.HealthResponse{
+		_ = WriteJSON(w, http.StatusServiceUnavailable, protocol.HealthResponse{
 			Status:  "settling",
 			Engine:  "raft",
 			Version: s.version,

@@ -30,8 +30,8 @@ type stream struct {
 	err        error
 }
 
-func (s *server) newStream(w http.ResponseWriter, r *request, status int) *stream {
-	return &stream{w: w, call: r.call, status: status, threshold: minFlushThreshold}
+func (s *server) newStream(w http.ResponseWriter, r *Request, status int) *stream {
+	return &stream{w: w, call: r.Call, status: status, threshold: minFlushThreshold}
 }
 
 // tryEnlarge raises the threshold if the budget allows it. The buffer's capacity can exceed the
@@ -93,12 +93,12 @@ func (s *stream) finish() {
 // abort ends the response after an error. If nothing was sent yet, it returns the error. Otherwise
 // it closes the connection, so that the client cannot mistake a partial response for a complete
 // one.
-func (s *server) abort(r *request, out *stream, err error) error {
+func (s *server) abort(r *Request, out *stream, err error) error {
 	if !out.headerSent {
 		return err
 	}
 	if out.err == nil { // the client is still connected
-		s.logFor(r).Error().Err(err).Msg("request failed after a partial response, closing the connection")
+		r.Logger().Error().Err(err).Msg("request failed after a partial response, closing the connection")
 	}
 	panic(http.ErrAbortHandler)
 }
@@ -137,7 +137,7 @@ func (l *listStream) encodeEnvelope() (head, tail []byte, err error) {
 	if l.resp == nil {
 		return nil, nil, nil
 	}
-	body, err := appendJSON(nil, l.resp)
+	body, err := AppendJSON(nil, l.resp)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -161,7 +161,7 @@ func (l *listStream) next() *stream {
 // add writes one element. It fails if the client has disconnected.
 func (l *listStream) add(element any) (err error) {
 	out := l.next()
-	out.buf, err = appendJSON(out.buf, element)
+	out.buf, err = AppendJSON(out.buf, element)
 	return cmp.Or(err, out.err)
 }
 
@@ -174,7 +174,7 @@ func (l *listStream) close() error {
 
 // finishList completes a response, or aborts it if err is not nil. list is nil if it could not be
 // created.
-func (s *server) finishList(r *request, list *listStream, err error) error {
+func (s *server) finishList(r *Request, list *listStream, err error) error {
 	if list == nil {
 		return err
 	}
@@ -187,20 +187,20 @@ func (s *server) finishList(r *request, list *listStream, err error) error {
 
 // Approximate memory in bytes of the elements that handlers hold while they write a response.
 const (
-	entryMemory     = 256 // an entry of a request, with its cursor
+	EntryMemory     = 256 // an entry of a request, with its cursor
 	partitionMemory = 64
 	queueMemory     = 32
 	documentMemory  = 128 // a KV entry or result, without its key and value
 )
 
-// loadReserved is like Call.ReserveResponse, for data whose size is only known after loading. Data
+// LoadReserved is like Call.ReserveResponse, for data whose size is only known after loading. Data
 // that does not fit is dropped, and loaded again after the wait.
-func loadReserved[T any](r *request, load func() (data T, size int, err error)) (none T, _ error) {
+func LoadReserved[T any](r *Request, load func() (data T, size int, err error)) (none T, _ error) {
 	data, size, err := load()
-	if err != nil || r.call.TryReserveResponse(size) {
+	if err != nil || r.Call.TryReserveResponse(size) {
 		return data, err
 	}
-	if err := r.call.ReserveResponse(size); err != nil {
+	if err := r.Call.ReserveResponse(size); err != nil {
 		return none, err
 	}
 	data, _, err = load()

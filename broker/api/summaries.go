@@ -25,7 +25,7 @@ type queueTotals struct {
 }
 
 // sumQueues measures queues, one page of partitions at a time.
-func (s *server) sumQueues(r *request, queues []*state.QueueConfig) (sum queueTotals, err error) {
+func (s *server) sumQueues(r *Request, queues []*state.QueueConfig) (sum queueTotals, err error) {
 	for _, queue := range queues {
 		q, err := s.snapshotQueue(r, queue.ID)
 		if err != nil {
@@ -57,7 +57,7 @@ func (s *server) sumQueues(r *request, queues []*state.QueueConfig) (sum queueTo
 }
 
 // handleOverview serves GET /api/v1/resources/overview.
-func (s *server) handleOverview(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleOverview(w http.ResponseWriter, r *Request, _ []string) error {
 	queues, err := s.selectQueues(r, "")
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (s *server) handleOverview(w http.ResponseWriter, r *request, _ []string) e
 	for range groupQueues(queues, taskOf) {
 		resp.Tasks++
 	}
-	return writeJSON(w, http.StatusOK, resp)
+	return WriteJSON(w, http.StatusOK, resp)
 }
 
 func namespaceOf(queue *state.QueueConfig) string { return queue.Namespace }
@@ -103,13 +103,13 @@ func groupQueues(
 }
 
 // handleQueueNamespaces serves GET /api/v1/resources/namespaces.
-func (s *server) handleQueueNamespaces(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleQueueNamespaces(w http.ResponseWriter, r *Request, _ []string) error {
 	return s.listQueueSets(w, r, protocol.NamespaceListResponse{}, "namespaces", namespaceOf,
 		func(name protocol.Text) protocol.QueueSetInfo { return protocol.QueueSetInfo{Namespace: name} })
 }
 
 // handleQueueTasks serves GET /api/v1/resources/tasks.
-func (s *server) handleQueueTasks(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleQueueTasks(w http.ResponseWriter, r *Request, _ []string) error {
 	return s.listQueueSets(w, r, protocol.TaskListResponse{}, "tasks", taskOf,
 		func(name protocol.Text) protocol.QueueSetInfo { return protocol.QueueSetInfo{Task: name} })
 }
@@ -117,7 +117,7 @@ func (s *server) handleQueueTasks(w http.ResponseWriter, r *request, _ []string)
 // listQueueSets writes resp, and fills its list listName with one element for each namespace or
 // task.
 func (s *server) listQueueSets(
-	w http.ResponseWriter, r *request, resp any, listName string,
+	w http.ResponseWriter, r *Request, resp any, listName string,
 	labelOf func(*state.QueueConfig) string, newInfo func(label protocol.Text) protocol.QueueSetInfo,
 ) error {
 	queues, err := s.selectQueues(r, "")
@@ -149,19 +149,19 @@ func (s *server) listQueueSets(
 
 // handleListPartitions serves GET /api/v1/resources/partitions: the partitions with the most
 // pending messages. The search keeps at most twice the limit in memory.
-func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []string) error {
-	q := parseQuery(r.Request)
-	name := q.text("queue")
-	limit := q.number("limit", 100, 1, maxPageSize)
-	if q.err != nil {
-		return q.err
+func (s *server) handleListPartitions(w http.ResponseWriter, r *Request, _ []string) error {
+	q := ParseQuery(r.Request)
+	name := q.Text("queue")
+	limit := q.Number("limit", 100, 1, maxPageSize)
+	if q.Err != nil {
+		return q.Err
 	}
 
 	queues, err := s.selectQueues(r, name)
 	if err != nil {
 		return err
 	}
-	if err := r.call.ReserveResponse(len(queues)*queueMemory + 4*limit*partitionMemory); err != nil {
+	if err := r.Call.ReserveResponse(len(queues)*queueMemory + 4*limit*partitionMemory); err != nil {
 		return err
 	}
 
@@ -222,7 +222,7 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []str
 }
 
 // handleTenantStatus serves GET /api/v1/status.
-func (s *server) handleTenantStatus(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleTenantStatus(w http.ResponseWriter, r *Request, _ []string) error {
 	queues, err := s.selectQueues(r, "")
 	if err != nil {
 		return err
@@ -233,7 +233,7 @@ func (s *server) handleTenantStatus(w http.ResponseWriter, r *request, _ []strin
 	}
 
 	now := s.opts.Broker.State().Now().ISO()
-	return writeJSON(w, http.StatusOK, protocol.TenantStatusResponse{
+	return WriteJSON(w, http.StatusOK, protocol.TenantStatusResponse{
 		TimeRange:       protocol.TimeRange{From: now, To: now},
 		Throughput:      []any{},
 		Workers:         []any{},
@@ -245,7 +245,7 @@ func (s *server) handleTenantStatus(w http.ResponseWriter, r *request, _ []strin
 }
 
 // handleQueueStatus serves GET /api/v1/status/queues/:queue.
-func (s *server) handleQueueStatus(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleQueueStatus(w http.ResponseWriter, r *Request, params []string) error {
 	queues, err := s.selectQueues(r, params[0])
 	if err != nil || len(queues) == 0 {
 		return cmp.Or[error](err, service.NewError(protocol.CodeNotFound, "Queue not found"))
@@ -256,7 +256,7 @@ func (s *server) handleQueueStatus(w http.ResponseWriter, r *request, params []s
 	}
 
 	queue := queues[0]
-	return writeJSON(w, http.StatusOK, protocol.QueueStatusResponse{
+	return WriteJSON(w, http.StatusOK, protocol.QueueStatusResponse{
 		Queue: protocol.QueueDefinition{
 			ID:        s.queueUUID(queue),
 			Name:      protocol.Text(queue.Name),

@@ -1,8 +1,6 @@
 package api
 
 import (
-	"fmt"
-
 	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
@@ -15,7 +13,7 @@ const maxReplacedTimerBytes = 32 * maxTimerPayload
 
 // checkReplacedTimers rejects a transaction that exceeds maxReplacedTimerBytes. The state's lock is
 // released between lookups, so that commands can be applied.
-func (s *server) checkReplacedTimers(r *request, t *transaction) error {
+func (s *server) checkReplacedTimers(r *Request, t *transaction) error {
 	if len(t.timers) <= maxReplacedTimerBytes/maxTimerPayload {
 		return nil
 	}
@@ -24,7 +22,7 @@ func (s *server) checkReplacedTimers(r *request, t *transaction) error {
 	for _, op := range t.timers {
 		var old *timer.Timer
 		err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
-			queue, ok := rd.Queue(r.call.Tenant(), op.Queue)
+			queue, ok := rd.Queue(r.Call.Tenant(), op.Queue)
 			if ok {
 				old, err = timer.Find(rd.Entries(), queue.ID, op.Key)
 			}
@@ -38,9 +36,9 @@ func (s *server) checkReplacedTimers(r *request, t *transaction) error {
 			size += len(old.Block)
 		}
 		if size > maxReplacedTimerBytes {
-			return service.NewError(protocol.CodeTooLarge, fmt.Sprintf(
+			return service.Errorf(protocol.CodeTooLarge,
 				"the timers that this call replaces or cancels have more than %d bytes: split it into calls of %d",
-				maxReplacedTimerBytes, maxReplacedTimerBytes/maxTimerPayload))
+				maxReplacedTimerBytes, maxReplacedTimerBytes/maxTimerPayload)
 		}
 	}
 	return nil

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/base64"
 	"errors"
-	"fmt"
 	"math"
 	"net/http"
 	"slices"
@@ -38,7 +37,7 @@ type timerOp struct {
 }
 
 // handleTimers serves POST /api/v1/timers. The operations are applied together or not at all.
-func (s *server) handleTimers(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleTimers(w http.ResponseWriter, r *Request, _ []string) error {
 	var list jsontext.Value
 	t := new(transaction)
 	c, err := s.decodeBody(w, r, field{name: "operations", to: &list})
@@ -66,14 +65,14 @@ func (s *server) handleTimers(w http.ResponseWriter, r *request, _ []string) err
 	for i, op := range t.timers {
 		results[i] = op.response(i, result.Timers[i])
 	}
-	return writeJSON(w, http.StatusOK, map[string]any{"results": results})
+	return WriteJSON(w, http.StatusOK, map[string]any{"results": results})
 }
 
 // handleCancelTimer serves DELETE /api/v1/timers/:queue/*key.
-func (s *server) handleCancelTimer(w http.ResponseWriter, r *request, params []string) error {
-	q := parseQuery(r.Request)
-	op := timerOp{TimerOp: command.TimerOp{Queue: params[0], Key: params[1], Cancel: true}, txn: q.text("txn")}
-	if err := cmp.Or(q.err, op.CheckNames()); err != nil {
+func (s *server) handleCancelTimer(w http.ResponseWriter, r *Request, params []string) error {
+	q := ParseQuery(r.Request)
+	op := timerOp{TimerOp: command.TimerOp{Queue: params[0], Key: params[1], Cancel: true}, txn: q.Text("txn")}
+	if err := cmp.Or(q.Err, op.CheckNames()); err != nil {
 		return err
 	}
 	t := new(transaction)
@@ -82,17 +81,17 @@ func (s *server) handleCancelTimer(w http.ResponseWriter, r *request, params []s
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, op.response(0, result.Timers[0]))
+	return WriteJSON(w, http.StatusOK, op.response(0, result.Timers[0]))
 }
 
 func (op *timerOp) CheckNames() error {
 	switch {
 	case op.Queue == "" || op.Key == "":
-		return badRequestf("a timer needs a queue and a timerKey")
+		return BadRequestf("a timer needs a queue and a timerKey")
 	case len(op.Key) > maxTimerKey:
-		return badRequestf("timerKey has %d bytes, at most %d are allowed", len(op.Key), maxTimerKey)
+		return BadRequestf("timerKey has %d bytes, at most %d are allowed", len(op.Key), maxTimerKey)
 	case len(op.txn) > maxTimerKey:
-		return badRequestf("txn has %d bytes, at most %d are allowed", len(op.txn), maxTimerKey)
+		return BadRequestf("txn has %d bytes, at most %d are allowed", len(op.txn), maxTimerKey)
 	}
 	return service.CheckNames(op.Queue, "")
 }
@@ -120,7 +119,7 @@ func (op *timerOp) response(index int, result state.TimerResult) protocol.TimerR
 }
 
 // parseTimerOp adds the next operation to a transaction.
-func (s *server) parseTimerOp(r *request, t *transaction, c *jsontext.Cursor) error {
+func (s *server) parseTimerOp(r *Request, t *transaction, c *jsontext.Cursor) error {
 	if err := rejectServerOwned(c); err != nil {
 		return err
 	}
@@ -145,21 +144,20 @@ func (s *server) parseTimerOp(r *request, t *transaction, c *jsontext.Cursor) er
 
 	op.Cancel = kind == "cancel"
 	// Replacing a timer discards its record, as cancelling does, so both need the same access.
-	writeOnly := !r.client.Allows(service.AccessReadWrite)
+	writeOnly := !r.Client.Allows(service.AccessReadWrite)
 	op.OwnOnly = writeOnly
 	switch {
 	case op.Cancel && writeOnly:
-		return service.NewError(protocol.CodeForbidden,
-			fmt.Sprintf("cancelling timer %q needs read-write access", op.Key))
+		return service.Errorf(protocol.CodeForbidden, "cancelling timer %q needs read-write access", op.Key)
 	case slices.ContainsFunc(t.timers, func(o timerOp) bool { return o.Key == op.Key && o.Queue == op.Queue }):
-		return badRequestf("timer %q of queue %q is named twice in one call", op.Key, op.Queue)
+		return BadRequestf("timer %q of queue %q is named twice in one call", op.Key, op.Queue)
 	case op.Cancel:
 		t.timers = append(t.timers, op)
 		return nil
 	case kind != "schedule" && kind != "reschedule":
-		return badRequestf("timer %q has the op %.32q: use schedule, reschedule or cancel", op.Key, kind)
+		return BadRequestf("timer %q has the op %.32q: use schedule, reschedule or cancel", op.Key, kind)
 	case delay == math.MinInt64 || delay > int64(consume.MaxDuration/1000):
-		return badRequestf("timer %q needs a delayMs of at most a hundred years", op.Key)
+		return BadRequestf("timer %q needs a delayMs of at most a hundred years", op.Key)
 	}
 
 	op.Delay = record.Micros(max(delay, 0)) * 1000
@@ -215,8 +213,7 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 		}
 		if key := string(text); strings.HasPrefix(key, "_") ||
 			slices.Contains(owned, strings.ToLower(strings.ReplaceAll(key, "_", ""))) {
-			e := service.NewError(protocol.CodeBadRequest,
-				fmt.Sprintf("%.64q is set by the server: remove it from the timer", key))
+			e := service.Errorf(protocol.CodeBadRequest, "%.64q is set by the server: remove it from the timer", key)
 			e.Reason = "timers_server_owned_field"
 			return e
 		}
@@ -229,7 +226,7 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 // decodeTimerPayload returns the payload of a timer's record. The payload must pass the same check
 // as a pushed payload, because both end up in the lake.
 func (s *server) decodeTimerPayload(
-	r *request, t *transaction, key string, encoded jsontext.Value, compressed bool,
+	r *Request, t *transaction, key string, encoded jsontext.Value, compressed bool,
 ) (payload jsontext.Value, err error) {
 	text, err := parseString(encoded, "payload")
 	if err != nil {
@@ -237,34 +234,34 @@ func (s *server) decodeTimerPayload(
 	}
 	raw, err := base64.StdEncoding.AppendDecode(nil, text)
 	if err != nil {
-		return payload, badRequestf("the payload of timer %q is not base64", key)
+		return payload, BadRequestf("the payload of timer %q is not base64", key)
 	}
 
 	if compressed {
-		if raw, err = r.call.DecompressField("zstd", raw); err != nil {
+		if raw, err = r.Call.DecompressField("zstd", raw); err != nil {
 			return payload, err
 		}
 	}
 
 	if len(raw) > maxTimerPayload {
-		return payload, service.NewError(protocol.CodeTooLarge,
-			fmt.Sprintf("the payload of timer %q has %d bytes, at most %d are allowed", key, len(raw), maxTimerPayload))
+		return payload, service.Errorf(protocol.CodeTooLarge,
+			"the payload of timer %q has %d bytes, at most %d are allowed", key, len(raw), maxTimerPayload)
 	}
 	t.timerBytes += int64(len(raw))
-	if err := r.call.CheckBodySize(t.timerBytes); err != nil {
+	if err := r.Call.CheckBodySize(t.timerBytes); err != nil {
 		return payload, err
 	}
 
 	if payload, err = jsontext.Scan(raw); err != nil {
-		return payload, badRequestf("the payload of timer %q must be base64 of JSON: %v", key, err)
+		return payload, BadRequestf("the payload of timer %q must be base64 of JSON: %v", key, err)
 	}
 	return payload, nil
 }
 
 // handleGetTimer serves GET /api/v1/timers/:queue/*key. The status is 200 even if there is no such
 // timer.
-func (s *server) handleGetTimer(w http.ResponseWriter, r *request, params []string) error {
-	if err := r.call.ReserveResponse(4 * maxTimerPayload); err != nil {
+func (s *server) handleGetTimer(w http.ResponseWriter, r *Request, params []string) error {
+	if err := r.Call.ReserveResponse(4 * maxTimerPayload); err != nil {
 		return err
 	}
 
@@ -272,7 +269,7 @@ func (s *server) handleGetTimer(w http.ResponseWriter, r *request, params []stri
 	var t *timer.Timer
 	err := s.readCurrent(r, func(rd *state.Reader) (err error) {
 		var ok bool
-		queue, ok = rd.Queue(r.call.Tenant(), params[0])
+		queue, ok = rd.Queue(r.Call.Tenant(), params[0])
 		if ok {
 			t, err = timer.Find(rd.Entries(), queue.ID, params[1])
 		}
@@ -282,7 +279,7 @@ func (s *server) handleGetTimer(w http.ResponseWriter, r *request, params []stri
 		return err
 	}
 	if t == nil {
-		return writeJSON(w, http.StatusOK, protocol.TimerInfo{Queue: protocol.Text(params[0]), TimerKey: protocol.Text(params[1])})
+		return WriteJSON(w, http.StatusOK, protocol.TimerInfo{Queue: protocol.Text(params[0]), TimerKey: protocol.Text(params[1])})
 	}
 
 	info, stored, err := describeTimer(queue, t)
@@ -295,7 +292,7 @@ func (s *server) handleGetTimer(w http.ResponseWriter, r *request, params []stri
 	}
 
 	info.Payload = &payload
-	return writeJSON(w, http.StatusOK, info)
+	return WriteJSON(w, http.StatusOK, info)
 }
 
 func describeTimer(queue *state.QueueConfig, t *timer.Timer) (info protocol.TimerInfo, payload []byte, err error) {
@@ -314,16 +311,16 @@ func describeTimer(queue *state.QueueConfig, t *timer.Timer) (info protocol.Time
 }
 
 // handleListTimers serves GET /api/v1/timers/:queue. A page may be shorter than its limit.
-func (s *server) handleListTimers(w http.ResponseWriter, r *request, params []string) error {
+func (s *server) handleListTimers(w http.ResponseWriter, r *Request, params []string) error {
 	const maxScanBytes = 8 << 20 // limits a page, because other reads wait during the scan
-	q := parseQuery(r.Request)
-	after := q.text("after")
-	limit := max(q.number("limit", 100, math.MinInt, maxTimerPage), 1)
-	if q.err != nil {
-		return q.err
+	q := ParseQuery(r.Request)
+	after := q.Text("after")
+	limit := max(q.Number("limit", 100, math.MinInt, maxTimerPage), 1)
+	if q.Err != nil {
+		return q.Err
 	}
 
-	if err := r.call.ReserveResponse(limit * 2 * maxTimerKey); err != nil {
+	if err := r.Call.ReserveResponse(limit * 2 * maxTimerKey); err != nil {
 		return err
 	}
 
@@ -333,7 +330,7 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *request, params []st
 		return err
 	}
 	if len(queues) == 0 {
-		return writeJSON(w, http.StatusOK, resp)
+		return WriteJSON(w, http.StatusOK, resp)
 	}
 
 	queue := queues[0]
@@ -358,5 +355,5 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *request, params []st
 		return err
 	}
 
-	return writeJSON(w, http.StatusOK, resp)
+	return WriteJSON(w, http.StatusOK, resp)
 }

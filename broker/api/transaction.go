@@ -40,7 +40,7 @@ type transaction struct {
 }
 
 // handleTransaction serves POST /api/v1/transaction. The status is 200 even after a rollback.
-func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string) error {
+func (s *server) handleTransaction(w http.ResponseWriter, r *Request, _ []string) error {
 	t, err := s.parseTransaction(w, r)
 	if err != nil {
 		return asBadBody(err)
@@ -49,7 +49,7 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string
 		return err
 	}
 
-	rawID, err := r.call.NewID()
+	rawID, err := r.Call.NewID()
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string
 		}
 	}
 	if result.Rollback != 0 {
-		return writeJSON(w, http.StatusOK, t.rollbackResponse(id, result))
+		return WriteJSON(w, http.StatusOK, t.rollbackResponse(id, result))
 	}
 
 	out := s.newStream(w, r, http.StatusOK)
@@ -79,7 +79,7 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string
 	return nil
 }
 
-func (s *server) parseTransaction(w http.ResponseWriter, r *request) (*transaction, error) {
+func (s *server) parseTransaction(w http.ResponseWriter, r *Request) (*transaction, error) {
 	var operations, leases, kvOps, timers, positions jsontext.Value
 	body, err := s.decodeBody(w, r,
 		field{name: "operations", to: payloadContainer{to: &operations, levels: 4}},
@@ -100,7 +100,7 @@ func (s *server) parseTransaction(w http.ResponseWriter, r *request) (*transacti
 		decodeList(c, leases, "requiredLeases", maxAckCursors, func() error { return t.parseLease(c) }),
 		decodeList(c, timers, "timers", maxTimerOps, func() error { return s.parseTimerOp(r, t, c) }),
 		decodeList(c, positions, "positions", 1, func() error {
-			return badRequestf("positions are not supported: use the seek route of the consumer group")
+			return BadRequestf("positions are not supported: use the seek route of the consumer group")
 		}),
 		t.parseKV(kvOps),
 	); err != nil {
@@ -108,7 +108,7 @@ func (s *server) parseTransaction(w http.ResponseWriter, r *request) (*transacti
 	}
 
 	if len(t.isAck)+len(t.kv)+len(t.timers) == 0 {
-		return nil, badRequestf("the transaction is empty: it needs operations, kv or timers")
+		return nil, BadRequestf("the transaction is empty: it needs operations, kv or timers")
 	}
 	t.lendLease()
 	return t, nil
@@ -132,7 +132,7 @@ func (t *transaction) parseOperation(c *jsontext.Cursor) error {
 		t.isAck = append(t.isAck, true)
 		return err
 	case kind != "push":
-		return badRequestf("operation %d has the type %.32q: use push or ack", len(t.isAck), kind)
+		return BadRequestf("operation %d has the type %.32q: use push or ack", len(t.isAck), kind)
 	case !hasItems: // the operation itself is the only item
 		return t.parseItem(c, producerField, "type")
 	}
@@ -158,8 +158,8 @@ func peekOperation(c *jsontext.Cursor) (kind string, hasItems bool, err error) {
 func (t *transaction) parseItem(c *jsontext.Cursor, ignored ...string) error {
 	t.isAck = append(t.isAck, false)
 	if len(t.isAck) > maxTransactionOps {
-		return service.NewError(protocol.CodeTooLarge,
-			fmt.Sprintf("a transaction may have at most %d acks and messages", maxTransactionOps))
+		return service.Errorf(protocol.CodeTooLarge,
+			"a transaction may have at most %d acks and messages", maxTransactionOps)
 	}
 	return t.push.parseItem(c, ignored...)
 }
@@ -215,7 +215,7 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 	}
 
 	if len(t.kv) > maxTransactionKV || keys > maxTransactionKeys {
-		return badRequestf("a transaction may have at most %d KV operations with %d keys, this one has %d with %d",
+		return BadRequestf("a transaction may have at most %d KV operations with %d keys, this one has %d with %d",
 			maxTransactionKV, maxTransactionKeys, len(t.kv), keys)
 	}
 	return nil
@@ -223,12 +223,12 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 
 // runTransaction applies a transaction, with the same checks that each part would get on its own
 // route.
-func (s *server) runTransaction(r *request, t *transaction) (result *state.TransactionResult, err error) {
+func (s *server) runTransaction(r *Request, t *transaction) (result *state.TransactionResult, err error) {
 	if err := s.authorizeTransaction(r, t); err != nil {
 		return nil, err
 	}
 	if len(t.push.Items)+len(t.scheduled.Items) > 0 {
-		if err := r.call.CheckStorage(r.Context()); err != nil {
+		if err := r.Call.CheckStorage(r.Context()); err != nil {
 			return nil, err
 		}
 	}
@@ -239,9 +239,9 @@ func (s *server) runTransaction(r *request, t *transaction) (result *state.Trans
 		return nil, err
 	}
 
-	cmd := t.command(r.call.Tenant())
-	refusal, err := s.proposeAcks(r.Context(), r.call, t.cursors, func(ctx context.Context) (err error) {
-		result, err = r.call.Transact(ctx, cmd, &t.push.Push, &t.scheduled.Push)
+	cmd := t.command(r.Call.Tenant())
+	refusal, err := s.proposeAcks(r.Context(), r.Call, t.cursors, func(ctx context.Context) (err error) {
+		result, err = r.Call.Transact(ctx, cmd, &t.push.Push, &t.scheduled.Push)
 		return err
 	})
 	if err == nil && refusedDeadLetter(result.Acks) {
@@ -252,8 +252,8 @@ func (s *server) runTransaction(r *request, t *transaction) (result *state.Trans
 
 // authorizeTransaction keeps a transaction within the caller's queues. resolveAcks has checked the
 // acks.
-func (s *server) authorizeTransaction(r *request, t *transaction) error {
-	if r.call.Queues() == nil {
+func (s *server) authorizeTransaction(r *Request, t *transaction) error {
+	if r.Call.Queues() == nil {
 		return nil
 	}
 	if len(t.kv) > 0 { // KV entries belong to no queue
@@ -264,7 +264,7 @@ func (s *server) authorizeTransaction(r *request, t *transaction) error {
 	for _, op := range t.timers {
 		queues = append(queues, op.Queue)
 	}
-	if err := r.call.RequireIn(service.AccessWriteOnly, queues...); err != nil {
+	if err := r.Call.RequireIn(service.AccessWriteOnly, queues...); err != nil {
 		return err
 	}
 	return s.authorizeLeases(r, t.leases...)
@@ -332,7 +332,7 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 
 	for i, op := range t.timers {
 		begin("timer")
-		fields, err := appendJSON(nil, op.response(i, result.Timers[i]))
+		fields, err := AppendJSON(nil, op.response(i, result.Timers[i]))
 		if err != nil {
 			return err
 		}

@@ -19,8 +19,8 @@ func appendUUID(b []byte, id [16]byte) []byte {
 // uuidTextOffsets is the position of each byte of an id in its text form.
 var uuidTextOffsets = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
 
-// parseUUID parses the text form with hyphens, in upper or lower case.
-func parseUUID(s []byte) (id [16]byte, ok bool) {
+// ParseUUID parses the text form with hyphens, in upper or lower case.
+func ParseUUID(s []byte) (id [16]byte, ok bool) {
 	if len(s) != 36 { // uuid.ParseBytes also accepts braces, a URN prefix and no hyphens
 		return id, false
 	}

@@ -132,6 +132,11 @@ func NewError(code protocol.Code, text string) *Error {
 	return e
 }
 
+// Errorf is like NewError, with a formatted text.
+func Errorf(code protocol.Code, format string, args ...any) *Error {
+	return NewError(code, fmt.Sprintf(format, args...))
+}
+
 // StartingError returns the error for a request to a node that is not ready yet.
 func StartingError() error {
 	return NewError(protocol.CodeNoLeader, "this node is still starting: try again, and see its log if this lasts")

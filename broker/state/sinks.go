@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"queen/broker/segment"
 	"queen/broker/state/kv"
 	"queen/broker/state/retention"
 	"queen/internal/sinkstate"
@@ -389,6 +391,73 @@ func (tx *transaction) releaseHidden(tenant record.TenantID, name string) error 
 		}
 		if err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// KeptRecords counts the records of deleted queues that are still kept. A record is kept while a
+// registered sink is writing the window that contains it. If name is not empty, only queues of that
+// name count.
+func (s *State) KeptRecords(
+	ctx context.Context, tenant record.TenantID, name string,
+) (kept []sinkstate.DeletedQueue, _ error) {
+	var registered sinkstate.Registrations
+	names := []string{name}
+	err := s.Read(func(rd *Reader) (err error) {
+		if name == "" {
+			names = rd.HiddenQueueNames(tenant)
+		}
+		registered, err = rd.Registrations(tenant)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	for _, sink := range registered {
+		for _, name := range names {
+			k := sinkstate.DeletedQueue{Sink: sink.Name, Queue: name, Kept: true}
+			err := s.InTurn(ctx, tenant, func() error { return s.countKept(ctx, tenant, &k) })
+			if err != nil {
+				return nil, err
+			}
+			if k.Records > 0 {
+				kept = append(kept, k)
+			}
+		}
+	}
+	return kept, nil
+}
+
+// countKept counts the records that the deleted queue kept.Queue still holds for the open window of
+// kept.Sink, and stores the result in kept.
+func (s *State) countKept(ctx context.Context, tenant record.TenantID, kept *sinkstate.DeletedQueue) error {
+	var view segment.View
+	var spans []retention.Span
+	err := s.Read(func(rd *Reader) error {
+		q, ok, err := rd.HiddenQueue(tenant, kept.Sink, kept.Queue)
+		if !ok {
+			return err
+		}
+
+		open, err := rd.OpenWindow(tenant, kept.Sink, kept.Queue)
+		view = rd.Segments(q.ID)
+		spans = rd.Removed(q.ID).Live(open.From, open.To)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	// Count outside the state's lock, because a window may have a million appends.
+	for _, span := range spans {
+		for h, err := range view.Headers(span.From, span.To) {
+			if err := cmp.Or(err, ctx.Err()); err != nil {
+				return err
+			}
+			kept.Records += int64(h.Count)
+			kept.Oldest = cmp.Or(kept.Oldest, h.TS)
 		}
 	}
 	return nil

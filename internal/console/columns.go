@@ -73,9 +73,9 @@ func (c *Console) listColumns(
 	return columns, DescribeNotices(config.Name, next, declared), err
 }
 
-// TypedColumns implements api.Console. Like the sink's next window, it continues the columns of the
+// typedColumns is an api.ColumnsFunc. Like the sink's next window, it continues the columns of the
 // last window, because a column that the lake already has keeps its rules.
-func (c *Console) TypedColumns(
+func (c *Console) typedColumns(
 	ctx context.Context, config *state.QueueConfig,
 ) ([]sinkapi.Column, func([]byte) []protocol.ColumnValue, error) {
 	var sinks sinkstate.Registrations

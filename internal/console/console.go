@@ -7,11 +7,10 @@
 package console
 
 import (
-	"queen/broker/api"
 	"queen/internal/health"
 )
 
-// Console implements api.Console. It is safe for concurrent use.
+// Console serves the routes of the console. It is safe for concurrent use.
 type Console struct {
 	monitor *health.Monitor
 	opts    health.Options // of monitor
@@ -20,8 +19,6 @@ type Console struct {
 	search  docSearch
 	reads   *bucketLimiter
 }
-
-var _ api.Console = (*Console)(nil)
 
 // New returns the console of a monitor's node. lakeDir, if not "", is the absolute path of a directory
 // that has the objects of the default tenant's bucket as files.

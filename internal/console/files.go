@@ -9,6 +9,9 @@ import (
 	"strconv"
 	"sync"
 
+	"queen/broker/api"
+	"queen/broker/protocol"
+	"queen/broker/service"
 	"queen/docs"
 )
 
@@ -60,8 +63,13 @@ func newFile(name string, content []byte) file {
 	return file{content: content, contentType: types[path.Ext(name)], etag: fmt.Sprintf(`"%x"`, sum[:8])}
 }
 
-// ServeFile implements api.Console.
-func (c *Console) ServeFile(w http.ResponseWriter, r *http.Request, name string) bool {
+// handleFile serves GET / and GET /console/:file.
+func (c *Console) handleFile(w http.ResponseWriter, r *api.Request, params []string) error {
+	name := "index.html"
+	if len(params) > 0 {
+		name = params[0]
+	}
+
 	var f file
 	switch {
 	case name == "search.html":
@@ -69,7 +77,7 @@ func (c *Console) ServeFile(w http.ResponseWriter, r *http.Request, name string)
 	case c.files[name] != nil:
 		f = c.files[name]()
 	default:
-		return false
+		return service.NewError(protocol.CodeNotFound, "the console has no such file")
 	}
 
 	h := w.Header()
@@ -80,11 +88,11 @@ func (c *Console) ServeFile(w http.ResponseWriter, r *http.Request, name string)
 	h.Set("ETag", f.etag)
 	if r.Header.Get("If-None-Match") == f.etag {
 		w.WriteHeader(http.StatusNotModified)
-		return true
+		return nil
 	}
 
 	h.Set("Content-Type", f.contentType)
 	h.Set("Content-Length", strconv.Itoa(len(f.content)))
 	w.Write(f.content)
-	return true
+	return nil
 }

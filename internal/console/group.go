@@ -2,11 +2,12 @@ package console
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
 	"queen/broker/api"
+	"queen/broker/protocol"
+	"queen/broker/service"
 	"queen/broker/service/groups"
 	"queen/broker/state"
 )
@@ -28,21 +29,21 @@ func partitionOrders() orders[GroupPartition] {
 	}
 }
 
-// Group implements api.Console with a GroupDetail. By default, the partitions with the largest
+// Group returns a GroupDetail. By default, the partitions with the largest
 // consumer lag come first.
-func (c *Console) Group(ctx context.Context, req api.ConsoleRequest) (any, error) {
+func (c *Console) Group(ctx context.Context, req Request) (GroupDetail, error) {
 	compare, err := partitionOrders().choose(req)
 	if err != nil {
-		return nil, err
+		return GroupDetail{}, err
 	}
 	if req.Offset > maxPartitionOffset {
-		return nil, api.BadRequestError(fmt.Sprintf(
-			"offset is %d, but must be at most %d: search or sort the partitions", req.Offset, maxPartitionOffset))
+		return GroupDetail{}, api.BadRequestf(
+			"offset is %d, but must be at most %d: search or sort the partitions", req.Offset, maxPartitionOffset)
 	}
 
 	config, err := c.findGroup(ctx, req)
 	if err != nil {
-		return nil, err
+		return GroupDetail{}, err
 	}
 
 	out := GroupDetail{Offset: req.Offset}
@@ -70,7 +71,7 @@ func (c *Console) Group(ctx context.Context, req api.ConsoleRequest) (any, error
 }
 
 // findGroup checks that the group of a request exists, and returns its queue.
-func (c *Console) findGroup(ctx context.Context, req api.ConsoleRequest) (config *state.QueueConfig, err error) {
+func (c *Console) findGroup(ctx context.Context, req Request) (config *state.QueueConfig, err error) {
 	exists := false
 	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {
 		config, _ = rd.Queue(req.Tenant, req.Queue)
@@ -80,7 +81,7 @@ func (c *Console) findGroup(ctx context.Context, req api.ConsoleRequest) (config
 		exists, err = c.groupReader(config).Has(ctx, config, groups.ID{Name: req.Group, Kafka: req.Kafka})
 	}
 	if err == nil && !exists {
-		err = api.NotFoundError(fmt.Sprintf("there is no group %.256q of queue %.256q", req.Group, req.Queue))
+		err = service.Errorf(protocol.CodeNotFound, "there is no group %.256q of queue %.256q", req.Group, req.Queue)
 	}
 	return config, err
 }

@@ -2,7 +2,6 @@ package console
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -15,12 +14,11 @@ import (
 type orders[T any] map[string]func(a, b T) int
 
 // choose returns the comparison that a request asks for.
-func (o orders[T]) choose(req api.ConsoleRequest) (func(a, b T) int, error) {
+func (o orders[T]) choose(req Request) (func(a, b T) int, error) {
 	compare, byName := o[req.Sort], o["name"]
 	if compare == nil {
 		names := slices.Sorted(maps.Keys(o))[1:] // without ""
-		return nil, api.BadRequestError(
-			fmt.Sprintf("sort is %.64q, but must be one of %s", req.Sort, strings.Join(names, ", ")))
+		return nil, api.BadRequestf("sort is %.64q, but must be one of %s", req.Sort, strings.Join(names, ", "))
 	}
 	return func(a, b T) int {
 		if req.Reverse {
@@ -39,6 +37,6 @@ func largestFirst[T any, N cmp.Ordered](number func(T) N) func(a, b T) int {
 }
 
 // pageOf returns the part of a sorted list that the request's offset and limit select.
-func pageOf[T any](list []T, req api.ConsoleRequest) []T {
+func pageOf[T any](list []T, req Request) []T {
 	return append([]T{}, list[min(req.Offset, len(list)):min(req.Offset+req.Limit, len(list))]...)
 }

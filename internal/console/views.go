@@ -3,15 +3,15 @@ package console
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"queen/broker/api"
 	"queen/broker/command"
+	"queen/broker/protocol"
+	"queen/broker/service"
 	"queen/broker/service/groups"
 	"queen/broker/state"
 	"queen/broker/state/consume"
@@ -23,8 +23,8 @@ import (
 
 const maxGroups = 50 // limits QueueDetail.Groups
 
-// Overview implements api.Console with an Overview.
-func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, error) {
+// Overview returns the verdict, with the problems, the nodes and the sinks.
+func (c *Console) Overview(ctx context.Context, req Request) (Overview, error) {
 	s := c.monitor.Snapshot()
 	tenant := req.Tenant.String()
 	out := Overview{
@@ -212,23 +212,23 @@ func queueOrders() orders[listedQueue] {
 	return all
 }
 
-// Queues implements api.Console with a QueuePage. By default, queues with problems come first. If
+// Queues returns a QueuePage. By default, queues with problems come first. If
 // the sort order is in quickQueueOrders, Queues scans the partitions only of the queues that it
 // returns. Any other order scans the partitions of all matching queues.
-func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, error) {
+func (c *Console) Queues(ctx context.Context, req Request) (QueuePage, error) {
 	compare, err := queueOrders().choose(req)
 	if err != nil {
-		return nil, err
+		return QueuePage{}, err
 	}
 	found, err := c.findQueues(ctx, req)
 	if err != nil {
-		return nil, err
+		return QueuePage{}, err
 	}
 
 	if quickQueueOrders()[req.Sort] == nil {
 		for i, q := range found {
 			if found[i].Queue, _, err = c.describeQueue(ctx, req, q); err != nil {
-				return nil, err
+				return QueuePage{}, err
 			}
 		}
 	}
@@ -238,14 +238,14 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return QueuePage{}, err
 	}
 
 	page := QueuePage{Total: len(found), Offset: req.Offset, Queues: []Queue{}}
 	for _, listed := range pageOf(found, req) {
 		q, _, err := c.describeQueue(ctx, req, listed)
 		if err != nil {
-			return nil, err
+			return QueuePage{}, err
 		}
 		page.Queues = append(page.Queues, q)
 	}
@@ -253,7 +253,7 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 }
 
 // findQueues returns the queues that match the request's search.
-func (c *Console) findQueues(ctx context.Context, req api.ConsoleRequest) (found []listedQueue, err error) {
+func (c *Console) findQueues(ctx context.Context, req Request) (found []listedQueue, err error) {
 	s := c.monitor.Snapshot()
 	search := strings.ToLower(req.Search)
 	st := c.opts.Broker.State()
@@ -277,7 +277,7 @@ func (c *Console) findQueues(ctx context.Context, req api.ConsoleRequest) (found
 // describeQueue returns the details of a queue, its first 50 groups and its first 50 Kafka groups.
 // Only the Kafka groups are measured, because nothing else tells which of them is the slowest.
 func (c *Console) describeQueue(
-	ctx context.Context, req api.ConsoleRequest, listed listedQueue,
+	ctx context.Context, req Request, listed listedQueue,
 ) (q Queue, groups []Group, err error) {
 	q, config := listed.Queue, listed.config
 	if q.Mirror != nil && !req.Operator {
@@ -390,31 +390,31 @@ func (c *Console) measureGroup(
 	return g, messages, err
 }
 
-// Queue implements api.Console with a QueueDetail.
-func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error) {
+// Queue describes one queue.
+func (c *Console) Queue(ctx context.Context, req Request) (QueueDetail, error) {
 	var config *state.QueueConfig
 	err := c.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var exists bool
 		config, exists = rd.Queue(req.Tenant, req.Queue)
 		if !exists {
-			return api.NotFoundError(fmt.Sprintf("there is no queue %.256q", req.Queue))
+			return service.Errorf(protocol.CodeNotFound, "there is no queue %.256q", req.Queue)
 		}
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return QueueDetail{}, err
 	}
 
 	tenant := req.Tenant.String()
 	s := c.monitor.Snapshot()
 	q, groups, err := c.describeQueue(ctx, req, c.listQueue(s, config))
 	if err != nil {
-		return nil, err
+		return QueueDetail{}, err
 	}
 
 	out := QueueDetail{Queue: q, Groups: []Group{}, Options: listOptions(config), CreatedAt: config.Created.ISO()}
 	if out.Columns, out.Notices, err = c.listColumns(ctx, s, config); err != nil {
-		return nil, err
+		return QueueDetail{}, err
 	}
 	if !req.OwnTenant { // these names come from payloads
 		out.Columns = slices.DeleteFunc(out.Columns, func(c Column) bool { return c.Automatic })
@@ -426,7 +426,7 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 			g, _, err = c.measureGroup(ctx, config, g, nil)
 		}
 		if err != nil {
-			return nil, err
+			return QueueDetail{}, err
 		}
 		out.Groups = append(out.Groups, g)
 	}
@@ -474,7 +474,7 @@ func optionText(o command.Option) string {
 	return strconv.FormatInt(o.Int, 10)
 }
 
-// History implements api.Console with a health.History.
-func (c *Console) History(ctx context.Context, req api.ConsoleRequest) (any, error) {
+// History returns the data of the charts.
+func (c *Console) History(ctx context.Context, req Request) (health.History, error) {
 	return c.monitor.History(ctx, health.QueueKey{Tenant: req.Tenant, Queue: req.Queue}), nil
 }

@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
-	"queen/broker/api"
+	"queen/broker/protocol"
+	"queen/broker/service"
 	"queen/commit"
 	"queen/internal/config"
 	"queen/internal/health"
@@ -76,23 +77,24 @@ type queueLake struct {
 
 // readLake calls read with the lake of the request's queue. It applies bucketLimiter and
 // bucketTimeout.
-func (c *Console) readLake(
-	ctx context.Context, req api.ConsoleRequest, read func(context.Context, queueLake) (any, error),
-) (any, error) {
+func readLake[T any](
+	ctx context.Context, c *Console, req Request, read func(context.Context, queueLake) (T, error),
+) (none T, _ error) {
 	if !req.OwnTenant {
-		return nil, api.ForbiddenError("only a tenant itself can read its windows: sign in with one of its API keys")
+		return none, service.NewError(protocol.CodeForbidden,
+			"only a tenant itself can read its windows: sign in with one of its API keys")
 	}
 
 	l := queueLake{broker: c.opts.Broker, queue: req.Queue}
 	l.cfg, l.client = c.opts.Sinks.Bucket(req.Tenant.String())
 	if l.cfg == nil {
-		return nil, api.NotFoundError("this node runs no sink for the tenant")
+		return none, service.NewError(protocol.CodeNotFound, "this node runs no sink for the tenant")
 	}
 
 	key := commit.NewKeys(l.cfg.Name, record.EscapeName(req.Queue)).Committed()
 	entries, err := c.opts.Broker.LocalKV(l.cfg.Tenant).Entries(ctx, []string{key})
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	for _, entry := range entries {
 		pointer, _ := sinkapi.ParsePointerWithoutColumns(entry.Value) // the sink reports an invalid pointer
@@ -103,15 +105,15 @@ func (c *Console) readLake(
 	defer cancel()
 	release, err := c.reads.acquire(ctx, req.Tenant)
 	if err != nil {
-		return nil, api.OverloadedError("other requests are still reading the bucket: try again")
+		return none, service.NewError(protocol.CodeOverloaded, "other requests are still reading the bucket: try again")
 	}
 	defer release()
 	return read(ctx, l)
 }
 
-// Windows implements api.Console with a WindowList that begins at window req.K.
-func (c *Console) Windows(ctx context.Context, req api.ConsoleRequest) (any, error) {
-	return c.readLake(ctx, req, func(ctx context.Context, l queueLake) (any, error) {
+// Windows returns a WindowList that begins at window req.K.
+func (c *Console) Windows(ctx context.Context, req Request) (WindowList, error) {
+	return readLake(ctx, c, req, func(ctx context.Context, l queueLake) (WindowList, error) {
 		newest := min(cmp.Or(req.K, l.last), l.last)
 		list := WindowList{Last: l.last, Windows: make([]Window, min(newest, windowsPerPage))}
 		group, ctx := errgroup.WithContext(ctx)
@@ -126,12 +128,13 @@ func (c *Console) Windows(ctx context.Context, req api.ConsoleRequest) (any, err
 	})
 }
 
-// Window implements api.Console with a WindowDetail.
-func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, error) {
-	return c.readLake(ctx, req, func(ctx context.Context, l queueLake) (any, error) {
+// Window describes window req.K, with its manifest and its first records.
+func (c *Console) Window(ctx context.Context, req Request) (WindowDetail, error) {
+	return readLake(ctx, c, req, func(ctx context.Context, l queueLake) (WindowDetail, error) {
 		k := cmp.Or(req.K, l.last)
 		if k == 0 || k > l.last {
-			return nil, api.NotFoundError(fmt.Sprintf("queue %.256q has no committed window %d", l.queue, k))
+			return WindowDetail{}, service.Errorf(protocol.CodeNotFound,
+				"queue %.256q has no committed window %d", l.queue, k)
 		}
 
 		window, manifest, text, err := l.window(ctx, k)
@@ -248,7 +251,7 @@ func (l queueLake) window(ctx context.Context, k uint64) (w Window, m *upload.Ma
 		text, err = io.ReadAll(io.LimitReader(body, maxManifest+1))
 	}
 	if err != nil {
-		return w, nil, nil, api.BucketError(err)
+		return w, nil, nil, service.NewError(protocol.CodeBucket, err.Error())
 	}
 
 	if len(text) > maxManifest {

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/api"
 	"queen/encode/infer"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -39,10 +38,10 @@ func TestNoticeWarnsForADayOrUntilItIsSettled(t *testing.T) {
 		n.expectProblems(6*time.Second, "column_notice[hidden]", "field hour is hidden", "`payload_hour`")
 
 		view := NewConsole(n.monitor)
-		visitor := api.ConsoleRequest{Operator: true, Admin: true, Tenant: operatorRequest().Tenant, Queue: "hidden"}
+		visitor := ConsoleRequest{Operator: true, Admin: true, Tenant: operatorRequest().Tenant, Queue: "hidden"}
 		page, err := view.Queue(t.Context(), visitor)
 		n.must(err)
-		neighbour := api.ConsoleRequest{Operator: true, Tenant: record.TenantID{1}, OwnTenant: true}
+		neighbour := ConsoleRequest{Operator: true, Tenant: record.TenantID{1}, OwnTenant: true}
 		seen := fmt.Sprint(page, n.overview(visitor), n.overview(neighbour))
 		if strings.Contains(seen, "hour") {
 			t.Errorf("other tenants see the field: %s", seen)
@@ -50,7 +49,7 @@ func TestNoticeWarnsForADayOrUntilItIsSettled(t *testing.T) {
 
 		n.expectProblems(12*time.Second, "")
 		for queue, want := range map[string]string{"hidden": "is hidden", "earlier": "Another version"} {
-			owner := api.ConsoleRequest{Tenant: visitor.Tenant, OwnTenant: true, Queue: queue}
+			owner := ConsoleRequest{Tenant: visitor.Tenant, OwnTenant: true, Queue: queue}
 			page, err = view.Queue(t.Context(), owner)
 			n.must(err)
 			n.expectTexts(fmt.Sprint(page), want)

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/api"
 	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
 	"queen/broker/state"
@@ -81,7 +80,7 @@ func TestStalledKafkaGroupIsListedAndIsAProblem(t *testing.T) {
 		if len(orders.Problems) != 1 || !orders.Problems[0].Kafka || !orders.Slowest.Stuck {
 			t.Errorf("%+v", orders)
 		}
-		others := n.overview(api.ConsoleRequest{Tenant: record.TenantID{1}}).Problems
+		others := n.overview(ConsoleRequest{Tenant: record.TenantID{1}}).Problems
 		if len(others) != 0 {
 			t.Errorf("another tenant sees %+v", others)
 		}

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/api"
 	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/state"
@@ -74,7 +73,7 @@ func TestBacklogBecomesAProblemAndThenALoss(t *testing.T) {
 		n.expectProblems(6*time.Second, "sink_off[q]", `Sink "s"`, `queue "q" that is 1m5s old`)
 		time.Sleep(2 * testAllowedLag)
 		n.expectProblems(6*time.Second, "records_lost[q]", `sink "s": 3`, "`queen sink acknowledge s --through 2000-")
-		if others := n.overview(api.ConsoleRequest{Tenant: record.TenantID{1}}); len(others.Problems)+len(others.Sinks) > 0 {
+		if others := n.overview(ConsoleRequest{Tenant: record.TenantID{1}}); len(others.Problems)+len(others.Sinks) > 0 {
 			t.Errorf("another tenant sees %+v", others)
 		}
 	})
@@ -215,7 +214,7 @@ func TestNodeWithAnOldStateDoesNotSayHealthy(t *testing.T) {
 			"behind the leader": {Broker: laggard{n.broker}, Now: n.now},
 			"log stands still":  {Broker: n.broker, Now: later},
 		} {
-			view, err := NewConsole(New(opts)).Overview(t.Context(), api.ConsoleRequest{Tenant: record.TenantID{1}})
+			view, err := NewConsole(New(opts)).Overview(t.Context(), ConsoleRequest{Tenant: record.TenantID{1}})
 			n.must(err)
 			if problems := decode[overview](n, view).Problems; len(problems) != 1 || problems[0].Cause != CauseStale {
 				t.Errorf("%s: %+v", name, problems)

@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -41,6 +40,6 @@ func TestLimitIsAProblemFrom80Percent(t *testing.T) {
 			n.must(err)
 		}
 		n.pass(10 * time.Second)
-		n.expectTexts(fmt.Sprint(n.overview(api.ConsoleRequest{Tenant: tenant}).Problems), "has 4 of 5 queues")
+		n.expectTexts(fmt.Sprint(n.overview(ConsoleRequest{Tenant: tenant}).Problems), "has 4 of 5 queues")
 	})
 }

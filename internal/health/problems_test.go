@@ -1,6 +1,7 @@
 package health
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/internal/admin"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
 	"queen/stages/record"
@@ -43,7 +45,27 @@ func (d *testDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 // NewConsole lets the tests see the verdict as a user does. Package console imports this package, so
 // console_test.go has to set the variable.
-var NewConsole func(*Monitor) api.Console
+var NewConsole func(*Monitor) Console
+
+// Console has the views of console.Console that the tests read.
+type Console struct {
+	Overview, Queues, Queue func(context.Context, ConsoleRequest) (any, error)
+}
+
+// ConsoleRequest has the fields of console.Request.
+type ConsoleRequest struct {
+	Operator  bool
+	Admin     bool
+	Tenant    record.TenantID
+	OwnTenant bool
+
+	Queue, Group  string
+	Kafka         bool
+	Search, Sort  string
+	Reverse       bool
+	Offset, Limit int
+	K             uint64
+}
 
 // overview and queuePage have the parts of the console's responses that come from the monitor.
 type (
@@ -81,7 +103,7 @@ type testNode struct {
 	disk    *testDisk
 	broker  *broker.Broker
 	monitor *Monitor
-	console api.Console
+	console Console
 	service *service.Service
 	handler http.Handler
 	limits  state.Counts
@@ -124,7 +146,7 @@ func startNodeWith(t *testing.T, sinks func(*testNode) Sinks) *testNode {
 		Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader, History: &n.history,
 	})
 	if err == nil {
-		n.handler, err = api.New(api.Options{Service: svc, Broker: b})
+		n.handler, err = api.New(api.Options{Service: svc, Broker: b, Routes: admin.Routes(admin.Options{Broker: b})})
 	}
 	n.must(err)
 	n.service = svc
@@ -183,11 +205,11 @@ func (n *testNode) consume(queue, group, status string) {
 		m.TransactionID, m.PartitionID, m.LeaseID, group, status))
 }
 
-func operatorRequest() api.ConsoleRequest {
-	return api.ConsoleRequest{Operator: true, Tenant: record.DefaultTenantID, OwnTenant: true, Limit: 25}
+func operatorRequest() ConsoleRequest {
+	return ConsoleRequest{Operator: true, Tenant: record.DefaultTenantID, OwnTenant: true, Limit: 25}
 }
 
-func (n *testNode) overview(req api.ConsoleRequest) overview {
+func (n *testNode) overview(req ConsoleRequest) overview {
 	n.t.Helper()
 	view, err := n.console.Overview(n.t.Context(), req)
 	n.must(err)
@@ -267,8 +289,8 @@ func TestProblemsOfConsumers(t *testing.T) {
 		if queues[2].Name != "delayed" || queues[2].Slowest.StalledSeconds != 0 {
 			t.Errorf("%+v", queues[2].Slowest)
 		}
-		own := n.overview(api.ConsoleRequest{Tenant: operatorRequest().Tenant}).Problems
-		others := n.overview(api.ConsoleRequest{Tenant: record.TenantID{1}}).Problems
+		own := n.overview(ConsoleRequest{Tenant: operatorRequest().Tenant}).Problems
+		others := n.overview(ConsoleRequest{Tenant: record.TenantID{1}}).Problems
 		if len(own) != 2 || len(others) != 0 {
 			t.Errorf("the tenant sees %+v, and another tenant %+v", own, others)
 		}
@@ -321,7 +343,7 @@ func TestGrowingDiskIsAProblemOnlyForOperators(t *testing.T) {
 			fmt.Sprint("\nqueen_disk_used_bytes ", float64(28*gib)),
 			"\nqueen_disk_reserve_bytes ", "\nqueen_disk_growth_bytes_per_second 1.")
 
-		tenant := api.ConsoleRequest{Tenant: operatorRequest().Tenant}
+		tenant := ConsoleRequest{Tenant: operatorRequest().Tenant}
 		seen := n.overview(tenant)
 		if len(seen.Problems)+len(seen.Nodes) > 0 {
 			t.Errorf("a tenant sees %+v", seen)

@@ -17,7 +17,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/broker/api"
 	"queen/internal/config"
 	"queen/internal/sink"
 	"queen/internal/sink/status"
@@ -147,11 +146,11 @@ func TestWindowThatTakesMinutesOnASlowLinkIsBlamedOnTheLink(t *testing.T) {
 		metrics, _ := s.sink.Registry().Gather()
 		s.expectTexts(fmt.Sprint(metrics), "queen_s3_saturated_link_bytes_per_second")
 
-		tenant := s.overview(api.ConsoleRequest{Tenant: record.DefaultTenantID})
+		tenant := s.overview(ConsoleRequest{Tenant: record.DefaultTenantID})
 		if links := tenant.Sinks[0].Links; len(links) != 1 || links[0].Node != 0 {
 			t.Errorf("the tenant sees %+v", links)
 		}
-		if other := s.overview(api.ConsoleRequest{Tenant: record.TenantID{1}}); len(other.Problems)+len(other.Sinks) > 0 {
+		if other := s.overview(ConsoleRequest{Tenant: record.TenantID{1}}); len(other.Problems)+len(other.Sinks) > 0 {
 			t.Errorf("another tenant sees %+v", other)
 		}
 

@@ -173,7 +173,7 @@ func TestEveryRequestKeepsToRolesAndQueues(t *testing.T) {
 			}
 
 			client := identity{url: n.URL()}.with("Authorization: " + token)
-			for _, route := range append(api.Routes(), api.Route{Method: "POST", Pattern: "/api/v1/unknown"}) {
+			for _, route := range append(Routes(), api.Route{Method: "POST", Pattern: "/api/v1/unknown"}) {
 				bodies := accessBodies[strings.TrimPrefix(route.Pattern, "/api/v1/")]
 				if bodies == nil {
 					bodies = []string{""}

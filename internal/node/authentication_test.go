@@ -84,7 +84,7 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 		}
 	}
 
-	for _, route := range api.Routes() {
+	for _, route := range Routes() {
 		path := routePath(route)
 		changesNode := route.Scope == api.ScopeNode && route.Method != "GET"
 		if changesNode || path == protocol.BackupPath || (route.Access == service.AccessAdmin && route.Method == "DELETE") {
@@ -137,6 +137,7 @@ func TestLongPollEndsWhenItsKeyIsRevoked(t *testing.T) {
 
 	var change func() // runs after the proxy has accepted a request
 	handler := proxy.New(proxy.Options{
+		Routes:      Routes(),
 		Store:       f.node.controlPlane,
 		SharedHosts: []string{"example.com"},
 		Broker: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -31,6 +31,7 @@ import (
 	"queen/broker/service"
 	"queen/broker/service/quota"
 	"queen/broker/state"
+	"queen/internal/admin"
 	"queen/internal/base/fdlimit"
 	"queen/internal/base/logline"
 	"queen/internal/base/tlsfiles"
@@ -324,24 +325,26 @@ func (n *Node) newHandler(svc *service.Service, security api.Security) (*api.Han
 		Broker:  n.broker,
 		Members: n.broker.Node(),
 		Backup:  n.broker.Backup,
-		Console: console.New(n.monitor, n.opts.LakeDir),
 		Version: Version,
-
-		OverrideFetchConcurrency: n.overrideFetchConcurrency,
-
-		Unregister: n.unregisterSink,
-		Confirm:    n.confirm,
 	}
+	sinks := admin.Options{Broker: n.broker, Unregister: n.unregisterSink, Confirm: n.confirm}
 	if n.sink != nil {
-		o.Status = func(tenant string) any { return n.sink.Status(tenant) }
-		o.Resume = n.sink.Resume
-		o.Tables = n.sink
+		sinks.Sinks = n.sink.Manager
 		o.Gatherers = []prometheus.Gatherer{n.sink}
 	}
 	o.Gatherers = append(o.Gatherers, n.monitor, n.processMetrics(), n.portMetrics)
 	o.Security = security
+	o.Routes = mountedRoutes(sinks, console.New(n.monitor, n.opts.LakeDir))
 	return api.New(o)
 }
+
+func mountedRoutes(sinks admin.Options, c *console.Console) []api.Route {
+	return append(admin.Routes(sinks), c.Routes()...)
+}
+
+// Routes describes all routes of a node's client port. Their handlers belong to no node, so the
+// list cannot be served.
+func Routes() []api.Route { return append(api.Routes(), mountedRoutes(admin.Options{}, nil)...) }
 
 func (n *Node) newMonitor() *health.Monitor {
 	o := health.Options{

@@ -43,6 +43,7 @@ func (n *Node) quotasOf(tenant record.TenantID) (quota.Limits, error) {
 func (n *Node) serveProxy(broker http.Handler) {
 	c := n.opts.Config.Proxy
 	n.proxy.startup.Finish(proxy.New(proxy.Options{
+		Routes:      Routes(),
 		Store:       n.controlPlane,
 		Broker:      broker,
 		Token:       c.Token,

@@ -30,6 +30,7 @@ var keylessRequests = map[string]string{
 // startPipeProxy is like startPipeServer, but serves a proxy that knows no API keys.
 func startPipeProxy(t *testing.T, limit int) (send func(text string) net.Conn) {
 	return startPipeServerFor(t, limit, proxy.New(proxy.Options{
+		Routes:      Routes(),
 		Store:       controlplane.NewStore(controlplane.Options{Log: zerolog.Nop()}),
 		Broker:      http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}),
 		Token:       proxytest.Token,

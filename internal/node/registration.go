@@ -67,7 +67,7 @@ func (n *Node) registerOwnSink(ctx context.Context) error {
 	return fmt.Errorf("register sink %q: %w", cfg.Name, err)
 }
 
-// confirm implements api.Options.Confirm. A copy has lost all registrations, so confirm registers this
+// confirm implements admin.Options.Confirm. A copy has lost all registrations, so confirm registers this
 // node's sink again. The sink would do that a second later, but skip the pushes of that second.
 func (n *Node) confirm(ctx context.Context, answer protocol.Answer) (protocol.ConfirmResponse, error) {
 	resp, err := n.broker.Confirm(ctx, answer)
@@ -164,14 +164,14 @@ func (n *Node) warnAboutUnusedRegistrations() {
 	}
 }
 
-// unregisterSink implements api.Options.Unregister.
+// unregisterSink implements admin.Options.Unregister.
 func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterRequest) error {
 	if len(req.Outputs()) > 0 {
 		return n.unregisterOutputs(ctx, req)
 	}
 	if n.selects(req.Sink, req.Queue) {
-		return api.RequestError(fmt.Sprintf("sink %q is in the settings of this node: remove the sink from the "+
-			"settings (or the queue from QUEEN_S3_QUEUES), restart every node, and try again", req.Sink))
+		return api.BadRequestf("sink %q is in the settings of this node: remove the sink from the "+
+			"settings (or the queue from QUEEN_S3_QUEUES), restart every node, and try again", req.Sink)
 	}
 
 	if req.Queue == "" {
@@ -180,8 +180,8 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 			return err
 		}
 		if len(nodes) > 0 {
-			return api.RequestError(fmt.Sprintf("sink %q still runs on %s: first restart that node without it",
-				req.Sink, commit.HolderOf(nodes[0].Entry)))
+			return api.BadRequestf("sink %q still runs on %s: first restart that node without it",
+				req.Sink, commit.HolderOf(nodes[0].Entry))
 		}
 	}
 
@@ -198,14 +198,14 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 		return err
 	}
 	if unmirrored != nil && !req.Abandon {
-		return api.RequestError(fmt.Sprintf("%s: to mirror them, run sink %q for these queues again "+
+		return api.BadRequestf("%s: to mirror them, run sink %q for these queues again "+
 			"(with a new prefix if its lake was a mistake); to leave them out of the lake, add --abandon",
-			unmirrored, req.Sink))
+			unmirrored, req.Sink)
 	}
 
 	found, err := n.broker.UnregisterSink(ctx, record.DefaultTenant, req.Sink, req.Queue)
 	if err == nil && !found {
-		return api.RequestError("no such sink or queue is registered: `queen sink list` shows what is registered")
+		return api.BadRequestf("no such sink or queue is registered: `queen sink list` shows what is registered")
 	}
 	return err
 }
@@ -214,20 +214,19 @@ func (n *Node) unregisterOutputs(ctx context.Context, req sinkstate.UnregisterRe
 	switch {
 	case !n.selects(req.Sink, ""):
 	case req.Tables && n.opts.Config.Sink.Iceberg:
-		return api.RequestError(fmt.Sprintf("this node publishes the tables of sink %q: unset QUEEN_S3_ICEBERG, "+
-			"restart every node, and try again", req.Sink))
+		return api.BadRequestf("this node publishes the tables of sink %q: unset QUEEN_S3_ICEBERG, "+
+			"restart every node, and try again", req.Sink)
 	case req.Markers && n.opts.Config.Sink.HourMarkers:
-		return api.RequestError(fmt.Sprintf("this node writes the markers of sink %q: unset QUEEN_S3_HOUR_MARKERS, "+
-			"restart every node, and try again", req.Sink))
+		return api.BadRequestf("this node writes the markers of sink %q: unset QUEEN_S3_HOUR_MARKERS, "+
+			"restart every node, and try again", req.Sink)
 	case req.Glue && n.opts.Config.Sink.GlueDatabase != "":
-		return api.RequestError(fmt.Sprintf("this node updates Glue for sink %q: unset QUEEN_S3_GLUE_DATABASE, "+
-			"restart every node, and try again", req.Sink))
+		return api.BadRequestf("this node updates Glue for sink %q: unset QUEEN_S3_GLUE_DATABASE, "+
+			"restart every node, and try again", req.Sink)
 	}
 
 	found, err := n.broker.UnregisterOutputs(ctx, record.DefaultTenant, req)
 	if err != nil || found {
 		return err
 	}
-	return api.RequestError(fmt.Sprintf("no sink %.64q is registered with %s",
-		req.Sink, strings.Join(req.Outputs(), " and ")))
+	return api.BadRequestf("no sink %.64q is registered with %s", req.Sink, strings.Join(req.Outputs(), " and "))
 }

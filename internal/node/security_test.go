@@ -131,7 +131,7 @@ func TestEveryRouteNeedsAValidToken(t *testing.T) {
 			signJWT(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, admin)),
 	}
 
-	for _, route := range append(api.Routes(), api.Route{Method: "POST", Pattern: "/api/v1/unknown"}) {
+	for _, route := range append(Routes(), api.Route{Method: "POST", Pattern: "/api/v1/unknown"}) {
 		path := routePath(route)
 		for reason, id := range invalid {
 			if isAllowed(t, route.Method+" "+route.Pattern, "public", "spare") {
@@ -181,7 +181,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 	// call sends a request to each tenant route with one of the given access levels, and returns
 	// the responses.
 	call := func(id identity, owner string, deletes bool, levels ...service.Access) (responses string) {
-		for _, route := range api.Routes() {
+		for _, route := range Routes() {
 			if route.Scope == api.ScopeNode || !slices.Contains(levels, route.Access) ||
 				(route.Method == "DELETE" && !deletes) ||
 				strings.HasPrefix(route.Pattern, protocol.ConsolePath) { // varies over time; see console_test.go
@@ -239,7 +239,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 		t.Errorf("the attacker saw:\n%s", seen)
 	}
 
-	for _, route := range api.Routes() {
+	for _, route := range Routes() {
 		if strings.HasPrefix(route.Pattern, "/api/v1/system/") || strings.HasPrefix(route.Pattern, "/metrics") {
 			attacker.expect(t, 403, route.Method, routePath(route), "")
 		}
@@ -306,7 +306,7 @@ func TestTokenWithoutTheNamedClaimOnlyReadsMetrics(t *testing.T) {
 	loginKafka(t, n, roleToken(t, "admin")).mustCreate("q", 1)
 
 	client := withRole(t, n, "read-write")
-	for _, route := range api.Routes() {
+	for _, route := range Routes() {
 		status, text := client.send(t, route.Method, routePath(route), "")
 		denied := status == 403 && strings.Contains(text, "lacks the claim custom:queues")
 		if denied == (route.Access == service.AccessPublic || route.Access == service.AccessMetrics) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 
+	"queen/internal/admin"
 	"queen/internal/base/fdlimit"
 	"queen/internal/base/logline"
 	"queen/internal/config"
@@ -40,7 +41,7 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 		Held:       r.tuner.setHeld,
 		Cores:      processors.Count(),
 		Pushing:    r.tuner.pushing,
-		Override:   n.fetchConcurrencyOverride,
+		Override:   func() int { return admin.FetchConcurrencyOverride(b) },
 		Standalone: n.opts.Config.Cluster == nil,
 	})
 

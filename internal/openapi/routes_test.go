@@ -14,6 +14,7 @@ import (
 	"queen/broker/api"
 	"queen/broker/service"
 	"queen/internal/controlplane"
+	"queen/internal/node"
 )
 
 const descriptionFile = "../../docs/reference/openapi.yaml"
@@ -25,7 +26,7 @@ type security []map[string][]string
 func TestOperationsMatchRouteTables(t *testing.T) {
 	want := map[string]security{}
 	parameter := regexp.MustCompile(`[:*](\w+)`)
-	for _, r := range api.Routes() {
+	for _, r := range node.Routes() {
 		name := r.Method + " " + parameter.ReplaceAllString(r.Pattern, "{$1}")
 		switch {
 		case r.Access == service.AccessPublic:
@@ -70,7 +71,7 @@ func TestOperationsMatchRouteTables(t *testing.T) {
 func TestQueryParametersMatchRouteTables(t *testing.T) {
 	want := map[string][]string{}
 	parameter := regexp.MustCompile(`[:*](\w+)`)
-	for _, r := range api.Routes() {
+	for _, r := range node.Routes() {
 		want[r.Method+" "+parameter.ReplaceAllString(r.Pattern, "{$1}")] = r.Query
 	}
 	for _, r := range controlplane.Routes() {
@@ -125,4 +126,27 @@ func readDescription(t *testing.T) string {
 		t.Fatal(err)
 	}
 	return string(text)
+}
+
+func TestReferenceNamesEveryRoute(t *testing.T) {
+	text, err := os.ReadFile("../../docs/reference/api.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page := string(text)
+
+	var routes []string
+	for _, r := range node.Routes() {
+		routes = append(routes, r.Method+" "+r.Pattern)
+	}
+	for _, r := range routes {
+		if !strings.Contains(page, "`"+r+"`") {
+			t.Errorf("the page does not name %s", r)
+		}
+	}
+	for _, r := range regexp.MustCompile("`((?:GET|POST|PUT|PATCH|DELETE) [^`]*)`").FindAllStringSubmatch(page, -1) {
+		if !slices.Contains(routes, r[1]) {
+			t.Errorf("the page names %s, which is not a route", r[1])
+		}
+	}
 }

@@ -30,6 +30,7 @@ const drainTimeout = time.Second
 type Options struct {
 	Store  *controlplane.Store
 	Broker http.Handler  // the broker's HTTP API
+	Routes []api.Route   // those of Broker
 	Token  secret.String // the control plane's token; if unset, the control plane is not served
 	// Failures is told of each missing or invalid key or token. It may be nil.
 	Failures *authfail.Guard
@@ -52,7 +53,7 @@ func New(opts Options) http.Handler {
 	return &proxy{
 		opts:         opts,
 		controlPlane: controlplane.NewHandler(opts.Store, opts.Token, opts.Broker, opts.Failures),
-		router:       api.NewRouter(),
+		router:       api.NewRouter(opts.Routes),
 		requests:     newRequestLimiter(opts.MaxRequests),
 	}
 }

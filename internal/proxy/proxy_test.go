@@ -11,6 +11,7 @@ import (
 	"queen/broker/api"
 	"queen/broker/protocol"
 	"queen/broker/service"
+	"queen/internal/node"
 	"queen/internal/testutil/proxytest"
 	"queen/stages/record"
 )
@@ -41,7 +42,7 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 	f.Provision("acme")
 	otherKey, _ := f.Provision("globex")
 	check := func(key, denial string, levels ...service.Access) {
-		for _, route := range api.Routes() {
+		for _, route := range node.Routes() {
 			path, body := exampleRequest(route)
 			// An API key may not replace another key's timer, so each key uses its own timer.
 			body = strings.Replace(body, `"timerKey":"k"`, fmt.Sprintf(`"timerKey":"k%d"`, len(f.Secrets)), 1)
@@ -94,7 +95,7 @@ func TestForgedHeadersReachNoOtherTenant(t *testing.T) {
 
 	for _, tenant := range []string{victim.BrokerTenant.String(), record.ProxyTenant, record.DefaultTenant} {
 		forged := []string{record.TenantHeader, tenant, "X-Forwarded-Host", "acme", "Forwarded", "host=acme"}
-		for _, route := range api.Routes() {
+		for _, route := range node.Routes() {
 			path, body := exampleRequest(route)
 			if resp := f.WithKey(key, route.Method, path, body, forged...); strings.Contains(resp.Body, "classified") {
 				t.Errorf("%s: %s", resp.Request, resp.Body)

@@ -48,7 +48,8 @@ func (q *queueRunner) HasCommitted(k uint64) bool {
 	return q.cursor != nil && q.cursor.committed().K >= k
 }
 
-// Tables implements api.Tables.
+// Tables returns a tenant's tables that have a published version, sorted by table name. Like
+// LoadTable and DropDays, it may fail with sinkstate.ErrNoIceberg.
 func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkstate.Table, error) {
 	tables, err := m.tablesOf(tenant)
 	if err != nil {
@@ -57,7 +58,9 @@ func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkstate.Table,
 	return tables.Tables(ctx)
 }
 
-// LoadTable implements api.Tables.
+// LoadTable returns a table and the JSON of its published metadata, or ErrNoTable. With that error,
+// it returns the table that may have been meant, if any: for page_views, that of the queue page-views.
+// The result is as if only the tables of the visible queues existed. With nil, all are visible.
 func (m *Manager) LoadTable(
 	ctx context.Context, tenant, name string, visible func(queue string) bool,
 ) (sinkstate.Table, []byte, error) {
@@ -68,7 +71,8 @@ func (m *Manager) LoadTable(
 	return tables.LoadTable(ctx, name, visible)
 }
 
-// DropDays implements api.Tables.
+// DropDays carries out a request that is valid. It fails with ErrNoTable if the request names a
+// queue without a table; other failures are in the response.
 func (m *Manager) DropDays(
 	ctx context.Context, tenant string, req protocol.DropRequest,
 ) (protocol.DropResponse, error) {

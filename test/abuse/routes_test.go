@@ -9,6 +9,7 @@ import (
 
 	"queen/broker/api"
 	"queen/internal/controlplane"
+	"queen/internal/node"
 )
 
 func TestEveryRouteNeedsAnAbuseCase(t *testing.T) {
@@ -25,7 +26,7 @@ func TestEveryRouteNeedsAnAbuseCase(t *testing.T) {
 // routesWithoutCase returns the routes of the broker and the control plane that no case reaches.
 func routesWithoutCase(cases []abuseCase) []string {
 	missing := map[string]bool{}
-	for _, r := range api.Routes() {
+	for _, r := range node.Routes() {
 		missing[r.Method+" "+r.Pattern] = true
 	}
 	controlPlane := http.NewServeMux()
@@ -42,7 +43,7 @@ func routesWithoutCase(cases []abuseCase) []string {
 			continue
 		}
 
-		if r := api.NewRouter().Find(req); r != nil {
+		if r := api.NewRouter(node.Routes()).Find(req); r != nil {
 			delete(missing, r.Method+" "+r.Pattern)
 		}
 		_, pattern := controlPlane.Handler(req)

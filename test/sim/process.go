@@ -27,6 +27,7 @@ import (
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
+	"queen/internal/admin"
 	"queen/internal/base/secret"
 	cli "queen/internal/cli/client"
 	"queen/internal/config"
@@ -129,10 +130,7 @@ func (proc *process) clusterOptions() *broker.Cluster {
 // apiOptions connects the API to the rest of the node, as internal/node does.
 func (proc *process) apiOptions(svc *service.Service) api.Options {
 	o := api.Options{Service: svc, Broker: proc.broker, Members: proc.broker.Node(), Backup: proc.broker.Backup}
-	o.Confirm = proc.broker.Confirm
-	if proc.sink != nil {
-		o.Resume = proc.sink.Resume
-	}
+	o.Routes = admin.Routes(admin.Options{Broker: proc.broker, Sinks: proc.sink, Confirm: proc.broker.Confirm})
 	return o
 }
 

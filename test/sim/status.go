@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"queen/broker/api"
 	"queen/internal/console"
 	"queen/internal/health"
 	"queen/stages/record"
@@ -45,14 +44,13 @@ func (proc *process) status() (status console.Overview, ok bool) {
 		return status, false
 	}
 	defer proc.asking.Release(1)
-	request := api.ConsoleRequest{Operator: true, Admin: true, Tenant: record.DefaultTenantID}
-	response, err := proc.console.Overview(proc.ctx, request)
+	request := console.Request{Operator: true, Admin: true, Tenant: record.DefaultTenantID}
+	status, err := proc.console.Overview(proc.ctx, request)
 	if err != nil || proc.poweredOff.Load() || proc.machine.running() != proc {
 		return status, false
 	}
 
 	// A notice depends only on the payloads, and outlasts a run.
-	status = response.(console.Overview)
 	status.Problems = slices.DeleteFunc(status.Problems, func(p health.Problem) bool {
 		return p.Cause == health.CauseColumnNotice
 	})

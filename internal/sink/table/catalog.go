@@ -72,7 +72,7 @@ func (s *Set) firstVisible(ctx context.Context, op sinkapi.Op, visible func(stri
 	return sinkstate.Table{}, cmp.Or(err, sinkstate.ErrNoTable)
 }
 
-// LoadTable is api.Tables.LoadTable for this sink.
+// LoadTable is sink.Manager.LoadTable for this sink.
 func (s *Set) LoadTable(
 	ctx context.Context, name string, visible func(queue string) bool,
 ) (sinkstate.Table, []byte, error) {

@@ -1,0 +1,256 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"queen/broker/api"
+	"queen/broker/protocol"
+	"queen/broker/service"
+	"queen/broker/state"
+	"queen/internal/sinkstate"
+	"queen/stages/record"
+)
+
+// maxSinkName is the longest name that QUEEN_S3_SINK accepts, in bytes.
+const maxSinkName = 64
+
+// handleListSinks serves GET /api/v1/sinks.
+func (s *server) handleListSinks(w http.ResponseWriter, r *api.Request, _ []string) error {
+	return s.writeSinks(w, r, r.Call.Tenant())
+}
+
+func (s *server) writeSinks(w http.ResponseWriter, r *api.Request, tenant record.TenantID) error {
+	resp := protocol.SinksResponse{Sinks: []sinkstate.Registration{}}
+	err := r.ScanCurrent(func(rd *state.Reader) error {
+		registered, err := rd.Registrations(tenant)
+		resp.Sinks = append(resp.Sinks, registered...)
+		for _, sink := range registered {
+			for _, l := range rd.DeletedWithLosses(tenant, sink.Name) {
+				deleted := sinkstate.DeletedQueue{Sink: sink.Name, Queue: l.Queue, Records: l.Records, Oldest: l.First}
+				_, covered, err := rd.Coverage(tenant, sink.Name, l.Queue)
+				if err != nil {
+					return err
+				}
+				if covered {
+					resp.Deleted = append(resp.Deleted, deleted)
+				}
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	kept, err := s.opts.Broker.State().KeptRecords(r.Context(), tenant, "")
+	if err != nil {
+		return err
+	}
+	resp.Deleted = append(resp.Deleted, kept...)
+
+	if r.URL.Query().Get("recentlyMirrored") == "true" {
+		if resp.RecentlyMirrored, err = s.opts.Broker.State().RecentlyMirrored(r.Context(), tenant); err != nil {
+			return err
+		}
+	}
+
+	resp.Options = map[string]sinkstate.QueueOptions{}
+	err = s.opts.Broker.State().ScanSinkOptions(tenant, func(queue string, o sinkstate.QueueOptions) {
+		resp.Options[queue] = o
+	})
+	if err != nil {
+		return err
+	}
+
+	entries := len(resp.Deleted) + len(resp.RecentlyMirrored) + len(resp.Options)
+	if err := r.Call.ReserveResponse(entries * api.EntryMemory); err != nil {
+		return err
+	}
+	slices.SortStableFunc(resp.Deleted, func(a, b sinkstate.DeletedQueue) int {
+		return cmp.Or(cmp.Compare(a.Sink, b.Sink), cmp.Compare(a.Queue, b.Queue))
+	})
+	return api.WriteJSON(w, http.StatusOK, resp)
+}
+
+// handleCompleteness serves GET /api/v1/sinks/completeness.
+func (s *server) handleCompleteness(w http.ResponseWriter, r *api.Request, _ []string) error {
+	query := r.URL.Query()
+	if err := r.Call.RequireIn(service.AccessReadOnly, query["queue"]...); err != nil {
+		return err
+	}
+
+	// An old state would be true, but could miss a new queue or a pause.
+	if err := r.Call.CatchUp(); err != nil {
+		return err
+	}
+
+	st := s.opts.Broker.State()
+	tenant := r.Call.Tenant()
+	var registered sinkstate.Registrations
+	err := st.Read(func(rd *state.Reader) (err error) {
+		registered, err = rd.Registrations(tenant)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	resp := protocol.CompletenessResponse{Queues: []sinkstate.Completeness{}, Now: st.Now() + 1}
+	entries := 0
+	for _, sink := range registered {
+		names := []string{query.Get("queue")}
+		if !query.Has("queue") {
+			if names, err = st.CompletenessNames(r.Context(), tenant, sink); err != nil {
+				return err
+			}
+			names = slices.DeleteFunc(names, func(name string) bool { return !r.Call.Queues().Has(name) })
+		}
+
+		for _, name := range names {
+			err := st.InTurn(r.Context(), tenant, func() error {
+				c, found, err := st.Completeness(tenant, sink, name)
+				if found {
+					resp.Queues = append(resp.Queues, c)
+					entries += 1 + len(c.Losses)/4
+				}
+				return err
+			})
+			if err := cmp.Or(err, r.Call.ReserveResponse(entries*api.EntryMemory)); err != nil {
+				return err
+			}
+		}
+	}
+
+	return api.WriteJSON(w, http.StatusOK, resp)
+}
+
+// handleFlush serves POST /api/v1/sinks/flush.
+func (s *server) handleFlush(w http.ResponseWriter, r *api.Request, _ []string) error {
+	var req protocol.FlushRequest
+	if r.ContentLength != 0 { // a request without a body flushes all queues
+		if err := r.Decode(w, &req); err != nil {
+			return err
+		}
+	}
+	if req.Through < 0 {
+		return api.BadRequestf("through is %d: leave it out, or copy it from the response to an earlier flush",
+			req.Through)
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
+	defer cancel()
+	resp, err := s.opts.Broker.FlushSinks(ctx, r.Call.Tenant(), req)
+	if err != nil {
+		return err
+	}
+	return api.WriteJSON(w, http.StatusOK, resp)
+}
+
+// handleUnregisterSink serves POST /api/v1/system/s3/unregister.
+func (s *server) handleUnregisterSink(w http.ResponseWriter, r *api.Request, _ []string) error {
+	if s.opts.Unregister == nil {
+		return api.BadRequestf("this node cannot unregister sinks")
+	}
+
+	var req sinkstate.UnregisterRequest
+	if err := r.Decode(w, &req); err != nil {
+		return err
+	}
+	if req.Sink == "" {
+		return api.BadRequestf("sink is required")
+	}
+	if len(req.Outputs()) > 0 && req.Queue != "" {
+		return api.BadRequestf("give either queue, or tables, markers or glue: " +
+			"a sink has those for all its queues, or for none")
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
+	defer cancel()
+	if err := s.opts.Unregister(ctx, req); err != nil {
+		return err
+	}
+
+	r.LogChange().Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).
+		Bool("markers", req.Markers).Bool("glue", req.Glue).Bool("abandon", req.Abandon).Msg("sink unregistered")
+	return s.writeSinks(w, r, record.DefaultTenantID)
+}
+
+// handleAcknowledgeLosses serves POST /api/v1/system/s3/acknowledge.
+func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *api.Request, _ []string) error {
+	var req protocol.AcknowledgeRequest
+	tenant, err := decodeWithTenant(w, r, &req, &req.Tenant)
+	if err != nil {
+		return err
+	}
+	if req.Sink == "" || len(req.Sink) > maxSinkName || strings.Contains(req.Sink, ":") {
+		return api.BadRequestf("sink is %.80q, which is not the name of a sink: `queen status` shows it", req.Sink)
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
+	defer cancel()
+
+	var through record.Micros
+	if req.Through != "" {
+		if through, err = record.ParseISO(req.Through); err != nil {
+			return api.BadRequestf("through: %v: copy it from `queen status`", err)
+		}
+		if err := s.opts.Broker.CatchUp(ctx); err != nil {
+			return err
+		}
+		// With a future time, the same request would later acknowledge losses that nobody has seen.
+		if through > s.opts.Broker.State().Now() {
+			return api.BadRequestf("through is %s, which is in the future: copy it from `queen status`", req.Through)
+		}
+	}
+
+	resp, err := s.opts.Broker.AcknowledgeLosses(ctx, record.TenantID(uuid.MustParse(tenant)), req.Sink, through)
+	if resp.AcknowledgedRecords > 0 {
+		r.LogChange().Str("sink_tenant", tenant).Str("sink", req.Sink).Str("through", req.Through).
+			Int64("records", resp.AcknowledgedRecords).Msg("lost records acknowledged")
+	}
+	if err != nil {
+		return err
+	}
+	return api.WriteJSON(w, http.StatusOK, resp)
+}
+
+// handleMoveSink serves POST /api/v1/system/s3/move.
+func (s *server) handleMoveSink(w http.ResponseWriter, r *api.Request, _ []string) error {
+	var req protocol.MoveRequest
+	if err := r.Decode(w, &req); err != nil {
+		return err
+	}
+	resp, err := s.opts.Broker.MoveSink(r.Context(), req)
+	if err != nil {
+		return refusalToBadRequest(err)
+	}
+	if !req.DryRun {
+		r.LogChange().Str("sink", req.Sink).Str("mode", string(req.Mode)).Str("lake", resp.To.Lake).Msg("sink moved")
+	}
+	return api.WriteJSON(w, http.StatusOK, resp)
+}
+
+// handleRemirror serves POST /api/v1/system/s3/remirror.
+func (s *server) handleRemirror(w http.ResponseWriter, r *api.Request, _ []string) error {
+	var req protocol.RemirrorRequest
+	tenant, err := decodeWithTenant(w, r, &req, &req.Tenant)
+	if err != nil {
+		return err
+	}
+
+	resp, err := s.opts.Broker.Remirror(r.Context(), tenant, req)
+	if err != nil {
+		return refusalToBadRequest(err)
+	}
+	if !req.DryRun {
+		r.LogChange().Str("sink_tenant", tenant).Str("sink", resp.Sink).Str("queue", req.Queue).
+			Int64("only_in_lake", resp.OnlyInLake).Msg("queue paused to be mirrored again")
+	}
+	return api.WriteJSON(w, http.StatusOK, resp)
+}
