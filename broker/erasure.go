@@ -8,6 +8,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/broker/state/retention"
+	"queen/internal/base/retry"
 	"queen/stages/record"
 )
 
@@ -35,13 +36,7 @@ const (
 // Options.EraseDeadline.
 func (b *Broker) erasureLoop(ctx context.Context) {
 	e := eraser{broker: b}
-	for wait := erasureCheckInterval; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		}
-
+	for wait := erasureCheckInterval; retry.Sleep(ctx, wait) == nil; {
 		wait = erasureCheckInterval
 		err := e.runIfDue(ctx)
 		switch {

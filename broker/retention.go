@@ -10,6 +10,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/state"
+	"queen/internal/base/retry"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -238,12 +239,7 @@ func (b *Broker) defaultRetentionLoop(ctx context.Context) {
 		return
 	}
 
-	for {
-		select {
-		case <-time.After(defaultRetentionInterval):
-		case <-ctx.Done():
-			return
-		}
+	for retry.Sleep(ctx, defaultRetentionInterval) == nil {
 		if b.node.IsLeader() {
 			_ = b.SyncDefaultRetention(ctx) // the next round tries again
 		}

@@ -16,6 +16,7 @@ import (
 	"queen/broker/raftnode/snapshot"
 	"queen/broker/segment"
 	"queen/internal/base/durable"
+	"queen/internal/base/retry"
 	"queen/stages/record"
 )
 
@@ -191,9 +192,7 @@ func (b *Broker) suspendedLoop(ctx context.Context, clusterID [16]byte) {
 		}
 
 		b.space.Check()
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if retry.Sleep(ctx, delay) != nil {
 			return
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"queen/internal/base/retry"
 	"queen/stages/record"
 )
 
@@ -74,12 +75,7 @@ func (n *Node) setVoterClocks(p poll) {
 
 // pollClocks keeps Node.voterClocks current while this node leads.
 func (n *Node) pollClocks(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(clockPollInterval):
-		}
+	for retry.Sleep(ctx, clockPollInterval) == nil {
 		if n.IsLeader() {
 			// Wait for all answers, because a request that is canceled costs its connection.
 			n.setVoterClocks(n.pollVoters(ctx, func(voterReport) bool { return false }))

@@ -13,6 +13,7 @@ import (
 
 	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
+	"queen/internal/base/retry"
 )
 
 // Change is a membership change request. It is forwarded as JSON, so its field names are part of
@@ -205,9 +206,7 @@ func (n *Node) awaitStanding(ctx context.Context, m protocol.Member, ok func(sta
 		if s, err := askStanding(ctx, n.opts.Cluster.Mux, member); err == nil && ok(s) {
 			return true
 		}
-		select {
-		case <-time.After(probeInterval):
-		case <-ctx.Done():
+		if retry.Sleep(ctx, probeInterval) != nil {
 			return false
 		}
 	}

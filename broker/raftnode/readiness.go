@@ -3,6 +3,8 @@ package raftnode
 import (
 	"context"
 	"time"
+
+	"queen/internal/base/retry"
 )
 
 // A node has caught up if it has recently reached the leader, and has applied what the leader had
@@ -36,9 +38,7 @@ func (n *Node) watchCatchUp(ctx context.Context) {
 			close(n.caughtUp)
 		}
 
-		select {
-		case <-time.After(interval):
-		case <-ctx.Done():
+		if retry.Sleep(ctx, interval) != nil {
 			return
 		}
 	}

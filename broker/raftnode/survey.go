@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/raftnode/peer"
+	"queen/internal/base/retry"
 )
 
 // raft talks only to members, and only once there is a cluster. So each node also asks its listed peers
@@ -236,9 +237,7 @@ func (n *Node) watchPeers(ctx context.Context) {
 		if !s.self.HasData || s.self.Restored {
 			interval = probeInterval
 		}
-		select {
-		case <-time.After(interval):
-		case <-ctx.Done():
+		if retry.Sleep(ctx, interval) != nil {
 			return
 		}
 	}

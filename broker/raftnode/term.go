@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"queen/internal/base/retry"
 )
 
 // A node rejects a deposed leader because it remembers a later term. A node that has lost its disk has
@@ -97,9 +99,7 @@ func (n *Node) confirmTerm(ctx context.Context, follower string, term uint64) er
 	// change removes is not asked, and counts as missing.
 	voterLists := [][]string{voterIDs(n.Members()), voterIDs(n.appliedMembers().config.Servers)}
 	if slices.ContainsFunc(voterLists, func(v []string) bool { return len(v) > 3 && slices.Contains(v, follower) }) {
-		select {
-		case <-time.After(maxElectionTime):
-		case <-ctx.Done():
+		if retry.Sleep(ctx, maxElectionTime) != nil {
 			return ctx.Err()
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"queen/internal/base/retry"
 )
 
 // When a leader stops, the clients of the other nodes see no error:
@@ -94,9 +96,7 @@ func (n *Node) HandOverToIntactVoter(ctx context.Context) {
 	}
 
 	applied := n.fsm.state.Applied()
-	select {
-	case <-time.After(responseGrace):
-	case <-ctx.Done():
+	if retry.Sleep(ctx, responseGrace) != nil {
 		return
 	}
 

@@ -13,6 +13,7 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/retention"
+	"queen/internal/base/shell"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -570,7 +571,7 @@ func (s *sinkCheck) selection(queue string) string {
 	for _, selection := range s.registration.Selections {
 		for _, selector := range selection.Names() {
 			if sinkstate.IsPattern(selector) && sinkstate.Selects(selector, queue) {
-				return "'" + strings.ReplaceAll(selector, "'", `'\''`) + "'"
+				return shell.Quote(selector)
 			}
 		}
 	}

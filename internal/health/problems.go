@@ -71,7 +71,7 @@ func diagnose(tenant string, err error) *Problem {
 	// Move the hint from the detail to the advice.
 	if hint := s3Err.Hint; hint != "" {
 		p.Detail = strings.Replace(p.Detail, " ("+hint+")", "", 1)
-		p.Advice = strings.TrimSpace(strings.ToUpper(hint[:1]) + hint[1:] + ". " + p.Advice)
+		p.Advice = strings.TrimSpace(capitalize(hint) + ". " + p.Advice)
 	}
 	return p
 }
