@@ -50,7 +50,7 @@ func TestControlPlaneNeedsItsToken(t *testing.T) {
 	key, _ := f.Provision("acme")
 	off := openProxy(t, t.TempDir(), "QUEEN_PROXY_CP_TOKEN=")
 	for _, route := range controlplane.Routes() {
-		path := protocol.ControlPlanePath + strings.ReplaceAll(route.Pattern, "{ref}", "acme")
+		path := strings.ReplaceAll(route.Pattern, "{ref}", "acme")
 		for _, token := range []string{"", key, proxytest.Token + "x"} {
 			f.WithKey(key, route.Method, path, "", protocol.ControlPlaneHeader, token).Expect("401 unauthorized")
 			off.Send(route.Method, path, "", protocol.ControlPlaneHeader, token).Expect("404 not_found")
