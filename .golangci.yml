@@ -94,12 +94,40 @@ linters:
           list-mode: lax
           files:
             - "${base-path}/internal/config/**"
-            - "${base-path}/broker/protocol/**"
             - "${base-path}/internal/sinkstate/**"
             - "!$test"
           allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/base, queen/internal/sinkstate]
           deny:
             - {pkg: queen/, desc: "shared types depend on nothing else"}
+        # The list includes all that the client imports, so that it also holds for indirect imports.
+        client:
+          list-mode: strict
+          files:
+            - "${base-path}/broker/client/**"
+            - "${base-path}/broker/protocol/**"
+            - "${base-path}/internal/base/{jsontext,retry,secret,shell}/**"
+            - "${base-path}/internal/sinkstate/**"
+            - "${base-path}/stages/{record,sinkapi}/**"
+            - "!$test"
+          allow:
+            - $gostd
+            - github.com/cenkalti/backoff
+            - github.com/google/uuid
+            - queen/broker/protocol
+            - queen/internal/base/jsontext
+            - queen/internal/base/retry
+            - queen/internal/base/secret
+            - queen/internal/base/shell
+            - queen/internal/sinkstate
+            - queen/stages/record
+            - queen/stages/sinkapi
+        commands:
+          list-mode: lax
+          files: ["${base-path}/internal/cli/**", "!$test"]
+          deny:
+            - {pkg: queen/broker/api, desc: "use broker/client"}
+            - {pkg: queen/internal/admin, desc: "use broker/client"}
+            - {pkg: queen/internal/controlplane, desc: "use broker/client"}
         source-and-window:
           list-mode: lax
           files: ["${base-path}/source/**", "${base-path}/window/**", "!$test"]
@@ -208,6 +236,7 @@ linters:
             - queen/stages/sinkapi
             - queen/internal/lake$
             - queen/internal/lake/parquetfile
+            - queen/broker/client
             - queen/broker/protocol
             - queen/internal/sinkstate
             - queen/internal/base
@@ -229,6 +258,7 @@ linters:
         examples:
           list-mode: lax
           files: ["${base-path}/examples/**", "!$test"]
+          allow: [queen/broker/client]
           deny:
             - {pkg: queen/internal, desc: "a copy of an example must build in another module"}
             - {pkg: queen/broker/, desc: "a program that embeds the broker needs no package below it"}

@@ -7,7 +7,7 @@
 // encoded by hand, so that a payload keeps its bytes. The console's views and the sink's report
 // are declared where they are computed, in internal/console and internal/sink/status.
 //
-// Only Code and its values are a supported API (docs/stages.md).
+// Only the error codes are a supported API (docs/stages.md).
 package protocol
 
 import (

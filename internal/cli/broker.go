@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -16,10 +14,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
-	"queen/broker/protocol"
+	"queen/broker/client"
 	"queen/broker/service/jwtauth"
 	"queen/internal/base/secret"
-	"queen/internal/cli/client"
 	"queen/internal/config"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -29,7 +26,7 @@ import (
 type BrokerFlags struct {
 	address, token, tokenFile, caFile string
 	Tenant                            string // set by commands that have --tenant
-	retrying                          func(error)
+	warn                              func(error)
 }
 
 // Register adds the flags to cmd.
@@ -67,7 +64,7 @@ func WithBroker(environ []string, cmd *cobra.Command, do BrokerAction) *cobra.Co
 	flags.Register(cmd)
 
 	cmd.RunE = Action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
-		flags.retrying = func(err error) { Warnf(cmd, "%v; retrying for up to %s", err, client.RetryTime) }
+		flags.warn = func(err error) { Warnf(cmd, "%v", err) }
 		broker, err := flags.NewClient(environ)
 		if err != nil {
 			return err
@@ -145,20 +142,14 @@ func listNames(environ []string, cmd *cobra.Command, kind ArgKind) (names []stri
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
 
-	var queues protocol.QueueSummaryResponse
-	var groups []protocol.GroupInfo
-	// Errors are ignored: the lists stay empty, so the shell offers nothing.
+	// Errors are ignored: the list stays empty, so the shell offers nothing.
 	if kind == QueueArg {
-		_ = broker.Get(ctx, client.QueuesPath+"?stats=lanes", &queues)
+		names, _ = broker.QueueNames(ctx)
 	} else {
-		_ = broker.Get(ctx, GroupsPath, &groups)
-	}
-
-	for _, q := range queues.Queues {
-		names = append(names, string(q.Name))
-	}
-	for _, g := range groups {
-		names = append(names, string(g.Name))
+		groups, _ := broker.Groups(ctx)
+		for _, g := range groups {
+			names = append(names, string(g.Name))
+		}
 	}
 
 	// Offer only names without special characters. Any client can choose a name, and a shell's
@@ -180,16 +171,30 @@ func AddTenantFlag(cmd *cobra.Command, tenant *string, usage string) {
 	})
 }
 
+// ClientOptions returns the options of a client without a token, which retries in silence. caFile is
+// the value of --ca-file.
+func ClientOptions(environ []string, address, caFile string) client.Options {
+	return client.Options{
+		Address: address,
+		CAFile:  cmp.Or(caFile, config.ClientCAFile(environ)),
+		Warn:    func(error) {},
+		Names: client.OptionNames{
+			Address: "--broker or QUEEN_BROKER",
+			Token:   "QUEEN_TOKEN or --token-file",
+			CAFile:  "--ca-file or QUEEN_CA_FILE",
+		},
+	}
+}
+
 // NewClient returns a client that is configured by the flags and the environment. A flag overrides
 // its environment variable.
 func (f *BrokerFlags) NewClient(environ []string) (_ *client.Client, err error) {
-	opts := client.Options{
-		Tenant:   f.Tenant,
-		CAFile:   cmp.Or(f.caFile, config.ClientCAFile(environ)),
-		Retrying: f.retrying,
+	opts := ClientOptions(environ, cmp.Or(f.address, config.ClientBroker(environ), client.DefaultAddress), f.caFile)
+	opts.Tenant = f.Tenant
+	if f.warn != nil {
+		opts.Warn = f.warn
 	}
-	opts.URL, err = client.ParseAddress(cmp.Or(f.address, config.ClientBroker(environ), client.DefaultAddress))
-	if err != nil {
+	if _, err := client.ParseAddress(opts.Address); err != nil {
 		return nil, ExitError{Code: ExitConfig, Err: fmt.Errorf("QUEEN_BROKER is invalid: %w", err)}
 	}
 
@@ -227,24 +232,6 @@ func FlushCommandLine(cmd *cobra.Command) string {
 		}
 	}
 	return "queen sink flush"
-}
-
-const GroupsPath = "/api/v1/consumer-groups"
-
-func GroupPath(group string) string { return GroupsPath + "/" + url.PathEscape(group) }
-
-// PostAndWait sends a POST like Client.Call, but waits for the response without a time limit.
-func PostAndWait(ctx context.Context, c *client.Client, path string, request, response any) error {
-	body, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
-	resp, err := c.Do(ctx, http.MethodPost, path, body)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	return json.NewDecoder(resp.Body).Decode(response)
 }
 
 // DefaultSubject is the subject of the tokens that commands sign.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
-	"queen/internal/cli/client"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -42,7 +42,7 @@ func HistoryQueuesOf(ctx context.Context, c *client.Client, sink, selector strin
 
 // registeredSinks returns nothing if the request fails. The command's own request then reports the reason.
 func registeredSinks(ctx context.Context, c *client.Client) protocol.SinksResponse {
-	resp, _ := c.Log().Sinks(ctx)
+	resp, _ := c.Sinks(ctx)
 	return resp
 }
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	cli "queen/internal/cli/client"
+	cli "queen/broker/client"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
 	"queen/internal/testutil/fakes3"
@@ -96,15 +96,11 @@ func TestEncryptedQueueIsMirroredOnlyWithKey(t *testing.T) {
 func verifyLake(t *testing.T, n *Node, store *fakes3.Server, records int64) {
 	t.Helper()
 	var problems []string
-	address, err := cli.ParseAddress(n.URL())
+	c, err := cli.New(cli.Options{Address: n.URL(), Transport: newClient().Transport})
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := cli.New(cli.Options{URL: address, Transport: newClient().Transport})
-	if err != nil {
-		t.Fatal(err)
-	}
-	opts := audit.Options{Options: lake.Options{Prefix: "queen"}, Log: c.Log()}
+	opts := audit.Options{Options: lake.Options{Prefix: "queen"}, Log: audit.NewLog(c)}
 	summary, err := audit.Verify(t.Context(), fakeLakeStore{store}, opts,
 		func(f lake.Problem) { problems = append(problems, f.String()) })
 	if err != nil || len(problems) > 0 || summary.Records != records || summary.Compared != records {

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"queen/broker"
+	cli "queen/broker/client"
 	"queen/broker/protocol"
-	cli "queen/internal/cli/client"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
 	"queen/internal/testutil/proxytest"
@@ -428,11 +428,9 @@ func (f *releaseFixture) checkLake(uploaded []byte) {
 		records += 12
 	}
 
-	address, err := cli.ParseAddress(f.node.URL())
+	client, err := cli.New(cli.Options{Address: f.node.URL(), Transport: newClient().Transport})
 	must(f.t, err)
-	client, err := cli.New(cli.Options{URL: address, Transport: newClient().Transport})
-	must(f.t, err)
-	options := audit.Options{Options: lake.Options{Prefix: "queen"}, Log: client.Log()}
+	options := audit.Options{Options: lake.Options{Prefix: "queen"}, Log: audit.NewLog(client)}
 	summary, err := audit.Verify(f.t.Context(), fakeLakeStore{f.store}, options, func(p lake.Problem) { f.t.Error(p) })
 	must(f.t, err)
 	if summary.Compared != records || summary.Lost != 2 || summary.Tables < 4 {

@@ -120,12 +120,14 @@ func startFaultyProxy(t *testing.T, broker *harness.Broker) string {
 		mu.Unlock()
 
 		isPop := strings.Contains(r.URL.Path, "/pop/")
+		query := r.URL.Query()
 		if isPop {
-			r.URL.RawQuery += "&timeout=2000"
+			query.Set("timeout", "2000")
 		}
 		if isPop && attempt <= unusual {
-			r.URL.RawQuery += "&leaseSeconds=1" // lost messages return when their lease ends
+			query.Set("leaseSeconds", "1") // lost messages return when their lease ends
 		}
+		r.URL.RawQuery = query.Encode()
 
 		request, _ := io.ReadAll(r.Body)
 		status, body, err := broker.Do(r.Method, r.URL.RequestURI(), request)

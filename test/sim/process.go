@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -24,12 +23,12 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
+	cli "queen/broker/client"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
 	"queen/internal/admin"
 	"queen/internal/base/secret"
-	cli "queen/internal/cli/client"
 	"queen/internal/config"
 	"queen/internal/console"
 	"queen/internal/health"
@@ -438,10 +437,10 @@ func (proc *process) sinkStatus() string {
 }
 
 // log reads the node's records through its API.
-func (proc *process) log() audit.Log { return proc.client().Log() }
+func (proc *process) log() audit.Log { return audit.NewLog(proc.client()) }
 
 func (proc *process) client() *cli.Client {
-	c, err := cli.New(cli.Options{URL: &url.URL{Scheme: "http", Host: "node"}, Transport: proc})
+	c, err := cli.New(cli.Options{Address: "http://node", Warn: func(error) {}, Transport: proc})
 	if err != nil {
 		panic(err) // only a CA file can fail
 	}

@@ -10,9 +10,10 @@ import (
 
 	"github.com/google/uuid"
 
+	cli "queen/broker/client"
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/watch"
-	cli "queen/internal/cli/client"
 	nodehistory "queen/internal/history"
 	"queen/internal/sink"
 	"queen/stages/record"
@@ -114,14 +115,15 @@ func (proc *process) fetchHistory(queue, partition string, offset, maxBytes int6
 
 	page.partition = lookUp()
 	entry := cli.FetchEntry{Queue: queue, Partition: partition, Offset: offset, MaxBytes: maxBytes}
-	results, err := proc.client().Fetch(proc.ctx, cli.FetchRequest{Entries: []cli.FetchEntry{entry}, History: true})
+	request := cli.FetchRequest{Entries: []cli.FetchEntry{entry}, History: true}
+	results, err := proc.client().FetchOnce(proc.ctx, request)
 	if err != nil || proc.poweredOff.Load() || page.partition.Name == "" || lookUp().ID != page.partition.ID {
 		return page, false
 	}
 
 	page.FetchResult = results[0]
 	page.first = max(offset, page.SkippedTo)
-	if page.Error == cli.OffsetOutOfRange {
+	if page.Error == protocol.OffsetOutOfRange {
 		page.first = max(offset, page.Low)
 	}
 	for i, row := range page.Records {

@@ -265,7 +265,7 @@ const liveName = "live"
 
 // pushLive pushes the user's payloads at the user's rate until ctx ends. See pushAtRate.
 func (r *Runner) pushLive(ctx context.Context, p *Process) (p99Ms, ackedRate float64, err error) {
-	return newProducer(p.URL, liveName, r.shape(), r.Source).pushAtRate(ctx, r.opts.PushRate)
+	return newProducer(p.broker, liveName, r.shape(), r.Source).pushAtRate(ctx, r.opts.PushRate)
 }
 
 // NoSinkTrial returns a trial that measures the latency of pushes with the sink off.

@@ -1,13 +1,11 @@
 package bench
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -19,6 +17,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
+	"queen/broker/client"
 	"queen/internal/base/retry"
 )
 
@@ -44,7 +43,7 @@ var OneQueue = Shape{Queues: 1, Partitions: 10, PerAppend: PushBatch}
 
 // producer pushes numbered records.
 type producer struct {
-	url    string
+	broker *client.Client
 	name   string // the queues are name-0, name-1 and so on
 	shape  Shape
 	source Payloads
@@ -55,9 +54,8 @@ type producer struct {
 // producerSeeds gives each producer its own seed, so that their transaction ids differ.
 var producerSeeds atomic.Uint64
 
-// newProducer returns a producer for the broker at url.
-func newProducer(url, name string, s Shape, source Payloads) *producer {
-	return &producer{url: url, name: name, shape: s, source: source, seed: producerSeeds.Add(1)}
+func newProducer(broker *client.Client, name string, s Shape, source Payloads) *producer {
+	return &producer{broker: broker, name: name, shape: s, source: source, seed: producerSeeds.Add(1)}
 }
 
 // Push sends n records in one request. Their numbers start at first.
@@ -83,14 +81,11 @@ func (p *producer) Push(ctx context.Context, first, n int) error {
 	}
 	body = append(body[:len(body)-1], "]}"...)
 
-	resp, err := Request(ctx, http.MethodPost, p.url+"/api/v1/push", body)
-	if err != nil {
-		return err
+	result, err := p.broker.PushOnce(ctx, body, n)
+	if err == nil && result.Stored != n {
+		return fmt.Errorf("a push stored %d of %d records", result.Stored, n)
 	}
-	if stored := bytes.Count(resp, []byte(`"queued"`)); stored != n {
-		return fmt.Errorf("a push stored %d of %d records: %.300s", stored, n, resp)
-	}
-	return nil
+	return err
 }
 
 // fitting returns n, or fewer if so many records might exceed maxPushBytes.
@@ -218,7 +213,7 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 	}
 	defer p.Kill()
 
-	producer := newProducer(p.URL, backlogName, d.shape, d.source)
+	producer := newProducer(p.broker, backlogName, d.shape, d.source)
 	if err := producer.pushRange(ctx, d.Records, records); err != nil {
 		return err
 	}

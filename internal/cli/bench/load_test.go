@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"queen/broker/client"
 )
 
 func writePayloads(t *testing.T, content string) string {
@@ -45,13 +47,17 @@ func TestLivePushesUseTheUsersPayloadsAndReportTheRealRate(t *testing.T) {
 	broker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		body, _ := io.ReadAll(req.Body) // a short body fails the push
 		time.Sleep(latency)
-		_, _ = io.WriteString(w, strings.Repeat(`"queued"`, bytes.Count(body, []byte(payload))))
+		_, _ = io.WriteString(w, strings.Repeat(`"status":"queued"`, bytes.Count(body, []byte(payload))))
 		if len(body) > maxPushBytes+1000 {
 			t.Errorf("a push has %d bytes", len(body))
 		}
 	}))
 	defer broker.Close()
 
+	c, err := client.New(client.Options{Address: broker.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
 	r, err := NewRunner(Options{
 		Dir: t.TempDir(), Payloads: writePayloads(t, payload), SizeMB: 1, PushRate: 1e6, Progress: io.Discard,
 	})
@@ -62,7 +68,7 @@ func TestLivePushesUseTheUsersPayloadsAndReportTheRealRate(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // only the first push is sent
-	_, ackedRate, err := r.pushLive(ctx, &Process{URL: broker.URL})
+	_, ackedRate, err := r.pushLive(ctx, &Process{broker: c})
 	if err != nil || ackedRate <= 0 || ackedRate > perPush/latency.Seconds() {
 		t.Errorf("got %v records/s (%v), want at most %d records in %v", ackedRate, err, perPush, latency)
 	}

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"queen/broker/client"
 )
 
 const (
@@ -22,8 +24,8 @@ const (
 	logTailLines = 8
 )
 
-// client sends the requests to brokers. It uses no proxy.
-var client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: waitTimeout}
+// transport carries the requests to brokers. It uses no proxy.
+var transport = &http.Transport{MaxIdleConnsPerHost: 64}
 
 // Build is a queen binary, and the environment that it runs in.
 type Build struct {
@@ -40,6 +42,7 @@ type Build struct {
 type Process struct {
 	cmd    *exec.Cmd
 	URL    string
+	broker *client.Client
 	exited chan struct{}
 	wg     sync.WaitGroup
 
@@ -123,9 +126,14 @@ func Start(ctx context.Context, bin Build, dir string, s Settings) (*Process, er
 
 // waitHealthy waits until the process serves.
 func (p *Process) waitHealthy(ctx context.Context) error {
-	return p.Wait(ctx, "it is healthy", func() (bool, error) {
+	return p.Wait(ctx, "it is healthy", func() (_ bool, err error) {
 		p.URL = p.Observed().url
-		return p.URL != "" && p.Get(ctx, "/health", nil) == nil, nil
+		p.broker, err = client.New(client.Options{Address: p.URL, Transport: transport})
+		if p.URL == "" || err != nil {
+			return false, err
+		}
+		_, err = p.broker.Health(ctx, false)
+		return err == nil, nil
 	})
 }
 
@@ -264,28 +272,27 @@ type SinkStatus struct {
 
 // Sinks returns the sinks that /status shows.
 func (p *Process) Sinks(ctx context.Context) ([]SinkStatus, error) {
-	var status struct{ S3 struct{ Sinks []SinkStatus } }
-	err := p.Get(ctx, "/status", &status)
-	return status.S3.Sinks, err
+	status, err := p.broker.Status(ctx)
+	if err != nil || status.S3 == nil {
+		return nil, err
+	}
+	var report struct{ Sinks []SinkStatus }
+	err = json.Unmarshal(status.S3, &report)
+	return report.Sinks, err
 }
 
 // Configure sets options of a queue. options is a JSON object.
 func (p *Process) Configure(ctx context.Context, queue, options string) error {
-	body := fmt.Appendf(nil, `{"queue":%q,"options":%s}`, queue, options)
-	_, err := Request(ctx, http.MethodPost, p.URL+"/api/v1/configure", body)
+	var values map[string]any
+	if err := json.Unmarshal([]byte(options), &values); err != nil {
+		return fmt.Errorf("read the options of the queue: %w", err)
+	}
+	_, err := p.broker.Configure(ctx, queue, values)
 	return err
 }
 
-// Get decodes a JSON response into v, unless v is nil.
-func (p *Process) Get(ctx context.Context, path string, v any) error {
-	body, err := Request(ctx, http.MethodGet, p.URL+path, nil)
-	if err != nil || v == nil {
-		return err
-	}
-	return json.Unmarshal(body, v)
-}
-
-// Request returns the body of a successful response.
+// Request returns the body of a successful response. It is for the developers' benchmarks, which also
+// talk to profilers and to other systems.
 func Request(ctx context.Context, method, url string, body []byte) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
@@ -293,7 +300,7 @@ func Request(ctx context.Context, method, url string, body []byte) ([]byte, erro
 	}
 	req.Header.Set("Content-Type", "application/json")
 
-	resp, err := client.Do(req)
+	resp, err := (&http.Client{Transport: transport, Timeout: waitTimeout}).Do(req)
 	if err != nil {
 		return nil, err
 	}

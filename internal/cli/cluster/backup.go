@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,11 +15,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker"
-	"queen/broker/protocol"
+	"queen/broker/client"
 	"queen/broker/raftnode/snapshot"
 	"queen/internal/base/durable"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 )
 
@@ -211,15 +208,15 @@ func downloadBackup(ctx context.Context, from *client.Client, stale bool, w io.W
 	})
 	defer stalled.Stop()
 
-	resp, err := from.Do(ctx, http.MethodGet, protocol.BackupPath+"?stale="+strconv.FormatBool(stale), nil)
+	stream, err := from.Backup(ctx, stale)
 	if err != nil {
 		return nil, err
 	}
-	defer resp.Body.Close()
+	defer stream.Close()
 
 	m, err := snapshot.Verify(io.TeeReader(readerFunc(func(b []byte) (int, error) {
 		stalled.Reset(backupStallTimeout)
-		return resp.Body.Read(b)
+		return stream.Read(b)
 	}), w))
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		err = fmt.Errorf("the connection to %s ended before the backup was complete: "+

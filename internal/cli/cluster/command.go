@@ -7,20 +7,20 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 )
 
-const membershipPath = "/api/v1/system/raft/membership"
+// memberRequest sends the request of a subcommand. ids are the command's arguments.
+type memberRequest func(ctx context.Context, c *client.Client, ids []int) (protocol.MembershipResponse, error)
 
 const clusterHelp = `Show and change the members of a cluster. If authentication is on, you need the admin role.
 
@@ -39,7 +39,7 @@ func NewCommand(environ []string) *cobra.Command {
 
 	// add registers a subcommand that sends one request, built from the node IDs in its arguments.
 	// ask is nil for a change that needs no confirmation.
-	add := func(cmd *cobra.Command, ask confirmation, request func(ids []int) (method, path string, body any)) {
+	add := func(cmd *cobra.Command, ask confirmation, request memberRequest) {
 		do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 			ids, err := parseNodeIDs(args)
 			if err == nil && ask != nil {
@@ -49,9 +49,8 @@ func NewCommand(environ []string) *cobra.Command {
 				return err
 			}
 
-			method, path, body := request(ids)
-			var resp protocol.MembershipResponse
-			if err := c.Call(ctx, method, membershipPath+path, body, &resp); err != nil {
+			resp, err := request(ctx, c, ids)
+			if err != nil {
 				return err
 			}
 			return cli.Report(cmd, resp.Membership, func(w io.Writer) { printMembers(w, resp.Membership) })
@@ -66,7 +65,9 @@ func NewCommand(environ []string) *cobra.Command {
 		Long:    "List the nodes. LAG counts raft log entries. Only the leader knows LIVE and LAG.",
 		Example: "  queen cluster list --broker 10.0.0.1:6632",
 		Args:    cobra.NoArgs,
-	}, nil, func([]int) (string, string, any) { return http.MethodGet, "", nil })
+	}, nil, func(ctx context.Context, c *client.Client, _ []int) (protocol.MembershipResponse, error) {
+		return c.Members(ctx)
+	})
 
 	var learner protocol.AddLearnerRequest
 	join := &cobra.Command{
@@ -81,9 +82,9 @@ func NewCommand(environ []string) *cobra.Command {
 	join.Flags().StringVar(&learner.HTTP, "http", "", "the node's `address` for clients, as HOST:PORT (required)")
 	// This cannot fail, because both flags are defined above.
 	_ = errors.Join(join.MarkFlagRequired("raft"), join.MarkFlagRequired("http"))
-	add(join, nil, func(ids []int) (string, string, any) {
+	add(join, nil, func(ctx context.Context, c *client.Client, ids []int) (protocol.MembershipResponse, error) {
 		learner.ID = json.Number(strconv.Itoa(ids[0]))
-		return http.MethodPost, "/learners", learner
+		return c.AddLearner(ctx, learner)
 	})
 
 	var force bool
@@ -96,8 +97,8 @@ func NewCommand(environ []string) *cobra.Command {
 		Short:   "Give learners a vote",
 		Example: "  queen cluster promote 4",
 		Args:    cli.ExactArgs(cli.AnyNumber, "ID"),
-	}), nil, func(ids []int) (string, string, any) {
-		return http.MethodPost, "/promote", protocol.PromoteRequest{IDs: ids, Force: force}
+	}), nil, func(ctx context.Context, c *client.Client, ids []int) (protocol.MembershipResponse, error) {
+		return c.Promote(ctx, protocol.PromoteRequest{IDs: ids, Force: force})
 	})
 
 	add(cli.WithConfirmation(withForce(&cobra.Command{
@@ -106,8 +107,8 @@ func NewCommand(environ []string) *cobra.Command {
 		Long:    "Make exactly these members the voters. The command asks first if a member would lose its vote.",
 		Example: "  queen cluster set-voters 1 2 4 --yes",
 		Args:    cli.ExactArgs(cli.AnyNumber, "ID"),
-	})), describeDemotion, func(ids []int) (string, string, any) {
-		return http.MethodPut, "/voters", protocol.SetVotersRequest{Voters: ids, Force: force}
+	})), describeDemotion, func(ctx context.Context, c *client.Client, ids []int) (protocol.MembershipResponse, error) {
+		return c.SetVoters(ctx, protocol.SetVotersRequest{Voters: ids, Force: force})
 	})
 
 	add(cli.WithConfirmation(&cobra.Command{
@@ -116,8 +117,8 @@ func NewCommand(environ []string) *cobra.Command {
 		Short:   "Remove a node from the cluster",
 		Example: "  queen cluster remove 3 --yes",
 		Args:    cli.ExactArgs(0, "ID"),
-	}), describeRemoval, func(ids []int) (string, string, any) {
-		return http.MethodDelete, "/members/" + strconv.Itoa(ids[0]), nil
+	}), describeRemoval, func(ctx context.Context, c *client.Client, ids []int) (protocol.MembershipResponse, error) {
+		return c.RemoveMember(ctx, ids[0])
 	})
 
 	parent.AddCommand(newConfirmCommand(environ))
@@ -150,8 +151,8 @@ func describeDemotion(current protocol.Membership, voters []int) string {
 // check, a mistyped ID would go unnoticed, because the broker reports success for the removal of an
 // unknown node.
 func confirmChange(ctx context.Context, cmd *cobra.Command, c *client.Client, ids []int, ask confirmation) error {
-	var resp protocol.MembershipResponse
-	if err := c.Get(ctx, membershipPath, &resp); err != nil {
+	resp, err := c.Members(ctx)
+	if err != nil {
 		return err
 	}
 	for _, id := range ids {

@@ -4,13 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 )
 
 const confirmHelp = `Say whether a restored or recovered cluster replaces the original, or is a copy of it.
@@ -55,8 +54,8 @@ func newConfirmCommand(environ []string) *cobra.Command {
 		if isCopy {
 			req.Answer = protocol.AnswerCopy
 		}
-		var resp protocol.ConfirmResponse
-		if err := c.CallWithRetry(ctx, http.MethodPost, protocol.ConfirmPath, req, &resp); err != nil {
+		resp, err := c.Confirm(ctx, req)
+		if err != nil {
 			return err
 		}
 

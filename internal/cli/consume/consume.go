@@ -18,9 +18,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 )
 
@@ -101,8 +101,8 @@ func consumeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, opt
 
 // explainEnd says why the group has no record available, unless the reason is obvious.
 func explainEnd(ctx context.Context, cmd *cobra.Command, c *client.Client, opts Options, printed int) error {
-	var queues map[string]protocol.GroupDetail
-	isKnown := c.Get(ctx, cli.GroupPath(opts.Group)+"?protocol="+protocol.ProtocolQueen, &queues) == nil // needs a role
+	queues, err := c.Group(ctx, opts.Group, protocol.ProtocolQueen)
+	isKnown := err == nil // needs a role
 	var selected, leased int
 	for _, p := range queues[opts.Queue].Partitions {
 		if opts.Partition != "" && opts.Partition != string(p.Partition) {

@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"sync"
 	"time"
 
-	"queen/internal/base/retry"
-	"queen/internal/cli/client"
+	"queen/broker/client"
 )
 
 const (
@@ -50,6 +48,7 @@ func Run(ctx context.Context, broker *client.Client, opts Options, handle func([
 		Batch:      batchSize,
 		Partitions: batchPartitions,
 		LeaseTime:  leaseTime,
+		Raw:        true,
 	}
 	if opts.Follow {
 		request.Wait = pollTime
@@ -67,7 +66,7 @@ func Run(ctx context.Context, broker *client.Client, opts Options, handle func([
 
 		var lease client.Lease
 		err := broker.Retry(ctx, func() (err error) {
-			lease, err = broker.Pop(uncancelled, request)
+			lease, err = broker.PopOnce(uncancelled, request)
 			return err
 		})
 		switch {
@@ -130,25 +129,18 @@ func (c *queueCheck) check(ctx context.Context) error {
 func process(ctx context.Context, broker *client.Client, lease client.Lease, handle func([]Record) error) error {
 	records := make([]Record, len(lease.Messages))
 	for i, m := range lease.Messages {
-		records[i] = newRecord(m.Row)
+		records[i] = newRecord(m.Record)
 	}
 	sortRecords(records)
 
-	handling, handled := context.WithCancel(ctx)
-	var heartbeat sync.WaitGroup
-	heartbeat.Go(func() {
-		for retry.Sleep(handling, leaseTime/3) == nil {
-			_ = broker.Extend(handling, lease, leaseTime) // if the lease expires, Complete reports that
-		}
-	})
+	_, stop := broker.KeepAlive(ctx, lease, leaseTime) // if the lease expires, the ack reports that
 	err := handle(records)
-	handled()
-	heartbeat.Wait()
+	stop()
 
 	if err != nil {
-		return errors.Join(err, broker.Release(ctx, lease))
+		return errors.Join(err, broker.Ack(ctx, lease, lease.Acks(client.Released)...))
 	}
-	if err := broker.Complete(ctx, lease); err != nil {
+	if err := broker.Ack(ctx, lease, lease.Acks(client.Completed)...); err != nil {
 		return fmt.Errorf("the group may get the last %d record(s) again: %w", len(records), err)
 	}
 	return nil

@@ -5,14 +5,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
+	"queen/broker/client"
+	"queen/broker/protocol"
 	"queen/internal/base/jsontext"
 	"queen/internal/base/retry"
-	"queen/internal/cli/client"
-	"queen/internal/lake"
 	"queen/stages/record"
 )
 
@@ -89,7 +88,6 @@ type reader struct {
 // sent as one entry of a request for offsets (see seek).
 type cursor struct {
 	client.FetchEntry
-	Timestamp string `json:"timestamp,omitempty"`
 	id        string // of the partition
 	end       int64
 	lastWrite string
@@ -183,21 +181,16 @@ func (r *reader) seek(ctx context.Context, cursors []cursor, at *record.Micros, 
 	}
 
 	for chunk := range slices.Chunk(cursors, fetchEntries) {
-		for i := range chunk {
-			chunk[i].Timestamp = max(*at, 0).ISO()
+		partitions := make([]string, len(chunk))
+		for i, c := range chunk {
+			partitions[i] = c.Partition
 		}
 
-		var resp struct {
-			Entries []struct {
-				Offset         *int64
-				LogStartOffset int64
-			}
-		}
-		request := map[string]any{"entries": chunk, "history": r.opts.History}
-		if err := r.broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/fetch/offsets", request, &resp); err != nil {
+		results, err := r.broker.Offsets(ctx, r.opts.Queue, partitions, *at, r.opts.History)
+		if err != nil {
 			return err
 		}
-		for i, e := range resp.Entries[:min(len(chunk), len(resp.Entries))] {
+		for i, e := range results[:min(len(chunk), len(results))] {
 			move(&chunk[i], *cmp.Or(e.Offset, &chunk[i].end))
 			isAtStart := e.Offset != nil && *e.Offset == e.LogStartOffset && *e.Offset > 0
 			if isAtStart && at == r.opts.From && r.opts.AtStart != nil {
@@ -240,11 +233,7 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 		request.Entries = append(request.Entries, c.FetchEntry)
 	}
 
-	var results []client.FetchResult
-	err := r.broker.Retry(ctx, func() (err error) {
-		results, err = r.broker.Fetch(ctx, request)
-		return err
-	})
+	results, err := r.broker.Fetch(ctx, request)
 	if err != nil {
 		return nil, err
 	}
@@ -263,7 +252,7 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 		}
 
 		switch {
-		case result.Error == client.UnknownPartition:
+		case result.Error == protocol.UnknownPartition:
 			return nil, client.QueueNotFound(r.opts.Queue)
 		case result.High < c.end && len(result.Records) == 0:
 			short = append(short, c)
@@ -301,7 +290,7 @@ func (r *reader) endRemoved(ctx context.Context, cursors []*cursor) error {
 }
 
 // newRecord returns the record in a row.
-func newRecord(row lake.Row) Record {
+func newRecord(row client.Record) Record {
 	payload := bytes.ReplaceAll(row.Payload, []byte("\n"), []byte(" "))
 	payload = bytes.ReplaceAll(payload, []byte("\r"), []byte(" "))
 	return Record{Partition: row.Partition, Offset: row.Offset, TxID: row.TxID, TS: row.TS.ISO(), Payload: payload}

@@ -5,13 +5,12 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"queen/internal/cli/client"
+	"queen/broker/client"
 )
 
 // removingBroker lists one partition with one record, and removes the partition before the first
@@ -36,7 +35,7 @@ func (b *removingBroker) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestReadEndsIfAPartitionIsRemovedMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		broker := &removingBroker{}
-		c, err := client.New(client.Options{URL: &url.URL{Scheme: "http", Host: "node"}, Transport: broker})
+		c, err := client.New(client.Options{Address: "http://node", Warn: func(error) {}, Transport: broker})
 		if err != nil {
 			t.Fatal(err)
 		}

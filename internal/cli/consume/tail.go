@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/kafka/envelope"
 	"queen/internal/base/jsontext"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/stages/record"
 )
@@ -184,11 +184,11 @@ func warnIfRemoved(ctx context.Context, cmd *cobra.Command, c *client.Client, qu
 	if at == 0 {
 		return nil
 	}
-	before, err := c.Log().RemovedBefore(ctx, queue)
+	before, err := c.RemovedBefore(ctx, queue)
 	if err != nil || before <= max(at, 0) {
 		return err
 	}
-	created, err := c.Log().CreatedAt(ctx, queue)
+	created, err := c.CreatedAt(ctx, queue)
 	if err == nil && created < before {
 		cli.Warnf(cmd, `retention has removed the records before %s: `+
 			`if the queue is mirrored, "queen lake cat" prints them`, before.ISO())

@@ -7,8 +7,8 @@ import (
 	"os/exec"
 	"strings"
 
+	"queen/broker/client"
 	"queen/internal/base/shell"
-	"queen/internal/cli/client"
 	"queen/internal/node"
 	"queen/internal/sinkstate"
 )

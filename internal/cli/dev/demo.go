@@ -5,15 +5,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"queen/broker/client"
 	"queen/internal/base/retry"
-	"queen/internal/cli/client"
+	"queen/internal/cli"
 	"queen/internal/cli/consume"
 )
 
@@ -39,11 +39,7 @@ const (
 // pages and place orders. One consumer group reads the orders, and pushes an email for each shipped
 // order. Another group reads the page views in batches.
 func runDemo(ctx context.Context, url string) error {
-	address, err := client.ParseAddress(url)
-	if err != nil {
-		return err
-	}
-	c, err := client.New(client.Options{URL: address})
+	c, err := client.New(cli.ClientOptions(nil, url, ""))
 	if err != nil {
 		return err
 	}
@@ -72,8 +68,8 @@ func createQueues(ctx context.Context, c *client.Client) error {
 		{name: viewsQueue, columns: "customer:string path:string device:string load_ms:long"},
 		{name: emailsQueue, columns: "recipient:string subject:string"},
 	} {
-		err := c.Get(ctx, client.QueuePath(q.name), nil)
-		if client.HasStatus(err, http.StatusNotFound) {
+		existing, err := c.Queue(ctx, q.name)
+		if existing == nil && err == nil {
 			var columns []map[string]string
 			for column := range strings.FieldsSeq(q.columns) {
 				name, kind, _ := strings.Cut(column, ":")
@@ -90,16 +86,24 @@ func createQueues(ctx context.Context, c *client.Client) error {
 
 // item is one record of a push.
 type item struct {
-	Queue     string `json:"queue"`
-	Partition string `json:"partition"`
-	Payload   any    `json:"payload"`
+	Queue     string
+	Partition string
+	Payload   any
 }
 
 func push(ctx context.Context, c *client.Client, items []item) error {
-	if len(items) == 0 {
-		return nil
+	queues := map[string][]client.Item{}
+	for _, it := range items {
+		payload, _ := json.Marshal(it.Payload) // the demo's events always encode
+		queues[it.Queue] = append(queues[it.Queue], client.Item{Partition: it.Partition, Payload: payload})
 	}
-	return c.Call(ctx, http.MethodPost, "/api/v1/push", map[string]any{"items": items}, nil)
+
+	for queue, batch := range queues {
+		if _, err := c.Push(ctx, queue, batch...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 type order struct {

@@ -13,9 +13,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/consume"
 	"queen/internal/cli/terminal"
 	"queen/stages/record"
@@ -371,8 +371,8 @@ func (f *letterFlags) warnOfMissingGroups(
 		return nil
 	}
 
-	var existing []protocol.GroupInfo
-	if err := c.Get(ctx, cli.GroupsPath, &existing); err != nil {
+	existing, err := c.Groups(ctx)
+	if err != nil {
 		return err
 	}
 	for _, g := range s.Groups() {

@@ -15,8 +15,8 @@ import (
 	"math"
 	"slices"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
-	"queen/internal/cli/client"
 )
 
 // listLetters passes the dead letters that match f to the function each, newest first, and stops

@@ -5,11 +5,10 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/url"
 	"slices"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
-	"queen/internal/cli/client"
 )
 
 // replayResult says what happened to each selected dead letter. Selected equals the sum of the
@@ -107,8 +106,7 @@ func (s *selection) replay(
 	if unknown && client.HasStatus(err, http.StatusNotFound) {
 		// A response was lost, and now the dead letter is gone. If the partition has a record with
 		// the replay's transaction ID, the replay has succeeded.
-		message := "/api/v1/messages/" + url.PathEscape(l.partitionID) + "/" + url.PathEscape("dlq:"+l.id)
-		if s.broker.Get(uninterrupted, message, nil) == nil {
+		if s.broker.FindMessage(uninterrupted, l.partitionID, "dlq:"+l.id) == nil {
 			return protocol.ReplayResponse{}, false, nil
 		}
 	}

@@ -8,18 +8,16 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/broker/state/consume"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 )
 
@@ -103,8 +101,8 @@ func NewCommand(environ []string) *cobra.Command {
 }
 
 func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-	var groups []protocol.GroupInfo
-	if err := c.Get(ctx, cli.GroupsPath, &groups); err != nil {
+	groups, err := c.Groups(ctx)
+	if err != nil {
 		return err
 	}
 	slices.SortFunc(groups, func(a, b protocol.GroupInfo) int {
@@ -148,12 +146,8 @@ func leaseCell(kind string, value any) any {
 const alsoKafkaGroup = "a Kafka group has the same name, and was not changed: use kafka-consumer-groups.sh for it"
 
 func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var queues map[string]protocol.GroupDetail
-	path := cli.GroupPath(args[0])
-	if f.protocol != "" {
-		path += "?protocol=" + url.QueryEscape(f.protocol)
-	}
-	if err := c.Get(ctx, path, &queues); err != nil {
+	queues, err := c.Group(ctx, args[0], f.protocol)
+	if err != nil {
 		return err
 	}
 
@@ -234,17 +228,6 @@ func (f *groupFlags) scope() string {
 	return "all its queues"
 }
 
-func (f *groupFlags) path(group string) string {
-	path := cli.GroupPath(group)
-	if f.queue != "" {
-		path += "/queues/" + url.PathEscape(f.queue)
-	}
-	if f.partition != "" {
-		path += "/partitions/" + url.PathEscape(f.partition)
-	}
-	return path
-}
-
 func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	if f.partition != "" && f.queue == "" {
 		return cli.Usagef("--partition needs --queue")
@@ -259,15 +242,10 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 		request.Timestamp = protocol.RawJSON(strconv.Quote(to.At.ISO()))
 	}
 
-	path := f.path(args[0]) + "/seek"
-	if f.queue == "" {
-		path = f.path(args[0]) + "/subscription"
-	}
-
 	var resp protocol.SeekResponse
-	send := func(dryRun bool) error {
+	send := func(dryRun bool) (err error) {
 		request.DryRun = dryRun
-		err := c.Call(ctx, http.MethodPost, path, request, &resp)
+		resp, err = c.Seek(ctx, args[0], f.queue, f.partition, request)
 		if err == nil && dryRun && resp.Updated {
 			return errors.New("the broker is too old for a dry run, and has moved the group")
 		}
@@ -351,8 +329,8 @@ func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.C
 		return err
 	}
 
-	var resp protocol.DeleteGroupResponse
-	if err := c.Call(ctx, http.MethodDelete, f.path(args[0]), nil, &resp); err != nil {
+	resp, err := c.DeleteGroup(ctx, args[0], f.queue)
+	if err != nil {
 		return err
 	}
 	if len(resp.Queues) == 0 {

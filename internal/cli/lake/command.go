@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
-	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,9 +16,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/protocol"
+	"queen/broker/client"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/dev"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
@@ -496,7 +494,7 @@ func (l *openLake) compareWith(ctx context.Context, cmd *cobra.Command, broker c
 	if err != nil {
 		return err
 	}
-	l.audit.Log = c.Log()
+	l.audit.Log = audit.NewLog(c)
 	l.options.Tenant, err = c.ResolveTenant(ctx)
 	return err
 }
@@ -659,7 +657,7 @@ func noticesFrom(ctx context.Context, cmd *cobra.Command, c *client.Client) func
 		}
 
 		var detail console.QueueDetail
-		err := c.Get(ctx, protocol.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail)
+		err := c.ConsoleQueue(ctx, queue, &detail)
 		if err != nil && !client.HasStatus(err, http.StatusNotFound) { // a lake outlives its queue
 			failed = true
 			cli.Warnf(cmd, "the comments may lack the broker's notices about columns: %v", err)

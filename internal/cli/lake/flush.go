@@ -3,17 +3,15 @@ package lake
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"net/url"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/console"
 	"queen/internal/health"
 )
@@ -68,9 +66,9 @@ func NewFlushCommand(environ []string) *cobra.Command {
 // requestFlush asks the broker to flush a queue, or all queues if the name is empty. The first response
 // sets f.through, because this machine's clock may be behind the log clock.
 func (f *waitFlags) requestFlush(ctx context.Context, c *client.Client, queue string) error {
-	var resp protocol.FlushResponse
 	req := protocol.FlushRequest{Queue: queue, Through: f.through.Or(0)}
-	if err := c.Call(ctx, http.MethodPost, protocol.FlushPath, req, &resp); err != nil {
+	resp, err := c.Flush(ctx, req)
+	if err != nil {
 		return err
 	}
 
@@ -119,7 +117,7 @@ func (f *waitFlags) explainWait(
 // readMirror returns the state of a queue in its sink, or nil if that is unknown.
 func readMirror(ctx context.Context, c *client.Client, queue string) *health.Mirror {
 	var detail console.QueueDetail
-	if c.Get(ctx, protocol.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail) != nil {
+	if c.ConsoleQueue(ctx, queue, &detail) != nil {
 		return nil
 	}
 	return detail.Queue.Mirror
@@ -143,7 +141,7 @@ func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) (_ stri
 	general := "A sink writes records when their window closes, after at most five minutes by default. " + flush
 	c, err := l.broker.NewClient(l.environ)
 	var overview console.Overview
-	if err != nil || c.Get(ctx, protocol.ConsolePath+"overview", &overview) != nil {
+	if err != nil || c.ConsoleOverview(ctx, nil, &overview) != nil {
 		return general, false
 	}
 

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/dev"
 	"queen/internal/cli/terminal"
 	"queen/internal/lake"
@@ -45,7 +45,7 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		if err != nil {
 			return cli.Usagef("--broker is invalid: %v", err)
 		}
-		catalog = broker.JoinPath(protocol.IcebergPath).String()
+		catalog = client.CatalogURL(broker)
 	}
 
 	var text strings.Builder
@@ -210,11 +210,11 @@ func newDropCommand(environ []string) *cobra.Command {
 			}
 		}
 
-		var result protocol.DropResponse
-		if err := cli.PostAndWait(ctx, c, protocol.DropPath, req, &result); err != nil {
+		result, err := c.Drop(ctx, req)
+		if err != nil {
 			return err
 		}
-		err := cli.Report(cmd, result, func(w io.Writer) { printDropped(cmd, w, result, req.Before) })
+		err = cli.Report(cmd, result, func(w io.Writer) { printDropped(cmd, w, result, req.Before) })
 		if slices.ContainsFunc(result.Tables, func(t protocol.DroppedTable) bool { return t.Error != "" }) {
 			return errors.New("some tables may still list those days: run the command again")
 		}
@@ -242,8 +242,8 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 		}
 	}
 
-	var result protocol.DropResponse
-	if err := cli.PostAndWait(ctx, c, protocol.DropPath, req, &result); err != nil {
+	result, err := c.Drop(ctx, req)
+	if err != nil {
 		return err
 	}
 	if len(result.Tables) == 1 && result.Tables[0].Error != "" {
@@ -256,7 +256,7 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 
 // warnAboutGlue says that a table which leaves the catalog stays in Glue.
 func warnAboutGlue(ctx context.Context, cmd *cobra.Command, c *client.Client, queue string) error {
-	registered, err := c.Log().Sinks(ctx)
+	registered, err := c.Sinks(ctx)
 	for _, sink := range registered.Sinks {
 		if sink.Glue != "" {
 			cli.Warnf(cmd, "a removed table stays in AWS Glue, where its queries fail once its files are deleted or "+

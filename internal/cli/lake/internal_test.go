@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/internal/cli/client"
+	"queen/broker/client"
 )
 
 func TestTargetSelectsPrefix(t *testing.T) {

@@ -13,9 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/config"
+	"queen/internal/lake/audit"
 	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
@@ -98,13 +99,13 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 	if err != nil {
 		return err
 	}
-	registered, err := c.Log().Sinks(ctx)
+	registered, err := c.Sinks(ctx)
 	if err != nil {
 		return err
 	}
 
 	// Read this after the options, so that a table has dropped at least what those options exclude.
-	queues, err := c.Log().Completeness(ctx, "")
+	queues, err := audit.NewLog(c).Completeness(ctx, "")
 	if err != nil {
 		return err
 	}

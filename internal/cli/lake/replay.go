@@ -12,10 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
 	"queen/stages/record"
 )
 
@@ -144,7 +145,7 @@ func checkNotMirrored(ctx context.Context, c *client.Client, l *openLake, queues
 		if q.Tenant != tenant || cmp.Or(into, q.Name) != q.Name || len(q.Windows) == 0 {
 			continue
 		}
-		sink, err := q.MirroredBy(ctx, c.Log(), l.location.Bucket, l.location.Endpoint)
+		sink, err := q.MirroredBy(ctx, audit.NewLog(c), l.location.Bucket, l.location.Endpoint)
 		if err != nil {
 			return err
 		}

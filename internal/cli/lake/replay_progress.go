@@ -3,11 +3,11 @@ package lake
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
-	"net/http"
 	"slices"
 
-	"queen/internal/cli/client"
+	"queen/broker/client"
 	"queen/internal/lake"
 	"queen/stages/record"
 )
@@ -56,16 +56,18 @@ func (p *progress) with(s span) []span {
 }
 
 func (p *progress) load(ctx context.Context, broker *client.Client) error {
-	var doc struct {
-		Value   []span
-		Version uint64
-	}
-	err := broker.CallWithRetry(ctx, http.MethodGet, "/api/v1/kv/"+replayNamespace+"/"+p.key, nil, &doc)
+	err := broker.Retry(ctx, func() error {
+		doc, err := broker.Entry(ctx, replayNamespace, p.key)
+		p.spans = nil
+		p.version = doc.Version
+		if doc.Value == nil {
+			return err
+		}
+		return json.Unmarshal(doc.Value, &p.spans)
+	})
 	if err != nil {
 		return fmt.Errorf("read the progress: %w", err)
 	}
-	p.spans = doc.Value
-	p.version = doc.Version
 	return nil
 }
 
@@ -81,35 +83,19 @@ func (p *progress) put(spans []span) map[string]any {
 // lastProgress returns the newest span that any replay has pushed to a queue, and the key of that
 // span's document. The key is empty if nothing has been replayed into the queue.
 func lastProgress(ctx context.Context, broker *client.Client, queueID string) (key string, last span, _ error) {
-	op := map[string]any{"op": "getPrefix", "ns": replayNamespace, "prefix": queueID + ":", "limit": 1000}
-	for {
-		var resp struct {
-			Results [1]struct {
-				Rows []struct {
-					Key   string
-					Value []span
-				}
-				NextAfter string
+	err := broker.ScanEntries(ctx, replayNamespace, queueID+":", func(doc client.Entry) error {
+		var spans []span
+		err := json.Unmarshal(doc.Value, &spans)
+		for _, s := range spans {
+			if key == "" || s.To >= last.To {
+				key = doc.Key
+				last = s
 			}
 		}
-		err := broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/kv", map[string]any{"operations": []any{op}}, &resp)
-		if err != nil {
-			return "", span{}, fmt.Errorf("read the progress: %w", err)
-		}
-
-		page := resp.Results[0]
-		for _, doc := range page.Rows {
-			for _, s := range doc.Value {
-				if key == "" || s.To >= last.To {
-					key = doc.Key
-					last = s
-				}
-			}
-		}
-
-		if page.NextAfter == "" {
-			return key, last, nil
-		}
-		op["after"] = page.NextAfter
+		return err
+	})
+	if err != nil {
+		return "", span{}, fmt.Errorf("read the progress: %w", err)
 	}
+	return key, last, nil
 }

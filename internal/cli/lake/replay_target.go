@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"slices"
 
-	"queen/internal/cli/client"
+	"queen/broker/client"
 	"queen/internal/lake"
 	"queen/stages/record"
 )
@@ -68,7 +68,7 @@ func (r *replayer) createTarget(ctx context.Context, name string) (id string, _ 
 	}
 
 	// Only an administrator may set the option, but it is not needed unless a sink selects the name.
-	registered, sinksErr := r.Broker.Log().Sinks(ctx)
+	registered, sinksErr := r.Broker.Sinks(ctx)
 	if sinksErr != nil {
 		return "", sinksErr
 	}

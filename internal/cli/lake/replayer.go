@@ -10,7 +10,7 @@ import (
 	"net/http"
 	"slices"
 
-	"queen/internal/cli/client"
+	"queen/broker/client"
 	"queen/internal/lake"
 	"queen/stages/record"
 )
@@ -240,11 +240,8 @@ func (c *windowCopy) commit(ctx context.Context, rows []row, end int64) (rollbac
 	}
 	body = append(body[:len(body)-1], "]}]}"...)
 
-	var resp struct {
-		Success bool
-		Results []struct{ Version uint64 } // the KV operation's result is last
-	}
-	if err := c.Broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/transaction", body, &resp); err != nil {
+	resp, err := c.Broker.Transact(ctx, body)
+	if err != nil {
 		return false, err
 	}
 	if !resp.Success {

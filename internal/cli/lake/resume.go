@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 )
 
 const resumeHelp = `Continue mirroring after the last window of the lake.
@@ -52,11 +52,11 @@ func newResumeCommand(environ []string) *cobra.Command {
 			return err
 		}
 
-		var result protocol.ResumeResponse
-		if err := cli.PostAndWait(ctx, c, protocol.ResumePath, req, &result); err != nil {
+		result, err := c.Resume(ctx, req)
+		if err != nil {
 			return err
 		}
-		err := cli.Report(cmd, result, func(w io.Writer) { printResume(w, result) })
+		err = cli.Report(cmd, result, func(w io.Writer) { printResume(w, result) })
 		if slices.ContainsFunc(result.Queues, func(q protocol.ResumedQueue) bool { return q.Error != "" }) {
 			return errors.New("some queues cannot be resumed")
 		}
@@ -74,8 +74,8 @@ func confirmResume(ctx context.Context, cmd *cobra.Command, c *client.Client, re
 
 	trial := req
 	trial.DryRun = true
-	var result protocol.ResumeResponse
-	if err := cli.PostAndWait(ctx, c, protocol.ResumePath, trial, &result); err != nil {
+	result, err := c.Resume(ctx, trial)
+	if err != nil {
 		return err
 	}
 

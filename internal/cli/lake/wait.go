@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/internal/base/retry"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/sinkstate"
 	"queen/stages/record"

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 )
 
@@ -85,7 +85,7 @@ func NewCommand(environ []string) *cobra.Command {
 
 		if opts.ID == "" && opts.IDField == "" {
 			opts.ID = strings.ToLower(rand.Text()[:16])
-		} else if window, known, _ := readDedupWindow(ctx, c, opts.Queue); known && window == 0 {
+		} else if window, known, _ := c.DedupWindow(ctx, opts.Queue); known && window == 0 {
 			cli.Warnf(cmd, "queue %q has dedupWindowSeconds=0, so it stores records with the same ID again", opts.Queue)
 		}
 

@@ -11,22 +11,19 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
+	"queen/broker/client"
+	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/internal/base/jsontext"
-	"queen/internal/cli/client"
 	"queen/internal/config"
 )
-
-const pushPath = "/api/v1/push"
 
 // options say how lines become records.
 type options struct {
@@ -84,12 +81,13 @@ const smallRequest = 4 << 10
 func checkLines(ctx context.Context, broker *client.Client, in io.Reader, opts options) error {
 	plain := newDecompressor(in, opts.File)
 	var largest line
+	const empty = `{"items":[]}`
 	var request []byte
 	size := smallRequest
 	err := opts.scan(plain, func(l line) error {
-		request = appendRequest(request[:0], opts.Queue, l)
-		if len(request) > size {
-			size = len(request)
+		request = l.Append(request[:0], opts.Queue)
+		if len(empty)+len(request) > size {
+			size = len(empty) + len(request)
 			largest = l
 		}
 		return context.Cause(ctx)
@@ -106,9 +104,8 @@ func checkLines(ctx context.Context, broker *client.Client, in io.Reader, opts o
 
 	// The broker does not publish its limit, so probe it with an empty push that is padded to the
 	// size of the largest line. Other errors are ignored here, because the push reports them.
-	const empty = `{"items":[]}`
 	request = append(bytes.Repeat([]byte(" "), size-len(empty)), empty...)
-	err = broker.Call(ctx, http.MethodPost, pushPath, request, nil)
+	_, err = broker.PushOnce(ctx, request, 0)
 	if client.HasStatus(err, http.StatusRequestEntityTooLarge) {
 		return largest.errorOf(err)
 	}
@@ -258,7 +255,7 @@ func (p *pusher) store(ctx context.Context, lines []line) error {
 
 	err := p.send(ctx, lines)
 	e, ok := errors.AsType[*client.Error](err)
-	rejected := ok && (e.Status == http.StatusRequestEntityTooLarge || e.Code == "bad_request")
+	rejected := ok && (e.Status == http.StatusRequestEntityTooLarge || e.Code == protocol.CodeBadRequest)
 	switch {
 	case !rejected:
 		return err
@@ -272,92 +269,26 @@ func (p *pusher) store(ctx context.Context, lines []line) error {
 	return p.store(ctx, lines[len(lines)/2:])
 }
 
-// appendRequest appends the body of a push to dst. lines must not be empty.
-func appendRequest(dst []byte, queue string, lines ...line) []byte {
-	dst = append(dst, `{"items":[`...)
-	for _, l := range lines {
-		dst = append(l.Append(dst, queue), ',')
-	}
-	return append(dst[:len(dst)-1], "]}"...)
-}
-
 func (p *pusher) send(ctx context.Context, lines []line) error {
-	size := 0
-	for _, l := range lines {
-		size += l.Size() + len(p.queue)
+	items := make([]client.Item, len(lines))
+	for i, l := range lines {
+		items[i] = l.Item
 	}
-	body := appendRequest(make([]byte, 0, size), p.queue, lines...)
 	last := lines[len(lines)-1].number
 
-	err := p.broker.Retry(ctx, func() error {
-		if p.result.UnknownUntil > 0 {
-			if err := p.checkDeduplication(ctx); err != nil {
-				return err
-			}
-		}
-
-		var response []byte
-		err := p.broker.Call(ctx, http.MethodPost, pushPath, body, &response)
-		if err == nil {
-			err = p.count(response, len(lines))
-		}
-		if client.OutcomeUnknown(err) {
-			p.result.UnknownUntil = max(p.result.UnknownUntil, last)
-		}
-		return err
-	})
+	pushed, err := p.broker.Push(ctx, p.queue, items...)
+	if pushed.Unknown {
+		p.result.UnknownUntil = max(p.result.UnknownUntil, last)
+	}
 	if err != nil {
 		return err
 	}
 
+	p.result.Stored += int64(pushed.Stored)
+	p.result.Duplicates += int64(pushed.Duplicates)
 	p.result.LastLine = last
 	if last >= p.result.UnknownUntil {
 		p.result.UnknownUntil = 0
 	}
 	return nil
-}
-
-// count adds the response to a push of n records to the result. Decoding the response would cost
-// far more. No ID or name can match, because JSON escapes the quotes in a string.
-func (p *pusher) count(response []byte, n int) error {
-	stored := bytes.Count(response, []byte(`"status":"queued"`))
-	duplicates := bytes.Count(response, []byte(`"status":"duplicate"`))
-	if stored+duplicates != n {
-		return fmt.Errorf("%s confirmed %d of %d records: check that it is a broker, and that no proxy "+
-			"changes its responses", p.broker.URL().Redacted(), stored+duplicates, n)
-	}
-
-	p.result.Stored += int64(stored)
-	p.result.Duplicates += int64(duplicates)
-	return nil
-}
-
-// minDedupWindow is how long a queue must remember transaction IDs, so that a batch can safely be
-// sent again. It exceeds the timeout of a request (150 s) plus the time for retries (1 minute).
-const minDedupWindow = 5 * time.Minute
-
-// checkDeduplication fails if the queue may forget a batch's transaction IDs before the batch is
-// sent again. A write-only token cannot read the queue's options, so the check then assumes the
-// default window and passes.
-func (p *pusher) checkDeduplication(ctx context.Context) error {
-	window, known, err := readDedupWindow(ctx, p.broker, p.queue)
-	if known && window < minDedupWindow.Seconds() {
-		return fmt.Errorf("a request failed, and repeating it could store duplicates: "+
-			"the queue's dedupWindowSeconds is %v, below %v", window, minDedupWindow.Seconds())
-	}
-	return err
-}
-
-// readDedupWindow returns the dedupWindowSeconds of a queue. known is false if the queue does not
-// exist or the token may not read it.
-func readDedupWindow(ctx context.Context, broker *client.Client, name string) (seconds float64, known bool, _ error) {
-	queue, err := broker.Queue(ctx, name)
-	if client.HasStatus(err, http.StatusForbidden) {
-		return 0, false, nil
-	} else if queue == nil {
-		return 0, false, err
-	}
-	var options struct{ DedupWindowSeconds float64 }
-	err = json.Unmarshal(queue.Options, &options)
-	return options.DedupWindowSeconds, err == nil, err
 }

@@ -6,15 +6,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/protocol"
+	"queen/broker/client"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
 	"queen/stages/sinkapi"
@@ -262,7 +260,7 @@ func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, 
 
 // readQueueDetail returns what the console shows of a queue.
 func readQueueDetail(ctx context.Context, c *client.Client, queue string) (detail console.QueueDetail, _ error) {
-	err := c.Get(ctx, protocol.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail)
+	err := c.ConsoleQueue(ctx, queue, &detail)
 	if client.HasStatus(err, http.StatusNotFound) {
 		err = client.QueueNotFound(queue)
 	}

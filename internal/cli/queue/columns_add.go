@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/encode/extract"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/console"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

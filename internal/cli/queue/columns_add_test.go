@@ -5,15 +5,14 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
+	"queen/broker/client"
 	"queen/encode/infer"
-	"queen/internal/cli/client"
 	"queen/internal/console"
 	"queen/stages/sinkapi"
 )
@@ -102,8 +101,7 @@ func TestAddKeepsAConcurrentColumn(t *testing.T) {
 	}))
 	defer server.Close()
 
-	address, _ := url.Parse(server.URL)
-	broker, err := client.New(client.Options{URL: address})
+	broker, err := client.New(client.Options{Address: server.URL})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"slices"
 
+	"queen/broker/client"
+	"queen/broker/protocol"
 	"queen/encode/infer"
-	"queen/internal/cli/client"
 	"queen/internal/console"
 	"queen/stages/sinkapi"
 )
@@ -56,15 +57,11 @@ func samplePayloads(ctx context.Context, broker *client.Client, queue string) (p
 		})
 	}
 
-	var results []client.FetchResult
-	err := broker.Retry(ctx, func() (err error) {
-		results, err = broker.Fetch(ctx, request)
-		return err
-	})
+	results, err := broker.Fetch(ctx, request)
 
 	for i, result := range results {
 		// Retention may have removed the records or their partition in the meantime.
-		if result.Error != "" && result.Error != client.OffsetOutOfRange && result.Error != client.UnknownPartition {
+		if result.Error != "" && result.Error != protocol.OffsetOutOfRange && result.Error != protocol.UnknownPartition {
 			return nil, fmt.Errorf("fetch partition %q of queue %q: %s", partitions[i].Name, queue, result.Error)
 		}
 		for _, row := range result.Records[:min(len(result.Records), int(counts[i]))] {

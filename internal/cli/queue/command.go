@@ -15,12 +15,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/internal/base/human"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 )
 
@@ -96,8 +96,8 @@ func NewCommand(environ []string) *cobra.Command {
 }
 
 func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-	var resp protocol.QueueListResponse
-	if err := c.Get(ctx, client.QueuesPath, &resp); err != nil {
+	resp, err := c.Queues(ctx)
+	if err != nil {
 		return err
 	}
 	slices.SortFunc(resp.Queues, func(a, b protocol.QueueInfo) int { return cmp.Compare(a.Name, b.Name) })
@@ -131,8 +131,8 @@ func groupCell(noGroup bool, messages int64) any {
 }
 
 func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var q protocol.QueueDetailResponse
-	if err := c.Get(ctx, client.QueuePath(args[0]), &q); client.HasStatus(err, http.StatusNotFound) {
+	q, err := c.DescribeQueue(ctx, args[0])
+	if client.HasStatus(err, http.StatusNotFound) {
 		return client.QueueNotFound(args[0])
 	} else if err != nil {
 		return err
@@ -315,12 +315,9 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args
 		return err
 	}
 
-	var resp protocol.DeleteQueueResponse
-	path := client.QueuePath(args[0])
-	if cmd.Flag("no-wait").Value.String() == "true" {
-		path += "?wait=false"
-	}
-	if err := c.Call(ctx, http.MethodDelete, path, nil, &resp); err != nil {
+	noWait, _ := cmd.Flags().GetBool("no-wait")
+	resp, err := c.DeleteQueue(ctx, args[0], !noWait)
+	if err != nil {
 		return err
 	}
 	if !resp.Existed {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 )
 
@@ -41,10 +41,10 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
-		var resp protocol.GiveUpResponse
 		first := req
 		first.DryRun = req.DryRun || !cli.IsConfirmed(cmd)
-		if err := cli.PostAndWait(ctx, c, protocol.GiveUpPath, first, &resp); err != nil {
+		resp, err := c.GiveUp(ctx, first)
+		if err != nil {
 			return err
 		}
 
@@ -55,7 +55,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 				return err
 			}
 			req.Records = resp.Records
-			if err := cli.PostAndWait(ctx, c, protocol.GiveUpPath, req, &resp); err != nil {
+			if resp, err = c.GiveUp(ctx, req); err != nil {
 				return err
 			}
 		}

@@ -7,16 +7,15 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/lake"
 	"queen/internal/cli/terminal"
 	"queen/internal/health"
@@ -137,14 +136,14 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 
 	acknowledge := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Sink = args[0]
-		var resp protocol.AcknowledgeResponse
-		if err := c.Call(ctx, http.MethodPost, protocol.AcknowledgePath, req, &resp); err != nil {
+		resp, err := c.AcknowledgeLosses(ctx, req)
+		if err != nil {
 			return err
 		}
 
 		// A mistyped name has no losses either. The route of the sinks lists only the caller's own.
 		if resp.AcknowledgedRecords+resp.RemainingRecords == 0 && req.Tenant == "" {
-			registered, err := c.Log().Sinks(ctx)
+			registered, err := c.Sinks(ctx)
 			if err != nil {
 				return err
 			}
@@ -154,7 +153,7 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 			}
 		}
 
-		err := cli.Report(cmd, resp, func(w io.Writer) { printLosses(w, req, resp) })
+		err = cli.Report(cmd, resp, func(w io.Writer) { printLosses(w, req, resp) })
 		if err == nil && req.Through != "" && resp.RemainingRecords > 0 {
 			return errors.New("more records have been lost since that time")
 		}
@@ -193,9 +192,9 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 		return cli.Usagef("give either a number or --clear; `queen status` shows the current fetch concurrency")
 	}
 
-	var resp protocol.FetchConcurrencyResponse
 	if clearing {
-		if err := c.Call(ctx, http.MethodDelete, protocol.FetchConcurrencyPath, nil, &resp); err != nil {
+		resp, err := c.ClearFetchConcurrency(ctx)
+		if err != nil {
 			return err
 		}
 		return cli.Report(cmd, resp, func(w io.Writer) {
@@ -207,8 +206,8 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	if err != nil {
 		return cli.Usagef("the fetch concurrency must be a whole number, not %q", args[0])
 	}
-	req := protocol.FetchConcurrencyRequest{Override: n}
-	if err := c.Call(ctx, http.MethodPut, protocol.FetchConcurrencyPath, req, &resp); err != nil {
+	resp, err := c.SetFetchConcurrency(ctx, n)
+	if err != nil {
 		return err
 	}
 	return cli.Report(cmd, resp, func(w io.Writer) {
@@ -217,8 +216,8 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 }
 
 func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-	var resp protocol.SinksResponse
-	if err := c.Get(ctx, protocol.SinksPath, &resp); err != nil {
+	resp, err := c.Sinks(ctx)
+	if err != nil {
 		return err
 	}
 	return cli.Report(cmd, resp.Sinks, func(w io.Writer) { printSinks(cmd, w, resp) })
@@ -235,8 +234,8 @@ func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 			"its history ends with this sink, and retention no longer waits for the lake")
 	}
 
-	var resp protocol.SinksResponse
-	if err := c.Call(ctx, http.MethodPost, protocol.UnregisterPath, req, &resp); err != nil {
+	resp, err := c.Unregister(ctx, req)
+	if err != nil {
 		return err
 	}
 	return cli.Report(cmd, resp.Sinks, func(w io.Writer) {

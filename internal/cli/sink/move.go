@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 )
 
@@ -67,11 +67,11 @@ func newMoveCommand(environ []string) *cobra.Command {
 		}
 
 		cli.WarnAboutHistory(cmd, cli.HistoryQueuesOf(ctx, c, req.Sink, ""), cli.HistoryBeginsAgain)
-		var resp protocol.MoveResponse
 		if !req.DryRun && !cli.IsConfirmed(cmd) {
 			trial := req
 			trial.DryRun = true
-			if err := cli.PostAndWait(ctx, c, protocol.MovePath, trial, &resp); err != nil {
+			resp, err := c.MoveSink(ctx, trial)
+			if err != nil {
 				return err
 			}
 			printLeftBehind(cmd.ErrOrStderr(), resp)
@@ -82,7 +82,8 @@ func newMoveCommand(environ []string) *cobra.Command {
 			req.To = resp.To.Lake
 		}
 
-		if err := cli.PostAndWait(ctx, c, protocol.MovePath, req, &resp); err != nil {
+		resp, err := c.MoveSink(ctx, req)
+		if err != nil {
 			return err
 		}
 
@@ -130,11 +131,11 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
 		cli.WarnAboutHistory(cmd, cli.HistoryQueues(ctx, c, req.Tenant, req.Queue), cli.HistoryBeginsAgain)
-		var resp protocol.RemirrorResponse
 		if !req.DryRun && !cli.IsConfirmed(cmd) {
 			trial := req
 			trial.DryRun = true
-			if err := cli.PostAndWait(ctx, c, protocol.RemirrorPath, trial, &resp); err != nil {
+			resp, err := c.Remirror(ctx, trial)
+			if err != nil {
 				return err
 			}
 			printContents(cmd.ErrOrStderr(), resp.QueueContents, "the lake")
@@ -144,7 +145,8 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 			}
 		}
 
-		if err := cli.PostAndWait(ctx, c, protocol.RemirrorPath, req, &resp); err != nil {
+		resp, err := c.Remirror(ctx, req)
+		if err != nil {
 			return err
 		}
 

@@ -4,21 +4,17 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"net/url"
 	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/protocol"
+	"queen/broker/client"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/config"
 )
 
@@ -55,13 +51,13 @@ func NewHealthCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&live, "live", false, "only check that the process responds (/livez instead of /health)")
 
 	cmd.RunE = cli.Action(func(ctx context.Context, cmd *cobra.Command, _ []string) (err error) {
-		opts := client.Options{CAFile: cmp.Or(caFile, config.ClientCAFile(environ))}
-		if named := cmp.Or(address, config.ClientBroker(environ)); named == "" {
+		opts := cli.ClientOptions(environ, cmp.Or(address, config.ClientBroker(environ)), caFile)
+		if opts.Address == "" {
 			if err := cli.RejectConnectionFlags(cmd); err != nil {
 				return err
 			}
 			opts = localNode(environ)
-		} else if opts.URL, err = client.ParseAddress(named); err != nil {
+		} else if _, err := client.ParseAddress(opts.Address); err != nil {
 			return cli.Usagef("--broker or QUEEN_BROKER is invalid: %w", err)
 		}
 		node, err := client.New(opts)
@@ -69,11 +65,9 @@ func NewHealthCommand(environ []string) *cobra.Command {
 			return err
 		}
 
-		path := "/health"
-		if live {
-			path = "/livez"
-		}
-		status, err := askHealth(ctx, node, path)
+		ctx, cancel := context.WithTimeoutCause(ctx, healthTimeout, fmt.Errorf("no response within %v", healthTimeout))
+		defer cancel()
+		status, err := node.Health(ctx, live)
 		if err != nil {
 			return err
 		}
@@ -98,7 +92,7 @@ func localNode(environ []string) client.Options {
 	}
 	return client.Options{
 		// A node accepts the host name localhost whatever QUEEN_ALLOWED_HOSTS says.
-		URL: &url.URL{Scheme: scheme, Host: net.JoinHostPort("localhost", port)},
+		Address: scheme + "://localhost:" + port,
 		Transport: &http.Transport{
 			DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 				return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(host, port))
@@ -106,31 +100,4 @@ func localNode(environ []string) client.Options {
 			TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 		},
 	}
-}
-
-// askHealth returns the status that a probe of the node reports, such as "healthy". It fails unless the
-// probe succeeds.
-func askHealth(ctx context.Context, node *client.Client, path string) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, healthTimeout, fmt.Errorf("no response within %v", healthTimeout))
-	defer cancel()
-
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, node.URL().String()+path, nil)
-	if err != nil {
-		return "", err
-	}
-	resp, err := (&http.Client{Transport: node}).Do(req)
-	if err != nil {
-		return "", fmt.Errorf("cannot reach the node at %s: %w", node.URL().Host, cmp.Or(errors.Unwrap(err), err))
-	}
-	defer resp.Body.Close()
-
-	var health protocol.HealthResponse
-	if err := json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&health); err != nil || health.Status == "" {
-		return "", fmt.Errorf("%s answered %s, but not with the health of a node", req.URL.Redacted(), resp.Status)
-	}
-	if resp.StatusCode != http.StatusOK {
-		return "", fmt.Errorf("the node is not ready (%s): %s",
-			health.Status, cmp.Or(health.Waiting, `"queen status" says why`))
-	}
-	return health.Status, nil
 }

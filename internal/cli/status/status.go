@@ -16,12 +16,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/protocol"
+	"queen/broker/client"
 	"queen/docs"
 	"queen/internal/base/human"
 	"queen/internal/base/retry"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
 	"queen/internal/health"
@@ -97,7 +96,7 @@ func NewCommand(environ []string) *cobra.Command {
 func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clusterStatus, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, statusTimeout, fmt.Errorf("no response within %v", statusTimeout))
 	defer cancel()
-	if err := c.Get(ctx, protocol.ConsolePath+"overview?"+query.Encode(), &s.Overview); err != nil {
+	if err := c.ConsoleOverview(ctx, query, &s.Overview); err != nil {
 		return s, err
 	}
 
@@ -109,7 +108,7 @@ func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clus
 		p.Advice = docs.Link(p.Advice, node.String())
 		p.Docs = docs.Link(p.Docs, node.String())
 	}
-	return s, c.Get(ctx, protocol.ConsolePath+"queues?"+query.Encode(), &s.Queues)
+	return s, c.ConsoleQueues(ctx, query, &s.Queues)
 }
 
 func (s clusterStatus) hasError() bool {

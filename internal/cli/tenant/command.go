@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,11 +15,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/base/retry"
 	"queen/internal/base/secret"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 )
@@ -176,9 +175,10 @@ func (f *controlFlags) with(cmd *cobra.Command, do cli.BrokerAction) *cobra.Comm
 }
 
 func (f *controlFlags) newClient(ctx context.Context, cmd *cobra.Command) (_ *client.Client, err error) {
-	opts := client.Options{CAFile: cmp.Or(f.caFile, config.ClientCAFile(f.environ))}
-	address := cmp.Or(f.address, config.ClientProxy(f.environ), client.DefaultProxyAddress)
-	opts.URL, err = client.ParseProxyAddress(address)
+	opts := cli.ClientOptions(f.environ, "", f.caFile)
+	opts.Names.Address = "--proxy or QUEEN_PROXY"
+	address, err := client.ParseProxyAddress(
+		cmp.Or(f.address, config.ClientProxy(f.environ), client.DefaultProxyAddress))
 	switch {
 	case err != nil && f.address != "":
 		return nil, cli.Usagef("--proxy is invalid: %w", err)
@@ -196,6 +196,7 @@ func (f *controlFlags) newClient(ctx context.Context, cmd *cobra.Command) (_ *cl
 	if err != nil {
 		return nil, cli.ExitError{Code: cli.ExitConfig, Err: err}
 	}
+	opts.Address = address.String()
 	return client.New(opts)
 }
 
@@ -251,20 +252,11 @@ func explainControlError(err error, args []string) error {
 	return err
 }
 
-const (
-	tenantsPath  = protocol.ControlPlanePath + "clusters"
-	accountsPath = protocol.ControlPlanePath + "tenants"
-)
-
-func tenantPath(slug string) string { return tenantsPath + "/" + url.PathEscape(slug) }
-
-func accountPath(slug string) string { return accountsPath + "/" + url.PathEscape(slug) }
-
 // allTenants returns the tenants of all accounts, sorted by slug.
 func allTenants(ctx context.Context, c *client.Client) (all []*protocol.ClusterInfo, _ error) {
-	for target := tenantsPath; ; {
-		var page protocol.ClusterList
-		if err := c.Get(ctx, target, &page); err != nil {
+	for after := ""; ; {
+		page, err := c.Clusters(ctx, after)
+		if err != nil {
 			return nil, err
 		}
 		all = append(all, page.Clusters...)
@@ -272,7 +264,7 @@ func allTenants(ctx context.Context, c *client.Client) (all []*protocol.ClusterI
 			slices.SortFunc(all, func(a, b *protocol.ClusterInfo) int { return cmp.Compare(a.Slug, b.Slug) })
 			return all, nil
 		}
-		target = tenantsPath + "?after=" + url.QueryEscape(page.Next)
+		after = page.Next
 	}
 }
 
@@ -310,12 +302,12 @@ func describeStatus(tenant *protocol.ClusterInfo) string {
 }
 
 func describeTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var tenant protocol.ClusterInfo
-	if err := c.Get(ctx, tenantPath(args[0]), &tenant); err != nil {
+	tenant, err := c.Cluster(ctx, args[0])
+	if err != nil {
 		return err
 	}
-	var usage protocol.Usage
-	if err := c.Get(ctx, tenantPath(args[0])+"/usage", &usage); err != nil {
+	usage, err := c.Usage(ctx, args[0])
+	if err != nil {
 		return err
 	}
 
@@ -323,7 +315,7 @@ func describeTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 		t := terminal.NewTable(w)
 		t.Row("Tenant:", tenant.Slug)
 		t.Row("Account:", tenant.TenantSlug)
-		t.Row("Status:", describeStatus(&tenant))
+		t.Row("Status:", describeStatus(tenant))
 		t.Row("UUID:", tenant.BrokerTenant)
 		t.Row("Created:", tenant.CreatedAt)
 		t.Row("Queues:", usage.Queues)
@@ -352,13 +344,13 @@ func provisionTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, 
 
 	var resp protocol.ProvisionResponse
 	if account != "" {
-		err := c.Get(ctx, accountPath(account), &resp.Tenant)
+		resp.Tenant, err = c.Tenant(ctx, account)
 		if err != nil && !hasCode(err, protocol.ProxyTenantUnknown) {
 			return err
 		}
 	}
 	if resp.Tenant == nil {
-		err = c.Call(ctx, http.MethodPost, protocol.ControlPlanePath+"provision", req, &resp)
+		resp, err = c.Provision(ctx, req)
 	} else {
 		err = provisionInAccount(ctx, c, req, &resp)
 	}
@@ -374,35 +366,36 @@ func provisionTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, 
 // plane's provision route is for new accounts, so this takes two separate requests.
 func provisionInAccount(
 	ctx context.Context, c *client.Client, req protocol.ProvisionRequest, resp *protocol.ProvisionResponse,
-) error {
+) (err error) {
 	tenant := protocol.ClusterRequest{
 		TenantID: resp.Tenant.ID, Slug: req.ClusterSlug, BrokerTenant: req.BrokerTenant,
 	}
-	if err := c.Call(ctx, http.MethodPost, tenantsPath, tenant, &resp.Cluster); err != nil {
+	if resp.Cluster, err = c.CreateCluster(ctx, tenant); err != nil {
 		return err
 	}
 	key := protocol.KeyRequest{ClusterID: resp.Cluster.ID, Scopes: req.Scopes}
-	if err := c.Call(ctx, http.MethodPost, keysPath, key, &resp.Key); err != nil {
+	if resp.Key, err = c.CreateKey(ctx, key); err != nil {
 		return fmt.Errorf(`tenant %q was created, but its key was not: run "queen tenant keys create": %w`,
 			req.ClusterSlug, err)
 	}
 	return nil
 }
 
-func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	// call reads the status, or sets it if the user gave a new status. In both cases, the response
-	// is the tenant or the account.
-	call := func(path string, response any) error {
-		if len(args) == 1 {
-			return c.Get(ctx, path, response)
-		}
-		req := protocol.StatusRequest{Status: protocol.Status(args[1])}
-		return c.Call(ctx, http.MethodPut, path+"/status", req, response)
+// getOrSetStatus returns the tenant or account args[0], after setting its status if args has one.
+func getOrSetStatus[T any](
+	ctx context.Context, args []string,
+	get func(context.Context, string) (T, error), set func(context.Context, string, protocol.Status) (T, error),
+) (T, error) {
+	if len(args) == 1 {
+		return get(ctx, args[0])
 	}
+	return set(ctx, args[0], protocol.Status(args[1]))
+}
 
+func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	if ofAccount, _ := cmd.Flags().GetBool("account"); ofAccount {
-		var account protocol.Tenant
-		if err := call(accountPath(args[0]), &account); err != nil {
+		account, err := getOrSetStatus(ctx, args, c.Tenant, c.SetTenantStatus)
+		if err != nil {
 			return err
 		}
 		return cli.Report(cmd, account, func(w io.Writer) {
@@ -410,33 +403,32 @@ func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 		})
 	}
 
-	var tenant protocol.ClusterInfo
-	if err := call(tenantPath(args[0]), &tenant); err != nil {
+	tenant, err := getOrSetStatus(ctx, args, c.Cluster, c.SetClusterStatus)
+	if err != nil {
 		return err
 	}
 	return cli.Report(cmd, tenant, func(w io.Writer) {
-		fmt.Fprintf(w, "tenant %s is %s\n", tenant.Slug, describeStatus(&tenant))
+		fmt.Fprintf(w, "tenant %s is %s\n", tenant.Slug, describeStatus(tenant))
 	})
 }
 
 func tenantQuotas(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	path := tenantPath(args[0])
 	if len(args) > 1 {
 		// The PUT replaces all quotas, so start from the current quotas.
-		var tenant protocol.ClusterInfo
-		if err := c.Get(ctx, path, &tenant); err != nil {
+		tenant, err := c.Cluster(ctx, args[0])
+		if err != nil {
 			return err
 		}
 		if err := setQuotas(&tenant.Quotas, args[1:]); err != nil {
 			return err
 		}
-		if err := c.Call(ctx, http.MethodPut, path+"/quotas", tenant.Quotas, nil); err != nil {
+		if _, err := c.SetQuotas(ctx, args[0], tenant.Quotas); err != nil {
 			return err
 		}
 	}
 
-	var usage protocol.Usage
-	if err := c.Get(ctx, path+"/usage", &usage); err != nil {
+	usage, err := c.Usage(ctx, args[0])
+	if err != nil {
 		return err
 	}
 	return cli.Report(cmd, usage.Quotas, func(w io.Writer) { printQuotas(w, usage.Quotas) })
@@ -489,8 +481,8 @@ func printQuotas(w io.Writer, q protocol.QuotaUsage) {
 }
 
 func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var account protocol.Tenant
-	if err := c.Get(ctx, accountPath(args[0]), &account); err != nil {
+	account, err := c.Tenant(ctx, args[0])
+	if err != nil {
 		return err
 	}
 	if account.Status != protocol.StatusDeleting {
@@ -514,12 +506,11 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	}
 
 	// Use the account's ID, because a new account may take over the slug in the meantime.
-	path := accountPath(account.ID)
-	if err := purgeAccount(ctx, cmd, c, path); err != nil {
+	if err := purgeAccount(ctx, cmd, c, account.ID); err != nil {
 		return err
 	}
-	var resp protocol.DeleteResponse
-	if err := c.Call(ctx, http.MethodDelete, path, nil, &resp); err != nil {
+	resp, err := c.DeleteTenant(ctx, account.ID)
+	if err != nil {
 		return err
 	}
 
@@ -530,10 +521,10 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 
 // purgeAccount removes the data of an account. One request removes only part of the data, so
 // purgeAccount repeats the request until the control plane reports that it is done.
-func purgeAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, path string) error {
+func purgeAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, id string) error {
 	for waitingFor := ""; ; {
-		var resp protocol.PurgeResponse
-		if err := c.CallWithRetry(ctx, http.MethodPost, path+"/purge", nil, &resp); err != nil || resp.Done {
+		resp, err := c.Purge(ctx, id)
+		if err != nil || resp.Done {
 			return err
 		}
 		if resp.WaitingForSink == "" {

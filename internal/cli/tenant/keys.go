@@ -4,19 +4,16 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 )
-
-const keysPath = protocol.ControlPlanePath + "keys"
 
 const createKeyHelp = `Create an API key, and print it.
 
@@ -96,16 +93,16 @@ func createKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args [
 		return err
 	}
 	req := protocol.KeyRequest{ClusterID: args[0], Name: cmd.Flag("name").Value.String(), Scopes: scopes}
-	var key protocol.CreatedKey
-	if err := c.Call(ctx, http.MethodPost, keysPath, req, &key); err != nil {
+	key, err := c.CreateKey(ctx, req)
+	if err != nil {
 		return err
 	}
-	return reportKey(cmd, key, &key, "created")
+	return reportKey(cmd, key, key, "created")
 }
 
 func listKeys(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var resp protocol.KeyList
-	if err := c.Get(ctx, tenantPath(args[0])+"/keys", &resp); err != nil {
+	resp, err := c.Keys(ctx, args[0])
+	if err != nil {
 		return err
 	}
 
@@ -126,8 +123,8 @@ func listKeys(ctx context.Context, cmd *cobra.Command, c *client.Client, args []
 // revokeKey first checks that the key belongs to the tenant. The DELETE route takes only the key's
 // ID, so it would delete another tenant's key just as well.
 func revokeKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var list protocol.KeyList
-	if err := c.Get(ctx, tenantPath(args[0])+"/keys", &list); err != nil {
+	list, err := c.Keys(ctx, args[0])
+	if err != nil {
 		return err
 	}
 
@@ -143,8 +140,8 @@ func revokeKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args [
 		return err
 	}
 
-	var resp protocol.DeleteResponse
-	if err := c.Call(ctx, http.MethodDelete, keysPath+"/"+key.ID, nil, &resp); err != nil {
+	resp, err := c.DeleteKey(ctx, key.ID)
+	if err != nil {
 		return err
 	}
 	return cli.Report(cmd, resp, func(w io.Writer) { fmt.Fprintln(w, "revoked key", key.ID) })

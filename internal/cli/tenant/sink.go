@@ -7,16 +7,15 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/internal/cli"
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/sinkstate"
@@ -160,8 +159,8 @@ func reportSink(cmd *cobra.Command, sink protocol.SinkResponse) error {
 }
 
 func showSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var sink protocol.SinkResponse
-	if err := c.Get(ctx, tenantPath(args[0])+"/s3", &sink); err != nil {
+	sink, err := c.ClusterSink(ctx, args[0])
+	if err != nil {
 		return err
 	}
 	return reportSink(cmd, sink)
@@ -178,9 +177,10 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 	}
 
 	// The PUT replaces all settings, so start from the current settings.
-	path := tenantPath(args[0]) + "/s3"
-	sink := protocol.SinkResponse{Enabled: true, Config: json.RawMessage("{}")}
-	if err := c.Get(ctx, path, &sink); err != nil && !hasCode(err, protocol.ProxyS3Unset) {
+	sink, err := c.ClusterSink(ctx, args[0])
+	if hasCode(err, protocol.ProxyS3Unset) {
+		sink = protocol.SinkResponse{Enabled: true, Config: json.RawMessage("{}")}
+	} else if err != nil {
 		return err
 	}
 	settings, err := sinkSettings(sink)
@@ -202,17 +202,16 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 		return cli.Usagef("a new sink or a new accessKey needs its secret key: add --secret-key-file")
 	}
 
-	path += "?abandon=" + cmd.Flag("abandon").Value.String()
-	if err := c.Call(ctx, http.MethodPut, path, settings, &sink); err != nil {
+	abandon, _ := cmd.Flags().GetBool("abandon")
+	if sink, err = c.SetClusterSink(ctx, args[0], settings, abandon); err != nil {
 		return err
 	}
 	return reportSink(cmd, sink)
 }
 
 func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	path := tenantPath(args[0]) + "/s3"
-	var trial, resp protocol.DeleteSinkResponse
-	if err := c.Call(ctx, http.MethodDelete, path+"?dryRun=true", nil, &trial); err != nil {
+	trial, err := c.DeleteClusterSink(ctx, args[0], true)
+	if err != nil {
 		return err
 	}
 	if abandon, _ := cmd.Flags().GetBool("abandon"); trial.Unmirrored != nil && !abandon {
@@ -223,7 +222,8 @@ func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	if err := cli.Confirm(ctx, cmd, fmt.Sprintf("delete the sink of tenant %q and its settings", args[0])); err != nil {
 		return err
 	}
-	if err := c.Call(ctx, http.MethodDelete, path, nil, &resp); err != nil {
+	resp, err := c.DeleteClusterSink(ctx, args[0], false)
+	if err != nil {
 		return err
 	}
 	if !resp.Removed {

@@ -3,11 +3,13 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/internal/base/retry"
 )
 
@@ -22,9 +24,7 @@ func (c *Client) Retry(ctx context.Context, attempt func() error) error {
 	if !c.IsTemporary(ctx, err) {
 		return err
 	}
-	if c.opts.Retrying != nil {
-		c.opts.Retrying(err)
-	}
+	c.opts.Warn(fmt.Errorf("%w; retrying for up to %s", err, RetryTime))
 
 	waiting, cancel := context.WithTimeout(ctx, RetryTime)
 	defer cancel()
@@ -35,10 +35,23 @@ func (c *Client) Retry(ctx context.Context, attempt func() error) error {
 	return err
 }
 
-// CallWithRetry is like Call, but repeats the request as Retry does. Use it only for requests that
+// callWithRetry is like call, but repeats the request as Retry does. Use it only for requests that
 // are safe to repeat.
-func (c *Client) CallWithRetry(ctx context.Context, method, target string, request, response any) error {
-	return c.Retry(ctx, func() error { return c.Call(ctx, method, target, request, response) })
+func (c *Client) callWithRetry(ctx context.Context, method, target string, request, response any) error {
+	return c.Retry(ctx, func() error { return c.call(ctx, method, target, request, response) })
+}
+
+func callWithRetry[T any](ctx context.Context, c *Client, method, target string, request any) (T, error) {
+	return retrying(ctx, c, func() (T, error) { return call[T](ctx, c, method, target, request) })
+}
+
+// retrying is Retry for an attempt that has a result.
+func retrying[T any](ctx context.Context, c *Client, attempt func() (T, error)) (result T, err error) {
+	err = c.Retry(ctx, func() (err error) {
+		result, err = attempt()
+		return err
+	})
+	return result, err
 }
 
 // IsTemporary reports whether Retry would repeat a request that failed with err.
@@ -56,7 +69,7 @@ func (c *Client) IsTemporary(ctx context.Context, err error) bool {
 // OutcomeUnknown reports whether a request that failed with err may have been applied.
 func OutcomeUnknown(err error) bool {
 	if e, ok := errors.AsType[*Error](err); ok {
-		return e.Status >= 500 && e.Status != http.StatusInsufficientStorage && e.Code != "no_leader"
+		return e.Status >= 500 && e.Status != http.StatusInsufficientStorage && e.Code != protocol.CodeNoLeader
 	}
 	return err != nil && !isDialError(err)
 }

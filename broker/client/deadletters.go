@@ -13,8 +13,6 @@ import (
 	"queen/stages/record"
 )
 
-const deadLettersPath = "/api/v1/dlq"
-
 // MaxLetterPage is the largest number of dead letters that the broker returns in one response.
 const MaxLetterPage = 1000
 
@@ -31,9 +29,7 @@ func (f LetterFilter) query() url.Values {
 	for name, value := range map[string]string{
 		"queue": f.Queue, "consumerGroup": f.Group, "partition": f.Partition, "id": f.ID, "upTo": f.UpTo,
 	} {
-		if value != "" {
-			query.Set(name, value)
-		}
+		setQuery(query, name, value)
 	}
 
 	for name, at := range map[string]*record.Micros{"from": f.From, "to": f.To} {
@@ -56,7 +52,7 @@ func (c *Client) DeadLetters(ctx context.Context, f LetterFilter, limit int) (pa
 	query := f.query()
 	query.Set("limit", strconv.Itoa(min(limit, MaxLetterPage)))
 	query.Set("payloads", "false")
-	err = c.CallWithRetry(ctx, http.MethodGet, deadLettersPath+"?"+query.Encode(), nil, &page)
+	err = c.callWithRetry(ctx, http.MethodGet, protocol.DeadLettersPath+"?"+query.Encode(), nil, &page)
 	return page, err
 }
 
@@ -81,8 +77,8 @@ func letterNotFound(id string) error {
 // DeadLetterPayload returns the payload of a dead letter, byte for byte.
 func (c *Client) DeadLetterPayload(ctx context.Context, id string) ([]byte, error) {
 	var body []byte
-	target := deadLettersPath + "?" + LetterFilter{ID: id}.query().Encode()
-	if err := c.CallWithRetry(ctx, http.MethodGet, target, nil, &body); err != nil {
+	target := protocol.DeadLettersPath + "?" + LetterFilter{ID: id}.query().Encode()
+	if err := c.callWithRetry(ctx, http.MethodGet, target, nil, &body); err != nil {
 		return nil, err
 	}
 
@@ -105,7 +101,7 @@ func (c *Client) DeadLetterPayload(ctx context.Context, id string) ([]byte, erro
 func (c *Client) ReplayDeadLetter(
 	ctx context.Context, id string, req protocol.ReplayRequest,
 ) (resp protocol.ReplayResponse, err error) {
-	err = c.Call(ctx, http.MethodPost, deadLettersPath+"/"+url.PathEscape(id)+"/replay", req, &resp)
+	err = c.call(ctx, http.MethodPost, protocol.Path(protocol.ReplayPath, id), req, &resp)
 	return resp, err
 }
 
@@ -113,6 +109,11 @@ func (c *Client) ReplayDeadLetter(
 // because a second request would not count what the first one deleted.
 func (c *Client) DeleteDeadLetters(ctx context.Context, f LetterFilter) (int, error) {
 	var resp protocol.DeleteLettersResponse
-	err := c.Call(ctx, http.MethodDelete, deadLettersPath+"?"+f.query().Encode(), nil, &resp)
+	err := c.call(ctx, http.MethodDelete, protocol.DeadLettersPath+"?"+f.query().Encode(), nil, &resp)
 	return resp.Deleted, err
+}
+
+// FindMessage fails with the status 404 unless a partition has a record with this transaction ID.
+func (c *Client) FindMessage(ctx context.Context, partitionID, txID string) error {
+	return c.call(ctx, http.MethodGet, protocol.Path(protocol.MessagePath, partitionID, txID), nil, nil)
 }

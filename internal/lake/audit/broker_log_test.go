@@ -1,4 +1,4 @@
-package client
+package audit_test
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"queen/broker/client"
+	"queen/broker/protocol"
 	"queen/internal/lake/audit"
 )
 
@@ -19,15 +21,11 @@ func logAnswering(t *testing.T, status int, body string) audit.Log {
 		_, _ = io.WriteString(w, body)
 	}))
 	t.Cleanup(server.Close)
-	address, err := ParseAddress(server.URL)
+	c, err := client.New(client.Options{Address: server.URL})
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := New(Options{URL: address})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c.Log()
+	return audit.NewLog(c)
 }
 
 func TestFetchKeepsPayloadsByteForByte(t *testing.T) {
@@ -66,7 +64,7 @@ func TestFailedReadIsNotAnEmptyLog(t *testing.T) {
 		}
 	}
 
-	log := logAnswering(t, 200, `{"entries":[{"error":"`+UnknownPartition+`"}]}`)
+	log := logAnswering(t, 200, `{"entries":[{"error":"`+protocol.UnknownPartition+`"}]}`)
 	if partitions, err := log.Partitions(t.Context(), "q"); len(partitions) > 0 || err != nil {
 		t.Errorf("a queue that does not exist: %v, %v", partitions, err)
 	}

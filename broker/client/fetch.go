@@ -7,21 +7,25 @@ import (
 	"fmt"
 	"net/http"
 
-	"queen/internal/lake"
+	"queen/broker/protocol"
 	"queen/stages/record"
 )
 
-// Error codes that the broker reports for a single partition, as in FetchResult.Error.
-const (
-	UnknownPartition = "UNKNOWN_TOPIC_OR_PARTITION"
-	OffsetOutOfRange = "OFFSET_OUT_OF_RANGE"
-)
+// Record is a stored record.
+type Record struct {
+	Partition string
+	Offset    int64         // counts the partition's records from 0
+	TxID      string        // the transaction ID
+	TS        record.Micros // when the broker stored the record
+	Payload   []byte        // the producer's JSON text, byte for byte
+}
 
-// FetchRequest asks for the records of some partitions. A MaxBytes of 0 selects the broker's
-// default.
+// FetchRequest asks for the records of up to 1,024 partitions. MaxBytes limits the payloads, and 0
+// selects the broker's default: 1 MiB for each entry.
 type FetchRequest struct {
-	Entries  []FetchEntry `json:"entries"`
-	MaxBytes int64        `json:"maxBytes,omitempty"` // the limit for all entries together
+	Entries   []FetchEntry `json:"entries"`
+	MaxBytes  int64        `json:"maxBytes,omitempty"`  // the limit for all entries together
+	MaxWaitMs int64        `json:"maxWaitMs,omitempty"` // how long to wait for a first record, up to 30,000
 	// History asks for removed records too, if their queue has a history. An audit of the lake must not.
 	History bool `json:"history,omitempty"`
 }
@@ -36,20 +40,26 @@ type FetchEntry struct {
 
 // FetchResult is the answer to one FetchEntry. The partition has the offsets Low <= offset < High.
 type FetchResult struct {
-	Records   []lake.Row // each payload is the producer's text, byte for byte
+	Records   []Record // the payload of a Kafka record is its envelope (docs/reference/formats.md, section 11)
 	Low, High int64
 	SkippedTo int64  // if the requested offset is given up, the next offset that is not; otherwise 0
-	Error     string // empty, or a code such as UnknownPartition
+	Error     string // empty, protocol.UnknownPartition or protocol.OffsetOutOfRange
 }
 
-// Fetch reads records by offset, and returns one result for each entry. It does not retry.
+// Fetch reads records by offset, without a group or a lease. It returns one result for each entry,
+// which has an Error of its own. To continue, fetch from the offset after the last record.
+func (c *Client) Fetch(ctx context.Context, request FetchRequest) ([]FetchResult, error) {
+	return retrying(ctx, c, func() ([]FetchResult, error) { return c.FetchOnce(ctx, request) })
+}
+
+// FetchOnce is like Fetch, but does not retry.
 //
 // "queen lake verify" compares the lake with these records. The broker and the sink use package
 // jsontext, so a bug there could go unnoticed if Fetch used it too. Fetch therefore parses the
 // records with encoding/json.
-func (c *Client) Fetch(ctx context.Context, request FetchRequest) ([]FetchResult, error) {
+func (c *Client) FetchOnce(ctx context.Context, request FetchRequest) ([]FetchResult, error) {
 	var body []byte
-	if err := c.Call(ctx, http.MethodPost, "/api/v1/fetch", request, &body); err != nil {
+	if err := c.call(ctx, http.MethodPost, protocol.FetchPath, request, &body); err != nil {
 		return nil, err
 	}
 
@@ -69,13 +79,33 @@ func (c *Client) Fetch(ctx context.Context, request FetchRequest) ([]FetchResult
 	return results, nil
 }
 
+// OffsetResult is the position of a time in a partition.
+type OffsetResult struct {
+	Offset         *int64 // of the first record at or after the time; nil if there is none
+	LogStartOffset int64
+}
+
+// Offsets finds a time in up to 1,024 partitions of a queue. history is as in FetchRequest.
+func (c *Client) Offsets(
+	ctx context.Context, queue string, partitions []string, at record.Micros, history bool,
+) ([]OffsetResult, error) {
+	entries := make([]map[string]string, len(partitions))
+	for i, name := range partitions {
+		entries[i] = map[string]string{"queue": queue, "partition": name, "timestamp": max(at, 0).ISO()}
+	}
+
+	request := map[string]any{"entries": entries, "history": history}
+	resp, err := callWithRetry[struct{ Entries []OffsetResult }](ctx, c, http.MethodPost, protocol.OffsetsPath, request)
+	return resp.Entries, err
+}
+
 // parseFetchResponse decodes a response field by field. A payload may be nested 10,000 levels
 // deep, which is the limit of encoding/json, so decoding the whole response at once could fail.
 func parseFetchResponse(body []byte) (results []FetchResult, err error) {
 	d := json.NewDecoder(bytes.NewReader(body))
 	var result FetchResult
 	readRecord := func() error {
-		var row lake.Row
+		var row Record
 		var ts isoTime
 		err := decodeObject(d, map[string]any{
 			"offset": &row.Offset, "transactionId": &row.TxID, "ts": &ts, "payload": (*json.RawMessage)(&row.Payload),

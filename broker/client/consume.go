@@ -1,0 +1,296 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"queen/broker/protocol"
+	"queen/internal/base/retry"
+)
+
+// The defaults of Consume.
+const (
+	defaultLeaseTime = 30 * time.Second
+	defaultWait      = 30 * time.Second
+)
+
+var (
+	// ErrAckRejected means that an ack had no effect, so that its message may be delivered again.
+	ErrAckRejected = errors.New("ack rejected")
+	// ErrLeaseEnded means that a lease is over, so that another consumer may have its messages.
+	ErrLeaseEnded = errors.New("the lease has ended")
+)
+
+// PopRequest asks for the next messages of a consumer group (docs/consumers.md). Only Queue is required.
+type PopRequest struct {
+	Queue      string
+	Group      string        // empty means the default group; a new group starts at the oldest record
+	Partition  string        // empty means any
+	Batch      int           // the most messages, up to 10,000; 0 means 200
+	Partitions int           // the most partitions, up to 64; 0 lets the broker choose
+	Wait       time.Duration // how long to wait for a first message, up to a minute
+	LeaseTime  time.Duration // rounded up to seconds; 0 means the queue's leaseTime
+	AutoAck    bool          // complete the messages at once: they are gone if the response is lost
+	Raw        bool          // the payload of a Kafka record is its envelope, instead of its value
+}
+
+func (r PopRequest) target() string {
+	path := protocol.Path(protocol.PopQueuePath, r.Queue)
+	if r.Partition != "" {
+		path = protocol.Path(protocol.PopPartitionPath, r.Queue, r.Partition)
+	}
+
+	query := url.Values{"subscriptionMode": {"all"}}
+	setQuery(query, "consumerGroup", r.Group)
+	setQuery(query, "batch", r.Batch)
+	setQuery(query, "partitions", r.Partitions)
+	setQuery(query, "autopilot", r.Partitions == 0)
+	setQuery(query, "wait", r.Wait >= time.Millisecond)
+	setQuery(query, "timeout", r.Wait.Milliseconds())
+	setQuery(query, "leaseSeconds", seconds(r.LeaseTime))
+	setQuery(query, "autoAck", r.AutoAck)
+	setQuery(query, "raw", r.Raw)
+	return path + "?" + query.Encode()
+}
+
+func seconds(d time.Duration) int64 { return int64(math.Ceil(d.Seconds())) }
+
+// Lease is the result of a pop. The messages of each partition are in order.
+type Lease struct {
+	ID, Group string
+	Messages  []Message
+}
+
+// Message is a record that a consumer has popped.
+type Message struct {
+	Record
+	PartitionID string
+	Attempt     int // 1 for the first delivery
+	// Kafka has the key, headers and timestamp of a record from a Kafka producer, as a JSON object
+	// (docs/reference/formats.md, section 11). It is nil for other records.
+	Kafka json.RawMessage
+}
+
+// Consume passes the messages of a group to handle, one at a time, until ctx ends or the broker
+// refuses a request. It waits for a broker that is down, unless it has never reached that broker.
+// To work on several partitions at once, call Consume from several goroutines.
+//
+// A message is completed if handle returns nil. Otherwise it is delivered again, before the later
+// messages of its partition, and becomes a dead letter after the queue's retryLimit. Delivery is at
+// least once: acks are sent after each batch, so handle must tolerate repeats.
+//
+// Consume extends its lease for as long as handle runs. If the lease ends nevertheless, so does the
+// context of handle. When ctx ends, Consume acks what is done, gives the rest back to the group, and
+// returns ctx.Err(). Wait and LeaseTime default to 30 s here, and AutoAck is not allowed.
+func (c *Client) Consume(ctx context.Context, request PopRequest, handle func(context.Context, Message) error) error {
+	if request.AutoAck {
+		return errors.New("a consumer acks after its work: unset AutoAck, or call Pop instead of Consume")
+	}
+	request.Wait = cmp.Or(request.Wait, defaultWait)
+	request.LeaseTime = time.Duration(seconds(cmp.Or(request.LeaseTime, defaultLeaseTime))) * time.Second
+
+	for ctx.Err() == nil {
+		lease, err := c.Pop(ctx, request)
+		if len(lease.Messages) > 0 {
+			err = c.process(ctx, lease, request.LeaseTime, handle)
+		}
+		if err != nil && !c.IsTemporary(ctx, err) {
+			return cmp.Or(ctx.Err(), err)
+		}
+	}
+	return ctx.Err()
+}
+
+// process passes the messages of a lease to handle, and ends the lease.
+func (c *Client) process(
+	ctx context.Context, lease Lease, leaseTime time.Duration, handle func(context.Context, Message) error,
+) error {
+	// The lease outlives ctx, until the acks are sent.
+	leased, stop := c.KeepAlive(context.WithoutCancel(ctx), lease, leaseTime)
+	defer stop()
+	handling, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	context.AfterFunc(leased, func() { cancel(ErrLeaseEnded) })
+
+	var acks []Ack
+	stopped := map[string]bool{} // the partitions whose remaining messages will be delivered again
+	for _, m := range lease.Messages {
+		if stopped[m.PartitionID] {
+			continue
+		}
+
+		ack := Ack{Message: m, Status: Released}
+		if handling.Err() == nil {
+			if err := handle(handling, m); err == nil {
+				ack.Status = Completed
+			} else if handling.Err() == nil { // an interruption is not the message's fault
+				ack.Status = Failed
+				ack.Error = err.Error()
+			}
+		}
+		stopped[m.PartitionID] = ack.Status != Completed
+		acks = append(acks, ack)
+	}
+
+	// An ack is of no use once the lease has expired.
+	stop()
+	acking, done := context.WithTimeout(context.WithoutCancel(ctx), leaseTime)
+	defer done()
+	err := c.Ack(acking, lease, acks...)
+	if err == nil {
+		return nil
+	}
+	c.opts.Warn(fmt.Errorf("up to %d message(s) will be delivered again: %w", len(lease.Messages), err))
+	if errors.Is(err, ErrAckRejected) {
+		return nil
+	}
+	return err
+}
+
+// Pop leases the next messages, and creates the queue and the group if necessary. The lease has no
+// messages if none is available. If a response is lost, its messages return when their lease
+// expires. With AutoAck they would not, so Pop then never retries.
+func (c *Client) Pop(ctx context.Context, request PopRequest) (Lease, error) {
+	if request.AutoAck {
+		return c.PopOnce(ctx, request)
+	}
+	return retrying(ctx, c, func() (Lease, error) { return c.PopOnce(ctx, request) })
+}
+
+// PopOnce is like Pop, but does not retry.
+func (c *Client) PopOnce(ctx context.Context, request PopRequest) (lease Lease, _ error) {
+	if request.Queue == "" {
+		return lease, errors.New("a pop needs a queue: set PopRequest.Queue")
+	}
+
+	// net/http repeats a GET by itself if a reused connection fails, unless it cannot rewind the body.
+	var unrepeatable any
+	if request.AutoAck {
+		unrepeatable = io.MultiReader()
+	}
+	body, err := call[[]byte](ctx, c, http.MethodGet, request.target(), unrepeatable)
+	if err != nil || len(body) == 0 {
+		return lease, err
+	}
+
+	// As in parseFetchResponse, each payload is decoded by itself.
+	d := json.NewDecoder(bytes.NewReader(body))
+	readMessage := func() error {
+		var m Message
+		err := decodeObject(d, map[string]any{
+			"partition": &m.Partition, "partitionId": &m.PartitionID, "offset": &m.Offset, "transactionId": &m.TxID,
+			"createdAt": (*isoTime)(&m.TS), "data": (*json.RawMessage)(&m.Payload), "kafka": &m.Kafka,
+			"deliveryAttempt": &m.Attempt,
+		})
+		lease.Messages = append(lease.Messages, m)
+		return err
+	}
+	err = decodeObject(d, map[string]any{"leaseId": &lease.ID, "consumerGroup": &lease.Group, "messages": readMessage})
+	if err != nil {
+		return Lease{}, fmt.Errorf("read the response to a pop: %w", err)
+	}
+	return lease, nil
+}
+
+// Extend makes a lease last for d from now, rounded up to seconds. It does not retry, and fails
+// with ErrLeaseEnded if it is too late.
+func (c *Client) Extend(ctx context.Context, lease Lease, d time.Duration) error {
+	path := protocol.Path(protocol.ExtendPath, lease.ID)
+	resp, err := call[protocol.ExtendResponse](ctx, c, http.MethodPost, path, map[string]int64{"seconds": seconds(d)})
+	if err == nil && !resp.Success {
+		return ErrLeaseEnded
+	}
+	return err
+}
+
+// KeepAlive extends a new lease of the length d until stop is called. The returned context ends when
+// the broker says that the lease has ended, or when no extension has succeeded for d.
+func (c *Client) KeepAlive(ctx context.Context, lease Lease, d time.Duration) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var heartbeat sync.WaitGroup
+	heartbeat.Go(func() {
+		expiry := time.AfterFunc(d, cancel)
+		defer expiry.Stop()
+		for retry.Sleep(ctx, d/3) == nil {
+			err := c.Retry(ctx, func() error { return c.Extend(ctx, lease, d) })
+			if err == nil {
+				expiry.Reset(d)
+			} else if errors.Is(err, ErrLeaseEnded) {
+				cancel()
+			}
+		}
+	})
+	return ctx, func() {
+		cancel()
+		heartbeat.Wait()
+	}
+}
+
+// AckStatus says what has become of a message.
+type AckStatus string
+
+// The values of AckStatus. All but Completed end the lease on the message's partition.
+const (
+	Completed    AckStatus = "completed" // also completes the earlier messages of the partition
+	Released     AckStatus = "retry"     // deliver it again at once, and count no failure
+	Failed       AckStatus = "failed"    // deliver it again, up to the queue's retryLimit
+	DeadLettered AckStatus = "dlq"       // make it a dead letter at once
+)
+
+// Ack reports what has become of a message.
+type Ack struct {
+	Message Message
+	Status  AckStatus
+	Error   string // why the message has failed; its dead letter keeps this text
+}
+
+// Acks returns an ack with this status for each message of the lease.
+func (l Lease) Acks(status AckStatus) (acks []Ack) {
+	for _, m := range l.Messages {
+		acks = append(acks, Ack{Message: m, Status: status})
+	}
+	return acks
+}
+
+// Ack sends acks for messages of a lease in one request. If the broker rejects an ack, for example
+// because the lease has expired, the others still apply, and the error matches ErrAckRejected. A
+// rejected ack with the status Released is no error.
+func (c *Client) Ack(ctx context.Context, lease Lease, acks ...Ack) error {
+	list := make([]map[string]string, len(acks))
+	for i, a := range acks {
+		list[i] = map[string]string{
+			"partitionId": a.Message.PartitionID, "transactionId": a.Message.TxID, "leaseId": lease.ID,
+			"status": string(a.Status), "error": a.Error,
+		}
+	}
+
+	type result struct {
+		Success bool
+		Error   string
+	}
+	request := map[string]any{"consumerGroup": lease.Group, "acknowledgments": list}
+	results, err := callWithRetry[[]result](ctx, c, http.MethodPost, protocol.AckBatchPath, request)
+	if err != nil {
+		return err
+	}
+	if len(results) != len(acks) {
+		return fmt.Errorf("the broker returned %d results for %d acks", len(results), len(acks))
+	}
+
+	for i, r := range results {
+		if !r.Success && acks[i].Status != Released {
+			return fmt.Errorf("%w for message %q: %s", ErrAckRejected, acks[i].Message.TxID, r.Error)
+		}
+	}
+	return nil
+}
