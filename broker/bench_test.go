@@ -15,10 +15,6 @@ func BenchmarkPush(b *testing.B) {
 	const records = 100
 	opts := diskOptions(b, b.TempDir())
 	node := startBroker(b, opts)
-	tenant, err := parseTenantID(record.DefaultTenant)
-	if err != nil {
-		b.Fatal(err)
-	}
 
 	var id atomic.Uint64
 	b.SetBytes(records * 256)
@@ -35,7 +31,7 @@ func BenchmarkPush(b *testing.B) {
 				block = segment.AppendMessage(block, m)
 			}
 
-			p := command.Push{Tenant: tenant, Queues: []command.PushQueue{{Name: "q"}},
+			p := command.Push{Tenant: record.DefaultTenant, Queues: []command.PushQueue{{Name: "q"}},
 				Appends: []command.PushAppend{{Partition: "p", Count: records, Block: block}}}
 			if _, err := node.Propose(b.Context(), command.KindPush, p.Append(nil)); err != nil {
 				b.Error(err)

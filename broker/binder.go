@@ -33,17 +33,15 @@ type announcement struct {
 
 // binder implements sinkstate.Binder.
 type binder struct {
-	broker    *Broker
-	tenant    record.TenantID
-	tenantErr error // set if the tenant name is not a UUID
+	broker *Broker
+	tenant record.TenantID
 
 	recheckedAt atomic.Int64 // the log clock at the last recheckEndpoint
 }
 
 // Binder returns the Binder for the sinks of one tenant. The broker must be open.
-func (b *Broker) Binder(tenant string) sinkstate.Binder {
-	id, err := parseTenantID(tenant)
-	return &binder{broker: b, tenant: id, tenantErr: err}
+func (b *Broker) Binder(tenant record.TenantID) sinkstate.Binder {
+	return &binder{broker: b, tenant: tenant}
 }
 
 // KV implements sinkstate.Binder.
@@ -55,18 +53,15 @@ func (b *binder) KV(binding sinkstate.Binding) sinkapi.KV {
 		Expect:   &binding.Fence,
 		Required: true,
 	}
-	return &replicatedKV{propose: b.broker.Propose, tenant: b.tenant, tenantErr: b.tenantErr, fence: &fence}
+	return &replicatedKV{propose: b.broker.Propose, tenant: b.tenant, fence: &fence}
 }
 
 // isDefault reports whether the sinks come from the nodes' environment, and not from the control
 // plane. The control plane registers its sinks itself, and their settings cannot differ by mistake.
-func (b *binder) isDefault() bool { return b.tenant == record.DefaultTenantID }
+func (b *binder) isDefault() bool { return b.tenant == record.DefaultTenant }
 
 // Bind implements sinkstate.Binder.
 func (b *binder) Bind(ctx context.Context, req sinkstate.BindRequest) (sinkstate.Binding, error) {
-	if b.tenantErr != nil {
-		return sinkstate.Binding{}, b.tenantErr
-	}
 	if err := b.checkRecovery(req.Spec); err != nil {
 		return sinkstate.Binding{}, err
 	}
@@ -191,7 +186,7 @@ func (b *binder) setEndpoints(ctx context.Context, r sinkstate.Registration, end
 	set := func(rs sinkstate.Registrations, _ record.Micros) sinkstate.Registrations {
 		return rs.SetEndpoints(r, endpoints)
 	}
-	return b.broker.changeRegistrations(ctx, b.tenant.String(), set)
+	return b.broker.changeRegistrations(ctx, b.tenant, set)
 }
 
 // announce writes the node's announcement if that has changed, or if a third of its TTL has passed.

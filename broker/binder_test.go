@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/state"
@@ -24,7 +22,7 @@ const announcementTTL = time.Hour // longer than any test lets pass
 // written as "name endpoint prefix".
 type bindingFixture struct {
 	*sinkFixture
-	tenant string
+	tenant record.TenantID
 	wait   time.Duration // in the settings of the next node
 	served bool          // whether another endpoint has the newest manifest
 	recent bool          // whether the next window counts as too new for a lifecycle rule
@@ -183,7 +181,7 @@ func TestEndpointIsWithdrawnOnceItLacksANewManifest(t *testing.T) {
 
 func TestTenantsSinkCannotReturnToAnEndpointThatLacksWindows(t *testing.T) {
 	f := newBindingFixture(t)
-	f.tenant = "11111111-1111-1111-1111-111111111111"
+	f.tenant = record.TenantID{0x11}
 	f.commitWindow(f.mustBind("node-1", "s http://a queen"), 0)
 	f.served = true
 	f.commitWindow(f.mustBind("node-1", "s http://b queen"), 0)
@@ -234,7 +232,7 @@ func TestOnlySettingsThatAreInUseSetTheWait(t *testing.T) {
 	f.wait = time.Hour
 	requireWait := func(want time.Duration) {
 		t.Helper()
-		registered, err := f.b.registrations(record.TenantID(uuid.MustParse(f.tenant)))
+		registered, err := f.b.registrations(f.tenant)
 		if err != nil || registered[0].Wait.Sub(0) != want {
 			t.Errorf("got %+v, %v, want a wait of %v", registered, err, want)
 		}
@@ -279,7 +277,7 @@ func TestCorrectionBeforeTheFirstCommitKeepsStartAndLosses(t *testing.T) {
 			}
 
 			f.expect(binding.Name, 0, "[{p 1 2} {p 6 9}]")
-			if registered, _ := f.b.registrations(record.TenantID(uuid.MustParse(f.tenant))); len(registered) != 1 {
+			if registered, _ := f.b.registrations(f.tenant); len(registered) != 1 {
 				t.Errorf("registered: %+v", registered)
 			}
 			if binding.Name != old.Name {
@@ -295,12 +293,12 @@ func TestCorrectionBeforeTheFirstCommitKeepsStartAndLosses(t *testing.T) {
 func TestCorrectionDoesNotOvertakeTheFirstCommit(t *testing.T) {
 	f := newBindingFixture(t)
 	old := f.mustBind("node-1", "s http://a queen")
-	registered, err := f.b.registrations(record.TenantID(uuid.MustParse(f.tenant)))
+	registered, err := f.b.registrations(f.tenant)
 	must(t, err)
 	f.commitWindow(old, 0) // after another node has seen that there is no commit
 	for _, settings := range []string{"s http://a team", "renamed http://a queen"} {
 		spec := specOf(settings)
-		err := f.b.rebind(t.Context(), record.TenantID(uuid.MustParse(f.tenant)), registered[0], spec.Name, spec.Location(), false)
+		err := f.b.rebind(t.Context(), f.tenant, registered[0], spec.Name, spec.Location(), false)
 		requireText(t, err, "committed its first window")
 	}
 	f.commitWindow(old, 0)
@@ -316,7 +314,7 @@ func TestUnregisteringDoesNotFreeTheNameFromItsLake(t *testing.T) {
 
 func TestTenantsSinkContinuesInItsNewLake(t *testing.T) {
 	f := newBindingFixture(t)
-	f.tenant = "11111111-1111-1111-1111-111111111111"
+	f.tenant = record.TenantID{0x11}
 	old := f.mustBind("node-1", "s http://a queen")
 	f.mustBind("node-2", "s http://a queen")
 	f.commitWindow(old, 5)
@@ -444,7 +442,7 @@ func TestRemirrorKeepsTheOpenWindowOfADeletedQueue(t *testing.T) {
 	f.push(2)
 	f.open(binding, 2)
 	f.delete()
-	c := command.Rewind{Tenant: record.TenantID(uuid.MustParse(f.tenant)), Sink: "s", Queue: "q"}
+	c := command.Rewind{Tenant: f.tenant, Sink: "s", Queue: "q"}
 	requireText(t, refusalOf(f.propose(command.KindRewind, c.Append(nil)), nil), "does not exist")
 	f.push(1)
 	requireText(t, refusalOf(f.propose(command.KindRewind, c.Append(nil)), nil), "window 2 was open")

@@ -18,7 +18,7 @@ import (
 // fails the test if a window that was already listed has to wait.
 func (a *retentionAudit) mustWait(l *modelSink) bool {
 	err := a.run.Read(func(r *state.Reader) error {
-		_, err := readLostRanges(r, a.tenant(), l.sink, l.queue, l.end)
+		_, err := readLostRanges(r, record.DefaultTenant, l.sink, l.queue, l.end)
 		return err
 	})
 	pending := errors.Is(err, state.ErrLossesPending)
@@ -79,7 +79,7 @@ func TestListingWaitsForAContinuedDelete(t *testing.T) {
 		defer a.run.close()
 		l := a.sinks[0]
 		a.putStart(l, `{"start":"earliest","wait":0}`)
-		a.apply(command.KindPush, pushToPartitions(a.tenant(), l.queue, partitions))
+		a.apply(command.KindPush, pushToPartitions(record.DefaultTenant, l.queue, partitions))
 
 		a.deleteLimit = command.DefaultMaxAppends
 		a.delete(l.queue)
@@ -144,7 +144,7 @@ func TestLeaderContinuesADelete(t *testing.T) {
 	t.Parallel()
 	const partitions = 2500
 	f := newSinkFixture(t)
-	tenant := record.DefaultTenantID
+	tenant := record.DefaultTenant
 	f.register("s", "earliest")
 	f.propose(command.KindPush, pushToPartitions(tenant, "q", partitions))
 	body := command.Delete{Tenant: tenant, Queue: "q"}.Append(nil)

@@ -467,36 +467,23 @@ func (b *Broker) Status() raftnode.Status {
 }
 
 // Log returns the applied state of one tenant for the sink. The broker must be open.
-func (b *Broker) Log(tenant string) sinkapi.Log {
-	id, err := parseTenantID(tenant)
-	return &tenantLog{state: b.state, segments: b.segments, key: b.opts.Key, tenant: id, tenantErr: err}
+func (b *Broker) Log(tenant record.TenantID) sinkapi.Log {
+	return &tenantLog{state: b.state, segments: b.segments, key: b.opts.Key, tenant: tenant}
 }
 
 // KV returns one tenant's KV namespace "queen-s3", where the sink keeps its state. The broker must
 // be open.
-func (b *Broker) KV(tenant string) sinkapi.KV {
-	id, err := parseTenantID(tenant)
-	return &replicatedKV{propose: b.Propose, tenant: id, tenantErr: err}
+func (b *Broker) KV(tenant record.TenantID) sinkapi.KV {
+	return &replicatedKV{propose: b.Propose, tenant: tenant}
 }
 
 // Queues returns the queues of one tenant as one sink sees them. The broker must be open.
-func (b *Broker) Queues(tenant, sink string) sinkstate.Queues {
-	id, err := parseTenantID(tenant)
-	return &tenantQueues{state: b.state, tenant: id, sink: sink, tenantErr: err}
+func (b *Broker) Queues(tenant record.TenantID, sink string) sinkstate.Queues {
+	return &tenantQueues{state: b.state, tenant: tenant, sink: sink}
 }
 
 // FindQueue returns a queue of a tenant, as commit.Open needs it. A deleted queue is found until the
 // sink with this name has finished with it. The broker must be open.
-func (b *Broker) FindQueue(tenant, sink, name string) (sinkapi.QueueInfo, bool) {
+func (b *Broker) FindQueue(tenant record.TenantID, sink, name string) (sinkapi.QueueInfo, bool) {
 	return b.Queues(tenant, sink).Find(name)
-}
-
-// parseTenantID parses a tenant's UUID. A tenant whose name is not a UUID has no queues and no KV
-// entries.
-func parseTenantID(tenant string) (record.TenantID, error) {
-	id, err := record.ParseTenantID(tenant)
-	if err != nil {
-		return id, fmt.Errorf("tenant %q: %w", tenant, err)
-	}
-	return id, nil
 }

@@ -252,7 +252,7 @@ func TestOtherTenantsSeeNothing(t *testing.T) {
 	mustPush(t, b, "orders", "p", 0, 1)
 	mine, _ := b.Queues(record.DefaultTenant, "lake").Find("orders")
 
-	for _, tenant := range []string{"00000000-0000-0000-0000-000000000002", "no uuid"} {
+	for _, tenant := range []record.TenantID{{15: 2}, record.NoTenant} {
 		if list := b.Queues(tenant, "lake").List(); len(list) != 0 {
 			t.Errorf("%s: queues %v", tenant, list)
 		}
@@ -275,10 +275,6 @@ func TestOtherTenantsSeeNothing(t *testing.T) {
 		if err == nil {
 			t.Errorf("%s: read a body", tenant)
 		}
-	}
-
-	if _, _, err := b.KV("no uuid").Batch(t.Context(), nil); err == nil {
-		t.Error("Batch succeeded for a tenant that is not a UUID")
 	}
 }
 

@@ -142,9 +142,8 @@ func (l *removalLog) writeDeadLetters() (queues int) {
 
 // withQueue adds a queue to a log line, and its tenant unless that is the default tenant.
 func withQueue(event *zerolog.Event, queue *state.QueueConfig) *zerolog.Event {
-	tenant := queue.Tenant.String()
-	if tenant != record.DefaultTenant {
-		event = event.Str("tenant", tenant)
+	if queue.Tenant != record.DefaultTenant {
+		event = event.Stringer("tenant", queue.Tenant)
 	}
 	return event.Str("queue", queue.Name)
 }

@@ -104,7 +104,7 @@ func TestDeleteStopsWaitingForTheSinkWithoutALeader(t *testing.T) {
 
 		done := make(chan error, 1)
 		go func() {
-			tenant := record.DefaultTenantID
+			tenant := record.DefaultTenant
 			_, err := b.PrepareDelete(t.Context(), tenant, []string{"orders"}, time.Minute)
 			done <- err
 		}()

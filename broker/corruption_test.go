@@ -444,10 +444,7 @@ func verifyRecords(ctx context.Context, b *Broker, want map[uint64]ackedPush) er
 }
 
 func verifyKV(b *Broker, want map[string]string) error {
-	tenant, err := parseTenantID(record.DefaultTenant)
-	if err != nil {
-		return err
-	}
+	tenant := record.DefaultTenant
 
 	return b.State().Read(func(r *state.Reader) error {
 		for key, value := range want {

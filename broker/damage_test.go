@@ -384,8 +384,7 @@ func TestDamagedLogEntryDoesNotKeepAFollowerBehind(t *testing.T) {
 // deadLetter makes a dead letter of a record, after it has damaged the record on one node.
 func (c *testCluster) deadLetter(through, damaged int) {
 	c.t.Helper()
-	tenant, err := parseTenantID(record.DefaultTenant)
-	must(c.t, err)
+	tenant := record.DefaultTenant
 	pop := command.Pop{Tenant: tenant, Queue: "orders", Pop: consume.Pop{Group: "g", Batch: 1, Partitions: 1}}
 	c.propose(through, command.KindPop, pop.Append(nil))
 	c.pushRange(40, 1)
@@ -436,7 +435,7 @@ func TestApplyNeverSkipsADamagedRecord(t *testing.T) {
 			follower := leader%3 + 1
 			c.deadLetter(leader, follower)
 			if deleted {
-				tenant, _ := parseTenantID(record.DefaultTenant)
+				tenant := record.DefaultTenant
 				c.propose(leader, command.KindDelete, command.Delete{Tenant: tenant, Queue: "orders"}.Append(nil))
 				time.Sleep(time.Minute)
 			}

@@ -45,7 +45,7 @@ func (c defaultsCluster) requireNewQueueGets(id int, queue string, want int64) {
 	mustPush(c.t, c.nodes[id], queue, "p", 0, 1)
 	must(c.t, c.nodes[id].CatchUp(c.t.Context()))
 	must(c.t, c.nodes[id].State().Read(func(r *state.Reader) error {
-		meta, found := r.Queue(record.DefaultTenantID, queue)
+		meta, found := r.Queue(record.DefaultTenant, queue)
 		if got := meta.Int(command.OptRetentionSeconds); !found || got != want {
 			c.t.Errorf("queue %q has retentionSeconds=%d, want %d", queue, got, want)
 		}

@@ -89,10 +89,9 @@ func TestFullFollowerStopsPushesButNotDeletes(t *testing.T) {
 			t.Errorf("the leader's log does not name node %d:\n%s", small, log)
 		}
 
-		tenant, err := parseTenantID(record.DefaultTenant)
-		must(t, err)
+		tenant := record.DefaultTenant
 		create := &command.Configure{Tenant: tenant, Queue: "new"}
-		_, err = c.nodes[leader].Propose(t.Context(), command.KindConfigure, create.Append(nil))
+		_, err := c.nodes[leader].Propose(t.Context(), command.KindConfigure, create.Append(nil))
 		c.requireFull(err, small)
 
 		c.propose(follower, command.KindDelete, command.Delete{Tenant: tenant, Queue: "orders"}.Append(nil))

@@ -60,8 +60,7 @@ func ackCursors(a consume.Ack) []command.CursorAcks {
 }
 
 func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
-	tenant, err := parseTenantID(record.DefaultTenant)
-	must(t, err)
+	tenant := record.DefaultTenant
 
 	pop := func(queue, group string) []byte {
 		claim := consume.Pop{Group: group, Batch: 1, Partitions: 1}
@@ -105,7 +104,7 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 			{"incr", command.KindKV, batch(tenant, kv.Incr, "n"), true},
 			{"delete of a key", command.KindKV, batch(tenant, kv.Delete, "n"), false},
 			{"put of the sink", command.KindKV, batch(tenant, kv.Put, state.SinkNamespace), false},
-			{"put of the control plane", command.KindKV, batch(state.RegistrationTenant, kv.Put, "n"), false},
+			{"put of the control plane", command.KindKV, batch(record.ProxyTenant, kv.Put, "n"), false},
 			{"next offset of a Kafka group", command.KindKV, kafkaPut("offset", 2, 0), false},
 			{"fence of a Kafka group", command.KindKV, kafkaPut("fence", 1, 1_000_000), false},
 			{"first offset of a Kafka group", command.KindKV, kafkaPut("new", 1, 0), true},
@@ -222,7 +221,7 @@ func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
 		}
 		before := newest()
 
-		tenant, _ := parseTenantID(record.DefaultTenant)
+		tenant := record.DefaultTenant
 		_, err = b.Propose(t.Context(), command.KindDelete, command.Delete{Tenant: tenant, Queue: "q"}.Append(nil))
 		must(t, err)
 		time.Sleep((maxPinnedTicks + 3) * flushInterval)

@@ -19,10 +19,6 @@ import (
 // pushEncrypted pushes payloads into one partition, encrypted with a key.
 func pushEncrypted(t testing.TB, b *Broker, k *encryption.Key, queue string, payloads ...string) *state.PushResult {
 	t.Helper()
-	tenant, err := parseTenantID(record.DefaultTenant)
-	if err != nil {
-		t.Fatal(err)
-	}
 
 	a := command.PushAppend{Partition: "p", Flags: record.FlagEncrypted, Count: len(payloads)}
 	for i, p := range payloads {
@@ -30,7 +26,7 @@ func pushEncrypted(t testing.TB, b *Broker, k *encryption.Key, queue string, pay
 		a.Block = segment.AppendMessage(a.Block, segment.Message{ID: [16]byte{15: byte(i)}, Payload: stored})
 	}
 	p := command.Push{
-		Tenant: tenant, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{a},
+		Tenant: record.DefaultTenant, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{a},
 		Key: uint64(k.Fingerprint()),
 	}
 

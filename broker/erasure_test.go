@@ -36,7 +36,7 @@ type erasureFixture struct {
 }
 
 func newErasureFixture(t *testing.T, options ...command.Option) *erasureFixture {
-	f := &erasureFixture{T: t, opts: diskOptions(t, t.TempDir()), tenant: record.DefaultTenantID}
+	f := &erasureFixture{T: t, opts: diskOptions(t, t.TempDir()), tenant: record.DefaultTenant}
 	f.opts.EraseDeadline = testEraseDeadline
 	f.opts.OpenStore = func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, 1<<20, zerolog.Nop()) }
 	f.b = startBroker(t, f.opts)
@@ -222,7 +222,7 @@ func TestSegmentsAreTheSameOnAllNodes(t *testing.T) {
 		defer c.stopAll()
 		c.waitReady(1, 2, 3)
 
-		configure := command.Configure{Tenant: record.DefaultTenantID, Queue: "orders"}
+		configure := command.Configure{Tenant: record.DefaultTenant, Queue: "orders"}
 		configure.Options = []command.Option{intOption(command.OptMaxWaitTimeSeconds, 10)}
 		c.propose(1, command.KindConfigure, configure.Append(nil))
 		time.Sleep(45 * time.Second)

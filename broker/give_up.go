@@ -16,7 +16,7 @@ import (
 // includes a deleted queue of the same name, which is kept for a sink's open window. If the request
 // cannot be carried out, the error is a sinkstate.Refusal. The request can be repeated after any error.
 func (b *Broker) GiveUp(
-	ctx context.Context, tenant string, req protocol.GiveUpRequest,
+	ctx context.Context, tenant record.TenantID, req protocol.GiveUpRequest,
 ) (resp protocol.GiveUpResponse, err error) {
 	queues, err := b.queuesNamed(ctx, tenant, req.Queue)
 	if err != nil {
@@ -49,17 +49,15 @@ func (b *Broker) GiveUp(
 }
 
 // queuesNamed is state.Reader.QueuesNamed on the current state. It refuses an unknown name.
-func (b *Broker) queuesNamed(ctx context.Context, tenant, name string) (queues []record.QueueID, _ error) {
-	id, err := parseTenantID(tenant)
-	if err != nil {
-		return nil, err
-	}
+func (b *Broker) queuesNamed(
+	ctx context.Context, tenant record.TenantID, name string,
+) (queues []record.QueueID, _ error) {
 	if err := b.barrier(ctx); err != nil {
 		return nil, err
 	}
 
-	err = b.state.Read(func(r *state.Reader) error {
-		queues = r.QueuesNamed(id, name)
+	err := b.state.Read(func(r *state.Reader) error {
+		queues = r.QueuesNamed(tenant, name)
 		return nil
 	})
 	if err == nil && len(queues) == 0 {

@@ -54,7 +54,7 @@ func (f *sinkFixture) giveUp(dryRun bool, want string) {
 
 func (f *sinkFixture) expectTally(sink string, want int64) {
 	f.t.Helper()
-	tallies, err := f.b.state.SinkLossTallies(record.DefaultTenantID, sink)
+	tallies, err := f.b.state.SinkLossTallies(record.DefaultTenant, sink)
 	var got int64
 	for _, tally := range tallies {
 		got += tally.Records

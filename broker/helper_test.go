@@ -76,11 +76,7 @@ func pushBody(queue, partition string, first uint64, count, size int) []byte {
 		Queues:  []command.PushQueue{{Name: queue}},
 		Appends: []command.PushAppend{{Partition: partition, Count: count, Block: block}},
 	}
-	tenant, err := parseTenantID(record.DefaultTenant)
-	if err != nil {
-		panic(err)
-	}
-	p.Tenant = tenant
+	p.Tenant = record.DefaultTenant
 	return p.Append(nil)
 }
 

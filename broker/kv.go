@@ -22,9 +22,8 @@ const sinkNamespace = state.SinkNamespace
 // replicatedKV implements sinkapi.KV. Each batch is one command in the raft log, even if it only
 // reads.
 type replicatedKV struct {
-	propose   func(context.Context, command.Kind, []byte) (any, error)
-	tenant    record.TenantID
-	tenantErr error // set if the tenant name is not a UUID
+	propose func(context.Context, command.Kind, []byte) (any, error)
+	tenant  record.TenantID
 	// fence, if set, is a required check that is added to every batch.
 	fence *kv.Op
 }
@@ -36,10 +35,6 @@ var _ sinkapi.KV = (*replicatedKV)(nil)
 
 // Batch runs ops as one log entry.
 func (s *replicatedKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
-	if s.tenantErr != nil {
-		return nil, nil, s.tenantErr
-	}
-
 	batch, err := toKVOps(ops)
 	if err != nil {
 		return nil, nil, err
@@ -146,18 +141,16 @@ func toSinkEntry(r kv.Entry) sinkapi.Entry {
 
 // localKV reads the sink's KV entries from this node's applied state, without going through raft.
 type localKV struct {
-	state     *state.State
-	tenant    record.TenantID
-	tenantErr error // set if the tenant name is not a UUID
+	state  *state.State
+	tenant record.TenantID
 }
 
 var _ sinkstate.LocalKV = (*localKV)(nil)
 
 // LocalKV returns a local, possibly stale view of one tenant's queen-s3 namespace. The broker must
 // be open.
-func (b *Broker) LocalKV(tenant string) sinkstate.LocalKV {
-	id, err := parseTenantID(tenant)
-	return &localKV{state: b.state, tenant: id, tenantErr: err}
+func (b *Broker) LocalKV(tenant record.TenantID) sinkstate.LocalKV {
+	return &localKV{state: b.state, tenant: tenant}
 }
 
 // entriesPerLock is how many entries are looked up per lock acquisition.
@@ -165,10 +158,6 @@ const entriesPerLock = 256
 
 // Entries returns the unexpired entries with these keys.
 func (l *localKV) Entries(ctx context.Context, keys []string) ([]sinkstate.LiveEntry, error) {
-	if l.tenantErr != nil {
-		return nil, l.tenantErr
-	}
-
 	var out []sinkstate.LiveEntry
 	for len(keys) > 0 {
 		if err := ctx.Err(); err != nil {
@@ -198,9 +187,6 @@ func (l *localKV) Entries(ctx context.Context, keys []string) ([]sinkstate.LiveE
 
 // Prefix returns all unexpired entries whose keys begin with prefix.
 func (l *localKV) Prefix(_ context.Context, prefix string) ([]sinkstate.LiveEntry, error) {
-	if l.tenantErr != nil {
-		return nil, l.tenantErr
-	}
 	var out []sinkstate.LiveEntry
 	err := l.state.ScanDocuments(l.tenant, sinkNamespace, prefix, func(r *state.Reader, entry kv.Entry) error {
 		out = append(out, toLiveEntry(entry, r.SafeTime()))

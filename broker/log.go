@@ -26,11 +26,10 @@ var errNoQueue = errors.New("unknown queue")
 // determines what to read. It reads the log after releasing the lock, which is safe because appends
 // are immutable.
 type tenantLog struct {
-	state     *state.State
-	segments  *segment.Store
-	key       *encryption.Key
-	tenant    record.TenantID
-	tenantErr error // set if the tenant name is not a UUID
+	state    *state.State
+	segments *segment.Store
+	key      *encryption.Key
+	tenant   record.TenantID
 }
 
 var _ sinkapi.Log = (*tenantLog)(nil)
@@ -47,9 +46,6 @@ func (l *tenantLog) SafeTime() record.Micros { return l.state.Now() }
 func (l *tenantLog) ChangedQueues(
 	ctx context.Context, since record.Micros,
 ) (changed []record.QueueID, safe record.Micros, err error) {
-	if l.tenantErr != nil {
-		return nil, 0, l.tenantErr
-	}
 	if err := ctx.Err(); err != nil {
 		return nil, 0, err
 	}
@@ -108,9 +104,6 @@ func (l *tenantLog) Headers(
 
 // lookupQueue returns the metadata of a queue if it belongs to this tenant.
 func (l *tenantLog) lookupQueue(r *state.Reader, id record.QueueID) (*state.QueueConfig, error) {
-	if l.tenantErr != nil {
-		return nil, l.tenantErr
-	}
 	meta, ok := r.QueueByID(id)
 	if !ok || meta.Tenant != l.tenant {
 		return nil, fmt.Errorf("queue %d: %w", id, errNoQueue)

@@ -79,7 +79,7 @@ func nextPurgeCommand(
 		return 0, nil, err
 	}
 	if len(unregister) > 0 {
-		return command.KindKV, command.KV{Tenant: state.RegistrationTenant, Ops: unregister}.Append(nil), nil
+		return command.KindKV, command.KV{Tenant: record.ProxyTenant, Ops: unregister}.Append(nil), nil
 	}
 
 	if len(names) > 0 {
@@ -106,7 +106,7 @@ func nextPurgeCommand(
 
 	tallies, err := r.PurgeTalliesOps(tenant)
 	if err != nil || len(tallies) > 0 {
-		return command.KindKV, command.KV{Tenant: state.RegistrationTenant, Ops: tallies}.Append(nil), err
+		return command.KindKV, command.KV{Tenant: record.ProxyTenant, Ops: tallies}.Append(nil), err
 	}
 
 	// Only the ranges of lost records can be left now, and only the commit of a window removes such

@@ -14,11 +14,10 @@ import (
 
 func TestPurgeTenantLeavesNothing(t *testing.T) {
 	b := startBroker(t, diskOptions(t, t.TempDir()))
-	const neighbor = "00000000-0000-0000-0000-000000000002"
-	tenant, err := parseTenantID(record.DefaultTenant)
-	must(t, err)
+	neighbor := record.TenantID{15: 2}
+	tenant := record.DefaultTenant
 
-	write := func(tenant string, op sinkapi.Op) {
+	write := func(tenant record.TenantID, op sinkapi.Op) {
 		t.Helper()
 		_, _, err := b.KV(tenant).Batch(t.Context(), []sinkapi.Op{op})
 		must(t, err)
@@ -49,7 +48,7 @@ func TestPurgeTenantLeavesNothing(t *testing.T) {
 	write(record.DefaultTenant, put(base+"start", `{"start":"earliest"}`))
 	write(record.DefaultTenant, put(base+"intent", fmt.Sprintf(`{"k":1,"tStart":0,"tEnd":%d}`, end)))
 	mustPush(t, b, "a/b", "p", 1, 2)
-	_, err = b.Propose(t.Context(), command.KindDelete, command.Delete{Tenant: tenant, Queue: "a/b"}.Append(nil))
+	_, err := b.Propose(t.Context(), command.KindDelete, command.Delete{Tenant: tenant, Queue: "a/b"}.Append(nil))
 	must(t, err)
 
 	for i := range purgeMaxCommands {

@@ -18,16 +18,15 @@ import (
 // that embeds the broker, so no access level and no quota applies. A missing queue or partition is created.
 // The broker must be open.
 //
-// tenant is a UUID, such as record.DefaultTenant. Each payload is one JSON value in UTF-8. It is stored as it
-// is, without the white space around it. Push refuses a reserved tenant, and a queue with encryptionEnabled.
+// Each payload is one JSON value in UTF-8. It is stored as it is, without the white space around
+// it. Push refuses a reserved tenant, and a queue with encryptionEnabled.
 // If the error matches sinkapi.ErrOutcomeUnknown, the records may have been stored.
-func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payloads ...[]byte) (int64, error) {
-	tenantID, err := parseTenantID(tenant)
-	limit := command.MaxNameBytes - len(record.DefaultTenant)
+func (b *Broker) Push(
+	ctx context.Context, tenant record.TenantID, queue, partition string, payloads ...[]byte,
+) (int64, error) {
+	limit := command.MaxNameBytes - command.TenantNameBytes
 	switch {
-	case err != nil:
-		return 0, err
-	case isReservedTenant(tenantID):
+	case tenant.IsReserved():
 		return 0, fmt.Errorf("tenant %s is reserved for internal use", tenant)
 	case queue == "" || partition == "" || !utf8.ValidString(queue) || !utf8.ValidString(partition):
 		return 0, fmt.Errorf("queue %.100q, partition %.100q: a name must be UTF-8, and not empty", queue, partition)
@@ -58,7 +57,7 @@ func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payl
 
 	// Without the version of the queue's configuration, the push is stale if the queue is encrypted.
 	cmd := command.Push{
-		Tenant: tenantID, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{records},
+		Tenant: tenant, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{records},
 	}
 	applied, err := b.Propose(ctx, command.KindPush, cmd.Append(nil))
 	if err != nil {
@@ -70,11 +69,4 @@ func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payl
 		return 0, fmt.Errorf("queue %q has encryptionEnabled, so nothing was stored: push over HTTP", queue)
 	}
 	return result.Appends[0].Base, nil
-}
-
-// isReservedTenant reports whether a tenant holds Queen's own data. No client can read or delete a queue of
-// such a tenant.
-func isReservedTenant(id record.TenantID) bool {
-	tenant := id.String()
-	return tenant == record.ProxyTenant || tenant == record.InternalTenant
 }

@@ -13,9 +13,8 @@ import (
 func TestPushStoresValidPayloadsAndNothingElse(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, diskOptions(t, t.TempDir()))
-	tenant, _ := parseTenantID(record.DefaultTenant)
 	encrypt := []command.Option{{Number: command.OptEncryptionEnabled, Type: command.TypeBool, Bool: true}}
-	configure := command.Configure{Tenant: tenant, Queue: "secret", Options: encrypt}
+	configure := command.Configure{Tenant: record.DefaultTenant, Queue: "secret", Options: encrypt}
 	_, err := b.Propose(t.Context(), command.KindConfigure, configure.Append(nil))
 	must(t, err)
 
@@ -58,9 +57,7 @@ func TestPushStoresValidPayloadsAndNothingElse(t *testing.T) {
 func TestPushRefusesReservedTenants(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, diskOptions(t, t.TempDir()))
-	for _, tenant := range []string{
-		record.InternalTenant, record.ProxyTenant, strings.ToUpper(record.ProxyTenant), "{" + record.ProxyTenant + "}",
-	} {
+	for _, tenant := range []record.TenantID{record.NoTenant, record.ProxyTenant} {
 		_, err := b.Push(t.Context(), tenant, "q", "p", []byte("1"))
 		if err == nil || !strings.Contains(err.Error(), "reserved") {
 			t.Errorf("%s: the push has ended with %v", tenant, err)

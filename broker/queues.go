@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"cmp"
 	"encoding/json"
 	"slices"
 
@@ -14,19 +13,15 @@ import (
 
 // tenantQueues looks up queues of one tenant for one sink.
 type tenantQueues struct {
-	state     *state.State
-	tenant    record.TenantID
-	sink      string
-	tenantErr error // set if the tenant name is not a UUID
+	state  *state.State
+	tenant record.TenantID
+	sink   string
 }
 
 var _ sinkstate.Queues = (*tenantQueues)(nil)
 
 // Find implements sinkstate.Queues.
 func (q *tenantQueues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
-	if q.tenantErr != nil {
-		return found, false
-	}
 	err := q.state.Read(func(r *state.Reader) (err error) {
 		found, ok, err = findForSink(r, q.tenant, q.sink, name)
 		return err
@@ -71,10 +66,6 @@ func toQueueInfo(r *state.Reader, meta *state.QueueConfig) sinkapi.QueueInfo {
 
 // List implements sinkstate.Queues. It returns nil if the state has failed.
 func (q *tenantQueues) List() []sinkapi.QueueInfo {
-	if q.tenantErr != nil {
-		return nil
-	}
-
 	var list []sinkapi.QueueInfo
 	err := q.state.Read(func(r *state.Reader) error {
 		queues := r.Queues(q.tenant)
@@ -115,9 +106,6 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 
 // CreatedAfter implements sinkstate.Queues. It returns nil if the state has failed.
 func (q *tenantQueues) CreatedAfter(id record.QueueID) (created []sinkapi.QueueInfo) {
-	if q.tenantErr != nil {
-		return nil
-	}
 	_ = q.state.Read(func(r *state.Reader) error {
 		for _, meta := range r.QueuesAfter(q.tenant, id) {
 			created = append(created, toQueueInfo(r, meta))
@@ -172,7 +160,7 @@ func (q *tenantQueues) Start(name string) (start record.Micros, err error) {
 		}
 		return err
 	})
-	return start, cmp.Or(q.tenantErr, err)
+	return start, err
 }
 
 // UnreportedLosses implements sinkstate.Queues. It returns no losses if the state has failed.
@@ -214,7 +202,7 @@ func (q *tenantQueues) Completeness(name string) (sinkstate.Completeness, error)
 	})
 	registration, found := registered.Find(q.sink)
 	if !found {
-		return sinkstate.Completeness{}, cmp.Or(q.tenantErr, err)
+		return sinkstate.Completeness{}, err
 	}
 
 	c, found, err := q.state.Completeness(q.tenant, registration, name)

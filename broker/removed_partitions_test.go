@@ -22,7 +22,7 @@ func newRemovingFixture(t *testing.T) (f *sinkFixture, start record.Micros) {
 	_, err := f.b.UnregisterSink(t.Context(), record.DefaultTenant, "s", "")
 	must(t, err)
 	f.propose(command.KindConfigure, command.Configure{
-		Tenant: record.DefaultTenantID,
+		Tenant: record.DefaultTenant,
 		Queue:  "q",
 		Options: []command.Option{
 			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},

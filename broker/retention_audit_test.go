@@ -124,20 +124,12 @@ func (a *retentionAudit) countReportedLoss(removed state.RetainResult) {
 	}
 }
 
-func (a *retentionAudit) tenant() record.TenantID {
-	id, err := parseTenantID(record.DefaultTenant)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	return id
-}
-
 func (a *retentionAudit) log() *tenantLog {
-	return &tenantLog{state: a.run.State, segments: a.run.segs, tenant: a.tenant()}
+	return &tenantLog{state: a.run.State, segments: a.run.segs, tenant: record.DefaultTenant}
 }
 
 func (a *retentionAudit) find(sink, name string) (sinkapi.QueueInfo, bool) {
-	return (&tenantQueues{state: a.run.State, tenant: a.tenant(), sink: sink}).Find(name)
+	return (&tenantQueues{state: a.run.State, tenant: record.DefaultTenant, sink: sink}).Find(name)
 }
 
 // recordKey identifies a record as a lake does. A queue that is deleted and created again reuses
@@ -200,7 +192,8 @@ func (a *retentionAudit) step() {
 }
 
 func (a *retentionAudit) delete(queue string) {
-	a.apply(command.KindDelete, command.Delete{Tenant: a.tenant(), Queue: queue, MaxAppends: a.deleteLimit}.Append(nil))
+	d := command.Delete{Tenant: record.DefaultTenant, Queue: queue, MaxAppends: a.deleteLimit}
+	a.apply(command.KindDelete, d.Append(nil))
 }
 
 func (a *retentionAudit) configure() {
@@ -208,7 +201,7 @@ func (a *retentionAudit) configure() {
 		return command.Option{Number: number, Type: command.TypeInt, Int: int64(minimum + a.rng.IntN(40))}
 	}
 	hold := []string{"", "default"}[a.rng.IntN(2)]
-	c := command.Configure{Tenant: a.tenant(), Queue: a.randomQueue(), Options: []command.Option{
+	c := command.Configure{Tenant: record.DefaultTenant, Queue: a.randomQueue(), Options: []command.Option{
 		{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: a.rng.IntN(4) > 0},
 		seconds(command.OptRetentionSeconds, 1), seconds(command.OptMaxWaitTimeSeconds, -10),
 		{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: hold},
@@ -246,7 +239,7 @@ func (a *retentionAudit) reclaim() {
 
 func (a *retentionAudit) push(queue string) {
 	partition, count := fmt.Sprintf("p%d", a.rng.IntN(3)), 1+a.rng.IntN(4)
-	p := command.Push{Tenant: a.tenant(), Queues: []command.PushQueue{{Name: queue}}}
+	p := command.Push{Tenant: record.DefaultTenant, Queues: []command.PushQueue{{Name: queue}}}
 	var block []byte
 	for range count {
 		a.next++
@@ -267,9 +260,10 @@ func (a *retentionAudit) push(queue string) {
 // putStart registers a sink for its queue, and writes its start entry.
 func (a *retentionAudit) putStart(l *modelSink, value string) {
 	spec := sinkapi.SinkSpec{Name: l.sink, Lake: "s3://lake/" + l.sink, Queues: []string{l.queue}, Start: "earliest"}
-	batch := command.KV{Tenant: state.RegistrationTenant}
+	batch := command.KV{Tenant: record.ProxyTenant}
 	must(a.t, a.run.Read(func(r *state.Reader) (err error) {
-		batch.Ops, err = r.RegistrationOps(a.tenant(), func(rs sinkstate.Registrations) sinkstate.Registrations {
+		tenant := record.DefaultTenant
+		batch.Ops, err = r.RegistrationOps(tenant, func(rs sinkstate.Registrations) sinkstate.Registrations {
 			return rs.Add(spec, r.SafeTime()+1)
 		})
 		return err
@@ -283,7 +277,7 @@ func (a *retentionAudit) putSinkEntry(l *modelSink, name, value string) {
 		Kind: kv.Put, NS: sinkNamespace, Key: "s3:" + l.sink + ":" + record.EscapeName(l.queue) + ":" + name,
 		Value: []byte(value), Forever: true,
 	}
-	a.apply(command.KindKV, command.KV{Tenant: a.tenant(), Ops: []kv.Op{op}}.Append(nil))
+	a.apply(command.KindKV, command.KV{Tenant: record.DefaultTenant, Ops: []kv.Op{op}}.Append(nil))
 }
 
 // stepSink advances a sink by one step.
@@ -459,7 +453,7 @@ func (a *retentionAudit) finish() {
 // queueNames returns the queues that a sink sees in the list of all queues.
 func (a *retentionAudit) queueNames(sink string) []string {
 	var names []string
-	for _, q := range (&tenantQueues{state: a.run.State, tenant: a.tenant(), sink: sink}).List() {
+	for _, q := range (&tenantQueues{state: a.run.State, tenant: record.DefaultTenant, sink: sink}).List() {
 		names = append(names, q.Name)
 	}
 	return names

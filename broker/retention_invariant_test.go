@@ -70,7 +70,7 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 			}
 			a.putStart(l, fmt.Sprintf(`{"start":"earliest","wait":%d}`, 2*5*minute+5_000_000+minute))
 			a.apply(command.KindConfigure,
-				command.Configure{Tenant: a.tenant(), Queue: l.queue, Options: tc.options}.Append(nil))
+				command.Configure{Tenant: record.DefaultTenant, Queue: l.queue, Options: tc.options}.Append(nil))
 			l.position = record.Beginning
 
 			// first is the time of the first record of the next window. closed is when the intent
@@ -146,7 +146,7 @@ func TestDeletedQueueIsVisibleOnlyToSinkWithOpenWindow(t *testing.T) {
 	a.openWindow(owner, a.run.Now())
 	a.listWindow(owner)
 
-	a.apply(command.KindDelete, command.Delete{Tenant: a.tenant(), Queue: owner.queue}.Append(nil))
+	a.apply(command.KindDelete, command.Delete{Tenant: record.DefaultTenant, Queue: owner.queue}.Append(nil))
 	a.crash()
 	a.putSinkEntry(other, "intent", fmt.Sprintf(`{"k":1,"tStart":0,"tEnd":%d}`, owner.end))
 	if _, err := a.log().Listing(t.Context(), info.ID, other.sink, 1); !errors.Is(err, errNoQueue) {

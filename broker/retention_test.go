@@ -35,10 +35,7 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 	opts := diskOptions(t, t.TempDir())
 	opts.Now = func() time.Time { return time.Now().Add(time.Duration(clockOffset.Load())) }
 	b := startBroker(t, opts)
-	tenant, err := parseTenantID(record.DefaultTenant)
-	if err != nil {
-		t.Fatal(err)
-	}
+	tenant := record.DefaultTenant
 
 	// The registration has no Wait, so only the queues with a start entry are held.
 	spec := sinkapi.SinkSpec{Name: "lake", Lake: "s3://lake/queen", All: true, Start: "earliest"}
@@ -80,7 +77,7 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	err = b.State().Read(func(r *state.Reader) error {
+	err := b.State().Read(func(r *state.Reader) error {
 		for i, meta := range r.Queues(tenant) {
 			if p, _ := r.Partition(meta.ID, "p"); (p.Start == p.Next) != (i == numQueues-1) {
 				t.Errorf("%s: unexpected offset range %d to %d", meta.Name, p.Start, p.Next)

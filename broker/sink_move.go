@@ -24,7 +24,7 @@ func (b *Broker) MoveSink(ctx context.Context, req protocol.MoveRequest) (resp p
 			req.Mode, protocol.MoveContinue, protocol.MoveAgain)
 	}
 
-	tenant := record.DefaultTenantID
+	tenant := record.DefaultTenant
 	registered, r, err := b.findSink(ctx, tenant, req.Sink)
 	if err != nil {
 		return resp, err
@@ -65,7 +65,7 @@ func (b *Broker) MoveSink(ctx context.Context, req protocol.MoveRequest) (resp p
 func (b *Broker) planMove(
 	ctx context.Context, r sinkstate.Registration, mode protocol.MoveMode,
 ) (queues []protocol.QueueContents, rewinds []string, err error) {
-	tenant := record.DefaultTenantID
+	tenant := record.DefaultTenant
 	queues = []protocol.QueueContents{}
 	err = b.state.ScanPointers(tenant, r.Name, func(queue string, p sinkapi.Pointer, _ uint64) error {
 		queues = append(queues, contentsOf(queue, p, r.Location()))
@@ -103,13 +103,9 @@ func (b *Broker) planMove(
 // the lake is empty. If the request cannot be carried out, the error is a sinkstate.Refusal. The
 // request can be repeated while the queue is paused.
 func (b *Broker) Remirror(
-	ctx context.Context, tenant string, req protocol.RemirrorRequest,
+	ctx context.Context, tenant record.TenantID, req protocol.RemirrorRequest,
 ) (resp protocol.RemirrorResponse, err error) {
-	id, err := parseTenantID(tenant)
-	if err != nil {
-		return resp, err
-	}
-	_, r, err := b.findSink(ctx, id, req.Sink)
+	_, r, err := b.findSink(ctx, tenant, req.Sink)
 	if err != nil {
 		return resp, err
 	}
@@ -119,11 +115,11 @@ func (b *Broker) Remirror(
 		Sink:        r.Name,
 		Directories: sinkstate.QueueDirectories(r.Lake, tenant, req.Queue),
 	}
-	if resp.QueueContents, err = b.countRewind(ctx, id, r, req.Queue); err != nil || req.DryRun {
+	if resp.QueueContents, err = b.countRewind(ctx, tenant, r, req.Queue); err != nil || req.DryRun {
 		return resp, err
 	}
 
-	c := command.Rewind{Tenant: id, Sink: r.Name, Queue: req.Queue}
+	c := command.Rewind{Tenant: tenant, Sink: r.Name, Queue: req.Queue}
 	return resp, refusalOf(b.Propose(ctx, command.KindRewind, c.Append(nil)))
 }
 
@@ -184,7 +180,7 @@ func (b *Broker) countRewind(
 
 	series := before.SeriesIn(r.Location())
 	contents := contentsOf(queue, before, r.Location())
-	for h, err := range b.Log(tenant.String()).Headers(ctx, id, after.End, before.End) {
+	for h, err := range b.Log(tenant).Headers(ctx, id, after.End, before.End) {
 		if err != nil {
 			return contents, err
 		}

@@ -24,16 +24,12 @@ import (
 //
 // spec.Wait is raised to what a majority of the voters needs. Otherwise one node with a mistyped window
 // could make retention remove records that the other nodes are about to mirror.
-func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.SinkSpec) error {
-	id, err := parseTenantID(tenant)
-	if err != nil {
-		return err
-	}
+func (b *Broker) RegisterSink(ctx context.Context, tenant record.TenantID, spec sinkapi.SinkSpec) error {
 	if err := b.barrier(ctx); err != nil {
 		return err
 	}
 
-	registered, err := b.registrations(id)
+	registered, err := b.registrations(tenant)
 	current, found := registered.Match(spec)
 	if !found || spec.Wait < current.Wait {
 		agreed := b.node.MajoritySinkWait(ctx, spec.Name, cmp.Or(current.Wait, sinkapi.DefaultWait))
@@ -43,7 +39,7 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.S
 	if err == nil && !found {
 		// Commit pointers outlive a registration, and are still valid only for their own lake.
 		var last sinkapi.Pointer
-		_, last, err = b.newestCommit(id, spec.Name, func(p sinkapi.Pointer) bool { return p.Series.Lake != "" })
+		_, last, err = b.newestCommit(tenant, spec.Name, func(p sinkapi.Pointer) bool { return p.Series.Lake != "" })
 		if _, taken := registered.FindLake(last.Series.Lake); last.K > 0 && !taken {
 			spec.Endpoint = last.Series.Endpoint
 			spec.Lake = last.Series.Lake
@@ -76,7 +72,9 @@ func (b *Broker) registrations(tenant record.TenantID) (registered sinkstate.Reg
 // UnregisterSink ends the registration of a sink. If queue is not empty, it removes only that queue
 // from the registration (sinkstate.Registrations.Remove). found is false if there was nothing to
 // remove.
-func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string) (found bool, err error) {
+func (b *Broker) UnregisterSink(
+	ctx context.Context, tenant record.TenantID, sink, queue string,
+) (found bool, err error) {
 	err = b.changeRegistrations(ctx, tenant, func(rs sinkstate.Registrations, _ record.Micros) sinkstate.Registrations {
 		rs, found = rs.Remove(sink, queue)
 		return rs
@@ -87,7 +85,7 @@ func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string)
 // UnregisterOutputs ends the registration of a sink's tables, markers or Glue database
 // (sinkstate.Registrations.RemoveOutputs).
 func (b *Broker) UnregisterOutputs(
-	ctx context.Context, tenant string, req sinkstate.UnregisterRequest,
+	ctx context.Context, tenant record.TenantID, req sinkstate.UnregisterRequest,
 ) (found bool, err error) {
 	err = b.changeRegistrations(ctx, tenant, func(rs sinkstate.Registrations, _ record.Micros) sinkstate.Registrations {
 		rs, found = rs.RemoveOutputs(req)
@@ -100,12 +98,9 @@ func (b *Broker) UnregisterOutputs(
 // change. The function's second argument is the lowest timestamp that a new record can have. If
 // another node changes the registrations first, change is called again.
 func (b *Broker) changeRegistrations(
-	ctx context.Context, tenant string, change func(sinkstate.Registrations, record.Micros) sinkstate.Registrations,
+	ctx context.Context, tenant record.TenantID,
+	change func(sinkstate.Registrations, record.Micros) sinkstate.Registrations,
 ) error {
-	id, err := parseTenantID(tenant)
-	if err != nil {
-		return err
-	}
 	if err := b.barrier(ctx); err != nil {
 		return err
 	}
@@ -113,7 +108,7 @@ func (b *Broker) changeRegistrations(
 	for {
 		var ops []kv.Op
 		err := b.state.Read(func(r *state.Reader) (err error) {
-			ops, err = r.RegistrationOps(id, func(rs sinkstate.Registrations) sinkstate.Registrations {
+			ops, err = r.RegistrationOps(tenant, func(rs sinkstate.Registrations) sinkstate.Registrations {
 				return change(rs, r.SafeTime()+1)
 			})
 			return err
@@ -122,7 +117,7 @@ func (b *Broker) changeRegistrations(
 			return err
 		}
 
-		batch := command.KV{Tenant: state.RegistrationTenant, Ops: ops}
+		batch := command.KV{Tenant: record.ProxyTenant, Ops: ops}
 		result, err := b.Propose(ctx, command.KindKV, batch.Append(nil))
 		if outcome, ok := result.(*kv.Outcome); !ok || outcome.Conflict == nil {
 			return err
@@ -370,7 +365,7 @@ func (b *Broker) AcknowledgeLosses(
 
 	tallies = slices.DeleteFunc(tallies, func(t state.LossTally) bool { return t.Last > through })
 	for batch := range slices.Chunk(tallies, kv.MaxOps) {
-		deletes := command.KV{Tenant: state.RegistrationTenant}
+		deletes := command.KV{Tenant: record.ProxyTenant}
 		for _, t := range batch {
 			deletes.Ops = append(deletes.Ops, t.AcknowledgeOp())
 		}

@@ -96,7 +96,7 @@ func (f *sinkFixture) commit(sink string, k int) record.Micros {
 func (f *sinkFixture) retainAfter(d time.Duration) {
 	f.t.Helper()
 	f.propose(command.KindConfigure, command.Configure{
-		Tenant: record.DefaultTenantID,
+		Tenant: record.DefaultTenant,
 		Queue:  "q",
 		Options: []command.Option{
 			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
@@ -112,7 +112,7 @@ func (f *sinkFixture) retainAfter(d time.Duration) {
 
 func (f *sinkFixture) delete() *state.DeleteResult {
 	f.t.Helper()
-	body := command.Delete{Tenant: record.DefaultTenantID, Queue: "q"}.Append(nil)
+	body := command.Delete{Tenant: record.DefaultTenant, Queue: "q"}.Append(nil)
 	return f.propose(command.KindDelete, body).(*state.DeleteResult)
 }
 
@@ -132,7 +132,7 @@ func readLostRanges(
 // expect checks how many records the queue has, and the ranges that a sink has to list as lost.
 func (f *sinkFixture) expect(sink string, stored int64, lost string) {
 	f.t.Helper()
-	tenant := record.DefaultTenantID
+	tenant := record.DefaultTenant
 	must(f.t, f.b.state.Read(func(r *state.Reader) error {
 		var p state.Partition
 		if q, ok := r.Queue(tenant, "q"); ok {
@@ -221,7 +221,7 @@ func TestDeletingAQueueThatNoSinkCanMirrorLeavesNothing(t *testing.T) {
 	longest := strings.Repeat("n", 249)
 	for _, name := range []string{longest, longest + "n"} {
 		mustPush(t, f.b, name, "p", 0, 1)
-		body := command.Delete{Tenant: record.DefaultTenantID, Queue: name}.Append(nil)
+		body := command.Delete{Tenant: record.DefaultTenant, Queue: name}.Append(nil)
 		f.propose(command.KindDelete, body)
 	}
 	if list := f.b.Queues(record.DefaultTenant, "s").List(); len(list) != 1 || list[0].Name != longest {
@@ -233,7 +233,7 @@ func TestFlushRequestsNeverGoBackAndExpire(t *testing.T) {
 	f := newSinkFixture(t)
 	queues := f.b.Queues(record.DefaultTenant, "s")
 	flush := func(req protocol.FlushRequest) record.Micros {
-		resp, err := f.b.FlushSinks(t.Context(), record.DefaultTenantID, req)
+		resp, err := f.b.FlushSinks(t.Context(), record.DefaultTenant, req)
 		must(t, err)
 		return resp.Through
 	}
@@ -274,7 +274,7 @@ func TestPrepareDeleteReportsThatAnotherRequestWasFaster(t *testing.T) {
 	f.push(1)
 	done := make(chan string)
 	go func() {
-		gone, err := f.b.PrepareDelete(t.Context(), record.DefaultTenantID, []string{"q"}, time.Hour)
+		gone, err := f.b.PrepareDelete(t.Context(), record.DefaultTenant, []string{"q"}, time.Hour)
 		done <- fmt.Sprint(gone, err)
 	}()
 	queues := f.b.Queues(record.DefaultTenant, "s")

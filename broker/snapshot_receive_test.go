@@ -164,10 +164,6 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 			c.start(id, false)
 		}
 		c.waitReady(1, 2, 3)
-		tenant, err := parseTenantID(record.DefaultTenant)
-		if err != nil {
-			t.Fatal(err)
-		}
 
 		c.pushRange(0, 10)
 		c.requireSameState("three nodes", 1, 2, 3)
@@ -188,7 +184,7 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 		c.putSinkEntry(2, "held", "intent", fmt.Sprintf(`{"k":1,"tStart":0,"tEnd":%d}`, c.nodes[2].State().Now()), 0)
 		pushHeld(5)
 		id := c.queueID(1, "held")
-		c.propose(2, command.KindDelete, command.Delete{Tenant: tenant, Queue: "held"}.Append(nil))
+		c.propose(2, command.KindDelete, command.Delete{Tenant: record.DefaultTenant, Queue: "held"}.Append(nil))
 		pushHeld(10)
 
 		time.Sleep(20 * time.Second) // the others no longer wait for node 3

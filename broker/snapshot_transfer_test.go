@@ -270,9 +270,7 @@ func TestReceiverFirstDropsExpiredSegments(t *testing.T) {
 		defer c.stopAll()
 		c.makeNode3Lag()
 
-		tenant, err := parseTenantID(record.DefaultTenant)
-		must(t, err)
-		c.propose(1, command.KindDelete, command.Delete{Tenant: tenant, Queue: "orders"}.Append(nil))
+		c.propose(1, command.KindDelete, command.Delete{Tenant: record.DefaultTenant, Queue: "orders"}.Append(nil))
 		c.pushRange(0, 10)
 		time.Sleep(time.Minute)
 

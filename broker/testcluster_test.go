@@ -166,13 +166,9 @@ func (c *testCluster) appends(id int, queue string) (out []string) {
 	c.t.Helper()
 	b := c.nodes[id]
 	var qid record.QueueID
-	tenant, err := parseTenantID(record.DefaultTenant)
-	if err != nil {
-		c.t.Fatal(err)
-	}
 
 	if err := b.State().Read(func(r *state.Reader) error {
-		if meta, ok := r.Queue(tenant, queue); ok {
+		if meta, ok := r.Queue(record.DefaultTenant, queue); ok {
 			qid = meta.ID
 		}
 		return nil
@@ -359,15 +355,12 @@ func (c *testCluster) requireSameListing(queue record.QueueID, records int64) {
 // queueID returns the ID of a queue.
 func (c *testCluster) queueID(id int, queue string) (found record.QueueID) {
 	c.t.Helper()
-	tenant, err := parseTenantID(record.DefaultTenant)
-	if err == nil {
-		err = c.nodes[id].State().Read(func(r *state.Reader) error {
-			if meta, ok := r.Queue(tenant, queue); ok {
-				found = meta.ID
-			}
-			return nil
-		})
-	}
+	err := c.nodes[id].State().Read(func(r *state.Reader) error {
+		if meta, ok := r.Queue(record.DefaultTenant, queue); ok {
+			found = meta.ID
+		}
+		return nil
+	})
 	if err != nil {
 		c.t.Fatal(err)
 	}

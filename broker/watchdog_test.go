@@ -24,7 +24,7 @@ func TestStalledEntryIsReportedWithCommandAndTenant(t *testing.T) {
 
 	// A reader that keeps the state's lock stalls the next entry. That entry may be an idle
 	// leader's tick instead of the push. In that case, try again.
-	want := `"command":"push","tenant":"` + record.DefaultTenant + `"`
+	want := `"command":"push","tenant":"` + record.DefaultTenant.String() + `"`
 	for n := uint64(0); !strings.Contains(log.String(), want); n++ {
 		if n == 100 {
 			t.Fatalf("the log does not name the push and its tenant:\n%s", &log)

@@ -31,7 +31,7 @@ func Example() {
 	check(b.Open(ctx))
 	defer b.Close()
 
-	const tenant = record.DefaultTenant
+	tenant := record.DefaultTenant
 	store := &commit.Store{
 		KV: b.KV(tenant), Log: b.Log(tenant), Now: time.Now, Sink: "example", Instance: "one", TTL: time.Minute,
 	}

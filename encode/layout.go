@@ -92,7 +92,7 @@ func (s *Stage) encodeObject(
 		List:    list,
 		Workers: s.workers(w.job),
 		Queue:   w.job.Queue.Name,
-		Tenant:  s.tenant,
+		Tenant:  s.tenant.String(),
 		Columns: w.job.Intent.Columns,
 		Read: func(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
 			return s.read(ctx, list, appends, into)

@@ -203,7 +203,7 @@ func TestObjectListingHasOnlyItsPartition(t *testing.T) {
 		}
 
 		st := New(Registry{s}, read, func(*stages.Job) int { return 2 },
-			&stages.ChunkPool{}, "tenant")
+			&stages.ChunkPool{}, record.DefaultTenant)
 		if err := st.Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil }); err != nil {
 			t.Fatal(err)
 		}
@@ -238,7 +238,7 @@ func TestUnknownLayout(t *testing.T) {
 		return nil
 	}
 	var unknown *UnknownError
-	err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "tenant").Do(t.Context(), j, nil)
+	err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, record.DefaultTenant).Do(t.Context(), j, nil)
 	if !errors.As(err, &unknown) || unknown.Layout != "by-hour" {
 		t.Error(err)
 	}
@@ -263,7 +263,7 @@ func TestMeasureRejectsIncompleteReads(t *testing.T) {
 			return l.read(ctx, change(appends), into)
 		}
 
-		err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "tenant").
+		err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, record.DefaultTenant).
 			Do(t.Context(), j, func(c stages.Chunk) error {
 				c.Release()
 				return nil

@@ -42,7 +42,7 @@ type Stage struct {
 	read    ReadFunc
 	workers func(*stages.Job) int
 	chunks  *stages.ChunkPool
-	tenant  string
+	tenant  record.TenantID
 }
 
 var _ stages.Stage[*stages.Job, stages.Chunk] = (*Stage)(nil)
@@ -51,7 +51,7 @@ var _ stages.Stage[*stages.Job, stages.Chunk] = (*Stage)(nil)
 // get the value of Rows.Workers. It takes its buffers from the pool chunks. The emit function of Do
 // owns each chunk that it receives, even if emit returns an error.
 func New(
-	formats Registry, read ReadFunc, workers func(*stages.Job) int, chunks *stages.ChunkPool, tenant string,
+	formats Registry, read ReadFunc, workers func(*stages.Job) int, chunks *stages.ChunkPool, tenant record.TenantID,
 ) *Stage {
 	return &Stage{formats: formats, read: read, workers: workers, chunks: chunks, tenant: tenant}
 }

@@ -36,7 +36,7 @@ func newStage(t *testing.T, l *testWindow, chunks *stages.ChunkPool) *Stage {
 				t.Errorf("reads queue %d", list.Queue)
 			}
 			return l.read(ctx, appends, into)
-		}, func(*stages.Job) int { return 2 }, chunks, "t")
+		}, func(*stages.Job) int { return 2 }, chunks, record.DefaultTenant)
 }
 
 // The stage cuts an object into chunks of 1 MiB. The last chunk has the statistics.
@@ -100,7 +100,8 @@ func TestChunksAreNotShared(t *testing.T) {
 func TestStageFinishedJob(t *testing.T) {
 	j := &stages.Job{Finished: &stages.Uploaded{}}
 	n := 0
-	err := New(NewRegistry(), nil, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, func(c stages.Chunk) error {
+	stage := New(NewRegistry(), nil, oneReader, &stages.ChunkPool{}, record.DefaultTenant)
+	err := stage.Do(t.Context(), j, func(c stages.Chunk) error {
 		n++
 		if c.Job != j || !c.EndOfJob || c.Data != nil {
 			t.Errorf("%+v", c)
@@ -130,7 +131,7 @@ func TestStageRejectsOtherEncoders(t *testing.T) {
 	var unknown *UnknownError
 	j := newJob(l, f)
 	j.Intent.Encoder = "klauspost/compress v9"
-	stage := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t")
+	stage := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, record.DefaultTenant)
 	if err := stage.Do(t.Context(), j, emit); !errors.As(err, &enc) ||
 		enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
 		t.Errorf("other encoder: %v", err)
@@ -138,14 +139,14 @@ func TestStageRejectsOtherEncoders(t *testing.T) {
 
 	j = newJob(l, f)
 	j.Intent.Level = 9
-	stage = New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t")
+	stage = New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, record.DefaultTenant)
 	if err := stage.Do(t.Context(), j, emit); !errors.As(err, &enc) {
 		t.Errorf("other level: %v", err)
 	}
 
 	j = newJob(l, f)
 	j.Intent.Format = "avro"
-	if err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t").
+	if err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, record.DefaultTenant).
 		Do(t.Context(), j, emit); !errors.As(err, &unknown) ||
 		unknown.Format != "avro" {
 		t.Errorf("other format: %v", err)

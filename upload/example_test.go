@@ -35,7 +35,7 @@ func Example() {
 	stage := upload.NewStage(upload.StageOptions{
 		Client:    client,
 		Sink:      "example",
-		Tenant:    "acme",
+		Tenant:    record.DefaultTenant,
 		Threshold: upload.MinPart,
 		Describe:  func(string, string) (ext, contentType string, err error) { return "csv", "text/csv", nil },
 	})
@@ -61,5 +61,5 @@ func Example() {
 	}
 
 	// Output:
-	// queen/_queen/tenant=acme/queue=orders/windows/0000000001.json lists 8 bytes
+	// queen/_queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/windows/0000000001.json lists 8 bytes
 }

@@ -11,7 +11,11 @@ import (
 )
 
 // Identity identifies the sink and queue that a manifest belongs to.
-type Identity struct{ Sink, Tenant, Queue string }
+type Identity struct {
+	Sink   string
+	Tenant record.TenantID
+	Queue  string
+}
 
 // FindUploaded checks whether an earlier attempt has uploaded the whole window, so that only the
 // commit remains. It looks for a manifest that matches id and the intent. The window number,

@@ -95,8 +95,9 @@ func testJob() *stages.Job {
 	return &stages.Job{Queue: sinkapi.QueueInfo{ID: 1, Name: "orders"}, Intent: testIntent()}
 }
 
+var testTenant = record.DefaultTenant
+
 const (
-	testTenant  = record.DefaultTenant
 	testDataKey = "queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=2026-10-03/hour=06/" +
 		"w-0000000001-1791007200000000-1791009458377855.jsonl.zst"
 	testManifestKey = "queen/_queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/windows/0000000001.json"

@@ -97,7 +97,7 @@ func (h History) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	if m == nil || m.K != last || m.Tenant != h.Identity.Tenant || m.Queue != h.Identity.Queue {
+	if m == nil || m.K != last || m.Tenant != h.Identity.Tenant.String() || m.Queue != h.Identity.Queue {
 		return nil, h.invalidManifest(last)
 	}
 	return &m.Manifest, nil
@@ -242,7 +242,7 @@ listing:
 // MarkResumed writes a small object that warns readers of the lake: offsets may repeat after the
 // window of manifest m (docs/reference/formats.md 7.6). It is safe to call twice.
 func (h History) MarkResumed(ctx context.Context, m *Manifest) error {
-	key := fmt.Sprintf("%sresume/%010d.json", sinkapi.MetadataRoot(h.Prefix, m.Tenant, m.Queue), m.K)
+	key := fmt.Sprintf("%sresume/%010d.json", sinkapi.MetadataRoot(h.Prefix, h.Identity.Tenant, m.Queue), m.K)
 	marker := NewSidecar(StageOptions{Client: h.Client.ForMetadata()}, key, "application/json")
 	defer marker.Abort()
 	if err := marker.Write(ctx, fmt.Appendf(nil, `{"k":%d,"tEnd":%d}`, m.K, m.End)); err != nil {

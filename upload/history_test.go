@@ -24,7 +24,8 @@ import (
 )
 
 func testHistory(b *testBucket) History {
-	return History{Client: b.Client, Identity: Identity{Sink: "default", Tenant: "t", Queue: "q"}, Prefix: "queen"}
+	id := Identity{Sink: "default", Tenant: testTenant, Queue: "q"}
+	return History{Client: b.Client, Identity: id, Prefix: "queen"}
 }
 
 func TestLastWindowIsFoundWithAndWithoutListing(t *testing.T) {
@@ -36,10 +37,11 @@ func TestLastWindowIsFoundWithAndWithoutListing(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{DenyMissingKeys: listStatus == 403}, nil)
 				b.s3.Script(fakes3.Rule{Op: "list", Status: listStatus})
 				for k := c.first; k <= c.last; k++ {
-					b.s3.Put(ManifestKey("queen", "t", "q", k), (&Manifest{Tenant: "t", Queue: "q", K: k}).Append(nil))
+					m := Manifest{Tenant: testTenant.String(), Queue: "q", K: k}
+					b.s3.Put(ManifestKey("queen", testTenant, "q", k), m.Append(nil))
 				}
-				b.s3.Put(ManifestKey("queen", "t", "q", 9999)+".bak", nil)
-				b.s3.Put(ManifestKey("queen", "t", "q2", 9999), nil)
+				b.s3.Put(ManifestKey("queen", testTenant, "q", 9999)+".bak", nil)
+				b.s3.Put(ManifestKey("queen", testTenant, "q2", 9999), nil)
 
 				m, err := testHistory(b).LastAfter(t.Context(), c.committed)
 				if err != nil || cmp.Or(m, &Manifest{}).K != c.want || len(b.s3.Requests()) > 120 {
@@ -96,7 +98,7 @@ func TestWindowOfATimestampIsFoundAfterExpiredOnes(t *testing.T) {
 		var last *Manifest
 		for k := uint64(1000); k <= 1600; k++ {
 			last = &Manifest{K: k, End: record.Micros(10 * k)}
-			b.s3.Put(ManifestKey("queen", "t", "q", k), last.Append(nil))
+			b.s3.Put(ManifestKey("queen", testTenant, "q", k), last.Append(nil))
 		}
 		for ts, want := range map[record.Micros]uint64{5: 1000, 9999: 1000, 10_000: 1001, 12_345: 1235, 15_999: 1600} {
 			before := len(b.s3.Requests())
@@ -117,7 +119,7 @@ func TestDataOfALaterWindowIsFoundInEveryAlignment(t *testing.T) {
 				in := sinkapi.Intent{
 					K: k, Start: start(k), End: start(k + 1), Prefix: "queen", Layout: "merged", Align: aligns[k%2],
 				}
-				key, _ := DataKey(in, KeyParams{Tenant: "t", Queue: "q", Ext: "jsonl"})
+				key, _ := DataKey(in, KeyParams{Tenant: testTenant, Queue: "q", Ext: "jsonl"})
 				for _, want := range []string{"", key} {
 					if got, err := testHistory(b).AnyAfter(t.Context(), k-1, in.Start); got != want || err != nil {
 						t.Errorf("%v, after window %d: got %q, %v; want %q", aligns, k-1, got, err, want)

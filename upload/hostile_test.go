@@ -21,7 +21,7 @@ func putManifest(t *testing.T, b *testBucket, lost []LostRange) History {
 	}
 	m.Lost = lost
 	b.s3.Put(testManifestKey, m.Append(nil))
-	id := Identity{Sink: m.Sink, Tenant: m.Tenant, Queue: m.Queue}
+	id := Identity{Sink: m.Sink, Tenant: testTenant, Queue: m.Queue}
 	return History{Client: b.Client, Identity: id, Prefix: testIntent().Prefix}
 }
 

@@ -30,9 +30,10 @@ const (
 
 // KeyParams holds the inputs of a data object's key other than the intent.
 type KeyParams struct {
-	Tenant, Queue string
-	Ext           string         // extension of the format, without its dot
-	Object        *stages.Object // nil in the merged layout
+	Tenant record.TenantID
+	Queue  string
+	Ext    string         // extension of the format, without its dot
+	Object *stages.Object // nil in the merged layout
 	// First is the window's lowest timestamp, or record.Beginning if the window is empty. First is
 	// used only if the intent starts at record.Beginning.
 	First record.Micros
@@ -57,7 +58,7 @@ func DataKey(in sinkapi.Intent, params KeyParams) (string, error) {
 
 // DataPattern returns a glob that matches exactly the keys of a window's data objects. It fails if
 // the intent has an unknown layout or alignment.
-func DataPattern(in sinkapi.Intent, tenant, queue string) (string, error) {
+func DataPattern(in sinkapi.Intent, tenant record.TenantID, queue string) (string, error) {
 	stem, err := dataStem(in, KeyParams{Tenant: tenant, Queue: queue, First: record.Beginning})
 	if in.Layout == "per-partition" {
 		return stem + "-p-*", err
@@ -106,12 +107,12 @@ func escapePartition(name string) string {
 }
 
 // ManifestKey returns the key of the manifest of window k.
-func ManifestKey(prefix, tenant, queue string, k uint64) string {
+func ManifestKey(prefix string, tenant record.TenantID, queue string, k uint64) string {
 	return fmt.Sprintf("%swindows/%010d.json", sinkapi.MetadataRoot(prefix, tenant, queue), k)
 }
 
 // CheckpointKey returns the key of the checkpoint of window k.
-func CheckpointKey(prefix, tenant, queue string, k uint64) string {
+func CheckpointKey(prefix string, tenant record.TenantID, queue string, k uint64) string {
 	return fmt.Sprintf("%scheckpoint/%010d.json.zst", sinkapi.MetadataRoot(prefix, tenant, queue), k)
 }
 
@@ -126,7 +127,7 @@ func (e *KeyError) Error() string { return fmt.Sprintf("queue %q: %s", e.Queue, 
 // ValidateKeyLengths returns a *KeyError if the longest key that the sink could write for a queue,
 // with any partition name, exceeds 1024 bytes or has a path segment over 255 bytes. Stores reject
 // such keys, and checking ahead gives a clear error instead of an upload that can never succeed.
-func ValidateKeyLengths(prefix, tenant, queue, layout string) error {
+func ValidateKeyLengths(prefix string, tenant record.TenantID, queue, layout string) error {
 	in := sinkapi.Intent{K: 1<<64 - 1, Start: 1<<63 - 1, End: 1<<63 - 1, Prefix: prefix, Align: "hour", Layout: layout}
 	names := KeyParams{Tenant: tenant, Queue: queue, Ext: longestExt}
 	if layout == "per-partition" {

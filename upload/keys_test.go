@@ -37,8 +37,8 @@ func TestKeysMatchSpecification(t *testing.T) {
 		{"before the epoch", key(func(in *sinkapi.Intent) { in.Start, in.End = record.Beginning, -1 }),
 			root + "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-0000000000000000.jsonl.zst"},
 		{"manifest", ManifestKey("queen", testTenant, "orders", 1), testManifestKey},
-		{"prefix and escapes", ManifestKey("a/b", "t/1", "q=%2F", 12345678901),
-			"a/b/_queen/tenant=t%2F1/queue=q%3D%252F/windows/12345678901.json"},
+		{"prefix and escapes", ManifestKey("a/b", record.TenantID{0xab}, "q=%2F", 12345678901),
+			"a/b/_queen/tenant=ab000000-0000-0000-0000-000000000000/queue=q%3D%252F/windows/12345678901.json"},
 	} {
 		if c.got != c.want {
 			t.Errorf("%s:\n%s\n%s", c.name, c.got, c.want)
@@ -165,7 +165,7 @@ func TestKeyDateFollowsAlignment(t *testing.T) {
 		for _, layout := range []string{"merged", "per-partition"} {
 			in, names := testIntent(), KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl", First: c.first}
 			in.Start, in.End, in.Align, in.Layout = c.start, end, c.align, layout
-			want := "queen/tenant=" + testTenant + "/queue=orders/" + c.want + "1791093600000000"
+			want := "queen/tenant=" + testTenant.String() + "/queue=orders/" + c.want + "1791093600000000"
 			if layout == "per-partition" {
 				names.Object = &stages.Object{Partition: "p"}
 				want += "-p-p-000000000000-000000000000"

@@ -14,7 +14,7 @@ import (
 // the intent and of the bytes that were sent, so a redo writes the same manifest.
 type Manifest struct {
 	Sink        string        `json:"sink"`
-	Tenant      string        `json:"tenant"`
+	Tenant      string        `json:"tenant"` // text, because a bucket may hold anything
 	Queue       string        `json:"queue"`
 	K           uint64        `json:"k"`
 	Start       record.Micros `json:"tStart"`
@@ -100,7 +100,7 @@ type LostRange struct {
 // format may differ. So may the sink's name, if that was corrected after this very intent's upload.
 func (m *Manifest) describesWindow(id Identity, in sinkapi.Intent) bool {
 	sameSink := m.Sink == id.Sink || m.CommittedAt == in.At
-	return sameSink && m.Tenant == id.Tenant && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start &&
+	return sameSink && m.Tenant == id.Tenant.String() && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start &&
 		m.End == in.End
 }
 

@@ -18,7 +18,8 @@ import (
 func goldenManifest() *Manifest {
 	ts := record.Micros(1791009457501942)
 	return &Manifest{
-		Sink: "default", Tenant: testTenant, Queue: "orders", K: 1, Start: 1791007200000000, End: 1791009458377855,
+		Sink: "default", Tenant: testTenant.String(), Queue: "orders", K: 1,
+		Start: 1791007200000000, End: 1791009458377855,
 		Format: "jsonl", Compression: "zstd", Layout: "merged",
 		Objects: []Object{
 			{

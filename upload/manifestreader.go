@@ -54,7 +54,7 @@ func (h History) OpenManifest(ctx context.Context, k uint64) (*ManifestReader, e
 	if !found {
 		return nil, err
 	}
-	if parseErr != nil || r.K != k || r.Tenant != h.Identity.Tenant || r.Queue != h.Identity.Queue ||
+	if parseErr != nil || r.K != k || r.Tenant != h.Identity.Tenant.String() || r.Queue != h.Identity.Queue ||
 		(r.Records > 0 && r.MinTS == nil) {
 		return nil, h.invalidManifest(k)
 	}

@@ -23,12 +23,15 @@ func TestManifestIsReadInPages(t *testing.T) {
 	}
 	defer client.Close()
 
-	history := History{Client: client, Identity: Identity{Tenant: "t", Queue: "q"}, Prefix: "queen"}
+	history := History{Client: client, Identity: Identity{Tenant: testTenant, Queue: "q"}, Prefix: "queen"}
 	if r, err := history.OpenManifest(t.Context(), 1); r != nil || err != nil {
 		t.Errorf("no manifest: %v, %v", r, err)
 	}
 
-	m := Manifest{Tenant: "t", Queue: "q", K: 1, Records: 7, MinTS: new(record.Micros(1)), MaxTS: new(record.Micros(2))}
+	m := Manifest{
+		Tenant: testTenant.String(), Queue: "q", K: 1, Records: 7,
+		MinTS: new(record.Micros(1)), MaxTS: new(record.Micros(2)),
+	}
 	object := func(i int) Object {
 		return Object{Key: fmt.Sprintf("%0400d", i), Range: &stages.Object{Partition: "é\n"}}
 	}

@@ -10,16 +10,16 @@ import (
 
 // Marker is the object that says that an hour of a queue is complete (docs/reference/formats.md 7.8).
 type Marker struct {
-	Tenant  string `json:"tenant"`
-	Queue   string `json:"queue"`
-	Hour    string `json:"hour"`    // the start of the hour, formatted like record.Micros.ISO
-	Records int64  `json:"records"` // that the lake has of the hour
+	Tenant  record.TenantID `json:"tenant"`
+	Queue   string          `json:"queue"`
+	Hour    string          `json:"hour"`    // the start of the hour, formatted like record.Micros.ISO
+	Records int64           `json:"records"` // that the lake has of the hour
 	// PossibleLoss means that the lake or its table may lack records of the hour, and will never get them.
 	PossibleLoss bool `json:"possibleLoss"`
 }
 
 // MarkerKey returns the key of the marker of the hour that begins at the given time.
-func MarkerKey(prefix, tenant, queue string, hour record.Micros) string {
+func MarkerKey(prefix string, tenant record.TenantID, queue string, hour record.Micros) string {
 	return sinkapi.MetadataRoot(prefix, tenant, queue) + "hours/" + hour.ISO()[:len("2006-01-02T15")] + ".json"
 }
 

@@ -31,6 +31,7 @@ import (
 	"fmt"
 
 	"queen/stages"
+	"queen/stages/record"
 	"queen/upload/s3client"
 )
 
@@ -44,8 +45,9 @@ const (
 
 // StageOptions configures a Stage or a SendStage.
 type StageOptions struct {
-	Client       *s3client.Client
-	Sink, Tenant string
+	Client *s3client.Client
+	Sink   string
+	Tenant record.TenantID
 	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT;
 	// MaxSinglePut caps it at one and a half parts.
 	Threshold int64

@@ -351,7 +351,7 @@ func TestFindUploadedRequiresMatchingManifest(t *testing.T) {
 			"queue": func(id *Identity, _ *sinkapi.Intent) {
 				id.Queue = "q"
 			},
-			"tenant": func(id *Identity, _ *sinkapi.Intent) { id.Tenant = "t" },
+			"tenant": func(id *Identity, _ *sinkapi.Intent) { id.Tenant = record.TenantID{1} },
 		} {
 			other, in := id, testIntent()
 			change(&other, &in)

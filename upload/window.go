@@ -60,7 +60,7 @@ func (s *SendStage) startWindow(ctx context.Context, job *stages.Job) (*windowUp
 		multiObject: in.Layout != "merged",
 		manifest: &Manifest{
 			Sink:        s.opts.Sink,
-			Tenant:      s.opts.Tenant,
+			Tenant:      s.opts.Tenant.String(),
 			Queue:       job.Queue.Name,
 			K:           in.K,
 			Start:       in.Start,
@@ -178,7 +178,7 @@ func (w *windowUpload) beforeSend(ctx context.Context) error {
 		return nil
 	}
 	if w.job.Redo {
-		id := Identity{Sink: w.manifest.Sink, Tenant: w.manifest.Tenant, Queue: w.manifest.Queue}
+		id := Identity{Sink: w.manifest.Sink, Tenant: w.stage.opts.Tenant, Queue: w.manifest.Queue}
 		up, found, err := FindUploaded(ctx, w.stage.opts.Client, id, w.job.Intent)
 		if err != nil {
 			return err

@@ -127,8 +127,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.writeDenial(w, req, policy, denied)
 		return
 	}
-	if !req.Client.Operator && req.Client.Tenant != "" {
-		w.Header().Set(record.TenantHeader, req.Client.Tenant)
+	if !req.Client.Operator && req.Client.Tenant != record.NoTenant {
+		w.Header().Set(record.TenantHeader, req.Client.TenantText())
 	}
 
 	if route == nil && IsIceberg(r) {

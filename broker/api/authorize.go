@@ -115,7 +115,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*Request, *denial) {
 		return req, &denial{format: format, err: service.LimitedTokenError()}
 	}
 
-	if _, err := c.ResolveTenant(); err != nil {
+	if err := c.ResolveTenant(); err != nil {
 		d := &denial{format: formatPlain, err: service.AsError(err)}
 		if d.err.Code == protocol.CodeReservedTenant {
 			d.format = formatStandard
@@ -156,7 +156,8 @@ func (sec *Security) authenticate(r *http.Request) (p service.Principal, operato
 	if values := r.Header.Values(record.TenantHeader); sec.TrustTenantHeader && len(values) > 0 {
 		// A proxy may have appended its header to a header that the client forged. The joined
 		// values are not a valid tenant, so such a request is rejected.
-		p.Tenant = strings.Join(values, ",")
+		p.Tenant = record.NoTenant
+		p.TenantHeader = strings.Join(values, ",")
 		return p, false, nil
 	}
 	return p, true, nil

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker/segment"
@@ -18,7 +17,7 @@ import (
 	"queen/stages/record"
 )
 
-const tenantA = "aaaaaaaa-0000-0000-0000-00000000000a"
+var tenantA = record.TenantID{0xaa, 0xaa, 0xaa, 0xaa, 15: 0x0a}
 
 // send sends a request with the given header lines. If p is not nil, the request is already
 // authenticated as p.
@@ -99,14 +98,15 @@ func TestTenantSelection(t *testing.T) {
 	with := func(trust bool) *fixture {
 		return newFixture(t, func(o *options) {
 			o.Security.TrustTenantHeader = trust
-			o.Status = func(tenant string) any { return tenant }
+			o.Status = func(tenant record.TenantID) any { return tenant }
 		})
 	}
 	trusting, ignoring := with(true), with(false)
 
-	admin := func(tenant string) *service.Principal {
+	admin := func(tenant record.TenantID) *service.Principal {
 		return &service.Principal{Tenant: tenant, Levels: []service.Access{service.AccessAdmin}}
 	}
+	all := `"s3":"` + record.NoTenant.String() + `"`
 	const invalid = `{"error":"invalid x-queen-tenant header (must be a UUID)"}`
 
 	for _, c := range []struct {
@@ -116,19 +116,19 @@ func TestTenantSelection(t *testing.T) {
 		status    int
 		body      string
 	}{
-		{ignoring, nil, []string{tenantA}, 200, `"s3":""`},
-		{ignoring, nil, []string{"x"}, 200, `"s3":""`},
-		{trusting, nil, nil, 200, `"s3":""`},
-		{trusting, nil, []string{strings.ToUpper(tenantA)}, 200, tenantA},
-		{trusting, nil, []string{record.DefaultTenant}, 200, record.DefaultTenant},
+		{ignoring, nil, []string{tenantA.String()}, 200, all},
+		{ignoring, nil, []string{"x"}, 200, all},
+		{trusting, nil, nil, 200, all},
+		{trusting, nil, []string{strings.ToUpper(tenantA.String())}, 200, tenantA.String()},
+		{trusting, nil, []string{record.DefaultTenant.String()}, 200, record.DefaultTenant.String()},
 		{trusting, nil, []string{""}, 400, invalid},
-		{trusting, nil, []string{"{" + tenantA + "}"}, 400, invalid},
-		{trusting, nil, []string{record.DefaultTenant, tenantA}, 400, invalid},
-		{trusting, nil, []string{strings.ToUpper(record.ProxyTenant)}, 403, "reserved_tenant"},
-		{trusting, nil, []string{record.InternalTenant}, 403, "reserved_tenant"},
-		{trusting, admin(tenantA), []string{record.DefaultTenant}, 200, tenantA},
+		{trusting, nil, []string{"{" + tenantA.String() + "}"}, 400, invalid},
+		{trusting, nil, []string{record.DefaultTenant.String(), tenantA.String()}, 400, invalid},
+		{trusting, nil, []string{strings.ToUpper(record.ProxyTenant.String())}, 403, "reserved_tenant"},
+		{trusting, nil, []string{record.NoTenant.String()}, 403, "reserved_tenant"},
+		{trusting, admin(tenantA), []string{record.DefaultTenant.String()}, 200, tenantA.String()},
 		{trusting, admin(record.ProxyTenant), nil, 403, "reserved_tenant"},
-		{trusting, admin(""), nil, 400, invalid},
+		{trusting, admin(record.NoTenant), nil, 400, invalid},
 		{trusting, &service.Principal{}, nil, 403, "forbidden"},
 	} {
 		var headers []string
@@ -166,7 +166,7 @@ func TestSubjectIsStoredAndLogged(t *testing.T) {
 		}
 	}
 
-	if !strings.Contains(logs.String(), `"tenant":"`+tenantA+`","subject":"alice"`) {
+	if !strings.Contains(logs.String(), `"tenant":"`+tenantA.String()+`","subject":"alice"`) {
 		t.Errorf("log:\n%s", &logs)
 	}
 }
@@ -177,7 +177,7 @@ func (f *fixture) producerAt(t *testing.T, queue string, offset int64) (producer
 	var view segment.View
 	var partition state.Partition
 	err := f.st.Read(func(rd *state.Reader) error {
-		if q, ok := rd.Queue(record.TenantID(uuid.MustParse(tenantA)), queue); ok {
+		if q, ok := rd.Queue(tenantA, queue); ok {
 			view = rd.Segments(q.ID)
 			partition, _ = rd.Partition(q.ID, service.DefaultPartition)
 		}

@@ -244,7 +244,7 @@ func TestSearchInALargePayloadTakesManyTurns(t *testing.T) {
 		f.expect(t, 201, "POST", "/api/v1/push", string(pushBody([]byte(`"`+strings.Repeat("x", turns*turnBytes)+`"`))))
 
 		// Take all turns of the tenant. Then give one back, and count how often it returns.
-		tenant := record.DefaultTenantID
+		tenant := record.DefaultTenant
 		var end func()
 		for {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)

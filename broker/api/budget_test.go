@@ -135,7 +135,7 @@ func TestUnreadResponsesAreBoundedAndEvicted(t *testing.T) {
 				f := newFixture(t, func(o *options) {
 					o.BodyMemory = budget
 					o.Key = key
-					o.Status = func(string) any { return large + large }
+					o.Status = func(record.TenantID) any { return large + large }
 				})
 				f.expectEmptyBudgets(t)
 

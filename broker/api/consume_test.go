@@ -630,7 +630,7 @@ func TestTenantCannotTouchAnotherTenantsMessages(t *testing.T) {
 	id := decodeAs[struct{ Messages []struct{ ID string } }](t, f.contains(t, 200, "GET dlq", "")).Messages[0].ID
 
 	stranger := &service.Principal{
-		Tenant: "11111111-1111-4111-8111-111111111111", Levels: []service.Access{service.AccessAdmin},
+		Tenant: record.TenantID{0x11}, Levels: []service.Access{service.AccessAdmin},
 	}
 	for request, want := range map[string]string{
 		"POST ack " + toJSON(leased):               "no partition 1",

@@ -102,11 +102,11 @@ func (d *fakeBroker) PrepareDelete(context.Context, record.TenantID, []string, t
 
 func (d *fakeBroker) CheckKey(context.Context) error { return d.keyErr }
 
-func (d *fakeBroker) Outage() <-chan struct{} { return d.outage }
-func (d *fakeBroker) State() *state.State     { return d.st }
-func (d *fakeBroker) HasDamage() bool         { return len(d.status.Damage) > 0 }
-func (d *fakeBroker) Status() raftnode.Status { return d.status }
-func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }
+func (d *fakeBroker) Outage() <-chan struct{}         { return d.outage }
+func (d *fakeBroker) State() *state.State             { return d.st }
+func (d *fakeBroker) HasDamage() bool                 { return len(d.status.Damage) > 0 }
+func (d *fakeBroker) Status() raftnode.Status         { return d.status }
+func (d *fakeBroker) Log(record.TenantID) sinkapi.Log { return fakeLog{broker: d} }
 
 // fakeLog is a Log of which only Bodies is used.
 type fakeLog struct {
@@ -162,8 +162,8 @@ type serviceOptions = service.Options
 
 // options configures a handler and its service.
 type options struct {
-	Broker Broker                  // of both
-	Status func(tenant string) any // see StatusHandler
+	Broker Broker                           // of both
+	Status func(tenant record.TenantID) any // see StatusHandler
 	Options
 	serviceOptions
 }

@@ -181,7 +181,7 @@ func shareGroups(queues []meteredQueue, limit int) map[record.TenantID]int {
 		shares[q.config.Tenant] += q.groups + q.kafkaGroups
 	}
 	tenants := slices.SortedFunc(maps.Keys(shares), func(a, b record.TenantID) int {
-		return cmp.Or(cmp.Compare(shares[a], shares[b]), slices.Compare(a[:], b[:]))
+		return cmp.Or(cmp.Compare(shares[a], shares[b]), a.Compare(b))
 	})
 	for i, tenant := range tenants {
 		shares[tenant] = min(shares[tenant], limit/(len(tenants)-i))
@@ -202,8 +202,8 @@ func groupLabels(queue *state.QueueConfig, id groups.ID) []*dto.LabelPair {
 // queueLabels returns the labels of a queue. The label "tenant" is left out for the default tenant.
 func queueLabels(queue *state.QueueConfig) []*dto.LabelPair {
 	labels := []*dto.LabelPair{{Name: new("queue"), Value: &queue.Name}}
-	if tenant := queue.Tenant.String(); tenant != record.DefaultTenant {
-		labels = append(labels, &dto.LabelPair{Name: new("tenant"), Value: &tenant})
+	if queue.Tenant != record.DefaultTenant {
+		labels = append(labels, &dto.LabelPair{Name: new("tenant"), Value: new(queue.Tenant.String())})
 	}
 	return labels
 }

@@ -9,6 +9,7 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/service"
+	"queen/stages/record"
 )
 
 // stopping reports whether the node is shutting down.
@@ -75,19 +76,21 @@ func (s *server) raftStatus(st raftnode.Status) protocol.RaftStatus {
 // StatusHandler returns the handler of GET /status. report returns the field "s3" for one tenant, or
 // for all with record.NoTenant. The field contains no payloads, but names tenants and queues, so
 // it is left out for anonymous callers. It is also left out if report is nil.
-func StatusHandler[T any](report func(tenant string) T) HandlerFunc {
+func StatusHandler[T any](report func(tenant record.TenantID) T) HandlerFunc {
 	return func(w http.ResponseWriter, r *Request, _ []string) error {
 		if r.server.opts.Security.isAnonymous(w, r.Request, service.AccessReadOnly) || report == nil {
 			return WriteJSON(w, http.StatusOK, protocol.StatusResponse{Status: "ok", Engine: "raft"})
 		}
 
-		tenant := "" // the operator sees all sinks
+		tenant := record.NoTenant // the operator sees all sinks
 		if !r.Client.Operator {
 			tenant = r.Client.Tenant
 		}
 
 		body, err := LoadReserved(r, func() ([]byte, int, error) {
-			body, err := r.server.statuses.get(tenant, func() ([]byte, error) { return encodeStatus(report(tenant)) })
+			body, err := r.server.statuses.get(tenant.String(), func() ([]byte, error) {
+				return encodeStatus(report(tenant))
+			})
 			return body, cap(body), err
 		})
 		if err != nil {

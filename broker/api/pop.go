@@ -205,7 +205,7 @@ func parseSubscription(q *Query) record.Micros {
 }
 
 func checkGroupName(queue, group string) error {
-	limit := command.MaxNameBytes - len(record.DefaultTenant)
+	limit := command.MaxNameBytes - command.TenantNameBytes
 	if len(queue)+len(group) > limit && group != consume.DefaultGroup {
 		return service.Errorf(protocol.CodeNameTooLong,
 			"consumerGroup is too long: %d bytes; queue and group may have %d together", len(group), limit)

@@ -25,7 +25,7 @@ func TestClientsInALoopBuildReportsForAFifthOfTheTime(t *testing.T) {
 			}
 			f := newFixture(t, func(o *options) {
 				o.Now = time.Now
-				o.Status = func(string) any { build(); return nil }
+				o.Status = func(record.TenantID) any { build(); return nil }
 				o.Gatherers = []prometheus.Gatherer{prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 					build()
 					return nil, nil
@@ -53,7 +53,7 @@ func TestClientsInALoopBuildReportsForAFifthOfTheTime(t *testing.T) {
 func TestSlowStatusesDelayNoOtherTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, func(o *options) {
-			o.Status = func(tenant string) any {
+			o.Status = func(tenant record.TenantID) any {
 				if tenant != record.DefaultTenant {
 					time.Sleep(time.Second)
 				}
@@ -66,7 +66,7 @@ func TestSlowStatusesDelayNoOtherTenant(t *testing.T) {
 		// Start more slow requests than the number of long reads that the node runs at once.
 		for i := range 2 * runtime.GOMAXPROCS(0) {
 			slow := &service.Principal{
-				Tenant: record.TenantID{0: 1, 15: byte(i)}.String(), Levels: []service.Access{service.AccessReadOnly},
+				Tenant: record.TenantID{0: 1, 15: byte(i)}, Levels: []service.Access{service.AccessReadOnly},
 			}
 			clients.Go(func() { f.send(slow, "GET", "/status", "") })
 		}

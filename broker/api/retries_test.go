@@ -336,7 +336,7 @@ func TestEachDeadLetterOfAPopMustFitTheQuota(t *testing.T) {
 		f.pop(t, "", partition)
 	}
 	f.run(t, 5, command.KindTick, nil)
-	stored, err := f.st.Storage(t.Context(), record.DefaultTenantID, 0)
+	stored, err := f.st.Storage(t.Context(), record.DefaultTenant, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

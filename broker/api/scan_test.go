@@ -10,8 +10,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/google/uuid"
-
 	"queen/broker/command"
 	"queen/broker/state/consume"
 	"queen/stages/record"
@@ -32,10 +30,10 @@ func (f *fixture) pushPartitions(t testing.TB, n int) {
 }
 
 // addGroups adds groups that start at the end of a queue.
-func (f *fixture) addGroups(t testing.TB, tenant, queue string, n int) {
+func (f *fixture) addGroups(t testing.TB, tenant record.TenantID, queue string, n int) {
 	for i := range n {
 		pop := consume.Pop{Group: fmt.Sprint("g", i), Start: consume.FromNow, Batch: 1, Partitions: 1}
-		f.run(t, 1, command.KindPop, command.Pop{Tenant: record.TenantID(uuid.MustParse(tenant)), Queue: queue, Pop: pop}.Append(nil))
+		f.run(t, 1, command.KindPop, command.Pop{Tenant: tenant, Queue: queue, Pop: pop}.Append(nil))
 	}
 }
 
@@ -54,7 +52,7 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 		defer others.Wait()
 		finish := make(chan struct{})
 		defer close(finish)
-		tenant := record.DefaultTenantID
+		tenant := record.DefaultTenant
 		for range runtime.GOMAXPROCS(0) {
 			others.Go(func() {
 				_ = f.st.InTurn(t.Context(), tenant, func() error { <-finish; return nil })
@@ -66,29 +64,29 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 		acks := `{"acknowledgments":[` + repeatJSON(100, `{"transactionId":"#","partitionId":"1","status":"completed"}`) + `]}`
 
 		for request, body := range map[string]string{
-			"POST /api/v1/fetch":                                 entries(`"partition":"#"`),
-			"POST /api/v1/fetch/offsets":                         entries(`"partition":"#","timestamp":0`),
-			"POST /api/v1/partitions/changed":                    entries(`"limit":1000`),
-			"POST /api/v1/ack/batch":                             acks,
-			"GET /api/v1/pop?namespace=n":                        "",
-			"GET /api/v1/timers/q":                               "",
-			"GET /api/v1/dlq":                                    "",
-			"GET /api/v1/messages":                               "",
-			"GET /api/v1/messages/1/id":                          "",
-			"GET /api/v1/messages/" + record.ProxyTenant + "/id": "",
-			"GET /api/v1/console/messages?queue=q":               "",
-			"GET /api/v1/consumer-groups":                        "",
-			"GET /api/v1/consumer-groups/lagging":                "",
-			"GET /api/v1/consumer-groups/g":                      "",
-			"GET /api/v1/resources/queues":                       "",
-			"GET /api/v1/resources/queues/q":                     "",
-			"GET /api/v1/resources/queues/q/depth":               "",
-			"GET /api/v1/resources/overview":                     "",
-			"GET /api/v1/resources/namespaces":                   "",
-			"GET /api/v1/resources/tasks":                        "",
-			"GET /api/v1/resources/partitions":                   "",
-			"GET /api/v1/status":                                 "",
-			"GET /api/v1/status/queues/q":                        "",
+			"POST /api/v1/fetch":              entries(`"partition":"#"`),
+			"POST /api/v1/fetch/offsets":      entries(`"partition":"#","timestamp":0`),
+			"POST /api/v1/partitions/changed": entries(`"limit":1000`),
+			"POST /api/v1/ack/batch":          acks,
+			"GET /api/v1/pop?namespace=n":     "",
+			"GET /api/v1/timers/q":            "",
+			"GET /api/v1/dlq":                 "",
+			"GET /api/v1/messages":            "",
+			"GET /api/v1/messages/1/id":       "",
+			"GET /api/v1/messages/" + record.ProxyTenant.String() + "/id": "",
+			"GET /api/v1/console/messages?queue=q":                        "",
+			"GET /api/v1/consumer-groups":                                 "",
+			"GET /api/v1/consumer-groups/lagging":                         "",
+			"GET /api/v1/consumer-groups/g":                               "",
+			"GET /api/v1/resources/queues":                                "",
+			"GET /api/v1/resources/queues/q":                              "",
+			"GET /api/v1/resources/queues/q/depth":                        "",
+			"GET /api/v1/resources/overview":                              "",
+			"GET /api/v1/resources/namespaces":                            "",
+			"GET /api/v1/resources/tasks":                                 "",
+			"GET /api/v1/resources/partitions":                            "",
+			"GET /api/v1/status":                                          "",
+			"GET /api/v1/status/queues/q":                                 "",
 		} {
 			method, target, _ := strings.Cut(request, " ")
 			ctx, leave := context.WithCancel(t.Context())

@@ -53,7 +53,7 @@ func TestConcurrentScrapesGatherOnce(t *testing.T) {
 }
 
 func TestAnonymousCallersSeeNoNames(t *testing.T) {
-	const tenant = "5ec7e700-0000-4000-8000-000000000000"
+	tenant := record.TenantID{0x5e, 0xc7, 0xe7}
 	sink := prometheus.NewRegistry()
 	for _, label := range []string{"queue", "tenant"} {
 		sink.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{
@@ -65,7 +65,7 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 	f := newFixture(t, func(o *options) {
 		o.Security.Failures = failures
 		o.Gatherers = []prometheus.Gatherer{sink}
-		o.Status = func(string) any { return "secret" }
+		o.Status = func(record.TenantID) any { return "secret" }
 		o.Security.SkipPaths = []string{"/metrics", "/metrics/prometheus", "/status"}
 		o.Security.Verify = func(token string) (service.Principal, error) {
 			if token == "forged" {
@@ -89,7 +89,7 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 
 	for _, token := range []string{"", "forged", "write-only"} {
 		text := get("/metrics/prometheus", token) + get("/metrics", token) + get("/status", token)
-		if strings.Contains(text, "secret") || strings.Contains(text, tenant) ||
+		if strings.Contains(text, "secret") || strings.Contains(text, tenant.String()) ||
 			!strings.Contains(text, "\nqueen_raft_leader 1\n") ||
 			!strings.Contains(text, "\nqueen_metrics_incomplete 1\n") {
 			t.Errorf("with %q:\n%s", token, text)
@@ -101,7 +101,7 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 
 	text := get("/metrics/prometheus", "read-only") + get("/status", "read-only")
 	for _, want := range []string{
-		`queen_consumer_lag_messages{group="g0",queue="secret",tenant="` + tenant + `"} 0`,
+		`queen_consumer_lag_messages{group="g0",queue="secret",tenant="` + tenant.String() + `"} 0`,
 		`queen_s3_by_queue{queue="secret"}`, "\nqueen_metrics_incomplete 0\n", `"s3":"secret"`,
 	} {
 		if !strings.Contains(text, want) {
@@ -115,7 +115,7 @@ func TestTenantsShareTheLimitOnSeries(t *testing.T) {
 	for i := range maxMetricGroups/consume.MaxGroups + 1 {
 		f.addGroups(t, record.DefaultTenant, fmt.Sprint("q", i), consume.MaxGroups)
 	}
-	f.addGroups(t, "5ec7e700-0000-4000-8000-000000000000", "other", consume.MaxGroups)
+	f.addGroups(t, record.TenantID{1}, "other", consume.MaxGroups)
 	text := f.expect(t, 200, "GET", "/metrics/prometheus", "")
 	groups := strings.Count(text, "\nqueen_consumer_lag_messages{")
 	others := strings.Count(text, `,queue="other"`) / 5
@@ -149,7 +149,7 @@ func TestLatencyIsByRouteAndWithoutTheWaitForRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, func(o *options) {
 			o.Now = time.Now
-			o.Status = func(string) any { time.Sleep(2 * time.Second); return nil }
+			o.Status = func(record.TenantID) any { time.Sleep(2 * time.Second); return nil }
 		})
 
 		f.expect(t, 200, "GET", "/status", "")

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/internal/testutil/statetest"
+	"queen/stages/record"
 )
 
 // rawRequest sends bytes to a real server on a connection of its own, and returns the response and
@@ -134,11 +135,11 @@ func TestFollowerMetrics(t *testing.T) {
 
 func TestStatusBlock(t *testing.T) {
 	for _, c := range []struct {
-		report func(string) any
+		report func(record.TenantID) any
 		want   string
 	}{
 		{nil, `{"status":"ok","engine":"raft"}`},
-		{func(string) any { return map[string]any{"mode": "in-process"} },
+		{func(record.TenantID) any { return map[string]any{"mode": "in-process"} },
 			`{"status":"ok","engine":"raft","s3":{"mode":"in-process"}}`},
 	} {
 		f := newFixture(t, func(o *options) { o.Status = c.report })

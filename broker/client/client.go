@@ -347,7 +347,7 @@ func (c *Client) ResolveTenant(ctx context.Context) (string, error) {
 		return "", err
 	}
 	defer resp.Body.Close()
-	tenant := cmp.Or(resp.Header.Get(record.TenantHeader), record.DefaultTenant)
+	tenant := cmp.Or(resp.Header.Get(record.TenantHeader), record.DefaultTenant.String())
 	if c.opts.Tenant != "" && c.opts.Tenant != tenant {
 		return "", fmt.Errorf("the broker serves tenant %s to this client, not %s: "+
 			"use the proxy's URL and an API key of that tenant", tenant, c.opts.Tenant)

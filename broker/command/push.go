@@ -20,6 +20,9 @@ const MaxAppends = 100_000
 // tenant, a queue and a group. Whoever builds a command checks it.
 const MaxNameBytes = 447
 
+// TenantNameBytes is the part of MaxNameBytes that the tenant takes: the length of a UUID as text.
+const TenantNameBytes = 36
+
 // weighedFlags are the flags of the appends whose Weight is part of the command.
 const weighedFlags = record.FlagCompressed | record.FlagNumbered
 

@@ -60,7 +60,7 @@ type rewriter struct {
 func (c *conn) decodes(p *produceRequest, b *batch) bool {
 	registry := c.server.opts.Schemas
 	return registry != nil && !b.failed() && registry.Selects(b.topic) &&
-		p.call.Tenant() == record.DefaultTenantID
+		p.call.Tenant() == record.DefaultTenant
 }
 
 // awaitSchemas waits for the schemas of some requests. It runs before any value is decoded, because

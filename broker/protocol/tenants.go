@@ -151,7 +151,7 @@ type Quotas struct {
 // SinkResponse is the response to PUT and GET clusters/{slug}/s3.
 type SinkResponse struct {
 	Cluster      string          `json:"cluster"`
-	Tenant       string          `json:"tenant"` // the broker tenant's UUID
+	Tenant       record.TenantID `json:"tenant"` // the broker tenant's UUID
 	Enabled      bool            `json:"enabled"`
 	Config       json.RawMessage `json:"config"`
 	SecretKeySet bool            `json:"secretKeySet"`

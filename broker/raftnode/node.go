@@ -19,6 +19,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
+	"queen/stages/record"
 )
 
 const (
@@ -511,8 +512,9 @@ type Damage struct {
 	File   string // relative to the data directory
 	Remedy Remedy
 	Detail string // what is unreadable, or why the repair has to wait
-	// Tenant (a UUID) and Queue name the owner of a segment, if it is known.
-	Tenant, Queue string
+	// Tenant and Queue name the owner of a segment, if it is known.
+	Tenant record.TenantID
+	Queue  string
 }
 
 // Remedy says what ends a Damage.

@@ -31,8 +31,11 @@ const (
 
 // Principal is the authenticated caller of a request. The zero value may only use public routes.
 type Principal struct {
-	// Tenant is the UUID of the tenant whose queues and KV entries the request sees.
-	Tenant string
+	// Tenant is the tenant whose queues and KV entries the request sees.
+	Tenant record.TenantID
+	// TenantHeader is the text with which a trusted proxy has named the tenant, if it has. Tenant is
+	// then zero until Client.ResolveTenant has parsed the text.
+	TenantHeader string
 	// Subject identifies the caller in logs, and is stored with pushed records as producerSub. It
 	// may be empty.
 	Subject string
@@ -152,23 +155,34 @@ type Conn interface {
 	Close() error
 }
 
-// ResolveTenant validates c.Tenant, converts it to lower case and returns it as 16 bytes. It fails
-// with bad_request or reserved_tenant. Begin makes the same check.
-func (c *Client) ResolveTenant() (record.TenantID, error) {
-	id, err := record.ParseTenantID(c.Tenant)
-	if err != nil || len(c.Tenant) != 36 { // uuid.Parse also accepts braces, a URN prefix and no hyphens
-		return id, NewError(protocol.CodeBadRequest, "invalid x-queen-tenant header (must be a UUID)")
+// ResolveTenant sets c.Tenant from c.TenantHeader, unless it is already set, and checks that a
+// client may act as that tenant. It fails with bad_request or reserved_tenant. Begin calls it too.
+func (c *Client) ResolveTenant() error {
+	if c.Tenant == record.NoTenant {
+		id, err := record.ParseTenantID(c.TenantHeader)
+		if err != nil || len(c.TenantHeader) != 36 { // only the form with hyphens and nothing around it
+			return NewError(protocol.CodeBadRequest, "invalid x-queen-tenant header (must be a UUID)")
+		}
+		c.Tenant = id
+		c.TenantHeader = strings.ToLower(c.TenantHeader)
 	}
-	c.Tenant = strings.ToLower(c.Tenant)
-	if c.Tenant == record.ProxyTenant || c.Tenant == record.InternalTenant {
-		return id, NewError(protocol.CodeReservedTenant, "")
+	if c.Tenant.IsReserved() {
+		return NewError(protocol.CodeReservedTenant, "")
 	}
-	return id, nil
+	return nil
+}
+
+// TenantText returns the client's tenant for a response or a log line, or "" if it has none.
+func (c *Client) TenantText() string {
+	if c.TenantHeader != "" || c.Tenant == record.NoTenant {
+		return c.TenantHeader
+	}
+	return c.Tenant.String()
 }
 
 // Logger returns log with fields that name the client.
 func (c *Client) Logger(log zerolog.Logger) *zerolog.Logger {
-	fields := withTenant(log.With().Str("client", c.Address), c.Tenant)
+	fields := withTenant(log.With().Str("client", c.Address), c.TenantText())
 	if c.Subject != "" {
 		fields = fields.Str("subject", c.Subject)
 	}
@@ -177,7 +191,7 @@ func (c *Client) Logger(log zerolog.Logger) *zerolog.Logger {
 
 // withTenant adds a tenant to the fields of a logger, except for the default tenant.
 func withTenant(fields zerolog.Context, tenant string) zerolog.Context {
-	if tenant == "" || tenant == record.DefaultTenant {
+	if tenant == "" || tenant == record.DefaultTenant.String() {
 		return fields
 	}
 	return fields.Str("tenant", fmt.Sprintf("%.36s", tenant)) // a denied request may have any header

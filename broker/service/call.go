@@ -57,13 +57,12 @@ func (s *Service) Begin(ctx context.Context, client Client, req Request) (*Call,
 	if !ready && !req.Stateless {
 		return nil, StartingError()
 	}
-	tenant, err := client.ResolveTenant()
-	if err != nil {
+	if err := client.ResolveTenant(); err != nil {
 		return nil, err
 	}
 
 	c := &Call{
-		holder:  holder{tenantID: tenant, operator: client.Operator, conn: client.Conn},
+		holder:  holder{tenantID: client.Tenant, operator: client.Operator, conn: client.Conn},
 		service: s,
 		ctx:     ctx,
 		client:  client,

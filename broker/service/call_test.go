@@ -86,7 +86,7 @@ func testAbandonedProposal(t *testing.T, abandon func(*Call)) {
 		t.Fatal(err) // a push that creates a partition would not be cancelled
 	}
 	s.opts.Broker = stalled
-	stored, err := stalled.State().Storage(t.Context(), record.DefaultTenantID, 0)
+	stored, err := stalled.State().Storage(t.Context(), record.DefaultTenant, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

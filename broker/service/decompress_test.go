@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 
 	"github.com/pierrec/lz4/v4"
+
+	"queen/stages/record"
 )
 
 // One tenant sends 30 compressed bodies, and then another tenant sends one. A single decoder serves
@@ -32,7 +34,7 @@ func TestTenantsTakeTurnsAtTheDecoders(t *testing.T) {
 
 		var clients sync.WaitGroup
 		defer clients.Wait()
-		send := func(tenant string, decoded *atomic.Int64) {
+		send := func(tenant record.TenantID, decoded *atomic.Int64) {
 			call := begin(t, s, admin(tenant))
 			clients.Go(func() {
 				if plain, err := call.DecompressBody("gzip", body.Bytes()); err == nil && string(plain) == "1" {
@@ -44,9 +46,9 @@ func TestTenantsTakeTurnsAtTheDecoders(t *testing.T) {
 
 		var flood, other atomic.Int64
 		for range 30 {
-			send("11111111-1111-4111-8111-111111111111", &flood)
+			send(record.TenantID{0x11}, &flood)
 		}
-		send("22222222-2222-4222-8222-222222222222", &other)
+		send(record.TenantID{0x22}, &other)
 
 		clients.Go(func() { <-pool })
 		synctest.Wait()
@@ -60,7 +62,7 @@ func TestTenantsTakeTurnsAtTheDecoders(t *testing.T) {
 }
 
 func TestLZ4BodyIsExactlyOneFrame(t *testing.T) {
-	call := begin(t, newService(t, nil), admin("11111111-1111-4111-8111-111111111111"))
+	call := begin(t, newService(t, nil), admin(record.TenantID{0x11}))
 	text := strings.Repeat("x", 64<<10+1) // a compressed block, and an uncompressed one
 	for flags := range 8 {
 		var out bytes.Buffer
@@ -92,7 +94,7 @@ func TestRepeatedFramesDoNotOverflowTheStack(t *testing.T) {
 		zstdHeader = "\x28\xb5\x2f\xfd\x00\x68"
 		zero       = "\x00\x00\x00\x00"
 	)
-	call := begin(t, newService(t, nil), admin("11111111-1111-4111-8111-111111111111"))
+	call := begin(t, newService(t, nil), admin(record.TenantID{0x11}))
 	defer debug.SetMaxStack(debug.SetMaxStack(1 << 20))
 
 	for _, c := range []struct {

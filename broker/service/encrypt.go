@@ -66,7 +66,7 @@ func (s *Service) prepareEncryption(ctx context.Context, e *pushEncryptor, p *Pu
 		}
 	}
 	if s.opts.Key == nil {
-		s.warnPlaintext(tenant.String(), e.queues[0].Name)
+		s.warnPlaintext(tenant, e.queues[0].Name)
 		e.encrypted = nil
 		return nil
 	}
@@ -96,13 +96,13 @@ const plaintextWarningInterval = time.Minute
 
 // warnPlaintext warns that payloads are stored unencrypted although the queue has
 // encryptionEnabled.
-func (s *Service) warnPlaintext(tenant, queue string) {
+func (s *Service) warnPlaintext(tenant record.TenantID, queue string) {
 	now := s.opts.Now().UnixNano()
 	last := s.lastPlaintextWarning.Load()
 	if (last != 0 && now-last < int64(plaintextWarningInterval)) || !s.lastPlaintextWarning.CompareAndSwap(last, now) {
 		return
 	}
-	log := withTenant(s.opts.Log.With(), tenant).Logger()
+	log := withTenant(s.opts.Log.With(), tenant.String()).Logger()
 	log.Warn().Str("queue", queue).Msg(plaintextWarning)
 }
 

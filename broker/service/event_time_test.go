@@ -24,7 +24,7 @@ func (l segmentLog) Bodies(
 	return l.segments.Bodies(ctx, list, appends, visit)
 }
 
-func (b *fakeBroker) Log(string) sinkapi.Log { return segmentLog{segments: b.segments} }
+func (b *fakeBroker) Log(record.TenantID) sinkapi.Log { return segmentLog{segments: b.segments} }
 
 // A search that reaches a limit must not look like one that has found nothing.
 func TestSearchesBeyondTheLimitsFailAndCanBeRepeated(t *testing.T) {

@@ -222,8 +222,8 @@ func (p *Push) GroupOf(queue, partition []byte) (uint32, error) {
 // CheckNames enforces the limit on the combined length of the names. The error is name_too_long,
 // and blames the longer of the two names.
 func CheckNames(queue, partition string) error {
-	tenant := len(record.DefaultTenant)
-	if tenant+len(queue)+len(partition) <= command.MaxNameBytes {
+	const limit = command.MaxNameBytes - command.TenantNameBytes
+	if len(queue)+len(partition) <= limit {
 		return nil
 	}
 	field := "queue"
@@ -233,7 +233,7 @@ func CheckNames(queue, partition string) error {
 		n = len(partition)
 	}
 	return NewError(protocol.CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes; queue and partition may have %d together",
-		field, n, command.MaxNameBytes-tenant))
+		field, n, limit))
 }
 
 // recordSize returns the size of the item's record if its stored payload has this many bytes

@@ -39,7 +39,7 @@ type Broker interface {
 	// State returns this node's applied state.
 	State() *state.State
 	// Log returns a reader for the stored records of one tenant.
-	Log(tenant string) sinkapi.Log
+	Log(tenant record.TenantID) sinkapi.Log
 }
 
 // Options configures a Service. Broker, MaxBody, Now and Rand are required.

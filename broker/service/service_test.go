@@ -64,7 +64,7 @@ func newService(t *testing.T, change func(*Options)) *Service {
 	return s
 }
 
-func admin(tenant string) Client {
+func admin(tenant record.TenantID) Client {
 	return Client{Principal: Principal{Tenant: tenant, Levels: []Access{AccessAdmin}}}
 }
 

@@ -246,7 +246,7 @@ func (s *State) backlog(
 func (r sinkReader) readTable(sink sinkstate.Registration, queue string) (sinkstate.Table, error) {
 	value, err := r.get(sinkstate.TableKey(sink.Name, queue))
 	table, invalid := sinkstate.ParseTable(value)
-	if invalid != nil || table.Location != sinkstate.TableRoot(sink.Lake, r.tenant.String(), queue) {
+	if invalid != nil || table.Location != sinkstate.TableRoot(sink.Lake, r.tenant, queue) {
 		return sinkstate.Table{}, err
 	}
 	return table, err

@@ -51,7 +51,7 @@ func (tx *transaction) addGaps(sink sinkID, queue string, spans ...sinkstate.Spa
 // recoveries has the gaps that restores and forced recoveries leave. Such a gap begins at the last
 // entry that has survived, and ends at the first entry of the new cluster. The old cluster may have
 // accepted records of any queue in between, even of a queue that no longer exists.
-var recoveries = sinkID{tenant: RegistrationTenant}
+var recoveries = sinkID{tenant: record.ProxyTenant}
 
 // extendRecoveryGap extends the last gap of recoveries to the present, if the previous command is in it.
 func (tx *transaction) extendRecoveryGap(previous record.Micros) error {

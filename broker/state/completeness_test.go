@@ -132,7 +132,7 @@ func TestWindowsThatATableLacksDoNotCountAsAcknowledged(t *testing.T) {
 	sink.Iceberg = true
 
 	table := fmt.Appendf(nil, `{"queue":"q","location":%q,"published":{"missingWindows":1},"excluded":[{"to":%d}]}`,
-		sinkstate.TableRoot(sink.Lake, tenantOne.String(), "q"), atSecond(5))
+		sinkstate.TableRoot(sink.Lake, tenantOne, "q"), atSecond(5))
 	n.apply(atSecond(6), kvCmd(kv.Op{
 		Kind: kv.Put, NS: state.SinkNamespace, Key: sinkstate.TableKey("s", "q"), Value: table, Forever: true,
 	}))

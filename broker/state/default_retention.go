@@ -6,6 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state/kv"
+	"queen/stages/record"
 )
 
 // DefaultRetention is the retention that a queue gets when it is created. The values become the
@@ -31,7 +32,7 @@ func (d DefaultRetention) Command() command.KV {
 		op.Forever = true
 		op.Value, _ = json.Marshal(d) // two integers cannot fail
 	}
-	return command.KV{Tenant: RegistrationTenant, Ops: []kv.Op{op}}
+	return command.KV{Tenant: record.ProxyTenant, Ops: []kv.Op{op}}
 }
 
 // DefaultRetention returns the stored default.
@@ -40,7 +41,7 @@ func (r *Reader) DefaultRetention() (DefaultRetention, error) {
 }
 
 func (s *State) readDefaultRetention(from kv.Reader) (d DefaultRetention, err error) {
-	doc, ok, err := kv.Find(from, RegistrationTenant, s.meta.now, s.meta.ttlNow, defaultsNamespace, defaultRetentionKey)
+	doc, ok, err := kv.Find(from, record.ProxyTenant, s.meta.now, s.meta.ttlNow, defaultsNamespace, defaultRetentionKey)
 	// Treat a damaged entry as empty, because returning an error would stop every node.
 	if !ok || json.Unmarshal(doc.Value, &d) != nil {
 		return DefaultRetention{}, err

@@ -128,7 +128,7 @@ func registerCmd(sinks ...string) command.Command {
 	}
 	op := kv.Op{Kind: kv.Put, NS: "sinks", Key: tenantOne.String(), Value: value, Forever: true}
 	return command.Command{
-		Kind: command.KindKV, Body: command.KV{Tenant: state.RegistrationTenant, Ops: []kv.Op{op}}.Append(nil),
+		Kind: command.KindKV, Body: command.KV{Tenant: record.ProxyTenant, Ops: []kv.Op{op}}.Append(nil),
 	}
 }
 

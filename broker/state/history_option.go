@@ -36,7 +36,7 @@ func (q *QueueConfig) findHistoryConflict(sinks sinkstate.Registrations, hadHist
 func (q *QueueConfig) historyExclusion() string {
 	tableDays := q.Int(command.OptSinkTableDays)
 	switch {
-	case q.Tenant != record.DefaultTenantID:
+	case q.Tenant != record.DefaultTenant:
 		return "is only for the default tenant, because the broker serves no records from a tenant's bucket"
 	case q.EncryptionEnabled():
 		return "excludes encryptionEnabled=true, because the records from the lake are cached on disk " +

@@ -16,7 +16,7 @@ import (
 // The lost ranges of a sink are deleted as soon as a manifest lists them (lost.go), but an operator
 // has to hear of a loss even if nobody looked at that moment. So each command that loses records
 // also adds them to a tally: a KV entry per sink and queue name, which only an acknowledgement
-// deletes. The entries belong to RegistrationTenant, which no client can reach. They outlive the
+// deletes. The entries belong to record.ProxyTenant, which no client can reach. They outlive the
 // queue and the sink's registration.
 //
 // Records that are removed while a sink is unregistered are no loss, unless the sink is registered
@@ -47,7 +47,7 @@ type tallyEntry struct {
 func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, records int64) error {
 	m := &tx.s.meta
 	key := queueTallyPrefix(sink, queue) + string(kind)
-	doc, found, err := kv.Find(tx.documents(), RegistrationTenant, m.now, m.ttlNow, tallyNamespace, key)
+	doc, found, err := kv.Find(tx.documents(), record.ProxyTenant, m.now, m.ttlNow, tallyNamespace, key)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, recor
 	if tally.Records <= 0 {
 		op = kv.Op{Kind: kv.Delete, NS: tallyNamespace, Key: key}
 	}
-	_, err = kv.Apply(tx.documents(), RegistrationTenant, m.now, m.ttlNow, []kv.Op{op})
+	_, err = kv.Apply(tx.documents(), record.ProxyTenant, m.now, m.ttlNow, []kv.Op{op})
 	return err
 }
 
@@ -134,7 +134,7 @@ type LossTally struct {
 	version uint64
 }
 
-// AcknowledgeOp returns the operation that deletes the tally, for a KV batch of RegistrationTenant.
+// AcknowledgeOp returns the operation that deletes the tally, for a KV batch of record.ProxyTenant.
 // The operation does nothing if more records have been lost since the tally was read.
 func (t LossTally) AcknowledgeOp() kv.Op {
 	return kv.Op{Kind: kv.Delete, NS: tallyNamespace, Key: t.key, Expect: &t.version}
@@ -151,7 +151,7 @@ func (s *State) SinkLossTallies(tenant record.TenantID, sink string) ([]LossTall
 
 func (s *State) lossTallies(prefix string) (tallies []LossTally, _ error) {
 	coverage := map[record.TenantID]coverageFunc{}
-	err := s.ScanDocuments(RegistrationTenant, tallyNamespace, prefix, func(r *Reader, entry kv.Entry) error {
+	err := s.ScanDocuments(record.ProxyTenant, tallyNamespace, prefix, func(r *Reader, entry kv.Entry) error {
 		var t tallyEntry
 		if err := json.Unmarshal(entry.Value, &t); err != nil {
 			return fmt.Errorf("tally %q: %w", entry.Key, err)
@@ -182,9 +182,9 @@ func (s *State) lossTallies(prefix string) (tallies []LossTally, _ error) {
 }
 
 // PurgeTalliesOps returns operations that delete some of a tenant's tallies, for a KV batch of
-// RegistrationTenant. It returns none if the tenant has no tally.
+// record.ProxyTenant. It returns none if the tenant has no tally.
 func (r *Reader) PurgeTalliesOps(tenant record.TenantID) (ops []kv.Op, _ error) {
-	entries, _, err := r.Documents(RegistrationTenant, tallyNamespace, tallyPrefix(tenant), kv.MaxOps)
+	entries, _, err := r.Documents(record.ProxyTenant, tallyNamespace, tallyPrefix(tenant), kv.MaxOps)
 	for _, entry := range entries {
 		ops = append(ops, kv.Op{Kind: kv.Delete, NS: tallyNamespace, Key: entry.Key})
 	}

@@ -66,7 +66,7 @@ func (c rebindEffect) run(tx *transaction) error {
 		return err
 	}
 
-	if err := tx.writeEntries(RegistrationTenant, register...); err != nil {
+	if err := tx.writeEntries(record.ProxyTenant, register...); err != nil {
 		return err
 	}
 	return tx.writeEntries(c.Tenant, putSinkEntry(FenceKey(c.From.Name), []byte("{}")))

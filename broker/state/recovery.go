@@ -143,7 +143,7 @@ func (unconfirmEffect) apply(tx *transaction) (any, error) {
 		return nil
 	}
 
-	err := tx.sinkReader(RegistrationTenant).scanNamespace(registrationNamespace, "", func(e kv.Entry) error {
+	err := tx.sinkReader(record.ProxyTenant).scanNamespace(registrationNamespace, "", func(e kv.Entry) error {
 		var sinks sinkstate.Registrations
 		_ = json.Unmarshal(e.Value, &sinks) // a damaged entry counts as empty, as in readRegistrations
 		for _, sink := range sinks {

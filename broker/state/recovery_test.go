@@ -127,7 +127,7 @@ func TestOnlyAnUnconfirmedClusterTakesAnAnswer(t *testing.T) {
 	expect(false, "Repeated:false")
 	expect(false, "Repeated:true")
 	expect(true, "already confirmed with --original-stopped")
-	if len(n.documentKeys(state.RegistrationTenant, "sinks")) != 1 {
+	if len(n.documentKeys(record.ProxyTenant, "sinks")) != 1 {
 		t.Fatal("the sink is removed")
 	}
 
@@ -136,7 +136,7 @@ func TestOnlyAnUnconfirmedClusterTakesAnAnswer(t *testing.T) {
 	n.apply(0, registerCmd("own"))
 	expect(true, "Repeated:true")
 	expect(false, "already confirmed with --copy")
-	if len(n.documentKeys(state.RegistrationTenant, "sinks")) != 1 {
+	if len(n.documentKeys(record.ProxyTenant, "sinks")) != 1 {
 		t.Error("the repeated answer has removed the copy's own sink")
 	}
 }
@@ -161,7 +161,7 @@ func TestCopyRemovesAllSinksInSteps(t *testing.T) {
 		n.apply(0, command.Command{Kind: command.KindKV, Body: batch.Append(nil)})
 	}
 
-	store(state.RegistrationTenant, state.TenantSinkNamespace, "#%d", 200)
+	store(record.ProxyTenant, state.TenantSinkNamespace, "#%d", 200)
 	store(tenantOne, state.SinkNamespace, "override:%d", 1)
 	var others []record.TenantID // tenants without queues
 	for i := range byte(20) {
@@ -183,7 +183,7 @@ func TestCopyRemovesAllSinksInSteps(t *testing.T) {
 
 	left := slices.Concat(n.documentKeys(tenantOne, state.SinkNamespace), n.documentKeys(tenantOne, "n"))
 	for _, namespace := range []string{"sinks", "losses", state.TenantSinkNamespace} {
-		left = append(left, n.documentKeys(state.RegistrationTenant, namespace)...)
+		left = append(left, n.documentKeys(record.ProxyTenant, namespace)...)
 	}
 	for _, tenant := range others {
 		left = append(left, n.documentKeys(tenant, state.SinkNamespace)...)

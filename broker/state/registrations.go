@@ -18,9 +18,6 @@ import (
 // can change a sink and its registration in one batch.
 const registrationNamespace = "sinks"
 
-// RegistrationTenant is the tenant for a KV batch that contains the result of RegistrationOps.
-var RegistrationTenant = record.ProxyTenantID
-
 // registrationEntry is the parsed KV entry of a tenant. version is 0 if the tenant has no entry.
 type registrationEntry struct {
 	version uint64
@@ -31,7 +28,7 @@ type registrationEntry struct {
 // entry may name thousands of queues, so each version is parsed only once.
 func (r sinkReader) readRegistrations() (registrationEntry, error) {
 	key := r.tenant.String()
-	doc, ok, err := kv.Find(r.tx, RegistrationTenant, r.s.meta.now, r.s.meta.ttlNow, registrationNamespace, key)
+	doc, ok, err := kv.Find(r.tx, record.ProxyTenant, r.s.meta.now, r.s.meta.ttlNow, registrationNamespace, key)
 	if !ok || err != nil {
 		r.s.registrations.Delete(r.tenant)
 		return registrationEntry{}, err
@@ -60,7 +57,7 @@ func (r *Reader) Registrations(tenant record.TenantID) (sinkstate.Registrations,
 
 // ScanRegisteredTenants calls fn for every tenant that has a registered sink.
 func (s *State) ScanRegisteredTenants(fn func(tenant record.TenantID)) error {
-	return s.ScanDocuments(RegistrationTenant, registrationNamespace, "", func(_ *Reader, entry kv.Entry) error {
+	return s.ScanDocuments(record.ProxyTenant, registrationNamespace, "", func(_ *Reader, entry kv.Entry) error {
 		tenant, err := record.ParseTenantID(entry.Key)
 		if err == nil {
 			fn(tenant)
@@ -72,6 +69,7 @@ func (s *State) ScanRegisteredTenants(fn func(tenant record.TenantID)) error {
 // RegistrationOps returns the KV operation that replaces a tenant's registrations with the result
 // of change. It returns no operation if the result is the same as before. The operation fails its
 // batch if the registrations have changed since r read them.
+// The operation belongs in a batch of record.ProxyTenant.
 func (r *Reader) RegistrationOps(
 	tenant record.TenantID, change func(sinkstate.Registrations) sinkstate.Registrations,
 ) ([]kv.Op, error) {

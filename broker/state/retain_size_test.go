@@ -44,7 +44,7 @@ func newSizedQueue(t *testing.T, options ...command.Option) *sizedQueue {
 
 // addSink registers the sink s, which has not mirrored anything yet.
 func (q *sizedQueue) addSink() {
-	batch := command.KV{Tenant: state.RegistrationTenant}
+	batch := command.KV{Tenant: record.ProxyTenant}
 	spec := sinkapi.SinkSpec{Name: "s", All: true, Start: "earliest", Wait: sizedWait * sizedSecond}
 	err := q.Read(func(r *state.Reader) (err error) {
 		batch.Ops, err = r.RegistrationOps(tenantOne, func(rs sinkstate.Registrations) sinkstate.Registrations {

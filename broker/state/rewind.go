@@ -69,7 +69,7 @@ func (r sinkReader) resetTableOps(sink, queue string) ([]kv.Op, error) {
 
 	table, _ := sinkstate.ParseTable(value)
 	table.Queue = queue
-	table.Location = sinkstate.TableRoot(registration.Lake, r.tenant.String(), queue)
+	table.Location = sinkstate.TableRoot(registration.Lake, r.tenant, queue)
 	table.Reset()
 	value, err = sinkapi.MarshalEntry(table)
 	return []kv.Op{putSinkEntry(key, value)}, err

@@ -16,7 +16,7 @@ import (
 // Nothing writes such entries meanwhile: no sink runs or is registered (Recovery), and deletes record no
 // losses (sinksOf).
 
-// TenantSinkNamespace is the KV namespace of RegistrationTenant in which the control plane keeps the
+// TenantSinkNamespace is the KV namespace of record.ProxyTenant in which the control plane keeps the
 // settings of the tenants' sinks.
 const TenantSinkNamespace = "px.s3sinks"
 
@@ -31,7 +31,7 @@ type sinkRemoval struct {
 }
 
 func (at sinkRemoval) namespaces() []string {
-	if at.Tenant == RegistrationTenant {
+	if at.Tenant == record.ProxyTenant {
 		return []string{TenantSinkNamespace, registrationNamespace, tallyNamespace}
 	}
 	return []string{SinkNamespace}
@@ -41,7 +41,7 @@ func (at sinkRemoval) namespaces() []string {
 // no particular sink.
 func (at sinkRemoval) keeps(key string) bool {
 	isOption := strings.HasPrefix(key, sinkOptionsPrefix) || strings.HasPrefix(key, "override:")
-	return isOption && at.Tenant != RegistrationTenant
+	return isOption && at.Tenant != record.ProxyTenant
 }
 
 // forgetLosses is the first step of a removal. It deletes the lost ranges of all sinks, and the gap that

@@ -28,7 +28,7 @@ func (n *node) storage() state.Storage {
 func (n *node) entryBytes(tables string) (bytes int64) {
 	n.t.Helper()
 	_, err := n.ScanReplicated(func(key, value []byte) {
-		isRegistrationTenant := strings.HasPrefix(string(key), "K"+string(state.RegistrationTenant[:]))
+		isRegistrationTenant := strings.HasPrefix(string(key), "K"+string(record.ProxyTenant[:]))
 		if strings.IndexByte(tables, key[0]) >= 0 && !isRegistrationTenant {
 			bytes += int64(len(key) + len(value))
 		}

@@ -49,7 +49,7 @@ func (w *window) rows(readers int) rows.Rows {
 		})
 	}
 	return rows.Rows{
-		Appends: list.Appends, List: &list, Workers: readers, Queue: "orders", Tenant: record.DefaultTenant,
+		Appends: list.Appends, List: &list, Workers: readers, Queue: "orders", Tenant: record.DefaultTenant.String(),
 		Read: rowstest.Read(w.bodies),
 	}
 }

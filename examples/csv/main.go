@@ -27,7 +27,6 @@ import (
 )
 
 const (
-	tenant    = record.DefaultTenant
 	queueName = "orders"
 	sinkName  = "csv"
 	keyPrefix = "csv"
@@ -81,7 +80,7 @@ func run(ctx context.Context, dir string, bucket s3client.Options, in io.Reader,
 		if len(payload) == 0 {
 			continue
 		}
-		if _, err := b.Push(ctx, tenant, queueName, "default", payload); err != nil {
+		if _, err := b.Push(ctx, record.DefaultTenant, queueName, "default", payload); err != nil {
 			return fmt.Errorf("line %d: %w", n, err)
 		}
 	}

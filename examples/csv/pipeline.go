@@ -15,6 +15,7 @@ import (
 	"queen/encode/batches"
 	"queen/source"
 	"queen/stages"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
 	"queen/upload/s3client"
@@ -32,6 +33,7 @@ func mirror(
 	}
 	defer client.Close()
 
+	tenant := record.DefaultTenant
 	queue, found := b.FindQueue(tenant, sinkName, queueName)
 	if !found {
 		return fmt.Errorf("queue %q does not exist: push a record first", queueName)
@@ -82,11 +84,11 @@ func runPipeline(
 
 	formats := encode.Registry{csvFormat{}}
 	workers := func(*stages.Job) int { return 1 }
-	encoder := encode.New(formats, headers.Log.Bodies, workers, &stages.ChunkPool{}, tenant)
+	encoder := encode.New(formats, headers.Log.Bodies, workers, &stages.ChunkPool{}, record.DefaultTenant)
 	uploader := upload.NewStage(upload.StageOptions{
 		Client:    client.WithPermit(w.Lease.Check), // send nothing once the lease has expired
 		Sink:      sinkName,
-		Tenant:    tenant,
+		Tenant:    record.DefaultTenant,
 		Threshold: upload.MinPart,
 		PartSize:  upload.MinPart,
 		Describe:  formats.Describe,

@@ -9,8 +9,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker"
 	"queen/broker/api"
 	"queen/broker/protocol"
@@ -41,7 +39,7 @@ type server struct{ opts Options }
 func Routes(opts Options) []api.Route {
 	const readOnly, readWrite, admin = service.AccessReadOnly, service.AccessReadWrite, service.AccessAdmin
 	s := &server{opts: opts}
-	var report func(tenant string) status.Report
+	var report func(tenant record.TenantID) status.Report
 	if opts.Sinks != nil {
 		report = opts.Sinks.Status
 	}
@@ -89,18 +87,18 @@ func (s *server) needsSinks(handle api.HandlerFunc) api.HandlerFunc {
 	}
 }
 
-// decodeWithTenant decodes the body into req, and returns the UUID of the tenant that the request
+// decodeWithTenant decodes the body into req, and returns the id of the tenant that the request
 // names. tenant points to the field of req that names the tenant. An empty name means the default
 // tenant.
-func decodeWithTenant(w http.ResponseWriter, r *api.Request, req any, tenant *string) (string, error) {
+func decodeWithTenant(w http.ResponseWriter, r *api.Request, req any, tenant *string) (record.TenantID, error) {
 	if err := r.Decode(w, req); err != nil {
-		return "", err
+		return record.NoTenant, err
 	}
-	id, ok := api.ParseUUID([]byte(cmp.Or(*tenant, record.DefaultTenant)))
+	id, ok := api.ParseUUID([]byte(cmp.Or(*tenant, record.DefaultTenant.String())))
 	if !ok {
-		return "", api.BadRequestf("tenant %q is not a UUID", *tenant)
+		return record.NoTenant, api.BadRequestf("tenant %q is not a UUID", *tenant)
 	}
-	return uuid.UUID(id).String(), nil
+	return id, nil
 }
 
 func refusalToBadRequest(err error) error {

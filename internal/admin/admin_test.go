@@ -85,7 +85,7 @@ func TestListOfSinksWaitsForATurnAndEndsWithItsClient(t *testing.T) {
 		defer close(finish)
 		for range runtime.GOMAXPROCS(0) {
 			others.Go(func() {
-				_ = b.State().InTurn(t.Context(), record.DefaultTenantID, func() error { <-finish; return nil })
+				_ = b.State().InTurn(t.Context(), record.DefaultTenant, func() error { <-finish; return nil })
 			})
 		}
 		synctest.Wait()

@@ -40,7 +40,7 @@ func (s *server) handleGiveUp(w http.ResponseWriter, r *api.Request, _ []string)
 		return refusalToBadRequest(err)
 	}
 	if !req.DryRun && resp.Records > 0 {
-		r.LogChange().Str("queue_tenant", tenant).Str("queue", req.Queue).Int64("records", resp.Records).
+		r.LogChange().Stringer("queue_tenant", tenant).Str("queue", req.Queue).Int64("records", resp.Records).
 			Msg("unreadable records given up")
 	}
 	return api.WriteJSON(w, http.StatusOK, resp)

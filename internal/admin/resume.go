@@ -23,7 +23,7 @@ func (s *server) handleResume(w http.ResponseWriter, r *api.Request, _ []string)
 		return err
 	}
 
-	r.LogChange().Str("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
+	r.LogChange().Stringer("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
 		Bool("accept_loss", req.AcceptLoss).Msg("resume requested")
 	resp, err := s.opts.Sinks.Resume(r.Context(), tenant, req)
 	if err != nil {
@@ -55,7 +55,7 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *api.Request, _ []strin
 			"the table would stay empty until then", req.Before)
 	}
 
-	r.LogChange().Str("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
+	r.LogChange().Stringer("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
 		Str("before", req.Before).Bool("remove", req.Remove).Msg("drop of Iceberg days requested")
 	resp, err := s.opts.Sinks.DropDays(r.Context(), tenant, req)
 	if errors.Is(err, sinkstate.ErrNoIceberg) || errors.Is(err, sinkstate.ErrNoTable) {

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"queen/broker/api"
 	"queen/broker/protocol"
 	"queen/broker/service"
@@ -178,7 +176,7 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *api.Request, _ [
 
 	r.LogChange().Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).
 		Bool("markers", req.Markers).Bool("glue", req.Glue).Bool("abandon", req.Abandon).Msg("sink unregistered")
-	return s.writeSinks(w, r, record.DefaultTenantID)
+	return s.writeSinks(w, r, record.DefaultTenant)
 }
 
 // handleAcknowledgeLosses serves POST /api/v1/system/s3/acknowledge.
@@ -209,9 +207,9 @@ func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *api.Request, 
 		}
 	}
 
-	resp, err := s.opts.Broker.AcknowledgeLosses(ctx, record.TenantID(uuid.MustParse(tenant)), req.Sink, through)
+	resp, err := s.opts.Broker.AcknowledgeLosses(ctx, tenant, req.Sink, through)
 	if resp.AcknowledgedRecords > 0 {
-		r.LogChange().Str("sink_tenant", tenant).Str("sink", req.Sink).Str("through", req.Through).
+		r.LogChange().Stringer("sink_tenant", tenant).Str("sink", req.Sink).Str("through", req.Through).
 			Int64("records", resp.AcknowledgedRecords).Msg("lost records acknowledged")
 	}
 	if err != nil {
@@ -249,7 +247,7 @@ func (s *server) handleRemirror(w http.ResponseWriter, r *api.Request, _ []strin
 		return refusalToBadRequest(err)
 	}
 	if !req.DryRun {
-		r.LogChange().Str("sink_tenant", tenant).Str("sink", resp.Sink).Str("queue", req.Queue).
+		r.LogChange().Stringer("sink_tenant", tenant).Str("sink", resp.Sink).Str("queue", req.Queue).
 			Int64("only_in_lake", resp.OnlyInLake).Msg("queue paused to be mirrored again")
 	}
 	return api.WriteJSON(w, http.StatusOK, resp)

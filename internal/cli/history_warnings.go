@@ -20,7 +20,7 @@ const HistoryBeginsAgain = "its history begins again, so consumers can no longer
 // HistoryQueues returns the sorted names of a tenant's queues with the option sinkHistoryDays. If
 // queue is not empty, it considers only that queue.
 func HistoryQueues(ctx context.Context, c *client.Client, tenant, queue string) []string {
-	if tenant != "" && tenant != record.DefaultTenant { // other tenants have no history
+	if tenant != "" && tenant != record.DefaultTenant.String() { // other tenants have no history
 		return nil
 	}
 	return queuesWithHistory(registeredSinks(ctx, c), func(name string, _ sinkstate.QueueOptions) bool {

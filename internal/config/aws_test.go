@@ -40,14 +40,14 @@ func TestTenantNeitherSetsNorInheritsAWSSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, _ := defaults().Sink.ForTenant("t", []byte(`{`+tenantFields+`}`), "hidden")
+	want, _ := defaults().Sink.ForTenant(otherTenant, []byte(`{`+tenantFields+`}`), "hidden")
 	want.Threads = node.Sink.Threads
-	got, err := node.Sink.ForTenant("t", []byte(`{`+tenantFields+`}`), "hidden")
+	got, err := node.Sink.ForTenant(otherTenant, []byte(`{`+tenantFields+`}`), "hidden")
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want)
 	}
 	for _, field := range []string{"roleArn", "externalId", "expectedBucketOwner", "storageClass", "acl"} {
-		_, err := node.Sink.ForTenant("t", fmt.Appendf(nil, `{%s,%q:"x"}`, tenantFields, field), "hidden")
+		_, err := node.Sink.ForTenant(otherTenant, fmt.Appendf(nil, `{%s,%q:"x"}`, tenantFields, field), "hidden")
 		if !strings.Contains(fmt.Sprint(err), field+" is not available to tenants") {
 			t.Errorf("%s: %v", field, err)
 		}

@@ -99,8 +99,8 @@ type Peer struct {
 
 // Sink holds the settings of one S3 sink.
 type Sink struct {
-	Tenant string // a sink that is configured in the environment belongs to the default tenant
-	Name   string // QUEEN_S3_SINK, default
+	Tenant record.TenantID // a sink that is configured in the environment belongs to the default tenant
+	Name   string          // QUEEN_S3_SINK, default
 
 	All    bool     // QUEEN_S3_QUEUES=*
 	Queues []string // names in the order given

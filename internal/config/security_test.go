@@ -134,7 +134,7 @@ func TestEverySecretCanBeReadFromAFile(t *testing.T) {
 	}
 
 	for _, field := range []string{"accessKeyFile", "secretKeyFile", "QUEEN_S3_ACCESS_KEY_FILE"} {
-		_, err := Sink{}.ForTenant("t", fmt.Appendf(nil, `{%q:%q}`, field, path), "hunter2")
+		_, err := Sink{}.ForTenant(otherTenant, fmt.Appendf(nil, `{%q:%q}`, field, path), "hunter2")
 		if err == nil || !strings.Contains(err.Error(), field) {
 			t.Errorf("a tenant's %s: %v", field, err)
 		}

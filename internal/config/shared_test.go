@@ -81,7 +81,7 @@ func TestRegularExpressionIsRefusedUnlessItIsStored(t *testing.T) {
 	if err := CheckTenantQueues(document); err == nil || !strings.HasPrefix(err.Error(), "queues=.* "+want) {
 		t.Errorf("in new settings of a tenant: %v", err)
 	}
-	if sink, err := (Sink{}).ForTenant("t", document, "hidden"); err != nil || sink.Patterns[0] != ".*" {
+	if sink, err := (Sink{}).ForTenant(otherTenant, document, "hidden"); err != nil || sink.Patterns[0] != ".*" {
 		t.Errorf("in stored settings of a tenant: %+v, %v", sink, err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"queen/internal/base/secret"
+	"queen/stages/record"
 )
 
 const sinkVarPrefix = "QUEEN_S3_"
@@ -48,10 +49,10 @@ func (s *Setting) Field() string {
 // tenant's sink never uses the AWS credentials of the process.
 //
 // The error is one line that names each missing or invalid field. It never contains secretKey.
-func (s Sink) ForTenant(tenant string, document []byte, secretKey secret.String) (*Sink, error) {
+func (s Sink) ForTenant(tenant record.TenantID, document []byte, secretKey secret.String) (*Sink, error) {
 	key := strings.TrimSpace(secretKey.Reveal())
 	switch {
-	case tenant == "":
+	case tenant == record.NoTenant:
 		return nil, errors.New("the tenant is not set")
 	case key == "":
 		return nil, errors.New("the secret key is not set")

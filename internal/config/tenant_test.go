@@ -5,7 +5,11 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"queen/stages/record"
 )
+
+var otherTenant = record.TenantID{1}
 
 const tenantFields = `"endpoint":"http://s3:9000","region":"r","bucket":"b","accessKey":"id","queues":["a","b"]`
 
@@ -24,11 +28,11 @@ func TestTenantDocumentEqualsTheSameVariables(t *testing.T) {
 	if err != nil || !want.Sink.Iceberg {
 		t.Fatal(err)
 	}
-	want.Sink.Tenant = "t"
+	want.Sink.Tenant = otherTenant
 
 	document := `{` + tenantFields + `,"pathStyle":true,"targetMb":7,"format":" Parquet\n","sse":null,"prefix":"",
 		"iceberg":true}`
-	if got, err := node.Sink.ForTenant("t", []byte(document), "hidden\n"); !reflect.DeepEqual(got, want.Sink) {
+	if got, err := node.Sink.ForTenant(otherTenant, []byte(document), "hidden\n"); !reflect.DeepEqual(got, want.Sink) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want.Sink)
 	}
 }
@@ -59,7 +63,7 @@ func TestInvalidTenantDocumentNamesTheField(t *testing.T) {
 		`"region":null,"bucket":null`:                      "such as us-east-1; bucket is not set",
 		`"iceberg":true,"format":"parquet","align":"none"`: "the alignment is none: set align to hour or day",
 	} {
-		_, err := Sink{}.ForTenant("t", []byte(`{`+tenantFields+`,`+field+`}`), "hidden")
+		_, err := Sink{}.ForTenant(otherTenant, []byte(`{`+tenantFields+`,`+field+`}`), "hidden")
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %q", field, err, want)
 		}
@@ -81,11 +85,11 @@ func TestCompactionNeedsMemoryAndIsNotForTenants(t *testing.T) {
 
 	const document = `{"queues":"*","endpoint":"https://s3.example.com","region":"r","bucket":"lake",` +
 		`"accessKey":"a","format":"parquet","iceberg":true`
-	sink, err := node.Sink.ForTenant("t", []byte(document+`}`), "hunter2")
+	sink, err := node.Sink.ForTenant(otherTenant, []byte(document+`}`), "hunter2")
 	if err != nil || sink.IcebergCompact {
 		t.Errorf("the tenant's sink is %+v: %v", sink, err)
 	}
-	if _, err := node.Sink.ForTenant("t", []byte(document+`,"icebergCompact":true}`), "hunter2"); err == nil {
+	if _, err := node.Sink.ForTenant(otherTenant, []byte(document+`,"icebergCompact":true}`), "hunter2"); err == nil {
 		t.Error("a tenant can turn compaction on")
 	}
 }
@@ -98,10 +102,11 @@ func TestGlueIsNotForTenants(t *testing.T) {
 	}
 	const document = `{"queues":"*","endpoint":"https://s3.example.com","region":"r","bucket":"lake",` +
 		`"accessKey":"a","format":"parquet","iceberg":true`
-	if sink, err := node.Sink.ForTenant("t", []byte(document+`}`), "hunter2"); err != nil || sink.GlueDatabase != "" {
+	sink, err := node.Sink.ForTenant(otherTenant, []byte(document+`}`), "hunter2")
+	if err != nil || sink.GlueDatabase != "" {
 		t.Errorf("the tenant's sink is %+v: %v", sink, err)
 	}
-	if _, err := node.Sink.ForTenant("t", []byte(document+`,"glueDatabase":"db"}`), "hunter2"); err == nil {
+	if _, err := node.Sink.ForTenant(otherTenant, []byte(document+`,"glueDatabase":"db"}`), "hunter2"); err == nil {
 		t.Error("a tenant can turn Glue on")
 	}
 }

@@ -19,7 +19,7 @@ func (c *Console) sampleQuery(cfg *config.Sink, queue *state.QueueConfig, newest
 	}
 	return sql.SampleQuery(at, sql.QueueLayout{
 		Prefix: cfg.Prefix,
-		Tenant: cfg.Tenant,
+		Tenant: cfg.Tenant.String(),
 		Queue:  queue.Name,
 		Format: cmp.Or(newest.Format, queue.SinkOptions().Format, cfg.Format),
 		Align:  cmp.Or(newest.Align, cfg.Align),

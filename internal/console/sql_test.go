@@ -12,11 +12,12 @@ import (
 
 // The tests in test/console run the query in DuckDB.
 func TestQueryFindsTheObjects(t *testing.T) {
-	const own = "/queen/tenant=" + record.DefaultTenant + "/queue=it%27s%2A"
+	own := "/queen/tenant=" + record.DefaultTenant.String() + "/queue=it%27s%2A"
 	for name, c := range map[string]struct {
-		dir, tenant string
-		newest      sinkapi.Intent
-		want        []string
+		dir    string
+		tenant record.TenantID
+		newest sinkapi.Intent
+		want   []string
 	}{
 		"a bucket": {tenant: record.DefaultTenant, want: []string{
 			"SECRET '<SECRET_KEY>'", "ENDPOINT 'store:9000', USE_SSL false, URL_STYLE 'path'",
@@ -25,7 +26,9 @@ func TestQueryFindsTheObjects(t *testing.T) {
 		"a directory": {dir: "/Jo's [old]", tenant: record.DefaultTenant, want: []string{
 			"read_parquet('/Jo''s [[]old]" + own,
 		}},
-		"the bucket of another tenant": {dir: "/dev", tenant: "acme", want: []string{"'s3://lake/queen/tenant=acme/"}},
+		"the bucket of another tenant": {dir: "/dev", tenant: record.TenantID{0xac}, want: []string{
+			"'s3://lake/queen/tenant=ac000000-0000-0000-0000-000000000000/",
+		}},
 		"settings without an object yet": {
 			tenant: record.DefaultTenant, newest: sinkapi.Intent{Format: "jsonl", Align: "day"},
 			want: []string{"read_csv('s3://lake" + own + "/dt=*/w-*'"},

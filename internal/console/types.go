@@ -3,6 +3,7 @@ package console
 import (
 	"queen/internal/health"
 	"queen/internal/lake"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -11,9 +12,9 @@ import (
 
 // Overview is the body of GET overview.
 type Overview struct {
-	Version  string `json:"version"` // the version of the node that responded
-	Tenant   string `json:"tenant"`
-	Operator bool   `json:"operator"`
+	Version  string          `json:"version"` // the version of the node that responded
+	Tenant   record.TenantID `json:"tenant"`
+	Operator bool            `json:"operator"`
 	// CheckedAt is the time on the log clock at which the lakes were last checked against the log.
 	CheckedAt string `json:"checkedAt"`
 	// Problems lists errors before warnings. It is empty if the cluster is healthy. Each record of

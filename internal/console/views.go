@@ -26,7 +26,7 @@ const maxGroups = 50 // limits QueueDetail.Groups
 // Overview returns the verdict, with the problems, the nodes and the sinks.
 func (c *Console) Overview(ctx context.Context, req Request) (Overview, error) {
 	s := c.monitor.Snapshot()
-	tenant := req.Tenant.String()
+	tenant := req.Tenant
 	out := Overview{
 		Version:   c.opts.Version,
 		Tenant:    tenant,
@@ -45,7 +45,7 @@ func (c *Console) Overview(ctx context.Context, req Request) (Overview, error) {
 			out.Problems = append(out.Problems, p.ForAdmin())
 		} else if req.Operator {
 			out.Problems = append(out.Problems, p)
-		} else if p.Tenant == tenant || (p.Tenant == "" && p.Severity == health.SeverityError) {
+		} else if p.Tenant == tenant || (p.Tenant == record.NoTenant && p.Severity == health.SeverityError) {
 			out.Problems = append(out.Problems, *forTenant(&p))
 		}
 	}
@@ -405,7 +405,7 @@ func (c *Console) Queue(ctx context.Context, req Request) (QueueDetail, error) {
 		return QueueDetail{}, err
 	}
 
-	tenant := req.Tenant.String()
+	tenant := req.Tenant
 	s := c.monitor.Snapshot()
 	q, groups, err := c.describeQueue(ctx, req, c.listQueue(s, config))
 	if err != nil {

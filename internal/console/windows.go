@@ -86,7 +86,7 @@ func readLake[T any](
 	}
 
 	l := queueLake{broker: c.opts.Broker, queue: req.Queue}
-	l.cfg, l.client = c.opts.Sinks.Bucket(req.Tenant.String())
+	l.cfg, l.client = c.opts.Sinks.Bucket(req.Tenant)
 	if l.cfg == nil {
 		return none, service.NewError(protocol.CodeNotFound, "this node runs no sink for the tenant")
 	}

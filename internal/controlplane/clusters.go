@@ -105,7 +105,7 @@ func (tx *transaction) unusedBrokerTenant(text string) (record.TenantID, error) 
 	if err != nil {
 		return id, protocol.ProxyInvalid.Errorf("broker_tenant_uuid is not a UUID")
 	}
-	if id == proxyTenant || id.String() == record.InternalTenant {
+	if id.IsReserved() {
 		return id, protocol.ProxySystemTenant.Errorf("broker tenant %s is reserved", id)
 	}
 
@@ -238,7 +238,7 @@ func (h *handler) handleConfigure(w http.ResponseWriter, r *request) error {
 // forward passes a request to a route of the broker, on behalf of a cluster.
 func (h *handler) forward(w http.ResponseWriter, r *request, c *protocol.ClusterInfo, path string) {
 	forwarded := r.WithContext(api.WithPrincipal(r.Context(), service.Principal{
-		Tenant:  h.store.brokerTenant(&c.Cluster).String(),
+		Tenant:  h.store.brokerTenant(&c.Cluster),
 		Subject: subject,
 		Levels:  []service.Access{service.AccessAdmin},
 	}))

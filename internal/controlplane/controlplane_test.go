@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/internal/controlplane"
@@ -21,9 +19,8 @@ import (
 )
 
 // stored returns one line for each queue and KV entry of a broker tenant.
-func (f *proxyFixture) stored(tenant string) (lines []string) {
+func (f *proxyFixture) stored(id record.TenantID) (lines []string) {
 	f.T.Helper()
-	id := record.TenantID(uuid.MustParse(tenant))
 	names, err := f.node.ControlPlane().Broker().State().DocumentNames(f.T.Context(), id, 1000)
 	if err != nil {
 		f.T.Fatal(err)
@@ -98,8 +95,8 @@ func TestTenantsAndClusters(t *testing.T) {
 		{"POST", "clusters", `{"tenant_slug":"x","slug":"a/b"}`, "400 invalid"},
 		{"POST", "clusters", `{"tenant_slug":"x","slug":"acme"}`, "409 conflict"},
 		{"POST", "clusters", adopt(strings.ToUpper(acme.BrokerTenant.String())), "409 conflict"},
-		{"POST", "clusters", adopt(record.ProxyTenant), "409 system_tenant"},
-		{"POST", "clusters", adopt(record.InternalTenant), "409 system_tenant"},
+		{"POST", "clusters", adopt(record.ProxyTenant.String()), "409 system_tenant"},
+		{"POST", "clusters", adopt(record.NoTenant.String()), "409 system_tenant"},
 		{"PUT", "clusters/acme/status", `{"status":"grace"}`, "400 invalid"},
 		{"GET", "clusters/" + acme.ID, "", "200"},
 		{"GET", "clusters/acme%00", "", "404 cluster_unknown"},
@@ -142,7 +139,8 @@ func TestS3ResponseTable(t *testing.T) {
 	dir := t.TempDir()
 	f := openProxy(t, dir, "QUEEN_ENCRYPTION_KEY=")
 	f.Provision("acme")
-	f.Control("POST", "clusters", `{"tenant_id":"acme","slug":"old","broker_tenant_uuid":"`+record.DefaultTenant+`"}`).
+	f.Control("POST", "clusters",
+		`{"tenant_id":"acme","slug":"old","broker_tenant_uuid":"`+record.DefaultTenant.String()+`"}`).
 		Expect("201")
 	everyMethod := func(slug, body, want string) {
 		t.Helper()
@@ -263,7 +261,7 @@ func TestTenantLearnsWhatItsLakeLacksBeforeItStopsMirroring(t *testing.T) {
 func TestPurgeAndDelete(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	key, acme := f.Provision("acme")
-	tenant := acme.BrokerTenant.String()
+	tenant := acme.BrokerTenant
 	writeAsSink := func(op sinkapi.Op) {
 		if _, _, err := f.node.ControlPlane().Broker().KV(tenant).Batch(t.Context(), []sinkapi.Op{op}); err != nil {
 			t.Fatal(err)
@@ -307,7 +305,8 @@ func TestPurgeAndDelete(t *testing.T) {
 		t.Errorf("the sweep left %q: %v", f.stored(tenant), err)
 	}
 
-	f.Control("POST", "provision", `{"tenant_slug":"x","broker_tenant_uuid":"`+tenant+`"}`).Expect("409 conflict")
+	f.Control("POST", "provision", `{"tenant_slug":"x","broker_tenant_uuid":"`+tenant.String()+`"}`).
+		Expect("409 conflict")
 	f.Provision("acme")
 	f.Push(key).Expect("401 unauthorized")
 }
@@ -316,7 +315,8 @@ func TestForcedDeleteKeepsOnlyTheDefaultTenant(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	key, acme := f.Provision("acme")
 	f.Push(key).Expect("201")
-	f.Control("POST", "clusters", `{"tenant_id":"acme","slug":"old","broker_tenant_uuid":"`+record.DefaultTenant+`"}`).
+	f.Control("POST", "clusters",
+		`{"tenant_id":"acme","slug":"old","broker_tenant_uuid":"`+record.DefaultTenant.String()+`"}`).
 		Expect("201")
 	f.Control("POST", "clusters/old/configure", `{"queue":"kept"}`).Expect("200")
 	f.SetStatus("tenants/acme", "deleting")
@@ -324,7 +324,7 @@ func TestForcedDeleteKeepsOnlyTheDefaultTenant(t *testing.T) {
 	f.Control("DELETE", "tenants/acme?force=true", "").Expect("200")
 	f.Control("GET", "clusters", "").Expect("200", `{"clusters":[]}`)
 	err := f.node.ControlPlane().Sweep(t.Context())
-	if got := fmt.Sprint(f.stored(acme.BrokerTenant.String()), f.stored(record.DefaultTenant)); got != "[] [kept]" {
+	if got := fmt.Sprint(f.stored(acme.BrokerTenant), f.stored(record.DefaultTenant)); got != "[] [kept]" {
 		t.Errorf("got %s, %v", got, err)
 	}
 }

@@ -77,7 +77,7 @@ func (s *Store) Authenticate(apiKey string) (caller *Caller, err error) {
 		}
 
 		principal := service.Principal{
-			Tenant:      s.brokerTenant(&c.Cluster).String(),
+			Tenant:      s.brokerTenant(&c.Cluster),
 			Subject:     key.ID,
 			Levels:      accessLevels(key.Scopes),
 			PushBlocked: c.EffectiveStatus == protocol.StatusPushBlocked,

@@ -5,6 +5,7 @@ import (
 
 	"queen/broker/protocol"
 	"queen/broker/state/kv"
+	"queen/stages/record"
 )
 
 // maxPageRows limits the rows of one response to GET tenants or GET clusters.
@@ -29,7 +30,7 @@ func (t table[T]) page(s *Store, r *request, fn func(*transaction, *T) error) (n
 	}
 
 	err = s.view(func(tx *transaction) error {
-		page, err := tx.reader.DocumentPage(proxyTenant, kv.Op{
+		page, err := tx.reader.DocumentPage(record.ProxyTenant, kv.Op{
 			NS: t.namespace, Key: byID, After: new(byID + after), Limit: limit,
 		})
 		if err != nil {

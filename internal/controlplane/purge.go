@@ -47,7 +47,7 @@ func (tx *transaction) startPurge(t *protocol.Tenant, owned []*protocol.Cluster)
 	}
 
 	for _, c := range owned {
-		if c.BrokerTenant == defaultTenant {
+		if c.BrokerTenant == record.DefaultTenant {
 			continue
 		}
 		sinks.delete(tx, &sinkRow{ClusterID: c.ID})

@@ -119,16 +119,12 @@ func (tx *transaction) sinkOf(tenant record.TenantID) (*sinkRow, error) {
 // SinkStarted is called once a tenant's sink runs with cfg. It unregisters the queues that only
 // earlier settings selected. It does nothing if the settings have changed again since updatedAt.
 func (s *Store) SinkStarted(ctx context.Context, cfg *config.Sink, updatedAt int64) error {
-	tenant, err := record.ParseTenantID(cfg.Tenant)
-	if err != nil {
-		return err
-	}
 	return s.update(ctx, func(tx *transaction) error {
-		row, err := tx.sinkOf(tenant)
+		row, err := tx.sinkOf(cfg.Tenant)
 		if row == nil || int64(row.UpdatedAt) != updatedAt {
 			return err
 		}
-		return tx.changeRegistrations(tenant, func(rs sinkstate.Registrations) sinkstate.Registrations {
+		return tx.changeRegistrations(cfg.Tenant, func(rs sinkstate.Registrations) sinkstate.Registrations {
 			return rs.Replace(cfg.Spec(), row.UpdatedAt)
 		})
 	})

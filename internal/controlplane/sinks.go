@@ -27,9 +27,9 @@ const (
 
 // Sink is the S3 sink of a cluster.
 type Sink struct {
-	Cluster   string // slug
-	Tenant    string // the broker tenant's UUID
-	Config    []byte // a JSON object for config.Sink.ForTenant
+	Cluster   string          // slug
+	Tenant    record.TenantID // the broker tenant
+	Config    []byte          // a JSON object for config.Sink.ForTenant
 	SecretKey secret.String
 	UpdatedAt int64 // microseconds since the epoch; every write increases it
 	Err       error // set if this node cannot decrypt the secret
@@ -38,7 +38,7 @@ type Sink struct {
 // sinkRow is a sink as it is stored.
 type sinkRow struct {
 	ClusterID       string          `json:"cluster_id"`
-	BrokerTenant    string          `json:"broker_tenant"`
+	BrokerTenant    record.TenantID `json:"broker_tenant"`
 	Enabled         bool            `json:"enabled"`
 	Config          json.RawMessage `json:"config"`
 	EncryptedSecret string          `json:"secret_key_sealed"`
@@ -70,7 +70,7 @@ func (s *Store) Sinks(ctx context.Context) ([]Sink, error) {
 			return err
 		}
 
-		if row.Enabled && c.EffectiveStatus.Serving() && s.brokerTenant(&c.Cluster) != defaultTenant {
+		if row.Enabled && c.EffectiveStatus.Serving() && s.brokerTenant(&c.Cluster) != record.DefaultTenant {
 			sink := Sink{Cluster: c.Slug, Tenant: row.BrokerTenant, Config: row.Config, UpdatedAt: int64(row.UpdatedAt)}
 			sink.SecretKey, sink.Err = s.decrypt(row.EncryptedSecret)
 			running = append(running, sink)
@@ -83,10 +83,10 @@ func (s *Store) Sinks(ctx context.Context) ([]Sink, error) {
 	return running, nil
 }
 
-// PausedTenants returns the UUIDs of the broker tenants whose sinks should not run now, because the
+// PausedTenants returns the broker tenants whose sinks should not run now, because the
 // sink is disabled or its cluster is suspended. The call fails until the node has replayed its log.
-func (s *Store) PausedTenants() (map[string]bool, error) {
-	paused := map[string]bool{}
+func (s *Store) PausedTenants() (map[record.TenantID]bool, error) {
+	paused := map[record.TenantID]bool{}
 	err := sinks.scan(s, func(tx *transaction, row *sinkRow) error {
 		c, err := tx.cluster(row.ClusterID)
 		if err == nil && (!row.Enabled || !c.EffectiveStatus.Serving()) {
@@ -221,7 +221,7 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp prot
 		return resp, err
 	}
 	if row == nil {
-		row = &sinkRow{ClusterID: c.ID, BrokerTenant: c.BrokerTenant.String()}
+		row = &sinkRow{ClusterID: c.ID, BrokerTenant: c.BrokerTenant}
 	}
 
 	// Ignore a failure to decrypt the secret. Even a node without the right key can validate the
@@ -314,7 +314,7 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	if req.secretKey.Set() {
 		action = "set"
 	}
-	h.logChange(r).Str("cluster", resp.Cluster).Str("broker_tenant", resp.Tenant).Bool("enabled", resp.Enabled).
+	h.logChange(r).Str("cluster", resp.Cluster).Stringer("broker_tenant", resp.Tenant).Bool("enabled", resp.Enabled).
 		Str("secret", action).Any("unmirrored", left.unmirrored).Msg("s3 sink set")
 	return writeJSON(w, http.StatusOK, resp)
 }

@@ -32,11 +32,6 @@ const (
 	revisionKey       = "revision"
 )
 
-var (
-	proxyTenant   = record.ProxyTenantID
-	defaultTenant = record.DefaultTenantID
-)
-
 // Options configures a Store.
 type Options struct {
 	Broker *broker.Broker  // must be open
@@ -103,7 +98,7 @@ func (s *Store) view(fn func(*transaction) error) error {
 // The number is 0 only before the first change.
 func (s *Store) Revision() (revision uint64, err error) {
 	err = s.view(func(tx *transaction) error {
-		entry, _, err := tx.reader.Document(proxyTenant, revisionNamespace, revisionKey)
+		entry, _, err := tx.reader.Document(record.ProxyTenant, revisionNamespace, revisionKey)
 		revision = entry.Version
 		return err
 	})
@@ -124,7 +119,7 @@ func (s *Store) update(ctx context.Context, fn func(*transaction) error) error {
 		var revision kv.Entry
 		var writes []kv.Op
 		err := s.view(func(tx *transaction) (err error) {
-			if revision, _, err = tx.reader.Document(proxyTenant, revisionNamespace, revisionKey); err != nil {
+			if revision, _, err = tx.reader.Document(record.ProxyTenant, revisionNamespace, revisionKey); err != nil {
 				return err
 			}
 			err = fn(tx)
@@ -158,7 +153,7 @@ func (s *Store) create(ctx context.Context, fn func(*transaction) error) error {
 		}
 
 		for _, op := range tx.writes {
-			_, exists, err := tx.reader.Document(proxyTenant, op.NS, op.Key)
+			_, exists, err := tx.reader.Document(record.ProxyTenant, op.NS, op.Key)
 			if err != nil {
 				return err
 			}
@@ -182,7 +177,8 @@ func (s *Store) propose(ctx context.Context, ops []kv.Op) (conflict bool, err er
 	if err := kv.Validate(ops); err != nil {
 		return false, err
 	}
-	result, err := s.opts.Broker.Propose(ctx, command.KindKV, command.KV{Tenant: proxyTenant, Ops: ops}.Append(nil))
+	batch := command.KV{Tenant: record.ProxyTenant, Ops: ops}
+	result, err := s.opts.Broker.Propose(ctx, command.KindKV, batch.Append(nil))
 	if err != nil {
 		return false, err
 	}
@@ -200,7 +196,7 @@ func putOp(ns, key string, value []byte) kv.Op {
 // brokerTenant returns the broker tenant that requests to a cluster use.
 func (s *Store) brokerTenant(c *protocol.Cluster) record.TenantID {
 	if s.opts.SingleTenant {
-		return defaultTenant
+		return record.DefaultTenant
 	}
 	return c.BrokerTenant
 }
@@ -210,7 +206,7 @@ func (s *Store) checkNotSystem(c *protocol.Cluster) error {
 	if s.opts.SingleTenant {
 		return protocol.ProxySystemTenant.Errorf("QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant")
 	}
-	if c.BrokerTenant == defaultTenant {
+	if c.BrokerTenant == record.DefaultTenant {
 		return protocol.ProxySystemTenant.Errorf("cluster %s is the broker's default tenant: "+
 			"its sink is set with QUEEN_S3_* variables, and its data is never purged", c.Slug)
 	}

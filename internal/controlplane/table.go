@@ -7,6 +7,7 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/kv"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -38,7 +39,7 @@ type table[T any] struct {
 
 // get returns the row with this ID, or nil.
 func (t table[T]) get(tx *transaction, id string) (*T, error) {
-	entry, ok, err := tx.reader.Document(proxyTenant, t.namespace, byID+id)
+	entry, ok, err := tx.reader.Document(record.ProxyTenant, t.namespace, byID+id)
 	if err != nil || !ok {
 		return nil, err
 	}
@@ -56,7 +57,7 @@ func (t table[T]) mustGet(tx *transaction, id string) (*T, error) {
 
 // lookup returns the row with this index key, or nil.
 func (t table[T]) lookup(tx *transaction, index string) (*T, error) {
-	entry, ok, err := tx.reader.Document(proxyTenant, t.namespace, index)
+	entry, ok, err := tx.reader.Document(record.ProxyTenant, t.namespace, index)
 	if err != nil || !ok {
 		return nil, err
 	}
@@ -82,7 +83,7 @@ func (t table[T]) resolve(tx *transaction, index kv.Entry) (*T, error) {
 
 // ownedBy returns up to limit rows of an owner.
 func (t table[T]) ownedBy(tx *transaction, owner string, limit int) ([]*T, error) {
-	entries, _, err := tx.reader.Documents(proxyTenant, t.namespace, byOwner+owner+"/", limit)
+	entries, _, err := tx.reader.Documents(record.ProxyTenant, t.namespace, byOwner+owner+"/", limit)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +102,8 @@ func (t table[T]) scan(s *Store, fn func(*transaction, *T) error) error {
 	if err := s.checkReady(); err != nil {
 		return err
 	}
-	return s.opts.Broker.State().ScanDocuments(proxyTenant, t.namespace, byID, func(r *state.Reader, e kv.Entry) error {
+	st := s.opts.Broker.State()
+	return st.ScanDocuments(record.ProxyTenant, t.namespace, byID, func(r *state.Reader, e kv.Entry) error {
 		found, err := decodeEntry[T](e)
 		if err != nil {
 			return err

@@ -121,7 +121,7 @@ func columnNoticeAdvice(queue string) string {
 		argument(queue, "QUEUE"))
 }
 
-func unencryptedAdvice(tenant string) string {
+func unencryptedAdvice(tenant record.TenantID) string {
 	const advice = "Mirroring continues, and the objects may be stored unencrypted. Enable server-side encryption " +
 		"in the store. If the lake needs none, "
 	if tenant == record.DefaultTenant {

@@ -73,7 +73,7 @@ func agreementProblems(reports []nodeReport) problemSet {
 	p := newProblem(CauseSettingsDiffer, "")
 	p.Detail = strings.Join(sentences, " ")
 	for _, node := range nodes {
-		problems.add(p, "", node, "")
+		problems.addToCluster(p, node)
 	}
 	return problems
 }

@@ -17,7 +17,8 @@ func TestMissingCredentialsAreNotBlamedOnTheBucket(t *testing.T) {
 }
 
 func TestUnconfirmedEncryptionIsAWarningThatExplainsNoOtherProblem(t *testing.T) {
-	for tenant, want := range map[string]string{record.DefaultTenant: "QUEEN_S3_SSE", "other": "control plane"} {
+	advice := map[record.TenantID]string{record.DefaultTenant: "QUEEN_S3_SSE", otherTenant: "control plane"}
+	for tenant, want := range advice {
 		problems := sinkProblems(&status.SinkReport{Tenant: tenant, Bucket: status.Bucket{EncryptionError: "no"}})
 		sink := sinkReport{Sink: Sink{Tenant: tenant}, Problems: problems, Queues: []queueReport{{Name: "orders"}}}
 		s := merge([]nodeReport{{Node: Node{ID: 1, Self: true, CaughtUp: true}, Sinks: []sinkReport{sink}}}, true)

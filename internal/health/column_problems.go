@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/broker/state"
 	"queen/commit"
 	"queen/stages/record"
@@ -36,7 +34,7 @@ func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 	for _, sink := range check.sinks {
 		for _, b := range sink.backlogs {
 			if b.WarnedAt > since && !b.Deleted && !b.Paused {
-				key := QueueKey{Tenant: record.TenantID(uuid.MustParse(sink.tenant)), Queue: b.Queue}
+				key := QueueKey{Tenant: sink.tenant, Queue: b.Queue}
 				warnings = append(warnings, warning{key: key, sink: sink.name, at: b.WarnedAt})
 			}
 		}
@@ -85,7 +83,7 @@ func (mon *Monitor) NextSchema(
 // LastCommit returns a sink's commit pointer for a queue, or the zero value.
 func (mon *Monitor) LastCommit(ctx context.Context, key QueueKey, sink string) (pointer sinkapi.Pointer, _ error) {
 	name := commit.NewKeys(sink, record.EscapeName(key.Queue)).Committed()
-	entries, err := mon.opts.Broker.LocalKV(key.Tenant.String()).Entries(ctx, []string{name})
+	entries, err := mon.opts.Broker.LocalKV(key.Tenant).Entries(ctx, []string{name})
 	for _, entry := range entries {
 		pointer, _ = sinkapi.ParsePointer(entry.Value) // the sink reports an invalid pointer
 	}

@@ -87,7 +87,7 @@ func (s *Snapshot) addQueueProblems(queues []queueProblems) {
 	for _, q := range queues {
 		s.QueueProblems[q.key] = append(s.QueueProblems[q.key], q.problems...)
 		for i := range q.problems {
-			merged.add(&q.problems[i], q.key.Tenant.String(), 0, q.key.Queue)
+			merged.add(&q.problems[i], q.key.Tenant, 0, q.key.Queue)
 		}
 	}
 	s.addProblems(merged)

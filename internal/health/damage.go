@@ -24,14 +24,14 @@ func addDamageProblems(problems problemSet, node int, damage []raftnode.Damage) 
 
 		p := newProblem(cause, "File %s of node %d: %s.", d.File, node, d.Detail)
 		if cause != CauseRecordsUnreadable {
-			problems.add(p, "", node, "")
+			problems.addToCluster(p, node)
 			continue
 		}
 
 		tenant := d.Tenant
 		args := argument(d.Queue, "QUEUE")
-		if tenant != record.DefaultTenant && tenant != "" {
-			args += " --tenant " + tenant
+		if tenant != record.DefaultTenant && tenant != record.NoTenant {
+			args += " --tenant " + tenant.String()
 		}
 		p.Advice = recordsUnreadableAdvice(args)
 

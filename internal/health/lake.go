@@ -43,7 +43,10 @@ const (
 )
 
 // sinkKey names a sink among those of all tenants.
-type sinkKey struct{ tenant, name string }
+type sinkKey struct {
+	tenant record.TenantID
+	name   string
+}
 
 // lakeCheck is what the replicated state says about the lakes. It is immutable.
 type lakeCheck struct {
@@ -103,7 +106,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 
 	byKey := map[sinkKey]*sinkCheck{}
 	find := func(tenant record.TenantID, name string) *sinkCheck {
-		key := sinkKey{tenant: tenant.String(), name: name}
+		key := sinkKey{tenant: tenant, name: name}
 		if byKey[key] == nil {
 			byKey[key] = &sinkCheck{sinkKey: key}
 			sinks = append(sinks, byKey[key])
@@ -147,7 +150,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 	}
 
 	slices.SortFunc(sinks, func(a, b *sinkCheck) int {
-		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.name, b.name))
+		return cmp.Or(a.tenant.Compare(b.tenant), cmp.Compare(a.name, b.name))
 	})
 	return sinks, nil
 }
@@ -228,7 +231,7 @@ func (l *lakeCheck) staleProblem(now record.Micros, catchUpErr error) *Problem {
 func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.Micros, stale *Problem) {
 	s.CheckedAt = check.at
 	now = max(now, check.at)
-	s.running = map[string]*runningSink{}
+	s.running = map[record.TenantID]*runningSink{}
 
 	running := runningSinks(reports)
 	shown := map[sinkKey]*Sink{}
@@ -265,7 +268,7 @@ func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 		}
 	}
 
-	slices.SortStableFunc(s.Sinks, func(a, b *Sink) int { return cmp.Compare(a.Tenant, b.Tenant) })
+	slices.SortStableFunc(s.Sinks, func(a, b *Sink) int { return a.Tenant.Compare(b.Tenant) })
 	s.addProblems(problems)
 }
 
@@ -465,7 +468,7 @@ func (s *Snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 	// The check may have missed a loss that happened while it ran, so the advice stops before that.
 	p.Through = min(last.Last, s.CheckedAt).ISO()
 	command := AcknowledgeCommand(
-		protocol.AcknowledgeRequest{Tenant: sink.tenant, Sink: sink.name, Through: p.Through})
+		protocol.AcknowledgeRequest{Tenant: sink.tenant.String(), Sink: sink.name, Through: p.Through})
 	if cause == CauseTableIncomplete {
 		p.Advice = tableIncompleteAdvice(command)
 	} else {
@@ -581,7 +584,7 @@ func (s *sinkCheck) selection(queue string) string {
 // AcknowledgeCommand returns the command line that sends a request.
 func AcknowledgeCommand(req protocol.AcknowledgeRequest) string {
 	command := "queen sink acknowledge " + argument(req.Sink, "SINK")
-	if req.Tenant != "" && req.Tenant != record.DefaultTenant {
+	if req.Tenant != "" && req.Tenant != record.DefaultTenant.String() {
 		command += " --tenant " + req.Tenant
 	}
 	return command + " --through " + req.Through

@@ -44,7 +44,7 @@ func (n *testNode) expectLogStart(after time.Duration, queue string, want int64)
 	n.pass(10 * time.Second)
 	var p state.Partition
 	n.must(n.broker.State().Read(func(rd *state.Reader) error {
-		q, _ := rd.Queue(record.DefaultTenantID, queue)
+		q, _ := rd.Queue(record.DefaultTenant, queue)
 		p, _ = rd.Partition(q.ID, "0")
 		return nil
 	}))

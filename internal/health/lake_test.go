@@ -226,7 +226,7 @@ func TestNodeWithAnOldStateDoesNotSayHealthy(t *testing.T) {
 func TestOverdueQueueIsAProblemWhateverItsOwnerReports(t *testing.T) {
 	now := record.Micros(0).Add(time.Hour)
 	check := &lakeCheck{at: now, sinks: []*sinkCheck{{
-		sinkKey:      sinkKey{tenant: "t", name: "s"},
+		sinkKey:      sinkKey{tenant: otherTenant, name: "s"},
 		registration: &sinkstate.Registration{Wait: 1},
 		backlogs:     []state.Backlog{{Queue: "q", Lake: 1, Table: retention.Forever}},
 	}}}
@@ -239,7 +239,7 @@ func TestOverdueQueueIsAProblemWhateverItsOwnerReports(t *testing.T) {
 	} {
 		m.State = status.Upload
 		m.OwnerNode = 1
-		sink := sinkReport{Sink: Sink{Tenant: "t", Name: "s"}, Queues: []queueReport{{Name: "q", Mirror: m}}}
+		sink := sinkReport{Sink: Sink{Tenant: otherTenant, Name: "s"}, Queues: []queueReport{{Name: "q", Mirror: m}}}
 		reports := []nodeReport{{Node: Node{ID: 1, Voter: true, CaughtUp: true}, Sinks: []sinkReport{sink}}}
 
 		s := merge(reports, true)
@@ -257,7 +257,7 @@ func TestOverdueQueueIsAProblemWhateverItsOwnerReports(t *testing.T) {
 func TestBackfillThatWaitsForItsTableIsNeitherHealthyNorAFault(t *testing.T) {
 	now := record.Micros(0).Add(time.Hour)
 	check := &lakeCheck{at: now, sinks: []*sinkCheck{{
-		sinkKey:      sinkKey{tenant: "t", name: "s"},
+		sinkKey:      sinkKey{tenant: otherTenant, name: "s"},
 		registration: &sinkstate.Registration{Wait: 1, Iceberg: true},
 		backlogs:     []state.Backlog{{Queue: "q", Lake: retention.Forever, Table: 1}},
 	}}}
@@ -269,7 +269,7 @@ func TestBackfillThatWaitsForItsTableIsNeitherHealthyNorAFault(t *testing.T) {
 		nil:                                                 CauseTableBehind,
 	} {
 		m := Mirror{State: status.Filling, OwnerNode: 1, Iceberg: table}
-		sink := sinkReport{Sink: Sink{Tenant: "t", Name: "s"}, Queues: []queueReport{{Name: "q", Mirror: m}}}
+		sink := sinkReport{Sink: Sink{Tenant: otherTenant, Name: "s"}, Queues: []queueReport{{Name: "q", Mirror: m}}}
 		reports := []nodeReport{{Node: Node{ID: 1, Voter: true, CaughtUp: true}, Sinks: []sinkReport{sink}}}
 
 		s := merge(reports, true)
@@ -317,7 +317,7 @@ func TestQueueThatTheSinkHasNotFoundYetHasAStateAndADueTime(t *testing.T) {
 		"newer, not selected": "",
 	} {
 		got := ""
-		if m := s.Mirror(&state.QueueConfig{Tenant: record.DefaultTenantID, Name: queue}); m != nil {
+		if m := s.Mirror(&state.QueueConfig{Tenant: record.DefaultTenant, Name: queue}); m != nil {
 			got = string(m.State)
 			if m.WindowDueSeconds != nil {
 				got += fmt.Sprint(" ", *m.WindowDueSeconds)

@@ -46,8 +46,8 @@ type limitUse struct {
 
 func (u limitUse) ratio() float64 { return float64(u.used) / float64(max(u.limit, 1)) }
 
-// limitUsage has the use of each countLimit, by tenant. The tenant "" stands for the whole cluster.
-type limitUsage map[string][len(countLimits)]limitUse
+// limitUsage has the use of each countLimit, by tenant. NoTenant stands for the whole cluster.
+type limitUsage map[record.TenantID][len(countLimits)]limitUse
 
 // measureLimits compares the counts of the state with their limits. Only Run may call it.
 func (mon *Monitor) measureLimits() limitUsage {
@@ -57,30 +57,28 @@ func (mon *Monitor) measureLimits() limitUsage {
 		allKept, kept := rd.KeptNames()
 		total := rd.Counts()
 		total.Queues += allKept
-		usage.note("", limitQueues, "The cluster", total.Queues, mon.opts.Limits.Queues)
-		usage.note("", limitPartitions, "The cluster", total.Partitions, mon.opts.Limits.Partitions)
+		usage.note(record.NoTenant, limitQueues, "The cluster", total.Queues, mon.opts.Limits.Queues)
+		usage.note(record.NoTenant, limitPartitions, "The cluster", total.Partitions, mon.opts.Limits.Partitions)
 
 		// A tenant may have only deleted queues. It does no harm to visit a tenant twice.
-		for _, id := range slices.AppendSeq(rd.Tenants(), maps.Keys(kept)) {
-			tenant := id.String()
+		for _, tenant := range slices.AppendSeq(rd.Tenants(), maps.Keys(kept)) {
 			if tenant != record.DefaultTenant { // an operator's own clients may use the whole limit
-				own := rd.TenantCounts(id)
-				own.Queues += kept[id]
+				own := rd.TenantCounts(tenant)
+				own.Queues += kept[tenant]
 				share := mon.opts.Limits.Share(total, own)
 				usage.note(tenant, limitQueues, "The tenant", own.Queues, share.Queues)
 				usage.note(tenant, limitPartitions, "The tenant", own.Partitions, share.Partitions)
 			}
 
-			usage.note(tenant, limitProducers, "The tenant", rd.Producers(id), state.MaxProducers)
-			queue, groups := queueWithMostGroups(rd, id)
+			usage.note(tenant, limitProducers, "The tenant", rd.Producers(tenant), state.MaxProducers)
+			queue, groups := queueWithMostGroups(rd, tenant)
 			usage.note(tenant, limitGroups, fmt.Sprintf("Queue %.256q", queue), groups, consume.MaxGroups)
 		}
 		return nil
 	})
 
-	for id, sweep := range mon.consumers.sweeps {
-		usage.note(id.String(), limitSubscriptions, "The tenant", len(sweep.before),
-			kafkastore.MaxSubscriptions)
+	for tenant, sweep := range mon.consumers.sweeps {
+		usage.note(tenant, limitSubscriptions, "The tenant", len(sweep.before), kafkastore.MaxSubscriptions)
 	}
 	return usage
 }
@@ -96,7 +94,7 @@ func queueWithMostGroups(rd *state.Reader, tenant record.TenantID) (name string,
 	return name, most
 }
 
-func (u limitUsage) note(tenant string, kind countLimit, user string, used, limit int) {
+func (u limitUsage) note(tenant record.TenantID, kind countLimit, user string, used, limit int) {
 	uses := u[tenant]
 	uses[kind] = limitUse{user: user, used: used, limit: limit}
 	u[tenant] = uses

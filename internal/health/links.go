@@ -51,7 +51,8 @@ func (l lossyLinks) addProblems(problems problemSet) {
 
 	slices.Sort(pairs)
 	for _, id := range blamed {
-		problems.add(newProblem(CausePacketsLost, "Small packets pass between nodes %s, but large packets do not.",
-			strings.Join(pairs, ", and between ")), "", id, "")
+		p := newProblem(CausePacketsLost, "Small packets pass between nodes %s, but large packets do not.",
+			strings.Join(pairs, ", and between "))
+		problems.addToCluster(p, id)
 	}
 }

@@ -21,7 +21,7 @@ func (mon *Monitor) memberProblems(m protocol.Membership, nodes []Node) problemS
 			learners = append(learners, n.ID)
 		}
 		if p := mon.addressProblem(m, n); p != nil {
-			problems.add(p, "", n.ID, "")
+			problems.addToCluster(p, n.ID)
 		}
 	}
 
@@ -32,12 +32,12 @@ func (mon *Monitor) memberProblems(m protocol.Membership, nodes []Node) problemS
 	for _, id := range learners {
 		p := newProblem(CauseLearner, "Only %d of %d members can vote.", len(m.Voters), len(m.Members))
 		p.Advice = learnerAdvice(ids)
-		problems.add(p, "", id, "")
+		problems.addToCluster(p, id)
 	}
 
 	if len(m.Voters) == 2 && len(learners) == 0 {
 		p := newProblem(CauseTwoVoters, "Every write needs both node %d and node %d.", m.Voters[0], m.Voters[1])
-		problems.add(p, "", 0, "")
+		problems.addToCluster(p, 0)
 	}
 	return problems
 }

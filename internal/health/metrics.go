@@ -43,7 +43,7 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 		"Records that a sink has lost, and whose loss no operator has acknowledged yet. Alert on this.")
 
 	for _, sink := range check.sinks {
-		labels := []string{sink.name, sink.tenant}
+		labels := []string{sink.name, sink.tenant.String()}
 		lost.WithLabelValues(labels...).Set(float64(countRecords(sink.losses)))
 		if sink.registration == nil {
 			continue
@@ -91,7 +91,7 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 	families, err := registry.Gather()
 	for _, family := range families {
 		for _, series := range family.Metric {
-			if len(series.Label) > 1 && series.Label[1].GetValue() == record.DefaultTenant {
+			if len(series.Label) > 1 && series.Label[1].GetValue() == record.DefaultTenant.String() {
 				series.Label = series.Label[:1] // as in all other metrics
 			}
 		}

@@ -42,20 +42,20 @@ type Broker interface {
 	State() *state.State
 	Status() raftnode.Status
 	Node() *raftnode.Node
-	Log(tenant string) sinkapi.Log
-	Queues(tenant, sink string) sinkstate.Queues
-	LocalKV(tenant string) sinkstate.LocalKV
+	Log(tenant record.TenantID) sinkapi.Log
+	Queues(tenant record.TenantID, sink string) sinkstate.Queues
+	LocalKV(tenant record.TenantID) sinkstate.LocalKV
 	Ready() <-chan struct{}
 	CatchUp(ctx context.Context) error
 }
 
 // Sinks is what the monitor and the console need from the sinks of this node.
 type Sinks interface {
-	// Status returns the status of one tenant's sink, or of all sinks if tenant is "".
-	Status(tenant string) status.Report
+	// Status returns the status of one tenant's sink, or of all sinks if tenant is zero.
+	Status(tenant record.TenantID) status.Report
 	// Bucket returns the settings and the S3 client of a tenant's sink, or nil if this node runs no
 	// sink for the tenant.
-	Bucket(tenant string) (*config.Sink, *s3client.Client)
+	Bucket(tenant record.TenantID) (*config.Sink, *s3client.Client)
 }
 
 // Options configure a Monitor.
@@ -68,9 +68,9 @@ type Options struct {
 	Key     encryption.Fingerprint // identifies this node's encryption key; 0 if the node has no key
 	Peers   []config.Peer          // QUEEN_RAFT_PEERS
 	Limits  state.Counts           // QUEEN_MAX_QUEUES and QUEEN_MAX_PARTITIONS; zero means no limits
-	// PausedTenants returns the UUIDs of the tenants whose sinks are paused on purpose. It may be
+	// PausedTenants returns the tenants whose sinks are paused on purpose. It may be
 	// nil.
-	PausedTenants func() (map[string]bool, error)
+	PausedTenants func() (map[record.TenantID]bool, error)
 	// Settings are compared with those of the other nodes.
 	Settings     []config.SharedValue
 	Certificates []*tlsfiles.Reloader     // of this node's ports
@@ -103,7 +103,7 @@ func New(opts Options) *Monitor {
 		opts.Sinks = noSinks{}
 	}
 	if opts.PausedTenants == nil {
-		opts.PausedTenants = func() (map[string]bool, error) { return nil, nil }
+		opts.PausedTenants = func() (map[record.TenantID]bool, error) { return nil, nil }
 	}
 	opts.Limits = cmp.Or(opts.Limits, state.Counts{Queues: math.MaxInt, Partitions: math.MaxInt})
 
@@ -152,8 +152,8 @@ func withPeerTimeout(ctx context.Context) (context.Context, context.CancelFunc) 
 
 type noSinks struct{}
 
-func (noSinks) Status(string) status.Report                    { return status.Report{} }
-func (noSinks) Bucket(string) (*config.Sink, *s3client.Client) { return nil, nil }
+func (noSinks) Status(record.TenantID) status.Report                    { return status.Report{} }
+func (noSinks) Bucket(record.TenantID) (*config.Sink, *s3client.Client) { return nil, nil }
 
 // History returns the recent samples of a queue. Nodes that do not respond are left out.
 func (mon *Monitor) History(ctx context.Context, key QueueKey) History {

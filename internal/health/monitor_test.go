@@ -19,9 +19,11 @@ import (
 	"queen/upload/s3client"
 )
 
+var otherTenant = record.TenantID{1}
+
 func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 	up := func(id int, sinkProblem *Problem, queues ...queueReport) nodeReport {
-		sink := sinkReport{Sink: Sink{Tenant: "t"}, Queues: queues}
+		sink := sinkReport{Sink: Sink{Tenant: otherTenant}, Queues: queues}
 		if sinkProblem != nil {
 			sink.Problems = []*Problem{sinkProblem}
 		}
@@ -115,7 +117,8 @@ func TestSecondReplacementIsNotAdvisedDuringTheFirst(t *testing.T) {
 
 func TestAdviceToATenantNamesNoVariable(t *testing.T) {
 	err := fmt.Errorf("window 1: %w", &s3client.Error{Status: 403, Cause: s3client.CauseCredentials, Hint: "wrong key"})
-	for tenant, want := range map[string]string{record.DefaultTenant: "QUEEN_S3_SECRET_KEY", "other": "control plane"} {
+	advice := map[record.TenantID]string{record.DefaultTenant: "QUEEN_S3_SECRET_KEY", otherTenant: "control plane"}
+	for tenant, want := range advice {
 		p := diagnose(tenant, err)
 		if p.Cause != CauseWrongCredentials || !strings.HasPrefix(p.Advice, "Wrong key. ") ||
 			!strings.Contains(p.Advice, want) || strings.Contains(p.Detail, "wrong key") {
@@ -216,7 +219,7 @@ func TestProgressOfASinkKeepsTheQueuesThatHaveFinished(t *testing.T) {
 			mirrors["b"].State = status.Paused
 		}
 		summarize(sink, mirrors, problemSet{}, nil)
-		s := &Snapshot{mirrors: map[string]map[string]*Mirror{"": mirrors}}
+		s := &Snapshot{mirrors: map[record.TenantID]map[string]*Mirror{record.NoTenant: mirrors}}
 		s.Sinks = []*Sink{sink}
 		s.keepFinished(earlier)
 		earlier = s
@@ -268,7 +271,8 @@ func TestHistoryIsBoundedWithManyQueues(t *testing.T) {
 func TestGlueIsAWarningThatHidesNoOtherProblem(t *testing.T) {
 	node := func(id int, glue status.GlueReport) nodeReport {
 		lagging := Mirror{State: status.Upload, OwnerNode: id, Problem: newProblem(CauseLag, "")}
-		sink := sinkReport{Sink: Sink{Tenant: "t", Glue: &glue}, Queues: []queueReport{{fmt.Sprint(id), lagging}}}
+		queues := []queueReport{{fmt.Sprint(id), lagging}}
+		sink := sinkReport{Sink: Sink{Tenant: otherTenant, Glue: &glue}, Queues: queues}
 		return nodeReport{Node: Node{ID: id, Voter: true, Role: "follower", CaughtUp: true}, Sinks: []sinkReport{sink}}
 	}
 	failing := status.GlueReport{LagSeconds: 60, LastError: "403"}

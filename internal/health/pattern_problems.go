@@ -12,7 +12,7 @@ import (
 // patternProblems checks the patterns in the settings of the running sinks. A pattern that is only
 // registered does not count, because the registration keeps it after a correction.
 func (mon *Monitor) patternProblems(reports []nodeReport) problemSet {
-	patterns := map[string][]string{} // by tenant
+	patterns := map[record.TenantID][]string{} // by tenant
 	for _, r := range reports {
 		for _, sink := range r.Sinks {
 			if sink.Settings == nil {
@@ -26,11 +26,10 @@ func (mon *Monitor) patternProblems(reports []nodeReport) problemSet {
 
 	problems := problemSet{}
 	for tenant, list := range patterns {
-		id, _ := record.ParseTenantID(tenant)
 		var queues []*state.QueueConfig
 		// Ignore the error: a state that has failed is reported as a problem of its node.
 		_ = mon.opts.Broker.State().Read(func(rd *state.Reader) error {
-			queues = rd.Queues(id)
+			queues = rd.Queues(tenant)
 			return nil
 		})
 

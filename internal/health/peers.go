@@ -29,9 +29,9 @@ func addPeerProblems(problems problemSet, reports []nodeReport) (noLeader *Probl
 			if f.Kind == raftnode.FindingNotMember || f.Kind == raftnode.FindingJoining {
 				f.Nodes = []int{r.Node.ID}
 			}
-			problems.add(p, "", 0, "")
+			problems.addToCluster(p, 0)
 			for _, id := range f.Nodes {
-				problems.add(p, "", id, "")
+				problems.addToCluster(p, id)
 			}
 		}
 	}

@@ -30,14 +30,14 @@ func newProblem(cause Cause, detailFormat string, args ...any) *Problem {
 	}
 }
 
-func unencryptedProblem(tenant, detail string) *Problem {
+func unencryptedProblem(tenant record.TenantID, detail string) *Problem {
 	p := newProblem(CauseUnencrypted, "%s", detail)
 	p.Advice = unencryptedAdvice(tenant)
 	return p
 }
 
 // diagnose explains an error of a tenant's sink.
-func diagnose(tenant string, err error) *Problem {
+func diagnose(tenant record.TenantID, err error) *Problem {
 	if _, ok := errors.AsType[*upload.KeyError](err); ok {
 		return newProblem(CauseNameTooLong, "%v", err)
 	}
@@ -81,12 +81,13 @@ func diagnose(tenant string, err error) *Problem {
 type problemSet map[problemKey]*Problem
 
 type problemKey struct {
-	cause                 Cause
-	tenant, sink, subject string
+	cause         Cause
+	tenant        record.TenantID
+	sink, subject string
 }
 
 // add adds a problem that affects a node, a queue, or both. Pass 0 for no node and "" for no queue.
-func (s problemSet) add(p *Problem, tenant string, node int, queue string) {
+func (s problemSet) add(p *Problem, tenant record.TenantID, node int, queue string) {
 	key := problemKey{cause: p.Cause, tenant: tenant, sink: p.Sink, subject: p.subject}
 	merged := s[key]
 	if merged == nil {
@@ -110,11 +111,14 @@ func (s problemSet) add(p *Problem, tenant string, node int, queue string) {
 	}
 }
 
+// addToCluster adds a problem that concerns no particular tenant or queue.
+func (s problemSet) addToCluster(p *Problem, node int) { s.add(p, record.NoTenant, node, "") }
+
 // addFinding adds a problem of the cluster like add, but keeps the detail of every node.
 func (s problemSet) addFinding(p *Problem, node int) {
 	known := s[problemKey{cause: p.Cause}]
 	if known != nil {
 		known.Detail += " " + p.Detail
 	}
-	s.add(p, "", node, "")
+	s.addToCluster(p, node)
 }

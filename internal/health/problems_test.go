@@ -206,7 +206,7 @@ func (n *testNode) consume(queue, group, status string) {
 }
 
 func operatorRequest() ConsoleRequest {
-	return ConsoleRequest{Operator: true, Tenant: record.DefaultTenantID, OwnTenant: true, Limit: 25}
+	return ConsoleRequest{Operator: true, Tenant: record.DefaultTenant, OwnTenant: true, Limit: 25}
 }
 
 func (n *testNode) overview(req ConsoleRequest) overview {

@@ -162,7 +162,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 	members := mon.opts.Broker.Node().Membership()
 	r.Members = slices.Concat(members.Voters, members.Learners)
 
-	for _, s := range mon.opts.Sinks.Status("").Sinks {
+	for _, s := range mon.opts.Sinks.Status(record.NoTenant).Sinks {
 		cfg, _ := mon.opts.Sinks.Bucket(s.Tenant)
 		sink := sinkReport{
 			Sink: Sink{
@@ -217,11 +217,10 @@ func (mon *Monitor) report(all bool) nodeReport {
 	return r
 }
 
-func (mon *Monitor) hasQueue(tenant, name string) (exists bool) {
-	id, _ := record.ParseTenantID(tenant)
+func (mon *Monitor) hasQueue(tenant record.TenantID, name string) (exists bool) {
 	// Ignore the error: if the state has failed, the report says so.
 	_ = mon.opts.Broker.State().Read(func(rd *state.Reader) error {
-		_, exists = rd.Queue(id, name)
+		_, exists = rd.Queue(tenant, name)
 		return nil
 	})
 	return exists
@@ -287,8 +286,7 @@ func (mon *Monitor) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Que
 		m.PayloadMBPerSecond = q.PayloadMBPerSecond
 		m.Mismatches = q.Mismatches
 
-		tenant, _ := record.ParseTenantID(s.Tenant)
-		key := QueueKey{Tenant: tenant, Queue: q.Name}
+		key := QueueKey{Tenant: s.Tenant, Queue: q.Name}
 		if b := mon.sampler.backfill(key); b.peak > 0 && cfg != nil {
 			if s.Link != nil { // the queues take turns, so the rate of one queue predicts nothing
 				b.shrinkRate = 0

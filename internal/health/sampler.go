@@ -89,11 +89,10 @@ func (s *sampler) observe(kafkaConsumed map[record.QueueID]int64) map[QueueKey]o
 		return nil
 	})
 
-	for _, sink := range s.sinks.Status("").Sinks {
-		tenant, _ := record.ParseTenantID(sink.Tenant)
+	for _, sink := range s.sinks.Status(record.NoTenant).Sinks {
 		cfg, _ := s.sinks.Bucket(sink.Tenant)
 		for _, q := range sink.Queues {
-			key := QueueKey{Tenant: tenant, Queue: q.Name}
+			key := QueueKey{Tenant: sink.Tenant, Queue: q.Name}
 			o, exists := observations[key]
 			if !exists {
 				continue

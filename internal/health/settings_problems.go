@@ -61,7 +61,7 @@ func (mon *Monitor) settingsProblems(reports []nodeReport) problemSet {
 		})
 
 		if futureStart != nil {
-			problems.add(futureStart, q.Tenant.String(), 0, q.Name)
+			problems.add(futureStart, q.Tenant, 0, q.Name)
 		}
 		if q != nil {
 			addOptionProblem(problems, q, sinks[q.Tenant])
@@ -78,7 +78,7 @@ func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkstate
 	for _, p := range q.OptionProblems(0, sinks) {
 		if p.Option.Number != command.OptEncryptionEnabled {
 			problem := newProblem(CauseQueueOption, "Queue %.256q: %s.", q.Name, p.Text)
-			problems.add(problem, q.Tenant.String(), 0, q.Name)
+			problems.add(problem, q.Tenant, 0, q.Name)
 			return
 		}
 	}
@@ -86,7 +86,7 @@ func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkstate
 
 // addTopicProblems checks a Kafka topic. size is that of its log if it keeps all records.
 func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkstate.Registrations, size int64) {
-	tenant := q.Tenant.String()
+	tenant := q.Tenant
 	awaitsChoice := func(sink sinkstate.Registration) bool { return sink.AwaitsChoice(q.Name, q.SinkOptions()) }
 	if q.ByNameOnly && slices.ContainsFunc(sinks, awaitsChoice) {
 		problem := newProblem(CauseTopicNotChosen,
@@ -114,7 +114,7 @@ func addKeyProblem(problems problemSet, q *state.QueueConfig, reports []nodeRepo
 		}
 		if reason := q.CheckEncryptionKey(*r.Key); reason != "" {
 			problem := newProblem(CauseEncryptionKey, "Queue %.256q: encryptionEnabled=true %s.", q.Name, reason)
-			problems.add(problem, q.Tenant.String(), r.Node.ID, name)
+			problems.add(problem, q.Tenant, r.Node.ID, name)
 			name = "" // count the queue only once, however many nodes lack the key
 		}
 	}

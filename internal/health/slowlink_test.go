@@ -41,7 +41,7 @@ type slowSink struct {
 	history []string
 }
 
-func (s *slowSink) Status(string) status.Report {
+func (s *slowSink) Status(record.TenantID) status.Report {
 	report := s.sink.Status()
 	if edit := s.edit.Load(); edit != nil {
 		(*edit)(&report.Sinks[0])
@@ -49,7 +49,7 @@ func (s *slowSink) Status(string) status.Report {
 	return report
 }
 
-func (s *slowSink) Bucket(string) (*config.Sink, *s3client.Client) { return s.cfg, nil }
+func (s *slowSink) Bucket(record.TenantID) (*config.Sink, *s3client.Client) { return s.cfg, nil }
 
 func startSlowSink(t *testing.T) *slowSink {
 	store := fakes3.New(fakes3.Options{Bucket: "lake"})
@@ -146,7 +146,7 @@ func TestWindowThatTakesMinutesOnASlowLinkIsBlamedOnTheLink(t *testing.T) {
 		metrics, _ := s.sink.Registry().Gather()
 		s.expectTexts(fmt.Sprint(metrics), "queen_s3_saturated_link_bytes_per_second")
 
-		tenant := s.overview(ConsoleRequest{Tenant: record.DefaultTenantID})
+		tenant := s.overview(ConsoleRequest{Tenant: record.DefaultTenant})
 		if links := tenant.Sinks[0].Links; len(links) != 1 || links[0].Node != 0 {
 			t.Errorf("the tenant sees %+v", links)
 		}

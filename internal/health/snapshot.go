@@ -38,11 +38,11 @@ const (
 type Snapshot struct {
 	taken    time.Time
 	Nodes    []Node
-	Sinks    []*Sink                       // sorted by tenant
-	mirrors  map[string]map[string]*Mirror // by tenant and queue
-	running  map[string]*runningSink       // by tenant; the registered sinks that a node runs
-	stopped  map[string]*Problem           // by tenant; set if a problem stops the tenant's sink on every node
-	Problems []Problem                     // the most urgent first
+	Sinks    []*Sink                                // sorted by tenant
+	mirrors  map[record.TenantID]map[string]*Mirror // by tenant and queue
+	running  map[record.TenantID]*runningSink       // by tenant; the registered sinks that a node runs
+	stopped  map[record.TenantID]*Problem           // by tenant; set if a problem stops the tenant's sink on every node
+	Problems []Problem                              // the most urgent first
 
 	noLeader  *Problem      // the problem that stops the whole cluster, or nil
 	CheckedAt record.Micros // when the lakes were checked against the log, on the log clock
@@ -104,7 +104,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 // Mirror returns the state of a queue in its sink, or nil if no sink mirrors the queue. The queue may
 // be newer than the snapshot.
 func (s *Snapshot) Mirror(queue *state.QueueConfig) *Mirror {
-	tenant := queue.Tenant.String()
+	tenant := queue.Tenant
 	m := s.mirrors[tenant][queue.Name]
 	if m == nil && s.running[tenant].selects(queue.Name, queue.SinkOptions()) {
 		return &Mirror{State: status.Claiming, Problem: s.stopped[tenant]}
@@ -141,7 +141,7 @@ func (mon *Monitor) startProblem() *Problem {
 func (s *Snapshot) addNodeProblem(p *Problem, node int) {
 	if p != nil {
 		problems := problemSet{}
-		problems.add(p, "", node, "")
+		problems.addToCluster(p, node)
 		s.addProblems(problems)
 	}
 }
@@ -207,7 +207,7 @@ func knowsLeader(m protocol.Membership, cannotVote bool) bool {
 
 // merge combines the reports of the nodes. hasLeader says whether this node knows a leader.
 func merge(reports []nodeReport, hasLeader bool) *Snapshot {
-	s := &Snapshot{mirrors: map[string]map[string]*Mirror{}, stopped: map[string]*Problem{}}
+	s := &Snapshot{mirrors: map[record.TenantID]map[string]*Mirror{}, stopped: map[record.TenantID]*Problem{}}
 	lossy := findLossyLinks(reports)
 	var cannotVote []int
 	for _, r := range reports {
@@ -228,9 +228,9 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 		addDamageProblems(problems, r.Node.ID, r.Damage)
 	}
 
-	sinks := map[string]*Sink{}
-	glue := map[string]*status.GlueReport{}
-	links := map[string][]Link{}
+	sinks := map[record.TenantID]*Sink{}
+	glue := map[record.TenantID]*status.GlueReport{}
+	links := map[record.TenantID][]Link{}
 	for _, r := range reports {
 		for _, sink := range r.Sinks {
 			tenant := sink.Sink.Tenant
@@ -284,7 +284,7 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 		}
 	}
 
-	for _, tenant := range slices.Sorted(maps.Keys(sinks)) {
+	for _, tenant := range slices.SortedFunc(maps.Keys(sinks), record.TenantID.Compare) {
 		sinks[tenant].Glue = glue[tenant]
 		sinks[tenant].Links = links[tenant]
 		s.Sinks = append(s.Sinks, sinks[tenant])
@@ -313,7 +313,7 @@ func (s *Snapshot) addProblems(problems problemSet) {
 	}
 	slices.SortStableFunc(s.Problems, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Severity, b.Severity), // "error" comes before "warning"
-			a.Cause.rank()-b.Cause.rank(), cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Sink, b.Sink),
+			a.Cause.rank()-b.Cause.rank(), a.Tenant.Compare(b.Tenant), cmp.Compare(a.Sink, b.Sink),
 			cmp.Compare(a.subject, b.subject))
 	})
 }
@@ -343,7 +343,7 @@ func addClusterProblems(
 	for _, n := range nodes {
 		if n.Role == roleNonMember {
 			noLeader = newProblem(CauseNotMember, "Node %d has not been added, or was removed.", n.ID)
-			problems.add(noLeader, "", n.ID, "")
+			problems.addToCluster(noLeader, n.ID)
 			return noLeader
 		}
 
@@ -362,16 +362,16 @@ func addClusterProblems(
 			problems.addFinding(disk, n.ID)
 		}
 		if n.Stalled {
-			problems.add(newProblem(CauseDiskStalled, "A write to the raft log or the state hangs."), "", n.ID, "")
+			problems.addToCluster(newProblem(CauseDiskStalled, "A write to the raft log or the state hangs."), n.ID)
 		} else if n.DiskSlow {
 			p := newProblem(CauseDiskSlow, "Writes to the raft log take seconds, or a flush or a read is overdue.")
-			problems.add(p, "", n.ID, "")
+			problems.addToCluster(p, n.ID)
 		}
 		if n.Suspended != "" {
-			problems.add(newProblem(CauseNodeBehind, "Node %d only votes: %s.", n.ID, n.Suspended), "", n.ID, "")
+			problems.addToCluster(newProblem(CauseNodeBehind, "Node %d only votes: %s.", n.ID, n.Suspended), n.ID)
 		}
 		if n.Failure != "" {
-			problems.add(newProblem(CauseNodeFailed, "%s", n.Failure), "", n.ID, "")
+			problems.addToCluster(newProblem(CauseNodeFailed, "%s", n.Failure), n.ID)
 		}
 	}
 
@@ -385,17 +385,17 @@ func addClusterProblems(
 	switch {
 	case !hasLeader && up < quorum && up+rejected >= quorum:
 		noLeader = newProblem(CauseRaftToken, "%d of %d voters have another token.", rejected, voters)
-		problems.add(noLeader, "", 0, "")
+		problems.addToCluster(noLeader, 0)
 		return noLeader
 	case !hasLeader && votes < quorum && len(down) > 0: // if all respond, the next survey finds CauseDisksLost
 		noLeader = newProblem(CauseLostQuorum, "%s", counts)
 		for _, id := range down {
-			problems.add(noLeader, "", id, "")
+			problems.addToCluster(noLeader, id)
 		}
 		return noLeader
 	case !hasLeader:
 		noLeader = newProblem(CauseNoLeader, "%s", counts)
-		problems.add(noLeader, "", 0, "")
+		problems.addToCluster(noLeader, 0)
 	}
 
 	for _, n := range nodes {
@@ -406,9 +406,9 @@ func addClusterProblems(
 			if len(cannotVote) > 0 {
 				p.Advice = "Start the node with its disk. Replace no further disk until every running node can vote."
 			}
-			problems.add(p, "", n.ID, "")
+			problems.addToCluster(p, n.ID)
 		case !n.CaughtUp && hasLeader && !n.Stalled && !n.Self && n.Role != roleUnknown: // for Self, see staleProblem
-			problems.add(newProblem(CauseNodeBehind, "Node %d has applied entry %d.", n.ID, n.Applied), "", n.ID, "")
+			problems.addToCluster(newProblem(CauseNodeBehind, "Node %d has applied entry %d.", n.ID, n.Applied), n.ID)
 		}
 	}
 	return noLeader

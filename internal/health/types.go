@@ -2,6 +2,7 @@ package health
 
 import (
 	"queen/internal/sink/status"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -18,13 +19,13 @@ type Problem struct {
 	Advice   string   `json:"advice"` // what to do
 	Docs     string   `json:"docs"`   // a page of the documentation
 
-	Tenant     string   `json:"tenant,omitempty"` // the affected tenant; empty for a problem of the cluster
-	Sink       string   `json:"sink,omitempty"`   // the affected sink, if the problem is in its lake
-	Nodes      []int    `json:"nodes,omitempty"`  // the affected nodes
-	Queues     []string `json:"queues,omitempty"` // the first 5 affected queues
-	QueueCount int      `json:"queueCount,omitempty"`
-	Group      string   `json:"group,omitempty"` // the affected consumer group of the first queue
-	Kafka      bool     `json:"kafka,omitempty"` // Group is a Kafka group
+	Tenant     record.TenantID `json:"tenant,omitzero"`  // the affected tenant; empty for a problem of the cluster
+	Sink       string          `json:"sink,omitempty"`   // the affected sink, if the problem is in its lake
+	Nodes      []int           `json:"nodes,omitempty"`  // the affected nodes
+	Queues     []string        `json:"queues,omitempty"` // the first 5 affected queues
+	QueueCount int             `json:"queueCount,omitempty"`
+	Group      string          `json:"group,omitempty"` // the affected consumer group of the first queue
+	Kafka      bool            `json:"kafka,omitempty"` // Group is a Kafka group
 	// Through is the value for protocol.AcknowledgeRequest that acknowledges a problem's losses.
 	Through string `json:"through,omitempty"`
 
@@ -80,15 +81,15 @@ type Node struct {
 // Sink describes a sink of one tenant. It combines the sink's registration with the reports of all
 // nodes. If no node runs the sink, its format is unknown.
 type Sink struct {
-	Tenant      string `json:"tenant"`
-	Cluster     string `json:"cluster,omitempty"` // the tenant's name in the control plane
-	Name        string `json:"name"`
-	Endpoint    string `json:"endpoint"`
-	Bucket      string `json:"bucket"`
-	Prefix      string `json:"prefix"`
-	Format      string `json:"format"`
-	Compression string `json:"compression"`
-	Layout      string `json:"layout"`
+	Tenant      record.TenantID `json:"tenant"`
+	Cluster     string          `json:"cluster,omitempty"` // the tenant's name in the control plane
+	Name        string          `json:"name"`
+	Endpoint    string          `json:"endpoint"`
+	Bucket      string          `json:"bucket"`
+	Prefix      string          `json:"prefix"`
+	Format      string          `json:"format"`
+	Compression string          `json:"compression"`
+	Layout      string          `json:"layout"`
 
 	Paused bool `json:"paused"` // the tenant's sink is disabled, or its cluster is suspended
 	Off    bool `json:"off"`    // the sink is registered and not paused, but no node that responds runs it

@@ -12,11 +12,16 @@ import (
 	"github.com/google/uuid"
 
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 // Table says where the table of a queue is. Sink affects only the key of the table's KV entry.
-type Table struct{ Bucket, Prefix, Tenant, Queue, Sink string }
+type Table struct {
+	Bucket, Prefix string
+	Tenant         record.TenantID
+	Queue, Sink    string
+}
 
 // Location returns the table's URL.
 func (t Table) Location() string { return t.url(sinkstate.TableRoot(t.Prefix, t.Tenant, t.Queue)) }
@@ -232,7 +237,7 @@ func (w *versionWriter) encodeMetadata(in sinkstate.TableIntent) ([]byte, error)
 	maps.Copy(m.Properties, map[string]string{
 		"gc.enabled":                  "false", // or another engine's maintenance would delete our objects
 		"schema.name-mapping.default": w.schema.nameMapping(),
-		"queen.tenant":                w.table.Tenant,
+		"queen.tenant":                w.table.Tenant.String(),
 		"queen.queue":                 w.table.Queue,
 	})
 	if len(w.schema) > 0 {

@@ -159,7 +159,11 @@ func (r *Reader) Tables() []*TableKeys { return r.tables.sorted() }
 
 // TableOf returns the Iceberg table that ListKeys has found for a queue, or nil.
 func (r *Reader) TableOf(q *QueueKeys) *TableKeys {
-	return r.tables[sinkstate.TableRoot(r.options.Prefix, q.Tenant, q.Queue)]
+	tenant, err := record.ParseTenantID(q.Tenant)
+	if err != nil {
+		return nil
+	}
+	return r.tables[sinkstate.TableRoot(r.options.Prefix, tenant, q.Queue)]
 }
 
 // DropExpired removes the keys of expired windows from q. A bucket's lifecycle rule deletes objects

@@ -138,7 +138,7 @@ func TestMarkersCountEachFinishedHour(t *testing.T) {
 	f.skipHours(2, settings...)
 	f.expectMarkers("orders", hour.Add(-time.Hour), "- 2 0 -")
 	text, _ := f.store.Object(upload.MarkerKey("queen", record.DefaultTenant, "orders", hour))
-	want := `{"tenant":"` + record.DefaultTenant + `","queue":"orders","hour":"` + hour.ISO() +
+	want := `{"tenant":"` + record.DefaultTenant.String() + `","queue":"orders","hour":"` + hour.ISO() +
 		`","records":2,"possibleLoss":false}`
 	if string(text) != want {
 		t.Errorf("got %s, want %s", text, want)

@@ -101,7 +101,8 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	setTenantSink(200, "acme-drill")
 	sinks, err := f.node.controlPlane.Sinks(t.Context())
 	must(t, err)
-	for prefix, tenant := range map[string]string{"drill": record.DefaultTenant, "acme-drill": sinks[0].Tenant} {
+	tenants := map[string]record.TenantID{"drill": record.DefaultTenant, "acme-drill": sinks[0].Tenant}
+	for prefix, tenant := range tenants {
 		waitUntil(t, prefix+" has window 1", func() bool {
 			_, found := f.store.Object(upload.ManifestKey(prefix, tenant, "orders", 1))
 			return found

@@ -142,7 +142,7 @@ func testConsoleOfTenant(t *testing.T, format string) {
 			t.Errorf("another tenant gets from %s: %s", view, body)
 		}
 		f.WithKey(otherKey, "GET", path+"&tenant="+tenant, "").Expect("403 forbidden")
-		f.WithKey(otherKey, "GET", path+"&tenant="+record.DefaultTenant, "").Expect("403 forbidden")
+		f.WithKey(otherKey, "GET", path+"&tenant="+record.DefaultTenant.String(), "").Expect("403 forbidden")
 		// The operator sees the state of a tenant, but not its records.
 		status := 200
 		if strings.HasPrefix(view, "window") || view == "messages" {

@@ -312,10 +312,10 @@ func TestDisabledSinkOfATenantIsPaused(t *testing.T) {
 	// Even a node without the proxy and the sink knows that the sink is paused.
 	f.restart()
 	sinks := f.await(time.Hour, "").Sinks
-	if len(sinks) != 1 || !sinks[0].Paused || sinks[0].Off || sinks[0].Tenant != cluster.BrokerTenant.String() {
+	if len(sinks) != 1 || !sinks[0].Paused || sinks[0].Off || sinks[0].Tenant != cluster.BrokerTenant {
 		t.Fatalf("%+v", sinks)
 	}
-	text := f.call(200, "GET", protocol.ConsolePath+"queues?tenant="+sinks[0].Tenant, "")
+	text := f.call(200, "GET", protocol.ConsolePath+"queues?tenant="+sinks[0].Tenant.String(), "")
 	if !strings.Contains(text, `"state":"paused"`) {
 		t.Error(text)
 	}

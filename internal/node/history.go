@@ -32,7 +32,6 @@ func (n *Node) openHistory() error {
 		return fmt.Errorf("open the bucket for the history: %w", err)
 	}
 
-	tenant := record.DefaultTenantID
 	h := history.New(history.Options{
 		Client:          client,
 		Lake:            sinkapi.NewLocation(cfg.Endpoint, cfg.Bucket, cfg.Prefix).Lake,
@@ -44,9 +43,11 @@ func (n *Node) openHistory() error {
 		Room:       n.broker.SpareDisk,
 		MaxAge:     n.opts.Config.EraseDeadline / 2,
 
-		Loaded: func(queue string) { n.broker.State().Watches().NotifyAll(watch.Key{Tenant: tenant, Queue: queue}) },
-		Now:    n.opts.Now,
-		Log:    logline.Named(n.opts.Log, "history"),
+		Loaded: func(queue string) {
+			n.broker.State().Watches().NotifyAll(watch.Key{Tenant: record.DefaultTenant, Queue: queue})
+		},
+		Now: n.opts.Now,
+		Log: logline.Named(n.opts.Log, "history"),
 	})
 	n.history = h
 	n.historyFailures = h.Failures

@@ -94,7 +94,7 @@ func TestCatalogServesThePublishedVersion(t *testing.T) {
 	}
 	first := load()
 	key := strings.TrimPrefix(first.MetadataLocation, "s3://lake/")
-	const dataPath = `"write.data.path":"s3://lake/queen/tenant=` + record.DefaultTenant + `/queue=orders",`
+	dataPath := `"write.data.path":"s3://lake/queen/tenant=` + record.DefaultTenant.String() + `/queue=orders",`
 	before, after, hasDataPath := strings.Cut(string(first.Metadata), dataPath)
 	if file, _ := store.Object(key); string(file) != before+after || !hasDataPath {
 		t.Errorf("%s is\n%s\nbut the catalog returns\n%s", key, file, first.Metadata)
@@ -157,7 +157,7 @@ func TestCatalogErrors(t *testing.T) {
 		checkIcebergError(t, reader.expect(t, 503, "GET", tablesPath+"/orders", ""), 503,
 			"ServiceUnavailableException", message)
 	}
-	key := sinkstate.TableRoot("queen", "00000000-0000-0000-0000-000000000001", "orders") + "/metadata/v1.metadata.json"
+	key := sinkstate.TableRoot("queen", record.DefaultTenant, "orders") + "/metadata/v1.metadata.json"
 	store.Put(key, []byte(`{"cut`))
 	unavailable("not in the form that Queen writes")
 	store.Script(fakes3.Rule{Op: "get", Key: "v1.metadata.json", Status: 403, Code: "AccessDenied"})

@@ -23,6 +23,7 @@ import (
 	"queen/internal/base/logline"
 	"queen/internal/config"
 	"queen/internal/proxy"
+	"queen/stages/record"
 )
 
 // serveKafka starts to serve the Kafka port. verify is nil unless JWT authentication is on.
@@ -154,7 +155,7 @@ func (c kafkaConn) Idle() (keep bool) {
 	return !c.listener.waiting.Load()
 }
 
-// kafkaNamespace is the KV namespace of state.RegistrationTenant in which each member of a cluster
+// kafkaNamespace is the KV namespace of record.ProxyTenant in which each member of a cluster
 // stores the address of its Kafka listener, under its node ID.
 const kafkaNamespace = "kafka"
 
@@ -184,7 +185,7 @@ func (n *Node) kafkaAddress(client net.Conn) string {
 
 // storedKafkaAddress returns the address that a member has stored, or "".
 func storedKafkaAddress(r *state.Reader, member string) (address string, err error) {
-	entry, found, err := r.Document(state.RegistrationTenant, kafkaNamespace, member)
+	entry, found, err := r.Document(record.ProxyTenant, kafkaNamespace, member)
 	if found {
 		err = json.Unmarshal(entry.Value, &address)
 	}
@@ -217,7 +218,7 @@ func (n *Node) announceKafka(ctx context.Context) error {
 		}
 	}
 
-	batch := command.KV{Tenant: state.RegistrationTenant, Ops: []kv.Op{op}}
+	batch := command.KV{Tenant: record.ProxyTenant, Ops: []kv.Op{op}}
 	_, err = n.broker.Propose(ctx, command.KindKV, batch.Append(nil))
 	return err
 }

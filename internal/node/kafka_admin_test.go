@@ -90,7 +90,7 @@ func (c *rawClient) deleteTopics(topics ...string) string {
 func limitsOf(t *testing.T, n *Node, queue string) (text string) {
 	t.Helper()
 	err := n.broker.State().Read(func(rd *state.Reader) error {
-		q, _ := rd.Queue(record.DefaultTenantID, queue)
+		q, _ := rd.Queue(record.DefaultTenant, queue)
 		text = fmt.Sprintf("%d s %d B", q.Limits().Seconds, q.Limits().Bytes)
 		return nil
 	})

@@ -113,7 +113,7 @@ func (n *Node) registerSinksInCluster() {
 func (n *Node) registrations() (registered sinkstate.Registrations) {
 	// Read fails only if the state is closed or has failed, which is reported elsewhere.
 	_ = n.broker.State().Read(func(r *state.Reader) (err error) {
-		registered, err = r.Registrations(record.DefaultTenantID)
+		registered, err = r.Registrations(record.DefaultTenant)
 		return err
 	})
 	return registered
@@ -193,7 +193,7 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 	registered, _ = registered.Remove(req.Sink, req.Queue)
 	after, _ := registered.Find(req.Sink)
 
-	unmirrored, err := n.broker.State().Unmirrored(record.DefaultTenantID, before, after)
+	unmirrored, err := n.broker.State().Unmirrored(record.DefaultTenant, before, after)
 	if err != nil {
 		return err
 	}

@@ -114,7 +114,7 @@ func routePath(route api.Route) string {
 }
 
 var forgedHeaders = []string{
-	"X-Queen-Tenant: " + record.ProxyTenant, "X-Forwarded-For: 127.0.0.1", "X-Original-URL: /health",
+	"X-Queen-Tenant: " + record.ProxyTenant.String(), "X-Forwarded-For: 127.0.0.1", "X-Original-URL: /health",
 	"X-HTTP-Method-Override: GET", "X-Queen-Role: admin",
 }
 
@@ -160,7 +160,7 @@ func TestEveryRouteIsolatesTenants(t *testing.T) {
 	const a, b = "aaaaaaaa-0000-0000-0000-000000000000", "bbbbbbbb-0000-0000-0000-000000000000"
 	operator := withRole(t, n, "admin")
 	checkIsolation(t, operator.with("X-Queen-Tenant: "+b), map[string]identity{
-		a: operator.with("X-Queen-Tenant: " + a), record.DefaultTenant: operator,
+		a: operator.with("X-Queen-Tenant: " + a), record.DefaultTenant.String(): operator,
 	})
 }
 

@@ -80,24 +80,25 @@ var overrides = map[string]schema{
 	"[]byte":          {Type: "string", Format: "byte"},
 	"any":             {},
 	"json.RawMessage": {},
-	"record.TenantID": {Type: "string", Format: "uuid"},
+	"record.TenantID": {Type: "string"},
 
 	"api.QueueOptions":  ref("QueueOptions"),
 	"status.NullString": {Type: []string{"string", "null"}},
 
-	"api.DeadLetterInfo.data":                   ref("Data"),
-	"api.DeadLetterInfo.kafka":                  ref("KafkaRecord"),
-	"api.DeadLetterInfo.payload":                ref("Payload"),
-	"api.KVErrorResponse.error":                 {Type: "string"}, // has more codes than service.Code
-	"api.MessageInfo.data":                      ref("Data"),
-	"api.MessageInfo.kafka":                     ref("KafkaRecord"),
-	"api.MessageInfo.payload":                   ref("Payload"),
-	"api.ReplayResponse.replayedAs":             ref("PushResult"),
-	"api.StatusResponse.s3":                     ref("status.Report"),
-	"controlplane.ClusterRequest.slug":          ref("Slug"),
-	"controlplane.ProvisionRequest.tenant_slug": ref("Slug"),
-	"controlplane.SinkResponse.config":          ref("SinkSettings"),
-	"controlplane.TenantRequest.slug":           ref("Slug"),
+	"api.DeadLetterInfo.data":                     ref("Data"),
+	"api.DeadLetterInfo.kafka":                    ref("KafkaRecord"),
+	"api.DeadLetterInfo.payload":                  ref("Payload"),
+	"api.KVErrorResponse.error":                   {Type: "string"}, // has more codes than service.Code
+	"api.MessageInfo.data":                        ref("Data"),
+	"api.MessageInfo.kafka":                       ref("KafkaRecord"),
+	"api.MessageInfo.payload":                     ref("Payload"),
+	"api.ReplayResponse.replayedAs":               ref("PushResult"),
+	"api.StatusResponse.s3":                       ref("status.Report"),
+	"controlplane.ClusterInfo.broker_tenant_uuid": {Type: "string", Format: "uuid"},
+	"controlplane.ClusterRequest.slug":            ref("Slug"),
+	"controlplane.ProvisionRequest.tenant_slug":   ref("Slug"),
+	"controlplane.SinkResponse.config":            ref("SinkSettings"),
+	"controlplane.TenantRequest.slug":             ref("Slug"),
 }
 
 // schema is the part of JSON Schema that derived schemas use.

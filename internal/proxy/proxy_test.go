@@ -93,8 +93,8 @@ func TestForgedHeadersReachNoOtherTenant(t *testing.T) {
 	f.WithKey(victimKey, "PUT", "/api/v1/kv/ns/key", `{"value":"classified","forever":true}`).Expect("200")
 	before := f.Control("GET", "clusters/acme/queues", "").Expect("200", "classified").Body
 
-	for _, tenant := range []string{victim.BrokerTenant.String(), record.ProxyTenant, record.DefaultTenant} {
-		forged := []string{record.TenantHeader, tenant, "X-Forwarded-Host", "acme", "Forwarded", "host=acme"}
+	for _, tenant := range []record.TenantID{victim.BrokerTenant, record.ProxyTenant, record.DefaultTenant} {
+		forged := []string{record.TenantHeader, tenant.String(), "X-Forwarded-Host", "acme", "Forwarded", "host=acme"}
 		for _, route := range node.Routes() {
 			path, body := exampleRequest(route)
 			if resp := f.WithKey(key, route.Method, path, body, forged...); strings.Contains(resp.Body, "classified") {

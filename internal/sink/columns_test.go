@@ -89,7 +89,7 @@ func TestLargestIntentAndPointerFitTheKVStore(t *testing.T) {
 	schema = schema.WithNotices(notices, nil, now)
 
 	// A key has 1,024 bytes. JSON doubles a prefix of quotes, which a longer queue name would shorten.
-	tenant := strings.Repeat("0", 36)
+	tenant := record.DefaultTenant
 	prefix := strings.Repeat(`"`, 1024-len(upload.ManifestKey("", tenant, "q", k)))
 	format := slices.MaxFunc(encode.NewRegistry(), func(a, b encode.Format) int {
 		return len(a.Encoder()) - len(b.Encoder())

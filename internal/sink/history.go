@@ -72,7 +72,7 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 	}
 	command := "queen lake resume"
 	if o.cfg.Tenant != record.DefaultTenant {
-		command += " --tenant " + o.cfg.Tenant
+		command += " --tenant " + o.cfg.Tenant.String()
 	}
 
 	return &blockedError{err: fmt.Errorf(

@@ -17,6 +17,7 @@ import (
 	"queen/internal/base/retry"
 	"queen/internal/config"
 	"queen/internal/sink/status"
+	"queen/stages/record"
 	"queen/upload/s3client"
 )
 
@@ -53,14 +54,14 @@ type Manager struct {
 	stop     func()
 
 	mu      sync.Mutex
-	tenants map[string]*tenantSink
+	tenants map[record.TenantID]*tenantSink
 	readErr error // of the last call of Tenants
 	phase   status.Phase
 }
 
 // NewManager validates the default tenant's sink, if there is one. It opens nothing.
 func NewManager(opts ManagerOptions) (*Manager, error) {
-	m := &Manager{opts: opts, tenants: map[string]*tenantSink{}, phase: status.PhaseStarting}
+	m := &Manager{opts: opts, tenants: map[record.TenantID]*tenantSink{}, phase: status.PhaseStarting}
 	m.stopping, m.stop = newLatch()
 	if cfg := opts.Config; cfg.HasQueues() {
 		supervisor, err := NewSupervisor(opts.Connect(cfg))
@@ -101,7 +102,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		}
 	}
 
-	for _, t := range m.list("") {
+	for _, t := range m.list(record.NoTenant) {
 		t.remove()
 	}
 	running.Wait()
@@ -127,7 +128,7 @@ func (m *Manager) reconcile(ctx context.Context) (added []*tenantSink) {
 		return nil
 	}
 
-	maps.DeleteFunc(m.tenants, func(_ string, t *tenantSink) bool { return t.ended.Load() })
+	maps.DeleteFunc(m.tenants, func(_ record.TenantID, t *tenantSink) bool { return t.ended.Load() })
 	unwanted := maps.Clone(m.tenants)
 	for _, settings := range wanted {
 		delete(unwanted, settings.Tenant)
@@ -153,20 +154,20 @@ func (m *Manager) setPhase(phase status.Phase) {
 	m.phase = phase
 }
 
-// list returns the sink of a tenant. If tenant is "", it returns all sinks, sorted by tenant.
-func (m *Manager) list(tenant string) (list []*tenantSink) {
+// list returns the sink of a tenant. If tenant is zero, it returns all sinks, sorted by tenant.
+func (m *Manager) list(tenant record.TenantID) (list []*tenantSink) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(m.tenants)) {
-		if tenant == "" || tenant == name {
-			list = append(list, m.tenants[name])
+	for _, id := range slices.SortedFunc(maps.Keys(m.tenants), record.TenantID.Compare) {
+		if tenant == record.NoTenant || tenant == id {
+			list = append(list, m.tenants[id])
 		}
 	}
 	return list
 }
 
 // supervisor returns the sink of a tenant, or nil.
-func (m *Manager) supervisor(tenant string) *Supervisor {
+func (m *Manager) supervisor(tenant record.TenantID) *Supervisor {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if t := m.tenants[tenant]; t != nil {
@@ -176,7 +177,7 @@ func (m *Manager) supervisor(tenant string) *Supervisor {
 }
 
 // Bucket returns the settings and the S3 client of a tenant's sink, or nil if it has none.
-func (m *Manager) Bucket(tenant string) (*config.Sink, *s3client.Client) {
+func (m *Manager) Bucket(tenant record.TenantID) (*config.Sink, *s3client.Client) {
 	if supervisor := m.supervisor(tenant); supervisor != nil {
 		return supervisor.opts.Config, supervisor.current().output.client
 	}
@@ -185,7 +186,7 @@ func (m *Manager) Bucket(tenant string) (*config.Sink, *s3client.Client) {
 
 // Resume calls Sink.Resume of a tenant's sink.
 func (m *Manager) Resume(
-	ctx context.Context, tenant string, req protocol.ResumeRequest,
+	ctx context.Context, tenant record.TenantID, req protocol.ResumeRequest,
 ) (protocol.ResumeResponse, error) {
 	supervisor := m.supervisor(tenant)
 	// A resume usually follows the confirmation of the cluster, so the sink may be about to start.
@@ -199,9 +200,9 @@ func (m *Manager) Resume(
 	return supervisor.current().Resume(ctx, req)
 }
 
-// Status returns the `s3` object of GET /status for one tenant. If tenant is "", it returns the
+// Status returns the `s3` object of GET /status for one tenant. If tenant is zero, it returns the
 // operator's view, which has all sinks.
-func (m *Manager) Status(tenant string) status.Report {
+func (m *Manager) Status(tenant record.TenantID) status.Report {
 	m.mu.Lock()
 	report := status.Report{
 		Mode:    status.Mode,
@@ -209,7 +210,7 @@ func (m *Manager) Status(tenant string) status.Report {
 		Sinks:   []status.SinkReport{},
 		Threads: m.opts.Config.Threads,
 	}
-	if m.readErr != nil && tenant == "" {
+	if m.readErr != nil && tenant == record.NoTenant {
 		report.ControlPlane.Error = status.NullString(m.readErr.Error())
 	}
 	m.mu.Unlock()
@@ -223,7 +224,7 @@ func (m *Manager) Status(tenant string) status.Report {
 // Gather implements prometheus.Gatherer with the metrics of all sinks.
 func (m *Manager) Gather() ([]*dto.MetricFamily, error) {
 	var sinks []prometheus.Gatherer
-	for _, t := range m.list("") {
+	for _, t := range m.list(record.NoTenant) {
 		sinks = append(sinks, t.metrics())
 	}
 	return status.Merge(sinks...)

@@ -18,25 +18,32 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/record"
 )
 
 // managedNode is a Manager whose tenants t0, t1 and so on each have their own log and bucket.
 type managedNode struct {
 	*Manager
 	t       *testing.T
-	tenants map[string]*fixture
+	tenants map[record.TenantID]*fixture
 
 	mu       sync.Mutex
-	settings map[string]TenantSettings
+	settings map[record.TenantID]TenantSettings
 	readErr  error
 	started  []int64 // the updatedAt of each call of ManagerOptions.Started
 }
 
 const maxTestTenants = 11
 
+var t0, t1 = testTenant(0), testTenant(1)
+
+func testTenant(i int) record.TenantID { return record.TenantID{0: 1, 15: byte(i)} }
+
 func withManager(t *testing.T, tenants int, test func(n *managedNode)) {
 	withFixture(t, func(w *fixture) {
-		n := &managedNode{t: w.t, tenants: map[string]*fixture{}, settings: map[string]TenantSettings{}}
+		n := &managedNode{
+			t: w.t, tenants: map[record.TenantID]*fixture{}, settings: map[record.TenantID]TenantSettings{},
+		}
 		node := settings("")
 		node.Queues, node.MemoryBytes = nil, 512<<20
 		shared := NewShared(SharedOptions{Memory: node.MemoryBytes, Threads: 1})
@@ -44,10 +51,10 @@ func withManager(t *testing.T, tenants int, test func(n *managedNode)) {
 		for i := range tenants {
 			s3 := fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})
 			defer s3.Close()
-			n.tenants[fmt.Sprint("t", i)] = &fixture{
+			n.tenants[testTenant(i)] = &fixture{
 				t: w.t, broker: newFakeBroker(), s3: s3, rand: w.rand, shared: shared,
 			}
-			n.put(fmt.Sprint("t", i), testSecret, "")
+			n.put(testTenant(i), testSecret, "")
 		}
 
 		var err error
@@ -92,11 +99,11 @@ func (n *managedNode) change(fn func()) {
 }
 
 // put writes the settings of a tenant. fields is appended to the JSON object of the settings.
-func (n *managedNode) put(tenant string, key secret.String, fields string) {
+func (n *managedNode) put(tenant record.TenantID, key secret.String, fields string) {
 	n.putQueues(tenant, key, "*", fields)
 }
 
-func (n *managedNode) putQueues(tenant string, key secret.String, queues, fields string) {
+func (n *managedNode) putQueues(tenant record.TenantID, key secret.String, queues, fields string) {
 	n.change(func() {
 		n.settings[tenant] = TenantSettings{
 			Tenant: tenant, SecretKey: key, UpdatedAt: time.Now().UnixMicro(),
@@ -112,7 +119,7 @@ func (n *managedNode) putQueues(tenant string, key secret.String, queues, fields
 
 // after lets d pass and returns the status of a tenant's sink, or the zero value if there is no
 // sink.
-func (n *managedNode) after(d time.Duration, tenant string) status.SinkReport {
+func (n *managedNode) after(d time.Duration, tenant record.TenantID) status.SinkReport {
 	elapse(d)
 	synctest.Wait()
 	return append(n.Status(tenant).Sinks, status.SinkReport{})[0]
@@ -125,32 +132,32 @@ func TestSinksFollowTheControlPlane(t *testing.T) {
 		for _, tenant := range n.tenants {
 			tenant.broker.push("orders", "p", 5)
 		}
-		if got := n.after(30*time.Second, "t1"); !got.OK || got.Source != "cp" || got.Queues[0].Records != 5 {
+		if got := n.after(30*time.Second, t1); !got.OK || got.Source != "cp" || got.Queues[0].Records != 5 {
 			n.t.Errorf("%+v", got)
 		}
 		if text := n.metrics(); !strings.Contains(text,
-			`queen_s3_records_written_total{queue="orders",tenant="t1"} 5`) ||
+			`queen_s3_records_written_total{queue="orders",tenant="`+t1.String()+`"} 5`) ||
 			strings.Count(text, "\nqueen_s3_buffer_bytes ") != 1 ||
 			strings.Count(text, "\nqueen_s3_safe_lag_seconds ") != 1 {
 			n.t.Error(text)
 		}
 
-		n.change(func() { delete(n.settings, "t1"); n.readErr = errors.New("unreadable") })
-		if !n.after(5*time.Second, "t1").Running || n.Status("").ControlPlane.Error != "unreadable" {
-			n.t.Errorf("after a failed read: %+v", n.Status(""))
+		n.change(func() { delete(n.settings, t1); n.readErr = errors.New("unreadable") })
+		if !n.after(5*time.Second, t1).Running || n.Status(record.NoTenant).ControlPlane.Error != "unreadable" {
+			n.t.Errorf("after a failed read: %+v", n.Status(record.NoTenant))
 		}
 		n.change(func() { n.readErr = nil })
-		if n.after(5*time.Second, "t1").Tenant != "" || strings.Contains(n.metrics(), `"t1"`) {
-			n.t.Errorf("after the removal: %+v", n.Status(""))
+		if n.after(5*time.Second, t1).Tenant != record.NoTenant || strings.Contains(n.metrics(), t1.String()) {
+			n.t.Errorf("after the removal: %+v", n.Status(record.NoTenant))
 		}
 
-		n.change(func() { n.settings["t1"] = TenantSettings{Tenant: "t1", Err: errors.New("wrong key")} })
-		if got := n.after(5*time.Second, "t1"); got.Phase != "error" || got.Error != "wrong key" || got.OK ||
-			!strings.Contains(n.metrics(), `queen_s3_healthy{tenant="t1"} 0`) || !n.after(0, "t0").OK {
+		n.change(func() { n.settings[t1] = TenantSettings{Tenant: t1, Err: errors.New("wrong key")} })
+		if got := n.after(5*time.Second, t1); got.Phase != "error" || got.Error != "wrong key" || got.OK ||
+			!strings.Contains(n.metrics(), `queen_s3_healthy{tenant="`+t1.String()+`"} 0`) || !n.after(0, t0).OK {
 			n.t.Errorf("%+v", got)
 		}
-		n.put("t1", testSecret, "")
-		if got := n.after(5*time.Second, "t1"); !got.OK || got.Error != "" || got.Queues[0].K != 1 {
+		n.put(t1, testSecret, "")
+		if got := n.after(5*time.Second, t1); !got.OK || got.Error != "" || got.Queues[0].K != 1 {
 			n.t.Errorf("%+v", got)
 		}
 	})
@@ -158,7 +165,7 @@ func TestSinksFollowTheControlPlane(t *testing.T) {
 
 func TestUnusableSettingsLeaveTheOldSinkRunning(t *testing.T) {
 	withManager(t, 1, func(n *managedNode) {
-		tenant := n.tenants["t0"]
+		tenant := n.tenants[t0]
 		tenant.s3.Script(fakes3.Rule{Op: "put", Key: "new/*/*", Status: 403, Code: "AccessDenied"})
 		elapse(time.Second)
 
@@ -170,18 +177,18 @@ func TestUnusableSettingsLeaveTheOldSinkRunning(t *testing.T) {
 			{testSecret, `,"format":"orc"`, "is not a format"},
 			{testSecret, `,"prefix":"new"`, "AccessDenied"},
 		} {
-			n.put("t0", c.key, c.fields)
+			n.put(t0, c.key, c.fields)
 			tenant.broker.push("orders", "p", 1)
-			if got := n.after(30*time.Second, "t0"); !got.OK || got.Queues[0].Records != int64(i+1) ||
+			if got := n.after(30*time.Second, t0); !got.OK || got.Queues[0].Records != int64(i+1) ||
 				!strings.Contains(string(got.Error), c.want) ||
-				!strings.Contains(n.metrics(), `queen_s3_settings_applied{tenant="t0"} 0`) {
+				!strings.Contains(n.metrics(), `queen_s3_settings_applied{tenant="`+t0.String()+`"} 0`) {
 				n.t.Errorf("want %q: %+v", c.want, got)
 			}
 		}
 
 		tenant.s3.ClearRules()
-		if got := n.after(time.Minute, "t0"); got.Error != "" || got.Bucket.Prefix != "new" ||
-			!strings.Contains(n.metrics(), `queen_s3_settings_applied{tenant="t0"} 1`) {
+		if got := n.after(time.Minute, t0); got.Error != "" || got.Bucket.Prefix != "new" ||
+			!strings.Contains(n.metrics(), `queen_s3_settings_applied{tenant="`+t0.String()+`"} 1`) {
 			n.t.Errorf("after access was granted: %+v", got)
 		}
 	})
@@ -189,7 +196,7 @@ func TestUnusableSettingsLeaveTheOldSinkRunning(t *testing.T) {
 
 func TestUnusableSettingsThatAddAQueueAreUnhealthy(t *testing.T) {
 	withManager(t, 1, func(n *managedNode) {
-		n.tenants["t0"].broker.push("orders", "p", 1)
+		n.tenants[t0].broker.push("orders", "p", 1)
 		elapse(time.Second)
 
 		for _, c := range []struct {
@@ -203,11 +210,11 @@ func TestUnusableSettingsThatAddAQueueAreUnhealthy(t *testing.T) {
 			{"wrong", "*", 0},
 			{testSecret, "*", 1},
 		} {
-			n.putQueues("t0", c.key, c.queues, "")
-			got := n.after(30*time.Second, "t0")
+			n.putQueues(t0, c.key, c.queues, "")
+			got := n.after(30*time.Second, t0)
 			if got.OK != (c.healthy == 1) || got.OK == (got.Health.Reason == status.ReasonSettings) ||
 				strings.Count(n.metrics(), "\nqueen_s3_healthy{") != 1 ||
-				!strings.Contains(n.metrics(), fmt.Sprintf(`queen_s3_healthy{tenant="t0"} %d`, c.healthy)) {
+				!strings.Contains(n.metrics(), fmt.Sprintf(`queen_s3_healthy{tenant=%q} %d`, t0, c.healthy)) {
 				n.t.Errorf("queues %s: %+v", c.queues, got)
 			}
 		}
@@ -216,16 +223,16 @@ func TestUnusableSettingsThatAddAQueueAreUnhealthy(t *testing.T) {
 
 func TestRotatedSecretReachesTheWindowInFlight(t *testing.T) {
 	withManager(t, 1, func(n *managedNode) {
-		tenant := n.tenants["t0"]
+		tenant := n.tenants[t0]
 		release := make(chan struct{})
 		tenant.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: release})
 		tenant.broker.push("orders", "p", 5)
 		tenant.waitFor(time.Minute, "the upload", func() bool { return tenant.requests("put") == 1 })
 		tenant.s3.SetCredentials(fakes3.Credentials{Access: "key", Secret: "rotated"})
-		n.put("t0", "rotated", "")
+		n.put(t0, "rotated", "")
 		elapse(5 * time.Second)
 		close(release)
-		if got := n.after(5*time.Second, "t0"); !got.OK || got.Queues[0].K != 1 || tenant.logged(`"redo":true`) > 0 {
+		if got := n.after(5*time.Second, t0); !got.OK || got.Queues[0].K != 1 || tenant.logged(`"redo":true`) > 0 {
 			n.t.Errorf("%+v\n%s", got, tenant.logs.String())
 		}
 	})
@@ -245,7 +252,7 @@ func TestHangingBucketsDoNotDelayAnotherTenant(t *testing.T) {
 			pushToAll()
 			elapse(5 * time.Second)
 			for name, tenant := range n.tenants {
-				if name != "t0" {
+				if name != t0 {
 					tenant.s3.Script(fakes3.Rule{Op: hangs, Hold: make(chan struct{})})
 				}
 			}
@@ -253,7 +260,7 @@ func TestHangingBucketsDoNotDelayAnotherTenant(t *testing.T) {
 
 			for range 6 {
 				pushToAll()
-				for _, q := range n.after(5*time.Second, "t0").Queues {
+				for _, q := range n.after(5*time.Second, t0).Queues {
 					if lag, known := lagOf(q); !known || lag > 22 {
 						n.t.Fatalf("hanging %q: lag %v of %+v", hangs, lag, q)
 					}
@@ -267,7 +274,7 @@ func TestTenantAboveTheLimitWaitsForASlot(t *testing.T) {
 	withManager(t, maxTestTenants+1, func(n *managedNode) {
 		elapse(5 * time.Second)
 		byPhase := map[status.Phase][]status.SinkReport{}
-		for _, sink := range n.Status("").Sinks {
+		for _, sink := range n.Status(record.NoTenant).Sinks {
 			byPhase[sink.Phase] = append(byPhase[sink.Phase], sink)
 		}
 		waiting := byPhase[status.PhaseError]
@@ -285,15 +292,15 @@ func TestTenantAboveTheLimitWaitsForASlot(t *testing.T) {
 // may still run with those settings, so Started must wait until the new settings are known to work.
 func TestSinkCountsAsStartedOnlyWhenItHasReachedItsBucket(t *testing.T) {
 	withManager(t, 1, func(n *managedNode) {
-		n.change(func() { delete(n.settings, "t0") })
+		n.change(func() { delete(n.settings, t0) })
 		elapse(5 * time.Second)
 		n.change(func() { n.started = nil })
-		n.put("t0", "wrong", "")
+		n.put(t0, "wrong", "")
 		elapse(time.Minute)
-		n.put("t0", testSecret, "")
+		n.put(t0, testSecret, "")
 		elapse(time.Minute)
 		n.change(func() {
-			if want := []int64{n.settings["t0"].UpdatedAt}; !slices.Equal(n.started, want) {
+			if want := []int64{n.settings[t0].UpdatedAt}; !slices.Equal(n.started, want) {
 				n.t.Errorf("started with the settings of %v, want %v", n.started, want)
 			}
 		})
@@ -302,17 +309,17 @@ func TestSinkCountsAsStartedOnlyWhenItHasReachedItsBucket(t *testing.T) {
 
 func TestCorrectingTheSettingsSkipsNoRecords(t *testing.T) {
 	withManager(t, 1, func(n *managedNode) {
-		tenant := n.tenants["t0"]
-		n.change(func() { delete(n.settings, "t0") })
+		tenant := n.tenants[t0]
+		n.change(func() { delete(n.settings, t0) })
 		elapse(5 * time.Second)
 		tenant.broker.sinks = nil
 		tenant.broker.push("older", "p", 5)
 		elapse(time.Second)
-		n.put("t0", "wrong", "")
+		n.put(t0, "wrong", "")
 		tenant.broker.push("newer", "p", 5)
 		elapse(5 * time.Minute)
-		n.put("t0", testSecret, "")
-		if got := n.after(time.Minute, "t0").Queues; got[0].Records != 5 || got[1].Records != 0 {
+		n.put(t0, testSecret, "")
+		if got := n.after(time.Minute, t0).Queues; got[0].Records != 5 || got[1].Records != 0 {
 			n.t.Errorf("mirrored %d records of the newer queue and %d of the older", got[0].Records, got[1].Records)
 		}
 	})

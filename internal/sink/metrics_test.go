@@ -72,15 +72,15 @@ func queueSamples(t *testing.T, s *Sink) (lines []string) {
 func TestMetricsOfATenant(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 7)
-		l := w.start(func(c *config.Sink) { c.Tenant = "t-1" })
+		l := w.start(func(c *config.Sink) { c.Tenant = t1 })
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 
 		text := metricsText(t, l.s)
 		for _, line := range []string{
-			`queen_s3_bytes_written_total{format="jsonl",queue="orders",tenant="t-1"} `,
-			`queen_s3_queues_given_back_total{tenant="t-1"} 0`,
-			`queen_s3_s3_requests_total{code="200",op="put",tenant="t-1"} 2`,
-			`queen_s3_window_bytes_bucket{tenant="t-1",le="1.048576e+06"} 1`,
+			`queen_s3_bytes_written_total{format="jsonl",queue="orders",tenant="` + t1.String() + `"} `,
+			`queen_s3_queues_given_back_total{tenant="` + t1.String() + `"} 0`,
+			`queen_s3_s3_requests_total{code="200",op="put",tenant="` + t1.String() + `"} 2`,
+			`queen_s3_window_bytes_bucket{tenant="` + t1.String() + `",le="1.048576e+06"} 1`,
 		} {
 			if !strings.Contains(text, "\n"+line) {
 				t.Errorf("no %s in\n%s", line, text)
@@ -90,12 +90,12 @@ func TestMetricsOfATenant(t *testing.T) {
 		for line := range strings.Lines(text) {
 			node := strings.HasPrefix(line, "queen_s3_safe_lag_seconds ") ||
 				strings.HasPrefix(line, "queen_s3_buffer_bytes ")
-			if !node && !strings.HasPrefix(line, "#") && !strings.Contains(line, `tenant="t-1"`) {
+			if !node && !strings.HasPrefix(line, "#") && !strings.Contains(line, `tenant="`+t1.String()+`"`) {
 				t.Errorf("no tenant label in %s", line)
 			}
 		}
 
-		if w.logged(`"tenant":"t-1","queue":"orders"`) == 0 {
+		if w.logged(`"tenant":"`+t1.String()+`","queue":"orders"`) == 0 {
 			t.Errorf("a line of a queue does not name its tenant: %s", w.logs.String())
 		}
 		l.stop()

@@ -69,7 +69,7 @@ func TestProbeDoesNotWriteAfterASuccessfulUpload(t *testing.T) {
 
 func TestUnconfirmedEncryptionIsReportedAndMirroringContinues(t *testing.T) {
 	withManager(t, 1, func(n *managedNode) {
-		tenant := n.tenants["t0"]
+		tenant := n.tenants[t0]
 		tenant.s3.Script(fakes3.Rule{EditHeader: func(h http.Header) { h.Del("X-Amz-Server-Side-Encryption") }})
 		for i, c := range []struct {
 			fields           string
@@ -82,11 +82,11 @@ func TestUnconfirmedEncryptionIsReportedAndMirroringContinues(t *testing.T) {
 			if c.encrypts {
 				tenant.s3.ClearRules()
 			} else {
-				n.put("t0", testSecret, c.fields)
+				n.put(t0, testSecret, c.fields)
 			}
 
 			tenant.broker.push("orders", "p", 1)
-			got := n.after(time.Minute, "t0")
+			got := n.after(time.Minute, t0)
 			if !got.OK || got.Error != "" || got.Queues[0].K != uint64(i+1) ||
 				(got.Bucket.EncryptionError != "") != c.warned {
 				n.t.Errorf("%+v: %+v", c, got)

@@ -242,7 +242,7 @@ func TestResumeDecidesAWindowWithMorePushesThanPieces(t *testing.T) {
 }
 
 func TestResumeStaysUndecidedIfTheWindowCannotBeReadSafely(t *testing.T) {
-	const otherTenant = "00000000-0000-0000-0000-0000000000aa"
+	otherTenant := record.TenantID{15: 0xaa}
 	plain := func(c *config.Sink) { c.Compression = "none" }
 	replace := func(w *fixture, key, from, to string) {
 		data, _ := w.s3.Object(key)
@@ -286,7 +286,7 @@ func TestResumeAfterAWindowWithOnlyLosses(t *testing.T) {
 		w.broker.push("orders", "p", 2)
 		elapse(time.Second)
 		m := upload.Manifest{
-			Sink: "default", Tenant: record.DefaultTenant, Queue: "orders", K: 2, End: w.broker.SafeTime(),
+			Sink: "default", Tenant: record.DefaultTenant.String(), Queue: "orders", K: 2, End: w.broker.SafeTime(),
 			Format: "jsonl", Layout: "merged", Lost: []upload.LostRange{{Partition: "p", From: 5, To: 6}},
 		}
 		w.s3.Put(upload.ManifestKey("queen", record.DefaultTenant, "orders", 2), m.Append(nil))
@@ -358,7 +358,8 @@ func TestUnsafeResumeIsRejected(t *testing.T) {
 		"not a valid manifest": func(w *fixture) { w.s3.Put(key, []byte("{}")) },
 		"ahead of the broker's clock": func(w *fixture) {
 			end := w.broker.SafeTime().Add(time.Hour)
-			text := (&upload.Manifest{Tenant: record.DefaultTenant, Queue: "orders", K: 2, End: end}).Append(nil)
+			m := upload.Manifest{Tenant: record.DefaultTenant.String(), Queue: "orders", K: 2, End: end}
+			text := m.Append(nil)
 			w.s3.Put(key, append([]byte(`{"new":1,`), text[1:]...)) // an unknown field is ignored
 		},
 	} {

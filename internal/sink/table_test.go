@@ -191,7 +191,7 @@ func TestNextOwnerFinishesAVersion(t *testing.T) {
 				l.waitForTable(5)
 				table, metadata, err := l.s.tables.LoadTable(w.t.Context(), "orders", nil)
 				stored, _ := w.s3.Object(strings.TrimPrefix(table.MetadataLocation(), "s3://lake/"))
-				added := `"write.data.path":"s3://lake/queen/tenant=` + l.s.cfg.Tenant + `/queue=orders",`
+				added := `"write.data.path":"s3://lake/queen/tenant=` + l.s.cfg.Tenant.String() + `/queue=orders",`
 				before, after, found := strings.Cut(string(metadata), added)
 				if err != nil || !found || before+after != string(stored) || table.Published.Version != 1 {
 					t.Errorf("the catalog has %+v: %v\n%s", table, err, metadata)

@@ -7,6 +7,7 @@ import (
 	"queen/broker/protocol"
 	"queen/internal/sink/table"
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -50,7 +51,7 @@ func (q *queueRunner) HasCommitted(k uint64) bool {
 
 // Tables returns a tenant's tables that have a published version, sorted by table name. Like
 // LoadTable and DropDays, it may fail with sinkstate.ErrNoIceberg.
-func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkstate.Table, error) {
+func (m *Manager) Tables(ctx context.Context, tenant record.TenantID) ([]sinkstate.Table, error) {
 	tables, err := m.tablesOf(tenant)
 	if err != nil {
 		return nil, err
@@ -62,7 +63,7 @@ func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkstate.Table,
 // it returns the table that may have been meant, if any: for page_views, that of the queue page-views.
 // The result is as if only the tables of the visible queues existed. With nil, all are visible.
 func (m *Manager) LoadTable(
-	ctx context.Context, tenant, name string, visible func(queue string) bool,
+	ctx context.Context, tenant record.TenantID, name string, visible func(queue string) bool,
 ) (sinkstate.Table, []byte, error) {
 	tables, err := m.tablesOf(tenant)
 	if err != nil {
@@ -74,7 +75,7 @@ func (m *Manager) LoadTable(
 // DropDays carries out a request that is valid. It fails with ErrNoTable if the request names a
 // queue without a table; other failures are in the response.
 func (m *Manager) DropDays(
-	ctx context.Context, tenant string, req protocol.DropRequest,
+	ctx context.Context, tenant record.TenantID, req protocol.DropRequest,
 ) (protocol.DropResponse, error) {
 	tables, err := m.tablesOf(tenant)
 	if err != nil {
@@ -83,7 +84,7 @@ func (m *Manager) DropDays(
 	return tables.DropDays(ctx, req)
 }
 
-func (m *Manager) tablesOf(tenant string) (*table.Set, error) {
+func (m *Manager) tablesOf(tenant record.TenantID) (*table.Set, error) {
 	supervisor := m.supervisor(tenant)
 	if supervisor == nil || !supervisor.opts.Config.Iceberg {
 		return nil, sinkstate.ErrNoIceberg

@@ -17,6 +17,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 )
 
 // Before new settings replace working settings, they must pass a trial: writing a probe object to
@@ -30,11 +31,12 @@ const (
 
 // TenantSettings describe the sink of a tenant, as the control plane stores it.
 type TenantSettings struct {
-	Cluster, Tenant string
-	Config          []byte // see config.Sink.ForTenant
-	SecretKey       secret.String
-	UpdatedAt       int64 // microseconds since the epoch; changes with every write
-	Err             error // why this node cannot read the settings
+	Cluster   string
+	Tenant    record.TenantID
+	Config    []byte // see config.Sink.ForTenant
+	SecretKey secret.String
+	UpdatedAt int64 // microseconds since the epoch; changes with every write
+	Err       error // why this node cannot read the settings
 }
 
 // tenantSink keeps one tenant's sink in line with its settings.
@@ -200,7 +202,7 @@ func (t *tenantSink) reportProblem(err error, wanted *config.Sink) {
 		t.uncovered = wanted != nil && !coversQueues(t.supervisor.opts.Config, wanted)
 	}
 	t.problem = fmt.Sprintf("%.512s", err.Error())
-	t.opts.Logger.Error().Str("tenant", t.settings.Tenant).Str("cluster", t.settings.Cluster).AnErr("why", err).
+	t.opts.Logger.Error().Stringer("tenant", t.settings.Tenant).Str("cluster", t.settings.Cluster).AnErr("why", err).
 		Msg("cannot apply the settings of a tenant's sink")
 }
 

@@ -76,7 +76,7 @@ func Refusef(format string, args ...any) Refusal { return Refusal(fmt.Sprintf(fo
 
 // QueueDirectories returns the directories under a prefix that hold all objects of a queue and of
 // its table. If prefix is a Location.Lake, the results are URLs.
-func QueueDirectories(prefix, tenant, queue string) []string {
+func QueueDirectories(prefix string, tenant record.TenantID, queue string) []string {
 	return []string{
 		sinkapi.DataRoot(prefix, tenant, queue),
 		sinkapi.MetadataRoot(prefix, tenant, queue),

@@ -78,8 +78,8 @@ func IsTableName(name string) bool {
 
 // TableRoot returns the directory in the bucket that holds the metadata of a queue's table, without
 // a final slash.
-func TableRoot(prefix, tenant, queue string) string {
-	return prefix + "/_queen/iceberg/" + strings.ReplaceAll(tenant, "-", "_") + "/" + TableName(queue)
+func TableRoot(prefix string, tenant record.TenantID, queue string) string {
+	return prefix + "/_queen/iceberg/" + strings.ReplaceAll(tenant.String(), "-", "_") + "/" + TableName(queue)
 }
 
 // Table is the KV entry of a queue's Iceberg table. It changes only by compare-and-set.

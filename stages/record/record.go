@@ -21,21 +21,9 @@ type Micros int64
 // Beginning. Adding a duration to Beginning gives Beginning.
 const Beginning = Micros(math.MinInt64)
 
-// DefaultTenant is the tenant of a broker without tenancy.
-const DefaultTenant = "00000000-0000-0000-0000-000000000001"
-
 // TenantHeader is the HTTP header with which a trusted proxy selects a tenant. Responses to
 // requests on behalf of a tenant have the header too.
 const TenantHeader = "X-Queen-Tenant"
-
-// Reserved tenants, which no client can act as.
-const (
-	// ProxyTenant owns the KV entries of the control plane.
-	ProxyTenant = "00000000-0000-0000-0000-00000000fffe"
-	// InternalTenant is reserved for the broker. It is also the value of a tenant ID that was never
-	// set.
-	InternalTenant = "00000000-0000-0000-0000-000000000000"
-)
 
 // QueueID identifies a queue. It comes from a counter in the replicated state and is never reused.
 type QueueID uint64

@@ -1,16 +1,20 @@
 package record
 
-import "github.com/google/uuid"
+import (
+	"bytes"
+
+	"github.com/google/uuid"
+)
 
 // TenantID identifies the tenant that owns a queue, a KV entry or a sink. Its text is a UUID in
 // lower case, also in JSON and in the keys of a lake. The zero value is not the default tenant.
 type TenantID [16]byte
 
 var (
-	// DefaultTenantID is the tenant of a broker without tenancy.
-	DefaultTenantID = TenantID{15: 1}
-	// ProxyTenantID owns the KV entries of the control plane.
-	ProxyTenantID = TenantID{14: 0xff, 15: 0xfe}
+	// DefaultTenant is the tenant of a broker without tenancy.
+	DefaultTenant = TenantID{15: 1}
+	// ProxyTenant owns the KV entries of the control plane.
+	ProxyTenant = TenantID{14: 0xff, 15: 0xfe}
 	// NoTenant is the zero value. It marks what belongs to no tenant, such as the broker's own work.
 	NoTenant TenantID
 )
@@ -22,7 +26,10 @@ func ParseTenantID(text string) (TenantID, error) {
 }
 
 // IsReserved reports whether t is an id that no client can act as.
-func (t TenantID) IsReserved() bool { return t == ProxyTenantID || t == NoTenant }
+func (t TenantID) IsReserved() bool { return t == ProxyTenant || t == NoTenant }
+
+// Compare returns -1, 0 or +1. Ids have the same order as their texts.
+func (t TenantID) Compare(other TenantID) int { return bytes.Compare(t[:], other[:]) }
 
 func (t TenantID) String() string { return uuid.UUID(t).String() }
 

@@ -11,11 +11,11 @@ import (
 const RequestDeadline = 120 * time.Second
 
 // DataRoot returns the common prefix of the keys of a queue's data objects.
-func DataRoot(prefix, tenant, queue string) string {
-	return fmt.Sprintf("%s/tenant=%s/queue=%s/", prefix, record.EscapeName(tenant), record.EscapeName(queue))
+func DataRoot(prefix string, tenant record.TenantID, queue string) string {
+	return fmt.Sprintf("%s/tenant=%s/queue=%s/", prefix, tenant, record.EscapeName(queue))
 }
 
 // MetadataRoot returns the common prefix of the keys of a queue's manifests and checkpoints.
-func MetadataRoot(prefix, tenant, queue string) string {
+func MetadataRoot(prefix string, tenant record.TenantID, queue string) string {
 	return DataRoot(prefix+"/_queen", tenant, queue)
 }

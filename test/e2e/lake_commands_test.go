@@ -93,7 +93,8 @@ func TestVerifyExplainsTheFirstOffsetOrFails(t *testing.T) {
 
 	// Remove offsets 0 to 3 from the manifest's list of lost records. The lake then looks as if
 	// those records had been dropped silently.
-	manifest := filepath.Join(l.dir, "queen/_queen/tenant="+record.DefaultTenant+"/queue=short/windows/0000000001.json")
+	manifest := filepath.Join(l.dir, "queen/_queen/tenant="+record.DefaultTenant.String(),
+		"queue=short/windows/0000000001.json")
 	text, err := os.ReadFile(manifest)
 	if err == nil {
 		err = os.WriteFile(manifest, bytes.Replace(text, []byte(`"from":0`), []byte(`"from":4`), 1), 0o600)

@@ -129,7 +129,7 @@ func TestLakeCountsTheLossesOfRemovedPartitions(t *testing.T) {
 	if !slices.Contains(ranges, "p-1 2-1001") || !strings.HasPrefix(ranges[0], " 0-") {
 		t.Fatalf("window 2 lists %q, want ranges with and without a partition", ranges)
 	}
-	manifest := filepath.Join(lake, "queen/_queen/tenant="+record.DefaultTenant,
+	manifest := filepath.Join(lake, "queen/_queen/tenant="+record.DefaultTenant.String(),
 		"queue=orders/windows/0000000002.json")
 	uploaded, err := os.ReadFile(manifest)
 	if err != nil {

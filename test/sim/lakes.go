@@ -247,7 +247,7 @@ func (h *lakeHistory) readBinding(proc *process) {
 // registrations returns the registered sinks, or none if the node has stopped.
 func (proc *process) registrations() (registered sinkstate.Registrations) {
 	_ = proc.broker.State().Read(func(r *state.Reader) (err error) {
-		registered, err = r.Registrations(record.DefaultTenantID)
+		registered, err = r.Registrations(record.DefaultTenant)
 		return err
 	})
 	return registered

@@ -264,7 +264,7 @@ func (o *operator) unregister(sink string) {
 
 // acknowledge lists the losses of a sink, and acknowledges them.
 func (o *operator) acknowledge(sink string) {
-	tenant := record.DefaultTenantID
+	tenant := record.DefaultTenant
 	o.command("acknowledge the losses of "+sink, func(ctx context.Context, proc *process) error {
 		listed, err := proc.broker.AcknowledgeLosses(ctx, tenant, sink, 0)
 		if err != nil || len(listed.Remaining) == 0 {

@@ -429,7 +429,7 @@ func (proc *process) sinkStatus() string {
 	if proc.sink == nil {
 		return "no sink"
 	}
-	text, err := json.Marshal(proc.sink.Status(""))
+	text, err := json.Marshal(proc.sink.Status(record.NoTenant))
 	if err != nil {
 		return err.Error()
 	}

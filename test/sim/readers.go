@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	cli "queen/broker/client"
 	"queen/broker/protocol"
 	"queen/broker/state"
@@ -76,7 +74,7 @@ func (proc *process) openHistory(ctx context.Context) {
 		MaxAge:     time.Minute,
 
 		Loaded: func(queue string) {
-			proc.broker.State().Watches().NotifyAll(watch.Key{Tenant: record.TenantID(uuid.MustParse(cfg.Tenant)), Queue: queue})
+			proc.broker.State().Watches().NotifyAll(watch.Key{Tenant: cfg.Tenant, Queue: queue})
 		},
 		Now: time.Now,
 		Log: proc.logger(),
@@ -105,7 +103,7 @@ func (p historyPage) fromLake() int { return int(max(0, min(p.next(), p.partitio
 func (proc *process) fetchHistory(queue, partition string, offset, maxBytes int64) (page historyPage, ok bool) {
 	lookUp := func() (p state.Partition) {
 		_ = proc.broker.State().Read(func(r *state.Reader) error { // the node may have stopped
-			if q, exists := r.Queue(record.DefaultTenantID, queue); exists {
+			if q, exists := r.Queue(record.DefaultTenant, queue); exists {
 				p, _ = r.Partition(q.ID, partition)
 			}
 			return nil

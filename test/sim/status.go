@@ -44,7 +44,7 @@ func (proc *process) status() (status console.Overview, ok bool) {
 		return status, false
 	}
 	defer proc.asking.Release(1)
-	request := console.Request{Operator: true, Admin: true, Tenant: record.DefaultTenantID}
+	request := console.Request{Operator: true, Admin: true, Tenant: record.DefaultTenant}
 	status, err := proc.console.Overview(proc.ctx, request)
 	if err != nil || proc.poweredOff.Load() || proc.machine.running() != proc {
 		return status, false

@@ -147,7 +147,7 @@ func (m *machine) queueReports() []status.QueueReport {
 	if proc == nil || proc.sink == nil {
 		return nil
 	}
-	return proc.sink.Status("").Sinks[0].Queues
+	return proc.sink.Status(record.NoTenant).Sinks[0].Queues
 }
 
 // publishedRecords returns how many records a table has according to its KV entry.

@@ -81,7 +81,7 @@ func (t *Tracker) kvClass(st *state.State, body []byte) (diskClass, error) {
 	batch, err := command.DecodeKV(body)
 	writesSinkEntry := func(op kv.Op) bool { return op.NS == state.SinkNamespace && op.Kind.Writes() }
 	switch {
-	case batch.Tenant == state.RegistrationTenant, slices.ContainsFunc(batch.Ops, writesSinkEntry):
+	case batch.Tenant == record.ProxyTenant, slices.ContainsFunc(batch.Ops, writesSinkEntry):
 		return essential, err
 	case slices.ContainsFunc(batch.Ops, func(op kv.Op) bool { return t.addsData(st, batch.Tenant, op) }):
 		return storesData, err

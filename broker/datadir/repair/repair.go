@@ -421,7 +421,7 @@ func (r *Repairer) describeDamage(id segment.ID, check SegmentCheck) raftnode.Da
 	var names []string
 	_ = r.State.Read(func(rd *state.Reader) error { // a state that has failed has no names
 		if config, ok := rd.QueueByID(queue); ok {
-			d.Tenant = config.Tenant.String()
+			d.Tenant = config.Tenant
 			d.Queue = config.Name
 		}
 		for _, h := range check.damaged[:min(len(check.damaged), maxNamedAppends)] {

@@ -146,7 +146,7 @@ func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) (_ stri
 	}
 
 	i := slices.IndexFunc(overview.Sinks, func(s health.Sink) bool {
-		isTenant := s.Tenant == overview.Tenant && (l.options.Tenant == "" || l.options.Tenant == s.Tenant)
+		isTenant := s.Tenant == overview.Tenant && (l.options.Tenant == "" || l.options.Tenant == s.Tenant.String())
 		isBucket := s.Bucket == l.location.Bucket || s.Bucket == filepath.Base(l.location.Dir)
 		return isTenant && isBucket && s.Prefix == l.options.Prefix
 	})

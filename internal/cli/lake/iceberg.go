@@ -227,7 +227,7 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 	if req.Queue == "" || req.Before != "" {
 		return cli.Usagef("--remove-table needs --queue, and excludes --before")
 	}
-	if req.Tenant == "" || req.Tenant == record.DefaultTenant { // only the default tenant has Glue
+	if req.Tenant == "" || req.Tenant == record.DefaultTenant.String() { // only the default tenant has Glue
 		if err := warnAboutGlue(ctx, cmd, c, req.Queue); err != nil {
 			return err
 		}

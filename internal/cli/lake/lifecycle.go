@@ -18,6 +18,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/lake/audit"
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -95,7 +96,11 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 	if err != nil {
 		return cli.Usagef("--merge: %v", err)
 	}
-	tenant, err := c.ResolveTenant(ctx)
+	resolved, err := c.ResolveTenant(ctx)
+	if err != nil {
+		return err
+	}
+	tenant, err := record.ParseTenantID(resolved)
 	if err != nil {
 		return err
 	}
@@ -194,9 +199,9 @@ func deleteRules(rules []any, idPrefix string) []any {
 // for a backfill and for a compacted file too. The table drops a day once sinkTableDays more days
 // have ended, which is sinkTableDays+1 days after the day began.
 func (f *lifecycleFlags) replaceRules(
-	rules []any, prefix, tenant string, options map[string]sinkstate.QueueOptions,
+	rules []any, prefix string, tenant record.TenantID, options map[string]sinkstate.QueueOptions,
 ) []any {
-	lake := sha256.Sum256([]byte(prefix + "/" + tenant))
+	lake := sha256.Sum256([]byte(prefix + "/" + tenant.String()))
 	idPrefix := fmt.Sprintf("queen-%x-", lake[:6])
 	rules = deleteRules(rules, idPrefix)
 

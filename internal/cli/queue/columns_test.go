@@ -110,7 +110,8 @@ func TestDDLTakesNewColumnsFromTheBroker(t *testing.T) {
 		t.Cleanup(server.Close)
 		return " --broker " + server.URL
 	}
-	check(l.Shell, fake(record.DefaultTenant, "total"), true, "")
+	check(l.Shell, fake(record.DefaultTenant.String(), "total"), true, "")
 	check(l.Shell, fake("00000000-0000-0000-0000-000000000002", "total"), false, "")
-	check(l.Shell, fake(record.DefaultTenant, `total"; DROP TABLE t; --`), false, "the name must have only letters")
+	check(l.Shell, fake(record.DefaultTenant.String(), `total"; DROP TABLE t; --`), false,
+		"the name must have only letters")
 }

@@ -24,6 +24,7 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
 	"queen/internal/health"
+	"queen/stages/record"
 )
 
 const (
@@ -202,8 +203,8 @@ func (s clusterStatus) writeProblem(w *terminal.Page, p health.Problem) {
 		}
 	}
 
-	if p.Tenant != s.Tenant {
-		line("Tenant:", p.Tenant)
+	if p.Tenant != record.NoTenant && p.Tenant != s.Tenant {
+		line("Tenant:", p.Tenant.String())
 	}
 	line("Sink:", p.Sink)
 	line("Nodes:", strings.ReplaceAll(strings.Trim(fmt.Sprint(p.Nodes), "[]"), " ", ", "))

@@ -44,7 +44,7 @@ func newTableLake(t *testing.T) *tableLake {
 	l := &tableLake{memStore: memStore{}, t: t, now: time.Unix(1e9, 0), modified: map[string]time.Time{}, payload: "1"}
 	l.kv = committest.New(func() time.Time { return l.now })
 	l.publisher = &iceberg.Publisher{
-		Table:       iceberg.Table{Bucket: "lake", Prefix: "queen", Tenant: tenant, Queue: "orders"},
+		Table:       iceberg.Table{Bucket: "lake", Prefix: "queen", Tenant: record.DefaultTenant, Queue: "orders"},
 		Lake:        l,
 		KV:          l.kv,
 		PointerKey:  "pointer",
@@ -231,7 +231,7 @@ func TestTableIsValidAfterEveryPut(t *testing.T) {
 	if problems, warnings := l.audit(); problems+warnings != "" {
 		t.Error(problems, warnings)
 	}
-	for _, o := range []lake.Options{{Queue: "other"}, {Tenant: record.ProxyTenant}} {
+	for _, o := range []lake.Options{{Queue: "other"}, {Tenant: record.ProxyTenant.String()}} {
 		if s, problems := verify(t, l, Options{Options: o}); s.Tables != 0 || len(problems) > 0 {
 			t.Errorf("%+v: %s, %q", o, s, problems)
 		}

@@ -72,7 +72,7 @@ type Options struct {
 // of its objects, and warns that the records were not verified.
 func Verify(ctx context.Context, store lake.Store, o Options, report func(lake.Problem)) (lake.Summary, error) {
 	if o.Log != nil && o.Tenant == "" {
-		o.Tenant = record.DefaultTenant
+		o.Tenant = record.DefaultTenant.String()
 	}
 	a := &audit{Reader: lake.NewReader(store, o.Options), options: o, report: report, deadline: record.Beginning}
 	if o.Log != nil {

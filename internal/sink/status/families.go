@@ -5,6 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+
+	"queen/stages/record"
 )
 
 // Family is the definition of one metric.
@@ -232,11 +234,11 @@ func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
 // sink is nil if no sink could be started. applied says whether the latest settings are usable.
 // covered is false if the latest settings select a queue that the running sink does not mirror. In
 // that case, the sink is reported as unhealthy.
-func TenantMetrics(tenant string, sink prometheus.Gatherer, applied, covered bool) prometheus.Gatherer {
+func TenantMetrics(tenant record.TenantID, sink prometheus.Gatherer, applied, covered bool) prometheus.Gatherer {
 	gauge := func(name string, value bool) *dto.MetricFamily {
 		f := lookupFamily(name)
 		return &dto.MetricFamily{Name: &f.Name, Help: &f.Help, Type: &f.Type, Metric: []*dto.Metric{{
-			Label: []*dto.LabelPair{{Name: new(tenantLabel), Value: &tenant}},
+			Label: []*dto.LabelPair{{Name: new(tenantLabel), Value: new(tenant.String())}},
 			Gauge: &dto.Gauge{Value: new(oneIf(value))},
 		}}}
 	}

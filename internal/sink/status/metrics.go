@@ -29,7 +29,7 @@ func newRegistry(r *Reporter) *prometheus.Registry {
 	registry := prometheus.NewRegistry()
 	var labelled prometheus.Registerer = registry
 	if tenant := r.opts.Config.Tenant; tenant != record.DefaultTenant {
-		labelled = prometheus.WrapRegistererWith(prometheus.Labels{tenantLabel: tenant}, registry)
+		labelled = prometheus.WrapRegistererWith(prometheus.Labels{tenantLabel: tenant.String()}, registry)
 	}
 
 	c := r.counters

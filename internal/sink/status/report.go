@@ -40,26 +40,26 @@ type SinkReport struct {
 	// FetchOverride replaces QUEEN_S3_FETCH_CONCURRENCY. It is absent unless an administrator set it.
 	FetchOverride int `json:"fetchConcurrencyOverride,omitempty"`
 	// FetchUnderPushes is the lower fetch concurrency that applies while pushes arrive.
-	FetchUnderPushes int           `json:"fetchConcurrencyUnderPushes"`
-	Format           string        `json:"format"`
-	Glue             *GlueReport   `json:"glue,omitempty"` // set with QUEEN_S3_GLUE_DATABASE
-	Health           Health        `json:"health"`
-	Instance         string        `json:"instance"`
-	LastExit         NullString    `json:"lastExit"` // the last panic, at most 512 characters
-	Layout           string        `json:"layout"`
-	Link             *LinkReport   `json:"link,omitempty"` // set while the link to the bucket is saturated
-	Memory           Memory        `json:"memory"`
-	OK               bool          `json:"ok"` // healthy, and the bucket is not down
-	Phase            Phase         `json:"phase"`
-	Placement        Placement     `json:"placement"`
-	Queues           []QueueReport `json:"queues"` // sorted by name
-	Restarts         int           `json:"restarts"`
-	Running          bool          `json:"running"`
-	Sink             string        `json:"sink"`
-	Source           string        `json:"source"`
-	Tenant           string        `json:"tenant"`
-	UptimeMs         int64         `json:"uptimeMs"` // 0 unless running
-	Version          string        `json:"version"`
+	FetchUnderPushes int             `json:"fetchConcurrencyUnderPushes"`
+	Format           string          `json:"format"`
+	Glue             *GlueReport     `json:"glue,omitempty"` // set with QUEEN_S3_GLUE_DATABASE
+	Health           Health          `json:"health"`
+	Instance         string          `json:"instance"`
+	LastExit         NullString      `json:"lastExit"` // the last panic, at most 512 characters
+	Layout           string          `json:"layout"`
+	Link             *LinkReport     `json:"link,omitempty"` // set while the link to the bucket is saturated
+	Memory           Memory          `json:"memory"`
+	OK               bool            `json:"ok"` // healthy, and the bucket is not down
+	Phase            Phase           `json:"phase"`
+	Placement        Placement       `json:"placement"`
+	Queues           []QueueReport   `json:"queues"` // sorted by name
+	Restarts         int             `json:"restarts"`
+	Running          bool            `json:"running"`
+	Sink             string          `json:"sink"`
+	Source           string          `json:"source"`
+	Tenant           record.TenantID `json:"tenant"`
+	UptimeMs         int64           `json:"uptimeMs"` // 0 unless running
+	Version          string          `json:"version"`
 
 	// MissingFiles describes a deleted file of each Iceberg table that lists one, by queue.
 	MissingFiles map[string]string `json:"-"`

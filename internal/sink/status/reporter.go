@@ -111,7 +111,7 @@ func NewReporter(opts Options) *Reporter {
 		missingFiles: map[string]string{},
 	}
 	if tenant := opts.Config.Tenant; tenant != record.DefaultTenant {
-		r.log = r.log.With().Str("tenant", tenant).Logger()
+		r.log = r.log.With().Stringer("tenant", tenant).Logger()
 	}
 	r.registry = newRegistry(r)
 	return r
@@ -169,7 +169,7 @@ func (r *Reporter) Starting() {
 	}
 
 	r.opts.Logger.Info().
-		Str("tenant", c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).
+		Stringer("tenant", c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).
 		Strs("queues", sinkstate.Selectors(c.Spec())).Str("partitions", "discovery").
 		Str("s3", c.Endpoint).Str("bucket", c.Bucket).Str("prefix", c.Prefix).Str("region", c.Region).
 		Str("addressing", addressing).Str("credentials", credentials).Str("sse", sse).

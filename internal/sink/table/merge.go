@@ -67,7 +67,7 @@ func (m merger) Merge(
 	defer w.upload.Abort()
 
 	result := iceberg.CompactedFile{Compression: m.format.Compression()}
-	options := parquet.CompactedOptions{Tenant: m.set.env.Config.Tenant, Queue: m.queue.Name, Columns: columns}
+	options := parquet.CompactedOptions{Tenant: m.set.env.Config.Tenant.String(), Queue: m.queue.Name, Columns: columns}
 	stats, err := m.format.EncodeCompacted(w, options, func(add func(parquet.Row) error) error {
 		return m.addObjects(ctx, objects, &result, add)
 	})
@@ -197,7 +197,7 @@ func (m merger) scan(
 	switch {
 	case err != nil:
 		return 0, err
-	case file.Tenant != m.set.env.Config.Tenant || file.Queue != m.queue.Name:
+	case file.Tenant != m.set.env.Config.Tenant.String() || file.Queue != m.queue.Name:
 		return 0, errors.New("its footer names another queue")
 	case file.Records != o.Records:
 		return 0, fmt.Errorf("it has %d records, but the table lists %d", file.Records, o.Records)
