@@ -105,7 +105,7 @@ linters:
           files:
             - "${base-path}/broker/client/**"
             - "${base-path}/broker/protocol/**"
-            - "${base-path}/internal/base/{jsontext,retry,secret,shell}/**"
+            - "${base-path}/internal/base/{jsontext,retry,secret}/**"
             - "${base-path}/internal/sinkstate/**"
             - "${base-path}/stages/{record,sinkapi}/**"
             - "!$test"
@@ -117,7 +117,6 @@ linters:
             - queen/internal/base/jsontext
             - queen/internal/base/retry
             - queen/internal/base/secret
-            - queen/internal/base/shell
             - queen/internal/sinkstate
             - queen/stages/record
             - queen/stages/sinkapi
@@ -269,6 +268,7 @@ linters:
             - "!${base-path}/internal/cli/**"
             - "!${base-path}/test/**"
             - "!${base-path}/internal/node/**"
+            - "!${base-path}/broker/client/*_test.go"
             - "!${base-path}/internal/controlplane/*_test.go"
             - "!${base-path}/internal/openapi/*_test.go"
             - "!${base-path}/internal/proxy/*_test.go"

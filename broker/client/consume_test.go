@@ -1,0 +1,37 @@
+package client
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestLeaseIsKeptUntilExtensionsFailForItsLength(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var down atomic.Bool
+		c, err := New(Options{Transport: roundTripper(func(*http.Request) (*http.Response, error) {
+			if down.Load() {
+				return nil, errors.New("no route to host")
+			}
+			body := io.NopCloser(strings.NewReader(`{"success":true}`))
+			return &http.Response{StatusCode: http.StatusOK, Body: body}, nil
+		})})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		start := time.Now()
+		leased, stop := c.KeepAlive(t.Context(), Lease{ID: "id"}, 30*time.Second)
+		defer stop()
+		time.AfterFunc(65*time.Second, func() { down.Store(true) })
+		<-leased.Done()
+		if kept := time.Since(start); kept != 90*time.Second {
+			t.Errorf("kept for %v, want 30 s after the last extension at 60 s", kept)
+		}
+	})
+}
