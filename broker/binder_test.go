@@ -232,7 +232,7 @@ func TestOnlySettingsThatAreInUseSetTheWait(t *testing.T) {
 	f.wait = time.Hour
 	requireWait := func(want time.Duration) {
 		t.Helper()
-		registered, err := f.b.registrations(f.tenant)
+		registered, err := f.b.state.Registrations(f.tenant)
 		if err != nil || registered[0].Wait.Sub(0) != want {
 			t.Errorf("got %+v, %v, want a wait of %v", registered, err, want)
 		}
@@ -277,7 +277,7 @@ func TestCorrectionBeforeTheFirstCommitKeepsStartAndLosses(t *testing.T) {
 			}
 
 			f.expect(binding.Name, 0, "[{p 1 2} {p 6 9}]")
-			if registered, _ := f.b.registrations(f.tenant); len(registered) != 1 {
+			if registered, _ := f.b.state.Registrations(f.tenant); len(registered) != 1 {
 				t.Errorf("registered: %+v", registered)
 			}
 			if binding.Name != old.Name {
@@ -293,7 +293,7 @@ func TestCorrectionBeforeTheFirstCommitKeepsStartAndLosses(t *testing.T) {
 func TestCorrectionDoesNotOvertakeTheFirstCommit(t *testing.T) {
 	f := newBindingFixture(t)
 	old := f.mustBind("node-1", "s http://a queen")
-	registered, err := f.b.registrations(f.tenant)
+	registered, err := f.b.state.Registrations(f.tenant)
 	must(t, err)
 	f.commitWindow(old, 0) // after another node has seen that there is no commit
 	for _, settings := range []string{"s http://a team", "renamed http://a queen"} {

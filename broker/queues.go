@@ -195,11 +195,7 @@ func (q *tenantQueues) HasOpenIntent(name string) (open bool) {
 
 // Completeness implements sinkstate.Queues.
 func (q *tenantQueues) Completeness(name string) (sinkstate.Completeness, error) {
-	var registered sinkstate.Registrations
-	err := q.state.Read(func(r *state.Reader) (err error) {
-		registered, err = r.Registrations(q.tenant)
-		return err
-	})
+	registered, err := q.state.Registrations(q.tenant)
 	registration, found := registered.Find(q.sink)
 	if !found {
 		return sinkstate.Completeness{}, err

@@ -131,7 +131,7 @@ func (b *Broker) findSink(
 	if err := b.barrier(ctx); err != nil {
 		return nil, found, err
 	}
-	if registered, err = b.registrations(tenant); err != nil {
+	if registered, err = b.state.Registrations(tenant); err != nil {
 		return nil, found, err
 	}
 

@@ -29,7 +29,7 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant record.TenantID, spec 
 		return err
 	}
 
-	registered, err := b.registrations(tenant)
+	registered, err := b.state.Registrations(tenant)
 	current, found := registered.Match(spec)
 	if !found || spec.Wait < current.Wait {
 		agreed := b.node.MajoritySinkWait(ctx, spec.Name, cmp.Or(current.Wait, sinkapi.DefaultWait))
@@ -58,15 +58,6 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant record.TenantID, spec 
 	}
 	err = b.changeRegistrations(ctx, tenant, add)
 	return cmp.Or(err, refusal)
-}
-
-// registrations returns the sinks of a tenant, as this node has applied them.
-func (b *Broker) registrations(tenant record.TenantID) (registered sinkstate.Registrations, err error) {
-	err = b.state.Read(func(r *state.Reader) error {
-		registered, err = r.Registrations(tenant)
-		return err
-	})
-	return registered, err
 }
 
 // UnregisterSink ends the registration of a sink. If queue is not empty, it removes only that queue

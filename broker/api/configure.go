@@ -201,12 +201,8 @@ func (s *server) checkStrictly(r *Request, req *parsedConfigure) error {
 
 // optionProblems returns the options of a queue that do not do what they say on this node.
 func (s *server) optionProblems(meta *state.QueueConfig) []state.OptionProblem {
-	var sinks sinkstate.Registrations
-	// Read fails only if the state is closed or has failed, which is reported elsewhere.
-	_ = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
-		sinks, err = rd.Registrations(meta.Tenant)
-		return err
-	})
+	// This fails only if the state is closed or has failed, which is reported elsewhere.
+	sinks, _ := s.opts.Broker.State().Registrations(meta.Tenant)
 	return meta.OptionProblems(s.shared.Key.Fingerprint(), sinks)
 }
 

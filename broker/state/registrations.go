@@ -55,6 +55,15 @@ func (r *Reader) Registrations(tenant record.TenantID) (sinkstate.Registrations,
 	return entry.sinks, err
 }
 
+// Registrations is like Reader.Registrations, but takes the read lock itself.
+func (s *State) Registrations(tenant record.TenantID) (registered sinkstate.Registrations, err error) {
+	err = s.Read(func(r *Reader) error {
+		registered, err = r.Registrations(tenant)
+		return err
+	})
+	return registered, err
+}
+
 // ScanRegisteredTenants calls fn for every tenant that has a registered sink.
 func (s *State) ScanRegisteredTenants(fn func(tenant record.TenantID)) error {
 	return s.ScanDocuments(record.ProxyTenant, registrationNamespace, "", func(_ *Reader, entry kv.Entry) error {

@@ -90,11 +90,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *api.Request, _ []s
 
 	st := s.opts.Broker.State()
 	tenant := r.Call.Tenant()
-	var registered sinkstate.Registrations
-	err := st.Read(func(rd *state.Reader) (err error) {
-		registered, err = rd.Registrations(tenant)
-		return err
-	})
+	registered, err := st.Registrations(tenant)
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,6 @@ import (
 	"queen/broker/state"
 	"queen/encode/extract"
 	"queen/internal/health"
-	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -78,11 +77,7 @@ func (c *Console) listColumns(
 func (c *Console) typedColumns(
 	ctx context.Context, config *state.QueueConfig,
 ) ([]sinkapi.Column, func([]byte) []protocol.ColumnValue, error) {
-	var sinks sinkstate.Registrations
-	err := c.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
-		sinks, err = rd.Registrations(config.Tenant)
-		return err
-	})
+	sinks, err := c.opts.Broker.State().Registrations(config.Tenant)
 
 	var written sinkapi.Pointer
 	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}

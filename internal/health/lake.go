@@ -115,11 +115,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 	}
 
 	for _, tenant := range tenants {
-		var registered sinkstate.Registrations
-		err := st.Read(func(rd *state.Reader) (err error) {
-			registered, err = rd.Registrations(tenant)
-			return err
-		})
+		registered, err := st.Registrations(tenant)
 		if err != nil {
 			return nil, err
 		}

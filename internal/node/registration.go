@@ -110,12 +110,9 @@ func (n *Node) registerSinksInCluster() {
 }
 
 // registrations returns the sinks of the default tenant.
-func (n *Node) registrations() (registered sinkstate.Registrations) {
-	// Read fails only if the state is closed or has failed, which is reported elsewhere.
-	_ = n.broker.State().Read(func(r *state.Reader) (err error) {
-		registered, err = r.Registrations(record.DefaultTenant)
-		return err
-	})
+func (n *Node) registrations() sinkstate.Registrations {
+	// This fails only if the state is closed or has failed, which is reported elsewhere.
+	registered, _ := n.broker.State().Registrations(record.DefaultTenant)
 	return registered
 }
 
