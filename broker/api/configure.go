@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"queen/broker/command"
 	"queen/broker/protocol"
@@ -16,8 +15,6 @@ import (
 	"queen/internal/base/jsontext"
 	"queen/internal/sinkstate"
 )
-
-const configureTimeout = 30 * time.Second
 
 // parsedConfigure is a valid request to configure a queue.
 type parsedConfigure struct {

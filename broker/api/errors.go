@@ -53,8 +53,7 @@ func statusOf(code protocol.Code) int {
 
 // badBody reports an invalid body with the byte offset of the problem.
 func badBody(err error) *service.Error {
-	var syntaxErr *jsontext.Error
-	if errors.As(err, &syntaxErr) {
+	if syntaxErr, ok := errors.AsType[*jsontext.Error](err); ok {
 		return badBodyAt(syntaxErr.Offset, syntaxErr.Reason)
 	}
 	return service.NewError(protocol.CodeBadBody, "bad body: "+err.Error())
