@@ -1,8 +1,6 @@
 package protocol
 
-import (
-	"encoding/json"
-)
+import "encoding/json"
 
 // IcebergConfigResponse is the response of GET /iceberg/v1/config. It has no properties: readers
 // bring their own settings for the bucket.

@@ -1,8 +1,6 @@
 package protocol
 
-import (
-	"queen/stages/sinkapi"
-)
+import "queen/stages/sinkapi"
 
 // BrowseResponse is the body of GET /api/v1/console/messages.
 type BrowseResponse struct {

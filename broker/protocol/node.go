@@ -1,8 +1,6 @@
 package protocol
 
-import (
-	"encoding/json"
-)
+import "encoding/json"
 
 // FetchConcurrencyRequest overrides QUEEN_S3_FETCH_CONCURRENCY.
 type FetchConcurrencyRequest struct {

@@ -1,8 +1,6 @@
 package protocol
 
-import (
-	"encoding/json"
-)
+import "encoding/json"
 
 // ConfigureRequest is the body of POST /api/v1/configure, as the CLI sends it.
 type ConfigureRequest struct {

@@ -3,9 +3,11 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"queen/broker/api"
 	"queen/broker/protocol"
@@ -245,6 +247,41 @@ func (s *server) handleRemirror(w http.ResponseWriter, r *api.Request, _ []strin
 	if !req.DryRun {
 		r.LogChange().Stringer("sink_tenant", tenant).Str("sink", resp.Sink).Str("queue", req.Queue).
 			Int64("only_in_lake", resp.OnlyInLake).Msg("queue paused to be mirrored again")
+	}
+	return api.WriteJSON(w, http.StatusOK, resp)
+}
+
+// handleDropDays serves POST /api/v1/system/s3/iceberg/drop.
+func (s *server) handleDropDays(w http.ResponseWriter, r *api.Request, _ []string) error {
+	if s.opts.Sinks == nil {
+		return service.NewError(protocol.CodeBadRequest, sinkstate.ErrNoIceberg.Error())
+	}
+
+	var req protocol.DropRequest
+	tenant, err := decodeWithTenant(w, r, &req, &req.Tenant)
+	if err != nil {
+		return err
+	}
+
+	switch before, err := time.Parse(time.DateOnly, req.Before); {
+	case req.Remove && (req.Queue == "" || req.Before != ""):
+		return api.BadRequestf("remove needs queue, and excludes before")
+	case req.Remove:
+	case err != nil:
+		return api.BadRequestf("before is %.64q, which is not a date like 2026-01-31", req.Before)
+	case before.After(s.opts.Broker.State().Now().Time()):
+		return api.BadRequestf("before is %s, which is after today in UTC: "+
+			"the table would stay empty until then", req.Before)
+	}
+
+	r.LogChange().Stringer("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
+		Str("before", req.Before).Bool("remove", req.Remove).Msg("drop of Iceberg days requested")
+	resp, err := s.opts.Sinks.DropDays(r.Context(), tenant, req)
+	if errors.Is(err, sinkstate.ErrNoIceberg) || errors.Is(err, sinkstate.ErrNoTable) {
+		return service.NewError(protocol.CodeBadRequest, err.Error())
+	}
+	if err != nil {
+		return err
 	}
 	return api.WriteJSON(w, http.StatusOK, resp)
 }

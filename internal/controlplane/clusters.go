@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -245,4 +246,33 @@ func (h *handler) forward(w http.ResponseWriter, r *request, c *protocol.Cluster
 	forwarded.URL = &url.URL{Path: path, RawQuery: r.URL.RawQuery}
 	forwarded.Body = io.NopCloser(bytes.NewReader(r.body))
 	h.broker.ServeHTTP(w, forwarded)
+}
+
+// effectiveStatus returns the more restricted of two statuses. A status that only a newer build
+// knows counts as suspended.
+func effectiveStatus(tenant, cluster protocol.Status) protocol.Status {
+	if tenant == protocol.StatusGrace {
+		tenant = protocol.StatusPushBlocked
+	}
+	switch {
+	case tenant == protocol.StatusDeleting || cluster == protocol.StatusDeleting:
+		return protocol.StatusDeleting
+	case !tenant.Serving() || !cluster.Serving():
+		return protocol.StatusSuspended
+	case tenant == protocol.StatusPushBlocked || cluster == protocol.StatusPushBlocked:
+		return protocol.StatusPushBlocked
+	}
+	return protocol.StatusActive
+}
+
+// decodeStatus parses a StatusRequest.
+func (r *request) decodeStatus(allowed ...protocol.Status) (protocol.Status, error) {
+	var req protocol.StatusRequest
+	if err := r.decode(&req); err != nil {
+		return "", err
+	}
+	if !slices.Contains(allowed, req.Status) {
+		return "", protocol.ProxyInvalid.Errorf("status must be one of %v", allowed)
+	}
+	return req.Status, nil
 }
