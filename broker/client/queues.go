@@ -217,7 +217,7 @@ func (c *Client) Groups(ctx context.Context) ([]protocol.GroupInfo, error) {
 	return get[[]protocol.GroupInfo](ctx, c, protocol.GroupsPath)
 }
 
-// Group returns the positions of a group, by queue. kind is "", ProtocolQueen or ProtocolKafka.
+// Group returns the positions of a group, by queue. kind is "", "queen" or "kafka".
 func (c *Client) Group(ctx context.Context, group, kind string) (map[string]protocol.GroupDetail, error) {
 	path := protocol.Path(protocol.GroupPath, group) + optional("protocol", kind)
 	return get[map[string]protocol.GroupDetail](ctx, c, path)
