@@ -55,6 +55,8 @@ const callTimeout = 150 * time.Second
 // is still sending.
 const maxUnconfirmedBody = 256 << 10
 
+var errRedirected = errors.New("redirected to another server")
+
 // ParseAddress parses HOST, HOST:PORT, or an http or https URL. An address without a scheme uses
 // http, and its port defaults to 6632.
 func ParseAddress(address string) (*url.URL, error) { return parseAddress(address, defaultPort) }
@@ -91,11 +93,11 @@ type Options struct {
 	Tenant  string // a UUID, sent as record.TenantHeader
 	CAFile  string // a PEM file of CA certificates to trust instead of the system's
 	// NewToken, if set instead of Token, returns the token for one request.
-	NewToken func() (Secret, error)
+	NewToken func(context.Context) (Secret, error)
 	// ControlPlaneToken is set instead of Token for a client of the control plane.
 	ControlPlaneToken Secret
-	// Warn gets the errors that the client handles itself: the reason for a retry, and an ack of
-	// Consume that has failed. It may be called concurrently. By default, log/slog gets them.
+	// Warn gets the errors that the client handles itself: the reason for a retry, and failures of the
+	// handler, lease and acks of Consume. It may be called concurrently. By default, log/slog gets them.
 	Warn func(error)
 	// Transport, if not nil, replaces the default HTTP transport. CAFile then has no effect.
 	Transport http.RoundTripper
@@ -146,6 +148,8 @@ func newTransport(opts Options) (*http.Transport, error) {
 		IdleConnTimeout:       90 * time.Second,
 		MaxIdleConnsPerHost:   100, // with the default of 2, concurrent callers would keep reconnecting
 		ForceAttemptHTTP2:     true,
+		// Without pings, all requests would keep using an HTTP/2 connection that drops their packets.
+		HTTP2: &http.HTTP2Config{SendPingTimeout: 10 * time.Second, PingTimeout: 5 * time.Second},
 	}
 	if opts.CAFile != "" {
 		text, err := os.ReadFile(opts.CAFile)
@@ -160,6 +164,9 @@ func newTransport(opts Options) (*http.Transport, error) {
 	return transport, nil
 }
 
+// Format prints the address without its password. By itself, fmt would print the tokens too.
+func (c *Client) Format(f fmt.State, _ rune) { fmt.Fprint(f, "client of ", c.url.Redacted()) }
+
 // URL returns the address of the broker. The caller must not modify it.
 func (c *Client) URL() *url.URL { return c.url }
 
@@ -171,7 +178,7 @@ func (f roundTripper) RoundTrip(req *http.Request) (*http.Response, error) { ret
 // to another server, which must not receive the token.
 func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 	if req.Response != nil && (req.URL.Scheme != c.url.Scheme || req.URL.Host != c.url.Host) {
-		return nil, errors.New("redirected to another server: pass its URL as " + c.opts.Names.Address)
+		return nil, fmt.Errorf("%w: pass its URL as %s", errRedirected, c.opts.Names.Address)
 	}
 
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { c.reached.Store(true) }}
@@ -180,7 +187,7 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 	token := c.opts.Token
 	if c.opts.NewToken != nil {
 		var err error
-		if token, err = c.opts.NewToken(); err != nil {
+		if token, err = c.opts.NewToken(req.Context()); err != nil {
 			return nil, err
 		}
 	}

@@ -225,7 +225,7 @@ func TestConsumeKeepsOrderAfterFailureAndGivesBackTheRest(t *testing.T) {
 		}
 		return nil
 	})
-	if handled != "122344" || !errors.Is(err, context.Canceled) || len(f.warnings) > 0 {
+	if handled != "122344" || !errors.Is(err, context.Canceled) || len(f.warnings) != 3 {
 		t.Errorf("handled %s, and ended with %v and %d warnings", handled, err, len(f.warnings))
 	}
 
@@ -254,5 +254,49 @@ func TestConsumeInterruptsHandlerThatHasLostItsLease(t *testing.T) {
 	})
 	if !errors.Is(cause, client.ErrLeaseEnded) || !errors.Is(err, context.Canceled) {
 		t.Errorf("the handler ended with %v, and Consume with %v", cause, err)
+	}
+}
+
+func TestPanicKeepsTheAcksOfEarlierMessages(t *testing.T) {
+	f := newFixture(t)
+	f.push("1 2")
+	defer func() {
+		cause := recover()
+		groups, err := f.Group(t.Context(), "panics", "")
+		f.check(err)
+		if lag := *groups[f.queue].Partitions[0].OffsetLag; cause != "crash" || lag != 1 {
+			t.Errorf("got the panic %v and a lag of %d, want 1", cause, lag)
+		}
+	}()
+
+	request := client.PopRequest{Queue: f.queue, Group: "panics"}
+	f.check(f.Consume(t.Context(), request, func(_ context.Context, m client.Message) error {
+		if m.Offset == 1 {
+			panic("crash")
+		}
+		return nil
+	}))
+}
+
+func TestPayloadOfKafkaRecordIsItsValue(t *testing.T) {
+	f := newFixture(t)
+	for _, value := range []string{`,"value":[1.0]`, `,"text":"hello"`, `,"valueBase64":"/wA="`, ""} {
+		f.push(`{"kafka":1,"timestamp":5` + value + "}")
+	}
+	f.expectPop("[1.0] hello \xff\x00 null")
+}
+
+func TestRedirectToAnotherServerFailsAtOnce(t *testing.T) {
+	f := newFixture(t)
+	f.onNextRequest(http.RedirectHandler("https://elsewhere", http.StatusPermanentRedirect).ServeHTTP)
+	if result, err := f.Push(t.Context(), f.queue, items("1")...); err == nil || result.Unknown {
+		t.Errorf("got %+v (%v), want a refusal", result, err)
+	}
+}
+
+func TestPrintedClientHasNoSecret(t *testing.T) {
+	c, err := client.New(client.Options{Address: "http://user:hunter2@host", Token: "hunter2"})
+	if text := fmt.Sprintf("%v %+v %#v", c, c, c); err != nil || strings.Contains(text, "hunter2") {
+		t.Errorf("got %s (%v)", text, err)
 	}
 }

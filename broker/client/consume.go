@@ -24,6 +24,13 @@ const (
 	defaultWait      = 30 * time.Second
 )
 
+// How long Consume still waits for a response after its context has ended. A cancelled pop could leave
+// a lease behind, and a cancelled ack would repeat a batch.
+const (
+	popGrace = time.Second
+	ackGrace = 5 * time.Second
+)
+
 var (
 	// ErrAckRejected means that an ack had no effect, so that its message may be delivered again.
 	ErrAckRejected = errors.New("ack rejected")
@@ -75,10 +82,26 @@ type Lease struct {
 type Message struct {
 	Record
 	PartitionID string
-	Attempt     int // 1 for the first delivery
+	Attempt     int // 1 for the first delivery of its batch; it does not count the calls of a handler
 	// Kafka has the key, headers and timestamp of a record from a Kafka producer, as a JSON object
-	// (docs/reference/formats.md, section 11). It is nil for other records.
+	// (docs/reference/formats.md, section 11). Payload is then the record's value, which need not
+	// be JSON, or null if it has none. Kafka is nil for other records.
 	Kafka json.RawMessage
+}
+
+// useKafkaValue makes a value that is not JSON the payload. The broker sends null in its place, which
+// a handler would decode without an error.
+func (m *Message) useKafkaValue() {
+	var value struct {
+		Text        *string
+		ValueBase64 []byte
+	}
+	_ = json.Unmarshal(m.Kafka, &value) // one odd envelope must not fail the whole pop
+	if value.Text != nil {
+		m.Payload = []byte(*value.Text)
+	} else if value.ValueBase64 != nil {
+		m.Payload = value.ValueBase64
+	}
 }
 
 // Consume passes the messages of a group to handle, one at a time, until ctx ends or the broker
@@ -87,20 +110,23 @@ type Message struct {
 //
 // A message is completed if handle returns nil. Otherwise it is delivered again, before the later
 // messages of its partition, and becomes a dead letter after the queue's retryLimit. Delivery is at
-// least once: acks are sent after each batch, so handle must tolerate repeats.
+// least once: acks are sent after each batch, so handle must tolerate repeats. A panic is not
+// recovered; the queue's deliveryLimit ends the deliveries of a message that crashes its consumer.
 //
 // Consume extends its lease for as long as handle runs. If the lease ends nevertheless, so does the
 // context of handle. When ctx ends, Consume acks what is done, gives the rest back to the group, and
-// returns ctx.Err(). Wait and LeaseTime default to 30 s here, and AutoAck is not allowed.
+// returns ctx.Err(). Wait and LeaseTime are 30 s by default and at least 1 s. AutoAck is not allowed.
 func (c *Client) Consume(ctx context.Context, request PopRequest, handle func(context.Context, Message) error) error {
 	if request.AutoAck {
 		return errors.New("a consumer acks after its work: unset AutoAck, or call Pop instead of Consume")
 	}
-	request.Wait = cmp.Or(request.Wait, defaultWait)
+	request.Wait = max(cmp.Or(request.Wait, defaultWait), time.Second)
 	request.LeaseTime = time.Duration(seconds(cmp.Or(request.LeaseTime, defaultLeaseTime))) * time.Second
 
+	popping, cancel := withGrace(ctx, popGrace)
+	defer cancel()
 	for ctx.Err() == nil {
-		lease, err := c.Pop(ctx, request)
+		lease, err := c.Pop(popping, request)
 		if len(lease.Messages) > 0 {
 			err = c.process(ctx, lease, request.LeaseTime, handle)
 		}
@@ -111,18 +137,30 @@ func (c *Client) Consume(ctx context.Context, request PopRequest, handle func(co
 	return ctx.Err()
 }
 
+// withGrace returns a context that ends some time after ctx.
+func withGrace(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
+	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })
+	return later, func() {
+		stop()
+		cancel()
+	}
+}
+
 // process passes the messages of a lease to handle, and ends the lease.
 func (c *Client) process(
 	ctx context.Context, lease Lease, leaseTime time.Duration, handle func(context.Context, Message) error,
-) error {
-	// The lease outlives ctx, until the acks are sent.
+) (err error) {
+	var acks []Ack
+	defer func() { err = c.finish(ctx, lease, acks) }() // even a panic must not repeat what is done
+
+	// The lease outlives ctx, until the running handler has returned.
 	leased, stop := c.KeepAlive(context.WithoutCancel(ctx), lease, leaseTime)
 	defer stop()
 	handling, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	context.AfterFunc(leased, func() { cancel(ErrLeaseEnded) })
 
-	var acks []Ack
 	stopped := map[string]bool{} // the partitions whose remaining messages will be delivered again
 	for _, m := range lease.Messages {
 		if stopped[m.PartitionID] {
@@ -136,16 +174,22 @@ func (c *Client) process(
 			} else if handling.Err() == nil { // an interruption is not the message's fault
 				ack.Status = Failed
 				ack.Error = err.Error()
+				c.opts.Warn(fmt.Errorf("handle offset %d of partition %q: %w", m.Offset, m.Partition, err))
 			}
 		}
 		stopped[m.PartitionID] = ack.Status != Completed
 		acks = append(acks, ack)
 	}
+	if leased.Err() != nil {
+		c.opts.Warn(fmt.Errorf("a batch was interrupted: %w", ErrLeaseEnded))
+	}
+	return nil
+}
 
-	// An ack is of no use once the lease has expired.
-	stop()
-	acking, done := context.WithTimeout(context.WithoutCancel(ctx), leaseTime)
-	defer done()
+// finish sends the acks of a batch. A rejected ack is only a warning.
+func (c *Client) finish(ctx context.Context, lease Lease, acks []Ack) error {
+	acking, cancel := withGrace(ctx, ackGrace)
+	defer cancel()
 	err := c.Ack(acking, lease, acks...)
 	if err == nil {
 		return nil
@@ -192,6 +236,9 @@ func (c *Client) PopOnce(ctx context.Context, request PopRequest) (lease Lease, 
 			"createdAt": (*isoTime)(&m.TS), "data": (*json.RawMessage)(&m.Payload), "kafka": &m.Kafka,
 			"deliveryAttempt": &m.Attempt,
 		})
+		if m.Kafka != nil && string(m.Payload) == "null" {
+			m.useKafkaValue()
+		}
 		lease.Messages = append(lease.Messages, m)
 		return err
 	}
@@ -205,6 +252,10 @@ func (c *Client) PopOnce(ctx context.Context, request PopRequest) (lease Lease, 
 // Extend makes a lease last for d from now, rounded up to seconds. It does not retry, and fails
 // with ErrLeaseEnded if it is too late.
 func (c *Client) Extend(ctx context.Context, lease Lease, d time.Duration) error {
+	if lease.ID == "" { // the pop has leased nothing
+		return nil
+	}
+
 	path := protocol.Path(protocol.ExtendPath, lease.ID)
 	resp, err := call[protocol.ExtendResponse](ctx, c, http.MethodPost, path, map[string]int64{"seconds": seconds(d)})
 	if err == nil && !resp.Success {
@@ -222,11 +273,18 @@ func (c *Client) KeepAlive(ctx context.Context, lease Lease, d time.Duration) (_
 		expiry := time.AfterFunc(d, cancel)
 		defer expiry.Stop()
 		for retry.Sleep(ctx, d/3) == nil {
-			err := c.Retry(ctx, func() error { return c.Extend(ctx, lease, d) })
-			if err == nil {
+			err := c.Retry(ctx, func() error {
+				attempt, done := context.WithTimeout(ctx, max(d/3, time.Second)) // leaves time for another
+				defer done()
+				return c.Extend(attempt, lease, d)
+			})
+			switch {
+			case err == nil:
 				expiry.Reset(d)
-			} else if errors.Is(err, ErrLeaseEnded) {
+			case errors.Is(err, ErrLeaseEnded):
 				cancel()
+			case ctx.Err() == nil:
+				c.opts.Warn(fmt.Errorf("extend a lease: %w", err))
 			}
 		}
 	})
@@ -268,6 +326,9 @@ func (l Lease) Acks(status AckStatus) (acks []Ack) {
 func (c *Client) Ack(ctx context.Context, lease Lease, acks ...Ack) error {
 	list := make([]map[string]string, len(acks))
 	for i, a := range acks {
+		if a.Status == "" { // the broker would complete the message
+			return fmt.Errorf("ack %d has no Status: set one, such as Completed or Failed", i)
+		}
 		list[i] = map[string]string{
 			"partitionId": a.Message.PartitionID, "transactionId": a.Message.TxID, "leaseId": lease.ID,
 			"status": string(a.Status), "error": a.Error,

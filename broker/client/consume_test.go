@@ -1,6 +1,8 @@
 package client
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -32,6 +34,36 @@ func TestLeaseIsKeptUntilExtensionsFailForItsLength(t *testing.T) {
 		<-leased.Done()
 		if kept := time.Since(start); kept != 90*time.Second {
 			t.Errorf("kept for %v, want 30 s after the last extension at 60 s", kept)
+		}
+	})
+}
+
+func TestStoppedConsumerReleasesItsLastPopAndGivesUpOnHungBroker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		var acks []byte
+		broker := func(r *http.Request) (*http.Response, error) {
+			if r.Method == http.MethodPost {
+				acks, _ = io.ReadAll(r.Body)
+				<-r.Context().Done()
+			}
+			stop()
+			if err := r.Context().Err(); err != nil {
+				return nil, err
+			}
+			body := io.NopCloser(strings.NewReader(`{"leaseId":"id","messages":[{"data":1}]}`))
+			return &http.Response{StatusCode: http.StatusOK, Body: body}, nil
+		}
+		c, err := New(Options{Transport: roundTripper(broker)})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		start := time.Now()
+		err = c.Consume(ctx, PopRequest{Queue: "q"}, nil)
+		if took := time.Since(start); err != ctx.Err() || took != ackGrace || !bytes.Contains(acks, []byte(Released)) {
+			t.Errorf("got %v after %v, and the acks %s", err, took, acks)
 		}
 	})
 }

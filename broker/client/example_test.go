@@ -41,9 +41,11 @@ func ExampleClient_Consume() {
 		log.Fatal(err)
 	}
 
+	busy := true
 	send := func(_ context.Context, m client.Message) error {
-		fmt.Printf("attempt %d: %s\n", m.Attempt, m.Payload)
-		if m.Attempt == 1 {
+		fmt.Printf("sending %s\n", m.Payload)
+		if busy {
+			busy = false
 			return errors.New("the mail server is busy")
 		}
 		stop()
@@ -51,8 +53,8 @@ func ExampleClient_Consume() {
 	}
 	fmt.Println(queen.Consume(ctx, client.PopRequest{Queue: "emails", Group: "mailer"}, send))
 	// Output:
-	// attempt 1: "hello"
-	// attempt 2: "hello"
+	// sending "hello"
+	// sending "hello"
 	// context canceled
 }
 

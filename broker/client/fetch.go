@@ -43,7 +43,7 @@ type FetchResult struct {
 	Records   []Record // the payload of a Kafka record is its envelope (docs/reference/formats.md, section 11)
 	Low, High int64
 	SkippedTo int64  // if the requested offset is given up, the next offset that is not; otherwise 0
-	Error     string // empty, protocol.UnknownPartition or protocol.OffsetOutOfRange
+	Error     string // empty, protocol.OffsetOutOfRange, or protocol.UnknownPartition if there is no such queue
 }
 
 // Fetch reads records by offset, without a group or a lease. It returns one result for each entry,
@@ -58,6 +58,10 @@ func (c *Client) Fetch(ctx context.Context, request FetchRequest) ([]FetchResult
 // jsontext, so a bug there could go unnoticed if Fetch used it too. Fetch therefore parses the
 // records with encoding/json.
 func (c *Client) FetchOnce(ctx context.Context, request FetchRequest) ([]FetchResult, error) {
+	if len(request.Entries) == 0 {
+		return nil, nil
+	}
+
 	var body []byte
 	if err := c.call(ctx, http.MethodPost, protocol.FetchPath, request, &body); err != nil {
 		return nil, err

@@ -32,6 +32,9 @@ func (c *Client) Retry(ctx context.Context, attempt func() error) error {
 	for n := 0; c.IsTemporary(ctx, err) && retry.Sleep(waiting, backoff.Delay(n)) == nil; n++ {
 		err = attempt()
 	}
+	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+		return fmt.Errorf("%w (%w)", err, ctx.Err())
+	}
 	return err
 }
 
@@ -56,7 +59,7 @@ func retrying[T any](ctx context.Context, c *Client, attempt func() (T, error)) 
 
 // IsTemporary reports whether Retry would repeat a request that failed with err.
 func (c *Client) IsTemporary(ctx context.Context, err error) bool {
-	if err == nil || ctx.Err() != nil {
+	if err == nil || ctx.Err() != nil || errors.Is(err, errRedirected) {
 		return false
 	}
 	if e, ok := errors.AsType[*Error](err); ok {
@@ -71,7 +74,7 @@ func OutcomeUnknown(err error) bool {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Status >= 500 && e.Status != http.StatusInsufficientStorage && e.Code != protocol.CodeNoLeader
 	}
-	return err != nil && !isDialError(err)
+	return err != nil && !isDialError(err) && !errors.Is(err, errRedirected)
 }
 
 func isDialError(err error) bool {

@@ -263,7 +263,7 @@ func NewSigner(environ []string, source, role string, code int) (jwtauth.Signer,
 
 // tokenSource returns the function that signs a token for each request of a command, or nil if
 // QUEEN_TOKEN_ROLE is not set.
-func tokenSource(environ []string) (func() (secret.String, error), error) {
+func tokenSource(environ []string) (func(context.Context) (secret.String, error), error) {
 	role := config.ClientTokenRole(environ)
 	if role == "" {
 		return nil, nil
@@ -273,7 +273,9 @@ func tokenSource(environ []string) (func() (secret.String, error), error) {
 		return nil, err
 	}
 	// The token has to outlast the longest request, which the broker may authorize again while it waits.
-	return func() (secret.String, error) { return signer.Sign(DefaultSubject, time.Now().Add(15*time.Minute)) }, nil
+	return func(context.Context) (secret.String, error) {
+		return signer.Sign(DefaultSubject, time.Now().Add(15*time.Minute))
+	}, nil
 }
 
 // QueueColumns returns the columns of a queue, and whether the queue exists.
