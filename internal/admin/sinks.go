@@ -117,7 +117,10 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *api.Request, _ []s
 				}
 				return err
 			})
-			if err := cmp.Or(err, r.Call.ReserveResponse(entries*api.EntryMemory)); err != nil {
+			if err != nil {
+				return err
+			}
+			if err := r.Call.ReserveResponse(entries * api.EntryMemory); err != nil {
 				return err
 			}
 		}
