@@ -225,7 +225,7 @@ var table = []mutation{
 	},
 	{
 		invariant: majority, description: "`lake wait` counts an age on the client's clock",
-		file: "internal/cli/lake/wait.go", from: "f.through.countFrom(now)", to: "",
+		file: "internal/cli/lake/wait.go", from: "f.through.CountFrom(now)", to: "",
 		pkg: "internal/cli/lake", test: "TestLakeWaitTakesNowFromTheLogClock", wantMessage: "want exit code",
 	},
 	{
