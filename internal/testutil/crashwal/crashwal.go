@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -135,9 +136,7 @@ func (d *FS) emit(e Event) {
 // syncDir makes the directory durable. The caller holds mu.
 func (d *FS) syncDir() {
 	clear(d.synced)
-	for name, f := range d.live {
-		d.synced[name] = f
-	}
+	maps.Copy(d.synced, d.live)
 }
 
 func pathError(op, name string, err error) error { return &fs.PathError{Op: op, Path: name, Err: err} }
@@ -156,12 +155,7 @@ func (d *FS) ListDir(dir string) ([]string, error) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	names := make([]string, 0, len(d.live))
-	for name := range d.live {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names, nil
+	return slices.Sorted(maps.Keys(d.live)), nil
 }
 
 // Create implements types.VFS. The file is preallocated to size.
@@ -297,13 +291,7 @@ func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 	c := New(hook)
 	c.meta = d.meta.clone(keep)
 
-	names := make([]string, 0, len(d.live)+len(d.synced))
-	for name := range d.live {
-		names = append(names, name)
-	}
-	for name := range d.synced {
-		names = append(names, name)
-	}
+	names := slices.AppendSeq(slices.Collect(maps.Keys(d.live)), maps.Keys(d.synced))
 	slices.Sort(names) // a seed gives the same clone each time
 
 	for _, name := range slices.Compact(names) {
