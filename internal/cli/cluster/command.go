@@ -15,6 +15,7 @@ import (
 
 	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 )
@@ -144,7 +145,7 @@ func describeDemotion(current protocol.Membership, voters []int) string {
 		return ""
 	}
 	return fmt.Sprintf("take the vote from node %s, and leave %s, of which %d may fail",
-		strings.Join(demoted, " and node "), terminal.Count(len(voters), "voter"), (len(voters)-1)/2)
+		strings.Join(demoted, " and node "), human.Count(len(voters), "voter"), (len(voters)-1)/2)
 }
 
 // confirmChange checks that the nodes are members, and then asks for confirmation. Without the

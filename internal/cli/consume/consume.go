@@ -20,8 +20,8 @@ import (
 
 	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/base/human"
 	"queen/internal/cli"
-	"queen/internal/cli/terminal"
 )
 
 const consumeHelp = `Print the records of a queue that a consumer group has not completed, and ack them.
@@ -84,7 +84,7 @@ func consumeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, opt
 		}
 		if err != nil {
 			return fmt.Errorf("%w: group %q will get the last %s again",
-				err, opts.Group, terminal.Count(len(records), "record"))
+				err, opts.Group, human.Count(len(records), "record"))
 		}
 		printed += len(records)
 		return nil
@@ -117,7 +117,7 @@ func explainEnd(ctx context.Context, cmd *cobra.Command, c *client.Client, opts 
 	switch {
 	case leased > 0:
 		cli.Warnf(cmd, "skipped %s that another consumer of group %q has leased: add --follow to wait",
-			terminal.Count(leased, "partition"), opts.Group)
+			human.Count(leased, "partition"), opts.Group)
 	case printed > 0:
 	case isKnown && opts.Partition != "" && selected == 0:
 		return client.PartitionNotFound(opts.Queue, opts.Partition)

@@ -15,6 +15,7 @@ import (
 
 	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/consume"
 	"queen/internal/cli/terminal"
@@ -280,7 +281,7 @@ func reportSelection(cmd *cobra.Command, s *selection, verb string) error {
 			}
 			t.Flush()
 		}
-		fmt.Fprintf(w, "dry run: would %s %s\n", verb, terminal.Count(s.Len(), "dead letter"))
+		fmt.Fprintf(w, "dry run: would %s %s\n", verb, human.Count(s.Len(), "dead letter"))
 	})
 }
 
@@ -295,7 +296,7 @@ func confirmSelection(ctx context.Context, cmd *cobra.Command, s *selection, ver
 	if groups[0].Queue == groups[len(groups)-1].Queue {
 		where = fmt.Sprintf("queue %q", groups[0].Queue)
 	}
-	return cli.Confirm(ctx, cmd, fmt.Sprintf("%s %s of %s", verb, terminal.Count(s.Len(), "dead letter"), where))
+	return cli.Confirm(ctx, cmd, fmt.Sprintf("%s %s of %s", verb, human.Count(s.Len(), "dead letter"), where))
 }
 
 func (f *letterFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
@@ -320,7 +321,7 @@ func (f *letterFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.
 	}
 
 	return cli.Report(cmd, map[string]int{"selected": s.Len(), "deleted": deleted}, func(w io.Writer) {
-		fmt.Fprintf(w, "deleted %d of %s\n", deleted, terminal.Count(s.Len(), "dead letter"))
+		fmt.Fprintf(w, "deleted %d of %s\n", deleted, human.Count(s.Len(), "dead letter"))
 	})
 }
 
@@ -331,7 +332,7 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 	}
 	if f.allGroups && s.Copies() > 0 {
 		cli.Warnf(cmd, "some records have several dead letters, so every group gets %s: select one group with --group",
-			terminal.Count(s.Copies(), "duplicate"))
+			human.Count(s.Copies(), "duplicate"))
 	}
 
 	if f.dryRun {
@@ -380,7 +381,7 @@ func (f *letterFlags) warnOfMissingGroups(
 		if !slices.ContainsFunc(existing, isSame) {
 			cli.Warnf(cmd, "%s would not be replayed, because queue %q no longer has the group %q: "+
 				"start a consumer of that group first, or add --all-groups",
-				terminal.Count(g.Count, "dead letter"), g.Queue, g.Name)
+				human.Count(g.Count, "dead letter"), g.Queue, g.Name)
 		}
 	}
 	return nil
@@ -402,7 +403,7 @@ func selectedTimes(s *selection) string {
 }
 
 func printReplayResult(w io.Writer, r replayResult) {
-	fmt.Fprintf(w, "replayed %d of %s\n", r.Replayed, terminal.Count(r.Selected, "dead letter"))
+	fmt.Fprintf(w, "replayed %d of %s\n", r.Replayed, human.Count(r.Selected, "dead letter"))
 	if r.Duplicates > 0 {
 		fmt.Fprintf(w, "%d removed without a push: the partition already had the transaction ID\n", r.Duplicates)
 	}

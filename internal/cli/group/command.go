@@ -17,6 +17,7 @@ import (
 	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/broker/state/consume"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 )
@@ -317,10 +318,10 @@ func (f *groupFlags) describeSeek(resp protocol.SeekResponse) string {
 	}
 	scope := f.scope()
 	if f.queue == "" {
-		scope = terminal.Count(len(resp.Queues), "queue")
+		scope = human.Count(len(resp.Queues), "queue")
 	}
 	return fmt.Sprintf("group %q to %s in %s, which skips %s and repeats %d",
-		resp.ConsumerGroup, position, scope, terminal.Count(resp.Skipped, "message"), resp.Repeated)
+		resp.ConsumerGroup, position, scope, human.Count(resp.Skipped, "message"), resp.Repeated)
 }
 
 func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
@@ -340,7 +341,7 @@ func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.C
 
 	return cli.Report(cmd, resp, func(w io.Writer) {
 		fmt.Fprintf(w, "deleted group %s from %s\n",
-			terminal.Escape(args[0]), terminal.Count(len(resp.Queues), "queue"))
+			terminal.Escape(args[0]), human.Count(len(resp.Queues), "queue"))
 		if resp.AlsoKafkaGroup {
 			fmt.Fprintln(w, alsoKafkaGroup)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/client"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/dev"
 	"queen/internal/cli/terminal"
@@ -194,14 +195,14 @@ func listLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	}
 
 	if short {
-		printNewestEntries(cmd, out, entries)
+		printNewestEntries(out, entries)
 	}
 	return l.finish(ctx, cmd, summary, map[string]any{"entries": entries}, out)
 }
 
 // printNewestEntries prints the result of lake.List. A long list is shortened to the newest entries of
 // some queues.
-func printNewestEntries(cmd *cobra.Command, w io.Writer, entries []lake.Entry) {
+func printNewestEntries(w io.Writer, entries []lake.Entry) {
 	hasProblem := func(e lake.Entry) bool { return e.Kind == "gap" || e.Problem != "" || e.Lost > 0 }
 	var queues [][]lake.Entry // each begins with the queue's heading
 	for _, e := range entries {
@@ -605,7 +606,7 @@ func (l *openLake) finish(
 			failure = cli.ExitWith(cli.ExitFailed)
 		}
 	case summary.WithoutTable > 0:
-		failure = fmt.Errorf("no table for %s", terminal.Count(summary.WithoutTable, "queue"))
+		failure = fmt.Errorf("no table for %s", human.Count(summary.WithoutTable, "queue"))
 	case l.audited:
 		text = "ok: " + text
 	}

@@ -13,6 +13,7 @@ import (
 
 	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/dev"
 	"queen/internal/cli/terminal"
@@ -152,7 +153,7 @@ func printGarbage(cmd *cobra.Command, w io.Writer, tables []lake.Garbage, remove
 	if removed {
 		format = "removed %s, %s\n"
 	}
-	fmt.Fprintf(w, format, terminal.Count(files, "file"), terminal.Count(bytes, "byte"))
+	fmt.Fprintf(w, format, human.Count(files, "file"), human.Count(bytes, "byte"))
 }
 
 const dropHelp = `Drop the days before a date from Iceberg tables.
@@ -286,7 +287,7 @@ func printDropped(cmd *cobra.Command, w io.Writer, resp protocol.DropResponse, b
 		if t.Error != "" {
 			fmt.Fprintf(w, "queue %q: cannot drop days: %s\n", t.Queue, terminal.Escape(t.Error))
 		} else {
-			records := terminal.Count(t.Records, "record")
+			records := human.Count(t.Records, "record")
 			fmt.Fprintf(w, "queue %q: %s %s from before %s\n", t.Queue, dropped, records, before)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/client"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 	"queen/internal/lake"
@@ -164,11 +165,11 @@ func warnIncomplete(cmd *cobra.Command, q lake.Queue) {
 		cli.Warnf(cmd, "the oldest windows of queue %q have expired or are stored elsewhere", q.Name)
 	}
 	if q.Lost > 0 {
-		cli.Warnf(cmd, "the lake lists %s of queue %q as lost", terminal.Count(q.Lost, "record"), q.Name)
+		cli.Warnf(cmd, "the lake lists %s of queue %q as lost", human.Count(q.Lost, "record"), q.Name)
 	}
 	if q.Uncommitted > 0 {
 		cli.Warnf(cmd, "leaving out %s of queue %q after its last manifest: an upload is in progress, "+
-			"or manifests are missing", terminal.Count(q.Uncommitted, "data object"), q.Name)
+			"or manifests are missing", human.Count(q.Uncommitted, "data object"), q.Name)
 	}
 }
 
@@ -231,7 +232,7 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replayer, queues []la
 		if result.NewIDs > 0 {
 			cli.Warnf(cmd,
 				"%s of queue %q got a new transaction ID, because the partition already had the original one",
-				terminal.Count(result.NewIDs, "record"), q.Name)
+				human.Count(result.NewIDs, "record"), q.Name)
 		}
 		if err != nil {
 			stopped = mayBeTemporary(ctx, r, err)
@@ -245,7 +246,7 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replayer, queues []la
 
 	if created > 0 {
 		cli.Warnf(cmd, "created %s without a retention, even if the broker has a default",
-			terminal.Count(created, "queue"))
+			human.Count(created, "queue"))
 		fmt.Fprint(cmd.ErrOrStderr(), settingsAdvice)
 	}
 	return errors.Join(append(failures, cli.Report(cmd, map[string]any{"queues": results}, func(w io.Writer) {
@@ -278,7 +279,7 @@ func explainReplay(ctx context.Context, r *replayer, queue string, err error) er
 		w := unreadable.Window
 		return fmt.Errorf("%w\nRestore the object, and run the command again. Or give up window %d, with %s: "+
 			"run it with --queue %q --from %s --append",
-			err, w.K, terminal.Count(w.Records, "record"), queue, (w.MaxTS + 1).ISO())
+			err, w.K, human.Count(w.Records, "record"), queue, (w.MaxTS + 1).ISO())
 	default:
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/broker/raftnode"
+	"queen/internal/base/human"
 	"queen/internal/base/retry"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
@@ -160,9 +161,9 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 			through += exceptAcknowledged
 		}
 		if failure == nil {
-			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(len(results), "queue"), through)
+			fmt.Fprintf(w, "%s complete through %s\n", human.Count(len(results), "queue"), through)
 		} else if n := countOutcome(results, outcomeComplete); n > 0 {
-			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(n, "other queue"), through)
+			fmt.Fprintf(w, "%s complete through %s\n", human.Count(n, "other queue"), through)
 		}
 	})
 

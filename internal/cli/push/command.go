@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/client"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 )
@@ -161,7 +162,7 @@ func reportPush(cmd *cobra.Command, opts options, result pushResult, failure err
 		if failure != nil && result.Stored+result.Duplicates == 0 {
 			return
 		}
-		fmt.Fprintf(w, "pushed %s to %s", terminal.Count(result.Stored, "record"), terminal.Escape(opts.Queue))
+		fmt.Fprintf(w, "pushed %s to %s", human.Count(result.Stored, "record"), terminal.Escape(opts.Queue))
 		if result.Array {
 			fmt.Fprint(w, " from the elements of an array")
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/client"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
@@ -125,7 +126,7 @@ func suggestColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 
 func explainSuggestion(w io.Writer, proposed []columnTrial, records int) {
 	fmt.Fprintf(w, "sampled %s, and found %s\n",
-		terminal.Count(records, "record"), terminal.Count(len(proposed), "new column"))
+		human.Count(records, "record"), human.Count(len(proposed), "new column"))
 	if len(proposed) == 0 {
 		return
 	}
@@ -149,7 +150,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	result, err := storeColumns(ctx, c, args[0], wanted, func(added []sinkapi.Column, queueExists bool) (err error) {
 		var payloads [][]byte
 		change := fmt.Sprintf("add %s that cannot be removed to queue %q",
-			terminal.Count(len(added), "column"), args[0])
+			human.Count(len(added), "column"), args[0])
 		if !queueExists {
 			change += ", which does not exist yet"
 		} else if payloads, err = samplePayloads(ctx, c, args[0]); err != nil {
@@ -184,7 +185,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 			names = append(names, column.Name)
 		}
 		fmt.Fprintf(w, "added %s to queue %s: %s\n",
-			terminal.Count(len(names), "column"), queue, strings.Join(names, ", "))
+			human.Count(len(names), "column"), queue, strings.Join(names, ", "))
 		fmt.Fprintln(w, `to query the new columns, run "queen lake ddl" with --broker`)
 	})
 }
@@ -213,7 +214,7 @@ func explainTrial(cmd *cobra.Command, payloads [][]byte, added []sinkapi.Column)
 	if len(payloads) == 0 {
 		cli.Warnf(cmd, "the queue has no records, so the paths and types cannot be checked")
 	} else {
-		fmt.Fprintf(cmd.ErrOrStderr(), "sampled %s\n", terminal.Count(len(payloads), "record"))
+		fmt.Fprintf(cmd.ErrOrStderr(), "sampled %s\n", human.Count(len(payloads), "record"))
 		t := terminal.NewTable(cmd.ErrOrStderr(), "COLUMN", "TYPE", "PATH", "VALUES", "MISMATCHES")
 		for _, trial := range trials {
 			t.Row(trial.Name, console.FormatType(trial.Type, trial.Unit), formatSource(trial.Column),

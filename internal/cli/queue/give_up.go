@@ -9,6 +9,7 @@ import (
 
 	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 )
@@ -50,7 +51,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 
 		if first.DryRun && !req.DryRun && resp.Records > 0 {
 			printUnreadable(cmd.ErrOrStderr(), resp)
-			change := fmt.Sprintf("give up %s of queue %q", terminal.Count(resp.Records, "record"), req.Queue)
+			change := fmt.Sprintf("give up %s of queue %q", human.Count(resp.Records, "record"), req.Queue)
 			if err := cli.Confirm(ctx, cmd, change); err != nil {
 				return err
 			}
@@ -73,7 +74,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 			if resp.DryRun {
 				verb = "dry run: would give up"
 			}
-			fmt.Fprintf(w, "%s %s of queue %q\n", verb, terminal.Count(resp.Records, "record"), req.Queue)
+			fmt.Fprintf(w, "%s %s of queue %q\n", verb, human.Count(resp.Records, "record"), req.Queue)
 		})
 	}
 	return cli.WithBroker(environ, cmd, run)

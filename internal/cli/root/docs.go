@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/docs"
+	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 )
@@ -99,5 +100,5 @@ func printMatches(w io.Writer, results []docs.Result, total int) {
 	}
 
 	fmt.Fprintf(w, "%d of %s, best first. To read one, run the command below it.\n",
-		len(results), terminal.Count(total, "section"))
+		len(results), human.Count(total, "section"))
 }

@@ -9,8 +9,8 @@ import (
 
 	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/base/human"
 	"queen/internal/cli"
-	"queen/internal/cli/terminal"
 )
 
 const moveHelp = `Move a sink to another lake.
@@ -112,7 +112,7 @@ func printContents(w io.Writer, q protocol.QueueContents, lake string) {
 		return
 	}
 	fmt.Fprintf(w, "queue %q: %s only in %s, and %d to be mirrored again\n",
-		q.Queue, terminal.Count(q.OnlyInLake, "record"), lake, q.Again)
+		q.Queue, human.Count(q.OnlyInLake, "record"), lake, q.Again)
 }
 
 func newRemirrorCommand(environ []string) *cobra.Command {

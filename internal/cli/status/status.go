@@ -162,9 +162,9 @@ func (s clusterStatus) report(cmd *cobra.Command, environ []string) error {
 func (s clusterStatus) write(cmd *cobra.Command, w *terminal.Page) {
 	switch {
 	case s.hasError():
-		w.Line(terminal.Red, "Unhealthy: ", terminal.Count(len(s.Problems), "problem"))
+		w.Line(terminal.Red, "Unhealthy: ", human.Count(len(s.Problems), "problem"))
 	case !s.Healthy:
-		w.Line(terminal.Yellow, "Working, with ", terminal.Count(len(s.Problems), "warning"))
+		w.Line(terminal.Yellow, "Working, with ", human.Count(len(s.Problems), "warning"))
 	default:
 		w.Line(terminal.Green, "Healthy", "")
 	}

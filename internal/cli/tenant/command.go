@@ -17,6 +17,7 @@ import (
 
 	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/base/human"
 	"queen/internal/base/retry"
 	"queen/internal/base/secret"
 	"queen/internal/cli"
@@ -515,7 +516,7 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	}
 
 	return cli.Report(cmd, resp, func(w io.Writer) {
-		fmt.Fprintf(w, "deleted account %s and %s\n", account.Slug, terminal.Count(len(owned), "tenant"))
+		fmt.Fprintf(w, "deleted account %s and %s\n", account.Slug, human.Count(len(owned), "tenant"))
 	})
 }
 

@@ -107,14 +107,6 @@ func (t Table) Flush() {
 	t.w.Flush()
 }
 
-// Count returns a number with a noun that has a regular plural: "1 queue", "2 queues".
-func Count[N int | int64](n N, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
 // Omitted counts the items that Shorten has left out, and how many of them have a problem.
 type Omitted struct{ Items, Problems int }
 
