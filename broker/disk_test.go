@@ -238,7 +238,9 @@ func TestClaimsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 		opts, disk := reportingOptions(t)
 		b := startBroker(t, opts)
 		disk.setFree(b, testReserve+300<<20)
-		ack := command.Ack{Tenant: record.TenantID{7}, Cursors: ackCursors(consume.Ack{Status: consume.Failed})}.Append(nil)
+		ack := command.Ack{
+			Tenant: record.TenantID{7}, Cursors: ackCursors(consume.Ack{Status: consume.Failed}),
+		}.Append(nil)
 		for range 8 {
 			go func() { _, _ = b.admit(t.Context(), command.KindAck, ack) }()
 		}

@@ -67,9 +67,10 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *Request, _ []string) 
 	}
 
 	if days := meta.SinkOptions().TableDays; old.TableDays > 0 && (days == 0 || days > old.TableDays) {
-		warnings = append(warnings, protocol.Text(fmt.Sprintf("sinkTableDays was %d, and the days that were dropped do not "+
-			"return. A lifecycle rule for that value would now delete objects that the table lists: "+
-			"replace the rule today, with `queen lake lifecycle`", old.TableDays)))
+		warnings = append(warnings,
+			protocol.Text(fmt.Sprintf("sinkTableDays was %d, and the days that were dropped do not "+
+				"return. A lifecycle rule for that value would now delete objects that the table lists: "+
+				"replace the rule today, with `queen lake lifecycle`", old.TableDays)))
 	}
 	if existed && meta.SinkOptions().Format != old.Format {
 		warnings = append(warnings, "if the queue gets both JSONL and Parquet objects, the views of `queen lake ddl` "+
@@ -142,8 +143,9 @@ func (s *server) defaultRetentionWarning(req *parsedConfigure) protocol.Text {
 	if defaults.Seconds == 0 {
 		return ""
 	}
-	return protocol.Text(fmt.Sprintf("retentionSeconds=0 replaces the default of %d, so no record is removed for its age: "+
-		"send another value, or leave the option out when you create the queue", defaults.Seconds))
+	return protocol.Text(fmt.Sprintf(
+		"retentionSeconds=0 replaces the default of %d, so no record is removed for its age: "+
+			"send another value, or leave the option out when you create the queue", defaults.Seconds))
 }
 
 // checkStrictly returns an error if an option in the request would not do what it

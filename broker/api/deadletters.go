@@ -337,7 +337,9 @@ func (s *server) handleDeleteLetters(w http.ResponseWriter, r *Request, _ []stri
 	}
 
 	queues, err := s.selectQueues(r, name)
-	resp := protocol.DeleteLettersResponse{Success: true, Queue: protocol.Text(name), ConsumerGroup: optionalText([]byte(filter.group))}
+	resp := protocol.DeleteLettersResponse{
+		Success: true, Queue: protocol.Text(name), ConsumerGroup: optionalText([]byte(filter.group)),
+	}
 	if len(queues) > 0 {
 		err = s.scanLetters(r, queues[0].ID, filter, func(page []consume.Letter) error {
 			return s.deleteLetters(r, page, &resp)

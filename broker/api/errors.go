@@ -133,9 +133,13 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Er
 	case formatTimers, formatLocks:
 		code := e.Code
 		if status == http.StatusBadRequest {
-			code = map[errorFormat]protocol.Code{formatTimers: "timers_bad_request", formatLocks: "locks_bad_request"}[f]
+			code = map[errorFormat]protocol.Code{
+				formatTimers: "timers_bad_request", formatLocks: "locks_bad_request",
+			}[f]
 		}
-		resp = protocol.KVErrorResponse{Error: code, Reason: cmp.Or(e.Reason, string(e.Code)), Detail: protocol.Text(e.Text)}
+		resp = protocol.KVErrorResponse{
+			Error: code, Reason: cmp.Or(e.Reason, string(e.Code)), Detail: protocol.Text(e.Text),
+		}
 	}
 
 	_ = WriteJSON(w, status, resp) // encoding strings cannot fail
@@ -170,7 +174,9 @@ func NewIcebergError(status int, message string) protocol.IcebergErrorResponse {
 	if !ok {
 		exception = "RESTException"
 	}
-	return protocol.IcebergErrorResponse{Error: protocol.IcebergError{Message: protocol.Text(message), Type: exception, Code: status}}
+	return protocol.IcebergErrorResponse{
+		Error: protocol.IcebergError{Message: protocol.Text(message), Type: exception, Code: status},
+	}
 }
 
 // rejectIceberg responds to a request under IcebergPath that matches no route.

@@ -152,7 +152,8 @@ func writeChangeError(w http.ResponseWriter, code, text string) {
 }
 
 func writeMembership(w http.ResponseWriter, m protocol.Membership) error {
-	body, err := json.Marshal(protocol.MembershipResponse{OK: true, Membership: m}) // unlike WriteJSON, this escapes HTML
+	// Unlike WriteJSON, this escapes HTML.
+	body, err := json.Marshal(protocol.MembershipResponse{OK: true, Membership: m})
 	if err != nil {
 		return err
 	}

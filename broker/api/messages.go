@@ -132,7 +132,9 @@ func (g *groupPosition) leases(offset int64) bool {
 	return g.Next <= offset && offset < g.Next+g.Leased()
 }
 
-func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int64, m segment.Message) protocol.MessageInfo {
+func (p *partitionSnapshot) describe(
+	ts record.Micros, flags uint32, offset int64, m segment.Message,
+) protocol.MessageInfo {
 	txID := segment.TxText(m, nil)
 	hash := dedup.HashOf(txID)
 	info := protocol.MessageInfo{
@@ -157,7 +159,9 @@ func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int6
 		info.TraceID = new(string(appendUUID(nil, [16]byte(m.Trace))))
 	}
 	for _, g := range p.groups {
-		status := protocol.MessageStatus{Name: protocol.Text(g.name), Committed: g.Next - 1, Consumed: g.Next > offset, Kafka: g.kafka}
+		status := protocol.MessageStatus{
+			Name: protocol.Text(g.name), Committed: g.Next - 1, Consumed: g.Next > offset, Kafka: g.kafka,
+		}
 		if g.leases(offset) {
 			status.LeaseExpiresAt = optionalTime(g.expires)
 		}
@@ -173,7 +177,9 @@ func (p *partitionSnapshot) describeLogged(h *record.Header, offset int64, m seg
 	return info
 }
 
-func (s *server) writeMessage(out *stream, p *partitionSnapshot, info protocol.MessageInfo, flags uint32, stored []byte) error {
+func (s *server) writeMessage(
+	out *stream, p *partitionSnapshot, info protocol.MessageInfo, flags uint32, stored []byte,
+) error {
 	payload, err := s.plainPayload(p.Queue, flags, stored, &encryption.Scratch{})
 	if err != nil {
 		return err
@@ -326,7 +332,9 @@ func (s *server) handleDeleteMessage(w http.ResponseWriter, r *Request, params [
 	if len(letters) == 0 {
 		return service.NewError(protocol.CodeNotFound, "the message has no dead letter, and only those can be deleted")
 	}
-	resp := protocol.DeleteLettersResponse{Success: true, Queue: protocol.Text(p.Queue.Name), TransactionID: protocol.Text(params[1])}
+	resp := protocol.DeleteLettersResponse{
+		Success: true, Queue: protocol.Text(p.Queue.Name), TransactionID: protocol.Text(params[1]),
+	}
 	if err := s.deleteLetters(r, letters, &resp); err != nil {
 		return err
 	}

@@ -96,7 +96,9 @@ func (s *server) snapshotQueue(r *Request, id record.QueueID) (q queueSnapshot, 
 }
 
 func (l *lag) stats() protocol.MessageStats {
-	return protocol.MessageStats{Total: l.total, Pending: l.open - l.leased, Processing: l.leased, Completed: l.total - l.open}
+	return protocol.MessageStats{
+		Total: l.total, Pending: l.open - l.leased, Processing: l.leased, Completed: l.total - l.open,
+	}
 }
 
 func (s *server) queueSummary(meta *state.QueueConfig, partitions int) protocol.QueueSummary {

@@ -45,7 +45,9 @@ func (s *server) handleSeek(w http.ResponseWriter, r *Request, params []string) 
 		return err
 	}
 
-	resp := protocol.SeekResponse{Success: true, ConsumerGroup: protocol.Text(params[0]), Updated: !req.DryRun, AlsoKafkaGroup: alsoKafka}
+	resp := protocol.SeekResponse{
+		Success: true, ConsumerGroup: protocol.Text(params[0]), Updated: !req.DryRun, AlsoKafkaGroup: alsoKafka,
+	}
 	if to != consume.FromNow {
 		resp.NewTimestamp = new(to.ISO())
 	}
@@ -111,7 +113,8 @@ func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) 
 
 	for _, sink := range sinks {
 		if slices.ContainsFunc(progress, func(p retention.Sink) bool { return p.Name == sink.Name }) {
-			removed.ReplayCommand = protocol.Text(fmt.Sprintf("queen lake replay %s --queue %s --from %s --to %s --into %s",
+			removed.ReplayCommand = protocol.Text(fmt.Sprintf(
+				"queen lake replay %s --queue %s --from %s --to %s --into %s",
 				shell.Quote(sink.Lake), shell.Quote(seek.Queue), seek.To.ISO(), removed.Before,
 				shell.Quote(seek.Queue+"-restored")))
 			break

@@ -67,7 +67,9 @@ func (s *server) handleOverview(w http.ResponseWriter, r *Request, _ []string) e
 		return err
 	}
 
-	resp := protocol.OverviewResponse{Queues: len(queues), Partitions: sum.partitions, Messages: sum.messages, Lag: sum.lag}
+	resp := protocol.OverviewResponse{
+		Queues: len(queues), Partitions: sum.partitions, Messages: sum.messages, Lag: sum.lag,
+	}
 	for range groupQueues(queues, namespaceOf) {
 		resp.Namespaces++
 	}

@@ -97,7 +97,9 @@ func (op *timerOp) CheckNames() error {
 }
 
 func (op *timerOp) response(index int, result state.TimerResult) protocol.TimerResult {
-	resp := protocol.TimerResult{OK: true, Queue: protocol.Text(op.Queue), TimerKey: protocol.Text(op.Key), OpIndex: index}
+	resp := protocol.TimerResult{
+		OK: true, Queue: protocol.Text(op.Queue), TimerKey: protocol.Text(op.Key), OpIndex: index,
+	}
 	switch {
 	case op.Cancel && !result.Existed: // the timer may have fired
 		resp.OK = false
@@ -279,7 +281,9 @@ func (s *server) handleGetTimer(w http.ResponseWriter, r *Request, params []stri
 		return err
 	}
 	if t == nil {
-		return WriteJSON(w, http.StatusOK, protocol.TimerInfo{Queue: protocol.Text(params[0]), TimerKey: protocol.Text(params[1])})
+		return WriteJSON(w, http.StatusOK, protocol.TimerInfo{
+			Queue: protocol.Text(params[0]), TimerKey: protocol.Text(params[1]),
+		})
 	}
 
 	info, stored, err := describeTimer(queue, t)

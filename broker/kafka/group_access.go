@@ -172,7 +172,7 @@ func (h groupHandle) authorizeTopic(call *service.Call, topic string) error {
 	if call.Queues().Has(topic) {
 		return nil
 	}
-	return service.NewError(protocol.CodeForbidden, fmt.Sprintf("group %q reads %.255q, which the token's "+
+	return service.Errorf(protocol.CodeForbidden, "group %q reads %.255q, which the token's "+
 		"list of queues does not include: add it, delete the group's offsets there, or use another group",
-		h.name, topic))
+		h.name, topic)
 }

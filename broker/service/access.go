@@ -126,8 +126,9 @@ func (s *QueueSet) Has(queue string) bool {
 
 // LimitedTokenError returns the error for a request that no caller with Principal.Queues may make.
 func LimitedTokenError() *Error {
-	return NewError(protocol.CodeForbidden, "a token that is limited to some queues may only produce, consume and read "+
-		"in those queues: use a token without a limit")
+	return NewError(protocol.CodeForbidden,
+		"a token that is limited to some queues may only produce, consume and read "+
+			"in those queues: use a token without a limit")
 }
 
 // Client is the authenticated sender of requests. Its listener must end the requests when the

@@ -109,7 +109,8 @@ const minComparedBytes = maxFetchRead / 1024
 // producer id, which is random. FindBatch fails with overloaded once the call has read as much as a fetch may.
 func (c *Call) FindBatch(b Batch, same func(a, b []byte) bool) (offset int64, found bool, err error) {
 	if c.compared >= maxFetchRead {
-		return 0, false, NewError(protocol.CodeOverloaded, "the request repeats too many old batches: send this one again")
+		return 0, false, NewError(protocol.CodeOverloaded,
+			"the request repeats too many old batches: send this one again")
 	}
 	if c.compared == 0 {
 		if err := c.CatchUp(); err != nil {

@@ -1,7 +1,6 @@
 package service
 
 import (
-	"fmt"
 	"io"
 	"sync"
 
@@ -227,6 +226,6 @@ func (c *Call) growBuffer(b []byte, n int, held int64) ([]byte, error) {
 }
 
 func (s *Service) bodyTooLarge() error {
-	return NewError(protocol.CodeBodyTooLarge, fmt.Sprintf("request body is larger than %d bytes (QUEEN_MAX_BODY_BYTES)",
-		s.opts.MaxBody))
+	return Errorf(protocol.CodeBodyTooLarge, "request body is larger than %d bytes (QUEEN_MAX_BODY_BYTES)",
+		s.opts.MaxBody)
 }

@@ -3,7 +3,6 @@ package service
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"sort"
 	"sync"
@@ -299,8 +298,8 @@ func (b *memoryBudget) lagging() (shares []*share) {
 
 // exhausted returns the error for a request that does not fit.
 func (b *memoryBudget) exhausted(purpose string) error {
-	return NewError(protocol.CodeOverloaded,
-		fmt.Sprintf("the %d MiB for %s are in use (QUEEN_BODY_MEMORY_MB): try again", b.capacity>>20, purpose))
+	return Errorf(protocol.CodeOverloaded,
+		"the %d MiB for %s are in use (QUEEN_BODY_MEMORY_MB): try again", b.capacity>>20, purpose)
 }
 
 // responseShare returns how much of the budget a response with size bytes of memory takes. The
@@ -403,8 +402,9 @@ func (c *Call) NewGroupMemory(queues *QueueSet) GroupMemory {
 func (m GroupMemory) Resize(size int) error {
 	m.budget.shrink(m.owner, int64(size))
 	if !m.budget.tryGrow(m.owner, int64(size)) {
-		return NewError(protocol.CodeOverloaded, "the members of this tenant's Kafka groups have used up their memory: "+
-			"stop some consumers, or raise QUEEN_BODY_MEMORY_MB")
+		return NewError(protocol.CodeOverloaded,
+			"the members of this tenant's Kafka groups have used up their memory: "+
+				"stop some consumers, or raise QUEEN_BODY_MEMORY_MB")
 	}
 	return nil
 }

@@ -19,7 +19,9 @@ func (stalledConn) Close() error         { return nil }
 func TestTenantDoesNotEvictOneThatHoldsLess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		budget := newMemoryBudget(100, new(atomic.Uint64))
-		request := func(tenant byte, conn Conn) *holder { return &holder{tenantID: record.TenantID{tenant}, conn: conn} }
+		request := func(tenant byte, conn Conn) *holder {
+			return &holder{tenantID: record.TenantID{tenant}, conn: conn}
+		}
 		budget.grow(request(1, stalledConn{since: time.Now()}), 20)
 		budget.grow(request(2, nil), 40)
 		time.Sleep(2 * maxLag)

@@ -126,12 +126,13 @@ func (c *Call) Require(level Access) error {
 // queues it checks only the level, and the request must check each queue that it goes on to use.
 func (c *Call) RequireIn(level Access, queues ...string) error {
 	if !c.client.Allows(level) {
-		return NewError(protocol.CodeForbidden, cmp.Or(c.client.Denial, fmt.Sprintf("this request needs %s access", level)))
+		return NewError(protocol.CodeForbidden,
+			cmp.Or(c.client.Denial, fmt.Sprintf("this request needs %s access", level)))
 	}
 
 	for _, queue := range queues {
 		if !c.client.Queues.Has(queue) {
-			return NewError(protocol.CodeForbidden, fmt.Sprintf("the token's list of queues does not include %.255q", queue))
+			return Errorf(protocol.CodeForbidden, "the token's list of queues does not include %.255q", queue)
 		}
 	}
 	return nil

@@ -167,11 +167,12 @@ func AsError(err error) *Error {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return NewError(protocol.CodeTimeout, "")
 	case errors.Is(err, record.ErrCorrupt):
-		return NewError(protocol.CodeInternal, "stored data is damaged on this node: try another node, and see `queen status`")
+		return NewError(protocol.CodeInternal,
+			"stored data is damaged on this node: try another node, and see `queen status`")
 	}
 	return NewError(protocol.CodeInternal, "")
 }
 
 func badRequestf(format string, args ...any) error {
-	return NewError(protocol.CodeBadRequest, fmt.Sprintf(format, args...))
+	return Errorf(protocol.CodeBadRequest, format, args...)
 }

@@ -108,7 +108,7 @@ func (c *Call) checkSinkOptions(cmd *command.Configure) error {
 		}
 		name := state.OptionSpecs()[o.Number-1].Name
 		if !isAdmin {
-			return NewError(protocol.CodeForbidden, fmt.Sprintf("changing %s needs admin access. Nothing was changed", name))
+			return Errorf(protocol.CodeForbidden, "changing %s needs admin access. Nothing was changed", name)
 		}
 		if reason := state.CheckSinkFormat(o, sinks); reason != "" {
 			return badRequestf("%s=%s %s. Nothing was changed", name, o.Str, reason)

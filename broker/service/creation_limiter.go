@@ -266,7 +266,7 @@ func checkLimit(noun, advice string, have, need, limit int) error {
 	if need == 0 || have+need <= limit {
 		return nil
 	}
-	return NewError(protocol.CodeLimit, fmt.Sprintf(
+	return Errorf(protocol.CodeLimit,
 		"too many %s: %d exist, the request would create %d, and the limit is %d: %s",
-		noun, have, need, limit, advice))
+		noun, have, need, limit, advice)
 }

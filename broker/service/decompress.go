@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 
 	"github.com/klauspost/compress/gzip"
@@ -171,7 +170,7 @@ func (c *Call) decompress(encoding string, compressed []byte, held int64) ([]byt
 		return nil, NewError(protocol.CodeBadBody,
 			"bad body: the zstd window is larger than 8 MiB: compress without --long and --ultra")
 	default:
-		return nil, NewError(protocol.CodeBadBody, fmt.Sprintf("bad body: cannot decode Content-Encoding %s: %v", encoding, err))
+		return nil, Errorf(protocol.CodeBadBody, "bad body: cannot decode Content-Encoding %s: %v", encoding, err)
 	}
 }
 

@@ -51,10 +51,10 @@ func (s *Service) prepareEncryption(ctx context.Context, e *pushEncryptor, p *Pu
 		if s.opts.Key != nil {
 			has = "has key " + s.opts.Key.String()
 		}
-		return NewError(protocol.CodeEncryption, fmt.Sprintf(
+		return Errorf(protocol.CodeEncryption,
 			"queue %q is encrypted with key %s, but this node %s: set QUEEN_ENCRYPTION_KEY to the queue's key, "+
 				"or set encryptionEnabled=false with `queen queue configure` to store payloads unencrypted",
-			meta.Name, meta.Key, has))
+			meta.Name, meta.Key, has)
 	}
 
 	if len(e.queues) == 0 {

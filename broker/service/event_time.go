@@ -208,6 +208,6 @@ func (f *timeFinder) examine(e *EventTimeSearch, body record.Body) error {
 }
 
 func errSearchLimit(e *EventTimeSearch) error {
-	return NewError(protocol.CodeOverloaded, fmt.Sprintf("the search by time has read as much as one request may, and stopped "+
-		"at queue %q, partition %q: search fewer partitions at once", e.Queue, e.Partition))
+	return Errorf(protocol.CodeOverloaded, "the search by time has read as much as one request may, and stopped "+
+		"at queue %q, partition %q: search fewer partitions at once", e.Queue, e.Partition)
 }

@@ -2,7 +2,6 @@ package service
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 
 	"queen/broker/protocol"
@@ -83,8 +82,8 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 }
 
 func errCannotDecrypt(queue string) error {
-	return NewError(protocol.CodeEncryption, fmt.Sprintf("queue %q has a record that this node cannot decrypt: "+
-		"set QUEEN_ENCRYPTION_KEY to the queue's key", queue))
+	return Errorf(protocol.CodeEncryption, "queue %q has a record that this node cannot decrypt: "+
+		"set QUEEN_ENCRYPTION_KEY to the queue's key", queue)
 }
 
 func anyOutOfRange(cursors []fetchCursor) bool {

@@ -2,7 +2,6 @@ package service
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"queen/broker/protocol"
@@ -30,7 +29,7 @@ var errNoBucket = errors.New("this node has no sink: give it the settings QUEEN_
 
 // historyError converts an error of Options.History. A client may repeat the request after any of them.
 func historyError(queue string, err error) error {
-	return NewError(protocol.CodeBucket, fmt.Sprintf("cannot read the history of queue %q, try again: %.1500s", queue, err))
+	return Errorf(protocol.CodeBucket, "cannot read the history of queue %q, try again: %.1500s", queue, err)
 }
 
 // historyFinder looks up the histories that one view of the state has, once for each queue.

@@ -2,7 +2,6 @@ package service
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"queen/broker/protocol"
@@ -71,8 +70,8 @@ func (l *LongPoll) count() error {
 	l.counted = true
 	s := l.call.service
 	if limit := int64(s.opts.MaxLongPolls); s.longPolls.Add(1) > limit && limit > 0 {
-		return NewError(protocol.CodeOverloaded, fmt.Sprintf(
-			"%d requests are already waiting for records or the bucket (see QUEEN_MAX_CONNECTIONS): try again", limit))
+		return Errorf(protocol.CodeOverloaded,
+			"%d requests are already waiting for records or the bucket (see QUEEN_MAX_CONNECTIONS): try again", limit)
 	}
 	return nil
 }

@@ -132,9 +132,9 @@ func (c *Call) proposePush(ctx context.Context, p *Push) (result *state.PushResu
 }
 
 func errTooManyRepeats() error {
-	return NewError(protocol.CodeTooLarge, fmt.Sprintf(
+	return Errorf(protocol.CodeTooLarge,
 		"this request repeats too many transaction ids that have just left the deduplication window: "+
-			"send fewer than %d at a time", dedup.MaxEntries))
+			"send fewer than %d at a time", dedup.MaxEntries)
 }
 
 // omitDuplicates leaves the duplicates of an unfinished push out of later commands, and returns
@@ -361,9 +361,9 @@ func (p *Push) checkCost(costs []queueCost) error {
 		cursors += costs[g.Queue].groups
 	}
 	if cursors > maxPushCursors {
-		return NewError(protocol.CodeTooLarge, fmt.Sprintf(
+		return Errorf(protocol.CodeTooLarge,
 			"the partitions of this push times their consumer groups are %d, at most %d are allowed: split it",
-			cursors, maxPushCursors))
+			cursors, maxPushCursors)
 	}
 
 	lookups := 0
@@ -373,16 +373,16 @@ func (p *Push) checkCost(costs []queueCost) error {
 		}
 	}
 	if lookups > maxPushLookups {
-		return NewError(protocol.CodeTooLarge, fmt.Sprintf(
+		return Errorf(protocol.CodeTooLarge,
 			"the transaction ids of this push times the hours in their deduplication window are %d, "+
-				"at most %d are allowed: split it", lookups, maxPushLookups))
+				"at most %d are allowed: split it", lookups, maxPushLookups)
 	}
 	return nil
 }
 
 func pushTooLarge(n int) error {
-	return NewError(protocol.CodeTooLarge, fmt.Sprintf("the push has %d bytes encoded, at most %d are allowed",
-		n, command.MaxEntry))
+	return Errorf(protocol.CodeTooLarge, "the push has %d bytes encoded, at most %d are allowed",
+		n, command.MaxEntry)
 }
 
 // appendProgress tracks the records of one append while the outcomes of its items are read.

@@ -1,8 +1,6 @@
 package service
 
 import (
-	"fmt"
-
 	"queen/broker/command"
 	"queen/broker/kafka/eventtime"
 	"queen/broker/protocol"
@@ -161,8 +159,8 @@ func (p *Push) Reset() bool {
 
 // TooManyRecordsError returns the error for a push of more than MaxPushRecords records.
 func TooManyRecordsError() error {
-	return NewError(protocol.CodeTooLarge,
-		fmt.Sprintf("a push may have at most %d records: split it into several", MaxPushRecords))
+	return Errorf(protocol.CodeTooLarge,
+		"a push may have at most %d records: split it into several", MaxPushRecords)
 }
 
 // Add adds an item to its group. hasLineBreaks says that the payload has a raw CR or LF.
@@ -205,8 +203,8 @@ func (p *Push) GroupOf(queue, partition []byte) (uint32, error) {
 
 	if !known {
 		if len(p.Queues) == maxPushQueues {
-			return 0, NewError(protocol.CodeTooLarge,
-				fmt.Sprintf("a push may go to at most %d queues: split it into several", maxPushQueues))
+			return 0, Errorf(protocol.CodeTooLarge,
+				"a push may go to at most %d queues: split it into several", maxPushQueues)
 		}
 		q = len(p.Queues)
 		p.Queues = append(p.Queues, string(queue))
@@ -232,8 +230,8 @@ func CheckNames(queue, partition string) error {
 		field = "partition"
 		n = len(partition)
 	}
-	return NewError(protocol.CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes; queue and partition may have %d together",
-		field, n, limit))
+	return Errorf(protocol.CodeNameTooLong, "%s is too long: %d bytes; queue and partition may have %d together",
+		field, n, limit)
 }
 
 // recordSize returns the size of the item's record if its stored payload has this many bytes

@@ -56,7 +56,9 @@ func TestPushChecksItsCaller(t *testing.T) {
 	reader, blocked := admin(record.DefaultTenant), admin(record.DefaultTenant)
 	reader.Levels = []Access{AccessReadOnly}
 	blocked.PushBlocked = true
-	for want, client := range map[protocol.Code]Client{protocol.CodeForbidden: reader, protocol.CodePushBlocked: blocked} {
+	for want, client := range map[protocol.Code]Client{
+		protocol.CodeForbidden: reader, protocol.CodePushBlocked: blocked,
+	} {
 		if _, err := begin(t, s, client).Push(oneRecord(t)); err == nil || AsError(err).Code != want {
 			t.Errorf("got %v, want %s", err, want)
 		}

@@ -77,7 +77,8 @@ const progressPageSize = 256
 // creation order. The partitions are read in pages. Each page waits for the tenant's turn (InTurn),
 // and fn is called after the page was read. A group that does not exist has completed nothing.
 func (s *State) ScanProgress(
-	ctx context.Context, tenant record.TenantID, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
+	ctx context.Context, tenant record.TenantID, id record.QueueID, group string,
+	fn func(Partition, consume.Progress) error,
 ) error {
 	var page progressPage
 	for {

@@ -68,7 +68,9 @@ func (c *ExpiryCursor) next(store kv.Reader, ttlNow record.Micros) (found []kv.D
 	}
 
 	backlog := &c.backlogs[turn]
-	page, err := kv.FindExpired(store, backlog.cursor, ttlNow, func(t record.TenantID) bool { return t == backlog.tenant })
+	page, err := kv.FindExpired(store, backlog.cursor, ttlNow, func(t record.TenantID) bool {
+		return t == backlog.tenant
+	})
 	if err != nil {
 		return nil, false, err
 	}

@@ -47,7 +47,9 @@ func serve(t *testing.T) (*broker.Broker, http.Handler) {
 
 	svc, err := service.New(service.Options{Broker: b, MaxBody: 1 << 20, Now: time.Now, Rand: rand.Reader})
 	must(err)
-	handler, err := api.New(api.Options{Service: svc, Broker: b, Routes: Routes(Options{Broker: b, Confirm: b.Confirm})})
+	handler, err := api.New(api.Options{
+		Service: svc, Broker: b, Routes: Routes(Options{Broker: b, Confirm: b.Confirm}),
+	})
 	must(err)
 	return b, handler
 }

@@ -82,7 +82,8 @@ func (tx *transaction) createCluster(t *protocol.Tenant, req protocol.ClusterReq
 		return nil, cmp.Or(err, protocol.ProxyConflict.Errorf("cluster %s already exists", req.Slug))
 	}
 	if owned, err := clusters.ownedBy(tx, t.ID, maxClusters); err != nil || len(owned) == maxClusters {
-		return nil, cmp.Or(err, protocol.ProxyConflict.Errorf("tenant %s has the maximum of %d clusters", t.Slug, maxClusters))
+		return nil, cmp.Or(err, protocol.ProxyConflict.Errorf("tenant %s has the maximum of %d clusters",
+			t.Slug, maxClusters))
 	}
 
 	brokerTenant, err := tx.unusedBrokerTenant(cmp.Or(req.BrokerTenant, uuid.NewString()))
@@ -114,7 +115,8 @@ func (tx *transaction) unusedBrokerTenant(text string) (record.TenantID, error) 
 		return id, cmp.Or(err, protocol.ProxyConflict.Errorf("broker tenant %s belongs to another cluster", id))
 	}
 	if purged, err := tombstones.get(tx, id.String()); err != nil || purged != nil {
-		return id, cmp.Or(err, protocol.ProxyConflict.Errorf("broker tenant %s was purged and cannot be used again", id))
+		return id, cmp.Or(err, protocol.ProxyConflict.Errorf("broker tenant %s was purged and cannot be used again",
+			id))
 	}
 	return id, nil
 }
@@ -190,7 +192,8 @@ func (h *handler) handleGetCluster(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) handleClusterStatus(w http.ResponseWriter, r *request) error {
-	status, err := r.decodeStatus(protocol.StatusActive, protocol.StatusPushBlocked, protocol.StatusSuspended, protocol.StatusDeleting)
+	status, err := r.decodeStatus(protocol.StatusActive, protocol.StatusPushBlocked, protocol.StatusSuspended,
+		protocol.StatusDeleting)
 	if err != nil {
 		return err
 	}

@@ -125,7 +125,8 @@ func NewHandler(store *Store, token secret.String, broker http.Handler, failures
 
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, r, h.log,
-			protocol.ProxyNotFound.Errorf("no route has this method and path: see `queen docs reference/control-plane`"))
+			protocol.ProxyNotFound.Errorf(
+				"no route has this method and path: see `queen docs reference/control-plane`"))
 	})
 	return h
 }

@@ -113,7 +113,9 @@ func (tx *transaction) createKey(c *protocol.ClusterInfo, req protocol.KeyReques
 		return nil, err
 	}
 
-	key := &protocol.CreatedKey{Key: protocol.Key{ID: newID(), ClusterID: c.ID, Name: req.Name, Scopes: req.Scopes, CreatedAt: tx.now()}}
+	key := &protocol.CreatedKey{
+		Key: protocol.Key{ID: newID(), ClusterID: c.ID, Name: req.Name, Scopes: req.Scopes, CreatedAt: tx.now()},
+	}
 	if req.KeyHash == "" {
 		key.APIKey = generateKey()
 		req.KeyHash = hashKey(key.APIKey)
@@ -185,7 +187,8 @@ func (h *handler) handleDeleteKey(w http.ResponseWriter, r *request) error {
 		key, err := apiKeys.get(tx, r.ref)
 		if err != nil || key == nil {
 			// The ID is not quoted, because the caller may have sent the key itself by mistake.
-			return cmp.Or(err, protocol.ProxyKeyUnknown.Errorf("no key has this ID: GET clusters/{slug}/keys lists them"))
+			return cmp.Or(err, protocol.ProxyKeyUnknown.Errorf(
+				"no key has this ID: GET clusters/{slug}/keys lists them"))
 		}
 		apiKeys.delete(tx, key)
 		return nil

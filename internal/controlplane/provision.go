@@ -9,14 +9,17 @@ import (
 
 // provision creates a tenant, a cluster and a key.
 func (tx *transaction) provision(req protocol.ProvisionRequest) (resp protocol.ProvisionResponse, err error) {
-	if resp.Tenant, err = tx.createTenant(protocol.TenantRequest{Slug: req.TenantSlug, Name: req.TenantName}); err != nil {
+	resp.Tenant, err = tx.createTenant(protocol.TenantRequest{Slug: req.TenantSlug, Name: req.TenantName})
+	if err != nil {
 		return resp, err
 	}
 	cluster := protocol.ClusterRequest{Slug: req.ClusterSlug, BrokerTenant: req.BrokerTenant}
 	if resp.Cluster, err = tx.createCluster(resp.Tenant, cluster); err != nil {
 		return resp, err
 	}
-	resp.Key, err = tx.createKey(resp.Cluster, protocol.KeyRequest{Name: req.KeyName, Scopes: req.Scopes, KeyHash: req.KeyHash})
+	resp.Key, err = tx.createKey(resp.Cluster, protocol.KeyRequest{
+		Name: req.KeyName, Scopes: req.Scopes, KeyHash: req.KeyHash,
+	})
 	return resp, err
 }
 
@@ -46,7 +49,8 @@ func (h *handler) handleBootstrap(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) provision(
-	w http.ResponseWriter, r *request, create func(*transaction, protocol.ProvisionRequest) (protocol.ProvisionResponse, error),
+	w http.ResponseWriter, r *request,
+	create func(*transaction, protocol.ProvisionRequest) (protocol.ProvisionResponse, error),
 ) error {
 	var req protocol.ProvisionRequest
 	if err := r.decode(&req); err != nil {

@@ -33,7 +33,8 @@ func (tx *transaction) deletingTenant(ref string) (*protocol.Tenant, []*protocol
 		return nil, nil, err
 	}
 	if t.Status != protocol.StatusDeleting {
-		return nil, nil, protocol.ProxyNotDeleting.Errorf("tenant %s is %s: set its status to deleting first", t.Slug, t.Status)
+		return nil, nil, protocol.ProxyNotDeleting.Errorf("tenant %s is %s: set its status to deleting first",
+			t.Slug, t.Status)
 	}
 	owned, err := clusters.ownedBy(tx, t.ID, maxClusters)
 	return t, owned, err
@@ -125,8 +126,9 @@ func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
 			return err
 		}
 		if t.Purge != protocol.PurgeDone && !force {
-			return protocol.ProxyNotPurged.Errorf("tenant %s is not purged: repeat POST tenants/%[1]s/purge until it is done, "+
-				"or add ?force=true to purge it in the background", t.Slug)
+			return protocol.ProxyNotPurged.Errorf(
+				"tenant %s is not purged: repeat POST tenants/%[1]s/purge until it is done, "+
+					"or add ?force=true to purge it in the background", t.Slug)
 		}
 		return tx.startPurge(t, owned)
 	})

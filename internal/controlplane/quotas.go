@@ -17,7 +17,8 @@ const maxQuota = 1<<53 - 1
 func checkQuotas(q protocol.Quotas) error {
 	check := func(name string, value *int64) error {
 		if value != nil && (*value < 0 || *value > maxQuota) {
-			return protocol.ProxyInvalid.Errorf("%s is %d: it must be between 0 (no limit) and %d", name, *value, maxQuota)
+			return protocol.ProxyInvalid.Errorf("%s is %d: it must be between 0 (no limit) and %d",
+				name, *value, maxQuota)
 		}
 		return nil
 	}
@@ -63,8 +64,9 @@ func (h *handler) handlePutQuotas(w http.ResponseWriter, r *request) error {
 		return err
 	}
 	if h.store.opts.SingleTenant {
-		return protocol.ProxySystemTenant.Errorf("QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant: " +
-			"set its quotas with the QUEEN_QUOTA_* variables")
+		return protocol.ProxySystemTenant.Errorf(
+			"QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant: " +
+				"set its quotas with the QUEEN_QUOTA_* variables")
 	}
 
 	var c *protocol.ClusterInfo

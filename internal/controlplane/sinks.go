@@ -150,14 +150,16 @@ func (r *request) decodeSink() (req sinkRequest, err error) {
 		return req, err
 	}
 	if len(req.config) > maxConfigBytes {
-		return req, protocol.ProxyInvalid.Errorf("the settings have %d bytes, at most %d", len(req.config), maxConfigBytes)
+		return req, protocol.ProxyInvalid.Errorf("the settings have %d bytes, at most %d",
+			len(req.config), maxConfigBytes)
 	}
 	return req, nil
 }
 
 func (s *Store) checkRunsSinks() error {
 	if s.opts.Sink == nil {
-		return protocol.ProxyS3Unavailable.Errorf("this node does not run the S3 sink: set QUEEN_S3_EMBEDDED=true on every node")
+		return protocol.ProxyS3Unavailable.Errorf(
+			"this node does not run the S3 sink: set QUEEN_S3_EMBEDDED=true on every node")
 	}
 	return nil
 }
@@ -299,9 +301,10 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	var resp protocol.SinkResponse
 	err = h.store.create(r.Context(), func(tx *transaction) (err error) {
 		if resp, err = h.store.putSink(tx, r.ref, req); err == nil && refuse {
-			return protocol.ProxyConflict.Errorf("queues: %s, and the new settings drop these queues: first stop their pushes "+
-				"and let the enabled sink catch up; or leave the records out of the lake with ?abandon=true "+
-				"(in a command, --abandon)", left.unmirrored)
+			return protocol.ProxyConflict.Errorf(
+				"queues: %s, and the new settings drop these queues: first stop their pushes "+
+					"and let the enabled sink catch up; or leave the records out of the lake with ?abandon=true "+
+					"(in a command, --abandon)", left.unmirrored)
 		}
 		return err
 	})

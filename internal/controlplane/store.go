@@ -204,7 +204,8 @@ func (s *Store) brokerTenant(c *protocol.Cluster) record.TenantID {
 // checkNotSystem fails with system_tenant unless a cluster has a broker tenant of its own.
 func (s *Store) checkNotSystem(c *protocol.Cluster) error {
 	if s.opts.SingleTenant {
-		return protocol.ProxySystemTenant.Errorf("QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant")
+		return protocol.ProxySystemTenant.Errorf(
+			"QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant")
 	}
 	if c.BrokerTenant == record.DefaultTenant {
 		return protocol.ProxySystemTenant.Errorf("cluster %s is the broker's default tenant: "+

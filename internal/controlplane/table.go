@@ -170,7 +170,8 @@ func (t table[T]) page(s *Store, r *request, fn func(*transaction, *T) error) (n
 	if query.Has("limit") {
 		limit, err = strconv.Atoi(query.Get("limit"))
 		if err != nil || limit < 1 || limit > maxPageRows {
-			return "", protocol.ProxyInvalid.Errorf("limit is %.64q: it must be 1 to %d", query.Get("limit"), maxPageRows)
+			return "", protocol.ProxyInvalid.Errorf("limit is %.64q: it must be 1 to %d",
+				query.Get("limit"), maxPageRows)
 		}
 	}
 

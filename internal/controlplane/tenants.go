@@ -108,7 +108,8 @@ func (h *handler) handleGetTenant(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) handleTenantStatus(w http.ResponseWriter, r *request) error {
-	status, err := r.decodeStatus(protocol.StatusActive, protocol.StatusGrace, protocol.StatusSuspended, protocol.StatusDeleting)
+	status, err := r.decodeStatus(protocol.StatusActive, protocol.StatusGrace, protocol.StatusSuspended,
+		protocol.StatusDeleting)
 	if err != nil {
 		return err
 	}

@@ -87,7 +87,8 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 	for _, route := range Routes() {
 		path := routePath(route)
 		changesNode := route.Scope == api.ScopeNode && route.Method != "GET"
-		if changesNode || path == protocol.BackupPath || (route.Access == service.AccessAdmin && route.Method == "DELETE") {
+		if changesNode || path == protocol.BackupPath ||
+			(route.Access == service.AccessAdmin && route.Method == "DELETE") {
 			expectLine("me", route.Method+" "+path, func() { admin.send(t, route.Method, path, "") })
 		}
 	}

@@ -75,7 +75,8 @@ func (f *healthFixture) await(skip time.Duration, want string) (overview console
 	last := "?"
 	waitUntil(f.t, fmt.Sprintf("the problems are %q", want), func() bool {
 		overview = console.Overview{}
-		if err := json.Unmarshal([]byte(f.call(200, "GET", protocol.ConsolePath+"overview", "")), &overview); err != nil {
+		err := json.Unmarshal([]byte(f.call(200, "GET", protocol.ConsolePath+"overview", "")), &overview)
+		if err != nil {
 			f.t.Fatal(err)
 		}
 

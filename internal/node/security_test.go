@@ -148,7 +148,8 @@ func TestEveryRouteNeedsAValidToken(t *testing.T) {
 	anonymous.expect(t, 401, "POST", "/api/v1/push", strings.Repeat(" ", 1<<20))
 	for _, path := range []string{
 		"/health/.." + protocol.BackupPath, "/health%2F.." + protocol.BackupPath, "/" + protocol.BackupPath,
-		"/api/v1/%73ystem/backup", "/api/v1/system%2Fbackup", protocol.BackupPath + "/", protocol.BackupPath + ";/health",
+		"/api/v1/%73ystem/backup", "/api/v1/system%2Fbackup", protocol.BackupPath + "/",
+		protocol.BackupPath + ";/health",
 	} {
 		anonymous.expect(t, 401, "GET", path, "")
 		withRole(t, n, "read-write").expect(t, 404, "GET", path, "")

@@ -163,7 +163,8 @@ func TestScansAreBounded(t *testing.T) {
 			ops[i] = kv.Op{Kind: kv.GetPrefix, NS: "n", Key: prefix, Limit: 1000, KeysOnly: true}
 		}
 		tx.bytes = 0
-		if _, err := kv.Apply(tx, record.TenantID{}, 5, 5, ops); err != nil || tx.bytes > kv.MaxRead+11*(kv.MaxValue+100) {
+		_, err := kv.Apply(tx, record.TenantID{}, 5, 5, ops)
+		if err != nil || tx.bytes > kv.MaxRead+11*(kv.MaxValue+100) {
 			t.Errorf("%s: scanned %d bytes, %v", prefix, tx.bytes, err)
 		}
 	}

@@ -61,7 +61,8 @@ func samplePayloads(ctx context.Context, broker *client.Client, queue string) (p
 
 	for i, result := range results {
 		// Retention may have removed the records or their partition in the meantime.
-		if result.Error != "" && result.Error != protocol.OffsetOutOfRange && result.Error != protocol.UnknownPartition {
+		if result.Error != "" && result.Error != protocol.OffsetOutOfRange &&
+			result.Error != protocol.UnknownPartition {
 			return nil, fmt.Errorf("fetch partition %q of queue %q: %s", partitions[i].Name, queue, result.Error)
 		}
 		for _, row := range result.Records[:min(len(result.Records), int(counts[i]))] {
