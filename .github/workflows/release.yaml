@@ -28,7 +28,7 @@ jobs:
       GOTOOLCHAIN: auto
       QUEEN_TEST_REQUIRE_TOOLS: "1"
     steps:
-      - name: Make room on the runner's disk
+      - name: Free space on the runner's disk
         run: find /unused -mindepth 2 -delete
       - uses: actions/checkout@v4
         with:

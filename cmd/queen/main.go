@@ -1,5 +1,7 @@
 // Command queen runs the broker and its S3 sink, and is the command line for both. This package
 // only prepares the process: each command has a package under internal/cli.
+//
+// Tests: go test ./internal/cli/... ./internal/base/privileges, and make e2e deploy-test
 package main
 
 import (

@@ -3,6 +3,8 @@
 //
 // The node is an ordinary node. It gets the store's address and keys as settings, and cannot tell the
 // store from any other.
+//
+// Tests: go -C test test ./e2e -run TestDev
 package dev
 
 import (
