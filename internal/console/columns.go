@@ -21,10 +21,9 @@ import (
 func (c *Console) listColumns(
 	ctx context.Context, s *health.Snapshot, config *state.QueueConfig,
 ) ([]Column, []Notice, error) {
-	tenant := config.Tenant
 	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
 	mirror := s.Mirror(config)
-	sink := slices.IndexFunc(s.Sinks, func(sink *health.Sink) bool { return sink.Tenant == tenant })
+	sink := slices.IndexFunc(s.Sinks, func(sink *health.Sink) bool { return sink.Tenant == config.Tenant })
 
 	unwritten := ColumnPending
 	var written sinkapi.Pointer

@@ -26,10 +26,9 @@ const maxGroups = 50 // limits QueueDetail.Groups
 // Overview returns the verdict, with the problems, the nodes and the sinks.
 func (c *Console) Overview(ctx context.Context, req Request) (Overview, error) {
 	s := c.monitor.Snapshot()
-	tenant := req.Tenant
 	out := Overview{
 		Version:   c.opts.Version,
-		Tenant:    tenant,
+		Tenant:    req.Tenant,
 		Operator:  req.Operator,
 		CheckedAt: s.CheckedAt.ISO(),
 		Problems:  []health.Problem{},
@@ -38,14 +37,14 @@ func (c *Console) Overview(ctx context.Context, req Request) (Overview, error) {
 	}
 
 	for _, p := range s.Problems {
-		if p.Cause == health.CauseColumnNotice && p.Tenant == tenant && req.OwnTenant {
+		if p.Cause == health.CauseColumnNotice && p.Tenant == req.Tenant && req.OwnTenant {
 			c.nameFields(ctx, req.Tenant, &p)
 		}
 		if req.Operator && req.Admin {
 			out.Problems = append(out.Problems, p.ForAdmin())
 		} else if req.Operator {
 			out.Problems = append(out.Problems, p)
-		} else if p.Tenant == tenant || (p.Tenant == record.NoTenant && p.Severity == health.SeverityError) {
+		} else if p.Tenant == req.Tenant || (p.Tenant == record.NoTenant && p.Severity == health.SeverityError) {
 			out.Problems = append(out.Problems, *forTenant(&p))
 		}
 	}
@@ -53,7 +52,7 @@ func (c *Console) Overview(ctx context.Context, req Request) (Overview, error) {
 	for _, sink := range s.Sinks {
 		if req.Operator {
 			out.Sinks = append(out.Sinks, *sink)
-		} else if sink.Tenant == tenant {
+		} else if sink.Tenant == req.Tenant {
 			out.Sinks = append(out.Sinks, sinkForTenant(sink))
 		}
 	}
@@ -405,7 +404,6 @@ func (c *Console) Queue(ctx context.Context, req Request) (QueueDetail, error) {
 		return QueueDetail{}, err
 	}
 
-	tenant := req.Tenant
 	s := c.monitor.Snapshot()
 	q, groups, err := c.describeQueue(ctx, req, c.listQueue(s, config))
 	if err != nil {
@@ -431,10 +429,10 @@ func (c *Console) Queue(ctx context.Context, req Request) (QueueDetail, error) {
 		out.Groups = append(out.Groups, g)
 	}
 
-	if cfg, _ := c.opts.Sinks.Bucket(tenant); cfg != nil && q.Mirror != nil {
+	if cfg, _ := c.opts.Sinks.Bucket(req.Tenant); cfg != nil && q.Mirror != nil {
 		keys := commit.NewKeys(cfg.Name, record.EscapeName(req.Queue))
 		// Ignore the error: the reads above have just shown that the state works.
-		entries, _ := c.opts.Broker.LocalKV(tenant).Entries(ctx, []string{keys.Start(), keys.Intent()})
+		entries, _ := c.opts.Broker.LocalKV(req.Tenant).Entries(ctx, []string{keys.Start(), keys.Intent()})
 		values := map[string][]byte{}
 		for _, entry := range entries {
 			values[entry.Key] = entry.Value

@@ -28,17 +28,16 @@ func addDamageProblems(problems problemSet, node int, damage []raftnode.Damage) 
 			continue
 		}
 
-		tenant := d.Tenant
 		args := argument(d.Queue, "QUEUE")
-		if tenant != record.DefaultTenant && tenant != record.NoTenant {
-			args += " --tenant " + tenant.String()
+		if d.Tenant != record.DefaultTenant && d.Tenant != record.NoTenant {
+			args += " --tenant " + d.Tenant.String()
 		}
 		p.Advice = recordsUnreadableAdvice(args)
 
-		known := problems[problemKey{cause: cause, tenant: tenant}]
+		known := problems[problemKey{cause: cause, tenant: d.Tenant}]
 		if known != nil && slices.Contains(known.Queues, d.Queue) {
 			d.Queue = "" // several files or nodes count as one queue
 		}
-		problems.add(p, tenant, node, d.Queue)
+		problems.add(p, d.Tenant, node, d.Queue)
 	}
 }

@@ -86,22 +86,21 @@ func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkstate
 
 // addTopicProblems checks a Kafka topic. size is that of its log if it keeps all records.
 func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkstate.Registrations, size int64) {
-	tenant := q.Tenant
 	awaitsChoice := func(sink sinkstate.Registration) bool { return sink.AwaitsChoice(q.Name, q.SinkOptions()) }
 	if q.ByNameOnly && slices.ContainsFunc(sinks, awaitsChoice) {
 		problem := newProblem(CauseTopicNotChosen,
 			"Topic %q began with cleanup.policy=compact, or has the name of a deleted topic that did.", q.Name)
-		problems.add(problem, tenant, 0, q.Name)
+		problems.add(problem, q.Tenant, 0, q.Name)
 	}
 
 	if finding := checkRepartitionTopic(q, sinks); finding != "" {
-		problems.add(newProblem(CauseRepartitionTopic, "The topic %q %s.", q.Name, finding), tenant, 0, q.Name)
+		problems.add(newProblem(CauseRepartitionTopic, "The topic %q %s.", q.Name, finding), q.Tenant, 0, q.Name)
 	}
 
 	if size >= largeTopicBytes {
 		problem := newProblem(CauseTopicLarge,
 			"Topic %q takes %s, and has cleanup.policy=compact.", q.Name, human.Bytes(size))
-		problems.add(problem, tenant, 0, q.Name)
+		problems.add(problem, q.Tenant, 0, q.Name)
 	}
 }
 

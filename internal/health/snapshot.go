@@ -104,10 +104,9 @@ func (mon *Monitor) Snapshot() *Snapshot {
 // Mirror returns the state of a queue in its sink, or nil if no sink mirrors the queue. The queue may
 // be newer than the snapshot.
 func (s *Snapshot) Mirror(queue *state.QueueConfig) *Mirror {
-	tenant := queue.Tenant
-	m := s.mirrors[tenant][queue.Name]
-	if m == nil && s.running[tenant].selects(queue.Name, queue.SinkOptions()) {
-		return &Mirror{State: status.Claiming, Problem: s.stopped[tenant]}
+	m := s.mirrors[queue.Tenant][queue.Name]
+	if m == nil && s.running[queue.Tenant].selects(queue.Name, queue.SinkOptions()) {
+		return &Mirror{State: status.Claiming, Problem: s.stopped[queue.Tenant]}
 	}
 	return m
 }
