@@ -204,9 +204,3 @@ func TestUnreadableMessageGetsNoDeadLetter(t *testing.T) {
 		})
 	}
 }
-
-func TestGiveUpRejectsUnknownInputs(t *testing.T) {
-	f := newFixture(t, nil)
-	f.contains(t, 400, "POST system/give-up?dryRun=true", `{"queue":"q"}`, "dryRun")
-	f.contains(t, 400, "POST system/give-up", `{"queue":"q","dry_run":true}`, "dry_run")
-}

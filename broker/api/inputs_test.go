@@ -80,8 +80,6 @@ func TestInputIsUsedOrRejected(t *testing.T) {
 		{"POST configure", `{"queue":"q","dedupWindowSeconds":9,"options":{}}`, "move it into options"},
 		{"POST configure", `{"queue":"q","maxQueueSize":9,"options":{}}`, "move it into options"},
 		{"POST configure", `{"queue":"q","options":{"partitions":4}}`, "use only"},
-		{"POST system/give-up", `{"queue":"q","dry_run":true}`, "did you mean dryRun?"},
-		{"POST system/give-up", `{"queue":"q"},"dryRun":true}`, "at byte 13"},
 		{"DELETE dlq?queue=q&consumerGroup=", "", "must be left out"},
 	} {
 		t.Run(c[0]+c[1], func(t *testing.T) { f.contains(t, 400, c[0], c[1], c[2]) })

@@ -17,6 +17,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
+	"queen/broker/protocol"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
 	"queen/internal/testutil/crashdisk"
@@ -73,6 +74,11 @@ func TestChangesRejectUnknownParametersAndFields(t *testing.T) {
 			expectRejected("?dryrun=true", "", `query parameter \"dryrun\"`)
 			if !needsSetup.MatchString(route.Pattern) {
 				expectRejected("", `{"dry":true}`, `unknown field \"dry\"`)
+			}
+			if route.Pattern == protocol.GiveUpPath {
+				expectRejected("?dryRun=true", `{"queue":"q"}`, "dryRun")
+				expectRejected("", `{"queue":"q","dry_run":true}`, "did you mean dryRun?")
+				expectRejected("", `{"queue":"q"},"dryRun":true}`, "at byte 13")
 			}
 		}
 	})

@@ -61,7 +61,7 @@ func TestControlPlaneChangesRejectUnknownParametersAndFields(t *testing.T) {
 		if route.Method == "GET" {
 			continue
 		}
-		path := strings.Replace(route.Pattern, "{ref}", "acme", 1)
+		path := strings.Replace(strings.TrimPrefix(route.Pattern, protocol.ControlPlanePath), "{ref}", "acme", 1)
 		f.Control(route.Method, path+"?dryrun=true", "").Expect("400 invalid", `query parameter \"dryrun\"`)
 		if route.Method == "DELETE" || strings.HasSuffix(path, "/purge") {
 			f.Control(route.Method, path, `{"dryRun":true}`).Expect("400 invalid", `\"dryRun\"`)

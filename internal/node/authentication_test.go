@@ -95,8 +95,9 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 
 	for _, route := range controlplane.Routes() {
 		if route.Method != "GET" {
-			expectLine("control-plane", route.Method+" /api/cp/"+route.Pattern, func() {
-				f.Control(route.Method, strings.ReplaceAll(route.Pattern, "{ref}", "hunter2"), "")
+			expectLine("control-plane", route.Method+" "+route.Pattern, func() {
+				path := strings.TrimPrefix(route.Pattern, protocol.ControlPlanePath)
+				f.Control(route.Method, strings.ReplaceAll(path, "{ref}", "hunter2"), "")
 			})
 		}
 	}
