@@ -513,7 +513,7 @@ type Damage struct {
 	Remedy Remedy
 	Detail string // what is unreadable, or why the repair has to wait
 	// Tenant and Queue name the owner of a segment, if it is known.
-	Tenant record.TenantID
+	Tenant record.TenantID `json:",omitzero"`
 	Queue  string
 }
 

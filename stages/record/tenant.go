@@ -36,5 +36,11 @@ func (t TenantID) String() string { return uuid.UUID(t).String() }
 // MarshalText implements encoding.TextMarshaler.
 func (t TenantID) MarshalText() ([]byte, error) { return uuid.UUID(t).MarshalText() }
 
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (t *TenantID) UnmarshalText(text []byte) error { return (*uuid.UUID)(t).UnmarshalText(text) }
+// UnmarshalText implements encoding.TextUnmarshaler. An empty text is NoTenant.
+func (t *TenantID) UnmarshalText(text []byte) error {
+	if len(text) == 0 {
+		*t = NoTenant
+		return nil
+	}
+	return (*uuid.UUID)(t).UnmarshalText(text)
+}

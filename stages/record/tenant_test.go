@@ -26,6 +26,11 @@ func TestTenantIDIsALowerCaseUUIDAsText(t *testing.T) {
 		}
 	}
 
+	// An earlier build reports a damaged file without an owner in this way.
+	owner := DefaultTenant
+	if err := json.Unmarshal([]byte(`""`), &owner); err != nil || owner != NoTenant {
+		t.Errorf("an empty text is decoded as %s (%v)", owner, err)
+	}
 	if _, err := ParseTenantID("acme"); err == nil {
 		t.Error("a text that is not a UUID was accepted")
 	}
