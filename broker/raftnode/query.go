@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+
+	"queen/broker/raftnode/peer"
 )
 
 // A query asks one member, leader or not, about itself. Queries use the stream of forwarded
@@ -48,7 +50,11 @@ func (n *Node) Query(ctx context.Context, id string, request []byte) ([]byte, er
 	// Remove the internal URL and "leader unreachable" from the error: a query can go to any
 	// member.
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
-		return nil, errors.New(strings.TrimPrefix(urlErr.Err.Error(), errNotSent.Error()+": "))
+		text := strings.TrimPrefix(urlErr.Err.Error(), errNotSent.Error()+": ")
+		if errors.As(err, new(peer.TokenError)) {
+			return nil, peer.TokenError(text)
+		}
+		return nil, errors.New(text)
 	}
 	if err != nil {
 		return nil, err

@@ -108,11 +108,14 @@ func (s *State) backlogNames(tenant record.TenantID, sink sinkstate.Registration
 			}
 			return nil
 		})
-		err = cmp.Or(err, s.ScanSinkOptions(tenant, func(name string, o sinkstate.QueueOptions) {
+		if err != nil {
+			return nil, err
+		}
+		err = s.ScanSinkOptions(tenant, func(name string, o sinkstate.QueueOptions) {
 			if o.TableDays > 0 {
 				names[name] = true
 			}
-		}))
+		})
 	}
 
 	if err == nil && sink.Glue != "" {

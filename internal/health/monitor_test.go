@@ -36,7 +36,7 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 	empty := func(id int) nodeReport { return nodeReport{Node: Node{ID: id, Voter: true}, CannotVote: true} }
 
 	rejecting := down(2)
-	rejecting.Node.Error = "peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node"
+	rejecting.Node.otherToken = true
 	older := nodeReport{Node: Node{ID: 3, Voter: true, Role: roleUnknown, Error: "older"}}
 	lagging := func(name string, owner int) queueReport {
 		return queueReport{name, Mirror{State: status.Upload, OwnerNode: owner, Problem: newProblem(CauseLag, "")}}

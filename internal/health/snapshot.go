@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"queen/broker/protocol"
+	"queen/broker/raftnode/peer"
 	"queen/broker/state"
 	"queen/internal/sink/status"
 	"queen/stages/record"
@@ -168,6 +169,7 @@ func (mon *Monitor) collect(membership protocol.Membership) []nodeReport {
 				r.Node.Self = true
 			} else if err := mon.ask(ctx, member.NodeID, query{}, r); err != nil {
 				*r = nodeReport{Node: Node{ID: member.NodeID, Role: RoleUnreachable, Error: err.Error()}}
+				r.Node.otherToken = errors.As(err, new(peer.TokenError))
 			}
 
 			r.clockOffset = r.Clock.Sub(record.MicrosOf(mon.opts.Now()))
@@ -346,7 +348,7 @@ func addClusterProblems(
 			return noLeader
 		}
 
-		if n.Voter && strings.Contains(n.Error, "QUEEN_RAFT_TOKEN") {
+		if n.Voter && n.otherToken {
 			rejected++
 		}
 		if n.Voter {

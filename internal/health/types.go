@@ -76,6 +76,8 @@ type Node struct {
 	DiskReserveBytes int64 `json:"diskReserveBytes"`
 	// DiskGrowthBytesPerSecond is how fast the disk fills. It is 0 unless the growth is steady.
 	DiskGrowthBytesPerSecond int64 `json:"diskGrowthBytesPerSecond"`
+
+	otherToken bool // the reason for Error is that the node has another raft token
 }
 
 // Sink describes a sink of one tenant. It combines the sink's registration with the reports of all

@@ -67,10 +67,15 @@ const (
 
 var errOtherRelease = errors.New("run the same release on both")
 
-var errBadProof = errors.New(
+// TokenError means that two nodes do not accept each other's raft token.
+type TokenError string
+
+func (e TokenError) Error() string { return string(e) }
+
+const errBadProof = TokenError(
 	"peer failed authentication: QUEEN_RAFT_TOKEN must be the same on every node, and all or none must use TLS")
 
-var errTokenRejected = errors.New("peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node")
+const errTokenRejected = TokenError("peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node")
 
 // IsRejected reports whether a dial has failed although it has reached a running node: the two nodes differ
 // in their cluster, their token, their release or their TLS settings. A peer that hangs counts too, because
@@ -79,8 +84,8 @@ func IsRejected(err error) bool {
 	alert, isNetError := errors.AsType[*net.OpError](err)
 	isTLS := (isNetError && alert.Op == "remote error") || errors.As(err, new(tls.RecordHeaderError)) ||
 		errors.As(err, new(*tls.CertificateVerificationError))
-	return isTLS || errors.Is(err, ErrWrongCluster) || errors.Is(err, errTokenRejected) ||
-		errors.Is(err, errBadProof) || errors.Is(err, errOtherRelease) || errors.As(err, new(silentError))
+	return isTLS || errors.Is(err, ErrWrongCluster) || errors.As(err, new(TokenError)) ||
+		errors.Is(err, errOtherRelease) || errors.As(err, new(silentError))
 }
 
 // silentError means that a peer has accepted the connection, but has not finished the handshake in time.

@@ -2,7 +2,7 @@
 // set-up. It has the default settings, a local S3 store, the banner and the traffic of --demo.
 //
 // The node is an ordinary node. It gets the store's address and keys as settings, and cannot tell the
-// store from any other. The tests of this package are in test/e2e.
+// store from any other.
 //
 // Tests: go -C test test ./e2e -run TestDev
 package dev
