@@ -272,11 +272,14 @@ func TestTailReadsTheHistory(t *testing.T) {
 
 	l.Run(cli.ExitOK, "", "queue configure q maxWaitTimeSeconds= sinkHistoryDays=1")
 	l.Run(cli.ExitOK, "4\n", "push q -p a")
+	// Partition a is read from the log, and does not wait while partition b is downloaded.
+	if got, _ := l.Run(cli.ExitOK, "", "tail q --raw --from "+last); got != "3\n4\n" && got != "4\n3\n" {
+		t.Errorf("from the last record in the lake: got %q, want 3 and 4", got)
+	}
 	for line, want := range map[string]string{
-		"tail q --raw":                "1\n2\n3\n4\n",
-		"tail q --raw -p a -n 2":      "2\n4\n",
-		"tail q --raw --from " + last: "3\n4\n",
-		"tail q --raw --to " + last:   "1\n2\n",
+		"tail q --raw":              "1\n2\n3\n4\n",
+		"tail q --raw -p a -n 2":    "2\n4\n",
+		"tail q --raw --to " + last: "1\n2\n",
 	} {
 		if got, _ := l.Run(cli.ExitOK, "", line); got != want {
 			t.Errorf("%s: got %q, want %q", line, got, want)
