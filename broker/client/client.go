@@ -203,6 +203,9 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 	}
 
 	resp, err := c.opts.Transport.RoundTrip(req)
+	if err == nil {
+		c.reached.Store(true) // Options.Transport may ignore the trace
+	}
 	if errors.As(err, new(x509.UnknownAuthorityError)) {
 		err = fmt.Errorf("%w: set %s", err, c.opts.Names.CAFile)
 	}

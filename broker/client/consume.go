@@ -115,7 +115,9 @@ func (m *Message) useKafkaValue() {
 //
 // Consume extends its lease for as long as handle runs. If the lease ends nevertheless, so does the
 // context of handle. When ctx ends, Consume acks what is done, gives the rest back to the group, and
-// returns ctx.Err(). Wait and LeaseTime are 30 s by default and at least 1 s. AutoAck is not allowed.
+// returns ctx.Err(). What is given back counts towards the queue's deliveryLimit.
+//
+// Wait and LeaseTime are 30 s by default and at least 1 s. AutoAck is not allowed.
 func (c *Client) Consume(ctx context.Context, request PopRequest, handle func(context.Context, Message) error) error {
 	if request.AutoAck {
 		return errors.New("a consumer acks after its work: unset AutoAck, or call Pop instead of Consume")
@@ -152,7 +154,7 @@ func (c *Client) process(
 	ctx context.Context, lease Lease, leaseTime time.Duration, handle func(context.Context, Message) error,
 ) (err error) {
 	var acks []Ack
-	defer func() { err = c.finish(ctx, lease, acks) }() // even a panic must not repeat what is done
+	defer func() { err = c.finish(ctx, lease, leaseTime, acks) }() // even a panic must not repeat what is done
 
 	// The lease outlives ctx, until the running handler has returned.
 	leased, stop := c.KeepAlive(context.WithoutCancel(ctx), lease, leaseTime)
@@ -187,9 +189,12 @@ func (c *Client) process(
 }
 
 // finish sends the acks of a batch. A rejected ack is only a warning.
-func (c *Client) finish(ctx context.Context, lease Lease, acks []Ack) error {
+func (c *Client) finish(ctx context.Context, lease Lease, leaseTime time.Duration, acks []Ack) error {
 	acking, cancel := withGrace(ctx, ackGrace)
 	defer cancel()
+	acking, done := context.WithTimeout(acking, leaseTime) // an ack is of no use once the lease has expired
+	defer done()
+
 	err := c.Ack(acking, lease, acks...)
 	if err == nil {
 		return nil

@@ -67,3 +67,31 @@ func TestStoppedConsumerReleasesItsLastPopAndGivesUpOnHungBroker(t *testing.T) {
 		}
 	})
 }
+
+func TestHungAckDelaysConsumerOnlyForItsLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		broker := func(r *http.Request) (*http.Response, error) {
+			if r.Method == http.MethodPost {
+				<-r.Context().Done()
+				return nil, r.Context().Err()
+			}
+			body := io.NopCloser(strings.NewReader(`{"leaseId":"id","messages":[{"data":1}]}`))
+			return &http.Response{StatusCode: http.StatusOK, Body: body}, nil
+		}
+		c, err := New(Options{Transport: roundTripper(broker)})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		ctx, stop := context.WithTimeout(t.Context(), 70*time.Second)
+		defer stop()
+		handled := 0
+		err = c.Consume(ctx, PopRequest{Queue: "q"}, func(context.Context, Message) error {
+			handled++
+			return nil
+		})
+		if handled != 3 {
+			t.Errorf("handled %d batches (%v), want one every 30 s", handled, err)
+		}
+	})
+}
