@@ -58,10 +58,10 @@ func (s *Startup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (s *Startup) serveWhileStarting(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
-	case "/livez":
+	case protocol.LivenessPath:
 		_ = WriteJSON(w, http.StatusOK, protocol.LivenessResponse{Status: "alive"}) // encoding cannot fail
 		return
-	case "/health":
+	case protocol.HealthPath:
 		_ = WriteJSON(w, http.StatusServiceUnavailable, protocol.HealthResponse{
 			Status:  "settling",
 			Engine:  "raft",

@@ -223,7 +223,7 @@ func (h *handler) handleQueues(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
-	h.forward(w, r, c, "/api/v1/resources/queues")
+	h.forward(w, r, c, protocol.QueuesPath)
 	return nil
 }
 
@@ -235,7 +235,7 @@ func (h *handler) handleConfigure(w http.ResponseWriter, r *request) error {
 	if err := checkNotDeleting(c); err != nil {
 		return err
 	}
-	h.forward(w, r, c, "/api/v1/configure")
+	h.forward(w, r, c, protocol.ConfigurePath)
 	return nil
 }
 
