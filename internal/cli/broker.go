@@ -123,6 +123,19 @@ func completeArguments(first, further cobra.CompletionFunc) cobra.CompletionFunc
 	}
 }
 
+// CompleteOptions offers "NAME=" for each argument after the first. No space follows, so that the
+// user can go on with the value.
+func CompleteOptions(names []string) cobra.CompletionFunc {
+	return func(_ *cobra.Command, args []string, prefix string) (options []string, _ cobra.ShellCompDirective) {
+		for _, name := range names {
+			if len(args) > 0 && strings.HasPrefix(name, prefix) {
+				options = append(options, name+"=")
+			}
+		}
+		return options, cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
 // completionTimeout is how long a shell waits for the names of queues or groups.
 const completionTimeout = 2 * time.Second
 

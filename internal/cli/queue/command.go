@@ -67,7 +67,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Example: "  queen queue create orders\n  queen queue create payments encryptionEnabled=true",
 		Args:    cli.ExactArgs(cli.AnyNumber, "QUEUE"),
 
-		ValidArgsFunction: completeOption,
+		ValidArgsFunction: cli.CompleteOptions(optionNames()),
 	}), createQueue)
 	add(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:        "configure QUEUE OPTION=VALUE...",
@@ -77,7 +77,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Example:    "  queen queue configure orders retentionEnabled=true retentionSeconds=604800",
 		Args:       cli.ExactArgs(cli.AnyNumber, "QUEUE", "OPTION=VALUE"),
 
-		ValidArgsFunction: completeOption,
+		ValidArgsFunction: cli.CompleteOptions(optionNames()),
 	}), configureQueue)
 
 	remove := cli.WithConfirmation(cli.WithArg(cli.QueueArg, &cobra.Command{
@@ -259,16 +259,6 @@ func OptionsHelp() string {
 		text += "\n  " + strings.Join(names, ", ")
 	}
 	return text
-}
-
-// completeOption offers "OPTION=". No space follows, so that the user can go on with the value.
-func completeOption(_ *cobra.Command, _ []string, prefix string) (options []string, _ cobra.ShellCompDirective) {
-	for _, name := range optionNames() {
-		if strings.HasPrefix(name, prefix) {
-			options = append(options, name+"=")
-		}
-	}
-	return options, cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
 }
 
 // parseOptions parses OPTION=VALUE arguments. The broker checks whether the values work together.

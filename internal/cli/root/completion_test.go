@@ -24,6 +24,8 @@ func TestShellCompletesQueuesGroupsAndOptions(t *testing.T) {
 		"push orders f":                          ":0",
 		"consume orders -g b":                    "billing :4",
 		"dlq list --broker 127.0.0.1:1 --queue=": ":4",
+		"tenant sink set acme buc":               "bucket= :6",
+		"tenant quotas acme st":                  "stored_bytes= :6",
 		"queue configure o":                      "orders :4",
 		"queue configure orders retentionE":      "retentionEnabled= :6",
 		"queue create new task=a retentionSe":    "retentionSeconds= :6",

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -124,6 +125,8 @@ func NewCommand(environ []string) *cobra.Command {
 		Example: "  queen tenant quotas acme\n  queen tenant quotas acme stored_bytes=10000000000",
 		Args:    cli.ExactArgs(cli.AnyNumber, "TENANT"),
 	}
+	quotas.ValidArgsFunction = cli.CompleteOptions(slices.Sorted(maps.Keys(quotaFields(new(protocol.Quotas)))))
+
 	remove := cli.WithConfirmation(&cobra.Command{
 		Use:        "delete-account ACCOUNT",
 		SuggestFor: []string{"purge", "rm"},
@@ -435,19 +438,21 @@ func tenantQuotas(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 	return cli.Report(cmd, usage.Quotas, func(w io.Writer) { printQuotas(w, usage.Quotas) })
 }
 
-// setQuotas applies QUOTA=VALUE arguments.
-func setQuotas(q *protocol.Quotas, args []string) error {
-	fields := map[string]**int64{
+func quotaFields(q *protocol.Quotas) map[string]**int64 {
+	return map[string]**int64{
 		"stored_bytes":        &q.StoredBytes,
 		"requests_per_second": &q.RequestsPerSecond,
 		"bytes_per_second":    &q.BytesPerSecond,
 	}
+}
 
+// setQuotas applies QUOTA=VALUE arguments.
+func setQuotas(q *protocol.Quotas, args []string) error {
 	seen := map[string]bool{}
 	for _, arg := range args {
 		name, value, hasValue := strings.Cut(arg, "=")
 		limit, err := strconv.ParseInt(value, 10, 64)
-		switch field := fields[name]; {
+		switch field := quotaFields(q)[name]; {
 		case !hasValue:
 			return cli.Usagef("%q is not of the form QUOTA=VALUE", arg)
 		case field == nil:

@@ -68,6 +68,7 @@ func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 			"  queen tenant sink set acme enabled=false",
 		Args: cli.ExactArgs(cli.AnyNumber, "TENANT"),
 	}
+	set.ValidArgsFunction = cli.CompleteOptions(sinkFieldNames())
 	set.Flags().String("secret-key-file", "", "`file` that holds the S3 secret key, or - for standard input")
 
 	remove := cli.WithConfirmation(&cobra.Command{
