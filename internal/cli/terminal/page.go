@@ -7,8 +7,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
+	"github.com/rivo/uniseg"
 	"golang.org/x/term"
 )
 
@@ -69,7 +69,7 @@ func (p *Page) Write(text []byte) (int, error) {
 // Line adds a label, which never wraps, and then a text, which wraps to the right of the label.
 func (p *Page) Line(style Style, label, text string) {
 	label = Escape(label)
-	indent := utf8.RuneCountInString(label)
+	indent := uniseg.StringWidth(label)
 	line := label + strings.Join(wrap(Escape(text), p.width-indent), "\n"+strings.Repeat(" ", indent))
 	if p.colour && style != Plain {
 		line = string(style) + line + "\x1b[0m"
@@ -85,7 +85,7 @@ func wrap(text string, width int) (lines []string) {
 
 	line := ""
 	for _, w := range word.FindAllString(text, -1) {
-		if line != "" && utf8.RuneCountInString(line+w) > width {
+		if line != "" && uniseg.StringWidth(line+w) > width {
 			lines = append(lines, line)
 			line = strings.TrimLeft(w, " ")
 		} else {
@@ -101,7 +101,10 @@ func (p *Page) flushTable() {
 	widths := make([]int, len(p.rows[0])) // including the gap
 	for _, row := range p.rows {
 		for i, cell := range row {
-			widths[i] = max(widths[i], utf8.RuneCountInString(cell)+columnGap)
+			width := uniseg.StringWidth(cell) + columnGap
+			if i > 0 || width <= p.width/2 { // a longer name gets a line of its own
+				widths[i] = max(widths[i], width)
+			}
 		}
 	}
 
@@ -128,7 +131,12 @@ func (p *Page) addColumns(columns, widths []int) {
 	for _, row := range p.rows {
 		label := ""
 		for _, i := range columns[:last] {
-			label += fmt.Sprintf("%-*s", widths[i], row[i])
+			cell := row[i]
+			if uniseg.StringWidth(cell)+columnGap > widths[i] {
+				p.Line(style, cell, "")
+				cell = ""
+			}
+			label += cell + strings.Repeat(" ", widths[i]-uniseg.StringWidth(cell))
 		}
 		p.Line(style, label, row[columns[last]])
 		style = Plain

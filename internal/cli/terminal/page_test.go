@@ -47,6 +47,19 @@ func TestWideTableContinuesBelow(t *testing.T) {
 		"       to this queue")
 }
 
+func TestLongAndWideNamesKeepATableAligned(t *testing.T) {
+	p := &Page{width: 32}
+	table := NewTable(p, "QUEUE", "DEPTH")
+	table.Row("a-name-that-fills-a-whole-line", 1)
+	table.Row("注文", 2)
+	table.Flush()
+	expectPage(t, p,
+		"QUEUE  DEPTH",
+		"a-name-that-fills-a-whole-line",
+		"       1",
+		"注文   2")
+}
+
 func TestPageForAPipeChangesNothing(t *testing.T) {
 	var pipe strings.Builder
 	p := NewPage(&pipe, nil)
