@@ -43,13 +43,20 @@ func newStage(t *testing.T, l *testWindow, chunks *stages.ChunkPool) *Stage {
 func TestStageChunks(t *testing.T) {
 	l := largeWindow(11, 12_000)
 	for _, f := range formats(t) {
-		want, stats := encode(t, f, l, 1)
+		rows := l.rows(1)
+		rows.Tenant = record.DefaultTenant.String() // as in newStage; a Parquet footer has it
+		var whole bytes.Buffer
+		stats, err := f.Encode(t.Context(), &whole, rows)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := whole.Bytes()
 
 		j := newJob(l, f)
 		var got []byte
 		ended := false
 		chunks := &stages.ChunkPool{}
-		err := newStage(t, l, chunks).Do(t.Context(), j, func(c stages.Chunk) error {
+		err = newStage(t, l, chunks).Do(t.Context(), j, func(c stages.Chunk) error {
 			if c.Job != j || ended || (!c.EndOfJob && len(c.Data) != 1<<20) || len(c.Data) > 1<<20 {
 				t.Errorf("%s: a chunk of %d bytes, end %v", f.Ext(), len(c.Data), c.EndOfJob)
 			}
