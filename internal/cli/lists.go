@@ -12,6 +12,7 @@ import (
 // This file shortens long lists. It does so only on a terminal, because a pipe or a file may feed a
 // program.
 
+// The lengths of lists.
 const (
 	LongList  = 40 // a list with more items is shortened
 	ShortList = 20 // to this many
