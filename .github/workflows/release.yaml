@@ -41,25 +41,17 @@ jobs:
           DEBIAN_FRONTEND: noninteractive
         run: |
           apt-get -o Acquire::Retries=5 update -qq
-          apt-get -o Acquire::Retries=5 install -y -qq --no-install-recommends bzip2 chromium fonts-dejavu-core \
+          apt-get -o Acquire::Retries=5 install -y -qq --no-install-recommends chromium fonts-dejavu-core \
             iproute2 jq libssl-dev maven openjdk-17-jdk-headless procps python3-dev python3-venv strace systemd zstd
       - uses: actions/setup-node@v4
         with:
           node-version: "20"
-      - name: Install cargo
-        run: |
-          curl -fsSL --retry 5 -o /tmp/rustup.sh https://sh.rustup.rs
-          sh /tmp/rustup.sh -y --profile minimal --default-toolchain 1.95.0
-          echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
-      - name: Install micromamba
-        working-directory: /tmp
-        env:
-          ARCHIVE: micromamba-2.9.0-0.tar.bz2
-          SHA256: 8761c382127e6363bd9e0a2451aa3ef90d071a79133f736e2f759a3bf13040dd
-        run: |
-          curl -fsSLO --retry 5 "https://conda.anaconda.org/conda-forge/linux-64/$ARCHIVE"
-          echo "$SHA256  $ARCHIVE" | sha256sum --check
-          tar -xjf "$ARCHIVE" -C /usr/local bin/micromamba
+      - uses: dtolnay/rust-toolchain@v1
+        with:
+          toolchain: 1.95.0
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
 
       - run: make ci-full
 
