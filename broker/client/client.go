@@ -8,6 +8,7 @@
 // Push, Pop, Ack and Fetch retry for a minute after a network error or the status 408, 429, 502, 503
 // or 504, which is enough for an election or a restart. They fail at once if the client has never
 // reached its broker, because the address is then probably wrong. A refusal is an [*Error].
+// A request that gets no response fails after 150 s, unless its context ends earlier.
 package client
 
 import (
@@ -270,7 +271,7 @@ func (c *Client) do(ctx context.Context, method, target string, request any) (*h
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 2000))
 	var failure struct {
 		protocol.ErrorResponse
-		Detail protocol.Text `json:"detail"` // set only in an protocol.KVErrorResponse
+		Detail protocol.Text `json:"detail"` // set only in a protocol.KVErrorResponse
 	}
 	_ = json.Unmarshal(text, &failure) // a body that is not JSON is shown as it is
 	message := string(cmp.Or(failure.Detail, failure.Error, protocol.Text(bytes.TrimSpace(text))))

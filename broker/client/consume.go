@@ -192,10 +192,14 @@ func (c *Client) process(
 func (c *Client) finish(ctx context.Context, lease Lease, leaseTime time.Duration, acks []Ack) error {
 	acking, cancel := withGrace(ctx, ackGrace)
 	defer cancel()
-	acking, done := context.WithTimeout(acking, leaseTime) // an ack is of no use once the lease has expired
-	defer done()
 
-	err := c.Ack(acking, lease, acks...)
+	// A request that hangs should leave time for another. The retries may outlast leaseTime, because no
+	// lease expires while the cluster is down.
+	err := c.Retry(acking, func() error {
+		attempt, done := context.WithTimeout(acking, max(leaseTime/3, ackGrace))
+		defer done()
+		return c.ackOnce(attempt, lease, acks)
+	})
 	if err == nil {
 		return nil
 	}
@@ -329,6 +333,10 @@ func (l Lease) Acks(status AckStatus) (acks []Ack) {
 // because the lease has expired, the others still apply, and the error matches ErrAckRejected. A
 // rejected ack with the status Released is no error.
 func (c *Client) Ack(ctx context.Context, lease Lease, acks ...Ack) error {
+	return c.Retry(ctx, func() error { return c.ackOnce(ctx, lease, acks) })
+}
+
+func (c *Client) ackOnce(ctx context.Context, lease Lease, acks []Ack) error {
 	list := make([]map[string]string, len(acks))
 	for i, a := range acks {
 		if a.Status == "" { // the broker would complete the message
@@ -345,7 +353,7 @@ func (c *Client) Ack(ctx context.Context, lease Lease, acks ...Ack) error {
 		Error   string
 	}
 	request := map[string]any{"consumerGroup": lease.Group, "acknowledgments": list}
-	results, err := callWithRetry[[]result](ctx, c, http.MethodPost, protocol.AckBatchPath, request)
+	results, err := call[[]result](ctx, c, http.MethodPost, protocol.AckBatchPath, request)
 	if err != nil {
 		return err
 	}

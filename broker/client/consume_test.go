@@ -68,30 +68,47 @@ func TestStoppedConsumerReleasesItsLastPopAndGivesUpOnHungBroker(t *testing.T) {
 	})
 }
 
-func TestHungAckDelaysConsumerOnlyForItsLease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		broker := func(r *http.Request) (*http.Response, error) {
-			if r.Method == http.MethodPost {
-				<-r.Context().Done()
-				return nil, r.Context().Err()
+func TestConsumerRepeatsItsAckInsteadOfItsBatch(t *testing.T) {
+	for name, tc := range map[string]struct {
+		hangs          bool
+		outage, within time.Duration
+	}{
+		"one request hangs":            {hangs: true, outage: time.Second, within: defaultLeaseTime / 2},
+		"an outage outlasts the lease": {outage: defaultLeaseTime + 10*time.Second, within: RetryTime},
+	} {
+		test := func(t *testing.T) {
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			start := time.Now()
+			broker := func(r *http.Request) (*http.Response, error) {
+				body := `[{"success":true}]`
+				switch {
+				case r.Method == http.MethodGet:
+					body = `{"leaseId":"id","messages":[{"data":1}]}`
+				case time.Since(start) >= tc.outage:
+					stop()
+				case tc.hangs:
+					<-r.Context().Done()
+					return nil, r.Context().Err()
+				default:
+					return nil, errors.New("connection refused")
+				}
+				return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(body))}, nil
 			}
-			body := io.NopCloser(strings.NewReader(`{"leaseId":"id","messages":[{"data":1}]}`))
-			return &http.Response{StatusCode: http.StatusOK, Body: body}, nil
-		}
-		c, err := New(Options{Transport: roundTripper(broker)})
-		if err != nil {
-			t.Fatal(err)
-		}
+			c, err := New(Options{Transport: roundTripper(broker)})
+			if err != nil {
+				t.Fatal(err)
+			}
 
-		ctx, stop := context.WithTimeout(t.Context(), 70*time.Second)
-		defer stop()
-		handled := 0
-		err = c.Consume(ctx, PopRequest{Queue: "q"}, func(context.Context, Message) error {
-			handled++
-			return nil
-		})
-		if handled != 3 {
-			t.Errorf("handled %d batches (%v), want one every 30 s", handled, err)
+			handled := 0
+			err = c.Consume(ctx, PopRequest{Queue: "q"}, func(context.Context, Message) error {
+				handled++
+				return nil
+			})
+			if took := time.Since(start); !errors.Is(err, context.Canceled) || handled != 1 || took > tc.within {
+				t.Errorf("handled %d batches in %v (%v), want 1 within %v", handled, took, err, tc.within)
+			}
 		}
-	})
+		t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+	}
 }

@@ -40,7 +40,7 @@ func (f LetterFilter) query() url.Values {
 	return query
 }
 
-// LetterPage is one page of dead letters: an protocol.MessageListResponse whose messages are decoded as
+// LetterPage is one page of dead letters: a protocol.MessageListResponse whose messages are decoded as
 // dead letters.
 type LetterPage struct {
 	protocol.MessageListResponse

@@ -31,7 +31,7 @@ type Item struct {
 	// TxID is the transaction ID. A partition stores only the first record with an ID, within the
 	// queue's dedupWindowSeconds. Take it from your data, so that it is the same after a restart.
 	TxID    string
-	Payload []byte // one JSON value, which is stored byte for byte
+	Payload []byte // one JSON value, which is stored byte for byte, without the white space around it
 }
 
 // PushResult counts the items of a push.
