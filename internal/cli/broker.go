@@ -142,6 +142,10 @@ const completionTimeout = 2 * time.Second
 // listNames asks the broker of cmd for the names of its queues or groups. A command without
 // --broker, such as "lake ls", gets them from the broker of the environment.
 func listNames(environ []string, cmd *cobra.Command, kind ArgKind) (names []string) {
+	if cmd.Flags().Changed("tenant") { // the broker would list the names of the token's tenant
+		return nil
+	}
+
 	var flags BrokerFlags
 	flags.address, _ = cmd.Flags().GetString("broker")
 	flags.token, _ = cmd.Flags().GetString("token")

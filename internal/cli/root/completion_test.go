@@ -31,6 +31,8 @@ func TestShellCompletesQueuesGroupsAndOptions(t *testing.T) {
 		"queue create new task=a retentionSe":    "retentionSeconds= :6",
 		"queue create new retentionSeconds=":     ":6",
 	}
+	offers["lake ls --tenant 11111111-1111-1111-1111-111111111111 --queue="] = ":4"
+
 	var addFlags func(*cobra.Command)
 	addFlags = func(cmd *cobra.Command) {
 		for flag, want := range map[string]string{"queue": "orders :4", "group": "billing :4"} {
