@@ -113,9 +113,10 @@ func (m *Message) useKafkaValue() {
 // least once: acks are sent after each batch, so handle must tolerate repeats. A panic is not
 // recovered; the queue's deliveryLimit ends the deliveries of a message that crashes its consumer.
 //
-// Consume extends its lease for as long as handle runs. If the lease ends nevertheless, so does the
-// context of handle. When ctx ends, Consume acks what is done, gives the rest back to the group, and
-// returns ctx.Err(). What is given back counts towards the queue's deliveryLimit.
+// Consume extends its lease for as long as handle runs, and for about a minute more if the acks fail.
+// If the lease ends nevertheless, so does the context of handle. When ctx ends, Consume acks what is
+// done, gives the rest back to the group, and returns ctx.Err(). What is given back counts towards
+// the queue's deliveryLimit.
 //
 // Wait and LeaseTime are 30 s by default and at least 1 s. AutoAck is not allowed.
 func (c *Client) Consume(ctx context.Context, request PopRequest, handle func(context.Context, Message) error) error {
@@ -153,12 +154,11 @@ func withGrace(ctx context.Context, grace time.Duration) (context.Context, conte
 func (c *Client) process(
 	ctx context.Context, lease Lease, leaseTime time.Duration, handle func(context.Context, Message) error,
 ) (err error) {
-	var acks []Ack
-	defer func() { err = c.finish(ctx, lease, leaseTime, acks) }() // even a panic must not repeat what is done
-
-	// The lease outlives ctx, until the running handler has returned.
+	// The lease outlives ctx, until the running handler has returned and the acks are sent.
 	leased, stop := c.KeepAlive(context.WithoutCancel(ctx), lease, leaseTime)
-	defer stop()
+	var acks []Ack
+	defer func() { err = c.finish(ctx, lease, acks, stop) }() // even a panic must not repeat what is done
+
 	handling, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	context.AfterFunc(leased, func() { cancel(ErrLeaseEnded) })
@@ -189,21 +189,21 @@ func (c *Client) process(
 }
 
 // finish sends the acks of a batch. A rejected ack is only a warning.
-func (c *Client) finish(ctx context.Context, lease Lease, leaseTime time.Duration, acks []Ack) error {
+func (c *Client) finish(ctx context.Context, lease Lease, acks []Ack, stopExtending func()) error {
 	acking, cancel := withGrace(ctx, ackGrace)
 	defer cancel()
 
-	// A request that hangs should leave time for another. The retries may outlast leaseTime, because no
-	// lease expires while the cluster is down.
-	err := c.Retry(acking, func() error {
-		attempt, done := context.WithTimeout(acking, max(leaseTime/3, ackGrace))
-		defer done()
-		return c.ackOnce(attempt, lease, acks)
-	})
+	err := c.Ack(acking, lease, acks...)
+	stopExtending() // a consumer that cannot ack must not keep its partitions
+
+	// No lease expires while the cluster is down, so an ack can succeed after an outage of any length.
+	for c.IsTemporary(acking, err) {
+		err = c.Ack(acking, lease, acks...)
+	}
 	if err == nil {
 		return nil
 	}
-	c.opts.Warn(fmt.Errorf("up to %d message(s) will be delivered again: %w", len(lease.Messages), err))
+	c.opts.Warn(fmt.Errorf("up to %d message(s) may be delivered again: %w", len(lease.Messages), err))
 	if errors.Is(err, ErrAckRejected) {
 		return nil
 	}
@@ -329,11 +329,25 @@ func (l Lease) Acks(status AckStatus) (acks []Ack) {
 	return acks
 }
 
+const firstAckTimeout = 5 * time.Second
+
 // Ack sends acks for messages of a lease in one request. If the broker rejects an ack, for example
 // because the lease has expired, the others still apply, and the error matches ErrAckRejected. A
 // rejected ack with the status Released is no error.
+//
+// A request that gets no response is repeated after 5 s, so that the lease need not expire. That time
+// doubles with each repeat, in case the broker is only slow.
 func (c *Client) Ack(ctx context.Context, lease Lease, acks ...Ack) error {
-	return c.Retry(ctx, func() error { return c.ackOnce(ctx, lease, acks) })
+	timeout := firstAckTimeout
+	return c.Retry(ctx, func() error {
+		attempt, done := context.WithTimeout(ctx, timeout)
+		defer done()
+		err := c.ackOnce(attempt, lease, acks)
+		if attempt.Err() != nil {
+			timeout *= 2
+		}
+		return err
+	})
 }
 
 func (c *Client) ackOnce(ctx context.Context, lease Lease, acks []Ack) error {

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"queen/broker/protocol"
+	"queen/internal/base/retry"
 )
 
 func TestLeaseIsKeptUntilExtensionsFailForItsLength(t *testing.T) {
@@ -68,47 +71,78 @@ func TestStoppedConsumerReleasesItsLastPopAndGivesUpOnHungBroker(t *testing.T) {
 	})
 }
 
-func TestConsumerRepeatsItsAckInsteadOfItsBatch(t *testing.T) {
-	for name, tc := range map[string]struct {
-		hangs          bool
-		outage, within time.Duration
-	}{
-		"one request hangs":            {hangs: true, outage: time.Second, within: defaultLeaseTime / 2},
-		"an outage outlasts the lease": {outage: defaultLeaseTime + 10*time.Second, within: RetryTime},
-	} {
-		test := func(t *testing.T) {
-			ctx, stop := context.WithCancel(t.Context())
-			defer stop()
-			start := time.Now()
-			broker := func(r *http.Request) (*http.Response, error) {
-				body := `[{"success":true}]`
-				switch {
-				case r.Method == http.MethodGet:
-					body = `{"leaseId":"id","messages":[{"data":1}]}`
-				case time.Since(start) >= tc.outage:
-					stop()
-				case tc.hangs:
-					<-r.Context().Done()
-					return nil, r.Context().Err()
-				default:
-					return nil, errors.New("connection refused")
-				}
-				return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(body))}, nil
-			}
-			c, err := New(Options{Transport: roundTripper(broker)})
-			if err != nil {
-				t.Fatal(err)
-			}
+// ackFault describes what happens to the acks of a consumer.
+type ackFault struct {
+	outage time.Duration // how long acks fail, from the start
+	hangs  bool          // they fail by getting no response
+	delay  time.Duration // how long each later ack takes
+}
 
-			handled := 0
-			err = c.Consume(ctx, PopRequest{Queue: "q"}, func(context.Context, Message) error {
-				handled++
-				return nil
-			})
-			if took := time.Since(start); !errors.Is(err, context.Canceled) || handled != 1 || took > tc.within {
-				t.Errorf("handled %d batches in %v (%v), want 1 within %v", handled, took, err, tc.within)
+// consume runs a consumer until an ack succeeds. It returns when that happened, and when the consumer
+// last extended its lease.
+func (f ackFault) consume(t *testing.T) (acked, extended time.Duration) {
+	ctx, stop := context.WithTimeout(t.Context(), time.Hour)
+	defer stop()
+	start := time.Now()
+	broker := func(r *http.Request) (*http.Response, error) {
+		body := `[{"success":true}]`
+		switch {
+		case r.Method == http.MethodGet:
+			body = `{"leaseId":"id","messages":[{"data":1}]}`
+		case r.URL.Path != protocol.AckBatchPath:
+			body = `{"success":true}`
+			extended = time.Since(start)
+		case time.Since(start) >= f.outage:
+			if err := retry.Sleep(r.Context(), f.delay); err != nil {
+				return nil, err
 			}
+			stop()
+		case f.hangs:
+			<-r.Context().Done()
+			return nil, r.Context().Err()
+		default:
+			return nil, errors.New("connection refused")
 		}
-		t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(body))}, nil
 	}
+	c, err := New(Options{Transport: roundTripper(broker)})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	handled := 0
+	err = c.Consume(ctx, PopRequest{Queue: "q"}, func(context.Context, Message) error {
+		handled++
+		return nil
+	})
+	if !errors.Is(err, context.Canceled) || handled != 1 {
+		t.Errorf("handled %d batches (%v), want 1", handled, err)
+	}
+	return time.Since(start), extended
+}
+
+func TestConsumerRepeatsAnAckThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if acked, _ := (ackFault{outage: time.Second, hangs: true}).consume(t); acked > defaultLeaseTime/2 {
+			t.Errorf("acked after %v, want it within half of the lease", acked)
+		}
+	})
+}
+
+func TestConsumerKeepsItsLeaseWhileAcksAreSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if acked, extended := (ackFault{delay: 25 * time.Second}).consume(t); acked > extended+defaultLeaseTime {
+			t.Errorf("acked after %v, but last extended the lease after %v", acked, extended)
+		}
+	})
+}
+
+func TestConsumerAcksAfterALongOutageWithoutKeepingItsLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const outage = 10 * time.Minute
+		acked, extended := (ackFault{outage: outage}).consume(t)
+		if acked > outage+5*time.Second || extended > RetryTime {
+			t.Errorf("acked after %v, and last extended the lease after %v", acked, extended)
+		}
+	})
 }

@@ -134,10 +134,9 @@ func process(ctx context.Context, broker *client.Client, lease client.Lease, han
 	sortRecords(records)
 
 	_, stop := broker.KeepAlive(ctx, lease, leaseTime) // if the lease expires, the ack reports that
-	err := handle(records)
-	stop()
+	defer stop()
 
-	if err != nil {
+	if err := handle(records); err != nil {
 		return errors.Join(err, broker.Ack(ctx, lease, lease.Acks(client.Released)...))
 	}
 	if err := broker.Ack(ctx, lease, lease.Acks(client.Completed)...); err != nil {
