@@ -91,22 +91,13 @@ func (g *voteGate) isRestored() bool {
 func MarkRestored(s raftlog.Store) error { return s.SetUint64([]byte(restoredKey), 1) }
 
 // StoredTerm returns raft's term in s, or 0 if the node has never been in a term.
-func StoredTerm(s raftlog.Store) (uint64, error) { return storedNumber(s, raftlog.CurrentTermKey) }
-
-// storedNumber returns a value of the stable store, or 0 if the key is missing.
-func storedNumber(s raftlog.Store, key string) (uint64, error) {
-	value, err := s.GetUint64([]byte(key))
-	if err != nil && err.Error() == notFound {
-		return 0, nil
-	}
-	return value, err
-}
+func StoredTerm(s raftlog.Store) (uint64, error) { return s.GetUint64([]byte(raftlog.CurrentTermKey)) }
 
 // loadVoteGate restores the gate from the stable store. If the log is empty, or was bootstrapped but
 // has seen no election, it durably closes the gate.
 func (n *Node) loadVoteGate(applied uint64) error {
-	fresh, err1 := storedNumber(n.store, voteGateKey)
-	restored, err2 := storedNumber(n.store, restoredKey)
+	fresh, err1 := n.store.GetUint64([]byte(voteGateKey))
+	restored, err2 := n.store.GetUint64([]byte(restoredKey))
 	term, err3 := StoredTerm(n.store)
 	last, err4 := n.store.LastIndex()
 	switch err := errors.Join(err1, err2, err3, err4); {

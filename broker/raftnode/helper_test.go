@@ -87,6 +87,12 @@ type memStore struct {
 
 func newMemStore() *memStore { return &memStore{InmemStore: raft.NewInmemStore()} }
 
+// Get follows raftlog.Store. The in-memory store fails only for a missing key.
+func (s *memStore) Get(key []byte) ([]byte, error) {
+	value, _ := s.InmemStore.Get(key)
+	return value, nil
+}
+
 func (s *memStore) StoreLogs(l []*raft.Log) error {
 	if p := s.fail.Load(); p != nil {
 		return *p

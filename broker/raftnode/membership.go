@@ -147,7 +147,7 @@ func readMembers(l *raftlog.Log, s raftlog.Store) (configEntry, error) {
 	}
 
 	value, err := s.Get([]byte(membersKey))
-	if err != nil && err.Error() != notFound {
+	if err != nil {
 		return configEntry{}, err
 	}
 	if first > 1 || len(value) > 0 {

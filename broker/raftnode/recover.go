@@ -96,8 +96,8 @@ func (r Recovery) appendEntries(l *raftlog.Log, id [16]byte) (SnapshotMeta, erro
 	if err != nil {
 		return SnapshotMeta{}, err
 	}
-	term, err := r.Store.GetUint64([]byte(raftlog.CurrentTermKey))
-	if err != nil && err.Error() != notFound {
+	term, err := StoredTerm(r.Store)
+	if err != nil {
 		return SnapshotMeta{}, err
 	}
 

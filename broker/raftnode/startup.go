@@ -11,9 +11,6 @@ import (
 	"queen/broker/raftnode/raftlog"
 )
 
-// notFound is the error text of raft's stable stores for a missing key.
-const notFound = "not found"
-
 // bootstrapSingleNode writes the initial configuration to an empty log, as entry 1 of term 1. For
 // multi-node clusters see bootstrap.go.
 //
@@ -28,8 +25,8 @@ func (n *Node) bootstrapSingleNode() error {
 	}
 
 	members := n.opts.initialConfiguration()
-	switch term, err := n.store.GetUint64([]byte(raftlog.CurrentTermKey)); {
-	case err != nil && err.Error() != notFound:
+	switch term, err := StoredTerm(n.store); {
+	case err != nil:
 		return err
 	case term > 1:
 		return fmt.Errorf("the raft log is empty but this node has been in term %d: the log is lost, "+
@@ -134,7 +131,7 @@ func (n *Node) checkNodeID() error {
 // checkOwner reports whether the node with this ID owns the log, and fails if another node owns it.
 func checkOwner(dir string, s raftlog.Store, id string) (bool, error) {
 	owner, err := s.Get([]byte(ownerKey))
-	if err != nil && err.Error() != notFound {
+	if err != nil {
 		return false, err
 	}
 	if len(owner) > 0 && string(owner) != id {

@@ -23,7 +23,7 @@ import (
 const defaultSegmentBytes = 64 << 20
 
 // Store keeps the raft log and the few values (term, vote) that raft must not lose. StoreLogs
-// returns once everything is durable.
+// returns once everything is durable. A missing key is no error: its value is empty, or 0.
 type Store interface {
 	raft.LogStore
 	raft.StableStore
