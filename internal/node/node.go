@@ -392,7 +392,7 @@ func (n *Node) logStartup() {
 		dir = n.opts.Config.Dir
 	}
 
-	log.Info().Str("url", n.URL()).Str("listen", n.Addr().String()).Str("version", Version).Msg("listening")
+	log.Info().Str("url", n.URL()).Str("listen", n.Addr().String()).Str("version", Version).Msg(logline.Listening)
 	n.logSecurity(log)
 	log.Info().Str("dir", dir).Int("node", n.opts.Config.NodeID).Msg("using data directory")
 	if n.proxy != nil {

@@ -23,6 +23,13 @@ import (
 // sink.
 const Component = "component"
 
+// The messages by which "queen bench" follows the broker that it has started.
+const (
+	Listening       = "listening"
+	QueueRestored   = "queue restored"
+	WindowCommitted = "window committed"
+)
+
 // timeLayout formats timestamps in UTC with milliseconds.
 const timeLayout = "2006-01-02T15:04:05.000Z"
 

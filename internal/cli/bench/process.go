@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"queen/broker/client"
+	"queen/internal/base/logline"
 )
 
 const (
@@ -230,13 +231,13 @@ func (o *Observed) addLogLine(line []byte, now func() time.Time) {
 	}
 
 	switch event.Message {
-	case "listening":
+	case logline.Listening:
 		o.url = event.URL
-	case "queue restored":
+	case logline.QueueRestored:
 		if o.firstWork.IsZero() {
 			o.firstWork = now()
 		}
-	case "window committed":
+	case logline.WindowCommitted:
 		o.lastCommit = now()
 		o.Windows++
 		o.records += event.Records

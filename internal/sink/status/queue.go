@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/commit"
+	"queen/internal/base/logline"
 	"queen/stages"
 	"queen/stages/record"
 )
@@ -182,7 +183,7 @@ func (q *Queue) Restored(position commit.Position) {
 	} else {
 		line = line.Str("checkpoint_k", "none")
 	}
-	line.Int("positions", last.positions).Msg("queue restored")
+	line.Int("positions", last.positions).Msg(logline.QueueRestored)
 }
 
 // WarnAboutName logs up to two warnings about the queue's name. inferredType is the type that query
@@ -306,7 +307,7 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 	if slices.ContainsFunc(c.Mismatches, func(n int64) bool { return n > 0 }) {
 		line = line.Dict("mismatches", mismatchesByName(c))
 	}
-	line.Msg("window committed")
+	line.Msg(logline.WindowCommitted)
 
 	for _, r := range c.Lost.Examples {
 		q.logWarn().Uint64("k", p.K).Str("partition", r.Partition).Int64("from", r.From).Int64("to", r.To).
