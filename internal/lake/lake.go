@@ -137,7 +137,7 @@ func (s BrokerSummary) String() string {
 
 func (s Summary) String() string {
 	text := fmt.Sprintf("%s, %s, %s, %s, %s, %d lost", human.Count(s.Queues, "queue"), human.Count(s.Windows, "window"),
-		human.Count(s.Objects, "data object"), human.Count(s.Records, "record"), human.Count(s.Bytes, "byte"), s.Lost)
+		human.Count(s.Objects, "data object"), human.Count(s.Records, "record"), human.Bytes(s.Bytes), s.Lost)
 	if s.Checkpoints > 0 {
 		text += ", " + human.Count(s.Checkpoints, "checkpoint")
 	}

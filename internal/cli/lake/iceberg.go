@@ -153,7 +153,7 @@ func printGarbage(cmd *cobra.Command, w io.Writer, tables []lake.Garbage, remove
 	if removed {
 		format = "removed %s, %s\n"
 	}
-	fmt.Fprintf(w, format, human.Count(files, "file"), human.Count(bytes, "byte"))
+	fmt.Fprintf(w, format, human.Count(files, "file"), human.Bytes(bytes))
 }
 
 const dropHelp = `Drop the days before a date from Iceberg tables.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"queen/encode"
+	"queen/internal/base/human"
 	"queen/internal/lake"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
@@ -91,8 +92,9 @@ func TestParquetLake(t *testing.T) {
 		m := parquetLake(t, codec, packParquet(t, codec, "orders", parquetRows()))
 		for name, store := range stores(t, m) {
 			s, problems := verify(t, store, Options{})
-			if want := fmt.Sprintf("1 queue, 1 window, 1 data object, 4 records, %d bytes, 0 lost",
-				len(m[parquetKey])); len(problems) > 0 || s.String() != want {
+			size := int64(len(m[parquetKey]))
+			want := fmt.Sprintf("1 queue, 1 window, 1 data object, 4 records, %s, 0 lost", human.Bytes(size))
+			if len(problems) > 0 || s.Bytes != size || s.String() != want {
 				t.Errorf("%s, %s: %s, %s", codec, name, s, strings.Join(problems, "\n"))
 			}
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"queen/encode"
+	"queen/internal/base/human"
 	"queen/internal/lake"
 	"queen/internal/lake/sql"
 	"queen/stages/record"
@@ -195,8 +196,8 @@ func TestValidLakePasses(t *testing.T) {
 		if len(problems) > 0 {
 			t.Errorf("%s: %s", name, strings.Join(problems, "\n"))
 		}
-		if want := fmt.Sprintf("1 queue, 3 windows, 3 data objects, 7 records, %d bytes, 3 lost, 1 checkpoint",
-			size); s.String() != want {
+		want := "1 queue, 3 windows, 3 data objects, 7 records, " + human.Bytes(s.Bytes) + ", 3 lost, 1 checkpoint"
+		if s.Bytes != int64(size) || s.String() != want {
 			t.Errorf("%s: %s", name, s)
 		}
 	}
