@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"queen/broker/client"
 	"queen/broker/service/jwtauth"
@@ -74,7 +75,7 @@ func WithBroker(environ []string, cmd *cobra.Command, do BrokerAction) *cobra.Co
 	return cmd
 }
 
-// ArgKind says what an argument names. It is also the name of the flag that takes such a name.
+// ArgKind says what an argument names.
 type ArgKind string
 
 // The arguments that a shell can complete.
@@ -92,19 +93,31 @@ func WithArg(kind ArgKind, cmd *cobra.Command) *cobra.Command {
 }
 
 // CompleteNames lets a shell complete the names of queues and groups, for cmd and all commands below
-// it. That applies to --queue and --group, and to a first argument that WithArg declares. A
-// command's own ValidArgsFunction then completes the further arguments.
+// it. That applies to the flags that take such a name, and to a first argument that WithArg declares.
+// A command's own ValidArgsFunction then completes the further arguments. Only the flags that take a
+// `file` or a `directory` complete file names.
 func CompleteNames(environ []string, cmd *cobra.Command) {
-	for _, kind := range []ArgKind{QueueArg, GroupArg} {
+	for kind, flags := range map[ArgKind][]string{QueueArg: {"queue", "queues", "into"}, GroupArg: {"group"}} {
 		complete := func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 			return listNames(environ, cmd, kind), cobra.ShellCompDirectiveNoFileComp
 		}
-		_ = cmd.RegisterFlagCompletionFunc(string(kind), complete) // fails if cmd has no such flag
+		for _, name := range flags {
+			_ = cmd.RegisterFlagCompletionFunc(name, complete) // fails if cmd has no such flag
+		}
 
 		if cmd.Annotations[argAnnotation] == string(kind) {
 			cmd.ValidArgsFunction = completeArguments(complete, cmd.ValidArgsFunction)
 		}
 	}
+
+	limitFiles := func(flag *pflag.Flag) {
+		takes, _ := pflag.UnquoteUsage(flag)
+		if takes != "file" && takes != "directory" {
+			_ = cmd.RegisterFlagCompletionFunc(flag.Name, cobra.NoFileCompletions) // fails if the flag has its own
+		}
+	}
+	cmd.Flags().VisitAll(limitFiles)
+	cmd.PersistentFlags().VisitAll(limitFiles)
 
 	for _, sub := range cmd.Commands() {
 		CompleteNames(environ, sub)
