@@ -129,10 +129,10 @@ func newGCCommand(environ []string) *cobra.Command {
 func printGarbage(cmd *cobra.Command, w io.Writer, tables []lake.Garbage, removed bool) {
 	var files int
 	var bytes int64
-	t := terminal.NewTable(w, "TENANT", "TABLE", "SUPERSEDED", "BYTES", "KEPT", "BYTES")
+	t := terminal.NewTable(w, "TENANT", "TABLE", "SUPERSEDED", "SIZE", "KEPT", "SIZE")
 	shown, omitted := cli.Shorten(cmd, tables, nil)
 	for _, g := range shown {
-		t.Row(g.Tenant, g.Table, g.Files, g.Bytes, g.KeptFiles, g.KeptBytes)
+		t.Row(g.Tenant, g.Table, g.Files, human.Bytes(g.Bytes), g.KeptFiles, human.Bytes(g.KeptBytes))
 	}
 	t.Flush()
 	cli.PrintOmitted(w, omitted, "tables", "")
