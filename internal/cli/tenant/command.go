@@ -106,6 +106,7 @@ func NewCommand(environ []string) *cobra.Command {
 	provision.Flags().String("account", "", "the `slug` of the account that owns the tenant")
 	provision.Flags().String("uuid", "", "give the tenant this `UUID`, to continue an existing lake or existing queues")
 	provision.Flags().StringSlice("scopes", scopeNames(), "the `scopes` of the key")
+	cli.CompleteFlag(provision, "scopes", scopeNames())
 
 	status := &cobra.Command{
 		Use:        "status TENANT [STATUS]",
