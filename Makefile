@@ -48,8 +48,9 @@ CHECKSUMS    := $$(command -v sha256sum || echo shasum -a 256) queen* > SHA256SU
 
 # On two threads, Go's race detector can crash when timers of one synctest bubble fire at the same time
 # (https://go.dev/issue/78156). It finds races by the order of events, so it needs no second thread.
+# Tests do not share that thread: after each fsync, one would wait for the time slices of all others.
 # The detector needs cgo. The tag keeps the zstd that we ship.
-RACE       := -race -cpu 1 -tags pebblegozstd
+RACE       := -race -cpu 1 -parallel 1 -tags pebblegozstd
 
 # golangci-lint includes go vet.
 # The tests allocate much and keep little, so collecting garbage less often saves a tenth of their time.
@@ -140,7 +141,7 @@ test-long: ## run the tests of `make test` in random order, with more rounds and
 	@$(LONG) $(UNIT_TEST) -timeout 90m -shuffle=on $(TESTED)
 
 race: ## run all tests of `make test` under the race detector (needs a C compiler)
-	@CGO_ENABLED=1 $(UNIT_TEST) -timeout 90m -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(TESTED)
+	@CGO_ENABLED=1 $(UNIT_TEST) -timeout 90m $(RACE) -skip '^($(NO_RACE))' $(TESTED)
 
 console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)
 	cd test && $(GO) test -count=1 -timeout 40m -v ./console
