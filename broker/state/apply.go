@@ -70,7 +70,7 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 
 	var results []any
 	if err == nil {
-		results, err = s.applySteps(index, steps)
+		results, err = applySteps(s, index, steps)
 	}
 	if err != nil {
 		return nil, s.fail(fmt.Errorf("apply raft entry %d: %w", index, err))
@@ -83,8 +83,8 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 
 // applySteps applies the commands of a raft entry and commits their writes. Readers see none of the
 // writes until Apply releases the lock.
-func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
-	tx := s.begin()
+func applySteps(s *State, index uint64, steps []step) ([]any, error) {
+	tx := begin(s)
 	defer tx.close()
 
 	results := make([]any, len(steps))

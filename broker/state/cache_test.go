@@ -12,16 +12,18 @@ import (
 // newBareState returns a state that has nothing but an in-memory pebble. Background work is turned
 // off, because it could read blocks or keep an older memtable alive.
 func newBareState(t *testing.T) *State {
-	s := &State{cache: pebble.NewCache(cacheBytes), fs: new(syncingFS)}
-	defer s.cache.Unref()
-	o := s.pebbleOptions()
-	o.FS, o.Cache, o.DisableAutomaticCompactions, o.DisableTableStats = vfs.NewMem(), s.cache, true, true
-	var err error
-	if s.db, err = pebble.Open("state", o); err != nil {
+	s := &State{fs: new(syncingFS)}
+	cache := pebble.NewCache(cacheBytes)
+	defer cache.Unref()
+	o := pebbleOptions(s)
+	o.FS, o.Cache, o.DisableAutomaticCompactions, o.DisableTableStats = vfs.NewMem(), cache, true, true
+	db, err := pebble.Open("state", o)
+	if err != nil {
 		t.Fatal(err)
 	}
+	s.db = &database{DB: db, cache: cache}
 	t.Cleanup(func() {
-		if err := s.db.Close(); err != nil {
+		if err := db.Close(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -44,7 +46,7 @@ func fill(t *testing.T, db *pebble.DB, bytes int) {
 
 // The cache still has capacity for blocks when the memtables have grown to their full size.
 func TestBlockCacheWorksWithFullMemtables(t *testing.T) {
-	db := newBareState(t).db
+	db := dbOf(newBareState(t)).DB
 	fill(t, db, memTableBytes*7/4)
 	before := db.Metrics()
 	if before.MemTable.Size < memTableBytes {
@@ -64,11 +66,11 @@ func TestBlockCacheWorksWithFullMemtables(t *testing.T) {
 // all transaction IDs must not fill their unused share with blocks.
 func TestScanningIDsDoesNotFillCache(t *testing.T) {
 	s := newBareState(t)
-	fill(t, s.db, blockCacheBytes*3/2)
+	fill(t, dbOf(s).DB, blockCacheBytes*3/2)
 	if err := s.scanIDs(nil, nil, func(_, _ []byte) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
-	if size := s.cache.Size(); size > blockCacheBytes {
+	if size := dbOf(s).cache.Size(); size > blockCacheBytes {
 		t.Errorf("%d bytes of blocks, want at most %d", size, blockCacheBytes)
 	}
 }

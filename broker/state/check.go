@@ -42,7 +42,7 @@ func (s *State) Check(kind command.Kind, body []byte) (load command.Load, err er
 	}
 
 	load.Tenant, _ = command.TenantOf(kind, body)
-	load.Cost = costCommand + len(body)/bytesPerCost + s.costOf(decoded)
+	load.Cost = costCommand + len(body)/bytesPerCost + costOf(s, decoded)
 	switch e := decoded.(type) {
 	case ackEffect:
 		load.DeadLetters = command.MayStoreDeadLetters(e.Cursors)
@@ -69,14 +69,14 @@ func checkRecords(e effect) error {
 	return nil
 }
 
-func (s *State) costOf(e effect) int {
+func costOf(s *State, e effect) int {
 	switch e := e.(type) {
 	case *pushEffect:
-		return s.pushCost(e)
+		return pushCost(s, e)
 	case kvEffect:
 		return kvCost(e.Ops)
 	case popEffect:
-		return s.popCost(e)
+		return popCost(s, e)
 	case ackEffect:
 		return acksCost(e.Cursors)
 	case leaseEffect:
@@ -84,13 +84,13 @@ func (s *State) costOf(e effect) int {
 	case keepAliveEffect:
 		return costGroup * len(e.Queues)
 	case *transactionEffect:
-		return s.transactionCost(e)
+		return transactionCost(s, e)
 	}
 	// The other commands, such as a seek, a delete or retention, may do the maximum amount of work.
 	return costWholeTurn
 }
 
-func (s *State) pushCost(p *pushEffect) (cost int) {
+func pushCost(s *State, p *pushEffect) (cost int) {
 	if p == nil {
 		return 0
 	}
@@ -117,7 +117,7 @@ func (s *State) pushCost(p *pushEffect) (cost int) {
 	return cost
 }
 
-func (s *State) popCost(p popEffect) int {
+func popCost(s *State, p popEffect) int {
 	cost := p.Partitions * costCursor
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -152,8 +152,8 @@ func acksCost(cursors []command.CursorAcks) (cost int) {
 	return cost
 }
 
-func (s *State) transactionCost(t *transactionEffect) int {
-	cost := s.pushCost(t.push) + s.pushCost(t.scheduled) + acksCost(t.Acks)
+func transactionCost(s *State, t *transactionEffect) int {
+	cost := pushCost(s, t.push) + pushCost(s, t.scheduled) + acksCost(t.Acks)
 	cost += costKey * (len(t.Timers) + len(t.DeadLetters) + len(t.Leases))
 	if t.documents != nil {
 		cost += kvCost(t.documents.Ops)

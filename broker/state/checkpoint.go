@@ -42,7 +42,7 @@ func (s *State) Checkpoint(dir string) error {
 	if err := s.flush(); err != nil { // a checkpoint contains only flushed entries
 		return err
 	}
-	if err := s.db.Checkpoint(dir); err != nil {
+	if err := dbOf(s).Checkpoint(dir); err != nil {
 		return fmt.Errorf("checkpoint state: %w", err)
 	}
 	return nil

@@ -147,7 +147,7 @@ func (s *State) findOldLetters(search letterSearch, limit int) (found []consume.
 
 // scanBackward implements consume.BackwardScan, for the committed entries.
 func (s *State) scanBackward(lower, upper []byte, fn func(key, value []byte) bool) error {
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
+	it, err := dbOf(s).NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		return wrapCorruption(err)
 	}

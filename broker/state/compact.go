@@ -32,7 +32,7 @@ func (s *State) DeletesPending() bool { return s.unflushedGarbage.Load() >= minG
 // CompactDeleted compacts the table whose tombstones free the most space, if that is worth the
 // writes. It reports whether a table was compacted, and must not run concurrently with Close.
 func (s *State) CompactDeleted(ctx context.Context, lowDisk bool) (bool, error) {
-	levels, err := s.db.SSTables()
+	levels, err := dbOf(s).SSTables()
 	if err != nil {
 		return false, fmt.Errorf("list tables: %w", err)
 	}
@@ -76,7 +76,7 @@ func (s *State) CompactDeleted(ctx context.Context, lowDisk bool) (bool, error) 
 
 	// A table may span all keys, and compacting that range would rewrite the whole database. One
 	// key is enough to select the table, which then moves down as a whole.
-	err = s.db.Compact(ctx, start, append(bytes.Clone(start), 0), false)
+	err = dbOf(s).Compact(ctx, start, append(bytes.Clone(start), 0), false)
 	if err != nil && !errors.Is(err, errNoRoomToCompact) {
 		return false, fmt.Errorf("compact deleted entries: %w", wrapCorruption(err))
 	}

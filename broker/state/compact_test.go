@@ -54,7 +54,7 @@ func (f *compactFixture) must(err error) {
 
 // write commits one raft entry's worth of changes, and flushes them.
 func (f *compactFixture) write(change func(consumerTx)) {
-	tx := f.state.begin()
+	tx := begin(f.state)
 	defer tx.close()
 	change(tx.consumers())
 	f.must(tx.commit())
@@ -113,7 +113,7 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 						f.must(tx.Set(fmt.Appendf(nil, "%c%016d-%d", c.table, 2, i), nil))
 					}
 				})
-				f.must(f.state.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
+				f.must(dbOf(f.state).Compact(t.Context(), []byte{0}, []byte{0xff}, false))
 
 				f.free.Store(minCompactionRoom - 1)
 				f.write(func(tx consumerTx) {
@@ -153,7 +153,7 @@ func TestGradualDeletesFreeTheirSpace(t *testing.T) {
 		f.must(f.state.CompactPayloads(t.Context()))
 
 		for i := range 3 {
-			f.must(f.state.db.DeleteSized(fmt.Appendf(nil, "J%016d", i), uint32(len(value)), pebble.NoSync))
+			f.must(dbOf(f.state).DeleteSized(fmt.Appendf(nil, "J%016d", i), uint32(len(value)), pebble.NoSync))
 			f.must(f.state.Flush())
 		}
 		if n := f.tableBytes(); n >= minGarbageBytes {
@@ -169,8 +169,8 @@ func TestCompactionsWaitOnlyIfTheReserveHasRoom(t *testing.T) {
 			var flushes atomic.Int32
 			flush := func(n int32) {
 				for range n {
-					f.must(f.state.db.Set([]byte("J"), nil, pebble.NoSync))
-					f.must(f.state.db.Flush())
+					f.must(dbOf(f.state).Set([]byte("J"), nil, pebble.NoSync))
+					f.must(dbOf(f.state).Flush())
 					flushes.Add(1)
 				}
 			}
@@ -178,7 +178,7 @@ func TestCompactionsWaitOnlyIfTheReserveHasRoom(t *testing.T) {
 			for n := int32(1); n <= depth; n++ {
 				flush(1)
 				synctest.Wait()
-				if got := f.state.db.Metrics().Levels[0].Sublevels; got != n%depth {
+				if got := dbOf(f.state).Metrics().Levels[0].Sublevels; got != n%depth {
 					t.Errorf("%d of %d flushes are not compacted, want %d", got, n, n%depth)
 				}
 			}

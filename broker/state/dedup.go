@@ -57,7 +57,7 @@ type dedupTx struct{ *transaction }
 var _ dedup.Tx = dedupTx{}
 
 func (t dedupTx) Get(key []byte, read func(value []byte) error) error {
-	v, done, err := t.s.db.Get(key)
+	v, done, err := dbOf(t.s).Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
 	}
@@ -72,7 +72,7 @@ func (t dedupTx) Append(key, value []byte) error { return t.batch.Merge(key, val
 
 // Rewrite bypasses the batch, so readers can call Rewrite too. The read lock is enough to keep
 // Apply from appending to the entry between Get and Rewrite.
-func (t dedupTx) Rewrite(key, value []byte) error { return t.s.db.Set(key, value, pebble.NoSync) }
+func (t dedupTx) Rewrite(key, value []byte) error { return dbOf(t.s).Set(key, value, pebble.NoSync) }
 
 func (t dedupTx) DeleteRange(lower, upper []byte) error {
 	return t.batch.DeleteRange(lower, upper, nil)
@@ -230,7 +230,7 @@ func restoreIDs(q *queue, h record.Header, b record.Body) error {
 // and the memtables are still small after startup. scanIDs reserves the memtables' share, so that
 // the scan cannot fill it.
 func (s *State) scanIDs(lower, upper []byte, fn func(key, value []byte) bool) error {
-	release := s.cache.Reserve(cacheBytes - blockCacheBytes)
+	release := dbOf(s).cache.Reserve(cacheBytes - blockCacheBytes)
 	defer release()
-	return scan(s.db, lower, upper, fn)
+	return scan(dbOf(s), lower, upper, fn)
 }

@@ -25,7 +25,7 @@ type Erasure struct {
 
 // LastErasure returns what SetLastErasure has stored.
 func (r *Reader) LastErasure() (Erasure, error) {
-	value, err := get(r.s.db, []byte{tableErasure})
+	value, err := get(dbOf(r.s), []byte{tableErasure})
 	if err != nil || value == nil {
 		return Erasure{}, err
 	}
@@ -40,7 +40,7 @@ func (r *Reader) LastErasure() (Erasure, error) {
 func (s *State) SetLastErasure(e Erasure) error {
 	value := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(e.Time))
 	value = binary.BigEndian.AppendUint64(value, e.Applied)
-	return s.Read(func(*Reader) error { return s.db.Set([]byte{tableErasure}, value, pebble.NoSync) })
+	return s.Read(func(*Reader) error { return dbOf(s).Set([]byte{tableErasure}, value, pebble.NoSync) })
 }
 
 // payloadTables returns the tables whose values come from clients.
@@ -56,7 +56,7 @@ func (s *State) CompactPayloads(ctx context.Context) error {
 	}
 	var errs []error
 	for _, table := range payloadTables() {
-		errs = append(errs, s.db.Compact(ctx, []byte{table}, []byte{table + 1}, false))
+		errs = append(errs, dbOf(s).Compact(ctx, []byte{table}, []byte{table + 1}, false))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("compact deleted entries: %w", wrapCorruption(err))

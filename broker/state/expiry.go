@@ -50,7 +50,7 @@ func (s *State) PrepareExpire(cursor *ExpiryCursor) (expire command.Expire, more
 	})
 
 	if err == nil {
-		expire.Documents, more, err = cursor.next(&limitedReader{from: s.db, steps: maxExpirySteps}, ttlNow)
+		expire.Documents, more, err = cursor.next(&limitedReader{from: dbOf(s), steps: maxExpirySteps}, ttlNow)
 		s.entryReads.Done()
 	}
 	if err != nil {

@@ -20,7 +20,7 @@ func (s *State) Dump() (string, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	var b strings.Builder
-	err := scan(s.db, nil, nil, func(key, value []byte) bool {
+	err := scan(dbOf(s), nil, nil, func(key, value []byte) bool {
 		fmt.Fprintf(&b, "%c %x = %x\n", key[0], key[1:], value)
 		return true
 	})
@@ -36,7 +36,7 @@ func (s *State) DumpReplicated() (string, error) {
 
 // SearchExpired runs the search of PrepareExpire with the given limit on iterator steps.
 func (s *State) SearchExpired(cursor *ExpiryCursor, steps int) (found []kv.DocumentID, more bool, err error) {
-	return cursor.next(&limitedReader{from: s.db, steps: steps}, s.meta.ttlNow)
+	return cursor.next(&limitedReader{from: dbOf(s), steps: steps}, s.meta.ttlNow)
 }
 
 // MaxNamedLosses exports maxNamedLosses.
@@ -58,14 +58,14 @@ func (s *State) FlushDB() error { return s.flushDB() }
 func (s *State) FlushAround(fn func()) error {
 	heads, err := s.beginFlush()
 	fn()
-	return errors.Join(err, s.heads.write(s.db, heads), s.flushDB())
+	return errors.Join(err, writeHeads(&s.heads, dbOf(s), heads), s.flushDB())
 }
 
 // BlocksRead returns how much Get and iterators have read so far, from disk or cache, in blocks of
 // 4 KiB. It leaves out compactions, which run at times that a test cannot know.
 func (s *State) BlocksRead() int64 {
 	var total uint64
-	for _, c := range s.db.Metrics().CategoryStats {
+	for _, c := range dbOf(s).Metrics().CategoryStats {
 		if c.Category.String() != string(compactionCategory) {
 			total += c.CategoryStats.BlockBytes
 		}
@@ -74,7 +74,7 @@ func (s *State) BlocksRead() int64 {
 }
 
 // PinEntries keeps compactions from removing the current entries, until the result is closed.
-func (s *State) PinEntries() *pebble.Snapshot { return s.db.NewSnapshot() }
+func (s *State) PinEntries() *pebble.Snapshot { return dbOf(s).NewSnapshot() }
 
 // SetMaxStartupIDs overrides maxStartupIDs. Call it before Recover.
 func (s *State) SetMaxStartupIDs(ids int) { s.maxStartupIDs = ids }
@@ -98,5 +98,5 @@ func (s *State) CorruptLastEntry(table byte, value []byte) error {
 		last = bytes.Clone(key)
 		return true
 	})
-	return errors.Join(err, s.db.Set(last, value, pebble.NoSync), s.Flush())
+	return errors.Join(err, dbOf(s).Set(last, value, pebble.NoSync), s.Flush())
 }

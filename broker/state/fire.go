@@ -39,7 +39,7 @@ func (s *State) findDueTimers(now record.Micros) ([]command.DueTimer, error) {
 	if s.failed != nil {
 		return nil, s.failed
 	}
-	return s.timers.findDue(s.db, now)
+	return findDue(&s.timers, dbOf(s), now)
 }
 
 // Timers returns the schedule that says when to call PrepareFire.
@@ -100,7 +100,7 @@ func (s *TimerSchedule) Scheduled() <-chan struct{} { return s.scheduled }
 // Queues take turns. The 64 queues that have waited longest get equal shares of the command. The
 // command lists the first timer of every queue, then the second, and so on. So a backlog of a
 // million timers delays the timer of another queue by only one command.
-func (s *TimerSchedule) findDue(db *pebble.DB, now record.Micros) ([]command.DueTimer, error) {
+func findDue(s *TimerSchedule, db pebble.Reader, now record.Micros) ([]command.DueTimer, error) {
 	queues := s.nextQueues(now)
 	shares := make([][]timer.Position, len(queues))
 	rounds := 0

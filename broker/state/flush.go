@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/segment"
@@ -43,7 +42,7 @@ func (s *State) flush() error {
 	if err != nil {
 		return err
 	}
-	if err := s.heads.write(s.db, heads); err != nil {
+	if err := writeHeads(&s.heads, dbOf(s), heads); err != nil {
 		return s.abort(fmt.Errorf("write heads: %w", err))
 	}
 	return s.flushDB()
@@ -51,7 +50,7 @@ func (s *State) flush() error {
 
 // flushDB flushes pebble and waits for it.
 func (s *State) flushDB() error {
-	flushed, err := s.db.AsyncFlush()
+	flushed, err := dbOf(s).AsyncFlush()
 	if err != nil {
 		return s.abort(fmt.Errorf("flush pebble: %w", err))
 	}
@@ -118,7 +117,7 @@ func (s *State) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.db != nil {
-		err = errors.Join(err, s.db.Close())
+		err = errors.Join(err, dbOf(s).Close())
 	}
 	return err
 }
@@ -153,8 +152,6 @@ type syncingFS struct {
 	failOnce sync.Once
 	err      error // valid once failed is closed
 }
-
-func (g *syncingFS) handleFlushBegin(pebble.FlushInfo) { g.syncPending.Store(true) }
 
 // Create creates a file. After stopWriting it blocks until the state closes, and then fails.
 // Blocking is safe, because pebble holds no lock while it creates the file of a flush.

@@ -13,11 +13,12 @@ import (
 // and its last timestamp, and is stored in the partition entry. Only a flush writes changed heads,
 // so memory is often ahead of pebble.
 //
-// A flush copies the heads (take), and writes the copies while Apply continues (write). Invariants:
+// A flush copies the heads (take), and writes the copies while Apply continues (writeHeads).
+// Invariants:
 //   - A queue's heads and its heads marker are written in one batch.
 //   - A copy never brings back a queue or a partition that Apply has removed in between.
 //
-// All methods except write need the State's write lock. take and write also need State.flushMu.
+// The methods and commitEntry need the State's write lock. take and writeHeads need State.flushMu.
 type headTracker struct {
 	dirty []*queue // queues whose heads the next flush must write
 
@@ -82,12 +83,12 @@ func (ht *headTracker) forget(q *queue) {
 	ht.purged[q.config.ID] = true
 }
 
-// commit commits the batch of a raft entry, which deletes the entries of the removed partitions.
+// commitEntry commits the batch of a raft entry, which deletes the entries of the removed partitions.
 //
 // A concurrent flush may hold copies of those partitions, and must not write them back. Nor may the
 // flush skip them before this batch is committed: a crash could then leave outdated entries behind
-// a new heads marker. So marking and committing are one step for write.
-func (ht *headTracker) commit(batch *pebble.Batch, removed []*partition) error {
+// a new heads marker. So marking and committing are one step for writeHeads.
+func commitEntry(ht *headTracker, batch *pebble.Batch, removed []*partition) error {
 	if len(removed) > 0 {
 		ht.mu.Lock()
 		defer ht.mu.Unlock()
@@ -134,8 +135,8 @@ func (ht *headTracker) take() []queueHeads {
 	return taken
 }
 
-// write writes the partition entries and their heads markers in one batch.
-func (ht *headTracker) write(db *pebble.DB, taken []queueHeads) error {
+// writeHeads writes the partition entries and their heads markers in one batch.
+func writeHeads(ht *headTracker, db *database, taken []queueHeads) error {
 	if len(taken) == 0 {
 		return nil
 	}

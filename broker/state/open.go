@@ -123,7 +123,7 @@ func Load(opts Options) (*State, error) {
 	}
 	if s.db != nil {
 		if err := s.load(); err != nil {
-			return nil, errors.Join(fmt.Errorf("open state %s: %w", opts.Dir, err), s.db.Close())
+			return nil, errors.Join(fmt.Errorf("open state %s: %w", opts.Dir, err), dbOf(s).Close())
 		}
 	}
 
@@ -136,7 +136,7 @@ func Load(opts Options) (*State, error) {
 // follows Applied.
 func (s *State) Recover() error {
 	if s.db != nil {
-		err := s.db.Close()
+		err := dbOf(s).Close()
 		s.db = nil
 		if err != nil {
 			return fmt.Errorf("open state %s: %w", s.opts.Dir, err)
@@ -158,7 +158,7 @@ func (s *State) Recover() error {
 
 // openDB opens pebble. If readOnly is set and the directory has no database, s.db stays nil.
 func (s *State) openDB(readOnly bool) error {
-	o := s.pebbleOptions()
+	o := pebbleOptions(s)
 	o.ReadOnly = readOnly
 	if readOnly {
 		switch found, err := pebble.Peek(s.opts.Dir, o.FS); {
@@ -171,18 +171,17 @@ func (s *State) openDB(readOnly bool) error {
 		}
 	}
 
-	s.cache = pebble.NewCache(cacheBytes)
-	defer s.cache.Unref() // the database has its own reference
-	o.Cache = s.cache
-	var err error
-	if s.db, err = pebble.Open(s.opts.Dir, o); err != nil {
-		s.db = nil
+	o.Cache = pebble.NewCache(cacheBytes)
+	defer o.Cache.Unref() // the database has its own reference
+	db, err := pebble.Open(s.opts.Dir, o)
+	if err != nil {
 		return fmt.Errorf("open state %s: %w", s.opts.Dir, wrapCorruption(err))
 	}
+	s.db = &database{DB: db, cache: o.Cache}
 	return nil
 }
 
-func (s *State) pebbleOptions() *pebble.Options {
+func pebbleOptions(s *State) *pebble.Options {
 	o := &pebble.Options{
 		FS:                 s.fs,
 		DisableWAL:         true,
@@ -192,7 +191,7 @@ func (s *State) pebbleOptions() *pebble.Options {
 		Merger:             newMerger(),
 		Logger:             quietLogger{fatal: s.fatal},
 		EventListener: &pebble.EventListener{
-			FlushBegin:      s.fs.handleFlushBegin,
+			FlushBegin:      func(pebble.FlushInfo) { s.fs.syncPending.Store(true) },
 			BackgroundError: s.fs.handleBackgroundError,
 			// Do nothing, because the failing read returns the error. The default handler would
 			// also call Fatalf.
@@ -230,7 +229,7 @@ func (q quietLogger) Fatalf(format string, args ...any) {
 
 // load reads all entries that are held in memory.
 func (s *State) load() error {
-	value, err := get(s.db, []byte{tableMeta})
+	value, err := get(dbOf(s), []byte{tableMeta})
 	if err != nil {
 		return err
 	}
@@ -278,7 +277,7 @@ func (s *State) load() error {
 // loadTable passes every entry of a table to read.
 func (s *State) loadTable(table byte, read func(key, value []byte) error) error {
 	var visitErr error
-	err := scan(s.db, []byte{table}, []byte{table + 1}, func(key, value []byte) bool {
+	err := scan(dbOf(s), []byte{table}, []byte{table + 1}, func(key, value []byte) bool {
 		if len(key) < 9 {
 			visitErr = fmt.Errorf("entry %q: short key", key)
 		} else if err := read(key, value); err != nil {

@@ -36,7 +36,7 @@ func (tx *transaction) setPauses(pauses []retention.Span) error {
 }
 
 func (s *State) loadPauses() error {
-	value, err := get(s.db, []byte{tablePauses})
+	value, err := get(dbOf(s), []byte{tablePauses})
 	if value == nil || err != nil {
 		return err
 	}

@@ -248,10 +248,10 @@ func (r *Reader) QueueIDs() []record.QueueID {
 // dbReader reads committed entries.
 type dbReader struct{ s *State }
 
-func (r dbReader) Get(key []byte) ([]byte, error) { return get(r.s.db, key) }
+func (r dbReader) Get(key []byte) ([]byte, error) { return get(dbOf(r.s), key) }
 
 func (r dbReader) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
-	return scan(r.s.db, lower, upper, fn)
+	return scan(dbOf(r.s), lower, upper, fn)
 }
 
 // HiddenQueue returns the deleted queue with this name that is kept for the sink's open window. The

@@ -84,7 +84,7 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 	}
 	s.purged = nil
 
-	batch := s.db.NewBatch()
+	batch := dbOf(s).NewBatch()
 	defer batch.Close()
 	remaining := s.reclaim[:0]
 	for _, q := range s.reclaim {

@@ -110,7 +110,7 @@ func (tx *transaction) setRecovery(r Recovery) error {
 }
 
 func (s *State) loadRecovery() error {
-	value, err := get(s.db, []byte{tableRecovery})
+	value, err := get(dbOf(s), []byte{tableRecovery})
 	if value == nil || err != nil {
 		return err
 	}

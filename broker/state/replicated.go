@@ -23,7 +23,7 @@ func (s *State) ScanReplicated(fn func(key, value []byte)) (applied uint64, err 
 	err = s.Read(func(r *Reader) error {
 		applied = s.meta.applied
 		heads := s.partitionEntries()
-		err := scan(s.db, nil, nil, func(key, value []byte) bool {
+		err := scan(dbOf(s), nil, nil, func(key, value []byte) bool {
 			for len(heads) > 0 && bytes.Compare(heads[0].key, key) < 0 {
 				fn(heads[0].key, heads[0].value)
 				heads = heads[1:]

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/segment"
@@ -79,9 +78,8 @@ type Options struct {
 //     change.
 type State struct {
 	opts     Options
-	db       *pebble.DB
-	cache    *pebble.Cache // db's block cache
-	fs       *syncingFS    // db's file system
+	db       any        // a *database (see dbOf), or nil
+	fs       *syncingFS // db's file system
 	segments *segment.Store
 	fatal    func(error) // calls Options.Fatal at most once
 

@@ -173,7 +173,7 @@ func (s *State) QueueDiskBytes(
 
 	err = s.ReadEntries(ctx, tenant, func(kv.Reader) error {
 		for _, table := range tables {
-			size, err := s.db.EstimateDiskUsage(queueKey(table, id), queueKey(table, id+1))
+			size, err := dbOf(s).EstimateDiskUsage(queueKey(table, id), queueKey(table, id+1))
 			if err != nil {
 				return fmt.Errorf("estimate the size of queue %d: %w", id, err)
 			}
@@ -264,7 +264,7 @@ func (s *State) scanCounters(tenant record.TenantID, t *tenantCounters) (err err
 
 	var snapshot *pebble.Snapshot
 	err = s.withCounters(func() {
-		snapshot = s.db.NewSnapshot()
+		snapshot = dbOf(s).NewSnapshot()
 		include(&t.documents, append([]byte{kv.Table}, tenant[:]...))
 		include(&t.lost, append([]byte{tableLost}, tenant[:]...))
 		s.forEachQueue(tenant, func(q *queue) {

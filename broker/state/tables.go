@@ -13,7 +13,7 @@ import (
 // Tables returns the paths of the files in which pebble stores the entries.
 func (s *State) Tables() (paths []string, err error) {
 	err = s.Read(func(*Reader) error {
-		levels, err := s.db.SSTables()
+		levels, err := dbOf(s).SSTables()
 		for _, level := range levels {
 			for _, t := range level {
 				paths = append(paths, s.opts.FS.PathJoin(s.opts.Dir, t.BackingSSTNum.String()+".sst"))
@@ -36,7 +36,7 @@ func (s *State) VerifyTable(ctx context.Context, path string) error {
 		return errors.Join(err, f.Close())
 	}
 
-	opts := s.pebbleOptions()
+	opts := pebbleOptions(s)
 	opts.EnsureDefaults()
 	r, err := sstable.NewReader(ctx, readable, opts.MakeReaderOptions())
 	if err == nil {

@@ -18,7 +18,7 @@ func (s *State) ScanDocuments(tenant record.TenantID, ns, prefix string, fn func
 	after := ""
 	for more := true; more; {
 		err := s.Read(func(r *Reader) error {
-			store := &limitedReader{from: s.db, steps: maxPageSteps}
+			store := &limitedReader{from: dbOf(s), steps: maxPageSteps}
 			op := kv.Op{NS: ns, Key: prefix, After: &after, Limit: scanPageSize}
 			page, err := kv.Page(store, tenant, s.meta.now, s.meta.ttlNow, op)
 			if err != nil {

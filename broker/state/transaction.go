@@ -34,8 +34,8 @@ type transaction struct {
 	valueSizes map[string]uint32 // sizes of the payloads that were read, by key (compact.go)
 }
 
-func (s *State) begin() *transaction {
-	return &transaction{s: s, batch: s.db.NewBatch()}
+func begin(s *State) *transaction {
+	return &transaction{s: s, batch: dbOf(s).NewBatch()}
 }
 
 // now returns the timestamp of the current command.
@@ -47,7 +47,7 @@ func (tx *transaction) set(key, value []byte) error { return tx.batch.Set(key, v
 // reserve preallocates space in the batch for the given number of additional bytes. A batch that
 // grows by itself takes three times the memory.
 func (tx *transaction) reserve(bytes int) error {
-	larger := tx.s.db.NewBatchWithSize(tx.batch.Len() + bytes)
+	larger := dbOf(tx.s).NewBatchWithSize(tx.batch.Len() + bytes)
 	if err := larger.Apply(tx.batch, nil); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (tx *transaction) commit() error {
 		return err
 	}
 	tx.s.written.Add(int64(tx.batch.Len()))
-	return tx.s.heads.commit(tx.batch, tx.removedPartitions)
+	return commitEntry(&tx.s.heads, tx.batch, tx.removedPartitions)
 }
 
 // close releases the batches, committed or not.
@@ -135,7 +135,7 @@ const maxPointGets = 8
 // timers use it.
 func (tx *transaction) documents() *documentTx {
 	if tx.docs == nil {
-		tx.docs = tx.s.db.NewIndexedBatch()
+		tx.docs = dbOf(tx.s).NewIndexedBatch()
 	}
 	return &documentTx{transaction: tx}
 }
