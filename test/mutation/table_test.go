@@ -226,7 +226,7 @@ var table = []mutation{
 	{
 		invariant: majority, description: "`lake wait` counts an age on the client's clock",
 		file: "internal/cli/lake/wait.go", from: "f.through.CountFrom(now)", to: "",
-		pkg: "internal/cli/lake", test: "TestLakeWaitTakesNowFromTheLogClock", wantMessage: "want exit code",
+		pkg: "internal/cli/root", test: "TestLakeWaitTakesNowFromTheLogClock", wantMessage: "want exit code",
 	},
 	{
 		invariant: tables, description: "a publisher that is out of date may write the table's entry",

@@ -8,6 +8,8 @@
 // time that it used.
 //
 // Tune repeats such trials with other settings, and says what limits the backfill.
+//
+// Tests: go test ./internal/cli/root ./internal/cli/bench
 package bench
 
 import (

@@ -1,4 +1,6 @@
 // Package cluster has the commands "queen cluster", "queen backup" and "queen restore".
+//
+// Tests: go test ./internal/cli/root
 package cluster
 
 import (

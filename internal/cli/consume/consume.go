@@ -5,6 +5,8 @@
 // "queen consume" reads as a member of a consumer group. Delivery is at least once: a batch is
 // acked only after its handler has succeeded. If the process dies in between, the group gets the
 // batch again when the lease has expired.
+//
+// Tests: go test ./internal/cli/root ./internal/cli/consume
 package consume
 
 import (

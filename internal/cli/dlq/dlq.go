@@ -5,6 +5,8 @@
 // letters in a selection, and then works through that fixed list. This way the command skips no
 // dead letter, ignores the new dead letters that it causes, and changes only what the user has
 // confirmed.
+//
+// Tests: go test ./internal/cli/root
 package dlq
 
 import (

@@ -1,4 +1,6 @@
 // Package group has the command "queen group", which manages consumer groups.
+//
+// Tests: go test ./internal/cli/root
 package group
 
 import (

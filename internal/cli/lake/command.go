@@ -1,4 +1,6 @@
 // Package lake has the command "queen lake", and "queen sink flush", which waits like "lake wait".
+//
+// Tests: go test ./internal/cli/root ./internal/cli/lake
 package lake
 
 import (

@@ -4,6 +4,8 @@
 // Batches are sent one at a time. So records keep the order of their lines, and the stored lines
 // are always a prefix of the input. Every record has a transaction ID, so a batch can be sent
 // again.
+//
+// Tests: go test ./internal/cli/root ./internal/cli/push
 package push
 
 import (

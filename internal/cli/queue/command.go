@@ -1,4 +1,6 @@
 // Package queue has the command "queen queue", which manages queues and their typed columns.
+//
+// Tests: go test ./internal/cli/root ./internal/cli/queue
 package queue
 
 import (

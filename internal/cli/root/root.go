@@ -1,5 +1,8 @@
 // Package root joins all commands into the program queen, and runs a command line. It also has the
 // commands docs and version.
+//
+// The tests that run a command line are in this package, in files that are named after the command.
+// Each test binary that can start a broker takes seconds to link, so the commands share one.
 package root
 
 import (

@@ -1,5 +1,7 @@
 // Package serve has the command "queen serve", which runs a node until a signal or an error ends
 // it.
+//
+// Tests: go test ./internal/cli/root ./internal/cli/serve
 package serve
 
 import (

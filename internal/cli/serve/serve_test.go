@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -129,5 +130,25 @@ func TestServiceAlwaysExits(t *testing.T) {
 			}
 			close(hang)
 		})
+	}
+}
+
+func TestAbort(t *testing.T) {
+	const childEnv = "TEST_ABORT"
+	if os.Getenv(childEnv) != "" {
+		abort()
+	}
+
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := exec.CommandContext(t.Context(), self, "-test.run=^TestAbort$")
+	c.Env = []string{childEnv + "=1"}
+	// If the system writes a core file, the file is removed with this directory.
+	c.Dir = t.TempDir()
+	_ = c.Run() // the status is checked below
+	if status := c.ProcessState.Sys().(syscall.WaitStatus); !status.Signaled() || status.Signal() != syscall.SIGABRT {
+		t.Errorf("ended by %v", c.ProcessState)
 	}
 }

@@ -1,5 +1,7 @@
 // Package settings has the commands that work from a broker's settings instead of asking the
 // broker: "queen settings", "queen check" and "queen token".
+//
+// Tests: go test ./internal/cli/root
 package settings
 
 import (

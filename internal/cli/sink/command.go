@@ -1,4 +1,6 @@
 // Package sink has the command "queen sink", which manages the registered sinks.
+//
+// Tests: go test ./internal/cli/root
 package sink
 
 import (

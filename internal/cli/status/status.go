@@ -1,4 +1,6 @@
 // Package status has the commands "queen status" and "queen health".
+//
+// Tests: go test ./internal/cli/root ./internal/cli/status
 package status
 
 import (

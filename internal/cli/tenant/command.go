@@ -1,4 +1,6 @@
 // Package tenant has the command "queen tenant", which talks to the control plane.
+//
+// Tests: go test ./internal/cli/root
 package tenant
 
 import (

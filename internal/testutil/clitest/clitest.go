@@ -1,4 +1,7 @@
-// Package clitest runs commands and brokers as processes, for the tests under internal/cli.
+// Package clitest runs commands and brokers as processes, for the tests of internal/cli/root.
+//
+// The package links the whole program, which takes seconds for each test binary. So no other
+// package should use it.
 package clitest
 
 import (
@@ -29,28 +32,28 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// RoleEnv names a variable that makes the test binary act as the queen program instead of running
-// tests. Tests of signals and exit codes need such a real process.
-const RoleEnv = "TEST_ACT_AS"
+// ActAsQueen is an entry of the environment that makes the test binary act as the queen program
+// instead of running tests. Tests of signals and exit codes need such a real process.
+const ActAsQueen = "TEST_ACT_AS=queen"
 
 // Main runs the tests of a package, or acts as the queen program in a process that Command has
 // started. A package that uses this one must call Main from its TestMain.
 func Main(m *testing.M) {
-	if os.Getenv(RoleEnv) == "queen" {
+	if slices.Contains(os.Environ(), ActAsQueen) {
 		os.Exit(root.Run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
 	}
 	os.Exit(m.Run())
 }
 
-// Command returns a process of the test binary that acts in a role, such as "queen".
-func Command(t *testing.T, role string, env ...string) *exec.Cmd {
+// Command returns a process of the test binary that acts as the queen program.
+func Command(t *testing.T, env ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := exec.CommandContext(t.Context(), self)
-	c.Env = append(env, RoleEnv+"="+role, "HOME="+os.Getenv("HOME"))
+	c.Env = append(env, ActAsQueen, "HOME="+os.Getenv("HOME"))
 	return c
 }
 
@@ -79,7 +82,7 @@ func (s Shell) With(env ...string) Shell { return Shell{T: s.T, Env: slices.Conc
 // Run runs a command line with some input, checks its exit code, and returns its output.
 func (s Shell) Run(code int, stdin, line string) (stdout, stderr string) {
 	s.T.Helper()
-	c := Command(s.T, "queen", slices.Clone(s.Env)...)
+	c := Command(s.T, slices.Clone(s.Env)...)
 	c.Args = append(c.Args, strings.Fields(line)...)
 	var out, errs strings.Builder
 	c.Stdin = strings.NewReader(stdin)
@@ -193,7 +196,7 @@ type Process struct {
 func StartQueen(t *testing.T, env ...string) *Process {
 	t.Helper()
 	// env overrides these defaults: os/exec uses the last occurrence of a variable.
-	c := Command(t, "queen", append([]string{
+	c := Command(t, append([]string{
 		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + t.TempDir(),
 	}, env...)...)
 

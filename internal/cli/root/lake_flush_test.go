@@ -1,4 +1,4 @@
-package lake_test
+package root_test
 
 import (
 	"io"

@@ -1,4 +1,4 @@
-package queue_test
+package root_test
 
 import (
 	"testing"
@@ -6,8 +6,6 @@ import (
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 // The CLI rejects queue options that would have no effect. The API accepts them for compatibility,
 // and "queen status" then reports them.

@@ -1,4 +1,4 @@
-package cluster_test
+package root_test
 
 import (
 	"encoding/json"
@@ -14,8 +14,6 @@ import (
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 func TestSetVotersAsksOnlyBeforeADemotion(t *testing.T) {
 	t.Parallel()

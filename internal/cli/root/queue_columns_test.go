@@ -1,4 +1,4 @@
-package queue_test
+package root_test
 
 import (
 	"fmt"

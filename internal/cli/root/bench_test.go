@@ -1,4 +1,4 @@
-package bench_test
+package root_test
 
 import (
 	"bytes"
@@ -26,8 +26,6 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-func TestMain(m *testing.M) { clitest.Main(m) }
-
 const (
 	benchSecret  = "not-to-be-printed"
 	benchLakeKey = "queen/an-object-of-the-lake"
@@ -50,7 +48,7 @@ func newBenchUser(t *testing.T) benchUser {
 	}
 	u.bucket.Put(benchLakeKey, []byte("data"))
 	u.environ = []string{
-		clitest.RoleEnv + "=queen",
+		clitest.ActAsQueen,
 		"PORT=" + endpoint[strings.LastIndexByte(endpoint, ':')+1:], // a port that is in use
 		"QUEEN_RAFT_DIR=" + filepath.Join(u.dir, "data"),
 		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT=" + endpoint, "QUEEN_S3_REGION=us-east-1",
@@ -124,7 +122,7 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 		"--partitions=500", "--batch=1", "--chart", chart)
 
 	// With one core, the benchmark tries only the default concurrency, whatever the machine.
-	c := clitest.Command(t, "queen", append(u.environ, "GOMAXPROCS=1")...)
+	c := clitest.Command(t, append(u.environ, "GOMAXPROCS=1")...)
 	c.Args = append(c.Args, args...)
 	c.Stdout = &stdout
 	c.Stderr = &stderr
@@ -168,7 +166,7 @@ func TestPlainBenchUsesTheSettingsButSendsNoRequest(t *testing.T) {
 		QUEEN_S3_GLUE_DATABASE=lake QUEEN_S3_GLUE_ENDPOINT=@ QUEEN_S3_ROLE_ARN=arn:aws:iam::123456789012:role/lake
 		AWS_ENDPOINT_URL_STS=@ AWS_EC2_METADATA_SERVICE_ENDPOINT=@ AWS_CONTAINER_CREDENTIALS_FULL_URI=@
 		QUEEN_KAFKA_SCHEMA_REGISTRY_URL=@ JWT_ENABLED=true JWT_JWKS_URL=@ HTTP_PROXY=@ HTTPS_PROXY=@`, "@", server.URL))
-	c := clitest.Command(t, "queen", environ...)
+	c := clitest.Command(t, environ...)
 	c.Args = append(c.Args, "bench", "--time=1h", "--max-mb=1", "--dir", t.TempDir())
 
 	out, err := c.CombinedOutput()
@@ -202,7 +200,7 @@ func TestBenchWritesTypedColumnsOnlyWithParquet(t *testing.T) {
 		t.Errorf("with JSONL: exit code %d and %q", code, &output)
 	}
 
-	c := clitest.Command(t, "queen", append(u.environ, "GOMAXPROCS=1", "QUEEN_S3_FORMAT=parquet")...)
+	c := clitest.Command(t, append(u.environ, "GOMAXPROCS=1", "QUEEN_S3_FORMAT=parquet")...)
 	c.Args = append(c.Args, args...)
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Fatalf("%v:\n%s", err, out)
@@ -220,7 +218,7 @@ func TestBenchWritesTypedColumnsOnlyWithParquet(t *testing.T) {
 func (u benchUser) command(t *testing.T, output io.Writer) *exec.Cmd {
 	t.Helper()
 	rounds.SkipUnlessLong(t, "starts four brokers")
-	c := clitest.Command(t, "queen", u.environ...)
+	c := clitest.Command(t, u.environ...)
 	c.Args = append(c.Args, u.args("--max-mb=50")...)
 	c.Stdout = output
 	c.Stderr = output

@@ -1,4 +1,4 @@
-package tenant_test
+package root_test
 
 import (
 	"encoding/json"
@@ -10,8 +10,6 @@ import (
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 // startProxy starts a broker with its proxy, and returns a shell that has the control-plane token.
 // The shell sends all commands to the proxy, not only "queen tenant".

@@ -1,4 +1,4 @@
-package sink_test
+package root_test
 
 import (
 	"strings"

@@ -1,4 +1,4 @@
-package lake_test
+package root_test
 
 import (
 	"fmt"
@@ -15,8 +15,6 @@ import (
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 func TestVerifyFromSkipsOnlyWindowsThatWereWrittenEarlier(t *testing.T) {
 	t.Parallel()

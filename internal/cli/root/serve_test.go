@@ -1,4 +1,4 @@
-package serve_test
+package root_test
 
 import (
 	"bufio"
@@ -15,20 +15,12 @@ import (
 	"time"
 
 	"queen/internal/cli"
-	"queen/internal/cli/serve"
 	"queen/internal/config"
 	"queen/internal/testutil/clitest"
 )
 
-func TestMain(m *testing.M) {
-	if os.Getenv(clitest.RoleEnv) == "abort" {
-		serve.Abort()
-	}
-	clitest.Main(m)
-}
-
 func TestInvalidSettingsFailStartup(t *testing.T) {
-	c := clitest.Command(t, "queen", "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://h",
+	c := clitest.Command(t, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://h",
 		"QUEEN_S3_REGION=r",
 		"QUEEN_S3_BUKET=lake", "QUEEN_S3_ACCESS_KEY=k", "QUEEN_S3_SECRET_KEY=s", "QUEEN_S3_MAX_WINDOW_MS=50")
 	text, err := c.CombinedOutput()
@@ -53,7 +45,7 @@ func TestInvalidSettingsFailStartup(t *testing.T) {
 // parse it. This must hold whichever setting is wrong.
 func TestStartupErrorIsLoggedAsJSON(t *testing.T) {
 	for _, bad := range []string{"PORT=x", "QUEEN_S3_QUEUES=a,*"} {
-		text, _ := clitest.Command(t, "queen", "QUEEN_LOG_FORMAT=JSON", "QUEEN_S3_EMBEDDED=true", bad).CombinedOutput()
+		text, _ := clitest.Command(t, "QUEEN_LOG_FORMAT=JSON", "QUEEN_S3_EMBEDDED=true", bad).CombinedOutput()
 		for _, event := range strings.Split(strings.TrimSpace(string(text)), "\n") {
 			var line struct{ Level, Component, Message string }
 			if err := json.Unmarshal([]byte(event), &line); err != nil || line.Level != "error" ||
@@ -87,7 +79,7 @@ func TestServeAndStop(t *testing.T) {
 func TestPortInUseFailsStartup(t *testing.T) {
 	r := clitest.StartQueen(t)
 	_, port, _ := strings.Cut(strings.TrimPrefix(r.URL, "http://"), ":")
-	second := clitest.Command(t, "queen", "PORT="+port, "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+t.TempDir())
+	second := clitest.Command(t, "PORT="+port, "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+t.TempDir())
 	text, _ := second.CombinedOutput()
 	if second.ProcessState.ExitCode() != cli.ExitFailed ||
 		!strings.Contains(string(text), "ERROR boot: FATAL: listen on 127.0.0.1:"+port+
@@ -102,7 +94,7 @@ func TestPortInUseFailsStartup(t *testing.T) {
 // that names the directory once.
 func TestUnusableDataDirFailsStartup(t *testing.T) {
 	linkDir, dataDir := t.TempDir(), t.TempDir()
-	r := clitest.Command(t, "queen", "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+dataDir)
+	r := clitest.Command(t, "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+dataDir)
 	pipe, err := r.StderrPipe()
 	if err == nil {
 		err = r.Start()
@@ -123,7 +115,7 @@ func TestUnusableDataDirFailsStartup(t *testing.T) {
 	}
 	checkFails := func(dir, want string) {
 		t.Helper()
-		c := clitest.Command(t, "queen", "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+dir)
+		c := clitest.Command(t, "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+dir)
 		text, _ := c.CombinedOutput()
 		if c.ProcessState.ExitCode() != cli.ExitFailed || strings.Count(string(text), "\n") != 1 ||
 			strings.Count(string(text), dir) != 1 ||
@@ -176,15 +168,5 @@ func TestSecondSignalForcesExit(t *testing.T) {
 	text, status := r.Wait(t)
 	if status.ExitStatus() != 128+int(syscall.SIGTERM) || !strings.Contains(text, " WARN queen: forcing exit") {
 		t.Errorf("exit code %d\n%s", status.ExitStatus(), text)
-	}
-}
-
-func TestAbort(t *testing.T) {
-	c := clitest.Command(t, "abort")
-	// If the system writes a core file, the file is removed with this directory.
-	c.Dir = t.TempDir()
-	_ = c.Run() // the status is checked below
-	if status := c.ProcessState.Sys().(syscall.WaitStatus); !status.Signaled() || status.Signal() != syscall.SIGABRT {
-		t.Errorf("ended by %v", c.ProcessState)
 	}
 }

@@ -1,4 +1,4 @@
-package lake_test
+package root_test
 
 import (
 	"encoding/json"
@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"queen/internal/cli"
-	"queen/internal/cli/lake"
 	"queen/internal/cli/root"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"
@@ -69,7 +68,13 @@ func TestLifecycleRulesMatchTheOption(t *testing.T) {
 	l.Expect(cli.ExitUsage, "lake lifecycle s3://lake --merge "+clitest.WriteFile(t, ""), "leave out --merge")
 
 	text, warning := l.Run(cli.ExitOK, "", "lake lifecycle s3://lake --upload-days 0")
-	var printed struct{ Rules []lake.LifecycleRule }
+	var printed struct {
+		Rules []struct {
+			ID, Status string
+			Filter     struct{ Prefix string }
+			Expiration struct{ Days int64 }
+		}
+	}
 	if err := json.Unmarshal([]byte(text), &printed); err != nil || !strings.Contains(warning, "removes all other") {
 		t.Fatal(err, text, warning)
 	}

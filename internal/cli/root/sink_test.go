@@ -1,4 +1,4 @@
-package sink_test
+package root_test
 
 import (
 	"strings"
@@ -8,8 +8,6 @@ import (
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/freeport"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 func TestAcknowledgeListsLossesAndPrintsTheCommandThatClearsThem(t *testing.T) {
 	t.Parallel()

@@ -1,4 +1,4 @@
-package status_test
+package root_test
 
 import (
 	"crypto/ed25519"
@@ -13,8 +13,6 @@ import (
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 // portOf returns the setting PORT for a broker that has chosen a free port.
 func portOf(t *testing.T, broker *clitest.Process) string {

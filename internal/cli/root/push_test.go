@@ -1,4 +1,4 @@
-package push_test
+package root_test
 
 import (
 	"bytes"
@@ -14,8 +14,6 @@ import (
 	"queen/internal/cli/root"
 	"queen/internal/testutil/clitest"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 func TestPush(t *testing.T) {
 	t.Parallel()

@@ -1,4 +1,4 @@
-package dlq_test
+package root_test
 
 import (
 	"encoding/json"
@@ -16,8 +16,6 @@ import (
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 // failMessages pops up to n messages as a group, and turns them into dead letters. source is a
 // queue, or QUEUE/partition/PARTITION.
@@ -192,7 +190,7 @@ func TestReplayReportsWhatItDid(t *testing.T) {
 	// SIGINT arrives while the first request is under way. The command may send the second request
 	// before it sees the signal, so the test rejects the second request to get the same result
 	// either way.
-	replay := clitest.Command(t, "queen")
+	replay := clitest.Command(t)
 	started := make(chan struct{})
 	interrupting := sh.Intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
 		if strings.Contains(r.URL.Path, letters[2].ID) {

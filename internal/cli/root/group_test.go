@@ -1,4 +1,4 @@
-package group_test
+package root_test
 
 import (
 	"fmt"
@@ -12,8 +12,6 @@ import (
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/freeport"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 func TestRemovedTimeIsNoPlainSuccess(t *testing.T) {
 	t.Parallel()

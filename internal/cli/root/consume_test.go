@@ -1,4 +1,4 @@
-package consume_test
+package root_test
 
 import (
 	"bufio"
@@ -20,8 +20,6 @@ import (
 	"queen/internal/cli/root"
 	"queen/internal/testutil/clitest"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 func TestConsume(t *testing.T) {
 	t.Parallel()
@@ -67,7 +65,7 @@ func TestConsume(t *testing.T) {
 	r.Close()
 	defer w.Close()
 
-	c := clitest.Command(t, "queen", slices.Clone(sh.Env)...)
+	c := clitest.Command(t, slices.Clone(sh.Env)...)
 	c.Args = append(c.Args, "consume", "orders", "-g", "piped")
 	c.Stdout = w
 	if err := c.Run(); c.ProcessState.ExitCode() != cli.ExitFailed {
@@ -87,7 +85,7 @@ func TestConsume(t *testing.T) {
 	})
 
 	var out strings.Builder
-	c = clitest.Command(t, "queen", interrupting.Env...)
+	c = clitest.Command(t, interrupting.Env...)
 	c.Args = append(c.Args, "consume", "orders", "-g", "interrupted", "--raw", "--follow")
 	c.Stdout = &out
 	if err := c.Start(); err != nil {
@@ -161,7 +159,7 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 	sh.Expect(cli.ExitOK, "tail q --from 7d --raw -p a", "1 2 4")
 	sh.Expect(cli.ExitFailed, "tail q -p typo", `has no partition "typo"`)
 
-	tail, push := clitest.Command(t, "queen", sh.With().Env...), clitest.Command(t, "queen", sh.With().Env...)
+	tail, push := clitest.Command(t, sh.With().Env...), clitest.Command(t, sh.With().Env...)
 	tail.Args = append(tail.Args, "tail", "q", "-n", "1", "-f", "--raw")
 	push.Args = append(push.Args, "push", "q", "-p", "new")
 	out, _ := tail.StdoutPipe()

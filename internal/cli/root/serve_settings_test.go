@@ -1,4 +1,4 @@
-package serve_test
+package root_test
 
 import (
 	"fmt"

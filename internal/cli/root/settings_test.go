@@ -1,4 +1,4 @@
-package settings_test
+package root_test
 
 import (
 	"fmt"
@@ -14,8 +14,6 @@ import (
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"
 )
-
-func TestMain(m *testing.M) { clitest.Main(m) }
 
 // The bucket accepts only the role, so a command that ignored the role would fail.
 func TestCommandsAssumeTheRoleAndExpectTheOwner(t *testing.T) {

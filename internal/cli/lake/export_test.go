@@ -1,3 +1,0 @@
-package lake
-
-type LifecycleRule = lifecycleRule

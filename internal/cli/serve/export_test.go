@@ -1,3 +1,0 @@
-package serve
-
-var Abort = abort
