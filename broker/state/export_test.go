@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -74,7 +75,7 @@ func (s *State) BlocksRead() int64 {
 }
 
 // PinEntries keeps compactions from removing the current entries, until the result is closed.
-func (s *State) PinEntries() *pebble.Snapshot { return dbOf(s).NewSnapshot() }
+func (s *State) PinEntries() io.Closer { return dbOf(s).NewSnapshot() }
 
 // SetMaxStartupIDs overrides maxStartupIDs. Call it before Recover.
 func (s *State) SetMaxStartupIDs(ids int) { s.maxStartupIDs = ids }
