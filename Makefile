@@ -55,14 +55,16 @@ RACE       := -race -cpu 1 -parallel 1 -tags pebblegozstd
 # golangci-lint includes go vet.
 # The tests allocate much and keep little, so collecting garbage less often saves a tenth of their time.
 UNIT_TEST  := GOGC=400 $(GO) test -vet=off -timeout 30m
-# Turns on the long rounds, the slow tests and the simulation (internal/testutil/rounds).
+# Turns on the long rounds, the very slow tests and the simulation (internal/testutil/rounds).
 LONG       := QUEEN_TEST_LONG=1
 
 MODULES    := . test
 # The slowest packages come first, so that the others run beside them.
-LARGE      := ./internal/sink ./broker ./internal/node ./broker/raftnode
+LARGE      := ./internal/node ./internal/sink ./internal/cli/root ./broker ./broker/raftnode
 WITH_TESTS  = $(shell $(GO) list -e -f '{{if or .Error .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(LARGE) ./...)
 TESTED      = $(or $(PACKAGES),$(WITH_TESTS))
+# These two packages are not part of the binary, and their tests take seconds to link.
+QUICK       = -short $(filter-out queen/bench queen/internal/openapi,$(TESTED))
 # The race detector would change the memory that the first five tests measure. With the detector, pebble
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
@@ -80,6 +82,7 @@ help:
 ##@ Every day
 
 build: ## build bin/queen
+	@echo "Compiling Queen. The first build takes 2 to 6 minutes on two cores, and later builds take seconds."
 	$(GO) build -o bin/queen ./cmd/queen
 
 dev: build ## run `queen dev`: a broker, its sink and a local S3 store, with the data in queen-dev/ (DEV=--demo adds traffic)
@@ -89,8 +92,8 @@ demo: build ## push three records, show them in a local S3 bucket, and exit
 	@examples/demo.sh bin/queen
 
 # Many tests wait for a disk or a timer, so run more of them at once than two cores would.
-test: ## run the unit and integration tests; needs only Go
-	@$(UNIT_TEST) -p 4 -parallel 8 $(TESTED)
+test: ## run the quick unit and integration tests (SLOW=1 adds the slow ones); needs only Go
+	@$(UNIT_TEST) -p 4 -parallel 8 $(if $(SLOW),$(TESTED),$(QUICK))
 
 lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutations still apply
 	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
@@ -117,7 +120,7 @@ bench: build ## report the backfill speed of each format, in five to ten minutes
 ci-full: .venv/compat .venv/openapi build ## run the slow suites, up to three at a time, and print the time of each (needs root on Linux)
 	@status=0; \
 	test/steps.sh "make clients" || status=1; \
-	test/steps.sh -j 3 "make e2e" "make --keep-going race test-long" "make kafka" "make console" \
+	test/steps.sh -j 3 "make race" "make e2e" "make kafka" "make console" "make test-long" \
 		"make sim-fixed" "make deploy-files" "make openapi" "make stores" "make chaos-checks" || status=1; \
 	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
 	exit $$status
@@ -137,10 +140,10 @@ e2e-core: .venv/ready ## run the core end-to-end tests: Queen MQ's guide, crash 
 
 ##@ Suites for one subject (CONTRIBUTING.md says when to run which)
 
-test-long: ## run the tests of `make test` in random order, with more rounds and larger inputs
+test-long: ## run the tests of `make test SLOW=1` in random order, with more rounds and larger inputs
 	@$(LONG) $(UNIT_TEST) -timeout 90m -shuffle=on $(TESTED)
 
-race: ## run all tests of `make test` under the race detector (needs a C compiler)
+race: ## run the tests of `make test SLOW=1` under the race detector (needs a C compiler)
 	@CGO_ENABLED=1 $(UNIT_TEST) -timeout 90m $(RACE) -skip '^($(NO_RACE))' $(TESTED)
 
 console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)

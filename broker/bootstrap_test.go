@@ -20,6 +20,7 @@ import (
 	"queen/broker/raftnode/raftlog"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
+	"queen/internal/testutil/rounds"
 )
 
 // Node 3 misses pushes that nodes 1 and 2 acknowledge. Then node 2 starts with an empty disk while
@@ -146,6 +147,7 @@ func startGrownCluster(t *testing.T) *testCluster {
 // cluster, whose pushes no other node would have. Instead, node 1 must receive the data of the
 // other nodes, even if it cannot dial them.
 func TestWipedSoleInitialVoterRejoins(t *testing.T) {
+	rounds.Slow(t)
 	for _, dialFails := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startGrownCluster(t)

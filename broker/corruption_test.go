@@ -260,6 +260,7 @@ const (
 )
 
 func TestCorruptionIsDetected(t *testing.T) {
+	rounds.Slow(t)
 	flips := defaultFlips
 	if text := os.Getenv("QUEEN_TEST_CORRUPTIONS"); text != "" {
 		n, err := strconv.Atoi(text)

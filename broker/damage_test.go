@@ -185,6 +185,7 @@ func damages() map[string]func(c *testCluster, id int) {
 }
 
 func TestDamageOnAllNodesIsRepaired(t *testing.T) {
+	rounds.Slow(t)
 	const interval = 10 * time.Second // short, because every simulated second costs raft heartbeats
 	for i, name := range slices.Sorted(maps.Keys(damages())) {
 		damage := damages()[name]
@@ -562,6 +563,7 @@ func TestScrubRepairsTheSmallFilesThatOnlyStartupReads(t *testing.T) {
 }
 
 func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
+	rounds.Slow(t)
 	for _, damage := range []func(c *testCluster, id int){
 		func(c *testCluster, id int) { c.flipBit(id, segmentFile(7), inHeader) },
 		func(c *testCluster, id int) { c.flipBit(id, segmentFile(7), inBody) },

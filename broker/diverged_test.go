@@ -20,6 +20,7 @@ import (
 // Nodes 1 and 2 return to old copies of their disks. The restarts decide which history has the higher
 // terms, and so whether node 3 follows or leads. Without any, both histories have the same term.
 func TestNodeStopsIfTheLeaderHasAnotherHistory(t *testing.T) {
+	rounds.Slow(t)
 	for _, truncated := range []bool{false, true} {
 		for _, restarts := range [][2]int{{0, 3}, {3, 0}, {0, 0}}[:rounds.Of(3, 2)] {
 			t.Run(fmt.Sprintf("truncated=%v, restarts=%d", truncated, restarts), func(t *testing.T) {

@@ -12,10 +12,12 @@ import (
 	"queen/broker/datadir"
 	"queen/broker/segment"
 	"queen/broker/state/consume"
+	"queen/internal/testutil/rounds"
 )
 
 // The dead letters are deleted after the last push was flushed, so nothing else asks for a flush.
 func TestIdleBrokerFreesTheSpaceOfDeletedDeadLetters(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		const size = 5 << 20
 		opts := diskOptions(t, t.TempDir())

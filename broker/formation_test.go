@@ -204,6 +204,7 @@ func (c *testCluster) formWithoutNode3() {
 }
 
 func TestMistakeOfOneNodeIsRepairedByCorrectingIt(t *testing.T) {
+	rounds.Slow(t)
 	for _, test := range []struct {
 		mistake func(c *Cluster)
 		want    string
@@ -322,6 +323,7 @@ func TestRecoveryIsNotAdvisedWhileAVoterIsOnlyDown(t *testing.T) {
 
 // Node 1 has the data, and all three nodes list all three. The two empty nodes are interchangeable.
 func TestNodeWithDataGrowsInAnyOrderOfStarting(t *testing.T) {
+	rounds.Slow(t)
 	for name, prepare := range map[string]func(c *testCluster){
 		"restored": func(c *testCluster) { c.restoreTo(1, backupOfOneAppend(c.t)) },
 		"single node": func(c *testCluster) {
@@ -449,6 +451,7 @@ func TestListedPeerOfAnotherClusterIsReportedOnBothSides(t *testing.T) {
 
 // Node 1 is the only voter of a cluster of its own by the time it gets the list of the live cluster.
 func TestSoleVoterDoesNotServeBesideAnotherCluster(t *testing.T) {
+	rounds.Slow(t)
 	for name, prepare := range map[string]func(c *testCluster){
 		"restored": func(c *testCluster) { c.restoreTo(1, readBackup(c.t, c.nodes[1])) },
 		"wiped":    func(c *testCluster) { c.wipe(1) },

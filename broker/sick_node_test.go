@@ -13,6 +13,7 @@ import (
 	"queen/broker/raftnode/raftlog"
 	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/pipenet"
+	"queen/internal/testutil/rounds"
 )
 
 // sickCluster is a cluster of three whose log writes can be delayed, and whose outgoing connections can
@@ -148,6 +149,7 @@ func TestNodeWithAHungDiskStopsIfTheOthersCanGoOn(t *testing.T) {
 }
 
 func TestNodeWithAHungDiskWaitsIfTheClusterNeedsIt(t *testing.T) {
+	rounds.Slow(t)
 	for _, fault := range []string{"all disks hang", "two disks hang", "another node is down"} {
 		t.Run(fault, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -194,6 +196,7 @@ func TestSlowDiskIsOnlyReported(t *testing.T) {
 }
 
 func TestLeaderWhoseWritesJustMeetTheDeadlineHandsOver(t *testing.T) {
+	rounds.Slow(t)
 	for _, delay := range []time.Duration{6 * time.Second, 14 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			c, leader, followers := startSickCluster(t)
@@ -256,6 +259,7 @@ func TestLeaderWhoseAnswersComeTooLateHandsOver(t *testing.T) {
 
 // An idle cluster writes two small entries per second.
 func TestFollowerCatchesUpWithFewWrites(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, _, followers := startSickCluster(t)
 		c.stop(followers[0])

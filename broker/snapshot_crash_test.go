@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/datadir"
 	"queen/internal/base/durable"
+	"queen/internal/testutil/rounds"
 )
 
 // noLinkFS is a disk without hard links.
@@ -68,6 +69,7 @@ func TestPowerLossDuringSnapshotLosesNothing(t *testing.T) {
 // The test removes the state, the segments or both, and simulates a power loss before every
 // operation of the startup that restores them. No acknowledged push may be lost.
 func TestPowerLossDuringRestoreLosesNothing(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	for _, missing := range [][]string{
 		{datadir.StateDir}, {datadir.SegmentsDir}, {datadir.StateDir, datadir.SegmentsDir},

@@ -14,6 +14,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/datadir"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -28,6 +29,7 @@ const (
 // node must start with its old state, with the snapshot's state, or suspended. Once reconnected, it
 // must catch up.
 func TestPowerLossWhileReceivingSnapshot(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -148,6 +150,7 @@ const clockJumpTrustDelay = time.Minute
 // includes transaction IDs in memory and on disk, an expiring lease, a queue that was deleted with
 // an open window, and that queue's lost records. All nodes list that window identically.
 func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

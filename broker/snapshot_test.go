@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/datadir"
+	"queen/internal/testutil/rounds"
 )
 
 // snapshotFixture is the directory of a node that got pushes, took a snapshot, got more pushes, and
@@ -126,6 +127,7 @@ func (f snapshotFixture) reopen(t *testing.T, repush bool) (string, error) {
 // A directory still opens after the log was truncated at a snapshot. Missing or outdated state and
 // segments are restored from the snapshot and the rest of the log.
 func TestMissingDataIsRestoredFromSnapshot(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	cases := map[string]struct {
 		do       func(t *testing.T, f snapshotFixture)
@@ -230,6 +232,7 @@ func (f snapshotFixture) lengthInSnapshot(t *testing.T) int64 {
 // A corrupt snapshot is reported with the file name. If state and log are intact, the node starts
 // and takes a new snapshot. If the snapshot is needed, startup fails and changes nothing.
 func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	cases := map[string]func(t *testing.T, f snapshotFixture) (file string){
 		"truncated manifest": func(t *testing.T, f snapshotFixture) string {

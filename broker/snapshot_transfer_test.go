@@ -12,6 +12,7 @@ import (
 	"queen/broker/datadir/diskspace"
 	"queen/broker/raftnode"
 	"queen/internal/testutil/pipenet"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -80,6 +81,7 @@ const closeLimit = 20 * time.Second
 // A snapshot transfer, which can take minutes, delays the shutdown of neither the sender nor the
 // receiver.
 func TestSnapshotTransferDoesNotDelayShutdown(t *testing.T) {
+	rounds.Slow(t)
 	for _, end := range []string{"sender", "receiver"} {
 		t.Run(end, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -102,6 +104,7 @@ func TestSnapshotTransferDoesNotDelayShutdown(t *testing.T) {
 // A node that is receiving a snapshot still votes. If the sender becomes unreachable, the third node
 // becomes the leader and sends its own snapshot. The two nodes then continue without the sender.
 func TestReceiverRecoversFromUnreachableSender(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := startSlowTransfer(t)
 		defer c.stopAll()
@@ -125,6 +128,7 @@ func TestReceiverRecoversFromUnreachableSender(t *testing.T) {
 // its log, and soon removes the snapshot of the transfer. The receiver gets a complete snapshot once it is
 // reachable again.
 func TestSenderAbortsTransferToUnreachableReceiver(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := startSlowTransfer(t)
 		defer c.stopAll()
@@ -212,6 +216,7 @@ func startCountingCluster(t *testing.T, trail int64, wrap func(net.Conn) net.Con
 const missedBytes = 25 * largeAppendBytes
 
 func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
+	rounds.Slow(t)
 	for name, trail := range map[string]int64{"trailing log": 2 * missedBytes, "snapshot": missedBytes / 2} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -237,6 +242,7 @@ func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
 }
 
 func TestDownloadContinuesAfterARestart(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		var slow atomic.Bool
 		c, bytes := startCountingCluster(t, -1, func(conn net.Conn) net.Conn {
@@ -314,6 +320,7 @@ func TestTrailingLogGivesWayWhenTheDiskIsLow(t *testing.T) {
 }
 
 func TestLargeAppendsAreDownloadedOnce(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, bytes := startCountingCluster(t, -1, func(conn net.Conn) net.Conn { return conn })
 		const appendBytes = raftnode.ReadAheadBytes * 6 / 10

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"queen/broker/datadir"
+	"queen/internal/testutil/rounds"
 )
 
 // The cluster from which a part of a data directory is taken.
@@ -150,6 +151,7 @@ func openOrFailCleanly(dir string, want map[uint64]ackedPush) (startupErr string
 // or from another cluster. Startup either recovers everything, or fails and leaves the directory
 // unchanged.
 func TestMixedDataDirRecoversOrFailsUnchanged(t *testing.T) {
+	rounds.Slow(t)
 	parts := []string{datadir.FormatFile, datadir.RaftDir, datadir.StateDir, datadir.SegmentsDir}
 	for variant, pair := range buildTwoClusters(t) {
 		var group errgroup.Group

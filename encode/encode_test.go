@@ -242,6 +242,7 @@ func TestRoundTrip(t *testing.T) {
 
 // The zstd command can read an object that two workers compressed in parallel.
 func TestZstdCommandReadsOutput(t *testing.T) {
+	rounds.Slow(t)
 	bin, err := exec.LookPath("zstd")
 	switch {
 	case err != nil && os.Getenv("QUEEN_TEST_REQUIRE_TOOLS") != "":

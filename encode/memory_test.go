@@ -14,6 +14,7 @@ import (
 
 	"queen/encode/rows"
 	"queen/internal/testutil/heaptest"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -50,6 +51,7 @@ var memoryCases = map[string]struct {
 
 // While writes are blocked, read-ahead holds at most rows.Memory plus one record.
 func TestReadAheadMemory(t *testing.T) {
+	rounds.Slow(t)
 	for name, w := range memoryCases {
 		t.Run(name, func(t *testing.T) {
 			l, listed := sizedWindow(w.appends, w.records, w.payload)
@@ -82,6 +84,7 @@ func checkReadAhead(t *testing.T, r Rows, line int64) {
 
 // The buffers are allocated once per window, not once per task.
 func TestReadAheadReusesBuffers(t *testing.T) {
+	rounds.Slow(t)
 	const readers = 2
 	for name, w := range memoryCases {
 		l, listed := sizedWindow(w.appends, w.records, w.payload)
@@ -107,6 +110,7 @@ func TestReadAheadReusesBuffers(t *testing.T) {
 // The lines are the same, no matter how the output is split into writes (pieces). The size of a
 // piece is bounded, unless the piece is a single record.
 func TestOutputIsIndependentOfBuffering(t *testing.T) {
+	rounds.Slow(t)
 	f, _ := Lookup("jsonl", "none")
 	for name, w := range memoryCases {
 		l, listed := sizedWindow(w.appends, w.records, w.payload)

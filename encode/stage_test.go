@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"queen/internal/testutil/rounds"
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -41,6 +42,7 @@ func newStage(t *testing.T, l *testWindow, chunks *stages.ChunkPool) *Stage {
 
 // The stage cuts an object into chunks of 1 MiB. The last chunk has the statistics.
 func TestStageChunks(t *testing.T) {
+	rounds.Slow(t)
 	l := largeWindow(11, 12_000)
 	for _, f := range formats(t) {
 		rows := l.rows(1)

@@ -97,6 +97,7 @@ func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 // The bytes of an object do not depend on how its records were read: from memory-mapped files, with
 // read calls on the same files, or from an in-memory file system.
 func TestMappedAndReadBytes(t *testing.T) {
+	rounds.Slow(t)
 	appends, seal := rounds.Of(30_000, 3_000), int64(rounds.Of(4<<20, 400<<10))
 	const records, partitions = 3, 500
 	onDisk := newStore(t, segment.Options{FS: vfs.Default, Dir: t.TempDir(), SealBytes: seal}, appends,

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages"
 	"queen/stages/record"
 )
@@ -15,6 +16,7 @@ import (
 // request that carries data takes one second here, so the duration in seconds is the number of
 // rounds of parallel requests.
 func TestBacklogIsSentInParallelParts(t *testing.T) {
+	rounds.Slow(t)
 	for name, c := range map[string]struct {
 		part, threshold, size int64 // MiB
 		keepThreshold         bool

@@ -15,11 +15,13 @@ import (
 	"testing/synctest"
 
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/upload/s3client"
 )
 
 // Errors name the missing permission. s3:PutObject and s3:GetObject are enough to upload a window.
 func TestErrorNamesMissingPermission(t *testing.T) {
+	rounds.Slow(t)
 	for op, permission := range map[string]string{
 		"put": "s3:PutObject", "multipart_create": "s3:PutObject", "multipart_part": "s3:PutObject",
 		"multipart_complete": "s3:PutObject", "list": "s3:ListBucket", "multipart_abort": "s3:AbortMultipartUpload",
@@ -235,6 +237,7 @@ func TestUploadSurvivesTransientFaults(t *testing.T) {
 // A 2xx response without a valid ETag may come from a proxy and must be retried. The part count in
 // an ETag must match the parts sent.
 func TestInvalidSuccessResponseIsRetried(t *testing.T) {
+	rounds.Slow(t)
 	md5 := strings.Repeat("0", 32)
 	for name, rule := range map[string]fakes3.Rule{
 		"no content":              {Op: "put", Status: 204, Times: 1},

@@ -195,6 +195,7 @@ func TestPartitionedWindowUploadsManifestLast(t *testing.T) {
 // With a slow store, the number of concurrent objects is limited, and memory stays within Memory
 // and ManifestMemory, whatever the number and sizes of the objects.
 func TestPartitionedWindowMemoryIsBounded(t *testing.T) {
+	rounds.Slow(t)
 	// part and threshold are in MiB. objects is how many PUTs must be in flight at once, at least.
 	for _, c := range []struct{ part, threshold, objects int64 }{{5, 64, 12}, {5, 5, 12},
 		{16, 64, maxRequests}}[:rounds.Of(3, 1)] {
@@ -308,6 +309,7 @@ func TestFailedObjectFailsWindow(t *testing.T) {
 // A long manifest is a multipart upload. If any of its requests fails, the bucket has neither a
 // manifest nor an open upload. The next attempt stores the manifest.
 func TestFailedMultipartManifestIsAborted(t *testing.T) {
+	rounds.Slow(t)
 	for _, op := range []string{"multipart_create", "multipart_part", "multipart_complete"}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)

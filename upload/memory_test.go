@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages"
 	"queen/stages/record"
 	"queen/upload/s3client"
@@ -26,6 +27,7 @@ const mib = 1 << 20
 // With a slow store, the encoder runs ahead until the stage blocks. The chunks and the part buffers
 // of the upload manager must then fill most of the stage's memory limit, but never exceed it.
 func TestLiveHeapStaysWithinBound(t *testing.T) {
+	rounds.Slow(t)
 	for _, c := range []struct {
 		part, size int64 // MiB
 		parts      int

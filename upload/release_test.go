@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages"
 	"queen/upload/s3client"
 )
@@ -42,6 +43,7 @@ func (fakeEncoder) Drain(context.Context, func(stages.Chunk) error) error { retu
 // That includes chunks in the encoder, between the stages, and in parts that hang or wait to be
 // sent.
 func TestFailedWindowReleasesAllChunks(t *testing.T) {
+	rounds.Slow(t)
 	errLeaseLost := errors.New("the lease is lost")
 	for _, c := range []struct {
 		name      string
@@ -198,6 +200,7 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 // Chunk buffers are reused, so three windows of 20 chunks need far fewer than 60 buffers. The limit
 // is generous because, with the race detector, a sync.Pool drops a quarter of what is put into it.
 func TestChunksAreReused(t *testing.T) {
+	rounds.Slow(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection may empty the pool
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)

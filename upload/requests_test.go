@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/upload/s3client"
 )
 
@@ -43,6 +44,7 @@ func TestNoChecksumHeaders(t *testing.T) {
 
 // An ETag is an opaque string, whatever it looks like.
 func TestETagsAreOpaque(t *testing.T) {
+	rounds.Slow(t)
 	for _, tag := range []string{`"abc-2"`, "unquoted", `"` + strings.Repeat("f", 32) + `"`, `W/"x<&>'y"`} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{ETag: func([]byte) string { return tag }}, nil)

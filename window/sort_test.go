@@ -10,6 +10,7 @@ import (
 
 	gocmp "github.com/google/go-cmp/cmp"
 
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -157,6 +158,7 @@ func TestSortRandomNames(t *testing.T) {
 
 // Besides the listing, Sort takes 4 bytes per append, as record.AppendBytes says.
 func TestSortScratch(t *testing.T) {
+	rounds.Slow(t)
 	const appends, parts = 1 << 20, 10
 	l := randomListing(rand.New(rand.NewPCG(1, 2)), appends, parts)
 	var before, after runtime.MemStats

@@ -16,6 +16,7 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -157,6 +158,7 @@ func (f *fixture) expectSearchInSteps(t *testing.T, low, high, total int) {
 }
 
 func TestSearchStopsAtItsBudgetAndContinues(t *testing.T) {
+	rounds.Slow(t)
 	t.Run("records", func(t *testing.T) {
 		f := newFixture(t, withConsole)
 		f.pushIDs(t, "0", "needle")

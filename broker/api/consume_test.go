@@ -18,6 +18,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/service"
 	"queen/broker/state/consume"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -260,6 +261,7 @@ func TestNackWithoutLeaseCountsOncePerDelivery(t *testing.T) {
 }
 
 func TestOneCallCopiesBoundedBytesOfDeadLetters(t *testing.T) {
+	rounds.Slow(t)
 	f := newFixture(t, nil)
 	f.expect(t, 201, "POST", "/api/v1/push",
 		`{"items":[{"queue":"q","transactionId":"1","payload":"`+strings.Repeat("x", 1<<20)+`"}]}`)

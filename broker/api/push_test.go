@@ -29,6 +29,7 @@ type pushResult struct {
 
 // A push that exceeds the size limit of a raft entry is rejected as a whole.
 func TestPushEncodedLimit(t *testing.T) {
+	rounds.Slow(t)
 	f := newFixture(t, func(o *options) { o.MaxBody = command.MaxEntry })
 	wrapper := len(pushBody([]byte(`""`)))
 	w := f.do("POST", "/api/v1/push", pushBody([]byte(`"`+strings.Repeat("x", command.MaxEntry-wrapper)+`"`)))

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"queen/broker/state/dedup"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -97,6 +98,7 @@ func TestTransactionWithTooManyRepeatsNamesADuplicate(t *testing.T) {
 }
 
 func TestTooManyIDsThatHaveJustLeftTheWindowAreRejected(t *testing.T) {
+	rounds.Slow(t)
 	f := newFixture(t, nil)
 	for q := range maxPushQueues {
 		f.expect(t, http.StatusOK, "POST", "/api/v1/configure",
@@ -142,6 +144,7 @@ func TestTooManyIDsThatHaveJustLeftTheWindowAreRejected(t *testing.T) {
 }
 
 func TestPushIsLimitedByItsIDsTimesTheHoursOfTheWindow(t *testing.T) {
+	rounds.Slow(t)
 	const hours = 2500
 	f := newFixture(t, nil)
 	f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q0","options":{"dedupWindowSeconds":31536000}}`)

@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state/consume"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -146,6 +147,7 @@ func TestFetchLimitsWhatItReadsWithoutReturningIt(t *testing.T) {
 }
 
 func TestPopOfLargeMessagesIsLimitedByBytes(t *testing.T) {
+	rounds.Slow(t)
 	f := newFixture(t, nil)
 	item := `{"queue":"q","transactionId":"#","payload":"` + strings.Repeat("x", 2<<20) + `"}`
 	f.expect(t, 201, "POST", "/api/v1/push", `{"items":[`+repeatJSON(9, item)+`]}`)

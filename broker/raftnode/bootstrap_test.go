@@ -19,6 +19,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
+	"queen/internal/testutil/rounds"
 )
 
 // journal records the writes of all nodes in order. Each prefix is what a power loss could leave.
@@ -105,6 +106,7 @@ func (c *testCluster) wipeNodeWithOldList() {
 // All nodes lose power after each write of a cluster's formation. They restart with the same list of peers,
 // or with a corrected one.
 func TestFormationSurvivesPowerLossAtEachStep(t *testing.T) {
+	rounds.Slow(t)
 	var j journal
 	synctest.Test(t, func(t *testing.T) {
 		c := stoppedCluster(t)
@@ -223,6 +225,7 @@ func TestNodeThatCannotVoteNeverCampaigns(t *testing.T) {
 // An entry is on the leader and on one of four followers, which then loses its disk. raft commits the entry
 // as soon as one more follower has it, so the replaced node must not vote without it.
 func TestReplacedNodeDoesNotVoteWithoutAnEntryThatItAcknowledged(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, leader := startSettledCluster(t, 5, nil)
 		replaced := c.others(leader)[0]

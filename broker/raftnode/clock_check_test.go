@@ -396,6 +396,7 @@ func requireTimestamp(c *testCluster, id string) {
 }
 
 func TestLogClockIgnoresTheWrongClockOfOneNode(t *testing.T) {
+	rounds.Slow(t)
 	for _, wrong := range []time.Duration{9 * time.Second, -10 * day, 10 * day, year}[:rounds.Of(4, 3)] {
 		t.Run(wrong.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"queen/broker/raftnode/peer"
 	"queen/internal/testutil/pipenet"
+	"queen/internal/testutil/rounds"
 )
 
 // giveWayGoal is the time within which pushes must succeed again.
@@ -87,6 +88,7 @@ func (c *testCluster) expectSteadyLeader(leader string, d time.Duration, pushTo 
 }
 
 func TestNodeThatLosesLargePacketsStallsNobody(t *testing.T) {
+	rounds.Slow(t)
 	for _, test := range []struct {
 		role, direction string
 		size            int

@@ -13,11 +13,13 @@ import (
 
 	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
+	"queen/internal/testutil/rounds"
 )
 
 // TestQueuedChangeRespectsDeadline checks that a membership change waits no longer than its
 // deadline while another change runs. The test sends the change to the leader and to a follower.
 func TestQueuedChangeRespectsDeadline(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()

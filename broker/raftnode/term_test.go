@@ -10,11 +10,13 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
+	"queen/internal/testutil/rounds"
 )
 
 // A leader whose disk hangs does not notice that it was cut off. The majority elects another leader and commits
 // a push. Then one of its nodes loses its disk, and returns on the side of the old leader.
 func TestReplacedNodeDoesNotFollowADeposedLeader(t *testing.T) {
+	rounds.Slow(t)
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

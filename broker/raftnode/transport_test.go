@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/internal/testutil/pipenet"
+	"queen/internal/testutil/rounds"
 )
 
 // pipeLayer is a StreamLayer on pipes.
@@ -157,6 +158,7 @@ func TestPipelineSendsNewsAtOnceAndEveryFifthRepeat(t *testing.T) {
 // TestAppendEntriesSizeIsBounded checks that one RPC carries at most 8 MiB of entries, or a single
 // larger entry, and that the follower gets all entries.
 func TestAppendEntriesSizeIsBounded(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()

@@ -7,11 +7,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
 // The larger segments have more entries than one read of an index file returns.
 func TestBackwardLookupsMatchLinearSearch(t *testing.T) {
+	rounds.Slow(t)
 	for _, seal := range []int64{30_000, 500_000, 1 << 30} {
 		t.Run(fmt.Sprint(seal), func(t *testing.T) {
 			s := openStore(t, vfs.NewMem(), seal)

@@ -177,6 +177,7 @@ func recoverAt(t *testing.T, disk vfs.FS, seal int64, st checkpoint, all []Frame
 // After a second crash during recovery, the next recovery to the same tail finds the same frames.
 // New frames can then replace the truncated ones.
 func TestRecoverySurvivesSecondCrash(t *testing.T) {
+	rounds.Slow(t)
 	const seal = 700
 	all, crashes := collectCrashImages(t, 5, seal, 60)
 	rng := rand.New(rand.NewPCG(5, 8))

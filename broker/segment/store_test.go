@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -59,6 +60,7 @@ func TestRoundTripSealReopen(t *testing.T) {
 
 // Headers, After and Find give the same results as a plain search through all appended frames.
 func TestLookupsMatchLinearSearch(t *testing.T) {
+	rounds.Slow(t)
 	s := openStore(t, vfs.NewMem(), 60_000)
 	gen := newFrameGenerator(2, 9)
 	var want []Frame

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/segment"
+	"queen/internal/testutil/rounds"
 )
 
 // compactFixture is a state on a disk that reports whatever free space the test sets.
@@ -80,6 +81,7 @@ func (f *compactFixture) tableBytes() (n int64) {
 }
 
 func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
+	rounds.Slow(t)
 	take := func(tx consumerTx, key []byte) error {
 		_, _ = tx.Get(key)
 		return errors.Join(tx.Delete(key), tx.Delete(append(key, "-due"...)))

@@ -250,6 +250,7 @@ func TestExpiredRecordsOfAnOpenWindowAreNotDelivered(t *testing.T) {
 // A retired sink may never list its lost ranges, so the ranges must not grow with each partition
 // that the queue has ever had.
 func TestRetiredSinkHasBoundedLostRanges(t *testing.T) {
+	rounds.Slow(t)
 	f := newChurnFixture(t)
 	f.apply(1, startCmd("s"))
 	f.push(1, "listed")

@@ -18,6 +18,7 @@ import (
 	"queen/encode/parquet"
 	"queen/encode/rows"
 	"queen/internal/testutil/heaptest"
+	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -143,6 +144,7 @@ func TestReadFailsUnlessEveryRecordIsWritten(t *testing.T) {
 }
 
 func TestMemoryOfRead(t *testing.T) {
+	rounds.Slow(t)
 	heavy := `"` + strings.Repeat("x", 500_000) + `"`
 	for name, payload := range map[string]func(i int) string{
 		"sparse columns":              func(i int) string { return fmt.Sprintf(`{"c%d":1}`, i%256) },

@@ -40,6 +40,7 @@ func randomBytes(n int) []byte {
 // An encoder's peak memory is close to Memory. The peak occurs when the data is incompressible and
 // the upload hangs, so that all buffers are full.
 func TestMemoryMatchesEstimate(t *testing.T) {
+	rounds.Slow(t)
 	data := randomBytes(24 << 20)
 	for _, workers := range rounds.Every(2, []int{1, 2, 5}) {
 		for _, c := range List() {
@@ -131,6 +132,7 @@ func allocated(fn func()) int64 {
 
 // A reused encoder writes the same bytes as a new one, even after other objects have failed.
 func TestReusedEncoders(t *testing.T) {
+	rounds.Slow(t)
 	big, raw := sampleText(2<<20+77), randomBytes(2<<20+1)
 	objects := [][]byte{big, nil, []byte("x"), big[:128<<10], raw, big[1<<20:], big[:128<<10+1], big[77:], big}
 	for i, c := range defaults() {

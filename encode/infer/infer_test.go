@@ -18,6 +18,7 @@ import (
 	"queen/encode/parquet"
 	"queen/internal/base/jsontext"
 	"queen/internal/testutil/heaptest"
+	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -146,6 +147,7 @@ func object(prefix string, first, count int) string {
 }
 
 func TestFullListsFitAndAnnounceNothingTwice(t *testing.T) {
+	rounds.Slow(t)
 	for _, prefix := range []string{"m", strings.Repeat("я", 60)} {
 		schema := extend(t, sinkapi.Schema{}, object(prefix, 0, 900))
 		columns, _ := sinkapi.MarshalEntry(schema.Columns)
@@ -293,6 +295,7 @@ func TestCommonNestedFieldsComeFirstAtAnyLevel(t *testing.T) {
 }
 
 func TestOneMapDoesNotUseUpTheColumnsOverManyWindows(t *testing.T) {
+	rounds.Slow(t)
 	for name, c := range map[string]struct {
 		most    int
 		payload func(window int) string
@@ -389,6 +392,7 @@ func TestUnreadableRecordFailsTheScan(t *testing.T) {
 
 // Each payload has more of the longest names than a survey tracks, and all names differ.
 func TestScanStaysWithinOverhead(t *testing.T) {
+	rounds.Slow(t)
 	const workers = 2
 	log := &fakeLog{weight: 2 << 20}
 	long := strings.Repeat("x", 120)

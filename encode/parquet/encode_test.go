@@ -91,6 +91,7 @@ func TestFailureEndsWaitingWorkers(t *testing.T) {
 
 // Random windows are read back unchanged, and their bytes are the same for any number of readers.
 func TestRandomWindows(t *testing.T) {
+	rounds.Slow(t)
 	for seed := range uint64(rounds.Of(24, 4)) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		w := randomWindow(r)
@@ -168,6 +169,7 @@ func (f *failingWriter) Write(p []byte) (int, error) {
 // Encode returns every error of the writer, at whatever byte it occurs. The Parquet library must
 // not hide the error.
 func TestWriterErrors(t *testing.T) {
+	rounds.Slow(t)
 	w := &window{}
 	for i := range 21 {
 		w.add("p", record.Micros(i+1), int64(5_000*i), repeatRecord(5_000, "tx", "1")...)

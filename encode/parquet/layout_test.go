@@ -11,6 +11,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/file"
 
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -318,6 +319,7 @@ func TestNamesWithoutStatistics(t *testing.T) {
 // at all. A column chunk with both dictionary pages and plain pages would list its encodings in
 // random order.
 func TestOversizedDictionaryFallsBackToPlain(t *testing.T) {
+	rounds.Slow(t)
 	for _, c := range []struct {
 		partitions int
 		want       string

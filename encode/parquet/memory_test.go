@@ -104,6 +104,7 @@ func peakMemory(t *testing.T, r rows.Rows, passes ...int) (peak int64) {
 // While the upload blocks, every worker holds a finished row group. That takes no more memory than
 // Memory plus rows.Memory. Neither the test's own records nor the idle compressors are counted.
 func TestMemoryMatchesEstimate(t *testing.T) {
+	rounds.Slow(t)
 	for _, c := range []struct {
 		name    string
 		workers int
@@ -243,6 +244,7 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 // With a slot for each NULL, the sparse columns would take 230 MiB. If each column kept its largest buffer, the
 // heavy ones would take 84 MiB.
 func TestMemoryOfSparseColumnsAndOfAHeavyColumnThatChanges(t *testing.T) {
+	rounds.Slow(t)
 	heavy := jsonString(100_000)
 	for name, c := range map[string]struct {
 		groups  int
@@ -303,6 +305,7 @@ func overlappingColumns(letters string, kinds ...sinkapi.Column) []sinkapi.LakeC
 func envelope(value string) string { return record.EnvelopePrefix + `1,"value":` + value + "}" }
 
 func TestColumnMemoryCoversTheWorstPayloads(t *testing.T) {
+	rounds.Slow(t)
 	kinds := []sinkapi.Column{
 		{Type: sinkapi.String}, {Type: sinkapi.Long}, {Type: sinkapi.Double},
 		{Unit: "s"}, {Unit: "ms"}, {Unit: "us"}, {Unit: "ns"},
@@ -356,6 +359,7 @@ func TestLargestObjectsCanBeRead(t *testing.T) {
 
 // Only one very large record at a time is held, however many workers there are.
 func TestMemoryOfALargeRecord(t *testing.T) {
+	rounds.Slow(t)
 	const size = 32<<20 + 1<<10
 	const workers = 16
 	w := shape{appends: 6, records: 1, txID: 36, payload: size}.window()

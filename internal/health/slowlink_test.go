@@ -21,6 +21,7 @@ import (
 	"queen/internal/sink"
 	"queen/internal/sink/status"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/slowlink"
 	"queen/stages/record"
 	"queen/upload/s3client"
@@ -129,6 +130,7 @@ func (s *slowSink) expectHistory(want ...string) {
 }
 
 func TestWindowThatTakesMinutesOnASlowLinkIsBlamedOnTheLink(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := startSlowSink(t)
 		for range 5 {
@@ -162,6 +164,7 @@ func TestWindowThatTakesMinutesOnASlowLinkIsBlamedOnTheLink(t *testing.T) {
 }
 
 func TestQueueOfUnknownProgressWaitsForTheLink(t *testing.T) {
+	rounds.Slow(t)
 	for name, change := range map[string]func(*slowSink){
 		"redo of the first window": func(s *slowSink) {
 			s.edit.Store(new(func(r *status.SinkReport) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/tabletest"
 	"queen/stages/sinkapi"
 )
@@ -85,6 +86,7 @@ func TestLargeWindowsAreSplitIntoBoundedFiles(t *testing.T) {
 }
 
 func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
+	rounds.Slow(t)
 	f := newFixture(t)
 	costAfter := func(windows uint64) (requests, put int) {
 		for f.k < windows {

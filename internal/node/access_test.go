@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/api"
+	"queen/internal/testutil/rounds"
 )
 
 // accessRules follows docs/security.md, not the code. Each line has an access level, what a token with the
@@ -241,6 +242,7 @@ func addDeadLetter(t *testing.T, admin identity, queue string) {
 }
 
 func TestLimitedTokenReadsDepthDeadLettersAndCompleteness(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	n, _, _ := openCatalog(t)
 	admin := withRole(t, n, "admin")
@@ -297,6 +299,7 @@ func TestLimitedTokenReadsDepthDeadLettersAndCompleteness(t *testing.T) {
 }
 
 func TestLimitedTokenCannotDisturbOtherKafkaGroups(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	n := openSecureNode(t, kafkaOn)
 	admin, c := loginKafka(t, n, roleToken(t, "admin")), loginKafka(t, n, limitedToken(t, "consume"))

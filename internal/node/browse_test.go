@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/protocol"
 	"queen/internal/lake/parquetfile"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -113,6 +114,7 @@ func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
 }
 
 func TestWideQueueHasASmallPageAndAWarningThatSurvivesARestart(t *testing.T) {
+	rounds.Slow(t)
 	f := newHealthFixture(t)
 	settings := f.sink("QUEEN_S3_AUTO_COLUMNS=true", "QUEEN_S3_QUEUES=orders")
 	f.restart(settings...)

@@ -13,6 +13,7 @@ import (
 	"queen/broker/protocol"
 	"queen/internal/testutil/certtest"
 	"queen/internal/testutil/freeport"
+	"queen/internal/testutil/rounds"
 )
 
 // getOverTLS returns the body of a response, whatever certificate the node has.
@@ -32,6 +33,7 @@ func getOverTLS(t *testing.T, url string) string {
 }
 
 func TestCertificateIsReloaded(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	ca := certtest.New(t)
 	ca.NotAfter = time.Now().Add(-time.Hour)

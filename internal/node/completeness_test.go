@@ -13,6 +13,7 @@ import (
 	"queen/broker/protocol"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/upload"
 )
@@ -127,6 +128,7 @@ func (f *healthFixture) expectMarkers(queue string, first record.Micros, want st
 }
 
 func TestMarkersCountEachFinishedHour(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f, hour := newHourFixture(t)
 	settings := f.sink(hourMarkers, "QUEEN_S3_ICEBERG=true")
@@ -155,6 +157,7 @@ func TestMarkersCountEachFinishedHour(t *testing.T) {
 }
 
 func TestMarkerWaitsForTheTable(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f, hour := newHourFixture(t)
 	settings := f.sink(hourMarkers, "QUEEN_S3_ICEBERG=true")
@@ -187,6 +190,7 @@ func startGlue(t *testing.T) []string {
 
 // An Athena job can read only through Glue, so an hour is not complete before Glue has it.
 func TestCompletenessWaitsForGlue(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f, hour := newHourFixture(t)
 	withoutGlue := f.sink(hourMarkers, "QUEEN_S3_ICEBERG=true")
@@ -229,6 +233,7 @@ func TestCompletenessWaitsForGlue(t *testing.T) {
 }
 
 func TestMissingMarkersAreAProblemAndAreWrittenLater(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f, hour := newHourFixture(t)
 	f.restart(f.sink(hourMarkers)...)
@@ -254,6 +259,7 @@ func TestMissingMarkersAreAProblemAndAreWrittenLater(t *testing.T) {
 }
 
 func TestHourThatTheLakeHasOnlyInPartGetsNoMarker(t *testing.T) {
+	rounds.Slow(t)
 	for name, c := range map[string]struct{ start, retention string }{
 		"start at latest":         {start: "latest"},
 		"removed before the sink": {start: "earliest", retention: `"maxWaitTimeSeconds":1`},
@@ -282,6 +288,7 @@ func TestHourThatTheLakeHasOnlyInPartGetsNoMarker(t *testing.T) {
 }
 
 func TestRenamedSinkKnowsWhatWasRemovedBeforeIt(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f := newHealthFixture(t)
 	f.restart()
@@ -302,6 +309,7 @@ func TestRenamedSinkKnowsWhatWasRemovedBeforeIt(t *testing.T) {
 
 // A broker that has lost its state sees an empty queue, and must not declare its hours empty.
 func TestBrokerThatIsBehindItsLakeWritesNoMarker(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f, hour := newHourFixture(t)
 	settings := f.sink(hourMarkers, "QUEEN_S3_QUEUES=orders,other")
@@ -355,6 +363,7 @@ func TestQueueOptionsOverrideTheSettings(t *testing.T) {
 }
 
 func TestQueueWithLongWindowsIsNotOverdue(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f, _ := newHourFixture(t)
 	f.restart(f.sink()...)
@@ -369,6 +378,7 @@ func TestQueueWithLongWindowsIsNotOverdue(t *testing.T) {
 }
 
 func TestDisabledQueueFinishesItsIntentAndLaterListsItsLosses(t *testing.T) {
+	rounds.Slow(t)
 	for _, queues := range []string{"*", "orders", "clicks"} {
 		t.Run(queues, func(t *testing.T) {
 			t.Parallel()
@@ -408,6 +418,7 @@ func TestDisabledQueueFinishesItsIntentAndLaterListsItsLosses(t *testing.T) {
 }
 
 func TestDeletedQueueThatOnlyItsOptionSelectedListsItsLosses(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f := newHealthFixture(t)
 	settings := f.sink("QUEEN_S3_QUEUES=clicks")
@@ -454,6 +465,7 @@ func TestQueueThatIsDisabledAndDeletedFinishesItsIntent(t *testing.T) {
 }
 
 func TestOnlyAnAdministratorChangesTheOptionsForTheSink(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	n, _, _ := openCatalog(t)
 	configure := func(role string, status int, options string) string {

@@ -10,6 +10,7 @@ import (
 	"queen/broker"
 	"queen/broker/protocol"
 	"queen/internal/testutil/proxytest"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/upload"
 )
@@ -30,6 +31,7 @@ func (f *healthFixture) confirm(status int, answer protocol.Answer) string {
 }
 
 func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f := &releaseFixture{healthFixture: newHealthFixture(t)}
 	glue := startGlue(t)

@@ -14,6 +14,7 @@ import (
 	"queen/internal/health"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/proxytest"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -106,6 +107,7 @@ func (f *healthFixture) expectMetrics(series ...string) {
 }
 
 func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
+	rounds.Slow(t)
 	for name, c := range map[string]struct {
 		first, second   []string // added to the sink's settings; a nil second turns the sink off
 		problem, advice string
@@ -201,6 +203,7 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 }
 
 func TestLossStaysAProblemUntilItIsAcknowledged(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	const problem = "records_lost default[orders]"
 	f := newHealthFixture(t)
@@ -234,6 +237,7 @@ func TestLossStaysAProblemUntilItIsAcknowledged(t *testing.T) {
 }
 
 func TestRecordsThatATableLeavesOutAreAProblem(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f := newHealthFixture(t)
 	f.restart(f.sink("QUEEN_S3_FORMAT=jsonl")...)
@@ -252,6 +256,7 @@ func TestRecordsThatATableLeavesOutAreAProblem(t *testing.T) {
 
 // The end of the table's last window, which may be long ago or missing, is not the age of what the table lacks.
 func TestTableThatLacksSeveralNewWindowsIsNotBehindYet(t *testing.T) {
+	rounds.Slow(t)
 	for _, when := range []string{"before the first version", "after an idle hour"} {
 		t.Run(when, func(t *testing.T) {
 			t.Parallel()
@@ -289,6 +294,7 @@ func TestTableThatLacksSeveralNewWindowsIsNotBehindYet(t *testing.T) {
 }
 
 func TestTableOfAQueueThatWasDeletedWhileIcebergWasOffIsPublishedLater(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f := newHealthFixture(t)
 	f.restart(f.sink("QUEEN_S3_QUEUES=*", "QUEEN_S3_ICEBERG=true")...)

@@ -3,6 +3,7 @@ package node
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"queen/internal/health"
 	"queen/internal/history"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/upload"
 )
@@ -82,7 +84,7 @@ func (f *historyFixture) removeAll(hours int) {
 	f.t.Helper()
 	f.skipHours(hours, f.settings...)
 	waitUntil(f.t, "retention has emptied the log", func() bool {
-		e := f.fetchOverHTTP(0, false)
+		e := f.fetchOverHTTP(math.MaxInt32, false) // beyond the end, so the response has no records
 		return e.LogStartOffset == e.HighWatermark
 	})
 }
@@ -191,6 +193,9 @@ func TestKafkaConsumerReadsTheHistoryByteForByte(t *testing.T) {
 	for _, format := range []string{"jsonl", "parquet"} {
 		for _, layout := range []string{"merged", "per-partition"} {
 			t.Run(format+" "+layout, func(t *testing.T) {
+				if layout != "merged" {
+					rounds.Slow(t)
+				}
 				f := newHistoryFixture(t, "QUEEN_S3_FORMAT="+format, "QUEEN_S3_LAYOUT="+layout)
 				var sent []*kgo.Record
 				produce := func(values ...string) {
@@ -217,6 +222,7 @@ func TestKafkaConsumerReadsTheHistoryByteForByte(t *testing.T) {
 }
 
 func TestHTTPReadsTheHistoryOnlyOnRequest(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.windows("1 2", "3")
 	second := f.fetchOverHTTP(2, false).Records[0].TS.Format(time.RFC3339Nano)
@@ -243,6 +249,7 @@ func TestHTTPReadsTheHistoryOnlyOnRequest(t *testing.T) {
 }
 
 func TestSeekDownloadsAtMostTwoObjects(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	var times []int64
 	for k := range 12 {
@@ -282,6 +289,7 @@ func TestSeekDownloadsAtMostTwoObjects(t *testing.T) {
 }
 
 func TestDownloadOutlivesItsFetchAndDelaysNothing(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.windows("1 1:1")
 	f.removeAll(2)
@@ -313,6 +321,7 @@ func TestDownloadOutlivesItsFetchAndDelaysNothing(t *testing.T) {
 }
 
 func TestDamagedOrMissingObjectIsRetriedAndNamed(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	manifest := upload.ManifestKey("queen", record.DefaultTenant, "orders", 2)
 	for name, damage := range map[string]func(f *historyFixture) string{
@@ -355,6 +364,7 @@ func TestDamagedOrMissingObjectIsRetriedAndNamed(t *testing.T) {
 
 // Partition 2 does not wait, so it must not be moved.
 func TestAdviceSkipsOnlyWhatCannotBeRead(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		hasCheckpoints bool
@@ -388,6 +398,7 @@ func TestAdviceSkipsOnlyWhatCannotBeRead(t *testing.T) {
 }
 
 func TestAdviceSkipsNothingThatTheLogHas(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.configure(200, "orders", `"sinkEnabled":false`)
 	f.send("0", "1")
@@ -403,6 +414,7 @@ func TestAdviceSkipsNothingThatTheLogHas(t *testing.T) {
 }
 
 func TestUnreadableObjectOfOnePartitionStopsNoOther(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t, "QUEEN_S3_LAYOUT=per-partition")
 	f.windows("0 1:0", "1 1:1", "2 1:2")
 	f.removeAll(2)
@@ -416,6 +428,7 @@ func TestUnreadableObjectOfOnePartitionStopsNoOther(t *testing.T) {
 
 // The windows are from before the queue had a history, so they have no checkpoints.
 func TestWindowsAfterADamagedOldestOneCanBeRead(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.configure(200, "orders", `"sinkHistoryDays":null`)
 	f.windows("0", "1", "1:0", "2")
@@ -436,6 +449,7 @@ func TestWindowsAfterADamagedOldestOneCanBeRead(t *testing.T) {
 }
 
 func TestNodeThatCannotReadTheBucketGivesARetriableError(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.windows("0")
 	f.removeAll(2)
@@ -468,6 +482,7 @@ func TestNodeThatCannotReadTheBucketGivesARetriableError(t *testing.T) {
 }
 
 func TestExpiredWindowsAndDaysMoveTheStart(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.windows("0 1:0", "1", "2", "3", "4")
 	f.removeAll(24)
@@ -492,6 +507,7 @@ func TestExpiredWindowsAndDaysMoveTheStart(t *testing.T) {
 }
 
 func TestGapsAreSkippedAndCounted(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	loseInPause := func(values ...string) {
 		f.configure(200, "orders", `"sinkEnabled":false`)
@@ -514,6 +530,7 @@ func TestGapsAreSkippedAndCounted(t *testing.T) {
 }
 
 func TestHistoryOfARecreatedQueueHasOnlyItsOwnRecords(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.windows("10 11", "12")
 	deleteQueue(t, f.node, "orders")
@@ -526,6 +543,7 @@ func TestHistoryOfARecreatedQueueHasOnlyItsOwnRecords(t *testing.T) {
 }
 
 func TestHistoryBeginsAgainAfterAMove(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.windows("0", "1")
 	f.removeAll(2)
@@ -543,6 +561,7 @@ func TestHistoryBeginsAgainAfterAMove(t *testing.T) {
 
 // The last checkpoint of the original has the same partition, at a higher offset.
 func TestHistoryOfARestoredBackupIgnoresTheOriginal(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.windows("0")
 	original := f.dir
@@ -566,6 +585,7 @@ func TestHistoryOfARestoredBackupIgnoresTheOriginal(t *testing.T) {
 
 // Partition 0 has most of the bytes, so the others could run ahead of it.
 func TestConsumerOfManyPartitionsDownloadsEachWindowOnce(t *testing.T) {
+	rounds.Slow(t)
 	const windows, cacheMB = 10, 4
 	f := newHistoryFixture(t, fmt.Sprint("QUEEN_S3_HISTORY_CACHE_MB=", cacheMB))
 	values := slices.Repeat([]string{jsonString(50_000)}, 20)
@@ -593,6 +613,7 @@ func TestConsumerOfManyPartitionsDownloadsEachWindowOnce(t *testing.T) {
 }
 
 func TestWindowsLargerThanTheCacheAreServedInTurnAndErased(t *testing.T) {
+	rounds.Slow(t)
 	f := newHistoryFixture(t, "QUEEN_S3_HISTORY_CACHE_MB=1", "QUEEN_ERASE_DEADLINE_SECONDS=120")
 	random := rand.New(rand.NewPCG(1, 2))
 	var values []string

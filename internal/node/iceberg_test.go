@@ -14,6 +14,7 @@ import (
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/proxytest"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -32,10 +33,13 @@ func openBucket(t *testing.T, secret string) (store *fakes3.Server, endpoint str
 // waitUntil polls until done returns true.
 func waitUntil(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for start := time.Now(); !done(); {
+		waited := time.Since(start)
+		if waited > time.Minute {
 			t.Fatal("timed out waiting until", what)
 		}
+		// Most conditions send a request, so check less often as the wait gets longer.
+		time.Sleep(min(10*time.Millisecond+waited/10, 200*time.Millisecond))
 	}
 }
 
@@ -119,6 +123,7 @@ func TestCatalogServesThePublishedVersion(t *testing.T) {
 }
 
 func TestCatalogErrors(t *testing.T) {
+	rounds.Slow(t)
 	n, reader, store := openCatalog(t)
 	admin := withRole(t, n, "admin")
 	pageViews := sinkstate.TableName("page-views")
@@ -169,6 +174,7 @@ func TestCatalogErrors(t *testing.T) {
 }
 
 func TestLimitedTokenSeesOnlyTheTablesOfItsQueues(t *testing.T) {
+	rounds.Slow(t)
 	n, reader, store := openCatalog(t)
 	token := signJWT(t, jwt.SigningMethodHS256, []byte(jwtSecret),
 		jwt.MapClaims{"role": "read-only", "queues": []string{"page-views", "user_*"}})

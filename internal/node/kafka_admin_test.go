@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/state"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -193,6 +194,7 @@ func TestKafkaRetentionIsThatOfTheQueue(t *testing.T) {
 }
 
 func TestKafkaCompactedTopicKeepsEverything(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	settings := []string{kafkaOn, "QUEEN_DEFAULT_RETENTION_SECONDS=60"}
 	f := newHealthFixture(t)
@@ -390,6 +392,7 @@ func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
 }
 
 func TestDeleteOfAPausedTopicHidesNoLoss(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f, _ := newHourFixture(t)
 	f.restart(f.sink(kafkaOn, "QUEEN_S3_QUEUES=*")...)

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/protocol"
+	"queen/internal/testutil/rounds"
 )
 
 // The values begin with the id of a schema of startRegistry.
@@ -203,6 +204,7 @@ func TestKafkaObjectWithNaNOrAByteOrderMarkGetsADecodedValue(t *testing.T) {
 
 // With all its decoded values, the batch would have 52 MiB, which is more than a push may have.
 func TestKafkaBatchIsStoredIfItsRepairedValuesDoNotFit(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	_, c := openKafka(t, "QUEEN_BODY_MEMORY_MB=512")
 	c.setTimeout(decodeTimeout)

@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/protocol"
 	"queen/internal/console"
+	"queen/internal/testutil/rounds"
 )
 
 const groupDenied = "GROUP_AUTHORIZATION_FAILED"
@@ -113,6 +114,7 @@ func (c *rawClient) sync(group, member string, generation int32, assignment stri
 }
 
 func TestKafkaMemberSurvivesRestarts(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	const unknown = "UNKNOWN_MEMBER_ID"
 	dir := t.TempDir()
@@ -431,6 +433,7 @@ func TestKafkaGroupsKeepToAccessLevelsAndQuotas(t *testing.T) {
 }
 
 func TestKafkaTenantsShareNeitherGroupsNorTheirMemory(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f := openProxy(t, t.TempDir(), kafkaOn, "QUEEN_BODY_MEMORY_MB=1")
 	acmeKey, _ := f.Provision("acme")
@@ -462,6 +465,7 @@ func TestKafkaTenantsShareNeitherGroupsNorTheirMemory(t *testing.T) {
 }
 
 func TestKafkaLimitsThePairsOfAGroupAndATopic(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	const topics, groups = 50, 200
 	_, c := openKafka(t)

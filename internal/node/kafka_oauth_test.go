@@ -17,6 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
+
+	"queen/internal/testutil/rounds"
 )
 
 // sendToken authenticates with SASL/OAUTHBEARER, and does not wait for the result.
@@ -123,6 +125,7 @@ func TestKafkaConnectionOutlastsAnOutageButNotItsKey(t *testing.T) {
 }
 
 func TestKafkaMemberThatLosesATopicLeavesItsGroup(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	n := openSecureNode(t, kafkaOn)
 	admin := loginKafka(t, n, roleToken(t, "admin"))

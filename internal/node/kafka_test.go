@@ -19,6 +19,7 @@ import (
 
 	"queen/internal/base/jsontext"
 	"queen/internal/testutil/encryptiontest"
+	"queen/internal/testutil/rounds"
 )
 
 var kafkaCodecs = map[string]kgo.CompressionCodec{
@@ -228,6 +229,7 @@ func TestKafkaRetryMustHaveTheSameWhiteSpace(t *testing.T) {
 }
 
 func TestKafkaRecordsAreEncryptedAtRest(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	dir := t.TempDir()
 	n, _ := openNode(t, dir, kafkaOn, "QUEEN_ENCRYPTION_KEY="+encryptiontest.KeyHex)
@@ -535,6 +537,7 @@ func TestKafkaDifferentBatchIsNotADuplicate(t *testing.T) {
 }
 
 func TestKafkaRetryIsRecognizedAfterRetention(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	n, c := openKafka(t)
 	c.expect("first batch", c.produce("orders", sequencedBatch(0, 9)), "offset 0")
@@ -554,6 +557,7 @@ func (c *rawClient) produceFiveMore(sequence int32, offset int) {
 }
 
 func TestKafkaOldBatchIsComparedWithTheLog(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	for _, encrypted := range []bool{false, true} {
 		n, _ := openNode(t, t.TempDir(), kafkaOn, "QUEEN_ENCRYPTION_KEY="+encryptiontest.KeyHex)

@@ -4,8 +4,10 @@ import (
 	"archive/zip"
 	"bytes"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -22,6 +24,7 @@ import (
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
 	"queen/internal/testutil/proxytest"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -62,17 +65,11 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 		t.Fatal("no fixtures in", releasesDir)
 	}
 
-	unpack := func(t *testing.T, archive fs.FS, dir string) {
-		data, err := fs.Sub(archive, "data")
-		must(t, err)
-		must(t, os.CopyFS(dir, data))
-	}
-
 	for _, path := range archives {
 		for name, prepare := range map[string]func(t *testing.T, archive fs.FS, dir string){
-			"directory": unpack,
+			"directory": unpackData,
 			"snapshot and raft log": func(t *testing.T, archive fs.FS, dir string) {
-				unpack(t, archive, dir)
+				unpackData(t, archive, dir)
 				must(t, os.RemoveAll(filepath.Join(dir, "state")))
 				must(t, os.RemoveAll(filepath.Join(dir, "segments")))
 			},
@@ -84,6 +81,9 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 			},
 		} {
 			t.Run(strings.TrimSuffix(filepath.Base(path), ".zip")+"/"+name, func(t *testing.T) {
+				if strings.HasPrefix(filepath.Base(path), "format-") { // a development build
+					rounds.Slow(t)
+				}
 				t.Parallel()
 				archive, err := zip.OpenReader(path)
 				must(t, err)
@@ -110,6 +110,40 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 			})
 		}
 	}
+}
+
+// unpackData copies the data directory of a fixture to dir. Blocks of zeros become holes, because
+// the preallocated raft log has 64 MiB of them.
+func unpackData(t *testing.T, archive fs.FS, dir string) {
+	data, err := fs.Sub(archive, "data")
+	must(t, err)
+	must(t, fs.WalkDir(data, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if entry.IsDir() {
+			return os.MkdirAll(filepath.Join(dir, name), 0o777)
+		}
+
+		from, err := data.Open(name)
+		must(t, err)
+		defer from.Close()
+		to, err := os.Create(filepath.Join(dir, name))
+		must(t, err)
+		size, err := io.Copy(&sparseWriter{file: to}, from)
+		return errors.Join(err, to.Truncate(size), to.Close())
+	}))
+}
+
+// sparseWriter skips the writes that contain only zeros.
+type sparseWriter struct{ file *os.File }
+
+func (w *sparseWriter) Write(p []byte) (int, error) {
+	if bytes.Count(p, []byte{0}) < len(p) {
+		return w.file.Write(p)
+	}
+	_, err := w.file.Seek(int64(len(p)), io.SeekCurrent)
+	return len(p), err
 }
 
 func must(t *testing.T, err error) {

@@ -7,6 +7,7 @@ import (
 
 	"queen/broker/protocol"
 	"queen/internal/sinkstate"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -33,6 +34,7 @@ func TestTableReportsOnlyTheTimesThatItLeavesOut(t *testing.T) {
 }
 
 func TestDaysThatAreNotDroppedAreAProblem(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f, _ := newHourFixture(t)
 	settings := f.sink("QUEEN_S3_QUEUES=*", "QUEEN_S3_ICEBERG=true")
@@ -69,6 +71,7 @@ func TestDaysThatAreNotDroppedAreAProblem(t *testing.T) {
 }
 
 func TestDeletedObjectOfATableIsAProblemAfterARestart(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f := newHealthFixture(t)
 	f.restart(f.sink("QUEEN_S3_ICEBERG=true")...)
@@ -86,6 +89,7 @@ func TestDeletedObjectOfATableIsAProblemAfterARestart(t *testing.T) {
 
 // A lifecycle rule would delete objects that the version in Glue still lists.
 func TestDropIsDueUntilGlueHasIt(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f, _ := newHourFixture(t)
 	withoutGlue := f.sink("QUEEN_S3_ICEBERG=true")
@@ -112,6 +116,7 @@ func TestDropIsDueUntilGlueHasIt(t *testing.T) {
 
 // After a repair, Glue names a deleted file, or a version that has only the first windows.
 func TestGlueMustConfirmATableThatHasStartedAgain(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f := newHealthFixture(t)
 	withoutGlue := f.sink("QUEEN_S3_ICEBERG=true")
@@ -141,6 +146,7 @@ func TestGlueMustConfirmATableThatHasStartedAgain(t *testing.T) {
 }
 
 func TestDeletedQueueIsBehindUntilGlueHasItsTable(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f, _ := newHourFixture(t)
 	withoutGlue := f.sink("QUEEN_S3_QUEUES=*", "QUEEN_S3_ICEBERG=true")

@@ -8,11 +8,13 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 // Many queues are created at once, and each needs a window for its one record. The test counts how
 // many of those windows are committed between two windows of a queue that was already running.
 func TestNewQueuesDoNotDelayARunningOne(t *testing.T) {
+	rounds.Slow(t)
 	const newQueues = 160
 	for _, c := range []struct {
 		bottleneck string

@@ -10,6 +10,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 // TestBucketFaults breaks the bucket for two minutes while records are pushed. It uses the real S3
@@ -17,6 +18,7 @@ import (
 // release their memory. Afterwards every record arrives once, and no memory stays reserved.
 // test/e2e has the same test with real processes.
 func TestBucketFaults(t *testing.T) {
+	rounds.Slow(t)
 	const data = "queen/tenant=*/*/*/*/*"
 	// The simulated clock starts at midnight, so this date is two hours ahead of it.
 	ahead := time.Date(2000, 1, 1, 2, 0, 0, 0, time.UTC).Format(http.TimeFormat)

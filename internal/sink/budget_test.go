@@ -51,6 +51,7 @@ func (w *fixture) complete(l *process, queues ...string) bool {
 // for only one window. For ten minutes, the healthy bucket's queue stays less than two windows
 // behind. In the end, no memory stays reserved.
 func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
+	rounds.Slow(t)
 	for name, hole := range map[string]fakes3.Rule{
 		"everything":           {},
 		"objects":              {Op: "put", Key: "queen/tenant=*/*/*/*/*"},
@@ -128,6 +129,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 // Hundreds of queues get records at once. They need no goroutine while their windows fill, and only
 // a limited number of windows is written at a time.
 func TestManyQueuesAtOnce(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		const n = 400
 		var names []string
@@ -173,6 +175,7 @@ func TestManyQueuesAtOnce(t *testing.T) {
 // Queues with long backlogs yield their worker after each turn. Otherwise the queues behind them
 // would never be claimed and written.
 func TestBacklogsTakeTurns(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		const n = maxWorkers + 10
 		backlog := rounds.Of(22, 6) // pushes per queue; nearly every push becomes a window

@@ -194,6 +194,7 @@ func unitOf(align string, ts record.Micros) record.Micros {
 //   - No window is empty, and each record is in exactly one window.
 //   - The age limit never closes a window in the middle of a backlog.
 func TestClosingRulesHoldInRandomHistories(t *testing.T) {
+	rounds.Slow(t)
 	windows, seasons := 0, rounds.Of(16, 1)
 	for seed := range uint64(seasons) {
 		withFixture(t, func(w *fixture) {

@@ -393,6 +393,7 @@ func TestFirstBatchesFail(t *testing.T) {
 // Nodes are killed, stopped, paused and restarted at random while records are pushed. No record is
 // lost or duplicated, and no key has two contents.
 func TestClusterSurvivesRandomFaults(t *testing.T) {
+	rounds.Slow(t)
 	for seed := range uint64(rounds.Of(4, 1)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withFixture(t, func(w *fixture) {

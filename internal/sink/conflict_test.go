@@ -10,6 +10,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -58,6 +59,7 @@ func (w *fixture) checkRejectedAsConflict(l *process, before map[string]string) 
 // If the request for the manifest of an earlier incarnation fails, the sink must not conclude that
 // no manifest exists, whatever the error. Otherwise it would overwrite that incarnation.
 func TestConflictIsDetectedDespiteBucketErrors(t *testing.T) {
+	rounds.Slow(t)
 	for name, rule := range map[string]fakes3.Rule{
 		"403 signature": {
 			Op: "get", Key: "queen/_queen/*/*/*/*", Times: 3, Status: 403, Code: "SignatureDoesNotMatch",

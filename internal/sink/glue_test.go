@@ -18,6 +18,7 @@ import (
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/pipenet"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
@@ -234,6 +235,7 @@ func TestGlueCommentsHaveTheWholeSentencesThatFit(t *testing.T) {
 }
 
 func TestGlueNeverDelaysMirroringOrTheTable(t *testing.T) {
+	rounds.Slow(t)
 	const token = "session-token-of-the-sink"
 	for want, fault := range map[string]func(http.ResponseWriter, *http.Request){
 		"deadline exceeded": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
@@ -327,6 +329,7 @@ func TestLateUpdateDoesNotSetGlueBack(t *testing.T) {
 }
 
 func TestGlueReplacesOnlyOlderVersionsOfTheTable(t *testing.T) {
+	rounds.Slow(t)
 	for _, c := range []struct{ url, want string }{
 		{url: "", want: "left alone"},
 		{url: strings.Replace(metadataURL(1), "//lake/", "//other/", 1), want: "left alone"},
@@ -360,6 +363,7 @@ func TestGlueReplacesOnlyOlderVersionsOfTheTable(t *testing.T) {
 
 // `queen lake wait` relies on the entry, so the entry must not vouch for a table that Glue has lost.
 func TestConfirmationEndsWhenGlueLacksTheTable(t *testing.T) {
+	rounds.Slow(t)
 	freezeAt := func(version int, code string) func(*fakeGlue) {
 		return func(g *fakeGlue) {
 			g.set(map[string]string{"metadata_location": metadataURL(version)})

@@ -6,6 +6,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/slowlink"
 )
 
@@ -26,6 +27,7 @@ func (w *fixture) addSink(rules ...fakes3.Rule) (*fixture, *process) {
 }
 
 func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		w.shared = NewShared(SharedOptions{Memory: 160 << 20, Threads: 1}) // enough for four of the ten hanging windows
 		for range 10 {
@@ -58,6 +60,7 @@ func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
 }
 
 func TestBucketThatStalledOnceDoesNotWaitForHangingOnes(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		w.shared = NewShared(SharedOptions{Memory: 64 << 20, Threads: 1})
 		addHanging := func() (*fixture, *process) {
@@ -115,6 +118,7 @@ func TestSlowBucketGetsItsWindowsWhileOthersWaitForMemory(t *testing.T) {
 
 // A part has no deadline while it makes progress, so each of these windows takes over half an hour.
 func TestSlowLinksOfOtherSinksDelayNoWindow(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		w.shared = NewShared(SharedOptions{Memory: 160 << 20, Threads: 1})
 		for range 10 {

@@ -18,6 +18,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -239,6 +240,7 @@ func TestRotatedSecretReachesTheWindowInFlight(t *testing.T) {
 }
 
 func TestHangingBucketsDoNotDelayAnotherTenant(t *testing.T) {
+	rounds.Slow(t)
 	for _, hangs := range []string{"", "put"} { // every request, or only uploads
 		withManager(t, maxTestTenants, func(n *managedNode) {
 			pushToAll := func() {

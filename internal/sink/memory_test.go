@@ -14,6 +14,7 @@ import (
 	"queen/encode"
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -119,6 +120,7 @@ func TestSmallWindowReservesForMultipartUpload(t *testing.T) {
 // An object above the multipart threshold gets a multipart upload, even if the object is smaller
 // than the part size of 16 MiB. The upload then has a single part.
 func TestThresholdBelowAPart(t *testing.T) {
+	rounds.Slow(t)
 	for _, c := range []struct {
 		threshold int64 // MiB
 		parts     int
@@ -287,6 +289,7 @@ func TestEncoderLimitCannotDeadlock(t *testing.T) {
 // When a queue gets an error that affects the whole bucket, the bucket's status shows the error
 // within seconds, without waiting for the next regular probe.
 func TestBucketErrorIsReportedSoon(t *testing.T) {
+	rounds.Slow(t)
 	for _, c := range []struct {
 		code   string
 		status int
@@ -354,6 +357,7 @@ func TestWaitForAnotherEncoderReleasesMemory(t *testing.T) {
 // A window of a deleted queue is redone. Its appends can no longer be counted in advance, but the
 // window must still reserve enough memory to list them.
 func TestMemoryOfADeletedQueue(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		const appends = 50_000
 		for range appends {

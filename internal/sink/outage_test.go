@@ -54,6 +54,7 @@ func forEachOutage(t *testing.T, test func(w *fixture, begin outage)) {
 func (w *fixture) claims() int { return w.logged("this node owns the queue") }
 
 func TestQueuesLeaveNodeThatCannotUseTheBucket(t *testing.T) {
+	rounds.Slow(t)
 	forEachOutage(t, func(w *fixture, begin outage) {
 		queues := names(6)
 		quiet := w.pushPeriodically(queues)
@@ -95,6 +96,7 @@ func TestQueueLeavesNodeWhoseHistoryCheckHangs(t *testing.T) {
 
 // One of the nodes has no queue, so no upload tells that node about the outage.
 func TestQueuesStayWhileNoNodeCanUseTheBucket(t *testing.T) {
+	rounds.Slow(t)
 	forEachOutage(t, func(w *fixture, begin outage) {
 		queues := names(2)
 		quiet := w.pushPeriodically(queues)
@@ -128,6 +130,7 @@ func TestQueuesStayWhileNoNodeCanUseTheBucket(t *testing.T) {
 
 // The outages have several lengths, so that they end at different points of any backoff.
 func TestMirroringResumesSoonAfterOutage(t *testing.T) {
+	rounds.Slow(t)
 	forEachOutage(t, func(w *fixture, begin outage) {
 		l := w.start(func(c *config.Sink) { shortWindows(c); withIceberg(c) })
 		l.mirror(1)
@@ -173,6 +176,7 @@ func TestSinkStartsSoonAfterOutage(t *testing.T) {
 
 // While the bucket is down, only the probes are frequent.
 func TestQueuesBackOffDuringOutage(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		queues := names(20)
 		l := w.start(func(c *config.Sink) { c.Queues, c.MemoryBytes = queues, 512<<20 })

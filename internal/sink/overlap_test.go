@@ -11,6 +11,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -145,6 +146,7 @@ func TestEarlyPartsDoNotOverwriteAnExistingLake(t *testing.T) {
 
 // The creation fails while chunks still arrive. The last part fails after the last chunk.
 func TestFailedEarlyPartsDoNotAbortThePreviousWindow(t *testing.T) {
+	rounds.Slow(t)
 	for _, rule := range []fakes3.Rule{{Op: "multipart_create"}, {Op: "multipart_part", Part: 2}} {
 		withFixture(t, func(w *fixture) {
 			rule.Key, rule.Status, rule.Code, rule.Times = secondWindowKeys, 400, "InvalidArgument", 1
@@ -173,6 +175,7 @@ func TestFailedEarlyPartsDoNotAbortThePreviousWindow(t *testing.T) {
 // Another sink waits for memory while the early parts hang. The pipeline is cancelled for that, but
 // only after the previous window is committed.
 func TestHungEarlyPartsStallOnlyTheirOwnWindow(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		w.pushMultipartBacklog()
 		var mayCommit atomic.Bool
@@ -202,6 +205,7 @@ func TestHungEarlyPartsStallOnlyTheirOwnWindow(t *testing.T) {
 // Window 2 has more parts than the sink has connections, and all of them hang. The store also throttles
 // window 1, which leaves that window a single request at a time.
 func TestHungEarlyPartsLeaveConnectionsToThePreviousWindow(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		w.maxConns = 4
 		w.broker.pad = 500_000
@@ -289,6 +293,7 @@ func TestHungPartsDoNotLimitThePartsOfAnotherQueue(t *testing.T) {
 
 // After a 503, the requests of window 2 wait for its intent. That wait is not the bucket's fault.
 func TestEarlyRequestThatIsHeldBackIsNoStall(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		w.pushMultipartBacklog()
 		w.s3.Script(fakes3.Rule{Op: "multipart_create", Key: "w-0000000001-*", Times: 1, Status: 503})
@@ -390,6 +395,7 @@ func TestOverlapNeedsOnlyOneConnection(t *testing.T) {
 }
 
 func TestPartBuffersFollowTheBudget(t *testing.T) {
+	rounds.Slow(t)
 	for memory, want := range map[int64]int{512: 8, 1024: 18} { // MiB, and parts in flight
 		withFixture(t, func(w *fixture) {
 			w.maxConns = 128 // the default follows `ulimit -n`, and a window may use a quarter

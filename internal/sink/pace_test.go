@@ -38,6 +38,7 @@ func (w *fixture) tableBytes() (bytes int64) {
 }
 
 func TestPacingWritesUnderATenthOfTheMetadata(t *testing.T) {
+	rounds.Slow(t)
 	length := rounds.Of(time.Hour, 15*time.Minute)
 	written := map[time.Duration]int64{}
 	for _, interval := range []time.Duration{time.Second, time.Minute} {
@@ -118,6 +119,7 @@ func TestTableIsPromptAfterAQuietTime(t *testing.T) {
 
 // A version takes 64 windows, and a minute has 300.
 func TestPacedTableKeepsUpWithManyWindows(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		l := w.start(func(c *config.Sink) {
 			withPacedTables(c)

@@ -13,6 +13,7 @@ import (
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/sinkapi"
 )
 
@@ -87,6 +88,7 @@ func TestWatchingReadsNoLog(t *testing.T) {
 // three KV batches every 10 s: two for the leases (a batch holds 256), and one for the presence
 // entry.
 func TestIdleNodeOnlyRefreshesLeasesAndPresence(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		queues := names(300)
 		for _, q := range queues {

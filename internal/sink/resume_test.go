@@ -10,6 +10,7 @@ import (
 	"queen/broker/protocol"
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/upload"
 )
@@ -223,6 +224,7 @@ func TestResumeReadsTheWindowThatWasOpenDuringTheBackup(t *testing.T) {
 }
 
 func TestResumeDecidesAWindowWithMorePushesThanPieces(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		large := func(c *config.Sink) { c.TargetBytes = 64 << 20 }
 		w.crashAt("after_commit")

@@ -14,6 +14,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -65,6 +66,7 @@ func (r *settingsFixture) first() *process {
 // default and at another value. The test fails if a sink setting has no case. The broker's settings
 // are tested in internal/cli/serve.
 func TestEverySetting(t *testing.T) {
+	rounds.Slow(t)
 	cases := map[string][]settingCase{}
 	for _, group := range []map[string][]settingCase{
 		requestCases(), awsCases(), objectCases(), windowCases(), nodeCases(),

@@ -61,6 +61,7 @@ func (b backlog) waitForWindow(l *process, k uint64) time.Duration {
 }
 
 func TestBacklogUsesASlowLinkWell(t *testing.T) {
+	rounds.Slow(t)
 	for name, test := range map[string]struct {
 		backlog
 		rate    float64 // bytes per second
@@ -102,6 +103,7 @@ func TestBacklogUsesASlowLinkWell(t *testing.T) {
 }
 
 func TestUploadsFollowTheSpeedOfTheLink(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		b := backlog{queues: 20, records: 2, recordBytes: 500_000}
 		uplink := slowlink.New(math.MaxFloat64, slowlink.SocketBuffer)
@@ -142,6 +144,7 @@ func TestFailedProbeDoesNotRestartUploadsOnASlowLink(t *testing.T) {
 // Records arrive faster than the link carries them, so windows always wait for memory and for the link.
 // The table's metadata is large enough to need the link too.
 func TestTableKeepsUpDuringABacklogOnASlowLink(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		const versions = 40
 		b := backlog{queues: 20, records: 1, recordBytes: 200_000}

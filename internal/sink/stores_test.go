@@ -9,10 +9,12 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 // One bad answer, or one connection that gives only bad answers, delays a backlog by seconds.
 func TestSingleFaultDoesNotStallQueue(t *testing.T) {
+	rounds.Slow(t)
 	for name, rule := range map[string]fakes3.Rule{
 		"sick connection":     {Op: "put", Status: 503, Sticky: true},
 		"throttling":          {Op: "put", Status: 400, Code: "ThrottlingException"},
@@ -42,6 +44,7 @@ func (w *fixture) pushMultipartWindow() {
 
 // If the store loses every upload, the window is sent less and less often, and the status says why.
 func TestLostUploadsAreRetriedWithBackoff(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		w.pushMultipartWindow()
 		w.s3.Script(fakes3.Rule{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"})

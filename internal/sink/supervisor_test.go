@@ -12,6 +12,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -167,6 +168,7 @@ func (s supervised) drain() {
 // The delay before a restart doubles from 1 s to 30 s, and is 1 s again after an hour without a
 // panic. A drain does not wait for the end of the delay.
 func TestRestartsBackOff(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		l := w.supervise(nil)
 		w.broker.push("orders", "p", 5)

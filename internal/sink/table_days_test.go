@@ -11,6 +11,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/sinkapi"
 )
 
@@ -94,6 +95,7 @@ func TestDroppedDaysDoNotReturnWhenTheOptionIsRaisedOrRemoved(t *testing.T) {
 }
 
 func TestMissingFileIsReportedUntilItsDayIsDropped(t *testing.T) {
+	rounds.Slow(t)
 	// January 1 is compacted, and January 2 has one object.
 	for deleted, isListed := range map[string]bool{
 		"=2000-01-01/": false, "=2000-01-02/": true, ".pq": true, ".avro": true,

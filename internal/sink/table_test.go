@@ -15,6 +15,7 @@ import (
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -245,6 +246,7 @@ func (w *fixture) checkTableClosed(records int64) {
 }
 
 func TestTableOfADeletedQueueOutlivesItsOwner(t *testing.T) {
+	rounds.Slow(t)
 	for name, c := range map[string]struct {
 		deniedOp, deniedKey string // by default, the PUTs of Avro files
 		stop                func(*process)

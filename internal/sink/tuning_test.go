@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"queen/internal/config"
+	"queen/internal/testutil/rounds"
 	"queen/stages"
 )
 
@@ -28,6 +29,7 @@ func (w *fixture) overridable(memory int64, cores int, pushing func() bool) *ato
 }
 
 func TestRunningSinkFollowsTheOverride(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		var pushing atomic.Bool
 		override := w.overridable(512<<20, 5, pushing.Load)

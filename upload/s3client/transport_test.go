@@ -74,6 +74,7 @@ func TestVirtualHostAddressing(t *testing.T) {
 }
 
 func TestFullPageOfTheLongestKeysFitsTheLimit(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		entry := "<Contents><Key>" + strings.Repeat("k", 1024) + "</Key><Owner><ID>" + strings.Repeat("0", 600) +

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/slowlink"
 )
 
@@ -247,6 +248,7 @@ func TestPartsThatHangOnASlowLinkLetSmallUploadsPass(t *testing.T) {
 // Small uploads run beside parts that a proxy is still forwarding. When such a part ends, its megabytes must
 // not count as the speed of the last few seconds.
 func TestEndOfALongPartDoesNotRaiseTheLimit(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		link := slowlink.New(50_000, 4<<20)
 		t.Cleanup(link.Close)

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/internal/testutil/crashwal"
+	"queen/internal/testutil/rounds"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -48,6 +49,7 @@ func termEntry(index, term uint64) *raft.Log {
 // several files, and some empty the log. After a power loss at any disk event, the log must open
 // with the most recently stored entry at each index, and must accept appends.
 func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
+	rounds.Slow(t)
 	var mu sync.Mutex // the log creates its files in a goroutine of its own
 	var acked ackedState
 	var images []crashImage

@@ -11,6 +11,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"queen/internal/config"
+	"queen/internal/testutil/rounds"
 )
 
 func TestInputBecomesRecordsOrIsRefused(t *testing.T) {
@@ -57,6 +58,7 @@ func TestInputBecomesRecordsOrIsRefused(t *testing.T) {
 }
 
 func TestLargeArrayIsPushedBeforeItsEndIsRead(t *testing.T) {
+	rounds.Slow(t)
 	in := strings.NewReader("[" + strings.Repeat("1,", config.MaxBodyLimit/2+chunkSize))
 	stop := errors.New("got an element")
 	if err := (&options{Queue: "q"}).scan(in, func(line) error { return stop }); err != stop || in.Len() == 0 {

@@ -114,6 +114,7 @@ func (u benchUser) checkObjectsDeleted(t *testing.T) {
 }
 
 func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
+	rounds.Slow(t)
 	u := newBenchUser(t)
 	u.bucket.Script(confirmDeletes)
 	var stdout, stderr bytes.Buffer
@@ -153,6 +154,7 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 }
 
 func TestPlainBenchUsesTheSettingsButSendsNoRequest(t *testing.T) {
+	rounds.Slow(t)
 	var requests atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
 	defer server.Close()
@@ -186,6 +188,7 @@ func TestBenchRejectsFlagsWithoutABucket(t *testing.T) {
 }
 
 func TestBenchWritesTypedColumnsOnlyWithParquet(t *testing.T) {
+	rounds.Slow(t)
 	u := newBenchUser(t)
 	u.bucket.Script(confirmDeletes)
 	file := filepath.Join(t.TempDir(), "columns.json")
@@ -388,6 +391,7 @@ func TestBenchRejectsASettingAsABrokerDoes(t *testing.T) {
 }
 
 func TestBenchEndsAtItsTimeWithAVerdict(t *testing.T) {
+	rounds.Slow(t)
 	u := newBenchUser(t)
 	u.bucket.Script(confirmDeletes)
 	var output bytes.Buffer

@@ -9,9 +9,11 @@ import (
 	"queen/internal/cli"
 	"queen/internal/cli/root"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 func TestShellCompletesQueuesGroupsAndOptions(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	sh, broker := clitest.StartBroker(t)
 	sh.Expect(cli.ExitOK, "queue create orders")

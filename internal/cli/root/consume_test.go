@@ -19,6 +19,7 @@ import (
 	"queen/internal/cli"
 	"queen/internal/cli/root"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 func TestConsume(t *testing.T) {
@@ -112,6 +113,7 @@ func TestConsume(t *testing.T) {
 }
 
 func TestConsumeEndsWhenItsQueueIsDeleted(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	sh, broker := clitest.StartBroker(t)
 
@@ -144,6 +146,7 @@ func TestConsumeEndsWhenItsQueueIsDeleted(t *testing.T) {
 }
 
 func TestTailFollowsASlowPipe(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	sh, _ := clitest.StartBroker(t)
 	sh.Run(cli.ExitOK, "1\n2\n", "push q -p a")
@@ -220,6 +223,7 @@ func TestTailAndConsumeShowTheKeyAndValueOfKafkaRecords(t *testing.T) {
 }
 
 func TestTailAndCatFilterByPartitionAndTime(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t)
 	for n, partition := range []string{"a", "b", "a", "c", "a"} {
@@ -252,6 +256,7 @@ func TestTailAndCatFilterByPartitionAndTime(t *testing.T) {
 }
 
 func TestTailReadsTheHistory(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t)
 	l.Run(cli.ExitOK, "1\n2\n", "push q -p a")

@@ -15,6 +15,7 @@ import (
 	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 // failMessages pops up to n messages as a group, and turns them into dead letters. source is a
@@ -57,6 +58,7 @@ func deadLetters(s clitest.Shell, flags string) (letters []protocol.DeadLetterIn
 func isReplay(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, "/replay") }
 
 func TestDeadLettersAreSelectedShownAndDeleted(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	sh, broker := clitest.StartBroker(t)
 	const payload = `{ "n": 9007199254740993, "t":1.50 }`
@@ -164,6 +166,7 @@ func TestReplayReachesOnlyTheGroupThatFailed(t *testing.T) {
 }
 
 func TestReplayReportsWhatItDid(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	sh, broker := clitest.StartBroker(t)
 	sh.Run(cli.ExitOK, clitest.Numbers(0, 3), "push q -p a")

@@ -11,9 +11,11 @@ import (
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/freeport"
+	"queen/internal/testutil/rounds"
 )
 
 func TestRemovedTimeIsNoPlainSuccess(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t)
 	l.Run(cli.ExitOK, "1\n2\n", "push q")
@@ -51,6 +53,7 @@ func TestRemovedTimeIsNoPlainSuccess(t *testing.T) {
 }
 
 func TestGroupCommandsShowAKafkaGroupAndNameTheToolThatChangesIt(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	port := fmt.Sprint(freeport.Reserve(t))
 	sh, broker := clitest.StartBroker(t, "QUEEN_KAFKA_PORT="+port)

@@ -13,6 +13,7 @@ import (
 	"queen/internal/cli/root"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 func TestFlushClosesTheOpenWindows(t *testing.T) {
@@ -49,6 +50,7 @@ func TestFlushClosesTheOpenWindows(t *testing.T) {
 }
 
 func TestFlushPassesOverAcknowledgedGapsAndWaitDoesNot(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartSlowLake(t)
 	expectGap := func(sh clitest.Shell) {
@@ -83,6 +85,7 @@ func TestFlushPassesOverAcknowledgedGapsAndWaitDoesNot(t *testing.T) {
 }
 
 func TestFlushFailsOnASelectedQueueWhoseNameIsTooLong(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartSlowLake(t, "QUEEN_S3_QUEUES=*,!private*")
 	long := strings.Repeat("é", 60)
@@ -103,6 +106,7 @@ func TestFlushFailsOnASelectedQueueWhoseNameIsTooLong(t *testing.T) {
 }
 
 func TestFlushDuringAnOutageTimesOutAndNamesTheCause(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartSlowLake(t)
 	l.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
@@ -120,6 +124,7 @@ func TestFlushDuringAnOutageTimesOutAndNamesTheCause(t *testing.T) {
 }
 
 func TestFlushNamesSettingsThatDifferFromTheLake(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartSlowLake(t)
 	l.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
@@ -136,6 +141,7 @@ func TestFlushNamesSettingsThatDifferFromTheLake(t *testing.T) {
 }
 
 func TestEmptyLakeSaysWhenItsFirstWindowIsDue(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	// The time must be known even before the sink has polled for records.
 	l := clitest.StartSlowLake(t, "QUEEN_S3_DISCOVERY_INTERVAL_MS=60000")
@@ -152,6 +158,7 @@ func TestEmptyLakeSaysWhenItsFirstWindowIsDue(t *testing.T) {
 }
 
 func TestHealthyFlushWaitsForTheGuardInSilence(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartSlowLake(t, "QUEEN_S3_SAFE_GUARD_MS=5000")
 	l.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")

@@ -11,9 +11,11 @@ import (
 	"queen/internal/cli/root"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 func TestChangeFromJSONLToIcebergHidesNoRecords(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t)
 	l.Run(cli.ExitOK, "1\n2\n", "push orders")
@@ -52,6 +54,7 @@ func TestEndpointThatIsAnIPAddressMeansPathStyleInSQL(t *testing.T) {
 }
 
 func TestLifecycleRulesMatchTheOption(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
 	l.Expect(cli.ExitOK, "lake lifecycle s3://lake --margin-days 1", "DaysAfterInitiation") // no margin is needed yet
@@ -131,6 +134,7 @@ func TestRemovingATableSaysThatItStaysInGlue(t *testing.T) {
 }
 
 func TestTableOfADeletedQueueIsRemoved(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
 	l.Run(cli.ExitOK, "1", "push orders")

@@ -13,9 +13,11 @@ import (
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/freeport"
+	"queen/internal/testutil/rounds"
 )
 
 func TestReplayCreatesQueuesWithoutTheDefaultRetention(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	source := clitest.StartLake(t)
 	pushWindow(source, "1", "q")
@@ -34,6 +36,7 @@ func TestReplayCreatesQueuesWithoutTheDefaultRetention(t *testing.T) {
 }
 
 func TestReplaySaysHowToKeepThePartitionsOfATopic(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	source := clitest.StartLake(t)
 	for _, partition := range []string{"0", "1", "5"} {
@@ -80,6 +83,7 @@ func TestReplaySaysHowToKeepThePartitionsOfATopic(t *testing.T) {
 }
 
 func TestReplayGoesOnAfterAnIncompleteQueue(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	source := clitest.StartLake(t)
 	for _, payload := range []string{"1", "2", "3"} {
@@ -111,6 +115,7 @@ func TestReplayGoesOnAfterAnIncompleteQueue(t *testing.T) {
 
 // The test follows "Repair a table" in docs/reference/lake.md.
 func TestRepairedTableLeavesOutADeletedObject(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	for _, layout := range []string{"merged", "per-partition"} {
 		t.Run(layout, func(t *testing.T) {
@@ -151,6 +156,7 @@ func TestRepairedTableLeavesOutADeletedObject(t *testing.T) {
 }
 
 func TestResumeNamesTheQueuesThatOnlyTheLakeHas(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t)
 	for _, queue := range []string{"a", "b"} {

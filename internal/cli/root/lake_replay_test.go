@@ -9,9 +9,11 @@ import (
 
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 func TestReplayEveryFormatAndLayout(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	for _, format := range []string{"jsonl", "parquet"} {
 		for _, layout := range []string{"merged", "per-partition"} {
@@ -42,6 +44,7 @@ func TestReplayEveryFormatAndLayout(t *testing.T) {
 // The target queues have deduplication turned off, as if they had forgotten the transaction IDs. So
 // only the progress that the replay stores in the broker can prevent duplicates.
 func TestReplayAddsNoDuplicates(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	source := clitest.StartLake(t, "QUEEN_S3_COMPRESSION=none", "QUEEN_S3_MAX_WINDOW_MS=500")
 	var times []string
@@ -97,6 +100,7 @@ func TestReplayAddsNoDuplicates(t *testing.T) {
 }
 
 func TestReplayOnlyContinuesItsTarget(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	for name, windowEach := range map[string]bool{"one window": false, "several windows": true} {
 		t.Run(name, func(t *testing.T) {
@@ -161,6 +165,7 @@ func TestReplayKeepsRecordsWithTheSameTransactionID(t *testing.T) {
 }
 
 func TestReplayStopsAtWhatItCannotPush(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	source := clitest.StartLake(t, "QUEEN_S3_COMPRESSION=none")
 	large := `"` + strings.Repeat("x", 20_000) + "\"\n"

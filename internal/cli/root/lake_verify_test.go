@@ -14,9 +14,11 @@ import (
 
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 func TestVerifyFromSkipsOnlyWindowsThatWereWrittenEarlier(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t, "QUEEN_S3_MAX_WINDOW_MS=500")
 	for n := range int64(4) {
@@ -69,6 +71,7 @@ func TestVerifyFromSkipsOnlyWindowsThatWereWrittenEarlier(t *testing.T) {
 }
 
 func TestVerifyFetchesManyPartitionsAtOnce(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		env                 string

@@ -12,9 +12,11 @@ import (
 	"queen/internal/node"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 func TestLakeWaitHasAnExitCodeForEachOutcome(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t)
 	l.Expect(cli.ExitUsage, "lake wait", "--through is required")
@@ -54,6 +56,7 @@ func TestLakeWaitWaitsForAQueueThatIsMirroredAgain(t *testing.T) {
 }
 
 func TestWaitsIncludeTheTable(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
 	l.Run(cli.ExitOK, clitest.Numbers(0, 1), "push orders -")
@@ -68,6 +71,7 @@ func TestWaitsIncludeTheTable(t *testing.T) {
 }
 
 func TestCopyOfAReplayIsNotMirrored(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t)
 	l.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
@@ -85,6 +89,7 @@ func TestCopyOfAReplayIsNotMirrored(t *testing.T) {
 
 // Only an administrator may set sinkEnabled=false, so other users need a name that no sink mirrors.
 func TestReplayWithoutAdminRoleRefusesAMirroredName(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	const secret = "hunter2-hunter2-hunter2-hunter2-jwt"
 	l := clitest.StartLake(t, "QUEEN_S3_QUEUES=orders,selected", "JWT_ENABLED=true", "JWT_SECRET="+secret)
@@ -144,6 +149,7 @@ func startBrokerWithClock(t *testing.T, ahead time.Duration) clitest.Shell {
 }
 
 func TestLakeWaitTakesNowFromTheLogClock(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	for _, ahead := range []time.Duration{240 * time.Hour, -240 * time.Hour} {
 		sh := startBrokerWithClock(t, ahead)

@@ -13,9 +13,11 @@ import (
 	"queen/internal/cli"
 	"queen/internal/cli/root"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 func TestPush(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	sh, broker := clitest.StartBroker(t, "QUEEN_MAX_BODY_BYTES=100000")
 

@@ -9,6 +9,7 @@ import (
 
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -57,6 +58,7 @@ func TestSuggestedColumnsHoldLaterValuesOfBothProtocols(t *testing.T) {
 }
 
 func TestColumnsAreTriedAndConfirmedBeforeTheyAreAdded(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	sh, _ := clitest.StartBroker(t)
 	sh.Run(cli.ExitOK, `{"id":1,"resources":[{"ARN":"a"}]}`+"\n"+`{"id":"02"}`, "push q")
@@ -83,6 +85,7 @@ func TestColumnsAreTriedAndConfirmedBeforeTheyAreAdded(t *testing.T) {
 }
 
 func TestDDLTakesNewColumnsFromTheBroker(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t)
 	l.Run(cli.ExitOK, "{}", "push q")

@@ -13,6 +13,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/freeport"
+	"queen/internal/testutil/rounds"
 )
 
 // settingCase is one value of a broker setting and its expected effect on a running process.
@@ -197,6 +198,7 @@ func hostOf(t *testing.T, r *clitest.Process) string {
 // process, by trying a usual value and another value. The test
 // fails if a setting has no test case. The sink's settings are tested in package sink.
 func TestEveryBrokerSettingTakesEffect(t *testing.T) {
+	rounds.Slow(t)
 	cases := brokerSettingCases(t)
 	known := []string{}
 	for _, s := range config.Settings() {

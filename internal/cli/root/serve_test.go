@@ -17,6 +17,7 @@ import (
 	"queen/internal/cli"
 	"queen/internal/config"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 func TestInvalidSettingsFailStartup(t *testing.T) {
@@ -137,6 +138,7 @@ func TestUnusableDataDirFailsStartup(t *testing.T) {
 
 // A client that does not read its response delays shutdown. A second signal exits immediately.
 func TestSecondSignalForcesExit(t *testing.T) {
+	rounds.Slow(t)
 	r := clitest.StartQueen(t)
 	// The payload exceeds the socket buffers.
 	push := `{"items":[{"queue":"q","partition":"p","payload":"` + strings.Repeat("x", 24<<20) + `"}]}`

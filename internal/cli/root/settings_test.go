@@ -13,6 +13,7 @@ import (
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 // The bucket accepts only the role, so a command that ignored the role would fail.
@@ -139,6 +140,7 @@ func TestCheckFailsUnlessTheStoreConfirmsTheEncryption(t *testing.T) {
 }
 
 func TestCheckFindsALakeThatTheSinkWouldRefuse(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	_, env := clitest.StartBucket(t)
 	sh := clitest.Shell{T: t, Env: append(env, "QUEEN_RAFT_DIR="+t.TempDir())}
@@ -184,6 +186,7 @@ func TestSettingsAreEffectiveAndMasked(t *testing.T) {
 }
 
 func TestTokenFitsTheSettingsOfTheBroker(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	settings := []string{
 		"JWT_ENABLED=true", clitest.JWTSecret, "JWT_ALGORITHM=HS512", "JWT_ISSUER=us", "JWT_AUDIENCE=queen",

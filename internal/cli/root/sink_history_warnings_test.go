@@ -6,9 +6,11 @@ import (
 
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 func TestCommandsSayFirstWhatHappensToAHistory(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
 	l.Expect(cli.ExitOK, "queue create plain")
@@ -37,6 +39,7 @@ func TestCommandsSayFirstWhatHappensToAHistory(t *testing.T) {
 }
 
 func TestResumeAsksBeforeAHistoryBeginsAgain(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartSlowLake(t)
 	l.Expect(cli.ExitOK, "queue create orders sinkHistoryDays=30")

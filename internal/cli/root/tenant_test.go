@@ -9,6 +9,7 @@ import (
 	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 // startProxy starts a broker with its proxy, and returns a shell that has the control-plane token.
@@ -31,6 +32,7 @@ func startProxy(t *testing.T) clitest.Shell {
 }
 
 func TestTenantsKeysStatusesAndQuotas(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	sh := startProxy(t)
 	key, stderr := sh.Run(cli.ExitOK, "", "tenant provision acme")

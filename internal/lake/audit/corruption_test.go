@@ -7,6 +7,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/internal/testutil/hostile"
+	"queen/internal/testutil/rounds"
 	"queen/upload"
 )
 
@@ -191,6 +192,7 @@ func TestEachCorruptionIsReported(t *testing.T) {
 
 // A few KB may decompress to an endless line. Verify stops reading a line at 64 MiB.
 func TestEndlessLine(t *testing.T) {
+	rounds.Slow(t)
 	m := validLake(t)
 	m[key1] = packZstd(t, strings.Repeat("x", 65<<20))
 	m.describe(1)

@@ -12,6 +12,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/internal/sinkstate"
+	"queen/internal/testutil/rounds"
 )
 
 func (l *tableLake) pin(version int64) {
@@ -152,6 +153,7 @@ func TestGCKeepsTheVersionsFromAStaleHintOn(t *testing.T) {
 // If GC removed a file that the publisher needs, the publisher would rebuild the table and call
 // Notice, which fails the test.
 func TestGCAfterEveryPutOfThePublisher(t *testing.T) {
+	rounds.Slow(t)
 	l := newTableLake(t)
 	removed := 0
 	l.publisher.Hook = func(point string) {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"queen/internal/testutil/rounds"
 )
 
 // startThree starts nodes a, b and c, with the given time between them.
@@ -31,6 +33,7 @@ func (w *testCluster) hasAssignment(spread string) func() bool {
 // When three nodes start one after another, the first node claims all six queues. It hands off four
 // queues, one at a time, and the other nodes hand off none.
 func TestStaggeredStartRebalancesOneQueueAtATime(t *testing.T) {
+	rounds.Slow(t)
 	w := newTestCluster(t, 30*time.Second, 6)
 	w.startThree(2 * time.Second)
 	if w.assignment() != "a=6 b=0 c=0" {
@@ -109,6 +112,7 @@ func TestLateNodeGetsItsShare(t *testing.T) {
 // the node died, and even if the other nodes already have their share. When the node returns, it
 // gets its share back within two TTLs.
 func TestQueuesOfKilledNodeAreClaimedAfterExpiry(t *testing.T) {
+	rounds.Slow(t)
 	for died := range 8 {
 		w := newTestCluster(t, 30*time.Second, 6)
 		w.startThree(0)

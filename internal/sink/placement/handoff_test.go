@@ -12,6 +12,7 @@ import (
 // and wait longer before the next offer. The test allows 8 claims per hour, and an average of 0.05
 // queues without an owner.
 func TestHandoffsBackOffIfNoNodeAccepts(t *testing.T) {
+	rounds.Slow(t)
 	for _, names := range [][]string{{"a", "b", "c"}, {"a", "b"}}[:rounds.Of(2, 1)] {
 		w := newTestCluster(t, 30*time.Second, 6)
 		for i, name := range names {

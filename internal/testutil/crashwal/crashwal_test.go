@@ -13,6 +13,8 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/types"
 	"go.uber.org/goleak"
+
+	"queen/internal/testutil/rounds"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -152,6 +154,7 @@ func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 // then commits the next file to the meta store. After a crash between those two steps, the log
 // rejects every append. broker/raftnode/raftlog repairs that when it opens the log.
 func TestAcknowledgedEntriesSurvive(t *testing.T) {
+	rounds.Slow(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	ops := make(map[Op]int)
 	n, sealed := 0, 0

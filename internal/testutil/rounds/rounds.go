@@ -1,6 +1,10 @@
-// Package rounds scales the work of tests. By default, a test runs just enough rounds to cover each
-// kind of case once, so that `go test ./...` is quick. With QUEEN_TEST_LONG=1, a test runs enough
-// rounds to hit rare cases, and the slow tests run too. `make test-long` sets that variable.
+// Package rounds scales the work of tests. There are three levels, and each contains the previous one:
+//
+//   - `make test` passes -short, which skips the tests and cases that call Slow.
+//   - `make test SLOW=1` and plain `go test` run those too. A test runs just enough rounds to cover
+//     each kind of case once.
+//   - `make test-long` sets QUEEN_TEST_LONG=1. A test runs enough rounds to hit rare cases, and the
+//     tests that call SkipUnlessLong run too.
 package rounds
 
 import (
@@ -8,10 +12,21 @@ import (
 	"testing"
 )
 
+// Slow skips a test under -short. Call it in a test that takes about a second of CPU on a slow
+// machine, or that waits for several seconds.
+//
+// -short must only skip, and never change what a test does, because .ci/run does not pass it.
+func Slow(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("slow: run it with make test SLOW=1, or without -short")
+	}
+}
+
 // Long reports whether the long rounds were asked for.
 func Long() bool { return os.Getenv("QUEEN_TEST_LONG") == "1" }
 
-// SkipUnlessLong skips a slow test in the quick suite. cost says what makes the test slow.
+// SkipUnlessLong skips a very slow test, except in the long rounds. cost says what makes the test slow.
 func SkipUnlessLong(t testing.TB, cost string) {
 	t.Helper()
 	if !Long() {
