@@ -801,6 +801,7 @@ func (f badSegmentFile) ReadAt(b []byte, off int64) (int, error) {
 }
 
 func TestSegmentWhoseReadsKeepFailingIsReported(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := startFilledCluster(t, 0)
 		var read atomic.Pointer[func() error]

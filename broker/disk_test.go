@@ -22,6 +22,7 @@ import (
 	"queen/broker/state/kv"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -207,6 +208,7 @@ func TestBallastIsReleasedOnlyToStartOnAFullDisk(t *testing.T) {
 }
 
 func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		opts, _ := reportingOptions(t)
 		b := startBroker(t, opts)

@@ -135,6 +135,7 @@ func TestClusterFormsOnlyWhenEveryPeerHasAnswered(t *testing.T) {
 // Nodes 1 and 2 elect the first leader before node 3 has asked them, and node 2 stops before node 3 has
 // an entry. Node 3 cannot tell that from the loss of its disk, so it must not give node 1 a majority.
 func TestNodeThatMissedTheFirstElectionWaitsForBothOthers(t *testing.T) {
+	rounds.Slow(t)
 	for name, resume := range map[string]func(c *testCluster){
 		"node 2 returns": func(c *testCluster) {
 			c.start(2, false)
@@ -247,6 +248,7 @@ func TestMistakeOfOneNodeIsRepairedByCorrectingIt(t *testing.T) {
 }
 
 func TestWipedMajorityWaitsForTheSurvivor(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()

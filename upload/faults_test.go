@@ -100,6 +100,7 @@ func TestForeignUploadsAreNotAborted(t *testing.T) {
 // Encryption headers are sent only with the requests that create an object, and only if encryption
 // is configured.
 func TestEncryptionWorksWithStrictStore(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct{ sse, key string }{{"", ""}, {"AES256", ""}, {"aws:kms", ""}, {"aws:kms", "key-1"}} {
 			b := newTestBucket(t, fakes3.Options{Proxy: func(r *http.Request) {

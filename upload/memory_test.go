@@ -265,6 +265,7 @@ func TestMD5IsComputedSpeculatively(t *testing.T) {
 
 // The manifest is written in pieces, so a long list of lost records needs no large buffer.
 func TestLostRangesAreStreamed(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		job := testJob()

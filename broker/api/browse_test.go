@@ -73,6 +73,7 @@ func (f *fixture) expectBrowsed(t testing.TB, query, want string) {
 
 // The pages end inside appends, and between appends with the same timestamp.
 func TestBrowsingListsEveryMessageOnce(t *testing.T) {
+	rounds.Slow(t)
 	type message struct {
 		id, partition, time string
 		offset              int

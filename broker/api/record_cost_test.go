@@ -11,6 +11,7 @@ import (
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/kv"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -28,6 +29,7 @@ func TestRecordsPerPushAreLimited(t *testing.T) {
 }
 
 func TestReplacedTimersAreLimitedInBytes(t *testing.T) {
+	rounds.Slow(t)
 	f := newFixture(t, nil)
 	tenant := f.defaultTenant(t)
 	block := segment.AppendMessage(nil, segment.Message{Payload: make([]byte, maxTimerPayload)})

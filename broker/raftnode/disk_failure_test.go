@@ -18,6 +18,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
+	"queen/internal/testutil/rounds"
 	"queen/stages/sinkapi"
 )
 
@@ -284,6 +285,7 @@ func TestStableStoreFailureStopsNode(t *testing.T) {
 // earlier. Eventually it sends entries that the follower has truncated. The follower must still
 // catch up once it has space again.
 func TestFollowerWithATruncatedLogCatchesUpAfterAFullDisk(t *testing.T) {
+	rounds.Slow(t)
 	for _, fullFor := range []time.Duration{100 * time.Millisecond, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 3)

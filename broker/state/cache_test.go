@@ -7,6 +7,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"queen/internal/testutil/rounds"
 )
 
 // newBareState returns a state that has nothing but an in-memory pebble. Background work is turned
@@ -46,6 +48,7 @@ func fill(t *testing.T, db *pebble.DB, bytes int) {
 
 // The cache still has capacity for blocks when the memtables have grown to their full size.
 func TestBlockCacheWorksWithFullMemtables(t *testing.T) {
+	rounds.Slow(t)
 	db := dbOf(newBareState(t)).DB
 	fill(t, db, memTableBytes*7/4)
 	before := db.Metrics()

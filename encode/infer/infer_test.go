@@ -453,6 +453,7 @@ func FuzzExtend(f *testing.F) {
 // The last column of a field holds each of its values, in whatever windows they come. The exception is the
 // long beside a double, which is there only for the integers that the double rounds.
 func TestOneColumnHoldsAllValuesOfAField(t *testing.T) {
+	rounds.Slow(t)
 	values := strings.Fields(`true "true" 7 "7" 7.0 0.5 9007199254740993 18446744073709551615 1e400 "a" ` +
 		`"2026-01-12T10:00:00Z" [1]`)
 	n := len(values)

@@ -11,6 +11,7 @@ import (
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/state/kv"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -112,6 +113,7 @@ func TestKafkaGroupThatMissedRecordsIsAProblemUntilAnHourAfterItMovedOn(t *testi
 }
 
 func TestCheckReadsALimitedNumberOfOffsetsAndStillFindsTheStuckKafkaGroup(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		const partitions = 1024
 		n := startNode(t)

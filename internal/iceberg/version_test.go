@@ -52,6 +52,7 @@ func TestVersionsMatchGoldenBytes(t *testing.T) {
 }
 
 func TestManifestsAreMergedAndSnapshotsExpire(t *testing.T) {
+	rounds.Slow(t)
 	f := newFixture(t)
 	for range 255 {
 		f.commit("parquet", time.Hour, 1)

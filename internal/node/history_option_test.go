@@ -6,6 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -46,6 +47,7 @@ func TestHistoryOptionIsRefusedWithTheReason(t *testing.T) {
 }
 
 func TestOnlyAnAdministratorChangesTheHistoryOptionAndItEndsWithTheQueue(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	n, _, _ := openCatalog(t)
 	hasHistory := func(role string, status int, fields string) bool {

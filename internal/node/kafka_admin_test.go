@@ -331,6 +331,7 @@ func TestKafkaDeleteWaitsForTheSink(t *testing.T) {
 }
 
 func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	const listed = "compacted_topic_not_mirrored "
 	f, _ := newHourFixture(t)

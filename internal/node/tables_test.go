@@ -13,6 +13,7 @@ import (
 )
 
 func TestTableReportsOnlyTheTimesThatItLeavesOut(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	f := newHealthFixture(t)
 	f.restart(f.sink("QUEEN_S3_FORMAT=jsonl")...)

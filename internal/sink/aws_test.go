@@ -10,6 +10,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 const testRole = "arn:aws:iam::123456789012:role/writer"
@@ -43,6 +44,7 @@ func awsCases() map[string][]settingCase {
 }
 
 func TestEveryObjectGetsTheACLAndOnlyDataTheStorageClass(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		r := &settingsFixture{w, w.environment("QUEEN_S3_STORAGE_CLASS=GLACIER_IR", "QUEEN_S3_ACL=private",
 			"QUEEN_S3_EXPECTED_BUCKET_OWNER=123456789012", "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true",

@@ -386,6 +386,7 @@ func TestOnlyTheFirstObjectOfAWindowIsSentEarly(t *testing.T) {
 // The requests of both windows wait for the same connection, and an upload that waits for its
 // intent must not keep that connection.
 func TestOverlapNeedsOnlyOneConnection(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		w.maxConns = 1
 		w.pushMultipartBacklog()

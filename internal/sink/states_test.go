@@ -13,6 +13,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -269,6 +270,7 @@ func failingBucket(_ *fixture, l *process) bool {
 // which is easy to review. Values that differ from run to run are replaced with placeholders. For
 // each state, the test also checks the types of all fields, and which fields may be null.
 func TestEveryStateIsReported(t *testing.T) {
+	rounds.Slow(t)
 	var all strings.Builder
 	for _, p := range append(append(healthyStates(), kvStates()...), bucketStates()...) {
 		t.Run(p.name, func(t *testing.T) {

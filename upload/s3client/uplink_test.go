@@ -130,6 +130,7 @@ func TestPartThatTricklesDoesNotBlockAFastLink(t *testing.T) {
 
 // TCP does not share a link equally, so one connection may starve while the others do well.
 func TestOneSlowConnectionInterruptsNoUpload(t *testing.T) {
+	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		starved := slowlink.New(20_000, slowlink.SocketBuffer)
 		defer starved.Close()

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"queen/broker/state/dedup"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -220,6 +221,7 @@ func TestRestoreAcceptsOnlyNewestBucket(t *testing.T) {
 // small, false positives are rare, and memory is bounded and released. The same holds for a
 // reloaded index, which keeps appending to the same entries.
 func TestLargeBucketStaysWithinBounds(t *testing.T) {
+	rounds.Slow(t)
 	const n = 30_000
 	s := newFixture(t, inMemory, newTx(), 1)
 	s.shared.FilterBudget = 8 << 20

@@ -190,6 +190,7 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 }
 
 func TestTailAndConsumeShowTheKeyAndValueOfKafkaRecords(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	sh, _ := clitest.StartBroker(t)
 	var stored string

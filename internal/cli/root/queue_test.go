@@ -5,11 +5,13 @@ import (
 
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 // The CLI rejects queue options that would have no effect. The API accepts them for compatibility,
 // and "queen status" then reports them.
 func TestIneffectiveSettingsAreRejectedOrReported(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	_, env := clitest.StartBucket(t)
 	sh, broker := clitest.StartBroker(t, env...)
