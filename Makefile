@@ -64,7 +64,7 @@ LARGE      := ./internal/node ./internal/sink ./internal/cli/root ./broker ./bro
 WITH_TESTS  = $(shell $(GO) list -e -f '{{if or .Error .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(LARGE) ./...)
 TESTED      = $(or $(PACKAGES),$(WITH_TESTS))
 # These two packages are not part of the binary, and their tests take seconds to link.
-QUICK       = -short $(filter-out queen/bench queen/internal/openapi,$(TESTED))
+QUICK       = $(or $(PACKAGES),$(filter-out queen/bench queen/internal/openapi,$(WITH_TESTS)))
 # The race detector would change the memory that the first five tests measure. With the detector, pebble
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
@@ -93,7 +93,7 @@ demo: build ## push three records, show them in a local S3 bucket, and exit
 
 # Many tests wait for a disk or a timer, so run more of them at once than two cores would.
 test: ## run the quick unit and integration tests (SLOW=1 adds the slow ones); needs only Go
-	@$(UNIT_TEST) -p 4 -parallel 8 $(if $(SLOW),$(TESTED),$(QUICK))
+	@$(UNIT_TEST) -p 4 -parallel 8 $(if $(filter 1,$(SLOW)),$(TESTED),-short $(QUICK))
 
 lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutations still apply
 	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done

@@ -100,8 +100,8 @@ func (s *TimerSchedule) Scheduled() <-chan struct{} { return s.scheduled }
 // Queues take turns. The 64 queues that have waited longest get equal shares of the command. The
 // command lists the first timer of every queue, then the second, and so on. So a backlog of a
 // million timers delays the timer of another queue by only one command.
-func findDue(s *TimerSchedule, db pebble.Reader, now record.Micros) ([]command.DueTimer, error) {
-	queues := s.nextQueues(now)
+func findDue(schedule *TimerSchedule, db pebble.Reader, now record.Micros) ([]command.DueTimer, error) {
+	queues := schedule.nextQueues(now)
 	shares := make([][]timer.Position, len(queues))
 	rounds := 0
 	for i, q := range queues {
@@ -111,16 +111,16 @@ func findDue(s *TimerSchedule, db pebble.Reader, now record.Micros) ([]command.D
 			return nil, fmt.Errorf("timers of queue %d: %w", q.config.ID, err)
 		}
 
-		s.setFirst(q, first)
+		schedule.setFirst(q, first)
 		// The search found no due timer, for example only cancelled timers. That counts as a turn
 		// too.
 		if len(due) == 0 {
-			s.endTurn(q)
+			schedule.endTurn(q)
 		}
 		shares[i] = due
 		rounds = max(rounds, len(due))
 	}
-	s.updateNext()
+	schedule.updateNext()
 
 	var timers []command.DueTimer
 	for round := range rounds {

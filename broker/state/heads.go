@@ -83,7 +83,7 @@ func (ht *headTracker) forget(q *queue) {
 	ht.purged[q.config.ID] = true
 }
 
-// commitEntry commits the batch of a raft entry, which deletes the entries of the removed partitions.
+// commitEntry commits a raft entry's batch, which deletes the entries of the removed partitions.
 //
 // A concurrent flush may hold copies of those partitions, and must not write them back. Nor may the
 // flush skip them before this batch is committed: a crash could then leave outdated entries behind

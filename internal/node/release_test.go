@@ -81,7 +81,7 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 			},
 		} {
 			t.Run(strings.TrimSuffix(filepath.Base(path), ".zip")+"/"+name, func(t *testing.T) {
-				if strings.HasPrefix(filepath.Base(path), "format-") { // a development build
+				if strings.HasPrefix(filepath.Base(path), "format-") && name != "directory" { // a development build
 					rounds.Slow(t)
 				}
 				t.Parallel()

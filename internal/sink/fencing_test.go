@@ -93,7 +93,7 @@ func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 	})
 }
 
-// pushMultipartWindow pushes enough data for an upload in five parts (three in the quick suite). It
+// pushMultipartWindow pushes enough data for an upload in five parts (three by default). It
 // returns the settings that the sink needs for that upload.
 func pushMultipartWindow(w *fixture) func(*config.Sink) {
 	w.broker.pad = 500_000

@@ -264,7 +264,7 @@ func (c *testCluster) checkStable(duration time.Duration) {
 }
 
 // waitSharesWithin is waitShares with a time limit. The limit depends on the machine, so it does
-// not apply in the quick suite; package sink checks the exact times in simulated time.
+// not apply by default; package sink checks the exact times in simulated time.
 func (c *testCluster) waitSharesWithin(limit time.Duration, want ...int) time.Duration {
 	c.t.Helper()
 	took := c.waitShares(2*time.Minute, want...)

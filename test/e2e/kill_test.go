@@ -18,7 +18,7 @@ import (
 // an object, between an intent and its pointer, and at random. Afterwards every acknowledged record
 // is in the log once, and the lake equals the log.
 //
-// In the quick suite, the test kills six times, and only while the proxy holds a request. It then
+// By default, the test kills six times, and only while the proxy holds a request. It then
 // requires no minimum throughput.
 func TestKillLoop(t *testing.T) {
 	wantKills, wantPushes, points := 20, int64(20_000), []killPoint{duringObject, duringManifest, atRandom}

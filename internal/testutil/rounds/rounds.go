@@ -1,4 +1,4 @@
-// Package rounds scales the work of tests. There are three levels, and each contains the previous one:
+// Package rounds scales the work of tests. Each of its three levels contains the previous one:
 //
 //   - `make test` passes -short, which skips the tests and cases that call Slow.
 //   - `make test SLOW=1` and plain `go test` run those too. A test runs just enough rounds to cover
@@ -26,7 +26,7 @@ func Slow(t testing.TB) {
 // Long reports whether the long rounds were asked for.
 func Long() bool { return os.Getenv("QUEEN_TEST_LONG") == "1" }
 
-// SkipUnlessLong skips a very slow test, except in the long rounds. cost says what makes the test slow.
+// SkipUnlessLong skips a very slow test, except in the long rounds. cost says what makes it slow.
 func SkipUnlessLong(t testing.TB, cost string) {
 	t.Helper()
 	if !Long() {
