@@ -14,7 +14,6 @@ import (
 	"testing"
 
 	"queen/internal/cli/bench"
-	"queen/internal/testutil/rounds"
 )
 
 func TestStoreKeepsDataInOrder(t *testing.T) {
@@ -35,7 +34,6 @@ func TestStoreKeepsDataInOrder(t *testing.T) {
 
 // TestOnlyWrongOutputAndMemoryFailTheReport runs the report on a real binary, with one fault each.
 func TestOnlyWrongOutputAndMemoryFailTheReport(t *testing.T) {
-	rounds.Slow(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("the benchmarks need Linux")
 	}
