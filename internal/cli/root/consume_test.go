@@ -14,7 +14,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"queen/internal/cli"
 	"queen/internal/cli/root"
@@ -266,13 +265,7 @@ func TestTailReadsTheHistory(t *testing.T) {
 	l.Wait(3)
 
 	l.Run(cli.ExitOK, "", "queue configure q maxWaitTimeSeconds=1")
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		if stdout, _ := l.Run(cli.ExitOK, "", "tail q --raw"); stdout == "" {
-			break
-		} else if time.Now().After(deadline) {
-			t.Fatalf("the log still has %q", stdout)
-		}
-	}
+	l.WaitForNoOutput("tail q --raw")
 
 	l.Run(cli.ExitOK, "", "queue configure q maxWaitTimeSeconds= sinkHistoryDays=1")
 	l.Run(cli.ExitOK, "4\n", "push q -p a")

@@ -122,6 +122,20 @@ func (s Shell) WaitFor(line, text string) {
 	}
 }
 
+// WaitForNoOutput repeats a command line, which must succeed, until it prints nothing to standard output.
+func (s Shell) WaitForNoOutput(line string) {
+	s.T.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		stdout, _ := s.Run(cli.ExitOK, "", line)
+		if stdout == "" {
+			return
+		}
+		if time.Now().After(deadline) {
+			s.T.Fatalf("queen %s still prints\n%s", line, stdout)
+		}
+	}
+}
+
 // ExpectPayloads checks the payloads of a queue. To check one partition, pass "QUEUE -p PARTITION"
 // as queue.
 func (s Shell) ExpectPayloads(queue, want string) {
