@@ -281,8 +281,8 @@ type Bound struct {
 	Value  []byte `avro:"value"`
 }
 
-// Damage is an error in the content of a table or a checkpoint, such as a corrupt file. A failure to
-// read from the store is not damage.
+// Damage is an error in the content of a lake, such as a corrupt file. A failure to read from the
+// store is not damage.
 type Damage struct {
 	Problem
 	missing bool

@@ -5,8 +5,11 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"iter"
 	"maps"
 	"slices"
 	"sort"
@@ -158,7 +161,8 @@ func WindowOf(prefix, key string) uint64 {
 }
 
 // ReadObjects is like ReadWindow for a valid manifest, but a NULL payload stays nil. The temporary files are
-// in dir, or in the system's directory if dir is "".
+// in dir, or in the system's directory if dir is "". The error is a Damage if an object was downloaded
+// completely, but is not what the manifest describes.
 func ReadObjects(ctx context.Context, store Store, m *Manifest, dir string, each func(Row) error) error {
 	for _, object := range m.Objects {
 		var eachErr error
@@ -166,8 +170,14 @@ func ReadObjects(ctx context.Context, store Store, m *Manifest, dir string, each
 			eachErr = each(row)
 			return eachErr
 		})
-		if err != nil {
-			return cmp.Or(eachErr, fmt.Errorf("%s: %w", object.Key, err))
+		switch {
+		case err == nil:
+		case eachErr != nil:
+			return eachErr
+		case ctx.Err() != nil || errors.Is(err, ErrStore) || errors.As(err, new(*fs.PathError)): // the temporary file
+			return fmt.Errorf("%s: %w", object.Key, cmp.Or(ctx.Err(), err))
+		default:
+			return Damagef(object.Key, "%v", err)
 		}
 	}
 	return nil
@@ -186,7 +196,11 @@ func readVerified(
 	}
 
 	if m.Format == "parquet" {
-		_, err := readParquetRows(ctx, file, m, nil, row)
+		rows := func(f *parquetfile.File) iter.Seq2[parquetfile.Row, error] {
+			f.IsJSON = scansAsJSON
+			return f.Rows()
+		}
+		_, err := readParquetRows(ctx, file, m, rows, row)
 		return err
 	}
 	lines := lineParser{isJSON: scansAsJSON}

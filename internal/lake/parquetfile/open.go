@@ -7,6 +7,7 @@
 package parquetfile
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -41,6 +42,9 @@ type File struct {
 	Queue, Tenant string
 	Records       int64
 	Columns       []Column // the typed columns, in the order of their ids
+	// IsJSON checks each payload. Open sets it to json.Valid.
+	IsJSON func(payload []byte) bool
+
 	ids, payloads *file.Reader
 	// payloadProperties belongs to the reader payloads, which reads the typed columns too.
 	payloadProperties *parquet.ReaderProperties
@@ -79,7 +83,7 @@ func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f 
 		return file.NewParquetReader(io.NewSectionReader(r, 0, size), file.WithReadProps(p), file.WithMetadata(meta))
 	}
 
-	f = &File{payloadProperties: properties(min(maxPayload, limit)), typedLimit: limit}
+	f = &File{IsJSON: json.Valid, payloadProperties: properties(min(maxPayload, limit)), typedLimit: limit}
 	if f.ids, err = open(properties(maxIDPage)); err != nil {
 		return nil, err
 	}

@@ -3,7 +3,6 @@ package parquetfile
 import (
 	"cmp"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -131,11 +130,11 @@ func (r *reader) next() (row Row, err error) {
 	}
 	row.Cells = r.cells
 	r.updateStats(row)
-	return row, checkRow(row)
+	return row, r.file.checkRow(row)
 }
 
 // checkRow returns an error for a row that no producer can have sent.
-func checkRow(row Row) error {
+func (f *File) checkRow(row Row) error {
 	switch {
 	case !utf8.ValidString(row.Partition) || !utf8.ValidString(row.TxID):
 		return errors.New("a name is not UTF-8")
@@ -144,7 +143,7 @@ func checkRow(row Row) error {
 	case row.Payload != nil && len(row.Payload) == 0:
 		return errors.New("empty payload: expected JSON or NULL")
 	case row.Payload != nil:
-		if !utf8.Valid(row.Payload) || !json.Valid(row.Payload) {
+		if !utf8.Valid(row.Payload) || !f.IsJSON(row.Payload) {
 			return errors.New("payload is not one JSON value")
 		}
 	}
