@@ -46,12 +46,16 @@ func (c *Call) FindEventTimes(searches []EventTimeSearch) error {
 	}
 
 	histories := make([]*sinkapi.HistoryPartition, len(searches))
+	timeout := historyStartWait
 	for i := range searches {
 		if searches[i].Err == nil {
 			histories[i] = searches[i].history
 		}
+		if histories[i] != nil && searches[i].From >= 0 {
+			timeout = historySearchWait
+		}
 	}
-	c.searchHistory(histories,
+	c.searchHistory(histories, timeout,
 		func(i int, h sinkapi.History) error { return searches[i].searchHistory(h) },
 		func(i int, err error) { searches[i].Err = err })
 	return nil

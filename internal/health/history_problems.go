@@ -18,7 +18,17 @@ func historyProblems(reports []nodeReport) problemSet {
 		for _, f := range r.History {
 			p := newProblem(CauseHistoryUnreadable, "Node %d cannot read the history of queue %.256q: %s.",
 				r.Node.ID, f.Queue, f.Reason)
-			if f.End != 0 {
+			switch {
+			case f.Denied:
+				p.Advice += " A history needs the permissions s3:GetObject and s3:ListBucket. Without " +
+					"s3:ListBucket, the store also denies access to an object that has expired."
+				p.subject = "denied"
+			case f.Archived:
+				p.Advice += fmt.Sprintf(" If a lifecycle rule archives old objects, end the history before them: "+
+					"run `queen queue configure %s sinkHistoryDays=DAYS`, with at least one day less than the rule has.",
+					argument(f.Queue, "QUEUE"))
+				p.subject = "archived " + f.Queue
+			case f.End != 0:
 				p.Advice += adviceToSkip(f)
 				p.subject = p.Detail
 			}

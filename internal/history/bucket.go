@@ -89,9 +89,16 @@ func (h *History) unpackWindow(ctx context.Context, queue string, part key, rese
 		m.Objects = slices.DeleteFunc(m.Objects, isOther)
 	}
 
+	var total int64
 	var spooled int64 // one object at a time is copied to the disk, and checked before it is unpacked
 	for _, o := range m.Objects {
+		total += o.Bytes
 		spooled = max(spooled, o.Bytes)
+	}
+	if total > smallObjectBytes || len(m.Objects) > smallObjects {
+		if err := h.cache.admitLarge(part); err != nil {
+			return value{}, err
+		}
 	}
 	if err := reserve(spooled); err != nil {
 		return value{}, err
@@ -102,14 +109,14 @@ func (h *History) unpackWindow(ctx context.Context, queue string, part key, rese
 		return w.add(r.Partition, r.Offset, r.TS, r.TxID, r.Payload)
 	})
 	t, err := w.finish(cmp.Or(err, reserve(-spooled)))
-	if isDamage(err) && part.partition == "" && len(m.Objects) > 0 && m.Objects[0].Partition != nil {
+	if isOfOneObject(err) && part.partition == "" && len(m.Objects) > 0 && m.Objects[0].Partition != nil {
 		return value{}, nil
 	}
 	return value{table: t, time: m.End}, err
 }
 
 // position returns the offset of a partition's first record after window k. A checkpoint is only a hint, so
-// known is false if it is missing or damaged, or belongs to another series or partition.
+// known is false if it is missing, damaged or archived, or belongs to another series or partition.
 func (h *History) position(p *sinkapi.HistoryPartition, k uint64) (offset int64, known bool, _ error) {
 	if k < p.First {
 		return 0, false, nil
@@ -125,8 +132,7 @@ func (h *History) position(p *sinkapi.HistoryPartition, k uint64) (offset int64,
 		})
 
 		t, err := w.finish(err)
-		// Without the permission to list, a store denies access to a missing object.
-		if s3client.IsNotFound(err) || s3client.IsAccessDenied(err) || errors.As(err, new(lake.Damage)) {
+		if isOfOneObject(err) {
 			return value{}, nil
 		}
 		return value{table: t, time: end}, err
@@ -164,7 +170,7 @@ func (h *History) readEnd(ctx context.Context, queue string, k uint64) (record.M
 	}
 
 	const maxMissing = 16
-	for next, failure := k+1, err; next <= k+maxMissing && !isOutage(failure); next++ {
+	for next, failure := k+1, err; next <= k+maxMissing && isDamage(failure); next++ {
 		if m, failure = h.readManifest(ctx, queue, next); failure == nil {
 			return m.Start, nil
 		}
@@ -172,12 +178,12 @@ func (h *History) readEnd(ctx context.Context, queue string, k uint64) (record.M
 	return 0, err
 }
 
-// isOutage reports whether an error says nothing about one object.
-func isOutage(err error) bool {
-	_, isRequest := errors.AsType[*s3client.Error](err)
-	isMissing := s3client.IsNotFound(err) || s3client.IsAccessDenied(err)
-	return (isRequest && !isMissing) || errors.Is(err, context.Canceled)
-}
+// isDamage reports whether an error shows that an object is missing, or that its content is wrong. Only such an
+// object may be skipped. After any other error, such as a broken download or a 403, the object may be intact.
+func isDamage(err error) bool { return s3client.IsNotFound(err) || errors.As(err, new(lake.Damage)) }
+
+// isOfOneObject reports whether an error says that one object cannot be read, while others may be readable.
+func isOfOneObject(err error) bool { return isDamage(err) || s3client.IsArchived(err) }
 
 // oldest returns the number of the oldest window that is served, and the time of its oldest record. If there
 // is none yet, the result is a later number and the time never.
@@ -204,7 +210,7 @@ func (h *History) findOldest(ctx context.Context, q sinkapi.HistoryQueue) (_ val
 			return true
 		}
 		m, failure := h.readManifest(ctx, q.Queue, q.First+uint64(i))
-		if isOutage(failure) {
+		if !isOfOneObject(failure) {
 			err = failure
 		}
 		return failure != nil || m.End > q.Since
@@ -214,10 +220,17 @@ func (h *History) findOldest(ctx context.Context, q sinkapi.HistoryQueue) (_ val
 		m, err := h.readManifest(ctx, q.Queue, k)
 		switch {
 		case s3client.IsNotFound(err):
-		case isOutage(err):
+		case isOfOneObject(err):
+			// Without the manifest, only a listing shows whether the window is too old. If it is not, reading
+			// the window reports the error.
+			next, err := h.nextStored(ctx, q, k-1)
+			if err != nil || next == k {
+				return value{first: k, time: never}, err
+			}
+			k = next
+			continue
+		case err != nil:
 			return value{}, err
-		case err != nil: // reading the window reports the damage
-			return value{first: k, time: never}, nil
 		case m.Records == 0:
 			k++
 			continue
@@ -251,7 +264,7 @@ func (h *History) nextStored(ctx context.Context, q sinkapi.HistoryQueue, k uint
 	next, candidates := q.Last+1, 0
 	for o, err := range h.opts.Client.List(ctx, root, root+"dt="+q.Since.Time().UTC().Format(time.DateOnly)) {
 		if err != nil {
-			return 0, fmt.Errorf("window %d is missing, and the later ones cannot be listed: %w", k, err)
+			return 0, fmt.Errorf("list the windows after window %d: %w", k, err)
 		}
 		if stored := lake.WindowOf(h.prefix, o.Key); stored > k {
 			next = min(next, stored)

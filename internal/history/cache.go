@@ -16,10 +16,17 @@ import (
 const (
 	maxEntries = 512 // each may hold a table of maxInMemory bytes
 	maxLoading = 256 // including the loads that wait for their turn; see share
-	// maxDownloads limits the windows that are unpacked at once, and maxLookups the loads of metadata.
-	maxDownloads = 2
+	// maxWindows limits the windows that are loaded at once, and maxLookups the loads of metadata. Of the
+	// windows, maxDownloads may be large, because unpacking those takes CPU time from pushes.
+	maxWindows   = 8
 	maxLookups   = 8
+	maxDownloads = 2
+	// maxSpeculative limits the entries that only ifSmall has asked for, so that they cannot evict all others.
+	maxSpeculative = maxEntries / 4
 )
+
+// MaxRequests is how many requests a History sends at once, at most.
+const MaxRequests = maxWindows + maxLookups + maxDownloads
 
 const (
 	// retryDelay is how long a failed load is not repeated.
@@ -76,6 +83,8 @@ type entry struct {
 
 	isLoading    bool
 	isWanted     bool      // a reader has asked for it, as opposed to a read-ahead
+	mayBeLarge   bool      // something other than ifSmall has asked for it
+	hasDownload  bool      // its load holds one of cache.downloads
 	loaded, used time.Time // loaded is zero before the first load has ended
 	held         int64     // bytes on the disk
 	number       uint64    // of its last load
@@ -86,6 +95,7 @@ type need uint8
 
 const (
 	ifCached need = iota // fail with errNotCached
+	ifSmall              // load a window, unless it is large; see admitLarge
 	soon                 // load it, if a download is free
 	now                  // load it
 )
@@ -94,7 +104,9 @@ var (
 	errNotCached = errors.New("not in the cache")
 	// errAbandoned ends a load that nobody waits for, or that has to let another load go first.
 	errAbandoned = errors.New("the load was abandoned")
-	errDiskLow   = errors.New("the window does not fit on this node's disk, above its reserve")
+	// errLarge ends the load of a large window that has no download. An entry keeps it only for ifSmall.
+	errLarge   = errors.New("the window is large")
+	errDiskLow = errors.New("the window does not fit on this node's disk, above its reserve")
 )
 
 // cache loads values in the background, and keeps them. A load outlives the request that has started it,
@@ -103,12 +115,12 @@ var (
 // The bytes of all entries and loads stay within Options.CacheBytes, unless one window alone is larger.
 // Readers pin nothing: a reader whose table is evicted gets fewer records, and asks again.
 type cache struct {
-	opts      *Options
-	ctx       context.Context
-	cancel    context.CancelFunc
-	running   sync.WaitGroup
-	downloads chan struct{}
-	lookups   chan struct{}
+	opts    *Options
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	windows, lookups, downloads slots
 
 	mu      sync.Mutex
 	entries map[key]*entry
@@ -122,8 +134,9 @@ type cache struct {
 func newCache(opts *Options) *cache {
 	c := &cache{
 		opts:      opts,
-		downloads: make(chan struct{}, maxDownloads),
-		lookups:   make(chan struct{}, maxLookups),
+		windows:   slots{free: maxWindows},
+		lookups:   slots{free: maxLookups},
+		downloads: slots{free: maxDownloads},
 		entries:   map[key]*entry{},
 		shares:    map[key]int{},
 	}
@@ -150,11 +163,18 @@ func (c *cache) get(queue string, k key, when need, load loadFunc) (value, error
 	defer c.mu.Unlock()
 
 	e := c.entries[k]
+	if e != nil && errors.Is(e.err, errLarge) {
+		if when == ifSmall {
+			return value{}, errLarge
+		}
+		e = nil
+	}
+
 	mayLoad := c.shares[k.share()] < maxLoading-c.loading && c.ctx.Err() == nil
 	switch {
 	case e == nil && when == ifCached:
 		return value{}, errNotCached
-	case e == nil && (!mayLoad || (when == soon && len(c.downloads) == maxDownloads)):
+	case e == nil && !(mayLoad && c.hasRoomFor(when)):
 		return value{}, sinkapi.ErrHistoryPending
 	case e == nil:
 		e = &entry{key: k, name: queue}
@@ -165,40 +185,103 @@ func (c *cache) get(queue string, k key, when need, load loadFunc) (value, error
 	}
 
 	e.used = c.opts.Now()
-	e.isWanted = e.isWanted || when != soon
+	e.isWanted = e.isWanted || when == ifCached || when == now
+	e.mayBeLarge = e.mayBeLarge || when != ifSmall
 	if e.loaded.IsZero() {
 		return value{}, sinkapi.ErrHistoryPending
 	}
 	return e.value, e.err
 }
 
+// hasRoomFor reports whether a read-ahead may start. It is true for any other need. The caller holds mu.
+func (c *cache) hasRoomFor(when need) bool {
+	if when != ifSmall {
+		return when != soon || c.downloads.isFree()
+	}
+
+	speculative := 0
+	at := c.opts.Now()
+	for _, e := range c.entries {
+		if !e.mayBeLarge && at.Sub(e.used) < turnTime {
+			speculative++
+		}
+	}
+	return speculative < maxSpeculative
+}
+
+// has reports whether an entry is loaded without an error, or is being loaded.
+func (c *cache) has(k key) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.entries[k]
+	return e != nil && e.err == nil
+}
+
 // start runs a load. The caller holds mu.
 func (c *cache) start(e *entry, load loadFunc) {
-	c.started++
-	e.number = c.started
 	e.isLoading = true
 	c.loading++
 	c.shares[e.share()]++
-	slots := c.lookups
+	first := &c.lookups
 	if e.kind == windowKind {
-		slots = c.downloads
+		first = &c.windows
 	}
 
 	c.running.Go(func() {
-		var v value
-		slots <- struct{}{} // after close, every load ends at once
-		err := c.reserve(e, 0)
-		if err == nil {
-			err = stages.CatchPanic(func() (err error) {
-				v, err = load(c.ctx, func(bytes int64) error { return c.reserve(e, bytes) })
-				return err
-			})
+		first.acquire(e.queue) // after close, every load ends at once
+		v, err := c.run(e, load)
+		first.release()
+
+		// The load begins again, so that it keeps no manifest in memory while it waits.
+		if errors.Is(err, errLarge) && c.mayBeLarge(e) {
+			c.downloads.acquire(e.queue)
+			e.hasDownload = true
+			v, err = c.run(e, load)
 		}
-		<-slots
+		if e.hasDownload {
+			e.hasDownload = false
+			c.downloads.release()
+		}
 
 		c.finish(e, v, err)
 		c.opts.Loaded(e.name)
 	})
+}
+
+// run calls a load whose turn has come.
+func (c *cache) run(e *entry, load loadFunc) (v value, _ error) {
+	c.mu.Lock()
+	c.started++
+	e.number = c.started
+	c.mu.Unlock()
+
+	err := c.reserve(e, 0)
+	if err == nil {
+		err = stages.CatchPanic(func() (err error) {
+			v, err = load(c.ctx, func(bytes int64) error { return c.reserve(e, bytes) })
+			return err
+		})
+	}
+	return v, err
+}
+
+func (c *cache) mayBeLarge(e *entry) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return e.mayBeLarge
+}
+
+// admitLarge is called by the load of a window, once the manifest shows that the window is large. The load
+// must return an error from it at once.
+func (c *cache) admitLarge(k key) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.entries[k]
+	e.hasDownload = e.hasDownload || (e.mayBeLarge && c.downloads.tryAcquire())
+	if !e.hasDownload {
+		return errLarge
+	}
+	return nil
 }
 
 func (c *cache) finish(e *entry, v value, err error) {
@@ -222,8 +305,9 @@ func (c *cache) finish(e *entry, v value, err error) {
 	}
 
 	switch {
-	case errors.Is(err, errAbandoned) || c.ctx.Err() != nil:
+	case errors.Is(err, errAbandoned) || c.ctx.Err() != nil, errors.Is(err, errLarge) && e.mayBeLarge:
 		c.remove(e)
+	case errors.Is(err, errLarge):
 	case isNew:
 		c.opts.Log.Warn().Str("queue", e.name).Err(err).Msg("cannot read the history from the bucket, retrying")
 	case err == nil:

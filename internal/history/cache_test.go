@@ -26,16 +26,18 @@ func newTestCache(t *testing.T, diskBytes int64) (c *cache) {
 	return c
 }
 
-// ask asks for window k, whose load writes ten bytes at a time.
+// ask asks for the large window k, whose load writes ten bytes at a time.
 func ask(c *cache, queue record.QueueID, k uint64, size int64, when need) error {
-	load := func(_ context.Context, reserve func(int64) error) (_ value, err error) {
+	window := key{queue: queue, kind: windowKind, k: k}
+	load := func(_ context.Context, reserve func(int64) error) (value, error) {
+		err := c.admitLarge(window)
 		for left := size; left > 0 && err == nil; left -= 10 {
 			time.Sleep(10 * time.Millisecond)
 			err = reserve(10)
 		}
 		return value{}, err
 	}
-	_, err := c.get("orders", key{queue: queue, kind: windowKind, k: k}, when, load)
+	_, err := c.get("orders", window, when, load)
 	return err
 }
 
@@ -106,5 +108,37 @@ func TestOneQueueDoesNotTakeAllLoads(t *testing.T) {
 				_ = ask(c, 2, k, 10, now)
 			}
 		})
+	})
+}
+
+func TestQueuesTakeTurnsAtDownloads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCache(t, math.MaxInt32)
+		for k := range uint64(38) {
+			_ = ask(c, 2, k, 10, now)
+		}
+		synctest.Wait()
+
+		begin := time.Now()
+		mustLoad(t, c, 1, 10, func() {})
+		// A download takes 10 ms. Queue 2 has both downloads, and gets one more before queue 1.
+		if took := time.Since(begin); took > 40*time.Millisecond {
+			t.Errorf("the reader of another queue waited for %v", took)
+		}
+	})
+}
+
+func TestLargeWindowIsNotReadFarAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCache(t, math.MaxInt32)
+		_ = ask(c, 1, 1, 10, ifSmall)
+		time.Sleep(time.Second / 2)
+		if err := ask(c, 1, 1, 10, ifSmall); !errors.Is(err, errLarge) {
+			t.Errorf("a second read-ahead: %v", err)
+		}
+		if err := ask(c, 1, 1, 10, ifCached); !errors.Is(err, errNotCached) {
+			t.Errorf("the window is in the cache: %v", err)
+		}
+		mustLoad(t, c, 1, 10, func() {})
 	})
 }

@@ -2,13 +2,16 @@ package history
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 
 	"queen/broker/kafka/kafkastore"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/upload/s3client"
 )
 
 // maxFailures limits the problems that one node adds to the status.
@@ -18,6 +21,9 @@ const maxFailures = 20
 type Failure struct {
 	Queue  string
 	Reason string // names the object
+	// Denied means that the store has answered 403 AccessDenied, and Archived that the object is in an archive
+	// storage class.
+	Denied, Archived bool
 	// End is the time at which the object's window ends. It is 0 unless skipping that window would help.
 	End record.Micros
 	// Skips has an entry for each of Kafka's partitions in which a consumer has waited for the object.
@@ -34,7 +40,12 @@ func (h *History) Failures() (failures []Failure) {
 	c.mu.Lock()
 	for _, e := range c.entries {
 		if e.err != nil && e.isWanted && h.opts.Now().Sub(e.used) < abandonTime {
-			f := Failure{Queue: e.name, Reason: fmt.Sprintf("%.1500s", e.err)}
+			f := Failure{
+				Queue:    e.name,
+				Reason:   fmt.Sprintf("%.1500s", e.err),
+				Denied:   isDenied(e.err),
+				Archived: s3client.IsArchived(e.err),
+			}
 			if e.kind == windowKind && isDamage(e.err) {
 				f.End = e.time
 				f.Skips = maps.Clone(e.skips)
@@ -49,6 +60,12 @@ func (h *History) Failures() (failures []Failure) {
 	})
 	failures = slices.CompactFunc(failures, func(a, b Failure) bool { return a.Queue == b.Queue && a.End+b.End == 0 })
 	return failures[:min(len(failures), maxFailures)]
+}
+
+// isDenied is like s3client.IsAccessDenied, but includes a 403 for a HEAD request, which has no error code.
+func isDenied(err error) bool {
+	e, ok := errors.AsType[*s3client.Error](err)
+	return s3client.IsAccessDenied(err) || (ok && e.Op == s3client.OpHead && e.Status == http.StatusForbidden)
 }
 
 // noteSkip finds the Skip of a read that waits for an unreadable window. If that needs a download, the

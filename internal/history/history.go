@@ -128,7 +128,7 @@ func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
 		var found progress
 		found, _, err = h.seek(p, seekKey{partition: p.ID, window: oldest.first}, now)
 		s.offset = found.offset
-		if isDamage(err) {
+		if isOfOneObject(err) {
 			return start{window: oldest.first, offset: -1}, err
 		}
 	}
@@ -148,6 +148,16 @@ func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
 // maxLead is the distance, in windows, within which the partitions of a request move together.
 const maxLead = 64
 
+// Small windows take as long as their requests do, so a consumer that reads on gets up to maxReadAhead of
+// them loaded at once. A small window has at most smallObjectBytes in at most smallObjects objects. Only a
+// window of at most smallTableBytes, unpacked, suggests that the next ones are small.
+const (
+	maxReadAhead     = 16
+	smallObjects     = 16
+	smallObjectBytes = 256 << 10
+	smallTableBytes  = 1 << 20
+)
+
 // Seek implements sinkapi.History.
 //
 // A window has the records of all partitions. If a small partition ran ahead of a large one, the windows between
@@ -163,6 +173,7 @@ func (h *History) Seek(reads []*sinkapi.HistoryRead) {
 		}
 	}
 
+	hasReadFar := map[record.QueueID]bool{}
 	for i, r := range reads {
 		served := lowest[r.QueueID]
 		switch {
@@ -171,10 +182,31 @@ func (h *History) Seek(reads []*sinkapi.HistoryRead) {
 			if isAhead := served > 0 && r.Window > served+1 && r.Window <= served+maxLead; !isAhead {
 				_, _ = h.window(&r.HistoryPartition, r.Window, now) // the next Seek gets the result
 			}
-		case tables[i] != nil && r.Window == served && served < r.Last && 3*tables[i].size <= h.opts.CacheBytes:
-			_, _ = h.window(&r.HistoryPartition, served+1, soon)
+		case tables[i] != nil && r.Window == served && !hasReadFar[r.QueueID]:
+			hasReadFar[r.QueueID] = h.readAhead(r, tables[i].size)
 		}
 	}
+}
+
+// readAhead loads the windows after that of a read, which has the given size when it is unpacked. It
+// reports whether it has looked beyond the next window.
+func (h *History) readAhead(r *sinkapi.HistoryRead, size int64) (isFar bool) {
+	windows := int64(1)
+	at, _ := h.seeks.get(seekKey{partition: r.ID, offset: r.Offset})
+	if at.readsOn && size <= smallTableBytes {
+		windows = maxReadAhead
+	}
+	// The cache must also have room for this window, and for the object that is being unpacked.
+	windows = min(windows, h.opts.CacheBytes/size-2)
+
+	when := soon
+	for k := r.Window + 1; k <= r.Last && int64(k-r.Window) <= windows; k++ {
+		if _, err := h.window(&r.HistoryPartition, k, when); errors.Is(err, errLarge) {
+			break
+		}
+		when = ifSmall
+	}
+	return windows > 1
 }
 
 // seekCached sets the results of a read, and returns the table that has its records, if there are any. With
@@ -254,6 +286,7 @@ func (h *History) Read(r *sinkapi.HistoryRead, visit func(record.Record, record.
 	switch {
 	case s.err == nil:
 		next.window++
+		next.readsOn = true
 	case !errors.Is(s.err, os.ErrClosed):
 		return s.err
 	}

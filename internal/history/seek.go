@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"os"
-	"slices"
 
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -30,6 +29,8 @@ type progress struct {
 	limit uint64
 	// isCounted means that the offsets before the record were reported as skipped.
 	isCounted bool
+	// readsOn means that a consumer has read the partition up to the end of an earlier window.
+	readsOn bool
 }
 
 // seek continues a search. It returns the window and the offset of the record, and the table that has it. If
@@ -71,6 +72,11 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 			return at, nil, err
 		}
 
+		if err == nil && h.cache.has(key{queue: p.QueueID, kind: windowKind, k: at.window + 1}) {
+			at.window++ // the next window costs no further request, unlike a checkpoint
+			continue
+		}
+
 		// The window lacks the record, or its checkpoint may show that without a download.
 		position, known, checkpointErr := h.position(p, at.window)
 		switch {
@@ -85,7 +91,7 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 		case errors.Is(err, errNotCached) && when == now:
 			_, _ = h.window(p, at.window, now)
 			return at, nil, sinkapi.ErrHistoryPending
-		case known || at.offset == 0 || !isDamage(err):
+		case known || at.offset == 0 || !isOfOneObject(err):
 			return at, nil, err
 		default:
 			later, laterErr := h.windowAfterDamage(p, at)
@@ -97,19 +103,12 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 	}
 }
 
-// isDamage reports whether an error of a search means that a certain window cannot be read.
-func isDamage(err error) bool {
-	isOfCache := func(target error) bool { return errors.Is(err, target) }
-	ofCache := []error{sinkapi.ErrHistoryPending, errNotCached, errAbandoned, errDiskLow}
-	return err != nil && !isOutage(err) && !slices.ContainsFunc(ofCache, isOfCache)
-}
-
 // windowAfterDamage lets a search pass a window that cannot be read and has no checkpoint. It returns the next
 // window with a record of the partition, or 0 if the search needs an earlier record than that.
 func (h *History) windowAfterDamage(p *sinkapi.HistoryPartition, at progress) (uint64, error) {
 	for k := at.window + 1; k <= min(p.Last, at.window+uint64(h.opts.CheckpointEvery)); k++ {
 		v, err := h.window(p, k, now)
-		if isDamage(err) {
+		if isOfOneObject(err) {
 			continue
 		} else if err != nil {
 			return 0, err

@@ -15,9 +15,6 @@ import (
 	"queen/upload/s3client"
 )
 
-// historyConns limits the connections with which the history is read.
-const historyConns = 10
-
 // openHistory lets consumers read from the default tenant's lake, if this node's settings name one.
 func (n *Node) openHistory() error {
 	cfg := n.opts.Config.Sink
@@ -26,7 +23,8 @@ func (n *Node) openHistory() error {
 	}
 
 	bucket := sink.BucketOptions(cfg)
-	bucket.MaxConns = historyConns
+	bucket.MaxConns = history.MaxRequests
+	bucket.Observe = func(op s3client.Op, code int) { n.sink.CountRequest(record.DefaultTenant, op, code) }
 	client, err := s3client.New(bucket)
 	if err != nil {
 		return fmt.Errorf("open the bucket for the history: %w", err)

@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -39,9 +40,11 @@ func TestDocMetrics(t *testing.T) {
 
 	cert, key := certtest.New(t).Node(t, "127.0.0.1")
 	optional := append(startRegistry(t), kafkaOn, "QUEEN_TLS_CERT="+cert, "QUEEN_TLS_KEY="+key)
+	optional = newHealthFixture(t).sink(optional...)
+	optionalFamily := regexp.MustCompile(`queen_(tls|kafka_values|history)_`)
 	secured, _ := openNode(t, t.TempDir(), optional...)
 	for line := range strings.Lines(getOverTLS(t, secured.URL()+"/metrics/prometheus")) {
-		if strings.Contains(line, "queen_tls_") || strings.Contains(line, "queen_kafka_values_") {
+		if optionalFamily.MatchString(line) {
 			scrape += line
 		}
 	}

@@ -176,6 +176,13 @@ func (m *Manager) supervisor(tenant record.TenantID) *Supervisor {
 	return nil
 }
 
+// CountRequest adds a request of another client to the metrics of a tenant's sink, if it has one.
+func (m *Manager) CountRequest(tenant record.TenantID, op s3client.Op, code int) {
+	if supervisor := m.supervisor(tenant); supervisor != nil {
+		supervisor.current().reporter.CountRequest(string(op), code)
+	}
+}
+
 // Bucket returns the settings and the S3 client of a tenant's sink, or nil if it has none.
 func (m *Manager) Bucket(tenant record.TenantID) (*config.Sink, *s3client.Client) {
 	if supervisor := m.supervisor(tenant); supervisor != nil {

@@ -138,6 +138,13 @@ func IsAccessDenied(err error) bool {
 	return ok && e.Status == http.StatusForbidden && e.standardCode() == "AccessDenied"
 }
 
+// IsArchived reports whether err means that the object is in an archive storage class, and must be
+// restored before it can be read.
+func IsArchived(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Code == "InvalidObjectState"
+}
+
 // IsRejected reports whether the store does not permit or support the request, so that a retry
 // would not help.
 func IsRejected(err error) bool {

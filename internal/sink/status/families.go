@@ -89,7 +89,7 @@ func Families() []Family {
 		},
 		{
 			Name: "queen_s3_s3_requests_total", Type: counter, Labels: []string{"op", "code"},
-			Help: "Requests that the sink has sent to S3, by operation and HTTP status code.",
+			Help: "Requests that the sink and the history have sent to S3, by operation and HTTP status code.",
 		},
 		{
 			Name: "queen_s3_saturated_link_bytes_per_second", Type: gauge,

@@ -174,9 +174,8 @@ func (m merger) download(ctx context.Context, o iceberg.Original) (download, err
 		n, _ = io.ReadFull(body, data) // Stream reports a failed read
 	})
 
-	s3Err, isS3Err := errors.AsType[*s3client.Error](err)
 	switch {
-	case isS3Err && s3Err.Code == "InvalidObjectState":
+	case s3client.IsArchived(err):
 		return download{problem: errors.New("it is in an archive storage class")}, nil
 	case err != nil:
 		return download{}, err
