@@ -101,8 +101,9 @@ func read(
 	return s, p.Stop()
 }
 
-// moveToLake mirrors the queue in a data directory, and waits until retention has removed the records.
-func moveToLake(ctx context.Context, bin bench.Build, dir string, settings bench.Settings) error {
+// moveToLake mirrors the queue in a data directory, and waits until retention has removed all records but
+// those of the last push, which has lastPush records.
+func moveToLake(ctx context.Context, bin bench.Build, dir string, settings bench.Settings, lastPush int64) error {
 	p, err := bench.Start(ctx, bin, dir, settings)
 	if err != nil {
 		return err
@@ -116,7 +117,7 @@ func moveToLake(ctx context.Context, bin bench.Build, dir string, settings bench
 	err = p.Wait(ctx, "the log is empty", func() (bool, error) {
 		c := newConsumer(1 << 40)
 		_, err := c.fetch(ctx, p, false)
-		return slices.EqualFunc(c.low, c.high, func(low, high int64) bool { return high-low <= bench.PushBatch }), err
+		return slices.EqualFunc(c.low, c.high, func(low, high int64) bool { return high-low <= lastPush }), err
 	})
 	if err != nil {
 		return err
@@ -137,7 +138,7 @@ func (b *suite) historyTrials(ctx context.Context, d *bench.Dataset, f format, s
 	if err := os.CopyFS(dir, os.DirFS(d.Dirs[measuredBuild])); err != nil {
 		return nil, err
 	}
-	if err := moveToLake(ctx, b.builds[0], dir, settings); err != nil {
+	if err := moveToLake(ctx, b.builds[0], dir, settings, bench.PushBatch); err != nil {
 		return nil, err
 	}
 

@@ -183,6 +183,14 @@ func (b *suite) table(ctx context.Context) error {
 			trials = append(trials, reads...)
 		}
 
+		s := newMemoryStore(everyKey)
+		defer s.Close()
+		small, err := b.smallWindowsTrial(ctx, s)
+		if err != nil {
+			return err
+		}
+		trials = append(trials, small)
+
 		backfill := func(name string, s bench.Settings) {
 			trials = append(trials, bench.Trial{Name: name, Shape: historyShape, Settings: s, Distant: true})
 		}
@@ -318,6 +326,7 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 	for _, f := range historyFormats {
 		rows = append(rows, historyRows(own, f)...)
 	}
+	rows = append(rows, smallWindowsRows(own)...)
 	add(throughput(allCheckpointsName, 3).compare(own.Summary(fewCheckpointsName).MBPerSecond, fewCheckpointsName))
 	return rows
 }
