@@ -11,7 +11,6 @@ import (
 	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/state"
-	"queen/internal/sinkstate"
 )
 
 // commandTimeout is how long a command may wait until it is applied.
@@ -79,6 +78,21 @@ func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err e
 	return meta, err
 }
 
+// CheckOptions returns the error with which Configure would reject the options of cmd, because the caller
+// may not change them or because they conflict. It changes nothing.
+func (c *Call) CheckOptions(rd *state.Reader, cmd *command.Configure) error {
+	cmd.Tenant = c.tenantID
+	if err := c.checkSinkChanges(rd, cmd); err != nil {
+		return err
+	}
+
+	conflict, err := rd.PreviewConflict(*cmd)
+	if conflict != nil {
+		return badRequestf("%s. Nothing was changed", conflict.Message)
+	}
+	return err
+}
+
 // checkSinkOptions rejects a change of the options for the sinks, unless the caller is an
 // administrator. Other clients may send back the values that they have read. Those are removed from
 // cmd, so that they cannot undo an administrator's change in the meantime.
@@ -88,15 +102,20 @@ func (c *Call) checkSinkOptions(cmd *command.Configure) error {
 	}
 
 	_ = c.CatchUp() // an older state can only cause a wrong rejection, or a problem in the status
-	meta := &state.QueueConfig{}
-	var sinks sinkstate.Registrations
-	err := c.service.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
-		if current, exists := rd.Queue(cmd.Tenant, cmd.Queue); exists {
-			meta = current
-		}
-		sinks, err = rd.Registrations(cmd.Tenant)
-		return err
-	})
+	err := c.service.opts.Broker.State().Read(func(rd *state.Reader) error { return c.checkSinkChanges(rd, cmd) })
+	if err == nil && !c.client.Allows(AccessAdmin) {
+		cmd.Options = slices.DeleteFunc(cmd.Options, state.IsSinkOption)
+	}
+	return err
+}
+
+// checkSinkChanges checks each option for the sinks to which cmd gives a new value.
+func (c *Call) checkSinkChanges(rd *state.Reader, cmd *command.Configure) error {
+	meta, exists := rd.Queue(cmd.Tenant, cmd.Queue)
+	if !exists {
+		meta = &state.QueueConfig{}
+	}
+	sinks, err := rd.Registrations(cmd.Tenant)
 	if err != nil {
 		return err
 	}
@@ -113,10 +132,6 @@ func (c *Call) checkSinkOptions(cmd *command.Configure) error {
 		if reason := state.CheckSinkFormat(o, sinks); reason != "" {
 			return badRequestf("%s=%s %s. Nothing was changed", name, o.Str, reason)
 		}
-	}
-
-	if !isAdmin {
-		cmd.Options = slices.DeleteFunc(cmd.Options, state.IsSinkOption)
 	}
 	return nil
 }

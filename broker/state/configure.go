@@ -38,12 +38,10 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	registered, err := tx.sinkReader(c.Tenant).readRegistrations()
+	optionConflict, err := tx.sinkReader(c.Tenant).findOptionConflict(q, config)
 	if err != nil {
 		return nil, err
 	}
-	hadHistory := q != nil && q.config.HasHistory()
-	optionConflict := cmp.Or(config.findTopicConflict(), config.findHistoryConflict(registered.sinks, hadHistory))
 	if optionConflict != nil {
 		return optionConflict, nil
 	}
@@ -101,6 +99,25 @@ func (r *Reader) PreviewConfigure(c command.Configure) (*QueueConfig, error) {
 		return nil, err
 	}
 	return effect.nextConfig(r.sinkReader(c.Tenant), r.s.findQueue(c.Tenant, c.Queue))
+}
+
+// findOptionConflict returns nil if q may get the configuration next. q is nil for a new queue.
+func (r sinkReader) findOptionConflict(q *queue, next *QueueConfig) (*OptionConflict, error) {
+	registered, err := r.readRegistrations()
+	if err != nil {
+		return nil, err
+	}
+	hadHistory := q != nil && q.config.HasHistory()
+	return cmp.Or(next.findTopicConflict(), next.findHistoryConflict(registered.sinks, hadHistory)), nil
+}
+
+// PreviewConflict returns the conflict that would be the result of a command, or nil.
+func (r *Reader) PreviewConflict(c command.Configure) (*OptionConflict, error) {
+	next, err := r.PreviewConfigure(c)
+	if err != nil {
+		return nil, err
+	}
+	return r.sinkReader(c.Tenant).findOptionConflict(r.s.findQueue(c.Tenant, c.Queue), next)
 }
 
 // ReplaceAsMerge returns a merge that does what the replace c does, except that it resets no option

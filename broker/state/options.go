@@ -73,7 +73,7 @@ func allSpecs() []OptionSpec {
 		withoutDefault(intOption(command.OptSinkMaxWindowMs, "sinkMaxWindowMs", 0, 100, 86_400_000)),
 		withoutDefault(intOption(command.OptSinkTableDays, "sinkTableDays", 0, 1, 10_000)),
 		withoutDefault(boolOption(command.OptSinkAutoColumns, "sinkAutoColumns", false)),
-		withoutDefault(intOption(command.OptSinkHistoryDays, "sinkHistoryDays", 0, 1, 10_000)),
+		withoutDefault(intOption(command.OptSinkHistoryDays, "sinkHistoryDays", 0, 1, MaxHistoryDays)),
 	}
 
 	ignored := []uint64{command.OptPriority, command.OptMaxSize, command.OptTTL, command.OptMinPopWaitTime}

@@ -39,6 +39,9 @@ func (q *QueueConfig) findTopicConflict() *OptionConflict {
 	return nil
 }
 
+// MaxHistoryDays is the highest value of sinkHistoryDays. It is the history of a topic with retention.ms=-1.
+const MaxHistoryDays = 10_000
+
 // Limits are the limits of a queue's retention that do not depend on consumers. 0 means no limit.
 type Limits struct {
 	Seconds int64 // the age at which a record is removed
