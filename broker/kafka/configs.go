@@ -20,7 +20,7 @@ import (
 // applies some. It only stores those that tune Kafka's internals, because tools expect to read back what
 // they have written. And it refuses each value whose promise it could not keep.
 
-// The configs that Queen applies.
+// The configs that Queen applies, apart from those in tiered.go.
 const (
 	cleanupPolicy   = "cleanup.policy"
 	retentionMs     = "retention.ms"
@@ -75,13 +75,17 @@ func configSpecs(members, maxBody int) map[string]configSpec {
 		retentionBytes:  long(unlimited),
 		maxMessageBytes: integer(1, maxBody, "QUEEN_MAX_BODY_BYTES limits each request"),
 
+		remoteStorage:       boolean,
+		remoteCopyDisable:   boolean,
+		localRetentionMs:    long(followsRetention),
+		localRetentionBytes: long(followsRetention),
+
 		minInSyncReplicas:                     integer(1, majority(members), "Queen waits for a majority of the nodes"),
 		timestampType:                         createTime,
 		"message.timestamp.after.max.ms":      anyTimestamp,
 		"message.timestamp.before.max.ms":     anyTimestamp,
 		"message.timestamp.difference.max.ms": anyTimestamp,
 		"max.compaction.lag.ms":               never("Queen never removes a record because its key has a newer one"),
-		"remote.storage.enable":               oneOf(kmsg.ConfigTypeBoolean, "consumers cannot read the lake", "false"),
 
 		"compression.gzip.level":         level,
 		"compression.lz4.level":          level,
@@ -91,13 +95,10 @@ func configSpecs(members, maxBody int) map[string]configSpec {
 		"flush.messages":                 long(1),
 		"flush.ms":                       long(0),
 		"index.interval.bytes":           size,
-		"local.retention.bytes":          long(-2),
-		"local.retention.ms":             long(-2),
 		"message.downconversion.enable":  boolean,
 		"min.cleanable.dirty.ratio":      {kind: kmsg.ConfigTypeDouble},
 		"min.compaction.lag.ms":          long(0),
 		"preallocate":                    boolean,
-		"remote.log.copy.disable":        boolean,
 		"remote.log.delete.on.disable":   boolean,
 		"segment.bytes":                  size,
 		"segment.index.bytes":            size,
@@ -164,8 +165,8 @@ type topicSpec struct {
 
 // spec returns the current topicSpec. defaults is the retention of new queues.
 //
-// The retention is in the queue's options, which HTTP can change too. So a stored retention.ms or
-// retention.bytes counts only while it agrees with the options, or while the topic keeps all records.
+// The retention and the history are in the queue's options, which HTTP can change too. So a stored config
+// for either counts only while it agrees with the options, or while it has no effect.
 func (t topic) spec(defaults state.Limits) topicSpec {
 	s := topicSpec{partitions: t.partitions, configs: map[string]string{}}
 	if t.queue == nil {
@@ -173,6 +174,14 @@ func (t topic) spec(defaults state.Limits) topicSpec {
 	}
 
 	_ = json.Unmarshal([]byte(t.queue.Topic.Configs), &s.configs) // the text is empty without configs
+	if t.queue.HasHistory() {
+		s.adoptHistory(t.queue, defaults)
+		return s
+	}
+
+	if s.isTiered() {
+		delete(s.configs, remoteStorage)
+	}
 	if t.queue.Topic.KeepsAll {
 		return s
 	}
@@ -259,31 +268,44 @@ func (s topicSpec) number(name string) (n int64, isSet bool) {
 	return n, err == nil
 }
 
-// limits converts the retention to that of a queue. Both limits are rounded up to at least 1, because 0
-// would mean no limit. Kafka's retention.bytes is for each partition, and a queue's is for all together.
+// limits returns the retention that the topic's queue needs.
 func (s topicSpec) limits(defaults state.Limits) state.Limits {
 	if !s.hasPolicy(policyDelete) {
 		return state.Limits{}
 	}
+	return s.configuredLimits(defaults)
+}
+
+// configuredLimits converts the retention on the disks to that of a queue. Both limits are rounded up to at
+// least 1, because 0 would mean no limit. Kafka's size is for each partition, and a queue's is for all together.
+func (s topicSpec) configuredLimits(defaults state.Limits) state.Limits {
+	millis, hasAge := s.number(retentionMs)
+	size, hasSize := s.number(retentionBytes)
+	if s.isTiered() {
+		millis, hasAge = s.localMillis(defaults), true
+		if local, isSet := s.number(localRetentionBytes); isSet {
+			size, hasSize = max(local, unlimited), true // -2 follows retention.bytes, which is -1
+		}
+	}
 
 	limits := defaults
-	switch millis, isSet := s.number(retentionMs); {
+	switch {
 	case millis == unlimited:
 		limits.Seconds = 0
-	case isSet:
+	case hasAge:
 		limits.Seconds = (millis-1)/1000 + 1
 	}
 
-	switch size, isSet := s.number(retentionBytes); {
+	switch {
 	case size == unlimited:
 		limits.Bytes = 0
-	case isSet:
+	case hasSize:
 		limits.Bytes = saturatingProduct(max(size, 1), int64(s.partitions))
 	}
 	return limits
 }
 
-// describeLimits reverses limits.
+// describeLimits reverses configuredLimits, for a topic that is not tiered.
 func (s topicSpec) describeLimits(limits state.Limits) map[string]string {
 	millis, size := int64(unlimited), int64(unlimited)
 	if limits.Seconds > 0 {

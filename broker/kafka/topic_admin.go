@@ -3,6 +3,7 @@ package kafka
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -117,8 +118,17 @@ func (a *admin) prepare(rd *state.Reader, ch *change) (*command.Configure, failu
 	before := t.spec(a.defaults)
 	after := before.clone()
 	f := ch.edit(t, &after)
+	if after.isTiered() && !before.isTiered() {
+		after = before.withoutIdleConfigs()
+		f = ch.edit(t, &after)
+	}
 	unchanged := after.partitions == before.partitions && maps.Equal(after.configs, before.configs)
 	if f.failed() || (unchanged && !ch.creates) {
+		return nil, f
+	}
+
+	days, f := planHistory(ch.topic, before, after, a.defaults)
+	if f.failed() {
 		return nil, f
 	}
 
@@ -134,10 +144,34 @@ func (a *admin) prepare(rd *state.Reader, ch *change) (*command.Configure, failu
 		Creates:   countsAsNew,
 		Compacted: countsAsNew && compacted,
 	}}
-	if limits := after.limits(a.defaults); limits != before.limits(a.defaults) || cmd.Topic.KeepsAll {
+	changesHistory := days > 0 && days != queue.Int(command.OptSinkHistoryDays)
+	limits := after.limits(a.defaults)
+	if limits != before.limits(a.defaults) || cmd.Topic.KeepsAll || changesHistory {
 		cmd.Options = queue.LimitOptions(limits, cmd.Topic.KeepsAll)
 	}
+	if changesHistory {
+		return a.addHistory(rd, cmd, days)
+	}
 	return cmd, failure{}
+}
+
+// addHistory adds sinkHistoryDays to a command, unless Configure would refuse that. So a request that only
+// validates gets the same refusals.
+func (a *admin) addHistory(rd *state.Reader, cmd *command.Configure, days int64) (*command.Configure, failure) {
+	option := command.Option{Number: command.OptSinkHistoryDays, Type: command.TypeInt, Int: days}
+	cmd.Options = append(cmd.Options, option)
+	err := a.call.CheckOptions(rd, cmd)
+	if err == nil {
+		return cmd, failure{}
+	}
+
+	f := a.translate(err)
+	if f.code == kerr.PolicyViolation {
+		f.code = kerr.InvalidConfig
+	}
+	f.text = fmt.Sprintf("%s=true and %s ask for a history of %d days, which is an option of "+
+		"`queen queue configure`: %s", remoteStorage, retentionMs, days, f.text)
+	return nil, f
 }
 
 // propose prepares and proposes a change, until no other request has come in between.
@@ -353,7 +387,8 @@ func (a *admin) describeTopic(t topic) ([]kmsg.DescribeConfigsResponseResourceCo
 	}
 
 	s := t.spec(a.defaults)
-	values := s.describeLimits(a.defaults)
+	values := s.describeRetention(a.defaults)
+	values[remoteStorage] = "false"
 	values[cleanupPolicy] = policyDelete
 	values[maxMessageBytes] = strconv.Itoa(a.conn.server.opts.MaxBody)
 	values[minInSyncReplicas] = strconv.Itoa(majority(a.members))

@@ -133,7 +133,7 @@ func TestKafkaRefusesAConfigThatItCannotKeep(t *testing.T) {
 	for _, config := range []string{
 		"cleanup.policy=", "cleanup.policy=compact,archive", "retention.ms=-2", "retention.bytes=1e9",
 		"max.message.bytes=100000000", "min.insync.replicas=2", "message.timestamp.type=LogAppendTime",
-		"message.timestamp.after.max.ms=3600000", "max.compaction.lag.ms=60000", "remote.storage.enable=true",
+		"message.timestamp.after.max.ms=3600000", "max.compaction.lag.ms=60000", "remote.storage.enable=yes",
 		"segment.bytes=big", "min.cleanable.dirty.ratio=NaN", "preallocate=yes", "retention.hours=1",
 		"segment.bytes=" + strings.Repeat("0", 40),
 	} {
