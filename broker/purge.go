@@ -100,8 +100,7 @@ func nextPurgeCommand(
 		return command.KindDelete, command.Delete{Tenant: tenant, Queue: queues[0].Name}.Append(nil), nil
 	}
 	if hidden := r.HiddenQueueIDs(tenant); len(hidden) > 0 {
-		retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: hidden[:1]}
-		return command.KindRetain, retain.Append(nil), nil
+		return command.KindRetain, command.NewRetain(hidden[:1]).Append(nil), nil
 	}
 
 	tallies, err := r.PurgeTalliesOps(tenant)

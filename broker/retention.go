@@ -68,7 +68,7 @@ func (b *Broker) enforceRetention(ctx context.Context) error {
 			return err
 		}
 
-		retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: line.front()}
+		retain := command.NewRetain(line.front())
 		response, err := b.Propose(ctx, command.KindRetain, retain.Append(nil))
 		if err != nil && (isRetriable(err) || ctx.Err() != nil) {
 			return nil

@@ -195,6 +195,11 @@ func TestRoundTrip(t *testing.T) {
 		t.Errorf("retain: %v\n%s", err, diff)
 	}
 
+	flagged := command.NewRetain(retain.Queues)
+	if got, err := command.DecodeRetain(flagged.Append(nil)); !cmp.Equal(got, flagged) || err != nil {
+		t.Errorf("retain with flags: %+v, %v", got, err)
+	}
+
 	if got, err := command.DecodeDelete(commands[6].Body); got != exampleDelete() || err != nil {
 		t.Errorf("delete: %+v, %v", got, err)
 	}
@@ -322,6 +327,7 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 		"retain: too many": {decodeRetain,
 			command.Retain{MaxAppends: 1, Queues: queueIDs(command.MaxRetainQueues + 1)}.Append(nil)},
 		"retain: left over": {decodeRetain, append(exampleRetain().Append(nil), 0)},
+		"retain: flags":     {decodeRetain, append(exampleRetain().Append(nil), byte(command.AllRetainFlags+1))},
 		"delete: left over": {decodeDelete, append(exampleDelete().Append(nil), 0)},
 		"delete: short":     {decodeDelete, make([]byte, 15)},
 	} {

@@ -25,6 +25,26 @@ type Retain struct {
 	// rest. The command may exceed the limit to keep appends with the same timestamp together.
 	MaxAppends uint64
 	Queues     []record.QueueID
+	// Flags is the body's last byte, which is left out if it is 0.
+	Flags RetainFlags
+}
+
+// RetainFlags names the rules that a retain command follows. A restart applies the commands of
+// earlier builds again, and they must remove the same records. So each later rule has a bit.
+type RetainFlags uint8
+
+const (
+	// RetainHistoryHold means that the hold which a history implies has rules of its own: it has no
+	// margin, and its limit counts from retentionSeconds. Otherwise it is like retentionSinkHold.
+	RetainHistoryHold RetainFlags = 1 << iota
+
+	// AllRetainFlags are the flags of the commands that the broker proposes.
+	AllRetainFlags RetainFlags = 1<<iota - 1
+)
+
+// NewRetain returns the command that the broker proposes for some queues.
+func NewRetain(queues []record.QueueID) Retain {
+	return Retain{MaxAppends: DefaultMaxAppends, Queues: queues, Flags: AllRetainFlags}
 }
 
 // Append appends the encoded body.
@@ -33,6 +53,9 @@ func (r Retain) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(r.Queues)))
 	for _, q := range r.Queues {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(q))
+	}
+	if r.Flags != 0 {
+		dst = append(dst, byte(r.Flags))
 	}
 	return dst
 }
@@ -52,6 +75,9 @@ func DecodeRetain(body []byte) (Retain, error) {
 			in.Failf("queue %d after %d", q, r.Queues[k-1])
 		}
 		r.Queues = append(r.Queues, q)
+	}
+	if in.Len() > 0 {
+		r.Flags = RetainFlags(in.Bounded(1, int64(AllRetainFlags)))
 	}
 
 	if err := in.End(); err != nil {
