@@ -35,7 +35,7 @@ type RetainFlags uint8
 
 const (
 	// RetainHistoryHold means that the hold which a history implies has rules of its own: it has no
-	// margin, and its limit counts from retentionSeconds. Otherwise it is like retentionSinkHold.
+	// margin, and retentionSeconds adds to its limit. Otherwise it is like retentionSinkHold.
 	RetainHistoryHold RetainFlags = 1 << iota
 
 	// AllRetainFlags are the flags of the commands that the broker proposes.

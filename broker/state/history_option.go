@@ -2,7 +2,6 @@ package state
 
 import (
 	"fmt"
-	"slices"
 
 	"queen/broker/command"
 	"queen/internal/sinkstate"
@@ -59,9 +58,10 @@ func (q *QueueConfig) checkHistory(sinks sinkstate.Registrations) string {
 	if len(q.mirroredBy(sinks, q.SinkOptions().Unpaused())) == 0 {
 		return historyNeedsSink
 	}
-	if name, ends, begins := q.holdSpan(); begins > 0 && ends <= begins {
-		return fmt.Sprintf("loses records while the bucket is down, because %s=%d ends the retention hold before "+
-			"any record expires: raise %s above %d", name, ends, name, begins)
+	_, _, begins := q.holdSpan()
+	if maxWait := q.retentionRules().MaxWait; maxWait > 0 && maxWait <= begins {
+		return fmt.Sprintf("loses records while the bucket is down, because maxWaitTimeSeconds=%d ends the "+
+			"retention hold before any record expires: raise maxWaitTimeSeconds above %d", maxWait, begins)
 	}
 	return ""
 }
@@ -74,18 +74,28 @@ func (q *QueueConfig) mirroredBy(sinks sinkstate.Registrations, o sinkstate.Queu
 	return sinks.Covering(q.Name, o)
 }
 
-// holds returns the names of the sinks whose commits a queue's retention waits for: the sink that
-// retentionSinkHold names and, with a history, the sinks that mirror the queue or are paused.
-func (r sinkReader) holds(q *QueueConfig) (names []string, _ error) {
-	if q.HasHistory() {
-		registered, err := r.readRegistrations()
-		if err != nil {
-			return nil, err
-		}
-		names = q.mirroredBy(registered.sinks, q.SinkOptions().Unpaused())
+// hold makes the retention of a queue wait for the commits of a sink.
+type hold struct {
+	sink       string
+	forHistory bool // see retention.Rules.ForHistory
+}
+
+// holds returns the hold that retentionSinkHold names and, with a history, a hold for each sink that
+// mirrors the queue or is paused. A sink may have both. A record is removed only if every hold allows it.
+func (r sinkReader) holds(q *QueueConfig, flags command.RetainFlags) (holds []hold, _ error) {
+	if named := q.retentionRules().Hold; named != "" {
+		holds = append(holds, hold{sink: named})
 	}
-	if named := q.retentionRules().Hold; named != "" && !slices.Contains(names, named) {
-		names = append(names, named)
+	if !q.HasHistory() {
+		return holds, nil
 	}
-	return names, nil
+
+	registered, err := r.readRegistrations()
+	if err != nil {
+		return nil, err
+	}
+	for _, sink := range q.mirroredBy(registered.sinks, q.SinkOptions().Unpaused()) {
+		holds = append(holds, hold{sink: sink, forHistory: flags&command.RetainHistoryHold != 0})
+	}
+	return holds, nil
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sort"
 
+	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state/kv"
 	"queen/broker/state/retention"
@@ -447,7 +448,7 @@ func (r *Reader) isDue(q *queue) (bool, error) {
 		return err == nil, err
 	}
 
-	p, err := q.planRemoval(r.sinkReader(q.config.Tenant))
+	p, err := q.planRemoval(r.sinkReader(q.config.Tenant), command.AllRetainFlags)
 	if err != nil {
 		return false, err
 	}

@@ -53,7 +53,7 @@ func (r retainEffect) apply(tx *transaction) (any, error) {
 		}
 
 		hadBudget := budget > 0
-		result, err := tx.applyRetention(q, &budget)
+		result, err := tx.applyRetention(q, r.Flags, &budget)
 		if err == nil {
 			err = tx.removeEmptyPartitions(q, &budget)
 		}
@@ -92,7 +92,7 @@ func (q *queue) retentionRules() retention.Rules {
 }
 
 // planRemoval determines what may be removed.
-func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
+func (q *queue) planRemoval(reader sinkReader, flags command.RetainFlags) (p removalPlan, err error) {
 	if q.hidden {
 		return q.planHidden(reader)
 	}
@@ -110,7 +110,7 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 		return p, nil
 	}
 
-	holds, err := reader.holds(q.config)
+	holds, err := reader.holds(q.config, flags)
 	if err != nil {
 		return p, err
 	}
@@ -120,12 +120,13 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 
 	rules.Hold = ""
 	cutoff := rules.Cutoff(reader.s.retentionClock(), p.sinks, 0, false)
-	for _, sink := range holds {
-		end, known, err := reader.readPointer(sinkKeyPrefix(sink, q.config.Name))
+	for _, h := range holds {
+		end, known, err := reader.readPointer(sinkKeyPrefix(h.sink, q.config.Name))
 		if err != nil {
 			return p, err
 		}
-		rules.Hold = sink
+		rules.Hold = h.sink
+		rules.ForHistory = h.forHistory
 		cutoff = min(cutoff, rules.Cutoff(reader.s.retentionClock(), p.sinks, end, known))
 	}
 	p.before = max(cutoff, q.removed.Below)
@@ -148,14 +149,16 @@ func (q *queue) planHidden(reader sinkReader) (p removalPlan, err error) {
 
 // applyRetention removes expired records from a queue until budget, a number of appends, is
 // exhausted.
-func (tx *transaction) applyRetention(q *queue, budget *uint64) (out QueueRemoval, err error) {
+func (tx *transaction) applyRetention(
+	q *queue, flags command.RetainFlags, budget *uint64,
+) (out QueueRemoval, err error) {
 	if q.deletion != nil {
 		out, err = tx.continueDeletion(q, budget)
 		out.Deleted = q.deletion == nil
 		return out, err
 	}
 
-	p, err := q.planRemoval(tx.sinkReader(q.config.Tenant))
+	p, err := q.planRemoval(tx.sinkReader(q.config.Tenant), flags)
 	if err != nil || len(q.removed.Removable(p.before, p.frozen)) == 0 {
 		return out, err
 	}

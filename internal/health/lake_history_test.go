@@ -90,7 +90,6 @@ func TestKafkaGroupCountsFromTheStartOfTheHistory(t *testing.T) {
 		for range 10 {
 			n.push("q", 1)
 		}
-		n.pass(10 * time.Minute)
 		n.mirrorAll("q")
 		n.expectLogStart(10*time.Second, "q", 10)
 		expect := func(texts ...string) {

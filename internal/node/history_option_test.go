@@ -39,11 +39,15 @@ func TestHistoryOptionIsRefusedWithTheReason(t *testing.T) {
 	expect(200, "other", `"sinkEnabled":false`, history)
 	expect(200, "other", `"sinkHistoryDays":7`, `"sinkHistoryDays":7`)
 
-	const month = history + `,"retentionEnabled":true,"retentionSeconds":2592000`
-	expect(200, "orders", month, "raise retentionSinkHoldMaxSeconds above 2592000")
-	if text := f.configure(200, "orders", `"retentionSinkHoldMaxSeconds":3000000`); strings.Contains(text, "warnings") {
-		t.Error(text)
+	for _, retention := range []string{
+		`"completedRetentionSeconds":604800`, `"retentionSeconds":604800`, `"retentionSeconds":2592000`,
+	} {
+		text := f.configure(200, "orders", history+`,"retentionEnabled":true,`+retention)
+		if strings.Contains(text, "warnings") {
+			t.Error(text)
+		}
 	}
+	expect(200, "orders", `"maxWaitTimeSeconds":604800`, "raise maxWaitTimeSeconds above 604800")
 }
 
 func TestOnlyAnAdministratorChangesTheHistoryOptionAndItEndsWithTheQueue(t *testing.T) {

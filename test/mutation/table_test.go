@@ -364,6 +364,21 @@ var table = []mutation{
 		pkg: "broker", test: "TestRetentionWaitsForASinkThatKeepsUp", wantMessage: "records in objects",
 	},
 	{
+		invariant: history, description: "the hold of a history ends beyond the commit pointer",
+		file: "broker/state/retention/rules.go", from: "max(floor, end-r.holdMargin())", to: "end + 60*second",
+		pkg: "broker", test: "TestHistoryKeepsWhatTheLakeLacksUntilTheLimit", wantMessage: "that the lake lacks",
+	},
+	{
+		invariant: history, description: "a long retention uses up the hold of a history",
+		file: "broker/state/retention/rules.go", from: "max(r.Seconds, r.Completed, 0)", to: "0",
+		pkg: "broker", test: "TestHistoryKeepsWhatTheLakeLacksUntilTheLimit", wantMessage: "that the lake lacks",
+	},
+	{
+		invariant: history, description: "a retain command of an earlier build follows the new hold",
+		file: "broker/state/history_option.go", from: "flags&command.RetainHistoryHold != 0", to: "true",
+		pkg: "broker", test: "TestWhenRetentionRemovesARecordOfAQueueWithAHistory", wantMessage: "was removed before",
+	},
+	{
 		invariant: set, description: "entries are on the disk before the frames that they name",
 		file: "broker/state/flush.go", from: "if !g.syncPending.Swap(false) {", to: "if true {",
 		pkg: "broker/state", test: "TestCrashLosesNothingFlushed", wantMessage: "bytes, expected",

@@ -40,11 +40,13 @@ const (
 // historyPatience is how long a node may take to serve a whole partition, once the faults have ended.
 const historyPatience = 2 * time.Minute
 
-// retentionWithHistory removes records soon. Under a hold, a retention by age keeps the lake's last minute,
-// which is longer than recreatedQueue lives.
+// retentionWithHistory removes records soon, by another rule for each queue.
 func retentionWithHistory(queue string) retention {
 	r := retention{options: map[string]any{"retentionEnabled": true, "retentionBytes": 1}, lossless: true}
-	if queue == lossyQueue {
+	switch queue {
+	case heldQueue:
+		r.options = map[string]any{"retentionEnabled": true, "retentionSeconds": 1}
+	case lossyQueue:
 		// This option ignores the hold. With a hold of a minute, few outages would last long enough.
 		r = retention{options: map[string]any{"maxWaitTimeSeconds": 10}}
 	}

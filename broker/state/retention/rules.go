@@ -9,8 +9,8 @@ import (
 const (
 	second = record.Micros(1_000_000)
 
-	// holdSlack is the safety margin for Rules.Hold. Records are kept from this long before the
-	// sink's commit pointer onwards.
+	// holdSlack is the margin of retentionSinkHold, as Queen MQ documents it. Records are kept from
+	// this long before the sink's commit pointer onwards.
 	holdSlack = 60 * second
 
 	// Forever is a cutoff above every timestamp. It is used for a deleted queue.
@@ -23,6 +23,10 @@ type Rules struct {
 	MaxWait int64  // like Seconds, but ignores Hold
 	Hold    string // the other rules remove only what this sink has committed; "" means no sink
 	HoldMax int64  // the longest wait for that sink, in seconds outside pauses (see Clock)
+	// ForHistory means that Hold is the hold which a history implies. It has no margin, because the
+	// margin would keep the last records of a quiet queue for all of HoldMax. Its limit is HoldMax plus
+	// Seconds or Completed, so a long retention cannot use up the wait.
+	ForHistory bool
 
 	// Records older than Completed seconds are removed if all consumer groups have completed them.
 	// The groups have completed every record with a timestamp < CompletedBelow. If Completed is 0,
@@ -108,7 +112,7 @@ func (r Rules) expiredBelow(clock Clock, end record.Micros, known bool) record.M
 	if r.Hold != "" {
 		floor := r.holdFloor(clock)
 		if known {
-			floor = max(floor, end-holdSlack)
+			floor = max(floor, end-r.holdMargin())
 		}
 		cutoff = min(cutoff, floor)
 	}
@@ -119,9 +123,22 @@ func (r Rules) expiredBelow(clock Clock, end record.Micros, known bool) record.M
 	return cutoff
 }
 
+// holdMargin returns for how long before the commit pointer the hold keeps records.
+func (r Rules) holdMargin() record.Micros {
+	if r.ForHistory {
+		return 0
+	}
+	return holdSlack
+}
+
 // holdFloor returns the timestamp below which the hold is over.
 func (r Rules) holdFloor(clock Clock) record.Micros {
-	return max(0, clock.Rewind(record.Micros(r.HoldMax)*second).Now)
+	limit := r.HoldMax
+	if r.ForHistory {
+		// An age beyond the epoch changes nothing, and could overflow.
+		limit += min(max(r.Seconds, r.Completed, 0), int64(clock.Now/second))
+	}
+	return max(0, clock.Rewind(record.Micros(limit)*second).Now)
 }
 
 // Frozen returns what must not be removed: the open windows of all sinks.
