@@ -66,6 +66,9 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *Request, _ []string) 
 		r.Logger().Warn().Str("queue", meta.Name).Str("problem", string(warning)).Msg("ineffective queue option")
 	}
 
+	if warning := s.historyWarning(req, meta); warning != "" {
+		warnings = append(warnings, warning)
+	}
 	if days := meta.SinkOptions().TableDays; old.TableDays > 0 && (days == 0 || days > old.TableDays) {
 		warnings = append(warnings,
 			protocol.Text(fmt.Sprintf("sinkTableDays was %d, and the days that were dropped do not "+
