@@ -188,9 +188,27 @@ function summary({ messages, examined, examinedTo, unreadable, next }, { search,
   ].filter(Boolean).join(" ");
 }
 
-function removedText({ removedBefore, removedBelow }) {
+// historyOf returns what the lake of a queue with a history is known to lack, as the end of a sentence.
+// It returns nothing for a queue without a history, and for one that no sink mirrors any more.
+function historyOf({ options = [], queue, skippedBefore } = {}) {
+  const hasHistory = options.some((o) => o.name === "sinkHistoryDays" && o.value !== o.default);
+  if (!hasHistory || !queue.mirror) return undefined;
+
+  const lost = queue.mirror.recordsLost;
+  const gaps = [
+    lost > 0 && format.plural(lost, "lost record"),
+    skippedBefore && `those before ${format.time(skippedBefore)} UTC`,
+  ].filter(Boolean);
+  return { except: gaps.length > 0 ? `, except for ${gaps.join(" and ")}` : "" };
+}
+
+// Removed says what has become of the messages that the log no longer has.
+function Removed({ of: { removedBefore, removedBelow }, queue, history }) {
   const offsets = removedBelow ? `, and with them the offsets below ${removedBelow} of this partition` : "";
-  return `Retention has removed the messages before ${format.time(removedBefore)} UTC${offsets}.`;
+  const messages = `messages before ${format.time(removedBefore)} UTC${offsets}`;
+  if (!history) return `Retention has removed the ${messages}.`;
+  const lake = html`<a href=${link("lake", { queue })}>in the lake</a>`;
+  return html`The ${messages}${offsets && ","} are ${lake}${history.except}.`;
 }
 
 // The automatic columns with the key and time of a Kafka record would repeat what the record shows.
@@ -225,7 +243,7 @@ function MessageTable({ queue, messages, typed = [], live, onOpen }) {
     facts=${live ? liveFacts : facts} rowKey=${(m) => `${m.createdAt} ${m.offset} ${m.partition}`} />`;
 }
 
-function List({ query }) {
+function List({ query, history }) {
   const { queue, search, order } = query;
   const { list, busy, error, more } = useList(query);
   if (!list) return html`<${Pending} result=${{ error }} />`;
@@ -233,11 +251,11 @@ function List({ query }) {
   // The plain list of the newest messages just ends where retention begins. Any other list may lack
   // messages that the user has asked for, and gets a warning.
   const lacks = order === "oldest" || query.from || query.fromOffset || ((search || query.to) && !list.next);
-  const removed = list.removedBefore && removedText(list);
+  const removed = list.removedBefore && html`<${Removed} of=${list} queue=${queue} history=${history} />`;
   const label = search ? "Search further" : `Show ${order === "oldest" ? "newer" : "older"}`;
   const onMore = list.next && !busy ? more : undefined;
   return html`
-    ${removed && lacks && html`<p class="body attention" id="removed">${removed}</p>`}
+    ${removed && lacks && html`<p class=${history ? "body" : "body attention"} id="removed">${removed}</p>`}
     ${list.messages.length > 0
       ? html`<${MessageTable} queue=${queue} messages=${list.messages} typed=${list.columns} />`
       : !search && html`<${Empty}>The broker stores no such message.<//>`}
@@ -250,7 +268,7 @@ function List({ query }) {
 }
 
 // LiveList follows a queue. Opening a message pauses the list, so that the message stays in view.
-function LiveList({ query: { queue, partition, search } }) {
+function LiveList({ query: { queue, partition, search }, history }) {
   const query = { queue, partition, search };
   const [paused, setPaused] = useState(false);
   const { live, error } = useLive(query, LIVE_ROWS, paused);
@@ -267,7 +285,7 @@ function LiveList({ query: { queue, partition, search } }) {
         The list could not keep up, and has skipped messages.${" "}
         <a href=${link("messages", { ...query, ...live.skipped })}>Show that period</a>
       </span>`}
-      ${live.removedBefore && html`<span>${removedText(live)}</span>`}
+      ${live.removedBefore && html`<span><${Removed} of=${live} queue=${queue} history=${history} /></span>`}
     </p>
     ${error && html`<div class="body"><${Alert} error=${error} /></div>`}
     ${live.messages.length > 0
@@ -294,7 +312,7 @@ export function LatestMessages({ queue, count }) {
 }
 
 // MessagesTab browses or follows the log of a queue. Reading leases nothing and moves no group.
-export function MessagesTab({ params }) {
+export function MessagesTab({ params, data }) {
   const { queue = "", partition, offset, search, follow } = params;
   const browsing = useBrowsing(params);
   // A list that has a starting point begins there.
@@ -322,7 +340,7 @@ export function MessagesTab({ params }) {
         onSubmit=${browsing.restart} />
       ${offset && !partition
         ? html`<${Empty}>Each partition has its own offsets: enter a partition.<//>`
-        : html`<${follow ? LiveList : List} key=${browsing.search} query=${query} />`}
+        : html`<${follow ? LiveList : List} key=${browsing.search} query=${query} history=${historyOf(data)} />`}
     <//>
   `;
 }

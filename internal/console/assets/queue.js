@@ -287,14 +287,16 @@ function retentionText(set) {
   if (removed.length === 0) return "Off: the broker keeps every record. See docs/operate.md#set-a-retention.";
 
   const isHeld = set.retentionEnabled && (set.retentionSinkHold || set.sinkHistoryDays);
-  const hold = Number(set.retentionSinkHoldMaxSeconds ?? 7 * 24 * 3600);
+  const retention = Math.max(set.retentionSeconds ?? 0, set.completedRetentionSeconds ?? 0, 0);
+  const hold = Number(set.retentionSinkHoldMaxSeconds ?? 7 * 24 * 3600) + (set.sinkHistoryDays ? retention : 0);
   const wait = format.duration(set.maxWaitTimeSeconds > 0 ? Math.min(hold, set.maxWaitTimeSeconds) : hold);
-  return `Removes ${removed.join(", and ")}.${isHeld ? ` Waits up to ${wait} for the sink.` : ""}`;
+  return `Removes ${removed.join(", and ")}.${isHeld ? ` Waits for the sink until a record is ${wait} old.` : ""}`;
 }
 
 function historyText({ sinkHistoryDays: days }) {
-  if (days) return `Kafka consumers and fetches can read ${format.plural(Number(days), "day")} back, from the lake.`;
-  return "Off: consumers read only what the broker has. See `sinkHistoryDays`.";
+  if (!days) return "Off: consumers read only what the broker has. See `sinkHistoryDays`.";
+  const length = format.plural(Number(days), "day");
+  return `Kafka consumers and fetches can read ${length} back, from the lake. Groups that pop cannot.`;
 }
 
 function mirroringText(set, mirror, sink) {
