@@ -103,3 +103,28 @@ func TestGetStarted(t *testing.T) {
 	t.Parallel()
 	follow(t, harness.NewTerminal(t), readSteps(t, "docs/get-started.md", ""))
 }
+
+func TestHistoryGuide(t *testing.T) {
+	t.Parallel()
+	term := harness.NewTerminal(t)
+	steps := readSteps(t, "docs/history.md", "Try it")
+	read, counter := len(steps)-2, steps[len(steps)-1]
+	hasDownloaded := func() bool {
+		out := term.Run(counter.commands)
+		counter.check(t, out)
+		return !strings.HasSuffix(out, " 0\n")
+	}
+
+	follow(t, term, steps[:read])
+	if hasDownloaded() {
+		t.Error("the counter is not 0 before the records are read")
+	}
+	steps[read].check(t, term.Run(steps[read].commands))
+	if !hasDownloaded() {
+		t.Error("the records did not come from the bucket")
+	}
+
+	for _, heading := range []string{"Turn it on", "Groups that pop"} {
+		term.Run(readSteps(t, "docs/history.md", heading)[0].commands)
+	}
+}
