@@ -24,7 +24,7 @@ func TestMessagesOfAHistoryAreInTheLake(t *testing.T) {
 	p := openPage(t, b.URL+"/#/messages?queue=orders")
 	p.expect("#messages footer", `The messages before 20.* UTC are in the lake`)
 	p.do(chromedp.Navigate(b.URL + "/#/messages?queue=orders&partition=cust-1&offset=0"))
-	p.expect("#removed:not(.attention)", `^The messages before .* below 15 of this partition, are in the lake ?\.$`)
+	p.expect("#removed:not(.attention)", `^The messages before .* below 15 of this partition, are in the lake\.$`)
 	p.screenshot("messages-history")
 
 	p.activate("in the lake")

@@ -208,7 +208,7 @@ function Removed({ of: { removedBefore, removedBelow }, queue, history }) {
   const messages = `messages before ${format.time(removedBefore)} UTC${offsets}`;
   if (!history) return `Retention has removed the ${messages}.`;
   const lake = html`<a href=${link("lake", { queue })}>in the lake</a>`;
-  return html`The ${messages}${offsets && ","} are ${lake}${history.except}.`;
+  return html`<span>The ${messages}${offsets && ","} are ${lake}${history.except}.</span>`;
 }
 
 // The automatic columns with the key and time of a Kafka record would repeat what the record shows.
