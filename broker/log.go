@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
 	"queen/broker/state"
@@ -321,6 +323,7 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 		var page []state.Partition
 		var view segment.View
 		var clusterID [16]byte
+		var removedBelow record.Micros
 		err := l.state.Read(func(r *state.Reader) error {
 			if _, err := l.lookupQueue(r, queue); err != nil {
 				return err
@@ -333,6 +336,7 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 			page, more = r.Partitions(queue, after, record.Beginning, partitionsPerLock)
 			view = r.Segments(queue)
 			clusterID = r.ClusterID()
+			removedBelow = r.Removed(queue).Below
 			return nil
 		})
 		if err != nil {
@@ -347,15 +351,15 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 				continue
 			}
 
-			offset, err := offsetAt(view, p, at)
+			position := sinkapi.Position{Name: p.Name, ID: state.UUIDBytes(clusterID, state.KindPartition, uint64(p.ID))}
+			position.Offset, err = offsetAt(view, p, at)
+			if err == nil {
+				position.MaxTime, err = maxTimeBelow(view, p, retention.Span{From: removedBelow, To: at}, position.Offset)
+			}
 			if err != nil {
 				return nil, fmt.Errorf("position of queue %d, partition %q: %w", queue, p.Name, err)
 			}
-			out = append(out, sinkapi.Position{
-				Name:   p.Name,
-				Offset: offset,
-				ID:     state.UUIDBytes(clusterID, state.KindPartition, uint64(p.ID)),
-			})
+			out = append(out, position)
 		}
 	}
 
@@ -373,4 +377,22 @@ func offsetAt(view segment.View, p state.Partition, at record.Micros) (int64, er
 		return p.Next, err
 	}
 	return max(h.Base, p.Start), nil
+}
+
+// maxTimeBelow returns Position.MaxTime. live has the timestamps of the records from p.Start up to offset.
+//
+// The result does not depend on how many of the records retention has removed, because the state takes their
+// times from the same index entries. Leaving out the partitions that Kafka does not see bounds the work.
+func maxTimeBelow(view segment.View, p state.Partition, live retention.Span, offset int64) (*int64, error) {
+	_, isVisible := kafkastore.PartitionNumber(p.Name)
+	if !isVisible || offset == 0 || (p.Start > 0 && !p.HasRemovedTime) {
+		return nil, nil
+	}
+
+	floor := int64(math.MinInt64)
+	if p.HasRemovedTime {
+		floor = p.RemovedTime
+	}
+	latest, err := view.LatestEventTime(p.ID, live.From, live.To, offset, floor)
+	return &latest, err
 }

@@ -85,5 +85,9 @@ func appendPosition(b []byte, p sinkapi.Position) []byte {
 		}
 		b = hex.AppendEncode(b, part)
 	}
-	return append(b, `"]`...)
+	b = append(b, '"')
+	if p.MaxTime != nil {
+		b = strconv.AppendInt(append(b, ','), *p.MaxTime, 10)
+	}
+	return append(b, ']')
 }

@@ -38,6 +38,17 @@ func encodeCheckpoint(
 	return string(plain), out.Bytes()
 }
 
+func TestCheckpointHasTheHighestKafkaTimestamp(t *testing.T) {
+	got, _ := encodeCheckpoint(t, 1, 2,
+		sinkapi.Position{Name: "0", Offset: 12, ID: [16]byte{15: 1}, MaxTime: new(int64(1791010799250))},
+		sinkapi.Position{Name: "1", Offset: 1, ID: [16]byte{15: 2}, MaxTime: new(int64(0))})
+	want := `{"k":1,"tEnd":2,"positions":[["0",12,"00000000-0000-0000-0000-000000000001",1791010799250],` +
+		`["1",1,"00000000-0000-0000-0000-000000000002",0]]}`
+	if got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 // A checkpoint has exactly the text shown in docs/reference/formats.md 7.5. A partition's UUID is
 // left out if it is unknown.
 func TestCheckpointMatchesDocumentedFormat(t *testing.T) {

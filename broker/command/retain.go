@@ -37,6 +37,9 @@ const (
 	// RetainHistoryHold means that the hold which a history implies has rules of its own: it has no
 	// margin, and retentionSeconds adds to its limit. Otherwise it is like retentionSinkHold.
 	RetainHistoryHold RetainFlags = 1 << iota
+	// RetainEventTimes means that, from this command on, the partitions of its queues keep the latest
+	// event time of their removed records.
+	RetainEventTimes
 
 	// AllRetainFlags are the flags of the commands that the broker proposes.
 	AllRetainFlags RetainFlags = 1<<iota - 1

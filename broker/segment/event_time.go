@@ -3,10 +3,12 @@ package segment
 import (
 	"cmp"
 	"errors"
+	"iter"
 	"math"
 	"slices"
 	"sort"
 
+	"queen/broker/kafka/eventtime"
 	"queen/stages/record"
 )
 
@@ -55,10 +57,115 @@ func (s *sealedSegment) mayReach(p record.PartitionID, millis int64) bool {
 	if s.maxTime < millis || !s.partitions.mayContain(p) {
 		return false
 	}
+	latest, found := s.timeOf(p)
+	return s.times == nil || (found && latest >= millis)
+}
+
+// timeOf returns the element of s.times for a partition.
+func (s *sealedSegment) timeOf(p record.PartitionID) (millis int64, found bool) {
 	i, found := slices.BinarySearchFunc(s.times, p, func(t partitionTime, p record.PartitionID) int {
 		return cmp.Compare(t.partition, p)
 	})
-	return s.times == nil || (found && s.times[i].maxTime >= millis)
+	if !found {
+		return 0, false
+	}
+	return s.times[i].maxTime, true
+}
+
+// TimedHeader is a header with the append's Frame.MaxTime, after eventtime.Clamp.
+type TimedHeader struct {
+	record.Header
+	MaxTime int64
+}
+
+// TimedHeaders is like Headers.
+func (v View) TimedHeaders(from, before record.Micros) iter.Seq2[TimedHeader, error] {
+	return func(yield func(TimedHeader, error) bool) {
+		err := v.scanRange(from, before, func(seg uint32, entries []byte) (bool, error) {
+			for ; len(entries) > 0; entries = entries[entryLen:] {
+				h := entryHeader(entries[:entryLen], v.store.opts.Generation, seg)
+				if !yield(TimedHeader{Header: h, MaxTime: entryMaxTime(entries)}, nil) {
+					return false, nil
+				}
+			}
+			return true, nil
+		})
+		if err != nil {
+			yield(TimedHeader{}, err)
+		}
+	}
+}
+
+// LatestEventTime returns the highest TimedHeader.MaxTime of the appends of partition p with from <= TS <
+// before, or floor if that is higher. next is the offset at which those appends end.
+//
+// Event times mostly rise, so it goes from the newest append to the oldest, and the maxima in memory rule out
+// most of the rest. It usually reads one or two runs, however long the log is.
+func (v View) LatestEventTime(
+	p record.PartitionID, from, before record.Micros, next, floor int64,
+) (latest int64, _ error) {
+	latest = floor
+	add := func(e []byte) {
+		if entryPartition(e) == p && from <= entryTS(e) && entryTS(e) < before {
+			latest = max(latest, entryMaxTime(e))
+		}
+	}
+
+	for _, block := range v.sorted {
+		entry := func(i int) []byte { return entryAt(v.entries, int(block[i])) }
+		i := sort.Search(len(block), func(i int) bool { return entryPartition(entry(i)) >= p })
+		for ; i < len(block) && entryPartition(entry(i)) == p; i++ {
+			add(entry(i))
+		}
+	}
+	for i := len(v.sorted) * sortedBlockLen; i < len(v.entries)/entryLen; i++ {
+		add(entryAt(v.entries, i))
+	}
+
+	for _, sealed := range slices.Backward(v.sealed) {
+		if sealed.lastTS < from || sealed.firstTS >= before || !sealed.mayReach(p, latest+1) {
+			continue
+		}
+		if millis, found := sealed.timeOf(p); found && from <= sealed.firstTS && sealed.lastTS < before {
+			latest = millis
+		} else if err := v.scanLaterRuns(sealed, p, next, &latest, add); err != nil {
+			return 0, err
+		}
+	}
+	return latest, nil
+}
+
+// scanLaterRuns passes to visit the runs that may have appends of partition p below the offset next, from the
+// last to the first. It skips the runs without an event time after *latest, which visit may raise.
+func (v View) scanLaterRuns(
+	sealed *sealedSegment, p record.PartitionID, next int64, latest *int64, visit func(e []byte),
+) error {
+	t, err := v.tablesOf(sealed)
+	if err != nil {
+		return err
+	}
+	f, err := v.openIndex(sealed)
+	if err != nil {
+		return err
+	}
+	defer v.store.handles.release(f)
+
+	r := newSortedReader(v, f, sealed, t)
+	first, _ := t.runRange(p, 0)
+	last, _ := t.runRange(p, next-1)
+	for run := last; run >= first; run-- {
+		if t.runs[run].maxTime <= *latest {
+			continue
+		}
+		for i := run * runEntries; i < min((run+1)*runEntries, sealed.frames); i++ {
+			e, err := r.entry(i)
+			if err != nil {
+				return err
+			}
+			visit(e)
+		}
+	}
+	return nil
 }
 
 // ErrReadLimit means that a search has used up the reads that its caller allowed.
@@ -77,7 +184,7 @@ func (v View) FirstReaching(
 		return first, false, err
 	}
 
-	s := &appendScan{view: v, partition: p, from: from, low: low, minTime: clampTime(millis)}
+	s := &appendScan{view: v, partition: p, from: from, low: low, minTime: eventtime.Clamp(millis)}
 	s.yield = func(h record.Header, _ error) bool {
 		first = h
 		found = true

@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"math"
 
+	"queen/broker/kafka/eventtime"
 	"queen/stages/record"
 )
 
@@ -237,15 +238,11 @@ func appendEntry(dst []byte, h frameHeader, off, length uint32) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(h.weight))
 	dst = binary.BigEndian.AppendUint32(dst, off)
 	dst = binary.BigEndian.AppendUint32(dst, length)
-	return binary.BigEndian.AppendUint64(dst, uint64(clampTime(h.maxTime))<<16|uint64(h.flags))
+	return binary.BigEndian.AppendUint64(dst, uint64(eventtime.Clamp(h.maxTime))<<16|uint64(h.flags))
 }
 
 // An entry has 16 bits for the flags.
 const _ = uint16(record.KnownFlags)
-
-// clampTime limits an event time to the 48 bits that an entry has for it, which reach the year 6429.
-// A search clamps its time too, so it misses no append with a later time.
-func clampTime(millis int64) int64 { return min(max(millis, -1<<47), 1<<47-1) }
 
 func entryAt(entries []byte, i int) []byte { return entries[i*entryLen : (i+1)*entryLen] }
 

@@ -3,7 +3,6 @@ package service
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	"queen/broker/kafka/eventtime"
@@ -68,15 +67,11 @@ func (e *EventTimeSearch) searchHistory(h sinkapi.History) (err error) {
 		return err
 	}
 
-	micros := func(millis int64) record.Micros {
-		return record.Micros(min(max(millis, math.MinInt64/1000), math.MaxInt64/1000) * 1000)
-	}
-	offset, time, found, err := h.SeekTime(e.history, micros(e.From),
-		func(payload []byte, ts record.Micros) record.Micros { return micros(eventtime.Of(payload, ts)) })
+	offset, millis, found, err := h.SeekEventTime(e.history, e.From)
 	if found {
 		e.Found = true
 		e.Offset = offset
-		e.Time = int64(time) / 1000
+		e.Time = millis
 	}
 	return err
 }

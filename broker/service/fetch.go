@@ -510,7 +510,7 @@ func (c *Call) FindOffsets(searches []OffsetSearch) error {
 		} else if err != nil { // the search may not need the oldest records
 			e.Low = unknownOffset
 		}
-		offset, ts, found, err := h.SeekTime(histories[i], e.From, nil)
+		offset, ts, found, err := h.SeekTime(histories[i], e.From)
 		if found {
 			e.Offset = offset
 			e.TS = ts

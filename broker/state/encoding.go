@@ -47,6 +47,8 @@ const (
 	// encryptedQueueVersion is the version of a queue entry that has the fingerprint of an
 	// encryption key.
 	encryptedQueueVersion = 2
+	// timedRemovedVersion is the version of an entry of tableRemoved that has Removed.TimedFrom.
+	timedRemovedVersion = 2
 )
 
 // meta is the only entry of table M: the applied index, the clocks and the counters.
@@ -168,6 +170,9 @@ func (p *Partition) append(dst []byte) []byte {
 	for _, n := range []int64{int64(p.Created), p.Next, p.Start, int64(p.Last)} {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(n))
 	}
+	if p.HasRemovedTime {
+		dst = binary.BigEndian.AppendUint64(dst, uint64(p.RemovedTime))
+	}
 	return dst
 }
 
@@ -180,6 +185,10 @@ func decodePartition(id record.PartitionID, value []byte) (p Partition, err erro
 		Next:    r.I64(),
 		Start:   r.I64(),
 		Last:    record.Micros(r.I64()),
+	}
+	if r.Len() > 0 {
+		p.RemovedTime = r.I64()
+		p.HasRemovedTime = true
 	}
 	return p, r.End()
 }
@@ -289,7 +298,11 @@ func wrapCorruption(err error) error {
 }
 
 func appendRemoved(r retention.Removed) []byte {
-	b := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(r.Below))
+	b := []byte{formatVersion}
+	if r.TimedFrom != 0 {
+		b = binary.BigEndian.AppendUint64([]byte{timedRemovedVersion}, uint64(r.TimedFrom))
+	}
+	b = binary.BigEndian.AppendUint64(b, uint64(r.Below))
 	b = binary.AppendUvarint(b, uint64(len(r.Kept)))
 	for _, k := range r.Kept {
 		b = binary.BigEndian.AppendUint64(b, uint64(k.From))
@@ -303,6 +316,13 @@ func appendRemoved(r retention.Removed) []byte {
 
 func decodeRemoved(value []byte) (removed retention.Removed, err error) {
 	r := newValueReader(value)
+	if len(value) > 0 && value[0] == timedRemovedVersion {
+		r = wire.NewEntryReader(value, timedRemovedVersion)
+		removed.TimedFrom = record.Micros(r.I64())
+		if removed.TimedFrom <= 0 {
+			r.Failf("event times are kept from %d", removed.TimedFrom)
+		}
+	}
 	removed.Below = record.Micros(r.I64())
 	last := record.Beginning
 	for range r.Count(16) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"queen/broker/segment"
 	"queen/stages/record"
 )
 
@@ -56,19 +57,35 @@ func (ht *headTracker) markQueueDirty(q *queue) {
 
 // advanceStart moves the start offset of a partition past an append that was removed or that
 // readers may no longer see.
-func (ht *headTracker) advanceStart(q *queue, p *partition, h record.Header) {
-	if next := h.Base + int64(h.Count); next > p.Start {
-		p.Start = next
-		ht.markPartitionDirty(q, p)
+//
+// Startup repeats these calls for the heads that were not flushed, and no longer knows which command
+// has removed an append. So whether the append's event time counts depends only on stored entries.
+func (ht *headTracker) advanceStart(q *queue, p *partition, h segment.TimedHeader) {
+	next := h.Base + int64(h.Count)
+	if next <= p.Start {
+		return
 	}
+
+	isTimed := q.removed.TimedFrom != 0 && h.TS >= q.removed.TimedFrom
+	switch {
+	case p.HasRemovedTime:
+		p.RemovedTime = max(p.RemovedTime, h.MaxTime)
+	case isTimed && h.Base == 0:
+		p.RemovedTime = h.MaxTime
+		p.HasRemovedTime = true
+	}
+	p.Start = next
+	ht.markPartitionDirty(q, p)
 }
 
 // advanceStartsToEnd moves the start offset of each partition of a hidden queue to the partition's
 // end, because a deleted queue has no consumers.
 func (ht *headTracker) advanceStartsToEnd(q *queue) {
 	for _, p := range q.partitions {
-		if p.Start != p.Next {
+		if p.Start != p.Next || p.HasRemovedTime {
 			p.Start = p.Next
+			p.RemovedTime = 0
+			p.HasRemovedTime = false
 			ht.markPartitionDirty(q, p)
 		}
 	}

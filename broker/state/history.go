@@ -71,5 +71,8 @@ func (r *Reader) HistoryOf(h sinkapi.HistoryQueue, p Partition) sinkapi.HistoryP
 		UUID:         UUIDBytes(r.ClusterID(), KindPartition, uint64(p.ID)),
 		Created:      p.Created,
 		LogStart:     p.Start,
+
+		RemovedTime:    p.RemovedTime,
+		HasRemovedTime: p.HasRemovedTime,
 	}
 }

@@ -437,7 +437,7 @@ func (s *State) recoverStartOffsets(q *queue, view segment.View) error {
 		return nil
 	}
 
-	for h, err := range view.Headers(q.heads.removed, q.removed.Below) {
+	for h, err := range view.TimedHeaders(q.heads.removed, q.removed.Below) {
 		if err != nil {
 			return err
 		}

@@ -81,7 +81,7 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 	}
 
 	frozen := retention.Removed{Kept: r.plan.frozen, Below: retention.Forever}
-	for h, err := range r.view.Headers(span.From, span.To) {
+	for h, err := range r.view.TimedHeaders(span.From, span.To) {
 		if err != nil {
 			return err
 		}
@@ -103,7 +103,7 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 		}
 		if advanceStart {
 			r.tx.s.heads.advanceStart(r.q, p, h)
-			if err := r.countMissed(p, h); err != nil {
+			if err := r.countMissed(p, h.Header); err != nil {
 				return err
 			}
 		}
@@ -111,7 +111,7 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 		if frozen.IsLive(h.TS) {
 			continue
 		}
-		if err := r.recordRemoval(p, h); err != nil {
+		if err := r.recordRemoval(p, h.Header); err != nil {
 			return err
 		}
 	}

@@ -48,7 +48,7 @@ func (r retainEffect) apply(tx *transaction) (any, error) {
 		if q == nil {
 			continue
 		}
-		if err := errors.Join(tx.dropExpiredIDs(q), tx.expireProducers(q)); err != nil {
+		if err := errors.Join(tx.dropExpiredIDs(q), tx.expireProducers(q), r.keepEventTimes(tx, q)); err != nil {
 			return nil, err
 		}
 
@@ -69,6 +69,16 @@ func (r retainEffect) apply(tx *transaction) (any, error) {
 		}
 	}
 	return out, nil
+}
+
+// keepEventTimes makes a queue's partitions keep the latest event time of the records that are removed
+// from now on, if the command has that flag.
+func (r retainEffect) keepEventTimes(tx *transaction, q *queue) error {
+	if r.Flags&command.RetainEventTimes == 0 || q.removed.TimedFrom != 0 {
+		return nil
+	}
+	q.removed.TimedFrom = max(q.removed.Below, 1)
+	return tx.set(queueKey(tableRemoved, q.config.ID), appendRemoved(q.removed))
 }
 
 // removalPlan describes what may be removed from a queue now.

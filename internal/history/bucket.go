@@ -115,20 +115,36 @@ func (h *History) unpackWindow(ctx context.Context, queue string, part key, rese
 	return value{table: t, time: m.End}, err
 }
 
-// position returns the offset of a partition's first record after window k. A checkpoint is only a hint, so
-// known is false if it is missing, damaged or archived, or belongs to another series or partition.
+// position returns the offset of a partition's first record after window k; see checkpoint.
 func (h *History) position(p *sinkapi.HistoryPartition, k uint64) (offset int64, known bool, _ error) {
+	c, known, err := h.checkpoint(p, k)
+	return c.offset, known, err
+}
+
+// checkpointEntry is what a checkpoint says about a partition.
+type checkpointEntry struct {
+	offset  int64
+	maxTime int64 // the latest event time of the records below offset, or unknownTime
+}
+
+// unknownTime is above every result of eventtime.Clamp.
+const unknownTime = math.MaxInt64
+
+// checkpoint returns a partition's entry in the checkpoint of window k. A checkpoint is only a hint, so known is
+// false if it is missing, damaged or archived, or belongs to another series or partition.
+func (h *History) checkpoint(p *sinkapi.HistoryPartition, k uint64) (_ checkpointEntry, known bool, _ error) {
 	if k < p.First {
-		return 0, false, nil
+		return checkpointEntry{}, false, nil
 	}
 
 	queue := p.Queue
 	load := func(ctx context.Context, reserve func(int64) error) (value, error) {
 		w := tableWriter{dir: h.opts.Dir, reserve: reserve}
 		objectKey := upload.CheckpointKey(h.prefix, record.DefaultTenant, queue, k)
-		end, err := lake.ReadCheckpoint(ctx, h.store, objectKey, k, func(name string, offset int64, id string) error {
-			parsed, _ := uuid.Parse(id) // zero matches no partition
-			return w.add(name, offset, 0, "", parsed[:])
+		end, err := lake.ReadCheckpoint(ctx, h.store, objectKey, k, func(at lake.Position) error {
+			id, _ := uuid.Parse(at.ID) // zero matches no partition
+			maxTime := cmp.Or(at.MaxTime, new(int64(unknownTime)))
+			return w.add(at.Name, at.Offset, record.Micros(*maxTime), "", id[:]) // in place of a row's timestamp
 		})
 
 		t, err := w.finish(err)
@@ -141,14 +157,14 @@ func (h *History) position(p *sinkapi.HistoryPartition, k uint64) (offset int64,
 	v, err := h.cache.get(queue, key{queue: p.QueueID, kind: checkpointKind, k: k}, now, load)
 	switch {
 	case err != nil || v.table == nil:
-		return 0, false, err
+		return checkpointEntry{}, false, err
 	case v.time <= p.Created: // the partition has no record yet
-		return 0, true, nil
+		return checkpointEntry{}, true, nil
 	}
 
 	s := v.table.find(p.Name, func(row) bool { return true })
 	known = s.scan() && string(s.record().Payload) == string(p.UUID[:])
-	return s.offset, known, nil
+	return checkpointEntry{offset: s.offset, maxTime: int64(s.ts)}, known, nil
 }
 
 // end returns the time at which window k ends.

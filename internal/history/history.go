@@ -8,6 +8,8 @@
 //  2. A bisection of the checkpoints finds the first window that may have the offset (seek.go).
 //  3. That window is downloaded, checked against its hashes, and unpacked into a table (table.go).
 //
+// A search by time bisects the same checkpoints by another field (search.go).
+//
 // No request waits here. A step that lacks an object starts a load in the cache (cache.go), and fails with
 // sinkapi.ErrHistoryPending. What a seek has learned is kept by offset, so that the next attempt continues
 // there. Nothing is kept for a reader.
@@ -61,6 +63,7 @@ type History struct {
 
 	seeks  recent[seekKey, progress]
 	starts recent[record.PartitionID, start]
+	scans  recent[timeKey, timeScan]
 
 	downloaded, skipped atomic.Int64
 }
@@ -291,58 +294,6 @@ func (h *History) Read(r *sinkapi.HistoryRead, visit func(record.Record, record.
 		return s.err
 	}
 	return nil
-}
-
-// SeekTime implements sinkapi.History.
-func (h *History) SeekTime(
-	p *sinkapi.HistoryPartition, at record.Micros, timeOf func(payload []byte, ts record.Micros) record.Micros,
-) (offset int64, time record.Micros, found bool, _ error) {
-	if at >= p.RemovedBefore {
-		return 0, 0, false, nil
-	}
-	first, err := h.findStart(p)
-	if (err != nil && first.window == 0) || first.offset == p.LogStart {
-		return 0, 0, false, err
-	}
-	k, err := h.windowAt(p.HistoryQueue, first.window, max(at, p.Created))
-	if err != nil || k > p.Last {
-		return 0, 0, false, err
-	}
-
-	// search reports whether a scanner has a record at or after a time, and sets the results.
-	search := func(s *scanner, at record.Micros) bool {
-		for s.scan() {
-			offset, time = s.offset, s.ts
-			if timeOf != nil {
-				time = timeOf(s.record().Payload, s.ts)
-			}
-			if time >= at {
-				return s.err == nil
-			}
-		}
-		return false
-	}
-
-	// Once the search has gone on to the later windows, this one need not stay in the cache.
-	later := seekKey{partition: p.ID, window: k + 1, at: at, hasTimeOf: timeOf != nil}
-	if _, hasGoneOn := h.seeks.get(later); !hasGoneOn {
-		v, err := h.window(p, k, now)
-		if err != nil {
-			return 0, 0, false, err
-		}
-		s := v.table.find(p.Name, func(r row) bool { return r.ts >= p.Created && (timeOf != nil || r.ts >= at) })
-		if search(s, at) || s.err != nil {
-			return offset, time, s.err == nil && offset < p.LogStart, pendingIfEvicted(s.err)
-		}
-	}
-
-	next, t, err := h.seek(p, later, now)
-	if t == nil {
-		return 0, 0, false, err
-	}
-	s := findOffset(t, p, next.offset)
-	found = search(s, record.Beginning)
-	return offset, time, found, pendingIfEvicted(s.err)
 }
 
 // Stats are the numbers of a History.

@@ -15,10 +15,6 @@ type seekKey struct {
 	partition record.PartitionID
 	offset    int64
 	window    uint64
-
-	// These fields keep apart the searches that continue different calls of SeekTime.
-	at        record.Micros
-	hasTimeOf bool
 }
 
 // progress is how far a search has come. The record is not before this window and offset.
@@ -125,18 +121,24 @@ func (h *History) windowAfterDamage(p *sinkapi.HistoryPartition, at progress) (u
 	return 0, nil
 }
 
-// bisect moves a search past the last checkpoint that is not beyond its offset. It tries the multiples of
-// CheckpointEvery first, because only those exist for the windows from before the queue had a history.
-func (h *History) bisect(p *sinkapi.HistoryPartition, at *progress) error {
+// middle returns the checkpoint from first to limit-1 that a bisection reads next. It prefers the multiples of
+// CheckpointEvery, because only those exist for the windows from before the queue had a history.
+func (h *History) middle(first, limit uint64) uint64 {
 	every := uint64(h.opts.CheckpointEvery)
-	for at.window < at.limit {
-		k := at.window + (at.limit-at.window)/2
-		if below := k - k%every; below >= at.window {
-			k = below
-		} else if below+every < at.limit {
-			k = below + every
-		}
+	k := first + (limit-first)/2
+	switch below := k - k%every; {
+	case below >= first:
+		return below
+	case below+every < limit:
+		return below + every
+	}
+	return k
+}
 
+// bisect moves a search past the last checkpoint that is not beyond its offset.
+func (h *History) bisect(p *sinkapi.HistoryPartition, at *progress) error {
+	for at.window < at.limit {
+		k := h.middle(at.window, at.limit)
 		position, known, err := h.position(p, k)
 		switch {
 		case err != nil:

@@ -18,8 +18,16 @@ const maxCheckpoint = 512 << 20
 // much memory as the text, or more. A valid position is small: an escaped name has less than 3 KB.
 const maxPosition = 64 << 10
 
-// PositionFunc gets a partition's name, the offset of its next record, and its UUID, which may be "".
-type PositionFunc func(name string, offset int64, id string) error
+// Position is what a checkpoint says about a partition.
+type Position struct {
+	Name    string
+	Offset  int64  // of the partition's next record
+	ID      string // the partition's UUID, or ""
+	MaxTime *int64 // no record below Offset has a later Kafka timestamp; nil if unknown
+}
+
+// PositionFunc gets the positions of a checkpoint.
+type PositionFunc func(Position) error
 
 // ReadCheckpoint passes the positions in the checkpoint of window k to each, sorted by name, and returns the
 // end of the window. The positions are valid only if there is no error. The error is a Damage if
@@ -33,8 +41,8 @@ func ReadCheckpoint(ctx context.Context, store Store, key string, k uint64, each
 
 	var eachErr error
 	stored := &hashingReader{from: body, sum: sha256.New()}
-	c, err := readCheckpoint(stored, func(name string, offset int64, id string) error {
-		eachErr = each(name, offset, id)
+	c, err := readCheckpoint(stored, func(p Position) error {
+		eachErr = each(p)
 		return eachErr
 	})
 	if failure := errors.Join(stored.err, eachErr); failure != nil {
@@ -111,7 +119,7 @@ func (c *checkpointHeader) parse(d *json.Decoder, each PositionFunc) error {
 	return expectDelim(d, '}')
 }
 
-// readPositions reads [["name",offset,"id"],...], sorted by name.
+// readPositions reads [["name",offset,"id",maxTime],...], sorted by name.
 func readPositions(d *json.Decoder, each PositionFunc) error {
 	if err := expectDelim(d, '['); err != nil {
 		return err
@@ -144,11 +152,14 @@ func readPositions(d *json.Decoder, each PositionFunc) error {
 		}
 		last = name
 
-		var id string
+		p := Position{Name: name, Offset: offset}
 		if len(entry) > 2 {
-			_ = json.Unmarshal(entry[2], &id) // a reader ignores what it does not know
+			_ = json.Unmarshal(entry[2], &p.ID) // a reader ignores what it does not know
 		}
-		if err := each(name, offset, id); err != nil {
+		if len(entry) > 3 && json.Unmarshal(entry[3], &p.MaxTime) != nil {
+			p.MaxTime = nil
+		}
+		if err := each(p); err != nil {
 			return err
 		}
 	}

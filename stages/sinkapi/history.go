@@ -22,12 +22,11 @@ type History interface {
 	// Read passes the records that Seek has found to visit, in order, until visit returns an error or their
 	// window ends. It may pass none, if the window has left the cache. visit must not keep a record's bytes.
 	Read(r *HistoryRead, visit func(rec record.Record, ts record.Micros) error) error
-	// SeekTime returns the first record that was stored at or after the time at. If timeOf is not nil, it
-	// gives the time of a record instead, but only in the window that covers at, so the result may be early.
-	// found is false if the log has the record, or if there is none.
-	SeekTime(
-		p *HistoryPartition, at record.Micros, timeOf func(payload []byte, ts record.Micros) record.Micros,
-	) (offset int64, time record.Micros, found bool, _ error)
+	// SeekTime returns the first record that was stored at or after the time at. found is false if the log
+	// has the record, or if there is none.
+	SeekTime(p *HistoryPartition, at record.Micros) (offset int64, ts record.Micros, found bool, _ error)
+	// SeekEventTime is like SeekTime, for the timestamps that Kafka consumers see, in milliseconds.
+	SeekEventTime(p *HistoryPartition, from int64) (offset, millis int64, found bool, _ error)
 }
 
 // ErrHistoryPending means that a History is downloading an object.
@@ -54,6 +53,9 @@ type HistoryPartition struct {
 	Created record.Micros
 	// LogStart is the lowest offset that the log has.
 	LogStart int64
+	// If HasRemovedTime is set, RemovedTime is like Position.MaxTime for the records below LogStart.
+	RemovedTime    int64
+	HasRemovedTime bool
 }
 
 // HistoryRead asks for the records of a partition from an offset below its LogStart.

@@ -56,11 +56,14 @@ type Position struct {
 	Name   string
 	Offset int64
 	ID     [16]byte // the partition's UUID as users see it; a recreated partition gets a new UUID
+	// MaxTime is the highest Kafka timestamp of all records below Offset, in milliseconds, or a little more
+	// (docs/reference/formats.md 7.5). It is nil if that is unknown, or if Kafka does not see the partition.
+	MaxTime *int64
 }
 
 // PositionBytes is the memory per Position. It excludes the name, whose bytes are shared with the
 // broker.
-const PositionBytes = 16 + 8 + 16
+const PositionBytes = 16 + 8 + 16 + 8
 
 // QueueInfo is what the sink needs to know about a queue.
 type QueueInfo struct {

@@ -53,6 +53,10 @@ func Of(payload []byte, ts record.Micros) int64 {
 	return int64(ts) / 1000
 }
 
+// Clamp limits a time to the 48 bits that the index has for it, which reach the year 6429. Every maximum
+// that comes from the index is clamped. A search compares it with its own clamped time, so it misses no record.
+func Clamp(millis int64) int64 { return min(max(millis, -1<<47), 1<<47-1) }
+
 // Summary gives apply an upper bound for the event times of some records, whose payloads may be
 // compressed or encrypted. The zero value stands for records without a time of their own.
 type Summary struct {

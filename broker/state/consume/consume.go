@@ -49,6 +49,11 @@ type Partition struct {
 	Next    int64         // offset of the next record: the high watermark
 	Start   int64         // lowest offset that still exists
 	Last    record.Micros // timestamp of the last append; 0 means never written
+
+	// If HasRemovedTime is set, no record below Start had an event time after RemovedTime (package eventtime).
+	// It is not set if Start is 0, if an earlier build has removed a record, or if the queue is deleted.
+	RemovedTime    int64
+	HasRemovedTime bool
 }
 
 // Rules are the options of a queue that concern its consumers.

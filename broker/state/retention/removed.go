@@ -40,6 +40,10 @@ type Removed struct {
 
 	// GivenUp has the appends that are live by their timestamps, but that no node can read.
 	GivenUp GivenUp
+
+	// TimedFrom is the timestamp from which the event times of removed appends are kept, in their
+	// partitions. It is 0 while only earlier builds have run retention, and is set once.
+	TimedFrom record.Micros
 }
 
 // Live returns the spans that still exist within from <= ts < before, in order.
@@ -91,7 +95,7 @@ func (r Removed) Remove(before record.Micros, frozen []Span) Removed {
 		}
 	}
 
-	after := Removed{Below: max(r.Below, before), Kept: union(kept)}
+	after := Removed{Below: max(r.Below, before), Kept: union(kept), TimedFrom: r.TimedFrom}
 	after.GivenUp = r.GivenUp.filter(after.IsLive)
 	return after
 }

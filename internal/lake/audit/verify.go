@@ -445,7 +445,7 @@ func (a *audit) checkHash(ctx context.Context, o lake.DataObject) error {
 // a hint for finding an offset, so a damaged checkpoint does not affect any record.
 func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end record.Micros) error {
 	a.Summary.Checkpoints++
-	got, err := lake.ReadCheckpoint(ctx, a.Store, key, k, func(string, int64, string) error { return nil })
+	got, err := lake.ReadCheckpoint(ctx, a.Store, key, k, func(lake.Position) error { return nil })
 	d, isDamaged := errors.AsType[lake.Damage](err)
 	switch {
 	case ctx.Err() != nil:
