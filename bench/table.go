@@ -327,6 +327,6 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 		rows = append(rows, historyRows(own, f)...)
 	}
 	rows = append(rows, smallWindowsRows(own)...)
-	add(throughput(allCheckpointsName, 3).compare(own.Summary(fewCheckpointsName).MBPerSecond, fewCheckpointsName))
+	add(throughput(allCheckpointsName, 3).atLeast(0.95, own.Summary(fewCheckpointsName).MBPerSecond, fewCheckpointsName))
 	return rows
 }

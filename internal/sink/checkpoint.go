@@ -10,6 +10,7 @@ import (
 	"queen/encode"
 	"queen/internal/base/retry"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 )
 
@@ -24,10 +25,19 @@ const maxHistoryPartitions = 1024
 // next offset of each partition after a window. The sink never reads checkpoints. The broker uses
 // them to find an offset in a queue's history (sinkHistoryDays). They also help users to migrate to
 // another mirroring tool, or to read the log from the point where the lake ends.
+//
+// A checkpoint takes two steps after its window's commit. prepare reads the positions before the
+// next window gets its intent. Afterwards, retention could move a partition's start past records
+// that the next window still mirrors, and the checkpoint would hide them. finish then uploads the
+// checkpoint while the next window goes on.
 type checkpointer struct {
 	out    *queueOutput
 	queue  record.QueueID
 	memory *reservation
+	stalls *stallWatch
+
+	window    *commit.CommittedWindow // nil unless its checkpoint is prepared
+	positions []sinkapi.Position
 }
 
 // checkpointDue reports whether window k gets a checkpoint.
@@ -39,51 +49,73 @@ func (o *queueOutput) checkpointDue(k uint64) bool {
 	return o.partitions.Load() <= maxHistoryPartitions && o.catalog.Options(o.name).HistoryDays > 0
 }
 
-// afterCommit writes the checkpoint of a window if a checkpoint is due. Each attempt reserves as
-// much memory as the window did. If all attempts fail, the checkpoint is skipped and the window
-// stays committed.
-func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow) {
-	if !c.memory.window(w.Pointer.K).checkpoint {
+// prepare reads the positions after a window, if a checkpoint is due. finish must follow.
+func (c *checkpointer) prepare(ctx context.Context, w commit.CommittedWindow) {
+	if c.memory.window(w.Pointer.K).checkpoint == 0 {
 		return
 	}
 
+	isRead := c.attempt(ctx, w.Pointer.K, func() (err error) {
+		c.positions, err = c.out.log.Positions(ctx, c.queue, w.Pointer.End)
+		return err
+	})
+	if isRead {
+		c.window = &w
+		c.memory.keepForCheckpoint(w.Pointer.K)
+	}
+}
+
+// finish uploads the checkpoint that is prepared, if there is one.
+func (c *checkpointer) finish(ctx context.Context) {
+	if c.window == nil {
+		return
+	}
+
+	k := c.window.Pointer.K
+	if c.attempt(ctx, k, func() error { return c.write(ctx) }) {
+		c.out.status.CheckpointWritten(k, len(c.positions))
+	}
+	c.window = nil
+	c.positions = nil
+	c.memory.Release(checkpointKey)
+}
+
+// attempt repeats a step of the checkpoint of window k, and reports whether it has succeeded. If
+// not, the checkpoint is skipped and the window stays committed.
+func (c *checkpointer) attempt(ctx context.Context, k uint64, step func() error) bool {
+	err := step()
+	if err == nil {
+		return true
+	}
+
+	defer c.stalls.watch(nil)() // the pauses hold memory too
 	backoff := retry.Backoff{First: time.Second, Max: time.Minute}
-	positions, err := c.write(ctx, w)
 	for n := 0; n < checkpointAttempts-1 && err != nil && ctx.Err() == nil; n++ {
-		c.memory.keep(w.Pointer.K, 0)
 		c.out.bucket.RequestProbe()
 		if c.out.backoff.Wait(ctx, backoff.Delay(n)) != nil {
 			break
 		}
-		positions, err = c.write(ctx, w)
+		err = step()
 	}
 
-	switch {
-	case err == nil:
-		c.out.status.CheckpointWritten(w.Pointer.K, positions)
-	case ctx.Err() == nil || errors.Is(context.Cause(ctx), errStalled): // the runner reports other causes
-		c.out.status.CheckpointFailed(w.Pointer.K, err)
+	isReported := ctx.Err() != nil && !errors.Is(context.Cause(ctx), errStalled) // by the runner
+	if err != nil && !isReported {
+		c.out.status.CheckpointFailed(k, err)
 	}
+	return err == nil
 }
 
-// write uploads the checkpoint of a window and returns the number of positions in it.
-func (c checkpointer) write(ctx context.Context, w commit.CommittedWindow) (int, error) {
-	if err := c.memory.reacquire(ctx, w.Pointer.K); err != nil {
-		return 0, err
-	}
-	positions, err := c.out.log.Positions(ctx, c.queue, w.Pointer.End)
-	if err != nil {
-		return 0, err
-	}
-
+// write uploads the checkpoint.
+func (c *checkpointer) write(ctx context.Context) error {
+	w := c.window
 	key := upload.CheckpointKey(w.Intent.Prefix, c.out.cfg.Tenant, c.out.name, w.Pointer.K)
 	object := upload.NewSidecar(c.out.uploadOptions(c.out.leased.ForMetadata()), key, encode.CheckpointType)
 	defer object.Abort()
 	writer := writerFunc(func(p []byte) (int, error) { return len(p), object.Write(ctx, p) })
-	if err := c.out.shared.formats.Checkpoint(writer, w.Pointer.K, w.Pointer.End, positions); err != nil {
-		return 0, fmt.Errorf("write %s: %w", key, err)
+	if err := c.out.shared.formats.Checkpoint(writer, w.Pointer.K, w.Pointer.End, c.positions); err != nil {
+		return fmt.Errorf("write %s: %w", key, err)
 	}
-	return len(positions), object.Finish(ctx)
+	return object.Finish(ctx)
 }
 
 type writerFunc func(p []byte) (int, error)

@@ -249,3 +249,71 @@ func TestQueueWithHistoryGetsACheckpointAfterEveryWindow(t *testing.T) {
 		})
 	}
 }
+
+func overlapWithCheckpoints(c *config.Sink) {
+	overlapSettings(c)
+	c.CheckpointEvery = 1
+}
+
+func TestCheckpointFollowsItsCommitAndDoesNotDelayTheNextWindow(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.pushMultipartBacklog()
+		manifest, checkpoint := make(chan struct{}), make(chan struct{})
+		w.s3.Script(fakes3.Rule{Op: "put", Key: "0000000001.json", Times: 1, Hold: manifest})
+		w.s3.Script(fakes3.Rule{Op: "put", Key: "0000000001.json.zst", Times: 1, Hold: checkpoint})
+		l := w.start(overlapWithCheckpoints)
+
+		w.waitFor(time.Minute, "the parts of window 2", func() bool { return w.sent("multipart_part", 2) == 2 })
+		if text := fakes3.Transcript(w.s3.Requests()); strings.Contains(text, "/checkpoint/") {
+			t.Errorf("a checkpoint was sent before the commit:\n%s", text)
+		}
+
+		close(manifest)
+		w.waitFor(time.Minute, "the manifest of window 2", func() bool {
+			_, exists := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", 2))
+			return exists
+		})
+		if w.checkpoint("orders", 1) != "" {
+			t.Error("window 2 has waited for the checkpoint")
+		}
+
+		close(checkpoint)
+		w.finishOverlap(l)
+		w.checkBacklogCheckpoints()
+	})
+}
+
+func (w *fixture) checkBacklogCheckpoints() {
+	w.t.Helper()
+	for k := uint64(1); k <= 3; k++ {
+		if text := w.checkpoint("orders", k); !strings.Contains(text, fmt.Sprintf(`["p",%d,`, k*recordsInTwoParts)) {
+			w.t.Errorf("checkpoint %d: %q", k, text)
+		}
+	}
+}
+
+func TestCheckpointKeepsItsAttemptsWhenTheNextWindowFails(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.pushMultipartBacklog()
+		denied := fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"}
+		denied.Key, denied.Times = "0000000001.json.zst", checkpointAttempts-1
+		w.s3.Script(denied)
+		denied.Key, denied.Times = "0000000002.json", 1
+		w.s3.Script(denied)
+
+		w.finishOverlap(w.start(overlapWithCheckpoints))
+		w.checkBacklogCheckpoints()
+	})
+}
+
+// No two windows fit into this budget, and a window does not fit next to a checkpoint.
+func TestCheckpointsWithTheSmallestBudget(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.pushMultipartBacklog()
+		w.finishOverlap(w.start(func(c *config.Sink) {
+			overlapWithCheckpoints(c)
+			c.MemoryBytes = 16 << 20
+		}))
+		w.checkBacklogCheckpoints()
+	})
+}

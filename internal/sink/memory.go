@@ -208,33 +208,38 @@ func (p memoryPlan) unusedOutputBytes(weight, objects int64) int64 {
 // upload of the previous window.
 //
 // Two windows could deadlock if each held some memory and waited for more. So a window acquires all
-// its memory at once, before its appends are listed. A window never waits for memory while its
-// pipeline holds any.
+// its memory at once, before its appends are listed. A window never waits for memory while another
+// window of its pipeline holds any. A checkpoint may, because it ends without the next window.
 //
 // Once a small window is encoded, it keeps little more than its encoded bytes (see shrink). A large
-// window keeps all its memory until it is committed or fails.
+// window keeps all its memory until it is committed or fails. Either keeps what its checkpoint needs
+// until that is written, so a checkpoint never waits for memory.
 //
 // commit.BudgetReservation has the same core. But the sink also shrinks a window, chooses its workers,
-// takes its memory again for a checkpoint, and revokes it from a slow bucket, which would each need a hook.
+// keeps a part of it for a checkpoint, and revokes it from a slow bucket, which would each need a hook.
 type reservation struct {
 	out    *queueOutput
 	cursor *cursor
 
 	mu      sync.Mutex
-	windows map[uint64]*windowMemory // by window number
+	windows map[uint64]*windowMemory // by window number, or checkpointKey
 	// exclusive keeps the next window from being encoded ahead. It is set if the latest window
-	// repeats an earlier attempt (a redo) or gets a checkpoint. Such a window may release its
-	// memory and wait for it again, and a pipeline must hold no memory while it waits.
+	// repeats an earlier attempt (a redo). Such a window may release its memory and wait for it
+	// again, and the next window must hold none meanwhile.
 	exclusive bool
 }
+
+// checkpointKey is the number under which a reservation has the memory of a committed window's
+// checkpoint. Windows count from 1, and a pipeline writes one checkpoint at a time.
+const checkpointKey = 0
 
 // windowMemory is the memory of one window, in bytes.
 type windowMemory struct {
 	needed, held int64
 	listings     int64 // 2 if the window is encoded ahead, otherwise 1
 	workers      int
-	checkpoint   bool // the window gets a checkpoint, and needed includes its memory
-	slow         bool // the memory was granted while the sink counted as slow (see stallWatch)
+	checkpoint   int64 // the part of needed that the window's checkpoint takes; 0 if it gets none
+	slow         bool  // the memory was granted while the sink counted as slow (see stallWatch)
 }
 
 func newReservation(out *queueOutput, cursor *cursor) *reservation {
@@ -258,8 +263,17 @@ func (r *reservation) Acquire(ctx context.Context, w stages.Window, columns []si
 		}
 	}
 
-	r.add(w, r.estimate(w, format, layout, columns, 1))
-	return r.reacquire(ctx, w.K)
+	m := r.estimate(w, format, layout, columns, 1)
+	r.add(w, m)
+	done := r.out.limitSlowWait()
+	granted, err := r.out.acquireMemory(ctx, m.needed)
+	done()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m.held = granted
+	m.slow = r.out.Slow()
+	return err
 }
 
 // AcquireAhead implements commit.Reservation.
@@ -280,7 +294,7 @@ func (r *reservation) add(w stages.Window, m *windowMemory) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.windows[w.K] = m
-	r.exclusive = w.Reason == stages.Redo || m.checkpoint
+	r.exclusive = w.Reason == stages.Redo
 }
 
 // estimate chooses the number of workers for a window, and returns what the window then needs.
@@ -343,28 +357,33 @@ func (r *reservation) estimateWith(
 	}
 
 	needed := plan.fixedBytes(layout) - unused + listings*listingBytes(w.Appends, partitions)
-	checkpoint := out.checkpointDue(w.K)
-	if checkpoint {
-		needed += partitions*sinkapi.PositionBytes + min(unused, upload.SidecarMemory) +
-			max(0, out.shared.formats.CheckpointMemory()-plan.encoder)
+	m := &windowMemory{needed: needed, listings: listings, workers: plan.workers}
+	if out.checkpointDue(w.K) { // it takes the place of the encoder and of the output
+		positions := partitions * sinkapi.PositionBytes
+		compressor := out.shared.formats.CheckpointMemory()
+		output := checkpointOutputBytes(partitions)
+		m.checkpoint = positions + compressor + output
+		m.needed += positions + max(0, compressor-plan.encoder) + min(unused, output)
 	}
-	return &windowMemory{needed: needed, listings: listings, workers: plan.workers, checkpoint: checkpoint}
+	return m
 }
 
-// reacquire releases what window k holds, and waits for all of its memory.
-func (r *reservation) reacquire(ctx context.Context, k uint64) error {
-	r.keep(k, 0)
-	r.mu.Lock()
-	m := r.windows[k]
-	r.mu.Unlock()
-	done := r.out.limitSlowWait()
-	granted, err := r.out.acquireMemory(ctx, m.needed)
-	done()
+// checkpointOutputBytes returns the size of the chunks that the upload of a checkpoint holds at once.
+func checkpointOutputBytes(partitions int64) int64 {
+	const maxPositionText = 3 << 10 // with the longest name, and each of its bytes escaped
+	if text := partitions * maxPositionText; text <= upload.MinPart {
+		return text + stages.ChunkBytes
+	}
+	return upload.SidecarMemory
+}
+
+// keepForCheckpoint moves what the checkpoint of window k needs to checkpointKey, and releases the rest.
+func (r *reservation) keepForCheckpoint(k uint64) {
+	r.keep(k, r.window(k).checkpoint)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	m.held = granted
-	m.slow = r.out.Slow()
-	return err
+	r.windows[checkpointKey] = r.windows[k]
+	delete(r.windows, k)
 }
 
 // maxNewWaiters is how many new queues can wait for memory ahead of an established queue (see
@@ -443,15 +462,16 @@ func (r *reservation) workers(k uint64) int {
 
 // shrink is called when a window has been encoded into the given number of chunks. A window of at
 // most 5 MiB that lists no losses then keeps only the memory for its chunks, its listing and one
-// chunk of manifest. A large window keeps all its memory, because its encoder stays in a pool at
-// full size.
+// chunk of manifest, or for its checkpoint if that is more. A large window keeps all its memory,
+// because its encoder stays in a pool at full size.
 func (r *reservation) shrink(job *stages.Job, chunks int64) {
 	list := &job.Listing
 	if chunks*stages.ChunkBytes > upload.MinPart || len(list.Lost) > 0 { // lost ranges can make a manifest long
 		return
 	}
-	listings := r.window(job.Intent.K).listings * listingBytes(int64(len(list.Appends)), int64(len(list.Partitions)))
-	r.keep(job.Intent.K, (chunks+1)*stages.ChunkBytes+listings)
+	m := r.window(job.Intent.K)
+	listings := m.listings * listingBytes(int64(len(list.Appends)), int64(len(list.Partitions)))
+	r.keep(job.Intent.K, max((chunks+1)*stages.ChunkBytes, m.checkpoint)+listings)
 }
 
 // limitedEncoder limits how many windows a process encodes at once. An encoder holds a permit while

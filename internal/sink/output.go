@@ -303,7 +303,7 @@ func (o *output) uploadOptions(client *s3client.Client) upload.StageOptions {
 	}
 }
 
-func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *stallWatch) commit.Options {
+func (o *queueOutput) commitOptions(cur *cursor, memory *reservation) commit.Options {
 	opts := commit.Options{
 		Ledger:             cur.ledger,
 		WindowLock:         commit.NewWindowLock(),
@@ -323,10 +323,6 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *st
 			return o.checkBeforeIntent(cur)
 		},
 		AfterIntent: func() { o.status.Enter(status.Upload) },
-		AfterCommit: func(ctx context.Context, w commit.CommittedWindow) {
-			stalls.committed()
-			checkpointer{out: o, queue: cur.queue.ID, memory: memory}.afterCommit(ctx, w)
-		},
 	}
 
 	if cur.settings.autoColumns {

@@ -31,7 +31,14 @@ func (p *pipeline) run(ctx context.Context) error {
 	defer memory.releaseAll()
 	stalls := &stallWatch{out: p.queueOutput, memory: memory, cancel: p.cancel}
 	ctx = stalls.watchRequests(ctx, nil)
-	opts := p.commitOptions(p.cursor, memory, stalls)
+
+	// A checkpoint has the context of the run, so that a failure of the next window does not cancel it.
+	checkpoints := &checkpointer{out: p.queueOutput, queue: p.cursor.queue.ID, memory: memory, stalls: stalls}
+	opts := p.commitOptions(p.cursor, memory)
+	opts.AfterCommit = func(_ context.Context, w commit.CommittedWindow) {
+		stalls.committed()
+		checkpoints.prepare(ctx, w)
+	}
 
 	headers := source.Headers{
 		Log:   p.log,
@@ -45,9 +52,11 @@ func (p *pipeline) run(ctx context.Context) error {
 	encoder := p.newEncoder(memory)
 	sender := watchedSender{SendStage: upload.NewSendStage(p.uploadOptions(p.leased)), stalls: stalls}
 	defer sender.Close()
-	committer := func(ctx context.Context, up *stages.Uploaded) error {
+	committer := func(stageCtx context.Context, up *stages.Uploaded) error {
 		p.status.Enter(status.Commit)
-		return commit.NewCommitStage(opts).Do(ctx, up)
+		err := commit.NewCommitStage(opts).Do(stageCtx, up)
+		checkpoints.finish(ctx)
+		return err
 	}
 
 	run := stages.NewPipeline(ctx)
