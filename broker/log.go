@@ -323,7 +323,7 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 		var page []state.Partition
 		var view segment.View
 		var clusterID [16]byte
-		var removedBelow record.Micros
+		var live retention.Span
 		err := l.state.Read(func(r *state.Reader) error {
 			if _, err := l.lookupQueue(r, queue); err != nil {
 				return err
@@ -336,7 +336,7 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 			page, more = r.Partitions(queue, after, record.Beginning, partitionsPerLock)
 			view = r.Segments(queue)
 			clusterID = r.ClusterID()
-			removedBelow = r.Removed(queue).Below
+			live = retention.Span{From: r.Removed(queue).Below, To: at}
 			return nil
 		})
 		if err != nil {
@@ -354,7 +354,7 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 			position := sinkapi.Position{Name: p.Name, ID: state.UUIDBytes(clusterID, state.KindPartition, uint64(p.ID))}
 			position.Offset, err = offsetAt(view, p, at)
 			if err == nil {
-				position.MaxTime, err = maxTimeBelow(view, p, retention.Span{From: removedBelow, To: at}, position.Offset)
+				position.MaxTime, err = maxTimeBelow(view, p, live, position.Offset)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("position of queue %d, partition %q: %w", queue, p.Name, err)

@@ -83,7 +83,8 @@ func (m *maxTimeModel) checkTimes(when string, timed ...string) {
 				want = fmt.Sprint(slices.Max(m.times[p.Name][:p.Offset]))
 			}
 			if got != want {
-				m.t.Fatalf("%s: partition %s has the time %s below offset %d, want %s", when, p.Name, got, p.Offset, want)
+				m.t.Fatalf("%s: partition %s has the time %s below offset %d, want %s",
+					when, p.Name, got, p.Offset, want)
 			}
 		}
 	}

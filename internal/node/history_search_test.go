@@ -121,7 +121,8 @@ func (f *searchFixture) answers(when string, partitions ...int) map[searchQuesti
 			for _, from := range []int64{max(millis-1, 0), max(millis, 0), max(millis+1, 0)} {
 				got := f.search(c, partition, from)
 				if want := f.want(partition, 0, from); got != want {
-					f.t.Fatalf("%s: a search for %d in partition %d finds %s, want %s", when, from, partition, got, want)
+					f.t.Fatalf("%s: a search for %d in partition %d finds %s, want %s",
+						when, from, partition, got, want)
 				}
 				answers[searchQuestion{partition: partition, from: from}] = got
 			}
@@ -178,7 +179,8 @@ func TestSearchByTimeDownloadsAtMostThreeObjects(t *testing.T) {
 	got := f.search(f.client(), latePartition, slices.Max(f.times[latePartition])+1)
 	isRead := func(r fakes3.Request) bool { return r.Op == "get" && strings.Contains(r.Key, "orders") }
 	if got != "-1 at -1" || slices.ContainsFunc(f.store.Requests()[requests:], isRead) {
-		t.Errorf("a search above all records finds %s, after:\n%s", got, fakes3.Transcript(f.store.Requests()[requests:]))
+		t.Errorf("a search above all records finds %s, after:\n%s",
+			got, fakes3.Transcript(f.store.Requests()[requests:]))
 	}
 
 	// A missing checkpoint costs a download, but no record.

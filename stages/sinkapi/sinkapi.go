@@ -56,7 +56,7 @@ type Position struct {
 	Name   string
 	Offset int64
 	ID     [16]byte // the partition's UUID as users see it; a recreated partition gets a new UUID
-	// MaxTime is the highest Kafka timestamp of all records below Offset, in milliseconds, or a little more
+	// MaxTime is the highest Kafka timestamp of all records below Offset, in milliseconds, or an upper bound
 	// (docs/reference/formats.md 7.5). It is nil if that is unknown, or if Kafka does not see the partition.
 	MaxTime *int64
 }
