@@ -327,6 +327,7 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 		rows = append(rows, historyRows(own, f)...)
 	}
 	rows = append(rows, smallWindowsRows(own)...)
-	add(throughput(allCheckpointsName, 3).atLeast(0.95, own.Summary(fewCheckpointsName).MBPerSecond, fewCheckpointsName))
+	usual := own.Summary(fewCheckpointsName).MBPerSecond
+	add(throughput(allCheckpointsName, 3).atLeast(0.95, usual, fewCheckpointsName))
 	return rows
 }

@@ -351,7 +351,8 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 				continue
 			}
 
-			position := sinkapi.Position{Name: p.Name, ID: state.UUIDBytes(clusterID, state.KindPartition, uint64(p.ID))}
+			id := state.UUIDBytes(clusterID, state.KindPartition, uint64(p.ID))
+			position := sinkapi.Position{Name: p.Name, ID: id}
 			position.Offset, err = offsetAt(view, p, at)
 			if err == nil {
 				position.MaxTime, err = maxTimeBelow(view, p, live, position.Offset)

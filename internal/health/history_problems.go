@@ -25,8 +25,8 @@ func historyProblems(reports []nodeReport) problemSet {
 				p.subject = "denied"
 			case f.Archived:
 				p.Advice += fmt.Sprintf(" If a lifecycle rule archives old objects, end the history before them: "+
-					"run `queen queue configure %s sinkHistoryDays=DAYS`, with at least one day less than the rule has.",
-					argument(f.Queue, "QUEUE"))
+					"run `queen queue configure %s sinkHistoryDays=DAYS`, with at least one day less than "+
+					"the rule has.", argument(f.Queue, "QUEUE"))
 				p.subject = "archived " + f.Queue
 			case f.End != 0:
 				p.Advice += adviceToSkip(f)

@@ -174,7 +174,7 @@ func (c *cache) get(queue string, k key, when need, load loadFunc) (value, error
 	switch {
 	case e == nil && when == ifCached:
 		return value{}, errNotCached
-	case e == nil && !(mayLoad && c.hasRoomFor(when)):
+	case e == nil && (!mayLoad || !c.hasRoomFor(when)):
 		return value{}, sinkapi.ErrHistoryPending
 	case e == nil:
 		e = &entry{key: k, name: queue}
