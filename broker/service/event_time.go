@@ -45,16 +45,12 @@ func (c *Call) FindEventTimes(searches []EventTimeSearch) error {
 	}
 
 	histories := make([]*sinkapi.HistoryPartition, len(searches))
-	timeout := historyStartWait
 	for i := range searches {
 		if searches[i].Err == nil {
 			histories[i] = searches[i].history
 		}
-		if histories[i] != nil && searches[i].From >= 0 {
-			timeout = historySearchWait
-		}
 	}
-	c.searchHistory(histories, timeout,
+	c.searchHistory(histories,
 		func(i int, h sinkapi.History) error { return searches[i].searchHistory(h) },
 		func(i int, err error) { searches[i].Err = err })
 	return nil
@@ -64,6 +60,11 @@ func (c *Call) FindEventTimes(searches []EventTimeSearch) error {
 func (e *EventTimeSearch) searchHistory(h sinkapi.History) (err error) {
 	if e.From < 0 {
 		e.Low, err = h.Start(e.history)
+		// A consumer asks for the start in the background, and librdkafka does so once for each partition.
+		// The fetches for its other topics wait behind those requests, so none may wait for a hung bucket.
+		if errors.Is(err, sinkapi.ErrHistoryStalled) {
+			return errors.New("the bucket does not answer")
+		}
 		return err
 	}
 

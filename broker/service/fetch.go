@@ -503,7 +503,7 @@ func (c *Call) FindOffsets(searches []OffsetSearch) error {
 		return err
 	}
 
-	c.searchHistory(histories, historySearchWait, func(i int, h sinkapi.History) (err error) {
+	c.searchHistory(histories, func(i int, h sinkapi.History) (err error) {
 		e := &searches[i]
 		if e.Low, err = h.Start(histories[i]); errors.Is(err, sinkapi.ErrHistoryPending) {
 			return err

@@ -19,9 +19,6 @@ const (
 	unknownOffset = -1
 	// historySearchWait is how long a search for an offset waits for the bucket.
 	historySearchWait = 15 * time.Second
-	// historyStartWait replaces it if Kafka asks only where partitions begin. A consumer does that in the
-	// background, and the fetches for its other topics wait behind that request on the same connection.
-	historyStartWait = 2 * time.Second
 	// historyMemory is about how many bytes a cursor in the history takes, and historyBuffer is what reading
 	// takes besides a record.
 	historyMemory = 256
@@ -131,11 +128,10 @@ func (c *Call) seekHistory(cursors []fetchCursor) (ready bool) {
 	return ready
 }
 
-// searchHistory calls search for each partition that is not nil, until it no longer waits for the bucket or
-// the timeout has passed. It passes the error of each search that fails to fail.
+// searchHistory calls search for each partition that is not nil, until it no longer waits for the bucket. It
+// passes the error of each search that fails to fail.
 func (c *Call) searchHistory(
-	partitions []*sinkapi.HistoryPartition, timeout time.Duration,
-	search func(i int, h sinkapi.History) error, fail func(i int, err error),
+	partitions []*sinkapi.HistoryPartition, search func(i int, h sinkapi.History) error, fail func(i int, err error),
 ) {
 	var pending []int
 	queues := map[string]bool{}
@@ -154,7 +150,7 @@ func (c *Call) searchHistory(
 		return
 	}
 
-	poll := c.NewLongPoll(Wait{Timeout: timeout})
+	poll := c.NewLongPoll(Wait{Timeout: historySearchWait})
 	defer poll.Close()
 	poll.Waiter = c.service.opts.Broker.State().Watches().Watch(keys...)
 	defer poll.Waiter.Stop()

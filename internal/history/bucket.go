@@ -25,7 +25,7 @@ import (
 // never is later than any record.
 const never = record.Micros(math.MaxInt64)
 
-// countingStore counts the bytes that are read from the bucket.
+// countingStore counts the bytes that are read from the bucket, and tells the cache that the bucket answers.
 type countingStore struct {
 	lake.Bucket
 	history *History
@@ -33,6 +33,9 @@ type countingStore struct {
 
 func (s countingStore) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 	body, err := s.Bucket.Open(ctx, key)
+	if isOfOneObject(err) {
+		s.history.cache.noteProgress()
+	}
 	return countingBody{ReadCloser: body, history: s.history}, err
 }
 
@@ -43,7 +46,10 @@ type countingBody struct {
 
 func (b countingBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	b.history.downloaded.Add(int64(n))
+	if n > 0 {
+		b.history.downloaded.Add(int64(n))
+		b.history.cache.noteProgress()
+	}
 	return n, err
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"queen/internal/base/retry"
@@ -33,6 +34,8 @@ const (
 	retryDelay = 3 * time.Second
 	// abandonTime is how long a load waits for its turn, and a failure is reported, after the last request.
 	abandonTime = time.Minute
+	// stallTime is how long all loads may go without progress before they count as stalled.
+	stallTime = 2 * time.Second
 	// idleTime is how long an entry stays without a request.
 	idleTime = 5 * time.Minute
 	// A window gives up its space once it has had no request for inUseTime. If a reader waits, it also does so
@@ -121,6 +124,8 @@ type cache struct {
 	running sync.WaitGroup
 
 	windows, lookups, downloads slots
+	// progressed is when a load last got an answer or wrote to the disk, or when the cache stopped being idle.
+	progressed atomic.Int64 // Unix nanoseconds
 
 	mu      sync.Mutex
 	entries map[key]*entry
@@ -142,8 +147,11 @@ func newCache(opts *Options) *cache {
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.running.Go(func() {
-		for retry.Sleep(c.ctx, time.Second) == nil {
+		for retry.Sleep(c.ctx, stallTime/4) == nil {
 			c.expire()
+			for queue := range c.stalledQueues() {
+				c.opts.Loaded(queue)
+			}
 		}
 	})
 	return c
@@ -155,6 +163,30 @@ func (c *cache) close() {
 	c.mu.Unlock()
 	c.running.Wait()
 	c.removeIf(func(*entry) bool { return true })
+}
+
+func (c *cache) noteProgress() { c.progressed.Store(c.opts.Now().UnixNano()) }
+
+// isStalled reports whether no load has made progress for stallTime. The result counts only while a load runs.
+func (c *cache) isStalled() bool {
+	return c.opts.Now().Sub(time.Unix(0, c.progressed.Load())) >= stallTime
+}
+
+// stalledQueues returns the names of the queues whose loads are stalled.
+func (c *cache) stalledQueues() map[string]bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.loading == 0 || !c.isStalled() {
+		return nil
+	}
+
+	queues := map[string]bool{}
+	for _, e := range c.entries {
+		if e.isLoading {
+			queues[e.name] = true
+		}
+	}
+	return queues
 }
 
 // get returns a value, the error of its last load, or sinkapi.ErrHistoryPending.
@@ -219,6 +251,9 @@ func (c *cache) has(k key) bool {
 
 // start runs a load. The caller holds mu.
 func (c *cache) start(e *entry, load loadFunc) {
+	if c.loading == 0 {
+		c.noteProgress()
+	}
 	e.isLoading = true
 	c.loading++
 	c.shares[e.share()]++
@@ -377,6 +412,9 @@ func (c *cache) tryReserve(e *entry, bytes, room int64) (isDone bool, _ error) {
 	case fits():
 		c.held += bytes
 		e.held += bytes
+		if bytes != 0 {
+			c.noteProgress()
+		}
 		return true, nil
 	case isBehind && e.held > 0 && !hasFiles: // each would wait for the bytes of the other
 		return true, errAbandoned

@@ -48,7 +48,8 @@ type Options struct {
 	Room       func() int64  // how many more bytes the disk may take; if negative, the files are freed
 	MaxAge     time.Duration // of anything in the cache
 
-	// Loaded is called when a load for a queue has ended, with or without an error. It must not block.
+	// Loaded is called when a load for a queue has ended, with or without an error, and repeatedly while
+	// the load is stalled. It must not block.
 	Loaded func(queue string)
 	Now    func() time.Time
 	Log    zerolog.Logger
@@ -91,6 +92,9 @@ func (h *History) Close() { h.cache.close() }
 // Start implements sinkapi.History.
 func (h *History) Start(p *sinkapi.HistoryPartition) (int64, error) {
 	s, err := h.findStart(p)
+	if errors.Is(err, sinkapi.ErrHistoryPending) && h.cache.isStalled() {
+		err = sinkapi.ErrHistoryStalled
+	}
 	return s.offset, err
 }
 

@@ -195,13 +195,29 @@ func TestConsumerReadsSmallWindowsFarAhead(t *testing.T) {
 	}
 }
 
-func TestHungBucketDelaysTheConnectionOfAConsumerOnlyBriefly(t *testing.T) {
+// librdkafka asks for the start of each partition in a request of its own.
+func TestHungBucketDelaysTheLiveRecordsOfAConsumerOnlyOnce(t *testing.T) {
 	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.windows("0")
 	f.removeAll(2)
+	f.windows("1")
 
-	// The bucket answers sooner than a search by time would give up.
-	f.store.Script(fakes3.Rule{Op: "get", Key: ordersManifest(1), Delay: 12 * time.Second, Times: 1})
-	f.expectOffset(0, earliestOffset, retriable)
+	// If each request waited for a second, the bucket would answer the last ones.
+	f.store.Script(fakes3.Rule{Op: "get", Key: ordersManifest(1), Delay: 14 * time.Second})
+	c := f.client()
+	for range 20 {
+		c.expect("the start", c.listOffset("orders", 0, earliestOffset), retriable)
+	}
+	c.expect("a live record", c.fetch("orders", 1), "1")
+}
+
+func TestStartIsFoundInASlowBucketWithOneRequest(t *testing.T) {
+	rounds.Slow(t)
+	f := newHistoryFixture(t)
+	f.windows(strings.Fields(strings.Repeat("0 ", 64))...)
+	f.removeAll(2)
+
+	f.store.Script(fakes3.Rule{Op: "get", Delay: 400 * time.Millisecond}) // the bisection needs eight in a row
+	f.expectOffset(0, earliestOffset, "0")
 }

@@ -2,6 +2,7 @@ package sinkapi
 
 import (
 	"errors"
+	"fmt"
 
 	"queen/stages/record"
 )
@@ -10,8 +11,8 @@ import (
 // (the queue option sinkHistoryDays).
 //
 // No method waits for the bucket. A method that needs an object starts its download, and fails with
-// ErrHistoryPending. The caller repeats the call when a download of the queue has ended. Any other error is
-// worth a retry too, because the bucket may recover. A History is safe for concurrent use.
+// ErrHistoryPending. The caller repeats the call when a download of the queue has ended or has stalled. Any
+// other error is worth a retry too, because the bucket may recover. A History is safe for concurrent use.
 type History interface {
 	// Start returns the lowest offset that can be read from a partition. It is at most p.LogStart.
 	Start(p *HistoryPartition) (int64, error)
@@ -31,6 +32,9 @@ type History interface {
 
 // ErrHistoryPending means that a History is downloading an object.
 var ErrHistoryPending = errors.New("the records are being read from the bucket")
+
+// ErrHistoryStalled is the ErrHistoryPending that Start returns once the bucket has sent nothing for two seconds.
+var ErrHistoryStalled = fmt.Errorf("%w, which does not answer", ErrHistoryPending)
 
 // HistoryQueue says which windows are the history of a queue. It comes from the replicated state.
 type HistoryQueue struct {
