@@ -66,8 +66,8 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *Request, _ []string) 
 		r.Logger().Warn().Str("queue", meta.Name).Str("problem", string(warning)).Msg("ineffective queue option")
 	}
 
-	if warning := s.historyWarning(req, meta); warning != "" {
-		warnings = append(warnings, warning)
+	if warning := r.Call.HistoryWarning(&req.Configure, meta); warning != "" {
+		warnings = append(warnings, protocol.Text(warning))
 	}
 	if days := meta.SinkOptions().TableDays; old.TableDays > 0 && (days == 0 || days > old.TableDays) {
 		warnings = append(warnings,

@@ -138,6 +138,7 @@ func planHistory(name string, before, after topicSpec, defaults state.Limits) (d
 			remoteCopyDisable, name)
 	}
 
+	before.partitions = after.partitions // the description of a default size depends on them
 	isSame := before.isTiered() && maps.Equal(before.describeRetention(defaults), after.describeRetention(defaults))
 
 	// A compacted topic can have got its history from `queen queue configure`. It may stay as it is, or have

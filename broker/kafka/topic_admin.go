@@ -150,28 +150,39 @@ func (a *admin) prepare(rd *state.Reader, ch *change) (*command.Configure, failu
 		cmd.Options = queue.LimitOptions(limits, cmd.Topic.KeepsAll)
 	}
 	if changesHistory {
-		return a.addHistory(rd, cmd, days)
+		if f := a.addHistory(rd, cmd, days); f.failed() {
+			return nil, f
+		}
+	}
+	if err := a.call.CheckSkippedRecords(rd, cmd); err != nil {
+		return nil, a.translateConfig(err)
 	}
 	return cmd, failure{}
 }
 
-// addHistory adds sinkHistoryDays to a command, unless Configure would refuse that. So a request that only
-// validates gets the same refusals.
-func (a *admin) addHistory(rd *state.Reader, cmd *command.Configure, days int64) (*command.Configure, failure) {
-	option := command.Option{Number: command.OptSinkHistoryDays, Type: command.TypeInt, Int: days}
-	cmd.Options = append(cmd.Options, option)
-	err := a.call.CheckOptions(rd, cmd)
-	if err == nil {
-		return cmd, failure{}
-	}
-
+// translateConfig is translate for an error that the values of the configs may have caused.
+func (a *admin) translateConfig(err error) failure {
 	f := a.translate(err)
 	if f.code == kerr.PolicyViolation {
 		f.code = kerr.InvalidConfig
 	}
+	return f
+}
+
+// addHistory adds sinkHistoryDays to a command, unless Configure would refuse that. So a request that only
+// validates gets the same refusals.
+func (a *admin) addHistory(rd *state.Reader, cmd *command.Configure, days int64) failure {
+	option := command.Option{Number: command.OptSinkHistoryDays, Type: command.TypeInt, Int: days}
+	cmd.Options = append(cmd.Options, option)
+	err := a.call.CheckOptions(rd, cmd)
+	if err == nil {
+		return failure{}
+	}
+
+	f := a.translateConfig(err)
 	f.text = fmt.Sprintf("%s=true and %s ask for a history of %d days, which is an option of "+
 		"`queen queue configure`: %s", remoteStorage, retentionMs, days, f.text)
-	return nil, f
+	return f
 }
 
 // propose prepares and proposes a change, until no other request has come in between.
@@ -205,6 +216,9 @@ func (a *admin) propose(ch *change) (f failure) {
 		a.call.LogChange().Str("queue", ch.topic).Int32("partitions", queue.Topic.Partitions).
 			RawJSON("configs", []byte(cmp.Or(queue.Topic.Configs, "{}"))).
 			Dict("options", service.NonDefaultOptions(queue)).Msg(message)
+		if warning := a.call.HistoryWarning(cmd, queue); warning != "" { // a response has no field for it
+			a.call.Log().Warn().Str("queue", ch.topic).Str("problem", warning).Msg("groups may miss messages")
+		}
 		return failure{}
 	}
 	return errTooManyChanges

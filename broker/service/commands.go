@@ -54,6 +54,11 @@ func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err e
 		return nil, err
 	}
 
+	err = c.service.opts.Broker.State().Read(func(rd *state.Reader) error { return c.CheckSkippedRecords(rd, cmd) })
+	if err != nil {
+		return nil, err
+	}
+
 	err = c.service.creations.admit(c.ctx, &c.holder, missing, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 		defer cancel()
@@ -91,6 +96,21 @@ func (c *Call) CheckOptions(rd *state.Reader, cmd *command.Configure) error {
 		return badRequestf("%s. Nothing was changed", conflict.Message)
 	}
 	return err
+}
+
+// CheckSkippedRecords rejects a shorter retention for a queue with a history, while the log has records
+// that the history will never have. The caller would expect them to stay readable.
+func (c *Call) CheckSkippedRecords(rd *state.Reader, cmd *command.Configure) error {
+	cmd.Tenant = c.tenantID
+	before, err := rd.SkippedRecordsAtRisk(*cmd)
+	if before == 0 {
+		return err
+	}
+	return badRequestf("the shorter retention would remove the records from before %s, which the history lacks, "+
+		"because the sink began there. Keep the retention until they have expired, or mirror them: run "+
+		"`queen queue configure %[2]s sinkEnabled=true` and, once the lake has a record of the queue, "+
+		"`queen sink remirror %[2]s`. To give them up, first shorten the retention without a history "+
+		"(sinkHistoryDays=). Nothing was changed", before.ISO(), cmd.Queue)
 }
 
 // checkSinkOptions rejects a change of the options for the sinks, unless the caller is an

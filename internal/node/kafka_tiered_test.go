@@ -192,6 +192,13 @@ func TestKafkaLocalRetentionDoesNotShortenWhatCanBeRead(t *testing.T) {
 	f.check("an hour", f.alter("orders", oneLocalHour), "10000 d 3600 s 0 B", tiered, oneLocalHour)
 }
 
+func TestKafkaMorePartitionsKeepTheLengthOfTheHistory(t *testing.T) {
+	f := newTieredFixture(t, "QUEEN_DEFAULT_RETENTION_BYTES=1000000000")
+	f.mustCreate("orders", 2)
+	f.overHTTP(`"sinkHistoryDays":30`)
+	f.check("more partitions", f.grow("orders", 4), "30 d 0 s 1000000000 B", tiered)
+}
+
 func TestKafkaConfigsThatWereStoredEarlierNeverTakeEffect(t *testing.T) {
 	f := newTieredFixture(t)
 	idle := []string{oneDay, "remote.storage.enable=false", "local.retention.ms=1000", "local.retention.bytes=1",

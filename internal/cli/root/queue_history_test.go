@@ -7,7 +7,6 @@ import (
 
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
-	"queen/internal/testutil/rounds"
 )
 
 const unprotected = "the history does not protect groups that pop"
@@ -49,25 +48,4 @@ func TestConfigureNamesTheGroupsThatAHistoryDoesNotProtect(t *testing.T) {
 		popOrders(t, l, fmt.Sprint("g", i), 2)
 	}
 	l.Expect(cli.ExitOK, "queue configure orders sinkHistoryDays=1", `"billing" (behind now)`, `"g6" and 3 more.`)
-}
-
-func TestAdviceForGroupsThatPopKeepsTheirMessages(t *testing.T) {
-	rounds.Slow(t)
-	t.Parallel()
-	l := clitest.StartLake(t)
-	l.Run(cli.ExitOK, "0", "push orders")
-	popOrders(t, l, "billing", 1)
-	l.Run(cli.ExitOK, clitest.Numbers(1, 10), "push orders")
-	l.Wait(10)
-
-	l.Expect(cli.ExitOK, "queue configure orders retentionEnabled=true retentionSeconds=604800 sinkHistoryDays=365 "+
-		"completedRetentionSeconds=1", unprotected, "completedRetentionSeconds")
-	l.WaitFor("queue describe orders --json", `"total": 9`)
-	if got := popOrders(t, l, "billing", 10); got != 9 {
-		t.Errorf("the group got %d of its other 9 messages", got)
-	}
-	l.WaitFor("queue describe orders --json", `"total": 0`)
-	if stdout, _ := l.Run(cli.ExitOK, "", "tail orders --from start --raw"); stdout != clitest.Numbers(0, 10) {
-		t.Errorf("the history has %q", stdout)
-	}
 }

@@ -1,4 +1,4 @@
-package api
+package service
 
 import (
 	"fmt"
@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"queen/broker/command"
-	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/consume"
 )
@@ -24,18 +23,18 @@ func affectsPoppingGroups(o command.Option) bool {
 	return false
 }
 
-// historyWarning returns a warning if a request has set the history or the retention of a queue that has
+// HistoryWarning returns a warning if a command has set the history or the retention of a queue that has
 // both, and groups that pop. A history invites a short retention, but a pop reads only the log.
-func (s *server) historyWarning(req *parsedConfigure, meta *state.QueueConfig) protocol.Text {
+func (c *Call) HistoryWarning(cmd *command.Configure, meta *state.QueueConfig) string {
 	if !meta.HasHistory() || meta.Limits() == (state.Limits{}) ||
-		!slices.ContainsFunc(req.Options, affectsPoppingGroups) {
+		!slices.ContainsFunc(cmd.Options, affectsPoppingGroups) {
 		return ""
 	}
 
 	var behind, others []string
 	// Read fails only if the state is closed or has failed, which is reported elsewhere.
-	_ = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		q, exists := rd.Queue(req.Tenant, req.Queue)
+	_ = c.service.opts.Broker.State().Read(func(rd *state.Reader) error {
+		q, exists := rd.Queue(c.tenantID, cmd.Queue)
 		if !exists {
 			return nil
 		}
@@ -57,9 +56,8 @@ func (s *server) historyWarning(req *parsedConfigure, meta *state.QueueConfig) p
 	if len(groups) > maxNamedGroups {
 		names += fmt.Sprintf(" and %d more", len(groups)-maxNamedGroups)
 	}
-	return protocol.Text("the history does not protect groups that pop, which miss what retention removes: " + names +
-		". Use a longer retention than these groups ever fall behind. " +
-		"With completedRetentionSeconds, what they have completed still leaves the disks early")
+	return "the history does not protect groups that pop, which miss what retention removes: " + names +
+		". Use a longer retention than these groups ever fall behind"
 }
 
 func describeGroup(g *consume.Group) string {
