@@ -11,6 +11,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kafka/eventtime"
 	"queen/broker/service"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -91,6 +92,7 @@ func (m *maxTimeModel) checkTimes(when string, timed ...string) {
 }
 
 func TestPositionsHaveTheHighestTimestampWhateverWasRemoved(t *testing.T) {
+	rounds.Slow(t)
 	m := newMaxTimeModel(t, 16<<10)
 	for i := range 150 {
 		m.pushTo([][]string{{"0", "1", "2", "other"}, {"0", "2"}, {"0"}}[i%3]...)

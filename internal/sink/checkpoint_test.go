@@ -13,6 +13,7 @@ import (
 	"queen/internal/lake"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -293,6 +294,7 @@ func (w *fixture) checkBacklogCheckpoints() {
 }
 
 func TestCheckpointKeepsItsAttemptsWhenTheNextWindowFails(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		w.pushMultipartBacklog()
 		denied := fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"}
@@ -308,6 +310,7 @@ func TestCheckpointKeepsItsAttemptsWhenTheNextWindowFails(t *testing.T) {
 
 // No two windows fit into this budget, and a window does not fit next to a checkpoint.
 func TestCheckpointsWithTheSmallestBudget(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		w.pushMultipartBacklog()
 		w.finishOverlap(w.start(func(c *config.Sink) {

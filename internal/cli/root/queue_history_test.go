@@ -7,6 +7,7 @@ import (
 
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/rounds"
 )
 
 const unprotected = "the history does not protect groups that pop"
@@ -21,6 +22,7 @@ func popOrders(t *testing.T, l clitest.Lake, group string, batch int) int {
 }
 
 func TestConfigureNamesTheGroupsThatAHistoryDoesNotProtect(t *testing.T) {
+	rounds.Slow(t)
 	t.Parallel()
 	l := clitest.StartLake(t)
 	expectNoWarning := func(options string) {
