@@ -344,6 +344,7 @@ linters:
             - "!${base-path}/encode/**"
             - "!${base-path}/internal/lake/**"
             - "!${base-path}/internal/base/pagecodec/**"
+            - "!${base-path}/internal/roster/format.go"
             - "!${base-path}/internal/testutil/**"
             - "!${base-path}/test/**"
             - "!$test"

@@ -16,6 +16,7 @@ var ErrPositionChanged = errors.New("the queue's position changed in the meantim
 // Inspection, any node can move the commit pointer on behalf of an operator.
 type Inspection struct {
 	Position
+	Pointer sinkapi.Pointer // K is 0 if there is none
 	kv      sinkapi.KV
 	keys    Keys
 	entries queueEntries
@@ -29,13 +30,14 @@ func Inspect(ctx context.Context, kv sinkapi.KV, keys Keys) (*Inspection, error)
 		return nil, err
 	}
 	position := Position{At: record.Beginning}
-	if p, err := sinkapi.ParsePointer(entries.targets[pointerEntry].Value); err == nil {
+	p, err := sinkapi.ParsePointer(entries.targets[pointerEntry].Value)
+	if err == nil {
 		position = Position{K: p.K, At: p.End}
 	}
 	if in, err := sinkapi.ParseIntent(entries.targets[intentEntry].Value); err == nil && in.K == position.K+1 {
 		position.Redo = &in
 	}
-	return &Inspection{Position: position, kv: kv, keys: keys, entries: entries}, nil
+	return &Inspection{Position: position, Pointer: p, kv: kv, keys: keys, entries: entries}, nil
 }
 
 // Current reports whether the intent and the commit pointer are unchanged.

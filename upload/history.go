@@ -32,6 +32,8 @@ type History struct {
 	Client   *s3client.Client
 	Identity Identity
 	Prefix   string
+	// MustList makes a search for manifests fail if the bucket rejects a listing, instead of guessing their keys.
+	MustList bool
 }
 
 // Location returns the key prefix and the name of the queue.
@@ -136,7 +138,7 @@ func (h History) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64,
 		for step := uint64(1); step > 0; {
 			next, err := h.NextAfter(ctx, k+step-1)
 			switch {
-			case s3client.IsRejected(err):
+			case s3client.IsRejected(err) && !h.MustList:
 				h.probeAfter(ctx, k, yield)
 				return
 			case err == nil && next == 0:
@@ -154,14 +156,19 @@ func (h History) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64,
 // NextAfter returns the first window after k that has a manifest, or 0 if there is none. It lists
 // the bucket.
 func (h History) NextAfter(ctx context.Context, k uint64) (uint64, error) {
-	dir, _ := path.Split(h.manifestKey(k))
-	for object, err := range h.Client.ListPaged(ctx, dir, h.manifestKey(k), historyPageSize) {
+	return h.nextNumbered(ctx, h.manifestKey, k)
+}
+
+// nextNumbered returns the first number after k for which the bucket contains key(number), or 0.
+func (h History) nextNumbered(ctx context.Context, key func(uint64) string, k uint64) (uint64, error) {
+	dir, _ := path.Split(key(k))
+	for object, err := range h.Client.ListPaged(ctx, dir, key(k), historyPageSize) {
 		if err != nil {
 			return 0, err
 		}
 		var n uint64
 		_, _ = fmt.Sscanf(path.Base(object.Key), "%d", &n) // n stays 0 if the name has no leading number
-		if n > k && object.Key == h.manifestKey(n) {
+		if n > k && object.Key == key(n) {
 			return n, nil
 		}
 	}
@@ -239,14 +246,42 @@ listing:
 	}
 }
 
-// MarkResumed writes a small object that warns readers of the lake: offsets may repeat after the
-// window of manifest m (docs/reference/formats.md 7.6). It is safe to call twice.
-func (h History) MarkResumed(ctx context.Context, m *Manifest) error {
-	key := fmt.Sprintf("%sresume/%010d.json", sinkapi.MetadataRoot(h.Prefix, h.Identity.Tenant, m.Queue), m.K)
-	marker := NewSidecar(StageOptions{Client: h.Client.ForMetadata()}, key, "application/json")
-	defer marker.Abort()
-	if err := marker.Write(ctx, fmt.Appendf(nil, `{"k":%d,"tEnd":%d}`, m.K, m.End)); err != nil {
+// PointerTo returns a commit pointer to the window of a manifest, without a series.
+func (h History) PointerTo(m *Manifest, now time.Time) sinkapi.Pointer {
+	return sinkapi.Pointer{
+		K:             m.K,
+		End:           m.End,
+		Manifest:      h.manifestKey(m.K),
+		Records:       m.Records,
+		Bytes:         m.Bytes,
+		CommittedAtMs: now.UnixMilli(),
+		Columns:       m.LakeColumns(),
+	}
+}
+
+func (h History) resumeKey(k uint64) string {
+	return fmt.Sprintf("%sresume/%010d.json", sinkapi.MetadataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue), k)
+}
+
+// MarkResumed writes a small object that warns readers of the lake: offsets may repeat or jump after window k,
+// which ends at end (docs/reference/formats.md 7.6). It keeps a marker that exists.
+func (h History) MarkResumed(ctx context.Context, k uint64, end record.Micros) error {
+	found, err := h.Client.Stream(ctx, h.resumeKey(k), func(io.Reader) {})
+	if err := ignoreAccessDenied(err); found || err != nil {
 		return err
 	}
-	return marker.Finish(ctx)
+	marker := fmt.Appendf(nil, `{"k":%d,"tEnd":%d}`, k, end)
+	return h.Client.ForMetadata().Put(ctx, h.resumeKey(k), "application/json", marker)
+}
+
+// LastResume returns the last window k with after < k < before that MarkResumed has marked, or 0. It lists the
+// bucket.
+func (h History) LastResume(ctx context.Context, after, before uint64) (last uint64, _ error) {
+	for {
+		next, err := h.nextNumbered(ctx, h.resumeKey, max(after, last))
+		if next == 0 || next >= before {
+			return last, err
+		}
+		last = next
+	}
 }

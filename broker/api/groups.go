@@ -113,11 +113,11 @@ func (l *lag) add(p state.Partition, progress consume.Progress) {
 	if progress.Head == 0 {
 		return
 	}
-	l.open += p.Next - progress.Next
+	l.open += p.Lag(progress.Next)
 	l.openPartitions++
 	l.oldest = min(cmp.Or(l.oldest, progress.Head), progress.Head)
 	if progress.Ready {
-		l.ready += p.Next - progress.Next
+		l.ready += p.Lag(progress.Next)
 		l.readyPartitions++
 	}
 	l.leased += progress.Leased()
@@ -330,7 +330,7 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *Request, params []stri
 				return list.add(protocol.GroupPartition{
 					Partition:      protocol.Text(p.Name),
 					TotalConsumed:  new(progress.Next),
-					OffsetLag:      new(p.Next - progress.Next),
+					OffsetLag:      new(p.Lag(progress.Next)),
 					TimeLagSeconds: new(int64(s.age(progress.Head))),
 					LeaseActive:    progress.Leased() > 0,
 				})
@@ -372,7 +372,7 @@ func (s *server) handleLagging(w http.ResponseWriter, r *Request, _ []string) er
 					QueueName:          protocol.Text(queue.Name),
 					PartitionName:      protocol.Text(p.Name),
 					PartitionID:        formatPartitionID(p.ID),
-					OffsetLag:          p.Next - progress.Next,
+					OffsetLag:          p.Lag(progress.Next),
 					TimeLagSeconds:     int64(s.age(progress.Head)),
 					LagHours:           protocol.Decimal(s.age(progress.Head) / 3600),
 					OldestUnconsumedAt: progress.Head.ISO(),

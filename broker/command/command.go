@@ -49,6 +49,8 @@ const (
 	KindGiveUp      Kind = 22 // body: GiveUp
 	KindUnconfirm   Kind = 23 // no body: follows KindRecover, and stops sinks and retention
 	KindConfirm     Kind = 24 // body: Confirm
+	KindRoster      Kind = 25 // body: Roster
+	KindContinue    Kind = 26 // body: Continue
 )
 
 // Sizes, in bytes.
@@ -82,7 +84,7 @@ type Command struct {
 
 // isKnown reports whether this build can apply commands of this kind.
 func (k Kind) isKnown() bool {
-	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindConfirm)
+	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindContinue)
 }
 
 // String returns the name of the kind.
@@ -134,6 +136,10 @@ func (k Kind) String() string {
 		return "unconfirm"
 	case KindConfirm:
 		return "confirm"
+	case KindRoster:
+		return "roster"
+	case KindContinue:
+		return "continue"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

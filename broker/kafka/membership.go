@@ -6,15 +6,13 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
 )
 
@@ -23,7 +21,7 @@ const (
 	minSessionTimeout = time.Second
 	maxSessionTimeout = 30 * time.Minute
 	// maxNameBytes limits the name of a group or a protocol, a client.id and a group.instance.id.
-	maxNameBytes = 255
+	maxNameBytes = kafkastore.MaxNameBytes
 	maxProtocols = 8 // of one member
 )
 
@@ -34,8 +32,7 @@ func (c *conn) openGroup(call *service.Call, name string, level service.Access) 
 }
 
 func checkGroupName(name string) error {
-	isText := utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
-	if name == "" || len(name) > maxNameBytes || !isText {
+	if !kafkastore.IsGroupName(name) {
 		return fmt.Errorf("%w A group.id has 1 to %d bytes of UTF-8, without control characters",
 			kerr.InvalidGroupID, maxNameBytes)
 	}

@@ -297,6 +297,9 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 	for page := range slices.Chunk(partitions, pageSize) {
 		commits := slices.Repeat([]kafkastore.Commit{{Offset: noOffset}}, len(page))
 		err := l.call.LookUp(len(page), func(rd *state.Reader, i int) error {
+			if topics[page[i].topic].code == kerr.LeaderNotAvailable {
+				return kerr.CoordinatorLoadInProgress // "no offset" would make the consumer skip or repeat records
+			}
 			q := topics[page[i].topic].queue
 			if q == nil {
 				return nil
@@ -305,7 +308,7 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 			at := kafkastore.Subscription{Queue: q.ID, Group: req.Group}.At(page[i].partition)
 			stored, found, err := kafkastore.Find(rd, l.call.Tenant(), at)
 			if found {
-				commits[i] = stored.Commit
+				commits[i] = stored.PastGap(rd)
 			}
 			return err
 		})
@@ -332,7 +335,11 @@ func (l *offsetList) addAll(group string) error {
 		if s.Group != group || !l.call.Queues().Has(topic) {
 			return nil
 		}
-		return l.call.Offsets().Scan(l.call.Context(), s.Prefix(), func(page []kafkastore.Offset) (err error) {
+		return l.call.Offsets().Scan(l.call.Context(), s.Prefix(), func(page []kafkastore.Offset) error {
+			err := l.call.LookUp(len(page), func(rd *state.Reader, i int) error {
+				page[i].Commit = page[i].PastGap(rd)
+				return nil
+			})
 			for i := 0; i < len(page) && err == nil; i++ {
 				err = l.add(topic, newFetchedOffset(page[i].Partition, page[i].Commit))
 			}

@@ -98,6 +98,10 @@ func readTopic(rd *state.Reader, tenant record.TenantID, name string) topic {
 		return topic{failure: failure{code: kerr.UnknownTopicOrPartition}}
 	}
 
+	if err := service.CheckLoaded(q); err != nil {
+		return topic{failure: failure{code: kerr.LeaderNotAvailable, text: err.Error()}}
+	}
+
 	t := topic{queue: q, isEmpty: rd.PartitionCount(q.ID) == 0}
 	if q.Bool(command.OptRemoveEmptyPartitions) {
 		t.failure = failure{

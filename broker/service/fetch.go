@@ -86,7 +86,7 @@ type fetchCursor struct {
 	history *sinkapi.HistoryRead // set instead of view and appends if the records are in the lake
 
 	givenUp   retention.GivenUp
-	skippedTo int64 // if the entry's offset is given up, the next offset that is not; otherwise 0
+	skippedTo int64 // if the entry's offset is given up or in a gap, the next one that is not; otherwise 0
 }
 
 func (cur *fetchCursor) result() FetchResult {
@@ -226,7 +226,7 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 
 	var unread []int // the entries that have records
 	for i := range cursors {
-		if cursors[i].err != nil {
+		if cursors[i].err != nil || cursors[i].skippedTo != 0 {
 			ready = true
 		} else if cursors[i].next < cursors[i].high {
 			unread = append(unread, i)
@@ -269,17 +269,18 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 // seek fills in the bounds of the partition. If there is a record at the entry's offset, seek also
 // sets the view to read from.
 func (cur *fetchCursor) seek(rd *state.Reader, tenant record.TenantID, e *FetchPartition) {
-	cur.loadBounds(rd, tenant, e.Queue, e.Partition)
+	p, _ := cur.loadBounds(rd, tenant, e.Queue, e.Partition)
 	if cur.err != nil {
 		return
 	}
-	if e.Offset < cur.low || e.Offset > cur.high {
+	offset := p.Gaps.Skip(e.Offset)
+	if offset < cur.low || offset > cur.high {
 		cur.err = ErrOutOfRange
 		return
 	}
 
 	cur.givenUp = rd.Removed(cur.queue).GivenUp
-	cur.next = cur.givenUp.Skip(cur.part, e.Offset)
+	cur.next = cur.givenUp.Skip(cur.part, offset)
 	if cur.next > e.Offset {
 		cur.skippedTo = cur.next
 	}
@@ -296,6 +297,9 @@ func (cur *fetchCursor) loadBounds(
 	q, ok := rd.Queue(tenant, queue)
 	if !ok {
 		cur.err = ErrNoQueue
+		return p, false
+	}
+	if cur.err = CheckLoaded(q); cur.err != nil {
 		return p, false
 	}
 	p, ok = rd.Partition(q.ID, partition)
@@ -537,6 +541,9 @@ func (e *OffsetSearch) lookUp(st *state.State, tenant record.TenantID) (history 
 	})
 	if err != nil {
 		return nil, err
+	}
+	if errors.As(cur.err, new(*Error)) {
+		return nil, cur.err
 	}
 
 	e.FetchResult = cur.result()

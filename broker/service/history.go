@@ -32,6 +32,15 @@ func historyError(queue string, err error) error {
 	return Errorf(protocol.CodeBucket, "cannot read the history of queue %q, try again: %.1500s", queue, err)
 }
 
+// CheckLoaded returns a retriable error while a queue of a lost cluster is not loaded from the lake. Its offsets
+// are unknown until then.
+func CheckLoaded(q *state.QueueConfig) error {
+	if q.Loading == "" {
+		return nil
+	}
+	return Errorf(protocol.CodeBucket, "queue %q is not loaded from the lake yet, try again: %s", q.Name, q.Loading)
+}
+
 // historyFinder looks up the histories that one view of the state has, once for each queue.
 type historyFinder map[record.QueueID]*sinkapi.HistoryQueue
 
@@ -65,7 +74,7 @@ func (c *Call) extendIntoHistory(cur *fetchCursor, rd *state.Reader, e *FetchPar
 		return nil
 	}
 
-	if e.Offset >= cur.low {
+	if max(e.Offset, cur.skippedTo) >= cur.low {
 		cur.low = unknownOffset
 		if h := c.service.opts.History; h != nil {
 			if start, known := h.KnownStart(cur.part); known {
@@ -78,7 +87,10 @@ func (c *Call) extendIntoHistory(cur *fetchCursor, rd *state.Reader, e *FetchPar
 	p, _ := rd.Partition(cur.queue, e.Partition)
 	h, err := f.find(rd, cur.queue, p)
 	if h != nil {
-		cur.history = &sinkapi.HistoryRead{HistoryPartition: *h, Offset: e.Offset}
+		cur.history = &sinkapi.HistoryRead{HistoryPartition: *h, Offset: p.Gaps.Skip(e.Offset)}
+		if cur.history.Offset > e.Offset {
+			cur.skippedTo = cur.history.Offset
+		}
 		cur.next = cur.high
 		cur.err = nil
 	}

@@ -222,6 +222,9 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 		for i, name := range p.Queues {
 			q := command.PushQueue{Name: name}
 			if meta, ok := rd.Queue(c.tenantID, name); ok {
+				if err := CheckLoaded(meta); err != nil {
+					return err
+				}
 				q.Config = meta.Version
 				costs[i] = queueCost{groups: len(rd.Consumers(meta.ID).Groups()), buckets: rd.DedupBuckets(meta.ID)}
 				if meta.EncryptionEnabled() {

@@ -198,6 +198,11 @@ func decodeEffect(c command.Command) (effect, error) {
 	case command.KindConfirm:
 		body, err := command.DecodeConfirm(c.Body)
 		return confirmEffect{Confirm: body}, err
+	case command.KindRoster:
+		body, err := command.DecodeRoster(c.Body)
+		return rosterEffect{Roster: body}, err
+	case command.KindContinue:
+		return decodeContinue(c.Body)
 	case command.KindPop:
 		body, err := command.DecodePop(c.Body)
 		return popEffect{Pop: body}, err

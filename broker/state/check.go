@@ -79,6 +79,8 @@ func costOf(s *State, e effect) int {
 		return popCost(s, e)
 	case ackEffect:
 		return acksCost(e.Cursors)
+	case continueEffect:
+		return costNewQueue + costKey*len(e.Partitions)
 	case leaseEffect:
 		return costCursor
 	case keepAliveEffect:

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -49,6 +50,8 @@ const (
 	encryptedQueueVersion = 2
 	// timedRemovedVersion is the version of an entry of tableRemoved that has Removed.TimedFrom.
 	timedRemovedVersion = 2
+	// gapsPartitionVersion is the version of a partition entry that contains gaps.
+	gapsPartitionVersion = 2
 )
 
 // meta is the only entry of table M: the applied index, the clocks and the counters.
@@ -112,6 +115,11 @@ type QueueConfig struct {
 	// Key is the fingerprint of the queue's encryption key. It is 0 until the first encrypted
 	// payload is stored.
 	Key encryption.Fingerprint
+
+	// FirstOffset is where a new partition begins. It is 0 unless the queue continues from a lake (continue.go).
+	FirstOffset int64
+	// Loading says why such a queue refuses to store or serve records. It is empty once the queue is loaded.
+	Loading string
 }
 
 func (q *QueueConfig) append(dst []byte) []byte {
@@ -127,7 +135,15 @@ func (q *QueueConfig) append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(q.Created))
 	dst = binary.BigEndian.AppendUint64(dst, q.Version)
 	dst = command.AppendOptions(dst, q.Options)
-	return wire.AppendBool(q.Topic.Append(dst), q.ByNameOnly)
+	dst = wire.AppendBool(q.Topic.Append(dst), q.ByNameOnly)
+	if q.isContinued() {
+		dst = wire.AppendString(binary.BigEndian.AppendUint64(dst, uint64(q.FirstOffset)), q.Loading)
+	}
+	return dst
+}
+
+func (q *QueueConfig) isContinued() bool {
+	return q.FirstOffset != 0 || q.Loading != ""
 }
 
 func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
@@ -151,6 +167,13 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 		Topic:      command.ReadTopic(r),
 		ByNameOnly: r.Bool(),
 	}
+	if r.Len() > 0 {
+		q.FirstOffset = r.I64()
+		q.Loading = r.String()
+		if !q.isContinued() {
+			r.Failf("empty fields of a continued queue")
+		}
+	}
 	err := r.End()
 	if err != nil {
 		return nil, err
@@ -165,7 +188,11 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 type Partition consume.Partition
 
 func (p *Partition) append(dst []byte) []byte {
-	dst = append(dst, formatVersion)
+	if len(p.Gaps) == 0 {
+		dst = append(dst, formatVersion)
+	} else {
+		dst = command.AppendGaps(append(dst, gapsPartitionVersion), p.Gaps)
+	}
 	dst = wire.AppendString(dst, p.Name)
 	for _, n := range []int64{int64(p.Created), p.Next, p.Start, int64(p.Last)} {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(n))
@@ -178,8 +205,18 @@ func (p *Partition) append(dst []byte) []byte {
 
 func decodePartition(id record.PartitionID, value []byte) (p Partition, err error) {
 	r := newValueReader(value)
+	var gaps record.Gaps
+	if len(value) > 0 && value[0] == gapsPartitionVersion {
+		r = wire.NewEntryReader(value, gapsPartitionVersion)
+		gaps = command.ReadGaps(r, math.MaxInt64-1)
+		if len(gaps) == 0 {
+			r.Failf("empty list of gaps")
+		}
+	}
+
 	p = Partition{
 		ID:      id,
+		Gaps:    gaps,
 		Name:    r.String(),
 		Created: record.Micros(r.I64()),
 		Next:    r.I64(),

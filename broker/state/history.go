@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -22,44 +23,67 @@ func (r *Reader) History(q *QueueConfig) (h sinkapi.HistoryQueue, ok bool, _ err
 		return h, false, err
 	}
 
-	reader := r.sinkReader(q.Tenant)
 	covering := sinks.Covering(q.Name, q.SinkOptions().Unpaused())
 	for _, sink := range sinks {
 		if !slices.Contains(covering, sink.Name) {
 			continue
 		}
-		value, err := reader.get(sinkKeyPrefix(sink.Name, q.Name) + "committed")
+		history, pointer, err := r.sinkReader(q.Tenant).readHistory(sink, q.Name)
 		if err != nil {
 			return h, false, err
 		}
-		if len(value) == 0 {
+		if pointer.K == 0 {
 			continue
-		}
-		pointer, err := sinkapi.ParsePointerWithoutColumns(value)
-		if err != nil {
-			return h, false, err
-		}
-		table, err := reader.readTable(sink, q.Name)
-		if err != nil {
-			return h, false, err
 		}
 
 		// Like a table, the history has the current day and that many whole days before it.
 		const day = 24 * time.Hour
 		since := r.s.meta.now.Floor(day).Add(-time.Duration(q.Int(command.OptSinkHistoryDays)) * day)
-		table.Published.DroppedBefore = max(table.Published.DroppedBefore, table.DropBefore)
 		return sinkapi.HistoryQueue{
-			Queue:   q.Name,
-			QueueID: q.ID,
-			Lake:    sink.Location(),
-			First:   pointer.SeriesIn(sink.Location()).First,
-			Last:    pointer.K,
-			Since:   max(since, table.Published.FirstDay()),
+			Queue:    q.Name,
+			QueueID:  q.ID,
+			Lake:     sink.Location(),
+			First:    history.First,
+			Last:     pointer.K,
+			Own:      pointer.SeriesIn(sink.Location()).First,
+			Excluded: history.Excluded,
+			Since:    max(since, history.Since),
 
 			RemovedBefore: r.Removed(q.ID).Below,
 		}, true, nil
 	}
 	return h, false, nil
+}
+
+// HistoryIn returns the windows of a queue's history in the lake of one sink, up to the window last. covered is
+// false if the sink neither mirrors the queue nor has paused it.
+func (r *Reader) HistoryIn(q *QueueConfig, name string) (_ sinkapi.Inherited, last uint64, covered bool, _ error) {
+	sinks, err := r.Registrations(q.Tenant)
+	if !slices.Contains(q.mirroredBy(sinks, q.SinkOptions().Unpaused()), name) {
+		return sinkapi.Inherited{}, 0, false, err
+	}
+	sink, _ := sinks.Find(name)
+	history, pointer, err := r.sinkReader(q.Tenant).readHistory(sink, q.Name)
+	return history, pointer.K, true, err
+}
+
+// readHistory returns where a queue's history begins, and the commit pointer, whose K is 0 if there is none.
+func (r sinkReader) readHistory(
+	sink sinkstate.Registration, queue string,
+) (history sinkapi.Inherited, pointer sinkapi.Pointer, _ error) {
+	value, err := r.get(sinkKeyPrefix(sink.Name, queue) + "committed")
+	if len(value) > 0 {
+		pointer, err = sinkapi.ParsePointerWithoutColumns(value)
+	}
+	if err != nil {
+		return history, pointer, err
+	}
+
+	table, err := r.readTable(sink, queue)
+	table.Published.DroppedBefore = max(table.Published.DroppedBefore, table.DropBefore)
+	history = pointer.SeriesIn(sink.Location()).History()
+	history.Since = max(history.Since, table.Published.FirstDay())
+	return history, pointer, err
 }
 
 // HistoryOf describes a partition of a queue with the history h.
@@ -71,6 +95,7 @@ func (r *Reader) HistoryOf(h sinkapi.HistoryQueue, p Partition) sinkapi.HistoryP
 		UUID:         UUIDBytes(r.ClusterID(), KindPartition, uint64(p.ID)),
 		Created:      p.Created,
 		LogStart:     p.Start,
+		Gaps:         p.Gaps,
 
 		RemovedTime:    p.RemovedTime,
 		HasRemovedTime: p.HasRemovedTime,

@@ -64,8 +64,8 @@ func (r *Reader) historyStart(q *QueueConfig) (record.Micros, error) {
 		}
 
 		sink, _ := sinks.Find(name)
-		if series := pointer.SeriesIn(sink.Location()); series.Origin != "" { // the history has begun again
-			return series.From, nil
+		if series := pointer.SeriesIn(sink.Location()); series.Origin != "" {
+			return series.History().From, nil
 		}
 		return start.Position, nil
 	}

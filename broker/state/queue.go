@@ -172,6 +172,7 @@ func (tx *transaction) ensurePartition(q *queue, name string) (*partition, error
 	}
 	m := &tx.s.meta
 	p := tx.s.addPartition(q, Partition{ID: record.PartitionID(m.nextPartition), Name: name, Created: m.now})
+	p.skipTo(q.config.FirstOffset)
 	m.nextPartition++
 	if err := tx.set(partitionNameKey(q.config.ID, name), appendID(uint64(p.ID))); err != nil {
 		return nil, err

@@ -199,10 +199,15 @@ func (r *Reader) Partitions(
 	return page, false
 }
 
+// Lag returns the number of records from an offset to the end of the partition.
+func (p *Partition) Lag(offset int64) int64 { return p.Gaps.Records(offset, p.Next) }
+
 // WrittenSince reports whether the partition has an append with a timestamp at or after since. For
-// record.Beginning it is true even if the partition was never written.
+// record.Beginning it is true even if the partition was never written. It is always true if only a lost cluster
+// has written the partition, because the state does not know when.
 func (p *Partition) WrittenSince(since record.Micros) bool {
-	return since == record.Beginning || (p.Last != 0 && p.Last >= since)
+	isInherited := p.Last == 0 && p.Gaps.Records(0, p.Next) > 0
+	return since == record.Beginning || isInherited || (p.Last != 0 && p.Last >= since)
 }
 
 // Document returns a document (an entry of the KV store), unless it has expired.

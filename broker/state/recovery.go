@@ -18,7 +18,8 @@ import (
 
 // After a restore or a forced recovery, the state has the sinks of the original cluster, which may
 // still run. Its records may also have expired long ago. So the cluster is unconfirmed: no sink runs,
-// and retention removes nothing, until an operator gives one of two answers.
+// and retention removes nothing, until an operator gives one of two answers. The roster of another
+// cluster has the same effect (roster.go).
 //
 //   - The original is stopped. The sinks continue, and every wait for a sink starts again.
 //   - This is a copy. Sweep commands remove all sinks (sink_removal.go), and the lakes of the original
@@ -28,10 +29,11 @@ import (
 // name a lake of the copy's own register that sink within a second, and retention then waits for it.
 const copyGrace = record.Micros(5_000_000)
 
-// Recovery is what the state knows about the latest restore or forced recovery. It is the zero value if
-// there was none. A Recovery is replaced as a whole, never modified.
+// Recovery is what the state knows about the clusters that came before this one. At is 0 if the cluster
+// was never unconfirmed. A Recovery is replaced as a whole, never modified.
 type Recovery struct {
-	// At is the time of the last command of the original cluster, on the log clock.
+	// At is the time of the last command of the original cluster, on the log clock. With a Cause, it is when
+	// the cluster became unconfirmed.
 	At     record.Micros   `json:"at"`
 	Answer protocol.Answer `json:"answer,omitempty"` // "" while the cluster is unconfirmed
 	// Inherited has the outputs of the sinks that were registered at the recovery, with the lakes that
@@ -43,7 +45,23 @@ type Recovery struct {
 	Removal *sinkRemoval `json:"removal,omitempty"`
 	// RetentionFrom is the time on the TTL clock before which retention removes nothing.
 	RetentionFrom record.Micros `json:"retentionFrom,omitempty"`
+
+	Cause RecoveryCause `json:"cause,omitempty"`
+	// Lineage names the clusters whose roster this one overwrites once it is confirmed, oldest first. It
+	// includes this cluster once that has written a roster (roster.go).
+	Lineage []string `json:"lineage,omitempty"`
+	// Replacements counts how often another cluster has taken the roster over from this one.
+	Replacements int `json:"replacements,omitempty"`
 }
+
+// RecoveryCause says why a cluster became unconfirmed. It is empty for a restore or a forced recovery.
+type RecoveryCause string
+
+// The values of RecoveryCause.
+const (
+	CauseRoster   RecoveryCause = "roster"   // the lake contains the roster of another cluster
+	CauseReplaced RecoveryCause = "replaced" // that roster lists this cluster as replaced
+)
 
 // Outputs are the places to which some sinks write. Both lists are sorted.
 type Outputs struct {
@@ -165,6 +183,7 @@ func (unconfirmEffect) apply(tx *transaction) (any, error) {
 	r := tx.s.Recovery()
 	r.At = tx.now()
 	r.Answer = ""
+	r.Cause = ""
 	r.Inherited = r.Inherited.union(found)
 	return nil, tx.setRecovery(r)
 }
@@ -196,6 +215,7 @@ func (c confirmEffect) apply(tx *transaction) (any, error) {
 	if c.Copy {
 		r.Forbidden = r.Forbidden.union(r.Inherited)
 		r.Removal = &sinkRemoval{}
+		r.Lineage = nil // a copy replaces no cluster
 		err = errors.Join(err, tx.forgetLosses())
 	}
 

@@ -54,8 +54,8 @@ type Options struct {
 //     after the writes to the segments and pebble, and later commands get higher timestamps.
 //   - TTLs run on the TTL clock. A command advances that clock by at most one second, so a clock
 //     jump, pause or election expires nothing.
-//   - Offsets of a partition are contiguous from 0. A push that contains only duplicates uses no
-//     offset and writes no frame.
+//   - Offsets of a partition are contiguous from 0, or from the end of its last gap (continue.go). A
+//     push that contains only duplicates uses no offset and writes no frame.
 //   - pebble's files never reference a frame that is not durable (flush.go), and each raft entry is
 //     one pebble batch. After a crash, pebble is therefore at some applied index, the segments are
 //     truncated to match, and raft replays the rest.

@@ -358,7 +358,7 @@ func (c *Console) measureGroup(
 		messages += p.Next - p.Start
 		partition := GroupPartition{Name: p.Name, Next: progress.Next, End: p.Next}
 		if progress.Head != 0 {
-			partition.Lag = p.Next - progress.Next
+			partition.Lag = p.Lag(progress.Next)
 			partition.LagSeconds = max(0, float64(now.Sub(progress.Head).Milliseconds())/1000)
 			partition.Leased = progress.Leased()
 		}

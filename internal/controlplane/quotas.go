@@ -141,7 +141,7 @@ func (s *Store) addUsage(ctx context.Context, usage *protocol.Usage, queue *stat
 	err := s.opts.Broker.State().ScanPartitions(ctx, queue.Tenant, queue.ID, 0, func(p *state.Partition) bool {
 		usage.Partitions++
 		usage.Messages += p.Next - p.Start
-		usage.MessagesPushed += p.Next
+		usage.MessagesPushed += p.Lag(0)
 		return true
 	})
 	if err != nil {

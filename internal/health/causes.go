@@ -70,6 +70,8 @@ const (
 	CauseRemirror             Cause = "remirror"
 	CauseRecordsLost          Cause = "records_lost"
 	CauseMissingQueue         Cause = "missing_queue"
+	CauseNotLoaded            Cause = "not_loaded"
+	CauseRoster               Cause = "roster"
 	CauseUnconfirmed          Cause = "unconfirmed"
 	CauseOriginalLake         Cause = "original_lake"
 	CauseEncryptionKey        Cause = "encryption_key"
@@ -330,11 +332,17 @@ var causes = []causeSpec{
 	{CauseClockDiffers, SeverityWarning, "Clock differs", "A clock differs from the others",
 		"Compare `date -u` on the machines, and correct the clock that is wrong. No restart is needed. If all are " +
 			"right, wait: a log clock that is ahead runs at half speed until it is right.", "#clock-differs"},
-	{CauseUnconfirmed, SeverityError, "Unconfirmed", "The cluster is unconfirmed after a restore or a forced recovery",
+	{CauseUnconfirmed, SeverityError, "Unconfirmed", "The cluster is unconfirmed, because another one may use its lake",
 		"If this cluster replaces the original, stop all nodes of the original for good, and run " +
 			"`queen cluster confirm --original-stopped`: the sinks continue. If the original goes on running, as in " +
 			"a drill, run `queen cluster confirm --copy`: all sinks are removed from this cluster. After either " +
 			"answer, retention removes the records that have expired.", "#unconfirmed-cluster"},
+	{CauseNotLoaded, SeverityError, "Not loaded", "A queue of the lost cluster refuses requests until it is loaded",
+		"The nodes try again every few seconds. To give up the queue's history and offsets instead, delete the queue.",
+		"#queue-not-loaded"},
+	{CauseRoster, SeverityWarning, "Roster outdated", "The roster in the bucket cannot be updated",
+		"If all disks were lost now, queues with a history would come back outdated, or not at all. The roster " +
+			"needs the permissions s3:GetObject, s3:PutObject and s3:ListBucket.", "#roster-outdated"},
 	{CauseOriginalLake, SeverityError, "Original's lake", "The settings of a copy name the lake of the original",
 		"The node serves clients, but mirrors nothing. Restart it with another QUEEN_S3_PREFIX or QUEEN_S3_BUCKET, " +
 			"and without the original's QUEEN_S3_GLUE_DATABASE. If the copy needs no lake, restart the node without " +

@@ -104,7 +104,7 @@ func (f *groupFindings) checkKafkaGroup(
 
 	var s stall
 	status, err := reader.Scan(ctx, queue, id, func(p state.Partition, progress consume.Progress) error {
-		s.lag += p.Next - progress.Next
+		s.lag += p.Lag(progress.Next)
 		visited++
 		if progress.Head != 0 {
 			visited += searchVisits

@@ -76,6 +76,7 @@ type Options struct {
 	Certificates []*tlsfiles.Reloader     // of this node's ports
 	Schemas      *schemaregistry.Registry // nil unless this node decodes Kafka values
 
+	RosterProblem   func() string            // nil unless this node can read a lake
 	HistoryFailures func() []history.Failure // nil unless this node can read a lake
 	History         sinkapi.History          // for the lag of Kafka groups; nil if the sink is off
 }

@@ -49,6 +49,7 @@ type nodeReport struct {
 	Undecoded    []schemaregistry.Undecoded
 	Hidden       []hiddenPartition
 	History      []history.Failure
+	Roster       string // why the node cannot update the roster
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
 	// CannotVote and LargePacketsLost are as in raftnode.Status.
@@ -142,6 +143,9 @@ func (mon *Monitor) report(all bool) nodeReport {
 
 	r.Settings = mon.opts.Settings
 	r.Hidden = mon.hidden.findings()
+	if mon.opts.RosterProblem != nil {
+		r.Roster = mon.opts.RosterProblem()
+	}
 	if mon.opts.HistoryFailures != nil {
 		r.History = mon.opts.HistoryFailures() // the cache's entries bound their number
 		for i := maxProblemQueues; i < len(r.History); i++ {

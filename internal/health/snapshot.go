@@ -79,7 +79,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		}
 
 		// A node that is behind may not know the answer yet.
-		if p := unconfirmedProblem(mon.opts.Broker.State().Recovery()); p != nil && stale == nil {
+		if p := unconfirmedProblem(mon.opts.Broker.State()); p != nil && stale == nil {
 			mon.latest.addLakes(check, reports, now, p)
 			mon.latest.addUnconfirmed(p)
 		} else {
@@ -93,6 +93,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		mon.latest.addProblems(certificateProblems(reports))
 		mon.latest.addProblems(undecodedProblems(reports))
 		mon.latest.addProblems(historyProblems(reports))
+		mon.latest.addProblems(rosterProblems(mon.opts.Broker.State(), reports))
 		mon.latest.addProblems(mon.limits.Load().problems())
 		mon.latest.addQueueProblems(
 			slices.Concat(mon.consumers.problems(), mon.columnProblems(check), hiddenProblems(reports)))

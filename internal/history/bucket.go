@@ -62,8 +62,12 @@ func (h *History) readManifest(ctx context.Context, queue string, k uint64) (lak
 func (h *History) window(p *sinkapi.HistoryPartition, k uint64, when need) (value, error) {
 	get := func(part key) (value, error) {
 		queue := p.Queue
+		before := never
+		if x, isExcluded := p.Excluded.Find(k); isExcluded {
+			before = x.KeepBefore
+		}
 		return h.cache.get(queue, part, when, func(ctx context.Context, reserve func(int64) error) (value, error) {
-			v, err := h.unpackWindow(ctx, queue, part, reserve)
+			v, err := h.unpackWindow(ctx, queue, part, before, reserve)
 			if s3client.IsNotFound(err) { // it may have expired since the start of the history was found
 				h.cache.removeIf(func(e *entry) bool { return e.queue == part.queue && e.kind == oldestKind })
 			}
@@ -82,7 +86,10 @@ func (h *History) window(p *sinkapi.HistoryPartition, k uint64, when need) (valu
 
 // unpackWindow returns neither a table nor an error if the partitions must be read one by one: each has an
 // object of its own, and one of those objects cannot be read.
-func (h *History) unpackWindow(ctx context.Context, queue string, part key, reserve func(int64) error) (value, error) {
+// It leaves out the records from the time before on.
+func (h *History) unpackWindow(
+	ctx context.Context, queue string, part key, before record.Micros, reserve func(int64) error,
+) (value, error) {
 	k := part.k
 	m, err := h.readManifest(ctx, queue, k)
 	if err != nil {
@@ -112,6 +119,9 @@ func (h *History) unpackWindow(ctx context.Context, queue string, part key, rese
 
 	w := tableWriter{dir: h.opts.Dir, reserve: reserve}
 	err = lake.ReadObjects(ctx, h.store, &m, h.opts.Dir, func(r lake.Row) error {
+		if r.TS >= before {
+			return nil
+		}
 		return w.add(r.Partition, r.Offset, r.TS, r.TxID, r.Payload)
 	})
 	t, err := w.finish(cmp.Or(err, reserve(-spooled)))
@@ -137,9 +147,9 @@ type checkpointEntry struct {
 const unknownTime = math.MaxInt64
 
 // checkpoint returns a partition's entry in the checkpoint of window k. A checkpoint is only a hint, so known is
-// false if it is missing, damaged or archived, or belongs to another series or partition.
+// false if it is missing, damaged or archived, is outside the history, or belongs to another partition.
 func (h *History) checkpoint(p *sinkapi.HistoryPartition, k uint64) (_ checkpointEntry, known bool, _ error) {
-	if k < p.First {
+	if _, isExcluded := p.Excluded.Find(k); isExcluded || k < p.First {
 		return checkpointEntry{}, false, nil
 	}
 
@@ -169,7 +179,8 @@ func (h *History) checkpoint(p *sinkapi.HistoryPartition, k uint64) (_ checkpoin
 	}
 
 	s := v.table.find(p.Name, func(row) bool { return true })
-	known = s.scan() && string(s.record().Payload) == string(p.UUID[:])
+	// A lost cluster has given the partition another UUID.
+	known = s.scan() && (k < p.Own || string(s.record().Payload) == string(p.UUID[:]))
 	return checkpointEntry{offset: s.offset, maxTime: int64(s.ts)}, known, nil
 }
 

@@ -3,7 +3,7 @@
 //
 // A read takes three steps:
 //
-//  1. The commit pointer bounds the windows of the current series. Of those, the oldest window within the
+//  1. The commit pointer bounds the windows. Of those, the oldest window within the
 //     queue's days whose objects still exist begins the history (bucket.go).
 //  2. A bisection of the checkpoints finds the first window that may have the offset (seek.go).
 //  3. That window is downloaded, checked against its hashes, and unpacked into a table (table.go).
@@ -14,8 +14,8 @@
 // sinkapi.ErrHistoryPending. What a seek has learned is kept by offset, so that the next attempt continues
 // there. Nothing is kept for a reader.
 //
-// Offsets repeat after a queue is deleted, and after a resume. So only the windows and checkpoints of the
-// current series count, and in them only what is not older than the partition.
+// Offsets repeat after a queue is deleted, and after a resume. So a record counts only if it is not older than
+// its partition, and if no resume has excluded it (sinkapi.Inherited).
 package history
 
 import (
@@ -207,7 +207,7 @@ func (h *History) readAhead(r *sinkapi.HistoryRead, size int64) (isFar bool) {
 	windows = min(windows, h.opts.CacheBytes/size-2)
 
 	when := soon
-	for k := r.Window + 1; k <= r.Last && int64(k-r.Window) <= windows; k++ {
+	for k := r.Window + 1; k <= r.Last && int64(k-r.Window) <= windows && r.Excluded.Skip(k) == k; k++ {
 		if _, err := h.window(&r.HistoryPartition, k, when); errors.Is(err, errLarge) {
 			break
 		}
@@ -245,11 +245,11 @@ func (h *History) seekCached(r *sinkapi.HistoryRead) (*table, error) {
 	}
 
 	r.Next = found.offset
-	if r.Next > r.Offset && !found.isCounted {
+	if skipped := r.Gaps.Records(r.Offset, r.Next); skipped > 0 && !found.isCounted {
 		found, _ = h.seeks.get(k)
 		found.isCounted = true
 		h.seeks.set(k, found)
-		h.skipped.Add(r.Next - r.Offset)
+		h.skipped.Add(skipped)
 		h.opts.Log.Warn().Str("queue", r.Queue).Str("partition", r.Name).Int64("from", r.Offset).Int64("to", r.Next-1).
 			Msg("a consumer skips records that neither the lake nor the log has")
 	}

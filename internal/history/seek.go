@@ -45,6 +45,11 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 		if err := h.bisect(p, &at); err != nil {
 			return at, nil, err
 		}
+		if next := p.Excluded.Skip(at.window); next > at.window {
+			at.window = next
+			at.limit = p.Last + 1
+			continue
+		}
 		found := at
 		found.offset = p.LogStart
 		if at.window > p.Last || at.offset >= p.LogStart {

@@ -15,6 +15,19 @@ import (
 	"queen/upload/s3client"
 )
 
+// newBucketClient returns a client for the default tenant's bucket that shares no connection with the sink. The
+// node closes it.
+func (n *Node) newBucketClient(maxConns int) (*s3client.Client, error) {
+	bucket := sink.BucketOptions(n.opts.Config.Sink)
+	bucket.MaxConns = maxConns
+	bucket.Observe = func(op s3client.Op, code int) { n.sink.CountRequest(record.DefaultTenant, op, code) }
+	client, err := s3client.New(bucket)
+	if err == nil {
+		n.bucketClients = append(n.bucketClients, client)
+	}
+	return client, err
+}
+
 // openHistory lets consumers read from the default tenant's lake, if this node's settings name one.
 func (n *Node) openHistory() error {
 	cfg := n.opts.Config.Sink
@@ -22,10 +35,7 @@ func (n *Node) openHistory() error {
 		return nil
 	}
 
-	bucket := sink.BucketOptions(cfg)
-	bucket.MaxConns = history.MaxRequests
-	bucket.Observe = func(op s3client.Op, code int) { n.sink.CountRequest(record.DefaultTenant, op, code) }
-	client, err := s3client.New(bucket)
+	client, err := n.newBucketClient(history.MaxRequests)
 	if err != nil {
 		return fmt.Errorf("open the bucket for the history: %w", err)
 	}
@@ -49,10 +59,7 @@ func (n *Node) openHistory() error {
 	})
 	n.history = h
 	n.historyFailures = h.Failures
-	n.closeHistory = func() {
-		h.Close()
-		client.Close()
-	}
+	n.closeHistory = h.Close
 
 	n.portMetrics.MustRegister(
 		prometheus.NewCounterFunc(prometheus.CounterOpts{

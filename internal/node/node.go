@@ -40,7 +40,9 @@ import (
 	"queen/internal/controlplane"
 	"queen/internal/health"
 	"queen/internal/history"
+	"queen/internal/roster"
 	"queen/stages/sinkapi"
+	"queen/upload/s3client"
 )
 
 // Version is the version of this program, as /health shows it. The sink has a separate version,
@@ -123,6 +125,8 @@ type Node struct {
 	history         sinkapi.History
 	historyFailures func() []history.Failure
 	closeHistory    func()
+	roster          *roster.Keeper
+	bucketClients   []*s3client.Client
 
 	raftTLS      func() *tls.Config       // nil if TLS between nodes is off
 	schemas      *schemaregistry.Registry // nil unless the Kafka listener decodes values
@@ -223,6 +227,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 	}
 	n.quotas = quota.NewLimiter(n.broker.State(), n.opts.Now)
 	n.controlPlane = n.newControlPlane()
+	if err := n.openRoster(); err != nil {
+		return err
+	}
 	if n.opts.Config.Sink != nil {
 		if n.sink, err = n.newSinkRunner(); err != nil {
 			return err
@@ -246,6 +253,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if n.opts.Config.Cluster != nil {
 		n.serving.Go(n.registerSinksInCluster)
 	} else if err := n.registerSinks(ctx); err != nil {
+		return err
+	} else if err := n.becomeReady(ctx); err != nil {
 		return err
 	}
 
@@ -286,11 +295,12 @@ func (n *Node) connectionLimit() int {
 	return shares.ClientConns
 }
 
-// startSink starts the sink once this node is ready, unless the node stops first.
+// startSink starts the sink once this node is ready, and then keeps the roster until the node stops.
 func (n *Node) startSink() {
 	select {
 	case <-n.ready:
 		n.sink.start()
+		n.keepRoster()
 	case <-n.stopping:
 	}
 }
@@ -363,6 +373,9 @@ func (n *Node) newMonitor() *health.Monitor {
 	}
 	if n.sink != nil {
 		o.Sinks = n.sink
+	}
+	if n.roster != nil {
+		o.RosterProblem = n.roster.Problem
 	}
 	if c := n.opts.Config.Cluster; c != nil {
 		o.Peers = c.Peers
@@ -441,6 +454,9 @@ func (n *Node) Close(ctx context.Context) error {
 		waitForSinks := n.sink.drain(ctx)
 		n.closeErr = n.stopServing(ctx)
 		waitForSinks()
+		for _, client := range n.bucketClients {
+			client.Close()
+		}
 
 		if n.broker != nil {
 			n.closeErr = errors.Join(n.closeErr, n.broker.Close())

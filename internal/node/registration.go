@@ -36,6 +36,15 @@ func (n *Node) registerSinks(ctx context.Context) error {
 	if err := n.announceKafka(ctx); err != nil {
 		return fmt.Errorf("store the address of the Kafka listener: %w", err)
 	}
+	return nil
+}
+
+// becomeReady follows registerSinks. It loads the roster first, or a producer could create a queue of a lost
+// cluster again, at offset 0.
+func (n *Node) becomeReady(ctx context.Context) error {
+	if err := n.loadRoster(ctx); err != nil {
+		return err
+	}
 
 	n.warnAboutUnusedRegistrations()
 	if n.broker.State().Recovery().Unconfirmed() {
@@ -70,6 +79,11 @@ func (n *Node) registerOwnSink(ctx context.Context) error {
 // confirm implements admin.Options.Confirm. A copy has lost all registrations, so confirm registers this
 // node's sink again. The sink would do that a second later, but skip the pushes of that second.
 func (n *Node) confirm(ctx context.Context, answer protocol.Answer) (protocol.ConfirmResponse, error) {
+	if n.roster != nil && answer == protocol.AnswerOriginalStopped {
+		if err := n.roster.Identify(ctx); err != nil {
+			return protocol.ConfirmResponse{}, err
+		}
+	}
 	resp, err := n.broker.Confirm(ctx, answer)
 	if err == nil && answer == protocol.AnswerCopy {
 		err = n.registerOwnSink(ctx)
@@ -94,6 +108,9 @@ func (n *Node) registerSinksInCluster() {
 		attemptCtx, cancel := context.WithTimeout(ctx, registerTimeout)
 		err := n.registerSinks(attemptCtx)
 		cancel()
+		if err == nil {
+			err = n.becomeReady(ctx)
+		}
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return

@@ -11,6 +11,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/node/processors"
 	"queen/internal/sink"
+	"queen/stages/record"
 )
 
 // sinkRunner runs the sinks of a node. On a nil receiver, start and drain do nothing.
@@ -46,7 +47,7 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 	})
 
 	connect := func(cfg *config.Sink) sink.Options {
-		return sink.Options{
+		opts := sink.Options{
 			Config:  cfg,
 			Log:     b.Log(cfg.Tenant),
 			Binder:  b.Binder(cfg.Tenant),
@@ -61,6 +62,10 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 
 			TenantPolicy: *n.tenantPolicy(),
 		}
+		if cfg.Tenant == record.DefaultTenant {
+			opts.SyncRoster = n.roster.Sync
+		}
+		return opts
 	}
 
 	var err error

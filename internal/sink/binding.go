@@ -103,13 +103,15 @@ func refusalReason(err error) status.Reason {
 }
 
 // watchBinding keeps this node's settings announced until ctx ends, and aborts the sink if the
-// binding changes. That happens only if the other nodes have taken this node for stopped.
+// binding changes. That happens only if the other nodes have taken this node for stopped, or if
+// another cluster has replaced this one.
 func (s *Sink) watchBinding(ctx context.Context) {
 	for retry.Sleep(ctx, s.bindInterval()) == nil {
 		binding, err := s.bind(ctx)
 		_, mismatched := errors.AsType[*sinkstate.MismatchError](err)
 		switch {
-		case mismatched, err == nil && binding.Fence != s.bound.binding.Load().Fence,
+		case mismatched, errors.Is(err, sinkstate.ErrUnconfirmed),
+			err == nil && binding.Fence != s.bound.binding.Load().Fence,
 			err == nil && binding.Location != s.output.spec.Location():
 			s.lifecycle.abort(errRebound)
 		case err == nil:
@@ -161,9 +163,11 @@ func (o *queueOutput) checkEmptied(ctx context.Context, p commit.Position) error
 }
 
 // checkContinuity checks that the lake ends where the commit pointer says, if the sink has moved or
-// uses several endpoints.
+// uses several endpoints. If the queue continues from a lost cluster, it marks that place in the lake.
 func (o *queueOutput) checkContinuity(ctx context.Context, p sinkapi.Pointer) error {
 	switch series := p.SeriesIn(o.spec.Location()); {
+	case p.Resumed() && series.Origin == sinkapi.OriginResume:
+		return o.history(o.leased, o.name).MarkResumed(ctx, p.K, p.End)
 	case series.First > p.K && series.Origin == sinkapi.OriginMove:
 		return o.checkNoOverlap(ctx, p)
 	case series.First <= p.K && o.otherEndpoints.Load():

@@ -57,7 +57,7 @@ func (m *bucketMonitor) probeDelay() time.Duration { return min(maxProbeDelay, m
 // It returns false if the sink stops first.
 func (m *bucketMonitor) waitForBucket(ctx context.Context, onFailure func()) bool {
 	stopping := m.lifecycle.isStopping
-	for n := 0; m.probe(ctx, m.client.Probe).err != nil; n++ {
+	for n := 0; m.probe(ctx, m.client.Probe).err != nil || !m.mayWrite(ctx); n++ {
 		m.setResult(placement.AccessFailing)
 		onFailure()
 		if stopping() || m.backoff.Wait(ctx, min(m.backoff.Delay(n), maxProbeDelay)) != nil || stopping() {
@@ -66,6 +66,15 @@ func (m *bucketMonitor) waitForBucket(ctx context.Context, onFailure func()) boo
 	}
 	m.setResult(placement.AccessUnknown)
 	return !stopping()
+}
+
+// mayWrite reports whether the roster lets the sink begin.
+func (m *bucketMonitor) mayWrite(ctx context.Context) bool {
+	err := m.syncRoster(ctx)
+	if err != nil && refusalReason(err) == "" && ctx.Err() == nil { // watchBinding handles a refusal
+		m.reporter.Probed(err)
+	}
+	return err == nil
 }
 
 // run probes until ctx ends. It calls onRecovery when the bucket works again after it was down.

@@ -154,9 +154,14 @@ func firstKey(ctx context.Context, client *s3client.Client, prefix, after string
 // Resume finds the queues whose lake is ahead of the broker, and moves their commit pointers to the
 // lake's last window. Resume works on any node, leaves all other queues alone, and can be repeated.
 //
-// Resume returns an error only if req names a queue that the sink does not mirror. If a single
-// queue fails, its error is in the response.
+// Resume returns an error only if the sink may not write yet, or if req names a queue that the sink
+// does not mirror. If a single queue fails, its error is in the response.
 func (s *Sink) Resume(ctx context.Context, req protocol.ResumeRequest) (protocol.ResumeResponse, error) {
+	// The roster may continue some queues, which then need no resume.
+	if err := s.syncRoster(ctx); err != nil {
+		return protocol.ResumeResponse{}, err
+	}
+
 	names := slices.Clone(s.cfg.Queues)
 	switch {
 	case req.Queue != "" && !slices.Contains(names, req.Queue) && !s.needsRunner(req.Queue):
@@ -192,6 +197,9 @@ func (s *Sink) Resume(ctx context.Context, req protocol.ResumeRequest) (protocol
 	_ = group.Wait() // errors are in the results
 
 	results = slices.DeleteFunc(results, func(r protocol.ResumedQueue) bool { return r.LakeK == 0 && r.Error == "" })
+	if len(results) > 0 && !req.DryRun {
+		_ = s.syncRoster(ctx) // stores the new exclusions; after a failure, the next rewrite does
+	}
 	resp := protocol.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}
 	if req.Queue == "" {
 		var err error
@@ -273,25 +281,20 @@ func (s *Sink) resumeQueue(
 		return err
 	}
 
-	pointer := sinkapi.Pointer{
-		K:             last.K,
-		End:           max(last.End, position.At), // never mirror a record twice
-		Manifest:      upload.ManifestKey(s.cfg.Prefix, s.cfg.Tenant, name, last.K),
-		Records:       last.Records,
-		Bytes:         last.Bytes,
-		CommittedAtMs: s.now().UnixMilli(),
-		Columns:       last.LakeColumns(),
-	}
-	pointer.Series = pointer.NextSeries(s.output.spec.Location(), sinkapi.OriginResume)
+	pointer := history.PointerTo(last, s.now())
+	pointer.End = max(last.End, position.At) // never mirror a record twice
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
 
+	lake := s.output.spec.Location()
+	pointer.Series = pointer.NextSeries(lake, sinkapi.OriginResume)
 	if info, exists := s.catalog.Find(name); exists {
-		err := comparer.ListSkipped(ctx, result, info.ID, history, position.Position, last)
+		excluded, err := comparer.ListSkipped(ctx, result, info.ID, history, position.Position, last)
 		accepted := req.AcceptLoss && errors.Is(err, resume.ErrNotInLake)
 		if err != nil && !accepted {
 			return err
 		}
+		pointer.Series = pointer.ResumedSeries(lake, position.Pointer.SeriesIn(lake).History(), excluded)
 	}
 	if req.DryRun {
 		return nil
@@ -299,7 +302,7 @@ func (s *Sink) resumeQueue(
 
 	// MarkResumed writes an object that warns readers that offsets may repeat. Write it before
 	// moving the pointer, so that a crash in between cannot leave a resumed lake without a warning.
-	if err := history.MarkResumed(ctx, last); err != nil {
+	if err := history.MarkResumed(ctx, last.K, last.End); err != nil {
 		return err
 	}
 	if err := position.MovePointer(ctx, pointer); err != nil {

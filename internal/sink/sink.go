@@ -77,6 +77,9 @@ type Options struct {
 	// VersionBurst is how many versions a table that was quiet may publish before it is paced. The
 	// default is 10. The tables of the simulation have too few versions for that.
 	VersionBurst int
+	// SyncRoster, if set, is called before the sink first writes to its bucket, and around a resume. The sink
+	// waits until it returns nil (package internal/roster).
+	SyncRoster func(context.Context) error
 	// Shared holds the limits of the process. If it is nil, the sink gets its own.
 	Shared *Shared
 }
@@ -121,6 +124,9 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 	if opts.Rand == nil {
 		opts.Rand = rand.Reader
 	}
+	if opts.SyncRoster == nil {
+		opts.SyncRoster = func(context.Context) error { return nil }
+	}
 	if opts.Shared == nil {
 		opts.Shared = NewShared(SharedOptions{Memory: cfg.MemoryBytes, Threads: cfg.Threads})
 	}
@@ -147,7 +153,8 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 				Random:   random,
 				Stopping: lifecycle.stopping,
 			},
-			lifecycle: lifecycle,
+			lifecycle:  lifecycle,
+			syncRoster: opts.SyncRoster,
 		},
 		bound:  bound,
 		pool:   scheduler.NewPool(queueLimits(opts.MaxConns), lifecycle.abortOnPanic),

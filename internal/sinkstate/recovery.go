@@ -10,8 +10,8 @@ import (
 // cluster is unconfirmed until an operator answers that question (docs/recovery.md).
 
 // ErrUnconfirmed is the reason why no sink runs in an unconfirmed cluster.
-const ErrUnconfirmed = Refusal("no sink runs, because the cluster is unconfirmed after a restore or a forced " +
-	"recovery: run `queen cluster confirm --original-stopped` if this cluster replaces the original, " +
+const ErrUnconfirmed = Refusal("no sink runs, because the cluster is unconfirmed: " +
+	"run `queen cluster confirm --original-stopped` if this cluster replaces the original, " +
 	"or `queen cluster confirm --copy` if the original still runs")
 
 // ErrRemovingSinks is the reason why no sink runs in the first moments after AnswerCopy.

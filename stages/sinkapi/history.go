@@ -41,8 +41,11 @@ type HistoryQueue struct {
 	Queue   string
 	QueueID record.QueueID
 	Lake    Location
-	// First and Last are the windows of the current Series. First is above Last if it has none.
+	// First and Last bound the windows. First is above Last if there are none.
 	First, Last uint64
+	// Own is the first window of the current Series. Another cluster may have written the earlier ones.
+	Own      uint64
+	Excluded Exclusions
 	// Since is the start of the oldest day that is served. Every removed record is older than RemovedBefore.
 	Since, RemovedBefore record.Micros
 }
@@ -57,6 +60,7 @@ type HistoryPartition struct {
 	Created record.Micros
 	// LogStart is the lowest offset that the log has.
 	LogStart int64
+	Gaps     record.Gaps
 	// If HasRemovedTime is set, RemovedTime is like Position.MaxTime for the records below LogStart.
 	RemovedTime    int64
 	HasRemovedTime bool

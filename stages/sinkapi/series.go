@@ -42,6 +42,8 @@ type Series struct {
 	Origin     Origin `json:"origin,omitempty"`
 	// Earlier is the lake that has the windows before First, if the sink has moved here from there.
 	Earlier Location `json:"earlier,omitzero"`
+	// Inherited is set if the history begins before First. Read it with History.
+	Inherited Inherited `json:"inherited,omitzero"`
 }
 
 // Origin says why a Series began. It is empty for the series that begins with window 1.
@@ -119,6 +121,9 @@ func (p Pointer) NextSeries(lake Location, origin Origin) Series {
 // Rewound reports whether the queue is being mirrored again, and has not committed a window since.
 // The pointer then names no manifest.
 func (p Pointer) Rewound() bool { return p.Series.Origin == OriginRemirror && p.Series.First > p.K }
+
+// Resumed reports whether the pointer was moved to the end of the lake, and no window was committed since.
+func (p Pointer) Resumed() bool { return p.Series.Origin == OriginResume && p.Series.First > p.K }
 
 // Location returns the lake that the window is written to.
 func (in Intent) Location() Location { return NewLocation(in.Endpoint, in.Bucket, in.Prefix) }

@@ -31,6 +31,36 @@ type history struct {
 type storedOffset struct {
 	Commit
 	history
+	// Inherited means that the offset comes from a lost cluster, and that the group has not committed since.
+	Inherited bool `json:"inherited,omitempty"`
+}
+
+// Inherit returns the operations that store the offsets of a lost cluster, by partition. They keep an offset that
+// the group has committed since this cluster became unconfirmed, even if that happens in the meantime.
+func (r Reader) Inherit(s Subscription, offsets map[int32]int64) (ops []kv.Op, _ error) {
+	err := r.State.Read(func(rd *state.Reader) error {
+		for partition, offset := range offsets {
+			key := s.At(partition).Key()
+			entry, found, err := rd.Document(r.Tenant, Namespace, key)
+			if err != nil {
+				return err
+			}
+			var old storedOffset
+			_ = json.Unmarshal(entry.Value, &old) // an invalid entry is not inherited
+			isOwn := !old.Inherited && entry.Updated > r.State.Recovery().At
+			if found && (isOwn || old.Offset == offset) {
+				continue
+			}
+
+			op := kv.Op{Kind: kv.Put, NS: Namespace, Key: key, Forever: true, Expect: &entry.Version}
+			if op.Value, err = json.Marshal(storedOffset{Commit: Commit{Offset: offset}, Inherited: true}); err != nil {
+				return err
+			}
+			ops = append(ops, op)
+		}
+		return nil
+	})
+	return ops, err
 }
 
 // Encode returns the value with which a commit replaces the entry at p, and whether that value adds
@@ -58,7 +88,7 @@ func (r Reader) Encode(p Position, commit Commit, now record.Micros) (value []by
 	}
 	if found && commit.Offset != old.Offset {
 		next.Since = 0
-		passed := old.removedBelow(min(commit.Offset, r.start(at)))
+		passed := old.removedBelow(at.Partition, min(commit.Offset, r.start(at)))
 		if passed > 0 {
 			next.Missed += passed
 			next.MissedAt = now
@@ -85,7 +115,7 @@ func (o Offset) locate(rd *state.Reader) (at place) {
 	at.Name = name
 
 	q, exists := rd.QueueByID(o.Queue)
-	if !exists || o.removedBelow(at.Start) == 0 {
+	if !exists || o.removedBelow(at.Partition, at.Start) == 0 {
 		return at
 	}
 	windows, hasHistory, err := rd.History(q)
@@ -125,16 +155,18 @@ func (o Offset) IsSet() bool { return o.Offset >= 0 }
 
 // removedBelow returns how many records lie between the offset and start, below which no record can be
 // read.
-func (o Offset) removedBelow(start int64) int64 {
-	if !o.IsSet() || o.Offset >= start {
+func (o Offset) removedBelow(p state.Partition, start int64) int64 {
+	if !o.IsSet() {
 		return 0
 	}
-	return start - o.Offset
+	return p.Gaps.Records(o.Offset, start)
 }
 
 // next returns the lowest offset from start on that the group has not committed, but at most the end of
 // p. A client may commit any number.
-func (o Offset) next(p state.Partition, start int64) int64 { return min(max(o.Offset, start), p.Next) }
+func (o Offset) next(p state.Partition, start int64) int64 {
+	return p.Gaps.Skip(min(max(o.Offset, start), p.Next))
+}
 
 // Summary sums up the offsets of a subscription.
 type Summary struct {
@@ -150,10 +182,10 @@ type Summary struct {
 
 func (s *Summary) add(o Offset, p state.Partition, start int64, now record.Micros) {
 	s.Offsets++
-	s.Passed += min(max(o.Offset, 0), p.Next)
+	s.Passed += p.Gaps.Records(0, min(max(o.Offset, 0), p.Next))
 	s.HasBacklog = s.HasBacklog || (o.IsSet() && o.next(p, start) < p.Next)
 	s.LastProgress = max(s.LastProgress, o.Since)
-	removed := o.removedBelow(start)
+	removed := o.removedBelow(p, start)
 	s.Missed.Messages += o.Missed + removed
 	s.Missed.Last = max(s.Missed.Last, o.MissedAt)
 	if removed > 0 {

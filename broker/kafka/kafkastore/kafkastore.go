@@ -17,6 +17,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"queen/broker/state"
 	"queen/broker/state/kv"
@@ -46,6 +48,15 @@ func PartitionNumber(name string) (_ int32, visible bool) {
 	}
 	n, err := strconv.ParseUint(name, 10, 16)
 	return int32(n), err == nil && n < MaxPartitions
+}
+
+// MaxNameBytes limits the name of a group.
+const MaxNameBytes = 255
+
+// IsGroupName reports whether a name has 1 to MaxNameBytes bytes of UTF-8, without control characters.
+func IsGroupName(name string) bool {
+	isText := utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
+	return name != "" && len(name) <= MaxNameBytes && isText
 }
 
 // MaxSubscriptions limits the subscriptions of a tenant. Commits that are in flight together can
@@ -115,6 +126,13 @@ func Find(rd *state.Reader, tenant record.TenantID, p Position) (o Offset, found
 		o, found = parseEntry(entry)
 	}
 	return o, found, err
+}
+
+// PastGap returns the commit as clients get it back. An offset in a gap moves to the gap's end, because Kafka's
+// tools subtract offsets, and would show the gap as lag.
+func (o Offset) PastGap(rd *state.Reader) Commit {
+	p, _ := rd.Partition(o.Queue, strconv.Itoa(int(o.Partition)))
+	return Commit{Offset: p.Gaps.Skip(o.Offset), Metadata: o.Metadata}
 }
 
 // Deletions returns the operations that delete offsets.

@@ -54,6 +54,8 @@ type Partition struct {
 	// It is not set if Start is 0, if an earlier build has removed a record, or if the queue is deleted.
 	RemovedTime    int64
 	HasRemovedTime bool
+
+	Gaps record.Gaps // all below Start
 }
 
 // Rules are the options of a queue that concern its consumers.

@@ -70,13 +70,16 @@ func NewComparer(ctx context.Context, log sinkapi.Log) (_ *Comparer, cancel cont
 // ListSkipped adds the records between p and the end of the lake's last window to result. If the
 // lake may lack any of these records, ListSkipped still fills in all of result, and returns an
 // error that wraps ErrNotInLake.
+//
+// It also returns what the queue's history must exclude: the records that only the lake contains.
 func (c *Comparer) ListSkipped(
 	ctx context.Context, result *protocol.ResumedQueue,
 	queue record.QueueID, history upload.History, p commit.Position, last *upload.Manifest,
-) error {
-	spans, err := c.compareWithLake(ctx, queue, history, p.At, last)
+) (sinkapi.Exclusions, error) {
+	foreign := newForeignWindows(p.K, last.K)
+	spans, err := c.compareWithLake(ctx, queue, history, p.At, last, foreign)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	if len(spans) == 0 && p.Redo != nil {
@@ -84,7 +87,7 @@ func (c *Comparer) ListSkipped(
 		// resume discards that window, so its records count as skipped.
 		list, err := c.log.Listing(ctx, queue, history.Identity.Sink, p.Redo.K)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if list.MinTS < last.End {
 			spans = appendSpan(spans,
@@ -98,19 +101,19 @@ func (c *Comparer) ListSkipped(
 				continue
 			}
 			if err := c.addSkipped(ctx, result, queue, span); err != nil {
-				return err
+				return nil, err
 			}
 		}
 	}
 
 	if result.AbsentRecords+result.UnknownRecords == 0 {
-		return nil
+		return foreign.list, nil
 	}
 	var reason string
 	if i := slices.IndexFunc(spans, func(span skippedSpan) bool { return span.undecided != nil }); i >= 0 {
 		reason = fmt.Sprintf(" (%v)", spans[i].undecided)
 	}
-	return fmt.Errorf("%d skipped record(s) are not in the lake, and %d more may not be%s: %w",
+	return foreign.list, fmt.Errorf("%d skipped record(s) are not in the lake, and %d more may not be%s: %w",
 		result.AbsentRecords, result.UnknownRecords, reason, ErrNotInLake)
 }
 
@@ -118,7 +121,7 @@ func (c *Comparer) ListSkipped(
 // spans. It reads only the manifests and objects that it needs for them.
 func (c *Comparer) compareWithLake(
 	ctx context.Context, queue record.QueueID,
-	history upload.History, from record.Micros, last *upload.Manifest,
+	history upload.History, from record.Micros, last *upload.Manifest, foreign *foreignWindows,
 ) (spans []skippedSpan, err error) {
 	for k := uint64(0); ; {
 		next, err := c.firstTimestamp(ctx, queue, from, last.End)
@@ -149,6 +152,9 @@ func (c *Comparer) compareWithLake(
 			}
 			for _, part := range parts {
 				spans = appendSpan(spans, part)
+				if part.records > 0 && part.inLake == protocol.Present {
+					foreign.share(m, part.last)
+				}
 			}
 		}
 

@@ -1,0 +1,248 @@
+package state
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/url"
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/kafka/eventtime"
+	"queen/broker/state/kv"
+	"queen/broker/state/watch"
+	"queen/internal/sinkstate"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// A continue command creates a queue of a lost cluster, as if retention had removed every record. All nodes
+// propose these commands while they start, and again after the confirmation. So a command may be repeated or
+// late, and must never undo what has happened in this cluster:
+//
+//   - It leaves alone a queue that has had records here, or that was deleted here.
+//   - It keeps options that were changed here.
+//   - Offsets and the commit pointer never go back.
+//   - Once this cluster has written a roster, a command changes only a queue that is still loading.
+
+// MinGap is how many offsets a partition may have used between the last roster and the loss of its cluster.
+// The gap grows by one for each microsecond since that roster, because an earlier successor may have used
+// further offsets, and was lost before it wrote a roster.
+const MinGap = 1_000_000_000
+
+const continuationPrefix = "continued:"
+
+func continuationKey(queue string) string { return continuationPrefix + record.EscapeName(queue) }
+
+// Continuation is the KV entry that records what continue commands have done with a queue name.
+type Continuation struct {
+	Created record.Micros  `json:"created"` // as in the command
+	Queue   record.QueueID `json:"queue"`
+	// Version is that of the queue's configuration when the roster last set the options, or 0.
+	Version uint64 `json:"version,omitempty"`
+	// Digest is as in the last command that has finished. K and End describe the lake's last window then.
+	Digest uint64        `json:"digest,omitempty"`
+	K      uint64        `json:"k,omitempty"`
+	End    record.Micros `json:"end,omitempty"`
+	// Note says why the queue's history did not come back.
+	Note string `json:"note,omitempty"`
+}
+
+// ScanContinuations calls fn for each Continuation that was written since the cluster became unconfirmed.
+func (s *State) ScanContinuations(fn func(queue string, c Continuation)) error {
+	return s.ScanDocuments(record.DefaultTenant, SinkNamespace, continuationPrefix, func(_ *Reader, e kv.Entry) error {
+		var c Continuation
+		queue, err := url.PathUnescape(e.Key[len(continuationPrefix):])
+		if err == nil && e.Updated >= s.Recovery().At && json.Unmarshal(e.Value, &c) == nil {
+			fn(queue, c)
+		}
+		return nil
+	})
+}
+
+type continueEffect struct {
+	command.Continue
+	columns []sinkapi.Column
+	pointer sinkapi.Pointer
+}
+
+func decodeContinue(body []byte) (c continueEffect, err error) {
+	if c.Continue, err = command.DecodeContinue(body); err != nil {
+		return c, err
+	}
+	if !canMirrorName(c.Queue) || len(c.Pointer) > kv.MaxValue {
+		return c, errors.New("the queue's name or commit pointer is too long")
+	}
+	if c.columns, err = decodeColumns(c.Options); err == nil && len(c.Pointer) > 0 {
+		c.pointer, err = sinkapi.ParsePointer(c.Pointer)
+	}
+	return c, err
+}
+
+// apply returns the queue's *Continuation, or nil if the command leaves the queue alone.
+func (c continueEffect) apply(tx *transaction) (any, error) {
+	reader := tx.sinkReader(record.DefaultTenant)
+	var entry Continuation
+	options, err := reader.readOptions(c.Queue)
+	if err := cmp.Or(err, reader.getJSON(continuationKey(c.Queue), &entry)); err != nil {
+		return nil, err
+	}
+	isFirst := entry.Created != c.Created
+	if isFirst {
+		entry = Continuation{Created: c.Created}
+	}
+
+	q := tx.s.findQueue(record.DefaultTenant, c.Queue)
+	isLoading := q != nil && q.config.Loading != ""
+	switch {
+	case !isLoading && !tx.s.isTakingOver():
+		return nil, nil
+	case q == nil && options.Changed >= c.Created, !isFirst && (q == nil || q.config.ID != entry.Queue):
+		return nil, nil // deleted here
+	case q == nil:
+		if q, err = tx.createQueue(tx.s.newQueueConfig(record.DefaultTenant, c.Queue)); err != nil {
+			return nil, err
+		}
+	}
+	entry.Queue = q.config.ID
+
+	var result any = &entry
+	config := *q.config
+	isLoaded := !isLoading && (c.pointer.K < entry.K || (c.pointer.K == entry.K && c.Digest == entry.Digest))
+	switch {
+	case q.last != 0 || len(tx.frames[q]) > 0 || len(tx.s.hiddenQueues(q.name())) > 0:
+		result = nil
+		config.Loading = ""
+		if config.Created != c.Created {
+			entry.Note = "this cluster already had records under that name"
+		}
+	case c.Step == command.ContinueFail, c.Step == command.ContinueBegin && isFirst:
+		config.Loading = c.Note
+	case c.Step == command.ContinueBegin, isLoaded:
+		return result, nil
+	default:
+		err = c.finish(tx, q, &config, &entry)
+	}
+
+	q.config = &config
+	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant})
+	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant, Queue: config.Name})
+	return result, errors.Join(err, tx.storeSinkOptions(&config),
+		tx.set(queueKey(tableQueue, config.ID), config.append(nil)),
+		tx.putJSON(config.Tenant, continuationKey(c.Queue), entry))
+}
+
+// finish continues a queue that has had no record, or sets config.Loading to the reason why it cannot.
+func (c continueEffect) finish(tx *transaction, q *queue, config *QueueConfig, entry *Continuation) (err error) {
+	next := *config
+	next.Created = c.Created
+	next.Namespace = c.Namespace
+	next.Task = c.Task
+	next.Options = c.Options
+	next.Columns = c.columns
+	next.Topic = c.Topic
+	next.ByNameOnly = c.ByNameOnly
+	next.Loading = ""
+	next.Version++
+	if config.Loading, err = c.findObstacle(tx, &next); config.Loading != "" || err != nil {
+		return err
+	}
+
+	if entry.Version == 0 || entry.Version == config.Version {
+		*config = next
+		entry.Version = next.Version
+	}
+	entry.Digest = c.Digest
+	entry.K = c.pointer.K
+	entry.End = c.pointer.End
+	entry.Note = c.Note
+	if c.OptionsOnly {
+		return nil
+	}
+
+	config.FirstOffset = max(config.FirstOffset, c.Highest+MinGap+int64(tx.now()-c.At))
+	for _, p := range c.Partitions {
+		config.FirstOffset = max(config.FirstOffset, p.End+1)
+	}
+	return errors.Join(c.setPartitions(tx, q, config.FirstOffset), c.setPointer(tx, q))
+}
+
+// findObstacle returns why the queue cannot get a configuration now, or "".
+func (c continueEffect) findObstacle(tx *transaction, next *QueueConfig) (string, error) {
+	registered, err := tx.sinkReader(next.Tenant).readRegistrations()
+	conflict := cmp.Or(next.findTopicConflict(), next.findHistoryConflict(nil, true))
+	switch end := max(c.At, c.pointer.End); {
+	case conflict != nil:
+		return "the roster is invalid: " + conflict.Message, err
+	case !slices.Contains(next.mirroredBy(registered.sinks, next.SinkOptions().Unpaused()), c.Sink):
+		return "the sink does not mirror it: add it to QUEEN_S3_QUEUES, and restart the nodes", err
+	case end > tx.now():
+		return fmt.Sprintf("the lake was written at %s, which is ahead of the cluster's clock: "+
+			"correct the clock, or wait", end.ISO()), err
+	}
+	return "", err
+}
+
+// setPartitions lets all partitions begin at the offset first. No flush writes their entries meanwhile, because
+// a partition without records is never dirty.
+func (c continueEffect) setPartitions(tx *transaction, q *queue, first int64) error {
+	for _, from := range c.Partitions {
+		p, err := tx.ensurePartition(q, from.Name)
+		if err != nil {
+			return err
+		}
+		p.Created = from.Created
+		p.Next = from.End
+		p.Gaps = from.Gaps
+		p.HasRemovedTime = from.MaxTime != nil
+		p.RemovedTime = *cmp.Or(from.MaxTime, new(int64(0)))
+	}
+
+	for _, p := range q.partitions {
+		p.skipTo(first)
+		if err := tx.set(partitionKey(q.config.ID, p.ID), p.append(nil)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// skipTo adds a gap up to the offset first to a partition that has had no record in this cluster.
+func (p *Partition) skipTo(first int64) {
+	if first <= p.Next {
+		return
+	}
+	if p.Gaps.Records(0, p.Next) == 0 {
+		p.RemovedTime = eventtime.Clamp(math.MinInt64)
+		p.HasRemovedTime = true
+	}
+	p.Gaps = p.Gaps.Add(record.Gap{From: p.Next, To: first})
+	p.Start = first
+	p.Next = first
+}
+
+// setPointer moves the commit pointer to the end of the lake, as a resume does.
+func (c continueEffect) setPointer(tx *transaction, q *queue) error {
+	sink := sinkID{tenant: record.DefaultTenant, name: c.Sink}
+	if c.pointer.K == 0 {
+		return tx.addGaps(sink, c.Queue, sinkstate.Span{From: c.Created, To: tx.now()})
+	}
+
+	q.removed.Below = max(q.removed.Below, c.pointer.End)
+	if err := tx.set(queueKey(tableRemoved, q.config.ID), appendRemoved(q.removed)); err != nil {
+		return err
+	}
+
+	base := sinkKeyPrefix(c.Sink, c.Queue)
+	value, err := tx.sinkReader(sink.tenant).get(base + "committed")
+	current, _ := sinkapi.ParsePointerWithoutColumns(value)
+	if err != nil || current.K > c.pointer.K {
+		return err
+	}
+	return tx.writeEntries(sink.tenant,
+		kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: base + "lease"},
+		kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: base + "intent"},
+		putSinkEntry(base+"committed", c.Pointer))
+}

@@ -1,0 +1,41 @@
+package node
+
+import (
+	"context"
+	"fmt"
+
+	"queen/internal/base/logline"
+	"queen/internal/roster"
+)
+
+// openRoster prepares the roster of the default tenant's lake, if this node's settings name one.
+func (n *Node) openRoster() error {
+	cfg := n.opts.Config.Sink
+	if cfg == nil || !cfg.HasQueues() {
+		return nil
+	}
+	client, err := n.newBucketClient(roster.MaxRequests)
+	if err != nil {
+		return fmt.Errorf("open the bucket for the roster: %w", err)
+	}
+	log := logline.Named(n.opts.Log, "roster")
+	n.roster = roster.New(roster.Options{Broker: n.broker, Sink: cfg, Client: client, Log: log})
+	return nil
+}
+
+// loadRoster continues the queues of a lost cluster, if the lake contains its roster.
+func (n *Node) loadRoster(ctx context.Context) error {
+	if n.roster == nil {
+		return nil
+	}
+	return n.roster.Load(ctx)
+}
+
+// keepRoster keeps the roster up to date until the node stops.
+func (n *Node) keepRoster() {
+	if n.roster != nil {
+		ctx, cancel := n.untilStopping()
+		defer cancel()
+		n.roster.Run(ctx)
+	}
+}

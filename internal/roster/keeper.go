@@ -1,0 +1,391 @@
+// Package roster lets an empty cluster continue from its lake (docs/recovery.md).
+//
+// The lake contains the records of a queue with a history, but not its options, partitions and Kafka groups.
+// So the cluster keeps those in one more object, the roster (format.go, build.go). A new cluster creates the
+// queues from it (load.go, broker/state/continue.go).
+//
+// A new cluster cannot tell whether the original still runs. So the roster also names the cluster that has
+// written it, and the clusters that this one has replaced. Keeper.sync applies these rules:
+//
+//  1. A cluster that finds another cluster's roster becomes unconfirmed, unless it has committed a window. Then
+//     it only warns, so that a stray object cannot stop it.
+//  2. An unconfirmed cluster loads the roster, and writes nothing.
+//  3. After its confirmation, a cluster loads the roster again, and replaces it before it writes a window.
+//  4. A cluster that the roster lists as replaced becomes unconfirmed.
+//  5. No cluster overwrites a roster that it cannot read, or that of a cluster which it has not replaced.
+//
+// Each step can be repeated, and several nodes may take it at once.
+//
+// Tests: go test ./internal/node -run 'Roster|Continue'
+package roster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"queen/broker"
+	"queen/broker/command"
+	"queen/broker/state"
+	"queen/internal/base/retry"
+	"queen/internal/config"
+	"queen/internal/sinkstate"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+	"queen/upload/s3client"
+)
+
+const (
+	// startTimeout is how long a start or a confirmation waits for the roster.
+	startTimeout = 5 * time.Second
+	// requestTimeout limits any other request for the roster, and commandTimeout limits a command.
+	requestTimeout = 30 * time.Second
+	commandTimeout = 10 * time.Second
+	// maxInterval is the time between two rewrites. It leaves room for a retry within a minute.
+	maxInterval = 45 * time.Second
+	// retryInterval takes its place after a failure.
+	retryInterval = 5 * time.Second
+	// pollInterval is how soon a queue's new options or its deletion cause a rewrite.
+	pollInterval = time.Second
+)
+
+// Options configures a Keeper. All fields are required.
+type Options struct {
+	Broker *broker.Broker   // must be open
+	Sink   *config.Sink     // of the default tenant
+	Client *s3client.Client // for the sink's bucket
+	Log    zerolog.Logger
+}
+
+// Keeper reads and writes the roster for one node. It is safe for concurrent use.
+type Keeper struct {
+	opts  Options
+	state *state.State
+
+	hasLooked atomic.Bool // this process has read the roster and acted on it, or has found that there is none
+	isSinkUp  atomic.Bool // the sink has reached the bucket
+	problem   atomic.Pointer[string]
+}
+
+// New returns a Keeper. It sends no request.
+func New(opts Options) *Keeper {
+	k := &Keeper{opts: opts, state: opts.Broker.State()}
+	k.problem.Store(new(""))
+	return k
+}
+
+func (k *Keeper) key() string { return Key(k.opts.Sink.Prefix, k.opts.Sink.Name) }
+
+// Problem returns why this node has last failed to read or write the roster, or "".
+func (k *Keeper) Problem() string { return *k.problem.Load() }
+
+// view is what the state says about the cluster at one moment.
+type view struct {
+	self         string
+	recovery     state.Recovery
+	isTakingOver bool
+	isEmpty      bool
+	// lake is where the sink is registered. It is zero if this node's settings name another place.
+	lake    sinkapi.Location
+	queues  []*state.QueueConfig // those that have a history or are loading
+	loading []string
+}
+
+func (k *Keeper) view() (v view, _ error) {
+	err := k.state.Read(func(rd *state.Reader) error {
+		all := rd.Queues(record.DefaultTenant)
+		v = view{
+			self:         rd.RosterName(),
+			recovery:     k.state.Recovery(),
+			isTakingOver: rd.IsTakingOver(),
+			isEmpty:      len(all) == 0,
+		}
+		for _, q := range all {
+			if q.Loading != "" {
+				v.loading = append(v.loading, q.Name)
+			}
+			if q.Loading != "" || q.HasHistory() {
+				v.queues = append(v.queues, q)
+			}
+		}
+
+		cfg := k.opts.Sink
+		registered, err := rd.Registrations(record.DefaultTenant)
+		sink, _ := registered.Find(cfg.Name)
+		if sink.Accepts(cfg.Name, sinkapi.NewLocation(cfg.Endpoint, cfg.Bucket, cfg.Prefix)) {
+			v.lake = sink.Location()
+		}
+		return err
+	})
+	return v, err
+}
+
+// knows reports whether a cluster is this one, or one that it replaces once it is confirmed.
+func (v view) knows(cluster string) bool {
+	return cluster == v.self || slices.Contains(v.recovery.Lineage, cluster)
+}
+
+// Load loads the roster into an empty or unconfirmed cluster. A node calls it after it has registered its sink,
+// and before it is ready. If the roster cannot be read within five seconds, Load leaves it to Run and Sync. So an
+// error means that the log has failed.
+func (k *Keeper) Load(ctx context.Context) error {
+	v, err := k.view()
+	if err != nil || (!v.isEmpty && !v.recovery.Unconfirmed()) {
+		return err
+	}
+	stored := k.readBriefly(ctx, v)
+	if stored == nil {
+		return ctx.Err()
+	}
+	_, err = k.adopt(ctx, stored)
+	return err
+}
+
+// Identify lets an unconfirmed cluster learn which cluster it is about to replace. Call it before the
+// confirmation. If the bucket does not answer, and later shows an unknown cluster, the operator is asked again.
+func (k *Keeper) Identify(ctx context.Context) error {
+	v, err := k.view()
+	if err != nil || !v.recovery.Unconfirmed() {
+		return err
+	}
+	if stored := k.readBriefly(ctx, v); stored != nil {
+		_, err = k.compare(ctx, stored)
+	}
+	return err
+}
+
+// readBriefly returns nil if the roster cannot be read within startTimeout.
+func (k *Keeper) readBriefly(ctx context.Context, v view) *roster {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	for v.lake.Lake != "" {
+		stored, err := k.read(ctx)
+		if err == nil || isPermanent(err) || retry.Sleep(ctx, startTimeout/20) != nil {
+			return stored
+		}
+	}
+	return nil
+}
+
+// Sync brings the roster up to date. It returns an error if the sink must not write to the bucket yet, which
+// may be sinkstate.ErrUnconfirmed. Problem reports the other failures.
+func (k *Keeper) Sync(ctx context.Context) error {
+	k.isSinkUp.Store(true)
+	mayMirror, err := k.sync(ctx, true)
+	k.report(ctx, err)
+	if mayMirror {
+		return nil
+	}
+	return err
+}
+
+// Run keeps the roster up to date, and repeats failed loads, until ctx ends.
+func (k *Keeper) Run(ctx context.Context) {
+	var synced view
+	var waited time.Duration
+	for retry.Sleep(ctx, pollInterval) == nil {
+		waited += pollInterval
+		v, err := k.view()
+		if err != nil || !k.isDue(v, synced, waited) {
+			continue
+		}
+
+		_, err = k.sync(ctx, k.opts.Broker.Node().Status().Ready)
+		k.report(ctx, err)
+		synced = v
+		waited = 0
+	}
+}
+
+func (k *Keeper) interval() time.Duration {
+	return min(max(k.opts.Sink.MaxWindow, pollInterval), maxInterval)
+}
+
+// isDue reports whether Run has to sync. synced is the view of its last sync.
+func (k *Keeper) isDue(v, synced view, waited time.Duration) bool {
+	mayRetry := waited >= min(retryInterval, k.interval())
+	sameOptions := func(a, b *state.QueueConfig) bool { return a.Version == b.Version }
+	switch {
+	case len(v.loading) > 0 || k.Problem() != "":
+		return mayRetry
+	case v.recovery.Unconfirmed():
+		return mayRetry && !k.hasLooked.Load()
+	case !k.isSinkUp.Load(): // the sink will call Sync
+		return false
+	case len(v.queues) == 0 && len(v.recovery.Lineage) == 0: // the cluster takes no part
+		return waited >= maxInterval && !k.hasLooked.Load()
+	}
+	return waited >= k.interval() || !slices.EqualFunc(v.queues, synced.queues, sameOptions)
+}
+
+// sync reads the roster, and applies the rules of the package comment. Unless isWriter is set, it leaves the
+// rewrite to the leader for two intervals. The leader may lack a sink, or the way to the bucket.
+func (k *Keeper) sync(ctx context.Context, isWriter bool) (mayMirror bool, _ error) {
+	v, err := k.view()
+	if err != nil || v.lake.Lake == "" { // the sink reports its settings
+		return err == nil, err
+	}
+	stored, err := k.read(ctx)
+	if err != nil {
+		mustReplace := v.isTakingOver && len(v.queues) > 0
+		return isPermanent(err) && !mustReplace, err
+	}
+
+	if v, err = k.adopt(ctx, stored); err != nil {
+		return false, err
+	}
+	switch isOurs := v.knows(stored.Cluster); {
+	case v.recovery.CheckConfirmed() != nil:
+		return false, v.recovery.CheckConfirmed()
+	case !isOurs && len(stored.Queues) > 0:
+		return true, fmt.Errorf("%s belongs to another cluster: stop that cluster or give it another "+
+			"QUEEN_S3_PREFIX, and then delete the object", k.key())
+	case !isOurs && len(v.queues) == 0:
+		return true, nil
+	case !isWriter && stored.Cluster == v.self && k.state.Now().Sub(stored.At).Abs() < 2*k.interval():
+		return true, nil
+	}
+
+	err = k.write(ctx, v, stored)
+	return err == nil || !v.isTakingOver, err
+}
+
+// adopt compares the roster with the state, and loads the queues that are due. An unconfirmed cluster does not
+// follow a running original, so each of its nodes loads the whole roster only once.
+func (k *Keeper) adopt(ctx context.Context, stored *roster) (view, error) {
+	v, err := k.compare(ctx, stored)
+	if err != nil {
+		return v, err
+	}
+
+	queues := slices.DeleteFunc(v.loading, func(name string) bool { return stored.Queues[name] == nil })
+	if v.isTakingOver && stored.Cluster != v.self && (!k.hasLooked.Load() || !v.recovery.Unconfirmed()) {
+		queues = slices.Sorted(maps.Keys(stored.Queues))
+	}
+	if v.knows(stored.Cluster) {
+		if err := k.load(ctx, v, stored, queues); err != nil {
+			return v, fmt.Errorf("load the queues of %s: %w", k.key(), err)
+		}
+	}
+	k.hasLooked.Store(true)
+	return k.view()
+}
+
+// compare makes the cluster unconfirmed if the roster requires it, and returns the current view.
+func (k *Keeper) compare(ctx context.Context, stored *roster) (view, error) {
+	// A node that is cut off must not act on an old state.
+	if _, err := k.submit(ctx, command.KindTick, nil); err != nil {
+		return view{}, err
+	}
+	v, err := k.view()
+	event := command.RosterFound
+	switch {
+	case err != nil:
+		return v, err
+	case slices.Contains(stored.Replaced, v.self) && stored.Cluster != v.self:
+		event = command.RosterReplaced
+	case v.knows(stored.Cluster) || len(stored.Queues) == 0:
+		return v, nil
+	case !v.recovery.Unconfirmed():
+		if hasMirrored, err := k.state.HasMirrored(); hasMirrored || err != nil {
+			return v, err
+		}
+	}
+
+	k.hasLooked.Store(false)
+	if err := k.record(ctx, v, event, append(slices.Clone(stored.Replaced), stored.Cluster)); err != nil {
+		return v, err
+	}
+	k.opts.Log.Warn().Str("key", k.key()).Str("written", stored.At.ISO()).Int("queues", len(stored.Queues)).
+		Bool("replaces_this_cluster", event == command.RosterReplaced).
+		Msg("found the roster of another cluster, so this cluster is unconfirmed: see `queen status`")
+	return k.view()
+}
+
+func (k *Keeper) record(ctx context.Context, v view, event command.RosterEvent, clusters []string) error {
+	c := command.Roster{Event: event, Self: v.self, Lake: v.lake.Lake, Clusters: clusters}
+	_, err := k.submit(ctx, command.KindRoster, c.Append(nil))
+	return err
+}
+
+func (k *Keeper) submit(ctx context.Context, kind command.Kind, body []byte) (any, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	return k.opts.Broker.Propose(ctx, kind, body)
+}
+
+var errInvalid = errors.New("is not a valid roster")
+
+// isPermanent reports whether repeating a read at once would not help.
+func isPermanent(err error) bool { return errors.Is(err, errInvalid) || s3client.IsRejected(err) }
+
+// read returns the stored roster, or an empty one if the bucket contains none. A 403 is an error, although a
+// store also sends it for a missing object.
+func (k *Keeper) read(ctx context.Context) (*roster, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	var stored *roster
+	var invalid error
+	found, err := k.opts.Client.Stream(ctx, k.key(), func(body io.Reader) { stored, invalid = decode(body) })
+	switch {
+	case err != nil:
+		return nil, err
+	case !found:
+		return &roster{}, nil
+	case invalid != nil:
+		return nil, fmt.Errorf("%s %w (%.200s): restore an earlier version of the object, or delete it",
+			k.key(), errInvalid, invalid.Error())
+	}
+	return stored, nil
+}
+
+// write replaces the stored roster, if it is out of date.
+func (k *Keeper) write(ctx context.Context, v view, stored *roster) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	next, err := k.build(ctx, v, stored)
+	if err != nil {
+		return err
+	}
+
+	if !next.sameContent(stored) {
+		object, err := next.encode()
+		if err != nil {
+			return err
+		}
+		if err := k.opts.Client.ForMetadata().Put(ctx, k.key(), "application/zstd", object); err != nil {
+			return err
+		}
+	}
+	if slices.Contains(v.recovery.Lineage, v.self) {
+		return nil
+	}
+	return k.record(ctx, v, command.RosterWritten, []string{v.self})
+}
+
+// report stores the result of a sync for Problem. A cluster that takes no part reports only an invalid roster,
+// which may be the reason why it has no queue with a history.
+func (k *Keeper) report(ctx context.Context, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+
+	var problem string
+	v, _ := k.view()
+	takesPart := len(v.queues) > 0 || len(v.recovery.Lineage) > 0
+	isRefusal := errors.As(err, new(sinkstate.Refusal))
+	if err != nil && !isRefusal && (takesPart || errors.Is(err, errInvalid)) {
+		problem = fmt.Sprintf("%.1500s", err)
+	}
+	if previous := k.problem.Swap(&problem); *previous == "" && problem != "" {
+		k.opts.Log.Warn().Err(err).Msg("cannot update the roster, retrying")
+	}
+}
