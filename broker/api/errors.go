@@ -43,7 +43,7 @@ func statusOf(code protocol.Code) int {
 	case protocol.CodeBucket:
 		return http.StatusBadGateway
 	case protocol.CodeKVUnavailable, protocol.CodeNoLeader, protocol.CodeTimeout, protocol.CodeOutcomeUnknown,
-		protocol.CodeClusterVersion:
+		protocol.CodeClusterVersion, protocol.CodeNotLoaded:
 		return http.StatusServiceUnavailable
 	case protocol.CodeStorageFull:
 		return http.StatusInsufficientStorage

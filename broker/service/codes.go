@@ -60,6 +60,7 @@ func errorTable() []errorSpec {
 		{protocol.CodeTimeout, transient, "request timed out: try again"},
 		{protocol.CodeOutcomeUnknown, transient, "the outcome is unknown, it may have been stored: try again"},
 		{protocol.CodeClusterVersion, transient, "not all nodes support this yet: upgrade them"},
+		{protocol.CodeNotLoaded, transient, "the queue is not loaded from the lake yet: try again"},
 		{protocol.CodeStorageFull, nodeFault,
 			"disk full, nothing was stored: set or shorten a retention, or enlarge this node's volume, then try again"},
 		{protocol.CodeEncryption, rejected,

@@ -226,7 +226,7 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 
 	var unread []int // the entries that have records
 	for i := range cursors {
-		if cursors[i].err != nil || cursors[i].skippedTo != 0 {
+		if cursors[i].err != nil {
 			ready = true
 		} else if cursors[i].next < cursors[i].high {
 			unread = append(unread, i)

@@ -38,7 +38,8 @@ func CheckLoaded(q *state.QueueConfig) error {
 	if q.Loading == "" {
 		return nil
 	}
-	return Errorf(protocol.CodeBucket, "queue %q is not loaded from the lake yet, try again: %s", q.Name, q.Loading)
+	return Errorf(protocol.CodeNotLoaded, "queue %q is not loaded from the lake yet, try again: %s",
+		q.Name, q.Loading)
 }
 
 // historyFinder looks up the histories that one view of the state has, once for each queue.

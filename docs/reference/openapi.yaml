@@ -5871,6 +5871,7 @@ components:
         - timeout
         - outcome_unknown
         - cluster_version
+        - not_loaded
         - storage_full
         - encryption_required
         - backup_running
