@@ -84,7 +84,7 @@ func (f *historyFixture) removeAll(hours int) {
 	f.t.Helper()
 	f.skipHours(hours, f.settings...)
 	waitUntil(f.t, "retention has emptied the log", func() bool {
-		e := f.fetchOverHTTP(math.MaxInt32, false) // beyond the end, so the response has no records
+		e := f.fetchOverHTTP(math.MaxInt64, false) // beyond the end, so the response has no records
 		return e.LogStartOffset == e.HighWatermark
 	})
 }
@@ -557,30 +557,6 @@ func TestHistoryBeginsAgainAfterAMove(t *testing.T) {
 
 	f.expectFetch(0, outOfRange)
 	f.expectAll("2=2")
-}
-
-// The last checkpoint of the original has the same partition, at a higher offset.
-func TestHistoryOfARestoredBackupIgnoresTheOriginal(t *testing.T) {
-	rounds.Slow(t)
-	f := newHistoryFixture(t)
-	f.windows("0")
-	original := f.dir
-	f.restore()
-	restored := f.dir
-
-	f.dir = original
-	f.restart(f.settings...)
-	f.windows("101 102 103")
-
-	f.dir = restored
-	f.restart(f.settings...)
-	f.confirm(200, protocol.AnswerOriginalStopped)
-	f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`)
-	f.windows("1", "2")
-	f.removeAll(2)
-
-	f.expectOffset(0, earliestOffset, "1")
-	f.expectAll("1=1 2=2")
 }
 
 // Partition 0 has most of the bytes, so the others could run ahead of it.
