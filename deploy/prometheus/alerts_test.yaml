@@ -575,7 +575,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: queen}
             exp_annotations:
-              summary: The cluster is unconfirmed after a restore or a recovery, so it runs no sink and no retention.
+              summary: The cluster is unconfirmed, so it runs no sink and no retention.
               description: Run queen status, and then queen cluster confirm.
       - {alertname: QueenClusterUnconfirmed, eval_time: 11m, exp_alerts: []}
 

@@ -72,7 +72,7 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 
 	unconfirmed := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "queen_cluster_unconfirmed",
-		Help: "1 from a restore or a forced recovery until `queen cluster confirm`, otherwise 0. Alert on this.",
+		Help: "1 while the cluster waits for `queen cluster confirm`, otherwise 0. Alert on this.",
 	})
 	registry.MustRegister(unconfirmed)
 	if mon.opts.Broker.State().Recovery().Unconfirmed() {

@@ -287,7 +287,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The cluster is unconfirmed after a restore or a recovery, so it runs no sink and no retention.
+          summary: The cluster is unconfirmed, so it runs no sink and no retention.
           description: Run queen status, and then queen cluster confirm.
 
       - alert: QueenLakeOverdue
