@@ -107,14 +107,15 @@ func FuzzBodies(f *testing.F) {
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		again := body
 		hostile.Bounded(t, len(body), 64, func() {
-			again = []func([]byte) []byte{
+			decoders := []func([]byte) []byte{
 				reencode(command.DecodePush), reencode(command.DecodeKV), reencode(command.DecodeConfigure),
 				reencode(command.DecodeRetain), reencode(command.DecodeDelete), reencode(command.DecodePop),
 				reencode(command.DecodeAck), reencode(command.DecodeLease), reencode(command.DecodeGroup),
 				reencode(command.DecodeTransaction), reencode(command.DecodeFire), reencode(command.DecodeExpire),
 				reencode(command.DecodeKeepAlive), reencode(command.DecodeRebind), reencode(command.DecodeRewind),
-				reencode(command.DecodeGiveUp),
-			}[kind%14](body)
+				reencode(command.DecodeGiveUp), reencode(command.DecodeRoster), reencode(command.DecodeContinue),
+			}
+			again = decoders[int(kind)%len(decoders)](body)
 		})
 		if !bytes.Equal(again, body) {
 			t.Fatalf("accepted %x, which encodes back to %x", body, again)

@@ -66,8 +66,10 @@ func TestEncodingMatchesSpec(t *testing.T) {
 	if got, err := decodeQueue(9, q.append(nil)); cmp.Diff(q, got) != "" || err != nil {
 		t.Errorf("%+v, %v", got, err)
 	}
-	if got, err := decodePartition(8, p.append(nil)); got != p || err != nil {
-		t.Errorf("%+v, %v", got, err)
+	for _, p.Gaps = range []record.Gaps{nil, {{From: 1, To: 2}, {From: 3, To: 4}}} {
+		if got, err := decodePartition(8, p.append(nil)); !cmp.Equal(got, p) || err != nil {
+			t.Errorf("%+v, %v", got, err)
+		}
 	}
 
 	tail, last, err := decodeTail(appendTail(sealed, 3))

@@ -94,8 +94,10 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	}
 	setTenantSink(409, "acme")
 	setTenantSink(409, "queen")
-	if sent := f.store.Requests()[requests:]; len(sent) > 0 {
-		t.Fatalf("the copy has sent %d requests to the bucket", len(sent))
+	for _, sent := range f.store.Requests()[requests:] {
+		if sent.Op != "get" || sent.Key != rosterKey {
+			t.Fatalf("the copy has sent %s %s to the bucket", sent.Op, sent.Key)
+		}
 	}
 
 	// Both new lakes begin with window 1.

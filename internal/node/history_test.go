@@ -474,7 +474,8 @@ func TestNodeThatCannotReadTheBucketGivesARetriableError(t *testing.T) {
 	f.restart(f.settings...)
 	f.store.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"})
 	expectErrors()
-	if p := f.await(0, "history_unreadable [orders]").Problems[0]; strings.Contains(p.Advice, "--reset-offsets") {
+	p := f.await(0, "history_unreadable [orders], roster []").Problems[0]
+	if strings.Contains(p.Advice, "--reset-offsets") {
 		t.Errorf("the advice for a bucket that refuses everything: %s", p.Advice)
 	}
 	f.store.ClearRules()
