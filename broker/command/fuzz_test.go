@@ -9,6 +9,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/state/consume"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 )
 
 func checksum(b []byte) []byte {
@@ -103,6 +104,12 @@ func FuzzBodies(f *testing.F) {
 		DeadLetters: []consume.LetterID{{Queue: 1, Sequence: 2}},
 	}.Append(nil))
 	f.Add(byte(12), append(command.KeepAlive{Group: "g", Wait: 5}.Append(nil), 1, 2))
+	f.Add(byte(16), command.Roster{Self: "b", Lake: "s3://l/p", Clusters: []string{"a"}}.Append(nil))
+	f.Add(byte(17), command.Continue{
+		Queue:      "q",
+		Highest:    9,
+		Partitions: []command.ContinuedPartition{{Name: "p", Gaps: record.Gaps{{To: 5}}, MaxTime: new(int64(7))}},
+	}.Append(nil))
 
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		again := body

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -102,7 +103,7 @@ func (n *replayNode) drain(pop consume.Pop, leased bool) (claims []consume.Claim
 		acks := []consume.Ack{{Offset: claim.End - 1, Lease: pop.Lease}}
 		results := n.apply(1e15,
 			popCmd("q", pop), ackCmd(command.CursorAcks{Group: pop.Group, Partition: claim.Partition.ID, Acks: acks}))
-		if again := results[0].(*state.PopResult).Claims; !slices.Equal(again, popped) {
+		if again := results[0].(*state.PopResult).Claims; !reflect.DeepEqual(again, popped) {
 			n.t.Fatalf("the repeated pop got %+v, want %+v", again, popped)
 		}
 	}

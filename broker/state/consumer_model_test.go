@@ -3,6 +3,7 @@ package state_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"testing"
 
@@ -141,7 +142,8 @@ func (m *consumerModel) pop() {
 
 	if len(claims) > 0 && pop.Lease != (consume.LeaseID{}) && m.rng.IntN(4) == 0 {
 		again := m.apply(0, popCmd("q", pop))[0].(*state.PopResult).Claims
-		if len(again) != len(claims) || !slices.Contains(again, claims[0]) {
+		isFirst := func(c consume.Claim) bool { return reflect.DeepEqual(c, claims[0]) }
+		if len(again) != len(claims) || !slices.ContainsFunc(again, isFirst) {
 			m.t.Fatalf("the repeated pop got %+v, want %+v", again, claims)
 		}
 	}
