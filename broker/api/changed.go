@@ -194,6 +194,7 @@ func (p *changedPage) write(out *stream, queue string, clusterID [16]byte) {
 		b = appendField(append(b, ','), "id", state.UUID(clusterID, state.KindPartition, uint64(part.ID)))
 		b = appendInt(append(b, `,"lastOffset":`...), part.Next-1)
 		b = appendInt(append(b, `,"logStart":`...), part.Start)
+		b = appendGaps(b, part.Gaps)
 		out.buf = append(appendTimestamp(append(b, `,"lastWriteAt":`...), part.Last), '}')
 		out.flushIfFull()
 	}
@@ -204,6 +205,18 @@ func (p *changedPage) write(out *stream, queue string, clusterID [16]byte) {
 	} else {
 		out.buf = append(out.buf, "null}"...)
 	}
+}
+
+// appendGaps appends the member "gaps", unless there are none.
+func appendGaps(b []byte, gaps record.Gaps) []byte {
+	if len(gaps) == 0 {
+		return b
+	}
+	b = append(b, `,"gaps":[`...)
+	for _, gap := range gaps {
+		b = fmt.Appendf(b, `{"from":%d,"to":%d},`, gap.From, gap.To)
+	}
+	return append(b[:len(b)-1], ']')
 }
 
 // parseChanged parses the body. Every error is an *Error.

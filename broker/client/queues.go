@@ -79,7 +79,8 @@ func (c *Client) Configure(
 type Partition struct {
 	ID, Name             string
 	LogStart, LastOffset int64
-	LastWriteAt          string // in the format of record.Micros.ISO
+	Gaps                 record.Gaps // offsets below LogStart that contain no record
+	LastWriteAt          string      // in the format of record.Micros.ISO
 }
 
 // PartitionPage is one page of the list of a queue's partitions.

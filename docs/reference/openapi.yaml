@@ -3148,6 +3148,15 @@ components:
         id: {type: string, format: uuid}
         lastOffset: {type: integer, format: int64}
         logStart: {type: integer, format: int64, minimum: 0}
+        gaps:
+          type: array
+          description: Offsets that contain no record, because the cluster has continued the queue from its lake.
+          items:
+            type: object
+            required: [from, to]
+            properties:
+              from: {type: integer, format: int64, minimum: 0}
+              to: {type: integer, format: int64, description: The first offset after the gap.}
         lastWriteAt: {$ref: '#/components/schemas/Timestamp'}
     ConfigureRequest:
       type: object
