@@ -49,6 +49,7 @@ var (
 		`/([a-z]+)/(\d{10,20})(\..*)$`)
 	markerPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +
 		`/hours/(\d{4}-\d\d-\d\dT\d\d)\.json$`)
+	rosterPattern = regexp.MustCompile(`^_queen/roster/[^/]+\.json\.zst$`)
 	// metadataKinds is keyed by directory and extension.
 	metadataKinds = map[[2]string]keyKind{
 		{"windows", ".json"}:        manifestKey,

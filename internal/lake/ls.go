@@ -43,7 +43,7 @@ func (e Entry) String() string {
 	case "checkpoint":
 		return text + fmt.Sprintf("checkpoint  %s  %s", human.Bytes(e.Bytes), e.Key)
 	case "resume":
-		return text + "resumed after this window; offsets may repeat"
+		return text + "resumed after this window; offsets may repeat or jump"
 	case "invalid":
 		return text + e.Key + " " + e.Problem
 	}

@@ -80,7 +80,7 @@ func (r *Reader) ListKeys(ctx context.Context, report func(Problem)) ([]*QueueKe
 		if strings.HasPrefix(object.Key, prefix+"_queen/probe") {
 			continue // written by `queen check` and by the sink, to test their access
 		}
-		if r.tables.add(r.options, object) {
+		if r.tables.add(r.options, object) || rosterPattern.MatchString(strings.TrimPrefix(object.Key, prefix)) {
 			continue
 		}
 

@@ -86,6 +86,10 @@ func (a *audit) checkLog(ctx context.Context, q *queueAudit, h *history, c cover
 	}
 
 	for _, p := range partitions {
+		if p.followsGap(h.lateStarts[p.Name].from) {
+			delete(h.lateStarts, p.Name)
+		}
+
 		created := l.createdAt // earlier records belong to an earlier partition of the same name
 		if removedBefore > 0 {
 			var exists bool
@@ -149,7 +153,7 @@ func (l *logAudit) setBounds(ctx context.Context, c coverage) error {
 }
 
 // isCovered reports whether the sink already covered the queue when the partition got its first
-// record. If so, the lake must account for the partition from offset 0 on.
+// record. If so, the lake must account for the partition from its first offset on.
 func (l *logAudit) isCovered(ctx context.Context, partition string) (_ bool, err error) {
 	if l.createdAt >= l.since || l.since == lake.Never {
 		return l.since != lake.Never, nil
@@ -194,7 +198,7 @@ func (l *logAudit) warnOfLateStarts() {
 
 	starts := l.history.lateStarts
 	n := len(starts)
-	maps.DeleteFunc(starts, func(_ string, first lake.Row) bool { return l.since != lake.Never && first.TS < l.since })
+	maps.DeleteFunc(starts, func(_ string, s lateStart) bool { return l.since != lake.Never && s.TS < l.since })
 	l.audit.Summary.Broker.EarlierPartitions += n - len(starts)
 	if len(starts) == 0 {
 		return
@@ -247,7 +251,7 @@ func (l *logAudit) checkTail(ctx context.Context, p Partition, created record.Mi
 func (l *logAudit) nextOffset(ctx context.Context, p Partition, created record.Micros) (int64, error) {
 	h := l.history
 	if at := h.partitions[p.Name]; at != nil && at.ts >= created {
-		return h.skipLost(p.Name, at.next, p.Low), nil
+		return h.skipLost(p.Name, max(at.next, p.firstOffset()), p.Low), nil
 	}
 	if p.Low == 0 {
 		return 0, nil
@@ -256,7 +260,7 @@ func (l *logAudit) nextOffset(ctx context.Context, p Partition, created record.M
 	if !covered { // the removed records may be older than the sink
 		return p.Low, err
 	}
-	return h.skipLost(p.Name, 0, p.Low), err
+	return h.skipLost(p.Name, p.firstOffset(), p.Low), err
 }
 
 // addGap leaves the offsets [from, to) of a partition to checkGaps, which then calls finish.

@@ -72,7 +72,7 @@ func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []P
 				return nil, fmt.Errorf("read partition %q of queue %q: %w", p.Name, queue, err)
 			}
 			partitions = append(partitions, Partition{
-				Name: p.Name, Low: p.LogStart, High: p.LastOffset + 1, LastWrite: lastWrite,
+				Name: p.Name, Low: p.LogStart, High: p.LastOffset + 1, LastWrite: lastWrite, Gaps: p.Gaps,
 			})
 		}
 	}

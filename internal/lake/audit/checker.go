@@ -142,7 +142,7 @@ func (r *objectChecker) checkOrder(n int64, row lake.Row) {
 }
 
 // checkOffset checks that a partition's offsets have no duplicate and no unexplained gap. The
-// offsets may restart at 0, because a partition can be deleted and created again.
+// offsets may restart, because a partition can be deleted and created again.
 func (r *objectChecker) checkOffset(n int64, row lake.Row) {
 	// follows reports whether the row is a valid next record if the given offset is expected.
 	// Either the row has that offset, or all offsets in between are listed as lost.
@@ -154,8 +154,10 @@ func (r *objectChecker) checkOffset(n int64, row lake.Row) {
 	if at == nil {
 		at = &partitionProgress{next: row.Offset, ts: record.Beginning}
 		r.history.partitions[row.Partition] = at
+		from := r.history.lostSince(row)
+		r.history.lowest = min(r.history.lowest, from)
 		if !follows(0) {
-			r.history.lateStarts[row.Partition] = lake.Row{Offset: row.Offset, TS: row.TS}
+			r.history.lateStarts[row.Partition] = lateStart{Row: lake.Row{Offset: row.Offset, TS: row.TS}, from: from}
 		}
 	} else if r.history.compare.isRecreated(at.ts, row) {
 		at.next = 0 // otherwise a gap at the start could pass for a continuation of the old offsets
@@ -164,6 +166,7 @@ func (r *objectChecker) checkOffset(n int64, row lake.Row) {
 	switch {
 	case row.TS >= at.ts && follows(at.next):
 	case row.TS > at.ts && follows(0):
+	case row.TS > at.ts && r.history.mayRestartAt(r.history.lostSince(row)):
 	case row.Offset < at.next:
 		r.reportf(n, "has offset %d of partition %q again (duplicate): expected offset %d",
 			row.Offset, row.Partition, at.next)

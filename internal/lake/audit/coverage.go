@@ -354,6 +354,7 @@ func (a *audit) waitForQueue(ctx context.Context, q *queueAudit) error {
 	}
 
 	partitions, err := log.Partitions(ctx, queue)
+	partitions = slices.DeleteFunc(partitions, func(p Partition) bool { return p.LastWrite == 0 })
 	if err != nil || len(partitions) == 0 {
 		return err
 	}

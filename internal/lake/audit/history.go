@@ -2,6 +2,7 @@ package audit
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"queen/internal/lake"
@@ -14,6 +15,15 @@ type partitionProgress struct {
 	ts   record.Micros
 }
 
+// minContinuedOffset is the lowest offset at which a cluster continues a queue from its lake.
+const minContinuedOffset = 1_000_000_000
+
+// lateStart is the first record of a partition that does not begin at offset 0.
+type lateStart struct {
+	lake.Row
+	from int64 // the offsets from here up to the record are listed as lost
+}
+
 // history is the state that an audit carries from one window of a queue to the next.
 type history struct {
 	end, begin record.Micros // the end of the last window, and the start of the first window
@@ -24,8 +34,10 @@ type history struct {
 	lost map[string][]lake.LostRange
 	// lateStarts holds a partition's first record in the lake, if that record's offset is above 0
 	// and the earlier offsets are not listed as lost.
-	lateStarts map[string]lake.Row
-	compare    *comparison // nil without a log
+	lateStarts map[string]lateStart
+	// lowest is the lowest offset at which a partition has begun.
+	lowest  int64
+	compare *comparison // nil without a log
 }
 
 // newHistory returns an empty history. The next window must not start before the time end.
@@ -35,7 +47,8 @@ func newHistory(end record.Micros) *history {
 		begin:      end,
 		partitions: map[string]*partitionProgress{},
 		lost:       map[string][]lake.LostRange{},
-		lateStarts: map[string]lake.Row{},
+		lateStarts: map[string]lateStart{},
+		lowest:     math.MaxInt64,
 	}
 }
 
@@ -64,6 +77,25 @@ func (h *history) skipLost(partition string, from, limit int64) int64 {
 		}
 	}
 	return furthest
+}
+
+// lostSince returns where the lost ranges that lead up to a record begin, or the record's offset if there are none.
+func (h *history) lostSince(row lake.Row) int64 {
+	ranges := h.lost[row.Partition]
+	slices.SortFunc(ranges, func(a, b lake.LostRange) int { return cmp.Compare(b.From, a.From) })
+	from := row.Offset
+	for _, l := range ranges {
+		if l.To+1 == from {
+			from = l.From
+		}
+	}
+	return from
+}
+
+// mayRestartAt reports whether a partition of a continued queue may begin again at an offset. All partitions of
+// such a queue begin at the same high offset. The lake does not name it, but no record has a lower one.
+func (h *history) mayRestartAt(offset int64) bool {
+	return minContinuedOffset <= offset && offset <= h.lowest
 }
 
 // dropPassedLosses forgets the lost ranges that can no longer explain a gap, because the window m

@@ -108,7 +108,21 @@ func readPages[R pageReader](ctx context.Context, log Log, queue string, readers
 type Partition struct {
 	Name      string
 	Low, High int64
-	LastWrite record.Micros
+	LastWrite record.Micros // 0 if this log has had no record of the partition
+	Gaps      record.Gaps   // one for each time that a cluster has continued the queue from the lake
+}
+
+// firstOffset returns the offset at which the partition began in this log.
+func (p Partition) firstOffset() int64 {
+	if len(p.Gaps) == 0 {
+		return 0
+	}
+	return p.Gaps[len(p.Gaps)-1].To
+}
+
+// followsGap reports whether an offset is the first after a gap.
+func (p Partition) followsGap(offset int64) bool {
+	return slices.ContainsFunc(p.Gaps, func(g record.Gap) bool { return g.To == offset })
 }
 
 // errLog wraps a failure to read the log during the check of an object, so that the failure is not
