@@ -20,9 +20,11 @@ import (
 	"queen/broker/datadir"
 	"queen/broker/datadir/diskspace"
 	"queen/broker/service/jwtauth"
+	"queen/internal/base/human"
 	"queen/internal/base/privileges"
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
+	"queen/internal/roster"
 	"queen/internal/sink"
 	"queen/upload/s3client"
 )
@@ -207,7 +209,7 @@ func checkOptions(s *config.Sink) s3client.Options {
 
 // checkLake tells whether the sink would refuse to mirror a queue, because the lake has windows that
 // the broker does not know. Without the broker's state, that is certain only for a new log, which
-// knows no window.
+// knows no window unless it continues from a roster.
 func checkLake(ctx context.Context, c config.Config, lake string) CheckResult {
 	const name = "lake"
 	switch isNew, err := datadir.IsNew(vfs.Default, c.Dir); {
@@ -230,6 +232,11 @@ func checkLake(ctx context.Context, c config.Config, lake string) CheckResult {
 
 	ctx, cancel := context.WithTimeout(ctx, lakeCheckTimeout)
 	defer cancel()
+	continued, rosterErr := roster.CountQueues(ctx, client, c.Sink)
+	if continued > 0 {
+		return CheckResult{Name: name, Warning: true, Detail: describeContinuation(c, lake, continued)}
+	}
+
 	queue, err := sink.FindBlockedQueue(ctx, client, c.Sink)
 	switch {
 	case err != nil: // the sink itself needs no permission to list the bucket
@@ -239,6 +246,9 @@ func checkLake(ctx context.Context, c config.Config, lake string) CheckResult {
 	}
 
 	found := fmt.Sprintf("%s already holds queue %q, but the data directory %s is new", lake, queue, c.Dir)
+	if rosterErr != nil {
+		found += fmt.Sprintf(", and no roster can be read (%v)", rosterErr)
+	}
 	if c.Cluster != nil { // a node that has lost its disk has the same settings as one of a new cluster
 		return CheckResult{Name: name, Warning: true, Detail: found + ". That is fine if this node returns to the " +
 			"cluster that wrote the lake. A new cluster would refuse to mirror the queue, " +
@@ -247,6 +257,17 @@ func checkLake(ctx context.Context, c config.Config, lake string) CheckResult {
 	return CheckResult{Name: name, Detail: found + ", so the sink would refuse to mirror that queue: " +
 		"use another QUEEN_S3_PREFIX, or set QUEEN_RAFT_DIR to the directory that wrote the lake. " +
 		`If that directory is lost, start the broker and run "queen lake resume"`}
+}
+
+// describeContinuation says what a new data directory leads to, beside a roster that lists some queues.
+func describeContinuation(c config.Config, lake string, queues int) string {
+	text := fmt.Sprintf("%s contains the roster of a cluster, and the data directory %s is new. ", lake, c.Dir)
+	if c.Cluster != nil {
+		text += "That is fine if this node returns to the cluster that wrote the lake. "
+	}
+	return text + fmt.Sprintf("A new cluster continues %s with a history from the lake, and mirrors nothing until "+
+		`"queen cluster confirm". If the original still runs, use another QUEEN_S3_PREFIX. `+
+		"If its directory still exists, correct QUEEN_RAFT_DIR", human.Count(queues, "queue"))
 }
 
 // checkDir checks that dir is writable and has the free space that pushes need. If dir does not
