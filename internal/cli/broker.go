@@ -18,6 +18,7 @@ import (
 	"queen/broker/client"
 	"queen/broker/service/jwtauth"
 	"queen/internal/base/secret"
+	"queen/internal/base/shell"
 	"queen/internal/config"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -254,14 +255,23 @@ func (f *BrokerFlags) readToken(environ []string) (secret.String, error) {
 }
 
 // FlushCommandLine returns the command line that flushes the broker of cmd.
-func FlushCommandLine(cmd *cobra.Command) string {
+func FlushCommandLine(cmd *cobra.Command) string { return CommandLine(cmd, "sink flush") }
+
+// CommandLine returns the line that runs another command against the broker of cmd. It contains no secret.
+func CommandLine(cmd *cobra.Command, command string) string {
+	line := "queen " + command
 	if flag := cmd.Flag("broker"); flag != nil && flag.Changed {
 		if broker, err := client.ParseAddress(flag.Value.String()); err == nil {
 			broker.User = nil
-			return "queen sink flush --broker " + broker.String()
+			line += " --broker " + broker.String()
 		}
 	}
-	return "queen sink flush"
+	for _, name := range []string{"token-file", "ca-file"} {
+		if flag := cmd.Flag(name); flag != nil && flag.Changed {
+			line += " --" + name + " " + shell.Quote(flag.Value.String())
+		}
+	}
+	return line
 }
 
 // DefaultSubject is the subject of the tokens that commands sign.

@@ -234,7 +234,6 @@ func testBackupAndRestore(t *testing.T, r release) {
 		"tls.clients.existingSecret=client-tls,tls.nodes.existingSecret=node-tls"))
 	r.wait(t, "condition=Ready", r.pod(0))
 	r.follow(t, notes, "confirm --original-stopped")
-	r.follow(t, notes, "lake resume")
 	r.addMembers(t, notes, 1, 2)
 	output(t, r.queen("push", "orders", "{}", "--id", "after-restore"))
 	r.waitHealthy(t, 3)

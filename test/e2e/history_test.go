@@ -101,6 +101,20 @@ func (l *lakeFixture) resume(b *harness.Broker, before map[string]string, wantSk
 	waitForText(l.t, b, "/metrics/prometheus", "\nqueen_s3_healthy 1")
 }
 
+// confirm confirms a cluster that is behind the lake, which must also resume the lake. before is as in resume.
+func (l *lakeFixture) confirm(b *harness.Broker, before map[string]string) {
+	l.t.Helper()
+	if !maps.Equal(before, harness.Keys(l.t, l.dir)) {
+		l.t.Fatal("the bucket has changed before the confirmation")
+	}
+	code, out := harness.RunCommand(l.t, "cluster", "confirm", "--original-stopped", "--broker", b.URL)
+	if code != 0 || !strings.Contains(out, "the lake continues") {
+		l.t.Fatalf("confirm: exit code %d:\n%s", code, out)
+	}
+	l.run("nothing to resume", "resume", "--broker", b.URL)
+	waitForText(l.t, b, "/metrics/prometheus", "\nqueen_s3_healthy 1")
+}
+
 // waitFor waits until the lake has each of the payloads exactly once.
 func (l *lakeFixture) waitFor(payloads ...any) {
 	l.t.Helper()

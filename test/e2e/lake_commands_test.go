@@ -198,8 +198,7 @@ func TestOrdinaryRestoreResumesWithoutAcceptingLoss(t *testing.T) {
 		restored := t.TempDir()
 		mustRunCommand(t, "restore", backup, "--dir", restored)
 		b = harness.StartBroker(t, restored, env)
-		expectCommand(t, b, 0, "cluster confirm --original-stopped")
-		l.resume(b, before, `partition "p": offsets 3 to 5: in the lake`)
+		l.confirm(b, before)
 		l.push(b)
 		l.runAgainst(b, 0, "verify --wait 1m "+l.dir, " 12 records")
 	}

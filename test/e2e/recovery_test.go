@@ -147,8 +147,7 @@ func TestRunbookRestoreBackup(t *testing.T) {
 
 	c.Launch(3)
 	c.Nodes[1].WaitHealthy(t)
-	expectCommand(t, c.Nodes[1], 0, "cluster confirm --original-stopped")
-	lake.resume(c.Nodes[1], before, "would skip")
+	lake.confirm(c.Nodes[1], before)
 	addAsTheStatusSays(t, c)
 
 	pushIDs(t, c.Nodes[3], "b", "c") // b is a duplicate
@@ -257,8 +256,7 @@ func TestRunbookLostQuorum(t *testing.T) {
 	c.Launch(1, force...).WaitHealthy(t)
 	requireVoters(t, c.Nodes[1], 1)
 	pushIDs(t, c.Nodes[1], "c")
-	expectCommand(t, c.Nodes[1], 0, "cluster confirm --original-stopped")
-	lake.resume(c.Nodes[1], before, "would skip")
+	lake.confirm(c.Nodes[1], before)
 
 	// An old member comes back with its data.
 	c.Launch(3, force...)

@@ -169,15 +169,11 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 
 	call(apiKey, "GET", proxy+"/api/v1/console/overview", "", "unconfirmed")
 	queen(1, "403", "QUEEN_TOKEN="+apiKey, "cluster", "confirm", "--copy", "--broker", proxy)
-	queen(0, "confirmed", "QUEEN_TOKEN="+admin, "cluster", "confirm", "--original-stopped", "--broker", broker)
-	queen(0, "after the lake's window 2", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker,
-		"--tenant", tenant, "--dry-run") // at once, before the tenant's sink has started
+	queen(0, "resumed after", "QUEEN_TOKEN="+admin, "cluster", "confirm", "--original-stopped", "--broker", broker)
 
-	call(apiKey, "GET", proxy+"/status", "", "lake resume --tenant "+tenant)
 	queen(1, "403", "QUEEN_TOKEN="+apiKey, "lake", "resume", "--broker", proxy, "--tenant", tenant)
 	queen(0, "nothing to resume", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker)
-	queen(0, "after the lake's window 2", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker,
-		"--tenant", tenant)
+	queen(0, "nothing to resume", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker, "--tenant", tenant)
 
 	mirror(apiKey, proxy, 3)
 	queen(0, "1 compared with the log", "QUEEN_TOKEN="+apiKey, verify("--broker", proxy, "--tenant", tenant)...)

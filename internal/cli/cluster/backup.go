@@ -45,7 +45,8 @@ Afterwards, start a single node on the directory, or the first node of a new clu
 
 const restoreNextStep = `The restored cluster runs no sink and no retention until you confirm it.
 Start its node, and run "queen cluster confirm --original-stopped" if it replaces the original, or
-"queen cluster confirm --copy" if the original goes on running, as in a drill.`
+"queen cluster confirm --copy" if the original goes on running, as in a drill. The first command
+also resumes the lake.`
 
 const restoreWarning = `API keys that were revoked after the backup are valid again, and tenants and accounts that were
 suspended or deleted after the backup are back. Repeat those changes before you let clients in.`

@@ -14,11 +14,15 @@ import (
 
 const confirmHelp = `Say whether a restored or recovered cluster replaces the original, or is a copy of it.
 
-After a restore or a forced recovery, a cluster is unconfirmed. It serves clients, but no sink runs,
-and retention removes nothing. This command ends that, with one of two answers.
+A cluster is unconfirmed after a restore or a forced recovery, and after it has started empty and
+continued from another cluster's lake. It serves clients, but no sink runs, and retention removes
+nothing. This command ends that, with one of two answers.
 
 --original-stopped: the original is stopped for good. The sinks continue, and retention's wait for
 them starts now. If the original does still run, both clusters write to one lake and ruin it.
+The command then does what "queen lake resume" does, for the sinks of all tenants and for at most two
+minutes. It never accepts a loss. For each queue or sink that is left, it prints the reason and the
+command to run. The exit code is 0 even then, because the cluster is confirmed.
 
 --copy: the original goes on running, as in a drill. All sinks are removed from this cluster, with
 the settings and secrets of tenants' sinks. The copy may then get a lake of its own, but never a lake
@@ -27,10 +31,17 @@ or a Glue database of the original.
 After either answer, retention removes the records that have expired. That may be all records of an
 old backup, so first raise the retention of the queues that you want to keep.
 
-An answer can be repeated, but not changed. The command changes nothing in a cluster that is not
-unconfirmed. See "queen docs recovery confirm-the-cluster".
+An answer can be repeated, but not changed. Repeating --original-stopped repeats the resume. The
+command changes nothing in a cluster that was never unconfirmed. See
+"queen docs recovery confirm-the-cluster".
 
 ` + cli.AdminHelp
+
+// confirmReport is the output of --json.
+type confirmReport struct {
+	protocol.ConfirmResponse
+	Sinks []sinkResume `json:"sinks,omitempty"`
+}
 
 func newConfirmCommand(environ []string) *cobra.Command {
 	var originalStopped, isCopy bool
@@ -59,17 +70,25 @@ func newConfirmCommand(environ []string) *cobra.Command {
 			return err
 		}
 
-		return cli.Report(cmd, resp, func(w io.Writer) {
-			switch {
-			case resp.Repeated:
-				fmt.Fprintf(w, "the cluster is already confirmed with --%s\n", resp.Answer)
-			case isCopy:
-				fmt.Fprintln(w, "confirmed as a copy: the original's sinks are removed, and retention resumes")
-			default:
-				fmt.Fprintln(w, "confirmed: the sinks continue, and retention's wait for them starts now\n"+
-					"next: if the cluster has a sink, run `queen lake resume`, because the lake may be ahead")
-			}
-		})
+		if !cli.WantsJSON(cmd) { // at once, because the resume may take minutes
+			fmt.Fprintln(cmd.OutOrStdout(), describeConfirmation(req.Answer, resp.Repeated))
+		}
+		report := confirmReport{ConfirmResponse: resp}
+		if isCopy {
+			return cli.Report(cmd, report, func(io.Writer) {})
+		}
+		report.Sinks = resumeSinks(ctx, cmd, c)
+		return cli.Report(cmd, report, func(w io.Writer) { printResumes(w, report.Sinks) })
 	}
 	return cli.WithBroker(environ, cmd, do)
+}
+
+func describeConfirmation(answer protocol.Answer, isRepeated bool) string {
+	switch {
+	case isRepeated:
+		return "the cluster is already confirmed with --" + string(answer)
+	case answer == protocol.AnswerCopy:
+		return "confirmed as a copy: the original's sinks are removed, and retention resumes"
+	}
+	return "confirmed: the sinks continue, and retention's wait for them starts now"
 }

@@ -18,14 +18,16 @@ const resumeHelp = `Continue mirroring after the last window of the lake.
 
 After a restore or a loss of data, the bucket may hold windows that the broker does not know. The
 sink then stops mirroring the queue, so that it overwrites nothing. This command moves the queue's
-commit pointer to the lake's last window.
+commit pointer to the lake's last window. "queen cluster confirm --original-stopped" does the same,
+and names the queues that still need this command.
 
 Records in the broker that are older than the end of that window are skipped, and never mirrored. So
 the command first looks for these records in the lake: in the manifests, and if necessary in the
 data objects. It resumes a queue only if the lake has all of them. Otherwise it lists the records
 that the lake lacks or may lack. Save those records, and then repeat the command with --accept-loss.
 
-The history of a queue with sinkHistoryDays begins again, so the command then asks first.
+A queue with sinkHistoryDays keeps its history, apart from the records that another cluster has added
+to the lake, because this cluster repeats their offsets.
 
 Make sure that no other broker writes to the same prefix. The command can be repeated, because it
 changes a queue only if the lake is ahead of the broker. See
@@ -35,23 +37,19 @@ changes a queue only if the lake is ahead of the broker. See
 
 func newResumeCommand(environ []string) *cobra.Command {
 	var req protocol.ResumeRequest
-	cmd := cli.WithConfirmation(cli.WithJSON(&cobra.Command{
+	cmd := cli.WithJSON(&cobra.Command{
 		Use:     "resume",
 		Short:   "Continue mirroring after the last window of the lake",
 		Long:    resumeHelp,
 		Example: "  queen lake resume --dry-run\n  queen lake resume --broker 10.0.0.1:6632 --queue orders",
 		Args:    cobra.NoArgs,
-	}))
+	})
 	cli.AddTenantFlag(cmd, &req.Tenant, "resume the sink of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "resume only this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
 	cmd.Flags().BoolVar(&req.AcceptLoss, "accept-loss", false, "also skip records that the lake lacks or may lack")
 
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-		if err := confirmResume(ctx, cmd, c, req); err != nil {
-			return err
-		}
-
 		result, err := c.Resume(ctx, req)
 		if err != nil {
 			return err
@@ -63,33 +61,6 @@ func newResumeCommand(environ []string) *cobra.Command {
 		return err
 	}
 	return cli.WithBroker(environ, cmd, do)
-}
-
-// confirmResume asks the user if a request would make the history of a queue begin again.
-func confirmResume(ctx context.Context, cmd *cobra.Command, c *client.Client, req protocol.ResumeRequest) error {
-	withHistory := cli.HistoryQueues(ctx, c, req.Tenant, req.Queue)
-	if len(withHistory) == 0 {
-		return nil
-	}
-
-	trial := req
-	trial.DryRun = true
-	result, err := c.Resume(ctx, trial)
-	if err != nil {
-		return err
-	}
-
-	var affected []string
-	for _, q := range result.Queues {
-		if q.Error == "" && slices.Contains(withHistory, q.Queue) {
-			affected = append(affected, q.Queue)
-		}
-	}
-	cli.WarnAboutHistory(cmd, affected, cli.HistoryBeginsAgain)
-	if req.DryRun || len(affected) == 0 {
-		return nil
-	}
-	return cli.Confirm(ctx, cmd, "resume, and begin the history again")
 }
 
 // printResume prints the result for each queue.

@@ -80,7 +80,6 @@ func TestFlushPassesOverAcknowledgedGapsAndWaitDoesNot(t *testing.T) {
 	restored, _ := clitest.StartBroker(t, append(l.Bucket, "QUEEN_RAFT_DIR="+dir, "QUEEN_S3_LEASE_TTL_MS=1000")...)
 	restored.Expect(cli.ExitFailed, "sink flush --timeout 1m", "queen cluster confirm")
 	restored.Expect(cli.ExitOK, "cluster confirm --original-stopped")
-	restored.Expect(cli.ExitOK, "lake resume")
 	expectGap(restored)
 }
 

@@ -37,23 +37,3 @@ func TestCommandsSayFirstWhatHappensToAHistory(t *testing.T) {
 		t.Errorf("the option has outlived its queue: %s", stderr)
 	}
 }
-
-func TestResumeAsksBeforeAHistoryBeginsAgain(t *testing.T) {
-	rounds.Slow(t)
-	t.Parallel()
-	l := clitest.StartSlowLake(t)
-	l.Expect(cli.ExitOK, "queue create orders sinkHistoryDays=30")
-	backups, dir := t.TempDir(), t.TempDir()
-	l.Expect(cli.ExitOK, "backup --keep 1 "+backups)
-	l.Run(cli.ExitOK, "1", "push orders")
-	l.Expect(cli.ExitOK, "sink flush --timeout 1m")
-
-	_ = l.Broker.Process.Kill()
-	l.Broker.Wait(t)
-	l.Expect(cli.ExitOK, "restore "+backups+" --dir "+dir)
-	restored, _ := clitest.StartBroker(t, append(l.Bucket, "QUEEN_RAFT_DIR="+dir, "QUEEN_S3_LEASE_TTL_MS=1000")...)
-	restored.Expect(cli.ExitOK, "cluster confirm --original-stopped")
-	restored.Expect(cli.ExitOK, "lake resume --dry-run", "its history begins again", "would resume")
-	restored.Expect(cli.ExitUsage, "lake resume", "its history begins again", "add --yes")
-	restored.Expect(cli.ExitOK, "lake resume --yes", "its history begins again", "resumed")
-}

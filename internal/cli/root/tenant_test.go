@@ -16,9 +16,17 @@ import (
 // The shell sends all commands to the proxy, not only "queen tenant".
 func startProxy(t *testing.T) clitest.Shell {
 	t.Helper()
+	proxy, _ := startProxyAndBroker(t)
+	return proxy
+}
+
+// startProxyAndBroker is like startProxy, and also returns a shell for the broker's own port.
+func startProxyAndBroker(t *testing.T, env ...string) (proxy, broker clitest.Shell) {
+	t.Helper()
 	const token = "QUEEN_PROXY_CP_TOKEN=0123456789abcdef0123456789abcdef"
-	_, p := clitest.StartBroker(t, token, "QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_PORT=0", "QUEEN_S3_EMBEDDED=true",
+	env = append(env, token, "QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_PORT=0", "QUEEN_S3_EMBEDDED=true",
 		"QUEEN_PROXY_SHARED_HOSTS=127.0.0.1", "QUEEN_ENCRYPTION_KEY="+strings.Repeat("ab", 32))
+	broker, p := clitest.StartBroker(t, env...)
 	pattern := regexp.MustCompile(`the proxy is on.* url=(\S+)`)
 	for {
 		line, err := p.Stderr.ReadString('\n')
@@ -26,7 +34,7 @@ func startProxy(t *testing.T) clitest.Shell {
 			t.Fatal(err)
 		}
 		if m := pattern.FindStringSubmatch(line); m != nil {
-			return clitest.Shell{T: t, Env: []string{token, "QUEEN_PROXY=" + m[1], "QUEEN_BROKER=" + m[1]}}
+			return clitest.Shell{T: t, Env: []string{token, "QUEEN_PROXY=" + m[1], "QUEEN_BROKER=" + m[1]}}, broker
 		}
 	}
 }
