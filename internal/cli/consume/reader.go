@@ -91,6 +91,18 @@ type cursor struct {
 	id        string // of the partition
 	end       int64
 	lastWrite string
+	gaps      record.Gaps
+}
+
+// keepLast limits the cursor to its last n records.
+func (c *cursor) keepLast(n int64) {
+	from := c.end - n
+	for _, gap := range slices.Backward(c.gaps) {
+		if gap.From < c.end && from < gap.To {
+			from -= min(gap.To, c.end) - gap.From
+		}
+	}
+	c.Offset = c.gaps.Skip(max(c.Offset, from))
 }
 
 // poll returns a cursor for each partition that has new records since the last poll.
@@ -110,11 +122,12 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 				id:         p.ID,
 				end:        p.LastOffset + 1,
 				lastWrite:  p.LastWriteAt,
+				gaps:       p.Gaps,
 			}
 			if !r.opts.History {
 				c.Offset = max(c.Offset, p.LogStart)
 			}
-			if c.Offset < c.end && cmp.Or(r.opts.Partition, p.Name) == p.Name {
+			if c.gaps.Skip(c.Offset) < c.end && cmp.Or(r.opts.Partition, p.Name) == p.Name {
 				cursors = append(cursors, c)
 				r.next[p.ID] = c.end
 			}
@@ -131,17 +144,19 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 // readLast emits the newest n records, where n is opts.Last. They are all in the n most recently
 // written partitions, so readLast reads only the last n records of each of those partitions. With
 // opts.To, any partition may have the newest records before that time, so all partitions are
-// read.
+// read. The same holds for partitions that only a lost cluster has written, at an unknown time.
 func (r *reader) readLast(ctx context.Context, cursors []cursor, emit func([]Record) error) error {
 	n := r.opts.Last
 	slices.SortFunc(cursors, func(a, b cursor) int {
 		return cmp.Or(cmp.Compare(b.lastWrite, a.lastWrite), cmp.Compare(b.Partition, a.Partition))
 	})
-	if r.opts.To == nil {
-		cursors = cursors[:min(n, len(cursors))]
+	newest := cursors[:min(n, len(cursors))]
+	hasNoTime := func(c cursor) bool { return c.lastWrite == record.Micros(0).ISO() }
+	if r.opts.To == nil && !slices.ContainsFunc(newest, hasNoTime) {
+		cursors = newest
 	}
 	for i := range cursors {
-		cursors[i].Offset = max(cursors[i].Offset, cursors[i].end-int64(n))
+		cursors[i].keepLast(int64(n))
 	}
 
 	var last []Record
@@ -192,7 +207,7 @@ func (r *reader) seek(ctx context.Context, cursors []cursor, at *record.Micros, 
 		}
 		for i, e := range results[:min(len(chunk), len(results))] {
 			move(&chunk[i], *cmp.Or(e.Offset, &chunk[i].end))
-			isAtStart := e.Offset != nil && *e.Offset == e.LogStartOffset && *e.Offset > 0
+			isAtStart := e.Offset != nil && *e.Offset == e.LogStartOffset && chunk[i].gaps.Records(0, *e.Offset) > 0
 			if isAtStart && at == r.opts.From && r.opts.AtStart != nil {
 				r.opts.AtStart(chunk[i].Partition, *e.Offset)
 			}
@@ -203,7 +218,7 @@ func (r *reader) seek(ctx context.Context, cursors []cursor, at *record.Micros, 
 
 // read passes all remaining records of the cursors to emit.
 func (r *reader) read(ctx context.Context, cursors []cursor, emit func([]Record) error) error {
-	isDone := func(c cursor) bool { return c.Offset >= c.end }
+	isDone := func(c cursor) bool { return c.gaps.Skip(c.Offset) >= c.end }
 	for chunk := range slices.Chunk(cursors, fetchEntries) {
 		for chunk = slices.DeleteFunc(chunk, isDone); len(chunk) > 0; chunk = slices.DeleteFunc(chunk, isDone) {
 			records, err := r.fetch(ctx, chunk)

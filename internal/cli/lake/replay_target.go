@@ -129,7 +129,9 @@ func (r *replayer) checkTarget(ctx context.Context, q lake.Queue, t *replayTarge
 
 func hasRecords(ctx context.Context, broker *client.Client, queue string) (bool, error) {
 	for page, err := range broker.Partitions(ctx, queue, "") {
-		used := slices.ContainsFunc(page.Partitions, func(p client.Partition) bool { return p.LastOffset >= 0 })
+		used := slices.ContainsFunc(page.Partitions, func(p client.Partition) bool {
+			return p.Gaps.Records(0, p.LastOffset+1) > 0
+		})
 		if err != nil || used {
 			return used, err
 		}
