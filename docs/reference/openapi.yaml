@@ -1777,7 +1777,8 @@ paths:
       summary: Say whether a restored or recovered cluster replaces the original, or is a copy
       description: >-
         The same answer can be repeated. Any other request to a cluster that is not unconfirmed gets 400, and changes
-        nothing. For a copy, the response comes once the inherited sinks are removed.
+        nothing. For a copy, the response comes once the inherited sinks are removed. This route resumes no lake:
+        `queen cluster confirm --original-stopped` then calls `/api/v1/system/s3/resume` for each sink.
       security: [{operatorToken: [admin]}]
       requestBody:
         required: true
@@ -4943,6 +4944,8 @@ components:
         - remirror
         - records_lost
         - missing_queue
+        - not_loaded
+        - roster
         - unconfirmed
         - original_lake
         - encryption_key
@@ -5880,11 +5883,11 @@ components:
         - timeout
         - outcome_unknown
         - cluster_version
-        - not_loaded
         - storage_full
         - encryption_required
         - backup_running
         - no_such_group
+        - not_loaded
         - bucket_error
         - internal
     sinkapi.AcknowledgeRequest:
