@@ -72,6 +72,7 @@ type Continue struct {
 
 	Digest          uint64        // of the queue's entry in the roster; not 0
 	At              record.Micros // when that entry was made
+	Since           record.Micros // when its cluster first wrote a roster
 	Namespace, Task string
 	Options         []Option
 	Topic           Topic
@@ -99,6 +100,7 @@ func (c Continue) Append(dst []byte) []byte {
 	dst = wire.AppendString(binary.BigEndian.AppendUint64(dst, uint64(c.Created)), c.Note)
 
 	dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, c.Digest), uint64(c.At))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(c.Since))
 	dst = wire.AppendString(wire.AppendString(dst, c.Namespace), c.Task)
 	dst = c.Topic.Append(AppendOptions(dst, c.Options))
 	dst = wire.AppendBool(wire.AppendBool(dst, c.ByNameOnly), c.OptionsOnly)
@@ -128,6 +130,7 @@ func DecodeContinue(body []byte) (Continue, error) {
 
 		Digest:      r.U64(),
 		At:          record.Micros(r.I64()),
+		Since:       record.Micros(r.I64()),
 		Namespace:   r.String(),
 		Task:        r.String(),
 		Options:     ReadOptions(r),

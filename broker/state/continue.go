@@ -2,11 +2,10 @@ package state
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"math"
-	"net/url"
 	"slices"
 
 	"queen/broker/command"
@@ -22,44 +21,49 @@ import (
 // propose these commands while they start, and again after the confirmation. So a command may be repeated or
 // late, and must never undo what has happened in this cluster:
 //
-//   - It leaves alone a queue that has had records here, or that was deleted here.
+//   - It leaves alone a queue that has had records here, that was deleted here, or that a backup has restored.
 //   - It keeps options that were changed here.
 //   - Offsets and the commit pointer never go back.
 //   - Once this cluster has written a roster, a command changes only a queue that is still loading.
 
 // MinGap is how many offsets a partition may have used between the last roster and the loss of its cluster.
-// The gap grows by one for each microsecond since that roster, because an earlier successor may have used
-// further offsets, and was lost before it wrote a roster.
+//
+// An earlier successor may have used further offsets, and was lost before it wrote a roster. So the gap also grows
+// by one for each microsecond. That time counts from the cluster's first roster, because the cluster may have
+// returned and rewritten the roster after that successor.
 const MinGap = 1_000_000_000
 
-const continuationPrefix = "continued:"
-
-func continuationKey(queue string) string { return continuationPrefix + record.EscapeName(queue) }
+func continuationKey(queue string) string { return "continued:" + record.EscapeName(queue) }
 
 // Continuation is the KV entry that records what continue commands have done with a queue name.
 type Continuation struct {
 	Created record.Micros  `json:"created"` // as in the command
 	Queue   record.QueueID `json:"queue"`
-	// Version is that of the queue's configuration when the roster last set the options, or 0.
-	Version uint64 `json:"version,omitempty"`
+	// Recovery is Recovery.At when the entry was written. A backup may contain entries of an earlier one.
+	Recovery record.Micros `json:"recovery"`
+	// Options is the checksum of the options that the roster has last set, or 0.
+	Options uint32 `json:"options,omitempty"`
 	// Digest is as in the last command that has finished. K and End describe the lake's last window then.
 	Digest uint64        `json:"digest,omitempty"`
 	K      uint64        `json:"k,omitempty"`
 	End    record.Micros `json:"end,omitempty"`
-	// Note says why the queue's history did not come back.
+	// Note says what did not come back.
 	Note string `json:"note,omitempty"`
+	// Shadowed means that clients had created the queue again and pushed to it, before the roster could be read.
+	Shadowed bool `json:"shadowed,omitempty"`
 }
 
-// ScanContinuations calls fn for each Continuation that was written since the cluster became unconfirmed.
-func (s *State) ScanContinuations(fn func(queue string, c Continuation)) error {
-	return s.ScanDocuments(record.DefaultTenant, SinkNamespace, continuationPrefix, func(_ *Reader, e kv.Entry) error {
-		var c Continuation
-		queue, err := url.PathUnescape(e.Key[len(continuationPrefix):])
-		if err == nil && e.Updated >= s.Recovery().At && json.Unmarshal(e.Value, &c) == nil {
-			fn(queue, c)
-		}
-		return nil
-	})
+// Continuation returns the entry of a queue, if it was written since the cluster last became unconfirmed.
+func (r *Reader) Continuation(q *QueueConfig) (c Continuation, _ error) {
+	err := r.sinkReader(q.Tenant).getJSON(continuationKey(q.Name), &c)
+	if c.Queue != q.ID || c.Recovery != r.s.Recovery().At {
+		return Continuation{}, err
+	}
+	return c, err
+}
+
+func optionsChecksum(q *QueueConfig) uint32 {
+	return crc32.ChecksumIEEE(command.AppendOptions(nil, q.Options)) | 1
 }
 
 type continueEffect struct {
@@ -89,6 +93,8 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 	if err := cmp.Or(err, reader.getJSON(continuationKey(c.Queue), &entry)); err != nil {
 		return nil, err
 	}
+	recovery := tx.s.Recovery()
+	isRestored := recovery.Cause == "" && entry.Recovery != recovery.At
 	isFirst := entry.Created != c.Created
 	if isFirst {
 		entry = Continuation{Created: c.Created}
@@ -101,12 +107,15 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 		return nil, nil
 	case q == nil && options.Changed >= c.Created, !isFirst && (q == nil || q.config.ID != entry.Queue):
 		return nil, nil // deleted here
+	case q != nil && !isLoading && isRestored && q.config.Created <= recovery.At:
+		return nil, nil
 	case q == nil:
 		if q, err = tx.createQueue(tx.s.newQueueConfig(record.DefaultTenant, c.Queue)); err != nil {
 			return nil, err
 		}
 	}
 	entry.Queue = q.config.ID
+	entry.Recovery = recovery.At
 
 	var result any = &entry
 	config := *q.config
@@ -115,9 +124,7 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 	case q.last != 0 || len(tx.frames[q]) > 0 || len(tx.s.hiddenQueues(q.name())) > 0:
 		result = nil
 		config.Loading = ""
-		if config.Created != c.Created {
-			entry.Note = "this cluster already had records under that name"
-		}
+		entry.Shadowed = config.Created > c.Created
 	case c.Step == command.ContinueFail, c.Step == command.ContinueBegin && isFirst:
 		config.Loading = c.Note
 	case c.Step == command.ContinueBegin, isLoaded:
@@ -150,10 +157,12 @@ func (c continueEffect) finish(tx *transaction, q *queue, config *QueueConfig, e
 		return err
 	}
 
-	if entry.Version == 0 || entry.Version == config.Version {
+	if entry.Options == 0 || entry.Options == optionsChecksum(config) {
+		next.Topic.Partitions = max(next.Topic.Partitions, config.Topic.Partitions)
 		*config = next
-		entry.Version = next.Version
+		entry.Options = optionsChecksum(config)
 	}
+	entry.Shadowed = false
 	entry.Digest = c.Digest
 	entry.K = c.pointer.K
 	entry.End = c.pointer.End
@@ -162,7 +171,7 @@ func (c continueEffect) finish(tx *transaction, q *queue, config *QueueConfig, e
 		return nil
 	}
 
-	config.FirstOffset = max(config.FirstOffset, c.Highest+MinGap+int64(tx.now()-c.At))
+	config.FirstOffset = max(config.FirstOffset, c.Highest+MinGap+int64(tx.now()-c.Since))
 	for _, p := range c.Partitions {
 		config.FirstOffset = max(config.FirstOffset, p.End+1)
 	}

@@ -338,8 +338,8 @@ var causes = []causeSpec{
 			"a drill, run `queen cluster confirm --copy`: all sinks are removed from this cluster. After either " +
 			"answer, retention removes the records that have expired.", "#unconfirmed-cluster"},
 	{CauseNotLoaded, SeverityError, "Not loaded", "A queue of the lost cluster refuses requests until it is loaded",
-		"The nodes try again every few seconds. To give up the queue's history and offsets instead, delete the queue.",
-		"#queue-not-loaded"},
+		"The nodes try again every few seconds, except in a copy. To give up the queue's history and offsets " +
+			"instead, delete the queue.", "#queue-not-loaded"},
 	{CauseRoster, SeverityWarning, "Roster outdated", "The roster in the bucket cannot be updated",
 		"If all disks were lost now, queues with a history would come back outdated, or not at all. The roster " +
 			"needs the permissions s3:GetObject, s3:PutObject and s3:ListBucket.", "#roster-outdated"},

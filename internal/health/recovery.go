@@ -22,50 +22,74 @@ func unconfirmedProblem(st *state.State) *Problem {
 	}
 
 	const effect = "No sink runs, and retention removes nothing."
+	continued, isShadowed := describeContinued(st)
+	p := newProblem(CauseUnconfirmed, "%s The cluster has the original's data up to %s.%s%s",
+		effect, r.At.ISO(), lakes, continued)
 	switch r.Cause {
 	case state.CauseReplaced:
-		p := newProblem(CauseUnconfirmed, "%s Another cluster has replaced this one, with "+
-			"`queen cluster confirm --original-stopped`. Records that are pushed here do not reach the lake.", effect)
+		p.Detail = effect + " Another cluster has replaced this one, with " +
+			"`queen cluster confirm --original-stopped`. Records that are pushed here do not reach the lake."
 		p.Advice = "Send all clients to the other cluster, save the records that only this one has, and stop it. To " +
 			"keep this cluster instead, stop the other one for good, and run " +
 			"`queen cluster confirm --original-stopped` here."
-		return p
 	case state.CauseRoster:
-		return newProblem(CauseUnconfirmed, "%s The bucket contains the roster of another cluster.%s%s The lake does "+
-			"not bring back records that were not mirrored, queues without a history, groups that pop, tenants, KV "+
-			"entries, timers or dead letters.", effect, lakes, describeContinued(st))
+		p.Detail = effect + " The bucket contains the roster of another cluster." + lakes + continued +
+			" The lake does not bring back records that were not mirrored, queues without a history, groups that " +
+			"pop, tenants, KV entries, timers or dead letters."
+		if isShadowed {
+			p.Advice = "To get all queues back, first save the records that this cluster has, and start all nodes " +
+				"again on empty directories. " + p.Advice
+		}
 	}
-	return newProblem(CauseUnconfirmed, "%s The cluster has the original's data up to %s.%s%s",
-		effect, r.At.ISO(), lakes, describeContinued(st))
+	return p
 }
 
 // describeContinued says what has come back from the lake. Each sentence begins with a space.
-func describeContinued(st *state.State) (text string) {
-	var continued, missing int
+func describeContinued(st *state.State) (text string, isShadowed bool) {
+	var continued, incomplete int
 	var end record.Micros
-	_ = st.ScanContinuations(func(queue string, c state.Continuation) { // a failed state is reported elsewhere
+	for _, q := range defaultQueues(st) {
+		var c state.Continuation
+		_ = st.Read(func(rd *state.Reader) (err error) { // a failed state is reported elsewhere
+			c, err = rd.Continuation(q)
+			return err
+		})
+		if c.Shadowed {
+			isShadowed = true
+			c.Note = "it got records before the roster could be read, so it repeats offsets and lacks its history"
+		}
+
 		switch {
 		case c.Note != "":
-			missing++
-			if missing <= maxProblemQueues {
-				text += fmt.Sprintf(" Queue %.80q repeats offsets and lacks its earlier history: %s.", queue, c.Note)
+			incomplete++
+			if incomplete <= maxProblemQueues {
+				text += fmt.Sprintf(" Queue %.80q did not come back whole: %s.", q.Name, c.Note)
 			}
 		case c.Digest != 0:
 			continued++
 			end = max(end, c.End)
 		}
-	})
+	}
 
-	if missing > maxProblemQueues {
-		text += fmt.Sprintf(" So do %d more queues.", missing-maxProblemQueues)
+	if incomplete > maxProblemQueues {
+		text += fmt.Sprintf(" Neither did %d more.", incomplete-maxProblemQueues)
 	}
-	switch {
-	case continued == 0:
-		return text
-	case end == 0:
-		return fmt.Sprintf(" %d queue(s) came back from the lake, which has no record of them.%s", continued, text)
+	records := "no record of them"
+	if end != 0 {
+		records = "records until " + end.ISO()
 	}
-	return fmt.Sprintf(" %d queue(s) came back from the lake, which has records until %s.%s", continued, end.ISO(), text)
+	if continued > 0 {
+		text = fmt.Sprintf(" %d queue(s) came back from the lake, which has %s.%s", continued, records, text)
+	}
+	return text, isShadowed
+}
+
+func defaultQueues(st *state.State) (queues []*state.QueueConfig) {
+	_ = st.Read(func(rd *state.Reader) error { // a failed state is reported elsewhere
+		queues = rd.Queues(record.DefaultTenant)
+		return nil
+	})
+	return queues
 }
 
 // rosterProblems reports the nodes that cannot update the roster, and the queues that are not loaded from it.
@@ -78,14 +102,11 @@ func rosterProblems(st *state.State, reports []nodeReport) problemSet {
 		}
 	}
 
-	_ = st.Read(func(rd *state.Reader) error { // a failed state is reported elsewhere
-		for _, q := range rd.Queues(record.DefaultTenant) {
-			if q.Loading != "" {
-				problems.add(newProblem(CauseNotLoaded, "Queue %q: %s.", q.Name, q.Loading), q.Tenant, 0, q.Name)
-			}
+	for _, q := range defaultQueues(st) {
+		if q.Loading != "" {
+			problems.add(newProblem(CauseNotLoaded, "Queue %q: %s.", q.Name, q.Loading), q.Tenant, 0, q.Name)
 		}
-		return nil
-	})
+	}
 	return problems
 }
 

@@ -154,7 +154,7 @@ func TestContinuedQueueSurvivesFurtherLosses(t *testing.T) {
 	manifest, _ := f.store.Object(ordersManifest(2))
 	must(t, json.Unmarshal(manifest, &last))
 	end := last.End
-	f.stop()
+	original := f.stop()
 
 	var lost int64
 	f.expectNoWrites(func() {
@@ -164,6 +164,9 @@ func TestContinuedQueueSurvivesFurtherLosses(t *testing.T) {
 		f.expectDetail("unconfirmed []", "1 queue(s) came back from the lake, which has records until "+end.ISO())
 		f.stop()
 	})
+	f.startIn(original)
+	f.client().commit("rewrites the roster", "orders", 0)
+	f.stop()
 
 	f.startEmpty()
 	second := f.next()
@@ -326,11 +329,14 @@ func TestContinueLoadsAgainAtTheConfirmation(t *testing.T) {
 	f := newHistoryFixture(t)
 	f.windows("1 2")
 	f.client().commit("there", "orders", 1)
+	f.configure(200, "clicks", `"sinkEnabled":true,"sinkHistoryDays":1`)
 	must(t, f.node.roster.Sync(t.Context()))
 
 	next := f.other()
 	next.client().commit("here", "orders", 0)
 	next.configure(200, "orders", `"retryLimit":77`)
+	next.client().commit("reader", "clicks", 0) // makes it a topic, but changes no option
+	f.configure(200, "clicks", `"sinkHistoryDays":365`)
 	f.windows("3")
 	f.client().commit("there", "orders", 2)
 	f.client().commit("here", "orders", 2)
@@ -342,6 +348,7 @@ func TestContinueLoadsAgainAtTheConfirmation(t *testing.T) {
 	c := next.client()
 	c.expect("offsets", c.committed("there")+" "+c.committed("here"), "orders/0:2 orders/0:0")
 	next.expectInBody("/api/v1/resources/queues/orders", `"retryLimit":77`)
+	next.expectInBody("/api/v1/resources/queues/clicks", `"sinkHistoryDays":365`)
 }
 
 func TestContinuedQueueKeepsItsHistoryIfBothClustersTookPushes(t *testing.T) {
@@ -350,9 +357,9 @@ func TestContinuedQueueKeepsItsHistoryIfBothClustersTookPushes(t *testing.T) {
 	f.windows("1")
 	must(t, f.node.roster.Sync(t.Context()))
 	next := f.other()
-	next.send("2")
 	f.windows("102")
 	f.stop()
+	next.send("2")
 
 	if text := next.takeOver(); !strings.Contains(text, "--accept-loss") {
 		t.Fatalf("the routine resume: %s", text)
@@ -360,7 +367,7 @@ func TestContinuedQueueKeepsItsHistoryIfBothClustersTookPushes(t *testing.T) {
 	next.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`)
 	next.windows("3")
 	next.removeAll(2)
-	next.expectAll(fmt.Sprintf("0=1 %d=3", next.next()-1))
+	next.expectAll(fmt.Sprintf("0=1 %d=2 %d=3", next.next()-2, next.next()-1))
 }
 
 func TestContinueBringsNoQueueBackThatWasGivenUp(t *testing.T) {
@@ -415,7 +422,9 @@ func TestContinueStopsOnlyTheQueueThatCannotBeLoaded(t *testing.T) {
 	f.expectDetail("unconfirmed [], not_loaded [orders]", "is not a valid manifest")
 	f.call(503, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":1}]}`)
 	f.call(503, "POST", "/api/v1/fetch", `{"entries":[{"queue":"orders","partition":"0","offset":1}]}`)
-	f.takeOver()
+	if text := f.takeOver(); !strings.Contains(text, `"error"`) {
+		t.Errorf("the routine resume: %s", text)
+	}
 	pushOverHTTP(t, f.node, "clicks", "0", "1")
 	f.awaitComplete("clicks")
 
@@ -488,7 +497,7 @@ func TestRosterIsFoundAfterAStartWithoutTheBucket(t *testing.T) {
 			pushOverHTTP(t, f.node, "clicks", "0", "1")
 			f.store.ClearRules()
 
-			f.expectDetail("unconfirmed []", `Queue "clicks" repeats offsets`)
+			f.expectDetail("unconfirmed []", `Queue "clicks" did not come back whole`)
 			f.expectAll("0=1")
 			if !slices.Equal(f.store.Keys(), keys) || f.roster() != text {
 				t.Errorf("the bucket has changed: %v", f.store.Keys())
@@ -606,4 +615,108 @@ func TestRosterBeyondItsLimitsIsNotLoaded(t *testing.T) {
 		f.startEmpty()
 		f.expectDetail("missing_queue [orders], roster []", detail)
 	}
+}
+
+func TestRosterKeepsAQueueWhoseNameWasTakenWithoutTheBucket(t *testing.T) {
+	rounds.Slow(t)
+	f := newHistoryFixture(t)
+	f.windows("1")
+	f.stop()
+	f.store.Script(fakes3.Rule{Status: 403, Code: "InvalidAccessKeyId"})
+	f.startEmpty()
+	f.send("101")
+	f.store.ClearRules()
+
+	const advice = "again on empty directories"
+	f.expectDetail("unconfirmed []", advice)
+	if text := f.takeOver(); !strings.Contains(text, advice) {
+		t.Errorf("the routine resume: %s", text)
+	}
+	f.stop()
+	f.startEmpty()
+	f.expectAll("0=1")
+}
+
+func TestRosterIsReportedByAClusterThatHasMirroredWithoutIt(t *testing.T) {
+	rounds.Slow(t)
+	f := newHistoryFixture(t)
+	f.windows("1")
+	f.stop()
+	f.settings = f.sink("QUEEN_S3_QUEUES=*", kafkaOn)
+	f.dir = t.TempDir()
+
+	// Neither error delays the sink of a cluster without a history.
+	for _, fault := range []fakes3.Rule{{Status: 403, Code: "AccessDenied"}, {Status: 503, Code: "SlowDown"}} {
+		fault.Key = rosterKey
+		f.store.Script(fault)
+		f.restart(f.settings...)
+		pushOverHTTP(t, f.node, "clicks", "0", "1")
+		f.awaitComplete("clicks")
+		closeNode(t, f.node)
+		f.store.ClearRules()
+	}
+
+	f.restart(f.settings...)
+	f.expectDetail("roster []", "again on empty directories")
+	f.startEmpty()
+	f.expectAll("0=1")
+}
+
+func TestRosterDoesNotReplaceARestoredQueue(t *testing.T) {
+	rounds.Slow(t)
+	f := newHistoryFixture(t)
+	f.windows("0")
+	f.stop()
+	f.startEmpty()
+	f.takeOver()
+	lost := f.dir
+	f.restore()
+	restored := f.dir
+
+	f.startIn(lost)
+	deleteQueue(t, f.node, "orders")
+	f.create()
+	f.windows("101 102")
+	f.stop()
+
+	f.startIn(restored)
+	f.takeOver()
+	f.windows("1")
+	f.expectAll(fmt.Sprintf("0=0 %d=1", f.next()-1))
+}
+
+func TestContinueDoesNotJoinTwoQueuesOfOneName(t *testing.T) {
+	rounds.Slow(t)
+	f := newHistoryFixture(t)
+	f.windows("0")
+	must(t, f.node.roster.Sync(t.Context()))
+	old := f.roster()
+	deleteQueue(t, f.node, "orders")
+	f.create()
+	f.windows("100 101")
+	f.stop()
+
+	f.putRoster(old)
+	f.startEmpty()
+	f.send("1")
+	f.expectAll(fmt.Sprintf("0=0 %d=1", f.next()-1))
+	f.expectDetail("unconfirmed []", "its name was used again")
+}
+
+func TestTableOfAResumedQueueThatOnlyTheLakeHasContinues(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	f := newHealthFixture(t)
+	settings := f.sink("QUEEN_S3_QUEUES=*", "QUEEN_S3_ICEBERG=true")
+	f.restart(settings...)
+	f.push()
+	f.awaitComplete("orders")
+
+	f.dir = t.TempDir()
+	f.restart(settings...)
+	f.call(200, "POST", protocol.ResumePath, `{"queue":"orders"}`)
+	waitUntil(t, "the table is current", func() bool {
+		c, found := f.completeness("orders")
+		return found && !c.TableBehind
+	})
 }

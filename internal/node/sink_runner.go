@@ -63,7 +63,7 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 			TenantPolicy: *n.tenantPolicy(),
 		}
 		if cfg.Tenant == record.DefaultTenant {
-			opts.SyncRoster = n.roster.Sync
+			opts.Roster = n.roster
 		}
 		return opts
 	}

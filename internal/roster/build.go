@@ -20,13 +20,23 @@ func (k *Keeper) build(ctx context.Context, v view, stored *roster) (*roster, er
 		Queues:   map[string]json.RawMessage{},
 	}
 
+	for name := range stored.Queues {
+		p, err := k.progressOf(name)
+		if err != nil {
+			return nil, err
+		}
+		if p.loading != "" || p.isShadowed {
+			r.Queues[name] = carryOver(stored, name)
+		}
+	}
+
 	size := 0
 	for _, q := range v.queues {
-		var text []byte
-		var err error
-		if q.Loading != "" {
-			text = carryOver(stored, q.Name)
-		} else if text, err = k.describe(ctx, q); err != nil {
+		if r.Queues[q.Name] != nil {
+			continue
+		}
+		text, err := k.describe(ctx, q.Name)
+		if err != nil {
 			return nil, err
 		}
 		if text != nil {
@@ -38,40 +48,55 @@ func (k *Keeper) build(ctx context.Context, v view, stored *roster) (*roster, er
 			return nil, errTooLarge
 		}
 	}
+
 	r.At = k.state.Now()
+	r.Since = r.At
+	if stored.Cluster == r.Cluster && stored.Since > 0 {
+		r.Since = min(stored.Since, r.At)
+	}
 	return r, nil
 }
 
-// carryOver returns the stored entry of a queue that is not loaded yet, or nil. The next attempt needs it.
+// carryOver returns the stored entry of a queue that is not loaded. The next attempt needs it, and so does the
+// next cluster.
 func carryOver(stored *roster, queue string) []byte {
 	e, err := stored.entry(queue)
 	if err != nil {
 		return stored.Queues[queue]
 	}
-	text, _ := json.Marshal(e) // it was just decoded; this adds the field At
+	text, _ := json.Marshal(e) // it was just decoded; this adds its times
 	return text
 }
 
-// describe returns the entry of a queue, or nil if the sink does not mirror it.
-func (k *Keeper) describe(ctx context.Context, q *state.QueueConfig) ([]byte, error) {
-	e := entry{
-		Created:     q.Created,
-		Namespace:   q.Namespace,
-		Task:        q.Task,
-		Options:     encodeOptions(q.Options),
-		Topic:       topic(q.Topic),
-		ByNameOnly:  q.ByNameOnly,
-		FirstOffset: q.FirstOffset,
-		Groups:      map[string]map[int32]int64{},
-	}
-
+// describe returns the entry of a queue, or nil if the queue has no history in this lake.
+func (k *Keeper) describe(ctx context.Context, name string) ([]byte, error) {
+	var e entry
+	var q *state.QueueConfig
 	var isCovered bool
 	err := k.state.Read(func(rd *state.Reader) (err error) {
+		q, _ = rd.Queue(record.DefaultTenant, name)
+		if q == nil || !q.HasHistory() {
+			return nil
+		}
+
+		e = entry{
+			Created:     q.Created,
+			Namespace:   q.Namespace,
+			Task:        q.Task,
+			Options:     encodeOptions(q.Options),
+			Topic:       topic(q.Topic),
+			ByNameOnly:  q.ByNameOnly,
+			FirstOffset: q.FirstOffset,
+			Groups:      map[string]map[int32]int64{},
+		}
 		e.History, e.K, isCovered, err = rd.HistoryIn(q, k.opts.Sink.Name)
 		e.OptionsOnly = rd.PartitionCount(q.ID) > maxPartitions
 		for i := 0; i < rd.PartitionCount(q.ID) && !e.OptionsOnly; i++ {
 			p := rd.PartitionAt(q.ID, i)
 			e.Partitions = append(e.Partitions, partition{Name: p.Name, Created: p.Created, Next: p.Next, Gaps: p.Gaps})
+			if i == 0 {
+				e.FirstID = state.UUID(rd.ClusterID(), state.KindPartition, uint64(p.ID))
+			}
 		}
 		return err
 	})

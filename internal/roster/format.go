@@ -44,6 +44,7 @@ type roster struct {
 	Cluster  string        `json:"cluster"`
 	Replaced []string      `json:"replaced"`
 	At       record.Micros `json:"at"`
+	Since    record.Micros `json:"since"` // At of this cluster's first roster
 	// Queues maps a name to an entry. Each is decoded by itself, so that an invalid one stops only its queue.
 	Queues map[string]json.RawMessage `json:"queues"`
 }
@@ -51,8 +52,9 @@ type roster struct {
 // entry describes one queue.
 type entry struct {
 	Created record.Micros `json:"created"`
-	// At is set if the entry is older than its roster, because the cluster could not load the queue.
+	// At and Since are set if the entry is older than its roster, because the cluster could not load the queue.
 	At         record.Micros              `json:"at,omitempty"`
+	Since      record.Micros              `json:"since,omitempty"`
 	Namespace  string                     `json:"namespace"`
 	Task       string                     `json:"task"`
 	Options    map[string]json.RawMessage `json:"options"`
@@ -65,7 +67,8 @@ type entry struct {
 	History     sinkapi.Inherited          `json:"history"`
 	FirstOffset int64                      `json:"firstOffset,omitempty"` // of a new partition
 	Partitions  []partition                `json:"partitions,omitempty"`
-	Groups      map[string]map[int32]int64 `json:"groups,omitempty"` // the offsets of Kafka groups
+	FirstID     string                     `json:"firstId,omitempty"` // the UUID of the first partition
+	Groups      map[string]map[int32]int64 `json:"groups,omitempty"`  // the offsets of Kafka groups
 }
 
 // topic is command.Topic with the names of the format.
@@ -154,6 +157,7 @@ func isQueueName(name string) bool {
 // entry decodes and checks the entry of a queue, apart from its options. Created is positive even with an error.
 func (r *roster) entry(queue string) (e entry, err error) {
 	e.At = r.At
+	e.Since = r.Since
 	if err = json.Unmarshal(r.Queues[queue], &e); err == nil {
 		err = e.validate(queue)
 	}
@@ -166,8 +170,8 @@ func (r *roster) entry(queue string) (e entry, err error) {
 func (e *entry) validate(queue string) error {
 	isOffset := func(offset int64) bool { return offset >= 0 && offset <= command.MaxOffset }
 	switch {
-	case e.Created <= 0 || e.Created > e.At || !isOffset(e.FirstOffset):
-		return errors.New("the creation time or the first offset is out of range")
+	case e.Created <= 0 || e.Created > e.At || e.Since <= 0 || e.Since > e.At || !isOffset(e.FirstOffset):
+		return errors.New("a time or the first offset is out of range")
 	case len(e.Partitions) > maxPartitions || e.Topic.Partitions > maxPartitions:
 		return fmt.Errorf("there are more than %d partitions", maxPartitions)
 	case len(e.Groups) > 2*kafkastore.MaxSubscriptions: // concurrent commits can exceed that limit

@@ -7,8 +7,8 @@
 // A new cluster cannot tell whether the original still runs. So the roster also names the cluster that has
 // written it, and the clusters that this one has replaced. Keeper.sync applies these rules:
 //
-//  1. A cluster that finds another cluster's roster becomes unconfirmed, unless it has committed a window. Then
-//     it only warns, so that a stray object cannot stop it.
+//  1. A cluster that finds another cluster's roster becomes unconfirmed, unless it has written a window or
+//     a roster. Then it only warns, so that a stray object cannot stop it.
 //  2. An unconfirmed cluster loads the roster, and writes nothing.
 //  3. After its confirmation, a cluster loads the roster again, and replaces it before it writes a window.
 //  4. A cluster that the roster lists as replaced becomes unconfirmed.
@@ -127,6 +127,9 @@ func (k *Keeper) view() (v view, _ error) {
 	return v, err
 }
 
+// takesPart reports whether the cluster has or had a queue with a history.
+func (v view) takesPart() bool { return len(v.queues) > 0 || len(v.recovery.Lineage) > 0 }
+
 // knows reports whether a cluster is this one, or one that it replaces once it is confirmed.
 func (v view) knows(cluster string) bool {
 	return cluster == v.self || slices.Contains(v.recovery.Lineage, cluster)
@@ -178,6 +181,12 @@ func (k *Keeper) readBriefly(ctx context.Context, v view) *roster {
 // may be sinkstate.ErrUnconfirmed. Problem reports the other failures.
 func (k *Keeper) Sync(ctx context.Context) error {
 	k.isSinkUp.Store(true)
+	if v, _ := k.view(); !v.takesPart() {
+		if hasMirrored, _ := k.state.HasMirrored(); hasMirrored { // no roster can stop this cluster; Run looks
+			return nil
+		}
+	}
+
 	mayMirror, err := k.sync(ctx, true)
 	k.report(ctx, err)
 	if mayMirror {
@@ -189,7 +198,7 @@ func (k *Keeper) Sync(ctx context.Context) error {
 // Run keeps the roster up to date, and repeats failed loads, until ctx ends.
 func (k *Keeper) Run(ctx context.Context) {
 	var synced view
-	var waited time.Duration
+	waited := maxInterval
 	for retry.Sleep(ctx, pollInterval) == nil {
 		waited += pollInterval
 		v, err := k.view()
@@ -219,7 +228,7 @@ func (k *Keeper) isDue(v, synced view, waited time.Duration) bool {
 		return mayRetry && !k.hasLooked.Load()
 	case !k.isSinkUp.Load(): // the sink will call Sync
 		return false
-	case len(v.queues) == 0 && len(v.recovery.Lineage) == 0: // the cluster takes no part
+	case !v.takesPart():
 		return waited >= maxInterval && !k.hasLooked.Load()
 	}
 	return waited >= k.interval() || !slices.EqualFunc(v.queues, synced.queues, sameOptions)
@@ -245,8 +254,9 @@ func (k *Keeper) sync(ctx context.Context, isWriter bool) (mayMirror bool, _ err
 	case v.recovery.CheckConfirmed() != nil:
 		return false, v.recovery.CheckConfirmed()
 	case !isOurs && len(stored.Queues) > 0:
-		return true, fmt.Errorf("%s belongs to another cluster: stop that cluster or give it another "+
-			"QUEEN_S3_PREFIX, and then delete the object", k.key())
+		return true, fmt.Errorf("%s %w, and lists %d queue(s). If that cluster is lost, start all nodes again on "+
+			"empty directories to get those queues back. If it runs, give one of the two another QUEEN_S3_PREFIX. "+
+			"Delete the object only to give those queues up", k.key(), errForeign, len(stored.Queues))
 	case !isOurs && len(v.queues) == 0:
 		return true, nil
 	case !isWriter && stored.Cluster == v.self && k.state.Now().Sub(stored.At).Abs() < 2*k.interval():
@@ -293,6 +303,8 @@ func (k *Keeper) compare(ctx context.Context, stored *roster) (view, error) {
 		event = command.RosterReplaced
 	case v.knows(stored.Cluster) || len(stored.Queues) == 0:
 		return v, nil
+	case slices.Contains(v.recovery.Lineage, v.self):
+		return v, nil
 	case !v.recovery.Unconfirmed():
 		if hasMirrored, err := k.state.HasMirrored(); hasMirrored || err != nil {
 			return v, err
@@ -321,7 +333,10 @@ func (k *Keeper) submit(ctx context.Context, kind command.Kind, body []byte) (an
 	return k.opts.Broker.Propose(ctx, kind, body)
 }
 
-var errInvalid = errors.New("is not a valid roster")
+var (
+	errInvalid = errors.New("is not a valid roster")
+	errForeign = errors.New("belongs to another cluster")
+)
 
 // isPermanent reports whether repeating a read at once would not help.
 func isPermanent(err error) bool { return errors.Is(err, errInvalid) || s3client.IsRejected(err) }
@@ -371,8 +386,8 @@ func (k *Keeper) write(ctx context.Context, v view, stored *roster) error {
 	return k.record(ctx, v, command.RosterWritten, []string{v.self})
 }
 
-// report stores the result of a sync for Problem. A cluster that takes no part reports only an invalid roster,
-// which may be the reason why it has no queue with a history.
+// report stores the result of a sync for Problem. A cluster that takes no part reports only a roster that
+// exists, because it may lack the queues in that roster.
 func (k *Keeper) report(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
@@ -380,9 +395,8 @@ func (k *Keeper) report(ctx context.Context, err error) {
 
 	var problem string
 	v, _ := k.view()
-	takesPart := len(v.queues) > 0 || len(v.recovery.Lineage) > 0
 	isRefusal := errors.As(err, new(sinkstate.Refusal))
-	if err != nil && !isRefusal && (takesPart || errors.Is(err, errInvalid)) {
+	if err != nil && !isRefusal && (v.takesPart() || errors.Is(err, errInvalid) || errors.Is(err, errForeign)) {
 		problem = fmt.Sprintf("%.1500s", err)
 	}
 	if previous := k.problem.Swap(&problem); *previous == "" && problem != "" {

@@ -115,7 +115,7 @@ func (l *queueLoader) prepare(ctx context.Context, r *roster) (err error) {
 	hash := fnv.New64a()
 	hash.Write(r.Queues[l.name])
 	digest := hash.Sum64() | 1
-	if digest == l.begun.Digest && !l.isLoading() {
+	if p, _ := l.progressOf(l.name); digest == l.begun.Digest && p.loading == "" {
 		if next, err := l.windows().NextAfter(ctx, l.begun.K); next == 0 {
 			return err
 		}
@@ -127,6 +127,7 @@ func (l *queueLoader) prepare(ctx context.Context, r *roster) (err error) {
 		Created:     e.Created,
 		Digest:      digest,
 		At:          e.At,
+		Since:       e.Since,
 		Namespace:   e.Namespace,
 		Task:        e.Task,
 		Options:     options,
@@ -136,7 +137,8 @@ func (l *queueLoader) prepare(ctx context.Context, r *roster) (err error) {
 		Sink:        l.opts.Sink.Name,
 	}
 	if e.OptionsOnly {
-		l.command.Note = fmt.Sprintf("it had more than %d partitions, so only its options came back", maxPartitions)
+		l.command.Note = fmt.Sprintf("it had more than %d partitions, so its offsets and history begin again",
+			maxPartitions)
 	} else if err := l.readLake(ctx); err != nil {
 		return err
 	}
@@ -147,25 +149,22 @@ func (l *queueLoader) prepare(ctx context.Context, r *roster) (err error) {
 	return nil
 }
 
-func (l *queueLoader) isLoading() (isLoading bool) {
-	_ = l.state.Read(func(rd *state.Reader) error { // after a failure of the state, the command fails too
-		q, exists := rd.QueueByID(l.begun.Queue)
-		isLoading = exists && q.Loading != ""
-		return nil
-	})
-	return isLoading
-}
-
 // readLake adds the commit pointer and the partitions to the command.
 func (l *queueLoader) readLake(ctx context.Context) error {
 	pointer, err := l.findPointer(ctx)
-	if err == nil && pointer.K > 0 {
-		l.command.Pointer, err = pointer.Encode()
-	}
 	if err != nil {
 		return err
 	}
 	end, err := l.findEnd(ctx, pointer)
+	if err == nil && l.entry.isReplacedAt(end) {
+		l.command.Note = "its name was used again after the last roster, and consumers do not get the later records"
+		later := sinkapi.Exclusions{{First: l.entry.K + 1, Last: pointer.K}}
+		pointer.Series = pointer.ResumedSeries(l.lake, l.entry.History, later)
+		end, err = l.findEnd(ctx, pointer)
+	}
+	if err == nil && pointer.K > 0 {
+		l.command.Pointer, err = pointer.Encode()
+	}
 	if err != nil {
 		return err
 	}
@@ -191,6 +190,14 @@ func (l *queueLoader) readLake(ctx context.Context) error {
 		l.command.Partitions = append(l.command.Partitions, end.apply(name, partitions[name]))
 	}
 	return nil
+}
+
+// isReplacedAt reports whether the lake ends with the windows of another queue of this name, whose offsets repeat.
+func (e *entry) isReplacedAt(end lakeEnd) bool {
+	if len(e.Partitions) == 0 || end.k <= e.K || end.time <= e.Partitions[0].Created {
+		return false
+	}
+	return end.positions[e.Partitions[0].Name].ID != e.FirstID
 }
 
 // newPartition returns a partition that is created right after the entry.
@@ -240,6 +247,7 @@ func (l *queueLoader) findPointer(ctx context.Context) (pointer sinkapi.Pointer,
 // lakeEnd bounds the offsets in the lake. The bound is exact if the last window has a checkpoint.
 type lakeEnd struct {
 	positions map[string]lake.Position // of a checkpoint; if nil, the roster's offsets take their place
+	k         uint64                   // of that checkpoint
 	time      record.Micros            // of that checkpoint
 	later     int64                    // how many records the later windows contain, at most
 }
@@ -251,7 +259,12 @@ func (l *queueLoader) findEnd(ctx context.Context, pointer sinkapi.Pointer) (end
 	}
 
 	for k := pointer.K; ; k-- {
-		if _, isExcluded := history.Excluded.Find(k); !isExcluded && k >= history.First {
+		x, isExcluded := history.Excluded.Find(k)
+		if isExcluded && k > l.entry.K {
+			k = x.First
+			continue
+		}
+		if !isExcluded && k >= history.First {
 			if err := l.readCheckpoint(ctx, k, &end); end.positions != nil || err != nil {
 				return end, err
 			}
@@ -261,7 +274,7 @@ func (l *queueLoader) findEnd(ctx context.Context, pointer sinkapi.Pointer) (end
 		}
 
 		m, err := l.windows().Manifest(ctx, k)
-		if m == nil || m.Records < 0 || m.Records > state.MinGap || pointer.K-k == maxMissingCheckpoints {
+		if m == nil || m.Records < 0 || m.Records > state.MinGap || pointer.K-k >= maxMissingCheckpoints {
 			return lakeEnd{later: state.MinGap}, err
 		}
 		end.later += m.Records
@@ -285,6 +298,7 @@ func (l *queueLoader) readCheckpoint(ctx context.Context, k uint64, end *lakeEnd
 		return nil
 	case err == nil:
 		end.positions = positions
+		end.k = k
 		end.time = at
 	}
 	return err

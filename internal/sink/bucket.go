@@ -57,7 +57,14 @@ func (m *bucketMonitor) probeDelay() time.Duration { return min(maxProbeDelay, m
 // It returns false if the sink stops first.
 func (m *bucketMonitor) waitForBucket(ctx context.Context, onFailure func()) bool {
 	stopping := m.lifecycle.isStopping
-	for n := 0; m.probe(ctx, m.client.Probe).err != nil || !m.mayWrite(ctx); n++ {
+	isReachable := false
+	for n := 0; ; n++ {
+		// A further probe would succeed, and clear the error of the roster in the status.
+		isReachable = isReachable || m.probe(ctx, m.client.Probe).err == nil
+		if isReachable && m.mayWrite(ctx) {
+			break
+		}
+
 		m.setResult(placement.AccessFailing)
 		onFailure()
 		if stopping() || m.backoff.Wait(ctx, min(m.backoff.Delay(n), maxProbeDelay)) != nil || stopping() {
@@ -70,8 +77,8 @@ func (m *bucketMonitor) waitForBucket(ctx context.Context, onFailure func()) boo
 
 // mayWrite reports whether the roster lets the sink begin.
 func (m *bucketMonitor) mayWrite(ctx context.Context) bool {
-	err := m.syncRoster(ctx)
-	if err != nil && refusalReason(err) == "" && ctx.Err() == nil { // watchBinding handles a refusal
+	err := m.roster.Sync(ctx)
+	if refusalReason(err) == "" && ctx.Err() == nil { // watchBinding handles a refusal
 		m.reporter.Probed(err)
 	}
 	return err == nil

@@ -29,8 +29,7 @@ type env struct {
 	shared    *Shared
 	backoff   commit.Backoff
 	lifecycle *lifecycle
-
-	syncRoster func(context.Context) error // see Options
+	roster    Roster
 }
 
 // leaseTTL is the TTL of sink leases and presence entries, rounded as the KV store rounds it. A

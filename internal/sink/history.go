@@ -158,7 +158,7 @@ func firstKey(ctx context.Context, client *s3client.Client, prefix, after string
 // does not mirror. If a single queue fails, its error is in the response.
 func (s *Sink) Resume(ctx context.Context, req protocol.ResumeRequest) (protocol.ResumeResponse, error) {
 	// The roster may continue some queues, which then need no resume.
-	if err := s.syncRoster(ctx); err != nil {
+	if err := s.roster.Sync(ctx); err != nil {
 		return protocol.ResumeResponse{}, err
 	}
 
@@ -198,7 +198,7 @@ func (s *Sink) Resume(ctx context.Context, req protocol.ResumeRequest) (protocol
 
 	results = slices.DeleteFunc(results, func(r protocol.ResumedQueue) bool { return r.LakeK == 0 && r.Error == "" })
 	if len(results) > 0 && !req.DryRun {
-		_ = s.syncRoster(ctx) // stores the new exclusions; after a failure, the next rewrite does
+		_ = s.roster.Sync(ctx) // stores the new exclusions; after a failure, the next rewrite does
 	}
 	resp := protocol.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}
 	if req.Queue == "" {
@@ -288,10 +288,13 @@ func (s *Sink) resumeQueue(
 
 	lake := s.output.spec.Location()
 	pointer.Series = pointer.NextSeries(lake, sinkapi.OriginResume)
-	if info, exists := s.catalog.Find(name); exists {
+	info, exists := s.catalog.Find(name)
+	if exists {
 		excluded, err := comparer.ListSkipped(ctx, result, info.ID, history, position.Position, last)
-		accepted := req.AcceptLoss && errors.Is(err, resume.ErrNotInLake)
-		if err != nil && !accepted {
+		if req.AcceptLoss && errors.Is(err, resume.ErrNotInLake) {
+			err = nil
+		}
+		if err := errors.Join(err, s.roster.CheckResume(name, req.AcceptLoss)); err != nil {
 			return err
 		}
 		pointer.Series = pointer.ResumedSeries(lake, position.Pointer.SeriesIn(lake).History(), excluded)
@@ -307,6 +310,11 @@ func (s *Sink) resumeQueue(
 	}
 	if err := position.MovePointer(ctx, pointer); err != nil {
 		return err
+	}
+	if !exists && s.cfg.Iceberg { // otherwise the table would get no owner, and count as behind
+		if err := s.openTable(ctx, name); err != nil {
+			return err
+		}
 	}
 
 	s.reporter.Resumed(*result)

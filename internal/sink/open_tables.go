@@ -22,15 +22,15 @@ import (
 // An owner that publishes no tables writes the entry too. Its settings may be a mistake, and the
 // queue may be deleted before they are corrected.
 
-func (q *queueRunner) openTableKey() string {
-	return sinkstate.OpenTablePrefix(q.cfg.Name) + record.EscapeName(q.name)
+func (e *env) openTableKey(queue string) string {
+	return sinkstate.OpenTablePrefix(e.cfg.Name) + record.EscapeName(queue)
 }
 
 // openTable marks the queue's table as open. It writes the entry even if the entry exists: the new
 // version makes a delayed delete from an earlier closeTable fail.
-func (q *queueRunner) openTable(ctx context.Context) error {
-	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: q.openTableKey(), Value: []byte("{}"), Forever: true}
-	if _, _, err := q.kv.Batch(ctx, []sinkapi.Op{op}); err != nil {
+func (e *env) openTable(ctx context.Context, queue string) error {
+	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: e.openTableKey(queue), Value: []byte("{}"), Forever: true}
+	if _, _, err := e.kv.Batch(ctx, []sinkapi.Op{op}); err != nil {
 		return fmt.Errorf("write KV entry %s: %w", op.Key, err)
 	}
 	return nil
@@ -44,7 +44,7 @@ func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
 	}
 
 	q.historyChecked.Store(false) // so that a new queue of this name opens the table again
-	entries, err := q.out.applied.Entries(ctx, []string{q.openTableKey()})
+	entries, err := q.out.applied.Entries(ctx, []string{q.openTableKey(q.name)})
 	if err != nil || len(entries) == 0 {
 		return err == nil, err
 	}
@@ -52,7 +52,7 @@ func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
 		return false, err
 	}
 
-	op := sinkapi.Op{Kind: sinkapi.OpDelete, Key: q.openTableKey(), Expect: &entries[0].Version, Required: true}
+	op := sinkapi.Op{Kind: sinkapi.OpDelete, Key: q.openTableKey(q.name), Expect: &entries[0].Version, Required: true}
 	_, conflict, err := q.kv.Batch(ctx, []sinkapi.Op{op})
 	if err != nil {
 		return false, fmt.Errorf("delete KV entry %s: %w", op.Key, err)

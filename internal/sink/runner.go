@@ -149,7 +149,7 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		if !q.historyChecked.Load() {
 			err = q.checkHistory(ctx, cur)
 			if err == nil {
-				err = q.openTable(ctx)
+				err = q.openTable(ctx, q.name)
 			}
 			if err == nil {
 				err = q.table.OpenMarkers(ctx)

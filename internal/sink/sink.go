@@ -77,12 +77,24 @@ type Options struct {
 	// VersionBurst is how many versions a table that was quiet may publish before it is paced. The
 	// default is 10. The tables of the simulation have too few versions for that.
 	VersionBurst int
-	// SyncRoster, if set, is called before the sink first writes to its bucket, and around a resume. The sink
-	// waits until it returns nil (package internal/roster).
-	SyncRoster func(context.Context) error
+	// Roster is set only for the default tenant.
+	Roster Roster
 	// Shared holds the limits of the process. If it is nil, the sink gets its own.
 	Shared *Shared
 }
+
+// Roster is what a sink needs from package internal/roster.
+type Roster interface {
+	// Sync updates the roster in the bucket. The sink writes nothing until Sync has returned nil.
+	Sync(ctx context.Context) error
+	// CheckResume returns why a queue whose lake is ahead must not be resumed, or nil.
+	CheckResume(queue string, acceptLoss bool) error
+}
+
+type noRoster struct{}
+
+func (noRoster) Sync(context.Context) error     { return nil }
+func (noRoster) CheckResume(string, bool) error { return nil }
 
 // Sink mirrors the queues of one tenant into one bucket.
 type Sink struct {
@@ -124,8 +136,8 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 	if opts.Rand == nil {
 		opts.Rand = rand.Reader
 	}
-	if opts.SyncRoster == nil {
-		opts.SyncRoster = func(context.Context) error { return nil }
+	if opts.Roster == nil {
+		opts.Roster = noRoster{}
 	}
 	if opts.Shared == nil {
 		opts.Shared = NewShared(SharedOptions{Memory: cfg.MemoryBytes, Threads: cfg.Threads})
@@ -153,8 +165,8 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 				Random:   random,
 				Stopping: lifecycle.stopping,
 			},
-			lifecycle:  lifecycle,
-			syncRoster: opts.SyncRoster,
+			lifecycle: lifecycle,
+			roster:    opts.Roster,
 		},
 		bound:  bound,
 		pool:   scheduler.NewPool(queueLimits(opts.MaxConns), lifecycle.abortOnPanic),

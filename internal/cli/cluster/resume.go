@@ -104,7 +104,7 @@ func resumeSink(ctx context.Context, c *client.Client, sink health.Sink, command
 		}
 	}
 	for _, queue := range resp.Absent {
-		addPending(queue, "it is in the lake, but not in this cluster; resume it if you will use its name again")
+		addPending(queue, "it is in the lake, but not in this cluster; resume it to reuse its name, or to audit it")
 	}
 	if resp.AbsentError != "" {
 		addPending("", "cannot list the queues that only the lake contains: "+resp.AbsentError)
