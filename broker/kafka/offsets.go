@@ -92,6 +92,8 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 			f = c.checkConsumers(call, t)
 		}
 		switch {
+		case t.isLoading():
+			commits[i].code = kerr.CoordinatorLoadInProgress
 		case f.failed():
 			commits[i].failure = f
 		case len(commit.metadata) > maxMetadataBytes:
@@ -297,7 +299,7 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 	for page := range slices.Chunk(partitions, pageSize) {
 		commits := slices.Repeat([]kafkastore.Commit{{Offset: noOffset}}, len(page))
 		err := l.call.LookUp(len(page), func(rd *state.Reader, i int) error {
-			if topics[page[i].topic].code == kerr.LeaderNotAvailable {
+			if topics[page[i].topic].isLoading() {
 				return kerr.CoordinatorLoadInProgress // "no offset" would make the consumer skip or repeat records
 			}
 			q := topics[page[i].topic].queue

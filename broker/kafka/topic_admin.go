@@ -110,6 +110,9 @@ func (a *admin) perform(changes []change) error {
 // prepare returns the command of a change. The command is nil if the change fails or changes nothing.
 func (a *admin) prepare(rd *state.Reader, ch *change) (*command.Configure, failure) {
 	t := readTopic(rd, a.call.Tenant(), ch.topic)
+	if ch.creates && t.isLoading() { // a program that creates its topics when it starts expects this code
+		return nil, failure{code: kerr.TopicAlreadyExists, text: t.text}
+	}
 	isNew := ch.creates && t.code == kerr.UnknownTopicOrPartition
 	if t.failed() && !isNew {
 		return nil, t.failure

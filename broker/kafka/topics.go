@@ -41,8 +41,16 @@ type topic struct {
 	hidden     int  // partitions that Kafka clients cannot see, such as "Default"
 }
 
+// isLoading reports whether the topic is a lost cluster's queue that is not loaded from the lake yet. Clients must
+// wait for it, and each kind of request has its own code for that.
+func (t topic) isLoading() bool { return t.code == kerr.LeaderNotAvailable }
+
 // check returns why a partition cannot be used.
 func (t topic) check(partition int32) failure {
+	if t.isLoading() {
+		// After LEADER_NOT_AVAILABLE in a Fetch, Java's poll throws, and drops the records of other topics.
+		return failure{code: kerr.NotLeaderForPartition, text: t.text}
+	}
 	if !t.failed() && (partition < 0 || partition >= t.partitions) {
 		return failure{code: kerr.UnknownTopicOrPartition}
 	}
