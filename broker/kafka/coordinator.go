@@ -17,7 +17,7 @@ const expiryInterval = 100 * time.Millisecond
 
 // coordinator holds one tenant's groups that have members, so tenants never wait for each other's
 // lock. It holds groups only while this node is the raft leader, and forgets them when the raft
-// term changes. The next leader restores them from their rosters (roster.go).
+// term changes. The next leader restores them from their snapshots (group_snapshot.go).
 type coordinator struct {
 	leaderTerm func() uint64 // as in Options
 	now        func() time.Time

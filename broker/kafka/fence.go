@@ -20,7 +20,7 @@ import (
 //
 // So each group has a KV entry, its fence. A commit reads the version of the fence, then checks the
 // member, and is applied only if the fence still has that version. The value of the fence is the
-// coordinator's raft term and the group's roster (roster.go). A fence with an outdated value is
+// coordinator's raft term and the group's snapshot (group_snapshot.go). A fence with an outdated value is
 // rewritten before a commit, and before the members of a generation get their partitions.
 
 const (
@@ -32,12 +32,12 @@ const (
 	fenceAttempts = 3
 )
 
-// encodeFence returns the value of a fence. roster is nil until the group has assigned partitions.
-func encodeFence(term uint64, roster []byte) []byte {
-	if roster == nil {
+// encodeFence returns the value of a fence. snapshot is nil until the group has assigned partitions.
+func encodeFence(term uint64, snapshot []byte) []byte {
+	if snapshot == nil {
 		return fmt.Appendf(nil, `{"term":%d}`, term)
 	}
-	return fmt.Appendf(nil, `{"term":%d,"roster":%s}`, term, roster)
+	return fmt.Appendf(nil, `{"term":%d,"roster":%s}`, term, snapshot)
 }
 
 // entryStore is the part of service.Call that reads and writes the listener's KV entries.
@@ -104,16 +104,16 @@ func (h groupHandle) updateFence(renew bool, allowed groupFunc) (version uint64,
 			return 0, err
 		}
 
-		var roster []byte
+		var snapshot []byte
 		term, err := h.coordinator.withGroup(h.name, func(g *group, now time.Time) error {
-			roster = g.roster
+			snapshot = g.snapshot
 			return allowed(g, now)
 		})
 		if err != nil {
 			return 0, err
 		}
 
-		value := encodeFence(term, roster)
+		value := encodeFence(term, snapshot)
 		if !renew && bytes.Equal(stored.Value, value) {
 			return stored.Version, nil
 		}

@@ -62,7 +62,7 @@ type group struct {
 	memory    reservation
 
 	assigned     bool   // the leader has sent the assignments of this generation
-	roster       []byte // of the last generation that was assigned; never modified
+	snapshot     []byte // of the last generation that was assigned; never modified
 	renewFenceAt time.Time
 }
 
@@ -86,7 +86,7 @@ type member struct {
 
 	expires time.Time
 	isNew   bool // the client has not been told the id yet
-	// isRestored says that the member is only known from a roster. A newer process may have taken
+	// isRestored says that the member is only known from a snapshot. A newer process may have taken
 	// over its instanceID just before the election, so the member must not fence that process.
 	isRestored bool
 	waiting    chan reply // set while a request waits; has room for the reply
@@ -142,7 +142,7 @@ func (g *group) reserve(members []*member) error {
 	if len(members) == 0 {
 		return g.memory.Resize(0)
 	}
-	return g.memory.Resize(sizeOf(members) + len(g.roster))
+	return g.memory.Resize(sizeOf(members) + len(g.snapshot))
 }
 
 // commonProtocol returns the protocol that the first member prefers among those that all support.
@@ -318,13 +318,13 @@ func (g *group) joinReply(m *member) reply {
 }
 
 // assign is the first step of SyncGroup. assignments is by member id, and counts only the first
-// time that the leader sends it. rosterLimit is as in encodeRoster.
-func (g *group) assign(who identity, assignments map[string][]byte, rosterLimit int) error {
+// time that the leader sends it. snapshotLimit is as in encodeSnapshot.
+func (g *group) assign(who identity, assignments map[string][]byte, snapshotLimit int) error {
 	if g.state != stateSyncing || g.assigned || who.id != g.members[0].id {
 		return nil
 	}
 
-	size := sizeOf(g.members) + kv.MaxValue // the roster is not encoded yet
+	size := sizeOf(g.members) + kv.MaxValue // the snapshot is not encoded yet
 	for _, m := range g.members {
 		size += len(assignments[m.id])
 	}
@@ -336,11 +336,11 @@ func (g *group) assign(who identity, assignments map[string][]byte, rosterLimit 
 		m.assignment = bytes.Clone(assignments[m.id])
 	}
 	g.assigned = true
-	g.roster = g.encodeRoster(rosterLimit)
+	g.snapshot = g.encodeSnapshot(snapshotLimit)
 	return g.reserve(g.members)
 }
 
-// sync is the last step of SyncGroup. The leader's call ends the second round, so the roster must
+// sync is the last step of SyncGroup. The leader's call ends the second round, so the snapshot must
 // have been stored. Unless sync fails, the reply is sent to waiting, at once or when the round ends.
 func (g *group) sync(now time.Time, who identity, generation int32, waiting chan reply) error {
 	m, err := g.touch(now, who, generation)

@@ -125,7 +125,7 @@ func (g *group) removeStrangers(now time.Time, joining *member, topics map[strin
 	g.remove(now, isStranger)
 }
 
-// subscriptions returns the protocols of a consumer. A roster has no subscriptions, so until a restored
+// subscriptions returns the protocols of a consumer. A snapshot has no subscriptions, so until a restored
 // member joins again, the topics of its assignment stand in for them.
 func (m *member) subscriptions() []kmsg.JoinGroupRequestProtocol {
 	if m.protocols[0].Metadata != nil {

@@ -80,7 +80,7 @@ func (f *groupFixture) sendJoin(who identity) chan reply {
 func (f *groupFixture) sendSync(id string, assignments map[string][]byte) chan reply {
 	f.t.Helper()
 	waiting := make(chan reply, 1)
-	expectError(f.t, f.assign(identity{id: id}, assignments, maxRosterBytes), nil)
+	expectError(f.t, f.assign(identity{id: id}, assignments, maxSnapshotBytes), nil)
 	expectError(f.t, f.sync(f.now, identity{id: id}, f.generation, waiting), nil)
 	return waiting
 }
@@ -175,8 +175,8 @@ func TestFormerLeaderSendsWaitingMembersAway(t *testing.T) {
 
 func TestRestoredMemberFencesNobodyAndExpiresOnTime(t *testing.T) {
 	f := newStableGroup(t)
-	var stored roster
-	expectError(t, json.Unmarshal(f.roster, &stored), nil)
+	var stored groupSnapshot
+	expectError(t, json.Unmarshal(f.snapshot, &stored), nil)
 	f.dissolve(f.now)
 	expectError(t, f.restore(f.now.Add(time.Second-testSession), stored, f), nil)
 
@@ -193,8 +193,8 @@ func TestMemberWhoseTokenLacksATopicIsRemovedAlsoAfterAnElection(t *testing.T) {
 	f.members[0].queues, _ = service.NewQueueSet([]string{"events.*"})
 	assigned := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "payments"}}}
 	f.members[1].assignment = assigned.AppendTo(nil)
-	var stored roster
-	expectError(t, json.Unmarshal(f.encodeRoster(maxRosterBytes), &stored), nil)
+	var stored groupSnapshot
+	expectError(t, json.Unmarshal(f.encodeSnapshot(maxSnapshotBytes), &stored), nil)
 	expectError(t, f.restore(f.now, stored, f), nil)
 	topics := subscribedTopics(f.members[1].subscriptions())
 

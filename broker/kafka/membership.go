@@ -217,7 +217,7 @@ func (c *conn) syncGroup(call *service.Call, req *kmsg.SyncGroupRequest) (kmsg.R
 	return resp, nil
 }
 
-// storeAssignments puts a new roster into the group's fence, if the request is from the leader. That
+// storeAssignments puts a new snapshot into the group's fence, if the request is from the leader. That
 // also makes the commits fail that earlier generations have in flight (invariant 6).
 func storeAssignments(call *service.Call, h groupHandle, req *kmsg.SyncGroupRequest) error {
 	who := identity{id: req.MemberID, instanceID: req.InstanceID}
@@ -226,9 +226,9 @@ func storeAssignments(call *service.Call, h groupHandle, req *kmsg.SyncGroupRequ
 		assignments[a.MemberID] = a.MemberAssignment
 	}
 
-	rosterLimit := 0 // a group must keep working while its tenant is over the storage quota
-	if len(assignments) > 0 && call.ReserveStorage(maxRosterBytes) == nil {
-		rosterLimit = maxRosterBytes
+	snapshotLimit := 0 // a group must keep working while its tenant is over the storage quota
+	if len(assignments) > 0 && call.ReserveStorage(maxSnapshotBytes) == nil {
+		snapshotLimit = maxSnapshotBytes
 	}
 
 	isCurrent := func(g *group, now time.Time) error { return g.heartbeat(now, who, req.Generation) }
@@ -238,7 +238,7 @@ func storeAssignments(call *service.Call, h groupHandle, req *kmsg.SyncGroupRequ
 			return err
 		}
 		isLeader = who.id == g.members[0].id
-		return g.assign(who, assignments, rosterLimit)
+		return g.assign(who, assignments, snapshotLimit)
 	})
 
 	if err == nil && isLeader {
@@ -296,7 +296,7 @@ func (c *conn) leaveGroup(call *service.Call, req *kmsg.LeaveGroupRequest) (kmsg
 			return g.leave(now, who)
 		})
 		if err == nil && wasLast {
-			_, _ = h.updateFence(false, requireEmpty) // clears the roster, which otherwise expires
+			_, _ = h.updateFence(false, requireEmpty) // clears the snapshot, which otherwise expires
 		}
 		return c.groupCode(call, err)
 	}

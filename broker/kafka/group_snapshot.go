@@ -17,26 +17,26 @@ import (
 // know the members, Java's commitSync would throw. And with auto.offset.reset=latest, a member
 // would skip the new records of each partition in which it has not committed yet.
 //
-// So the group's fence holds a roster: the members that were last given partitions. The next
+// So the group's fence holds a snapshot: the members that were last given partitions. The next
 // coordinator restores the group before the first request that could change it. The last member
-// that leaves clears the roster. If that member crashes instead, the roster expires with the fence.
+// that leaves clears the snapshot. If that member crashes instead, the snapshot expires with the fence.
 
-// maxRosterBytes leaves room for the rest of the fence. It holds about 200 typical members.
-const maxRosterBytes = kv.MaxValue - 6<<10
+// maxSnapshotBytes leaves room for the rest of the fence. It holds about 200 typical members.
+const maxSnapshotBytes = kv.MaxValue - 6<<10
 
-// roster is the stored form of a generation (docs/reference/formats.md section 11).
-type roster struct {
-	// Generation and Leader together differ from those of any other roster.
+// groupSnapshot is the stored form of a generation (docs/reference/formats.md section 11).
+type groupSnapshot struct {
+	// Generation and Leader together differ from those of any other snapshot.
 	Generation int32  `json:"generation"`
 	Leader     string `json:"leader"`
 
-	ProtocolType string         `json:"protocolType"`
-	Protocol     string         `json:"protocol"`
-	Members      []rosterMember `json:"members,omitempty"`
+	ProtocolType string           `json:"protocolType"`
+	Protocol     string           `json:"protocol"`
+	Members      []memberSnapshot `json:"members,omitempty"`
 }
 
-// rosterMember lacks the member's subscription, which the member sends again in the next rebalance.
-type rosterMember struct {
+// memberSnapshot lacks the member's subscription, which the member sends again in the next rebalance.
+type memberSnapshot struct {
 	ID              string            `json:"id"`
 	InstanceID      *string           `json:"instanceId,omitempty"`
 	ClientID        string            `json:"clientId"`
@@ -48,12 +48,17 @@ type rosterMember struct {
 	Queues          *service.QueueSet `json:"queues,omitempty"`
 }
 
-// encodeRoster returns the roster of the current generation. If the members take more than limit
+// encodeSnapshot returns the snapshot of the current generation. If the members take more than limit
 // bytes, they are left out, and will have to join again at the next coordinator.
-func (g *group) encodeRoster(limit int) []byte {
-	r := roster{Generation: g.generation, Leader: g.members[0].id, ProtocolType: g.protocolType, Protocol: g.protocol}
+func (g *group) encodeSnapshot(limit int) []byte {
+	r := groupSnapshot{
+		Generation:   g.generation,
+		Leader:       g.members[0].id,
+		ProtocolType: g.protocolType,
+		Protocol:     g.protocol,
+	}
 	for _, m := range g.members {
-		stored := rosterMember{
+		stored := memberSnapshot{
 			ID:              m.id,
 			InstanceID:      m.instanceID,
 			ClientID:        m.clientID,
@@ -80,9 +85,9 @@ func (g *group) encodeRoster(limit int) []byte {
 	return encoded
 }
 
-// restore turns a group without members into the stable group of a roster. The sessions of the
+// restore turns a group without members into the stable group of a snapshot. The sessions of the
 // members begin at elected.
-func (g *group) restore(elected time.Time, r roster, memory reservation) error {
+func (g *group) restore(elected time.Time, r groupSnapshot, memory reservation) error {
 	restored := group{
 		state:        stateStable,
 		generation:   r.Generation,
@@ -109,7 +114,7 @@ func (g *group) restore(elected time.Time, r roster, memory reservation) error {
 		restored.members = append(restored.members, m)
 	}
 
-	restored.roster = restored.encodeRoster(maxRosterBytes)
+	restored.snapshot = restored.encodeSnapshot(maxSnapshotBytes)
 	if err := restored.reserve(restored.members); err != nil {
 		return err
 	}
@@ -117,7 +122,7 @@ func (g *group) restore(elected time.Time, r roster, memory reservation) error {
 	return nil
 }
 
-// restoreGroup restores a group that has no members, if its fence has a roster of an earlier term.
+// restoreGroup restores a group that has no members, if its fence has a snapshot of an earlier term.
 func (s *Server) restoreGroup(call *service.Call, h groupHandle) error {
 	co := h.coordinator
 	isEmpty := false
@@ -129,7 +134,7 @@ func (s *Server) restoreGroup(call *service.Call, h groupHandle) error {
 		return err
 	}
 
-	if co.caughtUpIn.Load() != term { // an older roster has members that have been replaced
+	if co.caughtUpIn.Load() != term { // an older snapshot has members that have been replaced
 		if err := call.Barrier(); err != nil {
 			return err
 		}
@@ -138,10 +143,10 @@ func (s *Server) restoreGroup(call *service.Call, h groupHandle) error {
 
 	entry, err := h.store.LocalEntry(kafkastore.FenceKey(h.name))
 	var fence struct { // see encodeFence
-		Term   uint64
-		Roster roster
+		Term     uint64        `json:"term"`
+		Snapshot groupSnapshot `json:"roster"`
 	}
-	if json.Unmarshal(entry.Value, &fence) != nil || fence.Term == term || len(fence.Roster.Members) == 0 {
+	if json.Unmarshal(entry.Value, &fence) != nil || fence.Term == term || len(fence.Snapshot.Members) == 0 {
 		return err
 	}
 
@@ -155,7 +160,7 @@ func (s *Server) restoreGroup(call *service.Call, h groupHandle) error {
 			return err
 		}
 
-		err = g.restore(elected, fence.Roster, call.NewGroupMemory(fence.Roster.Members[0].Queues))
+		err = g.restore(elected, fence.Snapshot, call.NewGroupMemory(fence.Snapshot.Members[0].Queues))
 		g.expire(now)
 		return err
 	})
