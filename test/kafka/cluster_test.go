@@ -37,10 +37,10 @@ type cluster struct {
 	settings map[int][]string // by node ID
 }
 
-// startCluster puts the proxy, unless it is nil, in front of each node.
-func startCluster(t *testing.T, p *proxy) *cluster {
+// startCluster puts the proxy, unless it is nil, in front of each node. pairs adds settings, as in Env.With.
+func startCluster(t *testing.T, p *proxy, pairs ...string) *cluster {
 	lake, env := startLake(t)
-	c := &cluster{Cluster: harness.NewCluster(t, env), lake: lake, settings: map[int][]string{}}
+	c := &cluster{Cluster: harness.NewCluster(t, env.With(pairs...)), lake: lake, settings: map[int][]string{}}
 	var advertised []string
 	for id := 1; id <= 3; id++ {
 		addr, env := listener(t, nil)
