@@ -83,6 +83,7 @@ type member struct {
 	protocols                        []kmsg.JoinGroupRequestProtocol // by preference
 	assignment                       []byte
 	queues                           *service.QueueSet // of its token
+	loading                          []string          // its topics that were not loaded when it joined
 
 	expires time.Time
 	isNew   bool // the client has not been told the id yet
@@ -106,6 +107,9 @@ func (m *member) size() int {
 	size := memberMemory + len(m.assignment) + len(m.queues.Claim())
 	for _, p := range m.protocols {
 		size += len(p.Name) + len(p.Metadata)
+	}
+	for _, topic := range m.loading {
+		size += len(topic)
 	}
 	return size
 }

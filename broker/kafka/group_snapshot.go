@@ -46,6 +46,7 @@ type memberSnapshot struct {
 	Protocols       []string          `json:"protocols"`
 	Assignment      []byte            `json:"assignment"`
 	Queues          *service.QueueSet `json:"queues,omitempty"`
+	Loading         []string          `json:"loading,omitempty"`
 }
 
 // encodeSnapshot returns the snapshot of the current generation. If the members take more than limit
@@ -67,6 +68,7 @@ func (g *group) encodeSnapshot(limit int) []byte {
 			RebalanceMillis: m.rebalanceTimeout.Milliseconds(),
 			Assignment:      m.assignment,
 			Queues:          m.queues,
+			Loading:         m.loading,
 		}
 		for _, p := range m.protocols {
 			stored.Protocols = append(stored.Protocols, p.Name)
@@ -105,6 +107,7 @@ func (g *group) restore(elected time.Time, r groupSnapshot, memory reservation) 
 			rebalanceTimeout: time.Duration(stored.RebalanceMillis) * time.Millisecond,
 			assignment:       stored.Assignment,
 			queues:           stored.Queues,
+			loading:          stored.Loading,
 		}
 		m.expires = elected.Add(m.sessionTimeout)
 		m.isRestored = true

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
+	"queen/broker/state"
 )
 
 const (
@@ -114,9 +116,14 @@ func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.R
 		r.err = h.authorizeJoin(call, protocolType, m)
 	}
 
+	var topics map[string]bool
+	if r.err == nil && protocolType == consumerProtocol {
+		topics = subscribedTopics(m.protocols)
+		m.loading, r.err = findLoading(call, slices.Collect(maps.Keys(topics)))
+	}
+
 	if r.err == nil {
 		m.queues = call.Queues()
-		topics := subscribedTopics(m.protocols)
 		r = c.await(call, h, m.waiting, func(g *group, now time.Time) error {
 			if protocolType == consumerProtocol {
 				g.removeStrangers(now, m, topics)
@@ -251,6 +258,7 @@ func (c *conn) heartbeat(call *service.Call, req *kmsg.HeartbeatRequest) (kmsg.R
 	who := identity{id: req.MemberID, instanceID: req.InstanceID}
 	beat := func(g *group, now time.Time) error { return g.heartbeat(now, who, req.Generation) }
 	renew := false
+	var loading []string
 
 	h, err := c.openAsMember(call, req.Group, who)
 	if err == nil {
@@ -260,6 +268,10 @@ func (c *conn) heartbeat(call *service.Call, req *kmsg.HeartbeatRequest) (kmsg.R
 			if renew {
 				g.renewFenceAt = now.Add(fenceRenewal)
 			}
+			if err == nil {
+				i, _ := g.find(who) // beat has found the member
+				loading = g.members[i].loading
+			}
 			return err
 		})
 	}
@@ -267,10 +279,42 @@ func (c *conn) heartbeat(call *service.Call, req *kmsg.HeartbeatRequest) (kmsg.R
 	if renew {
 		_, _ = h.updateFence(true, beat) // the fence outlasts two renewals that fail
 	}
+	if len(loading) > 0 {
+		err = h.rebalanceIfLoaded(call, loading, beat)
+	}
 
 	resp := req.ResponseKind().(*kmsg.HeartbeatResponse)
 	resp.ErrorCode = c.groupCode(call, err)
 	return resp, nil
+}
+
+// findLoading returns those of the topics that are not loaded from the lake yet.
+func findLoading(call *service.Call, topics []string) (loading []string, _ error) {
+	err := call.LookUp(len(topics), func(rd *state.Reader, i int) error {
+		q, exists := rd.Queue(call.Tenant(), topics[i])
+		if exists && q.Loading != "" {
+			loading = append(loading, q.Name)
+		}
+		return nil
+	})
+	return loading, err
+}
+
+// rebalanceIfLoaded starts a rebalance if one of the topics is no longer loading. Such a topic had no partitions
+// to assign. librdkafka remembers the lost cluster's partitions, so it sees no change, and would never join again.
+func (h groupHandle) rebalanceIfLoaded(call *service.Call, topics []string, isCurrent groupFunc) error {
+	loading, err := findLoading(call, topics)
+	if err != nil || len(loading) == len(topics) {
+		return err
+	}
+
+	return h.use(func(g *group, now time.Time) error {
+		if err := isCurrent(g, now); err != nil {
+			return err
+		}
+		g.rebalance(now)
+		return kerr.RebalanceInProgress
+	})
 }
 
 func (c *conn) leaveGroup(call *service.Call, req *kmsg.LeaveGroupRequest) (kmsg.Response, error) {
