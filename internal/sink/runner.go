@@ -42,8 +42,8 @@ type queueRunner struct {
 	claimedBefore bool // an earlier attempt to acquire the lease got a response
 	recoveries    int  // of the bucket, before the current attempt
 
-	// historyChecked means that checkHistory has passed. Only Run changes it: a claim or an error that
-	// is not transient resets it.
+	// historyChecked means that checkHistory has passed. Only Run changes it: a claim, an error of the
+	// bucket or an error that is not transient resets it.
 	historyChecked atomic.Bool
 
 	mu        sync.Mutex
@@ -96,8 +96,10 @@ func (q *queueRunner) Run(ctx context.Context) {
 		}
 
 		decision := q.handleError(ctx, err)
-		if decision.startOver {
-			q.historyChecked.Store(false) // a bucket that denied access may have hidden objects from the check
+		if decision.startOver || decision.bucket {
+			// A bucket that denied access may have hidden objects from the check. While the bucket was
+			// unreachable, another cluster may have replaced this one, and used the open window's number.
+			q.historyChecked.Store(false)
 		}
 		decision = q.capHandoffDelay(decision)
 		if q.sleep(decision) {
