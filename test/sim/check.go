@@ -268,8 +268,8 @@ func (sim *simulation) checkTimestamps() {
 	}
 }
 
-// checkPuts checks that all uploads to one key had the same body, except for checkpoints and
-// version hints. A manifest names its sink, so the first manifest may also change with that name.
+// checkPuts checks that all uploads to one key had the same body, except for checkpoints, rosters
+// and version hints. A manifest names its sink, so the first manifest may also change with that name.
 // A queue that is mirrored again gets new hour markers.
 // A multipart upload has a single part, which counts as the body once the upload is completed.
 func (sim *simulation) checkPuts() {
@@ -288,7 +288,7 @@ func (sim *simulation) checkPuts() {
 
 		writesObject := r.Op == "put" || r.Op == "multipart_complete"
 		if !writesObject || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
-			strings.HasSuffix(r.Key, "/version-hint.text") ||
+			strings.HasSuffix(r.Key, "/version-hint.text") || isRosterKey(r.Key) ||
 			(mayRename && strings.HasSuffix(r.Key, "/windows/0000000001.json")) ||
 			(mayRewind && strings.Contains(r.Key, "/hours/")) ||
 			r.Header.Get("Content-Length") != fmt.Sprint(r.Bytes) {
@@ -301,6 +301,8 @@ func (sim *simulation) checkPuts() {
 		sums[r.Key] = r.SHA256
 	}
 }
+
+func isRosterKey(key string) bool { return strings.Contains(key, "/_queen/roster/") }
 
 func firstDifference(a, b string) string {
 	x := strings.Split(a, "\n")

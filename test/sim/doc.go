@@ -5,7 +5,7 @@
 // Only the environment is simulated: hashicorp/raft, raft-wal, pebble and the AWS SDK are real.
 //
 // There are two scenarios, which share world.go, machine.go and process.go. TestSim keeps one cluster
-// under heavy faults. TestStories forms, grows, wipes and restores clusters.
+// under heavy faults. TestStories forms, grows, wipes, restores and loses clusters.
 //
 // # The long scenario
 //
@@ -51,7 +51,7 @@
 //     once, or else only in a part of a lake that the operator has chosen to empty (lakes.go);
 //   - every record that was not removed is on every node, exactly once and in order;
 //   - no object appeared before its intent, even if its parts were sent earlier (parts.go);
-//   - no object key had two different bodies;
+//   - no object key had two different bodies, apart from keys that are rewritten, such as the roster;
 //   - no two pushes share a timestamp;
 //   - only the holder of a queue's sink lease wrote the queue's KV entries;
 //   - nodes have the same state at the same raft index;
@@ -80,28 +80,44 @@
 //
 // # Stories
 //
-// A story (story.go) has a beginning and two events, which the seed chooses (plots.go). In the beginning,
-// three nodes form a cluster in any order, perhaps with a late node, a wrong clock or a mistyped list of
+// A story (story.go) has a beginning, two or three events and a loss, which the seed chooses (plots.go).
+// First three nodes form a cluster in any order, perhaps with a late node, a wrong clock or a mistyped list of
 // peers, or one node grows to three. The events are:
 //   - one or two nodes lose their disks, and start before or after the others;
 //   - a backup is restored to one volume, beside running members or after a disaster;
 //   - a drill restores a backup at other addresses, with production's sink settings;
 //   - a node whose clock is ten days ahead becomes the leader.
 //
+// In a loss (losses.go), an empty cluster finds production's lake. Nodes crash while they load the roster,
+// and during the confirmation. The losses are:
+//   - all disks are lost once, or again before or right after the confirmation;
+//   - all disks are lost, and the new cluster starts while the bucket is down;
+//   - the original returns with its disks and its clients, before or after the confirmation;
+//   - the original was only unreachable, and gets the bucket back with a window still open;
+//   - nothing is lost, but a test cluster has production's sink settings.
+//
 // Meanwhile nodes crash, also while they start, links are cut, and a client pushes to each node. An
 // operator does what the status advises (site_operator.go), and always answers truthfully whether the
 // original is stopped. After each chapter, the cluster must become Healthy with three voters.
-// Each node must then serve all records that the cluster has acknowledged in a queue with a history.
 //
 // A witness (witness.go) sees every acknowledgement and every request to the bucket, and checks that:
 //   - no cluster forms until every listed node has run with the same list;
 //   - at most one cluster acknowledges pushes at the listed addresses;
-//   - at most one cluster writes to a lake;
+//   - at most one cluster writes to a lake, so a replaced original writes nothing;
+//   - a successor replaces the roster before it writes anything else;
 //   - an unconfirmed cluster writes nothing to the bucket, and loses no record to retention;
 //   - the log clock is never ahead of the clocks of the majority;
 //   - every acknowledged record is in the lake once. The exception is a record that the operator has
-//     given up, because the backup or the survivor of a forced recovery lacks it.
+//     given up, because the backup or the survivor of a forced recovery lacks it, or a record that was
+//     not mirrored when all disks were lost, or that an unconfirmed cluster took while the original ran.
+//
+// One queue has a history (offsets.go). A reader seeks in it at random, and each node must serve all of it
+// after each chapter. The witness checks that:
+//   - no offset has two records, acknowledged or served, in any two clusters. Only a restore, a forced
+//     recovery or a start without the bucket may repeat offsets;
+//   - no record is skipped that the lake must have, unless a cluster has since started without the bucket;
+//   - after a restore or a forced recovery, none of the replaced cluster's later records is served.
 //
 // A cluster may take the place of another only if the operator has replaced that cluster by a restore
-// or a recovery. A story that fails prints its steps and the logs of the nodes.
+// or a recovery, or if all its disks are lost. A story that fails prints its steps and the logs of the nodes.
 package sim

@@ -16,13 +16,16 @@ import (
 	"queen/broker/service"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
+	"queen/internal/testutil/pipenet"
 )
 
 // machine is the part of a node that outlives its process: disks and a clock.
 type machine struct {
 	world    *world
 	scenario scenario
-	site     string // what the names of its cluster's hosts begin with
+	site     string
+	net      *pipenet.Net
+	members  []peer.Member // the true addresses of the nodes of its site
 	id       int
 	disk     *crashdisk.FS
 	wal      *crashwal.FS
@@ -35,6 +38,8 @@ type machine struct {
 	// The settings of the next process. Only the operator writes them, holding lifecycle.
 	settings settings
 	raft     raftSettings
+
+	lacksBucket atomic.Bool // connections to the bucket fail
 
 	mu          sync.Mutex
 	clockOffset time.Duration // how far the machine's wall clock is from the true time
@@ -54,6 +59,8 @@ func (w *world) newMachine(s scenario, site string, id int) *machine {
 		world:     w,
 		scenario:  s,
 		site:      site,
+		net:       &w.net,
+		members:   membersOf(site),
 		id:        id,
 		log:       newJournal(),
 		lifecycle: semaphore.NewWeighted(1),
@@ -73,7 +80,7 @@ func membersOf(site string) (members []peer.Member) {
 }
 
 // member returns the machine's true addresses, whatever its settings say.
-func (m *machine) member() peer.Member { return membersOf(m.site)[m.id-1] }
+func (m *machine) member() peer.Member { return m.members[m.id-1] }
 
 func (m *machine) String() string { return fmt.Sprint(m.site, " ", m.id) }
 
@@ -82,6 +89,16 @@ func (m *machine) replaceDisks() {
 	m.hook = &diskHook{}
 	m.disk = crashdisk.New()
 	m.wal = crashwal.New(m.hook.event)
+}
+
+// takeDisksOf gives the machine the disks and the addresses of another one, in another network. Both must be off.
+func (m *machine) takeDisksOf(other *machine, network *pipenet.Net) {
+	m.hook = other.hook
+	m.disk = other.disk
+	m.wal = other.wal
+	m.raft = other.raft
+	m.members = other.members
+	m.net = network
 }
 
 // diskHook forwards disk events to the process that is using the disk.
@@ -171,7 +188,7 @@ func (m *machine) launch(proc *process) bool {
 		Now:     m.now,
 		Rand:    randomReader{},
 		Log:     proc.logger(),
-		Ready:   b.Ready(),
+		Ready:   proc.serving,
 	}
 	if proc.history != nil {
 		options.History = proc.history
@@ -201,6 +218,15 @@ func (m *machine) crash(g generator, percent int) {
 	}
 }
 
+// crashNow cuts the power at once.
+func (m *machine) crashNow(g generator) {
+	if proc := m.running(); proc != nil {
+		proc.schedulePowerLoss(g.split(), pick(g, 0, 50, 100), 0)
+		proc.cutPower()
+		m.awaitPowerLoss(proc)
+	}
+}
+
 // awaitPowerLoss waits for the power loss that is scheduled, and ends the process.
 func (m *machine) awaitPowerLoss(proc *process) {
 	select {
@@ -211,8 +237,7 @@ func (m *machine) awaitPowerLoss(proc *process) {
 	}
 	m.detach(proc)
 	proc.ready.Store(false)
-	proc.cancel()
-	proc.done.Wait()
+	proc.end()
 	_ = proc.broker.Close() // writes only to the discarded disks
 	m.world.count(fmt.Sprintf("power loss, %d %% of unsynced data kept", proc.unsyncedPercent))
 }
@@ -256,13 +281,13 @@ func (m *machine) restartForSnapshot(proc *process) {
 func (m *machine) partition(oneWay bool, duration time.Duration) {
 	self := m.member()
 	set := func(cut bool) {
-		for _, other := range membersOf(m.site) {
+		for _, other := range m.members {
 			if other == self {
 				continue
 			}
-			m.world.net.Cut(self.Raft, other.Raft, cut)
+			m.net.Cut(self.Raft, other.Raft, cut)
 			if !oneWay {
-				m.world.net.Cut(other.Raft, self.Raft, cut)
+				m.net.Cut(other.Raft, self.Raft, cut)
 			}
 		}
 	}

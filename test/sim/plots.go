@@ -33,15 +33,32 @@ var (
 		{name: "drill", tell: (*site).drill},
 		{name: "clock", tell: (*site).leadWithClockAhead},
 	}
+	// In these events, an empty cluster finds production's lake (losses.go).
+	losses = []chapter{
+		{name: "lose", tell: (*site).loseOnce},
+		{name: "lose-twice", tell: (*site).loseTwice},
+		{name: "lose-confirming", tell: (*site).loseDuringConfirmation},
+		{name: "lose-with-bucket", tell: (*site).loseWhileBucketIsDown},
+		{name: "original-returns", tell: (*site).loseUntilOriginalReturns},
+		{name: "original-reconnects", tell: (*site).replaceUnreachableOriginal},
+		{name: "overlap", tell: (*site).overlapWithOriginal},
+		{name: "test-cluster", tell: (*site).runTestCluster},
+	}
 )
 
-// choosePlot returns a beginning and two events.
+// choosePlot returns a beginning, two events, a loss, and sometimes a third event.
 func (w *world) choosePlot() []chapter {
 	g := w.newGenerator(plotStream, 0)
-	return append([]chapter{pick(g, beginnings...)}, shuffled(g, events)[:2]...)
+	beginning := pick(g, beginnings...)
+	order := shuffled(g, events)
+	plot := []chapter{beginning, order[0], order[1], pick(g, losses...)}
+	if g.oneIn(3) {
+		plot = append(plot, order[2])
+	}
+	return plot
 }
 
-// parsePlot parses a comma-separated list of chapters: a beginning, and any number of events.
+// parsePlot parses a comma-separated list of chapters: a beginning, and any number of events and losses.
 func parsePlot(list string) (plot []chapter, err error) {
 	choices := beginnings
 	for name := range strings.SplitSeq(list, ",") {
@@ -50,7 +67,7 @@ func parsePlot(list string) (plot []chapter, err error) {
 			return nil, fmt.Errorf("chapter %d of a plot cannot be %q", len(plot)+1, name)
 		}
 		plot = append(plot, choices[i])
-		choices = events
+		choices = slices.Concat(events, losses)
 	}
 	return plot, nil
 }
@@ -229,9 +246,8 @@ func (s *site) restoreBesideMembers(g generator) {
 func (s *site) restoreAfterDisaster(g generator) {
 	b := s.takeBackup()
 	time.Sleep(g.duration(0, 15*time.Second)) // the lake gets ahead of the backup
-	if g.oneIn(3) {                           // the disaster strikes between an object and its manifest
-		s.s3.Script(fakes3.Rule{Op: "put", Key: "*.json", Status: 503, Code: "SlowDown"})
-		time.Sleep(maxWindow + time.Second)
+	if g.oneIn(3) {
+		s.rejectManifests()
 	}
 
 	for _, m := range s.machines {
@@ -249,6 +265,12 @@ func (s *site) restoreAfterDisaster(g generator) {
 		s.count("answered late")
 		time.Sleep(90 * time.Second)
 	}
+}
+
+// rejectManifests lets a disaster strike between an object and its manifest. The caller clears the rule.
+func (s *site) rejectManifests() {
+	s.s3.Script(fakes3.Rule{Op: "put", Key: "*.json", Status: 503, Code: "SlowDown"})
+	time.Sleep(maxWindow + time.Second)
 }
 
 // replaceWith notes the operator's decision that a restored machine replaces the running cluster.

@@ -24,6 +24,7 @@ import (
 	"queen/broker"
 	"queen/broker/api"
 	cli "queen/broker/client"
+	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
@@ -35,10 +36,12 @@ import (
 	nodehistory "queen/internal/history"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
+	"queen/internal/roster"
 	"queen/internal/sink"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/crashwal"
 	"queen/stages/record"
+	"queen/upload/s3client"
 )
 
 const (
@@ -60,10 +63,11 @@ type process struct {
 	sink         *sink.Manager // nil if the sink is off
 	sinkSettings *config.Sink
 	history      *nodehistory.History // nil if the sink is off
+	roster       *roster.Keeper       // nil if the sink is off
 	monitor      *health.Monitor
 	console      *console.Console
 	asking       *semaphore.Weighted // held while the console is asked, which holds a mutex for seconds
-	serving      chan struct{}       // closed once the sink is registered
+	serving      chan struct{}       // closed once the sink is registered and the roster is loaded
 	ready        atomic.Bool         // the node is serving, and its sink is running if it has one
 
 	eventsUntilCrash atomic.Int64 // disk events until power loss; 0 if none is scheduled
@@ -76,6 +80,8 @@ type process struct {
 	mu     sync.Mutex
 	conns  map[net.Conn]bool // connections to the bucket
 	resume chan struct{}     // see stall
+
+	bucketClients []*s3client.Client // of the roster and the history
 
 	awaitingHint atomic.Pointer[versionIntent] // a published compaction whose hint has not been sent
 
@@ -115,7 +121,7 @@ func (proc *process) clusterOptions() *broker.Cluster {
 	if len(m.raft.peers) == 0 {
 		return nil
 	}
-	listener, err := m.world.net.Listen(m.member().Raft)
+	listener, err := m.net.Listen(m.member().Raft)
 	if err != nil {
 		m.world.fail("%s: %v", m, err)
 	}
@@ -129,8 +135,18 @@ func (proc *process) clusterOptions() *broker.Cluster {
 // apiOptions connects the API to the rest of the node, as internal/node does.
 func (proc *process) apiOptions(svc *service.Service) api.Options {
 	o := api.Options{Service: svc, Broker: proc.broker, Members: proc.broker.Node(), Backup: proc.broker.Backup}
-	o.Routes = admin.Routes(admin.Options{Broker: proc.broker, Sinks: proc.sink, Confirm: proc.broker.Confirm})
+	o.Routes = admin.Routes(admin.Options{Broker: proc.broker, Sinks: proc.sink, Confirm: proc.confirm})
 	return o
+}
+
+// confirm implements admin.Options.Confirm.
+func (proc *process) confirm(ctx context.Context, answer protocol.Answer) (protocol.ConfirmResponse, error) {
+	if proc.roster != nil && answer == protocol.AnswerOriginalStopped {
+		if err := proc.roster.Identify(ctx); err != nil {
+			return protocol.ConfirmResponse{}, err
+		}
+	}
+	return proc.broker.Confirm(ctx, answer)
 }
 
 // newMonotonicClock is a monotonic clock: steps of the wall clock do not move it.
@@ -172,7 +188,7 @@ func (proc *process) cutPower() {
 		m := proc.machine
 		proc.poweredOff.Store(true)
 		m.log.printf("power is lost")
-		m.world.net.Kill(m.member().Raft)
+		m.net.Kill(m.member().Raft)
 		proc.closeBucketConns()
 
 		disk := m.disk.CrashClone(vfs.CrashCloneCfg{
@@ -196,7 +212,8 @@ func (proc *process) closeBucketConns() {
 	}
 }
 
-// newSinkAndConsole connects the sink, the history and the console to the broker, as internal/node does.
+// newSinkAndConsole connects the roster, the sink, the history and the console to the broker, as
+// internal/node does.
 func (proc *process) newSinkAndConsole() {
 	m := proc.machine
 	options := health.Options{Broker: proc.broker, Now: m.now, Ready: proc.serving}
@@ -206,6 +223,14 @@ func (proc *process) newSinkAndConsole() {
 
 	proc.sinkSettings = m.scenario.sinkOf(proc)
 	if proc.sinkSettings != nil {
+		proc.roster = roster.New(roster.Options{
+			Broker: proc.broker,
+			Sink:   proc.sinkSettings,
+			Client: proc.newBucketClient(),
+			Log:    proc.logger(),
+		})
+		options.RosterProblem = proc.roster.Problem
+
 		var err error
 		proc.sink, err = sink.NewManager(sink.ManagerOptions{
 			Config:  proc.sinkSettings,
@@ -226,6 +251,27 @@ func (proc *process) newSinkAndConsole() {
 	proc.console = console.New(proc.monitor, "")
 }
 
+// newBucketClient returns a client that shares no connection with the sink. It is closed when the process ends.
+func (proc *process) newBucketClient() *s3client.Client {
+	bucket := sink.BucketOptions(proc.sinkSettings)
+	bucket.Dial = proc.dialBucket
+	client, err := s3client.New(bucket)
+	if err != nil {
+		panic(err) // the settings are valid
+	}
+	proc.bucketClients = append(proc.bucketClients, client)
+	return client
+}
+
+// end stops everything but the broker.
+func (proc *process) end() {
+	proc.cancel()
+	proc.done.Wait()
+	for _, client := range proc.bucketClients {
+		client.Close()
+	}
+}
+
 func (proc *process) sinkOptions(cfg *config.Sink) sink.Options {
 	o := sink.Options{
 		Config:  cfg,
@@ -237,6 +283,7 @@ func (proc *process) sinkOptions(cfg *config.Sink) sink.Options {
 		Logger:  proc.logger(),
 		Dial:    proc.dialBucket,
 
+		Roster:       proc.roster,
 		VersionBurst: 1,
 	}
 	proc.machine.scenario.instrument(proc, &o)
@@ -261,14 +308,16 @@ func (proc *process) runSink(ctx context.Context) {
 		return
 	}
 
+	proc.done.Go(func() { proc.roster.Run(ctx) })
+
 	// An error is expected if the sink is being stopped.
 	if err := proc.sink.Run(ctx); err != nil && ctx.Err() == nil && !proc.poweredOff.Load() && proc.ready.Load() {
 		proc.machine.world.fail("%s: the sink ended: %v", proc.machine, err)
 	}
 }
 
-// registerSink registers the sink in the log, as a node does before it serves requests. It retries
-// after errors, and returns false if ctx ends first.
+// registerSink registers the sink in the log and loads the roster, as a node does before it serves
+// requests. It retries after errors, and returns false if ctx ends first.
 func (proc *process) registerSink(ctx context.Context, cfg *config.Sink) bool {
 	for ctx.Err() == nil {
 		attemptCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -276,6 +325,9 @@ func (proc *process) registerSink(ctx context.Context, cfg *config.Sink) bool {
 		cancel()
 		_, isOriginal := errors.AsType[*sinkstate.OriginalLakeError](err)
 		if err == nil || isOriginal || errors.Is(err, sinkstate.ErrRemovingSinks) { // the sink of a copy keeps trying
+			err = proc.roster.Load(ctx)
+		}
+		if err == nil {
 			return true
 		}
 		proc.machine.log.printf("cannot register the sink, retrying: %v", err)
@@ -334,7 +386,7 @@ func (proc *process) sinkConfig(tables bool) *config.Sink {
 
 // dialPeer opens a connection to another node, unless the power is gone.
 func (proc *process) dialPeer(ctx context.Context, to string) (net.Conn, error) {
-	c, err := proc.machine.world.net.Dialer(proc.machine.member().Raft)(ctx, to)
+	c, err := proc.machine.net.Dialer(proc.machine.member().Raft)(ctx, to)
 	if err == nil && proc.poweredOff.Load() {
 		return nil, errors.Join(net.ErrClosed, c.Close())
 	}
@@ -343,7 +395,7 @@ func (proc *process) dialPeer(ctx context.Context, to string) (net.Conn, error) 
 
 // dialBucket opens a connection to the bucket. The connection is closed on power loss.
 func (proc *process) dialBucket(ctx context.Context, network, address string) (net.Conn, error) {
-	if proc.poweredOff.Load() {
+	if proc.poweredOff.Load() || proc.machine.lacksBucket.Load() {
 		return nil, net.ErrClosed
 	}
 	c, err := proc.machine.world.s3.Dial(ctx, network, address)
@@ -369,8 +421,7 @@ func (proc *process) shutdown(drain bool) {
 		proc.sink.Stop()
 		<-proc.sinkEnded // after ShutdownGrace at the latest
 	}
-	proc.cancel()
-	proc.done.Wait()
+	proc.end()
 	if err := proc.broker.Close(); err != nil {
 		proc.machine.world.fail("%s: close: %v", proc.machine, err)
 	}

@@ -13,10 +13,8 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/watch"
 	nodehistory "queen/internal/history"
-	"queen/internal/sink"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
-	"queen/upload/s3client"
 )
 
 // This file has the consumers that read removed records from the lake (the option sinkHistoryDays).
@@ -33,6 +31,7 @@ const (
 	readFromLake     = "history: records read from the lake"
 	readAfterDelete  = "history: records read from the lake after a delete"
 	readAfterRestore = "history: records read from the lake after a restore"
+	readAfterLoss    = "history: records read from the lake after the loss of all disks"
 	skippedOldSeries = "history: records skipped from before the series"
 	skippedLost      = "history: records skipped that the lake lacks"
 )
@@ -57,15 +56,8 @@ func retentionWithHistory(queue string) retention {
 // openHistory connects a history to the broker, as internal/node does. It is closed when ctx ends.
 func (proc *process) openHistory(ctx context.Context) {
 	cfg := proc.sinkSettings
-	bucket := sink.BucketOptions(cfg)
-	bucket.Dial = proc.dialBucket
-	client, err := s3client.New(bucket)
-	if err != nil {
-		panic(err) // the settings are valid
-	}
-
 	proc.history = nodehistory.New(nodehistory.Options{
-		Client:          client,
+		Client:          proc.newBucketClient(),
 		Lake:            sinkapi.NewLocation(cfg.Endpoint, cfg.Bucket, cfg.Prefix).Lake,
 		CheckpointEvery: cfg.CheckpointEvery,
 
@@ -84,7 +76,6 @@ func (proc *process) openHistory(ctx context.Context) {
 	proc.done.Go(func() {
 		<-ctx.Done()
 		proc.history.Close()
-		client.Close()
 	})
 }
 
@@ -313,37 +304,4 @@ func (r *historyReader) checkPayloads() {
 			}
 		}
 	})
-}
-
-// checkServedRecords reads heldQueue from each node of a story. The cluster must serve every record that it has
-// acknowledged itself, although the lake may have others at the same offsets, from before a restore.
-func (s *site) checkServedRecords() {
-	for _, m := range s.machines {
-		proc := m.running()
-		if proc == nil {
-			continue
-		}
-
-		acked := s.witness.acknowledged(proc.cluster(), heldQueue)
-		start := time.Now()
-		for offset := int64(0); len(acked) > 0 && m.running() == proc; time.Sleep(10 * time.Millisecond) {
-			page, _ := proc.fetchHistory(heldQueue, onlyPartition, offset, 1<<20)
-			offset = max(offset, page.next())
-			for _, row := range page.Records {
-				if payload, isOwn := acked[row.Offset]; isOwn && payload != string(row.Payload) {
-					s.fail("%s serves %s at offset %d, in place of %s", m, row.Payload, row.Offset, payload)
-				}
-				delete(acked, row.Offset)
-			}
-
-			s.add(readFromLake, page.fromLake())
-			if proc.cluster().recovery != [16]byte{} {
-				s.add(readAfterRestore, page.fromLake())
-			}
-			if time.Since(start) > historyPatience {
-				s.fail("%s is at offset %d of %s, and has not served %v", m, offset, heldQueue, acked)
-				return
-			}
-		}
-	}
 }

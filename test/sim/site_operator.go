@@ -122,15 +122,20 @@ func (s *site) leader() (leader *machine) {
 }
 
 func (s *site) configureQueues() {
-	retain := func(queue string, r retention) {
-		request := map[string]any{"queue": queue, "options": r.options}
-		s.retry("configure "+queue, func(proc *process) error {
-			return proc.call("POST", "/api/v1/configure", request, nil)
-		})
-	}
-	retain(weekQueue, retentionByAge(7*24*3600))
-	retain(briefQueue, retentionByAge(10))
-	retain(heldQueue, retentionWithHistory(heldQueue))
+	s.configureQueuesWithoutHistory()
+	s.configure(heldQueue, retentionWithHistory(heldQueue))
+}
+
+func (s *site) configureQueuesWithoutHistory() {
+	s.configure(weekQueue, retentionByAge(7*24*3600))
+	s.configure(briefQueue, retentionByAge(10))
+}
+
+func (s *site) configure(queue string, r retention) {
+	request := map[string]any{"queue": queue, "options": r.options}
+	s.retry("configure "+queue, func(proc *process) error {
+		return proc.call("POST", "/api/v1/configure", request, nil)
+	})
 }
 
 // command sends a request that changes something, and notes the result.
@@ -202,7 +207,7 @@ func (s *site) followAdvice() (wrong string) {
 				voters = append(voters, peer.Member{ID: id, Raft: member.Raft, HTTP: member.HTTP})
 			}
 		}
-		if s.voters == 1 || slices.Equal(voters, membersOf(s.name)) {
+		if s.voters == 1 || slices.Equal(voters, m.members) {
 			healthy++
 		} else {
 			wrong += fmt.Sprintf("\n%s has the voters %v", m, voters)
@@ -250,13 +255,20 @@ func (s *site) resolve(proc *process, p health.Problem) {
 	}
 }
 
+// confirm answers, and then resumes as `queen cluster confirm` does. With every third seed, the operator uses
+// only the route, and resumes when the status says so.
 func (s *site) confirm(proc *process) error {
 	s.witness.onAnswer(proc.cluster(), s.answer)
 	err := s.command(proc, protocol.ConfirmPath, protocol.ConfirmRequest{Answer: s.answer}, nil)
-	if err == nil {
-		s.count("answer: " + string(s.answer))
+	if err != nil {
+		return err
 	}
-	return err
+
+	s.count("answer: " + string(s.answer))
+	if s.seed%3 != 0 {
+		s.resume(proc)
+	}
+	return nil
 }
 
 // addAndPromote adds the machines that are not members, and promotes the learners.
@@ -350,7 +362,7 @@ func (s *site) resume(proc *process) {
 		switch {
 		case q.Error == "":
 			s.count("lake resumed")
-		case q.AbsentRecords > 0:
+		case q.AbsentRecords > 0, q.UnknownRecords == 0 && strings.Contains(q.Error, "--accept-loss"):
 			s.count("resumed with --accept-loss")
 			_ = s.command(proc, protocol.ResumePath, protocol.ResumeRequest{Queue: q.Queue, AcceptLoss: true}, nil)
 		default:

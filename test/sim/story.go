@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,6 +37,7 @@ type story struct {
 	production *site
 	sites      []*site
 	witness    *witness
+	requests   chan bucketRequest // see crashAtRequest
 }
 
 // site is three machines whose addresses are listed together, as behind one load balancer. It has an
@@ -47,6 +49,7 @@ type site struct {
 	queues   []string // each push has a record for each of them
 
 	stopClients func()
+	isIdle      atomic.Bool // the clients do not push
 	intent
 }
 
@@ -60,12 +63,28 @@ type intent struct {
 }
 
 func newStory(t *testing.T, seed uint64) *story {
-	st := &story{world: newWorld(t, seed), tables: seed%4 == 3}
+	st := &story{world: newWorld(t, seed), tables: seed%4 == 3, requests: make(chan bucketRequest)}
 	st.faultLog = newJournal()
 	st.witness = newWitness(st)
-	st.s3 = fakes3.New(fakes3.Options{Secret: secretKey, Proxy: st.witness.onBucketRequest})
+	st.s3 = fakes3.New(fakes3.Options{Secret: secretKey, Proxy: st.onBucketRequest})
 	st.production = st.addSite("node", weekQueue, briefQueue, heldQueue)
 	return st
+}
+
+// bucketRequest is a request that the bucket is about to execute.
+type bucketRequest struct {
+	sender *process
+	path   string
+}
+
+func (st *story) onBucketRequest(r *http.Request) {
+	sender := st.witness.sendingProcess(r)
+	st.witness.onBucketRequest(sender, r)
+	select {
+	case st.requests <- bucketRequest{sender: sender, path: r.URL.Path}:
+		time.Sleep(time.Millisecond) // so that a crash comes before the response
+	default:
+	}
 }
 
 // addSite adds three machines that are off, and have production's sink settings.
@@ -108,7 +127,7 @@ func (st *story) tell(plot []chapter) {
 		if st.t.Failed() || !s.restoreHealth() {
 			return
 		}
-		s.checkServedRecords()
+		s.checkServedRecords(st.witness.servable())
 		for _, m := range s.machines {
 			s.setJoin(m, false)
 		}
@@ -186,6 +205,9 @@ func (s *site) startClients() {
 		for _, m := range s.machines {
 			clients.Go(func() { s.runClient(ctx, m) })
 		}
+		if s == s.production {
+			clients.Go(func() { s.runReader(ctx) })
+		}
 		clients.Wait()
 	})
 }
@@ -195,7 +217,7 @@ func (s *site) startClients() {
 func (s *site) runClient(ctx context.Context, m *machine) {
 	g := s.newGenerator(clientStream, m.id)
 	for n := 0; ctx.Err() == nil; n++ {
-		if proc := m.running(); proc != nil {
+		if proc := m.running(); proc != nil && !s.isIdle.Load() {
 			s.witness.checkClock(proc)
 			s.witness.checkRetention(proc)
 			s.push(proc, fmt.Sprintf(`"%s-%d-%d"`, s.name, m.id, n))

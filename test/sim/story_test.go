@@ -12,13 +12,15 @@ import (
 )
 
 // fixedStories are run by `make sim-fixed`. They have every chapter, and reach storySituations.
-var fixedStories = []uint64{4, 5, 8, 9, 13, 22, 24}
+var fixedStories = []uint64{4, 5, 6, 7, 8, 9, 13, 14, 19, 22, 24}
 
 var storySituations = []string{
 	"grown with the first node last", "the survivor keeps running", "the survivor starts first",
 	"the survivor starts last", "forced recovery", "restore abandoned", "restore completed node by node",
 	"answered late", "answer: original-stopped", "answer: copy", "lake resumed", "a copy gets its own lake",
 	"node promoted", "crash during a start", skewedLeader, readAfterRestore,
+	readAfterLoss, crashDuringLoad, crashDuringConfirmation, loadDelayed, idleUntilConfirmed,
+	bothTookPushes, loadedAgain,
 }
 
 // failedStories are run by `make sim`, like failedSeeds.
@@ -29,9 +31,9 @@ var failedStories = []uint64{
 // TestStories tells one story per seed. By default it runs fixedStories. It reads SEED, SIM and
 // SIM_REPORT as TestSim does. SIM_PLOT=grow,drill replaces the chapters that the seed would choose.
 func TestStories(t *testing.T) {
-	rounds.SkipUnlessLong(t, "takes about 2 s per seed")
+	rounds.SkipUnlessLong(t, "takes about 3 s per seed")
 	situations := slices.Clone(storySituations)
-	for _, c := range slices.Concat(beginnings, events) {
+	for _, c := range slices.Concat(beginnings, events, losses) {
 		situations = append(situations, "chapter: "+c.name)
 	}
 	runSeeds(t, fixedStories, situations, func(seed uint64) map[string]int { return runStory(t, seed) })

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -41,19 +42,27 @@ type witness struct {
 	senders   map[string]*process // by access key
 	mayNotYet string              // why no cluster may form yet, or ""
 	reported  map[string]bool     // the rules that were broken; each is reported once
+
+	founder      [16]byte        // the formation of the cluster that has acknowledged the first push
+	claims       map[int64]claim // by offset of heldQueue (offsets.go)
+	isBucketDown bool            // so a cluster cannot know that it is unconfirmed
 }
 
 // clusterHistory is what the witness knows of one cluster.
 type clusterHistory struct {
-	site  string
 	acked []ack
 	// givenUp is set once the operator has decided to replace the cluster by a restore or a recovery.
 	// The successor must have the records up to the raft index keptThrough.
 	givenUp     bool
 	keptThrough uint64
+	isLost      bool            // an empty cluster may take its place
+	successor   cluster         // the next one to acknowledge a push at its site
 	answer      protocol.Answer // what the operator has answered, even if the outcome is unknown
 	firstOffset *int64          // of briefQueue, when the cluster was first seen unconfirmed
 }
+
+// keeps reports whether no restore or recovery may have undone the command with a raft index.
+func (h *clusterHistory) keeps(index uint64) bool { return !h.givenUp || index <= h.keptThrough }
 
 // ack is an acknowledged record.
 type ack struct {
@@ -61,6 +70,8 @@ type ack struct {
 	offset         int64
 	machine        *machine
 	index          uint64 // the raft index of the record is at most this
+	site           string // see assign
+	isForgotten    bool   // a later cluster has started without the bucket, so the history lacks the record
 }
 
 func newWitness(st *story) *witness {
@@ -71,6 +82,7 @@ func newWitness(st *story) *witness {
 		writing:  map[string]cluster{},
 		senders:  map[string]*process{},
 		reported: map[string]bool{},
+		claims:   map[int64]claim{},
 	}
 }
 
@@ -82,10 +94,11 @@ func (w *witness) historyOf(c cluster) *clusterHistory {
 	return w.clusters[c]
 }
 
-// isUnconfirmed reports whether a cluster comes from a restore or a recovery, and the operator has not
-// answered yet. The caller holds mu.
+// isUnconfirmed reports whether a cluster comes from a restore or a recovery or is not the first to
+// form, and the operator has not answered yet. The caller holds mu.
 func (w *witness) isUnconfirmed(c cluster) bool {
-	return c.recovery != [16]byte{} && w.historyOf(c).answer == ""
+	isLater := w.founder != [16]byte{} && c.formation != w.founder
+	return (isLater || c.recovery != [16]byte{}) && w.historyOf(c).answer == ""
 }
 
 // violation reports a broken rule. The caller holds mu.
@@ -103,6 +116,12 @@ func (w *witness) forbidFormation(reason string) {
 	w.mayNotYet = reason
 }
 
+func (w *witness) setBucketDown(isDown bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.isBucketDown = isDown
+}
+
 // giveUp notes that a restore or a recovery may replace a cluster.
 func (w *witness) giveUp(c cluster, keptThrough uint64) {
 	w.mu.Lock()
@@ -110,6 +129,28 @@ func (w *witness) giveUp(c cluster, keptThrough uint64) {
 	h := w.historyOf(c)
 	h.givenUp = true
 	h.keptThrough = keptThrough
+}
+
+// onLoss notes that every cluster so far has lost its disks.
+func (w *witness) onLoss() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, h := range w.clusters {
+		h.isLost = true
+	}
+}
+
+// assign notes which site must keep some records from now on. With "", the records may be lost.
+func (w *witness) assign(records []ack, site string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, h := range w.clusters {
+		for i, a := range h.acked {
+			if slices.Contains(records, a) {
+				h.acked[i].site = site
+			}
+		}
+	}
 }
 
 // onAnswer is called before the operator's answer is sent.
@@ -121,7 +162,13 @@ func (w *witness) onAnswer(c cluster, answer protocol.Answer) {
 
 // succeeds reports whether next may take the place of old. The caller holds mu.
 func (w *witness) succeeds(next, old cluster) bool {
-	return w.historyOf(old).givenUp && !w.historyOf(next).givenUp && next.formation == old.formation
+	if h := w.historyOf(next); h.givenUp || h.isLost {
+		return false
+	}
+	if next.formation == old.formation {
+		return w.historyOf(old).givenUp
+	}
+	return w.historyOf(old).isLost
 }
 
 // onAcknowledged checks that at most one cluster acknowledges pushes at the addresses of a site.
@@ -134,17 +181,24 @@ func (w *witness) onAcknowledged(proc *process, queue string, offset int64, payl
 	if w.mayNotYet != "" {
 		w.violation("a cluster has formed although %s: %s acknowledges a push", w.mayNotYet, m)
 	}
-	if last, ok := w.serving[m.site]; ok && last != c && !w.succeeds(c, last) {
-		w.violation("two clusters acknowledge pushes: %s on %s, after %s", c, m, last)
+	if last, ok := w.serving[m.site]; ok && last != c {
+		w.historyOf(last).successor = c
+		if !w.succeeds(c, last) {
+			w.violation("two clusters acknowledge pushes: %s on %s, after %s", c, m, last)
+		}
 	}
 	w.serving[m.site] = c
+	w.founder = cmp.Or(w.founder, c.formation)
+	if queue == heldQueue {
+		w.addClaim(offset, claim{payload: payload, cluster: c, index: index})
+	}
 
 	h := w.historyOf(c)
 	if slices.ContainsFunc(h.acked, func(a ack) bool { return a.queue == queue && a.offset == offset }) {
 		w.violation("two clusters acknowledge pushes: %s has given out offset %d of %s again", m, offset, queue)
 	}
-	h.site = m.site
-	h.acked = append(h.acked, ack{queue: queue, payload: payload, offset: offset, machine: m, index: index})
+	h.acked = append(h.acked,
+		ack{queue: queue, payload: payload, offset: offset, machine: m, index: index, site: m.site})
 }
 
 // lastAcknowledged returns a raft index that covers the records which a cluster has acknowledged on
@@ -160,23 +214,16 @@ func (w *witness) lastAcknowledged(c cluster, on ...*machine) (index uint64) {
 	return index
 }
 
-// acknowledged returns the payloads that a cluster has acknowledged in a queue, by offset.
-func (w *witness) acknowledged(c cluster, queue string) map[int64]string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	payloads := map[int64]string{}
-	for _, a := range w.historyOf(c).acked {
-		if a.queue == queue {
-			payloads[a.offset] = a.payload
-		}
-	}
-	return payloads
-}
-
 func (w *witness) servingAt(site string) cluster {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.serving[site]
+}
+
+func (w *witness) writingTo(prefix string) cluster {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.writing[prefix]
 }
 
 // issueAccessKey returns an access key that shows which process has sent a request.
@@ -188,20 +235,27 @@ func (w *witness) issueAccessKey(proc *process) string {
 	return key
 }
 
+func (w *witness) sendingProcess(r *http.Request) *process {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.senders[senderOf(r.Header)]
+}
+
 // onBucketRequest checks that at most one cluster writes to a lake, and that no unconfirmed cluster
 // writes at all.
-func (w *witness) onBucketRequest(r *http.Request) {
+func (w *witness) onBucketRequest(proc *process, r *http.Request) {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		return
 	}
-	w.mu.Lock()
-	proc := w.senders[senderOf(r.Header)]
-	w.mu.Unlock()
 	c := proc.cluster()
-	prefix, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/lake/"), "/")
+	prefix, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/lake/"), "/")
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	isProbe := key == "" || strings.HasPrefix(key, "_queen/probe")
+	if w.isBucketDown && isProbe {
+		return // that is how a sink finds out whether the bucket is back
+	}
 	if w.isUnconfirmed(c) {
 		w.violation("an unconfirmed cluster writes to the bucket: %s sends %s %s", proc.machine, r.Method, r.URL.Path)
 	}
@@ -209,6 +263,10 @@ func (w *witness) onBucketRequest(r *http.Request) {
 	if ok && last != c && (!w.succeeds(c, last) || w.historyOf(c).answer != protocol.AnswerOriginalStopped) {
 		w.violation("two clusters write to one lake: %s on %s sends %s %s, after %s",
 			c, proc.machine, r.Method, r.URL.Path, last)
+	}
+	if ok && last != c && !isRosterKey(r.URL.Path) {
+		w.violation("a successor writes before it has replaced the roster: %s sends %s %s",
+			proc.machine, r.Method, r.URL.Path)
 	}
 	w.writing[prefix] = c
 }
@@ -228,11 +286,14 @@ func (w *witness) checkClock(proc *process) {
 
 // checkRetention checks that an unconfirmed cluster keeps its oldest record.
 func (w *witness) checkRetention(proc *process) {
+	if !proc.ready.Load() {
+		return
+	}
 	c := proc.cluster()
 	w.mu.Lock()
 	unconfirmed := w.isUnconfirmed(c)
 	w.mu.Unlock()
-	if !unconfirmed || !proc.ready.Load() {
+	if !unconfirmed {
 		return
 	}
 
@@ -251,13 +312,13 @@ func (w *witness) checkRetention(proc *process) {
 }
 
 // surviving returns the records that a site has acknowledged, except those that the operator has given
-// up with a restore or a recovery.
+// up with a restore or a recovery, and those that were lost with all disks.
 func (w *witness) surviving(site string) (records []ack) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, h := range w.clusters {
 		for _, a := range h.acked {
-			if h.site == site && (!h.givenUp || a.index <= h.keptThrough) {
+			if a.site == site && h.keeps(a.index) {
 				records = append(records, a)
 			}
 		}
@@ -282,7 +343,8 @@ func (s *site) missingFromLake(records []ack) (missing []ack) {
 			var row lakeRow
 			err := json.Unmarshal(line, &row)
 			payload := string(row.Payload)
-			isForeign := s == s.production && !strings.HasPrefix(payload, `"`+s.name+"-")
+			author, _, _ := strings.Cut(strings.Trim(payload, `"`), "-")
+			isForeign := s == s.production && author != s.name && author != originalSite
 			if err != nil || found[payload] || isForeign {
 				s.fail("%s has a record of %s twice, or a record of a copy: %s", s.lake(), queue, line)
 			}
