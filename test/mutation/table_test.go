@@ -31,6 +31,9 @@ const formation = "formation"
 // copies stands for the rules of a restored or recovered cluster (broker/state/recovery.go).
 const copies = "copies"
 
+// succession stands for the rules of an empty cluster that continues from a lake (internal/roster).
+const succession = "succession"
+
 // kafka stands for the invariants of the Kafka listener (broker/kafka/doc.go).
 const kafka = "kafka"
 
