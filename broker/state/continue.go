@@ -94,7 +94,7 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 		return nil, err
 	}
 	recovery := tx.s.Recovery()
-	isRestored := recovery.Cause == "" && entry.Recovery != recovery.At
+	isRestored := recovery.Cause == "" && entry.Recovery != recovery.At && !entry.Shadowed
 	isFirst := entry.Created != c.Created
 	if isFirst {
 		entry = Continuation{Created: c.Created}

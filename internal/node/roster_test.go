@@ -629,6 +629,8 @@ func TestRosterKeepsAQueueWhoseNameWasTakenWithoutTheBucket(t *testing.T) {
 
 	const advice = "again on empty directories"
 	f.expectDetail("unconfirmed []", advice)
+	f.restore() // changes nothing about that
+	f.restart(f.settings...)
 	if text := f.takeOver(); !strings.Contains(text, advice) {
 		t.Errorf("the routine resume: %s", text)
 	}
@@ -658,6 +660,10 @@ func TestRosterIsReportedByAClusterThatHasMirroredWithoutIt(t *testing.T) {
 
 	f.restart(f.settings...)
 	f.expectDetail("roster []", "again on empty directories")
+	f.send("101")
+	if text := f.call(200, "POST", protocol.ResumePath, `{}`); !strings.Contains(text, "roster of another cluster") {
+		t.Errorf("a resume: %s", text)
+	}
 	f.startEmpty()
 	f.expectAll("0=1")
 }

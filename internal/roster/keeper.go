@@ -72,6 +72,7 @@ type Keeper struct {
 	hasLooked atomic.Bool // this process has read the roster and acted on it, or has found that there is none
 	isSinkUp  atomic.Bool // the sink has reached the bucket
 	problem   atomic.Pointer[string]
+	foreign   atomic.Pointer[roster] // the stored roster, if it belongs to a cluster that this one does not replace
 }
 
 // New returns a Keeper. It sends no request.
@@ -254,9 +255,10 @@ func (k *Keeper) sync(ctx context.Context, isWriter bool) (mayMirror bool, _ err
 	case v.recovery.CheckConfirmed() != nil:
 		return false, v.recovery.CheckConfirmed()
 	case !isOurs && len(stored.Queues) > 0:
-		return true, fmt.Errorf("%s %w, and lists %d queue(s). If that cluster is lost, start all nodes again on "+
-			"empty directories to get those queues back. If it runs, give one of the two another QUEEN_S3_PREFIX. "+
-			"Delete the object only to give those queues up", k.key(), errForeign, len(stored.Queues))
+		return true, fmt.Errorf("%s %w, and lists %d queue(s). If that cluster runs, give one of the two another "+
+			"QUEEN_S3_PREFIX. If nobody needs those queues, delete the object. If this cluster was meant to continue "+
+			"them, save its data, which the next step discards, and start all nodes again on empty directories",
+			k.key(), errForeign, len(stored.Queues))
 	case !isOurs && len(v.queues) == 0:
 		return true, nil
 	case !isWriter && stored.Cluster == v.self && k.state.Now().Sub(stored.At).Abs() < 2*k.interval():
@@ -279,7 +281,10 @@ func (k *Keeper) adopt(ctx context.Context, stored *roster) (view, error) {
 	if v.isTakingOver && stored.Cluster != v.self && (!k.hasLooked.Load() || !v.recovery.Unconfirmed()) {
 		queues = slices.Sorted(maps.Keys(stored.Queues))
 	}
-	if v.knows(stored.Cluster) {
+	if !v.knows(stored.Cluster) {
+		k.foreign.Store(stored)
+	} else {
+		k.foreign.Store(nil)
 		if err := k.load(ctx, v, stored, queues); err != nil {
 			return v, fmt.Errorf("load the queues of %s: %w", k.key(), err)
 		}

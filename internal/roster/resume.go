@@ -42,19 +42,23 @@ func (k *Keeper) progressOf(queue string) (p progress, _ error) {
 // CheckResume returns why a queue whose lake is ahead must not be resumed. Unless acceptLoss is set, that includes
 // a resume after which consumers could not read records that the roster has promised them.
 func (k *Keeper) CheckResume(queue string, acceptLoss bool) error {
+	foreign := k.foreign.Load()
 	switch p, err := k.progressOf(queue); {
 	case p.loading != "":
 		return fmt.Errorf("it is not loaded from the lake yet, and continues by itself once it is: %s", p.loading)
 	case acceptLoss || err != nil:
 		return err
+	case foreign != nil && foreign.Queues[queue] != nil:
+		return errors.New("the roster of another cluster lists it with a history: see `queen status`; " +
+			"to give that history up, delete the roster and resume again")
 	case p.isShadowed:
 		return errors.New("it got records before the roster could be read, so it lacks its history, options and " +
 			"groups: to get them back, save its records and start all nodes again on empty directories; " +
 			"to give them up, resume with --accept-loss")
 	case p.loadedUntil != 0:
 		return fmt.Errorf("the original has mirrored more records since this cluster loaded the queue, and "+
-			"consumers will not get them: resume with --accept-loss; queries still find them, from %s on, and "+
-			"`queen lake replay --into` copies them to another queue", p.loadedUntil.ISO())
+			"consumers will not get them: to copy them to another queue, first run `queen lake replay` with "+
+			"--into and --from %s; then resume with --accept-loss", p.loadedUntil.ISO())
 	}
 	return nil
 }
