@@ -105,6 +105,7 @@ linters:
           files:
             - "${base-path}/broker/client/**"
             - "${base-path}/broker/protocol/**"
+            - "${base-path}/internal/brokerhttp/**"
             - "${base-path}/internal/base/{jsontext,retry,secret}/**"
             - "${base-path}/internal/sinkstate/**"
             - "${base-path}/stages/{record,sinkapi}/**"
@@ -117,6 +118,7 @@ linters:
             - queen/internal/base/jsontext
             - queen/internal/base/retry
             - queen/internal/base/secret
+            - queen/internal/brokerhttp
             - queen/internal/sinkstate
             - queen/stages/record
             - queen/stages/sinkapi
@@ -124,9 +126,9 @@ linters:
           list-mode: lax
           files: ["${base-path}/internal/cli/**", "!$test"]
           deny:
-            - {pkg: queen/broker/api, desc: "use broker/client"}
-            - {pkg: queen/internal/admin, desc: "use broker/client"}
-            - {pkg: queen/internal/controlplane, desc: "use broker/client"}
+            - {pkg: queen/broker/api, desc: "use internal/adminclient"}
+            - {pkg: queen/internal/admin, desc: "use internal/adminclient"}
+            - {pkg: queen/internal/controlplane, desc: "use internal/adminclient"}
         source-and-window:
           list-mode: lax
           files: ["${base-path}/source/**", "${base-path}/window/**", "!$test"]
@@ -169,7 +171,7 @@ linters:
             - {pkg: queen/, desc: "the rules of a table need neither the stages nor the sink"}
         broker:
           list-mode: lax
-          files: ["${base-path}/broker/**", "!$test"]
+          files: ["${base-path}/broker/**", "!${base-path}/broker/client/**", "!$test"]
           allow:
             - queen/broker
             - queen/stages/record
@@ -236,6 +238,8 @@ linters:
             - queen/internal/lake$
             - queen/internal/lake/parquetfile
             - queen/broker/client
+            - queen/internal/adminclient
+            - queen/internal/brokerhttp
             - queen/broker/protocol
             - queen/internal/sinkstate
             - queen/internal/base

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -10,7 +11,9 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"reflect"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -19,8 +22,11 @@ import (
 
 	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 	"queen/internal/config"
 	"queen/internal/node"
+	"queen/internal/testutil/rounds"
 )
 
 // TestMain runs one broker for all tests and examples, at QUEEN_BROKER.
@@ -50,6 +56,7 @@ var queues atomic.Int64
 // fixture is a new queue, and a client that reaches the broker through a proxy.
 type fixture struct {
 	*client.Client
+	admin *adminclient.Client
 	t     *testing.T
 	queue string
 	// intercept, if set, handles the next request instead of the broker.
@@ -75,6 +82,8 @@ func newFixture(t *testing.T) *fixture {
 	t.Cleanup(proxy.Close)
 
 	f.Client, err = client.New(client.Options{Address: proxy.URL, Warn: func(err error) { f.warnings <- err }})
+	f.check(err)
+	f.admin, err = adminclient.New(brokerhttp.Options{Address: address.String()})
 	f.check(err)
 	return f
 }
@@ -111,8 +120,7 @@ func (f *fixture) push(payloads string) {
 
 func (f *fixture) configure(option string, value any) {
 	f.t.Helper()
-	_, err := f.Configure(f.t.Context(), f.queue, map[string]any{option: value})
-	f.check(err)
+	f.check(f.Configure(f.t.Context(), f.queue, map[string]any{option: value}))
 }
 
 // expectPop checks the payloads that the default group gets next.
@@ -134,8 +142,11 @@ func TestRetriedPushStoresItemsWithoutIDsOnce(t *testing.T) {
 	f := newFixture(t)
 	batch := items("1 1.0")
 	f.loseNextResponse()
-	for _, want := range []client.PushResult{{Duplicates: 2}, {Stored: 2}} { // the second call has new IDs
-		if got, err := f.Push(t.Context(), f.queue, batch...); got != want || err != nil {
+	for _, want := range []client.PushResult{
+		{Offsets: []int64{0, 1}, Duplicates: 2},
+		{Offsets: []int64{2, 3}, Stored: 2}, // the second call has new IDs
+	} {
+		if got, err := f.Push(t.Context(), f.queue, batch...); !reflect.DeepEqual(got, want) || err != nil {
 			t.Fatalf("got %+v (%v), want %+v", got, err, want)
 		}
 	}
@@ -178,7 +189,7 @@ func TestPopWithAutoAckIsNeverRepeated(t *testing.T) {
 	}
 
 	f.onNextRequest(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
-	if _, err := f.Pop(t.Context(), request); !client.HasStatus(err, http.StatusServiceUnavailable) {
+	if _, err := f.Pop(t.Context(), request); !brokerhttp.HasStatus(err, http.StatusServiceUnavailable) {
 		t.Fatalf("got %v, want the 503", err)
 	}
 	f.expectPop("2 3")
@@ -207,6 +218,7 @@ func TestPopAckAndFetchAreRetried(t *testing.T) {
 }
 
 func TestConsumeKeepsOrderAfterFailureAndGivesBackTheRest(t *testing.T) {
+	rounds.Slow(t)
 	f := newFixture(t)
 	f.configure("retryLimit", 1)
 	f.push("1 2 3 4 5")
@@ -230,7 +242,7 @@ func TestConsumeKeepsOrderAfterFailureAndGivesBackTheRest(t *testing.T) {
 	}
 
 	f.expectPop("4 5")
-	page, err := f.DeadLetters(t.Context(), client.LetterFilter{Queue: f.queue}, 10)
+	page, err := f.admin.DeadLetters(t.Context(), adminclient.LetterFilter{Queue: f.queue}, 10)
 	if err != nil || page.Total != 1 {
 		t.Errorf("got %+v (%v), want one dead letter", page, err)
 	}
@@ -245,7 +257,7 @@ func TestConsumeInterruptsHandlerThatHasLostItsLease(t *testing.T) {
 	var cause error
 	request := client.PopRequest{Queue: f.queue, Group: "g", LeaseTime: time.Second}
 	err := f.Consume(ctx, request, func(handling context.Context, _ client.Message) error {
-		_, err := f.Seek(ctx, "g", f.queue, "", protocol.SeekRequest{ToEnd: true})
+		_, err := f.admin.Seek(ctx, "g", f.queue, "", protocol.SeekRequest{ToEnd: true})
 		f.check(err)
 		<-handling.Done()
 		cause = context.Cause(handling)
@@ -262,7 +274,7 @@ func TestPanicKeepsTheAcksOfEarlierMessages(t *testing.T) {
 	f.push("1 2")
 	defer func() {
 		cause := recover()
-		groups, err := f.Group(t.Context(), "panics", "")
+		groups, err := f.admin.Group(t.Context(), "panics", "")
 		f.check(err)
 		if lag := *groups[f.queue].Partitions[0].OffsetLag; cause != "crash" || lag != 1 {
 			t.Errorf("got the panic %v and a lag of %d, want 1", cause, lag)
@@ -295,8 +307,155 @@ func TestRedirectToAnotherServerFailsAtOnce(t *testing.T) {
 }
 
 func TestPrintedClientHasNoSecret(t *testing.T) {
-	c, err := client.New(client.Options{Address: "http://user:hunter2@host", Token: "hunter2"})
-	if text := fmt.Sprintf("%v %+v %#v", c, c, c); err != nil || strings.Contains(text, "hunter2") {
+	token := "hunter2"
+	opts := client.Options{Address: "a,http://user:hunter2@host", Token: token}
+	c, err := client.New(opts)
+	if text := fmt.Sprintf("%v %+v %#v %v %+v %#v", c, c, c, opts, &opts, opts); err != nil || strings.Contains(text, "hunter2") {
 		t.Errorf("got %s (%v)", text, err)
+	}
+}
+
+func TestAckChoosesARepeatedTransactionIDByItsOffset(t *testing.T) {
+	f := newFixture(t)
+	f.configure("dedupWindowSeconds", 0)
+	for _, item := range items("0 1 2") {
+		item.TxID = "same"
+		_, err := f.Push(t.Context(), f.queue, item)
+		f.check(err)
+	}
+
+	lease := f.expectPop("0 1 2")
+	acks := lease.Acks(client.Completed)
+	acks[2].Status = client.DeadLettered
+	f.check(f.Ack(t.Context(), lease, acks...))
+	page, err := f.admin.DeadLetters(t.Context(), adminclient.LetterFilter{Queue: f.queue}, 10)
+	f.check(err)
+	if payload, err := f.admin.DeadLetterPayload(t.Context(), page.Letters[0].ID); string(payload) != "2" {
+		t.Errorf("the dead letter is %s (%v)", payload, err)
+	}
+}
+
+func TestNewGroupStartsAtTheNewestRecordOnRequest(t *testing.T) {
+	f := newFixture(t)
+	request := client.PopRequest{Queue: f.queue, Group: "g", FromNewest: true}
+	for want := range 2 {
+		f.push("1")
+		if lease, err := f.Pop(t.Context(), request); len(lease.Messages) != want || err != nil {
+			t.Errorf("got %+v (%v), want %d message(s)", lease, err, want)
+		}
+	}
+}
+
+func TestConfigureConvertsDurations(t *testing.T) {
+	f := newFixture(t)
+	f.check(f.Configure(t.Context(), f.queue, map[string]any{"leaseTime": time.Minute, "retryDelay": time.Second}))
+	for _, bad := range []map[string]any{{"leaseTime": time.Millisecond}, {"retryLimit": time.Second}, {"typo": 1}} {
+		if err := f.Configure(t.Context(), f.queue, bad); err == nil {
+			t.Errorf("%v was accepted", bad)
+		}
+	}
+
+	queue, err := f.admin.Queue(t.Context(), f.queue)
+	f.check(err)
+	var got struct{ LeaseTime, RetryDelay int }
+	if err := json.Unmarshal(queue.Options, &got); got.LeaseTime != 60 || got.RetryDelay != 1000 {
+		t.Errorf("options: %s (%v)", queue.Options, err)
+	}
+}
+
+func TestRequestGoesToTheNextNodeOnlyIfThatIsSafe(t *testing.T) {
+	f := newFixture(t)
+	crashing := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		f.broker.ServeHTTP(httptest.NewRecorder(), r)
+		panic(http.ErrAbortHandler)
+	}))
+	defer crashing.Close()
+	connect := func() {
+		var err error
+		address := "127.0.0.1:1, " + crashing.URL + "," + os.Getenv("QUEEN_BROKER")
+		f.Client, err = client.New(client.Options{Address: address, Warn: func(error) {}})
+		f.check(err)
+	}
+
+	connect()
+	f.push("1 2 3")
+	connect()
+	if lease, err := f.Pop(t.Context(), client.PopRequest{Queue: f.queue, Batch: 1, AutoAck: true}); err == nil {
+		t.Errorf("got %+v, which hides the loss of the first message", lease)
+	}
+	f.expectPop("2 3")
+
+	for _, bad := range []string{"a,", "https://a,b"} {
+		if _, err := client.New(client.Options{Address: bad}); err == nil {
+			t.Errorf("%s was accepted", bad)
+		}
+	}
+}
+
+func TestRequestThatWasNeverSentFailsAtOnceAndIsNotInDoubt(t *testing.T) {
+	server := httptest.NewTLSServer(nil)
+	defer server.Close()
+	noToken := func(context.Context) (string, error) { return "", errors.New("no token") }
+	for want, opts := range map[string]client.Options{
+		"Options.CAFile": {Address: "https://127.0.0.1:1," + server.URL},
+		"HTTPS client":   {Address: strings.Replace(os.Getenv("QUEEN_BROKER"), "http", "https", 1)},
+		"no token":       {NewToken: noToken},
+		"invalid header": {Token: "line\n"},
+	} {
+		c, err := client.New(opts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		result, err := c.Push(t.Context(), "q", items("1")...)
+		if result.Unknown || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: a push returned %+v (%v)", want, result, err)
+		}
+		if err := c.Consume(t.Context(), client.PopRequest{Queue: "q"}, nil); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: a consumer returned %v", want, err)
+		}
+	}
+}
+
+func TestOutageOfAHandlerMakesNoDeadLetterOfAGoodMessage(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	for _, c := range []struct{ consumers, bad int }{{1, 0}, {4, 0}, {1, 1}, {4, 1}} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			f := newFixture(t)
+			batch := items(strings.Repeat("1 ", 80))
+			for i := range batch {
+				batch[i].Partition = fmt.Sprint(i % 8)
+			}
+			if c.bad > 0 {
+				batch[0].Payload = []byte("0")
+			}
+			_, err := f.Push(t.Context(), f.queue, batch...)
+			f.check(err)
+
+			ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+			defer stop()
+			var handled atomic.Int64
+			good := int64(len(batch) - c.bad)
+			recovery := sync.OnceValue(func() time.Time { return time.Now().Add(2 * time.Second) })
+			handle := func(_ context.Context, m client.Message) error {
+				if m.Payload[0] == '0' || (handled.Load() >= 20 && time.Now().Before(recovery())) {
+					return errors.New("failed")
+				}
+				if handled.Add(1) == good {
+					stop()
+				}
+				return nil
+			}
+			var consumers sync.WaitGroup
+			for range c.consumers {
+				consumers.Go(func() { _ = f.Consume(ctx, client.PopRequest{Queue: f.queue, Partitions: 2}, handle) })
+			}
+			consumers.Wait()
+
+			page, err := f.admin.DeadLetters(t.Context(), adminclient.LetterFilter{Queue: f.queue}, 100)
+			if len(page.Letters) != c.bad || handled.Load() != good || err != nil {
+				t.Errorf("%d handled, and %d dead letters (%v)", handled.Load(), len(page.Letters), err)
+			}
+		})
 	}
 }

@@ -23,11 +23,11 @@ func ExampleClient_Push() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Println(result.Stored, "stored,", result.Duplicates, "duplicate")
+		fmt.Println(result.Stored, "stored,", result.Duplicates, "duplicate, at", result.Offsets)
 	}
 	// Output:
-	// 1 stored, 0 duplicate
-	// 0 stored, 1 duplicate
+	// 1 stored, 0 duplicate, at [0]
+	// 0 stored, 1 duplicate, at [0]
 }
 
 func ExampleClient_Consume() {
@@ -100,11 +100,22 @@ func ExampleClient_Fetch() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	if results[0].Error != "" {
-		log.Fatal(results[0].Error)
+	if results[0].Err != nil {
+		log.Fatal(results[0].Err)
 	}
 	for _, r := range results[0].Records {
 		fmt.Printf("offset %d: %s\n", r.Offset, r.Payload)
 	}
 	// Output: offset 0: 4.50
+}
+
+func ExampleClient_Configure() {
+	queen, err := client.New(client.Options{Address: os.Getenv("QUEEN_BROKER")})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	options := map[string]any{"retentionEnabled": true, "retentionSeconds": 24 * time.Hour, "retryLimit": 10}
+	fmt.Println(queen.Configure(context.Background(), "invoices", options))
+	// Output: <nil>
 }

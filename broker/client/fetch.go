@@ -4,29 +4,31 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"queen/broker/protocol"
-	"queen/stages/record"
+	"queen/internal/brokerhttp"
 )
 
 // Record is a stored record.
 type Record struct {
 	Partition string
-	Offset    int64         // counts the partition's records from 0
-	TxID      string        // the transaction ID
-	TS        record.Micros // when the broker stored the record
-	Payload   []byte        // the producer's JSON text, byte for byte
+	Offset    int64     // the position in the partition; it increases with each record
+	TxID      string    // the transaction ID
+	Timestamp time.Time // when the broker stored the record
+	Payload   []byte    // the producer's JSON text, byte for byte
 }
 
 // FetchRequest asks for the records of up to 1,024 partitions. MaxBytes limits the payloads, and 0
 // selects the broker's default: 1 MiB for each entry.
 type FetchRequest struct {
-	Entries   []FetchEntry `json:"entries"`
-	MaxBytes  int64        `json:"maxBytes,omitempty"`  // the limit for all entries together
-	MaxWaitMs int64        `json:"maxWaitMs,omitempty"` // how long to wait for a first record, up to 30,000
-	// History asks for removed records too, if their queue has a history. An audit of the lake must not.
+	Entries  []FetchEntry  `json:"entries"`
+	MaxBytes int64         `json:"maxBytes,omitempty"` // the limit for all entries together
+	Wait     time.Duration `json:"-"`                  // how long to wait for a first record, up to 30 s
+	// History also reads the records that retention has removed, from the lake (docs/history.md).
 	History bool `json:"history,omitempty"`
 }
 
@@ -38,32 +40,35 @@ type FetchEntry struct {
 	MaxBytes  int64  `json:"maxBytes,omitempty"`
 }
 
-// FetchResult is the answer to one FetchEntry. The partition has the offsets Low <= offset < High.
+// The errors of a FetchResult.
+var (
+	ErrNoQueue = errors.New("the queue does not exist")
+	// ErrOffsetOutOfRange means that the offset is below Low or above High. A node that is behind the others may
+	// report a High that is too low, so repeat a fetch above High before you move back.
+	ErrOffsetOutOfRange = errors.New("the offset is out of range")
+)
+
+// FetchResult is the answer to one FetchEntry. The partition contains the offsets Low <= offset < High.
 type FetchResult struct {
 	Records   []Record // the payload of a Kafka record is its envelope (docs/reference/formats.md, section 11)
 	Low, High int64
-	SkippedTo int64  // if the requested offset is given up, the next offset that is not; otherwise 0
-	Error     string // empty, protocol.OffsetOutOfRange, or protocol.UnknownPartition if there is no such queue
+	SkippedTo int64 // if no record can be read at the requested offset, where the fetch has continued; otherwise 0
+	Err       error // nil, ErrNoQueue or ErrOffsetOutOfRange
 }
 
-// Fetch reads records by offset, without a group or a lease. It returns one result for each entry,
-// which has an Error of its own. To continue, fetch from the offset after the last record.
+// Fetch reads records by offset, without a group or a lease. It returns one result for each entry. To continue,
+// fetch from the offset after the last record, or from SkippedTo if that is set and there are no records.
 func (c *Client) Fetch(ctx context.Context, request FetchRequest) ([]FetchResult, error) {
-	return retrying(ctx, c, func() ([]FetchResult, error) { return c.FetchOnce(ctx, request) })
-}
-
-// FetchOnce is like Fetch, but does not retry.
-//
-// "queen lake verify" compares the lake with these records. The broker and the sink use package
-// jsontext, so a bug there could go unnoticed if Fetch used it too. Fetch therefore parses the
-// records with encoding/json.
-func (c *Client) FetchOnce(ctx context.Context, request FetchRequest) ([]FetchResult, error) {
 	if len(request.Entries) == 0 {
 		return nil, nil
 	}
 
+	encoded := struct {
+		FetchRequest
+		MaxWaitMs int64 `json:"maxWaitMs,omitempty"`
+	}{FetchRequest: request, MaxWaitMs: request.Wait.Milliseconds()}
 	var body []byte
-	if err := c.call(ctx, http.MethodPost, protocol.FetchPath, request, &body); err != nil {
+	if err := c.conn().CallWithRetry(ctx, http.MethodPost, protocol.FetchPath, encoded, &body); err != nil {
 		return nil, err
 	}
 
@@ -83,102 +88,48 @@ func (c *Client) FetchOnce(ctx context.Context, request FetchRequest) ([]FetchRe
 	return results, nil
 }
 
-// OffsetResult is the position of a time in a partition.
-type OffsetResult struct {
-	Offset         *int64 // of the first record at or after the time; nil if there is none
-	LogStartOffset int64
-}
-
-// Offsets finds a time in up to 1,024 partitions of a queue. history is as in FetchRequest.
-func (c *Client) Offsets(
-	ctx context.Context, queue string, partitions []string, at record.Micros, history bool,
-) ([]OffsetResult, error) {
-	entries := make([]map[string]string, len(partitions))
-	for i, name := range partitions {
-		entries[i] = map[string]string{"queue": queue, "partition": name, "timestamp": max(at, 0).ISO()}
-	}
-
-	request := map[string]any{"entries": entries, "history": history}
-	resp, err := callWithRetry[struct{ Entries []OffsetResult }](ctx, c, http.MethodPost, protocol.OffsetsPath, request)
-	return resp.Entries, err
-}
-
 // parseFetchResponse decodes a response field by field. A payload may be nested 10,000 levels
 // deep, which is the limit of encoding/json, so decoding the whole response at once could fail.
+//
+// "queen lake verify" compares the lake with these records. The broker and the sink use package
+// jsontext, so a bug there could go unnoticed if this function used it too.
 func parseFetchResponse(body []byte) (results []FetchResult, err error) {
 	d := json.NewDecoder(bytes.NewReader(body))
 	var result FetchResult
 	readRecord := func() error {
 		var row Record
-		var ts isoTime
-		err := decodeObject(d, map[string]any{
-			"offset": &row.Offset, "transactionId": &row.TxID, "ts": &ts, "payload": (*json.RawMessage)(&row.Payload),
+		err := brokerhttp.DecodeObject(d, map[string]any{
+			"offset": &row.Offset, "transactionId": &row.TxID, "ts": &row.Timestamp,
+			"payload": (*json.RawMessage)(&row.Payload),
 		})
-		row.TS = record.Micros(ts)
 		result.Records = append(result.Records, row)
 		return err
 	}
 
 	readEntry := func() error {
 		result = FetchResult{}
-		err := decodeObject(d, map[string]any{
-			"records": readRecord, "logStartOffset": &result.Low, "highWatermark": &result.High, "error": &result.Error,
+		var code string
+		err := brokerhttp.DecodeObject(d, map[string]any{
+			"records": readRecord, "logStartOffset": &result.Low, "highWatermark": &result.High, "error": &code,
 			"skippedTo": &result.SkippedTo,
 		})
+		result.Err = fetchError(code)
 		results = append(results, result)
 		return err
 	}
 
-	err = decodeObject(d, map[string]any{"entries": readEntry})
+	err = brokerhttp.DecodeObject(d, map[string]any{"entries": readEntry})
 	return results, err
 }
 
-// decodeObject decodes the fields of the next object into their targets, and skips fields that
-// have no target. A target is a pointer, or a function that reads one element of an array.
-func decodeObject(d *json.Decoder, targets map[string]any) error {
-	return decodeEach(d, '{', func() error {
-		token, err := d.Token()
-		if err != nil {
-			return err
-		}
-
-		name, _ := token.(string)
-		switch target := targets[name].(type) {
-		case nil:
-			return d.Decode(new(json.RawMessage))
-		case func() error:
-			return decodeEach(d, '[', target)
-		default:
-			return d.Decode(target)
-		}
-	})
-}
-
-// decodeEach calls read for each field or element of the next object or array.
-func decodeEach(d *json.Decoder, opening json.Delim, read func() error) error {
-	token, err := d.Token()
-	if err != nil {
-		return err
+func fetchError(code string) error {
+	switch code {
+	case "":
+		return nil
+	case protocol.UnknownPartition:
+		return ErrNoQueue
+	case protocol.OffsetOutOfRange:
+		return ErrOffsetOutOfRange
 	}
-	if token != opening {
-		return fmt.Errorf("found %v, expected %v", token, opening)
-	}
-
-	for d.More() {
-		if err := read(); err != nil {
-			return err
-		}
-	}
-	_, err = d.Token() // the decoder checks that this is the closing bracket
-	return err
-}
-
-// isoTime is a timestamp in a response.
-type isoTime record.Micros
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (t *isoTime) UnmarshalText(text []byte) error {
-	at, err := record.ParseISO(string(text))
-	*t = isoTime(at)
-	return err
+	return errors.New(code)
 }

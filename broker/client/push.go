@@ -1,28 +1,19 @@
 package client
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"time"
 	"unicode/utf8"
 
 	"github.com/google/uuid"
 
-	"queen/broker/protocol"
 	"queen/internal/base/jsontext"
-)
-
-// Good limits for one push. Larger batches are hardly faster.
-const (
-	BatchBytes = 1 << 20
-	BatchItems = 5000
+	"queen/internal/brokerhttp"
 )
 
 // minDedupWindow is how long a queue must remember transaction IDs, so that a push can safely be
-// sent again. It exceeds callTimeout plus RetryTime.
+// sent again. It exceeds the time limit of one attempt plus brokerhttp.RetryTime.
 const minDedupWindow = 5 * time.Minute
 
 // Item is a record to push.
@@ -34,10 +25,13 @@ type Item struct {
 	Payload []byte // one JSON value, which is stored byte for byte, without the white space around it
 }
 
-// PushResult counts the items of a push.
+// PushResult describes the items of a push.
 type PushResult struct {
-	Stored     int
-	Duplicates int // items whose transaction ID the partition had, perhaps from an earlier attempt
+	// Offsets contains the offset of each item in its partition, in the order of the items. For a duplicate, that is
+	// the offset of the record that was stored first.
+	Offsets    []int64
+	Stored     int // items that are new
+	Duplicates int // items whose transaction ID the partition already contained, perhaps from an earlier attempt
 	// Unknown is set with an error if the items may have been stored nevertheless.
 	Unknown bool
 }
@@ -55,16 +49,17 @@ func (c *Client) Push(ctx context.Context, queue string, items ...Item) (result 
 	}
 
 	unknown := false
-	err = c.Retry(ctx, func() (err error) {
+	err = c.conn().Retry(ctx, func() (err error) {
 		if unknown {
 			if err := c.checkDeduplication(ctx, queue); err != nil {
 				return err
 			}
 		}
-		result, err = c.PushOnce(ctx, body, len(items))
-		unknown = unknown || OutcomeUnknown(err)
+		result.Offsets, result.Duplicates, err = c.conn().PushEncoded(ctx, body, len(items))
+		unknown = unknown || brokerhttp.OutcomeUnknown(err)
 		return err
 	})
+	result.Stored = len(result.Offsets) - result.Duplicates
 	result.Unknown = unknown && err != nil
 	return result, err
 }
@@ -72,7 +67,7 @@ func (c *Client) Push(ctx context.Context, queue string, items ...Item) (result 
 func encodePush(queue string, items []Item) ([]byte, error) {
 	size := 0
 	for _, it := range items {
-		size += it.Size() + len(queue)
+		size += brokerhttp.Item(it).Size() + len(queue)
 	}
 
 	body := append(make([]byte, 0, size), `{"items":[`...)
@@ -93,64 +88,17 @@ func encodePush(queue string, items []Item) ([]byte, error) {
 		if i > 0 {
 			body = append(body, ',')
 		}
-		body = it.Append(body, queue)
+		body = brokerhttp.Item(it).Append(body, queue)
 	}
 	return append(body, "]}"...), nil
 }
 
-// PushOnce sends the encoded body of a push of n items. It does not retry.
-func (c *Client) PushOnce(ctx context.Context, body []byte, n int) (PushResult, error) {
-	response, err := call[[]byte](ctx, c, http.MethodPost, protocol.PushPath, body)
-	if err != nil {
-		return PushResult{}, err
-	}
-
-	// Decoding would cost far more. No ID or name can match, because JSON escapes the quotes in a string.
-	stored := bytes.Count(response, []byte(`"status":"queued"`))
-	duplicates := bytes.Count(response, []byte(`"status":"duplicate"`))
-	if stored+duplicates != n {
-		return PushResult{}, fmt.Errorf("%s confirmed %d of %d records: check that it is a broker, and that no proxy "+
-			"changes its responses", c.url.Redacted(), stored+duplicates, n)
-	}
-	return PushResult{Stored: stored, Duplicates: duplicates}, nil
-}
-
 // checkDeduplication fails if the queue may forget the transaction IDs of a push before its retry.
 func (c *Client) checkDeduplication(ctx context.Context, queue string) error {
-	window, known, err := c.DedupWindow(ctx, queue)
+	window, known, err := c.conn().DedupWindow(ctx, queue)
 	if known && window < minDedupWindow.Seconds() {
 		return fmt.Errorf("a request failed, and repeating it could store duplicates: "+
 			"the queue's dedupWindowSeconds is %v, below %v", window, minDedupWindow.Seconds())
 	}
 	return err
-}
-
-// DedupWindow returns the dedupWindowSeconds of a queue. known is false if the queue does not exist
-// or the token may not read it.
-func (c *Client) DedupWindow(ctx context.Context, name string) (seconds float64, known bool, _ error) {
-	queue, err := c.Queue(ctx, name)
-	if HasStatus(err, http.StatusForbidden) {
-		return 0, false, nil
-	} else if queue == nil {
-		return 0, false, err
-	}
-	var options struct{ DedupWindowSeconds float64 }
-	err = json.Unmarshal(queue.Options, &options)
-	return options.DedupWindowSeconds, err == nil, err
-}
-
-// Size estimates how many bytes the item adds to a request.
-func (it Item) Size() int { return len(it.Partition) + len(it.TxID) + len(it.Payload) + 64 }
-
-// Append appends the item to dst as an element of the "items" array of a push. The payload is
-// copied unchanged.
-func (it Item) Append(dst []byte, queue string) []byte {
-	dst = jsontext.AppendQuoted(append(dst, `{"queue":`...), queue)
-	if it.Partition != "" {
-		dst = jsontext.AppendQuoted(append(dst, `,"partition":`...), it.Partition)
-	}
-	if it.TxID != "" {
-		dst = jsontext.AppendQuoted(append(dst, `,"transactionId":`...), it.TxID)
-	}
-	return append(append(append(dst, `,"payload":`...), it.Payload...), '}')
 }

@@ -15,10 +15,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"queen/broker/client"
 	"queen/broker/service/jwtauth"
+	"queen/internal/adminclient"
 	"queen/internal/base/secret"
 	"queen/internal/base/shell"
+	"queen/internal/brokerhttp"
 	"queen/internal/config"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -35,7 +36,7 @@ type BrokerFlags struct {
 func (f *BrokerFlags) Register(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.address, "broker", "",
-		"`address` of any node, as HOST:PORT or a URL (default: QUEEN_BROKER, or "+client.DefaultAddress+")")
+		"`address` of any node, or several with commas (default: QUEEN_BROKER, or "+brokerhttp.DefaultAddress+")")
 	flags.StringVar(&f.token, "token", "", "JWT or API key; other users can see it in ps (default: QUEEN_TOKEN)")
 	flags.StringVar(&f.tokenFile, "token-file", "", "`file` that holds the token (default: QUEEN_TOKEN_FILE)")
 	flags.StringVar(&f.caFile, "ca-file", "", "PEM `file` of the CA of an https broker (default: QUEEN_CA_FILE)")
@@ -44,7 +45,7 @@ func (f *BrokerFlags) Register(cmd *cobra.Command) {
 	// An empty --broker is an error. Otherwise a script with an unset variable would silently use
 	// the default broker.
 	cmd.PreRunE = func(*cobra.Command, []string) error {
-		if _, err := client.ParseAddress(f.address); err != nil && flags.Changed("broker") {
+		if _, err := brokerhttp.ParseAddresses(f.address); err != nil && flags.Changed("broker") {
 			return fmt.Errorf("--broker is invalid: %w", err)
 		}
 		return nil
@@ -57,7 +58,7 @@ func (f *BrokerFlags) IsSet(environ []string) bool {
 }
 
 // BrokerAction is the body of a command that sends requests to a broker.
-type BrokerAction func(ctx context.Context, cmd *cobra.Command, broker *client.Client, args []string) error
+type BrokerAction func(ctx context.Context, cmd *cobra.Command, broker *adminclient.Client, args []string) error
 
 // WithBroker adds the client flags to cmd, and sets cmd.RunE to call do with a client of the
 // broker.
@@ -204,12 +205,12 @@ func AddTenantFlag(cmd *cobra.Command, tenant *string, usage string) {
 
 // ClientOptions returns the options of a client without a token, which retries in silence. caFile is
 // the value of --ca-file.
-func ClientOptions(environ []string, address, caFile string) client.Options {
-	return client.Options{
+func ClientOptions(environ []string, address, caFile string) brokerhttp.Options {
+	return brokerhttp.Options{
 		Address: address,
 		CAFile:  cmp.Or(caFile, config.ClientCAFile(environ)),
 		Warn:    func(error) {},
-		Names: client.OptionNames{
+		Names: brokerhttp.OptionNames{
 			Address: "--broker or QUEEN_BROKER",
 			Token:   "QUEEN_TOKEN or --token-file",
 			CAFile:  "--ca-file or QUEEN_CA_FILE",
@@ -219,13 +220,13 @@ func ClientOptions(environ []string, address, caFile string) client.Options {
 
 // NewClient returns a client that is configured by the flags and the environment. A flag overrides
 // its environment variable.
-func (f *BrokerFlags) NewClient(environ []string) (_ *client.Client, err error) {
-	opts := ClientOptions(environ, cmp.Or(f.address, config.ClientBroker(environ), client.DefaultAddress), f.caFile)
+func (f *BrokerFlags) NewClient(environ []string) (_ *adminclient.Client, err error) {
+	opts := ClientOptions(environ, cmp.Or(f.address, config.ClientBroker(environ), brokerhttp.DefaultAddress), f.caFile)
 	opts.Tenant = f.Tenant
 	if f.warn != nil {
 		opts.Warn = f.warn
 	}
-	if _, err := client.ParseAddress(opts.Address); err != nil {
+	if _, err := brokerhttp.ParseAddresses(opts.Address); err != nil {
 		return nil, ExitError{Code: ExitConfig, Err: fmt.Errorf("QUEEN_BROKER is invalid: %w", err)}
 	}
 
@@ -237,7 +238,7 @@ func (f *BrokerFlags) NewClient(environ []string) (_ *client.Client, err error) 
 			return nil, err
 		}
 	}
-	return client.New(opts)
+	return adminclient.New(opts)
 }
 
 func (f *BrokerFlags) readToken(environ []string) (secret.String, error) {
@@ -261,9 +262,12 @@ func FlushCommandLine(cmd *cobra.Command) string { return CommandLine(cmd, "sink
 func CommandLine(cmd *cobra.Command, command string) string {
 	line := "queen " + command
 	if flag := cmd.Flag("broker"); flag != nil && flag.Changed {
-		if broker, err := client.ParseAddress(flag.Value.String()); err == nil {
-			broker.User = nil
-			line += " --broker " + broker.String()
+		nodes, _ := brokerhttp.ParseAddresses(flag.Value.String())
+		separator := " --broker "
+		for _, node := range nodes {
+			node.User = nil
+			line += separator + node.String()
+			separator = ","
 		}
 	}
 	for _, name := range []string{"token-file", "ca-file"} {
@@ -319,7 +323,7 @@ func tokenSource(environ []string) (func(context.Context) (secret.String, error)
 }
 
 // QueueColumns returns the columns of a queue, and whether the queue exists.
-func QueueColumns(ctx context.Context, c *client.Client, queue string) (_ []sinkapi.Column, exists bool, err error) {
+func QueueColumns(ctx context.Context, c *adminclient.Client, queue string) (_ []sinkapi.Column, exists bool, err error) {
 	q, err := c.Queue(ctx, queue)
 	if q == nil {
 		return nil, false, err

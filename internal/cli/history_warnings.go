@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -19,7 +19,7 @@ const HistoryBeginsAgain = "its history begins again, so consumers can no longer
 
 // HistoryQueues returns the sorted names of a tenant's queues with the option sinkHistoryDays. If
 // queue is not empty, it considers only that queue.
-func HistoryQueues(ctx context.Context, c *client.Client, tenant, queue string) []string {
+func HistoryQueues(ctx context.Context, c *adminclient.Client, tenant, queue string) []string {
 	if tenant != "" && tenant != record.DefaultTenant.String() { // other tenants have no history
 		return nil
 	}
@@ -31,7 +31,7 @@ func HistoryQueues(ctx context.Context, c *client.Client, tenant, queue string) 
 // HistoryQueuesOf returns the sorted names of the queues with sinkHistoryDays that a sink mirrors.
 // If selector is not empty, it considers only the queues that the sink mirrors because of that name
 // or pattern.
-func HistoryQueuesOf(ctx context.Context, c *client.Client, sink, selector string) []string {
+func HistoryQueuesOf(ctx context.Context, c *adminclient.Client, sink, selector string) []string {
 	resp := registeredSinks(ctx, c)
 	sinks := sinkstate.Registrations(resp.Sinks)
 	rest, _ := sinks.Remove(sink, selector)
@@ -41,7 +41,7 @@ func HistoryQueuesOf(ctx context.Context, c *client.Client, sink, selector strin
 }
 
 // registeredSinks returns nothing if the request fails. The command's own request then reports the reason.
-func registeredSinks(ctx context.Context, c *client.Client) protocol.SinksResponse {
+func registeredSinks(ctx context.Context, c *adminclient.Client) protocol.SinksResponse {
 	resp, _ := c.Sinks(ctx)
 	return resp
 }

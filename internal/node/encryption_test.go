@@ -9,7 +9,8 @@ import (
 	"testing"
 	"time"
 
-	cli "queen/broker/client"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
 	"queen/internal/testutil/fakes3"
@@ -96,7 +97,7 @@ func TestEncryptedQueueIsMirroredOnlyWithKey(t *testing.T) {
 func verifyLake(t *testing.T, n *Node, store *fakes3.Server, records int64) {
 	t.Helper()
 	var problems []string
-	c, err := cli.New(cli.Options{Address: n.URL(), Transport: newClient().Transport})
+	c, err := adminclient.New(brokerhttp.Options{Address: n.URL(), Transport: newClient().Transport})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,8 +19,9 @@ import (
 	"time"
 
 	"queen/broker"
-	cli "queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
 	"queen/internal/testutil/proxytest"
@@ -462,7 +463,7 @@ func (f *releaseFixture) checkLake(uploaded []byte) {
 		records += 12
 	}
 
-	client, err := cli.New(cli.Options{Address: f.node.URL(), Transport: newClient().Transport})
+	client, err := adminclient.New(brokerhttp.Options{Address: f.node.URL(), Transport: newClient().Transport})
 	must(f.t, err)
 	options := audit.Options{Options: lake.Options{Prefix: "queen"}, Log: audit.NewLog(client)}
 	summary, err := audit.Verify(f.t.Context(), fakeLakeStore{f.store}, options, func(p lake.Problem) { f.t.Error(p) })

@@ -23,13 +23,14 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
-	cli "queen/broker/client"
 	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
 	"queen/internal/admin"
+	"queen/internal/adminclient"
 	"queen/internal/base/secret"
+	"queen/internal/brokerhttp"
 	"queen/internal/config"
 	"queen/internal/console"
 	"queen/internal/health"
@@ -490,8 +491,8 @@ func (proc *process) sinkStatus() string {
 // log reads the node's records through its API.
 func (proc *process) log() audit.Log { return audit.NewLog(proc.client()) }
 
-func (proc *process) client() *cli.Client {
-	c, err := cli.New(cli.Options{Address: "http://node", Warn: func(error) {}, Transport: proc})
+func (proc *process) client() *adminclient.Client {
+	c, err := adminclient.New(brokerhttp.Options{Address: "http://node", Warn: func(error) {}, Transport: proc})
 	if err != nil {
 		panic(err) // only a CA file can fail
 	}

@@ -3,15 +3,16 @@ package sim
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	cli "queen/broker/client"
-	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/watch"
+	"queen/internal/brokerhttp"
 	nodehistory "queen/internal/history"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -107,14 +108,14 @@ func (proc *process) fetchHistory(queue, partition string, offset, maxBytes int6
 	page.partition = lookUp()
 	entry := cli.FetchEntry{Queue: queue, Partition: partition, Offset: offset, MaxBytes: maxBytes}
 	request := cli.FetchRequest{Entries: []cli.FetchEntry{entry}, History: true}
-	results, err := proc.client().FetchOnce(proc.ctx, request)
+	results, err := proc.client().Fetch(brokerhttp.Once(proc.ctx), request)
 	if err != nil || proc.poweredOff.Load() || page.partition.Name == "" || lookUp().ID != page.partition.ID {
 		return page, false
 	}
 
 	page.FetchResult = results[0]
 	page.first = max(offset, page.SkippedTo)
-	if page.Error == protocol.OffsetOutOfRange {
+	if errors.Is(page.Err, cli.ErrOffsetOutOfRange) {
 		page.first = max(offset, page.Low)
 	}
 	for i, row := range page.Records {
@@ -224,7 +225,7 @@ func (r *historyReader) read(proc *process, partition string, offset, maxBytes i
 	for _, row := range page.Records {
 		id := servedID{partition: partition, id: page.partition.ID, offset: row.Offset}
 		r.served[id] = cmp.Or(r.served[id], string(row.Payload))
-		if row.TS < page.partition.Created || r.served[id] != string(row.Payload) {
+		if record.MicrosOf(row.Timestamp) < page.partition.Created || r.served[id] != string(row.Payload) {
 			sim.fail("%s serves a wrong record at offset %d of %s/%s: %s",
 				proc.machine, row.Offset, r.queue, partition, row.Payload)
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
 	"queen/internal/base/retry"
 )
 
@@ -43,7 +43,7 @@ var OneQueue = Shape{Queues: 1, Partitions: 10, PerAppend: PushBatch}
 
 // producer pushes numbered records.
 type producer struct {
-	broker *client.Client
+	broker *adminclient.Client
 	name   string // the queues are name-0, name-1 and so on
 	shape  Shape
 	source Payloads
@@ -54,7 +54,7 @@ type producer struct {
 // producerSeeds gives each producer its own seed, so that their transaction ids differ.
 var producerSeeds atomic.Uint64
 
-func newProducer(broker *client.Client, name string, s Shape, source Payloads) *producer {
+func newProducer(broker *adminclient.Client, name string, s Shape, source Payloads) *producer {
 	return &producer{broker: broker, name: name, shape: s, source: source, seed: producerSeeds.Add(1)}
 }
 
@@ -81,9 +81,9 @@ func (p *producer) Push(ctx context.Context, first, n int) error {
 	}
 	body = append(body[:len(body)-1], "]}"...)
 
-	result, err := p.broker.PushOnce(ctx, body, n)
-	if err == nil && result.Stored != n {
-		return fmt.Errorf("a push stored %d of %d records", result.Stored, n)
+	_, duplicates, err := p.broker.PushEncoded(ctx, body, n)
+	if err == nil && duplicates > 0 {
+		return fmt.Errorf("a push stored %d of %d records", n-duplicates, n)
 	}
 	return err
 }

@@ -13,7 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 )
 
 func writePayloads(t *testing.T, content string) string {
@@ -47,14 +48,15 @@ func TestLivePushesUseTheUsersPayloadsAndReportTheRealRate(t *testing.T) {
 	broker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		body, _ := io.ReadAll(req.Body) // a short body fails the push
 		time.Sleep(latency)
-		_, _ = io.WriteString(w, strings.Repeat(`"status":"queued"`, bytes.Count(body, []byte(payload))))
+		const result = `{"status":"queued","offset":0}`
+		_, _ = io.WriteString(w, strings.Repeat(result, bytes.Count(body, []byte(payload))))
 		if len(body) > maxPushBytes+1000 {
 			t.Errorf("a push has %d bytes", len(body))
 		}
 	}))
 	defer broker.Close()
 
-	c, err := client.New(client.Options{Address: broker.URL})
+	c, err := adminclient.New(brokerhttp.Options{Address: broker.URL})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,8 +15,9 @@ import (
 	"syscall"
 	"time"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
 	"queen/internal/base/logline"
+	"queen/internal/brokerhttp"
 )
 
 const (
@@ -43,7 +44,7 @@ type Build struct {
 type Process struct {
 	cmd    *exec.Cmd
 	URL    string
-	broker *client.Client
+	broker *adminclient.Client
 	exited chan struct{}
 	wg     sync.WaitGroup
 
@@ -129,7 +130,7 @@ func Start(ctx context.Context, bin Build, dir string, s Settings) (*Process, er
 func (p *Process) waitHealthy(ctx context.Context) error {
 	return p.Wait(ctx, "it is healthy", func() (_ bool, err error) {
 		p.URL = p.Observed().url
-		p.broker, err = client.New(client.Options{Address: p.URL, Transport: transport})
+		p.broker, err = adminclient.New(brokerhttp.Options{Address: p.URL, Transport: transport})
 		if p.URL == "" || err != nil {
 			return false, err
 		}

@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker"
-	"queen/broker/client"
 	"queen/broker/raftnode/snapshot"
+	"queen/internal/adminclient"
 	"queen/internal/base/durable"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
@@ -71,7 +71,7 @@ func NewBackupCommand(environ []string) *cobra.Command {
 	cmd.Flags().IntVar(&keep, "keep", 0, "FILE is a directory, which keeps the newest `N` backups")
 	cmd.Flags().BoolVar(&stale, "stale", false, "save what the node has, even if it is behind or has lost its quorum")
 
-	do := func(ctx context.Context, cmd *cobra.Command, from *client.Client, args []string) (err error) {
+	do := func(ctx context.Context, cmd *cobra.Command, from *adminclient.Client, args []string) (err error) {
 		path := args[0]
 		switch rotates := cmd.Flags().Changed("keep"); {
 		case path == "-" && cli.WantsJSON(cmd):
@@ -201,7 +201,7 @@ func saveBackup(path string, download func(io.Writer) (*snapshot.Manifest, error
 }
 
 // downloadBackup copies a backup to w and verifies its checksums on the way.
-func downloadBackup(ctx context.Context, from *client.Client, stale bool, w io.Writer) (*snapshot.Manifest, error) {
+func downloadBackup(ctx context.Context, from *adminclient.Client, stale bool, w io.Writer) (*snapshot.Manifest, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stalled := time.AfterFunc(backupStallTimeout, func() {

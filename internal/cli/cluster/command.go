@@ -15,15 +15,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 )
 
 // memberRequest sends the request of a subcommand. ids are the command's arguments.
-type memberRequest func(ctx context.Context, c *client.Client, ids []int) (protocol.MembershipResponse, error)
+type memberRequest func(ctx context.Context, c *adminclient.Client, ids []int) (protocol.MembershipResponse, error)
 
 const clusterHelp = `Show and change the members of a cluster. If authentication is on, you need the admin role.
 
@@ -43,7 +43,7 @@ func NewCommand(environ []string) *cobra.Command {
 	// add registers a subcommand that sends one request, built from the node IDs in its arguments.
 	// ask is nil for a change that needs no confirmation.
 	add := func(cmd *cobra.Command, ask confirmation, request memberRequest) {
-		do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+		do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 			ids, err := parseNodeIDs(args)
 			if err == nil && ask != nil {
 				err = confirmChange(ctx, cmd, c, ids, ask)
@@ -68,7 +68,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Long:    "List the nodes. LAG counts raft log entries. Only the leader knows LIVE and LAG.",
 		Example: "  queen cluster list --broker 10.0.0.1:6632",
 		Args:    cobra.NoArgs,
-	}, nil, func(ctx context.Context, c *client.Client, _ []int) (protocol.MembershipResponse, error) {
+	}, nil, func(ctx context.Context, c *adminclient.Client, _ []int) (protocol.MembershipResponse, error) {
 		return c.Members(ctx)
 	})
 
@@ -85,7 +85,7 @@ func NewCommand(environ []string) *cobra.Command {
 	join.Flags().StringVar(&learner.HTTP, "http", "", "the node's `address` for clients, as HOST:PORT (required)")
 	// This cannot fail, because both flags are defined above.
 	_ = errors.Join(join.MarkFlagRequired("raft"), join.MarkFlagRequired("http"))
-	add(join, nil, func(ctx context.Context, c *client.Client, ids []int) (protocol.MembershipResponse, error) {
+	add(join, nil, func(ctx context.Context, c *adminclient.Client, ids []int) (protocol.MembershipResponse, error) {
 		learner.ID = json.Number(strconv.Itoa(ids[0]))
 		return c.AddLearner(ctx, learner)
 	})
@@ -100,7 +100,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Short:   "Give learners a vote",
 		Example: "  queen cluster promote 4",
 		Args:    cli.ExactArgs(cli.AnyNumber, "ID"),
-	}), nil, func(ctx context.Context, c *client.Client, ids []int) (protocol.MembershipResponse, error) {
+	}), nil, func(ctx context.Context, c *adminclient.Client, ids []int) (protocol.MembershipResponse, error) {
 		return c.Promote(ctx, protocol.PromoteRequest{IDs: ids, Force: force})
 	})
 
@@ -110,7 +110,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Long:    "Make exactly these members the voters. The command asks first if a member would lose its vote.",
 		Example: "  queen cluster set-voters 1 2 4 --yes",
 		Args:    cli.ExactArgs(cli.AnyNumber, "ID"),
-	})), describeDemotion, func(ctx context.Context, c *client.Client, ids []int) (protocol.MembershipResponse, error) {
+	})), describeDemotion, func(ctx context.Context, c *adminclient.Client, ids []int) (protocol.MembershipResponse, error) {
 		return c.SetVoters(ctx, protocol.SetVotersRequest{Voters: ids, Force: force})
 	})
 
@@ -120,7 +120,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Short:   "Remove a node from the cluster",
 		Example: "  queen cluster remove 3 --yes",
 		Args:    cli.ExactArgs(0, "ID"),
-	}), describeRemoval, func(ctx context.Context, c *client.Client, ids []int) (protocol.MembershipResponse, error) {
+	}), describeRemoval, func(ctx context.Context, c *adminclient.Client, ids []int) (protocol.MembershipResponse, error) {
 		return c.RemoveMember(ctx, ids[0])
 	})
 
@@ -153,7 +153,7 @@ func describeDemotion(current protocol.Membership, voters []int) string {
 // confirmChange checks that the nodes are members, and then asks for confirmation. Without the
 // check, a mistyped ID would go unnoticed, because the broker reports success for the removal of an
 // unknown node.
-func confirmChange(ctx context.Context, cmd *cobra.Command, c *client.Client, ids []int, ask confirmation) error {
+func confirmChange(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, ids []int, ask confirmation) error {
 	resp, err := c.Members(ctx)
 	if err != nil {
 		return err

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/cli"
 )
 
@@ -55,7 +55,7 @@ func newConfirmCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&originalStopped, "original-stopped", false, "the original is stopped, so the sinks continue")
 	cmd.Flags().BoolVar(&isCopy, "copy", false, "this is a copy, so all its sinks are removed")
 
-	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 		if originalStopped == isCopy {
 			return cli.Usagef("give one answer: --original-stopped if this cluster replaces the original, " +
 				"or --copy if the original goes on running")

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/base/shell"
 	"queen/internal/cli"
@@ -43,7 +43,7 @@ type pendingResume struct {
 }
 
 // resumeSinks resumes each queue whose lake is ahead, unless that could lose a record. All failures are in the result.
-func resumeSinks(ctx context.Context, cmd *cobra.Command, c *client.Client) []sinkResume {
+func resumeSinks(ctx context.Context, cmd *cobra.Command, c *adminclient.Client) []sinkResume {
 	ctx, cancel := context.WithTimeoutCause(ctx, resumeTimeout, fmt.Errorf("no result within %v", resumeTimeout))
 	defer cancel()
 
@@ -75,7 +75,7 @@ func resumeSinks(ctx context.Context, cmd *cobra.Command, c *client.Client) []si
 }
 
 // resumeSink resumes one sink. command is the command line that does the same.
-func resumeSink(ctx context.Context, c *client.Client, sink health.Sink, command string) sinkResume {
+func resumeSink(ctx context.Context, c *adminclient.Client, sink health.Sink, command string) sinkResume {
 	result := sinkResume{Tenant: sink.Tenant}
 	addPending := func(queue, reason string) {
 		p := pendingResume{Queue: queue, Reason: reason, Command: command}

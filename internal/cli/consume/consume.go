@@ -20,8 +20,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/cli"
 )
@@ -64,7 +64,7 @@ func NewCommand(environ []string) *cobra.Command {
 	flags.StringVarP(&opts.Partition, "partition", "p", "", "read only the partition with this `name`")
 	addRecordFormatFlags(cmd)
 
-	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 		if flags.Changed("limit") && opts.Limit < 1 {
 			return cli.Usagef("--limit is %d: it must be at least 1", opts.Limit)
 		}
@@ -74,7 +74,7 @@ func NewCommand(environ []string) *cobra.Command {
 	return cli.WithBroker(environ, cmd, do)
 }
 
-func consumeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, opts Options) error {
+func consumeQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, opts Options) error {
 	// A closed pipe must fail the write instead of ending the process, so that the lease is released.
 	signal.Ignore(syscall.SIGPIPE)
 
@@ -102,7 +102,7 @@ func consumeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, opt
 }
 
 // explainEnd says why the group has no record available, unless the reason is obvious.
-func explainEnd(ctx context.Context, cmd *cobra.Command, c *client.Client, opts Options, printed int) error {
+func explainEnd(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, opts Options, printed int) error {
 	queues, err := c.Group(ctx, opts.Group, protocol.ProtocolQueen)
 	isKnown := err == nil // needs a role
 	var selected, leased int
@@ -122,7 +122,7 @@ func explainEnd(ctx context.Context, cmd *cobra.Command, c *client.Client, opts 
 			human.Count(leased, "partition"), opts.Group)
 	case printed > 0:
 	case isKnown && opts.Partition != "" && selected == 0:
-		return client.PartitionNotFound(opts.Queue, opts.Partition)
+		return adminclient.PartitionNotFound(opts.Queue, opts.Partition)
 	default:
 		fmt.Fprintf(cmd.ErrOrStderr(), "no new records for group %q: add --follow to wait for some\n", opts.Group)
 	}

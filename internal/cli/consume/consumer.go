@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"queen/broker/client"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 )
 
 const (
@@ -35,7 +37,7 @@ type Options struct {
 //
 // When ctx ends, Run finishes the current batch, and returns ctx.Err(). Run fails if the queue does
 // not exist, or is deleted meanwhile.
-func Run(ctx context.Context, broker *client.Client, opts Options, handle func([]Record) error) error {
+func Run(ctx context.Context, broker *adminclient.Client, opts Options, handle func([]Record) error) error {
 	queue := queueCheck{broker: broker, name: opts.Queue}
 	if err := queue.check(ctx); err != nil {
 		return err
@@ -66,7 +68,7 @@ func Run(ctx context.Context, broker *client.Client, opts Options, handle func([
 
 		var lease client.Lease
 		err := broker.Retry(ctx, func() (err error) {
-			lease, err = broker.PopOnce(uncancelled, request)
+			lease, err = broker.Pop(brokerhttp.Once(uncancelled), request)
 			return err
 		})
 		switch {
@@ -95,7 +97,7 @@ var errDeleted = errors.New("was deleted while it was being consumed")
 // queueCheck keeps pops from creating a queue that is mistyped or deleted. A pop cannot be made
 // conditional, so a delete just before a pop is noticed only afterwards.
 type queueCheck struct {
-	broker    *client.Client
+	broker    *adminclient.Client
 	name      string
 	id        string // of the queue at the first check
 	forbidden bool   // the token may only consume, so it cannot look for the queue
@@ -108,12 +110,12 @@ func (c *queueCheck) check(ctx context.Context) error {
 	}
 
 	switch queue, err := c.broker.Queue(ctx, c.name); {
-	case client.HasStatus(err, http.StatusForbidden):
+	case brokerhttp.HasStatus(err, http.StatusForbidden):
 		c.forbidden = true
 	case err != nil:
 		return err
 	case queue == nil && c.id == "":
-		return client.QueueNotFound(c.name)
+		return adminclient.QueueNotFound(c.name)
 	case queue == nil:
 		return fmt.Errorf("queue %q %w", c.name, errDeleted)
 	case c.id == "":
@@ -126,7 +128,7 @@ func (c *queueCheck) check(ctx context.Context) error {
 }
 
 // process passes the messages of a lease to handle, and ends the lease.
-func process(ctx context.Context, broker *client.Client, lease client.Lease, handle func([]Record) error) error {
+func process(ctx context.Context, broker *adminclient.Client, lease client.Lease, handle func([]Record) error) error {
 	records := make([]Record, len(lease.Messages))
 	for i, m := range lease.Messages {
 		records[i] = newRecord(m.Record)

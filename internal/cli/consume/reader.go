@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"queen/broker/client"
-	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/base/jsontext"
 	"queen/internal/base/retry"
 	"queen/stages/record"
@@ -53,7 +54,7 @@ func (r Record) appendJSON(dst []byte) []byte {
 
 // readRecords passes records to emit, in batches that are sorted by time. Across batches, the
 // records of each partition are in order.
-func readRecords(ctx context.Context, broker *client.Client, opts readOptions, emit func([]Record) error) error {
+func readRecords(ctx context.Context, broker *adminclient.Client, opts readOptions, emit func([]Record) error) error {
 	r := &reader{broker: broker, opts: opts, next: map[string]int64{}}
 	cursors, err := r.poll(ctx)
 	if err != nil {
@@ -78,7 +79,7 @@ func readRecords(ctx context.Context, broker *client.Client, opts readOptions, e
 }
 
 type reader struct {
-	broker *client.Client
+	broker *adminclient.Client
 	opts   readOptions
 	since  string           // the last poll saw every write up to this time (its safeTime)
 	next   map[string]int64 // by partition ID, the first offset that no poll has returned
@@ -135,7 +136,7 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 	}
 
 	if !hasPartition && !r.opts.Follow { // with Follow, a later push may create the partition
-		return nil, client.PartitionNotFound(r.opts.Queue, r.opts.Partition)
+		return nil, adminclient.PartitionNotFound(r.opts.Queue, r.opts.Partition)
 	}
 	r.since = safeTime
 	return cursors, nil
@@ -258,7 +259,8 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 		c := &cursors[i]
 		c.Offset = max(c.Offset, result.SkippedTo)
 		for _, row := range result.Records {
-			tooEarly := r.opts.From != nil && row.TS < *r.opts.From // with Follow, From may be in the future
+			// With Follow, From may be in the future.
+			tooEarly := r.opts.From != nil && record.MicrosOf(row.Timestamp) < *r.opts.From
 			// Records from c.end on are out of range. With Follow, the next poll returns them.
 			if row.Offset < c.end && !tooEarly {
 				records = append(records, newRecord(row))
@@ -267,14 +269,14 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 		}
 
 		switch {
-		case result.Error == protocol.UnknownPartition:
-			return nil, client.QueueNotFound(r.opts.Queue)
+		case errors.Is(result.Err, client.ErrNoQueue):
+			return nil, adminclient.QueueNotFound(r.opts.Queue)
 		case result.High < c.end && len(result.Records) == 0:
 			short = append(short, c)
 		case c.Offset < result.Low: // retention has removed the records meanwhile
 			c.Offset = result.Low
-		case result.Error != "":
-			return nil, fmt.Errorf("fetch partition %q at offset %d: %s", c.Partition, c.Offset, result.Error)
+		case result.Err != nil:
+			return nil, fmt.Errorf("fetch partition %q at offset %d: %w", c.Partition, c.Offset, result.Err)
 		}
 	}
 	return records, r.endRemoved(ctx, short)
@@ -293,7 +295,7 @@ func (r *reader) endRemoved(ctx context.Context, cursors []*cursor) error {
 			return err
 		}
 		cursors = slices.DeleteFunc(cursors, func(c *cursor) bool {
-			listed := slices.ContainsFunc(page.Partitions, func(p client.Partition) bool { return p.ID == c.id })
+			listed := slices.ContainsFunc(page.Partitions, func(p adminclient.Partition) bool { return p.ID == c.id })
 			return listed || page.SafeTime < c.lastWrite
 		})
 	}
@@ -308,5 +310,6 @@ func (r *reader) endRemoved(ctx context.Context, cursors []*cursor) error {
 func newRecord(row client.Record) Record {
 	payload := bytes.ReplaceAll(row.Payload, []byte("\n"), []byte(" "))
 	payload = bytes.ReplaceAll(payload, []byte("\r"), []byte(" "))
-	return Record{Partition: row.Partition, Offset: row.Offset, TxID: row.TxID, TS: row.TS.ISO(), Payload: payload}
+	ts := record.MicrosOf(row.Timestamp).ISO()
+	return Record{Partition: row.Partition, Offset: row.Offset, TxID: row.TxID, TS: ts, Payload: payload}
 }

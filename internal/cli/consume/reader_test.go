@@ -10,7 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 )
 
 // removingBroker lists one partition with one record, and removes the partition before the first
@@ -35,7 +36,7 @@ func (b *removingBroker) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestReadEndsIfAPartitionIsRemovedMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		broker := &removingBroker{}
-		c, err := client.New(client.Options{Address: "http://node", Warn: func(error) {}, Transport: broker})
+		c, err := adminclient.New(brokerhttp.Options{Address: "http://node", Warn: func(error) {}, Transport: broker})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/kafka/envelope"
+	"queen/internal/adminclient"
 	"queen/internal/base/jsontext"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
@@ -59,7 +59,7 @@ func NewTailCommand(environ []string) *cobra.Command {
 	cmd.MarkFlagsMutuallyExclusive("lines", "from")
 	cmd.MarkFlagsMutuallyExclusive("follow", "to")
 
-	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 		if opts.Last < 0 {
 			return cli.Usagef("--lines must not be negative")
 		}
@@ -111,7 +111,7 @@ func NewTailCommand(environ []string) *cobra.Command {
 }
 
 // historyDays returns the option sinkHistoryDays of a queue, or 0.
-func historyDays(ctx context.Context, c *client.Client, queue string) (int, error) {
+func historyDays(ctx context.Context, c *adminclient.Client, queue string) (int, error) {
 	q, err := c.Queue(ctx, queue)
 	if q == nil {
 		return 0, err
@@ -180,7 +180,7 @@ func appendTextOrHex(dst, b []byte) []byte {
 
 // warnIfRemoved warns if retention has removed the time at from a queue. The time 0 stands for
 // whatever the queue has.
-func warnIfRemoved(ctx context.Context, cmd *cobra.Command, c *client.Client, queue string, at record.Micros) error {
+func warnIfRemoved(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string, at record.Micros) error {
 	if at == 0 {
 		return nil
 	}

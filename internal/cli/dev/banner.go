@@ -7,8 +7,8 @@ import (
 	"os/exec"
 	"strings"
 
-	"queen/broker/client"
 	"queen/internal/base/shell"
+	"queen/internal/brokerhttp"
 	"queen/internal/node"
 	"queen/internal/sinkstate"
 )
@@ -54,7 +54,7 @@ func (e *environment) printBanner(w io.Writer, n *node.Node, demo bool) {
 func (e *environment) printCommands(w io.Writer, n *node.Node) {
 	queen := commandName()
 	broker := ""
-	if address := strings.TrimPrefix(n.URL(), "http://"); address != client.DefaultAddress {
+	if address := strings.TrimPrefix(n.URL(), "http://"); address != brokerhttp.DefaultAddress {
 		broker = " --broker " + shell.Quote(address)
 	}
 

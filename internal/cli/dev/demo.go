@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"queen/broker/client"
+	"queen/internal/adminclient"
 	"queen/internal/base/retry"
 	"queen/internal/cli"
 	"queen/internal/cli/consume"
@@ -39,7 +40,7 @@ const (
 // pages and place orders. One consumer group reads the orders, and pushes an email for each shipped
 // order. Another group reads the page views in batches.
 func runDemo(ctx context.Context, url string) error {
-	c, err := client.New(cli.ClientOptions(nil, url, ""))
+	c, err := adminclient.New(cli.ClientOptions(nil, url, ""))
 	if err != nil {
 		return err
 	}
@@ -62,7 +63,7 @@ func runDemo(ctx context.Context, url string) error {
 
 // createQueues creates the queues with typed columns. A queue that exists is left as it is, because
 // the user may have changed its columns.
-func createQueues(ctx context.Context, c *client.Client) error {
+func createQueues(ctx context.Context, c *adminclient.Client) error {
 	for _, q := range []struct{ name, columns string }{
 		{name: ordersQueue, columns: "order:long customer:string status:string total:double"},
 		{name: viewsQueue, columns: "customer:string path:string device:string load_ms:long"},
@@ -91,7 +92,7 @@ type item struct {
 	Payload   any
 }
 
-func push(ctx context.Context, c *client.Client, items []item) error {
+func push(ctx context.Context, c *adminclient.Client, items []item) error {
 	queues := map[string][]client.Item{}
 	for _, it := range items {
 		payload, _ := json.Marshal(it.Payload) // the demo's events always encode
@@ -153,7 +154,7 @@ func newShop() *shop {
 	}
 }
 
-func produce(ctx context.Context, c *client.Client) error {
+func produce(ctx context.Context, c *adminclient.Client) error {
 	s := newShop()
 	for {
 		if err := push(ctx, c, s.step()); err != nil {
@@ -222,7 +223,7 @@ func (s *shop) advance(o *order) {
 }
 
 // sendEmails consumes the orders, and pushes an email for each one that has been shipped.
-func sendEmails(ctx context.Context, c *client.Client) error {
+func sendEmails(ctx context.Context, c *adminclient.Client) error {
 	options := consume.Options{Queue: ordersQueue, Group: "mailer", Follow: true}
 	return consume.Run(ctx, c, options, func(records []consume.Record) error {
 		var items []item
@@ -244,7 +245,7 @@ func sendEmails(ctx context.Context, c *client.Client) error {
 }
 
 // readViews consumes the page views as a batch job would, so that the console has a lag to show.
-func readViews(ctx context.Context, c *client.Client) error {
+func readViews(ctx context.Context, c *adminclient.Client) error {
 	options := consume.Options{Queue: viewsQueue, Group: "analytics"}
 	discard := func([]consume.Record) error { return nil }
 	for {

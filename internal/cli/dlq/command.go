@@ -13,8 +13,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/consume"
@@ -132,8 +132,8 @@ func (f *letterFlags) register(cmd *cobra.Command) *cobra.Command {
 
 // filter returns what the flags select. The broker would treat a misspelled queue as a queue
 // without dead letters, so filter checks that the queue exists.
-func (f *letterFlags) filter(ctx context.Context, c *client.Client) (client.LetterFilter, error) {
-	filter := client.LetterFilter{
+func (f *letterFlags) filter(ctx context.Context, c *adminclient.Client) (adminclient.LetterFilter, error) {
+	filter := adminclient.LetterFilter{
 		Queue: f.queue, Group: f.group, Partition: f.partition, From: f.times.From.At, To: f.times.To.At,
 	}
 	if err := f.times.Check(); err != nil || f.queue == "" {
@@ -141,12 +141,12 @@ func (f *letterFlags) filter(ctx context.Context, c *client.Client) (client.Lett
 	}
 	queue, err := c.Queue(ctx, f.queue)
 	if err == nil && queue == nil {
-		err = client.QueueNotFound(f.queue)
+		err = adminclient.QueueNotFound(f.queue)
 	}
 	return filter, err
 }
 
-func (f *letterFlags) list(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+func (f *letterFlags) list(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 	filter, err := f.filter(ctx, c)
 	if err != nil {
 		return err
@@ -198,7 +198,7 @@ func parseLetterIDs(args []string) (ids []string, _ error) {
 	return ids, nil
 }
 
-func showLetter(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func showLetter(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	ids, err := parseLetterIDs(args)
 	if err != nil {
 		return err
@@ -245,14 +245,14 @@ func showLetter(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 
 // selectLetters returns the dead letters whose IDs are in args. If args is empty, it returns the
 // dead letters that match the flags.
-func (f *letterFlags) selectLetters(ctx context.Context, c *client.Client, args []string) (*selection, error) {
+func (f *letterFlags) selectLetters(ctx context.Context, c *adminclient.Client, args []string) (*selection, error) {
 	ids, err := parseLetterIDs(args)
 	if err != nil {
 		return nil, err
 	}
 
 	filter, err := f.filter(ctx, c)
-	switch hasFilter := filter != (client.LetterFilter{}); {
+	switch hasFilter := filter != (adminclient.LetterFilter{}); {
 	case err != nil:
 		return nil, err
 	case hasFilter == (len(ids) > 0):
@@ -299,7 +299,7 @@ func confirmSelection(ctx context.Context, cmd *cobra.Command, s *selection, ver
 	return cli.Confirm(ctx, cmd, fmt.Sprintf("%s %s of %s", verb, human.Count(s.Len(), "dead letter"), where))
 }
 
-func (f *letterFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func (f *letterFlags) delete(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	s, err := f.selectLetters(ctx, c, args)
 	if err != nil {
 		return err
@@ -325,7 +325,7 @@ func (f *letterFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.
 	})
 }
 
-func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	s, err := f.selectLetters(ctx, c, args)
 	if err != nil {
 		return err
@@ -366,7 +366,7 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 // warnOfMissingGroups warns of the dead letters that the broker would refuse to replay, because
 // their group was deleted or has expired.
 func (f *letterFlags) warnOfMissingGroups(
-	ctx context.Context, cmd *cobra.Command, c *client.Client, s *selection,
+	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, s *selection,
 ) error {
 	if f.allGroups || s.Len() == 0 {
 		return nil

@@ -17,15 +17,15 @@ import (
 	"math"
 	"slices"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 )
 
 // listLetters passes the dead letters that match f to the function each, newest first, and stops
 // after limit of them. total is the number of dead letters that matched at the start, whatever the
 // limit.
 func listLetters(
-	ctx context.Context, broker *client.Client, f client.LetterFilter, limit int, each func(protocol.DeadLetterInfo),
+	ctx context.Context, broker *adminclient.Client, f adminclient.LetterFilter, limit int, each func(protocol.DeadLetterInfo),
 ) (total int64, _ error) {
 	for limit > 0 {
 		page, err := broker.DeadLetters(ctx, f, limit)
@@ -58,13 +58,13 @@ type letter struct {
 
 // selection is a fixed set of dead letters.
 type selection struct {
-	broker  *client.Client
-	filter  *client.LetterFilter // nil if the dead letters were selected by ID
-	letters []letter             // sorted by queue, partition and offset
+	broker  *adminclient.Client
+	filter  *adminclient.LetterFilter // nil if the dead letters were selected by ID
+	letters []letter                  // sorted by queue, partition and offset
 }
 
 // selectLetters returns the dead letters that match a filter now.
-func selectLetters(ctx context.Context, broker *client.Client, f client.LetterFilter) (*selection, error) {
+func selectLetters(ctx context.Context, broker *adminclient.Client, f adminclient.LetterFilter) (*selection, error) {
 	s := &selection{broker: broker, filter: &f}
 	if _, err := listLetters(ctx, broker, f, math.MaxInt, s.add); err != nil {
 		return nil, err
@@ -74,7 +74,7 @@ func selectLetters(ctx context.Context, broker *client.Client, f client.LetterFi
 }
 
 // selectIDs returns the dead letters with these IDs. It fails unless all of them exist.
-func selectIDs(ctx context.Context, broker *client.Client, ids []string) (*selection, error) {
+func selectIDs(ctx context.Context, broker *adminclient.Client, ids []string) (*selection, error) {
 	s := &selection{broker: broker}
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
 		info, err := broker.DeadLetter(ctx, id)
@@ -168,10 +168,10 @@ func (s *selection) Delete(ctx context.Context) (deleted int, _ error) {
 }
 
 // deleteFilters returns filters that together match the selected dead letters, and no newer ones.
-func (s *selection) deleteFilters() (filters []client.LetterFilter) {
+func (s *selection) deleteFilters() (filters []adminclient.LetterFilter) {
 	for i, l := range s.letters {
 		if s.filter == nil {
-			filters = append(filters, client.LetterFilter{Queue: l.queue, ID: l.id})
+			filters = append(filters, adminclient.LetterFilter{Queue: l.queue, ID: l.id})
 			continue
 		}
 		if i == 0 || l.queue != s.letters[i-1].queue {

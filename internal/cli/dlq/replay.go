@@ -9,6 +9,7 @@ import (
 
 	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/brokerhttp"
 )
 
 // replayResult says what happened to each selected dead letter. Selected equals the sum of the
@@ -73,7 +74,7 @@ func (s *selection) Replay(ctx context.Context, groupOnly bool, advance func()) 
 			result.Duplicates++
 		case err == nil:
 			result.Replayed++
-		case client.HasStatus(err, http.StatusNotFound) && !unknown:
+		case brokerhttp.HasStatus(err, http.StatusNotFound) && !unknown:
 			result.Gone++
 		default:
 			result.Failed = append(result.Failed, replayFailure{
@@ -99,11 +100,11 @@ func (s *selection) replay(
 	uninterrupted := context.WithoutCancel(ctx)
 	err = s.broker.Retry(ctx, func() (err error) {
 		resp, err = s.broker.ReplayDeadLetter(uninterrupted, l.id, req)
-		unknown = unknown || client.OutcomeUnknown(err)
+		unknown = unknown || brokerhttp.OutcomeUnknown(err)
 		return err
 	})
 
-	if unknown && client.HasStatus(err, http.StatusNotFound) {
+	if unknown && brokerhttp.HasStatus(err, http.StatusNotFound) {
 		// A response was lost, and now the dead letter is gone. If the partition has a record with
 		// the replay's transaction ID, the replay has succeeded.
 		if s.broker.FindMessage(uninterrupted, l.partitionID, "dlq:"+l.id) == nil {

@@ -16,9 +16,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/broker/state/consume"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
@@ -103,7 +103,7 @@ func NewCommand(environ []string) *cobra.Command {
 	return parent
 }
 
-func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+func listGroups(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 	groups, err := c.Groups(ctx)
 	if err != nil {
 		return err
@@ -148,7 +148,7 @@ func leaseCell(kind string, value any) any {
 // alsoKafkaGroup ends the output of a command that has changed a Queen group.
 const alsoKafkaGroup = "a Kafka group has the same name, and was not changed: use kafka-consumer-groups.sh for it"
 
-func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	queues, err := c.Group(ctx, args[0], f.protocol)
 	if err != nil {
 		return err
@@ -231,7 +231,7 @@ func (f *groupFlags) scope() string {
 	return "all its queues"
 }
 
-func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	if f.partition != "" && f.queue == "" {
 		return cli.Usagef("--partition needs --queue")
 	}
@@ -326,7 +326,7 @@ func (f *groupFlags) describeSeek(resp protocol.SeekResponse) string {
 		resp.ConsumerGroup, position, scope, human.Count(resp.Skipped, "message"), resp.Repeated)
 }
 
-func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	change := fmt.Sprintf("delete the Queen group %q and its positions in %s", args[0], f.scope())
 	if err := cli.Confirm(ctx, cmd, change); err != nil {
 		return err

@@ -18,8 +18,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/dev"
 	"queen/internal/cli/terminal"
@@ -652,7 +653,7 @@ func (l *openLake) checkEmpty(ctx context.Context, summary lake.Summary, when st
 
 // noticesFrom returns a function that reads the notices of a queue. After a failed request, it prints a
 // warning and sends no further request.
-func noticesFrom(ctx context.Context, cmd *cobra.Command, c *client.Client) func(queue string) []sinkapi.Hint {
+func noticesFrom(ctx context.Context, cmd *cobra.Command, c *adminclient.Client) func(queue string) []sinkapi.Hint {
 	failed := false
 	return func(queue string) (hints []sinkapi.Hint) {
 		if failed {
@@ -661,7 +662,7 @@ func noticesFrom(ctx context.Context, cmd *cobra.Command, c *client.Client) func
 
 		var detail console.QueueDetail
 		err := c.ConsoleQueue(ctx, queue, &detail)
-		if err != nil && !client.HasStatus(err, http.StatusNotFound) { // a lake outlives its queue
+		if err != nil && !brokerhttp.HasStatus(err, http.StatusNotFound) { // a lake outlives its queue
 			failed = true
 			cli.Warnf(cmd, "the comments may lack the broker's notices about columns: %v", err)
 		}

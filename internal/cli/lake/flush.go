@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/cli"
 	"queen/internal/console"
 	"queen/internal/health"
@@ -53,7 +53,7 @@ func NewFlushCommand(environ []string) *cobra.Command {
 	}))
 	f.register(cmd)
 
-	flush := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	flush := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 		if slices.Contains(args, "") {
 			return cli.Usagef("QUEUE must not be empty: leave it out to flush all queues")
 		}
@@ -65,7 +65,7 @@ func NewFlushCommand(environ []string) *cobra.Command {
 
 // requestFlush asks the broker to flush a queue, or all queues if the name is empty. The first response
 // sets f.through, because this machine's clock may be behind the log clock.
-func (f *waitFlags) requestFlush(ctx context.Context, c *client.Client, queue string) error {
+func (f *waitFlags) requestFlush(ctx context.Context, c *adminclient.Client, queue string) error {
 	req := protocol.FlushRequest{Queue: queue, Through: f.through.Or(0)}
 	resp, err := c.Flush(ctx, req)
 	if err != nil {
@@ -86,7 +86,7 @@ func (f *waitFlags) requestFlush(ctx context.Context, c *client.Client, queue st
 
 // explainWait says what the first waiting queue in results is waiting for. There must be such a queue.
 func (f *waitFlags) explainWait(
-	ctx context.Context, cmd *cobra.Command, c *client.Client, results []waitResult,
+	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, results []waitResult,
 ) string {
 	ctx, cancel := context.WithTimeout(ctx, explainWaitTimeout)
 	defer cancel()
@@ -115,7 +115,7 @@ func (f *waitFlags) explainWait(
 }
 
 // readMirror returns the state of a queue in its sink, or nil if that is unknown.
-func readMirror(ctx context.Context, c *client.Client, queue string) *health.Mirror {
+func readMirror(ctx context.Context, c *adminclient.Client, queue string) *health.Mirror {
 	var detail console.QueueDetail
 	if c.ConsoleQueue(ctx, queue, &detail) != nil {
 		return nil

@@ -11,9 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/dev"
 	"queen/internal/cli/terminal"
@@ -42,11 +43,11 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 
 	catalog := ""
 	if flag := cmd.Flag("broker"); flag.Changed {
-		broker, err := client.ParseAddress(flag.Value.String())
+		nodes, err := brokerhttp.ParseAddresses(flag.Value.String())
 		if err != nil {
 			return cli.Usagef("--broker is invalid: %v", err)
 		}
-		catalog = client.CatalogURL(broker)
+		catalog = adminclient.CatalogURL(nodes[0])
 	}
 
 	var text strings.Builder
@@ -191,7 +192,7 @@ func newDropCommand(environ []string) *cobra.Command {
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "change only the table of this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show how many records would be dropped, and change nothing")
 
-	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 		if req.Remove {
 			return removeTable(ctx, cmd, c, req)
 		}
@@ -224,7 +225,7 @@ func newDropCommand(environ []string) *cobra.Command {
 	return cli.WithBroker(environ, cmd, do)
 }
 
-func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req protocol.DropRequest) error {
+func removeTable(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, req protocol.DropRequest) error {
 	if req.Queue == "" || req.Before != "" {
 		return cli.Usagef("--remove-table needs --queue, and excludes --before")
 	}
@@ -256,7 +257,7 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 }
 
 // warnAboutGlue says that a table which leaves the catalog stays in Glue.
-func warnAboutGlue(ctx context.Context, cmd *cobra.Command, c *client.Client, queue string) error {
+func warnAboutGlue(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string) error {
 	registered, err := c.Sinks(ctx)
 	for _, sink := range registered.Sinks {
 		if sink.Glue != "" {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/client"
+	"queen/internal/adminclient"
 )
 
 func TestTargetSelectsPrefix(t *testing.T) {
@@ -38,7 +39,7 @@ func TestTargetSelectsPrefix(t *testing.T) {
 }
 
 func TestReplaySaysHowToContinueOnlyIfThatHelps(t *testing.T) {
-	r := &replayer{Broker: new(client.Client), From: 1, To: math.MaxInt64}
+	r := &replayer{Broker: new(adminclient.Client), From: 1, To: math.MaxInt64}
 	const hint = "again with --from 1970-01-01T00:00:00.000001Z"
 	interrupted, cancel := context.WithCancel(t.Context())
 	cancel()

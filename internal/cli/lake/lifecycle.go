@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
 	"queen/internal/cli"
 	"queen/internal/config"
 	"queen/internal/lake/audit"
@@ -78,7 +78,7 @@ func newLifecycleCommand(environ []string) *cobra.Command {
 	return cli.WithBroker(environ, cmd, f.print)
 }
 
-func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	target := append(args, "s3://"+f.bucket)[0]
 	bucket, isURL := strings.CutPrefix(strings.TrimSuffix(target, "/"), "s3://")
 	switch {

@@ -12,8 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 	"queen/internal/lake"
@@ -89,7 +90,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 	flags.BoolVar(&r.Append, "append", false, "replay even if that mixes sources, leaves a gap or breaks the order")
 	flags.BoolVar(&dryRun, "dry-run", false, "show what the lake has for the range, and push nothing")
 
-	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 		if err := times.Check(); err != nil {
 			return err
 		}
@@ -136,7 +137,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 // checkNotMirrored fails if the broker's sink would write the replayed records back into the part
 // of the lake that they came from, which would duplicate them. A replay into another queue name or
 // tenant is safe, because the sink writes those records under other object keys.
-func checkNotMirrored(ctx context.Context, c *client.Client, l *openLake, queues []lake.Queue, into string) error {
+func checkNotMirrored(ctx context.Context, c *adminclient.Client, l *openLake, queues []lake.Queue, into string) error {
 	tenant, err := c.ResolveTenant(ctx)
 	if err != nil {
 		return err
@@ -264,7 +265,7 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replayer, queues []la
 
 // mayBeTemporary reports whether the same command may succeed later.
 func mayBeTemporary(ctx context.Context, r *replayer, err error) bool {
-	return ctx.Err() != nil || r.Broker.IsTemporary(ctx, err) || client.HasStatus(err, http.StatusInsufficientStorage)
+	return ctx.Err() != nil || r.Broker.IsTemporary(ctx, err) || brokerhttp.HasStatus(err, http.StatusInsufficientStorage)
 }
 
 // explainReplay says how to continue after an error that may be temporary, or after an unreadable

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
 	"queen/internal/lake"
 	"queen/stages/record"
 )
@@ -55,7 +55,7 @@ func (p *progress) with(s span) []span {
 	return append(slices.DeleteFunc(slices.Clone(p.spans), s.covers), s)
 }
 
-func (p *progress) load(ctx context.Context, broker *client.Client) error {
+func (p *progress) load(ctx context.Context, broker *adminclient.Client) error {
 	err := broker.Retry(ctx, func() error {
 		doc, err := broker.Entry(ctx, replayNamespace, p.key)
 		p.spans = nil
@@ -82,8 +82,8 @@ func (p *progress) put(spans []span) map[string]any {
 
 // lastProgress returns the newest span that any replay has pushed to a queue, and the key of that
 // span's document. The key is empty if nothing has been replayed into the queue.
-func lastProgress(ctx context.Context, broker *client.Client, queueID string) (key string, last span, _ error) {
-	err := broker.ScanEntries(ctx, replayNamespace, queueID+":", func(doc client.Entry) error {
+func lastProgress(ctx context.Context, broker *adminclient.Client, queueID string) (key string, last span, _ error) {
+	err := broker.ScanEntries(ctx, replayNamespace, queueID+":", func(doc adminclient.Entry) error {
 		var spans []span
 		err := json.Unmarshal(doc.Value, &spans)
 		for _, s := range spans {

@@ -6,7 +6,8 @@ import (
 	"net/http"
 	"slices"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 	"queen/internal/lake"
 	"queen/stages/record"
 )
@@ -63,7 +64,7 @@ func (r *replayer) createTarget(ctx context.Context, name string) (id string, _ 
 		options["sinkEnabled"] = false
 	}
 	created, err := r.Broker.Configure(ctx, name, options)
-	if r.Into == "" || !client.HasStatus(err, http.StatusForbidden) {
+	if r.Into == "" || !brokerhttp.HasStatus(err, http.StatusForbidden) {
 		return created.QueueID, err
 	}
 
@@ -127,9 +128,9 @@ func (r *replayer) checkTarget(ctx context.Context, q lake.Queue, t *replayTarge
 	return nil
 }
 
-func hasRecords(ctx context.Context, broker *client.Client, queue string) (bool, error) {
+func hasRecords(ctx context.Context, broker *adminclient.Client, queue string) (bool, error) {
 	for page, err := range broker.Partitions(ctx, queue, "") {
-		used := slices.ContainsFunc(page.Partitions, func(p client.Partition) bool {
+		used := slices.ContainsFunc(page.Partitions, func(p adminclient.Partition) bool {
 			return p.Gaps.Records(0, p.LastOffset+1) > 0
 		})
 		if err != nil || used {

@@ -10,7 +10,8 @@ import (
 	"net/http"
 	"slices"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 	"queen/internal/lake"
 	"queen/stages/record"
 )
@@ -33,7 +34,7 @@ import (
 type replayer struct {
 	Store    lake.Store
 	Lake     lake.Options
-	Broker   *client.Client
+	Broker   *adminclient.Client
 	From, To record.Micros // selects the records with From <= ts < To
 	Into     string        // the target queue; empty means the name in the lake
 	Append   bool          // replay even if that mixes sources, leaves a gap or breaks the order
@@ -104,7 +105,7 @@ func (r *replayer) Replay(ctx context.Context, q lake.Queue) (replayResult, erro
 type row struct {
 	index int64
 	ts    record.Micros
-	client.Item
+	brokerhttp.Item
 }
 
 // windowCopy is the replay of one window.
@@ -147,14 +148,14 @@ func (c *windowCopy) run(ctx context.Context) error {
 
 	err := lake.ReadWindow(ctx, c.Store, c.Lake, w, func(r lake.Row) error {
 		id := [2]string{r.Partition, r.TxID}
-		if c.ids[id] || c.size >= client.BatchBytes || len(c.batch) >= client.BatchItems {
+		if c.ids[id] || c.size >= adminclient.BatchBytes || len(c.batch) >= adminclient.BatchItems {
 			if err := flush(); err != nil {
 				return err
 			}
 		}
 
 		if c.want.From <= r.TS && r.TS < c.want.To {
-			item := client.Item{Partition: r.Partition, TxID: r.TxID, Payload: bytes.Clone(r.Payload)}
+			item := brokerhttp.Item{Partition: r.Partition, TxID: r.TxID, Payload: bytes.Clone(r.Payload)}
 			c.batch = append(c.batch, row{index: read, ts: r.TS, Item: item})
 			c.size += item.Size()
 			c.ids[id] = true
@@ -190,7 +191,7 @@ func (c *windowCopy) store(ctx context.Context, rows []row, end int64) error {
 		}
 
 		rollback, err := c.commit(ctx, rows, end)
-		tooLarge := client.HasStatus(err, http.StatusRequestEntityTooLarge)
+		tooLarge := brokerhttp.HasStatus(err, http.StatusRequestEntityTooLarge)
 		switch {
 		case tooLarge && len(rows) == 1:
 			return fmt.Errorf("a record of partition %q at %s, with a payload of %d bytes: %w. "+

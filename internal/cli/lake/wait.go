@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/broker/raftnode"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/base/retry"
 	"queen/internal/cli"
@@ -112,7 +112,7 @@ func (f *waitFlags) register(cmd *cobra.Command) {
 	cli.WithAll(cmd)
 }
 
-func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 	switch {
 	case f.through.At == nil && !f.flush:
 		return cli.Usagef("--through is required")
@@ -185,7 +185,7 @@ func countOutcome(results []waitResult, outcome string) (n int) {
 }
 
 // poll asks the broker until there is no reason to wait any longer, or the timeout has passed.
-func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *client.Client) (results []waitResult, err error) {
+func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *adminclient.Client) (results []waitResult, err error) {
 	start := time.Now()
 	deadline := start.Add(f.timeout)
 	nextNotice := firstNotice
@@ -198,7 +198,7 @@ func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *client.Clie
 		results, err = f.ask(ctx, cmd, c)
 		// A paused or failed queue decides the exit code, but a flush still has to get the others into the lake.
 		giveUp := !f.flush && (hasOutcome(results, outcomePaused) || hasOutcome(results, outcomeFailed))
-		// A restart of the broker may take longer than client.RetryTime.
+		// A restart of the broker may take longer than brokerhttp.RetryTime.
 		goOn := c.IsTemporary(ctx, err) || (hasOutcome(results, outcomeWaiting) && !giveUp)
 		if !goOn || time.Now().After(deadline) {
 			return results, err
@@ -245,7 +245,7 @@ func (f *waitFlags) useLogClock(cmd *cobra.Command, now record.Micros) error {
 	return nil
 }
 
-func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Client) (results []waitResult, _ error) {
+func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *adminclient.Client) (results []waitResult, _ error) {
 	names := f.queues
 	if len(names) == 0 {
 		names = []string{""}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
@@ -68,7 +68,7 @@ func NewCommand(environ []string) *cobra.Command {
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
 	cmd.MarkFlagsMutuallyExclusive("id", "id-field")
 
-	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 		opts.Queue = args[0]
 		source := append(args, "-")[1]
 		opts.OneRecord = isRecord(source)
@@ -109,7 +109,7 @@ func isRecord(arg string) bool { return strings.IndexAny(strings.TrimSpace(arg),
 
 // push pushes source, which is a record, the name of a file, or - for standard input.
 func push(
-	ctx context.Context, cmd *cobra.Command, to *client.Client, source string, opts options,
+	ctx context.Context, cmd *cobra.Command, to *adminclient.Client, source string, opts options,
 ) (pushResult, error) {
 	if opts.OneRecord {
 		return pushLines(ctx, to, strings.NewReader(source), opts)

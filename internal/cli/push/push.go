@@ -23,7 +23,9 @@ import (
 	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/broker/service"
+	"queen/internal/adminclient"
 	"queen/internal/base/jsontext"
+	"queen/internal/brokerhttp"
 	"queen/internal/config"
 )
 
@@ -69,7 +71,7 @@ func (e *lineError) Error() string {
 type line struct {
 	number  int64
 	inArray bool
-	client.Item
+	brokerhttp.Item
 }
 
 func (l line) errorOf(err error) error { return &lineError{Line: l.number, Array: l.inArray, Err: err} }
@@ -80,7 +82,7 @@ const smallRequest = 4 << 10
 
 // checkLines validates the whole input without storing anything. It returns a *lineError for the
 // first bad line, or for the largest line if that line exceeds the broker's request limit.
-func checkLines(ctx context.Context, broker *client.Client, in io.Reader, opts options) error {
+func checkLines(ctx context.Context, broker *adminclient.Client, in io.Reader, opts options) error {
 	plain := newDecompressor(in, opts.File)
 	var largest line
 	const empty = `{"items":[]}`
@@ -107,8 +109,8 @@ func checkLines(ctx context.Context, broker *client.Client, in io.Reader, opts o
 	// The broker does not publish its limit, so probe it with an empty push that is padded to the
 	// size of the largest line. Other errors are ignored here, because the push reports them.
 	request = append(bytes.Repeat([]byte(" "), size-len(empty)), empty...)
-	_, err = broker.PushOnce(ctx, request, 0)
-	if client.HasStatus(err, http.StatusRequestEntityTooLarge) {
+	_, _, err = broker.PushEncoded(ctx, request, 0)
+	if brokerhttp.HasStatus(err, http.StatusRequestEntityTooLarge) {
 		return largest.errorOf(err)
 	}
 	return nil
@@ -117,7 +119,7 @@ func checkLines(ctx context.Context, broker *client.Client, in io.Reader, opts o
 // pushLines pushes the lines of the input. At a bad line, it stores the earlier lines and returns a
 // *lineError. A partial batch is sent whenever reading would block, so lines from a slow pipe are
 // not delayed.
-func pushLines(ctx context.Context, broker *client.Client, in io.Reader, opts options) (pushResult, error) {
+func pushLines(ctx context.Context, broker *adminclient.Client, in io.Reader, opts options) (pushResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -128,7 +130,7 @@ func pushLines(ctx context.Context, broker *client.Client, in io.Reader, opts op
 		l.Payload = bytes.Clone(l.Payload)
 		p.batch = append(p.batch, l)
 		p.size += l.Size()
-		if p.size < client.BatchBytes && len(p.batch) < client.BatchItems {
+		if p.size < adminclient.BatchBytes && len(p.batch) < adminclient.BatchItems {
 			return nil
 		}
 		return p.flush(ctx)
@@ -173,21 +175,21 @@ func (o *options) scan(in io.Reader, each func(line) error) error {
 	return err
 }
 
-func (o *options) parse(text []byte, at line) (client.Item, error) {
+func (o *options) parse(text []byte, at line) (brokerhttp.Item, error) {
 	value, err := jsontext.Scan(text)
 	if err != nil {
 		err = fmt.Errorf("not one JSON value: %w", err)
 		if at.number == 1 && !at.inArray && !o.OneRecord {
 			err = cmp.Or(o.explainFormat(string(text)), err)
 		}
-		return client.Item{}, err
+		return brokerhttp.Item{}, err
 	}
 
 	place := strconv.FormatInt(at.number, 10)
 	if at.inArray { // or element 1 would be dropped if the array was once pushed as line 1
 		place = "[" + place + "]"
 	}
-	item := client.Item{Partition: o.Partition, TxID: o.ID + ":" + place, Payload: value.Text}
+	item := brokerhttp.Item{Partition: o.Partition, TxID: o.ID + ":" + place, Payload: value.Text}
 	if o.PartitionField != "" {
 		item.Partition, err = field(value, o.PartitionField)
 	}
@@ -233,7 +235,7 @@ func field(value jsontext.Value, path string) (string, error) {
 }
 
 type pusher struct {
-	broker *client.Client
+	broker *adminclient.Client
 	queue  string
 	batch  []line
 	size   int // the size of batch, in bytes
@@ -274,7 +276,7 @@ func (p *pusher) store(ctx context.Context, lines []line) error {
 func (p *pusher) send(ctx context.Context, lines []line) error {
 	items := make([]client.Item, len(lines))
 	for i, l := range lines {
-		items[i] = l.Item
+		items[i] = client.Item(l.Item)
 	}
 	last := lines[len(lines)-1].number
 

@@ -11,8 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
@@ -96,7 +97,7 @@ func newColumnsCommand(environ []string) *cobra.Command {
 	return parent
 }
 
-func suggestColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func suggestColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	payloads, err := samplePayloads(ctx, c, args[0])
 	if err != nil {
 		return err
@@ -141,7 +142,7 @@ func explainSuggestion(w io.Writer, proposed []columnTrial, records int) {
 	fmt.Fprintln(w, "\nA column cannot be removed or changed. Keep only the columns that your queries need.")
 }
 
-func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	wanted, err := wantedColumns(cmd, args[1:])
 	if err != nil {
 		return err
@@ -192,7 +193,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 
 // warnOfReplacedColumns names the automatic columns that leave the lake if columns are added to a queue.
 func warnOfReplacedColumns(
-	ctx context.Context, cmd *cobra.Command, c *client.Client, queue string, added []sinkapi.Column,
+	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string, added []sinkapi.Column,
 ) error {
 	detail, err := readQueueDetail(ctx, c, queue)
 	before, declared := existingColumns(detail)
@@ -260,15 +261,15 @@ func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, 
 }
 
 // readQueueDetail returns what the console shows of a queue.
-func readQueueDetail(ctx context.Context, c *client.Client, queue string) (detail console.QueueDetail, _ error) {
+func readQueueDetail(ctx context.Context, c *adminclient.Client, queue string) (detail console.QueueDetail, _ error) {
 	err := c.ConsoleQueue(ctx, queue, &detail)
-	if client.HasStatus(err, http.StatusNotFound) {
-		err = client.QueueNotFound(queue)
+	if brokerhttp.HasStatus(err, http.StatusNotFound) {
+		err = adminclient.QueueNotFound(queue)
 	}
 	return detail, err
 }
 
-func listColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func listColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	detail, err := readQueueDetail(ctx, c, args[0])
 	if err != nil {
 		return err

@@ -9,9 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
 	"queen/encode/extract"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/console"
 	"queen/stages/record"
@@ -80,7 +81,7 @@ const addAttempts = sinkapi.MaxColumns + 1
 // necessary. Before the change, it calls approve once with the new columns, and stops if that
 // fails.
 func storeColumns(
-	ctx context.Context, broker *client.Client, queue string, wanted []sinkapi.Column,
+	ctx context.Context, broker *adminclient.Client, queue string, wanted []sinkapi.Column,
 	approve func(added []sinkapi.Column, queueExists bool) error,
 ) (addResult, error) {
 	var rejection error
@@ -110,7 +111,7 @@ func storeColumns(
 		}
 
 		resp, err := broker.Configure(ctx, queue, map[string]any{"columns": all})
-		if !client.HasStatus(err, http.StatusBadRequest) {
+		if !brokerhttp.HasStatus(err, http.StatusBadRequest) {
 			result.QueueCreated = !exists
 			result.Warnings = resp.Warnings
 			return result, err

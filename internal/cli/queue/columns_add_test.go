@@ -11,8 +11,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"queen/broker/client"
 	"queen/encode/infer"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 	"queen/internal/console"
 	"queen/stages/sinkapi"
 )
@@ -101,7 +102,7 @@ func TestAddKeepsAConcurrentColumn(t *testing.T) {
 	}))
 	defer server.Close()
 
-	broker, err := client.New(client.Options{Address: server.URL})
+	broker, err := adminclient.New(brokerhttp.Options{Address: server.URL})
 	if err != nil {
 		t.Fatal(err)
 	}

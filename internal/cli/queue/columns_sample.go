@@ -3,12 +3,13 @@ package queue
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"queen/broker/client"
-	"queen/broker/protocol"
 	"queen/encode/infer"
+	"queen/internal/adminclient"
 	"queen/internal/console"
 	"queen/stages/sinkapi"
 )
@@ -22,17 +23,17 @@ const (
 
 // samplePayloads returns recent payloads from the partitions of a queue that were written last. It
 // reads by offset, so it does not affect consumers.
-func samplePayloads(ctx context.Context, broker *client.Client, queue string) (payloads [][]byte, _ error) {
-	size := func(p client.Partition) int64 { return p.LastOffset + 1 - p.LogStart }
-	var partitions []client.Partition
+func samplePayloads(ctx context.Context, broker *adminclient.Client, queue string) (payloads [][]byte, _ error) {
+	size := func(p adminclient.Partition) int64 { return p.LastOffset + 1 - p.LogStart }
+	var partitions []adminclient.Partition
 	for page, err := range broker.Partitions(ctx, queue, "") {
 		if err != nil {
 			return nil, err
 		}
 
 		partitions = append(partitions, page.Partitions...)
-		partitions = slices.DeleteFunc(partitions, func(p client.Partition) bool { return size(p) <= 0 })
-		slices.SortStableFunc(partitions, func(a, b client.Partition) int {
+		partitions = slices.DeleteFunc(partitions, func(p adminclient.Partition) bool { return size(p) <= 0 })
+		slices.SortStableFunc(partitions, func(a, b adminclient.Partition) int {
 			return cmp.Compare(b.LastWriteAt, a.LastWriteAt)
 		})
 		partitions = partitions[:min(len(partitions), samplePartitions)]
@@ -42,7 +43,7 @@ func samplePayloads(ctx context.Context, broker *client.Client, queue string) (p
 	}
 
 	// Small partitions come first, so that the others can use what is left of their shares.
-	slices.SortStableFunc(partitions, func(a, b client.Partition) int { return cmp.Compare(size(a), size(b)) })
+	slices.SortStableFunc(partitions, func(a, b adminclient.Partition) int { return cmp.Compare(size(a), size(b)) })
 	request := client.FetchRequest{MaxBytes: sampleBytes}
 	counts := make([]int64, len(partitions))
 	remaining := int64(sampleRecords)
@@ -61,9 +62,9 @@ func samplePayloads(ctx context.Context, broker *client.Client, queue string) (p
 
 	for i, result := range results {
 		// Retention may have removed the records or their partition in the meantime.
-		if result.Error != "" && result.Error != protocol.OffsetOutOfRange &&
-			result.Error != protocol.UnknownPartition {
-			return nil, fmt.Errorf("fetch partition %q of queue %q: %s", partitions[i].Name, queue, result.Error)
+		if result.Err != nil && !errors.Is(result.Err, client.ErrOffsetOutOfRange) &&
+			!errors.Is(result.Err, client.ErrNoQueue) {
+			return nil, fmt.Errorf("fetch partition %q of queue %q: %w", partitions[i].Name, queue, result.Err)
 		}
 		for _, row := range result.Records[:min(len(result.Records), int(counts[i]))] {
 			payloads = append(payloads, row.Payload)

@@ -17,11 +17,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/state"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 )
@@ -97,7 +98,7 @@ func NewCommand(environ []string) *cobra.Command {
 	return parent
 }
 
-func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+func listQueues(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 	resp, err := c.Queues(ctx)
 	if err != nil {
 		return err
@@ -132,10 +133,10 @@ func groupCell(noGroup bool, messages int64) any {
 	return messages
 }
 
-func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func describeQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	q, err := c.DescribeQueue(ctx, args[0])
-	if client.HasStatus(err, http.StatusNotFound) {
-		return client.QueueNotFound(args[0])
+	if brokerhttp.HasStatus(err, http.StatusNotFound) {
+		return adminclient.QueueNotFound(args[0])
 	} else if err != nil {
 		return err
 	}
@@ -188,16 +189,16 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	})
 }
 
-func createQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func createQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	return setOptions(ctx, cmd, c, args, true)
 }
 
-func configureQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func configureQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	return setOptions(ctx, cmd, c, args, false)
 }
 
 // setOptions implements "queue create" and "queue configure", which send the same request.
-func setOptions(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string, create bool) error {
+func setOptions(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string, create bool) error {
 	name := args[0]
 	options, err := parseOptions(args[1:])
 	if err != nil {
@@ -213,7 +214,7 @@ func setOptions(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	case existing != nil && create:
 		return fmt.Errorf(`queue %q already exists: "queen queue configure" changes its options`, name)
 	case existing == nil && !create:
-		return client.QueueNotFound(name)
+		return adminclient.QueueNotFound(name)
 	}
 
 	resp, err := c.Configure(ctx, name, options)
@@ -299,7 +300,7 @@ func parseOptions(args []string) (map[string]any, error) {
 	return options, nil
 }
 
-func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func deleteQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	cli.WarnAboutHistory(cmd, cli.HistoryQueues(ctx, c, "", args[0]),
 		"its history ends, also for a new queue of this name")
 	change := fmt.Sprintf("delete queue %q and its records (the lake stays)", args[0])
@@ -313,7 +314,7 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args
 		return err
 	}
 	if !resp.Existed {
-		return client.QueueNotFound(args[0])
+		return adminclient.QueueNotFound(args[0])
 	}
 
 	return cli.Report(cmd, resp, func(w io.Writer) {

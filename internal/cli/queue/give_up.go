@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
@@ -40,7 +40,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "list the records, and give up nothing")
 	cmd.Flags().BoolVar(&req.Force, "force", false, "give up the records even if a node's raft log still has them")
 
-	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	run := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 		req.Queue = args[0]
 		first := req
 		first.DryRun = req.DryRun || !cli.IsConfirmed(cmd)

@@ -15,8 +15,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/cli"
 	"queen/internal/cli/lake"
 	"queen/internal/cli/terminal"
@@ -136,7 +136,7 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 	cli.AddTenantFlag(cmd, &req.Tenant, "the sink belongs to the tenant with this `UUID`, not to the default tenant")
 	cmd.Flags().StringVar(&req.Through, "through", "", "acknowledge the losses up to this `TIME` from the status")
 
-	acknowledge := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	acknowledge := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 		req.Sink = args[0]
 		resp, err := c.AcknowledgeLosses(ctx, req)
 		if err != nil {
@@ -188,7 +188,7 @@ func printLosses(w io.Writer, req protocol.AcknowledgeRequest, resp protocol.Ack
 		resp.RemainingRecords, health.AcknowledgeCommand(req))
 }
 
-func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	clearing, _ := cmd.Flags().GetBool("clear")
 	if clearing == (len(args) == 1) {
 		return cli.Usagef("give either a number or --clear; `queen status` shows the current fetch concurrency")
@@ -217,7 +217,7 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	})
 }
 
-func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+func listSinks(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 	resp, err := c.Sinks(ctx)
 	if err != nil {
 		return err
@@ -225,7 +225,7 @@ func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []st
 	return cli.Report(cmd, resp.Sinks, func(w io.Writer) { printSinks(cmd, w, resp) })
 }
 
-func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func unregisterSink(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	req := sinkstate.UnregisterRequest{Sink: args[0], Queue: cmd.Flag("queue").Value.String()}
 	req.Tables, _ = cmd.Flags().GetBool("tables")
 	req.Markers, _ = cmd.Flags().GetBool("markers")

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/cli"
 )
@@ -54,7 +54,7 @@ func newMoveCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&again, "again", false, "mirror again what the log still has")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show what the new lake would lack, and change nothing")
 
-	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	run := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 		if continuing == again {
 			return cli.Usagef("give either --continue (only new records go to the new lake) or --again " +
 				"(all records that the log still has)")
@@ -128,7 +128,7 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 	cmd.Flags().StringVar(&req.Sink, "sink", "", "the `NAME` of the sink, if several are registered")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "count the records, and change nothing")
 
-	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	run := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 		req.Queue = args[0]
 		cli.WarnAboutHistory(cmd, cli.HistoryQueues(ctx, c, req.Tenant, req.Queue), cli.HistoryBeginsAgain)
 		if !req.DryRun && !cli.IsConfirmed(cmd) {

@@ -9,11 +9,13 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/config"
 )
@@ -57,10 +59,12 @@ func NewHealthCommand(environ []string) *cobra.Command {
 				return err
 			}
 			opts = localNode(environ)
-		} else if _, err := client.ParseAddress(opts.Address); err != nil {
+		} else if _, err := brokerhttp.ParseAddresses(opts.Address); err != nil {
 			return cli.Usagef("--broker or QUEEN_BROKER is invalid: %w", err)
+		} else if strings.Contains(opts.Address, ",") { // another node would answer for one that is down
+			return cli.Usagef("this command checks one node, but got a list: pass one address as --broker")
 		}
-		node, err := client.New(opts)
+		node, err := adminclient.New(opts)
 		if err != nil {
 			return err
 		}
@@ -78,7 +82,7 @@ func NewHealthCommand(environ []string) *cobra.Command {
 
 // localNode returns the options of a client for the node of this environment. The client must not get a
 // token, because it accepts any certificate: a node's certificate seldom names a local address.
-func localNode(environ []string) client.Options {
+func localNode(environ []string) brokerhttp.Options {
 	c, _ := config.FromEnv(environ) // a node with invalid settings does not run, which the request shows
 	port := strconv.Itoa(c.Port)
 	host := c.Bind
@@ -90,7 +94,7 @@ func localNode(environ []string) client.Options {
 	if c.Security.TLSCert != "" {
 		scheme = "https"
 	}
-	return client.Options{
+	return brokerhttp.Options{
 		// A node accepts the host name localhost whatever QUEEN_ALLOWED_HOSTS says.
 		Address: scheme + "://localhost:" + port,
 		Transport: &http.Transport{

@@ -18,10 +18,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/docs"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/base/retry"
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
@@ -74,7 +75,7 @@ func NewCommand(environ []string) *cobra.Command {
 	cmd.Flags().Bool("all", false, "show all problems, sinks and tables, also on a terminal")
 	cli.AddTenantFlag(cmd, &tenant, "as an operator, show the queues of the tenant with this `UUID`")
 
-	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 		if limit == 0 || limit > 200 {
 			return cli.Usagef(`--limit must be from 1 to 200: "queen queue list" shows all queues`)
 		}
@@ -96,7 +97,7 @@ func NewCommand(environ []string) *cobra.Command {
 	return cli.WithBroker(environ, cmd, do)
 }
 
-func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clusterStatus, err error) {
+func readStatus(ctx context.Context, c *adminclient.Client, query url.Values) (s clusterStatus, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, statusTimeout, fmt.Errorf("no response within %v", statusTimeout))
 	defer cancel()
 	if err := c.ConsoleOverview(ctx, query, &s.Overview); err != nil {
@@ -120,7 +121,7 @@ func (s clusterStatus) hasError() bool {
 
 // watchStatus prints the status repeatedly until ctx ends. It keeps going while the broker
 // restarts.
-func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, query url.Values, environ []string) error {
+func watchStatus(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, query url.Values, environ []string) error {
 	for {
 		s, err := readStatus(ctx, c, query)
 		out := terminal.NewWriter(cmd.OutOrStdout())
@@ -141,7 +142,7 @@ func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, quer
 			fmt.Fprintln(out)
 		}
 
-		if client.HasStatus(err, 401) || client.HasStatus(err, 403) {
+		if brokerhttp.HasStatus(err, 401) || brokerhttp.HasStatus(err, 403) {
 			return cli.ExitWith(cli.ExitFailed)
 		}
 		if retry.Sleep(ctx, watchInterval) != nil {

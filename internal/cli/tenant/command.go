@@ -20,9 +20,11 @@ import (
 
 	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/base/retry"
 	"queen/internal/base/secret"
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
@@ -35,7 +37,7 @@ import (
 const tenantHelp = `Manage tenants, with their API keys, statuses, quotas and sinks.
 
 These commands use the control plane, on the proxy port of any node. They connect to --proxy or
-QUEEN_PROXY (default: ` + client.DefaultProxyAddress + `). They take the control-plane token from --token-file,
+QUEEN_PROXY (default: ` + brokerhttp.DefaultProxyAddress + `). They take the control-plane token from --token-file,
 QUEEN_PROXY_CP_TOKEN or QUEEN_PROXY_CP_TOKEN_FILE, and a CA from --ca-file or QUEEN_CA_FILE.
 
 With --json, they print the control plane's objects, in which a tenant is a "cluster" and an
@@ -163,7 +165,7 @@ type controlFlags struct {
 func (f *controlFlags) register(parent *cobra.Command) {
 	flags := parent.PersistentFlags()
 	flags.StringVar(&f.address, "proxy", "",
-		"`address` of the proxy, as HOST:PORT or a URL (default: QUEEN_PROXY, or "+client.DefaultProxyAddress+")")
+		"`address` of the proxy, as HOST:PORT or a URL (default: QUEEN_PROXY, or "+brokerhttp.DefaultProxyAddress+")")
 	flags.StringVar(&f.tokenFile, "token-file", "",
 		"`file` that holds the control-plane token, or - for standard input (default: QUEEN_PROXY_CP_TOKEN)")
 	flags.StringVar(&f.caFile, "ca-file", "", "PEM `file` of the CA of an https proxy (default: QUEEN_CA_FILE)")
@@ -181,11 +183,11 @@ func (f *controlFlags) with(cmd *cobra.Command, do cli.BrokerAction) *cobra.Comm
 	return cli.WithJSON(cmd)
 }
 
-func (f *controlFlags) newClient(ctx context.Context, cmd *cobra.Command) (_ *client.Client, err error) {
+func (f *controlFlags) newClient(ctx context.Context, cmd *cobra.Command) (_ *adminclient.Client, err error) {
 	opts := cli.ClientOptions(f.environ, "", f.caFile)
 	opts.Names.Address = "--proxy or QUEEN_PROXY"
-	address, err := client.ParseProxyAddress(
-		cmp.Or(f.address, config.ClientProxy(f.environ), client.DefaultProxyAddress))
+	address, err := brokerhttp.ParseProxyAddress(
+		cmp.Or(f.address, config.ClientProxy(f.environ), brokerhttp.DefaultProxyAddress))
 	switch {
 	case err != nil && f.address != "":
 		return nil, cli.Usagef("--proxy is invalid: %w", err)
@@ -204,7 +206,7 @@ func (f *controlFlags) newClient(ctx context.Context, cmd *cobra.Command) (_ *cl
 		return nil, cli.ExitError{Code: cli.ExitConfig, Err: err}
 	}
 	opts.Address = address.String()
-	return client.New(opts)
+	return adminclient.New(opts)
 }
 
 // readSecret reads the file that a flag names, or standard input if the flag is -.
@@ -250,7 +252,7 @@ func explainControlError(err error, args []string) error {
 		return fmt.Errorf(`account %q does not exist: "queen tenant list" shows the account of each tenant`, args[0])
 	case hasCode(err, protocol.ProxyS3Unset) && len(args) > 0:
 		return fmt.Errorf(`tenant %q has no sink: "queen tenant sink set" creates one`, args[0])
-	case client.HasStatus(err, http.StatusUnauthorized):
+	case brokerhttp.HasStatus(err, http.StatusUnauthorized):
 		return fmt.Errorf("%w: check the token, and that --proxy or QUEEN_PROXY names the proxy port", err)
 	case hasCode(err, protocol.ProxyNotFound):
 		return fmt.Errorf("%w: check that --proxy or QUEEN_PROXY names the proxy port, "+
@@ -260,7 +262,7 @@ func explainControlError(err error, args []string) error {
 }
 
 // allTenants returns the tenants of all accounts, sorted by slug.
-func allTenants(ctx context.Context, c *client.Client) (all []*protocol.ClusterInfo, _ error) {
+func allTenants(ctx context.Context, c *adminclient.Client) (all []*protocol.ClusterInfo, _ error) {
 	for after := ""; ; {
 		page, err := c.Clusters(ctx, after)
 		if err != nil {
@@ -275,7 +277,7 @@ func allTenants(ctx context.Context, c *client.Client) (all []*protocol.ClusterI
 	}
 }
 
-func listTenants(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+func listTenants(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 	tenants, err := allTenants(ctx, c)
 	if err != nil {
 		return err
@@ -308,7 +310,7 @@ func describeStatus(tenant *protocol.ClusterInfo) string {
 		tenant.EffectiveStatus, tenant.TenantSlug, tenant.Status)
 }
 
-func describeTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func describeTenant(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	tenant, err := c.Cluster(ctx, args[0])
 	if err != nil {
 		return err
@@ -335,7 +337,7 @@ func describeTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	})
 }
 
-func provisionTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func provisionTenant(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	scopes, err := parseScopes(cmd)
 	if err != nil {
 		return err
@@ -372,7 +374,7 @@ func provisionTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, 
 // provisionInAccount creates a tenant and its first API key in an existing account. The control
 // plane's provision route is for new accounts, so this takes two separate requests.
 func provisionInAccount(
-	ctx context.Context, c *client.Client, req protocol.ProvisionRequest, resp *protocol.ProvisionResponse,
+	ctx context.Context, c *adminclient.Client, req protocol.ProvisionRequest, resp *protocol.ProvisionResponse,
 ) (err error) {
 	tenant := protocol.ClusterRequest{
 		TenantID: resp.Tenant.ID, Slug: req.ClusterSlug, BrokerTenant: req.BrokerTenant,
@@ -399,7 +401,7 @@ func getOrSetStatus[T any](
 	return set(ctx, args[0], protocol.Status(args[1]))
 }
 
-func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func tenantStatus(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	if ofAccount, _ := cmd.Flags().GetBool("account"); ofAccount {
 		account, err := getOrSetStatus(ctx, args, c.Tenant, c.SetTenantStatus)
 		if err != nil {
@@ -419,7 +421,7 @@ func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 	})
 }
 
-func tenantQuotas(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func tenantQuotas(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	if len(args) > 1 {
 		// The PUT replaces all quotas, so start from the current quotas.
 		tenant, err := c.Cluster(ctx, args[0])
@@ -489,7 +491,7 @@ func printQuotas(w io.Writer, q protocol.QuotaUsage) {
 	t.Flush()
 }
 
-func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func deleteAccount(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	account, err := c.Tenant(ctx, args[0])
 	if err != nil {
 		return err
@@ -530,7 +532,7 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 
 // purgeAccount removes the data of an account. One request removes only part of the data, so
 // purgeAccount repeats the request until the control plane reports that it is done.
-func purgeAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, id string) error {
+func purgeAccount(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, id string) error {
 	for waitingFor := ""; ; {
 		resp, err := c.Purge(ctx, id)
 		if err != nil || resp.Done {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 )
@@ -87,7 +87,7 @@ func reportKey(cmd *cobra.Command, response any, key *protocol.CreatedKey, creat
 	return cli.Report(cmd, response, func(w io.Writer) { fmt.Fprintln(w, key.APIKey) })
 }
 
-func createKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func createKey(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	scopes, err := parseScopes(cmd)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func createKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args [
 	return reportKey(cmd, key, key, "created")
 }
 
-func listKeys(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func listKeys(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	resp, err := c.Keys(ctx, args[0])
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func listKeys(ctx context.Context, cmd *cobra.Command, c *client.Client, args []
 
 // revokeKey first checks that the key belongs to the tenant. The DELETE route takes only the key's
 // ID, so it would delete another tenant's key just as well.
-func revokeKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func revokeKey(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	list, err := c.Keys(ctx, args[0])
 	if err != nil {
 		return err

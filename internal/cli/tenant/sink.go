@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
@@ -159,7 +159,7 @@ func reportSink(cmd *cobra.Command, sink protocol.SinkResponse) error {
 	})
 }
 
-func showSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func showSink(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	sink, err := c.ClusterSink(ctx, args[0])
 	if err != nil {
 		return err
@@ -167,7 +167,7 @@ func showSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []
 	return reportSink(cmd, sink)
 }
 
-func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func setSink(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	changes, err := parseSinkSettings(args[1:])
 	if err != nil {
 		return err
@@ -210,7 +210,7 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 	return reportSink(cmd, sink)
 }
 
-func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+func deleteSink(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	trial, err := c.DeleteClusterSink(ctx, args[0], true)
 	if err != nil {
 		return err

@@ -8,7 +8,8 @@ import (
 	"net/http"
 
 	"queen/broker/client"
-	"queen/broker/protocol"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 	"queen/internal/lake"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -17,10 +18,10 @@ import (
 
 // NewLog returns a reader for the records that the broker stores for the client's tenant. An audit
 // compares the lake with these records.
-func NewLog(c *client.Client) Log { return brokerLog{Client: c} }
+func NewLog(c *adminclient.Client) Log { return brokerLog{Client: c} }
 
 // brokerLog implements Log, which documents the methods.
-type brokerLog struct{ *client.Client }
+type brokerLog struct{ *adminclient.Client }
 
 func (l brokerLog) Queues(ctx context.Context) ([]string, error) { return l.QueueNames(ctx) }
 
@@ -59,7 +60,7 @@ func (l brokerLog) Completeness(ctx context.Context, queue string) ([]sinkstate.
 
 func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []Partition, _ error) {
 	for page, err := range l.Client.Partitions(ctx, queue, "") {
-		if errors.Is(err, client.ErrNoQueue) {
+		if errors.Is(err, adminclient.ErrNoQueue) {
 			return nil, nil
 		}
 		if err != nil {
@@ -84,8 +85,8 @@ func (l brokerLog) Fetch(ctx context.Context, queue string, requests ...PageRequ
 	for i, r := range requests {
 		entries[i] = client.FetchEntry{Queue: queue, Partition: r.Partition, Offset: r.Offset, MaxBytes: r.MaxBytes}
 	}
-	results, err := l.FetchOnce(ctx, client.FetchRequest{Entries: entries, MaxBytes: MaxFetchBytes})
-	if client.HasStatus(err, http.StatusRequestEntityTooLarge) && len(requests) > 1 { // a low QUEEN_MAX_BODY_BYTES
+	results, err := l.Client.Fetch(brokerhttp.Once(ctx), client.FetchRequest{Entries: entries, MaxBytes: MaxFetchBytes})
+	if brokerhttp.HasStatus(err, http.StatusRequestEntityTooLarge) && len(requests) > 1 { // a low QUEEN_MAX_BODY_BYTES
 		return l.Fetch(ctx, queue, requests[:len(requests)/2]...)
 	}
 	if err != nil {
@@ -94,19 +95,25 @@ func (l brokerLog) Fetch(ctx context.Context, queue string, requests ...PageRequ
 
 	pages := make([]Page, 0, len(results))
 	for i, r := range results {
-		if r.Error != "" && r.Error != protocol.OffsetOutOfRange && r.Error != protocol.UnknownPartition {
-			return nil, fmt.Errorf("fetch partition %q of queue %q: %s", requests[i].Partition, queue, r.Error)
+		if r.Err != nil && !errors.Is(r.Err, client.ErrOffsetOutOfRange) && !errors.Is(r.Err, client.ErrNoQueue) {
+			return nil, fmt.Errorf("fetch partition %q of queue %q: %w", requests[i].Partition, queue, r.Err)
 		}
 
 		// Once a fetch has returned or read too much, the broker leaves the other entries empty.
-		hasRecords := r.Error == "" && max(requests[i].Offset, r.SkippedTo) < r.High
+		hasRecords := r.Err == nil && max(requests[i].Offset, r.SkippedTo) < r.High
 		if i > 0 && hasRecords && len(r.Records) == 0 {
 			break
 		}
 
 		rows := make([]lake.Row, len(r.Records))
 		for j, row := range r.Records {
-			rows[j] = lake.Row(row)
+			rows[j] = lake.Row{
+				Partition: row.Partition,
+				Offset:    row.Offset,
+				TxID:      row.TxID,
+				TS:        record.MicrosOf(row.Timestamp),
+				Payload:   row.Payload,
+			}
 		}
 		pages = append(pages, Page{Rows: rows, Low: max(r.Low, r.SkippedTo), High: r.High})
 	}

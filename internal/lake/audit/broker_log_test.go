@@ -8,8 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"queen/broker/client"
 	"queen/broker/protocol"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 	"queen/internal/lake/audit"
 )
 
@@ -21,7 +22,7 @@ func logAnswering(t *testing.T, status int, body string) audit.Log {
 		_, _ = io.WriteString(w, body)
 	}))
 	t.Cleanup(server.Close)
-	c, err := client.New(client.Options{Address: server.URL})
+	c, err := adminclient.New(brokerhttp.Options{Address: server.URL})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package client
+package adminclient
 
 import (
 	"cmp"
@@ -57,7 +57,7 @@ func (c *Client) Status(ctx context.Context) (protocol.StatusResponse, error) {
 
 // Backup opens a backup of the node. With stale, the node need not be current.
 func (c *Client) Backup(ctx context.Context, stale bool) (io.ReadCloser, error) {
-	resp, err := c.do(ctx, http.MethodGet, protocol.BackupPath+"?stale="+strconv.FormatBool(stale), nil)
+	resp, err := c.Do(ctx, http.MethodGet, protocol.BackupPath+"?stale="+strconv.FormatBool(stale), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -72,19 +72,19 @@ func (c *Client) Health(ctx context.Context, live bool) (string, error) {
 		path = protocol.LivenessPath
 	}
 
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url.String()+path, nil)
-	if err != nil {
-		return "", err
+	resp, err := c.Send(ctx, http.MethodGet, path, nil)
+	if e, ok := errors.AsType[*url.Error](err); ok {
+		err = e.Err
 	}
-	resp, err := c.http.Do(req)
 	if err != nil {
-		return "", fmt.Errorf("cannot reach the node at %s: %w", c.url.Host, cmp.Or(errors.Unwrap(err), err))
+		return "", fmt.Errorf("cannot reach the node at %s: %w", c.URL().Host, err)
 	}
 	defer resp.Body.Close()
 
 	var health protocol.HealthResponse
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&health); err != nil || health.Status == "" {
-		return "", fmt.Errorf("%s answered %s, but not with the health of a node", req.URL.Redacted(), resp.Status)
+		return "", fmt.Errorf("%s answered %s, but not with the health of a node",
+			resp.Request.URL.Redacted(), resp.Status)
 	}
 	if resp.StatusCode != http.StatusOK {
 		return "", fmt.Errorf("the node is not ready (%s): %s",
@@ -95,15 +95,15 @@ func (c *Client) Health(ctx context.Context, live bool) (string, error) {
 
 // ConsoleOverview decodes a console.Overview into view. The console declares its own bodies.
 func (c *Client) ConsoleOverview(ctx context.Context, query url.Values, view any) error {
-	return c.call(ctx, http.MethodGet, protocol.ConsolePath+"overview?"+query.Encode(), nil, view)
+	return c.Call(ctx, http.MethodGet, protocol.ConsolePath+"overview?"+query.Encode(), nil, view)
 }
 
 // ConsoleQueues decodes a console.QueuePage into view.
 func (c *Client) ConsoleQueues(ctx context.Context, query url.Values, view any) error {
-	return c.call(ctx, http.MethodGet, protocol.ConsolePath+"queues?"+query.Encode(), nil, view)
+	return c.Call(ctx, http.MethodGet, protocol.ConsolePath+"queues?"+query.Encode(), nil, view)
 }
 
 // ConsoleQueue decodes a console.QueueDetail into view.
 func (c *Client) ConsoleQueue(ctx context.Context, queue string, view any) error {
-	return c.call(ctx, http.MethodGet, protocol.ConsolePath+"queue?queue="+url.QueryEscape(queue), nil, view)
+	return c.Call(ctx, http.MethodGet, protocol.ConsolePath+"queue?queue="+url.QueryEscape(queue), nil, view)
 }

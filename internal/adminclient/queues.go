@@ -1,17 +1,16 @@
-package client
+package adminclient
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 	"math"
 	"net/http"
-	"net/url"
 	"strconv"
 
 	"queen/broker/protocol"
+	"queen/internal/brokerhttp"
 	"queen/stages/record"
 )
 
@@ -26,44 +25,6 @@ func PartitionNotFound(queue, partition string) error {
 // QueueNotFound returns the error for a queue that does not exist.
 func QueueNotFound(queue string) error {
 	return fmt.Errorf(`queue %q %w: "queen queue list" shows the queues`, queue, ErrNoQueue)
-}
-
-// Queue returns the ID, the options and the creation time of a queue, or nil if there is no such
-// queue. The response also lists the partitions, of which there may be millions, so Queue stops
-// reading as soon as it has those three fields.
-func (c *Client) Queue(ctx context.Context, name string) (*protocol.QueueDetailResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-
-	resp, err := c.do(ctx, http.MethodGet, protocol.Path(protocol.QueuePath, name), nil)
-	if HasStatus(err, http.StatusNotFound) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-
-	q := &protocol.QueueDetailResponse{Name: protocol.Text(name)}
-	d := json.NewDecoder(resp.Body)
-	_, err = d.Token()
-	for err == nil && (q.ID == "" || q.Options == nil || q.CreatedAt == "") {
-		var field json.Token
-		switch field, err = d.Token(); {
-		case err != nil:
-		case field == "id":
-			err = d.Decode(&q.ID)
-		case field == "options":
-			err = d.Decode(&q.Options)
-		case field == "createdAt":
-			err = d.Decode(&q.CreatedAt)
-		default:
-			err = d.Decode(new(json.RawMessage))
-		}
-	}
-	if err != nil {
-		return nil, &url.Error{Op: http.MethodGet, URL: resp.Request.URL.Redacted(), Err: err}
-	}
-	return q, nil
 }
 
 // Configure creates a queue if necessary, and sets the given options. All other options keep their
@@ -110,7 +71,7 @@ func (c *Client) Partitions(ctx context.Context, queue, since string) iter.Seq2[
 			}
 
 			request := map[string][]entry{"entries": {{Queue: queue, Since: since, After: after}}}
-			err := c.callWithRetry(ctx, http.MethodPost, protocol.ChangedPath, request, &resp)
+			err := c.CallWithRetry(ctx, http.MethodPost, protocol.ChangedPath, request, &resp)
 			switch {
 			case err != nil:
 			case len(resp.Entries) != 1:
@@ -145,7 +106,7 @@ func (c *Client) FirstWrites(ctx context.Context, queue string) (map[string]reco
 		}
 	}
 	path := protocol.Path(protocol.QueuePath, queue)
-	if err := c.call(ctx, http.MethodGet, path, nil, &resp); err != nil && !HasStatus(err, http.StatusNotFound) {
+	if err := c.Call(ctx, http.MethodGet, path, nil, &resp); err != nil && !brokerhttp.HasStatus(err, http.StatusNotFound) {
 		return nil, err
 	}
 
@@ -175,7 +136,7 @@ func (c *Client) RemovedBefore(ctx context.Context, queue string) (record.Micros
 func (c *Client) SafeTime(ctx context.Context) (record.Micros, error) {
 	var resp struct{ SafeTime isoTime }
 	request := []byte(`{"entries":[{"queue":"any","limit":1}]}`)
-	err := c.call(ctx, http.MethodPost, protocol.ChangedPath, request, &resp)
+	err := c.Call(ctx, http.MethodPost, protocol.ChangedPath, request, &resp)
 	return record.Micros(resp.SafeTime), err
 }
 
@@ -244,4 +205,34 @@ func (c *Client) DeleteGroup(ctx context.Context, group, queue string) (protocol
 		pattern = protocol.GroupQueuePath
 	}
 	return call[protocol.DeleteGroupResponse](ctx, c, http.MethodDelete, protocol.Path(pattern, group, queue), nil)
+}
+
+// OffsetResult is the position of a time in a partition.
+type OffsetResult struct {
+	Offset         *int64 // of the first record at or after the time; nil if there is none
+	LogStartOffset int64
+}
+
+// Offsets finds a time in up to 1,024 partitions of a queue. history is as in client.FetchRequest.
+func (c *Client) Offsets(
+	ctx context.Context, queue string, partitions []string, at record.Micros, history bool,
+) ([]OffsetResult, error) {
+	entries := make([]map[string]string, len(partitions))
+	for i, name := range partitions {
+		entries[i] = map[string]string{"queue": queue, "partition": name, "timestamp": max(at, 0).ISO()}
+	}
+
+	request := map[string]any{"entries": entries, "history": history}
+	resp, err := callWithRetry[struct{ Entries []OffsetResult }](ctx, c, http.MethodPost, protocol.OffsetsPath, request)
+	return resp.Entries, err
+}
+
+// isoTime is a timestamp in a response.
+type isoTime record.Micros
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (t *isoTime) UnmarshalText(text []byte) error {
+	at, err := record.ParseISO(string(text))
+	*t = isoTime(at)
+	return err
 }

@@ -1,4 +1,4 @@
-package client
+package adminclient
 
 import (
 	"bytes"
@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"queen/broker/protocol"
+	"queen/internal/brokerhttp"
 	"queen/stages/record"
 )
 
@@ -29,7 +30,7 @@ func (f LetterFilter) query() url.Values {
 	for name, value := range map[string]string{
 		"queue": f.Queue, "consumerGroup": f.Group, "partition": f.Partition, "id": f.ID, "upTo": f.UpTo,
 	} {
-		setQuery(query, name, value)
+		brokerhttp.SetQuery(query, name, value)
 	}
 
 	for name, at := range map[string]*record.Micros{"from": f.From, "to": f.To} {
@@ -52,7 +53,7 @@ func (c *Client) DeadLetters(ctx context.Context, f LetterFilter, limit int) (pa
 	query := f.query()
 	query.Set("limit", strconv.Itoa(min(limit, MaxLetterPage)))
 	query.Set("payloads", "false")
-	err = c.callWithRetry(ctx, http.MethodGet, protocol.DeadLettersPath+"?"+query.Encode(), nil, &page)
+	err = c.CallWithRetry(ctx, http.MethodGet, protocol.DeadLettersPath+"?"+query.Encode(), nil, &page)
 	return page, err
 }
 
@@ -78,16 +79,16 @@ func letterNotFound(id string) error {
 func (c *Client) DeadLetterPayload(ctx context.Context, id string) ([]byte, error) {
 	var body []byte
 	target := protocol.DeadLettersPath + "?" + LetterFilter{ID: id}.query().Encode()
-	if err := c.callWithRetry(ctx, http.MethodGet, target, nil, &body); err != nil {
+	if err := c.CallWithRetry(ctx, http.MethodGet, target, nil, &body); err != nil {
 		return nil, err
 	}
 
 	var payload json.RawMessage
 	// Decode field by field, because the payload may be nested too deeply to decode the whole
-	// response at once. See parseFetchResponse.
+	// response at once.
 	d := json.NewDecoder(bytes.NewReader(body))
-	readLetter := func() error { return decodeObject(d, map[string]any{"payload": &payload}) }
-	if err := decodeObject(d, map[string]any{"messages": readLetter}); err != nil {
+	readLetter := func() error { return brokerhttp.DecodeObject(d, map[string]any{"payload": &payload}) }
+	if err := brokerhttp.DecodeObject(d, map[string]any{"messages": readLetter}); err != nil {
 		return nil, fmt.Errorf("read dead letter %s: %w", id, err)
 	}
 	if payload == nil {
@@ -101,7 +102,7 @@ func (c *Client) DeadLetterPayload(ctx context.Context, id string) ([]byte, erro
 func (c *Client) ReplayDeadLetter(
 	ctx context.Context, id string, req protocol.ReplayRequest,
 ) (resp protocol.ReplayResponse, err error) {
-	err = c.call(ctx, http.MethodPost, protocol.Path(protocol.ReplayPath, id), req, &resp)
+	err = c.Call(ctx, http.MethodPost, protocol.Path(protocol.ReplayPath, id), req, &resp)
 	return resp, err
 }
 
@@ -109,11 +110,11 @@ func (c *Client) ReplayDeadLetter(
 // because a second request would not count what the first one deleted.
 func (c *Client) DeleteDeadLetters(ctx context.Context, f LetterFilter) (int, error) {
 	var resp protocol.DeleteLettersResponse
-	err := c.call(ctx, http.MethodDelete, protocol.DeadLettersPath+"?"+f.query().Encode(), nil, &resp)
+	err := c.Call(ctx, http.MethodDelete, protocol.DeadLettersPath+"?"+f.query().Encode(), nil, &resp)
 	return resp.Deleted, err
 }
 
 // FindMessage fails with the status 404 unless a partition has a record with this transaction ID.
 func (c *Client) FindMessage(ctx context.Context, partitionID, txID string) error {
-	return c.call(ctx, http.MethodGet, protocol.Path(protocol.MessagePath, partitionID, txID), nil, nil)
+	return c.Call(ctx, http.MethodGet, protocol.Path(protocol.MessagePath, partitionID, txID), nil, nil)
 }

@@ -1,4 +1,4 @@
-package client
+package adminclient
 
 import (
 	"context"
@@ -21,7 +21,7 @@ func (c *Client) Entry(ctx context.Context, namespace, key string) (Entry, error
 		Entry
 		Found bool
 	}
-	err := c.call(ctx, http.MethodGet, protocol.Path(protocol.KVEntryPath, namespace, key), nil, &resp)
+	err := c.Call(ctx, http.MethodGet, protocol.Path(protocol.KVEntryPath, namespace, key), nil, &resp)
 	if err != nil || !resp.Found {
 		return Entry{}, err
 	}
@@ -38,7 +38,7 @@ func (c *Client) ScanEntries(ctx context.Context, namespace, prefix string, visi
 				NextAfter string
 			}
 		}
-		err := c.callWithRetry(ctx, http.MethodPost, protocol.KVPath, map[string]any{"operations": []any{op}}, &resp)
+		err := c.CallWithRetry(ctx, http.MethodPost, protocol.KVPath, map[string]any{"operations": []any{op}}, &resp)
 		if err != nil {
 			return err
 		}
