@@ -33,6 +33,8 @@ type ackItem struct {
 	// partition is 0 if partitionId is not a partition ID.
 	partition record.PartitionID
 	ack       consume.Ack // resolveAcks sets the offset
+	// offsetHint is the offset that the client sent, or negative if it sent none. See applyOffsetHints.
+	offsetHint int64
 
 	failure string // why the ack could not be resolved; empty after success
 	// A resolved ack is at Cursors[cursor].Acks[index] in the command.
@@ -41,7 +43,7 @@ type ackItem struct {
 
 // ackFields are the known fields of an ack.
 type ackFields struct {
-	txID, partition, lease, status, text, group jsontext.Value
+	txID, partition, lease, status, text, group, offset jsontext.Value
 }
 
 func (f *ackFields) fields() []field {
@@ -52,13 +54,14 @@ func (f *ackFields) fields() []field {
 		{name: "status", to: &f.status},
 		{name: "error", to: &f.text},
 		{name: "consumerGroup", to: &f.group},
+		{name: "offset", to: &f.offset},
 	}
 }
 
 // poppedFields are the other fields of a popped message, which may be sent back as its own ack.
 func poppedFields() []string {
 	return []string{
-		"id", "traceId", "data", "kafka", "producerSub", "createdAt", "queue", "partition", "deliveryAttempt", "offset",
+		"id", "traceId", "data", "kafka", "producerSub", "createdAt", "queue", "partition", "deliveryAttempt",
 	}
 }
 
@@ -89,6 +92,14 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 	it := ackItem{txID: txID, group: cmp.Or(group, consume.DefaultGroup), ack: consume.Ack{Lease: parseLeaseID(lease)}}
 	if id, err := strconv.ParseUint(strings.Trim(string(f.partition.Text), `"`), 10, 64); err == nil {
 		it.partition = record.PartitionID(id)
+	}
+
+	// An offset that is not an integer is ignored: a client may echo a message with its own types.
+	it.offsetHint = -1
+	if !f.offset.Absent() {
+		if offset, err := strconv.ParseInt(string(f.offset.Text), 10, 64); err == nil {
+			it.offsetHint = offset
+		}
 	}
 
 	if len(status) == 0 && !f.text.Absent() && string(f.text.Text) != `""` {

@@ -128,13 +128,20 @@ func (s *server) resolveCursor(r *Request, items []*ackItem) (inLease bool, err 
 	var outside []*ackItem
 	for _, it := range items {
 		inLease = inLease && it.failure == "" && cmp.Or(it.ack.Lease, progress.Lease) == progress.Lease
+		inLease = inLease && it.offsetHint < progress.LeaseEnd
 		if it.failure != "" {
 			outside = append(outside, it)
 		}
 	}
-	return inLease, r.Call.InPages(len(outside), func(i int) error {
+	err = r.Call.InPages(len(outside), func(i int) error {
 		return s.resolveOutsideLease(tenant, outside[i])
 	})
+	if err != nil {
+		return false, err
+	}
+
+	s.applyOffsetHints(items, progress, hashes, from)
+	return inLease, nil
 }
 
 // otherQueueError denies the use of a partition or a lease, without revealing the name of its queue.
@@ -189,6 +196,25 @@ func (s *server) matchIDs(items []*ackItem, hashes []uint64, from int64) {
 		if next >= 0 && items[next].failure != "" {
 			items[next].ack.Offset = items[i].ack.Offset
 			items[next].failure = items[i].failure
+		}
+	}
+}
+
+// applyOffsetHints lets the offset of an ack choose among leased records with the same transaction
+// ID. An offset outside the last delivery, or of a record with another ID, is ignored. The delivery
+// includes the records that are already acked, so a repeated ack chooses the same record again.
+func (s *server) applyOffsetHints(items []*ackItem, progress consume.Progress, hashes []uint64, from int64) {
+	for _, it := range items {
+		if it.failure != "" || it.offsetHint < progress.LeaseFrom || it.offsetHint >= progress.LeaseEnd {
+			continue
+		}
+
+		// This node may not know the ID of a record that is removed or given up. Trust the offset then,
+		// or the ack would settle another record with the ID, which the client may not have handled.
+		n := it.offsetHint - from
+		unknown := n < 0 || n >= int64(len(hashes)) || hashes[n] == 0
+		if unknown || hashes[n] == s.leased.hash(it.txID) {
+			it.ack.Offset = it.offsetHint
 		}
 	}
 }

@@ -33,10 +33,16 @@ type popped struct {
 	Type            string          `json:"type,omitempty"`
 	Data            json.RawMessage `json:"data,omitempty"`
 	DeliveryAttempt int             `json:"deliveryAttempt,omitempty"`
+	Offset          json.RawMessage `json:"offset,omitempty"` // only set by withOffset
 }
 
 func (m popped) as(status string) popped {
 	m.Status = status
+	return m
+}
+
+func (m popped) withOffset(text string) popped {
+	m.Offset = json.RawMessage(text)
 	return m
 }
 
@@ -77,7 +83,8 @@ func poppedMessages(t testing.TB, w *httptest.ResponseRecorder) (messages []popp
 		t.Fatalf("pop: %d %s", w.Code, w.Body)
 	}
 	messages = decodeAs[struct{ Messages []popped }](t, w.Body.String()).Messages
-	for _, m := range messages {
+	for i, m := range messages {
+		messages[i].Offset = nil
 		ids += " " + m.TransactionID
 	}
 	return messages, strings.TrimSpace(ids)

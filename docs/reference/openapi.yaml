@@ -3230,6 +3230,10 @@ components:
         consumerGroup: {type: string, default: __QUEUE_MODE__}
         status: {type: string, enum: [completed, failed, retry, dlq], default: completed}
         error: {type: string, description: 'Stored with a dead letter, up to 4096 bytes.'}
+        offset:
+          type: integer
+          format: int64
+          description: Chooses among leased messages with this transactionId. Any other value is ignored.
     AckResult:
       type: object
       required: [index, transactionId, success, error, leaseReleased, dlq, noop]
@@ -3258,6 +3262,10 @@ components:
         consumerGroup: {type: string, default: __QUEUE_MODE__}
         status: {type: string, enum: [completed, failed, retry, dlq], default: completed}
         error: {type: string, description: 'Stored with a dead letter, up to 4096 bytes.'}
+        offset:
+          type: integer
+          format: int64
+          description: Chooses among leased messages with this transactionId. Any other value is ignored.
     TransactionResponse:
       type: object
       required: [transactionId, success, results]
