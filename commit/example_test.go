@@ -79,7 +79,7 @@ func Example() {
 	// error: <nil>
 }
 
-// emptyLake stands in for upload.History.
+// emptyLake stands in for upload.Lake.
 type emptyLake struct{}
 
 func (emptyLake) Location() (prefix, queue string)                                  { return "lake", "orders" }

@@ -17,10 +17,10 @@ import (
 // broker has a new or a restored data directory. Writing would overwrite them.
 var ErrLakeAhead = errors.New("the bucket already holds windows that this broker has not written")
 
-// History finds the windows of a queue that a bucket holds. upload.History implements it. Conflict and
+// Lake finds the windows of a queue that a bucket holds. upload.Lake implements it. Conflict and
 // AnyAfter return the key of an object, or "" if they find none.
-type History interface {
-	// Location returns the key prefix and the name of the queue under which the History looks.
+type Lake interface {
+	// Location returns the key prefix and the name of the queue under which the Lake looks.
 	Location() (prefix, queue string)
 	// Conflict looks for a manifest of window k that does not describe the intent own, which may be nil.
 	Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (key string, err error)
@@ -30,14 +30,14 @@ type History interface {
 
 // FindUnexplained looks in the bucket for an object that belongs neither to a committed window nor to
 // the open intent. It returns the object's key, or "" if there is no such object.
-func (p Position) FindUnexplained(ctx context.Context, history History) (key string, err error) {
+func (p Position) FindUnexplained(ctx context.Context, lake Lake) (key string, err error) {
 	if p.Redo == nil {
-		return history.AnyAfter(ctx, p.K, p.At)
+		return lake.AnyAfter(ctx, p.K, p.At)
 	}
-	if key, err := history.Conflict(ctx, p.Redo.K, p.Redo); key != "" || err != nil {
+	if key, err := lake.Conflict(ctx, p.Redo.K, p.Redo); key != "" || err != nil {
 		return key, err
 	}
-	return history.AnyAfter(ctx, p.Redo.K, p.Redo.End)
+	return lake.AnyAfter(ctx, p.Redo.K, p.Redo.End)
 }
 
 // NewIncarnation returns a random id that distinguishes a process from others with the same instance
@@ -62,15 +62,15 @@ type Writer struct {
 // mirrored before begins at its first record. Open is for a program that is the only one with its
 // Store.Instance, so it takes over the lease of an earlier run. entropy is for NewIncarnation.
 //
-// Open fails with ErrLakeAhead if history finds a window that the broker does not know. The Writer's
-// Options repeat that check before each window. history must have the bucket and the tenant of the upload
+// Open fails with ErrLakeAhead if lake finds a window that the broker does not know. The Writer's
+// Options repeat that check before each window. lake must use the bucket and the tenant of the upload
 // stage, which Open does not see.
 func Open(
-	ctx context.Context, store *Store, queue sinkapi.QueueInfo, output OutputSpec, history History, entropy io.Reader,
+	ctx context.Context, store *Store, queue sinkapi.QueueInfo, output OutputSpec, lake Lake, entropy io.Reader,
 ) (*Writer, error) {
-	prefix, name := history.Location()
+	prefix, name := lake.Location()
 	if prefix != output.Prefix || name != queue.Name {
-		return nil, fmt.Errorf("the history is for queue %q under the prefix %q, but the windows of %q go to %q: "+
+		return nil, fmt.Errorf("the lake is checked for queue %q under the prefix %q, but the windows of %q go to %q: "+
 			"use the same values for both, or the lake is not protected", name, prefix, queue.Name, output.Prefix)
 	}
 
@@ -101,7 +101,7 @@ func Open(
 		// After the lease has expired, the next owner may have written the object.
 		return cmp.Or(lease.Check(), fatalError("queue %q: %w (%s): use another prefix", queue.Name, ErrLakeAhead, key))
 	}
-	if err := refuse(position.FindUnexplained(ctx, history)); err != nil {
+	if err := refuse(position.FindUnexplained(ctx, lake)); err != nil {
 		return nil, err
 	}
 
@@ -110,7 +110,7 @@ func Open(
 		if w.Reason == stages.Redo {
 			return nil
 		}
-		return refuse(history.Conflict(ctx, w.K, nil))
+		return refuse(lake.Conflict(ctx, w.K, nil))
 	}
 	return &Writer{Position: position, Lease: lease, Options: opts}, nil
 }

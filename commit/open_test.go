@@ -18,31 +18,31 @@ import (
 
 const openTTL = 30 * time.Second
 
-// fakeHistory is a bucket in which each manifest describes the intent that it is stored with.
-type fakeHistory struct {
+// fakeLake is a bucket in which each manifest describes the intent that it is stored with.
+type fakeLake struct {
 	manifests map[uint64]sinkapi.Intent
 	err       error
 }
 
-func (*fakeHistory) Location() (prefix, queue string) { return "queen", "q" }
+func (*fakeLake) Location() (prefix, queue string) { return "queen", "q" }
 
-func (h *fakeHistory) Conflict(_ context.Context, k uint64, own *sinkapi.Intent) (string, error) {
-	written, found := h.manifests[k]
+func (l *fakeLake) Conflict(_ context.Context, k uint64, own *sinkapi.Intent) (string, error) {
+	written, found := l.manifests[k]
 	if !found || (own != nil && own.End == written.End) {
-		return "", h.err
+		return "", l.err
 	}
 	return fmt.Sprintf("windows/%d.json", k), nil
 }
 
-func (h *fakeHistory) AnyAfter(ctx context.Context, k uint64, _ record.Micros) (string, error) {
-	return h.Conflict(ctx, k+1, nil)
+func (l *fakeLake) AnyAfter(ctx context.Context, k uint64, _ record.Micros) (string, error) {
+	return l.Conflict(ctx, k+1, nil)
 }
 
-func (fx *fixture) open(t *testing.T, history commit.History) *commit.Writer {
+func (fx *fixture) open(t *testing.T, lake commit.Lake) *commit.Writer {
 	t.Helper()
 	store := &commit.Store{KV: fx.kv, Log: fx, Now: time.Now, Sink: "default", Instance: "program", TTL: openTTL}
 	output := commit.OutputSpec{Format: "jsonl", Layout: "merged", Align: "hour", Prefix: "queen", Encoder: "e1"}
-	w, err := commit.Open(t.Context(), store, sinkapi.QueueInfo{ID: queueID, Name: "q"}, output, history, rand.Reader)
+	w, err := commit.Open(t.Context(), store, sinkapi.QueueInfo{ID: queueID, Name: "q"}, output, lake, rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,26 +63,26 @@ func TestWriterChecksTheBucketBeforeEachWindow(t *testing.T) {
 	foreign := map[uint64]sinkapi.Intent{1: {K: 1, End: 50}}
 	errBucket := errors.New("the bucket is down")
 	for name, c := range map[string]struct {
-		after fakeHistory // the bucket as it is after Open
+		after fakeLake // the bucket as it is after Open
 		want  error
 	}{
 		"empty bucket":                  {},
-		"another broker has the window": {after: fakeHistory{manifests: foreign}, want: commit.ErrLakeAhead},
-		"unreadable bucket":             {after: fakeHistory{err: errBucket}, want: errBucket},
+		"another broker has the window": {after: fakeLake{manifests: foreign}, want: commit.ErrLakeAhead},
+		"unreadable bucket":             {after: fakeLake{err: errBucket}, want: errBucket},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fx := newFixture()
-			history := &fakeHistory{}
-			w := fx.open(t, history)
+			lake := &fakeLake{}
+			w := fx.open(t, lake)
 
-			*history = c.after
+			*lake = c.after
 			job, err := beginFirstWindow(t, w, stages.Size)
 			if !errors.Is(err, c.want) {
 				t.Fatalf("got %v, want %v", err, c.want)
 			}
 
 			// An intent would make the next run redo the window, and so overwrite it.
-			hasIntent := fx.open(t, &fakeHistory{}).Redo != nil
+			hasIntent := fx.open(t, &fakeLake{}).Redo != nil
 			if begins := c.want == nil; (job != nil) != begins || hasIntent != begins {
 				t.Errorf("emitted a job: %v, wrote an intent: %v, want %v", job != nil, hasIntent, begins)
 			}
@@ -92,13 +92,13 @@ func TestWriterChecksTheBucketBeforeEachWindow(t *testing.T) {
 
 func TestWriterRedoesItsOwnWindowDespiteTheManifest(t *testing.T) {
 	fx := newFixture()
-	history := &fakeHistory{}
-	job, err := beginFirstWindow(t, fx.open(t, history), stages.Size)
+	lake := &fakeLake{}
+	job, err := beginFirstWindow(t, fx.open(t, lake), stages.Size)
 	if err != nil {
 		t.Fatal(err)
 	}
-	history.manifests = map[uint64]sinkapi.Intent{1: job.Intent} // the run ends before its commit
-	if job, err = beginFirstWindow(t, fx.open(t, history), stages.Redo); err != nil || !job.Redo {
+	lake.manifests = map[uint64]sinkapi.Intent{1: job.Intent} // the run ends before its commit
+	if job, err = beginFirstWindow(t, fx.open(t, lake), stages.Redo); err != nil || !job.Redo {
 		t.Errorf("got the job %+v and %v", job, err)
 	}
 }
@@ -106,10 +106,10 @@ func TestWriterRedoesItsOwnWindowDespiteTheManifest(t *testing.T) {
 // The manifest may be that of the next owner, so the advice to use another prefix would be wrong.
 func TestWriterWithAnExpiredLeaseDoesNotBlameTheLake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		history := &fakeHistory{}
-		w := newFixture().open(t, history)
+		lake := &fakeLake{}
+		w := newFixture().open(t, lake)
 		time.Sleep(2 * openTTL)
-		history.manifests = map[uint64]sinkapi.Intent{1: {K: 1, End: 50}}
+		lake.manifests = map[uint64]sinkapi.Intent{1: {K: 1, End: 50}}
 		job, err := beginFirstWindow(t, w, stages.Size)
 		if job != nil || err == nil || errors.Is(err, commit.ErrLakeAhead) {
 			t.Errorf("got the job %+v and %v", job, err)
@@ -117,11 +117,11 @@ func TestWriterWithAnExpiredLeaseDoesNotBlameTheLake(t *testing.T) {
 	})
 }
 
-func TestOpenRefusesTheHistoryOfAnotherLake(t *testing.T) {
+func TestOpenRefusesAnotherLake(t *testing.T) {
 	for _, c := range []struct{ prefix, queue string }{{"other", "q"}, {"queen", "other"}} {
 		queue := sinkapi.QueueInfo{ID: queueID, Name: c.queue}
 		output := commit.OutputSpec{Prefix: c.prefix}
-		_, err := commit.Open(t.Context(), &commit.Store{}, queue, output, &fakeHistory{}, rand.Reader)
+		_, err := commit.Open(t.Context(), &commit.Store{}, queue, output, &fakeLake{}, rand.Reader)
 		if err == nil || !strings.Contains(err.Error(), `"other"`) {
 			t.Errorf("%+v: got %v, want an error that names the value", c, err)
 		}

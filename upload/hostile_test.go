@@ -9,7 +9,7 @@ import (
 )
 
 // putManifest stores the manifest of testIntent with the given lost ranges.
-func putManifest(t *testing.T, b *testBucket, lost []LostRange) History {
+func putManifest(t *testing.T, b *testBucket, lost []LostRange) Lake {
 	t.Helper()
 	if _, err := uploadWindow(t.Context(), newTestStage(b, 5*mib, nil), testJob(), []byte("a")); err != nil {
 		t.Fatal(err)
@@ -22,7 +22,7 @@ func putManifest(t *testing.T, b *testBucket, lost []LostRange) History {
 	m.Lost = lost
 	b.s3.Put(testManifestKey, m.Append(nil))
 	id := Identity{Sink: m.Sink, Tenant: testTenant, Queue: m.Queue}
-	return History{Client: b.Client, Identity: id, Prefix: testIntent().Prefix}
+	return Lake{Client: b.Client, Identity: id, Prefix: testIntent().Prefix}
 }
 
 func TestLostRangesOfAManifestAreCountedButNotKept(t *testing.T) {
@@ -45,7 +45,7 @@ func TestLostRangesOfAManifestAreCountedButNotKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(last.Lost) > 0 {
-			t.Errorf("the history keeps %d ranges", len(last.Lost))
+			t.Errorf("the lake keeps %d ranges", len(last.Lost))
 		}
 	})
 }

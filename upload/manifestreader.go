@@ -27,13 +27,13 @@ type ManifestReader struct {
 }
 
 // OpenManifest reads the manifest of window k. It returns nil if there is none. Unlike the other
-// methods of History, it treats 403 as an error.
-func (h History) OpenManifest(ctx context.Context, k uint64) (*ManifestReader, error) {
+// methods of Lake, it treats 403 as an error.
+func (l Lake) OpenManifest(ctx context.Context, k uint64) (*ManifestReader, error) {
 	var r *ManifestReader
 	var parseErr error
-	key := h.manifestKey(k)
-	found, err := h.Client.Stream(ctx, key, func(body io.Reader) {
-		r = &ManifestReader{client: h.Client, key: key}
+	key := l.manifestKey(k)
+	found, err := l.Client.Stream(ctx, key, func(body io.Reader) {
+		r = &ManifestReader{client: l.Client, key: key}
 		p := newManifestParser(body)
 		var page []Object
 		var m *Manifest
@@ -54,9 +54,9 @@ func (h History) OpenManifest(ctx context.Context, k uint64) (*ManifestReader, e
 	if !found {
 		return nil, err
 	}
-	if parseErr != nil || r.K != k || r.Tenant != h.Identity.Tenant.String() || r.Queue != h.Identity.Queue ||
+	if parseErr != nil || r.K != k || r.Tenant != l.Identity.Tenant.String() || r.Queue != l.Identity.Queue ||
 		(r.Records > 0 && r.MinTS == nil) {
-		return nil, h.invalidManifest(k)
+		return nil, l.invalidManifest(k)
 	}
 	return r, nil
 }

@@ -23,8 +23,8 @@ func TestManifestIsReadInPages(t *testing.T) {
 	}
 	defer client.Close()
 
-	history := History{Client: client, Identity: Identity{Tenant: testTenant, Queue: "q"}, Prefix: "queen"}
-	if r, err := history.OpenManifest(t.Context(), 1); r != nil || err != nil {
+	lake := Lake{Client: client, Identity: Identity{Tenant: testTenant, Queue: "q"}, Prefix: "queen"}
+	if r, err := lake.OpenManifest(t.Context(), 1); r != nil || err != nil {
 		t.Errorf("no manifest: %v, %v", r, err)
 	}
 
@@ -40,9 +40,9 @@ func TestManifestIsReadInPages(t *testing.T) {
 		for len(m.Objects) < objects {
 			m.Objects = append(m.Objects, object(len(m.Objects)))
 		}
-		server.Put(history.manifestKey(1), m.Append(nil))
+		server.Put(lake.manifestKey(1), m.Append(nil))
 
-		r, err := history.OpenManifest(t.Context(), 1)
+		r, err := lake.OpenManifest(t.Context(), 1)
 		if err != nil || len(r.Objects) != min(objects, perPage) || r.Records != 7 || *r.MaxTS != 2 {
 			t.Fatalf("%d objects: %d in memory, %v", objects, len(r.Objects), err)
 		}
@@ -60,11 +60,11 @@ func TestManifestIsReadInPages(t *testing.T) {
 	}
 
 	// A manifest that is cut off right after an object must be an error, and not a shorter list.
-	r, _ := history.OpenManifest(t.Context(), 1)
-	server.Put(history.manifestKey(1), m.Objects[perPage].append(m.Append(nil)[:r.PageBytes], false))
+	r, _ := lake.OpenManifest(t.Context(), 1)
+	server.Put(lake.manifestKey(1), m.Objects[perPage].append(m.Append(nil)[:r.PageBytes], false))
 	for _, err = range r.All(t.Context()) {
 	}
-	if _, openErr := history.OpenManifest(t.Context(), 1); err == nil || openErr == nil {
+	if _, openErr := lake.OpenManifest(t.Context(), 1); err == nil || openErr == nil {
 		t.Errorf("a truncated manifest: %v, %v", err, openErr)
 	}
 }

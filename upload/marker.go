@@ -27,11 +27,11 @@ func MarkerKey(prefix string, tenant record.TenantID, queue string, hour record.
 //
 // The broker's list of losses only gets coarser, for example after a restore. So a marker with a
 // possible loss does not replace a marker that was written when more was known.
-func (h History) MarkHour(ctx context.Context, hour record.Micros, records int64, possibleLoss bool) error {
-	id := h.Identity
-	key := MarkerKey(h.Prefix, id.Tenant, id.Queue, hour)
+func (l Lake) MarkHour(ctx context.Context, hour record.Micros, records int64, possibleLoss bool) error {
+	id := l.Identity
+	key := MarkerKey(l.Prefix, id.Tenant, id.Queue, hour)
 	if possibleLoss {
-		found, err := h.Client.Stream(ctx, key, func(io.Reader) {})
+		found, err := l.Client.Stream(ctx, key, func(io.Reader) {})
 		if err := ignoreAccessDenied(err); found || err != nil {
 			return err
 		}
@@ -47,13 +47,13 @@ func (h History) MarkHour(ctx context.Context, hour record.Micros, records int64
 	if err != nil {
 		return err
 	}
-	return h.Client.ForMetadata().Put(ctx, key, "application/json", text)
+	return l.Client.ForMetadata().Put(ctx, key, "application/json", text)
 }
 
 // Manifest returns the manifest of window k without its objects and lost ranges. It returns nil if
 // the manifest is missing or invalid.
-func (h History) Manifest(ctx context.Context, k uint64) (*Manifest, error) {
-	m, _, err := fetchManifest(ctx, h.Client, h.manifestKey(k))
+func (l Lake) Manifest(ctx context.Context, k uint64) (*Manifest, error) {
+	m, _, err := fetchManifest(ctx, l.Client, l.manifestKey(k))
 	if m == nil || err != nil {
 		return nil, err
 	}

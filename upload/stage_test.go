@@ -403,7 +403,7 @@ func TestConflictingManifestIsDetected(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		in := testIntent()
 		find := func(id Identity, own *sinkapi.Intent) (bool, error) {
-			conflict, err := History{Client: b.Client, Identity: id, Prefix: in.Prefix}.Conflict(t.Context(), in.K, own)
+			conflict, err := Lake{Client: b.Client, Identity: id, Prefix: in.Prefix}.Conflict(t.Context(), in.K, own)
 			other := conflict != ""
 			return other, err
 		}

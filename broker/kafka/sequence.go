@@ -121,11 +121,11 @@ func (c *conn) settleRefused(call *service.Call, b *batch, refusal *state.Refusa
 			b.header.ProducerID, b.header.FirstSequence, b.partition, b.topic, reason)
 	}
 
-	switch verdict, offset := call.JudgeBatch(refusal.History, b.sequenced()); verdict {
+	switch verdict, offset := call.JudgeBatch(refusal.Recent, b.sequenced()); verdict {
 	case producer.Next:
 		return false
 	case producer.Gap:
-		if first, _ := refusal.History.Judge(b.records.Producer.Batches[0]); first != producer.Gap {
+		if first, _ := refusal.Recent.Judge(b.records.Producer.Batches[0]); first != producer.Gap {
 			return false
 		}
 		b.failure = failure{code: retryLater, text: "the producer's previous record is not known: send it again"}

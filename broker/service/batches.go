@@ -88,9 +88,9 @@ func (c *Call) PushBatches(batches []Batch) ([]BatchResult, error) {
 	return results, nil
 }
 
-// JudgeBatch calls History.Judge. The history has a concealed hash for each batch that was stored
+// JudgeBatch calls Recent.Judge. The recent batches store a concealed hash for each batch that was stored
 // encrypted, and the queue's option may have changed since then. So JudgeBatch tries both hashes.
-func (c *Call) JudgeBatch(h producer.History, b producer.Batch) (_ producer.Verdict, offset int64) {
+func (c *Call) JudgeBatch(h producer.Recent, b producer.Batch) (_ producer.Verdict, offset int64) {
 	if verdict, offset := h.Judge(b); verdict != producer.Reused {
 		return verdict, offset
 	}

@@ -55,7 +55,7 @@ func producerKey(q *queue, hour uint64, p record.PartitionID, id producer.ID) []
 	return binary.BigEndian.AppendUint16(key, uint16(id.Epoch))
 }
 
-// admitBatches adds an append to the history of its producer, unless the append is refused.
+// admitBatches adds an append to the recent batches of its producer, unless the append is refused.
 func (tx *transaction) admitBatches(q *queue, p *partition, a *producer.Append) (*Refusal, error) {
 	if err := tx.expireProducers(q); err != nil {
 		return nil, err
@@ -72,15 +72,15 @@ func (tx *transaction) admitBatches(q *queue, p *partition, a *producer.Append) 
 		value, err = docs.Get(oldKey)
 	}
 
-	var history producer.History
+	var recent producer.Recent
 	if err == nil && value != nil {
-		history, err = decodeHistory(value)
+		recent, err = decodeRecent(value)
 	}
 	switch {
 	case err != nil:
 		return nil, err
-	case !history.Accepts(a):
-		return &Refusal{History: history}, nil
+	case !recent.Accepts(a):
+		return &Refusal{Recent: recent}, nil
 	case value == nil && tx.s.tenants[q.config.Tenant].producers >= tx.s.maxProducers:
 		return &Refusal{TooManyProducers: true}, nil
 	}
@@ -93,12 +93,12 @@ func (tx *transaction) admitBatches(q *queue, p *partition, a *producer.Append) 
 		}
 		err = errors.Join(err, tx.setProducerCounts(q, counts))
 	}
-	return nil, errors.Join(err, docs.Set(key, history.With(a, p.Next).AppendTo([]byte{formatVersion})))
+	return nil, errors.Join(err, docs.Set(key, recent.With(a, p.Next).AppendTo([]byte{formatVersion})))
 }
 
-func decodeHistory(value []byte) (producer.History, error) {
+func decodeRecent(value []byte) (producer.Recent, error) {
 	r := newValueReader(value)
-	return producer.ReadHistory(r), r.End()
+	return producer.ReadRecent(r), r.End()
 }
 
 // hasExpiredProducers reports whether expireProducers would delete an entry.

@@ -42,7 +42,7 @@ func (n *node) expectProduce(queue string, id int64, sequence int32, want string
 	result := n.apply(1, appendCmd(queue, a))[0].(*state.PushResult).Appends[0]
 	got := fmt.Sprint("stored at ", result.Base)
 	if r := result.Refusal; r != nil {
-		verdict, offset := r.History.Judge(a.Producer.Batches[0])
+		verdict, offset := r.Recent.Judge(a.Producer.Batches[0])
 		got = map[producer.Verdict]string{
 			producer.Gap: "gap", producer.TooOld: "too old", producer.Duplicate: fmt.Sprint("duplicate of ", offset),
 		}[verdict]

@@ -41,8 +41,8 @@ type AppendResult struct {
 
 // Refusal says why the append of an idempotent Kafka producer was not stored.
 type Refusal struct {
-	TooManyProducers bool             // the producer is new, and the tenant has MaxProducers
-	History          producer.History // otherwise the history, which does not accept the append
+	TooManyProducers bool            // the producer is new, and the tenant has MaxProducers
+	Recent           producer.Recent // otherwise the recent batches, which do not accept the append
 }
 
 // Duplicate is a record that was not stored because its transaction ID is known already.

@@ -49,8 +49,8 @@ func mirror(
 		Prefix: keyPrefix, Bucket: bucket.Bucket, Endpoint: bucket.Endpoint,
 	}
 	identity := upload.Identity{Sink: sinkName, Tenant: tenant, Queue: queueName}
-	history := upload.History{Client: client, Identity: identity, Prefix: keyPrefix}
-	w, err := commit.Open(ctx, store, queue, output.WithFormat(csvFormat{}), history, rand.Reader)
+	lake := upload.Lake{Client: client, Identity: identity, Prefix: keyPrefix}
+	w, err := commit.Open(ctx, store, queue, output.WithFormat(csvFormat{}), lake, rand.Reader)
 	if err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func (c *Console) Routes() []api.Route {
 		viewRoute("queues", c.Queues),
 		viewRoute("queue", c.Queue),
 		viewRoute("group", c.Group),
-		viewRoute("history", c.History),
+		viewRoute("history", c.Charts),
 		viewRoute("windows", c.Windows),
 		viewRoute("window", c.Window),
 		api.NewRoute("GET", protocol.ConsolePath+"messages", service.AccessReadOnly, api.ScopeTenant, c.handleBrowse),

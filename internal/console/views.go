@@ -472,7 +472,7 @@ func optionText(o command.Option) string {
 	return strconv.FormatInt(o.Int, 10)
 }
 
-// History returns the data of the charts.
-func (c *Console) History(ctx context.Context, req Request) (health.History, error) {
-	return c.monitor.History(ctx, health.QueueKey{Tenant: req.Tenant, Queue: req.Queue}), nil
+// Charts returns the data of the charts.
+func (c *Console) Charts(ctx context.Context, req Request) (health.Charts, error) {
+	return c.monitor.Charts(ctx, health.QueueKey{Tenant: req.Tenant, Queue: req.Queue}), nil
 }

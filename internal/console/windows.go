@@ -280,8 +280,8 @@ func (l queueLake) window(ctx context.Context, k uint64) (w Window, m *upload.Ma
 func (l queueLake) preview(
 	ctx context.Context, m *upload.Manifest, object upload.Object, n int,
 ) ([]lake.PreviewRecord, error) {
-	history := upload.History{Prefix: l.cfg.Prefix, Identity: upload.Identity{Tenant: l.cfg.Tenant, Queue: l.queue}}
-	if !history.OwnsObject(object.Key) {
+	windows := upload.Lake{Prefix: l.cfg.Prefix, Identity: upload.Identity{Tenant: l.cfg.Tenant, Queue: l.queue}}
+	if !windows.OwnsObject(object.Key) {
 		return nil, errors.New("the manifest names an object outside of its queue")
 	}
 

@@ -33,9 +33,9 @@ import (
 	"queen/upload/s3client"
 )
 
-// maxHistoryQueries limits concurrent history queries to other nodes. The queries use the same
+// maxChartQueries limits concurrent chart queries to other nodes. The queries use the same
 // streams as forwarded commands, and must leave most of those streams free.
-const maxHistoryQueries = 4
+const maxChartQueries = 4
 
 // Broker is what the monitor and the console need from the broker.
 type Broker interface {
@@ -94,11 +94,11 @@ type Monitor struct {
 
 	refreshing sync.Mutex // held while latest is read or replaced
 	latest     *Snapshot
-	queries    *semaphore.Weighted // limits the history queries to other nodes
+	queries    *semaphore.Weighted // limits the chart queries to other nodes
 }
 
 // New returns a monitor, which at once starts to answer the queries of other nodes. The monitor has
-// no history until Run is called.
+// no samples until Run is called.
 func New(opts Options) *Monitor {
 	if opts.Sinks == nil {
 		opts.Sinks = noSinks{}
@@ -112,7 +112,7 @@ func New(opts Options) *Monitor {
 		opts:    opts,
 		started: opts.Now(),
 		sampler: &sampler{state: opts.Broker.State(), sinks: opts.Sinks},
-		queries: semaphore.NewWeighted(maxHistoryQueries),
+		queries: semaphore.NewWeighted(maxChartQueries),
 
 		consumers: &consumerChecker{state: opts.Broker.State(), history: opts.History},
 		hidden:    &hiddenChecker{fetches: map[record.QueueID]fetchSpan{}},
@@ -156,17 +156,17 @@ type noSinks struct{}
 func (noSinks) Status(record.TenantID) status.Report                    { return status.Report{} }
 func (noSinks) Bucket(record.TenantID) (*config.Sink, *s3client.Client) { return nil, nil }
 
-// History returns the recent samples of a queue. Nodes that do not respond are left out.
-func (mon *Monitor) History(ctx context.Context, key QueueKey) History {
+// Charts returns the recent samples of a queue. Nodes that do not respond are left out.
+func (mon *Monitor) Charts(ctx context.Context, key QueueKey) Charts {
 	nodes := mon.Snapshot().Nodes
-	owners := make([]ownerHistory, len(nodes))
+	owners := make([]ownerCharts, len(nodes))
 	ctx, cancel := withPeerTimeout(ctx)
 	defer cancel()
 
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		if n.Self {
-			owners[i] = mon.ownerHistory(key)
+			owners[i] = mon.ownerCharts(key)
 		} else if n.Error == "" && mon.queries.Acquire(ctx, 1) == nil {
 			wg.Go(func() {
 				defer mon.queries.Release(1)
@@ -177,7 +177,7 @@ func (mon *Monitor) History(ctx context.Context, key QueueKey) History {
 	wg.Wait()
 
 	own := func(value func(sample) float32) Series { return mon.sampler.series(key, mon.nodeID(), value) }
-	h := History{
+	h := Charts{
 		Pushed:             own(func(s sample) float32 { return s.pushed }),
 		Consumed:           own(func(s sample) float32 { return s.consumed }),
 		PayloadMBPerSecond: own(func(sample) float32 { return 0 }),

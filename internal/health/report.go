@@ -24,15 +24,15 @@ import (
 // recentError is how long an error counts as a problem while the sink retries.
 const recentError = time.Minute
 
-// query is a JSON request from another node. The response is an ownerHistory if Lag is set, and
+// query is a JSON request from another node. The response is an ownerCharts if Lag is set, and
 // otherwise a nodeReport. Nodes of different versions exchange these types, so fields may be added but
 // not changed or removed.
 type query struct {
 	Lag *QueueKey `json:",omitempty"`
 }
 
-// ownerHistory has the samples that only the owner of a queue can take.
-type ownerHistory struct {
+// ownerCharts has the samples that only the owner of a queue can take.
+type ownerCharts struct {
 	Series     // the lake lag
 	MirrorRate Series
 }
@@ -102,7 +102,7 @@ func (mon *Monitor) handleQuery(request []byte) ([]byte, error) {
 		return nil, err
 	}
 	if q.Lag != nil {
-		return json.Marshal(mon.ownerHistory(*q.Lag))
+		return json.Marshal(mon.ownerCharts(*q.Lag))
 	}
 	return json.Marshal(mon.report(false))
 }
@@ -112,8 +112,8 @@ func (mon *Monitor) nodeID() int {
 	return id
 }
 
-func (mon *Monitor) ownerHistory(key QueueKey) ownerHistory {
-	return ownerHistory{
+func (mon *Monitor) ownerCharts(key QueueKey) ownerCharts {
+	return ownerCharts{
 		Series:     mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.lag }),
 		MirrorRate: mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.mirrorRate }),
 	}

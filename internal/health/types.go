@@ -202,9 +202,9 @@ type LastError struct {
 	Problem Problem `json:"problem"`
 }
 
-// History is the body of GET history: about ten minutes of samples, for one queue or for all queues
+// Charts is the body of GET history: about ten minutes of samples, for one queue or for all queues
 // of a tenant.
-type History struct {
+type Charts struct {
 	Pushed   Series   `json:"pushed"`
 	Consumed Series   `json:"consumed"`
 	Lag      []Series `json:"lag"` // lake lag in seconds; one series per node that has been an owner

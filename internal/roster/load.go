@@ -98,9 +98,9 @@ type queueLoader struct {
 	command *command.Continue // nil if nothing has changed since the queue was loaded
 }
 
-func (l *queueLoader) windows() upload.History {
+func (l *queueLoader) windows() upload.Lake {
 	identity := upload.Identity{Sink: l.opts.Sink.Name, Tenant: record.DefaultTenant, Queue: l.name}
-	return upload.History{Client: l.opts.Client, Identity: identity, Prefix: l.opts.Sink.Prefix, MustList: true}
+	return upload.Lake{Client: l.opts.Client, Identity: identity, Prefix: l.opts.Sink.Prefix, MustList: true}
 }
 
 // prepare builds the command from the roster and the end of the lake.

@@ -129,7 +129,7 @@ func (s *Sink) bind(ctx context.Context) (sinkstate.Binding, error) {
 		TTL:      s.leaseTTL(),
 		Starting: s.bound.binding.Load() == nil,
 		Serves: func(ctx context.Context, queue string, p sinkapi.Pointer) (bool, error) {
-			return s.output.history(s.output.client, queue).Has(ctx, p)
+			return s.output.lake(s.output.client, queue).HasManifest(ctx, p)
 		},
 	})
 }
@@ -146,7 +146,7 @@ func (e *pausedError) Error() string {
 // checkEmptied returns a *pausedError while the lake has an object of the queue or of its table.
 func (o *queueOutput) checkEmptied(ctx context.Context, p commit.Position) error {
 	// A broker that was restored from a backup may not know that the pause has ended long ago.
-	if err := o.checkHistory(ctx, p); err != nil {
+	if err := o.checkLakeAhead(ctx, p); err != nil {
 		return err
 	}
 
@@ -167,7 +167,7 @@ func (o *queueOutput) checkEmptied(ctx context.Context, p commit.Position) error
 func (o *queueOutput) checkContinuity(ctx context.Context, p sinkapi.Pointer) error {
 	switch series := p.SeriesIn(o.spec.Location()); {
 	case p.Resumed() && series.Origin == sinkapi.OriginResume:
-		return o.history(o.leased, o.name).MarkResumed(ctx, p.K, p.End)
+		return o.lake(o.leased, o.name).MarkResumed(ctx, p.K, p.End)
 	case series.First > p.K && series.Origin == sinkapi.OriginMove:
 		return o.checkNoOverlap(ctx, p)
 	case series.First <= p.K && o.otherEndpoints.Load():
@@ -179,13 +179,13 @@ func (o *queueOutput) checkContinuity(ctx context.Context, p sinkapi.Pointer) er
 // checkSameStore stops a queue whose last window is not at this node's endpoint. An endpoint that
 // once served the newest manifest may be a copy of the bucket, to which other nodes do not write.
 func (o *queueOutput) checkSameStore(ctx context.Context, p sinkapi.Pointer) error {
-	history := o.history(o.leased, o.name)
-	if found, err := history.Has(ctx, p); found || err != nil {
+	lake := o.lake(o.leased, o.name)
+	if found, err := lake.HasManifest(ctx, p); found || err != nil {
 		return err
 	}
 	// A lifecycle rule may have removed the window, but only after a day, and after all earlier ones.
 	if _, recent := p.Recent.First(o.log.SafeTime()); !recent {
-		if earlier, err := history.LastAfter(ctx, 0); earlier == nil {
+		if earlier, err := lake.LastAfter(ctx, 0); earlier == nil {
 			return err
 		}
 	}
@@ -196,9 +196,9 @@ func (o *queueOutput) checkSameStore(ctx context.Context, p sinkapi.Pointer) err
 
 // checkNoOverlap stops a queue whose sink has moved to a lake that already has records after the
 // commit pointer. That happens if the sink returns to a lake that it had left in order to mirror
-// everything again elsewhere. checkHistory does not notice, because the window numbers are lower.
+// everything again elsewhere. checkLakeAhead does not notice, because the window numbers are lower.
 func (o *queueOutput) checkNoOverlap(ctx context.Context, p sinkapi.Pointer) error {
-	last, err := o.history(o.leased, o.name).LastAfter(ctx, 0)
+	last, err := o.lake(o.leased, o.name).LastAfter(ctx, 0)
 	if last == nil || last.K > p.K || last.End <= p.End {
 		return err
 	}

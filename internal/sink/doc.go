@@ -26,7 +26,7 @@
 //	leases.go, placer.go    renew the sink leases; balance the queues between the nodes
 //	cursor.go               a queue's committed position and its open window
 //	settings.go             the options with which a queue overrides the sink's settings
-//	history.go              stops a queue whose lake is ahead of the broker, and resumes it
+//	lake_ahead.go           stops a queue whose lake is ahead of the broker, and resumes it
 //	output.go               where and how windows are written; payload.go counts their bytes
 //	memory.go, stall.go     the workers and memory of a window, also if its bucket hangs
 //	checkpoint.go           writes the offsets of all partitions after some windows

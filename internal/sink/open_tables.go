@@ -43,7 +43,7 @@ func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
 		return true, nil
 	}
 
-	q.historyChecked.Store(false) // so that a new queue of this name opens the table again
+	q.lakeChecked.Store(false) // so that a new queue of this name opens the table again
 	entries, err := q.out.applied.Entries(ctx, []string{q.openTableKey(q.name)})
 	if err != nil || len(entries) == 0 {
 		return err == nil, err

@@ -79,8 +79,8 @@ func TestQueuesLeaveNodeThatCannotUseTheBucket(t *testing.T) {
 	})
 }
 
-// A queue that has just been claimed first looks at the bucket's history, outside its pipeline.
-func TestQueueLeavesNodeWhoseHistoryCheckHangs(t *testing.T) {
+// A queue that has just been claimed first looks at the lake, outside its pipeline.
+func TestQueueLeavesNodeWhoseLakeCheckHangs(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := names(1)
 		a := w.node(1, queues, nil)

@@ -42,9 +42,9 @@ type queueRunner struct {
 	claimedBefore bool // an earlier attempt to acquire the lease got a response
 	recoveries    int  // of the bucket, before the current attempt
 
-	// historyChecked means that checkHistory has passed. Only Run changes it: a claim, an error of the
+	// lakeChecked means that checkLakeAhead has passed. Only Run changes it: a claim, an error of the
 	// bucket or an error that is not transient resets it.
-	historyChecked atomic.Bool
+	lakeChecked atomic.Bool
 
 	mu        sync.Mutex
 	task      *scheduler.Task
@@ -52,7 +52,7 @@ type queueRunner struct {
 	cursor    *cursor   // from the last recovery; nil before the first
 	pipeline  *pipeline // nil unless it is running
 	retries   retryCounts
-	// cancelCheck cancels the latest check of the bucket's history. It is nil before the first check.
+	// cancelCheck cancels the latest check of the lake. It is nil before the first check.
 	cancelCheck context.CancelCauseFunc
 	// awaitsBucket means that the runner sleeps after an error of the bucket.
 	awaitsBucket bool
@@ -99,7 +99,7 @@ func (q *queueRunner) Run(ctx context.Context) {
 		if decision.startOver || decision.bucket {
 			// A bucket that denied access may have hidden objects from the check. While the bucket was
 			// unreachable, another cluster may have replaced this one, and used the open window's number.
-			q.historyChecked.Store(false)
+			q.lakeChecked.Store(false)
 		}
 		decision = q.capHandoffDelay(decision)
 		if q.sleep(decision) {
@@ -148,15 +148,15 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 			return err
 		}
 
-		if !q.historyChecked.Load() {
-			err = q.checkHistory(ctx, cur)
+		if !q.lakeChecked.Load() {
+			err = q.checkLakeAhead(ctx, cur)
 			if err == nil {
 				err = q.openTable(ctx, q.name)
 			}
 			if err == nil {
 				err = q.table.OpenMarkers(ctx)
 			}
-			q.historyChecked.Store(err == nil)
+			q.lakeChecked.Store(err == nil)
 			if err == nil {
 				q.table.Wake() // an earlier owner may have left windows unpublished
 			}
@@ -186,8 +186,8 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 	return q.task.Yield(), nil
 }
 
-// checkHistory runs the check in a way that abandon can cancel, because the bucket may hang.
-func (q *queueRunner) checkHistory(ctx context.Context, cur *cursor) error {
+// checkLakeAhead runs the check in a way that abandon can cancel, because the bucket may hang.
+func (q *queueRunner) checkLakeAhead(ctx context.Context, cur *cursor) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	q.mu.Lock()
@@ -196,7 +196,7 @@ func (q *queueRunner) checkHistory(ctx context.Context, cur *cursor) error {
 		cancel(errGivenUp)
 	}
 	q.mu.Unlock()
-	if err := q.out.checkHistory(ctx, cur.committed()); err != nil {
+	if err := q.out.checkLakeAhead(ctx, cur.committed()); err != nil {
 		return err
 	}
 	return q.out.checkContinuity(ctx, cur.ledger.Pointer())
@@ -266,7 +266,7 @@ func (q *queueRunner) claim(ctx context.Context) error {
 	}
 
 	q.claimedBefore = true
-	q.historyChecked.Store(false)
+	q.lakeChecked.Store(false)
 	if result.Held {
 		q.table.OnClaimed()
 		q.transition(leaseAcquired)

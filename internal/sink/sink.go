@@ -118,15 +118,15 @@ type Sink struct {
 
 // New validates the options and returns a sink. It opens nothing.
 func New(opts Options) (*Sink, error) {
-	s, err := newSink(opts, status.History{})
+	s, err := newSink(opts, status.Carryover{})
 	if err != nil {
 		return nil, fmt.Errorf("sink: %w", err)
 	}
 	return s, nil
 }
 
-// newSink returns a sink that continues the counters and errors in history.
-func newSink(opts Options, history status.History) (*Sink, error) {
+// newSink returns a sink that continues the counters and errors in carryover.
+func newSink(opts Options, carryover status.Carryover) (*Sink, error) {
 	cfg := opts.Config
 	if cfg == nil || opts.Log == nil || opts.Binder == nil || opts.Applied == nil ||
 		opts.Queues == nil || opts.Now == nil {
@@ -181,15 +181,15 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 	}
 
 	s.reporter = status.NewReporter(status.Options{
-		Config:   cfg,
-		Version:  Version,
-		Logger:   opts.Logger,
-		Now:      s.now,
-		SafeTime: s.log.SafeTime,
-		Budget:   s.shared.budget,
-		Queues:   s.queues.statuses,
-		History:  history,
-		Level:    format.Level(),
+		Config:    cfg,
+		Version:   Version,
+		Logger:    opts.Logger,
+		Now:       s.now,
+		SafeTime:  s.log.SafeTime,
+		Budget:    s.shared.budget,
+		Queues:    s.queues.statuses,
+		Carryover: carryover,
+		Level:     format.Level(),
 
 		Concurrency: func() status.Concurrency { return s.shared.concurrency(cfg, format) },
 		Glue:        func() *status.GlueReport { return s.tables.GlueReport() },

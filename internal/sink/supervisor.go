@@ -142,7 +142,7 @@ func (v *Supervisor) restart(ctx context.Context, s *Sink, delay time.Duration) 
 		return false, context.Cause(ctx)
 	}
 
-	next, err := newSink(v.opts, s.reporter.History())
+	next, err := newSink(v.opts, s.reporter.Carryover())
 	if err != nil {
 		return false, fmt.Errorf("restart the sink: %w", err)
 	}

@@ -39,8 +39,8 @@ func (s *Sink) newTables(opts Options) *table.Set {
 	})
 }
 
-// HistoryChecked implements table.Owner.
-func (q *queueRunner) HistoryChecked() bool { return q.historyChecked.Load() }
+// LakeChecked implements table.Owner.
+func (q *queueRunner) LakeChecked() bool { return q.lakeChecked.Load() }
 
 // HasCommitted implements table.Owner.
 func (q *queueRunner) HasCommitted(k uint64) bool {

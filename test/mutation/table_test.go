@@ -47,7 +47,7 @@ const leadership = "leadership"
 var table = []mutation{
 	{
 		invariant: kafka, description: "a batch is stored whatever its producer has stored before",
-		file: "broker/state/producers.go", from: "case !history.Accepts(a):", to: "case false:",
+		file: "broker/state/producers.go", from: "case !recent.Accepts(a):", to: "case false:",
 		pkg: "internal/node", test: "TestKafkaRetryReturnsTheFirstOffsets",
 		wantMessage: `retry: got "offset 5"`,
 	},

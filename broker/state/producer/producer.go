@@ -19,7 +19,7 @@ import (
 	"queen/broker/wire"
 )
 
-// Remembered is how many batches a History has at most. Kafka's clients rely on this number.
+// Remembered is the maximum number of batches in Recent. Kafka's clients rely on this number.
 const Remembered = 5
 
 // ID identifies a series of sequence numbers in a partition. Neither field is negative.
@@ -36,7 +36,7 @@ type Batch struct {
 	// numbers for other records, and those must not be taken for a retry. In an encrypted queue,
 	// the stored hash is concealed (encryption.Key.ConcealHash).
 	Hash   uint64
-	Offset int64 // of the first record; only set in a History
+	Offset int64 // of the first record; only set in Recent
 }
 
 // End returns the sequence number that follows the batch.
@@ -98,17 +98,17 @@ func readBatches(r *wire.Reader) []Batch {
 	return batches
 }
 
-// History is the last batches that a producer has stored in a partition, oldest first. It is empty
+// Recent is the last batches that a producer has stored in a partition, oldest first. It is empty
 // if the producer is new, or has expired.
-type History []Batch
+type Recent []Batch
 
 // AppendTo appends the encoded form of h.
-func (h History) AppendTo(dst []byte) []byte { return appendBatches(dst, h) }
+func (h Recent) AppendTo(dst []byte) []byte { return appendBatches(dst, h) }
 
-// ReadHistory decodes a History.
-func ReadHistory(r *wire.Reader) History { return readBatches(r) }
+// ReadRecent decodes the result of Recent.AppendTo.
+func ReadRecent(r *wire.Reader) Recent { return readBatches(r) }
 
-// Verdict says how a batch relates to a History.
+// Verdict says how a batch relates to the recent batches.
 type Verdict uint8
 
 // The verdicts.
@@ -117,12 +117,12 @@ const (
 	Gap                      // records before the batch are missing, or the producer has expired
 	Duplicate                // the batch is stored already
 	Reused                   // a different batch has some of its sequence numbers
-	TooOld                   // the batch is older than the history, so it may or may not be stored
+	TooOld                   // the batch is older than the recent batches, so it may or may not be stored
 )
 
 // Judge returns the verdict on a batch. For a Duplicate, it also returns the offset of the first
 // record.
-func (h History) Judge(b Batch) (_ Verdict, offset int64) {
+func (h Recent) Judge(b Batch) (_ Verdict, offset int64) {
 	var next int32
 	if len(h) > 0 {
 		next = h[len(h)-1].End()
@@ -146,13 +146,13 @@ func (h History) Judge(b Batch) (_ Verdict, offset int64) {
 }
 
 // Accepts reports whether an append may be stored.
-func (h History) Accepts(a *Append) bool {
+func (h Recent) Accepts(a *Append) bool {
 	verdict, _ := h.Judge(a.Batches[0])
 	return verdict == Next || (verdict == Gap && a.SkipGap)
 }
 
-// With returns the history after an append has been stored at an offset.
-func (h History) With(a *Append, offset int64) History {
+// With returns the recent batches after an append has been stored at an offset.
+func (h Recent) With(a *Append, offset int64) Recent {
 	all := slices.Concat(h, a.Batches)
 	for i := len(h); i < len(all); i++ {
 		all[i].Offset = offset

@@ -50,14 +50,14 @@ type recordVisitor func(offset int64, ts record.Micros)
 // readWindow calls visit for each record of window k. An object is compared with its hash only
 // after its last record is visited, so after an error the caller must discard everything that visit
 // received.
-func readWindow(ctx context.Context, history upload.History, k uint64, visit recordVisitor) error {
-	m, err := history.OpenManifest(ctx, k)
+func readWindow(ctx context.Context, lake upload.Lake, k uint64, visit recordVisitor) error {
+	m, err := lake.OpenManifest(ctx, k)
 	switch {
 	case err != nil:
 		return err
 	case m == nil:
 		return errors.New("its manifest has been deleted")
-	case m.Format == "parquet" && history.Identity.Tenant != record.DefaultTenant:
+	case m.Format == "parquet" && lake.Identity.Tenant != record.DefaultTenant:
 		// The Parquet library can allocate gigabytes for a crafted file of a few hundred KB.
 		return errors.New("the broker does not parse Parquet from a tenant's bucket")
 	}
@@ -66,7 +66,7 @@ func readWindow(ctx context.Context, history upload.History, k uint64, visit rec
 		if err != nil {
 			return err
 		}
-		if err := readObject(ctx, history, &m.Manifest, object, visit); err != nil {
+		if err := readObject(ctx, lake, &m.Manifest, object, visit); err != nil {
 			return fmt.Errorf("object %.300q: %w", object.Key, err)
 		}
 	}
@@ -74,13 +74,13 @@ func readWindow(ctx context.Context, history upload.History, k uint64, visit rec
 }
 
 func readObject(
-	ctx context.Context, history upload.History, m *upload.Manifest, object upload.Object, visit recordVisitor,
+	ctx context.Context, lake upload.Lake, m *upload.Manifest, object upload.Object, visit recordVisitor,
 ) error {
-	if !history.OwnsObject(object.Key) {
+	if !lake.OwnsObject(object.Key) {
 		return errors.New("the manifest names an object outside of its queue")
 	}
 
-	body, err := history.Client.Open(ctx, object.Key)
+	body, err := lake.Client.Open(ctx, object.Key)
 	if err != nil {
 		return err
 	}

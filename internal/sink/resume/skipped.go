@@ -74,10 +74,10 @@ func NewComparer(ctx context.Context, log sinkapi.Log) (_ *Comparer, cancel cont
 // It also returns what the queue's history must exclude: the records that only the lake contains.
 func (c *Comparer) ListSkipped(
 	ctx context.Context, result *protocol.ResumedQueue,
-	queue record.QueueID, history upload.History, p commit.Position, last *upload.Manifest,
+	queue record.QueueID, lake upload.Lake, p commit.Position, last *upload.Manifest,
 ) (sinkapi.Exclusions, error) {
 	foreign := newForeignWindows(p.K, last.K)
-	spans, err := c.compareWithLake(ctx, queue, history, p.At, last, foreign)
+	spans, err := c.compareWithLake(ctx, queue, lake, p.At, last, foreign)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func (c *Comparer) ListSkipped(
 	if len(spans) == 0 && p.Redo != nil {
 		// If the queue was deleted, only the records of its open window can still be read. The
 		// resume discards that window, so its records count as skipped.
-		list, err := c.log.Listing(ctx, queue, history.Identity.Sink, p.Redo.K)
+		list, err := c.log.Listing(ctx, queue, lake.Identity.Sink, p.Redo.K)
 		if err != nil {
 			return nil, err
 		}
@@ -121,14 +121,14 @@ func (c *Comparer) ListSkipped(
 // spans. It reads only the manifests and objects that it needs for them.
 func (c *Comparer) compareWithLake(
 	ctx context.Context, queue record.QueueID,
-	history upload.History, from record.Micros, last *upload.Manifest, foreign *foreignWindows,
+	lake upload.Lake, from record.Micros, last *upload.Manifest, foreign *foreignWindows,
 ) (spans []skippedSpan, err error) {
 	for k := uint64(0); ; {
 		next, err := c.firstTimestamp(ctx, queue, from, last.End)
 		if err != nil || next == last.End {
 			return spans, err
 		}
-		m, err := history.FirstEndingAfter(ctx, next, k, last)
+		m, err := lake.FirstEndingAfter(ctx, next, k, last)
 		if err != nil {
 			return nil, err
 		}
@@ -148,7 +148,7 @@ func (c *Comparer) compareWithLake(
 			span.inLake = span.presenceIn(m)
 			parts := []skippedSpan{span}
 			if span.records > 0 && span.inLake == protocol.Unknown {
-				parts = c.decideSpan(queue, history, m.K, span)
+				parts = c.decideSpan(queue, lake, m.K, span)
 			}
 			for _, part := range parts {
 				spans = appendSpan(spans, part)
@@ -167,10 +167,10 @@ func (c *Comparer) compareWithLake(
 // lacks or may lack. If the objects cannot be read, it returns the whole span, with the error in
 // undecided.
 func (c *Comparer) decideSpan(
-	queue record.QueueID, history upload.History, k uint64, span skippedSpan,
+	queue record.QueueID, lake upload.Lake, k uint64, span skippedSpan,
 ) (parts []skippedSpan) {
 	err := c.limitReadback(func(ctx context.Context) (err error) {
-		parts, err = c.compareWithObjects(ctx, queue, history, k, span)
+		parts, err = c.compareWithObjects(ctx, queue, lake, k, span)
 		return err
 	})
 	if err != nil {
@@ -211,7 +211,7 @@ func (p piece) span() skippedSpan {
 }
 
 func (c *Comparer) compareWithObjects(
-	ctx context.Context, queue record.QueueID, history upload.History, k uint64, span skippedSpan,
+	ctx context.Context, queue record.QueueID, lake upload.Lake, k uint64, span skippedSpan,
 ) (spans []skippedSpan, err error) {
 	seed := maphash.MakeSeed()
 	var pieces []piece
@@ -231,7 +231,7 @@ func (c *Comparer) compareWithObjects(
 		}
 	}
 
-	err = readWindow(ctx, history, k, func(offset int64, ts record.Micros) {
+	err = readWindow(ctx, lake, k, func(offset int64, ts record.Micros) {
 		i := sort.Search(len(pieces), func(i int) bool { return pieces[i].last >= ts })
 		if i < len(pieces) && pieces[i].first <= ts {
 			pieces[i].lake.add(seed, offset, ts)

@@ -108,8 +108,8 @@ func (r *Reporter) NewQueue(name string, source Source) *Queue {
 		since:     r.opts.Now(),
 		end:       record.Beginning,
 		through:   record.Beginning,
-		stats:     r.opts.History.stats[name],
-		lastError: r.opts.History.lastErrors[name],
+		stats:     r.opts.Carryover.stats[name],
+		lastError: r.opts.Carryover.lastErrors[name],
 	}
 }
 

@@ -188,7 +188,7 @@ func (r *Reporter) Report(placement Placement) Report {
 		Phase:            r.phase,
 		Placement:        placement,
 		Queues:           make([]QueueReport, 0, placement.Queues),
-		Restarts:         r.opts.History.restarts,
+		Restarts:         r.opts.Carryover.restarts,
 		Running:          r.phase == PhaseRunning,
 		Sink:             cfg.Name,
 		Source:           "env",

@@ -39,15 +39,15 @@ const (
 
 // Options configure a Reporter.
 type Options struct {
-	Config   *config.Sink
-	Version  string
-	Logger   zerolog.Logger
-	Now      stages.Now
-	SafeTime func() record.Micros
-	Budget   *stages.Budget
-	Queues   iter.Seq[*Queue] // the current queues, sorted by name
-	History  History          // zero for the first sink of a process
-	Level    int              // the effective compression level
+	Config    *config.Sink
+	Version   string
+	Logger    zerolog.Logger
+	Now       stages.Now
+	SafeTime  func() record.Micros
+	Budget    *stages.Budget
+	Queues    iter.Seq[*Queue] // the current queues, sorted by name
+	Carryover Carryover        // zero for the first sink of a process
+	Level     int              // the effective compression level
 
 	Concurrency func() Concurrency // called with no lock held
 	Glue        func() *GlueReport // likewise; returns nil if the sink does not update Glue
@@ -62,8 +62,8 @@ type Concurrency struct {
 	Override    int // what an administrator has set for the cluster, or 0
 }
 
-// History is what survives the restart of a sink: its counters and last errors.
-type History struct {
+// Carryover is what survives the restart of a sink: its counters and last errors.
+type Carryover struct {
 	restarts   int
 	lastExit   string
 	counters   *counters
@@ -102,9 +102,9 @@ func NewReporter(opts Options) *Reporter {
 		opts:       opts,
 		log:        opts.Logger,
 		throttle:   throttle{now: opts.Now, kinds: map[string]*throttledKind{}},
-		counters:   cmp.Or(opts.History.counters, newCounters()),
+		counters:   cmp.Or(opts.Carryover.counters, newCounters()),
 		phase:      PhaseStarting,
-		lastExit:   opts.History.lastExit,
+		lastExit:   opts.Carryover.lastExit,
 		safeTime:   opts.SafeTime(),
 		advancedAt: opts.Now(),
 
@@ -117,11 +117,11 @@ func NewReporter(opts Options) *Reporter {
 	return r
 }
 
-// History returns the history to pass to the sink that replaces this sink. Call it only after this
+// Carryover returns the carryover to pass to the sink that replaces this sink. Call it only after this
 // sink has stopped.
-func (r *Reporter) History() History {
-	h := History{
-		restarts:   r.opts.History.restarts + 1,
+func (r *Reporter) Carryover() Carryover {
+	h := Carryover{
+		restarts:   r.opts.Carryover.restarts + 1,
 		counters:   r.counters,
 		stats:      map[string]*queueStats{},
 		lastErrors: map[string]*LastError{},

@@ -29,8 +29,8 @@ func (s *Set) dropOldDays(ctx context.Context, tables []sinkstate.Table) {
 			continue
 		}
 		if _, exists := s.env.Queues.Find(table.Queue); exists && options.Mirrored(s.env.Config.Selects(table.Queue)) {
-			// After a restore, nothing is written before the check of the history has passed.
-			if q := s.get(table.Queue); q != nil && q.queue.Lease.Held() && q.queue.Owner.HistoryChecked() {
+			// After a restore, nothing is written before the check of the lake has passed.
+			if q := s.get(table.Queue); q != nil && q.queue.Lease.Held() && q.queue.Owner.LakeChecked() {
 				q.Wake()
 			}
 			continue

@@ -238,7 +238,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 		}
 	}
 
-	lake := tableLake{g.history(g.env.Client, queue)}
+	lake := tableLake{g.lake(g.env.Client, queue)}
 	next := glueTable(old, entry, columns)
 	if old == nil || named != version || !slices.Equal(old.StorageDescriptor.Columns, next.StorageDescriptor.Columns) {
 		if err := table.Pin(ctx, lake, min(named, version)); err != nil {

@@ -12,10 +12,10 @@ import (
 )
 
 // tableLake implements iceberg.Lake.
-type tableLake struct{ history upload.History }
+type tableLake struct{ windows upload.Lake }
 
 func (l tableLake) Get(ctx context.Context, key string, limit int64) ([]byte, bool, error) {
-	data, found, err := l.history.Client.Get(ctx, key, limit)
+	data, found, err := l.windows.Client.Get(ctx, key, limit)
 	if s3client.IsAccessDenied(err) {
 		err = fmt.Errorf("%w; Iceberg tables need s3:GetObject, and s3:ListBucket to tell what is missing", err)
 	}
@@ -24,16 +24,16 @@ func (l tableLake) Get(ctx context.Context, key string, limit int64) ([]byte, bo
 
 // Exists sends a GET, because the response to a HEAD does not tell a missing key from a missing bucket.
 func (l tableLake) Exists(ctx context.Context, key string) (bool, error) {
-	return l.history.Client.Stream(ctx, key, func(io.Reader) {})
+	return l.windows.Client.Stream(ctx, key, func(io.Reader) {})
 }
 
 func (l tableLake) Put(ctx context.Context, key, contentType string, data []byte) error {
-	return l.history.Client.ForMetadata().Put(ctx, key, contentType, data)
+	return l.windows.Client.ForMetadata().Put(ctx, key, contentType, data)
 }
 
 func (l tableLake) ListKeys(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		for object, err := range l.history.Client.ListPaged(ctx, prefix, "", tablePageSize) {
+		for object, err := range l.windows.Client.ListPaged(ctx, prefix, "", tablePageSize) {
 			if !yield(object.Key, err) {
 				return
 			}
@@ -42,11 +42,11 @@ func (l tableLake) ListKeys(ctx context.Context, prefix string) iter.Seq2[string
 }
 
 func (l tableLake) NextWindow(ctx context.Context, k uint64) (uint64, error) {
-	return l.history.NextAfter(ctx, k)
+	return l.windows.NextAfter(ctx, k)
 }
 
 func (l tableLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error) {
-	m, err := l.history.OpenManifest(ctx, k)
+	m, err := l.windows.OpenManifest(ctx, k)
 	if m == nil {
 		return nil, err
 	}

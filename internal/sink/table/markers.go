@@ -75,8 +75,8 @@ func (s *Set) markerLoop(ctx context.Context) {
 // markersMayBeDue is cheap enough to be called for every queue every second.
 func (t *Runner) markersMayBeDue() bool {
 	// After a restore, the lake may have windows that the broker does not know. Their hours would look
-	// empty, so the check of the history comes first.
-	if !t.queue.Owner.HistoryChecked() || t.queue.Lease.Check() != nil {
+	// empty, so the check of the lake comes first.
+	if !t.queue.Owner.LakeChecked() || t.queue.Lease.Check() != nil {
 		t.markers = markerSchedule{}
 		return false
 	}
@@ -118,12 +118,12 @@ func (t *Runner) writeMarkers(ctx context.Context, c sinkstate.Completeness) err
 func (t *Runner) advanceMarkers(
 	ctx context.Context, c sinkstate.Completeness, m *sinkstate.Markers,
 ) (next markerSchedule, err error) {
-	history := t.set.history(t.queue.Leased, t.queue.Name)
+	lake := t.set.lake(t.queue.Leased, t.queue.Name)
 	var window *upload.Manifest // of window m.K+1, once it has been read
 	for range maxMarkerWork {
 		switch {
 		case window == nil && m.K < c.Pointer.K:
-			if window, err = history.Manifest(ctx, m.K+1); err != nil {
+			if window, err = lake.Manifest(ctx, m.K+1); err != nil {
 				return next, err
 			}
 			if window == nil {
@@ -134,7 +134,7 @@ func (t *Runner) advanceMarkers(
 			window = nil
 		case m.End() <= c.Through:
 			_, possibleLoss := c.FindLoss(m.Hour, m.End())
-			if err := history.MarkHour(ctx, m.Hour, m.Records, possibleLoss); err != nil {
+			if err := lake.MarkHour(ctx, m.Hour, m.Records, possibleLoss); err != nil {
 				return next, err
 			}
 			m.Hour = m.End()

@@ -164,7 +164,7 @@ func (m merger) prefetch(ctx context.Context, objects []iceberg.Original) ([]dow
 
 func (m merger) download(ctx context.Context, o iceberg.Original) (download, error) {
 	client := m.queue.Leased
-	if !m.set.history(client, m.queue.Name).OwnsObject(o.Key) {
+	if !m.set.lake(client, m.queue.Name).OwnsObject(o.Key) {
 		return download{problem: errors.New("it belongs to another queue")}, nil
 	}
 

@@ -102,8 +102,8 @@ type Queue struct {
 type Owner interface {
 	// Established reports whether this node owns the queue, and has caught up with its log.
 	Established() bool
-	// HistoryChecked reports whether the lake is known to have no window that the broker lacks.
-	HistoryChecked() bool
+	// LakeChecked reports whether the lake is known to have no window that the broker lacks.
+	LakeChecked() bool
 	// HasCommitted reports whether window k is committed.
 	HasCommitted(k uint64) bool
 }
@@ -255,10 +255,10 @@ func (s *Set) kvKeys(queue string) commit.Keys {
 	return commit.NewKeys(s.env.Config.Name, record.EscapeName(queue))
 }
 
-func (s *Set) history(client *s3client.Client, queue string) upload.History {
+func (s *Set) lake(client *s3client.Client, queue string) upload.Lake {
 	cfg := s.env.Config
 	identity := upload.Identity{Sink: cfg.Name, Tenant: cfg.Tenant, Queue: queue}
-	return upload.History{Client: client, Identity: identity, Prefix: cfg.Prefix}
+	return upload.Lake{Client: client, Identity: identity, Prefix: cfg.Prefix}
 }
 
 // tableShare returns how much of the memory budget the tables of one sink may hold.
@@ -294,7 +294,7 @@ func (s *Set) findTable(ctx context.Context, key string) (sinkstate.Table, error
 func (s *Set) publisher(client *s3client.Client, queue string) *iceberg.Publisher {
 	return &iceberg.Publisher{
 		Table:       s.table(queue),
-		Lake:        tableLake{s.history(client, queue)},
+		Lake:        tableLake{s.lake(client, queue)},
 		KV:          s.env.KV,
 		PointerKey:  s.kvKeys(queue).Committed(),
 		Now:         s.env.Log.SafeTime,

@@ -23,9 +23,9 @@ import (
 	"queen/upload/s3client"
 )
 
-func testHistory(b *testBucket) History {
+func testLake(b *testBucket) Lake {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "q"}
-	return History{Client: b.Client, Identity: id, Prefix: "queen"}
+	return Lake{Client: b.Client, Identity: id, Prefix: "queen"}
 }
 
 func TestLastWindowIsFoundWithAndWithoutListing(t *testing.T) {
@@ -43,7 +43,7 @@ func TestLastWindowIsFoundWithAndWithoutListing(t *testing.T) {
 				b.s3.Put(ManifestKey("queen", testTenant, "q", 9999)+".bak", nil)
 				b.s3.Put(ManifestKey("queen", testTenant, "q2", 9999), nil)
 
-				m, err := testHistory(b).LastAfter(t.Context(), c.committed)
+				m, err := testLake(b).LastAfter(t.Context(), c.committed)
 				if err != nil || cmp.Or(m, &Manifest{}).K != c.want || len(b.s3.Requests()) > 120 {
 					t.Errorf("%+v, list %d: %+v, %v, %d requests", c, listStatus, m, err, len(b.s3.Requests()))
 				}
@@ -79,7 +79,7 @@ func TestHostileListingsTakeLittleMemory(t *testing.T) {
 			before := heaptest.Live()
 			var group sync.WaitGroup
 			for range queues {
-				group.Go(func() { _, _ = testHistory(b).AnyAfter(ctx, 0, 0) })
+				group.Go(func() { _, _ = testLake(b).AnyAfter(ctx, 0, 0) })
 			}
 			synctest.Wait()
 			if each := (heaptest.Live() - before) / queues; each > 128<<10 {
@@ -102,7 +102,7 @@ func TestWindowOfATimestampIsFoundAfterExpiredOnes(t *testing.T) {
 		}
 		for ts, want := range map[record.Micros]uint64{5: 1000, 9999: 1000, 10_000: 1001, 12_345: 1235, 15_999: 1600} {
 			before := len(b.s3.Requests())
-			m, err := testHistory(b).FirstEndingAfter(t.Context(), ts, 0, last)
+			m, err := testLake(b).FirstEndingAfter(t.Context(), ts, 0, last)
 			if requests := len(b.s3.Requests()) - before; err != nil || m.K != want || requests > 12 {
 				t.Errorf("timestamp %d: %+v, %v, %d requests; want window %d", ts, m, err, requests, want)
 			}
@@ -121,7 +121,7 @@ func TestDataOfALaterWindowIsFoundInEveryAlignment(t *testing.T) {
 				}
 				key, _ := DataKey(in, KeyParams{Tenant: testTenant, Queue: "q", Ext: "jsonl"})
 				for _, want := range []string{"", key} {
-					if got, err := testHistory(b).AnyAfter(t.Context(), k-1, in.Start); got != want || err != nil {
+					if got, err := testLake(b).AnyAfter(t.Context(), k-1, in.Start); got != want || err != nil {
 						t.Errorf("%v, after window %d: got %q, %v; want %q", aligns, k-1, got, err, want)
 					}
 					b.s3.Put(key, nil)

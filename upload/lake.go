@@ -14,21 +14,21 @@ import (
 	"queen/upload/s3client"
 )
 
-// maxProbeDistance is how many windows ahead a History searches if it cannot list the bucket. That
+// maxProbeDistance is how many windows ahead a Lake searches if it cannot list the bucket. That
 // covers decades of five-minute windows, in under 40 requests.
 const maxProbeDistance = 1 << 22
 
-// historyPageSize is the number of keys in a listing. It is small because all queues may list at
+// lakePageSize is the number of keys in a listing. It is small because all queues may list at
 // once, and the responses are outside the memory budget. Usually only the first key is needed.
-const historyPageSize = 4
+const lakePageSize = 4
 
-// History finds the windows of a queue that a bucket already holds. A broker that was restored from
+// Lake finds and marks the windows of one queue in a bucket. A broker that was restored from
 // a backup has a commit pointer that is older than the lake, and would overwrite newer windows;
-// History detects that case. Exactly-once delivery does not depend on History.
+// Lake detects that case. Exactly-once delivery does not depend on Lake.
 //
 // 403 AccessDenied for an object counts as "not found", because that is what AWS returns for a
 // missing key if the access key lacks s3:ListBucket. Any other failure is returned.
-type History struct {
+type Lake struct {
 	Client   *s3client.Client
 	Identity Identity
 	Prefix   string
@@ -37,16 +37,16 @@ type History struct {
 }
 
 // Location returns the key prefix and the name of the queue.
-func (h History) Location() (prefix, queue string) { return h.Prefix, h.Identity.Queue }
+func (l Lake) Location() (prefix, queue string) { return l.Prefix, l.Identity.Queue }
 
-func (h History) manifestKey(k uint64) string {
-	return ManifestKey(h.Prefix, h.Identity.Tenant, h.Identity.Queue, k)
+func (l Lake) manifestKey(k uint64) string {
+	return ManifestKey(l.Prefix, l.Identity.Tenant, l.Identity.Queue, k)
 }
 
 // OwnsObject reports whether a key is under the queue's directory of data objects. Without this
 // check, a forged manifest could make the sink read any object that its credentials can reach.
-func (h History) OwnsObject(key string) bool {
-	root := sinkapi.DataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
+func (l Lake) OwnsObject(key string) bool {
+	root := sinkapi.DataRoot(l.Prefix, l.Identity.Tenant, l.Identity.Queue)
 	return strings.HasPrefix(key, root) && !strings.Contains(key, "/../")
 }
 
@@ -54,38 +54,38 @@ func (h History) OwnsObject(key string) bool {
 // so, it returns the manifest's key, and otherwise "". own is the caller's intent for window k. A
 // manifest that describes the same window as own is no conflict. If own is nil, any manifest
 // conflicts.
-func (h History) Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (key string, err error) {
-	m, found, err := fetchManifest(ctx, h.Client, h.manifestKey(k))
-	if !found || (own != nil && m != nil && m.describesWindow(h.Identity, *own)) {
+func (l Lake) Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (key string, err error) {
+	m, found, err := fetchManifest(ctx, l.Client, l.manifestKey(k))
+	if !found || (own != nil && m != nil && m.describesWindow(l.Identity, *own)) {
 		return "", ignoreAccessDenied(err)
 	}
-	return h.manifestKey(k), nil
+	return l.manifestKey(k), nil
 }
 
-// Has reports whether the bucket has the manifest of the window that a commit pointer names.
-func (h History) Has(ctx context.Context, p sinkapi.Pointer) (bool, error) {
-	m, _, err := fetchManifest(ctx, h.Client, h.manifestKey(p.K))
+// HasManifest reports whether the bucket has the manifest of the window that a commit pointer names.
+func (l Lake) HasManifest(ctx context.Context, p sinkapi.Pointer) (bool, error) {
+	m, _, err := fetchManifest(ctx, l.Client, l.manifestKey(p.K))
 	same := m != nil && m.K == p.K && m.Records == p.Records && m.Bytes == p.Bytes && m.End == p.End
 	return same, ignoreAccessDenied(err)
 }
 
 // AnyAfter returns the key of a manifest or data object of a window after k, or "" if it finds
 // none. end is the end of window k. k is 0 for a queue without windows.
-func (h History) AnyAfter(ctx context.Context, k uint64, end record.Micros) (key string, err error) {
-	for later, err := range h.manifestsAfter(ctx, k) {
+func (l Lake) AnyAfter(ctx context.Context, k uint64, end record.Micros) (key string, err error) {
+	for later, err := range l.manifestsAfter(ctx, k) {
 		if err != nil {
 			return "", err
 		}
-		return h.manifestKey(later), nil
+		return l.manifestKey(later), nil
 	}
-	return h.DataAfter(ctx, k, end)
+	return l.DataAfter(ctx, k, end)
 }
 
 // LastAfter returns the last manifest, without its objects, if that manifest belongs to a window
 // after k, and otherwise nil. An invalid last manifest is an error.
-func (h History) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
+func (l Lake) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 	last := k
-	for later, err := range h.manifestsAfter(ctx, k) {
+	for later, err := range l.manifestsAfter(ctx, k) {
 		if err != nil {
 			return nil, err
 		}
@@ -95,29 +95,29 @@ func (h History) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 		return nil, nil
 	}
 
-	m, _, err := fetchManifest(ctx, h.Client, h.manifestKey(last))
+	m, _, err := fetchManifest(ctx, l.Client, l.manifestKey(last))
 	if err != nil {
 		return nil, err
 	}
-	if m == nil || m.K != last || m.Tenant != h.Identity.Tenant.String() || m.Queue != h.Identity.Queue {
-		return nil, h.invalidManifest(last)
+	if m == nil || m.K != last || m.Tenant != l.Identity.Tenant.String() || m.Queue != l.Identity.Queue {
+		return nil, l.invalidManifest(last)
 	}
 	return &m.Manifest, nil
 }
 
-func (h History) invalidManifest(k uint64) error {
+func (l Lake) invalidManifest(k uint64) error {
 	return fmt.Errorf("%s is not a valid manifest of that window: restore it, or move it out of the prefix",
-		h.manifestKey(k))
+		l.manifestKey(k))
 }
 
 // FirstEndingAfter finds the first window that ends after ts, and returns its manifest without the
 // objects. It searches from window k+1 to the window of the manifest last. That last window must
 // end after ts. A window without a valid manifest is assumed to have expired, and therefore to have
 // ended before ts.
-func (h History) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint64, last *Manifest) (*Manifest, error) {
+func (l Lake) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint64, last *Manifest) (*Manifest, error) {
 	// This is a binary search that tries the next window first, since that is the usual result.
 	for probe := k + 1; probe > k && probe < last.K; probe = k + (last.K-k)/2 {
-		m, _, err := fetchManifest(ctx, h.Client, h.manifestKey(probe))
+		m, _, err := fetchManifest(ctx, l.Client, l.manifestKey(probe))
 		switch {
 		case ignoreAccessDenied(err) != nil:
 			return nil, err
@@ -133,13 +133,13 @@ func (h History) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint6
 // manifestsAfter searches for the last window that has a manifest. It yields each window number
 // above k that it finds on the way, ending with the highest. The step doubles after a hit and
 // halves after a miss, so the number of requests is logarithmic in the number of windows.
-func (h History) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64, error] {
+func (l Lake) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64, error] {
 	return func(yield func(uint64, error) bool) {
 		for step := uint64(1); step > 0; {
-			next, err := h.NextAfter(ctx, k+step-1)
+			next, err := l.NextAfter(ctx, k+step-1)
 			switch {
-			case s3client.IsRejected(err) && !h.MustList:
-				h.probeAfter(ctx, k, yield)
+			case s3client.IsRejected(err) && !l.MustList:
+				l.probeAfter(ctx, k, yield)
 				return
 			case err == nil && next == 0:
 				step /= 2
@@ -155,14 +155,14 @@ func (h History) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64,
 
 // NextAfter returns the first window after k that has a manifest, or 0 if there is none. It lists
 // the bucket.
-func (h History) NextAfter(ctx context.Context, k uint64) (uint64, error) {
-	return h.nextNumbered(ctx, h.manifestKey, k)
+func (l Lake) NextAfter(ctx context.Context, k uint64) (uint64, error) {
+	return l.nextNumbered(ctx, l.manifestKey, k)
 }
 
 // nextNumbered returns the first number after k for which the bucket contains key(number), or 0.
-func (h History) nextNumbered(ctx context.Context, key func(uint64) string, k uint64) (uint64, error) {
+func (l Lake) nextNumbered(ctx context.Context, key func(uint64) string, k uint64) (uint64, error) {
 	dir, _ := path.Split(key(k))
-	for object, err := range h.Client.ListPaged(ctx, dir, key(k), historyPageSize) {
+	for object, err := range l.Client.ListPaged(ctx, dir, key(k), lakePageSize) {
 		if err != nil {
 			return 0, err
 		}
@@ -177,27 +177,27 @@ func (h History) nextNumbered(ctx context.Context, key func(uint64) string, k ui
 
 // probeAfter is manifestsAfter for a bucket that cannot be listed. It reads manifests at distances
 // that grow by half each time, and starts over from each manifest that it finds. This search finds
-// the history unless more than two thirds of the windows after k have expired.
-func (h History) probeAfter(ctx context.Context, k uint64, yield func(uint64, error) bool) {
+// the last window unless more than two thirds of the windows after k have expired.
+func (l Lake) probeAfter(ctx context.Context, k uint64, yield func(uint64, error) bool) {
 	exists := func(k uint64) (bool, error) {
-		found, err := h.Client.Stream(ctx, h.manifestKey(k), func(io.Reader) {})
+		found, err := l.Client.Stream(ctx, l.manifestKey(k), func(io.Reader) {})
 		return found, ignoreAccessDenied(err)
 	}
 
 	for {
 		// Old objects expire first. So once a manifest has been found, a missing later manifest
-		// marks the end of the history.
-		inHistory, err := exists(k)
+		// marks the end of the lake.
+		inLake, err := exists(k)
 		last := k
 		for distance := uint64(1); distance <= maxProbeDistance && err == nil; distance += max(1, distance/2) {
 			var found bool
 			if found, err = exists(k + distance); found {
-				inHistory = true
+				inLake = true
 				last = k + distance
 				if !yield(last, nil) {
 					return
 				}
-			} else if inHistory {
+			} else if inLake {
 				break
 			}
 		}
@@ -213,8 +213,8 @@ func (h History) probeAfter(ctx context.Context, k uint64, yield func(uint64, er
 
 // DataAfter returns the key of a data object of a window after k. end is the end of window k.
 // DataAfter returns "" if there is no such object, or if the bucket cannot be listed.
-func (h History) DataAfter(ctx context.Context, k uint64, end record.Micros) (key string, err error) {
-	root := sinkapi.DataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
+func (l Lake) DataAfter(ctx context.Context, k uint64, end record.Micros) (key string, err error) {
+	root := sinkapi.DataRoot(l.Prefix, l.Identity.Tenant, l.Identity.Queue)
 	next := fmt.Sprintf("w-%010d", k+1)
 	after := ""
 	// No later window starts before end, so skip the keys of earlier hours. Keys that are aligned
@@ -225,7 +225,7 @@ func (h History) DataAfter(ctx context.Context, k uint64, end record.Micros) (ke
 
 listing:
 	for {
-		for object, err := range h.Client.ListPaged(ctx, root, after, historyPageSize) {
+		for object, err := range l.Client.ListPaged(ctx, root, after, lakePageSize) {
 			if s3client.IsRejected(err) {
 				break
 			} else if err != nil {
@@ -247,11 +247,11 @@ listing:
 }
 
 // PointerTo returns a commit pointer to the window of a manifest, without a series.
-func (h History) PointerTo(m *Manifest, now time.Time) sinkapi.Pointer {
+func (l Lake) PointerTo(m *Manifest, now time.Time) sinkapi.Pointer {
 	return sinkapi.Pointer{
 		K:             m.K,
 		End:           m.End,
-		Manifest:      h.manifestKey(m.K),
+		Manifest:      l.manifestKey(m.K),
 		Records:       m.Records,
 		Bytes:         m.Bytes,
 		CommittedAtMs: now.UnixMilli(),
@@ -259,26 +259,26 @@ func (h History) PointerTo(m *Manifest, now time.Time) sinkapi.Pointer {
 	}
 }
 
-func (h History) resumeKey(k uint64) string {
-	return fmt.Sprintf("%sresume/%010d.json", sinkapi.MetadataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue), k)
+func (l Lake) resumeKey(k uint64) string {
+	return fmt.Sprintf("%sresume/%010d.json", sinkapi.MetadataRoot(l.Prefix, l.Identity.Tenant, l.Identity.Queue), k)
 }
 
 // MarkResumed writes a small object that warns readers of the lake: offsets may repeat or jump after window k,
 // which ends at end (docs/reference/formats.md 7.6). It keeps a marker that exists.
-func (h History) MarkResumed(ctx context.Context, k uint64, end record.Micros) error {
-	found, err := h.Client.Stream(ctx, h.resumeKey(k), func(io.Reader) {})
+func (l Lake) MarkResumed(ctx context.Context, k uint64, end record.Micros) error {
+	found, err := l.Client.Stream(ctx, l.resumeKey(k), func(io.Reader) {})
 	if err := ignoreAccessDenied(err); found || err != nil {
 		return err
 	}
 	marker := fmt.Appendf(nil, `{"k":%d,"tEnd":%d}`, k, end)
-	return h.Client.ForMetadata().Put(ctx, h.resumeKey(k), "application/json", marker)
+	return l.Client.ForMetadata().Put(ctx, l.resumeKey(k), "application/json", marker)
 }
 
 // LastResume returns the last window k with after < k < before that MarkResumed has marked, or 0. It lists the
 // bucket.
-func (h History) LastResume(ctx context.Context, after, before uint64) (last uint64, _ error) {
+func (l Lake) LastResume(ctx context.Context, after, before uint64) (last uint64, _ error) {
 	for {
-		next, err := h.nextNumbered(ctx, h.resumeKey, max(after, last))
+		next, err := l.nextNumbered(ctx, l.resumeKey, max(after, last))
 		if next == 0 || next >= before {
 			return last, err
 		}

@@ -38,22 +38,22 @@ const (
 	absentSearchLimit = 10 * time.Second
 )
 
-func (o *output) history(client *s3client.Client, queue string) upload.History {
-	return upload.History{Client: client, Identity: o.identity(queue), Prefix: o.cfg.Prefix}
+func (o *output) lake(client *s3client.Client, queue string) upload.Lake {
+	return upload.Lake{Client: client, Identity: o.identity(queue), Prefix: o.cfg.Prefix}
 }
 
-// checkHistory blocks the queue if the bucket has a window that is neither committed nor covered by
+// checkLakeAhead blocks the queue if the bucket has a window that is neither committed nor covered by
 // the open intent.
-func (o *queueOutput) checkHistory(ctx context.Context, p commit.Position) error {
-	key, err := p.FindUnexplained(ctx, o.history(o.leased, o.name))
+func (o *queueOutput) checkLakeAhead(ctx context.Context, p commit.Position) error {
+	key, err := p.FindUnexplained(ctx, o.lake(o.leased, o.name))
 	return cmp.Or(err, o.blockOn(key, p.K))
 }
 
 // checkUnwritten blocks the queue if window k already has a manifest. This catches two cases that
-// checkHistory misses: another broker has begun to write to the same prefix, or the bucket has an
-// old window that checkHistory did not probe.
+// checkLakeAhead misses: another broker has begun to write to the same prefix, or the bucket has an
+// old window that checkLakeAhead did not probe.
 func (o *queueOutput) checkUnwritten(ctx context.Context, k uint64) error {
-	key, err := o.history(o.leased, o.name).Conflict(ctx, k, nil)
+	key, err := o.lake(o.leased, o.name).Conflict(ctx, k, nil)
 	return cmp.Or(err, o.blockOn(key, k-1))
 }
 
@@ -83,7 +83,7 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 		o.name, key, position, command)}
 }
 
-// FindBlockedQueue runs checkHistory's test for a broker that has committed nothing, without a
+// FindBlockedQueue runs checkLakeAhead's test for a broker that has committed nothing, without a
 // broker. It returns the first queue that cfg selects and that the sink would block, or "" if there
 // is none. The number of requests grows with the number of queues, so ctx should have a deadline.
 func FindBlockedQueue(ctx context.Context, client *s3client.Client, cfg *config.Sink) (string, error) {
@@ -93,8 +93,8 @@ func FindBlockedQueue(ctx context.Context, client *s3client.Client, cfg *config.
 		}
 
 		identity := upload.Identity{Sink: cfg.Name, Tenant: cfg.Tenant, Queue: queue}
-		history := upload.History{Client: client, Identity: identity, Prefix: cfg.Prefix}
-		key, err := commit.Position{}.FindUnexplained(ctx, history)
+		lake := upload.Lake{Client: client, Identity: identity, Prefix: cfg.Prefix}
+		key, err := commit.Position{}.FindUnexplained(ctx, lake)
 		if err != nil {
 			return "", err
 		}
@@ -231,7 +231,7 @@ func (s *Sink) findAbsentQueues(ctx context.Context, checked []string) (absent [
 		if err != nil {
 			return absent, err
 		}
-		switch key, err := position.FindUnexplained(ctx, s.output.history(s.output.client, name)); {
+		switch key, err := position.FindUnexplained(ctx, s.output.lake(s.output.client, name)); {
 		case err != nil:
 			return absent, err
 		case key == "": // a deleted queue, or one that was resumed by name
@@ -255,8 +255,8 @@ func (s *Sink) resumeQueue(
 		return err
 	}
 
-	history := s.output.history(s.output.client, name)
-	key, err := position.FindUnexplained(ctx, history)
+	lake := s.output.lake(s.output.client, name)
+	key, err := position.FindUnexplained(ctx, lake)
 	if err != nil {
 		return err
 	}
@@ -276,28 +276,28 @@ func (s *Sink) resumeQueue(
 		return err // the queue is running, and has just written that object
 	}
 	result.BrokerK = position.K
-	last, err := s.findResumePoint(ctx, history, position.K, key)
+	last, err := s.findResumePoint(ctx, lake, position.K, key)
 	if err != nil {
 		return err
 	}
 
-	pointer := history.PointerTo(last, s.now())
+	pointer := lake.PointerTo(last, s.now())
 	pointer.End = max(last.End, position.At) // never mirror a record twice
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
 
-	lake := s.output.spec.Location()
-	pointer.Series = pointer.NextSeries(lake, sinkapi.OriginResume)
+	location := s.output.spec.Location()
+	pointer.Series = pointer.NextSeries(location, sinkapi.OriginResume)
 	info, exists := s.catalog.Find(name)
 	if exists {
-		excluded, err := comparer.ListSkipped(ctx, result, info.ID, history, position.Position, last)
+		excluded, err := comparer.ListSkipped(ctx, result, info.ID, lake, position.Position, last)
 		if req.AcceptLoss && errors.Is(err, resume.ErrNotInLake) {
 			err = nil
 		}
 		if err := errors.Join(err, s.roster.CheckResume(name, req.AcceptLoss)); err != nil {
 			return err
 		}
-		pointer.Series = pointer.ResumedSeries(lake, position.Pointer.SeriesIn(lake).History(), excluded)
+		pointer.Series = pointer.ResumedSeries(location, position.Pointer.SeriesIn(location).History(), excluded)
 	}
 	if req.DryRun {
 		return nil
@@ -305,7 +305,7 @@ func (s *Sink) resumeQueue(
 
 	// MarkResumed writes an object that warns readers that offsets may repeat. Write it before
 	// moving the pointer, so that a crash in between cannot leave a resumed lake without a warning.
-	if err := history.MarkResumed(ctx, last.K, last.End); err != nil {
+	if err := lake.MarkResumed(ctx, last.K, last.End); err != nil {
 		return err
 	}
 	if err := position.MovePointer(ctx, pointer); err != nil {
@@ -329,11 +329,11 @@ func (s *Sink) resumeQueue(
 // after that manifest. The argument unexplained is the key of an object that was found after window
 // k, the broker's last committed window.
 func (s *Sink) findResumePoint(
-	ctx context.Context, history upload.History, k uint64, unexplained string,
+	ctx context.Context, lake upload.Lake, k uint64, unexplained string,
 ) (*upload.Manifest, error) {
-	last, err := history.LastAfter(ctx, k)
+	last, err := lake.LastAfter(ctx, k)
 	if last != nil {
-		unexplained, err = history.DataAfter(ctx, last.K, last.End)
+		unexplained, err = lake.DataAfter(ctx, last.K, last.End)
 	}
 
 	switch safe := s.log.SafeTime(); {
