@@ -41,7 +41,8 @@ func Example() {
 		_, err := b.Push(ctx, tenant, "orders", "eu", []byte("{}"))
 		check(err)
 		queue, _ := b.FindQueue(tenant, store.Sink, "orders")
-		w, err := commit.Open(ctx, store, queue, commit.OutputSpec{Prefix: "lake"}, emptyLake{}, rand.Reader)
+		output := commit.OutputSpec{Format: "csv", Layout: "merged", Align: "hour", Prefix: "lake"}
+		w, err := commit.Open(ctx, store, queue, output, emptyLake{}, rand.Reader)
 		check(err)
 
 		size := func(stages.Window, []sinkapi.LakeColumn) int64 { return 40 << 20 }

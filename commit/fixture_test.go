@@ -190,6 +190,7 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 // commitTinyWindow runs one window that ends one microsecond after it starts.
 func (p *process) commitTinyWindow(t *testing.T) error {
 	o := commit.Options{
+		Output: p.spec,
 		Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Uploads: p.fixture, ResolveIntent: p.resolveIntent,
 		Crash: func(string) {}, Memory: p.fixture,
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"queen/internal/base/retry"
@@ -36,7 +37,10 @@ var ErrWindowChanged = errors.New("retention or a delete changed the window befo
 
 // NewIntentStage returns the stage for one pipeline run. Call it after Ledger.Recover.
 func NewIntentStage(opts Options) *IntentStage {
-	last := opts.Ledger.pointer
+	var last sinkapi.Pointer
+	if opts.Ledger != nil { // otherwise Do fails
+		last = opts.Ledger.pointer
+	}
 	schema := sinkapi.Schema{Columns: last.Columns, Notices: last.Notices}
 	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger, schema: schema}
 }
@@ -44,13 +48,21 @@ func NewIntentStage(opts Options) *IntentStage {
 // Do acquires the window lock and the window's memory and emits one job. CommitStage releases
 // the lock and the memory.
 func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages.Job) error) error {
+	if err := s.opts.check(); err != nil {
+		return fatalError("invalid commit.Options: %w", err)
+	}
+
 	job := &stages.Job{
 		Queue:   s.ledger.queue,
 		Redo:    w.Reason == stages.Redo,
 		Backlog: w.IsBacklog(),
 	}
 	if !job.Redo {
-		s.schema.Columns = sinkapi.NextColumns(s.schema.Columns, s.opts.Columns(), w.KeyStart)
+		wanted := s.opts.Columns()
+		if err := checkNewColumns(s.schema.Columns, wanted); err != nil {
+			return fatalError("invalid columns for window %d of %s: %w", w.K, s.ledger.queue.Name, err)
+		}
+		s.schema.Columns = sinkapi.NextColumns(s.schema.Columns, wanted, w.KeyStart)
 	} else if s.ledger.open != nil { // a redo is the first window of its run, so no commit is changing the ledger
 		s.schema = sinkapi.Schema{Columns: s.ledger.open.Columns, Notices: s.ledger.open.Notices}
 	}
@@ -86,7 +98,18 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 	}
 
 	s.afterIntent()
+	job.Seal()
 	return emit(job)
+}
+
+// checkNewColumns validates wanted, unless the previous window already contains all of its columns.
+func checkNewColumns(previous []sinkapi.LakeColumn, wanted []sinkapi.Column) error {
+	for _, c := range wanted {
+		if !slices.ContainsFunc(previous, func(old sinkapi.LakeColumn) bool { return old.Equal(c) }) {
+			return sinkapi.CheckColumns(wanted)
+		}
+	}
+	return nil
 }
 
 // Drain has nothing left to emit.
@@ -121,6 +144,7 @@ func (s *IntentStage) emitAhead(
 	ctx context.Context, w stages.Window, job *stages.Job, emit func(*stages.Job) error,
 ) error {
 	previewed := job.Listing.Digest() // the next stage sorts the listing in place
+	job.Seal()
 	job.Confirmed = make(chan struct{})
 	if err := emit(job); err != nil {
 		return err
@@ -178,6 +202,9 @@ func (s *IntentStage) reserveAndScan(ctx context.Context, w stages.Window, acqui
 
 	known := len(s.schema.Columns)
 	schema, err := s.opts.InferColumns(ctx, w, s.schema)
+	if err == nil && len(schema.Columns) != known {
+		err = sinkapi.CheckLakeColumns(schema.Columns)
+	}
 	if err != nil {
 		return fmt.Errorf("find the columns of window %d of %s: %w", w.K, s.ledger.queue.Name, err)
 	}

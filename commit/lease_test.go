@@ -168,6 +168,7 @@ func TestLeaseNeverFencesItself(t *testing.T) {
 		})
 
 		p := &process{fixture: fx, lease: l, ledger: ledger, pos: pos}
+		p.spec = commit.OutputSpec{Format: "jsonl", Layout: "merged", Align: "hour"}
 		fx.onCommit = func(c commit.CommittedWindow) { p.pos = commit.Position{K: c.Pointer.K, At: c.Pointer.End} }
 		for range 40 {
 			if err := p.commitTinyWindow(t); err != nil {

@@ -127,3 +127,34 @@ func TestOpenRefusesAnotherLake(t *testing.T) {
 		}
 	}
 }
+
+func TestInvalidOptionsDoNotReachTheIntent(t *testing.T) {
+	noPath := []sinkapi.Column{{Name: "total", Type: sinkapi.Double}}
+	infer := func(_ context.Context, w stages.Window, s sinkapi.Schema) (sinkapi.Schema, error) {
+		return s.WithAutomatic(noPath, w.KeyStart), nil
+	}
+	for want, spoil := range map[string]func(*commit.Options){
+		"the path must":    func(o *commit.Options) { o.Columns = func() []sinkapi.Column { return noPath } },
+		"find the columns": func(o *commit.Options) { o.InferColumns = infer },
+		"Ledger":           func(o *commit.Options) { o.Ledger = nil },
+		"WindowLock":       func(o *commit.Options) { o.WindowLock = commit.WindowLock{} },
+		"format":           func(o *commit.Options) { o.Output.Format = "" },
+		"layout":           func(o *commit.Options) { o.Output.Layout = "" },
+		"alignment":        func(o *commit.Options) { o.Output.Align = "hourly" },
+	} {
+		t.Run(want, func(t *testing.T) {
+			fx := newFixture()
+			w := fx.open(t, &fakeLake{})
+			spoil(&w.Options)
+			window := stages.Window{K: 1, Start: w.At, KeyStart: 1, End: 100, Appends: 2, Reason: stages.Size}
+			err := commit.NewIntentStage(w.Options).Do(t.Context(), window, func(*stages.Job) error { return nil })
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got the error %v", err)
+			}
+
+			if _, err := beginFirstWindow(t, fx.open(t, &fakeLake{}), stages.Size); err != nil {
+				t.Errorf("the corrected program failed: %v", err)
+			}
+		})
+	}
+}

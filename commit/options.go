@@ -2,6 +2,9 @@ package commit
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -76,7 +79,8 @@ func (l WindowLock) tryLock() bool { return l.sem.TryAcquire(1) }
 func (l WindowLock) unlock() { l.sem.Release(1) }
 
 // Options configures the IntentStage and CommitStage of one pipeline run. Pass the same Options to
-// both stages. Ledger, WindowLock and Output are required.
+// both stages. Ledger, WindowLock and Output are required. Invalid options or columns fail a window
+// before its intent is written.
 type Options struct {
 	Ledger     *Ledger
 	WindowLock WindowLock
@@ -121,6 +125,22 @@ type Options struct {
 	// memory while it holds some. Without Memory there is no limit, and no window is encoded ahead.
 	// See NewReservation.
 	Memory Reservation
+}
+
+// check returns an error if a required field is missing or invalid. A redo follows the stored intent,
+// so an invalid value in an intent would still fail after the program is corrected.
+func (o Options) check() error {
+	switch out := o.Output; {
+	case o.Ledger == nil || o.WindowLock.sem == nil:
+		return errors.New("the fields Ledger and WindowLock are required")
+	case out.Format == "":
+		return errors.New("the output names no format: use OutputSpec.WithFormat")
+	case out.Layout != "merged" && out.Layout != "per-partition":
+		return fmt.Errorf("the layout is %q: use merged or per-partition", out.Layout)
+	case !slices.Contains([]string{"hour", "day", "none"}, out.Align):
+		return fmt.Errorf("the alignment is %q: use hour, day or none", out.Align)
+	}
+	return nil
 }
 
 // withDefaults fills in the optional fields that the stages call unconditionally.

@@ -39,6 +39,7 @@ func TestRequiredOptionsSufficeForRetryAndRedo(t *testing.T) {
 		fx.safe = 2_000_000
 		began := time.Now()
 		opts := commit.Options{Ledger: ledger, WindowLock: commit.NewWindowLock()}
+		opts.Output = commit.OutputSpec{Format: "jsonl", Layout: "merged", Align: "hour"}
 		window := stages.Window{K: 1, Start: position.At, KeyStart: position.At, End: fx.safe, Reason: stages.Size}
 		must(commit.NewIntentStage(opts).Do(ctx, window, keep))
 		if time.Since(began) < 750*time.Millisecond {

@@ -55,6 +55,9 @@ func samePartition(list *record.Listing, rest []record.Append) int {
 // as its largest object.
 func (s *Stage) encodeObjects(ctx context.Context, f Format, w *chunker) error {
 	job := w.job
+	if err := job.CheckComplete(); err != nil {
+		return err
+	}
 	layout, err := findLayout(job.Intent.Layout)
 	if err != nil {
 		return err

@@ -8,8 +8,12 @@
 // the clock, the node or the number of cores.
 //
 // Each format is a subpackage: jsonl and parquet. Package codec has the compressors, and package
-// rows has the input that all formats read. To add a format to Queen, read section 7 of
-// docs/reference/formats.md, write a subpackage, and add the format to NewRegistry.
+// rows has the input that all formats read.
+//
+// A program that composes the stages adds a format by putting it in its own Registry
+// (docs/stages.md). The queen binary needs more than an entry in NewRegistry: its settings, memory
+// plan, lake readers, SQL views and tables also name the formats. Search for "jsonl" and "parquet",
+// and read section 7 of docs/reference/formats.md.
 package encode
 
 import (

@@ -110,6 +110,7 @@ type chunker struct {
 	object *stages.Object // the object that is being written
 	buf    *stages.Buffer // the buffer that is being filled, or nil
 	n      int            // bytes in buf
+	taken  int            // chunks of the job so far
 }
 
 func (c *chunker) Write(p []byte) (int, error) {
@@ -133,7 +134,8 @@ func (c *chunker) Write(p []byte) (int, error) {
 
 // take detaches the current buffer and returns it as a chunk.
 func (c *chunker) take() stages.Chunk {
-	out := stages.Chunk{Job: c.job, Object: c.object, Buffer: c.buf}
+	c.taken++
+	out := stages.Chunk{Job: c.job, Object: c.object, Buffer: c.buf, Number: c.taken, Size: c.n}
 	if c.buf != nil {
 		out.Data = c.buf.Bytes()[:c.n:c.n]
 	}

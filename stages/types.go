@@ -2,6 +2,8 @@ package stages
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"queen/stages/record"
@@ -73,6 +75,38 @@ type Job struct {
 	// channel is closed once this node has applied that intent and has found that Listing is still
 	// correct.
 	Confirmed chan struct{}
+
+	sealed *listingSize // nil until Seal
+}
+
+// ErrAltered means that a step of the pipeline removed, added or reordered a part of a window. The
+// window is not committed, and the next run writes it again.
+var ErrAltered = errors.New("a step of the pipeline altered the window")
+
+type listingSize struct {
+	appends, lostRanges int
+	records             int64
+}
+
+func sizeOfListing(l *record.Listing) listingSize {
+	return listingSize{appends: len(l.Appends), lostRanges: len(l.Lost), records: l.Records}
+}
+
+// Seal records the size of Listing for CheckComplete. The intent stage seals each job that it emits.
+func (j *Job) Seal() { j.sealed = new(sizeOfListing(&j.Listing)) }
+
+// CheckComplete returns an error that wraps ErrAltered if the size of Listing changed after Seal, or
+// if Sorted and Listing differ in their number of appends. The encode stage calls it first.
+func (j *Job) CheckComplete() error {
+	size := sizeOfListing(&j.Listing)
+	if j.sealed != nil && size != *j.sealed {
+		return fmt.Errorf("%w: its listing changed from %+v to %+v", ErrAltered, *j.sealed, size)
+	}
+	if len(j.Sorted) != size.appends {
+		return fmt.Errorf("%w, or the sort stage is missing: Job.Sorted contains %d of %d appends",
+			ErrAltered, len(j.Sorted), size.appends)
+	}
+	return nil
 }
 
 // WaitConfirmed returns nil once the job's objects may appear in the bucket. If the job cannot be
@@ -107,6 +141,9 @@ type Chunk struct {
 	EndOfObject bool    // the last chunk of its object, and another object follows; Stats is set
 	EndOfJob    bool    // the last chunk of the job, and of its object; Stats is set
 	Stats       Stats   // describes the whole object
+	// Number counts the chunks of a job from 1, and Size is the length of Data as it was encoded. The
+	// upload stage uses both to detect a missing, reordered or resized chunk, unless Number is 0.
+	Number, Size int
 }
 
 // ChunkBytes is the size of a chunk in bytes. Only the last chunk of an object may be shorter.

@@ -41,6 +41,13 @@ func (s *SendStage) Do(ctx context.Context, in stages.Chunk, emit func(Pending) 
 		in.Release()
 		return emit(Pending{job: in.Job})
 	}
+	if s.window != nil && s.window.job != in.Job {
+		// The unfinished window will never be committed, so do not wait until this job is confirmed.
+		in.Release()
+		return fmt.Errorf("upload: got a chunk of window %d while uploading window %d: %w",
+			in.Job.Intent.K, s.window.job.Intent.K, stages.ErrAltered)
+	}
+
 	if err := s.consume(s3client.WithEarly(ctx, in.Job.Confirmed), in); err != nil {
 		return cmp.Or(in.Job.WaitConfirmed(ctx), err)
 	}
@@ -61,12 +68,6 @@ func (s *SendStage) consume(ctx context.Context, in stages.Chunk) error {
 			return fmt.Errorf("upload queue %q: %w", in.Job.Queue.Name, err)
 		}
 		s.window = cur
-	}
-
-	if s.window.job != in.Job {
-		in.Release()
-		return fmt.Errorf("upload: got a chunk of window %d while uploading window %d",
-			in.Job.Intent.K, s.window.job.Intent.K)
 	}
 
 	if err := s.window.handleChunk(ctx, in); err != nil {

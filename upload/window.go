@@ -34,6 +34,7 @@ type windowUpload struct {
 	stats            stages.Stats   // of obj, set by its last chunk
 	puts             *requestGroup  // whole objects in flight
 	manifestWriter   *manifestWriter
+	chunks           int  // received so far
 	started          bool // beforeSend has succeeded
 	result           *stages.Uploaded
 }
@@ -92,6 +93,14 @@ func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
 	if w.result != nil {
 		in.Release()
 		return nil
+	}
+
+	// The hashes cover only the bytes that arrive here, so they would not reveal a missing chunk.
+	w.chunks++
+	if in.Number != 0 && (in.Number != w.chunks || in.Size != len(in.Data)) {
+		in.Release()
+		return fmt.Errorf("%w: expected chunk %d, got chunk %d with %d of its %d bytes",
+			stages.ErrAltered, w.chunks, in.Number, len(in.Data), in.Size)
 	}
 	return w.ignoreAlreadyUploaded(w.writeChunk(ctx, in))
 }
