@@ -76,9 +76,9 @@ type Options struct {
 	// FilterBytes is the memory for the filters that let most duplicate checks skip the lookup of
 	// the transaction ID. 0 means 512 MiB.
 	FilterBytes int64
-	// Restart is called once, when the node begins or ends a suspension (suspended.go), or has to reopen
-	// its files. The broker's owner then has to close this broker and open a new broker on the same directory.
-	// Restart is required with Cluster, and must not wait for Close.
+	// Restart is called once, when the node begins or ends a suspension (suspended.go), or must
+	// reopen its files. The broker's owner must then close this broker and open a new broker on the
+	// same directory. Restart is required with Cluster, and must not wait for Close.
 	Restart func()
 	// Stopping is closed when the owner begins to shut down; it may be nil. Apply then waits for no repair,
 	// because the requests that the owner wants to finish would wait too.
@@ -302,7 +302,7 @@ func (b *Broker) open(ctx context.Context) error {
 	return nil
 }
 
-// bootstrapSingleNode proposes the cluster ID if the state has none, and marks the broker ready.
+// bootstrapSingleNode proposes the cluster ID if the state stores none, and marks the broker ready.
 func (b *Broker) bootstrapSingleNode(ctx context.Context, clusterID [16]byte) error {
 	if _, known := b.state.ClusterID(); !known {
 		if err := b.proposeBootstrap(ctx, clusterID); err != nil {
@@ -322,7 +322,7 @@ func (b *Broker) proposeBootstrap(ctx context.Context, clusterID [16]byte) error
 }
 
 // checkStateClusterID rejects the state of another cluster. A node that has not joined its cluster
-// yet has the zero ID, which matches any state.
+// yet uses the zero ID, which matches any state.
 func (b *Broker) checkStateClusterID(clusterID [16]byte) error {
 	if appliedID, known := b.state.ClusterID(); known && appliedID != clusterID && clusterID != [16]byte{} {
 		return datadir.ClusterMismatchError(b.opts.Dir, datadir.StateDir, appliedID, clusterID)
@@ -418,8 +418,8 @@ func (b *Broker) CatchUp(ctx context.Context) error {
 // (raftnode.Node.Outage).
 func (b *Broker) Outage() <-chan struct{} { return b.node.Outage() }
 
-// CheckKey returns a *raftnode.KeyError unless a majority of the voters has this node's encryption key
-// (raftnode.Node.CheckKey).
+// CheckKey returns a *raftnode.KeyError unless a majority of the voters holds this node's
+// encryption key (raftnode.Node.CheckKey).
 func (b *Broker) CheckKey(ctx context.Context) error { return b.node.CheckKey(ctx) }
 
 // awaitState waits until done reports true. It checks after each raft entry.

@@ -15,7 +15,7 @@ type CommittedWindow struct {
 	Redo    bool // an earlier pipeline run wrote the intent
 	Pointer sinkapi.Pointer
 	Lost    stages.LossSummary
-	// Mismatches has one count for each of Intent.Columns, or is nil (see stages.Stats).
+	// Mismatches contains one count for each of Intent.Columns, or is nil (see stages.Stats).
 	Mismatches []int64
 }
 

@@ -9,8 +9,8 @@
 //
 //   - The sink lease names the process that may mirror the queue.
 //   - The start entry says where the first window begins.
-//   - The intent fixes the bounds, format and keys of the next window before any object exists.
-//     Whoever finds an open intent writes that same window again. That is called a redo.
+//   - The intent fixes the bounds, format and keys of the next window before any object exists. A
+//     node that finds an open intent writes that same window again. That is called a redo.
 //   - The commit pointer names the last window that is completely in the bucket.
 //
 // A program uses the package in this order, as examples/csv does:

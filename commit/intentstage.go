@@ -18,7 +18,7 @@ import (
 // node has applied the intent, and lists the window's appends. A redo (a window that is repeated
 // after a failure) uses the intent that is already stored.
 //
-// An intent has to wait for the commit of the previous window, which would leave the encoder idle
+// An intent must wait for the commit of the previous window, which would leave the encoder idle
 // during each upload. So if memory is free, the stage emits the job early, with a preview of the
 // listing, and the job is encoded ahead. After the intent, the stage lists the window again. If the
 // two listings are equal, the stage confirms the job and its objects may appear. Otherwise the
@@ -26,13 +26,13 @@ import (
 type IntentStage struct {
 	opts   Options
 	ledger *Ledger
-	// schema is that of the latest window, whose predecessor may not be committed yet.
+	// schema belongs to the latest window, whose predecessor may not be committed yet.
 	schema sinkapi.Schema
 }
 
 var _ stages.Stage[stages.Window, *stages.Job] = (*IntentStage)(nil)
 
-// ErrWindowChanged means that a window which was encoded ahead has to be redone.
+// ErrWindowChanged means that a window which was encoded ahead must be redone.
 var ErrWindowChanged = errors.New("retention or a delete changed the window before its intent; encoding it again")
 
 // NewIntentStage returns the stage for one pipeline run. Call it after Ledger.Recover.
@@ -112,7 +112,7 @@ func checkNewColumns(previous []sinkapi.LakeColumn, wanted []sinkapi.Column) err
 	return nil
 }
 
-// Drain has nothing left to emit.
+// Drain emits nothing.
 func (s *IntentStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
 // preview prepares a job that is encoded ahead, and reports whether it succeeded. It drops errors.
@@ -397,7 +397,7 @@ func (s *IntentStage) listWindow(ctx context.Context, in sinkapi.Intent) (record
 		}
 
 		// Another owner may have committed the window in the meantime. Listing would then return
-		// ErrNoIntent forever, so the lease check has to end the loop.
+		// ErrNoIntent forever, so the lease check must end the loop.
 		if err := s.ledger.lease.Check(); err != nil {
 			return l, err
 		}

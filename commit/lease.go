@@ -65,8 +65,8 @@ type Store struct {
 	RetentionWait record.Micros
 }
 
-// NewLease returns a handle that holds nothing yet. incarnation is 16 hex digits, new for each
-// handle.
+// NewLease returns a handle that does not hold the lease yet. incarnation is 16 hex digits, new for
+// each handle.
 func NewLease(store *Store, keys Keys, incarnation string) *Lease {
 	return &Lease{store: store, keys: keys, incarnation: incarnation, writeLock: semaphore.NewWeighted(1)}
 }
@@ -99,8 +99,8 @@ func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 	}
 	defer l.unlock()
 
-	// If a write has an unknown outcome, try again. Each attempt begins by reading the entry, which
-	// shows whether the write was applied.
+	// If the outcome of a write is unknown, try again. Each attempt begins by reading the entry,
+	// which shows whether the write was applied.
 	var err error
 	for range 3 {
 		var c Claim
@@ -188,7 +188,7 @@ func (l *Lease) Check() error {
 	return nil
 }
 
-// Held reports whether the lease was ours when last observed, ignoring the deadline.
+// Held reports whether this process held the lease when last observed, ignoring the deadline.
 func (l *Lease) Held() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -217,7 +217,8 @@ func (l *Lease) Lost() error {
 }
 
 // fence returns the first operation of every fenced write. The operation rewrites the lease entry,
-// provided that the entry still has the version that this handle knows. The caller holds writeLock.
+// provided that the entry is still at the version that this handle knows. The caller holds
+// writeLock.
 func (l *Lease) fence() (sinkapi.Op, error) {
 	l.mu.Lock()
 	version := l.version

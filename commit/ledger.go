@@ -244,8 +244,8 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 	return p, nil
 }
 
-// Unpause lets a queue that is to be mirrored again continue. Call it after Recover, once the given
-// lake has no object of the queue.
+// Unpause resumes a queue that was paused in order to be mirrored again. Call it after Recover,
+// once the given lake contains no object of the queue.
 func (l *Ledger) Unpause(ctx context.Context, lake sinkapi.Location) error {
 	l.pointer.Series = l.pointer.SeriesIn(lake)
 	l.pointer.Paused = false

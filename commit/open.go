@@ -13,8 +13,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// ErrLakeAhead means that the bucket has windows which the broker does not know, for example because the
-// broker has a new or a restored data directory. Writing would overwrite them.
+// ErrLakeAhead means that the bucket contains windows which the broker does not know, for example
+// because the broker runs on a new or a restored data directory. Writing would overwrite them.
 var ErrLakeAhead = errors.New("the bucket already holds windows that this broker has not written")
 
 // Lake finds the windows of a queue that a bucket holds. upload.Lake implements it. Conflict and
@@ -54,7 +54,8 @@ func NewIncarnation(entropy io.Reader) (string, error) {
 type Writer struct {
 	Position // where the run begins
 	Lease    *Lease
-	// Options are for NewIntentStage and NewCommitStage. Optional fields may be set before that.
+	// Options are for NewIntentStage and NewCommitStage. Optional fields may be set before those
+	// calls.
 	Options Options
 }
 

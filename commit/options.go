@@ -39,7 +39,7 @@ type Format interface {
 	Encoder() string
 }
 
-// WithFormat returns s with the fields that describe a format.
+// WithFormat returns a copy of s whose format fields describe f.
 func (s OutputSpec) WithFormat(f Format) OutputSpec {
 	s.Format = f.Name()
 	s.Compression = f.Compression()

@@ -25,8 +25,8 @@ func NewPresence(store *Store, incarnation string) *Presence {
 	return &Presence{store: store, incarnation: incarnation}
 }
 
-// PresencePrefix returns the key prefix of a sink's presence entries. No key of a queue has this
-// prefix, because an escaped queue name has no '='.
+// PresencePrefix returns the key prefix of a sink's presence entries. No key of a queue starts with
+// this prefix, because an escaped queue name contains no '='.
 func PresencePrefix(sink string) string { return "s3:" + sink + ":node=" }
 
 func (p *Presence) key() string {

@@ -11,7 +11,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// maxBatchOps is how many operations one batch may have.
+// maxBatchOps is how many operations one batch may contain.
 const maxBatchOps = 256
 
 // maxConcurrentBatches is how many refresh batches are in flight at once. Batches that arrive

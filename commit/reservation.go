@@ -10,7 +10,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Reservation is a pipeline's share of the node's memory. NewReservation returns one.
+// Reservation is a pipeline's share of the node's memory. See NewReservation.
 type Reservation interface {
 	// Acquire blocks until all the memory of a window with these typed columns is available.
 	Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error
@@ -19,7 +19,7 @@ type Reservation interface {
 	// the memory is not free. It also returns false if the previous window may call Acquire again,
 	// because the two windows could then deadlock.
 	AcquireAhead(w stages.Window, columns []sinkapi.LakeColumn) bool
-	// Release returns the memory of window k, if any is held.
+	// Release frees the memory of window k, if any is held.
 	Release(k uint64)
 }
 
@@ -70,7 +70,7 @@ func (r *BudgetReservation) AcquireAhead(w stages.Window, columns []sinkapi.Lake
 	return true
 }
 
-// maxListingBytes assumes that each append has a partition of its own.
+// maxListingBytes assumes that each append belongs to a different partition.
 func maxListingBytes(w stages.Window) int64 {
 	return w.Appends * (record.AppendBytes + record.PartitionBytes)
 }
@@ -89,7 +89,7 @@ func (r *BudgetReservation) Release(k uint64) {
 	delete(r.held, k)
 }
 
-// Close returns the memory of the windows that a failed pipeline has not committed.
+// Close releases the memory of the windows that a failed pipeline has not committed.
 func (r *BudgetReservation) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

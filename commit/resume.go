@@ -48,8 +48,8 @@ func (s *Inspection) Current(ctx context.Context) (bool, error) {
 }
 
 // MovePointer replaces the commit pointer and discards the intent, or returns ErrPositionChanged.
-// The same batch deletes the lease, so the owner's next write fails. The owner then has to claim
-// the queue again, and recovers the new position.
+// The same batch deletes the lease, so the owner's next write fails. The owner must then claim the
+// queue again, and recovers the new position.
 func (s *Inspection) MovePointer(ctx context.Context, p sinkapi.Pointer) error {
 	value, err := p.Encode()
 	if err != nil {

@@ -17,7 +17,7 @@ type Layout struct {
 	// empty, and the result is at least 1.
 	//
 	// If next is nil, the whole window is one object. An empty window then still gets an object,
-	// unless its intent has OmitEmpty. If next is set, an empty window has no objects.
+	// unless its intent sets OmitEmpty. If next is set, an empty window produces no objects.
 	next func(list *record.Listing, rest []record.Append) int
 }
 

@@ -7,8 +7,8 @@
 // the hash in its manifest. So the output of a Format depends only on the records, and never on
 // the clock, the node or the number of cores.
 //
-// Each format is a subpackage: jsonl and parquet. Package codec has the compressors, and package
-// rows has the input that all formats read.
+// Each format is a subpackage: jsonl and parquet. Package codec contains the compressors, and
+// package rows defines the input that all formats read.
 //
 // A program that composes the stages adds a format by putting it in its own Registry
 // (docs/stages.md). The queen binary needs more than an entry in NewRegistry: its settings, memory
@@ -97,7 +97,7 @@ func (e *UnknownError) Error() string {
 type Registry []Format
 
 // Lookup finds a format by the names that an intent records. If the format lacks the given level,
-// Lookup takes the next lower level: zstd has levels 1, 3 and 6, so level 5 selects 3. Level 0
+// Lookup takes the next lower level: zstd supports levels 1, 3 and 6, so level 5 selects 3. Level 0
 // selects the default. The error is an *UnknownError.
 func (r Registry) Lookup(format, compression string, level int) (Format, error) {
 	var found Format

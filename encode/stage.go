@@ -15,9 +15,9 @@ type ReadFunc func(
 	ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error,
 ) error
 
-// EncoderError reports that a window's intent specifies an encoder that this binary does not have.
-// Using another encoder would write different bytes under the same key. So the holder of the sink
-// lease must first rewrite the intent.
+// EncoderError reports that a window's intent specifies an encoder that this binary does not
+// include. Using another encoder would write different bytes under the same key. So the holder of
+// the sink lease must first rewrite the intent.
 type EncoderError struct {
 	K          uint64
 	Want, Have string // encoder ids of the intent and of this binary
@@ -33,7 +33,7 @@ func (e *EncoderError) Error() string {
 // Besides the encoder and the read-ahead buffers, a Stage holds only the chunk that is being filled
 // or emitted.
 //
-// The chunks of a job are emitted in order. The last chunk of an object has Stats and either
+// The chunks of a job are emitted in order. The last chunk of an object carries Stats and either
 // EndOfObject or EndOfJob set, and may be short or empty. For a job that is already uploaded, Stage
 // emits a single empty chunk with EndOfJob. emit may be called from the encoder's goroutine, but
 // never concurrently or after Do returns.
@@ -98,7 +98,7 @@ func (s *Stage) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk)
 	return nil
 }
 
-// Drain has nothing to emit, because Do completes every object.
+// Drain emits nothing, because Do completes every object.
 func (s *Stage) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
 // chunker splits an encoder's output into chunks of stages.ChunkBytes. Each chunk owns its buffer

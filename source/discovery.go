@@ -37,7 +37,8 @@ func (opts Options) Validate() error {
 
 // OpenWindow is the window that a queue is filling. window.Cutter implements the interface.
 type OpenWindow interface {
-	// From returns the timestamp at which reading continues. The window has all earlier appends.
+	// From returns the timestamp at which reading continues. The window already includes all
+	// earlier appends.
 	From() record.Micros
 	// Fill takes the next appends and reports whether a window is due.
 	Fill(stages.Batch) (due bool, err error)
@@ -46,9 +47,9 @@ type OpenWindow interface {
 }
 
 // Discovery polls the log for new appends, once per interval for all queues of a sink. A queue is
-// idle while it has no running pipeline. Discovery adds new appends to the open window of each idle
-// queue, and starts a pipeline when that window is due to close. Until then, a queue costs only a
-// Feed and the reads of its append headers.
+// idle while its pipeline is not running. Discovery adds new appends to the open window of each
+// idle queue, and starts a pipeline when that window is due to close. Until then, a queue costs
+// only a Feed and the reads of its append headers.
 //
 // Three rules make sure that no append is missed:
 //

@@ -9,14 +9,14 @@ import (
 
 // Budget limits the total memory of all sinks of a node, in bytes.
 //
-// A window holds its memory until the bucket has stored the window, so a sink whose bucket hangs
+// A window holds its memory until the bucket owns stored the window, so a sink whose bucket hangs
 // could keep all other sinks waiting for memory. Each sink therefore has an Account, and the budget
 // is fair between accounts. To rule out deadlock, a caller acquires all the memory for a piece of
 // work in one request, and asks for no more while it holds that memory.
 //
 // The rules, with examples for a limit of 100:
 //
-//  1. Used is the sum of what was granted and not released. Used never exceeds Limit.
+//  1. Used is the sum of the bytes that were granted and not released. Used never exceeds Limit.
 //  2. A request larger than Limit counts as a request for Limit. A request for 150 is granted when
 //     nothing else is held.
 //  3. The next turn goes to the account that was served least recently. Each account's requests are
@@ -151,7 +151,7 @@ func (a *Account) Release(charged int64) {
 	b.grant()
 }
 
-// SetSlow says whether the account is likely to hold its memory for a long time (rule 4).
+// SetSlow sets whether the account is likely to hold its memory for a long time (rule 4).
 func (a *Account) SetSlow(slow bool) {
 	b := a.budget
 	b.mu.Lock()
@@ -166,7 +166,7 @@ func (a *Account) SetSlow(slow bool) {
 	b.grant()
 }
 
-// OthersWaiting reports whether another account, which is not slow, has a blocked request.
+// OthersWaiting reports whether another account, which is not slow, is blocked in a request.
 func (a *Account) OthersWaiting() bool {
 	b := a.budget
 	b.mu.Lock()
@@ -174,7 +174,7 @@ func (a *Account) OthersWaiting() bool {
 	return slices.ContainsFunc(b.waiting, func(other *Account) bool { return other != a && !other.slow })
 }
 
-// SetActive says whether the account may need memory at any moment. The budget keeps some memory
+// SetActive sets whether the account may need memory at any moment. The budget keeps some memory
 // free for such accounts (rule 5). An account that is not active can still acquire memory.
 func (a *Account) SetActive(active bool) {
 	b := a.budget
@@ -190,7 +190,7 @@ func (a *Account) SetActive(active bool) {
 	b.grant()
 }
 
-// charge adds bytes, which may be negative, to what an account holds. The caller holds the lock.
+// charge adds bytes, which may be negative, to an account's usage. The caller holds the lock.
 func (b *Budget) charge(a *Account, bytes int64) {
 	a.held += bytes
 	if a.held < 0 {

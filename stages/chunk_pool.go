@@ -14,7 +14,7 @@ func (c Chunk) Release() {
 }
 
 // ChunkPool recycles chunk buffers, so that objects do not inflate the heap with garbage. The pool
-// has no limit, because a window reserves its memory from the Budget first. The garbage collector
+// is unbounded, because a window reserves its memory from the Budget first. The garbage collector
 // frees unused buffers, so an idle sink holds none. The zero value is ready for concurrent use.
 type ChunkPool struct {
 	free  sync.Pool // of *Buffer
@@ -42,7 +42,7 @@ func (c *ChunkPool) Get() *Buffer {
 // InUse returns how many bytes are taken and not released.
 func (c *ChunkPool) InUse() int64 { return c.inUse.Load() * ChunkBytes }
 
-// Bytes is the memory itself, ChunkBytes long.
+// Bytes returns the buffer's memory, which is ChunkBytes long.
 func (b *Buffer) Bytes() []byte { return b.bytes }
 
 func (b *Buffer) release() {

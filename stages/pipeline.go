@@ -18,7 +18,7 @@ import (
 // and blocks while the channel is full. If emit fails, the pipeline is stopping and the stage must
 // return that error.
 //
-// Do owns its input, and emit owns its argument, even if the call fails. Whoever owns an element
+// Do owns its input, and emit owns its argument, even if the call fails. Code that owns an element
 // and drops it must call the element's Release method, if there is such a method (see Chunk).
 type Stage[I, O any] interface {
 	Do(ctx context.Context, in I, emit func(O) error) error
@@ -26,7 +26,7 @@ type Stage[I, O any] interface {
 }
 
 // Pipeline is one run of a chain of operators: a Source, stages added with Via, and a Sink. Each
-// operator has its own goroutine. See the package example.
+// operator runs in its own goroutine. See the package example.
 //
 //	         buffer 1               buffer 4              unbuffered
 //	+-----+    +-+    +-----------+  +-+-+-+-+  +-----------+    +----+

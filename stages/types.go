@@ -123,7 +123,7 @@ func (j *Job) WaitConfirmed(ctx context.Context) error {
 	}
 }
 
-// Object identifies a data object of a window that has one object for each partition.
+// Object identifies a data object of a window that is written as one object for each partition.
 type Object struct {
 	Partition   string
 	First, Last int64 // lowest and highest offset in the object
@@ -133,8 +133,8 @@ type Object struct {
 // receiver owns a chunk, and calls Release when nothing reads Data any more.
 type Chunk struct {
 	Job *Job
-	// Object is nil if the window has a single object or no object. A window without an object is
-	// one chunk that has EndOfJob set and no Data.
+	// Object is nil if the window consists of a single object or no object. A window without an
+	// object is one chunk that has EndOfJob set and no Data.
 	Object      *Object
 	Data        []byte
 	Buffer      *Buffer // backs Data; nil if there is nothing to release
@@ -157,7 +157,7 @@ type Stats struct {
 	// Mismatches counts, for each typed column, the values that became NULL because they had another
 	// type. It is nil if the format has written no typed columns.
 	Mismatches []int64
-	// Columns describes the values of each typed column. It is nil if Mismatches is.
+	// Columns describes the values of each typed column. It is nil if Mismatches is nil.
 	Columns []sinkapi.ColumnStats
 }
 
@@ -169,7 +169,7 @@ type Uploaded struct {
 	Bytes    int64         // stored, after compression
 	MinTS    record.Micros // timestamp of the oldest record, or 0 if there is none
 	Lost     LossSummary
-	// Mismatches has one count for each of the intent's columns, as in Stats.
+	// Mismatches contains one count for each of the intent's columns, as in Stats.
 	Mismatches []int64
 }
 
@@ -177,7 +177,7 @@ type Uploaded struct {
 const maxLossExamples = 10
 
 // LossSummary sums up the ranges of records that were removed before the sink could mirror them. A
-// window can have a million such ranges.
+// window can contain a million such ranges.
 type LossSummary struct {
 	Records  int64
 	Ranges   int

@@ -57,7 +57,7 @@ func DataKey(in sinkapi.Intent, params KeyParams) (string, error) {
 }
 
 // DataPattern returns a glob that matches exactly the keys of a window's data objects. It fails if
-// the intent has an unknown layout or alignment.
+// the intent names an unknown layout or alignment.
 func DataPattern(in sinkapi.Intent, tenant record.TenantID, queue string) (string, error) {
 	stem, err := dataStem(in, KeyParams{Tenant: tenant, Queue: queue, First: record.Beginning})
 	if in.Layout == "per-partition" {
@@ -125,8 +125,9 @@ type KeyError struct {
 func (e *KeyError) Error() string { return fmt.Sprintf("queue %q: %s", e.Queue, e.Reason) }
 
 // ValidateKeyLengths returns a *KeyError if the longest key that the sink could write for a queue,
-// with any partition name, exceeds 1024 bytes or has a path segment over 255 bytes. Stores reject
-// such keys, and checking ahead gives a clear error instead of an upload that can never succeed.
+// with any partition name, exceeds 1024 bytes or contains a path segment over 255 bytes. Stores
+// reject such keys, and checking ahead gives a clear error instead of an upload that can never
+// succeed.
 func ValidateKeyLengths(prefix string, tenant record.TenantID, queue, layout string) error {
 	in := sinkapi.Intent{K: 1<<64 - 1, Start: 1<<63 - 1, End: 1<<63 - 1, Prefix: prefix, Align: "hour", Layout: layout}
 	names := KeyParams{Tenant: tenant, Queue: queue, Ext: longestExt}

@@ -62,7 +62,8 @@ func (l Lake) Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (key 
 	return l.manifestKey(k), nil
 }
 
-// HasManifest reports whether the bucket has the manifest of the window that a commit pointer names.
+// HasManifest reports whether the bucket contains the manifest of the window that a commit pointer
+// names.
 func (l Lake) HasManifest(ctx context.Context, p sinkapi.Pointer) (bool, error) {
 	m, _, err := fetchManifest(ctx, l.Client, l.manifestKey(p.K))
 	same := m != nil && m.K == p.K && m.Records == p.Records && m.Bytes == p.Bytes && m.End == p.End
@@ -263,8 +264,9 @@ func (l Lake) resumeKey(k uint64) string {
 	return fmt.Sprintf("%sresume/%010d.json", sinkapi.MetadataRoot(l.Prefix, l.Identity.Tenant, l.Identity.Queue), k)
 }
 
-// MarkResumed writes a small object that warns readers of the lake: offsets may repeat or jump after window k,
-// which ends at end (docs/reference/formats.md 7.6). It keeps a marker that exists.
+// MarkResumed writes a small object that warns readers of the lake: offsets may repeat or jump
+// after window k, which ends at end (docs/reference/formats.md 7.6). It does not overwrite an
+// existing marker.
 func (l Lake) MarkResumed(ctx context.Context, k uint64, end record.Micros) error {
 	found, err := l.Client.Stream(ctx, l.resumeKey(k), func(io.Reader) {})
 	if err := ignoreAccessDenied(err); found || err != nil {

@@ -42,7 +42,7 @@ type Object struct {
 	Records int64  `json:"records"`
 	SHA256  string `json:"sha256"` // lower-case hex of the stored bytes
 	// Range gives the JSON fields partition, firstOffset and lastOffset. It is nil in the merged
-	// layout, where one object has all partitions, and these fields are omitted.
+	// layout, where one object contains all partitions, and these fields are omitted.
 	Range *stages.Object `json:"-"`
 }
 
@@ -52,9 +52,9 @@ type Column struct {
 	// Mismatches counts the values that became NULL because they had another type. It is omitted if
 	// it is 0. A format without typed columns, such as JSONL, counts no mismatches.
 	Mismatches int64 `json:"mismatches,omitempty"`
-	// Stats describes the values in all objects of the window. With stats for each object, 64 columns
-	// would make the manifest of a per-partition window ten times longer. Stats is nil if no object
-	// has the column, and in the manifests of earlier builds.
+	// Stats describes the values in all objects of the window. With stats for each object, 64
+	// columns would make the manifest of a per-partition window ten times longer. Stats is nil if
+	// no object contains the column, and in the manifests of earlier builds.
 	Stats *sinkapi.ColumnStats `json:"stats,omitempty"`
 }
 
@@ -120,7 +120,7 @@ func (m *Manifest) Append(dst []byte) []byte {
 	return m.appendTail(dst)
 }
 
-// appendHead writes what comes before the objects.
+// appendHead writes the fields before the objects.
 func (m *Manifest) appendHead(dst []byte) []byte {
 	dst = appendStringField(dst, `{"sink":`, m.Sink)
 	dst = appendStringField(dst, `,"tenant":`, m.Tenant)
@@ -152,7 +152,7 @@ func (o *Object) append(dst []byte, first bool) []byte {
 	return append(dst, '}')
 }
 
-// appendTail writes what comes after the objects.
+// appendTail writes the fields after the objects.
 func (m *Manifest) appendTail(dst []byte) []byte {
 	dst = m.appendTotals(dst)
 	for i, l := range m.Lost {
@@ -161,7 +161,7 @@ func (m *Manifest) appendTail(dst []byte) []byte {
 	return m.appendEnd(dst)
 }
 
-// appendTotals writes what comes between the objects and `lost`.
+// appendTotals writes the fields between the objects and `lost`.
 func (m *Manifest) appendTotals(dst []byte) []byte {
 	dst = appendIntField(dst, `],"records":`, m.Records)
 	dst = appendIntField(dst, `,"bytes":`, m.Bytes)
@@ -234,7 +234,7 @@ func (c Column) append(dst []byte, first bool) []byte {
 	return append(dst, '}')
 }
 
-// appendEnd writes what comes after `lost`.
+// appendEnd writes the fields after `lost`.
 func (m *Manifest) appendEnd(dst []byte) []byte {
 	dst = append(dst, ']')
 	if len(m.Columns) > 0 {
@@ -265,7 +265,7 @@ func appendString(dst []byte, s string) []byte {
 	return append(jsontext.AppendEscaped(append(dst, '"'), s), '"')
 }
 
-// oldest returns the timestamp of the window's oldest record, or 0 if the window has none.
+// oldest returns the timestamp of the window's oldest record, or 0 if the window is empty.
 func (m *Manifest) oldest() record.Micros {
 	if m.MinTS == nil {
 		return 0

@@ -16,7 +16,7 @@ const ManifestPageBytes = 256 << 10
 // ManifestReader reads a manifest of any length in bounded memory. No connection stays open between
 // two objects, so the caller may send other requests meanwhile.
 type ManifestReader struct {
-	// Manifest has the first page of the objects, and no lost ranges.
+	// Manifest contains the first page of the objects, and no lost ranges.
 	Manifest
 	// PageBytes is the length of the manifest's text up to the end of the first page's last object.
 	PageBytes int64

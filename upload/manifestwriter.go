@@ -24,7 +24,7 @@ func (w *manifestWriter) addObject(ctx context.Context, o Object) error {
 }
 
 // finish appends the totals, the ranges of lost records and the closing fields, and completes the
-// upload. When it returns nil, the store has the manifest.
+// upload. When it returns nil, the manifest is stored.
 func (w *manifestWriter) finish(ctx context.Context, m *Manifest) error {
 	w.buf = m.appendTotals(w.buf)
 	// Every partition may have a lost range, so flush after each range to keep buf small.

@@ -13,7 +13,7 @@ type Marker struct {
 	Tenant  record.TenantID `json:"tenant"`
 	Queue   string          `json:"queue"`
 	Hour    string          `json:"hour"`    // the start of the hour, formatted like record.Micros.ISO
-	Records int64           `json:"records"` // that the lake has of the hour
+	Records int64           `json:"records"` // in the lake, for this hour
 	// PossibleLoss means that the lake or its table may lack records of the hour, and will never get them.
 	PossibleLoss bool `json:"possibleLoss"`
 }

@@ -203,8 +203,8 @@ func (w *objectWriter) closeWrite() {
 	}
 }
 
-// finish sends what is left. When finish returns nil, the store has the object. parts is the number
-// of requests that carried the object's bytes.
+// finish sends the remaining bytes. When finish returns nil, the object is stored. parts is the
+// number of requests that carried the object's bytes.
 func (w *objectWriter) finish(ctx context.Context) (parts int, err error) {
 	switch {
 	case w.rejection != nil:
@@ -224,7 +224,7 @@ func (w *objectWriter) finish(ctx context.Context) (parts int, err error) {
 }
 
 // acceptExisting handles a write that the store has rejected. It returns nil if the store already
-// has exactly this object, and otherwise an error.
+// contains exactly this object, and otherwise an error.
 func (w *objectWriter) acceptExisting(ctx context.Context, rejection error) error {
 	body, err := w.client.Open(ctx, w.key)
 	if err != nil {

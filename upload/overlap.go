@@ -131,7 +131,7 @@ func (FinishStage) Do(ctx context.Context, p Pending, emit func(*stages.Uploaded
 	return emit(p.window.result)
 }
 
-// Drain has nothing left to emit.
+// Drain emits nothing.
 func (FinishStage) Drain(context.Context, func(*stages.Uploaded) error) error { return nil }
 
 func windowError(job *stages.Job, err error) error {

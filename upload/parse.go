@@ -227,8 +227,8 @@ func (p *manifestParser) expect(delimiter json.Delim) error {
 	return err
 }
 
-// more reports whether the current array or object has another element. It also returns false after
-// a read error, so the caller must go on to expect the closing bracket.
+// more reports whether the current array or object contains another element. It also returns false
+// after a read error, so the caller must go on to expect the closing bracket.
 func (p *manifestParser) more() bool {
 	p.input.N = p.maxValue
 	return p.decoder.More()

@@ -115,7 +115,7 @@ func (g *requestGroup) waitUntil(ready func(held int64) bool) error {
 	}
 }
 
-// stop cancels what is in flight and waits for it. It is safe to call twice.
+// stop cancels the requests in flight and waits for them. It is safe to call twice.
 func (g *requestGroup) stop() {
 	g.cancel(errAborted)
 	g.group.Wait()

@@ -65,7 +65,7 @@ func (s *Sidecar) flushChunk(ctx context.Context) error {
 	return s.out.write(ctx, c)
 }
 
-// Finish sends the rest. When it returns nil, the store has the object.
+// Finish sends the rest. When it returns nil, the object is stored.
 func (s *Sidecar) Finish(ctx context.Context) error {
 	if err := s.flushChunk(ctx); err != nil {
 		return err

@@ -3,13 +3,13 @@
 // writes the chunks to one or more data objects, and then writes the manifest: a JSON object that
 // lists each data object with its size and SHA-256.
 //
-// A bucket has no transactions, and a process can stop between any two requests. Two rules make an
-// upload safe to repeat:
+// A bucket supports no transactions, and a process can stop between any two requests. Two rules
+// make an upload safe to repeat:
 //
 //   - Keys depend only on the window and its intent, which is recorded before any object exists. A
 //     second attempt therefore overwrites the objects of the first attempt and adds no duplicates.
 //   - The manifest is written last. If the manifest exists, every data object is complete, and the
-//     next attempt has nothing to send.
+//     next attempt sends nothing.
 //
 // An object can be much larger than the memory of the stage. A small object is sent in one PUT,
 // and a large object in parts while the rest is still being encoded. With three parts of 16 MiB
@@ -81,9 +81,9 @@ type StageOptions struct {
 //   - A redo (another attempt at a window) looks for the window's manifest right before its first
 //     request, because the previous holder of the sink lease may have finished the upload in the
 //     meantime. If the manifest exists, nothing is sent and that manifest is committed.
-//   - The manifest exists only after the store has confirmed all data objects. It has the hashes of
-//     the bytes that were sent. The parts of a long manifest are sent earlier, but stay invisible
-//     until the manifest's upload is completed.
+//   - The manifest exists only after the store has confirmed all data objects. The manifest lists
+//     the hashes of the bytes that were sent. The parts of a long manifest are sent earlier, but
+//     stay invisible until the manifest's upload is completed.
 //   - Nothing is deleted. The stage aborts only its own failed uploads.
 //   - For a window with one object, the stage holds at most Memory bytes. A window with several
 //     objects needs ManifestMemory bytes more, no matter how many objects there are.

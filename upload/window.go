@@ -27,7 +27,7 @@ type windowUpload struct {
 	job              *stages.Job
 	ext, contentType string
 	manifest         *Manifest // Objects stays empty; manifestWriter streams that list
-	multiObject      bool      // the layout has one object per partition
+	multiObject      bool      // the layout writes one object per partition
 	limits           objectLimits
 	obj              *objectWriter  // the object being written, or nil
 	offsetRange      *stages.Object // of obj
@@ -106,7 +106,7 @@ func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
 }
 
 // ignoreAlreadyUploaded returns err, unless the window needs no upload. In that case it discards
-// what is in progress.
+// the uploads in progress.
 func (w *windowUpload) ignoreAlreadyUploaded(err error) error {
 	if errors.Is(err, errAlreadyUploaded) {
 		w.abort()

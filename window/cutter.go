@@ -28,7 +28,7 @@ type Rules struct {
 	MaxAppends int64
 }
 
-// Deadline returns the watermark at which a window closes at the latest, if its first record has
+// Deadline returns the watermark at which a window closes at the latest, if its first record is at
 // the timestamp first. It uses only MaxAge and Align.
 func (r Rules) Deadline(first record.Micros) record.Micros {
 	deadline := first.Add(r.MaxAge)
@@ -72,12 +72,12 @@ func (a Align) floor(t record.Micros) record.Micros {
 // no I/O and no goroutine. Do adds appends and closes windows. Fill only adds appends, so that a
 // window can grow while no pipeline runs.
 //
-// Each batch has a watermark, which promises that all appends with an earlier timestamp have
+// Each batch carries a watermark, which promises that all appends with an earlier timestamp have
 // arrived.
 //
 // A window may have millions of appends, but the cutter's memory is constant. For the appends below
 // the watermark, the cutter keeps only totals, which suffice for every closing rule. A timestamp at
-// or above the watermark may still get more appends, so each such timestamp has separate totals.
+// or above the watermark may still get more appends, so each such timestamp gets separate totals.
 // With batches from package source, there is at most one such timestamp.
 //
 // Invariants:
@@ -85,7 +85,7 @@ func (a Align) floor(t record.Micros) record.Micros {
 //  1. Windows are contiguous: window k+1 starts at the End of window k. Only a window with the
 //     reason Loss is empty.
 //  2. A new window never ends above the watermark. A redo (a window that is repeated after a
-//     failure) keeps the end that its intent has.
+//     failure) keeps the end that its intent specifies.
 //  3. A window never splits a timestamp: its records are exactly those with Start <= ts < End.
 //  4. Watermarks and timestamps never decrease. An append below an earlier watermark is an error,
 //     because its window may already be closed.
@@ -120,7 +120,7 @@ type Cutter struct {
 	loss       record.Micros // see ReportLoss; 0 = none
 	paused     bool          // Do closes nothing
 	watermark  record.Micros
-	open       totals           // the open window; it has only appends below the watermark
+	open       totals           // the open window; it contains only appends below the watermark
 	pending    []timestampGroup // timestamps at or above the watermark, in order
 }
 
@@ -140,7 +140,7 @@ type timestampGroup struct {
 
 var _ stages.Stage[stages.Batch, stages.Window] = (*Cutter)(nil)
 
-// New returns a cutter whose first window has the number nextK and starts at position. position is
+// New returns a cutter whose first window is number nextK and starts at position. position is
 // Beginning for a queue that is read from its start. redo is the intent of a window that was begun
 // but not committed, or nil. Such an intent determines the first window, whatever the rules say.
 func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent) (*Cutter, error) {
@@ -176,7 +176,7 @@ func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent
 	return c, nil
 }
 
-// From returns the timestamp from which the source has to read. That is the latest of the position
+// From returns the timestamp from which the source must read. That is the latest of the position
 // given to New, the end of a redo, and the watermark of the last batch.
 func (c *Cutter) From() record.Micros {
 	c.mu.Lock()
@@ -286,12 +286,12 @@ func (c *Cutter) isFlushWaiting(t record.Micros) bool {
 	return t >= c.watermark || (c.open.appends > 0 && c.open.first <= t) || (len(c.pending) > 0 && c.pending[0].ts <= t)
 }
 
-// isFlushDue reports whether the open window, which is not empty, has to close for a request.
+// isFlushDue reports whether the open window, which is not empty, must close for a request.
 func (c *Cutter) isFlushDue(t record.Micros) bool { return c.open.first <= t && t < c.watermark }
 
-// ReportLoss tells the cutter that a record with the timestamp t was lost. A manifest has to list
-// the loss, so the cutter emits a window that ends after t, even an empty one. The request is
-// dropped when any window is emitted, or by a call with a t of 0.
+// ReportLoss tells the cutter that a record with the timestamp t was lost. A manifest must list the
+// loss, so the cutter emits a window that ends after t, even an empty one. The request is dropped
+// when any window is emitted, or by a call with a t of 0.
 func (c *Cutter) ReportLoss(t record.Micros) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -352,7 +352,7 @@ func (c *Cutter) nextWindow() (stages.Window, bool) {
 	return c.closeWindow(x), true
 }
 
-// cut is where the open window has to close, and why.
+// cut is where the open window must close, and why.
 type cut struct {
 	end    record.Micros
 	reason stages.Reason
@@ -471,8 +471,8 @@ func (c *Cutter) startAt(t record.Micros) {
 }
 
 // skipBoundaries moves the start of an empty window to the last boundary at or below t. The skipped
-// range has no records, and so needs no object or commit. For a queue read from the beginning, the
-// first timestamp determines the start.
+// range contains no records, and so needs no object or commit. For a queue read from the beginning,
+// the first timestamp determines the start.
 func (c *Cutter) skipBoundaries(t record.Micros) {
 	if c.start == record.Beginning || t >= c.boundary {
 		c.startAt(c.rules.Align.floor(t))

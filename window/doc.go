@@ -5,7 +5,7 @@
 // window closes. Rules sets the balance: for example, close at 128 MiB, after 5 minutes or at the
 // full hour, whichever comes first.
 //
-// The package has two stages:
+// The package provides two stages:
 //
 //   - Cutter gets timestamps and sizes from package source, and emits the bounds of each window.
 //   - SortStage runs after package commit has listed a window's appends. (An append is the records

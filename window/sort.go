@@ -25,9 +25,9 @@ func (SortStage) Drain(context.Context, func(*stages.Job) error) error { return 
 
 // Sort puts the appends of a listing in the order in which they are written to the bucket: bytewise
 // by partition name, then by timestamp and offset. A partition that was deleted and created again
-// has several ids with one name. These ids count as one partition, whose appends are ordered by
-// timestamp. Sort also sorts l.Partitions, by name and id, and updates the partition index in each
-// append.
+// appears as several ids with one name. These ids count as one partition, whose appends are ordered
+// by timestamp. Sort also sorts l.Partitions, by name and id, and updates the partition index in
+// each append.
 //
 // Sort works in place and returns l.Appends. The scratch space is 4 bytes per append and 36 per
 // partition (see record.AppendBytes and record.PartitionBytes). A listing is already in timestamp

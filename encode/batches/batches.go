@@ -64,7 +64,8 @@ func Schema(columns []sinkapi.LakeColumn) *arrow.Schema {
 // Memory returns the peak memory of Read in bytes, if the caller keeps no batch. A record of more than 1 MiB
 // needs three times its size in addition, and its size again for each string column that reads it.
 func Memory(columns []sinkapi.LakeColumn) int64 {
-	// A column has the buffers of its Builder, and the values of a batch with and without slots for NULLs.
+	// A column needs the buffers of its Builder, and the values of a batch with and without slots
+	// for NULLs.
 	const columnBytes = 40 << 10
 	values := ValueShare(columns) * batchWeight / MinWeight
 	return 3*batchWeight + 2*values + int64(len(columns))*columnBytes + CacheMemory
@@ -73,10 +74,12 @@ func Memory(columns []sinkapi.LakeColumn) int64 {
 // Read passes the records of r to write, in order, and returns the statistics that a Format must return. It ignores
 // r.Workers, and stops at the first error of write.
 //
-// A batch has up to 1,024 records, of about 1 MiB together, and depends only on the records. The payload is NULL if
-// a record has none. If it cannot be decrypted, it is a JSON string of the stored bytes, and fills no typed column.
+// A batch contains up to 1,024 records, of about 1 MiB together, and depends only on the records.
+// The payload is NULL if a record has none. If a payload cannot be decrypted, it is a JSON string
+// of the stored bytes, and fills no typed column.
 //
-// Rows that are out of order give rows.ErrOrder, and records that differ from the listing give record.ErrCorrupt.
+// Rows that are out of order fail with rows.ErrOrder, and records that differ from the listing fail
+// with record.ErrCorrupt.
 func Read(ctx context.Context, r rows.Rows, write func(arrow.RecordBatch) error) (stages.Stats, error) {
 	stats, err := r.Check()
 	if err != nil {

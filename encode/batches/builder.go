@@ -17,9 +17,10 @@ import (
 
 // Builder collects the values of the typed columns from payloads. It is not safe for concurrent use.
 //
-// An ordinary Arrow array has a slot for each row, so 256 sparse columns would take 2 KiB per record. A Builder
-// keeps only the values that are present, and one bit for each row. It cuts each column into small chunks of
-// their exact size, so that no column holds a large buffer, and a writer can free a column while it encodes it.
+// An ordinary Arrow array reserves a slot for each row, so 256 sparse columns would take 2 KiB per
+// record. A Builder keeps only the values that are present, and one bit for each row. It cuts each
+// column into small chunks of their exact size, so that no column holds a large buffer, and a
+// writer can free a column while it encodes it.
 type Builder struct {
 	extractor *extract.Extractor
 	limits    Limits
@@ -34,7 +35,7 @@ type Limits struct {
 	Strings int
 }
 
-// Column has the values of one typed column.
+// Column stores the values of one typed column.
 type Column struct {
 	Chunks     []Chunk
 	Stats      sinkapi.ColumnStats
@@ -46,7 +47,7 @@ type Chunk struct {
 	Rows int
 	// Valid is an Arrow bitmap, with a 1 for each row that is not NULL.
 	Valid []byte
-	// Values has one element for each of those rows, and no NULLs.
+	// Values contains one element for each of those rows, and no NULLs.
 	Values arrow.Array
 }
 
@@ -89,7 +90,7 @@ func (b *Builder) Add(payload []byte) {
 	b.rows++
 }
 
-// Finish returns the columns, and leaves the Builder without rows.
+// Finish returns the columns, and resets the Builder.
 func (b *Builder) Finish() []Column {
 	columns := make([]Column, len(b.columns))
 	for i := range b.columns {

@@ -7,13 +7,13 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// CacheMemory is what the parser of a Builder remembers about the payloads, in bytes.
+// CacheMemory is the size of the cache of a Builder's payload parser, in bytes.
 const CacheMemory = shape.Memory
 
-// valueBytes is the most that a value of one byte takes in a chunk.
+// valueBytes is the maximum size of a one-byte JSON value once it is stored in a chunk.
 const valueBytes = 8
 
-// MinWeight is what a record weighs in addition to its strings (record.Weight).
+// MinWeight is the weight of a record without its strings (record.Weight).
 const MinWeight = 64
 
 // ValueShare returns how many bytes any record takes in a Builder at most, per MinWeight of its weight.
@@ -76,8 +76,8 @@ func fieldsOf(columns []sinkapi.LakeColumn, isEnvelope bool) map[string]field {
 	return fields
 }
 
-// excessBytes returns how many bytes the worst payload needs beyond its share. That
-// payload has only those fields whose values exceed the share of their own bytes.
+// excessBytes returns how many bytes the worst payload needs beyond its share. That payload
+// contains only those fields whose values exceed the share of their own bytes.
 func excessBytes(fields map[string]field, share int) (size int) {
 	for _, f := range fields {
 		size += max(0, f.columns*valueBytes+f.outerCopies*f.minBytes-f.minBytes*share/MinWeight)

@@ -29,9 +29,9 @@ func Memory(readers int) int64 { return int64(max(readers, 1)+1) * BufferBytes }
 type ReserveFunc func(dst []byte, n int) ([]byte, error)
 
 // Formatter encodes the records of one append (what one push added to one partition), and adds the
-// result to dst. Each worker has its own Formatter, which may therefore keep scratch space. Append
-// must check that the body has exactly the records that the header declares, and must reserve space
-// for each record with its ReserveFunc. h is valid until Append returns.
+// result to dst. Each worker uses its own Formatter, which may therefore keep scratch space. Append
+// must check that the body contains exactly the records that the header declares, and must reserve
+// space for each record with its ReserveFunc. h is valid until Append returns.
 type Formatter interface {
 	Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error)
 }

@@ -15,10 +15,10 @@ type Scan struct {
 }
 
 // Read calls visit for each of the appends, which are a part of r.Appends. name is the name of the
-// append's partition, and h is valid until visit returns. visit must check that the body has the
-// records that h declares.
+// append's partition, and h is valid until visit returns. visit must check that the body contains
+// the records that h declares.
 //
-// The error wraps record.ErrCorrupt if an append is missing, is not the listed one, or is out of
+// The error wraps record.ErrCorrupt if an append is missing, is not the listed append, or is out of
 // order. An error from visit is returned unchanged.
 func (s *Scan) Read(
 	ctx context.Context, r Rows, appends []record.Append,

@@ -20,12 +20,14 @@ import (
 	"queen/upload/s3client"
 )
 
-// This file has the loads of the cache. Each reads only committed windows, which never change.
+// This file contains the functions that load cache entries from the bucket. They read only
+// committed windows, which never change.
 
-// never is later than any record.
+// never is a timestamp after that of any record.
 const never = record.Micros(math.MaxInt64)
 
-// countingStore counts the bytes that are read from the bucket, and tells the cache that the bucket answers.
+// countingStore counts the bytes that are read from the bucket, and reports each response to the
+// cache as progress.
 type countingStore struct {
 	lake.Bucket
 	history *History
@@ -57,8 +59,8 @@ func (h *History) readManifest(ctx context.Context, queue string, k uint64) (lak
 	return lake.ReadManifest(ctx, h.store, h.prefix, upload.ManifestKey(h.prefix, record.DefaultTenant, queue, k))
 }
 
-// window returns a table with a partition's records in window k. With an error, the result may have the time at
-// which the window ends.
+// window returns a table with a partition's records in window k. Even after an error, the result
+// may contain the time at which the window ends.
 func (h *History) window(p *sinkapi.HistoryPartition, k uint64, when need) (value, error) {
 	get := func(part key) (value, error) {
 		queue := p.Queue
@@ -84,9 +86,9 @@ func (h *History) window(p *sinkapi.HistoryPartition, k uint64, when need) (valu
 	return get(part)
 }
 
-// unpackWindow returns neither a table nor an error if the partitions must be read one by one: each has an
-// object of its own, and one of those objects cannot be read.
-// It leaves out the records from the time before on.
+// unpackWindow unpacks a window into a table, omitting the records with a timestamp >= before. If
+// the window stores one object per partition and an object is unreadable, it returns neither a
+// table nor an error. The caller must then read each partition separately.
 func (h *History) unpackWindow(
 	ctx context.Context, queue string, part key, before record.Micros, reserve func(int64) error,
 ) (value, error) {
@@ -146,8 +148,9 @@ type checkpointEntry struct {
 // unknownTime is above every result of eventtime.Clamp.
 const unknownTime = math.MaxInt64
 
-// checkpoint returns a partition's entry in the checkpoint of window k. A checkpoint is only a hint, so known is
-// false if it is missing, damaged or archived, is outside the history, or belongs to another partition.
+// checkpoint returns a partition's entry in the checkpoint of window k. A checkpoint is only a
+// hint, so known is false if the checkpoint is missing, damaged or archived, is outside the
+// history, or belongs to another partition.
 func (h *History) checkpoint(p *sinkapi.HistoryPartition, k uint64) (_ checkpointEntry, known bool, _ error) {
 	if _, isExcluded := p.Excluded.Find(k); isExcluded || k < p.First {
 		return checkpointEntry{}, false, nil
@@ -174,12 +177,12 @@ func (h *History) checkpoint(p *sinkapi.HistoryPartition, k uint64) (_ checkpoin
 	switch {
 	case err != nil || v.table == nil:
 		return checkpointEntry{}, false, err
-	case v.time <= p.Created: // the partition has no record yet
+	case v.time <= p.Created: // the partition contains no record yet
 		return checkpointEntry{}, true, nil
 	}
 
 	s := v.table.find(p.Name, func(row) bool { return true })
-	// A lost cluster has given the partition another UUID.
+	// The lost cluster used a different UUID for this partition.
 	known = s.scan() && (k < p.Own || string(s.record().Payload) == string(p.UUID[:]))
 	return checkpointEntry{offset: s.offset, maxTime: int64(s.ts)}, known, nil
 }
@@ -194,8 +197,8 @@ func (h *History) end(q sinkapi.HistoryQueue, k uint64) (record.Micros, error) {
 	return v.time, err
 }
 
-// readEnd takes the end of a window whose manifest cannot be read from a later manifest, so that a search by
-// time can get past such a window.
+// readEnd reads the time at which a window ends. If the window's manifest is unreadable, it uses a
+// later manifest, so that a search by time can skip the window.
 func (h *History) readEnd(ctx context.Context, queue string, k uint64) (record.Micros, error) {
 	m, err := h.readManifest(ctx, queue, k)
 	if err == nil {
@@ -218,8 +221,8 @@ func isDamage(err error) bool { return s3client.IsNotFound(err) || errors.As(err
 // isOfOneObject reports whether an error says that one object cannot be read, while others may be readable.
 func isOfOneObject(err error) bool { return isDamage(err) || s3client.IsArchived(err) }
 
-// oldest returns the number of the oldest window that is served, and the time of its oldest record. If there
-// is none yet, the result is a later number and the time never.
+// oldest returns the number of the oldest window that is served, and the time of its oldest record.
+// If no window is served yet, the result is a later number and the time never.
 func (h *History) oldest(q sinkapi.HistoryQueue) (value, error) {
 	load := func(ctx context.Context, _ func(int64) error) (value, error) {
 		v, err := h.findOldest(ctx, q)
@@ -233,10 +236,11 @@ func (h *History) oldest(q sinkapi.HistoryQueue) (value, error) {
 	return h.cache.get(q.Queue, key{queue: q.QueueID, kind: oldestKind, k: q.First, since: q.Since}, now, load)
 }
 
-// findOldest passes the windows that are too old, and then those whose objects have expired.
+// findOldest skips the windows that are too old, and then the windows whose objects have expired.
 //
-// Bisecting the windows by whether they exist could meet one deleted object, and take all earlier windows for
-// expired. So a missing manifest never moves the search ahead. Only a listing does, which shows what is left.
+// A binary search for the first existing window could hit a single deleted object, and conclude
+// that all earlier windows have expired. So a missing manifest never advances the search. Only a
+// listing does, because it shows which objects remain.
 func (h *History) findOldest(ctx context.Context, q sinkapi.HistoryQueue) (_ value, err error) {
 	k := q.First + uint64(sort.Search(int(q.Last+1-q.First), func(i int) bool {
 		if err != nil {
@@ -280,7 +284,7 @@ func (h *History) findOldest(ctx context.Context, q sinkapi.HistoryQueue) (_ val
 	return value{first: k, time: never}, err
 }
 
-// hasObjects looks for the first and the last object of a window.
+// hasObjects checks the bucket for the first and the last object of a window.
 func (h *History) hasObjects(ctx context.Context, objects []lake.DataObject) (exists bool, err error) {
 	_, exists, err = h.opts.Client.Head(ctx, objects[0].Key)
 	if exists && len(objects) > 1 {
@@ -289,7 +293,8 @@ func (h *History) hasObjects(ctx context.Context, objects []lake.DataObject) (ex
 	return exists, err
 }
 
-// nextStored returns the first window after k that has a data object on a day that is served, or q.Last+1.
+// nextStored returns the first window after k with a data object on a day that is served, or
+// q.Last+1.
 func (h *History) nextStored(ctx context.Context, q sinkapi.HistoryQueue, k uint64) (uint64, error) {
 	// Keys are sorted by window, except on a day on which QUEEN_S3_ALIGN has changed. So look a little further.
 	const maxCandidates = 500

@@ -17,29 +17,33 @@ import (
 const (
 	maxEntries = 512 // each may hold a table of maxInMemory bytes
 	maxLoading = 256 // including the loads that wait for their turn; see share
-	// maxWindows limits the windows that are loaded at once, and maxLookups the loads of metadata. Of the
-	// windows, maxDownloads may be large, because unpacking those takes CPU time from pushes.
+	// maxWindows limits concurrent loads of windows, and maxLookups concurrent loads of metadata.
+	// maxDownloads limits concurrent loads of large windows, because unpacking them takes CPU time
+	// from pushes. Each limit is a number of slots.
 	maxWindows   = 8
 	maxLookups   = 8
 	maxDownloads = 2
-	// maxSpeculative limits the entries that only ifSmall has asked for, so that they cannot evict all others.
+	// maxSpeculative limits the entries that were requested only by read-ahead (ifSmall), so that
+	// they cannot evict all other entries.
 	maxSpeculative = maxEntries / 4
 )
 
-// MaxRequests is how many requests a History sends at once, at most.
+// MaxRequests is the maximum number of concurrent requests that a History sends to the bucket.
 const MaxRequests = maxWindows + maxLookups + maxDownloads
 
 const (
-	// retryDelay is how long a failed load is not repeated.
+	// retryDelay is the minimum wait before a failed load is retried.
 	retryDelay = 3 * time.Second
-	// abandonTime is how long a load waits for its turn, and a failure is reported, after the last request.
+	// abandonTime counts from the last request for an entry. After that time, a waiting load is
+	// cancelled, and a failure is no longer reported.
 	abandonTime = time.Minute
 	// stallTime is how long all loads may go without progress before they count as stalled.
 	stallTime = 2 * time.Second
-	// idleTime is how long an entry stays without a request.
+	// idleTime is how long an unused entry stays in the cache.
 	idleTime = 5 * time.Minute
-	// A window gives up its space once it has had no request for inUseTime. If a reader waits, it also does so
-	// turnTime after it was loaded. So readers take turns if their windows do not fit together.
+	// A window may be evicted once it has been unused for inUseTime. While a reader is blocked, a
+	// window in use may be evicted too, turnTime after it was loaded. So readers take turns if
+	// their windows do not fit in the cache together.
 	inUseTime = time.Second
 	turnTime  = 10 * time.Second
 )
@@ -62,19 +66,20 @@ type key struct {
 	partition string
 }
 
-// share names the loads of one kind for one queue. They may take half of what the other shares leave of
-// maxLoading, so that a request for a thousand windows does not lock out the other queues.
+// share returns the key that groups the loads of one kind for one queue. A group may use half of
+// the maxLoading loads that the other groups leave: 128, or 100 if the others run 56. So a request
+// for a thousand windows does not block the other queues.
 func (k key) share() key { return key{queue: k.queue, kind: k.kind} }
 
-// value is what a load has read. The kind says which fields are set.
+// value is the result of a load. The kind of its key determines which fields are set.
 type value struct {
 	table *table
 	first uint64
 	time  record.Micros
 }
 
-// loadFunc reads a value from the bucket. It calls reserve before it writes to the disk, and may return
-// bytes with a negative number.
+// loadFunc reads a value from the bucket. It calls reserve before it writes to the disk, and may
+// release disk space by passing a negative number.
 type loadFunc func(ctx context.Context, reserve func(bytes int64) error) (value, error)
 
 type entry struct {
@@ -85,35 +90,37 @@ type entry struct {
 	skips map[int32]Skip // for Failure.Skips
 
 	isLoading    bool
-	isWanted     bool      // a reader has asked for it, as opposed to a read-ahead
-	mayBeLarge   bool      // something other than ifSmall has asked for it
+	isWanted     bool      // requested by a reader, not only by a read-ahead
+	mayBeLarge   bool      // requested with a need other than ifSmall
 	hasDownload  bool      // its load holds one of cache.downloads
 	loaded, used time.Time // loaded is zero before the first load has ended
 	held         int64     // bytes on the disk
 	number       uint64    // of its last load
 }
 
-// need says what get does for an entry that the cache lacks.
+// need selects what get does on a cache miss.
 type need uint8
 
 const (
 	ifCached need = iota // fail with errNotCached
 	ifSmall              // load a window, unless it is large; see admitLarge
-	soon                 // load it, if a download is free
+	soon                 // load it, if a download slot is free
 	now                  // load it
 )
 
 var (
 	errNotCached = errors.New("not in the cache")
-	// errAbandoned ends a load that nobody waits for, or that has to let another load go first.
+	// errAbandoned ends a load that nobody waits for, or that must release its disk space to an
+	// older load.
 	errAbandoned = errors.New("the load was abandoned")
-	// errLarge ends the load of a large window that has no download. An entry keeps it only for ifSmall.
+	// errLarge ends the load of a large window that holds no download slot. The error is cached
+	// only for ifSmall requests.
 	errLarge   = errors.New("the window is large")
 	errDiskLow = errors.New("the window does not fit on this node's disk, above its reserve")
 )
 
-// cache loads values in the background, and keeps them. A load outlives the request that has started it,
-// because a download may take longer than a consumer lets a fetch wait.
+// cache loads values in the background, and keeps them. A load outlives the request that started
+// it, because a download may take longer than a consumer lets a fetch wait.
 //
 // The bytes of all entries and loads stay within Options.CacheBytes, unless one window alone is larger.
 // Readers pin nothing: a reader whose table is evicted gets fewer records, and asks again.
@@ -124,7 +131,8 @@ type cache struct {
 	running sync.WaitGroup
 
 	windows, lookups, downloads slots
-	// progressed is when a load last got an answer or wrote to the disk, or when the cache stopped being idle.
+	// progressed is when a load last received a response or wrote to the disk, or when the cache
+	// stopped being idle.
 	progressed atomic.Int64 // Unix nanoseconds
 
 	mu      sync.Mutex
@@ -167,7 +175,8 @@ func (c *cache) close() {
 
 func (c *cache) noteProgress() { c.progressed.Store(c.opts.Now().UnixNano()) }
 
-// isStalled reports whether no load has made progress for stallTime. The result counts only while a load runs.
+// isStalled reports whether no load has made progress for stallTime. The result is meaningful only
+// while a load runs.
 func (c *cache) isStalled() bool {
 	return c.opts.Now().Sub(time.Unix(0, c.progressed.Load())) >= stallTime
 }
@@ -225,7 +234,8 @@ func (c *cache) get(queue string, k key, when need, load loadFunc) (value, error
 	return e.value, e.err
 }
 
-// hasRoomFor reports whether a read-ahead may start. It is true for any other need. The caller holds mu.
+// hasRoomFor reports whether a read-ahead may start. It returns true for requests that are not
+// read-aheads. The caller holds mu.
 func (c *cache) hasRoomFor(when need) bool {
 	if when != ifSmall {
 		return when != soon || c.downloads.isFree()
@@ -267,7 +277,8 @@ func (c *cache) start(e *entry, load loadFunc) {
 		v, err := c.run(e, load)
 		first.release()
 
-		// The load begins again, so that it keeps no manifest in memory while it waits.
+		// Restart the load once a download slot is free, so that no manifest stays in memory during
+		// the wait.
 		if errors.Is(err, errLarge) && c.mayBeLarge(e) {
 			c.downloads.acquire(e.queue)
 			e.hasDownload = true
@@ -283,7 +294,7 @@ func (c *cache) start(e *entry, load loadFunc) {
 	})
 }
 
-// run calls a load whose turn has come.
+// run executes a load. The caller holds a slot.
 func (c *cache) run(e *entry, load loadFunc) (v value, _ error) {
 	c.mu.Lock()
 	c.started++
@@ -306,8 +317,8 @@ func (c *cache) mayBeLarge(e *entry) bool {
 	return e.mayBeLarge
 }
 
-// admitLarge is called by the load of a window, once the manifest shows that the window is large. The load
-// must return an error from it at once.
+// admitLarge tries to acquire a download slot for a window whose manifest shows that it is large.
+// If admitLarge fails, the load must return that error at once.
 func (c *cache) admitLarge(k key) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -362,7 +373,7 @@ func (c *cache) finish(e *entry, v value, err error) {
 	}
 }
 
-// reserve waits until a load may put more bytes on the disk.
+// reserve blocks until a load may write more bytes to the disk.
 func (c *cache) reserve(e *entry, bytes int64) error {
 	for {
 		var room int64
@@ -376,8 +387,8 @@ func (c *cache) reserve(e *entry, bytes int64) error {
 	}
 }
 
-// tryReserve serves the loads in the order in which they have started. Otherwise a stream of small windows
-// would keep a large one out for ever.
+// tryReserve grants disk space to loads in the order in which they started. Otherwise a stream of
+// small windows could starve a large window.
 func (c *cache) tryReserve(e *entry, bytes, room int64) (isDone bool, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -386,7 +397,9 @@ func (c *cache) tryReserve(e *entry, bytes, room int64) (isDone bool, _ error) {
 	}
 	isBehind := c.blocked != nil && c.blocked.number < e.number
 
-	// A read-ahead that waits takes up a download, so it also acts for the loads that wait for one.
+	// A read-ahead that is blocked here holds a download slot, which a reader's load may be waiting
+	// for. So when deciding what to evict, consider the readers of all loads, not only of this
+	// load.
 	var isReaderWaiting, hasFiles bool
 	for _, other := range c.entries {
 		isReaderWaiting = isReaderWaiting || (other.isLoading && other.isWanted)
@@ -427,8 +440,8 @@ func (c *cache) tryReserve(e *entry, bytes, room int64) (isDone bool, _ error) {
 	return false, nil
 }
 
-// evict removes the least recently used entry for which may is true, and reports whether there was one. The
-// caller holds mu.
+// evict removes the least recently used entry for which may is true, and reports whether it found
+// such an entry. The caller holds mu.
 func (c *cache) evict(may func(*entry) bool) bool {
 	var oldest *entry
 	for _, e := range c.entries {
@@ -442,7 +455,7 @@ func (c *cache) evict(may func(*entry) bool) bool {
 	return oldest != nil
 }
 
-// remove requires mu.
+// remove deletes an entry and frees its disk space. The caller holds mu.
 func (c *cache) remove(e *entry) {
 	delete(c.entries, e.key)
 	c.held -= e.held
@@ -468,7 +481,8 @@ func (c *cache) heldBytes() int64 {
 	return c.held
 }
 
-// expire removes what is idle or too old, and gives the disk back to the log if that needs it.
+// expire evicts the entries that are idle or too old. If the disk is low on space, it also evicts
+// all entries on disk, to make room for the log.
 func (c *cache) expire() {
 	at := c.opts.Now()
 	isDiskLow := c.heldBytes() > 0 && c.opts.Room() < 0
@@ -481,7 +495,8 @@ func (c *cache) expire() {
 	})
 }
 
-// recent is a map that forgets the entries that were set longest ago. The zero value is empty.
+// recent is a bounded map that evicts the entries that were set longest ago. The zero value is
+// empty.
 type recent[K comparable, V any] struct {
 	mu         sync.Mutex
 	young, old map[K]V

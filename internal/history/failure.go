@@ -21,20 +21,22 @@ const maxFailures = 20
 type Failure struct {
 	Queue  string
 	Reason string // names the object
-	// Denied means that the store has answered 403 AccessDenied, and Archived that the object is in an archive
-	// storage class.
+	// Denied means that the store responded with 403 AccessDenied, and Archived that the object is
+	// in an archive storage class.
 	Denied, Archived bool
 	// End is the time at which the object's window ends. It is 0 unless skipping that window would help.
 	End record.Micros
-	// Skips has an entry for each of Kafka's partitions in which a consumer has waited for the object.
+	// Skips contains an entry for each Kafka partition in which a consumer has waited for the
+	// object.
 	Skips map[int32]Skip
 }
 
-// Skip leads from the offset at which a consumer waits to the first offset after the window.
+// Skip describes how to move a blocked consumer past an unreadable window: from its current offset
+// to the first offset after the window.
 type Skip struct{ From, To int64 }
 
-// Failures returns the failures, sorted by queue and window. Of those that skipping would not help, it returns
-// one for each queue.
+// Failures returns the failures, sorted by queue and window. Failures that skipping a window cannot
+// resolve are reported only once per queue.
 func (h *History) Failures() (failures []Failure) {
 	c := h.cache
 	c.mu.Lock()
@@ -62,14 +64,15 @@ func (h *History) Failures() (failures []Failure) {
 	return failures[:min(len(failures), maxFailures)]
 }
 
-// isDenied is like s3client.IsAccessDenied, but includes a 403 for a HEAD request, which has no error code.
+// isDenied is like s3client.IsAccessDenied, but includes a 403 for a HEAD request, which carries no
+// error code.
 func isDenied(err error) bool {
 	e, ok := errors.AsType[*s3client.Error](err)
 	return s3client.IsAccessDenied(err) || (ok && e.Op == s3client.OpHead && e.Status == http.StatusForbidden)
 }
 
-// noteSkip finds the Skip of a read that waits for an unreadable window. If that needs a download, the
-// consumer's next attempt continues.
+// noteSkip records the Skip of a read that is blocked by an unreadable window. If that needs a
+// download, the consumer's next attempt completes the work.
 func (h *History) noteSkip(r *sinkapi.HistoryRead) {
 	number, isVisible := kafkastore.PartitionNumber(r.Name)
 	if !isVisible {
@@ -94,8 +97,8 @@ func (h *History) noteSkip(r *sinkapi.HistoryRead) {
 	}
 }
 
-// offsetAfter returns the offset of a partition's first record after window k. Without checkpoints, it also
-// passes the unreadable windows that follow, because nothing says where they begin.
+// offsetAfter returns the offset of a partition's first record after window k. Without checkpoints,
+// it also skips the unreadable windows that follow, because their first offsets are unknown.
 func (h *History) offsetAfter(p *sinkapi.HistoryPartition, k uint64) (int64, error) {
 	for {
 		offset, known, err := h.position(p, k)

@@ -1,21 +1,23 @@
-// Package history serves the records that retention has removed, from the lake (docs/history.md). It implements
-// sinkapi.History. The lake is the only copy, and there is no index besides what the sink writes anyway.
+// Package history reads records from the lake after retention has removed them from the log
+// (docs/history.md). It implements sinkapi.History. The lake is the only copy, and the sink's
+// manifests and checkpoints are the only index.
 //
 // A read takes three steps:
 //
-//  1. The commit pointer bounds the windows. Of those, the oldest window within the
-//     queue's days whose objects still exist begins the history (bucket.go).
-//  2. A bisection of the checkpoints finds the first window that may have the offset (seek.go).
-//  3. That window is downloaded, checked against its hashes, and unpacked into a table (table.go).
+//  1. Find the range of windows (bucket.go). It ends at the commit pointer, and begins with the
+//     oldest window that is within the queue's sinkHistoryDays and whose objects still exist.
+//  2. Find the first window that may contain the offset, by a binary search of the checkpoints
+//     (seek.go).
+//  3. Download that window, verify its hashes, and unpack it into a table (table.go).
 //
 // A search by time bisects the same checkpoints by another field (search.go).
 //
-// No request waits here. A step that lacks an object starts a load in the cache (cache.go), and fails with
-// sinkapi.ErrHistoryPending. What a seek has learned is kept by offset, so that the next attempt continues
-// there. Nothing is kept for a reader.
+// No method blocks on the bucket. A step that lacks an object starts a load in the cache
+// (cache.go), and fails with sinkapi.ErrHistoryPending. The progress of a seek is cached by offset,
+// so that the next attempt continues there. There is no state per reader.
 //
-// Offsets repeat after a queue is deleted, and after a resume. So a record counts only if it is not older than
-// its partition, and if no resume has excluded it (sinkapi.Inherited).
+// Offsets repeat after a queue is deleted, and after a resume. So a record is served only if it is
+// not older than its partition, and if no resume has excluded it (sinkapi.Inherited).
 package history
 
 import (
@@ -39,7 +41,8 @@ type Options struct {
 	// Client reads the bucket of Lake. It must not be the sink's client, or uploads would wait for downloads.
 	Client *s3client.Client
 	Lake   string // s3://bucket/prefix
-	// CheckpointEvery is QUEEN_S3_CHECKPOINT_EVERY. A seek tries its multiples first.
+	// CheckpointEvery is QUEEN_S3_CHECKPOINT_EVERY. A seek first reads the checkpoints whose window
+	// number is a multiple of it.
 	CheckpointEvery int
 
 	Dir        string        // for files without a name
@@ -71,7 +74,8 @@ type History struct {
 
 var _ sinkapi.History = (*History)(nil)
 
-// start is the lowest offset of a partition, while its history begins with a certain window.
+// start caches the lowest offset of a partition. It is valid while the history begins with the same
+// window.
 type start struct {
 	window uint64
 	offset int64
@@ -86,7 +90,7 @@ func New(opts Options) *History {
 	return h
 }
 
-// Close ends the downloads, and frees the cache.
+// Close cancels the downloads, and frees the cache.
 func (h *History) Close() { h.cache.close() }
 
 // Start implements sinkapi.History.
@@ -104,8 +108,9 @@ func (h *History) KnownStart(id record.PartitionID) (int64, bool) {
 	return s.offset, known
 }
 
-// findStart returns where a partition's history begins. If it fails only because the oldest records cannot be
-// read, the result still has their window, and the offset -1. Later windows can then be served.
+// findStart returns where a partition's history begins. If it fails only because the oldest records
+// cannot be read, the result still contains their window, and the offset -1. Later windows can then
+// be served.
 func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
 	if p.LogStart == 0 || p.First > p.Last {
 		s := start{window: p.Last + 1, offset: p.LogStart}
@@ -144,7 +149,7 @@ func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
 	}
 
 	remembered := s
-	if s.offset >= p.LogStart { // the history has no record yet, so this changes with the log
+	if s.offset >= p.LogStart { // the history contains no record yet, so this changes with the log
 		s.offset = p.LogStart
 		remembered = start{offset: p.LogStart}
 	}
@@ -152,12 +157,14 @@ func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
 	return s, nil
 }
 
-// maxLead is the distance, in windows, within which the partitions of a request move together.
+// maxLead limits how many windows a partition may read ahead of the other partitions of its
+// request.
 const maxLead = 64
 
-// Small windows take as long as their requests do, so a consumer that reads on gets up to maxReadAhead of
-// them loaded at once. A small window has at most smallObjectBytes in at most smallObjects objects. Only a
-// window of at most smallTableBytes, unpacked, suggests that the next ones are small.
+// Request latency dominates the time to load a small window, so up to maxReadAhead small windows
+// are prefetched for a sequential consumer. A small window stores at most smallObjectBytes in at
+// most smallObjects objects. The next windows are expected to be small only if the current window
+// unpacks to at most smallTableBytes.
 const (
 	maxReadAhead     = 16
 	smallObjects     = 16
@@ -167,9 +174,10 @@ const (
 
 // Seek implements sinkapi.History.
 //
-// A window has the records of all partitions. If a small partition ran ahead of a large one, the windows between
-// them would leave the cache, and be downloaded again. So while a request gets records from window 7, it may
-// load window 8, but its other partitions wait before they load window 9.
+// A window contains the records of all partitions. If a small partition ran ahead of a large
+// partition, the windows between them would be evicted and downloaded again. So while a request
+// gets records from window 7, it may load window 8, but its other partitions wait before they load
+// window 9.
 func (h *History) Seek(reads []*sinkapi.HistoryRead) {
 	lowest := map[record.QueueID]uint64{} // of the windows that have records for the request
 	tables := make([]*table, len(reads))
@@ -195,8 +203,8 @@ func (h *History) Seek(reads []*sinkapi.HistoryRead) {
 	}
 }
 
-// readAhead loads the windows after that of a read, which has the given size when it is unpacked. It
-// reports whether it has looked beyond the next window.
+// readAhead prefetches the windows that follow the window of a read, given the unpacked size of
+// that window. It reports whether it looked beyond the next window.
 func (h *History) readAhead(r *sinkapi.HistoryRead, size int64) (isFar bool) {
 	windows := int64(1)
 	at, _ := h.seeks.get(seekKey{partition: r.ID, offset: r.Offset})
@@ -216,8 +224,8 @@ func (h *History) readAhead(r *sinkapi.HistoryRead, size int64) (isFar bool) {
 	return windows > 1
 }
 
-// seekCached sets the results of a read, and returns the table that has its records, if there are any. With
-// errNotCached, r.Window is the window that it needs.
+// seekCached sets the results of a read, and returns the table that contains its records, if there
+// are any. With errNotCached, r.Window is the window that must be loaded.
 func (h *History) seekCached(r *sinkapi.HistoryRead) (*table, error) {
 	r.Start = -1
 	s, err := h.findStart(&r.HistoryPartition)
@@ -276,7 +284,7 @@ func (h *History) Read(r *sinkapi.HistoryRead, visit func(record.Record, record.
 
 	s := findOffset(v.table, &r.HistoryPartition, r.Next)
 	for s.scan() {
-		// Seek passes a gap, and counts it.
+		// Leave a gap in the offsets to Seek, which skips and counts it.
 		if s.offset != next.offset || s.offset >= r.LogStart {
 			return nil
 		}
@@ -300,14 +308,14 @@ func (h *History) Read(r *sinkapi.HistoryRead, visit func(record.Record, record.
 	return nil
 }
 
-// Stats are the numbers of a History.
+// Stats contains the metrics of a History.
 type Stats struct {
 	Downloaded int64 // bytes that were read from the bucket
-	Skipped    int64 // offsets that consumers have passed, because neither the lake nor the log has them
+	Skipped    int64 // offsets that consumers skipped, because neither the lake nor the log stores them
 	Cached     int64 // bytes on the disk, including downloads in progress
 }
 
-// Stats returns the current numbers.
+// Stats returns the current metrics.
 func (h *History) Stats() Stats {
 	return Stats{Downloaded: h.downloaded.Load(), Skipped: h.skipped.Load(), Cached: h.cache.heldBytes()}
 }

@@ -8,31 +8,32 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// A search by time must find the record that it found before retention ran, because programs also stop at that
-// offset. Producers choose the event times, so those have no order. But each checkpoint has the latest event time
-// so far, which only rises. If it is 40, 70, 70 and 90 after the windows 1 to 4, a search for 75 passes three
-// windows, and scans the fourth.
+// A search by time must find the record that it found before retention ran, because programs also
+// stop at that offset. Producers choose the event times, so these times are unordered. But each
+// checkpoint stores the latest event time so far, which only rises. If it is 40, 70, 70 and 90
+// after the windows 1 to 4, a search for 75 skips three windows, and scans the fourth.
 //
 // In two cases, that maximum does not help, and the scan begins in the window that was written at the wanted time.
 // It then misses the records that were stored earlier, by a producer whose clock ran ahead:
 //   - The checkpoints lack the maximum, because an earlier build wrote them or removed records.
-//   - The maximum comes from a record of the far future that has expired or was lost. All later checkpoints
-//     repeat it, so an exact search would download the whole history.
+//   - The maximum comes from a record with a time in the far future that has expired or was lost.
+//     All later checkpoints repeat it, so an exact search would download the whole history.
 
 // maxClockLead is how far ahead of the broker's clock an event time is still plausible. Kafka's default limit
 // is the same.
 const maxClockLead = time.Hour
 
-// timeKey names a search for the first record of a partition whose time is at or after from.
+// timeKey identifies a search for the first record of a partition whose time is at or after from.
 type timeKey struct {
 	partition record.PartitionID
 	first     uint64 // the window with which the history begins
-	// isEventTime means that from is in milliseconds. Otherwise it is the time of storing, in microseconds.
+	// isEventTime means that from is in milliseconds. Otherwise from is the broker's timestamp, in
+	// microseconds.
 	isEventTime bool
 	from        int64
 }
 
-// storedAt returns the broker's time that equals from.
+// storedAt converts from to a broker timestamp.
 func (k timeKey) storedAt() record.Micros {
 	if k.isEventTime {
 		return record.Micros(eventtime.Clamp(k.from) * 1000)
@@ -40,12 +41,12 @@ func (k timeKey) storedAt() record.Micros {
 	return record.Micros(k.from)
 }
 
-// timeScan is how far a search by time has come. The record is not before this window and offset.
+// timeScan is the progress of a search by time. The record is not before this window and offset.
 type timeScan struct {
 	window uint64
 	offset int64
-	// A bisection still has to read the checkpoints from low to limit-1. If it ends with low above window, no
-	// checkpoint helps with the windows between the two.
+	// A bisection must still read the checkpoints from low to limit-1. If it ends with low above
+	// window, no checkpoint helps with the windows between the two.
 	low, limit uint64
 	// reached is the first window whose checkpoint is known to reach the time, or 0.
 	reached uint64
@@ -62,7 +63,7 @@ func (h *History) SeekEventTime(p *sinkapi.HistoryPartition, from int64) (offset
 	return h.search(p, timeKey{partition: p.ID, isEventTime: true, from: from})
 }
 
-// search begins or continues a search. The time of the result has the unit of k.from.
+// search begins or continues a search. The time of the result is in the unit of k.from.
 func (h *History) search(p *sinkapi.HistoryPartition, k timeKey) (offset, recordTime int64, found bool, _ error) {
 	hasMaxima := k.isEventTime && p.HasRemovedTime
 	if (hasMaxima && p.RemovedTime < eventtime.Clamp(k.from)) || (!hasMaxima && k.storedAt() >= p.RemovedBefore) {
@@ -115,8 +116,8 @@ func (h *History) search(p *sinkapi.HistoryPartition, k timeKey) (offset, record
 		at.window = next.window + 1
 		at.offset = max(next.offset, last.offset) + 1
 
-		// The record that has raised the maximum is gone, unless the maximum is clamped. One more window was
-		// scanned, in case all times of the producer are far ahead.
+		// The record that raised the maximum is gone, unless the maximum is clamped. One more
+		// window was scanned, in case all times of the producer are far ahead.
 		isGone := at.reached != 0 && next.window > at.reached && k.from == eventtime.Clamp(k.from)
 		if isGone && k.storedAt() > last.ts.Add(maxClockLead) {
 			at.low = p.Last + 1
@@ -124,7 +125,7 @@ func (h *History) search(p *sinkapi.HistoryPartition, k timeKey) (offset, record
 	}
 }
 
-// passWindows moves a search to the next window that has to be scanned.
+// passWindows advances a search to the next window that must be scanned.
 func (h *History) passWindows(p *sinkapi.HistoryPartition, k timeKey, at *timeScan) error {
 	for {
 		for at.low < at.limit {
@@ -145,7 +146,8 @@ func (h *History) passWindows(p *sinkapi.HistoryPartition, k timeKey, at *timeSc
 			at.limit = window
 		}
 
-		// A missing checkpoint ends a bisection early. The first later one that is below the time resumes it.
+		// A missing checkpoint ends a bisection early. The bisection resumes at the next checkpoint
+		// whose maximum is below the wanted time.
 		if !k.isEventTime || !p.HasRemovedTime || at.window > p.Last {
 			return nil
 		}
@@ -177,14 +179,14 @@ func (h *History) probe(p *sinkapi.HistoryPartition, k timeKey, at *timeScan, wi
 	return nil
 }
 
-// pass moves a search beyond a window whose checkpoint is below its time.
+// pass advances a search past a window whose checkpoint stores a maximum below the wanted time.
 func (at *timeScan) pass(window uint64, c checkpointEntry) {
 	at.window = window + 1
 	at.low = window + 1
 	at.offset = max(at.offset, c.offset)
 }
 
-// isBelow reports whether the partition has no event time at or after from, up to the checkpoint.
+// isBelow reports whether all event times of the partition, up to the checkpoint, are below from.
 func (c checkpointEntry) isBelow(from int64) bool {
 	return c.offset == 0 || c.maxTime < eventtime.Clamp(from)
 }

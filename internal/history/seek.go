@@ -9,19 +9,20 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// seekKey names a search for the first record of a partition that has at least an offset, and is in a certain
-// window or a later one.
+// seekKey identifies a search for a partition's first record at or after an offset, starting at a
+// given window.
 type seekKey struct {
 	partition record.PartitionID
 	offset    int64
 	window    uint64
 }
 
-// progress is how far a search has come. The record is not before this window and offset.
+// progress is the position of a search. The record is not before this window and offset.
 type progress struct {
 	window uint64
 	offset int64
-	// limit ends a bisection: the checkpoints from window to limit-1 may still move the search ahead.
+	// limit is the upper bound of a bisection: the checkpoints from window to limit-1 may still
+	// advance the search.
 	limit uint64
 	// isCounted means that the offsets before the record were reported as skipped.
 	isCounted bool
@@ -29,11 +30,12 @@ type progress struct {
 	readsOn bool
 }
 
-// seek continues a search. It returns the window and the offset of the record, and the table that has it. If
-// the lake has no such record below p.LogStart, the offset is p.LogStart and the table is nil. when applies to
-// the windows that it needs.
+// seek continues a search. It returns the window and the offset of the record, and the table that
+// contains the record. If the lake contains no such record below p.LogStart, the offset is
+// p.LogStart and the table is nil. The argument when selects whether uncached windows are loaded.
 //
-// A checkpoint only ever lets the search pass windows. So a missing one costs time, but no record.
+// Checkpoints only let the search skip windows. So a missing checkpoint slows the search, but never
+// hides a record.
 func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progress, *table, error) {
 	at, known := h.seeks.get(k)
 	if !known {
@@ -104,8 +106,9 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 	}
 }
 
-// windowAfterDamage lets a search pass a window that cannot be read and has no checkpoint. It returns the next
-// window with a record of the partition, or 0 if the search needs an earlier record than that.
+// windowAfterDamage lets a search skip a window that cannot be read and has no checkpoint. It
+// returns the next window with a record of the partition, or 0 if the search needs an earlier
+// record than that.
 func (h *History) windowAfterDamage(p *sinkapi.HistoryPartition, at progress) (uint64, error) {
 	for k := at.window + 1; k <= min(p.Last, at.window+uint64(h.opts.CheckpointEvery)); k++ {
 		v, err := h.window(p, k, now)
@@ -126,8 +129,9 @@ func (h *History) windowAfterDamage(p *sinkapi.HistoryPartition, at progress) (u
 	return 0, nil
 }
 
-// middle returns the checkpoint from first to limit-1 that a bisection reads next. It prefers the multiples of
-// CheckpointEvery, because only those exist for the windows from before the queue had a history.
+// middle returns the checkpoint from first to limit-1 that a bisection reads next. It prefers the
+// multiples of CheckpointEvery, because the sink wrote only those checkpoints before the queue's
+// history was enabled.
 func (h *History) middle(first, limit uint64) uint64 {
 	every := uint64(h.opts.CheckpointEvery)
 	k := first + (limit-first)/2
@@ -140,7 +144,7 @@ func (h *History) middle(first, limit uint64) uint64 {
 	return k
 }
 
-// bisect moves a search past the last checkpoint that is not beyond its offset.
+// bisect advances a search past the last checkpoint that is not beyond the wanted offset.
 func (h *History) bisect(p *sinkapi.HistoryPartition, at *progress) error {
 	for at.window < at.limit {
 		k := h.middle(at.window, at.limit)
@@ -157,7 +161,8 @@ func (h *History) bisect(p *sinkapi.HistoryPartition, at *progress) error {
 	return nil
 }
 
-// windowAt returns the first window from first on that ends after a time, or q.Last+1.
+// windowAt returns the lowest window number >= first whose window ends after the given time, or
+// q.Last+1.
 func (h *History) windowAt(q sinkapi.HistoryQueue, first uint64, at record.Micros) (uint64, error) {
 	for limit := q.Last + 1; first < limit; {
 		k := first + (limit-first)/2
@@ -174,13 +179,13 @@ func (h *History) windowAt(q sinkapi.HistoryQueue, first uint64, at record.Micro
 	return first, nil
 }
 
-// findOffset returns a scanner at the first record of a partition from an offset on. It passes the records of
-// an earlier partition with the same name.
+// findOffset returns a scanner at the first record of a partition at or after an offset. It skips
+// the records of an earlier partition with the same name.
 func findOffset(t *table, p *sinkapi.HistoryPartition, offset int64) *scanner {
 	return t.find(p.Name, func(r row) bool { return r.ts >= p.Created && r.offset >= offset })
 }
 
-// pendingIfEvicted converts the error of a scanner.
+// pendingIfEvicted converts the error of scanning an evicted table to sinkapi.ErrHistoryPending.
 func pendingIfEvicted(err error) error {
 	if errors.Is(err, os.ErrClosed) {
 		return sinkapi.ErrHistoryPending

@@ -7,16 +7,16 @@ import (
 	"queen/stages/record"
 )
 
-// slots is a semaphore at which queues take turns. With one line for all loads, a request for 40 windows
-// of one queue would delay another queue's reader by 40 downloads.
+// slots is a semaphore that serves queues round-robin. With a single waiting line for all loads, a
+// request for 40 windows of one queue would delay another queue's reader by 40 downloads.
 type slots struct {
 	mu   sync.Mutex
 	free int
-	// waiting has a line for each queue whose loads wait. The first line gets the next slot.
+	// waiting contains a line for each queue with blocked loads. The first line gets the next slot.
 	waiting []*line
 }
 
-// line has a channel for each waiting load of a queue, in the order of arrival.
+// line contains a channel for each waiting load of a queue, in the order of arrival.
 type line struct {
 	queue record.QueueID
 	loads []chan struct{}

@@ -13,23 +13,25 @@ import (
 )
 
 const (
-	// maxInMemory is the size up to which a table needs no file.
+	// maxInMemory is the size up to which a table is stored in memory instead of a file.
 	maxInMemory = 64 << 10
 	// blockBytes is the distance between two entries of a table's index.
 	blockBytes = 32 << 10
-	// writeBytes is how much a tableWriter collects for one write.
+	// writeBytes is how many bytes a tableWriter buffers for one write.
 	writeBytes = 1 << 20
-	// searchBytes and readBytes are the sizes of one read, to find a row and to read on from there.
+	// searchBytes is the size of a read that searches for a row, and readBytes the size of a
+	// sequential read.
 	searchBytes = 4 << 10
 	readBytes   = 64 << 10
 
-	// A row has its offset, its timestamp, the lengths of its partition name, transaction id and payload,
-	// and then those three.
+	// A row stores its offset, its timestamp, the lengths of its partition name, transaction id and
+	// payload, and then those three values.
 	rowHeaderBytes = 8 + 8 + 4 + 4 + 4
 )
 
-// table is an unpacked window or checkpoint: uncompressed rows, sorted by partition name, timestamp and
-// offset. It never changes. A large table is in a file without a name, so a crash leaves nothing behind.
+// table is an unpacked window or checkpoint: uncompressed rows, sorted by partition name, timestamp
+// and offset. It never changes. A large table is stored in an unlinked file, so a crash leaves
+// nothing behind.
 type table struct {
 	data    io.ReaderAt
 	size    int64
@@ -52,8 +54,8 @@ type row struct {
 	end        int64 // the position of the next row
 }
 
-// find returns a scanner at the first row of a partition for which isReached is true. It must be true for all
-// later rows of the partition too.
+// find returns a scanner at the first row of a partition for which isReached is true. isReached
+// must be true for all later rows of the partition too.
 func (t *table) find(partition string, isReached func(row) bool) *scanner {
 	s := &scanner{table: t, partition: partition, chunk: searchBytes}
 	isAtOrAfter := func(position int64) bool {
@@ -80,11 +82,11 @@ type scanner struct {
 	partition string
 	next      int64 // the position of the row that scan reads
 	chunk     int
-	buffer    []byte // has the table's bytes from start on
+	buffer    []byte // caches the table's bytes from start on
 	start     int64
 }
 
-// scan moves to the next row, and reports whether the partition has one.
+// scan moves to the next row, and reports whether that row exists in the partition.
 func (s *scanner) scan() bool {
 	if s.next >= s.table.size || s.readHeader(s.next) != 0 || s.err != nil {
 		return false

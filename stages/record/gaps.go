@@ -9,13 +9,15 @@ type Gap struct {
 	To   int64 `json:"to"`
 }
 
-// Gaps are the gaps of one partition. They are sorted, and do not touch. A value is never modified.
+// Gaps are the gaps of one partition. They are sorted, and neither overlap nor adjoin. A Gaps value
+// is immutable.
 type Gaps []Gap
 
-// MaxGaps is how many gaps a partition stores. The offsets of older gaps count as records in a lag.
+// MaxGaps is how many gaps a partition stores. The offsets of older gaps count as records when a
+// consumer's lag is computed.
 const MaxGaps = 32
 
-// Add returns the gaps and a new one, which must not end before any of them.
+// Add returns the list with a new gap added. The new gap must not end before any existing gap.
 func (g Gaps) Add(next Gap) Gaps {
 	for len(g) > 0 && g[len(g)-1].To >= next.From {
 		next.From = min(next.From, g[len(g)-1].From)

@@ -22,7 +22,7 @@ type Micros int64
 const Beginning = Micros(math.MinInt64)
 
 // TenantHeader is the HTTP header with which a trusted proxy selects a tenant. Responses to
-// requests on behalf of a tenant have the header too.
+// requests on behalf of a tenant carry the header too.
 const TenantHeader = "X-Queen-Tenant"
 
 // QueueID identifies a queue. It comes from a counter in the replicated state and is never reused.
@@ -58,11 +58,11 @@ const (
 	FlagLineBreaks uint32 = 1 << 0 // at least one payload of the append holds a raw CR or LF between its tokens
 	FlagEncrypted  uint32 = 1 << 1 // payloads are stored as encryption envelopes
 	FlagCompressed uint32 = 1 << 2 // the records are stored compressed
-	// FlagNumbered means that Queen has chosen the transaction ids, and has numbered them consecutively.
+	// FlagNumbered means that Queen generated the transaction ids, and numbered them consecutively.
 	FlagNumbered uint32 = 1 << 3
 	FlagKafka    uint32 = 1 << 4 // each payload is an envelope that the Kafka listener has written
 
-	// KnownFlags has all the flags.
+	// KnownFlags combines all the flags.
 	KnownFlags = FlagLineBreaks | FlagEncrypted | FlagCompressed | FlagNumbered | FlagKafka
 )
 
@@ -111,7 +111,7 @@ type Range struct {
 }
 
 // Append is one append of a Listing. It says where the append's frame is, and how to verify the
-// frame. A window can have millions of appends, so Append has no copy of the Header, to save
+// frame. A window can have millions of appends, so Append stores no copy of the Header, to save
 // memory.
 type Append struct {
 	Partition uint32 // index into Listing.Partitions
@@ -162,8 +162,8 @@ type Listing struct {
 	// MinOffset lets a reader of one partition begin within an append, without decompressing the
 	// records before this offset. It is 0 in a window.
 	MinOffset int64
-	// ReadAhead is advice to the log: the records after this listing will be read next, and so many
-	// reads may be in flight to load them from disk. With 0, nothing is read ahead.
+	// ReadAhead is a hint to the log: the records after this listing will be read next, and this
+	// many reads may be in flight to load them from disk. With 0, nothing is read ahead.
 	ReadAhead int
 }
 

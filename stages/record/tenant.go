@@ -15,7 +15,8 @@ var (
 	DefaultTenant = TenantID{15: 1}
 	// ProxyTenant owns the KV entries of the control plane.
 	ProxyTenant = TenantID{14: 0xff, 15: 0xfe}
-	// NoTenant is the zero value. It marks what belongs to no tenant, such as the broker's own work.
+	// NoTenant is the zero value. It marks anything that belongs to no tenant, such as the broker's
+	// own work.
 	NoTenant TenantID
 )
 
@@ -28,7 +29,7 @@ func ParseTenantID(text string) (TenantID, error) {
 // IsReserved reports whether t is an id that no client can act as.
 func (t TenantID) IsReserved() bool { return t == ProxyTenant || t == NoTenant }
 
-// Compare returns -1, 0 or +1. Ids have the same order as their texts.
+// Compare returns -1, 0 or +1. Ids sort in the same order as their text forms.
 func (t TenantID) Compare(other TenantID) int { return bytes.Compare(t[:], other[:]) }
 
 func (t TenantID) String() string { return uuid.UUID(t).String() }

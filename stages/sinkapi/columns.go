@@ -39,7 +39,7 @@ const (
 	Nanoseconds  TimeUnit = "ns"
 )
 
-// TimeScale says how the numbers of a unit become microseconds.
+// TimeScale converts numbers in a TimeUnit to microseconds.
 type TimeScale struct {
 	Multiplier, Divisor int64 // at most one of the two is above 1
 	First, Last         int64 // the integers that have 64 bits and are within the years 1 to 9999
@@ -97,7 +97,7 @@ type Column struct {
 	// Unit lets a timestamptz column accept numbers. Without a unit, a number is a mismatch.
 	Unit TimeUnit `json:"unit,omitempty"`
 	From Root     `json:"from,omitempty"`
-	// Path has the names of the fields that lead to the value: ["order","total"] selects the 5 in
+	// Path lists the names of the fields that lead to the value: ["order","total"] selects the 5 in
 	// {"order":{"total":5}}.
 	Path []string `json:"path"`
 }
@@ -110,7 +110,8 @@ func (c Column) Duplicates(other Column) bool {
 	return c.Type == other.Type && c.Unit == other.Unit && c.From == other.From && slices.Equal(c.Path, other.Path)
 }
 
-// Reads reports whether the column reads a field from at least one protocol. The path is as in a Notice.
+// Reads reports whether the column reads the field at path, in Kafka records, in other payloads or
+// in both. The path is as in a Notice.
 func (c Column) Reads(path []string) bool {
 	inEnvelope := c.From != FromValue && len(c.Path) > 0 &&
 		c.Path[0] == record.EnvelopeValue && slices.Equal(c.Path[1:], path)
@@ -153,8 +154,9 @@ func (c Column) conflictsWith(other Column) bool {
 	return IsSameName(c.Name, other.Name) || c.Duplicates(other)
 }
 
-// IsSameName reports whether a query engine may take two names for the same. Most engines ignore case.
-// Unlike strings.EqualFold, those in Java also take the Turkish ı and İ for i, and lower İ to i and a dot.
+// IsSameName reports whether a query engine may treat two names as equal. Most engines ignore case.
+// Unlike strings.EqualFold, engines written in Java also treat the Turkish ı and İ as i, and
+// lowercase İ to i and a dot.
 func IsSameName(a, b string) bool {
 	const dotAbove = "\u0307"
 	a, b = strings.ReplaceAll(a, dotAbove, ""), strings.ReplaceAll(b, dotAbove, "")
@@ -168,8 +170,8 @@ func IsSameName(a, b string) bool {
 	return b == ""
 }
 
-// NameCharacters is the class of a regular expression for the characters of a column's name: the letters,
-// accents and digits of any script, and the underscore.
+// NameCharacters is the regular expression class of the characters allowed in a column's name: the
+// letters, accents and digits of any script, and the underscore.
 const NameCharacters = `\p{L}\p{M}\p{Nd}_`
 
 var columnName = regexp.MustCompile(`^[` + NameCharacters + `]+$`)
@@ -212,7 +214,7 @@ func (c Column) Check() error {
 	return CheckPath(c.Path)
 }
 
-// CheckPath returns an error that says why no column can have a path, or nil.
+// CheckPath returns an error that says why a column's path is invalid, or nil.
 func CheckPath(path []string) error {
 	unsupported := func(r rune) bool { return unicode.IsControl(r) || r == utf8.RuneError }
 	switch joined := strings.Join(path, ""); {
@@ -292,9 +294,9 @@ func ParseColumns(text []byte) ([]Column, error) {
 	return columns, CheckColumns(columns)
 }
 
-// Rules is a version of the rules by which a column reads payloads (docs/reference/formats.md 7.4). Each
-// version includes the earlier ones. A new column gets LatestRules, and keeps them for ever, because a payload
-// must give the same value in all objects, compacted files and views.
+// Rules is a version of the rules by which a column reads payloads (docs/reference/formats.md 7.4).
+// Each version includes the earlier versions. A new column gets LatestRules, and keeps them for
+// ever, because a payload must give the same value in all objects, compacted files and views.
 type Rules int
 
 // The versions of the rules.
@@ -303,8 +305,8 @@ const (
 	Strict Rules = iota
 	// Lenient timestamptz columns accept more forms of text.
 	Lenient
-	// Converts means that a column accepts a value of another JSON type if nothing is lost, and reads both
-	// protocols (see Root).
+	// Converts means that a column accepts a value of another JSON type if nothing is lost, and
+	// reads both Kafka records and other payloads (see Root).
 	Converts
 	// HoldsJSON means that a string column also accepts an array or an object, and stores its JSON text.
 	HoldsJSON
@@ -312,19 +314,21 @@ const (
 	LatestRules = HoldsJSON
 )
 
-// LakeColumn is a typed column as the windows of a queue have it.
+// LakeColumn is a typed column as it is stored in the lake: its definition, field id and rules.
 type LakeColumn struct {
 	ID int `json:"id"` // the field id in Parquet and Iceberg, from FirstColumnID on
 	Column
-	// Since is the start of the first window that has the column. The objects of earlier windows
-	// lack the column, so readers see NULL there.
+	// Since is the start of the first window that contains the column. The objects of earlier
+	// windows lack the column, so readers see NULL there.
 	Since record.Micros `json:"since"`
-	// Version is that of the column's rules. Earlier builds wrote one of the two flags instead, or both, or
-	// nothing. Manifests repeat what was written, so call Rules instead of reading these fields.
+	// Version is the version of the column's rules. Earlier builds wrote one of the two flags
+	// instead, or both, or nothing. Manifests repeat what was written, so call Rules instead of
+	// reading these fields.
 	Version      Rules `json:"rules,omitempty"`
 	LenientFlag  bool  `json:"lenient,omitempty"`
 	ConvertsFlag bool  `json:"converts,omitempty"`
-	// Automatic means that the sink has chosen the column, and not the queue option `columns`.
+	// Automatic means that the sink inferred the column, instead of taking it from the queue option
+	// `columns`.
 	Automatic bool `json:"automatic,omitempty"`
 }
 
@@ -344,8 +348,9 @@ func (c *LakeColumn) Rules() Rules {
 // HoldsJSON reports whether the column accepts arrays and objects.
 func (c *LakeColumn) HoldsJSON() bool { return c.Type == String && c.Rules() >= HoldsJSON }
 
-// HasBounds reports whether manifests and tables store the lowest and the highest value of the column. They
-// outlive the records, and nobody has checked that an automatic string column is free of personal data.
+// HasBounds reports whether manifests and tables store the lowest and the highest value of the
+// column. These bounds outlive the records, and nobody has checked that an automatic string column
+// is free of personal data.
 func (c *LakeColumn) HasBounds() bool { return !c.Automatic || c.Type != String }
 
 // PathIn returns the names that lead from a stored payload to the column's value, or nil if the column is
@@ -401,13 +406,13 @@ func CheckLakeColumns(columns []LakeColumn) error {
 	return CheckColumns(definitions)
 }
 
-// NextColumns returns the columns of a new window that starts at start. previous has the columns of
-// the window before it, and wanted is the queue's option. The result is sorted by id.
+// NextColumns returns the columns of a new window that starts at start. previous lists the columns
+// of the window before it, and wanted is the queue's option. The result is sorted by id.
 //
 // A lake outlives its queue. The queue may be deleted and created again, or restored from a backup
-// that has fewer columns. If the ids came from the queue's option, id 6 could then return with
-// another type, and readers would misread the older objects. So each window continues the list of
-// the previous window, and every new column gets the next id.
+// with fewer columns. If the ids came from the queue's option, id 6 could then return with another
+// type, and readers would misread the older objects. So each window continues the list of the
+// previous window, and every new column gets the next id.
 //
 // A column leaves the list only if the queue's option lacks it, and a new column of the option conflicts with
 // it or needs its place. The highest id therefore always stays in the list, and no id is used twice.

@@ -21,8 +21,8 @@ type ColumnStats struct {
 	Max []byte `json:"max,omitzero"`
 }
 
-// Add includes a value that is not NULL, in the form of Min and Max. A string may have any length.
-// Add does not keep the slice.
+// Add updates the statistics with a non-NULL value, encoded like Min and Max. A string may have any
+// length. Add does not keep the slice.
 func (s *ColumnStats) Add(t ColumnType, value []byte) {
 	value = value[:min(len(value), StatsTextBytes)]
 	switch {
@@ -36,7 +36,7 @@ func (s *ColumnStats) Add(t ColumnType, value []byte) {
 	}
 }
 
-// Merge includes the values that other describes.
+// Merge adds the statistics of other to the receiver.
 func (s *ColumnStats) Merge(t ColumnType, other ColumnStats) {
 	s.Nulls += other.Nulls
 	if other.Min != nil {

@@ -11,10 +11,10 @@ import (
 	"queen/stages/record"
 )
 
-// This file has the only parsers of the sink's KV entries (docs/reference/formats.md section 8).
-// Package commit resumes from these entries, and the broker lists windows by them. If the two
-// parsed an entry differently, they would disagree on which records a window has (design invariant
-// 2).
+// This file contains the only parsers of the sink's KV entries (docs/reference/formats.md section
+// 8). Package commit resumes from these entries, and the broker lists windows by them. If the two
+// parsed an entry differently, they would disagree on which records a window contains (design
+// invariant 2).
 
 // Pointer is the entry that commits a window.
 type Pointer struct {
@@ -30,20 +30,22 @@ type Pointer struct {
 	// Paused means that the queue is to be mirrored again, and waits until the operator has emptied
 	// its part of the lake.
 	Paused bool
-	// MinTS is the timestamp of the window's oldest record, or 0 if it has none or a resume has
-	// written the pointer. The status uses it for the lag of an Iceberg table.
+	// MinTS is the timestamp of the window's oldest record, or 0 if the window is empty or a resume
+	// wrote the pointer. The status uses it for the lag of an Iceberg table.
 	MinTS record.Micros
-	// Burst is for the same purpose, while the table lacks several windows.
+	// Burst is used to compute the lag of an Iceberg table that is several windows behind.
 	Burst Burst
 	// Columns are the window's typed columns, which the next window continues (see NextColumns).
 	Columns []LakeColumn
 	Notices []Notice // as in Schema
-	// WarnedAt is the LastWarning of Notices, for readers that skip them. Encode computes it.
+	// WarnedAt is the LastWarning of Notices, for readers that do not parse Notices. Encode
+	// computes it.
 	WarnedAt record.Micros
 }
 
-// Burst describes the last window that began a series, or that followed more than a minute without a record.
-// The end of the window before it says nothing about the age of its records.
+// Burst describes the last window that began a series, or that followed more than a minute without
+// a record. The age of such a window's records cannot be estimated from the end of the previous
+// window.
 type Burst struct {
 	K     uint64        `json:"k"`
 	MinTS record.Micros `json:"minTs"` // as in Pointer
@@ -224,8 +226,9 @@ type Start struct {
 	Start string         `json:"start"` // earliest or latest
 	T     *record.Micros `json:"t,omitempty"`
 	// Wait is how long retention keeps an expired record that this sink has not mirrored yet, in
-	// microseconds. It applies to every kind of retention. The value comes from the
-	// settings of the node that owns the queue, or from the registration if that has a longer wait.
+	// microseconds. It applies to every kind of retention. The value comes from the settings of the
+	// node that owns the queue, or from the registration if the registration specifies a longer
+	// wait.
 	Wait record.Micros `json:"wait"`
 }
 

@@ -22,8 +22,8 @@ var (
 	unsafeCharacter = regexp.MustCompile("['`]|[^\\pL\\pM\\pN\\pP\\pS ]")
 )
 
-// OwnName returns the name of a field's automatic column, unless that name is taken. The path
-// ["order","Total (EUR)"] gives order__Total_EUR.
+// OwnName returns the name that a field's automatic column gets, unless that name is taken. The
+// path ["order","Total (EUR)"] gives order__Total_EUR.
 func OwnName(path []string) string {
 	if len(path) == 0 {
 		return "kafka_value" // a number or a string that is the whole value
@@ -36,8 +36,9 @@ func OwnName(path []string) string {
 	return strings.Join(words, "__")
 }
 
-// FormatPath returns a path with dots between its names, or as a JSON list if a name has punctuation.
-// Producers choose the names, so the result is safe to show, and to paste between single quotes.
+// FormatPath returns a path with dots between its names, or as a JSON list if a name contains
+// punctuation. Producers choose the names, so the result is safe to show, and to paste between
+// single quotes.
 func FormatPath(path []string) string {
 	if !slices.ContainsFunc(path, func(name string) bool { return !plainName.MatchString(name) }) {
 		return strings.Join(path, ".")
@@ -48,7 +49,7 @@ func FormatPath(path []string) string {
 	return unsafeCharacter.ReplaceAllStringFunc(text, EscapeUnicode)
 }
 
-// EscapeUnicode returns each character of text as an escape of JSON, such as \u0027.
+// EscapeUnicode returns each character of text as a JSON escape, such as \u0027.
 func EscapeUnicode(text string) (escaped string) {
 	for _, unit := range utf16.Encode([]rune(text)) {
 		escaped += fmt.Sprintf(`\u%04x`, unit)
@@ -56,7 +57,8 @@ func EscapeUnicode(text string) (escaped string) {
 	return escaped
 }
 
-// NameField returns the subject of a sentence about a field. The path is as in a Notice.
+// NameField returns the words that name a field at the start of a message. The path is as in a
+// Notice.
 func NameField(path []string) string {
 	if len(path) == 0 {
 		return "The value of Kafka records"
@@ -64,7 +66,8 @@ func NameField(path []string) string {
 	return "The field " + FormatPath(path)
 }
 
-// Dialect has the formats with which an advice spells SQL. Each has one %s.
+// Dialect contains the format strings for the SQL expressions in a hint's advice. Each contains one
+// %s.
 type Dialect struct {
 	Code       string // sets an expression apart from the sentence around it
 	Name       string // quotes the name of a column
@@ -73,8 +76,8 @@ type Dialect struct {
 	ToString   string
 }
 
-// NumberPattern is a literal for the strings that an advice casts to numbers. A plain cast would also accept
-// the placeholder "NaN", and one such value spoils a sum.
+// NumberPattern is an SQL literal that matches the strings that a hint's advice casts to numbers. A
+// plain cast would also accept the placeholder "NaN", and one such value spoils a sum.
 const NumberPattern = `'^-?[0-9][-+.0-9eE]*$'`
 
 // StandardSQL returns the dialect of DuckDB, Trino and Athena.
@@ -88,17 +91,18 @@ func StandardSQL() Dialect {
 	}
 }
 
-// Hint says how to query a field whose name does not give all its values.
+// Hint says how to query a field whose values are not all in the column of the same name.
 type Hint struct {
 	Path   []string // as in a Notice
 	Reason NoticeReason
-	// Columns names the columns that the hint is about. The first is what a query by the field's name reads.
+	// Columns names the columns that the hint is about. A query that uses the field's name reads
+	// the first column.
 	Columns []string
 	Text    string // whole sentences, on one line
 }
 
-// Hints returns a hint for each field that has several columns, and for each field whose name belongs to
-// another column.
+// Hints returns a hint for each field that is stored in several columns, and for each field whose
+// name belongs to another column.
 func Hints(columns []LakeColumn, d Dialect) (hints []Hint) {
 	for _, f := range groupByField(columns) {
 		own := OwnName(f.path)
@@ -126,8 +130,8 @@ func (f fieldColumns) hint(reason NoticeReason, predicate, advice string, hidden
 	return Hint{Path: f.path, Reason: reason, Columns: append(hiddenBy, namesOf(f.columns)...), Text: text}
 }
 
-// groupByField leaves out the columns for the rest of Kafka's envelope, and the times that a user has made
-// of numbers.
+// groupByField groups columns by the field that they read. It omits the columns for the rest of
+// Kafka's envelope, and the timestamp columns that a user defined on numbers.
 func groupByField(columns []LakeColumn) (fields []fieldColumns) {
 	indexes := map[string]int{}
 	for _, c := range columns {
@@ -161,7 +165,8 @@ func namesOf(columns []LakeColumn) (names []string) {
 	return names
 }
 
-// DescribeHidden returns what follows NameField for a hidden field with these columns, and an advice.
+// DescribeHidden returns the text that follows NameField for a hidden field with these columns, and
+// advice for the user.
 func (d Dialect) DescribeHidden(columns []LakeColumn) (predicate, advice string) {
 	names := namesOf(columns)
 	for i, name := range names {
@@ -170,8 +175,9 @@ func (d Dialect) DescribeHidden(columns []LakeColumn) (predicate, advice string)
 	return "is hidden by another column with its name", "Query " + strings.Join(names, " or ") + " instead."
 }
 
-// DescribeSplit returns what follows NameField for a field with several columns, and an advice. The
-// expressions in the advice give the same values on the objects, the table and the views.
+// DescribeSplit returns the text that follows NameField for a field with several columns, and
+// advice for the user. The expressions in the advice give the same values on the objects, the table
+// and the views.
 func (d Dialect) DescribeSplit(columns []LakeColumn) (predicate, advice string) {
 	isNumeric := func(c LakeColumn) bool { return c.Type == Long || c.Type == Double }
 	var sentences []string
@@ -191,11 +197,11 @@ func (d Dialect) DescribeSplit(columns []LakeColumn) (predicate, advice string) 
 	return "is split over the columns " + strings.Join(namesOf(columns), ", "), strings.Join(sentences, " ")
 }
 
-// coalesce returns an expression for the values that the columns have of one type. casts has the formats for
-// the other types that count.
+// coalesce returns an expression that merges the columns' values of one type. casts contains a
+// format string for each other type to convert.
 //
-// A column is NULL in the objects before its first window, so the expression needs the older columns too. It
-// converts no column that came after one that accepts all values of the type.
+// A column is NULL in the objects before its first window, so the expression needs the older
+// columns too. Once a column accepts all values of the type, later columns are not converted.
 func (d Dialect) coalesce(columns []LakeColumn, t ColumnType, casts map[ColumnType]string) string {
 	isComplete := func(c LakeColumn) bool {
 		plain := c.PathIn(false)

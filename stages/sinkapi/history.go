@@ -16,15 +16,18 @@ import (
 type History interface {
 	// Start returns the lowest offset that can be read from a partition. It is at most p.LogStart.
 	Start(p *HistoryPartition) (int64, error)
-	// KnownStart returns the last result of Start for a partition, if this node remembers it.
+	// KnownStart returns the last result of Start for a partition, if this node still caches that
+	// result.
 	KnownStart(id record.PartitionID) (offset int64, known bool)
-	// Seek sets the results of the reads of one request.
+	// Seek locates the first record of each read, and sets the read's result fields. The reads
+	// belong to one fetch request.
 	Seek(reads []*HistoryRead)
-	// Read passes the records that Seek has found to visit, in order, until visit returns an error or their
-	// window ends. It may pass none, if the window has left the cache. visit must not keep a record's bytes.
+	// Read calls visit for the records that Seek found, in order, until visit returns an error or
+	// their window ends. If the window was evicted from the cache, Read may visit no record. visit
+	// must not keep a record's bytes.
 	Read(r *HistoryRead, visit func(rec record.Record, ts record.Micros) error) error
-	// SeekTime returns the first record that was stored at or after the time at. found is false if the log
-	// has the record, or if there is none.
+	// SeekTime returns the first record that was stored at or after the time at. found is false if
+	// the log still stores the record, or if there is no such record.
 	SeekTime(p *HistoryPartition, at record.Micros) (offset int64, ts record.Micros, found bool, _ error)
 	// SeekEventTime is like SeekTime, for the timestamps that Kafka consumers see, in milliseconds.
 	SeekEventTime(p *HistoryPartition, from int64) (offset, millis int64, found bool, _ error)
@@ -41,9 +44,10 @@ type HistoryQueue struct {
 	Queue   string
 	QueueID record.QueueID
 	Lake    Location
-	// First and Last bound the windows. First is above Last if there are none.
+	// First and Last bound the windows. First is above Last if the history is empty.
 	First, Last uint64
-	// Own is the first window of the current Series. Another cluster may have written the earlier ones.
+	// Own is the first window of the current Series. Another cluster may have written the earlier
+	// windows.
 	Own      uint64
 	Excluded Exclusions
 	// Since is the start of the oldest day that is served. Every removed record is older than RemovedBefore.
@@ -56,9 +60,10 @@ type HistoryPartition struct {
 	Name string
 	ID   record.PartitionID
 	UUID [16]byte // as in a checkpoint
-	// Created separates the partition's records from those of an earlier partition with its name.
+	// Created is when the partition was created. Older records belong to an earlier partition with
+	// the same name.
 	Created record.Micros
-	// LogStart is the lowest offset that the log has.
+	// LogStart is the lowest offset that the log still stores.
 	LogStart int64
 	Gaps     record.Gaps
 	// If HasRemovedTime is set, RemovedTime is like Position.MaxTime for the records below LogStart.
@@ -74,8 +79,9 @@ type HistoryRead struct {
 	// History.Seek sets the following fields. If Err is nil and Offset is below Start, it sets only Start.
 	Err   error
 	Start int64 // as from History.Start, or -1 if that has failed
-	// Next is the offset of the first record at or after Offset. It is LogStart if the lake has none.
+	// Next is the offset of the first record at or after Offset. It is LogStart if the lake
+	// contains no such record.
 	Next    int64
-	Window  uint64 // has the record Next
+	Window  uint64 // the window that contains the record Next
 	Largest int    // the size of the window's largest record, in bytes
 }

@@ -30,8 +30,8 @@ type Exclusion struct {
 // Exclusions are sorted, and do not overlap.
 type Exclusions []Exclusion
 
-// MaxExclusions limits the size of a commit pointer. A resume usually adds one Exclusion. Beyond the limit, the
-// history begins after the oldest.
+// MaxExclusions limits the size of a commit pointer. A resume usually adds one Exclusion. Beyond
+// the limit, the history begins after the oldest exclusion, which is dropped.
 const MaxExclusions = 64
 
 // Find returns the exclusion that covers window k.

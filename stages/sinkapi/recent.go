@@ -11,9 +11,9 @@ import (
 // window that is missing sooner after its commit has not expired, however old its records are.
 const MinObjectLifetime = 24 * time.Hour
 
-// RecentCommits says when a queue's newest windows were committed. It has one element for each hour
-// (UTC) with a commit, oldest first, and goes back MinObjectLifetime from the last commit. So it has
-// at most 25 elements.
+// RecentCommits says when a queue's newest windows were committed. It contains one element for each
+// hour (UTC) with a commit, oldest first, and goes back MinObjectLifetime from the last commit. So
+// it contains at most 25 elements.
 type RecentCommits []CommitHour
 
 // CommitHour describes the commits of one hour.

@@ -7,13 +7,13 @@ import (
 	"queen/stages/record"
 )
 
-// Schema is what a window passes on to the next window of its queue, through its intent and its commit
-// pointer.
+// Schema contains the columns and notices that a window passes on to the next window of its queue,
+// through its intent and its commit pointer.
 type Schema struct {
 	// Columns are the window's typed columns (see NextColumns).
 	Columns []LakeColumn
-	// Notices name the fields for which a query on the automatic columns differs from one on the payloads.
-	// The most serious come first. They have no effect on objects.
+	// Notices name the fields for which a query on the automatic columns gives a different result
+	// than a query on the payloads. The most serious come first. Notices do not affect objects.
 	Notices []Notice
 }
 
@@ -22,17 +22,19 @@ const MaxNoticeBytes = 7 << 10
 
 // Notice names a field whose values are not all in the column with the field's name.
 type Notice struct {
-	// Path leads to the field, from the value of a Kafka record or else from the payload. For NoticeKeys
-	// and NoticeNames, it leads to the object that has such fields, and may be empty. NoticeValue has none.
+	// Path leads to the field, from the value of a Kafka record or else from the payload. For
+	// NoticeKeys and NoticeNames, it leads to the object that contains such fields, and may be
+	// empty. For NoticeValue, Path is empty.
 	Path   []string     `json:"path,omitempty"`
 	Reason NoticeReason `json:"reason"`
-	// Columns names the field's columns, from the oldest.
+	// Columns names the field's columns, oldest first.
 	Columns []string `json:"in,omitempty"`
-	// Type is that of the column for which a NoticeLimit or a NoticeHidden has found no room.
+	// Type is set for NoticeLimit and NoticeHidden. It is the type of the column that could not be
+	// added.
 	Type ColumnType `json:"type,omitempty"`
-	// At is when the sink first met the case. It is 0 if an earlier build has written the notice.
+	// At is when the sink first detected the case. It is 0 if an earlier build wrote the notice.
 	At record.Micros `json:"at,omitempty"`
-	// NextID is the lowest id of a column that came after a NoticeKeys or a NoticeNames.
+	// NextID is the lowest id of a column that was added after a NoticeKeys or a NoticeNames.
 	NextID int `json:"nextId,omitempty"`
 }
 
@@ -41,7 +43,7 @@ type NoticeReason string
 
 // The reasons of a Notice.
 const (
-	NoticeSplit   NoticeReason = "split"   // the field's first column lacks values, or has numbers as text
+	NoticeSplit   NoticeReason = "split"   // the field's first column lacks values, or stores numbers as text
 	NoticeRounded NoticeReason = "rounded" // a double column has rounded a value
 	NoticeHidden  NoticeReason = "hidden"  // the field's name belongs to another column
 	NoticeKeys    NoticeReason = "keys"    // the names look like the keys of a map
@@ -51,12 +53,14 @@ const (
 	NoticeValue   NoticeReason = "value"   // a payload or a Kafka value is not an object, and fills no column
 )
 
-// IsObsolete reports whether an earlier build has written the notice for a case that now gets a column. Such a
-// notice is not shown. It stays until the field gets its column, which then lacks the earlier values.
+// IsObsolete reports whether an earlier build wrote the notice for a case that now gets a column.
+// Such a notice is not shown. It stays until the field gets its column, which then lacks the
+// earlier values.
 func (n Notice) IsObsolete() bool { return n.Reason == "array" || n.Reason == "deep" }
 
-// Warnings returns the notices that the user has not acted on. A notice about the fields of an object stays
-// when the user adds a column for one of them, because the others still have none. But it no longer warns.
+// Warnings returns the notices that the user has not acted on. A notice about the fields of an
+// object stays when the user adds a column for one of those fields, because the other fields still
+// lack a column. But the notice no longer counts as a warning.
 func (s Schema) Warnings() []Notice {
 	return slices.DeleteFunc(slices.Clone(s.Notices), func(n Notice) bool {
 		isAnswer := func(c LakeColumn) bool { return !c.Automatic && c.ID >= n.NextID && c.readsInside(n.Path) }
@@ -99,9 +103,9 @@ func (s Schema) WithAutomatic(columns []Column, start record.Micros) Schema {
 	return s
 }
 
-// WithNotices returns s with the notices that a window has found at the time now. A case that s already
-// has keeps its time and its place, so a full list does not announce the same cases again and again. Only a
-// field with a column that the window has added takes the place of another.
+// WithNotices returns s with the notices that a window found at the time now. A case that s already
+// lists keeps its time and its place, so a full list does not announce the same cases again and
+// again. A notice evicts another notice only if the window added a column for its field.
 func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) Schema {
 	all := slices.DeleteFunc(slices.Clone(s.Notices), func(n Notice) bool { return n.At == 0 })
 	known := len(all)
@@ -164,8 +168,8 @@ func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) S
 	return s
 }
 
-// IsSettled reports whether a notice no longer applies. That is so if the user has added the column that had
-// no room, or a string for a rounded field, or has chosen all columns of the field.
+// IsSettled reports whether a notice no longer applies. That is so if the user has added the column
+// that did not fit, or a string column for a rounded field, or has chosen all columns of the field.
 func (s Schema) IsSettled(n Notice) bool {
 	hasDigits := func(c LakeColumn) bool {
 		return !c.Automatic && c.Type == String && c.Rules() >= Converts && c.Reads(n.Path)
@@ -185,7 +189,8 @@ func (s Schema) IsSettled(n Notice) bool {
 		if c.Automatic || slices.Contains(n.Columns, c.Name) {
 			return false
 		}
-		// A notice for a part of the envelope has the name of the missing column, such as kafka_key.
+		// A notice for a part of the envelope contains the name of the missing column, such as
+		// kafka_key.
 		return c.Reads(n.Path) || (c.From == FromEnvelope && slices.Equal(n.Path, []string{c.Name}))
 	})
 }

@@ -30,7 +30,8 @@ func (l Location) Describe() string { return l.Lake + " at " + l.Endpoint }
 // to the commit pointer. Window numbers continue from one series to the next.
 type Series struct {
 	Location
-	// First is the number of the first window. A series without windows has the number of the next.
+	// First is the number of the first window. In an empty series, it is the number of the next
+	// window.
 	First   uint64        `json:"first"`
 	From    record.Micros `json:"from"`    // where window First starts
 	Records int64         `json:"records"` // in all windows of the series
@@ -40,7 +41,8 @@ type Series struct {
 	Bytes      int64  `json:"bytes,omitempty"`
 	BytesFirst uint64 `json:"bytesFirst,omitempty"`
 	Origin     Origin `json:"origin,omitempty"`
-	// Earlier is the lake that has the windows before First, if the sink has moved here from there.
+	// Earlier is the lake that stores the windows before First, if the sink has moved here from
+	// there.
 	Earlier Location `json:"earlier,omitzero"`
 	// Inherited is set if the history begins before First. Read it with History.
 	Inherited Inherited `json:"inherited,omitzero"`
@@ -58,7 +60,7 @@ const (
 
 // SeriesIn returns the queue's current series, given the lake that the sink is bound to. Moving a
 // sink does not rewrite its pointers, so the series of a pointer may still be in the previous lake.
-// The current series then has no window yet.
+// The current series then contains no window yet.
 func (p Pointer) SeriesIn(lake Location) Series {
 	s := p.Series
 	switch {
@@ -97,11 +99,11 @@ type Totals struct {
 	BytesSince uint64 `json:"bytesSince,omitempty"`
 }
 
-// TotalsIn returns what a lake has of the pointer's queue.
+// TotalsIn returns the totals of the pointer's queue in a lake.
 func (p Pointer) TotalsIn(lake Location) Totals {
 	s := p.SeriesIn(lake)
 	t := Totals{Records: s.Records, Bytes: s.Bytes}
-	// Only the end of a pause proves that the lake has no earlier window.
+	// Only the end of a pause proves that the lake contains no earlier window.
 	emptied := s.Origin == OriginRemirror && !p.Paused
 	if s.First > 1 && !emptied {
 		t.RecordsSince = s.First

@@ -12,9 +12,9 @@ import (
 	"queen/stages/record"
 )
 
-// Intent is the entry that fixes window k before anything is uploaded. It has the window's bounds
-// and every value that affects the bytes or the keys, so that another node can write the same
-// window again after a crash. The JSON form of an Intent is the stored entry
+// Intent is the entry that fixes window k before anything is uploaded. It stores the window's
+// bounds and every value that affects the bytes or the keys, so that another node can write the
+// same window again after a crash. The JSON form of an Intent is the stored entry
 // (docs/reference/formats.md section 8).
 type Intent struct {
 	K     uint64         `json:"k"`
@@ -46,8 +46,9 @@ type Intent struct {
 	// follow them (see cutColumns).
 	Columns []LakeColumn `json:"columns,omitempty"`
 	Notices []Notice     `json:"leftOut,omitempty"` // as in Schema
-	// Unknown is empty unless the entry has a field that this binary does not understand. It then
-	// describes that field, for error messages. The window is left to a node that knows the field.
+	// Unknown is empty unless the entry contains a field that this binary does not understand. It
+	// then describes that field, for error messages. The window is left to a node that knows the
+	// field.
 	Unknown string `json:"-"`
 }
 
@@ -83,11 +84,10 @@ type Log interface {
 	// SafeTime returns this node's safe time: every append that the node has not applied yet will
 	// have a later timestamp. The safe time never decreases.
 	SafeTime() record.Micros
-	// ChangedQueues returns the queues that have an append with TS >= since. safe is the safe time
-	// just before the search began.
+	// ChangedQueues returns the queues that contain an append with TS >= since. safe is the safe
+	// time just before the search began.
 	ChangedQueues(ctx context.Context, since record.Micros) (queues []record.QueueID, safe record.Micros, err error)
-	// Headers yields the appends with from <= TS < before in timestamp order. Bodies are not
-	// touched.
+	// Headers yields the appends with from <= TS < before in timestamp order. Bodies are not read.
 	Headers(ctx context.Context, queue record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error]
 	// Listing lists window k of a queue from one consistent view of the state. In that view, the
 	// sink's intent for the window must be open: applied, but not yet committed. Otherwise Listing
@@ -99,8 +99,8 @@ type Log interface {
 		ctx context.Context, queue record.QueueID, sink string, k uint64, start, end record.Micros,
 	) (record.Listing, error)
 	// Positions returns the partitions of a queue that had a record with TS < at, sorted bytewise
-	// by name. Each Position has the offset of the partition's first record with TS >= at, even if
-	// that record does not exist yet. The result is the same on every node and at any time,
+	// by name. Each Position contains the offset of the partition's first record with TS >= at,
+	// even if that record does not exist yet. The result is the same on every node and at any time,
 	// provided that SafeTime() >= at and that retention has removed nothing with TS >= at.
 	Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]Position, error)
 	// Bodies reads the appends in the order given, and passes each Body to the callback. The

@@ -6,7 +6,8 @@ import (
 	"queen/stages/record"
 )
 
-// SinkSpec is the part of a sink's settings that is registered.
+// SinkSpec is the part of a sink's settings that is stored in the broker's log when the sink is
+// registered.
 type SinkSpec struct {
 	Name, Endpoint, Lake string // Lake is s3://bucket/prefix
 	Wait, TableInterval  record.Micros
@@ -18,7 +19,7 @@ type SinkSpec struct {
 	Glue                 string
 }
 
-// Location returns the lake in the settings.
+// Location returns the lake that the settings name.
 func (s SinkSpec) Location() Location { return Location{Endpoint: s.Endpoint, Lake: s.Lake} }
 
 // RetentionWait returns how long retention keeps an expired record that a sink has not mirrored yet.

@@ -10,7 +10,7 @@ import (
 	"syscall"
 )
 
-// maxFailedAddresses limits an addressBook, because some stores have ever new addresses.
+// maxFailedAddresses limits an addressBook, because some stores keep resolving to new addresses.
 const maxFailedAddresses = 32
 
 // addressBook remembers the addresses whose latest request has failed. A name may have several

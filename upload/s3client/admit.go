@@ -9,8 +9,9 @@ import "context"
 
 type confirmedKey struct{}
 
-// WithEarly returns a context whose requests are early until confirmed is closed. Early requests
-// never make other requests of the Client wait. If confirmed is nil, no request is early.
+// WithEarly returns a context whose requests count as early (low priority) until confirmed is
+// closed. Early requests never make other requests of the Client wait. If confirmed is nil, no
+// request is early.
 func WithEarly(ctx context.Context, confirmed <-chan struct{}) context.Context {
 	if confirmed == nil {
 		return ctx

@@ -9,7 +9,7 @@
 //   - A new connection for each retry, if possible to another address (see connPool).
 //   - A check before each attempt that the caller may still write (WithPermit). The sink checks its
 //     lease there.
-//   - A limit on concurrent requests, which is halved whenever the store throttles one.
+//   - A limit on concurrent requests, which is halved whenever the store throttles a request.
 //   - On a slow link, a limit on the bytes in flight, and parts instead of large PUTs (see uplink).
 //   - Reloading of credentials that the store has rejected.
 //   - Errors that tell an operator what to do, for example which permission is missing.
@@ -17,7 +17,7 @@
 // Exactly-once delivery needs only PUT, GET, HEAD and multipart uploads, because those operations
 // behave alike in all stores. List, Open and Delete serve checks and the `queen lake` commands.
 //
-// The package also has a small client for AWS Glue, which shares the credentials (see Glue).
+// The package also provides a small client for AWS Glue, which shares the credentials (see Glue).
 package s3client
 
 import (
@@ -91,7 +91,7 @@ type Options struct {
 	StorageClass string // of new objects; "" is the store's default. See also ForMetadata
 	ACL          string // the canned ACL of new objects; "" sends none
 
-	// Dial opens connections. The default has a timeout of 5 s. HTTP_PROXY, HTTPS_PROXY and
+	// Dial opens connections. The default times out after 5 s. HTTP_PROXY, HTTPS_PROXY and
 	// AWS_CA_BUNDLE apply only if Dial is nil.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Policy must be set if a tenant has chosen the endpoint. It restricts where the default Dial
@@ -194,7 +194,7 @@ func New(o Options) (*Client, error) {
 const probeConns = 3
 
 // ForProbes returns a client with the same credentials, for checking whether the store works. It
-// makes one attempt per request. It has up to three connections of its own, so a probe never
+// makes one attempt per request. It opens up to three connections of its own, so a probe never
 // waits for uploads that hang. The caller must close both clients.
 func (c *Client) ForProbes() *Client {
 	clone := *c

@@ -167,8 +167,8 @@ func (o *Options) newCredentialSource(transport *http.Transport) *credentialSour
 	return source
 }
 
-// SetKeys replaces the keys of a client that has neither a role nor the default credentials. A request in
-// flight that is rejected for its old keys is retried with the new keys.
+// SetKeys replaces the keys of a client that uses neither a role nor the default credentials. A
+// request in flight that is rejected for its old keys is retried with the new keys.
 func (c *Client) SetKeys(accessKey string, secretKey Secret) {
 	c.creds.mu.Lock()
 	defer c.creds.mu.Unlock()

@@ -55,7 +55,7 @@ const (
 // Error formats the request, the store's response and the hint on one line.
 func (e *Error) Error() string {
 	if role, ok := errors.AsType[*roleError](e.Err); ok {
-		return fmt.Sprintf("%v (%s)", role, e.Hint) // the bucket has no part in this failure
+		return fmt.Sprintf("%v (%s)", role, e.Hint) // the bucket is not involved in this failure
 	}
 
 	var b strings.Builder
@@ -88,7 +88,7 @@ func (e *Error) Error() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// UploadLost reports whether the store no longer has a multipart upload, or one of its parts. No retry
+// UploadLost reports whether the store has lost a multipart upload, or one of its parts. No retry
 // of the request can succeed, but a new upload of the object may.
 func (e *Error) UploadLost() bool {
 	return (e.Op == OpMultipartPart || e.Op == OpMultipartComplete) &&
@@ -124,8 +124,8 @@ func (e *Error) standardCode() string {
 func (e *Error) awaitedStore() bool { return e.Status < 300 && e.Cause != CauseNoCredentials }
 
 // IsNotFound reports whether err means that the key does not exist. Some stores also return 404 for
-// an unknown bucket or access key, so the error code is checked too. A HEAD response has no body
-// and therefore no code.
+// an unknown bucket or access key, so the error code is checked too. A HEAD response carries no
+// body and therefore no code.
 func IsNotFound(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Status == http.StatusNotFound && (e.Code == "" || e.Code == "NoSuchKey" || e.Code == "NotFound")

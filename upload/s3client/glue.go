@@ -66,7 +66,8 @@ func (c *Client) Glue(endpoint, database string, now func() time.Time) *Glue {
 // Close closes idle connections.
 func (g *Glue) Close() { g.conns.CloseIdleConnections() }
 
-// GlueTable has the fields of a table that Queen writes or preserves. The names are those of Glue's API.
+// GlueTable contains the fields of a table that Queen writes or preserves. The names are those of
+// Glue's API.
 type GlueTable struct {
 	Name              string
 	Description       string `json:",omitempty"`
@@ -77,13 +78,13 @@ type GlueTable struct {
 	VersionID         string `json:"VersionId,omitempty"` // changes with each update
 }
 
-// GlueStorage says where a table is, and which columns it has.
+// GlueStorage describes the location and the columns of a table.
 type GlueStorage struct {
 	Location string
 	Columns  []GlueColumn
 }
 
-// GlueColumn is a column with a type of Hive, such as bigint.
+// GlueColumn is a column with a Hive type, such as bigint.
 type GlueColumn struct {
 	Name, Type string
 	Comment    string `json:",omitempty"` // at most MaxGlueComment bytes
@@ -111,8 +112,8 @@ func (g *Glue) GetTable(ctx context.Context, name string) (*GlueTable, error) {
 	return &response.Table, nil
 }
 
-// PutTable creates the table if t has no VersionID, and otherwise replaces that version of the table.
-// It fails with ErrGlueConflict if Glue has anything else.
+// PutTable creates the table if t.VersionID is empty, and otherwise replaces that version of the
+// table. It fails with ErrGlueConflict if the table in Glue is not in that expected state.
 func (g *Glue) PutTable(ctx context.Context, t GlueTable) error {
 	version := t.VersionID
 	t.VersionID = "" // a TableInput has no such field
@@ -156,7 +157,7 @@ func (g *Glue) call(ctx context.Context, action string, request map[string]any, 
 		Type    string `json:"__type"`
 		Message string
 	}
-	_ = json.Unmarshal(body, &failure) // the response of a proxy has only its status
+	_ = json.Unmarshal(body, &failure) // the response of a proxy carries only its status
 	code := failure.Type[strings.LastIndexByte(failure.Type, '#')+1:]
 	text := fmt.Sprintf("%d %s", status, cmp.Or(code, http.StatusText(status)))
 	if failure.Message != "" {

@@ -26,8 +26,8 @@ func (c *Client) awsHint(e *Error) string {
 	return ""
 }
 
-// permissionHint returns the hint for a request that may lack a permission. AWS gives the same answer
-// if the bucket has another owner than the expected one.
+// permissionHint returns the hint for a request that may lack a permission. AWS gives the same
+// answer if the bucket belongs to an unexpected owner.
 func (c *Client) permissionHint(op Op) string {
 	caller := "the access key"
 	if c.opts.RoleARN != "" {

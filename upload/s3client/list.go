@@ -20,15 +20,15 @@ type ObjectInfo struct {
 	Modified time.Time // on the store's clock
 }
 
-// IsFolderKey reports whether a key stands for a directory. The consoles of cloud providers and stores
-// on a file system have keys such as "dir/", and Hadoop writes "dir_$folder$". No object of a lake has
-// such a key.
+// IsFolderKey reports whether a key stands for a directory. The consoles of cloud providers and
+// stores on a file system have keys such as "dir/", and Hadoop writes "dir_$folder$". No object of
+// a lake uses such a key.
 func IsFolderKey(key string) bool {
 	return strings.HasSuffix(key, "/") || strings.HasSuffix(key, "_$folder$")
 }
 
-// A page may have no object although more follow: it has only folder keys, or the store has spent its
-// time on deleted objects.
+// A page may contain no object although more follow: it contains only folder keys, or the store has
+// spent its time on deleted objects.
 const (
 	// maxEmptyPages is how many such pages in a row a listing accepts.
 	maxEmptyPages = 1000
@@ -151,7 +151,8 @@ type listCursor struct {
 	landmark string
 }
 
-// advance moves the cursor behind a page that is not the last. empty means that the page has no object.
+// advance moves the cursor past a page that is not the last. empty means that the page contains no
+// object.
 func (c *listCursor) advance(page *s3.ListObjectsV2Output, empty bool) error {
 	c.token = aws.ToString(page.NextContinuationToken)
 	end := c.token

@@ -239,7 +239,7 @@ func checkCompleted(out *s3.CompleteMultipartUploadOutput, key string, parts int
 }
 
 // AbortMultipart aborts an upload to free its parts, even if ctx is cancelled. It is best effort:
-// the bucket's lifecycle rule for incomplete uploads removes what is left.
+// the bucket's lifecycle rule for incomplete uploads removes any remaining parts.
 func (c *Client) AbortMultipart(ctx context.Context, key, id string) {
 	abortTimeout := c.opts.AbortTimeout()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)

@@ -60,7 +60,8 @@ var reservedNetworks = []netip.Prefix{
 	netip.MustParsePrefix("fd20:ce::254/128"),       // Google Cloud
 }
 
-// nat64 has the IPv6 addresses that a gateway translates to the IPv4 address in their last bytes.
+// nat64 contains the IPv6 addresses that a gateway translates to the IPv4 address in their last
+// bytes.
 var nat64 = netip.MustParsePrefix("64:ff9b::/96")
 
 // canonical removes the zone from ip, and unwraps an IPv4 address that is embedded in an IPv6

@@ -18,15 +18,16 @@ const maxConnAge = 5 * time.Minute
 // connPool sends requests, and decides which connection each of them uses.
 //
 // A load balancer ties a connection to one server, so a connection can fail every request while new
-// connections work. The pool of an http.Transport would reuse that connection for every retry, and has
-// no way to drop a single connection. So each connection here has an http.Transport of its own.
+// connections work. The pool of an http.Transport would reuse that connection for every retry, and
+// offers no way to drop a single connection. So each connection here uses an http.Transport of its
+// own.
 //
 // Invariants:
 //   - A connection that has failed is closed, and the others are kept. A failure costs one handshake.
 //   - A retry opens a new connection, because all idle connections may lead to the same server.
 //   - At most template.MaxConnsPerHost connections are open. Further requests wait in order.
 type connPool struct {
-	template  *http.Transport // sends nothing; each connection has a clone
+	template  *http.Transport // sends nothing; each connection uses a clone
 	addresses *addressBook
 	slots     chan struct{} // semaphore, held from the start of a request to the end of its response
 
@@ -41,7 +42,8 @@ func newConnPool(template *http.Transport, addresses *addressBook) *connPool {
 	return &connPool{template: template, addresses: addresses, slots: make(chan struct{}, template.MaxConnsPerHost)}
 }
 
-// connection has at most one socket at a time. It dials again if the server has closed the socket.
+// connection holds at most one socket at a time. It dials again if the server has closed the
+// socket.
 type connection struct {
 	transport  *http.Transport
 	created    time.Time

@@ -23,7 +23,7 @@ const (
 
 	// probeKey is the key, below the prefix, of the object that ProbeWrite writes.
 	probeKey = "/_queen/probe"
-	// dryRunKey is the key of a PUT that the store rejects on purpose, so no object has this key.
+	// dryRunKey is the key of a PUT that the store rejects on purpose, so no object uses this key.
 	dryRunKey = probeKey + "-dry-run"
 	probeBody = `{"note":"Queen writes this object to check its access. It can be deleted."}` + "\n"
 
@@ -31,7 +31,7 @@ const (
 	markerInterval = 24 * time.Hour
 )
 
-// probeState keeps probes from piling up versions in a bucket that has versioning or object lock.
+// probeState keeps probes from piling up versions in a bucket with versioning or object lock.
 type probeState struct {
 	keepsVersions atomic.Bool               // the response to the last PUT had a version ID
 	wroteProbe    atomic.Bool               // the object of ProbeWrite was stored
@@ -40,10 +40,10 @@ type probeState struct {
 }
 
 // Probe checks that the bucket is accessible, so that a wrong setting is reported before the first
-// upload. It sends a HEAD of "<prefix>/", which need not exist. A HEAD response has no error code.
-// So after a 404 or a rejection, Probe sends a GET of the same key, whose error code reveals a
-// missing bucket or an unknown access key. These requests are not retried; the caller decides when
-// to probe again.
+// upload. It sends a HEAD of "<prefix>/", which need not exist. A HEAD response carries no error
+// code. So after a 404 or a rejection, Probe sends a GET of the same key, whose error code reveals
+// a missing bucket or an unknown access key. These requests are not retried; the caller decides
+// when to probe again.
 //
 // If this machine's clock is wrong, the SDK learns the store's time from the response and signs
 // later requests with the store's time. A HEAD that was rejected for clock skew is therefore sent

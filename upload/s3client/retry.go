@@ -24,7 +24,7 @@ const (
 var errAttemptTimeout = errors.New("request timed out")
 
 // retry calls attempt until it succeeds, fails permanently, ctx ends or the attempts are exhausted.
-// Each attempt has its own deadline, and each retry has a new connection.
+// Each attempt gets its own deadline, and each retry opens a new connection.
 //
 // While Options.Contended returns true, a timeout is not retried. A hung store would otherwise tie
 // up the caller's resources for minutes per attempt. Fast failures are still retried, because
@@ -60,8 +60,8 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 	defer cancel()
 	var rejection *Error // the error that used up the one immediate retry
 
-	// woken also ends at the next call of RetryNow. A request follows only one such call, so that a
-	// large upload is not restarted again and again while the store is overloaded.
+	// woken also ends at the next call of RetryNow. A request reacts to only one such call, so that
+	// a large upload is not restarted again and again while the store is overloaded.
 	woken, stop := c.wakeups.subscribe(ctx)
 	defer stop()
 

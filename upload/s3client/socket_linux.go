@@ -18,7 +18,7 @@ func unacknowledged(conn net.Conn) (bytes int64) {
 	return bytes
 }
 
-// limitSendQueue makes writes to a connection block while it has this many bytes that it has not sent yet.
+// limitSendQueue makes writes to a connection block while this many unsent bytes are queued.
 func limitSendQueue(conn net.Conn, bytes int) {
 	withDescriptor(conn, func(fd int) {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, bytes) // uploads work without it

@@ -240,8 +240,9 @@ func (l *uplink) admitNext() {
 	}
 }
 
-// runsAside reports whether an active upload counts for nothing against the limit, because it could block
-// all others. The trial may hang, and an old part may have a connection that trickles on a fast link.
+// runsAside reports whether an active upload is exempt from the limit, because it could block all
+// other uploads. The trial may hang, and an old part may have a connection that trickles on a fast
+// link.
 func (l *uplink) runsAside(t *transfer) bool {
 	return t == l.trial || (t == l.active[0] && t.isOld())
 }
@@ -286,7 +287,7 @@ func (l *uplink) drainTime(t *transfer) time.Duration {
 	return time.Duration(min(3*float64(t.size)/float64(limit)*float64(flightTime), float64(maxDrainTime)))
 }
 
-// connect is called when the request of t has got its connection.
+// connect is called when the request of t obtains its connection.
 func (l *uplink) connect(t *transfer, conn net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -388,7 +389,7 @@ func (l *uplink) recordTimeout(t *transfer, wasTrial bool) {
 	l.suspects = nil
 }
 
-// measure compares the progress of the active uploads with what they have left to send.
+// measure compares the progress of the active uploads with their remaining bytes.
 func (l *uplink) measure() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -447,9 +448,10 @@ func (l *uplink) updateRate() (sent int64) {
 	return sent
 }
 
-// interruptExcess keeps the oldest uploads that fit the limit, and interrupts the others. A part has no
-// deadline, so it is kept even if it exceeds the limit alone. An upload that runs aside has the limit to
-// itself, because an upload that is interrupted for its sake would only be admitted again at once.
+// interruptExcess keeps the oldest uploads that fit the limit, and interrupts the others. A part
+// has no deadline, so it is kept even if it exceeds the limit alone. An upload that runs aside may
+// use the whole limit, because an upload that is interrupted for its sake would only be admitted
+// again at once.
 func (l *uplink) interruptExcess() {
 	var kept int64
 	for _, t := range l.active {

@@ -82,7 +82,7 @@ func (c *Client) StartUpload(ctx context.Context, o UploadOptions) *Upload {
 
 	uploader := manager.NewUploader(u.requests, func(m *manager.Uploader) {
 		m.PartSize = o.PartSize
-		m.Concurrency = o.Buffers - 1 // the manager's pool has Concurrency + 1 buffers
+		m.Concurrency = o.Buffers - 1 // the manager's pool holds Concurrency + 1 buffers
 		m.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	})
 
@@ -140,8 +140,8 @@ func (u *Upload) writeChunk(data []byte) error {
 // CloseWrite ends the input, so that the last part is sent too. It does not wait for the store.
 func (u *Upload) CloseWrite() { u.pipe.Close() }
 
-// Finish sends the rest and completes the upload. When it returns nil, the store has the object.
-// parts is the number of parts that were sent. Finish may be called only once.
+// Finish sends the rest and completes the upload. When it returns nil, the object is stored. parts
+// is the number of parts that were sent. Finish may be called only once.
 func (u *Upload) Finish() (parts int, err error) {
 	u.CloseWrite()
 	close(u.requests.mayComplete)
