@@ -25,7 +25,9 @@ func waitForRoster(l clitest.Lake, want string) {
 	l.T.Helper()
 	decoder, _ := zstd.NewReader(nil)
 	defer decoder.Close()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+	poll := time.NewTicker(50 * time.Millisecond)
+	defer poll.Stop()
+	for deadline := time.Now().Add(time.Minute); ; <-poll.C {
 		object, _ := l.Store.Object(rosterKey)
 		text, _ := decoder.DecodeAll(object, nil)
 		if strings.Contains(string(text), want) {
