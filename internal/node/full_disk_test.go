@@ -1,10 +1,19 @@
 package node
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
+	"queen/broker/client"
+	"queen/broker/protocol"
+	"queen/internal/testutil/freeport"
 	"queen/internal/testutil/proxytest"
+	"queen/internal/testutil/rounds"
 )
 
 func TestControlPlaneAddsNothingOnAFullDisk(t *testing.T) {
@@ -43,4 +52,85 @@ func TestAdviceForAFullDiskIsARetentionThatCanBeSet(t *testing.T) {
 		t.Errorf("the refusal is %s, and the advice is %q", refusal, advice)
 	}
 	f.configure(200, "orders", `"retentionEnabled":true,"retentionBytes":1000000,"retentionSinkHold":"default"`)
+}
+
+func TestConsumerGoesOnWithoutSpaceForADeadLetter(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	for _, code := range []protocol.Code{protocol.CodeStorageFull, protocol.CodeStorageQuota} {
+		t.Run(string(code), func(t *testing.T) {
+			t.Parallel()
+			consumeWithoutSpace(t, code)
+		})
+	}
+}
+
+// consumeWithoutSpace consumes five partitions of 100 messages, while the broker refuses dead letters with code.
+// Offset 30 of partition 0 always fails.
+func consumeWithoutSpace(t *testing.T, code protocol.Code) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := t.TempDir()
+	port := fmt.Sprint("QUEEN_PROXY_PORT=", freeport.Reserve(t))
+	f := openProxy(t, dir, port)
+	key, _ := f.Provision("acme")
+
+	var refusals, handled atomic.Int64
+	queen, err := client.New(client.Options{Address: f.URL, Token: key, Warn: func(err error) {
+		if e, ok := errors.AsType[*client.Error](err); ok && e.Code == code {
+			refusals.Add(1)
+		}
+	}})
+	check(err)
+	check(queen.Configure(t.Context(), "orders", map[string]any{"retryLimit": 0}))
+	request := client.PopRequest{Queue: "orders", Group: "billing", Batch: 50}
+	_, err = queen.Pop(t.Context(), request) // creates the group
+	check(err)
+	var items []client.Item
+	for n := range 500 {
+		items = append(items, client.Item{Partition: fmt.Sprint(n / 100), Payload: fmt.Append(nil, n)})
+	}
+	_, err = queen.Push(t.Context(), "orders", items...)
+	check(err)
+
+	if code == protocol.CodeStorageFull {
+		f.close()
+		f = openProxy(t, dir, port, "QUEEN_DISK_RESERVE_MB=2000000000")
+	} else {
+		f.Control("PUT", "clusters/acme/quotas", `{"stored_bytes":1}`).Expect("200")
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	var consuming sync.WaitGroup
+	defer consuming.Wait()
+	defer cancel()
+	consuming.Go(func() {
+		err := queen.Consume(ctx, request, func(_ context.Context, m client.Message) error {
+			if string(m.Payload) == "30" {
+				return errors.New("always fails")
+			}
+			handled.Add(1)
+			return nil
+		})
+		if !errors.Is(err, context.Canceled) {
+			t.Errorf("Consume returned %v", err)
+		}
+	})
+	waitUntil(t, "the other partitions are done", func() bool { return refusals.Load() >= 2 && handled.Load() >= 430 })
+	if handled.Load() != 430 {
+		t.Fatalf("handled %d messages, want the 430 that do not follow the failed message", handled.Load())
+	}
+
+	if code == protocol.CodeStorageFull {
+		f.close()
+		f = openProxy(t, dir, port)
+	} else {
+		f.Control("PUT", "clusters/acme/quotas", `{"stored_bytes":100000000}`).Expect("200")
+	}
+	waitUntil(t, "all good messages are handled", func() bool { return handled.Load() == 499 })
+	f.WithKey(key, "GET", protocol.DeadLettersPath+"?queue=orders", "").Expect("200", "always fails", `"data":30`)
 }
