@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -127,4 +128,28 @@ func TestPushRecordAndGzip(t *testing.T) {
 		sh.Expect(c.code, "push q "+path, c.text)
 	}
 	sh.ExpectPayloads("q", "{ \"a\": 1.0}\n[1]\n[2]\n[1]\n[2]\n")
+}
+
+func TestPushWithAnUnknownCAIsNotInDoubt(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewTLSServer(http.NotFoundHandler())
+	defer server.Close()
+
+	for _, address := range []string{server.URL, "https://127.0.0.1:1," + server.URL} {
+		_, stderr := clitest.Shell{T: t}.Run(cli.ExitFailed, "1\n", "push orders --broker "+address)
+		if strings.Contains(stderr, "may be stored") || !strings.Contains(stderr, "--ca-file") {
+			t.Error(stderr)
+		}
+	}
+}
+
+func TestCommandsSkipAListedNodeThatIsDown(t *testing.T) {
+	t.Parallel()
+	sh, broker := clitest.StartBroker(t)
+	list := "127.0.0.1:1," + broker.URL
+
+	sh.Run(cli.ExitOK, "1\n2\n", "push orders --broker "+list)
+	sh.ExpectPayloads("orders --broker "+list, "1\n2\n")
+	clitest.Shell{T: t}.With("QUEEN_BROKER="+list).Expect(cli.ExitOK, "queue list", "orders")
+	sh.Expect(cli.ExitUsage, "health --broker "+list, "checks one node")
 }
