@@ -45,7 +45,8 @@ type Options struct {
 	// Address lists one or more nodes or load balancers, with commas between them. Each is HOST, HOST:PORT, or an
 	// http or https URL.
 	Address string
-	// Token is a JWT or an API key. Printing the Options or the Client never shows it.
+	// Token is a JWT or an API key. Printing the Options or a *Client does not show it, unless the Options are an
+	// unexported field of the printed struct: fmt calls no method of such a field.
 	Token string `json:"-"`
 	// NewToken, if set instead of Token, returns the token for one request.
 	NewToken func(context.Context) (string, error)
