@@ -51,6 +51,9 @@ const callTimeout = 150 * time.Second
 // nodeTimeout is how long a node may take to accept a connection or to answer a ping, if there are other nodes.
 const nodeTimeout = 4 * time.Second
 
+// readyTimeout is how long a node may take to say that it is ready. See Options.StartAtReadyNode.
+const readyTimeout = 2 * time.Second
+
 // maxUnconfirmedBody is the largest body that is sent without "Expect: 100-continue". When a broker
 // rejects a large body it closes the connection, and the error response can be lost if the client
 // is still sending.
@@ -111,6 +114,9 @@ type Options struct {
 	ControlPlaneToken secret.String
 	// Names tells error messages how the user sets these options, for example with "--broker".
 	Names OptionNames
+	// StartAtReadyNode checks the health of the listed nodes before the first request. Many commands do not
+	// retry, so without the check, each run would fail while the first node starts or hangs.
+	StartAtReadyNode bool
 }
 
 // OptionNames contains the names that error messages use for options. The defaults are those of the fields.
@@ -123,6 +129,7 @@ type Conn struct {
 	current atomic.Int64 // an index in nodes
 	http    http.Client
 	reached atomic.Bool // true once a request has been sent to any node
+	start   sync.Once   // for Options.StartAtReadyNode
 }
 
 // New returns a Conn. It does not connect.
@@ -227,6 +234,10 @@ func (c *Conn) Send(ctx context.Context, method, target string, body []byte) (_ 
 		return nil, notSentError{error: &url.Error{Op: method, URL: c.URL().Redacted(), Err: err}}
 	}
 
+	if c.opts.StartAtReadyNode && len(c.nodes) > 1 {
+		c.start.Do(func() { c.selectReadyNode(ctx) })
+	}
+
 	first, n := c.current.Load(), int64(len(c.nodes))
 	for i := first; i < first+n; i++ {
 		resp, err := c.sendTo(ctx, c.nodes[i%n], method, target, header, body)
@@ -244,6 +255,17 @@ func (c *Conn) Send(ctx context.Context, method, target string, body []byte) (_ 
 		failures = err
 	}
 	return nil, failures
+}
+
+// selectReadyNode makes the first node that is ready the current node. If none is ready, it changes nothing.
+func (c *Conn) selectReadyNode(ctx context.Context) {
+	for i, node := range c.nodes {
+		status, err := c.ping(ctx, node.String()+protocol.HealthPath, readyTimeout)
+		if err == nil && !isUnavailable(status) {
+			c.current.Store(int64(i))
+			return
+		}
+	}
 }
 
 func (c *Conn) header(ctx context.Context) (_ http.Header, err error) {
@@ -324,7 +346,8 @@ func (c *Conn) watch(ctx context.Context, node *url.URL, abort context.CancelCau
 		pinging.Go(func() {
 			for retry.Sleep(ctx, nodeTimeout) == nil {
 				// A node that shuts down refuses connections, but finishes its requests.
-				if err := c.ping(ctx, node); err != nil && !errors.Is(err, syscall.ECONNREFUSED) {
+				_, err := c.ping(ctx, node.String()+protocol.LivenessPath, nodeTimeout)
+				if err != nil && !errors.Is(err, syscall.ECONNREFUSED) {
 					abort(errors.New("the node does not respond"))
 				}
 			}
@@ -337,20 +360,20 @@ func (c *Conn) watch(ctx context.Context, node *url.URL, abort context.CancelCau
 	}
 }
 
-// ping returns nil if a node responds, with any status.
-func (c *Conn) ping(ctx context.Context, node *url.URL) error {
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+// ping requests the URL of a probe, and fails only if there is no response.
+func (c *Conn) ping(ctx context.Context, probe string, timeout time.Duration) (status int, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, node.String()+protocol.LivenessPath, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, probe, nil)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	resp, err := c.opts.Transport.RoundTrip(req)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	_, _ = io.CopyN(io.Discard, resp.Body, 1<<10) // so that the connection is reused
-	return resp.Body.Close()
+	return resp.StatusCode, resp.Body.Close()
 }
 
 type watchedBody struct {

@@ -215,6 +215,7 @@ func ClientOptions(environ []string, address, caFile string) brokerhttp.Options 
 			Token:   "QUEEN_TOKEN or --token-file",
 			CAFile:  "--ca-file or QUEEN_CA_FILE",
 		},
+		StartAtReadyNode: true,
 	}
 }
 

@@ -153,3 +153,18 @@ func TestCommandsSkipAListedNodeThatIsDown(t *testing.T) {
 	clitest.Shell{T: t}.With("QUEEN_BROKER="+list).Expect(cli.ExitOK, "queue list", "orders")
 	sh.Expect(cli.ExitUsage, "health --broker "+list, "checks one node")
 }
+
+func TestCommandsSkipAListedNodeThatStartsOrHangs(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	sh, broker := clitest.StartBroker(t)
+	sh.Run(cli.ExitOK, "1\n", "push orders")
+	_, starting := clitest.StartBroker(t, "QUEEN_RAFT_TOKEN=0123456789abcdef", "QUEEN_RAFT_LISTEN=127.0.0.1:0",
+		"QUEEN_RAFT_PEERS=1=127.0.0.1:1/127.0.0.1:1,2=127.0.0.1:2/127.0.0.1:2")
+	hung := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+	defer hung.Close()
+
+	for _, first := range []string{starting.URL, hung.URL} {
+		sh.Expect(cli.ExitOK, "queue list --broker "+first+","+broker.URL, "orders")
+	}
+}
