@@ -23,9 +23,9 @@ linters:
       - path: ^internal/cli/
         linters: [forbidigo]
         text: time\.
-      # The S3 client compares durations with its own timers, so both must use the same clock. No such time
+      # The clients compare durations with their own timers, so both must use the same clock. No such time
       # reaches an object or the log.
-      - path: ^upload/s3client/(uplink|pool|probe)\.go$
+      - path: ^(upload/s3client/(uplink|pool|probe)|broker/client/consume)\.go$
         linters: [forbidigo]
         text: time\.
       # Tests compare errors by identity to check that they are passed on unchanged.
@@ -127,7 +127,7 @@ linters:
           files: ["${base-path}/internal/cli/**", "!$test"]
           deny:
             - {pkg: queen/broker/api, desc: "use internal/adminclient"}
-            - {pkg: queen/internal/admin, desc: "use internal/adminclient"}
+            - {pkg: queen/internal/admin$, desc: "use internal/adminclient"}
             - {pkg: queen/internal/controlplane, desc: "use internal/adminclient"}
         source-and-window:
           list-mode: lax

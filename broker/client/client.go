@@ -43,7 +43,7 @@ import (
 // Options configure a Client. The zero value is for a broker on this machine, without authentication.
 type Options struct {
 	// Address lists one or more nodes or load balancers, with commas between them. Each is HOST, HOST:PORT, or an
-	// http or https URL.
+	// http or https URL. Write a comma within a URL as %2C.
 	Address string
 	// Token is a JWT or an API key. Printing the Options or a *Client does not show it, unless the Options are an
 	// unexported field of the printed struct: fmt calls no method of such a field.

@@ -310,7 +310,8 @@ func TestPrintedClientHasNoSecret(t *testing.T) {
 	token := "hunter2"
 	opts := client.Options{Address: "a,http://user:hunter2@host", Token: token}
 	c, err := client.New(opts)
-	if text := fmt.Sprintf("%v %+v %#v %v %+v %#v", c, c, c, opts, &opts, opts); err != nil || strings.Contains(text, "hunter2") {
+	text := fmt.Sprintf("%v %+v %#v %v %+v %#v", c, c, c, opts, &opts, opts)
+	if err != nil || strings.Contains(text, "hunter2") {
 		t.Errorf("got %s (%v)", text, err)
 	}
 }

@@ -50,8 +50,9 @@ const (
 // If handle returns an error, the message's partition pauses while the other partitions go on. The message is then
 // delivered again, and becomes a dead letter after the queue's retryLimit. The pause is 1 s, doubles with each
 // failure in the partition up to 8 s, and is reset by any success. If the broker cannot store the dead letter, it
-// keeps delivering the message. A panic is not recovered; the queue's deliveryLimit ends the deliveries of a
-// message that crashes its consumer.
+// keeps delivering the message. While 32 batches contain a paused partition, Consume pops no further batch.
+//
+// A panic is not recovered. The queue's deliveryLimit ends the deliveries of a message that crashes its consumer.
 //
 // Consume waits for a broker that is down, not started yet or out of space, and reports that to Options.Warn. It
 // does not wait if its first connection fails with a certificate error. It extends its lease while handle runs. If

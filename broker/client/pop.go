@@ -130,7 +130,9 @@ func (c *Client) Pop(ctx context.Context, request PopRequest) (lease Lease, _ er
 		lease.Messages = append(lease.Messages, m)
 		return err
 	}
-	err = brokerhttp.DecodeObject(d, map[string]any{"leaseId": &lease.ID, "consumerGroup": &lease.Group, "messages": readMessage})
+	err = brokerhttp.DecodeObject(d, map[string]any{
+		"leaseId": &lease.ID, "consumerGroup": &lease.Group, "messages": readMessage,
+	})
 	if err != nil {
 		return Lease{}, fmt.Errorf("read the response to a pop: %w", err)
 	}

@@ -1434,7 +1434,7 @@ paths:
           description: The time series.
           content:
             application/json:
-              schema: {$ref: '#/components/schemas/console.History'}
+              schema: {$ref: '#/components/schemas/console.Charts'}
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
@@ -5071,7 +5071,7 @@ components:
           description: the lowest offset that the group has not completed
           type: integer
           format: int64
-    console.History:
+    console.Charts:
       description: 'History is the body of GET history: about ten minutes of samples, for one queue or for all queues of a tenant.'
       type: object
       required: [pushed, consumed, lag, payloadMBPerSecond, fetchConcurrency]

@@ -106,7 +106,8 @@ func (c *Client) FirstWrites(ctx context.Context, queue string) (map[string]reco
 		}
 	}
 	path := protocol.Path(protocol.QueuePath, queue)
-	if err := c.Call(ctx, http.MethodGet, path, nil, &resp); err != nil && !brokerhttp.HasStatus(err, http.StatusNotFound) {
+	err := c.Call(ctx, http.MethodGet, path, nil, &resp)
+	if err != nil && !brokerhttp.HasStatus(err, http.StatusNotFound) {
 		return nil, err
 	}
 

@@ -324,7 +324,9 @@ func tokenSource(environ []string) (func(context.Context) (secret.String, error)
 }
 
 // QueueColumns returns the columns of a queue, and whether the queue exists.
-func QueueColumns(ctx context.Context, c *adminclient.Client, queue string) (_ []sinkapi.Column, exists bool, err error) {
+func QueueColumns(
+	ctx context.Context, c *adminclient.Client, queue string,
+) (_ []sinkapi.Column, exists bool, err error) {
 	q, err := c.Queue(ctx, queue)
 	if q == nil {
 		return nil, false, err

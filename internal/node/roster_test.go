@@ -190,7 +190,8 @@ func TestContinuedQueueSurvivesFurtherLosses(t *testing.T) {
 	f.removeAll(2)
 	f.expectAll(fmt.Sprintf("0=1 1=2 %d=3 %d=4", second, third))
 	f.expectFetch(lost-1, "3")
-	if got := f.client().listOffset("orders", 0, end.Time().UnixMilli()+1); !strings.HasPrefix(got, fmt.Sprint(second)) {
+	got := f.client().listOffset("orders", 0, end.Time().UnixMilli()+1)
+	if !strings.HasPrefix(got, fmt.Sprint(second)) {
 		t.Errorf("a search by time finds %s, want %d", got, second)
 	}
 	if skipped := f.stats().Skipped; skipped != 0 {

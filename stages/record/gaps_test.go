@@ -12,7 +12,9 @@ func TestGapsContainNoRecords(t *testing.T) {
 		t.Fatalf("gaps are %v, after %v", gaps, first)
 	}
 
-	for _, c := range []struct{ offset, next, lag int64 }{{0, 0, 6}, {3, 10, 3}, {10, 10, 3}, {29, 30, 1}, {40, 40, 0}} {
+	for _, c := range []struct{ offset, next, lag int64 }{
+		{0, 0, 6}, {3, 10, 3}, {10, 10, 3}, {29, 30, 1}, {40, 40, 0},
+	} {
 		if next, lag := gaps.Skip(c.offset), gaps.Records(c.offset, 31); next != c.next || lag != c.lag {
 			t.Errorf("got next %d and lag %d, want %+v", next, lag, c)
 		}

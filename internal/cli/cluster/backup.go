@@ -201,7 +201,9 @@ func saveBackup(path string, download func(io.Writer) (*snapshot.Manifest, error
 }
 
 // downloadBackup copies a backup to w and verifies its checksums on the way.
-func downloadBackup(ctx context.Context, from *adminclient.Client, stale bool, w io.Writer) (*snapshot.Manifest, error) {
+func downloadBackup(
+	ctx context.Context, from *adminclient.Client, stale bool, w io.Writer,
+) (*snapshot.Manifest, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stalled := time.AfterFunc(backupStallTimeout, func() {

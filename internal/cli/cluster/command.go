@@ -110,7 +110,9 @@ func NewCommand(environ []string) *cobra.Command {
 		Long:    "Make exactly these members the voters. The command asks first if a member would lose its vote.",
 		Example: "  queen cluster set-voters 1 2 4 --yes",
 		Args:    cli.ExactArgs(cli.AnyNumber, "ID"),
-	})), describeDemotion, func(ctx context.Context, c *adminclient.Client, ids []int) (protocol.MembershipResponse, error) {
+	})), describeDemotion, func(
+		ctx context.Context, c *adminclient.Client, ids []int,
+	) (protocol.MembershipResponse, error) {
 		return c.SetVoters(ctx, protocol.SetVotersRequest{Voters: ids, Force: force})
 	})
 
@@ -120,7 +122,9 @@ func NewCommand(environ []string) *cobra.Command {
 		Short:   "Remove a node from the cluster",
 		Example: "  queen cluster remove 3 --yes",
 		Args:    cli.ExactArgs(0, "ID"),
-	}), describeRemoval, func(ctx context.Context, c *adminclient.Client, ids []int) (protocol.MembershipResponse, error) {
+	}), describeRemoval, func(
+		ctx context.Context, c *adminclient.Client, ids []int,
+	) (protocol.MembershipResponse, error) {
 		return c.RemoveMember(ctx, ids[0])
 	})
 

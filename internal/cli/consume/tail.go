@@ -180,7 +180,9 @@ func appendTextOrHex(dst, b []byte) []byte {
 
 // warnIfRemoved warns if retention has removed the time at from a queue. The time 0 stands for
 // whatever the queue has.
-func warnIfRemoved(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string, at record.Micros) error {
+func warnIfRemoved(
+	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string, at record.Micros,
+) error {
 	if at == 0 {
 		return nil
 	}

@@ -25,7 +25,8 @@ import (
 // after limit of them. total is the number of dead letters that matched at the start, whatever the
 // limit.
 func listLetters(
-	ctx context.Context, broker *adminclient.Client, f adminclient.LetterFilter, limit int, each func(protocol.DeadLetterInfo),
+	ctx context.Context, broker *adminclient.Client, f adminclient.LetterFilter, limit int,
+	each func(protocol.DeadLetterInfo),
 ) (total int64, _ error) {
 	for limit > 0 {
 		page, err := broker.DeadLetters(ctx, f, limit)

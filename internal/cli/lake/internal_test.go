@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/client"
 	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
 )
 
 func TestTargetSelectsPrefix(t *testing.T) {
@@ -39,7 +40,7 @@ func TestTargetSelectsPrefix(t *testing.T) {
 }
 
 func TestReplaySaysHowToContinueOnlyIfThatHelps(t *testing.T) {
-	r := &replayer{Broker: new(adminclient.Client), From: 1, To: math.MaxInt64}
+	r := &replayer{Broker: &adminclient.Client{Conn: new(brokerhttp.Conn)}, From: 1, To: math.MaxInt64}
 	const hint = "again with --from 1970-01-01T00:00:00.000001Z"
 	interrupted, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -265,7 +265,8 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replayer, queues []la
 
 // mayBeTemporary reports whether the same command may succeed later.
 func mayBeTemporary(ctx context.Context, r *replayer, err error) bool {
-	return ctx.Err() != nil || r.Broker.IsTemporary(ctx, err) || brokerhttp.HasStatus(err, http.StatusInsufficientStorage)
+	return ctx.Err() != nil || r.Broker.IsTemporary(ctx, err) ||
+		brokerhttp.HasStatus(err, http.StatusInsufficientStorage)
 }
 
 // explainReplay says how to continue after an error that may be temporary, or after an unreadable

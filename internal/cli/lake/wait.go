@@ -185,7 +185,9 @@ func countOutcome(results []waitResult, outcome string) (n int) {
 }
 
 // poll asks the broker until there is no reason to wait any longer, or the timeout has passed.
-func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *adminclient.Client) (results []waitResult, err error) {
+func (f *waitFlags) poll(
+	ctx context.Context, cmd *cobra.Command, c *adminclient.Client,
+) (results []waitResult, err error) {
 	start := time.Now()
 	deadline := start.Add(f.timeout)
 	nextNotice := firstNotice
@@ -245,7 +247,9 @@ func (f *waitFlags) useLogClock(cmd *cobra.Command, now record.Micros) error {
 	return nil
 }
 
-func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *adminclient.Client) (results []waitResult, _ error) {
+func (f *waitFlags) ask(
+	ctx context.Context, cmd *cobra.Command, c *adminclient.Client,
+) (results []waitResult, _ error) {
 	names := f.queues
 	if len(names) == 0 {
 		names = []string{""}

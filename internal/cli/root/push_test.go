@@ -79,7 +79,7 @@ func TestPush(t *testing.T) {
 		sh.Expect(cli.ExitOK, "push q"+status+" {} --json --id "+status, want)
 	}
 	short := sh.Intercept(broker, func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
-		fmt.Fprint(w, `[{"status":"queued"},{"status":"failed"}]`)
+		fmt.Fprint(w, `[{"status":"queued","offset":0},{"status":"failed"}]`)
 	})
 	short.Expect(cli.ExitFailed, "push q "+clitest.WriteFile(t, "1\n2\n"), "confirmed 1 of 2 records",
 		"Lines 1 to 2 may be")

@@ -121,7 +121,9 @@ func (s clusterStatus) hasError() bool {
 
 // watchStatus prints the status repeatedly until ctx ends. It keeps going while the broker
 // restarts.
-func watchStatus(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, query url.Values, environ []string) error {
+func watchStatus(
+	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, query url.Values, environ []string,
+) error {
 	for {
 		s, err := readStatus(ctx, c, query)
 		out := terminal.NewWriter(cmd.OutOrStdout())
