@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/reugn/go-streams"
+	"github.com/reugn/go-streams/flow"
 )
 
 // errGoexit is the error of a stage that called runtime.Goexit instead of returning.
@@ -62,6 +63,13 @@ func (op *operator) Out() <-chan any {
 // Via connects the next flow. An external flow is already running, so in that case Via starts this
 // operator and all operators upstream.
 func (op *operator) Via(f streams.Flow) streams.Flow {
+	switch f.(type) {
+	case *flow.Filter[*Job], *flow.Filter[Chunk]:
+		// No stage would notice that the end of a window is missing, and the next window would wait for it.
+		op.pipeline.Fail(fmt.Errorf("%w: a Filter may not follow %s; to leave out records, write a Format",
+			ErrAltered, op.name))
+	}
+
 	next, isOperator := f.(*operator)
 	op.connect(f.In(), next)
 	if !isOperator {
@@ -182,6 +190,7 @@ func (op *operator) send(ctx context.Context, v any) error {
 	}
 	select {
 	case op.out <- v:
+		op.pipeline.countInTransit(v, 1)
 		return nil
 	case <-ctx.Done():
 		discard(v)

@@ -59,6 +59,25 @@ type Pipeline struct {
 	cancel    context.CancelCauseFunc
 	operators sync.WaitGroup
 	failed    atomic.Bool
+
+	// inTransit counts the jobs and chunks that operators have sent, but not received. In the end, it must be 0
+	// if an external flow is to pass such elements on to an operator, which sets isRelayed.
+	inTransit atomic.Int64
+	isRelayed atomic.Bool
+}
+
+func isPartOfWindow(element any) bool {
+	switch element.(type) {
+	case *Job, Chunk:
+		return true
+	}
+	return false
+}
+
+func (p *Pipeline) countInTransit(element any, delta int64) {
+	if isPartOfWindow(element) {
+		p.inTransit.Add(delta)
+	}
 }
 
 // NewPipeline returns an empty pipeline that is cancelled when parent is. Wait frees its resources.
@@ -81,6 +100,10 @@ func (p *Pipeline) Fail(err error) {
 // after To has returned. Further calls return the same result.
 func (p *Pipeline) Wait() error {
 	p.operators.Wait()
+	if dropped := p.inTransit.Load(); dropped > 0 && p.isRelayed.Load() {
+		p.Fail(fmt.Errorf("%w: it dropped %d jobs or chunks", ErrAltered, dropped))
+	}
+
 	var err error
 	if p.failed.Load() {
 		err = context.Cause(p.ctx)
@@ -162,12 +185,17 @@ func emitter[O any](ctx context.Context, op *operator) func(O) error {
 
 // forEachInput calls fn for every input element, until fn fails or the pipeline stops.
 func forEachInput[I any](ctx context.Context, op *operator, fn func(I) error) error {
+	if op.prev == nil && isPartOfWindow(*new(I)) {
+		op.pipeline.isRelayed.Store(true)
+	}
+
 	for element := range op.in {
 		if ctx.Err() != nil {
 			discard(element)
 			break
 		}
 
+		op.pipeline.countInTransit(element, -1)
 		in, ok := element.(I)
 		if !ok && (element != nil || op.inType.Kind() != reflect.Interface) {
 			return fmt.Errorf("got an element of type %T, want %v", element, op.inType)

@@ -4970,6 +4970,23 @@ components:
         - large_packets_lost
         - settings_differ
         - slow_link
+    console.Charts:
+      description: 'Charts is the body of GET history: about ten minutes of samples, for one queue or for all queues of a tenant.'
+      type: object
+      required: [pushed, consumed, lag, payloadMBPerSecond, fetchConcurrency]
+      properties:
+        consumed: {$ref: '#/components/schemas/console.Series'}
+        fetchConcurrency:
+          $ref: '#/components/schemas/console.Series'
+          description: FetchConcurrency is the effective value on the node that responded, or 0 if it runs no sink.
+        lag:
+          description: lake lag in seconds; one series per node that has been an owner
+          type: array
+          items: {$ref: '#/components/schemas/console.Series'}
+        payloadMBPerSecond:
+          $ref: '#/components/schemas/console.Series'
+          description: PayloadMBPerSecond is the mirror rate of all nodes together; see Mirror.
+        pushed: {$ref: '#/components/schemas/console.Series'}
     console.Column:
       description: Column is a typed column of a queue.
       type: object
@@ -4988,7 +5005,7 @@ components:
           format: int64
         name: {type: string}
         path:
-          description: 'Path has the names of the fields that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
+          description: 'Path lists the names of the fields that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
           type: array
           items: {type: string}
         rules:
@@ -5071,23 +5088,6 @@ components:
           description: the lowest offset that the group has not completed
           type: integer
           format: int64
-    console.Charts:
-      description: 'History is the body of GET history: about ten minutes of samples, for one queue or for all queues of a tenant.'
-      type: object
-      required: [pushed, consumed, lag, payloadMBPerSecond, fetchConcurrency]
-      properties:
-        consumed: {$ref: '#/components/schemas/console.Series'}
-        fetchConcurrency:
-          $ref: '#/components/schemas/console.Series'
-          description: FetchConcurrency is the effective value on the node that responded, or 0 if it runs no sink.
-        lag:
-          description: lake lag in seconds; one series per node that has been an owner
-          type: array
-          items: {$ref: '#/components/schemas/console.Series'}
-        payloadMBPerSecond:
-          $ref: '#/components/schemas/console.Series'
-          description: PayloadMBPerSecond is the mirror rate of all nodes together; see Mirror.
-        pushed: {$ref: '#/components/schemas/console.Series'}
     console.LakeSum:
       description: LakeSum is the sum of Mirror.Lake over several queues.
       type: object
@@ -5934,7 +5934,7 @@ components:
         from: {$ref: '#/components/schemas/sinkapi.Root'}
         name: {type: string}
         path:
-          description: 'Path has the names of the fields that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
+          description: 'Path lists the names of the fields that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
           type: array
           items: {type: string}
         type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
@@ -6326,7 +6326,7 @@ components:
       type: string
       enum: [value, envelope]
     sinkapi.Rules:
-      description: Rules is a version of the rules by which a column reads payloads (docs/reference/formats.md 7.4). Each version includes the earlier ones. A new column gets LatestRules, and keeps them for ever, because a payload must give the same value in all objects, compacted files and views.
+      description: Rules is a version of the rules by which a column reads payloads (docs/reference/formats.md 7.4). Each version includes the earlier versions. A new column gets LatestRules, and keeps them for ever, because a payload must give the same value in all objects, compacted files and views.
       type: integer
     sinkapi.Selection:
       description: Selection is a set of queues that were added to a sink at the same time.

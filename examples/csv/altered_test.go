@@ -3,6 +3,7 @@ package main
 import (
 	"crypto/rand"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -63,9 +64,13 @@ func TestAlteredWindowFails(t *testing.T) {
 		return j
 	}, 1), flow.NewPassThrough())
 	for _, n := range []int{1, 2} {
-		drop := flow.NewFilter(func(c stages.Chunk) bool { return c.Number != n }, 1)
-		expectFailure("dropped chunk", flow.NewPassThrough(), drop)
+		expectFailure("dropped chunk", flow.NewPassThrough(), flow.NewFlatMap(func(c stages.Chunk) []stages.Chunk {
+			return slices.DeleteFunc([]stages.Chunk{c}, func(c stages.Chunk) bool { return c.Number == n })
+		}, 1))
 	}
+	expectFailure("filter", flow.NewPassThrough(), flow.NewFilter(func(c stages.Chunk) bool { return !c.EndOfJob }, 1))
+	expectFailure("dropped job", flow.NewFlatMap(func(*stages.Job) []*stages.Job { return nil }, 1),
+		flow.NewPassThrough())
 	expectFailure("short chunk", flow.NewPassThrough(), flow.NewMap(func(c stages.Chunk) stages.Chunk {
 		c.Data = c.Data[1:]
 		return c
