@@ -482,7 +482,7 @@ func (c *cache) heldBytes() int64 {
 }
 
 // expire evicts the entries that are idle or too old. If the disk is low on space, it also evicts
-// all entries on disk, to make room for the log.
+// all entries on disk, because the log needs the space.
 func (c *cache) expire() {
 	at := c.opts.Now()
 	isDiskLow := c.heldBytes() > 0 && c.opts.Room() < 0
