@@ -41,9 +41,12 @@ type queueRunner struct {
 	// Used only by Run.
 	claimedBefore bool // an earlier attempt to acquire the lease got a response
 	recoveries    int  // of the bucket, before the current attempt
+	// lostBucket means that a request has failed since checkLakeAhead passed. While the bucket was unreachable,
+	// another cluster may have replaced this one, and used the open window's number.
+	lostBucket bool
 
-	// lakeChecked means that checkLakeAhead has passed. Only Run changes it: a claim, an error of the
-	// bucket or an error that is not transient resets it.
+	// lakeChecked means that checkLakeAhead has passed. Only Run changes it: a claim or an error that
+	// is not transient resets it.
 	lakeChecked atomic.Bool
 
 	mu        sync.Mutex
@@ -96,11 +99,10 @@ func (q *queueRunner) Run(ctx context.Context) {
 		}
 
 		decision := q.handleError(ctx, err)
-		if decision.startOver || decision.bucket {
-			// A bucket that denied access may have hidden objects from the check. While the bucket was
-			// unreachable, another cluster may have replaced this one, and used the open window's number.
-			q.lakeChecked.Store(false)
+		if decision.startOver {
+			q.lakeChecked.Store(false) // a bucket that denied access may have hidden objects from the check
 		}
+		q.lostBucket = q.lostBucket || decision.bucket
 		decision = q.capHandoffDelay(decision)
 		if q.sleep(decision) {
 			return
@@ -160,7 +162,10 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 			if err == nil {
 				q.table.Wake() // an earlier owner may have left windows unpublished
 			}
+		} else if q.lostBucket {
+			err = q.checkLakeAhead(ctx, cur)
 		}
+		q.lostBucket = q.lostBucket && err != nil
 		return err
 	})
 

@@ -142,7 +142,7 @@ var storyTable = []mutation{
 		file: "internal/roster/keeper.go", from: "slices.Contains(stored.Replaced, v.self)", to: "false",
 		plot: "form,original-returns", seed: 1, wantMessage: "two clusters write to one lake"},
 	{invariant: succession, description: "an open window is redone after an outage without a look at the lake",
-		file: "internal/sink/runner.go", from: "decision.startOver || decision.bucket", to: "decision.startOver",
+		file: "internal/sink/runner.go", from: "q.lostBucket || decision.bucket", to: "false",
 		plot: "form,original-reconnects", seed: 1, wantMessage: "two clusters write to one lake"},
 	{invariant: history, description: "a resume excludes none of the lost cluster's records",
 		file: "stages/sinkapi/inherited.go", from: "slices.Concat(history.Excluded, excluded)",
