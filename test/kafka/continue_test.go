@@ -51,7 +51,7 @@ func (c *cluster) loseDisks(t *testing.T, outage time.Duration) {
 	const program = `import json, pathlib, sys, zstandard
 [path] = pathlib.Path(sys.argv[1]).glob("*.json.zst")
 roster = json.load(zstandard.open(path))
-roster["at"] -= int(sys.argv[2])
+for field in ["at", "since"]: roster[field] -= int(sys.argv[2])
 queue = roster["queues"]["orders"]
 for entry in [queue, *queue.get("partitions", [])]: entry["created"] -= int(sys.argv[2])
 path.write_bytes(zstandard.compress(json.dumps(roster).encode()))`
