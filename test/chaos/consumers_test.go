@@ -42,11 +42,12 @@ func startConsumers(c *cluster, seed uint64, stats *loadStats) *consumetest.Work
 	}
 
 	return consumetest.Start(consumetest.Options{
-		Do:       do,
-		Now:      time.Now,
-		Seed:     seed,
-		Pause:    c.profile.consumerPause,
-		Patience: drainLimit,
+		Do:    do,
+		Now:   time.Now,
+		Seed:  seed,
+		Pause: c.profile.consumerPause,
+		// On a leader with a slow disk, a write can exceed requestTimeout for as long as checkGoal keeps the fault.
+		Patience: 3*goalLimit + lakeLimit,
 	})
 }
 

@@ -30,6 +30,7 @@ type sickNode struct {
 	c          *cluster
 	busyQueues []string // the mirrored queues that get records during the fault
 	stopProbes func()
+	renewFault func() error // injects the fault again if it has ended by itself; may be nil
 
 	mu         sync.Mutex
 	lastSent   map[int]time.Time // by node: when the last acknowledged push was sent
@@ -113,6 +114,11 @@ func (s *sickNode) checkStatus(causes ...string) error {
 	type problem struct {
 		Cause, Advice string
 		Nodes         []int
+	}
+	if s.renewFault != nil {
+		if err := s.renewFault(); err != nil {
+			return err
+		}
 	}
 	for _, other := range s.c.others(s.node) {
 		var status struct{ Problems []problem }

@@ -224,15 +224,20 @@ func isInBody(before []byte) bool {
 func damageState(s *sickNode, r *rand.Rand) error {
 	s.expectedExit = "damaged state"
 	var path string
-	err := poll(2*goalLimit, func() (err error) {
-		// A compaction may delete the table without reading the damaged block.
-		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) && !s.exited() {
-			if path, _, _, err = flipAnyBit(filepath.Join(s.dir, "state", "*.sst"), r); err != nil {
-				return err
-			}
+	// A compaction may delete the table without reading the damaged block, also after the status has reported
+	// the damage. The state is then intact again, and the status rightly says so.
+	s.renewFault = func() error {
+		_, err := os.Stat(path)
+		if !errors.Is(err, fs.ErrNotExist) || s.exited() {
+			return nil
 		}
-		return s.checkStatus("disk_damaged", "node_failed", "node_down")
-	})
+		if path != "" {
+			s.t.Logf("  node %d: a compaction has deleted %s", s.id, filepath.Base(path))
+		}
+		path, _, _, err = flipAnyBit(filepath.Join(s.dir, "state", "*.sst"), r)
+		return err
+	}
+	err := poll(2*goalLimit, func() error { return s.checkStatus("disk_damaged", "node_failed", "node_down") })
 	if err != nil {
 		err = fmt.Errorf("after a flipped bit in %s: %w", path, err)
 	}
