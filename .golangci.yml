@@ -342,6 +342,7 @@ linters:
           list-mode: lax
           files:
             - "$all"
+            - "!${base-path}/broker/kafka/compress.go"
             - "!${base-path}/broker/segment/block.go"
             - "!${base-path}/broker/service/decompress.go"
             - "!${base-path}/internal/cli/push/decompress.go"

@@ -18,8 +18,10 @@ const (
 	batchMagic = 2 // the version of the format
 
 	// Positions in a batch, in bytes.
+	lengthOffset     = 8
 	magicOffset      = 16
 	crcOffset        = 17
+	attributesOffset = 21
 	crcStart         = 21 // the checksum covers the rest of the batch
 	lengthStart      = 12 // the length counts the rest of the batch
 	batchHeaderBytes = 61
@@ -160,7 +162,6 @@ func (w *batchWriter) finish() []byte {
 	}
 
 	h := &w.header
-	h.Length = int32(len(batch) - lengthStart)
 	h.Magic = batchMagic
 	h.PartitionLeaderEpoch = -1
 	h.ProducerID = -1
@@ -168,6 +169,12 @@ func (w *batchWriter) finish() []byte {
 	h.FirstSequence = -1
 
 	h.AppendTo(batch[:0])
-	binary.BigEndian.PutUint32(batch[crcOffset:], crc32.Checksum(batch[crcStart:], castagnoli))
+	seal(batch)
 	return w.buf
+}
+
+// seal sets the length and the checksum of a batch.
+func seal(batch []byte) {
+	binary.BigEndian.PutUint32(batch[lengthOffset:], uint32(len(batch)-lengthStart))
+	binary.BigEndian.PutUint32(batch[crcOffset:], crc32.Checksum(batch[crcStart:], castagnoli))
 }

@@ -23,6 +23,7 @@ import (
 // The configs that Queen applies, apart from those in tiered.go.
 const (
 	cleanupPolicy   = "cleanup.policy"
+	compressionType = "compression.type"
 	retentionMs     = "retention.ms"
 	retentionBytes  = "retention.bytes"
 	maxMessageBytes = "max.message.bytes"
@@ -71,6 +72,7 @@ func configSpecs(members, maxBody int) map[string]configSpec {
 
 	return map[string]configSpec{
 		cleanupPolicy:   oneOf(kmsg.ConfigTypeList, "", policyCompact, policyDelete),
+		compressionType: oneOf(kmsg.ConfigTypeString, "", "producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
 		retentionMs:     long(unlimited),
 		retentionBytes:  long(unlimited),
 		maxMessageBytes: integer(1, maxBody, "QUEEN_MAX_BODY_BYTES limits each request"),
@@ -105,8 +107,6 @@ func configSpecs(members, maxBody int) map[string]configSpec {
 		"segment.jitter.ms":              long(0),
 		"segment.ms":                     long(1),
 		"unclean.leader.election.enable": boolean,
-		"compression.type": oneOf(kmsg.ConfigTypeString, "",
-			"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
 	}
 }
 
@@ -173,7 +173,7 @@ func (t topic) spec(defaults state.Limits) topicSpec {
 		return s
 	}
 
-	_ = json.Unmarshal([]byte(t.queue.Topic.Configs), &s.configs) // the text is empty without configs
+	s.configs = t.storedConfigs()
 	if t.queue.HasHistory() {
 		s.adoptHistory(t.queue, defaults)
 		return s
@@ -196,6 +196,13 @@ func (t topic) spec(defaults state.Limits) topicSpec {
 		s.configs[retentionBytes] = values[retentionBytes]
 	}
 	return s
+}
+
+// storedConfigs returns the configs that clients have set. The topic must exist.
+func (t topic) storedConfigs() map[string]string {
+	configs := map[string]string{}
+	_ = json.Unmarshal([]byte(t.queue.Topic.Configs), &configs) // the text is empty without configs
+	return configs
 }
 
 // set checks a value, and makes it the topic's.

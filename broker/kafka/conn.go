@@ -323,7 +323,7 @@ func (c *conn) answer(r *request) error {
 
 	var frame []byte
 	if fetched, ok := resp.(*fetchResponse); ok {
-		frame = appendResponse(r.call.Buffer(len(fetched.buffer)), h, resp)
+		frame = appendResponse(r.call.Buffer(fetched.maxSize()), h, resp)
 		r.call.Recycle(fetched.buffer)
 		defer r.call.Recycle(frame)
 	} else {

@@ -58,6 +58,19 @@ type fetchResponse struct {
 	buffer []byte
 }
 
+// maxSize returns an upper bound of the bytes in the response's frame.
+func (r *fetchResponse) maxSize() int {
+	const fieldBytes = 48 // the fixed fields of the response, of a topic or of a partition
+	size := fieldBytes
+	for _, t := range r.Topics {
+		size += fieldBytes + len(t.Topic)
+		for _, p := range t.Partitions {
+			size += fieldBytes + len(p.RecordBatches)
+		}
+	}
+	return size
+}
+
 // fetch answers a Fetch. It never opens a fetch session, so each request names all its partitions.
 func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response, error) {
 	resp := &fetchResponse{FetchResponse: req.ResponseKind().(*kmsg.FetchResponse)}
@@ -117,7 +130,8 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 	// The partitions are visited in order, so their batches follow each other in one buffer.
 	writer := batchWriter{grow: func(b []byte, n int) []byte {
 		defer call.Recycle(b)
-		return append(call.Buffer(max(2*cap(b), len(b)+n)), b...)
+		// The pool rounds up. Twice the capacity would skip a size class, or exceed the largest.
+		return append(call.Buffer(max(cap(b)+cap(b)/2, len(b)+n)), b...)
 	}}
 	batches := make([]struct{ start, end int }, len(f.Partitions))
 
@@ -132,7 +146,8 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 	records := writer.finish()
 	resp.buffer = records
 
-	next := 0 // index into f.Partitions
+	codecOf := map[string]string{} // by topic; only for those with records
+	next := 0                      // index into f.Partitions
 	for i, w := range partitions {
 		out := kmsg.NewFetchResponseTopicPartition()
 		out.Partition = w.partition
@@ -150,7 +165,11 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 
 			switch {
 			case batches[next].end > 0: // an error after these records will come again
-				out.RecordBatches = records[batches[next].start:batches[next].end]
+				if _, known := codecOf[w.topic]; !known {
+					codecOf[w.topic] = topics[w.topic].fetchCodec(req.Version)
+				}
+				batch := records[batches[next].start:batches[next].end]
+				out.RecordBatches = c.server.compressor.compress(call, codecOf[w.topic], batch)
 			case result.SkippedTo != 0:
 				out.RecordBatches = emptyBatch(result.SkippedTo - 1)
 			default:

@@ -97,9 +97,10 @@ type Tracker interface {
 
 // Server serves the Kafka protocol.
 type Server struct {
-	opts     Options
-	requests map[int16]requestType
-	layouts  map[kmsg.Key]field
+	opts       Options
+	requests   map[int16]requestType
+	layouts    map[kmsg.Key]field
+	compressor compressor
 
 	stopping context.Context // ends when connections must read no more requests
 	stop     context.CancelFunc

@@ -407,6 +407,7 @@ func (a *admin) describeTopic(t topic) ([]kmsg.DescribeConfigsResponseResourceCo
 	values := s.describeRetention(a.defaults)
 	values[remoteStorage] = "false"
 	values[cleanupPolicy] = policyDelete
+	values[compressionType] = "producer"
 	values[maxMessageBytes] = strconv.Itoa(a.conn.server.opts.MaxBody)
 	values[minInSyncReplicas] = strconv.Itoa(majority(a.members))
 	values[timestampType] = "CreateTime"

@@ -84,6 +84,16 @@ func (a *abuser) fillKafka(ctx context.Context) error {
 		requests = append(requests, produceEncoded(maxKafkaEntries+p, 1, raw))
 	}
 
+	requests = append(requests, &kmsg.IncrementalAlterConfigsRequest{
+		Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: fmt.Sprint("topic.", maxKafkaEntries/topicPartitions), // it has the searchedPartitions
+			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+				{Name: "compression.type", Value: new("gzip")},
+			},
+		}},
+	})
+
 	for _, group := range numbered("g", 0, smallKafkaGroups) {
 		requests = append(requests, commitRequest(group, 0, 1, ""))
 	}
@@ -150,6 +160,7 @@ func kafkaReadCases() []abuseCase {
 		sameRequest("10,000 names", metadataRequest("many.", false)),
 		sameRequest("10,000 partitions", fetchRequest(0, maxKafkaEntries, 0)),
 		sameRequest("large records", fetchRequest(0, 1, maxPushRecords+1)),
+		sameRequest("compressed with gzip", fetchRequest(maxKafkaEntries, searchedPartitions, 0)),
 		sameRequest("the end of a large append", repeated),
 		sameRequest("waiting", fetchRequest(1, maxKafkaEntries-1, 1)),
 		sameRequest("out of range", fetchRequest(0, maxKafkaEntries, 1<<40)).failsWith(kerr.OffsetOutOfRange),

@@ -53,7 +53,7 @@ func startGuide(t *testing.T, addresses ...string) *guide {
 	g.install(t, "duckdb", client{command: []string{
 		"env", "TZ=UTC", filepath.Join(bins.Root, ".venv", "bin", "duckdb"), "-list", "-noheader", "-separator", " ",
 	}})
-	for _, c := range []client{mirrorMaker, distributed, consumerGroups} {
+	for _, c := range []client{mirrorMaker, distributed, consumerGroups, kafkaConfigs} {
 		g.install(t, c.name+".sh", c)
 	}
 	return g

@@ -7,11 +7,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/IBM/sarama"
 	"github.com/golang-jwt/jwt/v5"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/internal/testutil/freeport"
 	"queen/test/harness"
@@ -178,6 +180,45 @@ func TestFourConsumersReadAssignedPartitions(t *testing.T) {
 		}
 		mustMatch(t, "kcat read", kcat.run(t, nil, "-C", "-e", "-b", addr, "-t", "orders", "-f", `%p %o %k %s\n`), want)
 	})
+}
+
+func TestFourConsumersReadEachCodec(t *testing.T) {
+	node, env := listener(t, nil)
+	var received atomic.Int64
+	proxy := newProxy(false)
+	proxy.edit = func(_ string, _ kmsg.Request, frame []byte) []byte {
+		received.Add(int64(len(frame)))
+		return frame
+	}
+	addr := proxy.listen(t, node)
+	harness.StartBroker(t, t.TempDir(), env.With("QUEEN_KAFKA_ADVERTISED_ADDR", addr))
+
+	// The last value spans many blocks of each codec, and exceeds the clients' limit for a partition.
+	values := append(orderValues(0, 1000), strings.Repeat("large ", 400_000))
+	var records []string
+	for n, value := range values {
+		records = append(records, record(0, n, []byte("key"), []byte(value)))
+	}
+	java.produce(t, addr, "orders", records, "max.request.size=4000000")
+
+	admin := newAdmin(t, addr)
+	for _, codec := range codecs[1:] {
+		check(t, admin.IncrementalAlterConfig(sarama.TopicResource, "orders",
+			map[string]sarama.IncrementalAlterConfigsEntry{"compression.type": {Value: &codec}}, false))
+		for _, c := range []client{java, librdkafka, kafkaPython, kcat} {
+			t.Run(c.name+"-"+codec, func(t *testing.T) {
+				received.Store(0)
+				if c.name == kcat.name {
+					mustMatch(t, "kcat read", c.run(t, nil, "-C", "-e", "-b", addr, "-t", "orders"), values)
+				} else {
+					c.consume(t, addr, "orders", 1, records)
+				}
+				if n := received.Load(); n > 500_000 {
+					t.Errorf("the consumer received %d bytes for 2.4 MB of repeated text", n)
+				}
+			})
+		}
+	}
 }
 
 // oddRecords has each odd byte string as a key, as a value and in headers with a repeated name.

@@ -142,6 +142,8 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 	g.waitForUndecided(t)
 
 	// Step 3. The producer still writes to Kafka.
+	g.run(t, "compression.type=snappy")
+	configs["orders"]["compression.type"] = new("snappy")
 	waitForOffsets(t, target, "billing", old/movedPartitions)
 	described := strings.Join(strings.Fields(strings.Join(g.run(t, "--describe --group billing"), " ")), " ")
 	if want := fmt.Sprintf("billing orders 0 %d %[1]d 0", old/movedPartitions); !strings.Contains(described, want) {
@@ -157,6 +159,7 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 	})
 	produce(g.addr, "orders", records[copied:])
 	stop(t, mirror)
+	waitForConfigs(t, target, configs)
 
 	librdkafka.consume(t, g.addr, "orders", movedPartitions, records)
 	mustEqual(t, "billing read in Queen", sorted(with(read, g.run(t, "-G billing")...)), orderValues(old, all)...)
