@@ -32,17 +32,17 @@ const (
 
 // kafka is a broker and a standalone worker of Kafka Connect. Both serve all runs, to stay warm.
 type kafka struct {
-	broker, worker *harness.Process
-	workerURL      string
-	admin          sarama.ClusterAdmin
-	producer       sarama.SyncProducer
-	records        int // in the topic
-	connectors     int // created so far
+	broker, worker  *harness.Process
+	addr, workerURL string
+	admin           sarama.ClusterAdmin
+	producer        sarama.SyncProducer
+	records         int // in each topic, once it is full
+	connectors      int // created so far
 }
 
 func startKafka(t *testing.T) *kafka {
 	broker, addr := harness.StartKafka(t, strings.Fields(jvmOptions+brokerHeap))
-	k := &kafka{broker: broker, workerURL: "http://" + freeport.Address(t)}
+	k := &kafka{broker: broker, addr: addr, workerURL: "http://" + freeport.Address(t)}
 
 	config := sarama.NewConfig()
 	config.Producer.Return.Successes = true
@@ -86,8 +86,14 @@ func (k *kafka) produce(t *testing.T, items []harness.Item) {
 	k.records += len(items)
 }
 
-// backfill mirrors the topic with a new connector, whose consumer group starts at the first record.
 func (k *kafka) backfill(t *testing.T, store *harness.Gateway) sample {
+	return k.mirror(t, store, queue, measure)
+}
+
+// mirror mirrors a topic with a new connector, whose consumer group starts at the first record.
+func (k *kafka) mirror(
+	t *testing.T, store *harness.Gateway, topic string, measure func(*testing.T, []*harness.Process, func() bool) sample,
+) sample {
 	k.connectors++
 	url := fmt.Sprint(k.workerURL, "/connectors/run-", k.connectors)
 	control := fmt.Sprint("control-", k.connectors)
@@ -96,6 +102,7 @@ func (k *kafka) backfill(t *testing.T, store *harness.Gateway) sample {
 
 	_, err := bench.Request(t.Context(), http.MethodPut, url+"/config", expand(t, "connector.json", map[string]any{
 		"tasks":     min(runtime.NumCPU(), 4), // Queen's default fetch concurrency
+		"topic":     topic,
 		"control":   control,
 		"interval":  commitInterval.Milliseconds(),
 		"dir":       t.TempDir(),

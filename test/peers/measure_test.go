@@ -19,7 +19,7 @@ const (
 	ticksPerSecond = 100  // the unit of CPU time in /proc
 )
 
-// A sample is the result of one backfill.
+// A sample is the result of one run.
 type sample struct {
 	seconds     float64
 	idleSeconds float64 // a part of seconds
@@ -27,6 +27,10 @@ type sample struct {
 	jitSeconds  float64 // not a part of cpuSeconds
 	memoryBytes float64
 	outputBytes float64
+
+	// Only a live job has these.
+	networkBytes float64 // to the consumer
+	diskBytes    float64
 }
 
 // measure watches the processes of a system until done returns true.
@@ -44,7 +48,7 @@ func measure(t *testing.T, processes []*harness.Process, done func() bool) sampl
 
 	for finished := false; !finished; {
 		if time.Since(begin) > timeLimit {
-			t.Fatalf("the backfill has not ended after %v", timeLimit)
+			t.Fatalf("the run has not ended after %v", timeLimit)
 		}
 		time.Sleep(pollInterval)
 		finished = done()

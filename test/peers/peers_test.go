@@ -19,6 +19,7 @@ import (
 const (
 	queue      = "orders"
 	bucket     = "lake"
+	queenTable = "queen/_queen/iceberg/*/" + queue
 	partitions = 10
 	perAppend  = 100 // consecutive records that go to the same partition
 
@@ -30,12 +31,15 @@ const (
 	timeLimit = 10 * time.Minute
 )
 
-// A candidate is a row of the table.
+// A job fills an empty store, and measures the system meanwhile.
+type job func(*testing.T, *harness.Gateway) sample
+
+// A candidate is a row of a table.
 type candidate struct {
-	name     string
-	output   string // the first argument of read.py
-	backfill func(*testing.T, *harness.Gateway) sample
-	samples  []sample
+	name    string
+	output  string // the first argument of read.py
+	job     job
+	samples []sample
 }
 
 // totals describe the records of a backlog.
@@ -69,14 +73,14 @@ func TestPeers(t *testing.T) {
 	parquet := harness.Env{"QUEEN_S3_FORMAT": "parquet"}
 	table := parquet.With("QUEEN_S3_AUTO_COLUMNS", "true", "QUEEN_S3_ICEBERG", "true",
 		"QUEEN_S3_ICEBERG_INTERVAL_MS", fmt.Sprint(commitInterval.Milliseconds()))
-	peer := &candidate{name: peerName, output: "iceberg", backfill: kafka.backfill}
+	peer := &candidate{name: peerName, output: "iceberg", job: kafka.backfill}
 	candidates := []*candidate{
-		{name: "Queen, JSONL (the default)", output: "jsonl", backfill: queenBackfill(broker.Dir, records, nil)},
-		{name: "Queen, Parquet", output: "parquet", backfill: queenBackfill(broker.Dir, records, parquet)},
-		{name: "Queen, columns and Iceberg", output: "iceberg", backfill: queenBackfill(broker.Dir, records, table)},
+		{name: "Queen, JSONL (the default)", output: "jsonl", job: queenBackfill(broker.Dir, records, nil)},
+		{name: "Queen, Parquet", output: "parquet", job: queenBackfill(broker.Dir, records, parquet)},
+		{name: "Queen, columns and Iceberg", output: "iceberg", job: queenBackfill(broker.Dir, records, table)},
 		peer,
 	}
-	uuids := &candidate{name: "with UUIDs", output: "iceberg", backfill: queenBackfill(withIDs.Dir, records, table)}
+	uuids := &candidate{name: "with UUIDs", output: "iceberg", job: queenBackfill(withIDs.Dir, records, table)}
 
 	for range warmUps {
 		peer.run(t, want)
@@ -86,15 +90,24 @@ func TestPeers(t *testing.T) {
 			c.samples = append(c.samples, c.run(t, want))
 		}
 	}
-	publish(t, candidates, uuids, want)
+
+	livePeer := &candidate{name: peerName, output: "iceberg", job: kafka.live(want)}
+	live := []*candidate{{name: "Queen, columns and Iceberg", output: "iceberg", job: queenLive(want, table)}, livePeer}
+	livePeer.run(t, want) // warms the code for producers and for the codec
+	for range runs {
+		for _, c := range live {
+			c.samples = append(c.samples, c.run(t, want))
+		}
+	}
+	publish(t, candidates, uuids, live, want)
 }
 
-// run measures one backfill into an empty store, and checks its output.
+// run measures one job with an empty store, and checks its output.
 func (c *candidate) run(t *testing.T, want totals) sample {
 	var s sample
 	passed := t.Run(c.name, func(t *testing.T) {
 		store := harness.StartGateway(t, t.TempDir(), bucket)
-		s = c.backfill(t, store)
+		s = c.job(t, store)
 
 		bins, err := harness.Build()
 		check(t, err)
@@ -119,25 +132,30 @@ func (c *candidate) run(t *testing.T, want totals) sample {
 }
 
 // queenBackfill returns a backfill by a new process, on a copy of the data directory backlog.
-func queenBackfill(backlog string, records int, settings harness.Env) func(*testing.T, *harness.Gateway) sample {
+func queenBackfill(backlog string, records int, settings harness.Env) job {
 	return func(t *testing.T, store *harness.Gateway) sample {
 		dir := t.TempDir()
 		harness.CopyDir(t, backlog, dir)
 		syscall.Sync() // or the kernel would write the copy during the measurement
 
 		// The backlog is recent, so by default its last window would stay open for five minutes.
-		env := harness.SinkEnv(store.URL, bucket).With("QUEEN_S3_MAX_WINDOW_MS", "1000")
-		maps.Copy(env, settings)
+		env := sinkEnv(store, time.Second, settings)
 		broker := harness.LaunchBroker(t, dir, env)
 
 		return measure(t, []*harness.Process{broker.Process}, func() bool {
 			if env["QUEEN_S3_ICEBERG"] != "" {
-				return tableRecords(store, "queen/_queen/iceberg/*/"+queue) >= records
+				return tableRecords(store, queenTable) >= records
 			}
 			status, _ := broker.QueueStatus(queue) // fails while the broker starts
 			return int(status.Records) >= records
 		})
 	}
+}
+
+func sinkEnv(store *harness.Gateway, maxWindow time.Duration, settings harness.Env) harness.Env {
+	env := harness.SinkEnv(store.URL, bucket).With("QUEEN_S3_MAX_WINDOW_MS", fmt.Sprint(maxWindow.Milliseconds()))
+	maps.Copy(env, settings)
+	return env
 }
 
 const eventFormat = `{"order_id":"o-%08d","at":%q,"event":%q,"customer":{"id":%d,"country":%q,"member":%t},` +

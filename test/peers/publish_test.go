@@ -18,6 +18,9 @@ const (
 
 	tableStart = "<!-- make bench-peers writes this table. -->"
 	tableEnd   = "<!-- End of the table. -->"
+
+	liveCaption = "In the live job, a Kafka producer, a consumer group and the mirror run at once. The topic has " +
+		"`compression.type=" + liveCodec + "`.\nQueen fsyncs before it acknowledges, and Kafka does not.\n\n"
 )
 
 // A column is a figure that is computed from each sample.
@@ -34,9 +37,9 @@ func (c column) median(samples []sample) float64 {
 	return bench.Percentile(values, 50)
 }
 
-// publish writes the README's table, its chart, and the file with every run. uuids is the table's row with
+// publish writes the README's tables, its chart, and the file with every run. uuids is the backfill's row with
 // columns, for records with transaction ids.
-func publish(t *testing.T, candidates []*candidate, uuids *candidate, input totals) {
+func publish(t *testing.T, candidates []*candidate, uuids *candidate, live []*candidate, input totals) {
 	mb := float64(input.bytes) / 1e6
 	cpu := column{heading: "CPU seconds per GB", value: func(s sample) float64 { return s.cpuSeconds / mb * 1000 }}
 	speed := column{heading: "MB/s while busy", value: func(s sample) float64 {
@@ -48,6 +51,14 @@ func publish(t *testing.T, candidates []*candidate, uuids *candidate, input tota
 	memory := column{heading: "memory, MB", value: func(s sample) float64 { return s.memoryBytes / 1e6 }}
 	jit := column{heading: "JIT seconds, not counted", value: func(s sample) float64 { return s.jitSeconds }}
 	columns := []column{cpu, speed, seconds, idle, output, memory}
+	liveColumns := []column{
+		cpu,
+		speed,
+		{heading: "to the consumer, MB", value: func(s sample) float64 { return s.networkBytes / 1e6 }},
+		{heading: "on the disk, MB", value: func(s sample) float64 { return s.diskBytes / 1e6 }},
+		output,
+		memory,
+	}
 
 	conditions := fmt.Sprintf("%v million records of %d bytes (%.0f MB), on %d cores of %s. Runs of each row: %d.",
 		float64(input.records)/1e6, input.bytes/input.records, mb,
@@ -56,7 +67,8 @@ func publish(t *testing.T, candidates []*candidate, uuids *candidate, input tota
 		jarVersion(t, "kafka/kafka-clients-"), jarVersion(t, "plugins/iceberg/iceberg-core-"))
 	caption := conditions + "\n" + versions + "\n\n"
 
-	runs := caption + everyRun(append(candidates, uuids), append(columns, jit))
+	runs := caption + everyRun("backfill", append(candidates, uuids), append(columns, jit)) + "\n" +
+		everyRun("live", live, append(liveColumns, seconds, idle, jit))
 	t.Log("\n" + runs)
 	check(t, os.WriteFile(runsFile, []byte(runs), 0o644))
 
@@ -76,12 +88,13 @@ func publish(t *testing.T, candidates []*candidate, uuids *candidate, input tota
 	}
 	note := fmt.Sprintf("With a random UUID as each record's transaction id, columns and Iceberg take %s CPU seconds "+
 		"per GB and %s MB.\n\n", figure(cpu.median(uuids.samples)), figure(output.median(uuids.samples)))
-	table := tableStart + "\n\n" + caption + markdown(candidates, columns) + "\n" + note + tableEnd
+	table := tableStart + "\n\n" + caption + markdown("backfill", candidates, columns) + "\n" + note +
+		liveCaption + markdown("live", live, liveColumns) + "\n" + tableEnd
 	check(t, os.WriteFile(readmeFile, []byte(before+table+after), 0o644))
 }
 
-func headings(columns []column) []string {
-	cells := []string{"backfill"}
+func headings(title string, columns []column) []string {
+	cells := []string{title}
 	for _, c := range columns {
 		cells = append(cells, c.heading)
 	}
@@ -104,8 +117,8 @@ func figure(v float64) string {
 	return fmt.Sprintf("%.1f", v)
 }
 
-func everyRun(candidates []*candidate, columns []column) string {
-	table := [][]string{headings(columns)}
+func everyRun(title string, candidates []*candidate, columns []column) string {
+	table := [][]string{headings(title, columns)}
 	for _, c := range candidates {
 		for _, s := range c.samples {
 			table = append(table, row(c.name, columns, s))
@@ -114,9 +127,9 @@ func everyRun(candidates []*candidate, columns []column) string {
 	return bench.Align(table)
 }
 
-func markdown(candidates []*candidate, columns []column) string {
+func markdown(title string, candidates []*candidate, columns []column) string {
 	line := func(cells []string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
-	table := line(headings(columns)) + "|---|" + strings.Repeat("--:|", len(columns)) + "\n"
+	table := line(headings(title, columns)) + "|---|" + strings.Repeat("--:|", len(columns)) + "\n"
 	for _, c := range candidates {
 		table += line(row(c.name, columns, c.samples...))
 	}
