@@ -109,7 +109,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*Request, *denial) {
 	}
 
 	if !c.Allows(route.Access) {
-		return req, deny(format, protocol.CodeForbidden, c.Denial)
+		return req, &denial{format: format, err: c.LevelError(route.Access, "")}
 	}
 	if c.Queues != nil && route.Scope != ScopeQueues {
 		return req, &denial{format: format, err: service.LimitedTokenError()}
@@ -149,7 +149,7 @@ func (sec *Security) authenticate(r *http.Request) (p service.Principal, operato
 
 		var err error
 		if p, err = sec.Verify(token); err != nil {
-			return p, false, deny(formatPlain, protocol.CodeUnauthorized, err.Error())
+			return p, false, &denial{format: formatPlain, err: service.CredentialsError(err)}
 		}
 	}
 
@@ -207,11 +207,13 @@ const deniedDrainTimeout = 10 * time.Second
 // writeDenial counts, logs and sends a denial.
 func (s *server) writeDenial(w http.ResponseWriter, req *Request, route *Route, d *denial) {
 	r := req.Request
-	s.denied.Add(1)
+	if !d.err.Retriable() {
+		s.denied.Add(1)
+	}
 	s.logRejection(req, route, d.err)
 	if d.err.Code == protocol.CodeUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
-		if s.opts.Security.Failures.Fail(r.Context(), r.RemoteAddr, d.err.Text) {
+		if s.opts.Security.Failures.Fail(r.Context(), r.RemoteAddr, d.err.LogText()) {
 			w.Header().Set("Connection", "close")
 		}
 	}

@@ -28,7 +28,7 @@ func (s *server) logRejection(r *Request, route *Route, err error) {
 	case e.Code == protocol.CodeInternal:
 		r.Logger().Error().Err(err).Str("route", name).Msg("request failed")
 	case statusOf(e.Code) == http.StatusForbidden:
-		s.opts.Security.Failures.Deny(r.Logger(), r.Client.Subject).Str("route", name).Str("reason", e.Text).
+		s.opts.Security.Failures.Deny(r.Logger(), r.Client.Subject).Str("route", name).Str("reason", e.LogText()).
 			Msg("request denied")
 	default:
 		r.Logger().Debug().Str("route", name).Str("code", string(e.Code)).Msg("request rejected")

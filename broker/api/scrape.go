@@ -132,7 +132,8 @@ func (sec *Security) isAnonymous(w http.ResponseWriter, r *http.Request, level s
 
 	principal, err := sec.Verify(token)
 	if err != nil {
-		if sec.Failures.Fail(r.Context(), r.RemoteAddr, err.Error()) {
+		e := service.CredentialsError(err)
+		if !e.Retriable() && sec.Failures.Fail(r.Context(), r.RemoteAddr, e.LogText()) {
 			w.Header().Set("Connection", "close")
 		}
 		return true

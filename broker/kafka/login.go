@@ -195,7 +195,7 @@ func (c *conn) checkCredentials(message []byte) (*Session, error) {
 	case errors.Is(err, ErrBusy):
 		c.server.warn(&c.log, "busy").Err(err).Msg("closing a Kafka connection")
 	case err != nil:
-		c.server.opts.Failures.Fail(c.reading, c.socket.RemoteAddr().String(), err.Error())
+		c.server.opts.Failures.Fail(c.reading, c.socket.RemoteAddr().String(), service.CredentialsError(err).LogText())
 	}
 	return session, err
 }

@@ -259,7 +259,7 @@ func (c *conn) translate(call *service.Call, err error, retriable *kerr.Error) f
 	f := failure{code: retriable, text: e.Text}
 	switch {
 	case e.Denied():
-		c.server.opts.Failures.Deny(call.Log(), call.Subject()).Str("reason", e.Text).Msg("Kafka request denied")
+		c.server.opts.Failures.Deny(call.Log(), call.Subject()).Str("reason", e.LogText()).Msg("Kafka request denied")
 		return failure{code: kerr.TopicAuthorizationFailed, text: e.Text}
 	case e.NoLeader():
 		// This code makes the client ask for the leader again. The node reports the outage itself.

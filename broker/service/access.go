@@ -1,7 +1,9 @@
 package service
 
 import (
+	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -48,6 +50,8 @@ type Principal struct {
 	Levels []Access
 	// Denial, if not empty, tells the caller why it lacks the levels of its roles.
 	Denial string
+	// DescribeRoles, if not nil, says for the log which roles the token has, and which role grants a level.
+	DescribeRoles func(Access) string
 	// Queues, if not nil, limits the caller to producing and consuming in these queues.
 	Queues *QueueSet
 	// PushBlocked denies every request that would store data: messages, timers, KV values, dead
@@ -75,6 +79,43 @@ func (p Principal) Allows(level Access) bool {
 		return slices.Contains(p.Levels, level)
 	}
 	return false
+}
+
+// LevelError returns the error for a request that needs a level which p lacks. text is for the
+// client, unless p has a Denial.
+func (p Principal) LevelError(level Access, text string) *Error {
+	e := NewError(protocol.CodeForbidden, cmp.Or(p.Denial, text))
+	if p.DescribeRoles != nil {
+		e.Detail = p.DescribeRoles(level)
+	}
+	return e
+}
+
+// ErrNoKeys means that a token may be valid, but cannot be verified yet. It is not a failed
+// authentication: clients give up after those.
+var ErrNoKeys = errors.New("this node has not fetched the identity provider's keys yet: try again")
+
+// ClaimError rejects a correctly signed token because of the value of a claim.
+type ClaimError struct {
+	Err    error
+	Detail string // as in Error
+}
+
+func (e *ClaimError) Error() string { return e.Err.Error() }
+func (e *ClaimError) Unwrap() error { return e.Err }
+
+// CredentialsError converts an error from verifying a token or a password.
+func CredentialsError(err error) *Error {
+	if errors.Is(err, ErrNoKeys) {
+		// As for StartingError, this code says that nothing was applied and that another node may work.
+		return NewError(protocol.CodeNoLeader, err.Error())
+	}
+
+	e := NewError(protocol.CodeUnauthorized, err.Error())
+	if claim, ok := errors.AsType[*ClaimError](err); ok {
+		e.Detail = claim.Detail
+	}
+	return e
 }
 
 // QueueSet is the queues that a token may use. A nil QueueSet has all queues.

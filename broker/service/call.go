@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -126,8 +125,7 @@ func (c *Call) Require(level Access) error {
 // queues it checks only the level, and the request must check each queue that it goes on to use.
 func (c *Call) RequireIn(level Access, queues ...string) error {
 	if !c.client.Allows(level) {
-		return NewError(protocol.CodeForbidden,
-			cmp.Or(c.client.Denial, fmt.Sprintf("this request needs %s access", level)))
+		return c.client.LevelError(level, fmt.Sprintf("this request needs %s access", level))
 	}
 
 	for _, queue := range queues {

@@ -96,9 +96,18 @@ type Error struct {
 	Text       string // human-readable message
 	RetryAfter int    // seconds after which to try again; 0: no advice
 	Reason     string // more specific code, for the routes of KV, timers and the catalog
+	Detail     string // only for the log, because it may reveal settings
 }
 
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Text }
+
+// LogText returns the text, followed by the detail if there is one.
+func (e *Error) LogText() string {
+	if e.Detail == "" {
+		return e.Text
+	}
+	return e.Text + ": " + e.Detail
+}
 
 // OutcomeUnknown reports whether the request may have changed something although it failed.
 func (e *Error) OutcomeUnknown() bool {

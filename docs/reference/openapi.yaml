@@ -4895,6 +4895,7 @@ components:
         - certificate_expiring
         - certificate_reload
         - certificate_untrusted
+        - jwks_unavailable
         - node_moved
         - learner_not_promoted
         - two_voters

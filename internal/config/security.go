@@ -89,7 +89,8 @@ func SigningFromEnv(environ []string) (JWT, error) {
 		return j, l.err()
 	case !strings.HasPrefix(j.Algorithms()[0], "HS"):
 		return j, fmt.Errorf("JWT_ALGORITHM=%s accepts only tokens that are signed with a private key, "+
-			"which Queen does not have: get a token from your identity provider", j.Algorithm)
+			"which Queen does not have: get a token from your identity provider, "+
+			"or run the broker with JWT_ALGORITHM=auto and JWT_SECRET", j.Algorithm)
 	case !j.Secret.Set():
 		return j, errors.New("a token needs the broker's secret: set JWT_SECRET or JWT_SECRET_FILE, " +
 			"or run the command in the broker's environment")

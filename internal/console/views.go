@@ -97,7 +97,7 @@ func forTenant(p *health.Problem) *health.Problem {
 		health.CauseNodeFailed, health.CauseDiskFull, health.CauseDiskStalled,
 		health.CauseStale, health.CauseSinkCrashed, health.CauseDiskDamaged,
 		health.CauseDataDamaged, health.CauseRebuildNeeded, health.CauseRecordsUnreadable, health.CauseUnconfirmed,
-		health.CauseCertificateExpired:
+		health.CauseCertificateExpired, health.CauseJWKSUnavailable:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}

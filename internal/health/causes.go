@@ -13,6 +13,7 @@ const (
 	CauseCertificateExpiring  Cause = "certificate_expiring"
 	CauseCertificateReload    Cause = "certificate_reload"
 	CauseCertificateUntrusted Cause = "certificate_untrusted"
+	CauseJWKSUnavailable      Cause = "jwks_unavailable"
 	CauseNodeMoved            Cause = "node_moved"
 	CauseLearner              Cause = "learner_not_promoted"
 	CauseTwoVoters            Cause = "two_voters"
@@ -155,6 +156,9 @@ var causes = []causeSpec{
 		"Nothing can be pushed, consumed or mirrored. Start the missing nodes with their disks, or repair the " +
 			"network between them. Only if they are gone for good, recover the cluster (docs/recovery.md).",
 		"#no-leader"},
+	{CauseJWKSUnavailable, SeverityError, "No provider keys", "A node cannot verify the identity provider's tokens",
+		"Start the identity provider, or correct JWT_JWKS_URL. The node keeps trying to fetch the keys.",
+		"#identity-provider-unavailable"},
 	{CauseNodeFailed, SeverityError, "Node failed", "A node has failed",
 		"The node exits by itself. Fix the cause, then start the node again.", "#node-down"},
 	{CauseDiskStalled, SeverityError, "Disk stalled", "A node's disk does not respond",

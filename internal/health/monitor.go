@@ -75,6 +75,7 @@ type Options struct {
 	Settings     []config.SharedValue
 	Certificates []*tlsfiles.Reloader     // of this node's ports
 	Schemas      *schemaregistry.Registry // nil unless this node decodes Kafka values
+	JWKSProblem  func() string            // nil if JWT authentication is off
 
 	RosterProblem   func() string            // nil unless this node can read a lake
 	HistoryFailures func() []history.Failure // nil unless this node can read a lake

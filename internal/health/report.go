@@ -50,6 +50,7 @@ type nodeReport struct {
 	Hidden       []hiddenPartition
 	History      []history.Failure
 	Roster       string // why the node cannot update the roster
+	JWKS         string // why the node has never fetched the identity provider's keys
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
 	// CannotVote and LargePacketsLost are as in raftnode.Status.
@@ -151,6 +152,9 @@ func (mon *Monitor) report(all bool) nodeReport {
 		for i := maxProblemQueues; i < len(r.History); i++ {
 			r.History[i].Reason = "" // these queues are only counted
 		}
+	}
+	if mon.opts.JWKSProblem != nil {
+		r.JWKS = mon.opts.JWKSProblem()
 	}
 	if mon.opts.Schemas != nil {
 		r.Undecoded = mon.opts.Schemas.Undecoded()

@@ -91,6 +91,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		mon.latest.addProblems(mon.patternProblems(reports))
 		mon.latest.addProblems(agreementProblems(reports))
 		mon.latest.addProblems(certificateProblems(reports))
+		mon.latest.addProblems(jwksProblems(reports))
 		mon.latest.addProblems(undecodedProblems(reports))
 		mon.latest.addProblems(historyProblems(reports))
 		mon.latest.addProblems(rosterProblems(mon.opts.Broker.State(), reports))

@@ -98,8 +98,7 @@ func Check(ctx context.Context, c config.Config, invalid config.Errors, now func
 		add("identity provider", "JWT_ALGORITHM", func(name string) CheckResult {
 			err := jwtauth.CheckJWKS(ctx, jwt.JWKSURL, jwt.Algorithms())
 			if err != nil {
-				err = fmt.Errorf("JWT_JWKS_URL: %.500w. The provider's tokens would get 401: "+
-					"compare the settings with jwks_uri and the algorithms in its OpenID configuration", err)
+				err = fmt.Errorf("JWT_JWKS_URL: %w", err)
 			}
 			return resultOf(name, "JWT_JWKS_URL has a key for JWT_ALGORITHM="+jwt.Algorithm, err)
 		})

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"strconv"
@@ -115,6 +116,9 @@ func (n *Node) newKafkaLogin(verify func(string) (service.Principal, error)) fun
 		}
 
 		principal, err := verify(password)
+		if errors.Is(err, service.ErrNoKeys) {
+			return nil, fmt.Errorf("%w: %w", kafka.ErrBusy, err)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -29,6 +29,7 @@ import (
 	"queen/broker/kafka/schemaregistry"
 	"queen/broker/segment/encryption"
 	"queen/broker/service"
+	"queen/broker/service/jwtauth"
 	"queen/broker/service/quota"
 	"queen/broker/state"
 	"queen/internal/admin"
@@ -130,6 +131,7 @@ type Node struct {
 
 	raftTLS      func() *tls.Config       // nil if TLS between nodes is off
 	schemas      *schemaregistry.Registry // nil unless the Kafka listener decodes values
+	verifier     *jwtauth.Verifier        // nil if JWT authentication is off
 	certificates []*tlsfiles.Reloader     // of the ports with TLS
 	portMetrics  *prometheus.Registry     // the failed authentications, certificates and decoded values of all ports
 }
@@ -238,6 +240,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.openHistory(); err != nil {
 		return err
 	}
+	n.openVerifier()
 	n.monitor = n.newMonitor()
 
 	security := n.apiSecurity()
@@ -373,6 +376,9 @@ func (n *Node) newMonitor() *health.Monitor {
 	}
 	if n.sink != nil {
 		o.Sinks = n.sink
+	}
+	if n.verifier != nil {
+		o.JWKSProblem = n.verifier.Problem
 	}
 	if n.roster != nil {
 		o.RosterProblem = n.roster.Problem

@@ -28,28 +28,44 @@ func (n *Node) apiSecurity() api.Security {
 		sec.AllowedHosts = append([]string{bind}, c.AllowedHosts...)
 	}
 
-	if c.JWT.Enabled {
-		roles := map[service.Access]string{}
-		for level, role := range c.JWT.Roles() {
-			roles[service.Access(level)] = role
-		}
-		sec.Verify = jwtauth.New(jwtauth.Options{
-			Algorithms:     c.JWT.Algorithms(),
-			Secret:         c.JWT.Secret,
-			PreviousSecret: c.JWT.PreviousSecret,
-			PublicKey:      c.JWT.PublicKey,
-			JWKSURL:        c.JWT.JWKSURL,
-			Issuer:         c.JWT.Issuer,
-			Audience:       c.JWT.Audience,
-			ClockSkew:      c.JWT.ClockSkew,
-			RoleClaims:     []string{c.JWT.RolesClaim, c.JWT.RolesArrayClaim},
-			Roles:          roles,
-			QueuesClaim:    c.JWT.QueuesClaim,
-			Now:            n.opts.Now,
-			Log:            logline.Named(n.opts.Log, "auth"),
-		}).Verify
+	if n.verifier != nil {
+		sec.Verify = n.verifier.Verify
 	}
 	return sec
+}
+
+// openVerifier creates the verifier of tokens if JWT authentication is on.
+func (n *Node) openVerifier() {
+	c := n.opts.Config.Security
+	if !c.JWT.Enabled {
+		return
+	}
+
+	roles := map[service.Access]string{}
+	for level, role := range c.JWT.Roles() {
+		roles[service.Access(level)] = role
+	}
+	n.verifier = jwtauth.New(jwtauth.Options{
+		Algorithms:     c.JWT.Algorithms(),
+		Secret:         c.JWT.Secret,
+		PreviousSecret: c.JWT.PreviousSecret,
+		PublicKey:      c.JWT.PublicKey,
+		JWKSURL:        c.JWT.JWKSURL,
+		Issuer:         c.JWT.Issuer,
+		Audience:       c.JWT.Audience,
+		ClockSkew:      c.JWT.ClockSkew,
+		RoleClaims:     []string{c.JWT.RolesClaim, c.JWT.RolesArrayClaim},
+		Roles:          roles,
+		QueuesClaim:    c.JWT.QueuesClaim,
+		Now:            n.opts.Now,
+		Log:            logline.Named(n.opts.Log, "auth"),
+	})
+
+	ctx, cancel := n.untilStopping()
+	n.serving.Go(func() {
+		defer cancel()
+		n.verifier.Run(ctx)
+	})
 }
 
 // newAuthGuard returns the guard that counts and throttles failed authentications on a port, and

@@ -5,6 +5,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/rsa"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +20,9 @@ import (
 
 	"github.com/MicahParks/jwkset"
 	"github.com/golang-jwt/jwt/v5"
+
+	"queen/broker/service"
+	"queen/internal/base/retry"
 )
 
 const (
@@ -40,6 +44,7 @@ type keyCache struct {
 
 	mu          sync.Mutex                // held during a fetch
 	lastAttempt atomic.Pointer[time.Time] // when the last fetch ended
+	lastError   atomic.Pointer[error]     // of the last fetch that failed
 }
 
 // keySet is the result of one fetch.
@@ -58,16 +63,29 @@ type publicKey struct {
 
 func newKeyCache(opts Options) *keyCache {
 	c := &keyCache{opts: opts}
-	c.refresh()
+	c.refresh(context.Background())
 	return c
 }
 
+// retryFirstFetch fetches the keys until it has succeeded once, or until ctx ends.
+func (c *keyCache) retryFirstFetch(ctx context.Context) {
+	for c.current.Load() == nil && retry.Sleep(ctx, minFetchInterval) == nil {
+		c.mu.Lock()
+		c.refresh(ctx)
+		c.mu.Unlock()
+	}
+}
+
 // find returns the keys that fit a token's algorithm and, if it names one, its key ID. The only
-// possible error is ErrUnknownKey.
+// possible errors are ErrUnknownKey and service.ErrNoKeys.
 func (c *keyCache) find(token *jwt.Token) (any, error) {
 	// An idle node has not looked for removed keys, perhaps for days, so all its requests wait for the fetch.
 	wasIdle := c.opts.Now().Sub(*c.lastAttempt.Load()) > maxKeyAge+fetchTimeout
 	set := c.current.Load()
+	if set == nil {
+		return nil, service.ErrNoKeys // without waiting for a provider that may hang
+	}
+
 	key, err := set.find(token)
 	if err != nil || wasIdle {
 		c.mu.Lock()
@@ -77,16 +95,12 @@ func (c *keyCache) find(token *jwt.Token) (any, error) {
 	}
 	defer c.mu.Unlock()
 	if c.opts.Now().Sub(*c.lastAttempt.Load()) >= minFetchInterval {
-		c.refresh()
+		c.refresh(context.Background())
 	}
 	return c.current.Load().find(token)
 }
 
 func (s *keySet) find(token *jwt.Token) (any, error) {
-	if s == nil {
-		return nil, ErrUnknownKey
-	}
-
 	var found jwt.VerificationKeySet
 	id, hasID := token.Header["kid"]
 	for _, k := range s.keys {
@@ -101,17 +115,21 @@ func (s *keySet) find(token *jwt.Token) (any, error) {
 }
 
 // refresh replaces the keys, or logs why it cannot. The caller holds mu.
-func (c *keyCache) refresh() {
-	set, err := fetchKeys(context.Background(), c.opts.JWKSURL)
+func (c *keyCache) refresh(ctx context.Context) {
+	set, err := fetchKeys(ctx, c.opts.JWKSURL)
 	now := c.opts.Now()
 	defer c.lastAttempt.Store(&now) // after the keys, for a request that reads both without mu
 	if err != nil {
+		c.lastError.Store(&err)
 		c.opts.Log.Warn().Err(err).Msg("cannot fetch JWT_JWKS_URL: only keys that were fetched earlier are accepted")
 		return
 	}
 
 	set.fetched = now
 	old := c.current.Swap(set)
+	if old == nil && c.lastError.Load() != nil {
+		c.opts.Log.Info().Msg("fetched the identity provider's keys")
+	}
 	if len(set.ignored) > 0 && (old == nil || !slices.Equal(old.ignored, set.ignored)) {
 		c.opts.Log.Warn().Strs("reasons", set.ignored).Msg("ignoring keys of JWT_JWKS_URL")
 	}
@@ -122,17 +140,19 @@ func (c *keyCache) refresh() {
 func CheckJWKS(ctx context.Context, address string, algorithms []string) error {
 	set, err := fetchKeys(ctx, address)
 	if err != nil {
-		return err
+		return fmt.Errorf("%.500w. The provider's tokens would get 503 until this node can fetch "+
+			"the jwks_uri of its OpenID configuration", err)
 	}
 
-	found := set.ignored
+	found := append([]string{"no key fits JWT_ALGORITHM"}, set.ignored...)
 	for _, k := range set.keys {
 		if slices.ContainsFunc(k.algorithms, func(alg string) bool { return slices.Contains(algorithms, alg) }) {
 			return nil
 		}
 		found = append(found, fmt.Sprintf("key %.80q is for %s", k.id, k.algorithms[0]))
 	}
-	return errors.New(strings.Join(append([]string{"no key fits JWT_ALGORITHM"}, found...), "; "))
+	return fmt.Errorf("%.500s. The provider's tokens would get 401: "+
+		"compare the settings with jwks_uri and the algorithms in its OpenID configuration", strings.Join(found, "; "))
 }
 
 // fetchKeys fails unless the response is a JWKS, so that an error page cannot revoke the keys. A
@@ -141,6 +161,9 @@ func fetchKeys(ctx context.Context, address string) (*keySet, error) {
 	body, err := download(ctx, address)
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err // the URL may contain credentials
+	}
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return nil, fmt.Errorf("%w: set SSL_CERT_FILE to a PEM file with the certificate of the provider's CA", err)
 	}
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@
 package jwtauth
 
 import (
+	"context"
 	"crypto"
 	"encoding/json"
 	"errors"
@@ -32,7 +33,7 @@ type Error string
 
 func (e Error) Error() string { return string(e) }
 
-// All errors of Verify.
+// The reasons why Verify rejects a token.
 const (
 	ErrMalformed    Error = "Bad token header"
 	ErrAlgorithm    Error = "Unsupported token algorithm"
@@ -85,11 +86,11 @@ type Options struct {
 type Verifier struct {
 	opts   Options
 	parser *jwt.Parser
-	jwks   *keyCache // nil without a URL
+	jwks   *keyCache // nil without a URL, or if only HMAC is accepted
 }
 
 // New returns a Verifier, and fetches the JWKS if a URL is set. A failed fetch is logged, and
-// retried when a token needs a key, so that a node can start while the identity provider is down.
+// retried by Run, so that a node can start while the identity provider is down.
 func New(opts Options) *Verifier {
 	v := &Verifier{
 		opts: opts,
@@ -97,14 +98,30 @@ func New(opts Options) *Verifier {
 		parser: jwt.NewParser(jwt.WithJSONNumber(), jwt.WithIssuedAt(),
 			jwt.WithLeeway(opts.ClockSkew), jwt.WithTimeFunc(opts.Now)),
 	}
-	if opts.JWKSURL != "" {
+	needsPublicKey := func(alg string) bool { return !strings.HasPrefix(alg, "HS") }
+	if opts.JWKSURL != "" && slices.ContainsFunc(opts.Algorithms, needsPublicKey) {
 		v.jwks = newKeyCache(opts)
 	}
 	return v
 }
 
+// Run returns once the JWKS has been fetched or ctx has ended. From then on, Verify keeps the keys current.
+func (v *Verifier) Run(ctx context.Context) {
+	if v.jwks != nil {
+		v.jwks.retryFirstFetch(ctx)
+	}
+}
+
+// Problem returns why the JWKS has never been fetched, or "".
+func (v *Verifier) Problem() string {
+	if v.jwks == nil || v.jwks.current.Load() != nil {
+		return ""
+	}
+	return fmt.Sprintf("%.500v", *v.jwks.lastError.Load())
+}
+
 // Verify returns the caller that a token identifies, in the default tenant. A valid token without a
-// known role has no access level. All errors have the type Error.
+// known role has no access level. Every error matches an Error, or is service.ErrNoKeys.
 func (v *Verifier) Verify(text string) (service.Principal, error) {
 	token, err := v.parser.Parse(text, v.configuredKey)
 	wrongKey := errors.Is(err, ErrUnknownKey) || errors.Is(err, jwt.ErrTokenSignatureInvalid)
@@ -135,9 +152,9 @@ func (v *Verifier) Verify(text string) (service.Principal, error) {
 
 	switch {
 	case v.opts.Issuer != "" && claims["iss"] != v.opts.Issuer:
-		return service.Principal{}, ErrIssuer
+		return service.Principal{}, claimError(ErrIssuer, claims, "iss", "JWT_ISSUER", v.opts.Issuer)
 	case v.opts.Audience != "" && !claimContains(claims["aud"], v.opts.Audience):
-		return service.Principal{}, ErrAudience
+		return service.Principal{}, claimError(ErrAudience, claims, "aud", "JWT_AUDIENCE", v.opts.Audience)
 	case len(p.Subject) > maxSubjectBytes:
 		return service.Principal{}, ErrSubject
 	}
@@ -148,11 +165,36 @@ func (v *Verifier) Verify(text string) (service.Principal, error) {
 		}
 	}
 	slices.Sort(p.Levels)
+	p.DescribeRoles = func(level service.Access) string { return v.describeRoles(claims, level) }
 
 	if err := v.limitToQueues(&p, claims); err != nil {
 		return service.Principal{}, ErrQueues
 	}
 	return p, nil
+}
+
+func claimError(reason Error, claims jwt.MapClaims, name, setting, want string) error {
+	detail := fmt.Sprintf("%s, and %s is %q", describeClaim(claims, name), setting, want)
+	return &service.ClaimError{Err: reason, Detail: detail}
+}
+
+func (v *Verifier) describeRoles(claims jwt.MapClaims, level service.Access) string {
+	var found []string
+	for _, name := range v.opts.RoleClaims {
+		found = append(found, describeClaim(claims, name))
+	}
+	return fmt.Sprintf("%s, and the request needs the role %q",
+		strings.Join(slices.Compact(found), ", "), v.opts.Roles[level])
+}
+
+// describeClaim shows a claim of a correctly signed token for the log, on one line of limited length.
+func describeClaim(claims jwt.MapClaims, path string) string {
+	claim := findClaim(claims, path)
+	if claim == nil {
+		return path + " is missing"
+	}
+	text, _ := json.Marshal(claim) // the claim was parsed from JSON
+	return fmt.Sprintf("%s is %.200s", path, text)
 }
 
 // limitToQueues applies the claim that lists a token's queues to p, which has the levels of its roles.
@@ -297,11 +339,13 @@ func claimContains(claim any, want string) bool {
 }
 
 // translateError converts an error of the parser.
-func translateError(err error) Error {
+func translateError(err error) error {
 	var own Error
 	switch {
 	case errors.As(err, &own):
 		return own
+	case errors.Is(err, service.ErrNoKeys):
+		return service.ErrNoKeys
 	case errors.Is(err, jwt.ErrTokenUnverifiable):
 		return ErrAlgorithm
 	case errors.Is(err, jwt.ErrTokenSignatureInvalid):

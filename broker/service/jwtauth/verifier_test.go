@@ -10,6 +10,7 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -159,7 +160,7 @@ func TestClaims(t *testing.T) {
 		p, err := v.Verify(sign(t, "HS256", []byte(sharedSecret), nil, claims))
 		granted := p.Subject == "7" &&
 			slices.Equal(p.Levels, []service.Access{service.AccessReadOnly, service.AccessWriteOnly})
-		if err != c.want || granted != (c.want == nil) {
+		if !errors.Is(err, c.want) || granted != (c.want == nil) {
 			t.Errorf("%s=%v: got %+v, %v, want %v", c.claim, c.value, p, err, c.want)
 		}
 	}
@@ -294,6 +295,7 @@ func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
 	opts.JWKSURL = provider.URL + "/?key=hunter2"
 	opts.Now = func() time.Time { return clock }
 	opts.Log = zerolog.New(&logs)
+	published.Store(1)
 	v := New(opts)
 
 	for _, step := range []struct {
@@ -304,8 +306,8 @@ func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
 		want              error
 		fetches           int32
 	}{
-		{"down at startup", 0, 0, 1, 8, ErrUnknownKey, 1},
-		{"back", 5 * time.Second, 1, 1, 8, nil, 2},
+		{"fetched at startup", 0, 1, 1, 8, nil, 1},
+		{"unknown key in an outage", 5 * time.Second, 0, 9, 8, ErrUnknownKey, 2},
 		{"unknown key", 5 * time.Second, 1, 9, 8, ErrUnknownKey, 3},
 		{"too soon", 4 * time.Second, 2, 2, 8, ErrUnknownKey, 3},
 		{"rotated", time.Second, 2, 2, 8, nil, 4},

@@ -52,6 +52,10 @@ func TestCheckNeedsAKeyOfTheIdentityProvider(t *testing.T) {
 	sh.Expect(cli.ExitOK, "check", "ok identity provider")
 	sh.With("JWT_ALGORITHM=ES256").Expect(cli.ExitFailed, "check", "FAILED identity provider", `key "k" is for EdDSA`)
 	sh.With("JWT_JWKS_URL=http://127.0.0.1:1").Expect(cli.ExitFailed, "check", "JWT_JWKS_URL", "connection refused")
+
+	private := httptest.NewTLSServer(provider.Config.Handler)
+	defer private.Close()
+	sh.With("JWT_JWKS_URL="+private.URL).Expect(cli.ExitFailed, "check", "set SSL_CERT_FILE", "would get 503")
 }
 
 func TestCheck(t *testing.T) {
@@ -221,5 +225,5 @@ func TestTokenFitsTheSettingsOfTheBroker(t *testing.T) {
 	inside.Expect(cli.ExitUsage, "token --ttl 0s", "at least 1s")
 	inside.Expect(cli.ExitUsage, "token --subject "+strings.Repeat("x", 256), "may have 255")
 	client.Expect(cli.ExitConfig, "token", "set JWT_SECRET or JWT_SECRET_FILE")
-	client.With(clitest.JWTSecret, "JWT_ALGORITHM=RS256").Expect(cli.ExitConfig, "token", "identity provider")
+	client.With(clitest.JWTSecret, "JWT_ALGORITHM=RS256").Expect(cli.ExitConfig, "token", "JWT_ALGORITHM=auto")
 }
