@@ -83,10 +83,7 @@ type columnStat[T any] struct {
 	Value  T     `avro:"value"`
 }
 
-// addBounds records the bounds of a column that has no nulls.
 func (f *dataFile) addBounds(column int32, lower, upper []byte) {
-	f.ValueCounts = append(f.ValueCounts, columnStat[int64]{Column: column, Value: f.Records})
-	f.NullCounts = append(f.NullCounts, columnStat[int64]{Column: column})
 	f.Lower = append(f.Lower, columnStat[[]byte]{Column: column, Value: lower})
 	f.Upper = append(f.Upper, columnStat[[]byte]{Column: column, Value: upper})
 }

@@ -9,22 +9,34 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// addTypedBounds records the counts and bounds of typed columns. stats is nil, or describes each
-// column in a number of records that include those of the file.
+// addStats records the counts of the file's columns, and the bounds of its typed columns. stats is
+// nil, or describes each typed column in a number of records that include those of the file.
 //
-// An object of a per-partition window thus gets the bounds of its whole window, as for ts. Iceberg
-// allows bounds that are too wide. But a count must be exact, so the object gets counts only if the
-// window has no NULL or only NULLs.
-func (f *dataFile) addTypedBounds(columns []sinkapi.LakeColumn, stats []sinkapi.ColumnStats, records int64) {
+// Iceberg makes all counts optional, but DuckDB 1.4 takes a missing count for 0: without a value
+// count, IS NOT NULL skips the file. So every column gets its value count, which includes NULLs.
+//
+// A null count must be exact. The payload gets none, because the format allows a NULL there, and a
+// window's manifest does not count those. In an object of a per-partition window, a typed column
+// gets a null count only if the window has no NULL or only NULLs. Bounds may be too wide, so such
+// an object gets the bounds of its whole window, as for ts.
+func (f *dataFile) addStats(columns []sinkapi.LakeColumn, stats []sinkapi.ColumnStats, records int64) {
+	for _, c := range fixedFields() {
+		f.ValueCounts = append(f.ValueCounts, columnStat[int64]{Column: int32(c.ID), Value: f.Records})
+		if c.Required {
+			f.NullCounts = append(f.NullCounts, columnStat[int64]{Column: int32(c.ID)})
+		}
+	}
+	for _, c := range columns {
+		f.ValueCounts = append(f.ValueCounts, columnStat[int64]{Column: int32(c.ID), Value: f.Records})
+	}
+
 	for i, s := range stats {
 		id := int32(columns[i].ID)
 		if f.Records == records || s.Nulls == 0 || s.Nulls == records {
-			f.ValueCounts = append(f.ValueCounts, columnStat[int64]{Column: id, Value: f.Records})
 			f.NullCounts = append(f.NullCounts, columnStat[int64]{Column: id, Value: min(s.Nulls, f.Records)})
 		}
 		if lower, upper := typedBounds(columns[i].Type, s); upper != nil {
-			f.Lower = append(f.Lower, columnStat[[]byte]{Column: id, Value: lower})
-			f.Upper = append(f.Upper, columnStat[[]byte]{Column: id, Value: upper})
+			f.addBounds(id, lower, upper)
 		}
 	}
 }

@@ -33,8 +33,14 @@ func typedEntry(
 		t.Fatal(err)
 	}
 
-	if i := len(file.NullCounts) - 1; file.NullCounts[i].Column == sinkapi.FirstColumnID {
-		counts = fmt.Sprint(file.NullCounts[i].Value, " of ", file.ValueCounts[i].Value)
+	if got := fmt.Sprint(file.ValueCounts); got != "[{1 10} {2 10} {3 10} {4 10} {5 10} {6 10}]" {
+		t.Errorf("the value counts are %s, want 10 for every column", got)
+	}
+	if got := fmt.Sprint(file.NullCounts[:4]); got != "[{1 0} {2 0} {3 0} {4 0}]" {
+		t.Errorf("the null counts of the required columns are %s", got)
+	}
+	for _, nulls := range file.NullCounts[4:] { // a count for the payload would show here too
+		counts += fmt.Sprint(nulls.Value, " of ", file.Records)
 	}
 	if i := len(file.Lower) - 1; file.Lower[i].Column == sinkapi.FirstColumnID {
 		bounds = string(file.Lower[i].Value) + ".." + string(file.Upper[i].Value)

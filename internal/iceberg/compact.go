@@ -364,7 +364,7 @@ func (w *versionWriter) replace(
 
 	file.Partition.Day = dayOf(minTS)
 	file.addBounds(tsColumn, longBound(int64(minTS)), longBound(int64(maxTS)))
-	file.addTypedBounds(w.schema, c.Stats, file.Records)
+	file.addStats(w.schema, c.Stats, file.Records)
 	w.next.Files++
 	w.next.Bytes += c.Bytes
 	w.compacted = &file

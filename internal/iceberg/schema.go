@@ -46,14 +46,18 @@ type field struct {
 	hints string // the end of Doc
 }
 
-func (s schema) fields() []field {
-	fields := slices.Grow([]field{
+func fixedFields() []field {
+	return []field{
 		{ID: partitionColumn, Name: "partition", Required: true, Type: sinkapi.String},
 		{ID: offsetColumn, Name: "offset", Required: true, Type: sinkapi.Long},
 		{ID: 3, Name: "transaction_id", Required: true, Type: sinkapi.String},
 		{ID: tsColumn, Name: "ts", Required: true, Type: sinkapi.Timestamp},
 		{ID: 5, Name: "payload", Type: sinkapi.String},
-	}, len(s))
+	}
+}
+
+func (s schema) fields() []field {
+	fields := slices.Grow(fixedFields(), len(s))
 	for _, c := range s {
 		fields = append(fields, field{ID: c.ID, Name: c.Name, Type: c.Type, Doc: describe(c)})
 	}

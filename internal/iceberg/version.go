@@ -18,7 +18,7 @@ import (
 // writer whenever the encoded bytes change (TestVersionsMatchGoldenBytes then fails). If an open
 // intent has another value, the publisher abandons the intent and does not reuse its version
 // number.
-const writer = 5
+const writer = 6
 
 // These limits affect the output.
 const (
@@ -204,7 +204,7 @@ func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, wi
 		file.addBounds(offsetColumn, longBound(o.FirstOffset), longBound(o.LastOffset))
 	}
 	file.addBounds(tsColumn, longBound(int64(window.MinTS)), longBound(int64(window.MaxTS)))
-	file.addTypedBounds(window.Columns, window.Stats, window.Records)
+	file.addStats(window.Columns, window.Stats, window.Records)
 	w.next.Records += o.Records
 	w.next.Files++
 	w.next.Bytes += o.Bytes

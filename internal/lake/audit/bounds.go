@@ -67,7 +67,7 @@ func compareValues(t sinkapi.ColumnType, a, b []byte) int {
 
 func doubleOf(value []byte) float64 { return math.Float64frombits(binary.LittleEndian.Uint64(value)) }
 
-// entryAgreesWith checks the counts and bounds of the typed columns in an entry. A reader skips an object by
+// entryAgreesWith checks an entry's counts, and the bounds of its typed columns. A reader skips an object by
 // them, so a wrong bound would hide records. They must follow from the stats in columns. Those stats may
 // cover more than the entry's object: a window with 1,000 records can have an object with 10 of them, and
 // records is then 1,000. An entry need not have any count or bound.
@@ -81,9 +81,12 @@ func entryAgreesWith(e lake.FileEntry, columns []lake.Column, records int64) boo
 
 	ok := true
 	for _, n := range e.File.Values {
-		ok = ok && holds(n.Column, func(lake.Column) bool { return n.Value == e.File.Records })
+		ok = ok && n.Value == e.File.Records
 	}
 	for _, n := range e.File.Nulls {
+		if n.Column < sinkapi.FirstColumnID { // the columns up to ts are required, and nothing counts NULL payloads
+			ok = ok && n.Column <= tsColumn && n.Value == 0
+		}
 		ok = ok && holds(n.Column, func(c lake.Column) bool {
 			isKnown := records == e.File.Records || c.Stats.Nulls == 0 || c.Stats.Nulls == records
 			return isKnown && n.Value == min(c.Stats.Nulls, e.File.Records)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"queen/internal/iceberg"
+	"queen/internal/lake"
 	"queen/stages/sinkapi"
 )
 
@@ -65,5 +66,27 @@ func TestBoundsThatReadersWouldMisreadAreWrong(t *testing.T) {
 		isBound(minusZero, sinkapi.Double, minusZero, true) ||
 		isBound(longBound(0), sinkapi.Double, longBound(0), false) {
 		t.Error("accepted a cut upper bound, half a character, or only one of the two zeros")
+	}
+}
+
+func TestCountsOfFixedColumnsAreChecked(t *testing.T) {
+	type counts = []lake.ValueCount
+	for name, c := range map[string]struct {
+		values, nulls counts
+		want          bool
+	}{
+		"no counts, as from an earlier build": {want: true},
+		"true counts":                         {values: counts{{Column: 5, Value: 10}}, nulls: counts{{Column: 3}}, want: true},
+		"too few values":                      {values: counts{{Column: 5}}},
+		"NULLs in a required column":          {nulls: counts{{Column: 3, Value: 10}}},
+		"a guess about the payload":           {nulls: counts{{Column: 5}}},
+	} {
+		var e lake.FileEntry
+		e.File.Records = 10
+		e.File.Values = c.values
+		e.File.Nulls = c.nulls
+		if got := entryAgreesWith(e, nil, 10); got != c.want {
+			t.Errorf("%s: got %v", name, got)
+		}
 	}
 }
