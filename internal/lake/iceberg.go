@@ -21,6 +21,7 @@ import (
 
 	"queen/internal/base/human"
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/upload/s3client"
 )
 
@@ -122,6 +123,31 @@ func ListTables(ctx context.Context, store Store, o Options) ([]*TableKeys, erro
 			"and that the sink runs with QUEEN_S3_ICEBERG=true", o.Prefix)
 	}
 	return tables.sorted(), nil
+}
+
+// FindTable returns the table of o.Queue without listing the store. Without o.Tenant, that is the
+// table of the default tenant. Its only file is the metadata file that the version hint names.
+func FindTable(ctx context.Context, store Store, o Options) (*TableKeys, error) {
+	tenant, err := record.ParseTenantID(cmp.Or(o.Tenant, record.DefaultTenant.String()))
+	if err != nil {
+		return nil, err
+	}
+	t := &TableKeys{
+		Root:   sinkstate.TableRoot(o.Prefix, tenant, o.Queue),
+		Tenant: tenant.String(),
+		Name:   sinkstate.TableName(o.Queue),
+	}
+
+	hint, err := readLimited(ctx, store, t.Key(HintName), maxTableFile)
+	if err != nil {
+		return nil, err
+	}
+	version, err := strconv.ParseInt(string(hint), 10, 64)
+	if err != nil {
+		return nil, Damagef(t.Key(HintName), "has %.30q, which is not a version", hint)
+	}
+	t.Files = []TableFile{{Object: Object{Key: t.MetadataKey(version)}, Kind: MetadataFile, Version: version}}
+	return t, nil
 }
 
 // newestVersionWith returns the highest version whose metadata file satisfies match, or 0.
@@ -303,6 +329,9 @@ func IsMissing(err error) bool {
 
 // IsNotFound reports whether err is the answer of a Store for a missing object.
 func IsNotFound(err error) bool { return errors.Is(err, fs.ErrNotExist) || s3client.IsNotFound(err) }
+
+// IsAccessDenied reports whether err is the answer of a Store whose keys lack a permission.
+func IsAccessDenied(err error) bool { return s3client.IsAccessDenied(err) }
 
 // TableReader reads the files of one table. It opens files directly instead of looking them up in
 // the listing, because the listing may lack a file that was written while the listing ran.

@@ -136,14 +136,7 @@ func Attach(
 		return fmt.Errorf("%s reads Iceberg tables only through the catalog: add --broker", reader)
 	}
 
-	lastWindows, err := lake.NewReader(store, o.Options).LastWindows(ctx)
-	if err != nil {
-		return err
-	}
-	tables, err := lake.ListTables(ctx, store, o.Options)
-	if err != nil && len(lastWindows) == 0 {
-		return fmt.Errorf("%w, and %w", ErrNoWindow, err)
-	}
+	tables, lastWindows, err := findTables(ctx, store, o.Options)
 	if err != nil {
 		return err
 	}
@@ -224,6 +217,29 @@ func Attach(
 
 	_, err = io.WriteString(to, b.String())
 	return err
+}
+
+// findTables returns the selected tables, and the result of lake.Reader.LastWindows. Keys that are
+// limited to one table cannot list the bucket. The last window of that table's queue is then unknown.
+func findTables(ctx context.Context, store lake.Store, o lake.Options) ([]*lake.TableKeys, map[string]uint64, error) {
+	lastWindows, err := lake.NewReader(store, o).LastWindows(ctx)
+	if lake.IsAccessDenied(err) && o.Queue != "" {
+		table, err := lake.FindTable(ctx, store, o)
+		if err != nil {
+			return nil, nil, fmt.Errorf("the keys cannot list the bucket, so --queue and --tenant must name "+
+				"a published table that they can read: %w", err)
+		}
+		return []*lake.TableKeys{table}, nil, nil
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+
+	tables, err := lake.ListTables(ctx, store, o)
+	if err != nil && len(lastWindows) == 0 {
+		err = fmt.Errorf("%w, and %w", ErrNoWindow, err)
+	}
+	return tables, lastWindows, err
 }
 
 // readTableColumns returns the typed columns of a table, given the table's properties.
