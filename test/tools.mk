@@ -7,6 +7,7 @@ GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
 ICEBERG_VERSION     := 1.12.0
 KCAT_VERSION        := 1.7.1
+KEYCLOAK_VERSION    := 26.7.3
 REGISTRY_VERSION    := 2.3.1.Final
 RUST_CLIENT_VERSION := 2.7.0
 WEBHOOKS_VERSION    := 7.6.1
@@ -84,6 +85,15 @@ bin/kafka/registry/ready:
 		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy -DoutputDirectory="$(CURDIR)/$(@D)" \
 		-Dartifact=io.apicurio:apicurio-registry-app:$(REGISTRY_VERSION):tar.gz:all
 	cd $(@D) && tar -xzf *.tar.gz && rm *.tar.gz && mv *-runner.jar runner.jar
+	touch $@
+
+bin/keycloak/ready:
+	rm -rf $(@D)
+	mvn --batch-mode --quiet --strict-checksums --file test/kafka/pom.xml \
+		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy -DoutputDirectory="$(CURDIR)/$(@D)" \
+		-Dartifact=org.keycloak:keycloak-quarkus-dist:$(KEYCLOAK_VERSION):tar.gz
+	cd $(@D) && tar -xzf *.tar.gz --strip-components 1 && rm *.tar.gz
+	$(@D)/bin/kc.sh build --db dev-mem
 	touch $@
 
 # Real data, for the tests of automatic columns.
