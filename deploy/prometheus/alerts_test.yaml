@@ -564,6 +564,21 @@ tests:
               summary: n1 cannot use the new files of its client certificate.
               description: Run queen status, and correct the files before the node restarts.
 
+  - name: a node alerts until it has the identity provider's keys
+    interval: 1m
+    input_series:
+      - series: queen_jwks_unavailable{job="queen", instance="n1"}
+        values: 1x4 0x4
+    alert_rule_test:
+      - alertname: QueenJWKSUnavailable
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen, instance: n1}
+            exp_annotations:
+              summary: n1 cannot verify the identity provider's tokens.
+              description: Start the provider, or correct JWT_JWKS_URL. The node's log has the reason.
+      - {alertname: QueenJWKSUnavailable, eval_time: 6m, exp_alerts: []}
+
   - name: a restored cluster alerts until it is confirmed
     interval: 1m
     input_series:

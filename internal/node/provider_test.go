@@ -46,6 +46,9 @@ func TestTokenIsNotRejectedBeforeTheProvidersKeysAreFetched(t *testing.T) {
 			t.Errorf("the %s port has counted a failed authentication", port)
 		}
 	}
+	if !strings.Contains(metrics, "\nqueen_jwks_unavailable 1") {
+		t.Error("the metrics do not show the problem")
+	}
 	overview := withRole(t, n, "admin").expect(t, 200, "GET", "/api/v1/console/overview", "")
 	if !strings.Contains(overview, "jwks_unavailable") || !strings.Contains(overview, "status 404") {
 		t.Errorf("overview: %s", overview)

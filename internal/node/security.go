@@ -36,6 +36,16 @@ func (n *Node) apiSecurity() api.Security {
 
 // openVerifier creates the verifier of tokens if JWT authentication is on.
 func (n *Node) openVerifier() {
+	n.portMetrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "queen_jwks_unavailable",
+		Help: "1 if the node has not fetched a key from JWT_JWKS_URL yet, so that the provider's tokens get 503.",
+	}, func() float64 {
+		if n.verifier != nil && n.verifier.Problem() != "" {
+			return 1
+		}
+		return 0
+	}))
+
 	c := n.opts.Config.Security
 	if !c.JWT.Enabled {
 		return

@@ -117,6 +117,9 @@ func (s *keySet) find(token *jwt.Token) (any, error) {
 // refresh replaces the keys, or logs why it cannot. The caller holds mu.
 func (c *keyCache) refresh(ctx context.Context) {
 	set, err := fetchKeys(ctx, c.opts.JWKSURL)
+	if err == nil && len(set.keys) == 0 && c.current.Load() == nil { // there is no key to revoke yet
+		err = errors.New(strings.Join(append([]string{"the response has no usable key"}, set.ignored...), "; "))
+	}
 	now := c.opts.Now()
 	defer c.lastAttempt.Store(&now) // after the keys, for a request that reads both without mu
 	if err != nil {
@@ -151,7 +154,7 @@ func CheckJWKS(ctx context.Context, address string, algorithms []string) error {
 		}
 		found = append(found, fmt.Sprintf("key %.80q is for %s", k.id, k.algorithms[0]))
 	}
-	return fmt.Errorf("%.500s. The provider's tokens would get 401: "+
+	return fmt.Errorf("%.500s. The provider's tokens would be rejected: "+
 		"compare the settings with jwks_uri and the algorithms in its OpenID configuration", strings.Join(found, "; "))
 }
 

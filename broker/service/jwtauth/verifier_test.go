@@ -275,6 +275,10 @@ func TestOddKeysAndResponsesLeaveOtherKeysValid(t *testing.T) {
 	if _, err := v.Verify(token); err != ErrUnknownKey {
 		t.Errorf("after the last key was removed: %v", err)
 	}
+	restarted := New(v.opts)
+	if _, err := restarted.Verify(token); !errors.Is(err, service.ErrNoKeys) || restarted.Problem() == "" {
+		t.Errorf("after a start without a key: %v, and the problem %q", err, restarted.Problem())
+	}
 }
 
 func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {

@@ -144,6 +144,15 @@ groups:
           summary: "{{ $labels.instance }} cannot use the new files of its {{ $labels.port }} certificate."
           description: Run queen status, and correct the files before the node restarts.
 
+      - alert: QueenJWKSUnavailable
+        expr: queen_jwks_unavailable == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot verify the identity provider's tokens."
+          description: Start the provider, or correct JWT_JWKS_URL. The node's log has the reason.
+
       - alert: QueenMetricsIncomplete
         expr: max by (job) (queen_metrics_incomplete) == 1
         for: 15m
