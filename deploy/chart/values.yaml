@@ -50,7 +50,7 @@ settings:
   QUEEN_MAX_CONNECTIONS: 2000
   QUEEN_MAX_PARTITIONS: 500000
 
-# Further variables, volumes and mounts of the broker's container, as in a pod. Use them for secret settings.
+# Further variables, volumes and mounts of the broker and of gc, as in a pod. Use them for secret settings.
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
@@ -115,6 +115,15 @@ backup:
   # that it outlasts the release. It needs room for keep + 1 backups.
   existingClaim: ""
   keep: 7
+
+# Runs `queen lake gc --delete`, which removes the superseded metadata of Iceberg tables.
+gc:
+  # In cron's format and in UTC, such as "0 4 * * *". Empty means never.
+  schedule: ""
+  # A Secret with the keys access-key and secret-key. Without it, the job uses the brokers' credentials.
+  existingSecret: ""
+  # Longer than your longest query.
+  minAge: 24h
 
 restore:
   # Makes the release restore a backup instead of running a cluster. The value is a file on

@@ -34,7 +34,8 @@ type manifest struct {
 		VolumeClaimTemplates []struct {
 			Spec struct{ Resources resources }
 		} `yaml:"volumeClaimTemplates"`
-		Groups []struct{ Name string }
+		JobTemplate struct{ Spec struct{ Template yaml.Node } } `yaml:"jobTemplate"`
+		Groups      []struct{ Name string }
 	}
 }
 
@@ -105,6 +106,9 @@ func TestChartRejectsBadValues(t *testing.T) {
 		"monitoring.podMonitor=true":              "monitoring.existingSecret is not set",
 		"backup.schedule=@daily":                  "backup.existingClaim is not set",
 		"backup.schedule=nightly":                 "schedule",
+		"gc.schedule=@daily":                      "there is no lake",
+		withBucket + ",gc.schedule=nightly":       "schedule",
+		"gc.minAge=1d":                            "minAge",
 		"backup.keep=0":                           "keep",
 		"restore.file=newest":                     "backup.existingClaim is not set",
 		"settings.QUEEN_RAFT_PEERS=1=a:1/a:2":     "is set by the chart",
@@ -153,15 +157,20 @@ func TestChartRendersTheAlerts(t *testing.T) {
 	}
 }
 
-func TestSystemdAcceptsTheUnit(t *testing.T) {
+func TestSystemdAcceptsTheUnits(t *testing.T) {
 	needTools(t)
 	program, err := os.Executable() // systemd checks that the program exists
 	check(t, err)
-	unit := strings.ReplaceAll(readFile(t, "deploy/systemd/queen.service"), "/usr/local/bin/queen", program)
-	path := writeFile(t, t.TempDir(), "queen.service", unit)
+	dir := t.TempDir()
+	verify := exec.Command("systemd-analyze", "verify")
+	for _, name := range []string{"queen.service", "queen-gc.service", "queen-gc.timer"} {
+		unit := strings.ReplaceAll(readFile(t, "deploy/systemd/"+name), "/usr/local/bin/queen", program)
+		verify.Args = append(verify.Args, writeFile(t, dir, name, unit))
+	}
+
 	// An unknown directive is only a warning.
-	out, err := exec.Command("systemd-analyze", "verify", path).CombinedOutput()
-	if err != nil || strings.Contains(string(out), "queen.service") {
+	out, err := verify.CombinedOutput()
+	if err != nil || strings.Contains(string(out), "queen") {
 		t.Errorf("systemd-analyze: %v\n%s", err, out)
 	}
 }

@@ -120,12 +120,19 @@ func startMinIO(t testing.TB, installed string) *Store {
 	s := &Store{url: "http://" + address, accessKey: AccessKey, secretKey: SecretKey}
 	s.waitReady(t)
 
-	// A second user would need MinIO's admin API, so the stranger is a session with a narrow policy.
+	s.Stranger = s.KeysWithPolicy(t, `{"Version":"2012-10-17","Statement":[`+
+		`{"Effect":"Allow","Action":["s3:GetObject"],"Resource":["arn:aws:s3:::other/*"]}]}`)
+	return s
+}
+
+// KeysWithPolicy returns credentials that MinIO limits to a policy, as arguments for Env.With. They are
+// temporary, because a second user would need MinIO's admin API.
+func (s *Store) KeysWithPolicy(t testing.TB, policy string) []string {
+	t.Helper()
 	request := &sts.AssumeRoleInput{
 		RoleArn:         aws.String("arn:minio:iam:::role/ignored"),
-		RoleSessionName: aws.String("stranger"),
-		Policy: aws.String(`{"Version":"2012-10-17","Statement":[` +
-			`{"Effect":"Allow","Action":["s3:GetObject"],"Resource":["arn:aws:s3:::other/*"]}]}`),
+		RoleSessionName: aws.String("limited"),
+		Policy:          &policy,
 	}
 	var session *sts.AssumeRoleOutput
 	Eventually(t, time.Minute, func() (bool, string) { // MinIO loads its accounts after it starts to serve
@@ -134,12 +141,11 @@ func startMinIO(t testing.TB, installed string) *Store {
 		return err == nil, fmt.Sprint(err)
 	})
 
-	s.Stranger = []string{
+	return []string{
 		"QUEEN_S3_ACCESS_KEY", *session.Credentials.AccessKeyId,
 		"QUEEN_S3_SECRET_KEY", *session.Credentials.SecretAccessKey,
 		"QUEEN_S3_SESSION_TOKEN", *session.Credentials.SessionToken,
 	}
-	return s
 }
 
 const garageConfig = `metadata_dir = "%[1]s/meta"

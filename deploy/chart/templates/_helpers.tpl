@@ -87,6 +87,19 @@ QUEEN_CA_FILE: /etc/queen/tls/ca.crt
 {{- end }}
 {{- end }}
 
+{{/* The settings that open the bucket. The argument has the fields of .Values.bucket. */}}
+{{- define "queen.bucketSettings" -}}
+QUEEN_S3_BUCKET: {{ quote .name }}
+QUEEN_S3_ENDPOINT: {{ quote .endpoint }}
+QUEEN_S3_REGION: {{ quote .region }}
+QUEEN_S3_PREFIX: {{ quote .prefix }}
+QUEEN_S3_PATH_STYLE: {{ .pathStyle }}
+{{- if .existingSecret }}
+QUEEN_S3_ACCESS_KEY_FILE: /etc/queen/bucket/access-key
+QUEEN_S3_SECRET_KEY_FILE: /etc/queen/bucket/secret-key
+{{- end }}
+{{- end }}
+
 {{/* The broker's settings that follow from other values than .Values.settings. */}}
 {{- define "queen.derivedSettings" -}}
 {{- $name := include "queen.name" . }}
@@ -99,16 +112,8 @@ QUEEN_ENCRYPTION_KEY_FILE: /etc/queen/secrets/encryption-key
 {{- with .Values.bucket }}
 {{- if .name }}
 QUEEN_S3_EMBEDDED: true
-QUEEN_S3_BUCKET: {{ quote .name }}
-QUEEN_S3_ENDPOINT: {{ quote .endpoint }}
-QUEEN_S3_REGION: {{ quote .region }}
-QUEEN_S3_PREFIX: {{ quote .prefix }}
-QUEEN_S3_PATH_STYLE: {{ .pathStyle }}
 QUEEN_S3_QUEUES: {{ quote .queues }}
-{{- if .existingSecret }}
-QUEEN_S3_ACCESS_KEY_FILE: /etc/queen/bucket/access-key
-QUEEN_S3_SECRET_KEY_FILE: /etc/queen/bucket/secret-key
-{{- end }}
+{{ include "queen.bucketSettings" . }}
 {{- end }}
 {{- end }}
 {{- if .Values.kafka.enabled }}

@@ -24,6 +24,9 @@
 {{- if and .Values.monitoring.podMonitor (not .Values.monitoring.existingSecret) }}
 {{- fail "monitoring.existingSecret is not set: name a Secret whose key token is from `queen token --role metrics`" }}
 {{- end }}
+{{- if and .Values.gc.schedule (not .Values.bucket.name) }}
+{{- fail "gc.schedule is set, but there is no lake: set bucket.name, or unset the schedule" }}
+{{- end }}
 {{- $readsClaim := and $restoring (ne $restoring "-") }}
 {{- if and (or .Values.backup.schedule $readsClaim) (not .Values.backup.existingClaim) }}
 {{- fail "backup.existingClaim is not set: name the PersistentVolumeClaim that holds the backups" }}
