@@ -14,17 +14,17 @@ import (
 	"queen/test/harness"
 )
 
-// example returns the first block in the given language under a heading of docs/queries.md.
-func example(t *testing.T, anchor, language string) string {
+// example returns the first block in the given language under a heading of a page in docs.
+func example(t *testing.T, page, anchor, language string) string {
 	t.Helper()
 	block := regexp.MustCompile("(?s)```" + language + "\n(.*?);?\n```")
-	for _, section := range docs.Sections("queries.md") {
+	for _, section := range docs.Sections(page) {
 		match := block.FindStringSubmatch(section.Text)
 		if section.Anchor == anchor && match != nil {
 			return match[1]
 		}
 	}
-	t.Fatalf("docs/queries.md#%s has no block of %s", anchor, language)
+	t.Fatalf("docs/%s#%s has no block of %s", page, anchor, language)
 	return ""
 }
 
@@ -47,12 +47,15 @@ func TestCommonQueries(t *testing.T) {
 		`{"flight":12,"departed":1768262400000}`, `{"flight":7,"departed":1768262400000}`)
 
 	// Invoice 1 is updated, 2 is deleted, 3 is deleted without a tombstone, and 4 is deleted and created again.
+	lsn := 100
 	change := func(id int, op, total string) *kgo.Record {
+		lsn++
 		r := &kgo.Record{Key: fmt.Appendf(nil, `{"id":%d}`, id)}
 		if op == "d" {
-			r.Value = fmt.Appendf(nil, `{"before":{"id":%d},"after":null,"op":"d"}`, id)
+			r.Value = fmt.Appendf(nil, `{"before":{"id":%d},"after":null,"op":"d","source":{"lsn":%d}}`, id, lsn)
 		} else if op != "tombstone" {
-			r.Value = fmt.Appendf(nil, `{"before":null,"after":{"id":%d,"total":%s},"op":%q}`, id, total, op)
+			r.Value = fmt.Appendf(nil, `{"before":null,"after":{"id":%d,"total":%s},"op":%q,"source":{"lsn":%d}}`,
+				id, total, op, lsn)
 		}
 		return r
 	}
@@ -61,6 +64,14 @@ func TestCommonQueries(t *testing.T) {
 		change(2, "c", "2.25"), change(2, "d", ""), change(2, "tombstone", ""),
 		change(3, "c", "3.25"), change(3, "d", ""),
 		change(4, "c", "4.25"), change(4, "d", ""), change(4, "tombstone", ""), change(4, "c", "0.5"))
+
+	// Partitions overtake each other: the TRUNCATE at 201 arrives after invoice 6, and before invoice 5.
+	lsn = 199
+	before := change(5, "c", "5.25")
+	lsn = 201
+	l.produce(t, "truncated", change(6, "c", "6.25"))
+	l.produce(t, "truncated", kgo.StringRecord(`{"op":"t","source":{"lsn":201}}`))
+	l.produce(t, "truncated", before, kgo.StringRecord(`{"op":"t","source":{"lsn":150}}`))
 
 	l.restart(t, daysAgo(today, 1, "10:00:00"))
 	l.produce(t, "orders",
@@ -75,7 +86,7 @@ func TestCommonQueries(t *testing.T) {
 		`{"order_id":4,"status":"new","items":[{"sku":"rice","qty":1.5,"price":0.125}]}`)
 
 	yesterday := strings.NewReplacer("2026-10-02", l.day).Replace
-	wait := strings.Fields(yesterday(example(t, "read-only-new-records", "sh")))
+	wait := strings.Fields(yesterday(example(t, "queries.md", "read-only-new-records", "sh")))
 	l.queen(t, append(wait[1:], "--broker", l.broker.URL)...)
 
 	for _, engine := range []string{"duckdb", "clickhouse", "spark", "trino"} {
@@ -85,7 +96,7 @@ func TestCommonQueries(t *testing.T) {
 			r.execute(t, l.ddl(t, engine, target), "")
 			want := func(anchor string, rows [][]string) {
 				t.Helper()
-				r.check(t, wantCells(yesterday(example(t, anchor, "sql")), rows))
+				r.check(t, wantCells(yesterday(example(t, "queries.md", anchor, "sql")), rows))
 			}
 
 			want(engine, [][]string{
@@ -94,6 +105,11 @@ func TestCommonQueries(t *testing.T) {
 			want("latest-state-per-key",
 				[][]string{{"1", "delivered"}, {"2", "lost"}, {"3", "cancelled"}, {"4", "new"}})
 			want("debezium", [][]string{{"1", null}, {"4", "0.5"}})
+			debezium := strings.ReplaceAll(example(t, "queries.md", "debezium", "sql"),
+				"shop_public_invoices", "truncated")
+			partition := strings.ReplaceAll(example(t, "queries.md", "read-one-partition", "sql"), "cust-7", "0")
+			r.check(t, wantCells(debezium, [][]string{{"6", "6.25"}}),
+				wantCells(partition+" AND status = 'lost'", [][]string{{"2", "lost"}}))
 			if engine == "duckdb" {
 				want("events-per-day",
 					[][]string{{"2026-01-12", "XY12", "2"}, {"2026-01-13", "XY12", "1"}, {"2026-01-13", "XY7", "1"}})

@@ -119,7 +119,6 @@ func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
 	psql.run(t, nil, "UPDATE invoices SET total = -total WHERE id % 10 = 0; DELETE FROM invoices WHERE id <= 50")
 	worker = g.serve(t, "connect-distributed.sh")
 	g.waitForInvoices(t, psql)
-	stop(t, worker)
 
 	mustEqual(t, "the guide's query", g.run(t, "shop_public_invoices"), "c 300", "d 50", "r 1000", "u 130")
 	latest := regexp.MustCompile("(?s)### Debezium\n.*?```sql\n(.*?)```").
@@ -133,6 +132,8 @@ func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
 		"SELECT count(*) FROM (DESCRIBE lake) WHERE column_name SIMILAR TO '(before|after)__.*'"), "50")
 	mustEqual(t, "the snapshot in columns",
 		g.query(t, "SELECT count(DISTINCT kafka_key), sum(after__total) FROM lake WHERE op = 'r'"), "1000 500750.0")
+	g.checkTruncateAndToast(t, psql, latest)
+	stop(t, worker)
 	harness.MustBeClean(t, g.lake, g.broker.URL)
 
 	mustEqual(t, "the lake's queues", g.query(t, "SELECT DISTINCT queue FROM lake"), topic)
@@ -147,6 +148,25 @@ func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
 	harness.Eventually(t, timeLimit, func() (bool, string) {
 		found := strings.Join(g.findInLake(t, password), " ")
 		return found == "connect-configs", "the password is in: " + found
+	})
+}
+
+// checkTruncateAndToast empties the table, and then updates two rows with a large value: the first with
+// the default replica identity, and the second as the guide advises. latest is the guide's query.
+func (g *guide) checkTruncateAndToast(t *testing.T, psql client, latest string) {
+	psql.run(t, nil, `INSERT INTO invoices VALUES (2000, 1); TRUNCATE invoices;
+		INSERT INTO invoices SELECT id, 1, (SELECT string_agg(md5(n::text), '') FROM generate_series(1, 300) n)
+			FROM generate_series(100, 102) id`)
+	psql.run(t, nil, "ALTER TABLE invoices REPLICA IDENTITY DEFAULT; UPDATE invoices SET total = 2 WHERE id = 100")
+	psql.run(t, nil, "ALTER TABLE invoices REPLICA IDENTITY FULL; UPDATE invoices SET total = 3 WHERE id = 101")
+
+	latest = strings.Replace(latest, "after__total", "after__total, left(after__note_c, 28)", 1)
+	script := writeFile(t, readFile(t, filepath.Join(g.dir, "views.sql")), latest)
+	note := psql.run(t, nil, "SELECT DISTINCT left(note_c, 28) FROM invoices")[0]
+	want := "100 2.0 __debezium_unavailable_value, 101 3.0 " + note + ", 102 1.0 " + note
+	harness.Eventually(t, timeLimit, func() (bool, string) {
+		got := strings.Join(sorted(g.shell().run(t, nil, "duckdb < "+script)), ", ")
+		return got == want, fmt.Sprintf("the latest state is %.300s, want %s", got, want)
 	})
 }
 
