@@ -152,7 +152,8 @@ console: .venv/ready ## test the console and `queen status` (needs chromium; SCR
 stores: $(STORES:%=bin/stores/%/ready) .venv/ready ## run Queen MQ's guide, crash points and error advice against MinIO, Garage and Ceph (needs micromamba, apt-get; STORES=garage picks one)
 	cd test && $(LONG) QUEEN_TEST_STORES="$(STORES)" $(GO) test -count=1 -parallel 4 -timeout 20m -v -run '^TestStores$$' ./e2e
 
-compat: bin/countries/ready bin/iceberg/fixture/ready bin/keycloak/ready bin/tweets/ready bin/webhooks/ready
+compat: bin/countries/ready bin/iceberg/duckdb-lts/ready bin/iceberg/fixture/ready bin/stores/minio/ready
+compat: bin/keycloak/ready bin/tweets/ready bin/webhooks/ready
 compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, Maven, micromamba, npm)
 	cd test && $(GO) test -count=1 -timeout 60m -v ./compat
 
@@ -180,6 +181,7 @@ chaos-checks: ## test the clock, the audits and the growth check that chaos and 
 	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./internal/cli/serve
 	cd test && $(GO) test -count=1 -skip '^(TestChaos|TestSoak)$$' ./chaos
 
+deploy-tools: bin/stores/minio/ready
 deploy-tools: bin/deploy-tools/ready $(PROMTOOL) ## download the programs of the next two targets (needs micromamba, apt-get)
 
 deploy-files: deploy-tools build ## check the chart, the alerts, the systemd unit and the workflows without running them
@@ -248,7 +250,7 @@ package: release $(CYCLONEDX) ## add SBOMs, the systemd unit and a chart for the
 	for binary in $(PLATFORMS:%=dist/queen-$(VERSION)-%); do \
 		$(CYCLONEDX) bin -json -std -version v$(VERSION) -output $$binary.cdx.json $$binary || exit; \
 	done
-	cp deploy/systemd/queen.service dist
+	cp deploy/systemd/* dist
 	cp -R deploy/chart dist/chart
 	sed 's|^  repository: ""|  repository: $(REPOSITORY)|' deploy/chart/values.yaml > dist/chart/values.yaml
 	helm package dist/chart --version $(VERSION) --app-version $(VERSION) --destination dist

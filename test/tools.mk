@@ -116,7 +116,9 @@ bin/tweets/ready:
 bin/kafka/Client.class: test/kafka/Client.java bin/kafka/jars/ready
 	javac -proc:none -cp 'bin/kafka/jars/*' -d $(@D) $<
 
+bin/iceberg/duckdb-lts/ready: test/compat/duckdb-lts.txt
 bin/kafka/venv/ready: test/kafka/requirements.txt
+bin/iceberg/duckdb-lts/ready bin/kafka/venv/ready:
 	rm -rf $(@D)
 	$(PYTHON) -m venv $(@D)
 	$(@D)/bin/pip install --quiet --retries 10 -r $<

@@ -29,6 +29,10 @@ func startSession(t *testing.T, bins harness.Binaries, reader string) *session {
 	if err == nil && reader == "duckdb" {
 		python = fallback
 	}
+	if reader == "duckdb-lts" {
+		python = bins.Root + "/bin/iceberg/duckdb-lts/bin/python"
+		reader = "duckdb"
+	}
 
 	cmd := exec.Command(python, "-B", filepath.Join(bins.Root, "test", "compat", "tables.py"), reader)
 	cmd.Dir = t.TempDir()

@@ -75,11 +75,11 @@ func TestCountsOfFixedColumnsAreChecked(t *testing.T) {
 		values, nulls counts
 		want          bool
 	}{
-		"no counts, as from an earlier build": {want: true},
-		"true counts":                         {values: counts{{Column: 5, Value: 10}}, nulls: counts{{Column: 3}}, want: true},
-		"too few values":                      {values: counts{{Column: 5}}},
-		"NULLs in a required column":          {nulls: counts{{Column: 3, Value: 10}}},
-		"a guess about the payload":           {nulls: counts{{Column: 5}}},
+		"an earlier build":           {want: true},
+		"true counts":                {values: counts{{Column: 5, Value: 10}}, nulls: counts{{Column: 3}}, want: true},
+		"too few values":             {values: counts{{Column: 5}}},
+		"NULLs in a required column": {nulls: counts{{Column: 3, Value: 10}}},
+		"a guess about the payload":  {nulls: counts{{Column: 5}}},
 	} {
 		var e lake.FileEntry
 		e.File.Records = 10
