@@ -72,6 +72,8 @@ func TestCommonQueries(t *testing.T) {
 	l.produce(t, "truncated", change(6, "c", "6.25"))
 	l.produce(t, "truncated", kgo.StringRecord(`{"op":"t","source":{"lsn":201}}`))
 	l.produce(t, "truncated", before, kgo.StringRecord(`{"op":"t","source":{"lsn":150}}`))
+	l.produce(t, "truncated", // from an incremental snapshot
+		kgo.KeyStringRecord(`{"id":7}`, `{"after":{"id":7,"total":7.25},"op":"r","source":{"lsn":null}}`))
 
 	l.restart(t, daysAgo(today, 1, "10:00:00"))
 	l.produce(t, "orders",
@@ -108,7 +110,7 @@ func TestCommonQueries(t *testing.T) {
 			debezium := strings.ReplaceAll(example(t, "queries.md", "debezium", "sql"),
 				"shop_public_invoices", "truncated")
 			partition := strings.ReplaceAll(example(t, "queries.md", "read-one-partition", "sql"), "cust-7", "0")
-			r.check(t, wantCells(debezium, [][]string{{"6", "6.25"}}),
+			r.check(t, wantCells(debezium, [][]string{{"6", "6.25"}, {"7", "7.25"}}),
 				wantCells(partition+" AND status = 'lost'", [][]string{{"2", "lost"}}))
 			if engine == "duckdb" {
 				want("events-per-day",
