@@ -92,7 +92,8 @@ func (k *kafka) backfill(t *testing.T, store *harness.Gateway) sample {
 
 // mirror mirrors a topic with a new connector, whose consumer group starts at the first record.
 func (k *kafka) mirror(
-	t *testing.T, store *harness.Gateway, topic string, measure func(*testing.T, []*harness.Process, func() bool) sample,
+	t *testing.T, store *harness.Gateway, topic string,
+	measure func(*testing.T, []*harness.Process, func() bool) sample,
 ) sample {
 	k.connectors++
 	url := fmt.Sprint(k.workerURL, "/connectors/run-", k.connectors)
