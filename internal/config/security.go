@@ -211,8 +211,9 @@ func securitySettings() []Setting {
 		},
 		{
 			Env: "JWT_ROLES_CLAIM", Scope: Broker, Shared: true, Default: "role",
-			Purpose: "the claim that holds a token's roles, such as `scope`, or a path such as `realm_access.roles`",
-			field:   func(c *Config) any { return &c.Security.JWT.RolesClaim },
+			Purpose: "the claim that holds a token's roles, such as `scope`, or a path such as " +
+				"`resource_access.queen.roles`",
+			field: func(c *Config) any { return &c.Security.JWT.RolesClaim },
 		},
 		{
 			Env: "JWT_ROLES_ARRAY_CLAIM", Scope: Broker, Shared: true, Default: "roles",

@@ -171,6 +171,10 @@ func TestKeycloakWorksAsTheGuideSays(t *testing.T) {
 		// This is the mistake that the guide warns of.
 		careless := harness.StartBroker(t, t.TempDir(), settings.With("JWT_AUDIENCE", "queen"))
 		k.run(t, backup+wiki+" --broker "+careless.URL)
+
+		// Now the wiki begins to use Queen. Its token has the right audience, but no role.
+		k.run(t, "app=$(kcadm.sh get clients -r acme -q clientId=wiki | jq -r '.[0].id')\n"+guide("default-client-scopes"))
+		k.mustFail(t, backup+k.loginAlice(t, "wiki", "openid"), "lacks the claim queues")
 	})
 
 	t.Run("a private CA", func(t *testing.T) {

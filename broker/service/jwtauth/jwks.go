@@ -117,6 +117,9 @@ func (s *keySet) find(token *jwt.Token) (any, error) {
 // refresh replaces the keys, or logs why it cannot. The caller holds mu.
 func (c *keyCache) refresh(ctx context.Context) {
 	set, err := fetchKeys(ctx, c.opts.JWKSURL)
+	if ctx.Err() != nil {
+		return // the node is stopping
+	}
 	if err == nil && len(set.keys) == 0 && c.current.Load() == nil { // there is no key to revoke yet
 		err = errors.New(strings.Join(append([]string{"the response has no usable key"}, set.ignored...), "; "))
 	}
@@ -124,7 +127,11 @@ func (c *keyCache) refresh(ctx context.Context) {
 	defer c.lastAttempt.Store(&now) // after the keys, for a request that reads both without mu
 	if err != nil {
 		c.lastError.Store(&err)
-		c.opts.Log.Warn().Err(err).Msg("cannot fetch JWT_JWKS_URL: only keys that were fetched earlier are accepted")
+		effect := "only keys that were fetched earlier are accepted"
+		if c.current.Load() == nil {
+			effect = "the provider's tokens get 503 until a retry succeeds"
+		}
+		c.opts.Log.Warn().Err(err).Msg("cannot fetch JWT_JWKS_URL: " + effect)
 		return
 	}
 

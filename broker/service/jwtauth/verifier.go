@@ -17,6 +17,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
@@ -165,7 +166,7 @@ func (v *Verifier) Verify(text string) (service.Principal, error) {
 		}
 	}
 	slices.Sort(p.Levels)
-	p.DescribeRoles = func(level service.Access) string { return v.describeRoles(claims, level) }
+	p.DescribeRoles = v.rolesDescriber(claims)
 
 	if err := v.limitToQueues(&p, claims); err != nil {
 		return service.Principal{}, ErrQueues
@@ -178,13 +179,26 @@ func claimError(reason Error, claims jwt.MapClaims, name, setting, want string) 
 	return &service.ClaimError{Err: reason, Detail: detail}
 }
 
-func (v *Verifier) describeRoles(claims jwt.MapClaims, level service.Access) string {
-	var found []string
-	for _, name := range v.opts.RoleClaims {
-		found = append(found, describeClaim(claims, name))
+// rolesDescriber returns a token's Principal.DescribeRoles. One Kafka request can be denied for each of
+// 10,000 topics, so the claims are encoded only once.
+func (v *Verifier) rolesDescriber(claims jwt.MapClaims) func(service.Access) string {
+	found := sync.OnceValue(func() string {
+		var texts []string
+		for _, name := range v.opts.RoleClaims {
+			texts = append(texts, describeClaim(claims, name))
+		}
+		return strings.Join(slices.Compact(texts), ", ")
+	})
+
+	return func(level service.Access) string {
+		roles := v.opts.Roles
+		text := fmt.Sprintf("%s, and the request needs the role %q", found(), roles[level])
+		if level == service.AccessReadOnly { // a Kafka client without a role gets no further than reading metadata
+			text += fmt.Sprintf(" (a consumer needs %q, and a producer %q)",
+				roles[service.AccessConsume], roles[service.AccessWriteOnly])
+		}
+		return text
 	}
-	return fmt.Sprintf("%s, and the request needs the role %q",
-		strings.Join(slices.Compact(found), ", "), v.opts.Roles[level])
 }
 
 // describeClaim shows a claim of a correctly signed token for the log, on one line of limited length.
@@ -209,6 +223,9 @@ func (v *Verifier) limitToQueues(p *service.Principal, claims jwt.MapClaims) (er
 		}
 
 		if !p.Allows(service.AccessAdmin) {
+			if len(p.Levels) > 0 {
+				p.DescribeRoles = nil // the roles are not the cause of a denial
+			}
 			readsMetrics := p.Allows(service.AccessMetrics)
 			p.Levels = nil
 			if readsMetrics {
@@ -307,7 +324,7 @@ func CheckExclusions(entries []string) error {
 	return nil
 }
 
-// findClaim returns the claim at a path such as realm_access.roles, or nil. A dot may also be part
+// findClaim returns the claim at a path such as resource_access.queen.roles, or nil. A dot may also be part
 // of a name, as in https://example.com/roles.
 func findClaim(claims map[string]any, path string) any {
 	claim := claims[path]

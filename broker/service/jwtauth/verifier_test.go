@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -236,6 +237,51 @@ func TestNamedQueuesClaimIsRequired(t *testing.T) {
 		if got := fmt.Sprint(p.Levels) + p.Queues.Claim(); got != c.want {
 			t.Errorf("%q in %v: got %s, %v, want %s", c.name, c.claims, got, err, c.want)
 		}
+	}
+}
+
+func TestDenialNamesItsCauseForTheLog(t *testing.T) {
+	opts := testOptions()
+	opts.Secret = sharedSecret
+	opts.RoleClaims = []string{"role", "role"}
+	opts.QueuesClaim = "q"
+	opts.Roles = map[service.Access]string{
+		service.AccessReadOnly: "r", service.AccessConsume: "c", service.AccessWriteOnly: "w",
+	}
+	verify := func(claims fields) service.Principal {
+		p, err := New(opts).Verify(sign(t, "HS256", []byte(sharedSecret), nil, claims))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return p
+	}
+
+	for _, c := range []struct {
+		claims fields
+		level  service.Access
+		want   string
+	}{
+		{fields{"role": "c", "q": "a"}, service.AccessWriteOnly, `role is "c", and the request needs the role "w"`},
+		{fields{"role": "typo"}, service.AccessConsume, `role is "typo", and the request needs the role "c"`},
+		{fields{"role": "c"}, service.AccessConsume, ""}, // only the queues are missing
+		{fields{"q": "a"}, service.AccessReadOnly,
+			`role is missing, and the request needs the role "r" (a consumer needs "c", and a producer "w")`},
+	} {
+		if got := verify(c.claims).LevelError(c.level, "").Detail; got != c.want {
+			t.Errorf("%v: got %q, want %q", c.claims, got, c.want)
+		}
+	}
+
+	// The claim is encoded once, so further denials allocate less than its size.
+	p := verify(fields{"q": "a", "role": slices.Repeat([]string{"some-group"}, 1000)})
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range 1000 {
+		_ = p.LevelError(service.AccessConsume, "")
+	}
+	runtime.ReadMemStats(&after)
+	if each := (after.TotalAlloc - before.TotalAlloc) / 1000; each > 5000 {
+		t.Errorf("each denial allocates %d bytes", each)
 	}
 }
 
