@@ -661,10 +661,14 @@ func TestRosterIsReportedByAClusterThatHasMirroredWithoutIt(t *testing.T) {
 
 	f.restart(f.settings...)
 	f.expectDetail("roster []", "again on empty directories")
-	f.send("101")
-	if text := f.call(200, "POST", protocol.ResumePath, `{}`); !strings.Contains(text, "roster of another cluster") {
-		t.Errorf("a resume: %s", text)
+	expectRefusal := func(request string) {
+		if text := f.call(200, "POST", protocol.ResumePath, request); !strings.Contains(text, "roster of another cluster") {
+			t.Errorf("the resume %s: %s", request, text)
+		}
 	}
+	expectRefusal(`{"queue":"orders"}`) // which this cluster does not have yet
+	f.send("101")
+	expectRefusal(`{}`)
 	f.startEmpty()
 	f.expectAll("0=1")
 }

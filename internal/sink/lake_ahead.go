@@ -286,21 +286,19 @@ func (s *Sink) resumeQueue(
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
 
+	refusal := s.roster.CheckResume(name, req.AcceptLoss)
 	location := s.output.spec.Location()
 	pointer.Series = pointer.NextSeries(location, sinkapi.OriginResume)
 	info, exists := s.catalog.Find(name)
 	if exists {
 		excluded, err := comparer.ListSkipped(ctx, result, info.ID, lake, position.Position, last)
-		if req.AcceptLoss && errors.Is(err, resume.ErrNotInLake) {
-			err = nil
-		}
-		if err := errors.Join(err, s.roster.CheckResume(name, req.AcceptLoss)); err != nil {
-			return err
+		if !req.AcceptLoss || !errors.Is(err, resume.ErrNotInLake) {
+			refusal = errors.Join(err, refusal)
 		}
 		pointer.Series = pointer.ResumedSeries(location, position.Pointer.SeriesIn(location).History(), excluded)
 	}
-	if req.DryRun {
-		return nil
+	if refusal != nil || req.DryRun {
+		return refusal
 	}
 
 	// MarkResumed writes an object that warns readers that offsets may repeat. Write it before
