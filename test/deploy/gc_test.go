@@ -88,7 +88,9 @@ func TestScheduledGCRemovesSupersededMetadata(t *testing.T) {
 	values := "gc.schedule=0 4 * * *,gc.minAge=0s,bucket.prefix=prod,bucket.pathStyle=true," +
 		"bucket.name=" + bucket.Name + ",bucket.endpoint=" + bucket.URL + ",settings.QUEEN_S3_ICEBERG=true," +
 		"extraEnv[0].name=QUEEN_S3_SESSION_TOKEN,extraEnv[0].value=" + limited["QUEEN_S3_SESSION_TOKEN"]
-	expectRemoval(gcJob(t, limited, values, "bucket.existingSecret=sink,gc.existingSecret=queen-gc"))
+	const sinkRole = "settings.QUEEN_S3_ROLE_ARN=arn:aws:iam::123456789012:role/lake," +
+		"extraEnv[1].name=QUEEN_S3_EXTERNAL_ID,extraEnv[1].value=of-the-sink"
+	expectRemoval(gcJob(t, limited, values, sinkRole, "bucket.existingSecret=sink,gc.existingSecret=queen-gc"))
 	expectRemoval(gcJob(t, limited, values, "bucket.existingSecret=queen-gc"))
 
 	if len(render(t, "CronJob", withBucket))+len(render(t, "CronJob", values, "restore.file=-")) > 0 {

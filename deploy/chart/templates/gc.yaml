@@ -2,6 +2,13 @@
 {{- $name := include "queen.name" . }}
 {{- $secret := default .Values.bucket.existingSecret .Values.gc.existingSecret }}
 {{- $bucket := set (deepCopy .Values.bucket) "existingSecret" $secret }}
+{{- /* A key of its own must not assume the sink's role, which may not delete. */}}
+{{- $role := list "QUEEN_S3_ROLE_ARN" "QUEEN_S3_EXTERNAL_ID" "QUEEN_S3_EXTERNAL_ID_FILE" }}
+{{- $omitted := .Values.gc.existingSecret | empty | ternary list $role }}
+{{- $settings := deepCopy .Values.settings }}
+{{- range $omitted }}
+{{- $_ := unset $settings . }}
+{{- end }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -31,9 +38,11 @@ spec:
               # The broker's settings and extras may name a role, a proxy or a CA that the bucket needs.
               env:
                 {{- include "queen.bucketSettings" $bucket | fromYaml | include "queen.env" | trim | nindent 16 }}
-                {{- include "queen.env" .Values.settings | trim | nindent 16 }}
-                {{- with .Values.extraEnv }}
-                {{- toYaml . | nindent 16 }}
+                {{- include "queen.env" $settings | trim | nindent 16 }}
+                {{- range .Values.extraEnv }}
+                {{- if not (has .name $omitted) }}
+                {{- list . | toYaml | nindent 16 }}
+                {{- end }}
                 {{- end }}
               resources:
                 requests:
