@@ -295,6 +295,9 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	l.sql.Options = l.options
 	summary, err := sql.DDL(ctx, l.store, l.sql, engine, l.location, &text)
 	bar.Close()
+	if lake.IsAccessDenied(err) && l.options.Queue != "" {
+		return fmt.Errorf("%w. If these keys are limited to the queue's Iceberg table, add --iceberg", err)
+	}
 	if err != nil {
 		return err
 	}
