@@ -56,7 +56,7 @@ func TestNullFiltersInDuckDBLTS(t *testing.T) {
 	lts.check(t, checks...)
 	lts.check(t, wantCount("n IS NULL", 1)) // the known mistake: only the merged window has a null count
 	lts.must(t, "execute", example(t, "reference/lake.md", "duckdb-14", "sql"))
-	lts.check(t, wantCount("n IS NULL", 6))
+	lts.check(t, wantCount("n IS NULL", 6), wantCount("payload->>'n' = '1'", 4))
 }
 
 // testdata/writer5 is a bucket whose table writer 5 has published. Never write it again with a later build.
@@ -144,11 +144,15 @@ func TestPolicyForOneTableSufficesToConnect(t *testing.T) {
 		s.check(t, c.want)
 	}
 
-	for _, other := range []string{"salaries", "orders --tenant 00000000-0000-0000-0000-000000000002"} {
-		cmd := exec.Command(l.bins.Queen, strings.Fields(strings.Replace(command, "orders", other, 1))[1:]...)
+	for _, c := range []struct{ from, to, want string }{
+		{"orders", "salaries", "403"},
+		{"orders", "orders --tenant 00000000-0000-0000-0000-000000000002", "403"},
+		{"--iceberg", "", "add --iceberg"}, // a view of the objects has to list them
+	} {
+		cmd := exec.Command(l.bins.Queen, strings.Fields(strings.Replace(command, c.from, c.to, 1))[1:]...)
 		cmd.Env = l.env.List()
-		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "403") {
-			t.Errorf("--queue %s: %v\n%s", other, err, out)
+		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), c.want) {
+			t.Errorf("%s: %v\n%s", cmd, err, out)
 		}
 	}
 }

@@ -111,6 +111,7 @@ func TestCommonQueries(t *testing.T) {
 				"shop_public_invoices", "truncated")
 			partition := strings.ReplaceAll(example(t, "queries.md", "read-one-partition", "sql"), "cust-7", "0")
 			r.check(t, wantCells(debezium, [][]string{{"6", "6.25"}, {"7", "7.25"}}),
+				wantCells(strings.ReplaceAll(debezium, "source__lsn", "ts"), [][]string{{"7", "7.25"}}),
 				wantCells(partition+" AND status = 'lost'", [][]string{{"2", "lost"}}))
 			if engine == "duckdb" {
 				want("events-per-day",
