@@ -660,15 +660,35 @@ func TestRosterIsReportedByAClusterThatHasMirroredWithoutIt(t *testing.T) {
 	}
 
 	f.restart(f.settings...)
-	f.expectDetail("roster []", "again on empty directories")
-	expectRefusal := func(request string) {
-		if text := f.call(200, "POST", protocol.ResumePath, request); !strings.Contains(text, "roster of another cluster") {
-			t.Errorf("the resume %s: %s", request, text)
+	const byName = `{"queue":"orders"}` // which this cluster does not have yet
+	expectResume := func(request, want string) {
+		t.Helper()
+		if text := f.call(200, "POST", protocol.ResumePath, request); !strings.Contains(text, want) {
+			t.Errorf("the resume %s lacks %q: %s", request, want, text)
 		}
 	}
-	expectRefusal(`{"queue":"orders"}`) // which this cluster does not have yet
+	expectResume(byName, "roster of another cluster") // without waiting for the node to look by itself
+	f.expectDetail("roster []", "again on empty directories")
+
+	f.store.Script(fakes3.Rule{Op: "get", Key: rosterKey, Status: 403, Code: "AccessDenied"})
+	expectResume(byName, "cannot tell whether the roster")
+
+	// A key that cannot list gets the same 403 if there is no roster. It must still be able to resume.
+	text := f.roster()
+	f.store.Delete(rosterKey)
+	f.store.Script(fakes3.Rule{Op: "list", Status: 403, Code: "AccessDenied"})
+	response := f.call(200, "POST", protocol.ResumePath, `{"queue":"orders","dryRun":true}`)
+	if strings.Contains(response, `"error"`) || !strings.Contains(response, `"lakeK":1`) {
+		t.Errorf("a resume without a roster: %s", response)
+	}
+	f.store.ClearRules()
+
+	f.putRoster("damaged")
+	expectResume(byName, "not a valid roster")
+	f.putRoster(text)
+
 	f.send("101")
-	expectRefusal(`{}`)
+	expectResume(`{}`, "roster of another cluster")
 	f.startEmpty()
 	f.expectAll("0=1")
 }

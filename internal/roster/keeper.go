@@ -72,7 +72,6 @@ type Keeper struct {
 	hasLooked atomic.Bool // this process has read the roster and acted on it, or has found that there is none
 	isSinkUp  atomic.Bool // the sink has reached the bucket
 	problem   atomic.Pointer[string]
-	foreign   atomic.Pointer[roster] // the stored roster, if it belongs to a cluster that this one does not replace
 }
 
 // New returns a Keeper. It sends no request.
@@ -281,10 +280,7 @@ func (k *Keeper) adopt(ctx context.Context, stored *roster) (view, error) {
 	if v.isTakingOver && stored.Cluster != v.self && (!k.hasLooked.Load() || !v.recovery.Unconfirmed()) {
 		queues = slices.Sorted(maps.Keys(stored.Queues))
 	}
-	if !v.knows(stored.Cluster) {
-		k.foreign.Store(stored)
-	} else {
-		k.foreign.Store(nil)
+	if v.knows(stored.Cluster) {
 		if err := k.load(ctx, v, stored, queues); err != nil {
 			return v, fmt.Errorf("load the queues of %s: %w", k.key(), err)
 		}

@@ -1,11 +1,14 @@
 package roster
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"queen/broker/state"
 	"queen/stages/record"
+	"queen/upload/s3client"
 )
 
 // progress says how far a queue of the lost cluster has come back.
@@ -39,16 +42,57 @@ func (k *Keeper) progressOf(queue string) (p progress, _ error) {
 	return p, err
 }
 
-// CheckResume returns why a queue whose lake is ahead must not be resumed. Unless acceptLoss is set, that includes
-// a resume after which consumers could not read records that the roster has promised them.
-func (k *Keeper) CheckResume(queue string, acceptLoss bool) error {
-	foreign := k.foreign.Load()
-	switch p, err := k.progressOf(queue); {
-	case p.loading != "":
-		return fmt.Errorf("it is not loaded from the lake yet, and continues by itself once it is: %s", p.loading)
-	case acceptLoss || err != nil:
-		return err
-	case foreign != nil && foreign.Queues[queue] != nil:
+// ResumeCheck returns a function that says why a queue whose lake is ahead must not be resumed. Unless acceptLoss
+// is set, that includes a resume after which consumers could not read records that a roster has promised them.
+// The function is safe for concurrent use, and reads the roster at most once, so use it for one request.
+func (k *Keeper) ResumeCheck(ctx context.Context, acceptLoss bool) func(queue string) error {
+	readForeign := sync.OnceValues(func() (*roster, error) { return k.readForeign(ctx) })
+	return func(queue string) error {
+		switch p, err := k.progressOf(queue); {
+		case p.loading != "":
+			return fmt.Errorf("it is not loaded from the lake yet, and continues by itself once it is: %s", p.loading)
+		case acceptLoss || err != nil:
+			return err
+		default:
+			foreign, err := readForeign()
+			if err != nil {
+				return fmt.Errorf("cannot tell whether the roster lists it with a history: %w", err)
+			}
+			return p.checkNoLoss(foreign.Queues[queue] != nil)
+		}
+	}
+}
+
+// readForeign returns the stored roster if it belongs to a cluster that this one does not replace, and otherwise
+// an empty roster.
+func (k *Keeper) readForeign(ctx context.Context) (*roster, error) {
+	stored, err := k.read(ctx)
+	if s3client.IsAccessDenied(err) && !k.isListed(ctx) {
+		return &roster{}, nil // a key that cannot list also gets 403 for a missing object, and cannot serve a history
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	v, err := k.view()
+	if err != nil || v.knows(stored.Cluster) {
+		return &roster{}, err
+	}
+	return stored, nil
+}
+
+// isListed reports whether the roster may exist according to a listing. It is false if the key cannot list.
+func (k *Keeper) isListed(ctx context.Context) bool {
+	for object, err := range k.opts.Client.ListPaged(ctx, k.key(), "", 1) {
+		return object.Key == k.key() || (err != nil && !s3client.IsRejected(err))
+	}
+	return false
+}
+
+// checkNoLoss returns what a resume would give up. isForeign means that another cluster's roster lists the queue.
+func (p progress) checkNoLoss(isForeign bool) error {
+	switch {
+	case isForeign:
 		return errors.New("the roster of another cluster lists it with a history: see `queen status`; " +
 			"to give that history up, delete the roster and resume again")
 	case p.isShadowed:

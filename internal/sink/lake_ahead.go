@@ -182,13 +182,14 @@ func (s *Sink) Resume(ctx context.Context, req protocol.ResumeRequest) (protocol
 	results := make([]protocol.ResumedQueue, len(names))
 	comparer, cancel := resume.NewComparer(ctx, s.log)
 	defer cancel()
+	checkRoster := s.roster.ResumeCheck(ctx, req.AcceptLoss)
 
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentResumes)
 	for i, name := range names {
 		results[i] = protocol.ResumedQueue{Queue: name, Skipped: []protocol.SkippedRange{}}
 		group.Go(func() error {
-			if err := s.resumeQueue(ctx, &results[i], req, comparer); err != nil {
+			if err := s.resumeQueue(ctx, &results[i], req, comparer, checkRoster); err != nil {
 				results[i].Error = err.Error()
 			}
 			return nil
@@ -248,6 +249,7 @@ func (s *Sink) findAbsentQueues(ctx context.Context, checked []string) (absent [
 // is nothing to resume, and result stays as it is.
 func (s *Sink) resumeQueue(
 	ctx context.Context, result *protocol.ResumedQueue, req protocol.ResumeRequest, comparer *resume.Comparer,
+	checkRoster func(queue string) error,
 ) error {
 	name := result.Queue
 	position, err := commit.Inspect(ctx, s.kv, kvKeys(s.cfg, name))
@@ -286,7 +288,7 @@ func (s *Sink) resumeQueue(
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
 
-	refusal := s.roster.CheckResume(name, req.AcceptLoss)
+	refusal := checkRoster(name)
 	location := s.output.spec.Location()
 	pointer.Series = pointer.NextSeries(location, sinkapi.OriginResume)
 	info, exists := s.catalog.Find(name)

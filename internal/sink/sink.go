@@ -87,14 +87,17 @@ type Options struct {
 type Roster interface {
 	// Sync updates the roster in the bucket. The sink writes nothing until Sync has returned nil.
 	Sync(ctx context.Context) error
-	// CheckResume returns why a queue whose lake is ahead must not be resumed, or nil.
-	CheckResume(queue string, acceptLoss bool) error
+	// ResumeCheck returns, for one request, a function that says why a queue whose lake is ahead must not be resumed.
+	ResumeCheck(ctx context.Context, acceptLoss bool) func(queue string) error
 }
 
 type noRoster struct{}
 
-func (noRoster) Sync(context.Context) error     { return nil }
-func (noRoster) CheckResume(string, bool) error { return nil }
+func (noRoster) Sync(context.Context) error { return nil }
+
+func (noRoster) ResumeCheck(context.Context, bool) func(string) error {
+	return func(string) error { return nil }
+}
 
 // Sink mirrors the queues of one tenant into one bucket.
 type Sink struct {
