@@ -93,8 +93,9 @@ func (k *Keeper) isListed(ctx context.Context) bool {
 func (p progress) checkNoLoss(isForeign bool) error {
 	switch {
 	case isForeign:
-		return errors.New("the roster of another cluster lists it with a history: see `queen status`; " +
-			"to give that history up, delete the roster and resume again")
+		return errors.New("the roster of another cluster lists it with a history: to continue that history, " +
+			"save this cluster's data and start all nodes again on empty directories; " +
+			"to give it up, delete the roster and resume again")
 	case p.isShadowed:
 		return errors.New("it got records before the roster could be read, so it lacks its history, options and " +
 			"groups: to get them back, save its records and start all nodes again on empty directories; " +
