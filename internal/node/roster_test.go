@@ -500,8 +500,10 @@ func TestRosterIsFoundAfterAStartWithoutTheBucket(t *testing.T) {
 
 			f.expectDetail("unconfirmed []", `Queue "clicks" did not come back whole`)
 			f.expectAll("0=1")
-			if !slices.Equal(f.store.Keys(), keys) || f.roster() != text {
-				t.Errorf("the bucket has changed: %v", f.store.Keys())
+			// After a denied read, a probe writes an empty folder marker. The node does not know the roster then.
+			after := slices.DeleteFunc(f.store.Keys(), func(key string) bool { return key == "queen/" })
+			if !slices.Equal(after, keys) || f.roster() != text {
+				t.Errorf("the bucket has changed from %v to %v", keys, after)
 			}
 		})
 	}
