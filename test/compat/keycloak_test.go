@@ -173,7 +173,8 @@ func TestKeycloakWorksAsTheGuideSays(t *testing.T) {
 		k.run(t, backup+wiki+" --broker "+careless.URL)
 
 		// Now the wiki begins to use Queen. Its token has the right audience, but no role.
-		k.run(t, "app=$(kcadm.sh get clients -r acme -q clientId=wiki | jq -r '.[0].id')\n"+guide("default-client-scopes"))
+		const findWiki = "app=$(kcadm.sh get clients -r acme -q clientId=wiki | jq -r '.[0].id')\n"
+		k.run(t, findWiki+guide("default-client-scopes"))
 		k.mustFail(t, backup+k.loginAlice(t, "wiki", "openid"), "lacks the claim queues")
 	})
 
