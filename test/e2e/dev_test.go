@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -17,11 +18,11 @@ import (
 	"queen/test/harness"
 )
 
-func mustStop(t *testing.T, b *harness.Broker, signal syscall.Signal) {
+func mustStop(t *testing.T, b *harness.Broker, s syscall.Signal) {
 	t.Helper()
-	b.Signal(signal)
+	b.Signal(s)
 	if code, err := b.Wait(time.Minute); err != nil || code != 0 {
-		t.Fatalf("after %v: exit %d, %v", signal, code, err)
+		t.Fatalf("after %v: exit %d, %v", s, code, err)
 	}
 }
 
@@ -33,8 +34,12 @@ func TestDevBannerWorksWhenPastedAnywhere(t *testing.T) {
 	other := harness.NewTerminal(t)
 	other.Env = harness.Env{"PATH": other.Env["PATH"]}
 	other.Run(`rm "$(command -v queen)"`)
+	// Under nohup, `queen dev` would ignore SIGHUP. A child does not inherit that if its parent catches the signal.
+	if signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+	}
 
-	for run, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGHUP} {
+	for run, stop := range []syscall.Signal{syscall.SIGINT, syscall.SIGHUP} {
 		b := term.StartDev(`queen dev --dir "Ada's \$files [1]"`)
 		banner := strings.Join(b.Lines(), "\n")
 		commands := regexp.MustCompile(`(?m)^  (/|duckdb ).*`).FindAllString(banner, -1)
@@ -51,7 +56,7 @@ func TestDevBannerWorksWhenPastedAnywhere(t *testing.T) {
 			t.Errorf("run %d: the Iceberg table lacks records: %+v, %v", run+1, status, err)
 		}
 
-		mustStop(t, b, signal)
+		mustStop(t, b, stop)
 		if b.Count("WARN")+b.Count("ERROR") > 0 {
 			t.Errorf("run %d has logged problems:\n%s", run+1, strings.Join(b.Lines(), "\n"))
 		}
