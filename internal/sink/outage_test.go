@@ -62,6 +62,8 @@ func TestQueuesLeaveNodeThatCannotUseTheBucket(t *testing.T) {
 		w.waitFor(ttl, "two each", holds(2, 2, 2)(a, b, c))
 		elapse(3 * time.Second)
 
+		// The next probe starts within a TTL. If the bucket hangs, that probe times out after a minute.
+		reportBy := time.Now().Add(ttl + time.Minute)
 		repair := begin(a)
 		w.waitFor(3*ttl, "the queues have moved", holds(0, 3, 3)(a, b, c))
 		quiet()
@@ -70,9 +72,9 @@ func TestQueuesLeaveNodeThatCannotUseTheBucket(t *testing.T) {
 		if n := w.claims() - claims; n != 0 || claims != 8 {
 			w.t.Errorf("%d claims until the queues had moved, and %d more during the fault; want 8 and 0", claims, n)
 		}
-		if bucket := a.report().Bucket; !reachableIs(bucket, false) {
-			w.t.Errorf("the node does not report its fault: %+v", bucket)
-		}
+		w.waitFor(time.Until(reportBy), "the node reports its fault", func() bool {
+			return reachableIs(a.report().Bucket, false)
+		})
 		repair()
 		w.waitFor(5*ttl, "two each again", holds(2, 2, 2)(a, b, c))
 		w.stopAndAudit(queues, a, b, c)
