@@ -21,6 +21,11 @@ type Rules struct {
 	// MaxAge closes a window when its first record is this old, on the log clock. With a MaxAge of
 	// 0 or less, a window closes as soon as the source has read all available records.
 	MaxAge time.Duration
+	// MinInterval limits how often MaxAge closes a window: the watermark must also be at least this
+	// far past the end of the previous window. With a MaxAge of 0 and a MinInterval of 5 s, a busy
+	// queue gets one window every 5 s, and the first record after a quiet time does not wait.
+	// MinInterval delays neither window 1 nor any other rule. Zero means no limit.
+	MinInterval time.Duration
 	// Align sets the boundaries that no window crosses.
 	Align Align
 	// MaxAppends limits the appends in a window, because their listing must fit in memory. Appends
@@ -29,9 +34,9 @@ type Rules struct {
 }
 
 // Deadline returns the watermark at which a window closes at the latest, if its first record is at
-// the timestamp first. It uses only MaxAge and Align.
+// the timestamp first. It uses only MaxAge, MinInterval and Align.
 func (r Rules) Deadline(first record.Micros) record.Micros {
-	deadline := first.Add(r.MaxAge)
+	deadline := first.Add(max(r.MaxAge, r.MinInterval))
 	if u := r.Align.unit(); u > 0 {
 		return min(deadline, first.Floor(u).Add(u))
 	}
@@ -149,6 +154,8 @@ func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent
 		return nil, fmt.Errorf("window: target %d: want at least 1 byte", rules.Target)
 	case rules.Align != Hour && rules.Align != Day && rules.Align != None:
 		return nil, fmt.Errorf("window: align %q: want hour, day or none", rules.Align)
+	case rules.MinInterval < 0:
+		return nil, fmt.Errorf("window: minimum interval %v: want 0 or more", rules.MinInterval)
 	case rules.MaxAppends < 0:
 		return nil, fmt.Errorf("window: at most %d appends: want 0 or more", rules.MaxAppends)
 	case nextK < 1:
@@ -435,7 +442,7 @@ func (c *Cutter) cutAtWatermark(reading bool) (cut, bool) {
 		return x, true
 	}
 	switch limit := c.rules.MaxAppends; {
-	case !reading && c.watermark.Sub(c.open.first) >= c.rules.MaxAge:
+	case !reading && c.isAgeDue():
 		return cut{end: c.watermark, reason: stages.Age}, true
 	case limit > 0 && c.open.appends >= limit:
 		return cut{end: c.watermark, reason: stages.Pressure}, true
@@ -446,6 +453,13 @@ func (c *Cutter) cutAtWatermark(reading bool) (cut, bool) {
 	default:
 		return cut{}, false
 	}
+}
+
+// isAgeDue reports whether the open window, which is not empty, must close because of its age.
+func (c *Cutter) isAgeDue() bool {
+	oldEnough := c.watermark.Sub(c.open.first) >= c.rules.MaxAge
+	tooSoon := c.k > 1 && c.watermark < c.position.Add(c.rules.MinInterval)
+	return oldEnough && !tooSoon
 }
 
 // cutBySizeOrBoundary returns a cut at limit if the window has reached its target weight. If limit

@@ -20,7 +20,7 @@ import (
 // it.
 //
 //	rules target=<bytes> age=<duration> align=<hour|day|none> [max-appends=<n>]
-//	      [position=<t>] [k=<n>] [redo=(<tStart>,<tEnd>)]
+//	      [min-interval=<duration>] [position=<t>] [k=<n>] [redo=(<tStart>,<tEnd>)]
 //	batch watermark=<t>    followed by lines of appends, each <t>:<weight>[x<count>]
 //	force reason=<reason>
 //	flush through=<t>
@@ -88,7 +88,7 @@ func formatState(c *Cutter) string {
 }
 
 func newCutter(t *testing.T, d *datadriven.TestData) (*Cutter, error) {
-	var age, align, position string
+	var age, interval, align, position string
 	rules, k := Rules{}, uint64(1)
 	d.ScanArgs(t, "target", &rules.Target)
 	d.ScanArgs(t, "age", &age)
@@ -100,6 +100,12 @@ func newCutter(t *testing.T, d *datadriven.TestData) (*Cutter, error) {
 	var err error
 	if rules.MaxAge, err = time.ParseDuration(age); err != nil {
 		t.Fatal(err)
+	}
+
+	if d.MaybeScanArgs(t, "min-interval", &interval) {
+		if rules.MinInterval, err = time.ParseDuration(interval); err != nil {
+			t.Fatal(err)
+		}
 	}
 
 	at := record.Beginning

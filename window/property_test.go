@@ -249,6 +249,7 @@ func checkTrial(t *testing.T, seed uint64) {
 	}
 
 	tr.rules.MaxAge = time.Duration(rng.Int64N(int64(30 * time.Minute)))
+	tr.rules.MinInterval = time.Duration(rng.Int64N(2) * rng.Int64N(int64(30*time.Minute)))
 	tr.run(t, tr.sourceBatches(rng))
 	batches := tr.arbitraryBatches(rng)
 	if run, filled := tr.run(t, batches), tr.fill(t, batches); !slices.Equal(run, filled) {

@@ -161,11 +161,12 @@ func (o *output) rules(format encode.Format, maxWindow time.Duration, partitions
 	plan := o.shared.planFor(o.cfg, format, o.cfg.FetchConcurrency)
 	return window.Rules{
 		Target: max(1, o.cfg.TargetBytes),
-		// A window's age is measured on the log's clock. But the code that cuts
-		// windows sees a time that trails the log's clock by SafeGuard, so subtract SafeGuard.
-		MaxAge:     maxWindow - o.cfg.SafeGuard,
-		Align:      window.Align(o.cfg.Align),
-		MaxAppends: plan.maxAppends(int64(partitions), o.cfg.Layout),
+		// A window's age is measured on the log clock, but the cutter's watermark trails that clock by
+		// the guard. Subtracting the guard may leave nothing, so MinInterval keeps windows apart.
+		MaxAge:      maxWindow - o.cfg.SafeGuard,
+		MinInterval: maxWindow,
+		Align:       window.Align(o.cfg.Align),
+		MaxAppends:  plan.maxAppends(int64(partitions), o.cfg.Layout),
 	}
 }
 
