@@ -165,8 +165,18 @@ func (s Sink) Selects(queue string) sinkstate.Selected {
 	return s.MatchesPattern(queue)
 }
 
+// NormalLag returns the longest time for which a sink that keeps up leaves a record in an open window:
+// the window's age, the guard, and the wait for the next poll.
+func (s Sink) NormalLag(maxWindow time.Duration) time.Duration {
+	return maxWindow + s.SafeGuard + s.DiscoveryInterval
+}
+
 // RetentionWait is how long retention keeps an expired record that the sink has not mirrored yet.
-func (s Sink) RetentionWait() record.Micros { return sinkapi.RetentionWait(s.MaxWindow, s.SafeGuard) }
+//
+// A queue with a longer window of its own waits for twice that window and a minute, if that is more
+// (sinkstate.QueueOptions.MinWait). One of the two waits always exceeds that queue's normal lag by a
+// minute, because a sum is at most twice its larger part.
+func (s Sink) RetentionWait() record.Micros { return sinkapi.RetentionWait(s.NormalLag(s.MaxWindow)) }
 
 // UsesPathStyle reports whether the bucket goes into the path of a URL. It always does if the endpoint is an
 // IP address, which cannot have the bucket's name in front of it.

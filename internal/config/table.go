@@ -550,8 +550,8 @@ func outputSettings() []Setting {
 		{
 			Env: "QUEEN_S3_MAX_WINDOW_MS", Scope: PerSink, Shared: true, Kind: Number, Default: "300000", Min: 100,
 			Max: 86_400_000, Unit: ms,
-			Purpose: "the number of milliseconds that a window may stay open; the lake trails the log by about this " +
-				"long",
+			Purpose: "the number of milliseconds that a window may stay open; a busy queue gets one window in this " +
+				"time, and its lake trails the log by up to this long plus the guard",
 			field: func(c *Config) any { return &c.Sink.MaxWindow },
 		},
 	}
@@ -598,8 +598,8 @@ func nodeSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.FetchConcurrency },
 		},
 		{
-			Env: "QUEEN_S3_DISCOVERY_INTERVAL_MS", Scope: Node, Kind: Number, Default: "2000", Min: 10,
-			Max: 3_600_000, Unit: ms,
+			Env: "QUEEN_S3_DISCOVERY_INTERVAL_MS", Scope: Node, Shared: true, Kind: Number,
+			Default: "2000", Min: 10, Max: 3_600_000, Unit: ms,
 			Purpose: "the number of milliseconds between the sink's polls for new records",
 			field:   func(c *Config) any { return &c.Sink.DiscoveryInterval },
 		},

@@ -312,7 +312,7 @@ func (r *runningSink) mirror(queue string) *Mirror {
 }
 
 // selects reports whether a node will take up a queue that no node reports yet. A sink notices
-// sinkEnabled=true only every ten discovery intervals. The receiver may be nil.
+// sinkEnabled=true only after up to 20 s. The receiver may be nil.
 func (r *runningSink) selects(queue string, o sinkstate.QueueOptions) bool {
 	if r == nil {
 		return false
@@ -544,7 +544,7 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 	switch {
 	case cause == CauseLag || cause == CauseBackfill:
 	case cause == CauseUnclaimed && b.Options.Enabled != nil:
-		p.Advice = "The queue has sinkEnabled=true, and the sink takes it up within ten discovery intervals. " +
+		p.Advice = "The queue has sinkEnabled=true, and the sink takes it up within 20 s. " +
 			"If this lasts, look for errors in the logs."
 	case cause == CauseUnclaimed && b.Options.ByNameOnly: // the registration has the name from earlier settings
 		p.Advice = fmt.Sprintf("No pattern selects a compacted Kafka topic, because it may have passwords. An "+

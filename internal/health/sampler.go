@@ -140,7 +140,7 @@ func (s *sampler) backlog(key QueueKey, q status.QueueReport, cfg *config.Sink) 
 	}
 	log, maxWindow := s.log(key)
 	size, plain, _ := log.SizeFrom(through) // the sink reports a log that cannot be read
-	normalLag := max(maxWindow, cfg.MaxWindow) + cfg.SafeGuard + cfg.DiscoveryInterval + backfillSlack
+	normalLag := cfg.NormalLag(max(maxWindow, cfg.MaxWindow)) + backfillSlack
 	if *q.LagSeconds <= normalLag.Seconds() && plain <= 2*cfg.TargetBytes {
 		return 0
 	}

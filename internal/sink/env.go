@@ -42,8 +42,11 @@ func (e *env) renewInterval() time.Duration { return max(100*time.Millisecond, e
 // renewTimeout limits a renewal, so that a request that hangs does not delay the next renewal.
 func (e *env) renewTimeout() time.Duration { return max(time.Second, e.renewInterval()) }
 
-// listInterval is how often the sink checks all queues for deletes and changed options.
-func (e *env) listInterval() time.Duration { return max(time.Second, 10*e.cfg.DiscoveryInterval) }
+// listInterval is how often the sink checks all queues for deletes and changed options. The upper
+// limit ensures that the sink starts a queue with a new sinkEnabled=true while retention still waits.
+func (e *env) listInterval() time.Duration {
+	return min(max(10*e.cfg.DiscoveryInterval, time.Second), 20*time.Second)
+}
 
 // lifecycle tells the components of a sink when the sink started and whether it is stopping. If a
 // component panics, lifecycle stops the sink.

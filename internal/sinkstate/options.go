@@ -83,5 +83,5 @@ func (o QueueOptions) MinWait(oldest record.Micros) record.Micros {
 	if o.MaxWindowMs == 0 {
 		return 0
 	}
-	return sinkapi.RetentionWait(o.MaxWindow(), 0)
+	return sinkapi.RetentionWait(o.MaxWindow())
 }

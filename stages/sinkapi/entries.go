@@ -232,9 +232,9 @@ type Start struct {
 	Wait record.Micros `json:"wait"`
 }
 
-// DefaultWait applies to a start entry whose Wait cannot be read. It equals the Wait
-// under the default settings: two windows of 300 s, the guard of 5 s, and a minute.
-const DefaultWait = record.Micros((2*300 + 5 + 60) * 1_000_000)
+// DefaultWait applies to a start entry whose Wait cannot be read. It is 665 s, about the Wait under
+// the default settings. Apply uses this value, so it must not change.
+const DefaultWait = record.Micros(665 * 1_000_000)
 
 // StartAt returns the start entry for mirroring a queue from time t. If t is record.Beginning,
 // mirroring starts at the queue's first record.

@@ -23,7 +23,8 @@ type SinkSpec struct {
 func (s SinkSpec) Location() Location { return Location{Endpoint: s.Endpoint, Lake: s.Lake} }
 
 // RetentionWait returns how long retention keeps an expired record that a sink has not mirrored yet.
-// The wait is two windows, plus the guard, plus a minute, which is enough for a sink that keeps up.
-func RetentionWait(maxWindow, guard time.Duration) record.Micros {
-	return record.Micros(0).Add(2*maxWindow + guard + time.Minute)
+// normalLag is the longest time for which a sink that keeps up leaves a record in an open window. The
+// wait is twice that, plus a minute. Apply uses this formula, so it must not change.
+func RetentionWait(normalLag time.Duration) record.Micros {
+	return record.Micros(0).Add(2*normalLag + time.Minute)
 }

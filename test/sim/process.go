@@ -52,6 +52,8 @@ const (
 	walFileBytes = 64 << 10
 	maxWindow    = 5 * time.Second
 	safeGuard    = 200 * time.Millisecond
+
+	discoveryInterval = 200 * time.Millisecond
 )
 
 // process is one run of a node, from start to shutdown or crash.
@@ -373,7 +375,7 @@ func (proc *process) sinkConfig(tables bool) *config.Sink {
 		MaxWindow:          maxWindow,
 		MemoryBytes:        memory,
 		FetchConcurrency:   2,
-		DiscoveryInterval:  200 * time.Millisecond,
+		DiscoveryInterval:  discoveryInterval,
 		SafeGuard:          safeGuard,
 		LeaseTTL:           3 * time.Second,
 		MultipartThreshold: multipartThreshold,

@@ -15,8 +15,8 @@ import (
 // This file checks the verdict of `queen status` against the clients' history and the bucket.
 
 const (
-	// allowedLag is two windows, the guard and a minute. A table may lag two intervals and 10 s more.
-	allowedLag     = 2*maxWindow + safeGuard + time.Minute
+	// allowedLag is twice the normal lag and a minute. A table may lag two intervals and 10 s more.
+	allowedLag     = 2*(maxWindow+safeGuard+discoveryInterval) + time.Minute
 	tableAllowance = 2*tableInterval + 10*time.Second
 	// tableInterval is longer than the windows, so that tables are paced, and shorter than settleTime.
 	tableInterval = 12 * time.Second

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// minLagLimit is the lowest limit for the lake lag of a healthy queue. The actual limit is three
-// times the maximum age of a window, or minLagLimit if that is more.
+// minLagLimit is the lowest limit for the lake lag of a healthy queue (see limitOf).
 const minLagLimit = 30 * time.Second
 
 // Health is the verdict on a sink. A healthy verdict has the number of owned queues. An unhealthy
@@ -45,7 +44,8 @@ const (
 // healthCheck computes the verdict for one status report or one scrape.
 type healthCheck struct {
 	now        time.Time
-	limit      time.Duration
+	maxWindow  time.Duration // of the sink
+	guard      time.Duration
 	sinkReason Reason        // "" unless something affects every queue
 	sincePoll  time.Duration // time since discovery last polled the log successfully
 	pollSlack  time.Duration // the part of sincePoll that is normal, and does not count as lag
@@ -59,7 +59,8 @@ func (r *Reporter) newHealthCheck() *healthCheck {
 	now := r.opts.Now()
 	c := &healthCheck{
 		now:       now,
-		limit:     max(3*r.opts.Config.MaxWindow, minLagLimit),
+		maxWindow: r.opts.Config.MaxWindow,
+		guard:     r.opts.Config.SafeGuard,
 		sincePoll: now.Sub(r.polledAt),
 		pollSlack: 2 * r.opts.Config.DiscoveryInterval,
 		named:     r.opts.Config.Queues,
@@ -124,7 +125,10 @@ func (c *healthCheck) isMissing(q queueSnapshot) bool {
 }
 
 // limitOf returns the limit for the lake lag of a queue, which may have longer windows than its sink.
-func (c *healthCheck) limitOf(q queueSnapshot) time.Duration { return max(c.limit, 3*q.maxWindow) }
+// The limit is three windows, plus the lag that the guard and the polls of discovery always cause.
+func (c *healthCheck) limitOf(q queueSnapshot) time.Duration {
+	return max(3*c.maxWindow, 3*q.maxWindow, minLagLimit) + c.guard + c.pollSlack
+}
 
 func (c *healthCheck) reason(q queueSnapshot) Reason {
 	switch {
