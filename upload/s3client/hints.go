@@ -41,11 +41,15 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 		e.Cause = CausePermission
 		return c.accessDeniedHint(e)
 	case "InvalidBucketName":
-		return "correct the bucket name" + c.pathStyleHint(requestHost(resp))
+		return "correct the bucket name" + c.virtualHostHint(requestHost(resp))
 	case "NoSuchBucket":
 		e.Cause = CauseNoBucket
 		return fmt.Sprintf("there is no bucket %q at %s: create it or correct its name%s",
-			c.opts.Bucket, c.opts.Endpoint, c.pathStyleHint(requestHost(resp)))
+			c.opts.Bucket, c.opts.Endpoint, c.virtualHostHint(requestHost(resp)))
+	case "NoSuchKey":
+		if e.Op == OpList {
+			return c.listedAsKeyHint(e.Key)
+		}
 	case "KeyTooLongError", "InvalidObjectName", "XMinioInvalidObjectName":
 		return "the key is too long or not allowed in this store: use a shorter prefix or queue name"
 	case "ObjectParentIsFile", "XMinioParentIsObject":
@@ -183,9 +187,10 @@ func (c *Client) transportHint(e *Error) string {
 	case errors.Is(e.Err, errThrottled):
 		return "retrying; no data is lost"
 	case dns != nil:
-		return "cannot resolve the endpoint " + c.opts.Endpoint + ": check its name and DNS" + c.pathStyleHint(dns.Name)
+		return "cannot resolve the endpoint " + c.opts.Endpoint + ": check its name and DNS" +
+			c.virtualHostHint(dns.Name)
 	case wrongHost:
-		return "use a host name that the certificate is valid for" + c.pathStyleHint(hostname.Host)
+		return "use a host name that the certificate is valid for" + c.virtualHostHint(hostname.Host)
 	case errors.Is(e.Err, http.ErrSchemeMismatch):
 		return fmt.Sprintf("the server at %s uses plain HTTP: use http:// or correct the port", c.opts.Endpoint)
 	case errors.Is(e.Err, errAttemptTimeout):
@@ -218,13 +223,49 @@ func connectionHint(err error) string {
 	return ""
 }
 
-// pathStyleHint returns advice to append to a hint if the request had the bucket in its host name,
+const removeBucketAdvice = "remove the bucket's name from the endpoint, as in QUEEN_S3_ENDPOINT="
+
+// virtualHostHint returns advice to append to a hint if the request had the bucket in its host name,
 // and otherwise "". AWS supports such host names, but many other stores do not.
-func (c *Client) pathStyleHint(host string) string {
-	if c.opts.PathStyle || !strings.HasPrefix(host, c.opts.Bucket+".") || strings.Contains(host, ".amazonaws.com") {
+//
+// Some providers display an endpoint that already contains the bucket's name. Path style makes the
+// requests to such an endpoint succeed, but the store then takes the bucket in the path for a directory.
+func (c *Client) virtualHostHint(host string) string {
+	if c.opts.PathStyle || !strings.HasPrefix(host, c.opts.Bucket+".") {
+		return ""
+	}
+	if endpoint, found := c.endpointWithoutBucket(); found {
+		return "; " + removeBucketAdvice + endpoint +
+			" (use path style instead only if the store itself is named like the bucket)"
+	}
+	if strings.Contains(host, ".amazonaws.com") {
 		return ""
 	}
 	return "; if the store does not support buckets in host names, set QUEEN_S3_PATH_STYLE=true"
+}
+
+// listedAsKeyHint returns the hint for a listing that got NoSuchKey. The store has probably read the
+// bucket's name in the path as the key of an object. But some stores also answer NoSuchKey for a prefix
+// without objects, so a listing with a prefix is not enough evidence by itself.
+func (c *Client) listedAsKeyHint(prefix string) string {
+	advice := "set QUEEN_S3_ENDPOINT to the address of the store itself"
+	endpoint, found := c.endpointWithoutBucket()
+	if found {
+		advice = removeBucketAdvice + endpoint
+	} else if prefix != "" {
+		return ""
+	}
+	return fmt.Sprintf("the endpoint already selects a bucket, so objects land in its directory %s/: %s; if a broker "+
+		"has written a lake there, first stop it and move that directory's contents to the top of the bucket",
+		c.opts.Bucket, advice)
+}
+
+// endpointWithoutBucket returns https://example.com for the bucket lake at https://lake.example.com.
+// found is false if the endpoint's host does not begin with the bucket's name.
+func (c *Client) endpointWithoutBucket() (endpoint string, found bool) {
+	scheme, host, _ := strings.Cut(strings.ToLower(c.opts.Endpoint), "://")
+	host, found = strings.CutPrefix(host, c.opts.Bucket+".")
+	return scheme + "://" + host, found
 }
 
 func requestHost(resp *smithyhttp.ResponseError) string {

@@ -1,7 +1,9 @@
 package s3client
 
 import (
+	"context"
 	"errors"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -223,5 +225,65 @@ func TestProbesPileUpNothingInAVersionedBucket(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestEndpointWithTheNameOfTheBucketGetsAdviceToRemoveIt(t *testing.T) {
+	const remove, pathStyle = "as in QUEEN_S3_ENDPOINT=", "set QUEEN_S3_PATH_STYLE=true"
+	for endpoint, advice := range map[string]string{
+		"https://lake.fra1.spaces.test":           remove + "https://fra1.spaces.test ",
+		"http://Lake.store.test:9000":             remove + "http://store.test:9000 ",
+		"https://lake.s3.eu-west-1.amazonaws.com": remove + "https://s3.eu-west-1.amazonaws.com ",
+		"https://lakehouse.store.test":            pathStyle,
+		"http://lake:9000":                        pathStyle,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
+				o.Endpoint = endpoint
+				o.PathStyle = false
+				o.Dial = func(_ context.Context, _, address string) (net.Conn, error) {
+					return nil, &net.DNSError{Err: "no such host", Name: address, IsNotFound: true}
+				}
+			})
+			if err := b.Check(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), advice) {
+				t.Errorf("%s: got %v, want %q", endpoint, err, advice)
+			}
+		})
+	}
+}
+
+func TestCheckFailsIfTheEndpointSelectsABucket(t *testing.T) {
+	for endpoint, advice := range map[string]string{
+		"http://lake.fakes3.test":  "as in QUEEN_S3_ENDPOINT=http://fakes3.test",
+		"http://alias.fakes3.test": "set QUEEN_S3_ENDPOINT to the address of the store itself",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Endpoint = endpoint })
+			b.s3.Script(fakes3.Rule{Op: "list", Status: 404, Code: "NoSuchKey"})
+			if err := b.Check(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), advice) {
+				t.Errorf("%s: got %v, want %q", endpoint, err, advice)
+			}
+
+			// Some stores answer NoSuchKey for a prefix without objects.
+			requests := b.s3.Requests()
+			if last := requests[len(requests)-1]; last.Op != "list" || last.Query.Get("prefix") != "" {
+				t.Errorf("the last request is %s with %v", last.Op, last.Query)
+			}
+			if err := b.ProbeWrite(t.Context(), "queen"); err != nil {
+				t.Errorf("a running sink would stop: %v", err)
+			}
+		})
+	}
+}
+
+func TestCheckPassesIfTheListingFailsForAnotherReason(t *testing.T) {
+	for status, code := range map[int]string{403: "AccessDenied", 404: "", 501: "NotImplemented"} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Endpoint = "http://lake.fakes3.test" })
+			b.s3.Script(fakes3.Rule{Op: "list", Status: status, Code: code})
+			if err := b.Check(t.Context(), "queen"); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 }

@@ -95,6 +95,14 @@ func TestCheck(t *testing.T) {
 	sh.Expect(cli.ExitFailed, "lake verify s3://lake", "the lake is empty", "nothing was verified")
 }
 
+func TestCheckFailsIfTheEndpointSelectsABucket(t *testing.T) {
+	t.Parallel()
+	store, env := clitest.StartBucket(t)
+	store.Script(fakes3.Rule{Op: "list", Status: 404, Code: "NoSuchKey"})
+	sh := clitest.Shell{T: t, Env: append(env, "QUEEN_RAFT_DIR="+t.TempDir())}
+	sh.Expect(cli.ExitFailed, "check", "FAILED bucket", "directory lake/", "QUEEN_S3_ENDPOINT")
+}
+
 func TestCheckWarnsOfASchemaRegistryThatFails(t *testing.T) {
 	t.Parallel()
 	mux := http.NewServeMux()
