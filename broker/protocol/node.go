@@ -10,7 +10,23 @@ type FetchConcurrencyRequest struct {
 // FetchConcurrencyResponse has the override of QUEEN_S3_FETCH_CONCURRENCY after a change.
 type FetchConcurrencyResponse struct {
 	Override *int `json:"override"` // null if the override was cleared
+	// Node is absent if the override was cleared, or if the node that responds runs no sink.
+	Node *NodeConcurrency `json:"node,omitempty"`
 }
+
+// NodeConcurrency is the fetch concurrency that an override gives a large window on the node that responds.
+type NodeConcurrency struct {
+	Effective   int `json:"effective"`
+	UnderPushes int `json:"underPushes"` // applies while pushes arrive
+	// LimitedBy is "cores" or "memory" if Effective is less than the override.
+	LimitedBy string `json:"limitedBy,omitempty"`
+}
+
+// The values of NodeConcurrency.LimitedBy.
+const (
+	LimitedByCores  = "cores"
+	LimitedByMemory = "memory"
+)
 
 // AddLearnerRequest is the body of POST …/learners.
 type AddLearnerRequest struct {

@@ -4054,7 +4054,11 @@ components:
       description: FetchConcurrencyResponse has the override of QUEEN_S3_FETCH_CONCURRENCY after a change.
       type: object
       required: [override]
-      properties: {override: {description: null if the override was cleared, type: [integer, "null"]}}
+      properties:
+        node:
+          $ref: '#/components/schemas/api.NodeConcurrency'
+          description: Node is absent if the override was cleared, or if the node that responds runs no sink.
+        override: {description: null if the override was cleared, type: [integer, "null"]}
     api.GroupDetail:
       description: GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
       type: object
@@ -4424,6 +4428,16 @@ components:
           description: sorted by name
           type: array
           items: {$ref: '#/components/schemas/api.QueueSetInfo'}
+    api.NodeConcurrency:
+      description: NodeConcurrency is the fetch concurrency that an override gives a large window on the node that responds.
+      type: object
+      required: [effective, underPushes]
+      properties:
+        effective: {type: integer}
+        limitedBy:
+          description: LimitedBy is "cores" or "memory" if Effective is less than the override.
+          type: string
+        underPushes: {description: applies while pushes arrive, type: integer}
     api.OverviewLag:
       description: OverviewLag is the consumer lag of the queues that have a group.
       type: object

@@ -29,7 +29,12 @@ func (s *server) handleSetFetchConcurrency(w http.ResponseWriter, r *api.Request
 		return err
 	}
 	r.LogChange().Int("fetch_concurrency", req.Override).Msg("fetch concurrency overridden")
-	return api.WriteJSON(w, http.StatusOK, protocol.FetchConcurrencyResponse{Override: &req.Override})
+
+	resp := protocol.FetchConcurrencyResponse{Override: &req.Override}
+	if s.opts.Sinks != nil {
+		resp.Node = s.opts.Sinks.ConcurrencyWith(req.Override)
+	}
+	return api.WriteJSON(w, http.StatusOK, resp)
 }
 
 // handleClearFetchConcurrency serves DELETE /api/v1/system/s3/fetch-concurrency.

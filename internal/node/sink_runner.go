@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/rs/zerolog"
+
 	"queen/internal/admin"
 	"queen/internal/base/fdlimit"
 	"queen/internal/base/logline"
@@ -17,9 +19,11 @@ import (
 // sinkRunner runs the sinks of a node. On a nil receiver, start and drain do nothing.
 type sinkRunner struct {
 	*sink.Manager
-	opts   Options
-	tuner  *tuner
-	pushes func() uint64
+	opts     Options
+	log      zerolog.Logger
+	tuner    *tuner
+	pushes   func() uint64
+	override func() int // of the fetch concurrency; 0 if there is none
 
 	once    sync.Once // drain also runs this Once, which prevents a later start
 	abort   context.CancelFunc
@@ -29,20 +33,22 @@ type sinkRunner struct {
 // newSinkRunner connects the sinks to the broker, which must be open, and to the control plane.
 func (n *Node) newSinkRunner() (*sinkRunner, error) {
 	node, b := n.opts.Config.Sink, n.broker
-	r := &sinkRunner{
-		opts:   n.opts,
-		tuner:  newTuner(n.opts.Tune, node.MemoryBytes),
-		pushes: b.State().Pushes,
-		abort:  func() {},
-	}
 	log := logline.Named(n.opts.Log, "queen-s3")
+	r := &sinkRunner{
+		opts:     n.opts,
+		log:      log,
+		tuner:    newTuner(n.opts.Tune, node.MemoryBytes),
+		pushes:   b.State().Pushes,
+		override: func() int { return admin.FetchConcurrencyOverride(b) },
+		abort:    func() {},
+	}
 	shared := sink.NewShared(sink.SharedOptions{
 		Memory:     node.MemoryBytes,
 		Threads:    node.Threads,
 		Held:       r.tuner.setHeld,
 		Cores:      processors.Count(),
 		Pushing:    r.tuner.pushing,
-		Override:   func() int { return admin.FetchConcurrencyOverride(b) },
+		Override:   r.override,
 		Standalone: n.opts.Config.Cluster == nil,
 	})
 
@@ -107,6 +113,12 @@ func (r *sinkRunner) start() {
 	}
 
 	r.once.Do(func() {
+		if override := r.override(); override != 0 {
+			r.log.Warn().Int("override", override).Int("setting", r.opts.Config.Sink.FetchConcurrency).
+				Msg("an override replaces QUEEN_S3_FETCH_CONCURRENCY on all nodes; " +
+					"to use the setting, run `queen sink concurrency --clear`")
+		}
+
 		var ctx context.Context
 		ctx, r.abort = context.WithCancel(context.Background())
 		r.running.Go(func() { r.tuner.run(ctx, r.opts.Config.Sink.DiscoveryInterval, r.pushes) })

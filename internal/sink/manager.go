@@ -191,6 +191,25 @@ func (m *Manager) Bucket(tenant record.TenantID) (*config.Sink, *s3client.Client
 	return nil, nil
 }
 
+// ConcurrencyWith returns the fetch concurrency that an override gives on this node, or nil if the node
+// runs no sink. The memory of a worker depends on the format, so the result is that of the sink which gets
+// the most workers.
+func (m *Manager) ConcurrencyWith(override int) (highest *protocol.NodeConcurrency) {
+	for _, t := range m.list(record.NoTenant) {
+		supervisor := t.current()
+		if supervisor == nil {
+			continue
+		}
+
+		out := supervisor.current().output
+		c := out.shared.concurrencyWith(out.cfg, out.format, override)
+		if highest == nil || c.Effective > highest.Effective {
+			highest = &c
+		}
+	}
+	return highest
+}
+
 // Resume calls Sink.Resume of a tenant's sink.
 func (m *Manager) Resume(
 	ctx context.Context, tenant record.TenantID, req protocol.ResumeRequest,

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"queen/broker/protocol"
 	"queen/encode"
 	"queen/encode/rows"
 	"queen/internal/config"
@@ -152,8 +153,21 @@ func (s *Shared) workersUnderPushes(workers int) int {
 // concurrency returns the fetch concurrency that a large window of a format would get now.
 func (s *Shared) concurrency(cfg *config.Sink, format encode.Format) status.Concurrency {
 	override := s.override()
-	workers := s.planFor(cfg, format, cmp.Or(override, cfg.FetchConcurrency)).workers
-	return status.Concurrency{Effective: workers, UnderPushes: s.workersUnderPushes(workers), Override: override}
+	c := s.concurrencyWith(cfg, format, cmp.Or(override, cfg.FetchConcurrency))
+	return status.Concurrency{Effective: c.Effective, UnderPushes: c.UnderPushes, Override: override}
+}
+
+// concurrencyWith returns how many of the wanted workers a large window of a format gets, and why.
+func (s *Shared) concurrencyWith(cfg *config.Sink, format encode.Format, wanted int) protocol.NodeConcurrency {
+	workers := s.planFor(cfg, format, wanted).workers
+	c := protocol.NodeConcurrency{Effective: workers, UnderPushes: s.workersUnderPushes(workers)}
+	switch {
+	case workers < min(wanted, s.cores):
+		c.LimitedBy = protocol.LimitedByMemory
+	case workers < wanted:
+		c.LimitedBy = protocol.LimitedByCores
+	}
+	return c
 }
 
 // outputBytes returns the size of all chunks that a window can hold at once: the chunk that the

@@ -23,7 +23,7 @@ func TestFetchConcurrencyOverrideReachesEveryNodeAndSurvivesRestarts(t *testing.
 	run(1, "QUEEN_S3_FETCH_CONCURRENCY=257 is outside 1..=256", "sink", "concurrency", "257")
 	run(1, "QUEEN_S3_FETCH_CONCURRENCY=0 is outside 1..=256", "sink", "concurrency", "0")
 	run(64, "either a number or --clear", "sink", "concurrency")
-	run(0, "at most 1", "sink", "concurrency", "1")
+	run(0, "this node will use 1\n", "sink", "concurrency", "1")
 	expectLine(t, c.Nodes[1].Process, "fetch concurrency overridden", "fetch_concurrency=1")
 	expectReply(t, c.Nodes[1], "DELETE", "/api/v1/kv/queen-s3/override:fetch-concurrency", nil, 403, "")
 

@@ -27,3 +27,51 @@ func TestAcknowledgeListsLossesAndPrintsTheCommandThatClearsThem(t *testing.T) {
 		"acknowledged 0 lost", "more records have been lost")
 	sh.Expect(cli.ExitOK, command, "acknowledged 2 lost", "no unacknowledged losses")
 }
+
+func TestConcurrencySaysWhatTheNodeWillUse(t *testing.T) {
+	t.Parallel()
+	twoCores := clitest.StartLake(t, "GOMAXPROCS=2")
+	twoCores.Expect(cli.ExitOK, "sink concurrency 200",
+		"set to 200", "this node will use 2, limited by its cores, and 1 while pushes arrive")
+	twoCores.Expect(cli.ExitOK, "sink concurrency 2", "this node will use 2, and 1 while")
+
+	littleMemory := clitest.StartLake(t, "GOMAXPROCS=64", "QUEEN_S3_MEMORY_MB=64")
+	littleMemory.Expect(cli.ExitOK, "sink concurrency 200", "limited by its memory budget (QUEEN_S3_MEMORY_MB)")
+
+	withoutSink, _ := clitest.StartBroker(t)
+	if out, _ := withoutSink.Run(cli.ExitOK, "", "sink concurrency 200"); strings.Contains(out, "this node") {
+		t.Errorf("a node without a sink uses no workers: %s", out)
+	}
+}
+
+func TestRestartedNodeLogsTheOverrideOfTheConcurrency(t *testing.T) {
+	t.Parallel()
+	_, env := clitest.StartBucket(t)
+	env = append(env, "QUEEN_RAFT_DIR="+t.TempDir(), "QUEEN_S3_FETCH_CONCURRENCY=2")
+
+	// run starts the broker, runs a command once the sink has started, and returns the log until then.
+	run := func(command string) (log string) {
+		sh, broker := clitest.StartBroker(t, env...)
+		log = strings.Join(broker.Lines, "")
+		for !strings.Contains(log, "starting the S3 sink") {
+			line, err := broker.Stderr.ReadString('\n')
+			if err != nil {
+				t.Fatalf("%v: %s", err, log)
+			}
+			log += line
+		}
+
+		sh.Expect(cli.ExitOK, command)
+		_ = broker.Process.Kill()
+		broker.Wait(t)
+		return log
+	}
+
+	run("sink concurrency 1")
+	if log := run("sink concurrency --clear"); !strings.Contains(log, "concurrency --clear` override=1 setting=2") {
+		t.Errorf("the log does not name the override: %s", log)
+	}
+	if log := run("sink list"); strings.Contains(log, "--clear") {
+		t.Errorf("the log names an override that was cleared: %s", log)
+	}
+}

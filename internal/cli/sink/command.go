@@ -213,8 +213,27 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *adminclient
 		return err
 	}
 	return cli.Report(cmd, resp, func(w io.Writer) {
-		fmt.Fprintf(w, "fetch concurrency overridden: new windows use at most %d on every node\n", n)
+		fmt.Fprintf(w, "fetch concurrency set to %d on every node, until `%s`\n",
+			n, cli.CommandLine(cmd, "sink concurrency --clear"))
+		if resp.Node != nil {
+			fmt.Fprintln(w, describeConcurrency(*resp.Node))
+		}
 	})
+}
+
+// describeConcurrency says how many workers the node that responded will use, and what limits them.
+func describeConcurrency(c protocol.NodeConcurrency) string {
+	text := fmt.Sprint("this node will use ", c.Effective)
+	switch c.LimitedBy {
+	case protocol.LimitedByCores:
+		text += ", limited by its cores"
+	case protocol.LimitedByMemory:
+		text += ", limited by its memory budget (QUEEN_S3_MEMORY_MB)"
+	}
+	if c.UnderPushes < c.Effective {
+		text += fmt.Sprintf(", and %d while pushes arrive", c.UnderPushes)
+	}
+	return text
 }
 
 func listSinks(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
