@@ -86,19 +86,15 @@ func choose(schema sinkapi.Schema, s *survey, since, now record.Micros) sinkapi.
 	return schema.WithNotices(c.notices, added, now)
 }
 
-// hasUnreadValues reports whether some records fill no column, although a reader would expect it. All columns
-// must be attached.
+// hasUnreadValues reports whether some payloads or Kafka values fill no column. All columns must be attached.
 func hasUnreadValues(s *survey, columns []sinkapi.LakeColumn) bool {
-	isUnread := func(kind int, envelopeField string) bool {
+	isUnread := func(values int32, envelopeField string) bool {
 		reads := func(c sinkapi.LakeColumn) bool { return slices.Equal(c.PathIn(true), []string{envelopeField}) }
-		return s.unparsed[kind] > 0 && !slices.ContainsFunc(columns, reads)
+		return values > 0 && !slices.ContainsFunc(columns, reads)
 	}
 
-	hasFieldColumns := s.root.countColumns() > len(s.root.allColumns())
 	hasArrays := s.root.isOpaque && !slices.ContainsFunc(s.root.allColumns(), (*sinkapi.LakeColumn).HoldsJSON)
-	hasFields := isUnread(encodedValue, "valueBase64") || isUnread(eventArray, record.EnvelopeValue)
-	hasOthers := s.unparsed[plainValue] > 0 || isUnread(textValue, "text") || isUnread(binaryValue, "valueBase64")
-	return hasFields || (hasFieldColumns && (hasArrays || hasOthers))
+	return hasArrays || s.plainValues > 0 || isUnread(s.textValues, "text") || isUnread(s.binaryValues, "valueBase64")
 }
 
 // addField adds the candidates for f and for the fields below it.

@@ -3,7 +3,6 @@ package infer
 import (
 	"bytes"
 	"cmp"
-	"encoding/base64"
 	"slices"
 
 	"queen/encode/shape"
@@ -28,16 +27,6 @@ const (
 	inPayload  origin = iota // in a payload that is no envelope
 	inEnvelope               // in the value of a Kafka record
 	origins
-)
-
-// The kinds of payloads and Kafka values that have no fields. Empty values and tombstones are not counted.
-const (
-	plainValue   = iota // a payload that is neither an envelope nor an object
-	textValue           // a Kafka value that is text, but not JSON
-	binaryValue         // a binary Kafka value that was not decoded
-	encodedValue        // the same, if it begins with a schema id
-	eventArray          // a payload or a Kafka value that is an array, and begins with an object
-	unparsedKinds
 )
 
 // field counts the values at one path.
@@ -84,7 +73,11 @@ type survey struct {
 
 	payloads, envelopes  int32
 	textKeys, binaryKeys int32 // of Kafka records
-	unparsed             [unparsedKinds]int32
+
+	// These count the values that have no fields, except empty values and tombstones.
+	plainValues  int32 // payloads that are neither an envelope nor an object
+	textValues   int32 // Kafka values that are text, but not JSON
+	binaryValues int32 // binary Kafka values that were not decoded
 
 	walker   shape.Walker[*field]
 	envelope envelopeFields
@@ -133,8 +126,7 @@ func (s *survey) add(payload []byte) {
 	}
 
 	if text := bytes.TrimSpace(payload); len(text) > 0 && text[0] != 'n' {
-		s.countEventArray(text)
-		s.unparsed[plainValue]++
+		s.plainValues++
 	}
 }
 
@@ -155,7 +147,6 @@ func (s *survey) addEnvelope(payload []byte) {
 		switch v.Field {
 		case &s.root.shape:
 			hasValue = true
-			s.countEventArray(v.Text)
 		case &s.envelope.key:
 			s.textKeys++
 		case &s.envelope.keyBase64:
@@ -171,31 +162,11 @@ func (s *survey) addEnvelope(payload []byte) {
 
 	switch {
 	case hasValue:
-	case hasSchemaID(binary):
-		s.unparsed[encodedValue]++
 	case len(binary) > len(`""`):
-		s.unparsed[binaryValue]++
+		s.binaryValues++
 	case len(text) > len(`""`):
-		s.unparsed[textValue]++
+		s.textValues++
 	}
-}
-
-// countEventArray counts a value if it is an eventArray.
-func (s *survey) countEventArray(text []byte) {
-	if text[0] == '[' && bytes.HasPrefix(bytes.TrimSpace(text[1:]), []byte("{")) {
-		s.unparsed[eventArray]++
-	}
-}
-
-// hasSchemaID reports whether a JSON string has the base64 of a zero byte and four bytes other than 0
-// (docs/reference/formats.md 11.3).
-func hasSchemaID(quoted []byte) bool {
-	var head [6]byte
-	if len(quoted) < len(`"AAAAAAE="`) {
-		return false
-	}
-	n, _ := base64.StdEncoding.Decode(head[:], quoted[1:9])
-	return n >= 5 && head[0] == 0 && [4]byte(head[1:5]) != [4]byte{}
 }
 
 // count adds a JSON value to f. isTyped says that it has come with a schema.
@@ -324,9 +295,9 @@ func (s *survey) merge(later *survey) {
 	s.envelopes += later.envelopes
 	s.textKeys += later.textKeys
 	s.binaryKeys += later.binaryKeys
-	for kind, count := range later.unparsed {
-		s.unparsed[kind] += count
-	}
+	s.plainValues += later.plainValues
+	s.textValues += later.textValues
+	s.binaryValues += later.binaryValues
 	s.mergeField(&s.root, &later.root)
 }
 

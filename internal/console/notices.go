@@ -118,7 +118,8 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 		return "This list has no room for further fields.", "Read a field from `payload` if its column lacks values."
 	case sinkapi.NoticeValue:
 		return "Some records fill no column, because they are not JSON objects.",
-			"Read an array from `payload`, and other Kafka values from `_kafka_value` in a view of `queen lake ddl`. " +
+			"To get columns, set the producer to send one JSON object per record. Read the other records from " +
+				"`payload`, or their Kafka values from `_kafka_value` in a view of `queen lake ddl`. " +
 				"For values with a schema id, set QUEEN_KAFKA_SCHEMA_REGISTRY_URL and QUEEN_KAFKA_DECODE_TOPICS."
 	}
 	return fmt.Sprintf("Another version has left out values of %s.", cmp.Or(sinkapi.FormatPath(n.Path), "the payload")),
