@@ -40,18 +40,22 @@ type rejectionCase struct {
 func longName(n int) string { return strings.Repeat("n", n) }
 
 func pushRejections() []rejectionCase {
+	const showsBody = `: send one object, such as {\"items\":[{\"queue\":\"orders\",\"payload\":{\"id\":1}}]}",` +
+		`"code":"bad_body"}`
 	return []rejectionCase{
-		{"POST", "/api/v1/push", ``, 400, `{"error":"bad body: unexpected end at byte 0","code":"bad_body"}`},
-		{"POST", "/api/v1/push", `[]`, 400, `{"error":"bad body: '{' was expected at byte 0","code":"bad_body"}`},
-		{"POST", "/api/v1/push", `{}`, 400, `{"error":"bad body: items is missing at byte 0","code":"bad_body"}`},
-		{"POST", "/api/v1/push", `{"items":{}}`, 400,
-			`{"error":"bad body: '[' was expected at byte 9","code":"bad_body"}`},
+		{"POST", "/api/v1/push", ``, 400, `{"error":"bad body: unexpected end at byte 0` + showsBody},
+		{"POST", "/api/v1/push", `[{"id":1},{"id":2}]`, 400,
+			`{"error":"bad body: '{' was expected at byte 0` + showsBody},
+		{"POST", "/api/v1/push", "{\"id\":1}\n{\"id\":2}\n", 400,
+			`{"error":"bad body: unknown field \"id\" (use only items) at byte 1` + showsBody},
+		{"POST", "/api/v1/push", `{}`, 400, `{"error":"bad body: items is missing at byte 0` + showsBody},
+		{"POST", "/api/v1/push", `{"items":{}}`, 400, `{"error":"bad body: '[' was expected at byte 9` + showsBody},
 		{"POST", "/api/v1/push", `{"items":[5]}`, 400,
 			`{"error":"bad body: '{' was expected at byte 10","code":"bad_body"}`},
 		{"POST", "/api/v1/push", `{"items":[]} x`, 400,
-			`{"error":"bad body: nothing more was expected at byte 13","code":"bad_body"}`},
+			`{"error":"bad body: nothing more was expected at byte 13` + showsBody},
 		{"POST", "/api/v1/push", `{"items":[],"items":[]}`, 400,
-			`{"error":"bad body: items is given twice at byte 12","code":"bad_body"}`},
+			`{"error":"bad body: items is given twice at byte 12` + showsBody},
 		{"POST", "/api/v1/push", `{"items":[{"queue":"q"}]}`, 400,
 			`{"error":"bad body: payload is missing in item 0 at byte 10","code":"bad_body"}`},
 		{"POST", "/api/v1/push", `{"items":[{"payload":1}]}`, 400,

@@ -32,6 +32,9 @@ func spanOf(v jsontext.Value) service.Span {
 // estimatedItemSize is a lower estimate of the size of an item in a push, in bytes.
 const estimatedItemSize = 256
 
+// examplePush is shown to a client whose body does not have the shape of a push.
+const examplePush = `{"items":[{"queue":"orders","payload":{"id":1}}]}`
+
 // parse validates and splits the body of a push in one pass. p must be new or reset. Every error is
 // an *Error.
 func (p *pushRequest) parse(body []byte) error {
@@ -41,16 +44,24 @@ func (p *pushRequest) parse(body []byte) error {
 	c.Reset(body)
 
 	seen := false
+	var itemErr error
 	top := fields.Set{Known: []string{"items"}}
 	err := top.Read(c, func(int) error {
 		seen = true
-		return c.Array(func(int) error { return p.parseItem(c, producerField) })
+		return c.Array(func(int) error {
+			itemErr = p.parseItem(c, producerField)
+			return itemErr
+		})
 	})
 	if err == nil {
 		err = c.End()
 	}
 	if err == nil && !seen {
 		err = &jsontext.Error{Offset: 0, Reason: "items is missing"}
+	}
+
+	if err != nil && itemErr == nil { // the body may be an array of records, or JSON lines
+		return service.Errorf(protocol.CodeBadBody, "%s: send one object, such as %s", badBody(err).Text, examplePush)
 	}
 	return asBadBody(err)
 }

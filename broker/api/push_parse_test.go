@@ -75,7 +75,7 @@ func FuzzPushParse(f *testing.F) {
 		f.Add([]byte(s))
 	}
 
-	at := regexp.MustCompile(` at byte (\d+)$`)
+	at := regexp.MustCompile(` at byte (\d+)(: send one object, .*)?$`)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		p, err := parsePush(body)
 		if err != nil {
