@@ -114,6 +114,8 @@ type Options struct {
 	ControlPlaneToken secret.String
 	// Names tells error messages how the user sets these options, for example with "--broker".
 	Names OptionNames
+	// DialHint is appended to the error if no node accepts a connection.
+	DialHint string
 	// StartAtReadyNode checks the health of the listed nodes before the first request. Many commands do not
 	// retry, so without the check, each run would fail while the first node starts or hangs.
 	StartAtReadyNode bool
@@ -216,7 +218,8 @@ func (c *Conn) Do(ctx context.Context, method, target string, request any) (*htt
 
 	resp, err := c.Send(ctx, method, target, body)
 	if isDialError(err) && ctx.Err() == nil {
-		return nil, fmt.Errorf("cannot reach the broker: %w: check that it runs, and %s", err, c.opts.Names.Address)
+		return nil, fmt.Errorf("cannot reach the broker: %w: check that it runs, and %s%s",
+			err, c.opts.Names.Address, c.opts.DialHint)
 	}
 	if err != nil || resp.StatusCode/100 == 2 {
 		return resp, err

@@ -224,6 +224,9 @@ func ClientOptions(environ []string, address, caFile string) brokerhttp.Options 
 func (f *BrokerFlags) NewClient(environ []string) (_ *adminclient.Client, err error) {
 	opts := ClientOptions(environ, cmp.Or(f.address, config.ClientBroker(environ), brokerhttp.DefaultAddress), f.caFile)
 	opts.Tenant = f.Tenant
+	if !f.IsSet(environ) {
+		opts.DialHint = portHint(environ)
+	}
 	if f.warn != nil {
 		opts.Warn = f.warn
 	}
@@ -240,6 +243,19 @@ func (f *BrokerFlags) NewClient(environ []string) (_ *adminclient.Client, err er
 		}
 	}
 	return adminclient.New(opts)
+}
+
+// portHint returns advice for a user who may expect commands to follow PORT, or "" if PORT names no other
+// port than the default. Commands ignore PORT, because it often belongs to another program, which must not
+// receive the token.
+func portHint(environ []string) string {
+	port := config.ClientPort(environ)
+	address := fmt.Sprint("127.0.0.1:", port)
+	if port == 0 || address == brokerhttp.DefaultAddress {
+		return ""
+	}
+	return fmt.Sprintf("; this command ignores PORT=%d, so if the broker listens there, run `export QUEEN_BROKER=%s`",
+		port, address)
 }
 
 func (f *BrokerFlags) readToken(environ []string) (secret.String, error) {

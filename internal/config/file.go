@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"strconv"
 	"strings"
 
 	"queen/internal/base/secret"
@@ -103,6 +104,15 @@ func RunAs(environ []string) (user, dataDir string) {
 
 // ClientBroker returns QUEEN_BROKER, or "" if it is not set.
 func ClientBroker(environ []string) string { return parseEnviron(environ)[brokerVar] }
+
+// ClientPort returns PORT, or 0 if it is not set to the number of a port.
+func ClientPort(environ []string) int {
+	port, err := strconv.ParseUint(parseEnviron(environ)["PORT"], 10, 16)
+	if err != nil {
+		return 0
+	}
+	return int(port)
+}
 
 // ClientBucket returns QUEEN_S3_BUCKET, or "" if it is not set.
 func ClientBucket(environ []string) string { return parseEnviron(environ)["QUEEN_S3_BUCKET"] }

@@ -6,10 +6,13 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"net"
 	"net/url"
+	"strings"
 	"testing"
 	"time"
 
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
 )
@@ -63,4 +66,25 @@ func TestHealthSaysWhyANodeIsNotReady(t *testing.T) {
 	sh.WaitFor("health", "node 2 does not answer")
 	sh.Expect(cli.ExitFailed, "health", "not ready")
 	sh.Expect(cli.ExitOK, "health --live", "alive")
+}
+
+func TestUnreachableDefaultBrokerMentionsPort(t *testing.T) {
+	t.Parallel()
+	if conn, err := net.Dial("tcp", brokerhttp.DefaultAddress); err == nil {
+		conn.Close()
+		t.Skip("a broker is running on the default port")
+	}
+
+	sh := clitest.Shell{T: t}
+	sh.With("PORT=7000").Expect(cli.ExitFailed, "status",
+		"127.0.0.1:6632", "PORT=7000", "export QUEEN_BROKER=127.0.0.1:7000")
+
+	for _, env := range []string{
+		"", "PORT=6632", "PORT=0", "PORT=70000", "PORT=tcp://10.0.0.1:80", "PORT=7000 QUEEN_BROKER=127.0.0.1:1",
+	} {
+		_, stderr := sh.With(strings.Fields(env)...).Run(cli.ExitFailed, "", "status")
+		if strings.Contains(stderr, "PORT") {
+			t.Errorf("with %q: %s", env, stderr)
+		}
+	}
 }
