@@ -62,6 +62,8 @@ type Options struct {
 	// DiskReserve is the free space in bytes below which nothing new is stored; 0 means 512 MiB, or
 	// half of the disk if that is less.
 	DiskReserve int64
+	// NoBallast saves the 256 MiB that the broker otherwise sets aside to be able to start on a full disk.
+	NoBallast bool
 	// WriteTimeout is raftnode.Options.WriteTimeout.
 	WriteTimeout time.Duration
 	// DefaultRetention is the retention that this node wants for new queues (see SyncDefaultRetention).
@@ -217,6 +219,8 @@ func New(opts Options) (*Broker, error) {
 		NodeID:  strconv.Itoa(opts.NodeID),
 		MaxWait: maxSpaceWait,
 		Log:     opts.Log,
+
+		NoBallast: opts.NoBallast,
 	})
 	return b, nil
 }

@@ -207,6 +207,27 @@ func TestBallastIsReleasedOnlyToStartOnAFullDisk(t *testing.T) {
 	})
 }
 
+func TestNoBallastRemovesTheBallastAndNeedsNoRoomForIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts, disk := reportingOptions(t)
+		for _, noBallast := range []bool{true, false, true} {
+			opts.NoBallast = noBallast
+			b := startBroker(t, opts)
+			time.Sleep(2 * flushInterval)
+			if _, err := disk.Stat(filepath.Join(opts.Dir, datadir.BallastFile)); (err != nil) != noBallast {
+				t.Fatalf("NoBallast is %v, and the ballast's error is %v", noBallast, err)
+			}
+
+			disk.setFree(b, testReserve)
+			if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); err != nil {
+				t.Errorf("NoBallast is %v: %v", noBallast, err)
+			}
+			disk.setFree(b, roomyDisk)
+			must(t, b.Close())
+		}
+	})
+}
+
 func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
 	rounds.Slow(t)
 	synctest.Test(t, func(t *testing.T) {

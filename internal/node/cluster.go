@@ -28,6 +28,7 @@ func (n *Node) openBroker(ctx context.Context) error {
 		Restart:     n.opts.Restart,
 		Stopping:    n.stopping,
 		DiskReserve: n.opts.Config.Limits.DiskReserve,
+		NoBallast:   n.opts.NoBallast,
 		FilterBytes: dedupFilterBytes(n.opts.Memory),
 		Key:         n.key,
 		Log:         logline.Named(n.opts.Log, "broker"),

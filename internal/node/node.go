@@ -80,6 +80,8 @@ type Options struct {
 	// MaySleep says that the machine may be suspended, like a laptop. Waking looks like a forward
 	// jump of the wall clock, so the log clock then follows such jumps at once.
 	MaySleep bool
+	// NoBallast is broker.Options.NoBallast.
+	NoBallast bool
 }
 
 // Validate reports every problem.

@@ -104,6 +104,15 @@ func TestDevLakeGetsStatementsForItsTables(t *testing.T) {
 	}
 }
 
+func TestDevKeepsNoBallast(t *testing.T) {
+	t.Parallel()
+	term := harness.NewTerminal(t)
+	mustStop(t, term.StartDev("queen dev"), syscall.SIGTERM)
+	term.Run("echo of an earlier version > queen-dev/data/BALLAST")
+	term.StartDev("queen dev")
+	term.Run("test ! -e queen-dev/data/BALLAST")
+}
+
 func TestDevStorePassesTheGuide(t *testing.T) {
 	t.Parallel()
 	term := harness.NewTerminal(t)

@@ -30,16 +30,23 @@ type ballast struct {
 	missing atomic.Int64 // size of the file that is still to be created; 0 if there is none to create
 }
 
-// ReleaseBallastIfNeeded removes the ballast if the free space is less than the ballast's size. It
-// runs at startup, before anything is written.
+// ReleaseBallastIfNeeded removes the ballast if the free space is less than the ballast's size, or
+// if Options.NoBallast is set. It runs at startup, before anything is written.
 func (t *Tracker) ReleaseBallastIfNeeded() error {
+	path := filepath.Join(t.opts.Dir, datadir.BallastFile)
+	if t.opts.NoBallast {
+		if err := t.opts.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("remove the ballast file: %w", err)
+		}
+		return nil
+	}
+
 	usage, err := t.opts.FS.GetDiskUsage(t.opts.Dir)
 	if err != nil {
 		return nil // a file system that does not report its free space needs no ballast
 	}
 
 	size := int64(min(maxBallastBytes, usage.TotalBytes/8))
-	path := filepath.Join(t.opts.Dir, datadir.BallastFile)
 	info, err := t.opts.FS.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

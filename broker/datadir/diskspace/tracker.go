@@ -41,6 +41,8 @@ type Options struct {
 	NodeID  string
 	MaxWait time.Duration // how long a command waits for space
 	Log     zerolog.Logger
+
+	NoBallast bool // create no ballast file, and remove an existing one
 }
 
 // Tracker keeps commands from filling the disk.

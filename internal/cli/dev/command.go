@@ -73,7 +73,7 @@ func runDev(cmd *cobra.Command, dir string, storePort int, environ []string, dem
 	}
 	defer env.Close()
 
-	o := serve.Options{LakeDir: env.LakeDir, MaySleep: true}
+	o := serve.Options{LakeDir: env.LakeDir, MaySleep: true, NoBallast: true}
 	// Stop when the terminal is closed, unless nohup has started this process.
 	if !signal.Ignored(syscall.SIGHUP) {
 		o.StopSignals = []os.Signal{syscall.SIGHUP}

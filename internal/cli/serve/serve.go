@@ -64,6 +64,7 @@ func NewCommand(environ []string) *cobra.Command {
 type Options struct {
 	LakeDir     string      // see node.Options.LakeDir
 	MaySleep    bool        // see node.Options.MaySleep
+	NoBallast   bool        // see node.Options.NoBallast
 	StopSignals []os.Signal // besides SIGTERM and SIGINT
 	// WhileOpen, if set, runs once the node is open. Its context ends before the node closes.
 	WhileOpen func(context.Context, *node.Node)
@@ -140,6 +141,7 @@ func Run(environ []string, stderr io.Writer, o Options) int {
 			DroppedLogLines: logOutput.Dropped,
 			LakeDir:         o.LakeDir,
 			MaySleep:        o.MaySleep,
+			NoBallast:       o.NoBallast,
 			Abort: func() {
 				logOutput.Close(logFlushTimeout) // the last line says why the process ends
 				abort()
