@@ -26,7 +26,7 @@ func layouts() map[kmsg.Key]field {
 			topics(object(i32, since(9, i32), i64, since(12, i32), since(5, i64), i32)),
 			since(7, topics(i32)), since(11, text)),
 		kmsg.ListOffsets: object(i32, since(2, i8), topics(object(i32, since(4, i32), i64))),
-		kmsg.Metadata:    object(list(object(text)), since(4, i8), since(8, i8, i8)),
+		kmsg.Metadata:    object(list(object(since(10, fixed(16)), text)), since(4, i8), since(8, i8, i8)),
 		kmsg.OffsetCommit: object(text, i32, text, since(7, text), between(2, 4, i64),
 			topics(object(i32, i64, between(1, 1, i64), since(6, i32), text))),
 		kmsg.OffsetFetch:      object(text, topics(i32), since(7, i8)),

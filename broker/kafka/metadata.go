@@ -20,6 +20,9 @@ const (
 )
 
 // metadata describes the nodes and topics, and creates missing topics if the client allows that.
+//
+// Every topic has the ID zero, which means that it has none. Real IDs would break franz-go, which
+// gives up on a topic whose ID changes, as it would when a queue is deleted and created again.
 func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Response, error) {
 	_ = call.CatchUp() // without a leader, the response says so
 	listsAll := req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0)
@@ -46,7 +49,8 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 		return nil, err
 	}
 
-	entries := 0
+	unnamed := describeUnnamed(req)
+	entries := len(unnamed)
 	for _, t := range topics {
 		entries += 1 + int(t.partitions)
 	}
@@ -55,7 +59,8 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 	}
 
 	resp := describeCluster(req, cluster)
-	described := 0
+	resp.Topics = unnamed
+	described := len(unnamed)
 	for _, name := range names {
 		t := topics[name]
 		if listsAll && t.failed() {
@@ -146,6 +151,21 @@ func describeCluster(req *kmsg.MetadataRequest, cluster Cluster) *kmsg.MetadataR
 		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{NodeID: n.ID, Host: n.Host, Port: n.Port})
 	}
 	return resp
+}
+
+// describeUnnamed answers the topics that a request identifies only by an ID. The client must have
+// got that ID from another cluster.
+func describeUnnamed(req *kmsg.MetadataRequest) (topics []kmsg.MetadataResponseTopic) {
+	for _, t := range req.Topics {
+		if t.Topic != nil {
+			continue
+		}
+		out := kmsg.NewMetadataResponseTopic()
+		out.TopicID = t.TopicID
+		out.ErrorCode = kerr.UnknownTopicID.Code
+		topics = append(topics, out)
+	}
+	return topics
 }
 
 func describeTopic(name string, t topic, cluster Cluster) kmsg.MetadataResponseTopic {

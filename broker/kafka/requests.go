@@ -23,14 +23,16 @@ type requestType struct {
 
 // requestTypes is the complete list of requests, as ApiVersions reports it. librdkafka infers
 // features from this list. For example, it does not compress unless the list has version 0 of
-// Produce, and does not use lz4 unless the list has FindCoordinator. A new request or version
-// also needs its layout (layout.go).
+// Produce, and does not use lz4 unless the list has FindCoordinator. From release 2.3 on, it
+// also needs version 10 of Metadata: it sizes a buffer by the length of the response, and without
+// topic IDs, a response with many short names is too short. A new request or version also needs its
+// layout (layout.go).
 func requestTypes() []requestType {
 	return []requestType{
 		{kmsg.Produce, 0, maxProduceVersion, nil}, // see answerProduce
 		{kmsg.Fetch, 4, 12, typed((*conn).fetch)},
 		{kmsg.ListOffsets, 1, 6, typed((*conn).listOffsets)},
-		{kmsg.Metadata, 0, 9, typed((*conn).metadata)},
+		{kmsg.Metadata, 0, 10, typed((*conn).metadata)},
 		{kmsg.OffsetCommit, 1, 8, typed((*conn).offsetCommit)},
 		{kmsg.OffsetFetch, 1, 7, typed((*conn).offsetFetch)},
 		{kmsg.FindCoordinator, 0, 3, typed((*conn).findCoordinator)},

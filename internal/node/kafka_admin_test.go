@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -515,4 +516,27 @@ func TestKafkaGroupAndCompletedRetentionAreRefusedInEitherOrder(t *testing.T) {
 	c.expect("fetch", c.fetch("orders", 0), "a")
 	c.expect("commit", c.commit("g", "orders", 1), "ok")
 	configureQueue(t, n, 400, "orders", options)
+}
+
+func TestKafkaTopicsHaveNoIDs(t *testing.T) {
+	t.Parallel()
+	_, c := openKafka(t)
+	describe := func(topics ...kmsg.MetadataRequestTopic) string {
+		t.Helper()
+		var list []string
+		request := &kmsg.MetadataRequest{Version: 10, Topics: topics, AllowAutoTopicCreation: true}
+		for _, topic := range c.roundTrip(request).(*kmsg.MetadataResponse).Topics {
+			result := outcome(topic.ErrorCode, len(topic.Partitions))
+			list = append(list, fmt.Sprintf("%s:%x:%s", *topic.Topic, bytes.Trim(topic.TopicID[:], "\x00"), result))
+		}
+		return strings.Join(list, " ")
+	}
+	id := [16]byte{0xab}
+
+	c.expect("an ID", describe(kmsg.MetadataRequestTopic{TopicID: id}), ":ab:UNKNOWN_TOPIC_ID")
+	c.expect("a name with an ID", describe(kmsg.MetadataRequestTopic{Topic: new("orders"), TopicID: id}), "orders::1")
+	c.expect("a new name, and neither a name nor an ID",
+		describe(kmsg.MetadataRequestTopic{Topic: new("new")}, kmsg.MetadataRequestTopic{}),
+		"::UNKNOWN_TOPIC_ID new::1")
+	c.expect("all topics", describe(), "new::1 orders::1")
 }

@@ -156,7 +156,7 @@ func kafkaReadCases() []abuseCase {
 
 	return []abuseCase{
 		sameRequest("tagged fields", tagged),
-		sameRequest("all topics", &kmsg.MetadataRequest{Version: 9}),
+		sameRequest("all topics", &kmsg.MetadataRequest{Version: 10}),
 		sameRequest("10,000 names", metadataRequest("many.", false)),
 		sameRequest("10,000 partitions", fetchRequest(0, maxKafkaEntries, 0)),
 		sameRequest("large records", fetchRequest(0, 1, maxPushRecords+1)),
