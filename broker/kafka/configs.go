@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -260,6 +261,63 @@ func (s topicSpec) alter(specs map[string]configSpec, op kmsg.IncrementalAlterCo
 		}
 	}
 	return s.set(specs, cleanupPolicy, new(strings.Join(result, ",")))
+}
+
+// replace performs AlterConfigs, which resets each config that it does not list.
+//
+// A reset must not remove records. The client may never have heard of the config, because a retention that
+// was set over HTTP is a config too, and so is the lack of one in a queue that is older than the default.
+func (s topicSpec) replace(
+	specs map[string]configSpec, listed []kmsg.AlterConfigsRequestResourceConfig, defaults state.Limits,
+) failure {
+	omitted := maps.Clone(s.configs)
+	clear(s.configs)
+	for _, config := range listed {
+		if f := s.set(specs, config.Name, config.Value); f.failed() {
+			return f
+		}
+		delete(omitted, config.Name)
+	}
+
+	var needed []string
+	afterReset := s.retention(defaults)
+	for name, value := range omitted {
+		s.configs[name] = value
+		if afterReset.isShorterThan(s.retention(defaults)) {
+			needed = append(needed, name+"="+value)
+		}
+		delete(s.configs, name)
+	}
+	if len(needed) == 0 {
+		return failure{}
+	}
+
+	slices.Sort(needed)
+	return failuref(kerr.InvalidConfig, "AlterConfigs resets the configs that it does not list, which would shorten "+
+		"this topic's retention or history: also list %s", strings.Join(needed, " and "))
+}
+
+// retention is how much a topic keeps. math.MaxInt64 means no limit.
+type retention struct {
+	diskSeconds, diskBytes int64
+	historyMillis          int64 // 0 without a history
+}
+
+func (s topicSpec) retention(defaults state.Limits) retention {
+	disk := s.limits(defaults)
+	r := retention{diskSeconds: cmp.Or(disk.Seconds, math.MaxInt64), diskBytes: cmp.Or(disk.Bytes, math.MaxInt64)}
+	if s.isTiered() {
+		r.historyMillis = s.totalMillis(defaults)
+	}
+	if r.historyMillis == unlimited {
+		r.historyMillis = math.MaxInt64
+	}
+	return r
+}
+
+// isShorterThan reports whether any limit of r is lower than that of other.
+func (r retention) isShorterThan(other retention) bool {
+	return r.diskSeconds < other.diskSeconds || r.diskBytes < other.diskBytes || r.historyMillis < other.historyMillis
 }
 
 func (s topicSpec) hasPolicy(policy string) bool {

@@ -51,6 +51,7 @@ func layouts() map[kmsg.Key]field {
 		kmsg.DeleteTopics:            object(list(text), i32),
 		kmsg.CreatePartitions:        object(list(object(text, i32, list(object(list(i32))))), i32, i8),
 		kmsg.DescribeConfigs:         object(list(object(i8, text, list(text))), since(1, i8), since(3, i8)),
+		kmsg.AlterConfigs:            object(list(object(i8, text, asOne(list(object(text, text))))), i8),
 		kmsg.IncrementalAlterConfigs: object(list(object(i8, text, asOne(list(object(text, i8, text))))), i8),
 		kmsg.ConsumerGroupHeartbeat: object(text, text, i32, text, text, i32, list(text), since(1, text), text,
 			list(object(fixed(16), list(i32)))),

@@ -51,10 +51,11 @@ func requestTypes() []requestType {
 		{kmsg.CreateACLs, 0, 3, (*conn).rejectACLs},
 		{kmsg.DeleteACLs, 0, 3, (*conn).rejectACLs},
 		{kmsg.DescribeConfigs, 0, 4, typed((*conn).describeConfigs)},
+		{kmsg.AlterConfigs, 0, 2, typed((*conn).alterConfigs)},
 		{kmsg.SASLAuthenticate, 0, 2, typed((*conn).reauthenticate)},
 		{kmsg.CreatePartitions, 0, 3, typed((*conn).createPartitions)},
 		{kmsg.DeleteGroups, 0, 2, typed((*conn).deleteGroups)},
-		{kmsg.IncrementalAlterConfigs, 0, 1, typed((*conn).alterConfigs)},
+		{kmsg.IncrementalAlterConfigs, 0, 1, typed((*conn).incrementalAlterConfigs)},
 		{kmsg.OffsetDelete, 0, 0, typed((*conn).offsetDelete)},
 		{kmsg.ConsumerGroupHeartbeat, 0, 1, typed((*conn).rejectNewGroupProtocol)},
 	}

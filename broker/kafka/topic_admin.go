@@ -80,10 +80,10 @@ type change struct {
 	failure
 }
 
-// perform performs the changes in order, and sets their failures.
+// perform performs the changes in order, and sets their failures. It skips a change that has already failed.
 func (a *admin) perform(changes []change) error {
 	for i := range changes {
-		changes[i].failure = a.refusal
+		changes[i].failure = cmp.Or(changes[i].failure, a.refusal)
 	}
 	if a.refusal.failed() {
 		return nil
@@ -93,6 +93,10 @@ func (a *admin) perform(changes []change) error {
 	var proposed []*change
 	err := a.call.LookUp(len(changes), func(rd *state.Reader, i int) error {
 		ch := &changes[i]
+		if ch.failed() {
+			return nil
+		}
+
 		var cmd *command.Configure
 		cmd, ch.failure = a.prepare(rd, ch)
 		if cmd != nil && !a.dry {
@@ -328,7 +332,15 @@ func (c *conn) createPartitions(call *service.Call, req *kmsg.CreatePartitionsRe
 
 var errNotATopic = failuref(kerr.InvalidRequest, "only topics have configs: a node's settings are in its environment")
 
-func (c *conn) alterConfigs(call *service.Call, req *kmsg.IncrementalAlterConfigsRequest) (kmsg.Response, error) {
+// configChange returns the change that edits the configs of a resource.
+func configChange(kind kmsg.ConfigResourceType, name string, edit func(topicSpec) failure) change {
+	if kind != kmsg.ConfigResourceTypeTopic {
+		return change{failure: errNotATopic}
+	}
+	return change{topic: name, edit: func(_ topic, s *topicSpec) failure { return edit(*s) }}
+}
+
+func (c *conn) alterConfigs(call *service.Call, req *kmsg.AlterConfigsRequest) (kmsg.Response, error) {
 	a, err := c.newAdmin(call, service.AccessReadWrite, req.ValidateOnly)
 	if err != nil {
 		return nil, err
@@ -336,23 +348,42 @@ func (c *conn) alterConfigs(call *service.Call, req *kmsg.IncrementalAlterConfig
 
 	changes := make([]change, len(req.Resources))
 	for i, r := range req.Resources {
-		if r.ResourceType != kmsg.ConfigResourceTypeTopic {
-			continue // no topic has the empty name
-		}
-		changes[i] = change{topic: r.ResourceName, edit: func(_ topic, s *topicSpec) (f failure) {
+		changes[i] = configChange(r.ResourceType, r.ResourceName, func(s topicSpec) failure {
+			return s.replace(a.specs, r.Configs, a.defaults)
+		})
+	}
+	err = a.perform(changes)
+
+	resp := req.ResponseKind().(*kmsg.AlterConfigsResponse)
+	for i, r := range req.Resources {
+		out := kmsg.AlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
+		out.ErrorCode, out.ErrorMessage = changes[i].fields()
+		resp.Resources = append(resp.Resources, out)
+	}
+	return resp, err
+}
+
+func (c *conn) incrementalAlterConfigs(
+	call *service.Call, req *kmsg.IncrementalAlterConfigsRequest,
+) (kmsg.Response, error) {
+	a, err := c.newAdmin(call, service.AccessReadWrite, req.ValidateOnly)
+	if err != nil {
+		return nil, err
+	}
+
+	changes := make([]change, len(req.Resources))
+	for i, r := range req.Resources {
+		changes[i] = configChange(r.ResourceType, r.ResourceName, func(s topicSpec) (f failure) {
 			for j := 0; j < len(r.Configs) && !f.failed(); j++ {
 				f = s.alter(a.specs, r.Configs[j])
 			}
 			return f
-		}}
+		})
 	}
 	err = a.perform(changes)
 
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 	for i, r := range req.Resources {
-		if r.ResourceType != kmsg.ConfigResourceTypeTopic {
-			changes[i].failure = errNotATopic
-		}
 		out := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
 		out.ErrorCode, out.ErrorMessage = changes[i].fields()
 		resp.Resources = append(resp.Resources, out)

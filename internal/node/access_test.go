@@ -50,7 +50,7 @@ read-write never: POST configure, POST locks, POST kv, PUT kv/:ns/*key, DELETE k
 read-write never: DELETE messages/:partitionId/:transactionId, POST messages/:partitionId/:transactionId/retry
 read-write never: POST consumer-groups/:group/subscription, POST consumer-groups/:group/queues/:queue/seek
 read-write never: POST consumer-groups/:group/queues/:queue/partitions/:partition/seek, POST dlq/:id/replay
-read-write never: POST unknown, CreateTopics, CreatePartitions, IncrementalAlterConfigs
+read-write never: POST unknown, CreateTopics, CreatePartitions, AlterConfigs, IncrementalAlterConfigs
 admin never: DELETE resources/queues/:queue, DELETE dlq, DeleteTopics, DeleteGroups, OffsetDelete
 admin never: DELETE consumer-groups/:group, DELETE consumer-groups/:group/queues/:queue
 admin never: GET system/backup, POST system/recovery/confirm, POST system/give-up

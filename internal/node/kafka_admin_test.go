@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"queen/broker/command"
 	"queen/broker/state"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
@@ -67,6 +68,30 @@ func alterOutcome(response kmsg.Response) string {
 func (c *rawClient) alter(topic string, operations ...string) string {
 	c.t.Helper()
 	return alterOutcome(c.roundTrip(alterRequest(topic, operations...)))
+}
+
+// replaceRequest lists configs of the form "name=value". A name alone has a null value.
+func replaceRequest(topic string, configs ...string) *kmsg.AlterConfigsRequest {
+	resource := kmsg.AlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
+	for _, text := range configs {
+		name, value, hasValue := strings.Cut(text, "=")
+		config := kmsg.AlterConfigsRequestResourceConfig{Name: name}
+		if hasValue {
+			config.Value = &value
+		}
+		resource.Configs = append(resource.Configs, config)
+	}
+	return &kmsg.AlterConfigsRequest{Version: 2, Resources: []kmsg.AlterConfigsRequestResource{resource}}
+}
+
+func replaceOutcome(response kmsg.Response) string {
+	return outcome(response.(*kmsg.AlterConfigsResponse).Resources[0].ErrorCode, "ok")
+}
+
+// replace sends AlterConfigs. Its result is "ok".
+func (c *rawClient) replace(topic string, configs ...string) string {
+	c.t.Helper()
+	return replaceOutcome(c.roundTrip(replaceRequest(topic, configs...)))
 }
 
 func (c *rawClient) grow(topic string, partitions int32) string {
@@ -143,6 +168,7 @@ func TestKafkaRefusesAConfigThatItCannotKeep(t *testing.T) {
 		c.expect("alter "+config, alterOutcome(response), "INVALID_CONFIG")
 
 		name, _, _ := strings.Cut(config, "=")
+		c.expectRefusal(replaceRequest("orders", "flush.ms=1", config), invalidConfig, name)
 		text := response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorMessage
 		if !strings.Contains(*text, name) {
 			t.Errorf("the error for %s is %q", config, *text)
@@ -151,7 +177,94 @@ func TestKafkaRefusesAConfigThatItCannotKeep(t *testing.T) {
 
 	c.expect("remove the last policy", c.alter("orders", "cleanup.policy-=delete"), "INVALID_CONFIG")
 	c.expect("append to a number", c.alter("orders", "retention.ms+=1"), "INVALID_CONFIG")
+	c.expectRefusal(replaceRequest("orders", "flush.ms"), invalidConfig, "flush.ms needs a value")
+
+	replaceBroker := replaceRequest("orders", "flush.ms=1")
+	replaceBroker.Resources[0].ResourceType = kmsg.ConfigResourceTypeBroker
+	c.expectRefusal(replaceBroker, "INVALID_REQUEST", "only topics")
+	alterBroker := alterRequest("orders", "flush.ms=1")
+	alterBroker.Resources[0].ResourceType = kmsg.ConfigResourceTypeBroker
+	c.expectRefusal(alterBroker, "INVALID_REQUEST", "only topics")
 	c.expect("nothing has changed", c.topics()+c.configs("orders"), "orders:1")
+}
+
+func TestKafkaAlterConfigsResetsWhatItDoesNotList(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t, "QUEEN_DEFAULT_RETENTION_SECONDS=86400")
+	check := func(what, result, limits, configs string) {
+		t.Helper()
+		c.expect(what, result, "ok")
+		c.expect("the limits after "+what, limitsOf(t, n, "orders"), limits)
+		c.expect("the configs after "+what, c.configs("orders"), configs)
+	}
+
+	const first = "flush.ms=1 retention.bytes=1000 retention.ms=60000"
+	check("three configs", c.replace("orders", strings.Fields(first)...), "60 s 1000 B", first)
+	validation := replaceRequest("orders")
+	validation.ValidateOnly = true
+	check("a validation", replaceOutcome(c.roundTrip(validation)), "60 s 1000 B", first)
+	check("another config", c.replace("orders", "segment.ms=1"), "86400 s 0 B", "segment.ms=1")
+	check("a longer age", c.replace("orders", oneYear), "31536000 s 0 B", oneYear)
+	check("a shorter age that is listed", c.replace("orders", "retention.ms=1000"), "1 s 0 B", "retention.ms=1000")
+
+	configureQueue(t, n, 200, "orders", `{"completedRetentionSeconds":30,"dedupWindowSeconds":7}`)
+	check("no config", c.replace("orders"), "86400 s 0 B", "")
+	q := queueConfigOf(t, n, "orders")
+	c.expect("the options that are no configs",
+		fmt.Sprint(q.Int(command.OptCompletedRetentionSeconds), q.Int(command.OptDedupWindowSeconds)), "30 7")
+	c.expect("no topic", c.replace("none"), unknownTopic)
+}
+
+func TestKafkaAlterConfigsShortensNothingThatItDoesNotList(t *testing.T) {
+	const longer = "retention.ms=172800000"
+	f := newTieredFixture(t, "QUEEN_DEFAULT_RETENTION_SECONDS=86400", "QUEEN_DEFAULT_RETENTION_BYTES=2000000000")
+	for i, test := range []struct {
+		created []string // the configs of the new topic
+		options string   // set over HTTP afterwards
+		listed  []string
+		needed  string // the configs that the refusal names
+		want    string // the history and the retention, once those are listed too
+	}{
+		{created: []string{longer, "flush.ms=1"}, needed: longer, want: "0 d 172800 s 2000000000 B"},
+		{created: []string{"retention.bytes=-1"}, needed: "retention.bytes=-1", want: "0 d 86400 s 0 B"},
+		{created: []string{"cleanup.policy=compact"}, needed: "cleanup.policy=compact", want: "0 d 0 s 0 B"},
+		{
+			created: []string{"cleanup.policy=compact", longer}, listed: []string{"cleanup.policy=delete"},
+			needed: longer, want: "0 d 172800 s 2000000000 B",
+		},
+		{options: `"retentionSeconds":172800`, needed: longer, want: "0 d 172800 s 2000000000 B"},
+		{options: `"retentionEnabled":false`, needed: "retention.bytes=-1 and retention.ms=-1", want: "0 d 0 s 0 B"},
+		{created: []string{tiered}, needed: tiered, want: "1 d 86400 s 2000000000 B"},
+		{
+			created: []string{tiered, oneYear, oneLocalHour}, listed: []string{tiered, oneLocalHour},
+			needed: oneYear, want: "365 d 3600 s 2000000000 B",
+		},
+		{
+			created: []string{tiered, "local.retention.bytes=-1"}, listed: []string{tiered},
+			needed: "local.retention.bytes=-1", want: "1 d 86400 s 0 B",
+		},
+		{
+			options: `"sinkHistoryDays":365`, listed: []string{"local.retention.ms=86400000"},
+			needed: tiered + " and " + oneYear, want: "365 d 86400 s 2000000000 B",
+		},
+	} {
+		topic := fmt.Sprint("orders", i)
+		f.expect("create "+topic, f.create(newTopic(topic, 1, test.created...)), "ok")
+		if test.options != "" {
+			f.broker.configure(200, topic, test.options)
+		}
+		describe := func() string { return tiersOf(t, f.broker.node, topic) + " " + f.configs(topic) }
+		before := describe()
+
+		listed := append(test.listed, "segment.ms=1")
+		f.expectRefusal(replaceRequest(topic, listed...), invalidConfig, "also list "+test.needed)
+		f.expect(topic+" after the refusal", describe(), before)
+
+		listed = append(listed, strings.Split(test.needed, " and ")...)
+		f.expect("follow the advice for "+topic, f.replace(topic, listed...), "ok")
+		f.expect(topic+" after the change", describe(),
+			test.want+" "+strings.Join(slices.Sorted(slices.Values(listed)), " "))
+	}
 }
 
 func TestKafkaRetentionIsThatOfTheQueue(t *testing.T) {

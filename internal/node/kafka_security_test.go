@@ -148,6 +148,7 @@ func TestKafkaEnforcesAccessLevels(t *testing.T) {
 		check("ListOffsets", c.listOffset("orders", 0, latestOffset), caller.read)
 		check("DescribeConfigs", c.configs("orders"), caller.read)
 		check("IncrementalAlterConfigs", c.alter(name, "flush.ms=1"), caller.read && caller.write)
+		check("AlterConfigs", c.replace(name, "flush.ms=2"), caller.read && caller.write)
 		check("CreatePartitions", c.grow(name, 2), caller.read && caller.write)
 		check("DeleteTopics", c.deleteTopics("orders"), false)
 
@@ -186,6 +187,7 @@ func TestKafkaIsolatesTenants(t *testing.T) {
 	globex.expect("produce", globex.produce("orders", plainBatch("x")), unknown)
 	globex.expect("DescribeConfigs", globex.configs("orders"), unknown)
 	globex.expect("IncrementalAlterConfigs", globex.alter("orders", "retention.ms=1"), unknown)
+	globex.expect("AlterConfigs", globex.replace("orders", "retention.ms=1"), unknown)
 	globex.expect("CreatePartitions", globex.grow("orders", 4), unknown)
 	globex.expect("DeleteTopics", globex.deleteTopics("orders"), unknown)
 

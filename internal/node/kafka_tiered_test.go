@@ -83,7 +83,7 @@ func (c *rawClient) describeAll(topic string) (configs []string) {
 	return configs
 }
 
-// expectRefusal sends a CreateTopics or an IncrementalAlterConfigs, first only to validate it.
+// expectRefusal sends a request that creates a topic or changes its configs, first only to validate it.
 func (c *rawClient) expectRefusal(request kmsg.Request, code, reason string) {
 	c.t.Helper()
 	for _, validates := range []bool{true, false} {
@@ -94,6 +94,10 @@ func (c *rawClient) expectRefusal(request kmsg.Request, code, reason string) {
 			request.ValidateOnly = validates
 			topic := c.roundTrip(request).(*kmsg.CreateTopicsResponse).Topics[0]
 			got, text = topic.ErrorCode, topic.ErrorMessage
+		case *kmsg.AlterConfigsRequest:
+			request.ValidateOnly = validates
+			resource := c.roundTrip(request).(*kmsg.AlterConfigsResponse).Resources[0]
+			got, text = resource.ErrorCode, resource.ErrorMessage
 		case *kmsg.IncrementalAlterConfigsRequest:
 			request.ValidateOnly = validates
 			resource := c.roundTrip(request).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]

@@ -69,6 +69,9 @@ const (
 // searchedPartitions have one append of 30 MB each, which together is more than a ListOffsets may read.
 const searchedPartitions = 20
 
+// searchedTopic is the number of the topic that has the searchedPartitions, and a codec that must stay set.
+const searchedTopic = maxKafkaEntries / topicPartitions
+
 // fillKafka creates topics with a record in 10,000 partitions, many groups, the group "wide" with
 // 100,000 offsets, and the group "verbose" with 27 MiB of metadata.
 func (a *abuser) fillKafka(ctx context.Context) error {
@@ -87,7 +90,7 @@ func (a *abuser) fillKafka(ctx context.Context) error {
 	requests = append(requests, &kmsg.IncrementalAlterConfigsRequest{
 		Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 			ResourceType: kmsg.ConfigResourceTypeTopic,
-			ResourceName: fmt.Sprint("topic.", maxKafkaEntries/topicPartitions), // it has the searchedPartitions
+			ResourceName: fmt.Sprint("topic.", searchedTopic),
 			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
 				{Name: "compression.type", Value: new("gzip")},
 			},
@@ -265,6 +268,14 @@ func kafkaWriteCases() []abuseCase {
 	})
 	shortest := topicConfig{Op: kmsg.IncrementalAlterConfigOpDelete}
 	unchanged := alteredTopics(maxKafkaEntries, slices.Repeat([]topicConfig{shortest}, 20)...)
+	replaced := generate(maxKafkaEntries, func(i int) kmsg.AlterConfigsRequestResource {
+		config := kmsg.AlterConfigsRequestResourceConfig{Name: "flush.ms", Value: new(fmt.Sprint(i))}
+		return kmsg.AlterConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: fmt.Sprint("topic.", i%searchedTopic),
+			Configs:      slices.Repeat([]kmsg.AlterConfigsRequestResourceConfig{config}, 5),
+		}
+	})
 
 	return []abuseCase{
 		kafkaCase("", abuseClients, func(i int) *kmsg.CreateTopicsRequest {
@@ -272,6 +283,7 @@ func kafkaWriteCases() []abuseCase {
 		}),
 		sameRequest("10,000 topics", &kmsg.DescribeConfigsRequest{Version: 4, Resources: described}),
 		sameRequest("200,000 configs", &kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: unchanged}),
+		sameRequest("50,000 configs", &kmsg.AlterConfigsRequest{Version: 2, Resources: replaced}),
 		kafkaCase("the same topics", abuseClients, func(i int) *kmsg.IncrementalAlterConfigsRequest {
 			config := topicConfig{Name: "flush.ms", Value: new(fmt.Sprint(i))}
 			return &kmsg.IncrementalAlterConfigsRequest{Resources: alteredTopics(maxKafkaEntries, config)}
