@@ -41,6 +41,7 @@ func (c *conn) login() (*Session, error) {
 			return nil, err
 		}
 
+		c.clientID = h.clientID
 		switch req := req.(type) {
 		case *kmsg.ApiVersionsRequest:
 			if err := c.writeLoginResponse(h, apiVersions(req)); err != nil {
@@ -213,11 +214,13 @@ func (c *conn) lifetimeMillis(session *Session) int64 {
 	return max(session.Expires.Sub(c.server.opts.Now()).Milliseconds()/2, 1)
 }
 
+const unexpectedLogin = "SASL while authentication is off, or a second login without OAUTHBEARER"
+
 // repeatHandshake answers SaslHandshake after the login.
 func (c *conn) repeatHandshake(_ *service.Call, req *kmsg.SASLHandshakeRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
 	if c.mechanism != mechanismBearer || req.Mechanism != mechanismBearer || req.Version == 0 {
-		c.logUnsupported("SaslHandshake", "SASL while authentication is off, or a second login without OAUTHBEARER")
+		c.logUnsupported("SaslHandshake", unexpectedLogin)
 		resp.ErrorCode = kerr.IllegalSaslState.Code
 		return resp, nil
 	}
@@ -232,7 +235,8 @@ func (c *conn) repeatHandshake(_ *service.Call, req *kmsg.SASLHandshakeRequest) 
 // The client then logs in on a new connection, where it succeeds or learns the reason.
 func (c *conn) reauthenticate(call *service.Call, req *kmsg.SASLAuthenticateRequest) (kmsg.Response, error) {
 	if c.mechanism != mechanismBearer {
-		return c.rejectUnsupported(call, req)
+		c.logUnsupported("SaslAuthenticate", unexpectedLogin)
+		return unsupportedVersion(req)
 	}
 	if len(req.SASLAuthBytes) > maxLoginBytes {
 		return nil, malformed("credentials of %d bytes, at most %d are allowed", len(req.SASLAuthBytes), maxLoginBytes)

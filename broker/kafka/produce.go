@@ -64,7 +64,9 @@ func (c *conn) answerProduce(first *request) error {
 	var merged []*produceRequest
 	var invalid error // the requests before a malformed request are still answered
 	for size := 0; ; {
-		p, err := c.convert(taken[len(taken)-1])
+		r := taken[len(taken)-1]
+		c.clientID = r.clientID
+		p, err := c.convert(r)
 		if err != nil {
 			c.countClosed(err)
 			invalid = err

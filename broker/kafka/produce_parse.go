@@ -54,7 +54,8 @@ const maxTopicBytes = 1 << 10
 // is not used, because it could allocate a gigabyte for a crafted request of 32 MiB.
 func parseProduce(r *request) (*produceRequest, error) {
 	if r.version < 0 || r.version > maxProduceVersion {
-		return nil, malformed("Produce version %d, at most %d is supported", r.version, maxProduceVersion)
+		return nil, malformed("client %q sent Produce version %d, but only versions 0-%d are accepted",
+			r.clientID, r.version, maxProduceVersion)
 	}
 
 	in := fieldReader{Reader: kbin.Reader{Src: r.rest}, flexible: r.version >= 9}

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 
+	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -117,14 +118,28 @@ func apiVersions(req *kmsg.ApiVersionsRequest) kmsg.Response {
 
 // logUnsupported logs that a client has asked for a feature that the listener lacks.
 func (c *conn) logUnsupported(request, feature string) {
-	c.server.warn(&c.log, request+feature).Str("request", request).Str("feature", feature).
-		Msg("unsupported Kafka request")
+	c.warnUnsupported(request, feature).Str("feature", feature).Msg("unsupported Kafka request")
 }
 
-// rejectUnsupported answers a request that ApiVersions does not list. If the response has no error
-// code of its own, the connection is closed, as Kafka does.
+// warnUnsupported starts a warning about a request. The reason must not contain a client's text or numbers.
+func (c *conn) warnUnsupported(request, reason string) *zerolog.Event {
+	return c.server.warn(&c.log, request+reason).Str("client_id", c.clientID).Str("request", request)
+}
+
+// rejectUnsupported answers a request or a version that ApiVersions does not list.
 func (c *conn) rejectUnsupported(_ *service.Call, req kmsg.Request) (kmsg.Response, error) {
-	c.logUnsupported(kmsg.NameForKey(req.Key()), "this request or version")
+	accepted := "none"
+	if t, known := c.server.requests[req.Key()]; known {
+		accepted = fmt.Sprintf("%d-%d", t.min, t.max)
+	}
+	c.warnUnsupported(kmsg.NameForKey(req.Key()), "version").Int16("version", req.GetVersion()).
+		Str("accepted_versions", accepted).Msg("unsupported Kafka request")
+	return unsupportedVersion(req)
+}
+
+// unsupportedVersion returns a response with that error. If the response has no error code of its
+// own, the connection is closed, as Kafka does.
+func unsupportedVersion(req kmsg.Request) (kmsg.Response, error) {
 	resp := req.ResponseKind()
 	code := reflect.ValueOf(resp).Elem().FieldByName("ErrorCode")
 	// An old version may lack the code, and the client would then take the response for a success.

@@ -72,3 +72,32 @@ func TestRefusedProduceIsLoggedOnceAndCountedEachTime(t *testing.T) {
 	expectCount("CONNECTION_CLOSED", 2)
 	expectOneLine("closing a Kafka connection")
 }
+
+func TestUnsupportedKafkaVersionIsLoggedOnceWithItsClient(t *testing.T) {
+	t.Parallel()
+	n, logs := openNode(t, t.TempDir(), kafkaOn)
+	for _, test := range []struct {
+		clientID string
+		request  kmsg.Request
+		want     string
+	}{
+		{"Telegraf", &kmsg.FetchRequest{Version: 3}, `client_id=Telegraf request=Fetch version=3 accepted_versions=4-12`},
+		{"other", &kmsg.FetchRequest{Version: 2}, `request=Fetch`}, // no second line within a minute
+		{"admin", &kmsg.DeleteRecordsRequest{Version: 1}, `request=DeleteRecords version=1 accepted_versions=none`},
+		{"new", &kmsg.ProduceRequest{Version: 10}, `new\W+ sent Produce version 10, but only versions 0-9 are accepted`},
+		{
+			"a\n\x1b\xff" + strings.Repeat("x", 30_000), &kmsg.MetadataRequest{Version: 11},
+			`client_id="a\\n\\(x|u00)1bx{1,255}" request=Metadata version=11 accepted_versions=0-10`,
+		},
+	} {
+		c := dialKafka(t, n)
+		formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(test.clientID))
+		if _, err := c.Write(formatter.AppendRequest(nil, test.request, 1)); err != nil {
+			t.Fatal(err)
+		}
+		c.expectClosed(test.want)
+		if lines := regexp.MustCompile(test.want).FindAllString(logs.String(), -1); len(lines) != 1 {
+			t.Errorf("%d lines match %q:\n%s", len(lines), test.want, logs)
+		}
+	}
+}
