@@ -165,6 +165,7 @@ clients: bin/clients/ready bin/rust-client/ready bin/kafka/kcat ## run the tests
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 
 kafka: bin/kafka/plugins/debezium/ready bin/kafka/postgres/ready bin/kafka/registry/ready
+kafka: bin/kafka/old-venv/ready bin/kafka/oldsarama
 kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run public Kafka clients, MirrorMaker and Debezium against the Kafka listener (needs Java 17, mvn, apt-get, micromamba)
 	cd test && $(GO) test -count=1 -timeout 30m -v ./kafka
 

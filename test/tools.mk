@@ -116,9 +116,14 @@ bin/tweets/ready:
 bin/kafka/Client.class: test/kafka/Client.java bin/kafka/jars/ready
 	javac -proc:none -cp 'bin/kafka/jars/*' -d $(@D) $<
 
+bin/kafka/oldsarama: $(wildcard test/kafka/oldsarama/*)
+	$(GO) -C test/kafka/oldsarama build -buildvcs=false -o "$(CURDIR)/$@" .
+	touch $@
+
 bin/iceberg/duckdb-lts/ready: test/compat/duckdb-lts.txt
 bin/kafka/venv/ready: test/kafka/requirements.txt
-bin/iceberg/duckdb-lts/ready bin/kafka/venv/ready:
+bin/kafka/old-venv/ready: test/kafka/old-requirements.txt
+bin/iceberg/duckdb-lts/ready bin/kafka/venv/ready bin/kafka/old-venv/ready:
 	rm -rf $(@D)
 	$(PYTHON) -m venv $(@D)
 	$(@D)/bin/pip install --quiet --retries 10 -r $<

@@ -76,6 +76,22 @@ class Librdkafka:
             show(m.partition(), m.offset(), m.timestamp()[1], m.key(), m.value(), m.headers())
         consumer.close()
 
+    def spread(self, prefix, count):
+        topics = [f"{prefix}{i}" for i in range(count)]
+        producer = self.lib.Producer({"message.timeout.ms": 60_000} | self.settings)
+        for topic in topics:
+            producer.produce(topic, topic, on_delivery=lambda error, _: error and fail(error))
+        producer.flush()
+
+        consumer = self.lib.Consumer({"group.id": prefix, "auto.offset.reset": "earliest"} | self.settings)
+        consumer.subscribe([f"^{prefix}.*"])  # a pattern makes the client list all topics
+        for _ in topics:
+            m = consumer.poll()
+            if m.error():
+                fail(m.error())
+            print(m.value().decode())
+        consumer.close()
+
     def member(self, topic):
         reader = threading.Thread(target=sys.stdin.read, daemon=True)
         reader.start()

@@ -11,6 +11,7 @@
 //	produce   TOPIC                  [setting=value ...]
 //	consume   TOPIC PARTITIONS COUNT [setting=value ...]
 //	subscribe TOPIC COUNT            [setting=value ...]
+//	spread    PREFIX COUNT           [setting=value ...]
 //	member    TOPIC                  [setting=value ...]
 //
 // produce reads one record from each line of its input. It prints each record that the broker has
@@ -24,4 +25,7 @@
 // subscribe joins a group, prints COUNT values as text, commits and leaves. member stays in its group
 // until its input ends, and commits after each poll. Besides the records, it prints "assigned COUNT"
 // when it gets partitions, and "committed PARTITION OFFSET" for each acknowledged commit.
+//
+// spread writes the name of each of COUNT topics into that topic, reads all topics in a group, and
+// prints the values.
 package kafka
