@@ -46,7 +46,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	series.Bytes += up.Bytes
 
 	burst := s.ledger.pointer.Burst
-	followsPause := up.MinTS > up.Job.Intent.Start.Add(time.Minute)
+	followsPause := up.MinTS > s.ledger.pointer.End.Add(time.Minute)
 	if up.MinTS != 0 && (followsPause || series.First == up.Job.Intent.K) {
 		burst = sinkapi.Burst{K: up.Job.Intent.K, MinTS: up.MinTS}
 	}

@@ -31,10 +31,15 @@ func newHourFixture(t *testing.T) (*healthFixture, record.Micros) {
 // skipHours restarts the node some hours later. A running node would follow such a jump only after a minute.
 func (f *healthFixture) skipHours(hours int, settings ...string) {
 	f.t.Helper()
+	f.restartAfter(time.Duration(hours)*time.Hour, settings...)
+}
+
+func (f *healthFixture) restartAfter(pause time.Duration, settings ...string) {
+	f.t.Helper()
 	if err := f.node.Close(f.t.Context()); err != nil {
 		f.t.Fatal(err)
 	}
-	f.skipped.Add(int64(hours) * int64(time.Hour))
+	f.skipped.Add(int64(pause))
 	f.restart(settings...)
 }
 

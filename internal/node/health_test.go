@@ -257,19 +257,27 @@ func TestRecordsThatATableLeavesOutAreAProblem(t *testing.T) {
 // The end of the table's last window, which may be long ago or missing, is not the age of what the table lacks.
 func TestTableThatLacksSeveralNewWindowsIsNotBehindYet(t *testing.T) {
 	rounds.Slow(t)
-	for _, when := range []string{"before the first version", "after an idle hour"} {
+	for when, tc := range map[string]struct {
+		hasVersion bool
+		pastHour   time.Duration // when the records arrive
+	}{
+		"before the first version": {hasVersion: false, pastHour: 30 * time.Minute},
+		"after an idle hour":       {hasVersion: true, pastHour: 30 * time.Minute},
+		"at the start of an hour":  {hasVersion: true, pastHour: time.Second},
+	} {
 		t.Run(when, func(t *testing.T) {
 			t.Parallel()
 			f := newHealthFixture(t)
 			f.restart(f.sink("QUEEN_S3_ICEBERG=true")...)
 			var records int64
-			if when == "after an idle hour" {
+			if tc.hasVersion {
 				f.push()
 				records += 2
 				f.awaitComplete("orders")
 				f.awaitComplete("clicks")
 			}
-			f.skipHours(1, f.sink()...) // the tables stay registered, but get no version
+			later := time.Now().Truncate(time.Hour).Add(2*time.Hour + tc.pastHour)
+			f.restartAfter(time.Until(later), f.sink()...) // the tables stay registered, but get no version
 
 			var overview console.Overview
 			var committed []record.Micros
