@@ -178,25 +178,34 @@ func checkBucketAndEncryption(ctx context.Context, s *config.Sink, lake string) 
 		encryption = resultOf(name, "the store confirms the encryption with "+s.SSE, err)
 	}
 
-	bucket := resultOf("bucket", lake+" can be read and written", checkAccess(ctx, opts, s.Prefix))
+	bucket := resultOf("bucket", lake+" can be read and written", checkAccessAndEndpoint(ctx, opts, s.Prefix))
 	if !bucket.OK || s.SSE == "" {
 		return []CheckResult{bucket}
 	}
 	return []CheckResult{bucket, encryption}
 }
 
-// CheckBucket fails if a sink cannot read and write its bucket. It writes <prefix>/_queen/probe.
+// CheckBucket fails if a sink cannot read and write its bucket. It writes <prefix>/_queen/probe, and
+// accesses nothing outside the prefix.
 func CheckBucket(ctx context.Context, s *config.Sink) error {
-	return checkAccess(ctx, checkOptions(s), s.Prefix)
+	client, err := s3client.New(checkOptions(s))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return client.Check(ctx, s.Prefix)
 }
 
-func checkAccess(ctx context.Context, opts s3client.Options, prefix string) error {
+func checkAccessAndEndpoint(ctx context.Context, opts s3client.Options, prefix string) error {
 	client, err := s3client.New(opts)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	return client.Check(ctx, prefix)
+	if err := client.Check(ctx, prefix); err != nil {
+		return err
+	}
+	return client.CheckEndpoint(ctx)
 }
 
 func checkOptions(s *config.Sink) s3client.Options {

@@ -140,8 +140,7 @@ func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 }
 
 // Check calls ProbeWrite, and reads the object back. With a KMS key, that needs kms:Decrypt, as a
-// multipart upload does. Check also tries the headers of a manifest, if they differ (see ForMetadata),
-// and calls checkEndpoint.
+// multipart upload does. Check also tries the headers of a manifest, if they differ (see ForMetadata).
 func (c *Client) Check(ctx context.Context, prefix string) error {
 	if err := c.ProbeWrite(ctx, prefix); err != nil {
 		return err
@@ -152,16 +151,14 @@ func (c *Client) Check(ctx context.Context, prefix string) error {
 				"a storage class under %s/_queen/: %w", prefix, err)
 		}
 	}
-	if _, _, err := c.Get(ctx, prefix+probeKey, maxDocument); err != nil {
-		return err
-	}
-	return c.checkEndpoint(ctx)
+	_, _, err := c.Get(ctx, prefix+probeKey, maxDocument)
+	return err
 }
 
-// checkEndpoint fails if the endpoint already selects a bucket. Objects can then be written and read, but
+// CheckEndpoint fails if the endpoint already selects a bucket. Objects can then be written and read, but
 // under other keys than intended, and only a listing reveals that (see listedAsKeyHint). Any other failure
 // of the listing is ignored, because the sink needs no permission to list the bucket.
-func (c *Client) checkEndpoint(ctx context.Context) error {
+func (c *Client) CheckEndpoint(ctx context.Context) error {
 	_, err := c.listPage(ctx, "", &listCursor{pageSize: 1})
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == "NoSuchKey" {
 		return err

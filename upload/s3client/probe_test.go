@@ -260,7 +260,7 @@ func TestCheckFailsIfTheEndpointSelectsABucket(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Endpoint = endpoint })
 			b.s3.Script(fakes3.Rule{Op: "list", Status: 404, Code: "NoSuchKey"})
-			if err := b.Check(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), advice) {
+			if err := b.CheckEndpoint(t.Context()); err == nil || !strings.Contains(err.Error(), advice) {
 				t.Errorf("%s: got %v, want %q", endpoint, err, advice)
 			}
 
@@ -281,7 +281,7 @@ func TestCheckPassesIfTheListingFailsForAnotherReason(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Endpoint = "http://lake.fakes3.test" })
 			b.s3.Script(fakes3.Rule{Op: "list", Status: status, Code: code})
-			if err := b.Check(t.Context(), "queen"); err != nil {
+			if err := b.CheckEndpoint(t.Context()); err != nil {
 				t.Error(err)
 			}
 		})
