@@ -80,15 +80,15 @@ var golden = map[string]string{
 	jsonlEncoder + "zstd default w512k jobs":  "9b59ad31010882cf1bb4e54c1bd04cf20376df7b7eac135578a6188ca0c77e13",
 	jsonlEncoder + "zstd fastest w512k jobs":  "9cb6fd905fabe1e31cbf85a37e602ff99ffa5a2f05328e531d90d810c44590a5",
 	"jsonl/1 plain":                           "ffc580731c47a6d2f03e4db1e2e88aab2849a786baa8e322ad6e1ce9e4821a38",
-	parquetEncoder + "snappy amd64":           "e721d66bd7e5855f7a7c93f58be7e517bac344475294e83633a0164358d6f438",
-	parquetEncoder + "zstd better w1m pages":  "2c5c797ef5fe93c67e78258154835a48d8ec3c2a6ba8813762e7338b2e9d0efc",
-	parquetEncoder + "zstd default w1m pages": "62f9d502e6229f97b3ae2216093dcc5555bc5a8bd355ed86c4c5989a4261a341",
-	parquetEncoder + "zstd fastest w1m pages": "f14adf851f86eaa4c4438598d328094514c835260f28bd4467ac882d9e680a32",
+	parquetEncoder + "snappy amd64":           "f7125f7a0f0288e76b0ea17aebd0b826141bb09ae4ff6e22715dd75777d68dbe",
+	parquetEncoder + "zstd better w1m pages":  "f750fd4675332e9e6a4a920bddf80ae046ec40a9dea9349b8d96127c144c7806",
+	parquetEncoder + "zstd default w1m pages": "4b1ecbd3d3be08133d87ca7387aa52c8f2ef20920f66972808467ed5209e3116",
+	parquetEncoder + "zstd fastest w1m pages": "85a47f7d784787a4b476900ffbf4a3fb8ab88d9dfc5e20ffb5567563df756311",
 }
 
 const jsonlEncoder = "jsonl/1 klauspost/compress v1.20.4 "
 
-const parquetEncoder = "parquet/5 groups 8388608 weight, pages 20000 rows 1048576 bytes, " +
+const parquetEncoder = "parquet/6 groups 8388608 weight, pages 20000 rows 1048576 bytes, " +
 	"arrow-go v18.8.0, klauspost/compress v1.20.4 "
 
 // The output has the hash in golden, for any number of workers and cores.

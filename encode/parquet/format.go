@@ -30,7 +30,7 @@ const arrowVersion = "v18.8.0"
 
 // layoutVersion identifies the file layout in encoder ids. Increment it when page or row group
 // boundaries, an encoding, the footer, the rules of package extract or the Stats change.
-const layoutVersion = "parquet/5"
+const layoutVersion = "parquet/6"
 
 // writerID begins the `writer` field of manifests. It includes the major version of arrow-go.
 const writerID = "queen-s3/2.0.0 parquet/18 "

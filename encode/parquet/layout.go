@@ -124,6 +124,9 @@ func omitNameStats(r rows.Rows) bool {
 
 // properties sets every option explicitly, so that the output does not depend on library defaults.
 // The page size is effectively unlimited because we end the pages (see pageSize).
+//
+// DELTA_BINARY_PACKED would save about a byte per record in offset and ts. But Spark 3.2,
+// Iceberg 1.7's reader for Spark and fastparquet 2023 cannot read that encoding.
 func (f Format) properties(r rows.Rows) *parquet.WriterProperties {
 	options := []parquet.WriterProperty{
 		parquet.WithCreatedBy("queen-s3"),
@@ -138,8 +141,6 @@ func (f Format) properties(r rows.Rows) *parquet.WriterProperties {
 		parquet.WithDictionaryFor("partition", true),
 		parquet.WithDictionaryCostFallbackFor("partition", false),
 		parquet.WithEncoding(parquet.Encodings.Plain),
-		parquet.WithEncodingFor("offset", parquet.Encodings.DeltaBinaryPacked),
-		parquet.WithEncodingFor("ts", parquet.Encodings.DeltaBinaryPacked),
 		parquet.WithStats(true),
 		parquet.WithStatsFor("partition", !omitNameStats(r)),
 		parquet.WithStatsFor("transaction_id", false),

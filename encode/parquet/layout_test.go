@@ -37,9 +37,9 @@ required group field_id=-1 queen_record {
 }
 group 0: 3 rows
  partition CODEC [PLAIN_DICTIONARY PLAIN RLE] "a" to "\u00e9", 0 null; pages 0:PLAIN_DICTIONARY:2 1:PLAIN_DICTIONARY:3
- offset CODEC [DELTA_BINARY_PACKED RLE] 0 to 7, 0 null; pages 1:DELTA_BINARY_PACKED:3
+ offset CODEC [PLAIN RLE] 0 to 7, 0 null; pages 1:PLAIN:3
  transaction_id CODEC [PLAIN RLE] no statistics; pages 1:PLAIN:3
- ts CODEC [DELTA_BINARY_PACKED RLE] 10 to 11, 0 null; pages 1:DELTA_BINARY_PACKED:3
+ ts CODEC [PLAIN RLE] 10 to 11, 0 null; pages 1:PLAIN:3
  payload CODEC [PLAIN RLE] no statistics; pages 1:PLAIN:3
 `
 		want = strings.ReplaceAll(want, "CODEC", codec)

@@ -77,7 +77,7 @@ func TestBytesOfAGrowingDictionaryStayTheSame(t *testing.T) {
 	r := w.rows(1)
 	r.Columns = typedColumns()[:1]
 
-	if got := crc32.ChecksumIEEE(mustEncode(t, zstd(), r)); got != 0x4fea566f {
+	if got := crc32.ChecksumIEEE(mustEncode(t, zstd(), r)); got != 0x588afa23 {
 		t.Errorf("the checksum is %#x: other bytes need another encoder id", got)
 	}
 }
@@ -225,7 +225,7 @@ func checkCells(t *testing.T, f Format, object []byte, columns []sinkapi.LakeCol
 // Each case gives the same JSON value to a column of each type. The hash covers the zstd objects of
 // the fast cases. If it changes, layoutVersion must change too.
 func TestEdgeCasesOfTypedColumns(t *testing.T) {
-	const golden = "e60816f2ed3a53082269852586545f3a9b09eb8a5dd07cc317b186f1b8879f29"
+	const golden = "38400be4615d06353423230566579d27f18d494dd3a5cc75ab131198feb5743b"
 	cycle := func(values ...string) func(int) string {
 		return func(i int) string { return values[i%len(values)] }
 	}

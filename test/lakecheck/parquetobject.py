@@ -35,9 +35,9 @@ class FormatError(Exception):
 
 
 def encodings(column, name):
-    if name in ("offset", "ts"):
-        return [("DELTA_BINARY_PACKED", "RLE")]
     plain = [("PLAIN", "RLE")]
+    if name in ("offset", "ts"):
+        return plain + [("DELTA_BINARY_PACKED", "RLE")]  # versions 1 to 5 of the layout
     return plain + [("PLAIN_DICTIONARY", "PLAIN", "RLE")] if name == "partition" else plain
 
 

@@ -107,8 +107,7 @@ func (p *checkedPages) Next() bool {
 		perBlock, _ := binary.Uvarint(page.Data())
 		values = max(values, perBlock)
 	}
-	isExpected := encoding == p.spec.encoding || (p.spec.dictionary && encoding == parquet.Encodings.PlainDict)
-	if !isExpected || values > maxGroupRows || page.Type() == file.PageTypeDataPageV2 {
+	if !p.spec.allows(encoding) || values > maxGroupRows || page.Type() == file.PageTypeDataPageV2 {
 		p.err = fmt.Errorf("unexpected %s with %d values in %s", page.Type(), values, encoding)
 	}
 	return p.err == nil

@@ -165,10 +165,17 @@ type columnSpec struct {
 	optional  bool
 	logical   schema.LogicalType
 	converted schema.ConvertedType
-	encoding  parquet.Encoding
 	stats     bool
-	// dictionary is set if a chunk may have a dictionary instead of the encoding.
-	dictionary bool
+	// A chunk is PLAIN, unless it has a dictionary or is DELTA_BINARY_PACKED and the column allows that.
+	// Only versions 1 to 5 of the layout have written DELTA_BINARY_PACKED.
+	dictionary, delta bool
+}
+
+// allows reports whether the column's pages may have the encoding.
+func (want columnSpec) allows(encoding parquet.Encoding) bool {
+	return encoding == parquet.Encodings.Plain ||
+		(want.dictionary && encoding == parquet.Encodings.PlainDict) ||
+		(want.delta && encoding == parquet.Encodings.DeltaBinaryPacked)
 }
 
 // columns are the columns that every object has. The typed columns follow them.
@@ -176,28 +183,26 @@ var columns = [...]columnSpec{
 	{
 		name: "partition", physical: parquet.Types.ByteArray,
 		logical: schema.StringLogicalType{}, converted: schema.ConvertedTypes.UTF8,
-		encoding: parquet.Encodings.Plain, stats: true, dictionary: true,
+		stats: true, dictionary: true,
 	},
 	{
 		name: "offset", physical: parquet.Types.Int64,
 		logical: schema.NoLogicalType{}, converted: schema.ConvertedTypes.None,
-		encoding: parquet.Encodings.DeltaBinaryPacked, stats: true,
+		stats: true, delta: true,
 	},
 	{
 		name: "transaction_id", physical: parquet.Types.ByteArray,
 		logical: schema.StringLogicalType{}, converted: schema.ConvertedTypes.UTF8,
-		encoding: parquet.Encodings.Plain,
 	},
 	{
 		name: "ts", physical: parquet.Types.Int64,
 		logical:   schema.NewTimestampLogicalType(true, schema.TimeUnitMicros),
 		converted: schema.ConvertedTypes.TimestampMicros,
-		encoding:  parquet.Encodings.DeltaBinaryPacked, stats: true,
+		stats:     true, delta: true,
 	},
 	{
 		name: "payload", physical: parquet.Types.ByteArray, optional: true,
 		logical: schema.StringLogicalType{}, converted: schema.ConvertedTypes.UTF8,
-		encoding: parquet.Encodings.Plain,
 	},
 }
 
@@ -274,7 +279,10 @@ func checkChunk(
 	chunk *metadata.ColumnChunkMetaData, want columnSpec, codec compress.Compression, at, rows int64,
 ) error {
 	begin := chunk.DataPageOffset()
-	encodings := []parquet.Encoding{want.encoding, parquet.Encodings.RLE}
+	encodings := []parquet.Encoding{parquet.Encodings.Plain, parquet.Encodings.RLE}
+	if want.delta && slices.Contains(chunk.Encodings(), parquet.Encodings.DeltaBinaryPacked) {
+		encodings[0] = parquet.Encodings.DeltaBinaryPacked
+	}
 	if chunk.HasDictionaryPage() {
 		begin = chunk.DictionaryPageOffset()
 		encodings = []parquet.Encoding{parquet.Encodings.PlainDict, parquet.Encodings.Plain, parquet.Encodings.RLE}

@@ -102,6 +102,46 @@ func TestOpen(t *testing.T) {
 	}
 }
 
+// deltaObject returns a snappy object of version 5 of the layout, whose offsets and timestamps are
+// DELTA_BINARY_PACKED. Never write the file again with a later build.
+func deltaObject(t testing.TB) []byte {
+	t.Helper()
+	data, err := os.ReadFile("testdata/layout5.parquet")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+func TestReadsDeltaEncodedObjects(t *testing.T) {
+	data := deltaObject(t)
+	f, err := parquetfile.Open(bytes.NewReader(data), int64(len(data)), "snappy")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var got strings.Builder
+	for row, err := range f.Rows() {
+		if err != nil {
+			t.Fatal(err)
+		}
+		fmt.Fprintf(&got, "%s %d %d %s\n", row.Partition, row.Offset, row.TS, row.Payload)
+	}
+
+	const want = `a 0 1799059625951128 {"n":1}
+a 1 1799059625983458 {"n":2}
+a 2 1799059626019236 {"n":3}
+a 3 1799059626048544 {"n":4}
+b 0 1799059626073032 {"n":1}
+b 1 1799059626117560 {"n":2}
+b 2 1799059626150052 {"n":3}
+b 3 1799059626178686 {"n":4}
+`
+	if got.String() != want {
+		t.Errorf("got\n%swant\n%s", &got, want)
+	}
+}
+
 // The reader detects every truncation, an extra byte at the end, and most changed bytes. It misses
 // a change in the statistics of a page header, in sizes that the library only adds up, and in
 // optional fields of the footer. The SHA-256 in the manifest protects those bytes.
@@ -176,6 +216,9 @@ func TestHostileFiles(t *testing.T) {
 	for i := range rounds.Of(1_500, 200) {
 		codec := []string{"zstd", "snappy"}[i%2]
 		data := encodeObject(t, codec, []string{"a", "b"}, smallPayloads...)
+		if i%4 == 3 {
+			data = deltaObject(t)
+		}
 		for range 1 + r.IntN(4) {
 			at := r.IntN(len(data) - 8)
 			if i%3 == 0 { // damage the footer, which decides what is allocated
@@ -205,7 +248,7 @@ func TestDeclaredCountsAreCheckedBeforeUse(t *testing.T) {
 	}
 	// A delta page begins with the values per block, the parts per block, and its number of values.
 	withDelta := func(perBlock uint64) []byte {
-		delta := encodeObject(t, "snappy", []string{"a", "b"}, smallPayloads...)
+		delta := deltaObject(t)
 		copy(delta[bytes.Index(delta, []byte(count(128)+"\x04")):], count(perBlock)+"\x01\x02\x00\x00\x00")
 		return delta
 	}
@@ -252,6 +295,7 @@ func FuzzOpen(f *testing.F) {
 		f.Add(encodeObject(f, codec, []string{"", "é"}, strings.Repeat("[", 60)+strings.Repeat("]", 60)),
 			codec == "zstd")
 	}
+	f.Add(deltaObject(f), false)
 	f.Add([]byte("PAR1\x00\x00\x00\x00PAR1"), true)
 	f.Fuzz(func(t *testing.T, data []byte, zstd bool) {
 		if len(data) > 64<<10 {

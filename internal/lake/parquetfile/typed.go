@@ -63,7 +63,6 @@ func (f *File) addColumn(found *schema.Column) error {
 	for columnType, spec := range typedSpecs { // at most one type matches
 		spec.name = c.Name
 		spec.optional = true
-		spec.encoding = parquet.Encodings.Plain
 		if spec.matches(found) {
 			c.Type = columnType
 			f.specs = append(f.specs, spec)
