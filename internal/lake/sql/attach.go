@@ -331,7 +331,7 @@ SET input_format_parquet_filter_push_down = 0;
 func sparkCatalog(at Location, uri string) (statements string) {
 	for _, s := range [][2]string{
 		{"", "org.apache.iceberg.spark.SparkCatalog"},
-		{".type", "rest"},
+		{".catalog-impl", "org.apache.iceberg.rest.RESTCatalog"}, // Iceberg 1.0 does not know type=rest
 		{".uri", uri},
 		{".token", "<TOKEN>"},
 		{".token-refresh-enabled", "false"}, // the catalog has no OAuth endpoint

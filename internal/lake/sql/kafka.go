@@ -26,6 +26,10 @@ const (
 	jsonString = `"[^"\\]*(?:\\.[^"\\]*)*"`
 )
 
+// base64Text is a regular expression for valid base64. The views check a text with it before they decode
+// the text, because DuckDB before 1.3 has no try, and Spark 3.3 has no try_to_binary.
+const base64Text = `(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?`
+
 // envelopeDialect has an engine's SQL for the column kafkaValue. All fields are formats with one
 // argument. No expression may fail a query.
 type envelopeDialect struct {
@@ -43,10 +47,11 @@ func headLiteral(backslash string) string {
 
 func duckDBEnvelopes() envelopeDialect {
 	return envelopeDialect{
-		head:       "regexp_extract(%s, " + headLiteral(`\`) + ")",
-		field:      `(try_cast("#head" AS JSON)->>'%s')`,
-		toBytes:    "encode(%s)",
-		fromBase64: "try(from_base64(%s))",
+		head:    "regexp_extract(%s, " + headLiteral(`\`) + ")",
+		field:   `(try_cast("#head" AS JSON)->>'%s')`,
+		toBytes: "encode(%s)",
+		fromBase64: "from_base64(CASE WHEN regexp_full_match(%[1]s,\n        '" + base64Text + "')\n" +
+			"        THEN %[1]s END)",
 	}
 }
 
@@ -63,10 +68,11 @@ func clickHouseEnvelopes() envelopeDialect {
 // string, and overflow its stack.
 func sparkEnvelopes() envelopeDialect {
 	return envelopeDialect{
-		head:       "regexp_extract(%s, " + strings.ReplaceAll(headLiteral(`\\`), "*", "*+") + ", 0)",
-		field:      "from_json(`#head`, '%[1]s STRING').%[1]s",
-		toBytes:    "CAST(%s AS BINARY)",
-		fromBase64: "try_to_binary(%s, 'base64')",
+		head:    "regexp_extract(%s, " + strings.ReplaceAll(headLiteral(`\\`), "*", "*+") + ", 0)",
+		field:   "from_json(`#head`, '%[1]s STRING').%[1]s",
+		toBytes: "CAST(%s AS BINARY)",
+		fromBase64: "unbase64(CASE WHEN %[1]s\n        RLIKE '^" + strings.ReplaceAll(base64Text, "*", "*+") + `\\z'` +
+			"\n        THEN %[1]s END)",
 	}
 }
 

@@ -2,7 +2,9 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "n", "x", "b", "at",
-    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+    coalesce(from_base64(CASE WHEN regexp_full_match((try_cast("#head" AS JSON)->>'valueBase64'),
+        '(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?')
+        THEN (try_cast("#head" AS JSON)->>'valueBase64') END),
       CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
       WHEN substr("#text", length("#head"), 9) = ',"value":'
       THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)

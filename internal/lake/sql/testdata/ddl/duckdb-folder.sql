@@ -2,7 +2,9 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
 CREATE OR REPLACE VIEW "a_b_c" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+    coalesce(from_base64(CASE WHEN regexp_full_match((try_cast("#head" AS JSON)->>'valueBase64'),
+        '(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?')
+        THEN (try_cast("#head" AS JSON)->>'valueBase64') END),
       CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
       WHEN substr("#text", length("#head"), 9) = ',"value":'
       THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
@@ -40,7 +42,9 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE OR REPLACE VIEW "a_b_c_2" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+    coalesce(from_base64(CASE WHEN regexp_full_match((try_cast("#head" AS JSON)->>'valueBase64'),
+        '(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?')
+        THEN (try_cast("#head" AS JSON)->>'valueBase64') END),
       CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
       WHEN substr("#text", length("#head"), 9) = ',"value":'
       THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
@@ -107,7 +111,9 @@ SELECT partition, "offset", transaction_id, ts,
 -- If the queue changes to JSONL, queries fail until you run queen lake ddl again.
 CREATE OR REPLACE VIEW "events" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+    coalesce(from_base64(CASE WHEN regexp_full_match((try_cast("#head" AS JSON)->>'valueBase64'),
+        '(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?')
+        THEN (try_cast("#head" AS JSON)->>'valueBase64') END),
       CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
       WHEN substr("#text", length("#head"), 9) = ',"value":'
       THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
@@ -124,7 +130,9 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
 CREATE OR REPLACE VIEW "mixed" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+    coalesce(from_base64(CASE WHEN regexp_full_match((try_cast("#head" AS JSON)->>'valueBase64'),
+        '(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?')
+        THEN (try_cast("#head" AS JSON)->>'valueBase64') END),
       CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
       WHEN substr("#text", length("#head"), 9) = ',"value":'
       THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
@@ -154,7 +162,9 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE OR REPLACE VIEW "order" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+    coalesce(from_base64(CASE WHEN regexp_full_match((try_cast("#head" AS JSON)->>'valueBase64'),
+        '(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?')
+        THEN (try_cast("#head" AS JSON)->>'valueBase64') END),
       CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
       WHEN substr("#text", length("#head"), 9) = ',"value":'
       THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
@@ -192,7 +202,9 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+    coalesce(from_base64(CASE WHEN regexp_full_match((try_cast("#head" AS JSON)->>'valueBase64'),
+        '(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?')
+        THEN (try_cast("#head" AS JSON)->>'valueBase64') END),
       CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
       WHEN substr("#text", length("#head"), 9) = ',"value":'
       THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)

@@ -12,7 +12,9 @@ OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=ord
   basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`, `at`,
-    coalesce(try_to_binary(from_json(`#head`, 'valueBase64 STRING').valueBase64, 'base64'),
+    coalesce(unbase64(CASE WHEN from_json(`#head`, 'valueBase64 STRING').valueBase64
+        RLIKE '^(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?\\z'
+        THEN from_json(`#head`, 'valueBase64 STRING').valueBase64 END),
       CASE WHEN `#head` LIKE '%,"text":%' THEN CAST(from_json(`#head`, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(`#head`), 9) = ',"value":'
       THEN CAST(substr(payload, length(`#head`) + 9, length(payload) - length(`#head`) - 9)

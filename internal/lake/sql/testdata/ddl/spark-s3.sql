@@ -12,7 +12,9 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c');
 CREATE OR REPLACE TEMPORARY VIEW `a_b_c` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    coalesce(try_to_binary(from_json(`#head`, 'valueBase64 STRING').valueBase64, 'base64'),
+    coalesce(unbase64(CASE WHEN from_json(`#head`, 'valueBase64 STRING').valueBase64
+        RLIKE '^(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?\\z'
+        THEN from_json(`#head`, 'valueBase64 STRING').valueBase64 END),
       CASE WHEN `#head` LIKE '%,"text":%' THEN CAST(from_json(`#head`, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(`#head`), 9) = ',"value":'
       THEN CAST(substr(payload, length(`#head`) + 9, length(payload) - length(`#head`) - 9)
@@ -51,7 +53,9 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2');
 CREATE OR REPLACE TEMPORARY VIEW `a_b_c_2` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    coalesce(try_to_binary(from_json(`#head`, 'valueBase64 STRING').valueBase64, 'base64'),
+    coalesce(unbase64(CASE WHEN from_json(`#head`, 'valueBase64 STRING').valueBase64
+        RLIKE '^(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?\\z'
+        THEN from_json(`#head`, 'valueBase64 STRING').valueBase64 END),
       CASE WHEN `#head` LIKE '%,"text":%' THEN CAST(from_json(`#head`, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(`#head`), 9) = ',"value":'
       THEN CAST(substr(payload, length(`#head`) + 9, length(payload) - length(`#head`) - 9)
@@ -85,7 +89,9 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events');
 CREATE OR REPLACE TEMPORARY VIEW `events` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    coalesce(try_to_binary(from_json(`#head`, 'valueBase64 STRING').valueBase64, 'base64'),
+    coalesce(unbase64(CASE WHEN from_json(`#head`, 'valueBase64 STRING').valueBase64
+        RLIKE '^(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?\\z'
+        THEN from_json(`#head`, 'valueBase64 STRING').valueBase64 END),
       CASE WHEN `#head` LIKE '%,"text":%' THEN CAST(from_json(`#head`, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(`#head`), 9) = ',"value":'
       THEN CAST(substr(payload, length(`#head`) + 9, length(payload) - length(`#head`) - 9)
@@ -108,7 +114,9 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed');
 CREATE OR REPLACE TEMPORARY VIEW `mixed` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    coalesce(try_to_binary(from_json(`#head`, 'valueBase64 STRING').valueBase64, 'base64'),
+    coalesce(unbase64(CASE WHEN from_json(`#head`, 'valueBase64 STRING').valueBase64
+        RLIKE '^(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?\\z'
+        THEN from_json(`#head`, 'valueBase64 STRING').valueBase64 END),
       CASE WHEN `#head` LIKE '%,"text":%' THEN CAST(from_json(`#head`, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(`#head`), 9) = ',"value":'
       THEN CAST(substr(payload, length(`#head`) + 9, length(payload) - length(`#head`) - 9)
@@ -137,7 +145,9 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order');
 CREATE OR REPLACE TEMPORARY VIEW `order` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    coalesce(try_to_binary(from_json(`#head`, 'valueBase64 STRING').valueBase64, 'base64'),
+    coalesce(unbase64(CASE WHEN from_json(`#head`, 'valueBase64 STRING').valueBase64
+        RLIKE '^(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?\\z'
+        THEN from_json(`#head`, 'valueBase64 STRING').valueBase64 END),
       CASE WHEN `#head` LIKE '%,"text":%' THEN CAST(from_json(`#head`, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(`#head`), 9) = ',"value":'
       THEN CAST(substr(payload, length(`#head`) + 9, length(payload) - length(`#head`) - 9)
@@ -166,7 +176,9 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    coalesce(try_to_binary(from_json(`#head`, 'valueBase64 STRING').valueBase64, 'base64'),
+    coalesce(unbase64(CASE WHEN from_json(`#head`, 'valueBase64 STRING').valueBase64
+        RLIKE '^(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?\\z'
+        THEN from_json(`#head`, 'valueBase64 STRING').valueBase64 END),
       CASE WHEN `#head` LIKE '%,"text":%' THEN CAST(from_json(`#head`, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(`#head`), 9) = ',"value":'
       THEN CAST(substr(payload, length(`#head`) + 9, length(payload) - length(`#head`) - 9)

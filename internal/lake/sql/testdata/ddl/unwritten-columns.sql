@@ -3,7 +3,9 @@
 -- If the queue changes to JSONL, queries fail until you run queen lake ddl again.
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "kept", "n", "added",
-    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+    coalesce(from_base64(CASE WHEN regexp_full_match((try_cast("#head" AS JSON)->>'valueBase64'),
+        '(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?')
+        THEN (try_cast("#head" AS JSON)->>'valueBase64') END),
       CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
       WHEN substr("#text", length("#head"), 9) = ',"value":'
       THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
@@ -68,7 +70,9 @@ OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=ord
   basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `kept`, `n`, `added`,
-    coalesce(try_to_binary(from_json(`#head`, 'valueBase64 STRING').valueBase64, 'base64'),
+    coalesce(unbase64(CASE WHEN from_json(`#head`, 'valueBase64 STRING').valueBase64
+        RLIKE '^(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?\\z'
+        THEN from_json(`#head`, 'valueBase64 STRING').valueBase64 END),
       CASE WHEN `#head` LIKE '%,"text":%' THEN CAST(from_json(`#head`, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(`#head`), 9) = ',"value":'
       THEN CAST(substr(payload, length(`#head`) + 9, length(payload) - length(`#head`) - 9)
