@@ -153,7 +153,7 @@ stores: $(STORES:%=bin/stores/%/ready) .venv/ready ## run Queen MQ's guide, cras
 	cd test && $(LONG) QUEEN_TEST_STORES="$(STORES)" $(GO) test -count=1 -parallel 4 -timeout 20m -v -run '^TestStores$$' ./e2e
 
 compat: bin/countries/ready bin/iceberg/duckdb-lts/ready bin/iceberg/fixture/ready bin/stores/minio/ready
-compat: bin/keycloak/ready bin/tweets/ready bin/webhooks/ready
+compat: bin/iceberg/oldest/ready bin/iceberg/oldest-jars/ready bin/keycloak/ready bin/tweets/ready bin/webhooks/ready
 compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, Maven, micromamba, npm)
 	cd test && $(GO) test -count=1 -timeout 60m -v ./compat
 

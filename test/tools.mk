@@ -67,12 +67,13 @@ bin/rust-client/ready: test/clients/crate.sha256
 	touch $@
 
 bin/iceberg/fixture/ready: test/compat/fixture.xml
+bin/iceberg/oldest-jars/ready: test/compat/oldest.xml
 bin/kafka/jars/ready: test/kafka/pom.xml
 bin/kafka/plugins/debezium/ready: test/kafka/debezium.xml
 bin/peers/kafka/ready: test/peers/kafka.xml
 bin/peers/plugins/iceberg/ready: test/peers/iceberg.xml
 bin/iceberg/fixture/ready bin/kafka/jars/ready bin/kafka/plugins/debezium/ready bin/peers/kafka/ready \
-		bin/peers/plugins/iceberg/ready:
+		bin/peers/plugins/iceberg/ready bin/iceberg/oldest-jars/ready:
 	rm -rf $(@D)
 	mvn --batch-mode --quiet --strict-checksums --file $< \
 		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory="$(CURDIR)/$(@D)"
@@ -121,9 +122,10 @@ bin/kafka/oldsarama: $(wildcard test/kafka/oldsarama/*)
 	touch $@
 
 bin/iceberg/duckdb-lts/ready: test/compat/duckdb-lts.txt
+bin/iceberg/oldest/ready: test/compat/oldest.txt
 bin/kafka/venv/ready: test/kafka/requirements.txt
 bin/kafka/old-venv/ready: test/kafka/old-requirements.txt
-bin/iceberg/duckdb-lts/ready bin/kafka/venv/ready bin/kafka/old-venv/ready:
+bin/iceberg/duckdb-lts/ready bin/iceberg/oldest/ready bin/kafka/venv/ready bin/kafka/old-venv/ready:
 	rm -rf $(@D)
 	$(PYTHON) -m venv $(@D)
 	$(@D)/bin/pip install --quiet --retries 10 -r $<

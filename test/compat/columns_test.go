@@ -35,7 +35,7 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 	}
 	events, again, lines := l.queues["events"], l.queues["again"], l.queues["lines"]
 
-	each("objects", func(t *testing.T, r *typedReader) {
+	readObjects := func(t *testing.T, r *typedReader) {
 		if r.name == "pyiceberg" {
 			t.Skip("PyIceberg reads only tables")
 		}
@@ -51,7 +51,9 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 			query := "SELECT transaction_id FROM read_parquet('%s/**/*.parquet', hive_partitioning = false)"
 			r.check(t, wantCells(fmt.Sprintf(query, l.lake), slices.Concat(events.ids(), again.ids())))
 		}
-	})
+	}
+	each("objects", readObjects)
+	t.Run("objects/duckdb"+oldest, func(t *testing.T) { readObjects(t, l.startOldest(t, "duckdb")) })
 
 	earlier := l.withEarlierRules(t, "lines")
 	each("earlier rules", func(t *testing.T, r *typedReader) {
@@ -410,7 +412,10 @@ func (r record) inTable(i int, c column) string {
 
 // inView is the expectation for a view, which computes what the object lacks from the payload.
 func (r *typedReader) inView(rec record, i int, c column) string {
-	fallback, differs := rec.fallback[r.name]
+	fallback, differs := rec.fallback[r.name+r.version]
+	if !differs {
+		fallback, differs = rec.fallback[r.name]
+	}
 	if differs && i >= rec.inObject {
 		return fallback.get(c.name)
 	}
@@ -421,6 +426,7 @@ func (r *typedReader) inView(rec record, i int, c column) string {
 type typedReader struct {
 	*session
 	name                      string
+	version                   string // "" or oldest
 	quote                     string // a column's name
 	timeValue                 string // a timestamptz column in a form that reaches Python unchanged
 	timeLiteral               string

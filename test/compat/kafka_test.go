@@ -79,6 +79,12 @@ func (l *typedLake) fillTopic(t *testing.T, topic string) (rows [][]string) {
 		{payload: `{"text":"a","value":1}`},
 		{payload: `5`},
 		{payload: start + `,"valueBase64":"?"}`},
+		{payload: start + `,"valueBase64":"????"}`},
+		{payload: start + `,"valueBase64":"éé"}`},
+		{payload: start + `,"valueBase64":"AAAAA"}`},
+		{payload: start + `,"valueBase64":"A==="}`},
+		{payload: start + `,"valueBase64":"=AAA"}`},
+		{payload: start + `,"valueBase64":"+/8="}`, value: []byte("\xfb\xff")},
 		{payload: start + `,"text":5,"headers":[[]]}`},
 		{payload: start + `.5,"value":1}`},
 	} {
@@ -97,16 +103,21 @@ func (l *typedLake) fillTopic(t *testing.T, topic string) (rows [][]string) {
 }
 
 // TestViewsShowTheValuesOfKafkaRecords compares the column _kafka_value, and a typed column, with what a
-// producer has sent. The queue named lines has JSONL and no typed column.
+// producer has sent. The queue named lines has JSONL, and the queue named plain has Parquet. Neither has
+// a typed column.
 func TestViewsShowTheValuesOfKafkaRecords(t *testing.T) {
 	l, today := newTypedLake(t), time.Now()
 	l.env = l.env.With("QUEEN_KAFKA_PORT", fmt.Sprint(freeport.Reserve(t)), "QUEEN_S3_ICEBERG_COMPACT", "false")
 	l.restart(t, daysAgo(today, 1, "08:00:00"), "QUEEN_S3_FORMAT", "jsonl", "QUEEN_S3_ICEBERG", "false")
-	var lines [][]string
-	for _, row := range l.fillTopic(t, "lines") {
-		lines = append(lines, row[:2])
+	withoutColumn := func(topic string) (rows [][]string) {
+		for _, row := range l.fillTopic(t, topic) {
+			rows = append(rows, row[:2])
+		}
+		return rows
 	}
+	lines := withoutColumn("lines")
 	l.restart(t, daysAgo(today, 1, "09:00:00"))
+	plain := withoutColumn("plain")
 	l.addColumns(t, "events", column{name: "n", kind: "long", path: "value.n"})
 	events := l.fillTopic(t, "events")
 	harness.Eventually(t, time.Minute, func() (bool, string) {
@@ -136,4 +147,17 @@ func TestViewsShowTheValuesOfKafkaRecords(t *testing.T) {
 				wantCells("SELECT text FROM events WHERE text IN ('a', '5')", [][]string{{"5"}}))
 		})
 	}
+
+	t.Run("duckdb"+oldest, func(t *testing.T) {
+		s := startSession(t, l.bins, "duckdb"+oldest)
+		s.execute(t, l.ddl(t, "duckdb", l.lake), "")
+		s.check(t, wantCells(`SELECT "offset", hex(_kafka_value) FROM lines`, lines),
+			wantCells(`SELECT "offset", hex(_kafka_value), n FROM events`, events))
+	})
+
+	t.Run("spark"+oldest, func(t *testing.T) { // a view with typed columns needs Spark 4
+		s := startSession(t, l.bins, "spark"+oldest)
+		s.execute(t, l.ddl(t, "spark", l.lake, "--queue", "plain"), "")
+		s.check(t, wantCells("SELECT `offset`, hex(_kafka_value) FROM plain", plain))
+	})
 }

@@ -91,9 +91,10 @@ func TestCommonQueries(t *testing.T) {
 	wait := strings.Fields(yesterday(example(t, "queries.md", "read-only-new-records", "sh")))
 	l.queen(t, append(wait[1:], "--broker", l.broker.URL)...)
 
-	for _, engine := range []string{"duckdb", "clickhouse", "spark", "trino"} {
-		t.Run(engine, func(t *testing.T) {
-			r := &typedReader{name: engine}
+	for _, name := range []string{"duckdb", "duckdb" + oldest, "clickhouse", "spark", "trino"} {
+		t.Run(name, func(t *testing.T) {
+			engine := strings.TrimSuffix(name, oldest)
+			r := &typedReader{name: name}
 			target := r.start(t, l)
 			r.execute(t, l.ddl(t, engine, target), "")
 			want := func(anchor string, rows [][]string) {

@@ -49,6 +49,9 @@ func eventSamples() []sample {
 		{
 			payload: `{"kafka":1,"timestamp":1,"value":{"s":18446744073709551617,"n":"7.0","o":{"x":"4.25e1"}}}`,
 			stored:  cells{"name": "18446744073709551617", "OrderID": "7", "total": "42.5"},
+			fallback: map[string]cells{
+				"duckdb" + oldest: {"name": "18446744073709552000.0", "OrderID": "7", "total": "42.5"},
+			},
 		},
 		{
 			payload: `{"s":42.00}`,

@@ -21,6 +21,11 @@ type session struct {
 	log       string // the file with the reader's standard error
 }
 
+// oldest follows the name of a reader, as in duckdb-oldest, to select the version in oldest.txt.
+const oldest = "-oldest"
+
+func oldestPython(bins harness.Binaries) string { return bins.Root + "/bin/iceberg/oldest/bin/python" }
+
 // startSession starts a reader, which runs until the end of t.
 func startSession(t *testing.T, bins harness.Binaries, reader string) *session {
 	t.Helper()
@@ -32,6 +37,10 @@ func startSession(t *testing.T, bins harness.Binaries, reader string) *session {
 	if reader == "duckdb-lts" {
 		python = bins.Root + "/bin/iceberg/duckdb-lts/bin/python"
 		reader = "duckdb"
+	}
+	reader, isOldest := strings.CutSuffix(reader, oldest)
+	if isOldest {
+		python = oldestPython(bins)
 	}
 
 	cmd := exec.Command(python, "-B", filepath.Join(bins.Root, "test", "compat", "tables.py"), reader)

@@ -3,7 +3,7 @@
 
     tables.py READER
 
-READER is pyiceberg, duckdb, clickhouse (chdb), spark or trino. Each line of the standard input is a JSON list of a
+READER is pyiceberg, fastparquet, duckdb, clickhouse (chdb), spark or trino. Each line of the standard input is a JSON list of a
 method of the reader and its argument, such as ["query", "SELECT 1"]. Each gets one line of output:
 {"rows": [[text, ...], ...]} or {"error": text}.
 """
@@ -18,7 +18,8 @@ import urllib.request
 
 import views
 
-JARS = pathlib.Path(__file__).resolve().parents[2] / "bin/iceberg/jars"
+TOOLS = pathlib.Path(__file__).resolve().parents[2] / "bin/iceberg"
+IS_OLDEST = pathlib.Path(sys.prefix).name == "oldest"  # the readers of oldest.txt
 
 
 def split(statements):
@@ -47,11 +48,20 @@ class PyIceberg:
         return arrow_rows(result.to_arrow()) if hasattr(result, "to_arrow") else result
 
 
+class FastParquet:
+    """A query is the path of a file, and returns the five columns that every file has."""
+
+    def query(self, path):
+        import fastparquet
+        with open(path, "rb") as f:
+            return fastparquet.ParquetFile(f).to_pandas().iloc[:, :5].itertuples(index=False)
+
+
 class DuckDB:
     def __init__(self):
         import duckdb
         self.db = duckdb.connect()
-        for name in "httpfs", "avro", "iceberg":
+        for name in ["httpfs"] if IS_OLDEST else ["httpfs", "avro", "iceberg"]:
             package = importlib.util.find_spec("duckdb_extension_" + name)  # see the Makefile
             self.db.load_extension(
                 str(next(pathlib.Path(package.origin).parent.rglob("*.duckdb_extension"))) if package else name)
@@ -81,12 +91,14 @@ class ClickHouse:
 
 class Spark:
     def __init__(self):
+        from pyspark import SparkConf
         from pyspark.sql import SparkSession
-        self.db = SparkSession.builder.master("local[2]").config(map={
+        jars = TOOLS / ("oldest-jars" if IS_OLDEST else "jars")
+        self.db = SparkSession.builder.master("local[2]").config(conf=SparkConf().setAll({
             "spark.ui.enabled": False, "spark.driver.host": "127.0.0.1", "spark.sql.session.timeZone": "UTC",
-            "spark.driver.extraClassPath": str(JARS / "*"), "spark.ui.showConsoleProgress": False,
+            "spark.driver.extraClassPath": str(jars / "*"), "spark.ui.showConsoleProgress": False,
             "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",  # suits short sessions
-        }).getOrCreate()
+        }.items())).getOrCreate()
         self.scope = {"spark": self.db}
 
     def execute(self, statements):
@@ -138,7 +150,8 @@ def text(value):
 def main():
     output = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # whatever a reader prints is not a response
-    readers = {"pyiceberg": PyIceberg, "duckdb": DuckDB, "clickhouse": ClickHouse, "spark": Spark, "trino": Trino}
+    readers = {"pyiceberg": PyIceberg, "fastparquet": FastParquet, "duckdb": DuckDB, "clickhouse": ClickHouse,
+               "spark": Spark, "trino": Trino}
     reader = readers[sys.argv[1]]()
     for line in sys.stdin:
         method, argument = json.loads(line)

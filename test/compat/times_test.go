@@ -97,6 +97,11 @@ func TestViewsComputeEventTimesAsTheSinkDoes(t *testing.T) {
 	harness.MustBeClean(t, l.lake, "")
 
 	q := l.queues["times"]
+	t.Run("duckdb"+oldest, func(t *testing.T) {
+		r := l.startOldest(t, "duckdb")
+		r.execute(t, l.ddl(t, r.name, l.lake), "")
+		r.check(t, r.all(q.name, q, 0, r.inView))
+	})
 	for _, r := range typedReaders() {
 		t.Run(r.name, func(t *testing.T) {
 			r.session = startSession(t, l.bins, r.name)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,9 +28,11 @@ func difficultPayloads() []string {
 		`{"x":1e400}`, `{"x":-1e-400}`, `1e999999999999999999999`, `{"x":` + strings.Repeat("9", 5000) + `}`,
 		strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000),
 		strings.Repeat(`{"x":`, 10_000) + "1" + strings.Repeat("}", 10_000),
-		`{"x":"` + strings.Repeat("z", 47<<20) + `"}`, // close to the highest QUEEN_MAX_BODY_BYTES
 	}
 }
+
+// hugeQueue has a payload close to the highest QUEEN_MAX_BODY_BYTES.
+const hugeQueue = "huge"
 
 // TestGeneratedViewsShowEveryRecord runs the statements of `queen lake ddl` in each engine, on
 // queues whose format has changed since the statements were printed. A view over Parquet alone must
@@ -48,6 +51,7 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 		printed              []byte
 	}{
 		{name: "duckdb", engine: "duckdb", target: g.Lake("views")},
+		{name: "duckdb" + oldest, engine: "duckdb", target: g.Lake("views")},
 		{name: "clickhouse", engine: "clickhouse", target: g.Lake("views")},
 		{name: "clickhouse-s3", engine: "clickhouse", target: "s3://views"},
 		{name: "spark", engine: "spark", target: g.Lake("views")},
@@ -61,22 +65,29 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 			[]byte("$0, '"+harness.AccessKey+"', '"+harness.SecretKey+"'"))
 	}
 
-	want, err := json.Marshal(fillBothFormats(t, bins, g, "views", func() {
+	records := fillBothFormats(t, bins, g, "views", func() {
 		for i, c := range cases {
 			cases[i].printed = ddl(c.engine, c.target)
 		}
-	}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	right := writeFile(t, want)
-	wrong := writeFile(t, bytes.Replace(want, []byte("42.00"), []byte("42.0"), 1))
+	})
 
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
+			python, expected := bins.Python, maps.Clone(records)
+			if strings.HasSuffix(c.name, oldest) {
+				python = oldestPython(bins)
+				delete(expected, hugeQueue) // DuckDB 1.1 splits such a line, as docs/reference/lake.md says
+			}
+			want, err := json.Marshal(expected)
+			if err != nil {
+				t.Fatal(err)
+			}
+			right := writeFile(t, want)
+			wrong := writeFile(t, bytes.Replace(want, []byte("42.00"), []byte("42.0"), 1))
+
 			statements := slices.Concat(bytes.ReplaceAll(c.printed, []byte("a_b_100_"), []byte("outdated")),
 				ddl(c.engine, c.target, "--queue", "a/b 100%"))
-			views := exec.Command(bins.Python, "-B", filepath.Join(bins.Root, "test", "compat", "views.py"), c.engine,
+			views := exec.Command(python, "-B", filepath.Join(bins.Root, "test", "compat", "views.py"), c.engine,
 				writeFile(t, statements), right, wrong)
 			views.Dir = t.TempDir()
 
@@ -89,8 +100,8 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 	}
 }
 
-// fillBothFormats mirrors the same payloads twice, and calls between after the first time. One queue goes
-// from JSONL to Parquet, and the other from Parquet to JSONL with another compression. It returns the
+// fillBothFormats mirrors the same payloads twice, and calls between after the first time. Two queues go
+// from JSONL to Parquet, and the third from Parquet to JSONL with another compression. It returns the
 // expected content of the lake, by queue.
 func fillBothFormats(
 	t *testing.T, bins harness.Binaries, g *harness.Gateway, bucket string, between func(),
@@ -101,6 +112,7 @@ func fillBothFormats(
 
 	queues := map[string][]string{
 		"a/b 100%": typedPayloads(), oddQueue: slices.Concat(textOnlyPayloads(), difficultPayloads()),
+		hugeQueue: {`{"x":"found"}`, `{"x":"` + strings.Repeat("z", 47<<20) + `"}`},
 	}
 	partitions := []string{"Default", "клиент/1", "a \"quoted\\ name\t", `,"payload":`, "007"}
 	payloads := map[string]string{}
@@ -110,7 +122,7 @@ func fillBothFormats(
 		b := harness.StartBroker(t, dir, env.With("QUEEN_S3_COMPRESSION", compression))
 		for queue, texts := range queues {
 			format := "parquet"
-			if (queue == oddQueue) == (round == 0) {
+			if (queue == oddQueue || queue == hugeQueue) == (round == 0) {
 				format = "jsonl"
 			}
 			request := fmt.Appendf(nil, `{"queue":%q,"options":{"sinkFormat":%q}}`, queue, format)

@@ -45,6 +45,11 @@ func TestReadersAgreeOnAWideQueue(t *testing.T) {
 	l.queen(t, "lake", "verify", "s3://tables")
 
 	q := l.queues["wide"]
+	t.Run("duckdb"+oldest, func(t *testing.T) {
+		r := l.startOldest(t, "duckdb")
+		r.execute(t, l.ddl(t, r.name, l.lake), "")
+		r.check(t, r.all(q.name, q, 0, r.inView))
+	})
 	for _, r := range append(typedReaders(), trinoReader()) {
 		t.Run(r.name, func(t *testing.T) {
 			target := r.start(t, l)

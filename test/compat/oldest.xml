@@ -1,0 +1,32 @@
+<!-- The oldest Iceberg that we test, for the Spark of oldest.txt, and the parts of AWS's SDK that it loads. -->
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>queen</groupId>
+  <artifactId>oldest-iceberg</artifactId>
+  <version>0</version>
+  <properties><aws>2.17.257</aws></properties>
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.iceberg</groupId><artifactId>iceberg-spark-runtime-3.3_2.12</artifactId>
+      <version>1.0.0</version>
+    </dependency>
+    <dependency>
+      <groupId>software.amazon.awssdk</groupId><artifactId>dynamodb</artifactId><version>${aws}</version>
+    </dependency>
+    <dependency>
+      <groupId>software.amazon.awssdk</groupId><artifactId>glue</artifactId><version>${aws}</version>
+    </dependency>
+    <dependency>
+      <groupId>software.amazon.awssdk</groupId><artifactId>kms</artifactId><version>${aws}</version>
+    </dependency>
+    <dependency>
+      <groupId>software.amazon.awssdk</groupId><artifactId>s3</artifactId><version>${aws}</version>
+    </dependency>
+    <dependency>
+      <groupId>software.amazon.awssdk</groupId><artifactId>sts</artifactId><version>${aws}</version>
+    </dependency>
+    <dependency>
+      <groupId>software.amazon.awssdk</groupId><artifactId>url-connection-client</artifactId><version>${aws}</version>
+    </dependency>
+  </dependencies>
+</project>
