@@ -212,7 +212,10 @@ func (s topicSpec) set(specs map[string]configSpec, name string, value *string) 
 	if !known {
 		return failuref(kerr.InvalidConfig, "Queen does not support the config %.100q: leave it out", name)
 	}
-	if value == nil || len(*value) > maxConfigValue {
+	if value == nil {
+		return failuref(kerr.InvalidConfig, "%s is null: give it a value, or leave it out", name)
+	}
+	if len(*value) > maxConfigValue {
 		return failuref(kerr.InvalidConfig, "%s needs a value of at most %d bytes", name, maxConfigValue)
 	}
 
@@ -270,29 +273,27 @@ func (s topicSpec) alter(specs map[string]configSpec, op kmsg.IncrementalAlterCo
 func (s topicSpec) replace(
 	specs map[string]configSpec, listed []kmsg.AlterConfigsRequestResourceConfig, defaults state.Limits,
 ) failure {
-	omitted := maps.Clone(s.configs)
+	withoutReset := s.clone()
 	clear(s.configs)
 	for _, config := range listed {
 		if f := s.set(specs, config.Name, config.Value); f.failed() {
 			return f
 		}
-		delete(omitted, config.Name)
 	}
-
-	var needed []string
-	afterReset := s.retention(defaults)
-	for name, value := range omitted {
-		s.configs[name] = value
-		if afterReset.isShorterThan(s.retention(defaults)) {
-			needed = append(needed, name+"="+value)
-		}
-		delete(s.configs, name)
-	}
-	if len(needed) == 0 {
+	maps.Copy(withoutReset.configs, s.configs)
+	if !s.retention(defaults).isShorterThan(withoutReset.retention(defaults)) {
 		return failure{}
 	}
 
-	slices.Sort(needed)
+	// These configs depend on each other, so a client that listed only some of them would get another retention.
+	var needed []string
+	for _, name := range []string{
+		cleanupPolicy, localRetentionBytes, localRetentionMs, remoteStorage, retentionBytes, retentionMs,
+	} {
+		if value := withoutReset.configs[name]; value != s.configs[name] {
+			needed = append(needed, name+"="+value)
+		}
+	}
 	return failuref(kerr.InvalidConfig, "AlterConfigs resets the configs that it does not list, which would shorten "+
 		"this topic's retention or history: also list %s", strings.Join(needed, " and "))
 }

@@ -356,6 +356,10 @@ func (c *conn) alterConfigs(call *service.Call, req *kmsg.AlterConfigsRequest) (
 
 	resp := req.ResponseKind().(*kmsg.AlterConfigsResponse)
 	for i, r := range req.Resources {
+		if changes[i].code == kerr.InvalidConfig { // KafkaJS shows only the code
+			c.server.warn(&c.log, "AlterConfigs").Str("topic", r.ResourceName).Str("reason", changes[i].text).
+				Msg("refused to change the configs of a Kafka topic")
+		}
 		out := kmsg.AlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
 		out.ErrorCode, out.ErrorMessage = changes[i].fields()
 		resp.Resources = append(resp.Resources, out)

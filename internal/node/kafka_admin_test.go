@@ -177,7 +177,7 @@ func TestKafkaRefusesAConfigThatItCannotKeep(t *testing.T) {
 
 	c.expect("remove the last policy", c.alter("orders", "cleanup.policy-=delete"), "INVALID_CONFIG")
 	c.expect("append to a number", c.alter("orders", "retention.ms+=1"), "INVALID_CONFIG")
-	c.expectRefusal(replaceRequest("orders", "flush.ms"), invalidConfig, "flush.ms needs a value")
+	c.expectRefusal(replaceRequest("orders", "flush.ms"), invalidConfig, "flush.ms is null")
 
 	replaceBroker := replaceRequest("orders", "flush.ms=1")
 	replaceBroker.Resources[0].ResourceType = kmsg.ConfigResourceTypeBroker
@@ -238,6 +238,14 @@ func TestKafkaAlterConfigsShortensNothingThatItDoesNotList(t *testing.T) {
 		{
 			created: []string{tiered, oneYear, oneLocalHour}, listed: []string{tiered, oneLocalHour},
 			needed: oneYear, want: "365 d 3600 s 2000000000 B",
+		},
+		{ // with fewer of these configs, the disks would keep the records for a year
+			created: []string{tiered, oneYear, oneLocalHour},
+			needed:  oneLocalHour + " and " + tiered + " and " + oneYear, want: "365 d 3600 s 2000000000 B",
+		},
+		{
+			options: `"retentionSeconds":3600,"sinkHistoryDays":365`,
+			needed:  oneLocalHour + " and " + tiered + " and " + oneYear, want: "365 d 3600 s 2000000000 B",
 		},
 		{
 			created: []string{tiered, "local.retention.bytes=-1"}, listed: []string{tiered},
