@@ -5176,7 +5176,7 @@ components:
         recordsLost: {description: not acknowledged yet, type: integer, format: int64}
         state: {$ref: '#/components/schemas/status.State'}
         windowDueSeconds:
-          description: WindowDueSeconds is the time until the open window closes, guard included, or 0 if that time has passed. A full window, or a flush, closes it sooner. It is absent if no record waits in an open window, during a backfill, and if the sink reports a problem with the queue.
+          description: WindowDueSeconds is the time until the open window closes at the latest, or 0 if that time has passed. It includes the guard and one discovery interval. A full window, or a flush, closes it sooner. It is absent if no record waits in an open window, during a backfill, and if the sink reports a problem with the queue.
           type: number
     console.Node:
       description: Node is a member of the cluster. If the node did not respond, Error is set and the node's state is unknown.

@@ -302,15 +302,16 @@ func TestQueueThatTheSinkHasNotFoundYetHasAStateAndADueTime(t *testing.T) {
 		Sink: Sink{Tenant: record.DefaultTenant, Name: "s"},
 		Settings: &sinkSettings{
 			Patterns: []string{"by*"}, MaxWindow: 5 * time.Minute, Guard: 5 * time.Second, Align: "hour",
+			Discovery: 2 * time.Second,
 		},
 	}}}}
 
 	s := merge(reports, true)
 	s.addLakes(check, reports, now, nil)
 	for queue, want := range map[string]string{
-		"by age":              "claiming 65",
-		"by the hour":         "claiming 125",
-		"by option":           "claiming 6",
+		"by age":              "claiming 67",
+		"by the hour":         "claiming 127",
+		"by option":           "claiming 8",
 		"by now":              "claiming 0",
 		"by nothing":          "claiming",
 		"by a newer queue":    "claiming",

@@ -78,8 +78,8 @@ type sinkSettings struct {
 	All      bool
 	Patterns []string
 
-	MaxWindow, Guard time.Duration
-	Align            window.Align
+	MaxWindow, Guard, Discovery time.Duration
+	Align                       window.Align
 }
 
 func (s *sinkSettings) selects(queue string, o sinkstate.QueueOptions) bool {
@@ -89,7 +89,7 @@ func (s *sinkSettings) selects(queue string, o sinkstate.QueueOptions) bool {
 // windowDue returns when the window that begins with a backlog's oldest record closes at the latest.
 func (s *sinkSettings) windowDue(b state.Backlog) record.Micros {
 	rules := window.Rules{MaxAge: cmp.Or(b.Options.MaxWindow(), s.MaxWindow), Align: s.Align}
-	return rules.Deadline(b.Lake).Add(s.Guard)
+	return rules.Deadline(b.Lake).Add(s.Guard + s.Discovery)
 }
 
 type queueReport struct {
@@ -203,6 +203,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 				Patterns:  cfg.Patterns,
 				MaxWindow: cfg.MaxWindow,
 				Guard:     cfg.SafeGuard,
+				Discovery: cfg.DiscoveryInterval,
 				Align:     window.Align(cfg.Align),
 			}
 		}

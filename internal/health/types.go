@@ -180,9 +180,10 @@ type Mirror struct {
 	// node runs the sink. It is omitted if the queue is not registered.
 	Lake *sinkapi.Totals `json:"lake,omitempty"`
 
-	// WindowDueSeconds is the time until the open window closes, guard included, or 0 if that time has
-	// passed. A full window, or a flush, closes it sooner. It is absent if no record waits in an open
-	// window, during a backfill, and if the sink reports a problem with the queue.
+	// WindowDueSeconds is the time until the open window closes at the latest, or 0 if that time has
+	// passed. It includes the guard and one discovery interval. A full window, or a flush, closes it sooner.
+	// It is absent if no record waits in an open window, during a backfill, and if the sink reports a
+	// problem with the queue.
 	WindowDueSeconds *float64 `json:"windowDueSeconds,omitempty"`
 
 	Iceberg *status.TableReport `json:"iceberg,omitempty"` // set if the owner publishes a table

@@ -106,9 +106,10 @@ func (f *waitFlags) explainWait(
 	case m.OwnerNode == 0:
 		why = "no node that responds has taken the queue yet"
 	case m.WindowDueSeconds != nil && f.flush:
-		why = "its window waits for the guard (QUEEN_S3_SAFE_GUARD_MS), or for its turn among the other queues"
+		why = "its window waits for the guard (QUEEN_S3_SAFE_GUARD_MS), for the next poll " +
+			"(QUEEN_S3_DISCOVERY_INTERVAL_MS), or for its turn among the other queues"
 	case m.WindowDueSeconds != nil:
-		return fmt.Sprintf("queue %q: its open window is due %s; `%s` closes it now",
+		return fmt.Sprintf("queue %q: its open window is due %s; `%s` closes it sooner",
 			r.Queue, cli.FormatDue(*m.WindowDueSeconds), cli.FlushCommandLine(cmd))
 	}
 	return fmt.Sprintf("queue %q: %s; `queen status` says more", r.Queue, why)
