@@ -8,12 +8,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"queen/broker/protocol"
 	"queen/docs"
+	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/stages/record"
 	"queen/upload/s3client"
@@ -132,6 +134,25 @@ func TestAdviceForAHangingBucketNamesAnAction(t *testing.T) {
 	if p.Cause != CauseBucketUnreachable || !strings.Contains(p.Advice, "`queen check`") {
 		t.Errorf("%+v", p)
 	}
+}
+
+func TestRecordThatWaitsForThePollIsNoBackfill(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		through := status.NullString(n.broker.State().Now().ISO())
+		n.push("q", 1)
+		key := QueueKey{Tenant: record.DefaultTenant, Queue: "q"}
+		cfg := &config.Sink{
+			TargetBytes: 1 << 20, MaxWindow: 10 * time.Second, SafeGuard: 5 * time.Second, DiscoveryInterval: time.Minute,
+		}
+
+		for lag, want := range map[float64]bool{135: false, 150: true} {
+			q := status.QueueReport{CompleteThrough: through, LagSeconds: &lag}
+			if got := n.monitor.sampler.backlog(key, q, cfg) > 0; got != want {
+				t.Errorf("a lag of %v s counts as a backfill: %v, want %v", lag, got, want)
+			}
+		}
+	})
 }
 
 func TestRatesAndBackfillEstimate(t *testing.T) {

@@ -140,7 +140,8 @@ func (s *sampler) backlog(key QueueKey, q status.QueueReport, cfg *config.Sink) 
 	}
 	log, maxWindow := s.log(key)
 	size, plain, _ := log.SizeFrom(through) // the sink reports a log that cannot be read
-	normalLag := cfg.NormalLag(max(maxWindow, cfg.MaxWindow)) + backfillSlack
+	// The lake lag counts from the last poll before the oldest record, which may be one interval earlier.
+	normalLag := cfg.NormalLag(max(maxWindow, cfg.MaxWindow)) + cfg.DiscoveryInterval + backfillSlack
 	if *q.LagSeconds <= normalLag.Seconds() && plain <= 2*cfg.TargetBytes {
 		return 0
 	}
