@@ -550,8 +550,8 @@ func outputSettings() []Setting {
 		{
 			Env: "QUEEN_S3_MAX_WINDOW_MS", Scope: PerSink, Shared: true, Kind: Number, Default: "300000", Min: 100,
 			Max: 86_400_000, Unit: ms,
-			Purpose: "the number of milliseconds that a window may stay open; the lake trails the log by up to this " +
-				"long, plus the guard and the discovery interval",
+			Purpose: "the number of milliseconds that a window may stay open; a record reaches the lake within this " +
+				"time, plus the guard and the discovery interval",
 			field: func(c *Config) any { return &c.Sink.MaxWindow },
 		},
 	}

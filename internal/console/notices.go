@@ -121,7 +121,7 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 			"To get columns, set the producer to send one JSON object per record. Read the other records from " +
 				"`payload`, or their Kafka values from `_kafka_value` in a view of `queen lake ddl`. " +
 				"For values with a schema id, set QUEEN_KAFKA_SCHEMA_REGISTRY_URL and QUEEN_KAFKA_DECODE_TOPICS. " +
-				"If the queue needs no columns, set its option sinkAutoColumns=false."
+				"If the queue needs no columns, its option sinkAutoColumns=false ends this notice with the next window."
 	}
 	return fmt.Sprintf("Another version has left out values of %s.", cmp.Or(sinkapi.FormatPath(n.Path), "the payload")),
 		"The sink decides again when more such values arrive."

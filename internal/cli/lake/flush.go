@@ -24,9 +24,10 @@ A sink writes records to the lake when their window closes, after five minutes b
 command has succeeded, every record that was acknowledged before it is in the lake, and in its Iceberg
 table. Without QUEUE, the command flushes all mirrored queues. It needs read-write access.
 
-A flush shortens neither the guard (QUEEN_S3_SAFE_GUARD_MS, 5 s by default) nor the interval between
-two versions of a table (QUEEN_S3_ICEBERG_INTERVAL_MS). Each flush writes small objects. If you always
-need records sooner, lower QUEEN_S3_MAX_WINDOW_MS or the queue's option sinkMaxWindowMs instead.
+A flush still waits for the guard (QUEEN_S3_SAFE_GUARD_MS, 5 s by default), for the sink's next poll
+(QUEEN_S3_DISCOVERY_INTERVAL_MS, 2 s by default), and for the interval between two versions of a
+table (QUEEN_S3_ICEBERG_INTERVAL_MS). Each flush writes small objects. If you always need records
+sooner, lower QUEEN_S3_MAX_WINDOW_MS or the queue's option sinkMaxWindowMs instead.
 
 The command waits like "queen lake wait --through 0s". The range begins at --from, or else where the
 lake begins. Unlike that command, a flush passes over the gaps that an operator has accepted with
@@ -109,7 +110,7 @@ func (f *waitFlags) explainWait(
 		why = "its window waits for the guard (QUEEN_S3_SAFE_GUARD_MS), for the next poll " +
 			"(QUEEN_S3_DISCOVERY_INTERVAL_MS), or for its turn among the other queues"
 	case m.WindowDueSeconds != nil:
-		return fmt.Sprintf("queue %q: its open window is due %s; `%s` closes it sooner",
+		return fmt.Sprintf("queue %q: its open window is due %s; `%s` can close it sooner",
 			r.Queue, cli.FormatDue(*m.WindowDueSeconds), cli.FlushCommandLine(cmd))
 	}
 	return fmt.Sprintf("queue %q: %s; `queen status` says more", r.Queue, why)
