@@ -143,7 +143,8 @@ func TestRecordThatWaitsForThePollIsNoBackfill(t *testing.T) {
 		n.push("q", 1)
 		key := QueueKey{Tenant: record.DefaultTenant, Queue: "q"}
 		cfg := &config.Sink{
-			TargetBytes: 1 << 20, MaxWindow: 10 * time.Second, SafeGuard: 5 * time.Second, DiscoveryInterval: time.Minute,
+			TargetBytes: 1 << 20,
+			MaxWindow:   10 * time.Second, SafeGuard: 5 * time.Second, DiscoveryInterval: time.Minute,
 		}
 
 		for lag, want := range map[float64]bool{135: false, 150: true} {

@@ -84,7 +84,7 @@ func checkSteadyPushes(w *fixture, tm timing) {
 		lake, _ := w.broker.Completeness("orders")
 		longestLag = max(longestLag, w.broker.SafeTime().Sub(lake.Through))
 		if health := l.report().Health; !health.OK {
-			t.Errorf("after push %d: unhealthy for the reason %q, with a limit of %d ms", i, health.Reason, health.LimitMs)
+			t.Errorf("after push %d: unhealthy (%s), with a limit of %d ms", i, health.Reason, health.LimitMs)
 			break
 		}
 	}
