@@ -3,6 +3,7 @@ package sink
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -27,6 +28,9 @@ const (
 	// store fails a request now and then. confirmDelay is the time between those probes.
 	failuresForOutage = 3
 	confirmDelay      = 200 * time.Millisecond
+	// silenceTimeout is how long a probe may wait, while no request of the sink gets a response, before the
+	// status reports the bucket as unreachable. The requests themselves keep waiting.
+	silenceTimeout = 15 * time.Second
 	// maxRetryDelay limits the backoff after a transient error that the probes do not see.
 	maxRetryDelay = 5 * time.Second
 )
@@ -41,14 +45,17 @@ type bucketMonitor struct {
 	reporter  *status.Reporter
 	requested chan struct{}
 
+	last probeOutcome // only the goroutine that probes uses it
+
 	mu sync.Mutex
 	// responded is nil if the last probe got a response. Otherwise the channel is open, and the
 	// next probe that gets a response closes it.
-	responded  chan struct{}
-	result     placement.Access // of the last probe
-	recoveries int              // how often the bucket has come back
-	uploadedAt time.Time        // when an object or a part was last uploaded
-	putWorks   bool             // a PUT has succeeded since a probe was last requested
+	responded   chan struct{}
+	respondedAt time.Time        // when any request, including a probe, last got a response
+	result      placement.Access // of the last probe
+	recoveries  int              // how often the bucket has come back
+	uploadedAt  time.Time        // when an object or a part was last uploaded
+	putWorks    bool             // a PUT has succeeded since a probe was last requested
 }
 
 func (m *bucketMonitor) probeDelay() time.Duration { return min(maxProbeDelay, m.renewInterval()) }
@@ -104,7 +111,7 @@ func (m *bucketMonitor) run(ctx context.Context, onRecovery func()) {
 			return
 		}
 
-		if outcome.err != nil || (outcome.late && !m.link().Saturated) {
+		if outcome.err != nil || (outcome.isLate() && !m.link().Saturated) {
 			result = placement.AccessFailing
 			m.RequestProbe()
 		}
@@ -138,15 +145,20 @@ type probeFunc func(ctx context.Context, prefix string) error
 
 type probeOutcome struct {
 	err  error
-	late bool // the probe took longer than probeTimeout
+	took time.Duration
 }
 
-// probe probes the bucket and reports the outcome. It confirms a failure first, unless the bucket is
-// already known to be down.
+func (o probeOutcome) isLate() bool { return o.took >= probeTimeout }
+
+// timedOut reports whether the probe has waited in vain, and with it the further probes of hedge.
+func (o probeOutcome) timedOut() bool { return o.isLate() && s3client.IsNoResponse(o.err) }
+
+// probe probes the bucket and reports the outcome. It confirms a failure first, unless the previous probe
+// has failed too, or this one has timed out.
 func (m *bucketMonitor) probe(ctx context.Context, send probeFunc) probeOutcome {
 	outcome := m.hedge(ctx, send)
 	for failures := 1; outcome.err != nil && failures < failuresForOutage; failures++ {
-		if down, _ := m.State(); down || retry.Sleep(ctx, confirmDelay) != nil {
+		if m.last.err != nil || outcome.timedOut() || retry.Sleep(ctx, confirmDelay) != nil {
 			break
 		}
 		outcome = m.hedge(ctx, send)
@@ -155,9 +167,10 @@ func (m *bucketMonitor) probe(ctx context.Context, send probeFunc) probeOutcome 
 		return outcome
 	}
 
+	m.last = outcome
+
 	// After any response, even an error, an upload may still succeed.
-	s3Err, ok := errors.AsType[*s3client.Error](outcome.err)
-	noResponse := ok && s3Err.Status == 0
+	noResponse := s3client.IsNoResponse(outcome.err)
 	m.mu.Lock()
 	switch {
 	case noResponse && m.responded == nil:
@@ -191,11 +204,12 @@ func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome 
 			return
 		}
 		select {
-		case outcomes <- probeOutcome{err: err, late: m.now().Sub(started) >= probeTimeout}:
+		case outcomes <- probeOutcome{err: err, took: m.now().Sub(started)}:
 		default:
 		}
 	}
 
+	started := m.now()
 	probes.Go(func() { attempt(ctx) })
 	for n := 0; ; n++ {
 		select {
@@ -212,6 +226,7 @@ func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome 
 		if n > 0 {
 			m.setResult(placement.AccessFailing)
 		}
+		m.reportSilence(started)
 
 		probes.Go(func() {
 			short, cancel := context.WithTimeout(ctx, hedgeDelay(n+1))
@@ -219,6 +234,45 @@ func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome 
 			attempt(short)
 		})
 	}
+}
+
+// reportSilence reports the bucket as unreachable if a probe has been waiting for silenceTimeout, and no
+// request has had a response in that time.
+func (m *bucketMonitor) reportSilence(probeStarted time.Time) {
+	if m.last.err != nil { // the status already shows an error, which says more
+		return
+	}
+	if m.last.took >= silenceTimeout { // the store is slow, but answers; wait until the probe times out
+		return
+	}
+
+	m.mu.Lock()
+	silence := min(m.now().Sub(probeStarted), m.now().Sub(m.respondedAt))
+	m.mu.Unlock()
+	if silence < silenceTimeout {
+		return
+	}
+
+	m.reporter.Probed(&s3client.Error{
+		Op:        s3client.OpHead,
+		Bucket:    m.cfg.Bucket,
+		Key:       m.cfg.Prefix + "/",
+		Retryable: true,
+		Err:       fmt.Errorf("the store has not answered any request for %v", silenceTimeout),
+		Hint:      "check that the endpoint " + m.cfg.Endpoint + " is running and can be reached from here",
+	})
+}
+
+// observeResponse is called with the HTTP status of every request, or with 0 if there was no response.
+func (m *bucketMonitor) observeResponse(op s3client.Op, code int) {
+	m.reporter.CountRequest(string(op), code)
+	if code == 0 {
+		return
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.respondedAt = m.now()
 }
 
 // hedgeDelay returns the time between the probes n and n+1 of hedge, counted from 0.

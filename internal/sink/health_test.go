@@ -14,8 +14,11 @@ import (
 func TestQueueThatIsNotMirroredIsUnhealthy(t *testing.T) {
 	for reason, prepare := range map[status.Reason]func(*fixture){
 		status.ReasonBucket:    rejecting("", 403, "SignatureDoesNotMatch"),
-		status.ReasonLag:       rejecting("put", 503, "SlowDown"),
 		status.ReasonUnclaimed: leaderless(func(ops []sinkapi.Op) bool { return ops[0].Key == leaseKey }),
+		status.ReasonLag: func(w *fixture) {
+			w.broker.push("orders", "p", 5)
+			w.s3.Script(fakes3.Rule{Op: "put", Key: "w-*", Status: 503, Code: "SlowDown"}) // the probes succeed
+		},
 		status.ReasonFailed: func(w *fixture) {
 			w.broker.push("orders", "p", 5)
 			w.broker.encrypt("orders", "0123456789abcdef")

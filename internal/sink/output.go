@@ -89,7 +89,7 @@ func newOutput(
 	client.Random = env.random
 	client.Contended = contended
 	client.AbortTimeout = o.abortTimeout
-	client.Observe = func(op s3client.Op, code int) { reporter.CountRequest(string(op), code) }
+	client.Observe = o.bucket.observeResponse
 	client.OnAttempt = o.bucket.watchAttempt
 	client.OnEncryption = reporter.EncryptionChecked
 

@@ -138,6 +138,13 @@ func IsAccessDenied(err error) bool {
 	return ok && e.Status == http.StatusForbidden && e.standardCode() == "AccessDenied"
 }
 
+// IsNoResponse reports whether err is about a request that has had no HTTP response, for example because
+// the connection was refused or the request timed out.
+func IsNoResponse(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Status == 0
+}
+
 // IsArchived reports whether err means that the object is in an archive storage class, and must be
 // restored before it can be read.
 func IsArchived(err error) bool {

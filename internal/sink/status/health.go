@@ -3,6 +3,8 @@ package status
 import (
 	"slices"
 	"time"
+
+	"queen/upload/s3client"
 )
 
 // minLagLimit is the lowest limit for the lake lag of a healthy queue (see limitOf).
@@ -25,14 +27,14 @@ type Health struct {
 // Reason says why a queue is not being mirrored; docs/reference/status.md says what to do.
 type Reason string
 
-// The reasons. Those up to ReasonStalled affect every queue of a sink.
+// The reasons. Those up to ReasonStalled affect a sink as a whole.
 const (
 	ReasonUnconfirmed  Reason = "unconfirmed"   // no operator has confirmed the cluster after a restore
 	ReasonOriginalLake Reason = "original_lake" // the cluster is a copy, and the settings name the original's lake
 
 	ReasonSettings  Reason = "settings"  // PhaseError, or unusable settings that add queues
 	ReasonMismatch  Reason = "mismatch"  // the cluster has another lake for this name, or another name for this lake
-	ReasonBucket    Reason = "bucket"    // the bucket has not been reachable since the start
+	ReasonBucket    Reason = "bucket"    // the probes of the bucket fail
 	ReasonCrashed   Reason = "crashed"   // the sink is waiting to restart after a panic
 	ReasonStalled   Reason = "stalled"   // safeTime does not advance on this node
 	ReasonFailed    Reason = "failed"    // an error has stopped the queue
@@ -54,6 +56,8 @@ type healthCheck struct {
 }
 
 func (r *Reporter) newHealthCheck() *healthCheck {
+	isLinkSaturated := r.opts.Link() != nil
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.opts.Now()
@@ -67,16 +71,19 @@ func (r *Reporter) newHealthCheck() *healthCheck {
 		verdict:   Health{OK: true, Queues: new(0)},
 	}
 
+	// A probe may get no response because it shares the link with uploads, which the bucket accepts.
+	isCongestion := isLinkSaturated && s3client.IsNoResponse(r.probeErr)
+
 	r.observeSafeTimeLocked()
 	switch {
 	case r.phase == PhaseBackoff:
 		c.sinkReason = ReasonCrashed
 	case r.refusal != nil:
 		c.sinkReason = r.refusalReason
-	case r.awaitsBucketLocked():
-		c.sinkReason = ReasonBucket
 	case now.Sub(r.advancedAt) > minLagLimit:
 		c.sinkReason = ReasonStalled
+	case r.probeErr != nil && !isCongestion:
+		c.sinkReason = ReasonBucket
 	}
 	if c.sinkReason != "" {
 		c.verdict = Health{Reason: c.sinkReason}
@@ -88,10 +95,8 @@ func (r *Reporter) newHealthCheck() *healthCheck {
 func (r *Reporter) awaitsBucket() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.awaitsBucketLocked()
+	return r.phase == PhaseStarting && r.probeErr != nil
 }
-
-func (r *Reporter) awaitsBucketLocked() bool { return r.phase == PhaseStarting && r.probeErr != nil }
 
 func (r *Reporter) observeSafeTimeLocked() {
 	if safe := r.opts.SafeTime(); safe != r.safeTime {
@@ -132,11 +137,15 @@ func (c *healthCheck) limitOf(q queueSnapshot) time.Duration {
 
 func (c *healthCheck) reason(q queueSnapshot) Reason {
 	switch {
-	case c.sinkReason != "":
+	case c.sinkReason != "" && c.sinkReason != ReasonBucket:
 		return c.sinkReason
 	case q.stopped:
 		return ReasonFailed
-	case q.State.exempt() || c.staleness(q) <= c.limitOf(q):
+	case q.State.exempt(): // for example, another node that can use the bucket mirrors the queue
+		return ""
+	case c.sinkReason == ReasonBucket:
+		return ReasonBucket
+	case c.staleness(q) <= c.limitOf(q):
 		return ""
 	case q.owned:
 		return ReasonLag
