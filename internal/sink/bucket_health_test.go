@@ -8,6 +8,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/slowlink"
 )
 
 func TestBucketThatFailsAfterAGoodStartMakesTheSinkUnhealthy(t *testing.T) {
@@ -110,5 +111,31 @@ func TestVerySlowStoreIsHealthyOnceItHasAnswered(t *testing.T) {
 			}
 		}
 		w.s3.ClearRules()
+	})
+}
+
+func TestProbesThatWaitBehindUploadsLeaveTheSinkHealthy(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		b := backlog{queues: 1, records: 8, recordBytes: 500_000}
+		uplink := slowlink.New(10_000, slowlink.SocketBuffer)
+		defer uplink.Close()
+		b.push(w)
+		l := b.start(w, uplink)
+		defer l.killAndWait()
+		w.waitFor(time.Minute, "a saturated link", func() bool { return l.report().Link != nil })
+
+		w.s3.Script(fakes3.Rule{Op: "head", Key: "queen/", Delay: time.Hour})
+		timedOut := false
+		for range 270 {
+			elapse(time.Second)
+			r := l.report()
+			timedOut = timedOut || r.Bucket.Err != nil
+			if r.Health.Reason == status.ReasonBucket {
+				t.Fatalf("health %+v, bucket %+v", r.Health, r.Bucket)
+			}
+		}
+		if !timedOut {
+			t.Error("no probe has timed out")
+		}
 	})
 }
