@@ -99,6 +99,10 @@ type causeSpec struct {
 }
 
 const (
+	// severityInfo marks a warning that needs no prompt action. The status shows it like any other
+	// warning, but its metric, and so its alert, has the severity info.
+	severityInfo Severity = "info"
+
 	// computedAdvice stands for advice that has arguments, such as the name of a queue. The code that
 	// finds the problem sets Problem.Advice with a function from advice.go.
 	computedAdvice = ""
@@ -284,7 +288,7 @@ var causes = []causeSpec{
 	{CauseLag, SeverityWarning, "Falling behind", "The lake is falling behind",
 		"The backlog is not shrinking. Check with `queen check` that the bucket responds. If it does, raise " +
 			"the fetch concurrency with `queen sink concurrency` (docs/tuning.md).", "#lake-behind"},
-	{CauseBackfill, SeverityWarning, "Catching up", "The lake is catching up",
+	{CauseBackfill, severityInfo, "Catching up", "The lake is catching up",
 		"The backlog is shrinking, so there is nothing to do. `queen sink concurrency` can speed it up " +
 			"(docs/tuning.md).", "#lake-behind"},
 	{CauseIceberg, SeverityWarning, "Table behind", "The Iceberg table cannot be published",
@@ -321,9 +325,9 @@ var causes = []causeSpec{
 	{CauseHistoryUnreadable, SeverityWarning, "History unreadable",
 		"A consumer waits for records that cannot be read from the lake",
 		"The consumer continues by itself once the cause is gone.", "#history-cannot-be-read"},
-	{CauseColumnNotice, SeverityWarning, "Check columns", "A query by a field's name may miss values",
+	{CauseColumnNotice, severityInfo, "Check columns", "A query by a field's name may miss values",
 		computedAdvice, "#a-column-lacks-values"},
-	{CauseRepartitionTopic, SeverityWarning, "Repartition topic",
+	{CauseRepartitionTopic, severityInfo, "Repartition topic",
 		"A repartition topic of Kafka Streams grows for ever, or is mirrored",
 		"Kafka Streams cannot trim such a topic in Queen. Run " +
 			"`queen queue configure TOPIC retentionEnabled=true retentionSeconds=604800 sinkEnabled=false`.",
@@ -354,18 +358,18 @@ var causes = []causeSpec{
 	{CauseEncryptionKey, SeverityError, "Missing key", "A node lacks the key of an encrypted queue",
 		"Give every node the same QUEEN_ENCRYPTION_KEY. That does not encrypt the payloads already stored.",
 		"#missing-encryption-key"},
-	{CauseQueueOption, SeverityWarning, "Ineffective option", "An option of a queue does not do what it says",
+	{CauseQueueOption, severityInfo, "Ineffective option", "An option of a queue does not do what it says",
 		"`queen queue describe` lists all such options of a queue, and `queen queue configure` changes them.",
 		"#ineffective-option"},
 	{CauseFutureStart, SeverityWarning, "Future start", "A consumer group starts in the future",
 		"Until its start, the group skips every message and shows no lag. If that is a mistake, move the group with " +
 			"`queen group seek`, and check the time zone of the consumer's subscriptionFrom.",
 		"#group-starts-in-the-future"},
-	{CauseTopicNotChosen, SeverityWarning, "Not mirrored", "A compacted Kafka topic is left out of the lake",
+	{CauseTopicNotChosen, severityInfo, "Not mirrored", "A compacted Kafka topic is left out of the lake",
 		"No pattern selects such a topic, because Kafka Connect keeps passwords in one. An administrator decides for " +
 			"each with `queen queue configure QUEUE sinkEnabled=true`, or sinkEnabled=false. `queen sink list` shows " +
 			"them all.", "#compacted-topic-not-mirrored"},
-	{CauseTopicLarge, SeverityWarning, "Large topic", "A compacted Kafka topic has grown large",
+	{CauseTopicLarge, severityInfo, "Large topic", "A compacted Kafka topic has grown large",
 		"Queen keeps every record of such a topic, and a program that reads it from the start gets slower. If old " +
 			"records may go, set cleanup.policy=compact,delete and a retention.ms with kafka-configs.sh. The same " +
 			"policy with retention.ms=-1 and retention.bytes=-1 keeps them all, and ends this warning.",

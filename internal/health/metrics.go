@@ -2,6 +2,7 @@ package health
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,7 +14,7 @@ import (
 // Gather implements prometheus.Gatherer, with the metrics of the sinks that are registered or have
 // losses. Every node has these metrics, whether or not it runs a sink. They have no series per
 // queue, because the status names the queues. Ages are measured on the log clock, so a node that is
-// cut off repeats its last values.
+// cut off repeats its last values. The leader adds the problems of the status.
 func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 	select {
 	case <-mon.opts.Broker.Ready():
@@ -88,13 +89,17 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 		limits.WithLabelValues(text.label).Set(mon.limits.Load().highest(countLimit(kind)))
 	}
 
+	mon.registerProblems(registry)
+
 	families, err := registry.Gather()
 	for _, family := range families {
 		for _, series := range family.Metric {
-			if len(series.Label) > 1 && series.Label[1].GetValue() == record.DefaultTenant.String() {
-				series.Label = series.Label[:1] // as in all other metrics
-			}
+			series.Label = slices.DeleteFunc(series.Label, isDefaultTenant) // as in all other metrics
 		}
 	}
 	return families, cmp.Or(check.err, err)
+}
+
+func isDefaultTenant(label *dto.LabelPair) bool {
+	return label.GetName() == "tenant" && label.GetValue() == record.DefaultTenant.String()
 }

@@ -5,7 +5,8 @@
 // problems.go). The node that is asked collects these reports over the raft port and merges them
 // (snapshot.go). It computes what the lakes lack from its own copy of the replicated state (lake.go),
 // which also gives the metrics of the registered sinks (metrics.go). Nothing goes through the log, so
-// there is a verdict without a quorum too. causes.go lists every kind of problem, with its text.
+// there is a verdict without a quorum too. causes.go lists every kind of problem, with its text. The
+// leader exports the problems as a metric, on which the alerts are based (problem_metrics.go).
 package health
 
 import (
@@ -91,7 +92,8 @@ type Monitor struct {
 	consumers *consumerChecker
 	hidden    *hiddenChecker
 	lakes     *lakeChecker
-	limits    atomic.Pointer[limitUsage] // replaced, never modified
+	limits    atomic.Pointer[limitUsage]     // replaced, never modified
+	exported  atomic.Pointer[exportedStatus] // nil unless this node was the leader at the last refresh
 
 	refreshing sync.Mutex // held while latest is read or replaced
 	latest     *Snapshot
@@ -124,14 +126,18 @@ func New(opts Options) *Monitor {
 	return mon
 }
 
-// Run samples rates and lags, and checks the consumers and the limits, until stop is closed. It
-// begins when the node has replayed its log.
+// Run samples rates and lags, checks the consumers and the limits, and refreshes the exported status,
+// until stop is closed. It begins when the node has replayed its log.
 func (mon *Monitor) Run(stop <-chan struct{}) {
 	select {
 	case <-mon.opts.Broker.Ready():
 	case <-stop:
 		return
 	}
+
+	var exporting sync.WaitGroup
+	defer exporting.Wait()
+	exporting.Go(func() { mon.exportStatus(stop) })
 
 	for {
 		delay := mon.sampler.sample(mon.opts.Now(), mon.consumers.kafkaConsumed)

@@ -19,6 +19,9 @@ const (
 
 func newProblem(cause Cause, detailFormat string, args ...any) *Problem {
 	spec := causes[cause.rank()]
+	if spec.severity == severityInfo {
+		spec.severity = SeverityWarning
+	}
 	return &Problem{
 		Cause:    cause,
 		Severity: spec.severity,

@@ -247,7 +247,7 @@ func TestNodeThatHasALeaderButAcceptsNoRequestsIsAProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t)
 		ready := make(chan struct{})
-		n.monitor.opts.Ready = ready
+		n.console = NewConsole(New(Options{Broker: n.broker, Now: n.now, Ready: ready}))
 		n.expectProblems(6*time.Second, "stale[]", "503", "read the node's log")
 		close(ready)
 		n.expectProblems(6*time.Second, "")

@@ -57,51 +57,57 @@ func (mon *Monitor) Snapshot() *Snapshot {
 	defer mon.refreshing.Unlock()
 
 	if mon.latest == nil || mon.opts.Now().Sub(mon.latest.taken).Abs() >= snapshotTTL {
-		members := mon.opts.Broker.Node().Membership()
-		hasLeader := knowsLeader(members, mon.opts.Broker.Status().CannotVote)
-		var catchUpErr error
-		var catchingUp sync.WaitGroup
-		if hasLeader {
-			catchingUp.Go(func() { catchUpErr = mon.catchUp() })
-		}
-		reports := mon.collect(members)
-		catchingUp.Wait()
 		earlier := mon.latest
-		mon.latest = merge(reports, hasLeader)
-
-		check := mon.lakes.check()
-		now, clockProblems := compareClocks(reports, record.MicrosOf(mon.opts.Now()), mon.opts.Broker.State().Now())
-		mon.latest.addProblems(clockProblems)
-		stale := mon.latest.noLeader
-		if stale == nil {
-			stale = cmp.Or(mon.startProblem(), check.staleProblem(now, catchUpErr))
-			mon.latest.addNodeProblem(stale, members.NodeID)
-		}
-
-		// A node that is behind may not know the answer yet.
-		if p := unconfirmedProblem(mon.opts.Broker.State()); p != nil && stale == nil {
-			mon.latest.addLakes(check, reports, now, p)
-			mon.latest.addUnconfirmed(p)
-		} else {
-			mon.latest.addLakes(check, reports, now, stale)
-		}
-
-		mon.latest.addProblems(mon.memberProblems(members, mon.latest.Nodes))
-		mon.latest.addProblems(mon.settingsProblems(reports))
-		mon.latest.addProblems(mon.patternProblems(reports))
-		mon.latest.addProblems(agreementProblems(reports))
-		mon.latest.addProblems(certificateProblems(reports))
-		mon.latest.addProblems(jwksProblems(reports))
-		mon.latest.addProblems(undecodedProblems(reports))
-		mon.latest.addProblems(historyProblems(reports))
-		mon.latest.addProblems(rosterProblems(mon.opts.Broker.State(), reports))
-		mon.latest.addProblems(mon.limits.Load().problems())
-		mon.latest.addQueueProblems(
-			slices.Concat(mon.consumers.problems(), mon.columnProblems(check), hiddenProblems(reports)))
-		mon.latest.taken = mon.opts.Now()
+		mon.latest = mon.takeSnapshot()
 		mon.latest.keepFinished(earlier)
 	}
 	return mon.latest
+}
+
+// takeSnapshot collects the reports of all nodes, and returns a new snapshot.
+func (mon *Monitor) takeSnapshot() *Snapshot {
+	members := mon.opts.Broker.Node().Membership()
+	hasLeader := knowsLeader(members, mon.opts.Broker.Status().CannotVote)
+	var catchUpErr error
+	var catchingUp sync.WaitGroup
+	if hasLeader {
+		catchingUp.Go(func() { catchUpErr = mon.catchUp() })
+	}
+	reports := mon.collect(members)
+	catchingUp.Wait()
+	s := merge(reports, hasLeader)
+
+	check := mon.lakes.check()
+	now, clockProblems := compareClocks(reports, record.MicrosOf(mon.opts.Now()), mon.opts.Broker.State().Now())
+	s.addProblems(clockProblems)
+	stale := s.noLeader
+	if stale == nil {
+		stale = cmp.Or(mon.startProblem(), check.staleProblem(now, catchUpErr))
+		s.addNodeProblem(stale, members.NodeID)
+	}
+
+	// A node that is behind may not know the answer yet.
+	if p := unconfirmedProblem(mon.opts.Broker.State()); p != nil && stale == nil {
+		s.addLakes(check, reports, now, p)
+		s.addUnconfirmed(p)
+	} else {
+		s.addLakes(check, reports, now, stale)
+	}
+
+	s.addProblems(mon.memberProblems(members, s.Nodes))
+	s.addProblems(mon.settingsProblems(reports))
+	s.addProblems(mon.patternProblems(reports))
+	s.addProblems(agreementProblems(reports))
+	s.addProblems(certificateProblems(reports))
+	s.addProblems(jwksProblems(reports))
+	s.addProblems(undecodedProblems(reports))
+	s.addProblems(historyProblems(reports))
+	s.addProblems(rosterProblems(mon.opts.Broker.State(), reports))
+	s.addProblems(mon.limits.Load().problems())
+	s.addQueueProblems(
+		slices.Concat(mon.consumers.problems(), mon.columnProblems(check), hiddenProblems(reports)))
+	s.taken = mon.opts.Now()
+	return s
 }
 
 // Mirror returns the state of a queue in its sink, or nil if no sink mirrors the queue. The queue may

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
@@ -38,16 +39,25 @@ func TestDocMetrics(t *testing.T) {
 		}
 	}
 
-	cert, key := certtest.New(t).Node(t, "127.0.0.1")
+	// A certificate that expires soon gives the node a problem from its start.
+	cert, key := certtest.NewUntil(t, time.Now().Add(time.Hour)).Node(t, "127.0.0.1")
 	optional := append(startRegistry(t), kafkaOn, "QUEEN_TLS_CERT="+cert, "QUEEN_TLS_KEY="+key)
 	optional = newHealthFixture(t).sink(optional...)
-	optionalFamily := regexp.MustCompile(`queen_(tls|kafka_values|history)_`)
+	optionalFamily := regexp.MustCompile(`^(# \w+ )?queen_(tls_|kafka_values_|history_|problem|status_)`)
 	secured, _ := openNode(t, t.TempDir(), optional...)
-	for line := range strings.Lines(getOverTLS(t, secured.URL()+"/metrics/prometheus")) {
+	var securedScrape string
+	waitUntil(t, "the first status", func() bool {
+		securedScrape = getOverTLS(t, secured.URL()+"/metrics/prometheus")
+		return strings.Contains(securedScrape, "\nqueen_problem{")
+	})
+
+	lines := slices.DeleteFunc(slices.Collect(strings.Lines(scrape)), optionalFamily.MatchString)
+	for line := range strings.Lines(securedScrape) {
 		if optionalFamily.MatchString(line) {
-			scrape += line
+			lines = append(lines, line)
 		}
 	}
+	scrape = strings.Join(lines, "")
 
 	const name, begin, end = "../../docs/reference/metrics.md", "<!-- metrics -->\n", "<!-- end of metrics -->\n"
 	text, err := os.ReadFile(name)
