@@ -9,8 +9,7 @@ import (
 	"queen/stages/record"
 )
 
-// ClockTolerance is how far two clocks may differ without a warning. The alert QueenLogClockAhead has the
-// same threshold.
+// ClockTolerance is how far two clocks may differ without a warning.
 const ClockTolerance = 30 * time.Second
 
 const (

@@ -7,7 +7,6 @@ import (
 	"queen/internal/base/human"
 )
 
-// deploy/chart/files/alerts.yaml has the same thresholds.
 const (
 	// The reserve is the free space below which a node rejects pushes. A disk is nearly full if the
 	// free space above the reserve is less than a tenth of the disk, and also less than

@@ -34,7 +34,7 @@ const (
 	// but all its tables have one at midnight.
 	dropAllowance = time.Hour
 	// maxStateAge is how old a node's state may be before the node cannot vouch for the lakes. It
-	// is less than any allowed lag. The alert QueenNodeBehind has the same threshold.
+	// is less than any allowed lag.
 	maxStateAge = 30 * time.Second
 	// A check is reused for reusePerQueue for each queue and loss that it has found, and for at
 	// most maxReuse. That keeps the checks to a few percent of one core, however many clients ask.

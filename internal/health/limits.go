@@ -12,8 +12,7 @@ import (
 	"queen/stages/record"
 )
 
-// nearLimit is the used part of a limit from which the status warns. The alert QueenNearLimit has the
-// same threshold.
+// nearLimit is the used part of a limit from which the status warns.
 const nearLimit = 0.8
 
 // countLimit is a limit on something that clients create and the state keeps.
