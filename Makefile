@@ -72,7 +72,7 @@ NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|Test
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme|TestHistoryGuide
 
 .PHONY: help build dev demo generate bench bench-peers deps vulncheck compile lint test e2e-core \
-	sim-fixed static image version release package deploy-tools deploy-files deploy-test \
+	sim-fixed static image version release package deploy-tools deploy-files alerts deploy-test \
 	ci-full test-long race e2e console stores corruption compat \
 	openapi clients kafka abuse mutation chaos chaos-checks soak sim sim-stories fuzz stress release-check
 
@@ -121,7 +121,7 @@ ci-full: .venv/compat .venv/openapi build ## run the slow suites, up to three at
 	@status=0; \
 	test/steps.sh "make clients" || status=1; \
 	test/steps.sh -j 3 "make race" "make e2e" "make kafka" "make console" "make test-long" \
-		"make sim-fixed" "make deploy-files" "make openapi" "make stores" "make chaos-checks" || status=1; \
+		"make sim-fixed" "make deploy-files alerts" "make openapi" "make stores" "make chaos-checks" || status=1; \
 	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
 	exit $$status
 
@@ -183,13 +183,16 @@ chaos-checks: ## test the clock, the audits and the growth check that chaos and 
 	cd test && $(GO) test -count=1 -skip '^(TestChaos|TestSoak)$$' ./chaos
 
 deploy-tools: bin/stores/minio/ready
-deploy-tools: bin/deploy-tools/ready $(PROMTOOL) ## download the programs of the next two targets (needs micromamba, apt-get)
+deploy-tools: bin/deploy-tools/ready $(PROMTOOL) ## download the programs of the next three targets (needs micromamba, apt-get)
 
 deploy-files: deploy-tools build ## check the chart, the alerts, the systemd unit and the workflows without running them
 	$(PROMTOOL) check config --syntax-only deploy/prometheus/prometheus.yaml
 	$(PROMTOOL) test rules deploy/prometheus/alerts_test.yaml
 	PATH="$(CURDIR)/bin/deploy-tools/bin:$$PATH" actionlint
 	cd test && QUEEN_TEST_DEPLOY=files $(GO) test -count=1 ./deploy
+
+alerts: bin/deploy-tools/ready ## break buckets and restart nodes, and check the alerts of a real Prometheus (needs micromamba)
+	cd test && QUEEN_TEST_DEPLOY=alerts $(GO) test -count=1 -timeout 20m -v -run '^TestAlerts$$' ./deploy
 
 deploy-test: deploy-files image ## run the image in Docker, and the chart in kubectl's current cluster (DEPLOY=TestDocker picks tests)
 	$(LOAD_IMAGE) $(IMAGE)

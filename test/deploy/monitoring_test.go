@@ -46,11 +46,7 @@ func testMonitoring(t *testing.T, r release) {
 	config := strings.NewReplacer(changes...).Replace(readFile(t, "deploy/prometheus/prometheus.yaml"))
 	writeFile(t, dir, "alerts.yaml", rules)
 	writeFile(t, dir, "queen-token", r.token(t, "metrics"))
-	p := prometheus(freeport.Address(t))
-	server := harness.Start(t, exec.Command(tool("prometheus"), "--storage.tsdb.path", dir,
-		"--config.file", writeFile(t, dir, "prometheus.yaml", config), "--web.listen-address", string(p)))
-	_, err := server.WaitLine("Server is ready", timeout)
-	check(t, err)
+	p := startPrometheus(t, dir, config)
 	p.waitQuery(t, "sum(up) == 3", true)
 	for _, query := range dashboardQueries(t, dashboard) {
 		p.waitQuery(t, query, true)
@@ -102,6 +98,17 @@ func dashboardQueries(t *testing.T, text string) []string {
 
 // prometheus is the address of a Prometheus server.
 type prometheus string
+
+// startPrometheus starts a server in dir, which has the files that config names.
+func startPrometheus(t *testing.T, dir, config string) prometheus {
+	t.Helper()
+	p := prometheus(freeport.Address(t))
+	server := harness.Start(t, exec.Command(tool("prometheus"), "--storage.tsdb.path", dir,
+		"--config.file", writeFile(t, dir, "prometheus.yaml", config), "--web.listen-address", string(p)))
+	_, err := server.WaitLine("Server is ready", timeout)
+	check(t, err)
+	return p
+}
 
 // waitQuery waits until a query returns some series, or none. An invalid query fails at once.
 func (p prometheus) waitQuery(t *testing.T, query string, wantSeries bool) {
