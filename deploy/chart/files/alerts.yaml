@@ -53,9 +53,17 @@ groups:
           summary: The status reports the warning {{ $labels.cause }}{{ with $labels.tenant }} for tenant {{ . }}{{ end }}.
           description: Run queen status for the details and the advice. See also queen docs reference/status.
 
-      # This alert uses `for`, so that the time of other warnings does not count.
+      # This alert uses `for`, so that the time of other warnings does not count. In a backfill of
+      # many queues, those that wait for their first turn report lag. That is not critical as long as
+      # the cluster mirrors more records than it receives.
       - alert: QueenLakeFallingBehind
-        expr: max_over_time(job:queen_problem:present{cause="lag"}[70s])
+        expr: |
+          max_over_time(job:queen_problem:present{cause="lag"}[70s])
+          unless on (job, tenant) (
+            max_over_time(job:queen_problem:present{cause="backfill"}[70s])
+            and on (job)
+            sum by (job) (rate(queen_s3_records_written_total[30m])) > sum by (job) (rate(queen_messages_pushed_total[30m]))
+          )
         for: 30m
         labels:
           severity: critical
