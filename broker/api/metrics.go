@@ -62,7 +62,7 @@ func (s *server) brokerMetrics() collector {
 			"1 while pushes are rejected because the disk is nearly full, otherwise 0.",
 			func(st raftnode.Status) float64 { return boolToFloat(st.DiskFull) }),
 		newMetric(gauge, "queen_disk_damaged_files",
-			"Files of the data directory that are damaged and not repaired yet. Alert on this.",
+			"Files of the data directory that are damaged and not repaired yet.",
 			func(st raftnode.Status) float64 { return float64(len(st.Damage)) }),
 		disk("queen_disk_free_bytes", "Free bytes of the file system that holds the data directory.",
 			func(d raftnode.DiskStatus) int64 { return d.Free }),

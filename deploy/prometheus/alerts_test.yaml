@@ -238,7 +238,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: queen, cause: lag}
             exp_annotations:
-              summary: The status has reported lag for 30 minutes.
+              summary: The lake has been falling behind for 30 minutes.
               description: Run queen status for the details and the advice. See also queen docs reference/status.
       - {alertname: QueenLakeFallingBehind, eval_time: 47m, exp_alerts: []}
 
@@ -267,7 +267,36 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: queen-overloaded, cause: lag}
             exp_annotations:
-              summary: The status has reported lag for 30 minutes.
+              summary: The lake has been falling behind for 30 minutes.
+              description: Run queen status for the details and the advice. See also queen docs reference/status.
+
+  # In both clusters, queues that are not mirrored receive more records than the sink writes.
+  - name: a backfill is critical only if it does not gain
+    interval: 1m
+    input_series:
+      - series: queen_problem{job="queen", instance="n1", cause="backfill", severity="info"}
+        values: 1x40
+      - series: queen_sink_lag_seconds{job="queen", instance="n1", sink="default"}
+        values: 90000-600x40
+      - series: queen_s3_records_written_total{job="queen", instance="n1", queue="orders"}
+        values: 0+50x40
+      - series: queen_messages_pushed_total{job="queen", instance="n1"}
+        values: 0+100x40
+      - series: queen_problem{job="queen-overloaded", instance="n1", cause="backfill", severity="info"}
+        values: 1x40
+      - series: queen_sink_lag_seconds{job="queen-overloaded", instance="n1", sink="default"}
+        values: 700+6x40
+      - series: queen_s3_records_written_total{job="queen-overloaded", instance="n1", queue="orders"}
+        values: 0+50x40
+      - series: queen_messages_pushed_total{job="queen-overloaded", instance="n1"}
+        values: 0+100x40
+    alert_rule_test:
+      - alertname: QueenLakeFallingBehind
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen-overloaded, cause: lag}
+            exp_annotations:
+              summary: The lake has been falling behind for 30 minutes.
               description: Run queen status for the details and the advice. See also queen docs reference/status.
 
   - name: a cause with its own alert raises no general one

@@ -20,15 +20,20 @@ type backlog struct {
 	sampled         int64   // the value of stored when the index was read
 }
 
+// maxBackfillPause is how long a backlog may stay the same, or grow, before it no longer counts as shrinking.
+// A backfill raises no critical alert, so a queue that is stuck halfway must not pass for one.
+const maxBackfillPause = 10 * time.Minute
+
 // backfill follows a queue that is behind. It is zero for any other queue.
 type backfill struct {
 	backlog backlog // at the last sample
 	// start is the sink's counter of mirrored payload (status.QueueReport.PayloadBytes) before the queue fell behind.
 	start int64
 
-	peak       int64 // the largest backlog.stored
+	peak       int64 // the largest backlog.stored since the last pause
 	peakAt     time.Time
-	shrinkRate float64 // stored bytes per second, since peakAt
+	shrunkAt   time.Time // when a sample was last smaller than the previous one
+	shrinkRate float64   // stored bytes per second, since peakAt
 }
 
 // update adds a sample. mirrored is the sink's counter at the previous sample.
@@ -37,11 +42,15 @@ func (b *backfill) update(now time.Time, current backlog, mirrored int64) {
 		b.start = mirrored
 	}
 
+	if current.stored < b.backlog.stored {
+		b.shrunkAt = now
+	}
+
 	b.backlog = current
 	switch {
 	case current.stored == 0:
 		*b = backfill{}
-	case current.stored >= b.peak:
+	case current.stored >= b.peak || now.Sub(b.shrunkAt) > maxBackfillPause:
 		b.peak = current.stored
 		b.peakAt = now
 		b.shrinkRate = 0

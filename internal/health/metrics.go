@@ -36,12 +36,12 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 		"Age in seconds at which a record has to be in the lake of a registered sink.")
 	overdue := gauge("queen_sink_overdue_queues",
 		"Registered queues whose lake lacks a record that is older than the allowed lag. "+
-			"0 for a paused sink. Alert on this.")
+			"0 for a paused sink.")
 	overdueTables := gauge("queen_sink_overdue_tables",
 		"Registered Iceberg tables that lack a mirrored record that is older than the allowed lag. "+
 			"0 for a paused sink.")
 	lost := gauge("queen_sink_unacknowledged_lost_records",
-		"Records that a sink has lost, and whose loss no operator has acknowledged yet. Alert on this.")
+		"Records that a sink has lost, and whose loss no operator has acknowledged yet.")
 
 	for _, sink := range check.sinks {
 		labels := []string{sink.name, sink.tenant.String()}
@@ -73,7 +73,7 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 
 	unconfirmed := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "queen_cluster_unconfirmed",
-		Help: "1 while the cluster waits for `queen cluster confirm`, otherwise 0. Alert on this.",
+		Help: "1 while the cluster waits for `queen cluster confirm`, otherwise 0.",
 	})
 	registry.MustRegister(unconfirmed)
 	if mon.opts.Broker.State().Recovery().Unconfirmed() {
@@ -82,7 +82,7 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 
 	limits := prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "queen_limit_usage_ratio",
-		Help: "Highest use of a limit on a count by the cluster, a tenant or a queue. 1 is the limit. Alert on this.",
+		Help: "Highest use of a limit on a count by the cluster, a tenant or a queue. 1 is the limit.",
 	}, []string{"limit"})
 	registry.MustRegister(limits)
 	for kind, text := range countLimits {

@@ -328,3 +328,23 @@ func TestEveryProblemLinksToASectionOfTheDocumentation(t *testing.T) {
 		}
 	}
 }
+
+func TestBackfillThatStopsHalfwayNoLongerCountsAsShrinking(t *testing.T) {
+	var b backfill
+	for _, sample := range []struct {
+		minute, stored int64
+		shrinks        bool
+	}{
+		{0, 1000, false},
+		{1, 500, true},
+		{10, 500, true},
+		{12, 510, false},
+		{60, 510, false},
+		{61, 400, true},
+	} {
+		b.update(time.Unix(60*sample.minute, 0), backlog{stored: sample.stored}, 0)
+		if (b.shrinkRate > 0) != sample.shrinks {
+			t.Errorf("%+v: the backlog shrinks by %v bytes per second", sample, b.shrinkRate)
+		}
+	}
+}

@@ -78,7 +78,7 @@ func (n *Node) watchCertificate(port string, r *tlsfiles.Reloader) {
 		func() float64 { return float64(r.Status().NotAfter.Unix()) })
 	register("queen_tls_expiring",
 		"1 if the port's certificate has expired or expires within two weeks. "+
-			"For a lifetime of up to a week, only its last quarter counts. Alert on this.",
+			"For a lifetime of up to a week, only its last quarter counts.",
 		func() float64 { return gaugeOf(r.Status().Expiring) })
 	register("queen_tls_not_yet_valid",
 		"1 if the port's certificate is not valid yet on the node's clock.",

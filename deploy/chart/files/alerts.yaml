@@ -53,12 +53,17 @@ groups:
           summary: The status reports the warning {{ $labels.cause }}{{ with $labels.tenant }} for tenant {{ . }}{{ end }}.
           description: Run queen status for the details and the advice. See also queen docs reference/status.
 
-      # This alert uses `for`, so that the time of other warnings does not count. In a backfill of
-      # many queues, those that wait for their first turn report lag. That is not critical as long as
-      # the cluster mirrors more records than it receives.
+      # This alert uses `for`, so that the time of other warnings does not count. The status judges only
+      # the last minutes: an overloaded sink reports backfill after each window, and in a backfill of many
+      # queues, those that wait for their turn report lag. So a backfill has to show that it gains: its
+      # oldest record gets younger, or the cluster mirrors more records than it receives.
       - alert: QueenLakeFallingBehind
         expr: |
-          max_over_time(job:queen_problem:present{cause="lag"}[70s])
+          max by (job, tenant) (max_over_time(job:queen_problem:present{cause=~"lag|backfill"}[70s]))
+          unless on (job, tenant) (
+            max_over_time(job:queen_problem:present{cause="backfill"}[70s])
+            and on (job, tenant) max by (job, tenant) (deriv(queen_sink_lag_seconds[30m])) <= 0
+          )
           unless on (job, tenant) (
             max_over_time(job:queen_problem:present{cause="backfill"}[70s])
             and on (job)
@@ -67,8 +72,9 @@ groups:
         for: 30m
         labels:
           severity: critical
+          cause: lag
         annotations:
-          summary: The status has reported lag{{ with $labels.tenant }} for tenant {{ . }}{{ end }} for 30 minutes.
+          summary: The lake{{ with $labels.tenant }} of tenant {{ . }}{{ end }} has been falling behind for 30 minutes.
           description: Run queen status for the details and the advice. See also queen docs reference/status.
 
       - alert: QueenStatusMissing

@@ -34,7 +34,7 @@ func Families() []Family {
 	return []Family{
 		{
 			Name: "queen_s3_lag_seconds", Type: gauge, Labels: queue,
-			Help: "Seconds by which the lake trails the log. Alert on this.",
+			Help: "Seconds by which the lake trails the log.",
 		},
 		{
 			Name: "queen_s3_safe_lag_seconds", Type: gauge,
