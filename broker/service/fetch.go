@@ -210,9 +210,9 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 		return c.service.opts.Broker.State().Read(func(rd *state.Reader) error {
 			histories := historyFinder{}
 			for i := range cursors {
-				cursors[i].seek(rd, c.tenantID, &f.Partitions[i])
-				if f.History && cursors[i].low > 0 {
-					if err := c.extendIntoHistory(&cursors[i], rd, &f.Partitions[i], histories); err != nil {
+				p := cursors[i].seek(rd, c.tenantID, &f.Partitions[i])
+				if f.History && p.HasRemovedRecords() {
+					if err := c.extendIntoHistory(&cursors[i], rd, p, f.Partitions[i].Offset, histories); err != nil {
 						return err
 					}
 				}
@@ -266,14 +266,18 @@ func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err err
 	return cursors, ready || size >= f.MinBytes || listed >= maxFetchRecords, err
 }
 
-// seek fills in the bounds of the partition. If there is a record at the entry's offset, seek also
-// sets the view to read from.
-func (cur *fetchCursor) seek(rd *state.Reader, tenant record.TenantID, e *FetchPartition) {
+// seek fills in the bounds of the partition, and returns the partition. If there is a record at the
+// entry's offset, seek also sets the view to read from.
+func (cur *fetchCursor) seek(rd *state.Reader, tenant record.TenantID, e *FetchPartition) state.Partition {
 	p, _ := cur.loadBounds(rd, tenant, e.Queue, e.Partition)
-	if cur.err != nil {
-		return
+	if cur.err == nil {
+		cur.moveTo(rd, p.Gaps.Skip(e.Offset), e.Offset)
 	}
-	offset := p.Gaps.Skip(e.Offset)
+	return p
+}
+
+// moveTo lets a cursor read the log from an offset, which is at or after the requested offset.
+func (cur *fetchCursor) moveTo(rd *state.Reader, offset, requested int64) {
 	if offset < cur.low || offset > cur.high {
 		cur.err = ErrOutOfRange
 		return
@@ -281,7 +285,7 @@ func (cur *fetchCursor) seek(rd *state.Reader, tenant record.TenantID, e *FetchP
 
 	cur.givenUp = rd.Removed(cur.queue).GivenUp
 	cur.next = cur.givenUp.Skip(cur.part, offset)
-	if cur.next > e.Offset {
+	if cur.next > requested {
 		cur.skippedTo = cur.next
 	}
 	if cur.next < cur.high {
@@ -289,8 +293,8 @@ func (cur *fetchCursor) seek(rd *state.Reader, tenant record.TenantID, e *FetchP
 	}
 }
 
-// loadBounds fills in the bounds of a partition. If the partition was never written, both bounds
-// are 0 and ok is false.
+// loadBounds fills in the bounds of a partition. If the partition does not exist yet, both bounds
+// are the offset that its first record will get, and ok is false.
 func (cur *fetchCursor) loadBounds(
 	rd *state.Reader, tenant record.TenantID, queue, partition string,
 ) (p state.Partition, ok bool) {
@@ -303,12 +307,10 @@ func (cur *fetchCursor) loadBounds(
 		return p, false
 	}
 	p, ok = rd.Partition(q.ID, partition)
-	if ok {
-		cur.queue = q.ID
-		cur.part = p.ID
-		cur.low = p.Start
-		cur.high = p.Next
-	}
+	cur.queue = q.ID
+	cur.part = p.ID
+	cur.low = p.Start
+	cur.high = p.Next
 	return p, ok
 }
 

@@ -49,8 +49,12 @@ type historyFinder map[record.QueueID]*sinkapi.HistoryQueue
 func (f historyFinder) find(
 	rd *state.Reader, queue record.QueueID, p state.Partition,
 ) (*sinkapi.HistoryPartition, error) {
+	if !p.HasRemovedRecords() {
+		return nil, nil
+	}
+
 	h, isKnown := f[queue]
-	if !isKnown && p.Start > 0 {
+	if !isKnown {
 		config, _ := rd.QueueByID(queue)
 		found, ok, err := rd.History(config)
 		if err != nil {
@@ -62,7 +66,7 @@ func (f historyFinder) find(
 		f[queue] = h
 	}
 
-	if h == nil || p.Start == 0 {
+	if h == nil {
 		return nil, nil
 	}
 	return new(rd.HistoryOf(*h, p)), nil
@@ -70,12 +74,13 @@ func (f historyFinder) find(
 
 // extendIntoHistory adds the history, if there is one, to a cursor whose partition has removed records. A
 // cursor in the log never waits for the bucket, not even to learn its lower bound.
-func (c *Call) extendIntoHistory(cur *fetchCursor, rd *state.Reader, e *FetchPartition, f historyFinder) error {
-	if config, _ := rd.QueueByID(cur.queue); !config.HasHistory() {
-		return nil
-	}
-
-	if max(e.Offset, cur.skippedTo) >= cur.low {
+func (c *Call) extendIntoHistory(
+	cur *fetchCursor, rd *state.Reader, p state.Partition, offset int64, f historyFinder,
+) error {
+	if max(offset, cur.skippedTo) >= cur.low {
+		if config, _ := rd.QueueByID(cur.queue); !config.HasHistory() {
+			return nil
+		}
 		cur.low = unknownOffset
 		if h := c.service.opts.History; h != nil {
 			if start, known := h.KnownStart(cur.part); known {
@@ -85,15 +90,18 @@ func (c *Call) extendIntoHistory(cur *fetchCursor, rd *state.Reader, e *FetchPar
 		return nil
 	}
 
-	p, _ := rd.Partition(cur.queue, e.Partition)
 	h, err := f.find(rd, cur.queue, p)
-	if h != nil {
-		cur.history = &sinkapi.HistoryRead{HistoryPartition: *h, Offset: p.Gaps.Skip(e.Offset)}
-		if cur.history.Offset > e.Offset {
+	switch {
+	case h != nil:
+		cur.history = &sinkapi.HistoryRead{HistoryPartition: *h, Offset: p.Gaps.Skip(offset)}
+		if cur.history.Offset > offset {
 			cur.skippedTo = cur.history.Offset
 		}
 		cur.next = cur.high
 		cur.err = nil
+	case p.Gaps.InRange(offset, p.Start):
+		cur.err = nil
+		cur.moveTo(rd, p.Start, offset)
 	}
 	return err
 }
@@ -125,7 +133,7 @@ func (c *Call) seekHistory(cursors []fetchCursor) (ready bool) {
 		case errors.Is(r.Err, sinkapi.ErrHistoryPending):
 		case r.Err != nil:
 			cur.err = historyError(r.Queue, r.Err)
-		case r.Offset < r.Start:
+		case !r.Gaps.InRange(r.Offset, r.Start):
 			cur.err = ErrOutOfRange
 			ready = true
 		default:

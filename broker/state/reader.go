@@ -141,14 +141,16 @@ func (r *Reader) LastTimestamp(id record.QueueID) (ts record.Micros, ok bool) {
 	return 0, false
 }
 
-// Partition returns a partition of a queue by name.
-func (r *Reader) Partition(id record.QueueID, name string) (Partition, bool) {
+// Partition returns a partition of a queue by name. If the queue has no such partition, ok is false, and the result
+// contains only the offsets with which it would be created. They are 0 unless the queue continues from a lake.
+func (r *Reader) Partition(id record.QueueID, name string) (empty Partition, ok bool) {
 	if q := r.s.queues[id]; q != nil {
 		if p := q.byName[name]; p != nil {
 			return p.Partition, true
 		}
+		empty.skipTo(q.config.FirstOffset)
 	}
-	return Partition{}, false
+	return empty, false
 }
 
 // PartitionByID returns a partition of a queue by ID.
@@ -201,6 +203,9 @@ func (r *Reader) Partitions(
 
 // Lag returns the number of records from an offset to the end of the partition.
 func (p *Partition) Lag(offset int64) int64 { return p.Gaps.Records(offset, p.Next) }
+
+// HasRemovedRecords reports whether the partition has had records below the start of its log, and not just a gap.
+func (p *Partition) HasRemovedRecords() bool { return p.Gaps.Records(0, p.Start) > 0 }
 
 // WrittenSince reports whether the partition has an append with a timestamp at or after since. For
 // record.Beginning it is true even if the partition was never written. It is always true if only a lost cluster

@@ -3093,7 +3093,7 @@ components:
         skippedTo:
           type: integer
           format: int64
-          description: Only if the requested offset was given up, or is missing in the history. The next offset that exists.
+          description: Only if the requested offset was given up, is in a gap, or is missing in the history. The next offset that exists.
         error: {type: string, enum: [OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION]}
     Record:
       type: object

@@ -25,6 +25,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -136,7 +137,9 @@ func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
 	if !known {
 		s.offset, known, err = h.position(p, oldest.first-1)
 	}
-	if err == nil && !known {
+	if err == nil && known {
+		s.offset, err = h.passGaps(p, s)
+	} else if err == nil {
 		var found progress
 		found, _, err = h.seek(p, seekKey{partition: p.ID, window: oldest.first}, now)
 		s.offset = found.offset
@@ -155,6 +158,46 @@ func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
 	}
 	h.starts.set(p.ID, remembered)
 	return s, nil
+}
+
+// passGaps returns the offset of a start, moved past each gap that no record of the history precedes.
+//
+// The offsets before a gap may have no record either, because the loader only estimates where the gap begins if the
+// lake's last checkpoint is missing. A checkpoint usually shows that they have one, so that no window is downloaded.
+func (h *History) passGaps(p *sinkapi.HistoryPartition, s start) (int64, error) {
+	offset := p.Gaps.Skip(s.offset)
+	next := slices.IndexFunc(p.Gaps, func(gap record.Gap) bool { return gap.From > offset })
+	if next < 0 {
+		return offset, nil
+	}
+
+	k := seekKey{partition: p.ID, window: s.window, offset: offset}
+	at, isStarted := h.seeks.get(k)
+	if !isStarted {
+		at = progress{window: s.window, offset: offset, limit: p.Last + 1}
+	}
+	err := h.bisect(p, &at)
+	h.seeks.set(k, at)
+	if err != nil {
+		return 0, err
+	}
+	if at.window <= p.Last {
+		position, known, err := h.position(p, at.window)
+		if err != nil || (known && at.offset < position && position <= p.Gaps[next].From) {
+			return offset, err
+		}
+	}
+
+	found, _, err := h.seek(p, k, now)
+	if isOfOneObject(err) { // the window may contain a record
+		return offset, nil
+	}
+	for _, gap := range p.Gaps[next:] {
+		if gap.To <= found.offset {
+			offset = gap.To
+		}
+	}
+	return offset, err
 }
 
 // maxLead limits how many windows a partition may read ahead of the other partitions of its
@@ -233,14 +276,14 @@ func (h *History) seekCached(r *sinkapi.HistoryRead) (*table, error) {
 		return nil, err
 	}
 	r.Start = s.offset
-	if r.Offset < s.offset {
+	if !r.Gaps.InRange(r.Offset, s.offset) {
 		return nil, nil
 	}
 
 	k := seekKey{partition: r.ID, offset: r.Offset}
 	known, _ := h.seeks.get(k)
 	if known.window < s.window {
-		h.seeks.set(k, progress{window: s.window, limit: r.Last + 1, offset: r.Offset})
+		h.seeks.set(k, progress{window: s.window, limit: r.Last + 1, offset: max(r.Offset, s.offset)})
 	}
 
 	found, t, err := h.seek(&r.HistoryPartition, k, ifCached)

@@ -36,6 +36,18 @@ func (g Gaps) Skip(offset int64) int64 {
 	return offset
 }
 
+// EndAt reports whether an offset is the first after a gap.
+func (g Gaps) EndAt(offset int64) bool {
+	return slices.ContainsFunc(g, func(gap Gap) bool { return gap.To == offset })
+}
+
+// InRange reports whether a consumer may fetch at an offset, if the partition's earliest offset is start. If
+// start is the end of a gap, an older offset is in range too, and the consumer skips to start. Otherwise a consumer
+// that resets its offset to the end would miss the records that follow the gap.
+func (g Gaps) InRange(offset, start int64) bool {
+	return offset >= start || (offset >= 0 && g.EndAt(start))
+}
+
 // Records returns how many offsets with from <= offset < to are outside the gaps. It is 0 if to <= from.
 func (g Gaps) Records(from, to int64) int64 {
 	records := max(to-from, 0)

@@ -14,7 +14,8 @@ import (
 // ErrHistoryPending. The caller repeats the call when a download of the queue has ended or has stalled. Any
 // other error is worth a retry too, because the bucket may recover. A History is safe for concurrent use.
 type History interface {
-	// Start returns the lowest offset that can be read from a partition. It is at most p.LogStart.
+	// Start returns the lowest offset that can be read from a partition. It is at most p.LogStart, and
+	// never within a gap.
 	Start(p *HistoryPartition) (int64, error)
 	// KnownStart returns the last result of Start for a partition, if this node still caches that
 	// result.
@@ -76,7 +77,8 @@ type HistoryRead struct {
 	HistoryPartition
 	Offset int64
 
-	// History.Seek sets the following fields. If Err is nil and Offset is below Start, it sets only Start.
+	// History.Seek sets the following fields. If Err is nil and Offset is not in range (Gaps.InRange), it sets
+	// only Start.
 	Err   error
 	Start int64 // as from History.Start, or -1 if that has failed
 	// Next is the offset of the first record at or after Offset. It is LogStart if the lake

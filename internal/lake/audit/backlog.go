@@ -86,7 +86,7 @@ func (a *audit) checkLog(ctx context.Context, q *queueAudit, h *history, c cover
 	}
 
 	for _, p := range partitions {
-		if p.followsGap(h.lateStarts[p.Name].from) {
+		if p.Gaps.EndAt(h.lateStarts[p.Name].from) {
 			delete(h.lateStarts, p.Name)
 		}
 

@@ -120,11 +120,6 @@ func (p Partition) firstOffset() int64 {
 	return p.Gaps[len(p.Gaps)-1].To
 }
 
-// followsGap reports whether an offset is the first after a gap.
-func (p Partition) followsGap(offset int64) bool {
-	return slices.ContainsFunc(p.Gaps, func(g record.Gap) bool { return g.To == offset })
-}
-
 // errLog wraps a failure to read the log during the check of an object, so that the failure is not
 // reported as damage to the object.
 var errLog = errors.New("read the broker's log")
