@@ -253,6 +253,10 @@ tests:
         values: 0+200x40
       - series: queen_messages_pushed_total{job="queen", instance="n1"}
         values: 0+100x40
+      - series: queen_sink_lag_seconds{job="queen", instance="n1", sink="default"}
+        values: 700+60x40
+      - series: queen_sink_lag_seconds{job="queen-overloaded", instance="n1", sink="default"}
+        values: 700+60x40
       - series: queen_problem{job="queen-overloaded", instance="n1", cause="lag", severity="warning"}
         values: 1x40
       - series: queen_problem{job="queen-overloaded", instance="n1", cause="backfill", severity="info"}

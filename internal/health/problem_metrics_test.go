@@ -217,7 +217,7 @@ func TestEveryCauseHasAnAlert(t *testing.T) {
 			for _, r := range rules {
 				isRecorded = isRecorded || (r.Record != "" && r.selects(labels))
 				isSelected = isSelected || (r.Alert != "" && r.selects(labels))
-				hasOwn = hasOwn || r.Labels["cause"] == string(p.Cause)
+				hasOwn = hasOwn || (r.Labels["cause"] == string(p.Cause) && !r.selects(labels))
 			}
 
 			switch hasGeneral := isRecorded && isSelected; {

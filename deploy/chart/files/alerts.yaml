@@ -62,7 +62,7 @@ groups:
           max by (job, tenant) (max_over_time(job:queen_problem:present{cause=~"lag|backfill"}[70s]))
           unless on (job, tenant) (
             max_over_time(job:queen_problem:present{cause="backfill"}[70s])
-            and on (job, tenant) max by (job, tenant) (deriv(queen_sink_lag_seconds[30m])) <= 0
+            unless on (job, tenant) max by (job, tenant) (deriv(queen_sink_lag_seconds[30m])) > 0
           )
           unless on (job, tenant) (
             max_over_time(job:queen_problem:present{cause="backfill"}[70s])
