@@ -56,7 +56,7 @@ func TestBackupIsIndependentOfLaterWrites(t *testing.T) {
 func TestRestoreRejectsBackupOfADevelopmentBuild(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, diskOptions(t, t.TempDir()))
-	old := bytes.Replace(readBackup(t, b), []byte("queen snapshot 9"), []byte("queen snapshot 3"), 1)
+	old := bytes.Replace(readBackup(t, b), []byte("queen snapshot 10"), []byte("queen snapshot 3"), 1)
 	dir := t.TempDir()
 	_, err := Restore(t.Context(), dir, bytes.NewReader(old))
 	if err == nil || !strings.Contains(err.Error(), "written by a development build") {

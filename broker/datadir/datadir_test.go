@@ -24,7 +24,7 @@ func TestFormatIsCreatedOnce(t *testing.T) {
 		t.Fatalf("created %x, %v", created, err)
 	}
 	text, err := ReadSmallFile(disk, "/data/q/FORMAT")
-	if want := "queen data 13\nseed 30313233343536373839616263646566\n"; err != nil || text != want {
+	if want := "queen data 14\nseed 30313233343536373839616263646566\n"; err != nil || text != want {
 		t.Errorf("FORMAT is %q, %v, want %q", text, err, want)
 	}
 	again, err := LoadOrCreateClusterID(disk, "/data/q", strings.NewReader("another seed 123"), false)
@@ -51,14 +51,14 @@ func TestFormatSurvivesPowerLoss(t *testing.T) {
 
 func TestInvalidFormatIsRejected(t *testing.T) {
 	tests := []struct{ name, text, want string }{
-		{"newer", "queen data 14\nseed 30313233343536373839616263646566\n",
-			`data directory /d has unsupported format "queen data 14" (supported: "queen data 13")`},
+		{"newer", "queen data 15\nseed 30313233343536373839616263646566\n",
+			`data directory /d has unsupported format "queen data 15" (supported: "queen data 14")`},
 		{"empty", "", `data directory /d has unsupported format ""`},
-		{"no cluster ID", "queen data 13\n", "FORMAT is corrupt"},
-		{"short cluster ID", "queen data 13\nseed 3031\n", "FORMAT is corrupt"},
-		{"long cluster ID", "queen data 13\nseed 3031323334353637383961626364656667\n", "FORMAT is corrupt"},
-		{"not hex", "queen data 13\nseed zz313233343536373839616263646566\n", "FORMAT is corrupt"},
-		{"more lines", "queen data 13\nseed 30313233343536373839616263646566\nx\n", "FORMAT is corrupt"},
+		{"no cluster ID", "queen data 14\n", "FORMAT is corrupt"},
+		{"short cluster ID", "queen data 14\nseed 3031\n", "FORMAT is corrupt"},
+		{"long cluster ID", "queen data 14\nseed 3031323334353637383961626364656667\n", "FORMAT is corrupt"},
+		{"not hex", "queen data 14\nseed zz313233343536373839616263646566\n", "FORMAT is corrupt"},
+		{"more lines", "queen data 14\nseed 30313233343536373839616263646566\nx\n", "FORMAT is corrupt"},
 	}
 
 	for _, tt := range tests {

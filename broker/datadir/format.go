@@ -16,7 +16,7 @@ import (
 
 // Lines of FORMAT. On disk, the cluster ID is called "seed".
 const (
-	formatLine  = "queen data 13" // raise the version of a snapshot with it, which is all that a restore checks
+	formatLine  = "queen data 14" // raise the version of a snapshot with it, which is all that a restore checks
 	noClusterID = "seed -"        // the node does not know its cluster ID yet
 )
 
@@ -153,7 +153,7 @@ func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 	first, rest, _ := strings.Cut(text, "\n")
 	switch first {
 	case formatLine:
-	case "queen data 8", "queen data 9", "queen data 10", "queen data 11", "queen data 12":
+	case "queen data 8", "queen data 9", "queen data 10", "queen data 11", "queen data 12", "queen data 13":
 		// These have the same files; see UpgradeFormat.
 	case "queen data 1", "queen data 2", "queen data 3", "queen data 4", "queen data 5", "queen data 6",
 		"queen data 7":

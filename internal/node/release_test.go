@@ -180,7 +180,7 @@ func (f *releaseFixture) load(archive *zip.ReadCloser) {
 func (f *releaseFixture) checkFormatIsRaised() {
 	for _, subdir := range []string{"", "raft", "segments"} {
 		text, err := os.ReadFile(filepath.Join(f.dir, subdir, "FORMAT"))
-		if !bytes.HasPrefix(text, []byte("queen data 13\n")) {
+		if !bytes.HasPrefix(text, []byte("queen data 14\n")) {
 			f.t.Errorf("FORMAT in %q is %q, %v", subdir, text, err)
 		}
 	}

@@ -25,7 +25,7 @@ import (
 // therefore valid for one stream in one direction. The token itself is never sent.
 const (
 	handshakeMagic   = "QPEER"
-	handshakeVersion = 10
+	handshakeVersion = 11
 	nonceLen         = 32
 	clusterIDLen     = 16
 	maxNodeIDLen     = 255

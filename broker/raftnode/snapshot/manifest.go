@@ -16,7 +16,7 @@ const (
 	stateName    = "state"
 	segmentsName = "segments"
 
-	firstLine = "queen snapshot 9"
+	firstLine = "queen snapshot 10"
 )
 
 // Manifest is the content of the file SNAPSHOT.
@@ -59,14 +59,14 @@ func (m *Manifest) encode(version string) []byte {
 // trailer returns the last line of a manifest, which holds the checksum of the text before it.
 func trailer(text []byte) string { return fmt.Sprintf("end %08x\n", checksum(text)) }
 
-// Decode parses exactly what Encode writes, and rejects everything else. Versions 4 to 8 have the
+// Decode parses exactly what Encode writes, and rejects everything else. Versions 4 to 9 have the
 // same layout: the number only keeps an older build from restoring entries that it would ignore.
 func Decode(text []byte) (*Manifest, error) {
 	version := firstLine
 	switch line, _, found := bytes.Cut(text, []byte("\n")); {
 	case !found, string(line) == firstLine:
 	case string(line) == "queen snapshot 4", string(line) == "queen snapshot 5", string(line) == "queen snapshot 6",
-		string(line) == "queen snapshot 7", string(line) == "queen snapshot 8":
+		string(line) == "queen snapshot 7", string(line) == "queen snapshot 8", string(line) == "queen snapshot 9":
 		version = string(line)
 	case string(line) == "queen snapshot 1", string(line) == "queen snapshot 2", string(line) == "queen snapshot 3":
 		return nil, fmt.Errorf("it was written by a development build (format %q), which this build cannot read: "+

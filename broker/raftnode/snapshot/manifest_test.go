@@ -29,7 +29,7 @@ func exampleManifest() *Manifest {
 }
 
 // exampleText is the example of docs/internals/formats.md section 6.2.
-const exampleText = `queen snapshot 9
+const exampleText = `queen snapshot 10
 seed 30313233343536373839616263646566
 applied 4711
 term 3
@@ -39,7 +39,7 @@ file 136 - segments/0000000000000001-00000001.idx
 file 67108990 - segments/0000000000000001-00000001.seg
 file 12345 - state/000008.sst
 file 0 00000000 state/MANIFEST-000009
-end ed54fae6
+end cd9ef218
 `
 
 func TestManifestMatchesDocumentedFormat(t *testing.T) {
@@ -68,8 +68,8 @@ func TestCorruptManifestIsRejected(t *testing.T) {
 			}
 		}
 	}
-	_, err := Decode([]byte(strings.Replace(exampleText, "snapshot 9", "snapshot 10", 1)))
-	if err == nil || !strings.Contains(err.Error(), `unsupported version "queen snapshot 10"`) {
+	_, err := Decode([]byte(strings.Replace(exampleText, "snapshot 10", "snapshot 11", 1)))
+	if err == nil || !strings.Contains(err.Error(), `unsupported version "queen snapshot 11"`) {
 		t.Errorf("another version: %v", err)
 	}
 }
@@ -89,7 +89,8 @@ func FuzzManifest(f *testing.F) {
 			return
 		}
 
-		if !bytes.Equal(m.encode(string(text[:len(firstLine)])), text) {
+		version, _, _ := strings.Cut(string(text), "\n")
+		if !bytes.Equal(m.encode(version), text) {
 			t.Errorf("accepted, and encodes to %q, was %q", m.Encode(), text)
 		}
 		for _, file := range m.Files {

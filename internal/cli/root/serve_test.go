@@ -130,10 +130,10 @@ func TestUnusableDataDirFailsStartup(t *testing.T) {
 	_, _ = io.Copy(io.Discard, pipe)
 	_ = r.Wait()
 
-	if err := os.WriteFile(dataDir+"/FORMAT", []byte("queen data 14\n"), 0o600); err != nil {
+	if err := os.WriteFile(dataDir+"/FORMAT", []byte("queen data 15\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	checkFails(dataDir, ` has unsupported format "queen data 14"`)
+	checkFails(dataDir, ` has unsupported format "queen data 15"`)
 }
 
 // A client that does not read its response delays shutdown. A second signal exits immediately.
