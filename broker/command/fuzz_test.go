@@ -106,6 +106,7 @@ func FuzzBodies(f *testing.F) {
 	f.Add(byte(12), append(command.KeepAlive{Group: "g", Wait: 5}.Append(nil), 1, 2))
 	f.Add(byte(16), command.Roster{Self: "b", Lake: "s3://l/p", Clusters: []string{"a"}}.Append(nil))
 	f.Add(byte(17), command.Continue{
+		Once:       true,
 		Queue:      "q",
 		Highest:    9,
 		Partitions: []command.ContinuedPartition{{Name: "p", Gaps: record.Gaps{{To: 5}}, MaxTime: new(int64(7))}},

@@ -15,6 +15,7 @@ const (
 	RosterFound    RosterEvent = iota // another cluster has written the roster
 	RosterReplaced                    // that roster also lists this cluster as replaced
 	RosterWritten                     // this cluster has written the roster
+	RosterSought                      // this cluster is empty or unconfirmed, and is about to read the roster
 )
 
 // Roster is the body of a roster command.
@@ -39,7 +40,7 @@ func (c Roster) Append(dst []byte) []byte {
 // DecodeRoster decodes a body.
 func DecodeRoster(body []byte) (Roster, error) {
 	r := wire.NewReader(body)
-	c := Roster{Event: RosterEvent(r.Bounded(0, int64(RosterWritten))), Self: r.String(), Lake: r.String()}
+	c := Roster{Event: RosterEvent(r.Bounded(0, int64(RosterSought))), Self: r.String(), Lake: r.String()}
 	for range r.Count(1) {
 		c.Clusters = append(c.Clusters, r.String())
 	}
@@ -59,13 +60,18 @@ const (
 	ContinueFinish                     // give it its options, partitions and commit pointer
 )
 
+// continueOnce is the bit beside the step that stores Continue.Once.
+const continueOnce = 0x80
+
 // MaxOffset is the highest offset in a continue command. It leaves room for any gap.
 const MaxOffset = 1 << 60
 
 // Continue is the body of a command that continues a lost cluster's queue in the default tenant. Only
 // ContinueFinish uses the fields after Note.
 type Continue struct {
-	Step    ContinueStep
+	Step ContinueStep
+	// Once leaves a loaded queue alone. Only the commands of earlier builds lack it, and load such a queue again.
+	Once    bool
 	Queue   string
 	Created record.Micros // identifies the queue among those that have had its name
 	Note    string        // for the status
@@ -96,7 +102,11 @@ type ContinuedPartition struct {
 
 // Append appends the encoded body.
 func (c Continue) Append(dst []byte) []byte {
-	dst = wire.AppendString(append(dst, byte(c.Step)), c.Queue)
+	step := byte(c.Step)
+	if c.Once {
+		step |= continueOnce
+	}
+	dst = wire.AppendString(append(dst, step), c.Queue)
 	dst = wire.AppendString(binary.BigEndian.AppendUint64(dst, uint64(c.Created)), c.Note)
 
 	dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, c.Digest), uint64(c.At))
@@ -122,8 +132,10 @@ func (c Continue) Append(dst []byte) []byte {
 // DecodeContinue decodes a body. Pointer aliases it.
 func DecodeContinue(body []byte) (Continue, error) {
 	r := wire.NewReader(body)
+	step := r.U8()
 	c := Continue{
-		Step:    ContinueStep(r.Bounded(0, int64(ContinueFinish))),
+		Step:    ContinueStep(step &^ continueOnce),
+		Once:    step&continueOnce != 0,
 		Queue:   r.String(),
 		Created: record.Micros(r.I64()),
 		Note:    r.String(),
@@ -141,6 +153,9 @@ func DecodeContinue(body []byte) (Continue, error) {
 		Sink:    r.String(),
 		Pointer: r.Bytes(),
 		Highest: r.Bounded(0, MaxOffset),
+	}
+	if c.Step > ContinueFinish {
+		r.Failf("unknown step %d", c.Step)
 	}
 	for range r.Count(12) {
 		p := ContinuedPartition{

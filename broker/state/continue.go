@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -22,8 +23,10 @@ import (
 // late, and must never undo what has happened in this cluster:
 //
 //   - It leaves alone a queue that has had records here, that was deleted here, or that a backup has restored.
-//   - It keeps options that were changed here.
-//   - Offsets and the commit pointer never go back.
+//   - It leaves alone a queue that is loaded, even if the lake has grown since. A group may have passed the gap, and
+//     would never get records that are inserted before it. So the first node that finishes a load decides.
+//   - In the logs of earlier builds, commands lack Once, and do load such a queue again. They keep options that were
+//     changed here, and never move offsets or the commit pointer back.
 //   - Once this cluster has written a roster, a command changes only a queue that is still loading.
 
 // MinGap is how many offsets a partition may have used between the last roster and the loss of its cluster.
@@ -62,6 +65,27 @@ func (r *Reader) Continuation(q *QueueConfig) (c Continuation, _ error) {
 	return c, err
 }
 
+// isLoaded reports whether a continue command has finished the load of a queue, which may be nil.
+func (c Continuation) isLoaded(q *queue) bool {
+	return q != nil && q.config.ID == c.Queue && q.config.Loading == "" && c.Digest != 0
+}
+
+// LoadCheck reports whether a queue of the default tenant is loaded. If it is not, check makes a KV batch fail once
+// a continue command has changed the queue. A node adds it to what it writes during a load.
+func (s *State) LoadCheck(queue string) (check kv.Op, isLoaded bool, _ error) {
+	err := s.Read(func(r *Reader) error {
+		key := continuationKey(queue)
+		stored, _, err := r.Document(record.DefaultTenant, SinkNamespace, key)
+		check = kv.Op{Kind: kv.Check, NS: SinkNamespace, Key: key, Expect: &stored.Version, Required: true}
+
+		var entry Continuation
+		_ = json.Unmarshal(stored.Value, &entry) // as in getJSON
+		isLoaded = entry.isLoaded(s.findQueue(record.DefaultTenant, queue))
+		return err
+	})
+	return check, isLoaded, err
+}
+
 func optionsChecksum(q *QueueConfig) uint32 {
 	return crc32.ChecksumIEEE(command.AppendOptions(nil, q.Options)) | 1
 }
@@ -95,12 +119,13 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 	}
 	recovery := tx.s.Recovery()
 	isRestored := recovery.Cause == "" && entry.Recovery != recovery.At && !entry.Shadowed
-	isFirst := entry.Created != c.Created
+	q := tx.s.findQueue(record.DefaultTenant, c.Queue)
+	isKept := c.Once && entry.isLoaded(q)
+	isFirst := entry.Created != c.Created && !isKept
 	if isFirst {
 		entry = Continuation{Created: c.Created}
 	}
 
-	q := tx.s.findQueue(record.DefaultTenant, c.Queue)
 	isLoading := q != nil && q.config.Loading != ""
 	switch {
 	case !isLoading && !tx.s.isTakingOver():
@@ -109,6 +134,11 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 		return nil, nil // deleted here
 	case q != nil && !isLoading && isRestored && q.config.Created <= recovery.At:
 		return nil, nil
+	case isKept && entry.Recovery == recovery.At:
+		return nil, nil
+	case isKept: // the cluster is unconfirmed again, and a resume must still find out what was loaded
+		entry.Recovery = recovery.At
+		return nil, tx.putJSON(record.DefaultTenant, continuationKey(c.Queue), entry)
 	case q == nil:
 		if q, err = tx.createQueue(tx.s.newQueueConfig(record.DefaultTenant, c.Queue)); err != nil {
 			return nil, err
@@ -119,7 +149,7 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 
 	var result any = &entry
 	config := *q.config
-	isLoaded := !isLoading && (c.pointer.K < entry.K || (c.pointer.K == entry.K && c.Digest == entry.Digest))
+	isCurrent := !isLoading && (c.pointer.K < entry.K || (c.pointer.K == entry.K && c.Digest == entry.Digest))
 	switch {
 	case q.last != 0 || len(tx.frames[q]) > 0 || len(tx.s.hiddenQueues(q.name())) > 0:
 		result = nil
@@ -127,7 +157,7 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 		entry.Shadowed = config.Created > c.Created
 	case c.Step == command.ContinueFail, c.Step == command.ContinueBegin && isFirst:
 		config.Loading = c.Note
-	case c.Step == command.ContinueBegin, isLoaded:
+	case c.Step == command.ContinueBegin, isCurrent:
 		return result, nil
 	default:
 		err = c.finish(tx, q, &config, &entry)

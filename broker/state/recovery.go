@@ -46,6 +46,8 @@ type Recovery struct {
 	// RetentionFrom is the time on the TTL clock before which retention removes nothing.
 	RetentionFrom record.Micros `json:"retentionFrom,omitempty"`
 
+	// Began is when the cluster first sought a roster after it was formed, restored or recovered, or 0.
+	Began record.Micros `json:"began,omitempty"`
 	Cause RecoveryCause `json:"cause,omitempty"`
 	// Lineage names the clusters whose roster this one overwrites once it is confirmed, oldest first. It
 	// includes this cluster once that has written a roster (roster.go).
@@ -183,6 +185,7 @@ func (unconfirmEffect) apply(tx *transaction) (any, error) {
 	r := tx.s.Recovery()
 	r.At = tx.now()
 	r.Answer = ""
+	r.Began = 0
 	r.Cause = ""
 	r.Inherited = r.Inherited.union(found)
 	return nil, tx.setRecovery(r)

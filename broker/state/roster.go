@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -59,10 +60,16 @@ func (s *State) HasMirrored() (bool, error) {
 }
 
 // rosterEffect adds clusters to the lineage. Another cluster's roster also makes this one unconfirmed.
+// RosterSought only records when the cluster began.
 type rosterEffect struct{ command.Roster }
 
 func (c rosterEffect) apply(tx *transaction) (any, error) {
 	r := tx.s.Recovery()
+	if c.Event == command.RosterSought {
+		r.Began = cmp.Or(r.Began, tx.now())
+		return nil, tx.setRecovery(r)
+	}
+
 	// Every node may propose the command, and a late one must not undo a confirmation.
 	isKnown := slices.Contains(r.Lineage, c.Clusters[len(c.Clusters)-1])
 	if c.Self != tx.s.rosterName() || (isKnown && c.Event != command.RosterReplaced) {

@@ -1777,7 +1777,8 @@ paths:
       summary: Say whether a restored or recovered cluster replaces the original, or is a copy
       description: >-
         The same answer can be repeated. Any other request to a cluster that is not unconfirmed gets 400, and changes
-        nothing. For a copy, the response comes once the inherited sinks are removed. This route resumes no lake:
+        nothing. So does `original-stopped` for 90 s after the original has written its roster, if this cluster had
+        begun by then. For a copy, the response comes once the inherited sinks are removed. This route resumes no lake:
         `queen cluster confirm --original-stopped` then calls `/api/v1/system/s3/resume` for each sink.
       security: [{operatorToken: [admin]}]
       requestBody:

@@ -23,6 +23,9 @@ import (
 
 var rosterKey = roster.Key("queen", "default")
 
+// quietPeriod is how long a confirmation is refused after the original has written its roster.
+const quietPeriod = 90 * time.Second
+
 // roster returns the text of the stored roster, or "".
 func (f *historyFixture) roster() string {
 	object, _ := f.store.Object(rosterKey)
@@ -254,8 +257,8 @@ func TestContinueTakesFewRequestsForManyWindows(t *testing.T) {
 	}
 
 	f.restart(f.settings...)
-	if n := len(f.store.Requests()) - loaded; n != 2 {
-		t.Errorf("an unchanged queue took %d requests, want one besides the roster", n)
+	if n := len(f.store.Requests()) - loaded; n != 1 {
+		t.Errorf("a restart took %d requests, want only that for the roster", n)
 	}
 }
 
@@ -325,31 +328,44 @@ func TestRosterStopsAReplacedOriginalThatStillRuns(t *testing.T) {
 	f.expectDetail("unconfirmed []", "Another cluster has replaced this one")
 }
 
-func TestContinueLoadsAgainAtTheConfirmation(t *testing.T) {
+func TestConfirmationLeavesALoadedQueueAloneAndNamesIt(t *testing.T) {
 	rounds.Slow(t)
 	f := newHistoryFixture(t)
 	f.windows("1 2")
 	f.client().commit("there", "orders", 1)
-	f.configure(200, "clicks", `"sinkEnabled":true,"sinkHistoryDays":1`)
 	must(t, f.node.roster.Sync(t.Context()))
 
 	next := f.other()
-	next.client().commit("here", "orders", 0)
-	next.configure(200, "orders", `"retryLimit":77`)
-	next.client().commit("reader", "clicks", 0) // makes it a topic, but changes no option
-	f.configure(200, "clicks", `"sinkHistoryDays":365`)
+	first := next.next()
+	next.client().commit("passed", "orders", first)
+	f.configure(200, "clicks", `"sinkEnabled":true,"sinkHistoryDays":365`)
+	f.configure(200, "orders", `"retryLimit":77`)
 	f.windows("3")
 	f.client().commit("there", "orders", 2)
-	f.client().commit("here", "orders", 2)
 	f.stop()
 
-	next.takeOver()
-	next.windows("4")
-	next.expectAll(fmt.Sprintf("0=1 1=2 2=3 %d=4", next.next()-1))
-	c := next.client()
-	c.expect("offsets", c.committed("there")+" "+c.committed("here"), "orders/0:2 orders/0:0")
-	next.expectInBody("/api/v1/resources/queues/orders", `"retryLimit":77`)
+	next.restart(next.settings...)
+	if text := next.confirm(400, protocol.AnswerOriginalStopped); !strings.Contains(text, "try again in") {
+		t.Errorf("the refusal: %s", text)
+	}
+	next.skipped.Add(int64(quietPeriod))
+	text := next.takeOver()
+	if !strings.Contains(text, `"queue":"orders"`) || !strings.Contains(text, "--accept-loss") {
+		t.Fatalf("the routine resume: %s", text)
+	}
+	next.await(0, "lake_ahead [orders]")
 	next.expectInBody("/api/v1/resources/queues/clicks", `"sinkHistoryDays":365`)
+	next.expectInBody("/api/v1/resources/queues/orders", `"retryLimit":3`)
+	c := next.client()
+	c.expect("offsets", c.committed("there")+" "+c.committed("passed"), fmt.Sprint("orders/0:1 orders/0:", first))
+
+	// All groups then get the same records.
+	next.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`)
+	next.windows("4")
+	next.await(0, "")
+	next.removeAll(2)
+	next.expectFetch(first, "4")
+	next.expectAll(fmt.Sprintf("0=1 1=2 %d=4", first))
 }
 
 func TestContinuedQueueKeepsItsHistoryIfBothClustersTookPushes(t *testing.T) {
@@ -362,6 +378,7 @@ func TestContinuedQueueKeepsItsHistoryIfBothClustersTookPushes(t *testing.T) {
 	f.stop()
 	next.send("2")
 
+	next.skipped.Add(int64(quietPeriod))
 	if text := next.takeOver(); !strings.Contains(text, "--accept-loss") {
 		t.Fatalf("the routine resume: %s", text)
 	}

@@ -9,14 +9,15 @@
 //
 //  1. A cluster that finds another cluster's roster becomes unconfirmed, unless it has written a window or
 //     a roster. Then it only warns, so that a stray object cannot stop it.
-//  2. An unconfirmed cluster loads the roster, and writes nothing.
-//  3. After its confirmation, a cluster loads the roster again, and replaces it before it writes a window.
+//  2. An unconfirmed cluster loads the roster, and writes nothing. A queue is loaded only once.
+//  3. After its confirmation, a cluster loads the queues that it still lacks, and replaces the roster before it
+//     writes a window. Keeper.Identify refuses the confirmation while the original is writing its roster.
 //  4. A cluster that the roster lists as replaced becomes unconfirmed.
 //  5. No cluster overwrites a roster that it cannot read, or that of a cluster which it has not replaced.
 //
 // Each step can be repeated, and several nodes may take it at once.
 //
-// Tests: go test ./internal/node -run 'Roster|Continue'
+// Tests: rules_test.go, and go test ./internal/node -run 'Roster|Continue'
 package roster
 
 import (
@@ -54,6 +55,8 @@ const (
 	retryInterval = 5 * time.Second
 	// pollInterval is how soon a queue's new options or its deletion cause a rewrite.
 	pollInterval = time.Second
+	// quietPeriod is how long the original must not have written its roster before it counts as stopped.
+	quietPeriod = 2 * maxInterval
 )
 
 // Options configures a Keeper. All fields are required.
@@ -143,6 +146,11 @@ func (k *Keeper) Load(ctx context.Context) error {
 	if err != nil || (!v.isEmpty && !v.recovery.Unconfirmed()) {
 		return err
 	}
+	if v.recovery.Began == 0 {
+		if err := k.record(ctx, v, command.RosterSought, []string{v.self}); err != nil {
+			return err
+		}
+	}
 	stored := k.readBriefly(ctx, v)
 	if stored == nil {
 		return ctx.Err()
@@ -153,15 +161,40 @@ func (k *Keeper) Load(ctx context.Context) error {
 
 // Identify lets an unconfirmed cluster learn which cluster it is about to replace. Call it before the
 // confirmation. If the bucket does not answer, and later shows an unknown cluster, the operator is asked again.
+// Identify returns a sinkstate.Refusal if the roster shows that the original still runs.
 func (k *Keeper) Identify(ctx context.Context) error {
 	v, err := k.view()
 	if err != nil || !v.recovery.Unconfirmed() {
 		return err
 	}
-	if stored := k.readBriefly(ctx, v); stored != nil {
-		_, err = k.compare(ctx, stored)
+	stored := k.readBriefly(ctx, v)
+	if stored == nil {
+		return nil
 	}
-	return err
+	if v, err = k.compare(ctx, stored); err != nil { // also brings the log clock up to date
+		return err
+	}
+	return v.checkStopped(stored, k.state.Now())
+}
+
+// checkStopped refuses a confirmation if another cluster has written the roster recently, and after this one began.
+// It compares the log clocks of two clusters. If they differ, it may miss a running original, or refuse without
+// need for one quietPeriod.
+func (v view) checkStopped(stored *roster, now record.Micros) error {
+	began := v.recovery.Began
+	if began == 0 || v.recovery.Cause == state.CauseReplaced { // a replaced cluster begins again when it learns that
+		began = v.recovery.At
+	}
+	age := now.Sub(stored.At)
+	if !v.recovery.Unconfirmed() || stored.Cluster == v.self || stored.At <= began || age < 0 || age >= quietPeriod {
+		return nil
+	}
+
+	wait := (quietPeriod - age + time.Second - 1).Truncate(time.Second)
+	return sinkstate.Refusef("nothing was changed, because the original seems to be running: it wrote its roster "+
+		"%d s ago, at %s, after this cluster began. If this cluster is a copy, confirm it with --copy. Otherwise "+
+		"stop all nodes of the original, and try again in %d s",
+		age/time.Second, stored.At.ISO(), wait/time.Second)
 }
 
 // readBriefly returns nil if the roster cannot be read within startTimeout.

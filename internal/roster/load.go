@@ -82,6 +82,7 @@ func (k *Keeper) load(ctx context.Context, v view, r *roster, queues []string) e
 
 // propose returns nil if the command has left the queue alone.
 func (k *Keeper) propose(ctx context.Context, c command.Continue) (*state.Continuation, error) {
+	c.Once = true
 	result, err := k.submit(ctx, command.KindContinue, c.Append(nil))
 	continuation, _ := result.(*state.Continuation)
 	return continuation, err
@@ -95,7 +96,7 @@ type queueLoader struct {
 	begun *state.Continuation
 
 	entry   entry
-	command *command.Continue // nil if nothing has changed since the queue was loaded
+	command command.Continue
 }
 
 func (l *queueLoader) windows() upload.Lake {
@@ -114,18 +115,11 @@ func (l *queueLoader) prepare(ctx context.Context, r *roster) (err error) {
 
 	hash := fnv.New64a()
 	hash.Write(r.Queues[l.name])
-	digest := hash.Sum64() | 1
-	if p, _ := l.progressOf(l.name); digest == l.begun.Digest && p.loading == "" {
-		if next, err := l.windows().NextAfter(ctx, l.begun.K); next == 0 {
-			return err
-		}
-	}
-
-	l.command = &command.Continue{
+	l.command = command.Continue{
 		Step:        command.ContinueFinish,
 		Queue:       l.name,
 		Created:     e.Created,
-		Digest:      digest,
+		Digest:      hash.Sum64() | 1,
 		At:          e.At,
 		Since:       e.Since,
 		Namespace:   e.Namespace,
@@ -324,10 +318,6 @@ func (end lakeEnd) apply(name string, p partition) command.ContinuedPartition {
 
 // finish stores the offsets of the groups, and then lets the queue serve requests.
 func (l *queueLoader) finish(ctx context.Context) error {
-	if l.command == nil {
-		return nil
-	}
-
 	var ops []kv.Op
 	for group, offsets := range l.entry.Groups {
 		subscription := kafkastore.Subscription{Queue: l.begun.Queue, Group: group}
@@ -337,13 +327,24 @@ func (l *queueLoader) finish(ctx context.Context) error {
 		}
 		ops = append(ops, more...)
 	}
-	for batch := range slices.Chunk(ops, kv.MaxOps) {
-		body := command.KV{Tenant: record.DefaultTenant, Ops: batch}
-		if _, err := l.submit(ctx, command.KindKV, body.Append(nil)); err != nil {
+
+	// Another node may finish the load at any moment, perhaps from another roster. Its offsets must then stay.
+	for len(ops) > 0 {
+		check, isLoaded, err := l.state.LoadCheck(l.name)
+		if isLoaded || err != nil {
 			return err
+		}
+		n := min(len(ops), kv.MaxOps-1)
+		body := command.KV{Tenant: record.DefaultTenant, Ops: append([]kv.Op{check}, ops[:n]...)}
+		result, err := l.submit(ctx, command.KindKV, body.Append(nil))
+		if err != nil {
+			return err
+		}
+		if outcome, ok := result.(*kv.Outcome); ok && outcome.Conflict == nil {
+			ops = ops[n:]
 		}
 	}
 
-	_, err := l.propose(ctx, *l.command)
+	_, err := l.propose(ctx, l.command)
 	return err
 }

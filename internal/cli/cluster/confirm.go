@@ -20,9 +20,12 @@ nothing. This command ends that, with one of two answers.
 
 --original-stopped: the original is stopped for good. The sinks continue, and retention's wait for
 them starts now. If the original does still run, both clusters write to one lake and ruin it.
-The command then does what "queen lake resume" does, for the sinks of all tenants and for at most two
-minutes. It never accepts a loss. For each queue or sink that is left, it prints the reason and the
-command to run. The exit code is 0 even then, because the cluster is confirmed.
+The answer is refused if the original has written its roster after this cluster began, and in the
+last 90 seconds. That catches only a busy original.
+Once the answer is accepted, the command does what "queen lake resume" does, for the sinks of all
+tenants and for at most two minutes. It never accepts a loss. For each queue or sink that is left,
+it prints the reason and the command to run. The exit code is 0 even then, because the cluster is
+confirmed.
 
 --copy: the original goes on running, as in a drill. All sinks are removed from this cluster, with
 the settings and secrets of tenants' sinks. The copy may then get a lake of its own, but never a lake

@@ -3,6 +3,7 @@ package root_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
@@ -42,8 +43,14 @@ func TestConfirmResumesTheLakeButAcceptsNoLoss(t *testing.T) {
 	for _, queue := range []string{"routine", "diverged", "a$b"} {
 		pushWindow(l, "2", queue)
 	}
+	waitForRoster(l, `"k":1`)
 	_ = l.Broker.Process.Kill()
 	l.Broker.Wait(t)
+
+	// The original has written its roster since the restored cluster began.
+	setRosterAge(l, 0)
+	restored.Expect(cli.ExitFailure, confirmStopped, "the original seems to be running", "try again in")
+	setRosterAge(l, 90*time.Second)
 
 	resume := "next: queen lake resume --broker " + broker.URL
 	restored.Expect(cli.ExitOK, confirmStopped+" --broker "+broker.URL, "confirmed:", `queue "routine": resumed after`,

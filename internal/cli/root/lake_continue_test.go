@@ -39,6 +39,14 @@ func waitForRoster(l clitest.Lake, want string) {
 	}
 }
 
+// setRosterAge changes the time of the roster, because a test cannot move the clock of another process.
+func setRosterAge(l clitest.Lake, age time.Duration) {
+	object, _ := l.Store.Object(rosterKey)
+	text, _ := zstd.DecodeTo(nil, object)
+	at := fmt.Appendf(nil, `"at":%d`, time.Now().Add(-age).UnixMicro())
+	l.Store.Put(rosterKey, zstd.EncodeTo(nil, regexp.MustCompile(`"at":\d+`).ReplaceAll(text, at)))
+}
+
 // expectQuietly checks the standard output of a command, which must not warn. White space counts as one space.
 func expectQuietly(l clitest.Lake, line, pattern string) {
 	l.T.Helper()
