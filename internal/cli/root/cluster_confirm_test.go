@@ -49,7 +49,7 @@ func TestConfirmResumesTheLakeButAcceptsNoLoss(t *testing.T) {
 
 	// The original has written its roster since the restored cluster began.
 	setRosterAge(l, 0)
-	restored.Expect(cli.ExitFailure, confirmStopped, "the original seems to be running", "try again in")
+	restored.Expect(cli.ExitFailed, confirmStopped, "the original seems to be running", "try again in")
 	setRosterAge(l, 90*time.Second)
 
 	resume := "next: queen lake resume --broker " + broker.URL
