@@ -22,7 +22,7 @@ const (
 	loadDelayed             = "the roster can be read before the windows"
 	idleUntilConfirmed      = "a new cluster gets no push until it is confirmed"
 	bothTookPushes          = "the original and its successor both get pushes"
-	loadedAgain             = "the lake grows between the load and the confirmation"
+	lakeGrewAfterLoad       = "the lake grows between the load and the confirmation"
 )
 
 const (
@@ -130,7 +130,7 @@ func (s *site) replaceUnreachableOriginal(g generator) {
 }
 
 // overlapWithOriginal lets the original return and mirror before the new cluster is confirmed. The operator then
-// stops the original.
+// stops the original, and repeats the confirmation until the original's roster is old enough.
 func (s *site) overlapWithOriginal(g generator) {
 	original := s.mislayDisks(g)
 	isIdle := g.oneIn(2)
@@ -138,6 +138,9 @@ func (s *site) overlapWithOriginal(g generator) {
 	defer s.isIdle.Store(false)
 	s.startFromLake(g)
 	s.configureQueuesWithoutHistory()
+	if isIdle {
+		s.awaitLoad()
+	}
 
 	original.startClients()
 	original.startInAnyOrder(g, original.machines)
@@ -153,9 +156,9 @@ func (s *site) overlapWithOriginal(g generator) {
 		s.count(bothTookPushes)
 		return
 	}
-	s.count(loadedAgain)
+	s.count(lakeGrewAfterLoad)
 	s.awaitWrite()
-	s.witness.assign(s.witness.surviving(original.name), s.name)
+	s.checkNotServed(s.witness.surviving(original.name))
 }
 
 // runTestCluster starts an empty cluster with production's sink settings, while production runs. Production's
@@ -238,7 +241,7 @@ func (s *site) mislayDisks(g generator) (original *site) {
 
 // replaceLostCluster starts the empty nodes, and confirms their cluster. Nobody configures heldQueue again.
 func (s *site) replaceLostCluster(g generator) {
-	if g.oneIn(3) { // without a record, the queue is loaded again at each start and at the confirmation
+	if g.oneIn(3) { // without a record, only the earlier load protects the queue from the next one
 		s.count(idleUntilConfirmed)
 		s.isIdle.Store(true)
 		defer s.isIdle.Store(false)
@@ -304,6 +307,17 @@ func (s *site) crashAtRequest(g generator, situation string, n int, matches func
 				m.start()
 			}
 		})
+	})
+}
+
+// awaitLoad waits until heldQueue is loaded from the lake.
+func (s *site) awaitLoad() {
+	s.retry("load the queue", func(proc *process) error {
+		_, isLoaded, err := proc.broker.State().LoadCheck(heldQueue)
+		if err == nil && !isLoaded {
+			return errors.New("it is not loaded")
+		}
+		return err
 	})
 }
 

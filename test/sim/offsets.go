@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 )
@@ -134,4 +135,29 @@ func (s *site) checkServedRecords(due []ack) {
 			}
 		}
 	}
+}
+
+// checkNotServed reads all of heldQueue, which must contain none of the records that the original has mirrored after
+// the load. A group that has passed the gap would miss them.
+func (s *site) checkNotServed(late []ack) {
+	var offset int64
+	s.retry("read "+heldQueue, func(proc *process) error {
+		for {
+			page, ok := proc.fetchHistory(heldQueue, onlyPartition, offset, 1<<20)
+			if !ok {
+				return errors.New("a fetch has failed")
+			}
+			for _, row := range page.Records {
+				if slices.ContainsFunc(late, func(a ack) bool { return a.payload == string(row.Payload) }) {
+					s.fail("a loaded queue has changed: %s serves %s at offset %d", proc.machine, row.Payload, row.Offset)
+					return nil
+				}
+			}
+			offset = page.next()
+			if offset >= page.High {
+				return nil
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
 }
