@@ -142,8 +142,10 @@ func (c *cluster) mirror(k uint64) {
 
 	pointer, err := sinkapi.Pointer{K: k, End: m.End, Manifest: key}.Encode()
 	must(c.t, err)
-	put := kv.Op{Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:default:orders:committed", Value: pointer, Forever: true}
-	_, err = c.broker.Propose(ctx, command.KindKV, command.KV{Tenant: record.DefaultTenant, Ops: []kv.Op{put}}.Append(nil))
+	body := command.KV{Tenant: record.DefaultTenant, Ops: []kv.Op{
+		{Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:default:orders:committed", Value: pointer, Forever: true},
+	}}
+	_, err = c.broker.Propose(ctx, command.KindKV, body.Append(nil))
 	must(c.t, err)
 }
 

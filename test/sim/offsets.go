@@ -149,7 +149,8 @@ func (s *site) checkNotServed(late []ack) {
 			}
 			for _, row := range page.Records {
 				if slices.ContainsFunc(late, func(a ack) bool { return a.payload == string(row.Payload) }) {
-					s.fail("a loaded queue has changed: %s serves %s at offset %d", proc.machine, row.Payload, row.Offset)
+					s.fail("a loaded queue has changed: %s serves %s at offset %d",
+						proc.machine, row.Payload, row.Offset)
 					return nil
 				}
 			}
