@@ -131,6 +131,7 @@ type Sink struct {
 	TargetBytes        int64 // QUEEN_S3_TARGET_MB in bytes
 	MaxWindow          time.Duration
 	HistoryCacheBytes  int64
+	WaitForRoster      bool // never set for a tenant's sink
 	MemoryBytes        int64
 	FetchConcurrency   int
 	DiscoveryInterval  time.Duration

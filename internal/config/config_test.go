@@ -225,6 +225,7 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_S3_MAX_WINDOW_MS":    {"10000": func(c *Config) { c.Sink.MaxWindow = 10 * time.Second }},
 		"QUEEN_S3_MEMORY_MB":        {"1": func(c *Config) { c.Sink.MemoryBytes = 1 << 20 }},
 		"QUEEN_S3_HISTORY_CACHE_MB": {"1": func(c *Config) { c.Sink.HistoryCacheBytes = 1 << 20 }},
+		"QUEEN_S3_WAIT_FOR_ROSTER":  {"true": func(c *Config) { c.Sink.WaitForRoster = true }},
 		"QUEEN_S3_FETCH_CONCURRENCY": {
 			"256": func(c *Config) { c.Sink.FetchConcurrency = 256 }},
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {
@@ -366,7 +367,7 @@ func TestEveryFieldIsFilled(t *testing.T) {
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca",
 		"QUEEN_S3_MULTIPART_THRESHOLD_MB=5", "QUEEN_CONFIRM_CLOCK_DATE=2031-02-03", "QUEEN_QUOTA_STORED_MB=1",
 		"QUEEN_DEFAULT_RETENTION_SECONDS=1", "QUEEN_ERASE_DEADLINE_SECONDS=3600",
-		"QUEEN_RAFT_WRITE_TIMEOUT_MS=3000", "QUEEN_KAFKA_PORT=9092"))
+		"QUEEN_RAFT_WRITE_TIMEOUT_MS=3000", "QUEEN_KAFKA_PORT=9092", "QUEEN_S3_WAIT_FOR_ROSTER=true"))
 	if err != nil {
 		t.Fatal(err)
 	}

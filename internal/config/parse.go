@@ -139,6 +139,7 @@ func (l *loader) loadSink() {
 
 	l.load(Node)
 	l.checkTableUpkeep()
+	l.checkWaitForRoster()
 	l.checkProxies()
 	sink.Instance = instanceName(sink.Instance, l.c.NodeID, hostname(l.env))
 }

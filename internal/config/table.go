@@ -573,6 +573,13 @@ func nodeSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.HistoryCacheBytes },
 		},
 		{
+			Env: "QUEEN_S3_WAIT_FOR_ROSTER", Scope: Node, Shared: true, Kind: Boolean, Default: "false",
+			Purpose: "whether a cluster that is unconfirmed or has no queue serves no client until it has read the " +
+				"roster, or has learned that there is none. Turn it on if a queue has a history; it needs " +
+				"s3:ListBucket",
+			field: func(c *Config) any { return &c.Sink.WaitForRoster },
+		},
+		{
 			// A tenant cannot set this, because compaction parses the Parquet objects in the
 			// bucket. The Parquet library can allocate gigabytes for a crafted file.
 			Env: "QUEEN_S3_ICEBERG_COMPACT", Scope: Node, Shared: true, Kind: Boolean, Default: "false",

@@ -293,6 +293,14 @@ func (l *loader) checkTableUpkeep() {
 	}
 }
 
+// checkWaitForRoster rejects the setting on a node that runs only the sinks of tenants, which keep no roster.
+func (l *loader) checkWaitForRoster() {
+	if s := l.c.Sink; s.WaitForRoster && l.c.Proxy != nil && l.env.firstPerSink() == "" {
+		l.rule(errors.New("QUEEN_S3_WAIT_FOR_ROSTER=true needs a lake of the default tenant, because the sinks of "+
+			"other tenants keep no roster: unset it, or set QUEEN_S3_QUEUES"), "QUEEN_S3_WAIT_FOR_ROSTER")
+	}
+}
+
 func parseGlueDatabase(s *Setting, c *Config, _ environment, v string) error {
 	if len(v) > 255 || strings.Trim(v, "abcdefghijklmnopqrstuvwxyz0123456789_-") != "" {
 		return fmt.Errorf("%s=%s is not the name of a database: use up to 255 lowercase letters, digits, "+

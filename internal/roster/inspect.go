@@ -2,10 +2,14 @@ package roster
 
 import (
 	"context"
+	"fmt"
 
 	"queen/internal/config"
 	"queen/upload/s3client"
 )
+
+// MaxPartitions is how many partitions a queue may have. Of a queue with more, the roster keeps only the options.
+const MaxPartitions = maxPartitions
 
 // CountQueues returns how many queues the roster of a sink lists, or 0 if there is no roster. It needs no broker.
 func CountQueues(ctx context.Context, client *s3client.Client, sink *config.Sink) (int, error) {
@@ -15,4 +19,17 @@ func CountQueues(ctx context.Context, client *s3client.Client, sink *config.Sink
 		return 0, err
 	}
 	return len(stored.Queues), nil
+}
+
+// CheckAccess fails if a node that waits for the roster of a sink could neither read it nor learn that there is
+// none. It needs no broker.
+func CheckAccess(ctx context.Context, client *s3client.Client, sink *config.Sink) error {
+	k := Keeper{opts: Options{Sink: sink, Client: client}}
+	if _, err := k.list(ctx); err != nil {
+		return fmt.Errorf("QUEEN_S3_WAIT_FOR_ROSTER=true needs s3:ListBucket, to tell that there is no roster: %w", err)
+	}
+	if _, err := k.read(ctx); err != nil {
+		return fmt.Errorf("with QUEEN_S3_WAIT_FOR_ROSTER=true, an empty cluster would wait: %w", err)
+	}
+	return nil
 }

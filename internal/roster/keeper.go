@@ -75,6 +75,7 @@ type Keeper struct {
 	hasLooked atomic.Bool // this process has read the roster and acted on it, or has found that there is none
 	isSinkUp  atomic.Bool // the sink has reached the bucket
 	problem   atomic.Pointer[string]
+	wait      atomic.Pointer[Wait] // nil unless Load has returned ErrWaiting
 }
 
 // New returns a Keeper. It sends no request.
@@ -94,7 +95,8 @@ type view struct {
 	self         string
 	recovery     state.Recovery
 	isTakingOver bool
-	isEmpty      bool
+	isEmpty      bool // the default tenant has no queue
+	hasQueues    bool // of any tenant
 	// lake is where the sink is registered. It is zero if this node's settings name another place.
 	lake    sinkapi.Location
 	queues  []*state.QueueConfig // those that have a history or are loading
@@ -109,6 +111,7 @@ func (k *Keeper) view() (v view, _ error) {
 			recovery:     k.state.Recovery(),
 			isTakingOver: rd.IsTakingOver(),
 			isEmpty:      len(all) == 0,
+			hasQueues:    rd.Counts().Queues > 0,
 		}
 		for _, q := range all {
 			if q.Loading != "" {
@@ -140,9 +143,13 @@ func (v view) knows(cluster string) bool {
 
 // Load loads the roster into an empty or unconfirmed cluster. A node calls it after it has registered its sink,
 // and before it is ready. If the roster cannot be read within five seconds, Load leaves it to Run and Sync. So an
-// error means that the log has failed.
+// error means that the log has failed, unless it is ErrWaiting (wait.go).
 func (k *Keeper) Load(ctx context.Context) error {
 	v, err := k.view()
+	if err == nil && k.mustWait(v) {
+		return k.loadOrWait(ctx, v)
+	}
+	k.stopWaiting()
 	if err != nil || (!v.isEmpty && !v.recovery.Unconfirmed()) {
 		return err
 	}
@@ -386,7 +393,7 @@ func (k *Keeper) read(ctx context.Context) (*roster, error) {
 	found, err := k.opts.Client.Stream(ctx, k.key(), func(body io.Reader) { stored, invalid = decode(body) })
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, k.explainDenial(ctx, err)
 	case !found:
 		return &roster{}, nil
 	case invalid != nil:
@@ -430,7 +437,8 @@ func (k *Keeper) report(ctx context.Context, err error) {
 	var problem string
 	v, _ := k.view()
 	isRefusal := errors.As(err, new(sinkstate.Refusal))
-	if err != nil && !isRefusal && (v.takesPart() || errors.Is(err, errInvalid) || errors.Is(err, errForeign)) {
+	exists := errors.Is(err, errInvalid) || errors.Is(err, errForeign) || errors.Is(err, errDenied)
+	if err != nil && !isRefusal && (v.takesPart() || exists) {
 		problem = fmt.Sprintf("%.1500s", err)
 	}
 	if previous := k.problem.Swap(&problem); *previous == "" && problem != "" {

@@ -83,10 +83,8 @@ func (k *Keeper) readForeign(ctx context.Context) (*roster, error) {
 
 // isListed reports whether the roster may exist according to a listing. It is false if the key cannot list.
 func (k *Keeper) isListed(ctx context.Context) bool {
-	for object, err := range k.opts.Client.ListPaged(ctx, k.key(), "", 1) {
-		return object.Key == k.key() || (err != nil && !s3client.IsRejected(err))
-	}
-	return false
+	isListed, err := k.list(ctx)
+	return isListed || (err != nil && !s3client.IsRejected(err))
 }
 
 // checkNoLoss returns what a resume would give up. isForeign means that another cluster's roster lists the queue.

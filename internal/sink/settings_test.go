@@ -82,8 +82,8 @@ func TestEverySetting(t *testing.T) {
 	known := map[string]bool{}
 	for _, s := range config.Settings() {
 		known[s.Env] = true
-		isForReaders := s.Env == "QUEEN_S3_HISTORY_CACHE_MB" // tested in internal/node
-		if s.Scope != config.Broker && !isForReaders && len(cases[s.Env]) < 2 {
+		isTestedInNode := s.Env == "QUEEN_S3_HISTORY_CACHE_MB" || s.Env == "QUEEN_S3_WAIT_FOR_ROSTER"
+		if s.Scope != config.Broker && !isTestedInNode && len(cases[s.Env]) < 2 {
 			t.Errorf("%s has no test case", s.Env)
 		}
 	}
