@@ -40,6 +40,8 @@ type Options struct {
 	Backup func() (stream io.ReadCloser, size int64, err error)
 	// Version is the program version that /health reports.
 	Version string
+	// Waiting, if not nil, returns what the node waits for besides its peers, or "". /health shows that to anyone.
+	Waiting func() string
 	// Routes are served besides the broker's own, with the same authorization, quotas and metrics.
 	Routes []Route
 	// Gatherers are added to /metrics/prometheus. No two may have a family of the same name.

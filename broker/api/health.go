@@ -38,6 +38,10 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *Request, _ []string) err
 		health = string(protocol.CodeStorageFull)
 	}
 
+	if st.Waiting == "" && s.opts.Waiting != nil {
+		st.Waiting = s.opts.Waiting()
+	}
+
 	return WriteJSON(w, status, protocol.HealthResponse{
 		Status:  health,
 		Waiting: st.Waiting,

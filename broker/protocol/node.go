@@ -56,8 +56,8 @@ type LivenessResponse struct {
 // HealthResponse is the body of GET /health.
 type HealthResponse struct {
 	Status string `json:"status"` // "healthy", "storage_full", "settling" or "stalled"
-	// Waiting says which nodes this node waits for, and why. It is absent unless the node is empty or restored,
-	// or a majority of the voters is empty.
+	// Waiting says why this node waits for other nodes, or for the roster. It is absent unless the node is empty
+	// or restored, the cluster is unconfirmed, or a majority of the voters is empty.
 	Waiting string     `json:"waiting,omitempty"`
 	Engine  string     `json:"engine"`
 	Version string     `json:"version"`

@@ -4159,7 +4159,7 @@ components:
         status: {description: '"healthy", "storage_full", "settling" or "stalled"', type: string}
         version: {type: string}
         waiting:
-          description: Waiting says which nodes this node waits for, and why. It is absent unless the node is empty or restored, or a majority of the voters is empty.
+          description: Waiting says why this node waits for other nodes, or for the roster. It is absent unless the node is empty or restored, the cluster is unconfirmed, or a majority of the voters is empty.
           type: string
     api.IcebergConfigResponse:
       description: 'IcebergConfigResponse is the response of GET /iceberg/v1/config. It has no properties: readers bring their own settings for the bucket.'
@@ -4970,6 +4970,7 @@ components:
         - missing_queue
         - not_loaded
         - roster
+        - history_unprotected
         - unconfirmed
         - original_lake
         - encryption_key

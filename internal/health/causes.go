@@ -73,6 +73,7 @@ const (
 	CauseMissingQueue         Cause = "missing_queue"
 	CauseNotLoaded            Cause = "not_loaded"
 	CauseRoster               Cause = "roster"
+	CauseHistoryUnprotected   Cause = "history_unprotected"
 	CauseUnconfirmed          Cause = "unconfirmed"
 	CauseOriginalLake         Cause = "original_lake"
 	CauseEncryptionKey        Cause = "encryption_key"
@@ -342,15 +343,17 @@ var causes = []causeSpec{
 			"right, wait: a log clock that is ahead runs at half speed until it is right.", "#clock-differs"},
 	{CauseUnconfirmed, SeverityError, "Unconfirmed", "The cluster is unconfirmed, because another one may use its lake",
 		"If this cluster replaces the original, stop all nodes of the original for good, and run " +
-			"`queen cluster confirm --original-stopped`: the sinks continue. If the original goes on running, as in " +
-			"a drill, run `queen cluster confirm --copy`: all sinks are removed from this cluster. After either " +
-			"answer, retention removes the records that have expired.", "#unconfirmed-cluster"},
+			"`queen cluster confirm --original-stopped`: the sinks continue. If the original goes on running, run " +
+			"`queen cluster confirm --copy`: all sinks are removed from this cluster, and no history can be read. " +
+			"After either answer, retention removes the records that have expired. A drill needs no answer.",
+		"#unconfirmed-cluster"},
 	{CauseNotLoaded, SeverityError, "Not loaded", "A queue of the lost cluster refuses requests until it is loaded",
 		"The nodes try again every few seconds, except in a copy. To give up the queue's history and offsets " +
 			"instead, delete the queue.", "#queue-not-loaded"},
-	{CauseRoster, SeverityWarning, "Roster outdated", "The roster in the bucket cannot be updated",
-		"If all disks were lost now, queues with a history would come back outdated, or not at all. The roster " +
-			"needs the permissions s3:GetObject, s3:PutObject and s3:ListBucket.", "#roster-outdated"},
+	{CauseRoster, SeverityWarning, "Roster outdated", "The roster in the bucket cannot be read or updated",
+		"If all disks were lost now, queues with a history would come back outdated, or not at all. If this " +
+			"cluster began empty, it may lack the queues in the roster. The roster needs the " +
+			"permissions s3:GetObject, s3:PutObject and s3:ListBucket.", "#roster-outdated"},
 	{CauseOriginalLake, SeverityError, "Original's lake", "The settings of a copy name the lake of the original",
 		"The node serves clients, but mirrors nothing. Restart it with another QUEEN_S3_PREFIX or QUEEN_S3_BUCKET, " +
 			"and without the original's QUEEN_S3_GLUE_DATABASE. If the copy needs no lake, restart the node without " +
@@ -361,6 +364,8 @@ var causes = []causeSpec{
 	{CauseQueueOption, severityInfo, "Ineffective option", "An option of a queue does not do what it says",
 		"`queen queue describe` lists all such options of a queue, and `queen queue configure` changes them.",
 		"#ineffective-option"},
+	{CauseHistoryUnprotected, SeverityWarning, "History unprotected",
+		"A queue with a history may not survive the loss of all disks", computedAdvice, "#history-unprotected"},
 	{CauseFutureStart, SeverityWarning, "Future start", "A consumer group starts in the future",
 		"Until its start, the group skips every message and shows no lag. If that is a mistake, move the group with " +
 			"`queen group seek`, and check the time zone of the consumer's subscriptionFrom.",

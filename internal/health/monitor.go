@@ -27,6 +27,7 @@ import (
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
 	"queen/internal/history"
+	"queen/internal/roster"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -78,6 +79,8 @@ type Options struct {
 	Schemas      *schemaregistry.Registry // nil unless this node decodes Kafka values
 	JWKSProblem  func() string            // nil if JWT authentication is off
 
+	WaitsForRoster  bool                     // QUEEN_S3_WAIT_FOR_ROSTER
+	RosterWait      func() roster.Wait       // nil unless this node can read a lake
 	RosterProblem   func() string            // nil unless this node can read a lake
 	HistoryFailures func() []history.Failure // nil unless this node can read a lake
 	History         sinkapi.History          // for the lag of Kafka groups; nil if the sink is off

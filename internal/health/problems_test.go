@@ -140,7 +140,9 @@ func startNodeWith(t *testing.T, sinks func(*testNode) Sinks) *testNode {
 	n.broker = b
 
 	s := sinks(n)
-	n.monitor = New(Options{Broker: b, Sinks: s, Now: n.now, Limits: n.limits, History: &n.history})
+	n.monitor = New(Options{
+		Broker: b, Sinks: s, Now: n.now, Limits: n.limits, History: &n.history, WaitsForRoster: true,
+	})
 	n.console = NewConsole(n.monitor)
 	svc, err := service.New(service.Options{
 		Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader, History: &n.history,

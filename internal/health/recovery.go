@@ -2,8 +2,10 @@ package health
 
 import (
 	"fmt"
+	"slices"
 
 	"queen/broker/state"
+	"queen/internal/roster"
 	"queen/stages/record"
 )
 
@@ -92,11 +94,14 @@ func defaultQueues(st *state.State) (queues []*state.QueueConfig) {
 	return queues
 }
 
-// rosterProblems reports the nodes that cannot update the roster, and the queues that are not loaded from it.
+// rosterProblems reports the nodes that wait for the roster or cannot update it, and the queues that are not
+// loaded from it.
 func rosterProblems(st *state.State, reports []nodeReport) problemSet {
 	problems := problemSet{}
 	for _, r := range reports {
-		if r.Roster != "" {
+		if r.RosterWait.Reason != "" {
+			problems.addToCluster(waitProblem(r.RosterWait), r.Node.ID)
+		} else if r.Roster != "" {
 			p := newProblem(CauseRoster, "Node %d: %s.", r.Node.ID, r.Roster)
 			problems.add(p, record.DefaultTenant, r.Node.ID, "")
 		}
@@ -106,6 +111,69 @@ func rosterProblems(st *state.State, reports []nodeReport) problemSet {
 		if q.Loading != "" {
 			problems.add(newProblem(CauseNotLoaded, "Queue %q: %s.", q.Name, q.Loading), q.Tenant, 0, q.Name)
 		}
+	}
+	return problems
+}
+
+func waitProblem(w roster.Wait) *Problem {
+	p := newProblem(CauseRoster, "%s", w.Reason)
+	p.Severity = SeverityError
+	p.Label = "Waiting for the roster"
+	p.Title = "A node serves no client until it has read the roster"
+	p.Advice = "The node tries again every few seconds. " + roster.WaitAdvice
+	p.Docs = catalogue + "#waiting-for-the-roster"
+	p.subject = w.Reason
+	p.adminDetail = fmt.Sprintf("%.2000s.", w.Reason+" Last error: "+w.Error)
+	return p
+}
+
+// unprotectedProblems reports the queues with a history that might not come back whole after the loss of all disks.
+func unprotectedProblems(st *state.State, reports []nodeReport) problemSet {
+	var queues, tooWide []string
+	_ = st.Read(func(rd *state.Reader) error { // a failed state is reported elsewhere
+		sinks, err := rd.Registrations(record.DefaultTenant) // no other tenant can have a history
+		for _, q := range rd.Queues(record.DefaultTenant) {
+			// The option has no effect without a sink, which CauseQueueOption reports.
+			if !q.HasHistory() || len(sinks.Covering(q.Name, q.SinkOptions().Unpaused())) == 0 {
+				continue
+			}
+			queues = append(queues, q.Name)
+			if rd.PartitionCount(q.ID) > roster.MaxPartitions {
+				tooWide = append(tooWide, q.Name)
+			}
+		}
+		return err
+	})
+
+	// One node is enough to accept the first push, even if that node runs no sink.
+	var nodes []int
+	for _, r := range reports {
+		if r.Node.Role != RoleUnreachable && !r.WaitsForRoster {
+			nodes = append(nodes, r.Node.ID)
+		}
+	}
+
+	problems := problemSet{}
+	if len(nodes) > 0 {
+		p := newProblem(CauseHistoryUnprotected, "QUEEN_S3_WAIT_FOR_ROSTER is off. If all disks are lost, and the "+
+			"bucket does not answer within 5 s of the next start, clients create the queue again at offset 0.")
+		p.Advice = "Check that the access key has s3:ListBucket. Then restart one node after the other with " +
+			"QUEEN_S3_WAIT_FOR_ROSTER=true. A node without a sink also needs the sink's settings."
+		p.Nodes = slices.Sorted(slices.Values(nodes))
+		p.subject = "setting"
+		for _, name := range queues {
+			problems.add(p, record.DefaultTenant, 0, name)
+		}
+	}
+
+	p := newProblem(CauseHistoryUnprotected, "The queue has more than %d partitions. If all disks are lost, only "+
+		"its options come back from the lake: its offsets and its history begin again.", roster.MaxPartitions)
+	p.Advice = "Take backups, which bring back the history of any queue. To end this warning, move the producers " +
+		"to queues with fewer partitions, and give up this history with " +
+		"`queen queue configure QUEUE sinkHistoryDays=`. The lake keeps the records."
+	p.subject = "partitions"
+	for _, name := range tooWide {
+		problems.add(p, record.DefaultTenant, 0, name)
 	}
 	return problems
 }

@@ -15,6 +15,7 @@ import (
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
 	"queen/internal/history"
+	"queen/internal/roster"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -51,6 +52,9 @@ type nodeReport struct {
 	History      []history.Failure
 	Roster       string // why the node cannot update the roster
 	JWKS         string // why the node has never fetched the identity provider's keys
+	// WaitsForRoster is the setting QUEEN_S3_WAIT_FOR_ROSTER, and RosterWait says why the node waits now.
+	WaitsForRoster bool
+	RosterWait     roster.Wait `json:",omitzero"`
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
 	// CannotVote and LargePacketsLost are as in raftnode.Status.
@@ -144,6 +148,10 @@ func (mon *Monitor) report(all bool) nodeReport {
 
 	r.Settings = mon.opts.Settings
 	r.Hidden = mon.hidden.findings()
+	r.WaitsForRoster = mon.opts.WaitsForRoster
+	if mon.opts.RosterWait != nil {
+		r.RosterWait = mon.opts.RosterWait()
+	}
 	if mon.opts.RosterProblem != nil {
 		r.Roster = mon.opts.RosterProblem()
 	}

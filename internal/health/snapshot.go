@@ -82,7 +82,7 @@ func (mon *Monitor) takeSnapshot() *Snapshot {
 	s.addProblems(clockProblems)
 	stale := s.noLeader
 	if stale == nil {
-		stale = cmp.Or(mon.startProblem(), check.staleProblem(now, catchUpErr))
+		stale = cmp.Or(mon.startProblem(reports), check.staleProblem(now, catchUpErr))
 		s.addNodeProblem(stale, members.NodeID)
 	}
 
@@ -103,6 +103,7 @@ func (mon *Monitor) takeSnapshot() *Snapshot {
 	s.addProblems(undecodedProblems(reports))
 	s.addProblems(historyProblems(reports))
 	s.addProblems(rosterProblems(mon.opts.Broker.State(), reports))
+	s.addProblems(unprotectedProblems(mon.opts.Broker.State(), reports))
 	s.addProblems(mon.limits.Load().problems())
 	s.addQueueProblems(
 		slices.Concat(mon.consumers.problems(), mon.columnProblems(check), hiddenProblems(reports)))
@@ -131,9 +132,11 @@ func (mon *Monitor) catchUp() error {
 	return nil
 }
 
-// startProblem returns a problem if this node does not accept requests yet, and otherwise nil.
-func (mon *Monitor) startProblem() *Problem {
-	if mon.opts.Ready == nil {
+// startProblem returns a problem if this node does not accept requests yet, and otherwise nil. It leaves a node
+// that waits for the roster to rosterProblems.
+func (mon *Monitor) startProblem(reports []nodeReport) *Problem {
+	isWaiting := func(r nodeReport) bool { return r.Node.Self && r.RosterWait.Reason != "" }
+	if mon.opts.Ready == nil || slices.ContainsFunc(reports, isWaiting) {
 		return nil
 	}
 	select {

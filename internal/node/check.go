@@ -155,6 +155,9 @@ func checkSink(ctx context.Context, c config.Config, invalid config.Errors) []Ch
 	if !results[0].OK {
 		return results
 	}
+	if s.WaitForRoster {
+		results = append(results, checkRoster(ctx, s))
+	}
 
 	decidesLake := []string{"QUEEN_S3_QUEUES", "QUEEN_RAFT_PEERS", "QUEEN_RAFT_JOIN"}
 	if invalid.Concern(func(setting string) bool { return slices.Contains(decidesLake, setting) }) {
@@ -213,6 +216,18 @@ func checkOptions(s *config.Sink) s3client.Options {
 	opts.Attempts = 1
 	opts.ResponseTimeout = bucketCheckTimeout
 	return opts
+}
+
+// checkRoster fails if an empty cluster would wait for the roster.
+func checkRoster(ctx context.Context, s *config.Sink) CheckResult {
+	const name = "roster"
+	client, err := s3client.New(checkOptions(s))
+	if err != nil {
+		return resultOf(name, "", err)
+	}
+	defer client.Close()
+	return resultOf(name, "the bucket can be listed, and the roster can be read or does not exist",
+		roster.CheckAccess(ctx, client, s))
 }
 
 // checkLake tells whether the sink would refuse to mirror a queue, because the lake has windows that

@@ -82,7 +82,8 @@ func (f *healthFixture) await(skip time.Duration, want string) (overview console
 		}
 
 		overview.Problems = slices.DeleteFunc(overview.Problems, func(p health.Problem) bool {
-			return p.Cause == health.CauseDiskLow // depends on the machine
+			// The first depends on the machine. The second comes with the default settings: see roster_wait_test.go.
+			return p.Cause == health.CauseDiskLow || p.Cause == health.CauseHistoryUnprotected
 		})
 		var problems []string
 		for _, p := range overview.Problems {

@@ -172,7 +172,7 @@ func New(o Options) (*Node, error) {
 }
 
 // Open binds the port, opens the broker, starts the sink and begins serving. It returns once the
-// node accepts requests. After an error, nothing stays open.
+// node accepts requests, or waits for its peers or the roster. After an error, nothing stays open.
 func (n *Node) Open(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return errors.Join(err, n.Close(ctx))
@@ -256,10 +256,12 @@ func (n *Node) open(ctx context.Context) (err error) {
 	}
 
 	if n.opts.Config.Cluster != nil {
-		n.serving.Go(n.registerSinksInCluster)
+		n.serving.Go(n.retryUntilReady)
 	} else if err := n.registerSinks(ctx); err != nil {
 		return err
-	} else if err := n.becomeReady(ctx); err != nil {
+	} else if err := n.becomeReady(ctx); errors.Is(err, roster.ErrWaiting) {
+		n.serving.Go(n.retryUntilReady) // meanwhile, /health and the status say why
+	} else if err != nil {
 		return err
 	}
 
@@ -341,6 +343,7 @@ func (n *Node) newHandler(svc *service.Service, security api.Security) (*api.Han
 		Members: n.broker.Node(),
 		Backup:  n.broker.Backup,
 		Version: Version,
+		Waiting: n.describeRosterWait,
 	}
 	sinks := admin.Options{Broker: n.broker, Unregister: n.unregisterSink, Confirm: n.confirm}
 	if n.sink != nil {
@@ -384,6 +387,8 @@ func (n *Node) newMonitor() *health.Monitor {
 	}
 	if n.roster != nil {
 		o.RosterProblem = n.roster.Problem
+		o.RosterWait = n.roster.Waiting
+		o.WaitsForRoster = n.opts.Config.Sink.WaitForRoster
 	}
 	if c := n.opts.Config.Cluster; c != nil {
 		o.Peers = c.Peers

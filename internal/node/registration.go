@@ -14,6 +14,7 @@ import (
 	"queen/commit"
 	"queen/internal/base/logline"
 	"queen/internal/base/retry"
+	"queen/internal/roster"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -91,9 +92,9 @@ func (n *Node) confirm(ctx context.Context, answer protocol.Answer) (protocol.Co
 	return resp, err
 }
 
-// registerSinksInCluster calls registerSinks once the node has replayed its log, and retries until
-// it succeeds or the node stops.
-func (n *Node) registerSinksInCluster() {
+// retryUntilReady calls registerSinks and becomeReady once the node has replayed its log, and retries
+// until they succeed or the node stops.
+func (n *Node) retryUntilReady() {
 	ctx, cancel := n.untilStopping()
 	defer cancel()
 	select {
@@ -117,6 +118,7 @@ func (n *Node) registerSinksInCluster() {
 		case errors.Is(err, state.ErrTooManyNames):
 			n.opts.Fatal(err)
 			return
+		case errors.Is(err, roster.ErrWaiting): // the roster logs why
 		case attempt%30 == 5: // the first attempts may meet an election
 			log.Warn().Err(err).Msg("not ready until the sink and the default retention are registered, retrying")
 		}

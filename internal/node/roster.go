@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"queen/internal/base/logline"
@@ -28,7 +29,23 @@ func (n *Node) loadRoster(ctx context.Context) error {
 	if n.roster == nil {
 		return nil
 	}
-	return n.roster.Load(ctx)
+	err := n.roster.Load(ctx)
+	if errors.Is(err, roster.ErrOtherLake) {
+		// An earlier start may have registered a mistyped bucket or endpoint, which only a running sink corrects.
+		n.sink.start()
+	}
+	return err
+}
+
+// describeRosterWait implements api.Options.Waiting.
+func (n *Node) describeRosterWait() string {
+	if n.roster == nil {
+		return ""
+	}
+	if w := n.roster.Waiting(); w.Reason != "" {
+		return w.Reason + " " + roster.WaitAdvice
+	}
+	return ""
 }
 
 // keepRoster keeps the roster up to date until the node stops.

@@ -1,0 +1,81 @@
+package kafka
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"queen/test/harness"
+)
+
+// Without the setting, the clients create the topic again, and the new records get the offsets 0 and 1.
+func TestClientsWaitWithTheBrokerForAStoreThatIsLate(t *testing.T) {
+	store := harness.StartGateway(t, t.TempDir(), "lake")
+	addr, env := listener(t, harness.SinkEnv(store.URL, "lake").With("QUEEN_S3_WAIT_FOR_ROSTER", "true",
+		"QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "0"))
+	b := harness.StartBroker(t, t.TempDir(), env)
+	librdkafka.run(t, nil, "create", "orders", "1", bootstrap(addr))
+	queen(t, "queue", "configure", "orders", "sinkHistoryDays=1", "--broker", b.URL)
+
+	var acknowledged, received deliveries
+	var count atomic.Int64 // with repetitions
+	member := startGroup(t, java, addr, func(line string) {
+		count.Add(1)
+		received.add(line)
+	})
+	var producers []*process
+	for _, c := range []client{java, librdkafka} {
+		producers = append(producers, c.follow(t, acknowledged.add, "produce", "orders", bootstrap(addr),
+			"enable.idempotence=true", "reconnect.backoff.max.ms=1000"))
+	}
+	send := func(first int) {
+		for i, p := range producers {
+			p.send([]string{record(0, first+i, nil, []byte(order(first+i)))})
+		}
+	}
+
+	send(0)
+	received.waitFor(t, 2)
+	waitForLake(t, store.Lake("lake"), "orders", 2)
+	const program = `import sys, zstandard; print(zstandard.open(sys.argv[1]).read().decode())`
+	readRoster := client{name: "roster", command: []string{binaries(t).Python, "-c", program}}
+	harness.Eventually(t, time.Minute, func() (bool, string) {
+		path := filepath.Join(store.Lake("lake"), "queen/_queen/roster/default.json.zst")
+		if _, err := os.Stat(path); err != nil {
+			return false, err.Error()
+		}
+		text := fmt.Sprint(readRoster.run(t, nil, path))
+		return strings.Contains(text, `"java":{"0":2}`), text
+	})
+
+	b.Kill()
+	store.Signal(syscall.SIGSTOP)
+	b = harness.LaunchBroker(t, t.TempDir(), env)
+	send(2)
+	time.Sleep(15 * time.Second) // the clients get 10 s more than a broker without the setting waits
+	if status, body, _ := b.Do(http.MethodGet, "/health", nil); !bytes.Contains(body, []byte("waits for the roster")) {
+		t.Errorf("/health: %d %s", status, body)
+	}
+	store.Signal(syscall.SIGCONT)
+
+	records := acknowledged.waitFor(t, 4)
+	got := received.waitFor(t, 4)
+	for _, p := range append(producers, member) {
+		p.finish(t)
+	}
+	slices.Sort(records)
+	slices.Sort(got)
+	mustMatch(t, "the group read", got, records)
+	if n := count.Load(); n != 4 {
+		t.Errorf("the group got %d records, want each of the 4 once", n)
+	}
+	consumerGroups.mustPrint(t, addr, 1, `java orders 0 \d{10,} \d{10,} 0 .*`, "--describe", "--all-groups")
+}
