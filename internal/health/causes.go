@@ -364,7 +364,7 @@ var causes = []causeSpec{
 	{CauseQueueOption, severityInfo, "Ineffective option", "An option of a queue does not do what it says",
 		"`queen queue describe` lists all such options of a queue, and `queen queue configure` changes them.",
 		"#ineffective-option"},
-	{CauseHistoryUnprotected, SeverityWarning, "History unprotected",
+	{CauseHistoryUnprotected, severityInfo, "History unprotected",
 		"A queue with a history may not survive the loss of all disks", computedAdvice, "#history-unprotected"},
 	{CauseFutureStart, SeverityWarning, "Future start", "A consumer group starts in the future",
 		"Until its start, the group skips every message and shows no lag. If that is a mistake, move the group with " +

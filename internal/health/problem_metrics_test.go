@@ -206,12 +206,8 @@ func TestEveryCauseHasAnAlert(t *testing.T) {
 	}
 
 	for _, spec := range causes {
-		problems := []Problem{*newProblem(spec.cause, "")}
-		if spec.severity == SeverityError { // some errors begin as warnings
-			problems = append(problems, Problem{Cause: spec.cause, Severity: SeverityWarning})
-		}
-
-		for _, p := range problems {
+		for _, severity := range []Severity{SeverityError, SeverityWarning} { // some causes have both
+			p := Problem{Cause: spec.cause, Severity: severity}
 			labels := map[string]string{"cause": string(p.Cause), "severity": string(p.metricSeverity())}
 			var isRecorded, isSelected, hasOwn bool
 			for _, r := range rules {

@@ -90,7 +90,7 @@ func (k *Keeper) describe(ctx context.Context, name string) ([]byte, error) {
 			Groups:      map[string]map[int32]int64{},
 		}
 		e.History, e.K, isCovered, err = rd.HistoryIn(q, k.opts.Sink.Name)
-		e.OptionsOnly = rd.PartitionCount(q.ID) > maxPartitions
+		e.OptionsOnly = rd.PartitionCount(q.ID) > MaxPartitions
 		for i := 0; i < rd.PartitionCount(q.ID) && !e.OptionsOnly; i++ {
 			p := rd.PartitionAt(q.ID, i)
 			e.Partitions = append(e.Partitions, partition{Name: p.Name, Created: p.Created, Next: p.Next, Gaps: p.Gaps})

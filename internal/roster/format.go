@@ -26,14 +26,16 @@ const format = 1
 // The limits of a roster. Anyone who can write to the bucket can forge one, so they also bound the memory
 // that decoding takes.
 const (
-	maxBytes      = 32 << 20 // with or without compression
-	maxValues     = 2 << 20  // JSON values; a partition takes three, and an offset takes one
-	maxQueues     = 10_000
-	maxPartitions = kafkastore.MaxPartitions // of one queue
-	maxNameBytes  = 100                      // of a cluster
-	maxTextBytes  = 64 << 10                 // of a queue's namespace, task and Kafka configs together
-	maxWindow     = 1 << 40
+	maxBytes     = 32 << 20 // with or without compression
+	maxValues    = 2 << 20  // JSON values; a partition takes three, and an offset takes one
+	maxQueues    = 10_000
+	maxNameBytes = 100      // of a cluster
+	maxTextBytes = 64 << 10 // of a queue's namespace, task and Kafka configs together
+	maxWindow    = 1 << 40
 )
+
+// MaxPartitions is how many partitions a queue may have. Of a queue with more, the roster keeps only the options.
+const MaxPartitions = kafkastore.MaxPartitions
 
 // Key returns the object key of a sink's roster.
 func Key(prefix, sink string) string { return prefix + "/_queen/roster/" + sink + ".json.zst" }
@@ -60,7 +62,7 @@ type entry struct {
 	Options    map[string]json.RawMessage `json:"options"`
 	Topic      topic                      `json:"topic,omitzero"`
 	ByNameOnly bool                       `json:"byNameOnly,omitempty"`
-	// OptionsOnly means that the queue has more than maxPartitions. The fields below are then empty.
+	// OptionsOnly means that the queue has more than MaxPartitions. The fields below are then empty.
 	OptionsOnly bool `json:"optionsOnly,omitempty"`
 
 	K           uint64                     `json:"k"` // the last committed window
@@ -172,8 +174,8 @@ func (e *entry) validate(queue string) error {
 	switch {
 	case e.Created <= 0 || e.Created > e.At || e.Since <= 0 || e.Since > e.At || !isOffset(e.FirstOffset):
 		return errors.New("a time or the first offset is out of range")
-	case len(e.Partitions) > maxPartitions || e.Topic.Partitions > maxPartitions:
-		return fmt.Errorf("there are more than %d partitions", maxPartitions)
+	case len(e.Partitions) > MaxPartitions || e.Topic.Partitions > MaxPartitions:
+		return fmt.Errorf("there are more than %d partitions", MaxPartitions)
 	case len(e.Groups) > 2*kafkastore.MaxSubscriptions: // concurrent commits can exceed that limit
 		return errors.New("there are too many groups")
 	case len(e.Namespace)+len(e.Task)+len(e.Topic.Configs) > maxTextBytes:
@@ -196,7 +198,7 @@ func (e *entry) validate(queue string) error {
 	}
 	for group, offsets := range e.Groups {
 		for number := range offsets {
-			if !kafkastore.IsGroupName(group) || number < 0 || number >= maxPartitions {
+			if !kafkastore.IsGroupName(group) || number < 0 || number >= MaxPartitions {
 				return fmt.Errorf("group %.80q is invalid", group)
 			}
 		}

@@ -8,9 +8,6 @@ import (
 	"queen/upload/s3client"
 )
 
-// MaxPartitions is how many partitions a queue may have. Of a queue with more, the roster keeps only the options.
-const MaxPartitions = maxPartitions
-
 // CountQueues returns how many queues the roster of a sink lists, or 0 if there is no roster. It needs no broker.
 func CountQueues(ctx context.Context, client *s3client.Client, sink *config.Sink) (int, error) {
 	k := Keeper{opts: Options{Sink: sink, Client: client}}

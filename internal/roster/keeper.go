@@ -146,18 +146,25 @@ func (v view) knows(cluster string) bool {
 // error means that the log has failed, unless it is ErrWaiting (wait.go).
 func (k *Keeper) Load(ctx context.Context) error {
 	v, err := k.view()
-	if err == nil && k.mustWait(v) {
-		return k.loadOrWait(ctx, v)
-	}
-	k.stopWaiting()
-	if err != nil || (!v.isEmpty && !v.recovery.Unconfirmed()) {
+	if err != nil {
 		return err
 	}
+	if !k.mustWait(v) {
+		k.stopWaiting()
+	}
+	if !v.isEmpty && !v.recovery.Unconfirmed() {
+		return nil
+	}
+
 	if v.recovery.Began == 0 {
 		if err := k.record(ctx, v, command.RosterSought, []string{v.self}); err != nil {
 			return err
 		}
 	}
+	if k.mustWait(v) {
+		return k.loadOrWait(ctx, v)
+	}
+
 	stored := k.readBriefly(ctx, v)
 	if stored == nil {
 		return ctx.Err()

@@ -132,7 +132,7 @@ func (l *queueLoader) prepare(ctx context.Context, r *roster) (err error) {
 	}
 	if e.OptionsOnly {
 		l.command.Note = fmt.Sprintf("it had more than %d partitions, so its offsets and history begin again",
-			maxPartitions)
+			MaxPartitions)
 	} else if err := l.readLake(ctx); err != nil {
 		return err
 	}
@@ -280,7 +280,7 @@ func (l *queueLoader) readCheckpoint(ctx context.Context, k uint64, end *lakeEnd
 	positions := map[string]lake.Position{}
 	key := upload.CheckpointKey(l.opts.Sink.Prefix, record.DefaultTenant, l.name, k)
 	at, err := lake.ReadCheckpoint(ctx, lake.Bucket{Client: l.opts.Client}, key, k, func(p lake.Position) error {
-		if len(positions) == maxPartitions || service.CheckNames(l.name, p.Name) != nil {
+		if len(positions) == MaxPartitions || service.CheckNames(l.name, p.Name) != nil {
 			return lake.Damagef(key, "lists too many partitions, or an invalid one")
 		}
 		positions[p.Name] = p
