@@ -125,7 +125,9 @@ func (k *Keeper) view() (v view, _ error) {
 		cfg := k.opts.Sink
 		registered, err := rd.Registrations(record.DefaultTenant)
 		sink, _ := registered.Find(cfg.Name)
-		if sink.Accepts(cfg.Name, sinkapi.NewLocation(cfg.Endpoint, cfg.Bucket, cfg.Prefix)) {
+		own := sinkapi.NewLocation(cfg.Endpoint, cfg.Bucket, cfg.Prefix)
+		// A sink checks a new endpoint only after the confirmation. Until then the cluster only reads, so any will do.
+		if sink.Accepts(cfg.Name, own) || (v.recovery.Unconfirmed() && sink.Lake == own.Lake) {
 			v.lake = sink.Location()
 		}
 		return err

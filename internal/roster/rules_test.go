@@ -407,9 +407,12 @@ func TestConfirmationWaitsUntilTheOriginalHasStoppedWriting(t *testing.T) {
 		"recovered cluster":            {isRecovered: true, isRefused: true},
 		"roster found after the write": {beginsDenied: true, meanwhile: restart, isRefused: true},
 		"restart":                      {meanwhile: restart, isRefused: true},
-		"recovery after the write":     {meanwhile: func(next *cluster) { next.start(true) }},
-		"denied roster":                {meanwhile: func(next *cluster) { next.store.Script(denied) }},
-		"damaged roster":               {meanwhile: func(next *cluster) { next.store.Put(next.key(), []byte("x")) }},
+		"another endpoint": {isRefused: true, meanwhile: func(next *cluster) {
+			next.opts.Sink.Endpoint = "http://other.test"
+		}},
+		"recovery after the write": {meanwhile: func(next *cluster) { next.start(true) }},
+		"denied roster":            {meanwhile: func(next *cluster) { next.store.Script(denied) }},
+		"damaged roster":           {meanwhile: func(next *cluster) { next.store.Put(next.key(), []byte("x")) }},
 		"roster from the future": {meanwhile: func(next *cluster) {
 			next.editRoster(func(r *roster, _ *entry) { r.At += 11_000_000 })
 		}},

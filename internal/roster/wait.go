@@ -58,15 +58,27 @@ func (k *Keeper) loadOrWait(ctx context.Context, v view) error {
 	case err != nil:
 		k.startWaiting(waitReason(err), err)
 		return ErrWaiting
-	case v.lake.Lake == "" && len(stored.Queues) > 0:
+	case v.lake.Lake == "" && len(stored.Queues) > 0 && k.mayBind(v):
 		k.startWaiting("its settings name another lake than the cluster has registered. Check QUEEN_S3_ENDPOINT, "+
 			"QUEEN_S3_BUCKET and QUEEN_S3_PREFIX on every node", fmt.Errorf("%s cannot be loaded yet", k.key()))
 		return ErrOtherLake
-	case v.lake.Lake != "":
+	}
+
+	k.stopWaiting()
+	if stored.Format == 0 { // after the loss of all disks, this line reveals a mistyped prefix or sink name
+		k.opts.Log.Info().Str("bucket", k.opts.Sink.Bucket).Str("key", k.key()).
+			Msg("there is no roster, so no queue continues from the lake")
+	}
+	if v.lake.Lake != "" {
 		_, err = k.adopt(ctx, stored)
 	}
-	k.stopWaiting()
 	return err
+}
+
+// mayBind reports whether the sink can be bound to the lake in its settings without an operator's command. Such a
+// command needs a ready node, so the node must not wait for it.
+func (k *Keeper) mayBind(v view) bool {
+	return v.recovery.CheckConfirmed() == nil && v.recovery.CheckRegistration(k.opts.Sink.Spec()) == nil
 }
 
 // readOnce does not retry, so that its error is that of the store, and not the end of the timeout.
