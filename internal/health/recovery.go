@@ -115,6 +115,19 @@ func rosterProblems(st *state.State, reports []nodeReport) problemSet {
 	return problems
 }
 
+// rosterReaders returns the value of Snapshot.RosterReaders.
+func rosterReaders(st *state.State, reports []nodeReport) (nodes []int) {
+	if !slices.ContainsFunc(defaultQueues(st), (*state.QueueConfig).HasHistory) {
+		return nil
+	}
+	for _, r := range reports {
+		if r.ReadsRoster {
+			nodes = append(nodes, r.Node.ID)
+		}
+	}
+	return nodes
+}
+
 func waitProblem(w roster.Wait) *Problem {
 	p := newProblem(CauseRoster, "%s", w.Reason)
 	p.Severity = SeverityError

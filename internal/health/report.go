@@ -52,6 +52,7 @@ type nodeReport struct {
 	History      []history.Failure
 	Roster       string // why the node cannot update the roster
 	JWKS         string // why the node has never fetched the identity provider's keys
+	ReadsRoster  bool   // the node has the settings of the default tenant's lake
 	// WaitsForRoster is the setting QUEEN_S3_WAIT_FOR_ROSTER, and RosterWait says why the node waits now.
 	WaitsForRoster bool
 	RosterWait     roster.Wait `json:",omitzero"`
@@ -153,6 +154,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 		r.RosterWait = mon.opts.RosterWait()
 	}
 	if mon.opts.RosterProblem != nil {
+		r.ReadsRoster = true
 		r.Roster = mon.opts.RosterProblem()
 	}
 	if mon.opts.HistoryFailures != nil {

@@ -49,6 +49,7 @@ type Snapshot struct {
 	CheckedAt record.Micros // when the lakes were checked against the log, on the log clock
 
 	QueueProblems map[QueueKey][]Problem // the problems of each queue's consumers and columns
+	RosterReaders []int                  // the IDs of the nodes that can read the roster, if a queue has a history
 }
 
 // Snapshot returns a recent snapshot. It may wait up to peerTimeout for the other nodes.
@@ -107,6 +108,7 @@ func (mon *Monitor) takeSnapshot() *Snapshot {
 	s.addProblems(mon.limits.Load().problems())
 	s.addQueueProblems(
 		slices.Concat(mon.consumers.problems(), mon.columnProblems(check), hiddenProblems(reports)))
+	s.RosterReaders = rosterReaders(mon.opts.Broker.State(), reports)
 	s.taken = mon.opts.Now()
 	return s
 }

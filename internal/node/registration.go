@@ -80,8 +80,8 @@ func (n *Node) registerOwnSink(ctx context.Context) error {
 // confirm implements admin.Options.Confirm. A copy has lost all registrations, so confirm registers this
 // node's sink again. The sink would do that a second later, but skip the pushes of that second.
 func (n *Node) confirm(ctx context.Context, answer protocol.Answer) (protocol.ConfirmResponse, error) {
-	if n.roster != nil && answer == protocol.AnswerOriginalStopped {
-		if err := n.roster.Identify(ctx); err != nil {
+	if answer == protocol.AnswerOriginalStopped {
+		if err := n.identifyOriginal(ctx); err != nil {
 			return protocol.ConfirmResponse{}, err
 		}
 	}

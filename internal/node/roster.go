@@ -7,6 +7,7 @@ import (
 
 	"queen/internal/base/logline"
 	"queen/internal/roster"
+	"queen/internal/sinkstate"
 )
 
 // openRoster prepares the roster of the default tenant's lake, if this node's settings name one.
@@ -35,6 +36,22 @@ func (n *Node) loadRoster(ctx context.Context) error {
 		n.sink.start()
 	}
 	return err
+}
+
+// identifyOriginal returns a sinkstate.Refusal if the original seems to be running. A node without a sink cannot
+// read the roster, so it leaves the confirmation to a node that can, if there is one.
+func (n *Node) identifyOriginal(ctx context.Context) error {
+	if n.roster != nil {
+		return n.roster.Identify(ctx)
+	}
+	if !n.broker.State().Recovery().Unconfirmed() {
+		return nil
+	}
+	if readers := n.monitor.Snapshot().RosterReaders; len(readers) > 0 {
+		return sinkstate.Refusef("nothing was changed, because this node has no sink, and cannot check whether the "+
+			"original still runs: send the command to node %d with --broker", readers[0])
+	}
+	return nil
 }
 
 // describeRosterWait implements api.Options.Waiting.

@@ -236,6 +236,52 @@ func TestWaitForRosterLetsARestoredCopyTryAnotherPrefix(t *testing.T) {
 	f.confirm(200, protocol.AnswerCopy)
 }
 
+// Only a confirmed cluster can register an endpoint, and only a ready node can be confirmed.
+func TestWaitForRosterEndsIfAnUnconfirmedClusterUsesAnotherEndpoint(t *testing.T) {
+	f := newLostCluster(t)
+	f.startEmpty()
+	f.start(waitOn, "QUEEN_S3_ENDPOINT="+strings.Replace(f.endpoint, "127.0.0.1", "localhost", 1))
+	f.expectContinued()
+	f.confirm(200, protocol.AnswerOriginalStopped)
+	f.await(0, "")
+}
+
+func TestWaitForRosterEndsInACopyThatMayNotUseTheLake(t *testing.T) {
+	f := newLostCluster(t)
+	f.startEmpty()
+	f.confirm(200, protocol.AnswerCopy)
+	f.call(200, "DELETE", "/api/v1/resources/queues/orders", "")
+	f.restart(f.settings...)
+	awaitReady(t, f.node)
+}
+
+func TestWaitForRosterLogsThatThereIsNone(t *testing.T) {
+	logs := newLostCluster(t).startEmptyWith("QUEEN_S3_PREFIX=queem")
+	if text := logs.String(); !strings.Contains(text, "there is no roster") || !strings.Contains(text, "queem/_queen/") {
+		t.Errorf("the log does not name the roster:\n%s", text)
+	}
+}
+
+func TestNodeWithoutASinkLeavesTheConfirmationToANodeThatReadsTheRoster(t *testing.T) {
+	rounds.Slow(t)
+	f := newLostCluster(t)
+	nodes := f.startThree(waitOn, waitOn, "QUEEN_S3_EMBEDDED=false")
+	for _, n := range nodes {
+		awaitReady(t, n)
+	}
+
+	f.node = nodes[2]
+	waitUntil(t, "node 3 has the queue", func() bool { return len(problemsOf(t, f.node, health.CauseUnconfirmed)) > 0 })
+	if got := f.confirm(400, protocol.AnswerOriginalStopped); !strings.Contains(got, "send the command to node 1") {
+		t.Errorf("the refusal names no node: %s", got)
+	}
+	f.node = nodes[0]
+	f.confirm(200, protocol.AnswerOriginalStopped)
+	f.node = nodes[2]
+	waitUntil(t, "node 3 is confirmed", func() bool { return !f.node.broker.State().Recovery().Unconfirmed() })
+	f.confirm(200, protocol.AnswerOriginalStopped)
+}
+
 func TestWaitForRosterNeedsALake(t *testing.T) {
 	t.Parallel()
 	n, _ := openNode(t, t.TempDir(), waitOn) // all settings of the sink are ignored
