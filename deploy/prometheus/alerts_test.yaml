@@ -215,93 +215,113 @@ tests:
       - {alertname: QueenError, eval_time: 35m, exp_alerts: []}
       - {alertname: QueenLakeFallingBehind, eval_time: 35m, exp_alerts: []}
 
-  - name: lag is critical after 30 minutes of its own, across leaders
+  - name: lag is critical after 30 minutes, although other causes replace it and a node restarts
+    interval: 1m
+    input_series:
+      - series: queen_problem{job="queen", instance="n1", cause="lag", severity="warning"}
+        values: 1x9 stale _x2 1x9 stale
+      - series: queen_problem{job="queen", instance="n1", cause="bucket_error", severity="error"}
+        values: _x10 1 stale
+      - series: queen_problem{job="queen", instance="n1", cause="slow_link", severity="warning"}
+        values: _x24 1x16 stale
+      - series: queen_sink_overdue_queues{job="queen", instance="n1", sink="default"}
+        values: 1x19 stale
+      - series: queen_sink_overdue_queues{job="queen", instance="n2", sink="default"}
+        values: 1x40 0x10
+      - series: queen_sink_lag_seconds{job="queen", instance="n2", sink="default"}
+        values: 700+60x40 0x10
+    alert_rule_test:
+      - {alertname: QueenLakeFallingBehind, eval_time: 29m45s, exp_alerts: []}
+      - alertname: QueenLakeFallingBehind
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: critical, cause: lag, job: queen}
+            exp_annotations:
+              summary: The lake has been falling behind for 30 minutes.
+              description: Run queen status for the details and the advice. See also queen docs reference/status.
+      - {alertname: QueenLakeFallingBehind, eval_time: 42m, exp_alerts: []}
+
+  # In queen-old, queues that are not mirrored receive more records than the sink writes. In queen-dense, the records
+  # of the backlog were pushed faster than the sink writes them, so the oldest one gets older.
+  - name: a backfill is critical only if it does not catch up
+    interval: 1m
+    input_series:
+      - series: queen_sink_overdue_queues{job="queen-old", instance="n1", sink="default"}
+        values: 1x60
+      - series: queen_sink_lag_seconds{job="queen-old", instance="n1", sink="default"}
+        values: 90000-600x60
+      - series: queen_s3_records_written_total{job="queen-old", instance="n1", queue="orders"}
+        values: 0+50x60
+      - series: queen_messages_pushed_total{job="queen-old", instance="n1"}
+        values: 0+100x60
+      - series: queen_sink_overdue_queues{job="queen-dense", instance="n1", sink="default"}
+        values: 1x60
+      - series: queen_sink_lag_seconds{job="queen-dense", instance="n1", sink="default"}
+        values: 700+30x60
+      - series: queen_s3_records_written_total{job="queen-dense", instance="n1", queue="orders"}
+        values: 0+200x60
+      - series: queen_messages_pushed_total{job="queen-dense", instance="n1"}
+        values: 0+100x60
+      - series: queen_sink_overdue_queues{job="queen-overloaded", instance="n1", sink="default"}
+        values: 1x60
+      - series: queen_sink_lag_seconds{job="queen-overloaded", instance="n1", sink="default"}
+        values: 700+6x60
+      - series: queen_s3_records_written_total{job="queen-overloaded", instance="n1", queue="orders"}
+        values: 0+90x60
+      - series: queen_messages_pushed_total{job="queen-overloaded", instance="n1"}
+        values: 0+100x60
+    alert_rule_test:
+      - alertname: QueenLakeFallingBehind
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: critical, cause: lag, job: queen-overloaded}
+            exp_annotations:
+              summary: The lake has been falling behind for 30 minutes.
+              description: Run queen status for the details and the advice. See also queen docs reference/status.
+
+  - name: neither the windows of a busy queue nor the backfill of another tenant hide an overloaded sink
+    interval: 1m
+    input_series:
+      - series: queen_sink_overdue_queues{job="queen", instance="n1", sink="default"}
+        values: 1x60
+      - series: queen_sink_lag_seconds{job="queen", instance="n1", sink="default"}
+        values: 700+30x60
+      - series: queen_s3_records_written_total{job="queen", instance="n1", queue="orders"}
+        values: 0x4 300000x4 600000x4 900000x4 1200000x4 1500000x4 1800000x4 2100000x4 2400000x4 2700000x4 3000000x4 3300000x4 3600000x4
+      - series: queen_messages_pushed_total{job="queen", instance="n1"}
+        values: 0+60600x60
+      - series: queen_sink_overdue_queues{job="queen-b", tenant="b", instance="n1", sink="default"}
+        values: 1x60
+      - series: queen_sink_lag_seconds{job="queen-b", tenant="b", instance="n1", sink="default"}
+        values: 700+30x60
+      - series: queen_s3_records_written_total{job="queen-b", tenant="b", instance="n1", queue="orders"}
+        values: 0+50x60
+      - series: queen_s3_records_written_total{job="queen-b", instance="n1", queue="orders"}
+        values: 0+9000x60
+      - series: queen_messages_pushed_total{job="queen-b", instance="n1"}
+        values: 0+100x60
+    alert_rule_test:
+      - alertname: QueenLakeFallingBehind
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: critical, cause: lag, job: queen}
+            exp_annotations:
+              summary: The lake has been falling behind for 30 minutes.
+              description: Run queen status for the details and the advice. See also queen docs reference/status.
+          - exp_labels: {severity: critical, cause: lag, job: queen-b, tenant: b}
+            exp_annotations:
+              summary: The lake of tenant b has been falling behind for 30 minutes.
+              description: Run queen status for the details and the advice. See also queen docs reference/status.
+
+  # A restart of Prometheus writes no staleness marker.
+  - name: a short error before a restart of Prometheus does not alert
     interval: 15s
     input_series:
-      - series: queen_problem{job="queen", instance="n1", cause="node_down", severity="warning"}
-        values: 1x39 stale
-      - series: queen_problem{job="queen", instance="n1", cause="lag", severity="warning"}
-        values: _x40 1x39 stale
-      - series: queen_problem{job="queen", instance="n2", cause="lag", severity="warning"}
-        values: _x83 1x100 stale
+      - series: queen_problem{job="queen", instance="n1", cause="bucket_unreachable", severity="error"}
+        values: 1 1
     alert_rule_test:
-      - alertname: QueenWarning
-        eval_time: 25m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: queen, cause: lag}
-            exp_annotations:
-              summary: The status reports the warning lag.
-              description: Run queen status for the details and the advice. See also queen docs reference/status.
-      - {alertname: QueenLakeFallingBehind, eval_time: 39m45s, exp_alerts: []}
-      - alertname: QueenLakeFallingBehind
-        eval_time: 40m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: queen, cause: lag}
-            exp_annotations:
-              summary: The lake has been falling behind for 30 minutes.
-              description: Run queen status for the details and the advice. See also queen docs reference/status.
-      - {alertname: QueenLakeFallingBehind, eval_time: 47m, exp_alerts: []}
-
-  - name: lag beside a backfill is critical only if the pushes outrun the sink
-    interval: 1m
-    input_series:
-      - series: queen_problem{job="queen", instance="n1", cause="lag", severity="warning"}
-        values: 1x40
-      - series: queen_problem{job="queen", instance="n1", cause="backfill", severity="info"}
-        values: 1x40
-      - series: queen_s3_records_written_total{job="queen", instance="n1", queue="orders"}
-        values: 0+200x40
-      - series: queen_messages_pushed_total{job="queen", instance="n1"}
-        values: 0+100x40
-      - series: queen_sink_lag_seconds{job="queen", instance="n1", sink="default"}
-        values: 700+60x40
-      - series: queen_sink_lag_seconds{job="queen-overloaded", instance="n1", sink="default"}
-        values: 700+60x40
-      - series: queen_problem{job="queen-overloaded", instance="n1", cause="lag", severity="warning"}
-        values: 1x40
-      - series: queen_problem{job="queen-overloaded", instance="n1", cause="backfill", severity="info"}
-        values: 1x40
-      - series: queen_s3_records_written_total{job="queen-overloaded", instance="n1", queue="orders"}
-        values: 0+50x40
-      - series: queen_messages_pushed_total{job="queen-overloaded", instance="n1"}
-        values: 0+100x40
-    alert_rule_test:
-      - alertname: QueenLakeFallingBehind
-        eval_time: 35m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: queen-overloaded, cause: lag}
-            exp_annotations:
-              summary: The lake has been falling behind for 30 minutes.
-              description: Run queen status for the details and the advice. See also queen docs reference/status.
-
-  # In both clusters, queues that are not mirrored receive more records than the sink writes.
-  - name: a backfill is critical only if it does not gain
-    interval: 1m
-    input_series:
-      - series: queen_problem{job="queen", instance="n1", cause="backfill", severity="info"}
-        values: 1x40
-      - series: queen_sink_lag_seconds{job="queen", instance="n1", sink="default"}
-        values: 90000-600x40
-      - series: queen_s3_records_written_total{job="queen", instance="n1", queue="orders"}
-        values: 0+50x40
-      - series: queen_messages_pushed_total{job="queen", instance="n1"}
-        values: 0+100x40
-      - series: queen_problem{job="queen-overloaded", instance="n1", cause="backfill", severity="info"}
-        values: 1x40
-      - series: queen_sink_lag_seconds{job="queen-overloaded", instance="n1", sink="default"}
-        values: 700+6x40
-      - series: queen_s3_records_written_total{job="queen-overloaded", instance="n1", queue="orders"}
-        values: 0+50x40
-      - series: queen_messages_pushed_total{job="queen-overloaded", instance="n1"}
-        values: 0+100x40
-    alert_rule_test:
-      - alertname: QueenLakeFallingBehind
-        eval_time: 35m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: queen-overloaded, cause: lag}
-            exp_annotations:
-              summary: The lake has been falling behind for 30 minutes.
-              description: Run queen status for the details and the advice. See also queen docs reference/status.
+      - {alertname: QueenError, eval_time: 2m30s, exp_alerts: []}
+      - {alertname: QueenError, eval_time: 5m, exp_alerts: []}
 
   - name: a cause with its own alert raises no general one
     interval: 1m

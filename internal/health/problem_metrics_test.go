@@ -213,13 +213,13 @@ func TestEveryCauseHasAnAlert(t *testing.T) {
 			for _, r := range rules {
 				isRecorded = isRecorded || (r.Record != "" && r.selects(labels))
 				isSelected = isSelected || (r.Alert != "" && r.selects(labels))
-				hasOwn = hasOwn || (r.Labels["cause"] == string(p.Cause) && !r.selects(labels))
+				hasOwn = hasOwn || r.Labels["cause"] == string(p.Cause)
 			}
 
 			switch hasGeneral := isRecorded && isSelected; {
 			case !hasGeneral && !hasOwn:
 				t.Errorf("%v raises no alert", labels)
-			case hasGeneral && hasOwn:
+			case hasGeneral && hasOwn && p.Cause != CauseLag: // lag begins as a warning
 				t.Errorf("%v raises both its own alert and the general one", labels)
 			}
 		}

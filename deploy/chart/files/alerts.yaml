@@ -35,8 +35,11 @@ groups:
               )
           )
 
+      # After a restart of Prometheus, a series that has ended stays visible for five minutes. That time must not count.
       - record: job:queen_problem:duration_seconds
-        expr: time() - job:queen_problem:start_timestamp_seconds
+        expr: |
+          time() - job:queen_problem:start_timestamp_seconds
+          and on (job, tenant, cause, severity) timestamp(queen_problem) > time() - 70
 
       - alert: QueenError
         expr: max_over_time(job:queen_problem:duration_seconds{severity="error"}[70s]) >= 2 * 60
@@ -53,22 +56,16 @@ groups:
           summary: The status reports the warning {{ $labels.cause }}{{ with $labels.tenant }} for tenant {{ . }}{{ end }}.
           description: Run queen status for the details and the advice. See also queen docs reference/status.
 
-      # This alert uses `for`, so that the time of other warnings does not count. The status judges only
-      # the last minutes: an overloaded sink reports backfill after each window, and in a backfill of many
-      # queues, those that wait for their turn report lag. So a backfill has to show that it gains: its
-      # oldest record gets younger, or the cluster mirrors more records than it receives.
+      # This alert does not use the cause lag, because the status replaces that cause whenever it knows a more
+      # specific one, such as slow_link or a failed request. A backfill is exempt while it catches up: its oldest
+      # record gets younger, or the sink mirrors clearly more records than the cluster receives.
       - alert: QueenLakeFallingBehind
         expr: |
-          max by (job, tenant) (max_over_time(job:queen_problem:present{cause=~"lag|backfill"}[70s]))
-          unless on (job, tenant) (
-            max_over_time(job:queen_problem:present{cause="backfill"}[70s])
-            unless on (job, tenant) max by (job, tenant) (deriv(queen_sink_lag_seconds[30m])) > 0
-          )
-          unless on (job, tenant) (
-            max_over_time(job:queen_problem:present{cause="backfill"}[70s])
-            and on (job)
-            sum by (job) (rate(queen_s3_records_written_total[30m])) > sum by (job) (rate(queen_messages_pushed_total[30m]))
-          )
+          max by (job, tenant) (max_over_time(queen_sink_overdue_queues[70s])) > 0
+          unless max by (job, tenant) (deriv(queen_sink_lag_seconds[30m])) < 0
+          unless
+            sum by (job, tenant) (rate(queen_s3_records_written_total[30m]))
+            > on (job) group_left 1.5 * sum by (job) (rate(queen_messages_pushed_total[30m]))
         for: 30m
         labels:
           severity: critical

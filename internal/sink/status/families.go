@@ -56,7 +56,7 @@ func Families() []Family {
 		{
 			Name: "queen_s3_records_lost_total", Type: counter, Labels: queue,
 			Help: "Records that were removed from the log before the sink read them, and so are missing from the " +
-				"lake. Alert on any increase.",
+				"lake.",
 		},
 		{
 			Name: "queen_s3_column_mismatches_total", Type: counter, Labels: []string{"queue", "column"},
