@@ -98,7 +98,11 @@ type view struct {
 	isEmpty      bool // the default tenant has no queue
 	hasQueues    bool // of any tenant
 	// lake is where the sink is registered. It is zero if this node's settings name another place.
-	lake    sinkapi.Location
+	lake sinkapi.Location
+	// isNewEndpoint means that this node names that lake with an endpoint that no sink has checked. A sink does so
+	// only after the confirmation, so until then the roster itself has to show that the store is the right one.
+	isNewEndpoint bool
+
 	queues  []*state.QueueConfig // those that have a history or are loading
 	loading []string
 }
@@ -126,8 +130,9 @@ func (k *Keeper) view() (v view, _ error) {
 		registered, err := rd.Registrations(record.DefaultTenant)
 		sink, _ := registered.Find(cfg.Name)
 		own := sinkapi.NewLocation(cfg.Endpoint, cfg.Bucket, cfg.Prefix)
-		// A sink checks a new endpoint only after the confirmation. Until then the cluster only reads, so any will do.
-		if sink.Accepts(cfg.Name, own) || (v.recovery.Unconfirmed() && sink.Lake == own.Lake) {
+		isAccepted := sink.Accepts(cfg.Name, own)
+		v.isNewEndpoint = !isAccepted && sink.Lake == own.Lake && v.recovery.Unconfirmed()
+		if isAccepted || v.isNewEndpoint {
 			v.lake = sink.Location()
 		}
 		return err
@@ -141,6 +146,18 @@ func (v view) takesPart() bool { return len(v.queues) > 0 || len(v.recovery.Line
 // knows reports whether a cluster is this one, or one that it replaces once it is confirmed.
 func (v view) knows(cluster string) bool {
 	return cluster == v.self || slices.Contains(v.recovery.Lineage, cluster)
+}
+
+// checkStore returns errOtherStore if a new endpoint serves another roster than this cluster can expect. Another
+// store may have a bucket with the same name, and even a cluster that must not be replaced.
+func (k *Keeper) checkStore(v view, stored *roster) error {
+	isRelated := v.knows(stored.Cluster) || slices.ContainsFunc(stored.Replaced, v.knows)
+	isRightlyAbsent := stored.Format == 0 && len(v.recovery.Lineage) == 0
+	if !v.isNewEndpoint || isRelated || isRightlyAbsent {
+		return nil
+	}
+	return fmt.Errorf("%s at %s %w: check QUEEN_S3_ENDPOINT, which was %s",
+		k.key(), k.opts.Sink.Endpoint, errOtherStore, v.lake.Endpoint)
 }
 
 // Load loads the roster into an empty or unconfirmed cluster. A node calls it after it has registered its sink,
@@ -213,12 +230,15 @@ func (v view) checkStopped(stored *roster, now record.Micros) error {
 		age/time.Second, stored.At.ISO(), wait/time.Second)
 }
 
-// readBriefly returns nil if the roster cannot be read within startTimeout.
+// readBriefly returns nil if the roster cannot be read within startTimeout, or is not in the right store.
 func (k *Keeper) readBriefly(ctx context.Context, v view) *roster {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for v.lake.Lake != "" {
 		stored, err := k.read(ctx)
+		if err == nil && k.checkStore(v, stored) != nil {
+			return nil
+		}
 		if err == nil || isPermanent(err) || retry.Sleep(ctx, startTimeout/20) != nil {
 			return stored
 		}
@@ -294,6 +314,9 @@ func (k *Keeper) sync(ctx context.Context, isWriter bool) (mayMirror bool, _ err
 	if err != nil {
 		mustReplace := v.isTakingOver && len(v.queues) > 0
 		return isPermanent(err) && !mustReplace, err
+	}
+	if err := k.checkStore(v, stored); err != nil {
+		return false, err
 	}
 
 	if v, err = k.adopt(ctx, stored); err != nil {
@@ -386,6 +409,8 @@ func (k *Keeper) submit(ctx context.Context, kind command.Kind, body []byte) (an
 var (
 	errInvalid = errors.New("is not a valid roster")
 	errForeign = errors.New("belongs to another cluster")
+
+	errOtherStore = errors.New("is missing or belongs to an unknown cluster, so this may be another store")
 )
 
 // isPermanent reports whether repeating a read at once would not help.

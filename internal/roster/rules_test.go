@@ -454,6 +454,45 @@ func TestConfirmationWaitsUntilTheOriginalHasStoppedWriting(t *testing.T) {
 	}
 }
 
+// Two stores may have buckets with the same name.
+func TestUnconfirmedClusterIgnoresAnUnknownRosterAtANewEndpoint(t *testing.T) {
+	withOriginal(t, func(t *testing.T, original *cluster) {
+		next := startCluster(t, original.store)
+		next.editRoster(func(r *roster, _ *entry) {
+			r.Cluster = "unrelated"
+			r.Queues["theirs"] = r.Queues["orders"]
+		})
+
+		next.Keeper = next.newKeeper()
+		next.opts.Sink.Endpoint = "http://other.test"
+		must(t, next.Load(t.Context()))
+		if err := next.Sync(t.Context()); !errors.Is(err, errOtherStore) || next.Problem() == "" {
+			t.Errorf("Sync returns %v, and the problem is %q", err, next.Problem())
+		}
+
+		next.opts.Sink.WaitForRoster = true
+		if err := next.Load(t.Context()); !errors.Is(err, ErrWaiting) {
+			t.Errorf("Load returns %v, want it to wait", err)
+		}
+
+		must(t, next.confirm())
+		if v, _ := next.view(); len(v.queues) != 1 || v.knows("unrelated") {
+			t.Errorf("the cluster has %d queues, and would replace %v", len(v.queues), v.recovery.Lineage)
+		}
+	})
+}
+
+func TestUnconfirmedClusterWaitsWhileItsSettingsNameAnotherLakeWithARoster(t *testing.T) {
+	withOriginal(t, func(t *testing.T, original *cluster) {
+		next := startCluster(t, original.store)
+		next.opts.Sink.Bucket = "renamed"
+		next.opts.Sink.WaitForRoster = true
+		if err := next.Load(t.Context()); !errors.Is(err, ErrOtherLake) {
+			t.Errorf("Load returns %v, want it to wait", err)
+		}
+	})
+}
+
 func restart(c *cluster) { c.start(false) }
 
 func (c *cluster) expectRefusal(want string) {

@@ -52,13 +52,19 @@ func (k *Keeper) loadOrWait(ctx context.Context, v view) error {
 		timeout = startTimeout
 	}
 	stored, err := k.readOnce(ctx, timeout)
+	if err == nil {
+		err = k.checkStore(v, stored)
+	}
+
+	// A copy may never use the original's lake, so it has nothing to wait for there.
+	mayUseLake := v.recovery.CheckRegistration(k.opts.Sink.Spec()) == nil
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
 		k.startWaiting(waitReason(err), err)
 		return ErrWaiting
-	case v.lake.Lake == "" && len(stored.Queues) > 0 && k.mayBind(v):
+	case v.lake.Lake == "" && len(stored.Queues) > 0 && mayUseLake:
 		k.startWaiting("its settings name another lake than the cluster has registered. Check QUEEN_S3_ENDPOINT, "+
 			"QUEEN_S3_BUCKET and QUEEN_S3_PREFIX on every node", fmt.Errorf("%s cannot be loaded yet", k.key()))
 		return ErrOtherLake
@@ -73,12 +79,6 @@ func (k *Keeper) loadOrWait(ctx context.Context, v view) error {
 		_, err = k.adopt(ctx, stored)
 	}
 	return err
-}
-
-// mayBind reports whether the sink can be bound to the lake in its settings without an operator's command. Such a
-// command needs a ready node, so the node must not wait for it.
-func (k *Keeper) mayBind(v view) bool {
-	return v.recovery.CheckConfirmed() == nil && v.recovery.CheckRegistration(k.opts.Sink.Spec()) == nil
 }
 
 // readOnce does not retry, so that its error is that of the store, and not the end of the timeout.
@@ -120,6 +120,8 @@ func waitReason(err error) string {
 	case errors.Is(err, errInvalid):
 		return "the roster is damaged, or comes from a newer release. Restore an earlier version of the object, " +
 			"or run that release"
+	case errors.Is(err, errOtherStore):
+		return "its new endpoint does not serve the roster of the original. Check QUEEN_S3_ENDPOINT"
 	case errors.Is(err, errDenied):
 		return "the roster exists, but the access key may not read it. Grant s3:GetObject"
 	case errors.Is(err, errCannotList):
