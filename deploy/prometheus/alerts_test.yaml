@@ -254,6 +254,10 @@ tests:
         values: 0+50x60
       - series: queen_messages_pushed_total{job="queen-old", instance="n1"}
         values: 0+100x60
+      - series: queen_problem{job="queen-dense", instance="n1", cause="backfill", severity="info"}
+        values: 1x60
+      - series: queen_problem{job="queen-overloaded", instance="n1", cause="backfill", severity="info"}
+        values: 1x60
       - series: queen_sink_overdue_queues{job="queen-dense", instance="n1", sink="default"}
         values: 1x60
       - series: queen_sink_lag_seconds{job="queen-dense", instance="n1", sink="default"}
@@ -290,6 +294,12 @@ tests:
         values: 0x4 300000x4 600000x4 900000x4 1200000x4 1500000x4 1800000x4 2100000x4 2400000x4 2700000x4 3000000x4 3300000x4 3600000x4
       - series: queen_messages_pushed_total{job="queen", instance="n1"}
         values: 0+60600x60
+      - series: queen_problem{job="queen", instance="n1", cause="backfill", severity="info"}
+        values: 1x60
+      - series: queen_problem{job="queen-b", instance="n1", cause="backfill", severity="info"}
+        values: 1x60
+      - series: queen_problem{job="queen-b", tenant="b", instance="n1", cause="backfill", severity="info"}
+        values: 1x60
       - series: queen_sink_overdue_queues{job="queen-b", tenant="b", instance="n1", sink="default"}
         values: 1x60
       - series: queen_sink_lag_seconds{job="queen-b", tenant="b", instance="n1", sink="default"}
@@ -311,6 +321,26 @@ tests:
           - exp_labels: {severity: critical, cause: lag, job: queen-b, tenant: b}
             exp_annotations:
               summary: The lake of tenant b has been falling behind for 30 minutes.
+              description: Run queen status for the details and the advice. See also queen docs reference/status.
+
+  - name: the batches of a healthy queue do not hide a queue that is stuck
+    interval: 1m
+    input_series:
+      - series: queen_sink_overdue_queues{job="queen", instance="n1", sink="default"}
+        values: 1x60
+      - series: queen_sink_lag_seconds{job="queen", instance="n1", sink="default"}
+        values: 700+60x60
+      - series: queen_messages_pushed_total{job="queen", instance="n1"}
+        values: 0 1000x59
+      - series: queen_s3_records_written_total{job="queen", instance="n1", queue="batch"}
+        values: 0x9 1000x50
+    alert_rule_test:
+      - alertname: QueenLakeFallingBehind
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, cause: lag, job: queen}
+            exp_annotations:
+              summary: The lake has been falling behind for 30 minutes.
               description: Run queen status for the details and the advice. See also queen docs reference/status.
 
   # A restart of Prometheus writes no staleness marker.

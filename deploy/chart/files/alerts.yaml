@@ -63,9 +63,12 @@ groups:
         expr: |
           max by (job, tenant) (max_over_time(queen_sink_overdue_queues[70s])) > 0
           unless max by (job, tenant) (deriv(queen_sink_lag_seconds[30m])) < 0
-          unless
-            sum by (job, tenant) (rate(queen_s3_records_written_total[30m]))
-            > on (job) group_left 1.5 * sum by (job) (rate(queen_messages_pushed_total[30m]))
+          unless on (job, tenant) (
+            max_over_time(job:queen_problem:present{cause=~"backfill|slow_link"}[70s])
+            and on (job, tenant)
+              sum by (job, tenant) (rate(queen_s3_records_written_total[30m]))
+              > on (job) group_left 1.25 * sum by (job) (rate(queen_messages_pushed_total[30m]))
+          )
         for: 30m
         labels:
           severity: critical
