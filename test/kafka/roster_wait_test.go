@@ -26,9 +26,11 @@ func TestClientsWaitWithTheBrokerForAStoreThatIsLate(t *testing.T) {
 	queen(t, "queue", "configure", "orders", "sinkHistoryDays=1", "--broker", b.URL)
 
 	var acknowledged, received deliveries
-	var count atomic.Int64 // with repetitions
+	var oldReads atomic.Int64 // of the lost cluster's two records, with repetitions
 	member := startGroup(t, java, addr, func(line string) {
-		count.Add(1)
+		if strings.HasPrefix(line, "0 0 ") || strings.HasPrefix(line, "0 1 ") {
+			oldReads.Add(1)
+		}
 		received.add(line)
 	})
 	var producers []*process
@@ -74,8 +76,10 @@ func TestClientsWaitWithTheBrokerForAStoreThatIsLate(t *testing.T) {
 	slices.Sort(records)
 	slices.Sort(got)
 	mustMatch(t, "the group read", got, records)
-	if n := count.Load(); n != 4 {
-		t.Errorf("the group got %d records, want each of the 4 once", n)
+	// A new record may come twice: the consumer may fetch it before it learns that the new cluster does not know
+	// its membership. The commit then fails, as after any rebalance.
+	if n := oldReads.Load(); n != 2 {
+		t.Errorf("the group got the offsets 0 and 1 %d times in all, want each once", n)
 	}
 	consumerGroups.mustPrint(t, addr, 1, `java orders 0 \d{10,} \d{10,} 0 .*`, "--describe", "--all-groups")
 }
