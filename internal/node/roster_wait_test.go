@@ -256,8 +256,8 @@ func TestWaitForRosterEndsInACopyThatMayNotUseTheLake(t *testing.T) {
 }
 
 func TestWaitForRosterLogsThatThereIsNone(t *testing.T) {
-	logs := newLostCluster(t).startEmptyWith("QUEEN_S3_PREFIX=queem")
-	if text := logs.String(); !strings.Contains(text, "there is no roster") || !strings.Contains(text, "queem/_queen/") {
+	text := newLostCluster(t).startEmptyWith("QUEEN_S3_PREFIX=queem").String()
+	if !strings.Contains(text, "there is no roster") || !strings.Contains(text, "queem/_queen/") {
 		t.Errorf("the log does not name the roster:\n%s", text)
 	}
 }
