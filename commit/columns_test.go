@@ -162,7 +162,9 @@ func TestWindowReservesOnlyForItsOwnColumns(t *testing.T) {
 			p := newColumnsProcess(t)
 			startColumnsRun(t, p) // recovers the ledger
 			budget := stages.NewBudget(limit, nil)
-			size := func(_ stages.Window, columns []sinkapi.LakeColumn) int64 { return 1000 * int64(1+len(columns)) }
+			size := func(w stages.Window, columns []sinkapi.LakeColumn, listings int64) int64 {
+				return 1000*int64(1+len(columns)) + listings*commit.MaxListingBytes(w)
+			}
 			o := commit.Options{
 				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, InferColumns: addColumn,
 				Memory: commit.NewReservation(p.ledger, budget.NewAccount(), size),

@@ -45,7 +45,7 @@ func Example() {
 		w, err := commit.Open(ctx, store, queue, output, emptyLake{}, rand.Reader)
 		check(err)
 
-		size := func(stages.Window, []sinkapi.LakeColumn) int64 { return 40 << 20 }
+		size := func(stages.Window, []sinkapi.LakeColumn, int64) int64 { return 40 << 20 }
 		memory := commit.NewReservation(w.Options.Ledger, budget.NewAccount(), size)
 		defer memory.Close()
 		w.Options.Memory = memory

@@ -16,23 +16,42 @@ type Reservation interface {
 	Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error
 	// AcquireAhead acquires the memory of a window that is encoded ahead. Such a window is listed
 	// twice, so it needs memory for two listings. AcquireAhead never waits, and returns false if
-	// the memory is not free. It also returns false if the previous window may call Acquire again,
-	// because the two windows could then deadlock.
+	// the memory is not free.
 	AcquireAhead(w stages.Window, columns []sinkapi.LakeColumn) bool
 	// Release frees the memory of window k, if any is held.
 	Release(k uint64)
 }
 
-// WindowSize returns how many bytes a window needs at most while it is encoded and uploaded, without its
-// listing. It is the sum of the Memory of the format, rows.Memory or batches.Memory, encode.ColumnMemory,
-// upload.Memory, and one stages.ChunkBytes for the encoder and for each chunk that may wait for the upload.
-type WindowSize func(w stages.Window, columns []sinkapi.LakeColumn) (bytes int64)
+// Account is the source of a BudgetReservation's memory: a *stages.Account, or a wrapper that adds
+// rules for waiting.
+type Account interface {
+	Acquire(ctx context.Context, bytes int64) (charged int64, err error)
+	TryAcquire(bytes int64) bool
+	Release(charged int64)
+}
+
+// WindowSize returns how many bytes a window needs at most while it is encoded and uploaded. That is
+// the sum of the Memory of the format, rows.Memory or batches.Memory, encode.ColumnMemory,
+// upload.Memory, one stages.ChunkBytes for the encoder and for each chunk that may wait for the
+// upload, and listings times MaxListingBytes. listings is 2 if the window is encoded ahead, and
+// otherwise 1.
+type WindowSize func(w stages.Window, columns []sinkapi.LakeColumn, listings int64) (bytes int64)
+
+// MaxListingBytes returns the largest size of a window's listing, which is 100 bytes per append if
+// each append belongs to a different partition.
+func MaxListingBytes(w stages.Window) int64 {
+	return w.Appends * (record.AppendBytes + record.PartitionBytes)
+}
 
 // BudgetReservation is a Reservation that takes the memory of each window from a stages.Budget. Many
 // pipelines may share the budget. It is safe for concurrent use, and serves one pipeline run.
+//
+// Two windows could deadlock if each held some memory and waited for more. So a window acquires all
+// its memory at once, before its appends are listed, and never waits for memory while another window
+// of its pipeline holds any.
 type BudgetReservation struct {
 	ledger  *Ledger
-	account *stages.Account
+	account Account
 	size    WindowSize
 
 	mu   sync.Mutex
@@ -42,37 +61,32 @@ type BudgetReservation struct {
 var _ Reservation = (*BudgetReservation)(nil)
 
 // NewReservation returns the reservation for Options.Memory of one pipeline run on ledger's queue. Each
-// window takes size bytes from account, and up to 100 bytes per append for its listing. A window that
-// needs more than the whole budget runs when nothing else is held, and then exceeds the budget. To prevent
-// that, limit windows with window.Rules.MaxAppends. Call Close when the pipeline has ended.
-func NewReservation(ledger *Ledger, account *stages.Account, size WindowSize) *BudgetReservation {
+// window takes size bytes from account. A window that needs more than the whole budget runs when nothing
+// else is held, and then exceeds the budget. To prevent that, limit windows with window.Rules.MaxAppends.
+// Call Close when the pipeline has ended.
+func NewReservation(ledger *Ledger, account Account, size WindowSize) *BudgetReservation {
 	return &BudgetReservation{ledger: ledger, account: account, size: size, held: map[uint64]int64{}}
 }
 
 // Acquire implements Reservation. It fails if ctx ends, or if the log cannot be read.
 func (r *BudgetReservation) Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error {
-	w, err := r.ledger.Measure(ctx, w)
+	w, err := r.ledger.measure(ctx, w)
 	if err != nil {
 		return err
 	}
-	granted, err := r.account.Acquire(ctx, r.size(w, columns)+maxListingBytes(w))
+	granted, err := r.account.Acquire(ctx, r.size(w, columns, 1))
 	r.add(w.K, granted)
 	return err
 }
 
 // AcquireAhead implements Reservation.
 func (r *BudgetReservation) AcquireAhead(w stages.Window, columns []sinkapi.LakeColumn) bool {
-	bytes := r.size(w, columns) + 2*maxListingBytes(w)
+	bytes := r.size(w, columns, 2)
 	if !r.account.TryAcquire(bytes) {
 		return false
 	}
 	r.add(w.K, bytes)
 	return true
-}
-
-// maxListingBytes assumes that each append belongs to a different partition.
-func maxListingBytes(w stages.Window) int64 {
-	return w.Appends * (record.AppendBytes + record.PartitionBytes)
 }
 
 func (r *BudgetReservation) add(k uint64, bytes int64) {
@@ -81,27 +95,56 @@ func (r *BudgetReservation) add(k uint64, bytes int64) {
 	r.held[k] += bytes
 }
 
-// Release implements Reservation.
-func (r *BudgetReservation) Release(k uint64) {
+// Held returns how many bytes window k holds.
+func (r *BudgetReservation) Held(k uint64) int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.account.Release(r.held[k])
-	delete(r.held, k)
+	return r.held[k]
 }
+
+// Keep reduces the memory of window k to at most bytes, and returns the rest to the budget.
+func (r *BudgetReservation) Keep(k uint64, bytes int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.keep(k, max(0, bytes))
+}
+
+// keep is Keep for a caller that holds the lock.
+func (r *BudgetReservation) keep(k uint64, bytes int64) {
+	if r.held[k] > bytes {
+		r.account.Release(r.held[k] - bytes)
+		r.held[k] = bytes
+	}
+	if r.held[k] == 0 {
+		delete(r.held, k)
+	}
+}
+
+// Transfer moves the memory of a window to another number, where it outlasts the window's commit.
+// Windows count from 1, so the number 0 is free for that purpose.
+func (r *BudgetReservation) Transfer(from, to uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	bytes := r.held[from]
+	delete(r.held, from)
+	r.held[to] += bytes
+}
+
+// Release implements Reservation.
+func (r *BudgetReservation) Release(k uint64) { r.Keep(k, 0) }
 
 // Close releases the memory of the windows that a failed pipeline has not committed.
 func (r *BudgetReservation) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, bytes := range r.held {
-		r.account.Release(bytes)
+	for k := range r.held {
+		r.keep(k, 0)
 	}
-	clear(r.held)
 }
 
-// Measure returns w with its Appends and its Weight. They are unknown only for a redo, so Measure reads
+// measure returns w with its Appends and its Weight. They are unknown only for a redo, so measure reads
 // the log only for a redo. Both stay 0 if the queue has been deleted.
-func (l *Ledger) Measure(ctx context.Context, w stages.Window) (stages.Window, error) {
+func (l *Ledger) measure(ctx context.Context, w stages.Window) (stages.Window, error) {
 	if w.Reason != stages.Redo {
 		return w, nil
 	}

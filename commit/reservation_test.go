@@ -29,7 +29,9 @@ func TestPipelinesShareABudget(t *testing.T) {
 		budget := stages.NewBudget(3000, nil)
 		newReservation := func() *commit.BudgetReservation {
 			lease := commit.NewLease(&commit.Store{Log: twoAppends{}, Now: time.Now}, commit.NewKeys("sink", "q"), "1")
-			size := func(w stages.Window, _ []sinkapi.LakeColumn) int64 { return w.Weight }
+			size := func(w stages.Window, _ []sinkapi.LakeColumn, listings int64) int64 {
+				return w.Weight + listings*commit.MaxListingBytes(w)
+			}
 			return commit.NewReservation(commit.NewLedger(lease, sinkapi.QueueInfo{}, nil), budget.NewAccount(), size)
 		}
 		acquire := func(r *commit.BudgetReservation, w stages.Window) {
@@ -62,6 +64,15 @@ func TestPipelinesShareABudget(t *testing.T) {
 		first.Release(1)
 		first.Release(1)
 		expectUsed(2500, "after a commit")
+
+		first.Keep(2, 5000)
+		first.Keep(2, 300)
+		first.Transfer(2, 0)
+		first.Release(2)
+		expectUsed(1400, "after a window has passed on a part of its memory")
+		if first.Held(0) != 300 || first.Held(2) != 0 {
+			t.Errorf("the numbers 0 and 2 hold %d and %d bytes, want 300 and 0", first.Held(0), first.Held(2))
+		}
 
 		first.Close()
 		second.Close()

@@ -63,10 +63,10 @@ func mirror(
 }
 
 // windowSize is the memory of one window: the encoder, its record batch, the chunk that it fills, the chunk
-// that waits for the upload, and the parts of the upload. That is about 24 MiB.
-func windowSize(_ stages.Window, columns []sinkapi.LakeColumn) int64 {
+// that waits for the upload, and the parts of the upload. That is about 24 MiB, besides the listings.
+func windowSize(w stages.Window, columns []sinkapi.LakeColumn, listings int64) int64 {
 	return csvFormat{}.Memory(1) + batches.Memory(columns) + 2*stages.ChunkBytes +
-		upload.Memory(upload.MinPart, upload.MinPartsInMemory)
+		upload.Memory(upload.MinPart, upload.MinPartsInMemory) + listings*commit.MaxListingBytes(w)
 }
 
 // runPipeline composes the stages, and runs them until the source has read the whole log.

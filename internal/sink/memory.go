@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/broker/protocol"
+	"queen/commit"
 	"queen/encode"
 	"queen/encode/rows"
 	"queen/internal/config"
@@ -219,56 +220,48 @@ func (p memoryPlan) unusedOutputBytes(weight, objects int64) int64 {
 
 // reservation is a pipeline's part of the memory budget. It covers the window that is being
 // written. It also covers the next window if that window is encoded ahead, which means during the
-// upload of the previous window.
-//
-// Two windows could deadlock if each held some memory and waited for more. So a window acquires all
-// its memory at once, before its appends are listed. A window never waits for memory while another
-// window of its pipeline holds any. A checkpoint may, because it ends without the next window.
+// upload of the previous window. The embedded BudgetReservation holds the memory, and this type
+// decides how much each window gets.
 //
 // Once a small window is encoded, it keeps little more than its encoded bytes (see shrink). A large
 // window keeps all its memory until it is committed or fails. Either keeps what its checkpoint needs
-// until that is written, so a checkpoint never waits for memory.
-//
-// commit.BudgetReservation has the same core. But the sink also shrinks a window, chooses its workers,
-// keeps a part of it for a checkpoint, and revokes it from a slow bucket, which would each need a hook.
+// until that is written, so a checkpoint never waits for memory. The next window may wait for memory
+// meanwhile, because the checkpoint ends without that window.
 type reservation struct {
+	*commit.BudgetReservation
 	out    *queueOutput
 	cursor *cursor
 
 	mu      sync.Mutex
 	windows map[uint64]*windowMemory // by window number, or checkpointKey
-	// exclusive keeps the next window from being encoded ahead. It is set if the latest window
-	// repeats an earlier attempt (a redo). Such a window may release its memory and wait for it
-	// again, and the next window must hold none meanwhile.
-	exclusive bool
+	latest  *windowMemory            // of the window that has asked for memory last
 }
 
 // checkpointKey is the number under which a reservation has the memory of a committed window's
 // checkpoint. Windows count from 1, and a pipeline writes one checkpoint at a time.
 const checkpointKey = 0
 
-// windowMemory is the memory of one window, in bytes.
+// windowMemory describes the memory of one window, in bytes.
 type windowMemory struct {
-	needed, held int64
-	listings     int64 // 2 if the window is encoded ahead, otherwise 1
-	workers      int
-	checkpoint   int64 // the part of needed that the window's checkpoint takes; 0 if it gets none
-	slow         bool  // the memory was granted while the sink counted as slow (see stallWatch)
+	needed     int64
+	listings   int64 // 2 if the window is encoded ahead, otherwise 1
+	workers    int
+	checkpoint int64 // the part of needed that the window's checkpoint takes; 0 if it gets none
+	slow       bool  // the memory was granted while the sink counted as slow (see stallWatch)
 }
 
 func newReservation(out *queueOutput, cursor *cursor) *reservation {
-	return &reservation{out: out, cursor: cursor, windows: map[uint64]*windowMemory{}}
+	r := &reservation{out: out, cursor: cursor, windows: map[uint64]*windowMemory{}}
+	account := queueAccount{Account: out.account, out: out, granted: r.recordGrant}
+	r.BudgetReservation = commit.NewReservation(cursor.ledger, account, r.size)
+	return r
 }
 
-// Acquire waits for the memory of a window.
-func (r *reservation) Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error {
+// size is the commit.WindowSize of the sink. It stores its estimate, which includes the number of workers.
+func (r *reservation) size(w stages.Window, columns []sinkapi.LakeColumn, listings int64) int64 {
 	format := r.cursor.format
 	layout := r.out.spec.Layout
 	if w.Reason == stages.Redo { // an earlier attempt cut the window, possibly with other settings
-		var err error
-		if w, err = r.cursor.ledger.Measure(ctx, w); err != nil {
-			return err
-		}
 		if in := r.cursor.committed().Redo; in != nil {
 			layout = in.Layout
 			if f, err := r.out.shared.formats.Lookup(in.Format, in.Compression, in.Level); err == nil {
@@ -277,38 +270,20 @@ func (r *reservation) Acquire(ctx context.Context, w stages.Window, columns []si
 		}
 	}
 
-	m := r.estimate(w, format, layout, columns, 1)
-	r.add(w, m)
-	done := r.out.limitSlowWait()
-	granted, err := r.out.acquireMemory(ctx, m.needed)
-	done()
-
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m.held = granted
-	m.slow = r.out.Slow()
-	return err
-}
-
-// AcquireAhead implements commit.Reservation.
-func (r *reservation) AcquireAhead(w stages.Window, columns []sinkapi.LakeColumn) bool {
-	r.mu.Lock()
-	exclusive := r.exclusive
-	r.mu.Unlock()
-	m := r.estimate(w, r.cursor.format, r.out.spec.Layout, columns, 2)
-	if exclusive || !r.out.account.TryAcquire(m.needed) {
-		return false
-	}
-	m.held = m.needed
-	r.add(w, m)
-	return true
-}
-
-func (r *reservation) add(w stages.Window, m *windowMemory) {
+	m := r.estimate(w, format, layout, columns, listings)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.windows[w.K] = m
-	r.exclusive = w.Reason == stages.Redo
+	r.latest = m
+	return m.needed
+}
+
+// recordGrant records which part of the budget has served the waiting window. It runs before Held
+// reports that memory, so revocable never sees the memory without the flag.
+func (r *reservation) recordGrant() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.latest.slow = r.out.Slow()
 }
 
 // estimate chooses the number of workers for a window, and returns what the window then needs.
@@ -393,53 +368,20 @@ func checkpointOutputBytes(partitions int64) int64 {
 
 // keepForCheckpoint moves what the checkpoint of window k needs to checkpointKey, and releases the rest.
 func (r *reservation) keepForCheckpoint(k uint64) {
-	r.keep(k, r.window(k).checkpoint)
+	r.Keep(k, r.window(k).checkpoint)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.Transfer(k, checkpointKey)
 	r.windows[checkpointKey] = r.windows[k]
 	delete(r.windows, k)
 }
 
-// maxNewWaiters is how many new queues can wait for memory ahead of an established queue (see
-// queueOutput.established).
-const maxNewWaiters = 4
-
-// acquireMemory waits for bytes of the budget. The budget is fair between sinks, but serves the
-// queues of one sink in order of arrival. Thousands of new queues could then delay an established
-// queue. To prevent that, only maxNewWaiters new queues wait for the budget at a time.
-func (o *queueOutput) acquireMemory(ctx context.Context, bytes int64) (granted int64, err error) {
-	if !o.established.Load() {
-		if err := acquire(ctx, o.newWindows); err != nil {
-			return 0, err
-		}
-		defer o.newWindows.Release(1)
-	}
-	return o.account.Acquire(ctx, bytes)
-}
-
-// keep reduces the memory of window k to the given bytes, and returns the rest to the budget.
-func (r *reservation) keep(k uint64, bytes int64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if m := r.windows[k]; m != nil && m.held > bytes {
-		r.out.account.Release(m.held - bytes)
-		m.held = bytes
-	}
-}
-
 // Release implements commit.Reservation.
 func (r *reservation) Release(k uint64) {
-	r.keep(k, 0)
+	r.BudgetReservation.Release(k)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.windows, k)
-}
-
-// releaseAll must be called when the pipeline has ended.
-func (r *reservation) releaseAll() {
-	for k := range r.windows {
-		r.Release(k)
-	}
 }
 
 // window returns the memory of window k, which is zero unless it was acquired.
@@ -457,8 +399,8 @@ func (r *reservation) window(k uint64) windowMemory {
 func (r *reservation) revocable() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, m := range r.windows {
-		if m.held > 0 && (!m.slow || !r.out.Slow()) {
+	for k, m := range r.windows {
+		if r.Held(k) > 0 && (!m.slow || !r.out.Slow()) {
 			return true
 		}
 	}
@@ -485,7 +427,38 @@ func (r *reservation) shrink(job *stages.Job, chunks int64) {
 	}
 	m := r.window(job.Intent.K)
 	listings := m.listings * listingBytes(int64(len(list.Appends)), int64(len(list.Partitions)))
-	r.keep(job.Intent.K, max((chunks+1)*stages.ChunkBytes, m.checkpoint)+listings)
+	r.Keep(job.Intent.K, max((chunks+1)*stages.ChunkBytes, m.checkpoint)+listings)
+}
+
+// maxNewWaiters is how many new queues can wait for memory ahead of an established queue (see
+// queueOutput.established).
+const maxNewWaiters = 4
+
+// queueAccount is the sink's account, with the rules by which one of its queues waits for memory.
+type queueAccount struct {
+	*stages.Account
+	out     *queueOutput
+	granted func() // called when Acquire has succeeded
+}
+
+// Acquire waits for bytes of the budget. The budget is fair between sinks, but serves the
+// queues of one sink in order of arrival. Thousands of new queues could then delay an established
+// queue. To prevent that, only maxNewWaiters new queues wait for the budget at a time.
+func (a queueAccount) Acquire(ctx context.Context, bytes int64) (charged int64, err error) {
+	done := a.out.limitSlowWait()
+	defer done()
+	if !a.out.established.Load() {
+		if err := acquire(ctx, a.out.newWindows); err != nil {
+			return 0, err
+		}
+		defer a.out.newWindows.Release(1)
+	}
+
+	charged, err = a.Account.Acquire(ctx, bytes)
+	if err == nil {
+		a.granted()
+	}
+	return charged, err
 }
 
 // limitedEncoder limits how many windows a process encodes at once. An encoder holds a permit while

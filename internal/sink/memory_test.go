@@ -91,8 +91,8 @@ func TestParquetWorkersFitTheBudget(t *testing.T) {
 			columns[i].Column = sinkapi.Column{Type: sinkapi.String, Path: []string{fmt.Sprint("field", i)}}
 		}
 
-		m := newReservation(out, nil).estimate(window, out.format, "merged", columns, 1)
-		plain := newReservation(out, nil).estimateWith(m.workers, window, out.format, "merged", 1)
+		m := newReservation(out, &cursor{}).estimate(window, out.format, "merged", columns, 1)
+		plain := newReservation(out, &cursor{}).estimateWith(m.workers, window, out.format, "merged", 1)
 		cells := int64(min(c.columns, 1)*m.workers) * 8 << 20 // strings may be as large as the payloads
 		if m.workers != c.workers || m.needed > c.memory<<20 || m.needed < plain.needed+cells {
 			t.Errorf("%+v: %d workers and %d MiB, or %d MiB without columns",

@@ -49,7 +49,7 @@ type output struct {
 
 	slowMu     sync.Mutex          // orders the changes of slowQueues and the calls of account.SetSlow
 	slowQueues atomic.Int32        // see stallWatch
-	newWindows *semaphore.Weighted // see acquireMemory
+	newWindows *semaphore.Weighted // see queueAccount
 }
 
 // newOutput returns the output of a sink, with a new S3 client. While contended returns true, the
@@ -318,7 +318,7 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation) commit.Opt
 		Crash:              o.crashPoint,
 		Memory:             memory,
 		BeforeWindow: func(ctx context.Context, w stages.Window) error {
-			return o.beforeWindow(ctx, w, memory.window(w.K).held > 0)
+			return o.beforeWindow(ctx, w, memory.Held(w.K) > 0)
 		},
 		BeforeIntent: func(context.Context, stages.Window) (sinkapi.QueueInfo, error) {
 			return o.checkBeforeIntent(cur)

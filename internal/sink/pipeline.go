@@ -28,7 +28,7 @@ type pipeline struct {
 // run returns nil when every due window is committed, and otherwise the first error of any stage.
 func (p *pipeline) run(ctx context.Context) error {
 	memory := newReservation(p.queueOutput, p.cursor)
-	defer memory.releaseAll()
+	defer memory.Close()
 	stalls := &stallWatch{out: p.queueOutput, memory: memory, cancel: p.cancel}
 	ctx = stalls.watchRequests(ctx, nil)
 

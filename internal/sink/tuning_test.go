@@ -119,7 +119,7 @@ func TestOverrideAddsOnlyWorkersThatFitNextToTheListing(t *testing.T) {
 	out := s.queues.get("orders").out
 	for appends, workers := range map[int64]int{1000: 2, out.rules(out.format, 0, 0).MaxAppends: 1} {
 		window := stages.Window{K: 1, Appends: appends, Weight: 128 << 20}
-		m := newReservation(out, nil).estimate(window, out.format, "merged", nil, 1)
+		m := newReservation(out, &cursor{}).estimate(window, out.format, "merged", nil, 1)
 		if m.workers != workers || m.needed > limit {
 			t.Errorf("%d appends: %d workers and %d bytes, want %d workers", appends, m.workers, m.needed, workers)
 		}
