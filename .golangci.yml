@@ -335,7 +335,7 @@ linters:
             - {pkg: github.com/yuin/goldmark, desc: "only the console renders Markdown"}
         go-streams:
           list-mode: lax
-          files: ["$all", "!${base-path}/stages/**", "!${base-path}/internal/sink/**", "!${base-path}/examples/**"]
+          files: ["$all", "!${base-path}/stages/**", "!${base-path}/examples/**"]
           deny:
             - {pkg: github.com/reugn/go-streams, desc: "use the typed wrappers in stages"}
         compress:

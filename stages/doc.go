@@ -1,6 +1,6 @@
-// Package stages connects processing steps into a pipeline. A step is a Stage: it takes one value
-// at a time and emits any number of values. The Pipeline runs each stage on its own goroutine,
-// keeps the values in order, and stops all stages at the first error.
+// Package stages connects processing steps into a pipeline. A step is a function that turns one
+// value into another (see Map), or a Stage, which may emit any number of values. The Pipeline runs
+// each step on its own goroutine, keeps the values in order, and stops all steps at the first error.
 //
 // Queen's S3 sink is such a pipeline. The sink mirrors a queue to a bucket one window at a time,
 // where a window is all records of the queue in a span of time:
@@ -11,20 +11,26 @@
 //	intent  commit   *Job       store the window's bounds in the log, and list its records
 //	sort    window   *Job       order the list by partition and offset
 //	encode  encode   Chunk      read the records and write them in a file format
-//	upload  upload   *Uploaded  send the objects to the bucket, then the manifest
+//	upload  upload   Pending    send the bytes to the bucket
+//	upload  upload   *Uploaded  complete the last object, then send the manifest
 //	commit  commit              store in the log that the window is complete
 //
-// This package defines the values in the third column, and the Budget that limits the memory of all
-// pipelines together. Some of these values describe appends. An append is the records that one push
-// put into one partition.
+// This package defines the values in the third column (except upload.Pending), and the Budget that
+// limits the memory of all pipelines together. Some of these values describe appends. An append
+// is the records that one push put into one partition.
 //
-// The package example shows the runtime alone. examples/csv composes the seven stages with a format
+// The package example shows the runtime alone. examples/csv composes the same stages with a format
 // of its own, and docs/stages.md gives the two rules that keep such a pipeline exactly-once.
 //
 // # Relation to go-streams
 //
-// Source, Via and Sink return the interfaces of github.com/reugn/go-streams, so a go-streams
-// operator can stand between any two stages. Queen's own sink uses no such operator. A failed
-// upload or a lost sink lease must stop every stage, release its memory and report the cause, but
-// go-streams operators cannot return an error or be cancelled.
+// Source, Via, Map and Sink return the interfaces of github.com/reugn/go-streams, so an operator of
+// that library can stand between two stages. Map is the library's FlatMap with errors and
+// cancellation, and the sink runs window.SortJob and upload.Finish on it.
+//
+// The other stages are our own, because a FlatMap emits its results only when its function has
+// returned, whereas the encoder must emit a window in chunks, the intent stage continues to work after
+// it has emitted a job, and the upload must abort an unfinished window when its input ends. The
+// library's windows keep their elements in memory and take no watermark, whereas our window stage
+// keeps only sizes and closes a window by the log's clock.
 package stages

@@ -21,7 +21,7 @@ func Example() {
 	p := stages.NewPipeline(context.Background())
 	stages.Source(p, "source", readRecords).
 		Via(stages.Via(p, "window", &windowStage{size: 2}, 1)). // 1 is the size of the stage's input buffer
-		Via(stages.Via(p, "encode", encodeStage{}, 0)).
+		Via(stages.Map(p, "encode", encodeWindow)).
 		To(stages.Sink(p, "upload", upload)) // starts the pipeline
 	fmt.Println("error:", p.Wait())
 
@@ -68,14 +68,10 @@ func (s *windowStage) Drain(_ context.Context, emit func([]string) error) error 
 	return emit(s.open)
 }
 
-// encodeStage turns each window into an object. It has no state, so there is nothing to drain.
-type encodeStage struct{}
-
-func (encodeStage) Do(_ context.Context, window []string, emit func(string) error) error {
-	return emit("[" + strings.Join(window, ",") + "]")
+// encodeWindow turns each window into one object, so a function is enough.
+func encodeWindow(_ context.Context, window []string) (string, error) {
+	return "[" + strings.Join(window, ",") + "]", nil
 }
-
-func (encodeStage) Drain(context.Context, func(string) error) error { return nil }
 
 // The first error cancels every stage. Wait returns it, prefixed with the name of the stage.
 func Example_failure() {

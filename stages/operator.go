@@ -2,33 +2,25 @@ package stages
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"reflect"
-	"runtime/pprof"
 	"sync/atomic"
 
 	"github.com/reugn/go-streams"
-	"github.com/reugn/go-streams/flow"
 )
-
-// errGoexit is the error of a stage that called runtime.Goexit instead of returning.
-var errGoexit = errors.New("called runtime.Goexit")
 
 // operator runs one source, stage or sink on its own goroutine, and owns its input channel. Source,
 // Via and Sink return it as the go-streams interface for its role.
 type operator struct {
-	pipeline *Pipeline
-	name     string
-	// inType is nil for a source, and outType is nil for a sink.
-	inType, outType reflect.Type
-	in              chan any   // nil for a source
-	out             chan<- any // the input of the next operator; nil for a sink
-	external        chan any   // the same channel as out, if Out created it
-	prev, next      *operator  // nil if the neighbor is not an operator of this package
-	work            func(ctx context.Context) error
-	done            chan struct{} // closed when the operator has ended
-	started         atomic.Bool
+	outlet
+	inType     reflect.Type // nil for a source
+	in         chan any     // nil for a source
+	out        chan<- any   // the input of the next operator; nil for a sink
+	external   chan any     // the same channel as out, if Out created it
+	prev, next *operator    // nil if the neighbor is not an operator of this package
+	work       func(ctx context.Context) error
+	done       chan struct{} // closed when the operator has ended
+	started    atomic.Bool
 }
 
 var (
@@ -37,8 +29,8 @@ var (
 	_ streams.Sink   = (*operator)(nil)
 )
 
-// In returns the input channel for an external sender, that is, a go-streams flow from another
-// package. The sender must close the channel.
+// In returns the input channel for an external sender, that is, a go-streams flow or a
+// step from Map. The sender must close the channel.
 //
 // If the operator is a sink, In also starts it, because the To method of an external flow would
 // never do so. Any other operator starts later, when its output is connected.
@@ -63,13 +55,7 @@ func (op *operator) Out() <-chan any {
 // Via connects the next flow. An external flow is already running, so in that case Via starts this
 // operator and all operators upstream.
 func (op *operator) Via(f streams.Flow) streams.Flow {
-	switch f.(type) {
-	case *flow.Filter[*Job], *flow.Filter[Chunk]:
-		// No stage would notice that the end of a window is missing, and the next window would wait for it.
-		op.pipeline.Fail(fmt.Errorf("%w: a Filter may not follow %s; to leave out records, write a Format",
-			ErrAltered, op.name))
-	}
-
+	f = op.check(f)
 	next, isOperator := f.(*operator)
 	op.connect(f.In(), next)
 	if !isOperator {
@@ -82,6 +68,7 @@ func (op *operator) Via(f streams.Flow) streams.Flow {
 func (op *operator) To(s streams.Sink) {
 	next, isOperator := s.(*operator)
 	if isOperator {
+		op.checkSamePipeline(next.outlet)
 		// Do not call In here. It would start the sink before connect has checked the wiring.
 		op.connect(next.in, next)
 	} else {
@@ -112,9 +99,6 @@ func (op *operator) connect(ch chan<- any, next *operator) {
 		// Nothing is sent on this channel, because the pipeline has failed.
 		ch = make(chan any)
 		next = nil
-	case next.pipeline != op.pipeline:
-		op.pipeline.Fail(fmt.Errorf("pipeline: %s and %s belong to different pipelines", op.name, next.name))
-		next.pipeline.Fail(fmt.Errorf("pipeline: %s and %s belong to different pipelines", op.name, next.name))
 	case !op.outType.AssignableTo(next.inType):
 		op.pipeline.Fail(fmt.Errorf("pipeline: %s emits %v, but %s expects %v",
 			op.name, op.outType, next.name, next.inType))
@@ -161,24 +145,7 @@ func (op *operator) run() {
 		}
 	}()
 
-	err := errGoexit
-	defer func() {
-		if err != nil {
-			op.pipeline.Fail(fmt.Errorf("%s: %w", op.name, err))
-		}
-	}()
-	err = op.callWork()
-}
-
-// callWork calls work unless the pipeline has already stopped, and converts a panic to an error.
-func (op *operator) callWork() error {
-	ctx := op.pipeline.ctx
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	// In CPU profiles, the label marks this goroutine and all goroutines that the stage starts.
-	pprof.SetGoroutineLabels(pprof.WithLabels(ctx, pprof.Labels("stage", op.name)))
-	return CatchPanic(func() error { return op.work(ctx) })
+	op.pipeline.call(op.name, op.work)
 }
 
 // send passes v downstream, or returns the reason why the pipeline stopped. It takes ownership of v
@@ -187,6 +154,9 @@ func (op *operator) send(ctx context.Context, v any) error {
 	if ctx.Err() != nil {
 		discard(v)
 		return context.Cause(ctx)
+	}
+	if v == nil && op.next == nil {
+		return errNil
 	}
 	select {
 	case op.out <- v:

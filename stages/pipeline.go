@@ -2,9 +2,11 @@ package stages
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"runtime/debug"
+	"runtime/pprof"
 	"sync"
 	"sync/atomic"
 
@@ -25,8 +27,8 @@ type Stage[I, O any] interface {
 	Drain(ctx context.Context, emit func(O) error) error
 }
 
-// Pipeline is one run of a chain of operators: a Source, stages added with Via, and a Sink. Each
-// operator runs in its own goroutine. See the package example.
+// Pipeline is one run of a chain of operators: a Source, steps added with Via or Map, and a
+// Sink. Each operator runs in its own goroutine. See the package example.
 //
 //	         buffer 1               buffer 4              unbuffered
 //	+-----+    +-+    +-----------+  +-+-+-+-+  +-----------+    +----+
@@ -39,8 +41,8 @@ type Stage[I, O any] interface {
 //
 // Invariants:
 //
-//  1. Order is preserved. Each operator holds at most one element, and each channel at most its
-//     buffer size.
+//  1. Order is preserved. Each operator holds at most one element, a step from Map at most two,
+//     and each channel at most its buffer size.
 //  2. When gen returns nil, the pipeline drains: each stage processes its remaining input, runs
 //     Drain and closes its output. Nothing is lost.
 //  3. The first error or panic, or the end of the parent context, cancels all operators. Each
@@ -49,8 +51,8 @@ type Stage[I, O any] interface {
 //  4. Wait returns nil only if every stage processed all of its input and completed Drain.
 //  5. Nothing runs before the call of To. Element types are checked first, and a mismatch fails the
 //     pipeline with an error that names both stages. A flow from package go-streams is an
-//     exception. Connecting such a flow starts all operators upstream, and the types of the flow's
-//     elements are checked only as the elements arrive.
+//     exception, and so is a step from Map. Connecting such a flow starts all operators upstream,
+//     and the types of its input and its output are checked only as the elements arrive.
 //
 // Passing an element between operators costs about a microsecond, so send batches and chunks, never
 // single records.
@@ -58,17 +60,19 @@ type Pipeline struct {
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
 	operators sync.WaitGroup
+	mapping   sync.RWMutex // held for reading while the function of a Map runs
 	failed    atomic.Bool
 
-	// inTransit counts the jobs and chunks that operators have sent, but not received. In the end, it must be 0
-	// if an external flow is to pass such elements on to an operator, which sets isRelayed.
-	inTransit atomic.Int64
-	isRelayed atomic.Bool
+	// inTransit counts the parts of windows that steps have sent, but not received. If the Sink takes
+	// such parts, the count must end at 0. Otherwise an external flow has dropped one.
+	inTransit        atomic.Int64
+	sinkTakesWindows atomic.Bool
 }
 
+// isPartOfWindow reports whether the element must reach the next step, so that its window is committed.
 func isPartOfWindow(element any) bool {
 	switch element.(type) {
-	case *Job, Chunk:
+	case *Job, Chunk, interface{ Job() *Job }, *Uploaded: // the interface matches upload.Pending
 		return true
 	}
 	return false
@@ -100,8 +104,10 @@ func (p *Pipeline) Fail(err error) {
 // after To has returned. Further calls return the same result.
 func (p *Pipeline) Wait() error {
 	p.operators.Wait()
-	if dropped := p.inTransit.Load(); dropped > 0 && p.isRelayed.Load() {
-		p.Fail(fmt.Errorf("%w: it dropped %d jobs or chunks", ErrAltered, dropped))
+	p.mapping.Lock()
+	defer p.mapping.Unlock()
+	if dropped := p.inTransit.Load(); dropped > 0 && p.sinkTakesWindows.Load() {
+		p.Fail(fmt.Errorf("%w: it dropped %d jobs, chunks or uploads", ErrAltered, dropped))
 	}
 
 	var err error
@@ -110,6 +116,29 @@ func (p *Pipeline) Wait() error {
 	}
 	p.cancel(nil)
 	return err
+}
+
+// errGoexit is the error of a step that called runtime.Goexit instead of returning.
+var errGoexit = errors.New("called runtime.Goexit")
+
+// call runs the work of the named step, unless the pipeline has stopped. An error or a panic of
+// work fails the pipeline.
+func (p *Pipeline) call(name string, work func(ctx context.Context) error) {
+	err := errGoexit
+	defer func() {
+		if err != nil {
+			p.Fail(fmt.Errorf("%s: %w", name, err))
+		}
+	}()
+
+	// In CPU profiles, the label marks this goroutine and all goroutines that the step starts.
+	pprof.SetGoroutineLabels(pprof.WithLabels(p.ctx, pprof.Labels("stage", name)))
+	err = CatchPanic(func() error {
+		if p.ctx.Err() != nil {
+			return context.Cause(p.ctx)
+		}
+		return work(p.ctx)
+	})
 }
 
 // PanicError is a recovered panic.
@@ -130,7 +159,7 @@ func (e *PanicError) Unwrap() error {
 // Source returns the first operator of a pipeline. gen is called once and ends the stream by
 // returning; a nil error drains the pipeline. gen must return soon after emit fails or ctx ends.
 func Source[O any](p *Pipeline, name string, gen func(ctx context.Context, emit func(O) error) error) streams.Source {
-	op := &operator{pipeline: p, name: name, outType: reflect.TypeFor[O](), done: make(chan struct{})}
+	op := &operator{outlet: newOutlet[O](p, name), done: make(chan struct{})}
 	op.work = func(ctx context.Context) error {
 		if err := gen(ctx, emitter[O](ctx, op)); err != nil {
 			return err
@@ -143,12 +172,10 @@ func Source[O any](p *Pipeline, name string, gen func(ctx context.Context, emit 
 // Via wraps a stage as a flow. buffer is the capacity of its input channel.
 func Via[I, O any](p *Pipeline, name string, stage Stage[I, O], buffer int) streams.Flow {
 	op := &operator{
-		pipeline: p,
-		name:     name,
-		inType:   reflect.TypeFor[I](),
-		outType:  reflect.TypeFor[O](),
-		in:       make(chan any, buffer),
-		done:     make(chan struct{}),
+		outlet: newOutlet[O](p, name),
+		inType: reflect.TypeFor[I](),
+		in:     make(chan any, buffer),
+		done:   make(chan struct{}),
 	}
 
 	op.work = func(ctx context.Context) error {
@@ -165,12 +192,15 @@ func Via[I, O any](p *Pipeline, name string, stage Stage[I, O], buffer int) stre
 // Sink returns the last operator of a pipeline, which calls fn for each element in order. Its input
 // is unbuffered.
 func Sink[I any](p *Pipeline, name string, fn func(ctx context.Context, in I) error) streams.Sink {
+	if isPartOfWindow(*new(I)) {
+		p.sinkTakesWindows.Store(true)
+	}
+
 	op := &operator{
-		pipeline: p,
-		name:     name,
-		inType:   reflect.TypeFor[I](),
-		in:       make(chan any),
-		done:     make(chan struct{}),
+		outlet: outlet{pipeline: p, name: name},
+		inType: reflect.TypeFor[I](),
+		in:     make(chan any),
+		done:   make(chan struct{}),
 	}
 	op.work = func(ctx context.Context) error {
 		return forEachInput(ctx, op, func(in I) error { return fn(ctx, in) })
@@ -185,26 +215,33 @@ func emitter[O any](ctx context.Context, op *operator) func(O) error {
 
 // forEachInput calls fn for every input element, until fn fails or the pipeline stops.
 func forEachInput[I any](ctx context.Context, op *operator, fn func(I) error) error {
-	if op.prev == nil && isPartOfWindow(*new(I)) {
-		op.pipeline.isRelayed.Store(true)
-	}
-
 	for element := range op.in {
 		if ctx.Err() != nil {
 			discard(element)
 			break
 		}
 
-		op.pipeline.countInTransit(element, -1)
-		in, ok := element.(I)
-		if !ok && (element != nil || op.inType.Kind() != reflect.Interface) {
-			return fmt.Errorf("got an element of type %T, want %v", element, op.inType)
+		in, err := receive[I](op.pipeline, element)
+		if err != nil {
+			discard(element)
+			return err
 		}
 		if err := fn(in); err != nil {
 			return err
 		}
 	}
 	return context.Cause(ctx)
+}
+
+// receive counts an element as received, and checks its type.
+func receive[I any](p *Pipeline, element any) (I, error) {
+	p.countInTransit(element, -1)
+	in, ok := element.(I)
+	want := reflect.TypeFor[I]()
+	if !ok && (element != nil || want.Kind() != reflect.Interface) {
+		return in, fmt.Errorf("got an element of type %T, want %v", element, want)
+	}
+	return in, nil
 }
 
 // CatchPanic calls fn and turns a panic into a *PanicError with its stack. A panic can be caught

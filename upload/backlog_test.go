@@ -35,7 +35,7 @@ func TestBacklogIsSentInParallelParts(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: time.Second},
 					fakes3.Rule{Op: "put", Key: testDataKey, Delay: time.Second})
-				s := NewStage(StageOptions{
+				s := newJoinedStage(StageOptions{
 					Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
 					KeepThreshold: c.keepThreshold, Describe: describe,
 				})

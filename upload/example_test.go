@@ -14,7 +14,7 @@ import (
 	"queen/upload/s3client"
 )
 
-// The stage writes a window's object, and then its manifest. Both keys follow from the window's intent.
+// The stage and Finish write a window's object, and then its manifest. Both keys follow from the window's intent.
 func Example() {
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "secret"}) // stands in for a real store
 	defer store.Close()
@@ -32,7 +32,7 @@ func Example() {
 	}
 	defer client.Close()
 
-	stage := upload.NewStage(upload.StageOptions{
+	stage := upload.NewSendStage(upload.StageOptions{
 		Client:    client,
 		Sink:      "example",
 		Tenant:    record.DefaultTenant,
@@ -52,7 +52,12 @@ func Example() {
 	stats := stages.Stats{Records: 1, Partitions: 1, MinTS: start, MaxTS: start}
 	chunk := stages.Chunk{Job: job, Data: []byte("eu,0,42\n"), EndOfJob: true, Stats: stats}
 
-	err = stage.Do(context.Background(), chunk, func(up *stages.Uploaded) error {
+	ctx := context.Background()
+	err = stage.Do(ctx, chunk, func(pending upload.Pending) error {
+		up, err := upload.Finish(ctx, pending)
+		if err != nil {
+			return err
+		}
 		fmt.Printf("%s lists %d bytes\n", up.Manifest, up.Bytes)
 		return nil
 	})

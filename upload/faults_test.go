@@ -335,7 +335,7 @@ func TestPermitIsCheckedBeforeEachAttempt(t *testing.T) {
 					}
 					return nil
 				})
-				stage := NewStage(StageOptions{
+				stage := newJoinedStage(StageOptions{
 					Client: permitted, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, Describe: describe,
 				})
 

@@ -117,9 +117,30 @@ const (
 	threeParts = 2*MinPart + mib
 )
 
+// joinedStage is a SendStage and Finish in one goroutine.
+type joinedStage struct{ send *SendStage }
+
+func newJoinedStage(o StageOptions) *joinedStage { return &joinedStage{send: NewSendStage(o)} }
+
+func (s *joinedStage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploaded) error) error {
+	return s.send.Do(ctx, in, func(p Pending) error {
+		up, err := Finish(ctx, p)
+		if err != nil {
+			return err
+		}
+		return emit(up)
+	})
+}
+
+func (s *joinedStage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error {
+	return s.send.Drain(ctx, nil)
+}
+
+func (s *joinedStage) Close() { s.send.Close() }
+
 // newTestStage returns a stage with the smallest parts.
-func newTestStage(b *testBucket, threshold int64, hook func(string)) *Stage {
-	return NewStage(StageOptions{
+func newTestStage(b *testBucket, threshold int64, hook func(string)) *joinedStage {
+	return newJoinedStage(StageOptions{
 		Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: threshold, PartSize: MinPart,
 		Describe: describe, Hook: hook,
 	})
@@ -127,7 +148,7 @@ func newTestStage(b *testBucket, threshold int64, hook func(string)) *Stage {
 
 // uploadWindow passes data to the stage in chunks, as an encoder would, and returns the result.
 // Afterwards it checks that the stage holds no chunk.
-func uploadWindow(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.Uploaded, error) {
+func uploadWindow(ctx context.Context, s *joinedStage, job *stages.Job, data []byte) (*stages.Uploaded, error) {
 	var out *stages.Uploaded
 	emit := func(u *stages.Uploaded) error {
 		out = u

@@ -52,7 +52,7 @@ func windowWithPartitions(n int) *partitionedWindow {
 
 // upload passes the window to a stage. If beforeChunk is not nil, it is called before each chunk.
 func (s *partitionedWindow) upload(
-	ctx context.Context, st *Stage, pool *stages.ChunkPool, beforeChunk func(),
+	ctx context.Context, st *joinedStage, pool *stages.ChunkPool, beforeChunk func(),
 ) (up *stages.Uploaded, err error) {
 	defer mustBeReleased(pool)
 	emit := func(u *stages.Uploaded) error { up = u; return nil }
@@ -217,7 +217,7 @@ func TestPartitionedWindowMemoryIsBounded(t *testing.T) {
 			}
 
 			var pool, manifestPool stages.ChunkPool
-			st := NewStage(StageOptions{
+			st := newJoinedStage(StageOptions{
 				Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
 				Describe: describe, Chunks: &manifestPool,
 			})
@@ -269,7 +269,7 @@ func TestFailedObjectFailsWindow(t *testing.T) {
 					rule.Op, rule.Key = "put", fmt.Sprintf("*-p-p%06d-*", n)
 					b.s3.Script(rule)
 					var pool, manifestPool stages.ChunkPool
-					st := NewStage(StageOptions{
+					st := newJoinedStage(StageOptions{
 						Client: b.Client, Tenant: testTenant, PartSize: 5 * mib, Threshold: 5 * mib, Describe: describe,
 						Chunks: &manifestPool,
 					})
@@ -320,7 +320,7 @@ func TestFailedMultipartManifestIsAborted(t *testing.T) {
 
 			b.s3.Script(fakes3.Rule{Op: op, Key: testManifestKey, Status: 403, Code: "AccessDenied"})
 			var pool, manifestPool stages.ChunkPool
-			st := NewStage(StageOptions{
+			st := newJoinedStage(StageOptions{
 				Client: b.Client, Tenant: testTenant, PartSize: 5 * mib, Threshold: 5 * mib, Describe: describe,
 				Chunks: &manifestPool,
 			})

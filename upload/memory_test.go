@@ -37,7 +37,7 @@ func TestLiveHeapStaysWithinBound(t *testing.T) {
 		{part: 5, parts: 10, size: 66},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := NewStage(StageOptions{
+			s := newJoinedStage(StageOptions{
 				Client: newDiscardingClient(t), Tenant: testTenant, PartSize: c.part * mib, Threshold: 64 * mib,
 				PartsInMemory: c.parts, Describe: describe,
 			})
@@ -166,7 +166,7 @@ func TestPartsHaveConfiguredSize(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
-			s := NewStage(StageOptions{
+			s := newJoinedStage(StageOptions{
 				Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
 				Describe: describe,
 			})
@@ -204,7 +204,7 @@ func TestInvalidPartSizeIsRejected(t *testing.T) {
 	for _, part := range []int64{1, 4 * mib, 5*mib + 1, 17 * mib, -1} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
-			s := NewStage(StageOptions{
+			s := newJoinedStage(StageOptions{
 				Client: b.Client, Tenant: testTenant, PartSize: part, Threshold: 5 * mib, Describe: describe,
 			})
 			if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(7*mib)); err == nil ||
@@ -223,7 +223,7 @@ func TestInvalidPartSizeIsRejected(t *testing.T) {
 func TestMD5IsComputedSpeculatively(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		s := NewStage(StageOptions{
+		s := newJoinedStage(StageOptions{
 			Client: b.Client, Tenant: testTenant, PartSize: 5 * mib, Threshold: 5 * mib, Describe: describe,
 		})
 

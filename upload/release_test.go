@@ -130,7 +130,7 @@ func TestFailedWindowReleasesAllChunks(t *testing.T) {
 				var pool stages.ChunkPool
 				job := testJob()
 				job.Redo = c.redo
-				up := NewStage(StageOptions{
+				up := newJoinedStage(StageOptions{
 					Client: b.Client, Tenant: testTenant, PartSize: 5 << 20, Threshold: 64 << 20, Describe: describe,
 				})
 
@@ -163,7 +163,7 @@ func TestFailedWindowReleasesAllChunks(t *testing.T) {
 func TestFinishedWindowHoldsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		s := NewStage(StageOptions{
+		s := newJoinedStage(StageOptions{
 			Client: b.Client, Sink: "default", Tenant: testTenant, PartSize: 5 << 20, Threshold: 5 << 20,
 			Describe: describe,
 		})
@@ -189,7 +189,7 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 	var pool stages.ChunkPool
 	job := testJob()
 	job.Finished = &stages.Uploaded{}
-	if err := NewStage(StageOptions{}).Do(t.Context(), newChunk(&pool, job, []byte("x")), func(*stages.Uploaded) error {
+	if err := newJoinedStage(StageOptions{}).Do(t.Context(), newChunk(&pool, job, []byte("x")), func(*stages.Uploaded) error {
 		return nil
 	}); err != nil {
 		t.Error(err)
@@ -204,7 +204,7 @@ func TestChunksAreReused(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection may empty the pool
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		s := NewStage(StageOptions{
+		s := newJoinedStage(StageOptions{
 			Client: b.Client, Sink: "default", Tenant: testTenant, PartSize: 5 << 20, Threshold: 5 << 20,
 			Describe: describe,
 		})

@@ -27,7 +27,6 @@
 package upload
 
 import (
-	"context"
 	"fmt"
 
 	"queen/stages"
@@ -43,7 +42,7 @@ const (
 	PointAfterUpload = "after_upload" // after the manifest
 )
 
-// StageOptions configures a Stage or a SendStage.
+// StageOptions configures a SendStage.
 type StageOptions struct {
 	Client *s3client.Client
 	Sink   string
@@ -69,33 +68,6 @@ type StageOptions struct {
 	// Hook is called at each crash point; nil does nothing.
 	Hook func(point string)
 }
-
-// Stage uploads one window at a time: first the data objects, while they are still being encoded,
-// and then the manifest. Chunks arrive in order, and the result is emitted after the chunk that is
-// marked EndOfJob. Stage is a SendStage and a FinishStage in one goroutine. Use those two stages
-// instead to overlap the uploads of two windows.
-//
-// Invariants:
-//   - No object of a job is visible before the job's intent is recorded (stages.Job.WaitConfirmed).
-//     Only the parts of a multipart upload are sent earlier.
-//   - A redo (another attempt at a window) looks for the window's manifest right before its first
-//     request, because the previous holder of the sink lease may have finished the upload in the
-//     meantime. If the manifest exists, nothing is sent and that manifest is committed.
-//   - The manifest exists only after the store has confirmed all data objects. The manifest lists
-//     the hashes of the bytes that were sent. The parts of a long manifest are sent earlier, but
-//     stay invisible until the manifest's upload is completed.
-//   - Nothing is deleted. The stage aborts only its own failed uploads.
-//   - For a window with one object, the stage holds at most Memory bytes. A window with several
-//     objects needs ManifestMemory bytes more, no matter how many objects there are.
-//   - Between windows, after a window that failed, and after Close the stage holds no chunk.
-//
-// Close must be called when the pipeline has ended: a pipeline that is cancelled calls neither Do
-// nor Drain again.
-type Stage struct {
-	send *SendStage
-}
-
-var _ stages.Stage[stages.Chunk, *stages.Uploaded] = (*Stage)(nil)
 
 func (o *StageOptions) setDefaults() {
 	if o.Hook == nil {
@@ -139,20 +111,3 @@ func (o *StageOptions) limits(job *stages.Job, singleObject bool) objectLimits {
 	}
 	return l
 }
-
-// NewStage returns an upload stage. Invalid options fail its first window.
-func NewStage(o StageOptions) *Stage { return &Stage{send: NewSendStage(o)} }
-
-// Do consumes one chunk. ctx must be the pipeline's context for all chunks of a window.
-func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploaded) error) error {
-	return s.send.Do(ctx, in, func(p Pending) error { return FinishStage{}.Do(ctx, p, emit) })
-}
-
-// Drain emits nothing. If a window is unfinished, Drain aborts the window and returns an error.
-func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error {
-	return s.send.Drain(ctx, nil)
-}
-
-// Close aborts the window in progress, if any, and waits for the stage's goroutines. The abort may
-// take a few seconds. Close is safe to call twice.
-func (s *Stage) Close() { s.send.Close() }

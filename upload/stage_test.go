@@ -46,7 +46,7 @@ func TestTranscripts(t *testing.T) {
 			}
 
 			var mu sync.Mutex
-			s := NewStage(StageOptions{
+			s := newJoinedStage(StageOptions{
 				Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: int64(threshold), Describe: describe,
 				Hook: func(point string) {
 					mu.Lock()

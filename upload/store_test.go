@@ -136,7 +136,7 @@ func TestRealStoreAcceptsMultipartWindows(t *testing.T) {
 		job := testJob()
 		job.Intent.Prefix = "windows" + string(rune('a'+i))
 		data := fakes3.Pattern(23 << 20)
-		s := NewStage(StageOptions{
+		s := newJoinedStage(StageOptions{
 			Client: c, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, PartSize: MinPart, Describe: describe,
 		})
 

@@ -5,12 +5,12 @@
 // window closes. Rules sets the balance: for example, close at 128 MiB, after 5 minutes or at the
 // full hour, whichever comes first.
 //
-// The package provides two stages:
+// The package provides two steps:
 //
 //   - Cutter gets timestamps and sizes from package source, and emits the bounds of each window.
-//   - SortStage runs after package commit has listed a window's appends. (An append is the records
-//     that one push put into one partition.) SortStage orders the list by partition and offset.
+//   - SortJob runs after package commit has listed a window's appends. (An append is the records
+//     that one push put into one partition.) SortJob orders the list by partition and offset.
 //
-// Neither stage reads a clock or the log, so the same input always gives the same windows. Each
+// Neither step reads a clock or the log, so the same input always gives the same windows. Each
 // closing rule has a worked example in testdata/transcripts.
 package window

@@ -9,19 +9,14 @@ import (
 	"queen/stages/record"
 )
 
-// SortStage is the pipeline stage that sets Job.Sorted from Job.Listing; see Sort.
-type SortStage struct{}
-
-// Do sorts the appends of a job, unless its objects are already uploaded, and emits the job.
-func (SortStage) Do(_ context.Context, job *stages.Job, emit func(*stages.Job) error) error {
+// SortJob sets job.Sorted from job.Listing (see Sort), unless the job's objects are already uploaded.
+// It is a step for stages.Map, and never fails.
+func SortJob(_ context.Context, job *stages.Job) (*stages.Job, error) {
 	if job.Finished == nil {
 		job.Sorted = Sort(job.Listing)
 	}
-	return emit(job)
+	return job, nil
 }
-
-// Drain does nothing, because the stage keeps no jobs.
-func (SortStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
 // Sort puts the appends of a listing in the order in which they are written to the bucket: bytewise
 // by partition name, then by timestamp and offset. A partition that was deleted and created again

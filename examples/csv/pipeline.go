@@ -7,8 +7,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/reugn/go-streams/flow"
-
 	"queen/broker"
 	"queen/commit"
 	"queen/encode"
@@ -85,7 +83,7 @@ func runPipeline(
 	formats := encode.Registry{csvFormat{}}
 	workers := func(*stages.Job) int { return 1 }
 	encoder := encode.New(formats, headers.Log.Bodies, workers, &stages.ChunkPool{}, record.DefaultTenant)
-	uploader := upload.NewStage(upload.StageOptions{
+	sender := upload.NewSendStage(upload.StageOptions{
 		Client:    client.WithPermit(w.Lease.Check), // send nothing once the lease has expired
 		Sink:      sinkName,
 		Tenant:    record.DefaultTenant,
@@ -93,23 +91,23 @@ func runPipeline(
 		PartSize:  upload.MinPart,
 		Describe:  formats.Describe,
 	})
-	defer uploader.Close()
+	defer sender.Close()
 
-	// report shows that a go-streams operator can stand between two stages. A parallelism of 1
-	// keeps the windows in order.
-	report := flow.NewMap(func(up *stages.Uploaded) *stages.Uploaded {
-		fmt.Fprintf(out, "uploaded window %d: %d records\n", up.Job.Intent.K, up.Records)
-		return up
-	}, 1)
+	// report is a step of this program's own. An error would stop the pipeline before the commit.
+	report := func(_ context.Context, up *stages.Uploaded) (*stages.Uploaded, error) {
+		_, err := fmt.Fprintf(out, "uploaded window %d: %d records\n", up.Job.Intent.K, up.Records)
+		return up, err
+	}
 
 	p := stages.NewPipeline(ctx)
 	stages.Source(p, "source", headers.Generate).
 		Via(stages.Via(p, "window", cutter, 1)).
 		Via(stages.Via(p, "intent", commit.NewIntentStage(w.Options), 0)).
-		Via(stages.Via(p, "sort", window.SortStage{}, 0)).
+		Via(stages.Map(p, "sort", window.SortJob)).
 		Via(stages.Via(p, "encode", encoder, 0)).
-		Via(stages.Via(p, "upload", uploader, 1)).
-		Via(report).
+		Via(stages.Via(p, "upload", sender, 1)).
+		Via(stages.Map(p, "upload", upload.Finish)).
+		Via(stages.Map(p, "report", report)).
 		To(stages.Sink(p, "commit", commit.NewCommitStage(w.Options).Do))
 	return p.Wait()
 }

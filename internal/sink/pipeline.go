@@ -61,13 +61,13 @@ func (p *pipeline) run(ctx context.Context) error {
 
 	run := stages.NewPipeline(ctx)
 	stages.Source(run, "source", headers.Generate).
-		Via(stages.Via(run, "window", cutter, 1)).               // decide where each window ends
-		Via(stages.Via(run, "intent", intent, 0)).               // fix its bounds and list its appends
-		Via(stages.Via(run, "sort", window.SortStage{}, 0)).     // by partition, timestamp and offset
-		Via(stages.Via(run, "encode", encoder, 0)).              // read the records, emit chunks of bytes
-		Via(stages.Via(run, "upload", sender, p.plan.queued)).   // send the bytes
-		Via(stages.Via(run, "upload", upload.FinishStage{}, 0)). // complete the object, then the manifest
-		To(stages.Sink(run, "commit", committer))                // move the commit pointer, fenced by the lease
+		Via(stages.Via(run, "window", cutter, 1)).             // decide where each window ends
+		Via(stages.Via(run, "intent", intent, 0)).             // fix its bounds and list its appends
+		Via(stages.Map(run, "sort", window.SortJob)).          // by partition, timestamp and offset
+		Via(stages.Via(run, "encode", encoder, 0)).            // read the records, emit chunks of bytes
+		Via(stages.Via(run, "upload", sender, p.plan.queued)). // send the bytes
+		Via(stages.Map(run, "upload", upload.Finish)).         // complete the object, then the manifest
+		To(stages.Sink(run, "commit", committer))              // move the commit pointer, fenced by the lease
 	return run.Wait()
 }
 

@@ -9,17 +9,34 @@ import (
 	"queen/upload/s3client"
 )
 
-// SendStage is the first half of Stage. It consumes a window's chunks, and emits the window as
-// Pending without waiting for the last requests. A FinishStage must follow.
+// SendStage sends the data objects of one window at a time, while they are still being encoded.
+// After the chunk that is marked EndOfJob, it emits the window as Pending without waiting for the
+// last requests. The step Finish must follow, which completes the window and writes its manifest.
 //
 // On a distant store, a window spends most of its time waiting: for the creation of its upload, for
-// the parts, for the completion and for the manifest. With the two halves in separate goroutines,
-// window 8 sends its parts while window 7 is finished and committed. Window 8 has no intent yet,
-// but no reader can see an upload that is not completed.
+// the parts, for the completion and for the manifest. Because the two steps run in separate
+// goroutines, window 8 sends its parts while window 7 is finished and committed. Window 8 has no
+// intent yet, but no reader can see an upload that is not completed.
 //
-// The invariants of Stage hold, except that each of the two windows takes its own Memory. An error
-// of a job is returned only once that job is confirmed. The previous window is committed by then,
-// so the error cannot cancel it.
+// Invariants, of the stage together with Finish:
+//   - No object of a job is visible before the job's intent is recorded (stages.Job.WaitConfirmed).
+//     Only the parts of a multipart upload are sent earlier.
+//   - A redo (another attempt at a window) looks for the window's manifest right before its first
+//     request, because the previous holder of the sink lease may have finished the upload in the
+//     meantime. If the manifest exists, nothing is sent and that manifest is committed.
+//   - The manifest exists only after the store has confirmed all data objects. The manifest lists
+//     the hashes of the bytes that were sent. The parts of a long manifest are sent earlier, but
+//     stay invisible until the manifest's upload is completed.
+//   - Nothing is deleted. The stage aborts only its own failed uploads.
+//   - For a window with one object, the stage holds at most Memory bytes. A window with several
+//     objects needs ManifestMemory bytes more, no matter how many objects there are. Each of two
+//     overlapping windows takes its own memory.
+//   - An error of a job is returned only once that job is confirmed. The previous window is
+//     committed by then, so the error cannot cancel it.
+//   - Between windows, after a window that failed, and after Close the stage holds no chunk.
+//
+// Close must be called when the pipeline has ended: a pipeline that is cancelled calls neither Do
+// nor Drain again.
 type SendStage struct {
 	opts             StageOptions
 	window           *windowUpload
@@ -97,11 +114,14 @@ func (s *SendStage) Close() {
 }
 
 // Pending is a window whose chunks have all arrived, but whose last object and manifest are not in
-// the bucket yet. Its owner must pass it to a FinishStage, or call Release.
+// the bucket yet. Its owner must pass it to Finish, or call Release.
 type Pending struct {
 	job    *stages.Job
 	window *windowUpload // nil if job.Finished is set
 }
+
+// Job returns the window's job.
+func (p Pending) Job() *stages.Job { return p.job }
 
 // Release aborts the window, and waits for its requests. The abort may take a few seconds.
 func (p Pending) Release() {
@@ -110,29 +130,23 @@ func (p Pending) Release() {
 	}
 }
 
-// FinishStage is the second half of Stage. It waits until a window's job is confirmed, completes
-// the last object, and sends the manifest. If any of that fails, it aborts the window.
-type FinishStage struct{}
-
-var _ stages.Stage[Pending, *stages.Uploaded] = FinishStage{}
-
-// Do finishes one window.
-func (FinishStage) Do(ctx context.Context, p Pending, emit func(*stages.Uploaded) error) error {
+// Finish is the step for stages.Map that follows a SendStage. It waits until the window's job is
+// confirmed, completes the last object, and sends the manifest. If any of that fails, or if ctx
+// ends, Finish aborts the window and returns the error.
+func Finish(ctx context.Context, p Pending) (*stages.Uploaded, error) {
 	if p.job.Finished != nil {
 		up := *p.job.Finished
 		up.Job = p.job
-		return emit(&up)
+		return &up, nil
 	}
+
 	err := stages.CatchPanic(func() error { return p.window.ignoreAlreadyUploaded(p.window.finish(ctx)) })
 	if err != nil {
 		p.Release()
-		return windowError(p.job, err)
+		return nil, windowError(p.job, err)
 	}
-	return emit(p.window.result)
+	return p.window.result, nil
 }
-
-// Drain emits nothing.
-func (FinishStage) Drain(context.Context, func(*stages.Uploaded) error) error { return nil }
 
 func windowError(job *stages.Job, err error) error {
 	return fmt.Errorf("upload window %d of queue %q: %w", job.Intent.K, job.Queue.Name, err)
