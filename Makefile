@@ -64,7 +64,7 @@ LARGE      := ./internal/node ./internal/sink ./internal/cli/root ./broker ./bro
 WITH_TESTS  = $(shell $(GO) list -e -f '{{if or .Error .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(LARGE) ./...)
 TESTED      = $(or $(PACKAGES),$(WITH_TESTS))
 # These two packages are not part of the binary, and their tests take seconds to link.
-QUICK       = $(or $(PACKAGES),$(filter-out queen/bench queen/internal/openapi,$(WITH_TESTS)))
+QUICK       = $(or $(PACKAGES),$(filter-out queen/bench/suite queen/internal/openapi,$(WITH_TESTS)))
 # The race detector would change the memory that the first five tests measure. With the detector, pebble
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
@@ -112,7 +112,7 @@ sim: ## run both scenarios of the simulation with new seeds: SIM=3m each, or SIM
 	cd test && $(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestStories|Test.*ThatHaveFailed)$$' ./sim
 
 bench: build ## report the backfill speed of each format, in five to ten minutes (BENCH=-check-speed judges the targets)
-	$(GO) run ./bench $(BENCH)
+	$(GO) run ./bench/suite $(BENCH)
 
 # The suites share their tools, so install those first. The longest suites start first. abuse overloads the
 # machine on purpose, which would cause elections in other suites. So it runs beside those without a cluster.

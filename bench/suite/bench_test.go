@@ -40,7 +40,7 @@ func TestOnlyWrongOutputAndMemoryFailTheReport(t *testing.T) {
 
 	queen := filepath.Join(t.TempDir(), "queen")
 	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", queen,
-		"../cmd/queen")
+		"../../cmd/queen")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -1,5 +1,5 @@
-// Command bench measures a queen binary from the outside: through its environment, its log, HTTP
-// and /proc. README.md says what each row means, and docs/tuning.md how to use the results.
+// Command suite measures a queen binary from the outside: through its environment, its log, HTTP
+// and /proc. bench/README.md says what each row means, and docs/tuning.md how to use the results.
 //
 // Wrong output and exceeded memory fail a run. Speed depends on the machine and its load, so the
 // speed targets are judged only with -check-speed.
