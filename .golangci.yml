@@ -254,8 +254,19 @@ linters:
             - {pkg: queen/, desc: "the local store shares no code with its client"}
         bench:
           list-mode: lax
-          files: ["${base-path}/bench/**"]
-          allow: [queen/internal/cli/bench$]
+          files: ["${base-path}/bench/*.go"]
+          allow:
+            - queen/internal/adminclient
+            - queen/internal/base
+            - queen/internal/brokerhttp
+            - queen/internal/config
+            - queen/internal/s3server
+          deny:
+            - {pkg: queen/, desc: "the benchmarks measure a binary from the outside"}
+        bench-suite:
+          list-mode: lax
+          files: ["${base-path}/bench/suite/**"]
+          allow: [queen/bench$]
           deny:
             - {pkg: queen/, desc: "the benchmarks measure a binary from the outside"}
         examples:

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 func TestStoreKeepsDataInOrder(t *testing.T) {

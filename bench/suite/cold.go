@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 // coldTrials returns a backfill that begins with an empty page cache, and a plain read of the same files.

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 // The names of the trials. Those with a suffix begin with the name of the format.

@@ -21,7 +21,7 @@ import (
 	"syscall"
 	"time"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 // options are the command-line flags. The exported fields are saved with the results.

@@ -1,6 +1,6 @@
 package main
 
-import "queen/internal/cli/bench"
+import "queen/bench"
 
 // plot draws the throughput of each backfill as an SVG document.
 func (r *report) plot() string {

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 // saveProfiles runs each backfill once more, and saves its CPU profile. The extra run is needed

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 // The names of the reference trials, which time other programs for comparison.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 // report is the result of a run, and the content of results.json.

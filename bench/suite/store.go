@@ -15,7 +15,7 @@ import (
 	"testing/fstest"
 	"time"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 // store is a simulated S3 store without latency, and its HTTP server. Other stores embed it to

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 // tableGroups are the parts of the default run, by the names that -only takes.

@@ -7,7 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 // verifiedMB is the largest backlog whose output is verified. It is large enough to be

@@ -13,7 +13,7 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/cli/bench"
+	"queen/bench"
 )
 
 const (

@@ -1,16 +1,17 @@
+// Package bench is the command `queen bench`. The package queen/bench does the measuring.
+//
+// Tests: go test ./internal/cli/root
 package bench
 
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"queen/bench"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
@@ -56,7 +58,7 @@ const (
 
 // NewCommand returns the command "queen bench".
 func NewCommand(environ []string) *cobra.Command {
-	o := Options{Brief: true}
+	o := bench.Options{Brief: true}
 	var limit time.Duration
 	var realBucket bool
 	var parent, columnsFile, chartFile string
@@ -74,10 +76,10 @@ func NewCommand(environ []string) *cobra.Command {
 		"a `file` with one JSON payload per line (default: synthetic events of 300 bytes)")
 	flags.StringVar(&columnsFile, "columns", "",
 		"a `file` of typed columns, as \"queen queue columns suggest\" prints them; needs Parquet")
-	flags.IntVar(&o.Partitions, "partitions", OneQueue.Partitions, "the `number` of partitions of the queue")
-	flags.IntVar(&o.PerPush, "batch", PushBatch, "the `number` of records per push")
+	flags.IntVar(&o.Partitions, "partitions", bench.OneQueue.Partitions, "the `number` of partitions of the queue")
+	flags.IntVar(&o.PerPush, "batch", bench.PushBatch, "the `number` of records per push")
 	flags.IntVar(&o.PushRate, "rate", 0, "`records` per second that a producer pushes during the backfill")
-	flags.DurationVar(&limit, "time", defaultTime, "the longest `time` to run")
+	flags.DurationVar(&limit, "time", time.Minute, "the longest `time` to run")
 	flags.StringVar(&chartFile, "chart", "", "save a chart of the result in this SVG `file`")
 	flags.IntVar(&o.SizeMB, "max-mb", 2000, "the largest backlog, in MB of payload")
 	flags.StringVar(&o.Dir, "dir", "", "keep the temporary data in this `directory` (default: $TMPDIR or /tmp)")
@@ -116,7 +118,7 @@ func NewCommand(environ []string) *cobra.Command {
 			}
 		}
 
-		o.Prefix = ScratchPrefix(parent)
+		o.Prefix = bench.ScratchPrefix(parent)
 		o.Dir = cmp.Or(o.Dir, os.TempDir())
 		ctx, progress, stop := watchTerminal(ctx, cmd.ErrOrStderr())
 		defer stop()
@@ -191,13 +193,13 @@ func warnOnForcedExit(cmd *cobra.Command, leftovers string) (stop func()) {
 }
 
 func runBench(
-	ctx context.Context, cmd *cobra.Command, environ []string, o Options,
+	ctx context.Context, cmd *cobra.Command, environ []string, o bench.Options,
 	limit time.Duration, chartFile string, realBucket bool,
 ) error {
 	if !realBucket {
-		environ = withoutBucket(environ)
+		environ = bench.WithoutBucket(environ)
 	}
-	setup, err := ReadSetup(environ, o.Prefix)
+	setup, err := bench.ReadSetup(environ, o.Prefix)
 	if err == nil && realBucket {
 		err = s3client.CheckCABundle()
 	}
@@ -220,10 +222,10 @@ func runBench(
 	if err != nil {
 		return err
 	}
-	o.Builds = []Build{{Name: "queen", Path: self, Environ: environ, Settings: setup.Settings}}
+	o.Builds = []bench.Build{{Name: "queen", Path: self, Environ: environ, Settings: setup.Settings}}
 	o.Bucket = setup.Bucket
 	o.Iceberg = setup.Config.Sink.Iceberg
-	runner, err := NewRunner(o)
+	runner, err := bench.NewRunner(o)
 	if err != nil {
 		return err
 	}
@@ -284,14 +286,7 @@ func deleteScratch(ctx context.Context, cmd *cobra.Command, s *config.Sink) {
 
 const concurrentDeletes = 16
 
-// ScratchPrefix returns a key prefix below parent, which may be empty. The prefix has a random part,
-// so all objects under it belong to one benchmark and can be deleted.
-func ScratchPrefix(parent string) string {
-	name := "queen-bench-" + time.Now().UTC().Format("20060102-150405-") + strings.ToLower(rand.Text()[:8])
-	return strings.TrimLeft(strings.TrimRight(parent, "/")+"/"+name, "/")
-}
-
-// deleteObjects deletes all objects under a prefix that ScratchPrefix returned.
+// deleteObjects deletes all objects under a prefix that bench.ScratchPrefix returned.
 func deleteObjects(ctx context.Context, client *s3client.Client, prefix string) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrentDeletes)

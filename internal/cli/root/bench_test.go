@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"queen/bench"
 	"queen/internal/cli"
-	"queen/internal/cli/bench"
 	"queen/internal/cli/root"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"

@@ -12,9 +12,6 @@ import (
 	"queen/internal/config"
 )
 
-// defaultTime is how long Tune may take, unless the user says otherwise.
-const defaultTime = time.Minute
-
 const (
 	minRuns = 3 // runs of each step, to see how much the results vary
 	maxRuns = 7

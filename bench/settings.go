@@ -31,9 +31,9 @@ var ConnectionSettings = []string{
 	"QUEEN_S3_ACCESS_KEY_FILE", "QUEEN_S3_SECRET_KEY_FILE", "QUEEN_S3_SESSION_TOKEN_FILE",
 }
 
-// withoutBucket returns environ without the variables that lead to the user's bucket or AWS
+// WithoutBucket returns environ without the variables that lead to the user's bucket or AWS
 // account.
-func withoutBucket(environ []string) []string {
+func WithoutBucket(environ []string) []string {
 	return slices.DeleteFunc(slices.Clone(environ), func(pair string) bool {
 		name, _, _ := strings.Cut(pair, "=")
 		return slices.Contains(ConnectionSettings, name) || strings.HasPrefix(name, "AWS_")

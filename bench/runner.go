@@ -1,5 +1,6 @@
-// Package bench measures backfills of a queen binary. It is the code of `queen bench`, and the base
-// of the developers' benchmarks in the directory bench.
+// Package bench measures backfills of a queen binary. It is the engine of `queen bench`, and of the
+// developers' benchmarks in bench/suite and test/peers. It is not a supported package, and may
+// change in any release.
 //
 // A backfill mirrors records that are already in the log. To measure a backfill, a Runner starts
 // the binary as a broker on a temporary data directory and a loopback port, and pushes a backlog
@@ -9,11 +10,12 @@
 //
 // Tune repeats such trials with other settings, and says what limits the backfill.
 //
-// Tests: go test ./internal/cli/root ./internal/cli/bench
+// Tests: go test ./bench/... ./internal/cli/root
 package bench
 
 import (
 	"cmp"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"net"
@@ -21,6 +23,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -43,6 +46,13 @@ type Options struct {
 	Partitions, PerPush int
 	Brief               bool // Progress receives only the main steps
 	Iceberg             bool // the simulated stores keep what a table needs
+}
+
+// ScratchPrefix returns a key prefix below parent, which may be empty. The prefix has a random part,
+// so all objects under it belong to one benchmark and can be deleted.
+func ScratchPrefix(parent string) string {
+	name := "queen-bench-" + time.Now().UTC().Format("20060102-150405-") + strings.ToLower(rand.Text()[:8])
+	return strings.TrimLeft(strings.TrimRight(parent, "/")+"/"+name, "/")
 }
 
 // Runner runs trials, one at a time.
