@@ -81,9 +81,9 @@ exec '` + queen + `' "$@"`
 		b.builds[0].MemoryMiB = func(pid int) float64 {
 			environ, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // empty if the process has exited
 			if strings.Contains(string(environ), "QUEEN_S3_EMBEDDED=true") {
-				return memoryMiB(pid) + 1000
+				return bench.MemoryMiB(pid) + 1000
 			}
-			return memoryMiB(pid)
+			return bench.MemoryMiB(pid)
 		}
 
 		err := b.run(t.Context(), new(strings.Builder))

@@ -101,6 +101,12 @@ func read(
 	return s, p.Stop()
 }
 
+// cpuSeconds returns the user and system time of a process, or 0 if it has exited.
+func cpuSeconds(pid int) float64 {
+	seconds, _ := bench.CPUSeconds(fmt.Sprintf("/proc/%d/stat", pid))
+	return seconds
+}
+
 // moveToLake mirrors the queue in a data directory, and waits until retention has removed all records but
 // those of the last push, which has lastPush records.
 func moveToLake(ctx context.Context, bin bench.Build, dir string, settings bench.Settings, lastPush int64) error {

@@ -198,7 +198,7 @@ func newSuite(o options) (*suite, error) {
 
 	newBuild := func(name, path string, s bench.Settings) bench.Build {
 		s = s.With(bench.Settings{"QUEEN_S3_MEMORY_MB": strconv.Itoa(o.MemoryMB)})
-		return bench.Build{Name: name, Path: path, Environ: os.Environ(), Settings: s, MemoryMiB: memoryMiB}
+		return bench.Build{Name: name, Path: path, Environ: os.Environ(), Settings: s, MemoryMiB: bench.MemoryMiB}
 	}
 	b := &suite{
 		options: o,

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -138,7 +139,7 @@ func (r row) cells() []string {
 func newReport(o options) report {
 	r := report{
 		Date:    time.Now().UTC().Format(time.DateOnly),
-		CPU:     procValue("/proc/cpuinfo", "model name"),
+		CPU:     bench.CPUModel(),
 		Cores:   runtime.NumCPU(),
 		Options: o,
 	}
@@ -155,6 +156,12 @@ func newReport(o options) report {
 		r.notef("The load average was %s at the start: other work may have distorted the results.", load)
 	}
 	return r
+}
+
+// parseFloat returns 0 for anything but a number.
+func parseFloat(text string) float64 {
+	v, _ := strconv.ParseFloat(strings.TrimSpace(text), 64)
+	return v
 }
 
 func (r *report) notef(format string, args ...any) {

@@ -10,13 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"queen/bench"
 	"queen/test/harness"
 )
 
 const (
-	pollInterval   = 100 * time.Millisecond
-	idleCores      = 0.25 // a system that uses less between two polls is waiting
-	ticksPerSecond = 100  // the unit of CPU time in /proc
+	pollInterval = 100 * time.Millisecond
+	idleCores    = 0.25 // a system that uses less between two polls is waiting
 )
 
 // A sample is the result of one run.
@@ -84,31 +84,21 @@ func compilerThreads(processes []*harness.Process) []string {
 
 // cpuSeconds adds up the user and system time in stat files.
 func cpuSeconds(t *testing.T, files []string) float64 {
-	var ticks float64
+	var total float64
 	for _, file := range files {
-		stat, err := os.ReadFile(file)
+		seconds, err := bench.CPUSeconds(file)
 		check(t, err)
-		_, afterName, _ := strings.Cut(string(stat), ") ")
-		fields := strings.Fields(afterName)
-		ticks += number(fields[11]) + number(fields[12])
+		total += seconds
 	}
-	return ticks / ticksPerSecond
+	return total
 }
 
 func memoryBytes(processes []*harness.Process) float64 {
-	var kib float64
+	var mib float64
 	for _, p := range processes {
-		kib += number(strings.TrimSuffix(procValue(fmt.Sprintf("/proc/%d/status", p.Pid()), "RssAnon"), " kB"))
+		mib += bench.MemoryMiB(p.Pid())
 	}
-	return 1024 * kib
-}
-
-// procValue returns the value of the first "name: value" line in a file, or "".
-func procValue(path, name string) string {
-	text, _ := os.ReadFile(path)
-	_, rest, _ := strings.Cut(string(text), "\n"+name)
-	value, _, _ := strings.Cut(rest, "\n")
-	return strings.Trim(value, ": \t")
+	return mib * (1 << 20)
 }
 
 // number returns 0 for anything but a number.

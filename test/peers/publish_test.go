@@ -62,7 +62,7 @@ func publish(t *testing.T, candidates []*candidate, uuids *candidate, live []*ca
 
 	conditions := fmt.Sprintf("%v million records of %d bytes (%.0f MB), on %d cores of %s. Runs of each row: %d.",
 		float64(input.records)/1e6, input.bytes/input.records, mb,
-		runtime.NumCPU(), procValue("/proc/cpuinfo", "model name"), len(candidates[0].samples))
+		runtime.NumCPU(), bench.CPUModel(), len(candidates[0].samples))
 	versions := fmt.Sprintf("Measured on %s, with Kafka %s and Iceberg %s.", time.Now().UTC().Format(time.DateOnly),
 		jarVersion(t, "kafka/kafka-clients-"), jarVersion(t, "plugins/iceberg/iceberg-core-"))
 	caption := conditions + "\n" + versions + "\n\n"
