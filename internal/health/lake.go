@@ -48,6 +48,12 @@ type sinkKey struct {
 	name   string
 }
 
+func (k sinkKey) problem(cause Cause, detailFormat string, args ...any) *Problem {
+	p := newProblem(cause, detailFormat, args...)
+	p.Sink = k.name
+	return p
+}
+
 // lakeCheck is what the replicated state says about the lakes. It is immutable.
 type lakeCheck struct {
 	at    record.Micros // the log clock when the check began
@@ -171,17 +177,9 @@ func (s *sinkCheck) overdue(b state.Backlog, now record.Micros) (lake, table boo
 	return age(b.Lake, now) > s.allowedLagOf(b), age(b.Table, now) > s.allowedLagOf(b)+s.tableAllowance()
 }
 
-// glueOverdue reports whether Glue lacks records that are older than the table may lag.
-func (s *sinkCheck) glueOverdue(b state.Backlog, now record.Micros) bool {
-	allowed := s.allowedLagOf(b) + s.tableAllowance() + writeAllowance
-	return s.registration.Glue != "" && !s.exempts(b) && age(b.Glue, now) > allowed
-}
-
-// markerOverdue reports whether an hour lacks its marker, although it ended longer ago than the lake
-// and the table may lag.
-func (s *sinkCheck) markerOverdue(b state.Backlog, now record.Micros) bool {
-	allowed := s.allowedLagOf(b) + s.tableAllowance() + writeAllowance
-	return s.registration.Markers != 0 && !s.exempts(b) && age(b.Marker, now) > allowed
+// overdueAfterTable reports whether an output that follows the table is late. oldest is b.Glue or b.Marker.
+func (s *sinkCheck) overdueAfterTable(b state.Backlog, oldest, now record.Micros) bool {
+	return !s.exempts(b) && age(oldest, now) > s.allowedLagOf(b)+s.tableAllowance()+writeAllowance
 }
 
 func (s *sinkCheck) exempts(b state.Backlog) bool { return s.paused || b.Paused || b.Disabled }
@@ -403,34 +401,34 @@ func (s *Snapshot) addBacklogs(
 		case m.State == StateOff && run.selects(b.Queue, b.Options), m.State == StatePaused && stale == nil:
 			m.State = status.Claiming // the sink has not noticed yet that the queue is new, or no longer paused
 		}
+		if stale != nil { // a lag or a pause may be long over, and the advice for a pause would delete new windows
+			continue
+		}
 
-		if due := run.windowDueSeconds(m, b, now); due != nil && stale == nil {
+		if due := run.windowDueSeconds(m, b, now); due != nil {
 			m.WindowDueSeconds = due
 			if sink.WindowDueSeconds == nil || *due < *sink.WindowDueSeconds {
 				sink.WindowDueSeconds = due
 			}
 		}
 
-		// On a node that is behind, the pause may be long over, and the advice would delete new windows.
-		if b.Paused && stale == nil {
+		if b.Paused {
 			dirs := sinkstate.QueueDirectories(c.registration.Lake, c.tenant, b.Queue)
-			p := newProblem(CauseRemirror, "The directories of queue %.256q are %s.", b.Queue, strings.Join(dirs, ", "))
-			p.Sink = c.name
+			p := c.problem(CauseRemirror, "The directories of queue %.256q are %s.", b.Queue, strings.Join(dirs, ", "))
 			problems.add(p, c.tenant, 0, b.Queue)
 			m.Problem = cmp.Or(m.Problem, p)
 		}
 
 		// The lifecycle rule does not pause, so no queue is exempt.
-		if b.Drop != 0 && age(b.Drop, now) > dropAllowance && stale == nil {
-			p := newProblem(CauseDropBehind, "Sink %q should have dropped days from the table of queue %.256q at %s.",
+		if b.Drop != 0 && age(b.Drop, now) > dropAllowance {
+			p := c.problem(CauseDropBehind, "Sink %q should have dropped days from the table of queue %.256q at %s.",
 				c.name, b.Queue, b.Drop.ISO())
-			p.Sink = c.name
 			problems.add(p, c.tenant, 0, b.Queue)
 			m.Problem = cmp.Or(m.Problem, p)
 		}
 
 		p := c.lagProblem(b, run, now)
-		if p == nil || stale != nil {
+		if p == nil {
 			continue
 		}
 
@@ -458,17 +456,15 @@ func (s *Snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 	}
 
 	last := slices.MaxFunc(losses, func(a, b state.LossTally) int { return cmp.Compare(a.Last, b.Last) })
-	p := newProblem(cause, "Records missing from sink %q: %d, most recently of queue %.256q at %s.",
+	p := sink.problem(cause, "Records missing from sink %q: %d, most recently of queue %.256q at %s.",
 		sink.name, countRecords(losses), last.Queue, last.Last.ISO())
-	p.Sink = sink.name
 	// The check may have missed a loss that happened while it ran, so the advice stops before that.
 	p.Through = min(last.Last, s.CheckedAt).ISO()
 	command := AcknowledgeCommand(
 		protocol.AcknowledgeRequest{Tenant: sink.tenant.String(), Sink: sink.name, Through: p.Through})
+	p.Advice = recordsLostAdvice(command)
 	if cause == CauseTableIncomplete {
 		p.Advice = tableIncompleteAdvice(command)
-	} else {
-		p.Advice = recordsLostAdvice(command)
 	}
 
 	for i, loss := range losses {
@@ -487,72 +483,82 @@ func (s *Snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 	}
 }
 
-// lagProblem returns the problem of a queue whose backlog is too old, or nil. run is nil if no node
-// runs the sink.
+// lagProblem returns the problem of a queue whose backlog is too old, or nil. A late output delays
+// those after it, so only the first is reported. run is nil if no node runs the sink.
 func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Micros) *Problem {
-	lake, table := s.overdue(b, now)
-	glue := !lake && !table && s.glueOverdue(b, now)
-	marker := !lake && !table && !glue
-	if marker && !s.markerOverdue(b, now) {
-		return nil
+	lakeOverdue, tableOverdue := s.overdue(b, now)
+	switch {
+	case lakeOverdue:
+		return s.lakeProblem(b, run, now)
+	case tableOverdue:
+		detail := fmt.Sprintf("Sink %q has not published records of queue %.256q within the allowed %v.",
+			s.name, b.Queue, s.allowedLagOf(b)+s.tableAllowance())
+		if s.isPublishing(run.mirror(b.Queue)) { // the records were already old when they reached the lake
+			return s.problem(CauseBackfill, "%s", detail)
+		}
+		return s.outputProblem(b, run, CauseTableBehind, detail, tableBehindAdvice(s.name))
+	case s.registration.Glue != "" && s.overdueAfterTable(b, b.Glue, now):
+		detail := fmt.Sprintf("Sink %q has not updated the table of queue %.256q in the Glue database %q.",
+			s.name, b.Queue, s.registration.Glue)
+		return s.outputProblem(b, run, CauseGlueBehind, detail, glueBehindAdvice(s.name))
+	case s.registration.Markers != 0 && s.overdueAfterTable(b, b.Marker, now):
+		detail := fmt.Sprintf("Sink %q has written no marker of queue %.256q for the hour that ended at %s.",
+			s.name, b.Queue, b.Marker.ISO())
+		return s.outputProblem(b, run, CauseMarkersBehind, detail, markersBehindAdvice(s.name))
 	}
+	return nil
+}
 
+// lakeProblem explains why the lake lacks old records of a queue.
+func (s *sinkCheck) lakeProblem(b state.Backlog, run *runningSink, now record.Micros) *Problem {
 	detail := fmt.Sprintf("Sink %q has not mirrored a record of queue %.256q that is %v old. The allowed lag is %v.",
 		s.name, b.Queue, age(b.Lake, now).Round(time.Second), s.allowedLagOf(b))
-	switch {
-	case marker:
-		detail = fmt.Sprintf("Sink %q has written no marker of queue %.256q for the hour that ended at %s.",
-			s.name, b.Queue, b.Marker.ISO())
-	case glue:
-		detail = fmt.Sprintf("Sink %q has not updated the table of queue %.256q in the Glue database %q.",
-			s.name, b.Queue, s.registration.Glue)
-	case !lake:
-		detail = fmt.Sprintf("Sink %q has not published records of queue %.256q within the allowed %v.",
-			s.name, b.Queue, s.allowedLagOf(b)+s.tableAllowance())
-	}
-
-	var cause Cause
-	var advice string
 	switch m := run.mirror(b.Queue); {
-	case run == nil:
-		cause = CauseSinkOff
-		advice = sinkOffAdvice(s.name)
-	case marker && m != nil:
-		cause = CauseMarkersBehind
-		advice = markersBehindAdvice(s.name)
-	case glue && (m != nil || b.Deleted):
-		cause = CauseGlueBehind
-		advice = glueBehindAdvice(s.name)
-	case !lake && s.isPublishing(m): // the records were already old when they reached the lake
-		cause = CauseBackfill
-	case !lake && (m != nil || b.Deleted):
-		cause = CauseTableBehind
-		advice = tableBehindAdvice(s.name)
-	case lake && run.link(b) != nil:
+	case run.link(b) != nil:
 		return run.link(b).problem(s.name, detail)
 	case m == nil:
-		cause = CauseUnclaimed
-		advice = unclaimedAdvice(s.name, s.selection(b.Queue))
+		return s.unclaimedProblem(b, run, detail)
 	case m.Backfill != nil && m.Backfill.ETASeconds != nil:
-		cause = CauseBackfill
-	default:
-		cause = CauseLag
+		return s.problem(CauseBackfill, "%s", detail)
+	}
+	return s.problem(CauseLag, "%s", detail)
+}
+
+// outputProblem blames a late table, Glue entry or marker on that output, unless no node works on the
+// queue at all. No node reports a deleted queue, but a running sink is responsible for its table.
+func (s *sinkCheck) outputProblem(b state.Backlog, run *runningSink, cause Cause, detail, advice string) *Problem {
+	isClaimed := run.mirror(b.Queue) != nil || (run != nil && b.Deleted)
+	if !isClaimed {
+		return s.unclaimedProblem(b, run, detail)
+	}
+	return s.advise(s.problem(cause, "%s", detail), advice)
+}
+
+// unclaimedProblem explains why no node works on a queue.
+func (s *sinkCheck) unclaimedProblem(b state.Backlog, run *runningSink, detail string) *Problem {
+	if run == nil {
+		return s.advise(s.problem(CauseSinkOff, "%s", detail), sinkOffAdvice(s.name))
 	}
 
-	p := newProblem(cause, "%s", detail)
-	p.Sink = s.name
+	p := s.problem(CauseUnclaimed, "%s", detail)
 	switch {
-	case cause == CauseLag || cause == CauseBackfill:
-	case cause == CauseUnclaimed && b.Options.Enabled != nil:
+	case b.Options.Enabled != nil:
 		p.Advice = "The queue has sinkEnabled=true, and the sink takes it up within 20 s. " +
 			"If this lasts, look for errors in the logs."
-	case cause == CauseUnclaimed && b.Options.ByNameOnly: // the registration has the name from earlier settings
+	case b.Options.ByNameOnly: // the registration has the name from earlier settings
 		p.Advice = fmt.Sprintf("No pattern selects a compacted Kafka topic, because it may have passwords. An "+
 			"administrator decides with `queen queue configure %s sinkEnabled=true`, or sinkEnabled=false.",
 			argument(b.Queue, "QUEUE"))
-	case s.tenant == record.DefaultTenant:
-		p.Advice = advice
-	default: // the settings of a tenant's sink are in the log, so only a node can be at fault
+	default:
+		s.advise(p, unclaimedAdvice(s.name, s.selection(b.Queue)))
+	}
+	return p
+}
+
+// advise sets the advice of p to one about the nodes' settings, if those configure this sink.
+func (s *sinkCheck) advise(p *Problem, advice string) *Problem {
+	p.Advice = advice
+	if s.tenant != record.DefaultTenant { // a tenant's settings are in the log, so only a node can be at fault
 		p.Advice = "The operator has to start every node with QUEEN_S3_EMBEDDED=true and the proxy, and to look " +
 			"for errors in the logs. If the sink is no longer wanted, disable or delete it (docs/tenants.md)."
 	}
