@@ -149,8 +149,7 @@ func (mon *Monitor) startProblem(reports []nodeReport) *Problem {
 	}
 }
 
-// addNodeProblem adds a problem of one node to a snapshot that is still being built, unless p is
-// nil.
+// addNodeProblem adds a problem of one node, unless p is nil, to a snapshot that is being built.
 func (s *Snapshot) addNodeProblem(p *Problem, node int) {
 	if p != nil {
 		problems := problemSet{}
@@ -232,25 +231,28 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 	}
 
 	problems := problemSet{}
-	noLeader := addPeerProblems(problems, reports)
-	if noLeader == nil {
-		noLeader = addClusterProblems(problems, s.Nodes, cannotVote, lossy, hasLeader)
+	s.noLeader = addPeerProblems(problems, reports)
+	if s.noLeader == nil {
+		s.addClusterProblems(problems, cannotVote, lossy, hasLeader)
 	}
 	lossy.addProblems(problems)
-	s.noLeader = noLeader
 	for _, r := range reports {
 		addDamageProblems(problems, r.Node.ID, r.Damage)
 	}
 
+	s.mergeSinks(reports, problems)
+	s.addProblems(problems)
+	return s
+}
+
+// mergeSinks adds one sink for each tenant. This node's description of a sink is preferred.
+func (s *Snapshot) mergeSinks(reports []nodeReport, problems problemSet) {
 	sinks := map[record.TenantID]*Sink{}
 	glue := map[record.TenantID]*status.GlueReport{}
 	links := map[record.TenantID][]Link{}
 	for _, r := range reports {
 		for _, sink := range r.Sinks {
 			tenant := sink.Sink.Tenant
-			if sinks[tenant] == nil {
-				s.mirrors[tenant] = map[string]*Mirror{}
-			}
 			if sinks[tenant] == nil || r.Node.Self {
 				sinks[tenant] = &sink.Sink
 			}
@@ -265,36 +267,7 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 				}
 			}
 
-			// A problem of the whole sink is the likely cause of the problems of its queues, and
-			// replaces them.
-			var explanation *Problem
-			for _, p := range sink.Problems {
-				if p.Cause != CauseStale || noLeader == nil {
-					problems.add(p, tenant, r.Node.ID, "")
-				}
-				// Invalid settings explain nothing, because the sink keeps its previous settings.
-				// Nor does a warning, which stops no queue.
-				if p.Cause != CauseSinkSettings && p.Severity == SeverityError {
-					explanation = cmp.Or(explanation, p)
-				}
-			}
-			if _, seen := s.stopped[tenant]; !seen || explanation == nil {
-				s.stopped[tenant] = explanation
-			}
-
-			for _, q := range sink.Queues {
-				m := &q.Mirror
-				if noLeader != nil {
-					m.Problem = noLeader
-					m.LagSeconds = nil // the lake lag is measured on the log's clock, which has stopped
-				} else if explanation != nil && m.State != status.Held &&
-					(m.Problem == nil || m.Problem.Cause != CauseLakeAhead) {
-					m.Problem = explanation
-				}
-				if known := s.mirrors[tenant][q.Name]; known == nil || authority(m) > authority(known) {
-					s.mirrors[tenant][q.Name] = m
-				}
-			}
+			s.mergeSinkReport(sink, r.Node.ID, problems)
 		}
 	}
 
@@ -302,7 +275,7 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 		sinks[tenant].Glue = glue[tenant]
 		sinks[tenant].Links = links[tenant]
 		s.Sinks = append(s.Sinks, sinks[tenant])
-		summarize(sinks[tenant], s.mirrors[tenant], problems, noLeader)
+		summarize(sinks[tenant], s.mirrors[tenant], problems, s.noLeader)
 	}
 
 	for _, p := range problems {
@@ -310,8 +283,42 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 			sink.raiseSeverity(p.Severity)
 		}
 	}
-	s.addProblems(problems)
-	return s
+}
+
+// mergeSinkReport adds the problems and the queues of one node's sink. A problem that stops the
+// cluster or the whole sink is the likely cause of a queue's problem, and replaces it.
+func (s *Snapshot) mergeSinkReport(sink sinkReport, node int, problems problemSet) {
+	tenant := sink.Sink.Tenant
+	var stoppedBy *Problem
+	for _, p := range sink.Problems {
+		if p.Cause != CauseStale || s.noLeader == nil {
+			problems.add(p, tenant, node, "")
+		}
+		// Invalid settings stop nothing, because the sink keeps its previous settings.
+		if p.Severity == SeverityError && p.Cause != CauseSinkSettings {
+			stoppedBy = cmp.Or(stoppedBy, p)
+		}
+	}
+	if _, seen := s.stopped[tenant]; !seen || stoppedBy == nil {
+		s.stopped[tenant] = stoppedBy
+	}
+
+	if s.mirrors[tenant] == nil {
+		s.mirrors[tenant] = map[string]*Mirror{}
+	}
+	for _, q := range sink.Queues {
+		m := &q.Mirror
+		hasOtherCause := m.State == status.Held || (m.Problem != nil && m.Problem.Cause == CauseLakeAhead)
+		if s.noLeader != nil {
+			m.Problem = s.noLeader
+			m.LagSeconds = nil // the lake lag is measured on the log's clock, which has stopped
+		} else if stoppedBy != nil && !hasOtherCause {
+			m.Problem = stoppedBy
+		}
+		if known := s.mirrors[tenant][q.Name]; known == nil || authority(m) > authority(known) {
+			s.mirrors[tenant][q.Name] = m
+		}
+	}
 }
 
 func (s *Sink) raiseSeverity(severity Severity) {
@@ -346,46 +353,27 @@ func authority(m *Mirror) int {
 	return 0
 }
 
-// addClusterProblems adds the problems of the nodes. If a problem stops the whole cluster, such as
-// a lost quorum, that problem is also returned. cannotVote has the voters that respond but may not vote yet.
-func addClusterProblems(
-	problems problemSet, nodes []Node, cannotVote []int, lossy lossyLinks, hasLeader bool,
-) (noLeader *Problem) {
-	voters := 0
+// addClusterProblems adds the problems of the nodes, and sets s.noLeader if one of them stops the
+// whole cluster. cannotVote has the voters that respond but may not vote yet.
+func (s *Snapshot) addClusterProblems(problems problemSet, cannotVote []int, lossy lossyLinks, hasLeader bool) {
+	var voters, otherToken int
 	var down []int
-	rejected := 0 // voters that reject this node's raft token
-	for _, n := range nodes {
+	for _, n := range s.Nodes {
 		if n.Role == roleNonMember {
-			noLeader = newProblem(CauseNotMember, "Node %d has not been added, or was removed.", n.ID)
-			problems.addToCluster(noLeader, n.ID)
-			return noLeader
+			s.noLeader = newProblem(CauseNotMember, "Node %d has not been added, or was removed.", n.ID)
+			problems.addToCluster(s.noLeader, n.ID)
+			return
 		}
 
-		if n.Voter && n.otherToken {
-			rejected++
-		}
+		addLocalProblems(problems, n)
 		if n.Voter {
 			voters++
 		}
+		if n.Voter && n.otherToken {
+			otherToken++
+		}
 		if n.Voter && n.Role == RoleUnreachable {
 			down = append(down, n.ID)
-		}
-
-		disk := diskProblem(n)
-		if disk != nil {
-			problems.addFinding(disk, n.ID)
-		}
-		if n.Stalled {
-			problems.addToCluster(newProblem(CauseDiskStalled, "A write to the raft log or the state hangs."), n.ID)
-		} else if n.DiskSlow {
-			p := newProblem(CauseDiskSlow, "Writes to the raft log take seconds, or a flush or a read is overdue.")
-			problems.addToCluster(p, n.ID)
-		}
-		if n.Suspended != "" {
-			problems.addToCluster(newProblem(CauseNodeBehind, "Node %d only votes: %s.", n.ID, n.Suspended), n.ID)
-		}
-		if n.Failure != "" {
-			problems.addToCluster(newProblem(CauseNodeFailed, "%s", n.Failure), n.ID)
 		}
 	}
 
@@ -395,24 +383,27 @@ func addClusterProblems(
 		counts += fmt.Sprintf(" Node %d cannot vote until it has copied the data from a leader.", id)
 	}
 
-	votes := up - len(cannotVote)
+	tokenPreventsQuorum := up < quorum && up+otherToken >= quorum
+	outagePreventsQuorum := up-len(cannotVote) < quorum && len(down) > 0 // if all respond, see CauseDisksLost
 	switch {
-	case !hasLeader && up < quorum && up+rejected >= quorum:
-		noLeader = newProblem(CauseRaftToken, "%d of %d voters have another token.", rejected, voters)
-		problems.addToCluster(noLeader, 0)
-		return noLeader
-	case !hasLeader && votes < quorum && len(down) > 0: // if all respond, the next survey finds CauseDisksLost
-		noLeader = newProblem(CauseLostQuorum, "%s", counts)
+	case hasLeader:
+	case tokenPreventsQuorum:
+		s.noLeader = newProblem(CauseRaftToken, "%d of %d voters have another token.", otherToken, voters)
+		problems.addToCluster(s.noLeader, 0)
+		return
+	case outagePreventsQuorum:
+		s.noLeader = newProblem(CauseLostQuorum, "%s", counts)
 		for _, id := range down {
-			problems.addToCluster(noLeader, id)
+			problems.addToCluster(s.noLeader, id)
 		}
-		return noLeader
-	case !hasLeader:
-		noLeader = newProblem(CauseNoLeader, "%s", counts)
-		problems.addToCluster(noLeader, 0)
+		return
+	default:
+		s.noLeader = newProblem(CauseNoLeader, "%s", counts)
+		problems.addToCluster(s.noLeader, 0)
 	}
 
-	for _, n := range nodes {
+	for _, n := range s.Nodes {
+		isReportedElsewhere := n.Stalled || n.Self || n.Role == roleUnknown // for Self, see staleProblem
 		switch {
 		case len(lossy[n.ID]) > 0: // that explains why the node is behind
 		case n.Role == RoleUnreachable:
@@ -421,11 +412,29 @@ func addClusterProblems(
 				p.Advice = "Start the node with its disk. Replace no further disk until every running node can vote."
 			}
 			problems.addToCluster(p, n.ID)
-		case !n.CaughtUp && hasLeader && !n.Stalled && !n.Self && n.Role != roleUnknown: // for Self, see staleProblem
+		case hasLeader && !n.CaughtUp && !isReportedElsewhere:
 			problems.addToCluster(newProblem(CauseNodeBehind, "Node %d has applied entry %d.", n.ID, n.Applied), n.ID)
 		}
 	}
-	return noLeader
+}
+
+// addLocalProblems adds the problems that a node reports about itself.
+func addLocalProblems(problems problemSet, n Node) {
+	if disk := diskProblem(n); disk != nil {
+		problems.addFinding(disk, n.ID)
+	}
+	if n.Stalled {
+		problems.addToCluster(newProblem(CauseDiskStalled, "A write to the raft log or the state hangs."), n.ID)
+	} else if n.DiskSlow {
+		p := newProblem(CauseDiskSlow, "Writes to the raft log take seconds, or a flush or a read is overdue.")
+		problems.addToCluster(p, n.ID)
+	}
+	if n.Suspended != "" {
+		problems.addToCluster(newProblem(CauseNodeBehind, "Node %d only votes: %s.", n.ID, n.Suspended), n.ID)
+	}
+	if n.Failure != "" {
+		problems.addToCluster(newProblem(CauseNodeFailed, "%s", n.Failure), n.ID)
+	}
 }
 
 // summarize computes the totals of a sink from its queues. It also adds the problem of each queue
