@@ -395,17 +395,43 @@ func (c *cache) tryReserve(e *entry, bytes, room int64) (isDone bool, _ error) {
 	if c.blocked == e {
 		c.blocked = nil
 	}
-	isBehind := c.blocked != nil && c.blocked.number < e.number
 
-	// A read-ahead that is blocked here holds a download slot, which a reader's load may be waiting
-	// for. So when deciding what to evict, consider the readers of all loads, not only of this
-	// load.
+	// A blocked read-ahead holds a download slot, which a reader's load may be waiting for. So when
+	// deciding what to evict, consider the readers of all loads, not only of this load.
 	var isReaderWaiting, hasFiles bool
 	for _, other := range c.entries {
 		isReaderWaiting = isReaderWaiting || (other.isLoading && other.isWanted)
 		hasFiles = hasFiles || (!other.isLoading && other.held > 0)
 	}
 
+	isForgotten := c.opts.Now().Sub(e.used) > abandonTime
+	isBehind := bytes > 0 && c.blocked != nil && c.blocked.number < e.number
+	wouldDeadlock := isBehind && e.held > 0 && !hasFiles // each would wait for the bytes of the other
+	isGranted := bytes <= 0 || (!isBehind && c.makeRoom(e, bytes, room, isReaderWaiting))
+	isProgress := isGranted && bytes != 0
+
+	switch {
+	case c.ctx.Err() != nil, wouldDeadlock, isForgotten && !isProgress:
+		return true, errAbandoned
+	case isGranted:
+		c.held += bytes
+		e.held += bytes
+		if isProgress {
+			c.noteProgress()
+		}
+		return true, nil
+	case isBehind:
+		return false, nil
+	case c.held == e.held: // waiting cannot free anything
+		return true, errDiskLow
+	}
+	c.blocked = e
+	return false, nil
+}
+
+// makeRoom evicts windows that have had their turn until e can grow by bytes, within both CacheBytes
+// and the room on the disk. It reports whether e can. The caller holds mu.
+func (c *cache) makeRoom(e *entry, bytes, room int64, isReaderWaiting bool) bool {
 	at := c.opts.Now()
 	hasHadItsTurn := func(other *entry) bool {
 		isTurnOver := isReaderWaiting && at.Sub(other.loaded) >= turnTime
@@ -414,30 +440,11 @@ func (c *cache) tryReserve(e *entry, bytes, room int64) (isDone bool, _ error) {
 	heldBefore := c.held
 	fits := func() bool {
 		isWithinLimit := c.held+bytes <= c.opts.CacheBytes || c.held == e.held
-		return bytes <= 0 || (!isBehind && isWithinLimit && c.held+bytes-heldBefore <= room)
+		return isWithinLimit && c.held+bytes-heldBefore <= room
 	}
-	for !isBehind && !fits() && c.evict(hasHadItsTurn) {
+	for !fits() && c.evict(hasHadItsTurn) {
 	}
-
-	switch {
-	case c.ctx.Err() != nil, (bytes == 0 || !fits()) && at.Sub(e.used) > abandonTime:
-		return true, errAbandoned
-	case fits():
-		c.held += bytes
-		e.held += bytes
-		if bytes != 0 {
-			c.noteProgress()
-		}
-		return true, nil
-	case isBehind && e.held > 0 && !hasFiles: // each would wait for the bytes of the other
-		return true, errAbandoned
-	case isBehind:
-	case c.held == e.held:
-		return true, errDiskLow
-	default:
-		c.blocked = e
-	}
-	return false, nil
+	return fits()
 }
 
 // evict removes the least recently used entry for which may is true, and reports whether it found
