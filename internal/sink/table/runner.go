@@ -141,6 +141,14 @@ func (t *Runner) Run(ctx context.Context) {
 	}
 }
 
+// outcome is the result of one attempt to publish.
+type outcome struct {
+	responsible bool // this node held the lease before and after the attempt
+	caughtUp    bool // the table has all committed windows
+	wrote       bool // the attempt sent a PUT, so it counts against Runner.pace
+	startedOver bool // the table is being rebuilt, or continues from a version that was unknown
+}
+
 // step publishes at most one version and schedules the next step. It returns false when it has
 // given up the worker.
 func (t *Runner) step(ctx context.Context) (again bool) {
@@ -152,10 +160,40 @@ func (t *Runner) step(ctx context.Context) (again bool) {
 	queueEstablished := t.queue.Owner.Established()
 	t.mu.Unlock()
 
-	var caughtUp, startedOver, wrote bool
+	o, err := t.publish(ctx)
+	compacted := o.caughtUp && t.compact(ctx)
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.lastRun = started
+	t.established = queueEstablished && (t.established || o.caughtUp)
+	t.err = err
+	if err == nil {
+		t.failures = 0
+	}
+	if o.wrote {
+		// The timer may fire a rounding error early. The step must still use up its turn.
+		t.pace.AllowN(started.Add(time.Millisecond), 1)
+	}
+	if !wasPending || o.caughtUp {
+		t.pending = started
+	}
+
+	hadWork := wasPending || compacted || !o.caughtUp
+	if !o.responsible {
+		t.quietSince = time.Time{}
+	} else if hadWork || t.quietSince.IsZero() {
+		t.quietSince = t.set.env.Now()
+	}
+	t.settled = o.responsible && started.Sub(t.quietSince) >= sinkapi.RequestDeadline
+	return t.scheduleLocked(o, recoveriesBefore)
+}
+
+// publish publishes at most one version, if this node holds the lease.
+func (t *Runner) publish(ctx context.Context) (o outcome, err error) {
 	held := t.queue.Lease.Held()
-	err := t.queue.Lease.Check()
-	responsible := held || err == nil
+	err = t.queue.Lease.Check()
+	wasOwner := held || err == nil
 	if err == nil {
 		err = stages.CatchPanic(func() (err error) {
 			// The lease is checked before each attempt at a request. Otherwise a former owner could
@@ -164,57 +202,37 @@ func (t *Runner) step(ctx context.Context) (again bool) {
 			publisher := t.set.publisher(t.queue.Leased, t.queue.Name)
 			publisher.DropBefore = t.set.env.Queues.Options(t.queue.Name).DropBefore(t.set.env.Log.SafeTime())
 			publisher.Notice = func(message string) {
-				startedOver = true
+				o.startedOver = true
 				t.set.env.Reporter.TableNotice(t.queue.Name, message)
 			}
 			publisher.Hook = func(point string) {
-				wrote = true
+				o.wrote = true
 				t.set.env.Upload.Hook(point)
 			}
-			caughtUp, err = publisher.Step(ctx)
+			o.caughtUp, err = publisher.Step(ctx)
 			return err
 		})
 	}
 
-	responsible = responsible && (t.queue.Lease.Held() || t.queue.Lease.Check() == nil)
-	if !responsible {
+	o.responsible = wasOwner && (t.queue.Lease.Held() || t.queue.Lease.Check() == nil)
+	if !o.responsible {
 		err = nil // the next owner finishes the version
 	}
 	if err != nil && ctx.Err() == nil {
 		t.queue.Status.PublishFailed(err)
 	}
-	compacted := caughtUp && t.compact(ctx)
+	return o, err
+}
 
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.lastRun = started
-	if wrote {
-		// The timer may fire a rounding error early. The step must still use up its turn.
-		t.pace.AllowN(started.Add(time.Millisecond), 1)
-	}
-	t.established = queueEstablished && (t.established || caughtUp)
-	if t.err = err; err == nil {
-		t.failures = 0
-	}
-
-	if !wasPending || caughtUp {
-		t.pending = started
-	}
+// scheduleLocked schedules the next step, and returns true if that step runs at once on this worker.
+func (t *Runner) scheduleLocked(o outcome, recoveriesBefore int) (again bool) {
 	switch {
-	case !responsible:
-		t.quietSince = time.Time{}
-	case wasPending || compacted || !caughtUp || t.quietSince.IsZero():
-		t.quietSince = t.set.env.Now()
-	}
-	t.settled = responsible && started.Sub(t.quietSince) >= sinkapi.RequestDeadline
-
-	switch {
-	case err != nil:
+	case t.err != nil:
 		t.sleepLocked(t.retryDelay(recoveriesBefore))
 		t.failures++
-	case startedOver: // a bucket that loses files must not cause a busy loop
+	case o.startedOver: // a bucket that loses files must not cause a busy loop
 		t.sleepLocked(publishInterval)
-	case responsible && !caughtUp:
+	case o.responsible && !o.caughtUp:
 		return !t.task.Yield()
 	case t.task.Notified() && t.set.isStopping():
 		return true
@@ -223,7 +241,7 @@ func (t *Runner) step(ctx context.Context) (again bool) {
 	default:
 		t.pending = time.Time{}
 		switch {
-		case !responsible:
+		case !o.responsible:
 			t.task.Idle()
 		case !t.settled:
 			t.sleepLocked(t.untilCompaction(sinkapi.RequestDeadline - t.set.env.Now().Sub(t.quietSince)))
