@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"queen/commit"
 	"queen/internal/sink/scheduler"
@@ -59,21 +58,6 @@ type queueRunner struct {
 	cancelCheck context.CancelCauseFunc
 	// awaitsBucket means that the runner sleeps after an error of the bucket.
 	awaitsBucket bool
-}
-
-// queuePlacer is what a runner needs from the placer.
-type queuePlacer interface {
-	requestClaim(queue string)
-	withdrawClaim(queue string)
-	claimLost(queue, holder string)
-	cancelHandoff(queue string)
-	finishHandoff(queue string)
-}
-
-// leaseManager is what a runner needs from the leaseKeeper.
-type leaseManager interface {
-	acquire(ctx context.Context, lease *commit.Lease, firstClaim bool) (commit.Claim, error)
-	release(ctx context.Context, leases ...*commit.Lease)
 }
 
 // Runnable implements scheduler.Job: during shutdown, a queue runs only to finish a window.
@@ -191,22 +175,6 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 	return q.task.Yield(), nil
 }
 
-// checkLakeAhead runs the check in a way that abandon can cancel, because the bucket may hang.
-func (q *queueRunner) checkLakeAhead(ctx context.Context, cur *cursor) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	q.mu.Lock()
-	q.cancelCheck = cancel
-	if q.ownership == abandoning {
-		cancel(errGivenUp)
-	}
-	q.mu.Unlock()
-	if err := q.out.checkLakeAhead(ctx, cur.committed()); err != nil {
-		return err
-	}
-	return q.out.checkContinuity(ctx, cur.ledger.Pointer())
-}
-
 // prepare returns a valid cursor. If the runner has none, prepare validates the queue, claims the
 // sink lease and recovers the position, and then sets recovered to true.
 func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool, err error) {
@@ -247,52 +215,6 @@ func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool,
 	return cur, true, err
 }
 
-// claim acquires the sink lease, unless this node already holds it. An owner whose lease has merely
-// expired reacquires the lease at once. Any other node waits until the placer grants it a turn.
-func (q *queueRunner) claim(ctx context.Context) error {
-	if q.lease.Held() && q.lease.Check() == nil {
-		return nil
-	}
-
-	before := q.state()
-	if before.isOwner() {
-		if err := q.lease.Lost(); commit.KindOf(err) == commit.Fenced {
-			return err
-		}
-	} else if before != claimable {
-		q.placer.requestClaim(q.name)
-		return errAwaitingGrant
-	}
-
-	q.status.Enter(status.Claiming)
-	result, err := q.leases.acquire(ctx, q.lease, !q.claimedBefore)
-	if err != nil {
-		return fmt.Errorf("claim queue %q: %w", q.name, err)
-	}
-
-	q.claimedBefore = true
-	q.lakeChecked.Store(false)
-	if result.Held {
-		q.table.OnClaimed()
-		q.transition(leaseAcquired)
-		q.placer.withdrawClaim(q.name)
-		q.status.Claimed()
-		return nil
-	}
-
-	q.transition(leaseGone)
-	if result.SameInstance || before.isOwner() {
-		return &commit.Error{
-			Kind:         commit.Fenced,
-			Holder:       result.Holder,
-			SameInstance: result.SameInstance,
-			Err:          fmt.Errorf("lease of queue %q: held by %s", q.name, result.Holder),
-		}
-	}
-	q.placer.claimLost(q.name, result.Holder)
-	return &heldError{holder: result.Holder}
-}
-
 // recoverCursor reads the commit pointer and the intent of a queue whose lease is held.
 func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo, previous *cursor) (*cursor, error) {
 	q.status.Enter(status.Restoring)
@@ -330,6 +252,22 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	q.cursor = cur
 	q.out.partitions.Store(int64(info.Partitions))
 	return cur, nil
+}
+
+// checkLakeAhead runs the check in a way that abandon can cancel, because the bucket may hang.
+func (q *queueRunner) checkLakeAhead(ctx context.Context, cur *cursor) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	q.mu.Lock()
+	q.cancelCheck = cancel
+	if q.ownership == abandoning {
+		cancel(errGivenUp)
+	}
+	q.mu.Unlock()
+	if err := q.out.checkLakeAhead(ctx, cur.committed()); err != nil {
+		return err
+	}
+	return q.out.checkContinuity(ctx, cur.ledger.Pointer())
 }
 
 // runPipeline runs the pipeline once. It stores the pipeline in q.pipeline, so that the event
@@ -378,13 +316,6 @@ func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 	return nil
 }
 
-// markEstablishedLocked is called when the queue has caught up with the log.
-func (q *queueRunner) markEstablishedLocked(cur *cursor) {
-	if q.ownership.isOwner() && cur.committed().K > 0 {
-		q.out.established.Store(true)
-	}
-}
-
 // markIdle gives up the worker, and lets discovery watch the queue again. If there is new work, it
 // does nothing and returns false.
 func (q *queueRunner) markIdle(cur *cursor) bool {
@@ -406,63 +337,10 @@ func (q *queueRunner) yieldWorker() bool {
 	return q.task.Yield()
 }
 
-// tryFinishHandoff releases the lease if a handoff has nothing left to finish.
-func (q *queueRunner) tryFinishHandoff(ctx context.Context) bool {
-	q.mu.Lock()
-	if !q.checkHandoffLocked() || (q.ownership == handingOff && q.cursor.mustFinish()) {
-		q.mu.Unlock()
-		return false
-	}
-	q.invalidateLocked()
-	q.transitionLocked(handoffFinished)
-	q.mu.Unlock()
-
-	q.leases.release(ctx, q.lease)
-
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.task.Sleep(scheduler.Forever)
-	q.placer.finishHandoff(q.name)
-	q.status.Released()
-	return true
-}
-
-// checkHandoffLocked reports whether a handoff is in progress. If the sink lease is lost, it first
-// cancels the handoff.
-func (q *queueRunner) checkHandoffLocked() bool {
-	if !q.lease.Held() {
-		q.transitionLocked(handoffCancelled)
-	}
-	return q.ownership.inHandoff() && !q.lifecycle.isStopping()
-}
-
-func (q *queueRunner) releaseLease(ctx context.Context) {
-	q.transition(leaseGone)
-	q.leases.release(ctx, q.lease)
-}
-
-func (q *queueRunner) state() ownership {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.ownership
-}
-
-func (q *queueRunner) transition(event ownershipEvent) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.transitionLocked(event)
-}
-
-// transitionLocked is the only place that changes the ownership.
-func (q *queueRunner) transitionLocked(event ownershipEvent) {
-	placerExpectsHandoff := q.ownership.inHandoff() || event == handoffRequested
-	q.ownership = q.ownership.next(event)
-	if !q.ownership.isOwner() {
-		q.out.setSlow(false)
-		q.out.established.Store(false)
-	}
-	if placerExpectsHandoff && !q.ownership.inHandoff() && event != handoffFinished {
-		q.placer.cancelHandoff(q.name)
+// markEstablishedLocked is called when the queue has caught up with the log.
+func (q *queueRunner) markEstablishedLocked(cur *cursor) {
+	if q.ownership.isOwner() && cur.committed().K > 0 {
+		q.out.established.Store(true)
 	}
 }
 
@@ -472,245 +350,8 @@ func (q *queueRunner) invalidateLocked() {
 	q.task.Notify()
 }
 
-// stopReadingLocked prepares for a shutdown or a handoff. This node closes and finishes the open
-// window if it has at least 1 MiB, or if the lake lag is at least 10 s. Any other window is left to
-// the next owner.
-func (q *queueRunner) stopReadingLocked() {
-	if cur := q.cursor; cur.valid() && (q.pipeline != nil || cur.HasPending()) {
-		progress := cur.progress()
-		lag, _ := q.status.Lag(progress)
-		aged := lag >= 10*time.Second
-		closing := progress.Buffered >= 1<<20 || (progress.Buffered > 0 && aged)
-		q.status.ReadsStopping(progress.Buffered, aged, closing, q.ownership.inHandoff())
-		if closing {
-			cur.cutter.Force(stages.Drain)
-		}
-	}
-	if q.pipeline != nil {
-		q.pipeline.stopReading()
-	}
-}
-
 func (q *queueRunner) reportDrainedLocked() {
 	if q.ownership == draining && q.status.State() != status.Drained {
 		q.status.Drained()
 	}
 }
-
-// The methods below are called by other goroutines.
-
-// wake tells the runner that there is work. It does not interrupt a retry delay.
-func (q *queueRunner) wake() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.task.Wake()
-}
-
-// onCommitted advances the cursor after a commit. It also resets the retry counts, because the
-// reset at the end of the pipeline may never happen for a busy queue.
-func (q *queueRunner) onCommitted(c commit.CommittedWindow) {
-	q.mu.Lock()
-	q.cursor.advance(commit.Position{K: c.Pointer.K, At: c.Pointer.End})
-	q.retries = retryCounts{}
-	if q.pipeline != nil && q.task.ShouldYield() {
-		q.pipeline.stopReading() // the rest of the backlog waits for this queue's next turn
-		q.cursor.cutter.SetPaused(true)
-	}
-	q.mu.Unlock()
-	q.status.WindowCommitted(c)
-	q.table.Wake()
-}
-
-func (q *queueRunner) onClaimGranted() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.transitionLocked(claimGranted)
-	q.task.Start()
-}
-
-// onHolderChanged updates the status of a queue that is waiting for its turn to claim. holder is
-// the node that holds the lease, or "" if no node does. If the runner is not waiting for its turn,
-// onHolderChanged does nothing and returns false.
-func (q *queueRunner) onHolderChanged(holder string) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if !q.task.Parked() || q.ownership.isOwner() {
-		return false
-	}
-	if holder != "" {
-		q.status.HeldBy(holder)
-	} else if q.status.State() != status.Released { // shown until some node claims the queue
-		q.status.Enter(status.Claiming)
-	}
-	return true
-}
-
-func (q *queueRunner) onHandoffRequested() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.transitionLocked(handoffRequested)
-	if q.ownership.inHandoff() {
-		q.stopReadingLocked()
-		q.task.Notify()
-		q.task.Start()
-	}
-}
-
-// abandon completes a handoff without finishing the open window, for example because the bucket is
-// down.
-func (q *queueRunner) abandon(cause error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	q.transitionLocked(handoffForced)
-	if q.ownership != abandoning {
-		return
-	}
-
-	if q.pipeline != nil {
-		q.pipeline.cancel(cause)
-	}
-	if q.cancelCheck != nil {
-		q.cancelCheck(cause)
-	}
-	q.task.Notify()
-	q.task.Start()
-}
-
-// onBucketRecovered ends the delays that an outage of the bucket has caused.
-func (q *queueRunner) onBucketRecovered() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.out.stalls.Store(0)
-	q.out.setSlow(false)
-	if q.awaitsBucket {
-		q.task.Start()
-	}
-}
-
-func (q *queueRunner) onLeaseLost(cause error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.pipeline != nil {
-		q.pipeline.cancel(cause)
-		return
-	}
-	q.invalidateLocked() // the next attempt finds the lease lost and reports it
-	q.task.Start()
-}
-
-// onResumed ends the retry delay of a queue that an operator has resumed.
-func (q *queueRunner) onResumed() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.ownership.isOwner() {
-		q.invalidateLocked()
-		q.task.Start()
-	}
-}
-
-// onQueueInfo updates the partition count. If the queue was created or deleted, or its options have
-// changed, the runner starts over.
-func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	if exists {
-		q.out.partitions.Store(int64(info.Partitions))
-	}
-	if !q.cursor.valid() {
-		if exists && q.status.State() == status.Missing {
-			q.task.Start()
-		}
-		return
-	}
-
-	if cur := q.cursor; exists && info.ID == cur.queue.ID && !cur.outdated() {
-		rules := q.out.rules(cur.format, cur.settings.maxWindow, info.Partitions)
-		cur.cutter.SetMaxAppends(rules.MaxAppends) // partitions take memory too
-		return
-	}
-
-	q.invalidateLocked()
-	if q.pipeline != nil {
-		q.pipeline.stopReading()
-	}
-	q.task.Start()
-}
-
-// onFlushRequested makes the queue close a window once the window has all records up to the given
-// timestamp. A queue without a cursor can ignore the request, because the sink polls for requests
-// and repeats this call.
-func (q *queueRunner) onFlushRequested(through record.Micros) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.cursor.valid() {
-		q.cursor.cutter.FlushThrough(through)
-	}
-}
-
-func (q *queueRunner) onShutdown() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.task.StopTimer()
-	if !q.ownership.inHandoff() { // a handoff has already stopped reading
-		q.stopReadingLocked()
-	}
-	q.transitionLocked(shutdownBegun)
-	q.task.Start() // does nothing unless there is a window to finish
-	if !q.task.Active() {
-		q.reportDrainedLocked()
-	}
-}
-
-// tryRemove retires the runner of a deleted or disabled queue, unless it still runs or holds the lease.
-func (q *queueRunner) tryRemove() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.task.Active() || q.cursor.valid() || q.lease.Held() || !q.table.TryRemove() {
-		return false
-	}
-	q.task.Remove()
-	q.placer.withdrawClaim(q.name)
-	return true
-}
-
-// undrained reports whether this node owns the queue and has not drained it. If so, openWindow is
-// the number of the window that has an open intent, or 0 if there is none.
-func (q *queueRunner) undrained() (undrained bool, openWindow uint64) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	undrained = q.ownership.isOwner() && q.status.State() != status.Drained
-	if undrained && q.cursor.hasOpenIntent() {
-		position := q.cursor.committed()
-		openWindow = position.K + 1
-	}
-	return undrained, openWindow
-}
-
-// Progress implements status.Source.
-func (q *queueRunner) Progress() status.Progress {
-	// Check the lease instead of q.ownership. A node that is cut off from the cluster is never told
-	// that its lease has expired, so q.ownership can be out of date.
-	leaseValid := q.lease.Check() == nil
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	progress := q.cursor.progress()
-	progress.LeaseValid = leaseValid
-	progress.Partitions = int(q.out.partitions.Load())
-	return progress
-}
-
-// Table implements status.Source.
-func (q *queueRunner) Table() *status.TableProgress { return q.table.Progress() }
-
-// UnreportedLosses implements status.Source.
-func (q *queueRunner) UnreportedLosses() int64 { return q.catalog.UnreportedLosses(q.name).Records }
-
-// ledgerListener implements commit.Listener.
-type ledgerListener struct{ q *queueRunner }
-
-func (l ledgerListener) PreconditionLost(string)            { l.q.status.PreconditionLost() }
-func (l ledgerListener) Retrying(_, step string, err error) { l.q.status.Retrying(step, err) }
-func (l ledgerListener) EntryIgnored(_, key string)         { l.q.status.EntryIgnored(key) }
-func (l ledgerListener) Committed(c commit.CommittedWindow) { l.q.onCommitted(c) }
