@@ -15,8 +15,9 @@
 //
 // A program uses the package in this order, as examples/csv does:
 //
-//	Open             become the owner of the queue (Lease.Acquire), and find out where to
-//	                 continue and whether a redo is due (Ledger.Recover)
+//	Open             become the owner of the queue (Lease.Acquire), find out where to
+//	                 continue and whether a redo is due (Ledger.Recover), and check that
+//	                 the lake has no window that the broker does not know (Guard)
 //	IntentStage      write the intent, and list the window's records
 //	                 (other packages sort, encode and upload the records)
 //	CommitStage      write the commit pointer

@@ -3,14 +3,77 @@ package commit
 import (
 	"context"
 	"errors"
+	"fmt"
 
+	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
+// Guard keeps the owner of a queue from overwriting windows that the broker does not know.
+//
+// The keys of a window contain its number, and only the broker's commit pointer says which number
+// is next. A broker that was restored to window 5 would write window 6 over that of a lake which
+// ends at window 9. The fence cannot prevent this, because that broker holds the lease.
+//
+// Call CheckPosition after acquiring the lease and recovering the position, and CheckWindow from
+// Options.BeforeWindow. If either finds such a window, it returns a Fatal error that wraps a
+// *LakeAheadError.
+type Guard struct {
+	Lease *Lease
+	Lake  Lake
+}
+
+// CheckPosition fails if the lake has a window that is neither committed at p nor covered by p's
+// open intent.
+func (g Guard) CheckPosition(ctx context.Context, p Position) error {
+	key, err := p.FindUnexplained(ctx, g.Lake)
+	if err != nil || key == "" {
+		return err
+	}
+	return g.refuse(key, p.K)
+}
+
+// CheckWindow fails if a new window already has a manifest. This catches two cases that
+// CheckPosition misses: another broker has since begun to write to the same prefix, or the lake has
+// an old window that CheckPosition did not probe.
+func (g Guard) CheckWindow(ctx context.Context, w stages.Window) error {
+	if w.Reason == stages.Redo {
+		return nil // an earlier attempt may have written the manifest
+	}
+
+	key, err := g.Lake.Conflict(ctx, w.K, nil)
+	if err != nil || key == "" {
+		return err
+	}
+	return g.refuse(key, w.K-1)
+}
+
+// refuse returns the error for an object that was found after the last committed window.
+func (g Guard) refuse(key string, committed uint64) error {
+	if err := g.Lease.Check(); err != nil {
+		return err // the lake is not to blame: the next owner may have written the object
+	}
+	_, queue := g.Lake.Location()
+	return &Error{Kind: Fatal, Err: &LakeAheadError{Queue: queue, Key: key, Committed: committed}}
+}
+
 // ErrLakeAhead means that the bucket contains windows which the broker does not know, for example
 // because the broker runs on a new or a restored data directory. Writing would overwrite them.
 var ErrLakeAhead = errors.New("the bucket already holds windows that this broker has not written")
+
+// LakeAheadError is ErrLakeAhead with the object that a Guard has found.
+type LakeAheadError struct {
+	Queue     string
+	Key       string // of the object
+	Committed uint64 // the last window that the broker has committed, or 0
+}
+
+func (e *LakeAheadError) Error() string {
+	return fmt.Sprintf("queue %q: %v (%s): use another prefix", e.Queue, ErrLakeAhead, e.Key)
+}
+
+func (e *LakeAheadError) Unwrap() error { return ErrLakeAhead }
 
 // Lake finds the windows of a queue that a bucket holds. upload.Lake implements it. Conflict and
 // AnyAfter return the key of an object, or "" if they find none.

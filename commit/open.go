@@ -1,13 +1,11 @@
 package commit
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
 	"io"
 
-	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -36,8 +34,8 @@ type Writer struct {
 // Store.Instance, so it takes over the lease of an earlier run. entropy is for NewIncarnation.
 //
 // Open fails with ErrLakeAhead if lake finds a window that the broker does not know. The Writer's
-// Options repeat that check before each window. lake must use the bucket and the tenant of the upload
-// stage, which Open does not see.
+// Options repeat that check before each window (see Guard). lake must use the bucket and the tenant
+// of the upload stage, which Open does not see.
 func Open(
 	ctx context.Context, store *Store, queue sinkapi.QueueInfo, output OutputSpec, lake Lake, entropy io.Reader,
 ) (*Writer, error) {
@@ -67,23 +65,11 @@ func Open(
 		return nil, err
 	}
 
-	refuse := func(key string, err error) error {
-		if key == "" {
-			return err
-		}
-		// After the lease has expired, the next owner may have written the object.
-		return cmp.Or(lease.Check(), fatalError("queue %q: %w (%s): use another prefix", queue.Name, ErrLakeAhead, key))
-	}
-	if err := refuse(position.FindUnexplained(ctx, lake)); err != nil {
+	guard := Guard{Lease: lease, Lake: lake}
+	if err := guard.CheckPosition(ctx, position); err != nil {
 		return nil, err
 	}
 
-	opts := Options{Ledger: ledger, WindowLock: NewWindowLock(), Output: output}
-	opts.BeforeWindow = func(ctx context.Context, w stages.Window) error {
-		if w.Reason == stages.Redo {
-			return nil
-		}
-		return refuse(lake.Conflict(ctx, w.K, nil))
-	}
+	opts := Options{Ledger: ledger, WindowLock: NewWindowLock(), Output: output, BeforeWindow: guard.CheckWindow}
 	return &Writer{Position: position, Lease: lease, Options: opts}, nil
 }

@@ -146,7 +146,7 @@ func (e *pausedError) Error() string {
 // checkEmptied returns a *pausedError while the lake has an object of the queue or of its table.
 func (o *queueOutput) checkEmptied(ctx context.Context, p commit.Position) error {
 	// A broker that was restored from a backup may not know that the pause has ended long ago.
-	if err := o.checkLakeAhead(ctx, p); err != nil {
+	if err := o.lakeGuard().CheckPosition(ctx, p); err != nil {
 		return err
 	}
 
@@ -196,7 +196,7 @@ func (o *queueOutput) checkSameStore(ctx context.Context, p sinkapi.Pointer) err
 
 // checkNoOverlap stops a queue whose sink has moved to a lake that already has records after the
 // commit pointer. That happens if the sink returns to a lake that it had left in order to mirror
-// everything again elsewhere. checkLakeAhead does not notice, because the window numbers are lower.
+// everything again elsewhere. commit.Guard does not notice, because the window numbers are lower.
 func (o *queueOutput) checkNoOverlap(ctx context.Context, p sinkapi.Pointer) error {
 	last, err := o.lake(o.leased, o.name).LastAfter(ctx, 0)
 	if last == nil || last.K > p.K || last.End <= p.End {

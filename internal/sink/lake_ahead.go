@@ -1,7 +1,6 @@
 package sink
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -17,58 +16,41 @@ import (
 	"queen/upload/s3client"
 )
 
-// After a restore from a backup, the lake may have windows that the broker does not know. This file
-// keeps the broker from overwriting those windows, and lets an operator move the commit pointer to
-// the end of the lake. See docs/recovery.md.
+// After a restore from a backup, the lake may have windows that the broker does not know.
+// commit.Guard then blocks the queue, until an operator moves the commit pointer to the end of the
+// lake (resume.go). See docs/recovery.md.
 
 func (o *output) lake(client *s3client.Client, queue string) upload.Lake {
 	return upload.Lake{Client: client, Identity: o.identity(queue), Prefix: o.cfg.Prefix}
 }
 
-// checkLakeAhead blocks the queue if the bucket has a window that is neither committed nor covered by
-// the open intent.
-func (o *queueOutput) checkLakeAhead(ctx context.Context, p commit.Position) error {
-	key, err := p.FindUnexplained(ctx, o.lake(o.leased, o.name))
-	return cmp.Or(err, o.blockOn(key, p.K))
+// lakeGuard returns the checks that keep the queue from overwriting windows in its lake.
+func (o *queueOutput) lakeGuard() commit.Guard {
+	return commit.Guard{Lease: o.lease, Lake: o.lake(o.leased, o.name)}
 }
 
-// checkUnwritten blocks the queue if window k already has a manifest. This catches two cases that
-// checkLakeAhead misses: another broker has begun to write to the same prefix, or the bucket has an
-// old window that checkLakeAhead did not probe.
-func (o *queueOutput) checkUnwritten(ctx context.Context, k uint64) error {
-	key, err := o.lake(o.leased, o.name).Conflict(ctx, k, nil)
-	return cmp.Or(err, o.blockOn(key, k-1))
-}
-
-// blockOn returns the error for an unexplained object, or nil if key is empty.
-func (o *queueOutput) blockOn(key string, committed uint64) error {
-	if key == "" {
-		return nil
-	}
-	if err := o.lease.Check(); err != nil {
-		return err // the next owner may have written the object
-	}
-
+// explainLakeAhead returns the error that the operator of a blocked queue sees.
+func (o *output) explainLakeAhead(ahead *commit.LakeAheadError) error {
 	position := "has no commit pointer for it"
-	if committed > 0 {
-		position = fmt.Sprintf("has committed only up to window %d", committed)
+	if ahead.Committed > 0 {
+		position = fmt.Sprintf("has committed only up to window %d", ahead.Committed)
 	}
 	command := "queen lake resume"
 	if o.cfg.Tenant != record.DefaultTenant {
 		command += " --tenant " + o.cfg.Tenant.String()
 	}
 
-	return &blockedError{err: fmt.Errorf(
+	return fmt.Errorf(
 		"the bucket already holds windows of queue %q (%s), but this broker %s: "+
 			"if the broker runs on the wrong data directory, correct QUEEN_RAFT_DIR; "+
 			"if the lake belongs to another broker or sink, use another QUEEN_S3_PREFIX; "+
 			"only after a restore or a loss of data, run `%s` to continue after the lake's last window",
-		o.name, key, position, command)}
+		ahead.Queue, ahead.Key, position, command)
 }
 
-// FindBlockedQueue runs checkLakeAhead's test for a broker that has committed nothing, without a
-// broker. It returns the first queue that cfg selects and that the sink would block, or "" if there
-// is none. The number of requests grows with the number of queues, so ctx should have a deadline.
+// FindBlockedQueue returns the first queue that cfg selects and that the sink of a new broker would
+// block, or "" if there is none. It needs no broker. The number of requests grows with the number
+// of queues, so ctx should have a deadline.
 func FindBlockedQueue(ctx context.Context, client *s3client.Client, cfg *config.Sink) (string, error) {
 	for queue, err := range selectedQueues(ctx, client, cfg) {
 		if err != nil {

@@ -382,7 +382,7 @@ func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMe
 			return err
 		}
 	}
-	return cmp.Or(o.checkUnwritten(ctx, w.K), o.checkEnabled())
+	return cmp.Or(o.lakeGuard().CheckWindow(ctx, w), o.checkEnabled())
 }
 
 // checkBeforeIntent checks the encryption key again, because the window may have waited a long time

@@ -34,13 +34,6 @@ type heldError struct{ holder string }
 
 func (e *heldError) Error() string { return "held by " + e.holder }
 
-// blockedError means that no node may mirror the queue until an operator acts, because
-// mirroring would overwrite existing windows.
-type blockedError struct{ err error }
-
-func (e *blockedError) Error() string { return e.err.Error() }
-func (e *blockedError) Unwrap() error { return e.err }
-
 // retryCounts counts consecutive failed attempts. A success resets both counts.
 type retryCounts struct {
 	failures    int // also reset by a retryDecision with startOver
@@ -74,7 +67,7 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 
 	var (
 		held      *heldError
-		blocked   *blockedError
+		ahead     *commit.LakeAheadError
 		tooLong   *upload.KeyError
 		paused    *pausedError
 		panicked  *stages.PanicError
@@ -97,8 +90,8 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 	case errors.As(err, &paused):
 		q.status.Paused(paused)
 		return suspend(pausedDelay)
-	case errors.As(err, &blocked):
-		q.status.Blocked(blocked)
+	case errors.As(err, &ahead): // unlike other fatal errors, it keeps the lease: no node can do better
+		q.status.Blocked(q.out.explainLakeAhead(ahead))
 		return suspend(failedDelay)
 	case errors.As(err, &tooLong):
 		q.status.Failed(err)

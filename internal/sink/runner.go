@@ -264,7 +264,7 @@ func (q *queueRunner) checkLakeAhead(ctx context.Context, cur *cursor) error {
 		cancel(errGivenUp)
 	}
 	q.mu.Unlock()
-	if err := q.out.checkLakeAhead(ctx, cur.committed()); err != nil {
+	if err := q.out.lakeGuard().CheckPosition(ctx, cur.committed()); err != nil {
 		return err
 	}
 	return q.out.checkContinuity(ctx, cur.ledger.Pointer())
