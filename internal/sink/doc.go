@@ -21,12 +21,15 @@
 //	                        and never in a cluster that is unconfirmed
 //	bucket.go               probes the bucket, and knows whether it is down
 //	queueset.go, names.go   the runners of a Sink; names that query engines would misread
-//	runner.go, retry.go     the loop of one queue: claim, recover, run the pipeline, retry
+//	runner.go, retry.go     the loop of one queue: prepare, check the lake, run the pipeline, retry
+//	runner_claim.go         how a runner acquires and releases its queue's sink lease
+//	runner_events.go        what other goroutines tell a runner, and ask it
 //	ownership.go            who owns a queue, as a state machine
 //	leases.go, placer.go    renew the sink leases; balance the queues between the nodes
 //	cursor.go               a queue's committed position and its open window
 //	settings.go             the options with which a queue overrides the sink's settings
-//	lake_ahead.go           stops a queue whose lake is ahead of the broker, and resumes it
+//	lake_ahead.go           blocks a queue whose lake is ahead of the broker (commit.Guard)
+//	resume.go               continues such a queue after the lake's last window
 //	output.go               where and how windows are written; payload.go counts their bytes
 //	memory.go, stall.go     the workers and memory of a window, also if its bucket hangs
 //	checkpoint.go           writes the offsets of all partitions after some windows

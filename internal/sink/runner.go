@@ -17,10 +17,22 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// queueRunner drives one queue: it claims the sink lease, recovers the committed position, and runs
-// the pipeline whenever a window is due. An idle queue has no goroutine. Instead, source.Discovery
-// polls the log for all idle queues. Discovery adds new appends to the queue's open window, and
-// wakes the runner when that window is due.
+// queueRunner mirrors one queue. A worker of the scheduler calls Run, which repeats four steps:
+//
+//  1. prepare: claim the sink lease, and recover the committed position as a cursor.
+//  2. isDue: add the queue's new appends to the open window, and see whether that window is due.
+//  3. checkLake: make sure that the lake has no window that the broker does not know.
+//  4. runPipeline: write and commit every window that is due.
+//
+// Steps 1 and 3 usually have nothing to do, because their results stay valid until an error or a
+// new claim. After an error in any step, the runner sleeps, and then starts again at step 1.
+//
+// If no window is due, Run returns: an idle queue has no goroutine. Instead, source.Discovery polls
+// the log for all idle queues. Discovery adds new appends to the queue's open window, and wakes the
+// runner when that window is due.
+//
+// runner_claim.go acquires and releases the lease, retry.go decides what follows an error, and
+// runner_events.go has the methods that other goroutines call.
 //
 // Locking: never wait for a request or a goroutine while holding mu. The locks of the cursor, the
 // placer, the scheduler, the status and the broker's state may be taken under mu, so those
@@ -39,17 +51,15 @@ type queueRunner struct {
 
 	// Used only by Run.
 	claimedBefore bool // an earlier attempt to acquire the lease got a response
-	recoveries    int  // of the bucket, before the current attempt
-	// lostBucket means that a request has failed since checkLakeAhead passed. While the bucket was unreachable,
-	// another cluster may have replaced this one, and used the open window's number.
-	lostBucket bool
+	recoveries    int  // how often the bucket had recovered from an outage when the attempt began
+	lostBucket    bool // a request to the bucket has failed since checkLake last passed
 
-	// lakeChecked means that checkLakeAhead has passed. Only Run changes it: a claim or an error that
-	// is not transient resets it.
+	// lakeChecked means that checkLake has passed. Only Run changes it: a claim or an error that is
+	// not transient resets it.
 	lakeChecked atomic.Bool
 
 	mu        sync.Mutex
-	task      *scheduler.Task
+	task      *scheduler.Task // starts Run on a worker
 	ownership ownership
 	cursor    *cursor   // from the last recovery; nil before the first
 	pipeline  *pipeline // nil unless it is running
@@ -74,27 +84,15 @@ func (q *queueRunner) Run(ctx context.Context) {
 			return
 		}
 
-		done, err := q.attempt(ctx)
+		var done bool
+		err := stages.CatchPanic(func() (err error) { // a panic stops only this queue
+			done, err = q.attempt(ctx)
+			return err
+		})
+		if err != nil {
+			done = q.delayRetry(ctx, err)
+		}
 		if done {
-			return
-		}
-		if err == nil {
-			continue
-		}
-
-		decision := q.handleError(ctx, err)
-		if decision.startOver {
-			q.lakeChecked.Store(false) // a bucket that denied access may have hidden objects from the check
-		}
-		q.lostBucket = q.lostBucket || decision.bucket
-		decision = q.capHandoffDelay(decision)
-		if q.sleep(decision) {
-			return
-		}
-
-		// The sink is stopping and a window is open: retry until the grace period expires.
-		if q.backoff.Wait(ctx, decision.delay) != nil {
-			q.sleep(suspend(scheduler.Forever))
 			return
 		}
 	}
@@ -115,57 +113,38 @@ func (q *queueRunner) beginIteration() bool {
 	return true
 }
 
-// attempt prepares the queue and runs the pipeline if a window is due. If done is true, the queue
-// has given up its worker. A panic is returned as an error, so that it stops only this queue.
+// attempt takes the four steps once. If done is true, the queue has given up its worker, and Run
+// must return.
 func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
-	var cur *cursor
-	var recovered, due bool
-	err = stages.CatchPanic(func() (err error) {
-		if cur, recovered, err = q.prepare(ctx); err != nil {
-			return err
-		}
-
-		if q.lifecycle.isStopping() || q.state().inHandoff() {
-			due = cur.cutter.EmitsOnDrain() // true only if the window has an intent or was forced to close
-			if !due {
-				return nil
-			}
-		} else if due, err = cur.feed.Fill(ctx); err != nil {
-			return err
-		}
-
-		if !q.lakeChecked.Load() {
-			err = q.checkLakeAhead(ctx, cur)
-			if err == nil {
-				err = q.openTable(ctx, q.name)
-			}
-			if err == nil {
-				err = q.table.OpenMarkers(ctx)
-			}
-			q.lakeChecked.Store(err == nil)
-			if err == nil {
-				q.table.Wake() // an earlier owner may have left windows unpublished
-			}
-		} else if q.lostBucket {
-			err = q.checkLakeAhead(ctx, cur)
-		}
-		q.lostBucket = q.lostBucket && err != nil
-		return err
-	})
-
-	switch {
-	case err != nil:
+	cur, recovered, err := q.prepare(ctx)
+	if err != nil {
 		return false, err
-	case !due:
-		q.status.CaughtUp()
-		return q.markIdle(cur), nil
-	case recovered && q.yieldWorker():
-		// Let the waiting queues go first. They may only need to be claimed, which is much faster
-		// than writing this queue's window.
-		return true, nil
 	}
 
-	if err := stages.CatchPanic(func() error { return q.runPipeline(ctx, cur) }); err != nil {
+	leaving := q.isLeaving()
+	due, err := isDue(ctx, cur, leaving)
+	if err != nil {
+		return false, err
+	}
+	if leaving && !due {
+		return q.markIdle(cur), nil // nothing is left to write, so do not wait for the bucket
+	}
+
+	// Check even if no window is due, so that an idle queue reports a lake that is ahead, and
+	// publishes its table.
+	if err := q.checkLake(ctx, cur); err != nil {
+		return false, err
+	}
+	if !due {
+		return q.markIdle(cur), nil
+	}
+
+	// After a recovery, let the waiting queues go first. They may only need to be claimed, which is
+	// much faster than writing this queue's window.
+	if recovered && q.yieldWorker() {
+		return true, nil
+	}
+	if err := q.runPipeline(ctx, cur); err != nil {
 		return false, err
 	}
 
@@ -188,19 +167,13 @@ func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool,
 		return previous, false, nil
 	}
 
-	info, ok := q.catalog.Find(q.name)
-	if !ok || !q.out.settings().active {
-		// The commit pointer stays, so window numbers continue if the queue is created or enabled again.
-		closed, err := q.closeTable(ctx)
-		if closed && q.lease.Held() {
-			q.releaseLease(ctx)
-		}
-		if ok {
-			return nil, false, cmp.Or(err, errQueueDisabled)
-		}
-		return nil, false, cmp.Or(err, errQueueMissing)
+	info, exists := q.catalog.Find(q.name)
+	if !exists {
+		return nil, false, cmp.Or(q.stopMirroring(ctx), errQueueMissing)
 	}
-
+	if !q.out.settings().active {
+		return nil, false, cmp.Or(q.stopMirroring(ctx), errQueueDisabled)
+	}
 	if err := q.out.checkName(); err != nil {
 		return nil, false, err
 	}
@@ -215,7 +188,18 @@ func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool,
 	return cur, true, err
 }
 
-// recoverCursor reads the commit pointer and the intent of a queue whose lease is held.
+// stopMirroring releases the lease of a deleted or disabled queue, once the queue's table is closed.
+// The commit pointer stays, so window numbers continue if the queue is created or enabled again.
+func (q *queueRunner) stopMirroring(ctx context.Context) error {
+	closed, err := q.closeTable(ctx)
+	if closed && q.lease.Held() {
+		q.releaseLease(ctx)
+	}
+	return err
+}
+
+// recoverCursor reads the commit pointer and the intent of a queue whose lease is held, and
+// replaces the previous cursor, which may be nil.
 func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo, previous *cursor) (*cursor, error) {
 	q.status.Enter(status.Restoring)
 	var ledger *commit.Ledger
@@ -226,7 +210,7 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	}
 
 	position, err := ledger.Recover(ctx, func() (record.Micros, error) { return q.catalog.Start(q.name) })
-	if err == nil && position.Paused {
+	if err == nil && position.Paused { // `queen sink remirror` waits for an empty lake
 		if err = q.out.checkEmptied(ctx, position); err == nil {
 			err = ledger.Unpause(ctx, q.out.spec.Location())
 		}
@@ -254,8 +238,50 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	return cur, nil
 }
 
-// checkLakeAhead runs the check in a way that abandon can cancel, because the bucket may hang.
-func (q *queueRunner) checkLakeAhead(ctx context.Context, cur *cursor) error {
+// isLeaving reports whether this node is giving up the queue, in a shutdown or in a handoff to
+// another node.
+func (q *queueRunner) isLeaving() bool { return q.lifecycle.isStopping() || q.state().inHandoff() }
+
+// isDue adds new appends to the open window, and reports whether the pipeline must run. A queue that
+// is leaving reads no more appends. It only finishes a window that has an intent or was forced to
+// close.
+func isDue(ctx context.Context, cur *cursor, leaving bool) (bool, error) {
+	if leaving {
+		return cur.cutter.EmitsOnDrain(), nil
+	}
+	return cur.feed.Fill(ctx)
+}
+
+// checkLake fails unless the queue may write to its lake. It checks once after each claim, and then
+// opens the queue's table and hour markers. It checks again after a request has failed: while the
+// bucket was unreachable, another cluster may have replaced this one, and used the open window's
+// number.
+func (q *queueRunner) checkLake(ctx context.Context, cur *cursor) error {
+	firstCheck := !q.lakeChecked.Load()
+	if !firstCheck && !q.lostBucket {
+		return nil
+	}
+
+	if err := q.compareWithLake(ctx, cur); err != nil {
+		return err
+	}
+	if firstCheck {
+		if err := q.openTable(ctx, q.name); err != nil {
+			return err
+		}
+		if err := q.table.OpenMarkers(ctx); err != nil {
+			return err
+		}
+		q.lakeChecked.Store(true)
+		q.table.Wake() // an earlier owner may have left windows unpublished
+	}
+	q.lostBucket = false
+	return nil
+}
+
+// compareWithLake checks that the lake ends at the cursor's position. The bucket may hang, so
+// abandon can cancel the requests through q.cancelCheck.
+func (q *queueRunner) compareWithLake(ctx context.Context, cur *cursor) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	q.mu.Lock()
@@ -264,14 +290,15 @@ func (q *queueRunner) checkLakeAhead(ctx context.Context, cur *cursor) error {
 		cancel(errGivenUp)
 	}
 	q.mu.Unlock()
+
 	if err := q.out.lakeGuard().CheckPosition(ctx, cur.committed()); err != nil {
 		return err
 	}
 	return q.out.checkContinuity(ctx, cur.ledger.Pointer())
 }
 
-// runPipeline runs the pipeline once. It stores the pipeline in q.pipeline, so that the event
-// handlers below can stop it.
+// runPipeline runs the pipeline once. It stores the pipeline in q.pipeline, so that the methods in
+// runner_events.go can stop it.
 func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	p := &pipeline{queueOutput: q.out, cursor: cur, cancel: cancel}
@@ -279,7 +306,8 @@ func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 
 	q.mu.Lock()
 	q.pipeline = p
-	cur.cutter.SetPaused(false)
+	cur.cutter.SetPaused(false) // onCommitted may have paused it, to end the previous run
+	// Catch up on the events that arrived while there was no pipeline to stop.
 	if q.lifecycle.isStopping() || q.ownership.inHandoff() || !cur.valid() {
 		p.stopReading()
 	}
@@ -316,9 +344,33 @@ func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 	return nil
 }
 
-// markIdle gives up the worker, and lets discovery watch the queue again. If there is new work, it
-// does nothing and returns false.
+// delayRetry reports a failed attempt, and delays the next one. It returns true if the queue has
+// given up its worker, and false if Run must retry now.
+func (q *queueRunner) delayRetry(ctx context.Context, err error) (done bool) {
+	decision := q.handleError(ctx, err)
+	if decision.startOver {
+		q.lakeChecked.Store(false) // a bucket that denied access may have hidden objects from the check
+	}
+	q.lostBucket = q.lostBucket || decision.bucket
+
+	decision = q.capHandoffDelay(decision)
+	if q.sleep(decision) {
+		return true
+	}
+
+	// The sink is stopping and a window is open: retry until the grace period expires.
+	if q.backoff.Wait(ctx, decision.delay) != nil {
+		q.sleep(suspend(scheduler.Forever))
+		return true
+	}
+	return false
+}
+
+// markIdle reports that the queue has caught up, gives up the worker, and lets discovery watch the
+// queue again. If there is new work, it keeps the worker and returns false.
 func (q *queueRunner) markIdle(cur *cursor) bool {
+	q.status.CaughtUp()
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if (q.task.Notified() || !cur.valid()) && !q.lifecycle.isStopping() {
@@ -331,13 +383,15 @@ func (q *queueRunner) markIdle(cur *cursor) bool {
 	return true
 }
 
+// yieldWorker gives the worker to a waiting queue. It returns false if no queue is waiting.
 func (q *queueRunner) yieldWorker() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.task.Yield()
 }
 
-// markEstablishedLocked is called when the queue has caught up with the log.
+// markEstablishedLocked is called when the queue has caught up with the log. Established queues get
+// workers and memory before new queues do.
 func (q *queueRunner) markEstablishedLocked(cur *cursor) {
 	if q.ownership.isOwner() && cur.committed().K > 0 {
 		q.out.established.Store(true)
@@ -350,6 +404,8 @@ func (q *queueRunner) invalidateLocked() {
 	q.task.Notify()
 }
 
+// reportDrainedLocked is called when the queue has no window to finish. During a shutdown, it marks
+// the queue as drained.
 func (q *queueRunner) reportDrainedLocked() {
 	if q.ownership == draining && q.status.State() != status.Drained {
 		q.status.Drained()

@@ -9,6 +9,9 @@ import (
 	"queen/internal/sink/status"
 )
 
+// This file has the methods with which a queueRunner becomes the owner of its queue, and gives the
+// queue up. The placer decides when; ownership.go lists the states.
+
 // queuePlacer is what a runner needs from the placer.
 type queuePlacer interface {
 	requestClaim(queue string)
@@ -70,7 +73,8 @@ func (q *queueRunner) claim(ctx context.Context) error {
 	return &heldError{holder: result.Holder}
 }
 
-// tryFinishHandoff releases the lease if a handoff has nothing left to finish.
+// tryFinishHandoff releases the lease if a handoff has nothing left to finish. It then gives up the
+// worker, and returns true.
 func (q *queueRunner) tryFinishHandoff(ctx context.Context) bool {
 	q.mu.Lock()
 	if !q.checkHandoffLocked() || (q.ownership == handingOff && q.cursor.mustFinish()) {
