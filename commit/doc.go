@@ -17,7 +17,7 @@
 //
 //	Open             become the owner of the queue (Lease.Acquire), find out where to
 //	                 continue and whether a redo is due (Ledger.Recover), and check that
-//	                 the lake has no window that the broker does not know (Guard)
+//	                 the lake has no window that the broker does not know (LakeGuard)
 //	IntentStage      write the intent, and list the window's records
 //	                 (other packages sort, encode and upload the records)
 //	CommitStage      write the commit pointer

@@ -10,7 +10,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Guard keeps the owner of a queue from overwriting windows that the broker does not know.
+// LakeGuard keeps the owner of a queue from overwriting windows that the broker does not know.
 //
 // The keys of a window contain its number, and only the broker's commit pointer says which number
 // is next. A broker that was restored to window 5 would write window 6 over that of a lake which
@@ -19,14 +19,14 @@ import (
 // Call CheckPosition after acquiring the lease and recovering the position, and CheckWindow from
 // Options.BeforeWindow. If either finds such a window, it returns a Fatal error that wraps a
 // *LakeAheadError.
-type Guard struct {
+type LakeGuard struct {
 	Lease *Lease
 	Lake  Lake
 }
 
 // CheckPosition fails if the lake has a window that is neither committed at p nor covered by p's
 // open intent.
-func (g Guard) CheckPosition(ctx context.Context, p Position) error {
+func (g LakeGuard) CheckPosition(ctx context.Context, p Position) error {
 	key, err := p.FindUnexplained(ctx, g.Lake)
 	if err != nil || key == "" {
 		return err
@@ -37,7 +37,7 @@ func (g Guard) CheckPosition(ctx context.Context, p Position) error {
 // CheckWindow fails if a new window already has a manifest. This catches two cases that
 // CheckPosition misses: another broker has since begun to write to the same prefix, or the lake has
 // an old window that CheckPosition did not probe.
-func (g Guard) CheckWindow(ctx context.Context, w stages.Window) error {
+func (g LakeGuard) CheckWindow(ctx context.Context, w stages.Window) error {
 	if w.Reason == stages.Redo {
 		return nil // an earlier attempt may have written the manifest
 	}
@@ -50,7 +50,7 @@ func (g Guard) CheckWindow(ctx context.Context, w stages.Window) error {
 }
 
 // refuse returns the error for an object that was found after the last committed window.
-func (g Guard) refuse(key string, committed uint64) error {
+func (g LakeGuard) refuse(key string, committed uint64) error {
 	if err := g.Lease.Check(); err != nil {
 		return err // the lake is not to blame: the next owner may have written the object
 	}
@@ -62,7 +62,7 @@ func (g Guard) refuse(key string, committed uint64) error {
 // because the broker runs on a new or a restored data directory. Writing would overwrite them.
 var ErrLakeAhead = errors.New("the bucket already holds windows that this broker has not written")
 
-// LakeAheadError is ErrLakeAhead with the object that a Guard has found.
+// LakeAheadError is ErrLakeAhead with the object that a LakeGuard has found.
 type LakeAheadError struct {
 	Queue     string
 	Key       string // of the object

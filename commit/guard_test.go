@@ -10,7 +10,7 @@ import (
 )
 
 func TestGuardNamesTheObjectAndTheLastCommittedWindow(t *testing.T) {
-	guard := commit.Guard{
+	guard := commit.LakeGuard{
 		Lease: newFixture().open(t, &fakeLake{}).Lease,
 		Lake:  &fakeLake{manifests: map[uint64]sinkapi.Intent{6: {K: 6, End: 50}}},
 	}

@@ -34,7 +34,7 @@ type Writer struct {
 // Store.Instance, so it takes over the lease of an earlier run. entropy is for NewIncarnation.
 //
 // Open fails with ErrLakeAhead if lake finds a window that the broker does not know. The Writer's
-// Options repeat that check before each window (see Guard). lake must use the bucket and the tenant
+// Options repeat that check before each window (see LakeGuard). lake must use the bucket and the tenant
 // of the upload stage, which Open does not see.
 func Open(
 	ctx context.Context, store *Store, queue sinkapi.QueueInfo, output OutputSpec, lake Lake, entropy io.Reader,
@@ -65,7 +65,7 @@ func Open(
 		return nil, err
 	}
 
-	guard := Guard{Lease: lease, Lake: lake}
+	guard := LakeGuard{Lease: lease, Lake: lake}
 	if err := guard.CheckPosition(ctx, position); err != nil {
 		return nil, err
 	}

@@ -196,7 +196,7 @@ func (o *queueOutput) checkSameStore(ctx context.Context, p sinkapi.Pointer) err
 
 // checkNoOverlap stops a queue whose sink has moved to a lake that already has records after the
 // commit pointer. That happens if the sink returns to a lake that it had left in order to mirror
-// everything again elsewhere. commit.Guard does not notice, because the window numbers are lower.
+// everything again elsewhere. commit.LakeGuard does not notice, because the window numbers are lower.
 func (o *queueOutput) checkNoOverlap(ctx context.Context, p sinkapi.Pointer) error {
 	last, err := o.lake(o.leased, o.name).LastAfter(ctx, 0)
 	if last == nil || last.K > p.K || last.End <= p.End {

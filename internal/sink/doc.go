@@ -28,7 +28,7 @@
 //	leases.go, placer.go    renew the sink leases; balance the queues between the nodes
 //	cursor.go               a queue's committed position and its open window
 //	settings.go             the options with which a queue overrides the sink's settings
-//	lake_ahead.go           blocks a queue whose lake is ahead of the broker (commit.Guard)
+//	lake_ahead.go           blocks a queue whose lake is ahead of the broker (commit.LakeGuard)
 //	resume.go               continues such a queue after the lake's last window
 //	output.go               where and how windows are written; payload.go counts their bytes
 //	memory.go, stall.go     the workers and memory of a window, also if its bucket hangs

@@ -194,7 +194,7 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 // the batch was not applied, so assuming success would skip a window.
 func TestPointerWithUnknownOutcomeIsReadBack(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		// Deny reads, so that commit.Guard cannot hide a bug in the code under test.
+		// Deny reads, so that commit.LakeGuard cannot hide a bug in the code under test.
 		w.s3.Script(fakes3.Rule{Op: "list", Status: 403}, fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"})
 		pointers := 0
 		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {

@@ -17,7 +17,7 @@ import (
 )
 
 // After a restore from a backup, the lake may have windows that the broker does not know.
-// commit.Guard then blocks the queue, until an operator moves the commit pointer to the end of the
+// commit.LakeGuard then blocks the queue, until an operator moves the commit pointer to the end of the
 // lake (resume.go). See docs/recovery.md.
 
 func (o *output) lake(client *s3client.Client, queue string) upload.Lake {
@@ -25,8 +25,8 @@ func (o *output) lake(client *s3client.Client, queue string) upload.Lake {
 }
 
 // lakeGuard returns the checks that keep the queue from overwriting windows in its lake.
-func (o *queueOutput) lakeGuard() commit.Guard {
-	return commit.Guard{Lease: o.lease, Lake: o.lake(o.leased, o.name)}
+func (o *queueOutput) lakeGuard() commit.LakeGuard {
+	return commit.LakeGuard{Lease: o.lease, Lake: o.lake(o.leased, o.name)}
 }
 
 // explainLakeAhead returns the error that the operator of a blocked queue sees.
