@@ -81,7 +81,7 @@ linters:
         shared-types:
           list-mode: lax
           files: ["${base-path}/stages/**", "!$test"]
-          allow: [queen/stages/record, queen/stages/sinkapi]
+          allow: [queen/stages/record, queen/stages/sinkapi, queen/stages/typed]
           deny:
             - {pkg: queen/, desc: "shared types depend on nothing else"}
         base:
@@ -94,9 +94,10 @@ linters:
           list-mode: lax
           files:
             - "${base-path}/internal/config/**"
+            - "${base-path}/internal/hints/**"
             - "${base-path}/internal/sinkstate/**"
             - "!$test"
-          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/base, queen/internal/sinkstate]
+          allow: [queen/stages/record, queen/stages/sinkapi, queen/stages/typed, queen/internal/base, queen/internal/sinkstate]
           deny:
             - {pkg: queen/, desc: "shared types depend on nothing else"}
         # The list includes all that the client imports, so that it also holds for indirect imports.
@@ -108,7 +109,7 @@ linters:
             - "${base-path}/internal/brokerhttp/**"
             - "${base-path}/internal/base/{jsontext,retry,secret}/**"
             - "${base-path}/internal/sinkstate/**"
-            - "${base-path}/stages/{record,sinkapi}/**"
+            - "${base-path}/stages/{record,sinkapi,typed}/**"
             - "!$test"
           allow:
             - $gostd
@@ -122,6 +123,7 @@ linters:
             - queen/internal/sinkstate
             - queen/stages/record
             - queen/stages/sinkapi
+            - queen/stages/typed
         commands:
           list-mode: lax
           files: ["${base-path}/internal/cli/**", "!$test"]
@@ -132,7 +134,7 @@ linters:
         source-and-window:
           list-mode: lax
           files: ["${base-path}/source/**", "${base-path}/window/**", "!$test"]
-          allow: [queen/stages, queen/stages/record, queen/stages/sinkapi]
+          allow: [queen/stages, queen/stages/record, queen/stages/sinkapi, queen/stages/typed]
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         encode:
@@ -142,6 +144,7 @@ linters:
             - queen/stages
             - queen/stages/record
             - queen/stages/sinkapi
+            - queen/stages/typed
             - queen/encode
             - queen/internal/base
           deny:
@@ -153,6 +156,7 @@ linters:
             - queen/stages
             - queen/stages/record
             - queen/stages/sinkapi
+            - queen/stages/typed
             - queen/upload
             - queen/internal/base
           deny:
@@ -160,13 +164,19 @@ linters:
         commit:
           list-mode: lax
           files: ["${base-path}/commit/**", "!$test"]
-          allow: [queen/stages, queen/stages/record, queen/stages/sinkapi, queen/internal/base]
+          allow: [queen/stages, queen/stages/record, queen/stages/sinkapi, queen/stages/typed, queen/internal/base]
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         iceberg:
           list-mode: lax
           files: ["${base-path}/internal/iceberg/**", "!$test"]
-          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/base, queen/internal/sinkstate]
+          allow:
+            - queen/stages/record
+            - queen/stages/sinkapi
+            - queen/stages/typed
+            - queen/internal/base
+            - queen/internal/hints
+            - queen/internal/sinkstate
           deny:
             - {pkg: queen/, desc: "the rules of a table need neither the stages nor the sink"}
         broker:
@@ -176,10 +186,11 @@ linters:
             - queen/broker
             - queen/stages/record
             - queen/stages/sinkapi
+            - queen/stages/typed
             - queen/internal/base
             - queen/internal/sinkstate
           deny:
-            - {pkg: queen/, desc: "the broker knows the sink only through sinkapi and sinkstate"}
+            - {pkg: queen/, desc: "the broker knows the sink only through sinkapi, typed and sinkstate"}
         service:
           list-mode: lax
           files: ["${base-path}/broker/service/**", "!${base-path}/broker/service/jwtauth/**"] # it fetches keys
@@ -235,6 +246,8 @@ linters:
           allow:
             - queen/stages/record
             - queen/stages/sinkapi
+            - queen/stages/typed
+            - queen/internal/hints
             - queen/internal/lake$
             - queen/internal/lake/parquetfile
             - queen/broker/client

@@ -12,19 +12,19 @@ import (
 	"queen/commit"
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // aheadFixture is a fixture in which windows can be encoded ahead.
 type aheadFixture struct{ *fixture }
 
-func (aheadFixture) AcquireAhead(stages.Window, []sinkapi.LakeColumn) bool { return true }
+func (aheadFixture) AcquireAhead(stages.Window, []typed.LakeColumn) bool { return true }
 
 // columnsRun is one pipeline run of a queue whose option `columns` can change.
 type columnsRun struct {
 	t      *testing.T
 	pos    commit.Position
-	option []sinkapi.Column
+	option []typed.Column
 	intent *commit.IntentStage
 	commit *commit.CommitStage
 }
@@ -48,7 +48,7 @@ func startColumnsRun(t *testing.T, p *process) *columnsRun {
 	r := &columnsRun{t: t, pos: pos}
 	o := commit.Options{
 		Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, Memory: aheadFixture{p.fixture},
-		Columns: func() []sinkapi.Column { return r.option },
+		Columns: func() []typed.Column { return r.option },
 	}
 	r.intent = commit.NewIntentStage(o)
 	r.commit = commit.NewCommitStage(o)
@@ -57,8 +57,8 @@ func startColumnsRun(t *testing.T, p *process) *columnsRun {
 
 // begin sets the option to one column, and starts window k, which covers second k. It returns the
 // job once the stage has emitted it.
-func (r *columnsRun) begin(k uint64, reason stages.Reason, name string, columnType sinkapi.ColumnType) *stages.Job {
-	r.option = []sinkapi.Column{{Name: name, Type: columnType, Path: []string{name}}}
+func (r *columnsRun) begin(k uint64, reason stages.Reason, name string, columnType typed.ColumnType) *stages.Job {
+	r.option = []typed.Column{{Name: name, Type: columnType, Path: []string{name}}}
 	return <-r.start(k, reason)
 }
 
@@ -94,17 +94,17 @@ func (r *columnsRun) finish(job *stages.Job, want string) {
 func TestRedoKeepsTheColumnsOfItsIntent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newColumnsProcess(t)
-		startColumnsRun(t, p).begin(1, stages.Size, "a", sinkapi.Long) // the run ends before the commit
+		startColumnsRun(t, p).begin(1, stages.Size, "a", typed.Long) // the run ends before the commit
 
 		r := startColumnsRun(t, p)
 		if r.pos.Redo == nil {
 			t.Fatal("no redo")
 		}
-		r.finish(r.begin(1, stages.Redo, "b", sinkapi.String), "[{6 {a long [a]} 1000000}]")
-		r.finish(r.begin(2, stages.Size, "b", sinkapi.String), "[{6 {a long [a]} 1000000} {7 {b string [b]} 2000000}]")
+		r.finish(r.begin(1, stages.Redo, "b", typed.String), "[{6 {a long [a]} 1000000}]")
+		r.finish(r.begin(2, stages.Size, "b", typed.String), "[{6 {a long [a]} 1000000} {7 {b string [b]} 2000000}]")
 
 		r = startColumnsRun(t, p) // continues the list in the commit pointer
-		r.finish(r.begin(3, stages.Size, "a", sinkapi.Double),
+		r.finish(r.begin(3, stages.Size, "a", typed.Double),
 			"[{7 {b string [b]} 2000000} {8 {a double [a]} 3000000}]")
 	})
 }
@@ -112,14 +112,14 @@ func TestRedoKeepsTheColumnsOfItsIntent(t *testing.T) {
 func TestColumnOfAnEarlierBuildDoesNotBecomeLenient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newColumnsProcess(t)
-		startColumnsRun(t, p).begin(1, stages.Size, "a", sinkapi.Timestamp)
+		startColumnsRun(t, p).begin(1, stages.Size, "a", typed.Timestamp)
 		const key = "s3:default:q:intent"
 		p.fixture.kv.Put(key, strings.Replace(string(p.fixture.kv.Get(key).Value), `,"rules":3`, "", 1), 0)
 
 		r := startColumnsRun(t, p)
 		for i, reason := range []stages.Reason{stages.Redo, stages.Size} {
-			job := r.begin(uint64(i+1), reason, "a", sinkapi.Timestamp)
-			if job.Intent.Columns[0].Rules() != sinkapi.Strict {
+			job := r.begin(uint64(i+1), reason, "a", typed.Timestamp)
+			if job.Intent.Columns[0].Rules() != typed.Strict {
 				t.Errorf("the column is lenient in window %d", job.Intent.K)
 			}
 			r.finish(job, "[{6 {a timestamptz [a]} 1000000}]")
@@ -130,8 +130,8 @@ func TestColumnOfAnEarlierBuildDoesNotBecomeLenient(t *testing.T) {
 func TestWindowEncodedAheadContinuesItsPredecessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startColumnsRun(t, newColumnsProcess(t))
-		first := r.begin(1, stages.Size, "a", sinkapi.Long)
-		second := r.begin(2, stages.Size, "b", sinkapi.String)
+		first := r.begin(1, stages.Size, "a", typed.Long)
+		second := r.begin(2, stages.Size, "b", typed.String)
 		if second.Confirmed == nil {
 			t.Fatal("window 2 is not encoded ahead")
 		}
@@ -143,12 +143,12 @@ func TestWindowEncodedAheadContinuesItsPredecessor(t *testing.T) {
 }
 
 // addColumn is a scan that finds a further column in the windows 1 and 2.
-func addColumn(_ context.Context, w stages.Window, s sinkapi.Schema) (sinkapi.Schema, error) {
+func addColumn(_ context.Context, w stages.Window, s typed.Schema) (typed.Schema, error) {
 	if len(s.Columns) < min(int(w.K), 2) {
 		name := fmt.Sprint("c", w.K)
-		s = s.WithAutomatic([]sinkapi.Column{{Name: name, Type: sinkapi.Long, Path: []string{name}}}, w.KeyStart)
+		s = s.WithAutomatic([]typed.Column{{Name: name, Type: typed.Long, Path: []string{name}}}, w.KeyStart)
 	}
-	return s.WithNotices([]sinkapi.Notice{{Path: []string{"b"}, Reason: sinkapi.NoticeKeys}}, nil, 1), nil
+	return s.WithNotices([]typed.Notice{{Path: []string{"b"}, Reason: typed.NoticeKeys}}, nil, 1), nil
 }
 
 // A window takes 1,000 bytes, and 1,000 for each column. Window 2 begins before window 1 is committed.
@@ -162,7 +162,7 @@ func TestWindowReservesOnlyForItsOwnColumns(t *testing.T) {
 			p := newColumnsProcess(t)
 			startColumnsRun(t, p) // recovers the ledger
 			budget := stages.NewBudget(limit, nil)
-			size := func(w stages.Window, columns []sinkapi.LakeColumn, listings int64) int64 {
+			size := func(w stages.Window, columns []typed.LakeColumn, listings int64) int64 {
 				return 1000*int64(1+len(columns)) + listings*commit.MaxListingBytes(w)
 			}
 			o := commit.Options{
@@ -195,7 +195,7 @@ func TestRedoKeepsTheAutomaticColumnsWithoutAScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newColumnsProcess(t)
 		scans := 0
-		scan := func(ctx context.Context, w stages.Window, s sinkapi.Schema) (sinkapi.Schema, error) {
+		scan := func(ctx context.Context, w stages.Window, s typed.Schema) (typed.Schema, error) {
 			scans++
 			return addColumn(ctx, w, s)
 		}

@@ -15,6 +15,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/window"
 )
 
@@ -45,7 +46,7 @@ func Example() {
 		w, err := commit.Open(ctx, store, queue, output, emptyLake{}, rand.Reader)
 		check(err)
 
-		size := func(stages.Window, []sinkapi.LakeColumn, int64) int64 { return 40 << 20 }
+		size := func(stages.Window, []typed.LakeColumn, int64) int64 { return 40 << 20 }
 		memory := commit.NewReservation(w.Options.Ledger, budget.NewAccount(), size)
 		defer memory.Close()
 		w.Options.Memory = memory

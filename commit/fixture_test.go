@@ -18,6 +18,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const queueID = record.QueueID(7)
@@ -233,9 +234,9 @@ func (p *process) resolveIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	return in, nil
 }
 
-func (fx *fixture) Acquire(context.Context, stages.Window, []sinkapi.LakeColumn) error { return nil }
-func (fx *fixture) AcquireAhead(stages.Window, []sinkapi.LakeColumn) bool              { return false }
-func (fx *fixture) Release(uint64)                                                     {}
+func (fx *fixture) Acquire(context.Context, stages.Window, []typed.LakeColumn) error { return nil }
+func (fx *fixture) AcquireAhead(stages.Window, []typed.LakeColumn) bool              { return false }
+func (fx *fixture) Release(uint64)                                                   {}
 
 func (fx *fixture) Committed(c commit.CommittedWindow) {
 	fx.printf("committed k=%d end=%d records=%d redo=%v", c.Pointer.K, c.Pointer.End, c.Pointer.Records, c.Redo)

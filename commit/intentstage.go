@@ -12,6 +12,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // IntentStage turns a window into a job. The stage writes the window's intent, waits until this
@@ -27,7 +28,7 @@ type IntentStage struct {
 	opts   Options
 	ledger *Ledger
 	// schema belongs to the latest window, whose predecessor may not be committed yet.
-	schema sinkapi.Schema
+	schema typed.Schema
 }
 
 var _ stages.Stage[stages.Window, *stages.Job] = (*IntentStage)(nil)
@@ -41,7 +42,7 @@ func NewIntentStage(opts Options) *IntentStage {
 	if opts.Ledger != nil { // otherwise Do fails
 		last = opts.Ledger.pointer
 	}
-	schema := sinkapi.Schema{Columns: last.Columns, Notices: last.Notices}
+	schema := typed.Schema{Columns: last.Columns, Notices: last.Notices}
 	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger, schema: schema}
 }
 
@@ -62,9 +63,9 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 		if err := checkNewColumns(s.schema.Columns, wanted); err != nil {
 			return fatalError("invalid columns for window %d of %s: %w", w.K, s.ledger.queue.Name, err)
 		}
-		s.schema.Columns = sinkapi.NextColumns(s.schema.Columns, wanted, w.KeyStart)
+		s.schema.Columns = typed.NextColumns(s.schema.Columns, wanted, w.KeyStart)
 	} else if s.ledger.open != nil { // a redo is the first window of its run, so no commit is changing the ledger
-		s.schema = sinkapi.Schema{Columns: s.ledger.open.Columns, Notices: s.ledger.open.Notices}
+		s.schema = typed.Schema{Columns: s.ledger.open.Columns, Notices: s.ledger.open.Notices}
 	}
 
 	if !s.opts.WindowLock.tryLock() {
@@ -103,10 +104,10 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 }
 
 // checkNewColumns validates wanted, unless the previous window already contains all of its columns.
-func checkNewColumns(previous []sinkapi.LakeColumn, wanted []sinkapi.Column) error {
+func checkNewColumns(previous []typed.LakeColumn, wanted []typed.Column) error {
 	for _, c := range wanted {
-		if !slices.ContainsFunc(previous, func(old sinkapi.LakeColumn) bool { return old.Equal(c) }) {
-			return sinkapi.CheckColumns(wanted)
+		if !slices.ContainsFunc(previous, func(old typed.LakeColumn) bool { return old.Equal(c) }) {
+			return typed.CheckColumns(wanted)
 		}
 	}
 	return nil
@@ -203,7 +204,7 @@ func (s *IntentStage) reserveAndScan(ctx context.Context, w stages.Window, acqui
 	known := len(s.schema.Columns)
 	schema, err := s.opts.InferColumns(ctx, w, s.schema)
 	if err == nil && len(schema.Columns) != known {
-		err = sinkapi.CheckLakeColumns(schema.Columns)
+		err = typed.CheckLakeColumns(schema.Columns)
 	}
 	if err != nil {
 		return fmt.Errorf("find the columns of window %d of %s: %w", w.K, s.ledger.queue.Name, err)

@@ -14,6 +14,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const openTTL = 30 * time.Second
@@ -129,12 +130,12 @@ func TestOpenRefusesAnotherLake(t *testing.T) {
 }
 
 func TestInvalidOptionsDoNotReachTheIntent(t *testing.T) {
-	noPath := []sinkapi.Column{{Name: "total", Type: sinkapi.Double}}
-	infer := func(_ context.Context, w stages.Window, s sinkapi.Schema) (sinkapi.Schema, error) {
+	noPath := []typed.Column{{Name: "total", Type: typed.Double}}
+	infer := func(_ context.Context, w stages.Window, s typed.Schema) (typed.Schema, error) {
 		return s.WithAutomatic(noPath, w.KeyStart), nil
 	}
 	for want, spoil := range map[string]func(*commit.Options){
-		"the path must":    func(o *commit.Options) { o.Columns = func() []sinkapi.Column { return noPath } },
+		"the path must":    func(o *commit.Options) { o.Columns = func() []typed.Column { return noPath } },
 		"find the columns": func(o *commit.Options) { o.InferColumns = infer },
 		"Ledger":           func(o *commit.Options) { o.Ledger = nil },
 		"WindowLock":       func(o *commit.Options) { o.WindowLock = commit.WindowLock{} },

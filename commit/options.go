@@ -11,6 +11,7 @@ import (
 
 	"queen/stages"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Crash points are the places at which tests stop the process to check recovery.
@@ -87,10 +88,10 @@ type Options struct {
 	Output     OutputSpec
 	// Columns, if set, returns the queue option `columns` as it is now. It is called once for each
 	// new window. Without Columns, the option is taken from the QueueInfo of the Ledger.
-	Columns func() []sinkapi.Column
+	Columns func() []typed.Column
 	// InferColumns, if set, appends the automatic columns that a new window needs to the schema. It
 	// is called before the intent, and may use the window's memory. A redo does not call it.
-	InferColumns func(ctx context.Context, w stages.Window, schema sinkapi.Schema) (sinkapi.Schema, error)
+	InferColumns func(ctx context.Context, w stages.Window, schema typed.Schema) (typed.Schema, error)
 	// Uploads, if set, lets a redo (a window that is repeated after a failure) skip the upload if
 	// an earlier attempt completed it. Without Uploads, a redo encodes the window again.
 	Uploads UploadFinder
@@ -146,7 +147,7 @@ func (o Options) check() error {
 // withDefaults fills in the optional fields that the stages call unconditionally.
 func (o Options) withDefaults() Options {
 	if o.Columns == nil {
-		o.Columns = func() []sinkapi.Column { return o.Ledger.queue.Columns }
+		o.Columns = func() []typed.Column { return o.Ledger.queue.Columns }
 	}
 	if o.Waiting == nil {
 		o.Waiting = func(uint64, time.Duration) {}
@@ -177,8 +178,8 @@ func (noUploads) FindUpload(context.Context, *stages.Job) (*stages.Uploaded, boo
 
 type unlimitedMemory struct{}
 
-func (unlimitedMemory) Acquire(context.Context, stages.Window, []sinkapi.LakeColumn) error {
+func (unlimitedMemory) Acquire(context.Context, stages.Window, []typed.LakeColumn) error {
 	return nil
 }
-func (unlimitedMemory) AcquireAhead(stages.Window, []sinkapi.LakeColumn) bool { return false }
-func (unlimitedMemory) Release(uint64)                                        {}
+func (unlimitedMemory) AcquireAhead(stages.Window, []typed.LakeColumn) bool { return false }
+func (unlimitedMemory) Release(uint64)                                      {}

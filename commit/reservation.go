@@ -7,17 +7,17 @@ import (
 
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Reservation is a pipeline's share of the node's memory. See NewReservation.
 type Reservation interface {
 	// Acquire blocks until all the memory of a window with these typed columns is available.
-	Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error
+	Acquire(ctx context.Context, w stages.Window, columns []typed.LakeColumn) error
 	// AcquireAhead acquires the memory of a window that is encoded ahead. Such a window is listed
 	// twice, so it needs memory for two listings. AcquireAhead never waits, and returns false if
 	// the memory is not free.
-	AcquireAhead(w stages.Window, columns []sinkapi.LakeColumn) bool
+	AcquireAhead(w stages.Window, columns []typed.LakeColumn) bool
 	// Release frees the memory of window k, if any is held.
 	Release(k uint64)
 }
@@ -35,7 +35,7 @@ type Account interface {
 // upload.Memory, one stages.ChunkBytes for the encoder and for each chunk that may wait for the
 // upload, and listings times MaxListingBytes. listings is 2 if the window is encoded ahead, and
 // otherwise 1.
-type WindowSize func(w stages.Window, columns []sinkapi.LakeColumn, listings int64) (bytes int64)
+type WindowSize func(w stages.Window, columns []typed.LakeColumn, listings int64) (bytes int64)
 
 // MaxListingBytes returns the largest size of a window's listing, which is 100 bytes per append if
 // each append belongs to a different partition.
@@ -69,7 +69,7 @@ func NewReservation(ledger *Ledger, account Account, size WindowSize) *BudgetRes
 }
 
 // Acquire implements Reservation. It fails if ctx ends, or if the log cannot be read.
-func (r *BudgetReservation) Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error {
+func (r *BudgetReservation) Acquire(ctx context.Context, w stages.Window, columns []typed.LakeColumn) error {
 	w, err := r.ledger.measure(ctx, w)
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func (r *BudgetReservation) Acquire(ctx context.Context, w stages.Window, column
 }
 
 // AcquireAhead implements Reservation.
-func (r *BudgetReservation) AcquireAhead(w stages.Window, columns []sinkapi.LakeColumn) bool {
+func (r *BudgetReservation) AcquireAhead(w stages.Window, columns []typed.LakeColumn) bool {
 	bytes := r.size(w, columns, 2)
 	if !r.account.TryAcquire(bytes) {
 		return false

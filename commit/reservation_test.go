@@ -11,6 +11,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // twoAppends is a log in which every range of time has two appends of 1,000 bytes together.
@@ -29,7 +30,7 @@ func TestPipelinesShareABudget(t *testing.T) {
 		budget := stages.NewBudget(3000, nil)
 		newReservation := func() *commit.BudgetReservation {
 			lease := commit.NewLease(&commit.Store{Log: twoAppends{}, Now: time.Now}, commit.NewKeys("sink", "q"), "1")
-			size := func(w stages.Window, _ []sinkapi.LakeColumn, listings int64) int64 {
+			size := func(w stages.Window, _ []typed.LakeColumn, listings int64) int64 {
 				return w.Weight + listings*commit.MaxListingBytes(w)
 			}
 			return commit.NewReservation(commit.NewLedger(lease, sinkapi.QueueInfo{}, nil), budget.NewAccount(), size)

@@ -12,7 +12,7 @@ import (
 	"queen/encode/infer"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // shopEvent is like the events of `make bench-peers`.
@@ -69,8 +69,8 @@ func rowsInMemory(records int, payload func(i int) string) encode.Rows {
 }
 
 // scan returns the automatic columns of r.
-func scan(t testing.TB, r encode.Rows) sinkapi.Schema {
-	schema, err := infer.Extend(t.Context(), sinkapi.Schema{}, infer.Window{
+func scan(t testing.TB, r encode.Rows) typed.Schema {
+	schema, err := infer.Extend(t.Context(), typed.Schema{}, infer.Window{
 		List: func(context.Context) (record.Listing, error) { return *r.List, nil },
 		Read: func(ctx context.Context, _ *record.Listing, as []record.Append, f func(int, record.Body) error) error {
 			return r.Read(ctx, as, f)

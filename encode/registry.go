@@ -26,7 +26,7 @@ import (
 	"queen/encode/parquet"
 	"queen/encode/rows"
 	"queen/stages"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Rows is the input of a Format.
@@ -57,7 +57,7 @@ var (
 
 // ColumnMemory is how many bytes a window's typed columns add to the Memory of its format. weight
 // is the window's weight in bytes.
-func ColumnMemory(f Format, columns []sinkapi.LakeColumn, workers int, weight int64) int64 {
+func ColumnMemory(f Format, columns []typed.LakeColumn, workers int, weight int64) int64 {
 	if _, writesColumns := f.(parquet.Format); !writesColumns {
 		return 0
 	}

@@ -8,6 +8,7 @@ import (
 
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // AppendSize is all that the window stage needs to know about an append (the records that one push
@@ -158,7 +159,7 @@ type Stats struct {
 	// type. It is nil if the format has written no typed columns.
 	Mismatches []int64
 	// Columns describes the values of each typed column. It is nil if Mismatches is nil.
-	Columns []sinkapi.ColumnStats
+	Columns []typed.ColumnStats
 }
 
 // Uploaded is a window whose objects and manifest are in the bucket.

@@ -15,7 +15,7 @@ import (
 	"queen/internal/testutil/rounds"
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // partitionedWindow is a window with one object per partition.
@@ -27,7 +27,7 @@ type partitionedWindow struct {
 type partitionObject struct {
 	offsets stages.Object
 	data    []byte
-	columns []sinkapi.ColumnStats
+	columns []typed.ColumnStats
 }
 
 func (s *partitionedWindow) add(partition string, first, last int64, data []byte) {
@@ -135,11 +135,11 @@ func TestManifestHasTheStatsOfAllObjects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		s := windowWithPartitions(3)
-		s.job.Intent.Columns = sinkapi.NextColumns(nil,
-			[]sinkapi.Column{{Name: "s", Type: sinkapi.String, Path: []string{"s"}}}, 0)
-		s.objects[0].columns = []sinkapi.ColumnStats{{Nulls: 1, Min: []byte("b"), Max: []byte("z")}}
-		s.objects[1].columns = []sinkapi.ColumnStats{{Min: []byte("a"), Max: []byte("c")}}
-		s.objects[2].columns = []sinkapi.ColumnStats{{Nulls: 3}}
+		s.job.Intent.Columns = typed.NextColumns(nil,
+			[]typed.Column{{Name: "s", Type: typed.String, Path: []string{"s"}}}, 0)
+		s.objects[0].columns = []typed.ColumnStats{{Nulls: 1, Min: []byte("b"), Max: []byte("z")}}
+		s.objects[1].columns = []typed.ColumnStats{{Min: []byte("a"), Max: []byte("c")}}
+		s.objects[2].columns = []typed.ColumnStats{{Nulls: 3}}
 		st := newTestStage(b, 5<<20, nil)
 		if _, err := s.upload(t.Context(), st, &stages.ChunkPool{}, nil); err != nil {
 			t.Fatal(err)

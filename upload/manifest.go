@@ -8,6 +8,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Manifest lists the contents of a window (docs/reference/formats.md 7.3). It is a pure function of
@@ -48,18 +49,18 @@ type Object struct {
 
 // Column is a typed column of a window.
 type Column struct {
-	sinkapi.LakeColumn
+	typed.LakeColumn
 	// Mismatches counts the values that became NULL because they had another type. It is omitted if
 	// it is 0. A format without typed columns, such as JSONL, counts no mismatches.
 	Mismatches int64 `json:"mismatches,omitempty"`
 	// Stats describes the values in all objects of the window. With stats for each object, 64
 	// columns would make the manifest of a per-partition window ten times longer. Stats is nil if
 	// no object contains the column, and in the manifests of earlier builds.
-	Stats *sinkapi.ColumnStats `json:"stats,omitempty"`
+	Stats *typed.ColumnStats `json:"stats,omitempty"`
 }
 
 // LakeColumns returns the columns without their counts.
-func (m *Manifest) LakeColumns() (columns []sinkapi.LakeColumn) {
+func (m *Manifest) LakeColumns() (columns []typed.LakeColumn) {
 	for _, c := range m.Columns {
 		columns = append(columns, c.LakeColumn)
 	}
@@ -67,7 +68,7 @@ func (m *Manifest) LakeColumns() (columns []sinkapi.LakeColumn) {
 }
 
 // ColumnStats returns the stats of each column, or nil if a column has none.
-func (m *Manifest) ColumnStats() (stats []sinkapi.ColumnStats) {
+func (m *Manifest) ColumnStats() (stats []typed.ColumnStats) {
 	for _, c := range m.Columns {
 		if c.Stats == nil {
 			return nil

@@ -12,7 +12,7 @@ import (
 
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 func goldenManifest() *Manifest {
@@ -57,16 +57,16 @@ func TestManifestWithColumnsGolden(t *testing.T) {
 	}
 
 	m := goldenManifest()
-	total := sinkapi.Column{Name: "total", Type: sinkapi.Double, Path: []string{"order", `"é" <\>`}}
-	paid := sinkapi.Column{Name: "Paid", Type: sinkapi.Boolean, Path: []string{""}}
-	at := sinkapi.Column{Name: "at", Type: sinkapi.Timestamp, Unit: sinkapi.Seconds, Path: []string{"at"}}
-	text := sinkapi.Column{Name: "text", Type: sinkapi.String, Path: []string{"text"}}
-	textStats := sinkapi.ColumnStats{Min: []byte{}, Max: []byte("z")}
+	total := typed.Column{Name: "total", Type: typed.Double, Path: []string{"order", `"é" <\>`}}
+	paid := typed.Column{Name: "Paid", Type: typed.Boolean, Path: []string{""}}
+	at := typed.Column{Name: "at", Type: typed.Timestamp, Unit: typed.Seconds, Path: []string{"at"}}
+	text := typed.Column{Name: "text", Type: typed.String, Path: []string{"text"}}
+	textStats := typed.ColumnStats{Min: []byte{}, Max: []byte("z")}
 	m.Columns = []Column{
-		{LakeColumn: sinkapi.LakeColumn{ID: 6, Column: total, Since: m.Start - 1}, Mismatches: 2},
-		{LakeColumn: sinkapi.LakeColumn{ID: 9, Column: paid, Since: m.Start}},
-		{LakeColumn: sinkapi.LakeColumn{ID: 10, Column: at, LenientFlag: true}, Stats: &sinkapi.ColumnStats{Nulls: 3}},
-		{LakeColumn: sinkapi.LakeColumn{ID: 11, Column: text}, Stats: &textStats},
+		{LakeColumn: typed.LakeColumn{ID: 6, Column: total, Since: m.Start - 1}, Mismatches: 2},
+		{LakeColumn: typed.LakeColumn{ID: 9, Column: paid, Since: m.Start}},
+		{LakeColumn: typed.LakeColumn{ID: 10, Column: at, LenientFlag: true}, Stats: &typed.ColumnStats{Nulls: 3}},
+		{LakeColumn: typed.LakeColumn{ID: 11, Column: text}, Stats: &textStats},
 	}
 
 	if got := m.Append(nil); string(got) != string(want) {

@@ -12,7 +12,7 @@ import (
 	"slices"
 
 	"queen/stages"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // These limits bound the memory for reading a manifest, which may come from a tenant's bucket.
@@ -186,7 +186,7 @@ func (p *manifestParser) lostRange() (LostRange, error) {
 // columns reads the list of typed columns into m.
 func (p *manifestParser) columns(m *Manifest) error {
 	column := func() (c Column, err error) {
-		if len(m.Columns) == sinkapi.MaxColumns {
+		if len(m.Columns) == typed.MaxColumns {
 			return c, errors.New("too many columns")
 		}
 		err = p.decode(&c)
@@ -196,7 +196,7 @@ func (p *manifestParser) columns(m *Manifest) error {
 		return c, cmp.Or(err, c.Check())
 	}
 	err := readList(p, column, func(c Column) { m.Columns = append(m.Columns, c) })
-	return cmp.Or(err, sinkapi.CheckLakeColumns(m.LakeColumns()))
+	return cmp.Or(err, typed.CheckLakeColumns(m.LakeColumns()))
 }
 
 // skipValue reads past a value token by token, so the value may be of any length.

@@ -7,7 +7,7 @@ import (
 
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload/s3client"
 )
 
@@ -271,7 +271,7 @@ func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
 	for i, stats := range st.Columns {
 		c := &w.manifest.Columns[i]
 		if c.Stats == nil {
-			c.Stats = &sinkapi.ColumnStats{}
+			c.Stats = &typed.ColumnStats{}
 		}
 		c.Stats.Merge(c.Type, stats)
 	}

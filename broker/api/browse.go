@@ -17,7 +17,7 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/retention"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // The console's message browser walks the log of one queue, in either direction. The log has the
@@ -141,7 +141,7 @@ func parseBrowseQuery(r *Request) (browseQuery, error) {
 // ColumnsFunc returns the columns that the sink would write for a queue now, and a function that
 // returns their values for a payload. That function need not be safe for concurrent use.
 type ColumnsFunc func(context.Context, *state.QueueConfig) (
-	[]sinkapi.Column, func(payload []byte) []protocol.ColumnValue, error)
+	[]typed.Column, func(payload []byte) []protocol.ColumnValue, error)
 
 // Browse returns the page of the caller's messages that a request's query asks for, as an encoded
 // protocol.BrowseResponse.

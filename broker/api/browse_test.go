@@ -18,11 +18,11 @@ import (
 	"queen/broker/state"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // noColumns is a ColumnsFunc for queues without typed columns. internal/node tests the columns.
-func noColumns(context.Context, *state.QueueConfig) ([]sinkapi.Column, func([]byte) []protocol.ColumnValue, error) {
+func noColumns(context.Context, *state.QueueConfig) ([]typed.Column, func([]byte) []protocol.ColumnValue, error) {
 	return nil, func([]byte) []protocol.ColumnValue { return nil }, nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"queen/broker/service"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // A strict request rejects an option that does not do what it says. Any other request stores the
@@ -168,7 +169,7 @@ func TestColumnsOnlyGrow(t *testing.T) {
 func TestLongestListOfColumnsIsAccepted(t *testing.T) {
 	f := newFixture(t, nil)
 	var list []string
-	for i := range sinkapi.MaxColumns {
+	for i := range typed.MaxColumns {
 		list = append(list, fmt.Sprintf(`{"name":"c%040d","type":"long","path":["c%040d"]}`, i, i))
 	}
 	option := `"columns":[` + strings.Join(list, ",") + "]"

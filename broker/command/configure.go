@@ -38,7 +38,7 @@ const (
 	OptRemoveEmptyPartitions
 	OptGroupIdleSeconds
 	OptDeadLetterRetentionSeconds
-	OptColumns // its string is a JSON list of sinkapi.Column
+	OptColumns // its string is a JSON list of typed.Column
 	OptSinkEnabled
 	OptSinkFormat
 	OptSinkMaxWindowMs

@@ -1,10 +1,10 @@
 package protocol
 
-import "queen/stages/sinkapi"
+import "queen/stages/typed"
 
 // BrowseResponse is the body of GET /api/v1/console/messages.
 type BrowseResponse struct {
-	Columns  []sinkapi.Column `json:"columns"` // the typed columns that the sink would write now
+	Columns  []typed.Column   `json:"columns"` // the typed columns that the sink would write now
 	Messages []BrowsedMessage `json:"messages"`
 	// Examined is the number of messages that this request has listed, or has read and found not to
 	// match.

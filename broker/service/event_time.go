@@ -9,8 +9,8 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // Limits on the work of one call of FindEventTimes. A search usually counts two or three index
@@ -32,7 +32,7 @@ type EventTimeSearch struct {
 	Found        bool
 	Offset, Time int64
 
-	history *sinkapi.HistoryPartition // nil unless it is searched
+	history *sinkstate.HistoryPartition // nil unless it is searched
 }
 
 // FindEventTimes completes the searches, from this node's applied state. The caller needs read-only
@@ -44,25 +44,25 @@ func (c *Call) FindEventTimes(searches []EventTimeSearch) error {
 		return err
 	}
 
-	histories := make([]*sinkapi.HistoryPartition, len(searches))
+	histories := make([]*sinkstate.HistoryPartition, len(searches))
 	for i := range searches {
 		if searches[i].Err == nil {
 			histories[i] = searches[i].history
 		}
 	}
 	c.searchHistory(histories,
-		func(i int, h sinkapi.History) error { return searches[i].searchHistory(h) },
+		func(i int, h sinkstate.History) error { return searches[i].searchHistory(h) },
 		func(i int, err error) { searches[i].Err = err })
 	return nil
 }
 
 // searchHistory replaces what was found in the log, if the history has an earlier record.
-func (e *EventTimeSearch) searchHistory(h sinkapi.History) (err error) {
+func (e *EventTimeSearch) searchHistory(h sinkstate.History) (err error) {
 	if e.From < 0 {
 		e.Low, err = h.Start(e.history)
 		// A consumer asks for the start in the background, and librdkafka does so once for each partition.
 		// The fetches for its other topics wait behind those requests, so none may wait for a hung bucket.
-		if errors.Is(err, sinkapi.ErrHistoryStalled) {
+		if errors.Is(err, sinkstate.ErrHistoryStalled) {
 			return errors.New("the bucket does not answer")
 		}
 		return err

@@ -11,8 +11,8 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/retention"
 	"queen/broker/state/watch"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // Limits of a fetch.
@@ -83,7 +83,7 @@ type fetchCursor struct {
 	ts        record.Micros   // timestamp of the last append that was listed; 0 if there was none
 	err       error           // nil, ErrNoQueue, ErrOutOfRange or an error of the history
 
-	history *sinkapi.HistoryRead // set instead of view and appends if the records are in the lake
+	history *sinkstate.HistoryRead // set instead of view and appends if the records are in the lake
 
 	givenUp   retention.GivenUp
 	skippedTo int64 // if the entry's offset is given up or in a gap, the next one that is not; otherwise 0
@@ -497,7 +497,7 @@ type OffsetSearch struct {
 // FindOffsets completes the searches, from this node's applied state. The caller needs read-only
 // access.
 func (c *Call) FindOffsets(searches []OffsetSearch) error {
-	histories := make([]*sinkapi.HistoryPartition, len(searches))
+	histories := make([]*sinkstate.HistoryPartition, len(searches))
 	err := c.InPages(len(searches), func(i int) (err error) {
 		if err := c.RequireIn(AccessReadOnly, searches[i].Queue); err != nil {
 			return err
@@ -509,9 +509,9 @@ func (c *Call) FindOffsets(searches []OffsetSearch) error {
 		return err
 	}
 
-	c.searchHistory(histories, func(i int, h sinkapi.History) (err error) {
+	c.searchHistory(histories, func(i int, h sinkstate.History) (err error) {
 		e := &searches[i]
-		if e.Low, err = h.Start(histories[i]); errors.Is(err, sinkapi.ErrHistoryPending) {
+		if e.Low, err = h.Start(histories[i]); errors.Is(err, sinkstate.ErrHistoryPending) {
 			return err
 		} else if err != nil { // the search may not need the oldest records
 			e.Low = unknownOffset
@@ -528,7 +528,7 @@ func (c *Call) FindOffsets(searches []OffsetSearch) error {
 
 // lookUp finds the record of a search in the log, and the bounds of its partition. It returns the
 // partition's history, if that is to be searched too.
-func (e *OffsetSearch) lookUp(st *state.State, tenant record.TenantID) (history *sinkapi.HistoryPartition, _ error) {
+func (e *OffsetSearch) lookUp(st *state.State, tenant record.TenantID) (history *sinkstate.HistoryPartition, _ error) {
 	var cur fetchCursor
 	var view segment.View // an empty view has no records
 	err := st.Read(func(rd *state.Reader) (err error) {

@@ -7,8 +7,8 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/watch"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // This file reads below the start of the log, for a queue with the option sinkHistoryDays. Options.History
@@ -43,12 +43,12 @@ func CheckLoaded(q *state.QueueConfig) error {
 }
 
 // historyFinder looks up the histories that one view of the state has, once for each queue.
-type historyFinder map[record.QueueID]*sinkapi.HistoryQueue
+type historyFinder map[record.QueueID]*sinkstate.HistoryQueue
 
 // find returns nil unless the partition has removed records, and its queue has a history.
 func (f historyFinder) find(
 	rd *state.Reader, queue record.QueueID, p state.Partition,
-) (*sinkapi.HistoryPartition, error) {
+) (*sinkstate.HistoryPartition, error) {
 	if !p.HasRemovedRecords() {
 		return nil, nil
 	}
@@ -93,7 +93,7 @@ func (c *Call) extendIntoHistory(
 	h, err := f.find(rd, cur.queue, p)
 	switch {
 	case h != nil:
-		cur.history = &sinkapi.HistoryRead{HistoryPartition: *h, Offset: p.Gaps.Skip(offset)}
+		cur.history = &sinkstate.HistoryRead{HistoryPartition: *h, Offset: p.Gaps.Skip(offset)}
 		if cur.history.Offset > offset {
 			cur.skippedTo = cur.history.Offset
 		}
@@ -109,7 +109,7 @@ func (c *Call) extendIntoHistory(
 // seekHistory completes the cursors below the start of the log. ready means that the fetch need not wait. An
 // error of the bucket does not end the wait, or a consumer would repeat its fetch without a pause.
 func (c *Call) seekHistory(cursors []fetchCursor) (ready bool) {
-	var reads []*sinkapi.HistoryRead
+	var reads []*sinkstate.HistoryRead
 	for i := range cursors {
 		if r := cursors[i].history; r != nil {
 			r.Start = unknownOffset
@@ -130,7 +130,7 @@ func (c *Call) seekHistory(cursors []fetchCursor) (ready bool) {
 		cur.low = r.Start
 		cur.history = nil
 		switch {
-		case errors.Is(r.Err, sinkapi.ErrHistoryPending):
+		case errors.Is(r.Err, sinkstate.ErrHistoryPending):
 		case r.Err != nil:
 			cur.err = historyError(r.Queue, r.Err)
 		case !r.Gaps.InRange(r.Offset, r.Start):
@@ -152,7 +152,7 @@ func (c *Call) seekHistory(cursors []fetchCursor) (ready bool) {
 // searchHistory calls search for each partition that is not nil, until it no longer waits for the bucket. It
 // passes the error of each search that fails to fail.
 func (c *Call) searchHistory(
-	partitions []*sinkapi.HistoryPartition, search func(i int, h sinkapi.History) error, fail func(i int, err error),
+	partitions []*sinkstate.HistoryPartition, search func(i int, h sinkstate.History) error, fail func(i int, err error),
 ) {
 	var pending []int
 	queues := map[string]bool{}
@@ -183,7 +183,7 @@ func (c *Call) searchHistory(
 			if h := c.service.opts.History; h != nil {
 				err = search(i, h)
 			}
-			if mayWait && errors.Is(err, sinkapi.ErrHistoryPending) {
+			if mayWait && errors.Is(err, sinkstate.ErrHistoryPending) {
 				rest = append(rest, i)
 			} else if err != nil {
 				fail(i, historyError(partitions[i].Queue, err))

@@ -14,6 +14,7 @@ import (
 	"queen/broker/segment/encryption"
 	"queen/broker/service/quota"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -72,7 +73,7 @@ type Options struct {
 	// stored as plaintext.
 	Key *encryption.Key
 	// History reads removed records from the lake. If it is nil, reading them fails with bucket_error.
-	History sinkapi.History
+	History sinkstate.History
 	Log     zerolog.Logger
 	// Ready is closed when the node has replayed its log and registered its sinks; until then Begin
 	// fails with no_leader. If nil, the node is ready.

@@ -7,6 +7,7 @@ import (
 
 	"queen/broker/command"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // The option `columns` only grows, because the lake's objects and the queries on them rely on each
@@ -20,7 +21,7 @@ import (
 // command. The error names the invalid entry.
 func ColumnsOption(text []byte) (command.Option, error) {
 	o := command.Option{Number: command.OptColumns}
-	columns, err := sinkapi.ParseColumns(text)
+	columns, err := typed.ParseColumns(text)
 	if err != nil || len(columns) == 0 {
 		return o, err
 	}
@@ -33,7 +34,7 @@ func ColumnsOption(text []byte) (command.Option, error) {
 func isColumns(o command.Option) bool { return o.Number == command.OptColumns }
 
 // decodeColumns returns the columns in a list of options, or nil if there are none.
-func decodeColumns(options []command.Option) (columns []sinkapi.Column, err error) {
+func decodeColumns(options []command.Option) (columns []typed.Column, err error) {
 	i := slices.IndexFunc(options, isColumns)
 	if i < 0 || options[i].Type == command.TypeDefault {
 		return nil, nil
@@ -47,15 +48,15 @@ func decodeColumns(options []command.Option) (columns []sinkapi.Column, err erro
 // ColumnConflict is the result of a configure command that would remove or change a column. Such a
 // command changes nothing.
 type ColumnConflict struct {
-	Column sinkapi.Column // as the queue has it
-	Entry  int            // the index of the command's entry with that name, or -1
+	Column typed.Column // as the queue has it
+	Entry  int          // the index of the command's entry with that name, or -1
 }
 
 // findColumnConflict returns the first column of before that after lacks, or nil.
-func findColumnConflict(before, after []sinkapi.Column) *ColumnConflict {
+func findColumnConflict(before, after []typed.Column) *ColumnConflict {
 	for _, c := range before {
 		if !slices.ContainsFunc(after, c.Equal) {
-			entry := slices.IndexFunc(after, func(other sinkapi.Column) bool { return other.Name == c.Name })
+			entry := slices.IndexFunc(after, func(other typed.Column) bool { return other.Name == c.Name })
 			return &ColumnConflict{Column: c, Entry: entry}
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"queen/internal/testutil/crashdisk"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // columnsOption returns the option for the columns c0, c1 and so on.
@@ -51,13 +52,13 @@ func TestColumnsCannotBeRemovedAfterARestart(t *testing.T) {
 
 // longestEntries returns an intent and a commit pointer with count columns and a full list of notices.
 func longestEntries(t testing.TB, count int) (intent, pointer []byte) {
-	var columns []sinkapi.LakeColumn
+	var columns []typed.LakeColumn
 	for i := range count {
 		name := fmt.Sprintf("c%040d", i)
-		c := sinkapi.Column{Name: name, Type: sinkapi.Long, Path: []string{name}}
-		columns = append(columns, sinkapi.NewLakeColumn(1e6+i, c, 1e15))
+		c := typed.Column{Name: name, Type: typed.Long, Path: []string{name}}
+		columns = append(columns, typed.NewLakeColumn(1e6+i, c, 1e15))
 	}
-	notices := slices.Repeat([]sinkapi.Notice{{Path: []string{"a"}, Reason: sinkapi.NoticeNames, At: 1e15}}, 180)
+	notices := slices.Repeat([]typed.Notice{{Path: []string{"a"}, Reason: typed.NoticeNames, At: 1e15}}, 180)
 
 	intent, err := sinkapi.MarshalEntry(sinkapi.Intent{K: 1, End: 1e15, Columns: columns, Notices: notices})
 	if err != nil {
@@ -98,7 +99,7 @@ func newRetainWithColumns(t testing.TB, queues, columns int) func() {
 
 // Decoding the columns or the notices would take more than 1,000 allocations.
 func TestRetentionDoesNotDecodeColumns(t *testing.T) {
-	for _, columns := range []int{0, sinkapi.MaxColumns} {
+	for _, columns := range []int{0, typed.MaxColumns} {
 		allocations := testing.AllocsPerRun(10, newRetainWithColumns(t, 1, columns))
 		if allocations > 1000 {
 			t.Errorf("a retain command for a queue with %d columns takes %.0f allocations", columns, allocations)
@@ -107,7 +108,7 @@ func TestRetentionDoesNotDecodeColumns(t *testing.T) {
 }
 
 func BenchmarkRetainWithColumns(b *testing.B) {
-	retain := newRetainWithColumns(b, 64, sinkapi.MaxColumns)
+	retain := newRetainWithColumns(b, 64, typed.MaxColumns)
 	for b.Loop() {
 		retain()
 	}

@@ -6,13 +6,13 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state/watch"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // configureEffect changes the options of a queue, and creates the queue if it does not exist.
 type configureEffect struct {
 	command.Configure
-	columns []sinkapi.Column // decoded from Options
+	columns []typed.Column // decoded from Options
 }
 
 // OptionConflict is the result of a configure command whose options exclude each other, or would break a

@@ -16,6 +16,7 @@ import (
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // A continue command creates a queue of a lost cluster, as if retention had removed every record. All nodes
@@ -92,7 +93,7 @@ func optionsChecksum(q *QueueConfig) uint32 {
 
 type continueEffect struct {
 	command.Continue
-	columns []sinkapi.Column
+	columns []typed.Column
 	pointer sinkapi.Pointer
 }
 

@@ -15,7 +15,7 @@ import (
 	"queen/broker/state/retention"
 	"queen/broker/wire"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // The first byte of a pebble key names the key's table (docs/internals/formats.md section 5). These
@@ -108,7 +108,7 @@ type QueueConfig struct {
 	// command, in the lower 32.
 	Version uint64
 	Options []command.Option // only the options that were set, sorted by number; Option adds the defaults
-	Columns []sinkapi.Column // decoded from Options
+	Columns []typed.Column   // decoded from Options
 	Topic   command.Topic
 	// ByNameOnly means that no pattern of a sink selects the queue (sinkstate.QueueOptions.ByNameOnly).
 	ByNameOnly bool

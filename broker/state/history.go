@@ -14,7 +14,7 @@ func (q *QueueConfig) HasHistory() bool { return q.Int(command.OptSinkHistoryDay
 
 // History returns the windows from which a queue's removed records are served. ok is false if the queue
 // has no history, or no registered sink covers it. Pausing the sink keeps the history.
-func (r *Reader) History(q *QueueConfig) (h sinkapi.HistoryQueue, ok bool, _ error) {
+func (r *Reader) History(q *QueueConfig) (h sinkstate.HistoryQueue, ok bool, _ error) {
 	if !q.HasHistory() {
 		return h, false, nil
 	}
@@ -39,7 +39,7 @@ func (r *Reader) History(q *QueueConfig) (h sinkapi.HistoryQueue, ok bool, _ err
 		// Like a table, the history has the current day and that many whole days before it.
 		const day = 24 * time.Hour
 		since := r.s.meta.now.Floor(day).Add(-time.Duration(q.Int(command.OptSinkHistoryDays)) * day)
-		return sinkapi.HistoryQueue{
+		return sinkstate.HistoryQueue{
 			Queue:    q.Name,
 			QueueID:  q.ID,
 			Lake:     sink.Location(),
@@ -87,8 +87,8 @@ func (r sinkReader) readHistory(
 }
 
 // HistoryOf describes a partition of a queue with the history h.
-func (r *Reader) HistoryOf(h sinkapi.HistoryQueue, p Partition) sinkapi.HistoryPartition {
-	return sinkapi.HistoryPartition{
+func (r *Reader) HistoryOf(h sinkstate.HistoryQueue, p Partition) sinkstate.HistoryPartition {
+	return sinkstate.HistoryPartition{
 		HistoryQueue: h,
 		Name:         p.Name,
 		ID:           p.ID,

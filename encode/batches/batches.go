@@ -20,7 +20,7 @@ import (
 	"queen/encode/rows"
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // A batch ends with batchRows records, or before the record that would take its weight (record.Weight) above
@@ -30,15 +30,15 @@ const (
 	batchWeight = 1 << 20
 )
 
-func dataType(t sinkapi.ColumnType) arrow.DataType {
+func dataType(t typed.ColumnType) arrow.DataType {
 	switch t {
-	case sinkapi.String:
+	case typed.String:
 		return arrow.BinaryTypes.String
-	case sinkapi.Double:
+	case typed.Double:
 		return arrow.PrimitiveTypes.Float64
-	case sinkapi.Boolean:
+	case typed.Boolean:
 		return arrow.FixedWidthTypes.Boolean
-	case sinkapi.Timestamp:
+	case typed.Timestamp:
 		return arrow.FixedWidthTypes.Timestamp_us
 	}
 	return arrow.PrimitiveTypes.Int64
@@ -47,13 +47,13 @@ func dataType(t sinkapi.ColumnType) arrow.DataType {
 // Schema returns the schema of the batches, which is that of a Parquet object (docs/reference/formats.md 7.4):
 // partition, offset, transaction_id, ts and payload, and then the typed columns. The types are utf8, int64, float64,
 // bool, and timestamp in microseconds and UTC.
-func Schema(columns []sinkapi.LakeColumn) *arrow.Schema {
+func Schema(columns []typed.LakeColumn) *arrow.Schema {
 	fields := []arrow.Field{
-		{Name: "partition", Type: dataType(sinkapi.String)},
-		{Name: "offset", Type: dataType(sinkapi.Long)},
-		{Name: "transaction_id", Type: dataType(sinkapi.String)},
-		{Name: "ts", Type: dataType(sinkapi.Timestamp)},
-		{Name: "payload", Type: dataType(sinkapi.String), Nullable: true},
+		{Name: "partition", Type: dataType(typed.String)},
+		{Name: "offset", Type: dataType(typed.Long)},
+		{Name: "transaction_id", Type: dataType(typed.String)},
+		{Name: "ts", Type: dataType(typed.Timestamp)},
+		{Name: "payload", Type: dataType(typed.String), Nullable: true},
 	}
 	for _, c := range columns {
 		fields = append(fields, arrow.Field{Name: c.Name, Type: dataType(c.Type), Nullable: true})
@@ -63,7 +63,7 @@ func Schema(columns []sinkapi.LakeColumn) *arrow.Schema {
 
 // Memory returns the peak memory of Read in bytes, if the caller keeps no batch. A record of more than 1 MiB
 // needs three times its size in addition, and its size again for each string column that reads it.
-func Memory(columns []sinkapi.LakeColumn) int64 {
+func Memory(columns []typed.LakeColumn) int64 {
 	// A column needs the buffers of its Builder, and the values of a batch with and without slots
 	// for NULLs.
 	const columnBytes = 40 << 10
@@ -96,7 +96,7 @@ func Read(ctx context.Context, r rows.Rows, write func(arrow.RecordBatch) error)
 	}
 	if len(r.Columns) > 0 {
 		b.stats.Mismatches = make([]int64, len(r.Columns))
-		b.stats.Columns = make([]sinkapi.ColumnStats, len(r.Columns))
+		b.stats.Columns = make([]typed.ColumnStats, len(r.Columns))
 	}
 
 	var scan rows.Scan
@@ -112,7 +112,7 @@ func Read(ctx context.Context, r rows.Rows, write func(arrow.RecordBatch) error)
 // batcher cuts records into batches.
 type batcher struct {
 	write   func(arrow.RecordBatch) error
-	columns []sinkapi.LakeColumn
+	columns []typed.LakeColumn
 	schema  *arrow.Schema
 	stats   stages.Stats
 

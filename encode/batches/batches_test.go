@@ -21,7 +21,7 @@ import (
 	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 func newAppend(payloads ...string) rowstest.Append {
@@ -44,15 +44,15 @@ func rowsOf(a rowstest.Append) rows.Rows {
 func newRows(payloads ...string) rows.Rows { return rowsOf(newAppend(payloads...)) }
 
 // columnsOf returns the columns c0, c1 and so on.
-func columnsOf(types ...sinkapi.ColumnType) []sinkapi.LakeColumn {
-	var columns []sinkapi.Column
+func columnsOf(types ...typed.ColumnType) []typed.LakeColumn {
+	var columns []typed.Column
 	for i, t := range types {
-		columns = append(columns, sinkapi.Column{Name: fmt.Sprint("c", i), Type: t, Path: []string{fmt.Sprint("c", i)}})
+		columns = append(columns, typed.Column{Name: fmt.Sprint("c", i), Type: t, Path: []string{fmt.Sprint("c", i)}})
 	}
-	return sinkapi.NextColumns(nil, columns, 0)
+	return typed.NextColumns(nil, columns, 0)
 }
 
-var allTypes = []sinkapi.ColumnType{sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp}
+var allTypes = []typed.ColumnType{typed.String, typed.Long, typed.Double, typed.Boolean, typed.Timestamp}
 
 func readAll(t *testing.T, r rows.Rows) (all []arrow.RecordBatch) {
 	t.Helper()
@@ -96,7 +96,7 @@ func TestBatchHasTheRecordsAndTheirColumns(t *testing.T) {
 func TestBatchesEndByRowsOrWeightAndStayValid(t *testing.T) {
 	large := `{"c0":"` + strings.Repeat("x", 600_000) + `"}`
 	r := newRows(slices.Concat(slices.Repeat([]string{`{"c0":"a"}`}, 1030), []string{large, large, "{}"})...)
-	r.Columns = columnsOf(sinkapi.String)
+	r.Columns = columnsOf(typed.String)
 
 	var got []string
 	for _, batch := range readAll(t, r) {
@@ -162,7 +162,7 @@ func TestMemoryOfRead(t *testing.T) {
 			payloads = append(payloads, payload(len(payloads)))
 		}
 		r := newRows(payloads...)
-		r.Columns = columnsOf(slices.Repeat([]sinkapi.ColumnType{sinkapi.String, sinkapi.Long}, 128)...)
+		r.Columns = columnsOf(slices.Repeat([]typed.ColumnType{typed.String, typed.Long}, 128)...)
 
 		var peak int64
 		before := heaptest.Live()

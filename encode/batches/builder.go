@@ -12,7 +12,7 @@ import (
 	"github.com/apache/arrow-go/v18/arrow/memory"
 
 	"queen/encode/extract"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Builder collects the values of the typed columns from payloads. It is not safe for concurrent use.
@@ -38,7 +38,7 @@ type Limits struct {
 // Column stores the values of one typed column.
 type Column struct {
 	Chunks     []Chunk
-	Stats      sinkapi.ColumnStats
+	Stats      typed.ColumnStats
 	Mismatches int64 // the values that are NULL because the column does not accept them
 }
 
@@ -57,7 +57,7 @@ const maxKeptBytes = 8 << 10
 
 type columnBuilder struct {
 	Column
-	spec *sinkapi.LakeColumn
+	spec *typed.LakeColumn
 
 	// The open chunk, in Arrow's layout.
 	firstRow    int
@@ -66,8 +66,8 @@ type columnBuilder struct {
 	offsets     []int32 // of the ends of the strings
 }
 
-// NewBuilder returns a Builder without rows. The columns must be valid (sinkapi.CheckColumns).
-func NewBuilder(columns []sinkapi.LakeColumn, limits Limits) *Builder {
+// NewBuilder returns a Builder without rows. The columns must be valid (typed.CheckColumns).
+func NewBuilder(columns []typed.LakeColumn, limits Limits) *Builder {
 	b := &Builder{extractor: extract.New(columns), limits: limits, columns: make([]columnBuilder, len(columns))}
 	for i := range columns {
 		b.columns[i].spec = &columns[i]
@@ -112,10 +112,10 @@ func (c *columnBuilder) add(v *extract.Value, row int, limits *Limits) {
 
 	c.valid = setBit(c.valid, row-c.firstRow, 1)
 	switch c.spec.Type {
-	case sinkapi.String:
+	case typed.String:
 		c.data = append(c.data, v.Text...)
 		c.offsets = append(c.offsets, int32(len(c.data)))
-	case sinkapi.Boolean:
+	case typed.Boolean:
 		c.data = setBit(c.data, c.values, byte(v.Bits))
 	default:
 		c.data = binary.NativeEndian.AppendUint64(c.data, v.Bits)
@@ -158,7 +158,7 @@ func (c *columnBuilder) newArray() arrow.Array {
 		data = bytes.Clone(data)
 	}
 
-	if c.spec.Type == sinkapi.String {
+	if c.spec.Type == typed.String {
 		offsets := slices.Concat([]int32{0}, c.offsets)
 		return newArray(arrow.BinaryTypes.String, c.values, nil, arrow.GetBytes(offsets), data)
 	}
@@ -210,7 +210,7 @@ func (c *columnBuilder) addStats(chunk Chunk) {
 	c.Stats.Add(t, binary.LittleEndian.AppendUint64(bits[:0], high))
 }
 
-// bounds differs from min and max in that it takes the first of 0 and -0, as sinkapi.ColumnStats does.
+// bounds differs from min and max in that it takes the first of 0 and -0, as typed.ColumnStats does.
 func bounds[T int64 | float64](values []T) (low, high T) {
 	low, high = values[0], values[0]
 	for _, v := range values {

@@ -9,14 +9,14 @@ import (
 	"github.com/apache/arrow-go/v18/arrow/array"
 
 	"queen/encode/batches"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // A format calls Read in its method Encode, with the rows that it was given.
 func ExampleRead() {
 	input := newRows(`{"total":42.00}`, `{"note":"free"}`, `{"total":17.50}`)
-	input.Columns = sinkapi.NextColumns(nil, []sinkapi.Column{
-		{Name: "total", Type: sinkapi.Double, Path: []string{"total"}},
+	input.Columns = typed.NextColumns(nil, []typed.Column{
+		{Name: "total", Type: typed.Double, Path: []string{"total"}},
 	}, 0)
 
 	_, err := batches.Read(context.Background(), input, func(batch arrow.RecordBatch) error {

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"queen/encode/shape"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // CacheMemory is the size of the cache of a Builder's payload parser, in bytes.
@@ -22,7 +22,7 @@ const MinWeight = 64
 // twice that if two string columns read one field, or if one reads the field and another the object
 // around it. Many short fields raise it too: the 6 bytes "a":1, take valueBytes in each column that
 // reads them. Each column also takes one bit per record.
-func ValueShare(columns []sinkapi.LakeColumn) int64 {
+func ValueShare(columns []typed.LakeColumn) int64 {
 	share := 0
 	for _, isEnvelope := range []bool{false, true} {
 		fields := fieldsOf(columns, isEnvelope)
@@ -43,7 +43,7 @@ type field struct {
 	outerCopies            int // the columns that hold the JSON of an object around the field
 }
 
-func fieldsOf(columns []sinkapi.LakeColumn, isEnvelope bool) map[string]field {
+func fieldsOf(columns []typed.LakeColumn, isEnvelope bool) map[string]field {
 	fields := make(map[string]field, len(columns))
 	jsonColumns := map[string]int{}
 	for _, c := range columns {
@@ -56,7 +56,7 @@ func fieldsOf(columns []sinkapi.LakeColumn, isEnvelope bool) map[string]field {
 		f := fields[key]
 		f.minBytes = len(path[len(path)-1]) + len(`"":1,`)
 		f.columns++
-		if c.Type == sinkapi.String {
+		if c.Type == typed.String {
 			f.stringColumns++
 		}
 		fields[key] = f

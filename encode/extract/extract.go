@@ -6,7 +6,7 @@
 // is lost.
 //
 // These rules decide the bytes of Parquet objects, and the rules of an existing column never change. A
-// new rule needs a new version of sinkapi.Rules.
+// new rule needs a new version of typed.Rules.
 //
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package extract
@@ -20,7 +20,7 @@ import (
 	"queen/encode/shape"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // State says what a payload has at the path of a column.
@@ -46,7 +46,7 @@ type Value struct {
 // Extractor finds all columns in one pass over a payload, and stops as soon as every path is
 // decided. An Extractor is not safe for concurrent use.
 type Extractor struct {
-	columns  []sinkapi.LakeColumn
+	columns  []typed.LakeColumn
 	envelope node // the paths in a Kafka record
 	plain    node // the paths in any other payload
 	walker   shape.Walker[*node]
@@ -59,18 +59,18 @@ type node struct {
 	shape.Field[*node]
 	children map[string]*node
 	ends     []int // the indexes of the columns whose paths end here
-	converts bool  // one of those columns has at least the rules sinkapi.Converts
+	converts bool  // one of those columns has at least the rules typed.Converts
 }
 
-// New returns an Extractor. The columns must be valid (sinkapi.CheckColumns).
-func New(columns []sinkapi.LakeColumn) *Extractor {
+// New returns an Extractor. The columns must be valid (typed.CheckColumns).
+func New(columns []typed.LakeColumn) *Extractor {
 	e := &Extractor{columns: columns, values: make([]Value, len(columns))}
 	e.walker.Lookup = lookup
 	e.plain.Owner = &e.plain
 	e.envelope.Owner = &e.envelope
 	for i, c := range columns {
-		e.plain.add(c.PathIn(false), i, c.Rules() >= sinkapi.Converts)
-		e.envelope.add(c.PathIn(true), i, c.Rules() >= sinkapi.Converts)
+		e.plain.add(c.PathIn(false), i, c.Rules() >= typed.Converts)
+		e.envelope.add(c.PathIn(true), i, c.Rules() >= typed.Converts)
 	}
 	return e
 }
@@ -148,7 +148,7 @@ func withoutHeldMismatches(values []Value) []Value {
 }
 
 // Convert returns what a column holds for the JSON value v.
-func Convert(v jsontext.Value, c *sinkapi.LakeColumn) (out Value) {
+func Convert(v jsontext.Value, c *typed.LakeColumn) (out Value) {
 	if !v.Absent() {
 		out.set(v.Text, c)
 	}
@@ -156,18 +156,18 @@ func Convert(v jsontext.Value, c *sinkapi.LakeColumn) (out Value) {
 }
 
 // setField is like set, but faster for the most common values.
-func (out *Value) setField(v *shape.Value[*node], c *sinkapi.LakeColumn) {
+func (out *Value) setField(v *shape.Value[*node], c *typed.LakeColumn) {
 	out.State = Present
 	switch {
-	case v.Form == shape.PlainString && c.Type == sinkapi.String:
+	case v.Form == shape.PlainString && c.Type == typed.String:
 		out.Text = v.Text[1 : len(v.Text)-1]
 		out.Bits = 0
-	case v.Form == shape.ShortNumber && c.Type == sinkapi.Double:
+	case v.Form == shape.ShortNumber && c.Type == typed.Double:
 		// Both operands are exact, so the quotient is the nearest double (Clinger, "How to Read Floating Point
 		// Numbers Accurately", 1990).
 		out.Text = nil
 		out.Bits = math.Float64bits(float64(v.Digits) / powersOfTen[v.Decimals])
-	case v.Form == shape.ShortNumber && c.Type == sinkapi.Long && v.Decimals == 0:
+	case v.Form == shape.ShortNumber && c.Type == typed.Long && v.Decimals == 0:
 		out.Text = nil
 		out.Bits = uint64(v.Digits)
 	default:
@@ -178,7 +178,7 @@ func (out *Value) setField(v *shape.Value[*node], c *sinkapi.LakeColumn) {
 var powersOfTen = [...]float64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14}
 
 // set is Convert in place, which saves copying the result. The value must not be null.
-func (out *Value) set(value []byte, c *sinkapi.LakeColumn) {
+func (out *Value) set(value []byte, c *typed.LakeColumn) {
 	text, bits, ok := convert(value, c)
 	if !ok {
 		*out = Value{Column: out.Column, State: Mismatch}
@@ -189,15 +189,15 @@ func (out *Value) set(value []byte, c *sinkapi.LakeColumn) {
 	out.Bits = bits
 }
 
-func convert(value []byte, c *sinkapi.LakeColumn) (text []byte, bits uint64, ok bool) {
+func convert(value []byte, c *typed.LakeColumn) (text []byte, bits uint64, ok bool) {
 	isString := value[0] == '"'
-	converts := c.Rules() >= sinkapi.Converts
-	if isString && c.Type == sinkapi.String {
+	converts := c.Rules() >= typed.Converts
+	if isString && c.Type == typed.String {
 		text, ok := unquote(value)
 		return text, 0, ok
 	}
-	if isString && c.Type == sinkapi.Timestamp {
-		if micros, ok := parseTime(value, c.Rules() >= sinkapi.Lenient); ok {
+	if isString && c.Type == typed.Timestamp {
+		if micros, ok := parseTime(value, c.Rules() >= typed.Lenient); ok {
 			return nil, uint64(micros), true
 		}
 	}
@@ -208,19 +208,19 @@ func convert(value []byte, c *sinkapi.LakeColumn) (text []byte, bits uint64, ok 
 		return value, 0, true
 	case literal == nil || (isString && !converts):
 		return nil, 0, false
-	case c.Type == sinkapi.String:
+	case c.Type == typed.String:
 		return literal, 0, converts
 	case literal[0] == 't':
-		return nil, 1, c.Type == sinkapi.Boolean
+		return nil, 1, c.Type == typed.Boolean
 	case literal[0] == 'f':
-		return nil, 0, c.Type == sinkapi.Boolean
-	case c.Type == sinkapi.Timestamp:
+		return nil, 0, c.Type == typed.Boolean
+	case c.Type == typed.Timestamp:
 		micros, ok := parseEpoch(literal, c.Unit)
 		return nil, uint64(micros), ok
-	case c.Type == sinkapi.Double:
+	case c.Type == typed.Double:
 		f, err := strconv.ParseFloat(string(literal), 64)
 		return nil, math.Float64bits(f), err == nil
-	case c.Type == sinkapi.Long:
+	case c.Type == typed.Long:
 		if n, err := strconv.ParseInt(string(literal), 10, 64); err == nil {
 			return nil, uint64(n), true
 		}

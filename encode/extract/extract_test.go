@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
-func column(t sinkapi.ColumnType, path ...string) sinkapi.LakeColumn {
-	return sinkapi.LakeColumn{Column: sinkapi.Column{Type: t, Path: path}}
+func column(t typed.ColumnType, path ...string) typed.LakeColumn {
+	return typed.LakeColumn{Column: typed.Column{Type: t, Path: path}}
 }
 
 // extractAll returns a Value for each column.
@@ -29,12 +29,12 @@ func extractAll(e *Extractor, payload string) []Value {
 func show(e *Extractor, payload string) string {
 	var cells []string
 	for i, v := range extractAll(e, payload) {
-		cell := map[sinkapi.ColumnType]any{
-			sinkapi.String:    fmt.Sprintf("%q", v.Text),
-			sinkapi.Long:      int64(v.Bits),
-			sinkapi.Double:    math.Float64frombits(v.Bits),
-			sinkapi.Boolean:   v.Bits == 1,
-			sinkapi.Timestamp: record.Micros(v.Bits).ISO(),
+		cell := map[typed.ColumnType]any{
+			typed.String:    fmt.Sprintf("%q", v.Text),
+			typed.Long:      int64(v.Bits),
+			typed.Double:    math.Float64frombits(v.Bits),
+			typed.Boolean:   v.Bits == 1,
+			typed.Timestamp: record.Micros(v.Bits).ISO(),
 		}[e.columns[i].Type]
 		cells = append(cells, [...]string{Missing: "-", Mismatch: "!", Present: fmt.Sprint(cell)}[v.State])
 	}
@@ -42,17 +42,17 @@ func show(e *Extractor, payload string) string {
 }
 
 func TestOnlyValuesOfTheColumnsTypeAreKept(t *testing.T) {
-	for columnType, cases := range map[sinkapi.ColumnType]map[string]string{
-		sinkapi.String: {
+	for columnType, cases := range map[typed.ColumnType]map[string]string{
+		typed.String: {
 			`""`: `""`, `"a\n\u00e9\ud83d\ude00"`: `"a\né😀"`, `"\ud800"`: "!", `5`: "!", `{}`: "!", `null`: "-",
 		},
-		sinkapi.Long: {
+		typed.Long: {
 			`-0`: "0", `-9223372036854775808`: "-9223372036854775808", `9223372036854775807`: "9223372036854775807",
 			`9223372036854775808`: "!", `1.0`: "!", `1e2`: "!", `"5"`: "!", `true`: "!", `[1]`: "!",
 		},
-		sinkapi.Double:  {`5`: "5", `-0.0`: "-0", `1.5E3`: "1500", `1e-400`: "0", `1e400`: "!", `"NaN"`: "!"},
-		sinkapi.Boolean: {`true`: "true", `false`: "false", `1`: "!", `"true"`: "!"},
-		sinkapi.Timestamp: {
+		typed.Double:  {`5`: "5", `-0.0`: "-0", `1.5E3`: "1500", `1e-400`: "0", `1e400`: "!", `"NaN"`: "!"},
+		typed.Boolean: {`true`: "true", `false`: "false", `1`: "!", `"true"`: "!"},
+		typed.Timestamp: {
 			`"2026-01-12T10:00:00Z"`:              "2026-01-12T10:00:00.000000Z",
 			`"2026-01-12t10:00:00.1234569999z"`:   "2026-01-12T10:00:00.123456Z",
 			`"2024-02-29T00:30:00.5\u002b05:45"`:  "2024-02-28T18:45:00.500000Z",
@@ -75,7 +75,7 @@ func TestOnlyValuesOfTheColumnsTypeAreKept(t *testing.T) {
 			`1768212000`:                          "!",
 		},
 	} {
-		e := New([]sinkapi.LakeColumn{column(columnType, "v")})
+		e := New([]typed.LakeColumn{column(columnType, "v")})
 		for value, want := range cases {
 			if got := show(e, `{"v":`+value+`}`); got != want {
 				t.Errorf("%s as %s: got %s, want %s", value, columnType, got, want)
@@ -85,10 +85,10 @@ func TestOnlyValuesOfTheColumnsTypeAreKept(t *testing.T) {
 }
 
 func TestOnlyALenientColumnAcceptsTheTimesOfCommonLanguages(t *testing.T) {
-	strict := column(sinkapi.Timestamp, "v")
+	strict := column(typed.Timestamp, "v")
 	lenient := strict
 	lenient.LenientFlag = true
-	e := New([]sinkapi.LakeColumn{strict, lenient})
+	e := New([]typed.LakeColumn{strict, lenient})
 
 	const nine, andAHalf = "2026-01-12T09:00:00.000000Z", "2026-01-12T09:00:00.500000Z"
 	for text, want := range map[string]string{
@@ -145,9 +145,9 @@ func TestOnlyALenientColumnAcceptsTheTimesOfCommonLanguages(t *testing.T) {
 }
 
 func TestNumbersCountInTheUnitOfTheColumn(t *testing.T) {
-	for unit, cases := range map[sinkapi.TimeUnit]map[string]string{
+	for unit, cases := range map[typed.TimeUnit]map[string]string{
 		"": {`1768208400`: "!"},
-		sinkapi.Seconds: {
+		typed.Seconds: {
 			`1768208400`:             "2026-01-12T09:00:00.000000Z",
 			`1768208400.000001`:      "2026-01-12T09:00:00.000001Z",
 			`1768208400.9999996`:     "2026-01-12T09:00:01.000000Z",
@@ -160,27 +160,27 @@ func TestNumbersCountInTheUnitOfTheColumn(t *testing.T) {
 			`1e400`:                  "!",
 			`"1768208400"`:           "!",
 		},
-		sinkapi.Milliseconds: {
+		typed.Milliseconds: {
 			`1.768208400123e12`: "2026-01-12T09:00:00.123000Z",
 			`253402300799999`:   "9999-12-31T23:59:59.999000Z",
 			`253402300800000`:   "!",
 		},
-		sinkapi.Microseconds: {
+		typed.Microseconds: {
 			`253402300799999999`: "9999-12-31T23:59:59.999999Z",
 			`2.5`:                "1970-01-01T00:00:00.000002Z",
 			`2.534023008e17`:     "!",
 		},
-		sinkapi.Nanoseconds: {
+		typed.Nanoseconds: {
 			`1768208400123456999`: "2026-01-12T09:00:00.123456Z",
 			`-1999`:               "1969-12-31T23:59:59.999999Z",
 			`1.7682084e18`:        "2026-01-12T09:00:00.000000Z",
 			`9223372036854775808`: "!",
 		},
 	} {
-		c := column(sinkapi.Timestamp, "v")
+		c := column(typed.Timestamp, "v")
 		c.Unit = unit
 		for value, want := range cases {
-			if got := show(New([]sinkapi.LakeColumn{c}), `{"v":`+value+`}`); got != want {
+			if got := show(New([]typed.LakeColumn{c}), `{"v":`+value+`}`); got != want {
 				t.Errorf("%s in %q: got %s, want %s", value, unit, got, want)
 			}
 		}
@@ -188,9 +188,9 @@ func TestNumbersCountInTheUnitOfTheColumn(t *testing.T) {
 }
 
 func TestPathsSelectTheFirstFieldOfTheirName(t *testing.T) {
-	e := New([]sinkapi.LakeColumn{
-		column(sinkapi.Long, "a", "b"), column(sinkapi.Long, "a"), column(sinkapi.Long, "a.b"),
-		column(sinkapi.Long, "a", "c", ""),
+	e := New([]typed.LakeColumn{
+		column(typed.Long, "a", "b"), column(typed.Long, "a"), column(typed.Long, "a.b"),
+		column(typed.Long, "a", "c", ""),
 	})
 	for payload, want := range map[string]string{
 		`{"a":{"b":1,"c":{"":4}},"a.b":3}`:         "1 ! 3 4",
@@ -210,9 +210,9 @@ func TestPathsSelectTheFirstFieldOfTheirName(t *testing.T) {
 }
 
 func TestColumnsOfDifferentTypesShareAPath(t *testing.T) {
-	e := New([]sinkapi.LakeColumn{
-		column(sinkapi.Long, "a"), column(sinkapi.Double, "a"), column(sinkapi.Long, "a", "b"),
-		column(sinkapi.Long, "z"),
+	e := New([]typed.LakeColumn{
+		column(typed.Long, "a"), column(typed.Double, "a"), column(typed.Long, "a", "b"),
+		column(typed.Long, "z"),
 	})
 	for payload, want := range map[string]string{
 		`{"a":2,"z":1}`:       "2 2 - 1",
@@ -227,11 +227,11 @@ func TestColumnsOfDifferentTypesShareAPath(t *testing.T) {
 
 func newColumns(t *testing.T, list string) *Extractor {
 	t.Helper()
-	columns, err := sinkapi.ParseColumns([]byte(list))
+	columns, err := typed.ParseColumns([]byte(list))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return New(sinkapi.NextColumns(nil, columns, 0))
+	return New(typed.NextColumns(nil, columns, 0))
 }
 
 func TestObjectFillsItsOwnColumnAndThoseOfItsFields(t *testing.T) {
@@ -247,8 +247,8 @@ func TestObjectFillsItsOwnColumnAndThoseOfItsFields(t *testing.T) {
 }
 
 func TestOlderStringColumnRejectsArraysAndObjects(t *testing.T) {
-	column := sinkapi.Column{Name: "v", Type: sinkapi.String, Path: []string{"v"}}
-	e := New([]sinkapi.LakeColumn{{Column: column, ConvertsFlag: true}})
+	column := typed.Column{Name: "v", Type: typed.String, Path: []string{"v"}}
+	e := New([]typed.LakeColumn{{Column: column, ConvertsFlag: true}})
 	for value, want := range map[string]string{`[1]`: "!", `{"a":1}`: "!", `7`: `"7"`} {
 		if got := show(e, `{"v":`+value+`}`); got != want {
 			t.Errorf("%s: got %s, want %s", value, got, want)
@@ -283,7 +283,7 @@ func TestEarlierPayloadsDoNotChangeWhichNamesMatch(t *testing.T) {
 	for payload, want := range map[string]string{
 		`{"ab":3}`: "- -", `{"b":3}`: "- -", `{"a" : 3}`: "3 -", `{"a": 3,"\n":4}`: "3 -", `{"a"`: "- -",
 	} {
-		e := New([]sinkapi.LakeColumn{column(sinkapi.Long, "a"), column(sinkapi.Long, `\n`)})
+		e := New([]typed.LakeColumn{column(typed.Long, "a"), column(typed.Long, `\n`)})
 		show(e, `{"a":1,"\\n":2}`)
 		if got := show(e, payload); got != want {
 			t.Errorf("%s: got %s, want %s", payload, got, want)
@@ -322,9 +322,9 @@ func FuzzTimestamp(f *testing.F) {
 // FuzzExtract checks that a column's value does not depend on which other columns there are.
 func FuzzExtract(f *testing.F) {
 	f.Add(`{"a":{"b":1,"a":"x"},"b":true}`)
-	columns := []sinkapi.LakeColumn{
-		column(sinkapi.Double, "a", "b"), column(sinkapi.String, "a", "a"), column(sinkapi.Long, "a"),
-		column(sinkapi.Boolean, "b"), column(sinkapi.Long, "a", "b"),
+	columns := []typed.LakeColumn{
+		column(typed.Double, "a", "b"), column(typed.String, "a", "a"), column(typed.Long, "a"),
+		column(typed.Boolean, "b"), column(typed.Long, "a", "b"),
 	}
 	f.Fuzz(func(t *testing.T, payload string) {
 		together := show(New(columns), payload)

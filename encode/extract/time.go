@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // IsTime reports whether a new timestamptz column accepts a JSON string as a date and a time.
@@ -28,7 +28,7 @@ func parseTime(value []byte, lenient bool) (micros int64, ok bool) {
 // exactly. Any other number is read as a double, because the views of `queen lake ddl` must compute
 // the same value, and query engines keep only that double. The result is then rounded, because the
 // double of a number such as 1768212000.000001 may be slightly below that number.
-func parseEpoch(text []byte, unit sinkapi.TimeUnit) (micros int64, ok bool) {
+func parseEpoch(text []byte, unit typed.TimeUnit) (micros int64, ok bool) {
 	s, valid := unit.Scale()
 	if !valid {
 		return 0, false

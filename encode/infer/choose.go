@@ -6,17 +6,17 @@ import (
 	"strings"
 
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // envelopeColumns hold the time and the key of a Kafka record.
-var envelopeColumns = []sinkapi.Column{
+var envelopeColumns = []typed.Column{
 	{
-		Name: "kafka_timestamp", Type: sinkapi.Timestamp, Unit: sinkapi.Milliseconds,
-		From: sinkapi.FromEnvelope, Path: []string{"timestamp"},
+		Name: "kafka_timestamp", Type: typed.Timestamp, Unit: typed.Milliseconds,
+		From: typed.FromEnvelope, Path: []string{"timestamp"},
 	},
-	{Name: "kafka_key", Type: sinkapi.String, From: sinkapi.FromEnvelope, Path: []string{"key"}},
-	{Name: "kafka_key_base64", Type: sinkapi.String, From: sinkapi.FromEnvelope, Path: []string{"keyBase64"}},
+	{Name: "kafka_key", Type: typed.String, From: typed.FromEnvelope, Path: []string{"key"}},
+	{Name: "kafka_key_base64", Type: typed.String, From: typed.FromEnvelope, Path: []string{"keyBase64"}},
 }
 
 // The ranks of candidates, in the order in which they get room.
@@ -36,27 +36,27 @@ const (
 
 // candidate is a column that some values of a window need.
 type candidate struct {
-	sinkapi.Column        // has the name that it wants, until it is accepted
-	field          *field // nil for the time and the key of a Kafka record
-	rank           int
-	values         int32
-	limits         []*keyLimit // of the maps that the field is in
-	isAccepted     bool
+	typed.Column        // has the name that it wants, until it is accepted
+	field        *field // nil for the time and the key of a Kafka record
+	rank         int
+	values       int32
+	limits       []*keyLimit // of the maps that the field is in
+	isAccepted   bool
 }
 
 // chooser decides on the new columns of a window.
 type chooser struct {
-	existing   []sinkapi.LakeColumn
-	earlier    []sinkapi.Notice
+	existing   []typed.LakeColumn
+	earlier    []typed.Notice
 	names      []string     // of the existing and the accepted columns
 	candidates []*candidate // in the order in which the payloads have the fields
-	unplaced   map[*field]sinkapi.ColumnType
-	notices    []sinkapi.Notice
+	unplaced   map[*field]typed.ColumnType
+	notices    []typed.Notice
 }
 
 // choose adds the columns and the notices that a survey calls for.
-func choose(schema sinkapi.Schema, s *survey, since, now record.Micros) sinkapi.Schema {
-	c := chooser{existing: schema.Columns, earlier: schema.Notices, unplaced: map[*field]sinkapi.ColumnType{}}
+func choose(schema typed.Schema, s *survey, since, now record.Micros) typed.Schema {
+	c := chooser{existing: schema.Columns, earlier: schema.Notices, unplaced: map[*field]typed.ColumnType{}}
 	for i := range c.existing {
 		s.attach(&c.existing[i])
 		c.names = append(c.names, c.existing[i].Name)
@@ -68,7 +68,7 @@ func choose(schema sinkapi.Schema, s *survey, since, now record.Micros) sinkapi.
 	}
 	c.name(c.accept())
 
-	var added []sinkapi.Column
+	var added []typed.Column
 	for _, next := range c.candidates {
 		if next.isAccepted {
 			added = append(added, next.Column)
@@ -81,19 +81,19 @@ func choose(schema sinkapi.Schema, s *survey, since, now record.Micros) sinkapi.
 
 	c.addNotices(&s.root, nil)
 	if hasUnreadValues(s, schema.Columns) {
-		c.notices = append(c.notices, sinkapi.Notice{Reason: sinkapi.NoticeValue})
+		c.notices = append(c.notices, typed.Notice{Reason: typed.NoticeValue})
 	}
 	return schema.WithNotices(c.notices, added, now)
 }
 
 // hasUnreadValues reports whether some payloads or Kafka values fill no column. All columns must be attached.
-func hasUnreadValues(s *survey, columns []sinkapi.LakeColumn) bool {
+func hasUnreadValues(s *survey, columns []typed.LakeColumn) bool {
 	isUnread := func(values int32, envelopeField string) bool {
-		reads := func(c sinkapi.LakeColumn) bool { return slices.Equal(c.PathIn(true), []string{envelopeField}) }
+		reads := func(c typed.LakeColumn) bool { return slices.Equal(c.PathIn(true), []string{envelopeField}) }
 		return values > 0 && !slices.ContainsFunc(columns, reads)
 	}
 
-	hasArrays := s.root.isOpaque && !slices.ContainsFunc(s.root.allColumns(), (*sinkapi.LakeColumn).HoldsJSON)
+	hasArrays := s.root.isOpaque && !slices.ContainsFunc(s.root.allColumns(), (*typed.LakeColumn).HoldsJSON)
 	return hasArrays || s.plainValues > 0 || isUnread(s.textValues, "text") || isUnread(s.binaryValues, "valueBase64")
 }
 
@@ -101,13 +101,13 @@ func hasUnreadValues(s *survey, columns []sinkapi.LakeColumn) bool {
 func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 	c.addCandidates(f, path, limits)
 
-	lostKeys := func(n sinkapi.Notice) bool { return n.Reason == sinkapi.NoticeKeys && slices.Equal(n.Path, path) }
+	lostKeys := func(n typed.Notice) bool { return n.Reason == typed.NoticeKeys && slices.Equal(n.Path, path) }
 	limit := limitKeys(f, len(path), slices.ContainsFunc(c.earlier, lostKeys))
 	for _, child := range f.children {
 		childPath := append(slices.Clip(path), child.name)
 		switch {
 		case child.present == 0:
-		case sinkapi.CheckPath(childPath) != nil:
+		case typed.CheckPath(childPath) != nil:
 			f.hasUnusable = true
 			child.present = 0 // no notice may have its name
 		case !limit.isKey(child):
@@ -137,18 +137,18 @@ func (c *chooser) addCandidates(f *field, path []string, limits []*keyLimit) {
 		}
 		if f.isNew() {
 			next.limits = limits
-			if !c.isTaken(sinkapi.OwnName(path)) {
+			if !c.isTaken(typed.OwnName(path)) {
 				next.rank = min(len(path), rankNested)
 			}
 		}
 		c.candidates = append(c.candidates, next)
 	}
 
-	if len(path) == 0 || slices.Contains(types, sinkapi.String) || f.holdsContainers(f.allColumns()) {
+	if len(path) == 0 || slices.Contains(types, typed.String) || f.holdsContainers(f.allColumns()) {
 		return
 	}
 
-	next := &candidate{Column: c.column(path, sinkapi.String), field: f, values: sum(f.containers[:])}
+	next := &candidate{Column: c.column(path, typed.String), field: f, values: sum(f.containers[:])}
 	switch {
 	case !f.needsJSON() || (!f.isOpaque && len(f.children) > 0):
 		next.rank = rankInnerObject
@@ -161,7 +161,7 @@ func (c *chooser) addCandidates(f *field, path []string, limits []*keyLimit) {
 		next.rank = rankNestedJSON
 	}
 	if !f.isNew() || len(types) > 0 {
-		next.Name += "_" + string(sinkapi.String)
+		next.Name += "_" + string(typed.String)
 	}
 	if f.isNew() {
 		next.limits = limits
@@ -174,29 +174,29 @@ func (c *chooser) isTaken(name string) bool { return freeName(name, c.names) != 
 
 // column returns a column that reads a field from both protocols. It has a From only where that is needed,
 // so it equals the column that a user would add.
-func (c *chooser) column(path []string, t sinkapi.ColumnType) sinkapi.Column {
-	column := sinkapi.Column{Name: sinkapi.OwnName(path), Type: t, Path: path}
-	isOlderTwin := func(old sinkapi.LakeColumn) bool { return old.Duplicates(column) }
+func (c *chooser) column(path []string, t typed.ColumnType) typed.Column {
+	column := typed.Column{Name: typed.OwnName(path), Type: t, Path: path}
+	isOlderTwin := func(old typed.LakeColumn) bool { return old.Duplicates(column) }
 	switch {
 	case len(path) == 0:
-		column.From = sinkapi.FromEnvelope
+		column.From = typed.FromEnvelope
 		column.Path = []string{record.EnvelopeValue}
 	case record.IsEnvelopeField(path[0]) || slices.ContainsFunc(c.existing, isOlderTwin):
-		column.From = sinkapi.FromValue
+		column.From = typed.FromValue
 	}
 	return column
 }
 
 // ColumnFor returns a new column for the field of a notice: the one that had no room, or else a string.
-func ColumnFor(n sinkapi.Notice, existing []sinkapi.LakeColumn) sinkapi.Column {
+func ColumnFor(n typed.Notice, existing []typed.LakeColumn) typed.Column {
 	c := chooser{existing: existing}
 	path := n.Path
-	column := c.column(path, cmp.Or(n.Type, sinkapi.String))
+	column := c.column(path, cmp.Or(n.Type, typed.String))
 	for _, old := range existing {
 		c.names = append(c.names, old.Name)
 	}
 
-	i := slices.IndexFunc(envelopeColumns, func(e sinkapi.Column) bool { return slices.Equal(path, []string{e.Name}) })
+	i := slices.IndexFunc(envelopeColumns, func(e typed.Column) bool { return slices.Equal(path, []string{e.Name}) })
 	if hasName(c.names, column.Name) {
 		column.Name += "_" + string(column.Type)
 	} else if i >= 0 {
@@ -206,8 +206,8 @@ func ColumnFor(n sinkapi.Notice, existing []sinkapi.LakeColumn) sinkapi.Column {
 	return column
 }
 
-func (c *chooser) addEnvelopeColumn(column sinkapi.Column, values int32) {
-	exists := slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool {
+func (c *chooser) addEnvelopeColumn(column typed.Column, values int32) {
+	exists := slices.ContainsFunc(c.existing, func(old typed.LakeColumn) bool {
 		return old.Type == column.Type && old.Unit == column.Unit && slices.Equal(old.PathIn(true), column.Path)
 	})
 	if values > 0 && !exists {
@@ -222,7 +222,7 @@ func (c *chooser) accept() (accepted []*candidate) {
 		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(b.values, a.values))
 	})
 
-	bytes := sinkapi.SizeOfColumns(c.existing)
+	bytes := typed.SizeOfColumns(c.existing)
 	for _, next := range ranked {
 		if next.rank >= rankTopJSON && !next.field.needsJSON() {
 			continue
@@ -235,15 +235,15 @@ func (c *chooser) accept() (accepted []*candidate) {
 		}
 
 		size := next.Size() + len(freeName(next.Name, nil)) - len(next.Name) + len("_256")
-		isFull := len(c.existing)+len(accepted) >= sinkapi.MaxColumns || bytes+size > sinkapi.MaxColumnBytes
+		isFull := len(c.existing)+len(accepted) >= typed.MaxColumns || bytes+size > typed.MaxColumnBytes
 		// Two columns may not differ only in their rules.
-		isTwin := slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool {
+		isTwin := slices.ContainsFunc(c.existing, func(old typed.LakeColumn) bool {
 			return old.Duplicates(next.Column)
 		})
 		if isFull || isTwin || c.unplaced[next.field] != "" {
 			c.unplaced[next.field] = cmp.Or(c.unplaced[next.field], next.Type)
 			if next.field == nil {
-				c.notices = append(c.notices, sinkapi.Notice{Path: []string{next.Name}, Reason: sinkapi.NoticeLimit})
+				c.notices = append(c.notices, typed.Notice{Path: []string{next.Name}, Reason: typed.NoticeLimit})
 			}
 			continue
 		}
@@ -280,29 +280,29 @@ func (c *chooser) addNotices(f *field, path []string) {
 	}
 
 	var names []string
-	var types []sinkapi.ColumnType
+	var types []typed.ColumnType
 	all := f.allColumns()
 	for _, column := range all {
 		names = append(names, column.Name)
 		types = append(types, column.Type)
 	}
 
-	add := func(applies bool, reason sinkapi.NoticeReason, columns ...string) {
+	add := func(applies bool, reason typed.NoticeReason, columns ...string) {
 		if applies {
-			c.notices = append(c.notices, sinkapi.Notice{Path: path, Reason: reason, Columns: columns})
+			c.notices = append(c.notices, typed.Notice{Path: path, Reason: reason, Columns: columns})
 		}
 	}
 
-	own := sinkapi.OwnName(path)
+	own := typed.OwnName(path)
 	isHidden := !hasName(names, own) && c.isTaken(own)
 	if len(names) > 0 {
-		firstHasAll := slices.Equal(types, []sinkapi.ColumnType{sinkapi.Double, sinkapi.Long}) &&
+		firstHasAll := slices.Equal(types, []typed.ColumnType{typed.Double, typed.Long}) &&
 			slices.Equal(f.columns[inPayload], f.columns[inEnvelope])
 		isSplit := !f.fits(all[:1]) || (len(path) > 0 && !f.holdsContainers(all[:1])) ||
 			(all[len(all)-1].Automatic && !firstHasAll)
-		add((len(names) > 1 && isSplit) || c.lacksEarlierValues(f, path), sinkapi.NoticeSplit, names...)
-		add(f.isInexact && slices.Contains(types, sinkapi.Double), sinkapi.NoticeRounded, names...)
-		add(isHidden, sinkapi.NoticeHidden, names...)
+		add((len(names) > 1 && isSplit) || c.lacksEarlierValues(f, path), typed.NoticeSplit, names...)
+		add(f.isInexact && slices.Contains(types, typed.Double), typed.NoticeRounded, names...)
+		add(isHidden, typed.NoticeHidden, names...)
 	}
 
 	// The keys of a map have one notice together, unless a key's name leads to another column.
@@ -311,14 +311,14 @@ func (c *chooser) addNotices(f *field, path []string) {
 		missing = f.missingTypes()[0]
 	}
 	if missing != "" {
-		n := sinkapi.Notice{Path: path, Reason: sinkapi.NoticeLimit, Columns: names, Type: missing}
+		n := typed.Notice{Path: path, Reason: typed.NoticeLimit, Columns: names, Type: missing}
 		if isHidden && len(names) == 0 {
-			n.Reason = sinkapi.NoticeHidden
+			n.Reason = typed.NoticeHidden
 		}
 		c.notices = append(c.notices, n)
 	}
-	add(f.hasKeys, sinkapi.NoticeKeys)
-	add(f.hasUnusable, sinkapi.NoticeNames)
+	add(f.hasKeys, typed.NoticeKeys)
+	add(f.hasUnusable, typed.NoticeNames)
 
 	for _, child := range f.children {
 		c.addNotices(child, append(slices.Clip(path), child.name))
@@ -329,15 +329,15 @@ func (c *chooser) addNotices(f *field, path []string) {
 // windows had arrays or objects there. Those have left a notice, or columns for their fields.
 func (c *chooser) lacksEarlierValues(f *field, path []string) bool {
 	first := f.allColumns()[0]
-	isOld := slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool { return old.ID == first.ID })
+	isOld := slices.ContainsFunc(c.existing, func(old typed.LakeColumn) bool { return old.ID == first.ID })
 	if len(path) == 0 || isOld || !first.HoldsJSON() {
 		return false
 	}
 
-	isBelow := func(old sinkapi.LakeColumn) bool {
+	isBelow := func(old typed.LakeColumn) bool {
 		return old.Automatic && len(old.Path) > len(path) && slices.Equal(old.Path[:len(path)], path)
 	}
 	isMap := f.hasKeys || f.hasUnusable // the new notice about its keys says the same
-	return slices.ContainsFunc(c.earlier, func(n sinkapi.Notice) bool { return slices.Equal(n.Path, path) }) ||
+	return slices.ContainsFunc(c.earlier, func(n typed.Notice) bool { return slices.Equal(n.Path, path) }) ||
 		(!isMap && slices.ContainsFunc(c.existing, isBelow))
 }

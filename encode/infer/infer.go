@@ -17,7 +17,7 @@ import (
 	"queen/encode/ordered"
 	"queen/encode/rows"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // taskWeight is how many bytes of records one worker reads into a survey of its own.
@@ -43,7 +43,7 @@ type Window struct {
 // Retention does not wait for a window without an intent, so a read may fail because its records are gone.
 // Extend then lists the window again, and reads what is left of the failed part. It gives up only if nothing
 // was removed from that part.
-func Extend(ctx context.Context, schema sinkapi.Schema, w Window) (sinkapi.Schema, error) {
+func Extend(ctx context.Context, schema typed.Schema, w Window) (typed.Schema, error) {
 	list, err := w.List(ctx)
 	if err != nil {
 		return schema, err
@@ -72,7 +72,7 @@ func Extend(ctx context.Context, schema sinkapi.Schema, w Window) (sinkapi.Schem
 }
 
 // FromSample is like Extend, for a window that has these payloads.
-func FromSample(schema sinkapi.Schema, payloads [][]byte) sinkapi.Schema {
+func FromSample(schema typed.Schema, payloads [][]byte) typed.Schema {
 	found := newSurvey()
 	for _, payload := range payloads {
 		found.add(payload)

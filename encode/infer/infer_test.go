@@ -22,6 +22,7 @@ import (
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // fakeLog has one append for each payload. Retention has removed the appends before start.
@@ -63,10 +64,10 @@ func (l *fakeLog) read(
 	return nil
 }
 
-func extend(t testing.TB, schema sinkapi.Schema, payloads ...string) sinkapi.Schema {
+func extend(t testing.TB, schema typed.Schema, payloads ...string) typed.Schema {
 	t.Helper()
 	next, err := infer.Extend(t.Context(), schema, (&fakeLog{payloads: payloads}).window(1))
-	if err = errors.Join(err, sinkapi.CheckLakeColumns(next.Columns)); err != nil {
+	if err = errors.Join(err, typed.CheckLakeColumns(next.Columns)); err != nil {
 		t.Fatal(err)
 	}
 	if old := schema.Columns; len(old) > 0 && !reflect.DeepEqual(next.Columns[:len(old)], old) {
@@ -75,7 +76,7 @@ func extend(t testing.TB, schema sinkapi.Schema, payloads ...string) sinkapi.Sch
 	return next
 }
 
-func names(schema sinkapi.Schema) (all []string) {
+func names(schema typed.Schema) (all []string) {
 	for _, c := range schema.Columns {
 		all = append(all, c.Name)
 	}
@@ -83,7 +84,7 @@ func names(schema sinkapi.Schema) (all []string) {
 }
 
 func TestNameIsNotMistakenForAnEarlierEscapedName(t *testing.T) {
-	got := names(extend(t, sinkapi.Schema{}, `{"a\\u006e":1}`, `{"a\u006e":1}`))
+	got := names(extend(t, typed.Schema{}, `{"a\\u006e":1}`, `{"a\u006e":1}`))
 	if !slices.Contains(got, "an") {
 		t.Errorf("got the columns %q", got)
 	}
@@ -95,22 +96,22 @@ func TestNameIsNotMistakenForAnEarlierEscapedName(t *testing.T) {
 //	declare        sets the queue option `columns`
 //	older          begins a queue with the columns that an earlier build has left
 func TestRules(t *testing.T) {
-	var schema sinkapi.Schema
+	var schema typed.Schema
 	datadriven.RunTest(t, "testdata/rules", func(t *testing.T, d *datadriven.TestData) string {
 		if d.HasArg("new") {
-			schema = sinkapi.Schema{}
+			schema = typed.Schema{}
 		}
 
 		before := schema
 		switch d.Cmd {
 		case "declare":
-			wanted, err := sinkapi.ParseColumns([]byte(d.Input))
+			wanted, err := typed.ParseColumns([]byte(d.Input))
 			if err != nil {
 				t.Fatal(err)
 			}
-			schema.Columns = sinkapi.NextColumns(schema.Columns, wanted, 0)
+			schema.Columns = typed.NextColumns(schema.Columns, wanted, 0)
 		case "older":
-			schema = sinkapi.Schema{}
+			schema = typed.Schema{}
 			return fmt.Sprint(json.Unmarshal([]byte(d.Input), &schema.Columns))
 		default:
 			schema = extend(t, schema, strings.Split(d.Input, "\n")...)
@@ -118,12 +119,12 @@ func TestRules(t *testing.T) {
 
 		var out strings.Builder
 		for _, c := range schema.Columns {
-			if !slices.ContainsFunc(before.Columns, func(old sinkapi.LakeColumn) bool { return old.ID == c.ID }) {
+			if !slices.ContainsFunc(before.Columns, func(old typed.LakeColumn) bool { return old.ID == c.ID }) {
 				fmt.Fprintf(&out, "%s %s%s %s%q\n", c.Name, c.Type, c.Unit, c.From, c.Path)
 			}
 		}
 		for _, n := range schema.Notices {
-			isSame := func(old sinkapi.Notice) bool { return reflect.DeepEqual(old, n) }
+			isSame := func(old typed.Notice) bool { return reflect.DeepEqual(old, n) }
 			if !slices.ContainsFunc(before.Notices, isSame) {
 				fmt.Fprintf(&out, "%s: %q %s\n", n.Reason, n.Path, n.Columns)
 			}
@@ -149,18 +150,18 @@ func object(prefix string, first, count int) string {
 func TestFullListsFitAndAnnounceNothingTwice(t *testing.T) {
 	rounds.Slow(t)
 	for _, prefix := range []string{"m", strings.Repeat("я", 60)} {
-		schema := extend(t, sinkapi.Schema{}, object(prefix, 0, 900))
+		schema := extend(t, typed.Schema{}, object(prefix, 0, 900))
 		columns, _ := sinkapi.MarshalEntry(schema.Columns)
 		notices, _ := sinkapi.MarshalEntry(schema.Notices)
-		if len(columns) > sinkapi.MaxColumnBytes || len(notices) > sinkapi.MaxNoticeBytes+1 ||
-			len(schema.Columns) < 100 || schema.Notices[len(schema.Notices)-1].Reason != sinkapi.NoticeMore {
+		if len(columns) > typed.MaxColumnBytes || len(notices) > typed.MaxNoticeBytes+1 ||
+			len(schema.Columns) < 100 || schema.Notices[len(schema.Notices)-1].Reason != typed.NoticeMore {
 			t.Errorf("%d columns have %d bytes, and the notices are %s", len(schema.Columns), len(columns), notices)
 		}
 
 		later := (&fakeLog{payloads: []string{object(prefix, 0, 1000), `{"` + prefix + `a":"x"}`}}).window(1)
 		later.Now = 2
 		schema, err := infer.Extend(t.Context(), schema, later)
-		fresh := slices.DeleteFunc(schema.Notices, func(n sinkapi.Notice) bool { return n.At == 1 })
+		fresh := slices.DeleteFunc(schema.Notices, func(n typed.Notice) bool { return n.At == 1 })
 		if err != nil || len(fresh) != 1 || fresh[0].Path[0] != prefix+"a" {
 			t.Errorf("the new notices are %v (%v), want only the field that has changed its type", fresh, err)
 		}
@@ -168,7 +169,7 @@ func TestFullListsFitAndAnnounceNothingTwice(t *testing.T) {
 }
 
 func TestNewSplitIsAnnouncedEvenIfTheNoticesAreFull(t *testing.T) {
-	schema := extend(t, sinkapi.Schema{}, object("m", 0, 120), `{"total":1}`)
+	schema := extend(t, typed.Schema{}, object("m", 0, 120), `{"total":1}`)
 	schema = extend(t, schema, strings.ReplaceAll(object("m", 0, 120), "1", `""`))
 	if first := extend(t, schema, `{"total":"n/a"}`).Notices[0]; first.Path[0] != "total" {
 		t.Errorf("the first notice is %v", first)
@@ -176,25 +177,25 @@ func TestNewSplitIsAnnouncedEvenIfTheNoticesAreFull(t *testing.T) {
 }
 
 func TestNumbersAfterAPlaceholderGetTheirOwnColumn(t *testing.T) {
-	schema := extend(t, sinkapi.Schema{}, `{"total":"n/a","id":"a","title":"Alien"}`)
+	schema := extend(t, typed.Schema{}, `{"total":"n/a","id":"a","title":"Alien"}`)
 	schema = extend(t, schema, append(slices.Repeat([]string{`{"total":9,"id":1}`}, 10), `{"title":300}`)...)
 	if got := fmt.Sprint(names(schema), len(schema.Notices)); got != "[total id title total_double] 1" {
 		t.Errorf("got %s", got)
 	}
 
-	schema = extend(t, sinkapi.Schema{}, slices.Repeat([]string{`{"tip":"","zip":"SW1A"}`, `{"zip":7}`}, 10)...)
+	schema = extend(t, typed.Schema{}, slices.Repeat([]string{`{"tip":"","zip":"SW1A"}`, `{"zip":7}`}, 10)...)
 	if got := fmt.Sprint(names(schema)); got != "[tip zip zip_double]" {
 		t.Errorf("got %s", got)
 	}
 
-	schema = extend(t, sinkapi.Schema{}, append(slices.Repeat([]string{`{"tip":""}`}, 200), `{"tip":9}`)...)
+	schema = extend(t, typed.Schema{}, append(slices.Repeat([]string{`{"tip":""}`}, 200), `{"tip":9}`)...)
 	if got := fmt.Sprint(names(schema)); got != "[tip tip_string]" {
 		t.Errorf("got %s", got)
 	}
 }
 
 func TestCommonFieldsAtTheTopComeFirst(t *testing.T) {
-	schema := extend(t, sinkapi.Schema{}, `{"o":{"x":1}}`, `{"o":{"x":1}}`, object("once", 0, 256), `{"a":1}`, `{"a":1}`)
+	schema := extend(t, typed.Schema{}, `{"o":{"x":1}}`, `{"o":{"x":1}}`, object("once", 0, 256), `{"a":1}`, `{"a":1}`)
 	if all := names(schema); len(all) != 256 || !slices.Contains(all, "a") || slices.Contains(all, "o__x") {
 		t.Errorf("the columns are %v", all)
 	}
@@ -202,7 +203,7 @@ func TestCommonFieldsAtTheTopComeFirst(t *testing.T) {
 
 func TestJSONColumnsGetRoomLast(t *testing.T) {
 	const common = `{"items":[1],"m":{"17":1}}`
-	schema := extend(t, sinkapi.Schema{}, common, common, object("once", 0, 254), `{"o":{"x":1}}`)
+	schema := extend(t, typed.Schema{}, common, common, object("once", 0, 254), `{"o":{"x":1}}`)
 	if all := names(schema); !slices.Contains(all, "o__x") || !slices.Contains(all, "items") || len(all) != 256 {
 		t.Errorf("the columns are %v", all)
 	}
@@ -213,20 +214,20 @@ func TestJSONColumnsGetRoomLast(t *testing.T) {
 
 // Without a notice, sum("Limit") would add up the other field.
 func TestFieldWithoutRoomWhoseNameIsTakenIsNamedFirst(t *testing.T) {
-	schema := extend(t, sinkapi.Schema{}, `{"limit":1}`, object("m", 0, 900))
+	schema := extend(t, typed.Schema{}, `{"limit":1}`, object("m", 0, 900))
 	schema = extend(t, schema, `{"Limit":2,"hour":3}`)
 	if got := fmt.Sprint(schema.Notices[:2]); got != "[{[Limit] hidden [] double 1 0} {[hour] hidden [] double 1 0}]" {
 		t.Fatalf("the first notices are %s", got)
 	}
 
 	advised := infer.ColumnFor(schema.Notices[0], schema.Columns)
-	schema.Columns = sinkapi.NextColumns(schema.Columns, []sinkapi.Column{advised}, 0)
+	schema.Columns = typed.NextColumns(schema.Columns, []typed.Column{advised}, 0)
 	if first := extend(t, schema, `{"Limit":2}`).Notices[0]; first.Path[0] != "hour" {
 		t.Errorf("after adding %v, the first notice is %v", advised, first)
 	}
 
 	texts := strings.ReplaceAll(object("t", 0, 127), "1", `"a"`) // so that the payload is no map
-	schema = extend(t, sinkapi.Schema{}, `{"limit":1}`, object("m", 0, 127), texts)
+	schema = extend(t, typed.Schema{}, `{"limit":1}`, object("m", 0, 127), texts)
 	schema = extend(t, schema, `{"a":1,"Limit":2}`, `{"a":1}`)
 	if last := schema.Columns[255].Name; last != "Limit_2" {
 		t.Errorf("the last room went to %s", last)
@@ -234,7 +235,7 @@ func TestFieldWithoutRoomWhoseNameIsTakenIsNamedFirst(t *testing.T) {
 }
 
 func TestArraysFromBeforeAnUpgradeAreAnnouncedWithTheirColumn(t *testing.T) {
-	old := sinkapi.Schema{Notices: []sinkapi.Notice{{Path: []string{"items"}, Reason: "array", At: 5}}}
+	old := typed.Schema{Notices: []typed.Notice{{Path: []string{"items"}, Reason: "array", At: 5}}}
 	schema := extend(t, old, `{"total":1}`)
 	if len(schema.Warnings()) > 0 {
 		t.Errorf("without a column, the warnings are %v", schema.Warnings())
@@ -247,14 +248,14 @@ func TestArraysFromBeforeAnUpgradeAreAnnouncedWithTheirColumn(t *testing.T) {
 }
 
 func TestDeclaredColumnDisplacesTheNewestAutomaticOneAndSettlesItsNotice(t *testing.T) {
-	schema := extend(t, extend(t, sinkapi.Schema{}, object("m", 0, 256)), `{"mine":"x"}`)
-	wanted := []sinkapi.Column{schema.Columns[0].Column, {Name: "mine", Type: sinkapi.String, Path: []string{"mine"}}}
-	next := sinkapi.NextColumns(schema.Columns, wanted, 0)
+	schema := extend(t, extend(t, typed.Schema{}, object("m", 0, 256)), `{"mine":"x"}`)
+	wanted := []typed.Column{schema.Columns[0].Column, {Name: "mine", Type: typed.String, Path: []string{"mine"}}}
+	next := typed.NextColumns(schema.Columns, wanted, 0)
 	if !reflect.DeepEqual(next[:255], schema.Columns[:255]) || next[255].Name != "mine" || next[255].ID != 262 {
 		t.Errorf("the columns are %v", next)
 	}
 
-	after := extend(t, sinkapi.Schema{Columns: next, Notices: schema.Notices}, `{}`)
+	after := extend(t, typed.Schema{Columns: next, Notices: schema.Notices}, `{}`)
 	if len(schema.Notices) != 1 || len(after.Notices) != 0 {
 		t.Errorf("the notices %v became %v", schema.Notices, after.Notices)
 	}
@@ -265,7 +266,7 @@ func TestKeysOfAMapGetNoColumnsNowOrLater(t *testing.T) {
 	for n := range 5000 {
 		payloads = append(payloads, fmt.Sprintf(`{"scores":{"best":1,"k%s":2},"at%s":3}`, letters(n), letters(n%200)))
 	}
-	schema := extend(t, sinkapi.Schema{}, append(payloads, `{"late":{"x":1}}`)...)
+	schema := extend(t, typed.Schema{}, append(payloads, `{"late":{"x":1}}`)...)
 	all := names(schema)
 	if !slices.Equal(all, []string{"scores", "scores__best", "late__x"}) {
 		t.Errorf("the columns are %v", all)
@@ -277,7 +278,7 @@ func TestKeysOfAMapGetNoColumnsNowOrLater(t *testing.T) {
 }
 
 func TestEventsWithAnObjectForEachKindAreNoMap(t *testing.T) {
-	var schema sinkapi.Schema
+	var schema typed.Schema
 	for kind := range 10 {
 		schema = extend(t, schema, fmt.Sprintf(`{"%s":%s}`, letters(kind), object("f", 15*kind, 20)))
 	}
@@ -288,7 +289,7 @@ func TestEventsWithAnObjectForEachKindAreNoMap(t *testing.T) {
 
 func TestCommonNestedFieldsComeFirstAtAnyLevel(t *testing.T) {
 	const common = `{"a":{"b":{"c":1}}}`
-	all := names(extend(t, sinkapi.Schema{}, object("m", 0, 255), `{"o":{"x":1}}`, common, common))
+	all := names(extend(t, typed.Schema{}, object("m", 0, 255), `{"o":{"x":1}}`, common, common))
 	if !slices.Contains(all, "a__b__c") {
 		t.Errorf("the columns are %v", all)
 	}
@@ -310,7 +311,7 @@ func TestOneMapDoesNotUseUpTheColumnsOverManyWindows(t *testing.T) {
 			return fmt.Sprintf(`{"m":{"a%[1]s":1,"b%[1]s":"x","c%[1]s":true,"d%[1]s":2,"e%[1]s":"y"}}`, letters(n))
 		}},
 	} {
-		var schema sinkapi.Schema
+		var schema typed.Schema
 		for window := range 70 {
 			schema = extend(t, schema, c.payload(window))
 		}
@@ -318,7 +319,7 @@ func TestOneMapDoesNotUseUpTheColumnsOverManyWindows(t *testing.T) {
 		if hasMap := len(keys) < len(schema.Columns); hasMap == (name == "at the top") {
 			t.Errorf("%s: a nested map must have a column, and the payload none: %v", name, names(schema))
 		}
-		if len(keys) > c.most || len(schema.Notices) != 1 || schema.Notices[0].Reason != sinkapi.NoticeKeys {
+		if len(keys) > c.most || len(schema.Notices) != 1 || schema.Notices[0].Reason != typed.NoticeKeys {
 			t.Errorf("%s: %d columns, and the notices %v", name, len(schema.Columns), schema.Notices)
 		}
 		if !slices.Contains(names(extend(t, schema, `{"status":"paid"}`)), "status") {
@@ -333,7 +334,7 @@ func TestNamesThatLookLikeDataGetNoColumn(t *testing.T) {
 	fields := "sha256 status_200 sales_2026 ec2_x86_64 iso27001 customfield_10001 @type 2fa T T1 x1y2"
 	for want, list := range []string{data, fields} {
 		for name := range strings.FieldsSeq(list) {
-			if got := names(extend(t, sinkapi.Schema{}, `{"`+name+`":1}`)); len(got) != want {
+			if got := names(extend(t, typed.Schema{}, `{"`+name+`":1}`)); len(got) != want {
 				t.Errorf("%s got the columns %v", name, got)
 			}
 		}
@@ -349,9 +350,9 @@ func manyFields() (payloads []string) {
 
 func TestColumnsDoNotDependOnTheWorkers(t *testing.T) {
 	log := &fakeLog{payloads: manyFields(), weight: 300 << 10}
-	want := extend(t, sinkapi.Schema{}, log.payloads...)
+	want := extend(t, typed.Schema{}, log.payloads...)
 	for _, workers := range []int{1, 2, 7} {
-		got, err := infer.Extend(t.Context(), sinkapi.Schema{}, log.window(workers))
+		got, err := infer.Extend(t.Context(), typed.Schema{}, log.window(workers))
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%d workers found %v (%v), want %v", workers, names(got), err, names(want))
 		}
@@ -371,7 +372,7 @@ func TestRecordsThatRetentionRemovesAreSkipped(t *testing.T) {
 		log.start = max(log.start, position+1)
 		return record.ErrStaleRef
 	}
-	got, err := infer.Extend(t.Context(), sinkapi.Schema{}, log.window(1))
+	got, err := infer.Extend(t.Context(), typed.Schema{}, log.window(1))
 	want := strings.Fields("mba mbb mg mh mi mj")
 	if found := slices.Sorted(slices.Values(names(got))); err != nil || !slices.Equal(found, want) {
 		t.Errorf("found %v (%v), want %v", found, err, want)
@@ -385,7 +386,7 @@ func TestUnreadableRecordFailsTheScan(t *testing.T) {
 		}
 		return nil
 	}}
-	if _, err := infer.Extend(t.Context(), sinkapi.Schema{}, log.window(2)); !errors.Is(err, record.ErrCorrupt) {
+	if _, err := infer.Extend(t.Context(), typed.Schema{}, log.window(2)); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -415,7 +416,7 @@ func TestScanStaysWithinOverhead(t *testing.T) {
 		return nil
 	}
 
-	if _, err := infer.Extend(t.Context(), sinkapi.Schema{}, log.window(workers)); err != nil {
+	if _, err := infer.Extend(t.Context(), typed.Schema{}, log.window(workers)); err != nil {
 		t.Fatal(err)
 	}
 	if peak < 1<<20 || peak > infer.Memory(workers) {
@@ -443,7 +444,7 @@ func FuzzExtend(f *testing.F) {
 			return
 		}
 
-		schema := extend(t, extend(t, sinkapi.Schema{}, first), first, second)
+		schema := extend(t, extend(t, typed.Schema{}, first), first, second)
 		if again := extend(t, schema, first, second); len(again.Columns) != len(schema.Columns) {
 			t.Errorf("a further scan has made %v of %v", names(again), names(schema))
 		}
@@ -464,9 +465,9 @@ func TestOneColumnHoldsAllValuesOfAField(t *testing.T) {
 			payloads = append(payloads, fmt.Sprintf(`{%q:%s}`, name, values[at%n]))
 		}
 
-		schema := extend(t, extend(t, sinkapi.Schema{}, payloads[:cut]...), payloads[cut:]...)
+		schema := extend(t, extend(t, typed.Schema{}, payloads[:cut]...), payloads[cut:]...)
 		last := schema.Columns[len(schema.Columns)-1:]
-		if len(schema.Notices) == 0 || last[0].Type == sinkapi.Long {
+		if len(schema.Notices) == 0 || last[0].Type == typed.Long {
 			last = schema.Columns[:1]
 		}
 		for _, payload := range payloads {

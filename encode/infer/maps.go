@@ -1,6 +1,6 @@
 package infer
 
-import "queen/stages/sinkapi"
+import "queen/stages/typed"
 
 // The names in {"scores":{"ada":3}} are the keys of a map. They never stop coming, so they would use up the
 // columns, even at one key per window. JSON does not say which objects are maps, but there are two signs:
@@ -23,8 +23,8 @@ const (
 // keyLimit limits the columns for the keys of an object that may be a map.
 type keyLimit struct {
 	object  *field
-	keyType sinkapi.ColumnType // of a uniform object, in which a field of another type is no key
-	room    int                // how many more columns the keys may get
+	keyType typed.ColumnType // of a uniform object, in which a field of another type is no key
+	room    int              // how many more columns the keys may get
 	// skipsRare is set if there are far too many rare keys. An arbitrary few would be useless, and the
 	// names of columns outlive the records.
 	skipsRare bool
@@ -41,7 +41,7 @@ func limitKeys(object *field, depth int, lostKeys bool) *keyLimit {
 	}
 
 	l := &keyLimit{object: object}
-	byType := map[sinkapi.ColumnType]int{}
+	byType := map[typed.ColumnType]int{}
 	rare := 0
 	for _, f := range object.children {
 		t := f.mainType()
@@ -98,7 +98,7 @@ func (f *field) repeatsNames() bool {
 }
 
 // mainType returns the type of the first column that f has or needs, or "object", or "" if it has no values.
-func (f *field) mainType() sinkapi.ColumnType {
+func (f *field) mainType() typed.ColumnType {
 	switch columns := f.allColumns(); {
 	case len(f.children) > 0:
 		return "object"
@@ -107,7 +107,7 @@ func (f *field) mainType() sinkapi.ColumnType {
 	case f.values() > 0:
 		return f.missingTypes()[0]
 	case f.needsJSON():
-		return sinkapi.String
+		return typed.String
 	}
 	return ""
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 var idName = regexp.MustCompile(`(?i:(^|[_. @$-])id)$|Id$|[\p{Ll}0-9]ID$`)
@@ -15,7 +15,7 @@ var idName = regexp.MustCompile(`(?i:(^|[_. @$-])id)$|Id$|[\p{Ll}0-9]ID$`)
 // freeName returns name if that is free. Otherwise it returns payload_ts for a name that every lake has,
 // and total_2 for the name of a typed column.
 func freeName(name string, taken []string) string {
-	if sinkapi.IsReservedName(name) {
+	if typed.IsReservedName(name) {
 		name = "payload_" + strings.TrimLeft(name, "_")
 	}
 
@@ -27,7 +27,7 @@ func freeName(name string, taken []string) string {
 }
 
 func hasName(names []string, name string) bool {
-	return slices.ContainsFunc(names, func(other string) bool { return sinkapi.IsSameName(other, name) })
+	return slices.ContainsFunc(names, func(other string) bool { return typed.IsSameName(other, name) })
 }
 
 // looksLikeData reports whether the name of a field is more likely data than part of a schema:

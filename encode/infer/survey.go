@@ -8,7 +8,7 @@ import (
 	"queen/encode/shape"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // A survey tracks a limited number of names. The levels have separate limits, so that the keys of a nested
@@ -48,15 +48,15 @@ type field struct {
 
 	children []*field // in the order of their first appearance
 
-	columns [origins][]*sinkapi.LakeColumn // those that read the field; set by survey.attach
+	columns [origins][]*typed.LakeColumn // those that read the field; set by survey.attach
 }
 
 func (f *field) values() int32 { return sum(f.counts[inPayload][:]) + sum(f.counts[inEnvelope][:]) }
 
 // allColumns returns the columns that read f, from the oldest.
-func (f *field) allColumns() []*sinkapi.LakeColumn {
+func (f *field) allColumns() []*typed.LakeColumn {
 	all := slices.Concat(f.columns[:]...)
-	slices.SortFunc(all, func(a, b *sinkapi.LakeColumn) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(all, func(a, b *typed.LakeColumn) int { return cmp.Compare(a.ID, b.ID) })
 	return slices.Compact(all)
 }
 
@@ -225,7 +225,7 @@ func (s *survey) lookupInEnvelope(name []byte) *shape.Field[*field] {
 // track returns the child of parent with this name, or nil if the name gets no column.
 func (s *survey) track(parent *field, name []byte) *field {
 	level := parent.level
-	if len(name) > sinkapi.MaxPathBytes {
+	if len(name) > typed.MaxPathBytes {
 		parent.hasUnusable = true
 		return nil
 	}
@@ -266,7 +266,7 @@ func (s *survey) child(parent *field, name string) *field {
 }
 
 // attach adds a column to the fields that it reads, whether or not the payloads have those fields.
-func (s *survey) attach(c *sinkapi.LakeColumn) {
+func (s *survey) attach(c *typed.LakeColumn) {
 	add := func(from origin, path []string) {
 		f := &s.root
 		for _, name := range path {

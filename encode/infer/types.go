@@ -9,7 +9,7 @@ import (
 	"queen/encode/extract"
 	"queen/encode/shape"
 	"queen/internal/base/jsontext"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // kind is a class of JSON values, all of which the same columns accept.
@@ -35,7 +35,7 @@ const (
 
 // fits reports whether a column accepts the values of this kind. It tries an example, so that the rules
 // exist only in package extract.
-func (k kind) fits(c *sinkapi.LakeColumn) bool {
+func (k kind) fits(c *typed.LakeColumn) bool {
 	examples := [scalars]string{
 		boolean: "true", integer: "7", largeInteger: "9007199254740993", oversized: "18446744073709551615",
 		wholeFraction: "7.0", fraction: "0.5", text: `"a"`, timeText: `"2026-01-12T10:00:00Z"`,
@@ -155,8 +155,8 @@ func (f *field) isID() bool { return idName.MatchString(f.name) }
 func (f *field) isNew() bool { return len(f.allColumns()) == 0 }
 
 // hasOnly reports whether f has no column of another type.
-func (f *field) hasOnly(types ...sinkapi.ColumnType) bool {
-	isOther := func(c *sinkapi.LakeColumn) bool { return !slices.Contains(types, c.Type) }
+func (f *field) hasOnly(types ...typed.ColumnType) bool {
+	isOther := func(c *typed.LakeColumn) bool { return !slices.Contains(types, c.Type) }
 	return !slices.ContainsFunc(f.allColumns(), isOther)
 }
 
@@ -171,10 +171,10 @@ func (f *field) isNumeric(all *counts) bool {
 }
 
 // fits reports whether each value of f is accepted by one of the given columns.
-func (f *field) fits(columns []*sinkapi.LakeColumn) bool {
+func (f *field) fits(columns []*typed.LakeColumn) bool {
 	for from := range f.counts {
 		for k, n := range f.counts[from] {
-			holds := func(c *sinkapi.LakeColumn) bool { return slices.Contains(columns, c) && kind(k).fits(c) }
+			holds := func(c *typed.LakeColumn) bool { return slices.Contains(columns, c) && kind(k).fits(c) }
 			if n > 0 && !slices.ContainsFunc(f.columns[from], holds) {
 				return false
 			}
@@ -184,8 +184,8 @@ func (f *field) fits(columns []*sinkapi.LakeColumn) bool {
 }
 
 // holdsContainers reports whether each array and object of f is accepted by one of the given columns.
-func (f *field) holdsContainers(columns []*sinkapi.LakeColumn) bool {
-	holds := func(c *sinkapi.LakeColumn) bool { return c.HoldsJSON() && slices.Contains(columns, c) }
+func (f *field) holdsContainers(columns []*typed.LakeColumn) bool {
+	holds := func(c *typed.LakeColumn) bool { return c.HoldsJSON() && slices.Contains(columns, c) }
 	for from, n := range f.containers {
 		if n > 0 && !slices.ContainsFunc(f.columns[from], holds) {
 			return false
@@ -207,7 +207,7 @@ func (f *field) isSplitByOrigin() bool {
 }
 
 // missingTypes returns the types of the further columns that f needs, so that each value fits a column.
-func (f *field) missingTypes() []sinkapi.ColumnType {
+func (f *field) missingTypes() []typed.ColumnType {
 	var all counts
 	for k := range all {
 		all[k] = f.counts[inPayload][k] + f.counts[inEnvelope][k]
@@ -219,62 +219,62 @@ func (f *field) missingTypes() []sinkapi.ColumnType {
 		return f.betterTypes(&all)
 	}
 
-	column := sinkapi.NewLakeColumn(0, sinkapi.Column{Type: f.usualType(&all)}, 0)
+	column := typed.NewLakeColumn(0, typed.Column{Type: f.usualType(&all)}, 0)
 	holdsAll := true
 	for k, n := range all {
 		holdsAll = holdsAll && (n == 0 || kind(k).fits(&column))
 	}
 
 	switch {
-	case f.isNew() && column.Type == sinkapi.String && f.isNumeric(&all):
-		return []sinkapi.ColumnType{sinkapi.String, sinkapi.Double}
+	case f.isNew() && column.Type == typed.String && f.isNumeric(&all):
+		return []typed.ColumnType{typed.String, typed.Double}
 	case holdsAll:
-		return []sinkapi.ColumnType{column.Type}
+		return []typed.ColumnType{column.Type}
 	case f.isNew() && !f.isID() && (f.isNumeric(&all) || f.isMajority(sum(all[:quoted]))):
 		// Placeholders, such as "n/a", do not take the type from a field that users add up.
-		return []sinkapi.ColumnType{column.Type, sinkapi.String}
+		return []typed.ColumnType{column.Type, typed.String}
 	}
-	return []sinkapi.ColumnType{sinkapi.String}
+	return []typed.ColumnType{typed.String}
 }
 
 // betterTypes is missingTypes for a field whose columns accept all values, but hold numbers as text, or
 // round integers.
-func (f *field) betterTypes(all *counts) []sinkapi.ColumnType {
+func (f *field) betterTypes(all *counts) []typed.ColumnType {
 	switch {
-	case f.hasOnly(sinkapi.String) && f.allColumns()[0].Automatic && f.isNumeric(all):
-		return []sinkapi.ColumnType{sinkapi.Double}
-	case f.hasOnly(sinkapi.Double) && f.isInexact && all.of(oversized, fraction) == 0:
-		return []sinkapi.ColumnType{sinkapi.Long}
+	case f.hasOnly(typed.String) && f.allColumns()[0].Automatic && f.isNumeric(all):
+		return []typed.ColumnType{typed.Double}
+	case f.hasOnly(typed.Double) && f.isInexact && all.of(oversized, fraction) == 0:
+		return []typed.ColumnType{typed.Long}
 	}
 	return nil
 }
 
 // usualType returns the type for most values of f. It is a string if earlier windows had values of another
 // sort, so that one column accepts both.
-func (f *field) usualType(all *counts) sinkapi.ColumnType {
+func (f *field) usualType(all *counts) typed.ColumnType {
 	switch {
-	case all[timeText] == f.values() && f.hasOnly(sinkapi.Timestamp):
-		return sinkapi.Timestamp
+	case all[timeText] == f.values() && f.hasOnly(typed.Timestamp):
+		return typed.Timestamp
 	case f.isNew() && sum(all[:quoted]) == 0: // "75001" may be followed by "01000"
-		return sinkapi.String
-	case f.isMajority(all.of(boolean)) && f.hasOnly(sinkapi.Boolean):
-		return sinkapi.Boolean
-	case f.isMajority(all.numbers()) && f.hasOnly(sinkapi.Long, sinkapi.Double):
+		return typed.String
+	case f.isMajority(all.of(boolean)) && f.hasOnly(typed.Boolean):
+		return typed.Boolean
+	case f.isMajority(all.numbers()) && f.hasOnly(typed.Long, typed.Double):
 		return f.numberType(all)
 	}
-	return sinkapi.String
+	return typed.String
 }
 
 // numberType returns the type that holds all numbers of f.
-func (f *field) numberType(all *counts) sinkapi.ColumnType {
-	fitsLong := all.of(oversized, fraction) == 0 && f.hasOnly(sinkapi.Long) // earlier windows count too
+func (f *field) numberType(all *counts) typed.ColumnType {
+	fitsLong := all.of(oversized, fraction) == 0 && f.hasOnly(typed.Long) // earlier windows count too
 	switch {
 	case f.isID() && !fitsLong && (!f.isNew() || all.of(largeInteger, oversized) > 0): // a double would merge ids
-		return sinkapi.String
+		return typed.String
 	case !fitsLong, f.isTyped && all[wholeFraction] > 0:
-		return sinkapi.Double
+		return typed.Double
 	case f.isID(), f.isTyped, all.of(largeInteger) > 0:
-		return sinkapi.Long
+		return typed.Long
 	}
-	return sinkapi.Double // JavaScript writes 42.00 as 42, so the next value may have a fraction
+	return typed.Double // JavaScript writes 42.00 as 42, so the next value may have a fraction
 }

@@ -8,7 +8,7 @@ import (
 	"queen/encode/rows"
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file writes a compacted file: one Parquet file with the records of many objects, for the
@@ -45,20 +45,20 @@ func (r Row) Check() error {
 // CompactedOptions describe the file that EncodeCompacted writes.
 type CompactedOptions struct {
 	Tenant, Queue string
-	Columns       []sinkapi.LakeColumn
+	Columns       []typed.LakeColumn
 }
 
 // CompactedMemory is the peak memory of EncodeCompacted in bytes, for records of the given total
 // weight. Besides the memory of one worker, it covers the largest record in two page buffers, the
 // arrays of a row group, and the typed columns' part of the footer.
-func (f Format) CompactedMemory(columns []sinkapi.LakeColumn, weight int64) int64 {
+func (f Format) CompactedMemory(columns []typed.LakeColumn, weight int64) int64 {
 	return f.Memory(1) + pageBufferBytes + 2*maxCompactedRowWeight + arrayMemory(groupWeight, columns, 1) +
 		typedFooterMemory(columns, weight*groupWeight/compactedGroupWeight(columns))
 }
 
 // compactedGroupWeight limits the row groups of a compacted file, so that neither the records of a
 // group nor their arrays exceed groupWeight.
-func compactedGroupWeight(columns []sinkapi.LakeColumn) int64 {
+func compactedGroupWeight(columns []typed.LakeColumn) int64 {
 	return groupWeight * batches.MinWeight / max(batches.MinWeight, batches.ValueShare(columns))
 }
 
@@ -67,7 +67,7 @@ func compactedGroupWeight(columns []sinkapi.LakeColumn) int64 {
 // After an error, the caller must discard the output.
 func (f Format) EncodeCompacted(
 	w io.Writer, o CompactedOptions, fill func(add func(Row) error) error,
-) (stats []sinkapi.ColumnStats, err error) {
+) (stats []typed.ColumnStats, err error) {
 	r := rows.Rows{List: &record.Listing{}, Tenant: o.Tenant, Queue: o.Queue, Columns: o.Columns}
 	err = stages.CatchPanic(func() error {
 		out, err := newFileWriter(f, w, r)

@@ -9,7 +9,7 @@ import (
 
 	"queen/internal/lake/parquetfile"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 func TestCompactedFileHasItsRowsInOrder(t *testing.T) {
@@ -68,7 +68,7 @@ func TestCompactedFileHasItsRowsInOrder(t *testing.T) {
 // Each row group takes memory in the footer, so NULLs must not end a group early.
 func TestCompactedFileOfTinyRecordsHasFewRowGroups(t *testing.T) {
 	var object bytes.Buffer
-	options := CompactedOptions{Columns: numberedColumns(sinkapi.MaxColumns, sinkapi.Long)}
+	options := CompactedOptions{Columns: numberedColumns(typed.MaxColumns, typed.Long)}
 	_, err := snappy().EncodeCompacted(&object, options, func(add func(Row) error) (err error) {
 		for range 5000 {
 			err = errors.Join(err, add(Row{Partition: "p"}))

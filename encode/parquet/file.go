@@ -11,7 +11,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/schema"
 
 	"queen/encode/rows"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const magic = "PAR1"
@@ -22,7 +22,7 @@ type fileSpec struct {
 	codec   compress.Codec
 	props   *parquet.WriterProperties
 	schema  *schema.Schema
-	columns []sinkapi.LakeColumn // the typed columns
+	columns []typed.LakeColumn // the typed columns
 }
 
 // fileWriter writes finished row groups and the footer. It replaces the library's file.Writer,
@@ -34,8 +34,8 @@ type fileWriter struct {
 	position   int64 // offset of the next byte
 	groups     int
 	rows       int64
-	mismatches []int64               // one for each typed column; nil if there is none
-	stats      []sinkapi.ColumnStats // as mismatches
+	mismatches []int64             // one for each typed column; nil if there is none
+	stats      []typed.ColumnStats // as mismatches
 }
 
 func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
@@ -62,7 +62,7 @@ func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
 	fw := &fileWriter{spec: spec, metadata: metadata.NewFileMetadataBuilder(spec.schema, spec.props, pairs), w: w}
 	if len(r.Columns) > 0 {
 		fw.mismatches = make([]int64, len(r.Columns))
-		fw.stats = make([]sinkapi.ColumnStats, len(r.Columns))
+		fw.stats = make([]typed.ColumnStats, len(r.Columns))
 	}
 
 	_, err = io.WriteString(fw, magic)

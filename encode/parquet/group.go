@@ -9,15 +9,15 @@ import (
 
 	"queen/encode/batches"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // rowGroup is a row group in memory.
 type rowGroup struct {
 	rows       int
-	chunks     []*chunk              // one for each column
-	mismatches []int64               // one for each typed column
-	stats      []sinkapi.ColumnStats // one for each typed column
+	chunks     []*chunk            // one for each column
+	mismatches []int64             // one for each typed column
+	stats      []typed.ColumnStats // one for each typed column
 }
 
 // chunk is a column chunk in memory: its compressed pages and their headers. Its place in the file
@@ -159,7 +159,7 @@ func (b *groupBuilder) finishColumn(index int) error {
 	case payloadColumn:
 		return b.payloads.close()
 	default:
-		typed := &b.columns[index-payloadColumn-1]
-		return b.writeColumn(index, func(w file.ColumnChunkWriter) error { return b.writeTyped(w, typed) })
+		column := &b.columns[index-payloadColumn-1]
+		return b.writeColumn(index, func(w file.ColumnChunkWriter) error { return b.writeTyped(w, column) })
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"queen/encode/rows"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Limits of row groups and pages. They affect the output, so they must not depend on the node.
@@ -62,21 +62,21 @@ const (
 
 // recordSchema returns the Parquet schema, whose root is named queen_record. The field ids match
 // the Iceberg table.
-func recordSchema(typed []sinkapi.LakeColumn) (*schema.GroupNode, error) {
+func recordSchema(columns []typed.LakeColumn) (*schema.GroupNode, error) {
 	type field struct {
 		id         int
 		name       string
-		columnType sinkapi.ColumnType
+		columnType typed.ColumnType
 	}
 
 	all := []field{
-		{id: 1, name: "partition", columnType: sinkapi.String},
-		{id: 2, name: "offset", columnType: sinkapi.Long},
-		{id: 3, name: "transaction_id", columnType: sinkapi.String},
-		{id: 4, name: "ts", columnType: sinkapi.Timestamp},
-		{id: 5, name: "payload", columnType: sinkapi.String},
+		{id: 1, name: "partition", columnType: typed.String},
+		{id: 2, name: "offset", columnType: typed.Long},
+		{id: 3, name: "transaction_id", columnType: typed.String},
+		{id: 4, name: "ts", columnType: typed.Timestamp},
+		{id: 5, name: "payload", columnType: typed.String},
 	}
-	for _, c := range typed {
+	for _, c := range columns {
 		all = append(all, field{id: c.ID, name: c.Name, columnType: c.Type})
 	}
 
@@ -98,15 +98,15 @@ func recordSchema(typed []sinkapi.LakeColumn) (*schema.GroupNode, error) {
 	return schema.NewGroupNode("queen_record", parquet.Repetitions.Required, nodes, -1)
 }
 
-func parquetType(t sinkapi.ColumnType) (schema.LogicalType, parquet.Type) {
+func parquetType(t typed.ColumnType) (schema.LogicalType, parquet.Type) {
 	switch t {
-	case sinkapi.String:
+	case typed.String:
 		return schema.StringLogicalType{}, parquet.Types.ByteArray
-	case sinkapi.Double:
+	case typed.Double:
 		return schema.NoLogicalType{}, parquet.Types.Double
-	case sinkapi.Boolean:
+	case typed.Boolean:
 		return schema.NoLogicalType{}, parquet.Types.Boolean
-	case sinkapi.Timestamp:
+	case typed.Timestamp:
 		return schema.NewTimestampLogicalType(true, schema.TimeUnitMicros), parquet.Types.Int64
 	default:
 		return schema.NoLogicalType{}, parquet.Types.Int64
@@ -152,11 +152,11 @@ func (f Format) properties(r rows.Rows) *parquet.WriterProperties {
 
 	for _, c := range r.Columns {
 		// Strings have no statistics, because the library leaves "" out of a minimum.
-		isString := c.Type == sinkapi.String
+		isString := c.Type == typed.String
 		options = append(options,
 			parquet.WithDictionaryFor(c.Name, isString),
 			parquet.WithDictionaryCostFallbackFor(c.Name, false),
-			parquet.WithStatsFor(c.Name, !isString && c.Type != sinkapi.Boolean))
+			parquet.WithStatsFor(c.Name, !isString && c.Type != typed.Boolean))
 	}
 	return parquet.NewWriterProperties(options...)
 }

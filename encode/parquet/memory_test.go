@@ -17,7 +17,7 @@ import (
 	"queen/internal/testutil/heaptest"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // blockingWriter accepts pass bytes, and then blocks until the channel wait is closed. After that,
@@ -150,7 +150,7 @@ func TestSmallWindowAllocatesLittle(t *testing.T) {
 func TestMemoryOfTheFooter(t *testing.T) {
 	const groups = 5 << 30 / groupWeight
 	r := shape{appends: groups, records: 1, txID: 1, payload: 1, names: true}.window().rows(1)
-	r.Columns = numberedColumns(5, sinkapi.Long)
+	r.Columns = numberedColumns(5, typed.Long)
 	for i := range r.Appends {
 		r.Appends[i].Weight = groupWeight
 	}
@@ -210,16 +210,16 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 
 	for _, c := range []struct {
 		name                   string
-		columnType             sinkapi.ColumnType
+		columnType             typed.ColumnType
 		columns, records, size int
 		value                  func(size int) string
 	}{
 		// 32,769 bytes are just above a size class of the allocator.
-		{name: "long strings", columnType: sinkapi.String, columns: 1, records: 300, size: 32_766, value: text},
-		{name: "many rows", columnType: sinkapi.String, columns: 1, records: 60_000, size: 80, value: text},
-		{name: "many strings", columnType: sinkapi.String, columns: 256, records: 280, size: 120, value: text},
-		{name: "many numbers", columnType: sinkapi.Long, columns: 256, records: 3700, value: number},
-		{name: "few numbers", columnType: sinkapi.Double, columns: 4, records: 100_000, value: number},
+		{name: "long strings", columnType: typed.String, columns: 1, records: 300, size: 32_766, value: text},
+		{name: "many rows", columnType: typed.String, columns: 1, records: 60_000, size: 80, value: text},
+		{name: "many strings", columnType: typed.String, columns: 256, records: 280, size: 120, value: text},
+		{name: "many numbers", columnType: typed.Long, columns: 256, records: 3700, value: number},
+		{name: "few numbers", columnType: typed.Double, columns: 4, records: 100_000, value: number},
 	} {
 		w := &window{}
 		for i := range c.records {
@@ -248,17 +248,17 @@ func TestMemoryOfSparseColumnsAndOfAHeavyColumnThatChanges(t *testing.T) {
 	heavy := jsonString(100_000)
 	for name, c := range map[string]struct {
 		groups  int
-		columns []sinkapi.LakeColumn
+		columns []typed.LakeColumn
 		payload func(group, i int) string
 	}{
 		"sparse": {
 			groups:  1,
-			columns: numberedColumns(sinkapi.MaxColumns, sinkapi.Long, sinkapi.String),
-			payload: func(_, i int) string { return fmt.Sprintf(`{"c%d":1}`, i%sinkapi.MaxColumns) },
+			columns: numberedColumns(typed.MaxColumns, typed.Long, typed.String),
+			payload: func(_, i int) string { return fmt.Sprintf(`{"c%d":1}`, i%typed.MaxColumns) },
 		},
 		"heavy": {
 			groups:  8,
-			columns: numberedColumns(8, sinkapi.String),
+			columns: numberedColumns(8, typed.String),
 			payload: func(group, _ int) string { return fmt.Sprintf(`{"c%d":%s}`, group, heavy) },
 		},
 	} {
@@ -286,41 +286,41 @@ func TestMemoryOfSparseColumnsAndOfAHeavyColumnThatChanges(t *testing.T) {
 
 // overlappingColumns returns, for each letter and each kind, the four columns that read the field
 // with that name in a Kafka record.
-func overlappingColumns(letters string, kinds ...sinkapi.Column) []sinkapi.LakeColumn {
-	var columns []sinkapi.Column
+func overlappingColumns(letters string, kinds ...typed.Column) []typed.LakeColumn {
+	var columns []typed.Column
 	for name := range strings.SplitSeq(letters, "") {
 		for _, c := range kinds {
-			for i, from := range []sinkapi.Root{"", sinkapi.FromEnvelope, "", sinkapi.FromValue} {
+			for i, from := range []typed.Root{"", typed.FromEnvelope, "", typed.FromValue} {
 				c.Name = fmt.Sprint("c", len(columns))
-				c.Type = cmp.Or(c.Type, sinkapi.Timestamp)
+				c.Type = cmp.Or(c.Type, typed.Timestamp)
 				c.From = from
 				c.Path = []string{"value", name}[i/2:]
 				columns = append(columns, c)
 			}
 		}
 	}
-	return sinkapi.NextColumns(nil, columns, 0)
+	return typed.NextColumns(nil, columns, 0)
 }
 
 func envelope(value string) string { return record.EnvelopePrefix + `1,"value":` + value + "}" }
 
 func TestColumnMemoryCoversTheWorstPayloads(t *testing.T) {
 	rounds.Slow(t)
-	kinds := []sinkapi.Column{
-		{Type: sinkapi.String}, {Type: sinkapi.Long}, {Type: sinkapi.Double},
+	kinds := []typed.Column{
+		{Type: typed.String}, {Type: typed.Long}, {Type: typed.Double},
 		{Unit: "s"}, {Unit: "ms"}, {Unit: "us"}, {Unit: "ns"},
 	}
 
 	const digits = `{"a":1,"b":1,"c":1,"d":1,"e":1,"f":1,"g":1,"h":1,"i":1}`
-	nested, _ := sinkapi.ParseColumns([]byte(`[{"name":"m","type":"string"},
+	nested, _ := typed.ParseColumns([]byte(`[{"name":"m","type":"string"},
 		{"name":"k","type":"string","path":["m","k"]},{"name":"a","type":"string","path":["m","k","a"]},
 		{"name":"n","type":"long","path":["m","n"]}]`))
 	large := "[" + strings.Repeat("12345,", 1_000_000/6) + "1]"
-	for payload, columns := range map[string][]sinkapi.LakeColumn{
-		`{"c0":` + large + "}":                  numberedColumns(1, sinkapi.String),
-		`{"m":{"n":1,"k":{"a":` + large + "}}}": sinkapi.NextColumns(nil, nested, 0),
-		`{"m":{"n":1,"k":{"a":1}}}`:             sinkapi.NextColumns(nil, nested, 0),
-		"{}":                                    numberedColumns(sinkapi.MaxColumns, sinkapi.Long),
+	for payload, columns := range map[string][]typed.LakeColumn{
+		`{"c0":` + large + "}":                  numberedColumns(1, typed.String),
+		`{"m":{"n":1,"k":{"a":` + large + "}}}": typed.NextColumns(nil, nested, 0),
+		`{"m":{"n":1,"k":{"a":1}}}`:             typed.NextColumns(nil, nested, 0),
+		"{}":                                    numberedColumns(typed.MaxColumns, typed.Long),
 		envelope(digits):                        overlappingColumns("abcdefghi", kinds...),
 		envelope(`{"a":"` + strings.Repeat("x", 5000) + `"}`): overlappingColumns("a", kinds[0]),
 	} {
@@ -341,7 +341,7 @@ func TestColumnMemoryCoversTheWorstPayloads(t *testing.T) {
 func TestLargestObjectsCanBeRead(t *testing.T) {
 	rounds.SkipUnlessLong(t, "encodes 330,000 column chunks, and a record of 16 MiB")
 	wide := shape{appends: 2 * 5 << 30 / groupWeight, records: 1, txID: 1, payload: 1}.window().rows(1)
-	wide.Columns = numberedColumns(sinkapi.MaxColumns, sinkapi.Long)
+	wide.Columns = numberedColumns(typed.MaxColumns, typed.Long)
 	for i := range wide.Appends {
 		wide.Appends[i].Weight = groupWeight/2 + 1
 	}
@@ -353,7 +353,7 @@ func TestLargestObjectsCanBeRead(t *testing.T) {
 	w := &window{}
 	w.add("p", 1, 0, repeatRecord(1, "t", envelope(`{"a":"`+strings.Repeat("x", 16<<20)+`"}`))...)
 	long := w.rows(1)
-	long.Columns = overlappingColumns("a", sinkapi.Column{Type: sinkapi.String})
+	long.Columns = overlappingColumns("a", typed.Column{Type: typed.String})
 	checkCells(t, snappy(), mustEncode(t, snappy(), long), long.Columns)
 }
 
@@ -398,7 +398,7 @@ func TestMemoryOfACompactedFile(t *testing.T) {
 	} {
 		before := heaptest.Live()
 		var peak int64
-		options := CompactedOptions{Tenant: "t", Queue: "q", Columns: numberedColumns(1, sinkapi.String)}
+		options := CompactedOptions{Tenant: "t", Queue: "q", Columns: numberedColumns(1, typed.String)}
 
 		_, err := zstd().EncodeCompacted(io.Discard, options, func(add func(Row) error) error {
 			for weight := 0; weight < c.groups*groupWeight; {

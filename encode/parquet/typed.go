@@ -9,7 +9,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 
 	"queen/encode/batches"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // arrayLimits cuts a typed column into Arrow arrays. A page takes whole arrays, so the limits affect the output.
@@ -110,7 +110,7 @@ func appendLevels(levels []int16, valid []byte) []int16 {
 
 // ColumnMemory is how many bytes the typed columns add to Format.Memory, for a window of the given
 // weight: the arrays of each worker's row group, and the columns' part of the footer.
-func ColumnMemory(columns []sinkapi.LakeColumn, workers int, weight int64) int64 {
+func ColumnMemory(columns []typed.LakeColumn, workers int, weight int64) int64 {
 	held := min(weight, int64(workers)*groupWeight)
 	return arrayMemory(held*batches.ValueShare(columns)/batches.MinWeight, columns, workers) +
 		typedFooterMemory(columns, weight)
@@ -118,7 +118,7 @@ func ColumnMemory(columns []sinkapi.LakeColumn, workers int, weight int64) int64
 
 // arrayMemory is the memory for size bytes of values, which some workers collect and encode. The headers of
 // the arrays and the allocator's rounding add at most a quarter.
-func arrayMemory(size int64, columns []sinkapi.LakeColumn, workers int) int64 {
+func arrayMemory(size int64, columns []typed.LakeColumn, workers int) int64 {
 	perWorker := int64(len(columns) * (2*arrayLimits.Bytes + openChunkMemory))
 	if len(columns) > 0 {
 		perWorker += batches.CacheMemory
@@ -128,7 +128,7 @@ func arrayMemory(size int64, columns []sinkapi.LakeColumn, workers int) int64 {
 
 // typedFooterMemory is what the columns add to the footer of a file with the given weight. Each
 // chunk repeats its column's name, and the library has up to three copies of the encoded footer.
-func typedFooterMemory(columns []sinkapi.LakeColumn, weight int64) (size int64) {
+func typedFooterMemory(columns []typed.LakeColumn, weight int64) (size int64) {
 	groups := 2*weight/groupWeight + 1 // any two consecutive groups weigh more than groupWeight
 	for _, c := range columns {
 		size += groups * int64(chunkFooterMemory+3*len(c.Name))

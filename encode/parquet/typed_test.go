@@ -20,14 +20,14 @@ import (
 	"queen/internal/lake/parquetfile"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
-func typedColumns() []sinkapi.LakeColumn {
-	columns, _ := sinkapi.ParseColumns([]byte(`[{"name":"kind","type":"string"},{"name":"id","type":"string"},
+func typedColumns() []typed.LakeColumn {
+	columns, _ := typed.ParseColumns([]byte(`[{"name":"kind","type":"string"},{"name":"id","type":"string"},
 		{"name":"n","type":"long"},{"name":"x","type":"double"},{"name":"even","type":"boolean"},
 		{"name":"at","type":"timestamptz"},{"name":"no_text","type":"string"},{"name":"no_number","type":"double"}]`))
-	return sinkapi.NextColumns(nil, columns, 0)
+	return typed.NextColumns(nil, columns, 0)
 }
 
 // readCells returns the cells of a column chunk as text.
@@ -116,7 +116,7 @@ func TestTypedColumnsHaveTheValuesOfThePayloads(t *testing.T) {
 	const nulls, last = 2 * records / 7, records - 3
 	bits := func(n int64) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(n)) }
 	double := func(f float64) []byte { return bits(int64(math.Float64bits(f))) }
-	wantStats := []sinkapi.ColumnStats{
+	wantStats := []typed.ColumnStats{
 		{Nulls: nulls, Min: []byte{}, Max: []byte("b")},
 		{Nulls: nulls, Min: []byte("0"), Max: []byte("9999")},
 		{Nulls: nulls, Min: bits(-last), Max: bits(0)},
@@ -169,7 +169,7 @@ func TestBytesDoNotDependOnEarlierShapes(t *testing.T) {
 		w.add("p", record.Micros(group+1), int64(group*len(all)), all...)
 	}
 	r := w.rows(1)
-	r.Columns = numberedColumns(200, sinkapi.String, sinkapi.Long, sinkapi.Double)
+	r.Columns = numberedColumns(200, typed.String, typed.Long, typed.Double)
 	for i := range r.Appends {
 		r.Appends[i].Weight = groupWeight
 	}
@@ -185,18 +185,18 @@ func TestBytesDoNotDependOnEarlierShapes(t *testing.T) {
 }
 
 // numberedColumns returns the columns c0, c1 and so on. Their types repeat the given types.
-func numberedColumns(n int, types ...sinkapi.ColumnType) []sinkapi.LakeColumn {
-	var columns []sinkapi.Column
+func numberedColumns(n int, types ...typed.ColumnType) []typed.LakeColumn {
+	var columns []typed.Column
 	for i := range n {
 		name := fmt.Sprintf("c%d", i)
-		columns = append(columns, sinkapi.Column{Name: name, Type: types[i%len(types)], Path: []string{name}})
+		columns = append(columns, typed.Column{Name: name, Type: types[i%len(types)], Path: []string{name}})
 	}
-	return sinkapi.NextColumns(nil, columns, 0)
+	return typed.NextColumns(nil, columns, 0)
 }
 
 // checkCells reads an object with the strict reader, which checks encodings and statistics, and
 // compares each cell with what the writer has extracted.
-func checkCells(t *testing.T, f Format, object []byte, columns []sinkapi.LakeColumn) {
+func checkCells(t *testing.T, f Format, object []byte, columns []typed.LakeColumn) {
 	t.Helper()
 	opened, err := parquetfile.Open(bytes.NewReader(object), int64(len(object)), f.Compression())
 	if err != nil || len(opened.Columns) != len(columns) {
@@ -284,7 +284,7 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 
 		t.Run(c.name, func(t *testing.T) {
 			columns := numberedColumns(cmp.Or(c.columns, 5),
-				sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp)
+				typed.String, typed.Long, typed.Double, typed.Boolean, typed.Timestamp)
 			w := &window{}
 			for i := range c.records {
 				var fields []string

@@ -11,7 +11,7 @@ import (
 
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Rows is the content of one object: a sorted list of appends, and a function that reads their
@@ -31,7 +31,7 @@ type Rows struct {
 	// Queue and Tenant are names, for formats that store them as metadata.
 	Queue, Tenant string
 	// Columns are the typed columns of the window. A format without columns ignores them.
-	Columns []sinkapi.LakeColumn
+	Columns []typed.LakeColumn
 }
 
 // ErrOrder is wrapped by every error about appends that are out of order. It indicates a bug in the

@@ -10,14 +10,14 @@ import (
 	"queen/encode"
 	"queen/encode/batches"
 	"queen/stages"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // columns are the fields of the payloads that get a column of their own.
-func columns() []sinkapi.Column {
-	return []sinkapi.Column{
-		{Name: "customer", Type: sinkapi.String, Path: []string{"customer"}},
-		{Name: "total", Type: sinkapi.Double, Path: []string{"total"}},
+func columns() []typed.Column {
+	return []typed.Column{
+		{Name: "customer", Type: typed.String, Path: []string{"customer"}},
+		{Name: "total", Type: typed.Double, Path: []string{"total"}},
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"queen/source"
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload"
 	"queen/upload/s3client"
 	"queen/window"
@@ -62,7 +62,7 @@ func mirror(
 
 // windowSize is the memory of one window: the encoder, its record batch, the chunk that it fills, the chunk
 // that waits for the upload, and the parts of the upload. That is about 24 MiB, besides the listings.
-func windowSize(w stages.Window, columns []sinkapi.LakeColumn, listings int64) int64 {
+func windowSize(w stages.Window, columns []typed.LakeColumn, listings int64) int64 {
 	return csvFormat{}.Memory(1) + batches.Memory(columns) + 2*stages.ChunkBytes +
 		upload.Memory(upload.MinPart, upload.MinPartsInMemory) + listings*commit.MaxListingBytes(w)
 }

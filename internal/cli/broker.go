@@ -22,7 +22,7 @@ import (
 	"queen/internal/brokerhttp"
 	"queen/internal/config"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // BrokerFlags are the flags of every command that sends requests to a broker.
@@ -342,12 +342,12 @@ func tokenSource(environ []string) (func(context.Context) (secret.String, error)
 // QueueColumns returns the columns of a queue, and whether the queue exists.
 func QueueColumns(
 	ctx context.Context, c *adminclient.Client, queue string,
-) (_ []sinkapi.Column, exists bool, err error) {
+) (_ []typed.Column, exists bool, err error) {
 	q, err := c.Queue(ctx, queue)
 	if q == nil {
 		return nil, false, err
 	}
-	var options struct{ Columns []sinkapi.Column }
+	var options struct{ Columns []typed.Column }
 	err = json.Unmarshal(q.Options, &options)
-	return options.Columns, true, cmp.Or(err, sinkapi.CheckColumns(options.Columns)) // the names may go into SQL
+	return options.Columns, true, cmp.Or(err, typed.CheckColumns(options.Columns)) // the names may go into SQL
 }

@@ -25,7 +25,7 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Exit codes. They follow sysexits.h where it has a suitable code.
@@ -349,7 +349,7 @@ func CompleteFlag(cmd *cobra.Command, name string, values []string) {
 }
 
 // ReadColumnsFile reads a JSON list of typed columns from path, which is the value of flag.
-func ReadColumnsFile(cmd *cobra.Command, flag, path string) ([]sinkapi.Column, error) {
+func ReadColumnsFile(cmd *cobra.Command, flag, path string) ([]typed.Column, error) {
 	in, _, err := OpenInput(cmd, path)
 	if err != nil {
 		return nil, err
@@ -360,7 +360,7 @@ func ReadColumnsFile(cmd *cobra.Command, flag, path string) ([]sinkapi.Column, e
 		return nil, err
 	}
 
-	wanted, err := sinkapi.ParseColumns(text)
+	wanted, err := typed.ParseColumns(text)
 	if err != nil {
 		return nil, ExitError{Code: ExitData, Err: fmt.Errorf("%s %s: %w", flag, path, err)}
 	}

@@ -15,6 +15,7 @@ import (
 	"queen/internal/health"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // listColumns compares the columns of a queue with those of its last committed window.
@@ -41,7 +42,7 @@ func (c *Console) listColumns(
 
 	var columns []Column
 	for _, wanted := range config.Columns {
-		columns = append(columns, Column{Column: wanted, State: unwritten, Rules: sinkapi.LatestRules})
+		columns = append(columns, Column{Column: wanted, State: unwritten, Rules: typed.LatestRules})
 	}
 	for _, w := range written.Columns {
 		column := Column{
@@ -75,7 +76,7 @@ func (c *Console) listColumns(
 // last window, because a column that the lake already has keeps its rules.
 func (c *Console) typedColumns(
 	ctx context.Context, config *state.QueueConfig,
-) ([]sinkapi.Column, func([]byte) []protocol.ColumnValue, error) {
+) ([]typed.Column, func([]byte) []protocol.ColumnValue, error) {
 	sinks, err := c.opts.Broker.State().Registrations(config.Tenant)
 
 	var written sinkapi.Pointer
@@ -87,8 +88,8 @@ func (c *Console) typedColumns(
 		return nil, nil, err
 	}
 
-	next := sinkapi.NextColumns(written.Columns, config.Columns, 0)
-	columns := make([]sinkapi.Column, len(next))
+	next := typed.NextColumns(written.Columns, config.Columns, 0)
+	columns := make([]typed.Column, len(next))
 	for i := range next {
 		columns[i] = next[i].Column
 	}
@@ -113,16 +114,16 @@ func (c *Console) typedColumns(
 
 // formatValue returns the text of a value that is present. A double gets the fewest digits that
 // identify it.
-func formatValue(v extract.Value, t sinkapi.ColumnType, columns int) protocol.Text {
+func formatValue(v extract.Value, t typed.ColumnType, columns int) protocol.Text {
 	switch t {
-	case sinkapi.Long:
+	case typed.Long:
 		return protocol.Text(strconv.FormatInt(int64(v.Bits), 10))
-	case sinkapi.Double:
+	case typed.Double:
 		text, _ := json.Marshal(math.Float64frombits(v.Bits)) // a column holds no NaN or infinity
 		return protocol.Text(text)
-	case sinkapi.Boolean:
+	case typed.Boolean:
 		return protocol.Text(strconv.FormatBool(v.Bits != 0))
-	case sinkapi.Timestamp:
+	case typed.Timestamp:
 		return protocol.Text(record.Micros(v.Bits).ISO())
 	}
 	return api.Shorten(v.Text, columns)

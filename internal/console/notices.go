@@ -10,8 +10,9 @@ import (
 
 	"queen/encode/infer"
 	"queen/internal/health"
+	"queen/internal/hints"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file has the wording of notices, for the status, the queue's page, `columns list` and `columns suggest`.
@@ -25,7 +26,7 @@ const (
 	onlyInPayload = " For earlier records, the exact digits are in the text of `payload`."
 )
 
-var plainArgument = regexp.MustCompile(`^[` + sinkapi.NameCharacters + `][` + sinkapi.NameCharacters + `./:@-]*$`)
+var plainArgument = regexp.MustCompile(`^[` + typed.NameCharacters + `][` + typed.NameCharacters + `./:@-]*$`)
 
 // nameFields adds the latest notices of its first queue to a problem with health.CauseColumnNotice.
 func (c *Console) nameFields(ctx context.Context, tenant record.TenantID, p *health.Problem) {
@@ -38,11 +39,11 @@ func (c *Console) nameFields(ctx context.Context, tenant record.TenantID, p *hea
 		return
 	}
 
-	slices.SortStableFunc(warnings, func(a, b sinkapi.Notice) int { return cmp.Compare(b.At, a.At) })
+	slices.SortStableFunc(warnings, func(a, b typed.Notice) int { return cmp.Compare(b.At, a.At) })
 
 	p.Detail = fmt.Sprintf("In queue %.256q:", queue)
 	var remedies []string
-	isShown := map[sinkapi.NoticeReason]bool{}
+	isShown := map[typed.NoticeReason]bool{}
 	for _, n := range DescribeNotices(queue, schema, declared) {
 		if len(remedies) < maxNoticesInStatus && !isShown[n.Reason] {
 			isShown[n.Reason] = true
@@ -58,13 +59,13 @@ func (c *Console) nameFields(ctx context.Context, tenant record.TenantID, p *hea
 }
 
 // DescribeNotices puts the notices of a schema into words. declared is the queue option `columns`.
-func DescribeNotices(queue string, schema sinkapi.Schema, declared []sinkapi.Column) (out []Notice) {
+func DescribeNotices(queue string, schema typed.Schema, declared []typed.Column) (out []Notice) {
 	w := noticeWriter{queue: "QUEUE", columns: schema.Columns}
 	if plainArgument.MatchString(queue) {
 		w.queue = queue
 	}
-	if len(declared) < sinkapi.MaxColumns {
-		w.room = sinkapi.MaxColumnBytes
+	if len(declared) < typed.MaxColumns {
+		w.room = typed.MaxColumnBytes
 	}
 	for _, c := range declared {
 		w.room -= c.Size()
@@ -87,92 +88,92 @@ func DescribeNotices(queue string, schema sinkapi.Schema, declared []sinkapi.Col
 // noticeWriter describes the notices of one queue.
 type noticeWriter struct {
 	queue   string // as an argument of a command
-	columns []sinkapi.LakeColumn
+	columns []typed.LakeColumn
 	room    int // bytes for another declared column
 }
 
-func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
+func (w noticeWriter) describe(n typed.Notice) (detail, advice string) {
 	fields := "Some fields"
 	if len(n.Path) > 0 {
-		fields += " of " + sinkapi.FormatPath(n.Path)
+		fields += " of " + hints.FormatPath(n.Path)
 	}
 	addSome := fmt.Sprintf("Add those that you need with `queen queue columns add %s NAME:TYPE:PATH`.", w.queue)
 
 	readSome := "Read them from `payload`, or add a column for a name that `queen queue columns add` accepts."
-	i := slices.IndexFunc(w.columns, func(c sinkapi.LakeColumn) bool { return c.HoldsJSON() && c.Reads(n.Path) })
+	i := slices.IndexFunc(w.columns, func(c typed.LakeColumn) bool { return c.HoldsJSON() && c.Reads(n.Path) })
 	if i >= 0 {
 		readSome = fmt.Sprintf("Read them from the JSON in the column `%s`.", w.columns[i].Name) + onlyInViews
 		addSome = readSome
 	}
 
 	switch n.Reason {
-	case sinkapi.NoticeSplit, sinkapi.NoticeRounded, sinkapi.NoticeHidden, sinkapi.NoticeLimit:
+	case typed.NoticeSplit, typed.NoticeRounded, typed.NoticeHidden, typed.NoticeLimit:
 		detail, advice = w.describeScalar(n)
-		return sinkapi.NameField(n.Path) + " " + detail + ".", advice
-	case sinkapi.NoticeKeys:
+		return hints.NameField(n.Path) + " " + detail + ".", advice
+	case typed.NoticeKeys:
 		return fields + " have no room: their names look like the keys of a map.", addSome
-	case sinkapi.NoticeNames:
+	case typed.NoticeNames:
 		return fields + " have no room: their names look like numbers, dates or ids, are too long, or have control " +
 			"characters.", readSome
-	case sinkapi.NoticeMore:
+	case typed.NoticeMore:
 		return "This list has no room for further fields.", "Read a field from `payload` if its column lacks values."
-	case sinkapi.NoticeValue:
+	case typed.NoticeValue:
 		return "Some records fill no column, because they are not JSON objects.",
 			"To get columns, set the producer to send one JSON object per record. Read the other records from " +
 				"`payload`, or their Kafka values from `_kafka_value` in a view of `queen lake ddl`. " +
 				"For values with a schema id, set QUEEN_KAFKA_SCHEMA_REGISTRY_URL and QUEEN_KAFKA_DECODE_TOPICS. " +
 				"If the queue needs no columns, its option sinkAutoColumns=false ends this notice with the next window."
 	}
-	return fmt.Sprintf("Another version has left out values of %s.", cmp.Or(sinkapi.FormatPath(n.Path), "the payload")),
+	return fmt.Sprintf("Another version has left out values of %s.", cmp.Or(hints.FormatPath(n.Path), "the payload")),
 		"The sink decides again when more such values arrive."
 }
 
 // describeScalar describes a notice about one field. The field may have gained or lost columns since the
 // notice was written.
-func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string) {
-	var columns []sinkapi.LakeColumn
+func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) {
+	var columns []typed.LakeColumn
 	var names []string
 	var newest string
-	byType := map[sinkapi.ColumnType]string{} // of the columns that convert
+	byType := map[typed.ColumnType]string{} // of the columns that convert
 	for _, c := range w.columns {
 		mayReadEnvelope := c.From == "" && record.IsEnvelopeField(c.Path[0])
 		if c.Reads(n.Path) && c.Unit == "" && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name)) {
 			columns = append(columns, c)
 			names = append(names, c.Name)
 			newest = c.Name
-			if c.Rules() >= sinkapi.Converts {
+			if c.Rules() >= typed.Converts {
 				byType[c.Type] = c.Name
 			}
 		}
 	}
 
-	widest := cmp.Or(byType[sinkapi.String], byType[sinkapi.Double], newest)
-	sql := sinkapi.StandardSQL()
+	widest := cmp.Or(byType[typed.String], byType[typed.Double], newest)
+	sql := hints.StandardSQL()
 	sql.Code = "`%s`"
 
 	switch {
-	case n.Reason == sinkapi.NoticeHidden && len(names) > 0:
+	case n.Reason == typed.NoticeHidden && len(names) > 0:
 		return sql.DescribeHidden(columns)
-	case n.Reason == sinkapi.NoticeSplit && len(names) > 1:
+	case n.Reason == typed.NoticeSplit && len(names) > 1:
 		return sql.DescribeSplit(columns)
-	case n.Reason == sinkapi.NoticeSplit && len(names) > 0 && len(n.Columns) == 1:
+	case n.Reason == typed.NoticeSplit && len(names) > 0 && len(n.Columns) == 1:
 		return "had arrays or objects before it got the column " + newest,
 			fmt.Sprintf("Query `%s`, because the columns of an object's fields are NULL for an array.", newest) +
 				onlyInViews
-	case n.Reason == sinkapi.NoticeRounded && len(names) > 0:
-		predicate = "is rounded in the column " + cmp.Or(byType[sinkapi.Double], names[0])
-		if byType[sinkapi.String] != "" {
+	case n.Reason == typed.NoticeRounded && len(names) > 0:
+		predicate = "is rounded in the column " + cmp.Or(byType[typed.Double], names[0])
+		if byType[typed.String] != "" {
 			return predicate, fmt.Sprintf("Query `%s` for the exact digits.", widest) + onlyInPayload
 		}
-		if byType[sinkapi.Long] != "" {
-			advice = fmt.Sprintf("`%s` is exact for integers of 64 signed bits. ", byType[sinkapi.Long])
+		if byType[typed.Long] != "" {
+			advice = fmt.Sprintf("`%s` is exact for integers of 64 signed bits. ", byType[typed.Long])
 		}
 		return predicate, advice + w.adviseColumn(n, "For all digits, run `%s`."+onlyInPayload)
 	}
 
 	// Adding a column that differs only in its rules would remove the one that users query.
 	missing := infer.ColumnFor(n, w.columns)
-	i := slices.IndexFunc(w.columns, func(c sinkapi.LakeColumn) bool { return c.Duplicates(missing) })
+	i := slices.IndexFunc(w.columns, func(c typed.LakeColumn) bool { return c.Duplicates(missing) })
 	if i >= 0 {
 		return "has arrays or objects, but an earlier version has added its column " + w.columns[i].Name +
 			", which is NULL for those", queryPayload
@@ -181,20 +182,20 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 	predicate = "has no room for a column"
 	if len(names) > 0 {
 		predicate += " for the values that do not fit " + widest
-	} else if n.Reason == sinkapi.NoticeHidden {
+	} else if n.Reason == typed.NoticeHidden {
 		predicate += ", and a query by its name reads another column"
 	}
 	return predicate, w.adviseColumn(n, "Run `%s`. That removes an automatic column."+onlyInViews)
 }
 
 // adviseColumn puts the command into format that adds a column for the field of a notice.
-func (w noticeWriter) adviseColumn(n sinkapi.Notice, format string) string {
+func (w noticeWriter) adviseColumn(n typed.Notice, format string) string {
 	c := infer.ColumnFor(n, w.columns)
 	if c.Size() > w.room {
 		return queryPayload
 	}
 
-	argument := fmt.Sprintf("%s:%s:%s", c.Name, FormatType(c.Type, c.Unit), sinkapi.FormatPath(c.Path))
+	argument := fmt.Sprintf("%s:%s:%s", c.Name, FormatType(c.Type, c.Unit), hints.FormatPath(c.Path))
 	if !plainArgument.MatchString(argument) {
 		argument = "'" + argument + "'"
 	}
@@ -205,7 +206,7 @@ func (w noticeWriter) adviseColumn(n sinkapi.Notice, format string) string {
 }
 
 // FormatType returns a type with its unit, if there is one: timestamptz/ms.
-func FormatType(t sinkapi.ColumnType, unit sinkapi.TimeUnit) string {
+func FormatType(t typed.ColumnType, unit typed.TimeUnit) string {
 	if unit == "" {
 		return string(t)
 	}

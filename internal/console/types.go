@@ -4,7 +4,7 @@ import (
 	"queen/internal/health"
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file declares the bodies of the routes under protocol.ConsolePath. Timestamps are ISO 8601 in
@@ -121,15 +121,15 @@ type QueueDetail struct {
 
 // Notice names a field whose values are not all in an automatic column with the field's name.
 type Notice struct {
-	Path   []string             `json:"path,omitempty"`   // of the field, or of the object that has the fields
-	Reason sinkapi.NoticeReason `json:"reason,omitempty"` // absent if an earlier version has written the notice
-	Detail string               `json:"detail"`
-	Advice string               `json:"advice"`
+	Path   []string           `json:"path,omitempty"`   // of the field, or of the object that has the fields
+	Reason typed.NoticeReason `json:"reason,omitempty"` // absent if an earlier version has written the notice
+	Detail string             `json:"detail"`
+	Advice string             `json:"advice"`
 }
 
 // Column is a typed column of a queue.
 type Column struct {
-	sinkapi.Column
+	typed.Column
 	State ColumnState `json:"state"`
 	// Since is the start of the first window that has the column. It is set if State is filled or
 	// kept.
@@ -142,7 +142,7 @@ type Column struct {
 	ID int `json:"id,omitempty"`
 	// Rules is the version of the rules by which the column reads payloads. A column that an earlier version
 	// of Queen has added accepts fewer values.
-	Rules sinkapi.Rules `json:"rules"`
+	Rules typed.Rules `json:"rules"`
 }
 
 // ColumnState says whether the lake's objects have a typed column.

@@ -10,6 +10,7 @@ import (
 	"queen/commit"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const (
@@ -62,7 +63,7 @@ func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 // `columns`. The schema has those columns, and lacks the notices that they settle.
 func (mon *Monitor) NextSchema(
 	ctx context.Context, key QueueKey, sink string,
-) (next sinkapi.Schema, declared []sinkapi.Column, _ error) {
+) (next typed.Schema, declared []typed.Column, _ error) {
 	last, err := mon.LastCommit(ctx, key, sink)
 	if err != nil {
 		return next, nil, err
@@ -75,7 +76,7 @@ func (mon *Monitor) NextSchema(
 		return nil
 	})
 
-	next.Columns = sinkapi.NextColumns(last.Columns, declared, last.End)
+	next.Columns = typed.NextColumns(last.Columns, declared, last.End)
 	next.Notices = slices.DeleteFunc(last.Notices, next.IsSettled)
 	return next, declared, err
 }

@@ -10,12 +10,13 @@ import (
 	"queen/encode/infer"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // commitPayload commits an empty window with the schema of a payload, whose notices have the time at.
 func (n *testNode) commitPayload(queue, payload string, at record.Micros) {
 	n.do("POST", "/api/v1/configure", fmt.Sprintf(`{"queue":%q,"options":{}}`, queue))
-	schema := infer.FromSample(sinkapi.Schema{}, [][]byte{[]byte(payload)})
+	schema := infer.FromSample(typed.Schema{}, [][]byte{[]byte(payload)})
 	for i := range schema.Notices {
 		schema.Notices[i].At = at
 	}

@@ -12,8 +12,8 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/consume"
 	"queen/internal/base/rolling"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // deploy/chart/files/alerts.yaml has the same thresholds.
@@ -44,7 +44,7 @@ const (
 // over several checks.
 type consumerChecker struct {
 	state   *state.State
-	history sinkapi.History                  // may be nil
+	history sinkstate.History                // may be nil
 	queues  map[record.QueueID]*checkedQueue // used only by check
 	sweeps  map[record.TenantID]*kafkaSweep  // by tenant; used only by check
 	found   atomic.Pointer[[]queueProblems]  // sorted by queue name; replaced, never modified

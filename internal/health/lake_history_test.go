@@ -7,20 +7,21 @@ import (
 	"time"
 
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 // fakeHistory has one start for all partitions.
 type fakeHistory struct {
-	sinkapi.History
+	sinkstate.History
 	start           atomic.Int64
 	down, forgotten atomic.Bool
 }
 
-func (h *fakeHistory) Start(*sinkapi.HistoryPartition) (int64, error) {
+func (h *fakeHistory) Start(*sinkstate.HistoryPartition) (int64, error) {
 	if h.down.Load() {
-		return 0, sinkapi.ErrHistoryPending
+		return 0, sinkstate.ErrHistoryPending
 	}
 	return h.start.Load(), nil
 }

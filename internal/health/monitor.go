@@ -83,7 +83,7 @@ type Options struct {
 	RosterWait      func() roster.Wait       // nil unless this node can read a lake
 	RosterProblem   func() string            // nil unless this node can read a lake
 	HistoryFailures func() []history.Failure // nil unless this node can read a lake
-	History         sinkapi.History          // for the lag of Kafka groups; nil if the sink is off
+	History         sinkstate.History        // for the lag of Kafka groups; nil if the sink is off
 }
 
 // Monitor watches the cluster from one node. It is safe for concurrent use.

@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/internal/lake"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -61,7 +62,7 @@ func (h *History) readManifest(ctx context.Context, queue string, k uint64) (lak
 
 // window returns a table with a partition's records in window k. Even after an error, the result
 // may contain the time at which the window ends.
-func (h *History) window(p *sinkapi.HistoryPartition, k uint64, when need) (value, error) {
+func (h *History) window(p *sinkstate.HistoryPartition, k uint64, when need) (value, error) {
 	get := func(part key) (value, error) {
 		queue := p.Queue
 		before := never
@@ -134,7 +135,7 @@ func (h *History) unpackWindow(
 }
 
 // position returns the offset of a partition's first record after window k; see checkpoint.
-func (h *History) position(p *sinkapi.HistoryPartition, k uint64) (offset int64, known bool, _ error) {
+func (h *History) position(p *sinkstate.HistoryPartition, k uint64) (offset int64, known bool, _ error) {
 	c, known, err := h.checkpoint(p, k)
 	return c.offset, known, err
 }
@@ -151,7 +152,7 @@ const unknownTime = math.MaxInt64
 // checkpoint returns a partition's entry in the checkpoint of window k. A checkpoint is only a
 // hint, so known is false if the checkpoint is missing, damaged or archived, is outside the
 // history, or belongs to another partition.
-func (h *History) checkpoint(p *sinkapi.HistoryPartition, k uint64) (_ checkpointEntry, known bool, _ error) {
+func (h *History) checkpoint(p *sinkstate.HistoryPartition, k uint64) (_ checkpointEntry, known bool, _ error) {
 	if _, isExcluded := p.Excluded.Find(k); isExcluded || k < p.First {
 		return checkpointEntry{}, false, nil
 	}
@@ -188,7 +189,7 @@ func (h *History) checkpoint(p *sinkapi.HistoryPartition, k uint64) (_ checkpoin
 }
 
 // end returns the time at which window k ends.
-func (h *History) end(q sinkapi.HistoryQueue, k uint64) (record.Micros, error) {
+func (h *History) end(q sinkstate.HistoryQueue, k uint64) (record.Micros, error) {
 	load := func(ctx context.Context, _ func(int64) error) (value, error) {
 		end, err := h.readEnd(ctx, q.Queue, k)
 		return value{time: end}, err
@@ -223,7 +224,7 @@ func isOfOneObject(err error) bool { return isDamage(err) || s3client.IsArchived
 
 // oldest returns the number of the oldest window that is served, and the time of its oldest record.
 // If no window is served yet, the result is a later number and the time never.
-func (h *History) oldest(q sinkapi.HistoryQueue) (value, error) {
+func (h *History) oldest(q sinkstate.HistoryQueue) (value, error) {
 	load := func(ctx context.Context, _ func(int64) error) (value, error) {
 		v, err := h.findOldest(ctx, q)
 		if err == nil { // failures to read the earlier windows no longer matter
@@ -241,7 +242,7 @@ func (h *History) oldest(q sinkapi.HistoryQueue) (value, error) {
 // A binary search for the first existing window could hit a single deleted object, and conclude
 // that all earlier windows have expired. So a missing manifest never advances the search. Only a
 // listing does, because it shows which objects remain.
-func (h *History) findOldest(ctx context.Context, q sinkapi.HistoryQueue) (_ value, err error) {
+func (h *History) findOldest(ctx context.Context, q sinkstate.HistoryQueue) (_ value, err error) {
 	k := q.First + uint64(sort.Search(int(q.Last+1-q.First), func(i int) bool {
 		if err != nil {
 			return true
@@ -295,7 +296,7 @@ func (h *History) hasObjects(ctx context.Context, objects []lake.DataObject) (ex
 
 // nextStored returns the first window after k with a data object on a day that is served, or
 // q.Last+1.
-func (h *History) nextStored(ctx context.Context, q sinkapi.HistoryQueue, k uint64) (uint64, error) {
+func (h *History) nextStored(ctx context.Context, q sinkstate.HistoryQueue, k uint64) (uint64, error) {
 	// Keys are sorted by window, except on a day on which QUEEN_S3_ALIGN has changed. So look a little further.
 	const maxCandidates = 500
 	root := sinkapi.DataRoot(h.prefix, record.DefaultTenant, q.Queue)

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"queen/internal/base/retry"
+	"queen/internal/sinkstate"
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // Limits of the cache, besides those in Options.
@@ -198,7 +198,7 @@ func (c *cache) stalledQueues() map[string]bool {
 	return queues
 }
 
-// get returns a value, the error of its last load, or sinkapi.ErrHistoryPending.
+// get returns a value, the error of its last load, or sinkstate.ErrHistoryPending.
 func (c *cache) get(queue string, k key, when need, load loadFunc) (value, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -216,7 +216,7 @@ func (c *cache) get(queue string, k key, when need, load loadFunc) (value, error
 	case e == nil && when == ifCached:
 		return value{}, errNotCached
 	case e == nil && (!mayLoad || !c.hasRoomFor(when)):
-		return value{}, sinkapi.ErrHistoryPending
+		return value{}, sinkstate.ErrHistoryPending
 	case e == nil:
 		e = &entry{key: k, name: queue}
 		c.entries[k] = e
@@ -229,7 +229,7 @@ func (c *cache) get(queue string, k key, when need, load loadFunc) (value, error
 	e.isWanted = e.isWanted || when == ifCached || when == now
 	e.mayBeLarge = e.mayBeLarge || when != ifSmall
 	if e.loaded.IsZero() {
-		return value{}, sinkapi.ErrHistoryPending
+		return value{}, sinkstate.ErrHistoryPending
 	}
 	return e.value, e.err
 }

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // newTestCache returns a cache of 100 bytes, on a disk that has room for diskBytes.
@@ -44,8 +44,8 @@ func ask(c *cache, queue record.QueueID, k uint64, size int64, when need) error 
 // mustLoad asks for a window of queue 1 until it is loaded. The other readers act before each attempt.
 func mustLoad(t *testing.T, c *cache, k uint64, size int64, others func()) {
 	t.Helper()
-	err := sinkapi.ErrHistoryPending
-	for begin := time.Now(); errors.Is(err, sinkapi.ErrHistoryPending) && time.Since(begin) < 3*turnTime; {
+	err := sinkstate.ErrHistoryPending
+	for begin := time.Now(); errors.Is(err, sinkstate.ErrHistoryPending) && time.Since(begin) < 3*turnTime; {
 		time.Sleep(7 * time.Millisecond)
 		others()
 		err = ask(c, 1, k, size, now)

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"queen/broker/kafka/kafkastore"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 
@@ -73,7 +73,7 @@ func isDenied(err error) bool {
 
 // noteSkip records the Skip of a read that is blocked by an unreadable window. If that needs a
 // download, the consumer's next attempt completes the work.
-func (h *History) noteSkip(r *sinkapi.HistoryRead) {
+func (h *History) noteSkip(r *sinkstate.HistoryRead) {
 	number, isVisible := kafkastore.PartitionNumber(r.Name)
 	if !isVisible {
 		return
@@ -99,7 +99,7 @@ func (h *History) noteSkip(r *sinkapi.HistoryRead) {
 
 // offsetAfter returns the offset of a partition's first record after window k. Without checkpoints,
 // it also skips the unreadable windows that follow, because their first offsets are unknown.
-func (h *History) offsetAfter(p *sinkapi.HistoryPartition, k uint64) (int64, error) {
+func (h *History) offsetAfter(p *sinkstate.HistoryPartition, k uint64) (int64, error) {
 	for {
 		offset, known, err := h.position(p, k)
 		if known || err != nil {

@@ -1,5 +1,5 @@
 // Package history reads records from the lake after retention has removed them from the log
-// (docs/history.md). It implements sinkapi.History. The lake is the only copy, and the sink's
+// (docs/history.md). It implements sinkstate.History. The lake is the only copy, and the sink's
 // manifests and checkpoints are the only index.
 //
 // A read takes three steps:
@@ -13,7 +13,7 @@
 // A search by time bisects the same checkpoints by another field (search.go).
 //
 // No method blocks on the bucket. A step that lacks an object starts a load in the cache
-// (cache.go), and fails with sinkapi.ErrHistoryPending. The progress of a seek is cached by offset,
+// (cache.go), and fails with sinkstate.ErrHistoryPending. The progress of a seek is cached by offset,
 // so that the next attempt continues there. There is no state per reader.
 //
 // Offsets repeat after a queue is deleted, and after a resume. So a record is served only if it is
@@ -32,6 +32,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/internal/lake"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
@@ -59,7 +60,7 @@ type Options struct {
 	Log    zerolog.Logger
 }
 
-// History implements sinkapi.History. The caller must call Close.
+// History implements sinkstate.History. The caller must call Close.
 type History struct {
 	opts   Options
 	prefix string
@@ -73,7 +74,7 @@ type History struct {
 	downloaded, skipped atomic.Int64
 }
 
-var _ sinkapi.History = (*History)(nil)
+var _ sinkstate.History = (*History)(nil)
 
 // start caches the lowest offset of a partition. It is valid while the history begins with the same
 // window.
@@ -94,16 +95,16 @@ func New(opts Options) *History {
 // Close cancels the downloads, and frees the cache.
 func (h *History) Close() { h.cache.close() }
 
-// Start implements sinkapi.History.
-func (h *History) Start(p *sinkapi.HistoryPartition) (int64, error) {
+// Start implements sinkstate.History.
+func (h *History) Start(p *sinkstate.HistoryPartition) (int64, error) {
 	s, err := h.findStart(p)
-	if errors.Is(err, sinkapi.ErrHistoryPending) && h.cache.isStalled() {
-		err = sinkapi.ErrHistoryStalled
+	if errors.Is(err, sinkstate.ErrHistoryPending) && h.cache.isStalled() {
+		err = sinkstate.ErrHistoryStalled
 	}
 	return s.offset, err
 }
 
-// KnownStart implements sinkapi.History.
+// KnownStart implements sinkstate.History.
 func (h *History) KnownStart(id record.PartitionID) (int64, bool) {
 	s, known := h.starts.get(id)
 	return s.offset, known
@@ -112,7 +113,7 @@ func (h *History) KnownStart(id record.PartitionID) (int64, bool) {
 // findStart returns where a partition's history begins. If it fails only because the oldest records
 // cannot be read, the result still contains their window, and the offset -1. Later windows can then
 // be served.
-func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
+func (h *History) findStart(p *sinkstate.HistoryPartition) (start, error) {
 	if p.LogStart == 0 || p.First > p.Last {
 		s := start{window: p.Last + 1, offset: p.LogStart}
 		h.starts.set(p.ID, start{offset: s.offset})
@@ -164,7 +165,7 @@ func (h *History) findStart(p *sinkapi.HistoryPartition) (start, error) {
 //
 // The offsets before a gap may have no record either, because the loader only estimates where the gap begins if the
 // lake's last checkpoint is missing. A checkpoint usually shows that they have one, so that no window is downloaded.
-func (h *History) passGaps(p *sinkapi.HistoryPartition, s start) (int64, error) {
+func (h *History) passGaps(p *sinkstate.HistoryPartition, s start) (int64, error) {
 	offset := p.Gaps.Skip(s.offset)
 	next := slices.IndexFunc(p.Gaps, func(gap record.Gap) bool { return gap.From > offset })
 	if next < 0 {
@@ -215,13 +216,13 @@ const (
 	smallTableBytes  = 1 << 20
 )
 
-// Seek implements sinkapi.History.
+// Seek implements sinkstate.History.
 //
 // A window contains the records of all partitions. If a small partition ran ahead of a large
 // partition, the windows between them would be evicted and downloaded again. So while a request
 // gets records from window 7, it may load window 8, but its other partitions wait before they load
 // window 9.
-func (h *History) Seek(reads []*sinkapi.HistoryRead) {
+func (h *History) Seek(reads []*sinkstate.HistoryRead) {
 	lowest := map[record.QueueID]uint64{} // of the windows that have records for the request
 	tables := make([]*table, len(reads))
 	for i, r := range reads {
@@ -236,7 +237,7 @@ func (h *History) Seek(reads []*sinkapi.HistoryRead) {
 		served := lowest[r.QueueID]
 		switch {
 		case errors.Is(r.Err, errNotCached):
-			r.Err = sinkapi.ErrHistoryPending
+			r.Err = sinkstate.ErrHistoryPending
 			if isAhead := served > 0 && r.Window > served+1 && r.Window <= served+maxLead; !isAhead {
 				_, _ = h.window(&r.HistoryPartition, r.Window, now) // the next Seek gets the result
 			}
@@ -248,7 +249,7 @@ func (h *History) Seek(reads []*sinkapi.HistoryRead) {
 
 // readAhead prefetches the windows that follow the window of a read, given the unpacked size of
 // that window. It reports whether it looked beyond the next window.
-func (h *History) readAhead(r *sinkapi.HistoryRead, size int64) (isFar bool) {
+func (h *History) readAhead(r *sinkstate.HistoryRead, size int64) (isFar bool) {
 	windows := int64(1)
 	at, _ := h.seeks.get(seekKey{partition: r.ID, offset: r.Offset})
 	if at.readsOn && size <= smallTableBytes {
@@ -269,7 +270,7 @@ func (h *History) readAhead(r *sinkapi.HistoryRead, size int64) (isFar bool) {
 
 // seekCached sets the results of a read, and returns the table that contains its records, if there
 // are any. With errNotCached, r.Window is the window that must be loaded.
-func (h *History) seekCached(r *sinkapi.HistoryRead) (*table, error) {
+func (h *History) seekCached(r *sinkstate.HistoryRead) (*table, error) {
 	r.Start = -1
 	s, err := h.findStart(&r.HistoryPartition)
 	if err != nil && s.window == 0 {
@@ -310,8 +311,8 @@ func (h *History) seekCached(r *sinkapi.HistoryRead) (*table, error) {
 	return t, nil
 }
 
-// Read implements sinkapi.History.
-func (h *History) Read(r *sinkapi.HistoryRead, visit func(record.Record, record.Micros) error) error {
+// Read implements sinkstate.History.
+func (h *History) Read(r *sinkstate.HistoryRead, visit func(record.Record, record.Micros) error) error {
 	v, err := h.window(&r.HistoryPartition, r.Window, ifCached)
 	if err != nil {
 		return nil // the next Seek loads the window again

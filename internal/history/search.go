@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"queen/broker/kafka/eventtime"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // A search by time must find the record that it found before retention ran, because programs also
@@ -52,19 +52,19 @@ type timeScan struct {
 	reached uint64
 }
 
-// SeekTime implements sinkapi.History.
-func (h *History) SeekTime(p *sinkapi.HistoryPartition, at record.Micros) (int64, record.Micros, bool, error) {
+// SeekTime implements sinkstate.History.
+func (h *History) SeekTime(p *sinkstate.HistoryPartition, at record.Micros) (int64, record.Micros, bool, error) {
 	offset, ts, found, err := h.search(p, timeKey{partition: p.ID, from: int64(at)})
 	return offset, record.Micros(ts), found, err
 }
 
-// SeekEventTime implements sinkapi.History.
-func (h *History) SeekEventTime(p *sinkapi.HistoryPartition, from int64) (offset, millis int64, found bool, _ error) {
+// SeekEventTime implements sinkstate.History.
+func (h *History) SeekEventTime(p *sinkstate.HistoryPartition, from int64) (offset, millis int64, found bool, _ error) {
 	return h.search(p, timeKey{partition: p.ID, isEventTime: true, from: from})
 }
 
 // search begins or continues a search. The time of the result is in the unit of k.from.
-func (h *History) search(p *sinkapi.HistoryPartition, k timeKey) (offset, recordTime int64, found bool, _ error) {
+func (h *History) search(p *sinkstate.HistoryPartition, k timeKey) (offset, recordTime int64, found bool, _ error) {
 	hasMaxima := k.isEventTime && p.HasRemovedTime
 	if (hasMaxima && p.RemovedTime < eventtime.Clamp(k.from)) || (!hasMaxima && k.storedAt() >= p.RemovedBefore) {
 		return 0, 0, false, nil
@@ -126,7 +126,7 @@ func (h *History) search(p *sinkapi.HistoryPartition, k timeKey) (offset, record
 }
 
 // passWindows advances a search to the next window that must be scanned.
-func (h *History) passWindows(p *sinkapi.HistoryPartition, k timeKey, at *timeScan) error {
+func (h *History) passWindows(p *sinkstate.HistoryPartition, k timeKey, at *timeScan) error {
 	for {
 		for at.low < at.limit {
 			if err := h.probe(p, k, at, h.middle(at.low, at.limit)); err != nil {
@@ -161,7 +161,7 @@ func (h *History) passWindows(p *sinkapi.HistoryPartition, k timeKey, at *timeSc
 }
 
 // probe narrows a bisection by the checkpoint of a window.
-func (h *History) probe(p *sinkapi.HistoryPartition, k timeKey, at *timeScan, window uint64) error {
+func (h *History) probe(p *sinkstate.HistoryPartition, k timeKey, at *timeScan, window uint64) error {
 	c, known, err := h.checkpoint(p, window)
 	switch {
 	case err != nil:

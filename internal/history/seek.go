@@ -5,8 +5,8 @@ import (
 	"errors"
 	"os"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // seekKey identifies a search for a partition's first record at or after an offset, starting at a
@@ -36,7 +36,7 @@ type progress struct {
 //
 // Checkpoints only let the search skip windows. So a missing checkpoint slows the search, but never
 // hides a record.
-func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progress, *table, error) {
+func (h *History) seek(p *sinkstate.HistoryPartition, k seekKey, when need) (progress, *table, error) {
 	at, known := h.seeks.get(k)
 	if !known {
 		at = progress{window: k.window, offset: k.offset}
@@ -71,7 +71,7 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 				return found, v.table, nil
 			}
 		}
-		if errors.Is(err, sinkapi.ErrHistoryPending) {
+		if errors.Is(err, sinkstate.ErrHistoryPending) {
 			return at, nil, err
 		}
 
@@ -93,7 +93,7 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 			at.window++
 		case errors.Is(err, errNotCached) && when == now:
 			_, _ = h.window(p, at.window, now)
-			return at, nil, sinkapi.ErrHistoryPending
+			return at, nil, sinkstate.ErrHistoryPending
 		case known || at.offset == 0 || !isOfOneObject(err):
 			return at, nil, err
 		default:
@@ -109,7 +109,7 @@ func (h *History) seek(p *sinkapi.HistoryPartition, k seekKey, when need) (progr
 // windowAfterDamage lets a search skip a window that cannot be read and has no checkpoint. It
 // returns the next window with a record of the partition, or 0 if the search needs an earlier
 // record than that.
-func (h *History) windowAfterDamage(p *sinkapi.HistoryPartition, at progress) (uint64, error) {
+func (h *History) windowAfterDamage(p *sinkstate.HistoryPartition, at progress) (uint64, error) {
 	for k := at.window + 1; k <= min(p.Last, at.window+uint64(h.opts.CheckpointEvery)); k++ {
 		v, err := h.window(p, k, now)
 		if isOfOneObject(err) {
@@ -145,7 +145,7 @@ func (h *History) middle(first, limit uint64) uint64 {
 }
 
 // bisect advances a search past the last checkpoint that is not beyond the wanted offset.
-func (h *History) bisect(p *sinkapi.HistoryPartition, at *progress) error {
+func (h *History) bisect(p *sinkstate.HistoryPartition, at *progress) error {
 	for at.window < at.limit {
 		k := h.middle(at.window, at.limit)
 		position, known, err := h.position(p, k)
@@ -163,7 +163,7 @@ func (h *History) bisect(p *sinkapi.HistoryPartition, at *progress) error {
 
 // windowAt returns the lowest window number >= first whose window ends after the given time, or
 // q.Last+1.
-func (h *History) windowAt(q sinkapi.HistoryQueue, first uint64, at record.Micros) (uint64, error) {
+func (h *History) windowAt(q sinkstate.HistoryQueue, first uint64, at record.Micros) (uint64, error) {
 	for limit := q.Last + 1; first < limit; {
 		k := first + (limit-first)/2
 		end, err := h.end(q, k)
@@ -181,14 +181,14 @@ func (h *History) windowAt(q sinkapi.HistoryQueue, first uint64, at record.Micro
 
 // findOffset returns a scanner at the first record of a partition at or after an offset. It skips
 // the records of an earlier partition with the same name.
-func findOffset(t *table, p *sinkapi.HistoryPartition, offset int64) *scanner {
+func findOffset(t *table, p *sinkstate.HistoryPartition, offset int64) *scanner {
 	return t.find(p.Name, func(r row) bool { return r.ts >= p.Created && r.offset >= offset })
 }
 
-// pendingIfEvicted converts the error of scanning an evicted table to sinkapi.ErrHistoryPending.
+// pendingIfEvicted converts the error of scanning an evicted table to sinkstate.ErrHistoryPending.
 func pendingIfEvicted(err error) error {
 	if errors.Is(err, os.ErrClosed) {
-		return sinkapi.ErrHistoryPending
+		return sinkstate.ErrHistoryPending
 	}
 	return err
 }

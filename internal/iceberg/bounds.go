@@ -6,7 +6,7 @@ import (
 	"math"
 	"unicode/utf8"
 
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // addStats records the counts of the file's columns, and the bounds of its typed columns. stats is
@@ -19,7 +19,7 @@ import (
 // window's manifest does not count those. In an object of a per-partition window, a typed column
 // gets a null count only if the window has no NULL or only NULLs. Bounds may be too wide, so such
 // an object gets the bounds of its whole window, as for ts.
-func (f *dataFile) addStats(columns []sinkapi.LakeColumn, stats []sinkapi.ColumnStats, records int64) {
+func (f *dataFile) addStats(columns []typed.LakeColumn, stats []typed.ColumnStats, records int64) {
 	for _, c := range fixedFields() {
 		f.ValueCounts = append(f.ValueCounts, columnStat[int64]{Column: int32(c.ID), Value: f.Records})
 		if c.Required {
@@ -42,15 +42,15 @@ func (f *dataFile) addStats(columns []sinkapi.LakeColumn, stats []sinkapi.Column
 }
 
 // typedBounds returns the bounds of a column in Iceberg's form. upper is nil if there are none.
-func typedBounds(t sinkapi.ColumnType, s sinkapi.ColumnStats) (lower, upper []byte) {
+func typedBounds(t typed.ColumnType, s typed.ColumnStats) (lower, upper []byte) {
 	switch {
 	case s.Min == nil:
 		return nil, nil
-	case t == sinkapi.String:
+	case t == typed.String:
 		return wholeCharacters(s.Min), upperText(s.Max)
-	case t == sinkapi.Boolean:
+	case t == typed.Boolean:
 		return s.Min[:1], s.Max[:1]
-	case t == sinkapi.Double:
+	case t == typed.Double:
 		// Iceberg orders -0 before 0, but in SQL they are equal. So the bounds must include both.
 		return replaceZero(s.Min, math.Copysign(0, -1)), replaceZero(s.Max, 0)
 	}
@@ -75,7 +75,7 @@ func wholeCharacters(text []byte) []byte {
 // upperText returns an upper bound for the string that begins with start, or nil if it finds none.
 // If the string may have been cut, the last character is incremented: "abc" becomes "abd".
 func upperText(start []byte) []byte {
-	if len(start) < sinkapi.StatsTextBytes && utf8.Valid(start) {
+	if len(start) < typed.StatsTextBytes && utf8.Valid(start) {
 		return start
 	}
 	for text := wholeCharacters(start); len(text) > 0; {

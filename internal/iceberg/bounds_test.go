@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 func doubleBound(f float64) []byte { return longBound(int64(math.Float64bits(f))) }
@@ -15,7 +15,7 @@ func doubleBound(f float64) []byte { return longBound(int64(math.Float64bits(f))
 // typedEntry publishes a window with a typed column and ten records in each object. It returns the
 // counts and bounds of that column in the entry of the last object.
 func typedEntry(
-	t *testing.T, kind sinkapi.ColumnType, objects int, stats ...sinkapi.ColumnStats,
+	t *testing.T, kind typed.ColumnType, objects int, stats ...typed.ColumnStats,
 ) (counts, bounds string) {
 	t.Helper()
 	f := newFixture(t)
@@ -42,7 +42,7 @@ func typedEntry(
 	for _, nulls := range file.NullCounts[4:] { // a count for the payload would show here too
 		counts += fmt.Sprint(nulls.Value, " of ", file.Records)
 	}
-	if i := len(file.Lower) - 1; file.Lower[i].Column == sinkapi.FirstColumnID {
+	if i := len(file.Lower) - 1; file.Lower[i].Column == typed.FirstColumnID {
 		bounds = string(file.Lower[i].Value) + ".." + string(file.Upper[i].Value)
 	}
 	return counts, bounds
@@ -55,25 +55,25 @@ func TestBoundsIncludeEveryValue(t *testing.T) {
 	x := func(n int) string { return strings.Repeat("x", n) }
 
 	for _, c := range []struct {
-		kind   sinkapi.ColumnType
+		kind   typed.ColumnType
 		values []string
 		want   string
 	}{
-		{sinkapi.Long, []string{long(1), long(-1), long(256)}, long(-1) + ".." + long(256)},
-		{sinkapi.Boolean, []string{long(1), long(0)}, "\x00..\x01"},
-		{sinkapi.Double, []string{double(-1), double(-2)}, double(-2) + ".." + double(-1)},
-		{sinkapi.Double, []string{double(0)}, minusZero + ".." + double(0)},
-		{sinkapi.Double, []string{minusZero}, minusZero + ".." + double(0)},
-		{sinkapi.String, []string{""}, ".."},
-		{sinkapi.String, []string{"é", "", "z"}, "..é"},
-		{sinkapi.String, []string{x(15)}, x(15) + ".." + x(15)},
-		{sinkapi.String, []string{x(99)}, x(16) + ".." + x(15) + "y"},
-		{sinkapi.String, []string{x(15) + "é"}, x(15) + ".." + x(14) + "y"},
-		{sinkapi.String, []string{x(15) + "\x7fx"}, x(15) + "\x7f.." + x(15) + "\u0080"},
-		{sinkapi.String, []string{x(13) + "\ud7ffx"}, x(13) + "\ud7ff.." + x(12) + "y"},
-		{sinkapi.String, []string{strings.Repeat("\U0010ffff", 5)}, ""},
+		{typed.Long, []string{long(1), long(-1), long(256)}, long(-1) + ".." + long(256)},
+		{typed.Boolean, []string{long(1), long(0)}, "\x00..\x01"},
+		{typed.Double, []string{double(-1), double(-2)}, double(-2) + ".." + double(-1)},
+		{typed.Double, []string{double(0)}, minusZero + ".." + double(0)},
+		{typed.Double, []string{minusZero}, minusZero + ".." + double(0)},
+		{typed.String, []string{""}, ".."},
+		{typed.String, []string{"é", "", "z"}, "..é"},
+		{typed.String, []string{x(15)}, x(15) + ".." + x(15)},
+		{typed.String, []string{x(99)}, x(16) + ".." + x(15) + "y"},
+		{typed.String, []string{x(15) + "é"}, x(15) + ".." + x(14) + "y"},
+		{typed.String, []string{x(15) + "\x7fx"}, x(15) + "\x7f.." + x(15) + "\u0080"},
+		{typed.String, []string{x(13) + "\ud7ffx"}, x(13) + "\ud7ff.." + x(12) + "y"},
+		{typed.String, []string{strings.Repeat("\U0010ffff", 5)}, ""},
 	} {
-		var stats sinkapi.ColumnStats
+		var stats typed.ColumnStats
 		for _, v := range c.values {
 			stats.Add(c.kind, []byte(v))
 		}
@@ -89,11 +89,11 @@ func TestCountsAreExactOrMissing(t *testing.T) {
 		nulls   int64
 		want    string
 	}{{1, 3, "3 of 10"}, {2, 0, "0 of 10"}, {2, 20, "10 of 10"}, {2, 10, ""}} {
-		if got, _ := typedEntry(t, sinkapi.Long, c.objects, sinkapi.ColumnStats{Nulls: c.nulls}); got != c.want {
+		if got, _ := typedEntry(t, typed.Long, c.objects, typed.ColumnStats{Nulls: c.nulls}); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}
-	if counts, bounds := typedEntry(t, sinkapi.Long, 1); counts+bounds != "" {
+	if counts, bounds := typedEntry(t, typed.Long, 1); counts+bounds != "" {
 		t.Errorf("a window without stats has %q and %q", counts, bounds)
 	}
 }

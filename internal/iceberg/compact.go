@@ -15,6 +15,7 @@ import (
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file compacts a table. A quiet queue writes hundreds of small objects a day, and a query
@@ -61,11 +62,11 @@ func (o Original) compare(other Original) int {
 // Merger writes compacted files.
 type Merger interface {
 	// Memory returns how many bytes Merge takes at most with these columns.
-	Memory(columns []sinkapi.LakeColumn) int64
+	Memory(columns []typed.LakeColumn) int64
 	// Merge writes the records of the objects to key, in order, with the given typed columns. It
 	// leaves out objects that cannot be merged, and may stop after any object. If that leaves fewer
 	// than two objects, Merge creates no file.
-	Merge(ctx context.Context, key string, objects []Original, columns []sinkapi.LakeColumn) (CompactedFile, error)
+	Merge(ctx context.Context, key string, objects []Original, columns []typed.LakeColumn) (CompactedFile, error)
 }
 
 // CompactedFile is the result of a merge.
@@ -75,15 +76,15 @@ type CompactedFile struct {
 	Bytes       int64
 	SHA256      string // hex
 	Compression string
-	Stats       []sinkapi.ColumnStats // one for each typed column
+	Stats       []typed.ColumnStats // one for each typed column
 }
 
 // compactedManifest is the JSON file beside a compacted file. Only an audit reads it.
 type compactedManifest struct {
-	SHA256      string               `json:"sha256"`
-	Compression string               `json:"compression"`
-	Columns     []sinkapi.LakeColumn `json:"columns,omitempty"`
-	Replaces    []replacedObject     `json:"replaces"` // in the order of the compacted file's records
+	SHA256      string             `json:"sha256"`
+	Compression string             `json:"compression"`
+	Columns     []typed.LakeColumn `json:"columns,omitempty"`
+	Replaces    []replacedObject   `json:"replaces"` // in the order of the compacted file's records
 }
 
 type replacedObject struct {

@@ -14,7 +14,7 @@ import (
 	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // fakeMerger writes compacted files that have other bytes at each attempt.
@@ -26,10 +26,10 @@ type fakeMerger struct {
 	batches [][]Original
 }
 
-func (*fakeMerger) Memory([]sinkapi.LakeColumn) int64 { return 0 }
+func (*fakeMerger) Memory([]typed.LakeColumn) int64 { return 0 }
 
 func (m *fakeMerger) Merge(
-	ctx context.Context, key string, objects []Original, _ []sinkapi.LakeColumn,
+	ctx context.Context, key string, objects []Original, _ []typed.LakeColumn,
 ) (CompactedFile, error) {
 	m.batches = append(m.batches, objects)
 	if m.during != nil {

@@ -26,7 +26,7 @@ import (
 	"iter"
 
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Lake is the part of a bucket's API that one table needs.
@@ -50,10 +50,10 @@ type Window struct {
 	Start, End   record.Micros
 	Format       string
 	Records      int64
-	MinTS, MaxTS record.Micros        // valid if there are records
-	Columns      []sinkapi.LakeColumn // the typed columns, sorted by id
+	MinTS, MaxTS record.Micros      // valid if there are records
+	Columns      []typed.LakeColumn // the typed columns, sorted by id
 	// Stats describes each of Columns in all objects together. It is nil if the manifest has no stats.
-	Stats []sinkapi.ColumnStats
+	Stats []typed.ColumnStats
 	// Objects yields the data objects in the order of the manifest. It may read from the bucket.
 	Objects iter.Seq2[Object, error]
 	// Memory is the size of this Window in memory, in bytes. It is at most MaxWindowMemory.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file has what the sink needs to keep a table current in AWS Glue.
@@ -13,8 +13,8 @@ import (
 // Column is a column of a table.
 type Column struct {
 	Name  string
-	Type  sinkapi.ColumnType
-	Hints string // the sentences of sinkapi.Hints about the column, or ""
+	Type  typed.ColumnType
+	Hints string // the sentences of hints.Hints about the column, or ""
 }
 
 // Columns returns the columns in the metadata file of a version.

@@ -17,6 +17,7 @@ import (
 	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const pointerKey = "s3:default:orders:committed"
@@ -36,7 +37,7 @@ type fixture struct {
 	clock   record.Micros // the end of window k
 	now     record.Micros // the log's time is at least clock, and advances whenever it is read
 	age     time.Duration
-	columns []sinkapi.LakeColumn // of the next window
+	columns []typed.LakeColumn // of the next window
 
 	// intercept, if set, is called in place of each request to the lake or the KV store.
 	intercept     func(request func()) error

@@ -14,12 +14,12 @@ import (
 	"time"
 
 	"queen/internal/sinkstate"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // addColumn gives the following windows another typed column.
-func (f *fixture) addColumn(name string, kind sinkapi.ColumnType, path ...string) {
-	f.columns = sinkapi.NextColumns(f.columns, []sinkapi.Column{{Name: name, Type: kind, Path: path}}, f.clock)
+func (f *fixture) addColumn(name string, kind typed.ColumnType, path ...string) {
+	f.columns = typed.NextColumns(f.columns, []typed.Column{{Name: name, Type: kind, Path: path}}, f.clock)
 }
 
 func (f *fixture) wantSnapshots(want ...int64) {
@@ -88,8 +88,8 @@ func TestSnapshotTimestampsAreDistinct(t *testing.T) {
 func TestMetadataFileStaysWithinItsLimits(t *testing.T) {
 	for _, schemaPerSnapshot := range []bool{false, true} {
 		f := newFixture(t)
-		for i := range sinkapi.MaxColumns {
-			f.addColumn(fmt.Sprint("c", i), sinkapi.Long, fmt.Sprint(i)+strings.Repeat(`"`, 125))
+		for i := range typed.MaxColumns {
+			f.addColumn(fmt.Sprint("c", i), typed.Long, fmt.Sprint(i)+strings.Repeat(`"`, 125))
 		}
 
 		w := versionWriter{table: f.table, history: history{schema: f.columns, schemas: map[int]json.RawMessage{}}}
@@ -181,7 +181,7 @@ func TestTableOfWriter1Continues(t *testing.T) {
 	f.publish()
 	id := f.history().uuid
 
-	f.addColumn("total", sinkapi.Long, "total")
+	f.addColumn("total", typed.Long, "total")
 	f.commit("parquet", time.Hour, 2) // absorbs the old manifest file
 	f.publish()
 	f.check(50)
@@ -201,9 +201,9 @@ func TestSchemaFollowsTheWindows(t *testing.T) {
 		}
 	}
 	f.addDays(1)
-	f.addColumn("total", sinkapi.Long, "total")
+	f.addColumn("total", typed.Long, "total")
 	f.addDays(1)
-	f.addColumn("total", sinkapi.Double, "order", "a.b") // replaces the first column
+	f.addColumn("total", typed.Double, "order", "a.b") // replaces the first column
 	f.addDays(1)
 	wantSchemas(0, 1, 2)
 

@@ -10,7 +10,7 @@ import (
 	"queen/internal/base/jsontext"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file parses metadata files. A tenant can put any file into its bucket, and decoding crafted
@@ -24,7 +24,7 @@ const (
 	maxPartBytes = 8 << 10
 	// maxSchemaBytes limits a schema, and the property queen.columns. Both escape the JSON of the
 	// paths once more, which can double its size.
-	maxSchemaBytes = 2 * sinkapi.MaxColumnBytes
+	maxSchemaBytes = 2 * typed.MaxColumnBytes
 )
 
 // history is what a version takes over from the metadata file of the previous version.
@@ -113,10 +113,10 @@ func (h *history) parseColumns(properties []byte) error {
 	if err := decodePart(parts[columnsProperty], maxSchemaBytes, &list); err != nil {
 		return err
 	}
-	err = decodeList([]byte(list), sinkapi.MaxColumns, maxPartBytes, func(c sinkapi.LakeColumn, _ []byte) {
+	err = decodeList([]byte(list), typed.MaxColumns, maxPartBytes, func(c typed.LakeColumn, _ []byte) {
 		h.schema = append(h.schema, c)
 	})
-	return errors.Join(err, sinkapi.CheckLakeColumns(h.schema))
+	return errors.Join(err, typed.CheckLakeColumns(h.schema))
 }
 
 func (h *history) parseSchemas(list []byte) error {

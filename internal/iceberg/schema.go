@@ -8,7 +8,9 @@ import (
 	"strings"
 
 	"queen/internal/base/jsontext"
+	"queen/internal/hints"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // The ids of the fixed columns whose minimum and maximum (bounds) are recorded in manifest files.
@@ -22,37 +24,37 @@ const (
 const partitionFields = `[{"name":"ts_day","transform":"day","source-id":4,"field-id":1000}]`
 
 // schema is a table's schema: the five columns of every record, and then these typed columns.
-type schema []sinkapi.LakeColumn
+type schema []typed.LakeColumn
 
 // lastColumn returns the highest column id.
 func (s schema) lastColumn() int {
 	if len(s) == 0 {
-		return sinkapi.FirstColumnID - 1
+		return typed.FirstColumnID - 1
 	}
 	return s[len(s)-1].ID
 }
 
 // id returns the schema's id, which is 0 without typed columns. Every change to a lake's columns
-// assigns a new column id (see sinkapi.NextColumns), so the highest column id identifies a schema.
-func (s schema) id() int { return s.lastColumn() - (sinkapi.FirstColumnID - 1) }
+// assigns a new column id (see typed.NextColumns), so the highest column id identifies a schema.
+func (s schema) id() int { return s.lastColumn() - (typed.FirstColumnID - 1) }
 
 type field struct {
-	ID       int                `json:"id"`
-	Name     string             `json:"name"`
-	Required bool               `json:"required"`
-	Type     sinkapi.ColumnType `json:"type"`
-	Doc      string             `json:"doc,omitempty"`
+	ID       int              `json:"id"`
+	Name     string           `json:"name"`
+	Required bool             `json:"required"`
+	Type     typed.ColumnType `json:"type"`
+	Doc      string           `json:"doc,omitempty"`
 
 	hints string // the end of Doc
 }
 
 func fixedFields() []field {
 	return []field{
-		{ID: partitionColumn, Name: "partition", Required: true, Type: sinkapi.String},
-		{ID: offsetColumn, Name: "offset", Required: true, Type: sinkapi.Long},
-		{ID: 3, Name: "transaction_id", Required: true, Type: sinkapi.String},
-		{ID: tsColumn, Name: "ts", Required: true, Type: sinkapi.Timestamp},
-		{ID: 5, Name: "payload", Type: sinkapi.String},
+		{ID: partitionColumn, Name: "partition", Required: true, Type: typed.String},
+		{ID: offsetColumn, Name: "offset", Required: true, Type: typed.Long},
+		{ID: 3, Name: "transaction_id", Required: true, Type: typed.String},
+		{ID: tsColumn, Name: "ts", Required: true, Type: typed.Timestamp},
+		{ID: 5, Name: "payload", Type: typed.String},
 	}
 }
 
@@ -68,7 +70,7 @@ var plainName = regexp.MustCompile(`^\w+$`)
 
 // describe returns the comment that query engines show for a typed column, such as
 // "payload.order.total; may be NULL for records before 2026-01-31T12:00:00.000000Z".
-func describe(c sinkapi.LakeColumn) string {
+func describe(c typed.LakeColumn) string {
 	text := []byte("payload")
 	for _, name := range c.Path {
 		text = append(text, '.')
@@ -88,7 +90,7 @@ func describe(c sinkapi.LakeColumn) string {
 // the two. So a schema has hints only if a build that writes hints has added its last column.
 func (s schema) fieldsWithHints() []field {
 	fields := s.fields()
-	if len(s) == 0 || s[len(s)-1].Rules() < sinkapi.HoldsJSON {
+	if len(s) == 0 || s[len(s)-1].Rules() < typed.HoldsJSON {
 		return fields
 	}
 
@@ -96,7 +98,7 @@ func (s schema) fieldsWithHints() []field {
 	add := func(text string, names []string) {
 		size := len(mustMarshal(text)) + len(`,"doc":`)
 		for _, name := range names {
-			i := slices.IndexFunc(fields, func(f field) bool { return sinkapi.IsSameName(f.Name, name) })
+			i := slices.IndexFunc(fields, func(f field) bool { return typed.IsSameName(f.Name, name) })
 			if i >= 0 && size <= room {
 				fields[i].hints = strings.TrimSpace(fields[i].hints + " " + text)
 				room -= size
@@ -104,11 +106,11 @@ func (s schema) fieldsWithHints() []field {
 		}
 	}
 
-	hints := sinkapi.Hints(s, sinkapi.StandardSQL())
-	for _, h := range hints {
+	all := hints.For(s, hints.StandardSQL())
+	for _, h := range all {
 		add(h.Text, h.Columns[:1])
 	}
-	for _, h := range hints {
+	for _, h := range all {
 		add(h.Text, h.Columns[1:])
 	}
 

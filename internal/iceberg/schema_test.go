@@ -6,16 +6,16 @@ import (
 	"strings"
 	"testing"
 
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // If the texts change, increment the constant writer.
 func TestDocsNameSplitAndHiddenFields(t *testing.T) {
 	f := newFixture(t)
-	f.addColumn("wei", sinkapi.Long, "wei")
-	f.addColumn("payload_ts", sinkapi.String, "ts")
+	f.addColumn("wei", typed.Long, "wei")
+	f.addColumn("payload_ts", typed.String, "ts")
 	f.addDays(1)
-	f.addColumn("wei_double", sinkapi.Double, "wei")
+	f.addColumn("wei_double", typed.Double, "wei")
 	f.addDays(1)
 
 	const hidden = "The field ts is hidden by another column with its name. Query payload_ts instead."
@@ -45,9 +45,9 @@ func TestDocsNameSplitAndHiddenFields(t *testing.T) {
 func TestHintsKeepASchemaReadable(t *testing.T) {
 	for _, padding := range []string{"", strings.Repeat(`"`, 30), strings.Repeat("'", 60)} {
 		f := newFixture(t)
-		for i := range sinkapi.MaxColumns / 2 {
-			f.addColumn(fmt.Sprint("long", i), sinkapi.Long, fmt.Sprint(i, padding))
-			f.addColumn(fmt.Sprint("text", i), sinkapi.String, fmt.Sprint(i, padding))
+		for i := range typed.MaxColumns / 2 {
+			f.addColumn(fmt.Sprint("long", i), typed.Long, fmt.Sprint(i, padding))
+			f.addColumn(fmt.Sprint("text", i), typed.String, fmt.Sprint(i, padding))
 		}
 		f.addDays(2) // the second version reads the first
 

@@ -12,7 +12,7 @@ import (
 
 	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/tabletest"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 var update = flag.Bool("update", false, "write the golden files again")
@@ -24,10 +24,10 @@ func TestVersionsMatchGoldenBytes(t *testing.T) {
 	f.commit("jsonl", 24*time.Hour, 1)
 	f.commit("parquet", 24*time.Hour, 1)
 	f.publish()
-	f.addColumn("total", sinkapi.Double, "order", "total")
+	f.addColumn("total", typed.Double, "order", "total")
 	f.columns[0].Version = 0 // as an earlier build has added it
 	f.commit("parquet", time.Hour, 2)
-	f.windows[f.k].Stats = []sinkapi.ColumnStats{{Min: doubleBound(0), Max: doubleBound(2.5)}}
+	f.windows[f.k].Stats = []typed.ColumnStats{{Min: doubleBound(0), Max: doubleBound(2.5)}}
 	f.publish()
 	f.drop("2026-01-03", false)
 	f.check(20)

@@ -9,7 +9,7 @@ import (
 
 	"queen/internal/base/human"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Manifest is the content of a window's manifest (docs/reference/formats.md 7.3).
@@ -58,15 +58,15 @@ type LostRange struct {
 
 // Column is a typed column of a window.
 type Column struct {
-	sinkapi.LakeColumn
+	typed.LakeColumn
 	// Mismatches counts the window's values that became NULL because they had another type.
 	Mismatches int64 `json:"mismatches,omitempty"`
 	// Stats is nil if no object has the column, and in the manifests of earlier builds.
-	Stats *sinkapi.ColumnStats `json:"stats,omitempty"`
+	Stats *typed.ColumnStats `json:"stats,omitempty"`
 }
 
 // LakeColumns returns the window's typed columns without their counts.
-func (m *Manifest) LakeColumns() (columns []sinkapi.LakeColumn) {
+func (m *Manifest) LakeColumns() (columns []typed.LakeColumn) {
 	for _, c := range m.Columns {
 		columns = append(columns, c.LakeColumn)
 	}
@@ -158,7 +158,7 @@ func (m *Manifest) Check(at Key) []string {
 		want(l.From >= 0 && l.From <= l.To, "lost range %d to %d of %q", l.From, l.To, l.Partition)
 	}
 
-	err = sinkapi.CheckLakeColumns(m.LakeColumns())
+	err = typed.CheckLakeColumns(m.LakeColumns())
 	want(err == nil, "%v", err)
 	for _, c := range m.Columns {
 		want(c.Since < m.End, "column %.70q has since %d, which is not before tEnd", c.Name, c.Since)

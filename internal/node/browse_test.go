@@ -14,11 +14,11 @@ import (
 	"queen/internal/lake/parquetfile"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // cellOf converts a value in the browser back to the cell of a Parquet file.
-func cellOf(t *testing.T, v protocol.ColumnValue, columnType sinkapi.ColumnType) parquetfile.Cell {
+func cellOf(t *testing.T, v protocol.ColumnValue, columnType typed.ColumnType) parquetfile.Cell {
 	t.Helper()
 	if v.Text == nil {
 		return parquetfile.Cell{}
@@ -28,19 +28,19 @@ func cellOf(t *testing.T, v protocol.ColumnValue, columnType sinkapi.ColumnType)
 	cell := parquetfile.Cell{Present: true}
 	var err error
 	switch columnType {
-	case sinkapi.String:
+	case typed.String:
 		cell.Text = []byte(text)
-	case sinkapi.Long:
+	case typed.Long:
 		var n int64
 		n, err = strconv.ParseInt(text, 10, 64)
 		cell.Bits = uint64(n)
-	case sinkapi.Double:
+	case typed.Double:
 		var f float64
 		f, err = strconv.ParseFloat(text, 64)
 		cell.Bits = math.Float64bits(f)
-	case sinkapi.Boolean:
+	case typed.Boolean:
 		cell.Bits = map[string]uint64{"true": 1}[text]
-	case sinkapi.Timestamp:
+	case typed.Timestamp:
 		var ts record.Micros
 		ts, err = record.ParseISO(text)
 		cell.Bits = uint64(ts)
@@ -119,7 +119,7 @@ func TestWideQueueHasASmallPageAndAWarningThatSurvivesARestart(t *testing.T) {
 	settings := f.sink("QUEEN_S3_AUTO_COLUMNS=true", "QUEEN_S3_QUEUES=orders")
 	f.restart(settings...)
 	var fields []string
-	for i := range sinkapi.MaxColumns + 1 {
+	for i := range typed.MaxColumns + 1 {
 		fields = append(fields, fmt.Sprintf(`"цена%d":"%0300d"`, i, i))
 	}
 	items := strings.Repeat(`,{"queue":"orders","payload":{`+strings.Join(fields, ",")+`}}`, 25)

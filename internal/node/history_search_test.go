@@ -18,6 +18,7 @@ import (
 	"queen/broker/state"
 	"queen/encode"
 	"queen/internal/lake"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
@@ -242,7 +243,7 @@ func TestSearchByTimeWithoutMaximaScansFromTheWindowOfThatTime(t *testing.T) {
 	f.expectColdSearch(latePartition, 0, f.times[latePartition][7], 1)
 
 	// An earlier build has also removed the records.
-	var p sinkapi.HistoryPartition
+	var p sinkstate.HistoryPartition
 	must(t, f.node.broker.State().Read(func(r *state.Reader) error {
 		config, _ := r.Queue(record.DefaultTenant, "orders")
 		partition, _ := r.Partition(config.ID, fmt.Sprint(latePartition))
@@ -255,7 +256,7 @@ func TestSearchByTimeWithoutMaximaScansFromTheWindowOfThatTime(t *testing.T) {
 	for _, from := range f.times[latePartition] {
 		waitUntil(t, "the search has a result", func() bool {
 			offset, millis, found, err := f.node.history.SeekEventTime(&p, from)
-			if errors.Is(err, sinkapi.ErrHistoryPending) {
+			if errors.Is(err, sinkstate.ErrHistoryPending) {
 				return false
 			}
 			got, want := fmt.Sprint(offset, " at ", millis), f.want(latePartition, 0, from)

@@ -42,7 +42,7 @@ import (
 	"queen/internal/health"
 	"queen/internal/history"
 	"queen/internal/roster"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 	"queen/upload/s3client"
 )
 
@@ -125,7 +125,7 @@ type Node struct {
 	quotas       *quota.Limiter
 
 	// These are nil unless the settings name a lake.
-	history         sinkapi.History
+	history         sinkstate.History
 	historyFailures func() []history.Failure
 	closeHistory    func()
 	roster          *roster.Keeper

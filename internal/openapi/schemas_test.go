@@ -40,11 +40,12 @@ var packageDirs = map[string]string{
 	"sinkapi":      "stages/sinkapi",
 	"sinkstate":    "internal/sinkstate",
 	"status":       "internal/sink/status",
+	"typed":        "stages/typed",
 }
 
 // Client generators name their types after the schemas, so a schema keeps its prefix when its type moves
 // to another package. publishedAs has the prefixes that differ from the name of the package.
-var publishedAs = map[string]string{"health": "console", "sinkstate": "sinkapi"}
+var publishedAs = map[string]string{"health": "console", "sinkstate": "sinkapi", "typed": "sinkapi"}
 
 // protocolPrefixes has the prefix of the types in each file of package protocol, unless it is "api".
 var protocolPrefixes = map[string]string{

@@ -6,7 +6,7 @@ import (
 	"queen/encode/infer"
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // columnScanner finds the automatic columns of a pipeline's windows. A window is scanned before it is encoded,
@@ -19,8 +19,8 @@ type columnScanner struct {
 
 // inferColumns implements commit.Options.InferColumns.
 func (s columnScanner) inferColumns(
-	ctx context.Context, w stages.Window, schema sinkapi.Schema,
-) (sinkapi.Schema, error) {
+	ctx context.Context, w stages.Window, schema typed.Schema,
+) (typed.Schema, error) {
 	encoders := s.out.shared.encoders
 	if err := acquire(ctx, encoders); err != nil {
 		return schema, err

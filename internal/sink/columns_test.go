@@ -15,6 +15,7 @@ import (
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload"
 )
 
@@ -72,19 +73,19 @@ func TestQueueOptionOverridesAutomaticColumns(t *testing.T) {
 // An entry that the KV store refuses would stop its queue for good.
 func TestLargestIntentAndPointerFitTheKVStore(t *testing.T) {
 	const now, k, most = record.Micros(9e15), 9_999_999_999, math.MaxInt64
-	schema := sinkapi.Schema{Columns: []sinkapi.LakeColumn{{ID: 1e6}}}
-	var notices []sinkapi.Notice
+	schema := typed.Schema{Columns: []typed.LakeColumn{{ID: 1e6}}}
+	var notices []typed.Notice
 	for i := range 1000 {
-		c := sinkapi.Column{
-			Name: fmt.Sprint("é", i), Type: sinkapi.Timestamp, Unit: "ms", From: sinkapi.FromEnvelope,
+		c := typed.Column{
+			Name: fmt.Sprint("é", i), Type: typed.Timestamp, Unit: "ms", From: typed.FromEnvelope,
 			Path: []string{fmt.Sprint(i), "\"\\<\u2028 long enough"},
 		}
-		if sinkapi.SizeOfColumns(schema.Columns[1:])+c.Size() <= sinkapi.MaxColumnBytes {
-			schema.Columns = append(schema.Columns, sinkapi.LakeColumn{ // the flags are longer than a version
+		if typed.SizeOfColumns(schema.Columns[1:])+c.Size() <= typed.MaxColumnBytes {
+			schema.Columns = append(schema.Columns, typed.LakeColumn{ // the flags are longer than a version
 				ID: 1e6 + 1 + i, Column: c, Since: now, LenientFlag: true, ConvertsFlag: true, Automatic: true,
 			})
 		}
-		notices = append(notices, sinkapi.Notice{Path: c.Path, Reason: sinkapi.NoticeLimit})
+		notices = append(notices, typed.Notice{Path: c.Path, Reason: typed.NoticeLimit})
 	}
 	schema = schema.WithNotices(notices, nil, now)
 
@@ -116,7 +117,7 @@ func TestLargestIntentAndPointerFitTheKVStore(t *testing.T) {
 
 	for _, value := range [][]byte{intent, pointer} {
 		err := kv.Validate([]kv.Op{{Kind: kv.Put, NS: "sink", Key: "entry", Value: value, Forever: true}})
-		if err != nil || len(value) < sinkapi.MaxColumnBytes+sinkapi.MaxNoticeBytes {
+		if err != nil || len(value) < typed.MaxColumnBytes+typed.MaxNoticeBytes {
 			t.Errorf("an entry has %d bytes: %v", len(value), err)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 	"queen/internal/testutil/pipenet"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload/s3client"
 )
 
@@ -182,9 +182,9 @@ func TestGlueFollowsTheTable(t *testing.T) {
 		w.waitFor(time.Minute, other, func() bool { return versionIn(glue.get(other)) == 1 })
 
 		glue.set(map[string]string{"metadata_location": metadataURL(1), "team": "data"})
-		column := sinkapi.Column{Name: "Total", Type: sinkapi.Double, Path: []string{"t"}}
+		column := typed.Column{Name: "Total", Type: typed.Double, Path: []string{"t"}}
 		w.broker.mu.Lock()
-		w.broker.queue("orders").info.Columns = []sinkapi.Column{column}
+		w.broker.queue("orders").info.Columns = []typed.Column{column}
 		w.broker.mu.Unlock()
 		l.publish()
 		l.waitForGlue(2)
@@ -219,9 +219,9 @@ func TestGlueCommentsHaveTheWholeSentencesThatFit(t *testing.T) {
 
 		name := strings.Repeat("n", 25)
 		w.broker.mu.Lock()
-		w.broker.queue("orders").info.Columns = []sinkapi.Column{
-			{Name: name, Type: sinkapi.Long, Path: []string{"n"}},
-			{Name: name + "2", Type: sinkapi.String, Path: []string{"n"}},
+		w.broker.queue("orders").info.Columns = []typed.Column{
+			{Name: name, Type: typed.Long, Path: []string{"n"}},
+			{Name: name + "2", Type: typed.String, Path: []string{"n"}},
 		}
 		w.broker.mu.Unlock()
 		l.publish()

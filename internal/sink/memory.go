@@ -18,6 +18,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload"
 )
 
@@ -258,7 +259,7 @@ func newReservation(out *queueOutput, cursor *cursor) *reservation {
 }
 
 // size is the commit.WindowSize of the sink. It stores its estimate, which includes the number of workers.
-func (r *reservation) size(w stages.Window, columns []sinkapi.LakeColumn, listings int64) int64 {
+func (r *reservation) size(w stages.Window, columns []typed.LakeColumn, listings int64) int64 {
 	format := r.cursor.format
 	layout := r.out.spec.Layout
 	if w.Reason == stages.Redo { // an earlier attempt cut the window, possibly with other settings
@@ -294,7 +295,7 @@ func (r *reservation) recordGrant() {
 // not move the end of a window either, so they may take the memory of all workers but one. A
 // window with typed columns also gives up to a third of its workers to let two windows overlap.
 func (r *reservation) estimate(
-	w stages.Window, format encode.Format, layout string, columns []sinkapi.LakeColumn, listings int64,
+	w stages.Window, format encode.Format, layout string, columns []typed.LakeColumn, listings int64,
 ) *windowMemory {
 	shared := r.out.shared
 	configured := r.out.cfg.FetchConcurrency

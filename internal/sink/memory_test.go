@@ -17,7 +17,7 @@ import (
 	"queen/internal/testutil/rounds"
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload"
 )
 
@@ -86,9 +86,9 @@ func TestParquetWorkersFitTheBudget(t *testing.T) {
 
 		out := s.queues.get("orders").out
 		window := stages.Window{K: 1, Appends: 1000, Weight: 128 << 20}
-		columns := make([]sinkapi.LakeColumn, c.columns)
+		columns := make([]typed.LakeColumn, c.columns)
 		for i := range columns {
-			columns[i].Column = sinkapi.Column{Type: sinkapi.String, Path: []string{fmt.Sprint("field", i)}}
+			columns[i].Column = typed.Column{Type: typed.String, Path: []string{fmt.Sprint("field", i)}}
 		}
 
 		m := newReservation(out, &cursor{}).estimate(window, out.format, "merged", columns, 1)

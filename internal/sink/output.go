@@ -20,6 +20,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload"
 	"queen/upload/s3client"
 	"queen/window"
@@ -310,7 +311,7 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation) commit.Opt
 		WindowLock:         commit.NewWindowLock(),
 		Output:             o.spec.WithFormat(cur.format),
 		MaxRequestDuration: sinkapi.RequestDeadline,
-		Columns:            func() []sinkapi.Column { return o.currentInfo(cur).Columns },
+		Columns:            func() []typed.Column { return o.currentInfo(cur).Columns },
 		Uploads:            o,
 		ResolveIntent:      o.adaptIntent,
 		Moved:              o.reportMoved,

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"queen/stages/record"
+	"queen/stages/typed"
 )
 
 // This file contains the only parsers of the sink's KV entries (docs/reference/formats.md section
@@ -36,8 +37,8 @@ type Pointer struct {
 	// Burst is used to compute the lag of an Iceberg table that is several windows behind.
 	Burst Burst
 	// Columns are the window's typed columns, which the next window continues (see NextColumns).
-	Columns []LakeColumn
-	Notices []Notice // as in Schema
+	Columns []typed.LakeColumn
+	Notices []typed.Notice // as in Schema
 	// WarnedAt is the LastWarning of Notices, for readers that do not parse Notices. Encode
 	// computes it.
 	WarnedAt record.Micros
@@ -52,20 +53,20 @@ type Burst struct {
 }
 
 type pointerJSON struct {
-	K             uint64          `json:"k"`
-	TEnd          json.RawMessage `json:"tEnd"`
-	Manifest      string          `json:"manifest"`
-	Records       int64           `json:"records"`
-	Bytes         int64           `json:"bytes"`
-	CommittedAtMs int64           `json:"committedAtMs"`
-	Series        Series          `json:"series,omitzero"`
-	Recent        RecentCommits   `json:"recent,omitempty"`
-	Paused        bool            `json:"paused,omitempty"`
-	MinTS         record.Micros   `json:"minTs,omitempty"`
-	Burst         Burst           `json:"burst,omitzero"`
-	WarnedAt      record.Micros   `json:"warnedAt,omitempty"`
-	Columns       []LakeColumn    `json:"columns,omitempty"` // see cutColumns
-	Notices       []Notice        `json:"leftOut,omitempty"`
+	K             uint64             `json:"k"`
+	TEnd          json.RawMessage    `json:"tEnd"`
+	Manifest      string             `json:"manifest"`
+	Records       int64              `json:"records"`
+	Bytes         int64              `json:"bytes"`
+	CommittedAtMs int64              `json:"committedAtMs"`
+	Series        Series             `json:"series,omitzero"`
+	Recent        RecentCommits      `json:"recent,omitempty"`
+	Paused        bool               `json:"paused,omitempty"`
+	MinTS         record.Micros      `json:"minTs,omitempty"`
+	Burst         Burst              `json:"burst,omitzero"`
+	WarnedAt      record.Micros      `json:"warnedAt,omitempty"`
+	Columns       []typed.LakeColumn `json:"columns,omitempty"` // see cutColumns
+	Notices       []typed.Notice     `json:"leftOut,omitempty"`
 }
 
 // Encode returns the JSON value of the entry.
@@ -86,7 +87,7 @@ func (p Pointer) Encode() ([]byte, error) {
 		Paused:        p.Paused,
 		MinTS:         p.MinTS,
 		Burst:         p.Burst,
-		WarnedAt:      Schema{Columns: p.Columns, Notices: p.Notices}.LastWarning(),
+		WarnedAt:      typed.Schema{Columns: p.Columns, Notices: p.Notices}.LastWarning(),
 		Columns:       p.Columns,
 		Notices:       p.Notices,
 	})
@@ -185,7 +186,7 @@ func ParseIntent(value []byte) (Intent, error) {
 			in.Unknown = fmt.Sprintf("the value of field %q", name)
 		}
 	}
-	if slices.ContainsFunc(in.Columns, func(c LakeColumn) bool { return c.Version > LatestRules }) {
+	if slices.ContainsFunc(in.Columns, func(c typed.LakeColumn) bool { return c.Version > typed.LatestRules }) {
 		in.Unknown = "the rules of a column"
 	}
 	return in, nil

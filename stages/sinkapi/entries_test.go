@@ -8,6 +8,7 @@ import (
 
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // The parsers accept valid entries and reject broken entries. Package commit and the broker both
@@ -129,7 +130,7 @@ func TestEntriesRoundTrip(t *testing.T) {
 
 func TestOnlyTheColumnsOfAnEntryAreSkipped(t *testing.T) {
 	const marker = `,"columns":[`
-	columns := []sinkapi.LakeColumn{{ID: 6, Column: sinkapi.Column{Name: "a", Path: []string{marker}}}}
+	columns := []typed.LakeColumn{{ID: 6, Column: typed.Column{Name: "a", Path: []string{marker}}}}
 	in := sinkapi.Intent{K: 9, End: 7, Prefix: marker, Key: "k", OmitEmpty: true, NotBefore: 8, Columns: columns}
 	text, _ := sinkapi.MarshalEntry(in)
 	in.Columns = nil

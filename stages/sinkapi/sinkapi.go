@@ -1,6 +1,6 @@
 // Package sinkapi is the contract between the broker and the stages: the interfaces that the broker
-// implements for them (Log, KV), the KV entries that both read (Intent, Pointer, Start), and typed
-// columns. The two never import each other, so each is tested without the other.
+// implements for them (Log, KV), and the KV entries that both read (Intent, Pointer, Start). The two
+// never import each other, so each is tested without the other.
 package sinkapi
 
 import (
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"queen/stages/record"
+	"queen/stages/typed"
 )
 
 // Intent is the entry that fixes window k before anything is uploaded. It stores the window's
@@ -44,8 +45,8 @@ type Intent struct {
 	NotBefore record.Micros `json:"notBefore,omitempty"`
 	// Columns are the window's typed columns (see NextColumns). In JSON, only Notices may
 	// follow them (see cutColumns).
-	Columns []LakeColumn `json:"columns,omitempty"`
-	Notices []Notice     `json:"leftOut,omitempty"` // as in Schema
+	Columns []typed.LakeColumn `json:"columns,omitempty"`
+	Notices []typed.Notice     `json:"leftOut,omitempty"` // as in Schema
 	// Unknown is empty unless the entry contains a field that this binary does not understand. It
 	// then describes that field, for error messages. The window is left to a node that knows the
 	// field.
@@ -76,7 +77,7 @@ type QueueInfo struct {
 	// is encrypted. Once set, Key never changes.
 	Key string
 	// Columns is the queue option `columns`. The caller must not modify the list.
-	Columns []Column
+	Columns []typed.Column
 }
 
 // Log is read-only access to one tenant's records in this node's applied state.

@@ -15,7 +15,7 @@ import (
 	"queen/encode/rows"
 	"queen/internal/testutil/rowstest"
 	stored "queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/test/harness"
 )
 
@@ -55,7 +55,7 @@ func TestPyArrowValidatesRecordBatchesAndFindsTheValuesOfParquet(t *testing.T) {
 		a.H.Weight += int32(stored.Weight(len(rec.TxID), 1, len(rec.Payload)))
 	}
 
-	columns, err := sinkapi.ParseColumns([]byte(`[{"name":"s","type":"string"},{"name":"l","type":"long"},
+	columns, err := typed.ParseColumns([]byte(`[{"name":"s","type":"string"},{"name":"l","type":"long"},
 		{"name":"d","type":"double"},{"name":"b","type":"boolean"},{"name":"t","type":"timestamptz"},
 		{"name":"unique","type":"string"},{"name":"absent","type":"string"}]`))
 	must(err)
@@ -63,7 +63,7 @@ func TestPyArrowValidatesRecordBatchesAndFindsTheValuesOfParquet(t *testing.T) {
 		Appends: []stored.Append{{Weight: a.H.Weight}},
 		List:    &stored.Listing{Partitions: []stored.Partition{{ID: 1, Name: "p"}}, Records: int64(a.H.Count)},
 		Read:    rowstest.Read([]rowstest.Append{a}),
-		Columns: sinkapi.NextColumns(nil, columns, 0),
+		Columns: typed.NextColumns(nil, columns, 0),
 	}
 
 	var stream, object bytes.Buffer

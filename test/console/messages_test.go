@@ -9,7 +9,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/test/harness"
 )
 
@@ -56,14 +56,14 @@ func TestEveryTypedColumnIsReadable(t *testing.T) {
 		{"paid", "boolean", "true"},
 	}
 
-	for _, count := range []int{7, sinkapi.MaxColumns} {
+	for _, count := range []int{7, typed.MaxColumns} {
 		queue := fmt.Sprint("orders-", count)
 		var names, columns, fields []string
 		for i := range count {
 			k := kinds[i%len(kinds)]
 			name := fmt.Sprint(k.name, i)
 			if i == 20 {
-				name += strings.Repeat("w", sinkapi.MaxPathBytes-len(name))
+				name += strings.Repeat("w", typed.MaxPathBytes-len(name))
 			}
 			names = append(names, name)
 			columns = append(columns, fmt.Sprintf(`{"name":%q,"type":%q}`, name, k.kind))
@@ -100,10 +100,10 @@ func TestQueuePageShowsNotices(t *testing.T) {
 	_, env := newLake(t, "orders")
 	b := harness.StartBroker(t, t.TempDir(), env.With("QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_AUTO_COLUMNS", "true"))
 	payload := `{"hour":5,"<img src=x>":20000000000000000001`
-	for i := range sinkapi.MaxColumns {
+	for i := range typed.MaxColumns {
 		payload += fmt.Sprintf(`,"цена%d":1`, i)
 	}
-	push(t, b, "orders", payload+`,"`+strings.Repeat("w", sinkapi.MaxPathBytes)+`":1}`)
+	push(t, b, "orders", payload+`,"`+strings.Repeat("w", typed.MaxPathBytes)+`":1}`)
 
 	p := openPage(t, b.URL+"/#/lake?queue=orders")
 	p.expect("#column-notices", `Query payload_hour .*<img src=x>"\] is rounded .* цена255 has no room`)

@@ -15,14 +15,14 @@ import (
 	"queen/internal/base/jsontext"
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file has the clients that add typed columns, and the checks that need to know what those
 // clients did. audit.Verify compares each cell and each count of mismatches with the payloads.
 
 var (
-	columnTypes = []sinkapi.ColumnType{sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp}
+	columnTypes = []typed.ColumnType{typed.String, typed.Long, typed.Double, typed.Boolean, typed.Timestamp}
 	columnPaths = [][]string{{"a"}, {"o", "b"}}
 
 	// fieldValues has values of every column type, and values that no column accepts.
@@ -70,7 +70,7 @@ func (sim *simulation) checkAutomaticColumns(queue string, w countedWindow) {
 	if !sim.hasAutomaticColumns() || w.Format != "parquet" {
 		return
 	}
-	if len(w.Columns) == sinkapi.MaxColumns {
+	if len(w.Columns) == typed.MaxColumns {
 		sim.count(columnsFull)
 		return
 	}
@@ -110,7 +110,7 @@ func (sim *simulation) checkAutomaticColumns(queue string, w countedWindow) {
 
 // addedColumn is a column that was acknowledged.
 type addedColumn struct {
-	sinkapi.Column
+	typed.Column
 	at record.Micros // every window with a later record must have the column
 }
 
@@ -129,11 +129,11 @@ func (h *history) runColumnClient(ctx context.Context) {
 // addColumn tries for a few seconds to add a column to a queue that is never deleted. It reports
 // whether the column was acknowledged.
 func (h *history) addColumn(g generator, queue string) (added bool) {
-	var unused []sinkapi.Column
+	var unused []typed.Column
 	h.update(queue, func(q *queueHistory) {
 		for _, path := range columnPaths {
 			for _, t := range columnTypes {
-				c := sinkapi.Column{Name: fmt.Sprint(strings.Join(path, "_"), "_", t), Type: t, Path: path}
+				c := typed.Column{Name: fmt.Sprint(strings.Join(path, "_"), "_", t), Type: t, Path: path}
 				if !slices.ContainsFunc(q.columns, c.Equal) {
 					unused = append(unused, c)
 				}
@@ -145,7 +145,7 @@ func (h *history) addColumn(g generator, queue string) (added bool) {
 	}
 
 	column := pick(g, unused...)
-	var columns []sinkapi.Column
+	var columns []typed.Column
 	h.update(queue, func(q *queueHistory) {
 		if slices.ContainsFunc(q.columns, column.Equal) {
 			return // another client was faster
@@ -168,14 +168,14 @@ func (h *history) addColumn(g generator, queue string) (added bool) {
 // setFirstColumn gives a queue that was created for the nth time the column "a", each time with
 // another type.
 func (h *history) setFirstColumn(queue string, n int) {
-	column := sinkapi.Column{Name: "a", Type: columnTypes[n%len(columnTypes)], Path: columnPaths[0]}
+	column := typed.Column{Name: "a", Type: columnTypes[n%len(columnTypes)], Path: columnPaths[0]}
 	h.update(queue, func(q *queueHistory) { q.columns = append(q.columns, column) })
-	h.sim.setColumns(queue, []sinkapi.Column{column})
+	h.sim.setColumns(queue, []typed.Column{column})
 }
 
 // setColumns tries for a few seconds to set a queue's option `columns`. If that succeeds, it
 // returns a time of the log at which the option was set.
-func (sim *simulation) setColumns(queue string, columns []sinkapi.Column) (at record.Micros, ok bool) {
+func (sim *simulation) setColumns(queue string, columns []typed.Column) (at record.Micros, ok bool) {
 	body, err := json.Marshal(map[string]any{"queue": queue, "options": map[string]any{"columns": columns}})
 	if err != nil {
 		panic(err)
@@ -205,8 +205,8 @@ func (sim *simulation) setColumns(queue string, columns []sinkapi.Column) (at re
 // clients have asked for.
 func (sim *simulation) checkColumns(queue string) {
 	q := sim.history.queues[queue]
-	byID := map[int]sinkapi.LakeColumn{}
-	typeOf := map[string]sinkapi.ColumnType{}
+	byID := map[int]typed.LakeColumn{}
+	typeOf := map[string]typed.ColumnType{}
 	rewinds := 0
 
 	for _, m := range sim.lakes.windowsOf(queue) {

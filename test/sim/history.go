@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // history records what was acknowledged to the clients. The final checks run after the clients have
@@ -34,8 +34,8 @@ type queueHistory struct {
 	ofConsumers   bool // consumetest checks the log of this queue, and only offsets are known here
 	dropped       bool // a drop of the table's first day was acknowledged
 
-	columns []sinkapi.Column // every typed column that was sent
-	added   []addedColumn    // set only if the queue is never deleted
+	columns []typed.Column // every typed column that was sent
+	added   []addedColumn  // set only if the queue is never deleted
 }
 
 type partitionHistory struct {

@@ -6,13 +6,14 @@ import (
 
 	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // intentLog has the intents that the sinks have stored. It lacks an intent if the outcome of its
 // write stayed unknown.
 type intentLog struct {
 	mu       sync.Mutex
-	windows  map[windowID][]sinkapi.LakeColumn // the columns of each window's first intent
+	windows  map[windowID][]typed.LakeColumn // the columns of each window's first intent
 	versions map[versionID]versionIntent
 }
 
@@ -105,7 +106,7 @@ func (l *intentLog) observeTable(sim *simulation, proc *process, value []byte) e
 	return err
 }
 
-func (l *intentLog) columnsOf(queue string, k uint64) (columns []sinkapi.LakeColumn, known bool) {
+func (l *intentLog) columnsOf(queue string, k uint64) (columns []typed.LakeColumn, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	columns, known = l.windows[windowID{queue: queue, k: k}]

@@ -10,7 +10,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink"
 	"queen/internal/testutil/fakes3"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const nodes = 3
@@ -45,7 +45,7 @@ func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 	sim := &simulation{world: newWorld(t, seed),
 		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
 		states: stateChecker{digests: map[uint64]stateDigest{}}}
-	sim.intents = intentLog{windows: map[windowID][]sinkapi.LakeColumn{}, versions: map[versionID]versionIntent{}}
+	sim.intents = intentLog{windows: map[windowID][]typed.LakeColumn{}, versions: map[versionID]versionIntent{}}
 	sim.objects.listed = map[windowEnd]bool{}
 	sim.ambushes = ambushes{sim: sim, interrupted: map[string]time.Time{}}
 	sim.completeness = completenessChecker{sim: sim, promises: map[string]promise{}}

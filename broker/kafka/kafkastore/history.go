@@ -7,8 +7,8 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/consume"
 	"queen/broker/state/kv"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // An offset alone cannot show that a group is stuck or has missed records. Many clients commit the
@@ -103,7 +103,7 @@ func (r Reader) Encode(p Position, commit Commit, now record.Micros) (value []by
 type place struct {
 	state.Partition
 	// lake is set if the offset is below the log's start, and the queue has a history in the lake.
-	lake *sinkapi.HistoryPartition
+	lake *sinkstate.HistoryPartition
 	// unknown means that the queue has sinkHistoryDays, but that the sink's entries cannot be read.
 	unknown bool
 }

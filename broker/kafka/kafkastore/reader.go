@@ -9,8 +9,8 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/consume"
 	"queen/broker/state/kv"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // pageSize is how many offsets or subscriptions are read in one turn.
@@ -24,7 +24,7 @@ type Reader struct {
 	// Turns is the tenant whose turns are used. That is usually Tenant.
 	Turns record.TenantID
 	// History says where the history of a queue with sinkHistoryDays starts. It may be nil.
-	History sinkapi.History
+	History sinkstate.History
 }
 
 // Scan passes the offsets whose keys have a prefix to visit, until visit returns an error. A page

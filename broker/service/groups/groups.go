@@ -13,8 +13,8 @@ import (
 	"queen/broker/kafka/kafkastore"
 	"queen/broker/state"
 	"queen/broker/state/consume"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // ID identifies a group among the groups of a queue. A Kafka group and a Queen group with the same
@@ -42,7 +42,7 @@ type Reader struct {
 	State *state.State
 	Turns record.TenantID // the tenant whose turns are used
 	// History is for the lag of Kafka groups (kafkastore.Reader). It may be nil.
-	History sinkapi.History
+	History sinkstate.History
 }
 
 // Offsets returns a reader of the offsets of a tenant's Kafka groups.

@@ -26,12 +26,14 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/console"
+	"queen/internal/hints"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
 	"queen/internal/lake/sql"
 	"queen/internal/sink"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload/s3client"
 )
 
@@ -521,7 +523,7 @@ func (l *openLake) takeColumnsFrom(ctx context.Context, cmd *cobra.Command, brok
 
 	resolveTenant := sync.OnceValues(func() (string, error) { return c.ResolveTenant(ctx) })
 	failed := false
-	l.sql.QueueColumns = func(tenant, queue string) (list []sinkapi.Column) {
+	l.sql.QueueColumns = func(tenant, queue string) (list []typed.Column) {
 		if failed {
 			return nil
 		}
@@ -538,7 +540,7 @@ func (l *openLake) takeColumnsFrom(ctx context.Context, cmd *cobra.Command, brok
 	}
 
 	notices := noticesFrom(ctx, cmd, c)
-	l.sql.QueueNotices = func(tenant, queue string) []sinkapi.Hint {
+	l.sql.QueueNotices = func(tenant, queue string) []hints.Hint {
 		served, _ := resolveTenant() // QueueColumns reports the error
 		if failed || tenant != served {
 			return nil
@@ -656,9 +658,9 @@ func (l *openLake) checkEmpty(ctx context.Context, summary lake.Summary, when st
 
 // noticesFrom returns a function that reads the notices of a queue. After a failed request, it prints a
 // warning and sends no further request.
-func noticesFrom(ctx context.Context, cmd *cobra.Command, c *adminclient.Client) func(queue string) []sinkapi.Hint {
+func noticesFrom(ctx context.Context, cmd *cobra.Command, c *adminclient.Client) func(queue string) []hints.Hint {
 	failed := false
-	return func(queue string) (hints []sinkapi.Hint) {
+	return func(queue string) (notices []hints.Hint) {
 		if failed {
 			return nil
 		}
@@ -670,8 +672,8 @@ func noticesFrom(ctx context.Context, cmd *cobra.Command, c *adminclient.Client)
 			cli.Warnf(cmd, "the comments may lack the broker's notices about columns: %v", err)
 		}
 		for _, n := range detail.Notices {
-			hints = append(hints, sinkapi.Hint{Path: n.Path, Reason: n.Reason, Text: n.Detail + " " + n.Advice})
+			notices = append(notices, hints.Hint{Path: n.Path, Reason: n.Reason, Text: n.Detail + " " + n.Advice})
 		}
-		return hints
+		return notices
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const suggestColumnsHelp = `Propose typed columns from up to 2,000 recent records of a queue, by the rules of
@@ -115,7 +116,7 @@ func suggestColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Clie
 	explainSuggestion(cmd.ErrOrStderr(), trials, len(payloads))
 	printNotices(cmd.ErrOrStderr(), notices)
 
-	proposed := []sinkapi.Column{}
+	proposed := []typed.Column{}
 	var lines []string // one per column, so that a column is easy to delete
 	for _, p := range trials {
 		line, _ := sinkapi.MarshalEntry(p.Column) // encoding strings cannot fail
@@ -148,7 +149,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 		return err
 	}
 
-	result, err := storeColumns(ctx, c, args[0], wanted, func(added []sinkapi.Column, queueExists bool) (err error) {
+	result, err := storeColumns(ctx, c, args[0], wanted, func(added []typed.Column, queueExists bool) (err error) {
 		var payloads [][]byte
 		change := fmt.Sprintf("add %s that cannot be removed to queue %q",
 			human.Count(len(added), "column"), args[0])
@@ -193,13 +194,13 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 
 // warnOfReplacedColumns names the automatic columns that leave the lake if columns are added to a queue.
 func warnOfReplacedColumns(
-	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string, added []sinkapi.Column,
+	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string, added []typed.Column,
 ) error {
 	detail, err := readQueueDetail(ctx, c, queue)
 	before, declared := existingColumns(detail)
-	after := sinkapi.NextColumns(before, slices.Concat(declared, added), 0)
+	after := typed.NextColumns(before, slices.Concat(declared, added), 0)
 	for _, old := range before {
-		stays := slices.ContainsFunc(after, func(c sinkapi.LakeColumn) bool { return c.Equal(old.Column) })
+		stays := slices.ContainsFunc(after, func(c typed.LakeColumn) bool { return c.Equal(old.Column) })
 		if old.Automatic && !stays {
 			cli.Warnf(cmd, "the automatic column %s (%s) will be removed from the table. Your column is NULL for the "+
 				`earlier records, except in a view. Run "queen lake ddl" again, or the old view shows NULL`,
@@ -210,7 +211,7 @@ func warnOfReplacedColumns(
 }
 
 // explainTrial says what new columns would hold for a sample of payloads.
-func explainTrial(cmd *cobra.Command, payloads [][]byte, added []sinkapi.Column) {
+func explainTrial(cmd *cobra.Command, payloads [][]byte, added []typed.Column) {
 	trials := tryColumns(payloads, added)
 	if len(payloads) == 0 {
 		cli.Warnf(cmd, "the queue has no records, so the paths and types cannot be checked")
@@ -232,7 +233,7 @@ func explainTrial(cmd *cobra.Command, payloads [][]byte, added []sinkapi.Column)
 }
 
 // wantedColumns returns the columns that the arguments or --file name.
-func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, err error) {
+func wantedColumns(cmd *cobra.Command, args []string) (wanted []typed.Column, err error) {
 	path := cmd.Flag("file").Value.String()
 	if (path == "") == (len(args) == 0) {
 		return nil, cli.Usagef("name the columns either as NAME:TYPE[:PATH] or with --file")
@@ -252,9 +253,9 @@ func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, 
 	}
 
 	for i, c := range wanted {
-		wanted[i].From = cmp.Or(c.From, sinkapi.Root(cmd.Flag("from").Value.String()))
+		wanted[i].From = cmp.Or(c.From, typed.Root(cmd.Flag("from").Value.String()))
 	}
-	if err := sinkapi.CheckColumns(wanted); err != nil {
+	if err := typed.CheckColumns(wanted); err != nil {
 		return nil, cli.Usagef("%w", err)
 	}
 	return wanted, nil

@@ -15,16 +15,17 @@ import (
 	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/console"
+	"queen/internal/hints"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const noArrays = "a path names fields of objects, and cannot select an element of an array: " +
 	"add a string column for the array, and use your engine's JSON functions"
 
 // parseColumn parses an argument of the form NAME:TYPE or NAME:TYPE:PATH. TYPE and PATH are as
-// console.FormatType and sinkapi.FormatPath return them.
-func parseColumn(arg string) (sinkapi.Column, error) {
+// console.FormatType and hints.FormatPath return them.
+func parseColumn(arg string) (typed.Column, error) {
 	name, rest, hasType := strings.Cut(arg, ":")
 	columnType, path, hasPath := strings.Cut(rest, ":")
 	if !hasPath {
@@ -32,8 +33,8 @@ func parseColumn(arg string) (sinkapi.Column, error) {
 	}
 	columnType, unit, hasUnit := strings.Cut(columnType, "/")
 
-	c := sinkapi.Column{
-		Name: name, Type: sinkapi.ColumnType(columnType), Unit: sinkapi.TimeUnit(unit), Path: strings.Split(path, "."),
+	c := typed.Column{
+		Name: name, Type: typed.ColumnType(columnType), Unit: typed.TimeUnit(unit), Path: strings.Split(path, "."),
 	}
 	if !hasType {
 		return c, errors.New("use NAME:TYPE or NAME:TYPE:PATH, as in total:double:order.total")
@@ -57,35 +58,35 @@ func parseColumn(arg string) (sinkapi.Column, error) {
 }
 
 // formatSource returns the path of a column with its root, if it has one: key (from envelope).
-func formatSource(c sinkapi.Column) string {
+func formatSource(c typed.Column) string {
 	if c.From == "" {
-		return sinkapi.FormatPath(c.Path)
+		return hints.FormatPath(c.Path)
 	}
-	return fmt.Sprintf("%s (from %s)", sinkapi.FormatPath(c.Path), c.From)
+	return fmt.Sprintf("%s (from %s)", hints.FormatPath(c.Path), c.From)
 }
 
 // addResult is what storeColumns has done.
 type addResult struct {
-	Queue        string           `json:"queue"`
-	QueueCreated bool             `json:"queueCreated"`
-	Added        []sinkapi.Column `json:"added"`
-	Columns      []sinkapi.Column `json:"columns"` // all columns of the queue
-	Warnings     []protocol.Text  `json:"warnings,omitempty"`
+	Queue        string          `json:"queue"`
+	QueueCreated bool            `json:"queueCreated"`
+	Added        []typed.Column  `json:"added"`
+	Columns      []typed.Column  `json:"columns"` // all columns of the queue
+	Warnings     []protocol.Text `json:"warnings,omitempty"`
 }
 
 // addAttempts is enough for any number of concurrent clients. An attempt is repeated only if
 // another client has added a column, which can happen 256 times.
-const addAttempts = sinkapi.MaxColumns + 1
+const addAttempts = typed.MaxColumns + 1
 
 // storeColumns adds the columns that a queue lacks. If there are any, it creates the queue if
 // necessary. Before the change, it calls approve once with the new columns, and stops if that
 // fails.
 func storeColumns(
-	ctx context.Context, broker *adminclient.Client, queue string, wanted []sinkapi.Column,
-	approve func(added []sinkapi.Column, queueExists bool) error,
+	ctx context.Context, broker *adminclient.Client, queue string, wanted []typed.Column,
+	approve func(added []typed.Column, queueExists bool) error,
 ) (addResult, error) {
 	var rejection error
-	var previous []sinkapi.Column
+	var previous []typed.Column
 	for range addAttempts {
 		existing, exists, err := cli.QueueColumns(ctx, broker, queue)
 		if err != nil {
@@ -124,15 +125,15 @@ func storeColumns(
 }
 
 // mergeColumns returns the existing columns, followed by the wanted columns that are new.
-func mergeColumns(existing, wanted []sinkapi.Column) ([]sinkapi.Column, error) {
-	all := append([]sinkapi.Column{}, existing...)
+func mergeColumns(existing, wanted []typed.Column) ([]typed.Column, error) {
+	all := append([]typed.Column{}, existing...)
 	for _, c := range wanted {
 		if slices.ContainsFunc(all, c.Equal) {
 			continue
 		}
 
 		for _, old := range existing {
-			if sinkapi.IsSameName(old.Name, c.Name) {
+			if typed.IsSameName(old.Name, c.Name) {
 				return nil, fmt.Errorf("the queue has the column %s:%s:%s, and a column cannot be changed: "+
 					"choose another name for the new column", old.Name, console.FormatType(old.Type, old.Unit),
 					formatSource(old))
@@ -144,21 +145,21 @@ func mergeColumns(existing, wanted []sinkapi.Column) ([]sinkapi.Column, error) {
 		}
 		all = append(all, c)
 	}
-	return all, sinkapi.CheckColumns(all)
+	return all, typed.CheckColumns(all)
 }
 
 // columnTrial is what a column would hold for a sample of payloads.
 type columnTrial struct {
-	sinkapi.Column
+	typed.Column
 	Filled, Mismatches int
 	Warnings           []string // empty if the column seems right
 }
 
 // tryColumns extracts columns from payloads, as the sink would. The columns must be valid.
-func tryColumns(payloads [][]byte, columns []sinkapi.Column) []columnTrial {
+func tryColumns(payloads [][]byte, columns []typed.Column) []columnTrial {
 	fromValue := slices.Clone(columns)
 	for i := range fromValue {
-		fromValue[i].From = sinkapi.FromValue
+		fromValue[i].From = typed.FromValue
 	}
 	inValue := count(payloads, fromValue)
 
@@ -189,12 +190,12 @@ func tryColumns(payloads [][]byte, columns []sinkapi.Column) []columnTrial {
 	return trials
 }
 
-func count(payloads [][]byte, columns []sinkapi.Column) []columnTrial {
-	lake := make([]sinkapi.LakeColumn, len(columns))
+func count(payloads [][]byte, columns []typed.Column) []columnTrial {
+	lake := make([]typed.LakeColumn, len(columns))
 	trials := make([]columnTrial, len(columns))
 	for i, c := range columns {
 		trials[i].Column = c
-		lake[i] = sinkapi.NewLakeColumn(sinkapi.FirstColumnID+i, c, 0)
+		lake[i] = typed.NewLakeColumn(typed.FirstColumnID+i, c, 0)
 	}
 
 	extractor := extract.New(lake)

@@ -15,10 +15,10 @@ import (
 	"queen/internal/adminclient"
 	"queen/internal/brokerhttp"
 	"queen/internal/console"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
-func mustParse(t *testing.T, args ...string) (columns []sinkapi.Column) {
+func mustParse(t *testing.T, args ...string) (columns []typed.Column) {
 	t.Helper()
 	for _, arg := range args {
 		c, err := parseColumn(arg)
@@ -33,7 +33,7 @@ func mustParse(t *testing.T, args ...string) (columns []sinkapi.Column) {
 const envelope = `{"kafka":1,"timestamp":1,"key":"k","value":%s}`
 
 func TestSuggestKnowsWhatAnExistingColumnReads(t *testing.T) {
-	for rules, want := range map[sinkapi.Rules]string{sinkapi.Converts: "kafka_timestamp", 0: "total_double"} {
+	for rules, want := range map[typed.Rules]string{typed.Converts: "kafka_timestamp", 0: "total_double"} {
 		total := console.Column{Column: mustParse(t, "total:double")[0], ID: 6, Rules: rules}
 		payloads := [][]byte{fmt.Appendf(nil, envelope, `{"total":1}`)}
 		proposed, _ := inferColumns(payloads, console.QueueDetail{Columns: []console.Column{total}})
@@ -44,8 +44,8 @@ func TestSuggestKnowsWhatAnExistingColumnReads(t *testing.T) {
 }
 
 func TestAdvisedCommandHoldsTheValueAndSettlesItsNotice(t *testing.T) {
-	var full []sinkapi.Column
-	for i := range sinkapi.MaxColumns {
+	var full []typed.Column
+	for i := range typed.MaxColumns {
 		full = append(full, mustParse(t, fmt.Sprintf("c%d:long", i))...)
 	}
 	command := regexp.MustCompile("`queen queue columns add q (?:'([^'`\u202e]+)'|([\\pL\\w:./]+))(?: --from (\\w+))?`")
@@ -54,23 +54,23 @@ func TestAdvisedCommandHoldsTheValueAndSettlesItsNotice(t *testing.T) {
 		`N`, `{"цена":N}`, `{"ts":N}`, `{"text":N}`, `{"value":{"a":N}}`, `{"a.b":{"":N}}`, "{\"'`$(x)[\u202e\":N}",
 	} {
 		payloads := [][]byte{fmt.Appendf(nil, envelope, strings.ReplaceAll(value, "N", "20000000000000000001"))}
-		for _, existing := range [][]sinkapi.Column{nil, full} { // the value is rounded, or has no room
-			schema := infer.FromSample(sinkapi.Schema{}.WithAutomatic(existing, 0), payloads)
+		for _, existing := range [][]typed.Column{nil, full} { // the value is rounded, or has no room
+			schema := infer.FromSample(typed.Schema{}.WithAutomatic(existing, 0), payloads)
 			for i, n := range console.DescribeNotices("q", schema, nil) {
 				match := command.FindStringSubmatch(n.Advice)
-				if n.Reason == sinkapi.NoticeHidden {
+				if n.Reason == typed.NoticeHidden {
 					continue
 				} else if match == nil {
 					t.Fatalf("%s: %+v", value, n)
 				}
 
 				added := mustParse(t, match[1]+match[2])
-				added[0].From = sinkapi.Root(match[3])
-				next := sinkapi.Schema{Columns: sinkapi.NextColumns(schema.Columns, added, 0)}
+				added[0].From = typed.Root(match[3])
+				next := typed.Schema{Columns: typed.NextColumns(schema.Columns, added, 0)}
 				trial := tryColumns(payloads, added)[0]
-				isRounded := n.Reason == sinkapi.NoticeRounded
+				isRounded := n.Reason == typed.NoticeRounded
 				if trial.Filled != 1 || trial.Warnings != nil || !next.IsSettled(schema.Notices[i]) ||
-					(added[0].Type == sinkapi.String) != (isRounded || added[0].Name == "kafka_key") {
+					(added[0].Type == typed.String) != (isRounded || added[0].Name == "kafka_key") {
 					t.Errorf("%s: %+v gives %+v", value, n, trial)
 				}
 			}
@@ -80,11 +80,11 @@ func TestAdvisedCommandHoldsTheValueAndSettlesItsNotice(t *testing.T) {
 
 // Another client adds a column between the read and the write of the first attempt.
 func TestAddKeepsAConcurrentColumn(t *testing.T) {
-	var stored []sinkapi.Column
+	var stored []typed.Column
 	concurrent := mustParse(t, "theirs:long")
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var body struct {
-			Options struct{ Columns []sinkapi.Column }
+			Options struct{ Columns []typed.Column }
 		}
 		_ = json.NewDecoder(r.Body).Decode(&body) // a GET has no body
 
@@ -109,7 +109,7 @@ func TestAddKeepsAConcurrentColumn(t *testing.T) {
 
 	approvals := 0
 	ours := mustParse(t, "ours:long")
-	result, err := storeColumns(t.Context(), broker, "q", ours, func([]sinkapi.Column, bool) error {
+	result, err := storeColumns(t.Context(), broker, "q", ours, func([]typed.Column, bool) error {
 		approvals++
 		return nil
 	})

@@ -11,7 +11,7 @@ import (
 	"queen/encode/infer"
 	"queen/internal/adminclient"
 	"queen/internal/console"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // The limits of a sample.
@@ -77,9 +77,9 @@ func samplePayloads(ctx context.Context, broker *adminclient.Client, queue strin
 // The notices are those that apply once all these columns are added.
 func inferColumns(payloads [][]byte, queue console.QueueDetail) ([]columnTrial, []console.Notice) {
 	existing, declared := existingColumns(queue)
-	schema := infer.FromSample(sinkapi.Schema{Columns: existing}, payloads)
+	schema := infer.FromSample(typed.Schema{Columns: existing}, payloads)
 
-	var added []sinkapi.Column
+	var added []typed.Column
 	for _, c := range schema.Columns[len(existing):] {
 		added = append(added, c.Column)
 	}
@@ -89,18 +89,18 @@ func inferColumns(payloads [][]byte, queue console.QueueDetail) ([]columnTrial, 
 
 // existingColumns returns the columns with which the next window of a queue begins, and the queue
 // option `columns`.
-func existingColumns(queue console.QueueDetail) (next []sinkapi.LakeColumn, declared []sinkapi.Column) {
-	var written []sinkapi.LakeColumn
+func existingColumns(queue console.QueueDetail) (next []typed.LakeColumn, declared []typed.Column) {
+	var written []typed.LakeColumn
 	for _, c := range queue.Columns {
 		if c.ID != 0 {
 			written = append(written,
-				sinkapi.LakeColumn{ID: c.ID, Column: c.Column, Version: c.Rules, Automatic: c.Automatic})
+				typed.LakeColumn{ID: c.ID, Column: c.Column, Version: c.Rules, Automatic: c.Automatic})
 		}
 		if !c.Automatic && c.State != console.ColumnKept {
 			declared = append(declared, c.Column)
 		}
 	}
 
-	slices.SortFunc(written, func(a, b sinkapi.LakeColumn) int { return a.ID - b.ID })
-	return sinkapi.NextColumns(written, declared, 0), declared
+	slices.SortFunc(written, func(a, b typed.LakeColumn) int { return a.ID - b.ID })
+	return typed.NextColumns(written, declared, 0), declared
 }

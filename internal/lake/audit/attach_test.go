@@ -11,7 +11,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/internal/lake/sql"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 func TestTablesWithTheSameNameAreAnError(t *testing.T) {
@@ -92,7 +92,7 @@ func TestClickHouseIgnoresStatisticsOnlyAfterAColumnWasReplaced(t *testing.T) {
 		l := newTableLake(t)
 		l.commit()
 		m := &l.windows[0]
-		m.Columns = []lake.Column{{LakeColumn: sinkapi.LakeColumn{ID: id, Column: totalColumn, Since: m.Start}}}
+		m.Columns = []lake.Column{{LakeColumn: typed.LakeColumn{ID: id, Column: totalColumn, Since: m.Start}}}
 		if _, err := l.publisher.Step(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -106,7 +106,7 @@ func TestClickHouseIgnoresStatisticsOnlyAfterAColumnWasReplaced(t *testing.T) {
 }
 
 func TestAttachComputesColumnsThatTheTableLacks(t *testing.T) {
-	o := sql.Options{Options: allQueues, QueueColumns: func(id, queue string) []sinkapi.Column {
+	o := sql.Options{Options: allQueues, QueueColumns: func(id, queue string) []typed.Column {
 		if id != tenant || queue != "orders" {
 			t.Errorf("asked for queue %q of tenant %q", queue, id)
 		}

@@ -10,26 +10,26 @@ import (
 
 	"queen/internal/lake"
 	"queen/internal/lake/parquetfile"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file audits the stats of typed columns in a manifest, and their counts and bounds in a
 // table. A query skips a file by these numbers, so a wrong one would silently hide records.
 
 // addCell adds one cell to the stats of a column.
-func addCell(sum *sinkapi.ColumnStats, c *sinkapi.LakeColumn, cell parquetfile.Cell) {
+func addCell(sum *typed.ColumnStats, c *typed.LakeColumn, cell parquetfile.Cell) {
 	if !cell.Present {
 		sum.Nulls++
 		return
 	}
 	t := c.Type
-	if c.Automatic && t == sinkapi.String { // its values must stay out of the metadata
+	if c.Automatic && t == typed.String { // its values must stay out of the metadata
 		return
 	}
 
 	value := binary.LittleEndian.AppendUint64(make([]byte, 0, 8), cell.Bits)
-	if t == sinkapi.String {
-		value = cell.Text[:min(len(cell.Text), sinkapi.StatsTextBytes)]
+	if t == typed.String {
+		value = cell.Text[:min(len(cell.Text), typed.StatsTextBytes)]
 	}
 	if sum.Min == nil || compareValues(t, value, sum.Min) < 0 {
 		sum.Min = append([]byte{}, value...)
@@ -40,7 +40,7 @@ func addCell(sum *sinkapi.ColumnStats, c *sinkapi.LakeColumn, cell parquetfile.C
 }
 
 // addStats is like ColumnStats.Merge, which the audit must not share with the writer.
-func addStats(sum *sinkapi.ColumnStats, t sinkapi.ColumnType, s sinkapi.ColumnStats) {
+func addStats(sum *typed.ColumnStats, t typed.ColumnType, s typed.ColumnStats) {
 	sum.Nulls += s.Nulls
 	if s.Min == nil {
 		return
@@ -54,11 +54,11 @@ func addStats(sum *sinkapi.ColumnStats, t sinkapi.ColumnType, s sinkapi.ColumnSt
 }
 
 // compareValues compares two values in the form of ColumnStats.Min.
-func compareValues(t sinkapi.ColumnType, a, b []byte) int {
+func compareValues(t typed.ColumnType, a, b []byte) int {
 	switch t {
-	case sinkapi.String:
+	case typed.String:
 		return bytes.Compare(a, b)
-	case sinkapi.Double:
+	case typed.Double:
 		return cmp.Compare(doubleOf(a), doubleOf(b))
 	default:
 		return cmp.Compare(int64(binary.LittleEndian.Uint64(a)), int64(binary.LittleEndian.Uint64(b)))
@@ -74,7 +74,7 @@ func doubleOf(value []byte) float64 { return math.Float64frombits(binary.LittleE
 func entryAgreesWith(e lake.FileEntry, columns []lake.Column, records int64) bool {
 	// holds reports whether id is a fixed column, or a column with valid stats that pass the test.
 	holds := func(id int32, test func(lake.Column) bool) bool {
-		return id < sinkapi.FirstColumnID || slices.ContainsFunc(columns, func(c lake.Column) bool {
+		return id < typed.FirstColumnID || slices.ContainsFunc(columns, func(c lake.Column) bool {
 			return c.ID == int(id) && c.Stats != nil && c.Stats.Check(c.Type) == nil && test(c)
 		})
 	}
@@ -84,7 +84,7 @@ func entryAgreesWith(e lake.FileEntry, columns []lake.Column, records int64) boo
 		ok = ok && n.Value == e.File.Records
 	}
 	for _, n := range e.File.Nulls {
-		if n.Column < sinkapi.FirstColumnID { // the columns up to ts are required, and nothing counts NULL payloads
+		if n.Column < typed.FirstColumnID { // the columns up to ts are required, and nothing counts NULL payloads
 			ok = ok && n.Column <= tsColumn && n.Value == 0
 		}
 		ok = ok && holds(n.Column, func(c lake.Column) bool {
@@ -103,20 +103,20 @@ func entryAgreesWith(e lake.FileEntry, columns []lake.Column, records int64) boo
 
 // isBound reports whether bound is a valid lower bound for the Min of a column's stats, or a valid
 // upper bound for the Max. Only the bound of a string may differ from that value.
-func isBound(bound []byte, t sinkapi.ColumnType, value []byte, upper bool) bool {
+func isBound(bound []byte, t typed.ColumnType, value []byte, upper bool) bool {
 	switch {
 	case value == nil:
 		return false
-	case t == sinkapi.String && !upper:
+	case t == typed.String && !upper:
 		return utf8.Valid(bound) && bytes.Compare(bound, value) <= 0
-	case t == sinkapi.String:
-		mayContinue := len(value) == sinkapi.StatsTextBytes && bytes.HasPrefix(bound, value)
+	case t == typed.String:
+		mayContinue := len(value) == typed.StatsTextBytes && bytes.HasPrefix(bound, value)
 		return utf8.Valid(bound) && bytes.Compare(bound, value) >= 0 && !mayContinue
-	case t == sinkapi.Boolean:
+	case t == typed.Boolean:
 		value = value[:1]
-	case t == sinkapi.Double && doubleOf(value) == 0 && upper:
+	case t == typed.Double && doubleOf(value) == 0 && upper:
 		value = longBound(0)
-	case t == sinkapi.Double && doubleOf(value) == 0:
+	case t == typed.Double && doubleOf(value) == 0:
 		value = longBound(math.MinInt64) // the bits of -0
 	}
 	return bytes.Equal(bound, value)

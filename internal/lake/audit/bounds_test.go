@@ -6,14 +6,14 @@ import (
 
 	"queen/internal/iceberg"
 	"queen/internal/lake"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 func TestVerifyComparesBoundsWithTheRecords(t *testing.T) {
 	newLake := func() *tableLake {
 		l := newTableLake(t)
 		l.payload = `{"s":"more than sixteen bytes","n":5,"x":-0,"b":true}`
-		l.columns = sinkapi.NextColumns(nil, parseColumns(t, `{"name":"s","type":"string"},{"name":"n","type":"long"},
+		l.columns = typed.NextColumns(nil, parseColumns(t, `{"name":"s","type":"string"},{"name":"n","type":"long"},
 			{"name":"x","type":"double"},{"name":"b","type":"boolean"},{"name":"none","type":"long"}`), firstDay)
 		return l
 	}
@@ -30,7 +30,7 @@ func TestVerifyComparesBoundsWithTheRecords(t *testing.T) {
 	l.publish(1)
 	l.mustBeClean()
 
-	type stats = []sinkapi.ColumnStats
+	type stats = []typed.ColumnStats
 	for name, change := range map[string]func(s stats){
 		"a lower bound of a string":  func(s stats) { s[0].Min = []byte("n") },
 		"an upper bound of a string": func(s stats) { s[0].Max = s[0].Max[:15] },
@@ -62,9 +62,9 @@ func TestVerifyComparesBoundsWithTheRecords(t *testing.T) {
 // The real publisher never writes these bounds.
 func TestBoundsThatReadersWouldMisreadAreWrong(t *testing.T) {
 	cut, minusZero := []byte("sixteen bytes ok"), longBound(-1<<63)
-	if isBound(cut, sinkapi.String, cut, true) || isBound([]byte("\xc3"), sinkapi.String, []byte("é"), false) ||
-		isBound(minusZero, sinkapi.Double, minusZero, true) ||
-		isBound(longBound(0), sinkapi.Double, longBound(0), false) {
+	if isBound(cut, typed.String, cut, true) || isBound([]byte("\xc3"), typed.String, []byte("é"), false) ||
+		isBound(minusZero, typed.Double, minusZero, true) ||
+		isBound(longBound(0), typed.Double, longBound(0), false) {
 		t.Error("accepted a cut upper bound, half a character, or only one of the two zeros")
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"queen/internal/base/human"
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // objectChecker checks the records of one data object, which are lines or rows.
@@ -24,9 +24,9 @@ type objectChecker struct {
 	partitions int
 	minTS      record.Micros
 	maxTS      record.Micros
-	low, high  int64                 // the lowest and highest offset
-	mismatches []int64               // for each typed column; nil for JSONL
-	stats      []sinkapi.ColumnStats // as mismatches
+	low, high  int64               // the lowest and highest offset
+	mismatches []int64             // for each typed column; nil for JSONL
+	stats      []typed.ColumnStats // as mismatches
 }
 
 // add counts the records of another object of the same window.

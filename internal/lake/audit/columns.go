@@ -15,7 +15,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/internal/lake/parquetfile"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file audits typed columns (docs/reference/formats.md 7.4). It computes each cell from the
@@ -24,7 +24,7 @@ import (
 // columnHistory has the typed columns of the last window that an audit has read.
 type columnHistory struct {
 	k       uint64 // 0 before the first window
-	columns []sinkapi.LakeColumn
+	columns []typed.LakeColumn
 }
 
 // advance moves to the window m, and returns the ways in which m fails to continue the list of
@@ -40,7 +40,7 @@ func (h *columnHistory) advance(m *lake.Manifest) (bad []string) {
 
 	added := false
 	for _, c := range h.columns {
-		i := slices.IndexFunc(previous.columns, func(old sinkapi.LakeColumn) bool { return old.ID == c.ID })
+		i := slices.IndexFunc(previous.columns, func(old typed.LakeColumn) bool { return old.ID == c.ID })
 		switch {
 		case i >= 0 && reflect.DeepEqual(previous.columns[i], c):
 		case c.ID <= highest:
@@ -62,22 +62,22 @@ func (h *columnHistory) advance(m *lake.Manifest) (bad []string) {
 // cellChecker compares the typed columns of a Parquet file with the file's payloads. It needs no
 // manifest, and the rows may come in any order.
 type cellChecker struct {
-	columns    []sinkapi.LakeColumn
+	columns    []typed.LakeColumn
 	fields     *fieldFinder
 	want       []parquetfile.Cell // of the current row
 	reportf    func(row int64, format string, args ...any)
-	mismatches []int64               // for each column, in the rows that were checked
-	stats      []sinkapi.ColumnStats // as mismatches
+	mismatches []int64             // for each column, in the rows that were checked
+	stats      []typed.ColumnStats // as mismatches
 }
 
-func newCellChecker(columns []sinkapi.LakeColumn, reportf func(row int64, format string, args ...any)) *cellChecker {
+func newCellChecker(columns []typed.LakeColumn, reportf func(row int64, format string, args ...any)) *cellChecker {
 	return &cellChecker{
 		columns:    columns,
 		fields:     newFieldFinder(columns),
 		want:       make([]parquetfile.Cell, len(columns)),
 		reportf:    reportf,
 		mismatches: make([]int64, len(columns)),
-		stats:      make([]sinkapi.ColumnStats, len(columns)),
+		stats:      make([]typed.ColumnStats, len(columns)),
 	}
 }
 
@@ -119,7 +119,7 @@ func (c *cellChecker) cellsOf(payload []byte) []parquetfile.Cell {
 		for _, i := range field.columns {
 			c.want[i] = cellOf(field.text, &c.columns[i])
 			isHeld = isHeld || c.want[i].Present
-			converts = converts || c.columns[i].Rules() >= sinkapi.Converts
+			converts = converts || c.columns[i].Rules() >= typed.Converts
 		}
 		if isHeld && converts {
 			continue
@@ -146,38 +146,38 @@ func (c *cellChecker) checkRow(n int64, row parquetfile.Row) {
 	}
 }
 
-func formatCell(cell parquetfile.Cell, t sinkapi.ColumnType) string {
+func formatCell(cell parquetfile.Cell, t typed.ColumnType) string {
 	switch {
 	case !cell.Present:
 		return "NULL"
-	case t == sinkapi.String:
+	case t == typed.String:
 		return fmt.Sprintf("%.60q", cell.Text)
-	case t == sinkapi.Double:
+	case t == typed.Double:
 		return fmt.Sprint(math.Float64frombits(cell.Bits))
-	case t == sinkapi.Boolean:
+	case t == typed.Boolean:
 		return fmt.Sprint(cell.Bits != 0)
 	}
 	return fmt.Sprint(int64(cell.Bits))
 }
 
-// literalText matches the strings that a column with the rules sinkapi.Converts takes for a number or a boolean.
+// literalText matches the strings that a column with the rules typed.Converts takes for a number or a boolean.
 var literalText = regexp.MustCompile(`^(?:true|false|` + lake.NumberPattern + `)\z`)
 
 // cellOf returns the cell that a column has for a field that is not null.
-func cellOf(field json.RawMessage, c *sinkapi.LakeColumn) (cell parquetfile.Cell) {
-	converts := c.Rules() >= sinkapi.Converts
-	if converts && c.Type != sinkapi.String && field[0] == '"' && literalText.Match(unquote(field)) {
+func cellOf(field json.RawMessage, c *typed.LakeColumn) (cell parquetfile.Cell) {
+	converts := c.Rules() >= typed.Converts
+	if converts && c.Type != typed.String && field[0] == '"' && literalText.Match(unquote(field)) {
 		field = unquote(field)
 	}
 
 	switch c.Type {
-	case sinkapi.String:
+	case typed.String:
 		isScalar := field[0] != '{' && field[0] != '['
-		cell = parquetfile.Cell{Present: c.Rules() >= sinkapi.HoldsJSON || (converts && isScalar), Text: field}
+		cell = parquetfile.Cell{Present: c.Rules() >= typed.HoldsJSON || (converts && isScalar), Text: field}
 		if field[0] == '"' {
 			cell = parquetfile.Cell{Present: !hasUnpairedSurrogate(field), Text: unquote(field)}
 		}
-	case sinkapi.Long:
+	case typed.Long:
 		n, err := strconv.ParseInt(string(field), 10, 64)
 		cell = parquetfile.Cell{Present: err == nil, Bits: uint64(n)}
 		if err != nil && converts {
@@ -185,15 +185,15 @@ func cellOf(field json.RawMessage, c *sinkapi.LakeColumn) (cell parquetfile.Cell
 			isWhole := err == nil && math.Abs(f) < 1<<53 && float64(int64(f)) == f
 			cell = parquetfile.Cell{Present: isWhole, Bits: uint64(int64(f))}
 		}
-	case sinkapi.Double:
+	case typed.Double:
 		f, err := strconv.ParseFloat(string(field), 64)
 		cell = parquetfile.Cell{Present: err == nil, Bits: math.Float64bits(f)}
-	case sinkapi.Boolean:
+	case typed.Boolean:
 		cell.Present = string(field) == "true" || string(field) == "false"
 		if string(field) == "true" {
 			cell.Bits = 1
 		}
-	case sinkapi.Timestamp:
+	case typed.Timestamp:
 		cell = timestampCell(field, c)
 	}
 
@@ -219,7 +219,7 @@ func hasUnpairedSurrogate(text []byte) bool {
 
 var dateTime = regexp.MustCompile(`^[0-9]{4}` + lake.AfterYearPattern)
 
-func timestampCell(field json.RawMessage, c *sinkapi.LakeColumn) parquetfile.Cell {
+func timestampCell(field json.RawMessage, c *typed.LakeColumn) parquetfile.Cell {
 	if field[0] != '"' {
 		return epochCell(string(field), c.Unit)
 	}
@@ -229,7 +229,7 @@ func timestampCell(field json.RawMessage, c *sinkapi.LakeColumn) parquetfile.Cel
 		return parquetfile.Cell{Present: true, Bits: uint64(at.UnixMicro())}
 	}
 
-	if c.Rules() >= sinkapi.Lenient {
+	if c.Rules() >= typed.Lenient {
 		for _, r := range lake.LenientRewrites {
 			text = r.From.ReplaceAllString(text, r.To)
 		}
@@ -253,7 +253,7 @@ func parsePlainTime(text string) (_ time.Time, ok bool) {
 		text[len("2006-01-02T15")] == ':' && text[secondsEnd] != ','
 }
 
-func epochCell(text string, unit sinkapi.TimeUnit) parquetfile.Cell {
+func epochCell(text string, unit typed.TimeUnit) parquetfile.Cell {
 	s, hasUnit := unit.Scale()
 	f, err := strconv.ParseFloat(text, 64)
 	if !hasUnit || err != nil {

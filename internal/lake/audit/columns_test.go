@@ -14,7 +14,7 @@ import (
 	"queen/encode/extract"
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const typedStart = record.Micros(1791007200000000)
@@ -31,11 +31,11 @@ type typedWindow struct {
 func typedLake(t testing.TB, change func(m *lake.Manifest), windows ...typedWindow) memStore {
 	t.Helper()
 	store := memStore{}
-	var columns []sinkapi.LakeColumn
+	var columns []typed.LakeColumn
 	offset := int64(0)
 	for i, w := range windows {
 		start := typedStart + record.Micros(i)*1_000_000
-		columns = sinkapi.NextColumns(columns, parseColumns(t, w.option), start)
+		columns = typed.NextColumns(columns, parseColumns(t, w.option), start)
 		m := lake.Manifest{
 			Sink: "default", Tenant: tenant, Queue: "orders", K: uint64(i + 1), Start: start, End: start + 1_000_000,
 			Format: "parquet", Compression: "zstd", Layout: "merged", Records: int64(len(w.payloads)), Partitions: 1,
@@ -85,9 +85,9 @@ func typedLake(t testing.TB, change func(m *lake.Manifest), windows ...typedWind
 	return store
 }
 
-func parseColumns(t testing.TB, option string) []sinkapi.Column {
+func parseColumns(t testing.TB, option string) []typed.Column {
 	t.Helper()
-	columns, err := sinkapi.ParseColumns([]byte("[" + option + "]"))
+	columns, err := typed.ParseColumns([]byte("[" + option + "]"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,11 +139,11 @@ func TestVerifyReportsWrongTypedColumns(t *testing.T) {
 		`column "n" has -1 mismatches`:                        func(m *lake.Manifest) { m.Columns[0].Mismatches = -1 },
 		"the id 6, which had another definition":              func(m *lake.Manifest) { m.Columns[0].Since++ },
 		"which had another definition up to window 2": func(m *lake.Manifest) {
-			m.Columns[0].Version = sinkapi.Lenient
+			m.Columns[0].Version = typed.Lenient
 		},
 		`the new column "select" has since`:       func(m *lake.Manifest) { m.Columns[1].Since-- },
 		"expected [{6 n long} {8 select string}]": func(m *lake.Manifest) { m.Columns[1].ID++ },
-		"expected [{6 n long} {7 select long}]":   func(m *lake.Manifest) { m.Columns[1].Type = sinkapi.Long },
+		"expected [{6 n long} {7 select long}]":   func(m *lake.Manifest) { m.Columns[1].Type = typed.Long },
 		"lacks a column of window 2":              func(m *lake.Manifest) { m.Columns = nil },
 		"the path must have 1 to 8 names":         func(m *lake.Manifest) { m.Columns[1].Path = nil },
 	} {
@@ -205,26 +205,26 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 		f.Add([]byte(payload))
 	}
 
-	var kinds []sinkapi.LakeColumn
-	for _, t := range []sinkapi.ColumnType{
-		sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp,
+	var kinds []typed.LakeColumn
+	for _, t := range []typed.ColumnType{
+		typed.String, typed.Long, typed.Double, typed.Boolean, typed.Timestamp,
 	} {
-		kinds = append(kinds, sinkapi.LakeColumn{Column: sinkapi.Column{Type: t}})
+		kinds = append(kinds, typed.LakeColumn{Column: typed.Column{Type: t}})
 	}
-	for _, unit := range []sinkapi.TimeUnit{"", "s", "ms", "us", "ns"} {
-		c := sinkapi.Column{Type: sinkapi.Timestamp, Unit: unit}
-		kinds = append(kinds, sinkapi.LakeColumn{Column: c, LenientFlag: true})
+	for _, unit := range []typed.TimeUnit{"", "s", "ms", "us", "ns"} {
+		c := typed.Column{Type: typed.Timestamp, Unit: unit}
+		kinds = append(kinds, typed.LakeColumn{Column: c, LenientFlag: true})
 	}
 
 	// The columns of a path affect each other's mismatches. So the lists have each kind alone, all old
 	// kinds, and all new kinds beside an old one.
-	var lists [][]sinkapi.LakeColumn
-	for _, version := range []sinkapi.Rules{0, sinkapi.Converts, sinkapi.HoldsJSON} {
-		var all []sinkapi.LakeColumn
+	var lists [][]typed.LakeColumn
+	for _, version := range []typed.Rules{0, typed.Converts, typed.HoldsJSON} {
+		var all []typed.LakeColumn
 		for _, c := range kinds {
-			var list []sinkapi.LakeColumn
+			var list []typed.LakeColumn
 			c.Version = version
-			for _, c.From = range []sinkapi.Root{"", sinkapi.FromValue, sinkapi.FromEnvelope} {
+			for _, c.From = range []typed.Root{"", typed.FromValue, typed.FromEnvelope} {
 				for _, c.Path = range [][]string{{"a"}, {"b"}, {"b", "a"}, {"b", ""}, {"value", "a"}} {
 					list = append(list, c)
 				}

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // fieldFinder finds the fields of payloads that typed columns name. It shares no code with the
@@ -30,7 +30,7 @@ type pathNode struct {
 	visited int // the last round that has found this field
 }
 
-func newFieldFinder(columns []sinkapi.LakeColumn) *fieldFinder {
+func newFieldFinder(columns []typed.LakeColumn) *fieldFinder {
 	f := &fieldFinder{}
 	for i, c := range columns {
 		f.envelope.add(c.PathIn(true), i)

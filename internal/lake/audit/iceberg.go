@@ -18,7 +18,7 @@ import (
 	"queen/internal/lake"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // The ids of the fixed columns whose minimum and maximum (bounds) may be in manifest files.
@@ -68,8 +68,8 @@ type tableAudit struct {
 // tableWindow is a window, and what the audit of the table knows about it.
 type tableWindow struct {
 	*lake.Manifest
-	day    string               // of its records; "" if the window is not Parquet or spans days
-	schema []sinkapi.LakeColumn // the typed columns of a snapshot that ends with this window
+	day    string             // of its records; "" if the window is not Parquet or spans days
+	schema []typed.LakeColumn // the typed columns of a snapshot that ends with this window
 	// checked is set while the window's objects need no new check. They were checked for a snapshot
 	// that had to leave them out for reason, or had to list them if reason is "".
 	checked bool
@@ -161,7 +161,7 @@ func (t *tableAudit) check(ctx context.Context) error {
 }
 
 func (t *tableAudit) readWindows(ctx context.Context) error {
-	var schema []sinkapi.LakeColumn
+	var schema []typed.LakeColumn
 	manifestKey := func(k uint64) []string { return []string{t.Manifests[k].Key} }
 	for _, k := range lake.Prefetch(ctx, t.Store, slices.Sorted(maps.Keys(t.Manifests)), manifestKey) {
 		text, err := lake.ReadText(ctx, t.Store, t.Manifests[k].Key)
@@ -494,7 +494,7 @@ func longBound(v int64) []byte { return binary.LittleEndian.AppendUint64(nil, ui
 
 // fixedBounds returns the bounds without those of typed columns.
 func fixedBounds(bounds []lake.Bound) []lake.Bound {
-	return slices.DeleteFunc(slices.Clone(bounds), func(b lake.Bound) bool { return b.Column >= sinkapi.FirstColumnID })
+	return slices.DeleteFunc(slices.Clone(bounds), func(b lake.Bound) bool { return b.Column >= typed.FirstColumnID })
 }
 
 func equalBounds(got []lake.Bound, want map[int32][]byte) bool {

@@ -17,7 +17,7 @@ import (
 	"queen/internal/base/human"
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file audits the compacted files of a table (docs/reference/formats.md 7.7). A
@@ -26,9 +26,9 @@ import (
 
 // compactedManifest is the JSON file beside a compacted file.
 type compactedManifest struct {
-	SHA256      string               `json:"sha256"`
-	Compression string               `json:"compression"`
-	Columns     []sinkapi.LakeColumn `json:"columns"`
+	SHA256      string             `json:"sha256"`
+	Compression string             `json:"compression"`
+	Columns     []typed.LakeColumn `json:"columns"`
 	Replaces    []struct {
 		Key     string `json:"key"`
 		Records int64  `json:"records"`
@@ -61,7 +61,7 @@ func (t *tableAudit) checkCompacted(ctx context.Context, key string, e lake.File
 	}
 	var m compactedManifest
 	if err = json.Unmarshal(text, &m); err == nil {
-		err = sinkapi.CheckLakeColumns(m.Columns)
+		err = typed.CheckLakeColumns(m.Columns)
 	}
 	if err != nil {
 		return nil, lake.Damagef(manifestKey, "does not describe a compacted file: %v", err)
@@ -101,7 +101,7 @@ func (t *tableAudit) checkCompacted(ctx context.Context, key string, e lake.File
 
 // checkCompactedColumns checks that a compacted file's columns are those of one of the table's
 // schemas.
-func (t *tableAudit) checkCompactedColumns(where string, columns []sinkapi.LakeColumn) {
+func (t *tableAudit) checkCompactedColumns(where string, columns []typed.LakeColumn) {
 	i := slices.IndexFunc(t.windows, func(w *tableWindow) bool {
 		return lastColumnID(w.schema) == lastColumnID(columns)
 	})

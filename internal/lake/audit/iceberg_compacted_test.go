@@ -16,21 +16,21 @@ import (
 	"queen/encode/parquet"
 	"queen/internal/iceberg"
 	"queen/internal/lake"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // compactor merges the objects of a tableLake.
 type compactor struct {
 	*tableLake
-	change      func(rows []parquet.Row)    // if set, distorts the records
-	changeStats func([]sinkapi.ColumnStats) // if set, distorts the stats
-	err         error                       // returned after the compacted file is written
+	change      func(rows []parquet.Row)  // if set, distorts the records
+	changeStats func([]typed.ColumnStats) // if set, distorts the stats
+	err         error                     // returned after the compacted file is written
 }
 
-func (compactor) Memory([]sinkapi.LakeColumn) int64 { return 0 }
+func (compactor) Memory([]typed.LakeColumn) int64 { return 0 }
 
 func (c compactor) Merge(
-	ctx context.Context, key string, objects []iceberg.Original, columns []sinkapi.LakeColumn,
+	ctx context.Context, key string, objects []iceberg.Original, columns []typed.LakeColumn,
 ) (iceberg.CompactedFile, error) {
 	var rows []parquet.Row
 	for _, o := range objects {

@@ -7,14 +7,14 @@ import (
 	"slices"
 
 	"queen/internal/lake"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file audits the schemas of a table. A snapshot must have the five columns of every record,
 // and then the typed columns of its last window.
 
 // tableFields returns the fields of a table with the given typed columns.
-func tableFields(columns []sinkapi.LakeColumn) []lake.TableField {
+func tableFields(columns []typed.LakeColumn) []lake.TableField {
 	fields := slices.Grow([]lake.TableField{
 		{ID: partitionColumn, Name: "partition", Type: "string", Required: true},
 		{ID: offsetColumn, Name: "offset", Type: "long", Required: true},
@@ -28,16 +28,16 @@ func tableFields(columns []sinkapi.LakeColumn) []lake.TableField {
 	return fields
 }
 
-func lastColumnID(columns []sinkapi.LakeColumn) int {
+func lastColumnID(columns []typed.LakeColumn) int {
 	if len(columns) == 0 {
-		return sinkapi.FirstColumnID - 1
+		return typed.FirstColumnID - 1
 	}
 	return columns[len(columns)-1].ID
 }
 
 // columnsOf returns the typed columns that a snapshot must have. known is false if the manifest of
 // the snapshot's last window is gone.
-func (t *tableAudit) columnsOf(s lake.Snapshot) (columns []sinkapi.LakeColumn, known bool) {
+func (t *tableAudit) columnsOf(s lake.Snapshot) (columns []typed.LakeColumn, known bool) {
 	i, known := slices.BinarySearchFunc(t.windows, s.Number("queen.k"), func(w *tableWindow, k int64) int {
 		return cmp.Compare(int64(w.K), k)
 	})
@@ -55,7 +55,7 @@ func (t *tableAudit) checkSchema(m *lake.TableMetadata, s lake.Snapshot) {
 	}
 }
 
-func (t *tableAudit) checkFields(m *lake.TableMetadata, s lake.Snapshot, columns []sinkapi.LakeColumn) {
+func (t *tableAudit) checkFields(m *lake.TableMetadata, s lake.Snapshot, columns []typed.LakeColumn) {
 	where, want := t.MetadataKey(m.Version), tableFields(columns)
 	i := slices.IndexFunc(m.Schemas, func(schema lake.TableSchema) bool { return schema.ID == s.Schema })
 	switch {
@@ -69,7 +69,7 @@ func (t *tableAudit) checkFields(m *lake.TableMetadata, s lake.Snapshot, columns
 // checkCurrentSchema checks the parts of a metadata file that describe the current columns.
 func (t *tableAudit) checkCurrentSchema(m *lake.TableMetadata) {
 	where := t.MetadataKey(m.Version)
-	var columns []sinkapi.LakeColumn
+	var columns []typed.LakeColumn
 	err := json.Unmarshal([]byte(cmp.Or(m.Properties["queen.columns"], "null")), &columns)
 	want, known := t.columnsOf(m.Current())
 	if err != nil || (known && !reflect.DeepEqual(columns, want)) {

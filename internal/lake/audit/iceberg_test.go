@@ -17,6 +17,7 @@ import (
 	"queen/internal/testutil/committest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const (
@@ -34,8 +35,8 @@ type tableLake struct {
 	windows   []lake.Manifest
 	now       time.Time
 	modified  map[string]time.Time
-	columns   []sinkapi.LakeColumn // of every window
-	payload   string               // of every record
+	columns   []typed.LakeColumn // of every window
+	payload   string             // of every record
 	// distort changes what the publisher is told about window k.
 	distort func(k uint64, w *iceberg.Window, objects []iceberg.Object) []iceberg.Object
 }
@@ -257,7 +258,7 @@ func TestTableThatDiffersFromManifestsIsReported(t *testing.T) {
 			return o
 		},
 		"queen.columns that differs": func(w *iceberg.Window, o objects) objects {
-			w.Columns = sinkapi.NextColumns(nil, []sinkapi.Column{totalColumn}, w.Start)
+			w.Columns = typed.NextColumns(nil, []typed.Column{totalColumn}, w.Start)
 			return o
 		},
 		`queen.excluded-records "1", not 0`: func(w *iceberg.Window, o objects) objects { w.Format = "jsonl"; return o },
@@ -328,7 +329,7 @@ func TestDamagedTableIsReported(t *testing.T) {
 	}
 }
 
-var totalColumn = sinkapi.Column{Name: "total", Type: sinkapi.Long, Path: []string{"total"}}
+var totalColumn = typed.Column{Name: "total", Type: typed.Long, Path: []string{"total"}}
 
 func TestSchemasAreComparedWithTheManifests(t *testing.T) {
 	for want, change := range map[string][2]string{
@@ -348,7 +349,7 @@ func TestSchemasAreComparedWithTheManifests(t *testing.T) {
 		*m = lake.Manifest{
 			Sink: m.Sink, Tenant: m.Tenant, Queue: m.Queue, K: m.K, Start: m.Start, End: m.End, Format: m.Format,
 			Compression: m.Compression, Layout: m.Layout, Writer: m.Writer, CommittedAt: m.CommittedAt,
-			Columns: []lake.Column{{LakeColumn: sinkapi.LakeColumn{ID: 6, Column: totalColumn, Since: m.Start}}},
+			Columns: []lake.Column{{LakeColumn: typed.LakeColumn{ID: 6, Column: totalColumn, Since: m.Start}}},
 		}
 		l.memStore[l.manifestKey(2)] = encodeManifest(*m)
 		if _, err := l.publisher.Step(t.Context()); err != nil {

@@ -12,19 +12,19 @@ import (
 	"queen/internal/lake"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // packParquet writes sorted rows as the sink does.
-func packParquet(t testing.TB, codec, queue string, all []lake.Row, columns ...sinkapi.LakeColumn) []byte {
+func packParquet(t testing.TB, codec, queue string, all []lake.Row, columns ...typed.LakeColumn) []byte {
 	t.Helper()
 	object, _ := packParquetWithStats(t, codec, queue, all, columns)
 	return object
 }
 
 func packParquetWithStats(
-	t testing.TB, codec, queue string, all []lake.Row, columns []sinkapi.LakeColumn,
-) ([]byte, []sinkapi.ColumnStats) {
+	t testing.TB, codec, queue string, all []lake.Row, columns []typed.LakeColumn,
+) ([]byte, []typed.ColumnStats) {
 	t.Helper()
 	f, err := encode.NewRegistry().Lookup("parquet", codec, 0)
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Options of an audit.
@@ -337,7 +338,7 @@ func (a *audit) checkObjects(ctx context.Context, q *queueAudit, key string, m *
 	sum := objectChecker{
 		manifest:   m,
 		mismatches: make([]int64, len(m.Columns)),
-		stats:      make([]sinkapi.ColumnStats, len(m.Columns)),
+		stats:      make([]typed.ColumnStats, len(m.Columns)),
 	}
 
 	complete := true

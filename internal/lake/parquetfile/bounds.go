@@ -14,7 +14,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 	"github.com/apache/thrift/lib/go/thrift"
 
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // The library allocates whatever count a file declares, and recurses for each level of a schema. A
@@ -41,7 +41,7 @@ func readFooter(r io.ReaderAt, at, size, limit int64) (*metadata.FileMetaData, e
 		return nil, fmt.Errorf("invalid footer: %w", err)
 	}
 
-	if len(raw.Schema) > 1+len(columns)+sinkapi.MaxColumns {
+	if len(raw.Schema) > 1+len(columns)+typed.MaxColumns {
 		return nil, fmt.Errorf("its schema has %d columns", len(raw.Schema)-1)
 	}
 	for i, element := range raw.Schema {

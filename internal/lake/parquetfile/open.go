@@ -30,7 +30,7 @@ const (
 	maxIDPage    = 2 << 20  // a page of the column partition, offset, transaction_id or ts
 	maxPayload   = 49 << 20 // a page of payloads, which may hold one record of the maximum push size
 	// maxTyped limits the typed columns of a row group. Up to four string columns can read one field
-	// of a Kafka record, because its path can be spelled in four ways (sinkapi.Root).
+	// of a Kafka record, because its path can be spelled in four ways (typed.Root).
 	maxTyped = 4 * maxPayload
 )
 

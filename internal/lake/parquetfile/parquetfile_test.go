@@ -16,7 +16,7 @@ import (
 	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // encodeObject returns a Parquet file with one partition for each of names, which must be sorted.
@@ -27,7 +27,7 @@ func encodeObject(t testing.TB, codec string, names []string, payloads ...string
 }
 
 // encodeColumns is like encodeObject, with typed columns.
-func encodeColumns(t testing.TB, codec string, typed []sinkapi.LakeColumn, names []string, payloads ...string) []byte {
+func encodeColumns(t testing.TB, codec string, columns []typed.LakeColumn, names []string, payloads ...string) []byte {
 	t.Helper()
 	f, err := encode.NewRegistry().Lookup("parquet", codec, 0)
 	if err != nil {
@@ -57,7 +57,7 @@ func encodeColumns(t testing.TB, codec string, typed []sinkapi.LakeColumn, names
 
 	var out bytes.Buffer
 	_, err = f.Encode(t.Context(), &out, encode.Rows{
-		Appends: list.Appends, List: &list, Workers: 1, Queue: "q", Tenant: "t", Columns: typed,
+		Appends: list.Appends, List: &list, Workers: 1, Queue: "q", Tenant: "t", Columns: columns,
 		Read: rowstest.Read(bodies),
 	})
 	if err != nil {

@@ -13,14 +13,14 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 	"github.com/apache/arrow-go/v18/parquet/schema"
 
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Column is a typed column as an object's schema has it. Its path is only in the manifest.
 type Column struct {
 	ID   int
 	Name string
-	Type sinkapi.ColumnType
+	Type typed.ColumnType
 }
 
 // Cell is the value of a typed column in one row. The zero Cell is NULL.
@@ -33,24 +33,24 @@ type Cell struct {
 }
 
 // typedSpecs has the specification of each type, without the column's name.
-var typedSpecs = map[sinkapi.ColumnType]columnSpec{
-	sinkapi.String: {
+var typedSpecs = map[typed.ColumnType]columnSpec{
+	typed.String: {
 		physical: parquet.Types.ByteArray, dictionary: true,
 		logical: schema.StringLogicalType{}, converted: schema.ConvertedTypes.UTF8,
 	},
-	sinkapi.Long: {
+	typed.Long: {
 		physical: parquet.Types.Int64, stats: true,
 		logical: schema.NoLogicalType{}, converted: schema.ConvertedTypes.None,
 	},
-	sinkapi.Double: {
+	typed.Double: {
 		physical: parquet.Types.Double, stats: true,
 		logical: schema.NoLogicalType{}, converted: schema.ConvertedTypes.None,
 	},
-	sinkapi.Boolean: {
+	typed.Boolean: {
 		physical: parquet.Types.Boolean,
 		logical:  schema.NoLogicalType{}, converted: schema.ConvertedTypes.None,
 	},
-	sinkapi.Timestamp: {
+	typed.Timestamp: {
 		physical: parquet.Types.Int64, stats: true,
 		logical:   schema.NewTimestampLogicalType(true, schema.TimeUnitMicros),
 		converted: schema.ConvertedTypes.TimestampMicros,
@@ -72,14 +72,14 @@ func (f *File) addColumn(found *schema.Column) error {
 	switch {
 	case c.Type == "":
 		return errors.New("is not an optional column with one of the five types")
-	case c.ID < sinkapi.FirstColumnID || (len(f.Columns) > 0 && c.ID <= f.Columns[len(f.Columns)-1].ID):
-		return fmt.Errorf("has the field id %d, but the ids must ascend from %d", c.ID, sinkapi.FirstColumnID)
+	case c.ID < typed.FirstColumnID || (len(f.Columns) > 0 && c.ID <= f.Columns[len(f.Columns)-1].ID):
+		return fmt.Errorf("has the field id %d, but the ids must ascend from %d", c.ID, typed.FirstColumnID)
 	case slices.ContainsFunc(f.Columns, func(other Column) bool { return strings.EqualFold(other.Name, c.Name) }):
 		return errors.New("is in the schema twice")
 	}
 
 	f.Columns = append(f.Columns, c)
-	return sinkapi.Column{Name: c.Name, Type: c.Type, Path: []string{"unknown"}}.Check()
+	return typed.Column{Name: c.Name, Type: c.Type, Path: []string{"unknown"}}.Check()
 }
 
 // typedChunk reads one typed column of a row group, and computes the statistics of its values.
@@ -182,7 +182,7 @@ func (t *typedChunk) next() (Cell, error) {
 }
 
 func (t *typedChunk) less(a, b uint64) bool {
-	if t.column.Type == sinkapi.Double {
+	if t.column.Type == typed.Double {
 		return math.Float64frombits(a) < math.Float64frombits(b)
 	}
 	return int64(a) < int64(b)
@@ -217,7 +217,7 @@ func (t *typedChunk) expectedStats() (low, high []byte, nulls int64) {
 
 	lowBits := t.low
 	highBits := t.high
-	if t.column.Type == sinkapi.Double { // Parquet writes a minimum of zero as -0, and a maximum as +0
+	if t.column.Type == typed.Double { // Parquet writes a minimum of zero as -0, and a maximum as +0
 		const negativeZero = 1 << 63
 		if lowBits == 0 {
 			lowBits = negativeZero

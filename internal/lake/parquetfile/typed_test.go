@@ -10,11 +10,11 @@ import (
 	"testing"
 
 	"queen/internal/lake/parquetfile"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
-func typedColumn(id int, name string, t sinkapi.ColumnType) sinkapi.LakeColumn {
-	return sinkapi.LakeColumn{ID: id, Column: sinkapi.Column{Name: name, Type: t, Path: []string{name}}}
+func typedColumn(id int, name string, t typed.ColumnType) typed.LakeColumn {
+	return typed.LakeColumn{ID: id, Column: typed.Column{Name: name, Type: t, Path: []string{name}}}
 }
 
 func firstError(rows iter.Seq2[parquetfile.Row, error]) error {
@@ -27,7 +27,7 @@ func firstError(rows iter.Seq2[parquetfile.Row, error]) error {
 }
 
 func TestWrongStatisticsOfTypedColumnsAreDetected(t *testing.T) {
-	columns := []sinkapi.LakeColumn{typedColumn(6, "n", sinkapi.Long), typedColumn(7, "x", sinkapi.Double)}
+	columns := []typed.LakeColumn{typedColumn(6, "n", typed.Long), typedColumn(7, "x", typed.Double)}
 	good := encodeColumns(t, "zstd", columns, []string{"p"}, `{"n":1234,"x":-2.5}`, "{}", `{"n":5678,"x":7.5}`)
 	footer := len(good) - 8 - int(binary.LittleEndian.Uint32(good[len(good)-8:]))
 	for _, bound := range []uint64{1234, 5678, math.Float64bits(-2.5), math.Float64bits(7.5)} {
@@ -47,13 +47,13 @@ func TestWrongStatisticsOfTypedColumnsAreDetected(t *testing.T) {
 }
 
 func TestInvalidTypedColumnsAreRejected(t *testing.T) {
-	first := typedColumn(7, "a", sinkapi.Long)
-	for want, second := range map[string]sinkapi.LakeColumn{
-		"ids must ascend":      typedColumn(7, "b", sinkapi.Long),
-		"in the schema twice":  typedColumn(8, "A", sinkapi.Long),
-		"already has a column": typedColumn(8, "dt", sinkapi.Long),
+	first := typedColumn(7, "a", typed.Long)
+	for want, second := range map[string]typed.LakeColumn{
+		"ids must ascend":      typedColumn(7, "b", typed.Long),
+		"in the schema twice":  typedColumn(8, "A", typed.Long),
+		"already has a column": typedColumn(8, "dt", typed.Long),
 	} {
-		object := encodeColumns(t, "zstd", []sinkapi.LakeColumn{first, second}, []string{"p"}, "{}")
+		object := encodeColumns(t, "zstd", []typed.LakeColumn{first, second}, []string{"p"}, "{}")
 		if _, err := countRows(object, "zstd"); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
@@ -62,7 +62,7 @@ func TestInvalidTypedColumnsAreRejected(t *testing.T) {
 
 // Each of the two columns fits into the limit, but a reader would hold both.
 func TestTypedColumnsShareOneMemoryLimit(t *testing.T) {
-	columns := []sinkapi.LakeColumn{typedColumn(6, "a", sinkapi.String), typedColumn(7, "b", sinkapi.String)}
+	columns := []typed.LakeColumn{typedColumn(6, "a", typed.String), typedColumn(7, "b", typed.String)}
 	text := strings.Repeat("x", 3000)
 	object := encodeColumns(t, "zstd", columns, []string{"p"}, `{"a":"`+text+`","b":"`+text+`"}`)
 	f, err := parquetfile.OpenLimited(bytes.NewReader(object), int64(len(object)), "zstd", 5000)

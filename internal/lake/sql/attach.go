@@ -16,7 +16,7 @@ import (
 	"queen/internal/lake"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file prints the statements with which query engines (readers) open Iceberg tables.
@@ -155,11 +155,11 @@ func Attach(
 		}
 
 		queue := record.EscapeName(m.Properties["queen.queue"])
-		typed, err := readTableColumns(ctx, store, o, t, m.Properties)
+		schema, err := readTableColumns(ctx, store, o, t, m.Properties)
 		if err != nil {
 			return err
 		}
-		typed = typed.withQueueColumns(o, t.Tenant, m.Properties["queen.queue"])
+		schema = schema.withQueueColumns(o, t.Tenant, m.Properties["queen.queue"])
 
 		if other, isTaken := tenants[t.Name]; isTaken {
 			return fmt.Errorf("the tenants %s and %s both have a table named %s: choose one of them with --tenant",
@@ -167,7 +167,7 @@ func Attach(
 		}
 		tenants[t.Name] = t.Tenant
 
-		hasView := len(typed.columns) > 0 && r.typedView != nil
+		hasView := len(schema.columns) > 0 && r.typedView != nil
 		table := fmt.Sprintf(r.reference, t.Name)
 		if catalog != "" || inGlue {
 			fmt.Fprintf(&b, "%s queue=%s is %s\n", r.comment, queue, table)
@@ -191,20 +191,20 @@ func Attach(
 				r.comment, day.Format(time.DateOnly))
 		}
 
-		for _, c := range typed.columns {
+		for _, c := range schema.columns {
 			if c.Since == lake.Never {
 				fmt.Fprintf(&b, "%s The table does not have the column %s yet.\n", r.comment, c.Name)
-			} else if c.Since > typed.first {
+			} else if c.Since > schema.first {
 				fmt.Fprintf(&b, "%s In the table, the column %s may be NULL before %s.\n",
 					r.comment, c.Name, lake.FormatTime(c.Since))
 			}
 		}
-		b.WriteString(typed.comments(o, reader, r.comment, t.Tenant, m.Properties["queen.queue"]))
-		if typed.hasLostAColumn() {
+		b.WriteString(schema.comments(o, reader, r.comment, t.Tenant, m.Properties["queen.queue"]))
+		if schema.hasLostAColumn() {
 			b.WriteString(r.afterReplacement)
 		}
 		if hasView {
-			b.WriteString(r.typedView(t.Name, table, typed))
+			b.WriteString(r.typedView(t.Name, table, schema))
 		}
 	}
 
@@ -246,15 +246,15 @@ func findTables(ctx context.Context, store lake.Store, o lake.Options) ([]*lake.
 func readTableColumns(
 	ctx context.Context, store lake.Store, o Options, t *lake.TableKeys, properties map[string]string,
 ) (typedColumns, error) {
-	typed := typedColumns{first: record.Beginning}
+	schema := typedColumns{first: record.Beginning}
 	text, found := properties["queen.columns"]
 	if !found {
-		return typed, nil
+		return schema, nil
 	}
 
-	err := json.Unmarshal([]byte(text), &typed.columns)
-	if err := cmp.Or(err, sinkapi.CheckLakeColumns(typed.columns)); err != nil {
-		return typed, fmt.Errorf("%s: the property queen.columns is invalid: %w", t.Root, err)
+	err := json.Unmarshal([]byte(text), &schema.columns)
+	if err := cmp.Or(err, typed.CheckLakeColumns(schema.columns)); err != nil {
+		return schema, fmt.Errorf("%s: the property queen.columns is invalid: %w", t.Root, err)
 	}
 
 	// Without the first manifest, which may have expired, the view only gets a period that may be
@@ -262,9 +262,9 @@ func readTableColumns(
 	r := lake.NewReader(store, o.Options)
 	q := &lake.QueueKeys{Tenant: t.Tenant, Queue: properties["queen.queue"]}
 	if m, err := r.ReadManifest(ctx, r.ManifestKey(q, 1)); err == nil {
-		typed.first = m.Start
+		schema.first = m.Start
 	}
-	return typed, nil
+	return schema, nil
 }
 
 func (p Location) s3URL(key string) string { return "s3://" + p.Bucket + "/" + key }

@@ -7,7 +7,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file adds typed columns to the views of DDL and Attach.
@@ -21,7 +21,7 @@ import (
 
 // typedColumns describes the typed columns of a view.
 type typedColumns struct {
-	columns []sinkapi.LakeColumn // Since is lake.Never for a column that no window has yet
+	columns []typed.LakeColumn // Since is lake.Never for a column that no window has yet
 	// first is the start of window 1, or record.Beginning if that is unknown. A later window would
 	// not do, because an object may outlive its manifest.
 	first record.Micros
@@ -33,28 +33,28 @@ type typedColumns struct {
 // payload.
 func (t typedColumns) withQueueColumns(o Options, tenant, queue string) typedColumns {
 	if o.QueueColumns != nil {
-		t.columns = sinkapi.NextColumns(t.columns, o.QueueColumns(tenant, queue), lake.Never)
+		t.columns = typed.NextColumns(t.columns, o.QueueColumns(tenant, queue), lake.Never)
 	}
 	return t
 }
 
 // written returns the columns that the newest window has.
-func (t typedColumns) written() []sinkapi.LakeColumn {
-	return slices.DeleteFunc(slices.Clone(t.columns), func(c sinkapi.LakeColumn) bool { return c.Since == lake.Never })
+func (t typedColumns) written() []typed.LakeColumn {
+	return slices.DeleteFunc(slices.Clone(t.columns), func(c typed.LakeColumn) bool { return c.Since == lake.Never })
 }
 
 // hasLostAColumn reports whether the lake once had a further column. A lake gives out its ids in
 // order, so a column that was replaced leaves a gap.
 func (t typedColumns) hasLostAColumn() bool {
 	n := len(t.columns)
-	return n > 0 && t.columns[n-1].ID >= sinkapi.FirstColumnID+n
+	return n > 0 && t.columns[n-1].ID >= typed.FirstColumnID+n
 }
 
 // period is the windows that start in [from, to). The first period of a view has no lower bound,
 // and the last period has no upper bound. A missing bound is record.Beginning.
 type period struct {
 	from, to record.Micros
-	stored   []sinkapi.LakeColumn // the columns that all these windows have
+	stored   []typed.LakeColumn // the columns that all these windows have
 }
 
 // wholeLake is the only period of JSONL objects, which store no columns.
@@ -116,7 +116,7 @@ func (p period) where(compare func(operator string, bound record.Micros) string)
 }
 
 // eachStored joins the results of format for the stored columns.
-func (p period) eachStored(format func(c sinkapi.LakeColumn) string) (text string) {
+func (p period) eachStored(format func(c typed.LakeColumn) string) (text string) {
 	for _, c := range p.stored {
 		text += format(c)
 	}
@@ -126,7 +126,7 @@ func (p period) eachStored(format func(c sinkapi.LakeColumn) string) (text strin
 // columnDialect has an engine's SQL for typed columns.
 type columnDialect struct {
 	quote string // encloses a column's name, which has only letters, digits and underscores
-	types map[sinkapi.ColumnType]string
+	types map[typed.ColumnType]string
 	// lowersNames is set if the engine looks up a name in lower case, but keeps the case of an alias.
 	lowersNames bool
 	// maxBytes is the length of the longest view that the engine accepts, or 0.
@@ -161,7 +161,7 @@ func (d columnDialect) fixedColumns() string {
 	return fmt.Sprintf("%[1]spartition%[1]s, %[1]soffset%[1]s, transaction_id, ts, payload", d.quote)
 }
 
-func (d columnDialect) name(c sinkapi.LakeColumn) string {
+func (d columnDialect) name(c typed.LakeColumn) string {
 	if d.lowersNames { // İ is the only letter that no longer matches itself in lower case
 		return d.quote + strings.ReplaceAll(c.Name, "İ", "i\u0307") + d.quote
 	}
@@ -172,12 +172,12 @@ func (d columnDialect) name(c sinkapi.LakeColumn) string {
 func (d columnDialect) helper(name string) string { return d.quote + "#" + name + d.quote }
 
 // listed returns the name of a column as a further element of a list.
-func (d columnDialect) listed(c sinkapi.LakeColumn) string { return ", " + d.name(c) }
+func (d columnDialect) listed(c typed.LakeColumn) string { return ", " + d.name(c) }
 
 // converted returns a function like listed, which converts a stored time with the given format.
-func (d columnDialect) converted(format string) func(sinkapi.LakeColumn) string {
-	return func(c sinkapi.LakeColumn) string {
-		if c.Type != sinkapi.Timestamp {
+func (d columnDialect) converted(format string) func(typed.LakeColumn) string {
+	return func(c typed.LakeColumn) string {
+		if c.Type != typed.Timestamp {
 			return d.listed(c)
 		}
 		return ",\n    " + fmt.Sprintf(format, d.name(c)) + " AS " + d.name(c)
@@ -185,7 +185,7 @@ func (d columnDialect) converted(format string) func(sinkapi.LakeColumn) string 
 }
 
 // declared is like listed, but adds the column's type.
-func (d columnDialect) declared(c sinkapi.LakeColumn) string {
+func (d columnDialect) declared(c typed.LakeColumn) string {
 	return d.listed(c) + " " + d.types[c.Type]
 }
 
@@ -209,7 +209,7 @@ func (d columnDialect) selectTyped(t typedColumns, p period, source, json, furth
 	b.WriteString("SELECT " + d.fixedColumns() + further)
 	for _, c := range t.columns {
 		b.WriteString(",\n    ")
-		if !slices.ContainsFunc(p.stored, func(stored sinkapi.LakeColumn) bool { return stored.ID == c.ID }) {
+		if !slices.ContainsFunc(p.stored, func(stored typed.LakeColumn) bool { return stored.ID == c.ID }) {
 			b.WriteString(f.compute(c) + " AS ")
 		}
 		b.WriteString(d.name(c))
@@ -322,9 +322,9 @@ func escapeWith(format, text string) string {
 func duckDBColumns() columnDialect {
 	return columnDialect{
 		quote: `"`,
-		types: map[sinkapi.ColumnType]string{
-			sinkapi.String: "VARCHAR", sinkapi.Long: "BIGINT", sinkapi.Double: "DOUBLE",
-			sinkapi.Boolean: "BOOLEAN", sinkapi.Timestamp: "TIMESTAMPTZ",
+		types: map[typed.ColumnType]string{
+			typed.String: "VARCHAR", typed.Long: "BIGINT", typed.Double: "DOUBLE",
+			typed.Boolean: "BOOLEAN", typed.Timestamp: "TIMESTAMPTZ",
 		},
 		field:      duckDBField,
 		literal:    quoted,
@@ -373,21 +373,21 @@ func duckDBField(json string, path []string) (f jsonField) {
 // DuckDB 1.5 skips objects by their key only if the key's column is named filename. A typed column
 // may have that name too, so the typed columns are read under their ids and then renamed.
 func (t *table) duckDBStored(p period, glob string) string {
-	field := func(id int, name string, kind sinkapi.ColumnType) string {
+	field := func(id int, name string, kind typed.ColumnType) string {
 		return fmt.Sprintf("\n        %d: {name: '%s', type: '%s', default_value: NULL}",
 			id, name, duckDBColumns().types[kind])
 	}
 
 	fields := []string{
-		field(1, "partition", sinkapi.String), field(2, "offset", sinkapi.Long),
-		field(3, "transaction_id", sinkapi.String), field(4, "ts", sinkapi.Timestamp),
-		field(5, "payload", sinkapi.String),
+		field(1, "partition", typed.String), field(2, "offset", typed.Long),
+		field(3, "transaction_id", typed.String), field(4, "ts", typed.Timestamp),
+		field(5, "payload", typed.String),
 	}
 	for _, c := range p.stored {
 		fields = append(fields, field(c.ID, fmt.Sprintf("#%d", c.ID), c.Type))
 	}
 
-	renamed := p.eachStored(func(c sinkapi.LakeColumn) string { return fmt.Sprintf(`, "#%d" AS "%s"`, c.ID, c.Name) })
+	renamed := p.eachStored(func(c typed.LakeColumn) string { return fmt.Sprintf(`, "#%d" AS "%s"`, c.ID, c.Name) })
 	where := p.where(compareKey("regexp_extract(filename, " + startInKey + ", 1)"))
 	if !t.onlyParquet {
 		where = "\n  WHERE ends_with(filename, '.parquet')" + strings.Replace(where, "WHERE", "  AND", 1)
@@ -404,9 +404,9 @@ func (t *table) duckDBStored(p period, glob string) string {
 func clickHouseColumns() columnDialect {
 	return columnDialect{
 		quote: `"`,
-		types: map[sinkapi.ColumnType]string{
-			sinkapi.String: "Nullable(String)", sinkapi.Long: "Nullable(Int64)", sinkapi.Double: "Nullable(Float64)",
-			sinkapi.Boolean: "Nullable(Bool)", sinkapi.Timestamp: "Nullable(DateTime64(6, ''UTC''))", // within a string
+		types: map[typed.ColumnType]string{
+			typed.String: "Nullable(String)", typed.Long: "Nullable(Int64)", typed.Double: "Nullable(Float64)",
+			typed.Boolean: "Nullable(Bool)", typed.Timestamp: "Nullable(DateTime64(6, ''UTC''))", // within a string
 		},
 		beforeLongView: "SET max_query_size = 20000000, max_ast_elements = 5000000;\n",
 
@@ -452,9 +452,9 @@ func clickHouseField(json string, path []string) jsonField {
 func sparkColumns() columnDialect {
 	return columnDialect{
 		quote: "`",
-		types: map[sinkapi.ColumnType]string{
-			sinkapi.String: "STRING", sinkapi.Long: "BIGINT", sinkapi.Double: "DOUBLE",
-			sinkapi.Boolean: "BOOLEAN", sinkapi.Timestamp: "TIMESTAMP",
+		types: map[typed.ColumnType]string{
+			typed.String: "STRING", typed.Long: "BIGINT", typed.Double: "DOUBLE",
+			typed.Boolean: "BOOLEAN", typed.Timestamp: "TIMESTAMP",
 		},
 		field:      sparkField,
 		literal:    sparkLiteral,

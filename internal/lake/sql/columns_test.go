@@ -8,7 +8,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 func typedDDL(t *testing.T, store lake.Store, engine string) string {
@@ -57,7 +57,7 @@ func TestViewsKeepTheRulesOfAColumnThatIsNotLenient(t *testing.T) {
 	const option = `{"name":"at","type":"timestamptz"}`
 	window := testWindow{option: option, format: "jsonl"}
 	o := Options{Options: allQueues}
-	o.QueueColumns = func(_, _ string) []sinkapi.Column { return parseColumns(t, option) }
+	o.QueueColumns = func(_, _ string) []typed.Column { return parseColumns(t, option) }
 	for _, engine := range []string{"duckdb", "clickhouse", "spark"} {
 		for _, lenient := range []bool{false, true} {
 			store := newLake(t, func(m *lake.Manifest) {
@@ -78,7 +78,7 @@ func TestViewsKeepTheRulesOfAColumnThatIsNotLenient(t *testing.T) {
 func TestViewsComputeColumnsThatNoWindowHas(t *testing.T) {
 	const kept = `{"name":"kept","type":"long"},`
 	store := newLake(t, nil, testWindow{option: kept + `{"name":"n","type":"long"}`})
-	o := Options{Options: allQueues, QueueColumns: func(id, queue string) []sinkapi.Column {
+	o := Options{Options: allQueues, QueueColumns: func(id, queue string) []typed.Column {
 		if id != tenant || queue != "orders" {
 			t.Errorf("asked for queue %q of tenant %q", queue, id)
 		}
@@ -96,12 +96,12 @@ func TestViewsComputeColumnsThatNoWindowHas(t *testing.T) {
 // However often columns were added, the periods cover all time, and no period reads a column that
 // some of its objects lack.
 func TestPeriodsAreLimited(t *testing.T) {
-	typed := typedColumns{first: 10}
+	schema := typedColumns{first: 10}
 	for i, since := range []record.Micros{10, 20, 21, 30, 40, 41, 42, 50, 60, 61} {
-		typed.columns = append(typed.columns, sinkapi.LakeColumn{ID: 6 + i, Since: since})
+		schema.columns = append(schema.columns, typed.LakeColumn{ID: 6 + i, Since: since})
 	}
 	var got []string
-	for _, p := range typed.periods(maxPeriods) {
+	for _, p := range schema.periods(maxPeriods) {
 		got = append(got, fmt.Sprintf("%d-%d:%d", max(p.from, 0), max(p.to, 0), len(p.stored)))
 	}
 	if want := []string{"0-21:1", "21-30:3", "30-42:4", "42-50:7", "50-61:8", "61-0:10"}; !slices.Equal(got, want) {
@@ -110,12 +110,12 @@ func TestPeriodsAreLimited(t *testing.T) {
 }
 
 func TestWideViewFitsAthena(t *testing.T) {
-	var typed typedColumns
-	for i := range sinkapi.MaxColumns {
+	var schema typedColumns
+	for i := range typed.MaxColumns {
 		c := parseColumns(t, fmt.Sprintf(`{"name":"data__object__field_%d","type":"long"}`, i))[0]
-		typed.columns = append(typed.columns, sinkapi.NewLakeColumn(6+i, c, record.Micros(1+i/50)))
+		schema.columns = append(schema.columns, typed.NewLakeColumn(6+i, c, record.Micros(1+i/50)))
 	}
-	if sql := athenaTableView("orders", "orders", typed); len(sql) > 256<<10 || !strings.Contains(sql, unionAll) {
+	if sql := athenaTableView("orders", "orders", schema); len(sql) > 256<<10 || !strings.Contains(sql, unionAll) {
 		t.Errorf("%d bytes, %d periods", len(sql), 1+strings.Count(sql, unionAll))
 	}
 }
@@ -132,7 +132,7 @@ func TestTableColumnsComeFromItsProperty(t *testing.T) {
 		t.Error("a name with SQL in it is accepted")
 	}
 
-	typed, err := read(`[{"id":6,"name":"a","type":"long","path":["a"],"since":1791007200000000},
+	schema, err := read(`[{"id":6,"name":"a","type":"long","path":["a"],"since":1791007200000000},
 		{"id":7,"name":"order","type":"string","path":["b"],"since":1791007201000000}]`)
 	if err != nil {
 		t.Fatal(err)
@@ -140,7 +140,7 @@ func TestTableColumnsComeFromItsProperty(t *testing.T) {
 
 	var views strings.Builder
 	for _, reader := range []string{"duckdb", "clickhouse", "spark"} {
-		fmt.Fprintf(&views, "-- %s\n%s", reader, icebergReaders()[reader].typedView("orders", "source", typed))
+		fmt.Fprintf(&views, "-- %s\n%s", reader, icebergReaders()[reader].typedView("orders", "source", schema))
 	}
 	golden(t, "iceberg-columns.sql", views.String())
 }

@@ -12,21 +12,22 @@ import (
 	"slices"
 	"strings"
 
+	"queen/internal/hints"
 	"queen/internal/lake"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Options of DDL and Attach.
 type Options struct {
 	lake.Options
 	// QueueColumns, which may be nil, returns the queue option `columns` as the broker has it now.
-	// The list must be valid (sinkapi.CheckColumns). DDL and Attach add it to their views.
-	QueueColumns func(tenant, queue string) []sinkapi.Column
+	// The list must be valid (typed.CheckColumns). DDL and Attach add it to their views.
+	QueueColumns func(tenant, queue string) []typed.Column
 	// QueueNotices, which may be nil, returns the notices that the broker has for a queue. DDL and Attach
 	// print them as comments.
-	QueueNotices func(tenant, queue string) []sinkapi.Hint
+	QueueNotices func(tenant, queue string) []hints.Hint
 }
 
 // Location is where a reader finds a lake.

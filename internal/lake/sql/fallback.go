@@ -9,7 +9,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file computes typed columns from the payload in SQL, by the rules of docs/reference/formats.md
@@ -65,7 +65,7 @@ func (f *fallback) withInputs(source string) string {
 func (f *fallback) isEnvelope() string { return f.json + " LIKE '" + record.EnvelopePrefix + "%'" }
 
 // find returns the field that a column reads.
-func (f *fallback) find(c sinkapi.LakeColumn) jsonField {
+func (f *fallback) find(c typed.LakeColumn) jsonField {
 	path, plainPath := c.PathIn(true), c.PathIn(false)
 	switch {
 	case plainPath == nil:
@@ -81,10 +81,10 @@ func (f *fallback) find(c sinkapi.LakeColumn) jsonField {
 }
 
 // compute returns the expression for a column.
-func (f *fallback) compute(c sinkapi.LakeColumn) string {
+func (f *fallback) compute(c typed.LakeColumn) string {
 	field := f.find(c)
 	isText, isLiteral := field.isScalar, ""
-	if c.Rules() < sinkapi.Converts {
+	if c.Rules() < typed.Converts {
 		isText = field.isString
 		isLiteral = "NOT (" + field.isString + ")"
 	}
@@ -92,11 +92,11 @@ func (f *fallback) compute(c sinkapi.LakeColumn) string {
 	switch {
 	case c.HoldsJSON():
 		return field.when("", field.anyText)
-	case c.Type == sinkapi.String:
+	case c.Type == typed.String:
 		return field.when(isText, field.text)
-	case c.Type == sinkapi.Boolean:
+	case c.Type == typed.Boolean:
 		return field.when(isLiteral, "CASE "+field.text+" WHEN 'true' THEN true WHEN 'false' THEN false END")
-	case c.Type == sinkapi.Timestamp && c.Unit == "":
+	case c.Type == typed.Timestamp && c.Unit == "":
 		return f.parseTime(field, c.Rules())
 	}
 
@@ -106,11 +106,11 @@ func (f *fallback) compute(c sinkapi.LakeColumn) string {
 	long, double := fmt.Sprintf(f.toLong, f.matchOf(number, `^[-0-9]+\z`)), fmt.Sprintf(f.toDouble, number)
 
 	switch {
-	case c.Type == sinkapi.Timestamp:
+	case c.Type == typed.Timestamp:
 		return "coalesce(" + f.parseTime(field, c.Rules()) + ",\n      " + f.fromEpoch(long, double, c.Unit) + ")"
-	case c.Type == sinkapi.Double:
+	case c.Type == typed.Double:
 		return fmt.Sprintf("CASE WHEN abs(%s) <= %g THEN %[1]s END", double, math.MaxFloat64)
-	case c.Rules() >= sinkapi.Converts:
+	case c.Rules() >= typed.Converts:
 		return fmt.Sprintf("coalesce(%s,\n      CASE WHEN abs(%s) < %d AND %[2]s %% 1 = 0\n      THEN %[4]s END)",
 			long, double, int64(1<<53), fmt.Sprintf(f.toLong, double))
 	}
@@ -126,9 +126,9 @@ func (f *fallback) matchOf(text, pattern string) string {
 const dateTimePattern = `^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})` + lake.AfterYearPattern
 
 // parseTime returns the time that a field has as text.
-func (f *fallback) parseTime(field jsonField, rules sinkapi.Rules) string {
+func (f *fallback) parseTime(field jsonField, rules typed.Rules) string {
 	text := field.when("", field.text)
-	if rules >= sinkapi.Lenient {
+	if rules >= typed.Lenient {
 		for _, r := range lake.LenientRewrites {
 			to := strings.NewReplacer("${", f.groupSign, "}", "").Replace(r.To)
 			text = fmt.Sprintf(f.replace, text, f.literal(r.From.String()), f.literal(to))
@@ -138,7 +138,7 @@ func (f *fallback) parseTime(field jsonField, rules sinkapi.Rules) string {
 }
 
 // fromEpoch returns the time for a number, which is given as a long and as a double.
-func (f *fallback) fromEpoch(long, double string, unit sinkapi.TimeUnit) string {
+func (f *fallback) fromEpoch(long, double string, unit typed.TimeUnit) string {
 	s, _ := unit.Scale()
 	exact, scaled := fmt.Sprintf("%s * %d", long, s.Multiplier), fmt.Sprintf("%s * %d", double, s.Multiplier)
 	if s.Divisor > 1 {

@@ -4,19 +4,19 @@ import (
 	"regexp"
 	"slices"
 
-	"queen/stages/sinkapi"
+	"queen/internal/hints"
 )
 
 // hintDialect returns the SQL of an engine for hints.
-func hintDialect(engine string) sinkapi.Dialect {
-	d := sinkapi.StandardSQL()
+func hintDialect(engine string) hints.Dialect {
+	d := hints.StandardSQL()
 	switch engine {
 	case "spark":
 		d.Name = "`%s`"
 		d.ToString = "cast(%s AS STRING)"
 	case "clickhouse":
 		d.FromLong = "toFloat64(%s)"
-		d.FromString = "toFloat64OrNull(extract(%s, " + sinkapi.NumberPattern + "))"
+		d.FromString = "toFloat64OrNull(extract(%s, " + hints.NumberPattern + "))"
 		d.ToString = "toString(%s)"
 	}
 	return d
@@ -29,18 +29,18 @@ var endsComment = regexp.MustCompile(`[^\pL\pM\pN\pP\pS ]|[;{]`)
 // comments returns a line for each split or hidden field of a queue, and for each other notice that the
 // broker has. Each line begins with sign.
 func (t typedColumns) comments(o Options, engine, sign, tenant, queue string) (lines string) {
-	hints := sinkapi.Hints(t.written(), hintDialect(engine))
+	all := hints.For(t.written(), hintDialect(engine))
 	if o.QueueNotices != nil {
 		for _, n := range o.QueueNotices(tenant, queue) {
-			isSame := func(h sinkapi.Hint) bool { return h.Reason == n.Reason && slices.Equal(h.Path, n.Path) }
-			if !slices.ContainsFunc(hints, isSame) {
-				hints = append(hints, n)
+			isSame := func(h hints.Hint) bool { return h.Reason == n.Reason && slices.Equal(h.Path, n.Path) }
+			if !slices.ContainsFunc(all, isSame) {
+				all = append(all, n)
 			}
 		}
 	}
 
-	for _, h := range hints {
-		lines += sign + " " + endsComment.ReplaceAllStringFunc(h.Text, sinkapi.EscapeUnicode) + "\n"
+	for _, h := range all {
+		lines += sign + " " + endsComment.ReplaceAllStringFunc(h.Text, hints.EscapeUnicode) + "\n"
 	}
 	return lines
 }

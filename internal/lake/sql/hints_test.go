@@ -4,7 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"queen/stages/sinkapi"
+	"queen/internal/hints"
+	"queen/stages/typed"
 )
 
 func TestNamesAndNoticesStayInsideTheirComments(t *testing.T) {
@@ -13,8 +14,8 @@ func TestNamesAndNoticesStayInsideTheirComments(t *testing.T) {
 	store := newLake(t, nil,
 		testWindow{option: first},
 		testWindow{option: first + `,{"name":"b","type":"double",` + path + `}`})
-	o := Options{Options: allQueues, QueueNotices: func(_, _ string) []sinkapi.Hint {
-		return []sinkapi.Hint{{Reason: sinkapi.NoticeKeys, Text: "One.\r\nDROP TABLE orders;"}}
+	o := Options{Options: allQueues, QueueNotices: func(_, _ string) []hints.Hint {
+		return []hints.Hint{{Reason: typed.NoticeKeys, Text: "One.\r\nDROP TABLE orders;"}}
 	}}
 
 	for engine, numbers := range map[string]string{

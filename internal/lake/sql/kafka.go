@@ -15,7 +15,7 @@ import (
 // cuts the envelope before that field, which is the last one, and parses only the head. Beside
 // "valueBase64" or "text", the field "value" is only for queries.
 
-// kafkaValue is the name of the column. No typed column can have it (sinkapi.IsReservedName).
+// kafkaValue is the name of the column. No typed column can have it (typed.IsReservedName).
 const kafkaValue = "_kafka_value"
 
 // envelopeHead is a regular expression for an envelope up to its field "value", or else up to its

@@ -15,7 +15,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // memStore is an in-memory lake.
@@ -63,7 +63,7 @@ func newLake(t testing.TB, change func(*lake.Manifest), windows ...testWindow) m
 // addQueue adds a queue whose window k starts k-1 seconds after firstStart. change, which may be nil,
 // can alter each manifest.
 func (m memStore) addQueue(t testing.TB, queue string, change func(*lake.Manifest), windows ...testWindow) {
-	var columns []sinkapi.LakeColumn
+	var columns []typed.LakeColumn
 	for i, w := range windows {
 		start := firstStart + record.Micros(i)*1e6
 		manifest := lake.Manifest{
@@ -75,7 +75,7 @@ func (m memStore) addQueue(t testing.TB, queue string, change func(*lake.Manifes
 			manifest.Format = "jsonl"
 			manifest.Writer = "queen-s3/2.0.0 jsonl+zstd"
 		}
-		columns = sinkapi.NextColumns(columns, parseColumns(t, w.option), start)
+		columns = typed.NextColumns(columns, parseColumns(t, w.option), start)
 		for _, c := range columns {
 			manifest.Columns = append(manifest.Columns, lake.Column{LakeColumn: c})
 		}
@@ -95,9 +95,9 @@ func (m memStore) addQueue(t testing.TB, queue string, change func(*lake.Manifes
 	}
 }
 
-func parseColumns(t testing.TB, option string) []sinkapi.Column {
+func parseColumns(t testing.TB, option string) []typed.Column {
 	t.Helper()
-	columns, err := sinkapi.ParseColumns([]byte("[" + option + "]"))
+	columns, err := typed.ParseColumns([]byte("[" + option + "]"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // This file has the statements for Trino and for Athena, whose queries are Trino's. Each queue gets a
@@ -80,9 +80,9 @@ func (t *table) hiveColumns(s shape, quote, text, time string) (columns, format 
 	if s.format == "jsonl" {
 		return "line " + text, "TEXTFILE"
 	}
-	d := columnDialect{quote: quote, types: map[sinkapi.ColumnType]string{
-		sinkapi.String: text, sinkapi.Long: "bigint", sinkapi.Double: "double",
-		sinkapi.Boolean: "boolean", sinkapi.Timestamp: time,
+	d := columnDialect{quote: quote, types: map[typed.ColumnType]string{
+		typed.String: text, typed.Long: "bigint", typed.Double: "double",
+		typed.Boolean: "boolean", typed.Timestamp: time,
 	}}
 	const fixed = "%[1]spartition%[1]s %[2]s, %[1]soffset%[1]s bigint, transaction_id %[2]s, ts %[3]s, payload %[2]s"
 	return fmt.Sprintf(fixed, quote, text, time) + period{stored: t.typed.written()}.eachStored(d.declared), "PARQUET"

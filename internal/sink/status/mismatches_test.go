@@ -6,6 +6,7 @@ import (
 
 	"queen/commit"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 func TestMismatchesAreCountedPerColumn(t *testing.T) {
@@ -22,8 +23,8 @@ func TestMismatchesAreCountedPerColumn(t *testing.T) {
 		{why: "the counts add up", idOfB: 7, mismatches: []int64{1, 3}, want: `{"a":1,"b":5}`},
 		{why: "a new column with an old name", idOfB: 8, mismatches: []int64{0, 1}, want: `{"a":1,"b":1}`},
 	} {
-		columns := []sinkapi.LakeColumn{
-			{ID: 6, Column: sinkapi.Column{Name: "a"}}, {ID: step.idOfB, Column: sinkapi.Column{Name: "b"}},
+		columns := []typed.LakeColumn{
+			{ID: 6, Column: typed.Column{Name: "a"}}, {ID: step.idOfB, Column: typed.Column{Name: "b"}},
 		}
 		counts = counts.plus(commit.CommittedWindow{
 			Intent: sinkapi.Intent{Columns: columns}, Mismatches: step.mismatches,

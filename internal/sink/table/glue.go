@@ -19,6 +19,7 @@ import (
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload/s3client"
 )
 
@@ -321,9 +322,9 @@ func glueTable(old *s3client.GlueTable, entry sinkstate.Table, columns []iceberg
 	t.Parameters = parameters
 	t.StorageDescriptor = s3client.GlueStorage{Location: entry.Location}
 
-	hiveTypes := map[sinkapi.ColumnType]string{
-		sinkapi.String: "string", sinkapi.Long: "bigint", sinkapi.Double: "double",
-		sinkapi.Boolean: "boolean", sinkapi.Timestamp: "timestamp",
+	hiveTypes := map[typed.ColumnType]string{
+		typed.String: "string", typed.Long: "bigint", typed.Double: "double",
+		typed.Boolean: "boolean", typed.Timestamp: "timestamp",
 	}
 	for _, c := range columns { // Glue stores names in lower case
 		column := s3client.GlueColumn{Name: strings.ToLower(c.Name), Type: hiveTypes[c.Type], Comment: c.Hints}

@@ -16,7 +16,7 @@ import (
 	"queen/encode/parquet"
 	"queen/internal/iceberg"
 	"queen/internal/lake/parquetfile"
-	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload"
 	"queen/upload/s3client"
 )
@@ -48,13 +48,13 @@ type merger struct {
 	format parquet.Format
 }
 
-func (m merger) Memory(columns []sinkapi.LakeColumn) int64 {
+func (m merger) Memory(columns []typed.LakeColumn) int64 {
 	encoder := m.format.CompactedMemory(columns, maxCompactedWeight+maxObjectWeight)
 	return iceberg.MaxSmallBytes + readerMemory + encoder + upload.SidecarMemory
 }
 
 func (m merger) Merge(
-	ctx context.Context, key string, objects []iceberg.Original, columns []sinkapi.LakeColumn,
+	ctx context.Context, key string, objects []iceberg.Original, columns []typed.LakeColumn,
 ) (iceberg.CompactedFile, error) {
 	uploadOptions := m.set.env.Upload
 	// The abort of an upload must be short, because the compaction still holds its memory.

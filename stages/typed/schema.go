@@ -1,7 +1,9 @@
-package sinkapi
+package typed
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/json"
 	"slices"
 
 	"queen/stages/record"
@@ -195,7 +197,11 @@ func (s Schema) IsSettled(n Notice) bool {
 	})
 }
 
+// size returns how many bytes the notice adds to a list that sinkapi.MarshalEntry encodes.
 func (n Notice) size() int {
-	text, _ := MarshalEntry(n) // encoding strings cannot fail
-	return len(text) + len(",")
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(n) // encoding strings cannot fail
+	return text.Len()     // the final newline counts for the comma
 }

@@ -1,7 +1,9 @@
-package sinkapi
+// Package hints tells a reader of the lake how to query the fields that are split over several typed
+// columns, or hidden by another column. The texts are part of Iceberg schemas, so a change to them
+// changes the bytes of tables (see writer in internal/iceberg).
+package hints
 
 import (
-	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -9,32 +11,15 @@ import (
 	"unicode/utf16"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
-// This file tells a reader of the lake how to query the fields that are split or hidden. The texts are part of
-// Iceberg schemas, so a change to them changes the bytes of tables (see writer in internal/iceberg).
-
 var (
-	punctuation      = regexp.MustCompile(`[^` + NameCharacters + `]+`)
-	finalPunctuation = regexp.MustCompile(punctuation.String() + `$`)
-	plainName        = regexp.MustCompile(`^[` + NameCharacters + `@-]+$`)
+	plainName = regexp.MustCompile(`^[` + typed.NameCharacters + `@-]+$`)
 	// unsafeCharacter is invisible, or ends a quotation in a shell or in an advice.
 	unsafeCharacter = regexp.MustCompile("['`]|[^\\pL\\pM\\pN\\pP\\pS ]")
 )
-
-// OwnName returns the name that a field's automatic column gets, unless that name is taken. The
-// path ["order","Total (EUR)"] gives order__Total_EUR.
-func OwnName(path []string) string {
-	if len(path) == 0 {
-		return "kafka_value" // a number or a string that is the whole value
-	}
-
-	words := make([]string, len(path))
-	for i, name := range path {
-		words[i] = cmp.Or(punctuation.ReplaceAllString(finalPunctuation.ReplaceAllString(name, ""), "_"), "_")
-	}
-	return strings.Join(words, "__")
-}
 
 // FormatPath returns a path with dots between its names, or as a JSON list if a name contains
 // punctuation. Producers choose the names, so the result is safe to show, and to paste between
@@ -44,7 +29,7 @@ func FormatPath(path []string) string {
 		return strings.Join(path, ".")
 	}
 
-	list, _ := MarshalEntry(path)                               // encoding strings cannot fail
+	list, _ := sinkapi.MarshalEntry(path)                       // encoding strings cannot fail
 	text := strings.ReplaceAll(string(list), "docs/", `docs\/`) // would become a link
 	return unsafeCharacter.ReplaceAllStringFunc(text, EscapeUnicode)
 }
@@ -94,51 +79,51 @@ func StandardSQL() Dialect {
 // Hint says how to query a field whose values are not all in the column of the same name.
 type Hint struct {
 	Path   []string // as in a Notice
-	Reason NoticeReason
+	Reason typed.NoticeReason
 	// Columns names the columns that the hint is about. A query that uses the field's name reads
 	// the first column.
 	Columns []string
 	Text    string // whole sentences, on one line
 }
 
-// Hints returns a hint for each field that is stored in several columns, and for each field whose
+// For returns a hint for each field that is stored in several columns, and for each field whose
 // name belongs to another column.
-func Hints(columns []LakeColumn, d Dialect) (hints []Hint) {
+func For(columns []typed.LakeColumn, d Dialect) (found []Hint) {
 	for _, f := range groupByField(columns) {
-		own := OwnName(f.path)
-		isOwn := func(c LakeColumn) bool { return IsSameName(c.Name, own) }
-		if !slices.ContainsFunc(f.columns, isOwn) && (IsReservedName(own) || slices.ContainsFunc(columns, isOwn)) {
+		own := typed.OwnName(f.path)
+		isOwn := func(c typed.LakeColumn) bool { return typed.IsSameName(c.Name, own) }
+		if !slices.ContainsFunc(f.columns, isOwn) && (typed.IsReservedName(own) || slices.ContainsFunc(columns, isOwn)) {
 			predicate, advice := d.DescribeHidden(f.columns)
-			hints = append(hints, f.hint(NoticeHidden, predicate, advice, own))
+			found = append(found, f.hint(typed.NoticeHidden, predicate, advice, own))
 		}
 		if len(f.columns) > 1 {
 			predicate, advice := d.DescribeSplit(f.columns)
-			hints = append(hints, f.hint(NoticeSplit, predicate, advice))
+			found = append(found, f.hint(typed.NoticeSplit, predicate, advice))
 		}
 	}
-	return hints
+	return found
 }
 
 // fieldColumns is a field with its columns, from the oldest.
 type fieldColumns struct {
 	path    []string
-	columns []LakeColumn
+	columns []typed.LakeColumn
 }
 
-func (f fieldColumns) hint(reason NoticeReason, predicate, advice string, hiddenBy ...string) Hint {
+func (f fieldColumns) hint(reason typed.NoticeReason, predicate, advice string, hiddenBy ...string) Hint {
 	text := NameField(f.path) + " " + predicate + ". " + advice
 	return Hint{Path: f.path, Reason: reason, Columns: append(hiddenBy, namesOf(f.columns)...), Text: text}
 }
 
 // groupByField groups columns by the field that they read. It omits the columns for the rest of
 // Kafka's envelope, and the timestamp columns that a user defined on numbers.
-func groupByField(columns []LakeColumn) (fields []fieldColumns) {
+func groupByField(columns []typed.LakeColumn) (fields []fieldColumns) {
 	indexes := map[string]int{}
 	for _, c := range columns {
 		path := c.Path
 		// Such a path may mean a part of the envelope, so it is not the field of that name in a Kafka value.
 		isAmbiguous := c.From == "" && record.IsEnvelopeField(path[0])
-		readsEnvelope := c.From == FromEnvelope || (isAmbiguous && c.Automatic)
+		readsEnvelope := c.From == typed.FromEnvelope || (isAmbiguous && c.Automatic)
 		if c.Unit != "" || (readsEnvelope && path[0] != record.EnvelopeValue) {
 			continue
 		}
@@ -158,7 +143,7 @@ func groupByField(columns []LakeColumn) (fields []fieldColumns) {
 	return fields
 }
 
-func namesOf(columns []LakeColumn) (names []string) {
+func namesOf(columns []typed.LakeColumn) (names []string) {
 	for _, c := range columns {
 		names = append(names, c.Name)
 	}
@@ -167,7 +152,7 @@ func namesOf(columns []LakeColumn) (names []string) {
 
 // DescribeHidden returns the text that follows NameField for a hidden field with these columns, and
 // advice for the user.
-func (d Dialect) DescribeHidden(columns []LakeColumn) (predicate, advice string) {
+func (d Dialect) DescribeHidden(columns []typed.LakeColumn) (predicate, advice string) {
 	names := namesOf(columns)
 	for i, name := range names {
 		names[i] = fmt.Sprintf(d.Code, name)
@@ -178,21 +163,24 @@ func (d Dialect) DescribeHidden(columns []LakeColumn) (predicate, advice string)
 // DescribeSplit returns the text that follows NameField for a field with several columns, and
 // advice for the user. The expressions in the advice give the same values on the objects, the table
 // and the views.
-func (d Dialect) DescribeSplit(columns []LakeColumn) (predicate, advice string) {
-	isNumeric := func(c LakeColumn) bool { return c.Type == Long || c.Type == Double }
+func (d Dialect) DescribeSplit(columns []typed.LakeColumn) (predicate, advice string) {
+	isNumeric := func(c typed.LakeColumn) bool { return c.Type == typed.Long || c.Type == typed.Double }
 	var sentences []string
 	if slices.ContainsFunc(columns, isNumeric) {
-		numbers := d.coalesce(columns, Double, map[ColumnType]string{Long: d.FromLong, String: d.FromString})
+		casts := map[typed.ColumnType]string{typed.Long: d.FromLong, typed.String: d.FromString}
+		numbers := d.coalesce(columns, typed.Double, casts)
 		sentences = append(sentences, "For numbers, use "+numbers+".")
 	}
 
 	switch {
-	case !slices.ContainsFunc(columns, func(c LakeColumn) bool { return !isNumeric(c) }):
-	case !slices.ContainsFunc(columns, func(c LakeColumn) bool { return c.Type != columns[0].Type }):
+	case !slices.ContainsFunc(columns, func(c typed.LakeColumn) bool { return !isNumeric(c) }):
+	case !slices.ContainsFunc(columns, func(c typed.LakeColumn) bool { return c.Type != columns[0].Type }):
 		sentences = append(sentences, "For all values, use "+d.coalesce(columns, columns[0].Type, nil)+".")
 	default:
-		casts := map[ColumnType]string{Long: d.ToString, Double: d.ToString, Boolean: d.ToString, Timestamp: d.ToString}
-		sentences = append(sentences, "For all values, use "+d.coalesce(columns, String, casts)+".")
+		casts := map[typed.ColumnType]string{
+			typed.Long: d.ToString, typed.Double: d.ToString, typed.Boolean: d.ToString, typed.Timestamp: d.ToString,
+		}
+		sentences = append(sentences, "For all values, use "+d.coalesce(columns, typed.String, casts)+".")
 	}
 	return "is split over the columns " + strings.Join(namesOf(columns), ", "), strings.Join(sentences, " ")
 }
@@ -202,11 +190,11 @@ func (d Dialect) DescribeSplit(columns []LakeColumn) (predicate, advice string) 
 //
 // A column is NULL in the objects before its first window, so the expression needs the older
 // columns too. Once a column accepts all values of the type, later columns are not converted.
-func (d Dialect) coalesce(columns []LakeColumn, t ColumnType, casts map[ColumnType]string) string {
-	isComplete := func(c LakeColumn) bool {
+func (d Dialect) coalesce(columns []typed.LakeColumn, t typed.ColumnType, casts map[typed.ColumnType]string) string {
+	isComplete := func(c typed.LakeColumn) bool {
 		plain := c.PathIn(false)
 		readsBoth := plain != nil && len(c.PathIn(true)) > len(plain)
-		return c.Type == t && readsBoth && c.Rules() >= Converts
+		return c.Type == t && readsBoth && c.Rules() >= typed.Converts
 	}
 	complete := slices.IndexFunc(columns, isComplete)
 

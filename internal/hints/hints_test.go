@@ -1,8 +1,10 @@
-package sinkapi
+package hints
 
 import (
 	"fmt"
 	"testing"
+
+	"queen/stages/typed"
 )
 
 func TestHintsJoinOnlyTheColumnsOfOneField(t *testing.T) {
@@ -14,27 +16,13 @@ func TestHintsJoinOnlyTheColumnsOfOneField(t *testing.T) {
 		// The first column has the key of a Kafka record, and the second a field of its value.
 		key + `{"name":"k","type":"string","from":"value","path":["key"]}`: "[hidden[key k]]",
 	} {
-		columns, err := ParseColumns([]byte("[" + list + "]"))
+		columns, err := typed.ParseColumns([]byte("[" + list + "]"))
 		var got []string
-		for _, h := range Hints(NextColumns(nil, columns, 0), StandardSQL()) {
+		for _, h := range For(typed.NextColumns(nil, columns, 0), StandardSQL()) {
 			got = append(got, fmt.Sprintf("%s%v", h.Reason, h.Columns))
 		}
 		if err != nil || fmt.Sprint(got) != want {
 			t.Errorf("%s: %v, %v", list, got, err)
 		}
-	}
-}
-
-func TestOnlyAnAutomaticColumnRenewsAWarning(t *testing.T) {
-	column := func(name string, t ColumnType) []Column { return []Column{{Name: name, Type: t, Path: []string{"n"}}} }
-	split := func(names ...string) []Notice {
-		return []Notice{{Path: []string{"n"}, Reason: NoticeSplit, Columns: names}}
-	}
-	s := Schema{}.WithAutomatic(column("a", Long), 0).WithNotices(split("a", "b"), column("b", Double), 1)
-
-	declared := s.WithNotices(split("a", "b", "c"), nil, 2)
-	automatic := s.WithNotices(split("a", "b", "c"), column("c", String), 2)
-	if declared.LastWarning() != 1 || automatic.LastWarning() != 2 {
-		t.Errorf("%+v and %+v", declared.Notices, automatic.Notices)
 	}
 }

@@ -1,7 +1,14 @@
-package sinkapi
+// Package typed defines typed columns: fields of the payloads that a format stores in columns of
+// their own (docs/columns.md).
+//
+// A Column is what a user asks for. A LakeColumn is a Column with the id and the start time that it
+// has in the lake, and NextColumns derives those for each window. A Schema adds the notices about
+// automatic columns, and ColumnStats describes the values of a column in one object.
+package typed
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -192,6 +199,25 @@ var reservedNames = []string{
 // IsReservedName reports whether readers see a column with this name in every lake.
 func IsReservedName(name string) bool {
 	return slices.ContainsFunc(reservedNames, func(reserved string) bool { return IsSameName(reserved, name) })
+}
+
+var (
+	punctuation      = regexp.MustCompile(`[^` + NameCharacters + `]+`)
+	finalPunctuation = regexp.MustCompile(punctuation.String() + `$`)
+)
+
+// OwnName returns the name that a field's automatic column gets, unless that name is taken. The
+// path ["order","Total (EUR)"] gives order__Total_EUR.
+func OwnName(path []string) string {
+	if len(path) == 0 {
+		return "kafka_value" // a number or a string that is the whole value
+	}
+
+	words := make([]string, len(path))
+	for i, name := range path {
+		words[i] = cmp.Or(punctuation.ReplaceAllString(finalPunctuation.ReplaceAllString(name, ""), "_"), "_")
+	}
+	return strings.Join(words, "__")
 }
 
 // Check returns an error that says why a column is invalid, or nil.

@@ -1,9 +1,12 @@
-package sinkapi
+package typed_test
 
 import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 func TestInvalidColumnsAreNamed(t *testing.T) {
@@ -24,40 +27,40 @@ func TestInvalidColumnsAreNamed(t *testing.T) {
 		`{"name":"b","type":"long","path":["\ud800"]}`:          `columns[1] ("b"): the path`,
 		`{"name":"b","type":"long","path":["a",null]}`:          `columns[1] ("b"): expected only`,
 		`{"name":"b","type":"long","required":true}`:            `columns[1] ("b"): expected only`,
-		`null`:                                   `columns[1] (""): the name must have`,
-		strings.Repeat(first, MaxColumns) + `{}`: `more than 256 entries`,
-		`{"name":"b","type":"long"}] [{"name":"c"}`: `expected a list`,
+		`null`: `columns[1] (""): the name must have`,
+		strings.Repeat(first, typed.MaxColumns) + `{}`: `more than 256 entries`,
+		`{"name":"b","type":"long"}] [{"name":"c"}`:    `expected a list`,
 	} {
-		_, err := ParseColumns([]byte("[" + first + entry + "]"))
+		_, err := typed.ParseColumns([]byte("[" + first + entry + "]"))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.80s: got %v, want %s", entry, err, want)
 		}
 	}
 }
 
-func longColumn(name, path string) Column {
-	return Column{Name: name, Type: Long, Path: []string{path}}
+func longColumn(name, path string) typed.Column {
+	return typed.Column{Name: name, Type: typed.Long, Path: []string{path}}
 }
 
 func TestLakeColumnsNeverReuseAnID(t *testing.T) {
 	a, b := longColumn("a", "a"), longColumn("b", "b")
-	var columns []LakeColumn
+	var columns []typed.LakeColumn
 	for _, step := range []struct {
 		why    string
-		wanted []Column
+		wanted []typed.Column
 		want   string
 	}{
 		{"no columns", nil, "[]"},
-		{"the first column", []Column{a}, "[{6 {a long [a]} 0}]"},
-		{"the list grows", []Column{b, a}, "[{6 {a long [a]} 0} {7 {b long [b]} 0}]"},
+		{"the first column", []typed.Column{a}, "[{6 {a long [a]} 0}]"},
+		{"the list grows", []typed.Column{b, a}, "[{6 {a long [a]} 0} {7 {b long [b]} 0}]"},
 		{"a new queue without columns", nil, "[{6 {a long [a]} 0} {7 {b long [b]} 0}]"},
-		{"a name with another type", []Column{{Name: "B", Type: String, Path: []string{"x"}}},
+		{"a name with another type", []typed.Column{{Name: "B", Type: typed.String, Path: []string{"x"}}},
 			"[{6 {a long [a]} 0} {8 {B string [x]} 0}]"},
-		{"a path with another name", []Column{longColumn("c", "a")}, "[{8 {B string [x]} 0} {9 {c long [a]} 0}]"},
-		{"a path with another type", []Column{{Name: "d", Type: Double, Path: []string{"a"}}},
+		{"a path with another name", []typed.Column{longColumn("c", "a")}, "[{8 {B string [x]} 0} {9 {c long [a]} 0}]"},
+		{"a path with another type", []typed.Column{{Name: "d", Type: typed.Double, Path: []string{"a"}}},
 			"[{8 {B string [x]} 0} {9 {c long [a]} 0} {10 {d double [a]} 0}]"},
 	} {
-		columns = NextColumns(columns, step.wanted, 0)
+		columns = typed.NextColumns(columns, step.wanted, 0)
 
 		var got []string
 		for _, c := range columns {
@@ -68,24 +71,24 @@ func TestLakeColumnsNeverReuseAnID(t *testing.T) {
 		}
 	}
 
-	full := []Column{longColumn("c", "a")}
-	for i := range MaxColumns - 1 {
+	full := []typed.Column{longColumn("c", "a")}
+	for i := range typed.MaxColumns - 1 {
 		full = append(full, longColumn(fmt.Sprint("n", i), fmt.Sprint("n", i)))
 	}
-	columns = NextColumns(columns, full, 5)
-	if err := CheckLakeColumns(columns); err != nil || columns[0].ID != 9 || columns[0].Since != 0 ||
-		columns[MaxColumns-1].ID != 10+MaxColumns-1 || columns[1].Since != 5 {
+	columns = typed.NextColumns(columns, full, 5)
+	if err := typed.CheckLakeColumns(columns); err != nil || columns[0].ID != 9 || columns[0].Since != 0 ||
+		columns[typed.MaxColumns-1].ID != 10+typed.MaxColumns-1 || columns[1].Since != 5 {
 		t.Errorf("a full list must displace only the columns that the queue lacks: %v, %v", columns, err)
 	}
 }
 
 func TestOnlyNewColumnsFollowTheNewRules(t *testing.T) {
-	old, err := ParsePointer([]byte(`{"k":1,"tEnd":1,"manifest":"m","columns":` +
+	old, err := sinkapi.ParsePointer([]byte(`{"k":1,"tEnd":1,"manifest":"m","columns":` +
 		`[{"id":6,"name":"a","type":"timestamptz","path":["a"],"since":0}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	wanted, err := ParseColumns([]byte(`[{"name":"a","type":"timestamptz"},{"name":"b","type":"timestamptz"},
+	wanted, err := typed.ParseColumns([]byte(`[{"name":"a","type":"timestamptz"},{"name":"b","type":"timestamptz"},
 		{"name":"c","type":"timestamptz","unit":"ms","path":["a"]}]`))
 	if err != nil {
 		t.Fatal(err)
@@ -93,33 +96,51 @@ func TestOnlyNewColumnsFollowTheNewRules(t *testing.T) {
 	const want = `[{"id":6,"name":"a","type":"timestamptz","path":["a"],"since":0},` +
 		`{"id":7,"name":"b","type":"timestamptz","path":["b"],"since":1,"rules":3},` +
 		`{"id":8,"name":"c","type":"timestamptz","unit":"ms","path":["a"],"since":1,"rules":3}]`
-	if got, _ := MarshalEntry(NextColumns(old.Columns, wanted, 1)); string(got) != want {
+	if got, _ := sinkapi.MarshalEntry(typed.NextColumns(old.Columns, wanted, 1)); string(got) != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
 func TestListIsBoundedInBytes(t *testing.T) {
-	var wanted []Column
-	var columns []LakeColumn
-	for i := range MaxColumns {
-		wanted = append(wanted, Column{
-			Name: fmt.Sprint(strings.Repeat("я", i%70), i), Type: Timestamp, Unit: Milliseconds, From: FromEnvelope,
+	var wanted []typed.Column
+	var columns []typed.LakeColumn
+	for i := range typed.MaxColumns {
+		wanted = append(wanted, typed.Column{
+			Name: fmt.Sprint(strings.Repeat("я", i%70), i),
+			Type: typed.Timestamp, Unit: typed.Milliseconds, From: typed.FromEnvelope,
 			Path: []string{strings.Repeat("\"\u2028", i%30), fmt.Sprint(i)},
 		})
-		columns = NextColumns(columns, wanted[i:], 1768208400000000)
+		columns = typed.NextColumns(columns, wanted[i:], 1768208400000000)
 		columns[len(columns)-1].Automatic = true
 	}
 
-	text, _ := MarshalEntry(columns)
-	if len(text) > MaxColumnBytes || len(text) < MaxColumnBytes*9/10 || CheckColumns(wanted) == nil {
-		t.Errorf("the lake's list has %d bytes, and the option got the error %v", len(text), CheckColumns(wanted))
+	text, _ := sinkapi.MarshalEntry(columns)
+	if len(text) > typed.MaxColumnBytes || len(text) < typed.MaxColumnBytes*9/10 || typed.CheckColumns(wanted) == nil {
+		t.Errorf("the lake's list has %d bytes, and the option got the error %v", len(text), typed.CheckColumns(wanted))
 	}
 }
 
 func TestUnknownRulesAreLeftToANewerBuild(t *testing.T) {
-	in, err := ParseIntent([]byte(`{"k":1,"tStart":0,"tEnd":1,` +
+	in, err := sinkapi.ParseIntent([]byte(`{"k":1,"tStart":0,"tEnd":1,` +
 		`"columns":[{"id":6,"name":"a","type":"string","path":["a"],"since":0,"rules":4}]}`))
-	if err != nil || in.Unknown == "" || CheckLakeColumns(in.Columns) == nil {
+	if err != nil || in.Unknown == "" || typed.CheckLakeColumns(in.Columns) == nil {
 		t.Errorf("got %+v, %v", in, err)
+	}
+}
+
+func TestOnlyAnAutomaticColumnRenewsAWarning(t *testing.T) {
+	column := func(name string, t typed.ColumnType) []typed.Column {
+		return []typed.Column{{Name: name, Type: t, Path: []string{"n"}}}
+	}
+	split := func(names ...string) []typed.Notice {
+		return []typed.Notice{{Path: []string{"n"}, Reason: typed.NoticeSplit, Columns: names}}
+	}
+	s := typed.Schema{}.WithAutomatic(column("a", typed.Long), 0).
+		WithNotices(split("a", "b"), column("b", typed.Double), 1)
+
+	declared := s.WithNotices(split("a", "b", "c"), nil, 2)
+	automatic := s.WithNotices(split("a", "b", "c"), column("c", typed.String), 2)
+	if declared.LastWarning() != 1 || automatic.LastWarning() != 2 {
+		t.Errorf("%+v and %+v", declared.Notices, automatic.Notices)
 	}
 }

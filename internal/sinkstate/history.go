@@ -1,10 +1,11 @@
-package sinkapi
+package sinkstate
 
 import (
 	"errors"
 	"fmt"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // History gives the broker the records that retention has removed, from the lake of the default tenant
@@ -44,13 +45,13 @@ var ErrHistoryStalled = fmt.Errorf("%w, which does not answer", ErrHistoryPendin
 type HistoryQueue struct {
 	Queue   string
 	QueueID record.QueueID
-	Lake    Location
+	Lake    sinkapi.Location
 	// First and Last bound the windows. First is above Last if the history is empty.
 	First, Last uint64
 	// Own is the first window of the current Series. Another cluster may have written the earlier
 	// windows.
 	Own      uint64
-	Excluded Exclusions
+	Excluded sinkapi.Exclusions
 	// Since is the start of the oldest day that is served. Every removed record is older than RemovedBefore.
 	Since, RemovedBefore record.Micros
 }

@@ -1,4 +1,4 @@
-package sinkapi
+package typed
 
 import (
 	"bytes"
