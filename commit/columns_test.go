@@ -163,7 +163,7 @@ func TestWindowReservesOnlyForItsOwnColumns(t *testing.T) {
 			startColumnsRun(t, p) // recovers the ledger
 			budget := stages.NewBudget(limit, nil)
 			size := func(w stages.Window, columns []typed.LakeColumn, listings int64) int64 {
-				return 1000*int64(1+len(columns)) + listings*commit.MaxListingBytes(w)
+				return 1000*int64(1+len(columns)) + listings*commit.ListingBytes(w.Appends, w.Appends)
 			}
 			o := commit.Options{
 				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, InferColumns: addColumn,

@@ -33,14 +33,14 @@ type Account interface {
 // WindowSize returns how many bytes a window needs at most while it is encoded and uploaded. That is
 // the sum of the Memory of the format, rows.Memory or batches.Memory, encode.ColumnMemory,
 // upload.Memory, one stages.ChunkBytes for the encoder and for each chunk that may wait for the
-// upload, and listings times MaxListingBytes. listings is 2 if the window is encoded ahead, and
+// upload, and listings times ListingBytes. listings is 2 if the window is encoded ahead, and
 // otherwise 1.
 type WindowSize func(w stages.Window, columns []typed.LakeColumn, listings int64) (bytes int64)
 
-// MaxListingBytes returns the largest size of a window's listing, which is 100 bytes per append if
-// each append belongs to a different partition.
-func MaxListingBytes(w stages.Window) int64 {
-	return w.Appends * (record.AppendBytes + record.PartitionBytes)
+// ListingBytes returns the size of the listing of a window: at most 100 bytes per append. partitions is
+// the number of the queue's partitions. If that is unknown, pass appends again.
+func ListingBytes(appends, partitions int64) int64 {
+	return appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
 }
 
 // BudgetReservation is a Reservation that takes the memory of each window from a stages.Budget. Many
@@ -102,43 +102,26 @@ func (r *BudgetReservation) Held(k uint64) int64 {
 	return r.held[k]
 }
 
-// Keep reduces the memory of window k to at most bytes, and returns the rest to the budget.
-func (r *BudgetReservation) Keep(k uint64, bytes int64) {
+// Keep reduces the memory of window k to at most bytes, and returns the rest to the budget. What
+// remains is then held under the number as, which is k unless the memory must outlast the window.
+func (r *BudgetReservation) Keep(k uint64, bytes int64, as uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.keep(k, max(0, bytes))
-}
-
-// keep is Keep for a caller that holds the lock.
-func (r *BudgetReservation) keep(k uint64, bytes int64) {
-	if r.held[k] > bytes {
-		r.account.Release(r.held[k] - bytes)
-		r.held[k] = bytes
+	kept := min(r.held[k], max(0, bytes))
+	r.account.Release(r.held[k] - kept)
+	delete(r.held, k)
+	if kept > 0 {
+		r.held[as] += kept
 	}
-	if r.held[k] == 0 {
-		delete(r.held, k)
-	}
-}
-
-// Transfer moves the memory of a window to another number, where it outlasts the window's commit.
-// Windows count from 1, so the number 0 is free for that purpose.
-func (r *BudgetReservation) Transfer(from, to uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	bytes := r.held[from]
-	delete(r.held, from)
-	r.held[to] += bytes
 }
 
 // Release implements Reservation.
-func (r *BudgetReservation) Release(k uint64) { r.Keep(k, 0) }
+func (r *BudgetReservation) Release(k uint64) { r.Keep(k, 0, k) }
 
 // Close releases the memory of the windows that a failed pipeline has not committed.
 func (r *BudgetReservation) Close() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for k := range r.held {
-		r.keep(k, 0)
+	for k := range r.held { // no stage runs any more
+		r.Release(k)
 	}
 }
 

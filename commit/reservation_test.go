@@ -31,7 +31,7 @@ func TestPipelinesShareABudget(t *testing.T) {
 		newReservation := func() *commit.BudgetReservation {
 			lease := commit.NewLease(&commit.Store{Log: twoAppends{}, Now: time.Now}, commit.NewKeys("sink", "q"), "1")
 			size := func(w stages.Window, _ []typed.LakeColumn, listings int64) int64 {
-				return w.Weight + listings*commit.MaxListingBytes(w)
+				return w.Weight + listings*commit.ListingBytes(w.Appends, w.Appends)
 			}
 			return commit.NewReservation(commit.NewLedger(lease, sinkapi.QueueInfo{}, nil), budget.NewAccount(), size)
 		}
@@ -66,9 +66,8 @@ func TestPipelinesShareABudget(t *testing.T) {
 		first.Release(1)
 		expectUsed(2500, "after a commit")
 
-		first.Keep(2, 5000)
-		first.Keep(2, 300)
-		first.Transfer(2, 0)
+		first.Keep(2, 5000, 2)
+		first.Keep(2, 300, 0)
 		first.Release(2)
 		expectUsed(1400, "after a window has passed on a part of its memory")
 		if first.Held(0) != 300 || first.Held(2) != 0 {

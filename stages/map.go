@@ -62,15 +62,6 @@ type externalFlow struct {
 // Via connects the next flow.
 func (e *externalFlow) Via(f streams.Flow) streams.Flow { return e.Flow.Via(e.check(f)) }
 
-// To connects the sink, and waits until the sink has finished.
-func (e *externalFlow) To(s streams.Sink) {
-	next, isOperator := s.(*operator)
-	if isOperator {
-		e.checkSamePipeline(next.outlet)
-	}
-	e.Flow.To(s)
-}
-
 // outlet describes the output of a step.
 type outlet struct {
 	pipeline *Pipeline
@@ -94,7 +85,8 @@ func (o outlet) check(next streams.Flow) streams.Flow {
 		return next
 	}
 
-	if isFilter(next) && isPartOfWindow(reflect.Zero(o.outType).Interface()) {
+	isFilter := strings.HasPrefix(fmt.Sprintf("%T", next), "*flow.Filter[") // with any type of element
+	if isFilter && isPartOfWindow(reflect.Zero(o.outType).Interface()) {
 		o.pipeline.Fail(fmt.Errorf("%w: a Filter may not follow %s, because every record of a window must be "+
 			"written: remove the Filter; to hide a payload, mask it in a Format", ErrAltered, o.name))
 		// Elements may be on their way already. The next step releases them, which the filter would not do.
@@ -113,9 +105,4 @@ func (o outlet) checkSamePipeline(next outlet) {
 		o.pipeline.Fail(err)
 		next.pipeline.Fail(err)
 	}
-}
-
-// isFilter reports whether f is a *flow.Filter, with any type of element.
-func isFilter(f streams.Flow) bool {
-	return strings.HasPrefix(reflect.TypeOf(f).String(), "*flow.Filter[")
 }

@@ -23,12 +23,6 @@ type operator struct {
 	started    atomic.Bool
 }
 
-var (
-	_ streams.Source = (*operator)(nil)
-	_ streams.Flow   = (*operator)(nil)
-	_ streams.Sink   = (*operator)(nil)
-)
-
 // In returns the input channel for an external sender, that is, a go-streams flow or a
 // step from Map. The sender must close the channel.
 //

@@ -64,7 +64,7 @@ func mirror(
 // that waits for the upload, and the parts of the upload. That is about 24 MiB, besides the listings.
 func windowSize(w stages.Window, columns []typed.LakeColumn, listings int64) int64 {
 	return csvFormat{}.Memory(1) + batches.Memory(columns) + 2*stages.ChunkBytes +
-		upload.Memory(upload.MinPart, upload.MinPartsInMemory) + listings*commit.MaxListingBytes(w)
+		upload.Memory(upload.MinPart, upload.MinPartsInMemory) + listings*commit.ListingBytes(w.Appends, w.Appends)
 }
 
 // runPipeline composes the stages, and runs them until the source has read the whole log.

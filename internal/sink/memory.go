@@ -200,11 +200,6 @@ func (p memoryPlan) maxAppends(partitions int64, layout string) int64 {
 	return max(1024, appends)
 }
 
-// listingBytes returns the size of a window's listing.
-func listingBytes(appends, partitions int64) int64 {
-	return appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
-}
-
 // unusedOutputBytes returns how much of outputBytes a window of this weight cannot fill. The
 // estimate allows for a partly filled last chunk in each object and in the manifest.
 func (p memoryPlan) unusedOutputBytes(weight, objects int64) int64 {
@@ -253,7 +248,7 @@ type windowMemory struct {
 
 func newReservation(out *queueOutput, cursor *cursor) *reservation {
 	r := &reservation{out: out, cursor: cursor, windows: map[uint64]*windowMemory{}}
-	account := queueAccount{Account: out.account, out: out, granted: r.recordGrant}
+	account := queueAccount{Account: out.account, memory: r}
 	r.BudgetReservation = commit.NewReservation(cursor.ledger, account, r.size)
 	return r
 }
@@ -277,14 +272,6 @@ func (r *reservation) size(w stages.Window, columns []typed.LakeColumn, listings
 	r.windows[w.K] = m
 	r.latest = m
 	return m.needed
-}
-
-// recordGrant records which part of the budget has served the waiting window. It runs before Held
-// reports that memory, so revocable never sees the memory without the flag.
-func (r *reservation) recordGrant() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.latest.slow = r.out.Slow()
 }
 
 // estimate chooses the number of workers for a window, and returns what the window then needs.
@@ -346,7 +333,7 @@ func (r *reservation) estimateWith(
 		unused = 0
 	}
 
-	needed := plan.fixedBytes(layout) - unused + listings*listingBytes(w.Appends, partitions)
+	needed := plan.fixedBytes(layout) - unused + listings*commit.ListingBytes(w.Appends, partitions)
 	m := &windowMemory{needed: needed, listings: listings, workers: plan.workers}
 	if out.checkpointDue(w.K) { // it takes the place of the encoder and of the output
 		positions := partitions * sinkapi.PositionBytes
@@ -369,10 +356,9 @@ func checkpointOutputBytes(partitions int64) int64 {
 
 // keepForCheckpoint moves what the checkpoint of window k needs to checkpointKey, and releases the rest.
 func (r *reservation) keepForCheckpoint(k uint64) {
-	r.Keep(k, r.window(k).checkpoint)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.Transfer(k, checkpointKey)
+	r.Keep(k, r.windows[k].checkpoint, checkpointKey)
 	r.windows[checkpointKey] = r.windows[k]
 	delete(r.windows, k)
 }
@@ -427,8 +413,8 @@ func (r *reservation) shrink(job *stages.Job, chunks int64) {
 		return
 	}
 	m := r.window(job.Intent.K)
-	listings := m.listings * listingBytes(int64(len(list.Appends)), int64(len(list.Partitions)))
-	r.Keep(job.Intent.K, max((chunks+1)*stages.ChunkBytes, m.checkpoint)+listings)
+	listings := m.listings * commit.ListingBytes(int64(len(list.Appends)), int64(len(list.Partitions)))
+	r.Keep(job.Intent.K, max((chunks+1)*stages.ChunkBytes, m.checkpoint)+listings, job.Intent.K)
 }
 
 // maxNewWaiters is how many new queues can wait for memory ahead of an established queue (see
@@ -438,27 +424,28 @@ const maxNewWaiters = 4
 // queueAccount is the sink's account, with the rules by which one of its queues waits for memory.
 type queueAccount struct {
 	*stages.Account
-	out     *queueOutput
-	granted func() // called when Acquire has succeeded
+	memory *reservation
 }
 
 // Acquire waits for bytes of the budget. The budget is fair between sinks, but serves the
 // queues of one sink in order of arrival. Thousands of new queues could then delay an established
 // queue. To prevent that, only maxNewWaiters new queues wait for the budget at a time.
 func (a queueAccount) Acquire(ctx context.Context, bytes int64) (charged int64, err error) {
-	done := a.out.limitSlowWait()
+	r := a.memory
+	done := r.out.limitSlowWait()
 	defer done()
-	if !a.out.established.Load() {
-		if err := acquire(ctx, a.out.newWindows); err != nil {
+	if !r.out.established.Load() {
+		if err := acquire(ctx, r.out.newWindows); err != nil {
 			return 0, err
 		}
-		defer a.out.newWindows.Release(1)
+		defer r.out.newWindows.Release(1)
 	}
-
 	charged, err = a.Account.Acquire(ctx, bytes)
-	if err == nil {
-		a.granted()
-	}
+
+	// Held reports the memory only after this call, so revocable never sees the memory without the flag.
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.latest.slow = r.out.Slow()
 	return charged, err
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"queen/commit"
 	"queen/encode"
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
@@ -388,5 +389,5 @@ func TestMemoryOfADeletedQueue(t *testing.T) {
 
 // windowBytes returns what a window needs in total.
 func (p memoryPlan) windowBytes(appends, partitions int64, layout string) int64 {
-	return p.fixedBytes(layout) + listingBytes(appends, partitions)
+	return p.fixedBytes(layout) + commit.ListingBytes(appends, partitions)
 }
