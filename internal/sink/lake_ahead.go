@@ -16,15 +16,12 @@ import (
 	"queen/upload/s3client"
 )
 
-// After a restore from a backup, the lake may have windows that the broker does not know.
-// commit.LakeGuard then blocks the queue, until an operator moves the commit pointer to the end of the
-// lake (resume.go). See docs/recovery.md.
-
 func (o *output) lake(client *s3client.Client, queue string) upload.Lake {
 	return upload.Lake{Client: client, Identity: o.identity(queue), Prefix: o.cfg.Prefix}
 }
 
-// lakeGuard returns the checks that keep the queue from overwriting windows in its lake.
+// lakeGuard returns the checks that keep the queue from overwriting windows in its lake, for example
+// after a restore from a backup. They block the queue until an operator resumes it (resume.go).
 func (o *queueOutput) lakeGuard() commit.LakeGuard {
 	return commit.LakeGuard{Lease: o.lease, Lake: o.lake(o.leased, o.name)}
 }

@@ -43,8 +43,8 @@ type queueRunner struct {
 	lease     *commit.Lease
 	out       *queueOutput
 	status    *status.Queue
-	placer    queuePlacer
-	leases    leaseManager
+	placer    *placer
+	leases    *leaseKeeper
 	discovery *source.Discovery
 	names     *caseIndex
 	table     *table.Runner

@@ -9,24 +9,6 @@ import (
 	"queen/internal/sink/status"
 )
 
-// This file has the methods with which a queueRunner becomes the owner of its queue, and gives the
-// queue up. The placer decides when; ownership.go lists the states.
-
-// queuePlacer is what a runner needs from the placer.
-type queuePlacer interface {
-	requestClaim(queue string)
-	withdrawClaim(queue string)
-	claimLost(queue, holder string)
-	cancelHandoff(queue string)
-	finishHandoff(queue string)
-}
-
-// leaseManager is what a runner needs from the leaseKeeper.
-type leaseManager interface {
-	acquire(ctx context.Context, lease *commit.Lease, firstClaim bool) (commit.Claim, error)
-	release(ctx context.Context, leases ...*commit.Lease)
-}
-
 // claim acquires the sink lease, unless this node already holds it. An owner whose lease has merely
 // expired reacquires the lease at once. Any other node waits until the placer grants it a turn.
 func (q *queueRunner) claim(ctx context.Context) error {
