@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"queen/broker/state"
+	"queen/internal/base/retry"
 )
 
 const (
@@ -134,16 +135,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 // compactLoop frees the disk space of deleted dead letters, KV entries, timers and transaction IDs.
 // A compaction can take seconds, so it does not run in the flush loop.
 func (b *Broker) compactLoop(ctx context.Context) {
-	tick := time.NewTicker(compactInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-
+	for range retry.Ticks(ctx, compactInterval) {
 		if b.failure.Load() != nil {
 			return
 		}

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"queen/internal/base/retry"
 )
 
 // raft keeps a leader for as long as its heartbeats pass. They are small, and only the leader opens
@@ -125,15 +127,7 @@ func (n *Node) probeLinks(
 	}}
 	defer client.CloseIdleConnections()
 
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-
+	for range retry.Ticks(ctx, interval) {
 		ids, _ := n.OtherMembers()
 		n.links.keepOnly(ids)
 		roundCtx, cancel := context.WithTimeout(ctx, interval)

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"queen/internal/base/retry"
 )
 
 // raft's heartbeats do not touch the disk. So a leader whose disk hangs stays the leader, and commits
@@ -79,15 +81,7 @@ func (n *Node) watchDisk(ctx context.Context) {
 	var slowAt [slowWrites]time.Duration // the times of the last slow writes, oldest first
 	slowSeen := 0
 
-	tick := time.NewTicker(watchInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-
+	for range retry.Ticks(ctx, watchInterval) {
 		write := &entries
 		if vote.tick() > entries.tick() {
 			write = &vote

@@ -8,6 +8,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/protocol"
+	"queen/internal/base/retry"
 	"queen/stages/record"
 )
 
@@ -182,14 +183,7 @@ func (tx *transaction) deleteTenantRows(tenantID string) (done bool, err error) 
 // and data that was written after the purge. The sweeper runs on every node that has the proxy on,
 // because the leader may have the proxy off.
 func (s *Store) RunSweeper(ctx context.Context) {
-	ticker := time.NewTicker(sweepInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	for range retry.Ticks(ctx, sweepInterval) {
 		if err := s.Sweep(ctx); err != nil && !isTransient(err) {
 			s.opts.Log.Error().Err(err).Msg("removing the data of purged tenants failed, retrying")
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -64,15 +63,8 @@ func (k *leaseKeeper) release(ctx context.Context, leases ...*commit.Lease) {
 
 // refreshLoop renews all held leases until ctx ends.
 func (k *leaseKeeper) refreshLoop(ctx context.Context) {
-	tick := time.NewTicker(k.renewInterval())
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			k.refresh(ctx)
-		}
+	for range retry.Ticks(ctx, k.renewInterval()) {
+		k.refresh(ctx)
 	}
 }
 

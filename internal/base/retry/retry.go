@@ -1,8 +1,9 @@
-// Package retry provides exponential backoff for every operation that Queen retries.
+// Package retry provides exponential backoff for every operation that Queen retries, and waits that a context ends.
 package retry
 
 import (
 	"context"
+	"iter"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -46,6 +47,22 @@ func (b Backoff) Do(ctx context.Context, attempt func() error) error {
 	for n := 0; ; n++ {
 		if err := attempt(); err == nil || Sleep(ctx, b.Delay(n)) != nil {
 			return err
+		}
+	}
+}
+
+// Ticks yields every d, as a time.Ticker does, until ctx ends.
+func Ticks(ctx context.Context, d time.Duration) iter.Seq[time.Time] {
+	return func(yield func(time.Time) bool) {
+		for tick := time.Tick(d); ; {
+			select {
+			case <-ctx.Done():
+				return
+			case now := <-tick:
+				if !yield(now) {
+					return
+				}
+			}
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"queen/commit"
 	"queen/encode/parquet"
+	"queen/internal/base/retry"
 	"queen/stages"
 )
 
@@ -136,14 +137,7 @@ func (t *Runner) withFreeMemory(ctx context.Context, bytes int64, fn func(contex
 	defer cancel(nil)
 
 	watcher.Go(func() {
-		ticker := time.NewTicker(compactionCheckInterval)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-ticker.C:
-			}
+		for range retry.Ticks(ctx, compactionCheckInterval) {
 			switch {
 			case t.givingUp():
 				cancel(errNotOwner)

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"queen/internal/base/retry"
 	"queen/internal/iceberg"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
@@ -73,16 +74,7 @@ type glueProgress struct {
 
 func (g *glueUpdater) run(ctx context.Context) {
 	defer g.client.Close()
-	tick := time.NewTicker(g.env.Config.DiscoveryInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-
+	for range retry.Ticks(ctx, g.env.Config.DiscoveryInterval) {
 		due, err := g.findDue(ctx)
 		if err != nil && ctx.Err() == nil {
 			g.env.Reporter.Retrying("glue", err)

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"queen/internal/base/retry"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -44,15 +45,7 @@ type markerSchedule struct {
 
 // markerLoop writes the markers of the queues that this node owns, until ctx ends.
 func (s *Set) markerLoop(ctx context.Context) {
-	tick := time.NewTicker(markerInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range retry.Ticks(ctx, markerInterval) {
 		if down, _ := s.env.Bucket.State(); down {
 			continue
 		}
