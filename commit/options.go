@@ -178,8 +178,6 @@ func (noUploads) FindUpload(context.Context, *stages.Job) (*stages.Uploaded, boo
 
 type unlimitedMemory struct{}
 
-func (unlimitedMemory) Acquire(context.Context, stages.Window, []typed.LakeColumn) error {
-	return nil
-}
-func (unlimitedMemory) AcquireAhead(stages.Window, []typed.LakeColumn) bool { return false }
-func (unlimitedMemory) Release(uint64)                                      {}
+func (unlimitedMemory) Acquire(context.Context, stages.Window, []typed.LakeColumn) error { return nil }
+func (unlimitedMemory) AcquireAhead(stages.Window, []typed.LakeColumn) bool              { return false }
+func (unlimitedMemory) Release(uint64)                                                   {}

@@ -76,12 +76,9 @@ func newOutlet[O any](p *Pipeline, name string) outlet {
 // check returns the flow to connect to the outlet in place of next. It fails the pipeline if next is
 // a filter of the parts of a window, because the following window would wait forever for its commit.
 func (o outlet) check(next streams.Flow) streams.Flow {
-	switch step := next.(type) {
-	case *operator:
-		o.checkSamePipeline(step.outlet)
-		return next
-	case *externalFlow:
-		o.checkSamePipeline(step.outlet)
+	step, isOurs := next.(interface{ checkPrevious(outlet) })
+	if isOurs {
+		step.checkPrevious(o)
 		return next
 	}
 
@@ -98,11 +95,11 @@ func (o outlet) check(next streams.Flow) streams.Flow {
 	return &externalFlow{Flow: next, outlet: o}
 }
 
-// checkSamePipeline fails both pipelines if two steps belong to different ones.
-func (o outlet) checkSamePipeline(next outlet) {
-	if next.pipeline != o.pipeline {
-		err := fmt.Errorf("pipeline: %s and %s belong to different pipelines", o.name, next.name)
+// checkPrevious fails both pipelines if the previous step belongs to another pipeline.
+func (o outlet) checkPrevious(previous outlet) {
+	if previous.pipeline != o.pipeline {
+		err := fmt.Errorf("pipeline: %s and %s belong to different pipelines", previous.name, o.name)
 		o.pipeline.Fail(err)
-		next.pipeline.Fail(err)
+		previous.pipeline.Fail(err)
 	}
 }

@@ -62,7 +62,7 @@ func (op *operator) Via(f streams.Flow) streams.Flow {
 func (op *operator) To(s streams.Sink) {
 	next, isOperator := s.(*operator)
 	if isOperator {
-		op.checkSamePipeline(next.outlet)
+		next.checkPrevious(op.outlet)
 		// Do not call In here. It would start the sink before connect has checked the wiring.
 		op.connect(next.in, next)
 	} else {
