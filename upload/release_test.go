@@ -189,7 +189,8 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 	var pool stages.ChunkPool
 	job := testJob()
 	job.Finished = &stages.Uploaded{}
-	if err := newJoinedStage(StageOptions{}).Do(t.Context(), newChunk(&pool, job, []byte("x")), func(*stages.Uploaded) error {
+	unconfigured := newJoinedStage(StageOptions{})
+	if err := unconfigured.Do(t.Context(), newChunk(&pool, job, []byte("x")), func(*stages.Uploaded) error {
 		return nil
 	}); err != nil {
 		t.Error(err)

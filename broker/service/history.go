@@ -152,7 +152,8 @@ func (c *Call) seekHistory(cursors []fetchCursor) (ready bool) {
 // searchHistory calls search for each partition that is not nil, until it no longer waits for the bucket. It
 // passes the error of each search that fails to fail.
 func (c *Call) searchHistory(
-	partitions []*sinkstate.HistoryPartition, search func(i int, h sinkstate.History) error, fail func(i int, err error),
+	partitions []*sinkstate.HistoryPartition,
+	search func(i int, h sinkstate.History) error, fail func(i int, err error),
 ) {
 	var pending []int
 	queues := map[string]bool{}

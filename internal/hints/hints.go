@@ -92,7 +92,8 @@ func For(columns []typed.LakeColumn, d Dialect) (found []Hint) {
 	for _, f := range groupByField(columns) {
 		own := typed.OwnName(f.path)
 		isOwn := func(c typed.LakeColumn) bool { return typed.IsSameName(c.Name, own) }
-		if !slices.ContainsFunc(f.columns, isOwn) && (typed.IsReservedName(own) || slices.ContainsFunc(columns, isOwn)) {
+		isTaken := typed.IsReservedName(own) || slices.ContainsFunc(columns, isOwn)
+		if isTaken && !slices.ContainsFunc(f.columns, isOwn) {
 			predicate, advice := d.DescribeHidden(f.columns)
 			found = append(found, f.hint(typed.NoticeHidden, predicate, advice, own))
 		}
