@@ -23,7 +23,7 @@ var errNoQueue = errors.New("unknown queue")
 
 // tenantLog implements sinkapi.Log over the applied state of one tenant.
 //
-// Invariant: everything that a call returns comes from one view, which is a queue's log as of one
+// Invariant: all appends that a call returns come from one view, which is a queue's log as of one
 // moment. A call takes the view under the state's read lock, together with the metadata that
 // determines what to read. It reads the log after releasing the lock, which is safe because appends
 // are immutable.
@@ -113,8 +113,8 @@ func (l *tenantLog) lookupQueue(r *state.Reader, id record.QueueID) (*state.Queu
 	return meta, nil
 }
 
-// Listing lists window k from a single view of the state. The intent of window k must be open in
-// that view.
+// Listing lists the appends of window k from a single view of the state. It returns ErrNoIntent unless
+// the window's intent is open in that view and the window may be uploaded.
 func (l *tenantLog) Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error) {
 	bounds := func(r *state.Reader, name string) (start, end record.Micros, err error) {
 		// The previous owner may not know yet that it has lost the lease, and must upload no new bytes.

@@ -234,7 +234,7 @@ func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkap
 	spec := s.opts.Output
 	in = sinkapi.Intent{
 		K:           w.K,
-		Start:       w.KeyStart,
+		Start:       w.KeyStart, // names the objects; the records begin at From
 		End:         w.End,
 		At:          record.MicrosOf(s.ledger.store().Now()).ISO(),
 		Format:      spec.Format,

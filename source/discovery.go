@@ -48,8 +48,8 @@ type OpenWindow interface {
 
 // Discovery polls the log for new appends, once per interval for all queues of a sink. A queue is
 // idle while its pipeline is not running. Discovery adds new appends to the open window of each
-// idle queue, and starts a pipeline when that window is due to close. Until then, a queue costs
-// only a Feed and the reads of its append headers.
+// idle queue, and wakes the queue's owner when that window is due to close. Until then, a queue
+// costs only a Feed and the reads of its append headers.
 //
 // Three rules make sure that no append is missed:
 //
@@ -135,7 +135,7 @@ func (d *Discovery) Poll(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 		if start {
-			d.startPipeline(f)
+			d.wake(f)
 		}
 	}
 	return nil
@@ -225,7 +225,7 @@ func (d *Discovery) recordChanges(changed []record.QueueID, safe record.Micros) 
 		idle = append(idle, f)
 	}
 	for f := range d.open {
-		if _, due := d.unread[f]; !due {
+		if _, isUnread := d.unread[f]; !isUnread {
 			idle = append(idle, f)
 		}
 	}
@@ -233,8 +233,8 @@ func (d *Discovery) recordChanges(changed []record.QueueID, safe record.Micros) 
 	return idle
 }
 
-// startPipeline starts the pipeline of an idle feed.
-func (d *Discovery) startPipeline(f *Feed) {
+// wake asks the owner of an idle feed to start its pipeline.
+func (d *Discovery) wake(f *Feed) {
 	d.mu.Lock()
 	ok := !f.closed && !f.running
 	if ok {
@@ -320,7 +320,7 @@ func (f *Feed) CompleteThrough() (through record.Micros, ok bool) {
 	if f.running || f.closed {
 		return 0, false
 	}
-	if _, due := f.d.unread[f]; due {
+	if _, isUnread := f.d.unread[f]; isUnread {
 		return from, true
 	}
 	return max(from, min(watermark, f.d.safe)), true

@@ -70,7 +70,7 @@ func (s *SendStage) startWindow(ctx context.Context, job *stages.Job) (*windowUp
 			Compression: in.Compression,
 			Layout:      in.Layout,
 			Writer:      in.Writer,
-			CommittedAt: in.At,
+			CommittedAt: in.At, // the intent's time, so that every attempt writes the same bytes
 		},
 	}
 	for _, l := range job.Listing.Lost {

@@ -18,7 +18,7 @@ type Rules struct {
 	// Target is the size at which a window closes, at least 1. The size is counted in uncompressed
 	// bytes (see record.Weight).
 	Target int64
-	// MaxAge closes a window when its first record is this old, on the log clock. With a MaxAge of
+	// MaxAge closes a window when its first record is this far behind the watermark. With a MaxAge of
 	// 0 or less, a window closes as soon as the source has read all available records.
 	MaxAge time.Duration
 	// MinInterval limits how often MaxAge closes a window: the watermark must also be at least this

@@ -82,12 +82,12 @@ func (s *Service) countPushed(p *Push, result *state.PushResult) {
 // countMissing returns how many queues and partitions the push would create.
 func (p *Push) countMissing(rd *state.Reader, tenant record.TenantID) (missing state.Counts) {
 	ids := make([]record.QueueID, len(p.Queues)) // 0: no such queue
-	groups := make([]int, len(p.Queues))
+	consumerGroups := make([]int, len(p.Queues))
 	var unknown []string
 	for i, name := range p.Queues {
 		if q, ok := rd.Queue(tenant, name); ok {
 			ids[i] = q.ID
-			groups[i] = len(rd.Consumers(q.ID).Groups())
+			consumerGroups[i] = len(rd.Consumers(q.ID).Groups())
 		} else {
 			unknown = append(unknown, name)
 		}
@@ -96,7 +96,7 @@ func (p *Push) countMissing(rd *state.Reader, tenant record.TenantID) (missing s
 
 	for _, g := range p.Groups {
 		if _, ok := rd.Partition(ids[g.Queue], g.Partition); !ok {
-			missing.Partitions += max(groups[g.Queue], 1)
+			missing.Partitions += max(consumerGroups[g.Queue], 1)
 		}
 	}
 	return missing

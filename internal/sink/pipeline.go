@@ -59,7 +59,7 @@ func (p *pipeline) run(ctx context.Context) error {
 		return err
 	}
 
-	run := stages.NewPipeline(ctx)
+	run := stages.NewPipeline(ctx) // the last argument of stages.Via is the capacity of the input channel
 	stages.Source(run, "source", headers.Generate).
 		Via(stages.Via(run, "window", cutter, 1)).             // decide where each window ends
 		Via(stages.Via(run, "intent", intent, 0)).             // fix its bounds and list its appends
