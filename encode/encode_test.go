@@ -342,6 +342,17 @@ func TestHeadersOutOfOrder(t *testing.T) {
 	}
 }
 
+// A format that wraps ours must not get a manifest that counts the records which it has left out.
+func TestFormatsRefuseToLeaveOutAnAppend(t *testing.T) {
+	for _, f := range formats(t) {
+		r := smallWindow().rows(2)
+		r.Appends = r.Appends[1:]
+		if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, record.ErrCorrupt) {
+			t.Errorf("%s: %v", f.Ext(), err)
+		}
+	}
+}
+
 // If the records of an append differ from its header, the window fails. No record is ever skipped
 // (invariant 2 in docs/DESIGN.md).
 func TestBodiesAreChecked(t *testing.T) {
