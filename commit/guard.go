@@ -28,10 +28,7 @@ type LakeGuard struct {
 // open intent.
 func (g LakeGuard) CheckPosition(ctx context.Context, p Position) error {
 	key, err := p.FindUnexplained(ctx, g.Lake)
-	if err != nil || key == "" {
-		return err
-	}
-	return g.refuse(key, p.K)
+	return g.judge(key, err, p.K)
 }
 
 // CheckWindow fails if a new window already has a manifest. This catches two cases that
@@ -43,14 +40,14 @@ func (g LakeGuard) CheckWindow(ctx context.Context, w stages.Window) error {
 	}
 
 	key, err := g.Lake.Conflict(ctx, w.K, nil)
+	return g.judge(key, err, w.K-1)
+}
+
+// judge returns the outcome of a search for an object after the last committed window.
+func (g LakeGuard) judge(key string, err error, committed uint64) error {
 	if err != nil || key == "" {
 		return err
 	}
-	return g.refuse(key, w.K-1)
-}
-
-// refuse returns the error for an object that was found after the last committed window.
-func (g LakeGuard) refuse(key string, committed uint64) error {
 	if err := g.Lease.Check(); err != nil {
 		return err // the lake is not to blame: the next owner may have written the object
 	}

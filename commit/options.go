@@ -121,10 +121,8 @@ type Options struct {
 	// AfterCommit, if set, is called after a commit while the window lock and memory are still
 	// held.
 	AfterCommit func(ctx context.Context, c CommittedWindow)
-	// Memory, if set, limits the memory of windows. A window acquires all of its memory before its
-	// intent is written, and releases the memory after its commit. So no window waits for more
-	// memory while it holds some. Without Memory there is no limit, and no window is encoded ahead.
-	// See NewReservation.
+	// Memory, if set, limits the memory of windows. A window holds its memory from before its intent
+	// until its commit (see NewReservation). Without Memory, no window is encoded ahead.
 	Memory Reservation
 }
 

@@ -120,9 +120,12 @@ func (r *BudgetReservation) Release(k uint64) { r.Keep(k, 0, k) }
 
 // Close releases the memory of the windows that a failed pipeline has not committed.
 func (r *BudgetReservation) Close() {
-	for k := range r.held { // no stage runs any more
-		r.Release(k)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, bytes := range r.held {
+		r.account.Release(bytes)
 	}
+	clear(r.held)
 }
 
 // measure returns w with its Appends and its Weight. They are unknown only for a redo, so measure reads

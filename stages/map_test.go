@@ -130,6 +130,12 @@ func TestMistakeAfterMappedStep(t *testing.T) {
 			},
 			"a Filter may not follow step",
 		},
+		"filter after a step that emits any": {
+			func(run *Pipeline, last streams.Flow) streams.Flow {
+				return last.Via(Map(run, "log", identity[any])).Via(flow.NewFilter(keep, 1))
+			},
+			"a Filter may not follow log",
+		},
 		"step of another pipeline": {
 			func(_ *Pipeline, last streams.Flow) streams.Flow {
 				return last.Via(Map(NewPipeline(context.Background()), "other", identity[Chunk]))
@@ -194,6 +200,20 @@ func TestWaitOutlastsMappedFunction(t *testing.T) {
 		t.Errorf("Wait returned %v; the function is done: %t", err, isDone)
 	}
 	<-out
+}
+
+// The commit may be a mapped step too, which the Sink only reports.
+func TestDroppedJobFailsPipelineWithAnySink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		run := NewPipeline(t.Context())
+		Source(run, "jobs", func(_ context.Context, emit func(*Job) error) error { return emit(&Job{}) }).
+			Via(flow.NewFlatMap(func(*Job) []*Job { return nil }, 1)).
+			Via(Map(run, "commit", func(_ context.Context, job *Job) (uint64, error) { return job.Intent.K, nil })).
+			To(Sink(run, "report", func(context.Context, uint64) error { return nil }))
+		if err := run.Wait(); !errors.Is(err, ErrAltered) {
+			t.Errorf("got %v", err)
+		}
+	})
 }
 
 // Only a pipeline that ends in Sink can tell whether a job has arrived.

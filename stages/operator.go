@@ -2,12 +2,18 @@ package stages
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 	"sync/atomic"
 
 	"github.com/reugn/go-streams"
+	"github.com/reugn/go-streams/flow"
 )
+
+// errNil replaces the panic with which an operator of go-streams would end the process.
+var errNil = errors.New("emitted a nil interface value, which a go-streams operator cannot receive")
 
 // operator runs one source, stage or sink on its own goroutine, and owns its input channel. Source,
 // Via and Sink return it as the go-streams interface for its role.
@@ -21,6 +27,11 @@ type operator struct {
 	work       func(ctx context.Context) error
 	done       chan struct{} // closed when the operator has ended
 	started    atomic.Bool
+}
+
+// newOperator returns an operator whose input channel has room for buffer elements of type I.
+func newOperator[I any](o outlet, buffer int) *operator {
+	return &operator{outlet: o, inType: reflect.TypeFor[I](), in: make(chan any, buffer), done: make(chan struct{})}
 }
 
 // In returns the input channel for an external sender, that is, a go-streams flow or a
@@ -62,7 +73,7 @@ func (op *operator) Via(f streams.Flow) streams.Flow {
 func (op *operator) To(s streams.Sink) {
 	next, isOperator := s.(*operator)
 	if isOperator {
-		next.checkPrevious(op.outlet)
+		next.follow(op.outlet)
 		// Do not call In here. It would start the sink before connect has checked the wiring.
 		op.connect(next.in, next)
 	} else {
@@ -167,5 +178,60 @@ func discard(v any) {
 	r, ok := v.(interface{ Release() })
 	if ok {
 		r.Release()
+	}
+}
+
+// externalFlow is a flow of go-streams within a pipeline. It checks the next flow as an operator does.
+type externalFlow struct {
+	streams.Flow
+	outlet
+}
+
+// Via connects the next flow.
+func (e *externalFlow) Via(f streams.Flow) streams.Flow { return e.Flow.Via(e.check(f)) }
+
+// outlet describes the output of a step.
+type outlet struct {
+	pipeline     *Pipeline
+	name         string
+	outType      reflect.Type // nil for a sink
+	emitsWindows bool         // the elements are parts of windows
+}
+
+func newOutlet[O any](p *Pipeline, name string) outlet {
+	return outlet{pipeline: p, name: name, outType: reflect.TypeFor[O](), emitsWindows: isPartOfWindow(*new(O))}
+}
+
+// check returns the flow to connect to the outlet in place of next. It fails the pipeline if next is
+// a filter of the parts of a window, because the following window would wait forever for its commit.
+func (o outlet) check(next streams.Flow) streams.Flow {
+	step, isOurs := next.(interface{ follow(outlet) })
+	if isOurs {
+		step.follow(o)
+		return next
+	}
+
+	isFilter := strings.HasPrefix(fmt.Sprintf("%T", next), "*flow.Filter[") // with any type of element
+	if isFilter && o.emitsWindows {
+		o.pipeline.Fail(fmt.Errorf("%w: a Filter may not follow %s, because every record of a window must be "+
+			"written: remove the Filter; to hide a payload, mask it in a Format", ErrAltered, o.name))
+		// Elements may be on their way already. The next step releases them, which the filter would not do.
+		close(next.In())
+		next = flow.NewPassThrough()
+	}
+
+	// The output type of a flow is unknown, so assume that the flow passes on what it receives.
+	return &externalFlow{Flow: next, outlet: o}
+}
+
+// follow links a step to the previous step, which must belong to the same pipeline.
+func (o *outlet) follow(previous outlet) {
+	if o.outType != nil && o.outType.Kind() == reflect.Interface { // such a step may pass on its input
+		o.emitsWindows = previous.emitsWindows
+	}
+	if previous.pipeline != o.pipeline {
+		err := fmt.Errorf("pipeline: %s and %s belong to different pipelines", previous.name, o.name)
+		o.pipeline.Fail(err)
+		previous.pipeline.Fail(err)
 	}
 }

@@ -1,6 +1,7 @@
 package stages
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/reugn/go-streams"
+	"github.com/reugn/go-streams/flow"
 )
 
 // Stage is one step of a pipeline. The pipeline owns the stage's goroutine and channels.
@@ -63,10 +65,10 @@ type Pipeline struct {
 	mapping   sync.RWMutex // held for reading while the function of a Map runs
 	failed    atomic.Bool
 
-	// inTransit counts the parts of windows that steps have sent, but not received. If the Sink takes
-	// such parts, the count must end at 0. Otherwise an external flow has dropped one.
-	inTransit        atomic.Int64
-	sinkTakesWindows atomic.Bool
+	// inTransit counts the parts of windows that steps have sent, but not received. In a pipeline
+	// with a Sink, the count must end at 0. Otherwise an external flow has dropped one.
+	inTransit atomic.Int64
+	hasSink   atomic.Bool
 }
 
 // isPartOfWindow reports whether the element must reach the next step, so that its window is committed.
@@ -106,8 +108,9 @@ func (p *Pipeline) Wait() error {
 	p.operators.Wait()
 	p.mapping.Lock()
 	defer p.mapping.Unlock()
-	if dropped := p.inTransit.Load(); dropped > 0 && p.sinkTakesWindows.Load() {
-		p.Fail(fmt.Errorf("%w: it dropped %d jobs, chunks or uploads", ErrAltered, dropped))
+	if dropped := p.inTransit.Load(); dropped > 0 && p.hasSink.Load() {
+		p.Fail(fmt.Errorf("%w: it dropped %d jobs, chunks or uploads, or changed their type",
+			ErrAltered, dropped))
 	}
 
 	var err error
@@ -161,7 +164,7 @@ func (e *PanicError) Unwrap() error {
 func Source[O any](p *Pipeline, name string, gen func(ctx context.Context, emit func(O) error) error) streams.Source {
 	op := &operator{outlet: newOutlet[O](p, name), done: make(chan struct{})}
 	op.work = func(ctx context.Context) error {
-		if err := gen(ctx, emitter[O](ctx, op)); err != nil {
+		if err := gen(ctx, func(v O) error { return op.send(ctx, v) }); err != nil {
 			return err
 		}
 		return context.Cause(ctx)
@@ -171,15 +174,9 @@ func Source[O any](p *Pipeline, name string, gen func(ctx context.Context, emit 
 
 // Via wraps a stage as a flow. buffer is the capacity of its input channel.
 func Via[I, O any](p *Pipeline, name string, stage Stage[I, O], buffer int) streams.Flow {
-	op := &operator{
-		outlet: newOutlet[O](p, name),
-		inType: reflect.TypeFor[I](),
-		in:     make(chan any, buffer),
-		done:   make(chan struct{}),
-	}
-
+	op := newOperator[I](newOutlet[O](p, name), buffer)
 	op.work = func(ctx context.Context) error {
-		emit := emitter[O](ctx, op)
+		emit := func(v O) error { return op.send(ctx, v) }
 		err := forEachInput(ctx, op, func(in I) error { return stage.Do(ctx, in, emit) })
 		if err != nil {
 			return err
@@ -189,40 +186,61 @@ func Via[I, O any](p *Pipeline, name string, stage Stage[I, O], buffer int) stre
 	return op
 }
 
+// Map returns a step that calls fn for each element, in order, and emits the result. The step is a
+// FlatMap of go-streams, with what that library lacks: an error or a panic of fn fails the pipeline,
+// and fn is not called once the pipeline has stopped. fn must return soon after ctx ends.
+//
+// fn owns its input only if it succeeds. If fn fails or panics, Map releases the input (see Chunk).
+//
+// Do not put a step between the window stage and the intent stage. Windows would wait in that step
+// after they are cut, and a pipeline that is asked to finish would have to write them all.
+func Map[I, O any](p *Pipeline, name string, fn func(ctx context.Context, in I) (O, error)) streams.Flow {
+	// The input type is any, because the library would panic on a wrong type before it calls apply.
+	apply := func(element any) (results []O) {
+		p.mapping.RLock()
+		defer p.mapping.RUnlock()
+
+		p.call(name, func(ctx context.Context) error {
+			in, err := receive[I](p, element)
+			if err != nil {
+				return err
+			}
+			out, err := fn(ctx, in)
+			if err != nil {
+				return err
+			}
+			if any(out) == nil {
+				return errNil
+			}
+			p.countInTransit(out, 1)
+			results = []O{out}
+			return nil
+		})
+
+		if results == nil { // the pipeline has failed already, so a panic of Release adds nothing
+			_ = CatchPanic(func() error { discard(element); return nil })
+		}
+		return results
+	}
+	return &externalFlow{Flow: flow.NewFlatMap(apply, 1), outlet: newOutlet[O](p, name)}
+}
+
 // Sink returns the last operator of a pipeline, which calls fn for each element in order. Its input
 // is unbuffered.
 func Sink[I any](p *Pipeline, name string, fn func(ctx context.Context, in I) error) streams.Sink {
-	if isPartOfWindow(*new(I)) {
-		p.sinkTakesWindows.Store(true)
-	}
-
-	op := &operator{
-		outlet: outlet{pipeline: p, name: name},
-		inType: reflect.TypeFor[I](),
-		in:     make(chan any),
-		done:   make(chan struct{}),
-	}
+	p.hasSink.Store(true)
+	op := newOperator[I](outlet{pipeline: p, name: name}, 0)
 	op.work = func(ctx context.Context) error {
 		return forEachInput(ctx, op, func(in I) error { return fn(ctx, in) })
 	}
 	return op
 }
 
-// emitter returns the emit function of an operator.
-func emitter[O any](ctx context.Context, op *operator) func(O) error {
-	return func(v O) error { return op.send(ctx, v) }
-}
-
 // forEachInput calls fn for every input element, until fn fails or the pipeline stops.
 func forEachInput[I any](ctx context.Context, op *operator, fn func(I) error) error {
 	for element := range op.in {
-		if ctx.Err() != nil {
-			discard(element)
-			break
-		}
-
 		in, err := receive[I](op.pipeline, element)
-		if err != nil {
+		if err = cmp.Or(context.Cause(ctx), err); err != nil {
 			discard(element)
 			return err
 		}

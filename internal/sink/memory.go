@@ -248,8 +248,7 @@ type windowMemory struct {
 
 func newReservation(out *queueOutput, cursor *cursor) *reservation {
 	r := &reservation{out: out, cursor: cursor, windows: map[uint64]*windowMemory{}}
-	account := queueAccount{Account: out.account, memory: r}
-	r.BudgetReservation = commit.NewReservation(cursor.ledger, account, r.size)
+	r.BudgetReservation = commit.NewReservation(cursor.ledger, queueAccount{Account: out.account, memory: r}, r.size)
 	return r
 }
 

@@ -31,9 +31,6 @@ import (
 // the log for all idle queues. Discovery adds new appends to the queue's open window, and wakes the
 // runner when that window is due.
 //
-// runner_claim.go acquires and releases the lease, retry.go decides what follows an error, and
-// runner_events.go has the methods that other goroutines call.
-//
 // Locking: never wait for a request or a goroutine while holding mu. The locks of the cursor, the
 // placer, the scheduler, the status and the broker's state may be taken under mu, so those
 // components must not call the runner while they hold their own lock.
@@ -238,8 +235,7 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	return cur, nil
 }
 
-// isLeaving reports whether this node is giving up the queue, in a shutdown or in a handoff to
-// another node.
+// isLeaving reports whether this node is giving up the queue, in a shutdown or a handoff.
 func (q *queueRunner) isLeaving() bool { return q.lifecycle.isStopping() || q.state().inHandoff() }
 
 // isDue adds new appends to the open window, and reports whether the pipeline must run. A queue that

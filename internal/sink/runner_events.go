@@ -10,9 +10,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file has the methods of queueRunner that are called from outside its loop: by discovery, the
-// pipeline, the placer, the lease keeper, the sink and the status. None of them waits for Run. An
-// event changes the runner's state under mu, and then stops the pipeline or starts Run if needed.
+// Other goroutines call the methods in this file, and none of the methods waits for Run. An event
+// changes the runner's state under mu, and then stops the pipeline or starts Run if needed.
 
 // wake tells the runner that there is work. It does not interrupt a retry delay.
 func (q *queueRunner) wake() {
