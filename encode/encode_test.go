@@ -347,6 +347,7 @@ func TestFormatsRefuseToLeaveOutAnAppend(t *testing.T) {
 	for _, f := range formats(t) {
 		r := smallWindow().rows(2)
 		r.Appends = r.Appends[1:]
+		r.List.Appends = r.Appends
 		if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, record.ErrCorrupt) {
 			t.Errorf("%s: %v", f.Ext(), err)
 		}

@@ -2,6 +2,7 @@ package rows
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"sync"
 
@@ -122,6 +123,7 @@ func (p *pump) dispatch(ctx context.Context, w io.Writer, maxInFlight int) error
 	}
 
 	var inFlight []*task
+	var written int64
 	o := taskWriter{w: w, p: p}
 	for len(rest) > 0 || len(inFlight) > 0 {
 		for len(rest) > 0 && len(free) > 0 {
@@ -140,6 +142,11 @@ func (p *pump) dispatch(ctx context.Context, w io.Writer, maxInFlight int) error
 		}
 		inFlight = append(inFlight[:0], inFlight[1:]...)
 		free = append(free, t)
+		written += t.scan.records
+	}
+
+	if listed := p.rows.List.Records; written != listed {
+		return fmt.Errorf("read %d records, but the listing has %d: %w", written, listed, record.ErrCorrupt)
 	}
 	return nil
 }

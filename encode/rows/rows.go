@@ -38,15 +38,10 @@ type Rows struct {
 // sorting, not bad data.
 var ErrOrder = errors.New("appends out of order")
 
-// Check verifies that the appends are complete and sorted by partition name and log position, and
-// returns the statistics for the manifest. It reads nothing from the log. Timestamps and offsets are
-// checked later, when each append is read (see Scan).
+// Check verifies that the appends are sorted by partition name and log position, and returns the
+// statistics for the manifest. It reads nothing from the log. Timestamps and offsets are checked
+// later, when each append is read (see Scan).
 func (r Rows) Check() (stages.Stats, error) {
-	if len(r.Appends) < len(r.List.Appends) { // the statistics would count records that are not written
-		return stages.Stats{}, fmt.Errorf("got %d of %d appends: %w",
-			len(r.Appends), len(r.List.Appends), record.ErrCorrupt)
-	}
-
 	s := stages.Stats{Records: r.List.Records, MinTS: r.List.MinTS, MaxTS: r.List.MaxTS}
 	var prev record.Append
 	for i, a := range r.Appends {

@@ -11,7 +11,8 @@ import (
 // their runs at the same time, so the order between two runs is checked later, with CheckFollows.
 type Scan struct {
 	first, last sortKey
-	prefetched  byte // keeps the compiler from removing the loads in prefetchNames
+	records     int64 // in the appends that were read
+	prefetched  byte  // keeps the compiler from removing the loads in prefetchNames
 }
 
 // Read calls visit for each of the appends, which are a part of r.Appends. name is the name of the
@@ -52,6 +53,7 @@ func (s *Scan) Read(
 			s.first = key
 		}
 		s.last = key
+		s.records += int64(h.Count)
 		next++
 		return visit(part.Name, &h, body)
 	})
