@@ -274,17 +274,17 @@ func TestClaimsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 	})
 }
 
-func TestLowSpaceShortensTheWaitForALaggingFollower(t *testing.T) {
+func TestLowSpaceEndsTheWaitForALaggingFollower(t *testing.T) {
 	disk := &reportingFS{}
 	b := &Broker{space: diskspace.New(diskspace.Options{FS: disk})}
 	// Set the state that compactLog leaves when a lagging follower still needs the log.
 	b.snapshots.delayTicks = snapshotRetryTicks
 	b.snapshots.logHeld = true
 	disk.setFree(b, 0)
-	_, err := b.snapshotDue(true)
+	due, err := b.snapshotDue(false)
 	must(t, err)
-	if b.snapshots.delayTicks != 0 {
-		t.Errorf("the next snapshot waits for %d more ticks", b.snapshots.delayTicks)
+	if !due || b.snapshots.delayTicks != 0 {
+		t.Errorf("a snapshot is due: %t; the next one waits for %d more ticks", due, b.snapshots.delayTicks)
 	}
 }
 

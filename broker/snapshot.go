@@ -62,9 +62,10 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
 
-	// While space is low, retry sooner: the raft log could fill the disk within the usual minute.
+	// While space is low, retry at once: fast pushes can fill the rest of the disk before the next tick.
 	if b.snapshots.logHeld && b.space.Low() {
-		b.snapshots.delayTicks = min(b.snapshots.delayTicks, 1)
+		b.snapshots.delayTicks = 0
+		return true, nil
 	}
 	if b.snapshots.delayTicks > 0 {
 		if tick {
