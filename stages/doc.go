@@ -28,9 +28,8 @@
 // that library can stand between two stages. Map is the library's FlatMap with errors and
 // cancellation, and the sink runs window.SortJob and upload.Finish on it.
 //
-// The other stages are our own, because a FlatMap emits its results only when its function has
-// returned, whereas the encoder must emit a window in chunks, the intent stage continues to work after
-// it has emitted a job, and the upload must abort an unfinished window when its input ends. The
-// library's windows keep their elements in memory and take no watermark, whereas our window stage
-// keeps only sizes and closes a window by the log's clock.
+// The other stages need more than a function from one value to the next: the encoder streams its
+// output, the intent stage continues after it has emitted a job, and the upload keeps state between
+// chunks. The library's windows store their elements and take no watermark, whereas ours store only
+// sizes and close by the log's clock.
 package stages
