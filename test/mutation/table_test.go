@@ -519,7 +519,7 @@ var table = []mutation{
 		invariant: set, description: "a read that comes up short is taken for the whole window",
 		file: "encode/rows/scan.go", from: "if err == nil && next != len(appends) {", to: "if false {",
 		also: &mutation{file: "encode/rows/pump.go", from: "written != listed {", to: "written > listed {"},
-		pkg: "internal/sink", test: "TestShortReadFailsTheWindow", wantMessage: "lost: record",
+		pkg:  "internal/sink", test: "TestShortReadFailsTheWindow", wantMessage: "lost: record",
 	},
 	{
 		invariant: bytes, description: "the number of cores decides how zstd compresses",
