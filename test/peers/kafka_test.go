@@ -38,6 +38,7 @@ type kafka struct {
 	producer        sarama.SyncProducer
 	records         int // in each topic, once it is full
 	connectors      int // created so far
+	topics          int // created so far by jobs
 }
 
 func startKafka(t *testing.T) *kafka {

@@ -30,16 +30,19 @@ type liveJob struct {
 }
 
 func newLiveJob(t *testing.T, addr, topic string, input totals) *liveJob {
+	createTopic(t, addr, topic, map[string]*string{"compression.type": new(liveCodec)})
+	return &liveJob{addr: addr, topic: topic, input: input}
+}
+
+// createTopic creates a topic in Queen or in Kafka, and leaves the kernel no earlier writes to flush.
+func createTopic(t *testing.T, addr, topic string, configs map[string]*string) {
 	admin, err := sarama.NewClusterAdmin([]string{addr}, nil)
 	check(t, err)
 	defer admin.Close()
-	check(t, admin.CreateTopic(topic, &sarama.TopicDetail{
-		NumPartitions:     partitions,
-		ReplicationFactor: 1,
-		ConfigEntries:     map[string]*string{"compression.type": new(liveCodec)},
-	}, false))
+
+	detail := &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: 1, ConfigEntries: configs}
+	check(t, admin.CreateTopic(topic, detail, false))
 	syscall.Sync()
-	return &liveJob{addr: addr, topic: topic, input: input}
 }
 
 // measure runs the clients until the group has read every record, and mirrored returns true.
@@ -116,32 +119,27 @@ func queenLive(input totals, settings harness.Env) job {
 		port := fmt.Sprint(freeport.Reserve(t))
 		env := sinkEnv(store, commitInterval, settings).With("QUEEN_KAFKA_PORT", port)
 		broker := harness.StartBroker(t, t.TempDir(), env)
-		empty := diskUsage(t, broker)
 
 		live := newLiveJob(t, "127.0.0.1:"+port, queue, input)
 		s := live.measure(t, []*harness.Process{broker.Process}, func() bool {
 			return tableRecords(store, queenTable) >= input.records
 		})
-		s.diskBytes = diskUsage(t, broker) - empty
+		s.segmentBytes = diskUsage(t, broker, "segments")
+		s.raftBytes = diskUsage(t, broker, "raft")
 		return s
 	}
 }
 
-// diskUsage returns the bytes that a broker's files occupy. Hard links count once.
-func diskUsage(t *testing.T, broker *harness.Broker) (bytes float64) {
+// diskUsage returns the bytes that the files in one part of a broker's data directory occupy.
+func diskUsage(t *testing.T, broker *harness.Broker, part string) (bytes float64) {
 	broker.Signal(syscall.SIGSTOP) // no file may vanish during the count
 	defer broker.Signal(syscall.SIGCONT)
 
-	seen := map[uint64]bool{}
-	check(t, filepath.Walk(broker.Dir, func(_ string, info fs.FileInfo, err error) error {
-		if err != nil {
-			return err
+	check(t, filepath.Walk(filepath.Join(broker.Dir, part), func(_ string, info fs.FileInfo, err error) error {
+		if err == nil {
+			bytes += 512 * float64(info.Sys().(*syscall.Stat_t).Blocks)
 		}
-		if stat := info.Sys().(*syscall.Stat_t); !seen[stat.Ino] {
-			seen[stat.Ino] = true
-			bytes += 512 * float64(stat.Blocks)
-		}
-		return nil
+		return err
 	}))
 	return bytes
 }
@@ -149,9 +147,10 @@ func diskUsage(t *testing.T, broker *harness.Broker) (bytes float64) {
 // live returns the live job with a new topic and a new connector.
 func (k *kafka) live(input totals) job {
 	return func(t *testing.T, store *harness.Gateway) sample {
-		live := newLiveJob(t, k.addr, fmt.Sprint("live-", k.connectors), input)
+		k.topics++
+		live := newLiveJob(t, k.addr, fmt.Sprint("live-", k.topics), input)
 		s := k.mirror(t, store, live.topic, live.measure)
-		s.diskBytes = k.topicBytes(t, live.topic)
+		s.segmentBytes = k.topicBytes(t, live.topic)
 		check(t, k.admin.DeleteTopic(live.topic))
 		return s
 	}

@@ -30,7 +30,12 @@ type sample struct {
 
 	// Only a live job has these.
 	networkBytes float64 // to the consumer
-	diskBytes    float64
+	segmentBytes float64 // on the disk; they grow with the records
+	raftBytes    float64 // on the disk; Queen truncates its raft log
+
+	// A latency job has only these, with a value for each record, counted from when it was sent.
+	ackMillis      []float64
+	deliveryMillis []float64 // to the consumer
 }
 
 // measure watches the processes of a system until done returns true.

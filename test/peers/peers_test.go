@@ -20,6 +20,7 @@ const (
 	queue      = "orders"
 	bucket     = "lake"
 	queenTable = "queen/_queen/iceberg/*/" + queue
+	tableName  = "Queen, columns and Iceberg" // the row that does the same work as the connector
 	partitions = 10
 	perAppend  = 100 // consecutive records that go to the same partition
 
@@ -37,7 +38,7 @@ type job func(*testing.T, *harness.Gateway) sample
 // A candidate is a row of a table.
 type candidate struct {
 	name    string
-	output  string // the first argument of read.py
+	output  string // the first argument of read.py; empty for a latency job
 	job     job
 	samples []sample
 }
@@ -77,29 +78,38 @@ func TestPeers(t *testing.T) {
 	candidates := []*candidate{
 		{name: "Queen, JSONL (the default)", output: "jsonl", job: queenBackfill(broker.Dir, records, nil)},
 		{name: "Queen, Parquet", output: "parquet", job: queenBackfill(broker.Dir, records, parquet)},
-		{name: "Queen, columns and Iceberg", output: "iceberg", job: queenBackfill(broker.Dir, records, table)},
+		{name: tableName, output: "iceberg", job: queenBackfill(broker.Dir, records, table)},
 		peer,
 	}
-	uuids := &candidate{name: "with UUIDs", output: "iceberg", job: queenBackfill(withIDs.Dir, records, table)}
+	uuids := &candidate{name: tableName + ", with UUIDs", output: "iceberg", job: queenBackfill(withIDs.Dir, records, table)}
 
 	for range warmUps {
 		peer.run(t, want)
 	}
-	for range runs {
-		for _, c := range append(candidates, uuids) {
-			c.samples = append(c.samples, c.run(t, want))
-		}
-	}
+	takeTurns(t, runs, want, append(candidates, uuids))
 
 	livePeer := &candidate{name: peerName, output: "iceberg", job: kafka.live(want)}
-	live := []*candidate{{name: "Queen, columns and Iceberg", output: "iceberg", job: queenLive(want, table)}, livePeer}
+	live := []*candidate{{name: tableName, output: "iceberg", job: queenLive(want, table)}, livePeer}
 	livePeer.run(t, want) // warms the code for producers and for the codec
-	for range runs {
-		for _, c := range live {
+	takeTurns(t, runs, want, live)
+
+	withFsync := &candidate{name: "Kafka with fsync", job: kafka.latency(map[string]*string{"flush.messages": new("1")})}
+	withoutFsync := &candidate{name: "Kafka without fsync (its default)", job: kafka.latency(nil)}
+	latency := []*candidate{{name: "Queen (always with fsync)", job: queenLatency(table)}, withFsync, withoutFsync}
+	withFsync.run(t, want) // these two warm the code for small requests
+	withoutFsync.run(t, want)
+	takeTurns(t, runs, want, latency)
+
+	publish(t, results{input: want, backfill: candidates, uuids: uuids, live: live, latency: latency})
+}
+
+// takeTurns measures the candidates in rounds, so that a change in the machine's speed affects all of them.
+func takeTurns(t *testing.T, rounds int, want totals, candidates []*candidate) {
+	for range rounds {
+		for _, c := range candidates {
 			c.samples = append(c.samples, c.run(t, want))
 		}
 	}
-	publish(t, candidates, uuids, live, want)
 }
 
 // run measures one job with an empty store, and checks its output.
@@ -108,6 +118,9 @@ func (c *candidate) run(t *testing.T, want totals) sample {
 	passed := t.Run(c.name, func(t *testing.T) {
 		store := harness.StartGateway(t, t.TempDir(), bucket)
 		s = c.job(t, store)
+		if c.output == "" {
+			return
+		}
 
 		bins, err := harness.Build()
 		check(t, err)

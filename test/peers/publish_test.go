@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,15 +14,20 @@ import (
 
 const (
 	readmeFile = "../../README.md"
+	benchFile  = "../../bench/README.md"
 	chartFile  = "../../bench/results/backfill.svg"
 	runsFile   = "../../bench/results/results.txt"
 
-	tableStart = "<!-- make bench-peers writes this table. -->"
+	tableStart = "<!-- make bench-peers writes the table %q. -->"
 	tableEnd   = "<!-- End of the table. -->"
-
-	liveCaption = "In the live job, a Kafka producer, a consumer group and the mirror run at once. The topic has " +
-		"`compression.type=" + liveCodec + "`.\nQueen fsyncs before it acknowledges, and Kafka does not.\n\n"
 )
+
+// results are the rows of all tables.
+type results struct {
+	input                   totals
+	backfill, live, latency []*candidate
+	uuids                   *candidate // the backfill with columns, for records with transaction ids
+}
 
 // A column is a figure that is computed from each sample.
 type column struct {
@@ -37,10 +43,9 @@ func (c column) median(samples []sample) float64 {
 	return bench.Percentile(values, 50)
 }
 
-// publish writes the README's tables, its chart, and the file with every run. uuids is the backfill's row with
-// columns, for records with transaction ids.
-func publish(t *testing.T, candidates []*candidate, uuids *candidate, live []*candidate, input totals) {
-	mb := float64(input.bytes) / 1e6
+// publish writes the tables of both READMEs, the chart, and the file with every run.
+func publish(t *testing.T, r results) {
+	mb := float64(r.input.bytes) / 1e6
 	cpu := column{heading: "CPU seconds per GB", value: func(s sample) float64 { return s.cpuSeconds / mb * 1000 }}
 	speed := column{heading: "MB/s while busy", value: func(s sample) float64 {
 		return bench.Ratio(mb, s.seconds-s.idleSeconds)
@@ -55,42 +60,58 @@ func publish(t *testing.T, candidates []*candidate, uuids *candidate, live []*ca
 		cpu,
 		speed,
 		{heading: "to the consumer, MB", value: func(s sample) float64 { return s.networkBytes / 1e6 }},
-		{heading: "on the disk, MB", value: func(s sample) float64 { return s.diskBytes / 1e6 }},
+		{heading: "segments, MB", value: func(s sample) float64 { return s.segmentBytes / 1e6 }},
+		{heading: "raft log, MB", value: func(s sample) float64 { return s.raftBytes / 1e6 }},
 		output,
 		memory,
 	}
+	latencyColumns := []column{
+		{heading: "acknowledged, p50", value: func(s sample) float64 { return bench.Percentile(s.ackMillis, 50) }},
+		{heading: "acknowledged, p99", value: func(s sample) float64 { return bench.Percentile(s.ackMillis, 99) }},
+		{heading: "consumed, p50", value: func(s sample) float64 { return bench.Percentile(s.deliveryMillis, 50) }},
+		{heading: "consumed, p99", value: func(s sample) float64 { return bench.Percentile(s.deliveryMillis, 99) }},
+	}
 
 	conditions := fmt.Sprintf("%v million records of %d bytes (%.0f MB), on %d cores of %s. Runs of each row: %d.",
-		float64(input.records)/1e6, input.bytes/input.records, mb,
-		runtime.NumCPU(), bench.CPUModel(), len(candidates[0].samples))
+		float64(r.input.records)/1e6, r.input.bytes/r.input.records, mb,
+		runtime.NumCPU(), bench.CPUModel(), len(r.uuids.samples))
 	versions := fmt.Sprintf("Measured on %s, with Kafka %s and Iceberg %s.", time.Now().UTC().Format(time.DateOnly),
 		jarVersion(t, "kafka/kafka-clients-"), jarVersion(t, "plugins/iceberg/iceberg-core-"))
 	caption := conditions + "\n" + versions + "\n\n"
 
-	runs := caption + everyRun("backfill", append(candidates, uuids), append(columns, jit)) + "\n" +
-		everyRun("live", live, append(liveColumns, seconds, idle, jit))
+	backfill := append(slices.Clone(r.backfill), r.uuids)
+	runs := caption + everyRun("backfill", backfill, append(columns, jit)) + "\n" +
+		everyRun("live", r.live, append(liveColumns, seconds, idle, jit)) + "\n" +
+		everyRun("latency, ms", r.latency, latencyColumns)
 	t.Log("\n" + runs)
 	check(t, os.WriteFile(runsFile, []byte(runs), 0o644))
 
 	svg := bench.SVG(conditions,
-		chart(candidates, cpu, "CPU seconds per GB of payload (less is better)"),
-		chart(candidates, speed, "MB of payload per second, without idle time (more is better)"),
-		chart(candidates, output, "MB in the bucket (less is better)"),
-		chart(candidates, memory, "MB of memory (the JVMs have their default heaps, and might do with less)"))
+		chart(r.backfill, cpu, "CPU seconds per GB of payload (less is better)"),
+		chart(r.backfill, speed, "MB of payload per second, without idle time (more is better)"),
+		chart(r.backfill, output, "MB in the bucket (less is better)"),
+		chart(r.backfill, memory, "MB of memory (the JVMs have their default heaps, and might do with less)"))
 	check(t, os.WriteFile(chartFile, []byte(svg), 0o644))
 
-	readme, err := os.ReadFile(readmeFile)
+	sameWork := slices.DeleteFunc(slices.Clone(r.backfill), func(c *candidate) bool { return c.output != "iceberg" })
+	writeTable(t, readmeFile, "backfill", markdown("backfill", sameWork, []column{cpu, speed, output, memory}))
+	writeTable(t, benchFile, "backfill", caption+markdown("backfill", backfill, columns))
+	writeTable(t, benchFile, "live", markdown("live", r.live, liveColumns))
+	writeTable(t, benchFile, "latency", markdown("latency, ms", r.latency, latencyColumns))
+}
+
+// writeTable replaces the text between a table's two comments in a Markdown file.
+func writeTable(t *testing.T, file, name, table string) {
+	page, err := os.ReadFile(file)
 	check(t, err)
-	before, rest, _ := strings.Cut(string(readme), tableStart)
+
+	start := fmt.Sprintf(tableStart, name)
+	before, rest, _ := strings.Cut(string(page), start)
 	_, after, found := strings.Cut(rest, tableEnd)
 	if !found {
-		t.Fatalf("README.md has no place for the table: add the lines %s and %s", tableStart, tableEnd)
+		t.Fatalf("%s has no place for the table: add the lines %s and %s", file, start, tableEnd)
 	}
-	note := fmt.Sprintf("With a random UUID as each record's transaction id, columns and Iceberg take %s CPU seconds "+
-		"per GB and %s MB.\n\n", figure(cpu.median(uuids.samples)), figure(output.median(uuids.samples)))
-	table := tableStart + "\n\n" + caption + markdown("backfill", candidates, columns) + "\n" + note +
-		liveCaption + markdown("live", live, liveColumns) + "\n" + tableEnd
-	check(t, os.WriteFile(readmeFile, []byte(before+table+after), 0o644))
+	check(t, os.WriteFile(file, []byte(before+start+"\n\n"+table+"\n"+tableEnd+after), 0o644))
 }
 
 func headings(title string, columns []column) []string {
