@@ -126,7 +126,7 @@ func NewHandler(store *Store, token secret.String, broker http.Handler, failures
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, r, h.log,
 			protocol.ProxyNotFound.Errorf(
-				"no route has this method and path: see `queen docs reference/control-plane`"))
+				"no route has this method and path: see `queen docs api control-plane`"))
 	})
 	return h
 }

@@ -139,6 +139,9 @@ func TestReferenceNamesEveryRoute(t *testing.T) {
 	for _, r := range node.Routes() {
 		routes = append(routes, r.Method+" "+r.Pattern)
 	}
+	for _, r := range controlplane.Routes() {
+		routes = append(routes, r.Method+" "+r.Pattern)
+	}
 	for _, r := range routes {
 		if !strings.Contains(page, "`"+r+"`") {
 			t.Errorf("the page does not name %s", r)
