@@ -32,7 +32,7 @@ func TestFetchConcurrencyOverrideReachesEveryNodeAndSurvivesRestarts(t *testing.
 	for id := 1; id <= 3; id++ {
 		waitForText(t, c.Nodes[id], "/status", `"fetchConcurrency":1,"fetchConcurrencyOverride":1`)
 	}
-	run(0, "1 (override: 1)", "status")
+	run(0, "1 (override)", "status")
 
 	run(0, "override cleared", "sink", "concurrency", "--clear")
 	for id := 1; id <= 3; id++ {

@@ -405,23 +405,24 @@ func formatThroughput(mbPerSecond float64) string {
 	return human.Bytes(int64(math.Round(mbPerSecond*1e6))) + "/s"
 }
 
-// formatConcurrency returns a text like "4 (override: 8, 3 under pushes)".
+// formatConcurrency returns a text like "2 (override); 1 while pushes arrive". If the node cannot
+// reach the override, the text includes it: "4 (override asks for 8)".
 func formatConcurrency(c health.FetchConcurrency) string {
 	if c.Effective == 0 {
 		return ""
 	}
 
-	var notes []string
-	if c.Override != 0 {
-		notes = append(notes, fmt.Sprint("override: ", c.Override))
+	text := fmt.Sprint(c.Effective)
+	switch {
+	case c.Override == c.Effective:
+		text += " (override)"
+	case c.Override != 0:
+		text += fmt.Sprintf(" (override asks for %d)", c.Override)
 	}
 	if c.UnderPushes < c.Effective {
-		notes = append(notes, fmt.Sprint(c.UnderPushes, " under pushes"))
+		text += fmt.Sprintf("; %d while pushes arrive", c.UnderPushes)
 	}
-	if len(notes) == 0 {
-		return fmt.Sprint(c.Effective)
-	}
-	return fmt.Sprintf("%d (%s)", c.Effective, strings.Join(notes, ", "))
+	return text
 }
 
 // formatBackfill returns a text like "backfill 40% of 304 MB, 5m0s left", or "" for nil.

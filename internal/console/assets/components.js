@@ -212,10 +212,12 @@ export function ProblemBox({ problem: p, tenant, tone = p.severity, note }) {
   `;
 }
 
+// concurrencyText returns the same text as `queen status`, such as "2 (override); 1 while pushes arrive".
 export function concurrencyText({ effective, underPushes, override }) {
-  const notes = [override && `override: ${override}`, underPushes < effective && `${underPushes} under pushes`];
-  const text = notes.filter(Boolean).join(", ");
-  return text ? `${effective} (${text})` : `${effective}`;
+  let text = `${effective}`;
+  if (override) text += override === effective ? " (override)" : ` (override asks for ${override})`;
+  if (underPushes < effective) text += `; ${underPushes} while pushes arrive`;
+  return text;
 }
 
 // BackfillBar shows the backfill of a sink, or of one of its queues. Its rate is in mirrorRateTile.
