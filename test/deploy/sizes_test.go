@@ -58,7 +58,7 @@ func TestMemoryFitsTheWorstCase(t *testing.T) {
 }
 
 func TestVolumeFitsTheRetention(t *testing.T) {
-	const hourlyRate = 1024 // as docs/kubernetes.md promises
+	const hourlyRate = 1024 // as docs/tuning.md promises
 	_, env := broker(t, withBucket)
 	claim := render(t, "StatefulSet")[0].Spec.VolumeClaimTemplates[0]
 	volume := mebibytes(t, claim.Spec.Resources.Requests.Storage)
