@@ -28,7 +28,7 @@ func example(t *testing.T, page, anchor, language string) string {
 	return ""
 }
 
-// TestCommonQueries runs the examples of docs/queries.md on automatic columns.
+// TestCommonQueries runs the examples of docs/read-the-lake.md on automatic columns.
 func TestCommonQueries(t *testing.T) {
 	l, today := newTypedLake(t), time.Now()
 	l.env = l.env.With("QUEEN_KAFKA_PORT", fmt.Sprint(freeport.Reserve(t)), "QUEEN_S3_AUTO_COLUMNS", "true",
@@ -88,7 +88,7 @@ func TestCommonQueries(t *testing.T) {
 		`{"order_id":4,"status":"new","items":[{"sku":"rice","qty":1.5,"price":0.125}]}`)
 
 	yesterday := strings.NewReplacer("2026-10-02", l.day).Replace
-	wait := strings.Fields(yesterday(example(t, "queries.md", "read-only-new-records", "sh")))
+	wait := strings.Fields(yesterday(example(t, "read-the-lake.md", "read-only-new-records", "sh")))
 	l.queen(t, append(wait[1:], "--broker", l.broker.URL)...)
 
 	for _, name := range []string{"duckdb", "duckdb" + oldest, "clickhouse", "spark", "trino"} {
@@ -99,7 +99,7 @@ func TestCommonQueries(t *testing.T) {
 			r.execute(t, l.ddl(t, engine, target), "")
 			want := func(anchor string, rows [][]string) {
 				t.Helper()
-				r.check(t, wantCells(yesterday(example(t, "queries.md", anchor, "sql")), rows))
+				r.check(t, wantCells(yesterday(example(t, "read-the-lake.md", anchor, "sql")), rows))
 			}
 
 			want(engine, [][]string{
@@ -108,9 +108,9 @@ func TestCommonQueries(t *testing.T) {
 			want("latest-state-per-key",
 				[][]string{{"1", "delivered"}, {"2", "lost"}, {"3", "cancelled"}, {"4", "new"}})
 			want("debezium", [][]string{{"1", null}, {"4", "0.5"}})
-			debezium := strings.ReplaceAll(example(t, "queries.md", "debezium", "sql"),
+			debezium := strings.ReplaceAll(example(t, "read-the-lake.md", "debezium", "sql"),
 				"shop_public_invoices", "truncated")
-			partition := strings.ReplaceAll(example(t, "queries.md", "read-one-partition", "sql"), "cust-7", "0")
+			partition := strings.ReplaceAll(example(t, "read-the-lake.md", "read-one-partition", "sql"), "cust-7", "0")
 			r.check(t, wantCells(debezium, [][]string{{"6", "6.25"}, {"7", "7.25"}}),
 				wantCells(strings.ReplaceAll(debezium, "source__lsn", "ts"), [][]string{{"7", "7.25"}}),
 				wantCells(partition+" AND status = 'lost'", [][]string{{"2", "lost"}}))

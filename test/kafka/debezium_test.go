@@ -122,7 +122,7 @@ func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
 
 	mustEqual(t, "the guide's query", g.run(t, "shop_public_invoices"), "c 300", "d 50", "r 1000", "u 130")
 	latest := regexp.MustCompile("(?s)### Debezium\n.*?```sql\n(.*?)```").
-		FindStringSubmatch(readFile(t, "../../docs/queries.md"))[1]
+		FindStringSubmatch(readFile(t, "../../docs/read-the-lake.md"))[1]
 	script := writeFile(t, readFile(t, filepath.Join(g.dir, "views.sql")), latest)
 	mustEqual(t, "the latest state", sorted(g.shell().run(t, nil, "duckdb < "+script)),
 		sorted(psql.run(t, nil, "SELECT id || ' ' || total FROM invoices"))...)
