@@ -2,7 +2,7 @@
 // downloads the clients into bin/kafka. Faults come from signals and from a TCP proxy.
 //
 // The tests of MirrorMaker and Debezium also start a real Kafka and a real Postgres. They run the
-// commands of docs/reference/kafka.md with the files in examples/kafka, and change only the
+// commands of docs/kafka.md with the files in examples/kafka, and change only the
 // addresses.
 //
 // Client.java and client.py give three of the clients the same command line:

@@ -15,7 +15,7 @@ import (
 	"queen/test/harness"
 )
 
-// A guide runs the commands of the section "Move from Kafka" in docs/reference/kafka.md. Its Queen
+// A guide runs the commands of the section "Move from Kafka" in docs/kafka.md. Its Queen
 // mirrors every queue, like that of `queen dev`.
 type guide struct {
 	broker *harness.Broker
@@ -40,7 +40,7 @@ func startGuide(t *testing.T, addresses ...string) *guide {
 	g.addresses = strings.NewReplacer(with(addresses, "127.0.0.1:9092", g.addr, "queen-dev/lake", g.lake,
 		"queen lake ", bins.Queen+" lake ", "queen queue ", "QUEEN_BROKER="+g.broker.URL+" "+bins.Queen+" queue ",
 		"examples/kafka", g.dir, "views.sql", filepath.Join(g.dir, "views.sql"))...)
-	_, g.section, _ = strings.Cut(readFile(t, "../../docs/reference/kafka.md"), "\n## Move from Kafka\n")
+	_, g.section, _ = strings.Cut(readFile(t, "../../docs/kafka.md"), "\n## Move from Kafka\n")
 	g.section, _, _ = strings.Cut(g.section, "\n## ")
 
 	examples, err := filepath.Glob("../../examples/kafka/*")
