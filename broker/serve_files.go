@@ -20,7 +20,7 @@ import (
 )
 
 // This file answers the requests with which another node reads the files of this node, to repair a
-// segment or to download a snapshot (docs/internals/formats.md section 9.2).
+// segment or to download a snapshot (docs/internals/formats.md section 9).
 const (
 	maxReadBytes = 64 << 20 // more than the largest append
 	// offerIdleTime is how long an offer stays without a request.

@@ -1,5 +1,5 @@
 // Package command is the codec for the content of the raft log: entries, their commands and the
-// bodies of commands. docs/internals/formats.md section 2 has the layout of an entry.
+// bodies of commands. AppendEntry and AppendCommand define the layout of an entry.
 //
 // The package is only a codec. broker/state defines what a command does; broker/raftnode,
 // broker/service and broker/api propose commands. Decoders are strict, because every node must read

@@ -24,7 +24,7 @@ import (
 // maxSnapshotBytes leaves room for the rest of the fence. It holds about 200 typical members.
 const maxSnapshotBytes = kv.MaxValue - 6<<10
 
-// groupSnapshot is the stored form of a generation (docs/reference/formats.md section 11).
+// groupSnapshot is the stored form of a generation.
 type groupSnapshot struct {
 	// Generation and Leader together differ from those of any other snapshot.
 	Generation int32  `json:"generation"`

@@ -8,8 +8,7 @@ import (
 	"strconv"
 )
 
-// appliedPath is the HTTP path that returns the leader's applied index as decimal text
-// (docs/internals/formats.md section 9).
+// appliedPath is the HTTP path that returns the leader's applied index as decimal text.
 const appliedPath = "/applied"
 
 // LeaderApplied returns the leader's applied index. The index covers every command that any node

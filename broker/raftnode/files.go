@@ -16,9 +16,8 @@ import (
 	"queen/stages/record"
 )
 
-// A node that lacks data asks other members for parts of their files (docs/internals/formats.md
-// section 9.2). Each response is short, so an interruption loses little, and no request keeps a
-// file for long.
+// A node that lacks data asks other members for parts of their files. Each response is short, so an
+// interruption loses little, and no request keeps a file for long.
 const (
 	filesPath       = "/files/"
 	maxFileResponse = 128 << 20 // bytes; enough for the largest append, and for a snapshot's manifest

@@ -22,10 +22,9 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// A follower forwards its commands to the leader in batches, over HTTP on a separate stream
-// (docs/internals/formats.md section 9). The leader proposes each command like a local one, and
-// responds with one outcome per command as soon as that command is applied. So a command that has to
-// wait for its tenant's turn delays no other.
+// A follower forwards its commands to the leader in batches, over HTTP on a separate stream. The
+// leader proposes each command like a local one, and responds with one outcome per command as soon as
+// that command is applied. So a command that has to wait for its tenant's turn delays no other.
 //
 // An outcome has no result. The follower recognizes the command by its request ID, and takes the
 // result from its own state machine when it applies the command. So clients of a follower read their

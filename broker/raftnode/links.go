@@ -28,7 +28,7 @@ import (
 // wait behind entries or forwarded commands, and never touches a disk. The large probe fills just one
 // packet. So it adds little load to a slow link, and passes there about as often as the small probe.
 const (
-	// HTTP paths of the probes (docs/internals/formats.md section 9).
+	// HTTP paths of the probes.
 	linksPath = "/links"
 	echoPath  = "/echo"
 

@@ -124,7 +124,7 @@ const defaultChangeTimeout = 30 * time.Second
 
 // membersKey is the key under which the stable store keeps the latest configuration entry. The
 // value is the entry's index as a u64, followed by the entry's data. The key exists once the
-// membership has changed or entry 1 was truncated (docs/internals/formats.md section 1.2).
+// membership has changed or entry 1 was truncated.
 //
 // Snapshots also hold the configuration, but startup does not use that copy: a corrupt snapshot
 // must not prevent a node with an intact state from starting.

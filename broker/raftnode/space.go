@@ -9,8 +9,7 @@ import (
 	"queen/broker/raftnode/raftlog"
 )
 
-// spacePath is the HTTP path that returns a node's SpaceReport as JSON (docs/internals/formats.md
-// section 9).
+// spacePath is the HTTP path that returns a node's SpaceReport as JSON.
 const spacePath = "/space"
 
 // SpaceReport tells other members how much more a node can store.

@@ -32,7 +32,7 @@ const (
 	// stalledAfter is when an operation counts as stalled in the status, unless the timeout is shorter.
 	stalledAfter = 5 * time.Second
 
-	// diskPath is the HTTP path at which a node checks its disk (docs/internals/formats.md section 9).
+	// diskPath is the HTTP path at which a node checks its disk.
 	diskPath         = "/disk"
 	diskProbeTimeout = 3 * time.Second
 	// diskProbeKey is the key in the stable store that a node writes to check its disk.

@@ -16,8 +16,7 @@ import (
 // key of a queue, the default retention, and retention's wait for a sink. So a node compares them with the
 // voters before it proposes them.
 const (
-	// voterPath is the HTTP path that returns a node's voterReport as JSON (docs/internals/formats.md
-	// section 9).
+	// voterPath is the HTTP path that returns a node's voterReport as JSON.
 	voterPath = "/voter"
 	// pollTimeout is how long a voter has to answer.
 	pollTimeout = time.Second

@@ -17,8 +17,8 @@ import (
 // between architectures.
 //
 // An append may have 48 MiB, and a pop may want one record of it. So a compressed block consists of
-// pieces, which end between two records and are compressed separately (docs/internals/formats.md
-// section 3). A reader skips the pieces that it does not need, and holds one piece at a time.
+// pieces, which end between two records and are compressed separately. A reader skips the pieces that
+// it does not need, and holds one piece at a time.
 
 const (
 	// MaxPieceBytes is the most that a piece has after decompression, and so the most that a

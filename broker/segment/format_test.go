@@ -12,7 +12,7 @@ import (
 
 // A frame is one append as a segment file stores it: a header and the records.
 
-// A segment header and a frame match the example in docs/internals/formats.md section 4. The
+// A segment header and a frame match the layout in docs/internals/formats.md section 4. The
 // expected checksums come from an independent CRC32C implementation.
 func TestFrameEncodingMatchesSpec(t *testing.T) {
 	got := appendSegmentHeader(nil, 7, 3)

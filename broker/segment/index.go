@@ -67,8 +67,8 @@ type sealedSegment struct {
 	times           []partitionTime // by partition; nil if there are more than maxTimedPartitions
 }
 
-// encodeIndex returns the content of the index file for these entries (docs/internals/formats.md
-// 4.3).
+// encodeIndex returns the content of the index file for these entries. Its header ends with a CRC32C
+// of the two lists.
 func encodeIndex(queue record.QueueID, seg uint32, entries []byte) []byte {
 	b := make([]byte, 0, indexHeaderLen+2*len(entries))
 	b = append(b, indexMagic...)

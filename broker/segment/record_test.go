@@ -12,7 +12,7 @@ import (
 
 var testID = [16]byte{0x01, 0x92, 0xab, 0xcd, 0xef, 0x01, 0x70, 0x02, 0x80, 0x03, 0, 0, 0, 0, 0, 0x2a}
 
-// Records have exactly the bytes of the example in docs/internals/formats.md section 3.
+// Records have exactly the layout in docs/internals/formats.md section 3.
 func TestRecordEncodingMatchesSpec(t *testing.T) {
 	var block []byte
 	block = AppendMessage(block, Message{ID: testID, TxID: []byte("tx"), Payload: []byte("42.00")})

@@ -12,9 +12,9 @@ import (
 	"queen/stages/record"
 )
 
-// A sealed segment has a summary file with what startup would otherwise compute from the whole index
-// (docs/internals/formats.md 4.4). The file has two blocks. Startup reads the bounds, and a reader loads
-// the tables when it needs them.
+// A sealed segment has a summary file with what startup would otherwise compute from the whole index.
+// The file has two blocks, which encodeSummary defines. Startup reads the bounds, and a reader loads the
+// tables when it needs them.
 //
 // A summary is only a cache. It is never synced, linked or repaired. Each block repeats the header of
 // its index, which has the index's checksum. So a summary of an earlier segment with the same number is

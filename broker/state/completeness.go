@@ -18,7 +18,7 @@ import (
 // acknowledgement. So a third KV entry, for each sink and queue name, keeps the timestamps of what the
 // lake lacks for good.
 
-// gapsEntry is the value of that entry (docs/reference/formats.md section 8).
+// gapsEntry is the value of that entry.
 type gapsEntry struct {
 	// Since is set if retention had removed records before the sink covered the queue. Those records
 	// are before Since, and are no loss.

@@ -18,10 +18,11 @@ import (
 	"queen/stages/typed"
 )
 
-// The first byte of a pebble key names the key's table (docs/internals/formats.md section 5). These
-// are the tables of this package. `K` and `X` belong to broker/state/kv. `I` belongs to
-// broker/state/dedup. `G`, `C`, `E`, `B`, `O` and `r` belong to broker/state/consume. `J` and `Y` belong to
-// broker/state/timer.
+// The first byte of a pebble key names the key's table. These are the tables of this package; add a
+// new table to the list in docs/internals/formats.md section 5 too.
+//
+// `K` and `X` belong to broker/state/kv. `I` belongs to broker/state/dedup. `G`, `C`, `E`, `B`, `O` and
+// `r` belong to broker/state/consume. `J` and `Y` belong to broker/state/timer.
 const (
 	tableMeta            = 'M'
 	tableQueueByName     = 'N'

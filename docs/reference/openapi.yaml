@@ -6193,7 +6193,7 @@ components:
           type: integer
           minimum: 0
     sinkapi.QueueOptions:
-      description: QueueOptions holds the options with which one queue name overrides the settings of its tenant's sinks. The zero value overrides nothing. The JSON form is the stored entry (docs/reference/formats.md section 8).
+      description: QueueOptions holds the options with which one queue name overrides the settings of its tenant's sinks. The zero value overrides nothing. The JSON form is the stored entry.
       type: object
       required: [changed]
       properties:

@@ -5,7 +5,7 @@
 // entries, not the raft cluster. A tenant is the owner of one or more clusters. What the broker
 // calls a tenant is the data of one cluster, and is called a broker tenant here.
 //
-// All state is in the replicated KV, under record.ProxyTenant (docs/reference/formats.md).
+// All state is in the replicated KV, under record.ProxyTenant.
 package controlplane
 
 import (

@@ -97,7 +97,7 @@ func (c Completeness) FindLoss(from, to record.Micros) (loss Span, found bool) {
 func MarkersKey(sink, queue string) string { return "markers:" + sink + ":" + record.EscapeName(queue) }
 
 // Markers is the KV entry that says how far the hour markers of a queue are written. It changes only
-// by compare-and-set (docs/reference/formats.md section 8).
+// by compare-and-set.
 type Markers struct {
 	// Lake and First are those of the Series that the entry belongs to.
 	Lake  string `json:"lake"`

@@ -8,8 +8,7 @@ import (
 )
 
 // QueueOptions holds the options with which one queue name overrides the settings of its tenant's
-// sinks. The zero value overrides nothing. The JSON form is the stored entry
-// (docs/reference/formats.md section 8).
+// sinks. The zero value overrides nothing. The JSON form is the stored entry.
 type QueueOptions struct {
 	Enabled     *bool  `json:"enabled,omitempty"`     // the option sinkEnabled
 	Format      string `json:"format,omitempty"`      // the option sinkFormat

@@ -31,7 +31,7 @@ func OpenTablePrefix(sink string) string { return "open-table:" + sink + ":" }
 func GlueKey(sink, queue string) string { return "glue:" + sink + ":" + TableName(queue) }
 
 // GlueEntry is the KV entry that says which windows of a table AWS Glue has confirmed. It changes only by
-// compare-and-set (docs/reference/formats.md section 8).
+// compare-and-set.
 type GlueEntry struct {
 	Database string `json:"database"`
 	Location string `json:"location"` // as in Table

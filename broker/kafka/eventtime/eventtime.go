@@ -103,7 +103,8 @@ const (
 	ownSome = 2
 )
 
-// AppendTo appends the encoded summary (docs/internals/formats.md section 2).
+// AppendTo appends the encoded summary: one of those bytes and, unless it is ownNone, the latest
+// own time as an i64.
 func (s Summary) AppendTo(dst []byte) []byte {
 	switch {
 	case !s.hasOwn:

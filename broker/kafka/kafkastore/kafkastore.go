@@ -1,6 +1,6 @@
 // Package kafkastore defines the KV entries of the Kafka listener, and reads the offsets that Kafka
-// consumer groups have committed (docs/reference/formats.md section 11). Every node has these
-// entries, so the console and the metrics can show a group's lag without asking its coordinator.
+// consumer groups have committed. Every node has these entries, so the console and the metrics can
+// show a group's lag without asking its coordinator.
 //
 // Keys have the ID of a queue instead of its name. So a queue that is deleted and created again
 // inherits nothing.

@@ -1,6 +1,6 @@
 // Package peer multiplexes the traffic between cluster nodes over one port per node. Each stream
 // starts with a handshake in which both ends prove that they know the cluster token
-// (docs/internals/formats.md section 9). The stream then carries one [Kind] of traffic: raft RPCs,
+// (handshake.go). The stream then carries one [Kind] of traffic: raft RPCs,
 // or requests forwarded to the leader.
 //
 // The handshake only authenticates the peers. Without TLS the traffic after the handshake is

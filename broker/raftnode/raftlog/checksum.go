@@ -10,10 +10,9 @@ import (
 )
 
 // raft-wal stores a checksum per batch, and verifies only the last batch. So each entry carries its
-// own checksum, in the extensions field that raft leaves to the store (docs/internals/formats.md
-// section 2.1). The field holds a version byte, a CRC32C of the entry, then the original
-// extensions. The checksum covers everything that raft acts on. AppendedAt is left out, because
-// raft only uses that field for metrics.
+// own checksum, in the extensions field that raft leaves to the store. The field holds a version byte,
+// a CRC32C of the entry, then the original extensions. The checksum covers everything that raft acts
+// on. AppendedAt is left out, because raft only uses that field for metrics.
 const (
 	checksumVersion = 1
 	checksumLen     = 1 + 4

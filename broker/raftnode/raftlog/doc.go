@@ -1,6 +1,6 @@
 // Package raftlog stores the raft log, term and vote on disk. It builds on hashicorp/raft-wal and
-// adds what is needed to tell corruption from a torn write (docs/internals/formats.md sections 1
-// and 2.1).
+// adds what is needed to tell corruption from a torn write (marker.go, metafile.go and
+// checksum.go).
 //
 // [OpenDisk] opens a [Store] and repairs a torn write at the end of the log; [OpenWAL] does the
 // same on any file system. [Check] verifies that the log continues a given state. raft accesses the

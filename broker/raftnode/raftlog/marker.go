@@ -14,7 +14,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Layout of the marker file (docs/internals/formats.md section 1.1).
+// Layout of the marker file. A slot holds the magic, a u16 version, two zero bytes, the u64 raft
+// index, and a CRC32C of those 16 bytes. A slot of zeros was never written.
 const (
 	markerFile    = "acked"
 	markerSlots   = 2

@@ -20,7 +20,8 @@ import (
 	"queen/internal/base/durable"
 )
 
-// The meta file (docs/internals/formats.md section 1.2).
+// The header of the meta file holds the magic, a u16 version, two zero bytes, and a CRC32C of the rest
+// of the file. The list of log files and the stable store's values follow, as encodeMeta writes them.
 const (
 	metaName       = "meta"
 	metaMagic      = "QUEENMET"

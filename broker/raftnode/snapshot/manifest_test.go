@@ -28,7 +28,7 @@ func exampleManifest() *Manifest {
 	}
 }
 
-// exampleText is the example of docs/internals/formats.md section 6.2.
+// exampleText is an example of docs/internals/formats.md section 6.2.
 const exampleText = `queen snapshot 10
 seed 30313233343536373839616263646566
 applied 4711

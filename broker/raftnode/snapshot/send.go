@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// A backup is a snapshot as one stream (docs/internals/formats.md section 6.4). The stream has the
-// magic, the manifest, and then the files. Each file is sent up to its recorded length, and is followed
-// by a checksum. The stream needs these checksums, because the manifest has checksums for only some files.
+// A backup is a snapshot as one stream. The stream has the magic, the u32 length of the manifest, the
+// manifest, and then the files. Each file is sent up to its recorded length, and is followed by its
+// CRC32C. The stream needs these checksums, because the manifest has checksums for only some files.
 const (
 	streamMagic      = "QSNAP\x01"
 	checksumLen      = 4

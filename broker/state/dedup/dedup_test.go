@@ -327,8 +327,8 @@ func TestEncodingMatchesSpec(t *testing.T) {
 	}
 }
 
-// referenceGroup computes the first four bits of a record's mixed hash, following
-// docs/internals/formats.md.
+// referenceGroup computes the first four bits of a record's mixed hash, independently of
+// Shared.mixHash. The hash is part of the stored format.
 func referenceGroup(clusterID [16]byte, value string) int {
 	u64 := func(s string) uint64 { return binary.BigEndian.Uint64([]byte(s)) }
 	a := u64(value[9:17]) ^ u64(string(clusterID[:8])) ^ 0x2d358dccaa6c78a5

@@ -7,8 +7,8 @@ import (
 	"queen/stages/record"
 )
 
-// MaxSweep is the maximum number of expired documents that one sweep removes
-// (docs/internals/formats.md 5.2).
+// MaxSweep is the maximum number of expired documents that one sweep removes. Until it is
+// removed, an expired document counts as absent.
 const MaxSweep = 512
 
 // loadDocument returns the stored document with this document key, live or expired, or nil.

@@ -3,8 +3,7 @@
 // the order among queues.
 //
 // A timer belongs to a queue and has a key that is unique in that queue. A timer is stored as two
-// entries: the timer itself, and an entry in an index by due time (docs/internals/formats.md
-// section 5).
+// entries: the timer itself, and an entry in an index by due time.
 //
 // Tests: go test ./broker ./broker/state ./broker/api -run Timer
 //

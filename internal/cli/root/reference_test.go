@@ -19,7 +19,7 @@ import (
 )
 
 const referenceIntro = "# Command line\n\n" +
-	"Generated from the commands in cmd/queen by `make generate`. `queen help COMMAND` also prints examples.\n\n" +
+	"Generated from the commands in internal/cli by `make generate`. `queen help COMMAND` also prints examples.\n\n" +
 	"Results go to standard output; errors, warnings and progress bars go to standard error. With `--json`, a\n" +
 	"report is one JSON document, and an error is still text. Control characters in names and payloads never\n" +
 	"reach a terminal unescaped. `queen completion --help` explains how to set up completion for your shell.\n\n" +
