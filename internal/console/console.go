@@ -1,4 +1,4 @@
-// Package console implements the web console and the report of `queen status` (docs/console.md).
+// Package console implements the web console and the report of `queen status` (docs/operate.md#use-the-console).
 //
 // Package health has the verdict and the problems. Each route returns the part of them that its caller
 // may see, and adds the details of queues, groups and windows (views.go). Nothing goes through the log,
