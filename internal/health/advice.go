@@ -32,117 +32,128 @@ func addAdvice(nodes []peer.Member, via int) string {
 		commands = append(commands, fmt.Sprintf("`queen cluster add %s --raft %s --http %s`", m.ID, m.Raft, m.HTTP))
 		ids = append(ids, m.ID)
 	}
-	return fmt.Sprintf("Send these commands to a member, such as node %d. Run %s. When /health returns 200 on "+
-		"each added node, run `queen cluster promote %s`. Stop a node that should not be a member.",
+	return fmt.Sprintf("Send the following commands to a node that is already a member, such as node %d. Run %s. "+
+		"When /health returns 200 on each added node, run `queen cluster promote %s`. If a waiting node should not "+
+		"be a member, stop it instead.",
 		via, strings.Join(commands, " and "), strings.Join(ids, " "))
 }
 
 func disksLostAdvice(node int) string {
-	return fmt.Sprintf("If their data directories still exist, start these nodes with them, which loses nothing. "+
-		"Otherwise stop node %[1]d, copy its data directory, and start it with QUEEN_RAFT_FORCE_RECOVER=%[1]d "+
-		"(docs/recovery.md#recover-from-a-lost-quorum). The status then says how to add the other nodes.", node)
+	return fmt.Sprintf("If the data directories of these nodes still exist, start the nodes with them, and no data "+
+		"is lost. Otherwise stop node %[1]d, make a copy of its data directory, and start it with "+
+		"QUEEN_RAFT_FORCE_RECOVER=%[1]d (docs/recovery.md#recover-from-a-lost-quorum). `queen status` then shows how "+
+		"to add the other nodes.", node)
 }
 
 func joiningAdvice(node int) string {
-	return fmt.Sprintf("If this lasts, ask node %d for the status, and check that the other nodes can connect to "+
-		"this node's raft port. If this node has a new address, give it to the cluster with `queen cluster add`.", node)
+	return fmt.Sprintf("If this persists, run `queen status` against node %d, and check that the other nodes can "+
+		"connect to this node's raft port. If this node's address has changed, tell the cluster with "+
+		"`queen cluster add`.", node)
 }
 
 func nodeMovedAdvice(node int, raftAddress, httpAddress string) string {
-	return fmt.Sprintf("If QUEEN_RAFT_PEERS is wrong, correct it and restart. If the node has moved, run "+
-		"`queen cluster add %d --raft %s --http %s`, with --broker set to a node that works. The node keeps its data "+
-		"and its vote. If no node works, first return to the old address.", node, raftAddress, httpAddress)
+	return fmt.Sprintf("If QUEEN_RAFT_PEERS is wrong, correct it and restart the node. If the node really has moved, "+
+		"run `queen cluster add %d --raft %s --http %s`, with --broker set to a working node. The moved node keeps "+
+		"its data and its vote. If no node is working, move it back to its old address "+
+		"first.", node, raftAddress, httpAddress)
 }
 
 func recordsUnreadableAdvice(args string) string {
-	return fmt.Sprintf("Consumers and sinks stop at these records. Unless the detail has other advice, run "+
-		"`queen queue give-up %s`, which goes on without the records and lists them as lost.", args)
+	return fmt.Sprintf("Consumers and the copy to the bucket are blocked at these records. Unless the message above "+
+		"suggests something else, run `queen queue give-up %s`, which permanently skips the records and reports them "+
+		"as lost.", args)
 }
 
 func sinkOffAdvice(sink string) string {
-	return fmt.Sprintf("Start the nodes with QUEEN_S3_EMBEDDED=true and the settings of this sink. If the sink is "+
-		"gone for good, run `queen sink unregister %s`.", argument(sink, "SINK"))
+	return fmt.Sprintf("This sink's queues are not being copied to the bucket. Start the nodes with "+
+		"QUEEN_S3_EMBEDDED=true and the sink's settings. If you removed the sink on purpose, run "+
+		"`queen sink unregister %s`.", argument(sink, "SINK"))
 }
 
 func unclaimedAdvice(sink, selection string) string {
-	return fmt.Sprintf("Add the queue to QUEEN_S3_QUEUES, and restart the nodes. If it should no longer be mirrored, "+
-		"run `queen sink unregister %s --queue %s`.", argument(sink, "SINK"), selection)
+	return fmt.Sprintf("This queue is no longer being copied to the bucket. Add the queue to QUEEN_S3_QUEUES, and "+
+		"restart the nodes. If you removed it on purpose, run "+
+		"`queen sink unregister %s --queue %s`.", argument(sink, "SINK"), selection)
 }
 
 func recordsLostAdvice(command string) string {
-	return fmt.Sprintf("The manifests list the records under `lost`. Unless they were deleted or given up, retention "+
-		"removed them: make the retention longer than the longest outage of the sink. An operator then clears this "+
-		"problem with `%s`.", command)
+	return fmt.Sprintf("These records will never reach the bucket. The manifests in the bucket list their offsets "+
+		"under `lost`. Unless someone deleted them or skipped them as damaged, retention removed them too early: "+
+		"make the retention longer than the longest outage of the sink. An operator can then clear this problem with "+
+		"`%s`.", command)
 }
 
 func learnerAdvice(ids []string) string {
-	return fmt.Sprintf("A learner does not help the cluster to survive a failure. Run `queen cluster promote %s`, or "+
-		"remove a node that you no longer need.", strings.Join(ids, " "))
+	return fmt.Sprintf("A node without a vote (a learner) does not help the cluster survive a failure. Run "+
+		"`queen cluster promote %s`, or remove the node if you no longer need it.", strings.Join(ids, " "))
 }
 
 func deadLettersAdvice(queue string) string {
-	return fmt.Sprintf("Read their errors with `queen dlq list --queue %[1]s`, and fix the consumer. Then run "+
-		"`queen dlq replay --queue %[1]s`, or `queen dlq delete --queue %[1]s` to discard them.",
+	return fmt.Sprintf("Dead letters are messages that a consumer failed to process. Read their errors with "+
+		"`queen dlq list --queue %[1]s`, and fix the consumer. Then run `queen dlq replay --queue %[1]s` to deliver "+
+		"them again, or `queen dlq delete --queue %[1]s` to discard them.",
 		argument(queue, "QUEUE"))
 }
 
 func slowLinkAdvice(sink string) string {
-	return fmt.Sprintf("The uploads make progress, and more workers or memory do not help. If the backlog keeps "+
-		"growing, get a faster link, compress more (docs/tuning.md#slow-links), or mirror fewer queues. Retention "+
-		"waits for the sink only for a limited time, so give each queue that has a retention a hold: "+
-		"`queen queue configure QUEUE retentionSinkHold=%s`.", argument(sink, "SINK"))
+	return fmt.Sprintf("Uploads are making progress, but the network limits them, so more workers or memory will not "+
+		"help. If the backlog keeps growing, get a faster link, compress more (docs/tuning.md#slow-links), or mirror "+
+		"fewer queues. Retention waits only a short time for records to reach the bucket. To make it wait longer, "+
+		"run `queen queue configure QUEUE retentionSinkHold=%s` for each queue that has a "+
+		"retention.", argument(sink, "SINK"))
 }
 
 func tableBehindAdvice(sink string) string {
-	return fmt.Sprintf("Start every node with QUEEN_S3_ICEBERG=true. The table then catches up by itself. If the "+
-		"tables are no longer wanted, run `queen sink unregister %s --tables`.", argument(sink, "SINK"))
+	return fmt.Sprintf("Start every node with QUEEN_S3_ICEBERG=true. The table then catches up by itself. If you no "+
+		"longer want Iceberg tables, run `queen sink unregister %s --tables`.", argument(sink, "SINK"))
 }
 
 func glueBehindAdvice(sink string) string {
-	return fmt.Sprintf("Start every node with the same QUEEN_S3_GLUE_DATABASE, and fix any error of Glue. Glue then "+
-		"catches up by itself. If it is no longer wanted, run `queen sink unregister %s --glue`.",
+	return fmt.Sprintf("Start every node with the same QUEEN_S3_GLUE_DATABASE, and fix any error that Glue returns. "+
+		"Glue then catches up by itself. If you no longer use Glue, run `queen sink unregister %s --glue`.",
 		argument(sink, "SINK"))
 }
 
 func markersBehindAdvice(sink string) string {
-	return fmt.Sprintf("Start every node with QUEEN_S3_HOUR_MARKERS=true, and check that the key may read the "+
-		"manifests. The markers then catch up by themselves. If they are no longer wanted, run "+
-		"`queen sink unregister %s --markers`.", argument(sink, "SINK"))
+	return fmt.Sprintf("Start every node with QUEEN_S3_HOUR_MARKERS=true, and check that the access key can read the "+
+		"manifests in the bucket. Queen then writes the missing markers by itself. If you no longer want markers, "+
+		"run `queen sink unregister %s --markers`.", argument(sink, "SINK"))
 }
 
 func tableIncompleteAdvice(command string) string {
-	return fmt.Sprintf("A table cannot have a window that is JSONL or spans two days, so read those windows from the "+
-		"lake (docs/iceberg.md). A repaired table also leaves out missing objects, which `queen lake verify` names. "+
-		"An operator clears this problem with `%s`.", command)
+	return fmt.Sprintf("An Iceberg table cannot include objects that are JSONL or span two days, so read those "+
+		"objects directly from the bucket (docs/iceberg.md). A repaired table also leaves out objects that were "+
+		"missing, which `queen lake verify` lists. An operator can clear this problem with `%s`.", command)
 }
 
 func columnNoticeAdvice(queue string) string {
-	return fmt.Sprintf("`queen queue columns list %s` shows each notice and its remedy. The warning ends after a day.",
+	return fmt.Sprintf("Run `queen queue columns list %s` to see each affected field and how to fix it. This warning "+
+		"clears after a day.",
 		argument(queue, "QUEUE"))
 }
 
 func unencryptedAdvice(tenant record.TenantID) string {
-	const advice = "Mirroring continues, and the objects may be stored unencrypted. Enable server-side encryption " +
-		"in the store. If the lake needs none, "
+	const advice = "Records still reach the bucket, but may be stored unencrypted. Enable server-side encryption in " +
+		"the object store. If you do not need encryption, "
 	if tenant == record.DefaultTenant {
 		return advice + "unset QUEEN_S3_SSE and restart."
 	}
-	return advice + "send the control plane settings without `sse` (docs/tenants.md)."
+	return advice + "remove `sse` from the tenant's sink settings in the control plane (docs/tenants.md)."
 }
 
 func stuckGroupAdvice(queue string, id groups.ID) string {
 	group := argument(id.Name, "GROUP")
 	if id.Kafka {
-		return fmt.Sprintf("Check that its consumers run and commit, and read their logs. "+
-			"`queen group describe %s --protocol kafka` shows where they stopped. %s",
+		return fmt.Sprintf("Check that the group's consumers are running and committing offsets, and read their "+
+			"logs. `queen group describe %s --protocol kafka` shows where they stopped. %s",
 			group, unusedGroupAdvice(queue, id))
 	}
-	return fmt.Sprintf("Check that its consumers run, and read their logs. "+
-		"`queen group describe %s` shows where they stopped. %s", group, unusedGroupAdvice(queue, id))
+	return fmt.Sprintf("Check that the group's consumers are running, and read their logs. `queen group describe %s` "+
+		"shows where they stopped. %s", group, unusedGroupAdvice(queue, id))
 }
 
 func missedMessagesAdvice(queue string, id groups.ID) string {
-	return fmt.Sprintf("Start or add consumers, or raise the retention that `queen queue describe %s` shows. %s",
+	return fmt.Sprintf("Start or add consumers, or raise the retention, which `queen queue describe %s` shows. %s",
 		argument(queue, "QUEUE"), unusedGroupAdvice(queue, id))
 }
 
@@ -150,8 +161,8 @@ func unusedGroupAdvice(queue string, id groups.ID) string {
 	queue = argument(queue, "QUEUE")
 	group := argument(id.Name, "GROUP")
 	if id.Kafka {
-		return fmt.Sprintf("If MirrorMaker copies the group's offsets, keep them until its consumers have moved here. "+
-			"If the group is no longer used, run `%s --group %s --topic %s --delete-offsets`.",
+		return fmt.Sprintf("If MirrorMaker copies the group's offsets, keep them until its consumers have moved to "+
+			"Queen. If the group is no longer used, run `%s --group %s --topic %s --delete-offsets`.",
 			api.KafkaGroupTool, group, queue)
 	}
 	return fmt.Sprintf("If the group is no longer used, run `queen group delete %s --queue %s`.", group, queue)

@@ -109,12 +109,12 @@ const (
 	computedAdvice = ""
 
 	// The advice names a size, because a retention by age frees nothing on a disk that has filled quickly.
-	freeDiskAdvice = "Set a retention for the largest queues in `queen queue list`: " +
-		"`queen queue configure QUEUE retentionEnabled=true retentionBytes=BYTES`. If a sink mirrors the queue, " +
-		"add retentionSinkHold=SINK. The lake keeps its records, but consumers miss those that are removed. " +
-		"Or enlarge the volume."
+	freeDiskAdvice = "Enlarge the volume, or free space by limiting the size of the largest queues. Find them with " +
+		"`queen queue list`, and run `queen queue configure QUEUE retentionEnabled=true retentionBytes=BYTES`. If " +
+		"the queue is copied to a bucket, add retentionSinkHold=SINK so that retention waits for the copy. Records " +
+		"in the bucket are kept, but consumers miss any deleted records that they have not read yet."
 
-	renewAdvice = "Replace the file with a renewed certificate, and its key if that has changed. " +
+	renewAdvice = "Replace the file with a renewed certificate, and replace the key file too if the key has changed. " +
 		"The node loads them within a second, without a restart."
 )
 
@@ -122,33 +122,37 @@ const (
 // comes before its usual consequences.
 var causes = []causeSpec{
 	{CauseOtherCluster, SeverityError, "Two clusters", "A peer belongs to another cluster",
-		"Clients may reach either cluster, and each may have records that the other lacks. Stop the nodes of one " +
-			"cluster, and keep their data directories. To use those nodes in the remaining cluster, start them on " +
-			"empty directories. If both clusters are wanted, give each its own QUEEN_RAFT_PEERS.", "#two-clusters"},
+		"Clients may be writing to two separate clusters, so each may contain records that the other does not. Stop " +
+			"the nodes of one cluster, and keep their data directories. To reuse those nodes in the remaining " +
+			"cluster, start them on empty directories. If you do want two clusters, give each its own " +
+			"QUEEN_RAFT_PEERS.", "#two-clusters"},
 	{CauseRival, SeverityError, "Not serving",
-		"This node is the only voter, and does not serve beside a peer that rejects it",
-		"If a token or a TLS setting is wrong, correct it. Otherwise find out which side has your data, for example " +
-			"with `queen queue list` on the other side. If it is this node, stop all those peers. Then start them on " +
-			"empty directories, or restart this node. If it is the other side, start this node on an empty " +
-			"directory. Keep the old directories.", "#two-clusters"},
-	{CauseForming, SeverityError, "Forming", "This node is empty, and waits for its peers",
-		"A new cluster forms when every node in QUEEN_RAFT_PEERS has answered that it is empty. Start all these " +
-			"nodes, with the same QUEEN_RAFT_PEERS and QUEEN_RAFT_TOKEN, and without QUEEN_RAFT_JOIN. If a node has " +
-			"data, start it with its data directory: this node then waits to join it.", "#waiting-for-peers"},
-	{CauseRestored, SeverityError, "Restored", "This node was restored from a backup, and waits for its peers",
-		"This node serves once every other node in QUEEN_RAFT_PEERS has answered that it is empty. If the backup is " +
-			"to replace their cluster, move their data directories away, and start them on empty ones. If the other " +
-			"nodes are gone for good, restart this node with only itself in QUEEN_RAFT_PEERS.", "#waiting-for-peers"},
+		"This node is the only voter, and will not serve clients while a peer rejects it",
+		"If the raft token or a TLS setting is wrong, correct it. Otherwise this node and its peers are separate " +
+			"clusters. Find out which side holds your data, for example by running `queen queue list` against the " +
+			"peers. If this node holds the data, stop all those peers, and then either start them on empty " +
+			"directories or restart this node. If the peers hold the data, start this node on an empty directory. In " +
+			"both cases, keep the old directories.", "#two-clusters"},
+	{CauseForming, SeverityError, "Forming", "This node is empty, and is waiting for its peers",
+		"A new cluster starts only after every node in QUEEN_RAFT_PEERS has confirmed that it has no data. Start all " +
+			"of these nodes with the same QUEEN_RAFT_PEERS and QUEEN_RAFT_TOKEN, and without QUEEN_RAFT_JOIN. If one " +
+			"of them already has data, start it with its data directory. This node then waits to join that node's " +
+			"cluster.", "#waiting-for-peers"},
+	{CauseRestored, SeverityError, "Restored", "This node was restored from a backup, and is waiting for its peers",
+		"This node starts serving clients after every other node in QUEEN_RAFT_PEERS has confirmed that it has no " +
+			"data. If the backup should replace their data, move their data directories away, and start them on " +
+			"empty directories. If the other nodes are permanently gone, restart this node with only itself in " +
+			"QUEEN_RAFT_PEERS.", "#waiting-for-peers"},
 	{CauseDisksLost, SeverityError, "Disks lost", "Too many voters have lost their data to elect a leader",
 		computedAdvice, "#no-leader"},
-	{CauseJoining, SeverityError, "Joining", "This node is empty, and waits for the existing cluster",
+	{CauseJoining, SeverityError, "Joining", "This node is empty, and is waiting to join the existing cluster",
 		computedAdvice, "#waiting-for-peers"},
-	{CauseNotAdded, SeverityWarning, "Not added", "A listed node waits to be added to the cluster",
+	{CauseNotAdded, SeverityWarning, "Not added", "A node is waiting to be added to the cluster",
 		computedAdvice, "#waiting-for-peers"},
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
-		"This node serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
-			"Add this node with `queen cluster add`, or stop it. To form a new cluster, start all its nodes " +
-			"without QUEEN_RAFT_JOIN.", "#waiting-for-peers"},
+		"This node does not serve requests, and its data is out of date, so run `queen status` against a member to " +
+			"see the state of the cluster. Either add this node with `queen cluster add`, or stop it. If you meant " +
+			"to create a new cluster, start all of its nodes without QUEEN_RAFT_JOIN.", "#waiting-for-peers"},
 	{CauseRaftToken, SeverityError, "Wrong token", "The other nodes reject this node's token",
 		"Give every node the same QUEEN_RAFT_TOKEN, and restart this node.", "#node-down"},
 	{CauseCertificateExpired, SeverityError, "Certificate not valid",
@@ -158,124 +162,139 @@ var causes = []causeSpec{
 	{CauseNodeMoved, SeverityError, "Other address", "A node's address differs from the one that the cluster knows",
 		computedAdvice, "#node-has-moved"},
 	{CauseLostQuorum, SeverityError, "No quorum", "The cluster has lost its quorum",
-		"Nothing can be pushed, consumed or mirrored. Start the missing nodes with their disks, or repair the " +
-			"network between them. Only if they are gone for good, recover the cluster (docs/recovery.md).",
-		"#no-leader"},
+		"A majority of the nodes must be reachable, or nothing can be pushed, consumed or copied to the bucket. " +
+			"Start the missing nodes with their existing disks, or repair the network between them. Recover the " +
+			"cluster (docs/recovery.md) only if those nodes are permanently gone.", "#no-leader"},
 	{CauseJWKSUnavailable, SeverityError, "No provider keys", "A node cannot verify the identity provider's tokens",
 		"Start the identity provider, or correct JWT_JWKS_URL. The node keeps trying to fetch the keys.",
 		"#identity-provider-unavailable"},
 	{CauseNodeFailed, SeverityError, "Node failed", "A node has failed",
-		"The node exits by itself. Fix the cause, then start the node again.", "#node-down"},
+		"The node has hit a fatal error, and exits by itself. Fix the cause shown above, then start the node again.",
+		"#node-down"},
 	{CauseDiskStalled, SeverityError, "Disk stalled", "A node's disk does not respond",
-		"Check the disk and its storage system. The node exits by itself if the other nodes can go on without it. " +
-			"Otherwise start the nodes that are down; pushes wait until then, and nothing is lost.", "#disk-stalled"},
-	{CauseRebuildNeeded, SeverityError, "Rebuild needed", "Only a raft log still has some records",
-		"Rebuild the node that the detail names now, because its next snapshot drops the records. Give up no " +
-			"records before that.", "#damaged-files"},
+		"Check the disk and the storage system behind it. If the other nodes can continue without this node, it " +
+			"exits by itself. If they cannot, start any nodes that are down. Pushes wait in the meantime, and no " +
+			"data is lost.", "#disk-stalled"},
+	{CauseRebuildNeeded, SeverityError, "Rebuild needed",
+		"Some records are damaged, and their only good copy is in a node's raft log",
+		"Rebuild the node named above from its raft log now " +
+			"(docs/reference/operations.md#rebuild-a-node-from-its-raft-log), because its next snapshot removes that " +
+			"copy. Do not discard the damaged records before you have tried this.", "#damaged-files"},
 	{CauseRecordsUnreadable, SeverityError, "Records unreadable", "No node can read some records",
 		computedAdvice, "#damaged-files"},
 	{CauseDiskDamaged, SeverityError, "Disk damaged", "A node cannot repair a damaged file",
-		"The other nodes carry on. Replace this node's disk (docs/operate.md#replace-a-lost-disk), but no other disk " +
-			"until the status is healthy. Restore a single node from a backup.", "#damaged-files"},
+		"The other nodes keep working. Replace this node's disk (docs/operate.md#replace-a-lost-disk), and do not " +
+			"replace any other disk until the status is healthy again. If this is your only node, restore it from a " +
+			"backup.", "#damaged-files"},
 	{CauseDiskFull, SeverityError, "Disk full", "The disk is full",
-		"Pushes are rejected until there is space, and nothing is lost. " + freeDiskAdvice, "#disk-full"},
+		"Pushes are rejected until there is free space. No stored data is lost. " + freeDiskAdvice, "#disk-full"},
 	{CausePacketsLost, SeverityError, "Packets lost", "A node's link drops large packets",
-		"The usual cause is a wrong MTU. Compare the MTU of the node's interface with that of the other nodes, and " +
-			"of any tunnel or overlay network between them. The node recovers without a restart. If every node names " +
-			"itself, lower the MTU on all nodes.", "#large-packets-lost"},
+		"The usual cause is a wrong MTU. Compare the MTU of the node's network interface with that of the other " +
+			"nodes, and of any tunnel or overlay network between them. If every node reports itself as the affected " +
+			"node, lower the MTU on all of them. No restart is needed.", "#large-packets-lost"},
 	{CauseNoLeader, SeverityError, "No leader", "The cluster has no leader",
-		"An election takes a few seconds. If this lasts, check the logs of the nodes, and that they can connect to " +
-			"this node's raft port.", "#no-leader"},
+		"Electing a leader normally takes a few seconds. If it takes longer, read the logs of the nodes, and check " +
+			"that they can connect to this node's raft port.", "#no-leader"},
 	{CauseStale, SeverityError, "Out of date", "A node is out of date",
-		"Ask another node for the status. If this lasts, read the node's log, and check its connection to the " +
-			"leader, its disk and its clock.", "#node-out-of-date"},
+		"The node's view of the cluster may be old, so run `queen status` against another node. If the problem " +
+			"persists, read the node's log, and check its disk, its clock and its connection to the leader.",
+		"#node-out-of-date"},
 	{CauseNoCredentials, SeverityError, "No credentials", "The node cannot get credentials for the bucket",
-		"No request reaches the store. `queen check` tests the credentials. The sink keeps retrying, so only a " +
-			"changed variable needs a restart.", "#wrong-credentials"},
-	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The bucket rejects the credentials",
-		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart " +
-			"unless they are in files. " +
-			"If they are not set, correct the source of the process's AWS credentials instead.",
+		"Queen cannot send any request to the bucket without credentials. Test them with `queen check`. Queen keeps " +
+			"retrying, so you need to restart the node only if you change an environment variable.",
 		"#wrong-credentials"},
+	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The bucket rejects the credentials",
+		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, and test them with `queen check`. Then restart the " +
+			"node, unless it reads the keys from files. If you do not use these two settings, fix the source that " +
+			"the process gets its AWS credentials from.", "#wrong-credentials"},
 	{CauseAccessDenied, SeverityError, "Access denied", "The bucket denies access",
-		"Grant the permission in the policy of the bucket or the key. The sink then continues by itself.",
-		"#missing-permission"},
+		"Grant the permission in the policy of the bucket or of the access key. Copying to the bucket then resumes " +
+			"by itself.", "#missing-permission"},
 	{CauseMissingBucket, SeverityError, "Missing bucket", "The bucket does not exist",
-		"The sink starts as soon as the bucket exists. The bucket's name is in QUEEN_S3_BUCKET.", "#missing-bucket"},
+		"Check the bucket's name in QUEEN_S3_BUCKET. Queen starts copying records as soon as the bucket exists.",
+		"#missing-bucket"},
 	{CauseWrongRegion, SeverityError, "Wrong region", "The bucket is in another region",
-		"Correct QUEEN_S3_REGION and QUEEN_S3_ENDPOINT, try them with `queen check`, and restart.", "#missing-bucket"},
+		"Correct QUEEN_S3_REGION and QUEEN_S3_ENDPOINT, test them with `queen check`, and restart the node.",
+		"#missing-bucket"},
 	{CauseBucketUnreachable, SeverityError, "Bucket unreachable", "The bucket is unreachable",
-		"Make sure that the store is running and not overloaded, and that no firewall or proxy holds up the " +
-			"requests. `queen check` tests the connection. The sink keeps retrying, and catches up by itself.",
+		"Make sure that the store is running and not overloaded, and that no firewall or proxy is blocking the " +
+			"requests. Test the connection with `queen check`. Queen keeps retrying, and catches up by itself.",
 		"#bucket-unreachable"},
 	{CauseBucketError, SeverityError, "Bucket error", "The bucket returns errors",
-		"Look for the cause in the store's log or on its status page. The sink keeps retrying, and catches up " +
-			"by itself.", "#uploads-rejected"},
-	{CauseLakeMismatch, SeverityError, "Other lake", "A node's settings name another lake or sink than the cluster",
-		"The node serves clients, but mirrors nothing. Give every node the same sink name, endpoint, bucket and " +
-			"prefix. To change the lake after the first commit, then run `queen sink move`.", "#another-lake-or-name"},
+		"Look for the cause in the object store's log or on its status page. Queen keeps retrying, and catches up by " +
+			"itself.", "#uploads-rejected"},
+	{CauseLakeMismatch, SeverityError, "Other lake",
+		"A node's bucket or sink settings differ from those stored in the cluster",
+		"The node serves clients, but copies nothing to the bucket. Give every node the same sink name, endpoint, " +
+			"bucket and prefix. If you are changing the bucket or prefix on purpose, and the sink has already " +
+			"written data, then also run `queen sink move`.", "#another-lake-or-name"},
 	{CauseLakeAhead, SeverityError, "Lake ahead", "The lake is ahead of the broker",
-		"The queue is stopped so that it overwrites nothing. Check that QUEEN_RAFT_DIR is the directory that " +
-			"wrote the lake. If another broker writes to this prefix, give each broker its own prefix. " +
-			"Only after a restore or a loss of data, run `queen lake resume`.", "#lake-ahead-of-the-broker"},
+		"The bucket contains data that this broker has no record of writing, so Queen has stopped copying the queue " +
+			"to avoid overwriting that data. Check that QUEEN_RAFT_DIR is the data directory that wrote to this " +
+			"bucket. If another broker writes to the same prefix, give each broker its own prefix. Run " +
+			"`queen lake resume` only if this broker was restored from a backup or has lost data.",
+		"#lake-ahead-of-the-broker"},
 	{CauseSinkSettings, SeverityError, "Invalid settings", "The settings of the sink cannot be used",
-		"Send corrected settings to the control plane (docs/tenants.md).", "#tenant-settings-not-applied"},
+		"Correct the tenant's sink settings, and send them to the control plane again (docs/tenants.md).",
+		"#tenant-settings-not-applied"},
 	{CauseSinkCrashed, SeverityError, "Sink crashed", "The sink has crashed",
-		"It restarts by itself and loses nothing. Please report this bug, with the stack from the log.",
-		"#sink-crashed"},
+		"The sink, which copies records to the bucket, restarts by itself, and no data is lost. This is a bug in " +
+			"Queen. Please report it, with the stack trace from the node's log.", "#sink-crashed"},
 	{CauseNameTooLong, SeverityError, "Name too long", "A queue's name is too long for a bucket",
-		"No record of the queue reaches the lake. Push to a queue with a shorter name. To keep this queue without " +
-			"mirroring it, run `queen queue configure QUEUE sinkEnabled=false`.", "#queue-stopped"},
+		"None of this queue's records can be copied to the bucket. Push to a queue with a shorter name instead. To " +
+			"keep this queue without copying it, run `queen queue configure QUEUE sinkEnabled=false`.",
+		"#queue-stopped"},
 	{CauseQueueError, SeverityError, "Error", "Mirroring has stopped on an error",
-		"Fix what the message names. The queue is tried again every minute.", "#queue-stopped"},
+		"Fix the error shown above. Queen tries to copy the queue to the bucket again every minute.", "#queue-stopped"},
 	{CauseSinkOff, SeverityError, "Sink off", "No node runs a registered sink",
 		computedAdvice, "#registered-but-not-mirrored"},
 	{CauseUnclaimed, SeverityError, "Not selected", "No node mirrors a registered queue",
 		computedAdvice, "#registered-but-not-mirrored"},
-	{CauseRemirror, SeverityWarning, "Paused", "A queue waits to be mirrored again",
-		"Empty the queue's directories in the lake. They may have the only copy of older records, so move the " +
-			"objects out of the prefix instead of deleting them. The sink then starts by itself, but no earlier than " +
-			"about two and a half minutes after `queen sink remirror`. If the broker was restored from a backup, " +
-			"empty nothing, and run `queen lake resume` first.",
-		"#paused-queue"},
+	{CauseRemirror, SeverityWarning, "Paused", "A queue is paused until it can be mirrored again",
+		"Before Queen can copy this queue to the bucket again, you must empty the directories listed above. They may " +
+			"contain the only copy of older records, so move the objects out of the prefix instead of deleting them. " +
+			"Copying then starts by itself, but no sooner than about two and a half minutes after " +
+			"`queen sink remirror`. If the broker was restored from a backup, do not empty anything: run " +
+			"`queen lake resume` first.", "#paused-queue"},
 	{CauseRecordsLost, SeverityError, "Records lost", "Records were removed before they were mirrored",
 		computedAdvice, "#records-lost"},
 	{CauseDataDamaged, SeverityWarning, "Damaged file", "A node is repairing a damaged file",
-		"The node fetches a good copy from another node. Start the nodes that are down, and replace no disk until " +
-			"the repair is done.", "#damaged-files"},
+		"The node repairs the file by fetching a good copy from another node. Start any nodes that are down, and do " +
+			"not replace any disk until the repair is done.", "#damaged-files"},
 	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
-		"The other nodes take over its queues, and the node catches up when it returns. Read the end of its log, " +
-			"which says if its disk must be kept. Then start the node again, or replace it (docs/recovery.md), " +
-			"before another node fails. If it runs, ask it for its own status, and check that the other nodes can " +
-			"connect to its raft port.",
-		"#node-down"},
+		"The other nodes take over its queues, and it catches up when it returns. Read the end of its log, which " +
+			"tells you if its disk must be kept. Then start the node again, or replace it (docs/recovery.md), before " +
+			"another node fails. If the node is actually running, run `queen status` against it, and check that the " +
+			"other nodes can connect to its raft port.", "#node-down"},
 	{CauseNodeBehind, SeverityWarning, "Node behind", "A node has not caught up with the leader",
-		"A node that has just returned needs some time. If its applied index does not rise, check that it and the " +
-			"leader can reach each other's raft port.", "#node-behind"},
+		"A node that has just come back needs some time to catch up. If the number of its last applied entry does " +
+			"not rise, check that the node and the leader can reach each other's raft port.", "#node-behind"},
 	{CauseLearner, SeverityWarning, "Not promoted", "A node has caught up, but has no vote",
 		computedAdvice, "#too-few-voters"},
 	{CauseTwoVoters, SeverityWarning, "Two voters", "The cluster stops if either of its two voters fails",
-		"Add and promote a third node (docs/operate.md#add-a-node).", "#too-few-voters"},
+		"Add a third node and promote it to a voter, so that the cluster can survive a failure " +
+			"(docs/operate.md#add-a-node).", "#too-few-voters"},
 	{CauseDiskSlow, SeverityWarning, "Disk slow", "A node's disk is slow",
-		"Pushes wait for the disk of the leader, and of one follower. Move other work off the disk, or use a " +
-			"faster one. Restarting a slow leader makes another node the leader.", "#disk-slow"},
+		"Every push waits for the disks of the leader and of one follower, so a slow disk can delay pushes. Move " +
+			"other work off the disk, or use a faster disk. If the slow node is the leader, restart it so that " +
+			"another node takes over.", "#disk-slow"},
 	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is running out of space",
 		freeDiskAdvice, "#disk-space"},
-	{CauseNearLimit, SeverityWarning, "Near a limit", "A count is near its limit, or has reached it",
-		"At the limit, requests that would create more are rejected.", "#near-a-limit"},
+	{CauseNearLimit, SeverityWarning, "Near a limit", "A limit is nearly or fully used",
+		"Once the limit is reached, Queen rejects requests that would exceed it.", "#near-a-limit"},
 	{CauseCertificateUntrusted, SeverityWarning, "Certificate not trusted",
 		"A node does not trust the raft certificate of another node",
-		"Append the CA that has signed the certificate to the file in QUEEN_RAFT_TLS_CA on every node. Restart no " +
-			"node before this warning has ended: only the connections that are already open still work.",
-		"#certificate-not-trusted"},
+		"Append the CA that signed the certificate to the file in QUEEN_RAFT_TLS_CA on every node. Do not restart " +
+			"any node until this warning clears: connections that are already open still work, but new connections " +
+			"fail.", "#certificate-not-trusted"},
 	{CauseCertificateReload, SeverityWarning, "Certificate not reloaded", "A node cannot use its new TLS files",
-		"Correct the files. The node uses the previous ones meanwhile, so do not restart it before this warning has " +
-			"ended.", "#certificate-not-reloaded"},
+		"Correct the TLS files. The node keeps using the previous files from memory, so do not restart it until this " +
+			"warning clears.", "#certificate-not-reloaded"},
 	{CauseCertificateExpiring, SeverityWarning, "Certificate expiring", "A TLS certificate expires soon",
 		renewAdvice, "#certificate-expires"},
 	{CauseSettingsDiffer, SeverityWarning, "Settings differ", "The nodes have different settings",
-		"Give every node the same value, and restart the nodes that you have changed, one at a time. That does not " +
-			"change the objects that are already in the lake.", "#settings-differ"},
+		"Give every node the same value, and restart the changed nodes one at a time. Objects that are already in " +
+			"the bucket stay as they were written.", "#settings-differ"},
 	{CauseUnencrypted, SeverityWarning, "Not encrypted", "The store does not confirm that it encrypts the lake",
 		computedAdvice, "#encryption-not-confirmed"},
 	{CauseStuckGroup, SeverityWarning, "Stuck group", "A consumer group is stuck",
@@ -284,101 +303,113 @@ var causes = []causeSpec{
 		computedAdvice, "#missed-messages"},
 	{CauseDeadLetters, SeverityWarning, "Dead letters", "Dead letters are piling up",
 		computedAdvice, "#dead-letters-keep-growing"},
-	{CauseSlowLink, SeverityWarning, "Slow link", "A backlog waits for the link to the bucket",
+	{CauseSlowLink, SeverityWarning, "Slow link", "The network connection to the bucket is too slow for the backlog",
 		computedAdvice, "#slow-link"},
 	{CauseLag, SeverityWarning, "Falling behind", "The lake is falling behind",
-		"The backlog is not shrinking. Check with `queen check` that the bucket responds. If it does, raise " +
-			"the fetch concurrency with `queen sink concurrency` (docs/tuning.md).", "#lake-behind"},
-	{CauseBackfill, severityInfo, "Catching up", "The lake is catching up",
-		"The backlog is shrinking, so there is nothing to do. `queen sink concurrency` can speed it up " +
+		"Records are waiting to be copied to the bucket, and the backlog is not shrinking. Run `queen check` to see " +
+			"whether the bucket responds. If it does, raise the fetch concurrency with `queen sink concurrency` " +
 			"(docs/tuning.md).", "#lake-behind"},
+	{CauseBackfill, severityInfo, "Catching up", "The lake is catching up",
+		"Queen is copying a backlog to the bucket. The backlog is shrinking, so there is nothing to do. To speed it " +
+			"up, use `queen sink concurrency` (docs/tuning.md).", "#lake-behind"},
 	{CauseIceberg, SeverityWarning, "Table behind", "The Iceberg table cannot be published",
-		"Fix what the message names. Mirroring goes on, readers see the last snapshot, and the table catches up " +
-			"by itself (docs/iceberg.md).", "#table-not-published"},
-	{CauseTableBehind, SeverityWarning, "Table behind", "The Iceberg table lacks records that are in the lake",
+		"Fix the error shown above, and the table catches up by itself (docs/iceberg.md). Meanwhile, records still " +
+			"reach the bucket, but queries of the table see its last snapshot.", "#table-not-published"},
+	{CauseTableBehind, SeverityWarning, "Table behind", "The Iceberg table is missing records that are in the lake",
 		computedAdvice, "#registered-but-not-mirrored"},
 	{CauseTableBroken, SeverityWarning, "Table broken", "The Iceberg table lists a file that was deleted",
-		"Queries that need the file fail. Check the bucket's lifecycle rules. Drop the expired days with " +
-			"`queen lake drop --queue QUEUE --before DATE`, and set sinkTableDays so that days leave the table " +
-			"before they expire. The warning ends about a minute after the drop.", "#table-lists-a-deleted-file"},
-	{CauseDropBehind, SeverityWarning, "Old days not dropped", "The Iceberg table keeps days beyond sinkTableDays",
-		"Queries fail once the bucket's lifecycle rule deletes the objects of those days. Run the sink with " +
-			"Iceberg tables, and with Glue if it is registered. Look for errors in the logs. Until then, " +
-			"disable the rule.",
-		"#old-days-not-dropped"},
+		"Queries that need the file will fail. Check whether a lifecycle rule of the bucket deleted it. Remove the " +
+			"expired days from the table with `queen lake drop --queue QUEUE --before DATE`, and set the queue's " +
+			"sinkTableDays so that days leave the table before their files expire. This warning clears about a " +
+			"minute after the drop.", "#table-lists-a-deleted-file"},
+	{CauseDropBehind, SeverityWarning, "Old days not dropped",
+		"The Iceberg table still contains days older than sinkTableDays",
+		"Queries will fail once the bucket's lifecycle rule deletes the files of those days, so disable the rule " +
+			"until this is fixed. Make sure that the sink runs with Iceberg tables enabled, and with Glue if it used " +
+			"Glue before. Look for errors in the nodes' logs.", "#old-days-not-dropped"},
 	{CauseGlue, SeverityWarning, "Glue error", "An Iceberg table cannot be updated in AWS Glue",
-		"Fix what the message names. Mirroring goes on, queries through Glue see an older version, and Glue " +
-			"catches up by itself (docs/iceberg.md).", "#table-not-published"},
-	{CauseGlueBehind, SeverityWarning, "Glue behind", "AWS Glue lacks records that are in the Iceberg table",
+		"Fix the error shown above, and Glue catches up by itself (docs/iceberg.md). Meanwhile, records still reach " +
+			"the bucket, but queries through Glue see an older version of the table.", "#table-not-published"},
+	{CauseGlueBehind, SeverityWarning, "Glue behind", "AWS Glue is missing records that are in the Iceberg table",
 		computedAdvice, "#registered-but-not-mirrored"},
 	{CauseMarkersBehind, SeverityWarning, "Markers behind", "An hour is in the lake, but has no marker",
 		computedAdvice, "#registered-but-not-mirrored"},
 	{CauseTableIncomplete, SeverityWarning, "Table incomplete", "The Iceberg table leaves out records of the lake",
 		computedAdvice, "#records-lost"},
-	{CauseMissingQueue, SeverityWarning, "Missing queue", "A name or a pattern of the sink matches no queue",
-		"If the queue is yet to be created, there is nothing to do. Otherwise compare the settings with " +
-			"`queen queue list`, and correct them: `*` is the only wildcard. In the same change, set " +
-			"QUEEN_S3_START=earliest (for a tenant's sink, start=earliest), or the lake will lack the records that " +
-			"were pushed before the correction.", "#queue-or-pattern-not-found"},
+	{CauseMissingQueue, SeverityWarning, "Missing queue",
+		"A queue name or pattern in the sink's settings matches no queue",
+		"If the queue has not been created yet, there is nothing to do. Otherwise compare the sink's settings with " +
+			"`queen queue list`, and correct them (`*` is the only wildcard). In the same change, set " +
+			"QUEEN_S3_START=earliest (for a tenant's sink, start=earliest). Without that, records pushed before the " +
+			"correction are not copied to the bucket.", "#queue-or-pattern-not-found"},
 	{CauseUndecodedValues, SeverityWarning, "Not decoded", "Kafka values were stored without being decoded",
-		"Their columns are NULL, and `_kafka_value` has their bytes. The reference has the remedy for each reason. " +
-			"The warning ends an hour after the last such value.", "#values-not-decoded"},
+		"No record is lost: the typed columns of these records are NULL, and the column `_kafka_value` contains " +
+			"their original bytes. The linked page explains how to fix each reason. This warning clears an hour " +
+			"after the last value that could not be decoded.", "#values-not-decoded"},
 	{CauseHistoryUnreadable, SeverityWarning, "History unreadable",
-		"A consumer waits for records that cannot be read from the lake",
-		"The consumer continues by itself once the cause is gone.", "#history-cannot-be-read"},
+		"A consumer is waiting for records that cannot be read from the bucket",
+		"Fix the error shown above, and the consumer continues by itself.", "#history-cannot-be-read"},
 	{CauseColumnNotice, severityInfo, "Check columns", "A query by a field's name may miss values",
 		computedAdvice, "#a-column-lacks-values"},
 	{CauseRepartitionTopic, severityInfo, "Repartition topic",
 		"A repartition topic of Kafka Streams grows for ever, or is mirrored",
-		"Kafka Streams cannot trim such a topic in Queen. Run " +
-			"`queen queue configure TOPIC retentionEnabled=true retentionSeconds=604800 sinkEnabled=false`.",
-		"#repartition-topic"},
+		"Kafka Streams cannot delete old records from its repartition topics in Queen. To give the topic a retention " +
+			"and keep it out of the bucket, run `queen queue configure TOPIC retentionEnabled=true " +
+			"retentionSeconds=604800 sinkEnabled=false`.", "#repartition-topic"},
 	{CauseHiddenPartitions, SeverityWarning, "Hidden from Kafka",
 		"A Kafka consumer does not get all records of a queue",
-		"Push to numbered partitions, as with `queen push QUEUE --partition 0`. The warning then ends within an " +
-			"hour. To get the earlier records, consume them over HTTP, or copy them as documented.",
-		"#records-hidden-from-kafka"},
+		"Push to numbered partitions, for example with `queen push QUEUE --partition 0`. This warning then clears " +
+			"within an hour. To get the records that are already hidden, consume them over HTTP, or copy them to " +
+			"another queue as the linked page shows.", "#records-hidden-from-kafka"},
 	{CauseClockDiffers, SeverityWarning, "Clock differs", "A clock differs from the others",
-		"Compare `date -u` on the machines, and correct the clock that is wrong. No restart is needed. If all are " +
-			"right, wait: a log clock that is ahead runs at half speed until it is right.", "#clock-differs"},
-	{CauseUnconfirmed, SeverityError, "Unconfirmed", "The cluster is unconfirmed, because another one may use its lake",
-		"If this cluster replaces the original, stop all nodes of the original for good, and run " +
-			"`queen cluster confirm --original-stopped`: the sinks continue. If the original goes on running, run " +
-			"`queen cluster confirm --copy`: all sinks are removed from this cluster, and no history can be read. " +
-			"After either answer, retention removes the records that have expired. A drill needs no answer.",
-		"#unconfirmed-cluster"},
-	{CauseNotLoaded, SeverityError, "Not loaded", "A queue of the lost cluster refuses requests until it is loaded",
-		"The nodes try again every few seconds, except in a copy. To give up the queue's history and offsets " +
-			"instead, delete the queue.", "#queue-not-loaded"},
+		"Compare `date -u` on the machines, and correct any clock that is wrong. No restart is needed. If all of " +
+			"them are right, Queen's internal log clock is ahead. In that case, wait: it runs at half speed until it " +
+			"is correct again.", "#clock-differs"},
+	{CauseUnconfirmed, SeverityError, "Unconfirmed",
+		"The cluster is unconfirmed, because another cluster may be using its bucket",
+		"Tell Queen whether this cluster replaces the original cluster that wrote to the bucket. If it does, " +
+			"permanently stop all nodes of the original, and run `queen cluster confirm --original-stopped`. Copying " +
+			"to the bucket then resumes. If the original keeps running, run `queen cluster confirm --copy`. That " +
+			"removes all sinks from this cluster, and its consumers can no longer read old records from the bucket. " +
+			"After either command, retention deletes the records that have expired. If this is only a recovery " +
+			"drill, you need not run either.", "#unconfirmed-cluster"},
+	{CauseNotLoaded, SeverityError, "Not loaded", "A queue rejects requests until it has been restored from the bucket",
+		"Fix the error shown above. The nodes retry every few seconds, unless this cluster was confirmed as a copy. " +
+			"If you do not need the queue's history and offsets, you can delete the queue instead.",
+		"#queue-not-loaded"},
 	{CauseRoster, SeverityWarning, "Roster outdated", "The roster in the bucket cannot be read or updated",
-		"If all disks were lost now, queues with a history would come back outdated, or not at all. If this " +
-			"cluster began empty, it may lack the queues in the roster. The roster needs the " +
-			"permissions s3:GetObject, s3:PutObject and s3:ListBucket.", "#roster-outdated"},
-	{CauseOriginalLake, SeverityError, "Original's lake", "The settings of a copy name the lake of the original",
-		"The node serves clients, but mirrors nothing. Restart it with another QUEEN_S3_PREFIX or QUEEN_S3_BUCKET, " +
-			"and without the original's QUEEN_S3_GLUE_DATABASE. If the copy needs no lake, restart the node without " +
-			"QUEEN_S3_EMBEDDED.", "#lake-of-the-original"},
-	{CauseEncryptionKey, SeverityError, "Missing key", "A node lacks the key of an encrypted queue",
-		"Give every node the same QUEEN_ENCRYPTION_KEY. That does not encrypt the payloads already stored.",
-		"#missing-encryption-key"},
+		"The roster is the object from which an empty cluster restores the queues that have a history. If all disks " +
+			"were lost now, those queues would be restored to an older state, or not at all. If this cluster started " +
+			"empty, it may be missing queues that the roster lists. Check that the access key has the permissions " +
+			"s3:GetObject, s3:PutObject and s3:ListBucket.", "#roster-outdated"},
+	{CauseOriginalLake, SeverityError, "Original's lake",
+		"This cluster is a copy, but its settings point to the original's lake",
+		"The node serves clients, but writes nothing to the bucket, to protect the original cluster's data. Restart " +
+			"it with a different QUEEN_S3_PREFIX or QUEEN_S3_BUCKET, and without the original's " +
+			"QUEEN_S3_GLUE_DATABASE. If the copy does not need a bucket, restart the node without QUEEN_S3_EMBEDDED.",
+		"#lake-of-the-original"},
+	{CauseEncryptionKey, SeverityError, "Missing key", "A node does not have the key of an encrypted queue",
+		"Give every node the same QUEEN_ENCRYPTION_KEY. Payloads that were already stored unencrypted stay " +
+			"unencrypted.", "#missing-encryption-key"},
 	{CauseQueueOption, severityInfo, "Ineffective option", "An option of a queue does not do what it says",
-		"`queen queue describe` lists all such options of a queue, and `queen queue configure` changes them.",
-		"#ineffective-option"},
+		"Run `queen queue describe` to list the queue's ineffective options, and change them with " +
+			"`queen queue configure`.", "#ineffective-option"},
 	{CauseHistoryUnprotected, severityInfo, "History unprotected",
 		"A queue with a history may not survive the loss of all disks", computedAdvice, "#history-unprotected"},
 	{CauseFutureStart, SeverityWarning, "Future start", "A consumer group starts in the future",
-		"Until its start, the group skips every message and shows no lag. If that is a mistake, move the group with " +
-			"`queen group seek`, and check the time zone of the consumer's subscriptionFrom.",
+		"The group skips every message until its start time, and shows no lag. If that is a mistake, move the group " +
+			"with `queen group seek`, and check the time zone of the subscriptionFrom that the consumer sends.",
 		"#group-starts-in-the-future"},
 	{CauseTopicNotChosen, severityInfo, "Not mirrored", "A compacted Kafka topic is left out of the lake",
-		"No pattern selects such a topic, because Kafka Connect keeps passwords in one. An administrator decides for " +
-			"each with `queen queue configure QUEUE sinkEnabled=true`, or sinkEnabled=false. `queen sink list` shows " +
-			"them all.", "#compacted-topic-not-mirrored"},
+		"Wildcard patterns never select a compacted topic, because Kafka Connect stores passwords in such topics. An " +
+			"administrator must decide for each topic: run `queen queue configure QUEUE sinkEnabled=true` to copy it " +
+			"to the bucket, or set sinkEnabled=false to leave it out. `queen sink list` shows all of these topics.",
+		"#compacted-topic-not-mirrored"},
 	{CauseTopicLarge, severityInfo, "Large topic", "A compacted Kafka topic has grown large",
-		"Queen keeps every record of such a topic, and a program that reads it from the start gets slower. If old " +
-			"records may go, set cleanup.policy=compact,delete and a retention.ms with kafka-configs.sh. The same " +
-			"policy with retention.ms=-1 and retention.bytes=-1 keeps them all, and ends this warning.",
-		"#compacted-topic-is-large"},
+		"Queen does not compact topics: it keeps every record, so reading this topic from the start gets slower. If " +
+			"old records can be deleted, use kafka-configs.sh to set cleanup.policy=compact,delete and a " +
+			"retention.ms. To keep all records and clear this warning, set the same policy with retention.ms=-1 and " +
+			"retention.bytes=-1.", "#compacted-topic-is-large"},
 }
 
 func (c Cause) rank() int {

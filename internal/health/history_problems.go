@@ -20,13 +20,13 @@ func historyProblems(reports []nodeReport) problemSet {
 				r.Node.ID, f.Queue, f.Reason)
 			switch {
 			case f.Denied:
-				p.Advice += " A history needs the permissions s3:GetObject and s3:ListBucket. Without " +
-					"s3:ListBucket, the store also denies access to an object that has expired."
+				p.Advice += " To read old records from the bucket, the access key needs the permissions s3:GetObject " +
+					"and s3:ListBucket. Without s3:ListBucket, the store reports an expired object as access denied."
 				p.subject = "denied"
 			case f.Archived:
-				p.Advice += fmt.Sprintf(" If a lifecycle rule archives old objects, end the history before them: "+
-					"run `queen queue configure %s sinkHistoryDays=DAYS`, with at least one day less than "+
-					"the rule has.", argument(f.Queue, "QUEUE"))
+				p.Advice += fmt.Sprintf(" If a lifecycle rule archives old objects, keep consumers from reaching "+
+					"them: run `queen queue configure %s sinkHistoryDays=DAYS`, where DAYS is at least one day less "+
+					"than the age at which the rule archives objects.", argument(f.Queue, "QUEUE"))
 				p.subject = "archived " + f.Queue
 			case f.End != 0:
 				p.Advice += adviceToSkip(f)
@@ -41,7 +41,8 @@ func historyProblems(reports []nodeReport) problemSet {
 // adviceToSkip gives offsets for Kafka, because its search by time goes by the producers' timestamps.
 func adviceToSkip(f history.Failure) string {
 	queue := argument(f.Queue, "QUEUE")
-	advice := fmt.Sprintf(" If the object is gone for good, `queen tail %s --from %s` reads on after its window.",
+	advice := fmt.Sprintf(" If the object is gone for good, `queen tail %s --from %s` reads the records that come "+
+		"after it.",
 		queue, f.End.Time().UTC().Format(time.RFC3339Nano))
 	if len(f.Skips) == 0 {
 		return advice
@@ -52,8 +53,8 @@ func adviceToSkip(f history.Failure) string {
 	for _, partition := range partitions {
 		offsets = append(offsets, fmt.Sprintf("%d,%d", partition, f.Skips[partition].To))
 	}
-	return advice + fmt.Sprintf(" A Kafka group that waits at offset %d of partition %d can skip the object. Stop "+
-		"the group once none of its partitions moves any more, and run `printf '%s,%%s\\n' %s >skip.csv && "+
-		"kafka-consumer-groups.sh --bootstrap-server BROKER --group GROUP --reset-offsets --from-file skip.csv "+
-		"--execute`.", f.Skips[partitions[0]].From, partitions[0], queue, strings.Join(offsets, " "))
+	return advice + fmt.Sprintf(" A Kafka group that waits at offset %d of partition %d can skip the object. Wait "+
+		"until none of the group's partitions is advancing, stop its consumers, and run `printf '%s,%%s\\n' %s "+
+		">skip.csv && kafka-consumer-groups.sh --bootstrap-server BROKER --group GROUP --reset-offsets --from-file "+
+		"skip.csv --execute`.", f.Skips[partitions[0]].From, partitions[0], queue, strings.Join(offsets, " "))
 }

@@ -543,11 +543,12 @@ func (s *sinkCheck) unclaimedProblem(b state.Backlog, run *runningSink, detail s
 	p := s.problem(CauseUnclaimed, "%s", detail)
 	switch {
 	case b.Options.Enabled != nil:
-		p.Advice = "The queue has sinkEnabled=true, and the sink takes it up within 20 s. " +
-			"If this lasts, look for errors in the logs."
+		p.Advice = "The queue has sinkEnabled=true, so the sink should start copying it within 20 s. If it does not, " +
+			"look for errors in the nodes' logs."
 	case b.Options.ByNameOnly: // the registration has the name from earlier settings
-		p.Advice = fmt.Sprintf("No pattern selects a compacted Kafka topic, because it may have passwords. An "+
-			"administrator decides with `queen queue configure %s sinkEnabled=true`, or sinkEnabled=false.",
+		p.Advice = fmt.Sprintf("Wildcard patterns never select a compacted Kafka topic, because it may contain "+
+			"passwords. An administrator must run `queen queue configure %s sinkEnabled=true` to copy it to the "+
+			"bucket, or set sinkEnabled=false to leave it out.",
 			argument(b.Queue, "QUEUE"))
 	default:
 		s.advise(p, unclaimedAdvice(s.name, s.selection(b.Queue)))
@@ -559,8 +560,9 @@ func (s *sinkCheck) unclaimedProblem(b state.Backlog, run *runningSink, detail s
 func (s *sinkCheck) advise(p *Problem, advice string) *Problem {
 	p.Advice = advice
 	if s.tenant != record.DefaultTenant { // a tenant's settings are in the log, so only a node can be at fault
-		p.Advice = "The operator has to start every node with QUEEN_S3_EMBEDDED=true and the proxy, and to look " +
-			"for errors in the logs. If the sink is no longer wanted, disable or delete it (docs/tenants.md)."
+		p.Advice = "Ask the cluster's operator to start every node with QUEEN_S3_EMBEDDED=true and the proxy " +
+			"enabled, and to look for errors in the logs. If you no longer want the sink, disable or delete it " +
+			"(docs/tenants.md)."
 	}
 	return p
 }

@@ -64,7 +64,8 @@ func peerProblem(f raftnode.Finding, node int) *Problem {
 	case cause == CauseJoining:
 		p.Advice = joiningAdvice(f.Via)
 	case len(f.Add) > 0:
-		p.Advice = "The status of an administrator shows the commands that add and promote the waiting nodes."
+		p.Advice = "Run `queen status` with an administrator's token to see the commands that add and promote the " +
+			"waiting nodes."
 		p.adminAdvice = addAdvice(f.Add, cmp.Or(f.Via, node))
 	}
 	return p

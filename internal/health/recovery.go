@@ -31,16 +31,16 @@ func unconfirmedProblem(st *state.State) *Problem {
 	case state.CauseReplaced:
 		p.Detail = effect + " Another cluster has replaced this one, with " +
 			"`queen cluster confirm --original-stopped`. Records that are pushed here do not reach the lake."
-		p.Advice = "Send all clients to the other cluster, save the records that only this one has, and stop it. To " +
-			"keep this cluster instead, stop the other one for good, and run " +
+		p.Advice = "Send all clients to the other cluster, save any records that exist only in this cluster, and " +
+			"then stop this cluster. To keep this cluster instead, permanently stop the other cluster, and run " +
 			"`queen cluster confirm --original-stopped` here."
 	case state.CauseRoster:
 		p.Detail = effect + " The bucket contains the roster of another cluster." + lakes + continued +
-			" The lake does not bring back records that were not mirrored, queues without a history, groups that " +
-			"pop, tenants, KV entries, timers or dead letters."
+			" The lake does not bring back records that were not mirrored, queues without a history, HTTP " +
+			"consumer groups, tenants, KV entries, timers or dead letters."
 		if isShadowed {
-			p.Advice = "To get all queues back, first save the records that this cluster has, and start all nodes " +
-				"again on empty directories. " + p.Advice
+			p.Advice = "To restore all queues, first save the records that this cluster has received, and then start " +
+				"all nodes again on empty directories. " + p.Advice
 		}
 	}
 	return p
@@ -132,8 +132,9 @@ func waitProblem(w roster.Wait) *Problem {
 	p := newProblem(CauseRoster, "%s", w.Reason)
 	p.Severity = SeverityError
 	p.Label = "Waiting for the roster"
-	p.Title = "A node serves no client until it has read the roster"
-	p.Advice = "The node tries again every few seconds. " + roster.WaitAdvice
+	p.Title = "A node cannot serve clients until it has read the roster"
+	p.Advice = "The roster is the object in the bucket that lists the queues to restore. The node tries to read it " +
+		"again every few seconds. " + roster.WaitAdvice
 	p.Docs = catalogue + "#waiting-for-the-roster"
 	p.subject = w.Reason
 	p.adminDetail = fmt.Sprintf("%.2000s.", w.Reason+" Last error: "+w.Error)
@@ -170,8 +171,8 @@ func unprotectedProblems(st *state.State, reports []nodeReport) problemSet {
 	if len(nodes) > 0 {
 		p := newProblem(CauseHistoryUnprotected, "QUEEN_S3_WAIT_FOR_ROSTER is off. If all disks are lost, and the "+
 			"bucket does not answer within 5 s of the next start, clients create the queue again at offset 0.")
-		p.Advice = "Check that the access key has s3:ListBucket. Then restart one node after the other with " +
-			"QUEEN_S3_WAIT_FOR_ROSTER=true. A node without a sink also needs the sink's settings."
+		p.Advice = "Check that the access key has s3:ListBucket. Then restart the nodes one at a time with " +
+			"QUEEN_S3_WAIT_FOR_ROSTER=true. A node that runs no sink also needs the sink's settings."
 		p.Nodes = slices.Sorted(slices.Values(nodes))
 		p.subject = "setting"
 		for _, name := range queues {
@@ -181,9 +182,9 @@ func unprotectedProblems(st *state.State, reports []nodeReport) problemSet {
 
 	p := newProblem(CauseHistoryUnprotected, "The queue has more than %d partitions. If all disks are lost, only "+
 		"its options come back from the lake: its offsets and its history begin again.", roster.MaxPartitions)
-	p.Advice = "Take backups, which bring back the history of any queue. To end this warning, move the producers " +
-		"to queues with fewer partitions, and give up this history with " +
-		"`queen queue configure QUEUE sinkHistoryDays=`. The lake keeps the records."
+	p.Advice = "Take backups, which can restore the history of any queue. To clear this warning, move the producers " +
+		"to queues with fewer partitions, and turn off this queue's history with " +
+		"`queen queue configure QUEUE sinkHistoryDays=`. Its records stay in the bucket."
 	p.subject = "partitions"
 	for _, name := range tooWide {
 		problems.add(p, record.DefaultTenant, 0, name)

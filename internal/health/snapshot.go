@@ -409,7 +409,8 @@ func (s *Snapshot) addClusterProblems(problems problemSet, cannotVote []int, los
 		case n.Role == RoleUnreachable:
 			p := newProblem(CauseNodeDown, "%s", counts)
 			if len(cannotVote) > 0 {
-				p.Advice = "Start the node with its disk. Replace no further disk until every running node can vote."
+				p.Advice = "Start the node with its existing disk. Do not replace another disk until every running " +
+					"node can vote."
 			}
 			problems.addToCluster(p, n.ID)
 		case hasLeader && !n.CaughtUp && !isReportedElsewhere:

@@ -49,7 +49,7 @@ func TestNodeWithAnotherPrefixOrNameMirrorsNothing(t *testing.T) {
 		for i := range 6 {
 			waitForCounts(t, lake, fmt.Sprint("q", i), int64(10*(round+1)), 0)
 		}
-		expectCommand(t, c.Nodes[1], 1, "status", "staging", "s3://lake/queen", "mirrors nothing")
+		expectCommand(t, c.Nodes[1], 1, "status", "staging", "s3://lake/queen", "copies nothing to the bucket")
 	}
 	if _, err := os.Stat(filepath.Join(lake, "staging")); err == nil {
 		t.Error("the node has written to its own prefix")
@@ -163,7 +163,7 @@ func TestQueueIsMirroredAgainInAnotherFormat(t *testing.T) {
 	b.WaitTable(t, "orders", 2, time.Minute)
 	expectCommand(t, b, 64, "sink remirror orders", "7 records only in the lake, and 100 to be mirrored again")
 	_, out := harness.RunCommand(t, "sink", "remirror", "orders", "--yes", "--broker", b.URL)
-	expectCommand(t, b, 0, "status", "waits to be mirrored again")
+	expectCommand(t, b, 0, "status", "is paused until it can be mirrored again")
 
 	pushRecords(t, b, "orders", 1)
 	pushRecords(t, b, "other", 3)

@@ -77,7 +77,7 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 		return status.LastError != nil, fmt.Sprintf("the sink is not stuck: %+v, %v", status, err)
 	})
 
-	expectCommand(t, b, 1, "status", "Only a raft log still has some records")
+	expectCommand(t, b, 1, "status", "their only good copy is in a node's raft log")
 	expectCommand(t, b, 1, "queue give-up orders --yes", "nothing was given up", "rebuild that node", "--force")
 	expectCommand(t, b, 64, "queue give-up orders --force", "PARTITION", "add --yes to give up 3 records")
 	expectCommand(t, b, 0, "queue give-up orders --force --dry-run", "would give up 3 records")

@@ -139,7 +139,7 @@ func TestRunbookRestoreBackup(t *testing.T) {
 
 	requireRefusal(t, c.Launch(1, "QUEEN_RAFT_JOIN", "true"), "unset QUEEN_RAFT_JOIN")
 	c.Launch(2)
-	awaitStatus(t, c.Launch(1), "was restored from a backup, and waits for its peers")
+	awaitStatus(t, c.Launch(1), "was restored from a backup, and is waiting for its peers")
 	if status, out, err := c.Nodes[1].Do("GET", "/health", nil); status != 503 ||
 		!strings.Contains(string(out), "node 3 does not answer") {
 		t.Errorf("/health of the restored node: %d %s %v", status, out, err)
@@ -223,7 +223,7 @@ func TestRunbookLostDiskWhileANodeIsDown(t *testing.T) {
 
 	c.Launch(1)
 	c.Launch(3)
-	expectCommand(t, c.Nodes[1], 1, "status", "lost its quorum", "Node 3 cannot vote", "with their disks")
+	expectCommand(t, c.Nodes[1], 1, "status", "lost its quorum", "Node 3 cannot vote", "with their existing disks")
 	if _, out := harness.RunCommand(t, "status", "--broker", c.Nodes[1].URL); strings.Contains(out, "replace") {
 		t.Errorf("the status advises a replacement:\n%s", out)
 	}
