@@ -24,7 +24,7 @@ func affectsPoppingGroups(o command.Option) bool {
 }
 
 // HistoryWarning returns a warning if a command has set the history or the retention of a queue that has
-// both, and groups that pop. A history invites a short retention, but a pop reads only the log.
+// both, and HTTP consumer groups. A history invites a short retention, but a pop reads only the log.
 func (c *Call) HistoryWarning(cmd *command.Configure, meta *state.QueueConfig) string {
 	if !meta.HasHistory() || meta.Limits() == (state.Limits{}) ||
 		!slices.ContainsFunc(cmd.Options, affectsPoppingGroups) {
@@ -56,7 +56,7 @@ func (c *Call) HistoryWarning(cmd *command.Configure, meta *state.QueueConfig) s
 	if len(groups) > maxNamedGroups {
 		names += fmt.Sprintf(" and %d more", len(groups)-maxNamedGroups)
 	}
-	return "the history does not protect groups that pop, which miss what retention removes: " + names +
+	return "the history does not protect HTTP consumer groups, which miss what retention removes: " + names +
 		". Use a longer retention than these groups ever fall behind"
 }
 

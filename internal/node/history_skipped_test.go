@@ -138,7 +138,7 @@ func TestKafkaConfigsLogTheGroupsThatAHistoryDoesNotProtect(t *testing.T) {
 
 	c.expect("the history", c.alter("orders", tiered, oneYear, oneLocalHour), "ok")
 	c.expect("another config", c.alter("orders", "flush.ms=1"), "ok")
-	if got := strings.Count(logs.String(), "the history does not protect groups that pop"); got != 1 {
+	if got := strings.Count(logs.String(), "the history does not protect HTTP consumer groups"); got != 1 {
 		t.Errorf("%d warnings in %s", got, logs)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-const unprotected = "the history does not protect groups that pop"
+const unprotected = "the history does not protect HTTP consumer groups"
 
 // popOrders completes up to batch messages of the queue orders, and returns how many it got.
 func popOrders(t *testing.T, l clitest.Lake, group string, batch int) int {
