@@ -56,8 +56,8 @@ func (c *Call) HistoryWarning(cmd *command.Configure, meta *state.QueueConfig) s
 	if len(groups) > maxNamedGroups {
 		names += fmt.Sprintf(" and %d more", len(groups)-maxNamedGroups)
 	}
-	return "the history does not protect HTTP consumer groups, which miss what retention removes: " + names +
-		". Use a longer retention than these groups ever fall behind"
+	return "the history does not protect HTTP consumer groups, which cannot read from the bucket: " + names +
+		". Choose a retention that is longer than their longest outage"
 }
 
 func describeGroup(g *consume.Group) string {

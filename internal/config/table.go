@@ -639,7 +639,7 @@ func nodeSettings() []Setting {
 			Env: "QUEEN_S3_CHECKPOINT_EVERY", Scope: Node, Shared: true, Kind: Number,
 			Default: "20", Min: 1, Max: 100_000, Unit: 1,
 			Purpose: "the number of windows between two checkpoint objects; a checkpoint records each partition's " +
-				"next offset; a queue with sinkHistoryDays gets one after every window",
+				"next offset; a queue with sinkHistoryDays and at most 1,024 partitions gets one after every window",
 			field: func(c *Config) any { return &c.Sink.CheckpointEvery },
 		},
 		{

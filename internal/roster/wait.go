@@ -24,7 +24,7 @@ var (
 
 // WaitAdvice says how to start without the roster.
 const WaitAdvice = "To start without the roster, restart the node with QUEEN_S3_WAIT_FOR_ROSTER=false. " +
-	"A queue that clients then create again repeats offsets, and lacks its history."
+	"If clients then create a queue again, it reuses offsets, and its older records cannot be consumed."
 
 // Wait says why a node waits for the roster. It is zero if the node does not wait.
 type Wait struct {

@@ -41,9 +41,9 @@ its windows.
 An age such as --from 6h means a later time in each run. If that would leave a gap, the command
 prints the time to continue from.
 
-A lake holds unencrypted payloads, no queue options, and no partition counts or configs of Kafka
-topics. To set them, create the queue or the topic first. A queue that the replay creates has no
-retention, not even the broker's default.
+A replay restores neither encryption and other queue options, nor the partition counts and configs
+of Kafka topics. To set them, create the queue or the topic first. A queue that the replay creates
+has no retention, not even the broker's default.
 
 If a queue cannot be replayed completely, the command goes on with the others, lists the incomplete
 queues, and exits with code 1.
