@@ -177,7 +177,7 @@ var causes = []causeSpec{
 			"data is lost.", "#disk-stalled"},
 	{CauseRebuildNeeded, SeverityError, "Rebuild needed",
 		"Some records are damaged, and their only good copy is in a node's raft log",
-		"Rebuild the node named above from its raft log now " +
+		"The detail says which node still has the records in its raft log. Rebuild that node now " +
 			"(docs/reference/operations.md#rebuild-a-node-from-its-raft-log), because its next snapshot removes that " +
 			"copy. Do not discard the damaged records before you have tried this.", "#damaged-files"},
 	{CauseRecordsUnreadable, SeverityError, "Records unreadable", "No node can read some records",
@@ -276,8 +276,8 @@ var causes = []causeSpec{
 			"(docs/operate.md#add-a-node).", "#too-few-voters"},
 	{CauseDiskSlow, SeverityWarning, "Disk slow", "A node's disk is slow",
 		"Every push waits for the disks of the leader and of one follower, so a slow disk can delay pushes. Move " +
-			"other work off the disk, or use a faster disk. If the slow node is the leader, restart it so that " +
-			"another node takes over.", "#disk-slow"},
+			"other work off the disk, or use a faster disk. If the slow node is the leader of at least three " +
+			"nodes, and all the others are healthy, you can restart it so that another node takes over.", "#disk-slow"},
 	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is running out of space",
 		freeDiskAdvice, "#disk-space"},
 	{CauseNearLimit, SeverityWarning, "Near a limit", "A limit is nearly or fully used",

@@ -114,7 +114,7 @@ func TestAdviceForGroupsThatPopSuitsKafkaConsumersToo(t *testing.T) {
 	f.windows("2 3")
 
 	text := f.configure(200, "orders", hourWithHistory)
-	if !strings.Contains(text, `Use a longer retention than these groups ever fall behind"`) {
+	if !strings.Contains(text, `Choose a retention that is longer than their longest outage"`) {
 		t.Error(text)
 	}
 	f.configure(200, "orders", `"retentionSeconds":604800`)
