@@ -69,7 +69,7 @@ QUICK       = $(or $(PACKAGES),$(filter-out queen/bench/suite queen/internal/ope
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
-CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme|TestHistoryGuide
+CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
 .PHONY: help build dev demo generate bench bench-peers deps vulncheck compile lint test e2e-core \
 	sim-fixed static image version release package deploy-tools deploy-files alerts deploy-test \

@@ -23,6 +23,8 @@ type Terminal struct {
 	Env Env
 	URL string // of a broker that is started in this terminal
 
+	StoreAddr string // of the S3 store of `queen dev`, which the pages give as 127.0.0.1:6639
+
 	t testing.TB
 }
 
@@ -49,11 +51,12 @@ func NewTerminal(t testing.TB) *Terminal {
 
 	home := t.TempDir()
 	port := fmt.Sprint(freeport.Reserve(t))
+	storePort := freeport.Reserve(t)
 	duckdb := filepath.Join(bins.Root, ".venv", "bin", "duckdb")
 	for name, text := range map[string]string{
 		".curlrc": "silent\nshow-error\nconnect-to = 127.0.0.1:6632:127.0.0.1:" + port + "\n",
 		"duckdb":  fmt.Sprintf("#!/bin/sh\nexec '%s' \"$@\"\n", duckdb),
-		"queen":   fmt.Sprintf(queenScript, freeport.Reserve(t), bins.Queen),
+		"queen":   fmt.Sprintf(queenScript, storePort, bins.Queen),
 	} {
 		if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o700); err != nil {
 			t.Fatal(err)
@@ -66,8 +69,9 @@ func NewTerminal(t testing.TB) *Terminal {
 			"HOME": home, "PATH": home + ":/usr/bin:/bin", "LANG": "C.UTF-8",
 			"PORT": port, "QUEEN_KAFKA_PORT": "0", "QUEEN_BROKER": "127.0.0.1:" + port,
 		},
-		URL: "http://127.0.0.1:" + port,
-		t:   t,
+		URL:       "http://127.0.0.1:" + port,
+		StoreAddr: fmt.Sprint("127.0.0.1:", storePort),
+		t:         t,
 	}
 }
 

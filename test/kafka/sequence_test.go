@@ -2,32 +2,35 @@ package kafka
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
-// The package e2e checks what the other commands of the example print.
-func TestKcatReadsTheExampleOfTheHistoryGuide(t *testing.T) {
-	blocks := func(heading string) (commands []string) {
-		_, text, _ := strings.Cut(readFile(t, "../../docs/history.md"), "\n## "+heading+"\n")
-		text, _, _ = strings.Cut(text, "\n## ")
-		for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(text, -1) {
-			commands = append(commands, block[1])
-		}
-		return commands
-	}
-
+// The commands of the guides that need kcat must work in the directory in which the user has followed the README and
+// the earlier guides. The package e2e checks the other guides in the same way.
+func TestKcatFollowsTheGuidesInSequence(t *testing.T) {
 	port := fmt.Sprint(freeport.Reserve(t))
 	term := harness.NewTerminal(t)
 	term.Env = term.Env.With("QUEEN_KAFKA_PORT", port)
-	example := blocks("Try it")
-	term.StartDev(example[0])
-	term.Run(strings.Join(example[1:], ""))
+	for _, steps := range [][]harness.Step{
+		harness.ReadSteps(t, "README.md", "Try it"),
+		harness.ReadSteps(t, "docs/get-started.md", ""),
+	} {
+		broker := term.Follow(steps)
+		broker.Signal(syscall.SIGINT)
+		<-broker.Done()
+	}
+	term.Follow(harness.ReadSteps(t, "docs/history.md", "Try it"))
 
-	args := strings.Fields(strings.Replace(blocks("Read it")[0], "9092", port, 1))
-	mustMatch(t, "kcat read", kcat.run(t, nil, args[1:]...), []string{`{"order":1}`, `{"order":2}`})
+	installed := strings.NewReplacer("kcat ", strings.Join(kcat.command, " ")+" ", "9092", port)
+	history := term.Run(installed.Replace(harness.ReadSteps(t, "docs/history.md", "Read it")[0].Commands))
+	mustMatch(t, "kcat read", strings.Fields(history), []string{`{"page":"home"}`, `{"page":"cart"}`})
+
+	for _, step := range harness.ReadSteps(t, "docs/kafka.md", "Produce and query") {
+		step.Check(t, term.Run(installed.Replace(step.Commands)))
+	}
 }
