@@ -10,7 +10,7 @@ import (
 func TestEachRemedyHasItsOwnAdvice(t *testing.T) {
 	for remedy, want := range map[raftnode.Remedy]string{
 		raftnode.RemedyGiveUp:  "queen queue give-up orders",
-		raftnode.RemedyRebuild: "Rebuild the node",
+		raftnode.RemedyRebuild: "Rebuild that node",
 		raftnode.RemedyNewDisk: "Replace this node's disk",
 	} {
 		problems := problemSet{}

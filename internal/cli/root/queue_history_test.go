@@ -38,7 +38,7 @@ func TestConfigureNamesTheGroupsThatAHistoryDoesNotProtect(t *testing.T) {
 	popOrders(t, l, "", 2)
 	popOrders(t, l, "audit", 2)
 	popOrders(t, l, "billing", 1)
-	const names = `: "billing" (behind now), the consumers without a group name, "audit". Use a longer retention`
+	const names = `: "billing" (behind now), the consumers without a group name, "audit". Choose a retention`
 	for _, option := range []string{"retentionSeconds=3600", "sinkHistoryDays=30", "retentionBytes=1000000"} {
 		l.Expect(cli.ExitOK, "queue configure orders "+option, unprotected, names)
 	}
