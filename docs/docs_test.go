@@ -46,6 +46,14 @@ func TestSearchRanksTheAnswerHigh(t *testing.T) {
 		"QUEEN_S3_FORMAT": "reference/settings.md#",
 		"How do I ack?":   "consumers.md#acks",
 		"kcat":            "kafka.md#",
+
+		"disaster recovery": "recovery.md#",
+		"tiered storage":    "history.md#",
+		"ordering":          "consumers.md#ordering",
+		"sizing":            "tuning.md#sizing-and-cost",
+		"schema evolution":  "columns.md#schema-evolution",
+		"GDPR":              "reference/limits.md#",
+		"message size":      "reference/limits.md#",
 	} {
 		results, _, err := index.Search(query, 3)
 		if !slices.ContainsFunc(results, func(r Result) bool { return strings.HasPrefix(r.Path+"#"+r.Anchor, want) }) {

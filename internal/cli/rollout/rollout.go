@@ -30,7 +30,7 @@ const rolloutHelp = `Keep the pods of a Kubernetes StatefulSet at its newest rev
 
 The StatefulSet must have the update strategy OnDelete. The command evicts one outdated pod at a time,
 and stops a working pod only while all others are ready. It runs until it is stopped, and answers any
-HTTP request with 200 while all pods are current and ready. See "queen docs kubernetes upgrade".`
+HTTP request with 200 while all pods are current and ready. See "queen docs kubernetes upgrade-with-helm".`
 
 // NewCommand returns the command "queen rollout".
 func NewCommand() *cobra.Command {
