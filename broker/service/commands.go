@@ -106,10 +106,10 @@ func (c *Call) CheckSkippedRecords(rd *state.Reader, cmd *command.Configure) err
 	if before == 0 {
 		return err
 	}
-	return badRequestf("the shorter retention would remove the records from before %s, which the history lacks, "+
-		"because the sink began there. Keep the retention until they have expired, or mirror them: run "+
+	return badRequestf("the shorter retention would remove the records from before %s, which are not in the "+
+		"bucket, because the sink started later. Keep the retention until they have expired, or mirror them: run "+
 		"`queen queue configure %[2]s sinkEnabled=true` and, once the lake has a record of the queue, "+
-		"`queen sink remirror %[2]s`. To give them up, first shorten the retention without a history "+
+		"`queen sink remirror %[2]s`. To discard them, first shorten the retention without a history "+
 		"(sinkHistoryDays=). Nothing was changed", before.ISO(), cmd.Queue)
 }
 

@@ -10,7 +10,7 @@ import (
 
 const (
 	oneWeek         = "retention.ms=604800000"
-	lacksRecords    = "which the history lacks"
+	lacksRecords    = "which are not in the bucket"
 	hourWithHistory = `"sinkHistoryDays":365,"retentionEnabled":true,"retentionSeconds":3600`
 )
 

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -26,7 +27,9 @@ func TestKcatFollowsTheGuidesInSequence(t *testing.T) {
 	}
 	term.Follow(harness.ReadSteps(t, "docs/history.md", "Try it"))
 
-	installed := strings.NewReplacer("kcat ", strings.Join(kcat.command, " ")+" ", "9092", port)
+	program, err := filepath.Abs(kcat.command[0])
+	check(t, err)
+	installed := strings.NewReplacer("kcat ", program+" ", "9092", port)
 	history := term.Run(installed.Replace(harness.ReadSteps(t, "docs/history.md", "Read it")[0].Commands))
 	mustMatch(t, "kcat read", strings.Fields(history), []string{`{"page":"home"}`, `{"page":"cart"}`})
 

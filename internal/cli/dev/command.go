@@ -87,7 +87,8 @@ func runDev(cmd *cobra.Command, dir string, storePort int, environ []string, dem
 			}
 		}
 		<-ctx.Done()
-		fmt.Fprintln(cmd.OutOrStdout(), "\nStopping. Records that the lake lacks get there after the next start.")
+		fmt.Fprintln(cmd.OutOrStdout(), "\nStopping. Any records that are not in the bucket yet will be "+
+			"copied after the next start.")
 	}
 	return cli.ExitWith(serve.Run(env.Environ, cmd.ErrOrStderr(), o))
 }

@@ -62,7 +62,7 @@ const replayExamples = `  queen lake replay s3://lake --broker 10.0.1.1:6632
   queen lake replay s3://lake --queue orders --from 6h --dry-run`
 
 // settingsAdvice follows a dry run, and a replay that has created a queue.
-const settingsAdvice = `A lake does not store queue options, such as retention, encryption and typed columns,
+const settingsAdvice = `A replay restores neither queue options, such as retention, encryption and typed columns,
 nor the partition count and the configs of a Kafka topic. With too few partitions, producers send
 keys to other partitions. To set them first, run one of these before the replay:
   queen queue create NAME OPTION=VALUE

@@ -24,7 +24,7 @@ and names the queues that still need this command.
 Records in the broker that are older than the end of that window are skipped, and never mirrored. So
 the command first looks for these records in the lake: in the manifests, and if necessary in the
 data objects. It resumes a queue only if the lake has all of them. Otherwise it lists the records
-that the lake lacks or may lack. Save those records, and then repeat the command with --accept-loss.
+that may not be in the bucket. Save those records, and then repeat the command with --accept-loss.
 
 A queue with sinkHistoryDays keeps its history, apart from the records that another cluster has added
 to the lake, because this cluster repeats their offsets.
@@ -47,7 +47,7 @@ func newResumeCommand(environ []string) *cobra.Command {
 	cli.AddTenantFlag(cmd, &req.Tenant, "resume the sink of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "resume only this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
-	cmd.Flags().BoolVar(&req.AcceptLoss, "accept-loss", false, "also skip records that the lake lacks or may lack")
+	cmd.Flags().BoolVar(&req.AcceptLoss, "accept-loss", false, "also skip records that may not be in the bucket")
 
 	do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 		result, err := c.Resume(ctx, req)

@@ -42,7 +42,7 @@ const WaitExitHelp = `The exit code is:
     0  the range is complete
     1  a queue is paused or not mirrored, the cluster is unconfirmed, or the broker cannot be asked
     2  the range is not complete after --timeout
-    3  the lake has all that it will get, but may lack records of the range`
+    3  records of the range may be missing from the bucket, and waiting will not help`
 
 // waitInterval is the least time between two questions to the broker.
 const waitInterval = 250 * time.Millisecond
@@ -138,7 +138,7 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *adminclient
 		err := fmt.Errorf("the lake is not complete after %v: %s", f.timeout, f.explainWait(ctx, cmd, c, results))
 		failure = cli.ExitError{Code: cli.ExitTimeout, Err: err}
 	case hasOutcome(results, outcomeLoss):
-		err := errors.New("the lake may lack records that waiting will not bring: " +
+		err := errors.New("records may be missing from the bucket, and waiting will not help: " +
 			"to ignore earlier losses, add --from with a later time")
 		if f.flush {
 			err = fmt.Errorf("%w, or acknowledge the losses that `queen status` lists", err)

@@ -100,7 +100,7 @@ func NewCommand(environ []string) *cobra.Command {
 	unregister.Flags().Bool("tables", false, "end only the registration of the sink's Iceberg tables")
 	unregister.Flags().Bool("markers", false, "end only the registration of the sink's hour markers")
 	unregister.Flags().Bool("glue", false, "end only the registration of the sink's Glue database")
-	unregister.Flags().Bool("abandon", false, "unregister even though the lake lacks records of the queues")
+	unregister.Flags().Bool("abandon", false, "unregister even if some records are not in the bucket yet")
 
 	concurrency := cli.WithJSON(&cobra.Command{
 		Use:     "concurrency [N]",

@@ -36,8 +36,8 @@ const deleteSinkHelp = `Stop a tenant's sink, and delete its settings and its se
 
 Retention and deletes then no longer wait for the sink. To pause a sink, set enabled=false instead.
 
-If the lake lacks records, the command names the oldest and changes nothing. Add --abandon to leave
-those records out of the lake.`
+If some records are not in the bucket yet, the command reports the oldest and changes nothing.
+Add --abandon to leave those records out of the lake.`
 
 func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 	parent := &cobra.Command{
@@ -80,8 +80,8 @@ func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 		Args:    cli.ExactArgs(0, "TENANT"),
 	})
 
-	set.Flags().Bool("abandon", false, "drop queues even though the lake lacks records of them")
-	remove.Flags().Bool("abandon", false, "delete the sink even though the lake lacks records")
+	set.Flags().Bool("abandon", false, "drop queues even if some of their records are not in the bucket yet")
+	remove.Flags().Bool("abandon", false, "delete the sink even if some records are not in the bucket yet")
 	parent.AddCommand(flags.with(show, showSink), flags.with(set, setSink), flags.with(remove, deleteSink))
 	return parent
 }
