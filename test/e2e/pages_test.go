@@ -125,7 +125,8 @@ func followExamples(t *testing.T, term *harness.Terminal) {
 	}
 
 	csv := filepath.Join(t.TempDir(), "csv")
-	if out, err := exec.Command("go", "-C", bins.Root, "build", "-o", csv, "./examples/csv").CombinedOutput(); err != nil {
+	build := exec.Command("go", "-C", bins.Root, "build", "-o", csv, "./examples/csv")
+	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	installed := strings.NewReplacer("go run ./examples/csv", csv, "< examples", "< "+examples,

@@ -81,7 +81,9 @@ func TestPeers(t *testing.T) {
 		{name: tableName, output: "iceberg", job: queenBackfill(broker.Dir, records, table)},
 		peer,
 	}
-	uuids := &candidate{name: tableName + ", with UUIDs", output: "iceberg", job: queenBackfill(withIDs.Dir, records, table)}
+	uuids := &candidate{
+		name: tableName + ", with UUIDs", output: "iceberg", job: queenBackfill(withIDs.Dir, records, table),
+	}
 
 	for range warmUps {
 		peer.run(t, want)
@@ -93,7 +95,8 @@ func TestPeers(t *testing.T) {
 	livePeer.run(t, want) // warms the code for producers and for the codec
 	takeTurns(t, runs, want, live)
 
-	withFsync := &candidate{name: "Kafka with fsync", job: kafka.latency(map[string]*string{"flush.messages": new("1")})}
+	fsync := map[string]*string{"flush.messages": new("1")}
+	withFsync := &candidate{name: "Kafka with fsync", job: kafka.latency(fsync)}
 	withoutFsync := &candidate{name: "Kafka without fsync (its default)", job: kafka.latency(nil)}
 	latency := []*candidate{{name: "Queen (always with fsync)", job: queenLatency(table)}, withFsync, withoutFsync}
 	withFsync.run(t, want) // these two warm the code for small requests
