@@ -67,11 +67,11 @@ func (c *churnFixture) checkReports(b *harness.Broker) {
 		t.Fatal(err)
 	}
 	status := b.WaitWindows(t, "orders", int64(len(manifests)), time.Minute)
-	harness.MustBeClean(t, lake, b.URL)
-	harness.MustBeClean(t, lake, "")
+	harness.MustBeClean(t, lake, b.URL, "--align", "none")
+	harness.MustBeClean(t, lake, "", "--align", "none")
 
-	for _, command := range []string{"verify", "ls", "stats"} {
-		code, out := harness.RunCommand(t, "lake", command, lake)
+	for _, command := range [][]string{{"verify", "--align", "none"}, {"ls"}, {"stats"}} {
+		code, out := harness.RunCommand(t, slices.Concat([]string{"lake"}, command, []string{lake})...)
 		if code != 0 || !strings.Contains(out, fmt.Sprint(" ", c.unmirrored, " ")) {
 			t.Errorf("lake %s: exit code %d, want %d lost records in:\n%s", command, code, c.unmirrored, out)
 		}

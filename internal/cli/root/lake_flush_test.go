@@ -95,12 +95,12 @@ func TestFlushFailsOnASelectedQueueWhoseNameIsTooLong(t *testing.T) {
 	l.Expect(cli.ExitFailed, "sink flush --timeout 1m", reason, "1 other queue complete through")
 	l.Expect(cli.ExitFailed, "sink flush "+long, reason)
 	l.Expect(cli.ExitFailed, "lake wait --through 0s", reason)
-	l.Expect(cli.ExitFailed, "lake verify s3://lake", reason, "FAULTS: 1 ")
+	l.Expect(cli.ExitFailed, "lake verify s3://lake --align none", reason, "FAULTS: 1 ")
 	awaitStatus(l, "a problem", func(text string) bool { return strings.Contains(text, `"name_too_long"`) })
 
 	l.Expect(cli.ExitOK, "queue configure "+long+" sinkEnabled=false")
 	l.Expect(cli.ExitOK, "sink flush --timeout 1m", "1 queue complete through")
-	l.Expect(cli.ExitOK, "lake verify s3://lake")
+	l.Expect(cli.ExitOK, "lake verify s3://lake --align none")
 	awaitStatus(l, "no problem", func(text string) bool { return !strings.Contains(text, "too long") })
 }
 

@@ -70,6 +70,18 @@ func TestVerifyFromSkipsOnlyWindowsThatWereWrittenEarlier(t *testing.T) {
 	l.Expect(cli.ExitFailed, verify+"25h"+without, "windows 3 to 3 have no manifest")
 }
 
+func TestVerifyAdvisesItsFlagForAWindowThatCrossesAnHour(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	var ahead atomic.Int64
+	sh := startBrokerWithClock(t, func() time.Duration { return time.Duration(ahead.Load()) })
+	sh.Run(cli.ExitOK, clitest.Numbers(0, 1), "push orders -")
+	ahead.Store(int64(time.Hour))
+	sh.Expect(cli.ExitOK, "sink flush --timeout 1m")
+	sh.Expect(cli.ExitFailed, "lake verify s3://lake", "needs --align none")
+	sh.Expect(cli.ExitOK, "lake verify s3://lake --align none", "1 record")
+}
+
 func TestVerifyFetchesManyPartitionsAtOnce(t *testing.T) {
 	rounds.Slow(t)
 	t.Parallel()
@@ -106,9 +118,10 @@ func TestVerifyFetchesManyPartitionsAtOnce(t *testing.T) {
 			})
 
 			n := fmt.Sprint(c.partitions)
-			faulty.Expect(cli.ExitFailed, "lake verify s3://lake", "is empty", n+" records not mirrored yet")
+			const verify = "lake verify s3://lake --align none"
+			faulty.Expect(cli.ExitFailed, verify, "is empty", n+" records not mirrored yet")
 			l.Expect(cli.ExitOK, "sink flush --timeout 1m")
-			faulty.Expect(cli.ExitFailed, "lake verify s3://lake", n+" compared", " 2 has payload", "FAULTS: 1 in")
+			faulty.Expect(cli.ExitFailed, verify, n+" compared", " 2 has payload", "FAULTS: 1 in")
 			if fetches.Load() != 2*c.fetches {
 				t.Errorf("%d fetches, want %d", fetches.Load(), 2*c.fetches)
 			}

@@ -117,7 +117,7 @@ func TestReplayWithoutAdminRoleRefusesAMirroredName(t *testing.T) {
 
 // startBrokerWithClock starts a broker in this process, whose clock is ahead of this machine's. Its windows
 // close only at a flush.
-func startBrokerWithClock(t *testing.T, ahead time.Duration) clitest.Shell {
+func startBrokerWithClock(t *testing.T, ahead func() time.Duration) clitest.Shell {
 	_, bucket := clitest.StartBucket(t)
 	c, err := config.FromEnv(append([]string{
 		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + t.TempDir(),
@@ -129,7 +129,7 @@ func startBrokerWithClock(t *testing.T, ahead time.Duration) clitest.Shell {
 
 	n, err := node.New(node.Options{
 		Config:  c,
-		Now:     func() time.Time { return time.Now().Add(ahead) },
+		Now:     func() time.Time { return time.Now().Add(ahead()) },
 		Fatal:   func(err error) { t.Error("fatal:", err) },
 		Restart: func() { t.Error("unexpected restart") },
 	})
@@ -145,14 +145,14 @@ func startBrokerWithClock(t *testing.T, ahead time.Duration) clitest.Shell {
 			t.Error(err)
 		}
 	})
-	return clitest.Shell{T: t, Env: []string{"QUEEN_BROKER=" + n.URL()}}
+	return clitest.Shell{T: t, Env: append(bucket, "QUEEN_BROKER="+n.URL())}
 }
 
 func TestLakeWaitTakesNowFromTheLogClock(t *testing.T) {
 	rounds.Slow(t)
 	t.Parallel()
 	for _, ahead := range []time.Duration{240 * time.Hour, -240 * time.Hour} {
-		sh := startBrokerWithClock(t, ahead)
+		sh := startBrokerWithClock(t, func() time.Duration { return ahead })
 		sh.Run(cli.ExitOK, clitest.Numbers(0, 1), "push orders -")
 		sh.Expect(cli.ExitOK, "sink flush --from 1h")
 		sh.Expect(cli.ExitOK, "lake wait --from 1h --through 0s --timeout 0")

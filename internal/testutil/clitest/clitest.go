@@ -338,7 +338,8 @@ func StartLake(t *testing.T, env ...string) Lake {
 	return Lake{Shell: sh.With(bucket...), Broker: broker, Store: store, Bucket: bucket}
 }
 
-// StartSlowLake returns a lake whose windows close only on request.
+// StartSlowLake returns a lake whose windows close only on request. A window may cross the end of an
+// hour, so `lake verify` needs --align none.
 func StartSlowLake(t *testing.T, env ...string) Lake {
 	return StartLake(t, append(env, "QUEEN_S3_MAX_WINDOW_MS=3600000", "QUEEN_S3_ALIGN=none")...)
 }
