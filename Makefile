@@ -65,10 +65,11 @@ WITH_TESTS  = $(shell $(GO) list -e -f '{{if or .Error .TestGoFiles .XTestGoFile
 TESTED      = $(or $(PACKAGES),$(WITH_TESTS))
 # These two packages are not part of the binary, and their tests take seconds to link.
 QUICK       = $(or $(PACKAGES),$(filter-out queen/bench/suite queen/internal/openapi,$(WITH_TESTS)))
-# The race detector would change the memory that the first five tests measure. With the detector, pebble
+# The race detector would change the memory that the first six tests measure. With the detector, pebble
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
-NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
+NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled
+NO_RACE    := $(NO_RACE)|TestHostileRosterIsInvalidAndTakesLittleMemory|TestKafkaLimitsThePairs
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
 .PHONY: help build dev demo generate bench bench-peers deps vulncheck compile lint test e2e-core \
