@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"queen/broker/command"
 	"queen/broker/datadir"
 	"queen/broker/datadir/diskspace"
 	"queen/broker/datadir/repair"
@@ -68,7 +69,7 @@ func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 func (b *Broker) withRemedy(err error) error {
 	file, off, isDamage := repair.DamagedPosition(err)
 	switch {
-	case errors.Is(err, syscall.ENOSPC), errors.Is(err, fs.ErrPermission):
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, fs.ErrPermission), errors.Is(err, command.ErrVersion):
 		return err
 	case b.maySuspend():
 		return fmt.Errorf("%w; if the other nodes are healthy, no backup is needed: replace this node's disk "+

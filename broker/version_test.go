@@ -92,6 +92,25 @@ func TestSingleNodeStartsAtTheNewestVersion(t *testing.T) {
 	}
 }
 
+// The disk is sound, and the earlier release could not join with an empty one either.
+func TestLateRollbackOfAMemberAdvisesOnlyTheUpgrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startNextRelease(t)
+		defer c.stopAll()
+		c.stop(3)
+		c.supported[3] = 0
+		older, err := New(c.options(3, false))
+		must(t, err)
+		if err = older.Open(t.Context()); err == nil {
+			c.nodes[3] = older
+			t.Fatal("an earlier release opens the directory")
+		}
+		if !strings.HasSuffix(err.Error(), "upgrade this node") {
+			t.Error(err)
+		}
+	})
+}
+
 func TestClusterVersionWaitsForEveryMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newVersionCluster(t, map[int]int{})
