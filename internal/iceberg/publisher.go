@@ -262,11 +262,11 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 
 	isDrop := s.Intent.DropBefore != ""
 	if next.MissingWindows > s.Published.MissingWindows {
-		missing := sinkstate.Span{From: s.Published.End, To: s.pointer.End}
-		if len(windows) > 0 {
-			missing.To = windows[0].Start
+		end, err := p.endOfGap(ctx, s, windows)
+		if err != nil {
+			return err
 		}
-		w.excluded = append(w.excluded, missing)
+		w.excluded = append(w.excluded, sinkstate.Span{From: s.Published.End, To: end})
 	}
 
 	s.Published = next
@@ -296,6 +296,18 @@ func (p *Publisher) storeThenWriteHint(ctx context.Context, s *state) error {
 	}
 	p.Hook("after_iceberg_hint")
 	return nil
+}
+
+// endOfGap returns where the windows that the open intent skips end. If the intent has no windows of
+// its own and is being repeated, the commit pointer may have moved past that point.
+func (p *Publisher) endOfGap(ctx context.Context, s *state, windows []*Window) (_ record.Micros, err error) {
+	if len(windows) == 0 {
+		windows, err = p.readWindows(ctx, s.Intent.From, min(s.Intent.From, s.pointer.K))
+	}
+	if len(windows) == 0 {
+		return s.pointer.End, err
+	}
+	return windows[0].Start, nil
 }
 
 // plan stores the next intent and returns the intent's windows. If the table has to be built again,

@@ -134,6 +134,23 @@ func TestCatchUpCountsWhatCannotBeInTheTable(t *testing.T) {
 	f.check(5970)
 }
 
+// After a move, the first version has no window. A gap that reached into the next window would count as
+// a loss.
+func TestRepeatedVersionLeavesLaterWindowsOutOfItsGap(t *testing.T) {
+	f := newFixture(t)
+	f.commit("parquet", time.Minute, 1)
+	f.removeWindow(1)
+	want := []sinkstate.Span{{To: f.clock}}
+	f.failAfterPut("snap-1-")
+
+	f.commit("parquet", time.Minute, 1)
+	f.publish()
+	f.check(10)
+	if got := f.entry().Excluded; !slices.Equal(got, want) {
+		t.Errorf("the table leaves out %v, want %v", got, want)
+	}
+}
+
 // failAfterPut runs the publisher, and makes it fail right after the PUT of the file whose name
 // begins with name.
 func (f *fixture) failAfterPut(name string) {
