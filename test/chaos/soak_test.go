@@ -23,8 +23,6 @@ import (
 	"testing"
 	"time"
 
-	pprof "github.com/google/pprof/profile"
-
 	"queen/test/harness"
 )
 
@@ -204,12 +202,11 @@ func (s *soak) measureSurvivor() error {
 		role, from, to = "leader", s.halfTime+handover, s.end
 	}
 
-	// gc=1 collects the garbage first, so that the metrics show the live heap.
-	heap, err := s.download(fmt.Sprintf("http://%s:%d/debug/pprof/heap?gc=1", nodeAddr(n.id), pprofPort))
+	live, heap, err := measureHeap(s.clients.slow, fmt.Sprintf("http://%s:%d", nodeAddr(n.id), pprofPort))
 	if err != nil {
 		return err
 	}
-	metrics, err := s.download(n.url + "/metrics/prometheus")
+	metrics, err := download(s.clients.slow, n.url+"/metrics/prometheus")
 	if err != nil {
 		return err
 	}
@@ -217,32 +214,25 @@ func (s *soak) measureSurvivor() error {
 	if err != nil {
 		return err
 	}
-	pebble, err := pebbleBytes(heap)
-	if err != nil {
-		return err
-	}
 
+	prefix := fmt.Sprintf("node %d as %s: ", n.id, role)
+	s.add(prefix+"live heap in MiB", from, to, live/(1<<20), 4)
 	for _, m := range []struct {
-		name                      string
-		text                      []byte
-		field                     string
-		excluded, unit, allowance float64
+		name            string
+		text            []byte
+		field           string
+		unit, allowance float64
 	}{
-		{"live heap in MiB", metrics, "go_memstats_heap_alloc_bytes", pebble, 1 << 20, 4},
 		// This includes pebble's memtables and cache, which grow slowly up to their limits.
-		{"anonymous memory in MiB", status, "RssAnon:", 0, 1 << 10, 32},
-		{"goroutines", metrics, "go_goroutines", 0, 1, 24},
-		{"descriptors", metrics, "process_open_fds", 0, 1, 16},
+		{"anonymous memory in MiB", status, "RssAnon:", 1 << 10, 32},
+		{"goroutines", metrics, "go_goroutines", 1, 24},
+		{"descriptors", metrics, "process_open_fds", 1, 16},
 	} {
-		match := regexp.MustCompile(`(?m)^` + m.field + `\s+(\S+)`).FindSubmatch(m.text)
-		if match == nil {
-			return fmt.Errorf("%s is missing", m.field)
-		}
-		value, err := strconv.ParseFloat(string(match[1]), 64)
+		value, err := numberAfter(m.field, m.text)
 		if err != nil {
 			return err
 		}
-		s.add(fmt.Sprintf("node %d as %s: %s", n.id, role, m.name), from, to, (value-m.excluded)/m.unit, m.allowance)
+		s.add(prefix+m.name, from, to, value/m.unit, m.allowance)
 	}
 
 	// `go tool pprof -diff_base` with two of these files shows what has leaked.
@@ -253,27 +243,17 @@ func (s *soak) measureSurvivor() error {
 	return nil
 }
 
-// pebbleBytes returns the live bytes of pebble's memtables and block cache in a heap profile. Without
-// cgo, they are on the Go heap, where a memtable that doubles would look like a leak.
-func pebbleBytes(heap []byte) (total float64, _ error) {
-	p, err := pprof.ParseData(heap)
-	if err != nil {
-		return 0, err
+// numberAfter returns the number on the line that begins with field.
+func numberAfter(field string, text []byte) (float64, error) {
+	match := regexp.MustCompile(`(?m)^` + field + `\s+(\S+)`).FindSubmatch(text)
+	if match == nil {
+		return 0, fmt.Errorf("%s is missing", field)
 	}
-	inUse, err := p.SampleIndexByName("inuse_space")
-	if err != nil {
-		return 0, err
-	}
-
-	p.FilterSamplesByName(regexp.MustCompile(`pebble/v\d+/internal/(manual|cache)\.`), nil, nil, nil)
-	for _, sample := range p.Sample {
-		total += float64(sample.Value[inUse])
-	}
-	return total, nil
+	return strconv.ParseFloat(string(match[1]), 64)
 }
 
-func (s *soak) download(url string) ([]byte, error) {
-	resp, err := s.clients.slow.Get(url)
+func download(c *http.Client, url string) ([]byte, error) {
+	resp, err := c.Get(url)
 	if err != nil {
 		return nil, err
 	}
