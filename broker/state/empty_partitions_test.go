@@ -247,6 +247,27 @@ func TestExpiredRecordsOfAnOpenWindowAreNotDelivered(t *testing.T) {
 	}
 }
 
+// The registered sink stops the cutoff at its position, so the window of the retired sink s covers all that
+// is below the cutoff. A command at version 8 must keep its effect, which is none.
+func TestExpiredRecordsAreNotDeliveredIfAnOpenWindowReachesTheCutoff(t *testing.T) {
+	for version, want := range map[int]int{command.Version9 - 1: 1, command.Version9: 0} {
+		f := &churnFixture{node: openLargeNode(t, crashdisk.New())}
+		bootstrap := command.Bootstrap{ClusterID: [16]byte{1}, Version: version}
+		f.apply(1, command.Command{Kind: command.KindBootstrap, Body: bootstrap.Append(nil)})
+		f.apply(2, churnOptionsCmd("q", 10, 0), startCmd("s"), registerCmd("registered"),
+			sinkEntryCmd("registered", "start", `{"start":"earliest","wait":3600000000}`))
+		f.push(1, "open")
+		f.apply(atSecond(2), intentCmd(1, atSecond(2)), sinkPointerCmd("registered", 1, atSecond(2)))
+
+		f.retain(20)
+		f.apply(atSecond(20), limitedRetainCmd(1))
+		f.requirePartitions("open")
+		if claims := f.pop(21, consume.Pop{Group: "g"}); len(claims) != want {
+			t.Errorf("version %d: a group got %+v", version, claims)
+		}
+	}
+}
+
 // A retired sink may never list its lost ranges, so the ranges must not grow with each partition
 // that the queue has ever had.
 func TestRetiredSinkHasBoundedLostRanges(t *testing.T) {

@@ -464,7 +464,7 @@ func (r *Reader) isDue(q *queue) (bool, error) {
 	if len(q.removed.Removable(q.removed.Below, p.frozen)) > 0 {
 		return true, nil
 	}
-	if q.last < q.removed.Below || len(q.removed.Removable(p.before, p.frozen)) == 0 {
+	if q.last < q.removed.Below || !r.s.hasEffect(q, p) {
 		return false, nil
 	}
 

@@ -131,6 +131,13 @@ func (q *queue) planRemoval(reader sinkReader, flags command.RetainFlags) (p rem
 	return p, nil
 }
 
+// hasEffect reports whether a retain command carries out a plan. If open windows cover all that has
+// expired, nothing is removed, but the records must still be hidden from consumers.
+func (s *State) hasEffect(q *queue, p removalPlan) bool {
+	hides := p.before > q.removed.Below && s.meta.clusterVersion >= command.Version9
+	return hides || len(q.removed.Removable(p.before, p.frozen)) > 0
+}
+
 // planHidden describes what may be removed from a deleted queue: everything except the windows that
 // were open at the delete and are still open. The losses of the other sinks were recorded at the
 // delete.
@@ -157,7 +164,7 @@ func (tx *transaction) applyRetention(
 	}
 
 	p, err := q.planRemoval(tx.sinkReader(q.config.Tenant), flags)
-	if err != nil || len(q.removed.Removable(p.before, p.frozen)) == 0 {
+	if err != nil || !tx.s.hasEffect(q, p) {
 		return out, err
 	}
 	r := tx.newRemover(q, p, budget)
