@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 )
 
@@ -396,6 +398,28 @@ func TestResumeOfAnUnknownQueueFails(t *testing.T) {
 				(failures > 0 && !strings.Contains(resp.Queues[0].Error, "check the name")) {
 				t.Errorf("%s: %+v, %v", queue, resp, err)
 			}
+		}
+	})
+}
+
+// The search has a time limit, so this test needs the fixture's clock.
+func TestResumeFindsTheLakesQueuesWithFewListings(t *testing.T) {
+	rounds.Slow(t)
+	withFixture(t, func(w *fixture) {
+		root := strings.TrimSuffix(sinkapi.MetadataRoot("queen", record.DefaultTenant, ""), "/")
+		for i := range 1500 {
+			w.s3.Put(fmt.Sprintf("%sother%d/windows/0000000001.json", root, i), []byte("{}"))
+		}
+		w.s3.Put(root+"wanted/windows/0000000001.json", []byte("{}"))
+		l := w.start(func(c *config.Sink) { c.Queues, c.Patterns = nil, []string{"wanted*"} })
+		defer l.stop()
+
+		resp, err := l.s.Resume(w.t.Context(), protocol.ResumeRequest{})
+		if err != nil || resp.AbsentError != "" || !slices.Equal(resp.Absent, []string{"wanted"}) {
+			t.Errorf("%+v, %v", resp, err)
+		}
+		if n := len(w.s3.Requests()); n > 100 {
+			t.Errorf("%d requests", n)
 		}
 	})
 }

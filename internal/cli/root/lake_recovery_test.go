@@ -14,8 +14,6 @@ import (
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/freeport"
 	"queen/internal/testutil/rounds"
-	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 func TestReplayCreatesQueuesWithoutTheDefaultRetention(t *testing.T) {
@@ -154,23 +152,6 @@ func TestRepairedTableLeavesOutADeletedObject(t *testing.T) {
 				t.Errorf("verify must report the object, and no damage to the table:\n%s", out)
 			}
 		})
-	}
-}
-
-func TestResumeFindsTheLakesQueuesWithFewListings(t *testing.T) {
-	rounds.Slow(t)
-	t.Parallel()
-	store, env := clitest.StartBucket(t)
-	sh, _ := clitest.StartBroker(t, append(env, "QUEEN_S3_QUEUES=wanted*")...)
-	root := strings.TrimSuffix(sinkapi.MetadataRoot("queen", record.DefaultTenant, ""), "/")
-	for i := range 1500 {
-		store.Put(fmt.Sprintf("%sother%d/windows/0000000001.json", root, i), []byte("{}"))
-	}
-	store.Put(root+"wanted/windows/0000000001.json", []byte("{}"))
-
-	sh.Expect(cli.ExitOK, "lake resume", `queue "wanted": is in the lake, but not`)
-	if n := len(store.Requests()); n > 100 {
-		t.Errorf("%d requests", n)
 	}
 }
 
