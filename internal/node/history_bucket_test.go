@@ -90,6 +90,21 @@ func TestUnreadableManifestDoesNotExtendTheHistory(t *testing.T) {
 	f.expectFetch(3, outOfRange)
 }
 
+func TestThe404OfAProxyDoesNotShortenTheHistory(t *testing.T) {
+	rounds.Slow(t)
+	f := newHistoryFixture(t)
+	f.windows("0", "1")
+	f.removeAll(2)
+
+	for _, key := range []string{ordersManifest(1), f.object(1)} {
+		f.restart(f.settings...)
+		f.store.Script(fakes3.Rule{Key: key, Status: 404, Body: "404 page not found"})
+		f.expectOffset(0, earliestOffset, retriable)
+		f.store.ClearRules()
+	}
+	f.expectAll("0=0 1=1")
+}
+
 func TestStatusAsksForThePermissionToList(t *testing.T) {
 	rounds.Slow(t)
 	t.Parallel()

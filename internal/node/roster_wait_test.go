@@ -139,6 +139,13 @@ func TestWaitForRosterLastsUntilTheRosterIsRead(t *testing.T) {
 	}
 }
 
+func TestWaitForRosterLastsIfTheStoreStartsRightAfterAProxys404(t *testing.T) {
+	f := newLostCluster(t)
+	f.store.Script(fakes3.Rule{Op: "get", Key: rosterKey, Times: 1, Status: 404, Body: "404 page not found"})
+	f.startEmptyWith()
+	f.expectContinued()
+}
+
 func TestWaitForRosterKeepsOffsetZeroFromAProducerIfTheStoreIsLate(t *testing.T) {
 	rounds.Slow(t)
 	f := newLostCluster(t)

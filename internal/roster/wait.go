@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"queen/upload/s3client"
@@ -93,7 +94,7 @@ func (k *Keeper) readOnce(ctx context.Context, timeout time.Duration) (*roster, 
 		return stored, err
 	}
 
-	// A proxy in front of a store that is still starting may answer every request with 404.
+	// Only a listing shows whether the endpoint selects a bucket, so that the roster has another key.
 	if _, err := once.list(ctx); err != nil && !s3client.IsAccessDenied(err) {
 		return nil, err
 	}
@@ -116,6 +117,7 @@ func (k *Keeper) stopWaiting() {
 // waitReason describes an error of read without naming the bucket or the store.
 func waitReason(err error) string {
 	e, _ := errors.AsType[*s3client.Error](err)
+	isFromProxy := e != nil && e.Status == http.StatusNotFound && e.Code == ""
 	switch {
 	case errors.Is(err, errInvalid):
 		return "the roster is damaged, or comes from a newer release. Restore an earlier version of the object, " +
@@ -132,7 +134,7 @@ func waitReason(err error) string {
 	case s3client.IsAccessDenied(err):
 		return "the store denies access instead of answering that there is no roster. Grant s3:GetObject, and " +
 			"s3:ListBucket without a condition on the prefix"
-	case s3client.IsNotFound(err), e != nil && e.Code == "NoSuchBucket":
+	case s3client.IsNotFound(err), e != nil && e.Code == "NoSuchBucket", isFromProxy:
 		return "the endpoint does not know the bucket. Check QUEEN_S3_ENDPOINT and QUEEN_S3_BUCKET, or create " +
 			"the bucket if the lake is new"
 	case s3client.IsRejected(err):

@@ -102,6 +102,24 @@ func TestTableCatchesUpWithAnExistingLake(t *testing.T) {
 	})
 }
 
+func TestThe404OfAProxyLeavesNoWindowOutOfTheTable(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(func(c *config.Sink) { withIceberg(c); c.Iceberg = false })
+		l.mirror(1)
+		l.mirror(2)
+		l.stop()
+		first := upload.ManifestKey("queen", record.DefaultTenant, "orders", 1)
+		w.s3.Script(fakes3.Rule{Op: "get", Key: first, Times: 2, Status: 404, Body: "404 page not found"})
+
+		l = w.start(withIceberg)
+		defer l.stop()
+		l.waitForTable(3)
+		if got := l.table(); got.MissingWindows != 0 {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
 func TestWindowWithThousandsOfObjectsIsPublishedWithinTheBudget(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l := w.start(func(c *config.Sink) { withIceberg(c); c.Iceberg, c.Layout = false, "per-partition" })

@@ -2,7 +2,6 @@ package s3client
 
 import (
 	"context"
-	"errors"
 	"io"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -24,7 +23,7 @@ func (c *Client) IsAbsent(ctx context.Context, key string) (bool, error) {
 		}
 		return err
 	})
-	if e, ok := errors.AsType[*Error](err); ok && IsNotFound(err) && e.Code == "NoSuchKey" {
+	if IsNotFound(err) {
 		return true, nil
 	}
 	return false, err

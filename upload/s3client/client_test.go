@@ -3,6 +3,7 @@ package s3client
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -24,6 +25,24 @@ func TestOnlyMissingKeyIsNotFound(t *testing.T) {
 		}
 		if _, found, err := b.Get(t.Context(), "k", 10); found || err != nil {
 			t.Errorf("404 NoSuchKey: found %v, %v", found, err)
+		}
+	})
+}
+
+// A proxy without a route to the store answers every request with 404.
+func TestThe404OfAProxyIsAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		for _, body := range []string{"", "404 page not found", "<html><h1>Not Found</h1></html>"} {
+			b.s3.ClearRules()
+			b.s3.Script(fakes3.Rule{Status: 404, Body: body})
+			_, _, get := b.Get(t.Context(), "k", 10)
+			_, stream := b.Stream(t.Context(), "k", func(io.Reader) {})
+			for _, err := range []error{get, stream, b.Delete(t.Context(), "k"), b.Probe(t.Context(), "queen")} {
+				if IsNotFound(err) || !strings.Contains(fmt.Sprint(err), "not an S3 response") {
+					t.Errorf("after %q: %v", body, err)
+				}
+			}
 		}
 	})
 }

@@ -126,12 +126,12 @@ func (e *Error) standardCode() string {
 // awaitedStore reports whether a request that has timed out was waiting for the store.
 func (e *Error) awaitedStore() bool { return e.Status < 300 && e.Cause != CauseNoCredentials }
 
-// IsNotFound reports whether err means that the key does not exist. Some stores also return 404 for
-// an unknown bucket or access key, so the error code is checked too. A HEAD response carries no
-// body and therefore no code.
+// IsNotFound reports whether err means that the key does not exist. A 404 alone does not show that:
+// some stores also return it for an unknown bucket or access key, and a proxy does if it has no route
+// to the store. So the error code is checked too, except in a HEAD response, which has none.
 func IsNotFound(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && e.Status == http.StatusNotFound && (e.Code == "" || e.Code == "NoSuchKey" || e.Code == "NotFound")
+	return ok && e.Status == http.StatusNotFound && (e.Code == "NoSuchKey" || e.Op == OpHead)
 }
 
 // IsAccessDenied reports whether err is 403 AccessDenied for valid credentials. Stores also return it
