@@ -144,7 +144,7 @@ func TestCompletionWithErrorBodyIsRetried(t *testing.T) {
 			"multipart_complete multipart_abort"},
 		{"gone, and no object", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Status: 500},
 			{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}}, "the object is incomplete",
-			"multipart_complete multipart_complete head multipart_abort"},
+			"multipart_complete multipart_complete head get multipart_abort"},
 		{"never", []fakes3.Rule{{Op: "multipart_complete", Status: 200, Body: broken}}, "InternalError",
 			strings.Repeat("multipart_complete ", 6) + "multipart_abort"},
 	} {

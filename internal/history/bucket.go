@@ -287,20 +287,11 @@ func (h *History) findOldest(ctx context.Context, q sinkstate.HistoryQueue) (_ v
 
 // hasObjects checks the bucket for the first and the last object of a window.
 func (h *History) hasObjects(ctx context.Context, objects []lake.DataObject) (exists bool, err error) {
-	exists, err = h.hasObject(ctx, objects[0].Key)
+	_, exists, err = h.opts.Client.Head(ctx, objects[0].Key)
 	if exists && len(objects) > 1 {
-		exists, err = h.hasObject(ctx, objects[len(objects)-1].Key)
+		_, exists, err = h.opts.Client.Head(ctx, objects[len(objects)-1].Key)
 	}
 	return exists, err
-}
-
-// hasObject confirms the 404 of a HEAD request, which may come from a proxy.
-func (h *History) hasObject(ctx context.Context, key string) (bool, error) {
-	if _, exists, err := h.opts.Client.Head(ctx, key); exists || err != nil {
-		return exists, err
-	}
-	absent, err := h.opts.Client.IsAbsent(ctx, key)
-	return !absent && err == nil, err
 }
 
 // nextStored returns the first window after k with a data object on a day that is served, or

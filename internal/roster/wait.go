@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"queen/upload/s3client"
@@ -117,7 +116,6 @@ func (k *Keeper) stopWaiting() {
 // waitReason describes an error of read without naming the bucket or the store.
 func waitReason(err error) string {
 	e, _ := errors.AsType[*s3client.Error](err)
-	isFromProxy := e != nil && e.Status == http.StatusNotFound && e.Code == ""
 	switch {
 	case errors.Is(err, errInvalid):
 		return "the roster is damaged, or comes from a newer release. Restore an earlier version of the object, " +
@@ -134,7 +132,7 @@ func waitReason(err error) string {
 	case s3client.IsAccessDenied(err):
 		return "the store denies access instead of answering that there is no roster. Grant s3:GetObject, and " +
 			"s3:ListBucket without a condition on the prefix"
-	case s3client.IsNotFound(err), e != nil && e.Code == "NoSuchBucket", isFromProxy:
+	case s3client.IsNotFound(err), s3client.IsUnrouted(err), e != nil && e.Code == "NoSuchBucket":
 		return "the endpoint does not know the bucket. Check QUEEN_S3_ENDPOINT and QUEEN_S3_BUCKET, or create " +
 			"the bucket if the lake is new"
 	case s3client.IsRejected(err):

@@ -95,7 +95,7 @@ func (o *queueOutput) checkLastWindow(ctx context.Context) error {
 // objects.
 func concernsOneObject(err error) bool {
 	e, ok := errors.AsType[*s3client.Error](err)
-	return ok && e.Status != 0 && !e.Retryable && (e.Cause == "" || e.Cause == s3client.CausePermission)
+	return ok && s3client.IsRejected(e) && !e.Retryable && (e.Cause == "" || e.Cause == s3client.CausePermission)
 }
 
 // mustExist reports whether nothing explains the absence of a window. A lifecycle rule may delete a

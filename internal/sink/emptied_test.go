@@ -108,7 +108,7 @@ func TestOnlyTheStoresOwn404MeansThatAWindowIsLost(t *testing.T) {
 	for name, rule := range map[string]fakes3.Rule{
 		"403 for a missing object": {Status: 403, Code: "AccessDenied"},
 		"archived":                 {Status: 403, Code: "InvalidObjectState"},
-		"404 of a proxy":           {Status: 404, Body: "404 page not found"},
+		"404 of a proxy":           {Status: 404, Body: "404 page not found", Times: 1},
 		"no bucket for a moment":   {Status: 404, Code: "NoSuchBucket", Times: 1},
 		"503 for a while":          {Status: 503, Code: "SlowDown", Times: 12},
 	} {
@@ -131,6 +131,21 @@ func TestOnlyTheStoresOwn404MeansThatAWindowIsLost(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestThe404OfAProxyHidesNoLossOfWindows(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(nil)
+		w.commitWindow(l, "orders")
+		l.stop()
+		w.emptyBucket()
+
+		key := upload.ManifestKey("queen", record.DefaultTenant, "orders", 1)
+		w.s3.Script(fakes3.Rule{Op: "get", Key: key, Times: 1, Status: 404, Body: "404 page not found"})
+		l = w.start(nil)
+		defer l.stop()
+		w.waitFor(5*time.Minute, "the loss is stored", func() bool { return w.emptied("orders").K == 1 })
+	})
 }
 
 func TestOutageCostsOneRequestPerQueueAndWindowsCostNone(t *testing.T) {

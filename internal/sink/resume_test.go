@@ -360,6 +360,10 @@ func TestUnsafeResumeIsRejected(t *testing.T) {
 	for want, prepare := range map[string]func(*fixture){
 		"never finished":       func(w *fixture) { w.crashAt("mid_upload") },
 		"not a valid manifest": func(w *fixture) { w.s3.Put(key, []byte("{}")) },
+		"not an S3 response": func(w *fixture) {
+			w.crashAt("mid_upload")
+			w.s3.Script(fakes3.Rule{Op: "list", Status: 404, Body: "404 page not found"})
+		},
 		"ahead of the broker's clock": func(w *fixture) {
 			end := w.broker.SafeTime().Add(time.Hour)
 			m := upload.Manifest{Tenant: record.DefaultTenant.String(), Queue: "orders", K: 2, End: end}

@@ -38,11 +38,19 @@ func TestThe404OfAProxyIsAnError(t *testing.T) {
 			b.s3.Script(fakes3.Rule{Status: 404, Body: body})
 			_, _, get := b.Get(t.Context(), "k", 10)
 			_, stream := b.Stream(t.Context(), "k", func(io.Reader) {})
-			for _, err := range []error{get, stream, b.Delete(t.Context(), "k"), b.Probe(t.Context(), "queen")} {
-				if IsNotFound(err) || !strings.Contains(fmt.Sprint(err), "not an S3 response") {
+			_, _, head := b.Head(t.Context(), "k")
+			for _, err := range []error{get, stream, head, b.Delete(t.Context(), "k"), b.Probe(t.Context(), "queen")} {
+				if IsNotFound(err) || IsRejected(err) || !strings.Contains(fmt.Sprint(err), "not an S3 response") {
 					t.Errorf("after %q: %v", body, err)
 				}
 			}
+		}
+
+		b.s3.ClearRules()
+		b.s3.Put("k", []byte("abc"))
+		b.s3.Script(fakes3.Rule{Times: 1, Status: 404})
+		if size, found, err := b.Head(t.Context(), "k"); size != 3 || !found || err != nil {
+			t.Errorf("the store is back after a HEAD: %d bytes, found %v, %v", size, found, err)
 		}
 	})
 }

@@ -157,10 +157,17 @@ func IsArchived(err error) bool {
 }
 
 // IsRejected reports whether the store does not permit or support the request, so that a retry
-// would not help.
+// would not help. That does not include an error for which IsUnrouted is true.
 func IsRejected(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && ((e.Status >= 400 && !e.Retryable) || e.Status == http.StatusNotImplemented)
+	return ok && !IsUnrouted(e) && ((e.Status >= 400 && !e.Retryable) || e.Status == http.StatusNotImplemented)
+}
+
+// IsUnrouted reports whether err is a 404 without the error code that a store would have sent. A proxy
+// answers like that while the store is down, so the error says nothing about the request.
+func IsUnrouted(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Status == http.StatusNotFound && e.Code == "" && e.Op != OpHead
 }
 
 // WrapError prefixes err with the operation and the object's URL.

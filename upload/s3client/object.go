@@ -157,7 +157,7 @@ func (r *errorRecorder) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Head returns the size of an object. A missing object is not an error.
+// Head returns the size of an object. A missing object is not an error, and takes a GET to confirm.
 func (c *Client) Head(ctx context.Context, key string) (size int64, found bool, err error) {
 	err = c.retry(ctx, OpHead, key, func(ctx context.Context) error {
 		out, err := c.api.HeadObject(ctx, &s3.HeadObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)})
@@ -167,7 +167,7 @@ func (c *Client) Head(ctx context.Context, key string) (size int64, found bool, 
 		return err
 	})
 	if IsNotFound(err) {
-		return 0, false, nil
+		return c.sizeByGet(ctx, key)
 	}
 	return size, err == nil, err
 }
