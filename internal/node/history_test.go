@@ -178,10 +178,13 @@ func (f *historyFixture) expectTailFrom(p health.Problem, offset int) {
 func (f *historyFixture) downloads(do func()) (n int) {
 	before := len(f.store.Requests())
 	do()
+	previous := map[string]fakes3.Request{} // by key
 	for _, r := range f.store.Requests()[before:] {
-		if r.Op == "get" && strings.Contains(r.Key, "/w-") {
+		confirmsHead := previous[r.Key].Op == "head" && previous[r.Key].Status == 404
+		if r.Op == "get" && strings.Contains(r.Key, "/w-") && !confirmsHead {
 			n++
 		}
+		previous[r.Key] = r
 	}
 	return n
 }
