@@ -183,7 +183,8 @@ func (c *Client) nonS3Hint(e *Error) string {
 	if e.Status == http.StatusBadRequest && strings.HasPrefix(c.opts.Endpoint, "http://") {
 		return "not an S3 response: if " + c.opts.Endpoint + " expects TLS, use https://"
 	}
-	return "not an S3 response: a proxy or another service responded for " + c.opts.Endpoint
+	return "not an S3 response: a proxy or another service responded for " + c.opts.Endpoint +
+		"; if the store is running, make the proxy pass on its responses unchanged, errors too"
 }
 
 // transportHint returns the hint for a request without a response.
