@@ -146,3 +146,38 @@ func TestRecoveredClusterIsUnconfirmedOnEveryNodeUntilItIsAnswered(t *testing.T)
 		c.requireSameState("after the answer", 1, 4)
 	})
 }
+
+func TestAnswerCanBeRepeatedIfTheLeaderStepsDownMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1)
+		defer c.stopAll()
+		c.waitReady(1)
+		must(t, c.nodes[1].RegisterSink(t.Context(), record.DefaultTenant, specOf("default e queen")))
+		c.stop(1)
+		c.configure = func(id int, opts *Options) { opts.ForceRecover = id == 1 }
+		c.start(1, false)
+		c.waitReady(1)
+
+		c.start(2, true)
+		c.changeMembers(1, raftnode.Change{
+			Op: raftnode.OpAdd, IDs: []int{2}, Raft: testMember(2).Raft, HTTP: testMember(2).HTTP,
+		})
+		c.installSnapshot(2, true)
+		time.Sleep(2 * time.Second)
+		c.changeMembers(1, raftnode.Change{Op: raftnode.OpPromote, IDs: []int{2}})
+
+		c.isolate(1, true)
+		_, err := c.nodes[1].Confirm(t.Context(), protocol.AnswerOriginalStopped)
+		if !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+			t.Fatalf("a leader without a majority: %v", err)
+		}
+
+		// Node 1 has the longer log, so it wins the election, and commits the first answer.
+		c.isolate(1, false)
+		c.leader()
+		resp, err := c.nodes[2].Confirm(t.Context(), protocol.AnswerOriginalStopped)
+		if err != nil || !resp.Repeated || c.nodes[2].State().Recovery().Unconfirmed() {
+			t.Errorf("the second answer: %+v, %v", resp, err)
+		}
+	})
+}

@@ -34,6 +34,9 @@ type healthFixture struct {
 	endpoint string
 	skipped  atomic.Int64 // nanoseconds
 	node     *Node
+
+	// hasElections is set in a cluster. There, any pause of the machine may end a leadership.
+	hasElections bool
 }
 
 func newHealthFixture(t *testing.T) *healthFixture {
@@ -69,9 +72,25 @@ func (f *healthFixture) restart(settings ...string) {
 	f.node, _ = openNodeWithClock(f.t, f.dir, f.now, settings...)
 }
 
-func (f *healthFixture) call(status int, method, path, body string) string {
+// call sends a request, and checks the status. In a cluster, it repeats a request that an election has
+// interrupted, as every client must.
+func (f *healthFixture) call(status int, method, path, body string) (text string) {
 	f.t.Helper()
-	return identity{url: f.node.URL()}.expect(f.t, status, method, path, body)
+	client := identity{url: f.node.URL()}
+	if !f.hasElections {
+		return client.expect(f.t, status, method, path, body)
+	}
+
+	var got int
+	waitUntil(f.t, "a leader answers "+path, func() bool {
+		got, text = client.send(f.t, method, path, body)
+		return got != 503 ||
+			!strings.Contains(text, `"code":"no_leader"`) && !strings.Contains(text, `"code":"outcome_unknown"`)
+	})
+	if got != status {
+		f.t.Errorf("%s %s: got %d %.200s, want %d", method, path, got, text, status)
+	}
+	return text
 }
 
 func (f *healthFixture) push() {

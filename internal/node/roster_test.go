@@ -74,7 +74,12 @@ func (f *historyFixture) takeOver() string {
 // next returns the next offset of partition 0.
 func (f *historyFixture) next() int64 {
 	f.t.Helper()
-	offset, err := strconv.ParseInt(f.client().listOffset("orders", 0, latestOffset), 10, 64)
+	var answer string
+	waitUntil(f.t, "a leader lists the offset", func() bool {
+		answer = f.client().listOffset("orders", 0, latestOffset)
+		return !f.hasElections || answer != "NOT_LEADER_FOR_PARTITION"
+	})
+	offset, err := strconv.ParseInt(answer, 10, 64)
 	must(f.t, err)
 	return offset
 }

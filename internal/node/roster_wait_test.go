@@ -24,7 +24,7 @@ import (
 const (
 	waitOn  = "QUEEN_S3_WAIT_FOR_ROSTER=true"
 	waitOff = "QUEEN_S3_WAIT_FOR_ROSTER=false"
-	onePush = `{"items":[{"queue":"orders","partition":"0","payload":2}]}`
+	onePush = `{"items":[{"queue":"orders","partition":"0","transactionId":"second","payload":2}]}`
 )
 
 var (
@@ -104,7 +104,7 @@ func (f *historyFixture) expectContinued() {
 	if first < state.MinGap {
 		f.t.Fatalf("offsets continue at %d", first)
 	}
-	f.send("2")
+	f.call(201, "POST", protocol.PushPath, onePush)
 	f.expectAll(fmt.Sprintf("0=1 %d=2", first))
 }
 
@@ -306,18 +306,24 @@ func TestWaitForRosterNeedsALake(t *testing.T) {
 
 // startThree starts three empty nodes. Each gets one setting of its own.
 func (f *historyFixture) startThree(own ...string) (nodes []*Node) {
+	f.hasElections = true
 	var raft, peers []string
 	for i := range own {
 		raft = append(raft, freeport.Address(f.t))
 		peers = append(peers, fmt.Sprintf("%d=%s/127.0.0.1:%[1]d", i+1, raft[i]))
 	}
 	for i, setting := range own {
-		n, _ := openNodeWithClock(f.t, f.t.TempDir(), f.now, append([]string{
+		n, logs := openNodeWithClock(f.t, f.t.TempDir(), f.now, append([]string{
 			setting, fmt.Sprint("QUEEN_RAFT_NODE_ID=", i+1), "QUEEN_RAFT_LISTEN=" + raft[i],
 			"QUEEN_RAFT_PEERS=" + strings.Join(peers, ","), "QUEEN_RAFT_TOKEN=hunter2",
 		}, f.settings...)...)
 		// The context has ended by then, so the last nodes do not try to drain their sinks without a quorum.
-		f.t.Cleanup(func() { must(f.t, n.Close(f.t.Context())) })
+		f.t.Cleanup(func() {
+			if f.t.Failed() {
+				f.t.Logf("the log of node %d:\n%s", i+1, logs)
+			}
+			must(f.t, n.Close(f.t.Context()))
+		})
 		nodes = append(nodes, n)
 	}
 	return nodes
@@ -352,7 +358,8 @@ func TestWaitForRosterEndsIfANodeWithoutItCreatesAQueue(t *testing.T) {
 	expectWaiting(t, nodes[0], "may not read it")
 
 	awaitReady(t, nodes[2])
-	configureQueue(t, nodes[2], 200, "orders", `{"sinkHistoryDays":1}`)
+	f.node = nodes[2]
+	f.call(200, "POST", protocol.ConfigurePath, `{"queue":"orders","options":{"sinkHistoryDays":1}}`)
 	awaitReady(t, nodes[0])
 	waitUntil(t, "the status names the node without the setting", func() bool {
 		problems := problemsOf(t, nodes[0], health.CauseHistoryUnprotected)
