@@ -48,13 +48,21 @@ func (f *historyFixture) addGroups(queue, prefix string, n int) (groups []string
 	return groups
 }
 
+// awaitInRoster waits until the node itself has added a queue to the roster. A large roster takes so long
+// to write that a call of Sync would overlap with the node's own write, and the older one could end last.
+func (f *historyFixture) awaitInRoster(queue string) {
+	f.t.Helper()
+	waitUntil(f.t, "the roster lists "+queue, func() bool { return strings.Contains(f.roster(), `"`+queue+`":`) })
+}
+
 func TestGroupsWithCommasDoNotStopTheRoster(t *testing.T) {
 	rounds.Slow(t)
 	f := newHistoryFixture(t, waitOn)
 	f.windows("1")
 	groups := f.addGroups("orders", strings.Repeat(",", 250), 8500)
 	f.configure(200, "clicks", `"sinkEnabled":true,"sinkHistoryDays":1`)
-	f.stop()
+	f.awaitInRoster("clicks")
+	closeNode(t, f.node)
 
 	f.startEmpty()
 	f.expectDetail("unconfirmed []", "2 queue(s) came back")
@@ -71,15 +79,16 @@ func TestStatusNamesTheQueueWhoseGroupsDoNotFitIntoTheRoster(t *testing.T) {
 	long := strings.Repeat("<", 249) // takes 1.5 KB in JSON
 	large, small := f.addGroups("orders", long+"a", 19_000), f.addGroups("clicks", long+"b", 3400)
 	f.configure(200, "later", `"sinkEnabled":true,"sinkHistoryDays":1`)
-	must(t, f.node.roster.Sync(t.Context()))
+	waitUntil(t, "groups are left out", func() bool { return len(f.node.roster.WithoutGroups()) > 0 })
+	f.awaitInRoster("later")
 	f.expectUnprotected("warning [orders]", "Delete the unused Kafka groups")
 	reduced := f.roster()
 
 	f.client().roundTrip(&kmsg.DeleteGroupsRequest{Version: 2, Groups: large[:400]})
-	must(t, f.node.roster.Sync(t.Context()))
+	waitUntil(t, "all groups fit", func() bool { return len(f.node.roster.WithoutGroups()) == 0 })
 	f.expectUnprotected("", "")
 
-	f.stop()
+	closeNode(t, f.node)
 	f.putRoster(reduced)
 	f.startEmpty()
 	f.expectDetail("unconfirmed []", `Queue "orders" did not come back whole: the offsets of its Kafka groups`)
