@@ -55,6 +55,31 @@ func (f *historyFixture) awaitInRoster(queue string) {
 	waitUntil(f.t, "the roster lists "+queue, func() bool { return strings.Contains(f.roster(), `"`+queue+`":`) })
 }
 
+func TestRosterIsRepairedIfAnOlderWriteEndsLast(t *testing.T) {
+	rounds.Slow(t)
+	f := newHistoryFixture(t)
+	f.windows("1")
+
+	older, repair := make(chan struct{}), make(chan struct{})
+	before := len(f.store.Requests())
+	f.store.Script(fakes3.Rule{Op: "put", Key: rosterKey, Times: 1, Hold: older})
+	f.configure(200, "clicks", `"sinkEnabled":true,"sinkHistoryDays":1`)
+	waitUntil(t, "the node's write hangs", func() bool {
+		return slices.ContainsFunc(f.store.Requests()[before:], func(r fakes3.Request) bool {
+			return r.Op == "put" && r.Key == rosterKey && r.Executed.IsZero()
+		})
+	})
+	f.configure(200, "later", `"sinkEnabled":true,"sinkHistoryDays":1`)
+	must(t, f.node.roster.Sync(t.Context()))
+	f.awaitInRoster("later")
+
+	f.store.Script(fakes3.Rule{Op: "put", Key: rosterKey, Times: 1, Hold: repair})
+	close(older)
+	waitUntil(t, "the older write has ended", func() bool { return !strings.Contains(f.roster(), `"later":`) })
+	close(repair)
+	f.awaitInRoster("later")
+}
+
 func TestGroupsWithCommasDoNotStopTheRoster(t *testing.T) {
 	rounds.Slow(t)
 	f := newHistoryFixture(t, waitOn)
