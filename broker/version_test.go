@@ -174,6 +174,39 @@ func TestOnePinnedMemberKeepsTheClusterVersion(t *testing.T) {
 	})
 }
 
+// The leader gives its reason once a minute, so a member's restart can delay the line about a pin.
+func TestLeaderNamesAPinWithinAMinuteOfAnotherReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newVersionCluster(t, map[int]int{})
+		defer c.stopAll()
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		c.waitReady(1, 2, 3)
+		c.stop(3)
+		c.upgrade(1)
+		c.upgrade(2)
+		time.Sleep(settleTime)
+		if !strings.Contains(c.logs.String(), "waiting for all members to support the next cluster version") {
+			t.Fatalf("the leader does not report the stopped member: %s", c.logs.String())
+		}
+
+		c.pinned = map[int]bool{3: true}
+		c.supported[3] = nextVersion
+		c.start(3, false)
+		const pin = "node 3 pins the cluster version"
+		time.Sleep(upgradeLogInterval / 2)
+		if strings.Contains(c.logs.String(), pin) {
+			t.Errorf("the leader gives two reasons in one minute: %s", c.logs.String())
+		}
+		time.Sleep(upgradeLogInterval / 2)
+		if !strings.Contains(c.logs.String(), pin) {
+			t.Errorf("the log lacks %q: %s", pin, c.logs.String())
+		}
+		c.requireVersion("a follower is pinned", command.MaxClusterVersion)
+	})
+}
+
 // The node would stop at the first command that it cannot apply, so it must get none.
 func TestMemberBelowTheClusterVersionGetsNoEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -187,7 +187,10 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 		c.demote(1)
 		c.demote(2)
 	}
-	expectLine(t, c.Nodes[3].Process, "pins the cluster version")
+	// The leader gives its reason once a minute, and the first one may be that a member is restarting.
+	if _, err := c.Nodes[3].WaitLine("pins the cluster version: restart it", time.Minute+20*time.Second); err != nil {
+		t.Fatal(err)
+	}
 	c.check("all nodes are upgraded", previousVersion)
 
 	for id := 1; id <= 3; id++ {
