@@ -20,8 +20,10 @@ const (
 	// Version9 is the first version that builds with MinClusterVersion alone cannot run. Whatever they
 	// would refuse or misread waits for it: "Cluster versions" in docs/internals/formats.md has the list.
 	Version9 = 9
+	// Version10 adds the rules that the same section lists for it.
+	Version10 = 10
 	// MaxClusterVersion is the highest version that this build supports.
-	MaxClusterVersion = Version9
+	MaxClusterVersion = Version10
 )
 
 // Bootstrap is the first command of a new cluster.
