@@ -61,6 +61,7 @@ type popRequest struct {
 	autopilot       bool
 	conflationGiven bool
 	raw             bool // "data" is the stored payload, even for a Kafka record
+	autoCreate      bool // the pop may create its queue
 
 	began     record.Micros // safe time when the pop first looked for messages
 	joined    bool          // the group was seen to exist
@@ -68,6 +69,8 @@ type popRequest struct {
 	cmd       command.Pop   // the last command proposed
 	unknown   bool          // the outcome of cmd is unknown
 	creates   bool          // cmd creates the group
+	// missingAt is the latest safe time at which the pop's queue did not exist, or 0.
+	missingAt record.Micros
 	// ackAfterRead replaces autoAck on a node with a damaged file. autoAck would complete messages
 	// that may then be unreadable, so the pop takes a lease, reads the messages, and acks them itself.
 	ackAfterRead bool
@@ -139,6 +142,7 @@ func (s *server) parsePop(r *Request, params []string) (*popRequest, error) {
 		autopilot:       q.Flag("autopilot", false),
 		conflationGiven: q.Has("conflation"),
 		raw:             q.Flag("raw", false),
+		autoCreate:      s.opts.Service.AutoCreates(),
 		rejected:        make(map[string]error),
 	}
 
@@ -276,8 +280,8 @@ func (s *server) awaitMessages(r *Request, p *popRequest) (*state.PopResult, err
 				return nil, nil
 			}
 		// A group that can expire must catch up before it waits. A node that is behind may not see
-		// that the group needs a keepalive command.
-		case p.wait && (caughtUp || !p.canExpire):
+		// that the group needs a keepalive command. Such a node may also lack a queue that exists.
+		case p.wait && (caughtUp || (!p.canExpire && p.missingAt == 0)):
 			if woken, err := poll.Wait(len(p.rejected) * rejectionMemory); !woken {
 				return nil, err
 			}
@@ -288,6 +292,7 @@ func (s *server) awaitMessages(r *Request, p *popRequest) (*state.PopResult, err
 				return nil, err
 			}
 			caughtUp = true
+			p.missingAt = 0
 		}
 	}
 }
@@ -357,8 +362,15 @@ func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error
 	switch {
 	case g == nil && p.joined:
 		return false, 0, errGroupDeleted
+	case !ok && !p.autoCreate: // the pop finds nothing, because the Python client's consume() stops at a 404
+		p.missingAt = rd.SafeTime()
+		return false, 0, nil
 	case g == nil:
 		p.creates = true
+		// The queue may get messages before the waiting pop has created its group. They are new too.
+		if p.missingAt != 0 && p.cmd.Start == consume.FromNow {
+			p.cmd.Start = p.missingAt + 1
+		}
 		return true, 0, nil
 	}
 
@@ -466,6 +478,8 @@ func (s *server) proposePop(ctx context.Context, r *Request, p *popRequest) (res
 	switch {
 	case err != nil:
 		return nil, err
+	case result.Queue == nil:
+		return nil, nil
 	case result.WrongKey:
 		return nil, wrongKey(result.Queue)
 	case result.TooManyGroups:

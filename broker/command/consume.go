@@ -19,6 +19,8 @@ type Pop struct {
 	// Key is the fingerprint of the encryption key on the node that received the pop, or 0 if that
 	// node has no key. A node that cannot decrypt the queue's payloads gets no messages.
 	Key uint64
+	// NoCreate makes the pop do nothing if the queue does not exist. It needs Version10.
+	NoCreate bool
 	consume.Pop
 }
 
@@ -34,10 +36,10 @@ func (p Pop) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(p.Partitions))
 	dst = append(dst, p.Lease[:]...)
 	dst = binary.AppendUvarint(dst, uint64(p.LeaseTime))
-	if p.MaxBytes > 0 {
+	if p.MaxBytes > 0 || p.NoCreate {
 		dst = binary.AppendUvarint(dst, uint64(p.MaxBytes))
 	}
-	return dst
+	return appendLastFlag(dst, p.NoCreate)
 }
 
 // DecodePop decodes a body.
@@ -53,7 +55,11 @@ func DecodePop(body []byte) (Pop, error) {
 		LeaseTime:  readDuration(r),
 	}}
 	if r.Len() > 0 {
-		p.MaxBytes = r.Bounded(1, consume.MaxPopBytes)
+		p.MaxBytes = r.Bounded(0, consume.MaxPopBytes)
+		p.NoCreate = readLastFlag(r)
+		if p.MaxBytes == 0 && !p.NoCreate {
+			r.Failf("a limit of 0 bytes ends the body")
+		}
 	}
 	return p, endBody(r, KindPop)
 }

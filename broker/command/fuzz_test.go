@@ -85,6 +85,8 @@ func FuzzBodies(f *testing.F) {
 	f.Add(byte(4), exampleDelete().Append(nil))
 	acks := []command.CursorAcks{{Group: "g", Partition: 3, Acks: []consume.Ack{{Offset: 4, Status: 2, Error: "e"}}}}
 	f.Add(byte(5), command.Pop{Pop: consume.Pop{Group: "g", Start: -1, Batch: 9, Partitions: 2}}.Append(nil))
+	f.Add(byte(5), command.Pop{NoCreate: true, Pop: consume.Pop{Batch: 9, Partitions: 2}}.Append(nil))
+	f.Add(byte(0), append(examplePush().Append(nil), 1)) // NoCreate
 	f.Add(byte(6), command.Ack{Cursors: acks}.Append(nil))
 	f.Add(byte(7), command.Lease{ID: consume.LeaseID{1}, Duration: 7}.Append(nil))
 	f.Add(byte(8), command.Group{Queue: "q", Group: "g", Partition: "p", To: 8}.Append(nil))

@@ -35,6 +35,8 @@ type Push struct {
 	// Key is the fingerprint of the key that encrypted the payloads. Key is 0 unless an append has
 	// record.FlagEncrypted.
 	Key uint64
+	// NoCreate makes the push stale if one of its queues does not exist. It needs Version10.
+	NoCreate bool
 }
 
 // PushQueue names a queue of a push. Config is the version of the queue's configuration when the
@@ -115,6 +117,7 @@ func (p Push) AppendReserved(dst []byte, sizes []int) (body []byte, blocks [][]b
 	if encrypted {
 		dst = binary.BigEndian.AppendUint64(dst, p.Key)
 	}
+	dst = appendLastFlag(dst, p.NoCreate)
 
 	blocks = make([][]byte, len(sizes))
 	for i, n := range sizes {
@@ -184,6 +187,7 @@ func DecodePush(body []byte) (Push, error) {
 			r.Failf("encrypted payloads without a key fingerprint")
 		}
 	}
+	p.NoCreate = readLastFlag(r)
 
 	if err := r.End(); err != nil {
 		return Push{}, fmt.Errorf("push body: %w", err)
@@ -193,6 +197,16 @@ func DecodePush(body []byte) (Push, error) {
 	}
 	return p, nil
 }
+
+// appendLastFlag appends a flag that ends a body: the byte 1 if the flag is set, and otherwise nothing.
+func appendLastFlag(dst []byte, set bool) []byte {
+	if set {
+		return append(dst, 1)
+	}
+	return dst
+}
+
+func readLastFlag(r *wire.Reader) bool { return r.Len() > 0 && r.Bounded(1, 1) == 1 }
 
 // decodeAppend decodes one append. queues is the number of queues in the push.
 func decodeAppend(r *wire.Reader, queues int) PushAppend {

@@ -19,7 +19,8 @@ const (
 	describedPartitionMemory = 256
 )
 
-// metadata describes the nodes and topics, and creates missing topics if the client allows that.
+// metadata describes the nodes and topics, and creates missing topics if both the client and the node
+// allow that.
 //
 // Every topic has the ID zero, which means that it has none. Real IDs would break franz-go, which
 // gives up on a topic whose ID changes, as it would when a queue is deleted and created again.
@@ -40,7 +41,8 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 	if err != nil {
 		return nil, err
 	}
-	if !listsAll && (req.Version < 4 || req.AllowAutoTopicCreation) && mayProduce {
+	asksToCreate := !listsAll && (req.Version < 4 || req.AllowAutoTopicCreation)
+	if asksToCreate && mayProduce && c.server.opts.Service.AutoCreates() {
 		c.createMissing(call, names, topics)
 	}
 

@@ -199,6 +199,11 @@ func (c *conn) checkBatches(p *produceRequest) error {
 	}
 
 	topics, err := c.lookUpTopics(p.call, service.AccessWriteOnly, names)
+	isUnknown := func(name string) bool { return topics[name].code == kerr.UnknownTopicOrPartition }
+	if err == nil && !c.server.opts.Service.AutoCreates() && slices.ContainsFunc(names, isUnknown) {
+		_ = p.call.CatchUp() // without a leader, the topic stays unknown, and the producer tries again
+		topics, err = c.lookUpTopics(p.call, service.AccessWriteOnly, names)
+	}
 	if err != nil {
 		return err
 	}
@@ -305,6 +310,9 @@ func (c *conn) push(call *service.Call, batches []*batch, pushesLeft *int) (agai
 	}
 
 	results, err := call.PushBatches(records)
+	if unknown, ok := errors.AsType[*service.UnknownQueueError](err); ok {
+		return c.refuseTopic(batches, unknown.Queue), nil
+	}
 	if err != nil {
 		return nil, c.handlePushError(call, batches, err, pushesLeft)
 	}
@@ -346,6 +354,18 @@ func (c *conn) refuse(batches []*batch, f failure) {
 		b.failure = f
 		c.refusals.note(b)
 	}
+}
+
+// refuseTopic refuses the batches of a topic that was deleted after checkBatches, and returns the others.
+func (c *conn) refuseTopic(batches []*batch, topic string) (others []*batch) {
+	for _, b := range batches {
+		if b.topic == topic {
+			c.refuse([]*batch{b}, failure{code: kerr.UnknownTopicOrPartition})
+		} else {
+			others = append(others, b)
+		}
+	}
+	return others
 }
 
 // respond sends the responses to requests whose batches are stored or have failed.

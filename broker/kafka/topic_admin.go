@@ -465,7 +465,7 @@ func (a *admin) describeTopic(t topic) ([]kmsg.DescribeConfigsResponseResourceCo
 // describeBroker returns what programs such as Debezium want to know before they create a topic.
 func (a *admin) describeBroker() []kmsg.DescribeConfigsResponseResourceConfig {
 	configs := describeDefaults(map[string]string{
-		"auto.create.topics.enable":  "true",
+		"auto.create.topics.enable":  strconv.FormatBool(a.conn.server.opts.Service.AutoCreates()),
 		"default.replication.factor": strconv.Itoa(a.members),
 		"message.max.bytes":          strconv.Itoa(a.conn.server.opts.MaxBody),
 		"num.partitions":             strconv.Itoa(defaultPartitions),

@@ -193,9 +193,19 @@ func NonDefaultOptions(meta *state.QueueConfig) *zerolog.Event {
 }
 
 // Pop proposes a pop for the caller's tenant, unless its queue or its group would exceed the limits
-// on queues and partitions. ctx may outlast the call's context.
+// on queues and partitions. The result has no Queue if the queue does not exist and may not be
+// created. ctx may outlast the call's context.
 func (c *Call) Pop(ctx context.Context, cmd *command.Pop) (result *state.PopResult, err error) {
 	cmd.Tenant = c.tenantID
+	cmd.NoCreate = c.service.noCreate()
+	unknown, err := c.findUnknown(cmd.Queue)
+	if err != nil {
+		return nil, err
+	}
+	if unknown != "" {
+		return &state.PopResult{}, nil
+	}
+
 	missing := func(rd *state.Reader) creation { return popCreation(rd, cmd) }
 	err = c.service.creations.admitCreation(ctx, &c.holder, missing, func(context.Context) (err error) {
 		result, err = Propose[*state.PopResult](ctx, c, command.KindPop, cmd.Append(nil))
@@ -230,12 +240,16 @@ func popCreation(rd *state.Reader, cmd *command.Pop) creation {
 // Transact proposes a transaction for the caller's tenant, within the limits on queues and
 // partitions. It fills in cmd.Push from push and cmd.Scheduled from scheduled, either of which may
 // be empty. If there are records, the caller must have passed CheckStorage and FitTopics. A rollback
-// is a result, not an error. ctx may outlast the call's context.
+// is a result, not an error. Transact may fail with an *UnknownQueueError. ctx may outlast the call's
+// context.
 func (c *Call) Transact(
 	ctx context.Context, cmd command.Transaction, push, scheduled *Push,
 ) (result *state.TransactionResult, err error) {
 	s := c.service
 	cmd.Tenant = c.tenantID
+	if err := c.checkQueues(slices.Concat(push.Queues, scheduled.Queues)...); err != nil {
+		return nil, err
+	}
 	if err := s.assignIDs(push); err != nil {
 		return nil, err
 	}

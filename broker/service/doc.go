@@ -22,7 +22,8 @@
 //     They do not apply to an operator.
 //   - Memory budgets (budget.go) limit what all requests together hold for bodies, for responses,
 //     and while they wait. They are needed because a slow client keeps that data in memory.
-//   - The limits on the number of queues and partitions (creation_limiter.go).
+//   - The limits on the number of queues and partitions (creation_limiter.go), and whether a request
+//     may create a queue by using it (auto_create.go).
 //
 // The protocols differ in how they carry records, so some steps have two forms. An HTTP body may
 // have an unknown size and is compressed as a whole: ReadBody, DecompressBody and AdmitBody. A

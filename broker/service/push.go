@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"queen/broker/command"
@@ -19,7 +20,7 @@ const pushTimeout = 30 * time.Second
 // Push stores p as one command: all or nothing, with one timestamp for all its partitions.
 // p must have at least one record. The caller needs write-only access, and must pass
 // CheckStorage and the limits on queues and partitions. The caller's subject is stored with each
-// record. The outcomes are valid until p is reset.
+// record. The outcomes are valid until p is reset. Push may fail with an *UnknownQueueError.
 func (c *Call) Push(p *Push) (Outcomes, error) {
 	if err := c.RequireIn(AccessWriteOnly, p.Queues...); err != nil {
 		return Outcomes{}, err
@@ -66,6 +67,9 @@ func (c *Call) admitPush(p *Push) (result *state.PushResult, err error) {
 		return result, err
 	}
 
+	if err := c.checkQueues(p.Queues...); err != nil {
+		return nil, err
+	}
 	// The public clients send DefaultPartition if the application has named no partition.
 	if err := c.fitTopics(p, func(*PushItem) bool { return true }); err != nil {
 		return nil, err
@@ -240,6 +244,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 	}
 
 	cmd := command.Push{Tenant: c.tenantID, Appends: make([]command.PushAppend, 0, len(p.Groups))}
+	cmd.NoCreate = s.noCreate()
 	var enc pushEncryptor
 	costs := make([]queueCost, len(p.Queues))
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -263,6 +268,10 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 		return nil
 	})
 
+	isMissing := func(q command.PushQueue) bool { return q.Config == 0 }
+	if err == nil && slices.ContainsFunc(cmd.Queues, isMissing) { // perhaps deleted since the push was admitted
+		err = c.checkQueues(p.Queues...)
+	}
 	if err == nil {
 		err = p.checkCost(costs)
 	}

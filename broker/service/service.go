@@ -55,6 +55,8 @@ type Options struct {
 	// MaxQueues and MaxPartitions limit the total number of queues and partitions; 0 means no
 	// limit.
 	MaxQueues, MaxPartitions int
+	// NoAutoCreate keeps pushes, timers and pops from creating their queues (auto_create.go).
+	NoAutoCreate bool
 	// Quotas keeps track of what tenants use. Nil disables all quotas.
 	Quotas *quota.Limiter
 	// QuotasOf returns the quotas of a tenant on the main port (Client.MainPort). If QuotasOf is

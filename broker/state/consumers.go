@@ -85,8 +85,8 @@ func (q consumerSource) NotifyReady(group string, partition int) {
 // whether all waiters of a key wake up or only one, and when:
 //
 //	tenant                           all: a queue was created or configured
-//	tenant, queue                    all: the queue was deleted, or a group was created,
-//	                                 moved or deleted
+//	tenant, queue                    all: the queue was created or deleted, or a group was
+//	                                 created, moved or deleted
 //	tenant, queue, partition         all: records were appended, or the partition was removed
 //	tenant, group                    all: a partition of any queue became ready, or the group
 //	                                 was deleted
@@ -195,7 +195,7 @@ func (t consumerTx) Record(
 
 // PopResult is the result of a pop.
 type PopResult struct {
-	Queue *QueueConfig
+	Queue *QueueConfig // nil if the queue does not exist, and the pop may not create it
 	// WrongKey and TooManyGroups mean that the pop was rejected.
 	WrongKey, TooManyGroups bool
 	Conflation              bool // the group delivers only the newest message of a partition
@@ -207,6 +207,9 @@ type popEffect struct{ command.Pop }
 
 // apply returns a *PopResult.
 func (p popEffect) apply(tx *transaction) (any, error) {
+	if p.NoCreate && tx.s.findQueue(p.Tenant, p.Queue) == nil {
+		return &PopResult{}, nil
+	}
 	q, err := tx.ensureQueue(p.Tenant, p.Queue)
 	if err != nil {
 		return nil, err

@@ -22,7 +22,7 @@ import (
 type PushResult struct {
 	TS record.Micros // timestamp of all records that were stored
 	// Stale means that nothing was stored and the push must be prepared again: one of its queues
-	// has since enabled encryption, or uses a different key.
+	// has since enabled encryption, uses a different key, or is missing despite Push.NoCreate.
 	Stale bool
 	// Unfinished means that nothing was stored, because the push repeats too many transaction IDs
 	// to look them all up in one command (dedup.MaxEntries). Appends has the duplicates found so
@@ -335,8 +335,9 @@ func (a *preparedAppend) findID(tx *transaction, q *queue, p *partition, h dedup
 	return first, found, nil
 }
 
-// isStale reports whether the push was prepared for different encryption settings. Other
-// configuration changes are irrelevant. A push is stale in four cases:
+// isStale reports whether the push was prepared for different encryption settings, or for a queue
+// that is gone. Other configuration changes are irrelevant. A push is stale in five cases:
+//   - It has NoCreate, and one of its queues does not exist.
 //   - It has plaintext for a queue that has since enabled encryption.
 //   - It has plaintext for an encrypted queue that already has a key. In the logs of earlier builds,
 //     a node without a key may have stored plaintext until then.
@@ -348,6 +349,8 @@ func (p *pushEffect) isStale(tx *transaction) (bool, error) {
 		named := p.Queues[p.appends[i].Queue]
 		q := tx.s.findQueue(p.Tenant, named.Name)
 		switch {
+		case q == nil && p.NoCreate:
+			return true, nil
 		case p.appends[i].Flags&record.FlagEncrypted != 0:
 			if q != nil && q.config.Key != 0 && q.config.Key != encryption.Fingerprint(p.Key) {
 				return true, nil
@@ -480,7 +483,7 @@ func removeDuplicates(a *command.PushAppend, dups []Duplicate) ([]byte, error) {
 }
 
 // ensureQueue returns a queue by name, and creates it with the defaults of a push if it does not
-// exist.
+// exist. Apply has no undo, so a command with NoCreate must look for its queues before its first write.
 func (tx *transaction) ensureQueue(tenant record.TenantID, name string) (*queue, error) {
 	if q := tx.s.findQueue(tenant, name); q != nil {
 		return q, nil

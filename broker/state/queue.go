@@ -160,6 +160,7 @@ func (tx *transaction) createQueue(config *QueueConfig) (*queue, error) {
 	tx.s.meta.nextQueue++
 	q := tx.s.addQueue(config)
 	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant})
+	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant, Queue: config.Name})
 	if err := tx.set(queueNameKey(config.Tenant, config.Name), appendID(uint64(config.ID))); err != nil {
 		return nil, err
 	}

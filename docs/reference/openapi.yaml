@@ -47,7 +47,7 @@ paths:
         Stores all records or none, and creates their queues and partitions. Set a `transactionId` on every record that
         you may have to send again. In a Kafka topic that has no partition `Default`, that name means `0`. If a Kafka
         client has given a topic more than one partition, a push, transaction or timer that would raise that number gets
-        400.
+        400. With `QUEEN_AUTO_CREATE_QUEUES=false`, one for an unknown queue gets 404.
       security: [{token: [write-only]}]
       requestBody:
         required: true
@@ -77,6 +77,7 @@ paths:
                   status: queued
                   offset: 0
         '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
         '409': {$ref: '#/components/responses/Conflict'}
         default: {$ref: '#/components/responses/Error'}
 
@@ -496,7 +497,9 @@ paths:
       operationId: pop
       tags: [Consumers]
       summary: Lease the next messages of a queue
-      description: The first pop of a group creates it, and the queue too. `namespace` and `task` have no effect.
+      description: >-
+        The first pop of a group creates it, and the queue too. With `QUEEN_AUTO_CREATE_QUEUES=false`, an unknown queue
+        counts as empty instead. `namespace` and `task` have no effect.
       security: [{token: [consume]}]
       parameters:
         - {$ref: '#/components/parameters/namespace'}
@@ -682,10 +685,13 @@ paths:
                   - {$ref: '#/components/schemas/TransactionResponse'}
                   - {$ref: '#/components/schemas/api.RollbackResponse'}
         '400': &transactionRejected
-          description: The request is invalid, or with 409, conflicts with a limit or an encryption key.
+          description: >-
+            The request is invalid. With 404, a queue does not exist and may not be created. With 409, the request
+            conflicts with a limit or an encryption key.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/api.RollbackResponse'}
+        '404': *transactionRejected
         '409': *transactionRejected
         default: {$ref: '#/components/responses/TransactionError'}
 
@@ -1097,6 +1103,11 @@ paths:
                 properties:
                   results: {type: array, items: {$ref: '#/components/schemas/api.TimerResult'}}
         '400': {$ref: '#/components/responses/KVBadRequest'}
+        '404':
+          description: A queue does not exist and may not be created.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.KVErrorResponse'}
         '409': {$ref: '#/components/responses/KVConflict'}
         default: {$ref: '#/components/responses/KVError'}
 
@@ -2889,7 +2900,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/api.ErrorResponse'}
     DeadLetterGone:
-      description: There is no such dead letter or partition.
+      description: There is no such dead letter or partition, or the target queue does not exist and may not be created.
       content:
         application/json:
           schema:

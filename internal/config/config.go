@@ -51,6 +51,7 @@ type Config struct {
 	MaxClockJump    time.Duration // QUEEN_MAX_CLOCK_JUMP_DAYS, 30 days
 	ConfirmedDate   time.Time     // QUEEN_CONFIRM_CLOCK_DATE, at midnight UTC; zero = none
 
+	AutoCreateQueues bool // QUEEN_AUTO_CREATE_QUEUES, true
 	DefaultRetention Retention
 	EraseDeadline    time.Duration // QUEEN_ERASE_DEADLINE_SECONDS, a day
 	ScrubInterval    time.Duration // QUEEN_SCRUB_INTERVAL_SECONDS, a day

@@ -29,13 +29,14 @@ const encryptionKey = "000102030405060708090A0b0c0d0e0f101112131415161718191a1b1
 func defaults() Config {
 	return Config{
 		Port: 6632, Bind: "127.0.0.1", Dir: "./queen-data", NodeID: 1, MaxBody: 32 << 20, LogLevel: zerolog.InfoLevel,
-		UpgradeInterval: time.Second,
-		MaxClockJump:    30 * 24 * time.Hour,
-		WriteTimeout:    15 * time.Second,
-		EraseDeadline:   24 * time.Hour,
-		ScrubInterval:   24 * time.Hour,
-		Security:        defaultSecurity(),
-		Limits:          Limits{Connections: 10_000, Queues: 20_000, Partitions: 5_000_000},
+		AutoCreateQueues: true,
+		UpgradeInterval:  time.Second,
+		MaxClockJump:     30 * 24 * time.Hour,
+		WriteTimeout:     15 * time.Second,
+		EraseDeadline:    24 * time.Hour,
+		ScrubInterval:    24 * time.Hour,
+		Security:         defaultSecurity(),
+		Limits:           Limits{Connections: 10_000, Queues: 20_000, Partitions: 5_000_000},
 		Sink: &Sink{
 			Tenant: record.DefaultTenant, Name: "default", Queues: []string{"orders"},
 			Endpoint: "http://minio:9000", Region: "us-east-1", Bucket: "lake", Prefix: "queen",
@@ -127,6 +128,9 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_MAX_QUEUES":      {"7": func(c *Config) { c.Limits.Queues = 7 }},
 		"QUEEN_MAX_PARTITIONS":  {"7": func(c *Config) { c.Limits.Partitions = 7 }},
 		"QUEEN_DISK_RESERVE_MB": {"200": func(c *Config) { c.Limits.DiskReserve = 200 << 20 }},
+		"QUEEN_AUTO_CREATE_QUEUES": {
+			"false": func(c *Config) { c.AutoCreateQueues = false },
+		},
 		"QUEEN_ENCRYPTION_KEY": {" " + encryptionKey: func(c *Config) {
 			c.EncryptionKey = secret.String(encryptionKey)
 		}},

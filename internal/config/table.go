@@ -215,6 +215,12 @@ func brokerSettings() []Setting {
 			field:   func(c *Config) any { return &c.Limits.Connections },
 		},
 		{
+			Env: "QUEEN_AUTO_CREATE_QUEUES", Scope: Broker, Shared: true, Kind: Boolean, Default: "true",
+			Purpose: "whether a push, a timer, a pop or a Kafka client creates an unknown queue by using it; if " +
+				"false, a push gets 404, and a pop finds no messages",
+			field: func(c *Config) any { return &c.AutoCreateQueues },
+		},
+		{
 			Env: "QUEEN_MAX_QUEUES", Scope: Broker, Shared: true, Kind: Number,
 			Default: "20000", Min: 1, Max: math.MaxInt32, Unit: 1,
 			Purpose: "the maximum number of queues; requests that would create more are rejected with 409",

@@ -332,6 +332,7 @@ func (n *Node) newService() (*service.Service, error) {
 		BodyMemory:    n.opts.Config.Limits.BodyMemory,
 		MaxQueues:     n.opts.Config.Limits.Queues,
 		MaxPartitions: n.opts.Config.Limits.Partitions,
+		NoAutoCreate:  !n.opts.Config.AutoCreateQueues,
 		MaxLongPolls:  n.client.listener.limit * 3 / 4,
 	})
 }

@@ -20,7 +20,8 @@ import (
 	"queen/internal/config"
 )
 
-const pushHelp = `Push one RECORD, or each line of FILE or of standard input, to a queue, which is created if necessary.
+const pushHelp = `Push one RECORD, or each line of FILE or of standard input, to a queue. An unknown queue is created,
+unless the broker has QUEEN_AUTO_CREATE_QUEUES=false.
 
 An argument that begins with {, [ or " is a RECORD in JSON. Any other argument is a FILE, so write a
 file with such a name as ./NAME. Input in gzip or zstd is decompressed. Text is UTF-8, or UTF-16
