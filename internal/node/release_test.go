@@ -45,6 +45,8 @@ type releaseFacts struct {
 	Killed  time.Time
 	Leased  poppedMessage // a consumer still works on this message
 	Answers []recordedAnswer
+	// DeletedEncrypted is the name of an encrypted queue that was deleted. Earlier fixtures have none.
+	DeletedEncrypted string `json:",omitempty"`
 }
 
 type recordedAnswer struct{ Method, Path, Body, Response string }
@@ -103,6 +105,7 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 				f.checkAnswers()
 				f.checkProducers()
 				f.checkKafka()
+				f.checkDeletedName()
 
 				f.startAt(f.facts.Killed.Add(2*releaseDelay), f.mirroring()...)
 				f.checkConsumers()
@@ -301,6 +304,14 @@ func (f *releaseFixture) checkKafka() {
 	c.expect("search by time", c.listOffset("lake.config", 0, 1_700_000_000_001), "4")
 	want := releaseKafkaRecords()
 	checkSameRecords(f.t, consumeRecords(f.t, f.node, "lake.config", len(want), withPassword(mainKey)), want)
+}
+
+// checkDeletedName checks that a push creates the deleted, encrypted queue with encryption again.
+func (f *releaseFixture) checkDeletedName() {
+	if queue := f.facts.DeletedEncrypted; queue != "" {
+		f.pushIDs(queue, "a", "after the delete")
+		f.expect("GET", "/api/v1/resources/queues/"+queue, "", `{"options":{"encryptionEnabled":true}}`)
+	}
 }
 
 // pop returns the next message of a partition of the queue jobs, and waits for it if necessary.

@@ -44,8 +44,7 @@ const (
 // node has left.
 func writeRelease(t *testing.T, path string) {
 	if _, err := os.Stat(path); err == nil {
-		t.Fatalf("%s exists, and the fixture of a release never changes: choose another name, "+
-			"or delete the file if this version is not released yet", path)
+		t.Fatalf("%s exists, and the fixture of a release never changes: choose another name", path)
 	}
 	f := &releaseFixture{healthFixture: newHealthFixture(t)}
 	hour := time.Date(2026, 10, 2, 10, 0, 0, 0, time.UTC)
@@ -62,6 +61,7 @@ func writeRelease(t *testing.T, path string) {
 	f.writeKafka()
 	f.writeConsumers()
 	f.writeDocuments()
+	f.writeDeletedName()
 	f.writeLake()
 	f.recordAnswers()
 
@@ -222,6 +222,14 @@ func (f *releaseFixture) writeDocuments() {
 		{"op":"put","ns":"app","key":"deleted","value":1,"forever":true}]}`)
 	f.send("POST", "/api/v1/kv", `{"operations":[{"op":"delete","ns":"app","key":"deleted"}]}`)
 	f.send("POST", "/api/v1/locks", `{"operations":[{"op":"acquire","name":"report","owner":"a","ttlSeconds":3600}]}`)
+}
+
+func (f *releaseFixture) writeDeletedName() {
+	const queue = "vault"
+	f.configure(200, queue, `"encryptionEnabled":true`)
+	f.pushIDs(queue, "a", "v-1")
+	f.send("DELETE", "/api/v1/resources/queues/"+queue, "")
+	f.facts.DeletedEncrypted = queue
 }
 
 func (f *releaseFixture) writeLake() {
