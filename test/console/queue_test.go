@@ -67,28 +67,6 @@ func TestSettingsAlwaysHaveRetentionHistoryAndMirroring(t *testing.T) {
 	p.expect("#storage", `Retention Off: .* Mirroring Paused\.$`)
 }
 
-func TestSettingsPromiseNoHoldBeforeClusterVersion9(t *testing.T) {
-	// A new cluster starts at the newest version, so an older build must create this one.
-	const version8Commit = "fdbc035dcc5ed1d84db653790f20be570c249882"
-	_, env := newLake(t, "orders")
-	dir := dataDir(t)
-	b := harness.LaunchBinary(t, harness.BuildCommit(t, version8Commit), dir, env)
-	b.WaitHealthy(t)
-	pushOrders(t, b)
-	b.Kill()
-
-	b = harness.StartBroker(t, dir, env.With("QUEEN_RAFT_CLUSTER_VERSION_MS", "0"))
-	p := openPage(t, b.URL+"/#/settings?queue=orders")
-	configure := func(options ...string) {
-		harness.RunCommand(t, append([]string{"queue", "configure", "orders", "--broker", b.URL}, options...)...)
-	}
-
-	configure("retentionEnabled=true", "retentionSeconds=3600")
-	p.expect("#storage", `older than 1 h\. Before cluster version 9, it waits only a short time for the sink`)
-	configure("retentionSinkHold=default")
-	p.expect("#storage", `older than 1 h\. Waits for the sink until a record is 7 d old\.`)
-}
-
 func TestLakeLagSaysThatItLeavesOutAPausedQueue(t *testing.T) {
 	_, env := newLake(t, "*")
 	b, p := openOrders(t, env, "")

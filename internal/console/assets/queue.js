@@ -276,12 +276,9 @@ const Query = ({ sql, mirror: { lake, problem } }) => html`
 
 const OPTIONS_NOTE = "Change options with `queen queue configure`. See docs/reference/queue-options.md.";
 
-const OLD_RULE_NOTE = " Before cluster version 9, it waits only a short time for the sink, so an outage of the " +
-  "bucket can lose records. See docs/recovery.md#upgrade.";
-
 // The functions below describe a queue's options in words. `set` has the options that differ from their defaults.
 
-function retentionText(set, mirror, clusterVersion) {
+function retentionText(set, mirror) {
   const enabled = (name) => set.retentionEnabled && set[name] > 0;
   const age = (name) => format.duration(Number(set[name]));
   const removed = [
@@ -291,19 +288,16 @@ function retentionText(set, mirror, clusterVersion) {
     set.maxWaitTimeSeconds > 0 && `any record older than ${age("maxWaitTimeSeconds")}, mirrored or not`,
   ].filter(Boolean);
   if (removed.length === 0) return "Off: the broker keeps every record. See docs/operate.md#set-a-retention.";
-  return `Removes ${removed.join(", and ")}.${set.retentionEnabled ? sinkWaitText(set, mirror, clusterVersion) : ""}`;
+  return `Removes ${removed.join(", and ")}.${set.retentionEnabled ? sinkWaitText(set, mirror) : ""}`;
 }
 
 // sinkWaitText follows the rules of broker/state/holds.go.
-function sinkWaitText(set, mirror, clusterVersion) {
+function sinkWaitText(set, mirror) {
   const isMirrored = mirror && set.sinkEnabled !== "false";
-  const waitsUnasked = isMirrored && clusterVersion >= 9;
-  if (!waitsUnasked && !set.retentionSinkHold && !set.sinkHistoryDays) {
-    return isMirrored ? OLD_RULE_NOTE : "";
-  }
+  if (!isMirrored && !set.retentionSinkHold && !set.sinkHistoryDays) return "";
 
   const retention = Math.max(set.retentionSeconds ?? 0, set.completedRetentionSeconds ?? 0, 0);
-  const limit = Number(set.retentionSinkHoldMaxSeconds ?? (waitsUnasked ? Infinity : 7 * 24 * 3600));
+  const limit = Number(set.retentionSinkHoldMaxSeconds ?? (isMirrored ? Infinity : 7 * 24 * 3600));
   const hold = limit + (set.sinkHistoryDays && !(set.retentionBytes > 0) ? retention : 0);
   const wait = set.maxWaitTimeSeconds > 0 ? Math.min(hold, set.maxWaitTimeSeconds) : hold;
   if (wait === Infinity) return " Keeps every record until it is in the lake.";
@@ -330,7 +324,7 @@ function SettingsTab({ data: { options, queue }, overview }) {
   const set = Object.fromEntries(changed.map((o) => [o.name, o.value]));
   const sink = overview.sinks.find((s) => s.tenant === overview.tenant);
   const storage = [
-    ["Retention", retentionText(set, queue.mirror, overview.clusterVersion)],
+    ["Retention", retentionText(set, queue.mirror)],
     ["History", historyText(set)],
     ["Mirroring", mirroringText(set, queue.mirror, sink)],
   ];
