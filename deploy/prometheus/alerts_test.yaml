@@ -590,6 +590,24 @@ tests:
               summary: The metrics of queen lack series, so other alerts may not fire.
               description: Check the token of the job. See queen docs reference/metrics.
 
+  - name: an upgrade stays unfinished for half an hour
+    interval: 1m
+    input_series:
+      - series: queen_cluster_version{job="queen", instance="n1"}
+        values: 9x30 10x10
+      - series: queen_cluster_version_supported{job="queen", instance="n1"}
+        values: 10x41
+    alert_rule_test:
+      - {alertname: QueenUpgradeUnfinished, eval_time: 14m, exp_alerts: []}
+      - alertname: QueenUpgradeUnfinished
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, cause: upgrade_unfinished, job: queen}
+            exp_annotations:
+              summary: The cluster is still at version 9, so the rules of the new version are off.
+              description: Run queen status against an upgraded node. It names the members that hold the cluster back.
+      - {alertname: QueenUpgradeUnfinished, eval_time: 32m, exp_alerts: []}
+
   - name: log lines are dropped once
     interval: 1m
     input_series:

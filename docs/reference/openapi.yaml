@@ -5031,6 +5031,7 @@ components:
         - large_packets_lost
         - settings_differ
         - slow_link
+        - upgrade_unfinished
     console.Charts:
       description: 'Charts is the body of GET history: about ten minutes of samples, for one queue or for all queues of a tenant.'
       type: object

@@ -144,7 +144,7 @@ func brokerSettings() []Setting {
 			field: func(c *Config) any { return &c.WriteTimeout },
 		},
 		{
-			Env: "QUEEN_RAFT_CLUSTER_VERSION_MS", Scope: Broker, Shared: true, Kind: Number, Default: "1000", Min: 0,
+			Env: "QUEEN_RAFT_CLUSTER_VERSION_MS", Scope: Broker, Kind: Number, Default: "1000", Min: 0,
 			Max: 3_600_000, Unit: ms,
 			Purpose: "the number of milliseconds between the leader's attempts to raise the cluster version; 0 keeps " +
 				"the current version, so that an upgrade can be rolled back",

@@ -94,6 +94,13 @@ func learnerAdvice(ids []string) string {
 		"`queen cluster promote %s`, or remove the node if you no longer need it.", strings.Join(ids, " "))
 }
 
+func upgradeAdvice(steps string, hasPeers bool) string {
+	if hasPeers {
+		steps += " Restart one node at a time, and wait until its /health returns 200. This warning stays meanwhile."
+	}
+	return steps + " The version then rises by itself, which ends the chance to roll back (docs/recovery.md#upgrade)."
+}
+
 func deadLettersAdvice(queue string) string {
 	return fmt.Sprintf("Dead letters are messages that a consumer failed to process. Read their errors with "+
 		"`queen dlq list --queue %[1]s`, and fix the consumer. Then run `queen dlq replay --queue %[1]s` to deliver "+

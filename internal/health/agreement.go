@@ -106,11 +106,7 @@ func describeVariants(variants []*variant) string {
 	var groups, clauses []string
 	hidden := false
 	for i, v := range variants {
-		group := "nodes "
-		if len(v.nodes) == 1 {
-			group = "node "
-		}
-		group += strings.ReplaceAll(strings.Trim(fmt.Sprint(v.nodes), "[]"), " ", ", ")
+		group := nameNodes(v.nodes)
 		groups = append(groups, group)
 		clauses = append(clauses, texts[i]+" on "+group)
 		hidden = hidden || slices.Contains(texts[:i], texts[i])
@@ -120,6 +116,15 @@ func describeVariants(variants []*variant) string {
 		return variants[0].Name + " differs between " + strings.Join(groups, " and ") + "."
 	}
 	return variants[0].Name + " is " + strings.Join(clauses, ", and ") + "."
+}
+
+// nameNodes returns a text such as "node 3" or "nodes 1, 2".
+func nameNodes(ids []int) string {
+	list := strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ", ")
+	if len(ids) == 1 {
+		return "node " + list
+	}
+	return "nodes " + list
 }
 
 // shortTexts quotes the values. Long values, such as lists of queues, are shown from shortly before

@@ -91,6 +91,7 @@ const (
 	CausePacketsLost          Cause = "large_packets_lost"
 	CauseSettingsDiffer       Cause = "settings_differ"
 	CauseSlowLink             Cause = "slow_link"
+	CauseUpgradeUnfinished    Cause = "upgrade_unfinished"
 )
 
 // causeSpec is the text for one cause.
@@ -295,6 +296,10 @@ var causes = []causeSpec{
 			"warning clears.", "#certificate-not-reloaded"},
 	{CauseCertificateExpiring, SeverityWarning, "Certificate expiring", "A TLS certificate expires soon",
 		renewAdvice, "#certificate-expires"},
+	{CauseUpgradeUnfinished, SeverityWarning, "Upgrade unfinished",
+		"The upgrade is unfinished, so the rules of the new version are off",
+		"No member is in the way, so the leader should raise the version within QUEEN_RAFT_CLUSTER_VERSION_MS. If it " +
+			"does not, the leader's log says why.", "#upgrade-unfinished"},
 	{CauseSettingsDiffer, SeverityWarning, "Settings differ", "The nodes have different settings",
 		"Give every node the same value, and restart the changed nodes one at a time. Objects that are already in " +
 			"the bucket stay as they were written.", "#settings-differ"},

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
+	"queen/broker/command"
 	"queen/stages/record"
 )
 
@@ -79,6 +80,19 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 	if mon.opts.Broker.State().Recovery().Unconfirmed() {
 		unconfirmed.Set(1)
 	}
+
+	version := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "queen_cluster_version",
+		Help: "The cluster version, which decides the rules that the cluster follows.",
+	})
+	version.Set(float64(mon.opts.Broker.State().ClusterVersion()))
+	supported := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "queen_cluster_version_supported",
+		Help: "The highest cluster version of this node's build. While queen_cluster_version is lower, " +
+			"an upgrade is unfinished.",
+	})
+	supported.Set(command.MaxClusterVersion)
+	registry.MustRegister(version, supported)
 
 	limits := prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "queen_limit_usage_ratio",

@@ -70,6 +70,7 @@ type Options struct {
 	Key     encryption.Fingerprint // identifies this node's encryption key; 0 if the node has no key
 	Peers   []config.Peer          // QUEEN_RAFT_PEERS
 	Limits  state.Counts           // QUEEN_MAX_QUEUES and QUEEN_MAX_PARTITIONS; zero means no limits
+	Pinned  bool                   // QUEEN_RAFT_CLUSTER_VERSION_MS is 0
 	// PausedTenants returns the tenants whose sinks are paused on purpose. It may be
 	// nil.
 	PausedTenants func() (map[record.TenantID]bool, error)

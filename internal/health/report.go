@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker/command"
 	"queen/broker/kafka/schemaregistry"
 	"queen/broker/raftnode"
 	"queen/broker/segment/encryption"
@@ -61,6 +62,9 @@ type nodeReport struct {
 	WithoutGroups []string `json:",omitempty"`
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
+	// MaxClusterVersion is the highest cluster version of the node's build. Builds up to version 9 send 0.
+	MaxClusterVersion int
+	Pinned            bool // as in Options
 	// CannotVote and LargePacketsLost are as in raftnode.Status.
 	CannotVote       bool
 	LargePacketsLost []string
@@ -154,6 +158,8 @@ func (mon *Monitor) report(all bool) nodeReport {
 	}}
 
 	r.Settings = mon.opts.Settings
+	r.MaxClusterVersion = command.MaxClusterVersion
+	r.Pinned = mon.opts.Pinned
 	r.Hidden = mon.hidden.findings()
 	r.WaitsForRoster = mon.opts.WaitsForRoster
 	if mon.opts.RosterWait != nil {

@@ -95,6 +95,10 @@ func (mon *Monitor) takeSnapshot() *Snapshot {
 		s.addLakes(check, reports, now, stale)
 	}
 
+	if stale == nil { // otherwise this node may not know the cluster's version
+		s.addProblems(upgradeProblems(mon.opts.Broker.State().ClusterVersion(), reports))
+	}
+
 	mon.explainDiskProblems(s)
 	s.addProblems(mon.memberProblems(members, s.Nodes))
 	s.addProblems(mon.settingsProblems(reports))

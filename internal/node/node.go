@@ -374,6 +374,7 @@ func (n *Node) newMonitor() *health.Monitor {
 		Ready:   n.ready,
 		Key:     n.key.Fingerprint(),
 		Limits:  state.Counts{Queues: n.opts.Config.Limits.Queues, Partitions: n.opts.Config.Limits.Partitions},
+		Pinned:  n.opts.Config.UpgradeInterval == 0,
 
 		Settings:        n.opts.Config.SharedValues(),
 		Certificates:    n.certificates,

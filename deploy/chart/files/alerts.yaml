@@ -10,11 +10,11 @@ groups:
   - name: queen-status
     interval: 15s
     rules:
-      # The causes that are left out here have their own alerts, in the next group.
+      # The causes that are left out here have their own alerts, in the next groups.
       - record: job:queen_problem:present
         expr: |
           max by (job, tenant, cause, severity) (
-            queen_problem{cause!~"records_lost|stuck_group|missed_messages|dead_letters"}
+            queen_problem{cause!~"records_lost|stuck_group|missed_messages|dead_letters|upgrade_unfinished"}
           )
 
       # A problem keeps the start that it had at the last evaluation, and a new problem starts now.
@@ -184,6 +184,17 @@ groups:
         annotations:
           summary: The leader changed more than four times in 15 minutes.
           description: Check for slow disks, CPU throttling and packet loss.
+
+      # The leader may be the node with the older build, whose status lacks this warning.
+      - alert: QueenUpgradeUnfinished
+        expr: max by (job) (queen_cluster_version) < max by (job) (queen_cluster_version_supported)
+        for: 15m
+        labels:
+          severity: warning
+          cause: upgrade_unfinished
+        annotations:
+          summary: The cluster is still at version {{ $value }}, so the rules of the new version are off.
+          description: Run queen status against an upgraded node. It names the members that hold the cluster back.
 
       - alert: QueenMetricsIncomplete
         expr: max by (job) (queen_metrics_incomplete) == 1
