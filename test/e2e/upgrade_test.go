@@ -3,8 +3,10 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,18 +14,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/klauspost/compress/zstd"
+
 	"queen/broker/command"
+	"queen/internal/health"
+	"queen/internal/roster"
 	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
 const (
 	// previousCommit is the build from which users upgrade. It supports only previousVersion.
-	previousCommit  = "fdbc035dcc5ed1d84db653790f20be570c249882"
-	previousVersion = 8
+	previousCommit  = "d4b278780ab2b6e337f9ce9f54f88430629516b0"
+	previousVersion = 9
 
 	// refusalOfPrevious is what that build says about a later cluster version.
-	refusalOfPrevious = "cluster version 9, this build supports up to 8: upgrade this node"
+	refusalOfPrevious = "cluster version 10, this build supports up to 9: upgrade this node"
 )
 
 // release is a binary, and the value of QUEEN_RAFT_CLUSTER_VERSION_MS with which it runs.
@@ -39,17 +45,18 @@ func releases(t *testing.T) (previous, pinned, current release) {
 }
 
 func (r release) launch(t *testing.T, dir string, env harness.Env) *harness.Broker {
-	return harness.LaunchBinary(t, r.binary, dir, env.With("QUEEN_RAFT_CLUSTER_VERSION_MS", r.pin))
+	return harness.LaunchBinary(t, r.binary, dir, env.With("QUEEN_RAFT_CLUSTER_VERSION_MS", r.pin,
+		"AWS_EC2_METADATA_DISABLED", "true"))
 }
 
 func clusterVersion(t *testing.T, b *harness.Broker) int {
 	t.Helper()
-	var health struct{ Raft struct{ ClusterVersion int } }
+	var response struct{ Raft struct{ ClusterVersion int } }
 	_, out, err := b.Do("GET", "/health", nil)
-	if err != nil || json.Unmarshal(out, &health) != nil {
+	if err != nil || json.Unmarshal(out, &response) != nil {
 		t.Fatalf("health: %s %v", out, err)
 	}
-	return health.Raft.ClusterVersion
+	return response.Raft.ClusterVersion
 }
 
 func waitForVersion(t *testing.T, b *harness.Broker, want int) {
@@ -104,8 +111,9 @@ func (c *upgradeCluster) stopAll() {
 	}
 }
 
-// restart replaces the release of one node, while clients push to the others and never retry.
-func (c *upgradeCluster) restart(id int, r release) {
+// restart replaces the release of one node, while clients push to the others and never retry. pairs
+// are further settings, which last until the next restart.
+func (c *upgradeCluster) restart(id int, r release, pairs ...string) {
 	c.t.Helper()
 	var done atomic.Bool
 	var clients sync.WaitGroup
@@ -129,7 +137,7 @@ func (c *upgradeCluster) restart(id int, r release) {
 
 	harness.Eventually(c.t, 30*time.Second, func() (bool, string) { return c.pushes.Load() >= enough, "no load" })
 	c.Stop(id)
-	c.launch(id, r).WaitHealthy(c.t)
+	c.launch(id, r, pairs...).WaitHealthy(c.t)
 }
 
 // demote restarts a node until it does not lead.
@@ -155,11 +163,63 @@ func (c *upgradeCluster) check(when string, version int) {
 	}
 }
 
+// problem returns the text of a problem in a node's status, or "".
+func (c *upgradeCluster) problem(id int, cause health.Cause) string {
+	c.t.Helper()
+	var overview struct{ Problems []health.Problem }
+	c.decode(c.send(id, "GET", "console/overview", "", 200), &overview)
+	for _, p := range overview.Problems {
+		if p.Cause == cause {
+			return p.Detail + " " + p.Advice
+		}
+	}
+	return ""
+}
+
+// awaitWarning waits until a node warns about the unfinished upgrade with all these texts. Without
+// texts, it waits until the node has no such warning.
+func (c *upgradeCluster) awaitWarning(id int, texts ...string) {
+	c.t.Helper()
+	harness.Eventually(c.t, 4*time.Minute, func() (bool, string) {
+		got := c.problem(id, health.CauseUpgradeUnfinished)
+		lacksText := slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(got, text) })
+		ok := !lacksText && (got == "") == (len(texts) == 0)
+		return ok, fmt.Sprintf("node %d warns %q, want %q", id, got, texts)
+	})
+}
+
+// requireRosterLoads has the cluster rewrite its roster, and starts a release from the lake alone, as
+// in a drill. That node stays unconfirmed, and so writes nothing.
+func (c *upgradeCluster) requireRosterLoads(r release, lake string, env harness.Env) {
+	c.t.Helper()
+	queue := fmt.Sprint("history-", c.rounds)
+	c.configure(1, queue, `"sinkHistoryDays":30`, 200)
+	c.pushTo(1, queue, "0", 201)
+	waitForCounts(c.t, lake, queue, 1, 0)
+
+	decoder, err := zstd.NewReader(nil)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer decoder.Close()
+	harness.Eventually(c.t, 2*time.Minute, func() (bool, string) {
+		data, readErr := os.ReadFile(filepath.Join(lake, roster.Key("queen", "default")))
+		text, err := decoder.DecodeAll(data, nil)
+		return strings.Contains(string(text), queue), fmt.Sprint("the roster lacks ", queue, ": ", readErr, err)
+	})
+
+	drill := r.launch(c.t, c.t.TempDir(), env.With("QUEEN_S3_WAIT_FOR_ROSTER", "true", "QUEEN_PROXY_EMBEDDED", "false"))
+	defer drill.Kill()
+	drill.WaitHealthy(c.t)
+	waitForText(c.t, drill, "/api/v1/resources/queues", queue)
+}
+
 // This test follows "Upgrade" in docs/recovery.md.
 func TestRollingUpgradeAndRollback(t *testing.T) {
 	previous, pinned, current := releases(t)
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	env := quickSinkEnv(g.URL).With("QUEEN_S3_QUEUES", "orders,expiring-*,secrets-*", "QUEEN_S3_LEASE_TTL_MS", "3000",
+	env := quickSinkEnv(g.URL).With("QUEEN_S3_LEASE_TTL_MS", "3000",
+		"QUEEN_S3_QUEUES", "orders,expiring-*,secrets-*,paused-*,private-*,history-*",
 		"QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true", "QUEEN_S3_MAX_WINDOW_MS", "500",
 		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1",
 		"QUEEN_PROXY_CP_TOKEN", walkthroughToken, "QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32))
@@ -173,9 +233,11 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 	c.restart(1, pinned)
 	c.demote(1)
 	c.check("the previous build leads", previousVersion)
+	c.exerciseWithoutAutoCreate(1)
 	c.restart(2, pinned)
 	c.demote(3)
 	c.check("this build leads", previousVersion)
+	c.exerciseWithoutAutoCreate(2)
 	c.requireSameState()
 
 	// Node 3 loses its disk, and is then upgraded by an operator who forgets the pin.
@@ -192,6 +254,7 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.check("all nodes are upgraded", previousVersion)
+	c.requireRosterLoads(previous, g.Lake("lake"), env)
 
 	for id := 1; id <= 3; id++ {
 		c.restart(id, previous)
@@ -199,15 +262,26 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 	c.check("after the rollback", previousVersion)
 	c.requireSameState()
 
-	c.restart(1, current)
+	// The operator forgets a pin and a node, and then follows the status.
+	c.restart(1, pinned)
 	c.restart(2, current)
 	c.demote(3)
 	c.check("one node lacks the upgrade", previousVersion)
-	c.restart(3, current)
-	for _, b := range c.Nodes {
+	for id := 1; id <= 2; id++ {
+		c.awaitWarning(id, "is at version 9", "supports version 10", "node 3: an older build", "node 1: a pin",
+			"Restart node 3 with the new binary", "restart node 1 without QUEEN_RAFT_CLUSTER_VERSION_MS=0")
+	}
+	c.Stop(3)
+	c.awaitWarning(2, "node 3: no response")
+	c.launch(3, current).WaitHealthy(t)
+	c.awaitWarning(3, "version 10. Held back by node 1: a pin.")
+	c.restart(1, current)
+	for id, b := range c.Nodes {
 		waitForVersion(t, b, command.MaxClusterVersion)
+		c.awaitWarning(id)
 	}
 	c.check("after the upgrade", command.MaxClusterVersion)
+	c.exerciseWithoutAutoCreate(1)
 	c.requireSameState()
 
 	// The previous build can no longer run, with its directory or without.

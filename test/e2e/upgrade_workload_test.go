@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -16,8 +17,8 @@ import (
 	"queen/test/harness"
 )
 
-// The workload of the upgrade test uses each feature whose commands or stored entries differ
-// between the two releases. Where their answers differ on purpose, it accepts both. What matters is
+// The workload of the upgrade test uses each feature whose commands or stored entries have differed
+// between two releases. Where their answers differ on purpose, it accepts both. What matters is
 // that every node can apply the resulting log, with the same effect.
 
 // exercise sends the workload to one node. Each round has its own names, so that no later round
@@ -27,6 +28,8 @@ func (c *upgradeCluster) exercise(id int) {
 	c.rounds++
 	c.exerciseRetention(id)
 	c.exerciseEncryption(id)
+	c.exercisePause(id)
+	c.exerciseExclusion(id)
 	c.exerciseTopic(id)
 	c.exerciseDeadLetters(id)
 	c.exerciseTenant(id)
@@ -61,10 +64,7 @@ func (c *upgradeCluster) decode(text []byte, into any) {
 }
 
 // expiringQueue is a mirrored queue with a retention of one second.
-type expiringQueue struct {
-	name, options string
-	hasMargin     bool // until version 9, the queue keeps the last minute before its commit pointer
-}
+type expiringQueue struct{ name, options string }
 
 func expiringQueues() []expiringQueue {
 	const hold = `"retentionSinkHold":"default"`
@@ -72,8 +72,8 @@ func expiringQueues() []expiringQueue {
 		{name: "expiring-plain", options: `"retentionSinkHold":""`},
 		{name: "expiring-limited", options: `"retentionSinkHoldMaxSeconds":604800`},
 		{name: "expiring-history", options: `"sinkHistoryDays":30`},
-		{name: "expiring-held", options: hold, hasMargin: true},
-		{name: "expiring-both", options: hold + `,"retentionSinkHoldMaxSeconds":600`, hasMargin: true},
+		{name: "expiring-held", options: hold},
+		{name: "expiring-both", options: hold + `,"retentionSinkHoldMaxSeconds":600`},
 	}
 }
 
@@ -87,7 +87,7 @@ func (c *upgradeCluster) exerciseRetention(id int) {
 	for i, limit := range []string{"600", "604800", "null"} {
 		queue := fmt.Sprint("limit-", c.rounds, "-", i)
 		c.configure(id, queue, `"retentionSinkHoldMaxSeconds":900`, 200)
-		c.configure(id, queue, `"retentionSinkHoldMaxSeconds":`+limit, 200, 400)
+		c.configure(id, queue, `"retentionSinkHoldMaxSeconds":`+limit, 200)
 	}
 }
 
@@ -95,9 +95,6 @@ func (c *upgradeCluster) exerciseRetention(id int) {
 func (c *upgradeCluster) awaitRetention() {
 	c.t.Helper()
 	for _, q := range expiringQueues() {
-		if q.hasMargin && clusterVersion(c.t, c.Nodes[1]) == previousVersion {
-			continue
-		}
 		fetch := fmt.Sprintf(`{"entries":[{"queue":%q,"partition":"0","offset":0}]}`, q.name)
 		for id := range c.Nodes {
 			harness.Eventually(c.t, time.Minute, func() (bool, string) {
@@ -132,6 +129,68 @@ func (c *upgradeCluster) exerciseEncryption(id int) {
 			c.configure(id, queue, `"leaseTime":60`, 200)
 		}
 	}
+}
+
+// exercisePause pauses queues that a pattern or sinkEnabled=true selects. It then leaves them paused,
+// resumes them, or deletes them with a record that is not mirrored.
+func (c *upgradeCluster) exercisePause(id int) {
+	c.t.Helper()
+	for prefix, options := range map[string]string{"paused-": `"leaseTime":60`, "chosen-": `"sinkEnabled":true`} {
+		for _, next := range []string{"nothing", "resume", "delete"} {
+			queue := fmt.Sprint(prefix, next, "-", c.rounds)
+			c.configure(id, queue, options, 200)
+			c.pushTo(id, queue, "0", 201)
+			c.configure(id, queue, `"sinkEnabled":false`, 200)
+			c.pushTo(id, queue, "0", 201)
+
+			switch next {
+			case "resume":
+				c.configure(id, queue, `"sinkEnabled":true`, 200)
+			case "delete":
+				c.send(id, "DELETE", "resources/queues/"+queue+"?wait=false", "", 200)
+			}
+		}
+	}
+}
+
+// exerciseExclusion deletes a queue with sinkEnabled=false, and creates it again with a push. The name
+// keeps the option once the version has risen. Before, all nodes must drop it, as the previous build does.
+func (c *upgradeCluster) exerciseExclusion(id int) {
+	c.t.Helper()
+	queue := fmt.Sprint("private-", c.rounds)
+	c.configure(id, queue, `"sinkEnabled":false`, 200)
+	c.pushTo(id, queue, "0", 201)
+	c.send(id, "DELETE", "resources/queues/"+queue+"?wait=false", "", 200)
+	c.pushTo(id, queue, "0", 201)
+
+	out := c.send(id, "GET", "resources/queues/"+queue, "", 200)
+	version := clusterVersion(c.t, c.Nodes[id])
+	if isKept := bytes.Contains(out, []byte(`"sinkEnabled":false`)); isKept != (version > previousVersion) {
+		c.t.Errorf("node %d, cluster version %d: the new queue is %s", id, version, out)
+	}
+}
+
+// exerciseWithoutAutoCreate restarts a node of this build with QUEEN_AUTO_CREATE_QUEUES=false, and sends
+// it each request that could create a queue.
+func (c *upgradeCluster) exerciseWithoutAutoCreate(id int) {
+	c.t.Helper()
+	c.restart(id, c.releases[id], "QUEEN_AUTO_CREATE_QUEUES", "false")
+	known, unknown := fmt.Sprint("known-", c.rounds), fmt.Sprint("unknown-", c.rounds)
+	c.configure(id, known, `"leaseTime":60`, 200)
+
+	for queue, want := range map[string]struct{ push, other, pop int }{
+		known:   {push: 201, other: 200, pop: 200},
+		unknown: {push: 404, other: 404, pop: 204},
+	} {
+		c.pushTo(id, queue, "0", want.push)
+		c.send(id, "POST", "transaction", fmt.Sprintf(
+			`{"operations":[{"type":"push","items":[{"queue":%q,"payload":1}]}]}`, queue), want.other)
+		c.send(id, "POST", "timers", fmt.Sprintf(`{"operations":[`+
+			`{"op":"schedule","queue":%q,"timerKey":"k","txn":"t","delayMs":1,"payload":"MQ=="}]}`, queue), want.other)
+		c.send(id, "GET", "pop/queue/"+queue+"?consumerGroup=billing&subscriptionMode=all", "", want.pop)
+	}
+	c.send(id, "GET", "resources/queues/"+unknown, "", 404)
+	c.restart(id, c.releases[id])
 }
 
 func (c *upgradeCluster) provisionDefaultTenant() {
