@@ -38,7 +38,8 @@ func TestForgottenPinShowsUntilItIsRemoved(t *testing.T) {
 
 	const pin = "QUEEN_RAFT_CLUSTER_VERSION_MS=0"
 	f.startAt(f.facts.Killed, pin)
-	f.expectMetrics("queen_cluster_version 9", fmt.Sprint("queen_cluster_version_supported ", command.MaxClusterVersion))
+	f.expectMetrics("queen_cluster_version 9",
+		fmt.Sprint("queen_cluster_version_supported ", command.MaxClusterVersion))
 	if got := warning(time.Minute); got != "" {
 		t.Errorf("after a minute: %s", got)
 	}
@@ -50,7 +51,8 @@ func TestForgottenPinShowsUntilItIsRemoved(t *testing.T) {
 		return got != ""
 	})
 	for _, want := range []string{
-		"warning: ", "at version 9", fmt.Sprint("supports version ", command.MaxClusterVersion), "node 1 without " + pin,
+		"warning: ", "at version 9", fmt.Sprint("supports version ", command.MaxClusterVersion),
+		"node 1 without " + pin,
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the warning lacks %q: %s", want, got)
