@@ -55,7 +55,7 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant record.TenantID) (done 
 			kind, body, err = nextPurgeCommand(r, tenant, names)
 			return err
 		})
-		if err == nil && body == nil && !searches { // the delete of an encrypted queue leaves an entry
+		if err == nil && body == nil && !searches { // the delete of a queue with protections leaves an entry
 			continue
 		}
 		if err != nil || body == nil {

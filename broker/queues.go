@@ -214,7 +214,7 @@ func (q *tenantQueues) Completeness(name string) (sinkstate.Completeness, error)
 	}
 
 	c, found, err := q.state.Completeness(q.tenant, registration, name)
-	if !found {
+	if !found || c.Excluded {
 		return sinkstate.Completeness{}, err
 	}
 	return c, err

@@ -12,7 +12,6 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/broker/state/kv"
-	"queen/broker/state/retention"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -301,13 +300,11 @@ func (b *Broker) awaitFlushes(
 	return nil
 }
 
-// checkFlush reports whether every sink is done with the records of a flush, or the queue was deleted.
+// checkFlush reports whether waiting for the records of a flush is of no further use.
 func (b *Broker) checkFlush(tenant record.TenantID, f pendingFlush) (done bool, err error) {
 	err = b.state.Read(func(r *state.Reader) error {
-		sinks, err := r.Sinks(tenant, f.Queue)
-		isBehind := func(s retention.Sink) bool { return !s.Retired && s.Position <= f.Through }
-		done = f.Through == 0 || f.isGone(r, tenant) || !r.Removed(f.id).IsLive(f.Through) ||
-			!slices.ContainsFunc(sinks, isBehind)
+		awaits, err := r.AwaitsSink(tenant, f.Queue, f.Through)
+		done = !awaits || f.isGone(r, tenant)
 		return err
 	})
 	return done, err

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 
+	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
@@ -473,9 +474,8 @@ func (s *server) checkStaysEncrypted(r *Request, from *state.QueueConfig, to str
 		return nil
 	}
 	return s.readCurrent(r, func(rd *state.Reader) error {
-		target, exists := rd.Queue(r.Call.Tenant(), to)
-		kept, err := rd.KeepsEncryption(r.Call.Tenant(), to)
-		if err != nil || kept || (exists && target.EncryptionEnabled()) {
+		target, err := rd.Protections(r.Call.Tenant(), to)
+		if err != nil || target&command.ProtectEncrypted != 0 {
 			return err
 		}
 		return service.Errorf(protocol.CodeEncryption, "nothing was replayed, because queue %q is encrypted, and "+

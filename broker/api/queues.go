@@ -297,6 +297,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *Request, params []s
 	}
 
 	resp := protocol.DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: protocol.Text(name)}
+	resp.HasLake = out.HasLake
 	if !out.Existed {
 		resp.Message = "Queue not found"
 	}
@@ -321,14 +322,14 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *Request, params []s
 		case <-s.shared.Stop:
 		}
 		if removed == nil {
-			resp.Message = "Records that were not mirrored are still being counted: the lake will list them as lost"
+			resp.Message = "Records that were not mirrored are still being counted: the status will report them as lost"
 		}
 	}
 
 	for _, removal := range removed {
 		for _, l := range removal.Lost {
 			resp.Lost = append(resp.Lost, protocol.SinkRecords{Sink: l.Sink, Records: l.Records})
-			resp.Message = "Some records were not mirrored: the lake will list them as lost"
+			resp.Message = "Some records were not mirrored: the status reports them as lost"
 		}
 	}
 	return WriteJSON(w, http.StatusOK, resp)

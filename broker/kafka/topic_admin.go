@@ -145,11 +145,18 @@ func (a *admin) prepare(rd *state.Reader, ch *change) (*command.Configure, failu
 	compacted := after.hasPolicy(policyCompact)
 	countsAsNew := ch.creates || (t.isEmpty && compacted && !before.hasPolicy(policyCompact))
 
+	// Only an administrator ends the protection that a deleted compacted topic has left to its name.
+	kept, err := rd.Protections(a.call.Tenant(), ch.topic)
+	if err != nil {
+		return nil, a.translate(err)
+	}
+	staysProtected := kept&command.ProtectByNameOnly != 0 && a.call.Require(service.AccessAdmin) != nil
+
 	cmd := &command.Configure{Queue: ch.topic, Topic: &command.TopicChange{
 		Topic:     after.stored(),
 		IfVersion: queue.Version,
 		Creates:   countsAsNew,
-		Compacted: countsAsNew && compacted,
+		Compacted: countsAsNew && (compacted || staysProtected),
 	}}
 	if after.partitions == before.partitions { // a count that pushes have raised must not become a fixed one
 		cmd.Topic.Partitions = max(queue.Topic.Partitions, defaultPartitions)

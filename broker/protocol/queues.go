@@ -149,7 +149,9 @@ type DeleteQueueResponse struct {
 	Existed bool   `json:"existed"`
 	Queue   Text   `json:"queue"`
 	Message string `json:"message,omitempty"`
-	// Lost counts the records that were not mirrored, and that the lake will list as lost.
+	// HasLake means that a sink has committed a window of this name. Its objects stay in the bucket.
+	HasLake bool `json:"hasLake,omitempty"`
+	// Lost counts the records that were not mirrored. The lake lists them too, unless the queue was paused.
 	Lost []SinkRecords `json:"lost,omitempty"`
 	// Pending counts the records of a window that is still being written. The records are kept
 	// until the window is committed.

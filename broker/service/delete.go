@@ -35,7 +35,7 @@ const (
 	// DeleteLossless waits up to DeleteWait for the sinks. If a sink would still lose a record of a
 	// queue, that queue stays, and its error has the code not_mirrored.
 	DeleteLossless DeleteMode = iota
-	// DeleteAtOnce neither waits nor refuses. The lake lists the unmirrored records as lost.
+	// DeleteAtOnce neither waits nor refuses. The unmirrored records count as lost.
 	DeleteAtOnce
 )
 
@@ -117,11 +117,16 @@ func (c *Call) notMirroredError(queue string, kept state.DeleteResult) error {
 	if kept.Paused {
 		first += "end its pause with `queen queue configure " + arg + " sinkEnabled=true`; "
 	}
+	reason := "has not mirrored its newest records"
+	if kept.Emptied {
+		reason = "has lost windows in its bucket, and the queue may have the only copy of their records"
+		first += "follow the advice of `queen status` for the error lake_emptied; "
+	}
 	return Errorf(protocol.CodeNotMirrored,
-		"queue %q was not deleted, because sink %q has not mirrored its newest records. To keep them: "+
+		"queue %q was not deleted, because sink %q %s. To keep them: "+
 			"%sstop its producers and timers; run `queen sink flush %s`; and delete it again. "+
-			"To lose them, run `queen queue delete %[4]s --no-wait` (over HTTP, add ?wait=false)",
-		queue, kept.KeptFor, first, arg)
+			"To lose them, run `queen queue delete %[5]s --no-wait` (over HTTP, add ?wait=false)",
+		queue, kept.KeptFor, reason, first, arg)
 }
 
 // deleteUnusedOffsets deletes the offsets in deleted queues, also those that earlier calls have left.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
@@ -38,8 +39,8 @@ func (e *pushEncryptor) addQueue(i, queues int, meta *state.QueueConfig) {
 
 // addIfKept marks a queue that does not exist, if the push will create it with encryptionEnabled.
 func (e *pushEncryptor) addIfKept(rd *state.Reader, tenant record.TenantID, p *Push, i int) error {
-	kept, err := rd.KeepsEncryption(tenant, p.Queues[i])
-	if kept {
+	kept, err := rd.Protections(tenant, p.Queues[i])
+	if kept&command.ProtectEncrypted != 0 {
 		e.addQueue(i, len(p.Queues), &state.QueueConfig{Name: p.Queues[i]})
 	}
 	return err

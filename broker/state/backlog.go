@@ -19,10 +19,13 @@ import (
 // that were removed unread are not a backlog, but a loss (loss_tally.go).
 type Backlog struct {
 	Queue   string
-	Deleted bool // no queue has the name now
+	Deleted bool // no queue has the name now, or only an excluded one
 	Paused  bool // see sinkapi.Pointer.Paused
-	// Disabled means that the sink has begun to mirror the queue, which now has sinkEnabled=false.
+	// Disabled means that the queue is paused by its own options, such as sinkEnabled=false (owed.go).
 	Disabled bool
+	// Excluded means that the name's options keep it from the sink. The backlog is then what is left of a
+	// deleted queue.
+	Excluded bool
 	// Options are those of the queue.
 	Options sinkstate.QueueOptions
 	// Committed is what the lake already has.
@@ -30,6 +33,9 @@ type Backlog struct {
 	WarnedAt  record.Micros // see sinkapi.Pointer.WarnedAt
 	// Lake is the timestamp of the oldest record that no committed window has, or retention.Forever.
 	Lake record.Micros
+	// Emptied is the timestamp of the oldest record that the bucket has lost and the queue still has, or
+	// retention.Forever. A remirror or an acknowledgement ends that.
+	Emptied record.Micros
 	// Table is at or below the timestamp of the oldest committed record that the Iceberg table
 	// lacks. It is retention.Forever if the table lacks none, or if no tables are registered.
 	Table record.Micros
@@ -40,6 +46,13 @@ type Backlog struct {
 	// Marker is the end of the oldest hour that lacks its marker, which may be in the future. It is
 	// retention.Forever for a deleted queue, and if no markers are registered.
 	Marker record.Micros
+}
+
+// Owed returns the timestamp of the oldest record that the sink still owes to its lake, or retention.Forever.
+func (b Backlog) Owed() record.Micros { return min(b.Lake, b.Emptied) }
+
+func (b Backlog) hasWork() bool {
+	return b.Paused || b.Drop != 0 || min(b.Lake, b.Table, b.Glue) != retention.Forever
 }
 
 // Backlogs returns the backlog of each queue that a sink covers or has paused, sorted by name.
@@ -59,8 +72,7 @@ func (s *State) Backlogs(tenant record.TenantID, sink sinkstate.Registration) (b
 		if err != nil {
 			return nil, err
 		}
-		done := b.Deleted && !b.Paused && b.Drop == 0 && min(b.Lake, b.Table, b.Glue) == retention.Forever
-		if covered && !done {
+		if covered && (!b.Deleted || b.hasWork()) {
 			backlogs = append(backlogs, b)
 		}
 	}
@@ -72,23 +84,36 @@ func (s *State) Backlogs(tenant record.TenantID, sink sinkstate.Registration) (b
 func (s *State) Unmirrored(
 	tenant record.TenantID, before, after sinkstate.Registration,
 ) (*sinkstate.Unmirrored, error) {
+	backlogs, err := s.Abandoned(tenant, before, after)
+	return UnmirroredIn(backlogs), err
+}
+
+// Abandoned returns the backlogs with records that a sink owes, in the queues that it would give up if its
+// registration changed from before to after. after is the zero value if the sink is unregistered.
+func (s *State) Abandoned(tenant record.TenantID, before, after sinkstate.Registration) ([]Backlog, error) {
 	backlogs, err := s.Backlogs(tenant, before)
-	return UnmirroredIn(slices.DeleteFunc(backlogs, func(b Backlog) bool {
-		_, covered := after.Coverage(b.Queue, b.Options)
-		return covered || b.Disabled
-	})), err
+	return slices.DeleteFunc(backlogs, func(b Backlog) bool {
+		o := b.Options
+		if o.IsDisabled() {
+			o.Enabled = nil // a paused queue is given up with the selection that it would return to
+		}
+		_, coveredBefore := before.Coverage(b.Queue, o)
+		_, coveredAfter := after.Coverage(b.Queue, o)
+		stays := coveredAfter || (!coveredBefore && after.Name != "")
+		return stays || b.Owed() == retention.Forever
+	}), err
 }
 
 // UnmirroredIn describes the records that the lake lacks, or returns nil if there are none.
 func UnmirroredIn(backlogs []Backlog) *sinkstate.Unmirrored {
 	u := sinkstate.Unmirrored{Oldest: retention.Forever}
 	for _, b := range backlogs {
-		if b.Lake != retention.Forever {
+		if b.Owed() != retention.Forever {
 			u.Queues++
 		}
-		if b.Lake < u.Oldest {
+		if b.Owed() < u.Oldest {
 			u.Queue = b.Queue
-			u.Oldest = b.Lake
+			u.Oldest = b.Owed()
 		}
 	}
 	if u.Queues == 0 {
@@ -158,8 +183,8 @@ func (s *State) addGlueBacklogs(tenant record.TenantID, sink sinkstate.Registrat
 	})
 }
 
-// backlog returns the backlog of one queue name. covered is false if the sink neither covers the name
-// nor has paused it, or could never mirror a queue with such a long name.
+// backlog returns the backlog of one queue name. covered is false unless the sink covers the name, or the
+// name is paused or excluded. It is also false if the sink could never mirror such a long name.
 func (s *State) backlog(
 	tenant record.TenantID, sink sinkstate.Registration, name string,
 ) (b Backlog, covered bool, _ error) {
@@ -169,36 +194,41 @@ func (s *State) backlog(
 	}
 	var unread []unreadSpan
 	const none = retention.Forever
-	b = Backlog{Queue: name, Lake: none, Table: none, Glue: none, Marker: none}
+	b = Backlog{Queue: name, Lake: none, Emptied: none, Table: none, Glue: none, Marker: none}
 
 	err := s.Read(func(r *Reader) (err error) {
 		reader := r.sinkReader(tenant)
 		if b.Options, err = reader.readOptions(name); err != nil {
 			return err
 		}
-		b.Disabled = b.Options.IsDisabled()
-		if _, covered = sink.Coverage(name, b.Options); !covered && !b.Disabled {
+		_, mirrors := sink.Coverage(name, b.Options)
+		if !mirrors && b.Options.Changed == 0 { // without options, no queue is paused or excluded
 			return nil
 		}
-		covered = true
+		b.Excluded = !mirrors && b.Options.Excluded
 
 		value, err := reader.get(sinkKeyPrefix(sink.Name, name) + "committed")
 		if err != nil {
 			return err
 		}
 		pointer, _ := sinkapi.ParsePointerWithoutColumns(value) // an invalid pointer commits nothing
-		b.Paused = pointer.Paused
+		b.Paused = pointer.Paused && !b.Excluded
 		b.WarnedAt = pointer.WarnedAt
 		b.Committed = pointer.TotalsIn(sink.Location())
 
 		progress := retention.Sink{Position: pointer.End}
 		queues := s.hiddenQueues(queueName{tenant: tenant, name: name})
 		// Usually the pointer is enough, and the sink's other entries would triple the cost.
-		if pointer.K == 0 || len(queues) > 0 {
-			if progress, covered, err = reader.readSink(sink.Name, name); !covered || err != nil {
+		covered = true
+		if pointer.K == 0 || len(queues) > 0 || !mirrors {
+			var found bool
+			progress, found, err = reader.readSink(sink.Name, name)
+			covered = (found && progress.Owes()) || b.Excluded
+			if !covered || err != nil {
 				return err
 			}
 		}
+		b.Disabled = progress.Paused
 
 		// A deleted queue still has records for the sink if it is kept for the sink's open window,
 		// or if its records have not all been counted as lost yet.
@@ -206,9 +236,12 @@ func (s *State) backlog(
 			return q.deletion == nil && !slices.Contains(q.holds, windowHold{sink: sink.Name, window: progress.Open})
 		})
 		live := s.findQueue(tenant, name)
-		b.Deleted = live == nil
-		if live != nil {
+		b.Deleted = live == nil || b.Excluded
+		if !b.Deleted {
 			queues = append(queues, live)
+			if b.Emptied, err = reader.oldestEmptied(live, sink.Name); err != nil {
+				return err
+			}
 		}
 
 		for _, q := range queues {
@@ -232,7 +265,7 @@ func (s *State) backlog(
 			b.Drop, _ = b.Options.DropDue(table, s.meta.now)
 		}
 
-		if err == nil && sink.Markers != 0 && live != nil {
+		if err == nil && sink.Markers != 0 && !b.Deleted {
 			// Without an entry, no node has begun the markers. That is due when the next hour begins.
 			markers := sinkstate.Markers{Hour: max(sink.Markers, live.config.Created, b.Options.Since).Floor(time.Hour)}
 			err = reader.getJSON(sinkstate.MarkersKey(sink.Name, name), &markers)

@@ -24,6 +24,9 @@ type gapsEntry struct {
 	// are before Since, and are no loss.
 	Since  record.Micros    `json:"since,omitempty"`
 	Losses []sinkstate.Span `json:"losses,omitempty"` // sorted, and not adjacent
+	// Unlisted reaches from the end of the window that was open at a delete, or else from 0, to that delete
+	// (lost_unlisted.go).
+	Unlisted sinkstate.Span `json:"unlisted,omitzero"`
 }
 
 func gapsPrefix(sink string) string { return "gaps:" + sink + ":" }
@@ -121,8 +124,9 @@ func (s *State) CompletenessNames(
 }
 
 // Completeness says for which timestamps a sink's lake has all records of a queue name. found is false
-// if the sink neither selects the name nor has paused it, or if it has never seen such a queue. On a
-// node that is behind, the result is older but still true.
+// if the sink neither selects the name nor has paused it, or if it has never seen such a queue. An
+// excluded queue is found only for what an earlier queue with its name has left. On a node that is
+// behind, the result is older but still true.
 func (s *State) Completeness(
 	tenant record.TenantID, sink sinkstate.Registration, name string,
 ) (c sinkstate.Completeness, found bool, _ error) {
@@ -130,6 +134,9 @@ func (s *State) Completeness(
 	// before it. Retention turns a backlog into a loss, so the losses are read last.
 	now := s.Now()
 	b, found, err := s.backlog(tenant, sink, name)
+	if b.Disabled && !b.Options.IsDisabled() { // only sinkEnabled=false makes a job fail or wait
+		return c, false, err
+	}
 	if !found && err == nil && !canMirrorName(name) {
 		err = s.Read(func(r *Reader) error {
 			if q, exists := r.Queue(tenant, name); exists {
@@ -153,7 +160,7 @@ func (s *State) Completeness(
 		gaps, gapsErr := reader.readGaps(sink.Name, name)
 		c.Pointer, _ = sinkapi.ParsePointerWithoutColumns(pointer) // an invalid pointer commits nothing
 		c.Disabled = b.Disabled
-		c.Paused = b.Disabled || b.Paused || c.Pointer.Paused
+		c.Paused = b.Disabled || b.Paused || (c.Pointer.Paused && !b.Excluded)
 
 		recovered, recoveredErr := r.sinkReader(recoveries.tenant).readGaps(recoveries.name, "")
 		var tableErr error
@@ -161,6 +168,9 @@ func (s *State) Completeness(
 			table, tableErr = reader.readTable(sink, name)
 			// A table that has started over since the first step has forgotten what it leaves out.
 			b.Table = min(b.Table, oldestUnpublished(sink, table.Published, c.Pointer))
+		}
+		if b.Excluded { // the records that were removed since then were owed to nobody
+			gaps.Losses = sinkstate.SpansBefore(gaps.Losses, b.Options.Since+1)
 		}
 		emptied, emptiedErr := reader.readEmptied(sink.Name, name, c.Pointer)
 		c.Losses = slices.Concat(gaps.Losses, table.Excluded, recovered.Losses)
@@ -170,7 +180,10 @@ func (s *State) Completeness(
 
 		q := s.findQueue(tenant, name)
 		found = q != nil || start != nil || len(gaps.Losses) > 0
-		if q != nil {
+		if b.Excluded { // only what is left of an earlier queue with this name counts
+			c.Excluded = q != nil
+			found = len(gaps.Losses) > 0 || emptied.K > 0 || b.hasWork() || (q == nil && c.Pointer.K > 0)
+		} else if q != nil {
 			c.Created = q.config.Created
 		}
 		if start == nil { // the sink may still decide to start at the first record
@@ -187,7 +200,7 @@ func (s *State) Completeness(
 			}
 		}
 		// Until a manifest lists a loss, the next loss extends its span (lossRecorder.store).
-		if unlisted := r.Losses(tenant, sink.Name, name); unlisted.Records > 0 {
+		if unlisted := r.Losses(tenant, sink.Name, name); unlisted.Records > 0 && !b.Excluded {
 			c.Through = min(c.Through, unlisted.First)
 		}
 

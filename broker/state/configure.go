@@ -73,7 +73,7 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 		}
 	}
 
-	if err := tx.storeSinkOptions(config); err != nil {
+	if err := tx.storeSinkOptions(config, q); err != nil {
 		return nil, err
 	}
 	return config, tx.set(queueKey(tableQueue, config.ID), config.append(nil))

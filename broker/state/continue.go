@@ -115,8 +115,8 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 	reader := tx.sinkReader(record.DefaultTenant)
 	var entry Continuation
 	options, err := reader.readOptions(c.Queue)
-	encrypted, encryptedErr := reader.readKeptEncryption(c.Queue)
-	if err := cmp.Or(err, encryptedErr, reader.getJSON(continuationKey(c.Queue), &entry)); err != nil {
+	kept, keptErr := reader.readKept(command.HashName(c.Queue))
+	if err := cmp.Or(err, keptErr, reader.getJSON(continuationKey(c.Queue), &entry)); err != nil {
 		return nil, err
 	}
 	recovery := tx.s.Recovery()
@@ -129,7 +129,7 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 	}
 
 	isLoading := q != nil && q.config.Loading != ""
-	lastChange := max(options.Changed, encrypted.Deleted)
+	lastChange := max(options.Changed, kept.Deleted)
 	switch {
 	case !isLoading && !tx.s.isTakingOver():
 		return nil, nil
@@ -169,7 +169,7 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 	q.config = &config
 	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant})
 	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant, Queue: config.Name})
-	return result, errors.Join(err, tx.storeSinkOptions(&config),
+	return result, errors.Join(err, tx.storeSinkOptions(&config, q),
 		tx.set(queueKey(tableQueue, config.ID), config.append(nil)),
 		tx.putJSON(config.Tenant, continuationKey(c.Queue), entry))
 }

@@ -14,9 +14,12 @@ import (
 type DeleteResult struct {
 	Existed bool
 	// KeptFor names the sink that would have lost records, if command.Delete.IfLossless has kept the queue.
-	// The other fields are then empty, except Paused, which means that this sink does not mirror the queue now.
+	// The other fields are then empty, except Paused and Emptied.
 	KeptFor string
-	Paused  bool
+	Paused  bool // this sink does not mirror the queue now
+	Emptied bool // this sink's bucket has lost windows whose records the queue still has
+	// HasLake means that a sink has committed a window of the deleted queue's name.
+	HasLake bool
 	RetainResult
 	// Rest is nil if this command has recorded all the records that sinks lose. Otherwise later
 	// commands record the remaining losses, and RetainResult is empty. The result then arrives on
@@ -25,9 +28,10 @@ type DeleteResult struct {
 }
 
 // deleteEffect removes a queue with its groups, dead letters, timers and producers. The queue's name
-// is free at once. Records that a sink had not read are lost, and the sink's next window lists them
-// (deletion.go). If a sink has an open window, the queue is only hidden: the window's records stay
-// readable under the queue's ID until the window is committed (design invariant 2).
+// is free at once, and keeps its protections. Records that a sink had not read are lost, and the sink's
+// next window lists them (deletion.go), unless the queue was paused (lost_unlisted.go). If a sink has an
+// open window, the queue is only hidden: the window's records stay readable under the queue's ID until
+// the window is committed (design invariant 2).
 type deleteEffect struct{ command.Delete }
 
 // windowHold is a window that a sink had open when the queue was deleted.
@@ -48,13 +52,14 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		return nil, err
 	}
 
-	sinks, left, err := d.sinks(tx.sinkReader(d.Tenant), q.config)
+	reader := tx.sinkReader(d.Tenant)
+	sinks, err := reader.sinksOf(d.Queue)
 	if err != nil {
 		return nil, err
 	}
-	if losing := slices.IndexFunc(sinks, q.hasUnread); d.IfLossless && losing >= 0 {
-		present, _, err := tx.sinkReader(d.Tenant).readSink(sinks[losing].Name, d.Queue)
-		return &DeleteResult{KeptFor: sinks[losing].Name, Paused: present.Retired}, err
+	plan, err := d.plan(reader, q, sinks)
+	if (d.IfLossless && plan.refusal != nil) || err != nil {
+		return plan.refusal, err
 	}
 
 	if err := errors.Join(q.consumers.Drop(tx.consumers()), tx.dropTimers(q), tx.dropProducers(q)); err != nil {
@@ -65,11 +70,18 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err := tx.batch.Delete(queueNameKey(d.Tenant, d.Queue), nil); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(tx.dropSinkOptions(q.config, left, len(sinks) > 0), tx.keepEncryption(q.config)); err != nil {
+	err = errors.Join(tx.dropSinkOptions(q.config, plan.left, len(sinks) > 0), tx.keepProtections(q.config))
+	if err != nil {
 		return nil, err
 	}
 
 	for _, sink := range sinks {
+		_, committed, err := reader.readPointer(sinkKeyPrefix(sink.Name, d.Queue))
+		if err != nil {
+			return nil, err
+		}
+		out.HasLake = out.HasLake || committed
+
 		hold := windowHold{sink: sink.Name, window: sink.Open}
 		if !sink.Open.Empty() && !tx.s.isHeldByOlderQueue(q, hold) {
 			q.holds = append(q.holds, hold)
@@ -80,7 +92,13 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		return nil, err
 	}
 
-	q.deletion = newDeletion(tx.now(), sinks)
+	for _, sink := range plan.unlisted {
+		if err := tx.stopListing(q.name(), sink); err != nil {
+			return nil, err
+		}
+	}
+
+	q.deletion = newDeletion(tx.now(), plan.losing)
 	budget := d.MaxAppends
 	result, err := tx.continueDeletion(q, &budget)
 	if q.deletion != nil {
@@ -92,47 +110,52 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	return out, err
 }
 
-// sinks is like sinksOf, for a queue that is being deleted. The delete ends a pause, so a sink that was
-// only paused covers the name again, and loses what it has not read. A queue is paused by sinkEnabled=false,
-// or by ByNameOnly once the lake has a window of it. left has ByNameOnly and NextByNameOnly as the name has
-// them after the delete.
-func (d deleteEffect) sinks(
-	r sinkReader, config *QueueConfig,
-) (sinks []retention.Sink, left sinkstate.QueueOptions, err error) {
-	left.ByNameOnly = config.leavesByNameOnly()
-	sinks, err = r.sinksOf(config.Name)
-	if err != nil || config.Bool(command.OptSinkEnabled) {
-		return sinks, left, err
-	}
-
-	disabled := config.SinkOptions().IsDisabled()
-	for _, s := range sinks {
-		// A pointer that ends before the queue was created is that of an earlier queue with this name.
-		end, committed, err := r.readPointer(sinkKeyPrefix(s.Name, config.Name))
-		if err != nil {
-			return nil, left, err
-		}
-		if left.ByNameOnly && d.CountsMirroredTopic && s.Retired && committed && end > config.Created {
-			left = sinkstate.QueueOptions{NextByNameOnly: true}
-		}
-	}
-	if !disabled && !left.NextByNameOnly {
-		return sinks, left, nil
-	}
-
-	registered, err := r.readRegistrations()
-	for i, s := range sinks {
-		registration, _ := registered.sinks.Find(s.Name)
-		_, covered := registration.Coverage(config.Name, left)
-		sinks[i].Retired = !covered
-	}
-	return sinks, left, err
+// deletePlan is what the delete of a queue means for its sinks.
+type deletePlan struct {
+	refusal *DeleteResult // of a lossless delete; nil if no sink owes a record
+	// losing has the sinks that lose what they have not read. Unless a sink is Retired, the status counts that.
+	losing []retention.Sink
+	// unlisted has the sinks whose manifests must not list the losses.
+	unlisted []retention.Sink
+	// left has the options that say whether a sink covers the name after the delete.
+	left sinkstate.QueueOptions
 }
 
-// hasUnread reports whether the queue has records that a sink must mirror, and that are neither in the
-// sink's lake nor in its open window.
-func (q *queue) hasUnread(s retention.Sink) bool {
-	return !s.Retired && q.last != 0 && q.last >= firstUnread(s) && q.removed.IsLive(q.last)
+// plan returns the deletePlan of a queue with the given sinks.
+func (d deleteEffect) plan(r sinkReader, q *queue, sinks []retention.Sink) (p deletePlan, _ error) {
+	if r.s.meta.clusterVersion < command.Version10 {
+		return d.version9Plan(r, q, sinks)
+	}
+	o, err := r.readOptions(d.Queue)
+	if err != nil {
+		return p, err
+	}
+	p.left = sinkstate.QueueOptions{Enabled: o.Enabled, ByNameOnly: o.ByNameOnly, Excluded: o.Excluded}
+	if o.Excluded {
+		p.left.Since = o.Since
+	} else if o.IsDisabled() || slices.ContainsFunc(sinks, func(s retention.Sink) bool { return s.Paused }) {
+		p.left.Excluded = true
+		p.left.Since = r.s.meta.now
+	}
+
+	for _, s := range sinks {
+		owed, err := r.debtOf(q, s)
+		if err != nil {
+			return p, err
+		}
+		if owed.exists() && p.refusal == nil {
+			p.refusal = &DeleteResult{KeptFor: s.Name, Paused: s.Paused, Emptied: owed.emptied != retention.Forever}
+		}
+
+		if s.Paused || o.IsDisabled() {
+			p.unlisted = append(p.unlisted, s)
+		}
+		if s.Owes() || !o.IsDisabled() {
+			s.Retired = !s.Owes()
+			p.losing = append(p.losing, s)
+		}
+	}
+	return p, nil
 }
 
 // isHeldByOlderQueue reports whether an earlier deleted queue with the same name as q is already

@@ -97,6 +97,12 @@ func (tx *transaction) finishDeletion(q *queue) error {
 		return err
 	}
 
+	for _, s := range q.deletion.sinks {
+		if err := tx.dropUnlisted(sinkID{tenant: q.config.Tenant, name: s.Name}, q.config.Name); err != nil {
+			return err
+		}
+	}
+
 	plan.before = q.deletion.at + 1
 	q.deletion = nil
 	delete(tx.s.deleting, q.config.ID)

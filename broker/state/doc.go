@@ -18,10 +18,12 @@
 //
 //   - Registrations: registrations.go stores which queues a sink mirrors, and sinks.go reads its
 //     commit pointers. rebind.go, rewind.go and sink_removal.go move, rewind and remove a sink.
-//   - Retention: holds.go says how long a removal waits for a sink. retain.go, delete.go and
-//     remover.go remove the records.
-//   - Lost ranges: lost.go stores them, losses.go reads them, and lost_merge.go and lost_sweep.go
-//     bound and delete them. loss_tally.go and completeness.go keep what outlives a manifest.
+//   - Removal: owed.go says which records a sink still owes, and holds.go how long retention waits
+//     for them. retain.go, delete.go and remover.go remove the records. protections.go keeps what a
+//     name must not lose with its queue.
+//   - Lost ranges: lost.go stores them, and losses.go reads them. lost_merge.go, lost_sweep.go and
+//     lost_unlisted.go bound and delete them. loss_tally.go and completeness.go keep what outlives a
+//     manifest.
 //   - The history: history.go finds the windows that consumers may read. history_option.go and
 //     history_start.go check changes to its options.
 //   - Recovery: recovery.go stops sinks and retention until an operator confirms the cluster.

@@ -62,16 +62,12 @@ func (s *State) emptiedTallies(scope lossScope) (tallies []LossTally, _ error) {
 func (r *Reader) tallyEmptied(tenant record.TenantID, entry kv.Entry) (LossTally, error) {
 	var e sinkstate.Emptied
 	_ = json.Unmarshal(entry.Value, &e) // an invalid entry has lost nothing
-	if e.Windows <= 0 {
-		return LossTally{}, nil
-	}
-
-	value, err := r.sinkReader(tenant).get(sinkKeyPrefix(e.Sink, e.Queue) + "committed")
-	pointer, _ := sinkapi.ParsePointerWithoutColumns(value)
-	if err != nil || e.IsReplaced(pointer) {
+	e, err := r.sinkReader(tenant).readUnacknowledged(e.Sink, e.Queue)
+	if e.Windows == 0 || err != nil {
 		return LossTally{}, err
 	}
 
+	q, exists := r.Queue(tenant, e.Queue)
 	tally := LossTally{
 		Tenant:  tenant,
 		Sink:    e.Sink,
@@ -79,12 +75,28 @@ func (r *Reader) tallyEmptied(tenant record.TenantID, entry kv.Entry) (LossTally
 		Windows: e.Windows,
 		Last:    entry.Updated,
 		Emptied: true,
+		Deleted: !exists || q.Created >= e.Span.To,
 		key:     queueTallyPrefix(sinkID{tenant: tenant, name: e.Sink}, e.Queue) + string(lossEmptied),
 		version: entry.Version,
 	}
 	e.Windows = 0
 	tally.acknowledged, err = sinkapi.MarshalEntry(e)
 	return tally, err
+}
+
+// readUnacknowledged returns what a bucket has lost of a queue. Windows is 0 if that is nothing, or if an
+// operator has acknowledged the loss or has begun to mirror the queue again.
+func (r sinkReader) readUnacknowledged(sink, queue string) (e sinkstate.Emptied, _ error) {
+	if err := r.getJSON(sinkstate.EmptiedKey(sink, queue), &e); e.Windows <= 0 || err != nil {
+		return sinkstate.Emptied{}, err
+	}
+
+	value, err := r.get(sinkKeyPrefix(sink, queue) + "committed")
+	pointer, _ := sinkapi.ParsePointerWithoutColumns(value)
+	if err != nil || e.IsReplaced(pointer) {
+		return sinkstate.Emptied{}, err
+	}
+	return e, nil
 }
 
 // readEmptied returns what a bucket has lost of a queue, acknowledged or not. K is 0 if that is

@@ -12,7 +12,7 @@ import (
 // A hold keeps the expired records that a sink has not mirrored. Every sink that mirrors a queue has
 // one, which never ends unless the queue sets retentionSinkHoldMaxSeconds. A sink that is paused or
 // unregistered may never come back, so it has a hold only if the queue asks for one, and that hold
-// always ends.
+// always ends. The records that a bucket has lost are held even during a pause (owed.go).
 
 const (
 	// defaultHoldSeconds is the limit of a hold that must end, if the queue sets none: seven days.
@@ -45,11 +45,13 @@ func (q *QueueConfig) newHold(from record.Micros, limit int64, forHistory bool) 
 	return h
 }
 
-// holds returns the holds of a queue, whose sinks are given. A record is removed only if every hold allows it.
+// holds returns the holds of a queue, whose sinks are given. named is the sink of retentionSinkHold, or "".
+// A record is removed only if every hold allows it.
 func (r sinkReader) holds(
-	q *QueueConfig, sinks []retention.Sink, flags command.RetainFlags,
+	queue *queue, named string, sinks []retention.Sink, flags command.RetainFlags,
 ) (holds []retention.Hold, _ error) {
-	requests, err := r.holdRequests(q)
+	q := queue.config
+	requests, err := r.holdRequests(q, named)
 	if err != nil {
 		return nil, err
 	}
@@ -58,6 +60,15 @@ func (r sinkReader) holds(
 	}
 
 	for _, sink := range sinks {
+		if r.s.meta.clusterVersion >= command.Version10 {
+			d, err := r.debtOf(queue, sink)
+			if err != nil {
+				return nil, err
+			}
+			if d.emptied != retention.Forever {
+				holds = append(holds, q.newHold(d.emptied, q.holdLimit(retention.Unlimited), q.HasHistory()))
+			}
+		}
 		if !sink.Retired {
 			holds = append(holds, q.newHold(sink.Position, q.holdLimit(retention.Unlimited), q.HasHistory()))
 			requests = slices.DeleteFunc(requests, func(h holdRequest) bool { return h.sink == sink.Name })
@@ -93,8 +104,8 @@ type holdRequest struct {
 
 // holdRequests returns the hold that retentionSinkHold names and, with a history, a hold for each sink that
 // mirrors the queue or is paused. A sink may have both.
-func (r sinkReader) holdRequests(q *QueueConfig) (requests []holdRequest, _ error) {
-	if named := q.namedHold(); named != "" {
+func (r sinkReader) holdRequests(q *QueueConfig, named string) (requests []holdRequest, _ error) {
+	if named != "" {
 		requests = append(requests, holdRequest{sink: named})
 	}
 	if q.HasHistory() {

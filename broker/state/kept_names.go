@@ -96,7 +96,15 @@ func (r *Reader) nameKeeper() func(sink sinkID, queue string) bool {
 		if coverage[sink.tenant] == nil {
 			coverage[sink.tenant] = r.coverageOf(sink.tenant)
 		}
-		return coverage[sink.tenant](r, sink.name, queue)
+		if coverage[sink.tenant](r, sink.name, queue) {
+			return true
+		}
+
+		// A registered sink also finishes the open window of an excluded name.
+		options, _ := r.sinkReader(sink.tenant).readOptions(queue)
+		registered, _ := r.Registrations(sink.tenant)
+		_, isRegistered := registered.Find(sink.name)
+		return options.Excluded && isRegistered
 	}
 }
 

@@ -72,6 +72,18 @@ func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, recor
 	return err
 }
 
+// takeTally ends a tally, and returns its records.
+func (tx *transaction) takeTally(sink sinkID, queue string, kind lossKind) (int64, error) {
+	m := &tx.s.meta
+	key := queueTallyPrefix(sink, queue) + string(kind)
+	doc, found, err := kv.Find(tx.documents(), record.ProxyTenant, m.now, m.ttlNow, tallyNamespace, key)
+	var tally tallyEntry
+	if !found || json.Unmarshal(doc.Value, &tally) != nil {
+		return 0, err
+	}
+	return tally.Records, tx.tallyLoss(sink, queue, kind, -tally.Records)
+}
+
 // exclusion is a write of a table's entry that changes what the table leaves out.
 type exclusion struct {
 	op      int // index in the KV batch
@@ -142,6 +154,7 @@ type LossTally struct {
 	Last        record.Micros // when the last of the records was lost, on the log clock
 	TableOnly   bool          // the lake has the records, but the Iceberg table leaves them out
 	Emptied     bool          // the bucket has lost the windows after their commit
+	Deleted     bool          // with Emptied: the queue that had their records has been deleted
 
 	key          string
 	version      uint64

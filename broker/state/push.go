@@ -341,7 +341,7 @@ func (a *preparedAppend) findID(tx *transaction, q *queue, p *partition, h dedup
 //   - It has plaintext for a queue that has since enabled encryption.
 //   - It has plaintext for an encrypted queue that already has a key. In the logs of earlier builds,
 //     a node without a key may have stored plaintext until then.
-//   - It has plaintext for a queue that it would create with encryption (kept_encryption.go).
+//   - It has plaintext for a queue that it would create with encryption (protections.go).
 //   - Its payloads are encrypted with a key other than the queue's.
 func (p *pushEffect) isStale(tx *transaction) (bool, error) {
 	var created map[string]bool // the queues that the push would create with plaintext
@@ -360,9 +360,9 @@ func (p *pushEffect) isStale(tx *transaction) (bool, error) {
 				return true, nil
 			}
 		case !created[named.Name]:
-			kept, err := tx.sinkReader(p.Tenant).readKeptEncryption(named.Name)
-			if kept.exists() || err != nil {
-				return kept.exists(), err
+			kept, err := tx.sinkReader(p.Tenant).protectionsOf(named.Name)
+			if kept&command.ProtectEncrypted != 0 || err != nil {
+				return err == nil, err
 			}
 			if created == nil {
 				created = map[string]bool{}

@@ -154,7 +154,7 @@ func (s *State) newQueueConfig(tenant record.TenantID, name string) *QueueConfig
 
 // createQueue creates a queue from a configuration returned by newQueueConfig.
 func (tx *transaction) createQueue(config *QueueConfig) (*queue, error) {
-	if err := errors.Join(tx.storeSinkOptions(config), tx.dropKeptEncryption(config)); err != nil {
+	if err := errors.Join(tx.storeSinkOptions(config, nil), tx.dropKeptProtections(config)); err != nil {
 		return nil, err
 	}
 	tx.s.meta.nextQueue++

@@ -120,7 +120,7 @@ func (q *queue) planRemoval(reader sinkReader, flags command.RetainFlags) (p rem
 		return p, nil
 	}
 
-	holds, err := reader.holds(q.config, p.sinks, flags)
+	holds, err := reader.holds(q, q.config.namedHold(), p.sinks, flags)
 	if err != nil {
 		return p, err
 	}

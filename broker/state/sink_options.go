@@ -67,8 +67,9 @@ func (s *State) ScanSinkOptions(tenant record.TenantID, fn func(queue string, o 
 	})
 }
 
-// storeSinkOptions updates the entry of a queue that was just created or configured.
-func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
+// storeSinkOptions updates the entry of a queue that was just created or configured. q is that queue, or
+// nil if this change cannot pause it.
+func (tx *transaction) storeSinkOptions(config *QueueConfig, q *queue) error {
 	old, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
 	next := config.SinkOptions()
 	sameChoice := reflect.DeepEqual(old.Enabled, next.Enabled) && old.ByNameOnly == next.ByNameOnly
@@ -81,17 +82,26 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 
 	next.Changed = tx.now()
 	next.Since = next.Changed
-	if sameChoice {
+	switch {
+	case sameChoice:
 		next.Since = old.Since
+		next.Excluded = old.Excluded
+		next.PausedAfter = old.PausedAfter
+	case tx.s.meta.clusterVersion >= command.Version10 && !config.Bool(command.OptSinkEnabled):
+		next.PausedAfter = old.PausedAfter
+		if q != nil {
+			next.PausedAfter, err = tx.pausedAfter(q, old)
+		}
+		next.Excluded = next.IsDisabled() && next.PausedAfter == 0
 	}
 	next.LongestWindowMs = max(old.LongestWindowMs, old.MaxWindowMs)
-	return tx.putJSON(config.Tenant, sinkOptionsKey(config.Name), next)
+	return errors.Join(err, tx.putJSON(config.Tenant, sinkOptionsKey(config.Name), next))
 }
 
 // dropSinkOptions ends the options of a queue that is being deleted. sinkEnabled=true stays, because
 // nothing else may tell the sinks to list the queue's losses. Otherwise an entry stays if a sink
 // knows the queue, so that the sink still finishes its open window. It keeps sinkTableDays, because the
-// table and the bucket's lifecycle rule outlive the queue, and it has the fields of left (see inheritOptions).
+// table and the bucket's lifecycle rule outlive the queue, and it has the fields of left (see deletePlan).
 func (tx *transaction) dropSinkOptions(config *QueueConfig, left sinkstate.QueueOptions, hasSinks bool) error {
 	o, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
 	key := sinkOptionsKey(config.Name)
@@ -104,7 +114,7 @@ func (tx *transaction) dropSinkOptions(config *QueueConfig, left sinkstate.Queue
 		}
 		o.HistoryDays = 0
 		return tx.putJSON(config.Tenant, key, o)
-	case hasSinks || o.TableDays > 0 || config.leavesByNameOnly():
+	case hasSinks || o.TableDays > 0 || sinkProtections(left) != 0:
 		left.TableDays = o.TableDays
 		left.Changed = tx.now()
 		return tx.putJSON(config.Tenant, key, left)
@@ -112,26 +122,20 @@ func (tx *transaction) dropSinkOptions(config *QueueConfig, left sinkstate.Queue
 	return tx.writeEntries(config.Tenant, kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: key})
 }
 
-// leavesByNameOnly reports whether the next queue with this queue's name has ByNameOnly. That includes a
-// topic that became compacted too late for ByNameOnly, and that an administrator has kept out of the lake.
-func (q *QueueConfig) leavesByNameOnly() bool {
-	return q.ByNameOnly || (q.Topic.KeepsAll && q.SinkOptions().IsDisabled())
-}
-
-// inheritOptions gives a new queue the options that it takes from a deleted queue with its name. A
-// producer may create the queue again at once. Without sinkEnabled=true, the sinks would then never list
-// the losses of the deleted queue. Without sinkTableDays, the table would list expired objects. Without
-// ByNameOnly, a worker of Kafka Connect whose topics were deleted would write its passwords to the lake.
+// inheritOptions gives a new queue the protections of its name, and the options that it takes from a deleted
+// queue with that name. A producer may create the queue again at once. Without sinkEnabled=true, the sinks
+// would then never list the losses of the deleted queue. Without sinkTableDays, the table would list expired
+// objects.
 func (r sinkReader) inheritOptions(config *QueueConfig) error {
 	o, err := r.readOptions(config.Name)
 	if o.Mirrored(sinkstate.NotSelected) {
-		enabled := command.Option{Number: command.OptSinkEnabled, Type: command.TypeBool, Bool: true}
-		config.Options = append(config.Options, enabled)
+		config.setOption(command.Option{Number: command.OptSinkEnabled, Type: command.TypeBool, Bool: true})
 	}
 	if o.TableDays > 0 {
-		days := command.Option{Number: command.OptSinkTableDays, Type: command.TypeInt, Int: o.TableDays}
-		config.Options = append(config.Options, days)
+		config.setOption(command.Option{Number: command.OptSinkTableDays, Type: command.TypeInt, Int: o.TableDays})
 	}
-	config.ByNameOnly = o.ByNameOnly || o.NextByNameOnly
-	return errors.Join(err, r.inheritEncryption(config))
+
+	protections, protectionsErr := r.protectionsOf(config.Name)
+	config.protect(protections)
+	return errors.Join(err, protectionsErr)
 }

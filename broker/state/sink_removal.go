@@ -2,6 +2,7 @@ package state
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	"queen/broker/state/kv"
@@ -40,8 +41,8 @@ func (at sinkRemoval) namespaces() []string {
 // keeps reports whether an entry stays. The options of a queue, and the operator's overrides, belong to
 // no particular sink.
 func (at sinkRemoval) keeps(key string) bool {
-	isOption := strings.HasPrefix(key, sinkOptionsPrefix) || strings.HasPrefix(key, keptEncryptionPrefix) ||
-		strings.HasPrefix(key, "override:")
+	prefixes := []string{sinkOptionsPrefix, protectionsPrefix, version9Prefix, "override:"}
+	isOption := slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 	return isOption && at.Tenant != record.ProxyTenant
 }
 

@@ -122,7 +122,7 @@ func (r sinkReader) sinkNames() (names []string, err error) {
 	return names, err
 }
 
-// sinksOf returns the sinks that cover the named queue, or have ever started to mirror it.
+// sinksOf returns the sinks that cover the named queue, have paused it, or have ever started to mirror it.
 func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
 	if r.s.Recovery().Removal != nil {
 		return nil, nil
@@ -143,7 +143,8 @@ func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
 
 // readStart returns the state of a sink before its first window. The state comes from the sink's
 // start entry, which says where mirroring of the queue began. If the sink has not written that
-// entry yet, the state comes from the registration.
+// entry yet, the state comes from the registration. found is false if the sink neither covers the queue
+// nor has begun it.
 func (r sinkReader) readStart(name, queue string, o sinkstate.QueueOptions) (s retention.Sink, found bool, err error) {
 	value, err := r.get(sinkKeyPrefix(name, queue) + "start")
 	if err != nil {
@@ -178,15 +179,17 @@ func (r sinkReader) readStart(name, queue string, o sinkstate.QueueOptions) (s r
 	return s, started || covered || pausedAfterLoss, err
 }
 
-// readSink returns the progress of a sink. A sink whose entries are unreadable stops until an
-// operator repairs them. In that case, all records since the sink's start count as unread. The
-// records up to the end of the sink's intent count as its open window, so they are not removed.
+// readSink returns the progress of a sink. found is false unless sinksOf would return the sink.
+//
+// A sink whose entries are unreadable stops until an operator repairs them. In that case, all records
+// since the sink's start count as unread. The records up to the end of the sink's intent count as its
+// open window, so they are not removed.
 func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, err error) {
 	options, err := r.readOptions(queue)
 	if err != nil {
 		return s, false, err
 	}
-	if s, found, err = r.readStart(name, queue, options); !found || err != nil {
+	if s, found, err = r.readStart(name, queue, options); (!found && options.PausedAfter == 0) || err != nil {
 		return retention.Sink{}, false, err
 	}
 
@@ -221,7 +224,15 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	if err == nil && (in.K == k+1 || !known) {
 		s.Open = retention.Span{From: s.Position, To: in.End}
 	}
-	return s, true, nil
+	if !s.Retired {
+		return s, true, nil
+	}
+
+	registered, err := r.readRegistrations()
+	if registration, isRegistered := registered.sinks.Find(name); isRegistered {
+		s.Paused, err = r.isPaused(s, registration, queue, options, found)
+	}
+	return s, found || s.Paused, err
 }
 
 // Sinks returns the progress of the sinks that cover the named queue, or have ever mirrored it.
@@ -332,6 +343,9 @@ func (tx *transaction) handleCommits(tenant record.TenantID, ops []kv.Op) error 
 			continue
 		}
 		if err := tx.handlePointer(sinkID{tenant: tenant, name: sink}, queue, isPut); err != nil {
+			return err
+		}
+		if err := tx.dropUnlisted(sinkID{tenant: tenant, name: sink}, queue); err != nil {
 			return err
 		}
 		if err := tx.releaseHidden(tenant, queue); err != nil {

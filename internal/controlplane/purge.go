@@ -14,6 +14,7 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/retention"
 	"queen/internal/base/retry"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -105,8 +106,7 @@ func (s *Store) unmirroredQueues(tenant record.TenantID) ([]state.Backlog, error
 	if err != nil || len(registered) == 0 {
 		return nil, err
 	}
-	backlogs, err := st.Backlogs(tenant, registered[0])
-	return slices.DeleteFunc(backlogs, func(b state.Backlog) bool { return b.Lake == retention.Forever }), err
+	return st.Abandoned(tenant, registered[0], sinkstate.Registration{})
 }
 
 // purgeAdvice lists the steps that mirror the backlogs of the first of the clusters that are behind.
@@ -121,6 +121,9 @@ func (s *Store) purgeAdvice(account string, behind []string, backlogs []state.Ba
 	if i := slices.IndexFunc(backlogs, func(b state.Backlog) bool { return b.Disabled }); i >= 0 {
 		steps = append(steps,
 			fmt.Sprintf("set sinkEnabled=true on each paused queue, such as %.256q", backlogs[i].Queue))
+	}
+	if slices.ContainsFunc(backlogs, func(b state.Backlog) bool { return b.Emptied != retention.Forever }) {
+		steps = append(steps, "follow the advice of `queen status` for the error lake_emptied")
 	}
 	steps = append(steps, "run `queen sink flush` with an API key of "+behind[0])
 	if len(behind) > 1 {

@@ -7,10 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/broker/state/retention"
 	"queen/internal/base/human"
 	"queen/stages/record"
 )
@@ -52,14 +50,6 @@ func (mon *Monitor) explainDiskProblems(s *Snapshot) {
 	}
 
 	st := mon.opts.Broker.State()
-	if st.ClusterVersion() < command.Version9 {
-		for _, p := range problems {
-			p.Advice += " Until /health shows cluster version 9, add retentionSinkHold=SINK if the queue is copied " +
-				"to a bucket, so that retention waits for the copy."
-		}
-		return
-	}
-
 	queues := findUnmirrored(st, min(mon.opts.Broker.Status().Disk.Used/10, minFillingBytes))
 	if len(queues) == 0 {
 		return
@@ -121,12 +111,11 @@ func largestQueues(st *state.State) (queues []queueSize, total int64) {
 
 func measureQueue(st *state.State, config *state.QueueConfig) (q queueSize, _ error) {
 	var view segment.View
-	var oldest record.Micros
-	var sinks []retention.Sink
+	var oldest, heldFrom record.Micros
 	err := st.Read(func(rd *state.Reader) (err error) {
 		view = rd.Segments(config.ID)
 		oldest = rd.Removed(config.ID).Below
-		sinks, err = rd.Sinks(config.Tenant, config.Name)
+		heldFrom, err = rd.HeldFrom(config.ID)
 		return err
 	})
 	if err != nil {
@@ -135,28 +124,11 @@ func measureQueue(st *state.State, config *state.QueueConfig) (q queueSize, _ er
 
 	// These may read an index file, so they run without the lock.
 	bytes, err := view.AppendsSize(oldest)
-	unmirrored, unmirroredErr := view.AppendsSize(max(oldest, heldFrom(config, sinks)))
+	unmirrored, unmirroredErr := view.AppendsSize(max(oldest, heldFrom))
 	if err := errors.Join(err, unmirroredErr); err != nil {
 		return q, err
 	}
 	return queueSize{config: config, bytes: bytes, unmirrored: unmirrored}, nil
-}
-
-// heldFrom returns the timestamp from which a retention by size would keep the records of a queue
-// for its sinks, or retention.Forever.
-func heldFrom(config *state.QueueConfig, sinks []retention.Sink) record.Micros {
-	named := config.Option(command.OptRetentionSinkHold).Str
-	if named != "" && !slices.ContainsFunc(sinks, func(s retention.Sink) bool { return s.Name == named }) {
-		return record.Beginning
-	}
-
-	from := retention.Forever
-	for _, s := range sinks {
-		if !s.Retired || s.Name == named || config.HasHistory() {
-			from = min(from, s.Position)
-		}
-	}
-	return from
 }
 
 // describeUnmirrored returns the texts for a disk that is filled by the unmirrored records of queues.

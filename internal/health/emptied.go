@@ -43,16 +43,25 @@ func (s *Snapshot) addEmptied(sink *sinkCheck, problems problemSet) {
 }
 
 func emptiedAdvice(sink *sinkCheck, through string) string {
-	queue := "QUEUE"
-	if len(sink.emptied) == 1 {
-		queue = argument(sink.emptied[0].Queue, queue)
-	}
-	remirror := fmt.Sprintf("queen sink remirror %s --sink %s", queue, argument(sink.name, "SINK"))
-	if sink.tenant != record.DefaultTenant {
-		remirror += " --tenant " + sink.tenant.String()
-	}
 	acknowledge := AcknowledgeCommand(
 		protocol.AcknowledgeRequest{Tenant: sink.tenant.String(), Sink: sink.name, Through: through})
+
+	// A deleted queue cannot be mirrored again.
+	var remirror string
+	existing := slices.DeleteFunc(slices.Clone(sink.emptied), func(t state.LossTally) bool { return t.Deleted })
+	if len(existing) > 0 {
+		queue := "QUEUE"
+		if len(existing) == 1 {
+			queue = argument(existing[0].Queue, queue)
+		}
+		command := fmt.Sprintf("queen sink remirror %s --sink %s", queue, argument(sink.name, "SINK"))
+		if sink.tenant != record.DefaultTenant {
+			command += " --tenant " + sink.tenant.String()
+		}
+		remirror = fmt.Sprintf("The broker may have the only copy of these records, and keeps them unless the queue "+
+			"has maxWaitTimeSeconds or retentionSinkHoldMaxSeconds. To write them once more, an operator runs `%s` "+
+			"for each queue that still exists. A paused queue first needs sinkEnabled=true. ", command)
+	}
 
 	var repair string
 	if sink.registration != nil && sink.registration.Iceberg {
@@ -60,11 +69,7 @@ func emptiedAdvice(sink *sinkCheck, through string) string {
 			"(docs/reference/lake.md#repair-a-table)."
 	}
 
-	return fmt.Sprintf("First raise the retention of each affected queue, or turn it off with "+
-		"`queen queue configure %s retentionEnabled=false`: the broker may have the only copy of these records, and "+
-		"retention counts them as mirrored. Then find out why the store has lost objects, for example because its "+
-		"container has no volume. To write the records that the broker still has once more, an operator runs `%s` "+
-		"for each queue. If you have put the objects back, or accept the loss, run `%s` instead. That also lists "+
-		"the queues if you leave out --through.%s New records are still mirrored.",
-		queue, remirror, acknowledge, repair)
+	return fmt.Sprintf("Find out why the store has lost objects, for example because its container has no volume. "+
+		"%sIf you have put the objects back, or accept the loss, run `%s`. That also lists "+
+		"the queues if you leave out --through.%s New records are still mirrored.", remirror, acknowledge, repair)
 }

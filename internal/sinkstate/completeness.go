@@ -32,10 +32,13 @@ type Completeness struct {
 	// LossesAcknowledged means that there are Losses, and that an operator has accepted all of
 	// them: by acknowledging lost records, confirming the cluster or resuming the lake.
 	LossesAcknowledged bool `json:"lossesAcknowledged,omitempty"`
-	// Paused means that the queue has sinkEnabled=false, or waits to be mirrored again.
+	// Excluded means that no sink mirrors the queue that has the name now. The other fields then describe
+	// earlier queues with this name.
+	Excluded bool `json:"excluded,omitempty"`
+	// Paused means that the queue is paused by sinkEnabled=false, or waits to be mirrored again.
 	Paused bool `json:"paused,omitempty"`
-	// Disabled means that the queue has sinkEnabled=false. Any other pause ends when the sink has found
-	// the queue's part of the lake empty.
+	// Disabled means that the queue is paused by sinkEnabled=false. Any other pause ends when the sink has
+	// found the queue's part of the lake empty.
 	Disabled bool `json:"disabled,omitempty"`
 	// NameTooLong means that the sink selects the queue, but can never mirror it, because its name has more
 	// than 249 bytes after percent-encoding. Through is then 0.
@@ -105,6 +108,16 @@ func AddSpans(list []Span, spans ...Span) (union []Span) {
 		union = union[extra:]
 	}
 	return union
+}
+
+// SpansBefore returns the parts of spans that are before a timestamp.
+func SpansBefore(spans []Span, end record.Micros) (before []Span) {
+	for _, s := range spans {
+		if s.From < end {
+			before = append(before, Span{From: s.From, To: min(s.To, end)})
+		}
+	}
+	return before
 }
 
 // FindLoss returns a loss that may overlap the timestamps in [from, to).

@@ -16,8 +16,8 @@ func EmptiedKey(sink, queue string) string {
 
 // Emptied is the KV entry that says that a bucket has lost a committed window of a queue, and
 // probably all windows before that one. The queue's owner writes the entry, and an acknowledgement
-// sets Windows to 0. Both use compare-and-set. Apply does not interpret the entry, so it needs no
-// cluster version.
+// sets Windows to 0. Both use compare-and-set. Until then, retention and deletes keep the records of
+// those windows.
 type Emptied struct {
 	Sink  string `json:"sink"`
 	Queue string `json:"queue"`

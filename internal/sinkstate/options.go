@@ -19,9 +19,14 @@ type QueueOptions struct {
 	// ByNameOnly means that no pattern selects the queue, because it was created as a compacted Kafka topic.
 	// Programs keep their own state in such topics, and Kafka Connect keeps passwords there.
 	ByNameOnly bool `json:"byNameOnly,omitempty"`
-	// NextByNameOnly means that the next queue with this name gets ByNameOnly. Until then, a pattern selects
-	// the name, so that the lake lists what the delete of a mirrored topic has lost.
+	// NextByNameOnly means that the next queue with this name gets ByNameOnly. Only a delete below cluster
+	// version 10 sets it.
 	NextByNameOnly bool `json:"nextByNameOnly,omitempty"`
+	// Excluded means that the options keep the name from the sinks, and that no sink owes any of its records.
+	Excluded bool `json:"excluded,omitempty"`
+	// PausedAfter is set if the options have taken the queue from a sink that had selected it while it had
+	// records. It is the timestamp of the newest record at that time.
+	PausedAfter record.Micros `json:"pausedAfter,omitempty"`
 	// Since is when Enabled or ByNameOnly last changed, and Changed is when any field above did. Both are
 	// on the log clock, in microseconds since the epoch.
 	Since   record.Micros `json:"since,omitempty"`

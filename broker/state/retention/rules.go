@@ -60,10 +60,15 @@ type Sink struct {
 	// Retired means that the sink is no longer registered to mirror the queue. Wait is then 0.
 	// Losses are still recorded, so that the lake has no unexplained gap if the sink comes back.
 	Retired bool
+	// Paused means that the sink is Retired only by the queue's own options, and still owes its records.
+	Paused bool
 	// OverdueBelow is what Rules.ExcessBelow was one Wait ago. The wait for this sink is over for
 	// the records below that timestamp.
 	OverdueBelow record.Micros
 }
+
+// Owes reports whether the sink has to bring the queue's records into its lake, now or after a pause.
+func (s Sink) Owes() bool { return !s.Retired || s.Paused }
 
 // Cutoff returns the timestamp below which records are removed.
 func (r Rules) Cutoff(clock Clock, sinks []Sink, holds []Hold) record.Micros {

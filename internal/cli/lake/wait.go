@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -290,15 +291,18 @@ func (f *waitFlags) ask(
 		case err != nil:
 			return nil, err
 		case len(resp.Queues) > 0:
+		case name == "" && excludesQueues(ctx, c):
 		case name == "":
 			return nil, errors.New("no sink mirrors any queue that you may read: `queen sink list` shows the sinks")
 		default:
-			return nil, fmt.Errorf("queue %q does not exist, or no sink mirrors it: "+
-				"`queen sink list` shows the sinks and their queues", name)
+			return nil, notMirroredError(name)
 		}
 
 		for _, q := range resp.Queues {
 			r := f.resultOf(q)
+			if q.Excluded && name != "" && r.Outcome != outcomeLoss {
+				return nil, notMirroredError(name)
+			}
 			if q.Unconfirmed && (r.Outcome == outcomeWaiting || (f.flush && r.Outcome == outcomeLoss)) {
 				return nil, sinkstate.ErrUnconfirmed
 			}
@@ -316,6 +320,19 @@ func (f *waitFlags) ask(
 		}
 	}
 	return results, nil
+}
+
+func notMirroredError(queue string) error {
+	return fmt.Errorf("queue %q does not exist, or no sink mirrors it: "+
+		"`queen sink list` shows the sinks and their queues", queue)
+}
+
+// excludesQueues reports whether there is a sink, and an excluded queue. Having nothing to wait for is then
+// no sign of a mistake in the settings.
+func excludesQueues(ctx context.Context, c *adminclient.Client) bool {
+	resp, _ := c.Sinks(ctx) // after an error, the caller reports that nothing is mirrored
+	isExcluded := func(o sinkstate.QueueOptions) bool { return o.Excluded }
+	return len(resp.Sinks) > 0 && slices.ContainsFunc(slices.Collect(maps.Values(resp.Options)), isExcluded)
 }
 
 // resultOf returns the outcome for a queue, and what the user can do about it.

@@ -33,9 +33,13 @@ The queue's objects in the lake stay.
 If the queue is mirrored, the broker first waits up to 20 s for the queue's records to reach the
 lake. If a record would still be lost, the command fails and deletes nothing. Then stop the queue's
 producers and timers, run "queen sink flush QUEUE", and delete the queue again. For a paused queue,
-first set sinkEnabled=true. In an unconfirmed cluster, first run "queen cluster confirm".
+first set sinkEnabled=true. In an unconfirmed cluster, first run "queen cluster confirm". After the
+error lake_emptied, first follow the advice of "queen status".
 
-With --no-wait, the queue is always deleted, and the lake lists its unmirrored records as lost.`
+With --no-wait, the queue is always deleted, and the status reports its unmirrored records as lost.
+The lake lists them too, unless the queue was paused.
+
+The next queue with this name inherits encryptionEnabled and sinkEnabled.`
 
 // NewCommand returns the command "queen queue".
 func NewCommand(environ []string) *cobra.Command {
@@ -307,7 +311,7 @@ func parseOptions(args []string) (map[string]any, error) {
 func deleteQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 	cli.WarnAboutHistory(cmd, cli.HistoryQueues(ctx, c, "", args[0]),
 		"its history ends, also for a new queue of this name")
-	change := fmt.Sprintf("delete queue %q and its records (the lake stays)", args[0])
+	change := fmt.Sprintf("delete queue %q and its records", args[0])
 	if err := cli.Confirm(ctx, cmd, change); err != nil {
 		return err
 	}
@@ -322,14 +326,17 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Client,
 	}
 
 	return cli.Report(cmd, resp, func(w io.Writer) {
-		fmt.Fprintf(w, "deleted queue %s: its lake stays, and a new queue of this name adds to it\n",
-			terminal.Escape(args[0]))
+		var lake string
+		if resp.HasLake {
+			lake = ": its lake stays"
+		}
+		fmt.Fprintf(w, "deleted queue %s%s\n", terminal.Escape(args[0]), lake)
 		for _, p := range resp.Pending {
 			fmt.Fprintf(w, "%d record(s) are not in the lake yet: sink %q is still writing their window\n",
 				p.Records, p.Sink)
 		}
 		for _, l := range resp.Lost {
-			fmt.Fprintf(w, "%d record(s) were not mirrored by sink %q: the lake will list them as lost\n",
+			fmt.Fprintf(w, "%d record(s) were not mirrored by sink %q: the status reports them as lost\n",
 				l.Records, l.Sink)
 		}
 	})
