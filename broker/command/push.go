@@ -198,7 +198,7 @@ func DecodePush(body []byte) (Push, error) {
 	return p, nil
 }
 
-// appendLastFlag appends a flag that ends a body: the byte 1 if the flag is set, and otherwise nothing.
+// appendLastFlag appends a flag that ends a body: the byte 1 if it is set, otherwise nothing.
 func appendLastFlag(dst []byte, set bool) []byte {
 	if set {
 		return append(dst, 1)

@@ -356,7 +356,7 @@ func (c *conn) refuse(batches []*batch, f failure) {
 	}
 }
 
-// refuseTopic refuses the batches of a topic that was deleted after checkBatches, and returns the others.
+// refuseTopic refuses the batches of a topic deleted since checkBatches, and returns the others.
 func (c *conn) refuseTopic(batches []*batch, topic string) (others []*batch) {
 	for _, b := range batches {
 		if b.topic == topic {

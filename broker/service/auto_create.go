@@ -33,9 +33,9 @@ func (s *Service) noCreate() bool {
 	return s.opts.NoAutoCreate && s.opts.Broker.State().ClusterVersion() >= command.Version10
 }
 
-// checkQueues returns an *UnknownQueueError if storing records in these queues would create one that
-// may not be created. Another node may have just created the queue, so checkQueues catches up first.
-// If it cannot, it returns an error after which clients try again.
+// checkQueues returns an *UnknownQueueError if one of these queues does not exist and may not be
+// created. Another node may have just created the queue, so checkQueues catches up first. If it
+// cannot, it returns an error after which clients try again.
 func (c *Call) checkQueues(names ...string) error {
 	unknown, err := c.findUnknown(names...)
 	if unknown == "" || err != nil {

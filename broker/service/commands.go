@@ -240,8 +240,8 @@ func popCreation(rd *state.Reader, cmd *command.Pop) creation {
 // Transact proposes a transaction for the caller's tenant, within the limits on queues and
 // partitions. It fills in cmd.Push from push and cmd.Scheduled from scheduled, either of which may
 // be empty. If there are records, the caller must have passed CheckStorage and FitTopics. A rollback
-// is a result, not an error. Transact may fail with an *UnknownQueueError. ctx may outlast the call's
-// context.
+// is a result, not an error. Transact may fail with an *UnknownQueueError. ctx may outlast the
+// call's context.
 func (c *Call) Transact(
 	ctx context.Context, cmd command.Transaction, push, scheduled *Push,
 ) (result *state.TransactionResult, err error) {

@@ -483,7 +483,7 @@ func removeDuplicates(a *command.PushAppend, dups []Duplicate) ([]byte, error) {
 }
 
 // ensureQueue returns a queue by name, and creates it with the defaults of a push if it does not
-// exist. Apply has no undo, so a command with NoCreate must look for its queues before its first write.
+// exist. Apply has no undo, so a command with NoCreate must look for its queues before it writes.
 func (tx *transaction) ensureQueue(tenant record.TenantID, name string) (*queue, error) {
 	if q := tx.s.findQueue(tenant, name); q != nil {
 		return q, nil
