@@ -137,6 +137,16 @@ type SinksResponse struct {
 	// RecentlyMirrored has the sorted names of the deleted queues of which a sink has committed a
 	// window within the last day. It is set only if the request has recentlyMirrored=true.
 	RecentlyMirrored []string `json:"recentlyMirrored,omitempty"`
+	// Protections belong to the name in the parameter protectionsOf, and are set only with that parameter.
+	Protections *Protections `json:"protections,omitempty"`
+}
+
+// Protections say where the records of a queue name must not go. If no queue has the name, they are
+// what the next queue with that name inherits.
+type Protections struct {
+	Encrypted    bool `json:"encrypted"`    // the name has encryptionEnabled=true
+	SinkDisabled bool `json:"sinkDisabled"` // the name has sinkEnabled=false
+	ByNameOnly   bool `json:"byNameOnly"`   // no pattern of a sink selects the name, as for a compacted topic
 }
 
 // CompletenessResponse has an element for each sink and each queue that the sink selects or has

@@ -407,6 +407,10 @@ paths:
           in: query
           description: Also list the deleted queues of which a window was committed within the last day.
           schema: {type: boolean, default: false}
+        - name: protectionsOf
+          in: query
+          description: Also return the protections of the queue with this name, which may be deleted.
+          schema: {type: string}
       responses:
         '200':
           description: The sinks of the caller's tenant.
@@ -4030,8 +4034,11 @@ components:
       properties:
         deleted: {type: boolean}
         existed: {type: boolean}
+        hasLake:
+          description: HasLake means that a sink has committed a window of this name. Its objects stay in the bucket.
+          type: boolean
         lost:
-          description: Lost counts the records that were not mirrored, and that the lake will list as lost.
+          description: Lost counts the records that were not mirrored. The lake lists them too, unless the queue was paused.
           type: array
           items: {$ref: '#/components/schemas/api.SinkRecords'}
         message: {type: string}
@@ -6037,10 +6044,13 @@ components:
       required: [sink, queue, since, through]
       properties:
         disabled:
-          description: Disabled means that the queue has sinkEnabled=false. Any other pause ends when the sink has found the queue's part of the lake empty.
+          description: Disabled means that the queue is paused by sinkEnabled=false. Any other pause ends when the sink has found the queue's part of the lake empty.
           type: boolean
         dropDue:
           description: DropDue means that the table has not dropped all days that the option sinkTableDays excludes.
+          type: boolean
+        excluded:
+          description: Excluded means that no sink mirrors the queue that has the name now. The other fields then describe earlier queues with this name.
           type: boolean
         glueBehind:
           description: GlueBehind means that Through is held back by AWS Glue, which names an older version of the table.
@@ -6056,7 +6066,7 @@ components:
           description: NameTooLong means that the sink selects the queue, but can never mirror it, because its name has more than 249 bytes after percent-encoding. Through is then 0.
           type: boolean
         paused:
-          description: Paused means that the queue has sinkEnabled=false, or waits to be mirrored again.
+          description: Paused means that the queue is paused by sinkEnabled=false, or waits to be mirrored again.
           type: boolean
         queue: {type: string}
         since:
@@ -6260,6 +6270,16 @@ components:
       description: Presence says whether the lake has the records of a range.
       type: string
       enum: ["yes", "no", unknown]
+    sinkapi.Protections:
+      description: Protections say where the records of a queue name must not go. If no queue has the name, they are what the next queue with that name inherits.
+      type: object
+      required: [encrypted, sinkDisabled, byNameOnly]
+      properties:
+        byNameOnly:
+          description: no pattern of a sink selects the name, as for a compacted topic
+          type: boolean
+        encrypted: {description: the name has encryptionEnabled=true, type: boolean}
+        sinkDisabled: {description: the name has sinkEnabled=false, type: boolean}
     sinkapi.QueueContents:
       description: QueueContents counts the records that a sink has committed for a queue.
       type: object
@@ -6283,6 +6303,9 @@ components:
           type: boolean
         changed: {type: integer, format: int64}
         enabled: {description: the option sinkEnabled, type: boolean}
+        excluded:
+          description: Excluded means that the options keep the name from the sinks, and that no sink owes any of its records.
+          type: boolean
         format: {description: the option sinkFormat, type: string}
         historyDays: {description: the option sinkHistoryDays, type: integer, format: int64}
         longestWindowMs:
@@ -6291,8 +6314,12 @@ components:
           format: int64
         maxWindowMs: {description: the option sinkMaxWindowMs, type: integer, format: int64}
         nextByNameOnly:
-          description: NextByNameOnly means that the next queue with this name gets ByNameOnly. Until then, a pattern selects the name, so that the lake lists what the delete of a mirrored topic has lost.
+          description: NextByNameOnly means that the next queue with this name gets ByNameOnly. Only a delete below cluster version 10 sets it.
           type: boolean
+        pausedAfter:
+          description: PausedAfter is set if the options have taken the queue from a sink that had selected it while it had records. It is the timestamp of the newest record at that time.
+          type: integer
+          format: int64
         since:
           description: Since is when Enabled or ByNameOnly last changed, and Changed is when any field above did. Both are on the log clock, in microseconds since the epoch.
           type: integer
@@ -6450,6 +6477,9 @@ components:
           description: Options has the queues that have or had options for their sinks, by name.
           type: object
           additionalProperties: {$ref: '#/components/schemas/sinkapi.QueueOptions'}
+        protections:
+          $ref: '#/components/schemas/sinkapi.Protections'
+          description: Protections belong to the name in the parameter protectionsOf, and are set only with that parameter.
         recentlyMirrored:
           description: RecentlyMirrored has the sorted names of the deleted queues of which a sink has committed a window within the last day. It is set only if the request has recentlyMirrored=true.
           type: array

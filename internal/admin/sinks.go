@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"queen/broker/api"
+	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/broker/state"
@@ -60,6 +61,12 @@ func (s *server) writeSinks(w http.ResponseWriter, r *api.Request, tenant record
 		}
 	}
 
+	if queue := r.URL.Query().Get("protectionsOf"); queue != "" {
+		if resp.Protections, err = s.readProtections(tenant, queue); err != nil {
+			return err
+		}
+	}
+
 	resp.Options = map[string]sinkstate.QueueOptions{}
 	err = s.opts.Broker.State().ScanSinkOptions(tenant, func(queue string, o sinkstate.QueueOptions) {
 		resp.Options[queue] = o
@@ -76,6 +83,19 @@ func (s *server) writeSinks(w http.ResponseWriter, r *api.Request, tenant record
 		return cmp.Or(cmp.Compare(a.Sink, b.Sink), cmp.Compare(a.Queue, b.Queue))
 	})
 	return api.WriteJSON(w, http.StatusOK, resp)
+}
+
+func (s *server) readProtections(tenant record.TenantID, queue string) (*protocol.Protections, error) {
+	var p command.Protections
+	err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		p, err = rd.Protections(tenant, queue)
+		return err
+	})
+	return &protocol.Protections{
+		Encrypted:    p&command.ProtectEncrypted != 0,
+		SinkDisabled: p&command.ProtectSinkDisabled != 0,
+		ByNameOnly:   p&command.ProtectByNameOnly != 0,
+	}, err
 }
 
 // handleCompleteness serves GET /api/v1/sinks/completeness.

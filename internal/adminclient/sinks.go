@@ -14,6 +14,12 @@ func (c *Client) Sinks(ctx context.Context) (protocol.SinksResponse, error) {
 	return get[protocol.SinksResponse](ctx, c, protocol.SinksPath)
 }
 
+// SinksWithProtections is like Sinks, and also asks for the protections of a queue name. A broker whose
+// build supports only cluster version 9 leaves them nil.
+func (c *Client) SinksWithProtections(ctx context.Context, queue string) (protocol.SinksResponse, error) {
+	return get[protocol.SinksResponse](ctx, c, protocol.SinksPath+optional("protectionsOf", queue))
+}
+
 // RecentlyMirrored returns SinksResponse.RecentlyMirrored.
 func (c *Client) RecentlyMirrored(ctx context.Context) ([]string, error) {
 	resp, err := get[protocol.SinksResponse](ctx, c, protocol.SinksPath+"?recentlyMirrored=true")

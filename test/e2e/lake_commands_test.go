@@ -135,15 +135,16 @@ func TestReplayDoesNotMirrorRecordsIntoTheirOwnLakeAgain(t *testing.T) {
 	b.WaitWindows(t, "orders", 1, time.Minute)
 	mustRunCommand(t, "queue", "delete", "orders", "--yes", "--broker", b.URL)
 	for _, source := range []string{"s3://lake", "s3://lake --append", l.dir} {
-		l.runAgainst(b, 1, "replay "+source, `mirrors queue "orders" into this lake`, `--into "orders-restored"`)
+		l.runAgainst(b, 1, "replay "+source, `mirrors queue "orders" into this lake`, "--into orders-restored")
 	}
 	if n := countRecords(b); n != 0 {
 		t.Fatalf("a refused replay has pushed %d records", n)
 	}
 
-	l.runAgainst(b, 0, "replay s3://lake --queue orders --into orders-restored")
-	l.runAgainst(b, 1, "wait --queue orders-restored --through 0s", "no sink mirrors it")
-	expectCommand(t, b, 0, "queue configure orders-restored sinkEnabled=true")
+	const restore = "replay s3://lake --queue orders --into orders-restored"
+	l.runAgainst(b, 1, restore, "sinkEnabled=false", "sinkEnabled=true")
+	expectCommand(t, b, 0, "queue create orders-restored sinkEnabled=true retentionEnabled=false")
+	l.runAgainst(b, 0, restore)
 	l.runAgainst(b, 0, "verify s3://lake --wait 1m --queue orders-restored", " 100 records")
 
 	b.Kill()

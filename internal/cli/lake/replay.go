@@ -14,6 +14,7 @@ import (
 
 	"queen/internal/adminclient"
 	"queen/internal/base/human"
+	"queen/internal/base/shell"
 	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
@@ -41,19 +42,24 @@ its windows.
 An age such as --from 6h means a later time in each run. If that would leave a gap, the command
 prints the time to continue from.
 
-A replay restores neither encryption and other queue options, nor the partition counts and configs
-of Kafka topics. To set them, create the queue or the topic first. A queue that the replay creates
-has no retention, not even the broker's default.
+A replay restores neither queue options, nor the partition counts and configs of Kafka topics. To
+set them, create the queue or the topic first. A queue that the replay creates has no retention, not
+even the broker's default.
 
 If a queue cannot be replayed completely, the command goes on with the others, lists the incomplete
 queues, and exits with code 1.
 
-The queue that --into creates has sinkEnabled=false, so that the lake does not get the records a
-second time under the new name.
+If the broker knows that the source queue is or was encrypted, --into creates an encrypted queue,
+and refuses an unencrypted one. If a sink would mirror the queue of --into, that queue must exist
+and have sinkEnabled: false if only consumers will use it, or true if producers will. The command
+prints both ways to set it. A copy that no sink would mirror gets sinkEnabled=false if its source
+has that option or is a compacted topic.
 
 A replay is refused if the broker mirrors the target queue into the same lake, because the lake
 would then have every record twice. This also applies to a queue that was deleted. Replay such a
-queue under another name with --into, or first move the sink to another prefix.
+queue under another name with --into, or first move the sink to another prefix. A replay from any
+other lake, such as an older copy, is refused if the sink has already mirrored the target's name
+under its current prefix, unless the replay continues an earlier one or has --append.
 
 ` + cli.TimeHelp + "\n\n" + TargetHelp
 
@@ -87,7 +93,8 @@ func newReplayCommand(environ []string) *cobra.Command {
 	times.Register(cmd, "replay the records")
 	flags := cmd.Flags()
 	flags.StringVar(&r.Into, "into", "", "push to the queue with this `name`; needs --queue")
-	flags.BoolVar(&r.Append, "append", false, "replay even if that mixes sources, leaves a gap or breaks the order")
+	flags.BoolVar(&r.Append, "append", false,
+		"replay even if that mixes sources, leaves a gap, breaks the order or may repeat records in the lake")
 	flags.BoolVar(&dryRun, "dry-run", false, "show what the lake has for the range, and push nothing")
 
 	do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
@@ -124,42 +131,56 @@ func newReplayCommand(environ []string) *cobra.Command {
 		if dryRun {
 			return reportRange(cmd, queues)
 		}
-		if err := c.Retry(ctx, func() error { return checkNotMirrored(ctx, c, l, queues, r.Into) }); err != nil {
-			return err
-		}
 
 		r.Store = l.store
 		r.Lake = l.options
 		r.Broker = c
+		r.CommandLine = func(command string) string { return cli.CommandLine(cmd, command) }
+		if err := c.Retry(ctx, func() error { return r.readSinks(ctx) }); err != nil {
+			return err
+		}
+		if err := c.Retry(ctx, func() error { return r.checkNotMirrored(ctx, l, queues) }); err != nil {
+			return err
+		}
 		return runReplay(ctx, cmd, &r, queues)
 	}
 	return cli.WithBroker(environ, cmd, do)
 }
 
+// readSinks sets r.Tenant and r.Sinks.
+func (r *replayer) readSinks(ctx context.Context) (err error) {
+	if r.Tenant, err = r.Broker.ResolveTenant(ctx); err != nil {
+		return err
+	}
+	registered, err := r.Broker.Sinks(ctx)
+	r.Sinks = registered.Sinks
+	return err
+}
+
 // checkNotMirrored fails if the broker's sink would write the replayed records back into the part
 // of the lake that they came from, which would duplicate them. A replay into another queue name or
 // tenant is safe, because the sink writes those records under other object keys.
-func checkNotMirrored(ctx context.Context, c *adminclient.Client, l *openLake, queues []lake.Queue, into string) error {
-	tenant, err := c.ResolveTenant(ctx)
-	if err != nil {
-		return err
-	}
-
+func (r *replayer) checkNotMirrored(ctx context.Context, l *openLake, queues []lake.Queue) error {
 	for _, q := range queues {
-		if q.Tenant != tenant || cmp.Or(into, q.Name) != q.Name || len(q.Windows) == 0 {
+		if q.Tenant != r.Tenant || cmp.Or(r.Into, q.Name) != q.Name || len(q.Windows) == 0 {
 			continue
 		}
-		sink, err := q.MirroredBy(ctx, audit.NewLog(c), l.location.Bucket, l.location.Endpoint)
+		sink, err := q.MirroredBy(ctx, audit.NewLog(r.Broker), l.location.Bucket, l.location.Endpoint)
 		if err != nil {
 			return err
 		}
 		if sink != "" {
 			return fmt.Errorf("the broker's sink %q mirrors queue %q into this lake, which would get every record "+
-				"again: replay it under another name, with --queue %q --into %q, "+
-				"or give the sink another prefix (QUEEN_S3_PREFIX) first", sink, q.Name, q.Name, q.Name+"-restored")
+				"again: replay it under another name, with %s, "+
+				"or give the sink another prefix (QUEEN_S3_PREFIX) first", sink, q.Name, intoFlags(q.Name, q.Name))
 		}
 	}
 	return nil
+}
+
+// intoFlags returns the flags that replay a queue under a name other than the refused one.
+func intoFlags(queue, refused string) string {
+	return "--queue " + shell.Quote(queue) + " --into " + shell.Quote(refused+"-restored")
 }
 
 // warnIncomplete warns if some records in the selected time range cannot be replayed.
@@ -233,6 +254,10 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replayer, queues []la
 		if result.Created {
 			created++
 		}
+		if result.Created && result.unmirrored && len(r.Sinks) > 0 {
+			cli.Warnf(cmd, "no sink mirrors queue %q. If producers will write to it, run `%s`", result.Into,
+				r.optionsCommand("configure", result.Into, map[string]any{"sinkEnabled": true}))
+		}
 		if result.NewIDs > 0 {
 			cli.Warnf(cmd,
 				"%s of queue %q got a new transaction ID, because the partition already had the original one",
@@ -283,8 +308,8 @@ func explainReplay(ctx context.Context, r *replayer, queue string, err error) er
 	case isUnreadable:
 		w := unreadable.Window
 		return fmt.Errorf("%w\nRestore the object, and run the command again. Or give up window %d, with %s: "+
-			"run it with --queue %q --from %s --append",
-			err, w.K, human.Count(w.Records, "record"), queue, (w.MaxTS + 1).ISO())
+			"run it with --queue %s --from %s --append",
+			err, w.K, human.Count(w.Records, "record"), shell.Quote(queue), (w.MaxTS + 1).ISO())
 	default:
 		return err
 	}

@@ -3,18 +3,14 @@ package lake
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
+	"strings"
 
 	"queen/internal/adminclient"
-	"queen/internal/brokerhttp"
 	"queen/internal/lake"
+	"queen/internal/lake/audit"
 	"queen/stages/record"
 )
-
-// pushLeaseTime is the leaseTime, in seconds, that a queue gets if a push creates it. A replay
-// creates its target queue with the same value.
-const pushLeaseTime = 60
 
 // replayTarget is the queue that a replay pushes to.
 type replayTarget struct {
@@ -23,15 +19,16 @@ type replayTarget struct {
 	// queue that was deleted and created again starts without progress.
 	id string
 	// newest is a timestamp inside the newest window that earlier replays had pushed to the queue.
-	newest  record.Micros
-	created bool // by this replay
+	newest   record.Micros
+	options  map[string]any // for creating the queue
+	mirrored bool           // a sink mirrors the queue; set only with --into
+	created  bool           // by this replay
 }
 
-// openTarget returns the target queue, and creates the queue if necessary. Unless r.Append is set,
-// it fails if the queue has records that this replay would not continue (see checkTarget). It
-// returns nil if there is nothing to replay.
+// openTarget returns the target queue, and creates the queue if necessary. It returns nil if there is
+// nothing to replay. All checks come before the first change, so a refused replay leaves nothing behind.
 func (r *replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*replayTarget, error) {
-	t := &replayTarget{name: name, newest: record.Beginning}
+	t := &replayTarget{name: name, newest: record.Beginning, options: newTargetOptions()}
 	err := r.Broker.Retry(ctx, func() error {
 		existing, err := r.Broker.Queue(ctx, name)
 		if existing != nil {
@@ -46,43 +43,60 @@ func (r *replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*
 		return nil, err
 	}
 
-	if t.id == "" {
-		if t.id, err = r.createTarget(ctx, name); err != nil {
+	if r.Into != "" {
+		if err := r.Broker.Retry(ctx, func() error { return r.checkCopy(ctx, q, t) }); err != nil {
 			return nil, err
 		}
-		t.created = true
+	}
+	// Under its original name, even a paused queue counts, because its pause may end.
+	if !r.Append && (name == q.Name || t.mirrored) {
+		if err := r.checkNotCommitted(ctx, q, t); err != nil {
+			return nil, err
+		}
+	}
+
+	if t.id == "" {
+		if err := r.createTarget(ctx, q, t); err != nil {
+			return nil, err
+		}
 	}
 	return t, nil
 }
 
-// createTarget creates the target queue and returns its ID. A copy under another name is not mirrored,
-// because the lake has its records already. The queue gets no default retention, because it may have been a
-// compacted topic, whose only copy of a key would expire.
-func (r *replayer) createTarget(ctx context.Context, name string) (id string, _ error) {
-	options := map[string]any{"leaseTime": pushLeaseTime, "retentionEnabled": false}
-	if r.Into != "" {
-		options["sinkEnabled"] = false
-	}
-	created, err := r.Broker.Configure(ctx, name, options)
-	if r.Into == "" || !brokerhttp.HasStatus(err, http.StatusForbidden) {
-		return created.QueueID, err
-	}
-
-	// Only an administrator may set the option, but it is not needed unless a sink selects the name.
-	registered, sinksErr := r.Broker.Sinks(ctx)
-	if sinksErr != nil {
-		return "", sinksErr
-	}
-	for _, sink := range registered.Sinks {
-		if _, covered := sink.Coverage(name, registered.Options[name]); covered {
-			return "", fmt.Errorf("sink %q would mirror the copy %q: have an administrator create the queue with "+
-				"sinkEnabled=false, and replay again: %w", sink.Name, name, err)
+// checkNotCommitted fails if a sink has committed a window of the target's name under the prefix that it
+// writes to, unless the target has records of an earlier replay, which checkTarget has matched with q.
+//
+// Those windows may have the same records as q. For example, q may be last night's copy of the sink's
+// bucket, or may have been replayed into a queue of this name that was deleted since. The sink's lake
+// cannot be compared with q, because the command has access only to q's store.
+func (r *replayer) checkNotCommitted(ctx context.Context, q lake.Queue, t *replayTarget) error {
+	for _, sink := range r.Sinks {
+		_, prefix := sink.Location().Split()
+		committed := false
+		err := r.Broker.Retry(ctx, func() error {
+			p, err := audit.NewLog(r.Broker).Pointer(ctx, sink.Name, t.name)
+			committed = p != nil && strings.HasPrefix(p.Manifest, prefix+"/_queen/")
+			return err
+		})
+		if err != nil {
+			return err
 		}
-	}
+		if !committed {
+			continue
+		}
 
-	delete(options, "sinkEnabled")
-	created, err = r.Broker.Configure(ctx, name, options)
-	return created.QueueID, err
+		// Read the progress after the pointer, because the window may come from a concurrent replay.
+		if t.id != "" {
+			key, _, err := lastProgress(ctx, r.Broker, t.id)
+			if key != "" || err != nil {
+				return err
+			}
+		}
+		return fmt.Errorf("sink %q has already mirrored a queue named %q to %s, so that lake could get the records "+
+			"twice: replay them under another name, with %s. If that lake lacks them, add --append",
+			sink.Name, t.name, sink.Lake, intoFlags(q.Name, t.name))
+	}
+	return nil
 }
 
 // checkTarget checks that this replay continues where the last replay into the target queue ended,

@@ -13,6 +13,7 @@ import (
 	"queen/internal/adminclient"
 	"queen/internal/brokerhttp"
 	"queen/internal/lake"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -31,14 +32,21 @@ import (
 //     the transaction back. So no record is dropped silently.
 //   - Unless Append is set, a replay may only continue where the last replay into the target queue
 //     ended. It must have the same source, leave no gap, and not go back in time (checkTarget).
+//     It may not begin in a name that a sink has mirrored (checkNotCommitted).
+//   - A copy under another name keeps the protections of its source (checkCopy).
 type replayer struct {
 	Store    lake.Store
 	Lake     lake.Options
 	Broker   *adminclient.Client
 	From, To record.Micros // selects the records with From <= ts < To
 	Into     string        // the target queue; empty means the name in the lake
-	Append   bool          // replay even if that mixes sources, leaves a gap or breaks the order
+	Append   bool          // replay even if that may repeat records, leave a gap or break the order
 	Advance  func(n int64) // reports that n more records of the windows have been processed
+
+	Tenant string                  // the UUID of the tenant that Broker serves
+	Sinks  sinkstate.Registrations // of that tenant
+	// CommandLine returns the line that runs a command, such as "queue list", against Broker.
+	CommandLine func(command string) string
 }
 
 // replayResult is the outcome for one queue.
@@ -51,6 +59,8 @@ type replayResult struct {
 	Lost    int64  `json:"lost"`            // listed as lost in the lake
 	Created bool   `json:"created"`         // this run has created the target queue
 	Error   string `json:"error,omitempty"` // why the queue is incomplete; the caller sets it
+
+	unmirrored bool // with --into, no sink mirrors the target queue
 }
 
 // unreadableError means that an object of a window is missing or damaged, or that the store has
@@ -75,6 +85,7 @@ func (r *replayer) Replay(ctx context.Context, q lake.Queue) (replayResult, erro
 		return result, err
 	}
 	result.Created = t.created
+	result.unmirrored = r.Into != "" && !t.mirrored
 
 	for _, w := range q.Windows {
 		c := &windowCopy{

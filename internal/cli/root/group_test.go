@@ -39,7 +39,9 @@ func TestRemovedTimeIsNoPlainSuccess(t *testing.T) {
 
 	stdout, _ := l.Run(cli.ExitFailed, "", "group seek g --to 30d --broker "+l.Broker.URL)
 	_, replay, _ := strings.Cut(stdout, "  queen ")
-	clitest.Shell{T: t, Env: l.Bucket}.Expect(cli.ExitOK, replay)
+	withoutBroker := clitest.Shell{T: t, Env: l.Bucket}
+	withoutBroker.Expect(cli.ExitOK, printedCommand(withoutBroker, replay, "sinkEnabled=false"))
+	withoutBroker.Expect(cli.ExitOK, replay)
 	l.ExpectPayloads("q-restored", "1\n2\n")
 
 	for flags, want := range map[string]bool{

@@ -105,6 +105,7 @@ func TestCommandsReadALakeThatWasContinuedTwice(t *testing.T) {
 	l.Expect(cli.ExitOK, "lake wait --through 0s --queue orders --from "+l.LastTime("orders"))
 	l.Expect(cli.ExitOK, "lake gc s3://lake")
 	l.Expect(cli.ExitOK, "lake cat s3://lake", `"payload":2}`, `"payload":6}`, " 7 records")
+	l.Expect(cli.ExitOK, "queue create again sinkEnabled=false")
 	l.Expect(cli.ExitOK, "lake replay s3://lake --queue orders --into again")
 	l.ExpectPayloads("again -p a", "2\n3\n4\n6\n")
 }
@@ -172,5 +173,6 @@ func TestGapDoesNotCountAsRecords(t *testing.T) {
 			}
 		}
 	}
+	l.Expect(cli.ExitOK, "queue configure empty sinkEnabled=true")
 	l.Expect(cli.ExitOK, "lake replay s3://lake --queue orders --into empty", "orders empty 4 0")
 }

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
-
 	"queen/internal/cli"
 	"queen/internal/config"
 	"queen/internal/node"
@@ -68,51 +66,6 @@ func TestWaitsIncludeTheTable(t *testing.T) {
 	l.Expect(cli.ExitTimeout, "lake wait --through 0s --timeout 0", "the Iceberg table lacks windows")
 	l.Store.ClearRules()
 	l.Expect(cli.ExitOK, "lake wait --through 0s")
-}
-
-func TestCopyOfAReplayIsNotMirrored(t *testing.T) {
-	rounds.Slow(t)
-	t.Parallel()
-	l := clitest.StartLake(t)
-	l.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
-	l.Expect(cli.ExitOK, "lake wait --through 0s")
-	l.Expect(cli.ExitOK, "lake replay s3://lake --queue orders --into copy")
-	l.Expect(cli.ExitOK, "queue describe copy", "sinkEnabled false", "sinkFormat as the sink's settings")
-	l.Expect(cli.ExitOK, "lake verify s3://lake --wait 1m", "3 records")
-	l.Expect(cli.ExitFailed, "lake wait --through 0s --queue copy", "no sink mirrors it")
-
-	l.Expect(cli.ExitOK, "queue configure copy sinkEnabled=true")
-	l.Expect(cli.ExitOK, "lake verify s3://lake --wait 1m", "6 records")
-	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
-	l.Expect(cli.ExitFailed, "lake replay s3://lake --queue orders --append", "would get every record again")
-}
-
-// Only an administrator may set sinkEnabled=false, so other users need a name that no sink mirrors.
-func TestReplayWithoutAdminRoleRefusesAMirroredName(t *testing.T) {
-	rounds.Slow(t)
-	t.Parallel()
-	const secret = "hunter2-hunter2-hunter2-hunter2-jwt"
-	l := clitest.StartLake(t, "QUEEN_S3_QUEUES=orders,selected", "JWT_ENABLED=true", "JWT_SECRET="+secret)
-	withRole := func(role string) clitest.Shell {
-		claims := jwt.MapClaims{"role": role, "sub": "me"}
-		token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte(secret))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return l.With("QUEEN_TOKEN=" + token)
-	}
-	admin, user := withRole("admin"), withRole("read-write")
-	admin.Run(cli.ExitOK, clitest.Numbers(0, 3), "push orders -")
-	admin.Expect(cli.ExitOK, "lake wait --through 0s")
-	admin.Expect(cli.ExitOK, "queue create inherits sinkEnabled=true")
-	admin.Expect(cli.ExitOK, "queue delete inherits --yes")
-
-	const into = "lake replay s3://lake --queue orders --into "
-	for _, name := range []string{"selected", "inherits"} {
-		user.Expect(cli.ExitFailed, into+name, "would mirror the copy")
-		user.Expect(cli.ExitFailed, "queue describe "+name, "does not exist")
-	}
-	user.Expect(cli.ExitOK, into+"copy", "orders copy 3 0")
 }
 
 // startBrokerWithClock starts a broker in this process, whose clock is ahead of this machine's. Its windows
