@@ -2516,14 +2516,13 @@ paths:
       operationId: setSink
       tags: [Control plane]
       summary: Create or replace the sink of a cluster
+      description: Settings that drop queues first wait for the records of those queues, as a `DELETE` does.
       security: [{controlPlaneToken: []}]
       parameters:
         - name: abandon
           in: query
-          description: >-
-            Whether to drop queues of which the lake lacks records. By default, only a sink that is
-            enabled and within its allowed lag does.
-          schema: {type: boolean}
+          description: Drop queues at once, even if the lake lacks some of their records.
+          schema: {type: boolean, default: false}
       requestBody:
         required: true
         content:
@@ -2550,11 +2549,18 @@ paths:
       operationId: deleteSink
       tags: [Control plane]
       summary: Remove the sink of a cluster
+      description: >-
+        Flushes the records that were stored before the request, and waits up to 15 s. If some of them
+        remain, the answer is 409. Later records appear in `unmirrored`.
       security: [{controlPlaneToken: []}]
       parameters:
         - name: dryRun
           in: query
           description: Only say whether the lake lacks records.
+          schema: {type: boolean, default: false}
+        - name: abandon
+          in: query
+          description: Remove the sink at once, even if the lake lacks records.
           schema: {type: boolean, default: false}
       responses:
         '200':

@@ -3,6 +3,7 @@ package adminclient
 import (
 	"context"
 	"net/http"
+	"strconv"
 
 	"queen/broker/protocol"
 )
@@ -99,8 +100,10 @@ func (c *Client) SetClusterSink(
 	return call[protocol.SinkResponse](ctx, c, http.MethodPut, path, settings)
 }
 
-// DeleteClusterSink removes a cluster's sink.
-func (c *Client) DeleteClusterSink(ctx context.Context, ref string, dryRun bool) (protocol.DeleteSinkResponse, error) {
-	path := protocol.Path(protocol.ClusterSinkPath, ref) + optional("dryRun", dryRun)
+// DeleteClusterSink removes a cluster's sink, once the sink has mirrored the records from before the
+// call. abandon removes the sink at once.
+func (c *Client) DeleteClusterSink(ctx context.Context, ref string, abandon bool) (protocol.DeleteSinkResponse, error) {
+	// A node that would not wait for the sink rejects the parameter, so send it even if it is false.
+	path := protocol.Path(protocol.ClusterSinkPath, ref) + "?abandon=" + strconv.FormatBool(abandon)
 	return call[protocol.DeleteSinkResponse](ctx, c, http.MethodDelete, path, nil)
 }

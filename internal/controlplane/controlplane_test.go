@@ -236,28 +236,6 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 	f.Control("GET", path, "").Expect("404 s3_unset")
 }
 
-func TestTenantLearnsWhatItsLakeLacksBeforeItStopsMirroring(t *testing.T) {
-	f := openProxy(t, t.TempDir())
-	key, _ := f.Provision("acme")
-	const path, unmirrored = "clusters/acme/s3", `"unmirrored":{"queues":1,"queue":"orders","oldest":1`
-	f.Control("PUT", path, proxytest.SinkBody(proxytest.WithSecret+`,"enabled":false`)).Expect("200")
-	f.Push(key).Expect("201")
-	f.Control("PUT", path, proxytest.SinkBody(`,"enabled":false,"queues":"orders"`)).Expect("200")
-	f.Control("PUT", path, proxytest.SinkBody(`,"queues":"other"`)).Expect("409 conflict", "orders", "abandon=true")
-	f.Control("GET", path, "").Expect("200", `"queues":"orders"`)
-	f.Control("PUT", path, proxytest.SinkBody("")).Expect("200")
-	f.Control("PUT", path+"?abandon=false", proxytest.SinkBody(`,"queues":"other"`)).Expect("409 conflict")
-	f.Control("PUT", path+"?abandon=true", proxytest.SinkBody(`,"enabled":false,"queues":"other"`)).
-		Expect("200", unmirrored)
-	f.Control("PUT", path+"?abandon=false", proxytest.SinkBody(`,"queues":"other"`)).Expect("200")
-
-	f.Control("PUT", path, proxytest.SinkBody("")).Expect("200")
-	f.Push(key).Expect("201")
-	f.Control("DELETE", path+"?dry_run=true", "").Expect("400 invalid")
-	f.Control("DELETE", path+"?dryRun=true", "").Expect("200", `"removed":false`, unmirrored)
-	f.Control("DELETE", path, "").Expect("200", `"removed":true`, unmirrored)
-}
-
 func TestPurgeAndDelete(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	key, acme := f.Provision("acme")

@@ -63,7 +63,7 @@ func Routes() []Route {
 		{"GET", protocol.ClusterKeysPath, nil, (*handler).handleListKeys},
 		{"PUT", protocol.ClusterSinkPath, []string{"abandon"}, (*handler).handlePutSink},
 		{"GET", protocol.ClusterSinkPath, nil, (*handler).handleGetSink},
-		{"DELETE", protocol.ClusterSinkPath, []string{"dryRun"}, (*handler).handleDeleteSink},
+		{"DELETE", protocol.ClusterSinkPath, []string{"dryRun", "abandon"}, (*handler).handleDeleteSink},
 		{"POST", protocol.KeysPath, nil, (*handler).handleCreateKey},
 		{"DELETE", protocol.KeyPath, nil, (*handler).handleDeleteKey},
 	}

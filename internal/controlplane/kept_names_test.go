@@ -28,7 +28,7 @@ func TestDeletedQueuesCountWhileASinkNeedsThem(t *testing.T) {
 
 	// Without the sink, the deleted queues no longer count. The broker still remembers their lost
 	// records, in case the sink comes back.
-	f.Control("DELETE", "clusters/acme/s3", "").Expect("200")
+	f.Control("DELETE", "clusters/acme/s3?abandon=true", "").Expect("200")
 	f.WithKey(key, "DELETE", "/api/v1/resources/queues/b", "").Expect("200")
 	push("c").Expect("201")
 	f.Control("PUT", "clusters/acme/s3", proxytest.SinkBody(proxytest.WithSecret)).Expect("200")

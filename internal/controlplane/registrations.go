@@ -2,10 +2,8 @@ package controlplane
 
 import (
 	"context"
-	"encoding/json"
 
 	"queen/broker/protocol"
-	"queen/internal/base/secret"
 	"queen/internal/config"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -63,49 +61,6 @@ func (tx *transaction) checkSinkName(tenant record.TenantID, spec sinkapi.SinkSp
 
 func (tx *transaction) unregister(tenant record.TenantID) error {
 	return tx.changeRegistrations(tenant, func(sinkstate.Registrations) sinkstate.Registrations { return nil })
-}
-
-// backlog describes the records that a change of a tenant's sink would leave out of the lake.
-type backlog struct {
-	unmirrored *sinkstate.Unmirrored // nil if there are none
-	// stuck is false for the usual lag of a sink that works. Such records are of the last minutes.
-	stuck bool
-}
-
-// findBacklog returns what a cluster's sink would leave behind with new settings, or with none if
-// settings is nil. It reads every queue of the tenant, which is too much work for a transaction.
-func (s *Store) findBacklog(ctx context.Context, ref string, settings json.RawMessage) (b backlog, _ error) {
-	if err := s.opts.Broker.CatchUp(ctx); err != nil {
-		return b, err
-	}
-
-	var c *protocol.ClusterInfo
-	var row *sinkRow
-	var registered sinkstate.Registrations
-	err := s.view(func(tx *transaction) (err error) {
-		if c, row, err = s.findSink(tx, ref); err == nil {
-			registered, err = tx.reader.Registrations(c.BrokerTenant)
-		}
-		return err
-	})
-	if err != nil || row == nil || len(registered) == 0 {
-		return b, err
-	}
-
-	var after sinkstate.Registration
-	if settings != nil {
-		cfg, err := s.opts.Sink.ForTenant(row.BrokerTenant, settings, secret.Mask)
-		if err != nil {
-			return b, nil //nolint:nilerr // putSink rejects the settings.
-		}
-		after = registered.Replace(cfg.Spec(), 0)[0]
-	}
-
-	st := s.opts.Broker.State()
-	if b.unmirrored, err = st.Unmirrored(c.BrokerTenant, registered[0], after); b.unmirrored != nil {
-		b.stuck = !row.Enabled || st.Now()-b.unmirrored.Oldest > registered[0].Wait
-	}
-	return b, err
 }
 
 // sinkOf returns the sink of a broker tenant, or nil.

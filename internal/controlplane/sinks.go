@@ -306,34 +306,29 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 		return err
 	}
 
-	left, err := h.store.findBacklog(r.Context(), r.ref, req.config)
-	if err != nil {
-		return err
-	}
-	// Queen MQ's guide has no such parameter, and lets a working sink drop a queue.
-	refuse := left.unmirrored != nil && !req.abandon && (left.stuck || r.URL.Query().Has("abandon"))
-
 	var resp protocol.SinkResponse
-	err = h.store.create(r.Context(), func(tx *transaction) (err error) {
-		if resp, err = h.store.putSink(tx, r.ref, req); err == nil && refuse {
-			return protocol.ProxyConflict.Errorf(
-				"queues: %s, and the new settings drop these queues: first stop their pushes "+
-					"and let the enabled sink catch up; or leave the records out of the lake with ?abandon=true "+
-					"(in a command, --abandon)", left.unmirrored)
-		}
+	put := func(tx *transaction) (err error) {
+		resp, err = h.store.putSink(tx, r.ref, req)
 		return err
-	})
+	}
+	if err := h.store.view(put); err != nil { // reject invalid settings before the wait; a view writes nothing
+		return err
+	}
+	left, err := h.store.prepareUnregister(r.Context(), r.ref, req.config, req.abandon)
 	if err != nil {
 		return err
 	}
+	if err := h.store.create(r.Context(), put); err != nil {
+		return err
+	}
 
-	resp.Unmirrored = left.unmirrored
+	resp.Unmirrored = left
 	action := "kept"
 	if req.secretKey.Set() {
 		action = "set"
 	}
 	h.logChange(r).Str("cluster", resp.Cluster).Stringer("broker_tenant", resp.Tenant).Bool("enabled", resp.Enabled).
-		Str("secret", action).Any("unmirrored", left.unmirrored).Msg("s3 sink set")
+		Str("secret", action).Any("unmirrored", left).Msg("s3 sink set")
 	return writeJSON(w, http.StatusOK, resp)
 }
 
@@ -362,7 +357,12 @@ func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
-	left, err := h.store.findBacklog(r.Context(), r.ref, nil)
+	abandon, err := r.flag("abandon")
+	if err != nil {
+		return err
+	}
+	// A dry run reports what abandon would leave behind.
+	left, err := h.store.prepareUnregister(r.Context(), r.ref, nil, abandon || dryRun)
 	if err != nil {
 		return err
 	}
@@ -374,7 +374,7 @@ func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
 			return err
 		}
 
-		resp = protocol.DeleteSinkResponse{Cluster: c.Slug, Removed: row != nil && !dryRun, Unmirrored: left.unmirrored}
+		resp = protocol.DeleteSinkResponse{Cluster: c.Slug, Removed: row != nil && !dryRun, Unmirrored: left}
 		if dryRun {
 			return nil
 		}
@@ -388,7 +388,7 @@ func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
 	}
 
 	if resp.Removed {
-		h.logChange(r).Str("cluster", resp.Cluster).Any("unmirrored", left.unmirrored).Msg("s3 sink removed")
+		h.logChange(r).Str("cluster", resp.Cluster).Any("unmirrored", left).Msg("s3 sink removed")
 	}
 	return writeJSON(w, http.StatusOK, resp)
 }

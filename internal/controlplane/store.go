@@ -11,6 +11,7 @@ package controlplane
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -45,6 +46,8 @@ type Options struct {
 	Log          zerolog.Logger
 	// CheckEndpoint, if set, returns an error if sinks are not allowed to connect to the endpoint.
 	CheckEndpoint func(ctx context.Context, endpoint string) error
+	// Stop, if set, is closed when the node begins to stop. Requests then no longer wait for a sink.
+	Stop <-chan struct{}
 }
 
 // Store reads and changes the control plane's state. It is safe for concurrent use.
@@ -54,14 +57,15 @@ type Options struct {
 //     view. So transactions are serializable across nodes.
 //   - Authenticate, HasCluster and Sinks read only this node's state, which may be behind the log.
 type Store struct {
-	opts Options
+	opts      Options
+	flushWait time.Duration // defaultFlushWait, except in tests
 	// writer is held during an update, so that only updates on different nodes can conflict.
 	writer chan struct{}
 }
 
 // NewStore returns a store. It does no I/O.
 func NewStore(opts Options) *Store {
-	return &Store{opts: opts, writer: make(chan struct{}, 1)}
+	return &Store{opts: opts, flushWait: defaultFlushWait, writer: make(chan struct{}, 1)}
 }
 
 // transaction is a view of the state, and the writes that were derived from that view. Reads do not

@@ -26,6 +26,7 @@ func (n *Node) newControlPlane() *controlplane.Store {
 		Quotas:        n.quotas,
 		DefaultQuotas: quota.Limits(c.Quotas),
 		CheckEndpoint: n.tenantPolicy().CheckEndpoint,
+		Stop:          n.stopping,
 	})
 }
 

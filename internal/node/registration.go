@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker"
 	"queen/broker/api"
 	"queen/broker/protocol"
 	"queen/broker/state"
@@ -201,22 +202,23 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 		}
 	}
 
-	if err := n.broker.CatchUp(ctx); err != nil {
-		return err
+	// The settings no longer have these queues, so there is no sink to wait for.
+	_, err := n.broker.PrepareUnregister(ctx, broker.Unregistration{
+		Tenant: record.DefaultTenant,
+		Sink:   req.Sink,
+		Change: func(rs sinkstate.Registrations) sinkstate.Registrations {
+			rest, _ := rs.Remove(req.Sink, req.Queue)
+			return rest
+		},
+		Abandon: req.Abandon,
+	})
+	if refusal, ok := errors.AsType[*broker.UnmirroredError](err); ok {
+		run := fmt.Sprintf("run sink %q for these queues again (with a new prefix if its lake was a mistake)", req.Sink)
+		return api.BadRequestf("%v. To keep them: %s. To leave them out of the lake, add --abandon",
+			refusal, strings.Join(append(refusal.Steps, run), "; "))
 	}
-	registered := n.registrations()
-	before, _ := registered.Find(req.Sink)
-	registered, _ = registered.Remove(req.Sink, req.Queue)
-	after, _ := registered.Find(req.Sink)
-
-	unmirrored, err := n.broker.State().Unmirrored(record.DefaultTenant, before, after)
 	if err != nil {
 		return err
-	}
-	if unmirrored != nil && !req.Abandon {
-		return api.BadRequestf("%s: to mirror them, run sink %q for these queues again "+
-			"(with a new prefix if its lake was a mistake); to leave them out of the lake, add --abandon",
-			unmirrored, req.Sink)
 	}
 
 	found, err := n.broker.UnregisterSink(ctx, record.DefaultTenant, req.Sink, req.Queue)

@@ -76,7 +76,7 @@ def seed_queue(previous):
 def seed_tenant(previous):
     """Creates a tenant with a cluster, a key and a sink."""
     if previous:
-        call("DELETE", "/api/cp/clusters/%s/s3" % previous["ref"], check=False)  # the cluster may be gone
+        call("DELETE", "/api/cp/clusters/%s/s3?abandon=true" % previous["ref"], check=False)  # the cluster may be gone
     slug = next(names)
     key = call("POST", "/api/cp/provision", {"tenant_slug": slug})["key"]
     call("PUT", "/api/cp/clusters/%s/s3" % slug, settings["sink"])

@@ -9,6 +9,7 @@ import (
 	"queen/broker/protocol"
 	"queen/internal/cli"
 	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/rounds"
 )
 
@@ -112,17 +113,20 @@ func TestDeleteAccountRefusesUntilItsAdviceHasSavedTheRecords(t *testing.T) {
 		sh.Expect(cli.ExitOK, "tenant status acme deleting --account")
 	}
 	sh.Expect(cli.ExitOK, remove, "deleted account acme and 2 tenants")
+	if records := countMirrored(store); records != 20 {
+		t.Errorf("%d of 20 records are in the bucket", records)
+	}
+}
 
-	var records int
+// countMirrored adds up the records in the manifests of a bucket.
+func countMirrored(store *fakes3.Server) (records int) {
 	for _, key := range store.Keys() {
 		var manifest struct{ Records int }
 		if data, _ := store.Object(key); strings.Contains(key, "/windows/") && json.Unmarshal(data, &manifest) == nil {
 			records += manifest.Records
 		}
 	}
-	if records != 20 {
-		t.Errorf("%d of 20 records are in the bucket", records)
-	}
+	return records
 }
 
 func TestDeleteAccountRefusesForAPausedQueue(t *testing.T) {
@@ -162,6 +166,46 @@ func TestDeleteAccountAbandonsRecordsOnRequest(t *testing.T) {
 	sh.Expect(cli.ExitOK, "tenant status acme deleting --account")
 	sh.Expect(cli.ExitFailed, "tenant delete-account acme --yes", "the lake lacks records")
 	sh.Expect(cli.ExitOK, "tenant delete-account acme --yes --abandon", "deleted account acme")
+}
+
+func TestTenantSinkDeleteRefusesUntilItsAdviceHasSavedTheRecords(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	store, bucket := clitest.StartBucket(t)
+	endpoint := clitest.Between(strings.Join(bucket, " "), "QUEEN_S3_ENDPOINT=", " ")
+	sh, _ := startProxyAndBroker(t, "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=10")
+	key, _ := sh.Run(cli.ExitOK, "", "tenant provision eu --account acme")
+	tenant := sh.With("QUEEN_TOKEN=" + key)
+	sh.Run(cli.ExitOK, "hunter2", "tenant sink set eu --secret-key-file - endpoint="+endpoint+
+		" region=us-east-1 pathStyle=true bucket=lake queues=* accessKey=key enabled=false")
+	tenant.Run(cli.ExitOK, clitest.Numbers(0, 20), "push orders -")
+	tenant.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
+	sh.Expect(cli.ExitOK, "tenant status eu suspended")
+	sh.Expect(cli.ExitOK, "tenant status acme deleting --account")
+
+	const remove = "tenant sink delete eu --yes"
+	_, refusal := sh.Run(cli.ExitFailed, "", remove)
+	for _, command := range regexp.MustCompile("`queen ([^`]+)`").FindAllStringSubmatch(refusal, -1) {
+		tenant.Expect(cli.ExitOK, command[1])
+	}
+	if stdout, _ := sh.Run(cli.ExitOK, "", remove); strings.Contains(stdout, "warning") {
+		t.Error(stdout)
+	}
+	if records := countMirrored(store); records != 20 {
+		t.Errorf("%d of 20 records are in the bucket", records)
+	}
+}
+
+func TestTenantSinkDeleteAbandonsRecordsOnRequest(t *testing.T) {
+	t.Parallel()
+	sh := startProxy(t)
+	key, _ := sh.Run(cli.ExitOK, "", "tenant provision acme")
+	sh.Run(cli.ExitOK, "hunter2", "tenant sink set acme --secret-key-file - endpoint=http://127.0.0.1:1 region=r "+
+		"bucket=lake queues=* accessKey=key enabled=false")
+	sh.With("QUEEN_TOKEN="+key).Run(cli.ExitOK, "1", "push orders")
+	sh.Expect(cli.ExitFailed, "tenant sink set acme queues=other", "the lake lacks records", "--abandon")
+	sh.Expect(cli.ExitFailed, "tenant sink delete acme --yes", "the lake lacks records", "--abandon")
+	sh.Expect(cli.ExitOK, "tenant sink delete acme --yes --abandon", "deleted the sink", "the lake lacks records")
 }
 
 func TestTenantSinkKeepsItsOtherSettingsAndHidesItsSecret(t *testing.T) {

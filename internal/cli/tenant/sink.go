@@ -30,14 +30,20 @@ ps.
 enabled=false stops the sink and keeps its settings. The other settings are the QUEEN_S3_*
 variables of a sink in camel case: "queen settings --describe" explains them.
 
+A change that drops queues first waits for their records, as "queen tenant sink delete" does.
+
 An empty VALUE restores the default. The settings are:`
 
 const deleteSinkHelp = `Stop a tenant's sink, and delete its settings and its secret key. The bucket stays as it is.
 
 Retention and deletes then no longer wait for the sink. To pause a sink, set enabled=false instead.
 
-If some records are not in the bucket yet, the command reports the oldest and changes nothing.
-Add --abandon to leave those records out of the lake.`
+The command first flushes the sink, and waits up to 15 s. If records from before the command are
+still not in the bucket, it changes nothing. Add --abandon to delete the sink at once, and leave
+those records out of the lake.
+
+Records that arrive during the wait may not reach the bucket, and the command reports them. To
+prevent that, first run "queen tenant status TENANT push_blocked".`
 
 func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 	parent := &cobra.Command{
@@ -80,8 +86,8 @@ func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 		Args:    cli.ExactArgs(0, "TENANT"),
 	})
 
-	set.Flags().Bool("abandon", false, "drop queues even if some of their records are not in the bucket yet")
-	remove.Flags().Bool("abandon", false, "delete the sink even if some records are not in the bucket yet")
+	set.Flags().Bool("abandon", false, "drop queues at once, even if some records are not in the bucket yet")
+	remove.Flags().Bool("abandon", false, "delete the sink at once, even if some records are not in the bucket yet")
 	parent.AddCommand(flags.with(show, showSink), flags.with(set, setSink), flags.with(remove, deleteSink))
 	return parent
 }
@@ -211,19 +217,11 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, arg
 }
 
 func deleteSink(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
-	trial, err := c.DeleteClusterSink(ctx, args[0], true)
-	if err != nil {
-		return err
-	}
-	if abandon, _ := cmd.Flags().GetBool("abandon"); trial.Unmirrored != nil && !abandon {
-		return fmt.Errorf("%s: first stop the pushes (`queen tenant status %s push_blocked`) and let the enabled "+
-			"sink catch up; or add --abandon to leave the records out of the lake", trial.Unmirrored, args[0])
-	}
-
 	if err := cli.Confirm(ctx, cmd, fmt.Sprintf("delete the sink of tenant %q and its settings", args[0])); err != nil {
 		return err
 	}
-	resp, err := c.DeleteClusterSink(ctx, args[0], false)
+	abandon, _ := cmd.Flags().GetBool("abandon")
+	resp, err := c.DeleteClusterSink(ctx, args[0], abandon)
 	if err != nil {
 		return err
 	}
