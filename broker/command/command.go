@@ -51,6 +51,7 @@ const (
 	KindConfirm     Kind = 24 // body: Confirm
 	KindRoster      Kind = 25 // body: Roster
 	KindContinue    Kind = 26 // body: Continue
+	KindProtect     Kind = 27 // body: Protect; from Version10
 )
 
 // Sizes, in bytes.
@@ -84,7 +85,7 @@ type Command struct {
 
 // isKnown reports whether this build can apply commands of this kind.
 func (k Kind) isKnown() bool {
-	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindContinue)
+	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindProtect)
 }
 
 // String returns the name of the kind.
@@ -140,6 +141,8 @@ func (k Kind) String() string {
 		return "roster"
 	case KindContinue:
 		return "continue"
+	case KindProtect:
+		return "protect"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

@@ -113,6 +113,10 @@ func FuzzBodies(f *testing.F) {
 		Highest:    9,
 		Partitions: []command.ContinuedPartition{{Name: "p", Gaps: record.Gaps{{To: 5}}, MaxTime: new(int64(7))}},
 	}.Append(nil))
+	f.Add(byte(18), command.Protect{
+		Cluster: "a",
+		Names:   []command.ProtectedName{{Hash: command.HashName("q"), Protections: command.ProtectEncrypted}},
+	}.Append(nil))
 
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		again := body
@@ -124,6 +128,7 @@ func FuzzBodies(f *testing.F) {
 				reencode(command.DecodeTransaction), reencode(command.DecodeFire), reencode(command.DecodeExpire),
 				reencode(command.DecodeKeepAlive), reencode(command.DecodeRebind), reencode(command.DecodeRewind),
 				reencode(command.DecodeGiveUp), reencode(command.DecodeRoster), reencode(command.DecodeContinue),
+				reencode(command.DecodeProtect),
 			}
 			again = decoders[int(kind)%len(decoders)](body)
 		})

@@ -50,6 +50,48 @@ func DecodeRoster(body []byte) (Roster, error) {
 	return c, endBody(r, KindRoster)
 }
 
+// MaxProtectedNames is how many names one protect command may contain.
+const MaxProtectedNames = 1000
+
+// Protect is the body of a command that adds protections from a roster to names of the default tenant.
+type Protect struct {
+	Cluster string // that has written the roster
+	Names   []ProtectedName
+}
+
+// ProtectedName is a queue name with at least one protection.
+type ProtectedName struct {
+	Hash        NameHash
+	Protections Protections
+}
+
+// Append appends the encoded body.
+func (c Protect) Append(dst []byte) []byte {
+	dst = binary.AppendUvarint(wire.AppendString(dst, c.Cluster), uint64(len(c.Names)))
+	for _, name := range c.Names {
+		dst = binary.AppendUvarint(wire.AppendBytes(dst, name.Hash[:]), uint64(name.Protections))
+	}
+	return dst
+}
+
+// DecodeProtect decodes a body.
+func DecodeProtect(body []byte) (Protect, error) {
+	const all = ProtectEncrypted | ProtectSinkDisabled | ProtectByNameOnly
+
+	r := wire.NewReader(body)
+	c := Protect{Cluster: r.String()}
+	for range r.Bounded(1, MaxProtectedNames) {
+		hash := r.Bytes()
+		if len(hash) != len(NameHash{}) {
+			r.Failf("a hash has %d bytes", len(hash))
+			break
+		}
+		name := ProtectedName{Hash: NameHash(hash), Protections: Protections(r.Bounded(1, int64(all)))}
+		c.Names = append(c.Names, name)
+	}
+	return c, endBody(r, KindProtect)
+}
+
 // ContinueStep says how far a node has come with loading a queue from the lake.
 type ContinueStep uint8
 

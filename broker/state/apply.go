@@ -203,6 +203,9 @@ func decodeEffect(c command.Command) (effect, error) {
 		return rosterEffect{Roster: body}, err
 	case command.KindContinue:
 		return decodeContinue(c.Body)
+	case command.KindProtect:
+		body, err := command.DecodeProtect(c.Body)
+		return protectEffect{Protect: body}, err
 	case command.KindPop:
 		body, err := command.DecodePop(c.Body)
 		return popEffect{Pop: body}, err

@@ -29,6 +29,7 @@ import (
 //   - In the logs of earlier builds, commands lack Once, and do load such a queue again. They keep options that were
 //     changed here, and never move offsets or the commit pointer back.
 //   - Once this cluster has written a roster, a command changes only a queue that is still loading.
+//   - From cluster version 10, it ends no protection of the queue's name (protections.go).
 
 // MinGap is how many offsets a partition may have used between the last roster and the loss of its cluster.
 //
@@ -143,7 +144,7 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 		entry.Recovery = recovery.At
 		return nil, tx.putJSON(record.DefaultTenant, continuationKey(c.Queue), entry)
 	case q == nil:
-		if q, err = tx.createQueue(tx.s.newQueueConfig(record.DefaultTenant, c.Queue)); err != nil {
+		if q, err = c.createQueue(tx); err != nil {
 			return nil, err
 		}
 	}
@@ -169,9 +170,34 @@ func (c continueEffect) apply(tx *transaction) (any, error) {
 	q.config = &config
 	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant})
 	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant, Queue: config.Name})
-	return result, errors.Join(err, tx.storeSinkOptions(&config, q),
+	return result, errors.Join(err, tx.storeSinkOptions(&config, q), tx.pauseContinued(&config),
 		tx.set(queueKey(tableQueue, config.ID), config.append(nil)),
 		tx.putJSON(config.Tenant, continuationKey(c.Queue), entry))
+}
+
+// createQueue creates the queue with the protections of its name, which a delete during the load must keep.
+func (c continueEffect) createQueue(tx *transaction) (*queue, error) {
+	config := tx.s.newQueueConfig(record.DefaultTenant, c.Queue)
+	if tx.s.meta.clusterVersion >= command.Version10 {
+		protections, err := tx.sinkReader(config.Tenant).protectionsOf(config.Name)
+		if err != nil {
+			return nil, err
+		}
+		config.protect(protections)
+	}
+	return tx.createQueue(config)
+}
+
+// pauseContinued makes a continued queue with sinkEnabled=false paused instead of excluded, because a sink of
+// the lost cluster has mirrored it.
+func (tx *transaction) pauseContinued(config *QueueConfig) error {
+	o, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
+	if err != nil || !o.Excluded || config.Loading != "" || config.FirstOffset == 0 {
+		return err
+	}
+	o.Excluded = false
+	o.PausedAfter = 1 // as pausedAfter has it for a queue without a record in this cluster
+	return tx.putJSON(config.Tenant, sinkOptionsKey(config.Name), o)
 }
 
 // finish continues a queue that has had no record, or sets config.Loading to the reason why it cannot.
@@ -186,6 +212,14 @@ func (c continueEffect) finish(tx *transaction, q *queue, config *QueueConfig, e
 	next.ByNameOnly = c.ByNameOnly
 	next.Loading = ""
 	next.Version++
+	if tx.s.meta.clusterVersion >= command.Version10 {
+		if config.EncryptionEnabled() {
+			config.Loading = "it is encrypted, which excludes its history: to load the history and store payloads " +
+				"unencrypted, set encryptionEnabled=false with `queen queue configure`"
+			return nil
+		}
+		next.protect(config.Protections())
+	}
 	if config.Loading, err = c.findObstacle(tx, &next); config.Loading != "" || err != nil {
 		return err
 	}

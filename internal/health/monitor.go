@@ -85,7 +85,7 @@ type Options struct {
 	WaitsForRoster  bool                     // QUEEN_S3_WAIT_FOR_ROSTER
 	RosterWait      func() roster.Wait       // nil unless this node can read a lake
 	RosterProblem   func() string            // nil unless this node can read a lake
-	WithoutGroups   func() []string          // as roster.Keeper.WithoutGroups; nil unless this node can read a lake
+	RosterOmissions func() roster.Omissions  // nil unless this node can read a lake
 	HistoryFailures func() []history.Failure // nil unless this node can read a lake
 	History         sinkstate.History        // for the lag of Kafka groups; nil if the sink is off
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"queen/broker/state"
+	"queen/internal/base/human"
 	"queen/internal/roster"
 	"queen/stages/record"
 )
@@ -108,8 +109,8 @@ func defaultQueues(st *state.State) (queues []*state.QueueConfig) {
 	return queues
 }
 
-// rosterProblems reports the nodes that wait for the roster or cannot update it, and the queues that are not
-// loaded from it.
+// rosterProblems reports the nodes that wait for the roster or cannot update it, the protections that it lacks,
+// and the queues that are not loaded from it.
 func rosterProblems(st *state.State, reports []nodeReport) problemSet {
 	problems := problemSet{}
 	for _, r := range reports {
@@ -118,6 +119,9 @@ func rosterProblems(st *state.State, reports []nodeReport) problemSet {
 		} else if r.Roster != "" {
 			p := newProblem(CauseRoster, "Node %d: %s.", r.Node.ID, r.Roster)
 			problems.add(p, record.DefaultTenant, r.Node.ID, "")
+		}
+		if r.OmittedProtections > 0 {
+			problems.add(omittedProtectionsProblem(r.OmittedProtections), record.DefaultTenant, 0, "")
 		}
 	}
 
@@ -155,6 +159,20 @@ func waitProblem(w roster.Wait) *Problem {
 	return p
 }
 
+func omittedProtectionsProblem(names int) *Problem {
+	p := newProblem(CauseRoster, "The protections of %s do not fit into the roster. If all disks are lost, "+
+		"clients create such a queue again without encryption, and the sink may mirror it.",
+		human.Count(int64(names), "queue name"))
+	p.Label = "Roster incomplete"
+	p.Title = "The roster lacks the protections of some queue names"
+	p.Advice = "The names of deleted queues are left out first. Take backups, which contain all protections. " +
+		"To clear this warning, end the protections of names that you no longer use: run " +
+		"`queen queue create QUEUE encryptionEnabled=false sinkEnabled=`, and delete that queue."
+	p.Docs = catalogue + "#roster-incomplete"
+	p.subject = "protections"
+	return p
+}
+
 // maxWithoutGroups limits nodeReport.WithoutGroups.
 const maxWithoutGroups = 100
 
@@ -187,7 +205,8 @@ func unprotectedProblems(st *state.State, reports []nodeReport) problemSet {
 	problems := problemSet{}
 	if len(nodes) > 0 {
 		p := newProblem(CauseHistoryUnprotected, "QUEEN_S3_WAIT_FOR_ROSTER is off. If all disks are lost, and the "+
-			"bucket does not answer within 5 s of the next start, clients create the queue again at offset 0.")
+			"bucket does not answer within 5 s of the next start, clients create the queue again at offset 0, "+
+			"and other queues without their protections, such as encryption.")
 		p.Advice = "Check that the access key has s3:ListBucket. Then restart the nodes one at a time with " +
 			"QUEEN_S3_WAIT_FOR_ROSTER=true. A node that runs no sink also needs the sink's settings."
 		p.Nodes = slices.Sorted(slices.Values(nodes))

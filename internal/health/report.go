@@ -60,6 +60,8 @@ type nodeReport struct {
 	RosterWait     roster.Wait `json:",omitzero"`
 	// WithoutGroups has the first of the queues whose Kafka groups do not fit into the roster.
 	WithoutGroups []string `json:",omitempty"`
+	// OmittedProtections counts the protected names that do not fit into the roster.
+	OmittedProtections int `json:",omitempty"`
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
 	// MaxClusterVersion is the highest cluster version of the node's build. Builds up to version 9 send 0.
@@ -169,9 +171,10 @@ func (mon *Monitor) report(all bool) nodeReport {
 		r.ReadsRoster = true
 		r.Roster = mon.opts.RosterProblem()
 	}
-	if mon.opts.WithoutGroups != nil {
-		queues := mon.opts.WithoutGroups()
-		r.WithoutGroups = queues[:min(len(queues), maxWithoutGroups)]
+	if mon.opts.RosterOmissions != nil {
+		omitted := mon.opts.RosterOmissions()
+		r.WithoutGroups = omitted.Groups[:min(len(omitted.Groups), maxWithoutGroups)]
+		r.OmittedProtections = omitted.Protections
 	}
 	if mon.opts.HistoryFailures != nil {
 		r.History = mon.opts.HistoryFailures() // the cache's entries bound their number

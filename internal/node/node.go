@@ -391,7 +391,7 @@ func (n *Node) newMonitor() *health.Monitor {
 	if n.roster != nil {
 		o.RosterProblem = n.roster.Problem
 		o.RosterWait = n.roster.Waiting
-		o.WithoutGroups = n.roster.WithoutGroups
+		o.RosterOmissions = n.roster.Omissions
 		o.WaitsForRoster = n.opts.Config.Sink.WaitForRoster
 	}
 	if c := n.opts.Config.Cluster; c != nil {

@@ -104,13 +104,13 @@ func TestStatusNamesTheQueueWhoseGroupsDoNotFitIntoTheRoster(t *testing.T) {
 	long := strings.Repeat("<", 249) // takes 1.5 KB in JSON
 	large, small := f.addGroups("orders", long+"a", 19_000), f.addGroups("clicks", long+"b", 3400)
 	f.configure(200, "later", `"sinkEnabled":true,"sinkHistoryDays":1`)
-	waitUntil(t, "groups are left out", func() bool { return len(f.node.roster.WithoutGroups()) > 0 })
+	waitUntil(t, "groups are left out", func() bool { return len(f.node.roster.Omissions().Groups) > 0 })
 	f.awaitInRoster("later")
 	f.expectUnprotected("warning [orders]", "Delete the unused Kafka groups")
 	reduced := f.roster()
 
 	f.client().roundTrip(&kmsg.DeleteGroupsRequest{Version: 2, Groups: large[:400]})
-	waitUntil(t, "all groups fit", func() bool { return len(f.node.roster.WithoutGroups()) == 0 })
+	waitUntil(t, "all groups fit", func() bool { return len(f.node.roster.Omissions().Groups) == 0 })
 	f.expectUnprotected("", "")
 
 	closeNode(t, f.node)

@@ -46,6 +46,12 @@ func (k *Keeper) build(ctx context.Context, v view, stored *roster) (*roster, er
 		}
 	}
 
+	protected, err := k.listProtected()
+	if err != nil {
+		return nil, err
+	}
+	p.setProtected(protected)
+
 	r.At = k.state.Now()
 	r.Since = r.At
 	if stored.Cluster == r.Cluster && stored.Since > 0 {

@@ -25,6 +25,7 @@ const (
 	maxBytes     = 32 << 20 // with or without compression
 	maxValues    = 2 << 20  // JSON values; a partition takes three, and an offset takes one
 	maxQueues    = 10_000
+	maxProtected = 100_000  // names with protections
 	maxNameBytes = 100      // of a cluster
 	maxTextBytes = 64 << 10 // of a queue's namespace, task and Kafka configs together
 	maxWindow    = 1 << 40
@@ -50,6 +51,10 @@ type roster struct {
 	Queues map[string]json.RawMessage `json:"queues"`
 	// WithoutGroups has the sorted names of the queues whose groups did not fit.
 	WithoutGroups []string `json:"withoutGroups,omitempty"`
+	// Protections has the protected names of the default tenant, whether or not a queue has the name.
+	Protections protections `json:"protections,omitempty"`
+	// OmittedProtections counts the protected names that did not fit.
+	OmittedProtections int `json:"omittedProtections,omitempty"`
 }
 
 // entry describes one queue.
@@ -93,7 +98,8 @@ type partition struct {
 func (r *roster) sameContent(other *roster) bool {
 	sameEntry := func(a, b json.RawMessage) bool { return bytes.Equal(a, b) }
 	return r.Cluster == other.Cluster && slices.Equal(r.Replaced, other.Replaced) &&
-		slices.Equal(r.WithoutGroups, other.WithoutGroups) && maps.EqualFunc(r.Queues, other.Queues, sameEntry)
+		slices.Equal(r.WithoutGroups, other.WithoutGroups) && maps.EqualFunc(r.Queues, other.Queues, sameEntry) &&
+		maps.Equal(r.Protections, other.Protections) && r.OmittedProtections == other.OmittedProtections
 }
 
 // encode does not check the limits, which build has done.

@@ -2,7 +2,8 @@
 //
 // The lake contains the records of a queue with a history, but not its options, partitions and Kafka groups.
 // So the cluster keeps those in one more object, the roster (format.go, build.go). A new cluster creates the
-// queues from it (parse.go, load.go, broker/state/continue.go).
+// queues from it (parse.go, load.go, broker/state/continue.go). The roster also has the protections of all
+// queue names, so that running clients cannot create a queue again without them (protections.go).
 //
 // A new cluster cannot tell whether the original still runs. So the roster also names the cluster that has
 // written it, and the clusters that this one has replaced. Keeper.sync applies these rules:
@@ -79,14 +80,24 @@ type Keeper struct {
 	problem   atomic.Pointer[string]
 	wait      atomic.Pointer[Wait] // nil unless Load has returned ErrWaiting
 
-	withoutGroups atomic.Pointer[[]string] // as in this cluster's roster, when this node last read or wrote it
+	omitted atomic.Pointer[Omissions] // as in this cluster's roster, when this node last read or wrote it
+}
+
+// Omissions is what does not fit into a roster.
+type Omissions struct {
+	Groups      []string // the sorted names of the queues whose Kafka groups are left out
+	Protections int      // how many protected names are left out
+}
+
+func (r *roster) omissions() *Omissions {
+	return &Omissions{Groups: r.WithoutGroups, Protections: r.OmittedProtections}
 }
 
 // New returns a Keeper. It sends no request.
 func New(opts Options) *Keeper {
 	k := &Keeper{opts: opts, state: opts.Broker.State()}
 	k.problem.Store(new(""))
-	k.withoutGroups.Store(new([]string))
+	k.omitted.Store(&Omissions{})
 	return k
 }
 
@@ -95,9 +106,8 @@ func (k *Keeper) key() string { return Key(k.opts.Sink.Prefix, k.opts.Sink.Name)
 // Problem returns why this node has last failed to read or write the roster, or "".
 func (k *Keeper) Problem() string { return *k.problem.Load() }
 
-// WithoutGroups returns the queues whose Kafka groups do not fit into this cluster's roster. The
-// caller must not change the list.
-func (k *Keeper) WithoutGroups() []string { return *k.withoutGroups.Load() }
+// Omissions returns what does not fit into this cluster's roster. The caller must not change the list.
+func (k *Keeper) Omissions() Omissions { return *k.omitted.Load() }
 
 // view is what the state says about the cluster at one moment.
 type view struct {
@@ -114,6 +124,8 @@ type view struct {
 
 	queues  []*state.QueueConfig // those that have a history or are loading
 	loading []string
+	// watched has the queues whose options can change the roster: also those that set or end a protection.
+	watched []*state.QueueConfig
 }
 
 func (k *Keeper) view() (v view, _ error) {
@@ -132,6 +144,9 @@ func (k *Keeper) view() (v view, _ error) {
 			}
 			if q.Loading != "" || q.HasHistory() {
 				v.queues = append(v.queues, q)
+			}
+			if q.Loading != "" || q.HasHistory() || decidesProtection(q) {
+				v.watched = append(v.watched, q)
 			}
 		}
 
@@ -197,7 +212,9 @@ func (k *Keeper) Load(ctx context.Context) error {
 	if stored == nil {
 		return ctx.Err()
 	}
-	_, err = k.adopt(ctx, stored)
+	if _, err = k.adopt(ctx, stored); errors.Is(err, errOldVersion) { // Run and Sync repeat the load, and report it
+		return nil
+	}
 	return err
 }
 
@@ -357,7 +374,7 @@ func (k *Keeper) isDue(v, synced view, waited time.Duration) bool {
 	case !v.takesPart():
 		return waited >= maxInterval && !k.hasLooked.Load()
 	}
-	return waited >= k.interval() || !slices.EqualFunc(v.queues, synced.queues, sameOptions)
+	return waited >= k.interval() || !slices.EqualFunc(v.watched, synced.watched, sameOptions)
 }
 
 // sync reads the roster, and applies the rules of the package comment. Unless isWriter is set, it leaves the
@@ -390,7 +407,7 @@ func (k *Keeper) sync(ctx context.Context, isWriter bool) (mayMirror bool, _ err
 	case !isOurs && len(v.queues) == 0:
 		return true, nil
 	case !isWriter && stored.Cluster == v.self && k.state.Now().Sub(stored.At).Abs() < 2*k.interval():
-		k.withoutGroups.Store(new(stored.WithoutGroups))
+		k.omitted.Store(stored.omissions())
 		return true, nil
 	}
 
@@ -406,6 +423,13 @@ func (k *Keeper) adopt(ctx context.Context, stored *roster) (view, error) {
 		return v, err
 	}
 
+	// The protections come first, because another node may already accept pushes. If they cannot be loaded yet,
+	// the queues still must not begin again at offset 0.
+	protectErr := k.loadProtections(ctx, v, stored)
+	if protectErr != nil && !errors.Is(protectErr, errOldVersion) {
+		return v, protectErr
+	}
+
 	queues := slices.DeleteFunc(v.loading, func(name string) bool { return stored.Queues[name] == nil })
 	if v.isTakingOver && stored.Cluster != v.self && (!k.hasLooked.Load() || !v.recovery.Unconfirmed()) {
 		queues = slices.Sorted(maps.Keys(stored.Queues))
@@ -414,6 +438,9 @@ func (k *Keeper) adopt(ctx context.Context, stored *roster) (view, error) {
 		if err := k.load(ctx, v, stored, queues); err != nil {
 			return v, fmt.Errorf("load the queues of %s: %w", k.key(), err)
 		}
+	}
+	if protectErr != nil {
+		return v, protectErr
 	}
 	k.hasLooked.Store(true)
 	return k.view()
@@ -515,7 +542,7 @@ func (k *Keeper) write(ctx context.Context, v view, stored *roster) error {
 			return err
 		}
 	}
-	k.withoutGroups.Store(new(next.WithoutGroups))
+	k.omitted.Store(next.omissions())
 
 	if slices.Contains(v.recovery.Lineage, v.self) {
 		return nil
@@ -533,7 +560,8 @@ func (k *Keeper) report(ctx context.Context, err error) {
 	var problem string
 	v, _ := k.view()
 	isRefusal := errors.As(err, new(sinkstate.Refusal))
-	exists := errors.Is(err, errInvalid) || errors.Is(err, errForeign) || errors.Is(err, errDenied)
+	exists := errors.Is(err, errInvalid) || errors.Is(err, errForeign) || errors.Is(err, errDenied) ||
+		errors.Is(err, errOldVersion)
 	if err != nil && !isRefusal && (v.takesPart() || exists) {
 		problem = fmt.Sprintf("%.1500s", err)
 	}

@@ -133,12 +133,53 @@ func TestRosterThatFitsExactlyKeepsEveryGroup(t *testing.T) {
 	expectRoundTrip(t, []string{"q1"}, large, large, last)
 }
 
+// protectedNames returns n names in the order of their hashes.
+func protectedNames(n int) []command.ProtectedName {
+	all := protections{}
+	for i := range n {
+		all[command.HashName(fmt.Sprint(i))] = command.Protections(1 + i%7)
+	}
+	return all.sorted()
+}
+
+func TestRosterLeavesOutGroupsBeforeProtectionsAndProtectionsBeforeQueues(t *testing.T) {
+	rounds.Slow(t)
+	names := protectedNames(1000) // about 90 KB
+	for _, c := range []struct {
+		free, groups  int // the bytes that the queues leave, and the groups of 1.5 KB among their bytes
+		withoutGroups int
+		min, max      int // protected names
+	}{
+		{free: 100_000, groups: 100, min: 1000, max: 1000},
+		{free: 1000, groups: 100, withoutGroups: 1, min: 1000, max: 1000},
+		{free: 50_000, min: 450, max: 600},
+	} {
+		r := &roster{Format: format, Cluster: "c", Replaced: []string{}, At: 9, Queues: map[string]json.RawMessage{}}
+		p := newPacker(r, command.Version10)
+		must(t, p.add("q0", withGroups(strings.Repeat("<", 250), c.groups, 1), false))
+		p.setText("q1", fmt.Appendf(nil, `"%s"`, strings.Repeat("x", maxBytes-p.total.bytes-c.free)))
+		p.setProtected(names)
+		must(t, p.finish())
+
+		object, err := r.encode()
+		must(t, err)
+		r, err = decode(bytes.NewReader(object))
+		must(t, err)
+		n := len(r.Protections)
+		if len(r.Queues) != 2 || len(r.WithoutGroups) != c.withoutGroups || n < c.min || n > c.max ||
+			n+r.OmittedProtections != len(names) || !slices.Equal(r.Protections.sorted(), names[:n]) {
+			t.Errorf("%+v: %d names, and %+v", c, n, r.omissions())
+		}
+	}
+}
+
 func rosterText(t testing.TB) string {
 	r, err := pack(command.Version9, fullEntry())
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.WithoutGroups = []string{"q0"}
+	r.Protections = protections{{}: command.ProtectEncrypted}
 	text, err := json.Marshal(r)
 	if err != nil {
 		t.Fatal(err)
@@ -161,6 +202,8 @@ func TestHostileRosterIsInvalidAndTakesLittleMemory(t *testing.T) {
 		"empty clusters":   {`"replaced":[`, strings.Repeat(`"",`, 1<<20), "too large"},
 		"empty queues":     {`"queues":{`, strings.Repeat(`"a":0,`, 1<<20), "too many queues"},
 		"empty names":      {`"withoutGroups":[`, strings.Repeat(`"",`, 1<<20), "not the name"},
+		"a short hash":     {`"protections":{`, `"00":["encrypted"],`, "not a SHA-256"},
+		"a new protection": {`["encrypted"`, `,"signed"`, "unknown to this version"},
 	} {
 		object := z.EncodeAll([]byte(strings.Replace(valid, c.after, c.after+c.added, 1)), nil)
 		var err error

@@ -21,7 +21,8 @@ var (
 // Any consumer can commit offsets for thousands of groups. If that stopped the roster, a queue that
 // is created later would not survive the loss of all disks. So the packer leaves out the groups of
 // one queue after another, the largest first, until the roster fits. It does so while entries are
-// added, which also bounds its memory.
+// added, which also bounds its memory. If the roster is too large even without groups, the packer
+// leaves out protections.
 type packer struct {
 	roster *roster
 	// isVersion8 means that an earlier build may read the roster. Such a build also counts the
@@ -31,6 +32,7 @@ type packer struct {
 
 	total     size // of the entries
 	reducible map[string]reduction
+	protected []command.ProtectedName // those in the roster, the most important first
 }
 
 // reduction is what leaving out the groups of a queue would do.
@@ -83,6 +85,30 @@ func (p *packer) setText(queue string, text []byte) size {
 	return s
 }
 
+// setProtected adds the protections of names, which are ordered by importance.
+func (p *packer) setProtected(names []command.ProtectedName) {
+	if len(names) == 0 {
+		return
+	}
+	p.protected = names
+	p.roster.Protections = protections{}
+	for _, name := range names {
+		p.roster.Protections[name.Hash] = name.Protections
+	}
+	for len(p.protected) > maxProtected {
+		p.omitLastProtected()
+	}
+}
+
+// omitLastProtected leaves out the least important name, and returns the size that this saves.
+func (p *packer) omitLastProtected() size {
+	last := p.protected[len(p.protected)-1]
+	p.protected = p.protected[:len(p.protected)-1]
+	delete(p.roster.Protections, last.Hash)
+	p.roster.OmittedProtections++
+	return p.measure(append(appendProtected(nil, last.Hash, last.Protections), ','))
+}
+
 // shrink leaves out groups until the entries fit, together with the given rest of the roster.
 func (p *packer) shrink(rest size) error {
 	for !p.total.plus(rest).fits() {
@@ -125,8 +151,13 @@ func (p *packer) finish() error {
 		if whole.fits() {
 			return nil
 		}
-		if err := p.shrink(whole.minus(p.total)); err != nil {
+
+		rest := whole.minus(p.total)
+		if err := p.shrink(rest); err != nil && len(p.protected) == 0 {
 			return err
+		}
+		for len(p.protected) > 0 && !p.total.plus(rest).fits() {
+			rest = rest.minus(p.omitLastProtected())
 		}
 	}
 }

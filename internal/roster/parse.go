@@ -24,7 +24,7 @@ import (
 
 var (
 	errOversized = errors.New("it is too large")
-	errTooMany   = errors.New("it lists too many queues or clusters")
+	errTooMany   = errors.New("it lists too many queues, clusters or protected names")
 )
 
 func decode(object io.Reader) (*roster, error) {
@@ -86,6 +86,9 @@ func (r *roster) parse(in *jsonstream.Reader) error {
 		"since":         in.Into(&r.Since),
 		"queues":        func() error { return in.Object(readEntry) },
 		"withoutGroups": func() error { return in.List(readWithoutGroups) },
+
+		"protections":        func() error { return r.Protections.parse(in) },
+		"omittedProtections": in.Into(&r.OmittedProtections),
 	})
 	if err != nil {
 		return err

@@ -10,7 +10,8 @@ import (
 )
 
 // This file implements QUEEN_S3_WAIT_FOR_ROSTER. Without that setting, a node becomes ready even if it cannot read
-// the roster, and the first client may then create a queue of the lost cluster again, at offset 0.
+// the roster, and the first client may then create a queue of the lost cluster again, at offset 0 or
+// without its protections.
 
 var (
 	// ErrWaiting means that the node must not become ready yet, and has to call Load again.
@@ -70,13 +71,19 @@ func (k *Keeper) loadOrWait(ctx context.Context, v view) error {
 		return ErrOtherLake
 	}
 
+	if v.lake.Lake != "" {
+		_, err = k.adopt(ctx, stored)
+	}
+	if errors.Is(err, errOldVersion) {
+		k.startWaiting("the roster has protections, which need cluster version 10. Run this release on every node, "+
+			"without QUEEN_RAFT_CLUSTER_VERSION_MS=0", err)
+		return ErrWaiting
+	}
+
 	k.stopWaiting()
 	if stored.Format == 0 { // after the loss of all disks, this line reveals a mistyped prefix or sink name
 		k.opts.Log.Info().Str("bucket", k.opts.Sink.Bucket).Str("key", k.key()).
 			Msg("there is no roster, so no queue continues from the lake")
-	}
-	if v.lake.Lake != "" {
-		_, err = k.adopt(ctx, stored)
 	}
 	return err
 }
