@@ -205,6 +205,7 @@ func TestLosslessDeleteKeepsAQueueThatASinkHasNotRead(t *testing.T) {
 	check("a push in the same entry", kept, push())
 
 	end = n.Now() + 1
+	deleted.HasLake = true
 	check("an open window has all records", deleted, intentCmd(2, end))
 	check("a new queue with the name", kept, pointerCmd(2, end), push())
 	end = n.Now() + 1
@@ -214,11 +215,14 @@ func TestLosslessDeleteKeepsAQueueThatASinkHasNotRead(t *testing.T) {
 // A restart replays the deletes of earlier builds, which must have the effect that they had then.
 func TestOnlyANewDeleteCountsTheRecordsOfAMirroredCompactedTopic(t *testing.T) {
 	for counts, want := range map[bool]state.DeleteResult{
-		true:  {KeptFor: "s", Paused: true},
-		false: {Existed: true, RetainResult: state.RetainResult{{Queue: "q", Records: 1}}}, // removed, but not lost
+		true: {KeptFor: "s", Paused: true},
+		// Removed, but not lost.
+		false: {Existed: true, HasLake: true, RetainResult: state.RetainResult{{Queue: "q", Records: 1}}},
 	} {
 		n, next := newNode(t), uint32(0)
-		n.apply(1, bootstrapCmd([16]byte{1}), registerCmd("s"), pushToEach(&next, 0, 1))
+		bootstrap := command.Bootstrap{ClusterID: [16]byte{1}, Version: command.Version9}
+		n.apply(1, command.Command{Kind: command.KindBootstrap, Body: bootstrap.Append(nil)})
+		n.apply(1, registerCmd("s"), pushToEach(&next, 0, 1))
 		end := n.Now() + 1
 		n.apply(1, startCmd("s"), intentCmd(1, end), pointerCmd(1, end))
 

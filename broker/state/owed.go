@@ -34,8 +34,8 @@ func (r sinkReader) isPaused(
 		return false, nil
 	case o.PausedAfter != 0 && (o.IsDisabled() || o.ByNameOnly):
 		return true, nil
-	case o.PausedAfter != 0: // removing sinkEnabled=true ends the mirroring for good, but not of earlier records
-		return firstUnread(s) <= o.PausedAfter && q.removed.IsLive(o.PausedAfter), nil
+	case o.PausedAfter != 0: // sinkEnabled is removed, which is no pause if the sink had caught up
+		return firstUnread(s) <= o.PausedAfter, nil
 	case o.IsDisabled(): // this case and the next have options from before cluster version 10
 		return begun, nil
 	case begun && registration.AwaitsChoice(queue, o):

@@ -55,7 +55,9 @@ func TestRemirrorEndsTheProblemOfAnEmptiedLake(t *testing.T) {
 		t.Errorf("before the remirror: %+v", c)
 	}
 
-	f.configure(200, "orders", `"retentionEnabled":false`)
+	if refusal := f.call(409, "DELETE", "/api/v1/resources/queues/orders", ""); !strings.Contains(refusal, "lake_emptied") {
+		t.Errorf("the delete got %s", refusal)
+	}
 	f.call(200, "POST", protocol.RemirrorPath, `{"queue":"orders","sink":"default"}`)
 	f.await(0, "remirror default[orders]")
 	f.deleteObjects("orders")
@@ -87,9 +89,14 @@ func TestEmptiedLakeStaysAProblemUntilItIsAcknowledged(t *testing.T) {
 	f.await(0, problem)
 	f.moveTo("next")
 	f.mirrorMore()
-	f.call(200, "DELETE", "/api/v1/resources/queues/orders", "")
+	f.call(200, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
 	f.configure(200, "orders", "")
-	through := f.await(0, problem).Problems[0].Through
+	f.skipHours(1, f.sink("QUEEN_S3_PREFIX=next")...)
+	p := f.await(0, problem).Problems[0]
+	if !strings.Contains(p.Advice, "`queen sink remirror clicks ") {
+		t.Errorf("only clicks can be mirrored again, but the advice is: %s", p.Advice)
+	}
+	through := p.Through
 
 	f.call(200, "POST", protocol.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
 	f.await(0, "")

@@ -12,6 +12,8 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
+const endPause = "end its pause with `queen queue configure orders sinkEnabled=true`; "
+
 // expectRefusedDelete checks that the queue "orders" stays with its payloads, and that the error has
 // the usual advice. steps are the texts that must come before that advice.
 func expectRefusedDelete(sh clitest.Shell, payloads string, steps ...string) {
@@ -96,7 +98,7 @@ func TestDeleteOfAPausedQueueRefusesUntilItIsMirroredAgain(t *testing.T) {
 	l.Expect(cli.ExitOK, "sink flush orders --timeout 5m")
 	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
 	l.Run(cli.ExitOK, "2", "push orders")
-	expectRefusedDelete(l.Shell, "1\n2\n", "end its pause with `queen queue configure orders sinkEnabled=true`; ")
+	expectRefusedDelete(l.Shell, "1\n2\n", endPause)
 
 	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=true")
 	flushAndDelete(l.Shell, "2")
@@ -121,4 +123,74 @@ func TestDeleteInAnUnconfirmedClusterRefusesUntilItIsConfirmed(t *testing.T) {
 	restored.Expect(cli.ExitOK, "cluster confirm --help", "--original-stopped")
 	restored.Expect(cli.ExitOK, "cluster confirm --original-stopped")
 	flushAndDelete(restored, "2")
+}
+
+func TestDeleteRefusesForAPausedQueueThatNeverReachedTheBucket(t *testing.T) {
+	t.Parallel()
+	store, bucket := clitest.StartBucket(t)
+	store.Script(fakes3.Rule{Status: http.StatusServiceUnavailable})
+	sh, _ := clitest.StartBroker(t, bucket...)
+	sh.Run(cli.ExitOK, "1\n2\n", "push orders -")
+	sh.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
+	expectRefusedDelete(sh, "1\n2\n", endPause)
+
+	out, _ := sh.Run(cli.ExitOK, "", "queue delete orders --yes --no-wait")
+	if !strings.Contains(out, "2 record(s) were not mirrored") || strings.Contains(out, "lake") {
+		t.Errorf("the delete printed: %s", out)
+	}
+}
+
+func TestDeleteRefusesForAPausedQueueThatOnlyItsOptionSelected(t *testing.T) {
+	t.Parallel()
+	l := clitest.StartSlowLake(t, "QUEEN_S3_QUEUES=other")
+	l.Expect(cli.ExitOK, "queue create orders sinkEnabled=true")
+	l.Run(cli.ExitOK, "1", "push orders")
+	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
+	l.Run(cli.ExitOK, "2", "push orders")
+	expectRefusedDelete(l.Shell, "1\n2\n", endPause)
+}
+
+func TestQueueThatAClientCreatesAgainStaysExcluded(t *testing.T) {
+	t.Parallel()
+	l := clitest.StartSlowLake(t)
+	l.Expect(cli.ExitOK, "queue create secrets sinkEnabled=false")
+	for range 2 {
+		l.Run(cli.ExitOK, "1", "push secrets")
+		l.Expect(cli.ExitOK, "sink flush --timeout 5m", "0 queues complete")
+		l.Expect(cli.ExitFailed, "sink flush secrets", "no sink mirrors it")
+		l.Expect(cli.ExitOK, "queue delete secrets --yes")
+	}
+
+	l.Expect(cli.ExitOK, "queue create secrets sinkEnabled=")
+	l.Run(cli.ExitOK, "2", "push secrets")
+	l.Expect(cli.ExitOK, "sink flush --timeout 5m", "1 queue complete")
+	l.Expect(cli.ExitOK, "lake stats s3://lake", " 1 record")
+}
+
+func TestNoManifestListsThePartitionsOfADeletedPausedQueue(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	l := clitest.StartSlowLake(t)
+	l.Run(cli.ExitOK, "1", "push orders")
+	l.Expect(cli.ExitOK, "sink flush --timeout 5m")
+	l.Run(cli.ExitOK, "2", "push orders --partition ada@example.com")
+	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
+	l.Expect(cli.ExitOK, "queue delete orders --yes --no-wait", "its lake stays", "1 record(s) were not mirrored")
+
+	l.Expect(cli.ExitLoss, "lake wait --queue orders --through 0s --timeout 1m", "may be lost")
+	l.Run(cli.ExitOK, "3", "push orders") // a running client creates the queue again
+	l.Expect(cli.ExitLoss, "lake wait --queue orders --through 0s --timeout 1m", "may be lost")
+	l.Expect(cli.ExitLoss, "sink flush --timeout 5m", "acknowledge")
+	listing, _ := l.Run(cli.ExitOK, "", "sink acknowledge default")
+	_, acknowledge, _ := strings.Cut(listing, "run:\n  queen ")
+	l.Expect(cli.ExitOK, acknowledge)
+	l.Expect(cli.ExitOK, "sink flush --timeout 5m")
+
+	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=true")
+	l.Expect(cli.ExitOK, "sink flush --timeout 5m")
+	l.Expect(cli.ExitOK, "lake verify s3://lake")
+	l.Expect(cli.ExitOK, "lake stats s3://lake", " 2 records")
+	if clitest.FilesContain(t, l.Copy(func(_ string, data []byte) []byte { return data }), "example.com") {
+		t.Error("the bucket has the name of the partition")
+	}
 }

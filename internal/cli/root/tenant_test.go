@@ -156,6 +156,23 @@ func TestDeleteAccountRefusesForAPausedQueue(t *testing.T) {
 	sh.Expect(cli.ExitOK, remove, "deleted account acme")
 }
 
+func TestDeleteAccountRefusesForAPausedQueueThatTheSinkHasNotBegun(t *testing.T) {
+	t.Parallel()
+	_, bucket := clitest.StartBucket(t)
+	endpoint := clitest.Between(strings.Join(bucket, " "), "QUEEN_S3_ENDPOINT=", " ")
+	sh, _ := startProxyAndBroker(t)
+	key, _ := sh.Run(cli.ExitOK, "", "tenant provision acme")
+	tenant := sh.With("QUEEN_TOKEN=" + key)
+	sh.Run(cli.ExitOK, "hunter2", "tenant sink set acme --secret-key-file - enabled=false endpoint="+endpoint+
+		" region=us-east-1 pathStyle=true bucket=lake queues=* accessKey=key")
+	tenant.Run(cli.ExitOK, "1", "push orders")
+	tenant.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
+
+	sh.Expect(cli.ExitOK, "tenant status acme deleting --account")
+	sh.Expect(cli.ExitFailed, "tenant delete-account acme --yes", "nothing was deleted", `such as "orders"`)
+	sh.Expect(cli.ExitOK, "tenant delete-account acme --yes --abandon", "deleted account acme")
+}
+
 func TestDeleteAccountAbandonsRecordsOnRequest(t *testing.T) {
 	t.Parallel()
 	sh := startProxy(t)

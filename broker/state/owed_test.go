@@ -1,0 +1,434 @@
+package state_test
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+
+	"queen/broker/command"
+	"queen/broker/state"
+	"queen/broker/state/kv"
+	"queen/internal/sinkstate"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// guardFixture is a node with the sink s, and the queue q once something has created it.
+type guardFixture struct {
+	*node
+	next    uint32
+	windows int
+}
+
+func newGuardFixture(t *testing.T, version int) *guardFixture {
+	f := &guardFixture{node: newNode(t)}
+	bootstrap := command.Bootstrap{ClusterID: [16]byte{1}, Version: version}
+	f.apply(1, command.Command{Kind: command.KindBootstrap, Body: bootstrap.Append(nil)}, registerCmd("s"))
+	return f
+}
+
+func boolOption(number uint64, value bool) command.Option {
+	return command.Option{Number: number, Type: command.TypeBool, Bool: value}
+}
+
+func intOption(number uint64, value int64) command.Option {
+	return command.Option{Number: number, Type: command.TypeInt, Int: value}
+}
+
+func (f *guardFixture) configure(options ...command.Option) {
+	f.apply(0, configureCmd(command.Configure{Queue: "q", Mode: command.Merge, Options: options}))
+}
+
+func (f *guardFixture) enable(value bool) { f.configure(boolOption(command.OptSinkEnabled, value)) }
+
+func (f *guardFixture) unsetEnabled() {
+	f.configure(command.Option{Number: command.OptSinkEnabled, Type: command.TypeDefault})
+}
+
+func (f *guardFixture) createCompacted() {
+	topic := &command.TopicChange{Topic: command.Topic{Partitions: 1}, Creates: true, Compacted: true}
+	f.apply(0, configureCmd(command.Configure{Queue: "q", Mode: command.Merge, Topic: topic}))
+}
+
+// push adds a record to a new partition, encrypted if the name asks for that.
+func (f *guardFixture) push() {
+	it := item{queue: "q", partition: fmt.Sprint("p", f.next), messages: []string{"=x"}}
+	if f.protections()&command.ProtectEncrypted != 0 {
+		it.flags = record.FlagEncrypted | 7<<8
+	}
+	if f.apply(0, pushCmd(&f.next, 0, it))[0].(*state.PushResult).Stale {
+		f.t.Fatal("the push is stale")
+	}
+}
+
+func (f *guardFixture) begin() { f.apply(0, startCmd("s")) }
+
+// openWindow writes the intent of a window with all records so far, and returns its commit.
+func (f *guardFixture) openWindow() (commit func()) {
+	f.windows++
+	k, end := f.windows, f.Now()+1
+	f.apply(0, startCmd("s"), intentCmd(k, end))
+	return func() { f.apply(0, pointerCmd(k, end)) }
+}
+
+func (f *guardFixture) mirror() { f.openWindow()() }
+
+// emptyBucket stores that the bucket has lost all windows so far.
+func (f *guardFixture) emptyBucket() {
+	e := sinkstate.Emptied{Sink: "s", Queue: "q", K: uint64(f.windows), Windows: int64(f.windows)}
+	e.Span.To = f.Now()
+	value, _ := sinkapi.MarshalEntry(e)
+	f.apply(0, kvCmd(kv.Op{
+		Kind: kv.Put, NS: state.SinkNamespace, Key: sinkstate.EmptiedKey("s", "q"), Value: value, Forever: true,
+	}))
+}
+
+func (f *guardFixture) remirror() {
+	rewind := command.Rewind{Tenant: tenantOne, Sink: "s", Queue: "q"}
+	if refusal := f.apply(0, command.Command{Kind: command.KindRewind, Body: rewind.Append(nil)})[0]; refusal != nil {
+		f.t.Fatal(refusal)
+	}
+}
+
+func (f *guardFixture) acknowledge() {
+	for _, tally := range f.tallies() {
+		tenant, op := tally.AcknowledgeOp()
+		f.apply(0, command.Command{Kind: command.KindKV, Body: command.KV{Tenant: tenant, Ops: []kv.Op{op}}.Append(nil)})
+	}
+}
+
+// register makes the sink select these names. Without names, it unregisters the sink.
+func (f *guardFixture) register(queues ...string) {
+	var ops []kv.Op
+	f.read(func(r *state.Reader) {
+		ops, _ = r.RegistrationOps(tenantOne, func(rs sinkstate.Registrations) sinkstate.Registrations {
+			if len(queues) == 0 {
+				return nil
+			}
+			return rs.Replace(sinkapi.SinkSpec{Name: "s", Lake: "s3://lake/s", Queues: queues, Start: "earliest"}, 1)
+		})
+	})
+	f.apply(0, command.Command{Kind: command.KindKV, Body: command.KV{Tenant: record.ProxyTenant, Ops: ops}.Append(nil)})
+}
+
+func (f *guardFixture) registration() sinkstate.Registration {
+	registered, err := f.Registrations(tenantOne)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	registration, _ := registered.Find("s")
+	return registration
+}
+
+// mayUnregister is the guard of a purge, and of every route that ends a registration.
+func (f *guardFixture) mayUnregister() bool {
+	abandoned, err := f.Abandoned(tenantOne, f.registration(), sinkstate.Registration{})
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return len(abandoned) == 0
+}
+
+func (f *guardFixture) delete(ifLossless bool) *state.DeleteResult {
+	d := command.Delete{Tenant: tenantOne, Queue: "q", IfLossless: ifLossless, CountsMirroredTopic: true}
+	return f.apply(0, command.Command{Kind: command.KindDelete, Body: d.Append(nil)})[0].(*state.DeleteResult)
+}
+
+// expire lets retention run after the options have made every record expire.
+func (f *guardFixture) expire(options ...command.Option) {
+	f.configure(append(options, boolOption(command.OptRetentionEnabled, true), intOption(command.OptRetentionSeconds, 1))...)
+	var id record.QueueID
+	f.read(func(r *state.Reader) { id = r.Queues(tenantOne)[0].ID })
+	for range 320 { // a longer step would count as a pause of the cluster, and a remirror gets five minutes
+		f.apply(f.Now()+1_000_000, tickCmd())
+	}
+	f.apply(0, command.Command{Kind: command.KindRetain, Body: command.NewRetain([]record.QueueID{id}).Append(nil)})
+}
+
+// stored counts the records of the queue q.
+func (f *guardFixture) stored() (records int) {
+	f.read(func(r *state.Reader) {
+		if q, exists := r.Queue(tenantOne, "q"); exists {
+			for h := range r.Segments(q.ID).Headers(r.Removed(q.ID).Below, math.MaxInt64) {
+				records += int(h.Count)
+			}
+		}
+	})
+	return records
+}
+
+func (f *guardFixture) protections() (p command.Protections) {
+	f.read(func(r *state.Reader) { p, _ = r.Protections(tenantOne, "q") })
+	return p
+}
+
+func (f *guardFixture) tallies() []state.LossTally {
+	tallies, err := f.LossTallies()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return tallies
+}
+
+// counted returns the records and windows that the status reports as lost. Each window has one record.
+func (f *guardFixture) counted() (records int) {
+	for _, tally := range f.tallies() {
+		records += int(tally.Records + tally.Windows)
+	}
+	return records
+}
+
+// listed returns the partitions that a later manifest would list as lost.
+func (f *guardFixture) listed() (partitions []string) {
+	f.read(func(r *state.Reader) {
+		ranges, err := readLostRanges(r, tenantOne, "s", "q", math.MaxInt64)
+		if err != nil {
+			f.t.Fatal(err)
+		}
+		for _, l := range ranges {
+			partitions = append(partitions, l.Partition)
+		}
+	})
+	return partitions
+}
+
+func (f *guardFixture) completeness() (sinkstate.Completeness, bool) {
+	c, found, err := f.Completeness(tenantOne, f.registration(), "q")
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return c, found
+}
+
+// guardState is a state of the queue q. The sink selects all queues unless setup changes that.
+type guardState struct {
+	name        string
+	setup       func(f *guardFixture)
+	owed        int // records that the sink owes
+	held        int // records that retention keeps for the sink
+	protections command.Protections
+}
+
+func guardStates() []guardState {
+	const disabled = command.ProtectSinkDisabled
+	mirrored := func(f *guardFixture) { f.push(); f.mirror() }
+	behind := func(f *guardFixture) { mirrored(f); f.push() }
+	emptied := func(f *guardFixture) { mirrored(f); f.emptyBucket() }
+	chosen := func(f *guardFixture) { f.register("other"); f.enable(true); mirrored(f) }
+	return []guardState{
+		{name: "mirrored", setup: mirrored},
+		{name: "behind", setup: behind, owed: 1, held: 1},
+		{name: "not begun, or the sink is off", setup: (*guardFixture).push, owed: 1, held: 1},
+		{name: "paused", setup: func(f *guardFixture) { mirrored(f); f.enable(false); f.push() },
+			owed: 1, protections: disabled},
+		{name: "paused and mirrored", setup: func(f *guardFixture) { mirrored(f); f.enable(false) },
+			protections: disabled},
+		{name: "paused before the sink has begun", setup: func(f *guardFixture) { f.push(); f.enable(false) },
+			owed: 1, protections: disabled},
+		{name: "paused after sinkEnabled=true", setup: func(f *guardFixture) { chosen(f); f.enable(false); f.push() },
+			owed: 1, protections: disabled},
+		{name: "paused, and the option is removed", owed: 1,
+			setup: func(f *guardFixture) { chosen(f); f.enable(false); f.push(); f.unsetEnabled() }},
+		{name: "sinkEnabled=true is removed too early", owed: 1,
+			setup: func(f *guardFixture) { chosen(f); f.push(); f.unsetEnabled() }},
+		{name: "sinkEnabled=true is removed after a flush",
+			setup: func(f *guardFixture) { chosen(f); f.unsetEnabled(); f.push() }},
+		{name: "excluded", setup: func(f *guardFixture) { f.enable(false); f.push() }, protections: disabled},
+		{name: "excluded after the sink has begun", protections: disabled,
+			setup: func(f *guardFixture) { f.configure(); f.begin(); f.enable(false); f.push() }},
+		{name: "excluded before a sink selects it", protections: disabled,
+			setup: func(f *guardFixture) { f.register("other"); f.push(); f.enable(false); f.register("q") }},
+		{name: "excluded by a deleted queue", protections: disabled,
+			setup: func(f *guardFixture) { mirrored(f); f.enable(false); f.delete(true); f.push() }},
+		{name: "compacted", setup: func(f *guardFixture) { f.createCompacted(); f.push() },
+			protections: command.ProtectByNameOnly},
+		{name: "compacted, and mirrored for a time", owed: 1, protections: command.ProtectByNameOnly,
+			setup: func(f *guardFixture) { f.createCompacted(); f.enable(true); mirrored(f); f.unsetEnabled(); f.push() }},
+		{name: "encrypted", owed: 1, held: 1, protections: command.ProtectEncrypted,
+			setup: func(f *guardFixture) { f.configure(boolOption(command.OptEncryptionEnabled, true)); behind(f) }},
+		{name: "emptied", setup: emptied, owed: 1, held: 1},
+		{name: "emptied and paused", setup: func(f *guardFixture) { emptied(f); f.enable(false) },
+			owed: 1, held: 1, protections: disabled},
+		{name: "emptied and acknowledged", setup: func(f *guardFixture) { emptied(f); f.acknowledge() }},
+		{name: "remirroring", setup: func(f *guardFixture) { emptied(f); f.remirror() }, owed: 1, held: 1},
+		{name: "remirroring and paused", setup: func(f *guardFixture) { emptied(f); f.remirror(); f.enable(false) },
+			owed: 1, protections: disabled},
+		{name: "unconfirmed", setup: func(f *guardFixture) { behind(f); f.restore() }, owed: 1, held: 2},
+		{name: "unregistered", setup: func(f *guardFixture) { behind(f); f.register() }},
+		{name: "paused and unregistered", setup: func(f *guardFixture) { behind(f); f.enable(false); f.register() },
+			protections: disabled},
+	}
+}
+
+// guardSteps returns the steps that may remove records. Each checks that a record goes only if it is
+// mirrored, owed to nobody, or counted as lost.
+func guardSteps() map[string]func(f *guardFixture, s guardState) {
+	forceDelete := func(f *guardFixture, s guardState) {
+		if f.delete(false); f.stored() > 0 || f.counted() != s.owed {
+			f.t.Errorf("%d records are left, and %d count as lost, want 0 and %d", f.stored(), f.counted(), s.owed)
+		}
+		if listed := f.listed(); len(listed) > 0 && s.protections&command.ProtectSinkDisabled != 0 {
+			f.t.Errorf("a manifest would list the partitions %q", listed)
+		}
+	}
+	unregister := func(f *guardFixture, s guardState) {
+		if may := f.mayUnregister(); may != (s.owed == 0) {
+			f.t.Fatalf("the guard lets the step pass: %v, and the sink owes %d records", may, s.owed)
+		}
+	}
+
+	return map[string]func(f *guardFixture, s guardState){
+		"retention": func(f *guardFixture, s guardState) {
+			if f.expire(); f.stored() != s.held {
+				f.t.Errorf("retention has left %d records, want %d", f.stored(), s.held)
+			}
+		},
+		"retention, and then a delete": func(f *guardFixture, s guardState) {
+			f.expire()
+			forceDelete(f, s)
+		},
+		"retention with a limit": func(f *guardFixture, s guardState) {
+			f.expire(intOption(command.OptRetentionSinkHoldMaxSeconds, 1))
+			if s.name != "unconfirmed" && (f.stored() > 0 || f.counted() != s.held) {
+				f.t.Errorf("%d records are left, and %d count as lost, want 0 and %d", f.stored(), f.counted(), s.held)
+			}
+		},
+		"a delete": func(f *guardFixture, s guardState) {
+			before := f.stored()
+			result := f.delete(true)
+			if result.Existed != (s.owed == 0) || (!result.Existed && f.stored() != before) {
+				f.t.Errorf("the sink owes %d records, and the result is %+v", s.owed, result)
+			}
+			if result.Existed && f.counted() > 0 {
+				f.t.Errorf("%d records count as lost", f.counted())
+			}
+		},
+		"a forced delete": forceDelete,
+		"a delete, and then a push": func(f *guardFixture, s guardState) {
+			forceDelete(f, s)
+			f.push()
+			if s.protections&^command.ProtectEncrypted == 0 {
+				return
+			}
+			if c, _ := f.completeness(); c.Paused || !f.mayUnregister() || !f.delete(true).Existed {
+				f.t.Errorf("the sink owes records of the new queue: %+v", c)
+			}
+		},
+		"unregistering": unregister,
+		"a purge": func(f *guardFixture, s guardState) {
+			if unregister(f, s); s.owed == 0 {
+				f.register()
+				forceDelete(f, s)
+			}
+		},
+	}
+}
+
+func TestNoStepLosesAnOwedRecordOrEndsAProtection(t *testing.T) {
+	for _, s := range guardStates() {
+		for name, step := range guardSteps() {
+			t.Run(s.name+"/"+name, func(t *testing.T) {
+				t.Parallel()
+				f := newGuardFixture(t, command.MaxClusterVersion)
+				s.setup(f)
+				step(f, s)
+
+				all, err := f.Protections(tenantOne)
+				if got := f.protections(); err != nil || got != s.protections || all[command.HashName("q")] != got {
+					t.Errorf("the name has the protections %b, want %b: %v, %v", got, s.protections, all, err)
+				}
+			})
+		}
+	}
+}
+
+func TestOnlyTheOpenWindowListsPartitionsOfADeletedPausedQueue(t *testing.T) {
+	f := newGuardFixture(t, command.MaxClusterVersion)
+	f.push()
+	f.expire(intOption(command.OptMaxWaitTimeSeconds, 1))
+	f.push()
+	commit := f.openWindow()
+	end := f.Now()
+	f.push()
+	f.enable(false)
+	f.delete(false)
+
+	f.node = f.restarted()
+	f.read(func(r *state.Reader) {
+		ranges, err := readLostRanges(r, tenantOne, "s", "q", end)
+		if kept, _ := r.KeptNames(); err != nil || len(ranges) != 1 || ranges[0].Partition != "p0" || kept != 1 {
+			t.Errorf("the open window lists %v, and %d names are kept: %v", ranges, kept, err)
+		}
+	})
+	if c, _ := f.completeness(); c.Through >= end {
+		t.Errorf("the lake is complete before the commit: %+v", c)
+	}
+
+	// The sink may mirror the name again before it has finished the window.
+	f.push()
+	f.enable(true)
+	f.expire(intOption(command.OptMaxWaitTimeSeconds, 1))
+	commit()
+	if listed := f.listed(); !slices.Equal(listed, []string{"p3"}) || f.counted() != 3 {
+		t.Errorf("the next window lists %q, and %d records count as lost", listed, f.counted())
+	}
+}
+
+func TestExcludedQueueReportsOnlyTheLossOfItsPredecessor(t *testing.T) {
+	f := newGuardFixture(t, command.MaxClusterVersion)
+	f.begin()
+	f.enable(false)
+	f.push()
+	f.expire()
+	if c, found := f.completeness(); found {
+		t.Errorf("retention has made an excluded queue incomplete: %+v", c)
+	}
+
+	f = newGuardFixture(t, command.MaxClusterVersion)
+	f.push()
+	f.begin()
+	f.enable(false)
+	f.delete(false)
+	deleted := f.Now()
+	f.push()
+	f.expire()
+	c, found := f.completeness()
+	if !found || !c.Excluded || c.Paused || c.Through <= deleted || len(c.Losses) != 1 || c.Losses[0].To > deleted+1 {
+		t.Errorf("after the delete at %d: %+v", deleted, c)
+	}
+}
+
+// A restart replays the commands of version 9, which must have the effect that they had then.
+func TestVersion9KeepsItsRulesForPausedAndEmptiedQueues(t *testing.T) {
+	f := newGuardFixture(t, command.Version9)
+	f.push()
+	f.enable(false)
+	if result := f.delete(true); !result.Existed || f.protections() != 0 {
+		t.Errorf("a paused queue that the sink has not begun: %+v, protections %b", result, f.protections())
+	}
+
+	f.push()
+	f.mirror()
+	f.emptyBucket()
+	if f.expire(); f.stored() > 0 {
+		t.Error("retention has kept the records of an emptied lake")
+	}
+}
+
+func TestQueueFromVersion9IsPausedIfTheSinkHasBegunIt(t *testing.T) {
+	for _, begun := range []bool{false, true} {
+		f := newGuardFixture(t, command.Version9)
+		f.push()
+		if begun {
+			f.begin()
+		}
+		f.enable(false)
+		f.apply(0, command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, command.Version10)})
+		f.configure(intOption(command.OptSinkMaxWindowMs, 1000))
+
+		if result := f.delete(true); result.Existed == begun || f.protections() != command.ProtectSinkDisabled {
+			t.Errorf("begun=%v: %+v, protections %b", begun, result, f.protections())
+		}
+	}
+}
