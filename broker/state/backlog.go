@@ -79,15 +79,6 @@ func (s *State) Backlogs(tenant record.TenantID, sink sinkstate.Registration) (b
 	return backlogs, nil
 }
 
-// Unmirrored describes the records that a sink has not mirrored, in the queues that it would no
-// longer cover if its registration changed from before to after. The result is nil if there are none.
-func (s *State) Unmirrored(
-	tenant record.TenantID, before, after sinkstate.Registration,
-) (*sinkstate.Unmirrored, error) {
-	backlogs, err := s.Abandoned(tenant, before, after)
-	return UnmirroredIn(backlogs), err
-}
-
 // Abandoned returns the backlogs with records that a sink owes, in the queues that it would give up if its
 // registration changed from before to after. after is the zero value if the sink is unregistered.
 func (s *State) Abandoned(tenant record.TenantID, before, after sinkstate.Registration) ([]Backlog, error) {

@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,8 +12,6 @@ import (
 
 	"queen/broker"
 	"queen/broker/protocol"
-	"queen/broker/state"
-	"queen/broker/state/retention"
 	"queen/internal/base/retry"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -78,54 +77,46 @@ func (s *Store) checkMirrored(ctx context.Context, ref string) error {
 	}
 
 	var behind []string
-	var first []state.Backlog
+	var first *broker.UnmirroredError
 	for _, c := range mirrored {
-		backlogs, err := s.unmirroredQueues(c.BrokerTenant)
-		if err != nil {
+		err := s.checkClusterMirrored(ctx, c.BrokerTenant)
+		unmirrored, isBehind := errors.AsType[*broker.UnmirroredError](err)
+		if isBehind {
+			behind = append(behind, c.Slug)
+			first = cmp.Or(first, unmirrored)
+		} else if err != nil {
 			return err
 		}
-		if len(backlogs) > 0 {
-			behind = append(behind, c.Slug)
-		}
-		if len(first) == 0 {
-			first = backlogs
-		}
 	}
-	if len(behind) == 0 {
+	if first == nil {
 		return nil
 	}
 	return protocol.ProxyConflict.Errorf("nothing was deleted, because for %s, %s. To keep them: %s. "+
 		"To lose them, add ?abandon=true (in a command, --abandon)",
-		behind[0], state.UnmirroredIn(first), s.purgeAdvice(t.Slug, behind, first))
+		behind[0], first, purgeAdvice(t.Slug, behind, first.Steps))
 }
 
-// unmirroredQueues returns the queues with records that a tenant's lake lacks, including paused queues.
-func (s *Store) unmirroredQueues(tenant record.TenantID) ([]state.Backlog, error) {
-	st := s.opts.Broker.State()
-	registered, err := st.Registrations(tenant)
+// checkClusterMirrored returns a *broker.UnmirroredError if the stopped sink of a cluster owes records.
+func (s *Store) checkClusterMirrored(ctx context.Context, tenant record.TenantID) error {
+	registered, err := s.opts.Broker.State().Registrations(tenant)
 	if err != nil || len(registered) == 0 {
-		return nil, err
+		return err
 	}
-	return st.Abandoned(tenant, registered[0], sinkstate.Registration{})
+	_, err = s.opts.Broker.PrepareUnregister(ctx, broker.Unregistration{
+		Tenant: tenant,
+		Sink:   registered[0].Name,
+		Change: func(sinkstate.Registrations) sinkstate.Registrations { return nil },
+	})
+	return err
 }
 
-// purgeAdvice lists the steps that mirror the backlogs of the first of the clusters that are behind.
-func (s *Store) purgeAdvice(account string, behind []string, backlogs []state.Backlog) string {
-	var steps []string
-	if s.opts.Broker.State().Recovery().Unconfirmed() {
-		steps = append(steps, "confirm the cluster, as `queen status` explains")
-	}
-	steps = append(steps, fmt.Sprintf("let the sink run without new pushes (`queen tenant status %[1]s push_blocked` "+
+// purgeAdvice lists the steps that mirror the first of the clusters that are behind. more has the steps
+// that its queues need.
+func purgeAdvice(account string, behind, more []string) string {
+	start := fmt.Sprintf("let the sink run without new pushes (`queen tenant status %[1]s push_blocked` "+
 		"and `queen tenant status %[2]s grace --account`); enable it (`queen tenant sink set %[1]s enabled=true`)",
-		behind[0], account))
-	if i := slices.IndexFunc(backlogs, func(b state.Backlog) bool { return b.Disabled }); i >= 0 {
-		steps = append(steps,
-			fmt.Sprintf("set sinkEnabled=true on each paused queue, such as %.256q", backlogs[i].Queue))
-	}
-	if slices.ContainsFunc(backlogs, func(b state.Backlog) bool { return b.Emptied != retention.Forever }) {
-		steps = append(steps, "follow the advice of `queen status` for the error lake_emptied")
-	}
-	steps = append(steps, "run `queen sink flush` with an API key of "+behind[0])
+		behind[0], account)
+	steps := slices.Concat([]string{start}, more, []string{"run `queen sink flush` with an API key of " + behind[0]})
 	if len(behind) > 1 {
 		steps = append(steps, "do the same for "+strings.Join(behind[1:], ", "))
 	}

@@ -557,12 +557,11 @@ func TestDeleteOfAPausedTopicHidesNoLoss(t *testing.T) {
 
 	c.expect("a worker creates the topic again", c.partitions("configs", true), "1")
 	c.expect("produce", c.produce("configs", plainBatch("password")), "offset 0")
-	f.await(0, "records_lost default[configs customers orders], compacted_topic_not_mirrored [configs]")
+	f.await(0, "records_lost default[configs customers orders]")
 	for _, topic := range mirrored {
-		f.expectWindows(topic, "parquet 1, parquet 0 lost 1")
+		f.expectWindows(topic, "parquet 1")
 	}
 
-	f.configure(200, "configs", `"sinkEnabled":false`)
 	c.expect("the windows are those of the earlier topic", c.deleteTopics("configs"), "ok")
 }
 
@@ -588,7 +587,8 @@ func TestCompactedTopicThatIsPausedByItsDefaultHidesNoLoss(t *testing.T) {
 	}
 	f.call(200, "DELETE", "/api/v1/resources/queues/e?wait=false", "")
 	f.awaitComplete("e")
-	f.expectWindows("e", "parquet 1, parquet 0 lost 1")
+	f.await(0, "records_lost default[e]")
+	f.expectWindows("e", "parquet 1")
 }
 
 // A sink's registration keeps a name after a pattern has taken its place in the settings.

@@ -43,7 +43,7 @@ func TestAdviceForAnEmptiedLakeEndsTheProblem(t *testing.T) {
 				status = text
 				return strings.Contains(text, `"lake_emptied"`)
 			})
-			l.Expect(cli.ExitOK, advised(status, "queue configure"))
+			l.Expect(cli.ExitFailed, "queue delete orders --yes", "409", "lake_emptied")
 			follow(&l, status)
 			awaitStatus(l, "no problem", func(text string) bool { return !strings.Contains(text, "lake_emptied") })
 		})

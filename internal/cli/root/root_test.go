@@ -79,7 +79,7 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.Expect(cli.ExitOK, "queue list", "PARTITIONS DEPTH", "a/b 1 3 - - 0")
 	clitest.Request(t, broker, "GET", "/api/v1/pop/queue/a%2Fb", "")
 	sh.Expect(cli.ExitOK, "group list", "__QUEUE_MODE__ is the group of")
-	sh.Expect(cli.ExitOK, "queue delete a/b --yes", "its lake stays")
+	sh.Expect(cli.ExitOK, "queue delete a/b --yes", "deleted queue a/b")
 	sh.Expect(cli.ExitFailed, "queue describe a/b", "does not exist")
 
 	sh.Expect(cli.ExitOK, "cluster list", "1 leader")

@@ -133,6 +133,9 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		"QUEEN_MAX_BODY_BYTES": {{nil, "201", body}, {[]string{"QUEEN_MAX_BODY_BYTES=1000"}, "413", body}},
 		"QUEEN_LOG_FORMAT":     {{nil, "2", lines}, {[]string{"QUEEN_LOG_FORMAT=json"}, "{", lines}},
 		"QUEEN_S3_EMBEDDED":    {{nil, "false", block}, {with(), "true", block}},
+		"QUEEN_AUTO_CREATE_QUEUES": {
+			{nil, "201", twoQueues}, {[]string{"QUEEN_AUTO_CREATE_QUEUES=false"}, "404", twoQueues},
+		},
 	}
 }
 

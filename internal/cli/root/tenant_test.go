@@ -146,7 +146,7 @@ func TestDeleteAccountRefusesForAPausedQueue(t *testing.T) {
 
 	const remove = "tenant delete-account acme --yes"
 	sh.Expect(cli.ExitOK, "tenant status acme deleting --account")
-	sh.Expect(cli.ExitFailed, remove, "nothing was deleted", `sinkEnabled=true on each paused queue, such as "orders"`)
+	sh.Expect(cli.ExitFailed, remove, "nothing was deleted", "queue configure orders sinkEnabled=true")
 
 	sh.Expect(cli.ExitOK, "tenant status acme push_blocked")
 	sh.Expect(cli.ExitOK, "tenant status acme grace --account")
@@ -169,7 +169,7 @@ func TestDeleteAccountRefusesForAPausedQueueThatTheSinkHasNotBegun(t *testing.T)
 	tenant.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
 
 	sh.Expect(cli.ExitOK, "tenant status acme deleting --account")
-	sh.Expect(cli.ExitFailed, "tenant delete-account acme --yes", "nothing was deleted", `such as "orders"`)
+	sh.Expect(cli.ExitFailed, "tenant delete-account acme --yes", "nothing was deleted", "configure orders")
 	sh.Expect(cli.ExitOK, "tenant delete-account acme --yes --abandon", "deleted account acme")
 }
 

@@ -316,12 +316,18 @@ func printSinks(cmd *cobra.Command, w io.Writer, resp protocol.SinksResponse) {
 		case o.Enabled != nil && *o.Enabled:
 			on = append(on, fmt.Sprintf("queue %q has sinkEnabled=true since %s", queue, o.Since.ISO()))
 		case o.Enabled != nil:
-			off = append(off, fmt.Sprintf("queue %q has sinkEnabled=false since %s", queue, o.Since.ISO()))
+			line := fmt.Sprintf("queue %q has sinkEnabled=false since %s", queue, o.Since.ISO())
+			if o.Excluded {
+				line += " (excluded)"
+			} else if o.PausedAfter != 0 {
+				line += " (paused)"
+			}
+			off = append(off, line)
 		case o.ByNameOnly:
 			off = append(off, fmt.Sprintf("queue %q was created as a compacted Kafka topic, so no pattern selects it",
 				queue))
 		}
 	}
 	cli.PrintLines(cmd, w, on, "queues with sinkEnabled=true")
-	cli.PrintLines(cmd, w, off, "queues that are paused, or that no pattern selects")
+	cli.PrintLines(cmd, w, off, "queues that are paused or excluded, or that no pattern selects")
 }
