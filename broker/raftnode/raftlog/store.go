@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -50,6 +51,9 @@ type walStore struct {
 	rotationDue atomic.Bool // see Rotate
 	listFiles   func() ([]string, error)
 	listed      atomic.Pointer[[]types.SegmentInfo] // the files that the meta file lists
+	// closing keeps Close apart from the reads of raft's metrics goroutine, which raft's shutdown does not
+	// wait for. raft-wal panics if it is closed during a read.
+	closing sync.RWMutex
 }
 
 // OpenDisk opens the log in a directory on disk, and creates the directory if it is missing (its
@@ -118,10 +122,19 @@ func catchPanic[T any](run func() (T, error)) (got T, err error) {
 	return run()
 }
 
+// FirstIndex returns the lowest index stored, or 0 if the log is empty.
+func (s *walStore) FirstIndex() (uint64, error) {
+	s.closing.RLock()
+	defer s.closing.RUnlock()
+	return s.WAL.FirstIndex()
+}
+
 // GetLog reads one entry. It checks the first index itself, because raft-wal keeps returning
 // entries that were truncated from the front of its newest file until the log is reopened.
 func (s *walStore) GetLog(index uint64, dst *raft.Log) error {
-	if first, err := s.FirstIndex(); err == nil && index < first {
+	s.closing.RLock()
+	defer s.closing.RUnlock()
+	if first, err := s.WAL.FirstIndex(); err == nil && index < first {
 		return raft.ErrLogNotFound
 	}
 	return s.WAL.GetLog(index, dst)
@@ -220,7 +233,9 @@ func (s *walStore) Sync() error { return s.marker.sync() }
 
 // Close closes the log.
 func (s *walStore) Close() error {
+	s.closing.Lock()
 	err := s.WAL.Close()
+	s.closing.Unlock()
 	s.remover.close()
 	return errors.Join(err, s.marker.sync(), s.marker.close())
 }

@@ -201,3 +201,37 @@ func TestFailedRotationNamesTheFullDisk(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// raft's metrics goroutine reads the oldest entry, and may outlive raft's shutdown.
+func TestReadsMayOverlapClose(t *testing.T) {
+	for range 10 {
+		disk := crashwal.New(nil)
+		store, err := OpenWAL(crashwal.Dir, disk, disk.Meta(), 4096, zerolog.Nop())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := store.StoreLog(termEntry(1, 1)); err != nil {
+			t.Fatal(err)
+		}
+
+		var reading, readers sync.WaitGroup
+		for range 4 {
+			reading.Add(1)
+			readers.Go(func() {
+				reading.Done()
+				var err error
+				for err == nil {
+					err = store.GetLog(1, new(raft.Log))
+				}
+				if !errors.Is(err, types.ErrClosed) {
+					t.Errorf("a read during Close: %v", err)
+				}
+			})
+		}
+		reading.Wait()
+		if err := store.Close(); err != nil {
+			t.Error(err)
+		}
+		readers.Wait()
+	}
+}
