@@ -15,6 +15,7 @@ import (
 
 	"queen/broker/protocol"
 	"queen/internal/testutil/certtest"
+	"queen/stages/record"
 )
 
 const (
@@ -166,6 +167,22 @@ func TestKafkaEnforcesAccessLevels(t *testing.T) {
 		c.expect("topics", c.topics(), want)
 		c.expect("the records of the two writers", c.fetch("orders", 0), "a a")
 		c.expect("DeleteTopics", c.deleteTopics("orders"), "ok")
+	}
+}
+
+func TestOnlyAnAdministratorEndsTheRuleForADeletedCompactedTopic(t *testing.T) {
+	t.Parallel()
+	f, _ := openAllPorts(t, kafkaOn)
+	admin := loginKafka(t, f.node, roleToken(t, "admin"))
+	admin.expect("create", admin.create(newTopic("configs", 1, "cleanup.policy=compact")), "ok")
+
+	for _, role := range []string{"read-write", "admin"} {
+		admin.expect("delete", admin.deleteTopics("configs"), "ok")
+		loginKafka(t, f.node, roleToken(t, role)).mustCreate("configs", 1)
+		protections, err := f.node.broker.State().Protections(record.DefaultTenant)
+		if err != nil || (len(protections) == 0) != (role == "admin") {
+			t.Errorf("after a client with the role %s has created the topic: %v, %v", role, protections, err)
+		}
 	}
 }
 
