@@ -200,7 +200,8 @@ func (c *upgradeCluster) provisionDefaultTenant() {
 	c.kafkaKey = response.Key.APIKey
 }
 
-// exerciseTopic creates a topic, pushes to it over HTTP, and changes its configs and partitions.
+// exerciseTopic creates a topic, pushes to it over HTTP, and changes its configs and partitions. It
+// also deletes a compacted topic, and creates its queue again.
 func (c *upgradeCluster) exerciseTopic(id int) {
 	c.t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(fmt.Sprint("127.0.0.1:", c.kafkaPorts[id])),
@@ -237,6 +238,19 @@ func (c *upgradeCluster) exerciseTopic(id int) {
 	if created.Topics[0].ErrorCode != 0 || altered.Resources[0].ErrorCode != 0 || grown.Topics[0].ErrorCode != 0 {
 		c.t.Fatalf("node %d: %+v, %+v, %+v", id, created, altered, grown)
 	}
+
+	// A pattern of the sink matches the compacted topic, whose name must stay out of the lake.
+	compacted := fmt.Sprint("private-topic-", c.rounds)
+	created = request(&kmsg.CreateTopicsRequest{TimeoutMillis: 30_000, Topics: []kmsg.CreateTopicsRequestTopic{{
+		Topic: compacted, NumPartitions: 1, ReplicationFactor: -1,
+		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "cleanup.policy", Value: new("compact")}},
+	}}}).(*kmsg.CreateTopicsResponse)
+	if created.Topics[0].ErrorCode != 0 {
+		c.t.Fatalf("node %d: %+v", id, created)
+	}
+	c.pushTo(id, compacted, "0", 201)
+	c.send(id, "DELETE", "resources/queues/"+compacted, "", 200)
+	c.pushTo(id, compacted, "0", 201)
 }
 
 func (c *upgradeCluster) exerciseDeadLetters(id int) {
