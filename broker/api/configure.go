@@ -151,9 +151,7 @@ func (s *server) defaultRetentionWarning(req *parsedConfigure) protocol.Text {
 			"send another value, or leave the option out when you create the queue", defaults.Seconds))
 }
 
-// checkStrictly returns an error if an option in the request would not do what it
-// says, or if the request would break another option of the queue. The exception is a request that
-// switches retention off, which always works although it leaves retentionSeconds without effect.
+// checkStrictly returns an error if the options of a request have state.QueueConfig.StrictProblems.
 func (s *server) checkStrictly(r *Request, req *parsedConfigure) error {
 	var before, after *state.QueueConfig
 	exists := false
@@ -174,18 +172,13 @@ func (s *server) checkStrictly(r *Request, req *parsedConfigure) error {
 			"encryptionEnabled=false needs admin access. Nothing was changed")
 	}
 
-	stopsRetention := before.Bool(command.OptRetentionEnabled) && !after.Bool(command.OptRetentionEnabled)
-	oldProblems := s.optionProblems(before)
+	// This fails only if the state is closed or has failed, which is reported elsewhere.
+	sinks, _ := s.opts.Broker.State().Registrations(req.Tenant)
 	var reasons []string
 	ofRetention := false
-	for _, p := range s.optionProblems(after) {
-		number := p.Option.Number
-		isRequested := slices.ContainsFunc(req.Options, func(o command.Option) bool { return o.Number == number })
-		isOld := slices.ContainsFunc(oldProblems, func(o state.OptionProblem) bool { return o.Option.Number == number })
-		if isRequested || (!isOld && !stopsRetention) {
-			reasons = append(reasons, p.Text)
-			ofRetention = ofRetention || p.OfRetention
-		}
+	for _, p := range before.StrictProblems(after, req.Options, s.shared.Key.Fingerprint(), sinks) {
+		reasons = append(reasons, p.Text)
+		ofRetention = ofRetention || p.OfRetention
 	}
 	if len(reasons) == 0 {
 		return nil
@@ -201,16 +194,11 @@ func (s *server) checkStrictly(r *Request, req *parsedConfigure) error {
 	return BadRequestf("%s. Nothing was changed", text)
 }
 
-// optionProblems returns the options of a queue that do not do what they say on this node.
-func (s *server) optionProblems(meta *state.QueueConfig) []state.OptionProblem {
+// optionWarnings describes the options of a queue that do not do what they say on this node.
+func (s *server) optionWarnings(meta *state.QueueConfig) (warnings []protocol.Text) {
 	// This fails only if the state is closed or has failed, which is reported elsewhere.
 	sinks, _ := s.opts.Broker.State().Registrations(meta.Tenant)
-	return meta.OptionProblems(s.shared.Key.Fingerprint(), sinks)
-}
-
-// optionWarnings returns the texts of optionProblems.
-func (s *server) optionWarnings(meta *state.QueueConfig) (warnings []protocol.Text) {
-	for _, p := range s.optionProblems(meta) {
+	for _, p := range meta.OptionProblems(s.shared.Key.Fingerprint(), sinks) {
 		warnings = append(warnings, protocol.Text(p.Text))
 	}
 	return warnings

@@ -475,6 +475,23 @@ func (v View) DeadSegments(below Tail, live func(first, last record.Micros) bool
 	return segs
 }
 
+// FilesSize returns about how many bytes the segments that overlap any of the spans take, with their indexes.
+// It reads no file.
+func (v View) FilesSize(spans ...retention.Span) (size int64) {
+	add := func(first, last record.Micros, length int64, frames int) {
+		if slices.ContainsFunc(spans, func(s retention.Span) bool { return s.From <= last && first < s.To }) {
+			size += length + int64(frames)*indexBytesPerFrame
+		}
+	}
+	for _, sealed := range v.sealed {
+		add(sealed.firstTS, sealed.lastTS, sealed.size, sealed.frames)
+	}
+	if n := len(v.entries) / entryLen; n > 0 {
+		add(entryTS(v.entries), entryTS(entryAt(v.entries, n-1)), v.tail.Len, n)
+	}
+	return size
+}
+
 // OldestTimestamp returns the timestamp of the first append with TS >= from. It reads at most one
 // chunk of an index file.
 func (v View) OldestTimestamp(from record.Micros) (record.Micros, bool, error) {

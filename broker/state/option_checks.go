@@ -46,6 +46,22 @@ func (q *QueueConfig) OptionProblems(key encryption.Fingerprint, sinks sinkstate
 	return problems
 }
 
+// StrictProblems returns the problems for which a strict request is rejected, if its options change the queue
+// from q to after: an option in the request would not do what it says, or the request would break another option.
+// The exception is a request that switches retention off, which may leave retentionSeconds without effect.
+func (q *QueueConfig) StrictProblems(
+	after *QueueConfig, options []command.Option, key encryption.Fingerprint, sinks sinkstate.Registrations,
+) []OptionProblem {
+	stopsRetention := q.Bool(command.OptRetentionEnabled) && !after.Bool(command.OptRetentionEnabled)
+	old := q.OptionProblems(key, sinks)
+	return slices.DeleteFunc(after.OptionProblems(key, sinks), func(p OptionProblem) bool {
+		number := p.Option.Number
+		isRequested := slices.ContainsFunc(options, func(o command.Option) bool { return o.Number == number })
+		isOld := slices.ContainsFunc(old, func(o OptionProblem) bool { return o.Option.Number == number })
+		return !isRequested && (isOld || stopsRetention)
+	})
+}
+
 func optionValue(o command.Option) any {
 	switch o.Type {
 	case command.TypeBool:

@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"slices"
 
 	"queen/broker/command"
 	"queen/broker/state/retention"
@@ -133,20 +134,56 @@ func (r *Reader) AwaitsSink(tenant record.TenantID, name string, through record.
 	return awaits, err
 }
 
-// HeldFrom returns the timestamp from which retention keeps the records of a queue for its sinks, or would
-// if the queue had a retention. It is retention.Forever if no record waits for a sink.
-func (r *Reader) HeldFrom(id record.QueueID) (record.Micros, error) {
+// Owed says which records of a queue wait for its sinks.
+type Owed struct {
+	// Records has the records that a lake would lose if the queue were emptied now: those that a sink owes or
+	// that a hold keeps. Open windows are left out, because they are never removed.
+	Records []retention.Span
+	// Windows has the open windows, also those of unregistered sinks. Only its sink can end a window.
+	Windows []retention.Span
+	// Stuck means that a window has outlasted its sink's allowed lag, or that its queue is deleted.
+	Stuck bool
+	// Wait is the longest allowed lag of the sinks that mirror the queue.
+	Wait record.Micros
+}
+
+// Owed returns what waits for the sinks of a queue, which may be deleted.
+func (r *Reader) Owed(id record.QueueID) (o Owed, _ error) {
 	q := r.s.queues[id]
 	if q == nil {
-		return retention.Forever, nil
+		return o, nil
+	}
+	reader := r.sinkReader(q.config.Tenant)
+	if q.hidden {
+		plan, err := q.planHidden(reader)
+		return Owed{Windows: plan.frozen, Stuck: len(plan.frozen) > 0}, err
 	}
 
-	reader := r.sinkReader(q.config.Tenant)
 	sinks, err := reader.sinksOf(q.config.Name)
 	holds, holdsErr := reader.holds(q, q.config.Option(command.OptRetentionSinkHold).Str, sinks, 0)
 	from := retention.Forever
 	for _, h := range holds {
 		from = min(from, h.From)
 	}
-	return from, cmp.Or(err, holdsErr)
+
+	var saved []retention.Span
+	for _, s := range sinks {
+		o.Wait = max(o.Wait, s.Wait)
+		if s.Owes() { // a paused sink has no hold
+			from = min(from, s.Position)
+		}
+		if s.Open.Empty() {
+			continue
+		}
+
+		o.Windows = append(o.Windows, q.removed.Live(s.Open.From, s.Open.To)...)
+		o.Stuck = o.Stuck || s.Open.To < r.s.meta.now-s.Wait
+		isBehind := func(other retention.Sink) bool { return other.Owes() && firstUnread(other) < s.Open.To }
+		if !slices.ContainsFunc(sinks, isBehind) { // a window saves its records only for its own sink
+			saved = append(saved, s.Open)
+		}
+	}
+
+	o.Records = q.removed.Removable(retention.Forever, append(saved, retention.Span{From: record.Beginning, To: from}))
+	return o, cmp.Or(err, holdsErr)
 }

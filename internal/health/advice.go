@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"time"
 
 	"queen/broker/api"
 	"queen/broker/raftnode/peer"
 	"queen/broker/service/groups"
+	"queen/broker/state"
 	"queen/internal/base/human"
 	"queen/stages/record"
 )
@@ -175,28 +177,62 @@ func unusedGroupAdvice(queue string, id groups.ID) string {
 }
 
 // keepRecordsAdvice has the remedies for a disk full of unmirrored records that lose none of them.
-const keepRecordsAdvice = "First, repair the sink if the status shows a problem with it, and resume it if it is " +
-	"paused. Once it has caught up, the queue's retention can free the space. Second, enlarge the volume. "
+const keepRecordsAdvice = "First, repair the sink if the status shows a problem with it, and resume the sink or the " +
+	"queue if it is paused. Once the sink has caught up, the queue's retention can free the space. Second, enlarge " +
+	"the volume."
 
-// unmirroredAdvice is for a disk that a queue's unmirrored records fill. lose and keep divide their bytes.
-func unmirroredAdvice(queue string, lose, keep int64) string {
-	return keepRecordsAdvice + fmt.Sprintf("As a last resort, lose the oldest %s of those records for good: run "+
-		"`%s`. Retention first waits for the sink's allowed lag, and frees only whole files of 64 MiB. When the "+
-		"space is free, clear the limit with `queen queue configure %s retentionSinkHoldMaxSeconds=`, or the next "+
-		"outage loses records too. Then give the queue the retentionBytes that its consumers need.",
-		human.Bytes(lose), loseRecordsCommand(queue, keep), argument(queue, "QUEUE"))
+const openWindowsAdvice = "Only a running sink frees the files of its open windows, even if the queue is deleted. " +
+	"If you have removed that sink, set it up again."
+
+// lastResortAdvice says how to empty a queue. label names the queue and its tenant.
+func lastResortAdvice(q queueSize, label string, resort state.LastResort) string {
+	name := argument(q.config.Name, "QUEUE")
+	run := "run"
+	if q.config.Tenant != record.DefaultTenant {
+		run = "with an API key of the tenant, run"
+	}
+	offer := fmt.Sprintf("As a last resort, free about %s by giving up %s. Consumers lose every stored record, and "+
+		"the lake loses up to %s, measured as the log stores them.",
+		human.Bytes(q.freeable()), label, human.Bytes(roundUp(q.unmirrored)))
+	age := time.Duration(resort.HoldSeconds)*time.Second + q.wait.Round(time.Second)
+
+	switch {
+	case resort.Rejection != "":
+		return fmt.Sprintf("%s The queue's options reject a short retention (%s). So %s "+
+			"`queen queue delete %s --no-wait`, which also deletes its consumer groups, timers and dead letters.",
+			offer, resort.Rejection, run, name)
+	case resort.InForce: // the earlier values are unknown, and no other queue should be emptied meanwhile
+		return fmt.Sprintf("Retention is emptying %s, whose records are gone when they are %v old. When the space "+
+			"is free, restore the queue's earlier options.", label, age)
+	}
+
+	var restore []string
+	for _, options := range resort.Restore {
+		restore = append(restore, fmt.Sprintf("`queen queue configure %s %s`", name, options))
+	}
+	goal := "restore today's values"
+	if resort.RestoreRejection != "" {
+		goal = fmt.Sprintf("note that today's values cannot be set again (%s), and turn retention off",
+			resort.RestoreRejection)
+	}
+	timing := "Retention begins at once."
+	if q.wait > 0 {
+		timing = fmt.Sprintf("Retention first waits for the sink's allowed lag: an unmirrored record stays until it "+
+			"is %v old, and older ones go at once.", age)
+	}
+	return fmt.Sprintf("%s Save this advice, and %s `queen queue configure %s %s`. %s When the space is free, %s "+
+		"with %s. Until then, new records expire too.",
+		offer, run, name, resort.Options, timing, goal, strings.Join(restore, " and then "))
 }
 
-// tenantUnmirroredAdvice is unmirroredAdvice for the queue of a tenant.
-func tenantUnmirroredAdvice(tenant, queue string, keep int64) string {
-	return keepRecordsAdvice + fmt.Sprintf("As a last resort, leave those records out of the tenant's bucket for "+
-		"good: run `queen tenant sink delete %s --abandon`. If the queue has no retention that then frees the space, "+
-		"or has a retentionSinkHold, also run `%s` with an API key of the tenant, and clear "+
-		"retentionSinkHoldMaxSeconds afterwards. The quota stored_bytes keeps a tenant from filling the disk "+
-		"(docs/tenants.md#quotas).", argument(tenant, "TENANT"), loseRecordsCommand(queue, keep))
-}
-
-func loseRecordsCommand(queue string, keep int64) string {
-	return fmt.Sprintf("queen queue configure %s retentionEnabled=true retentionBytes=%d "+
-		"retentionSinkHoldMaxSeconds=60", argument(queue, "QUEUE"), keep)
+// roundUp rounds a size up to the digits that human.Bytes shows, so that 1,140,000 becomes "1.2 MB".
+func roundUp(bytes int64) int64 {
+	unit := int64(1)
+	for bytes/unit >= 1000 {
+		unit *= 1000
+	}
+	if bytes/unit < 100 {
+		unit = max(unit/10, 1)
+	}
+	return (bytes + unit - 1) / unit * unit
 }

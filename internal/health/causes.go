@@ -110,10 +110,11 @@ const (
 	// finds the problem sets Problem.Advice with a function from advice.go.
 	computedAdvice = ""
 
-	// The advice names a size, because a retention by age frees nothing on a disk that has filled quickly.
-	freeDiskAdvice = "Enlarge the volume, or free space by limiting the size of the largest queues. Find them with " +
-		"`queen queue list`, and run `queen queue configure QUEUE retentionEnabled=true retentionBytes=BYTES`. " +
-		"Records in the bucket are kept, but consumers miss any deleted records that they have not read yet."
+	// The advice names an age, because retentionBytes keeps the newest push of a queue, and so its file.
+	freeDiskAdvice = "Enlarge the volume, or remove old records from the largest queues. Find them with " +
+		"`queen queue list`, and run `queen queue configure QUEUE retentionEnabled=true retentionSeconds=SECONDS`, " +
+		"which removes the records that are older than SECONDS. Consumers miss those that they have not read. " +
+		"The lake loses none, unless the queue is paused or has a retentionSinkHoldMaxSeconds."
 	diskFullEffect = "Pushes are rejected until there is free space. No stored data is lost. "
 
 	renewAdvice = "Replace the file with a renewed certificate, and replace the key file too if the key has changed. " +

@@ -6,35 +6,47 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/internal/base/human"
 	"queen/stages/record"
 )
 
-// Retention keeps the records that a sink has not mirrored, so a shorter retention does not help if
-// such records fill the disk. This file recognizes that case, and gives the advice for it. Every node
-// stores every queue, so this node's sizes also explain the disk of another node.
+// A shorter retention does not help if the disk is full of records that wait for a sink. This file
+// recognizes that case, and chooses the queue for the last resort. Only whole files are freed, and
+// nothing frees a file that has a record of an open window. So emptying a queue may lose many records
+// and free nothing, and such a queue is never offered.
+//
+// Every node stores every queue, so this node's sizes also explain the disk of another node.
 
 const (
 	// maxMeasuredQueues is how many of the largest queues are measured. Each takes a few reads of
-	// its sinks' entries, and of two chunks of its index.
+	// its sinks' entries, and of a few chunks of its index.
 	maxMeasuredQueues = 100
 	// Queues that together take less than a tenth of the used space, and less than minFillingBytes,
 	// are not what fills the disk.
 	minFillingBytes = 1 << 30
-	// The advice gives up half of a queue's unmirrored records, but at least this much. Only whole
-	// segments of 64 MiB are freed, and the first segment may be kept for an open window.
-	minLostBytes = 128 << 20
 )
 
-// queueSize is the size of a queue's records, as retentionBytes counts it.
+// queueSize is what a queue takes on disk, in bytes.
 type queueSize struct {
-	config     *state.QueueConfig
-	bytes      int64
-	unmirrored int64 // the part of bytes that retention keeps for a sink
+	config  *state.QueueConfig
+	deleted bool
+	files   int64
+	// unmirrored is the size of the records that a lake would lose if the queue were emptied.
+	unmirrored int64
+	// windowFiles is the size of the files that have a record of an open window.
+	windowFiles int64
+	// stuck is windowFiles if a window is overdue, and otherwise 0: a working sink has open windows too.
+	stuck int64
+	wait  time.Duration // the allowed lag
 }
+
+// freeable returns how many bytes emptying the queue would free.
+func (q queueSize) freeable() int64 { return q.files - q.windowFiles }
 
 // explainDiskProblems adapts the disk problems of a snapshot that is still being built to what fills
 // the disks.
@@ -50,43 +62,44 @@ func (mon *Monitor) explainDiskProblems(s *Snapshot) {
 	}
 
 	st := mon.opts.Broker.State()
-	queues := findUnmirrored(st, min(mon.opts.Broker.Status().Disk.Used/10, minFillingBytes))
-	if len(queues) == 0 {
-		return
+	detail, advice := "", freeDiskAdvice
+	if queues := findWaiting(st, min(mon.opts.Broker.Status().Disk.Used/10, minFillingBytes)); len(queues) > 0 {
+		detail, advice = mon.describeWaiting(queues)
 	}
-	detail, advice := mon.describeUnmirrored(queues)
+	if st.Recovery().Unconfirmed() {
+		advice = "No sink runs, and retention frees nothing, until the cluster is confirmed. " + advice
+	}
 	for _, p := range problems {
-		p.Detail += " " + detail
+		p.Detail += detail
 		p.Advice = strings.Replace(p.Advice, freeDiskAdvice, advice, 1)
 	}
 }
 
-// findUnmirrored returns the queues with the most unmirrored bytes, the largest first. It returns
-// nil if all queues together take less than minBytes, or if retention could free half of the bytes.
-func findUnmirrored(st *state.State, minBytes int64) []queueSize {
+// findWaiting measures the largest queues. It returns nil if all queues together take less than
+// minBytes, or if at most half of the measured bytes wait for a sink.
+func findWaiting(st *state.State, minBytes int64) []queueSize {
 	queues, total := largestQueues(st)
 	if total < minBytes {
 		return nil
 	}
 
-	var bytes, unmirrored int64
+	var files, waiting int64
 	for i := range queues {
 		// A queue that cannot be read counts as empty. The status reports damage separately.
-		queues[i], _ = measureQueue(st, queues[i].config)
-		bytes += queues[i].bytes
-		unmirrored += queues[i].unmirrored
+		q, _ := measureQueue(st, queues[i].config)
+		queues[i] = q
+		files += q.files
+		waiting += min(q.unmirrored+q.stuck, q.files)
 	}
-	if unmirrored <= bytes/2 {
+	if waiting <= files/2 {
 		return nil
 	}
-
-	queues = slices.DeleteFunc(queues, func(q queueSize) bool { return q.unmirrored == 0 })
-	slices.SortStableFunc(queues, func(a, b queueSize) int { return cmp.Compare(b.unmirrored, a.unmirrored) })
-	return queues[:min(len(queues), maxProblemQueues)]
+	return queues
 }
 
 // largestQueues returns the maxMeasuredQueues queues with the largest segments, and the size of the
-// segments of all queues. It reads no file, and locks the state for one queue at a time.
+// segments of all queues. Deleted queues count too. It reads no file, and locks the state for one queue
+// at a time.
 func largestQueues(st *state.State) (queues []queueSize, total int64) {
 	var ids []record.QueueID
 	_ = st.Read(func(rd *state.Reader) error { // a failed state is reported elsewhere
@@ -96,70 +109,107 @@ func largestQueues(st *state.State) (queues []queueSize, total int64) {
 
 	for _, id := range ids {
 		_ = st.Read(func(rd *state.Reader) error {
-			if config, ok := rd.QueueByID(id); ok && !rd.IsHidden(id) {
+			if config, ok := rd.QueueByID(id); ok {
 				size := rd.Segments(id).Size()
-				queues = append(queues, queueSize{config: config, bytes: size})
+				queues = append(queues, queueSize{config: config, files: size})
 				total += size
 			}
 			return nil
 		})
 	}
-
-	slices.SortStableFunc(queues, func(a, b queueSize) int { return cmp.Compare(b.bytes, a.bytes) })
-	return queues[:min(len(queues), maxMeasuredQueues)], total
+	return largestBy(queues, maxMeasuredQueues, func(q queueSize) int64 { return q.files }), total
 }
 
-func measureQueue(st *state.State, config *state.QueueConfig) (q queueSize, _ error) {
+// largestBy returns up to n queues whose size is not 0, the largest first.
+func largestBy(queues []queueSize, n int, size func(queueSize) int64) []queueSize {
+	queues = slices.DeleteFunc(slices.Clone(queues), func(q queueSize) bool { return size(q) == 0 })
+	slices.SortStableFunc(queues, func(a, b queueSize) int { return cmp.Compare(size(b), size(a)) })
+	return queues[:min(len(queues), n)]
+}
+
+func measureQueue(st *state.State, config *state.QueueConfig) (queueSize, error) {
+	q := queueSize{config: config}
 	var view segment.View
-	var oldest, heldFrom record.Micros
+	var owed state.Owed
 	err := st.Read(func(rd *state.Reader) (err error) {
 		view = rd.Segments(config.ID)
-		oldest = rd.Removed(config.ID).Below
-		heldFrom, err = rd.HeldFrom(config.ID)
+		q.deleted = rd.IsHidden(config.ID)
+		owed, err = rd.Owed(config.ID)
 		return err
 	})
 	if err != nil {
-		return q, err
+		return queueSize{}, err
 	}
 
-	// These may read an index file, so they run without the lock.
-	bytes, err := view.AppendsSize(oldest)
-	unmirrored, unmirroredErr := view.AppendsSize(max(oldest, heldFrom))
-	if err := errors.Join(err, unmirroredErr); err != nil {
-		return q, err
+	for _, span := range owed.Records { // this may read an index file, so it runs without the lock
+		from, fromErr := view.AppendsSize(span.From)
+		after, afterErr := view.AppendsSize(span.To)
+		if err := errors.Join(fromErr, afterErr); err != nil {
+			return queueSize{}, err
+		}
+		q.unmirrored += from - after
 	}
-	return queueSize{config: config, bytes: bytes, unmirrored: unmirrored}, nil
+
+	q.files = view.FilesSize(retention.Span{From: record.Beginning, To: retention.Forever})
+	q.windowFiles = view.FilesSize(owed.Windows...)
+	if owed.Stuck {
+		q.stuck = q.windowFiles
+	}
+	q.wait = owed.Wait.Sub(0)
+	return q, nil
 }
 
-// describeUnmirrored returns the texts for a disk that is filled by the unmirrored records of queues.
-// The commands are for the first queue.
-func (mon *Monitor) describeUnmirrored(queues []queueSize) (detail, advice string) {
-	var sizes []string
-	for _, q := range queues {
-		size := fmt.Sprintf("%s in queue %.256q", human.Bytes(q.unmirrored), q.config.Name)
-		if q.config.Tenant != record.DefaultTenant {
-			size += " of tenant " + cmp.Or(mon.sinkOwner(q.config.Tenant), q.config.Tenant.String())
-		}
-		sizes = append(sizes, size)
+// describeWaiting returns the texts for a disk that is filled by records that wait for a sink.
+func (mon *Monitor) describeWaiting(queues []queueSize) (detail, advice string) {
+	advice = keepRecordsAdvice
+	if sizes := mon.listSizes(queues, func(q queueSize) int64 { return q.unmirrored }); sizes != "" {
+		detail += " These records are not in the bucket yet: " + sizes + "."
 	}
-	detail = "Retention keeps the records that are not in the bucket yet: " + strings.Join(sizes, ", ") + "."
+	if sizes := mon.listSizes(queues, func(q queueSize) int64 { return q.stuck }); sizes != "" {
+		detail += " Open windows, which a sink has begun to write, keep these files: " + sizes + "."
+		advice += " " + openWindowsAdvice
+	}
 
-	largest := queues[0]
-	keep := max(min(largest.unmirrored/2, largest.unmirrored-minLostBytes), 1)
-	advice = unmirroredAdvice(largest.config.Name, largest.unmirrored-keep, keep)
-	if tenant := largest.config.Tenant; tenant != record.DefaultTenant {
-		advice = tenantUnmirroredAdvice(mon.sinkOwner(tenant), largest.config.Name, keep)
+	offered := largestBy(queues, 1, func(q queueSize) int64 { return min(q.freeable(), q.unmirrored) })
+	if len(offered) == 0 {
+		return detail, advice
 	}
-	if mon.opts.Broker.State().Recovery().Unconfirmed() {
-		advice = "Retention frees nothing until the cluster is confirmed. " + advice
+	q := offered[0]
+	var resort state.LastResort
+	err := mon.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		resort, err = rd.LastResort(q.config)
+		return err
+	})
+	if err != nil { // a failed state is reported elsewhere
+		return detail, advice
 	}
-	return detail, advice
+	return detail, advice + " " + lastResortAdvice(q, mon.queueLabel(q), resort)
+}
+
+// listSizes names the queues with the largest size, like `5 MB in queue "a", 2 MB in queue "b"`.
+func (mon *Monitor) listSizes(queues []queueSize, size func(queueSize) int64) string {
+	var sizes []string
+	for _, q := range largestBy(queues, maxProblemQueues, size) {
+		sizes = append(sizes, human.Bytes(size(q))+" in "+mon.queueLabel(q))
+	}
+	return strings.Join(sizes, ", ")
+}
+
+func (mon *Monitor) queueLabel(q queueSize) string {
+	label := fmt.Sprintf("queue %.256q", q.config.Name)
+	if q.deleted {
+		label = "the deleted " + label
+	}
+	if q.config.Tenant != record.DefaultTenant {
+		label += " of tenant " + cmp.Or(mon.sinkOwner(q.config.Tenant), q.config.Tenant.String())
+	}
+	return label
 }
 
 func (mon *Monitor) sinkOwner(tenant record.TenantID) string {
 	if mon.opts.SinkOwner == nil {
 		return ""
 	}
-	name, _ := mon.opts.SinkOwner(tenant) // without a name, the advice has a placeholder
+	name, _ := mon.opts.SinkOwner(tenant) // without a name, the texts have the UUID
 	return name
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -36,26 +37,11 @@ func (n *testNode) fullDiskProblem() Problem {
 	n.t.Helper()
 	time.Sleep(6 * time.Second)
 	problems := n.overview(operatorRequest()).Problems
-	if len(problems) == 0 || problems[0].Cause != CauseDiskFull {
+	i := slices.IndexFunc(problems, func(p Problem) bool { return p.Cause == CauseDiskFull })
+	if i < 0 {
 		n.t.Fatalf("the problems are %+v", problems)
 	}
-	return problems[0]
-}
-
-// advisedOptions returns the options of each `queen queue configure q` in some advice, as JSON fields.
-func advisedOptions(advice string) (commands []string) {
-	for _, match := range regexp.MustCompile("`queen queue configure q ([^`]*)`").FindAllStringSubmatch(advice, -1) {
-		var fields []string
-		for option := range strings.FieldsSeq(match[1]) {
-			name, value, _ := strings.Cut(option, "=")
-			if value == "" {
-				value = "null"
-			}
-			fields = append(fields, fmt.Sprintf("%q:%s", name, value))
-		}
-		commands = append(commands, strings.Join(fields, ","))
-	}
-	return commands
+	return problems[i]
 }
 
 func TestPushesResumeOnceTheSinkHasCaughtUp(t *testing.T) {
@@ -90,52 +76,6 @@ func TestNamedHoldKeepsNoMirroredRecordsOfABurst(t *testing.T) {
 			m.t.Errorf("%d records are lost", lost)
 		}
 	})
-}
-
-func TestLastAdviceFreesADiskFullOfUnmirroredRecords(t *testing.T) {
-	const week = `"retentionEnabled":true,"retentionSeconds":604000`
-	for name, c := range map[string]struct {
-		options      string
-		skipsRecords bool
-	}{
-		"no retention":         {options: `"leaseTime":7`},
-		"hold":                 {options: week + `,"retentionSinkHold":"default"`},
-		"history":              {options: week + `,"sinkHistoryDays":30`},
-		"history after latest": {options: `"sinkHistoryDays":30`, skipsRecords: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runMirrored(t, func(m *mirroredNode) {
-				if c.skipsRecords {
-					m.push("q", 1)
-				}
-				m.startSink()
-				m.configure(c.options)
-				m.pushWindows(1)
-				m.awaitLake()
-				m.failBucket()
-				m.fill(2 * time.Second)
-
-				commands := advisedOptions(m.fullDiskProblem().Advice)
-				if len(commands) != 2 {
-					m.t.Fatalf("the advice has the commands %q", commands)
-				}
-				m.configure(commands[0])
-				m.awaitSpace(outlastWait)
-				m.configure(commands[1])
-
-				// Without the limit, the queue exceeds its retentionBytes instead of losing more.
-				losses := m.overview(operatorRequest()).Sinks[0].RecordsLost
-				for range 4 {
-					m.tryPush(32 << 10)
-				}
-				time.Sleep(outlastWait)
-				m.store.ClearRules()
-				if lost := m.awaitLake(); lost == 0 || lost != losses {
-					m.t.Errorf("%d records are lost, and %d were when the limit was cleared", lost, losses)
-				}
-			}, "QUEEN_S3_START=latest")
-		})
-	}
 }
 
 func TestDiskAdviceDependsOnWhatRetentionCouldFree(t *testing.T) {

@@ -75,6 +75,23 @@ func runMirrored(t *testing.T, test func(*mirroredNode), settings ...string) {
 
 func (m *mirroredNode) openBroker() { m.open(m.wal, func(*testNode) Sinks { return nil }) }
 
+// restoreBackup replaces the node with an unconfirmed one, which is restored from a backup.
+func (m *mirroredNode) restoreBackup() {
+	backup, _, err := m.broker.Backup()
+	m.must(err)
+	dir := m.t.TempDir()
+	_, err = broker.Restore(m.t.Context(), dir, backup)
+	m.must(err)
+	m.must(backup.Close())
+	m.close()
+	m.disk = &testDisk{FS: crashdisk.New()}
+	m.wal = crashwal.New(nil)
+	_, err = vfs.Clone(vfs.Default, m.disk, dir, "/data", vfs.CloneSync)
+	m.must(err)
+
+	m.openBroker()
+}
+
 func (m *mirroredNode) startSink() {
 	m.register(m.cfg.Spec())
 	b, tenant := m.broker, record.DefaultTenant
@@ -211,20 +228,8 @@ func TestRetentionWaitsForASinkThatCannotStartAfterARestore(t *testing.T) {
 		m.stopSink()
 		m.pushWindows(3)
 
-		backup, _, err := m.broker.Backup()
-		m.must(err)
-		dir := m.t.TempDir()
-		_, err = broker.Restore(m.t.Context(), dir, backup)
-		m.must(err)
-		m.must(backup.Close())
-		m.close()
-		m.disk = &testDisk{FS: crashdisk.New()}
-		m.wal = crashwal.New(nil)
-		_, err = vfs.Clone(vfs.Default, m.disk, dir, "/data", vfs.CloneSync)
-		m.must(err)
-
-		m.openBroker()
-		_, err = m.broker.Confirm(m.t.Context(), protocol.AnswerOriginalStopped)
+		m.restoreBackup()
+		_, err := m.broker.Confirm(m.t.Context(), protocol.AnswerOriginalStopped)
 		m.must(err)
 		time.Sleep(outlastWait)
 		m.startSink()

@@ -23,6 +23,7 @@ func TestControlPlaneAddsNothingOnAFullDisk(t *testing.T) {
 	f := openProxy(t, dir)
 	f.Provision("acme")
 	f.Provision("globex")
+	f.Control("POST", "clusters/acme/configure", `{"queue":"orders"}`).Expect("200")
 	f.Control("PUT", "clusters/acme/s3", proxytest.SinkBody(proxytest.WithSecret)).Expect("200")
 	var keys struct{ Keys []struct{ ID string } }
 	f.Control("GET", "clusters/acme/keys", "").Expect("200").Decode(&keys)
@@ -36,6 +37,8 @@ func TestControlPlaneAddsNothingOnAFullDisk(t *testing.T) {
 	f.Control("PUT", "clusters/globex/s3", proxytest.SinkBody(proxytest.WithSecret)).Expect(full)
 
 	f.Control("PUT", "clusters/acme/s3", proxytest.SinkBody(proxytest.WithSecret)).Expect("200")
+	f.Control("POST", "clusters/acme/configure",
+		`{"queue":"orders","retentionEnabled":true,"retentionSeconds":1,"retentionSinkHoldMaxSeconds":60}`).Expect("200")
 	f.Control("DELETE", "keys/"+keys.Keys[0].ID, "").Expect("200")
 	f.SetStatus("tenants/globex", "deleting")
 	f.Control("POST", "tenants/globex/purge", "").Expect("200")
@@ -50,10 +53,10 @@ func TestAdviceForAFullDiskIsARetentionThatCanBeSet(t *testing.T) {
 	f.restart(f.sink("QUEEN_DISK_RESERVE_MB=2000000000")...)
 	refusal := f.call(507, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":1}]}`)
 	advice := f.await(0, "disk_full []").Problems[0].Advice
-	if !strings.Contains(refusal, "`queen status`") || !strings.Contains(advice, "retentionBytes") {
+	if !strings.Contains(refusal, "`queen status`") || !strings.Contains(advice, "retentionSeconds") {
 		t.Errorf("the refusal is %s, and the advice is %q", refusal, advice)
 	}
-	f.configure(200, "orders", `"retentionEnabled":true,"retentionBytes":1000000`)
+	f.configure(200, "orders", `"retentionEnabled":true,"retentionSeconds":3600`)
 }
 
 func TestKafkaProducerOnAFullDiskIsSentToTheStatus(t *testing.T) {

@@ -125,10 +125,11 @@ func TestDiskFullOfATenantsUnmirroredRecords(t *testing.T) {
 	}
 
 	_, commands := fillUnmirrored(t, b, push)
-	if commands[0] != "tenant sink delete acme --abandon" {
+	if len(commands) != 2 {
 		t.Fatalf("the advice has the commands %q", commands)
 	}
-	control(commands[0] + " --yes")
-	mustRunCommand(t, append(strings.Fields(commands[1]), "--broker", c.proxyURL(1), "--token", acme.key)...)
+	asTenant := []string{"--broker", c.proxyURL(1), "--token", acme.key}
+	mustRunCommand(t, append(strings.Fields(commands[0]), asTenant...)...)
 	awaitPush(t, push)
+	mustRunCommand(t, append(strings.Fields(commands[1]), asTenant...)...)
 }
