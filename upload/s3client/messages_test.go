@@ -365,7 +365,7 @@ func credentialErrors(t *testing.T) []string {
 func readAll(t *testing.T, b *testBucket, key string) error {
 	body, err := b.Open(t.Context(), key)
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
 	defer body.Close()
 	_, err = io.ReadAll(body)

@@ -1,11 +1,13 @@
 package s3client
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -13,8 +15,8 @@ import (
 )
 
 // Open streams an object. If the body is truncated or stalls for ResponseTimeout, the reader
-// resumes with a range request, provided that the last response delivered at least one byte. So a
-// long read survives dropped connections. Use IsNotFound to detect a missing object.
+// resumes with a range request. So a long read survives dropped connections. A response that fails
+// before its first byte counts as a failed attempt. Use IsNotFound to detect a missing object.
 func (c *Client) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 	return c.OpenAt(ctx, key, 0)
 }
@@ -30,7 +32,7 @@ func (c *Client) OpenAt(ctx context.Context, key string, offset int64) (io.ReadC
 
 // ReadAt fills p with the bytes of an object, starting at offset.
 func (c *Client) ReadAt(ctx context.Context, key string, p []byte, offset int64) (int, error) {
-	body, err := c.openAt(ctx, key, offset, nil)
+	body, err := c.OpenAt(ctx, key, offset)
 	if err != nil {
 		return 0, err
 	}
@@ -56,7 +58,7 @@ func (r *objectReader) Read(p []byte) (int, error) {
 	if n > 0 {
 		return n, nil // the next Read gets the same error, and handles it
 	}
-	if r.offset == r.body.from || r.ctx.Err() != nil {
+	if r.ctx.Err() != nil {
 		return 0, err
 	}
 
@@ -72,6 +74,7 @@ func (r *objectReader) Read(p []byte) (int, error) {
 func (r *objectReader) Close() error { return r.body.Close() }
 
 // openAt requests an object from an offset. If etag is not nil, the object must still match it.
+// openAt waits for the first byte, so every response that it returns advances the read.
 func (c *Client) openAt(ctx context.Context, key string, from int64, etag *string) (body *responseBody, err error) {
 	in := &s3.GetObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key), IfMatch: etag}
 	if from > 0 {
@@ -80,9 +83,8 @@ func (c *Client) openAt(ctx context.Context, key string, from int64, etag *strin
 
 	err = c.retry(ctx, OpGet, key, func(attempt context.Context) error {
 		ctx, cancel := context.WithCancelCause(ctx) // the body outlives the attempt
-		stop := context.AfterFunc(attempt, func() { cancel(context.Cause(attempt)) })
+		defer context.AfterFunc(attempt, func() { cancel(context.Cause(attempt)) })()
 		out, err := c.api.GetObject(ctx, in)
-		stop()
 		if err != nil {
 			cancel(nil)
 			return err
@@ -92,24 +94,27 @@ func (c *Client) openAt(ctx context.Context, key string, from int64, etag *strin
 			return errors.Join(&badResponseError{status: http.StatusOK, err: errWrongRange}, out.Body.Close())
 		}
 
-		idle := time.AfterFunc(c.opts.ResponseTimeout, func() { cancel(errIdle) })
-		body = &responseBody{
-			ReadCloser: out.Body,
-			ctx:        ctx,
-			cancel:     cancel,
-			idle:       idle,
-			timeout:    c.opts.ResponseTimeout,
-			wrapError:  func(err error) error { return c.WrapError(OpGet, key, err) },
-			from:       from,
-			etag:       out.ETag,
+		response := &responseBody{
+			Closer:  out.Body,
+			data:    bufio.NewReader(out.Body),
+			ctx:     ctx,
+			cancel:  cancel,
+			idle:    time.AfterFunc(c.opts.ResponseTimeout, func() { cancel(errIdle) }),
+			timeout: c.opts.ResponseTimeout,
+			etag:    out.ETag,
 		}
+		if err := response.awaitFirstByte(); err != nil {
+			_ = response.Close()
+			return err
+		}
+		body = response
 		return nil
 	})
 	return body, err
 }
 
 var (
-	errIdle       = errors.New("download stalled")
+	errIdle       = errors.New("the download stalled")
 	errWrongRange = errors.New("the response does not match the requested range")
 )
 
@@ -123,28 +128,37 @@ func coversRemainder(contentRange string, from int64) bool {
 
 // responseBody is the body of one response, with an idle timeout.
 type responseBody struct {
-	io.ReadCloser
-	ctx       context.Context
-	cancel    context.CancelCauseFunc
-	idle      *time.Timer
-	timeout   time.Duration
-	wrapError func(error) error
-	from      int64 // offset of the body in the object
-	etag      *string
+	io.Closer
+	data    *bufio.Reader
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	idle    *time.Timer
+	timeout time.Duration
+	etag    *string
+}
+
+// awaitFirstByte returns the error of an attempt, unless a byte arrives or the object is empty.
+func (b *responseBody) awaitFirstByte() error {
+	_, err := b.data.Peek(1)
+	b.idle.Stop()
+	switch {
+	case err == nil || err == io.EOF: //nolint:errorlint // only a bare EOF marks the end of the object
+		return nil
+	case errors.Is(context.Cause(b.ctx), errIdle):
+		stalled := &badResponseError{status: http.StatusOK, err: fmt.Errorf("%w: no data for %v", errIdle, b.timeout)}
+		return errors.Join(stalled, os.ErrDeadlineExceeded) // the rules for retrying a timeout apply
+	}
+	return &badResponseError{status: http.StatusOK, err: fmt.Errorf("the body is truncated: %w", err)}
 }
 
 func (b *responseBody) Read(p []byte) (int, error) {
 	b.idle.Reset(b.timeout)
-	n, err := b.ReadCloser.Read(p)
-	b.idle.Stop()
-	if err != nil && errors.Is(context.Cause(b.ctx), errIdle) {
-		err = b.wrapError(fmt.Errorf("%w: no data for %v", errIdle, b.timeout))
-	}
-	return n, err
+	defer b.idle.Stop()
+	return b.data.Read(p)
 }
 
 func (b *responseBody) Close() error {
 	b.idle.Stop()
 	b.cancel(nil)
-	return b.ReadCloser.Close()
+	return b.Closer.Close()
 }

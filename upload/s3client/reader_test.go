@@ -32,22 +32,17 @@ func TestOpenHasIdleTimeout(t *testing.T) {
 			t.Error("close")
 		}
 
+		b.opts.Attempts = 1
 		checkDuration(t, 60*time.Second, 61*time.Second, func() {
-			body, err := b.Open(t.Context(), "k")
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer body.Close()
-			if _, err := io.ReadAll(body); !errors.Is(err, errIdle) ||
-				err.Error() != "get s3://lake/k: download stalled: no data for 1m0s" {
+			if _, err := b.Open(t.Context(), "k"); !errors.Is(err, errIdle) {
 				t.Errorf("got %v", err)
 			}
 		})
 	})
 }
 
-// A truncated body is resumed at the same offset. The read fails if the object has changed, or if a
-// response delivers no byte.
+// A truncated body is resumed at the same offset. The read fails if the object has changed, or if no
+// attempt delivers a byte.
 func TestOpenResumesTruncatedBody(t *testing.T) {
 	want := fakes3.Pattern(1000)
 	half := fakes3.Rule{Op: "get", Disconnect: fakes3.MidResponse}
@@ -62,8 +57,8 @@ func TestOpenResumesTruncatedBody(t *testing.T) {
 	}{
 		"truncated twice": {rules: []fakes3.Rule{twice}, gets: 3},
 		// Each response delivers half of the rest, so the read reaches 500, 750, ... 999 bytes.
-		// Then a response delivers nothing.
-		"always truncated": {rules: []fakes3.Rule{half}, gets: 11, wantErr: "EOF"},
+		// Then all attempts deliver nothing.
+		"always truncated": {rules: []fakes3.Rule{half}, wantErr: "EOF"},
 		"overwritten":      {rules: []fakes3.Rule{once}, overwrite: true, gets: 2, wantErr: "412 PreconditionFailed"},
 		"range ignored": {
 			rules: []fakes3.Rule{once, {Op: "get", Status: 200, Body: string(want)}}, wantErr: errWrongRange.Error(),
@@ -120,4 +115,40 @@ func TestOpenIsRetried(t *testing.T) {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
 	})
+}
+
+func TestReadsSurviveABreakBeforeTheFirstByte(t *testing.T) {
+	// Half of a body of one byte is nothing.
+	cut := fakes3.Rule{Op: "get", Disconnect: fakes3.MidResponse, Times: 3}
+	for name, c := range map[string]struct {
+		object string
+		rule   fakes3.Rule
+	}{
+		"first response":   {object: "a", rule: cut},
+		"resumed response": {object: "ab", rule: cut},
+		"stall":            {object: "ab", rule: fakes3.Rule{Op: "get", Trickle: time.Hour, Times: 1}},
+		"empty object":     {rule: fakes3.Rule{Op: "put"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newTestBucket(t, fakes3.Options{}, nil)
+				b.s3.Put("k", []byte(c.object))
+				b.s3.Script(c.rule)
+				body, err := b.Open(t.Context(), "k")
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer body.Close()
+				if got, err := io.ReadAll(body); err != nil || string(got) != c.object {
+					t.Errorf("Open: %q, %v", got, err)
+				}
+
+				b.s3.Script(c.rule)
+				got := make([]byte, len(c.object))
+				if _, err := b.ReadAt(t.Context(), "k", got, 0); err != nil || string(got) != c.object {
+					t.Errorf("ReadAt: %q, %v", got, err)
+				}
+			})
+		})
+	}
 }
