@@ -246,9 +246,12 @@ func checkOverwrite(ctx context.Context, client *s3client.Client, s *config.Sink
 	}
 
 	confirmed, err := client.CheckOverwrite(ctx, s.Prefix)
-	if err != nil {
+	switch {
+	case s3client.IsRejected(err):
 		err = fmt.Errorf("%s=true needs a key and a bucket that allow overwriting an object: %w", setting, err)
-	} else if !confirmed {
+	case err != nil:
+		err = fmt.Errorf("the request has failed, so run the command again: %w", err)
+	case !confirmed:
 		return CheckResult{Name: name, Warning: true, Detail: "the store has throttled the request, so it is not " +
 			"known whether an object can be overwritten: run the command again"}
 	}

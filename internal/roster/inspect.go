@@ -29,11 +29,14 @@ func MayExist(err error) bool {
 // none. It needs no broker.
 func CheckAccess(ctx context.Context, client *s3client.Client, sink *config.Sink) error {
 	k := Keeper{opts: Options{Sink: sink, Client: client}}
-	if _, err := k.list(ctx); err != nil {
+	const wouldWait = "with QUEEN_S3_WAIT_FOR_ROSTER=true, an empty cluster would wait"
+	switch _, err := k.list(ctx); {
+	case s3client.IsRejected(err):
 		return fmt.Errorf("QUEEN_S3_WAIT_FOR_ROSTER=true needs s3:ListBucket, to tell that there is no roster: %w", err)
+	case err != nil:
+		return fmt.Errorf("%s: %w", wouldWait, err)
 	}
 
-	const wouldWait = "with QUEEN_S3_WAIT_FOR_ROSTER=true, an empty cluster would wait"
 	switch _, err := k.read(ctx); {
 	case s3client.IsAccessDenied(err): // the error names only s3:GetObject
 		return fmt.Errorf("%s, because %s: %w", wouldWait, waitReason(err), err)

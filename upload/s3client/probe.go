@@ -107,11 +107,19 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 		return c.WrapError(OpGet, key, context.Cause(ctx))
 	case e != nil && (head.Status == http.StatusNotFound || e.Code != "" || e.Status == head.Status):
 		return e
+	case head.Status == http.StatusForbidden && get == nil:
+		head.Hint = headOnlyHint
+		return head
 	case head.Status != http.StatusNotFound:
 		return head
 	}
 	return get
 }
+
+// headOnlyHint explains a 403 for HEAD that GET does not get. Both need the same permission, but the
+// signature covers the method.
+const headOnlyHint = "only HEAD is rejected, so a proxy's cache probably turns HEAD into GET, which breaks the " +
+	"signature: turn off the cache, or set `proxy_cache_convert_head off` in nginx"
 
 // ProbeWrite calls Probe, and also checks that objects may be written under the prefix. It puts a small
 // object at "<prefix>/_queen/probe", with the same headers as any other object. If the bucket is known
@@ -164,9 +172,12 @@ func (c *Client) Check(ctx context.Context, prefix string) error {
 		return err
 	}
 	if c.opts.StorageClass != "" {
-		if err := c.ForMetadata().checkPut(ctx, prefix); err != nil {
+		switch err := c.ForMetadata().checkPut(ctx, prefix); {
+		case IsRejected(err):
 			return fmt.Errorf("manifests are written without QUEEN_S3_STORAGE_CLASS, so a policy must not require "+
 				"a storage class under %s/_queen/: %w", prefix, err)
+		case err != nil:
+			return err
 		}
 	}
 	_, _, err := c.Get(ctx, prefix+probeKey, maxDocument)
@@ -255,10 +266,21 @@ func (c *Client) probeWithMarker(ctx context.Context, key string, denied *Error)
 	}
 
 	c.probes.unreadMarker.Store(new(time.Now()))
-	if c.probeHead(ctx, key) != nil {
-		return denied
+	err = c.probeHead(ctx, key)
+	if err == nil {
+		return nil
 	}
-	return nil
+
+	head := c.newError(OpHead, key, err)
+	if head.Status != http.StatusForbidden {
+		c.probes.unreadMarker.Store(nil) // the store has not refused the read
+		return head
+	}
+	if err := c.probeGet(ctx, key); err != nil {
+		return err
+	}
+	head.Hint = headOnlyHint
+	return head
 }
 
 // skewThreshold is the clock skew above which a rejection is attributed to the clock.

@@ -67,7 +67,9 @@ func TestProbeWorksWithoutListPermission(t *testing.T) {
 	for op, permission := range map[string]string{"put": "s3:PutObject", "head": "s3:GetObject"} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{DenyMissingKeys: true}, nil)
-			b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied", Body: "Access Denied"})
+			for _, denied := range []string{op, "get"} {
+				b.s3.Script(fakes3.Rule{Op: denied, Status: 403, Code: "AccessDenied", Body: "Access Denied"})
+			}
 			if err := b.Probe(t.Context(), "queen"); err == nil ||
 				!strings.Contains(err.Error(), permission+" on this bucket and prefix") {
 				t.Errorf("without %s: %v", permission, err)

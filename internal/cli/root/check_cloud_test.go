@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -115,5 +117,37 @@ func TestCheckAsksGlueForOneTable(t *testing.T) {
 				t.Errorf("%d requests", n)
 			}
 		})
+	}
+}
+
+func TestCheckNamesACacheThatTurnsHeadIntoGet(t *testing.T) {
+	store, sh := startCheck(t)
+	head := fakes3.Rule{Op: "head", Status: 403}
+	store.Script(head)
+	sh.Expect(cli.ExitFailed, "check", "FAILED bucket", "turns HEAD into GET")
+
+	// Without s3:ListBucket, the GET of a missing key is denied too.
+	store.Script(fakes3.Rule{Op: "get", Times: 1, Status: 403, Code: "AccessDenied"})
+	sh.Expect(cli.ExitFailed, "check", "FAILED bucket", "turns HEAD into GET")
+
+	store.ClearRules()
+	sh.Expect(cli.ExitOK, "check", "ok bucket")
+}
+
+func TestCheckBlamesPermissionsOnlyForADenial(t *testing.T) {
+	store, sh := startCheck(t)
+	for setting, rule := range map[string]fakes3.Rule{
+		"QUEEN_S3_ICEBERG=true":              {Op: "put", Skip: 1},
+		"QUEEN_S3_STORAGE_CLASS=STANDARD_IA": {Op: "put", Skip: 1},
+		"QUEEN_S3_WAIT_FOR_ROSTER=true":      {Op: "list"},
+	} {
+		rule.Status = 503
+		rule.Code = "ServiceUnavailable"
+		store.ClearRules()
+		store.Script(rule)
+		stdout, _ := sh.With(setting).Run(cli.ExitFailed, "", "check")
+		if !strings.Contains(stdout, "503") || regexp.MustCompile(`allow|policy|s3:\w`).MatchString(stdout) {
+			t.Errorf("%s:\n%s", setting, stdout)
+		}
 	}
 }
