@@ -18,9 +18,6 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// errNoQueue means that the tenant has no queue with this ID in the applied state.
-var errNoQueue = errors.New("unknown queue")
-
 // tenantLog implements sinkapi.Log over the applied state of one tenant.
 //
 // Invariant: all appends that a call returns come from one view, which is a queue's log as of one
@@ -108,7 +105,7 @@ func (l *tenantLog) Headers(
 func (l *tenantLog) lookupQueue(r *state.Reader, id record.QueueID) (*state.QueueConfig, error) {
 	meta, ok := r.QueueByID(id)
 	if !ok || meta.Tenant != l.tenant {
-		return nil, fmt.Errorf("queue %d: %w", id, errNoQueue)
+		return nil, fmt.Errorf("queue %d: %w", id, sinkapi.ErrUnknownQueue)
 	}
 	return meta, nil
 }
@@ -259,7 +256,7 @@ func (l *tenantLog) checkListable(r *state.Reader, id record.QueueID, sink, name
 	}
 	current, _, err := findForSink(r, l.tenant, sink, name)
 	if err == nil && current.ID != id {
-		err = errNoQueue
+		err = sinkapi.ErrUnknownQueue
 	}
 	return err
 }

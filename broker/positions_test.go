@@ -9,6 +9,7 @@ import (
 
 	"queen/broker/state"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // A position is the offset that a partition had reached at a given time. The positions for one time
@@ -83,7 +84,7 @@ func TestPositionsAreStable(t *testing.T) {
 	if _, err := b.Log(record.DefaultTenant).Positions(ctx, 1, 5); !errors.Is(err, context.Canceled) {
 		t.Errorf("cancelled: %v", err)
 	}
-	if _, err := b.Log(record.DefaultTenant).Positions(t.Context(), 99, 5); !errors.Is(err, errNoQueue) {
+	if _, err := b.Log(record.DefaultTenant).Positions(t.Context(), 99, 5); !errors.Is(err, sinkapi.ErrUnknownQueue) {
 		t.Errorf("no queue: %v", err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"queen/broker/command"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // This is the audit of retention (design invariant 2). It mixes pushes, retention
@@ -147,8 +148,8 @@ func TestDeletedQueueIsVisibleOnlyToSinkWithOpenWindow(t *testing.T) {
 	a.apply(command.KindDelete, command.Delete{Tenant: record.DefaultTenant, Queue: owner.queue}.Append(nil))
 	a.crash()
 	a.putSinkEntry(other, "intent", fmt.Sprintf(`{"k":1,"tStart":0,"tEnd":%d}`, owner.end))
-	if _, err := a.log().Listing(t.Context(), info.ID, other.sink, 1); !errors.Is(err, errNoQueue) {
-		t.Errorf("another sink listing the deleted queue: got %v, want errNoQueue", err)
+	if _, err := a.log().Listing(t.Context(), info.ID, other.sink, 1); !errors.Is(err, sinkapi.ErrUnknownQueue) {
+		t.Errorf("another sink listing the deleted queue: got %v, want ErrUnknownQueue", err)
 	}
 
 	if got := a.queueNames(owner.sink); !slices.Equal(got, []string{owner.queue}) {

@@ -16,6 +16,7 @@ import (
 	"queen/broker/datadir"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const (
@@ -229,8 +230,8 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 			t.Error("queue was not recreated")
 		}
 		_, err = c.nodes[3].Log(record.DefaultTenant).Listing(t.Context(), id, "default", 1)
-		if !errors.Is(err, errNoQueue) {
-			t.Errorf("listing the deleted queue: got %v, want errNoQueue", err)
+		if !errors.Is(err, sinkapi.ErrUnknownQueue) {
+			t.Errorf("listing the deleted queue: got %v, want ErrUnknownQueue", err)
 		}
 	})
 }

@@ -337,8 +337,12 @@ func (m *fakeBroker) Headers(
 	if m.hidden {
 		appends = nil
 	}
+	isDeleted := m.byID(id).info.ID != id
 	m.mu.Unlock()
 	return func(yield func(record.Header, error) bool) {
+		if isDeleted {
+			yield(record.Header{}, sinkapi.ErrUnknownQueue)
+		}
 		for _, a := range appends {
 			if !yield(a.h, nil) {
 				return

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"queen/internal/base/retry"
+	"queen/internal/sink/reread"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -25,7 +26,10 @@ import (
 //   - after an outage, before the next commit, whose own manifest would pass the check;
 //   - after an outage, in the background, for the idle queues (checkAfterOutages).
 //
-// That is one request per queue and outage, and none per window. A missing manifest is stored as a
+// That is one request per queue and outage, and none per window.
+//
+// A missing manifest is read a second time (package reread). Until then, the queue commits nothing,
+// because a restart would otherwise check only the newer window. The loss is then stored as a
 // sinkstate.Emptied entry, and mirroring goes on.
 
 // maxOutageChecks is how many idle queues are checked at once. At 30 ms per request, 10,000 queues
@@ -45,6 +49,7 @@ type lastWindow struct {
 type windowWatch struct {
 	last    atomic.Pointer[lastWindow] // nil if there is none
 	outages atomic.Uint64              // bucketMonitor.outages, from before the last check
+	misses  reread.Tracker
 }
 
 // watchWindow makes p the commit pointer whose manifest is checked. After a move, a resume or a
@@ -78,14 +83,19 @@ func (o *queueOutput) checkAfterOutage(ctx context.Context) error {
 func (o *queueOutput) checkLastWindow(ctx context.Context) error {
 	outages := o.bucket.outages.Load()
 	if w := o.watch.last.Load(); w != nil && o.mustExist(w) {
+		begun := o.now()
 		absent, err := o.leased.IsAbsent(ctx, upload.ManifestKey(o.cfg.Prefix, o.cfg.Tenant, o.name, w.k))
 		if absent {
+			err = o.watch.misses.Confirm(w.k, begun, o.now())
+		}
+		if absent && err == nil {
 			err = o.storeEmptied(ctx, w)
 		}
 		if err != nil && !concernsOneObject(err) {
 			return fmt.Errorf("look for window %d of queue %q: %w", w.k, o.name, err)
 		}
 	}
+	o.watch.misses.Reset()
 	o.watch.outages.Store(outages)
 	return nil
 }
@@ -182,6 +192,9 @@ func (s *Sink) checkAfterOutages(ctx context.Context) {
 			}
 			checks.Go(func() (err error) {
 				s.lifecycle.abortOnPanic("lake check", func() { err = q.out.checkAfterOutage(ctx) })
+				if errors.Is(err, reread.ErrPending) {
+					return nil // a later round reads the manifest again
+				}
 				return err
 			})
 		}

@@ -183,3 +183,77 @@ func TestOutageCostsOneRequestPerQueueAndWindowsCostNone(t *testing.T) {
 		}
 	})
 }
+
+// hideManifest makes the store answer the reads of a manifest of "orders" with NoSuchKey.
+func (w *fixture) hideManifest(k uint64) {
+	key := upload.ManifestKey("queen", record.DefaultTenant, "orders", k)
+	w.s3.Script(fakes3.Rule{Op: "get", Key: key, Status: 404, Code: "NoSuchKey"})
+}
+
+func TestWindowThatIsShownLateIsNoLoss(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(nil)
+		w.commitWindow(l, "orders")
+		l.stop()
+
+		w.hideManifest(1)
+		for range 2 {
+			l = w.start(nil)
+			elapse(time.Second)
+			l.stop()
+		}
+		l = w.start(nil)
+		defer l.stop()
+		elapse(2 * time.Second)
+		w.s3.ClearRules()
+		w.commitWindow(l, "orders")
+		elapse(time.Minute)
+		if e, q := w.emptied("orders"), l.queue("orders"); e.K != 0 || q.LastError != nil {
+			w.t.Errorf("the loss is %+v, and the error is %v", e, q.LastError)
+		}
+	})
+}
+
+func TestWindowThatIsShownLateJoinsItsTable(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(withIceberg)
+		defer l.stop()
+		l.mirror(1)
+		l.waitForTable(1)
+		elapse(time.Minute)
+
+		w.hideManifest(2)
+		l.mirror(2)
+		elapse(2 * time.Second)
+		w.s3.ClearRules()
+		l.waitForTable(3)
+	})
+}
+
+func TestSecondReadDelaysOnlyItsQueueAndHidesNoLoss(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		queues := []string{"healthy", "orders"}
+		l := w.node(1, queues, shortWindows)
+		w.commitWindow(l, queues...)
+		l.stop()
+		w.s3.Delete(upload.ManifestKey("queen", record.DefaultTenant, "orders", 1))
+		for _, queue := range queues {
+			w.broker.push(queue, "p", 5)
+		}
+		elapse(time.Minute)
+
+		l = w.node(1, queues, shortWindows)
+		w.waitFor(time.Minute, "the healthy queue commits", func() bool { return l.k("healthy") == 2 })
+		if k, e := l.k("orders"), w.emptied("orders"); k > 1 || e.K != 0 {
+			w.t.Errorf("before the second read, the queue is at window %d, and the loss is %+v", k, e)
+		}
+		l.stop()
+
+		l = w.node(1, queues, shortWindows)
+		defer l.stop()
+		w.waitFor(time.Minute, "mirroring goes on", func() bool { return l.k("orders") == 2 })
+		if e := w.emptied("orders"); e.K != 1 {
+			w.t.Errorf("the loss is %+v", e)
+		}
+	})
+}

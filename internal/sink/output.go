@@ -284,7 +284,7 @@ func (o *queueOutput) readBodies(
 	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
 ) error {
 	err := o.log.Bodies(ctx, list, appends, into)
-	if ctx.Err() == nil {
+	if ctx.Err() == nil && !errors.Is(err, sinkapi.ErrUnknownQueue) {
 		o.status.Fetched(err)
 	}
 	return err

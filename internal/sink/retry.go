@@ -9,9 +9,11 @@ import (
 	"queen/commit"
 	"queen/encode"
 	"queen/internal/base/retry"
+	"queen/internal/sink/reread"
 	"queen/internal/sink/scheduler"
 	"queen/stages"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 	"queen/upload/s3client"
 )
@@ -84,6 +86,10 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 	case errors.Is(err, errQueueDisabled):
 		q.status.Disabled()
 		return suspend(missingDelay)
+	case errors.Is(err, reread.ErrPending):
+		return retryDecision{delay: reread.Delay}
+	case errors.Is(err, sinkapi.ErrUnknownQueue): // it was just deleted, which the next attempt will see
+		return retryDecision{delay: q.backoff.Delay(failures)}
 	case errors.As(err, &held):
 		q.status.HeldBy(held.holder)
 		return suspend(scheduler.Forever)

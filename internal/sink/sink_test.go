@@ -266,3 +266,21 @@ func TestMissingQueueAppearsLater(t *testing.T) {
 		l.stop()
 	})
 }
+
+func TestQueueThatIsDeletedWithAnOpenWindowHasNoError(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(nil)
+		defer l.stop()
+		l.mirror(1)
+		for i := range 10 { // the sink may notice the delete in the list of queues first
+			w.broker.push("orders", "p", 1)
+			elapse(time.Second + time.Duration(i)*100*time.Millisecond)
+			w.broker.drop("orders")
+			elapse(3 * time.Second)
+			l.mirror(1)
+			if q := l.queue("orders"); q.LastError != nil {
+				w.t.Fatal(q.LastError)
+			}
+		}
+	})
+}

@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/protocol"
 	"queen/internal/config"
+	"queen/internal/sink/reread"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
@@ -547,7 +548,7 @@ func TestNewPrefixGetsANewTable(t *testing.T) {
 		}{{"queen", 1, 0}, {"other", 2, 1}, {"queen", 1 + 3, 1}} {
 			l := w.start(func(cfg *config.Sink) { withIceberg(cfg); cfg.Prefix = c.prefix })
 			l.mirror(i + 1)
-			elapse(2 * time.Second)
+			elapse(2*time.Second + reread.Delay)
 			tables, err := l.s.tables.Tables(w.t.Context())
 			if err != nil || len(tables) != 1 || !strings.HasPrefix(tables[0].Location, "s3://lake/"+c.prefix) ||
 				tables[0].Published.Records != c.records || tables[0].Published.MissingWindows != c.missing {

@@ -185,4 +185,6 @@ var (
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 	// ErrNoIntent means that an intent is not applied on this node yet, or is already committed.
 	ErrNoIntent = errors.New("intent not open on this node")
+	// ErrUnknownQueue means that the log has no queue with this ID, because the queue was deleted.
+	ErrUnknownQueue = errors.New("unknown queue")
 )

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"time"
 
 	"queen/internal/iceberg"
+	"queen/internal/sink/reread"
 	"queen/upload"
 	"queen/upload/s3client"
 )
@@ -80,4 +82,21 @@ func (l tableLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error
 		}
 	}
 	return w, nil
+}
+
+// rereadingLake reports a window as missing only after a second read, because a table leaves such a
+// window out for good. Until then, Window returns reread.ErrPending.
+type rereadingLake struct {
+	iceberg.Lake
+	misses *reread.Tracker
+	now    func() time.Time
+}
+
+func (l rereadingLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error) {
+	begun := l.now()
+	w, err := l.Lake.Window(ctx, k)
+	if w == nil && err == nil {
+		err = l.misses.Confirm(k, begun, l.now())
+	}
+	return w, err
 }

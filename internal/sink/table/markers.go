@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"queen/internal/base/retry"
+	"queen/internal/sink/reread"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -116,10 +117,14 @@ func (t *Runner) advanceMarkers(
 	for range maxMarkerWork {
 		switch {
 		case window == nil && m.K < c.Pointer.K:
+			begun := t.set.env.Now()
 			if window, err = lake.Manifest(ctx, m.K+1); err != nil {
 				return next, err
 			}
 			if window == nil {
+				if t.markerMisses.Confirm(m.K+1, begun, t.set.env.Now()) != nil {
+					return markerSchedule{retryAt: t.set.env.Now().Add(reread.Delay)}, nil
+				}
 				t.skipMarkers(m, c.Pointer.K, c.Pointer.End, "a manifest is missing or invalid")
 			}
 		case window != nil && window.Start < m.End():

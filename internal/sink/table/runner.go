@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"queen/internal/sink/reread"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
 	"queen/stages"
@@ -42,6 +43,8 @@ type Runner struct {
 	set     *Set
 	queue   Queue
 	markers markerSchedule
+	// The manifests that publishing and the markers have missed.
+	tableMisses, markerMisses reread.Tracker
 	// Each version repeats up to 1,000 snapshots, so a version for every window would be expensive. pace
 	// therefore spaces the versions by QUEEN_S3_ICEBERG_INTERVAL_MS. A table that is catching up, retrying
 	// or shutting down publishes at once, and those extra versions do not delay later ones. So a committed
@@ -147,6 +150,7 @@ type outcome struct {
 	caughtUp    bool // the table has all committed windows
 	wrote       bool // the attempt sent a PUT, so it counts against Runner.pace
 	startedOver bool // the table is being rebuilt, or continues from a version that was unknown
+	rereads     bool // a manifest was missing, and must be read again
 }
 
 // step publishes at most one version and schedules the next step. It returns false when it has
@@ -200,6 +204,7 @@ func (t *Runner) publish(ctx context.Context) (o outcome, err error) {
 			// retry the PUT of an old hint for many minutes, and overwrite the hint after the new
 			// owner has checked it.
 			publisher := t.set.publisher(t.queue.Leased, t.queue.Name)
+			publisher.Lake = rereadingLake{Lake: publisher.Lake, misses: &t.tableMisses, now: t.set.env.Now}
 			publisher.DropBefore = t.set.env.Queues.Options(t.queue.Name).DropBefore(t.set.env.Log.SafeTime())
 			publisher.Notice = func(message string) {
 				o.startedOver = true
@@ -215,8 +220,12 @@ func (t *Runner) publish(ctx context.Context) (o outcome, err error) {
 	}
 
 	o.responsible = wasOwner && (t.queue.Lease.Held() || t.queue.Lease.Check() == nil)
-	if !o.responsible {
-		err = nil // the next owner finishes the version
+	o.rereads = errors.Is(err, reread.ErrPending)
+	if !o.responsible || o.rereads {
+		err = nil // the next owner, or the next step, finishes the version
+	}
+	if o.caughtUp {
+		t.tableMisses.Reset()
 	}
 	if err != nil && ctx.Err() == nil {
 		t.queue.Status.PublishFailed(err)
@@ -230,6 +239,8 @@ func (t *Runner) scheduleLocked(o outcome, recoveriesBefore int) (again bool) {
 	case t.err != nil:
 		t.sleepLocked(t.retryDelay(recoveriesBefore))
 		t.failures++
+	case o.rereads:
+		t.sleepLocked(reread.Delay)
 	case o.startedOver: // a bucket that loses files must not cause a busy loop
 		t.sleepLocked(publishInterval)
 	case o.responsible && !o.caughtUp:
