@@ -79,7 +79,7 @@ func Usagef(format string, args ...any) error {
 
 // Action wraps do as the RunE of a command. An error from do ends the process with ExitFailed,
 // unless the error is an ExitError. The first signal cancels the context, so that the command can
-// clean up; the second signal ends the process.
+// clean up, and fails a write that waits for a pipe. The second signal ends the process.
 func Action(do func(context.Context, *cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		if err := RejectEmptyFlags(cmd); err != nil {
@@ -88,7 +88,13 @@ func Action(do func(context.Context, *cobra.Command, []string) error) func(*cobr
 
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
-		context.AfterFunc(ctx, stop)
+		signalled := make(chan struct{})
+		defer context.AfterFunc(ctx, func() {
+			stop()
+			close(signalled)
+		})()
+		cmd.SetOut(interruptible(cmd.OutOrStdout(), signalled))
+		cmd.SetErr(interruptible(cmd.ErrOrStderr(), signalled))
 
 		err := do(ctx, cmd, args)
 		if err == nil || errors.As(err, new(ExitError)) {

@@ -49,7 +49,12 @@ func ReadLines(
 	defer body.Close()
 	sum := sha256.New()
 	stored := &download{from: io.TeeReader(body, sum)}
-	records, err := readLines(stored, compression, row)
+	records, err := readLines(stored, compression, func(n int64, line []byte) error {
+		if err := ctx.Err(); err != nil { // a file, or an object that was read ahead, would go on
+			return fmt.Errorf("%w: %w", ErrStore, err)
+		}
+		return row(n, line)
+	})
 	s := ObjectStats{Records: records, Bytes: stored.n, SHA256: hex.EncodeToString(sum.Sum(nil))}
 	if stored.err != nil {
 		return s, fmt.Errorf("%w: read %s: %w", ErrStore, key, stored.err)

@@ -16,10 +16,10 @@ import (
 
 const whiteSpace = " \t\r\n"
 
-var (
-	errOpenArray  = errors.New("the input ends before the array's closing ]")
-	errAfterArray = errors.New("text follows the array: put each array into its own file")
-)
+var errOpenArray = errors.New("the input ends before the array's closing ]")
+
+// ErrAfterArray means that the input goes on after its array, whose elements have all been scanned.
+var ErrAfterArray = errors.New("text follows the array: put each array into its own file")
 
 func isBlank(text []byte) bool { return len(bytes.TrimLeft(text, whiteSpace)) == 0 }
 
@@ -155,7 +155,7 @@ func (s *arraySplitter) split(data []byte, atEOF bool) (int, []byte, error) {
 
 func checkAfterArray(text []byte) error {
 	if !isBlank(text) {
-		return errAfterArray
+		return ErrAfterArray
 	}
 	return nil
 }

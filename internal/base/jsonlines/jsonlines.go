@@ -107,7 +107,7 @@ func (o Options) Scan(in io.Reader, each func(Line) error) error {
 	switch err = lines.Err(); {
 	case errors.Is(err, bufio.ErrTooLong):
 		return l.Wrap(fmt.Errorf("it is longer than %d bytes", o.MaxLine))
-	case errors.Is(err, errOpenArray) || errors.Is(err, errAfterArray):
+	case errors.Is(err, errOpenArray) || errors.Is(err, ErrAfterArray):
 		return l.Wrap(err)
 	}
 	return err

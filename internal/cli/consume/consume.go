@@ -34,8 +34,8 @@ records. A new group starts at the oldest record; "queen group seek" moves a gro
 delete" removes it. The output is that of "queen tail", which prints records without consuming them.
 The command fails if the queue does not exist, or is deleted meanwhile.
 
-A record is acked only after it has been written. Ctrl-C finishes the current batch first. If a write
-fails or the command is killed, the group gets that batch again.
+A record is acked only after it has been written. Ctrl-C finishes the current batch first, unless the
+output is blocked. If a write fails or the command is killed, the group gets that batch again.
 
 A pipe counts as written before its reader has seen the data. So take a few records with --limit, not
 with "| head".`

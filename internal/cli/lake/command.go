@@ -259,7 +259,7 @@ func (f *catFlags) cat(ctx context.Context, cmd *cobra.Command, l *openLake) err
 	summary, err := lake.Cat(ctx, l.store, l.options, filter, bar.giveWayTo(cmd, cli.PayloadOutput(cmd)))
 	bar.Close()
 	if err != nil {
-		return err
+		return cmp.Or(ctx.Err(), err)
 	}
 
 	// The summary goes to standard error, so that standard output has only records.

@@ -37,6 +37,7 @@ At a bad line, the command prints the line's number and exits with code 65. A li
 not valid JSON, or if the line, its partition name or its ID is too long. A file is checked
 completely before anything is pushed. A pipe cannot be checked first, so the lines before the bad
 line are stored. After any failure, the command says which lines are stored and how to continue.
+Ctrl-C first waits up to 5 s for the lines that are being sent.
 
 Each record gets the transaction ID "ID:LINE:HASH", or "ID:[ELEMENT]:HASH". So the command can retry a
 failed request, for up to a minute, without storing anything twice. By default, ID is random, so
@@ -98,7 +99,7 @@ func NewCommand(environ []string) *cobra.Command {
 		}
 
 		result, err := push(ctx, cmd, c, source, opts)
-		return errors.Join(reportPush(cmd, opts, result, err), explainPush(ctx, opts, result, err))
+		return errors.Join(reportPush(cmd, opts, result, err), explainPush(ctx, c, opts, result, err))
 	}
 	return cli.WithBroker(environ, cmd, do)
 }
@@ -178,47 +179,4 @@ func reportPush(cmd *cobra.Command, opts options, result pushResult, failure err
 		}
 		fmt.Fprintln(w)
 	})
-}
-
-// explainPush extends the error of a failed push: it says which lines are stored and how to
-// continue.
-func explainPush(ctx context.Context, opts options, result pushResult, err error) error {
-	if err == nil {
-		return nil
-	}
-
-	code := cli.ExitFailed
-	bad, isBadLine := errors.AsType[*jsonlines.LineError](err)
-	switch {
-	case isBadLine && opts.OneValue:
-		code = cli.ExitData
-		err = fmt.Errorf("the record is invalid: %w", bad.Err)
-	case isBadLine || errors.Is(err, jsonlines.ErrCompression):
-		code = cli.ExitData
-	case ctx.Err() != nil:
-		err = cli.ErrInterrupted
-	}
-
-	if result.LastLine == opts.Skip && result.UnknownUntil == 0 {
-		//nolint:staticcheck // sentences
-		return cli.ExitError{Code: code, Err: fmt.Errorf("%w\nNothing was stored.", err)}
-	}
-
-	unit := "Line"
-	if result.Array {
-		unit = "Element"
-	}
-	var text strings.Builder
-	if result.LastLine > opts.Skip {
-		fmt.Fprintf(&text, "%ss %d to %d are stored. ", unit, opts.Skip+1, result.LastLine)
-	}
-	if result.UnknownUntil > 0 {
-		fmt.Fprintf(&text, "%ss %d to %d may be stored. ", unit, result.LastLine+1, result.UnknownUntil)
-	}
-	fmt.Fprintf(&text, "No later %s is stored.\nTo continue, push the same input with --skip %d",
-		strings.ToLower(unit), result.LastLine)
-	if opts.ID != "" {
-		fmt.Fprintf(&text, " --id %q", opts.ID)
-	}
-	return cli.ExitError{Code: code, Err: fmt.Errorf("%w\n%s", err, &text)}
 }

@@ -18,6 +18,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"queen/broker/client"
 	"queen/broker/protocol"
@@ -25,6 +26,7 @@ import (
 	"queen/internal/adminclient"
 	"queen/internal/base/jsonlines"
 	"queen/internal/base/jsontext"
+	"queen/internal/base/retry"
 	"queen/internal/brokerhttp"
 )
 
@@ -47,6 +49,8 @@ type pushResult struct {
 	LastLine     int64 `json:"lastLine"`
 	UnknownUntil int64 `json:"unknownUntil,omitempty"`
 	Array        bool  `json:"array,omitempty"` // the lines are the elements of an array
+
+	sentAt time.Time // when the lines up to UnknownUntil were first sent
 }
 
 // line is a record with its place in the input.
@@ -108,11 +112,7 @@ func pushLines(ctx context.Context, broker *adminclient.Client, in io.Reader, op
 		return p.flush(ctx)
 	}))
 
-	if ctx.Err() == nil {
-		if flushErr := p.flush(ctx); flushErr != nil {
-			err = flushErr // this error concerns earlier lines, so it takes precedence
-		}
-	}
+	err = cmp.Or(p.flush(ctx), err) // the first error concerns earlier lines, so it takes precedence
 	return p.result, err
 }
 
@@ -219,14 +219,32 @@ func (p *pusher) store(ctx context.Context, lines []line) error {
 	return p.store(ctx, lines[len(lines)/2:])
 }
 
+// interruptGrace is how long a batch that is in flight may still take after a signal.
+const interruptGrace = 5 * time.Second
+
+// send pushes one batch, unless ctx has ended. A cancelled request may be stored nevertheless, so a
+// batch that is in flight gets interruptGrace to finish.
 func (p *pusher) send(ctx context.Context, lines []line) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	inFlight, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() {
+		_ = retry.Sleep(inFlight, interruptGrace) // ends early when send returns
+		cancel()
+	})()
+
 	items := make([]client.Item, len(lines))
 	for i, l := range lines {
 		items[i] = client.Item(l.Item)
 	}
 	last := lines[len(lines)-1].Number
 
-	pushed, err := p.broker.Push(ctx, p.queue, items...)
+	if p.result.UnknownUntil == 0 {
+		p.result.sentAt = time.Now()
+	}
+	pushed, err := p.broker.Push(inFlight, p.queue, items...)
 	if pushed.Unknown {
 		p.result.UnknownUntil = max(p.result.UnknownUntil, last)
 	}

@@ -42,7 +42,7 @@ func TestPush(t *testing.T) {
 		"Nothing was stored")
 	sh.Expect(cli.ExitFailed, "tail bad", "does not exist")
 	if _, stderr := sh.Run(cli.ExitData, "1\n\n{3\n4\n", "push bad --id x"); !strings.Contains(stderr, "line 3: ") ||
-		!strings.Contains(stderr, `--skip 1 --id "x"`) {
+		!strings.Contains(stderr, "correct the input, and push it with --skip 1 --id x") {
 		t.Error(stderr)
 	}
 	sh.Run(cli.ExitOK, "1\n\n3\n4\n", "push bad --id x --skip 1")
