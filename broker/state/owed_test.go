@@ -94,8 +94,12 @@ func (f *guardFixture) remirror() {
 func (f *guardFixture) acknowledge() {
 	for _, tally := range f.tallies() {
 		tenant, op := tally.AcknowledgeOp()
-		f.apply(0, command.Command{Kind: command.KindKV, Body: command.KV{Tenant: tenant, Ops: []kv.Op{op}}.Append(nil)})
+		f.write(tenant, op)
 	}
+}
+
+func (f *guardFixture) write(tenant record.TenantID, ops ...kv.Op) {
+	f.apply(0, command.Command{Kind: command.KindKV, Body: command.KV{Tenant: tenant, Ops: ops}.Append(nil)})
 }
 
 // register makes the sink select these names. Without names, it unregisters the sink.
@@ -109,7 +113,7 @@ func (f *guardFixture) register(queues ...string) {
 			return rs.Replace(sinkapi.SinkSpec{Name: "s", Lake: "s3://lake/s", Queues: queues, Start: "earliest"}, 1)
 		})
 	})
-	f.apply(0, command.Command{Kind: command.KindKV, Body: command.KV{Tenant: record.ProxyTenant, Ops: ops}.Append(nil)})
+	f.write(record.ProxyTenant, ops...)
 }
 
 func (f *guardFixture) registration() sinkstate.Registration {
@@ -137,7 +141,8 @@ func (f *guardFixture) delete(ifLossless bool) *state.DeleteResult {
 
 // expire lets retention run after the options have made every record expire.
 func (f *guardFixture) expire(options ...command.Option) {
-	f.configure(append(options, boolOption(command.OptRetentionEnabled, true), intOption(command.OptRetentionSeconds, 1))...)
+	options = append(options, boolOption(command.OptRetentionEnabled, true), intOption(command.OptRetentionSeconds, 1))
+	f.configure(options...)
 	var id record.QueueID
 	f.read(func(r *state.Reader) { id = r.Queues(tenantOne)[0].ID })
 	for range 320 { // a longer step would count as a pause of the cluster, and a remirror gets five minutes
@@ -150,7 +155,10 @@ func (f *guardFixture) expire(options ...command.Option) {
 func (f *guardFixture) stored() (records int) {
 	f.read(func(r *state.Reader) {
 		if q, exists := r.Queue(tenantOne, "q"); exists {
-			for h := range r.Segments(q.ID).Headers(r.Removed(q.ID).Below, math.MaxInt64) {
+			for h, err := range r.Segments(q.ID).Headers(r.Removed(q.ID).Below, math.MaxInt64) {
+				if err != nil {
+					f.t.Fatal(err)
+				}
 				records += int(h.Count)
 			}
 		}
@@ -244,7 +252,7 @@ func guardStates() []guardState {
 		{name: "compacted", setup: func(f *guardFixture) { f.createCompacted(); f.push() },
 			protections: command.ProtectByNameOnly},
 		{name: "compacted, and mirrored for a time", owed: 1, protections: command.ProtectByNameOnly,
-			setup: func(f *guardFixture) { f.createCompacted(); f.enable(true); mirrored(f); f.unsetEnabled(); f.push() }},
+			setup: func(f *guardFixture) { f.createCompacted(); chosen(f); f.unsetEnabled(); f.push() }},
 		{name: "encrypted", owed: 1, held: 1, protections: command.ProtectEncrypted,
 			setup: func(f *guardFixture) { f.configure(boolOption(command.OptEncryptionEnabled, true)); behind(f) }},
 		{name: "emptied", setup: emptied, owed: 1, held: 1},

@@ -81,7 +81,8 @@ func (q *QueueConfig) protect(p command.Protections) {
 
 // setOption replaces or adds an option, or removes it if its type is command.TypeDefault.
 func (q *QueueConfig) setOption(o command.Option) {
-	q.Options = slices.DeleteFunc(slices.Clone(q.Options), func(old command.Option) bool { return old.Number == o.Number })
+	isReplaced := func(old command.Option) bool { return old.Number == o.Number }
+	q.Options = slices.DeleteFunc(slices.Clone(q.Options), isReplaced)
 	if o.Type != command.TypeDefault {
 		q.Options = append(q.Options, o)
 	}
