@@ -47,12 +47,9 @@ func eventSamples() []sample {
 		{payload: `{"n":7.5,"o":{"x":"5\n"},"b":"1","s":[]}`, stored: cells{"name": "[]"}},
 		{payload: `{"n":1e18,"o":{"x":"1e400"},"value":{"s":"not an envelope"}}`},
 		{
-			payload: `{"kafka":1,"timestamp":1,"value":{"s":18446744073709551617,"n":"7.0","o":{"x":"4.25e1"}}}`,
-			stored:  cells{"name": "18446744073709551617", "OrderID": "7", "total": "42.5"},
-			fallback: map[string]cells{
-				"duckdb" + oldest:     {"name": "18446744073709552000.0", "OrderID": "7", "total": "42.5"},
-				"clickhouse" + oldest: {},
-			},
+			payload:  `{"kafka":1,"timestamp":1,"value":{"s":18446744073709551617,"n":"7.0","o":{"x":"4.25e1"}}}`,
+			stored:   cells{"name": "18446744073709551617", "OrderID": "7", "total": "42.5"},
+			fallback: map[string]cells{"clickhouse" + oldest: {}},
 		},
 		{
 			payload: `{"s":42.00}`,

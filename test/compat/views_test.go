@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -75,14 +74,11 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			python, expected := bins.Python, maps.Clone(records)
+			python := bins.Python
 			if strings.HasSuffix(c.name, oldest) {
 				python = oldestPython(bins, c.engine)
 			}
-			if c.name == "duckdb"+oldest {
-				delete(expected, hugeQueue) // DuckDB 1.1 splits such a line, as docs/reference/lake.md says
-			}
-			want, err := json.Marshal(expected)
+			want, err := json.Marshal(records)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -18,6 +18,10 @@ import (
 // would make the engine read the payloads of every object. So a view is a UNION ALL of periods.
 // Each period reads only its own objects, and takes each column either from the objects or from the
 // payload.
+//
+// Users save a view, and a remirror then replaces the objects under it. The new windows have other
+// bounds, and their columns have other field ids. So a view finds the columns by name, and puts each
+// record into exactly one period even if a window crosses the bound between two periods.
 
 // typedColumns describes the typed columns of a view.
 type typedColumns struct {
@@ -100,7 +104,8 @@ func (t typedColumns) periods(limit int) []period {
 }
 
 // where returns the WHERE clause of a period, or "" if the period has no bounds. compare returns
-// the condition for one bound; its argument operator is >= or <.
+// the condition for one bound; its argument operator is >= or <. For any record, exactly one of
+// those two conditions must hold.
 func (p period) where(compare func(operator string, bound record.Micros) string) string {
 	var conditions []string
 	if p.from != record.Beginning {
@@ -194,10 +199,14 @@ func (d columnDialect) compareTS(operator string, bound record.Micros) string {
 	return "ts " + operator + " " + fmt.Sprintf(d.timestamp, bound.Time().UTC().Format("2006-01-02 15:04:05.000000"))
 }
 
-// compareTSAndDay is like compareTS, but also lets the engine skip whole days without opening their
-// objects. The day of a bound belongs to the periods on both sides.
-func (d columnDialect) compareTSAndDay(operator string, bound record.Micros) string {
-	return fmt.Sprintf("%s AND dt %s= DATE '%s'", d.compareTS(operator, bound), operator[:1], lake.DayOf(bound, false))
+// compareDayFirst returns a function for period.where that lets the engine skip whole days without
+// opening their objects. It compares the column dt, and uses compare only on the day of the bound.
+// day is the format of a literal for dt.
+func compareDayFirst(day string, compare func(string, record.Micros) string) func(string, record.Micros) string {
+	return func(operator string, bound record.Micros) string {
+		return fmt.Sprintf("dt %[1]s= %[2]s AND (dt %[1]s %[2]s OR %[3]s)",
+			operator[:1], fmt.Sprintf(day, lake.DayOf(bound, false)), compare(operator, bound))
+	}
 }
 
 // selectTyped returns the query for one period of a view. source is a query for the records of the
@@ -369,33 +378,34 @@ func duckDBField(json string, path []string) (f jsonField) {
 	return f
 }
 
-// duckDBPathColumns selects dt and hour without Hive partitioning.
-const duckDBPathColumns = "regexp_extract(filename, " + dayInKey + ", 1)::DATE AS dt,\n" +
+// duckDBColumnsAfterTS selects the payload, dt and hour. The last two are cut out of the key, and a filter
+// on them still skips objects. Hive partitioning would make a column of each name=value in a path, so
+// the prefix partition=eu would replace the column partition.
+const duckDBColumnsAfterTS = `payload AS "#text", ` + duckDBPayload + " AS payload,\n" +
+	"    regexp_extract(filename, " + dayInKey + ", 1)::DATE AS dt,\n" +
 	"    nullif(regexp_extract(filename, " + hourInKey + ", 1), '') AS hour"
 
-// duckDBStored returns the query for the Parquet objects of a period, among those that glob matches. The
-// objects must have field ids, as do all new objects and all objects with typed columns.
+// duckDBStored returns the query for the Parquet objects of a period, among those that glob matches.
 //
-// The query selects the columns by field id. Otherwise DuckDB would take the schema of the oldest
-// object. union_by_name is no alternative: it opens every object, and merges two columns that had
-// the same name at different times. DuckDB 1.5 cannot combine field ids with Hive partitioning, so
-// dt and hour are cut out of the key. A filter on them still skips objects.
+// The query declares the columns, and DuckDB 1.2 or later finds them by name. Otherwise DuckDB would take
+// the schema of the oldest object. union_by_name is no alternative: it opens every object, and merges two
+// columns that had the same name at different times.
 //
 // DuckDB 1.5 skips objects by their key only if the key's column is named filename. A typed column
-// may have that name too, so the typed columns are read under their ids and then renamed.
+// may have that name too, so the typed columns are read under names such as #6 and then renamed.
 func (t *table) duckDBStored(p period, glob string) string {
-	field := func(id int, name string, kind typed.ColumnType) string {
-		return fmt.Sprintf("\n        %d: {name: '%s', type: '%s', default_value: NULL}",
-			id, name, duckDBColumns().types[kind])
+	field := func(name, alias string, kind typed.ColumnType) string {
+		return fmt.Sprintf("\n        '%s': {name: '%s', type: '%s', default_value: NULL}",
+			name, alias, duckDBColumns().types[kind])
 	}
+	fixed := func(name string, kind typed.ColumnType) string { return field(name, name, kind) }
 
 	fields := []string{
-		field(1, "partition", typed.String), field(2, "offset", typed.Long),
-		field(3, "transaction_id", typed.String), field(4, "ts", typed.Timestamp),
-		field(5, "payload", typed.String),
+		fixed("partition", typed.String), fixed("offset", typed.Long), fixed("transaction_id", typed.String),
+		fixed("ts", typed.Timestamp), fixed("payload", typed.String),
 	}
 	for _, c := range p.stored {
-		fields = append(fields, field(c.ID, fmt.Sprintf("#%d", c.ID), c.Type))
+		fields = append(fields, field(c.Name, fmt.Sprintf("#%d", c.ID), c.Type))
 	}
 
 	renamed := p.eachStored(func(c typed.LakeColumn) string { return fmt.Sprintf(`, "#%d" AS "%s"`, c.ID, c.Name) })
@@ -404,11 +414,10 @@ func (t *table) duckDBStored(p period, glob string) string {
 		where = "\n  WHERE ends_with(filename, '.parquet')" + strings.Replace(where, "WHERE", "  AND", 1)
 	}
 	return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts%s,
-    payload AS "#text", %s AS payload,
     %s
   FROM read_parquet(%s,
       hive_partitioning = false, filename = true, schema = MAP {%s})%s`,
-		renamed, duckDBPayload, duckDBPathColumns, quoted(glob), strings.Join(fields, ","), where)
+		renamed, duckDBColumnsAfterTS, quoted(glob), strings.Join(fields, ","), where)
 }
 
 func clickHouseColumns() columnDialect {

@@ -181,12 +181,12 @@ func readTable(ctx context.Context, r *lake.Reader, o Options, q *lake.QueueKeys
 	return t, cmp.Or(err, unreadable)
 }
 
-// withBothFormats adds the other format of each shape, with the value false.
+// withBothFormats adds the other format of each shape.
 func withBothFormats(shapes map[shape]bool) map[shape]bool {
 	both := map[shape]bool{}
 	for s := range shapes {
 		for _, s.format = range []string{"jsonl", "parquet"} {
-			both[s] = shapes[s]
+			both[s] = true
 		}
 	}
 	return both
@@ -205,7 +205,7 @@ type table struct {
 	path     string         // key prefix, without a slash at its end
 	name     string         // a plain identifier
 	first    string         // day of the first object
-	shapes   map[shape]bool // what the statements read; false if the queue has no such object yet
+	shapes   map[shape]bool // what the statements read
 	typed    typedColumns
 
 	// onlyParquet means that the view needs no query for JSONL. It must not miss later JSONL objects
@@ -327,49 +327,14 @@ const duckDBPayload = `coalesce(try_cast(payload AS JSON), -- or else with U+FFF
 const duckDBMaxLine = 64 << 20
 
 // duckDB selects the objects of a format with a filter on their keys, because DuckDB rejects a pattern that
-// matches nothing. It does not open the objects that the filter excludes. But unless read_parquet is given
-// a schema, it takes the schema from the first object, so its pattern must then have the extension.
+// matches nothing. It does not open the objects that the filter excludes.
 func duckDB(t *table) string {
 	return t.view(`VIEW "`+t.name+`"`, duckDBColumns(), func(s shape, p period) string {
-		glob := t.duckDBGlob(s)
 		if s.format == "parquet" {
-			if len(p.stored) > 0 || !t.shapes[s] {
-				return t.duckDBStored(p, glob)
-			}
-			glob += t.extensions(s)
+			return t.duckDBStored(p, t.duckDBGlob(s))
 		}
-
-		options, pathColumns := t.duckDBPartitions(s)
-		files := quoted(glob) + ",\n      " + options
-		rest := `payload AS "#text", ` + duckDBPayload + " AS payload, " + pathColumns
-		if s.format == "parquet" {
-			return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts,
-    %s
-  FROM read_parquet(%s)%s`, rest, files, p.where(duckDBColumns().compareTSAndDay))
-		}
-		return duckDBLines(files, rest)
+		return duckDBLines(quoted(t.duckDBGlob(s))+", hive_partitioning = false", duckDBColumnsAfterTS)
 	})
-}
-
-// duckDBPartitions returns the options of a reading function, and the SQL for the columns dt and hour.
-//
-// Hive partitioning makes a column of each name=value in a path, so the prefix partition=eu would replace
-// the column partition. Below such a prefix or directory, dt and hour are cut out of the key instead. That
-// is not the rule, because it fails if the oldest Parquet object has a typed column named filename.
-func (t *table) duckDBPartitions(s shape) (options, columns string) {
-	if root := path.Dir(path.Dir(t.url("s3"))); strings.Contains(root, "=") {
-		options = "hive_partitioning = false"
-		if s.format == "parquet" { // duckDBLines adds the option itself
-			options += ", filename = true"
-		}
-		return options, duckDBPathColumns
-	}
-
-	options = "hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'"
-	if s.hour {
-		options += ", hour: 'VARCHAR'"
-	}
-	return options + "}", "dt, " + s.hourOr("NULL::VARCHAR")
 }
 
 // duckDBGlob returns the pattern for the table's objects with the path layout of s. A directory or a
@@ -463,7 +428,7 @@ func spark(t *table) string {
 		rest := "payload, dt, " + s.hourOr("CAST(NULL AS STRING)") + p.eachStored(d.listed)
 		if s.format == "parquet" {
 			return fmt.Sprintf("SELECT `partition`, `offset`, transaction_id, ts, %s\n  FROM `%s`%s",
-				rest, t.sourceName(s), p.where(d.compareTSAndDay))
+				rest, t.sourceName(s), p.where(compareDayFirst("DATE '%s'", d.compareTS)))
 		}
 		return fmt.Sprintf("SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, %s\n"+
 			"  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, "+

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"queen/internal/lake"
 	"queen/stages/record"
 	"queen/stages/typed"
 )
@@ -110,9 +109,7 @@ func (t *table) trinoView(
 		}
 
 		rest += p.eachStored(d.converted(storedTime))
-		where := p.where(func(operator string, bound record.Micros) string {
-			return fmt.Sprintf("%s AND dt %s= '%s'", compare(operator, bound), operator[:1], lake.DayOf(bound, false))
-		})
+		where := p.where(compareDayFirst("'%s'", compare))
 		return fmt.Sprintf("SELECT \"partition\", \"offset\", transaction_id,\n    %s AS ts,\n    %s\n  FROM %s%s",
 			fmt.Sprintf(storedTime, "ts"), rest, source, where)
 	})

@@ -39,11 +39,12 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
       head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
       payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+      regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+      nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
     FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
         substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-      FROM read_csv('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
-        hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
+      FROM read_csv('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*', hive_partitioning = false,
         columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
         max_line_size = 67108864, buffer_size = 67108864, filename = true)
       WHERE NOT ends_with(filename, '.parquet')))))
@@ -74,15 +75,15 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
       nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
     FROM read_parquet('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
         hive_partitioning = false, filename = true, schema = MAP {
-          1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
-          2: {name: 'offset', type: 'BIGINT', default_value: NULL},
-          3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
-          4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
-          5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
-          6: {name: '#6', type: 'VARCHAR', default_value: NULL},
-          7: {name: '#7', type: 'BIGINT', default_value: NULL},
-          8: {name: '#8', type: 'DOUBLE', default_value: NULL},
-          9: {name: '#9', type: 'BOOLEAN', default_value: NULL}})
+          'partition': {name: 'partition', type: 'VARCHAR', default_value: NULL},
+          'offset': {name: 'offset', type: 'BIGINT', default_value: NULL},
+          'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+          'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+          'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL},
+          'select': {name: '#6', type: 'VARCHAR', default_value: NULL},
+          'n': {name: '#7', type: 'BIGINT', default_value: NULL},
+          'x': {name: '#8', type: 'DOUBLE', default_value: NULL},
+          'b': {name: '#9', type: 'BOOLEAN', default_value: NULL}})
     WHERE ends_with(filename, '.parquet')
       AND regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000'))
 UNION ALL
@@ -100,16 +101,16 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
       nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
     FROM read_parquet('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
         hive_partitioning = false, filename = true, schema = MAP {
-          1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
-          2: {name: 'offset', type: 'BIGINT', default_value: NULL},
-          3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
-          4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
-          5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
-          6: {name: '#6', type: 'VARCHAR', default_value: NULL},
-          7: {name: '#7', type: 'BIGINT', default_value: NULL},
-          8: {name: '#8', type: 'DOUBLE', default_value: NULL},
-          9: {name: '#9', type: 'BOOLEAN', default_value: NULL},
-          10: {name: '#10', type: 'TIMESTAMPTZ', default_value: NULL}})
+          'partition': {name: 'partition', type: 'VARCHAR', default_value: NULL},
+          'offset': {name: 'offset', type: 'BIGINT', default_value: NULL},
+          'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+          'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+          'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL},
+          'select': {name: '#6', type: 'VARCHAR', default_value: NULL},
+          'n': {name: '#7', type: 'BIGINT', default_value: NULL},
+          'x': {name: '#8', type: 'DOUBLE', default_value: NULL},
+          'b': {name: '#9', type: 'BOOLEAN', default_value: NULL},
+          'at': {name: '#10', type: 'TIMESTAMPTZ', default_value: NULL}})
     WHERE ends_with(filename, '.parquet')
       AND regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000')));
 

@@ -15,11 +15,12 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
     payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
+    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*', hive_partitioning = false,
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864, filename = true)
     WHERE NOT ends_with(filename, '.parquet'))
@@ -32,11 +33,11 @@ SELECT partition, "offset", transaction_id, ts,
     nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*',
       hive_partitioning = false, filename = true, schema = MAP {
-        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
-        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
-        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
-        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
-        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+        'partition': {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        'offset': {name: 'offset', type: 'BIGINT', default_value: NULL},
+        'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL}})
   WHERE ends_with(filename, '.parquet')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
@@ -55,11 +56,12 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
     payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, NULL::VARCHAR AS hour
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/w-*',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'},
+    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/w-*', hive_partitioning = false,
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864, filename = true)
     WHERE NOT ends_with(filename, '.parquet'))
@@ -68,11 +70,12 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
     payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
+    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*', hive_partitioning = false,
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864, filename = true)
     WHERE NOT ends_with(filename, '.parquet'))
@@ -85,11 +88,11 @@ SELECT partition, "offset", transaction_id, ts,
     nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/w-*',
       hive_partitioning = false, filename = true, schema = MAP {
-        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
-        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
-        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
-        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
-        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+        'partition': {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        'offset': {name: 'offset', type: 'BIGINT', default_value: NULL},
+        'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL}})
   WHERE ends_with(filename, '.parquet')
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
@@ -100,11 +103,11 @@ SELECT partition, "offset", transaction_id, ts,
     nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*',
       hive_partitioning = false, filename = true, schema = MAP {
-        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
-        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
-        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
-        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
-        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+        'partition': {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        'offset': {name: 'offset', type: 'BIGINT', default_value: NULL},
+        'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL}})
   WHERE ends_with(filename, '.parquet')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
@@ -123,9 +126,16 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
 SELECT partition, "offset", transaction_id, ts,
     payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'})));
+      hive_partitioning = false, filename = true, schema = MAP {
+        'partition': {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        'offset': {name: 'offset', type: 'BIGINT', default_value: NULL},
+        'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL}})));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
 CREATE OR REPLACE VIEW "mixed" AS
@@ -143,11 +153,12 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
     payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
+    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*', hive_partitioning = false,
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864, filename = true)
     WHERE NOT ends_with(filename, '.parquet'))
@@ -155,9 +166,17 @@ UNION ALL
 SELECT partition, "offset", transaction_id, ts,
     payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
-  FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.parquet',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'})));
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
+  FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*',
+      hive_partitioning = false, filename = true, schema = MAP {
+        'partition': {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        'offset': {name: 'offset', type: 'BIGINT', default_value: NULL},
+        'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+  WHERE ends_with(filename, '.parquet')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE OR REPLACE VIEW "order" AS
@@ -175,11 +194,12 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
     payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
+    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*', hive_partitioning = false,
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864, filename = true)
     WHERE NOT ends_with(filename, '.parquet'))
@@ -192,11 +212,11 @@ SELECT partition, "offset", transaction_id, ts,
     nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*',
       hive_partitioning = false, filename = true, schema = MAP {
-        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
-        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
-        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
-        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
-        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+        'partition': {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        'offset': {name: 'offset', type: 'BIGINT', default_value: NULL},
+        'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL}})
   WHERE ends_with(filename, '.parquet')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
@@ -215,11 +235,12 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
     payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
+    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*', hive_partitioning = false,
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864, filename = true)
     WHERE NOT ends_with(filename, '.parquet'))
@@ -232,10 +253,10 @@ SELECT partition, "offset", transaction_id, ts,
     nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
       hive_partitioning = false, filename = true, schema = MAP {
-        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
-        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
-        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
-        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
-        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+        'partition': {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        'offset': {name: 'offset', type: 'BIGINT', default_value: NULL},
+        'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL}})
   WHERE ends_with(filename, '.parquet')));
 

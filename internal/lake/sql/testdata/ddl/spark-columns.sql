@@ -70,7 +70,7 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
       ELSE '{"value":' || payload || '}' END AS `#envelope`
   FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`
     FROM `_orders_parquet`
-    WHERE ts < TIMESTAMP '2026-10-03 06:00:01.000000Z' AND dt <= DATE '2026-10-03'))
+    WHERE dt <= DATE '2026-10-03' AND (dt < DATE '2026-10-03' OR ts < TIMESTAMP '2026-10-03 06:00:01.000000Z')))
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     `select`,
@@ -80,5 +80,5 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     `at`
   FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`, `at`
     FROM `_orders_parquet`
-    WHERE ts >= TIMESTAMP '2026-10-03 06:00:01.000000Z' AND dt >= DATE '2026-10-03')));
+    WHERE dt >= DATE '2026-10-03' AND (dt > DATE '2026-10-03' OR ts >= TIMESTAMP '2026-10-03 06:00:01.000000Z'))));
 

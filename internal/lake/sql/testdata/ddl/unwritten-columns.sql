@@ -28,12 +28,12 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
       nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
     FROM read_parquet('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
         hive_partitioning = false, filename = true, schema = MAP {
-          1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
-          2: {name: 'offset', type: 'BIGINT', default_value: NULL},
-          3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
-          4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
-          5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
-          6: {name: '#6', type: 'BIGINT', default_value: NULL}}))))));
+          'partition': {name: 'partition', type: 'VARCHAR', default_value: NULL},
+          'offset': {name: 'offset', type: 'BIGINT', default_value: NULL},
+          'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+          'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+          'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL},
+          'kept': {name: '#6', type: 'BIGINT', default_value: NULL}}))))));
 
 -- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- ClickHouse 25.8 needs this setting in every session that reads the views, or in the user's profile.
