@@ -10,6 +10,7 @@
 // federation_test.go reads a table through another catalog.
 // kafka_test.go reads the values of Kafka records through the views.
 // names_test.go reads queues whose names collide, under prefixes that look like Hive partitions.
+// remirror_test.go reads a queue through views that were saved before it was mirrored again.
 // queries_test.go runs the examples of docs/read-the-lake.md.
 // oldest_test.go reads objects and tables with the oldest versions that we support.
 // upgrade_test.go continues a lake that an earlier version of the Parquet layout has written.

@@ -171,6 +171,9 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 		return err
 	}
 
+	if result.QueueCreated { // only now does the broker show what the lake has kept from a deleted queue
+		_ = warnOfReplacedColumns(ctx, cmd, c, args[0], nil) // the columns are added, so the command succeeds
+	}
 	warnAboutOptions(cmd, result.Warnings)
 	return cli.Report(cmd, result, func(w io.Writer) {
 		queue := terminal.Escape(result.Queue)
@@ -192,20 +195,26 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 	})
 }
 
-// warnOfReplacedColumns names the automatic columns that leave the lake if columns are added to a queue.
+// warnOfReplacedColumns names the columns that leave the lake if columns are added to a queue. They are
+// automatic, or the lake has kept them from an earlier queue of that name.
 func warnOfReplacedColumns(
 	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string, added []typed.Column,
 ) error {
 	detail, err := readQueueDetail(ctx, c, queue)
 	before, declared := existingColumns(detail)
 	after := typed.NextColumns(before, slices.Concat(declared, added), 0)
-	for _, old := range before {
-		stays := slices.ContainsFunc(after, func(c typed.LakeColumn) bool { return c.Equal(old.Column) })
-		if old.Automatic && !stays {
-			cli.Warnf(cmd, "the automatic column %s (%s) will be removed from the table. Your column is NULL for the "+
-				`earlier records, except in a view. Run "queen lake ddl" again, or the old view shows NULL`,
-				old.Name, console.FormatType(old.Type, old.Unit))
+	for _, old := range detail.Columns {
+		if slices.ContainsFunc(after, func(c typed.LakeColumn) bool { return c.Equal(old.Column) }) {
+			continue
 		}
+
+		kind := "earlier queue's"
+		if old.Automatic {
+			kind = "automatic"
+		}
+		cli.Warnf(cmd, "the %s column %s (%s) will be removed from the table. Your column is NULL for the earlier "+
+			`records, except in a view. Generate your views again with "queen lake ddl", because an old view may `+
+			"fail, or show NULL or your column's values", kind, old.Name, console.FormatType(old.Type, old.Unit))
 	}
 	return err
 }

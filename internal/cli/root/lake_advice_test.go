@@ -285,7 +285,7 @@ func restartLake(l *clitest.Lake, settings ...string) {
 func moveLake(l *clitest.Lake, prefix string, settings ...string) {
 	l.T.Helper()
 	restartLake(l, append(settings, "QUEEN_S3_PREFIX="+prefix)...)
-	l.WaitFor("sink move default --continue --yes", "has moved")
+	l.WaitFor("sink move default --continue --yes", "saved views still read the old lake")
 }
 
 // deleteWindow deletes the data object, the manifest and the checkpoint of a window.

@@ -118,3 +118,25 @@ func TestDDLTakesNewColumnsFromTheBroker(t *testing.T) {
 	check(l.Shell, fake(record.DefaultTenant.String(), `total"; DROP TABLE t; --`), false,
 		"the name must have only letters")
 }
+
+func TestColumnThatReusesANameAsksForNewViews(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	l := clitest.StartLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_AUTO_COLUMNS=true")
+	const advice = `Generate your views again with "queen lake ddl", because an old view may fail`
+	write := func() {
+		l.Run(cli.ExitOK, `{"total":1}`, "push q")
+		l.Expect(cli.ExitOK, "lake wait --through 0s")
+	}
+
+	write()
+	l.Expect(cli.ExitOK, "queue columns add q total:long --yes", "automatic column total (double)", advice)
+	write()
+	if _, stderr := l.Run(cli.ExitOK, "", "queue columns add q other:long --yes"); strings.Contains(stderr, advice) {
+		t.Errorf("a new name gets the advice: %s", stderr)
+	}
+
+	l.Expect(cli.ExitOK, "queue delete q --yes")
+	l.Expect(cli.ExitOK, "queue columns add q total:string --yes", "earlier queue's column total (long)", advice)
+	l.Expect(cli.ExitOK, "lake ddl s3://lake --for duckdb", `json_extract_string(`)
+}

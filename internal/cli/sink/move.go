@@ -41,6 +41,9 @@ Retention keeps those records until they are mirrored, unless the queue sets a l
 
 ` + cli.AdminTenantHelp
 
+// newViews begins the advice for the saved views of a lake that the sink writes anew.
+const newViews = `when the sink has caught up, generate your SQL views again with "queen lake ddl", because `
+
 func newMoveCommand(environ []string) *cobra.Command {
 	var req protocol.MoveRequest
 	var continuing, again bool
@@ -94,6 +97,7 @@ func newMoveCommand(environ []string) *cobra.Command {
 				fmt.Fprintf(w, "dry run: sink %q would move to %s\n", req.Sink, resp.To.Describe())
 			} else {
 				fmt.Fprintf(w, "sink %q has moved to %s\n", req.Sink, resp.To.Describe())
+				fmt.Fprintln(w, newViews+"saved views still read the old lake")
 			}
 		})
 	}
@@ -160,6 +164,9 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 			}
 			for _, dir := range resp.Directories {
 				fmt.Fprintln(w, "  "+dir)
+			}
+			if !resp.DryRun {
+				fmt.Fprintln(w, newViews+"the queue's automatic columns may change")
 			}
 		})
 	}
