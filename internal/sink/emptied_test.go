@@ -243,7 +243,13 @@ func TestSecondReadDelaysOnlyItsQueueAndHidesNoLoss(t *testing.T) {
 		elapse(time.Minute)
 
 		l = w.node(1, queues, shortWindows)
-		w.waitFor(time.Minute, "the healthy queue commits", func() bool { return l.k("healthy") == 2 })
+		w.waitFor(time.Minute, "the first read", func() bool {
+			return slices.ContainsFunc(w.looksForCommitted(), func(r fakes3.Request) bool { return r.Status == 404 })
+		})
+		elapse(3 * time.Second)
+		if l.k("healthy") != 2 {
+			w.t.Error("the healthy queue waits too")
+		}
 		if k, e := l.k("orders"), w.emptied("orders"); k > 1 || e.K != 0 {
 			w.t.Errorf("before the second read, the queue is at window %d, and the loss is %+v", k, e)
 		}

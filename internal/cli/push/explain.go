@@ -112,6 +112,7 @@ func adviseOnUnknown(ctx context.Context, broker *adminclient.Client, opts optio
 	if !deadline.After(time.Now()) {
 		return "The queue's dedupWindowSeconds is too short to drop duplicates. To continue, " + check
 	}
-	return fmt.Sprintf("To continue, push the same input with %s\nThat stores nothing twice until %s%s.\nAfter that, %s",
+	return fmt.Sprintf("To continue, push the same input with %s\n"+
+		"That stores nothing twice until %s%s.\nAfter that, %s",
 		continuation(opts, result.LastLine), deadline.UTC().Format(time.RFC3339), assumption, check)
 }
