@@ -383,26 +383,21 @@ func (s *server) handleLagging(w http.ResponseWriter, r *Request, _ []string) er
 	return s.finishList(r, list, err)
 }
 
-// slowestGroup returns the group of a queue that is furthest behind, and the oldest message that
-// this group has not completed. The name is "" if the queue has no group, and the Backlog is nil if
-// every group is up to date.
-func slowestGroup(rd *state.Reader, queue record.QueueID) (string, *protocol.Backlog) {
-	consumers := rd.Consumers(queue)
-	if oldest, ok := consumers.OldestBacklog(); ok {
-		return oldest.Group, &protocol.Backlog{
-			Group:     protocol.Text(oldest.Group),
-			Partition: protocol.Text(rd.PartitionAt(queue, oldest.Partition).Name),
-			Since:     max(oldest.Since, rd.Removed(queue).Below).ISO(),
-		}
+// oldestBacklog returns the oldest message of a queue that a Queen group has not completed, or nil.
+func oldestBacklog(rd *state.Reader, queue record.QueueID) *protocol.Backlog {
+	oldest, ok := rd.Consumers(queue).OldestBacklog()
+	if !ok {
+		return nil
 	}
-	if groups := consumers.Groups(); len(groups) > 0 {
-		return groups[0].Name, nil
+	return &protocol.Backlog{
+		Group:     protocol.Text(oldest.Group),
+		Partition: protocol.Text(rd.PartitionAt(queue, oldest.Partition).Name),
+		Since:     max(oldest.Since, rd.Removed(queue).Below).ISO(),
 	}
-	return "", nil
 }
 
-// handleDepth serves GET /api/v1/resources/queues/:queue/depth, by default for the Queen group that
-// is furthest behind. For a Queen group that does not exist yet, everything is pending.
+// handleDepth serves GET /api/v1/resources/queues/:queue/depth, by default for the Queen group with
+// the largest lag. For a Queen group that does not exist yet, everything is pending.
 func (s *server) handleDepth(w http.ResponseWriter, r *Request, params []string) error {
 	q := ParseQuery(r.Request)
 	group, kind := q.Text("group"), q.protocol()
@@ -415,7 +410,7 @@ func (s *server) handleDepth(w http.ResponseWriter, r *Request, params []string)
 		if queue == nil {
 			return service.NewError(protocol.CodeNotFound, "Queue not found")
 		}
-		id.Name, resp.OldestUncompleted = slowestGroup(rd, queue.ID)
+		resp.OldestUncompleted = oldestBacklog(rd, queue.ID)
 		return nil
 	})
 	if err := cmp.Or(q.Err, err); err != nil {
@@ -431,6 +426,8 @@ func (s *server) handleDepth(w http.ResponseWriter, r *Request, params []string)
 		if id.Kafka && len(found.kafka) == 0 {
 			return groupNotInQueue(group, queue.Name)
 		}
+	} else if id.Name, _, err = s.groupReader(r).Slowest(r.Context(), queue.ID); err != nil {
+		return err
 	}
 
 	if id.Kafka {

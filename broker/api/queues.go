@@ -65,7 +65,8 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *Request, _ []string)
 type queueSnapshot struct {
 	id          record.QueueID
 	view        segment.View
-	slowest     string // the Queen group that is furthest behind
+	slowest     string        // the Queen group with the largest lag
+	oldestHead  record.Micros // see groups.Reader.Slowest
 	kafka       kafkaOffsets
 	oldest      *protocol.Backlog
 	deadLetters int64
@@ -79,11 +80,14 @@ func (s *server) snapshotQueue(r *Request, id record.QueueID) (q queueSnapshot, 
 	if q.kafka, err = s.readKafkaOffsets(r, id); err != nil {
 		return q, err
 	}
+	if q.slowest, q.oldestHead, err = s.groupReader(r).Slowest(r.Context(), id); err != nil {
+		return q, err
+	}
 
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		if _, ok := rd.QueueByID(id); ok {
 			q.view = rd.Segments(id)
-			q.slowest, q.oldest = slowestGroup(rd, id)
+			q.oldest = oldestBacklog(rd, id)
 			q.deadLetters = rd.Consumers(id).NumDeadLetters()
 		}
 		return nil

@@ -14,8 +14,8 @@ import (
 )
 
 // The routes of this file sum up the queues of a tenant, for the admin calls of the public clients.
-// Like the list of queues, they count the messages of each queue as seen by the consumer group that
-// is furthest behind.
+// Like the list of queues, they count the messages of each queue as seen by the consumer group with
+// the largest lag.
 
 // queueTotals is the sum of some queues.
 type queueTotals struct {
@@ -49,7 +49,7 @@ func (s *server) sumQueues(r *Request, queues []*state.QueueConfig) (sum queueTo
 		sum.messages.Completed += stats.Completed
 		sum.messages.DeadLetter += q.deadLetters
 		if q.hasGroup() {
-			sum.lag.Time.Add(s.age(l.oldest))
+			sum.lag.Time.Add(max(s.age(l.oldest), s.age(q.oldestHead)))
 			sum.lag.Offset.Add(float64(l.open))
 		}
 	}

@@ -96,3 +96,22 @@ func TestResponsesHaveTheFieldsOfTheRustClient(t *testing.T) {
 	f.contains(t, 200, "POST consumer-groups/g/subscription", `{"subscriptionTimestamp":"2026-10-02T10:00:00Z"}`,
 		`"newTimestamp":"2026-10-02T10:00:00Z"`)
 }
+
+func TestQueueFiguresAreThoseOfTheLargestLag(t *testing.T) {
+	f := newFixture(t, nil)
+	f.pushIDs(t, "old", "0")
+	f.pushIDs(t, "new", "1", "2", "3")
+	f.pop(t, "/partition/new?consumerGroup=audit&subscriptionMode=all&batch=3&autoAck=true", "1 2 3")
+	f.pop(t, "/partition/old?consumerGroup=billing&subscriptionMode=all&autoAck=true", "0")
+
+	const counts = `{"total":4,"pending":3,`
+	for _, route := range []string{
+		"resources/queues", "resources/queues/q", "resources/namespaces", "status", "status/queues/q",
+	} {
+		f.contains(t, 200, "GET "+route, "", counts)
+	}
+	f.contains(t, 200, "GET resources/queues/q/depth", "", `"group":"billing"`, `"oldestUncompleted":{"group":"audit"`)
+
+	// The lag in seconds is still that of the oldest message, which the other group has left.
+	f.contains(t, 200, "GET resources/overview", "", `"time":{"avg":3.000,"max":3.000},"offset":{"avg":3.000,`)
+}

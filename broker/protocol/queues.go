@@ -63,8 +63,8 @@ type SegmentCounts struct {
 	Messages int64 `json:"messages"`
 }
 
-// MessageCounts counts messages by their state, as seen by the consumer group that is furthest
-// behind. If the queue has no group, all messages are pending. DeadLetter counts the dead letters
+// MessageCounts counts messages by their state, as seen by the consumer group with the largest
+// lag. If the queue has no group, all messages are pending. DeadLetter counts the dead letters
 // of all groups. A dead letter's message also counts as completed.
 type MessageCounts struct {
 	Total      int64 `json:"total"`

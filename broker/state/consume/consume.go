@@ -343,21 +343,31 @@ type Backlog struct {
 // OldestBacklog returns the oldest record that some group has not completed. Retention of completed
 // records stops there. ok is false if every group has completed everything.
 func (q *Queue) OldestBacklog() (oldest Backlog, ok bool) {
-	consider := func(g *Group, partition int, since record.Micros) {
+	for _, g := range q.groups {
+		b, found := g.OldestBacklog()
+		if found && (!ok || b.Since < oldest.Since) {
+			oldest = b
+			ok = true
+		}
+	}
+	return oldest, ok
+}
+
+// OldestBacklog returns the oldest record that the group has not completed. ok is false if there is none.
+func (g *Group) OldestBacklog() (oldest Backlog, ok bool) {
+	consider := func(partition int, since record.Micros) {
 		if !ok || since < oldest.Since {
 			oldest = Backlog{Group: g.Name, Partition: partition, Since: since}
 			ok = true
 		}
 	}
 
-	for _, g := range q.groups {
-		if len(g.backlog.cursors) > 0 {
-			c := g.backlog.cursors[0]
-			consider(g, c.partitionIndex(), c.head)
-		}
-		if i := g.unclaimed.next(0); i >= 0 { // later partitions were created later
-			consider(g, i, max(g.Start, q.source.PartitionAt(i).Created))
-		}
+	if len(g.backlog.cursors) > 0 {
+		c := g.backlog.cursors[0]
+		consider(c.partitionIndex(), c.head)
+	}
+	if i := g.unclaimed.next(0); i >= 0 { // later partitions were created later
+		consider(i, max(g.Start, g.queue.source.PartitionAt(i).Created))
 	}
 	return oldest, ok
 }

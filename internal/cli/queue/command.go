@@ -59,7 +59,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the queues",
 		Long: "List the queues. DEPTH counts the records that the broker has, consumed or not.\n" +
-			"PENDING and LEASED refer to the consumer group that is furthest behind, if there is a group.\n" +
+			"PENDING and LEASED refer to the consumer group with the largest lag, if there is a group.\n" +
 			"DISK is the approximate size of the queue on the node that responds.",
 		Example: "  queen queue list\n  queen queue list --json | jq -r '.[].name'",
 		Args:    cobra.NoArgs,

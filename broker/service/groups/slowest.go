@@ -1,0 +1,72 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/stages/record"
+)
+
+// The lag of a group is not stored, but summed over its partitions. So Slowest compares only as many
+// groups as have comparedPositions together, such as 200 groups in a queue with 1,000 partitions.
+const (
+	comparedPositions = 200_000
+	minComparedGroups = 5
+	maxComparedGroups = 1000
+)
+
+// Slowest returns the Queen group of a queue that has the most messages left to complete, or "" if the
+// queue has no Queen group. If there are too many groups to compare, it prefers those with the oldest
+// messages.
+//
+// oldest is the timestamp of the oldest message that any group has left. It is 0 unless several groups
+// have messages left. Slowest waits for turns, so the caller must not hold one.
+func (r Reader) Slowest(ctx context.Context, queue record.QueueID) (name string, oldest record.Micros, err error) {
+	var backlogs []consume.Backlog
+	var limit int
+	err = r.State.Read(func(rd *state.Reader) error {
+		if _, exists := rd.QueueByID(queue); !exists {
+			return nil
+		}
+
+		limit = min(max(comparedPositions/max(rd.PartitionCount(queue), 1), minComparedGroups), maxComparedGroups)
+		for _, g := range rd.Consumers(queue).Groups() {
+			name = cmp.Or(name, g.Name)
+			if b, ok := g.OldestBacklog(); ok {
+				backlogs = append(backlogs, b)
+			}
+		}
+		return nil
+	})
+	if len(backlogs) == 0 {
+		return name, 0, err
+	}
+	if len(backlogs) == 1 {
+		return backlogs[0].Group, 0, nil
+	}
+
+	slices.SortStableFunc(backlogs, func(a, b consume.Backlog) int { return cmp.Compare(a.Since, b.Since) })
+	largest := int64(-1)
+	for _, b := range backlogs[:min(len(backlogs), limit)] {
+		var lag int64
+		err := r.State.ScanProgress(ctx, r.Turns, queue, b.Group, func(p state.Partition, at consume.Progress) error {
+			if at.Head != 0 {
+				lag += p.Lag(at.Next)
+				oldest = min(cmp.Or(oldest, at.Head), at.Head)
+			}
+			return nil
+		})
+		if err != nil {
+			return "", 0, err
+		}
+
+		if lag > largest {
+			name = b.Group
+			largest = lag
+		}
+	}
+	return name, oldest, nil
+}
