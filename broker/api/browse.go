@@ -36,7 +36,7 @@ const (
 
 const (
 	browsePageSize = 25
-	maxSearchBytes = 256
+	maxSearchBytes = 2048 // indentation may be most of a copied text
 	// A batch has at most batchAppends appends with maxReadBytes together, or one larger append.
 	batchAppends = 256
 	// turnBytes is how many bytes a request examines before other long reads get a turn. A record or

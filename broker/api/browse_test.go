@@ -1,7 +1,9 @@
 package api
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -237,9 +239,36 @@ func TestSearchIgnoresHowAProducerWritesAValue(t *testing.T) {
 	}
 }
 
+func TestSearchFindsEveryPartOfAnIndentedPayload(t *testing.T) {
+	const compact = `{"a":{"b":[1,{"c":"x  y, {z }"}],"d":[]},"e":[[true]]}`
+	var indented bytes.Buffer
+	if err := json.Indent(&indented, []byte(compact), "", "  "); err != nil {
+		t.Fatal(err)
+	}
+	shown := indented.String()
+
+	for _, payload := range []string{compact, shown, strings.ReplaceAll(compact, ":", " : ")} {
+		for from := range len(shown) {
+			for to := from + 1; to <= len(shown); to++ {
+				search := newTextSearch(shown[from:to])
+				if search == nil {
+					continue
+				}
+				if ok, _ := search.matches([]byte(payload), func(int) error { return nil }); !ok {
+					t.Fatalf("%q does not find %s", shown[from:to], payload)
+				}
+			}
+		}
+	}
+
+	if ok, _ := newTextSearch("xy").matches([]byte(compact), func(int) error { return nil }); ok {
+		t.Error("the search ignores the space between two words")
+	}
+}
+
 func TestSearchFindsTextAcrossItsWindows(t *testing.T) {
-	const text = `\ud83d\ude00é":  "b`
-	search := newTextSearch(`😀É":"B`)
+	const text = `\ud83d\ude00é":  "b"                    }`
+	search := newTextSearch(`😀É":"B"}`)
 	for before := searchWindow - len(text) - 1; before <= searchWindow; before++ {
 		payload := strings.Repeat("a", before) + text
 		if ok, _ := search.matches([]byte(payload), func(int) error { return nil }); !ok {
@@ -398,7 +427,7 @@ func TestBrowsingRejectsBadInput(t *testing.T) {
 	f := newFixture(t, withConsole)
 	f.pushIDs(t, "p", "a")
 	for _, query := range []string{
-		"order=random", "fromOffset=1", "from=yesterday", "search=%ff", "search=" + strings.Repeat("x", 257),
+		"order=random", "fromOffset=1", "from=yesterday", "search=%ff", "search=" + strings.Repeat("x", maxSearchBytes+1),
 		"cursor=x", "cursor=1-2", "cursor=1-2-3x", "cursor=0-1-0", "cursor=9223372036854775807-1-0",
 	} {
 		name, _, _ := strings.Cut(query, "=")

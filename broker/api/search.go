@@ -90,14 +90,15 @@ func (s *textSearch) matches(payload []byte, progress func(bytes int) error) (bo
 }
 
 // fold appends about limit bytes of text to dst, and returns how many bytes it has consumed. It
-// turns letters to lower case, decodes the escapes \uXXXX, \/, \" and \\, and drops white space
-// after a colon or a comma.
+// turns letters to lower case, and decodes the escapes \uXXXX, \/, \" and \\. It drops white space
+// next to JSON's punctuation, so that indentation does not count, and shortens other white space to
+// one space.
 func fold(dst, text []byte, limit int) (_ []byte, n int) {
 	for limit = min(limit, len(text)); n < limit; {
 		c := text[n]
 		r, size := rune(c), 1
 		switch {
-		case c > ' ' && c < utf8.RuneSelf && c != '\\': // the common case, without a call
+		case c > ' ' && c < utf8.RuneSelf && c != '\\' && !isPunctuation(r): // the common case, without a call
 			if 'A' <= c && c <= 'Z' {
 				c += 'a' - 'A'
 			}
@@ -108,15 +109,30 @@ func fold(dst, text []byte, limit int) (_ []byte, n int) {
 			r, size = utf8.DecodeRune(text[n:])
 		case c == '\\':
 			r, size = decodeEscape(text[n:])
-		case c <= ' ' && len(dst) > 0 && (dst[len(dst)-1] == ':' || dst[len(dst)-1] == ','):
-			n++
-			continue
 		}
-
-		dst = utf8.AppendRune(dst, unicode.ToLower(r))
 		n += size
+
+		var last rune
+		if len(dst) > 0 {
+			last = rune(dst[len(dst)-1])
+		}
+		switch {
+		case isPunctuation(r) && last == ' ':
+			dst[len(dst)-1] = byte(r)
+		case isPunctuation(r):
+			dst = append(dst, byte(r))
+		case r != ' ' && r != '\t' && r != '\n' && r != '\r':
+			dst = utf8.AppendRune(dst, unicode.ToLower(r))
+		case last != ' ' && !isPunctuation(last):
+			dst = append(dst, ' ')
+		}
 	}
 	return dst, n
+}
+
+// isPunctuation reports whether JSON allows white space on both sides of r.
+func isPunctuation(r rune) bool {
+	return r == ',' || r == ':' || r == '{' || r == '}' || r == '[' || r == ']'
 }
 
 // decodeEscape decodes \/, \", \\, \uXXXX or a surrogate pair at the start of text. For any other
