@@ -104,7 +104,11 @@ func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) 
 
 	var sinks sinkstate.Registrations
 	var progress []retention.Sink // includes the sinks that have paused the queue
-	err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		options, err := rd.SinkOptions(seek.Tenant, seek.Queue)
+		if options.Excluded || err != nil { // no lake has the records
+			return err
+		}
 		if sinks, err = rd.Registrations(seek.Tenant); err == nil {
 			progress, err = rd.Sinks(seek.Tenant, seek.Queue)
 		}

@@ -129,7 +129,7 @@ type ReplayResponse struct {
 	Queue                 Text    `json:"queue,omitempty"`
 	Partition             Text    `json:"partition,omitempty"`
 	ConsumerGroup         Text    `json:"consumerGroup,omitempty"`
-	GroupOnly             bool    `json:"groupOnly,omitempty"` // only ConsumerGroup gets the record
+	GroupOnly             bool    `json:"groupOnly,omitempty"` // no other HTTP group gets the record
 	DLQID                 string  `json:"dlqId,omitempty"`
 	OriginalTransactionID Text    `json:"originalTransactionId,omitempty"`
 	ReplayedAs            RawJSON `json:"replayedAs,omitempty"` // has the format of one element of a push response

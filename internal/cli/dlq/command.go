@@ -30,9 +30,10 @@ to the time of failure.
 
 const replayLettersHelp = `Push dead letters again, each to the end of its partition, and remove them.
 
-Only the consumer group that failed gets a message again. With --all-groups, every group gets the
-message, even a group that has completed the original. Either way, the lake gets the new records. A
-message that fails again becomes a new dead letter, which this run leaves alone.
+Of the HTTP consumer groups, only the one that failed gets a message again. With --all-groups, they
+all do, even a group that has completed the original. Either way, Kafka's consumers, fetches and the
+lake get the new records too. A message that fails again becomes a new dead letter, which this run
+leaves alone.
 
 The messages of a partition keep their order. If one dead letter cannot be replayed, the dead
 letters that would overtake it are not tried, and the exit code is 1. It is safe to interrupt the
@@ -99,7 +100,7 @@ func NewCommand(environ []string) *cobra.Command {
 			"  queen dlq replay 00000000-0000-0001-0000-00000000002a",
 	}
 	replay.Flags().BoolVar(&f.allGroups, "all-groups", false,
-		"deliver to every group, not only to the group that failed")
+		"deliver to every HTTP group, not only to the one that failed")
 	addChange(replay, f.replay)
 
 	addChange(&cobra.Command{
