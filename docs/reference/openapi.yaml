@@ -271,7 +271,7 @@ paths:
       parameters:
         - name: group
           in: query
-          description: By default, the Queen group that is furthest behind.
+          description: By default, the Queen group with the largest lag.
           schema: {type: string}
         - {$ref: '#/components/parameters/protocol'}
       responses:
@@ -1535,8 +1535,8 @@ paths:
         - name: search
           in: query
           description: >-
-            Only messages whose payload contains this text, of at most 256 bytes. The search ignores case and white
-            space after a colon or a comma, and decodes the escapes `\uXXXX`, `\/`, `\"` and `\\`. In a Kafka record, it
+            Only messages whose payload contains this text, of at most 2,048 bytes. The search ignores case and
+            indentation, and decodes the escapes `\uXXXX`, `\/`, `\"` and `\\`. In a Kafka record, it
             looks at the key, the headers and the value. A message also matches if the text is its whole transaction ID
             or trace ID.
           schema: {type: string, maxLength: 256}
@@ -3379,8 +3379,8 @@ components:
         groupOnly:
           type: boolean
           description: >-
-            Whether only the consumer group of the dead letter gets the message. The default is `true` for a replay
-            into the same queue, and `false` for another queue.
+            Whether the other HTTP consumer groups skip the message. Kafka's consumers, fetches and the lake always
+            get it. The default is `true` for a replay into the same queue, and `false` for another queue.
     TimerOperation:
       type: object
       required: [op, queue, timerKey]
@@ -4369,7 +4369,7 @@ components:
       required: [rss]
       properties: {rss: {type: integer, format: int64}}
     api.MessageCounts:
-      description: MessageCounts counts messages by their state, as seen by the consumer group that is furthest behind. If the queue has no group, all messages are pending. DeadLetter counts the dead letters of all groups. A dead letter's message also counts as completed.
+      description: MessageCounts counts messages by their state, as seen by the consumer group with the largest lag. If the queue has no group, all messages are pending. DeadLetter counts the dead letters of all groups. A dead letter's message also counts as completed.
       type: object
       required: [total, pending, processing, completed, deadLetter]
       properties:
@@ -4774,7 +4774,7 @@ components:
         dlqId: {type: string}
         dlqRowRemoved: {type: boolean}
         error: {type: string}
-        groupOnly: {description: only ConsumerGroup gets the record, type: boolean}
+        groupOnly: {description: no other HTTP group gets the record, type: boolean}
         originalTransactionId: {type: string}
         partition: {type: string}
         queue: {type: string}
@@ -5417,7 +5417,7 @@ components:
           items: {$ref: '#/components/schemas/console.Problem'}
         pushRate: {type: number}
         slowest:
-          description: the group with the oldest backlog; null without groups
+          description: the group with the largest lag; null without groups
           anyOf: [{$ref: '#/components/schemas/console.Group'}, {type: "null"}]
     console.QueueDetail:
       description: QueueDetail is the body of GET queue.
@@ -5430,6 +5430,9 @@ components:
           items: {$ref: '#/components/schemas/console.Column'}
         createdAt:
           description: CreatedAt tells the queue from a deleted one with the same name.
+          type: string
+        ddlCommand:
+          description: DDLCommand is a shell command that prints a DuckDB view of all the queue's objects, whatever their format. It is set if SQL is.
           type: string
         groups:
           description: the first 50 by name, and then the first 50 Kafka groups

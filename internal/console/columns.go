@@ -23,7 +23,7 @@ func (c *Console) listColumns(
 	ctx context.Context, s *health.Snapshot, config *state.QueueConfig,
 ) ([]Column, []Notice, error) {
 	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
-	mirror := s.Mirror(config)
+	mirror := c.mirror(s, config)
 	sink := slices.IndexFunc(s.Sinks, func(sink *health.Sink) bool { return sink.Tenant == config.Tenant })
 
 	unwritten := ColumnPending

@@ -53,7 +53,7 @@ type Queue struct {
 	ConsumeRate float64        `json:"consumeRate"` // the sum over all groups
 	DeadLetters int64          `json:"deadLetters"`
 	GroupCount  int            `json:"groupCount"`
-	Slowest     *Group         `json:"slowest"` // the group with the oldest backlog; null without groups
+	Slowest     *Group         `json:"slowest"` // the group with the largest lag; null without groups
 	Mirror      *health.Mirror `json:"mirror"`  // null if no sink mirrors the queue
 
 	// DiskBytes is the size of the queue's log, indexes, transaction IDs, dead letters and timers
@@ -112,6 +112,9 @@ type QueueDetail struct {
 	// SQL is a DuckDB script that queries the lake. Its keys are placeholders. It is empty unless the
 	// node that responded runs a sink for the queue.
 	SQL string `json:"sql"`
+	// DDLCommand is a shell command that prints a DuckDB view of all the queue's objects, whatever their
+	// format. It is set if SQL is.
+	DDLCommand string `json:"ddlCommand,omitempty"`
 	// SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the
 	// sink started at "latest". Records from before that time are not mirrored.
 	SkippedBefore string `json:"skippedBefore,omitempty"`

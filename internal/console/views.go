@@ -128,11 +128,30 @@ func (c *Console) listQueue(s *health.Snapshot, config *state.QueueConfig) liste
 	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
 	q := Queue{
 		Name:     config.Name,
-		Mirror:   s.Mirror(config),
+		Mirror:   c.mirror(s, config),
 		Problems: append([]health.Problem{}, s.QueueProblems[key]...),
 	}
 	q.PushRate, q.ConsumeRate = c.monitor.Rates(key)
 	return listedQueue{Queue: q, config: config}
+}
+
+// mirror returns nil for an excluded queue. The snapshot may still have its name, for what a sink has
+// left to do for an earlier queue.
+func (c *Console) mirror(s *health.Snapshot, config *state.QueueConfig) *health.Mirror {
+	m := s.Mirror(config)
+	if m == nil || !config.SinkOptions().IsDisabled() {
+		return m
+	}
+
+	// Ignore the error: if the state has failed, the problems already say so.
+	_ = c.opts.Broker.State().Read(func(rd *state.Reader) error {
+		options, err := rd.SinkOptions(config.Tenant, config.Name)
+		if options.Excluded {
+			m = nil
+		}
+		return err
+	})
+	return m
 }
 
 // urgency is 2 for a queue with an error, 1 for a queue with a warning, and otherwise 0.
@@ -276,7 +295,7 @@ func (c *Console) findQueues(ctx context.Context, req Request) (found []listedQu
 }
 
 // describeQueue returns the details of a queue, its first 50 groups and its first 50 Kafka groups.
-// Only the Kafka groups are measured, because nothing else tells which of them is the slowest.
+// Of these groups, only the Kafka groups are measured.
 func (c *Console) describeQueue(
 	ctx context.Context, req Request, listed listedQueue,
 ) (q Queue, groups []Group, err error) {
@@ -291,7 +310,6 @@ func (c *Console) describeQueue(
 		}
 	}
 
-	slowest := ""
 	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {
 		if _, exists := rd.QueueByID(config.ID); !exists {
 			return nil
@@ -305,10 +323,6 @@ func (c *Console) describeQueue(
 
 		for _, g := range consumers.Groups()[:min(q.GroupCount, maxGroups)] {
 			groups = append(groups, Group{Name: g.Name})
-			slowest = cmp.Or(slowest, g.Name)
-		}
-		if oldest, ok := consumers.OldestBacklog(); ok {
-			slowest = oldest.Group
 		}
 		return nil
 	})
@@ -321,6 +335,10 @@ func (c *Console) describeQueue(
 		return q, nil, err
 	}
 
+	slowest, _, err := c.groupReader(config).Slowest(ctx, config.ID)
+	if err != nil {
+		return q, nil, err
+	}
 	group, messages, err := c.measureGroup(ctx, config, Group{Name: slowest}, nil)
 	if err != nil {
 		return q, nil, err
@@ -338,7 +356,7 @@ func (c *Console) describeQueue(
 			return q, nil, err
 		}
 		groups = append(groups, g)
-		if q.Slowest == nil || q.Slowest.Lag == 0 || g.LagSeconds > q.Slowest.LagSeconds {
+		if q.Slowest == nil || q.Slowest.Lag == 0 || g.Lag > q.Slowest.Lag {
 			q.Slowest = &g
 		}
 	}
@@ -445,6 +463,7 @@ func (c *Console) Queue(ctx context.Context, req Request) (QueueDetail, error) {
 		}
 		newest, _ := sinkapi.ParseIntentWithoutColumns(values[keys.Intent()]) // empty before the first window
 		out.SQL = c.sampleQuery(cfg, config, newest)
+		out.DDLCommand = c.lakeCommand("ddl", cfg, config.Name) + " --for duckdb"
 	}
 	return out, nil
 }

@@ -16,7 +16,6 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/commit"
-	"queen/internal/base/shell"
 	"queen/internal/config"
 	"queen/internal/health"
 	"queen/internal/lake"
@@ -173,7 +172,7 @@ func (c *Console) Window(ctx context.Context, req Request) (WindowDetail, error)
 			return out, nil
 		}
 
-		out.CatCommand = c.catCommand(l, window)
+		out.CatCommand = c.lakeCommand("cat", l.cfg, l.queue) + " --from " + window.Start + " --to " + window.End
 
 		// A crafted file can make the Parquet library allocate gigabytes. So the broker never
 		// parses Parquet from a bucket that a tenant controls, and reads the preview from the log
@@ -190,13 +189,6 @@ func (c *Console) Window(ctx context.Context, req Request) (WindowDetail, error)
 		}
 		return out, nil
 	})
-}
-
-// catCommand returns the command that prints the records of a window.
-func (c *Console) catCommand(l queueLake, w Window) string {
-	return fmt.Sprintf("queen lake cat %s --prefix %s --tenant %s --queue %s --from %s --to %s",
-		shell.Quote(cmp.Or(c.localDir(l.cfg), "s3://"+l.cfg.Bucket)), shell.Quote(l.cfg.Prefix), l.cfg.Tenant,
-		shell.Quote(l.queue), w.Start, w.End)
 }
 
 func (l queueLake) recordsFromBucket(ctx context.Context, m *upload.Manifest) (records []lake.PreviewRecord, _ error) {

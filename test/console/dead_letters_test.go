@@ -45,6 +45,28 @@ func TestListOfDeadLettersIsEmptyOnlyIfThereAreNone(t *testing.T) {
 	p.expect("#dead-letters .payload", `^24( \d+){23} 0$`)
 }
 
+func TestPagesOfDeadLettersSkipNoRowDuringAReplay(t *testing.T) {
+	b := harness.StartBroker(t, dataDir(t), nil)
+	for i := range 55 {
+		failMessage(t, b, fmt.Sprint(i))
+	}
+	var newest struct{ Messages []struct{ ID string } }
+	call(t, "GET", b.URL+"/api/v1/dlq?limit=6", "", "", &newest)
+	p := openPage(t, b.URL+"/#/dead-letters")
+	p.expect("#dead-letters .payload", `^54 .* 30$`)
+
+	for page, want := range []string{`^29 .* 5$`, `^4 3 2 1 0$`} {
+		for _, letter := range newest.Messages[3*page:][:3] {
+			call(t, "POST", b.URL+"/api/v1/dlq/"+letter.ID+"/replay", "", "{}", nil)
+		}
+		p.activate("Next")
+		p.expect("#dead-letters .payload", want)
+	}
+	p.expect("#dead-letters footer", `^51–55\.`)
+	p.activate("Previous")
+	p.expect("#dead-letters .payload", `^29 .* 5$`)
+}
+
 func TestDeadLettersReloadAfterAReplayWithoutAResponse(t *testing.T) {
 	b := harness.StartBroker(t, dataDir(t), nil)
 	failMessage(t, b, `"stays"`)

@@ -5,11 +5,13 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 	"github.com/golang-jwt/jwt/v5"
 
@@ -158,5 +160,49 @@ func TestDeniedWindowRecoversAndQuotesTheStoreOnlyToAdmins(t *testing.T) {
 				p.activate("Sign out")
 			}
 		})
+	}
+}
+
+func TestErrorOfAPagerIsBesideItsButton(t *testing.T) {
+	_, env := newLake(t, "orders")
+	b := harness.StartBroker(t, dataDir(t), env)
+	for i := range 11 {
+		push(t, b, "orders", "1")
+		b.WaitWindows(t, "orders", int64(i+1), patience)
+	}
+	pop(t, b, "?batch=1")
+	call(t, "GET", b.URL+"/api/v1/pop/queue/orders?batch=11&autoAck=true", "", "", nil)
+	for i := range 26 {
+		failMessage(t, b, "1")
+		push(t, b, fmt.Sprint("queue-", i), "1")
+	}
+	for i := range 26 {
+		if err := b.Push(harness.Item{Queue: "orders", Partition: fmt.Sprint("p", i), Payload: "1"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	p := openPage(t, "about:blank")
+	for _, c := range []struct{ address, route, loaded, button string }{
+		{address: "lake?queue=orders", route: "console/windows", loaded: "Window 1", button: "Older"},
+		{address: "queues", route: "console/queues", loaded: "1–25", button: "Next"},
+		{address: "group?queue=orders&group=billing", route: "console/group", loaded: "1–25", button: "Next"},
+		{address: "dead-letters", route: "dlq", loaded: "1–25", button: "Next"},
+		{address: "messages?queue=orders", route: "console/messages", loaded: "25 messages", button: "Show older"},
+	} {
+		p.do(chromedp.Navigate("about:blank"), chromedp.EmulateViewport(390, 800),
+			chromedp.Navigate(b.URL+"/#/"+c.address))
+		p.expect("main", c.loaded)
+		p.eval(`(window.realFetch = fetch, window.fetch = async (url, options) =>
+			url.includes(%q) && window.clicked ? Response.json({ error: "injected" }, { status: 503 })
+				: realFetch(url, options))`, c.route+"?")
+		p.eval(`window.clicked = [...document.querySelectorAll("a, button")].find((e) => e.innerText == %q),
+			clicked.scrollIntoView({ block: "nearest" }), clicked.click()`, c.button)
+
+		p.expect("[role=alert]", "^Injected")
+		p.waitFor(`((error, button) => error.top >= 0 && error.bottom <= innerHeight && clicked.isConnected &&
+			Math.abs(error.top - button.top) < 100 /* %s */)(
+			document.querySelector("[role=alert]").getBoundingClientRect(), clicked.getBoundingClientRect())`, c.route)
+		p.screenshot("error-390-" + path.Base(c.route))
 	}
 }

@@ -209,3 +209,47 @@ func TestSearchSaysHowFarItHasLooked(t *testing.T) {
 	p.expect("#messages footer", "^2 found in 600,002 messages. The search has reached the end.")
 	p.expect("#messages tbody", `cust-1 600001 .*newest needle.* cust-1 0 .*oldest needle`)
 }
+
+func TestSearchFindsWhatWasCopiedFromTheIndentedPayload(t *testing.T) {
+	payload := `{"lines":[` + strings.Repeat(`{"sku":"a b","tags":[1]},`, 9) + `{}]}`
+	b := harness.StartBroker(t, dataDir(t), nil)
+	push(t, b, "orders", payload, `{"lines":[]}`)
+
+	p := openPage(t, b.URL+"/#/messages?queue=orders")
+	p.activate(payload)
+	p.expect(".record pre", "lines")
+	p.eval(`getSelection().selectAllChildren(document.querySelector(".record pre"))`)
+	p.do(chromedp.KeyEvent("c", chromedp.KeyModifiers(chromedp.ModifierCtrl)))
+	p.fill("search", "")
+	p.do(chromedp.KeyEvent("v", chromedp.KeyModifiers(chromedp.ModifierCtrl)))
+	p.press(kb.Enter)
+	p.expect("#messages footer", "^1 found in 2 messages")
+}
+
+func TestLongPayloadWithEmojiStaysUsable(t *testing.T) {
+	payload := `"` + strings.Repeat("ok 😀👍🏽 é", 60_000) + `"`
+	b := harness.StartBroker(t, dataDir(t), nil)
+	push(t, b, "orders", payload)
+
+	p := openPage(t, b.URL+"/#/messages?queue=orders")
+	p.do(chromedp.EmulateViewport(390, 800))
+	p.expect(".payload", "^.ok")
+	p.eval(`document.querySelector(".opener").click()`)
+	for _, shown := range []string{"50,000", "200,000"} {
+		p.expect(".record .actions", shown+" of ")
+		p.waitFor(`document.querySelector(".record pre").textContent.isWellFormed()`)
+		p.activate("Show more")
+	}
+	p.waitFor(`document.querySelector(".record pre").textContent == '"' + "ok 😀👍🏽 é".repeat(60000) + '"'`)
+
+	// The time for a layout depends on the machine and its fonts, so the test limits the size of a block.
+	p.waitFor(`[...document.querySelector(".record pre").childNodes].every((node) =>
+		node.textContent.length < 5000 && getComputedStyle(node).contentVisibility == "auto")`)
+	p.screenshot("emoji-390")
+
+	p.eval(`getSelection().selectAllChildren(document.querySelector(".record pre"))`)
+	p.do(chromedp.KeyEvent("c", chromedp.KeyModifiers(chromedp.ModifierCtrl)))
+	if got := p.clipboard(); got != payload {
+		t.Errorf("a copy of the selected text has %d of %d bytes", len(got), len(payload))
+	}
+}

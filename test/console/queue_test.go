@@ -2,8 +2,12 @@ package console
 
 import (
 	"fmt"
+	"net/url"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
@@ -156,4 +160,102 @@ func TestLongListOfGroupsSaysThatItIsCut(t *testing.T) {
 
 	p.activate("Groups")
 	p.expect("#groups", `Only the first \d,\d+ groups .* 1–25 of \d,`)
+}
+
+func TestQueueShowsTheLargestLag(t *testing.T) {
+	b := harness.StartBroker(t, dataDir(t), nil)
+	if err := b.Push(harness.Item{Queue: "orders", Partition: "old", Payload: "0"}); err != nil {
+		t.Fatal(err)
+	}
+	push(t, b, "orders", slices.Repeat([]string{"1"}, 300)...)
+	pop(t, b, "/partition/old?autoAck=true")
+	call(t, "GET", b.URL+"/api/v1/pop/queue/orders/partition/cust-1?consumerGroup=audit&subscriptionMode=all"+
+		"&batch=300&autoAck=true", "", "", nil)
+
+	p := openPage(t, b.URL+"/#/queue?queue=orders")
+	p.expect(".tiles", "Consumer lag 300 ")
+	p.activate("300")
+	p.expect("h1", "^Group billing$")
+	p.activate("Queues")
+	p.expect("#queues tbody", "^orders .* 301 .* 300 0 ")
+
+	expectStatus(t, b, 0, `orders .* 301 .* 300 +0 `)
+	_, list := harness.RunCommand(t, "queue", "list", "--broker", b.URL)
+	if !regexp.MustCompile(`orders +2 +301 +300 `).MatchString(list) {
+		t.Errorf("queen queue list:\n%s", list)
+	}
+}
+
+func TestExcludedQueueIsNeitherPausedNorInALake(t *testing.T) {
+	_, env := newLake(t, "*")
+	b := harness.StartBroker(t, dataDir(t), env)
+	push(t, b, "orders", "1")
+	b.WaitWindows(t, "orders", 1, patience)
+	call(t, "POST", b.URL+"/api/v1/configure", "", `{"queue":"private","options":{"sinkEnabled":false}}`, nil)
+	push(t, b, "private", "1")
+	call(t, "POST", b.URL+"/api/v1/configure", "", `{"queue":"orders","options":{"sinkEnabled":false}}`, nil)
+
+	p := openPage(t, b.URL)
+	p.expect("#queues tbody", `^orders .* Paused .*private .* Not mirrored –$`)
+	p.expect(".tiles", "leaves out 1 paused queue$")
+	p.screenshot("excluded-queue")
+	expectStatus(t, b, 0, `private .* not mirrored`)
+
+	p.activate("private")
+	p.activate("Lake")
+	p.expect("main .card", `^Sink No sink mirrors this queue\.$`)
+	p.activate("Settings")
+	p.expect("#storage", "Mirroring Off: no sink mirrors this queue")
+}
+
+func TestLakeTabLeadsToTheRecordsOfBothFormats(t *testing.T) {
+	const queue = "-it's $HOME"
+	gateway, env := newLake(t, "*")
+	b := harness.StartBroker(t, dataDir(t), env)
+	bins, _ := harness.Build()
+	p := openPage(t, b.URL+"/#/lake?queue="+url.QueryEscape(queue))
+
+	// expectCount runs the statements of a script. The machine may lack DuckDB's extension for S3, so the
+	// scripts read the S3 server's directory.
+	expectCount := func(script string, want int) {
+		t.Helper()
+		out, err := exec.Command(bins.Python, "-c", `import duckdb, sys
+for s in duckdb.extract_statements(sys.argv[1]):
+    rows = duckdb.execute(s.query).fetchall()
+    if "count(*)" in s.query: print(rows[0][0])`, script).CombinedOutput()
+		if err != nil || string(out) != fmt.Sprintln(want) {
+			t.Fatalf("%s\n%v: got %.1000s, want %d", script, err, out, want)
+		}
+	}
+	code := func(i int) string {
+		text := p.eval(`document.querySelectorAll("#sql pre")[%d].textContent`, i)
+		return strings.ReplaceAll(text, "s3://lake", gateway.Lake("lake"))
+	}
+
+	for i, c := range []struct {
+		format            string
+		pushed, ofThisOne int
+	}{{"jsonl", 58, 58}, {"parquet", 1, 1}, {"jsonl", 2, 60}} {
+		call(t, "POST", b.URL+"/api/v1/configure", "",
+			fmt.Sprintf(`{"queue":%q,"options":{"sinkFormat":%q}}`, queue, c.format), nil)
+		push(t, b, queue, slices.Repeat([]string{`{"n":1}`}, c.pushed)...)
+		b.WaitWindows(t, queue, int64(i+1), patience)
+
+		p.expect("#sql", `Only the objects with format="`+c.format+`" .* misses the earlier records.* queen lake ddl `)
+		_, script, _ := strings.Cut(code(0), ";")
+		expectCount(script, c.ofThisOne)
+	}
+
+	shell := exec.Command("sh", "-c", code(1))
+	shell.Env = []string{"PATH=" + filepath.Dir(bins.Queen)}
+	views, err := shell.Output()
+	name := regexp.MustCompile(`VIEW ("[^"]+")`).FindAllSubmatch(views, -1)
+	if err != nil || name == nil {
+		t.Fatalf("%s: %v\n%s", code(1), err, views)
+	}
+	expectCount(fmt.Sprintf("%s\nSELECT count(*) FROM %s", views, name[len(name)-1][1]), 61)
+
+	p.screenshot("sql")
+	p.do(chromedp.EmulateViewport(390, 800))
+	p.screenshot("sql-390")
 }

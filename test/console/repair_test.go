@@ -94,15 +94,15 @@ func TestPoisonMessage(t *testing.T) {
 			p.waitFor(`document.getElementsByName("allGroups").length == 1`)
 			p.eval(`document.getElementsByName("allGroups")[0].focus()`)
 			p.press(" ")
-			p.expect("dialog", "Every group of the queue gets the new message")
+			p.expect("dialog", "Every HTTP group of the queue gets the new message")
 			p.activate("Cancel")
 			p.expect("dialog", "^$")
 
 			p.activate("Replay…")
-			p.expect("dialog", "Only the group billing gets the new message")
+			p.expect("dialog", "Of the HTTP groups, only billing gets .* Kafka's consumers .* too, .* the lake")
 			screenshot("3-confirm")
 			p.activate("Replay")
-			p.expect(".notice", "^Replayed as offset 15 of partition cust-1, for one group")
+			p.expect(".notice", "^Replayed as offset 15 of partition cust-1. Watch")
 			p.expect("#dead-letters", "no dead letters")
 			screenshot("4-replayed")
 

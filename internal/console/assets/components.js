@@ -46,9 +46,10 @@ export const Empty = ({ children }) => html`<div class="empty">${children}</div>
 export const Pending = ({ result }) =>
   html`<${Empty}><${Prose} text=${result.error ? format.sentence(result.error.message) : "Loading…"} /><//>`;
 
-// Outdated shows the error of a result of useView that still has older data.
+// Outdated shows the error of a result of useView that still has older data. In a card with a list, it
+// belongs between the rows and the pager. The style keeps it in view from the rows above.
 export const Outdated = ({ result: { data, error } }) =>
-  data && error && html`<div class="body"><${Alert} error=${error} /></div>`;
+  data && error && html`<div class="body outdated"><${Alert} error=${error} /></div>`;
 
 // Heading is the title of a page. If the page belongs to a queue, links to the list of queues and
 // to that queue's `tab` come before the title. `tabParams` are further parameters of that tab.
@@ -86,7 +87,7 @@ export const StuckBadge = ({ group }) =>
 export const MissedBadge = ({ group }) =>
   group.missedRecently && html`<${Badge} tone="warning">Missed ${format.plural(group.missed, "message")}<//>`;
 
-// GroupLag shows the consumer lag of a queue's slowest group. Any lag but 0 links to that group.
+// GroupLag shows the largest consumer lag of a queue's groups. Any lag but 0 links to that group.
 export function GroupLag({ queue: { name, slowest }, tenant }) {
   const text = format.lag(slowest?.lag, slowest);
   if (!slowest?.lag && !slowest?.partitionsWithUnknownLag) return text;

@@ -26,11 +26,11 @@ const facts = (d) => [
   ["Partition", format.visible(d.partition)],
 ];
 
-const Replayed = ({ response: { queue, partition, consumerGroup, groupOnly, replayedAs } }) => html`
+const Replayed = ({ response: { queue, partition, consumerGroup, replayedAs } }) => html`
   <${Notice}>
     Replayed as${" "}
     <a href=${messageLink(queue, partition, replayedAs.offset)}>offset ${replayedAs.offset}</a> of partition${" "}
-    <${Name} text=${partition} />, for ${groupOnly ? "one group" : "all groups"}. Watch the consumer lag of${" "}
+    <${Name} text=${partition} />. Watch the consumer lag of${" "}
     <${GroupLink} queue=${queue} group=${consumerGroup} />.
   <//>
 `;
@@ -62,15 +62,24 @@ function ReplayDialog({ letter, onAttempt, onClose, onDone }) {
       </p>
       <label>
         <input type="checkbox" name="allGroups" checked=${allGroups}
-          onChange=${(event) => setAllGroups(event.target.checked)} /> Deliver to all groups
+          onChange=${(event) => setAllGroups(event.target.checked)} /> Deliver to all HTTP groups
       </label>
       <p aria-live="polite">
         ${allGroups
-          ? "Every group of the queue gets the new message, even a group that has completed the original."
-          : html`Only the group <b><${Name} text=${groupName(letter.consumerGroup)} /></b> gets the new message.`}
+          ? "Every HTTP group of the queue gets the new message, even a group that has completed the original."
+          : html`Of the HTTP groups, only <b><${Name} text=${groupName(letter.consumerGroup)} /></b> gets the message.`}
       </p>
+      <p>Kafka's consumers and fetches always get it too, and so does the lake, if the queue is mirrored.</p>
     <//>
   `;
+}
+
+// idBefore returns the value of `upTo` that selects the dead letters that are older than one. The
+// response's `next` will not do, because the console may stop reading before the end of a page. The
+// last 64 bits of an ID are a sequence number.
+function idBefore(id) {
+  const sequence = (BigInt(`0x${id.slice(19).replace("-", "")}`) - 1n).toString(16).padStart(16, "0");
+  return `${id.slice(0, 19)}${sequence.slice(0, 4)}-${sequence.slice(4)}`;
 }
 
 export function DeadLettersPage({ params }) {
@@ -79,12 +88,13 @@ export function DeadLettersPage({ params }) {
   const [replayed, setReplayed] = useState();
   const [attempts, setAttempts] = useState(0);
   const browsing = useBrowsing(params);
-  const offset = browsing.cursor?.offset ?? 0;
-  const query = { queue, consumerGroup: parseGroupName(group), ...browsing.times, offset, limit: PAGE_SIZE + 1 };
+  // A page begins at an ID, because a replay on an earlier page would shift an offset.
+  const { upTo, passed = 0 } = browsing.cursor ?? {};
+  const query = { queue, consumerGroup: parseGroupName(group), ...browsing.times, upTo, limit: PAGE_SIZE + 1 };
   const result = useMessages("dlq", query, `${browsing.search} ${attempts}`);
-  const total = result.data?.total; // unknown if the list was cut
+  const total = !upTo && result.data?.total; // unknown on later pages, and if the list was cut
   const summary = (rows) =>
-    `${format.count(offset + 1)}–${format.count(offset + rows.length)}${total ? ` of ${format.count(total)}` : ""}`;
+    `${format.count(passed + 1)}–${format.count(passed + rows.length)}${total ? ` of ${format.count(total)}` : ""}`;
   const columns = [
     { label: "Failed (UTC)", value: (d) => d.failedAt, cell: (d) => format.time(d.failedAt) },
     !queue && {
@@ -117,7 +127,8 @@ export function DeadLettersPage({ params }) {
       actions=${html`<span class="muted">Open a payload to read or replay it</span>`}>
       <${Filters} page="dead-letters" params=${params} fields=${FIELDS} onSubmit=${browsing.restart} />
       <${RecordPage} ...${{ result, browsing, columns, facts, summary }} rowKey=${(d) => d.id}
-        after=${(rows) => ({ offset: offset + rows.length })} empty=${html`<${NoLetters} params=${params} />`}
+        after=${(rows) => ({ upTo: idBefore(rows.at(-1).id), passed: passed + rows.length })}
+        empty=${html`<${NoLetters} params=${params} />`}
         actions=${(d) => html`<button class="primary" onClick=${() => setChosen(d)}>Replay…</button>`} />
     <//>
     ${chosen &&

@@ -45,7 +45,6 @@ export function GroupPage({ params }) {
   const g = data.group;
   return html`
     ${heading}
-    <${Outdated} result=${result} />
     ${moved && html`<${Notice} key=${moved}>The group was moved: ${seekEffect(moved)}.<//>`}
     ${moved?.removed && html`<div class="card"><div class="body"><${Removed} ...${moved.removed[0]} /></div></div>`}
     <${Tiles}
@@ -62,7 +61,8 @@ export function GroupPage({ params }) {
         : html`<${Empty}>${params.search ? "No partition matches the search." : "There are no partitions here."}<//>`}
       ${g.partitionsWithUnknownLag > 0 &&
       html`<p class="body muted">The lag is unknown where the group has committed no offset.</p>`}
-      <${OffsetPager} total=${data.total} maxOffset=${MAX_OFFSET} ...${list.pager} />
+      <${Outdated} result=${result} />
+      <${OffsetPager} offset=${data.offset} total=${data.total} maxOffset=${MAX_OFFSET} ...${list.pager} />
     <//>
     ${hasActions && html`<${Seek} queue=${queue} group=${group} onDone=${setMoved} />`}
   `;

@@ -45,10 +45,10 @@ export function GroupsPage({ params }) {
     <h1 class="hidden">Consumer groups</h1>
     <${Card} id="groups" title="Consumer groups" actions=${serverList("groups", params).searchField("Search groups")}>
       ${!data && html`<${Pending} result=${result} />`}
-      <${Outdated} result=${result} />
       ${cut && html`<div class="body"><p class="attention"><${Prose} text=${cut} /></p></div>`}
       ${rows?.length === 0 && html`<${Empty}>${empty}<//>`}
       ${rows?.length > 0 && html`<${Table} columns=${COLUMNS} rows=${rows} rowKey=${rowKey} pageSize=${25} />`}
+      <${Outdated} result=${result} />
     <//>
   `;
 }

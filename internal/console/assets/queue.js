@@ -88,7 +88,7 @@ function LakeTab({ queue, tenant, data, params, overview }) {
       <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} />
       ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
     </div>
-    ${data.sql && html`<${Query} sql=${data.sql} mirror=${m} />`}
+    ${data.sql && html`<${Query} sql=${data.sql} command=${data.ddlCommand} mirror=${m} />`}
     ${lastError &&
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
@@ -241,35 +241,37 @@ function Windows({ queue, last, k }) {
   ];
   let body = html`<${Pending} result=${result} />`;
   const { data } = result;
-  if (data?.last === 0) body = html`<${Empty}>No window has been committed yet.<//>`;
+  if (data?.last === 0 && !result.error) body = html`<${Empty}>No window has been committed yet.<//>`;
   if (data?.last > 0) {
     const [newest, oldest] = [data.windows[0].k, data.windows.at(-1).k];
     const newer = newest + 10;
     const loading = k && result.stale && !result.error ? ". Loading…" : "";
     body = html`
       <${Table} columns=${columns} rows=${data.windows} rowKey=${(w) => w.k} />
+      <${Outdated} result=${result} />
       ${data.last > data.windows.length &&
       html`<${Pager} text="${oldest}–${newest} of ${format.count(data.last)}${loading}" labels=${["Newer", "Older"]}
         onPrevious=${k ? () => setK(newer < data.last ? newer : 0) : undefined}
         onNext=${oldest > 1 ? () => setK(oldest - 1) : undefined} />`}
     `;
   }
-  return html`<${Card} id="windows" title="Recent windows"><${Outdated} result=${result} />${body}<//>`;
+  return html`<${Card} id="windows" title="Recent windows">${body}<//>`;
 }
 
 const KEYS_NOTE = "Replace `<ACCESS_KEY>` and `<SECRET_KEY>` with keys that can read the bucket.";
-const QUERY_NOTE = "The query reads the objects that have the format and alignment of the newest window. " +
-  "`queen lake ddl` writes views of all objects, also for ClickHouse, Spark, Trino and Athena. " +
-  "See docs/read-the-lake.md#query-with-sql.";
+const QUERY_NOTE = "After a change of the format or the alignment, this SQL misses the earlier records. " +
+  "The command below prints a view of all records. For a bucket, it needs the `QUEEN_S3_` settings. " +
+  "For other engines, see docs/read-the-lake.md#query-with-sql.";
 
-const Query = ({ sql, mirror: { lake, problem } }) => html`
+const Query = ({ sql, command, mirror: { lake, problem } }) => html`
   <${Card} id="sql" title="Query the lake with DuckDB">
     <div class="body">
       ${isEmptyLake(lake) && !problem &&
       html`<p>The lake has no record of this queue yet. Until it has one, DuckDB reports that it finds no files.</p>`}
-      ${sql.startsWith("CREATE") && html`<p><${Prose} text=${KEYS_NOTE} /></p>`}
+      ${sql.startsWith("CREATE OR REPLACE SECRET") && html`<p><${Prose} text=${KEYS_NOTE} /></p>`}
       <${Code} text=${sql} />
-      <p class="muted"><${Prose} text=${QUERY_NOTE} /></p>
+      <p><${Prose} text=${QUERY_NOTE} /></p>
+      ${command && html`<${Code} text=${command} shown=${format.visible(command)} />`}
     </div>
   <//>
 `;
@@ -304,8 +306,9 @@ function sinkWaitText(set, mirror) {
   return ` Waits for the sink until a record is ${format.duration(wait)} old.`;
 }
 
-function historyText({ sinkHistoryDays: days }) {
+function historyText({ sinkHistoryDays: days }, mirror) {
   if (!days) return "Off: consumers read only what the broker has. See `sinkHistoryDays`.";
+  if (!mirror) return "Off: `sinkHistoryDays` is set, but no sink mirrors this queue.";
   const length = format.plural(Number(days), "day");
   return `Kafka consumers and fetches can read ${length} back, from the lake. Groups that pop cannot.`;
 }
@@ -325,7 +328,7 @@ function SettingsTab({ data: { options, queue }, overview }) {
   const sink = overview.sinks.find((s) => s.tenant === overview.tenant);
   const storage = [
     ["Retention", retentionText(set, queue.mirror)],
-    ["History", historyText(set)],
+    ["History", historyText(set, queue.mirror)],
     ["Mirroring", mirroringText(set, queue.mirror, sink)],
   ];
   const leaseNote = changed.some((o) => o.name === "leaseTime" && o.value === "60") &&

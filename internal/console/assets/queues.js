@@ -40,11 +40,11 @@ export function QueueList({ page, params, limit }) {
   ];
   return html`
     <${Card} id="queues" title="Queues" actions=${field}>
-      <${Outdated} result=${result} />
       ${data.queues.length > 0
         ? html`<${Table} columns=${columns} rows=${data.queues} rowKey=${(q) => q.name} ...${list.table} />`
         : html`<${Empty}>${params.search ? "No queue matches the search." : "There are no queues here."}<//>`}
-      <${OffsetPager} total=${data.total} ...${list.pager} />
+      <${Outdated} result=${result} />
+      <${OffsetPager} offset=${data.offset} total=${data.total} ...${list.pager} />
     <//>
   `;
 }

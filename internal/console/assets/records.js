@@ -2,7 +2,7 @@
 // letters use them.
 
 import { link } from "./api.js";
-import { Code, Facts, Field, Name, Pager, Pending, breakAfter, html } from "./components.js";
+import { Code, Facts, Field, Name, Outdated, Pager, Pending, breakAfter, html } from "./components.js";
 import * as format from "./format.js";
 import { parseKafka } from "./kafka.js";
 import { indent } from "./payload.js";
@@ -17,10 +17,34 @@ const PREVIEW_LENGTH = 500;
 const DETAILS_LENGTH = 50000;
 const MAX_HEADERS = 100;
 
-// prettyJSON indents JSON text. Unless the text is long, it also colours names and strings.
+// A browser lays out one block of text at once, and needs minutes for a megabyte with many emoji. So
+// a long text is cut into blocks of this length, and only the blocks in view are laid out.
+const BLOCK_LENGTH = 2000;
+
+// cut returns the beginning of a text. It does not split a surrogate pair.
+const cut = (text, length) => text.slice(0, text.codePointAt(length - 1) > 0xffff ? length + 1 : length);
+
+// inBlocks cuts a text after a line if it can, because the end of a block always looks like one.
+function inBlocks(text) {
+  const blocks = [];
+  for (let start = 0; start < text.length; start += blocks.at(-1).length) {
+    const block = cut(text.slice(start, start + BLOCK_LENGTH + 1), BLOCK_LENGTH);
+    const isLast = start + block.length === text.length;
+    blocks.push(isLast ? block : block.slice(0, block.lastIndexOf("\n") + 1) || block);
+  }
+  return blocks.length > 1 ? blocks.map((block) => html`<span class="block">${block}</span>`) : text;
+}
+
+const plainText = (text) => inBlocks(format.visibleLines(text));
+
+// prettyJSON indents JSON text. Unless the text or one of its lines is long, it also colours names and
+// strings.
 function prettyJSON(text) {
-  if (text.length > DETAILS_LENGTH) return indent(text);
-  const parts = indent(text).split(/("(?:[^"\\]|\\.)*"?)/s);
+  const indented = indent(text);
+  if (text.length > DETAILS_LENGTH || indented.split("\n").some((line) => line.length > BLOCK_LENGTH)) {
+    return inBlocks(indented);
+  }
+  const parts = indented.split(/("(?:[^"\\]|\\.)*"?)/s);
   const kind = (i) => (parts[i + 1].startsWith(":") ? "json-name" : "json-string");
   return parts.map((part, i) => (i % 2 ? html`<span class=${kind(i)}>${part}</span>` : part));
 }
@@ -28,7 +52,7 @@ function prettyJSON(text) {
 // LongText shows the beginning of a text, as `layout` formats it.
 function LongText({ text, layout }) {
   const [length, setLength] = useState(DETAILS_LENGTH);
-  const formatted = useMemo(() => layout(text.slice(0, length)), [text, length, layout]);
+  const formatted = useMemo(() => layout(cut(text, length)), [text, length, layout]);
   return html`
     <${Code} text=${text} shown=${formatted} />
     ${text.length > length &&
@@ -51,7 +75,9 @@ function KafkaRecord({ record: { timestamp, key, headers, value } }) {
   const lines = headers.slice(0, MAX_HEADERS).map((h) => html`
     <p><span class="muted"><${Bytes} of=${h.name} />:</span> <${Bytes} of=${h.value} /></p>
     ${h.value.text.length > PREVIEW_LENGTH &&
-    html`<details><summary>The whole header</summary><${LongText} text=${h.value.text} layout=${String} /></details>`}
+    html`<details>
+      <summary>The whole header</summary><${LongText} text=${h.value.text} layout=${inBlocks} />
+    </details>`}
   `);
   if (headers.length > MAX_HEADERS) lines.push(`and ${format.count(headers.length - MAX_HEADERS)} more`);
   const absent = value.kind === "cut off" ? "Too long for this list" : "None";
@@ -66,7 +92,7 @@ function KafkaRecord({ record: { timestamp, key, headers, value } }) {
       ]}
     />
     ${value.text &&
-    html`<${LongText} text=${value.text} layout=${value.kind === "json" ? prettyJSON : format.visibleLines} />`}
+    html`<${LongText} text=${value.text} layout=${value.kind === "json" ? prettyJSON : plainText} />`}
   `;
 }
 
@@ -151,6 +177,7 @@ export function useBrowsing(params) {
     search,
     times,
     cursor: cursors.at(-1),
+    hasPaged: state.search === search,
     restart: () => setRestarts(restarts + 1),
     forward: (cursor) => setState({ search, cursors: [...cursors, cursor] }),
     back: () => setState({ search, cursors: cursors.slice(0, -1) }),
@@ -184,7 +211,9 @@ export function RecordPage({ result, browsing, after, summary, empty, ...table }
   useLayoutEffect(() => {
     if (isEmpty && !result.stale && browsing.cursor) browsing.back();
   });
-  if (!result.data || result.error || (isEmpty && (result.stale || browsing.cursor))) {
+  // If another page fails to load, the rows stay, so that the pager stays where it was clicked.
+  const lacksRows = !result.data || (result.error && (isEmpty || !browsing.hasPaged));
+  if (lacksRows || (isEmpty && (result.stale || browsing.cursor))) {
     return html`<${Pending} result=${result} />`;
   }
   if (isEmpty) return empty;
@@ -192,12 +221,13 @@ export function RecordPage({ result, browsing, after, summary, empty, ...table }
   const { messages, cut } = result.data;
   const rows = messages.slice(0, PAGE_SIZE);
   const more = cut || messages.length > PAGE_SIZE;
-  const paged = more || browsing.cursor;
+  const paged = more || browsing.cursor || result.error;
+  const text = result.stale ? "Loading…" : `${summary(rows)}. Sorting affects only this page.`;
   return html`
     <${RecordTable} rows=${rows} ...${table} />
+    <${Outdated} result=${result} />
     ${paged &&
-    html`<${Pager} text="${summary(rows)}. Sorting affects only this page."
-      onPrevious=${browsing.cursor ? browsing.back : undefined}
+    html`<${Pager} text=${text} onPrevious=${browsing.cursor ? browsing.back : undefined}
       onNext=${more && !result.stale ? () => browsing.forward(after(rows)) : undefined} />`}
   `;
 }

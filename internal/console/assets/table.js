@@ -168,7 +168,7 @@ export function OffsetPager({ offset, limit, total, onOffset, maxOffset = Infini
 
 // serverList is for a list that the server searches, sorts and divides into pages. It keeps the
 // search, the order and the offset in the browser's address, so that the back button returns to the
-// same rows.
+// same rows. `pager` lacks the offset, which must be that of the rows in view, even after an error.
 export function serverList(page, params, limit) {
   const { search, sort, reverse } = params;
   const offset = Number(params.offset) || 0;
@@ -176,7 +176,7 @@ export function serverList(page, params, limit) {
   return {
     query: { search, sort, reverse, offset, limit },
     table: { order: { sort, reverse }, onOrder: (next) => update({ sort: next.sort, reverse: next.reverse }) },
-    pager: { offset, limit, onOffset: (next) => update({ offset: next }) },
+    pager: { limit, onOffset: (next) => update({ offset: next }) },
     // `params` follows the address with a delay, so it could overwrite a key just pressed.
     searchField: (label) => html`
       <input id="search" type="search" aria-label=${label} placeholder="${label} (press /)"
