@@ -220,7 +220,7 @@ func (f *fixture) producerAt(t *testing.T, queue string, offset int64) (producer
 	err := f.st.Read(func(rd *state.Reader) error {
 		if q, ok := rd.Queue(tenantA, queue); ok {
 			view = rd.Segments(q.ID)
-			partition, _ = rd.Partition(q.ID, service.DefaultPartition)
+			partition, _ = rd.Partition(q.ID, "Default")
 		}
 		return nil
 	})

@@ -168,7 +168,7 @@ func TestNodeCatchesUpBeforeItRefusesAQueue(t *testing.T) {
 	for name, r := range payloadRequests() {
 		t.Run(name, func(t *testing.T) {
 			f, b := newManualFixture(t, command.Version10)
-			body := inPartition(r.body, "a") // so that the rules for topics do not catch up
+			body := inPartition(r.body, "0") // so that the rules for topics do not catch up
 			b.onCatchUp = func() error { return raftnode.ErrNoLeader }
 			f.expect(t, http.StatusServiceUnavailable, "POST", r.path, body)
 
@@ -177,7 +177,7 @@ func TestNodeCatchesUpBeforeItRefusesAQueue(t *testing.T) {
 				return nil
 			}
 			f.storeSecret(t, r.path, body)
-			f.expectPartitions(t, "q", "a:1")
+			f.expectPartitions(t, "q", "0:1")
 		})
 	}
 }

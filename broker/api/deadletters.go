@@ -413,9 +413,6 @@ func (s *server) replay(w http.ResponseWriter, r *Request, id consume.LetterID) 
 		return err
 	}
 	partition := cmp.Or(req.Partition, d.at.Partition.Name)
-	if req.Partition == "" && partition == service.DefaultPartition {
-		partition = "" // in a Kafka topic, the default is another partition
-	}
 	// The other groups of the same queue have had the original. The groups of another queue have not.
 	groupOnly := queue == d.at.Queue.Name
 	if req.GroupOnly != nil {

@@ -162,11 +162,8 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 		it.Trace = p.Keep(id[:])
 	}
 
-	it.Unnamed = len(partition) == 0
 	if same {
-		previous := &p.Items[len(p.Items)-1]
-		it.Group = previous.Group
-		it.Unnamed = previous.Unnamed
+		it.Group = p.Items[len(p.Items)-1].Group
 	} else if it.Group, err = p.GroupOf(queue, partition); err != nil {
 		return err
 	}
@@ -213,7 +210,6 @@ func (p *pushRequest) addMessage(queue, partition string, m segment.Message, pay
 		TxID:    p.Keep(m.TxID),
 		Trace:   p.Keep(m.Trace),
 		Group:   group,
-		Unnamed: partition == "",
 	}
 	p.Add(&it, payload.HasLineBreaks)
 	return nil

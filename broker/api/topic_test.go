@@ -110,17 +110,39 @@ func TestTimersOfATopicFireInTheOrderOfTheCall(t *testing.T) {
 	}
 }
 
-// `queen lake replay` restores partitions with transactions.
-func TestTransactionKeepsAPartitionNamedDefault(t *testing.T) {
-	f := newFixture(t, nil)
-	f.setTopic(t, 3)
-	const unnamed = `{"type":"push","queue":"q","payload":1}`
-	named := inPartition(unnamed, "Default")
-	f.expect(t, http.StatusOK, "POST", "/api/v1/transaction", operations(named, named, unnamed, unnamed, named))
-	f.expectPartitions(t, "q", "Default:3 0:2")
+func TestDefaultOfATopicIsZeroOnEveryRoute(t *testing.T) {
+	for name, r := range payloadRequests() {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, nil)
+			f.setTopic(t, 3)
+			f.storeSecret(t, r.path, inPartition(r.body, "Default"))
+			f.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte("1"))))
+			f.expectPartitions(t, "q", "0:2")
+		})
+	}
+}
+
+func TestTimerFromBeforeTheTopicFiresIntoPartitionZero(t *testing.T) {
+	for version, want := range map[int]string{command.Version9: "Default:3", command.Version10: "Default:0 0:3"} {
+		f, _ := newManualFixture(t, version)
+		f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{}}`)
+		push := func() { f.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte("1")))) }
+		f.expect(t, http.StatusOK, "POST", "/api/v1/timers", operations(scheduleOp("a", 0, "0")))
+		f.setTopic(t, 3)
+		push()
+		f.fireTimers(t)
+		push()
+		f.expectPartitions(t, "q", want)
+	}
 }
 
 func TestDeadLetterOfTheDefaultPartitionIsReplayedIntoPartitionZero(t *testing.T) {
+	for _, body := range []string{`{"queue":"q"}`, `{"queue":"q","partition":"Default"}`} {
+		replayIntoTopic(t, body)
+	}
+}
+
+func replayIntoTopic(t *testing.T, body string) {
 	f := newFixture(t, nil)
 	f.setTopic(t, 3)
 	f.contains(t, http.StatusCreated, "POST push", `{"items":[{"queue":"jobs","transactionId":"a","payload":1}]}`)
@@ -130,7 +152,7 @@ func TestDeadLetterOfTheDefaultPartitionIsReplayedIntoPartitionZero(t *testing.T
 		`{"transactionId":"a","partitionId":%q,"leaseId":%q,"consumerGroup":"billing","status":"dlq"}`,
 		lease.PartitionID, lease.LeaseID))
 
-	f.contains(t, http.StatusOK, "POST dlq/"+f.billingLetter(t)+"/replay", `{"queue":"q"}`, `"partition":"0"`)
+	f.contains(t, http.StatusOK, "POST dlq/"+f.billingLetter(t)+"/replay", body, `"partition":"0"`)
 	f.expectPartitions(t, "q", "0:1")
 }
 
@@ -167,11 +189,32 @@ func TestRequestCannotRaiseThePartitionCountOfATopic(t *testing.T) {
 				}
 			}
 			f.checkNoProposals(t, "a refused request")
+		})
+	}
+}
 
-			for _, partition := range []string{"2", "1024", "03", "ada"} { // Kafka sees only the first
-				f.storeSecret(t, r.path, inPartition(r.body, partition))
+func TestRequestCannotGiveATopicItsFirstHiddenPartition(t *testing.T) {
+	for name, r := range payloadRequests() {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, nil)
+			f.setTopic(t, 3)
+			for _, partition := range []string{"1042", "cust-1", "02"} {
+				got := f.expect(t, http.StatusBadRequest, "POST", r.path, inPartition(r.body, partition))
+				if !strings.Contains(got, "use a partition from 0 to 2") {
+					t.Errorf("got %s", got)
+				}
 			}
-			f.expectPartitions(t, "q", "2:1 1024:1 03:1 ada:1")
+			f.checkNoProposals(t, "a refused request")
+			f.storeSecret(t, r.path, inPartition(r.body, "2"))
+			f.expectPartitions(t, "q", "2:1")
+
+			// A topic that already has a hidden partition may get more.
+			f = newFixture(t, nil)
+			f.setTopic(t, 1)
+			f.storeSecret(t, r.path, inPartition(r.body, "cust-1"))
+			f.setTopic(t, 3)
+			f.storeSecret(t, r.path, inPartition(r.body, "1042"))
+			f.expectPartitions(t, "q", "cust-1:1 1042:1")
 		})
 	}
 }
@@ -223,6 +266,7 @@ func TestFollowerKnowsATopicThatWasJustCreatedOrChanged(t *testing.T) {
 	}{
 		"no partition":    {after: 3, body: push, status: http.StatusCreated, partitions: "0:2"},
 		"too high":        {after: 3, body: inPartition(push, "5"), status: http.StatusBadRequest},
+		"hidden":          {before: 1, after: 3, body: inPartition(push, "ada"), status: http.StatusBadRequest},
 		"fixed meanwhile": {before: 1, after: 3, body: inPartition(push, "5"), status: http.StatusBadRequest},
 		"raised": {
 			before: 3, after: 6, body: inPartition(push, "5"), status: http.StatusCreated, partitions: "5:2",

@@ -30,7 +30,7 @@ func (c *conn) checkWanted(call *service.Call, partitions []wanted) (map[string]
 	}
 	topics, err := c.lookUpTopics(call, service.AccessReadOnly, names)
 	if err == nil { // looking at a queue that shows no records must not make it a topic
-		markTopics(call, topics, func(t topic) bool { return t.numbered > 0 })
+		markTopics(call, topics, func(t topic) bool { return t.counts.Numbered > 0 })
 	}
 	for i, w := range partitions {
 		partitions[i].failure = topics[w.topic].check(w.partition)
@@ -96,7 +96,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 		return nil, err
 	}
 	for _, t := range topics {
-		if t.hidden > 0 {
+		if t.counts.Hidden > 0 {
 			c.server.opts.PartialFetch(t.queue.ID)
 		}
 	}
@@ -110,8 +110,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 	for i := range partitions {
 		w := &partitions[i]
 		if !w.failed() {
-			// Refusing only the commits would not do: a client that commits by itself reports no error.
-			w.failure = c.checkConsumers(call, topics[w.topic])
+			w.failure = c.checkFetch(call, topics[w.topic])
 		}
 		if w.failed() {
 			f.Wait.Timeout = 0

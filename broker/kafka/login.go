@@ -44,7 +44,7 @@ func (c *conn) login() (*Session, error) {
 		c.clientID = h.clientID
 		switch req := req.(type) {
 		case *kmsg.ApiVersionsRequest:
-			if err := c.writeLoginResponse(h, apiVersions(req)); err != nil {
+			if err := c.writeLoginResponse(h, c.negotiate(req)); err != nil {
 				return nil, err
 			}
 		case *kmsg.SASLHandshakeRequest:

@@ -65,7 +65,7 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 	described := len(unnamed)
 	for _, name := range names {
 		t := topics[name]
-		if listsAll && t.failed() {
+		if listsAll && !t.isListed() {
 			continue
 		}
 
@@ -78,8 +78,8 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 			c.server.warn(call.Log(), "metadata "+t.code.Message).Str("topic", name[:min(len(name), 255)]).
 				Str("reason", t.text).Msg("Kafka topic is not available")
 		}
-		if t.hidden > 0 && !listsAll {
-			c.server.warn(call.Log(), "hidden partitions").Str("topic", name).Int("hidden", t.hidden).
+		if t.counts.Hidden > 0 && !listsAll {
+			c.server.warn(call.Log(), "hidden partitions").Str("topic", name).Int("hidden", t.counts.Hidden).
 				Msg("Kafka consumers do not see all partitions of this queue, only those named 0 to 1023")
 		}
 		resp.Topics = append(resp.Topics, describeTopic(name, t, cluster))

@@ -97,10 +97,13 @@ func (c *conn) decode(h header, body []byte) (handler, kmsg.Request, error) {
 }
 
 func (c *conn) apiVersions(_ *service.Call, req *kmsg.ApiVersionsRequest) (kmsg.Response, error) {
-	return apiVersions(req), nil
+	return c.negotiate(req), nil
 }
 
-func apiVersions(req *kmsg.ApiVersionsRequest) kmsg.Response {
+// negotiate answers an ApiVersions request, which may come before the login.
+func (c *conn) negotiate(req *kmsg.ApiVersionsRequest) kmsg.Response {
+	c.isJava = req.ClientSoftwareName == "apache-kafka-java"
+
 	resp := req.ResponseKind().(*kmsg.ApiVersionsResponse)
 	if req.Version < 0 || req.Version > maxAPIVersionsVersion { // the client then repeats its request (KIP-511)
 		resp.Version = 0

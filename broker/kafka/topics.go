@@ -37,8 +37,7 @@ type topic struct {
 	queue      *state.QueueConfig
 	partitions int32
 	isEmpty    bool // the queue has no partition of any name
-	numbered   int  // partitions that have been written, and that Kafka clients can see
-	hidden     int  // partitions that Kafka clients cannot see, such as "Default"
+	counts     kafkastore.PartitionCounts
 }
 
 // isLoading reports whether the topic is a lost cluster's queue that is not loaded from the lake yet. Clients must
@@ -68,6 +67,31 @@ func (c *conn) checkConsumers(call *service.Call, t topic) failure {
 			"configure completedRetentionSeconds=0 together with a retentionSeconds, or with retentionEnabled=false")
 	return failure{code: kerr.PolicyViolation}
 }
+
+// checkFetch returns why no consumer may fetch from a topic. If all partitions are hidden, an empty
+// response would tell the consumer that the queue has no records.
+func (c *conn) checkFetch(call *service.Call, t topic) failure {
+	// Refusing only the commits would not do: a client that commits by itself reports no error.
+	f := c.checkConsumers(call, t)
+	if !f.failed() && t.counts.AllHidden() {
+		c.server.warn(call.Log(), "all partitions hidden").Str("topic", t.queue.Name).
+			Msg("Kafka consumer rejected, because the queue has no partition named 0 to 1023: " +
+				"push to numbered partitions, for example with `queen push QUEUE --partition 0`. " +
+				"`queen status` says how to get the records that are already hidden")
+		f = failure{code: kerr.PolicyViolation}
+	}
+
+	// After POLICY_VIOLATION, Java's poll throws, and skips the records that it has collected from other
+	// topics. After a failed authorization, it returns those records first.
+	if f.failed() && c.isJava {
+		return failure{code: kerr.TopicAuthorizationFailed}
+	}
+	return f
+}
+
+// isListed reports whether the topic belongs in a list of all topics. A subscriber to a pattern must
+// not fail because of a queue that only HTTP clients use.
+func (t topic) isListed() bool { return !t.failed() && (t.queue.IsTopic() || !t.counts.AllHidden()) }
 
 func partitionName(partition int32) string { return strconv.Itoa(int(partition)) }
 
@@ -119,8 +143,8 @@ func readTopic(rd *state.Reader, tenant record.TenantID, name string) topic {
 		return t
 	}
 
-	t.partitions, t.numbered = kafkastore.CountPartitions(rd, q)
-	t.hidden = rd.PartitionCount(q.ID) - t.numbered
+	t.counts = kafkastore.CountPartitions(rd, q)
+	t.partitions = t.counts.Visible
 	return t
 }
 

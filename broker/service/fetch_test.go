@@ -16,8 +16,8 @@ func TestFetchHoldsFewAppends(t *testing.T) {
 	}
 
 	all, _, err := call.openCursors(&Fetch{MinBytes: MaxFetchBytes, Partitions: []FetchPartition{
-		{Queue: "q", Partition: DefaultPartition, MaxBytes: 1 << 20},
-		{Queue: "q", Partition: DefaultPartition, MaxBytes: 1 << 20, Offset: 7},
+		{Queue: "q", Partition: "Default", MaxBytes: 1 << 20},
+		{Queue: "q", Partition: "Default", MaxBytes: 1 << 20, Offset: 7},
 	}})
 	if err != nil {
 		t.Fatal(err)

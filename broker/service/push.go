@@ -56,7 +56,7 @@ func (c *Call) admitPush(p *Push) (result *state.PushResult, err error) {
 	// Most pushes create nothing, and must not wait for the state's lock more often than necessary.
 	creates := false
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		creates = missing(rd) != state.Counts{}
+		creates = missing(rd) != state.Counts{} || p.namesReplacedDefault(rd, c.tenantID)
 		return nil
 	})
 	switch {
@@ -70,8 +70,7 @@ func (c *Call) admitPush(p *Push) (result *state.PushResult, err error) {
 	if err := c.checkQueues(p.Queues...); err != nil {
 		return nil, err
 	}
-	// The public clients send DefaultPartition if the application has named no partition.
-	if err := c.fitTopics(p, func(*PushItem) bool { return true }); err != nil {
+	if err := c.FitTopics(p); err != nil {
 		return nil, err
 	}
 	err = s.creations.admit(c.ctx, &c.holder, missing, propose)

@@ -19,10 +19,6 @@ const MaxTransactionID = 65_535
 // applied. The limit also keeps the number of partitions within command.MaxAppends.
 const MaxPushRecords = 100_000
 
-// DefaultPartition is the partition of a record that names no partition, except in a Kafka topic
-// (topic_partitions.go).
-const DefaultPartition = "Default"
-
 // PushItem is one record of a push, in input order. A push may have 100,000 items. So an item
 // stores positions, not pointers, which the garbage collector would have to follow.
 type PushItem struct {
@@ -30,7 +26,6 @@ type PushItem struct {
 	TxID    Span   // empty: not sent
 	Trace   Span   // 16 bytes; empty: not sent
 	Group   uint32 // index into Push.Groups
-	Unnamed bool   // the client has named no partition (see Call.FitTopics)
 
 	position uint32 // among the items of its group
 }
@@ -184,11 +179,11 @@ func (p *Push) Add(it *PushItem, hasLineBreaks bool) {
 }
 
 // GroupOf returns the index of a partition in p.Groups, and adds the partition if it is new. An
-// empty partition means DefaultPartition. GroupOf fails with name_too_long, or with
+// empty partition means protocol.DefaultPartition. GroupOf fails with name_too_long, or with
 // payload_too_large if the push goes to too many queues.
 func (p *Push) GroupOf(queue, partition []byte) (uint32, error) {
 	if len(partition) == 0 {
-		partition = []byte(DefaultPartition)
+		partition = []byte(protocol.DefaultPartition)
 	}
 	q, known := p.byQueue[string(queue)]
 	if known {
@@ -221,9 +216,9 @@ func (p *Push) GroupOf(queue, partition []byte) (uint32, error) {
 	return uint32(g), nil
 }
 
-// regroup moves the selected items to another partition of their queues. All items keep their order,
-// but the indexes of the groups may change. The push must not be from a Kafka producer.
-func (p *Push) regroup(to string, selects func(from *PushGroup, it *PushItem) bool) (err error) {
+// regroup moves the items of the selected groups to another partition of their queues. All items keep
+// their order, but the indexes of the groups may change. The push must not be from a Kafka producer.
+func (p *Push) regroup(to string, selects func(from *PushGroup) bool) (err error) {
 	groups := slices.Clone(p.Groups)
 	items := p.Items
 	clear(p.Groups)
@@ -237,7 +232,7 @@ func (p *Push) regroup(to string, selects func(from *PushGroup, it *PushItem) bo
 		it := &items[i]
 		from := &groups[it.Group]
 		key := groupKey{queue: from.Queue, partition: from.Partition}
-		if selects(from, it) {
+		if selects(from) {
 			key.partition = to
 		}
 		if key != previous {

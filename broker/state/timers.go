@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/segment/encryption"
 	"queen/broker/state/timer"
@@ -124,6 +125,9 @@ func (tx *transaction) fireTimer(q *queue, key string) (int, error) {
 		return 0, cmp.Or(err, fmt.Errorf("timer %q is only in the index: %w", key, record.ErrCorrupt))
 	}
 
+	if t.Partition == protocol.DefaultPartition { // the queue may have become a topic in the meantime
+		t.Partition = tx.s.defaultPartition(q)
+	}
 	push := &command.PushAppend{Partition: t.Partition, Flags: t.Flags, Count: 1, Times: t.Times, Block: t.Block}
 	a, err := prepareAppend(push, new(segment.BlockReader))
 	// Each timer is a push of its own, so it gets its own timestamp (design invariant 1).

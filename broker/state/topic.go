@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
+	"queen/stages/record"
 )
 
 // TopicChanged is the result of a configure command whose command.TopicChange was computed from another
@@ -12,6 +14,29 @@ type TopicChanged struct{}
 
 // IsTopic reports whether a Kafka client has created, written or read the queue.
 func (q *QueueConfig) IsTopic() bool { return q.Topic.Partitions > 0 }
+
+// DefaultPartition returns the partition that the name protocol.DefaultPartition means in a queue.
+func (r *Reader) DefaultPartition(id record.QueueID) string {
+	return r.s.defaultPartition(r.s.queues[id])
+}
+
+// defaultPartition is the rule for every record that names no partition, or protocol.DefaultPartition.
+// Kafka's consumers cannot see that partition, so a topic uses partition 0 instead. But a queue that
+// already has records there keeps the partition, which preserves their order and their transaction
+// IDs. q is nil if the queue does not exist.
+func (s *State) defaultPartition(q *queue) string {
+	if q == nil || !q.config.IsTopic() {
+		return protocol.DefaultPartition
+	}
+
+	// A timer creates its partition when it is scheduled, which may be before the queue is a topic.
+	// Before Version10, the timer also fires into that partition.
+	p := q.byName[protocol.DefaultPartition]
+	if p != nil && (p.Gaps.Records(0, p.Next) > 0 || s.meta.clusterVersion < command.Version10) {
+		return protocol.DefaultPartition
+	}
+	return protocol.FirstTopicPartition
+}
 
 // expects reports whether a queue is as the command requires. q is nil if the queue does not exist.
 func (c configureEffect) expects(q *queue) bool {

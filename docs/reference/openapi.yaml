@@ -45,9 +45,10 @@ paths:
       summary: Push records
       description: >-
         Stores all records or none, and creates their queues and partitions. Set a `transactionId` on every record that
-        you may have to send again. In a Kafka topic that has no partition `Default`, that name means `0`. If a Kafka
-        client has given a topic more than one partition, a push, transaction or timer that would raise that number gets
-        400. With `QUEEN_AUTO_CREATE_QUEUES=false`, one for an unknown queue gets 404.
+        you may have to send again. In a Kafka topic that has never used `Default`, that name means `0`. If a Kafka
+        client has given a topic more than one partition, a push, transaction or timer gets 400 if it would raise that
+        number, or create the first partition that Kafka cannot see. With `QUEEN_AUTO_CREATE_QUEUES=false`, one for an
+        unknown queue gets 404.
       security: [{token: [write-only]}]
       requestBody:
         required: true
@@ -3083,7 +3084,7 @@ components:
         queue: {$ref: '#/components/schemas/Name'}
         partition:
           $ref: '#/components/schemas/Name'
-          description: The default is `Default`, or `0` in a Kafka topic that has no partition `Default`.
+          description: The default is `Default`, which means `0` in a Kafka topic that has never used `Default`.
         payload: {$ref: '#/components/schemas/Payload'}
         transactionId:
           type: string
@@ -3117,7 +3118,7 @@ components:
         queue: {$ref: '#/components/schemas/Name'}
         partition:
           $ref: '#/components/schemas/Name'
-          description: The default is `Default`, or `0` in a Kafka topic that has no partition `Default`.
+          description: The default is `Default`, which means `0` in a Kafka topic that has never used `Default`.
         offset: {type: integer, format: int64, minimum: 0, default: 0}
         maxBytes:
           type: integer
@@ -3152,7 +3153,7 @@ components:
         queue: {$ref: '#/components/schemas/Name'}
         partition:
           $ref: '#/components/schemas/Name'
-          description: The default is `Default`, or `0` in a Kafka topic that has no partition `Default`.
+          description: The default is `Default`, which means `0` in a Kafka topic that has never used `Default`.
         timestamp: {$ref: '#/components/schemas/TimeOrMillis'}
     OffsetResult:
       description: >-
@@ -3390,7 +3391,7 @@ components:
         timerKey: {$ref: '#/components/schemas/Key'}
         partition:
           $ref: '#/components/schemas/Name'
-          description: The default is `Default`, or `0` in a Kafka topic that has no partition `Default`.
+          description: The default is `Default`, which means `0` in a Kafka topic that has never used `Default`.
         txn: {type: string, maxLength: 512, description: The transaction id of its message.}
         delayMs: {type: integer, format: int64, description: At most a hundred years.}
         payload: {type: string, format: byte, description: Base64 of up to 1 MiB of JSON.}

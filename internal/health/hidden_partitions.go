@@ -21,7 +21,8 @@ const hiddenPeriod = time.Hour
 // node remembers the fetches that it has served.
 //
 // Records cannot be moved, but the warning must end once the producers are fixed. So old records
-// count only during the first hour in which consumers read the queue.
+// count only during the first hour in which consumers read the queue. While the queue has no numbered
+// partition, every fetch is refused, and the warning stays.
 type hiddenChecker struct {
 	mu      sync.Mutex
 	fetches map[record.QueueID]fetchSpan
@@ -34,7 +35,8 @@ type fetchSpan struct{ first, last record.Micros }
 // hiddenPartition is one example for a queue.
 type hiddenPartition struct {
 	QueueKey
-	Name string
+	Name    string
+	Refused bool // the queue has no numbered partition, so consumers get an error
 }
 
 // NotePartialFetch implements kafka.Options.PartialFetch.
@@ -59,10 +61,12 @@ func (c *hiddenChecker) check(st *state.State) {
 	turns := record.NoTenant
 	for _, id := range slices.Sorted(maps.Keys(fetches)) {
 		var key QueueKey
+		refused := false
 		_ = st.Read(func(rd *state.Reader) error {
 			q, exists := rd.QueueByID(id)
 			if exists && !rd.IsHidden(id) {
 				key = QueueKey{Tenant: q.Tenant, Queue: q.Name}
+				refused = kafkastore.CountPartitions(rd, q).AllHidden()
 			}
 			return nil
 		})
@@ -74,12 +78,13 @@ func (c *hiddenChecker) check(st *state.State) {
 		}
 
 		_ = st.ScanPartitions(context.Background(), turns, id, 0, func(p *state.Partition) (more bool) {
-			if p.Start == p.Next || max(p.Last, span.first) < recent {
+			hasRecent := p.Start < p.Next && max(p.Last, span.first) >= recent
+			if !hasRecent && !refused {
 				return true
 			}
 			_, visible := kafkastore.PartitionNumber(p.Name)
 			if !visible {
-				found = append(found, hiddenPartition{QueueKey: key, Name: p.Name})
+				found = append(found, hiddenPartition{QueueKey: key, Name: p.Name, Refused: refused})
 			}
 			return visible
 		})
@@ -99,8 +104,11 @@ func (c *hiddenChecker) findings() []hiddenPartition {
 	return c.found
 }
 
-// hiddenProblems returns one problem for each queue that any node has reported.
-func hiddenProblems(reports []nodeReport) (queues []queueProblems) {
+// hiddenProblems returns one problem for each queue that any node has reported. The status shows the
+// detail of the first queue, so those with refused consumers come first.
+func hiddenProblems(reports []nodeReport) []queueProblems {
+	const rule = " Kafka sees only the partitions named 0 to 1023."
+	var refused, partial []queueProblems
 	listed := map[QueueKey]bool{}
 	for _, r := range reports {
 		for _, h := range r.Hidden {
@@ -109,11 +117,15 @@ func hiddenProblems(reports []nodeReport) (queues []queueProblems) {
 			}
 			listed[h.QueueKey] = true
 
-			p := newProblem(CauseHiddenPartitions,
-				"Queue %q has records in the partition %q. Kafka sees only the partitions named 0 to 1023.",
-				h.Queue, h.Name)
-			queues = append(queues, queueProblems{key: h.QueueKey, problems: []Problem{*p}})
+			list := &partial
+			finding := "Queue %q has records in the partition %q."
+			if h.Refused {
+				list = &refused
+				finding = "Kafka consumers of queue %q get an error, because it has only partitions such as %q."
+			}
+			p := newProblem(CauseHiddenPartitions, finding+rule, h.Queue, h.Name)
+			*list = append(*list, queueProblems{key: h.QueueKey, problems: []Problem{*p}})
 		}
 	}
-	return queues
+	return append(refused, partial...)
 }

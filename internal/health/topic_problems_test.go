@@ -73,3 +73,18 @@ func TestHiddenPartitionsAreAProblemUntilProducersOrConsumersStop(t *testing.T) 
 		fetch(10*time.Second, "")
 	})
 }
+
+func TestRefusedKafkaConsumerIsAProblemUntilTheQueueHasANumberedPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		n.do("POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
+		for range 3 {
+			n.monitor.NotePartialFetch(1)
+			n.expectProblems(40*time.Minute, "hidden_partitions[q]", "get an error", "--partition 0")
+		}
+
+		n.do("POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"0","payload":1}]}`)
+		n.monitor.NotePartialFetch(1)
+		n.expectProblems(time.Minute, "")
+	})
+}

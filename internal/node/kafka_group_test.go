@@ -298,11 +298,11 @@ func TestKafkaGroupLagShowsInTheConsoleAndTheMetrics(t *testing.T) {
 func TestPartitionWithoutACommitIsListedWithUnknownLag(t *testing.T) {
 	t.Parallel()
 	n, c := openKafka(t)
-	c.mustCreate("events", 3) // partition 2 is never written
+	pushOverHTTP(t, n, "events", "hidden", "1")
+	c.expect("grow", c.grow("events", 3), "ok") // partition 2 is never written
 	c.produce("events", plainBatch("a"))
 	c.roundTrip(produceRequest("events", 1, encodeBatch(plainBatch("a", "b", "c"))))
 	operator := identity{url: n.URL()}
-	operator.expect(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"events","partition":"hidden","payload":1}]}`)
 	c.commit("billing", "events", 1)
 
 	expect := func(path string, texts ...string) {

@@ -18,6 +18,40 @@ func TestKafkaConsumerGetsAPushWithoutAPartition(t *testing.T) {
 	c.expect("fetch", c.fetch("sales", 0), "1 2")
 }
 
+func TestKafkaFetchFailsWhileAllPartitionsAreHidden(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	c.mustCreate("deleted", 3)
+	c.expect("delete", c.deleteTopics("deleted"), "ok")
+	configureQueue(t, n, 200, "empty", `{}`)
+	for queue, partition := range map[string]string{"pushed": "Default", "deleted": "Default", "orders": "ada"} {
+		pushOverHTTP(t, n, queue, partition, "1")
+		c.expect("fetch "+queue, c.fetch(queue, 0), "POLICY_VIOLATION")
+		c.expect("metadata of "+queue, c.partitions(queue, false), "1")
+	}
+	c.expect("list", c.topics(), "empty:1 orders:1")
+
+	pushOverHTTP(t, n, "pushed", "0", "2")
+	c.expect("fetch after the remedy", c.fetch("pushed", 0), "2")
+	c.expect("commit", c.commit("billing", "orders", 0), "ok")
+	c.expect("produce", c.produce("deleted", plainBatch("3")), "offset 0")
+	c.expect("fetch after a produce", c.fetch("deleted", 0), "3")
+	c.expect("list at the end", c.topics(), "deleted:1 empty:1 orders:1 pushed:1")
+}
+
+func TestTimerFromBeforeTheTopicHidesNothing(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	identity{url: n.URL()}.expect(t, 200, "POST", "/api/v1/timers",
+		`{"operations":[{"op":"schedule","queue":"sales","timerKey":"a","delayMs":3600000,"txn":"a","payload":"MQ=="}]}`)
+	c.expect("grow", c.grow("sales", 3), "ok")
+	c.expect("fetch", c.fetch("sales", 0), "")
+	identity{url: n.URL()}.expect(t, 400, "POST", "/api/v1/push",
+		`{"items":[{"queue":"sales","partition":"ada","payload":1}]}`)
+	pushOverHTTP(t, n, "sales", "Default", "2")
+	c.expect("fetch after a push", c.fetch("sales", 0), "2")
+}
+
 func TestOnlyCreatePartitionsRaisesAChosenCount(t *testing.T) {
 	t.Parallel()
 	n, c := openKafka(t)

@@ -93,17 +93,17 @@ func TestPartitionWithoutOlderRecordsBeginsAfterTheGap(t *testing.T) {
 		f.expectBegin(partition, first, "")
 		f.expectOffset(partition, latestOffset, first)
 	}
-	f.expectHTTPBounds("named", first, first)
+	f.expectHTTPBounds("9", first, first)
 	commit := commitRequest("billing", "orders", 0)
 	commit.Topics[0].Partitions[0].Partition = added
 	c.sendCommit(commit)
 	c.expect("a group at offset 0", c.committed("billing"), fmt.Sprint("orders/16:", first))
 
-	f.send("1:2", "16:3", "16:4", "named:5")
+	f.send("1:2", "16:3", "16:4", "9:5")
 	f.expectBegin(empty, first, "2")
 	f.expectBegin(added, first, "3 4")
 	f.expectOffset(added, 0, first)
-	f.expectHTTPBounds("named", first, first+1)
+	f.expectHTTPBounds("9", first, first+1)
 	f.expectMetrics(`queen_consumer_lag_messages{group="billing",protocol="kafka",queue="orders"} 2`)
 
 	if n := f.downloads(func() { f.expectOffset(0, earliestOffset, 0) }); n > 0 {
@@ -157,10 +157,10 @@ func TestEarliestOffsetFollowsTheRecordsThroughTwoGaps(t *testing.T) {
 	f.takeOver()
 	f.client().grow("orders", 19)
 	f.removeAll(24)
-	f.windows("3 16:4 named:5")
+	f.windows("3 16:4 9:5")
 	f.removeAll(2)
 	f.expectBegin(16, first, "4")
-	f.expectHTTPBounds("named", first, first+1)
+	f.expectHTTPBounds("9", first, first+1)
 
 	second := f.continueEmpty()
 	f.takeOver()

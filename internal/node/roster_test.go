@@ -144,12 +144,12 @@ func TestContinuedQueueCountsNoGapAsRecords(t *testing.T) {
 	f.stop()
 	f.startEmpty()
 	first := f.next()
-	f.send("4", "late:5")
+	f.send("4", "9:5")
 
 	f.expectAll(fmt.Sprintf("0=1 1=2 2=3 %d=4", first))
 	f.expectInBody("/api/v1/consumer-groups/behind", `"offsetLag":3`)
 	f.client().commit("done", "orders", first+1)
-	f.expectInBody("/api/v1/pop/queue/orders/partition/late", fmt.Sprint(`"offset":`, first))
+	f.expectInBody("/api/v1/pop/queue/orders/partition/9", fmt.Sprint(`"offset":`, first))
 	f.expectMetrics(`queen_consumer_lag_messages{group="behind",protocol="kafka",queue="orders"} 3`,
 		`queen_consumer_lag_messages{group="done",protocol="kafka",queue="orders"} 0`,
 		`queen_consumer_missed_messages_total{group="done",protocol="kafka",queue="orders"} 0`,

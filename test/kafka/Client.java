@@ -24,6 +24,7 @@ public class Client {
             case "create" -> create(settings, args[1], Integer.parseInt(args[2]));
             case "produce" -> produce(settings, args[1]);
             case "consume" -> consume(settings, args[1], Integer.parseInt(args[2]), Integer.parseInt(args[3]));
+            case "persist" -> persist(settings, args[1], Integer.parseInt(args[2]));
             case "member" -> member(settings, args[1]);
             default -> throw new IllegalArgumentException(args[0]);
         }
@@ -66,6 +67,24 @@ public class Client {
                 for (var r : consumer.poll(Duration.ofSeconds(1))) {
                     print(r.partition(), r.offset(), r.timestamp(), r.key(), r.value(), r.headers());
                     count--;
+                }
+            }
+        }
+    }
+
+    static void persist(Properties settings, String topics, int count) {
+        try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
+            consumer.subscribe(List.of(topics.split(",")));
+            var reported = false;
+            while (count > 0) {
+                try {
+                    for (var r : consumer.poll(Duration.ofSeconds(1))) {
+                        System.out.println(r.value());
+                        count--;
+                    }
+                } catch (RuntimeException e) {
+                    if (!reported) System.out.println("error " + e);
+                    reported = true;
                 }
             }
         }

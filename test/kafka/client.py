@@ -76,6 +76,20 @@ class Librdkafka:
             show(m.partition(), m.offset(), m.timestamp()[1], m.key(), m.value(), m.headers())
         consumer.close()
 
+    def persist(self, topics, count):
+        consumer = self.lib.Consumer(self.settings)
+        consumer.subscribe(topics.split(","))
+        reported = False
+        while count > 0:
+            m = consumer.poll()
+            if not m.error():
+                print(m.value().decode(), flush=True)
+                count -= 1
+            elif not reported:
+                print("error", m.error(), flush=True)
+                reported = True
+        consumer.close()
+
     def spread(self, prefix, count):
         topics = [f"{prefix}{i}" for i in range(count)]
         producer = self.lib.Producer({"message.timeout.ms": 60_000} | self.settings)

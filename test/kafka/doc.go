@@ -11,6 +11,7 @@
 //	produce   TOPIC                  [setting=value ...]
 //	consume   TOPIC PARTITIONS COUNT [setting=value ...]
 //	subscribe TOPIC COUNT            [setting=value ...]
+//	persist   TOPIC,... COUNT        [setting=value ...]
 //	spread    PREFIX COUNT           [setting=value ...]
 //	member    TOPIC                  [setting=value ...]
 //
@@ -25,6 +26,8 @@
 // subscribe joins a group, prints COUNT values as text, commits and leaves. member stays in its group
 // until its input ends, and commits after each poll. Besides the records, it prints "assigned COUNT"
 // when it gets partitions, and "committed PARTITION OFFSET" for each acknowledged commit.
+//
+// persist is like subscribe, but polls again after an error. It prints the first error after "error".
 //
 // spread writes the name of each of COUNT topics into that topic, reads all topics in a group, and
 // prints the values.

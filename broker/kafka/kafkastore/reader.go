@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/broker/state/consume"
@@ -187,15 +188,32 @@ func EachPartition(rd *state.Reader, queue record.QueueID, visit func(number int
 	}
 }
 
-// CountPartitions returns how many partitions Kafka clients see in a queue, and how many of those have been
-// written. Clients see at least one, the number that they have asked for, and every numbered partition.
-func CountPartitions(rd *state.Reader, q *state.QueueConfig) (count int32, written int) {
-	count = max(q.Topic.Partitions, 1)
+// PartitionCounts describes the partitions of a queue as Kafka clients see them.
+type PartitionCounts struct {
+	// Visible is at least one, and covers the number that clients have asked for and every numbered
+	// partition.
+	Visible  int32
+	Numbered int // the visible partitions that have been written
+	Hidden   int // the partitions that clients cannot see, such as "Default"
+}
+
+// AllHidden reports whether a consumer would get an empty topic although the queue has partitions.
+func (c PartitionCounts) AllHidden() bool { return c.Hidden > 0 && c.Numbered == 0 }
+
+// CountPartitions counts the partitions of a queue. It looks at no more than MaxPartitions names.
+func CountPartitions(rd *state.Reader, q *state.QueueConfig) PartitionCounts {
+	c := PartitionCounts{Visible: max(q.Topic.Partitions, 1)}
 	EachPartition(rd, q.ID, func(number int32, _ state.Partition) {
-		written++
-		count = max(count, number+1)
+		c.Numbered++
+		c.Visible = max(c.Visible, number+1)
 	})
-	return count, written
+
+	c.Hidden = rd.PartitionCount(q.ID) - c.Numbered
+	_, hasDefault := rd.Partition(q.ID, protocol.DefaultPartition)
+	if hasDefault && rd.DefaultPartition(q.ID) != protocol.DefaultPartition {
+		c.Hidden-- // a timer has created it, but no record will go there
+	}
+	return c
 }
 
 // ScanProgress is like state.State.ScanProgress, for a Kafka group, and also returns what Summarize

@@ -9,9 +9,11 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/protocol"
 	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/base/shell"
@@ -27,7 +29,8 @@ const replayHelp = `Push the records of a lake, or of one queue or time range, i
 
 Records keep their partition, their order within it, their payload and their transaction ID. They
 get new offsets and timestamps. If a record's transaction ID would make it a duplicate, the record
-gets a new ID. In a queue with dedupWindowSeconds=0, all records keep their IDs.
+gets a new ID. In a queue with dedupWindowSeconds=0, all records keep their IDs. In a Kafka topic,
+the partition Default means 0, as in a push.
 
 The broker stores the progress atomically with the records. So the command can be killed and run
 again at any time, from any machine, even concurrently, and adds no duplicate. It pushes only what
@@ -297,8 +300,8 @@ func mayBeTemporary(ctx context.Context, r *replayer, err error) bool {
 		brokerhttp.HasStatus(err, http.StatusInsufficientStorage)
 }
 
-// explainReplay says how to continue after an error that may be temporary, or after an unreadable
-// object. It returns any other error unchanged.
+// explainReplay says how to continue after an error that may be temporary, an unreadable object, or a
+// partition that a Kafka topic refuses. It returns any other error unchanged.
 func explainReplay(ctx context.Context, r *replayer, queue string, err error) error {
 	unreadable, isUnreadable := errors.AsType[*unreadableError](err)
 	switch {
@@ -310,6 +313,10 @@ func explainReplay(ctx context.Context, r *replayer, queue string, err error) er
 		return fmt.Errorf("%w\nRestore the object, and run the command again. Or give up window %d, with %s: "+
 			"run it with --queue %s --from %s --append",
 			err, w.K, human.Count(w.Records, "record"), shell.Quote(queue), (w.MaxTS + 1).ISO())
+	case strings.Contains(err.Error(), protocol.HiddenPartitionText):
+		return fmt.Errorf("%w\nA replay keeps the names of partitions, so this topic cannot get all records. "+
+			"Replay into a new queue first, with %s, and add partitions afterwards, with kafka-topics.sh --alter",
+			err, intoFlags(queue, cmp.Or(r.Into, queue)))
 	default:
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"slices"
 
+	"queen/broker/protocol"
 	"queen/internal/adminclient"
 	"queen/internal/brokerhttp"
 	"queen/internal/lake"
@@ -28,8 +29,8 @@ import (
 //   - Batches and windows are sent one at a time, in the lake's order, which preserves the order of
 //     each partition.
 //   - A batch never has the same transaction ID twice in one partition, because the broker would
-//     drop the second record. If the partition already has one of the batch's IDs, the broker rolls
-//     the transaction back. So no record is dropped silently.
+//     drop the second record (see idInPartition). If the partition already has one of the batch's
+//     IDs, the broker rolls the transaction back. So no record is dropped silently.
 //   - Unless Append is set, a replay may only continue where the last replay into the target queue
 //     ended. It must have the same source, leave no gap, and not go back in time (checkTarget).
 //     It may not begin in a name that a sink has mirrored (checkNotCommitted).
@@ -158,7 +159,7 @@ func (c *windowCopy) run(ctx context.Context) error {
 	}
 
 	err := lake.ReadWindow(ctx, c.Store, c.Lake, w, func(r lake.Row) error {
-		id := [2]string{r.Partition, r.TxID}
+		id := idInPartition(r)
 		if c.ids[id] || c.size >= adminclient.BatchBytes || len(c.batch) >= adminclient.BatchItems {
 			if err := flush(); err != nil {
 				return err
@@ -178,6 +179,15 @@ func (c *windowCopy) run(ctx context.Context) error {
 		return cmp.Or[error](pushErr, &unreadableError{Window: w, Err: err})
 	}
 	return flush()
+}
+
+// idInPartition returns a key that is equal for rows which the broker could take for duplicates. In a
+// Kafka topic, "Default" may mean partition 0, and the target can become a topic at any time.
+func idInPartition(r lake.Row) [2]string {
+	if r.Partition == protocol.DefaultPartition {
+		return [2]string{protocol.FirstTopicPartition, r.TxID}
+	}
+	return [2]string{r.Partition, r.TxID}
 }
 
 // store pushes the rows that the target lacks, and notes in the progress document that the window
