@@ -427,7 +427,8 @@ func TestBrowsingRejectsBadInput(t *testing.T) {
 	f := newFixture(t, withConsole)
 	f.pushIDs(t, "p", "a")
 	for _, query := range []string{
-		"order=random", "fromOffset=1", "from=yesterday", "search=%ff", "search=" + strings.Repeat("x", maxSearchBytes+1),
+		"order=random", "fromOffset=1", "from=yesterday", "search=%ff",
+		"search=" + strings.Repeat("x", maxSearchBytes+1),
 		"cursor=x", "cursor=1-2", "cursor=1-2-3x", "cursor=0-1-0", "cursor=9223372036854775807-1-0",
 	} {
 		name, _, _ := strings.Cut(query, "=")
