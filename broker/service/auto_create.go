@@ -22,7 +22,7 @@ func (e *UnknownQueueError) Error() string { return e.Unwrap().Error() }
 // Unwrap returns the *Error for the client.
 func (e *UnknownQueueError) Unwrap() error {
 	return Errorf(protocol.CodeNotFound, "queue %q does not exist, and QUEEN_AUTO_CREATE_QUEUES is false: "+
-		"check the name, or run `queen queue create %s`. Nothing was stored", e.Queue, shell.Quote(e.Queue))
+		"check the name, or run `queen queue create %s`", e.Queue, shell.Quote(e.Queue))
 }
 
 // AutoCreates reports whether a request may create a queue merely by using its name.

@@ -117,6 +117,9 @@ func (c *Call) notMirroredError(queue string, kept state.DeleteResult) error {
 	if kept.Paused {
 		first += "end its pause with `queen queue configure " + arg + " sinkEnabled=true`; "
 	}
+	if kept.Rewound {
+		first += "finish its remirror, as `queen status` explains; "
+	}
 	reason := "has not mirrored its newest records"
 	if kept.Emptied {
 		reason = "has lost windows in its bucket, and the queue may have the only copy of their records"

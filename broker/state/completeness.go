@@ -24,6 +24,8 @@ type gapsEntry struct {
 	// are before Since, and are no loss.
 	Since  record.Micros    `json:"since,omitempty"`
 	Losses []sinkstate.Span `json:"losses,omitempty"` // sorted, and not adjacent
+	// ExcludedBefore is like Since, for the records that retention has removed while the queue was excluded.
+	ExcludedBefore record.Micros `json:"excludedBefore,omitempty"`
 	// Unlisted reaches from the end of the window that was open at a delete, or else from 0, to that delete
 	// (lost_unlisted.go).
 	Unlisted sinkstate.Span `json:"unlisted,omitzero"`
@@ -48,6 +50,16 @@ func (tx *transaction) addGaps(sink sinkID, queue string, spans ...sinkstate.Spa
 		return err
 	}
 	gaps.Losses = sinkstate.AddSpans(gaps.Losses, spans...)
+	return tx.putJSON(sink.tenant, gapsKey(sink.name, queue), gaps)
+}
+
+// noteExcluded notes that retention has removed records of an excluded queue, all before a timestamp.
+func (tx *transaction) noteExcluded(sink sinkID, queue string, before record.Micros) error {
+	gaps, err := tx.sinkReader(sink.tenant).readGaps(sink.name, queue)
+	if err != nil {
+		return err
+	}
+	gaps.ExcludedBefore = max(gaps.ExcludedBefore, before)
 	return tx.putJSON(sink.tenant, gapsKey(sink.name, queue), gaps)
 }
 
@@ -169,9 +181,6 @@ func (s *State) Completeness(
 			// A table that has started over since the first step has forgotten what it leaves out.
 			b.Table = min(b.Table, oldestUnpublished(sink, table.Published, c.Pointer))
 		}
-		if b.Excluded { // the records that were removed since then were owed to nobody
-			gaps.Losses = sinkstate.SpansBefore(gaps.Losses, b.Options.Since+1)
-		}
 		emptied, emptiedErr := reader.readEmptied(sink.Name, name, c.Pointer)
 		c.Losses = slices.Concat(gaps.Losses, table.Excluded, recovered.Losses)
 		if emptied.K > 0 {
@@ -205,6 +214,9 @@ func (s *State) Completeness(
 		}
 
 		c.Since = lakeBeginning(sink, start, gaps, c.Pointer, table)
+		if !b.Excluded {
+			c.Since = max(c.Since, gaps.ExcludedBefore)
+		}
 		return cmp.Or(startErr, pointerErr, gapsErr, recoveredErr, tableErr, emptiedErr)
 	})
 

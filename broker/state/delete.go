@@ -14,9 +14,10 @@ import (
 type DeleteResult struct {
 	Existed bool
 	// KeptFor names the sink that would have lost records, if command.Delete.IfLossless has kept the queue.
-	// The other fields are then empty, except Paused and Emptied.
+	// The other fields are then empty, except the next three.
 	KeptFor string
 	Paused  bool // this sink does not mirror the queue now
+	Rewound bool // the queue waits to be mirrored again
 	Emptied bool // this sink's bucket has lost windows whose records the queue still has
 	// HasLake means that a sink has committed a window of the deleted queue's name.
 	HasLake bool
@@ -130,12 +131,11 @@ func (d deleteEffect) plan(r sinkReader, q *queue, sinks []retention.Sink) (p de
 	if err != nil {
 		return p, err
 	}
-	p.left = sinkstate.QueueOptions{Enabled: o.Enabled, ByNameOnly: o.ByNameOnly, Excluded: o.Excluded}
-	if o.Excluded {
-		p.left.Since = o.Since
-	} else if o.IsDisabled() || slices.ContainsFunc(sinks, func(s retention.Sink) bool { return s.Paused }) {
+	p.left = sinkstate.QueueOptions{Enabled: o.Enabled, ByNameOnly: o.ByNameOnly}
+	isPaused := slices.ContainsFunc(sinks, func(s retention.Sink) bool { return s.Paused })
+	if isPaused || o.Excluded || o.IsDisabled() {
 		p.left.Excluded = true
-		p.left.Since = r.s.meta.now
+		p.left.Since = o.Since
 	}
 
 	for _, s := range sinks {
@@ -144,13 +144,14 @@ func (d deleteEffect) plan(r sinkReader, q *queue, sinks []retention.Sink) (p de
 			return p, err
 		}
 		if owed.exists() && p.refusal == nil {
-			p.refusal = &DeleteResult{KeptFor: s.Name, Paused: s.Paused, Emptied: owed.emptied != retention.Forever}
+			p.refusal = &DeleteResult{KeptFor: s.Name, Paused: s.Paused, Rewound: s.Rewound}
+			p.refusal.Emptied = owed.emptied != retention.Forever
 		}
 
-		if s.Paused || o.IsDisabled() {
+		if s.Paused || s.Excluded || o.IsDisabled() {
 			p.unlisted = append(p.unlisted, s)
 		}
-		if s.Owes() || !o.IsDisabled() {
+		if !s.Excluded {
 			s.Retired = !s.Owes()
 			p.losing = append(p.losing, s)
 		}

@@ -12,7 +12,8 @@ import (
 // A hold keeps the expired records that a sink has not mirrored. Every sink that mirrors a queue has
 // one, which never ends unless the queue sets retentionSinkHoldMaxSeconds. A sink that is paused or
 // unregistered may never come back, so it has a hold only if the queue asks for one, and that hold
-// always ends. The records that a bucket has lost are held even during a pause (owed.go).
+// always ends. A pause does not end the hold of records that were mirrored once, and may now have no
+// other copy: those that the bucket has lost (owed.go), and those that wait for a remirror.
 
 const (
 	// defaultHoldSeconds is the limit of a hold that must end, if the queue sets none: seven days.
@@ -68,6 +69,9 @@ func (r sinkReader) holds(
 			if d.emptied != retention.Forever {
 				holds = append(holds, q.newHold(d.emptied, q.holdLimit(retention.Unlimited), q.HasHistory()))
 			}
+		}
+		if sink.Paused && sink.Rewound && r.s.meta.clusterVersion >= command.Version10 {
+			holds = append(holds, q.newHold(sink.Position, q.holdLimit(defaultHoldSeconds), q.HasHistory()))
 		}
 		if !sink.Retired {
 			holds = append(holds, q.newHold(sink.Position, q.holdLimit(retention.Unlimited), q.HasHistory()))

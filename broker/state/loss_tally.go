@@ -29,6 +29,7 @@ const tallyNamespace = "losses"
 type lossKind string
 
 const (
+	lossNone         lossKind = ""             // they were owed to nobody, so they have no tally
 	lossRemoved      lossKind = "removed"      // retention, a delete or a give-up removed them unread
 	lossUnregistered lossKind = "unregistered" // the same, while the sink did not cover the queue
 	lossExcluded     lossKind = "excluded"     // they are in the lake, but cannot be in the Iceberg table
@@ -46,6 +47,9 @@ type tallyEntry struct {
 
 // tallyLoss adds records to a tally. If records is negative, the tally may end.
 func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, records int64) error {
+	if kind == lossNone {
+		return nil
+	}
 	m := &tx.s.meta
 	key := queueTallyPrefix(sink, queue) + string(kind)
 	doc, found, err := kv.Find(tx.documents(), record.ProxyTenant, m.now, m.ttlNow, tallyNamespace, key)
@@ -72,16 +76,16 @@ func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, recor
 	return err
 }
 
-// takeTally ends a tally, and returns its records.
-func (tx *transaction) takeTally(sink sinkID, queue string, kind lossKind) (int64, error) {
+// moveTally ends a tally, and adds its records to the tally of another kind.
+func (tx *transaction) moveTally(sink sinkID, queue string, from, to lossKind) error {
 	m := &tx.s.meta
-	key := queueTallyPrefix(sink, queue) + string(kind)
+	key := queueTallyPrefix(sink, queue) + string(from)
 	doc, found, err := kv.Find(tx.documents(), record.ProxyTenant, m.now, m.ttlNow, tallyNamespace, key)
 	var tally tallyEntry
 	if !found || json.Unmarshal(doc.Value, &tally) != nil {
-		return 0, err
+		return err
 	}
-	return tally.Records, tx.tallyLoss(sink, queue, kind, -tally.Records)
+	return cmp.Or(tx.tallyLoss(sink, queue, from, -tally.Records), tx.tallyLoss(sink, queue, to, tally.Records))
 }
 
 // exclusion is a write of a table's entry that changes what the table leaves out.

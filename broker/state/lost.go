@@ -209,13 +209,21 @@ func (l *lossRecorder) put(lost *lostRange) error {
 	return l.tx.documents().Set(lost.key(l.prefix), lost.append())
 }
 
+// storeGap notes for which timestamps the lake lacks records (completeness.go).
+func (l *lossRecorder) storeGap() error {
+	if l.kind == lossNone {
+		return l.tx.noteExcluded(l.sink, l.queue, l.last+1)
+	}
+	// All losses that no manifest lists yet form one span, or an outage would add one every second.
+	span := sinkstate.Span{From: l.tx.s.losses.bySink[l.sink][l.queue].First, To: l.last + 1}
+	return l.tx.addGaps(l.sink, l.queue, span)
+}
+
 // store writes the entries that have changed or may have changed.
 func (l *lossRecorder) store() error {
 	if l.count > 0 {
 		l.tx.s.losses.add(l.sink, l.queue, l.count, l.oldest, l.newestRange)
-		// All losses that no manifest lists yet form one span, or an outage would add one every second.
-		span := sinkstate.Span{From: l.tx.s.losses.bySink[l.sink][l.queue].First, To: l.last + 1}
-		if err := l.tx.addGaps(l.sink, l.queue, span); err != nil {
+		if err := l.storeGap(); err != nil {
 			return err
 		}
 	}

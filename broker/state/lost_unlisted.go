@@ -19,15 +19,16 @@ import (
 // the window that is open now. What retention has removed during a pause counts as lost from now on.
 func (tx *transaction) stopListing(name queueName, s retention.Sink) error {
 	sink := sinkID{tenant: name.tenant, name: s.Name}
-	removed, err := tx.takeTally(sink, name.name, lossUnregistered)
-	if removed > 0 && s.Paused && err == nil {
-		err = tx.tallyLoss(sink, name.name, lossRemoved, removed)
-	}
-	gaps, gapsErr := tx.sinkReader(name.tenant).readGaps(s.Name, name.name)
-	if err := errors.Join(err, gapsErr); err != nil {
-		return err
+	if s.Paused {
+		if err := tx.moveTally(sink, name.name, lossUnregistered, lossRemoved); err != nil {
+			return err
+		}
 	}
 
+	gaps, err := tx.sinkReader(name.tenant).readGaps(s.Name, name.name)
+	if err != nil {
+		return err
+	}
 	gaps.Unlisted = sinkstate.Span{From: max(s.Open.To, 0), To: tx.now() + 1}
 	return errors.Join(tx.putJSON(name.tenant, gapsKey(s.Name, name.name), gaps), tx.dropUnlisted(sink, name.name))
 }

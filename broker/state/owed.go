@@ -45,6 +45,17 @@ func (r sinkReader) isPaused(
 	return false, nil
 }
 
+// isExcluded reports whether the options o have always kept a queue from a sink that owes nothing of it. The
+// sink may know the name from an earlier queue.
+func (r sinkReader) isExcluded(sink, queue string, o sinkstate.QueueOptions) (bool, error) {
+	q := r.s.findQueue(r.tenant, queue)
+	if q == nil || o.Enabled != nil || !o.ByNameOnly || r.s.meta.clusterVersion < command.Version10 {
+		return o.IsDisabled() && o.Excluded, nil
+	}
+	hasWindow, err := r.hasWindow(sink, q.config)
+	return !hasWindow, err
+}
+
 // hasWindow reports whether a sink has committed a window of a queue. A pointer that ends before the queue
 // was created is that of an earlier queue with the same name.
 func (r sinkReader) hasWindow(sink string, config *QueueConfig) (bool, error) {

@@ -251,6 +251,8 @@ func guardStates() []guardState {
 			setup: func(f *guardFixture) { mirrored(f); f.enable(false); f.delete(true); f.push() }},
 		{name: "compacted", setup: func(f *guardFixture) { f.createCompacted(); f.push() },
 			protections: command.ProtectByNameOnly},
+		{name: "compacted, after a mirrored queue", protections: command.ProtectByNameOnly,
+			setup: func(f *guardFixture) { mirrored(f); f.delete(true); f.createCompacted(); f.push() }},
 		{name: "compacted, and mirrored for a time", owed: 1, protections: command.ProtectByNameOnly,
 			setup: func(f *guardFixture) { f.createCompacted(); chosen(f); f.unsetEnabled(); f.push() }},
 		{name: "encrypted", owed: 1, held: 1, protections: command.ProtectEncrypted,
@@ -261,7 +263,7 @@ func guardStates() []guardState {
 		{name: "emptied and acknowledged", setup: func(f *guardFixture) { emptied(f); f.acknowledge() }},
 		{name: "remirroring", setup: func(f *guardFixture) { emptied(f); f.remirror() }, owed: 1, held: 1},
 		{name: "remirroring and paused", setup: func(f *guardFixture) { emptied(f); f.remirror(); f.enable(false) },
-			owed: 1, protections: disabled},
+			owed: 1, held: 1, protections: disabled},
 		{name: "unconfirmed", setup: func(f *guardFixture) { behind(f); f.restore() }, owed: 1, held: 2},
 		{name: "unregistered", setup: func(f *guardFixture) { behind(f); f.register() }},
 		{name: "paused and unregistered", setup: func(f *guardFixture) { behind(f); f.enable(false); f.register() },
@@ -276,7 +278,7 @@ func guardSteps() map[string]func(f *guardFixture, s guardState) {
 		if f.delete(false); f.stored() > 0 || f.counted() != s.owed {
 			f.t.Errorf("%d records are left, and %d count as lost, want 0 and %d", f.stored(), f.counted(), s.owed)
 		}
-		if listed := f.listed(); len(listed) > 0 && s.protections&command.ProtectSinkDisabled != 0 {
+		if listed := f.listed(); len(listed) > 0 && s.protections&^command.ProtectEncrypted != 0 {
 			f.t.Errorf("a manifest would list the partitions %q", listed)
 		}
 	}
@@ -298,8 +300,14 @@ func guardSteps() map[string]func(f *guardFixture, s guardState) {
 		},
 		"retention with a limit": func(f *guardFixture, s guardState) {
 			f.expire(intOption(command.OptRetentionSinkHoldMaxSeconds, 1))
-			if s.name != "unconfirmed" && (f.stored() > 0 || f.counted() != s.held) {
-				f.t.Errorf("%d records are left, and %d count as lost, want 0 and %d", f.stored(), f.counted(), s.held)
+			if s.name == "unconfirmed" { // no retention runs
+				return
+			}
+			if f.stored() > 0 {
+				f.t.Errorf("%d records are left", f.stored())
+			}
+			if f.delete(true); f.counted() != s.owed { // during a pause, a loss does not count yet
+				f.t.Errorf("%d records count as lost, want %d", f.counted(), s.owed)
 			}
 		},
 		"a delete": func(f *guardFixture, s guardState) {
@@ -391,6 +399,10 @@ func TestExcludedQueueReportsOnlyTheLossOfItsPredecessor(t *testing.T) {
 	f.expire()
 	if c, found := f.completeness(); found {
 		t.Errorf("retention has made an excluded queue incomplete: %+v", c)
+	}
+	f.enable(true)
+	if c, _ := f.completeness(); len(c.Losses) > 0 || c.Since <= c.Created || f.counted() > 0 {
+		t.Errorf("once it is mirrored, %d records count as lost: %+v", f.counted(), c)
 	}
 
 	f = newGuardFixture(t, command.MaxClusterVersion)

@@ -45,7 +45,10 @@ func (tx *transaction) newRemover(q *queue, p removalPlan, budget *uint64) *remo
 }
 
 func lossKindOf(s retention.Sink) lossKind {
-	if s.Retired {
+	switch {
+	case s.Excluded:
+		return lossNone
+	case s.Retired:
 		return lossUnregistered
 	}
 	return lossRemoved

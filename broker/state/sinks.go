@@ -208,6 +208,7 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 		if known {
 			k = pointer.K
 			s.Position = pointer.End
+			s.Rewound = pointer.Paused
 		}
 		if pointer.Series.Origin == sinkapi.OriginRemirror {
 			extraWait = remirrorWait
@@ -231,6 +232,9 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	registered, err := r.readRegistrations()
 	if registration, isRegistered := registered.sinks.Find(name); isRegistered {
 		s.Paused, err = r.isPaused(s, registration, queue, options, found)
+	}
+	if !s.Paused && err == nil {
+		s.Excluded, err = r.isExcluded(name, queue, options)
 	}
 	return s, found || s.Paused, err
 }

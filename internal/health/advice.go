@@ -86,7 +86,8 @@ func unclaimedAdvice(sink, selection string) string {
 
 func recordsLostAdvice(command string) string {
 	return fmt.Sprintf("These records will never reach the bucket. The manifests in the bucket list their offsets "+
-		"under `lost`. Unless someone deleted them or skipped them as damaged, retention removed them: while the sink "+
+		"under `lost`, except for a paused queue that was deleted. "+
+		"Unless someone deleted them or skipped them as damaged, retention removed them: while the sink "+
 		"was paused or unregistered, or because the queue has a retentionSinkHoldMaxSeconds or a maxWaitTimeSeconds. "+
 		"If it has, clear or raise it. An operator can then clear this problem with `%s`.", command)
 }

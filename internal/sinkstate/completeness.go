@@ -110,16 +110,6 @@ func AddSpans(list []Span, spans ...Span) (union []Span) {
 	return union
 }
 
-// SpansBefore returns the parts of spans that are before a timestamp.
-func SpansBefore(spans []Span, end record.Micros) (before []Span) {
-	for _, s := range spans {
-		if s.From < end {
-			before = append(before, Span{From: s.From, To: min(s.To, end)})
-		}
-	}
-	return before
-}
-
 // FindLoss returns a loss that may overlap the timestamps in [from, to).
 func (c Completeness) FindLoss(from, to record.Micros) (loss Span, found bool) {
 	i := slices.IndexFunc(c.Losses, func(s Span) bool { return s.From < to && from < s.To })

@@ -62,6 +62,10 @@ type Sink struct {
 	Retired bool
 	// Paused means that the sink is Retired only by the queue's own options, and still owes its records.
 	Paused bool
+	// Excluded means that the queue's own options have kept it from the sink, so its records are no loss.
+	Excluded bool
+	// Rewound means that the queue waits to be mirrored again from Position.
+	Rewound bool
 	// OverdueBelow is what Rules.ExcessBelow was one Wait ago. The wait for this sink is over for
 	// the records below that timestamp.
 	OverdueBelow record.Micros

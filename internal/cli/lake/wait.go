@@ -324,7 +324,7 @@ func (f *waitFlags) ask(
 
 func notMirroredError(queue string) error {
 	return fmt.Errorf("queue %q does not exist, or no sink mirrors it: "+
-		"`queen sink list` shows the sinks and their queues", queue)
+		"`queen sink list` shows the sinks, their queues and the excluded queues", queue)
 }
 
 // excludesQueues reports whether there is a sink, and an excluded queue. Having nothing to wait for is then
