@@ -36,6 +36,9 @@ type Queue struct {
 	keys   *QueueKeys
 }
 
+// Sink returns the name of the sink that has written the windows.
+func (q Queue) Sink() string { return q.keys.Sink }
+
 // Select is like the function Windows, for another time range of the same queue.
 func (q Queue) Select(ctx context.Context, from, to record.Micros) (Queue, error) {
 	defer Expect(q.reader.Store, q.reader.planSelection(q.keys, from, to))()
@@ -88,6 +91,7 @@ func (r *Reader) selectWindows(ctx context.Context, q *QueueKeys, from, to recor
 			return out, err
 		}
 
+		q.Sink = m.Sink
 		if i > 0 && ks[i] != ks[i-1]+1 && m.Start > from {
 			var gaps Gaps
 			if err := gaps.locate(ctx, r, q); err != nil {

@@ -3,14 +3,21 @@ package lake
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"time"
 
+	"queen/broker/protocol"
 	"queen/internal/adminclient"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
+
+// lakeSearchTimeout limits the time in which a sink looks for windows that its broker does not know.
+const lakeSearchTimeout = 10 * time.Second
 
 // replayTarget is the queue that a replay pushes to.
 type replayTarget struct {
@@ -43,14 +50,13 @@ func (r *replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*
 		return nil, err
 	}
 
-	if r.Into != "" {
-		if err := r.Broker.Retry(ctx, func() error { return r.checkCopy(ctx, q, t) }); err != nil {
+	if !r.Append {
+		if err := r.checkNotCommitted(ctx, q, t); err != nil {
 			return nil, err
 		}
 	}
-	// Under its original name, even a paused queue counts, because its pause may end.
-	if !r.Append && (name == q.Name || t.mirrored) {
-		if err := r.checkNotCommitted(ctx, q, t); err != nil {
+	if r.Into != "" {
+		if err := r.Broker.Retry(ctx, func() error { return r.checkCopy(ctx, q, t) }); err != nil {
 			return nil, err
 		}
 	}
@@ -63,40 +69,62 @@ func (r *replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*
 	return t, nil
 }
 
-// checkNotCommitted fails if a sink has committed a window of the target's name under the prefix that it
-// writes to, unless the target has records of an earlier replay, which checkTarget has matched with q.
+// checkNotCommitted fails if a sink's lake has a window of the target's name, unless the target has records of
+// an earlier replay, which checkTarget has matched with q. A pause, or the end of the sink's registration,
+// makes no difference, because the sink may continue in that lake later.
 //
 // Those windows may have the same records as q. For example, q may be last night's copy of the sink's
 // bucket, or may have been replayed into a queue of this name that was deleted since. The sink's lake
 // cannot be compared with q, because the command has access only to q's store.
 func (r *replayer) checkNotCommitted(ctx context.Context, q lake.Queue, t *replayTarget) error {
+	sink, err := r.findCommitter(ctx, q, t.name)
+	if sink == "" || err != nil {
+		return err
+	}
+
+	// Read the progress after the pointer, because the window may come from a concurrent replay.
+	if t.id != "" {
+		key, _, err := lastProgress(ctx, r.Broker, t.id)
+		if key != "" || err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("sink %q has already mirrored a queue named %q, so its lake could get the records "+
+		"twice: replay them under another name, with %s. If that lake lacks them, add --append",
+		sink, t.name, intoFlags(q.Name, t.name))
+}
+
+// findCommitter returns a sink whose lake has a window of a queue name, or "".
+func (r *replayer) findCommitter(ctx context.Context, q lake.Queue, queue string) (string, error) {
+	prefixes := map[string]string{q.Sink(): ""} // an unregistered sink returns to the lake of its pointers
 	for _, sink := range r.Sinks {
 		_, prefix := sink.Location().Split()
-		committed := false
-		err := r.Broker.Retry(ctx, func() error {
-			p, err := audit.NewLog(r.Broker).Pointer(ctx, sink.Name, t.name)
-			committed = p != nil && strings.HasPrefix(p.Manifest, prefix+"/_queen/")
+		prefixes[sink.Name] = prefix + "/_queen/"
+	}
+
+	for _, sink := range slices.Sorted(maps.Keys(prefixes)) {
+		var p *sinkapi.Pointer
+		err := r.Broker.Retry(ctx, func() (err error) {
+			p, err = audit.NewLog(r.Broker).Pointer(ctx, sink, queue)
 			return err
 		})
-		if err != nil {
-			return err
+		if err != nil || (p != nil && p.Manifest != "" && strings.HasPrefix(p.Manifest, prefixes[sink])) {
+			return sink, err
 		}
-		if !committed {
-			continue
-		}
-
-		// Read the progress after the pointer, because the window may come from a concurrent replay.
-		if t.id != "" {
-			key, _, err := lastProgress(ctx, r.Broker, t.id)
-			if key != "" || err != nil {
-				return err
-			}
-		}
-		return fmt.Errorf("sink %q has already mirrored a queue named %q to %s, so that lake could get the records "+
-			"twice: replay them under another name, with %s. If that lake lacks them, add --append",
-			sink.Name, t.name, sink.Lake, intoFlags(q.Name, t.name))
 	}
-	return nil
+	if len(r.Sinks) == 0 {
+		return "", nil
+	}
+
+	// A broker that has lost its disks has no pointer, but its sink can look into the lake. That needs an
+	// administrator and a working bucket, and a replay must not depend on either.
+	ctx, cancel := context.WithTimeout(ctx, lakeSearchTimeout)
+	defer cancel()
+	ahead, _ := r.Broker.Resume(ctx, protocol.ResumeRequest{Queue: queue, DryRun: true})
+	if slices.ContainsFunc(ahead.Queues, func(q protocol.ResumedQueue) bool { return q.LakeK > 0 }) {
+		return r.Sinks[0].Name, nil
+	}
+	return "", nil
 }
 
 // checkTarget checks that this replay continues where the last replay into the target queue ended,

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/golang-jwt/jwt/v5"
@@ -108,7 +109,8 @@ func TestReplayLetsTheUserChooseWhetherACopyIsMirrored(t *testing.T) {
 
 	// The name keeps sinkEnabled=true, and the lake keeps the first copy.
 	l.Expect(cli.ExitOK, "queue delete --yes -- -written")
-	l.Expect(cli.ExitOK, printedCommand(l.Shell, copyOrders+"-written", "sinkEnabled=true"))
+	l.Expect(cli.ExitFailed, copyOrders+"-written", "could get the records twice")
+	l.Expect(cli.ExitOK, "queue create -- -written sinkEnabled=false") // which may change later
 	l.Expect(cli.ExitFailed, copyOrders+"-written", "could get the records twice")
 
 	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
@@ -219,6 +221,28 @@ func TestOlderCopyOfTheBucketIsNotReplayedUnderTheOriginalName(t *testing.T) {
 	l.Expect(cli.ExitOK, "lake verify s3://lake --wait 1m", " 2 records")
 
 	l.Expect(cli.ExitOK, replay+" --append", "orders orders 1 0")
+}
+
+func TestCopyOfTheBucketIsNotReplayedWhileTheBrokerDoesNotKnowItsLake(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	l := clitest.StartLake(t)
+	pushWindow(l, "1", "orders")
+	replay := "lake replay " + copyBucket(l)
+	pushWindow(l, "2", "orders")
+	l.Expect(cli.ExitOK, "queue delete orders --yes")
+	const refusal = "could get the records twice"
+	l.Expect(cli.ExitFailed, replay+" --queue orders --into orders", refusal)
+	_ = l.Broker.Process.Signal(syscall.SIGTERM)
+	l.Broker.Wait(t)
+
+	withoutSink, _ := clitest.StartBroker(t, "QUEEN_RAFT_DIR="+clitest.DataDir(l.Broker))
+	withoutSink.Expect(cli.ExitOK, "sink unregister default")
+	withoutSink.Expect(cli.ExitFailed, replay, refusal)
+
+	withNewDisks, _ := clitest.StartBroker(t, l.Bucket...)
+	withNewDisks.WaitFor("lake resume --dry-run", "is in the lake, but not in this broker")
+	withNewDisks.Expect(cli.ExitFailed, replay, refusal)
 }
 
 func TestInterruptedReplayContinuesAfterItsRecordsWereMirrored(t *testing.T) {
