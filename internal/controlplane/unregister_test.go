@@ -58,7 +58,8 @@ func (f *sinkFixture) expectMirrored(want int) {
 	var records int
 	for _, key := range f.store.Keys() {
 		var manifest struct{ Records int }
-		if data, _ := f.store.Object(key); strings.Contains(key, "/windows/") && json.Unmarshal(data, &manifest) == nil {
+		data, _ := f.store.Object(key)
+		if strings.Contains(key, "/windows/") && json.Unmarshal(data, &manifest) == nil {
 			records += manifest.Records
 		}
 	}

@@ -55,7 +55,8 @@ func TestRemirrorEndsTheProblemOfAnEmptiedLake(t *testing.T) {
 		t.Errorf("before the remirror: %+v", c)
 	}
 
-	if refusal := f.call(409, "DELETE", "/api/v1/resources/queues/orders", ""); !strings.Contains(refusal, "lake_emptied") {
+	refusal := f.call(409, "DELETE", "/api/v1/resources/queues/orders", "")
+	if !strings.Contains(refusal, "lake_emptied") {
 		t.Errorf("the delete got %s", refusal)
 	}
 	f.call(200, "POST", protocol.RemirrorPath, `{"queue":"orders","sink":"default"}`)

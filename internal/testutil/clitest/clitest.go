@@ -166,6 +166,7 @@ func (s Shell) Intercept(broker *Process, handle func(http.ResponseWriter, *http
 	target, _ := url.Parse(broker.URL)
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Header.Del("Expect") // a recorder would take the broker's "100 Continue" for the response
 		handle(w, r, proxy.ServeHTTP)
 	}))
 	s.T.Cleanup(server.Close)
