@@ -23,8 +23,9 @@ type LastResort struct {
 	Options   string
 	// InForce means that the queue already has these options.
 	InForce bool
-	// HoldSeconds is the age at which the options end the holds. A sink's allowed lag comes on top.
-	HoldSeconds int64
+	// AgeSeconds is the age at which the options remove an unmirrored record. A sink's allowed lag comes
+	// on top.
+	AgeSeconds int64
 	// Restore has the options of one or two commands that bring back the current values.
 	Restore []string
 	// RestoreRejection is why the current values cannot be set again. Restore then turns retention off.
@@ -42,6 +43,10 @@ func (r *Reader) LastResort(q *QueueConfig) (l LastResort, _ error) {
 	if err != nil {
 		return l, err
 	}
+	if q.rejection(sinks, options) != "" { // a longer completedRetentionSeconds would lose its effect
+		reset := command.Option{Number: command.OptCompletedRetentionSeconds, Type: command.TypeDefault}
+		options = append(options, reset)
+	}
 	if l.Rejection = q.rejection(sinks, options); l.Rejection != "" {
 		return l, nil
 	}
@@ -53,7 +58,9 @@ func (r *Reader) LastResort(q *QueueConfig) (l LastResort, _ error) {
 	emptying := q.with(options)
 	l.Options = formatOptions(options)
 	l.InForce = !slices.ContainsFunc(options, func(o command.Option) bool { return q.Option(o.Number) != o })
-	l.HoldSeconds = emptying.newHold(record.Beginning, emptying.holdLimit(0), q.HasHistory()).AgeLimit
+	if l.AgeSeconds, err = r.removalAge(emptying); err != nil {
+		return LastResort{}, err
+	}
 
 	steps := q.restoreSteps(options)
 	if l.RestoreRejection = emptying.rejection(sinks, steps...); l.RestoreRejection != "" {
@@ -63,6 +70,41 @@ func (r *Reader) LastResort(q *QueueConfig) (l LastResort, _ error) {
 		l.Restore = append(l.Restore, formatOptions(step))
 	}
 	return l, nil
+}
+
+// removalAge returns LastResort.AgeSeconds for the options of emptying. A paused queue may have no hold.
+func (r *Reader) removalAge(emptying *QueueConfig) (int64, error) {
+	age := emptying.retentionRules().Seconds
+	q := r.s.queues[emptying.ID]
+	if q == nil {
+		return age, nil
+	}
+
+	reader := r.sinkReader(emptying.Tenant)
+	sinks, err := reader.sinksOf(emptying.Name)
+	holds, holdsErr := reader.holds(q, emptying.namedHold(), sinks, 0)
+	if len(holds) > 0 {
+		age = emptying.newHold(record.Beginning, emptying.holdLimit(0), emptying.HasHistory()).AgeLimit
+	}
+	if maxWait := emptying.retentionRules().MaxWait; maxWait > 0 { // it ignores holds
+		age = min(age, maxWait)
+	}
+	return age, cmp.Or(err, holdsErr)
+}
+
+// DormantLimits returns the arguments of `queen queue configure` that clear the limits which
+// retentionEnabled=true would bring back into force, such as "retentionBytes=". It returns "" if there are
+// none. It leaves out retentionSeconds, for a command that sets that option.
+func (q *QueueConfig) DormantLimits() string {
+	var resets []command.Option
+	for _, number := range []uint64{
+		command.OptRetentionBytes, command.OptCompletedRetentionSeconds, command.OptRetentionSinkHoldMaxSeconds,
+	} {
+		if q.Int(number) > 0 && !q.Bool(command.OptRetentionEnabled) {
+			resets = append(resets, command.Option{Number: number, Type: command.TypeDefault})
+		}
+	}
+	return formatOptions(resets)
 }
 
 // restoreSteps returns the commands that give some options of retention their current values again. A limit

@@ -152,6 +152,8 @@ type Owed struct {
 	Records []retention.Span
 	// Windows has the open windows, also those of unregistered sinks. Only its sink can end a window.
 	Windows []retention.Span
+	// WindowSinks names the sinks that have these windows, unless the queue is deleted.
+	WindowSinks []string
 	// Stuck means that a window has outlasted its sink's allowed lag, or that its queue is deleted.
 	Stuck bool
 	// Wait is the longest allowed lag of the sinks that mirror the queue.
@@ -188,6 +190,7 @@ func (r *Reader) Owed(id record.QueueID) (o Owed, _ error) {
 		}
 
 		o.Windows = append(o.Windows, q.removed.Live(s.Open.From, s.Open.To)...)
+		o.WindowSinks = append(o.WindowSinks, s.Name)
 		o.Stuck = o.Stuck || s.Open.To < r.s.meta.now-s.Wait
 		isBehind := func(other retention.Sink) bool { return other.Owes() && firstUnread(other) < s.Open.To }
 		if !slices.ContainsFunc(sinks, isBehind) { // a window saves its records only for its own sink

@@ -185,17 +185,51 @@ const keepRecordsAdvice = "First, repair the sink if the status shows a problem 
 const openWindowsAdvice = "Only a running sink frees the files of its open windows, even if the queue is deleted. " +
 	"If you have removed that sink, set it up again."
 
+// dormantLimitsAdvice follows freeDiskAdvice, and corrects its command for the queues, the largest first, whose
+// retention is off and has limits. label names a queue and its tenant.
+func dormantLimitsAdvice(queues []queueSize, label func(queueSize) string) (advice string) {
+	if len(queues) > 0 {
+		advice = " But where retention is off, that command also brings back the queue's earlier limits, which may " +
+			"remove newer records too."
+	}
+	for _, q := range queues[:min(len(queues), maxProblemQueues)] {
+		advice += fmt.Sprintf(" For %s, %s `queen queue configure %s retentionEnabled=true "+
+			"retentionSeconds=SECONDS %s` instead.",
+			label(q), runFor(q), argument(q.config.Name, "QUEUE"), q.config.DormantLimits())
+	}
+	if len(queues) > maxProblemQueues {
+		advice += " For any other queue whose retention is off, run `queen queue configure QUEUE " +
+			"retentionEnabled=true retentionSeconds=SECONDS retentionBytes= completedRetentionSeconds= " +
+			"retentionSinkHoldMaxSeconds=`."
+	}
+	return advice + transactionIDsNote(advice)
+}
+
+// transactionIDsNote returns a sentence for commands that clear completedRetentionSeconds, and otherwise "".
+func transactionIDsNote(commands string) string {
+	if !strings.Contains(commands, " completedRetentionSeconds=") {
+		return ""
+	}
+	return " Without completedRetentionSeconds, the queue may forget transaction IDs that are older than " +
+		"dedupWindowSeconds."
+}
+
+// runFor returns the words before a command for a queue.
+func runFor(q queueSize) string {
+	if q.config.Tenant != record.DefaultTenant {
+		return "with an API key of the tenant, run"
+	}
+	return "run"
+}
+
 // lastResortAdvice says how to empty a queue. label names the queue and its tenant.
 func lastResortAdvice(q queueSize, label string, resort state.LastResort) string {
 	name := argument(q.config.Name, "QUEUE")
-	run := "run"
-	if q.config.Tenant != record.DefaultTenant {
-		run = "with an API key of the tenant, run"
-	}
+	run := runFor(q)
 	offer := fmt.Sprintf("As a last resort, free about %s by giving up %s. Consumers lose every stored record, and "+
 		"the lake loses up to %s, measured as the log stores them.",
 		human.Bytes(q.freeable()), label, human.Bytes(roundUp(q.unmirrored)))
-	age := time.Duration(resort.HoldSeconds)*time.Second + q.wait.Round(time.Second)
+	age := time.Duration(resort.AgeSeconds)*time.Second + q.wait.Round(time.Second)
 
 	switch {
 	case resort.Rejection != "":
@@ -216,14 +250,14 @@ func lastResortAdvice(q queueSize, label string, resort state.LastResort) string
 		goal = fmt.Sprintf("note that today's values cannot be set again (%s), and turn retention off",
 			resort.RestoreRejection)
 	}
-	timing := "Retention begins at once."
+	timing := fmt.Sprintf("An unmirrored record stays until it is %v old, and older ones go at once.", age)
 	if q.wait > 0 {
-		timing = fmt.Sprintf("Retention first waits for the sink's allowed lag: an unmirrored record stays until it "+
-			"is %v old, and older ones go at once.", age)
+		timing += " That age includes the sink's allowed lag."
 	}
 	return fmt.Sprintf("%s Save this advice, and %s `queen queue configure %s %s`. %s When the space is free, %s "+
-		"with %s. Until then, new records expire too.",
-		offer, run, name, resort.Options, timing, goal, strings.Join(restore, " and then "))
+		"with %s. Until then, new records expire too.%s",
+		offer, run, name, resort.Options, timing, goal, strings.Join(restore, " and then "),
+		transactionIDsNote(resort.Options))
 }
 
 // roundUp rounds a size up to the digits that human.Bytes shows, so that 1,140,000 becomes "1.2 MB".

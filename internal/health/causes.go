@@ -114,7 +114,7 @@ const (
 	freeDiskAdvice = "Enlarge the volume, or remove old records from the largest queues. Find them with " +
 		"`queen queue list`, and run `queen queue configure QUEUE retentionEnabled=true retentionSeconds=SECONDS`, " +
 		"which removes the records that are older than SECONDS. Consumers miss those that they have not read. " +
-		"The lake loses none, unless the queue is paused or has a retentionSinkHoldMaxSeconds."
+		"The lake loses none, unless the queue is paused, or has a retentionSinkHoldMaxSeconds or a maxWaitTimeSeconds."
 	diskFullEffect = "Pushes are rejected until there is free space. No stored data is lost. "
 
 	renewAdvice = "Replace the file with a renewed certificate, and replace the key file too if the key has changed. " +

@@ -16,9 +16,12 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/broker/state/retention"
+	"queen/internal/config"
+	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
+	"queen/upload/s3client"
 )
 
 // The tests in this file do what the advice for a full disk says, and compare the result with its promises.
@@ -120,6 +123,9 @@ func TestLastResortFreesAndLosesWhatItSays(t *testing.T) {
 		"open window":          {options: oneSecondOfRetention, opensWindow: true},
 		"limit":                {options: week + `,"retentionSinkHoldMaxSeconds":700000,"retentionBytes":1`},
 		"retention is off":     {options: `"retentionEnabled":false,"retentionSeconds":3600`},
+		"completed":            {options: `"retentionEnabled":true,"completedRetentionSeconds":3600`},
+		"completed and age":    {options: week + `,"completedRetentionSeconds":86400`},
+		"completed is off":     {options: `"completedRetentionSeconds":3600`},
 		"hold":                 {options: week + `,"retentionSinkHold":"default"`},
 		"maximum wait":         {options: `"maxWaitTimeSeconds":3600`},
 		"history":              {options: week + `,"sinkHistoryDays":30`},
@@ -218,9 +224,6 @@ func TestLastResortCountsWhatAPausedQueueOrAnEmptiedLakeLoses(t *testing.T) {
 func TestLastResortIsADeleteIfTheOptionsRejectAShortRetention(t *testing.T) {
 	for reason, change := range map[string]func(*mirroredNode){
 		"delayedProcessing=5": func(m *mirroredNode) { m.configure(`"delayedProcessing":5`) },
-		"completedRetentionSeconds=60": func(m *mirroredNode) {
-			m.configure(`"retentionEnabled":true,"completedRetentionSeconds":60`)
-		},
 		"cleanup.policy=compact": func(m *mirroredNode) {
 			topic := &command.TopicChange{Topic: command.Topic{Partitions: 1, KeepsAll: true}}
 			configure := command.Configure{Tenant: record.DefaultTenant, Queue: "q", Topic: topic}
@@ -350,6 +353,126 @@ func TestOpenWindowsAreNamedAndNotOffered(t *testing.T) {
 					m.configure(oneSecondOfRetention)
 				}
 				m.await("the file is deleted", 3*time.Minute, func() bool { return m.segmentBytes() < 1<<10 })
+			})
+		})
+	}
+}
+
+// Status and Bucket make the node's sink visible to its monitor.
+func (m *mirroredNode) Status(record.TenantID) status.Report {
+	if s := m.sink.Load(); s != nil {
+		return s.Status()
+	}
+	return status.Report{}
+}
+
+func (m *mirroredNode) Bucket(record.TenantID) (*config.Sink, *s3client.Client) { return m.cfg, nil }
+
+func TestOpenWindowsAreNamedBeforeTheyAreOverdue(t *testing.T) {
+	for _, name := range []string{"failing", "off"} {
+		t.Run(name, func(t *testing.T) {
+			runMirrored(t, func(m *mirroredNode) {
+				if name == "failing" {
+					m.close()
+					m.open(m.wal, func(*testNode) Sinks { return m })
+				}
+				m.startSink()
+				m.configure(oneSecondOfRetention)
+				m.pushWindows(1)
+				m.awaitLake()
+				m.failUploads()
+				m.tryPush(16 << 10)
+				time.Sleep(10 * time.Second)
+				if name == "off" {
+					m.stopSink()
+				}
+				m.disk.room.Store(1 << 10)
+
+				p := m.fullDiskProblem()
+				m.expectTexts(p.Detail, "Open windows", `in queue "q"`)
+				if !strings.Contains(p.Advice, "repair the sink") || len(advisedCommands(p.Advice)) > 0 {
+					m.t.Error(p.Advice)
+				}
+
+				m.store.ClearRules()
+				if name == "off" {
+					m.startSink()
+				}
+				m.await("the file is deleted", 3*time.Minute, func() bool { return m.segmentBytes() < 1<<10 })
+			})
+		})
+	}
+}
+
+func TestAdviceForAFullDiskRevivesNoLimit(t *testing.T) {
+	limits := []string{"retentionBytes=1", "completedRetentionSeconds=1", "retentionSinkHoldMaxSeconds=60"}
+	for _, limit := range limits {
+		t.Run(limit, func(t *testing.T) {
+			runMirrored(t, func(m *mirroredNode) {
+				queues := []string{"q0", "q1", "q2", "q3", "q4", "q5"} // one more than the advice names
+				for i, queue := range queues {
+					m.follow("configure " + queue + " retentionEnabled=true retentionSeconds=9999 " + limit)
+					m.follow("configure " + queue + " retentionEnabled=false")
+					for range 4 * (len(queues) - i) {
+						m.push(queue, 1)
+						time.Sleep(time.Second)
+					}
+				}
+				m.disk.room.Store(1)
+
+				commands := advisedCommands(m.fullDiskProblem().Advice)[1:]
+				if len(commands) != len(queues) {
+					m.t.Fatalf("the commands are %q", commands)
+				}
+				if seen := m.overview(ConsoleRequest{Tenant: otherTenant}); strings.Contains(fmt.Sprint(seen), "q0") {
+					m.t.Errorf("another tenant sees %+v", seen)
+				}
+				for _, command := range commands {
+					m.follow(strings.NewReplacer("QUEUE", "q5", "SECONDS", "86400").Replace(command))
+				}
+
+				for _, queue := range queues {
+					m.expectLogStart(0, queue, 0)
+					m.must(m.broker.State().Read(func(rd *state.Reader) error {
+						q, _ := rd.Queue(record.DefaultTenant, queue)
+						if len(q.Options) != 2 || q.Limits().Seconds != 86400 {
+							m.t.Errorf("queue %s has the options %v", queue, q.Options)
+						}
+						return nil
+					}))
+				}
+			})
+		})
+	}
+}
+
+func TestLastResortStatesWhenAPausedQueueLosesARecord(t *testing.T) {
+	for options, age := range map[string]time.Duration{
+		`"leaseTime":7`:       time.Second,
+		`"sinkHistoryDays":3`: 61 * time.Second,
+		`"retentionEnabled":true,"retentionSeconds":3600,"retentionSinkHold":"default"`: time.Minute,
+	} {
+		t.Run(options, func(t *testing.T) {
+			runMirrored(t, func(m *mirroredNode) {
+				m.startSink()
+				m.configure(options)
+				m.pushWindows(1)
+				m.awaitLake()
+				m.configure(`"sinkEnabled":false`)
+				time.Sleep(30 * time.Second) // the sink notices the pause
+				m.fill(0)
+
+				advice := m.fullDiskProblem().Advice // the records are now 6 s old
+				m.expectTexts(advice, fmt.Sprintf("stays until it is %v old", age))
+				m.follow(advisedCommands(advice)[0])
+				if age > time.Second {
+					m.expectTexts(m.fullDiskProblem().Advice, fmt.Sprintf("when they are %v old", age))
+					time.Sleep(age - 17*time.Second)
+					if m.segmentBytes() < smallDiskRoom/2 {
+						m.t.Error("the records are gone 5 s early")
+					}
+				}
+				m.await("the records are gone", 20*time.Second, func() bool { return m.segmentBytes() < 1<<10 })
 			})
 		})
 	}

@@ -40,7 +40,8 @@ type queueSize struct {
 	unmirrored int64
 	// windowFiles is the size of the files that have a record of an open window.
 	windowFiles int64
-	// stuck is windowFiles if a window is overdue, and otherwise 0: a working sink has open windows too.
+	// stuck is windowFiles if a window is overdue, or if its sink is in trouble. Otherwise it is 0, because
+	// a working sink has open windows too.
 	stuck int64
 	wait  time.Duration // the allowed lag
 }
@@ -62,9 +63,14 @@ func (mon *Monitor) explainDiskProblems(s *Snapshot) {
 	}
 
 	st := mon.opts.Broker.State()
-	detail, advice := "", freeDiskAdvice
-	if queues := findWaiting(st, min(mon.opts.Broker.Status().Disk.Used/10, minFillingBytes)); len(queues) > 0 {
-		detail, advice = mon.describeWaiting(queues)
+	queues := queuesBySize(st)
+	var detail, advice string
+	minBytes := min(mon.opts.Broker.Status().Disk.Used/10, minFillingBytes)
+	if waiting := s.findWaiting(st, queues, minBytes); waiting != nil {
+		detail, advice = mon.describeWaiting(waiting)
+	} else {
+		hasNone := func(q queueSize) bool { return q.deleted || q.config.DormantLimits() == "" }
+		advice = freeDiskAdvice + dormantLimitsAdvice(slices.DeleteFunc(queues, hasNone), mon.queueLabel)
 	}
 	if st.Recovery().Unconfirmed() {
 		advice = "No sink runs, and retention frees nothing, until the cluster is confirmed. " + advice
@@ -75,19 +81,22 @@ func (mon *Monitor) explainDiskProblems(s *Snapshot) {
 	}
 }
 
-// findWaiting measures the largest queues. It returns nil if all queues together take less than
-// minBytes, or if at most half of the measured bytes wait for a sink.
-func findWaiting(st *state.State, minBytes int64) []queueSize {
-	queues, total := largestQueues(st)
+// findWaiting measures the first maxMeasuredQueues of all queues. It returns nil if all queues together
+// take less than minBytes, or if at most half of the measured bytes wait for a sink.
+func (s *Snapshot) findWaiting(st *state.State, all []queueSize, minBytes int64) (queues []queueSize) {
+	var total int64
+	for _, q := range all {
+		total += q.files
+	}
 	if total < minBytes {
 		return nil
 	}
 
 	var files, waiting int64
-	for i := range queues {
+	for _, q := range all[:min(len(all), maxMeasuredQueues)] {
 		// A queue that cannot be read counts as empty. The status reports damage separately.
-		q, _ := measureQueue(st, queues[i].config)
-		queues[i] = q
+		q, _ = s.measureQueue(st, q.config)
+		queues = append(queues, q)
 		files += q.files
 		waiting += min(q.unmirrored+q.stuck, q.files)
 	}
@@ -97,10 +106,9 @@ func findWaiting(st *state.State, minBytes int64) []queueSize {
 	return queues
 }
 
-// largestQueues returns the maxMeasuredQueues queues with the largest segments, and the size of the
-// segments of all queues. Deleted queues count too. It reads no file, and locks the state for one queue
-// at a time.
-func largestQueues(st *state.State) (queues []queueSize, total int64) {
+// queuesBySize returns the queues that have segments, the largest first. Deleted queues count too. It
+// reads no file, and locks the state for one queue at a time.
+func queuesBySize(st *state.State) (queues []queueSize) {
 	var ids []record.QueueID
 	_ = st.Read(func(rd *state.Reader) error { // a failed state is reported elsewhere
 		ids = rd.QueueIDs()
@@ -111,13 +119,12 @@ func largestQueues(st *state.State) (queues []queueSize, total int64) {
 		_ = st.Read(func(rd *state.Reader) error {
 			if config, ok := rd.QueueByID(id); ok {
 				size := rd.Segments(id).Size()
-				queues = append(queues, queueSize{config: config, files: size})
-				total += size
+				queues = append(queues, queueSize{config: config, deleted: rd.IsHidden(id), files: size})
 			}
 			return nil
 		})
 	}
-	return largestBy(queues, maxMeasuredQueues, func(q queueSize) int64 { return q.files }), total
+	return largestBy(queues, len(queues), func(q queueSize) int64 { return q.files })
 }
 
 // largestBy returns up to n queues whose size is not 0, the largest first.
@@ -127,7 +134,7 @@ func largestBy(queues []queueSize, n int, size func(queueSize) int64) []queueSiz
 	return queues[:min(len(queues), n)]
 }
 
-func measureQueue(st *state.State, config *state.QueueConfig) (queueSize, error) {
+func (s *Snapshot) measureQueue(st *state.State, config *state.QueueConfig) (queueSize, error) {
 	q := queueSize{config: config}
 	var view segment.View
 	var owed state.Owed
@@ -152,11 +159,21 @@ func measureQueue(st *state.State, config *state.QueueConfig) (queueSize, error)
 
 	q.files = view.FilesSize(retention.Span{From: record.Beginning, To: retention.Forever})
 	q.windowFiles = view.FilesSize(owed.Windows...)
-	if owed.Stuck {
+	if owed.Stuck || s.hasSinkTrouble(config, owed.WindowSinks) {
 		q.stuck = q.windowFiles
 	}
 	q.wait = owed.Wait.Sub(0)
 	return q, nil
+}
+
+// hasSinkTrouble reports whether one of the named sinks of a queue is off or paused, or has a problem as a
+// whole or with that queue.
+func (s *Snapshot) hasSinkTrouble(queue *state.QueueConfig, sinks []string) bool {
+	run, mirror := s.running[queue.Tenant], s.mirrors[queue.Tenant][queue.Name]
+	fails := (run != nil && run.failing) || (mirror != nil && mirror.Problem != nil)
+	return slices.ContainsFunc(s.Sinks, func(sink *Sink) bool {
+		return sink.Tenant == queue.Tenant && slices.Contains(sinks, sink.Name) && (fails || sink.Off || sink.Paused)
+	})
 }
 
 // describeWaiting returns the texts for a disk that is filled by records that wait for a sink.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,6 +44,7 @@ type mirroredNode struct {
 	store    *fakes3.Server
 	cfg      *config.Sink
 	random   *lockedReader
+	sink     atomic.Pointer[sink.Sink] // the last one that was started
 	stopSink func()
 	pushed   int64 // records
 }
@@ -100,6 +102,7 @@ func (m *mirroredNode) startSink() {
 		Queues: b.Queues(tenant, m.cfg.Name), Now: m.now, Logger: zerolog.Nop(), Rand: m.random, Dial: m.store.Dial,
 	})
 	m.must(err)
+	m.sink.Store(s)
 
 	ctx, cancel := context.WithCancel(m.t.Context())
 	var running sync.WaitGroup
