@@ -109,11 +109,12 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 	}
 	for i := range partitions {
 		w := &partitions[i]
-		if !w.failed() {
-			w.failure = c.checkFetch(call, topics[w.topic])
-		}
 		if w.failed() {
 			f.Wait.Timeout = 0
+			continue
+		}
+		// A refused partition waits like an empty one, because Java fetches again without a pause.
+		if w.failure = c.checkFetch(call, topics[w.topic]); w.failed() {
 			continue
 		}
 

@@ -8,6 +8,10 @@ const (
 	FirstTopicPartition = "0"
 )
 
-// HiddenPartitionText is part of the error for a partition that a Kafka topic refuses because it has
-// no number from 0 to 1023.
-const HiddenPartitionText = "would be hidden from the consumers of the Kafka topic"
+// Parts of the errors for a partition that a Kafka topic refuses.
+const (
+	// HiddenPartitionText means that the partition has no number from 0 to 1023.
+	HiddenPartitionText = "would be hidden from the consumers of the Kafka topic"
+	// RaisesCountText means that the partition's number is too high for the topic.
+	RaisesCountText = "would raise the partition count of the Kafka topic"
+)

@@ -126,13 +126,13 @@ func (p *Push) planTopics(rd *state.Reader, tenant record.TenantID) topicPlan {
 }
 
 func errHidden(topic, partition string, count int32) error {
-	return badRequestf("partition %q %s %q: use a partition from 0 to %d. Nothing was stored",
+	return badRequestf("partition %q %s %q: use a partition from 0 to %d. This request stored nothing",
 		partition, protocol.HiddenPartitionText, topic, count-1)
 }
 
 func errRaisesCount(topic string, number, count int32) error {
-	return badRequestf("partition %[1]d would raise the partition count of the Kafka topic %[2]q from %[3]d to %[4]d, "+
+	return badRequestf("partition %[1]d %[6]s %[2]q from %[3]d to %[4]d, "+
 		"which moves keys to other partitions: use a partition from 0 to %[5]d, or raise the count with "+
-		"`kafka-topics.sh --alter --topic %[2]s --partitions %[4]d`. Nothing was stored",
-		number, topic, count, number+1, count-1)
+		"`kafka-topics.sh --alter --topic %[2]s --partitions %[4]d`. This request stored nothing",
+		number, topic, count, number+1, count-1, protocol.RaisesCountText)
 }

@@ -51,8 +51,10 @@ func (f *historyFixture) start(settings ...string) {
 
 func (f *historyFixture) client() *rawClient { return dialKafka(f.t, f.node) }
 
-func (f *historyFixture) create() {
-	f.client().mustCreate("orders", 16)
+func (f *historyFixture) create() { f.createWith(16) }
+
+func (f *historyFixture) createWith(partitions int32) {
+	f.client().mustCreate("orders", partitions)
 	f.configure(200, "orders", `"maxWaitTimeSeconds":3600,"sinkHistoryDays":2`)
 }
 

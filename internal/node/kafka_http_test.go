@@ -3,7 +3,9 @@ package node
 import (
 	"strings"
 	"testing"
+	"time"
 
+	"queen/broker/service"
 	"queen/internal/testutil/encryptiontest"
 )
 
@@ -37,6 +39,33 @@ func TestKafkaFetchFailsWhileAllPartitionsAreHidden(t *testing.T) {
 	c.expect("produce", c.produce("deleted", plainBatch("3")), "offset 0")
 	c.expect("fetch after a produce", c.fetch("deleted", 0), "3")
 	c.expect("list at the end", c.topics(), "deleted:1 empty:1 orders:1 pushed:1")
+}
+
+func TestRefusedKafkaFetchWaitsLikeAnEmptyOne(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	pushOverHTTP(t, n, "hidden", "Default", "1")
+	configureQueue(t, n, 200, "completed", `{"retentionEnabled":true,"completedRetentionSeconds":60}`)
+	c.mustCreate("other", 1)
+
+	for offset, topic := range []string{"hidden", "completed"} {
+		const wait = 50 * time.Millisecond
+		start := time.Now()
+		c.expect(topic, fetchOutcome(c.roundTrip(fetchRequest(topic, 0, 0, wait))), "POLICY_VIOLATION")
+		if took := time.Since(start); took < wait {
+			t.Errorf("%s: refused after %v, want at least %v", topic, took, wait)
+		}
+
+		both := fetchRequest("other", 0, int64(offset), longWait)
+		both.Topics = append(both.Topics, fetchRequest(topic, 0, 0, 0).Topics...)
+		start = time.Now()
+		c.send(both)
+		pushOverHTTP(t, n, "other", "0", "2")
+		c.expect("the other topic", fetchOutcome(c.receive(both)), "2")
+		if took := time.Since(start); took >= min(longWait, service.MaxFetchWait) {
+			t.Errorf("%s: the other topic's record came after %v", topic, took)
+		}
+	}
 }
 
 func TestTimerFromBeforeTheTopicHidesNothing(t *testing.T) {

@@ -551,13 +551,8 @@ func TestRosterIsReplacedBeforeTheFirstWindow(t *testing.T) {
 
 func TestContinueBringsOnlyTheOptionsOfAQueueWithManyPartitions(t *testing.T) {
 	rounds.Slow(t)
-	f := newHistoryFixture(t)
-	f.client().expect("CreatePartitions", f.client().grow("orders", 1024), "ok")
-	var values []string
-	for partition := range 1025 {
-		values = append(values, fmt.Sprint(partition, ":1"))
-	}
-	f.windows(strings.Join(values, " "))
+	f := newWideHistoryFixture(t)
+	f.windows("1023:1")
 	f.stop()
 
 	f.startEmpty()

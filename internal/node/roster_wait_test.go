@@ -423,17 +423,27 @@ func TestHistoryIsUnprotectedWithoutTheWaitForTheRoster(t *testing.T) {
 	f.expectUnprotected("", "")
 }
 
-func TestHistoryIsUnprotectedWithTooManyPartitions(t *testing.T) {
-	f := newHistoryFixture(t, waitOn, "QUEEN_S3_MAX_WINDOW_MS=3600000")
-	f.client().expect("CreatePartitions", f.client().grow("orders", 1024), "ok")
-	var values []string
-	for partition := range 1024 {
+// newWideHistoryFixture has a topic with records in 1024 partitions. One of them is hidden, so a push
+// to partition 1023 adds one more.
+func newWideHistoryFixture(t *testing.T, settings ...string) *historyFixture {
+	t.Parallel()
+	f := &historyFixture{healthFixture: newHealthFixture(t)}
+	f.start(settings...)
+	f.createWith(1) // a topic with more partitions refuses its first hidden one
+	values := []string{"hidden:1"}
+	for partition := range 1023 {
 		values = append(values, fmt.Sprint(partition, ":1"))
 	}
 	f.send(values...)
+	f.client().expect("CreatePartitions", f.client().grow("orders", 1024), "ok")
+	return f
+}
+
+func TestHistoryIsUnprotectedWithTooManyPartitions(t *testing.T) {
+	f := newWideHistoryFixture(t, waitOn, "QUEEN_S3_MAX_WINDOW_MS=3600000")
 	f.expectUnprotected("", "")
 
-	f.send("1024:1")
+	f.send("1023:1")
 	f.expectUnprotected("warning [orders]", "more than 1024 partitions")
 	f.configure(200, "orders", `"sinkHistoryDays":null`)
 	f.expectUnprotected("", "")

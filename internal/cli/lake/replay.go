@@ -78,6 +78,8 @@ keys to other partitions. To set them first, run one of these before the replay:
   kafka-topics.sh --bootstrap-server HOST:PORT --create --topic NAME --partitions N [--config cleanup.policy=compact]
 After the replay, use "queen queue configure", kafka-configs.sh, and before producers start:
   kafka-topics.sh --bootstrap-server HOST:PORT --alter --topic NAME --partitions N
+If the records have named partitions, such as cust-1, set the partition count only after the replay.
+Kafka consumers do not see those partitions.
 `
 
 func newReplayCommand(environ []string) *cobra.Command {
@@ -303,6 +305,8 @@ func mayBeTemporary(ctx context.Context, r *replayer, err error) bool {
 // explainReplay says how to continue after an error that may be temporary, an unreadable object, or a
 // partition that a Kafka topic refuses. It returns any other error unchanged.
 func explainReplay(ctx context.Context, r *replayer, queue string, err error) error {
+	target := cmp.Or(r.Into, queue)
+	partialCopy := fmt.Sprintf("Topic %q keeps any records that were replayed before this request", target)
 	unreadable, isUnreadable := errors.AsType[*unreadableError](err)
 	switch {
 	case ctx.Err() != nil:
@@ -314,9 +318,13 @@ func explainReplay(ctx context.Context, r *replayer, queue string, err error) er
 			"run it with --queue %s --from %s --append",
 			err, w.K, human.Count(w.Records, "record"), shell.Quote(queue), (w.MaxTS + 1).ISO())
 	case strings.Contains(err.Error(), protocol.HiddenPartitionText):
-		return fmt.Errorf("%w\nA replay keeps the names of partitions, so this topic cannot get all records. "+
-			"Replay into a new queue first, with %s, and add partitions afterwards, with kafka-topics.sh --alter",
-			err, intoFlags(queue, cmp.Or(r.Into, queue)))
+		return fmt.Errorf("%w\n%s. It cannot get the rest, because a replay keeps the names of partitions.\n"+
+			"For a complete copy, replay into a queue that is not a topic yet, with %s, "+
+			"and add partitions afterwards, with kafka-topics.sh --alter. "+
+			"Kafka consumers will see only its partitions named 0 to 1023: read the others over HTTP",
+			err, partialCopy, intoFlags(queue, target))
+	case strings.Contains(err.Error(), protocol.RaisesCountText):
+		err = fmt.Errorf("%w\n%s. It can get the rest after you raise the count", err, partialCopy)
 	default:
 		return err
 	}

@@ -101,7 +101,8 @@ func (r *replayer) askForSinkEnabled(t *replayTarget, reason string) error {
 	if t.id == "" {
 		verb = "create"
 		options = maps.Clone(t.options)
-		forTopics = "\nFor a Kafka topic, first create the topic with its partition count and configs, and replay again"
+		forTopics = "\nIf the records have named partitions, such as cust-1, use one of these commands. Otherwise, " +
+			"for a Kafka topic, first create the topic with its partition count and configs, and replay again"
 	}
 
 	line := func(enabled bool) string {

@@ -2,6 +2,7 @@ package root_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -13,9 +14,9 @@ import (
 )
 
 // startTopicTarget starts a broker that can read the lake, and has the topic q with three partitions.
-func startTopicTarget(t *testing.T, source clitest.Lake) (clitest.Shell, *kgo.Client) {
+func startTopicTarget(t *testing.T, source clitest.Lake, env ...string) (clitest.Shell, *kgo.Client) {
 	port := fmt.Sprint(freeport.Reserve(t))
-	target, _ := clitest.StartBroker(t, "QUEEN_KAFKA_PORT="+port)
+	target, _ := clitest.StartBroker(t, append(env, "QUEEN_KAFKA_PORT="+port)...)
 	kafka, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:" + port))
 	if err != nil {
 		t.Fatal(err)
@@ -49,22 +50,52 @@ func TestReplayLosesNoRecordWhenDefaultBecomesPartitionZero(t *testing.T) {
 	target.ExpectPayloads("q -p 0", clitest.Numbers(0, 6))
 }
 
-func TestReplayOfANamedPartitionIntoATopicSaysWhatWorks(t *testing.T) {
-	t.Parallel()
-	source := clitest.StartLake(t)
-	source.Run(cli.ExitOK, "0", "push q -p 0")
-	source.Run(cli.ExitOK, "1", "push q -p cust-1")
-	source.Wait(2)
-
-	target, kafka := startTopicTarget(t, source)
-	const flags = "--queue q --into q-restored"
-	target.Expect(cli.ExitFailed, "lake replay s3://lake", `"cust-1"`, flags, "add partitions afterwards")
-	target.Expect(cli.ExitOK, "lake replay s3://lake "+flags, "q q-restored 2 0 yes")
-
+func growTopic(t *testing.T, kafka *kgo.Client, topic string, count int32) {
+	t.Helper()
 	grow := kmsg.NewPtrCreatePartitionsRequest()
-	grow.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: "q-restored", Count: 3}}
+	grow.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: count}}
 	if resp, err := grow.RequestWith(t.Context(), kafka); err != nil || resp.Topics[0].ErrorCode != 0 {
 		t.Fatalf("add partitions: %+v, %v", resp, err)
 	}
+}
+
+// startLakeWithPartition returns a lake with a window for partition 0 of q, and then one for another
+// partition.
+func startLakeWithPartition(t *testing.T, partition string) clitest.Lake {
+	source := clitest.StartLake(t)
+	source.Run(cli.ExitOK, "0", "push q -p 0")
+	source.Wait(1)
+	source.Run(cli.ExitOK, "1", "push q -p "+partition)
+	source.Wait(2)
+	return source
+}
+
+func TestReplayOfANamedPartitionIntoATopicSaysWhatWorks(t *testing.T) {
+	t.Parallel()
+	source := startLakeWithPartition(t, "cust-1")
+	sink := slices.Concat(source.Bucket, []string{"QUEEN_S3_PREFIX=other", "QUEEN_S3_QUEUES=q-*"})
+	target, kafka := startTopicTarget(t, source, sink...)
+
+	const flags = "--queue q --into q-restored"
+	target.Expect(cli.ExitFailed, "lake replay s3://lake/queen", `"cust-1"`, "This request stored nothing",
+		`Topic "q" keeps any records`, "q q 1 0 NO", flags, "add partitions afterwards", "read the others over HTTP")
+
+	const replay = "lake replay s3://lake/queen " + flags
+	target.Expect(cli.ExitFailed, replay, "named partitions, such as cust-1, use one of these commands")
+	target.Expect(cli.ExitOK, printedCommand(target, replay, "sinkEnabled=false"))
+	target.Expect(cli.ExitOK, replay, "q q-restored 2 0 yes")
+
+	growTopic(t, kafka, "q-restored", 3)
+	target.ExpectPayloads("q-restored -p cust-1", clitest.Numbers(1, 2))
 	target.Run(cli.ExitOK, "2", "push q-restored -p cust-2") // as the next window of a replay may
+}
+
+func TestReplayIntoATopicWithTooFewPartitionsSaysHowToContinue(t *testing.T) {
+	t.Parallel()
+	source := startLakeWithPartition(t, "4")
+	target, kafka := startTopicTarget(t, source)
+	target.Expect(cli.ExitFailed, "lake replay s3://lake",
+		"--partitions 5", `Topic "q" keeps any records`, "run the command again")
+	growTopic(t, kafka, "q", 5)
+	target.Expect(cli.ExitOK, "lake replay s3://lake", "q q 1 1 yes")
 }
