@@ -230,6 +230,9 @@ func (c *conn) offsetFetch(call *service.Call, req *kmsg.OffsetFetchRequest) (km
 
 	resp.ErrorCode = c.groupCode(call, err)
 	if err == nil {
+		if list.hasRefusal {
+			c.delayRefusal(call)
+		}
 		resp.Topics = list.topics
 		return resp, nil
 	}
@@ -244,6 +247,17 @@ func (c *conn) offsetFetch(call *service.Call, req *kmsg.OffsetFetchRequest) (km
 		resp.Topics = append(resp.Topics, out)
 	}
 	return resp, nil
+}
+
+// refusalDelay is the default retry.backoff.ms of Kafka's clients.
+const refusalDelay = 100 * time.Millisecond
+
+// delayRefusal delays an OffsetFetch that refuses a consumer, because Java asks again without a pause.
+func (c *conn) delayRefusal(call *service.Call) {
+	c.tracker.Waiting()
+	poll := call.NewLongPoll(service.Wait{Timeout: refusalDelay})
+	defer poll.Close()
+	<-poll.Context().Done()
 }
 
 const noOffset = -1
@@ -261,6 +275,8 @@ type offsetList struct {
 	call   *service.Call
 	topics []kmsg.OffsetFetchResponseTopic
 	bytes  int
+	// hasRefusal means that no consumer may use one of the topics.
+	hasRefusal bool
 }
 
 func (l *offsetList) add(topic string, p kmsg.OffsetFetchResponseTopicPartition) error {
@@ -319,6 +335,7 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 			p := newFetchedOffset(page[i].partition, commits[i])
 			t := topics[page[i].topic]
 			p.ErrorCode = c.checkConsumers(l.call, t).number()
+			l.hasRefusal = l.hasRefusal || p.ErrorCode != 0
 			if t.code == kerr.TopicAuthorizationFailed {
 				p.ErrorCode = t.number()
 			}
