@@ -38,7 +38,7 @@ var simulationTable = []mutation{
 			{"live = r.Removed(queue).Live(start, end)",
 				"live = r.Removed(queue).Live(start, end); if was, " +
 					"ok := early.Load([2]any{l, queue}); ok { live = was.(retention.Removed).Live(start, end) }"},
-			{"var errNoQueue = ", "var early sync.Map; var errNoQueue = "},
+			{"type tenantLog struct", "var early sync.Map; type tenantLog struct"},
 			{"\t\"iter\"\n", "\t\"iter\"; \"sync\"\n"},
 		},
 		pkg: "test/sim", test: "TestSim", wantMessage: "the lake of q3: ",

@@ -435,6 +435,17 @@ var table = []mutation{
 		pkg: "broker", test: "TestRetentionWaitsForASinkThatKeepsUp", wantMessage: "records in objects",
 	},
 	{
+		invariant: set, description: "a pause lets a delete lose what the sink still owes",
+		file: "broker/state/retention/rules.go", from: "return !s.Retired || s.Paused", to: "return !s.Retired",
+		pkg: "broker/state", test: "TestNoStepLosesAnOwedRecordOrEndsAProtection", wantMessage: "sink owes 1",
+	},
+	{
+		invariant: set, description: "the delete of a paused queue drops the lost ranges of an open window",
+		file: "broker/state/lost_unlisted.go", from: "!s.Open.Empty() && ", to: "false && ",
+		pkg: "broker/state", test: "TestOnlyTheOpenWindowListsPartitionsOfADeletedPausedQueue",
+		wantMessage: "the open window lists",
+	},
+	{
 		invariant: set, description: "a retain command at cluster version 8 follows the rule of version 9",
 		file: "broker/state/holds.go", from: "r.s.meta.clusterVersion < command.Version9", to: "false",
 		pkg: "broker", test: "TestWhenRetentionRemovesARecordOfAQueueWithAHistory", wantMessage: "was removed before",
