@@ -60,22 +60,25 @@ func (r sinkReader) holds(
 		return q.version8Holds(requests, flags), nil
 	}
 
+	untilMirrored := q.holdLimit(retention.Unlimited)
 	for _, sink := range sinks {
-		if r.s.meta.clusterVersion >= command.Version10 {
-			d, err := r.debtOf(queue, sink)
-			if err != nil {
-				return nil, err
-			}
-			if d.emptied != retention.Forever {
-				holds = append(holds, q.newHold(d.emptied, q.holdLimit(retention.Unlimited), q.HasHistory()))
-			}
-		}
-		if sink.Paused && sink.Rewound && r.s.meta.clusterVersion >= command.Version10 {
-			holds = append(holds, q.newHold(sink.Position, q.holdLimit(defaultHoldSeconds), q.HasHistory()))
-		}
 		if !sink.Retired {
-			holds = append(holds, q.newHold(sink.Position, q.holdLimit(retention.Unlimited), q.HasHistory()))
+			holds = append(holds, q.newHold(sink.Position, untilMirrored, q.HasHistory()))
 			requests = slices.DeleteFunc(requests, func(h holdRequest) bool { return h.sink == sink.Name })
+		}
+		if r.s.meta.clusterVersion < command.Version10 {
+			continue
+		}
+
+		d, err := r.debtOf(queue, sink)
+		if err != nil {
+			return nil, err
+		}
+		if d.emptied != retention.Forever {
+			holds = append(holds, q.newHold(d.emptied, untilMirrored, q.HasHistory()))
+		}
+		if sink.Paused && sink.Rewound {
+			holds = append(holds, q.newHold(sink.Position, q.holdLimit(defaultHoldSeconds), q.HasHistory()))
 		}
 	}
 	for _, h := range requests {

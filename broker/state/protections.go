@@ -236,10 +236,19 @@ func (tx *transaction) protectQueue(q *queue, p command.Protections) error {
 		return nil
 	}
 
+	if err := tx.replaceProtected(q, p); err != nil {
+		return err
+	}
+	return tx.storeSinkOptions(q.config, nil)
+}
+
+// replaceProtected gives a queue a new configuration with more protections. The caller stores its options for
+// the sinks.
+func (tx *transaction) replaceProtected(q *queue, p command.Protections) error {
 	config := new(*q.config)
 	config.protect(p)
 	config.Version++
 	q.config = config
 	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant})
-	return errors.Join(tx.storeSinkOptions(config, nil), tx.set(queueKey(tableQueue, config.ID), config.append(nil)))
+	return tx.set(queueKey(tableQueue, config.ID), config.append(nil))
 }

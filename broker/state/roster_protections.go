@@ -2,11 +2,9 @@ package state
 
 import (
 	"encoding/hex"
-	"errors"
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/state/watch"
 	"queen/stages/record"
 )
 
@@ -85,13 +83,10 @@ func (tx *transaction) pauseRestored(add map[command.NameHash]command.Protection
 			continue
 		}
 
-		config := new(*q.config)
-		config.protect(command.ProtectSinkDisabled)
-		config.Version++
-		q.config = config
-		tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant})
-		err = errors.Join(tx.storeSinkOptions(config, q), tx.set(queueKey(tableQueue, config.ID), config.append(nil)))
-		if err != nil {
+		if err := tx.replaceProtected(q, command.ProtectSinkDisabled); err != nil {
+			return err
+		}
+		if err := tx.storeSinkOptions(q.config, q); err != nil {
 			return err
 		}
 	}

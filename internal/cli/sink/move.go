@@ -41,7 +41,7 @@ Retention keeps those records until they are mirrored, unless the queue sets a l
 
 ` + cli.AdminTenantHelp
 
-// newViews begins the advice for the saved views of a lake that the sink writes anew.
+// newViews begins the advice for the saved views of a lake that the sink writes again.
 const newViews = `when the sink has caught up, generate your SQL views again with "queen lake ddl", because `
 
 func newMoveCommand(environ []string) *cobra.Command {
