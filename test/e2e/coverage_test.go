@@ -179,24 +179,24 @@ func TestDeleteWaitsForTheLakeOrListsTheLoss(t *testing.T) {
 		t.Helper()
 		args := append([]string{"queue", "delete", queue, "--yes", "--broker", b.URL}, flags...)
 		code, out := harness.RunCommand(t, args...)
-		deleted := "deleted queue " + queue + ": its lake stays, and a new queue of this name adds to it\n"
-		if code != 0 || out != deleted+want {
+		if code != 0 || out != "deleted queue "+queue+want {
 			t.Fatalf("exit code %d:\n%s", code, out)
 		}
 	}
-	const lost = " record(s) were not mirrored by sink \"default\": the lake will list them as lost\n"
+	const stays = ": its lake stays\n"
+	const lost = " record(s) were not mirrored by sink \"default\": the status reports them as lost\n"
 
 	pushRecords(t, b, "orders", 100)
-	deleteQueue("orders", "")
+	deleteQueue("orders", stays)
 	if mirrored, _ := countInLake(t, lake, "orders"); mirrored != 100 {
 		t.Fatalf("%d of 100 records are in the lake after the delete", mirrored)
 	}
 	pushRecords(t, b, "orders", 1)
-	deleteQueue("orders", "")
+	deleteQueue("orders", stays)
 	waitForCounts(t, lake, "orders", 101, 0)
 
 	pushRecords(t, b, "brief", 5)
-	deleteQueue("brief", "5"+lost, "--no-wait")
+	deleteQueue("brief", "\n5"+lost, "--no-wait")
 	waitForCounts(t, lake, "brief", 0, 5)
 	waitForText(t, b, "/metrics/prometheus", `queen_s3_records_lost_total{queue="brief"} 5`)
 	for key := range harness.Keys(t, lake) {
@@ -208,7 +208,7 @@ func TestDeleteWaitsForTheLakeOrListsTheLoss(t *testing.T) {
 	proxy.SetFault(harness.Down)
 	pushRecords(t, b, "orders", 3)
 	expectCommand(t, b, 1, "queue delete orders --yes", "was not deleted", "queen queue delete orders --no-wait")
-	deleteQueue("orders", "3"+lost, "--no-wait")
+	deleteQueue("orders", stays+"3"+lost, "--no-wait")
 	code, out := harness.RunCommand(t, "lake", "verify", lake, "--broker", b.URL, "--wait", "1s")
 	if code != 1 || !strings.Contains(out, "has 3 records not mirrored yet") {
 		t.Errorf("before the loss is listed, verify exits with code %d:\n%s", code, out)
