@@ -195,8 +195,9 @@ var table = []mutation{
 	},
 	{
 		invariant: health, description: "the delete of a paused compacted topic hides what the lake lacks",
-		file: "broker/service/delete.go", from: "CountsMirroredTopic: true,", to: "",
-		pkg: "internal/node", test: "TestDeleteOfAPausedTopicHidesNoLoss", wantMessage: `delete: got "ok ok`,
+		file: "broker/state/owed.go", from: "(o.IsDisabled() || o.ByNameOnly)", to: "o.IsDisabled()",
+		pkg: "internal/node", test: "TestCompactedTopicThatIsPausedByItsDefaultHidesNoLoss",
+		wantMessage: "the topic was deleted",
 	},
 	{
 		invariant: health, description: "a half-written TLS file replaces a working one",
