@@ -200,12 +200,18 @@ func (d columnDialect) compareTS(operator string, bound record.Micros) string {
 }
 
 // compareDayFirst returns a function for period.where that lets the engine skip whole days without
-// opening their objects. It compares the column dt, and uses compare only on the day of the bound.
-// day is the format of a literal for dt.
+// opening their objects. day is the format of a literal for dt.
+//
+// dt is the day on which a window begins. If a window from an earlier day crosses the bound, all its
+// records belong to the earlier period. The condition for the later period has no OR, because Spark would
+// then read the older objects of the bound's day, and fail on a column that had another type there.
 func compareDayFirst(day string, compare func(string, record.Micros) string) func(string, record.Micros) string {
 	return func(operator string, bound record.Micros) string {
-		return fmt.Sprintf("dt %[1]s= %[2]s AND (dt %[1]s %[2]s OR %[3]s)",
-			operator[:1], fmt.Sprintf(day, lake.DayOf(bound, false)), compare(operator, bound))
+		format := "dt >= %[1]s AND %[2]s"
+		if operator == "<" {
+			format = "dt <= %[1]s AND (dt < %[1]s OR %[2]s)"
+		}
+		return fmt.Sprintf(format, fmt.Sprintf(day, lake.DayOf(bound, false)), compare(operator, bound))
 	}
 }
 

@@ -55,5 +55,5 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
       payload, dt, hour, "select", "n", "x", "b",
       "at" AS "at"
     FROM "_orders_parquet"
-    WHERE dt >= '2026-10-03' AND (dt > '2026-10-03' OR regexp_extract("$path", '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000'))));
+    WHERE dt >= '2026-10-03' AND regexp_extract("$path", '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000')));
 

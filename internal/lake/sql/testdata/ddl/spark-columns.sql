@@ -80,5 +80,5 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     `at`
   FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`, `at`
     FROM `_orders_parquet`
-    WHERE dt >= DATE '2026-10-03' AND (dt > DATE '2026-10-03' OR ts >= TIMESTAMP '2026-10-03 06:00:01.000000Z'))));
+    WHERE dt >= DATE '2026-10-03' AND ts >= TIMESTAMP '2026-10-03 06:00:01.000000Z')));
 

@@ -55,5 +55,5 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
       payload, dt, hour, "select", "n", "x", "b",
       CAST(at_timezone(from_unixtime_nanos(CAST("at" AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS "at"
     FROM hive.default."_orders_parquet"
-    WHERE dt >= '2026-10-03' AND (dt > '2026-10-03' OR ts >= 1791007201000000))));
+    WHERE dt >= '2026-10-03' AND ts >= 1791007201000000)));
 
