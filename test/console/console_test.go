@@ -373,7 +373,7 @@ func TestCauses(t *testing.T) {
 		{"wrong-region", []string{"QUEEN_S3_REGION", "eu-west-1"},
 			"The bucket is in another region", "QUEEN_S3_REGION"},
 		{"disk-full", []string{"QUEEN_DISK_RESERVE_MB", "2000000000", "QUEEN_S3_EMBEDDED", ""},
-			"The disk is full", "limiting the size of the largest queues"},
+			"The disk is full", "remove old records from the largest queues"},
 		{"lake-ahead", nil, "The lake is ahead of the broker", "queen lake resume"},
 	} {
 		b := harness.StartBroker(t, dataDir(t), env.With(c.settings...))
