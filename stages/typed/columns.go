@@ -22,19 +22,6 @@ import (
 	"queen/stages/record"
 )
 
-// ColumnType is the type of a typed column, spelled as in Iceberg. docs/reference/formats.md 7.4
-// says which JSON values each type accepts.
-type ColumnType string
-
-// The types of typed columns.
-const (
-	String    ColumnType = "string"
-	Long      ColumnType = "long"
-	Double    ColumnType = "double"
-	Boolean   ColumnType = "boolean"
-	Timestamp ColumnType = "timestamptz"
-)
-
 // TimeUnit is the unit in which a number counts the time since 1970-01-01T00:00:00Z.
 type TimeUnit string
 
@@ -223,13 +210,14 @@ func OwnName(path []string) string {
 // Check returns an error that says why a column is invalid, or nil.
 func (c Column) Check() error {
 	_, validUnit := c.Unit.Scale()
+	typeErr := c.Type.check()
 	switch {
 	case len(c.Name) > MaxNameBytes || !columnName.MatchString(c.Name):
 		return fmt.Errorf("the name must have only letters, digits and underscores, and 1 to %d bytes", MaxNameBytes)
 	case IsReservedName(c.Name):
 		return errors.New("the lake already has a column with this name: choose another name")
-	case !slices.Contains([]ColumnType{String, Long, Double, Boolean, Timestamp}, c.Type):
-		return fmt.Errorf("the type %.30q is not one of string, long, double, boolean and timestamptz", c.Type)
+	case typeErr != nil:
+		return typeErr
 	case c.Unit != "" && c.Type != Timestamp:
 		return fmt.Errorf("only a timestamptz column can have a unit: remove the unit %.30q", c.Unit)
 	case c.Unit != "" && !validUnit:
@@ -279,7 +267,7 @@ func CheckColumns(columns []Column) error {
 }
 
 // ParseColumns parses and checks the value of the queue option `columns`. A column without a path
-// gets its name as the path. The error names the invalid entry.
+// gets its name as the path, and each type gets its canonical spelling. The error names the invalid entry.
 func ParseColumns(text []byte) ([]Column, error) {
 	const example = `{"name":"total","type":"double","path":["order","total"]}`
 	const maxText = 256 << 10 // five times the longest valid list
@@ -309,6 +297,7 @@ func ParseColumns(text []byte) ([]Column, error) {
 		}
 
 		c := entry.Column
+		c.Type = c.Type.Canonical()
 		if entry.Path == nil {
 			c.Path = []string{c.Name}
 		}

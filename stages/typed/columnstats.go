@@ -16,7 +16,8 @@ type ColumnStats struct {
 	Nulls int64 `json:"nulls"` // includes the mismatches
 	// Min and Max are nil if every value is NULL, or unless LakeColumn.HasBounds. For a string they have the
 	// first StatsTextBytes bytes, which may end within a character. For the other types they have 8 bytes,
-	// little endian: a long, the IEEE 754 bits of a double, 0 or 1, or microseconds.
+	// little endian: a long, the IEEE 754 bits of a double, 0 or 1, the microseconds or the days since 1970, or
+	// the unscaled value of a decimal, such as 1750 for 17.50.
 	Min []byte `json:"min,omitzero"`
 	Max []byte `json:"max,omitzero"`
 }

@@ -16,6 +16,19 @@ func ParseTime(text []byte, rules Rules) (micros int64, ok bool) {
 	return micros, ok
 }
 
+// ParseDate returns the days since 1970-01-01 of a date, as a date column reads it from a string: exactly
+// YYYY-MM-DD, in the years 1 to 9999 of the proleptic Gregorian calendar.
+func ParseDate(text []byte) (days int64, ok bool) {
+	const microsPerDay = 86_400e6
+	if len(text) != len(time.DateOnly) || text[4] != '-' || text[7] != '-' {
+		return 0, false
+	}
+
+	year := 100*twoDigits(text[0:]) + twoDigits(text[2:]) // negative unless all four are digits
+	micros, ok := toMicros([6]int{year, twoDigits(text[5:]), twoDigits(text[8:])}, 0)
+	return micros / microsPerDay, ok && year > 0
+}
+
 // parseTimestamp parses a date-time of RFC 3339, section 5.6, and returns its microseconds since
 // the epoch. Further digits are cut off. It rejects a leap second and a UTC year outside 1 to 9999,
 // which readers cannot represent. time.Parse is not used because it accepts more than the RFC, and
