@@ -30,7 +30,20 @@ const (
 	batchWeight = 1 << 20
 )
 
+// dataType returns the type of a column in a record batch.
 func dataType(t typed.ColumnType) arrow.DataType {
+	precision, scale := t.Digits()
+	switch {
+	case precision > 0: // few readers know Arrow's narrower decimals
+		return &arrow.Decimal128Type{Precision: int32(precision), Scale: int32(scale)}
+	case t == typed.Date:
+		return arrow.FixedWidthTypes.Date32
+	}
+	return chunkType(t)
+}
+
+// chunkType returns the type of a column's Chunk.Values.
+func chunkType(t typed.ColumnType) arrow.DataType {
 	switch t {
 	case typed.String:
 		return arrow.BinaryTypes.String
@@ -46,7 +59,7 @@ func dataType(t typed.ColumnType) arrow.DataType {
 
 // Schema returns the schema of the batches, which is that of a Parquet object (docs/reference/formats.md 7.4):
 // partition, offset, transaction_id, ts and payload, and then the typed columns. The types are utf8, int64, float64,
-// bool, and timestamp in microseconds and UTC.
+// bool, timestamp in microseconds and UTC, date32 and decimal128.
 func Schema(columns []typed.LakeColumn) *arrow.Schema {
 	fields := []arrow.Field{
 		{Name: "partition", Type: dataType(typed.String)},
@@ -178,7 +191,7 @@ func (b *batcher) flush() error {
 
 	arrays := b.fixed.NewRecordBatch().Columns()
 	for i, c := range b.typed.Finish() {
-		arrays = append(arrays, c.Chunks[0].Array())
+		arrays = append(arrays, c.Chunks[0].arrayOf(b.schema.Field(len(arrays)).Type))
 		b.stats.Mismatches[i] += c.Mismatches
 		b.stats.Columns[i].Merge(b.columns[i].Type, c.Stats)
 	}

@@ -47,7 +47,8 @@ type Chunk struct {
 	Rows int
 	// Valid is an Arrow bitmap, with a 1 for each row that is not NULL.
 	Valid []byte
-	// Values contains one element for each of those rows, and no NULLs.
+	// Values contains one element for each of those rows, and no NULLs. The days of a date and the unscaled
+	// value of a decimal are int64.
 	Values arrow.Array
 }
 
@@ -162,7 +163,7 @@ func (c *columnBuilder) newArray() arrow.Array {
 		offsets := slices.Concat([]int32{0}, c.offsets)
 		return newArray(arrow.BinaryTypes.String, c.values, nil, arrow.GetBytes(offsets), data)
 	}
-	return newArray(dataType(c.spec.Type), c.values, nil, data)
+	return newArray(chunkType(c.spec.Type), c.values, nil, data)
 }
 
 // newArray returns an array of n elements, without copying its buffers. valid is nil if no element is NULL.

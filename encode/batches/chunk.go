@@ -7,6 +7,7 @@ import (
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
 	"github.com/apache/arrow-go/v18/arrow/bitutil"
+	"github.com/apache/arrow-go/v18/arrow/decimal128"
 )
 
 // Array returns the chunk as an ordinary Arrow array, with an element for each row. The slots of NULLs are zero,
@@ -39,6 +40,26 @@ func (c Chunk) Array() arrow.Array {
 		return array.NewDictionaryArray(t, indices, values.Dictionary())
 	}
 	return newArray(t, c.Rows, c.Valid, spread[int64](c))
+}
+
+// arrayOf is like Array, but converts the integers of a date or a decimal to t, the column's dataType.
+func (c Chunk) arrayOf(t arrow.DataType) arrow.Array {
+	switch t.ID() {
+	case arrow.DATE32:
+		return convertIntegers(c, t, func(days int64) arrow.Date32 { return arrow.Date32(days) })
+	case arrow.DECIMAL128:
+		return convertIntegers(c, t, decimal128.FromI64)
+	default:
+		return c.Array()
+	}
+}
+
+func convertIntegers[T arrow.Date32 | decimal128.Num](c Chunk, t arrow.DataType, convert func(int64) T) arrow.Array {
+	dense, all := arrow.GetValues[int64](c.Values.Data(), 1), make([]T, c.Rows)
+	for i, row := range c.validRows() {
+		all[row] = convert(dense[i])
+	}
+	return newArray(t, c.Rows, c.Valid, arrow.GetBytes(all))
 }
 
 // spread returns the bytes of a chunk's values, with a zero for each NULL.

@@ -38,15 +38,15 @@ type Value struct {
 	Column int // the index in the Extractor's columns
 	State  State
 	Text   []byte // of a string column; may be a slice of the payload
-	// Bits holds a long, the IEEE 754 bits of a double, 0 or 1 for a boolean, or the microseconds
-	// since the epoch of a timestamp.
+	// Bits holds a long, the IEEE 754 bits of a double, 0 or 1 for a boolean, the microseconds or the days
+	// since the epoch of a timestamp or a date, or the unscaled value of a decimal.
 	Bits uint64
 }
 
 // Extractor finds all columns in one pass over a payload, and stops as soon as every path is
 // decided. An Extractor is not safe for concurrent use.
 type Extractor struct {
-	columns  []typed.LakeColumn
+	columns  []Converter
 	envelope node // the paths in a Kafka record
 	plain    node // the paths in any other payload
 	walker   shape.Walker[*node]
@@ -64,11 +64,12 @@ type node struct {
 
 // New returns an Extractor. The columns must be valid (typed.CheckColumns).
 func New(columns []typed.LakeColumn) *Extractor {
-	e := &Extractor{columns: columns, values: make([]Value, len(columns))}
+	e := &Extractor{columns: make([]Converter, len(columns)), values: make([]Value, len(columns))}
 	e.walker.Lookup = lookup
 	e.plain.Owner = &e.plain
 	e.envelope.Owner = &e.envelope
 	for i, c := range columns {
+		e.columns[i] = NewConverter(c)
 		e.plain.add(c.PathIn(false), i, c.Rules() >= typed.Converts)
 		e.envelope.add(c.PathIn(true), i, c.Rules() >= typed.Converts)
 	}
@@ -147,16 +148,26 @@ func withoutHeldMismatches(values []Value) []Value {
 	return slices.DeleteFunc(values, func(v Value) bool { return v.State == Mismatch })
 }
 
-// Convert returns what a column holds for the JSON value v.
-func Convert(v jsontext.Value, c *typed.LakeColumn) (out Value) {
-	if !v.Absent() {
-		out.set(v.Text, c)
-	}
-	return out
+// Converter decides what one column holds for a JSON value.
+type Converter struct {
+	typed.LakeColumn
+	decimal decimal
 }
 
-// setField is like set, but faster for the most common values.
-func (out *Value) setField(v *shape.Value[*node], c *typed.LakeColumn) {
+// NewConverter returns the Converter of a valid column.
+func NewConverter(c typed.LakeColumn) Converter {
+	precision, scale := c.Type.Digits()
+	return Converter{LakeColumn: c, decimal: decimal{precision: precision, scale: scale}}
+}
+
+// Accepts reports whether the column accepts the text of a JSON value that is not null.
+func (c *Converter) Accepts(value []byte) bool {
+	_, _, ok := convert(value, c)
+	return ok
+}
+
+// setField converts a value that is not null. It is faster than convert for the most common values.
+func (out *Value) setField(v *shape.Value[*node], c *Converter) {
 	out.State = Present
 	switch {
 	case v.Form == shape.PlainString && c.Type == typed.String:
@@ -170,16 +181,18 @@ func (out *Value) setField(v *shape.Value[*node], c *typed.LakeColumn) {
 	case v.Form == shape.ShortNumber && c.Type == typed.Long && v.Decimals == 0:
 		out.Text = nil
 		out.Bits = uint64(v.Digits)
+	case v.Form == shape.ShortNumber && c.decimal.precision > 0:
+		unscaled, ok := c.decimal.rescale(v.Digits, int(v.Decimals))
+		out.store(nil, uint64(unscaled), ok)
 	default:
-		out.set(v.Text, c)
+		out.store(convert(v.Text, c))
 	}
 }
 
 var powersOfTen = [...]float64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14}
 
-// set is Convert in place, which saves copying the result. The value must not be null.
-func (out *Value) set(value []byte, c *typed.LakeColumn) {
-	text, bits, ok := convert(value, c)
+// store sets a value that a column accepts, or else a mismatch.
+func (out *Value) store(text []byte, bits uint64, ok bool) {
 	if !ok {
 		*out = Value{Column: out.Column, State: Mismatch}
 		return
@@ -189,7 +202,7 @@ func (out *Value) set(value []byte, c *typed.LakeColumn) {
 	out.Bits = bits
 }
 
-func convert(value []byte, c *typed.LakeColumn) (text []byte, bits uint64, ok bool) {
+func convert(value []byte, c *Converter) (text []byte, bits uint64, ok bool) {
 	isString := value[0] == '"'
 	converts := c.Rules() >= typed.Converts
 	if isString && c.Type == typed.String {
@@ -200,6 +213,11 @@ func convert(value []byte, c *typed.LakeColumn) (text []byte, bits uint64, ok bo
 		if micros, ok := parseTime(value, c.Rules()); ok {
 			return nil, uint64(micros), true
 		}
+	}
+	if isString && c.Type == typed.Date {
+		text, _ := unquote(value) // an empty text is no date either
+		days, ok := typed.ParseDate(text)
+		return nil, uint64(days), ok
 	}
 
 	literal := Literal(value)
@@ -217,6 +235,9 @@ func convert(value []byte, c *typed.LakeColumn) (text []byte, bits uint64, ok bo
 	case c.Type == typed.Timestamp:
 		micros, ok := parseEpoch(literal, c.Unit)
 		return nil, uint64(micros), ok
+	case c.decimal.precision > 0:
+		unscaled, ok := c.decimal.parse(literal)
+		return nil, uint64(unscaled), ok
 	case c.Type == typed.Double:
 		f, err := strconv.ParseFloat(string(literal), 64)
 		return nil, math.Float64bits(f), err == nil

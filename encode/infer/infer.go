@@ -4,7 +4,7 @@
 // The intent records the result, and a redo follows the intent. So these rules may change without a new
 // encoder id. The result still does not depend on the number of workers.
 //
-// Read this file, then survey.go and choose.go. types.go, names.go and maps.go have one rule each.
+// Read this file, then survey.go and choose.go. types.go, declared.go, names.go and maps.go have one rule each.
 //
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package infer
@@ -49,9 +49,9 @@ func Extend(ctx context.Context, schema typed.Schema, w Window) (typed.Schema, e
 		return schema, err
 	}
 
-	found := newSurvey()
+	found := newSurvey(schema.Columns)
 	for len(list.Appends) > 0 {
-		failed, err := found.scan(ctx, w, &list)
+		failed, err := found.scan(ctx, w, &list, schema.Columns)
 		if err != nil {
 			return schema, err
 		}
@@ -73,7 +73,7 @@ func Extend(ctx context.Context, schema typed.Schema, w Window) (typed.Schema, e
 
 // FromSample is like Extend, for a window that has these payloads.
 func FromSample(schema typed.Schema, payloads [][]byte) typed.Schema {
-	found := newSurvey()
+	found := newSurvey(schema.Columns)
 	for _, payload := range payloads {
 		found.add(payload)
 	}
@@ -96,13 +96,15 @@ func (f *failures) has(a record.Append) bool {
 }
 
 // scan adds the records of a listing to s. The surveys of the tasks are merged in the order of the log.
-func (s *survey) scan(ctx context.Context, w Window, list *record.Listing) (failed failures, _ error) {
+func (s *survey) scan(
+	ctx context.Context, w Window, list *record.Listing, columns []typed.LakeColumn,
+) (failed failures, _ error) {
 	tasks := ordered.New(w.Workers)
 	for rest := list.Appends; len(rest) > 0 && ctx.Err() == nil; {
 		appends := rest[:rows.CountUpTo(rest, taskWeight)]
 		rest = rest[len(appends):]
 
-		part := newSurvey()
+		part := newSurvey(columns)
 		var readErr error
 		read := func() error {
 			readErr = w.Read(ctx, list, appends, func(_ int, body record.Body) error { return part.addBody(body) })

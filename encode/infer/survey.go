@@ -48,6 +48,8 @@ type field struct {
 
 	children []*field // in the order of their first appearance
 
+	declared *declared // nil unless a decimal or a date column reads the field, or a field below it
+
 	columns [origins][]*typed.LakeColumn // those that read the field; set by survey.attach
 }
 
@@ -89,8 +91,10 @@ type envelopeFields struct {
 	root, key, keyBase64, text, valueBase64, typed shape.Field[*field]
 }
 
-func newSurvey() *survey {
+// newSurvey returns an empty survey for a lake that has these columns.
+func newSurvey(columns []typed.LakeColumn) *survey {
 	s := &survey{fields: map[fieldKey]*field{}}
+	s.root.declared = newDeclared(columns)
 	s.walker.Lookup = s.lookup
 	s.root.shape = shape.Field[*field]{Owner: &s.root, Children: shape.Any}
 	s.envelope.root.Children = shape.Any
@@ -182,7 +186,11 @@ func (f *field) count(v *shape.Value[*field], from origin, isTyped bool) {
 		f.isOpaque = f.isOpaque || len(bytes.TrimSpace(v.Text[1:])) > 1
 	default:
 		seen := &f.counts[from]
-		seen[f.kindOf(v, seen)]++
+		k := f.kindOf(v, seen)
+		seen[k]++
+		if f.declared != nil {
+			f.declared.count(v.Text, from, k)
+		}
 		f.isTyped = f.isTyped || isTyped
 	}
 }
@@ -254,7 +262,7 @@ func (s *survey) track(parent *field, name []byte) *field {
 func (s *survey) child(parent *field, name string) *field {
 	key := fieldKey{parent: parent, name: name}
 	if s.fields[key] == nil {
-		f := &field{name: name, level: parent.level + 1}
+		f := &field{name: name, level: parent.level + 1, declared: parent.declared.below(name)}
 		f.shape.Owner = f
 		if f.level < levels {
 			f.shape.Children = shape.Any
@@ -305,6 +313,9 @@ func (s *survey) mergeField(f, later *field) {
 	for from := range later.counts {
 		for k, count := range later.counts[from] {
 			f.counts[from][k] += count
+			if f.declared != nil {
+				f.declared.accepted[from][k] += later.declared.accepted[from][k]
+			}
 		}
 		f.containers[from] += later.containers[from]
 	}

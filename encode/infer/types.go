@@ -8,7 +8,6 @@ import (
 
 	"queen/encode/extract"
 	"queen/encode/shape"
-	"queen/internal/base/jsontext"
 	"queen/stages/typed"
 )
 
@@ -34,7 +33,7 @@ const (
 )
 
 // fits reports whether a column accepts the values of this kind. It tries an example, so that the rules
-// exist only in package extract.
+// exist only in package extract. A decimal or a date column accepts no kind as a whole (declared.go).
 func (k kind) fits(c *typed.LakeColumn) bool {
 	examples := [scalars]string{
 		boolean: "true", integer: "7", largeInteger: "9007199254740993", oversized: "18446744073709551615",
@@ -45,8 +44,8 @@ func (k kind) fits(c *typed.LakeColumn) bool {
 		example = `"` + examples[k-quoted] + `"`
 	}
 
-	v, _ := jsontext.Scan([]byte(example))
-	return extract.Convert(v, c).State == extract.Present
+	converter := extract.NewConverter(*c)
+	return !c.Type.IsDecimalOrDate() && converter.Accepts([]byte(example))
 }
 
 // counts has the number of values of each kind.
@@ -172,8 +171,12 @@ func (f *field) isNumeric(all *counts) bool {
 
 // fits reports whether each value of f is accepted by one of the given columns.
 func (f *field) fits(columns []*typed.LakeColumn) bool {
+	hasDeclared := slices.ContainsFunc(columns, func(c *typed.LakeColumn) bool { return c.Type.IsDecimalOrDate() })
 	for from := range f.counts {
 		for k, n := range f.counts[from] {
+			if hasDeclared && f.declared != nil {
+				n -= f.declared.accepted[from][k]
+			}
 			holds := func(c *typed.LakeColumn) bool { return slices.Contains(columns, c) && kind(k).fits(c) }
 			if n > 0 && !slices.ContainsFunc(f.columns[from], holds) {
 				return false

@@ -46,6 +46,7 @@ type buffers struct {
 	txIDs, payloads []byte // the open page of each column
 	compressed      []byte
 	levels          []int16
+	narrowed        []int32 // the values of one array of an INT32 column
 }
 
 // groupBuilder builds one row group from records. It copies transaction ids and payloads straight

@@ -99,7 +99,19 @@ func recordSchema(columns []typed.LakeColumn) (*schema.GroupNode, error) {
 }
 
 func parquetType(t typed.ColumnType) (schema.LogicalType, parquet.Type) {
+	const int32Digits = 9
+	precision, scale := t.Digits()
+	if precision > 0 {
+		physical := parquet.Types.Int64
+		if precision <= int32Digits {
+			physical = parquet.Types.Int32
+		}
+		return schema.NewDecimalLogicalType(int32(precision), int32(scale)), physical
+	}
+
 	switch t {
+	case typed.Date:
+		return schema.DateLogicalType{}, parquet.Types.Int32
 	case typed.String:
 		return schema.StringLogicalType{}, parquet.Types.ByteArray
 	case typed.Double:

@@ -51,8 +51,7 @@ func (b *groupBuilder) writeTyped(w file.ColumnChunkWriter, c *batches.Column) e
 		page.rows += chunk.Rows
 		page.bytes += size
 
-		b.buffers.levels = appendLevels(b.buffers.levels[:0], chunk.Valid)
-		if err := writeArray(w, chunk, b.buffers.levels[:chunk.Rows]); err != nil {
+		if err := b.buffers.writeArray(w, chunk); err != nil {
 			return err
 		}
 	}
@@ -67,9 +66,18 @@ func plainSize(values arrow.Array) int {
 	return 0
 }
 
-func writeArray(w file.ColumnChunkWriter, chunk batches.Chunk, levels []int16) (err error) {
+func (b *buffers) writeArray(w file.ColumnChunkWriter, chunk batches.Chunk) (err error) {
+	b.levels = appendLevels(b.levels[:0], chunk.Valid)
+	levels := b.levels[:chunk.Rows]
+
 	data := chunk.Values.Data()
 	switch to := w.(type) {
+	case *file.Int32ColumnChunkWriter:
+		b.narrowed = b.narrowed[:0]
+		for _, v := range arrow.GetValues[int64](data, 1) {
+			b.narrowed = append(b.narrowed, int32(v))
+		}
+		_, err = to.WriteBatch(b.narrowed, levels, nil)
 	case *file.Int64ColumnChunkWriter:
 		_, err = to.WriteBatch(arrow.GetValues[int64](data, 1), levels, nil)
 	case *file.Float64ColumnChunkWriter:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"math"
+	"math/bits"
 	"unicode/utf8"
 
 	"queen/stages/typed"
@@ -53,8 +54,22 @@ func typedBounds(t typed.ColumnType, s typed.ColumnStats) (lower, upper []byte) 
 	case t == typed.Double:
 		// Iceberg orders -0 before 0, but in SQL they are equal. So the bounds must include both.
 		return replaceZero(s.Min, math.Copysign(0, -1)), replaceZero(s.Max, 0)
+	case t == typed.Date:
+		return s.Min[:4], s.Max[:4]
+	case t.IsDecimal():
+		return shortestBigEndian(s.Min), shortestBigEndian(s.Max)
+	case t == typed.Long, t == typed.Timestamp:
+		return s.Min, s.Max
 	}
-	return s.Min, s.Max
+	return nil, nil // a bound in the wrong form would make readers skip rows
+}
+
+// shortestBigEndian converts 8 bytes, little endian, to the shortest two's complement, big endian:
+// 128 gives 00 80, and -128 gives 80.
+func shortestBigEndian(value []byte) []byte {
+	n := int64(binary.LittleEndian.Uint64(value))
+	size := bits.Len64(uint64(max(n, ^n)))/8 + 1 // with a bit for the sign
+	return binary.BigEndian.AppendUint64(nil, uint64(n))[8-size:]
 }
 
 func replaceZero(double []byte, zero float64) []byte {

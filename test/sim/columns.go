@@ -91,8 +91,8 @@ func (sim *simulation) checkAutomaticColumns(queue string, w countedWindow) {
 			value, _ := jsontext.Scan(text)
 			path := slices.Concat(root, []string{name})
 			holds := func(c lake.Column) bool {
-				return slices.Equal(c.PathIn(isEnvelope), path) &&
-					extract.Convert(value, &c.LakeColumn).State != extract.Mismatch
+				converter := extract.NewConverter(c.LakeColumn)
+				return slices.Equal(c.PathIn(isEnvelope), path) && converter.Accepts(text)
 			}
 			needsColumn := !value.Absent() && value.Kind() != jsontext.Object && string(text) != "[]"
 			if needsColumn && !slices.ContainsFunc(w.Columns, holds) {

@@ -27,12 +27,12 @@ type Column struct {
 type Cell struct {
 	Present bool
 	Text    []byte // of a string
-	// Bits holds a long, the IEEE 754 bits of a double, 0 or 1 for a boolean, or the microseconds
-	// since the epoch of a timestamp.
+	// Bits holds a long, the IEEE 754 bits of a double, 0 or 1 for a boolean, the microseconds or the days
+	// since the epoch of a timestamp or a date, or the unscaled value of a decimal.
 	Bits uint64
 }
 
-// typedSpecs has the specification of each type, without the column's name.
+// typedSpecs has the specification of each type but the decimals, without the column's name.
 var typedSpecs = map[typed.ColumnType]columnSpec{
 	typed.String: {
 		physical: parquet.Types.ByteArray, dictionary: true,
@@ -55,12 +55,33 @@ var typedSpecs = map[typed.ColumnType]columnSpec{
 		logical:   schema.NewTimestampLogicalType(true, schema.TimeUnitMicros),
 		converted: schema.ConvertedTypes.TimestampMicros,
 	},
+	typed.Date: {
+		physical: parquet.Types.Int32, stats: true,
+		logical: schema.DateLogicalType{}, converted: schema.ConvertedTypes.Date,
+	},
+}
+
+// candidateSpecs returns the types that a column with this logical type may have, with their specifications.
+func candidateSpecs(logical schema.LogicalType) map[typed.ColumnType]columnSpec {
+	decimal, isDecimal := logical.(schema.DecimalLogicalType)
+	if !isDecimal {
+		return typedSpecs
+	}
+
+	spec := columnSpec{
+		physical: parquet.Types.Int32, stats: true,
+		logical: logical, converted: schema.ConvertedTypes.Decimal,
+	}
+	if decimal.Precision() > 9 {
+		spec.physical = parquet.Types.Int64
+	}
+	return map[typed.ColumnType]columnSpec{typed.Decimal(int(decimal.Precision()), int(decimal.Scale())): spec}
 }
 
 // addColumn checks the next typed column of the schema, and appends it to f.Columns and f.specs.
 func (f *File) addColumn(found *schema.Column) error {
 	c := Column{ID: int(found.SchemaNode().FieldID()), Name: found.Name()}
-	for columnType, spec := range typedSpecs { // at most one type matches
+	for columnType, spec := range candidateSpecs(found.LogicalType()) { // at most one type matches
 		spec.name = c.Name
 		spec.optional = true
 		if spec.matches(found) {
@@ -71,7 +92,7 @@ func (f *File) addColumn(found *schema.Column) error {
 
 	switch {
 	case c.Type == "":
-		return errors.New("is not an optional column with one of the five types")
+		return errors.New("is not an optional column with one of the types of typed columns")
 	case c.ID < typed.FirstColumnID || (len(f.Columns) > 0 && c.ID <= f.Columns[len(f.Columns)-1].ID):
 		return fmt.Errorf("has the field id %d, but the ids must ascend from %d", c.ID, typed.FirstColumnID)
 	case slices.ContainsFunc(f.Columns, func(other Column) bool { return strings.EqualFold(other.Name, c.Name) }):
@@ -85,6 +106,7 @@ func (f *File) addColumn(found *schema.Column) error {
 // typedChunk reads one typed column of a row group, and computes the statistics of its values.
 type typedChunk struct {
 	column   Column
+	spec     columnSpec
 	metadata *metadata.ColumnChunkMetaData
 	read     func() (Cell, error)
 	more     func() bool
@@ -124,10 +146,12 @@ func (f *File) openTyped(group *file.RowGroupReader) ([]*typedChunk, error) {
 			return nil, err
 		}
 
-		t := &typedChunk{column: c, metadata: chunk}
+		t := &typedChunk{column: c, spec: f.specs[index], metadata: chunk}
 		switch r := reader.(type) {
 		case *file.ByteArrayColumnChunkReader:
 			readCells(t, newValueReader(f.specs[index], r, r.ReadBatchInPage), stringCell)
+		case *file.Int32ColumnChunkReader:
+			readCells(t, newValueReader(f.specs[index], r, r.ReadBatchInPage), intCell)
 		case *file.Int64ColumnChunkReader:
 			readCells(t, newValueReader(f.specs[index], r, r.ReadBatchInPage), longCell)
 		case *file.Float64ColumnChunkReader:
@@ -143,6 +167,7 @@ func (f *File) openTyped(group *file.RowGroupReader) ([]*typedChunk, error) {
 }
 
 func stringCell(v parquet.ByteArray) Cell { return Cell{Present: true, Text: v} }
+func intCell(v int32) Cell                { return longCell(int64(v)) }
 func longCell(v int64) Cell               { return Cell{Present: true, Bits: uint64(v)} }
 func doubleCell(v float64) Cell           { return Cell{Present: true, Bits: math.Float64bits(v)} }
 
@@ -208,7 +233,7 @@ func (t *typedChunk) finish() error {
 
 // expectedStats returns what chunkStats must return for the values that were read.
 func (t *typedChunk) expectedStats() (low, high []byte, nulls int64) {
-	if !typedSpecs[t.column.Type].stats {
+	if !t.spec.stats {
 		return nil, nil, 0
 	}
 	if t.values == 0 {
@@ -226,5 +251,9 @@ func (t *typedChunk) expectedStats() (low, high []byte, nulls int64) {
 			highBits = 0
 		}
 	}
-	return binary.LittleEndian.AppendUint64(nil, lowBits), binary.LittleEndian.AppendUint64(nil, highBits), t.nulls
+
+	size := t.spec.physical.ByteSize()
+	low = binary.LittleEndian.AppendUint64(nil, lowBits)[:size]
+	high = binary.LittleEndian.AppendUint64(nil, highBits)[:size]
+	return low, high, t.nulls
 }

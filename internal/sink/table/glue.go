@@ -314,12 +314,11 @@ func glueTable(old *s3client.GlueTable, entry sinkstate.Table, columns []iceberg
 	t.Parameters = parameters
 	t.StorageDescriptor = s3client.GlueStorage{Location: entry.Location}
 
-	hiveTypes := map[typed.ColumnType]string{
-		typed.String: "string", typed.Long: "bigint", typed.Double: "double",
-		typed.Boolean: "boolean", typed.Timestamp: "timestamp",
-	}
+	// Hive spells the other types as Iceberg does.
+	hiveTypes := map[typed.ColumnType]string{typed.Long: "bigint", typed.Timestamp: "timestamp"}
 	for _, c := range columns { // Glue stores names in lower case
-		column := s3client.GlueColumn{Name: strings.ToLower(c.Name), Type: hiveTypes[c.Type], Comment: c.Hints}
+		hiveType := cmp.Or(hiveTypes[c.Type], string(c.Type))
+		column := s3client.GlueColumn{Name: strings.ToLower(c.Name), Type: hiveType, Comment: c.Hints}
 		for len(column.Comment) > s3client.MaxGlueComment { // drop whole sentences, so that no SQL is cut
 			column.Comment = column.Comment[:strings.LastIndex(column.Comment, ". ")+1]
 		}

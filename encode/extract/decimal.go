@@ -1,0 +1,87 @@
+package extract
+
+import "bytes"
+
+// decimal is the precision and the scale of a decimal column. Both are 0 for any other column.
+//
+// The methods return unscaled values, such as 1750 for 17.5 with a scale of 2. They round half away from
+// zero, and ok is false if the result has more digits than the precision. No value passes through a double.
+type decimal struct {
+	precision, scale int
+}
+
+var integerPowersOfTen = [...]int64{
+	1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17, 1e18,
+}
+
+// rescale converts a shape.ShortNumber, whose value is digits × 10^-decimals.
+func (d decimal) rescale(digits int64, decimals int) (unscaled int64, ok bool) {
+	size := max(digits, -digits)
+	if decimals <= d.scale {
+		zeros := d.scale - decimals
+		return digits * integerPowersOfTen[zeros], size < integerPowersOfTen[d.precision-zeros]
+	}
+
+	divisor := integerPowersOfTen[decimals-d.scale]
+	return d.withSign(uint64((size+divisor/2)/divisor), digits < 0)
+}
+
+// parse converts any JSON number, in time that is linear in the length of its text.
+func (d decimal) parse(number []byte) (unscaled int64, ok bool) {
+	number, isNegative := bytes.CutPrefix(number, []byte("-"))
+	point, end := -1, 0
+	for ; end < len(number) && number[end]|0x20 != 'e'; end++ {
+		if number[end] == '.' {
+			point = end
+		}
+	}
+	if point < 0 {
+		point = end
+	}
+
+	// The result consists of the first digits of the text. Zeros follow if the text has too few.
+	wanted := int64(point+d.scale) + parseExponent(number[end:])
+	limit := uint64(integerPowersOfTen[d.precision])
+	var size uint64
+	for _, c := range number[:end] {
+		if c == '.' {
+			continue
+		}
+		if wanted == 0 && c >= '5' {
+			size++
+		}
+		if wanted <= 0 || size >= limit {
+			break
+		}
+		size = 10*size + uint64(c-'0')
+		wanted--
+	}
+	for ; wanted > 0 && 0 < size && size < limit; wanted-- {
+		size *= 10
+	}
+	return d.withSign(size, isNegative)
+}
+
+// parseExponent returns the value of an exponent such as e-7, or 0 for no text. It stops at a value that is
+// beyond the length of any payload, so that the result cannot overflow.
+func parseExponent(text []byte) (exponent int64) {
+	const huge = 1 << 40
+	for _, c := range text {
+		if isDigit(c) && exponent < huge {
+			exponent = 10*exponent + int64(c-'0')
+		}
+	}
+
+	if len(text) > 1 && text[1] == '-' {
+		return -exponent
+	}
+	return exponent
+}
+
+func (d decimal) withSign(size uint64, isNegative bool) (unscaled int64, ok bool) {
+	ok = size < uint64(integerPowersOfTen[d.precision])
+	if isNegative {
+		return -int64(size), ok
+	}
+	return int64(size), ok
+}
