@@ -5,8 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"math"
+	"math/big"
 	"slices"
 	"strconv"
+	"time"
 
 	"queen/broker/api"
 	"queen/broker/protocol"
@@ -125,6 +127,14 @@ func formatValue(v extract.Value, t typed.ColumnType, columns int) protocol.Text
 		return protocol.Text(strconv.FormatBool(v.Bits != 0))
 	case typed.Timestamp:
 		return protocol.Text(record.Micros(v.Bits).ISO())
+	case typed.Date:
+		return protocol.Text(time.Unix(0, 0).UTC().AddDate(0, 0, int(int64(v.Bits))).Format(time.DateOnly))
+	}
+
+	precision, scale := t.Digits()
+	if precision > 0 {
+		unit := int64(math.Pow10(scale)) // exact up to 10^22
+		return protocol.Text(big.NewRat(int64(v.Bits), unit).FloatString(scale))
 	}
 	return api.Shorten(v.Text, columns)
 }

@@ -59,6 +59,9 @@ type Dialect struct {
 	FromLong   string // makes a long comparable with a double
 	FromString string // gives the double in a string, or NULL
 	ToString   string
+	// ToDecimal gives the format that rounds a number, or a string with a number, to a decimal type. The
+	// expression is NULL if the number is too large.
+	ToDecimal func(precision, scale int) string
 }
 
 // NumberPattern is an SQL literal that matches the strings that a hint's advice casts to numbers. A
@@ -73,6 +76,9 @@ func StandardSQL() Dialect {
 		FromLong:   "%s",
 		FromString: "try_cast(regexp_extract(%s, " + NumberPattern + ", 0) AS DOUBLE)",
 		ToString:   "cast(%s AS VARCHAR)",
+		ToDecimal: func(precision, scale int) string {
+			return fmt.Sprintf("try_cast(%%s AS DECIMAL(%d,%d))", precision, scale)
+		},
 	}
 }
 
@@ -165,12 +171,12 @@ func (d Dialect) DescribeHidden(columns []typed.LakeColumn) (predicate, advice s
 // advice for the user. The expressions in the advice give the same values on the objects, the table
 // and the views.
 func (d Dialect) DescribeSplit(columns []typed.LakeColumn) (predicate, advice string) {
-	isNumeric := func(c typed.LakeColumn) bool { return c.Type == typed.Long || c.Type == typed.Double }
+	isNumeric := func(c typed.LakeColumn) bool {
+		return c.Type == typed.Long || c.Type == typed.Double || c.Type.IsDecimal()
+	}
 	var sentences []string
 	if slices.ContainsFunc(columns, isNumeric) {
-		casts := map[typed.ColumnType]string{typed.Long: d.FromLong, typed.String: d.FromString}
-		numbers := d.coalesce(columns, typed.Double, casts)
-		sentences = append(sentences, "For numbers, use "+numbers+".")
+		sentences = append(sentences, "For numbers, use "+d.numbers(columns)+".")
 	}
 
 	switch {
@@ -178,12 +184,35 @@ func (d Dialect) DescribeSplit(columns []typed.LakeColumn) (predicate, advice st
 	case !slices.ContainsFunc(columns, func(c typed.LakeColumn) bool { return c.Type != columns[0].Type }):
 		sentences = append(sentences, "For all values, use "+d.coalesce(columns, columns[0].Type, nil)+".")
 	default:
-		casts := map[typed.ColumnType]string{
-			typed.Long: d.ToString, typed.Double: d.ToString, typed.Boolean: d.ToString, typed.Timestamp: d.ToString,
+		casts := map[typed.ColumnType]string{}
+		for _, c := range columns {
+			casts[c.Type] = d.ToString
 		}
 		sentences = append(sentences, "For all values, use "+d.coalesce(columns, typed.String, casts)+".")
 	}
 	return "is split over the columns " + strings.Join(namesOf(columns), ", "), strings.Join(sentences, " ")
+}
+
+// numbers returns an expression for the numbers in a field's columns. It is a double, unless the user has added
+// a decimal column. Then it has the type of the newest decimal column, so that its sum is exact.
+func (d Dialect) numbers(columns []typed.LakeColumn) string {
+	target := typed.Double
+	for _, c := range columns {
+		if c.Type.IsDecimal() {
+			target = c.Type
+		}
+	}
+	if target == typed.Double {
+		return d.coalesce(columns, target, map[typed.ColumnType]string{typed.Long: d.FromLong, typed.String: d.FromString})
+	}
+
+	casts := map[typed.ColumnType]string{}
+	for _, c := range columns {
+		if c.Type != typed.Boolean && c.Type != typed.Timestamp && c.Type != typed.Date {
+			casts[c.Type] = d.ToDecimal(target.Digits())
+		}
+	}
+	return d.coalesce(columns, target, casts)
 }
 
 // coalesce returns an expression that merges the columns' values of one type. casts contains a

@@ -32,9 +32,11 @@ A column cannot be removed or changed, so keep only the columns that your querie
 const addColumnsHelp = `Add typed columns to a queue. The queue is created if it does not exist. A column that the queue
 already has is skipped, so the command can be repeated.
 
-TYPE is string, long, double, boolean or timestamptz. PATH has the names of nested fields with
-dots between them, or is a JSON list such as ["a.b","c"]. It is NAME by default. A path cannot
-select an element of an array.
+TYPE is string, long, double, boolean, timestamptz, date or decimal(P,S). PATH has the names of
+nested fields with dots between them, or is a JSON list such as ["a.b","c"]. It is NAME by default.
+A path cannot select an element of an array.
+
+A date is YYYY-MM-DD. A decimal has P digits, at most 18, and is rounded to S places.
 
 In a Kafka record, a path begins at the value. But key, keyBase64, text, timestamp, value and
 valueBase64 mean the parts of the record's envelope, unless you add --from value.
@@ -75,6 +77,7 @@ func newColumnsCommand(environ []string) *cobra.Command {
 		Short: "Add typed columns",
 		Long:  addColumnsHelp,
 		Example: "  queen queue columns add orders status:string total:double:order.total\n" +
+			"  queen queue columns add orders 'amount:decimal(18,2):total' due:date\n" +
 			"  queen queue columns add orders --file columns.json",
 		Args: cli.ExactArgs(cli.AnyNumber, "QUEUE"),
 	})))

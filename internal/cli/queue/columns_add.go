@@ -34,7 +34,8 @@ func parseColumn(arg string) (typed.Column, error) {
 	columnType, unit, hasUnit := strings.Cut(columnType, "/")
 
 	c := typed.Column{
-		Name: name, Type: typed.ColumnType(columnType), Unit: typed.TimeUnit(unit), Path: strings.Split(path, "."),
+		Name: name, Type: typed.ColumnType(columnType).Canonical(), Unit: typed.TimeUnit(unit),
+		Path: strings.Split(path, "."),
 	}
 	if !hasType {
 		return c, errors.New("use NAME:TYPE or NAME:TYPE:PATH, as in total:double:order.total")
