@@ -21,6 +21,9 @@ func (b *Broker) admit(ctx context.Context, kind command.Kind, body []byte) (rel
 	if b.failure.Load() != nil {
 		return nil, raftnode.ErrNoLeader
 	}
+	if err := b.state.CheckColumnTypes(kind, body); err != nil {
+		return nil, err
+	}
 	use, err := b.space.UseOf(b.state, kind, body)
 	if err != nil { // a newer build may have forwarded the command
 		return nil, fmt.Errorf("%w: %w", raftnode.ErrUnknownCommand, err)

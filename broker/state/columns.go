@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
 	"queen/broker/command"
 	"queen/stages/sinkapi"
@@ -43,6 +44,66 @@ func decodeColumns(options []command.Option) (columns []typed.Column, err error)
 		return nil, fmt.Errorf("option columns: %w", err)
 	}
 	return columns, nil
+}
+
+// ColumnVersionError refuses a column whose type the builds before cluster version 10 do not know.
+type ColumnVersionError struct {
+	Column  typed.Column
+	Version int // of the cluster
+}
+
+func (e *ColumnVersionError) Error() string {
+	return fmt.Sprintf("the column %q has the type %s, which needs cluster version %d, but the cluster is at "+
+		"version %d: run this release on every node, without QUEEN_RAFT_CLUSTER_VERSION_MS=0, and try again",
+		e.Column.Name, e.Column.Type, command.Version10, e.Version)
+}
+
+// CheckColumnTypes returns a *ColumnVersionError if a command would store a decimal or a date column below cluster
+// version 10. An older member could then not mirror the queue. Columns enter the log with a queue's options,
+// or with a commit pointer that was read from a lake.
+//
+// Older members would apply such a command, so every node checks it before it is proposed.
+func (s *State) CheckColumnTypes(kind command.Kind, body []byte) error {
+	version := s.ClusterVersion()
+	if version >= command.Version10 {
+		return nil
+	}
+
+	for _, c := range columnsIn(kind, body) {
+		if c.Type.IsDecimalOrDate() {
+			return &ColumnVersionError{Column: c, Version: version}
+		}
+	}
+	return nil
+}
+
+// columnsIn returns the columns that a command would store. It leaves invalid commands to State.Check.
+func columnsIn(kind command.Kind, body []byte) (columns []typed.Column) {
+	if kind != command.KindConfigure && kind != command.KindContinue && kind != command.KindKV {
+		return nil
+	}
+	addPointer := func(p sinkapi.Pointer) {
+		for _, c := range p.Columns {
+			columns = append(columns, c.Column)
+		}
+	}
+
+	decoded, _ := decodeEffect(command.Command{Kind: kind, Body: body})
+	switch e := decoded.(type) {
+	case configureEffect:
+		columns = e.columns
+	case continueEffect:
+		columns = e.columns
+		addPointer(e.pointer)
+	case kvEffect:
+		for _, op := range e.Ops {
+			if op.NS == SinkNamespace && strings.HasSuffix(op.Key, ":committed") {
+				pointer, _ := sinkapi.ParsePointer(op.Value)
+				addPointer(pointer)
+			}
+		}
+	}
+	return columns
 }
 
 // ColumnConflict is the result of a configure command that would remove or change a column. Such a

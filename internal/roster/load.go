@@ -144,10 +144,11 @@ func (l *queueLoader) prepare(ctx context.Context, r *roster) (err error) {
 		l.command.Note = strings.TrimSuffix(noteWithoutGroups+"; "+l.command.Note, "; ")
 	}
 
-	if _, err := l.state.Check(command.KindContinue, l.command.Append(nil)); err != nil {
+	body := l.command.Append(nil)
+	if _, err := l.state.Check(command.KindContinue, body); err != nil {
 		return fmt.Errorf("its entry in %s or its last window is invalid: %w", l.key(), err)
 	}
-	return nil
+	return l.state.CheckColumnTypes(command.KindContinue, body)
 }
 
 // readLake adds the commit pointer and the partitions to the command.
