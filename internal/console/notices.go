@@ -162,11 +162,16 @@ func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) 
 				onlyInViews
 	case n.Reason == typed.NoticeRounded && len(names) > 0:
 		predicate = "is rounded in the column " + cmp.Or(byType[typed.Double], names[0])
+		for _, c := range columns {
+			if c.Type.IsDecimal() { // the newest
+				advice = fmt.Sprintf("`%s` is exact for numbers that fit a %s. ", c.Name, c.Type)
+			}
+		}
 		if byType[typed.String] != "" {
-			return predicate, fmt.Sprintf("Query `%s` for the exact digits.", widest) + onlyInPayload
+			return predicate, advice + fmt.Sprintf("Query `%s` for the exact digits.", widest) + onlyInPayload
 		}
 		if byType[typed.Long] != "" {
-			advice = fmt.Sprintf("`%s` is exact for integers of 64 signed bits. ", byType[typed.Long])
+			advice += fmt.Sprintf("`%s` is exact for integers of 64 signed bits. ", byType[typed.Long])
 		}
 		return predicate, advice + w.adviseColumn(n, "For all digits, run `%s`."+onlyInPayload)
 	}

@@ -59,9 +59,9 @@ type Dialect struct {
 	FromLong   string // makes a long comparable with a double
 	FromString string // gives the double in a string, or NULL
 	ToString   string
-	// ToDecimal gives the format that rounds a number, or a string with a number, to a decimal type. The
-	// expression is NULL if the number is too large.
-	ToDecimal func(precision, scale int) string
+	// ToDecimal returns the format that rounds a number, or a string with a number, to a decimal with this scale
+	// and 38 digits. Any other string gives NULL.
+	ToDecimal func(scale int) string
 }
 
 // NumberPattern is an SQL literal that matches the strings that a hint's advice casts to numbers. A
@@ -76,9 +76,7 @@ func StandardSQL() Dialect {
 		FromLong:   "%s",
 		FromString: "try_cast(regexp_extract(%s, " + NumberPattern + ", 0) AS DOUBLE)",
 		ToString:   "cast(%s AS VARCHAR)",
-		ToDecimal: func(precision, scale int) string {
-			return fmt.Sprintf("try_cast(%%s AS DECIMAL(%d,%d))", precision, scale)
-		},
+		ToDecimal:  func(scale int) string { return fmt.Sprintf("try_cast(%%s AS DECIMAL(38,%d))", scale) },
 	}
 }
 
@@ -171,9 +169,6 @@ func (d Dialect) DescribeHidden(columns []typed.LakeColumn) (predicate, advice s
 // advice for the user. The expressions in the advice give the same values on the objects, the table
 // and the views.
 func (d Dialect) DescribeSplit(columns []typed.LakeColumn) (predicate, advice string) {
-	isNumeric := func(c typed.LakeColumn) bool {
-		return c.Type == typed.Long || c.Type == typed.Double || c.Type.IsDecimal()
-	}
 	var sentences []string
 	if slices.ContainsFunc(columns, isNumeric) {
 		sentences = append(sentences, "For numbers, use "+d.numbers(columns)+".")
@@ -193,8 +188,12 @@ func (d Dialect) DescribeSplit(columns []typed.LakeColumn) (predicate, advice st
 	return "is split over the columns " + strings.Join(namesOf(columns), ", "), strings.Join(sentences, " ")
 }
 
+func isNumeric(c typed.LakeColumn) bool {
+	return c.Type == typed.Long || c.Type == typed.Double || c.Type.IsDecimal()
+}
+
 // numbers returns an expression for the numbers in a field's columns. It is a double, unless the user has added
-// a decimal column. Then it has the type of the newest decimal column, so that its sum is exact.
+// a decimal column. Then it has the scale of the newest decimal column, so that its sum is exact.
 func (d Dialect) numbers(columns []typed.LakeColumn) string {
 	target := typed.Double
 	for _, c := range columns {
@@ -202,14 +201,14 @@ func (d Dialect) numbers(columns []typed.LakeColumn) string {
 			target = c.Type
 		}
 	}
-	if target == typed.Double {
-		return d.coalesce(columns, target, map[typed.ColumnType]string{typed.Long: d.FromLong, typed.String: d.FromString})
-	}
 
-	casts := map[typed.ColumnType]string{}
-	for _, c := range columns {
-		if c.Type != typed.Boolean && c.Type != typed.Timestamp && c.Type != typed.Date {
-			casts[c.Type] = d.ToDecimal(target.Digits())
+	casts := map[typed.ColumnType]string{typed.Long: d.FromLong, typed.String: d.FromString}
+	if target.IsDecimal() {
+		_, scale := target.Digits()
+		for _, c := range columns {
+			if isNumeric(c) || c.Type == typed.String {
+				casts[c.Type] = d.ToDecimal(scale)
+			}
 		}
 	}
 	return d.coalesce(columns, target, casts)
@@ -219,12 +218,13 @@ func (d Dialect) numbers(columns []typed.LakeColumn) string {
 // format string for each other type to convert.
 //
 // A column is NULL in the objects before its first window, so the expression needs the older
-// columns too. Once a column accepts all values of the type, later columns are not converted.
+// columns too. Once a column accepts all values of the type, later columns are not converted. A decimal
+// column never does, because another column may have the numbers that exceed its precision.
 func (d Dialect) coalesce(columns []typed.LakeColumn, t typed.ColumnType, casts map[typed.ColumnType]string) string {
 	isComplete := func(c typed.LakeColumn) bool {
 		plain := c.PathIn(false)
 		readsBoth := plain != nil && len(c.PathIn(true)) > len(plain)
-		return c.Type == t && readsBoth && c.Rules() >= typed.Converts
+		return c.Type == t && !t.IsDecimal() && readsBoth && c.Rules() >= typed.Converts
 	}
 	complete := slices.IndexFunc(columns, isComplete)
 

@@ -166,7 +166,8 @@ function WholePayload({ queue, message: m }) {
 
 // typedColumn shows the text that the broker has made of each value. Only sorting converts the text.
 function typedColumn({ name, type }) {
-  const toNumber = { long: BigInt, double: Number }[type];
+  const unscaled = (text) => BigInt(text.replace(".", "")); // all values of a decimal column have the same scale
+  const toNumber = type.startsWith("decimal") ? unscaled : { long: BigInt, double: Number }[type];
   function cell(m) {
     const value = m.values.get(name);
     if (!value) return html`<span class="muted" title="The column was added after this row was loaded">–</span>`;

@@ -19,9 +19,8 @@ func hintDialect(engine string) hints.Dialect {
 		d.FromLong = "toFloat64(%s)"
 		d.FromString = "toFloat64OrNull(extract(%s, " + hints.NumberPattern + "))"
 		d.ToString = "toString(%s)"
-		d.ToDecimal = func(precision, scale int) string { // a cast would cut the double 19.99 to 19.98
-			return fmt.Sprintf("accurateCastOrNull(round(toDecimal128OrNull(toString(%%s), 19), %[2]d), "+
-				"'Decimal(%[1]d,%[2]d)')", precision, scale)
+		d.ToDecimal = func(scale int) string { // a cast would cut the double 19.99 to 19.98
+			return fmt.Sprintf("toDecimal128(round(toDecimal128OrNull(toString(%%s), %d), %d), %[2]d)", scale+1, scale)
 		}
 	}
 	return d
