@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -68,9 +69,9 @@ func rowsInMemory(records int, payload func(i int) string) encode.Rows {
 	return encode.Rows{Appends: list.Appends, List: list, Read: rowstest.Read(bodies), Workers: 1, Queue: "q"}
 }
 
-// scan returns the automatic columns of r.
+// scan returns the columns of r, and the automatic columns that r needs besides.
 func scan(t testing.TB, r encode.Rows) typed.Schema {
-	schema, err := infer.Extend(t.Context(), typed.Schema{}, infer.Window{
+	schema, err := infer.Extend(t.Context(), typed.Schema{Columns: r.Columns}, infer.Window{
 		List: func(context.Context) (record.Listing, error) { return *r.List, nil },
 		Read: func(ctx context.Context, _ *record.Listing, as []record.Append, f func(int, record.Body) error) error {
 			return r.Read(ctx, as, f)
@@ -82,6 +83,69 @@ func scan(t testing.TB, r encode.Rows) typed.Schema {
 		t.Fatal(err)
 	}
 	return schema
+}
+
+// BenchmarkColumnTypes reports the CPU time for a decimal column beside a double, and for a date column beside a
+// string. A record has ten such columns and nothing else. The two types take turns, and each time is the minimum.
+func BenchmarkColumnTypes(b *testing.B) {
+	const records, fields = 100_000, 10
+	format, err := encode.NewRegistry().Lookup("parquet", "zstd", 0)
+	if err != nil {
+		b.Fatal(err)
+	}
+
+	random := rand.New(rand.NewPCG(1, 1))
+	price := func() string { return fmt.Sprintf("%d.%02d", random.IntN(500), random.IntN(100)) }
+	quotedPrice := func() string { return `"` + price() + `"` }
+	date := func(days int) string {
+		return time.Date(2026, 1, -random.IntN(days), 0, 0, 0, 0, time.UTC).Format(`"2006-01-02"`)
+	}
+	for _, c := range []struct {
+		name  string
+		types [2]typed.ColumnType
+		value func() string
+	}{
+		{"prices", [2]typed.ColumnType{typed.Double, typed.Decimal(18, 2)}, price},
+		{"small prices", [2]typed.ColumnType{typed.Double, typed.Decimal(9, 2)}, price},
+		{"quoted prices", [2]typed.ColumnType{typed.Double, typed.Decimal(18, 2)}, quotedPrice},
+		{"recent dates", [2]typed.ColumnType{typed.String, typed.Date}, func() string { return date(30) }},
+		{"birthdays", [2]typed.ColumnType{typed.String, typed.Date}, func() string { return date(30_000) }},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			r := rowsInMemory(records, func(int) string {
+				var pairs []string
+				for n := range fields {
+					pairs = append(pairs, fmt.Sprintf(`"c%d":%s`, n, c.value()))
+				}
+				return "{" + strings.Join(pairs, ",") + "}"
+			})
+
+			encodeTime, bothTime := [2]time.Duration{time.Hour, time.Hour}, [2]time.Duration{time.Hour, time.Hour}
+			for b.Loop() {
+				for i, columnType := range c.types {
+					r.Columns = nil
+					for n := range fields {
+						name := fmt.Sprint("c", n)
+						column := typed.Column{Name: name, Type: columnType, Path: []string{name}}
+						r.Columns = append(r.Columns, typed.NewLakeColumn(typed.FirstColumnID+n, column, 0))
+					}
+
+					start := cpuTime()
+					scan(b, r)
+					scanned := cpuTime()
+					if _, err := format.Encode(b.Context(), io.Discard, r); err != nil {
+						b.Fatal(err)
+					}
+					end := cpuTime()
+					encodeTime[i] = min(encodeTime[i], end-scanned)
+					bothTime[i] = min(bothTime[i], end-start)
+				}
+			}
+			b.ReportMetric(float64(encodeTime[1].Nanoseconds())/records, "ns-encode/record")
+			b.ReportMetric(float64(encodeTime[1])/float64(encodeTime[0]), "ratio-encode")
+			b.ReportMetric(float64(bothTime[1])/float64(bothTime[0]), "ratio-with-scan")
+		})
+	}
 }
 
 // BenchmarkColumns reports the CPU time of the scan for automatic columns, of the Parquet encoder, and of
@@ -100,6 +164,7 @@ func BenchmarkColumns(b *testing.B) {
 
 			least := map[string]time.Duration{"scan": time.Hour, "encode": time.Hour, "both": time.Hour}
 			for b.Loop() {
+				r.Columns = nil
 				start := cpuTime()
 				r.Columns = scan(b, r).Columns
 				scanned := cpuTime()

@@ -93,6 +93,21 @@ func TestBatchHasTheRecordsAndTheirColumns(t *testing.T) {
 	}
 }
 
+func TestBatchHasArrowsDecimalsAndDates(t *testing.T) {
+	r := newRows(`{"c0":-1.29,"c1":"1965-03-01"}`, `{"c0":"x","c1":5}`, `{"c0":"9999999999999999.99"}`)
+	r.Columns = columnsOf(typed.Decimal(18, 2), typed.Date)
+
+	batch := readAll(t, r)[0]
+	for i, want := range []string{
+		"decimal(18, 2) -1.29 (null) 9999999999999999.99", "date32 1965-03-01 (null) (null)",
+	} {
+		c := batch.Column(5 + i)
+		if got := fmt.Sprint(c.DataType(), " ", c.ValueStr(0), " ", c.ValueStr(1), " ", c.ValueStr(2)); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
 func TestBatchesEndByRowsOrWeightAndStayValid(t *testing.T) {
 	large := `{"c0":"` + strings.Repeat("x", 600_000) + `"}`
 	r := newRows(slices.Concat(slices.Repeat([]string{`{"c0":"a"}`}, 1030), []string{large, large, "{}"})...)
@@ -162,7 +177,9 @@ func TestMemoryOfRead(t *testing.T) {
 			payloads = append(payloads, payload(len(payloads)))
 		}
 		r := newRows(payloads...)
-		r.Columns = columnsOf(slices.Repeat([]typed.ColumnType{typed.String, typed.Long}, 128)...)
+		r.Columns = columnsOf(slices.Repeat([]typed.ColumnType{
+			typed.String, typed.Long, typed.String, typed.Decimal(18, 2),
+		}, 64)...)
 
 		var peak int64
 		before := heaptest.Live()

@@ -93,7 +93,7 @@ func TestNameIsNotMistakenForAnEarlierEscapedName(t *testing.T) {
 // TestRules has these commands, which print the columns and the notices that they add:
 //
 //	window [new]   scans one payload per line; new begins another queue
-//	declare        sets the queue option `columns`
+//	declare [new]  sets the queue option `columns`
 //	older          begins a queue with the columns that an earlier build has left
 func TestRules(t *testing.T) {
 	var schema typed.Schema

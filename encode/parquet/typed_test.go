@@ -184,6 +184,54 @@ func TestBytesDoNotDependOnEarlierShapes(t *testing.T) {
 	}
 }
 
+// The window has two row groups, each with several arrays in a column. The strict reader checks the logical and
+// the physical types, and the statistics of each chunk.
+func TestDecimalsAndDatesHaveTheirParquetTypes(t *testing.T) {
+	values := []string{
+		"1.28", "-1.29", "9999999.99", "-9999999.99", "99999999.99", `"-9999999999999999.99"`, "null", `"n/a"`,
+		`"0001-01-01"`, `"1969-12-31"`, `"9999-12-31"`,
+	}
+	w := &window{}
+	for group := range 2 {
+		all := make([]record.Record, 6000)
+		for i := range all {
+			payload := fmt.Appendf(nil, `{"c0":%s,"c1":%[1]s,"c2":%[1]s,"c3":%[1]s}`, values[i%(len(values)-group)])
+			all[i] = record.Record{TxID: []byte("t"), Payload: payload}
+		}
+		w.add("p", record.Micros(group+1), int64(group*len(all)), all...)
+	}
+	r := w.rows(1)
+	r.Columns = numberedColumns(4, typed.Decimal(9, 2), typed.Decimal(10, 2), typed.Decimal(18, 2), typed.Date)
+	for i := range r.Appends {
+		r.Appends[i].Weight = groupWeight
+	}
+
+	var object bytes.Buffer
+	stats, err := zstd().Encode(t.Context(), &object, r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkCells(t, zstd(), object.Bytes(), r.Columns)
+
+	f := openObject(t, object.Bytes())
+	for i, want := range []string{
+		"INT32 Decimal(precision=9, scale=2) -999999999 999999999",
+		"INT64 Decimal(precision=10, scale=2) -999999999 9999999999",
+		"INT64 Decimal(precision=18, scale=2) -999999999999999999 9999999999",
+		"INT32 Date -719162 2932896",
+	} {
+		c, s := f.MetaData().Schema.Column(payloadColumn+1+i), stats.Columns[i]
+		got := fmt.Sprintf("%s %s %d %d", c.PhysicalType(), c.LogicalType(),
+			int64(binary.LittleEndian.Uint64(s.Min)), int64(binary.LittleEndian.Uint64(s.Max)))
+		if got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+	if got := crc32.ChecksumIEEE(object.Bytes()); got != 0xb199ec1e {
+		t.Errorf("the checksum is %#x: other bytes need another encoder id", got)
+	}
+}
+
 // numberedColumns returns the columns c0, c1 and so on. Their types repeat the given types.
 func numberedColumns(n int, types ...typed.ColumnType) []typed.LakeColumn {
 	var columns []typed.Column

@@ -4,8 +4,30 @@ import (
 	"fmt"
 	"testing"
 
+	"queen/stages/record"
 	"queen/stages/typed"
 )
+
+func TestHintForAFieldWithADecimalColumnNamesThatColumn(t *testing.T) {
+	const double, text = `{"name":"n","type":"double"}`, `{"name":"s","type":"string","path":["n"]}`
+	const decimal = `{"name":"d","type":"decimal(9,2)","path":["n"]}`
+	for list, want := range map[string]string{
+		double + "," + decimal: `For numbers, use coalesce("d", try_cast("n" AS DECIMAL(38,2))).`,
+		decimal + "," + double: `For numbers, use coalesce("d", try_cast("n" AS DECIMAL(38,2))).`,
+		double + "," + decimal + "," + text: `For numbers, use coalesce("d", try_cast("s" AS DECIMAL(38,2)), ` +
+			`try_cast("n" AS DECIMAL(38,2))). For all values, use coalesce("s", cast("d" AS VARCHAR), ` +
+			`cast("n" AS VARCHAR)).`,
+	} {
+		wanted, err := typed.ParseColumns([]byte("[" + list + "]"))
+		var columns []typed.LakeColumn
+		for i := range wanted { // each column begins in a window of its own
+			columns = typed.NextColumns(columns, wanted[:i+1], record.Micros(i))
+		}
+		if _, got := StandardSQL().DescribeSplit(columns); err != nil || got != want {
+			t.Errorf("%s: %s, %v", list, got, err)
+		}
+	}
+}
 
 func TestHintsJoinOnlyTheColumnsOfOneField(t *testing.T) {
 	const n, key = `{"name":"n","type":"long"},`, `{"name":"key","type":"string"},`

@@ -61,6 +61,14 @@ func TestBoundsIncludeEveryValue(t *testing.T) {
 	}{
 		{typed.Long, []string{long(1), long(-1), long(256)}, long(-1) + ".." + long(256)},
 		{typed.Boolean, []string{long(1), long(0)}, "\x00..\x01"},
+		{typed.Date, []string{long(20465), long(-1)}, "\xff\xff\xff\xff..\xf1\x4f\x00\x00"},
+		{typed.Decimal(5, 2), []string{long(0)}, "\x00..\x00"},
+		{typed.Decimal(5, 2), []string{long(127), long(-128)}, "\x80..\x7f"},
+		{typed.Decimal(5, 2), []string{long(128), long(-129)}, "\xff\x7f..\x00\x80"},
+		{
+			typed.Decimal(18, 0), []string{long(1e18 - 1), long(1 - 1e18)},
+			"\xf2\x1f\x49\x4c\x58\x9c\x00\x01..\x0d\xe0\xb6\xb3\xa7\x63\xff\xff",
+		},
 		{typed.Double, []string{double(-1), double(-2)}, double(-2) + ".." + double(-1)},
 		{typed.Double, []string{double(0)}, minusZero + ".." + double(0)},
 		{typed.Double, []string{minusZero}, minusZero + ".." + double(0)},

@@ -113,6 +113,26 @@ func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
 	}
 }
 
+func TestBrowserShowsDecimalsWithTheirScaleAndDates(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.restart()
+	f.call(200, "POST", "/api/v1/configure", `{"queue":"orders","options":{"columns":[
+		{"name":"a","type":"decimal(18, 2)"},{"name":"b","type":"decimal(18,18)"},{"name":"c","type":"decimal(3,0)"},
+		{"name":"d","type":"date"}]}}`)
+	f.call(201, "POST", "/api/v1/push",
+		`{"items":[{"queue":"orders","payload":{"a":17.5,"b":-1e-18,"c":999.4,"d":"0001-01-01"}}]}`)
+
+	page := getJSON[protocol.BrowseResponse](t, f.node, protocol.ConsolePath+"messages?queue=orders")
+	for i, want := range []string{
+		"decimal(18,2) 17.50", "decimal(18,18) -0.000000000000000001", "decimal(3,0) 999", "date 0001-01-01",
+	} {
+		if got := fmt.Sprint(page.Columns[i].Type, " ", *page.Messages[0].Values[i].Text); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
 func TestWideQueueHasASmallPageAndAWarningThatSurvivesARestart(t *testing.T) {
 	rounds.Slow(t)
 	f := newHealthFixture(t)

@@ -109,6 +109,7 @@ type schema struct {
 	Type        any               `yaml:"type,omitempty"` // a name, or a list of them
 	Format      string            `yaml:"format,omitempty"`
 	Enum        []string          `yaml:"enum,omitempty"`
+	Pattern     string            `yaml:"pattern,omitempty"`
 	Minimum     *int64            `yaml:"minimum,omitempty"`
 	Maximum     *int64            `yaml:"maximum,omitempty"`
 	Default     any               `yaml:"default,omitempty"`
@@ -253,6 +254,10 @@ func (d *deriver) add(name string) {
 			}
 			return true
 		})
+	}
+	if name == "sinkapi.ColumnType" { // the decimals are no constants
+		s.Pattern = "^(" + strings.Join(s.Enum, "|") + `|decimal\([0-9]{1,2}, ?[0-9]{1,2}\))$`
+		s.Enum = nil
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(overrides)) {

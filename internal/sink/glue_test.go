@@ -182,9 +182,13 @@ func TestGlueFollowsTheTable(t *testing.T) {
 		w.waitFor(time.Minute, other, func() bool { return versionIn(glue.get(other)) == 1 })
 
 		glue.set(map[string]string{"metadata_location": metadataURL(1), "team": "data"})
-		column := typed.Column{Name: "Total", Type: typed.Double, Path: []string{"t"}}
+		columns := []typed.Column{
+			{Name: "Total", Type: typed.Double, Path: []string{"t"}},
+			{Name: "tax", Type: typed.Decimal(18, 2), Path: []string{"tax"}},
+			{Name: "due", Type: typed.Date, Path: []string{"due"}},
+		}
 		w.broker.mu.Lock()
-		w.broker.queue("orders").info.Columns = []typed.Column{column}
+		w.broker.queue("orders").info.Columns = columns
 		w.broker.mu.Unlock()
 		l.publish()
 		l.waitForGlue(2)
@@ -192,7 +196,7 @@ func TestGlueFollowsTheTable(t *testing.T) {
 			" table_type:ICEBERG team:data] {s3://lake/" +
 			sinkstate.TableRoot("queen", record.DefaultTenant, "orders") +
 			" [{partition string } {offset bigint } {transaction_id string } {ts timestamp } {payload string } " +
-			"{total double }]} 101}"
+			"{total double } {tax decimal(18,2) } {due date }]} 101}"
 		if got := fmt.Sprint(glue.get("orders")); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}

@@ -37,6 +37,25 @@ func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
 	sh.Expect(cli.ExitOK, "queue columns add ordrs id:long --yes", "created queue ordrs")
 }
 
+func TestDecimalsAndDatesAreAddedButNeverSuggested(t *testing.T) {
+	t.Parallel()
+	sh, _ := clitest.StartBroker(t)
+	sh.Run(cli.ExitOK, `{"total":17.50,"due":"2026-01-12"}`+"
+"+`{"total":"1000","due":"1965-03-01"}`, "push q")
+	sh.Expect(cli.ExitOK, "queue columns suggest q", "total double total", "due string due")
+
+	for _, wrong := range []string{"decimal", "decimal(19,2)", "decimal(2,3)", "decimal(0,0)", "numeric(18,2)"} {
+		sh.Expect(cli.ExitUsage, "queue columns add q amount:"+wrong+":total", `"`+wrong+`"`, "decimal(18,2)")
+	}
+	sh.Expect(cli.ExitUsage, "queue columns add q amount:decimal(5,2):total", "1 of 2 values are not a decimal(5,2)")
+
+	sh.Run(cli.ExitOK, `[{"name":"amount","type":"decimal(18, 2)","path":["total"]}]`,
+		"queue columns add q --file - --yes")
+	sh.Expect(cli.ExitOK, "queue columns add q amount:decimal(18,2):total due:date --yes", "added 1 column")
+	sh.Expect(cli.ExitOK, "queue columns list q", "amount decimal(18,2) total", "due date due")
+	sh.Expect(cli.ExitOK, "queue columns suggest q", "found 0 new columns")
+}
+
 func TestSuggestedColumnsHoldLaterValuesOfBothProtocols(t *testing.T) {
 	t.Parallel()
 	sh, _ := clitest.StartBroker(t)
