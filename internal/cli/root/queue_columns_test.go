@@ -40,8 +40,7 @@ func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
 func TestDecimalsAndDatesAreAddedButNeverSuggested(t *testing.T) {
 	t.Parallel()
 	sh, _ := clitest.StartBroker(t)
-	sh.Run(cli.ExitOK, `{"total":17.50,"due":"2026-01-12"}`+"
-"+`{"total":"1000","due":"1965-03-01"}`, "push q")
+	sh.Run(cli.ExitOK, `{"total":17.50,"due":"2026-01-12"}`+"\n"+`{"total":"1000","due":"1965-03-01"}`, "push q")
 	sh.Expect(cli.ExitOK, "queue columns suggest q", "total double total", "due string due")
 
 	for _, wrong := range []string{"decimal", "decimal(19,2)", "decimal(2,3)", "decimal(0,0)", "numeric(18,2)"} {

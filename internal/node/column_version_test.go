@@ -1,0 +1,78 @@
+package node
+
+import (
+	"archive/zip"
+	"bytes"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/broker"
+	"queen/broker/protocol"
+	"queen/internal/health"
+	"queen/internal/testutil/rounds"
+)
+
+// A backup of cluster version 8 is restored twice. The first copy rises to version 10, and writes the new types
+// into the lake and the roster. The second copy is pinned, so it must take them from neither.
+func TestDecimalsAndDatesWaitForClusterVersion10(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	archive, err := zip.OpenReader(filepath.Join(releasesDir, "history", "format-14.zip"))
+	must(t, err)
+	defer archive.Close()
+	release := &releaseFixture{healthFixture: newHealthFixture(t)}
+	release.load(archive)
+	backup, err := fs.ReadFile(archive, "backup")
+	must(t, err)
+
+	f := &historyFixture{healthFixture: release.healthFixture}
+	f.skipped.Store(int64(time.Until(release.facts.Killed)))
+	settings := append(historySettings(f.healthFixture), "QUEEN_S3_QUEUES=*")
+	restore := func(upgradeInterval string) {
+		f.dir = t.TempDir()
+		_, err = broker.Restore(t.Context(), f.dir, bytes.NewReader(backup))
+		must(t, err)
+		f.restart(append(settings, "QUEEN_RAFT_CLUSTER_VERSION_MS="+upgradeInterval)...)
+	}
+	const amount = `"columns":[{"name":"amount","type":"decimal(18,2)"}]`
+	const due = `"columns":[{"name":"due","type":"date"}]`
+
+	restore("10")
+	f.expectMetrics("queen_cluster_version 10")
+	f.confirm(200, protocol.AnswerOriginalStopped)
+	f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`)
+	f.configure(200, "invoices", due+`,"sinkEnabled":true,"sinkHistoryDays":1`)
+	f.configure(200, "orders", amount)
+	f.windows(`0:{"amount":1.28}`)
+	f.stop()
+
+	f.skipped.Add(int64(2 * quietPeriod))
+	restore("0")
+	expectRefusal := func(route, answer, column string) {
+		t.Helper()
+		if !strings.Contains(answer, column+", which needs cluster version 10, but the cluster is at version 8") {
+			t.Errorf("%s: %s", route, answer)
+		}
+	}
+	expectRefusal("configure", f.configure(503, "held", amount), "decimal(18,2)")
+	expectRefusal("create", f.configure(503, "new", due), "date")
+	f.confirm(200, protocol.AnswerOriginalStopped)
+	expectRefusal("resume", f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`), "decimal(18,2)")
+	waitUntil(t, "the status says why a queue of the roster is not loaded", func() bool {
+		return strings.Contains(fmt.Sprint(problemsOf(t, f.node, health.CauseNotLoaded)), "needs cluster version 10")
+	})
+
+	// This is what the refusals advise.
+	f.restart(append(settings, "QUEEN_RAFT_CLUSTER_VERSION_MS=10")...)
+	f.expectMetrics("queen_cluster_version 10")
+	f.configure(200, "held", amount)
+	if answer := f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`); strings.Contains(answer, `"error"`) {
+		t.Errorf("the resume at version 10: %s", answer)
+	}
+	f.windows(`0:{"amount":-1.29}`)
+	f.expectInBody("/api/v1/resources/queues/invoices", `"type":"date"`)
+}
