@@ -6047,7 +6047,7 @@ components:
     sinkapi.ColumnType:
       description: ColumnType is the type of a typed column, spelled as in Iceberg. docs/reference/formats.md 7.4 says which JSON values each type accepts.
       type: string
-      enum: [string, long, double, boolean, timestamptz]
+      pattern: ^(string|long|double|boolean|timestamptz|date|decimal\([0-9]{1,2}, ?[0-9]{1,2}\))$
     sinkapi.Completeness:
       description: Completeness says for which timestamps a lake has all records of a queue. Each record with Since <= timestamp < Through is in the lake and in its table, unless the timestamp is in one of Losses. No record is added to that range later, unless an operator mirrors the queue again. All times are on the log clock, in microseconds since the epoch.
       type: object

@@ -103,6 +103,13 @@ func followLakeGuides(t *testing.T, term *harness.Terminal) {
 		t.Errorf("want Ben's three orders of 17.50, got\n%s", out)
 	}
 
+	term.Run(strings.TrimSpace(harness.CodeBlock(t, "docs/columns.md", "decimal(18,2)")) + " --yes")
+	const sum = `duckdb -csv -c '.read exact.sql' -c 'SELECT customer, sum(amount) FROM orders GROUP BY customer'`
+	out := term.Run("queen lake ddl --for duckdb queen-dev/lake > exact.sql && " + sum)
+	if !strings.Contains(out, "ben,52.50") {
+		t.Errorf("want the same sum as a decimal, got\n%s", out)
+	}
+
 	attach := harness.CodeBlock(t, "docs/iceberg.md", "queen lake ddl queen-dev/lake --iceberg")
 	if out := term.Run(strings.Replace(attach, "duckdb -c", "echo", 1)); !strings.Contains(out, `queen."orders"`) {
 		t.Errorf("the statements for Iceberg do not mention the table of orders:\n%s", out)
