@@ -124,7 +124,7 @@ def no_constant(name):
     raise ValueError("%s is not JSON" % name)
 
 
-DECODER = json.JSONDecoder(parse_constant=no_constant)
+DECODER = json.JSONDecoder(parse_constant=no_constant, parse_int=float)  # int refuses more than 4,300 digits
 
 
 def take(line, at, literal):

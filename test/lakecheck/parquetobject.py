@@ -1,13 +1,16 @@
 """Reads one Parquet object of a lake as docs/reference/formats.md 7.4 says, with pyarrow.
 
 What the format fixes is asked for: footer, schema, encodings, codec, where row groups end, which chunks have statistics and that these are the values'.
-Of typed columns it checks the schema and the statistics. `queen lake verify` compares their cells with the payloads.
+Of typed columns it checks the schema and the statistics, and it compares decimals and dates with the payloads.
+`queen lake verify` compares the cells of all types.
 """
 
 import bisect
 import io
 import itertools
 import re
+
+import cells
 
 GROUP_WEIGHT = 8 << 20
 OLD_GROUP_ROWS, OLD_GROUP_WEIGHT = 100_000, 16 << 20  # versions 1 and 2 of the layout
@@ -27,6 +30,7 @@ TYPED = {
     "double": "double field_id=%d %s",
     "boolean": "boolean field_id=%d %s",
     "timestamptz": "int64 field_id=%d %s " + re.search(r"\(Timestamp.*\)", SCHEMA)[0],
+    "date": "int32 field_id=%d %s (Date)",
 }
 
 
@@ -41,6 +45,13 @@ def encodings(column, name):
     return plain + [("PLAIN_DICTIONARY", "PLAIN", "RLE")] if name == "partition" else plain
 
 
+def typed_schema(kind):
+    if not cells.digits(kind):
+        return TYPED[kind]
+    precision, scale = cells.digits(kind)
+    return "%s field_id=%%d %%s (Decimal(precision=%d, scale=%d))" % ("int32" if precision <= 9 else "int64", precision, scale)
+
+
 def records(data, compression, tenant, queue, typed=()):
     """Yields (partition, offset, transaction id, timestamp, payload as text or None). typed is the manifest's columns."""
     import pyarrow as pa
@@ -49,7 +60,7 @@ def records(data, compression, tenant, queue, typed=()):
         # No threads: one that releases a Python buffer during the exit aborts the process (apache/arrow#34314).
         f = pq.ParquetFile(io.BytesIO(data), pre_buffer=False)
         yield from checked(f, compression, tenant, queue, typed)
-    except (pa.ArrowException, OSError, UnicodeDecodeError) as e:
+    except (pa.ArrowException, OSError, OverflowError, UnicodeDecodeError) as e:
         raise FormatError("not a Parquet file: %s" % " ".join(str(e).split())[:300])
 
 
@@ -60,7 +71,7 @@ def checked(f, compression, tenant, queue, typed):
     pairs = {b"queen.envelope": b"1", b"queen.queue": queue.encode(), b"queen.tenant": tenant.encode()}
     if m.metadata != pairs:  # pyarrow does not show their order
         raise FormatError("the footer's pairs are %s" % m.metadata)
-    schema = SCHEMA[:-1] + "".join("  optional %s;\n" % (TYPED[c["type"]] % (c["id"], c["name"])) for c in typed) + "}"
+    schema = SCHEMA[:-1] + "".join("  optional %s;\n" % (typed_schema(c["type"]) % (c["id"], c["name"])) for c in typed) + "}"
     if schema not in str(f.schema) and (typed or SCHEMA_WITHOUT_IDS not in str(f.schema)):
         raise FormatError("the schema is %s" % f.schema)
     odd, named, sizes, appends = False, 0, [], []
@@ -75,6 +86,7 @@ def checked(f, compression, tenant, queue, typed):
             named += chunk(g, group.column(c), name, compression, rows)
         for c, column in enumerate(typed, len(COLUMNS)):
             typed_chunk(g, group.column(c), column, table[column["name"]])
+        compare_cells([c for c in typed if cells.is_computed(c)], table, rows)
         yield from rows
     if m.num_rows != sum(sizes):
         raise FormatError("the footer counts %d rows" % m.num_rows)
@@ -116,26 +128,48 @@ def group_sizes(appends):
     return sizes
 
 
-def old_group_sizes(appends, cells):
+def old_group_sizes(appends, columns):
     """Like group_sizes, for versions 1 and 2 of the layout."""
     sizes, room = [], 0
     for weight in itertools.chain.from_iterable(appends):
-        if weight + 9 * cells > room or sizes[-1] == OLD_GROUP_ROWS:
+        if weight + 9 * columns > room or sizes[-1] == OLD_GROUP_ROWS:
             sizes.append(0)
             room = OLD_GROUP_WEIGHT
         sizes[-1] += 1
-        room -= weight + 9 * cells
+        room -= weight + 9 * columns
     return sizes
 
 
-def typed_chunk(g, c, column, cells):
+def compare_cells(columns, table, rows):
+    """Compares the cells of decimal and date columns with the rows' payloads."""
+    for row, stored in zip(rows, zip(*(table[c["name"]].to_pylist() for c in columns))):
+        try:
+            expected = cells.expected(columns, row[4])
+        except RecursionError:
+            continue  # deeper than this interpreter reads
+        except ValueError as e:
+            raise FormatError("the payload of %s/%d is not JSON: %s" % (row[0], row[1], e))
+        for column, got, want in zip(columns, stored, expected):
+            if got != want:
+                raise FormatError("%s/%d has %s in column %s, but its payload gives %s" % (row[0], row[1], got, column["name"], want))
+
+
+def raw_values(kind, array):
+    """Returns the values of a typed column as Parquet stores them, without the NULLs."""
+    array = array.drop_null()
+    if cells.digits(kind):
+        return [int(v.scaleb(cells.digits(kind)[1])) for v in array.to_pylist()]
+    return array.cast({"double": "double", "date": "int32"}.get(kind, "int64")).to_pylist()
+
+
+def typed_chunk(g, c, column, array):
     """Checks the statistics of a typed column's chunk."""
     s = c.statistics
     got = s and ((s.min_raw, s.max_raw) if s.has_min_max else None, s.null_count)
     want = None
     if column["type"] not in ("string", "boolean"):
-        values = (cells if column["type"] == "double" else cells.cast("int64")).drop_null().to_pylist()
-        want = ((min(values), max(values)) if values else None, cells.null_count)
+        values = raw_values(column["type"], array)
+        want = ((min(values), max(values)) if values else None, array.null_count)
     if got != want:
         raise FormatError("row group %d, column %s has statistics %s, not %s" % (g, column["name"], got, want))
 

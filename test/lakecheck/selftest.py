@@ -2,6 +2,8 @@
 """Makes a small good lake of each layout and checks that check.py accepts it, and rejects it after every kind of corruption."""
 
 import contextlib
+import datetime
+import decimal
 import hashlib
 import io
 import os
@@ -9,8 +11,12 @@ import shutil
 import sys
 import tempfile
 
+import pyarrow
+
+import cells
 import check
 import corrupt
+import parquetobject
 
 HOUR = 3_600_000_000
 BASE = 495_000 * HOUR  # 2026-06-21T00:00:00Z
@@ -81,6 +87,64 @@ def check_losses(layout):
     return bad
 
 
+# A type, the JSON of a field, and its cell.
+ZEROS = "0" * 2**20
+CELLS = [
+    ("decimal(5,2)", "42", "42.00"),
+    ("decimal(5,2)", '"1.75e1"', "17.50"),
+    ("decimal(5,2)", "-0.005", "-0.01"),
+    ("decimal(5,2)", "999.994", "999.99"),
+    ("decimal(5,2)", "999.995", "None"),
+    ("decimal(5,2)", '"007"', "None"),
+    ("decimal(5,2)", "true", "None"),
+    ("decimal(5,2)", "1e100000000", "None"),
+    ("decimal(5,2)", "1e99999999999999999999", "None"),
+    ("decimal(5,2)", "0e99999999999999999999", "0.00"),
+    ("decimal(5,2)", "1e-99999999999999999999", "0.00"),
+    ("decimal(5,2)", "1" + ZEROS, "None"),
+    ("decimal(5,2)", "1" + ZEROS + "e-1048576", "1.00"),
+    ("decimal(1,1)", "0.94", "0.9"),
+    ("decimal(1,1)", "0.95", "None"),
+    ("date", '"0001-01-01"', "0001-01-01"),
+    ("date", '"0000-12-31"', "None"),
+    ("date", '"2026-02-30"', "None"),
+    ("date", '"2026-01-12\\n"', "None"),
+    ("date", "20260112", "None"),
+]
+
+
+def check_cells():
+    """Returns for how many of CELLS cells.py is wrong."""
+    bad = 0
+    for kind, text, want in CELLS:
+        got = str(cells.expected([{"type": kind, "path": ["a"]}], '{"a":%s,"a":1}' % text)[0])
+        print("%-4s %-13s %-22.22s %s" % ("ok" if got == want else "FAIL", kind, text, got))
+        bad += got != want
+    return bad
+
+
+# A type, the JSON of a field, and a cell that it must not have.
+WRONG_CELLS = [
+    ("decimal(5,2)", "-1.285", decimal.Decimal("-1.28")),
+    ("decimal(5,2)", "0", None),
+    ("date", '"2026-02-30"', datetime.date(2026, 3, 2)),
+]
+
+
+def check_wrong_cells():
+    """Returns how many of WRONG_CELLS go unreported."""
+    bad = 0
+    for kind, text, cell in WRONG_CELLS:
+        column, row = {"name": "a", "type": kind, "path": ["a"]}, ("p", 0, "t", BASE, '{"a":%s}' % text)
+        try:
+            parquetobject.compare_cells([column], pyarrow.table({"a": [cell]}), [row])
+            print("FAIL %-13s %-22s %s is accepted" % (kind, text, cell))
+            bad += 1
+        except parquetobject.FormatError as e:
+            print("ok   %-13s %-22s %s" % (kind, text, e))
+    return bad
+
+
 def run(root):
     out = io.StringIO()
     sys.argv = ["check.py", root]
@@ -90,7 +154,7 @@ def run(root):
 
 
 def main():
-    bad = n = 0
+    bad, n = check_cells() + check_wrong_cells(), len(CELLS) + len(WRONG_CELLS)
     for layout, kinds in (("merged", corrupt.KINDS), ("per-partition", corrupt.SPREAD)):
         n += len(LOSSES)
         bad += check_losses(layout)

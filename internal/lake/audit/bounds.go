@@ -61,9 +61,11 @@ func compareValues(t typed.ColumnType, a, b []byte) int {
 	case typed.Double:
 		return cmp.Compare(doubleOf(a), doubleOf(b))
 	default:
-		return cmp.Compare(int64(binary.LittleEndian.Uint64(a)), int64(binary.LittleEndian.Uint64(b)))
+		return cmp.Compare(longOf(a), longOf(b))
 	}
 }
+
+func longOf(value []byte) int64 { return int64(binary.LittleEndian.Uint64(value)) }
 
 func doubleOf(value []byte) float64 { return math.Float64frombits(binary.LittleEndian.Uint64(value)) }
 
@@ -112,6 +114,10 @@ func isBound(bound []byte, t typed.ColumnType, value []byte, upper bool) bool {
 	case t == typed.String:
 		mayContinue := len(value) == typed.StatsTextBytes && bytes.HasPrefix(bound, value)
 		return utf8.Valid(bound) && bytes.Compare(bound, value) >= 0 && !mayContinue
+	case t.IsDecimal():
+		return isDecimalBound(bound, longOf(value))
+	case t == typed.Date:
+		return len(bound) == 4 && int64(int32(binary.LittleEndian.Uint32(bound))) == longOf(value)
 	case t == typed.Boolean:
 		value = value[:1]
 	case t == typed.Double && doubleOf(value) == 0 && upper:

@@ -156,6 +156,10 @@ func formatCell(cell parquetfile.Cell, t typed.ColumnType) string {
 		return fmt.Sprint(math.Float64frombits(cell.Bits))
 	case t == typed.Boolean:
 		return fmt.Sprint(cell.Bits != 0)
+	case t == typed.Date:
+		return formatDate(int64(cell.Bits))
+	case t.IsDecimal():
+		return formatDecimal(int64(cell.Bits), t)
 	}
 	return fmt.Sprint(int64(cell.Bits))
 }
@@ -195,6 +199,10 @@ func cellOf(field json.RawMessage, c *typed.LakeColumn) (cell parquetfile.Cell) 
 		}
 	case typed.Timestamp:
 		cell = timestampCell(field, c)
+	case typed.Date:
+		cell = dateCell(field)
+	default:
+		cell = decimalCell(field, c.Type)
 	}
 
 	if !cell.Present {

@@ -158,7 +158,7 @@ func TestVerifyReportsWrongTypedColumns(t *testing.T) {
 	}
 }
 
-// difficultValues returns JSON values at the edges of the five types.
+// difficultValues returns JSON values at the edges of the types.
 func difficultValues() []string {
 	values := strings.Fields(`null true false 0 -0 -0.0 5 5.0 5e0 -7 0.1 1e400 -1e400 1e-400 9007199254740993
 		9223372036854775807 9223372036854775808 -9223372036854775808 -9223372036854775809 99999999999999999999
@@ -186,6 +186,16 @@ func difficultValues() []string {
 		values = append(values, `"`+at+`"`)
 	}
 
+	values = append(values, strings.Fields(`1.28 -1.29 "17.50" 1.75e1 59.970000000000006 0.005 -0.005 0.0049 -0.004
+		0.5 -0.5 0.05 9.4 9.5 9999999.994 9999999.995 -9999999.995 99999999.99 999999999999999999 -999999999999999999
+		999999999999999999.5 1000000000000000000 0.9999999999999999994 0.9999999999999999995 5e-19 4e-19 1E+2 12300e-4
+		0.00000000000000000000123e23 1e100000000 1e-100000000 0e100000000 1e99999999999999999999 1e18446744073709551617
+		1e-99999999999999999999 1e000000000000000000001 ".5" "1e" "-" "1,5" "\u00201" "1\u0020" "1\u002e5" "1\u00452"
+		"1965-03-01" "1969-12-31" "1970-01-01" "0001-01-01" "9999-12-31" "0000-12-31" "0000-00-00" "10000-01-01"
+		"2024-02-29" "2000-02-29" "1900-02-29" "2026-02-30" "2026-04-31" "2026-13-01" "2026-01-00" "1582-10-10"
+		"2026-1-12" "+026-01-12" "-026-01-12" "2026-+1-12" "03/04/2026" "20260112" 20260112 "2026-01-12\n"
+		"2026-01-12Z" "2026\u002d01-12" "２０２６-01-12"`)...)
+
 	for month := time.January; month <= time.December; month++ {
 		values = append(values, `"31 `+month.String()[:3]+` 2026 10:00:00 -0130"`)
 	}
@@ -207,7 +217,8 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 
 	var kinds []typed.LakeColumn
 	for _, t := range []typed.ColumnType{
-		typed.String, typed.Long, typed.Double, typed.Boolean, typed.Timestamp,
+		typed.String, typed.Long, typed.Double, typed.Boolean, typed.Timestamp, typed.Date,
+		typed.Decimal(1, 0), typed.Decimal(9, 2), typed.Decimal(10, 2), typed.Decimal(18, 0), typed.Decimal(18, 18),
 	} {
 		kinds = append(kinds, typed.LakeColumn{Column: typed.Column{Type: t}})
 	}
