@@ -96,8 +96,9 @@ demo: build ## push three records, show them in a local S3 bucket, and exit
 test: ## run the quick unit and integration tests (SLOW=1 adds the slow ones); needs only Go
 	@$(UNIT_TEST) -p 4 -parallel 8 $(if $(filter 1,$(SLOW)),$(TESTED),-short $(QUICK))
 
-lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutations still apply
+lint: $(GOLANGCI) $(RUFF) ## run golangci-lint, ruff and test/lint, and check that the mutations still apply
 	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
+	$(RUFF) check --no-cache && $(RUFF) format --no-cache --check
 	cd test && $(GO) test -count=1 -vet=off ./lint ./mutation
 
 generate: ## regenerate the reference of settings, commands, metrics and OpenAPI schemas
@@ -128,7 +129,7 @@ ci-full: .venv/compat .venv/openapi build ## run the slow suites, up to three at
 
 ##@ Further steps of .ci/run
 
-deps: $(GOLANGCI) .venv/ready ## download the Go modules, the linter and the Python packages that CI needs
+deps: $(GOLANGCI) $(RUFF) .venv/ready ## download the Go modules, the linters and the Python packages that CI needs
 	for module in $(MODULES); do $(GO) -C $$module mod download || exit; done
 
 compile: ## build every package of every module, and the files that need a build tag

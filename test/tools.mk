@@ -9,11 +9,13 @@ ICEBERG_VERSION     := 1.12.0
 KCAT_VERSION        := 1.7.1
 KEYCLOAK_VERSION    := 26.7.3
 REGISTRY_VERSION    := 2.3.1.Final
+RUFF_VERSION        := 0.17.9
 RUST_CLIENT_VERSION := 2.7.0
 WEBHOOKS_VERSION    := 7.6.1
 CYCLONEDX   := bin/cyclonedx-gomod-$(CYCLONEDX_VERSION)/cyclonedx-gomod
 GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
 GOVULNCHECK := bin/govulncheck-$(GOVULNCHECK_VERSION)/govulncheck
+RUFF        := bin/ruff-$(RUFF_VERSION)/bin/ruff
 MAVEN_URL   ?= https://repo.maven.apache.org/maven2
 PROMTOOL    ?= $(or $(shell command -v promtool),bin/promtool)
 
@@ -25,6 +27,10 @@ $(CYCLONEDX):
 
 $(GOVULNCHECK):
 	GOBIN="$(CURDIR)/$(@D)" $(GO) install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
+
+$(RUFF):
+	$(PYTHON) -m venv $(dir $(@D))
+	$(@D)/pip install --quiet --retries 10 ruff==$(RUFF_VERSION)
 
 # conda-forge has no Ceph. Debian's is unpacked, with the libraries that this machine lacks.
 bin/stores/ceph/ready:
