@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -74,11 +75,63 @@ func (g *guide) findInLake(t *testing.T, text string) []string {
 	return found
 }
 
-func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
-	const topic = "shop.public.invoices"
+// exampleConnector returns the configuration of the guide's connector.
+func exampleConnector(t *testing.T) map[string]string {
 	var connector struct{ Config map[string]string }
 	check(t, json.Unmarshal([]byte(readFile(t, "../../examples/kafka/debezium.json")), &connector))
-	password := connector.Config["database.password"]
+	return connector.Config
+}
+
+// startWorker starts Queen and the guide's worker. port is that of Postgres, and rest is the worker's address.
+func startWorker(t *testing.T, port, rest string) (*guide, *harness.Process) {
+	plugins, err := filepath.Abs(bin + "plugins")
+	check(t, err)
+	g := startGuide(t, "5432", port, "127.0.0.1:8083", rest, "/opt/connectors", plugins)
+	worker := g.serve(t, "connect-distributed.sh")
+	harness.Eventually(t, timeLimit, func() (bool, string) {
+		resp, err := http.Get("http://" + rest + "/health")
+		if err != nil {
+			return false, err.Error()
+		}
+		resp.Body.Close()
+		return resp.StatusCode == http.StatusOK, resp.Status
+	})
+	return g, worker
+}
+
+func TestDebeziumFillsDecimalsFromStringsButNoDates(t *testing.T) {
+	config := exampleConnector(t)
+	port, rest := fmt.Sprint(freeport.Reserve(t)), freeport.Address(t)
+	startPostgres(t, port, config["database.password"]).run(t, nil, `
+		CREATE TABLE invoices (id int PRIMARY KEY, total numeric(18, 2), due date);
+		INSERT INTO invoices VALUES (1, -1234567890123456.78, '1965-03-01')`)
+	g, worker := startWorker(t, port, rest)
+
+	for _, mode := range []string{"double", "precise", "string"} { // precise is Debezium's default
+		topic := mode + ".public.invoices"
+		declareColumns(t, g.broker, topic, "total:decimal(18,2):after.total", "due:date:after.due")
+		maps.Copy(config, map[string]string{
+			"database.port": port, "decimal.handling.mode": mode, "topic.prefix": mode, "slot.name": "slot_" + mode,
+		})
+		body, err := json.Marshal(map[string]any{"name": mode, "config": config})
+		check(t, err)
+		const post = "curl -fsS -H 'Content-Type: application/json' -d @%s %s/connectors"
+		g.shell().run(t, nil, fmt.Sprintf(post, writeFile(t, string(body)), rest))
+		g.waitForQueue(t, topic, 1)
+	}
+	stop(t, worker)
+
+	mustEqual(t, "the columns, and the date in the payload",
+		g.query(t, "SELECT DISTINCT queue, total, due, payload->>'$.value.after.due' FROM lake ORDER BY queue"),
+		"double.public.invoices -1234567890123456.80 None -1767",
+		"precise.public.invoices None None -1767",
+		"string.public.invoices -1234567890123456.78 None -1767")
+	harness.MustBeClean(t, g.lake, g.broker.URL)
+}
+
+func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
+	const topic = "shop.public.invoices"
+	password := exampleConnector(t)["database.password"]
 	port, rest := fmt.Sprint(freeport.Reserve(t)), freeport.Address(t)
 	psql := startPostgres(t, port, password)
 	insert := func(from, to int) {
@@ -93,18 +146,7 @@ func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
 	psql.run(t, nil, "ALTER TABLE invoices REPLICA IDENTITY FULL") // a change also has the row as it was before
 	insert(1, 1000)
 
-	plugins, err := filepath.Abs(bin + "plugins")
-	check(t, err)
-	g := startGuide(t, "5432", port, "127.0.0.1:8083", rest, "/opt/connectors", plugins)
-	worker := g.serve(t, "connect-distributed.sh")
-	harness.Eventually(t, timeLimit, func() (bool, string) {
-		resp, err := http.Get("http://" + rest + "/health")
-		if err != nil {
-			return false, err.Error()
-		}
-		resp.Body.Close()
-		return resp.StatusCode == http.StatusOK, resp.Status
-	})
+	g, worker := startWorker(t, port, rest)
 	g.run(t, "curl")
 	g.waitForQueue(t, topic, 1000)
 

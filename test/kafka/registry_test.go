@@ -24,12 +24,23 @@ func startRegistry(t *testing.T) string {
 	return fmt.Sprintf("http://127.0.0.1:%d/apis/ccompat/v6", port)
 }
 
+// declareColumns creates a queue with columns in the syntax of `queen queue columns add`.
+func declareColumns(t *testing.T, b *harness.Broker, queue string, columns ...string) {
+	t.Helper()
+	queen(t, "queue", "create", queue, "--broker", b.URL)
+	queen(t, with([]string{"queue", "columns", "add", queue, "--yes", "--broker", b.URL}, columns...)...)
+}
+
 func TestValuesWithASchemaIDBecomeColumns(t *testing.T) {
 	registry := startRegistry(t)
 	lake, env := startLake(t)
 	addr, env := listener(t, env.With("QUEEN_S3_AUTO_COLUMNS", "true",
 		"QUEEN_KAFKA_SCHEMA_REGISTRY_URL", registry, "QUEEN_KAFKA_DECODE_TOPICS", "*"))
 	b := harness.StartBroker(t, t.TempDir(), env)
+	topics := []string{"avro", "protobuf", "json"}
+	for _, topic := range topics {
+		declareColumns(t, b, topic, "balance:decimal(18,2)", "born:date")
+	}
 	sent := client{name: "serializers", command: []string{python[0], "registry.py"}}.run(t, nil, addr, registry)
 
 	queen(t, "sink", "flush", "--broker", b.URL)
@@ -37,7 +48,7 @@ func TestValuesWithASchemaIDBecomeColumns(t *testing.T) {
 	views = views[:strings.LastIndex(views, ";")+1]
 
 	var original []string
-	for _, topic := range []string{"avro", "protobuf", "json"} {
+	for _, topic := range topics {
 		got := duckDB(t).run(t, nil, "-c", `SELECT order_id, total, epoch_us("at"), '<' || address__city || '>', coupon,
 			kafka_timestamp > now() - INTERVAL 1 HOUR
 			FROM read_parquet('`+lake+`/queen/*/queue=`+topic+`/**/*.parquet', union_by_name = true) ORDER BY "offset"`)
@@ -46,6 +57,10 @@ func TestValuesWithASchemaIDBecomeColumns(t *testing.T) {
 			"2 0.0 1768208400500000 <> None True",
 			"3 17.5 1768208400500000 <Lyon> SPRING True",
 		})
+		got = duckDB(t).run(t, nil, "-c", `SELECT DISTINCT typeof(balance), balance, typeof(born), born
+			FROM read_parquet('`+lake+`/queen/*/queue=`+topic+`/**/*.parquet', union_by_name = true)`)
+		mustEqual(t, topic, got, "DECIMAL(18,2) -9999999999999999.99 DATE 1965-03-01")
+
 		query := fmt.Sprintf(`SELECT '%s', hex(_kafka_value) FROM %[1]q ORDER BY "offset"`, topic)
 		original = append(original, duckDB(t).run(t, nil, "-c", views+query)...)
 	}

@@ -77,7 +77,11 @@ func (s *schema) compileProtobuf(sources []source) error {
 // loadProtobuf returns the file of the last source.
 func loadProtobuf(sources []source) (*protoFile, error) {
 	set := protoFiles{
-		texts:  map[string]string{"confluent/type/decimal.proto": confluentDecimal},
+		texts: map[string]string{
+			"confluent/type/decimal.proto": confluentDecimal,
+			// Confluent's Python client also has the type under this name, and registers neither file.
+			"confluent/types/decimal.proto": `import public "confluent/type/decimal.proto";`,
+		},
 		loaded: map[string]*protoFile{},
 		types:  map[string]protoType{},
 	}

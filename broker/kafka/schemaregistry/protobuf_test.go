@@ -137,6 +137,8 @@ func TestProtobufSchemasAsRegistriesPrintThem(t *testing.T) {
 		{`import "confluent/type/decimal.proto"; message M { repeated confluent.type.Decimal d = 1; }`,
 			[]byte("\x00\x0a\x03\x0a\x01\x05\x0a\x09\x0a\x07\x20\x00\x00\x00\x00\x00\x01"),
 			`{"d":[5.0,9007199254740993]}`},
+		{`import "confluent/types/decimal.proto"; message M { optional confluent.type.Decimal d = 1; }`,
+			[]byte("\x00\x0a\x05\x0a\x01\xfb\x18\x02"), `{"d":-0.05}`},
 		{`syntax = "proto3"; message M { repeated TagsEntry tags = 1;
 			message TagsEntry { option map_entry = true; string key = 1; int32 value = 2; } }`,
 			[]byte("\x00\x0a\x05\x0a\x01k\x10\x01"), `{"tags":{"k":1}}`},
