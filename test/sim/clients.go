@@ -35,7 +35,7 @@ func (h *history) runClient(ctx context.Context, id int) {
 	g := h.sim.newGenerator(clientStream, id)
 	retries := g.split()
 	for n := 0; ctx.Err() == nil; n++ {
-		batch := newBatch(g, id, n)
+		batch := h.sim.newBatch(g, id, n)
 		for h.push(batch) != acknowledged {
 			if ctx.Err() != nil {
 				h.pushUntilAcked(batch)
@@ -169,12 +169,12 @@ func (h *history) pushWindow(queue, text string) {
 	}})
 }
 
-func newBatch(g generator, id, n int) []pushedRecord {
+func (sim *simulation) newBatch(g generator, id, n int) []pushedRecord {
 	size := 1 + g.IntN(6)
 	var out []pushedRecord
 	for i := range size {
 		text := fmt.Sprintf(`{"client":%d,"n":%d,"i":%d,%s,%s,"pad":"%0*d"}`,
-			id, n, i, typedFields(n+i), driftingField(id, n, i), 1+g.IntN(200), n)
+			id, n, i, sim.typedFields(n+i), driftingField(id, n, i), 1+g.IntN(200), n)
 		if (id+n+i)%4 == 0 {
 			text = fmt.Sprintf(`%s%d,"key":"k%d","value":%s}`, record.EnvelopePrefix, n, i, text)
 		}

@@ -22,7 +22,6 @@ import (
 // clients did. audit.Verify compares each cell and each count of mismatches with the payloads.
 
 var (
-	columnTypes = []typed.ColumnType{typed.String, typed.Long, typed.Double, typed.Boolean, typed.Timestamp}
 	columnPaths = [][]string{{"a"}, {"o", "b"}}
 
 	// fieldValues has values of every column type, and values that no column accepts.
@@ -32,13 +31,30 @@ var (
 	}
 )
 
+// columnTypes returns the types of the columns that clients add.
+func (sim *simulation) columnTypes() []typed.ColumnType {
+	if sim.hasDecimalsAndDates {
+		return []typed.ColumnType{typed.Date, typed.Decimal(9, 2), typed.Decimal(18, 0), typed.String, typed.Double}
+	}
+	return []typed.ColumnType{typed.String, typed.Long, typed.Double, typed.Boolean, typed.Timestamp}
+}
+
+// fieldValue returns the nth of the fieldValues, which repeat.
+func (sim *simulation) fieldValue(n int) string {
+	value := fieldValues[n%len(fieldValues)]
+	if sim.hasDecimalsAndDates && value == `"x"` {
+		return fmt.Sprintf(`"%d-03-01"`, 1965+n%10)
+	}
+	return value
+}
+
 // typedFields returns the fields that the columns select, for the nth payload of a client.
-func typedFields(n int) string {
-	a := fieldValues[n%len(fieldValues)]
+func (sim *simulation) typedFields(n int) string {
+	a := sim.fieldValue(n)
 	if n%5 == 0 {
 		return fmt.Sprintf(`"o":%s`, a) // neither path exists
 	}
-	return fmt.Sprintf(`"a":%s,"o":{"b":%s}`, a, fieldValues[n/2%len(fieldValues)])
+	return fmt.Sprintf(`"a":%s,"o":{"b":%s}`, a, sim.fieldValue(n/2))
 }
 
 // driftingField returns a field whose name and type seem random. Most payloads have the same few, and
@@ -132,8 +148,9 @@ func (h *history) addColumn(g generator, queue string) (added bool) {
 	var unused []typed.Column
 	h.update(queue, func(q *queueHistory) {
 		for _, path := range columnPaths {
-			for _, t := range columnTypes {
-				c := typed.Column{Name: fmt.Sprint(strings.Join(path, "_"), "_", t), Type: t, Path: path}
+			for _, t := range h.sim.columnTypes() {
+				suffix := strings.NewReplacer("(", "_", ",", "_", ")", "").Replace(string(t))
+				c := typed.Column{Name: strings.Join(path, "_") + "_" + suffix, Type: t, Path: path}
 				if !slices.ContainsFunc(q.columns, c.Equal) {
 					unused = append(unused, c)
 				}
@@ -168,7 +185,8 @@ func (h *history) addColumn(g generator, queue string) (added bool) {
 // setFirstColumn gives a queue that was created for the nth time the column "a", each time with
 // another type.
 func (h *history) setFirstColumn(queue string, n int) {
-	column := typed.Column{Name: "a", Type: columnTypes[n%len(columnTypes)], Path: columnPaths[0]}
+	types := h.sim.columnTypes()
+	column := typed.Column{Name: "a", Type: types[n%len(types)], Path: columnPaths[0]}
 	h.update(queue, func(q *queueHistory) { q.columns = append(q.columns, column) })
 	h.sim.setColumns(queue, []typed.Column{column})
 }
@@ -236,6 +254,9 @@ func (sim *simulation) checkColumns(queue string) {
 			byID[c.ID] = c.LakeColumn
 			typeOf[c.Name] = c.Type
 			sim.add(mismatchCounted, int(c.Mismatches))
+			if c.Type.IsDecimalOrDate() && c.Stats != nil && c.Stats.Min != nil {
+				sim.count("window with values of the type " + string(c.Type))
+			}
 		}
 
 		for _, added := range q.added {

@@ -161,7 +161,7 @@ func (c *queueClient) push(g generator) {
 			Queue:         c.queue,
 			Partition:     pick(g, "c0", "c1"),
 			TransactionID: id,
-			Payload:       fmt.Appendf(nil, `{"id":%q,%s}`, id, typedFields(c.pushes+i)),
+			Payload:       fmt.Appendf(nil, `{"id":%q,%s}`, id, c.history.sim.typedFields(c.pushes+i)),
 		})
 	}
 

@@ -84,7 +84,7 @@ func (sim *simulation) addSinkAfterBacklog() {
 	g := sim.newGenerator(setupStream, 1)
 	for n := range queues {
 		const firstBatch = 1_000_000 * queues // higher than any client's batch number
-		sim.history.pushUntilAcked(newBatch(g, 0, firstBatch+n))
+		sim.history.pushUntilAcked(sim.newBatch(g, 0, firstBatch+n))
 	}
 	if sim.setup.start == "latest" {
 		sim.history.skipAcknowledged()

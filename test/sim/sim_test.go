@@ -200,6 +200,8 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 		defer watchdog.start()()
 		synctest.Test(t, func(t *testing.T) {
 			sim := newSimulation(t, seed, mix)
+			// This selects the fixed seeds 3 and 94, and no seed that failed before the types existed.
+			sim.hasDecimalsAndDates = seed%7 == 3
 			defer watchdog.followClock(90 * time.Minute)() // a run that fails may wait for most of an hour
 			defer sim.s3.Close()
 			defer sim.link.setFaults(link)()

@@ -29,6 +29,8 @@ type simulation struct {
 
 	hasSink atomic.Bool // nodes that start now run a sink
 
+	hasDecimalsAndDates bool // clients add columns of these types, and push dates
+
 	owners  ownershipChecker
 	objects objectChecker
 	states  stateChecker
