@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -131,7 +132,10 @@ func (p period) eachStored(format func(c typed.LakeColumn) string) (text string)
 // columnDialect has an engine's SQL for typed columns.
 type columnDialect struct {
 	quote string // encloses a column's name, which has only letters, digits and underscores
+	// types has the names of the types that typeName cannot derive.
 	types map[typed.ColumnType]string
+	// nullable is the format that lets a type hold NULL. Only ClickHouse has it.
+	nullable string
 	// lowersNames is set if the engine looks up a name in lower case, but keeps the case of an alias.
 	lowersNames bool
 	// maxBytes is the length of the longest view that the engine accepts, or 0.
@@ -147,7 +151,7 @@ type columnDialect struct {
 	// match replaced; and what precedes the number of a group in the replacement.
 	match, replace, groupSign string
 	// The formats that convert text, or give NULL. toLong also takes a double, and toTime takes RFC 3339.
-	toLong, toDouble, toTime string
+	toLong, toDouble, toTime, toDate string
 	// The formats for a column with a unit: the quotient of two integers, a double for which toLong gives
 	// the nearest integer (the even one in a tie), and the time of a number of microseconds.
 	divide, round, fromMicros string
@@ -176,13 +180,18 @@ func (d columnDialect) name(c typed.LakeColumn) string {
 // helper returns the name of a column that a view needs only inside. No typed column has such a name.
 func (d columnDialect) helper(name string) string { return d.quote + "#" + name + d.quote }
 
+// typeName returns the engine's name for a type. All engines understand decimal(18,2).
+func (d columnDialect) typeName(t typed.ColumnType) string {
+	return fmt.Sprintf(cmp.Or(d.nullable, "%s"), cmp.Or(d.types[t], string(t)))
+}
+
 // listed returns the name of a column as a further element of a list.
 func (d columnDialect) listed(c typed.LakeColumn) string { return ", " + d.name(c) }
 
-// converted returns a function like listed, which converts a stored time with the given format.
-func (d columnDialect) converted(format string) func(typed.LakeColumn) string {
+// converted returns a function like listed, which converts the stored columns of type t with the given format.
+func (d columnDialect) converted(t typed.ColumnType, format string) func(typed.LakeColumn) string {
 	return func(c typed.LakeColumn) string {
-		if c.Type != typed.Timestamp {
+		if c.Type != t {
 			return d.listed(c)
 		}
 		return ",\n    " + fmt.Sprintf(format, d.name(c)) + " AS " + d.name(c)
@@ -191,7 +200,7 @@ func (d columnDialect) converted(format string) func(typed.LakeColumn) string {
 
 // declared is like listed, but adds the column's type.
 func (d columnDialect) declared(c typed.LakeColumn) string {
-	return d.listed(c) + " " + d.types[c.Type]
+	return d.listed(c) + " " + d.typeName(c.Type)
 }
 
 // compareTS is a function for period.where that compares the timestamps of records.
@@ -289,7 +298,7 @@ func (d columnDialect) tableView(name string, t typedColumns, table, json string
 		columns := "*"
 		if d.tableTime != "" {
 			columns = fmt.Sprintf(`"partition", "offset", transaction_id, `+d.tableTime+" AS ts, payload%s,\n"+
-				"    %s AS %s", "ts", p.eachStored(d.converted(d.tableTime)), json, prepared)
+				"    %s AS %s", "ts", p.eachStored(d.converted(typed.Timestamp, d.tableTime)), json, prepared)
 		} else if len(p.stored) < len(t.columns) {
 			// The stored columns are listed because ClickHouse confuses a column with an alias of
 			// that name.
@@ -356,6 +365,7 @@ func duckDBColumns() columnDialect {
 		toLong:     "try_cast(%s AS BIGINT)",
 		toDouble:   "try_cast(%s AS DOUBLE)",
 		toTime:     "try_cast(%s AS TIMESTAMPTZ)",
+		toDate:     "try_cast(%s AS DATE)",
 		divide:     "%s // %d",
 		round:      "%s",
 		fromMicros: "make_timestamptz(%s)",
@@ -380,6 +390,7 @@ func duckDBField(json string, path []string) (f jsonField) {
 	f.text = call("json_extract_string")
 	f.anyText = f.text
 	f.isString = call("json_type") + " = 'VARCHAR'"
+	f.isDouble = call("json_type") + " = 'DOUBLE'"
 	f.isScalar = call("json_type") + " NOT IN ('OBJECT', 'ARRAY')"
 	return f
 }
@@ -402,7 +413,7 @@ const duckDBColumnsAfterTS = `payload AS "#text", ` + duckDBPayload + " AS paylo
 func (t *table) duckDBStored(p period, glob string) string {
 	field := func(name, alias string, kind typed.ColumnType) string {
 		return fmt.Sprintf("\n        '%s': {name: '%s', type: '%s', default_value: NULL}",
-			name, alias, duckDBColumns().types[kind])
+			name, alias, duckDBColumns().typeName(kind))
 	}
 	fixed := func(name string, kind typed.ColumnType) string { return field(name, name, kind) }
 
@@ -430,9 +441,11 @@ func clickHouseColumns() columnDialect {
 	return columnDialect{
 		quote: `"`,
 		types: map[typed.ColumnType]string{
-			typed.String: "Nullable(String)", typed.Long: "Nullable(Int64)", typed.Double: "Nullable(Float64)",
-			typed.Boolean: "Nullable(Bool)", typed.Timestamp: "Nullable(DateTime64(6, ''UTC''))", // within a string
+			typed.String: "String", typed.Long: "Int64", typed.Double: "Float64", typed.Boolean: "Bool",
+			typed.Timestamp: "DateTime64(6, ''UTC'')", // within a string
+			typed.Date:      "Int32",                  // see clickHouseFromDays
 		},
+		nullable:       "Nullable(%s)",
 		beforeLongView: "SET max_query_size = 20000000, max_ast_elements = 5000000;\n",
 
 		field:     clickHouseField,
@@ -442,8 +455,10 @@ func clickHouseColumns() columnDialect {
 		groupSign: `\`,
 		toLong:    "accurateCastOrNull(%s, 'Int64')",
 		// toFloat64 does not always give the nearest double, and the parser of times rejects a long fraction.
-		toDouble:   "JSONExtract(" + clickHouseWithFraction + ", 'Nullable(Float64)')",
-		toTime:     `parseDateTime64BestEffortOrNull(replaceRegexpOne(%s, '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC')`,
+		toDouble: "JSONExtract(" + clickHouseWithFraction + ", 'Nullable(Float64)')",
+		toTime:   `parseDateTime64BestEffortOrNull(replaceRegexpOne(%s, '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC')`,
+		// The parser turns February 30 into March 2, and a date outside its range into another date.
+		toDate:     "if(toString(toDate32OrNull(%[1]s)) = %[1]s,\n      toDate32OrNull(%[1]s), NULL)",
 		divide:     "intDiv(%s, %d)",
 		round:      "round(%s)",
 		fromMicros: "fromUnixTimestamp64Micro(%s, 'UTC')",
@@ -451,6 +466,10 @@ func clickHouseColumns() columnDialect {
 		envelopes:  clickHouseEnvelopes(),
 	}
 }
+
+// clickHouseFromDays is the format that converts a stored date, or gives NULL. The views read a date as a
+// number, because ClickHouse 25.8 fails a query that reads a Date32 outside the years 1900 to 2299.
+const clickHouseFromDays = "if(toInt32(toDate32(%[1]s)) = %[1]s, toDate32(%[1]s), NULL)"
 
 // clickHouseWithFraction is the format that turns the text 5 into 5.0.
 const clickHouseWithFraction = `replaceRegexpOne(%s, '^-?[0-9]+$', '\\0.0')`
@@ -470,6 +489,7 @@ func clickHouseField(json string, path []string) jsonField {
 			kind, arguments, text),
 		numberText: fmt.Sprintf("if(%s = 'Double', "+clickHouseWithFraction+", %[2]s)", kind, text),
 		isString:   kind + " = 'String'",
+		isDouble:   kind + " = 'Double'",
 		isScalar:   kind + " NOT IN ('Object', 'Array', 'Null')",
 	}
 }
@@ -489,6 +509,7 @@ func sparkColumns() columnDialect {
 		toLong:     "try_cast(%s AS BIGINT)",
 		toDouble:   "try_cast(%s AS DOUBLE)",
 		toTime:     "try_cast(%s AS TIMESTAMP)",
+		toDate:     "try_cast(%s AS DATE)",
 		divide:     "%s div %d",
 		round:      "rint(%s)",
 		fromMicros: "timestamp_micros(%s)",
@@ -515,5 +536,12 @@ func sparkField(json string, path []string) jsonField {
 
 	kind := "schema_of_variant(" + parse("VARIANT") + ")" // such as STRING or ARRAY<BIGINT>
 	text := parse("STRING")
-	return jsonField{text: text, anyText: text, isString: kind + " = 'STRING'", isScalar: kind + " NOT LIKE '%>'"}
+	return jsonField{
+		text:        text,
+		anyText:     text,
+		decimalText: "try_cast(" + parse("VARIANT") + " AS STRING)",
+		isString:    kind + " = 'STRING'",
+		isDouble:    kind + " = 'DOUBLE'",
+		isScalar:    kind + " NOT LIKE '%>'",
+	}
 }

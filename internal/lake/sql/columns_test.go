@@ -53,6 +53,15 @@ func TestDDLWithTypedColumns(t *testing.T) {
 	}
 }
 
+// The first window lacks the columns, so each view both computes and reads them. test/compat runs such views.
+func TestDDLWithDecimalsAndDates(t *testing.T) {
+	const option = `{"name":"amount","type":"decimal(18,2)"},{"name":"day","type":"date"}`
+	store := newLake(t, nil, testWindow{}, testWindow{option: option})
+	for _, engine := range Engines() {
+		golden(t, engine+"-decimals.sql", typedDDL(t, store, engine))
+	}
+}
+
 func TestViewsKeepTheRulesOfAColumnThatIsNotLenient(t *testing.T) {
 	const option = `{"name":"at","type":"timestamptz"}`
 	window := testWindow{option: option, format: "jsonl"}

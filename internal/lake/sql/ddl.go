@@ -381,7 +381,7 @@ func clickHouse(t *table) string {
     %s
   FROM %s, 'Parquet',
     'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)%s')%s`,
-				p.eachStored(d.listed), path, source, p.eachStored(d.declared),
+				p.eachStored(d.converted(typed.Date, clickHouseFromDays)), path, source, p.eachStored(d.declared),
 				p.where(compareKey("extract(_path, "+startInKey+")")))
 		}
 

@@ -18,12 +18,14 @@ import (
 
 // jsonField has an engine's expressions for one field of a payload.
 type jsonField struct {
-	text       string // the content of a string, or else the JSON of a scalar
-	anyText    string // like text, but also the JSON of an array or an object, and NULL for null
-	numberText string // replaces text if that would turn 5.0 into 5
-	isString   string
-	isScalar   string   // "" if text is NULL for objects, arrays and null
-	guards     []string // conditions without which the path leads to something else
+	text        string // the content of a string, or else the JSON of a scalar
+	anyText     string // like text, but also the JSON of an array or an object, and NULL for null
+	numberText  string // replaces text if that would turn 5.0 into 5
+	decimalText string // replaces text if that would lose more digits of a number
+	isString    string
+	isDouble    string   // the engine has rounded the number to a double; "" if it never does
+	isScalar    string   // "" if text is NULL for objects, arrays and null
+	guards      []string // conditions without which the path leads to something else
 }
 
 // when returns value, or NULL unless the guards and the condition hold. The condition may be "".
@@ -46,7 +48,8 @@ type fallback struct {
 
 	// What the expressions need from withInputs.
 	needsEnvelope bool
-	numbers       []string
+	numbers       []string // the texts of numbers
+	decimalParts  []string // computed from numbers
 }
 
 // withInputs adds helper columns to the query source, for what the results of compute would repeat.
@@ -56,8 +59,10 @@ func (f *fallback) withInputs(source string) string {
 			"      ELSE '{%q:' || %[2]s || '}' END AS %[4]s\n  FROM (%s)",
 			f.isEnvelope(), f.json, record.EnvelopeValue, f.helper("envelope"), source)
 	}
-	if len(f.numbers) > 0 {
-		source = "SELECT *,\n    " + strings.Join(f.numbers, ",\n    ") + "\n  FROM (" + source + ")"
+	for _, helpers := range [][]string{f.numbers, f.decimalParts} {
+		if len(helpers) > 0 {
+			source = "SELECT *,\n    " + strings.Join(helpers, ",\n    ") + "\n  FROM (" + source + ")"
+		}
 	}
 	return source
 }
@@ -98,11 +103,13 @@ func (f *fallback) compute(c typed.LakeColumn) string {
 		return field.when(isLiteral, "CASE "+field.text+" WHEN 'true' THEN true WHEN 'false' THEN false END")
 	case c.Type == typed.Timestamp && c.Unit == "":
 		return f.parseTime(field, c.Rules())
+	case c.Type == typed.Date:
+		return field.when("", fmt.Sprintf(f.toDate, f.matchOf(field.text, datePattern)))
+	case c.Type.IsDecimal():
+		return f.parseDecimal(field, c)
 	}
 
-	number := f.helper(fmt.Sprint("number", c.ID))
-	text := f.matchOf(cmp.Or(field.numberText, field.text), `^`+lake.NumberPattern+`\z`)
-	f.numbers = append(f.numbers, field.when(isLiteral, text)+" AS "+number)
+	number := f.addNumber(c, field.when(isLiteral, f.numberIn(cmp.Or(field.numberText, field.text))))
 	long, double := fmt.Sprintf(f.toLong, f.matchOf(number, `^[-0-9]+\z`)), fmt.Sprintf(f.toDouble, number)
 
 	switch {
@@ -121,9 +128,63 @@ func (f *fallback) matchOf(text, pattern string) string {
 	return fmt.Sprintf(f.match, text, f.literal(pattern))
 }
 
-// dateTimePattern selects the strings that a fallback passes to the engine's parser, which accepts
-// much more than RFC 3339. It excludes the year 0000, which ClickHouse reads as the current year.
-const dateTimePattern = `^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})` + lake.AfterYearPattern
+// numberIn returns text if it is a number of JSON, or else ” or NULL.
+func (f *fallback) numberIn(text string) string { return f.matchOf(text, `^`+lake.NumberPattern+`\z`) }
+
+// addNumber adds the helper column for the text of a column's number, and returns the helper's name.
+func (f *fallback) addNumber(c typed.LakeColumn, text string) string {
+	number := f.helper(fmt.Sprint("number", c.ID))
+	f.numbers = append(f.numbers, text+" AS "+number)
+	return number
+}
+
+// doubleDigits is how many digits of any number survive its conversion to a double and back.
+const doubleDigits = 15
+
+// parseDecimal returns the decimal that a field has as a number or as text.
+//
+// The engines' casts differ in how they round, and in what they do with a long text or a huge exponent.
+// So the expression cuts the unscaled value out of the text. For 0.01275e2 and a scale of 2, the digits
+// are 1275. Three of them are kept, and the fourth rounds 127 up to 128.
+func (f *fallback) parseDecimal(field jsonField, c typed.LakeColumn) string {
+	precision, scale := c.Type.Digits()
+	number := f.addNumber(c, "nullif("+field.when("", f.numberIn(cmp.Or(field.decimalText, field.text)))+", '')")
+	part := func(text, pattern, groups string) string {
+		return fmt.Sprintf(f.replace, text, f.literal(pattern), f.literal(strings.ReplaceAll(groups, "$", f.groupSign)))
+	}
+
+	significant := "replace(" + part(number, `^[-0.]*([0-9.]*).*`, "$1") + ", '.', '')"
+	fraction := part(number, `^[-0-9]*[.]?([0-9]*).*`, "$1")
+	// An exponent is cut to nine digits, which still move the point beyond the longest payload.
+	exponent := fmt.Sprintf(f.toLong, part(number+" || 'e0'", `^[^eE]*[eE][+]?(-?)0*([0-9]{1,9}).*`, "$1$2"))
+	digits, kept := f.helper(fmt.Sprint("digits", c.ID)), f.helper(fmt.Sprint("kept", c.ID))
+	f.decimalParts = append(f.decimalParts, significant+" AS "+digits,
+		fmt.Sprintf("length(%s) - length(%s)\n      + %s + %d AS %s", significant, fraction, exponent, scale, kept))
+
+	fits := fmt.Sprintf("%s <= %d", kept, precision)
+	if field.isDouble != "" && precision > doubleDigits {
+		fits += fmt.Sprintf(" AND (%s <= %d OR NOT (%s))", kept, doubleDigits, field.isDouble)
+	}
+	zeros := strings.Repeat("0", precision)
+	truncated := fmt.Sprintf(f.toLong, fmt.Sprintf("substr('0' || %s || '%s', 1, %s + 1)", digits, zeros, kept))
+	unscaled := fmt.Sprintf(`CASE WHEN %[1]s = '' OR %[2]s < 0 THEN 0
+      WHEN %[3]s
+      THEN nullif(%[4]s
+        + CASE WHEN substr(%[1]s, %[2]s + 1, 1) >= '5' THEN 1 ELSE 0 END, 1%[5]s)
+        * CASE WHEN %[6]s LIKE '-%%' THEN -1 ELSE 1 END END`, digits, kept, fits, truncated, zeros, number)
+
+	// The two factors have 37 digits together. With more, Spark would round their product.
+	return fmt.Sprintf("CAST(CAST(%s AS %s)\n      * CAST('%.*f' AS decimal(19,%[3]d)) AS %[5]s)",
+		unscaled, f.typeName(typed.Decimal(typed.MaxPrecision, 0)), scale, math.Pow10(-scale), f.typeName(c.Type))
+}
+
+// These patterns select the strings that a fallback passes to the engine's parsers, which accept much
+// more than RFC 3339. They exclude the year 0000, which ClickHouse reads as the current year.
+const (
+	yearPattern     = `^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})`
+	datePattern     = yearPattern + `-[0-9]{2}-[0-9]{2}\z`
+	dateTimePattern = yearPattern + lake.AfterYearPattern
+)
 
 // parseTime returns the time that a field has as text.
 func (f *fallback) parseTime(field jsonField, rules typed.Rules) string {

@@ -108,7 +108,7 @@ func (t *table) trinoView(
 				fmt.Sprintf(d.toTime, "json_extract_scalar(head, '$.ts')"), rest, cutLine("strpos"), source)
 		}
 
-		rest += p.eachStored(d.converted(storedTime))
+		rest += p.eachStored(d.converted(typed.Timestamp, storedTime))
 		where := p.where(compareDayFirst("'%s'", compare))
 		return fmt.Sprintf("SELECT \"partition\", \"offset\", transaction_id,\n    %s AS ts,\n    %s\n  FROM %s%s",
 			fmt.Sprintf(storedTime, "ts"), rest, source, where)
@@ -129,6 +129,7 @@ func trinoColumns(viewTime string) columnDialect {
 		groupSign:   "$",
 		toLong:      "try_cast(%s AS bigint)",
 		toDouble:    "try_cast(%s AS double)",
+		toDate:      "try_cast(%s AS date)",
 		// The parser would round a long fraction.
 		toTime: fmt.Sprintf(viewTime, "at_timezone(try_cast(replace(regexp_replace(%s, '([.][0-9]{6})[0-9]+', '$1'), "+
 			"'T', ' ') AS "+trinoTime+"), 'UTC')"),
