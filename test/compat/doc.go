@@ -7,6 +7,7 @@
 // iceberg_test.go and tables.py read Iceberg tables, also with PyIceberg. columns_test.go adds
 // typed columns and compaction, and stream_test.go follows a table with Spark.
 // trino_test.go runs the statements in a Trino server, and reads a table through a stand-in for Glue.
+// decimals_test.go reads decimals and dates in every engine, stored and computed by the views.
 // federation_test.go reads a table through another catalog.
 // kafka_test.go reads the values of Kafka records through the views.
 // names_test.go reads queues whose names collide, under prefixes that look like Hive partitions.

@@ -9,6 +9,7 @@ method of the reader and its argument, such as ["query", "SELECT 1"]. Each gets 
 """
 
 import datetime
+import decimal
 import importlib.util
 import json
 import os
@@ -144,6 +145,8 @@ class Trino:
 def text(value):
     if isinstance(value, datetime.datetime):
         return value.replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
+    if isinstance(value, decimal.Decimal):
+        return format(value, "f")  # without an exponent
     return "NULL" if value is None else str(value)
 
 
