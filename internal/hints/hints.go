@@ -59,8 +59,8 @@ type Dialect struct {
 	FromLong   string // makes a long comparable with a double
 	FromString string // gives the double in a string, or NULL
 	ToString   string
-	// ToDecimal returns the format that rounds a number, or a string with a number, to a decimal with this scale
-	// and 38 digits. Any other string gives NULL.
+	// ToDecimal returns the format that rounds the number in a string to a decimal with this scale and 38
+	// digits. Any other string gives NULL.
 	ToDecimal func(scale int) string
 }
 
@@ -205,9 +205,10 @@ func (d Dialect) numbers(columns []typed.LakeColumn) string {
 	casts := map[typed.ColumnType]string{typed.Long: d.FromLong, typed.String: d.FromString}
 	if target.IsDecimal() {
 		_, scale := target.Digits()
+		casts[typed.String] = d.ToDecimal(scale)
 		for _, c := range columns {
-			if isNumeric(c) || c.Type == typed.String {
-				casts[c.Type] = d.ToDecimal(scale)
+			if isNumeric(c) { // without the text, an engine may round the double 1.005 down, or cut 19.99 to 19.98
+				casts[c.Type] = fmt.Sprintf(d.ToDecimal(scale), d.ToString)
 			}
 		}
 	}

@@ -11,11 +11,12 @@ import (
 func TestHintForAFieldWithADecimalColumnNamesThatColumn(t *testing.T) {
 	const double, text = `{"name":"n","type":"double"}`, `{"name":"s","type":"string","path":["n"]}`
 	const decimal = `{"name":"d","type":"decimal(9,2)","path":["n"]}`
+	const rounded = `try_cast(cast("n" AS VARCHAR) AS DECIMAL(38,2))`
 	for list, want := range map[string]string{
-		double + "," + decimal: `For numbers, use coalesce("d", try_cast("n" AS DECIMAL(38,2))).`,
-		decimal + "," + double: `For numbers, use coalesce("d", try_cast("n" AS DECIMAL(38,2))).`,
+		double + "," + decimal: `For numbers, use coalesce("d", ` + rounded + `).`,
+		decimal + "," + double: `For numbers, use coalesce("d", ` + rounded + `).`,
 		double + "," + decimal + "," + text: `For numbers, use coalesce("d", try_cast("s" AS DECIMAL(38,2)), ` +
-			`try_cast("n" AS DECIMAL(38,2))). For all values, use coalesce("s", cast("d" AS VARCHAR), ` +
+			rounded + `). For all values, use coalesce("s", cast("d" AS VARCHAR), ` +
 			`cast("n" AS VARCHAR)).`,
 	} {
 		wanted, err := typed.ParseColumns([]byte("[" + list + "]"))

@@ -127,6 +127,11 @@ func (s schema) fieldsWithHints() []field {
 func (s schema) encode() json.RawMessage { return s.encodeFields(s.fieldsWithHints()) }
 
 func (s schema) encodeFields(fields []field) json.RawMessage {
+	fields = slices.Clone(fields)
+	for i, f := range fields { // Iceberg 1.0 can parse decimal(18, 2) only with the space
+		fields[i].Type = typed.ColumnType(strings.Replace(string(f.Type), ",", ", ", 1))
+	}
+
 	return mustMarshal(struct {
 		Type   string  `json:"type"`
 		ID     int     `json:"schema-id"`

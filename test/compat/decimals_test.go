@@ -158,12 +158,17 @@ func TestReadersAgreeOnDecimalsAndDates(t *testing.T) {
 	}
 	t.Run("tables/clickhouse"+oldest, func(t *testing.T) {
 		r := l.startOldest(t, "clickhouse")
-		r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--queue", "exact"), "")
+		r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg"), "")
 
 		// In a table, this version reads only the dates from 1970 to 2149. The last column has others.
 		decimals := exact.clone()
 		decimals.columns = decimals.columns[:len(decimals.columns)-1]
 		r.check(t, r.all(r.inBucket("exact"), decimals, 0, record.inTable))
+
+		recent := l.queues["recent"]
+		const filter = "SELECT transaction_id FROM %s WHERE day >= '2026-01-12' AND p9 > 0"
+		r.check(t, r.all(r.inBucket("recent"), recent, 0, record.inTable),
+			wantCells(fmt.Sprintf(filter, r.inBucket("recent")), [][]string{{recent.records[2].id}}))
 	})
 	t.Run("tables/spark"+oldest, func(t *testing.T) {
 		t.Setenv("AWS_REGION", "us-east-1") // as docs/reference/lake.md advises
@@ -193,6 +198,7 @@ func (r *typedReader) inExactView(rec record, i int, c column) string {
 //	lines   exactSamples as JSONL
 //	exact   exactSamples before and after the columns were added, both compacted, and again in an object
 //	ranges  two compacted files and two objects, for checkRanges
+//	recent  the first and the last date that ClickHouse 25.8 reads from a table, in two objects
 //	orders  a field with a double column, and later also a decimal column
 //	prices  a million prices
 func (l *typedLake) fillExact(t *testing.T) (sum string) {
@@ -228,9 +234,13 @@ func (l *typedLake) fillExact(t *testing.T) (sum string) {
 	l.push(t, "ranges", slices.Concat(rangeSample("1.28", "1969-12-31"), rangeSample("327.68", "2026-01-12")))
 	l.push(t, "ranges", rangeSample("500.00", "2100-01-01"))
 
+	l.addColumns(t, "recent", exactColumns()...)
+	l.push(t, "recent", rangeSample("1.28", "1970-01-01"))
+	l.push(t, "recent", slices.Concat(rangeSample("-1.29", "2026-01-12"), rangeSample("500.00", "2149-06-06")))
+
 	l.addColumns(t, "orders", column{name: "total", kind: "double", path: "total"})
 	var orders []sample
-	for _, total := range []string{"19.99", "0.29", "59.970000000000006", "19.999", "-0.125", "1e16", "1e300"} {
+	for _, total := range []string{"19.99", "0.29", "59.970000000000006", "19.999", "1.005", "-0.125", "1e16", "1e300"} {
 		orders = append(orders, sample{payload: `{"total":` + total + `}`})
 	}
 	l.push(t, "orders", orders)
@@ -277,7 +287,8 @@ func followHint(t *testing.T, statements, table string) check {
 		t.Fatalf("no hint for the field total:\n%.3000s", statements)
 	}
 	return wantCells("SELECT "+advice[1]+" FROM "+table, [][]string{
-		{"19.99"}, {"0.29"}, {"59.97"}, {"20.00"}, {"-0.13"}, {"10000000000000000.00"}, {null}, {"1234567890123456.78"},
+		{"19.99"}, {"0.29"}, {"59.97"}, {"20.00"}, {"1.01"}, {"-0.13"}, {"10000000000000000.00"}, {null},
+		{"1234567890123456.78"},
 	})
 }
 

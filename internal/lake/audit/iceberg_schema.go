@@ -3,6 +3,7 @@ package audit
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"slices"
 
@@ -23,7 +24,12 @@ func tableFields(columns []typed.LakeColumn) []lake.TableField {
 		{ID: 5, Name: "payload", Type: "string"},
 	}, len(columns))
 	for _, c := range columns {
-		fields = append(fields, lake.TableField{ID: c.ID, Name: c.Name, Type: string(c.Type)})
+		spelling := string(c.Type)
+		precision, scale := c.Type.Digits()
+		if precision > 0 { // older readers need the space
+			spelling = fmt.Sprintf("decimal(%d, %d)", precision, scale)
+		}
+		fields = append(fields, lake.TableField{ID: c.ID, Name: c.Name, Type: spelling})
 	}
 	return fields
 }

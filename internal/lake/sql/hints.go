@@ -19,8 +19,8 @@ func hintDialect(engine string) hints.Dialect {
 		d.FromLong = "toFloat64(%s)"
 		d.FromString = "toFloat64OrNull(extract(%s, " + hints.NumberPattern + "))"
 		d.ToString = "toString(%s)"
-		d.ToDecimal = func(scale int) string { // a cast would cut the double 19.99 to 19.98
-			return fmt.Sprintf("toDecimal128(round(toDecimal128OrNull(toString(%%s), %d), %d), %[2]d)", scale+1, scale)
+		d.ToDecimal = func(scale int) string { // the parser cuts off further places
+			return fmt.Sprintf("toDecimal128(round(toDecimal128OrNull(%%s, %d), %d), %[2]d)", scale+1, scale)
 		}
 	}
 	return d
