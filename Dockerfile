@@ -1,6 +1,6 @@
 # See docs/deploy.md. The build stage cross-compiles, so other platforms need no emulation.
 FROM --platform=$BUILDPLATFORM golang:1.26 AS build
-# Download the Go version that go.mod requires if the image is older.
+# Download the Go version that go.mod names if the image is older.
 ENV GOTOOLCHAIN=auto
 WORKDIR /src
 COPY go.mod go.sum ./

@@ -2,6 +2,8 @@ module queen
 
 go 1.26.8
 
+toolchain go1.26.12
+
 // The suites unpack and remove their tools here, while other suites expand ./... beside them.
 ignore ./bin
 

@@ -2,6 +2,8 @@ module queen/test
 
 go 1.26.8
 
+toolchain go1.26.12
+
 require (
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/aws/aws-sdk-go-v2 v1.48.0
