@@ -21,12 +21,14 @@ jobs:
       GOTOOLCHAIN: auto
       GOCACHE: /go/cache
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
       # The checkout belongs to another user than root, and Go asks git for the commit.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/cache@v4
+      # A cache matches only if it is restored with the program that compressed it, and .ci/run installs zstd.
+      - run: apt-get -o Acquire::Retries=5 update -qq && apt-get -o Acquire::Retries=5 install -y -qq zstd
+      - uses: actions/cache@v5
         with:
           path: |
             /go/pkg/mod
@@ -48,11 +50,11 @@ jobs:
       GOTOOLCHAIN: auto
       GOCACHE: /go/cache
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: |
             /go/pkg/mod

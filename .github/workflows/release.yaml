@@ -30,7 +30,7 @@ jobs:
     steps:
       - name: Free space on the runner's disk
         run: find /unused -mindepth 2 -delete
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the upgrade test builds an earlier commit
           persist-credentials: false
@@ -44,13 +44,13 @@ jobs:
           apt-get -o Acquire::Retries=5 update -qq
           apt-get -o Acquire::Retries=5 install -y -qq --no-install-recommends chromium fonts-dejavu-core \
             iproute2 jq libssl-dev maven openjdk-17-jdk-headless procps python3-dev python3-venv strace systemd zstd
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v5
         with:
           node-version: "20"
       - uses: dtolnay/rust-toolchain@v1
         with:
           toolchain: 1.95.0
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
 
@@ -66,12 +66,12 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          # The newest patch release has Go's security fixes. go.mod names only the oldest that works.
+          # The newest patch release has Go's security fixes. go.mod names only the oldest to use.
           go-version: "1.26"
           check-latest: true
           cache: false
