@@ -210,7 +210,7 @@ func normalizeHost(host string) string { return strings.ToLower(strings.TrimSuff
 // queen.prod.svc.
 func isInternalName(host string) bool {
 	dot := strings.LastIndex(host, ".")
-	return dot < 0 || slices.Contains([]string{".svc", ".local", ".internal"}, host[dot:])
+	return dot < 0 || slices.Contains([]string{".svc", ".local", ".internal", ".consul"}, host[dot:])
 }
 
 // isCrossOrigin reports whether a browser sent a request for a page of another origin.

@@ -109,10 +109,10 @@ func TestPortOnAllAddressesAcceptsOnlyInternalHosts(t *testing.T) {
 	}{
 		{hosts: "10.0.0.7:6632 [2001:db8::1]:6632", open: 200, listed: 200},
 		{hosts: "queen:6632 QUEEN. queen-1.example.com:6632 queen-0.queen-peers.queen.svc:6632 " +
-			"queen.prod.svc.cluster.local. host.docker.Internal", open: 200, listed: 403},
+			"queen.prod.svc.cluster.local. host.docker.Internal queen.service.consul:6632", open: 200, listed: 403},
 		{hosts: "queen.example", open: 403, listed: 200},
 		{hosts: "rebound.example.com rebound.example.com.:6632 queen.svc.example.com 10.0.0.7.example.com " +
-			"a.queen-1.example.com example.notlocal queen.prod", open: 403, listed: 403},
+			"a.queen-1.example.com example.notlocal queen.prod queen.consul.io", open: 403, listed: 403},
 	} {
 		for host := range strings.FieldsSeq(c.hosts) {
 			get := func(f *fixture, path string, headers ...string) int {

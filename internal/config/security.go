@@ -124,7 +124,7 @@ func securitySettings() []Setting {
 			Env: "QUEEN_ALLOWED_HOSTS", Scope: Broker,
 			Purpose: "the comma-separated host names, besides localhost, that a node without authentication " +
 				"accepts; if unset, a node that listens on other addresses than loopback accepts names without a " +
-				"dot, names that end in .svc, .local or .internal, and the hosts in QUEEN_RAFT_PEERS",
+				"dot, names that end in .svc, .local, .internal or .consul, and the hosts in QUEEN_RAFT_PEERS",
 			parse: parseAllowedHosts,
 		},
 		{
