@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -67,21 +68,45 @@ func TestSearchRanksTheAnswerHigh(t *testing.T) {
 		"scale out more nodes":    "operate.md#add-a-node",
 		"why is my retention zzz": "operate.md#set-a-retention",
 	} {
-		results, _, err := index.Search(query, 3)
+		results, _ := index.Search(query, 3)
 		if !slices.ContainsFunc(results, func(r Result) bool { return strings.HasPrefix(r.Path+"#"+r.Anchor, want) }) {
-			t.Errorf("%s: want %s in %v, %v", query, want, results, err)
+			t.Errorf("%s: want %s in %v", query, want, results)
 		}
 	}
 
-	for _, query := range []string{"", "* \xff", "how do I zzz", strings.Repeat("a ", maxWords+1)} {
-		if _, total, _ := index.Search(query, 3); total > 0 {
+	for _, query := range []string{"", "* \xff", "how do I zzz"} {
+		if _, total := index.Search(query, 3); total > 0 {
 			t.Errorf("%q finds %d sections", query, total)
 		}
 	}
 }
 
+func TestLongQueryIsSearchedByItsBeginning(t *testing.T) {
+	var unknownWords strings.Builder
+	for i := range maxWords {
+		fmt.Fprintf(&unknownWords, "zzz%d ", i)
+	}
+
+	index := NewIndex()
+	_, all := index.Search("retention", 1)
+	for name, c := range map[string]struct {
+		query string
+		want  int
+	}{
+		"first of many words":      {"retention " + unknownWords.String(), all},
+		"first of many bytes":      {"retention " + strings.Repeat("é", 1<<20), all},
+		"after repeated words":     {strings.Repeat("is the zzz ", 2*maxWords) + "retention", all},
+		"after the limit of words": {unknownWords.String() + "retention", 0},
+		"after the limit of bytes": {strings.Repeat("z", maxQueryBytes) + " retention", 0},
+	} {
+		if _, total := index.Search(c.query, 1); total != c.want {
+			t.Errorf("%s: found %d sections, want %d", name, total, c.want)
+		}
+	}
+}
+
 func TestSectionsWithAllWordsComeFirst(t *testing.T) {
-	results, _, _ := NewIndex().Search("retention of my Iceberg table", 1000)
+	results, _ := NewIndex().Search("retention of my Iceberg table", 1000)
 	firstPartial := slices.IndexFunc(results, func(r Result) bool { return r.Partial })
 	if firstPartial < 1 || slices.ContainsFunc(results[firstPartial:], func(r Result) bool { return !r.Partial }) {
 		t.Errorf("sections with only some words are missing, or not last: the first is result %d", firstPartial)

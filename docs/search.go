@@ -2,17 +2,17 @@ package docs
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"regexp"
 	"slices"
 	"strings"
 )
 
-// Anyone may search without a token, and each word takes one pass over the documentation.
+// Anyone may search without a token, and each word takes one pass over the documentation. So a
+// search uses only the beginning of a longer query.
 const (
-	maxQueryBytes = 200
-	maxWords      = 12
+	maxQueryBytes = 1000
+	maxWords      = 24 // distinct, without stop words
 )
 
 // Index has the sections of all pages, prepared for Search.
@@ -126,6 +126,7 @@ var stopWords = strings.Fields(`a about after all am an and any are as at be bee
 // parseQuery returns the terms of a query's words, and of the query as a whole. It leaves out the stop
 // words, except inside the phrase, or if the query has no other word.
 func parseQuery(query string) (words []string, phrase string) {
+	query = query[:min(len(query), maxQueryBytes)]
 	fields := slices.DeleteFunc(strings.Fields(query), func(word string) bool { return term(word) == "" })
 	isSubject := func(word string) bool { return !slices.Contains(stopWords, strings.TrimSpace(fold(word))) }
 	first := slices.IndexFunc(fields, isSubject)
@@ -134,7 +135,7 @@ func parseQuery(query string) (words []string, phrase string) {
 			words = append(words, term(word))
 		}
 	}
-	return words, term(strings.Join(fields[max(first, 0):], " "))
+	return words[:min(len(words), maxWords)], term(strings.Join(fields[max(first, 0):], " "))
 }
 
 // match is how well an entry answers a query.
@@ -147,11 +148,7 @@ type match struct {
 // Search returns the best sections that have a word of the query, up to limit, and the number of all
 // such sections. Those that have all words come first. Case does not matter, and a word may be
 // incomplete: dedup finds Deduplication.
-func (index Index) Search(query string, limit int) (results []Result, total int, err error) {
-	if len(query) > maxQueryBytes || len(strings.Fields(query)) > maxWords {
-		return nil, 0, fmt.Errorf("the search is too long: use at most %d words and %d bytes", maxWords, maxQueryBytes)
-	}
-
+func (index Index) Search(query string, limit int) (results []Result, total int) {
 	words, phrase := parseQuery(query)
 	matches := index.match(words, phrase)
 	missing := func(m match) int { return min(len(words)-m.words, 1) }
@@ -164,7 +161,7 @@ func (index Index) Search(query string, limit int) (results []Result, total int,
 		r.Partial = m.words < len(words)
 		results = append(results, r)
 	}
-	return results, len(matches), nil
+	return results, len(matches)
 }
 
 // match scores the entries that have any of the words, with BM25: a word counts by its weight in the

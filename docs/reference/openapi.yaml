@@ -1585,7 +1585,7 @@ paths:
       parameters:
         - name: q
           in: query
-          description: For `search.html`, the words to find in the documentation; 12 words and 200 bytes at most.
+          description: For `search.html`, what to find in the documentation. The first 1,000 bytes and 24 words count.
           schema: {type: string}
       responses:
         '200':

@@ -74,12 +74,10 @@ func (s *docSearch) render(query string) []byte {
 	if s.index == nil {
 		s.index = docs.NewIndex()
 	}
-	results, total, err := s.index.Search(query, 30)
+	results, total := s.index.Search(query, 30)
 
 	summary := "The best sections come first."
 	switch {
-	case err != nil:
-		summary = fmt.Sprintf("No results, because %v.", err)
 	case query == "":
 		summary = "Enter a word, such as retention."
 	case total == 0:

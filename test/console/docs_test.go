@@ -24,7 +24,7 @@ func TestSearchTheDocumentationWithoutAToken(t *testing.T) {
 	for _, c := range []struct{ query, want string }{
 		{query: `"></title><img src=zzz>&amp;`, want: "No section has any"},
 		{query: "my retention zzz", want: "No section has all the words.* Operate: Set a retention"},
-		{query: strings.Repeat("a ", 20), want: "too long"},
+		{query: strings.Repeat("what is my retention ", 20) + "for", want: "Operate: Set a retention"},
 		{query: "subscriptionFrom", want: "subscriptionFrom=<time>"},
 		{query: "dead letter", want: `The best 30 of \d+ sections`},
 	} {

@@ -70,10 +70,8 @@ func printDocs(cmd *cobra.Command, args []string) error {
 	}
 
 	query := strings.Join(args, " ")
-	results, total, err := docs.NewIndex().Search(query, 10)
+	results, total := docs.NewIndex().Search(query, 10)
 	switch {
-	case err != nil:
-		return cli.Usagef("%v", err)
 	case len(sections) > 0 && len(args) <= 2 && (total == 0 || results[0].Partial):
 		return cli.Usagef("page %s has no section %q: use one of %s", page, anchor, strings.Join(anchors, ", "))
 	case total > 0:
