@@ -35,9 +35,9 @@ type Retain struct {
 type RetainFlags uint8
 
 const (
-	// RetainHistoryHold means that the hold which a history implies has rules of its own: it has no
-	// margin, and retentionSeconds adds to its limit. Otherwise it is like retentionSinkHold.
-	RetainHistoryHold RetainFlags = 1 << iota
+	// RetainHistoryExemption means that a history makes retention wait by rules of its own: there is
+	// no margin, and retentionSeconds adds to the limit. Otherwise it is like retentionSinkHold.
+	RetainHistoryExemption RetainFlags = 1 << iota
 	// RetainEventTimes means that, from this command on, the partitions of its queues keep the latest
 	// event time of their removed records.
 	RetainEventTimes

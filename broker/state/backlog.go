@@ -224,7 +224,8 @@ func (s *State) backlog(
 		// A deleted queue still has records for the sink if it is kept for the sink's open window,
 		// or if its records have not all been counted as lost yet.
 		queues = slices.DeleteFunc(queues, func(q *queue) bool {
-			return q.deletion == nil && !slices.Contains(q.holds, windowHold{sink: sink.Name, window: progress.Open})
+			open := keptWindow{sink: sink.Name, window: progress.Open}
+			return q.deletion == nil && !slices.Contains(q.keptWindows, open)
 		})
 		live := s.findQueue(tenant, name)
 		b.Deleted = live == nil || b.Excluded

@@ -147,9 +147,9 @@ func (q *QueueConfig) survivesReplace(spec OptionSpec) bool {
 	switch spec.Number {
 	case command.OptEncryptionEnabled, command.OptRetentionSinkHold, command.OptColumns:
 		return true
-	case command.OptRetentionSinkHoldMaxSeconds: // a limit protects records only if it extends a hold
-		hasHold := q.Option(command.OptRetentionSinkHold).Str != "" || q.HasHistory()
-		return !q.IsSet(spec.Number) || (hasHold && q.Int(spec.Number) > defaultHoldSeconds)
+	case command.OptRetentionSinkHoldMaxSeconds: // a limit protects records only if it extends an exemption
+		waitsWhilePaused := q.Option(command.OptRetentionSinkHold).Str != "" || q.HasHistory()
+		return !q.IsSet(spec.Number) || (waitsWhilePaused && q.Int(spec.Number) > defaultHoldSeconds)
 	case command.OptDedupWindowSeconds:
 		return q.Int(spec.Number) >= spec.Default.Int
 	}

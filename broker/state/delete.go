@@ -35,8 +35,8 @@ type DeleteResult struct {
 // the window is committed (design invariant 2).
 type deleteEffect struct{ command.Delete }
 
-// windowHold is a window that a sink had open when the queue was deleted.
-type windowHold struct {
+// keptWindow is a window that a sink had open when the queue was deleted.
+type keptWindow struct {
 	sink   string
 	window retention.Span
 }
@@ -83,13 +83,13 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		}
 		out.HasLake = out.HasLake || committed
 
-		hold := windowHold{sink: sink.Name, window: sink.Open}
-		if !sink.Open.Empty() && !tx.s.isHeldByOlderQueue(q, hold) {
-			q.holds = append(q.holds, hold)
+		kept := keptWindow{sink: sink.Name, window: sink.Open}
+		if !sink.Open.Empty() && !tx.s.isKeptByOlderQueue(q, kept) {
+			q.keptWindows = append(q.keptWindows, kept)
 		}
 	}
 	tx.s.hideQueue(q)
-	if err := tx.set(queueKey(tableHidden, q.config.ID), appendHidden(q.holds)); err != nil {
+	if err := tx.set(queueKey(tableHidden, q.config.ID), appendHidden(q.keptWindows)); err != nil {
 		return nil, err
 	}
 
@@ -159,13 +159,13 @@ func (d deleteEffect) plan(r sinkReader, q *queue, sinks []retention.Sink) (p de
 	return p, nil
 }
 
-// isHeldByOlderQueue reports whether an earlier deleted queue with the same name as q is already
+// isKeptByOlderQueue reports whether an earlier deleted queue with the same name as q is already
 // kept for this window. If so, q was created after the end of the window and has none of the
 // window's records. Keeping q too would be dangerous: all deleted queues of one name count as a
 // single queue (kept_names.go), so a tenant whose bucket is down could pile them up without limit.
-func (s *State) isHeldByOlderQueue(q *queue, hold windowHold) bool {
+func (s *State) isKeptByOlderQueue(q *queue, kept keptWindow) bool {
 	older := s.tenants[q.config.Tenant].hiddenByName[q.config.Name]
-	return slices.ContainsFunc(older, func(x *queue) bool { return slices.Contains(x.holds, hold) })
+	return slices.ContainsFunc(older, func(x *queue) bool { return slices.Contains(x.keptWindows, kept) })
 }
 
 // hideQueue frees the name of a deleted queue. The queue remains reachable by ID.

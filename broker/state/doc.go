@@ -18,9 +18,9 @@
 //
 //   - Registrations: registrations.go stores which queues a sink mirrors, and sinks.go reads its
 //     commit pointers. rebind.go, rewind.go and sink_removal.go move, rewind and remove a sink.
-//   - Removal: owed.go says which records a sink still owes, and holds.go how long retention waits
-//     for them. retain.go, delete.go and remover.go remove the records. protections.go keeps what a
-//     name must not lose with its queue.
+//   - Removal: owed.go says which records a sink still owes, and exemptions.go how long retention
+//     waits for them. retain.go, delete.go and remover.go remove the records. protections.go keeps
+//     what a name must not lose with its queue.
 //   - Lost ranges: lost.go stores them, and losses.go reads them. lost_merge.go, lost_sweep.go and
 //     lost_unlisted.go bound and delete them. loss_tally.go and completeness.go keep what outlives a
 //     manifest.

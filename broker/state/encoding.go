@@ -405,23 +405,23 @@ func decodeDropped(value []byte) (dropped segment.DroppedSet, err error) {
 }
 
 // appendHidden encodes the entry of a deleted queue that is kept for open windows.
-func appendHidden(holds []windowHold) []byte {
-	b := binary.AppendUvarint([]byte{formatVersion}, uint64(len(holds)))
-	for _, h := range holds {
-		b = wire.AppendString(b, h.sink)
-		b = binary.BigEndian.AppendUint64(b, uint64(h.window.From))
-		b = binary.BigEndian.AppendUint64(b, uint64(h.window.To))
+func appendHidden(windows []keptWindow) []byte {
+	b := binary.AppendUvarint([]byte{formatVersion}, uint64(len(windows)))
+	for _, w := range windows {
+		b = wire.AppendString(b, w.sink)
+		b = binary.BigEndian.AppendUint64(b, uint64(w.window.From))
+		b = binary.BigEndian.AppendUint64(b, uint64(w.window.To))
 	}
 	return b
 }
 
-func decodeHidden(value []byte) (holds []windowHold, err error) {
+func decodeHidden(value []byte) (windows []keptWindow, err error) {
 	r := newValueReader(value)
 	for range r.Count(17) {
-		holds = append(holds, windowHold{
+		windows = append(windows, keptWindow{
 			sink:   r.String(),
 			window: retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())},
 		})
 	}
-	return holds, r.End()
+	return windows, r.End()
 }

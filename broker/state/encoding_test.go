@@ -41,7 +41,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 		"tail":      {appendTail(sealed, 3), "01" + "00000001" + u64(2) + "01" + u64(3)},
 		"heads":     {headsMarker{open, 3}.append(), "01" + "00000001" + u64(2) + "00" + u64(3)},
 		"removed":   {appendRemoved(exampleRemoved()), "01" + u64(90) + "02" + u64(10) + u64(20) + u64(30) + u64(90)},
-		"hidden":    {appendHidden(exampleHolds()), "01" + "01" + "046c616b65" + u64(3) + u64(9)},
+		"hidden":    {appendHidden(exampleKeptWindows()), "01" + "01" + "046c616b65" + u64(3) + u64(9)},
 		"dropped": {appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
 			"0102" + "00000001" + "00000002" + "00000005" + "00000009"},
 		"lost": {exampleLost().append(), "01" + "0170" + u64(3) + u64(9)},
@@ -93,7 +93,7 @@ func exampleRemoved() retention.Removed {
 	return retention.Removed{Below: 90, Kept: []retention.Span{{From: 10, To: 20}, {From: 30, To: 90}}}
 }
 
-func exampleHolds() []windowHold { return []windowHold{{"lake", retention.Span{From: 3, To: 9}}} }
+func exampleKeptWindows() []keptWindow { return []keptWindow{{"lake", retention.Span{From: 3, To: 9}}} }
 
 func exampleLost() *lostRange { return &lostRange{id: 4, first: 5, name: "p", from: 3, to: 9} }
 

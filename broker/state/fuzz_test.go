@@ -26,7 +26,7 @@ func FuzzEntries(f *testing.F) {
 		m.append(nil), q.append(nil), p.append(nil), appendTail(segment.Tail{Seg: 1, Len: 2}, 3),
 		headsMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
 		appendRemoved(exampleRemoved()), appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
-		appendHidden(exampleHolds()), exampleLost().append(),
+		appendHidden(exampleKeptWindows()), exampleLost().append(),
 		dedupMarker{segment.Tail{Seg: 1, Len: 2}, 3, 4}.append(),
 	} {
 		f.Add(byte(kind), value)
@@ -69,8 +69,8 @@ func FuzzEntries(f *testing.F) {
 					again = appendDropped(d)
 				}
 			case 7:
-				if holds, err := decodeHidden(value); err == nil {
-					again = appendHidden(holds)
+				if windows, err := decodeHidden(value); err == nil {
+					again = appendHidden(windows)
 				}
 			case 8:
 				if l, err := decodeLost(nil, make([]byte, 16), value); err == nil {

@@ -91,7 +91,7 @@ func (r *Reader) CheckGiveUp(id record.QueueID, appends int) error {
 func (tx *transaction) giveUpForSink(q *queue, s retention.Sink, appends retention.GivenUp) error {
 	unread := retention.Span{From: s.Position, To: retention.Forever}
 	if q.hidden { // the delete has counted everything else
-		if !slices.Contains(q.holds, windowHold{sink: s.Name, window: s.Open}) {
+		if !slices.Contains(q.keptWindows, keptWindow{sink: s.Name, window: s.Open}) {
 			return nil
 		}
 		unread = s.Open

@@ -61,7 +61,7 @@ func (q *QueueConfig) checkHistory(sinks sinkstate.Registrations) string {
 	begins := q.firstExpiry()
 	if maxWait := q.retentionRules().MaxWait; maxWait > 0 && maxWait <= begins {
 		return fmt.Sprintf("loses records while the bucket is down, because maxWaitTimeSeconds=%d ends the "+
-			"retention hold before any record expires: raise maxWaitTimeSeconds above %d", maxWait, begins)
+			"wait for the sink before any record expires: raise maxWaitTimeSeconds above %d", maxWait, begins)
 	}
 	return ""
 }

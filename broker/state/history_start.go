@@ -9,7 +9,7 @@ import (
 )
 
 // SkippedRecordsAtRisk returns where the history of a queue begins, if the log has earlier records and the
-// command would leave the queue with a history and a shorter retention. No hold protects those records,
+// command would leave the queue with a history and a shorter retention. No exemption keeps those records,
 // because the sink will not mirror them. Otherwise it returns 0. It also returns 0 if the command itself
 // gives up unmirrored records of that age, with retentionSinkHoldMaxSeconds, as on a full disk.
 func (r *Reader) SkippedRecordsAtRisk(c command.Configure) (before record.Micros, _ error) {

@@ -42,8 +42,8 @@ func (r *Reader) KeptNames() (all int, byTenant map[record.TenantID]int) {
 	}
 	for id, t := range r.s.tenants {
 		for _, q := range t.hidden {
-			for _, hold := range q.holds {
-				add(sinkID{tenant: id, name: hold.sink}, q.config.Name)
+			for _, w := range q.keptWindows {
+				add(sinkID{tenant: id, name: w.sink}, q.config.Name)
 			}
 		}
 	}
@@ -74,8 +74,8 @@ func (r *Reader) NewNames(tenant record.TenantID, names ...string) int {
 	if t := r.s.tenants[tenant]; t != nil {
 		for _, name := range names {
 			for _, q := range t.hiddenByName[name] {
-				for _, hold := range q.holds {
-					if keeps(sinkID{tenant: tenant, name: hold.sink}, name) {
+				for _, w := range q.keptWindows {
+					if keeps(sinkID{tenant: tenant, name: w.sink}, name) {
 						kept[name] = true
 					}
 				}

@@ -72,7 +72,8 @@ func (r *Reader) LastResort(q *QueueConfig) (l LastResort, _ error) {
 	return l, nil
 }
 
-// removalAge returns LastResort.AgeSeconds for the options of emptying. A paused queue may have no hold.
+// removalAge returns LastResort.AgeSeconds for the options of emptying. A paused queue may have no
+// exemption.
 func (r *Reader) removalAge(emptying *QueueConfig) (int64, error) {
 	age := emptying.retentionRules().Seconds
 	q := r.s.queues[emptying.ID]
@@ -82,14 +83,14 @@ func (r *Reader) removalAge(emptying *QueueConfig) (int64, error) {
 
 	reader := r.sinkReader(emptying.Tenant)
 	sinks, err := reader.sinksOf(emptying.Name)
-	holds, holdsErr := reader.holds(q, emptying.namedHold(), sinks, 0)
-	if len(holds) > 0 {
-		age = emptying.newHold(record.Beginning, emptying.holdLimit(0), emptying.HasHistory()).AgeLimit
+	exemptions, exemptionsErr := reader.exemptions(q, emptying.namedHold(), sinks, 0)
+	if len(exemptions) > 0 {
+		age = emptying.newExemption(record.Beginning, emptying.holdLimit(0), emptying.HasHistory()).AgeLimit
 	}
-	if maxWait := emptying.retentionRules().MaxWait; maxWait > 0 { // it ignores holds
+	if maxWait := emptying.retentionRules().MaxWait; maxWait > 0 { // it ignores exemptions
 		age = min(age, maxWait)
 	}
-	return age, cmp.Or(err, holdsErr)
+	return age, cmp.Or(err, exemptionsErr)
 }
 
 // DormantLimits returns the arguments of `queen queue configure` that clear the limits which

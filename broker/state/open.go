@@ -478,7 +478,7 @@ func (s *State) loadHidden(key, value []byte) error {
 		return err
 	}
 	if err == nil {
-		q.holds, err = decodeHidden(value)
+		q.keptWindows, err = decodeHidden(value)
 	}
 	if err == nil {
 		s.hideQueue(q)

@@ -254,7 +254,7 @@ func (q *QueueConfig) checkSinkHold(sinks sinkstate.Registrations) string {
 		"sink the hold ends after seven days, before any record expires: remove the hold"
 }
 
-// firstExpiry returns the lowest age in seconds at which a rule that respects holds may remove a record.
+// firstExpiry returns the lowest age in seconds at which a rule that waits for sinks may remove a record.
 func (q *QueueConfig) firstExpiry() int64 {
 	rules := q.retentionRules()
 	switch {

@@ -10,7 +10,7 @@ import (
 	"queen/stages/record"
 )
 
-// This file says which records a sink still owes to its lake. Retention (holds.go), a delete (delete.go),
+// This file says which records a sink still owes to its lake. Retention (exemptions.go), a delete (delete.go),
 // and everything that asks for a Backlog, such as a purge or the end of a registration, ask here. Such a
 // step waits for the sink, and then refuses, unless it has its explicit override.
 //
@@ -148,7 +148,7 @@ func (r *Reader) AwaitsSink(tenant record.TenantID, name string, through record.
 // Owed says which records of a queue wait for its sinks.
 type Owed struct {
 	// Records has the records that a lake would lose if the queue were emptied now: those that a sink owes or
-	// that a hold keeps. Open windows are left out, because they are never removed.
+	// that an exemption keeps. Open windows are left out, because they are never removed.
 	Records []retention.Span
 	// Windows has the open windows, also those of unregistered sinks. Only its sink can end a window.
 	Windows []retention.Span
@@ -173,16 +173,16 @@ func (r *Reader) Owed(id record.QueueID) (o Owed, _ error) {
 	}
 
 	sinks, err := reader.sinksOf(q.config.Name)
-	holds, holdsErr := reader.holds(q, q.config.Option(command.OptRetentionSinkHold).Str, sinks, 0)
+	exemptions, exemptionsErr := reader.exemptions(q, q.config.Option(command.OptRetentionSinkHold).Str, sinks, 0)
 	from := retention.Forever
-	for _, h := range holds {
-		from = min(from, h.From)
+	for _, e := range exemptions {
+		from = min(from, e.From)
 	}
 
 	var saved []retention.Span
 	for _, s := range sinks {
 		o.Wait = max(o.Wait, s.Wait)
-		if s.Owes() { // a paused sink has no hold
+		if s.Owes() { // a paused sink has no exemption
 			from = min(from, s.Position)
 		}
 		if s.Open.Empty() {
@@ -199,5 +199,5 @@ func (r *Reader) Owed(id record.QueueID) (o Owed, _ error) {
 	}
 
 	o.Records = q.removed.Removable(retention.Forever, append(saved, retention.Span{From: record.Beginning, To: from}))
-	return o, cmp.Or(err, holdsErr)
+	return o, cmp.Or(err, exemptionsErr)
 }

@@ -43,7 +43,7 @@ type queue struct {
 	dropped       segment.DroppedSet // segments that are removed or about to be
 	sealedLengths map[uint32]int64   // by segment number; nil once the segments are attached
 	hidden        bool               // deleted, but kept for open windows
-	holds         []windowHold       // the open windows that a hidden queue is kept for
+	keptWindows   []keptWindow       // the open windows that a hidden queue is kept for
 	deletion      *deletion          // nil unless the queue is hidden and losses remain to be recorded
 	inReclaimList bool               // the queue is in State.reclaim
 	times         dedupTimes

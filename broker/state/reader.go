@@ -278,7 +278,7 @@ func (r *Reader) HiddenQueue(tenant record.TenantID, sink, name string) (*QueueC
 		return nil, false, err
 	}
 	for _, q := range t.hiddenByName[name] {
-		if slices.Contains(q.holds, windowHold{sink: sink, window: s.Open}) {
+		if slices.Contains(q.keptWindows, keptWindow{sink: sink, window: s.Open}) {
 			return q.config, true, nil
 		}
 	}

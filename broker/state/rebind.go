@@ -140,9 +140,9 @@ func (tx *transaction) renameSink(old sinkID, name string) error {
 	}
 
 	for _, q := range hidden {
-		if i := slices.IndexFunc(q.holds, func(h windowHold) bool { return h.sink == old.name }); i >= 0 {
-			q.holds[i].sink = name
-			if err := tx.set(queueKey(tableHidden, q.config.ID), appendHidden(q.holds)); err != nil {
+		if i := slices.IndexFunc(q.keptWindows, func(w keptWindow) bool { return w.sink == old.name }); i >= 0 {
+			q.keptWindows[i].sink = name
+			if err := tx.set(queueKey(tableHidden, q.config.ID), appendHidden(q.keptWindows)); err != nil {
 				return err
 			}
 		}

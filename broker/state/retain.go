@@ -120,14 +120,14 @@ func (q *queue) planRemoval(reader sinkReader, flags command.RetainFlags) (p rem
 		return p, nil
 	}
 
-	holds, err := reader.holds(q, q.config.namedHold(), p.sinks, flags)
+	exemptions, err := reader.exemptions(q, q.config.namedHold(), p.sinks, flags)
 	if err != nil {
 		return p, err
 	}
 	if err := reader.s.measureExcess(q, &rules, p.sinks); err != nil {
 		return p, err
 	}
-	p.before = max(rules.Cutoff(reader.s.retentionClock(), p.sinks, holds), q.removed.Below)
+	p.before = max(rules.Cutoff(reader.s.retentionClock(), p.sinks, exemptions), q.removed.Below)
 	return p, nil
 }
 
@@ -145,7 +145,7 @@ func (q *queue) planHidden(reader sinkReader) (p removalPlan, err error) {
 	p.before = q.removed.Below
 	sinks, err := reader.sinksOf(q.config.Name)
 	for _, s := range sinks {
-		if slices.Contains(q.holds, windowHold{sink: s.Name, window: s.Open}) {
+		if slices.Contains(q.keptWindows, keptWindow{sink: s.Name, window: s.Open}) {
 			p.frozen = append(p.frozen, s.Open)
 		}
 	}

@@ -3,7 +3,7 @@ package state
 import "queen/broker/state/retention"
 
 // Under retentionBytes, a record expires with the push that leaves no room for the record. Even if
-// no hold keeps the record, retention waits for a sink until the sink's Wait has passed since that
+// no exemption keeps the record, retention waits for a sink until the sink's Wait has passed since that
 // push. To find the records whose wait is over, measureExcess applies the limit to the queue as it
 // was one Wait ago. That needs no stored state, and the wait also ends if no more pushes arrive.
 

@@ -112,9 +112,9 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 		return before, after, err
 	}
 	// A deleted queue is kept only while its window is open, so discarding the intent would lose it.
-	hold := windowHold{sink: sink, window: progress.Open}
+	kept := keptWindow{sink: sink, window: progress.Open}
 	for _, deleted := range r.s.hiddenQueues(q.name()) {
-		if slices.Contains(deleted.holds, hold) {
+		if slices.Contains(deleted.keptWindows, kept) {
 			return before, after, sinkstate.Refusef("an earlier queue %q was deleted while its window %d was open: "+
 				"let the sink finish that window first, if necessary after a move that continues", queue, before.K+1)
 		}

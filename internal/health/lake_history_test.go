@@ -71,7 +71,7 @@ func TestHistoryHoldsRecordsAlsoDuringAPause(t *testing.T) {
 		}
 		n.do("POST", "/api/v1/configure", `{"queue":"paused","sinkEnabled":false}`)
 
-		time.Sleep(2 * time.Minute) // a jump of the clock does not shorten a hold
+		time.Sleep(2 * time.Minute) // a jump of the clock does not shorten the wait
 		n.expectLogStart(10*time.Second, "plain", 1)
 		n.expectLogStart(10*time.Second, "short", 0)
 		time.Sleep(3 * time.Minute)

@@ -432,7 +432,7 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "retention passes a sink whose queue has set no limit",
-		file: "broker/state/holds.go", from: "q.holdLimit(retention.Unlimited)", to: "q.holdLimit(60)",
+		file: "broker/state/exemptions.go", from: "q.holdLimit(retention.Unlimited)", to: "q.holdLimit(60)",
 		pkg: "broker", test: "TestRetentionWaitsForASinkThatKeepsUp", wantMessage: "records in objects",
 	},
 	{
@@ -448,22 +448,22 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "a retain command at cluster version 8 follows the rule of version 9",
-		file: "broker/state/holds.go", from: "r.s.meta.clusterVersion < command.Version9", to: "false",
+		file: "broker/state/exemptions.go", from: "r.s.meta.clusterVersion < command.Version9", to: "false",
 		pkg: "broker", test: "TestWhenRetentionRemovesARecordOfAQueueWithAHistory", wantMessage: "was removed before",
 	},
 	{
-		invariant: history, description: "the hold of a history ends beyond the commit pointer",
-		file: "broker/state/holds.go", from: "Hold{From: from,", to: "Hold{From: from + 60_000_000,",
+		invariant: history, description: "the exemption of a history ends beyond the commit pointer",
+		file: "broker/state/exemptions.go", from: "Exemption{From: from,", to: "Exemption{From: from + 60_000_000,",
 		pkg: "broker", test: "TestHistoryKeepsWhatTheLakeLacksUntilTheLimit", wantMessage: "that the lake lacks",
 	},
 	{
-		invariant: history, description: "a long retention uses up the hold of a history",
-		file: "broker/state/holds.go", from: "max(rules.Seconds, rules.Completed, 0)", to: "0*rules.Seconds",
+		invariant: history, description: "a long retention uses up the exemption of a history",
+		file: "broker/state/exemptions.go", from: "max(rules.Seconds, rules.Completed, 0)", to: "0*rules.Seconds",
 		pkg: "broker", test: "TestHistoryKeepsWhatTheLakeLacksUntilTheLimit", wantMessage: "that the lake lacks",
 	},
 	{
-		invariant: history, description: "a retain command of an earlier build follows the new hold",
-		file: "broker/state/holds.go", from: "flags&command.RetainHistoryHold != 0", to: "true",
+		invariant: history, description: "a retain command of an earlier build follows the new exemption",
+		file: "broker/state/exemptions.go", from: "flags&command.RetainHistoryExemption != 0", to: "true",
 		pkg: "broker", test: "TestWhenRetentionRemovesARecordOfAQueueWithAHistory", wantMessage: "was removed before",
 	},
 	{

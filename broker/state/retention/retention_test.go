@@ -19,17 +19,17 @@ func TestCutoff(t *testing.T) {
 		return []retention.Sink{{Position: at(position), Wait: at(wait)}}
 	}
 
-	hold := func(from, margin, limit int64) []retention.Hold {
-		return []retention.Hold{{From: at(from), Margin: at(margin), AgeLimit: limit, SizeLimit: limit}}
+	exempt := func(from, margin, limit int64) []retention.Exemption {
+		return []retention.Exemption{{From: at(from), Margin: at(margin), AgeLimit: limit, SizeLimit: limit}}
 	}
 	minute := retention.Rules{Seconds: 60}
 	size := retention.Rules{Bytes: 1, ExcessBelow: at(9990)}
 
 	for name, tc := range map[string]struct {
-		rules retention.Rules
-		sinks []retention.Sink
-		holds []retention.Hold
-		want  int64
+		rules      retention.Rules
+		sinks      []retention.Sink
+		exemptions []retention.Exemption
+		want       int64
 	}{
 		"nothing is set":              {retention.Rules{}, nil, nil, 0},
 		"by age":                      {minute, nil, nil, 9940},
@@ -41,20 +41,20 @@ func TestCutoff(t *testing.T) {
 		"it waits for a sink":         {minute, sink(9700, 665), nil, 9700},
 		"as long as the sink says":    {minute, sink(5000, 665), nil, 9275},
 		"maxWaitTimeSeconds waits":    {retention.Rules{MaxWait: 60}, sink(5000, 665), nil, 9275},
-		"held, the sink keeps up":     {minute, nil, hold(9999, 0, 3600), 9940},
-		"held for the sink":           {minute, nil, hold(8000, 0, 3600), 8000},
-		"held with a margin":          {minute, nil, hold(8000, 60, 3600), 7940},
-		"held up to the cap":          {minute, nil, hold(5000, 0, 3600), 6400},
-		"held without a pointer":      {minute, nil, hold(0, 60, 3600), 6400},
-		"held without a limit":        {minute, sink(1, 665), hold(1, 0, retention.Unlimited), 1},
-		"held by size, no margin":     {size, nil, hold(8000, 60, 3600), 8000},
-		"held by size, no limit":      {size, nil, hold(1, 0, retention.Unlimited), 1},
-		"the earliest of two holds":   {minute, nil, append(hold(9000, 0, 3600), hold(8000, 0, 3600)...), 8000},
-		"maxWaitTimeSeconds, held":    {retention.Rules{MaxWait: 60}, nil, hold(5000, 0, retention.Unlimited), 9940},
+		"held, the sink keeps up":     {minute, nil, exempt(9999, 0, 3600), 9940},
+		"held for the sink":           {minute, nil, exempt(8000, 0, 3600), 8000},
+		"held with a margin":          {minute, nil, exempt(8000, 60, 3600), 7940},
+		"held up to the cap":          {minute, nil, exempt(5000, 0, 3600), 6400},
+		"held without a pointer":      {minute, nil, exempt(0, 60, 3600), 6400},
+		"held without a limit":        {minute, sink(1, 665), exempt(1, 0, retention.Unlimited), 1},
+		"held by size, no margin":     {size, nil, exempt(8000, 60, 3600), 8000},
+		"held by size, no limit":      {size, nil, exempt(1, 0, retention.Unlimited), 1},
+		"the earliest of two":         {minute, nil, append(exempt(9000, 0, 3600), exempt(8000, 0, 3600)...), 8000},
+		"maxWaitTimeSeconds, held":    {retention.Rules{MaxWait: 60}, nil, exempt(5000, 0, retention.Unlimited), 9940},
 		"the slowest of several":      {minute, append(sink(9800, 665), sink(9700, 665)...), nil, 9700},
 		"a wait that is over for one": {minute, append(sink(0, 100), sink(9900, 665)...), nil, 9840},
 	} {
-		if got := tc.rules.Cutoff(retention.Clock{Now: now}, tc.sinks, tc.holds); got != at(tc.want) {
+		if got := tc.rules.Cutoff(retention.Clock{Now: now}, tc.sinks, tc.exemptions); got != at(tc.want) {
 			t.Errorf("%s: %d s, want %d s", name, got/second, tc.want)
 		}
 	}

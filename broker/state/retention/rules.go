@@ -12,15 +12,15 @@ const (
 	// Forever is a cutoff above every timestamp. It is used for a deleted queue.
 	Forever = record.Micros(math.MaxInt64)
 
-	// Unlimited is the limit of a Hold that never ends. It is more seconds than any clock shows, and
-	// small enough to be added to another limit.
+	// Unlimited is the limit of an Exemption that never ends. It is more seconds than any
+	// clock shows, and small enough to be added to another limit.
 	Unlimited = math.MaxInt64 / 4
 )
 
 // Rules are the retention options of a queue.
 type Rules struct {
 	Seconds int64 // records older than this many seconds are removed; 0 means never
-	MaxWait int64 // like Seconds, but ignores every Hold
+	MaxWait int64 // like Seconds, but ignores every Exemption
 
 	// Records older than Completed seconds are removed if all consumer groups have completed them.
 	// The groups have completed every record with a timestamp < CompletedBelow. If Completed is 0,
@@ -40,14 +40,14 @@ func (r Rules) Enabled() bool { return r.HasLimit() || r.MaxWait > 0 }
 // HasLimit reports whether any rule other than MaxWait is on.
 func (r Rules) HasLimit() bool { return r.Seconds > 0 || r.Completed > 0 || r.Bytes > 0 }
 
-// Hold keeps the records that a sink has not mirrored from all rules except MaxWait.
-type Hold struct {
+// Exemption keeps the records that a sink has not mirrored from all rules except MaxWait.
+type Exemption struct {
 	From record.Micros // records with this timestamp or a later one are kept
-	// Margin extends the hold to this long before From, for the rules by age. It cannot apply to Bytes,
-	// whose cutoff stands still when the pushes stop.
+	// Margin extends the exemption to this long before From, for the rules by age. It cannot apply
+	// to Bytes, whose cutoff stands still when the pushes stop.
 	Margin record.Micros
-	// The hold ends when a record is this many seconds old, outside pauses (see Clock). AgeLimit applies
-	// to the rules Seconds and Completed, and SizeLimit to Bytes.
+	// The exemption ends when a record is this many seconds old, outside pauses (see Clock). AgeLimit
+	// applies to the rules Seconds and Completed, and SizeLimit to Bytes.
 	AgeLimit, SizeLimit int64
 }
 
@@ -56,7 +56,7 @@ type Sink struct {
 	Name     string
 	Position record.Micros // earlier records are in the lake or were skipped; initially record.Beginning
 	Open     Span          // the open window, which begins at Position; empty means none
-	Wait     record.Micros // how long retention waits for this sink where no Hold applies
+	Wait     record.Micros // how long retention waits for this sink where no Exemption applies
 	// Retired means that the sink is no longer registered to mirror the queue. Wait is then 0.
 	// Losses are still recorded, so that the lake has no unexplained gap if the sink comes back.
 	Retired bool
@@ -75,21 +75,21 @@ type Sink struct {
 func (s Sink) Owes() bool { return !s.Retired || s.Paused }
 
 // Cutoff returns the timestamp below which records are removed.
-func (r Rules) Cutoff(clock Clock, sinks []Sink, holds []Hold) record.Micros {
-	under := func(h Hold) record.Micros {
-		return max(r.cutoffByAge(clock, sinks, h), r.cutoffBySize(clock, sinks, h))
+func (r Rules) Cutoff(clock Clock, sinks []Sink, exemptions []Exemption) record.Micros {
+	under := func(e Exemption) record.Micros {
+		return max(r.cutoffByAge(clock, sinks, e), r.cutoffBySize(clock, sinks, e))
 	}
-	cutoff := under(Hold{From: Forever})
-	for _, h := range holds {
-		cutoff = min(cutoff, under(h))
+	cutoff := under(Exemption{From: Forever})
+	for _, e := range exemptions {
+		cutoff = min(cutoff, under(e))
 	}
 	return cutoff
 }
 
 // cutoffBySize is Cutoff for the rule Bytes. Unlike a cutoff by age, ExcessBelow stands still when
 // the pushes stop. So a margin of one Wait below it would never shrink, and cannot be used.
-func (r Rules) cutoffBySize(clock Clock, sinks []Sink, h Hold) record.Micros {
-	cutoff := min(r.ExcessBelow, max(h.From, holdFloor(clock, h.SizeLimit)))
+func (r Rules) cutoffBySize(clock Clock, sinks []Sink, e Exemption) record.Micros {
+	cutoff := min(r.ExcessBelow, max(e.From, exemptionFloor(clock, e.SizeLimit)))
 	for _, s := range sinks {
 		cutoff = min(cutoff, max(s.Position, s.OverdueBelow))
 	}
@@ -101,18 +101,18 @@ func (r Rules) cutoffBySize(clock Clock, sinks []Sink, h Hold) record.Micros {
 // A sink lowers the cutoff to its position, but by at most its Wait. For example, with a cutoff of
 // 10:00 and a Wait of 10 minutes, a sink at 9:55 lowers the cutoff to 9:55, and a sink at 9:00
 // lowers it to 9:50. After a pause, a sink also keeps what had not expired when its wait began.
-func (r Rules) cutoffByAge(clock Clock, sinks []Sink, h Hold) record.Micros {
-	expired := r.expiredBelow(clock, h)
+func (r Rules) cutoffByAge(clock Clock, sinks []Sink, e Exemption) record.Micros {
+	expired := r.expiredBelow(clock, e)
 	cutoff := expired
 	for _, s := range sinks {
-		overdue := min(expired-s.Wait, r.expiredBelow(clock.Rewind(s.Wait), h))
+		overdue := min(expired-s.Wait, r.expiredBelow(clock.Rewind(s.Wait), e))
 		cutoff = min(cutoff, max(s.Position, overdue))
 	}
 	return max(cutoff, 0)
 }
 
 // expiredBelow is cutoffByAge without the wait for sinks.
-func (r Rules) expiredBelow(clock Clock, h Hold) record.Micros {
+func (r Rules) expiredBelow(clock Clock, e Exemption) record.Micros {
 	cutoff := record.Micros(0)
 	if r.Seconds > 0 {
 		cutoff = secondsBefore(clock.Now, r.Seconds)
@@ -120,7 +120,7 @@ func (r Rules) expiredBelow(clock Clock, h Hold) record.Micros {
 	if r.Completed > 0 {
 		cutoff = max(cutoff, min(secondsBefore(clock.Now, r.Completed), r.CompletedBelow))
 	}
-	cutoff = min(cutoff, max(max(h.From, 0)-h.Margin, holdFloor(clock, h.AgeLimit)))
+	cutoff = min(cutoff, max(max(e.From, 0)-e.Margin, exemptionFloor(clock, e.AgeLimit)))
 
 	if r.MaxWait > 0 {
 		cutoff = max(cutoff, secondsBefore(clock.Now, r.MaxWait))
@@ -128,8 +128,8 @@ func (r Rules) expiredBelow(clock Clock, h Hold) record.Micros {
 	return cutoff
 }
 
-// holdFloor returns the timestamp below which a hold with a limit of some seconds is over.
-func holdFloor(clock Clock, limit int64) record.Micros {
+// exemptionFloor returns the timestamp below which an exemption with a limit of some seconds is over.
+func exemptionFloor(clock Clock, limit int64) record.Micros {
 	if limit > int64(clock.Now/second) { // the product could overflow
 		return 0
 	}

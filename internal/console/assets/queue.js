@@ -293,15 +293,15 @@ function retentionText(set, mirror) {
   return `Removes ${removed.join(", and ")}.${set.retentionEnabled ? sinkWaitText(set, mirror) : ""}`;
 }
 
-// sinkWaitText follows the rules of broker/state/holds.go.
+// sinkWaitText follows the rules of broker/state/exemptions.go.
 function sinkWaitText(set, mirror) {
   const isMirrored = mirror && set.sinkEnabled !== "false";
   if (!isMirrored && !set.retentionSinkHold && !set.sinkHistoryDays) return "";
 
   const retention = Math.max(set.retentionSeconds ?? 0, set.completedRetentionSeconds ?? 0, 0);
   const limit = Number(set.retentionSinkHoldMaxSeconds ?? (isMirrored ? Infinity : 7 * 24 * 3600));
-  const hold = limit + (set.sinkHistoryDays && !(set.retentionBytes > 0) ? retention : 0);
-  const wait = set.maxWaitTimeSeconds > 0 ? Math.min(hold, set.maxWaitTimeSeconds) : hold;
+  const exemption = limit + (set.sinkHistoryDays && !(set.retentionBytes > 0) ? retention : 0);
+  const wait = set.maxWaitTimeSeconds > 0 ? Math.min(exemption, set.maxWaitTimeSeconds) : exemption;
   if (wait === Infinity) return " Keeps every record until it is in the lake.";
   return ` Waits for the sink until a record is ${format.duration(wait)} old.`;
 }

@@ -11,7 +11,7 @@ import (
 
 const (
 	heldSecond   = record.Micros(1_000_000)
-	heldSinkWait = 8 // seconds for which retention waits for the sink without a hold, and after a hold
+	heldSinkWait = 8 // seconds for which retention waits for the sink without an exemption, and after one
 	heldMax      = 60
 )
 
