@@ -67,6 +67,25 @@ func TestSearchRanksTheAnswerHigh(t *testing.T) {
 		"duplicates in the lake":  "troubleshoot.md#duplicates-in-the-lake",
 		"scale out more nodes":    "operate.md#add-a-node",
 		"why is my retention zzz": "operate.md#set-a-retention",
+
+		"delete old records":               "operate.md#delete-old-records",
+		"how long are messages kept":       "operate.md#set-a-retention",
+		"TTL":                              "operate.md#set-a-retention",
+		"pause a queue":                    "deploy.md#pause-a-queue",
+		"empty a queue":                    "operate.md#delete-a-queue",
+		"nothing shows up in my bucket":    "operate.md#how-late-is-the-lake",
+		"I receive the same message twice": "consumers.md#groups-and-leases",
+		"poison message":                   "consumers.md#give-up",
+		"how much will S3 cost":            "tuning.md#what-does-it-cost",
+		"messages per second":              "tuning.md#cores",
+		"right to be forgotten":            "reference/limits.md#can-i-erase",
+		"is data encrypted at rest":        "security.md#encryption-at-rest",
+		"high availability":                "deploy.md#three-nodes",
+		"migrate from RabbitMQ":            "consumers.md#",
+		"SQS visibility timeout":           "consumers.md#groups-and-leases",
+		"Cloudflare R2":                    "deploy.md#does-it-work-on-aws-s3",
+
+		"what happens to my messages if S3 is down for a few hours and producers keep sending": "operate.md#if-the",
 	} {
 		results, _ := index.Search(query, 3)
 		if !slices.ContainsFunc(results, func(r Result) bool { return strings.HasPrefix(r.Path+"#"+r.Anchor, want) }) {
