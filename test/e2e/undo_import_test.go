@@ -1,0 +1,58 @@
+package e2e
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+
+	"queen/test/harness"
+)
+
+// This test runs "Undo a wrong import" in docs/troubleshoot.md. It waits two and a half minutes for the remirror.
+func TestWrongImportIsUndone(t *testing.T) {
+	t.Parallel()
+	term := harness.NewTerminal(t)
+	b := term.StartDev("queen dev")
+
+	// Good records come before and after the wrong ones, and share a partition with them.
+	term.Run(`
+		printf '%s\n' '{"n":1,"total":42.00}' '{"n":2,"id":9007199254740993,"payload":"a\\b"}' > earlier.jsonl
+		printf '%s\n' '{"n":-1,"salary":100}' '{"n":-2,"salary":200}' > wrong.jsonl
+		printf '%s\n' '{"n":5}' '{"n":6}' > right.jsonl
+		queen push orders earlier.jsonl
+		queen push orders wrong.jsonl --id mistake
+		queen sink flush orders
+		queen push orders '{"n":3}'
+		queen push orders '{"n":4}' --partition 'eu west'
+		queen push orders-eu '{"n":7}'
+		queen sink flush orders-eu`)
+
+	for _, step := range harness.ReadSteps(t, "docs/troubleshoot.md", "Undo a wrong import") {
+		t.Log(term.Run(strings.Replace(step.Commands, "WRONG_ID", "mistake", 1)))
+	}
+
+	for partition, want := range map[string]string{
+		"Default": `{"n":1,"total":42.00} {"n":2,"id":9007199254740993,"payload":"a\\b"} {"n":3} {"n":5} {"n":6}`,
+		"eu west": `{"n":4}`,
+	} {
+		out := term.Run("queen tail orders --from start --raw --partition '" + partition + "'")
+		if got := strings.Join(strings.Fields(out), " "); got != want {
+			t.Errorf("partition %q has %s, want %s", partition, got, want)
+		}
+	}
+
+	const query = `duckdb -csv -noheader -c "SELECT n::int FROM read_parquet(
+		'queen-dev/lake/queen/*/queue=orders*/**/*.parquet', union_by_name = true) ORDER BY n"`
+	if got := strings.Join(strings.Fields(term.Run(query)), " "); got != "1 2 3 4 5 6 7" {
+		t.Errorf("the lake has the records %s, want 1 to 7", got)
+	}
+	if status, err := b.QueueStatus("orders"); err != nil || status.Iceberg.Records != 6 {
+		t.Errorf("want 6 records in the Iceberg table, got %+v, %v", status, err)
+	}
+
+	// Iceberg's metadata and the Parquet footers name each column in plain text.
+	if files := term.Run("grep -rl salary queen-dev/lake || true"); files != "" {
+		t.Errorf("these files still have a column of the wrong import:\n%s", files)
+	}
+	mustStop(t, b, syscall.SIGINT)
+}
