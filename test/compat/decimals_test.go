@@ -240,7 +240,7 @@ func (l *typedLake) fillExact(t *testing.T) (sum string) {
 
 	l.addColumns(t, "orders", column{name: "total", kind: "double", path: "total"})
 	var orders []sample
-	for _, total := range []string{"19.99", "0.29", "59.970000000000006", "19.999", "1.005", "-0.125", "1e16", "1e300"} {
+	for total := range strings.FieldsSeq("19.99 0.29 59.970000000000006 19.999 1.005 -0.125 1e16 1e300") {
 		orders = append(orders, sample{payload: `{"total":` + total + `}`})
 	}
 	l.push(t, "orders", orders)
