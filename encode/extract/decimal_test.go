@@ -44,6 +44,23 @@ func TestDecimalsAreRoundedHalfAwayFromZeroAndMustFit(t *testing.T) {
 	}
 }
 
+func TestOnlyADecimalOrADateHidesTheMismatchOfSuchAColumn(t *testing.T) {
+	e := newColumns(t, `[{"name":"v","type":"double"},{"name":"s","type":"string","path":["v"]},
+		{"name":"small","type":"decimal(3,2)","path":["v"]},{"name":"large","type":"decimal(5,2)","path":["v"]}]`)
+	for value, want := range map[string][]State{
+		"1":     {Present, Present, Present, Present},
+		"100":   {Present, Present, Missing, Present},
+		"1000":  {Present, Present, Mismatch, Mismatch},
+		`"n/a"`: {Missing, Present, Mismatch, Mismatch},
+	} {
+		for i, got := range extractAll(e, `{"v":`+value+`}`) {
+			if got.State != want[i] {
+				t.Errorf("%s: column %d has the state %d, want %d", value, i, got.State, want[i])
+			}
+		}
+	}
+}
+
 // checkDecimal compares a column's value for a JSON number, with and without quotes, with the result of math/big.
 func checkDecimal(t *testing.T, number string, precision, scale int) {
 	t.Helper()

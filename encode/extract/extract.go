@@ -131,7 +131,7 @@ func (e *Extractor) Extract(payload []byte) []Value {
 			n++
 		}
 		if n-first > 1 && field.converts {
-			n = first + len(withoutHeldMismatches(e.values[first:n]))
+			n = first + len(e.withoutHeldMismatches(e.values[first:n]))
 		}
 	}
 
@@ -141,23 +141,38 @@ func (e *Extractor) Extract(payload []byte) []Value {
 }
 
 // withoutHeldMismatches removes the mismatches from the values of one field, if another column accepts the field.
-func withoutHeldMismatches(values []Value) []Value {
-	if !slices.ContainsFunc(values, func(v Value) bool { return v.State == Present }) {
-		return values
+//
+// A decimal or a date column usually stands beside an automatic double or string, which accepts every value. The
+// user must still learn that a sum lacks an amount, so such a column yields only to another decimal or date.
+func (e *Extractor) withoutHeldMismatches(values []Value) []Value {
+	var isHeld, isHeldByDecimalOrDate bool
+	for _, v := range values {
+		if v.State == Present {
+			isHeld = true
+			isHeldByDecimalOrDate = isHeldByDecimalOrDate || e.columns[v.Column].isDecimalOrDate
+		}
 	}
-	return slices.DeleteFunc(values, func(v Value) bool { return v.State == Mismatch })
+
+	return slices.DeleteFunc(values, func(v Value) bool {
+		return v.State == Mismatch && isHeld && (isHeldByDecimalOrDate || !e.columns[v.Column].isDecimalOrDate)
+	})
 }
 
 // Converter decides what one column holds for a JSON value.
 type Converter struct {
 	typed.LakeColumn
-	decimal decimal
+	decimal         decimal
+	isDecimalOrDate bool
 }
 
 // NewConverter returns the Converter of a valid column.
 func NewConverter(c typed.LakeColumn) Converter {
 	precision, scale := c.Type.Digits()
-	return Converter{LakeColumn: c, decimal: decimal{precision: precision, scale: scale}}
+	return Converter{
+		LakeColumn:      c,
+		decimal:         decimal{precision: precision, scale: scale},
+		isDecimalOrDate: c.Type.IsDecimalOrDate(),
+	}
 }
 
 // Accepts reports whether the column accepts the text of a JSON value that is not null.

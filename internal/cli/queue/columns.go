@@ -54,7 +54,7 @@ column with their name.
 
 FILLED FROM is the start of the first window that has the column. Earlier objects have NULL there.
 MISMATCHES counts the values that no column of their field accepts, since the node that
-mirrors the queue started.`
+mirrors the queue started. For a decimal or a date, only columns of these two types count.`
 
 func newColumnsCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{

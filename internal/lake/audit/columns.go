@@ -115,18 +115,26 @@ func (c *cellChecker) cellsOf(payload []byte) []parquetfile.Cell {
 			continue
 		}
 
-		isHeld, converts := false, false
+		var isHeld, isHeldByDecimalOrDate, converts bool
 		for _, i := range field.columns {
 			c.want[i] = cellOf(field.text, &c.columns[i])
-			isHeld = isHeld || c.want[i].Present
+			if c.want[i].Present {
+				isHeld = true
+				isHeldByDecimalOrDate = isHeldByDecimalOrDate || c.columns[i].Type.IsDecimalOrDate()
+			}
 			converts = converts || c.columns[i].Rules() >= typed.Converts
-		}
-		if isHeld && converts {
-			continue
 		}
 
 		for _, i := range field.columns {
-			if !c.want[i].Present {
+			if c.want[i].Present {
+				continue
+			}
+
+			isExcused := isHeld
+			if c.columns[i].Type.IsDecimalOrDate() {
+				isExcused = isHeldByDecimalOrDate
+			}
+			if !isExcused || !converts {
 				c.mismatches[i]++
 			}
 		}
