@@ -193,18 +193,19 @@ func isNumeric(c typed.LakeColumn) bool {
 }
 
 // numbers returns an expression for the numbers in a field's columns. It is a double, unless the user has added
-// a decimal column. Then it has the scale of the newest decimal column, so that its sum is exact.
+// a decimal column. Then it has the largest scale of the decimal columns, so that its sum is exact.
 func (d Dialect) numbers(columns []typed.LakeColumn) string {
-	target := typed.Double
+	target, scale := typed.Double, 0
 	for _, c := range columns {
-		if c.Type.IsDecimal() {
+		precision, places := c.Type.Digits()
+		if precision > 0 && places >= scale {
 			target = c.Type
+			scale = places
 		}
 	}
 
 	casts := map[typed.ColumnType]string{typed.Long: d.FromLong, typed.String: d.FromString}
 	if target.IsDecimal() {
-		_, scale := target.Digits()
 		casts[typed.String] = d.ToDecimal(scale)
 		for _, c := range columns {
 			if isNumeric(c) { // without the text, an engine may round the double 1.005 down, or cut 19.99 to 19.98

@@ -13,8 +13,10 @@ func TestHintForAFieldWithADecimalColumnNamesThatColumn(t *testing.T) {
 	const decimal = `{"name":"d","type":"decimal(9,2)","path":["n"]}`
 	const rounded = `try_cast(cast("n" AS VARCHAR) AS DECIMAL(38,2))`
 	for list, want := range map[string]string{
-		double + "," + decimal: `For numbers, use coalesce("d", ` + rounded + `).`,
-		decimal + "," + double: `For numbers, use coalesce("d", ` + rounded + `).`,
+		double + "," + decimal:                           `For numbers, use coalesce("d", ` + rounded + `).`,
+		decimal + "," + double:                           `For numbers, use coalesce("d", ` + rounded + `).`,
+		decimal + `,{"name":"n","type":"decimal(18,0)"}`: `For numbers, use coalesce("d", ` + rounded + `).`,
+
 		double + "," + decimal + "," + text: `For numbers, use coalesce("d", try_cast("s" AS DECIMAL(38,2)), ` +
 			rounded + `). For all values, use coalesce("s", cast("d" AS VARCHAR), ` +
 			`cast("n" AS VARCHAR)).`,
