@@ -56,6 +56,10 @@ func TestSearchRanksTheAnswerHigh(t *testing.T) {
 		"GDPR":              "reference/limits.md#",
 		"message size":      "reference/limits.md#",
 
+		"how to store prices exactly":                  "columns.md#money-and-dates",
+		"stop sending data to S3 temporarily":          "deploy.md#pause-a-queue",
+		"my messages are not showing up in the bucket": "troubleshoot.md#",
+
 		"AccessDenied":            "reference/status.md#missing-permission",
 		"SignatureDoesNotMatch":   "reference/status.md#wrong-credentials",
 		"NoSuchBucket":            "reference/status.md#missing-bucket",

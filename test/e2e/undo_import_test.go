@@ -19,21 +19,30 @@ func TestWrongImportIsUndone(t *testing.T) {
 		printf '%s\n' '{"n":1,"total":42.00}' '{"n":2,"id":9007199254740993,"payload":"a\\b"}' > earlier.jsonl
 		printf '%s\n' '{"n":-1,"salary":100}' '{"n":-2,"salary":200}' > wrong.jsonl
 		printf '%s\n' '{"n":5}' '{"n":6}' > right.jsonl
+		queen queue create orders retryLimit=7
+		queen queue columns add orders 'amount:decimal(18,2):total' --yes
 		queen push orders earlier.jsonl
 		queen push orders wrong.jsonl --id mistake
 		queen sink flush orders
 		queen push orders '{"n":3}'
-		queen push orders '{"n":4}' --partition 'eu west'
+		queen push orders '{"n":4,"cut":"\ud83d"}' --partition 'eu west'
 		queen push orders-eu '{"n":7}'
 		queen sink flush orders-eu`)
 
+	var printed string
 	for _, step := range harness.ReadSteps(t, "docs/troubleshoot.md", "Undo a wrong import") {
-		t.Log(term.Run(strings.Replace(step.Commands, "WRONG_ID", "mistake", 1)))
+		printed += term.Run(strings.Replace(step.Commands, "WRONG_ID", "mistake", 1))
+	}
+	if !strings.Contains(strings.Join(strings.Fields(printed), " "), "retryLimit 7") {
+		t.Errorf("the steps do not show the option that differs:\n%s", printed)
+	}
+	if out := term.Run("queen queue columns list orders"); !strings.Contains(out, "decimal(18,2)") {
+		t.Errorf("the declared column is gone:\n%s", out)
 	}
 
 	for partition, want := range map[string]string{
 		"Default": `{"n":1,"total":42.00} {"n":2,"id":9007199254740993,"payload":"a\\b"} {"n":3} {"n":5} {"n":6}`,
-		"eu west": `{"n":4}`,
+		"eu west": `{"n":4,"cut":"\ud83d"}`,
 	} {
 		out := term.Run("queen tail orders --from start --raw --partition '" + partition + "'")
 		if got := strings.Join(strings.Fields(out), " "); got != want {
