@@ -105,7 +105,7 @@ func followLakeGuides(t *testing.T, term *harness.Terminal) {
 
 	term.Run(strings.TrimSpace(harness.CodeBlock(t, "docs/columns.md", "decimal(18,2)")) + " --yes")
 	const sum = `duckdb -csv -c '.read exact.sql' -c 'SELECT customer, sum(amount) FROM orders GROUP BY customer'`
-	out := term.Run("queen lake ddl --for duckdb queen-dev/lake > exact.sql && " + sum)
+	out := term.Run("queen lake ddl --for duckdb queen-dev/lake --broker 127.0.0.1:6632 > exact.sql && " + sum)
 	if !strings.Contains(out, "ben,52.50") {
 		t.Errorf("want the same sum as a decimal, got\n%s", out)
 	}
