@@ -173,6 +173,7 @@ func TestStatusWarnsIfProtectionsDoNotFitIntoTheRoster(t *testing.T) {
 	}
 	f.addToRoster(`"protections":{` + strings.Join(fields, ",") + `}`)
 	f.startEmptyWith(rosterTestKey)
+	awaitReady(t, f.node) // if the first read of so large a roster times out, the node starts without it, and waits
 	f.configure(200, "cards", `"encryptionEnabled":true`)
 	f.takeOver()
 	f.expectDetail("roster []", "The protections of 1 queue name do not fit")
