@@ -66,12 +66,12 @@ TESTED      = $(or $(PACKAGES),$(WITH_TESTS))
 # These two packages are not part of the binary, and their tests take seconds to link.
 QUICK       = $(or $(PACKAGES),$(filter-out queen/bench/suite queen/internal/openapi,$(WITH_TESTS)))
 # The race detector would change the memory that the first six tests measure. With the detector, pebble
-# also records a stack trace for each search, so that one command of the next two tests takes seconds of CPU.
+# also records a stack trace for each search, so that one request of the seventh test takes 5 s of CPU.
 # The last test rewrites a roster of 32 MiB several times, which then takes ten times as long.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled
 NO_RACE    := $(NO_RACE)|TestHostileRosterIsInvalidAndTakesLittleMemory|TestKafkaLimitsThePairs
-NO_RACE    := $(NO_RACE)|TestStatusWarnsIfProtectionsDoNotFit|TestStatusNamesTheQueueWhoseGroupsDoNotFit
+NO_RACE    := $(NO_RACE)|TestStatusNamesTheQueueWhoseGroupsDoNotFit
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
 .PHONY: help build dev demo generate bench bench-peers deps vulncheck compile lint test e2e-core \

@@ -165,7 +165,7 @@ func TestPinnedClusterDoesNotDropTheProtectionsOfARoster(t *testing.T) {
 }
 
 func TestStatusWarnsIfProtectionsDoNotFitIntoTheRoster(t *testing.T) {
-	rounds.Slow(t)
+	rounds.SkipUnlessLong(t, "loads 100,000 protections, which takes ten seconds of CPU")
 	f := newLostCluster(t)
 	var fields []string
 	for i := range 100_000 {
@@ -173,7 +173,7 @@ func TestStatusWarnsIfProtectionsDoNotFitIntoTheRoster(t *testing.T) {
 	}
 	f.addToRoster(`"protections":{` + strings.Join(fields, ",") + `}`)
 	f.startEmptyWith(rosterTestKey)
-	awaitReady(t, f.node) // if the first read of so large a roster times out, the node starts without it, and waits
+	awaitReady(t, f.node) // if the first read of so large a roster times out, the node loads it in the background
 	f.configure(200, "cards", `"encryptionEnabled":true`)
 	f.takeOver()
 	f.expectDetail("roster []", "The protections of 1 queue name do not fit")
