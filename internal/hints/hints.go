@@ -195,15 +195,7 @@ func isNumeric(c typed.LakeColumn) bool {
 // numbers returns an expression for the numbers in a field's columns. It is a double, unless the user has added
 // a decimal column. Then it has the largest scale of the decimal columns, so that its sum is exact.
 func (d Dialect) numbers(columns []typed.LakeColumn) string {
-	target, scale := typed.Double, 0
-	for _, c := range columns {
-		precision, places := c.Type.Digits()
-		if precision > 0 && places >= scale {
-			target = c.Type
-			scale = places
-		}
-	}
-
+	target, scale := finestType(columns)
 	casts := map[typed.ColumnType]string{typed.Long: d.FromLong, typed.String: d.FromString}
 	if target.IsDecimal() {
 		casts[typed.String] = d.ToDecimal(scale)
@@ -214,6 +206,36 @@ func (d Dialect) numbers(columns []typed.LakeColumn) string {
 		}
 	}
 	return d.coalesce(columns, target, casts)
+}
+
+// finestType returns the decimal type with the largest scale among the columns, or a double if there is none.
+func finestType(columns []typed.LakeColumn) (t typed.ColumnType, scale int) {
+	t = typed.Double
+	for _, c := range columns {
+		precision, places := c.Type.Digits()
+		if precision > 0 && places >= scale {
+			t = c.Type
+			scale = places
+		}
+	}
+	return t, scale
+}
+
+// byPreference returns the columns from the newest. Decimal columns that round to fewer places than another
+// come last, from the largest scale, so that a rounded value is used only if no other column has the number.
+func byPreference(columns []typed.LakeColumn) []typed.LakeColumn {
+	_, scale := finestType(columns)
+	lostPlaces := func(c typed.LakeColumn) int {
+		if precision, places := c.Type.Digits(); precision > 0 {
+			return scale - places
+		}
+		return 0
+	}
+
+	sorted := slices.Clone(columns)
+	slices.Reverse(sorted)
+	slices.SortStableFunc(sorted, func(a, b typed.LakeColumn) int { return lostPlaces(a) - lostPlaces(b) })
+	return sorted
 }
 
 // coalesce returns an expression that merges the columns' values of one type. casts contains a
@@ -231,7 +253,7 @@ func (d Dialect) coalesce(columns []typed.LakeColumn, t typed.ColumnType, casts 
 	complete := slices.IndexFunc(columns, isComplete)
 
 	var exact, converted []string
-	for _, c := range slices.Backward(columns) {
+	for _, c := range byPreference(columns) {
 		name := fmt.Sprintf(d.Name, c.Name)
 		switch {
 		case c.Type == t:

@@ -32,6 +32,22 @@ func TestHintForAFieldWithADecimalColumnNamesThatColumn(t *testing.T) {
 	}
 }
 
+func TestHintReadsARoundedValueLast(t *testing.T) {
+	columns, err := typed.ParseColumns([]byte(`[{"name":"n","type":"double"},
+		{"name":"cents","type":"decimal(18,2)","path":["n"]}, {"name":"fine","type":"decimal(8,4)","path":["n"]},
+		{"name":"whole","type":"decimal(18,0)","path":["n"]}, {"name":"b","type":"boolean","path":["n"]}]`))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	withoutCasts := Dialect{Code: "%s", Name: "%s", ToString: "%s", ToDecimal: func(int) string { return "%s" }}
+	const want = "For numbers, use coalesce(fine, n, cents, whole). " +
+		"For all values, use coalesce(b, fine, n, cents, whole)."
+	if _, got := withoutCasts.DescribeSplit(typed.NextColumns(nil, columns, 0)); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestHintsJoinOnlyTheColumnsOfOneField(t *testing.T) {
 	const n, key = `{"name":"n","type":"long"},`, `{"name":"key","type":"string"},`
 	for list, want := range map[string]string{
