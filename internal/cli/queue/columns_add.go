@@ -170,6 +170,11 @@ func tryColumns(payloads [][]byte, columns []typed.Column) []columnTrial {
 			trials[i].Warnings = append(trials[i].Warnings, fmt.Sprintf(format, args...))
 		}
 
+		// A value that another column holds is no mismatch, but is NULL in this column all the same.
+		if t.Mismatches > 0 || t.Filled == 0 {
+			t = count(payloads, columns[i:i+1])[0]
+		}
+
 		path := formatSource(t.Column)
 		switch {
 		case t.Mismatches > 0:

@@ -92,6 +92,8 @@ func TestColumnsAreTriedAndConfirmedBeforeTheyAreAdded(t *testing.T) {
 	sh.Expect(cli.ExitUsage, "queue columns add q id:long typo:long", "id long id 1 1 typo long typo 0 0",
 		"column id: 1 of 2 values are not a long", "column typo: no sampled record has a value at typo queen:",
 		"add --yes to add 2 columns")
+	sh.Expect(cli.ExitUsage, "queue columns add q share:decimal(2,2):id whole:decimal(9,0):id",
+		"column share: 2 of 2 values are not a decimal(2,2)")
 	sh.Expect(cli.ExitUsage, `queue configure q columns=[{"name":"typo","type":"long"}]`, "queen queue columns add")
 	sh.Expect(cli.ExitOK, "queue columns list q", "no typed columns")
 
