@@ -153,8 +153,8 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_RAFT_LISTEN", Scope: Broker,
 			DefaultDoc: "0.0.0.0 with this node's port in QUEEN_RAFT_PEERS, or else 7400",
-			Purpose: "the address on which this node listens for other cluster nodes; write it as host:port. No port " +
-				"is opened in single-node mode",
+			Purpose: "the address on which this node listens for other cluster nodes; write it as host:port. It " +
+				"turns on cluster mode, even without QUEEN_RAFT_PEERS",
 			parse: parseListen,
 		},
 		{

@@ -106,11 +106,15 @@ func (n *Node) logCluster(log zerolog.Logger) {
 	}
 
 	e := log.Info().Str("raft", c.Listen)
-	if c.Join {
+	switch {
+	case c.Join:
 		e.Msg("join mode: waiting to be added to a cluster, unless already a member")
-		return
+	case len(ids) == 0:
+		e.Msg("running in cluster mode without QUEEN_RAFT_PEERS, so a new node waits for a leader; " +
+			"to start a new single node, unset QUEEN_RAFT_LISTEN and use an empty directory")
+	default:
+		e.Ints("nodes", ids).Msg("running in cluster mode")
 	}
-	e.Ints("nodes", ids).Msg("running in cluster mode")
 }
 
 // dedupFilterBytes returns the memory budget of the deduplication filters, given the memory limit

@@ -69,6 +69,8 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 			switch {
 			case err != nil:
 				t.Fatal(err)
+			case strings.Contains(line, "unset QUEEN_RAFT_LISTEN"):
+				return "without peers"
 			case strings.Contains(line, "running in cluster mode"):
 				return "cluster"
 			case strings.Contains(line, "waiting to be added"):
@@ -118,6 +120,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		"QUEEN_RAFT_JOIN": {{cluster, "cluster", clustered},
 			{append(cluster[:len(cluster):len(cluster)], "QUEEN_RAFT_JOIN=true"), "joining", clustered}},
 		"QUEEN_RAFT_LISTEN": {{cluster, "false", reached},
+			{[]string{cluster[1], "QUEEN_RAFT_LISTEN=127.0.0.1:0"}, "without peers", clustered},
 			{append(cluster[:len(cluster):len(cluster)], "QUEEN_RAFT_LISTEN=127.0.0.1:"+listenAt), "true", reached}},
 		"QUEEN_KAFKA_PORT": {{nil, "false", reached}, {[]string{"QUEEN_KAFKA_PORT=" + listenAt}, "true", reached}},
 
