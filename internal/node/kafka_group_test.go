@@ -34,10 +34,11 @@ func (c *rawClient) commit(group, topic string, offset int64) string {
 	return c.sendCommit(commitRequest(group, topic, offset))
 }
 
-// committed lists all offsets of a group, as in "orders/0:5 orders/1:7".
-func (c *rawClient) committed(group string) string {
+// committed lists the offsets of a group in some topics or in all, as in "orders/0:5 orders/1:7".
+func (c *rawClient) committed(group string, topics ...kmsg.OffsetFetchRequestTopic) string {
 	c.t.Helper()
-	response := c.roundTrip(&kmsg.OffsetFetchRequest{Version: 7, Group: group}).(*kmsg.OffsetFetchResponse)
+	request := &kmsg.OffsetFetchRequest{Version: 7, Group: group, Topics: topics}
+	response := c.roundTrip(request).(*kmsg.OffsetFetchResponse)
 	var list []string
 	for _, topic := range response.Topics {
 		for _, p := range topic.Partitions {

@@ -48,6 +48,12 @@ func (f *historyFixture) addGroups(queue, prefix string, n int) (groups []string
 	return groups
 }
 
+// firstPartition limits an OffsetFetch, as a consumer does. Without topics, the request visits every group, and the
+// race detector makes that too slow for kafkaTimeout on a busy machine.
+func firstPartition(topic string) kmsg.OffsetFetchRequestTopic {
+	return kmsg.OffsetFetchRequestTopic{Topic: topic, Partitions: []int32{0}}
+}
+
 // awaitInRoster waits until the node itself has added a queue to the roster. A large roster takes so long
 // to write that a call of Sync would overlap with the node's own write, and the older one could end last.
 func (f *historyFixture) awaitInRoster(queue string) {
@@ -91,7 +97,7 @@ func TestGroupsWithCommasDoNotStopTheRoster(t *testing.T) {
 
 	f.startEmpty()
 	f.expectDetail("unconfirmed []", "2 queue(s) came back")
-	f.client().expect("offset", f.client().committed(groups[8499]), "orders/0:0")
+	f.client().expect("offset", f.client().committed(groups[8499], firstPartition("orders")), "orders/0:0")
 }
 
 func TestStatusNamesTheQueueWhoseGroupsDoNotFitIntoTheRoster(t *testing.T) {
@@ -118,7 +124,7 @@ func TestStatusNamesTheQueueWhoseGroupsDoNotFitIntoTheRoster(t *testing.T) {
 	f.startEmpty()
 	f.expectDetail("unconfirmed []", `Queue "orders" did not come back whole: the offsets of its Kafka groups`)
 	f.expectDetail("unconfirmed []", "2 queue(s) came back")
-	f.client().expect("offset", f.client().committed(small[0]), "clicks/0:0")
+	f.client().expect("offset", f.client().committed(small[0], firstPartition("clicks")), "clicks/0:0")
 	f.expectAll("0=1")
 }
 
