@@ -22,3 +22,24 @@ func TestEmptiedLakeIsNoReasonToDropDays(t *testing.T) {
 		}
 	}
 }
+
+// A check that has seen a loss from after its start may have missed an earlier one of another queue.
+func TestAdviceStopsBeforeALossThatWasStoredDuringTheCheck(t *testing.T) {
+	const stored = record.Micros(2_000_000)
+	losses := []state.LossTally{{Queue: "orders", Windows: 2, Last: stored}}
+	sink := &sinkCheck{sinkKey: sinkKey{tenant: record.DefaultTenant, name: "s"}, emptied: losses}
+
+	for checkedAt, through := range map[record.Micros]record.Micros{stored - 1: stored - 1, stored + 1: stored} {
+		s, problems := &Snapshot{CheckedAt: checkedAt}, problemSet{}
+		s.addEmptied(sink, problems)
+		s.addLosses(sink.sinkKey, CauseRecordsLost, losses, problems)
+		if len(problems) != 2 {
+			t.Fatalf("got %d problems, want 2", len(problems))
+		}
+		for _, p := range problems {
+			if !strings.Contains(p.Advice, "--through "+through.ISO()) || !strings.Contains(p.Detail, stored.ISO()) {
+				t.Errorf("checked at %s: %s %s", checkedAt.ISO(), p.Detail, p.Advice)
+			}
+		}
+	}
+}

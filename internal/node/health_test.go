@@ -99,7 +99,8 @@ func (f *healthFixture) push() {
 }
 
 // await moves the clock ahead, and waits until the status has the wanted problems, such as
-// "lag default[orders]". It returns the status.
+// "lag default[orders]". It returns the status. It skips a status whose advice stops before a loss,
+// because that loss was stored during the check.
 func (f *healthFixture) await(skip time.Duration, want string) (overview console.Overview) {
 	f.t.Helper()
 	f.skipped.Add(int64(skip))
@@ -125,7 +126,9 @@ func (f *healthFixture) await(skip time.Duration, want string) (overview console
 			last = got
 			f.t.Logf("problems: %q", got)
 		}
-		return last == want
+		return last == want && !slices.ContainsFunc(overview.Problems, func(p health.Problem) bool {
+			return !strings.Contains(p.Detail, p.Through)
+		})
 	})
 	return overview
 }

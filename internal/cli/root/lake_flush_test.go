@@ -1,6 +1,7 @@
 package root_test
 
 import (
+	"encoding/json"
 	"io"
 	"regexp"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"queen/internal/cli"
 	"queen/internal/cli/root"
+	"queen/internal/health"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/rounds"
@@ -167,14 +169,18 @@ func TestHealthyFlushWaitsForTheGuardInSilence(t *testing.T) {
 	}
 }
 
-// awaitStatus waits until ok accepts the output of `queen status --json`.
+// awaitStatus waits until ok accepts the output of `queen status --json`. It skips a status whose advice
+// stops before a loss, because that loss was stored during the check.
 func awaitStatus(l clitest.Lake, what string, ok func(text string) bool) {
 	l.T.Helper()
 	poll := time.Tick(20 * time.Millisecond) // the broker is another process, so its clock is real
 	for deadline := time.Now().Add(time.Minute); ; <-poll {
 		var out strings.Builder
 		root.Run([]string{"status", "--json"}, l.Env, &out, io.Discard)
-		if out.Len() > 0 && ok(out.String()) {
+		var status struct{ Problems []health.Problem }
+		err := json.Unmarshal([]byte(out.String()), &status)
+		stopsEarly := func(p health.Problem) bool { return !strings.Contains(p.Detail, p.Through) }
+		if err == nil && !slices.ContainsFunc(status.Problems, stopsEarly) && ok(out.String()) {
 			return
 		}
 		if time.Now().After(deadline) {
