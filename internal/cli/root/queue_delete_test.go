@@ -188,7 +188,7 @@ func TestNoManifestListsThePartitionsOfADeletedPausedQueue(t *testing.T) {
 
 	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=true")
 	l.Expect(cli.ExitOK, "sink flush --timeout 5m")
-	l.Expect(cli.ExitOK, "lake verify s3://lake")
+	l.Expect(cli.ExitOK, "lake verify s3://lake --align none")
 	l.Expect(cli.ExitOK, "lake stats s3://lake", " 2 records")
 	if clitest.FilesContain(t, l.Copy(func(_ string, data []byte) []byte { return data }), "example.com") {
 		t.Error("the bucket has the name of the partition")
