@@ -20,10 +20,11 @@ const (
 	// Version9 is the first version that builds with MinClusterVersion alone cannot run. Whatever they
 	// would refuse or misread waits for it: "Cluster versions" in docs/internals/formats.md has the list.
 	Version9 = 9
-	// Version10 adds the rules that the same section lists for it.
+	// Version10 and Version11 add the rules that the same section lists for them.
 	Version10 = 10
+	Version11 = 11
 	// MaxClusterVersion is the highest version that this build supports.
-	MaxClusterVersion = Version10
+	MaxClusterVersion = Version11
 )
 
 // Bootstrap is the first command of a new cluster.
