@@ -173,8 +173,8 @@ clients: bin/clients/ready bin/rust-client/ready bin/kafka/kcat ## run the tests
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 
 kafka: bin/kafka/plugins/debezium/ready bin/kafka/postgres/ready bin/kafka/registry/ready
-kafka: bin/kafka/old-venv/ready bin/kafka/oldsarama
-kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run public Kafka clients, MirrorMaker and Debezium against the Kafka listener (needs Java 17, mvn, apt-get, micromamba)
+kafka: bin/kafka/old-venv/ready bin/kafka/middle-venv/ready bin/kafka/oldsarama bin/kafka/kafkajs/ready
+kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run public Kafka clients, MirrorMaker and Debezium against the Kafka listener (needs Java 17, mvn, npm, apt-get, micromamba)
 	cd test && $(GO) test -count=1 -timeout 30m -v ./kafka
 
 abuse: ## send the most expensive request of every route, and check the broker's memory (RUN=regexp picks cases)

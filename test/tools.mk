@@ -6,6 +6,7 @@ CYCLONEDX_VERSION   := v1.10.0
 GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
 ICEBERG_VERSION     := 1.12.0
+KAFKAJS_VERSION     := 2.2.4
 KCAT_VERSION        := 1.7.1
 KEYCLOAK_VERSION    := 26.7.3
 REGISTRY_VERSION    := 2.3.1.Final
@@ -106,7 +107,9 @@ bin/keycloak/ready:
 # Real data, for the tests of automatic columns.
 bin/countries/ready: PACKAGE := world-countries@$(COUNTRIES_VERSION)
 bin/webhooks/ready: PACKAGE := @octokit/webhooks-examples@$(WEBHOOKS_VERSION)
-bin/countries/ready bin/webhooks/ready:
+# KafkaJS has no dependencies, so it is unpacked in the same way.
+bin/kafka/kafkajs/ready: PACKAGE := kafkajs@$(KAFKAJS_VERSION)
+bin/countries/ready bin/webhooks/ready bin/kafka/kafkajs/ready:
 	rm -rf $(@D) && mkdir -p $(@D)
 	cd $(@D) && npm pack --silent $(PACKAGE) && tar -xzf *.tgz
 	touch $@
@@ -132,8 +135,9 @@ bin/iceberg/duckdb-lts/ready: test/compat/duckdb-lts.txt
 bin/iceberg/oldest/ready: test/compat/oldest.txt
 bin/kafka/venv/ready: test/kafka/requirements.txt
 bin/kafka/old-venv/ready: test/kafka/old-requirements.txt
+bin/kafka/middle-venv/ready: test/kafka/middle-requirements.txt
 bin/clickhouse-lts/ready bin/iceberg/duckdb-lts/ready bin/iceberg/oldest/ready bin/kafka/venv/ready \
-		bin/kafka/old-venv/ready:
+		bin/kafka/old-venv/ready bin/kafka/middle-venv/ready:
 	rm -rf $(@D)
 	$(PYTHON) -m venv $(@D)
 	$(@D)/bin/pip install --quiet --retries 10 -r $<
