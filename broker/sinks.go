@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"slices"
 	"time"
 
 	"queen/broker/command"
@@ -335,80 +334,4 @@ func (b *Broker) requestFlushes(
 	store := replicatedKV{propose: b.Propose, tenant: tenant}
 	_, _, err := store.Batch(ctx, ops)
 	return err
-}
-
-// AcknowledgeLosses acknowledges a sink's losses from each queue whose last loss happened at or
-// before the time through, on the log clock. It returns the losses that are left, so with a time of
-// 0 it only lists the losses. After an error, some losses may have been acknowledged.
-func (b *Broker) AcknowledgeLosses(
-	ctx context.Context, tenant record.TenantID, sink string, through record.Micros,
-) (resp protocol.AcknowledgeResponse, _ error) {
-	if err := b.barrier(ctx); err != nil {
-		return resp, err
-	}
-	tallies, err := b.state.SinkLossTallies(tenant, sink)
-	if err != nil {
-		return resp, err
-	}
-
-	tallies = slices.DeleteFunc(tallies, func(t state.LossTally) bool { return t.Last > through })
-	for _, owner := range []record.TenantID{record.ProxyTenant, tenant} {
-		if err := b.endTallies(ctx, owner, tallies, &resp); err != nil {
-			return resp, err
-		}
-	}
-
-	// The scan sees every loss up to this time, but perhaps not every later one.
-	seen := b.state.Now()
-	if tallies, err = b.state.SinkLossTallies(tenant, sink); err != nil {
-		return resp, err
-	}
-
-	resp.Remaining = []protocol.Loss{}
-	var last record.Micros
-	for _, t := range tallies {
-		resp.RemainingRecords += t.Records
-		resp.RemainingWindows += t.Windows
-		last = max(last, t.Last)
-		if len(resp.Remaining) < protocol.MaxListedLosses {
-			loss := protocol.Loss{Queue: t.Queue, Records: t.Records, Last: t.Last.ISO(), TableOnly: t.TableOnly}
-			loss.Windows = t.Windows
-			resp.Remaining = append(resp.Remaining, loss)
-		}
-	}
-	if len(tallies) > 0 {
-		resp.Through = min(last, seen).ISO()
-	}
-	return resp, nil
-}
-
-// endTallies acknowledges those tallies whose KV entries belong to owner, and counts them in resp.
-func (b *Broker) endTallies(
-	ctx context.Context, owner record.TenantID, tallies []state.LossTally, resp *protocol.AcknowledgeResponse,
-) error {
-	for chunk := range slices.Chunk(tallies, kv.MaxOps) {
-		batch := command.KV{Tenant: owner}
-		var ended []state.LossTally
-		for _, t := range chunk {
-			if tenant, op := t.AcknowledgeOp(); tenant == owner {
-				batch.Ops = append(batch.Ops, op)
-				ended = append(ended, t)
-			}
-		}
-		if len(ended) == 0 {
-			continue
-		}
-
-		result, err := b.Propose(ctx, command.KindKV, batch.Append(nil))
-		if err != nil {
-			return err
-		}
-		for i, r := range result.(*kv.Outcome).Results {
-			if r.Applied {
-				resp.AcknowledgedRecords += ended[i].Records
-				resp.AcknowledgedWindows += ended[i].Windows
-			}
-		}
-	}
-	return nil
 }

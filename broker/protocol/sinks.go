@@ -36,11 +36,30 @@ type FlushResponse struct {
 type AcknowledgeRequest struct {
 	Tenant string `json:"tenant,omitempty"` // a UUID; empty means the default tenant
 	Sink   string `json:"sink"`
+	// Problem limits the request to the losses of one problem of the status. Without it, the request lists
+	// all losses, but acknowledges only those of records_lost.
+	Problem LossProblem `json:"problem,omitempty"`
+	Queue   string      `json:"queue,omitempty"` // limits the request to one queue
 	// Through is an ISO 8601 time on the log clock, as the status or an AcknowledgeResponse gives
 	// it. A queue that has lost records after this time keeps all of its losses unacknowledged. If
 	// Through is empty, the request only lists the losses.
 	Through string `json:"through,omitempty"`
 }
+
+// LossProblem is the cause under which the status reports a loss.
+type LossProblem string
+
+// The values of LossProblem.
+const (
+	LossRecords LossProblem = "records_lost"     // records were removed before they were mirrored
+	LossTable   LossProblem = "table_incomplete" // an Iceberg table leaves out records that were mirrored
+	// LossEmptied means that the bucket has lost committed windows. Once that is acknowledged, retention and
+	// deletes no longer keep the broker's copy of their records.
+	LossEmptied LossProblem = "lake_emptied"
+)
+
+// LossProblems returns the values of LossProblem.
+func LossProblems() []LossProblem { return []LossProblem{LossRecords, LossTable, LossEmptied} }
 
 // AcknowledgeResponse has what an AcknowledgeRequest has acknowledged, and what is left.
 type AcknowledgeResponse struct {
@@ -51,7 +70,7 @@ type AcknowledgeResponse struct {
 	RemainingWindows    int64 `json:"remainingWindows,omitempty"`
 	// Remaining has the first MaxListedLosses of the losses that are left.
 	Remaining []Loss `json:"remaining"`
-	// Through acknowledges the losses that are left, if it is sent in the next request.
+	// Through acknowledges the losses that are left, if it is sent in a request for each of their problems.
 	Through string `json:"through,omitempty"`
 }
 
@@ -60,9 +79,10 @@ const MaxListedLosses = 1000
 
 // Loss counts unacknowledged lost records of one queue.
 type Loss struct {
-	Queue   string `json:"queue"`
-	Records int64  `json:"records"`
-	Last    string `json:"last"` // when the last of the records was lost; ISO 8601
+	Queue   string      `json:"queue"`
+	Records int64       `json:"records"`
+	Problem LossProblem `json:"problem"`
+	Last    string      `json:"last"` // when the last of the records was lost; ISO 8601
 	// Windows is set instead of Records if windows are gone from the bucket.
 	Windows int64 `json:"windows,omitempty"`
 	// TableOnly means that the Iceberg table leaves the records out, although they were mirrored.

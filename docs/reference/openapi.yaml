@@ -1853,7 +1853,7 @@ paths:
         content:
           application/json:
             schema: {$ref: '#/components/schemas/sinkapi.AcknowledgeRequest'}
-            example: {sink: default, through: '2026-01-31T12:00:00.000000Z'}
+            example: {sink: default, problem: records_lost, through: '2026-01-31T12:00:00.000000Z'}
       responses:
         '200':
           description: What was acknowledged, and the losses that are left.
@@ -5375,7 +5375,7 @@ components:
           description: the affected tenant; empty for a problem of the cluster
           type: string
         through:
-          description: Through is the value for sinkapi.AcknowledgeRequest that acknowledges a problem's losses.
+          description: Through acknowledges the problem's losses, in a sinkapi.AcknowledgeRequest whose Problem is the Cause.
           type: string
         title: {type: string}
     console.Queue:
@@ -6001,6 +6001,10 @@ components:
       type: object
       required: [sink]
       properties:
+        problem:
+          $ref: '#/components/schemas/sinkapi.LossProblem'
+          description: Problem limits the request to the losses of one problem of the status. Without it, the request lists all losses, but acknowledges only those of records_lost.
+        queue: {description: limits the request to one queue, type: string}
         sink: {type: string}
         tenant: {description: a UUID; empty means the default tenant, type: string}
         through:
@@ -6023,7 +6027,7 @@ components:
         remainingRecords: {type: integer, format: int64}
         remainingWindows: {type: integer, format: int64}
         through:
-          description: Through acknowledges the losses that are left, if it is sent in the next request.
+          description: Through acknowledges the losses that are left, if it is sent in a request for each of their problems.
           type: string
     sinkapi.Answer:
       description: Answer says what has become of the original cluster.
@@ -6229,9 +6233,10 @@ components:
     sinkapi.Loss:
       description: Loss counts unacknowledged lost records of one queue.
       type: object
-      required: [queue, records, last]
+      required: [queue, records, problem, last]
       properties:
         last: {description: when the last of the records was lost; ISO 8601, type: string}
+        problem: {$ref: '#/components/schemas/sinkapi.LossProblem'}
         queue: {type: string}
         records: {type: integer, format: int64}
         tableOnly:
@@ -6241,6 +6246,10 @@ components:
           description: Windows is set instead of Records if windows are gone from the bucket.
           type: integer
           format: int64
+    sinkapi.LossProblem:
+      description: LossProblem is the cause under which the status reports a loss.
+      type: string
+      enum: [records_lost, table_incomplete, lake_emptied]
     sinkapi.MoveMode:
       description: MoveMode says what the new lake gets.
       type: string

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker"
 	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/protocol"
@@ -215,28 +216,33 @@ func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *api.Request, 
 	if req.Sink == "" || len(req.Sink) > maxSinkName || strings.Contains(req.Sink, ":") {
 		return api.BadRequestf("sink is %.80q, which is not the name of a sink: `queen status` shows it", req.Sink)
 	}
+	if req.Problem != "" && !slices.Contains(protocol.LossProblems(), req.Problem) {
+		return api.BadRequestf("problem is %.80q, but must be one of %q", req.Problem, protocol.LossProblems())
+	}
 
 	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
 	defer cancel()
 
-	var through record.Micros
+	a := broker.Acknowledgement{Tenant: tenant, Sink: req.Sink, Problem: req.Problem, Queue: req.Queue}
 	if req.Through != "" {
-		if through, err = record.ParseISO(req.Through); err != nil {
+		if a.Through, err = record.ParseISO(req.Through); err != nil {
 			return api.BadRequestf("through: %v: copy it from `queen status`", err)
 		}
 		if err := s.opts.Broker.CatchUp(ctx); err != nil {
 			return err
 		}
 		// With a future time, the same request would later acknowledge losses that nobody has seen.
-		if through > s.opts.Broker.State().Now() {
+		if a.Through > s.opts.Broker.State().Now() {
 			return api.BadRequestf("through is %s, which is in the future: copy it from `queen status`", req.Through)
 		}
 	}
 
-	resp, err := s.opts.Broker.AcknowledgeLosses(ctx, tenant, req.Sink, through)
-	if resp.AcknowledgedRecords > 0 {
+	resp, err := s.opts.Broker.AcknowledgeLosses(ctx, a)
+	if resp.AcknowledgedRecords+resp.AcknowledgedWindows > 0 {
 		r.LogChange().Stringer("sink_tenant", tenant).Str("sink", req.Sink).Str("through", req.Through).
-			Int64("records", resp.AcknowledgedRecords).Msg("lost records acknowledged")
+			Str("problem", string(cmp.Or(req.Problem, protocol.LossRecords))).Str("queue", req.Queue).
+			Int64("records", resp.AcknowledgedRecords).Int64("windows", resp.AcknowledgedWindows).
+			Msg("lost records acknowledged")
 	}
 	if err != nil {
 		return err

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/internal/base/human"
 	"queen/stages/record"
@@ -17,19 +16,11 @@ func (s *Snapshot) addEmptied(sink *sinkCheck, problems problemSet) {
 		return
 	}
 
-	last := slices.MaxFunc(sink.emptied, func(a, b state.LossTally) int { return cmp.Compare(a.Last, b.Last) })
-	p := sink.problem(CauseLakeEmptied, "The bucket of sink %q has lost the last committed window of %s, and "+
-		"probably the earlier windows too. That was last noticed for queue %.256q at %s.",
-		sink.name, human.Count(int64(len(sink.emptied)), "queue"), last.Queue, last.Last.ISO())
-	// The check may have missed a loss that was stored while it ran, so the advice stops before
-	// that.
-	p.Through = min(last.Last, s.CheckedAt).ISO()
-	p.Advice = emptiedAdvice(sink, p.Through)
-
-	for _, loss := range sink.emptied {
+	p := s.emptiedProblem(sink, sink.emptied)
+	for i, loss := range sink.emptied {
 		problems.add(p, sink.tenant, 0, loss.Queue)
-		if m := s.mirrors[sink.tenant][loss.Queue]; m != nil {
-			m.Problem = cmp.Or(m.Problem, p)
+		if m := s.mirrors[sink.tenant][loss.Queue]; m != nil && m.Problem == nil {
+			m.Problem = s.emptiedProblem(sink, sink.emptied[i:i+1]) // a queue's page gives up no other queue
 		}
 	}
 
@@ -42,13 +33,29 @@ func (s *Snapshot) addEmptied(sink *sinkCheck, problems problemSet) {
 	}
 }
 
-func emptiedAdvice(sink *sinkCheck, through string) string {
-	acknowledge := AcknowledgeCommand(
-		protocol.AcknowledgeRequest{Tenant: sink.tenant.String(), Sink: sink.name, Through: through})
+// emptiedProblem returns the problem for some of the queues of which a sink's bucket has lost windows.
+func (s *Snapshot) emptiedProblem(sink *sinkCheck, emptied []state.LossTally) *Problem {
+	last := slices.MaxFunc(emptied, func(a, b state.LossTally) int { return cmp.Compare(a.Last, b.Last) })
+	p := sink.problem(CauseLakeEmptied, "The bucket of sink %q has lost the last committed window of %s, and "+
+		"probably the earlier windows too. That was last noticed for queue %.256q at %s.",
+		sink.name, human.Count(int64(len(emptied)), "queue"), last.Queue, last.Last.ISO())
+	// The check may have missed a loss that was stored while it ran, so the advice stops before
+	// that.
+	p.Through = min(last.Last, s.CheckedAt).ISO()
+	p.Advice = emptiedAdvice(sink, p, emptied)
+	return p
+}
+
+func emptiedAdvice(sink *sinkCheck, p *Problem, emptied []state.LossTally) string {
+	acknowledge := fmt.Sprintf("`%s`.", sink.acknowledgeCommand(p, emptied[0].Queue))
+	if len(emptied) > 1 {
+		acknowledge = fmt.Sprintf("`%s`. That covers all %d queues, unless you add --queue QUEUE. Without --through, "+
+			"it lists them.", sink.acknowledgeCommand(p, ""), len(emptied))
+	}
 
 	// A deleted queue cannot be mirrored again.
 	var remirror string
-	existing := slices.DeleteFunc(slices.Clone(sink.emptied), func(t state.LossTally) bool { return t.Deleted })
+	existing := slices.DeleteFunc(slices.Clone(emptied), func(t state.LossTally) bool { return t.Deleted })
 	if len(existing) > 0 {
 		queue := "QUEUE"
 		if len(existing) == 1 {
@@ -70,6 +77,6 @@ func emptiedAdvice(sink *sinkCheck, through string) string {
 	}
 
 	return fmt.Sprintf("Find out why the store has lost objects, for example because its container has no volume. "+
-		"%sIf you have put the objects back, or accept the loss, run `%s`. That also lists "+
-		"the queues if you leave out --through.%s New records are still mirrored.", remirror, acknowledge, repair)
+		"%sIf you have put the objects back, or accept the loss, run %s%s New records are still mirrored.",
+		remirror, acknowledge, repair)
 }

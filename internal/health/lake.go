@@ -492,8 +492,7 @@ func (s *Snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 		sink.name, describeLosses(losses), last.Queue, last.Last.ISO())
 	// The check may have missed a loss that happened while it ran, so the advice stops before that.
 	p.Through = min(last.Last, s.CheckedAt).ISO()
-	command := AcknowledgeCommand(
-		protocol.AcknowledgeRequest{Tenant: sink.tenant.String(), Sink: sink.name, Through: p.Through})
+	command := sink.acknowledgeCommand(p, "")
 	p.Advice = recordsLostAdvice(command)
 	if cause == CauseTableIncomplete {
 		p.Advice = tableIncompleteAdvice(command)
@@ -640,11 +639,29 @@ func (s *sinkCheck) selection(queue string) string {
 	return argument(queue, "QUEUE")
 }
 
+// acknowledgeCommand returns the command that ends a problem of this sink, and no other problem. Unless queue
+// is "", the command covers only that queue.
+func (k sinkKey) acknowledgeCommand(p *Problem, queue string) string {
+	return AcknowledgeCommand(protocol.AcknowledgeRequest{
+		Tenant:  k.tenant.String(),
+		Sink:    k.name,
+		Problem: protocol.LossProblem(p.Cause),
+		Queue:   queue,
+		Through: p.Through,
+	})
+}
+
 // AcknowledgeCommand returns the command line that sends a request.
 func AcknowledgeCommand(req protocol.AcknowledgeRequest) string {
 	command := "queen sink acknowledge " + argument(req.Sink, "SINK")
 	if req.Tenant != "" && req.Tenant != record.DefaultTenant.String() {
 		command += " --tenant " + req.Tenant
+	}
+	if req.Problem != "" {
+		command += " --problem " + argument(string(req.Problem), "PROBLEM")
+	}
+	if req.Queue != "" {
+		command += " --queue " + argument(req.Queue, "QUEUE")
 	}
 	return command + " --through " + req.Through
 }

@@ -73,7 +73,8 @@ func TestBacklogBecomesAProblemAndThenALoss(t *testing.T) {
 
 		n.expectProblems(6*time.Second, "sink_off[q]", `Sink "s"`, `queue "q" that is 1m5s old`)
 		time.Sleep(2 * testAllowedLag)
-		n.expectProblems(6*time.Second, "records_lost[q]", `sink "s": 3`, "`queen sink acknowledge s --through 2000-")
+		n.expectProblems(6*time.Second, "records_lost[q]", `sink "s": 3`,
+			"`queen sink acknowledge s --problem records_lost --through 2000-")
 		others := n.overview(ConsoleRequest{Tenant: record.TenantID{1}})
 		if len(others.Problems)+len(others.Sinks) > 0 {
 			t.Errorf("another tenant sees %+v", others)

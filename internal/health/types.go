@@ -26,7 +26,7 @@ type Problem struct {
 	QueueCount int             `json:"queueCount,omitempty"`
 	Group      string          `json:"group,omitempty"` // the affected consumer group of the first queue
 	Kafka      bool            `json:"kafka,omitempty"` // Group is a Kafka group
-	// Through is the value for protocol.AcknowledgeRequest that acknowledges a problem's losses.
+	// Through acknowledges the problem's losses, in a protocol.AcknowledgeRequest whose Problem is the Cause.
 	Through string `json:"through,omitempty"`
 
 	// subject keeps problems apart that each need their own advice (see problemSet).

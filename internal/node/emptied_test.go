@@ -99,7 +99,8 @@ func TestEmptiedLakeStaysAProblemUntilItIsAcknowledged(t *testing.T) {
 	}
 	through := p.Through
 
-	f.call(200, "POST", protocol.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
+	f.call(200, "POST", protocol.AcknowledgePath,
+		fmt.Sprintf(`{"sink":"default","problem":"lake_emptied","through":%q}`, through))
 	f.await(0, "")
 }
 
@@ -164,7 +165,12 @@ func TestEmptiedLakeOfATenantIsAProblemOfThatTenant(t *testing.T) {
 	if !strings.Contains(p.Advice, "remirror orders --sink default --tenant "+p.Tenant.String()) {
 		t.Errorf("%+v", p)
 	}
-	req := protocol.AcknowledgeRequest{Sink: "default", Through: p.Through}
+	if !strings.Contains(p.Advice, "--tenant "+p.Tenant.String()+" --problem lake_emptied --queue orders --through") {
+		t.Errorf("%+v", p)
+	}
+	f.call(200, "POST", protocol.AcknowledgePath,
+		fmt.Sprintf(`{"sink":"default","problem":"records_lost","through":%q,"tenant":%q}`, p.Through, p.Tenant))
+	req := protocol.AcknowledgeRequest{Sink: "default", Problem: protocol.LossEmptied, Through: p.Through}
 	for _, want := range []string{"lake_emptied default[orders]", ""} {
 		body, err := json.Marshal(req)
 		must(t, err)

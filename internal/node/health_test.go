@@ -260,6 +260,7 @@ func TestLossStaysAProblemUntilItIsAcknowledged(t *testing.T) {
 
 	f.call(400, "POST", protocol.AcknowledgePath, `{"sink":"default","through":"2999-01-01T00:00:00.000000Z"}`)
 	f.call(400, "POST", protocol.AcknowledgePath, `{"sink":"default","through":"now"}`)
+	f.call(400, "POST", protocol.AcknowledgePath, `{"sink":"default","problem":"lag"}`)
 	for _, body := range []string{`{"sink":"default"}`, fmt.Sprintf(`{"sink":"other","through":%q}`, through)} {
 		f.call(200, "POST", protocol.AcknowledgePath, body)
 	}
@@ -284,7 +285,8 @@ func TestRecordsThatATableLeavesOutAreAProblem(t *testing.T) {
 	// The advice covers only what was lost before the check began, so it is taken from a later check.
 	through := f.await(time.Second, problem).Problems[0].Through
 	f.expectMetrics(`queen_sink_unacknowledged_lost_records{sink="default"} 0`)
-	f.call(200, "POST", protocol.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
+	f.call(200, "POST", protocol.AcknowledgePath,
+		fmt.Sprintf(`{"sink":"default","problem":"table_incomplete","through":%q}`, through))
 	f.push()
 	f.await(pastAllowedLag, "")
 }

@@ -73,6 +73,6 @@ func TestEmptiedLakeKeepsATenantsSinkUntilItIsAcknowledged(t *testing.T) {
 	p.Control("DELETE", path, "").Expect("409 conflict", "lake_emptied")
 
 	f.call(200, "POST", protocol.AcknowledgePath,
-		fmt.Sprintf(`{"sink":"default","through":%q,"tenant":%q}`, through, acme.BrokerTenant))
+		fmt.Sprintf(`{"sink":"default","problem":"lake_emptied","through":%q,"tenant":%q}`, through, acme.BrokerTenant))
 	p.Control("DELETE", path, "").Expect("200", `"removed":true`)
 }

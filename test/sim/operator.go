@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"queen/broker"
 	"queen/broker/protocol"
 	"queen/internal/health"
 	"queen/stages/record"
@@ -272,30 +273,40 @@ func (o *operator) unregister(sink string) {
 
 // acknowledge lists the losses of a sink, and acknowledges them.
 func (o *operator) acknowledge(sink string) {
-	tenant := record.DefaultTenant
-	o.command("acknowledge the losses of "+sink, func(ctx context.Context, proc *process) error {
-		listed, err := proc.broker.AcknowledgeLosses(ctx, tenant, sink, 0)
-		if err != nil || len(listed.Remaining) == 0 {
-			return err
+	o.command("acknowledge the losses of "+sink, func(ctx context.Context, proc *process) (err error) {
+		for _, problem := range protocol.LossProblems() {
+			if err == nil {
+				err = o.acknowledgeProblem(ctx, proc, sink, problem)
+			}
 		}
-		through, err := record.ParseISO(listed.Through)
-		if err != nil {
-			return err
-		}
-
-		o.noteAcknowledged(sink, listed.Remaining, 1) // even if the outcome will be unknown
-		response, err := proc.broker.AcknowledgeLosses(ctx, tenant, sink, through)
-		if err == nil && response.AcknowledgedRecords < listed.RemainingRecords {
-			// A queue that has lost more records meanwhile keeps all of its losses.
-			o.noteAcknowledged(sink, slices.DeleteFunc(listed.Remaining, func(old protocol.Loss) bool {
-				return !slices.ContainsFunc(response.Remaining, func(l protocol.Loss) bool {
-					return l.Queue == old.Queue && l.Records > old.Records
-				})
-			}), -1)
-		}
-		o.sim.add("operator: lost records acknowledged", int(response.AcknowledgedRecords))
 		return err
 	})
+}
+
+func (o *operator) acknowledgeProblem(
+	ctx context.Context, proc *process, sink string, problem protocol.LossProblem,
+) error {
+	a := broker.Acknowledgement{Tenant: record.DefaultTenant, Sink: sink, Problem: problem}
+	listed, err := proc.broker.AcknowledgeLosses(ctx, a)
+	if err != nil || len(listed.Remaining) == 0 {
+		return err
+	}
+	if a.Through, err = record.ParseISO(listed.Through); err != nil {
+		return err
+	}
+
+	o.noteAcknowledged(sink, listed.Remaining, 1) // even if the outcome will be unknown
+	response, err := proc.broker.AcknowledgeLosses(ctx, a)
+	if err == nil && response.AcknowledgedRecords < listed.RemainingRecords {
+		// A queue that has lost more records meanwhile keeps all of its losses.
+		o.noteAcknowledged(sink, slices.DeleteFunc(listed.Remaining, func(old protocol.Loss) bool {
+			return !slices.ContainsFunc(response.Remaining, func(l protocol.Loss) bool {
+				return l.Queue == old.Queue && l.Records > old.Records
+			})
+		}), -1)
+	}
+	o.sim.add("operator: lost records acknowledged", int(response.AcknowledgedRecords))
+	return err
 }
 
 func (o *operator) noteAcknowledged(sink string, losses []protocol.Loss, sign int) {

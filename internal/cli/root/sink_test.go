@@ -21,7 +21,7 @@ func TestAcknowledgeListsLossesAndPrintsTheCommandThatClearsThem(t *testing.T) {
 	listing, _ := sh.Run(cli.ExitOK, "", "sink acknowledge default")
 	_, command, _ := strings.Cut(listing, "run:\n  queen ")
 	command = strings.TrimSpace(command)
-	sh.Expect(cli.ExitOK, "sink acknowledge default", "orders 2 lake")
+	sh.Expect(cli.ExitOK, "sink acknowledge default", "orders 2 records_lost")
 	sh.Expect(cli.ExitFailed, "status", "Sink: default Queues: orders", "`queen "+command+"`")
 	sh.Expect(cli.ExitFailed, "sink acknowledge default --through 2000-01-01T00:00:00.000000Z",
 		"acknowledged 0 lost", "more records have been lost")

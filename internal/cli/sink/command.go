@@ -4,6 +4,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,16 +50,17 @@ To unregister a tenant's sink, use "queen tenant sink delete" instead.
 
 ` + cli.AdminHelp
 
-const acknowledgeHelp = `Confirm that you know of records that were removed before the sink had mirrored them.
+const acknowledgeHelp = `Confirm that you know of a loss, and end its problem in "queen status".
 
-"queen status" reports such a loss until it is acknowledged, even after a restart, after the queue
-was deleted, and after the sink was unregistered. The lake's manifests list the lost records either
-way. The command also acknowledges records that are in the lake, but that an Iceberg table has to
-leave out, for example because they were written as JSONL, and windows that were gone from the
-bucket before the table could add them. It also ends the problem lake_emptied, which means that
-the bucket has lost committed windows.
+The status reports a loss until it is acknowledged, even after a restart, after the queue was deleted,
+and after the sink was unregistered. One command acknowledges one problem:
 
-Without --through, the command only lists the losses, and prints the command that acknowledges them.
+  records_lost      Records were removed before the sink had mirrored them. This is the default.
+  table_incomplete  An Iceberg table leaves out records or windows that were mirrored.
+  lake_emptied      The bucket has lost committed windows. Afterwards, retention and deletes no
+                    longer keep the broker's copy of their records, which may be the only one.
+
+Without --through, the command only lists the losses, and prints the commands that acknowledge them.
 A queue that loses more records after the time in --through keeps all of its losses unacknowledged.
 
 ` + cli.AdminTenantHelp
@@ -133,10 +135,12 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 		Short: "List a sink's lost records, or acknowledge them",
 		Long:  acknowledgeHelp,
 		Example: "  queen sink acknowledge default\n" +
-			"  queen sink acknowledge default --through 2026-01-31T12:00:00.000000Z",
+			"  queen sink acknowledge default --problem records_lost --through 2026-01-31T12:00:00.000000Z",
 		Args: cli.ExactArgs(0, "SINK"),
 	})
 	cli.AddTenantFlag(cmd, &req.Tenant, "the sink belongs to the tenant with this `UUID`, not to the default tenant")
+	cmd.Flags().StringVar((*string)(&req.Problem), "problem", "", "only the losses of this `PROBLEM` of the status")
+	cmd.Flags().StringVar(&req.Queue, "queue", "", "only the losses of the queue with this `NAME`")
 	cmd.Flags().StringVar(&req.Through, "through", "", "acknowledge the losses up to this `TIME` from the status")
 
 	acknowledge := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
@@ -159,10 +163,14 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 		}
 
 		err = cli.Report(cmd, resp, func(w io.Writer) { printLosses(w, req, resp) })
-		if err == nil && req.Through != "" && len(resp.Remaining) > 0 {
+		switch {
+		case err != nil || req.Through == "" || len(resp.Remaining) == 0:
+			return err
+		case slices.Contains(lossProblems(resp), cmp.Or(req.Problem, protocol.LossRecords)):
 			return errors.New("more records have been lost since that time")
 		}
-		return err
+		return errors.New("other problems are left, because the command acknowledges only records_lost unless " +
+			"--problem names another")
 	}
 	return cli.WithBroker(environ, cmd, acknowledge)
 }
@@ -172,16 +180,19 @@ func printLosses(w io.Writer, req protocol.AcknowledgeRequest, resp protocol.Ack
 		fmt.Fprintf(w, "acknowledged %s\n", countLosses(resp.AcknowledgedRecords, resp.AcknowledgedWindows))
 	}
 	if len(resp.Remaining) == 0 {
-		fmt.Fprintf(w, "sink %q has no unacknowledged losses\n", req.Sink)
+		text := fmt.Sprintf("sink %q has no unacknowledged losses", req.Sink)
+		if req.Problem != "" {
+			text += " of the problem " + string(req.Problem)
+		}
+		if req.Queue != "" {
+			text += fmt.Sprintf(" in queue %q", req.Queue)
+		}
+		fmt.Fprintln(w, text)
 		return
 	}
 
-	t := terminal.NewTable(w, "QUEUE", "RECORDS", "MISSING FROM", "LAST LOSS")
+	t := terminal.NewTable(w, "QUEUE", "RECORDS", "PROBLEM", "LAST LOSS")
 	for _, loss := range resp.Remaining {
-		place := "lake"
-		if loss.TableOnly {
-			place = "table"
-		}
 		records := fmt.Sprint(loss.Records)
 		switch {
 		case loss.Windows > 0 && loss.TableOnly:
@@ -189,13 +200,28 @@ func printLosses(w io.Writer, req protocol.AcknowledgeRequest, resp protocol.Ack
 		case loss.Windows > 0: // the sink has looked only for the last of them
 			records = "up to " + human.Count(loss.Windows, "window")
 		}
-		t.Row(loss.Queue, records, place, loss.Last)
+		t.Row(loss.Queue, records, string(loss.Problem), loss.Last)
 	}
 	t.Flush()
 
+	fmt.Fprintf(w, "%s are unacknowledged.\n", countLosses(resp.RemainingRecords, resp.RemainingWindows))
 	req.Through = resp.Through
-	fmt.Fprintf(w, "%s are unacknowledged. To acknowledge them, run:\n  %s\n",
-		countLosses(resp.RemainingRecords, resp.RemainingWindows), health.AcknowledgeCommand(req))
+	for _, req.Problem = range lossProblems(resp) {
+		goal := "acknowledge " + cmp.Or(string(req.Problem), "them")
+		if req.Problem == protocol.LossEmptied {
+			goal += ", and give up what may be the only copy of these records"
+		}
+		fmt.Fprintf(w, "To %s, run:\n  %s\n", goal, health.AcknowledgeCommand(req))
+	}
+}
+
+// lossProblems returns the problems of the losses that are left, sorted.
+func lossProblems(resp protocol.AcknowledgeResponse) (problems []protocol.LossProblem) {
+	for _, loss := range resp.Remaining {
+		problems = append(problems, loss.Problem)
+	}
+	slices.Sort(problems)
+	return slices.Compact(problems)
 }
 
 func countLosses(records, windows int64) string {
