@@ -28,18 +28,22 @@ func (r *rpcFilter) run() {
 	for {
 		select {
 		case rpc := <-r.in:
-			if !r.admit(&rpc) {
-				continue
-			}
-			select {
-			case r.out <- rpc:
-			case <-r.stop:
-				rpc.Respond(nil, raft.ErrRaftShutdown)
-				return
-			}
+			r.pass(rpc)
 		case <-r.stop:
 			return
 		}
+	}
+}
+
+// pass waits until raft's main loop has taken an RPC, unless the filter answers the RPC itself.
+func (r *rpcFilter) pass(rpc raft.RPC) {
+	if !r.admit(&rpc) {
+		return
+	}
+	select {
+	case r.out <- rpc:
+	case <-r.stop:
+		rpc.Respond(nil, raft.ErrRaftShutdown)
 	}
 }
 

@@ -49,15 +49,25 @@ func (n *Node) checkTermConfirmed(req *raft.AppendEntriesRequest) error {
 	return errors.New(challengePrefix + n.challenge)
 }
 
-// SetHeartbeatHandler implements raft.Transport. Heartbeats do not pass the rpcFilter.
+// SetHeartbeatHandler implements raft.Transport. handle is raft's fast path, which answers a heartbeat while
+// the main loop waits for the disk.
+//
+// The fast path also changes the term and the role, and the main loop does not notice (hashicorp/raft#695). A
+// candidate would go on counting the votes for its own term, and then lead in the heartbeat's term, which has a
+// leader already. So a heartbeat takes the fast path only if it changes neither. Others pass the rpcFilter.
 func (c *peerTransport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	c.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		if err := c.node.checkTermConfirmed(rpc.Command.(*raft.AppendEntriesRequest)); err != nil {
-			rpc.Respond(nil, err)
+		if c.node.isFollowerIn(rpc.Command.(*raft.AppendEntriesRequest).Term) {
+			handle(rpc)
 			return
 		}
-		handle(rpc)
+		c.filter.pass(rpc)
 	})
+}
+
+// isFollowerIn reports whether this node is a follower in a term. It may be called before raft has started.
+func (n *Node) isFollowerIn(term uint64) bool {
+	return n.running.Load() && n.raft.CurrentTerm() == term && n.raft.State() == raft.Follower
 }
 
 // challengeOf returns the challenge in a follower's error, or nil.

@@ -1,15 +1,19 @@
 package raftnode
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/raftnode/peer"
 	"queen/internal/testutil/rounds"
 )
 
@@ -146,4 +150,74 @@ func TestLateVoteDoesNotCount(t *testing.T) {
 			t.Error("the late vote counts")
 		}
 	})
+}
+
+// A candidate asks a voter for its vote. The voter grants it, and then wins the next term itself. Its first
+// heartbeat overtakes the vote, which must not make the candidate a second leader of that term.
+func TestVoteThatAHeartbeatOvertakesElectsNoLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := startSettledCluster(t, 3, nil)
+		candidate, voter := c.others(leader)[0], c.others(leader)[1]
+		c.partition(leader, c.others(leader), true)
+		c.stop(voter)
+		c.nodes[candidate].transport.CloseStreams() // those to the stopped node
+		script := c.scriptedPeer(voter)
+		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(voter), Addr: []byte(voter)}
+
+		preVote := <-script.Consumer()
+		term := preVote.Command.(*raft.RequestPreVoteRequest).Term
+		preVote.Respond(&raft.RequestPreVoteResponse{RPCHeader: header, Term: term, Granted: true}, nil)
+		vote := <-script.Consumer()
+		if got := vote.Command.(*raft.RequestVoteRequest).Term; got != term {
+			t.Fatalf("the candidate asks for term %d, want %d", got, term)
+		}
+		synctest.Wait() // the candidate has counted its own vote
+
+		var resp raft.AppendEntriesResponse
+		to := peerAddress(raft.ServerID(candidate), serverAddress(testMember(candidate)))
+		heartbeat := &raft.AppendEntriesRequest{RPCHeader: header, Term: term + 1}
+		if err := script.AppendEntries(raft.ServerID(candidate), to, heartbeat, &resp); err != nil || !resp.Success {
+			t.Fatalf("the heartbeat got %+v, %v", resp, err)
+		}
+		vote.Respond(&raft.RequestVoteResponse{RPCHeader: header, Term: term, Granted: true}, nil)
+		synctest.Wait()
+
+		r := c.nodes[candidate].raft
+		if _, follows := r.LeaderWithID(); r.State() != raft.Follower || string(follows) != voter {
+			t.Errorf("the node is %s in term %d, which node %s has won", r.State(), r.CurrentTerm(), voter)
+		}
+	})
+}
+
+// scriptedPeer returns raft's transport at the address of a stopped node. The test answers its requests.
+func (c *testCluster) scriptedPeer(id string) *raft.NetworkTransport {
+	c.t.Helper()
+	self := testMember(id)
+	l, err := c.net.Listen(self.Raft)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	mux, err := peer.New(peer.Options{
+		Self:      self,
+		Token:     "secret",
+		Listener:  l,
+		Dial:      c.net.Dialer(self.Raft),
+		ClusterID: func() [16]byte { return [16]byte{} },
+		Now:       time.Now,
+		Log:       zerolog.Nop(),
+	})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+
+	conns := &connSet{}
+	stream := streamLayer{Listener: mux.Listener(peer.Raft), mux: mux, conns: conns}
+	transport := raft.NewNetworkTransport(stream, 1, rpcTimeout, io.Discard)
+	c.t.Cleanup(func() {
+		conns.close()
+		if err := errors.Join(transport.Close(), mux.Close()); err != nil {
+			c.t.Error(err)
+		}
+	})
+	return transport
 }
