@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"queen/broker/command"
 	"queen/broker/datadir"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/peer"
@@ -79,6 +80,7 @@ func (b *Broker) peerOptions(storedID [16]byte) peer.Options {
 		ClusterID:      func() [16]byte { return b.handshakeID(storedID) },
 		Recovered:      b.isRecovered,
 		ClusterVersion: b.state.ClusterVersion,
+		MinPeerVersion: command.MinPeerVersion,
 		MaxVersion:     b.opts.maxClusterVersion,
 		Now:            b.opts.Now,
 		Log:            b.opts.Log,

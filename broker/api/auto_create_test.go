@@ -144,21 +144,20 @@ func TestRequestThatRacesWithADeleteStoresNothing(t *testing.T) {
 	}
 }
 
-// An older build would stop at the new field.
-func TestCommandsCarryTheChoiceOnlyFromVersion10(t *testing.T) {
+func TestCommandsCarryTheChoiceAtEveryClusterVersion(t *testing.T) {
 	for _, version := range []int{command.Version9, command.Version10} {
 		f, b := newManualFixture(t, version)
 		f.setOptions(t, "")
 
 		f.pop(t, "", "")
 		pop, err := command.DecodePop(b.lastBody)
-		if err != nil || pop.NoCreate != (version == command.Version10) {
+		if err != nil || !pop.NoCreate {
 			t.Errorf("version %d: %+v, %v", version, pop, err)
 		}
 
 		f.pushIDs(t, "a", "1")
 		push, err := command.DecodePush(b.lastBody)
-		if err != nil || push.NoCreate != (version == command.Version10) {
+		if err != nil || !push.NoCreate {
 			t.Errorf("version %d: %+v, %v", version, push, err)
 		}
 	}

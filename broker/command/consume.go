@@ -19,7 +19,7 @@ type Pop struct {
 	// Key is the fingerprint of the encryption key on the node that received the pop, or 0 if that
 	// node has no key. A node that cannot decrypt the queue's payloads gets no messages.
 	Key uint64
-	// NoCreate makes the pop do nothing if the queue does not exist. It needs Version10.
+	// NoCreate makes the pop do nothing if the queue does not exist.
 	NoCreate bool
 	consume.Pop
 }

@@ -35,7 +35,7 @@ type Push struct {
 	// Key is the fingerprint of the key that encrypted the payloads. Key is 0 unless an append has
 	// record.FlagEncrypted.
 	Key uint64
-	// NoCreate makes the push stale if one of its queues does not exist. It needs Version10.
+	// NoCreate makes the push stale if one of its queues does not exist.
 	NoCreate bool
 }
 

@@ -17,14 +17,15 @@ const (
 	// MinClusterVersion is the lowest version that this build supports. Lower versions were never
 	// released.
 	MinClusterVersion = 8
-	// Version9 is the first version that builds with MinClusterVersion alone cannot run. Whatever they
-	// would refuse or misread waits for it: "Cluster versions" in docs/internals/formats.md has the list.
-	Version9 = 9
-	// Version10 and Version11 add the rules that the same section lists for them.
+	// Each later version adds the rules that "Cluster versions" in docs/internals/formats.md lists for it.
+	Version9  = 9
 	Version10 = 10
 	Version11 = 11
 	// MaxClusterVersion is the highest version that this build supports.
 	MaxClusterVersion = Version11
+	// MinPeerVersion is the version that the build of every other node must support, even while the
+	// cluster is at a lower version. A rolling upgrade from an older build is refused.
+	MinPeerVersion = Version10
 )
 
 // Bootstrap is the first command of a new cluster.

@@ -29,9 +29,8 @@ func (e *DiskFullError) Error() string { return "the disk of node " + e.Node + "
 func (e *DiskFullError) Unwrap() error { return raftlog.ErrDiskFull }
 
 // AskSpace returns the report of another member of the cluster. The call fails if that member has
-// no report, or runs a build without reports. It also fails if the member needs entries that this
-// node has truncated. Such a member will get a snapshot instead of these entries, so its report
-// does not apply.
+// no report. It also fails if the member needs entries that this node has truncated. Such a member
+// will get a snapshot instead of these entries, so its report does not apply.
 func (n *Node) AskSpace(ctx context.Context, id string) (SpaceReport, error) {
 	var report SpaceReport
 	text, err := n.forwarder.get(ctx, id, spacePath)

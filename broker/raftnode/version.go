@@ -69,7 +69,7 @@ func (n *Node) checkCanJoin(ctx context.Context, m peer.Member) error {
 	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, timeLeft(ctx)/2))
 	defer cancel()
 	switch _, err := n.opts.Cluster.Mux.ProbeClusterID(ctx, m.ID, m.Address()); {
-	case errors.Is(err, peer.ErrTooOld):
+	case errors.Is(err, peer.ErrTooOld), errors.Is(err, peer.ErrUnsupportedBuild):
 		return changeErrorf("version_too_old", "%v", err)
 	case errors.Is(err, peer.ErrWrongCluster):
 		return changeErrorf("wrong_cluster", "%v: start it on an empty data directory with QUEEN_RAFT_JOIN=true", err)

@@ -1,7 +1,6 @@
 package service
 
 import (
-	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/internal/base/shell"
@@ -27,11 +26,6 @@ func (e *UnknownQueueError) Unwrap() error {
 
 // AutoCreates reports whether a request may create a queue merely by using its name.
 func (s *Service) AutoCreates() bool { return !s.opts.NoAutoCreate }
-
-// noCreate returns the value for the field NoCreate of a command.
-func (s *Service) noCreate() bool {
-	return s.opts.NoAutoCreate && s.opts.Broker.State().ClusterVersion() >= command.Version10
-}
 
 // checkQueues returns an *UnknownQueueError if one of these queues does not exist and may not be
 // created. Another node may have just created the queue, so checkQueues catches up first. If it

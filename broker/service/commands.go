@@ -197,7 +197,7 @@ func NonDefaultOptions(meta *state.QueueConfig) *zerolog.Event {
 // created. ctx may outlast the call's context.
 func (c *Call) Pop(ctx context.Context, cmd *command.Pop) (result *state.PopResult, err error) {
 	cmd.Tenant = c.tenantID
-	cmd.NoCreate = c.service.noCreate()
+	cmd.NoCreate = c.service.opts.NoAutoCreate
 	unknown, err := c.findUnknown(cmd.Queue)
 	if err != nil {
 		return nil, err

@@ -243,7 +243,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 	}
 
 	cmd := command.Push{Tenant: c.tenantID, Appends: make([]command.PushAppend, 0, len(p.Groups))}
-	cmd.NoCreate = s.noCreate()
+	cmd.NoCreate = s.opts.NoAutoCreate
 	var enc pushEncryptor
 	costs := make([]queueCost, len(p.Queues))
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {

@@ -605,7 +605,7 @@ tests:
           - exp_labels: {severity: warning, cause: upgrade_unfinished, job: queen}
             exp_annotations:
               summary: The cluster is still at version 9, so the rules of the new version are off.
-              description: Run queen status against an upgraded node. It names the members that hold the cluster back.
+              description: Run queen status. It names the members that hold the cluster back.
       - {alertname: QueenUpgradeUnfinished, eval_time: 32m, exp_alerts: []}
 
   - name: log lines are dropped once

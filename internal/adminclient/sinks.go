@@ -2,6 +2,7 @@ package adminclient
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/url"
 
@@ -14,10 +15,14 @@ func (c *Client) Sinks(ctx context.Context) (protocol.SinksResponse, error) {
 	return get[protocol.SinksResponse](ctx, c, protocol.SinksPath)
 }
 
-// SinksWithProtections is like Sinks, and also asks for the protections of a queue name. A broker whose
-// build supports only cluster version 9 leaves them nil.
+// SinksWithProtections is like Sinks, and also asks for the protections of a queue name. It fails if the
+// broker ignores that question, because the name would seem to have none.
 func (c *Client) SinksWithProtections(ctx context.Context, queue string) (protocol.SinksResponse, error) {
-	return get[protocol.SinksResponse](ctx, c, protocol.SinksPath+optional("protectionsOf", queue))
+	resp, err := get[protocol.SinksResponse](ctx, c, protocol.SinksPath+optional("protectionsOf", queue))
+	if err == nil && resp.Protections == nil {
+		err = fmt.Errorf("the broker is too old to say whether queue %q is encrypted or excluded: upgrade it", queue)
+	}
+	return resp, err
 }
 
 // RecentlyMirrored returns SinksResponse.RecentlyMirrored.

@@ -64,7 +64,7 @@ type nodeReport struct {
 	OmittedProtections int `json:",omitempty"`
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
-	// MaxClusterVersion is the highest cluster version of the node's build. Builds up to version 9 send 0.
+	// MaxClusterVersion is the highest cluster version of the node's build.
 	MaxClusterVersion int
 	Pinned            bool // as in Options
 	// CannotVote and LargePacketsLost are as in raftnode.Status.
@@ -95,7 +95,6 @@ type sinkSettings struct {
 	MaxWindow, Guard, Discovery time.Duration
 	Align                       window.Align
 
-	// OutputsOff is empty in the report of an older build, which may write any output.
 	OutputsOff []sinkstate.Output `json:",omitempty"`
 }
 

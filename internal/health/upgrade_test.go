@@ -7,12 +7,11 @@ import (
 )
 
 func TestUnfinishedUpgradeNamesTheMembersThatHoldItBack(t *testing.T) {
-	const versions = "The cluster is at version 9, but the newest build supports version 10."
-	upgraded := nodeReport{Node: Node{UptimeSeconds: 180}, MaxClusterVersion: 10}
-	restarted := nodeReport{Node: Node{UptimeSeconds: 179}, MaxClusterVersion: 10}
-	pinned := nodeReport{Node: upgraded.Node, MaxClusterVersion: 10, Pinned: true}
-	older := nodeReport{Node: upgraded.Node, MaxClusterVersion: 9}
-	silent := nodeReport{Node: upgraded.Node} // a build that does not report its version
+	const versions = "The cluster is at version 10, but the newest build supports version 11."
+	upgraded := nodeReport{Node: Node{UptimeSeconds: 180}, MaxClusterVersion: 11}
+	restarted := nodeReport{Node: Node{UptimeSeconds: 179}, MaxClusterVersion: 11}
+	pinned := nodeReport{Node: upgraded.Node, MaxClusterVersion: 11, Pinned: true}
+	older := nodeReport{Node: upgraded.Node, MaxClusterVersion: 10}
 	down := nodeReport{Node: Node{Role: RoleUnreachable}}
 
 	for name, c := range map[string]struct {
@@ -20,26 +19,26 @@ func TestUnfinishedUpgradeNamesTheMembersThatHoldItBack(t *testing.T) {
 		reports      []nodeReport
 		want, advice string
 	}{
-		"finished":            {version: 10, reports: []nodeReport{upgraded, pinned, down}},
-		"not begun":           {version: 9, reports: []nodeReport{older, silent, down}},
-		"under three minutes": {version: 9, reports: []nodeReport{restarted, older, silent}},
+		"finished":            {version: 11, reports: []nodeReport{upgraded, pinned, down}},
+		"not begun":           {version: 10, reports: []nodeReport{older, older, down}},
+		"under three minutes": {version: 10, reports: []nodeReport{restarted, older, older}},
 		"a single node": {
-			version: 9, reports: []nodeReport{pinned},
+			version: 10, reports: []nodeReport{pinned},
 			want:   "[1] " + versions + " Held back by node 1: a pin.",
 			advice: "restart node 1 without QUEEN_RAFT_CLUSTER_VERSION_MS=0. The version then rises",
 		},
 		"older builds": {
-			version: 9, reports: []nodeReport{silent, upgraded, older},
+			version: 10, reports: []nodeReport{older, upgraded, older},
 			want:   "[1 3] " + versions + " Held back by nodes 1, 3: an older build.",
 			advice: "Restart nodes 1, 3 with the new binary. Restart one node at a time",
 		},
 		"one node has restarted": {
-			version: 9, reports: []nodeReport{restarted, pinned, down},
+			version: 10, reports: []nodeReport{restarted, pinned, down},
 			want:   "[2 3] " + versions + " Held back by node 3: no response. Held back by node 2: a pin.",
 			advice: "Start node 3 with the new binary",
 		},
 		"no member is in the way": {
-			version: 9, reports: []nodeReport{upgraded, upgraded, restarted},
+			version: 10, reports: []nodeReport{upgraded, upgraded, restarted},
 			want: "[] " + versions, advice: "leader's log",
 		},
 	} {

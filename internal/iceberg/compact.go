@@ -137,7 +137,7 @@ func startOfDay(day int32) record.Micros { return record.Micros(day) * microsPer
 // compact moves the cursor past the next small objects, and replaces them if there are at least
 // two.
 func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error {
-	w := versionWriter{table: p.Table, lake: p.Lake, hook: p.Hook, base: s.Published, listsRemoved: p.MayListRemoved}
+	w := versionWriter{table: p.Table, lake: p.Lake, hook: p.Hook, base: s.Published}
 	if err := w.readBase(ctx); err != nil {
 		return err
 	}

@@ -38,8 +38,6 @@ type fixture struct {
 	now     record.Micros // the log's time is at least clock, and advances whenever it is read
 	age     time.Duration
 	columns []typed.LakeColumn // of the next window
-	// atVersion8 means that a node of the previous release may still take over the table.
-	atVersion8 bool
 
 	// intercept, if set, is called in place of each request to the lake or the KV store.
 	intercept     func(request func()) error
@@ -158,8 +156,6 @@ func (f *fixture) publisher() *Publisher {
 		WithMemory:  func(ctx context.Context, _ int64, fn func(context.Context) error) error { return fn(ctx) },
 		Hook:        func(string) {},
 		Notice:      func(message string) { f.notices = append(f.notices, message) },
-
-		MayListRemoved: !f.atVersion8,
 	}
 }
 

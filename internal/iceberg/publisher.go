@@ -49,9 +49,6 @@ type Publisher struct {
 	SnapshotAge time.Duration
 	// DropBefore, unless it is "", is the first UTC date that the table keeps. Step drops earlier days.
 	DropBefore string
-	// MayListRemoved is set if every node can continue a table that lists files as deleted. It
-	// selects the writer of new intents. An open intent keeps its writer.
-	MayListRemoved bool
 	// WithMemory reserves the given number of bytes, calls fn, and releases the reservation.
 	WithMemory func(ctx context.Context, bytes int64, fn func(context.Context) error) error
 	// Hook is called after each PUT of a version. point names the step, so that a test can simulate
@@ -313,10 +310,7 @@ func (p *Publisher) endOfGap(ctx context.Context, s *state, windows []*Window) (
 // plan stores the next intent and returns the intent's windows. If the table has to be built again,
 // plan resets s and stores no intent. A drop that removes nothing needs no intent either.
 func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err error) {
-	in := sinkstate.TableIntent{Writer: writer6, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
-	if p.MayListRemoved {
-		in.Writer = writer7
-	}
+	in := sinkstate.TableIntent{Writer: writer7, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
 
 	switch {
 	case s.dropPending():

@@ -19,7 +19,8 @@ import (
 // has a writer that is not listed here, the publisher abandons the intent and does not reuse its
 // version number.
 const (
-	// writer6 leaves the files that a version removes out of the version's manifest files.
+	// writer6 leaves the files that a version removes out of the version's manifest files. Only a
+	// stored intent can have it.
 	writer6 = 6
 	// writer7 lists those files as deleted, which Iceberg's specification requires.
 	writer7 = 7
@@ -72,8 +73,8 @@ type versionWriter struct {
 	table Table
 	lake  Lake
 	hook  func(point string) // called after each PUT
-	// listsRemoved is set for writer7.
-	listsRemoved bool
+	// omitsRemoved is set for writer6.
+	omitsRemoved bool
 
 	history    // of base; only the schema changes
 	base, next sinkstate.TableVersion
@@ -92,7 +93,7 @@ func (w *versionWriter) write(
 ) (sinkstate.TableVersion, error) {
 	w.next = w.base
 	w.next.Version = version
-	w.listsRemoved = in.Writer == writer7
+	w.omitsRemoved = in.Writer == writer6
 	w.uuid = w.table.newUUID(version, in) // readBase replaces it, unless this is the first version
 
 	err := w.readBase(ctx)
@@ -320,7 +321,7 @@ func (w *versionWriter) dropDays(ctx context.Context, date string) error {
 // rewriting anything. They have no statistics: no query reads a removed file, and the bounds of a
 // dropped day are values from its records.
 func (w *versionWriter) listAsRemoved(ctx context.Context, e manifestEntry) error {
-	if !w.listsRemoved {
+	if w.omitsRemoved {
 		return nil
 	}
 

@@ -18,11 +18,13 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files again")
 
-// newGoldenFixture returns the table of the golden files. Version 2 adds a column and merges two
-// manifest files, and version 3 drops a day.
-func newGoldenFixture(t *testing.T, atVersion8 bool) *fixture {
+// goldenDrop is the date of the drop that makes version 3 of the golden files.
+const goldenDrop = "2026-01-03"
+
+// newGoldenFixture returns the table of the golden files before that drop. Version 2 adds a column and
+// merges two manifest files.
+func newGoldenFixture(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.atVersion8 = atVersion8
 	f.commit("jsonl", 24*time.Hour, 1)
 	f.commit("parquet", 24*time.Hour, 1)
 	f.publish()
@@ -31,14 +33,15 @@ func newGoldenFixture(t *testing.T, atVersion8 bool) *fixture {
 	f.commit("parquet", time.Hour, 2)
 	f.windows[f.k].Stats = []typed.ColumnStats{{Min: doubleBound(0), Max: doubleBound(2.5)}}
 	f.publish()
-	f.drop("2026-01-03", false)
-	f.check(20)
 	return f
 }
 
 // If this test fails, the encoding has changed: add a writer.
 func TestVersionsMatchGoldenBytes(t *testing.T) {
-	f := newGoldenFixture(t, false)
+	f := newGoldenFixture(t)
+	f.drop(goldenDrop, false)
+	f.check(20)
+
 	files := 0
 	for key := range f.sent {
 		name := filepath.Join("testdata", "golden", path.Base(key))
@@ -58,9 +61,27 @@ func TestVersionsMatchGoldenBytes(t *testing.T) {
 	}
 }
 
-// testdata/writer6 has the files that differ from the golden files, as the previous release wrote them.
-func TestVersionsKeepTheirBytesBeforeClusterVersion9(t *testing.T) {
-	for key, got := range newGoldenFixture(t, true).sent {
+// A directory or a backup of cluster version 8 may have an open intent of writer 6, whose files may be in the
+// bucket. testdata/writer6 has those that differ from the golden files.
+func TestStoredIntentOfWriter6KeepsItsBytes(t *testing.T) {
+	f := newGoldenFixture(t)
+	f.intercept = func(request func()) error {
+		request()
+		if f.entry().Intent != nil {
+			return errCrash
+		}
+		return nil
+	}
+	if _, err := f.publisher().DropDays(t.Context(), goldenDrop, false); !errors.Is(err, errCrash) {
+		t.Fatal(err)
+	}
+	f.intercept = nil
+	key := f.table.EntryKey()
+	f.kv.Put(key, strings.Replace(string(f.kv.Get(key).Value), `"writer":7`, `"writer":6`, 1), 0)
+
+	f.publish()
+	f.check(20)
+	for key, got := range f.sent {
 		want, err := os.ReadFile(filepath.Join("testdata", "writer6", path.Base(key)))
 		if err != nil {
 			want, err = os.ReadFile(filepath.Join("testdata", "golden", path.Base(key)))
@@ -87,63 +108,26 @@ func (f *fixture) deletedFiles() (n int32) {
 }
 
 func TestOnlyTheSnapshotThatRemovesFilesListsThemAsDeleted(t *testing.T) {
-	for _, atVersion8 := range []bool{false, true} {
-		m := &fakeMerger{fixture: newFixture(t)}
-		m.atVersion8 = atVersion8
-		expect := func(after string, records int64, deleted int32) {
-			t.Helper()
-			m.check(records)
-			if atVersion8 {
-				deleted = 0
-			}
-			if got := m.deletedFiles(); got != deleted {
-				t.Errorf("at version 8: %v; %s lists %d files as deleted, want %d", atVersion8, after, got, deleted)
-			}
-		}
-
-		m.commitHours(8, 8, 8, 12, 12, 1)
-		m.compact(60, 3)
-		expect("the second compaction", 60, 2)
-		m.drop("2026-01-02", false)
-		expect("the drop of a compacted day", 30, 1)
-		m.commitHours(1)
-		expect("an append", 40, 0)
-		m.drop("2026-01-04", false)
-		expect("the drop of all days", 0, 3)
-		m.commitHours(22, 1)
-		expect("an append to the empty table", 10, 0)
-	}
-}
-
-// The fixture fails the test if a key gets two different bodies. A node may learn of the new cluster
-// version before or after the node that has stored the intent.
-func TestRedoOfADropKeepsTheWriterOfItsIntent(t *testing.T) {
-	for atVersion8, deleted := range map[bool]int32{true: 0, false: 1} {
-		f := newFixture(t)
-		f.atVersion8 = atVersion8
-		f.addDays(2)
-
-		p := f.publisher()
-		p.DropBefore = "2026-01-02"
-		f.intercept = func(request func()) error {
-			request()
-			if f.findFile("v3.") != "" {
-				return errCrash
-			}
-			return nil
-		}
-		if _, err := p.Step(t.Context()); !errors.Is(err, errCrash) {
-			t.Fatal(err)
-		}
-
-		f.intercept = nil
-		f.atVersion8 = !atVersion8
-		f.publish()
-		f.check(10)
-		if v := f.entry().Published.Version; v != 3 || f.deletedFiles() != deleted {
-			t.Errorf("version %d lists %d files as deleted, want version 3 and %d", v, f.deletedFiles(), deleted)
+	m := &fakeMerger{fixture: newFixture(t)}
+	expect := func(after string, records int64, deleted int32) {
+		t.Helper()
+		m.check(records)
+		if got := m.deletedFiles(); got != deleted {
+			t.Errorf("%s lists %d files as deleted, want %d", after, got, deleted)
 		}
 	}
+
+	m.commitHours(8, 8, 8, 12, 12, 1)
+	m.compact(60, 3)
+	expect("the second compaction", 60, 2)
+	m.drop("2026-01-02", false)
+	expect("the drop of a compacted day", 30, 1)
+	m.commitHours(1)
+	expect("an append", 40, 0)
+	m.drop("2026-01-04", false)
+	expect("the drop of all days", 0, 3)
+	m.commitHours(22, 1)
+	expect("an append to the empty table", 10, 0)
 }
 
 func TestManifestsAreMergedAndSnapshotsExpire(t *testing.T) {

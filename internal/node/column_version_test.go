@@ -11,12 +11,13 @@ import (
 	"time"
 
 	"queen/broker"
+	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/internal/health"
 	"queen/internal/testutil/rounds"
 )
 
-// A backup of cluster version 8 is restored twice. The first copy rises to version 10, and writes the new types
+// A backup of cluster version 8 is restored twice. The first copy is upgraded, and writes the new types
 // into the lake and the roster. The second copy is pinned, so it must take them from neither.
 func TestDecimalsAndDatesWaitForClusterVersion10(t *testing.T) {
 	rounds.Slow(t)
@@ -42,7 +43,7 @@ func TestDecimalsAndDatesWaitForClusterVersion10(t *testing.T) {
 	const due = `"columns":[{"name":"due","type":"date"}]`
 
 	restore("10")
-	f.expectMetrics("queen_cluster_version 10")
+	f.expectMetrics(fmt.Sprint("queen_cluster_version ", command.MaxClusterVersion))
 	f.confirm(200, protocol.AnswerOriginalStopped)
 	f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`)
 	f.configure(200, "invoices", due+`,"sinkEnabled":true,"sinkHistoryDays":1`)
@@ -68,7 +69,7 @@ func TestDecimalsAndDatesWaitForClusterVersion10(t *testing.T) {
 
 	// This is what the refusals advise.
 	f.restart(append(settings, "QUEEN_RAFT_CLUSTER_VERSION_MS=10")...)
-	f.expectMetrics("queen_cluster_version 10")
+	f.expectMetrics(fmt.Sprint("queen_cluster_version ", command.MaxClusterVersion))
 	f.configure(200, "held", amount)
 	if answer := f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`); strings.Contains(answer, `"error"`) {
 		t.Errorf("the resume at version 10: %s", answer)

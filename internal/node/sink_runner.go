@@ -7,7 +7,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/broker/command"
 	"queen/internal/admin"
 	"queen/internal/base/fdlimit"
 	"queen/internal/base/logline"
@@ -67,7 +66,6 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 			Abort:   n.opts.Abort,
 			Shared:  shared,
 
-			AtVersion9:   func() bool { return b.State().ClusterVersion() >= command.Version9 },
 			TenantPolicy: *n.tenantPolicy(),
 		}
 		if cfg.Tenant == record.DefaultTenant {

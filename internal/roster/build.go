@@ -21,7 +21,7 @@ func (k *Keeper) build(ctx context.Context, v view, stored *roster) (*roster, er
 		Replaced: slices.DeleteFunc(append([]string{}, v.recovery.Lineage...), isSelf),
 		Queues:   map[string]json.RawMessage{},
 	}
-	p := newPacker(r, k.state.ClusterVersion())
+	p := newPacker(r)
 
 	for _, name := range slices.Sorted(maps.Keys(stored.Queues)) {
 		progress, err := k.progressOf(name)

@@ -145,11 +145,6 @@ func measure(text []byte) size {
 	return s
 }
 
-// measureAsVersion8 counts every comma, as the readers do that run before command.Version9.
-func measureAsVersion8(text []byte) size {
-	return size{bytes: len(text), values: bytes.Count(text, []byte(","))}
-}
-
 // valueOf returns a pointer to the field of an option that its type selects.
 func valueOf(o *command.Option) any {
 	switch o.Type {

@@ -3,7 +3,6 @@ package roster
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -49,11 +48,11 @@ func withGroups(prefix string, groups, offsets int) entry {
 }
 
 // pack returns a roster with the entries of the queues q0, q1 and so on.
-func pack(clusterVersion int, entries ...entry) (*roster, error) {
+func pack(entries ...entry) (*roster, error) {
 	r := &roster{
 		Format: format, Cluster: "c", Replaced: []string{"b"}, At: 9, Since: 8, Queues: map[string]json.RawMessage{},
 	}
-	p := newPacker(r, clusterVersion)
+	p := newPacker(r)
 	for i, e := range entries {
 		if err := p.add(fmt.Sprint("q", i), e, false); err != nil {
 			return nil, err
@@ -65,7 +64,7 @@ func pack(clusterVersion int, entries ...entry) (*roster, error) {
 // expectRoundTrip checks that a reader gets the entries back, except for the groups of some queues.
 func expectRoundTrip(t *testing.T, withoutGroups []string, entries ...entry) {
 	t.Helper()
-	written, err := pack(command.Version9, entries...)
+	written, err := pack(entries...)
 	must(t, err)
 	object, err := written.encode()
 	must(t, err)
@@ -103,11 +102,6 @@ func TestEveryFieldOfAnEntryIsReadAtItsLongest(t *testing.T) {
 func TestCommasInNamesAreNoValues(t *testing.T) {
 	commas := withGroups(`\"`+strings.Repeat(",", 248), 8500, 1)
 	expectRoundTrip(t, nil, commas)
-
-	// An earlier build would call that roster damaged.
-	if _, err := pack(command.Version9-1, commas); !errors.Is(err, errGroupsTooLarge) {
-		t.Errorf("before cluster version 9: %v", err)
-	}
 }
 
 func TestRosterLeavesOutTheGroupsOfTheLargestQueuesUntilItFits(t *testing.T) {
@@ -122,7 +116,7 @@ func TestRosterLeavesOutTheGroupsOfTheLargestQueuesUntilItFits(t *testing.T) {
 func TestRosterThatFitsExactlyKeepsEveryGroup(t *testing.T) {
 	rounds.Slow(t)
 	large, last := withGroups(strings.Repeat("<", 250), 11_060, 1), fullEntry()
-	r, err := pack(command.Version9, large, large, last)
+	r, err := pack(large, large, last)
 	must(t, err)
 	text, err := json.Marshal(r)
 	must(t, err)
@@ -155,7 +149,7 @@ func TestRosterLeavesOutGroupsBeforeProtectionsAndProtectionsBeforeQueues(t *tes
 		{free: 50_000, min: 450, max: 600},
 	} {
 		r := &roster{Format: format, Cluster: "c", Replaced: []string{}, At: 9, Queues: map[string]json.RawMessage{}}
-		p := newPacker(r, command.Version10)
+		p := newPacker(r)
 		must(t, p.add("q0", withGroups(strings.Repeat("<", 250), c.groups, 1), false))
 		p.setText("q1", fmt.Appendf(nil, `"%s"`, strings.Repeat("x", maxBytes-p.total.bytes-c.free)))
 		p.setProtected(names)
@@ -174,7 +168,7 @@ func TestRosterLeavesOutGroupsBeforeProtectionsAndProtectionsBeforeQueues(t *tes
 }
 
 func rosterText(t testing.TB) string {
-	r, err := pack(command.Version9, fullEntry())
+	r, err := pack(fullEntry())
 	if err != nil {
 		t.Fatal(err)
 	}

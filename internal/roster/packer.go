@@ -10,11 +10,8 @@ import (
 	"queen/broker/command"
 )
 
-var (
-	errTooLarge = fmt.Errorf("a roster may contain %d queues, %d values and %d MiB: give fewer queues a history",
-		maxQueues, maxValues, maxBytes>>20)
-	errGroupsTooLarge = fmt.Errorf("%w, or delete unused Kafka groups", errTooLarge)
-)
+var errTooLarge = fmt.Errorf("a roster may contain %d queues, %d values and %d MiB: give fewer queues a history",
+	maxQueues, maxValues, maxBytes>>20)
 
 // packer adds entries to a roster, and keeps the roster within its limits.
 //
@@ -25,10 +22,6 @@ var (
 // leaves out protections.
 type packer struct {
 	roster *roster
-	// isVersion8 means that an earlier build may read the roster. Such a build also counts the
-	// commas in names, and would not report that groups are missing. So the roster must fit with
-	// all its groups.
-	isVersion8 bool
 
 	total     size // of the entries
 	reducible map[string]reduction
@@ -41,22 +34,12 @@ type reduction struct {
 	saved size
 }
 
-func newPacker(r *roster, clusterVersion int) *packer {
-	return &packer{roster: r, isVersion8: clusterVersion < command.Version9, reducible: map[string]reduction{}}
-}
-
-func (p *packer) measure(text []byte) size {
-	if p.isVersion8 {
-		return measureAsVersion8(text)
-	}
-	return measure(text)
+func newPacker(r *roster) *packer {
+	return &packer{roster: r, reducible: map[string]reduction{}}
 }
 
 // add adds the entry of a queue. lacksGroups means that its groups are left out already.
 func (p *packer) add(queue string, e entry, lacksGroups bool) error {
-	if lacksGroups && p.isVersion8 {
-		return errGroupsTooLarge
-	}
 	if lacksGroups {
 		p.roster.WithoutGroups = append(p.roster.WithoutGroups, queue)
 	}
@@ -72,14 +55,14 @@ func (p *packer) add(queue string, e entry, lacksGroups bool) error {
 		if text, err = json.Marshal(e); err != nil {
 			return err
 		}
-		p.reducible[queue] = reduction{text: text, saved: whole.minus(p.measure(text))}
+		p.reducible[queue] = reduction{text: text, saved: whole.minus(measure(text))}
 	}
 	return p.shrink(size{})
 }
 
 // setText adds an entry that is encoded already, and returns its size.
 func (p *packer) setText(queue string, text []byte) size {
-	s := p.measure(text)
+	s := measure(text)
 	p.roster.Queues[queue] = text
 	p.total = p.total.plus(s)
 	return s
@@ -106,17 +89,14 @@ func (p *packer) omitLastProtected() size {
 	p.protected = p.protected[:len(p.protected)-1]
 	delete(p.roster.Protections, last.Hash)
 	p.roster.OmittedProtections++
-	return p.measure(append(appendProtected(nil, last.Hash, last.Protections), ','))
+	return measure(append(appendProtected(nil, last.Hash, last.Protections), ','))
 }
 
 // shrink leaves out groups until the entries fit, together with the given rest of the roster.
 func (p *packer) shrink(rest size) error {
 	for !p.total.plus(rest).fits() {
-		switch {
-		case len(p.reducible) == 0:
+		if len(p.reducible) == 0 {
 			return errTooLarge
-		case p.isVersion8:
-			return errGroupsTooLarge
 		}
 
 		saved := func(queue string) int { return p.reducible[queue].saved.bytes }
@@ -147,7 +127,7 @@ func (p *packer) finish() error {
 		if err != nil {
 			return err
 		}
-		whole := p.measure(text)
+		whole := measure(text)
 		if whole.fits() {
 			return nil
 		}

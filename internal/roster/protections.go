@@ -21,9 +21,8 @@ import (
 // bucket. So from cluster version 10, the roster has the protections of every name, and a new
 // cluster loads them before any queue.
 //
-// Earlier builds skip the field. A cluster below version 10 cannot store protections, so it does
-// not finish the load of a roster that has some: it neither replaces that roster, nor lets its sink
-// begin.
+// A cluster below version 10 cannot store protections, so it does not finish the load of a roster
+// that has some: it neither replaces that roster, nor lets its sink begin.
 
 var errOldVersion = errors.New("has protections, which need cluster version 10")
 

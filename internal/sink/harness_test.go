@@ -158,7 +158,6 @@ func (w *fixture) options(l *process, cfg *config.Sink) Options {
 		Applied: processLocalKV{w.broker.kv, l}, Queues: w.broker, Now: now,
 		Rand: w.rand, Logger: zerolog.New(&w.logs),
 		Dial: l.dial, Abort: l.kill, Shared: w.shared, Key: w.key, MaxConns: w.maxConns,
-		AtVersion9: func() bool { return true },
 	}
 }
 

@@ -60,9 +60,6 @@ type Options struct {
 	// nodes without writing to the raft log.
 	Applied sinkstate.LocalKV
 	Now     stages.Now
-	// AtVersion9 reports whether the cluster version is at least 9. Until then, or if AtVersion9 is
-	// nil, the sink writes only what the previous release can continue.
-	AtVersion9 func() bool
 	// Key is the fingerprint of the key that Log decrypts payloads with, or "" if it has none.
 	Key    string
 	Logger zerolog.Logger

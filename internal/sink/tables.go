@@ -24,7 +24,6 @@ func (s *Sink) newTables(opts Options) *table.Set {
 		Reporter:     s.reporter,
 		Now:          s.now,
 		Backoff:      s.backoff,
-		AtVersion9:   opts.AtVersion9,
 		Lake:         func() sinkapi.Location { return s.output.spec.Location() }, // waitForBinding changes spec
 		Client:       s.output.client,
 		Bucket:       s.output.bucket,

@@ -22,7 +22,6 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
-	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
@@ -285,7 +284,6 @@ func (proc *process) sinkOptions(cfg *config.Sink) sink.Options {
 		Logger:  proc.logger(),
 		Dial:    proc.dialBucket,
 
-		AtVersion9:   func() bool { return proc.broker.State().ClusterVersion() >= command.Version9 },
 		Roster:       proc.roster,
 		VersionBurst: 1,
 	}

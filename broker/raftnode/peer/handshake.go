@@ -52,6 +52,8 @@ const maxVersion = 1 << (8 - kindBits)
 var (
 	ErrTooOld = errors.New(
 		"peer runs an older version of queen that does not support the cluster version: upgrade it")
+	ErrUnsupportedBuild = errors.New(
+		"peer runs a build that is too old for a rolling upgrade: stop all such nodes, and upgrade them together")
 	ErrWrongCluster = errors.New(
 		"peer belongs to another cluster, or only one of the two nodes has been through a recovery")
 )
@@ -85,7 +87,7 @@ func IsRejected(err error) bool {
 	isTLS := (isNetError && alert.Op == "remote error") || errors.As(err, new(tls.RecordHeaderError)) ||
 		errors.As(err, new(*tls.CertificateVerificationError))
 	return isTLS || errors.Is(err, ErrWrongCluster) || errors.As(err, new(TokenError)) ||
-		errors.Is(err, errOtherRelease) || errors.As(err, new(silentError))
+		errors.Is(err, errOtherRelease) || errors.Is(err, ErrUnsupportedBuild) || errors.As(err, new(silentError))
 }
 
 // silentError means that a peer has accepted the connection, but has not finished the handshake in time.

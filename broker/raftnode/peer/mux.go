@@ -51,6 +51,8 @@ type Options struct {
 	// ClusterVersion returns the cluster version. No stream is opened to a node that does not
 	// support this version. Nil means 1.
 	ClusterVersion func() int
+	// MinPeerVersion is the version that a node must support even if the cluster version is lower.
+	MinPeerVersion int
 	// MaxVersion is the highest cluster version that this node supports, at most 32; 0 means 1.
 	MaxVersion int
 	Now        func() time.Time
@@ -220,7 +222,7 @@ func (m *Mux) dial(
 	stop := context.AfterFunc(ctx, func() { closeConn(c) })
 	clusterID, err = clientHandshake(c, m.opts.Token, hello{
 		kind:      k,
-		version:   version,
+		version:   max(version, m.opts.MinPeerVersion),
 		clusterID: m.opts.ClusterID(),
 		from:      m.opts.Self.ID,
 		to:        to,
@@ -228,8 +230,11 @@ func (m *Mux) dial(
 	if !stop() { // ctx closed the connection; report why
 		err = silentError{context.Cause(ctx)}
 	}
-	if errors.Is(err, errOtherRelease) {
-		// The peer sees only a closed connection, so this node has to log the reason.
+	if errors.Is(err, ErrTooOld) && version < m.opts.MinPeerVersion {
+		err = ErrUnsupportedBuild
+	}
+	if errors.Is(err, errOtherRelease) || errors.Is(err, ErrUnsupportedBuild) {
+		// The peer's log lacks the reason or the remedy, so this node has to log it.
 		m.logRejected(c, hello{from: to}, err)
 	}
 	if err != nil {

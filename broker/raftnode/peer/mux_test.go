@@ -355,6 +355,23 @@ func TestNoStreamToNodeBelowClusterVersion(t *testing.T) {
 	}
 }
 
+func TestBuildBelowTheMinimumIsRefusedAtAnyClusterVersion(t *testing.T) {
+	a, _ := openMux(t, "1", "secret", 7)
+	var logs strings.Builder
+	a.opts.Log = zerolog.New(&logs)
+	a.opts.MinPeerVersion = 2
+	_, address := openMux(t, "2", "secret", 7) // supports only version 1, at which the cluster is
+
+	for _, kind := range []Kind{Raft, Forward, Probe} {
+		if _, err := a.Dial(t.Context(), "2", address, kind); !errors.Is(err, ErrUnsupportedBuild) || !IsRejected(err) {
+			t.Errorf("stream of kind %d: %v", kind, err)
+		}
+	}
+	if strings.Count(logs.String(), "upgrade them together") != 1 || !strings.Contains(logs.String(), `"node":"2"`) {
+		t.Errorf("the log has %q", logs.String())
+	}
+}
+
 // A reset is the sign that the kernel has kept nothing to send later.
 func TestClosingAForwardStreamResetsIt(t *testing.T) {
 	a, _ := openMux(t, "1", "secret", 7)

@@ -185,7 +185,6 @@ groups:
           summary: The leader changed more than four times in 15 minutes.
           description: Check for slow disks, CPU throttling and packet loss.
 
-      # The leader may be the node with the older build, whose status lacks this warning.
       - alert: QueenUpgradeUnfinished
         expr: max by (job) (queen_cluster_version) < max by (job) (queen_cluster_version_supported)
         for: 15m
@@ -194,7 +193,7 @@ groups:
           cause: upgrade_unfinished
         annotations:
           summary: The cluster is still at version {{ $value }}, so the rules of the new version are off.
-          description: Run queen status against an upgraded node. It names the members that hold the cluster back.
+          description: Run queen status. It names the members that hold the cluster back.
 
       - alert: QueenMetricsIncomplete
         expr: max by (job) (queen_metrics_incomplete) == 1

@@ -2,15 +2,12 @@ package lake
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
 	"strings"
 
-	"queen/broker/command"
-	"queen/broker/protocol"
 	"queen/internal/base/shell"
 	"queen/internal/brokerhttp"
 	"queen/internal/lake"
@@ -149,9 +146,6 @@ func (r *replayer) createTarget(ctx context.Context, q lake.Queue, t *replayTarg
 // readRules returns the rules that a queue has, or that the next queue with its name would inherit.
 func (r *replayer) readRules(ctx context.Context, queue string) (nameRules, error) {
 	resp, err := r.Broker.SinksWithProtections(ctx, queue)
-	if err == nil && resp.Protections == nil {
-		resp.Protections, err = r.readVersion9Protections(ctx, queue)
-	}
 	if err != nil {
 		return nameRules{}, err
 	}
@@ -163,21 +157,4 @@ func (r *replayer) readRules(ctx context.Context, queue string) (nameRules, erro
 		rules.sink.Enabled = new(false)
 	}
 	return rules, nil
-}
-
-// readVersion9Protections is for a broker whose build supports only cluster version 9, and so reports no
-// protections. It leaves out ByNameOnly, which that broker has in SinksResponse.Options.
-func (r *replayer) readVersion9Protections(ctx context.Context, queue string) (*protocol.Protections, error) {
-	existing, err := r.Broker.Queue(ctx, queue)
-	if err != nil {
-		return nil, err
-	}
-	if existing == nil {
-		kept, err := r.Broker.Entry(ctx, "queen-s3", fmt.Sprintf("encrypted:%x", command.HashName(queue)))
-		return &protocol.Protections{Encrypted: kept.Value != nil}, err
-	}
-
-	options := struct{ EncryptionEnabled, SinkEnabled bool }{SinkEnabled: true}
-	err = json.Unmarshal(existing.Options, &options)
-	return &protocol.Protections{Encrypted: options.EncryptionEnabled, SinkDisabled: !options.SinkEnabled}, err
 }

@@ -46,35 +46,32 @@ func TestCopyOfAnEncryptedQueueIsEncrypted(t *testing.T) {
 	l.Expect(cli.ExitOK, "queue create orders encryptionEnabled=true")
 	pushWindow(l, payload, "orders")
 
-	// The previous release ignores the parameter that asks for the protections, and has another key for
-	// those of a deleted queue.
-	previous := l.Intercept(l.Broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
+	// An old broker ignores the parameter that asks for the protections.
+	old := l.Intercept(l.Broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
 		r.URL.RawQuery = strings.ReplaceAll(r.URL.RawQuery, "protectionsOf", "ignored")
-		r.URL.Path = strings.ReplaceAll(r.URL.Path, "/encrypted:", "/protected:")
 		forward(w, r)
 	})
+	old.Expect(cli.ExitFailed, copyOrders+"refused", "the broker is too old", "upgrade it")
+	l.Expect(cli.ExitFailed, "queue describe refused", "does not exist")
 
-	for _, source := range []string{"live", "deleted"} {
-		if source == "deleted" {
+	for _, suffix := range []string{"-live", "-deleted"} {
+		if suffix == "-deleted" {
 			l.Expect(cli.ExitOK, "queue delete orders --yes")
 		}
-		for release, sh := range map[string]clitest.Shell{"current": l.Shell, "previous": previous} {
-			suffix := "-" + source + "-" + release
-			sh.Expect(cli.ExitOK, copyOrders+"new"+suffix)
+		l.Expect(cli.ExitOK, copyOrders+"new"+suffix)
 
-			sh.Expect(cli.ExitOK, printedCommand(sh, copyOrders+"selected"+suffix, "sinkEnabled=false"))
-			sh.Expect(cli.ExitOK, copyOrders+"selected"+suffix)
+		l.Expect(cli.ExitOK, printedCommand(l.Shell, copyOrders+"selected"+suffix, "sinkEnabled=false"))
+		l.Expect(cli.ExitOK, copyOrders+"selected"+suffix)
 
-			sh.Expect(cli.ExitOK, "queue create plain"+suffix)
-			sh.Expect(cli.ExitOK, printedCommand(sh, copyOrders+"plain"+suffix+" --append", "encryptionEnabled=true"))
-			sh.Expect(cli.ExitOK, copyOrders+"plain"+suffix)
+		l.Expect(cli.ExitOK, "queue create plain"+suffix)
+		l.Expect(cli.ExitOK, printedCommand(l.Shell, copyOrders+"plain"+suffix+" --append", "encryptionEnabled=true"))
+		l.Expect(cli.ExitOK, copyOrders+"plain"+suffix)
 
-			for _, target := range []string{"new", "selected", "plain"} {
-				sh.Expect(cli.ExitOK, "queue describe "+target+suffix, "encryptionEnabled true", "Depth: 1")
-			}
+		for _, target := range []string{"new", "selected", "plain"} {
+			l.Expect(cli.ExitOK, "queue describe "+target+suffix, "encryptionEnabled true", "Depth: 1")
 		}
 	}
-	l.ExpectPayloads("new-deleted-current", payload)
+	l.ExpectPayloads("new-deleted", payload)
 	if clitest.FilesContain(t, clitest.DataDir(l.Broker), "4111-1111") {
 		t.Error("a replay stored plain text")
 	}

@@ -128,14 +128,13 @@ export function Charts({ queue, tenant, theme }) {
     { ...data.consumed, label: "Consumed", color: "series-1" },
   ];
   const lags = data?.lag.map((s) => ({ ...s, label: `Node ${s.node}`, color: `series-${(s.node + 4) % 5}` }));
-  // During an upgrade, a node that has no mirror rate and no concurrency in its history may respond.
-  const mirrored = lags?.length > 0 && data.payloadMBPerSecond && {
+  const mirrored = lags?.length > 0 && {
     times: data.payloadMBPerSecond.times,
     values: data.payloadMBPerSecond.values.map((mb) => mb * 1e6),
     label: "Payload",
     color: "series-0",
   };
-  const marks = data?.fetchConcurrency && concurrencyMarks(data.fetchConcurrency);
+  const marks = data && concurrencyMarks(data.fetchConcurrency);
   const waiting = "Waiting for the first samples…";
   const noLag = lags?.length === 0 && data.pushed.times.length > 2 ? "Nothing is being mirrored." : waiting;
   return html`

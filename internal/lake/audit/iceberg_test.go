@@ -54,8 +54,6 @@ func newTableLake(t *testing.T) *tableLake {
 		WithMemory:  func(ctx context.Context, _ int64, fn func(context.Context) error) error { return fn(ctx) },
 		Hook:        func(string) {},
 		Notice:      func(message string) { t.Errorf("the publisher says: %s", message) },
-
-		MayListRemoved: true,
 	}
 	return l
 }

@@ -56,8 +56,6 @@ type Env struct {
 	Reporter *status.Reporter
 	Now      stages.Now
 	Backoff  commit.Backoff // also has the source of jitter, and says when the sink is stopping
-	// AtVersion9 is as in sink.Options, and may be nil.
-	AtVersion9 func() bool
 
 	// Lake returns the lake that the sink is bound to, whose endpoint may differ from that of Config.
 	Lake     func() sinkapi.Location
@@ -306,8 +304,6 @@ func (s *Set) publisher(client *s3client.Client, queue string) *iceberg.Publishe
 		WithMemory:  s.withTableMemory,
 		Hook:        s.env.Upload.Hook,
 		Notice:      func(message string) { s.env.Reporter.TableNotice(queue, message) },
-
-		MayListRemoved: s.env.AtVersion9 != nil && s.env.AtVersion9(),
 	}
 }
 
