@@ -106,11 +106,10 @@ func (b *Broker) stepsBeforeMirroring(backlogs []state.Backlog) (steps []string)
 	if b.state.Recovery().Unconfirmed() {
 		steps = append(steps, "confirm the cluster (see `queen cluster confirm --help`)")
 	}
-	if i := slices.IndexFunc(backlogs, func(l state.Backlog) bool { return l.Disabled }); i >= 0 {
-		steps = append(steps, "end the pause of each queue, as in `queen queue configure "+
-			shell.Quote(backlogs[i].Queue)+" sinkEnabled=true`")
+	if i := slices.IndexFunc(backlogs, func(l state.Backlog) bool { return l.Relation == sinkstate.Paused }); i >= 0 {
+		steps = append(steps, "end the pause of each queue, as in `"+sinkstate.ResumeCommand(backlogs[i].Queue)+"`")
 	}
-	if i := slices.IndexFunc(backlogs, func(l state.Backlog) bool { return l.Paused }); i >= 0 {
+	if i := slices.IndexFunc(backlogs, func(l state.Backlog) bool { return l.Rewound }); i >= 0 {
 		steps = append(steps, "finish the remirror of "+shell.Quote(backlogs[i].Queue)+", as `queen status` explains")
 	}
 	if slices.ContainsFunc(backlogs, func(l state.Backlog) bool { return l.Emptied != retention.Forever }) {

@@ -154,6 +154,9 @@ type SinksResponse struct {
 	Deleted []sinkstate.DeletedQueue `json:"deleted,omitempty"`
 	// Options has the queues that have or had options for their sinks, by name.
 	Options map[string]sinkstate.QueueOptions `json:"options,omitempty"`
+	// Relations has the relation of each sink to each name in Options, by sink and then by queue. Any other
+	// name is mirrored if the sink's selections cover it, and otherwise unregistered.
+	Relations map[string]map[string]sinkstate.Relation `json:"relations,omitempty"`
 	// RecentlyMirrored has the sorted names of the deleted queues of which a sink has committed a
 	// window within the last day. It is set only if the request has recentlyMirrored=true.
 	RecentlyMirrored []string `json:"recentlyMirrored,omitempty"`

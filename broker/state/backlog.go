@@ -20,12 +20,9 @@ import (
 type Backlog struct {
 	Queue   string
 	Deleted bool // no queue has the name now, or only an excluded one
-	Paused  bool // see sinkapi.Pointer.Paused
-	// Disabled means that the queue is paused by its own options, such as sinkEnabled=false (owed.go).
-	Disabled bool
-	// Excluded means that the name's options keep it from the sink. The backlog is then what is left of a
-	// deleted queue.
-	Excluded bool
+	// Relation is never Unregistered. With Excluded, the backlog is what is left of a deleted queue.
+	Relation sinkstate.Relation
+	Rewound  bool // the queue waits to be mirrored again
 	// Options are those of the queue.
 	Options sinkstate.QueueOptions
 	// Committed is what the lake already has.
@@ -52,7 +49,7 @@ type Backlog struct {
 func (b Backlog) Owed() record.Micros { return min(b.Lake, b.Emptied) }
 
 func (b Backlog) hasWork() bool {
-	return b.Paused || b.Drop != 0 || min(b.Lake, b.Table, b.Glue) != retention.Forever
+	return b.Rewound || b.Drop != 0 || min(b.Lake, b.Table, b.Glue) != retention.Forever
 }
 
 // Backlogs returns the backlog of each queue that a sink covers or has paused, sorted by name.
@@ -84,13 +81,8 @@ func (s *State) Backlogs(tenant record.TenantID, sink sinkstate.Registration) (b
 func (s *State) Abandoned(tenant record.TenantID, before, after sinkstate.Registration) ([]Backlog, error) {
 	backlogs, err := s.Backlogs(tenant, before)
 	return slices.DeleteFunc(backlogs, func(b Backlog) bool {
-		o := b.Options
-		if o.IsDisabled() {
-			o.Enabled = nil // a paused queue is given up with the selection that it would return to
-		}
-		_, coveredBefore := before.Coverage(b.Queue, o)
-		_, coveredAfter := after.Coverage(b.Queue, o)
-		stays := coveredAfter || (!coveredBefore && after.Name != "")
+		_, isCovered := after.Coverage(b.Queue, b.Options)
+		stays := isCovered || (b.Relation != sinkstate.Mirrored && after.Name != "") // a pause needs no selection
 		return stays || b.Owed() == retention.Forever
 	}), err
 }
@@ -196,30 +188,27 @@ func (s *State) backlog(
 		if !mirrors && b.Options.Changed == 0 { // without options, no queue is paused or excluded
 			return nil
 		}
-		b.Excluded = !mirrors && b.Options.Excluded
 
 		value, err := reader.get(sinkKeyPrefix(sink.Name, name) + "committed")
 		if err != nil {
 			return err
 		}
 		pointer, _ := sinkapi.ParsePointerWithoutColumns(value) // an invalid pointer commits nothing
-		b.Paused = pointer.Paused && !b.Excluded
 		b.WarnedAt = pointer.WarnedAt
 		b.Committed = pointer.TotalsIn(sink.Location())
 
-		progress := retention.Sink{Position: pointer.End}
+		progress := retention.Sink{Position: pointer.End, Relation: sinkstate.Mirrored}
 		queues := s.hiddenQueues(queueName{tenant: tenant, name: name})
 		// Usually the pointer is enough, and the sink's other entries would triple the cost.
-		covered = true
 		if pointer.K == 0 || len(queues) > 0 || !mirrors {
-			var found bool
-			progress, found, err = reader.readSink(sink.Name, name)
-			covered = (found && progress.Owes()) || b.Excluded
-			if !covered || err != nil {
-				return err
-			}
+			progress, _, err = reader.readSink(sink.Name, name)
 		}
-		b.Disabled = progress.Paused
+		b.Relation = progress.Relation
+		if b.Relation == sinkstate.Unregistered || err != nil {
+			return err
+		}
+		covered = true
+		b.Rewound = pointer.Paused && b.Relation.Owes()
 
 		// A deleted queue still has records for the sink if it is kept for the sink's open window,
 		// or if its records have not all been counted as lost yet.
@@ -228,7 +217,7 @@ func (s *State) backlog(
 			return q.deletion == nil && !slices.Contains(q.keptWindows, open)
 		})
 		live := s.findQueue(tenant, name)
-		b.Deleted = live == nil || b.Excluded
+		b.Deleted = live == nil || b.Relation == sinkstate.Excluded
 		if !b.Deleted {
 			queues = append(queues, live)
 			if b.Emptied, err = reader.oldestEmptied(live, sink.Name); err != nil {

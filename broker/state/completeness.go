@@ -146,23 +146,23 @@ func (s *State) Completeness(
 	// before it. Retention turns a backlog into a loss, so the losses are read last.
 	now := s.Now()
 	b, found, err := s.backlog(tenant, sink, name)
-	if b.Disabled && !b.Options.IsDisabled() { // only sinkEnabled=false makes a job fail or wait
-		return c, false, err
-	}
 	if !found && err == nil && !canMirrorName(name) {
+		c = sinkstate.Completeness{Sink: sink.Name, Queue: name, Relation: sinkstate.Mirrored, NameTooLong: true}
 		err = s.Read(func(r *Reader) error {
 			if q, exists := r.Queue(tenant, name); exists {
 				_, found = sink.Coverage(name, q.SinkOptions())
 			}
 			return nil
 		})
-		return sinkstate.Completeness{Sink: sink.Name, Queue: name, NameTooLong: true}, found, err
+		return c, found, err
 	}
 	if !found || err != nil {
 		return c, false, err
 	}
 
 	c = sinkstate.Completeness{Sink: sink.Name, Queue: name, Through: min(now+1, b.Lake), Created: now}
+	c.Relation = b.Relation
+	isExcluded := b.Relation == sinkstate.Excluded
 	var table sinkstate.Table
 	err = s.Read(func(r *Reader) error {
 		reader := r.sinkReader(tenant)
@@ -171,8 +171,8 @@ func (s *State) Completeness(
 		pointer, pointerErr := reader.get(base + "committed")
 		gaps, gapsErr := reader.readGaps(sink.Name, name)
 		c.Pointer, _ = sinkapi.ParsePointerWithoutColumns(pointer) // an invalid pointer commits nothing
-		c.Disabled = b.Disabled
-		c.Paused = b.Disabled || b.Paused || (c.Pointer.Paused && !b.Excluded)
+		c.Disabled = b.Relation == sinkstate.Paused
+		c.Stopped = c.Disabled || b.Rewound || (c.Pointer.Paused && !isExcluded)
 
 		recovered, recoveredErr := r.sinkReader(recoveries.tenant).readGaps(recoveries.name, "")
 		var tableErr error
@@ -189,7 +189,7 @@ func (s *State) Completeness(
 
 		q := s.findQueue(tenant, name)
 		found = q != nil || start != nil || len(gaps.Losses) > 0
-		if b.Excluded { // only what is left of an earlier queue with this name counts
+		if isExcluded { // only what is left of an earlier queue with this name counts
 			c.Excluded = q != nil
 			found = len(gaps.Losses) > 0 || emptied.K > 0 || b.hasWork() || (q == nil && c.Pointer.K > 0)
 		} else if q != nil {
@@ -209,12 +209,12 @@ func (s *State) Completeness(
 			}
 		}
 		// Until a manifest lists a loss, the next loss extends its span (lossRecorder.store).
-		if unlisted := r.Losses(tenant, sink.Name, name); unlisted.Records > 0 && !b.Excluded {
+		if unlisted := r.Losses(tenant, sink.Name, name); unlisted.Records > 0 && !isExcluded {
 			c.Through = min(c.Through, unlisted.First)
 		}
 
 		c.Since = lakeBeginning(sink, start, gaps, c.Pointer, table)
-		if !b.Excluded {
+		if !isExcluded {
 			c.Since = max(c.Since, gaps.ExcludedBefore)
 		}
 		return cmp.Or(startErr, pointerErr, gapsErr, recoveredErr, tableErr, emptiedErr)

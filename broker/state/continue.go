@@ -252,7 +252,7 @@ func (c continueEffect) findObstacle(tx *transaction, next *QueueConfig) (string
 	switch end := max(c.At, c.pointer.End); {
 	case conflict != nil:
 		return "the roster is invalid: " + conflict.Message, err
-	case !slices.Contains(next.mirroredBy(registered.sinks, next.SinkOptions().Unpaused()), c.Sink):
+	case !slices.Contains(next.sinksOnceEnabled(registered.sinks), c.Sink):
 		return "the sink does not mirror it: add it to QUEEN_S3_QUEUES, and restart the nodes", err
 	case end > tx.now():
 		return fmt.Sprintf("the lake was written at %s, which is ahead of the cluster's clock: "+

@@ -114,7 +114,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 // deletePlan is what the delete of a queue means for its sinks.
 type deletePlan struct {
 	refusal *DeleteResult // of a lossless delete; nil if no sink owes a record
-	// losing has the sinks that lose what they have not read. Unless a sink is Retired, the status counts that.
+	// losing has the sinks that lose what they have not read. Each has a deletionRelation.
 	losing []retention.Sink
 	// unlisted has the sinks whose manifests must not list the losses.
 	unlisted []retention.Sink
@@ -132,7 +132,7 @@ func (d deleteEffect) plan(r sinkReader, q *queue, sinks []retention.Sink) (p de
 		return p, err
 	}
 	p.left = sinkstate.QueueOptions{Enabled: o.Enabled, ByNameOnly: o.ByNameOnly}
-	isPaused := slices.ContainsFunc(sinks, func(s retention.Sink) bool { return s.Paused })
+	isPaused := slices.ContainsFunc(sinks, func(s retention.Sink) bool { return s.Relation == sinkstate.Paused })
 	if isPaused || o.Excluded || o.IsDisabled() {
 		p.left.Excluded = true
 		p.left.Since = o.Since
@@ -144,15 +144,15 @@ func (d deleteEffect) plan(r sinkReader, q *queue, sinks []retention.Sink) (p de
 			return p, err
 		}
 		if owed.exists() && p.refusal == nil {
-			p.refusal = &DeleteResult{KeptFor: s.Name, Paused: s.Paused, Rewound: s.Rewound}
+			p.refusal = &DeleteResult{KeptFor: s.Name, Paused: s.Relation == sinkstate.Paused, Rewound: s.Rewound}
 			p.refusal.Emptied = owed.emptied != retention.Forever
 		}
 
-		if s.Paused || s.Excluded || o.IsDisabled() {
+		if s.Relation == sinkstate.Paused || s.Relation == sinkstate.Excluded || o.IsDisabled() {
 			p.unlisted = append(p.unlisted, s)
 		}
-		if !s.Excluded {
-			s.Retired = !s.Owes()
+		if s.Relation != sinkstate.Excluded {
+			s.Relation = deletionRelation(s.Relation.Owes())
 			p.losing = append(p.losing, s)
 		}
 	}

@@ -24,20 +24,22 @@ func (d deleteEffect) version9Plan(r sinkReader, q *queue, sinks []retention.Sin
 		if err != nil {
 			return p, err
 		}
-		if byNameOnly && d.CountsMirroredTopic && s.Retired && hasWindow && !config.Bool(command.OptSinkEnabled) {
+		hasEnded := s.Relation != sinkstate.Mirrored && hasWindow
+		if byNameOnly && d.CountsMirroredTopic && hasEnded && !config.Bool(command.OptSinkEnabled) {
 			p.left = sinkstate.QueueOptions{NextByNameOnly: true}
 		}
 	}
 
 	registered, err := r.readRegistrations()
 	for i, s := range sinks {
+		covered := s.Relation == sinkstate.Mirrored
 		if disabled || p.left.NextByNameOnly {
 			registration, _ := registered.sinks.Find(s.Name)
-			_, covered := registration.Coverage(config.Name, p.left)
-			p.losing[i].Retired = !covered
+			_, covered = registration.Coverage(config.Name, p.left)
 		}
-		if p.refusal == nil && !p.losing[i].Retired && q.hasRecordsFrom(firstUnread(s)) {
-			p.refusal = &DeleteResult{KeptFor: s.Name, Paused: s.Retired}
+		p.losing[i].Relation = deletionRelation(covered)
+		if p.refusal == nil && covered && q.hasRecordsFrom(firstUnread(s)) {
+			p.refusal = &DeleteResult{KeptFor: s.Name, Paused: s.Relation != sinkstate.Mirrored}
 		}
 	}
 	return p, err

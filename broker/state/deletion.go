@@ -7,6 +7,7 @@ import (
 
 	"queen/broker/state/retention"
 	"queen/broker/wire"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -36,6 +37,15 @@ type sinkDeletion struct {
 	retention.Sink       // the sink's progress at the time of the delete
 	next           int   // index of the first partition that is not done
 	lost           int64 // number of lost records found so far
+}
+
+// deletionRelation returns the relation that a sinkDeletion has. A deletion stores only whether the sink owes the
+// records, which decides whether the status counts their loss.
+func deletionRelation(owes bool) sinkstate.Relation {
+	if owes {
+		return sinkstate.Mirrored
+	}
+	return sinkstate.Unregistered
 }
 
 // partitionCost is the cost of recording the losses of one partition. A command's budget is counted
@@ -74,7 +84,7 @@ func (tx *transaction) continueDeletion(q *queue, budget *uint64) (QueueRemoval,
 		s := &d.sinks[i]
 		s.lost += r.lost[i].count
 		out.Records = max(out.Records, s.lost)
-		if s.lost > 0 && !s.Retired {
+		if s.lost > 0 && s.Relation.Owes() {
 			out.Lost = append(out.Lost, LostCount{Sink: s.Name, Records: s.lost})
 		}
 	}
@@ -150,7 +160,7 @@ func (d *deletion) append() []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(d.walked))
 	b = binary.AppendUvarint(b, uint64(len(d.sinks)))
 	for _, s := range d.sinks {
-		b = wire.AppendBool(wire.AppendString(b, s.Name), s.Retired)
+		b = wire.AppendBool(wire.AppendString(b, s.Name), !s.Relation.Owes())
 		for _, n := range []int64{int64(s.Position), int64(s.Open.From), int64(s.Open.To), int64(s.next), s.lost} {
 			b = binary.BigEndian.AppendUint64(b, uint64(n))
 		}
@@ -164,7 +174,7 @@ func decodeDeletion(value []byte) (*deletion, error) {
 	for range r.Count(42) {
 		sink := retention.Sink{
 			Name:     r.String(),
-			Retired:  r.Bool(),
+			Relation: deletionRelation(!r.Bool()),
 			Position: record.Micros(r.I64()),
 			Open:     retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())},
 		}

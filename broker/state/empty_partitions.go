@@ -9,6 +9,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/state/dedup"
 	"queen/broker/state/watch"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -73,7 +74,7 @@ func (q *queue) emptyBefore(reader sinkReader) (record.Micros, error) {
 		// A removed record that a sink has not committed is in a lost range. So a sink without lost
 		// ranges needs no removed record, even if its position is behind because the queue is idle.
 		losses := (&Reader{s: reader.s}).Losses(q.config.Tenant, s.Name, q.config.Name)
-		if !s.Retired && losses.Records > 0 {
+		if s.Relation == sinkstate.Mirrored && losses.Records > 0 {
 			before = min(before, s.Position)
 		}
 	}

@@ -9,12 +9,12 @@ import (
 	"queen/stages/record"
 )
 
-// An exemption keeps the expired records that a sink has not mirrored. Every sink that mirrors a
-// queue has one, which never ends unless the queue sets retentionSinkHoldMaxSeconds. A sink that is
-// paused or unregistered may never come back, so it has an exemption only if the queue asks for one,
-// with a hold (the option retentionSinkHold) or a history. That exemption always ends. A pause does
-// not end the exemption of records that were mirrored once, and may now have no other copy: those
-// that the bucket has lost (owed.go), and those that wait for a remirror.
+// An exemption keeps the expired records that a sink owes (owed.go). It never ends, unless the queue sets
+// retentionSinkHoldMaxSeconds. A sink that owes nothing has an exemption only if the queue asks for one, with a
+// hold (the option retentionSinkHold). That exemption always ends, because the sink may never come back.
+//
+// The commands of a log below cluster version 11 must keep their effect. There, a paused sink has only an
+// exemption that ends, for a hold, a history or a remirror.
 
 const (
 	// defaultHoldSeconds is the limit of a hold, and of any other exemption that must end, if the
@@ -65,7 +65,7 @@ func (r sinkReader) exemptions(
 
 	untilMirrored := q.holdLimit(retention.Unlimited)
 	for _, sink := range sinks {
-		if !sink.Retired {
+		if r.s.waitsFor(sink) {
 			exemptions = append(exemptions, q.newExemption(sink.Position, untilMirrored, q.HasHistory()))
 			requests = slices.DeleteFunc(requests, func(e exemptionRequest) bool { return e.sink == sink.Name })
 		}
@@ -80,7 +80,7 @@ func (r sinkReader) exemptions(
 		if d.emptied != retention.Forever {
 			exemptions = append(exemptions, q.newExemption(d.emptied, untilMirrored, q.HasHistory()))
 		}
-		if sink.Paused && sink.Rewound {
+		if sink.Rewound && sink.Relation.Owes() && !r.s.waitsFor(sink) {
 			limit := q.holdLimit(defaultHoldSeconds)
 			exemptions = append(exemptions, q.newExemption(sink.Position, limit, q.HasHistory()))
 		}
@@ -116,18 +116,18 @@ type exemptionRequest struct {
 	committed  record.Micros // where the sink's last window ends, or 0 if that is unknown
 }
 
-// exemptionRequests returns a request for the sink that retentionSinkHold names and, with a history,
-// for each sink that mirrors the queue or is paused. A sink may have both.
+// exemptionRequests returns a request for the sink that retentionSinkHold names. Below cluster version 11, a
+// history also requests one for each sink that would mirror the queue. A sink may have both.
 func (r sinkReader) exemptionRequests(q *QueueConfig, named string) (requests []exemptionRequest, _ error) {
 	if named != "" {
 		requests = append(requests, exemptionRequest{sink: named})
 	}
-	if q.HasHistory() {
+	if q.HasHistory() && r.s.meta.clusterVersion < command.Version11 {
 		registered, err := r.readRegistrations()
 		if err != nil {
 			return nil, err
 		}
-		for _, sink := range q.mirroredBy(registered.sinks, q.SinkOptions().Unpaused()) {
+		for _, sink := range q.sinksOnceEnabled(registered.sinks) {
 			requests = append(requests, exemptionRequest{sink: sink, forHistory: true})
 		}
 	}

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"slices"
 	"time"
 
 	"queen/broker/command"
@@ -13,21 +12,17 @@ import (
 func (q *QueueConfig) HasHistory() bool { return q.Int(command.OptSinkHistoryDays) > 0 }
 
 // History returns the windows from which a queue's removed records are served. ok is false if the queue
-// has no history, or no registered sink covers it. Pausing the sink keeps the history.
+// has no history, or no sink mirrors it or has paused it.
 func (r *Reader) History(q *QueueConfig) (h sinkstate.HistoryQueue, ok bool, _ error) {
 	if !q.HasHistory() {
 		return h, false, nil
 	}
-	sinks, err := r.Registrations(q.Tenant)
+	sinks, err := r.OwingSinks(q.Tenant, q.Name)
 	if err != nil {
 		return h, false, err
 	}
 
-	covering := sinks.Covering(q.Name, q.SinkOptions().Unpaused())
 	for _, sink := range sinks {
-		if !slices.Contains(covering, sink.Name) {
-			continue
-		}
 		history, pointer, err := r.sinkReader(q.Tenant).readHistory(sink, q.Name)
 		if err != nil {
 			return h, false, err
@@ -58,11 +53,11 @@ func (r *Reader) History(q *QueueConfig) (h sinkstate.HistoryQueue, ok bool, _ e
 // HistoryIn returns the windows of a queue's history in the lake of one sink, up to the window last. covered is
 // false if the sink neither mirrors the queue nor has paused it.
 func (r *Reader) HistoryIn(q *QueueConfig, name string) (_ sinkapi.Inherited, last uint64, covered bool, _ error) {
-	sinks, err := r.Registrations(q.Tenant)
-	if !slices.Contains(q.mirroredBy(sinks, q.SinkOptions().Unpaused()), name) {
+	sinks, err := r.OwingSinks(q.Tenant, q.Name)
+	sink, covered := sinks.Find(name)
+	if !covered {
 		return sinkapi.Inherited{}, 0, false, err
 	}
-	sink, _ := sinks.Find(name)
 	history, pointer, err := r.sinkReader(q.Tenant).readHistory(sink, q.Name)
 	return history, pointer.K, true, err
 }

@@ -55,7 +55,7 @@ func (q *QueueConfig) checkHistory(sinks sinkstate.Registrations) string {
 	if reason := q.historyExclusion(); reason != "" {
 		return reason
 	}
-	if len(q.mirroredBy(sinks, q.SinkOptions().Unpaused())) == 0 {
+	if len(q.sinksOnceEnabled(sinks)) == 0 {
 		return historyNeedsSink
 	}
 	begins := q.firstExpiry()

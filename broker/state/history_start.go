@@ -57,7 +57,7 @@ func (r *Reader) historyStart(q *QueueConfig) (record.Micros, error) {
 	}
 
 	reader := r.sinkReader(q.Tenant)
-	options := q.SinkOptions().Unpaused()
+	options := q.enabledOptions()
 	latest := record.Beginning
 	for _, name := range q.mirroredBy(sinks, options) {
 		start, _, err := reader.readStart(name, q.Name, options)

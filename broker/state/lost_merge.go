@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"queen/broker/state/retention"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -27,7 +28,8 @@ func (tx *transaction) sinksToMerge(q *queue) ([]retention.Sink, error) {
 		key := lossKey{sink: sinkID{tenant: q.config.Tenant, name: s.Name}, queue: q.config.Name}
 		losses := tx.s.losses.bySink[key.sink][key.queue]
 		// A running sweep would not see a range that moves to a key that the sweep has passed.
-		return !s.Retired || losses == nil || losses.Records <= maxNamedLosses || tx.s.losses.sweeps[key] != nil
+		isMirrored := s.Relation == sinkstate.Mirrored
+		return isMirrored || losses == nil || losses.Records <= maxNamedLosses || tx.s.losses.sweeps[key] != nil
 	}), err
 }
 

@@ -16,10 +16,11 @@ import (
 // are dropped when that window is committed. No later window can be listed before that.
 
 // stopListing makes sure that no window lists a sink's lost ranges of a queue that is being deleted, except
-// the window that is open now. What retention has removed during a pause counts as lost from now on.
+// the window that is open now. What retention has removed during a pause below cluster version 11 counts as
+// lost from now on.
 func (tx *transaction) stopListing(name queueName, s retention.Sink) error {
 	sink := sinkID{tenant: name.tenant, name: s.Name}
-	if s.Paused {
+	if s.Relation == sinkstate.Paused {
 		if err := tx.moveTally(sink, name.name, lossUnregistered, lossRemoved); err != nil {
 			return err
 		}

@@ -231,7 +231,7 @@ func (q *QueueConfig) CheckEncryptionKey(key encryption.Fingerprint) string {
 
 // checkSinkHold is checkOption for a retentionSinkHold of a queue with retentionEnabled.
 func (q *QueueConfig) checkSinkHold(sinks sinkstate.Registrations) string {
-	if !slices.Contains(sinks.Covering(q.Name, q.SinkOptions().Unpaused()), q.namedHold()) {
+	if !slices.Contains(q.sinksOnceEnabled(sinks), q.namedHold()) {
 		return "names no sink that mirrors the queue: `queen sink list` shows the sinks and their queues"
 	}
 
@@ -250,7 +250,7 @@ func (q *QueueConfig) checkSinkHold(sinks sinkstate.Registrations) string {
 		return fmt.Sprintf("has no effect, because %s=%d ends the hold before any record expires: "+
 			"raise %s above %d, or remove the hold", name, ends, name, begins)
 	}
-	return "has no effect, because retention waits for a sink that mirrors the queue anyway, and for a paused " +
+	return "has no effect, because retention waits for a registered sink anyway, and for an unregistered " +
 		"sink the hold ends after seven days, before any record expires: remove the hold"
 }
 

@@ -10,33 +10,71 @@ import (
 	"queen/stages/record"
 )
 
-// This file says which records a sink still owes to its lake. Retention (exemptions.go), a delete (delete.go),
-// and everything that asks for a Backlog, such as a purge or the end of a registration, ask here. Such a
-// step waits for the sink, and then refuses, unless it has its explicit override.
+// This file says which records a sink still owes to its lake. It computes the sinkstate.Relation of a sink to a
+// queue. Retention (exemptions.go), a delete (delete.go), the history, and everything that asks for a Backlog,
+// such as a flush, the status or the end of a registration, act on that value. A step that would remove owed
+// records waits for the sink, and then refuses, unless it has its explicit override.
 //
-// A registered sink is in one of three relations to a queue:
-//
-//   - It mirrors the queue, and owes every record from its position on.
-//   - The queue is paused: a sink had selected it while it had records, and its own options have ended
-//     that. The sink owes the same records, but cannot write them until the pause ends.
-//   - Otherwise the sink owes nothing. With sinkEnabled=false, the queue is then called excluded.
-//
-// In the first two, the sink also owes the records of committed windows that its bucket has lost, until an
-// operator mirrors them again or acknowledges the loss. An unregistered sink owes nothing.
+// A sink that mirrors a queue or has paused it owes every record from its position on. It also owes the
+// records of committed windows that its bucket has lost, until an operator mirrors them again or acknowledges
+// the loss.
 
-// isPaused reports whether a queue with the options o is paused for a registered sink that does not
-// mirror it. begun means that the sink has a start entry or lost ranges for the name.
-func (r sinkReader) isPaused(
-	s retention.Sink, registration sinkstate.Registration, queue string, o sinkstate.QueueOptions, begun bool,
-) (bool, error) {
+// Relation returns what a sink has to do with the named queue, which may be deleted.
+func (r *Reader) Relation(tenant record.TenantID, sink, queue string) (sinkstate.Relation, error) {
+	reader := r.sinkReader(tenant)
+	if _, _, covered, err := reader.readCoverage(sink, queue); covered && canMirrorName(queue) {
+		return sinkstate.Mirrored, err // this saves the reads of the sink's progress
+	}
+	s, _, err := reader.readSink(sink, queue)
+	return s.Relation, err
+}
+
+// OwingSinks returns the registered sinks that mirror the named queue or have paused it.
+func (r *Reader) OwingSinks(tenant record.TenantID, queue string) (owing sinkstate.Registrations, _ error) {
+	registered, err := r.Registrations(tenant)
+	for _, sink := range registered {
+		relation, err := r.Relation(tenant, sink.Name, queue)
+		if err != nil {
+			return nil, err
+		}
+		if relation.Owes() {
+			owing = append(owing, sink)
+		}
+	}
+	return owing, err
+}
+
+// uncoveredRelation returns the relation of a sink that does not mirror a queue with the options o. begun
+// means that the sink has a start entry or lost ranges for the name.
+func (r sinkReader) uncoveredRelation(
+	s retention.Sink, queue string, o sinkstate.QueueOptions, begun bool,
+) (sinkstate.Relation, error) {
+	if paused, err := r.isPaused(s, queue, o, begun); paused || err != nil {
+		return sinkstate.Paused, err
+	}
+	if excluded, err := r.isExcluded(s.Name, queue, o, begun); excluded || err != nil {
+		return sinkstate.Excluded, err
+	}
+	return sinkstate.Unregistered, nil
+}
+
+// isPaused is the part of uncoveredRelation for sinkstate.Paused.
+func (r sinkReader) isPaused(s retention.Sink, queue string, o sinkstate.QueueOptions, begun bool) (bool, error) {
+	registered, err := r.readRegistrations()
+	registration, isRegistered := registered.sinks.Find(s.Name)
 	q := r.s.findQueue(r.tenant, queue)
 	switch {
-	case q == nil || o.Excluded:
-		return false, nil
+	case !isRegistered || q == nil || o.Excluded:
+		return false, err
 	case o.PausedAfter != 0 && (o.IsDisabled() || o.ByNameOnly):
 		return true, nil
-	case o.PausedAfter != 0: // sinkEnabled is removed, which is no pause if the sink had caught up
-		return firstUnread(s) <= o.PausedAfter, nil
+	case o.PausedAfter != 0: // sinkEnabled is removed, which is no pause if the lake has all records until then
+		isBehind := firstUnread(s) <= o.PausedAfter
+		if isBehind || r.s.meta.clusterVersion < command.Version11 {
+			return isBehind, nil
+		}
+		emptied, err := r.readUnacknowledged(s.Name, queue)
+		return emptied.Windows > 0 && emptied.Span.To > q.config.Created, err
 	case o.IsDisabled(): // this case and the next have options from before cluster version 10
 		return begun, nil
 	case begun && registration.AwaitsChoice(queue, o):
@@ -45,15 +83,43 @@ func (r sinkReader) isPaused(
 	return false, nil
 }
 
-// isExcluded reports whether the options o have always kept a queue from a sink that owes nothing of it. The
-// sink may know the name from an earlier queue.
-func (r sinkReader) isExcluded(sink, queue string, o sinkstate.QueueOptions) (bool, error) {
+// isExcluded is the part of uncoveredRelation for sinkstate.Excluded. The sink may know the name from an
+// earlier queue.
+func (r sinkReader) isExcluded(sink, queue string, o sinkstate.QueueOptions, begun bool) (bool, error) {
 	q := r.s.findQueue(r.tenant, queue)
-	if q == nil || o.Enabled != nil || !o.ByNameOnly || r.s.meta.clusterVersion < command.Version10 {
-		return o.IsDisabled() && o.Excluded, nil
+	version := r.s.meta.clusterVersion
+	switch {
+	case q == nil:
+		return o.Excluded, nil
+	case o.Enabled != nil:
+		return o.IsDisabled() && (o.Excluded || (!begun && o.PausedAfter == 0)), nil
+	case o.ByNameOnly && version >= command.Version10, o.Excluded && version >= command.Version11:
+		hasWindow, err := r.hasWindow(sink, q.config)
+		return !hasWindow, err
 	}
-	hasWindow, err := r.hasWindow(sink, q.config)
-	return !hasWindow, err
+	return false, nil
+}
+
+// waitsFor reports whether retention keeps what a sink has not mirrored, and whether the status at once counts
+// what a limit removes all the same.
+func (s *State) waitsFor(sink retention.Sink) bool {
+	return sink.Relation == sinkstate.Mirrored || (sink.Relation.Owes() && s.meta.clusterVersion >= command.Version11)
+}
+
+// sinksOnceEnabled returns the names of the sinks that mirror a queue with this configuration, or would with
+// sinkEnabled=true instead of false. It judges options that a queue may not have yet, and says nothing about
+// what is owed.
+func (q *QueueConfig) sinksOnceEnabled(sinks sinkstate.Registrations) []string {
+	return q.mirroredBy(sinks, q.enabledOptions())
+}
+
+// enabledOptions returns the queue's options for its sinks, with sinkEnabled=true instead of false.
+func (q *QueueConfig) enabledOptions() sinkstate.QueueOptions {
+	o := q.SinkOptions()
+	if o.IsDisabled() {
+		o.Enabled = new(true)
+	}
+	return o
 }
 
 // hasWindow reports whether a sink has committed a window of a queue. A pointer that ends before the queue
@@ -75,9 +141,10 @@ func (tx *transaction) pausedAfter(q *queue, old sinkstate.QueueOptions) (record
 
 	reader := tx.sinkReader(q.config.Tenant)
 	sinks, err := reader.sinksOf(q.config.Name)
+	hasEnded := old.PausedAfter != 0 || (old.Excluded && tx.s.meta.clusterVersion >= command.Version11)
 	for _, s := range sinks {
 		hasWindow, err := reader.hasWindow(s.Name, q.config)
-		if s.Owes() || (hasWindow && old.PausedAfter == 0) || err != nil {
+		if s.Relation.Owes() || (hasWindow && !hasEnded) || err != nil {
 			return max(q.last, 1), err
 		}
 	}
@@ -97,8 +164,8 @@ func (d debt) exists() bool { return d.unread || d.emptied != retention.Forever 
 
 // debtOf returns what a sink owes of a queue.
 func (r sinkReader) debtOf(q *queue, s retention.Sink) (d debt, err error) {
-	d = debt{unread: s.Owes() && q.hasRecordsFrom(firstUnread(s)), emptied: retention.Forever}
-	if s.Owes() {
+	d = debt{unread: s.Relation.Owes() && q.hasRecordsFrom(firstUnread(s)), emptied: retention.Forever}
+	if s.Relation.Owes() {
 		d.emptied, err = r.oldestEmptied(q, s.Name)
 	}
 	return d, err
@@ -137,10 +204,10 @@ func (r *Reader) AwaitsSink(tenant record.TenantID, name string, through record.
 	sinks, err := reader.sinksOf(name)
 	for _, s := range sinks {
 		d, err := reader.debtOf(q, s)
-		if d.emptied != retention.Forever || (s.Paused && d.unread) || err != nil {
+		if d.emptied != retention.Forever || (s.Relation == sinkstate.Paused && d.unread) || err != nil {
 			return false, err
 		}
-		awaits = awaits || (!s.Retired && s.Position <= through)
+		awaits = awaits || (s.Relation == sinkstate.Mirrored && s.Position <= through)
 	}
 	return awaits, err
 }
@@ -156,7 +223,7 @@ type Owed struct {
 	WindowSinks []string
 	// Stuck means that a window has outlasted its sink's allowed lag, or that its queue is deleted.
 	Stuck bool
-	// Wait is the longest allowed lag of the sinks that mirror the queue.
+	// Wait is the longest allowed lag of the sinks that retention waits for.
 	Wait record.Micros
 }
 
@@ -182,7 +249,7 @@ func (r *Reader) Owed(id record.QueueID) (o Owed, _ error) {
 	var saved []retention.Span
 	for _, s := range sinks {
 		o.Wait = max(o.Wait, s.Wait)
-		if s.Owes() { // a paused sink has no exemption
+		if s.Relation.Owes() { // below cluster version 11, a paused sink has no exemption
 			from = min(from, s.Position)
 		}
 		if s.Open.Empty() {
@@ -192,7 +259,7 @@ func (r *Reader) Owed(id record.QueueID) (o Owed, _ error) {
 		o.Windows = append(o.Windows, q.removed.Live(s.Open.From, s.Open.To)...)
 		o.WindowSinks = append(o.WindowSinks, s.Name)
 		o.Stuck = o.Stuck || s.Open.To < r.s.meta.now-s.Wait
-		isBehind := func(other retention.Sink) bool { return other.Owes() && firstUnread(other) < s.Open.To }
+		isBehind := func(other retention.Sink) bool { return other.Relation.Owes() && firstUnread(other) < s.Open.To }
 		if !slices.ContainsFunc(sinks, isBehind) { // a window saves its records only for its own sink
 			saved = append(saved, s.Open)
 		}

@@ -327,7 +327,7 @@ func guardSteps() map[string]func(f *guardFixture, s guardState) {
 			if s.protections&^command.ProtectEncrypted == 0 {
 				return
 			}
-			if c, _ := f.completeness(); c.Paused || !f.mayUnregister() || !f.delete(true).Existed {
+			if c, _ := f.completeness(); c.Stopped || !f.mayUnregister() || !f.delete(true).Existed {
 				f.t.Errorf("the sink owes records of the new queue: %+v", c)
 			}
 		},
@@ -414,7 +414,7 @@ func TestExcludedQueueReportsOnlyTheLossOfItsPredecessor(t *testing.T) {
 	f.push()
 	f.expire()
 	c, found := f.completeness()
-	if !found || !c.Excluded || c.Paused || c.Through <= deleted || len(c.Losses) != 1 || c.Losses[0].To > deleted+1 {
+	if !found || !c.Excluded || c.Stopped || c.Through <= deleted || len(c.Losses) != 1 || c.Losses[0].To > deleted+1 {
 		t.Errorf("after the delete at %d: %+v", deleted, c)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state/consume"
 	"queen/broker/state/retention"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -33,7 +34,7 @@ func (tx *transaction) newRemover(q *queue, p removalPlan, budget *uint64) *remo
 			tx:          tx,
 			sink:        sink,
 			queue:       q.config.Name,
-			kind:        lossKindOf(s),
+			kind:        tx.s.lossKindOf(s),
 			givenUp:     q.removed.GivenUp,
 			prefix:      lostPrefix(sink, q.config.Name),
 			oldest:      retention.Forever,
@@ -44,14 +45,14 @@ func (tx *transaction) newRemover(q *queue, p removalPlan, budget *uint64) *remo
 	return r
 }
 
-func lossKindOf(s retention.Sink) lossKind {
+func (s *State) lossKindOf(sink retention.Sink) lossKind {
 	switch {
-	case s.Excluded:
+	case s.waitsFor(sink):
+		return lossRemoved
+	case sink.Relation == sinkstate.Excluded:
 		return lossNone
-	case s.Retired:
-		return lossUnregistered
 	}
-	return lossRemoved
+	return lossUnregistered
 }
 
 // firstUnread returns the lowest timestamp that a sink has neither committed nor included in its
@@ -144,7 +145,7 @@ func (r *remover) finish() (QueueRemoval, error) {
 		if err := r.lost[i].store(); err != nil {
 			return out, err
 		}
-		if n := r.lost[i].count; n > 0 && !r.plan.sinks[i].Retired {
+		if n := r.lost[i].count; n > 0 && r.lost[i].kind == lossRemoved {
 			out.Lost = append(out.Lost, LostCount{Sink: r.plan.sinks[i].Name, Records: n})
 		}
 	}

@@ -92,7 +92,8 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig, q *queue) error {
 		if q != nil {
 			next.PausedAfter, err = tx.pausedAfter(q, old)
 		}
-		next.Excluded = next.IsDisabled() && next.PausedAfter == 0
+		staysExcluded := old.Excluded && next.ByNameOnly && tx.s.meta.clusterVersion >= command.Version11
+		next.Excluded = (next.IsDisabled() || staysExcluded) && next.PausedAfter == 0
 	}
 	next.LongestWindowMs = max(old.LongestWindowMs, old.MaxWindowMs)
 	return errors.Join(err, tx.putJSON(config.Tenant, sinkOptionsKey(config.Name), next))

@@ -144,7 +144,7 @@ func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
 // readStart returns the state of a sink before its first window. The state comes from the sink's
 // start entry, which says where mirroring of the queue began. If the sink has not written that
 // entry yet, the state comes from the registration. found is false if the sink neither covers the queue
-// nor has begun it.
+// nor has begun it. The Relation is only Mirrored or Unregistered.
 func (r sinkReader) readStart(name, queue string, o sinkstate.QueueOptions) (s retention.Sink, found bool, err error) {
 	value, err := r.get(sinkKeyPrefix(name, queue) + "start")
 	if err != nil {
@@ -152,7 +152,7 @@ func (r sinkReader) readStart(name, queue string, o sinkstate.QueueOptions) (s r
 	}
 
 	started := value != nil
-	s = retention.Sink{Name: name}
+	s = retention.Sink{Name: name, Relation: sinkstate.Mirrored}
 	if started {
 		s.Wait = sinkapi.ParseWait(value)
 		if s.Position, err = sinkapi.ParseStart(value); err != nil {
@@ -168,13 +168,14 @@ func (r sinkReader) readStart(name, queue string, o sinkstate.QueueOptions) (s r
 	// it could start.
 	pausedAfterLoss := o.IsDisabled() && r.s.losses.bySink[sinkID{tenant: r.tenant, name: name}][queue] != nil
 
+	if !started {
+		s.Wait = registration.Wait
+	}
 	switch {
 	case !covered:
-		s.Retired = true
-		s.Wait = 0
+		s.Relation = sinkstate.Unregistered
 	case !started:
 		s.Position = coverage.Start
-		s.Wait = registration.Wait
 	}
 	return s, started || covered || pausedAfterLoss, err
 }
@@ -189,8 +190,13 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	if err != nil {
 		return s, false, err
 	}
-	if s, found, err = r.readStart(name, queue, options); (!found && options.PausedAfter == 0) || err != nil {
-		return retention.Sink{}, false, err
+	if s, found, err = r.readStart(name, queue, options); err != nil {
+		return s, false, err
+	}
+	if !found && options.PausedAfter == 0 {
+		s.Wait = 0
+		s.Relation, err = r.uncoveredRelation(s, queue, options, false)
+		return s, false, err
 	}
 
 	base := sinkKeyPrefix(name, queue)
@@ -214,29 +220,23 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 			extraWait = remirrorWait
 		}
 	}
-	if !s.Retired {
-		s.Wait = max(s.Wait, options.MinWait(s.Position)) + extraWait
-	}
+	s.Wait = max(s.Wait, options.MinWait(s.Position)) + extraWait
 
 	if value, err = r.get(base + "intent"); err != nil {
 		return s, false, err
 	}
-	in, err := sinkapi.ParseIntentWithoutColumns(value)
-	if err == nil && (in.K == k+1 || !known) {
+	in, invalid := sinkapi.ParseIntentWithoutColumns(value)
+	if invalid == nil && (in.K == k+1 || !known) {
 		s.Open = retention.Span{From: s.Position, To: in.End}
 	}
-	if !s.Retired {
-		return s, true, nil
-	}
 
-	registered, err := r.readRegistrations()
-	if registration, isRegistered := registered.sinks.Find(name); isRegistered {
-		s.Paused, err = r.isPaused(s, registration, queue, options, found)
+	if s.Relation != sinkstate.Mirrored {
+		s.Relation, err = r.uncoveredRelation(s, queue, options, found)
 	}
-	if !s.Paused && err == nil {
-		s.Excluded, err = r.isExcluded(name, queue, options)
+	if !r.s.waitsFor(s) {
+		s.Wait = 0
 	}
-	return s, found || s.Paused, err
+	return s, found || s.Relation.Owes(), err
 }
 
 // Sinks returns the progress of the sinks that cover the named queue, or have ever mirrored it.

@@ -76,7 +76,11 @@ func (s *server) writeSinks(w http.ResponseWriter, r *api.Request, tenant record
 		return err
 	}
 
-	entries := len(resp.Deleted) + len(resp.RecentlyMirrored) + len(resp.Options)
+	if resp.Relations, err = s.readRelations(tenant, resp); err != nil {
+		return err
+	}
+
+	entries := len(resp.Deleted) + len(resp.RecentlyMirrored) + len(resp.Options)*(1+len(resp.Sinks))
 	if err := r.Call.ReserveResponse(entries * api.EntryMemory); err != nil {
 		return err
 	}
@@ -84,6 +88,26 @@ func (s *server) writeSinks(w http.ResponseWriter, r *api.Request, tenant record
 		return cmp.Or(cmp.Compare(a.Sink, b.Sink), cmp.Compare(a.Queue, b.Queue))
 	})
 	return api.WriteJSON(w, http.StatusOK, resp)
+}
+
+// readRelations returns protocol.SinksResponse.Relations. It locks the state for one queue at a time.
+func (s *server) readRelations(
+	tenant record.TenantID, resp protocol.SinksResponse,
+) (map[string]map[string]sinkstate.Relation, error) {
+	relations := map[string]map[string]sinkstate.Relation{}
+	for _, sink := range resp.Sinks {
+		relations[sink.Name] = map[string]sinkstate.Relation{}
+		for queue := range resp.Options {
+			err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+				relations[sink.Name][queue], err = rd.Relation(tenant, sink.Name, queue)
+				return err
+			})
+			if err != nil {
+				return nil, err
+			}
+		}
+	}
+	return relations, nil
 }
 
 func (s *server) readProtections(tenant record.TenantID, queue string) (*protocol.Protections, error) {

@@ -28,7 +28,7 @@ func HistoryQueues(ctx context.Context, c *adminclient.Client, tenant, queue str
 	})
 }
 
-// HistoryQueuesOf returns the sorted names of the queues with sinkHistoryDays that a sink mirrors.
+// HistoryQueuesOf returns the sorted names of the queues with sinkHistoryDays that a sink mirrors or has paused.
 // If selector is not empty, it considers only the queues that the sink mirrors because of that name
 // or pattern.
 func HistoryQueuesOf(ctx context.Context, c *adminclient.Client, sink, selector string) []string {
@@ -36,7 +36,10 @@ func HistoryQueuesOf(ctx context.Context, c *adminclient.Client, sink, selector 
 	sinks := sinkstate.Registrations(resp.Sinks)
 	rest, _ := sinks.Remove(sink, selector)
 	return queuesWithHistory(resp, func(name string, o sinkstate.QueueOptions) bool {
-		return len(rest.Covering(name, o.Unpaused())) < len(sinks.Covering(name, o.Unpaused()))
+		if resp.Relations[sink][name] == sinkstate.Paused {
+			return selector == name || len(rest) < len(sinks)
+		}
+		return len(rest.Covering(name, o)) < len(sinks.Covering(name, o))
 	})
 }
 

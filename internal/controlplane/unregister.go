@@ -112,7 +112,7 @@ func (s *Store) stepsToSelect(row *sinkRow, backlogs []state.Backlog) []string {
 
 	stored := sinkstate.Registrations{}.Replace(cfg.Spec(), 0)[0]
 	for _, b := range backlogs {
-		if _, selected := stored.Coverage(b.Queue, b.Options.Unpaused()); !selected {
+		if _, selected := stored.Coverage(b.Queue, b.Options); !selected && b.Relation == sinkstate.Mirrored {
 			return []string{fmt.Sprintf("add %.256q to the sink's queues again", b.Queue)}
 		}
 	}

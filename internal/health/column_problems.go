@@ -34,7 +34,7 @@ func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 	var warnings []warning
 	for _, sink := range check.sinks {
 		for _, b := range sink.backlogs {
-			if b.WarnedAt > since && !b.Deleted && !b.Paused {
+			if b.WarnedAt > since && !b.Deleted && !b.Rewound {
 				key := QueueKey{Tenant: sink.tenant, Queue: b.Queue}
 				warnings = append(warnings, warning{key: key, sink: sink.name, at: b.WarnedAt})
 			}

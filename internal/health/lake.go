@@ -190,7 +190,9 @@ func (s *sinkCheck) overdueAfterTable(b state.Backlog, oldest, now record.Micros
 	return !s.exempts(b) && age(oldest, now) > s.allowedLagOf(b)+s.tableAllowance()+writeAllowance
 }
 
-func (s *sinkCheck) exempts(b state.Backlog) bool { return s.paused || b.Paused || b.Disabled }
+func (s *sinkCheck) exempts(b state.Backlog) bool {
+	return s.paused || b.Rewound || b.Relation == sinkstate.Paused
+}
 
 // allowedLagOf is allowedLag for a queue, which may have longer windows than its sink.
 func (s *sinkCheck) allowedLagOf(b state.Backlog) time.Duration {
@@ -384,10 +386,10 @@ func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
 		if !b.Deleted {
 			sink.Lake.add(b.Committed)
 		}
-		if !b.Deleted && (b.Disabled || b.Paused) {
+		if !b.Deleted && (b.Relation == sinkstate.Paused || b.Rewound) {
 			sink.PausedQueues++
 		}
-		if b.Deleted || b.Disabled || run.mirror(b.Queue) != nil {
+		if b.Deleted || b.Relation == sinkstate.Paused || run.mirror(b.Queue) != nil {
 			continue
 		}
 		sink.Queues++
@@ -441,7 +443,7 @@ func (s *Snapshot) addBacklogs(
 			}
 		}
 
-		if b.Paused {
+		if b.Rewound {
 			dirs := sinkstate.QueueDirectories(c.registration.Lake, c.tenant, b.Queue)
 			p := c.problem(CauseRemirror, "The directories of queue %.256q are %s.", b.Queue, strings.Join(dirs, ", "))
 			problems.add(p, c.tenant, 0, b.Queue)

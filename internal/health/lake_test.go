@@ -357,7 +357,7 @@ func TestNodeThatIsBehindDoesNotAdviseEmptyingALake(t *testing.T) {
 	check := &lakeCheck{sinks: []*sinkCheck{{
 		sinkKey:      sinkKey{tenant: record.DefaultTenant, name: "default"},
 		registration: &sinkstate.Registration{Name: "default", Lake: "s3://lake/queen"},
-		backlogs:     []state.Backlog{{Queue: "orders", Paused: true}},
+		backlogs:     []state.Backlog{{Queue: "orders", Rewound: true}},
 	}}}
 	for stale, want := range map[*Problem]bool{nil: true, newProblem(CauseStale, "behind"): false} {
 		s := merge(nil, true)

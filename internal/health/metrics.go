@@ -54,7 +54,7 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 		var oldest time.Duration
 		var queues, tables float64
 		for _, b := range sink.backlogs {
-			if !b.Disabled {
+			if b.Relation != sinkstate.Paused {
 				oldest = max(oldest, age(b.Lake, check.at))
 			}
 			lake, table := sink.overdue(b, check.at)

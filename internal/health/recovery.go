@@ -180,10 +180,11 @@ const maxWithoutGroups = 100
 func unprotectedProblems(st *state.State, reports []nodeReport) problemSet {
 	var queues, tooWide []string
 	_ = st.Read(func(rd *state.Reader) error { // a failed state is reported elsewhere
-		sinks, err := rd.Registrations(record.DefaultTenant) // no other tenant can have a history
-		for _, q := range rd.Queues(record.DefaultTenant) {
-			// The option has no effect without a sink, which CauseQueueOption reports.
-			if !q.HasHistory() || len(sinks.Covering(q.Name, q.SinkOptions().Unpaused())) == 0 {
+		for _, q := range rd.Queues(record.DefaultTenant) { // no other tenant can have a history
+			if !q.HasHistory() {
+				continue
+			}
+			if sinks, _ := rd.OwingSinks(q.Tenant, q.Name); len(sinks) == 0 { // the option has no effect then
 				continue
 			}
 			queues = append(queues, q.Name)
@@ -191,7 +192,7 @@ func unprotectedProblems(st *state.State, reports []nodeReport) problemSet {
 				tooWide = append(tooWide, q.Name)
 			}
 		}
-		return err
+		return nil
 	})
 
 	// One node is enough to accept the first push, even if that node runs no sink.

@@ -403,7 +403,7 @@ func TestDisabledQueueFinishesItsIntentAndLaterListsItsLosses(t *testing.T) {
 			f.restart(settings...)
 			waitUntil(t, "window 1 is committed", func() bool { return !catalog().HasOpenIntent("orders") })
 			f.await(pastAllowedLag, "")
-			if c, _ := f.completeness("orders"); !c.Paused {
+			if c, _ := f.completeness("orders"); !c.Stopped {
 				t.Errorf("%+v", c)
 			}
 

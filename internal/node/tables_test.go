@@ -29,7 +29,7 @@ func TestTableReportsOnlyTheTimesThatItLeavesOut(t *testing.T) {
 	}
 
 	f.call(200, "POST", protocol.RemirrorPath, `{"queue":"orders"}`)
-	if c, _ := f.completeness("orders"); !c.Paused || len(c.Losses) > 0 {
+	if c, _ := f.completeness("orders"); !c.Stopped || len(c.Losses) > 0 {
 		t.Errorf("a queue that is mirrored again has %+v", c)
 	}
 }

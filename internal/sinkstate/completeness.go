@@ -32,14 +32,15 @@ type Completeness struct {
 	// LossesAcknowledged means that there are Losses, and that an operator has accepted all of
 	// them: by acknowledging lost records, confirming the cluster or resuming the lake.
 	LossesAcknowledged bool `json:"lossesAcknowledged,omitempty"`
-	// Excluded means that no sink mirrors the queue that has the name now. The other fields then describe
-	// earlier queues with this name.
+	// Relation is never Unregistered. With Excluded, the other fields describe only what the sink has
+	// mirrored or lost under this name before.
+	Relation Relation `json:"relation"`
+	// Excluded means that Relation is Excluded, and that a queue has the name now.
 	Excluded bool `json:"excluded,omitempty"`
-	// Paused means that the queue is paused by sinkEnabled=false, or waits to be mirrored again.
-	Paused bool `json:"paused,omitempty"`
-	// Disabled means that the queue is paused by sinkEnabled=false. Any other pause ends when the sink has
-	// found the queue's part of the lake empty.
+	// Disabled means that Relation is Paused.
 	Disabled bool `json:"disabled,omitempty"`
+	// Stopped means that the sink writes no window, because the queue is paused or waits to be mirrored again.
+	Stopped bool `json:"paused,omitempty"`
 	// NameTooLong means that the sink selects the queue, but can never mirror it, because its name has more
 	// than 249 bytes after percent-encoding. Through is then 0.
 	NameTooLong bool `json:"nameTooLong,omitempty"`

@@ -38,14 +38,6 @@ type QueueOptions struct {
 // IsDisabled reports whether the queue has sinkEnabled=false.
 func (o QueueOptions) IsDisabled() bool { return o.Enabled != nil && !*o.Enabled }
 
-// Unpaused returns the options as they would be after a pause, which is sinkEnabled=false, has ended.
-func (o QueueOptions) Unpaused() QueueOptions {
-	if o.IsDisabled() {
-		o.Enabled = new(true)
-	}
-	return o
-}
-
 // Mirrored reports whether a sink mirrors the queue. selected says how the sink's settings choose it.
 func (o QueueOptions) Mirrored(selected Selected) bool {
 	if o.Enabled != nil {

@@ -179,7 +179,7 @@ func (c *completenessChecker) checkPromise(answer sinkstate.Completeness, earlie
 			earlier.Queue, earlier.Through.ISO(), earlier.records, now)
 	}
 
-	if answer.Sink == "" || answer.Paused || sim.lakes.rewoundSince(answer) {
+	if answer.Sink == "" || answer.Stopped || sim.lakes.rewoundSince(answer) {
 		return
 	}
 	if answer.Through >= earlier.Through || sim.lakes.rewoundSince(earlier.Completeness) {

@@ -91,7 +91,7 @@ func (sim *simulation) checkFlush(queue string, start time.Time, through record.
 
 	sink, _ := sim.lakes.binding()
 	answer, err := proc.broker.Queues(record.DefaultTenant, sink).Completeness(queue)
-	if err != nil || answer.Paused || answer.Through < through {
+	if err != nil || answer.Stopped || answer.Through < through {
 		return false
 	}
 

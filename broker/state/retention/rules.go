@@ -3,6 +3,7 @@ package retention
 import (
 	"math"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -57,22 +58,15 @@ type Sink struct {
 	Position record.Micros // earlier records are in the lake or were skipped; initially record.Beginning
 	Open     Span          // the open window, which begins at Position; empty means none
 	Wait     record.Micros // how long retention waits for this sink where no Exemption applies
-	// Retired means that the sink is no longer registered to mirror the queue. Wait is then 0.
-	// Losses are still recorded, so that the lake has no unexplained gap if the sink comes back.
-	Retired bool
-	// Paused means that the sink is Retired only by the queue's own options, and still owes its records.
-	Paused bool
-	// Excluded means that the queue's own options have kept it from the sink, so its records are no loss.
-	Excluded bool
+	// Relation says whether the sink owes the queue's records. If it does not, Wait is 0. Losses are still
+	// recorded, so that the lake has no unexplained gap if the sink comes back.
+	Relation sinkstate.Relation
 	// Rewound means that the queue waits to be mirrored again from Position.
 	Rewound bool
 	// OverdueBelow is what Rules.ExcessBelow was one Wait ago. The wait for this sink is over for
 	// the records below that timestamp.
 	OverdueBelow record.Micros
 }
-
-// Owes reports whether the sink has to bring the queue's records into its lake, now or after a pause.
-func (s Sink) Owes() bool { return !s.Retired || s.Paused }
 
 // Cutoff returns the timestamp below which records are removed.
 func (r Rules) Cutoff(clock Clock, sinks []Sink, exemptions []Exemption) record.Micros {

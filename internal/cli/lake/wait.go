@@ -141,7 +141,9 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *adminclient
 		i := slices.IndexFunc(results, func(r waitResult) bool { return r.Outcome == outcomeFailed })
 		failure = errors.New(results[i].advice)
 	case hasOutcome(results, outcomePaused):
-		failure = errors.New("a queue is paused, so its records do not arrive")
+		paused := results[slices.IndexFunc(results, func(r waitResult) bool { return r.Outcome == outcomePaused })]
+		failure = fmt.Errorf("queue %q is paused, so its records do not arrive. %s",
+			paused.Queue, sinkstate.PauseRemedies(paused.Sink, paused.Queue))
 	case hasOutcome(results, outcomeWaiting):
 		err := fmt.Errorf("the lake is not complete after %v: %s", f.timeout, f.explainWait(ctx, cmd, c, results))
 		failure = cli.ExitError{Code: cli.ExitTimeout, Err: err}
@@ -331,8 +333,12 @@ func notMirroredError(queue string) error {
 // no sign of a mistake in the settings.
 func excludesQueues(ctx context.Context, c *adminclient.Client) bool {
 	resp, _ := c.Sinks(ctx) // after an error, the caller reports that nothing is mirrored
-	isExcluded := func(o sinkstate.QueueOptions) bool { return o.Excluded }
-	return len(resp.Sinks) > 0 && slices.ContainsFunc(slices.Collect(maps.Values(resp.Options)), isExcluded)
+	for _, relations := range resp.Relations {
+		if slices.Contains(slices.Collect(maps.Values(relations)), sinkstate.Excluded) {
+			return true
+		}
+	}
+	return false
 }
 
 // resultOf returns the outcome for a queue, and what the user can do about it.
@@ -370,9 +376,9 @@ func (f *waitFlags) judge(q sinkstate.Completeness) (outcome, detail string) {
 	switch {
 	case q.NameTooLong:
 		return outcomeFailed, "its name is too long for a bucket"
-	case q.Disabled:
-		return outcomePaused, "paused by sinkEnabled=false"
-	case q.Paused:
+	case q.Relation == sinkstate.Paused && q.Through < through:
+		return outcomePaused, "paused, and complete only through " + q.Through.ISO()
+	case q.Stopped && q.Relation != sinkstate.Paused:
 		return outcomeWaiting, "waits to be mirrored again"
 	case q.Through < through && q.Unattended == sinkstate.OutputTables:
 		return outcomeFailed, "the Iceberg table lacks windows that are in the lake, and no node publishes it"

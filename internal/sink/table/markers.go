@@ -81,7 +81,7 @@ func (t *Runner) markersMayBeDue() bool {
 func (t *Runner) runMarkerStep(ctx context.Context) {
 	c, err := t.set.env.Queues.Completeness(t.queue.Name)
 	isDue := c.Through >= t.markers.through || c.Pointer.K >= t.markers.k
-	if err == nil && c.Sink != "" && !c.Paused && isDue {
+	if err == nil && c.Sink != "" && !c.Stopped && isDue {
 		err = t.writeMarkers(ctx, c)
 	}
 	if err == nil || ctx.Err() != nil || t.queue.Lease.Check() != nil {
