@@ -21,7 +21,7 @@ func (b *Broker) admit(ctx context.Context, kind command.Kind, body []byte) (rel
 	if b.failure.Load() != nil {
 		return nil, raftnode.ErrNoLeader
 	}
-	if err := b.state.CheckColumnTypes(kind, body); err != nil {
+	if err := b.state.CheckVersion(kind, body); err != nil {
 		return nil, err
 	}
 	use, err := b.space.UseOf(b.state, kind, body)

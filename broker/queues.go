@@ -195,6 +195,19 @@ func (q *tenantQueues) Options(name string) (options sinkstate.QueueOptions) {
 	return options
 }
 
+// Paused implements sinkstate.Queues. It returns nil if the state has failed.
+func (q *tenantQueues) Paused() (names []string) {
+	_ = q.state.ScanSinkOptions(q.tenant, func(name string, _ sinkstate.QueueOptions) { names = append(names, name) })
+	return slices.DeleteFunc(names, func(name string) bool {
+		var relation sinkstate.Relation
+		_ = q.state.Read(func(r *state.Reader) (err error) {
+			relation, err = r.Relation(q.tenant, q.sink, name)
+			return err
+		})
+		return relation != sinkstate.Paused
+	})
+}
+
 // HasOpenIntent implements sinkstate.Queues. It returns false if the state has failed.
 func (q *tenantQueues) HasOpenIntent(name string) (open bool) {
 	_ = q.state.Read(func(r *state.Reader) error {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/raftnode"
 	"queen/broker/state"
@@ -88,6 +89,26 @@ func (b *Broker) PrepareUnregister(ctx context.Context, u Unregistration) (left 
 			return nil, context.Cause(ctx)
 		}
 	}
+}
+
+// ExcludeQueue makes the pause of a queue permanent. If the request cannot be carried out, the error is a
+// sinkstate.Refusal or a *state.VersionError. The request can be repeated.
+func (b *Broker) ExcludeQueue(ctx context.Context, c command.Exclude) error {
+	return refusalOf(b.Propose(ctx, command.KindExclude, c.Append(nil)))
+}
+
+// Relation returns what a sink has to do with a queue, after all commands that were committed before the call.
+func (b *Broker) Relation(
+	ctx context.Context, tenant record.TenantID, sink, queue string,
+) (relation sinkstate.Relation, _ error) {
+	if err := b.barrier(ctx); err != nil {
+		return "", err
+	}
+	err := b.state.Read(func(r *state.Reader) (err error) {
+		relation, err = r.Relation(tenant, sink, queue)
+		return err
+	})
+	return relation, err
 }
 
 // abandonedBy returns the backlogs that u would leave behind now.

@@ -69,6 +69,9 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *Request, _ []string) 
 	if warning := r.Call.HistoryWarning(&req.Configure, meta); warning != "" {
 		warnings = append(warnings, protocol.Text(warning))
 	}
+	if warning := s.pauseWarning(req); warning != "" {
+		warnings = append(warnings, warning)
+	}
 	if days := meta.SinkOptions().TableDays; old.TableDays > 0 && (days == 0 || days > old.TableDays) {
 		warnings = append(warnings,
 			protocol.Text(fmt.Sprintf("sinkTableDays was %d, and the days that were dropped do not "+
@@ -125,6 +128,27 @@ func (s *server) sinkOptions(req *parsedConfigure) (options sinkstate.QueueOptio
 		return err
 	})
 	return options, exists
+}
+
+// pauseWarning says that records wait, if a request about sinkEnabled has left its queue paused. Otherwise it
+// returns "".
+func (s *server) pauseWarning(req *parsedConfigure) (warning protocol.Text) {
+	if !slices.ContainsFunc(req.Options, func(o command.Option) bool { return o.Number == command.OptSinkEnabled }) {
+		return ""
+	}
+
+	// Read fails only if the state is closed or has failed, which is reported elsewhere.
+	_ = s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		sinks, err := rd.Registrations(req.Tenant)
+		for _, sink := range sinks {
+			if relation, _ := rd.Relation(req.Tenant, sink.Name, req.Queue); relation == sinkstate.Paused {
+				warning = protocol.Text("the queue is paused: its unmirrored records wait on disk for the sink. " +
+					sinkstate.PauseRemedies(sink.Name, req.Queue))
+			}
+		}
+		return err
+	})
+	return warning
 }
 
 // defaultRetentionWarning returns a warning if a request has left a queue without the default age

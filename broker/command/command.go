@@ -52,6 +52,7 @@ const (
 	KindRoster      Kind = 25 // body: Roster
 	KindContinue    Kind = 26 // body: Continue
 	KindProtect     Kind = 27 // body: Protect; from Version10
+	KindExclude     Kind = 28 // body: Exclude; from Version11
 )
 
 // Sizes, in bytes.
@@ -85,7 +86,7 @@ type Command struct {
 
 // isKnown reports whether this build can apply commands of this kind.
 func (k Kind) isKnown() bool {
-	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindProtect)
+	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindExclude)
 }
 
 // String returns the name of the kind.
@@ -143,6 +144,8 @@ func (k Kind) String() string {
 		return "continue"
 	case KindProtect:
 		return "protect"
+	case KindExclude:
+		return "exclude"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

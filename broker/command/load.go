@@ -21,7 +21,7 @@ type Load struct {
 func TenantOf(kind Kind, body []byte) (tenant record.TenantID, ok bool) {
 	switch kind {
 	case KindPush, KindKV, KindConfigure, KindDelete, KindPop, KindAck, KindLease, KindGroup, KindTransaction,
-		KindKeepAlive, KindRebind, KindRewind:
+		KindKeepAlive, KindRebind, KindRewind, KindExclude:
 		return tenant, copy(tenant[:], body) == len(tenant)
 	}
 	return tenant, false

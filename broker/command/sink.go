@@ -58,3 +58,24 @@ func DecodeRewind(body []byte) (Rewind, error) {
 	c := Rewind{Tenant: r.ID(), Sink: r.String(), Queue: r.String(), Moving: r.Bool()}
 	return c, endBody(r, KindRewind)
 }
+
+// Exclude turns a queue that Sink has paused into one that is excluded from all sinks.
+type Exclude struct {
+	Tenant      record.TenantID
+	Sink, Queue string
+	// Abandon allows the command although a sink owes records of the queue.
+	Abandon bool
+}
+
+// Append appends the encoded body.
+func (c Exclude) Append(dst []byte) []byte {
+	dst = wire.AppendString(wire.AppendString(append(dst, c.Tenant[:]...), c.Sink), c.Queue)
+	return wire.AppendBool(dst, c.Abandon)
+}
+
+// DecodeExclude decodes a body.
+func DecodeExclude(body []byte) (Exclude, error) {
+	r := wire.NewReader(body)
+	c := Exclude{Tenant: r.ID(), Sink: r.String(), Queue: r.String(), Abandon: r.Bool()}
+	return c, endBody(r, KindExclude)
+}

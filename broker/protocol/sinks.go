@@ -146,6 +146,14 @@ type RemirrorResponse struct {
 	Directories []string `json:"directories"` // each as s3://bucket/prefix/.../
 }
 
+// ExcludeRequest makes the pause of one of the caller's queues permanent.
+type ExcludeRequest struct {
+	Sink  string `json:"sink"`
+	Queue string `json:"queue"`
+	// Abandon allows the request although a lake lacks records of the queue.
+	Abandon bool `json:"abandon,omitempty"`
+}
+
 // SinksResponse lists the registered sinks of a tenant, sorted by name.
 type SinksResponse struct {
 	Sinks []sinkstate.Registration `json:"sinks"`

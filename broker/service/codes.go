@@ -157,12 +157,12 @@ func StartingError() error {
 // only if the command may really have been applied.
 func AsError(err error) *Error {
 	var e *Error
-	var columnVersion *state.ColumnVersionError
+	var version *state.VersionError
 	switch {
 	case errors.As(err, &e):
 		return e
-	case errors.As(err, &columnVersion):
-		return NewError(protocol.CodeClusterVersion, columnVersion.Error())
+	case errors.As(err, &version):
+		return NewError(protocol.CodeClusterVersion, version.Error())
 	case errors.Is(err, raftlog.ErrDiskFull): // may also match ErrOutcomeUnknown, so check it first
 		if full, ok := errors.AsType[*raftnode.DiskFullError](err); ok {
 			return NewError(protocol.CodeStorageFull, "disk full, nothing was stored: "+

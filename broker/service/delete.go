@@ -12,6 +12,7 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/internal/base/shell"
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -115,7 +116,7 @@ func (c *Call) notMirroredError(queue string, kept state.DeleteResult) error {
 		first = "confirm the cluster (see `queen cluster confirm --help`), because no sink runs until then; "
 	}
 	if kept.Paused {
-		first += "end its pause with `queen queue configure " + arg + " sinkEnabled=true`; "
+		first += "end its pause with `" + sinkstate.ResumeCommand(queue) + "`; "
 	}
 	if kept.Rewound {
 		first += "finish its remirror, as `queen status` explains; "

@@ -227,6 +227,9 @@ func decodeEffect(c command.Command) (effect, error) {
 	case command.KindRewind:
 		body, err := command.DecodeRewind(c.Body)
 		return rewindEffect{Rewind: body}, err
+	case command.KindExclude:
+		body, err := command.DecodeExclude(c.Body)
+		return excludeEffect{Exclude: body}, err
 	case command.KindGiveUp:
 		body, err := command.DecodeGiveUp(c.Body)
 		return giveUpEffect{GiveUp: body}, err

@@ -46,32 +46,18 @@ func decodeColumns(options []command.Option) (columns []typed.Column, err error)
 	return columns, nil
 }
 
-// ColumnVersionError refuses a column whose type the builds before cluster version 10 do not know.
-type ColumnVersionError struct {
-	Column  typed.Column
-	Version int // of the cluster
-}
-
-func (e *ColumnVersionError) Error() string {
-	return fmt.Sprintf("the column %q has the type %s, which needs cluster version %d, but the cluster is at "+
-		"version %d: run this release on every node, without QUEEN_RAFT_CLUSTER_VERSION_MS=0, and try again",
-		e.Column.Name, e.Column.Type, command.Version10, e.Version)
-}
-
-// CheckColumnTypes returns a *ColumnVersionError if a command would store a decimal or a date column below cluster
+// checkColumnTypes returns a *VersionError if a command would store a decimal or a date column below cluster
 // version 10. An older member could then not mirror the queue. Columns enter the log with a queue's options,
 // or with a commit pointer that was read from a lake.
-//
-// Older members would apply such a command, so every node checks it before it is proposed.
-func (s *State) CheckColumnTypes(kind command.Kind, body []byte) error {
-	version := s.ClusterVersion()
+func checkColumnTypes(kind command.Kind, body []byte, version int) error {
 	if version >= command.Version10 {
 		return nil
 	}
 
 	for _, c := range columnsIn(kind, body) {
 		if c.Type.IsDecimalOrDate() {
-			return &ColumnVersionError{Column: c, Version: version}
+			subject := fmt.Sprintf("the column %q has the type %s, which", c.Name, c.Type)
+			return &VersionError{Subject: subject, Needed: command.Version10, Version: version}
 		}
 	}
 	return nil

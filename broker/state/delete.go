@@ -16,7 +16,7 @@ type DeleteResult struct {
 	// KeptFor names the sink that would have lost records, if command.Delete.IfLossless has kept the queue.
 	// The other fields are then empty, except the next three.
 	KeptFor string
-	Paused  bool // this sink does not mirror the queue now
+	Paused  bool // the relation of this sink is sinkstate.Paused
 	Rewound bool // the queue waits to be mirrored again
 	Emptied bool // this sink's bucket has lost windows whose records the queue still has
 	// HasLake means that a sink has committed a window of the deleted queue's name.
@@ -61,6 +61,17 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	plan, err := d.plan(reader, q, sinks)
 	if (d.IfLossless && plan.refusal != nil) || err != nil {
 		return plan.refusal, err
+	}
+
+	// Only now, because the operator may have emptied the lake for the remirror already.
+	undone, err := tx.undoRewinds(q.name(), sinks)
+	if undone {
+		if sinks, err = reader.sinksOf(d.Queue); err == nil {
+			plan, err = d.plan(reader, q, sinks)
+		}
+	}
+	if err != nil {
+		return nil, err
 	}
 
 	if err := errors.Join(q.consumers.Drop(tx.consumers()), tx.dropTimers(q), tx.dropProducers(q)); err != nil {

@@ -103,7 +103,7 @@ func (tx *transaction) giveUpForSink(q *queue, s retention.Sink, appends retenti
 	}
 
 	tenant := q.config.Tenant
-	err := tx.tallyLoss(sinkID{tenant: tenant, name: s.Name}, q.config.Name, lossKindOf(s), records)
+	err := tx.tallyLoss(sinkID{tenant: tenant, name: s.Name}, q.config.Name, tx.s.lossKindOf(s), records)
 	if err != nil || len(appends.Within(s.Open)) == 0 {
 		return err
 	}

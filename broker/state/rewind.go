@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 
 	"queen/broker/command"
@@ -47,10 +48,11 @@ func (c rewindEffect) run(tx *transaction) error {
 	ops = append(ops, putSinkEntry(base+"committed", value))
 
 	resetTable, err := reader.resetTableOps(c.Sink, c.Queue)
-	if err != nil {
+	save, saveErr := reader.saveOps(c.Sink, c.Queue)
+	if err := cmp.Or(err, saveErr); err != nil {
 		return err
 	}
-	return tx.writeEntries(c.Tenant, append(ops, resetTable...)...)
+	return tx.writeEntries(c.Tenant, slices.Concat(ops, resetTable, save)...)
 }
 
 // resetTableOps returns the operation that empties the entry of a queue's table, if the queue has a
@@ -94,6 +96,14 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	if err != nil {
 		return before, after, err
 	}
+	progress, _, err := r.readSink(sink, queue)
+	if err != nil {
+		return before, after, err
+	}
+	if progress.Relation == sinkstate.Paused {
+		return before, after, sinkstate.Refusef("queue %q is paused: first run `%s`",
+			queue, sinkstate.ResumeCommand(queue))
+	}
 	if !covered || q == nil {
 		return before, after, sinkstate.Refusef("queue %q does not exist, or sink %q does not mirror it: "+
 			"`queen sink list` shows the queues of the sink", queue, sink)
@@ -107,10 +117,6 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 		return before, after, sinkstate.Refusef("sink %q has committed no window of queue %q", sink, queue)
 	}
 
-	progress, _, err := r.readSink(sink, queue)
-	if err != nil {
-		return before, after, err
-	}
 	// A deleted queue is kept only while its window is open, so discarding the intent would lose it.
 	kept := keptWindow{sink: sink, window: progress.Open}
 	for _, deleted := range r.s.hiddenQueues(q.name()) {

@@ -50,6 +50,7 @@ func Routes(opts Options) []api.Route {
 		api.NewRoute("GET", protocol.SinksPath, readOnly, api.ScopeTenant, s.handleListSinks),
 		api.NewRoute("GET", protocol.CompletenessPath, readOnly, api.ScopeQueues, s.handleCompleteness),
 		api.NewRoute("POST", protocol.FlushPath, readWrite, api.ScopeTenant, s.needsSinks(s.handleFlush)),
+		api.NewRoute("POST", protocol.ExcludePath, admin, api.ScopeTenant, s.handleExclude),
 		api.NewRoute("GET", protocol.IcebergPath+"/v1/config", readOnly, api.ScopeQueues,
 			s.handleIcebergConfig, api.Stateless),
 		api.NewRoute("GET", namespacesPath, readOnly, api.ScopeQueues, s.handleListNamespaces),

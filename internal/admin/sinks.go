@@ -22,6 +22,13 @@ import (
 // maxSinkName is the longest name that QUEEN_S3_SINK accepts, in bytes.
 const maxSinkName = 64
 
+func checkSinkName(name string) error {
+	if name == "" || len(name) > maxSinkName || strings.Contains(name, ":") {
+		return api.BadRequestf("sink is %.80q, which is not the name of a sink: `queen status` shows it", name)
+	}
+	return nil
+}
+
 // handleListSinks serves GET /api/v1/sinks.
 func (s *server) handleListSinks(w http.ResponseWriter, r *api.Request, _ []string) error {
 	return s.writeSinks(w, r, r.Call.Tenant())
@@ -208,7 +215,8 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *api.Request, _ [
 	}
 
 	var req sinkstate.UnregisterRequest
-	if err := r.Decode(w, &req); err != nil {
+	tenant, err := decodeWithTenant(w, r, &req, &req.Tenant)
+	if err != nil {
 		return err
 	}
 	if req.Sink == "" {
@@ -218,16 +226,48 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *api.Request, _ [
 		return api.BadRequestf("give either queue, or tables, markers or glue: " +
 			"a sink has those for all its queues, or for none")
 	}
+	if tenant != record.DefaultTenant {
+		return s.exclude(w, r, command.Exclude{Tenant: tenant, Sink: req.Sink, Queue: req.Queue, Abandon: req.Abandon})
+	}
 
 	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
 	defer cancel()
 	if err := s.opts.Unregister(ctx, req); err != nil {
-		return err
+		return refusalToBadRequest(err)
 	}
 
 	r.LogChange().Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).
 		Bool("markers", req.Markers).Bool("glue", req.Glue).Bool("abandon", req.Abandon).Msg("sink unregistered")
 	return s.writeSinks(w, r, record.DefaultTenant)
+}
+
+// handleExclude serves POST /api/v1/sinks/exclude.
+func (s *server) handleExclude(w http.ResponseWriter, r *api.Request, _ []string) error {
+	var req protocol.ExcludeRequest
+	if err := r.Decode(w, &req); err != nil {
+		return err
+	}
+	c := command.Exclude{Tenant: r.Call.Tenant(), Sink: req.Sink, Queue: req.Queue, Abandon: req.Abandon}
+	return s.exclude(w, r, c)
+}
+
+func (s *server) exclude(w http.ResponseWriter, r *api.Request, c command.Exclude) error {
+	if c.Queue == "" {
+		return api.BadRequestf("queue is required: name a paused queue. " +
+			"To end a tenant's whole sink, use `queen tenant sink delete`")
+	}
+	if err := cmp.Or(checkSinkName(c.Sink), service.CheckNames(c.Queue, "")); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
+	defer cancel()
+	if err := s.opts.Broker.ExcludeQueue(ctx, c); err != nil {
+		return refusalToBadRequest(err)
+	}
+	r.LogChange().Str("sink", c.Sink).Str("queue", c.Queue).Stringer("of_tenant", c.Tenant).Bool("abandon", c.Abandon).
+		Msg("queue excluded")
+	return s.writeSinks(w, r, c.Tenant)
 }
 
 // handleAcknowledgeLosses serves POST /api/v1/system/s3/acknowledge.
@@ -237,8 +277,8 @@ func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *api.Request, 
 	if err != nil {
 		return err
 	}
-	if req.Sink == "" || len(req.Sink) > maxSinkName || strings.Contains(req.Sink, ":") {
-		return api.BadRequestf("sink is %.80q, which is not the name of a sink: `queen status` shows it", req.Sink)
+	if err := checkSinkName(req.Sink); err != nil {
+		return err
 	}
 	if req.Problem != "" && !slices.Contains(protocol.LossProblems(), req.Problem) {
 		return api.BadRequestf("problem is %.80q, but must be one of %q", req.Problem, protocol.LossProblems())

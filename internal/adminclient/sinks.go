@@ -53,6 +53,11 @@ func (c *Client) Unregister(ctx context.Context, req sinkstate.UnregisterRequest
 	return call[protocol.SinksResponse](ctx, c, http.MethodPost, protocol.UnregisterPath, req)
 }
 
+// Exclude makes the pause of one of the caller's queues permanent. Unlike Unregister, it is open to tenants.
+func (c *Client) Exclude(ctx context.Context, req protocol.ExcludeRequest) (protocol.SinksResponse, error) {
+	return call[protocol.SinksResponse](ctx, c, http.MethodPost, protocol.ExcludePath, req)
+}
+
 // MoveSink binds a sink to another lake.
 func (c *Client) MoveSink(ctx context.Context, req protocol.MoveRequest) (protocol.MoveResponse, error) {
 	return postAndWait[protocol.MoveResponse](ctx, c, protocol.MovePath, req)

@@ -9,6 +9,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"queen/broker/command"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 

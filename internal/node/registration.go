@@ -10,6 +10,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
+	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/commit"
@@ -186,9 +187,20 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 	if len(req.Outputs()) > 0 {
 		return n.unregisterOutputs(ctx, req)
 	}
-	if n.selects(req.Sink, req.Queue) {
+
+	isExcluded, err := n.excludeIfPaused(ctx, req)
+	switch {
+	case err != nil:
+		return err
+	case !n.selects(req.Sink, req.Queue):
+	case isExcluded:
+		return nil
+	case req.Queue != "" && !sinkstate.IsPattern(req.Queue):
+		return api.BadRequestf("%v. Or take it out of QUEEN_S3_QUEUES in the settings of this node and all others, "+
+			"and restart them. Then try again", sinkstate.RefuseMirrored(req.Sink, req.Queue))
+	default:
 		return api.BadRequestf("sink %q is in the settings of this node: remove the sink from the "+
-			"settings (or the queue from QUEEN_S3_QUEUES), restart every node, and try again", req.Sink)
+			"settings (or the pattern from QUEEN_S3_QUEUES), restart every node, and try again", req.Sink)
 	}
 
 	if req.Queue == "" {
@@ -203,7 +215,7 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 	}
 
 	// The settings no longer have these queues, so there is no sink to wait for.
-	_, err := n.broker.PrepareUnregister(ctx, broker.Unregistration{
+	_, err = n.broker.PrepareUnregister(ctx, broker.Unregistration{
 		Tenant: record.DefaultTenant,
 		Sink:   req.Sink,
 		Change: func(rs sinkstate.Registrations) sinkstate.Registrations {
@@ -222,10 +234,26 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 	}
 
 	found, err := n.broker.UnregisterSink(ctx, record.DefaultTenant, req.Sink, req.Queue)
-	if err == nil && !found {
-		return api.BadRequestf("no such sink or queue is registered: `queen sink list` shows what is registered")
+	if err == nil && !found && !isExcluded {
+		return api.BadRequestf("no such sink or queue is registered: `queen sink list` shows what is registered. " +
+			"If sinkEnabled=true or a pattern selects the queue, first pause it with sinkEnabled=false")
 	}
 	return err
+}
+
+// excludeIfPaused excludes the queue that a request names, if it is paused. It reports whether the queue is
+// excluded now.
+func (n *Node) excludeIfPaused(ctx context.Context, req sinkstate.UnregisterRequest) (bool, error) {
+	_, isRegistered := n.registrations().Find(req.Sink)
+	if req.Queue == "" || !isRegistered {
+		return false, nil
+	}
+	relation, err := n.broker.Relation(ctx, record.DefaultTenant, req.Sink, req.Queue)
+	if relation != sinkstate.Paused || err != nil {
+		return relation == sinkstate.Excluded, err
+	}
+	c := command.Exclude{Tenant: record.DefaultTenant, Sink: req.Sink, Queue: req.Queue, Abandon: req.Abandon}
+	return true, n.broker.ExcludeQueue(ctx, c)
 }
 
 func (n *Node) unregisterOutputs(ctx context.Context, req sinkstate.UnregisterRequest) error {

@@ -148,7 +148,7 @@ func (l *queueLoader) prepare(ctx context.Context, r *roster) (err error) {
 	if _, err := l.state.Check(command.KindContinue, body); err != nil {
 		return fmt.Errorf("its entry in %s or its last window is invalid: %w", l.key(), err)
 	}
-	return l.state.CheckColumnTypes(command.KindContinue, body)
+	return l.state.CheckVersion(command.KindContinue, body)
 }
 
 // readLake adds the commit pointer and the partitions to the command.

@@ -253,6 +253,8 @@ func (m *fakeBroker) Created(name string) (record.Micros, bool) {
 
 func (m *fakeBroker) Urgent() []sinkstate.UrgentQueue { return nil }
 
+func (m *fakeBroker) Paused() []string { return nil }
+
 func (m *fakeBroker) HasOpenIntent(string) bool { return false }
 
 // configure sets the options of a queue. Most tests of options are in package node, which has the real broker.

@@ -26,7 +26,7 @@ import (
 //   - after an outage, before the next commit, whose own manifest would pass the check;
 //   - after an outage, in the background, for the idle queues (checkAfterOutages).
 //
-// That is one request per queue and outage, and none per window.
+// That is one request per queue and outage, and none per window. For a paused queue, see emptied_paused.go.
 //
 // A missing manifest is read a second time (package reread). Until then, the queue commits nothing,
 // because a restart would otherwise check only the newer window. The loss is then stored as a
@@ -164,7 +164,7 @@ func (o *queueOutput) storeEmptied(ctx context.Context, w *lastWindow) error {
 			return err
 		}
 		if conflict == nil {
-			o.status.WindowVanished(w.k)
+			o.reporter.WindowVanished(o.name, w.k)
 			return nil
 		}
 	}

@@ -22,3 +22,9 @@ func PauseRemedies(sink, queue string) string {
 	return fmt.Sprintf("To resume the queue, run `%s`. To stop mirroring it for good, and leave the waiting records "+
 		"out of the lake, run `%s`", ResumeCommand(queue), ExcludeCommand(sink, queue))
 }
+
+// RefuseMirrored returns the error for a request to exclude a queue that a sink still mirrors.
+func RefuseMirrored(sink, queue string) Refusal {
+	return Refusef("sink %.64q mirrors queue %.256q: first pause it with `queen queue configure %.300s sinkEnabled=false`",
+		sink, queue, shell.Quote(queue))
+}

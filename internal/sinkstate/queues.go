@@ -30,6 +30,8 @@ type Queues interface {
 	UnreportedLosses(name string) Losses
 	// Options returns the options with which a queue overrides the sink's settings.
 	Options(name string) QueueOptions
+	// Paused returns the names of the queues whose Relation is Paused. It reads the options of every queue.
+	Paused() []string
 	// HasOpenIntent reports whether a window of the queue has an intent and is not committed.
 	HasOpenIntent(name string) bool
 	// Completeness returns the zero value if the sink neither mirrors the queue nor has paused it.

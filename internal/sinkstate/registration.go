@@ -413,10 +413,13 @@ type DeletedQueue struct {
 	Kept    bool          `json:"kept,omitempty"` // the records are in an open window, and will be mirrored
 }
 
-// UnregisterRequest ends the registration of a sink of the default tenant.
+// UnregisterRequest ends the registration of a sink of the default tenant, or excludes a paused queue.
 type UnregisterRequest struct {
-	Sink  string `json:"sink"`
-	Queue string `json:"queue,omitempty"` // if set, unregister only this name or pattern
+	Sink string `json:"sink"`
+	// Queue, if set, unregisters only this name or pattern. A paused queue with this name becomes excluded.
+	Queue string `json:"queue,omitempty"`
+	// Tenant is the UUID of another tenant than the default one. Queue must then name a paused queue.
+	Tenant string `json:"tenant,omitempty"`
 	// Tables unregisters only the sink's Iceberg tables. Queue must then be empty.
 	Tables bool `json:"tables,omitempty"`
 	// Markers unregisters only the sink's hour markers. Queue must then be empty.

@@ -437,7 +437,7 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "a pause lets a delete lose what the sink still owes",
-		file: "broker/state/retention/rules.go", from: "return !s.Retired || s.Paused", to: "return !s.Retired",
+		file: "internal/sinkstate/relation.go", from: "r == Mirrored || r == Paused", to: "r == Mirrored",
 		pkg: "broker/state", test: "TestNoStepLosesAnOwedRecordOrEndsAProtection", wantMessage: "sink owes 1",
 	},
 	{

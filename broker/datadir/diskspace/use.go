@@ -63,7 +63,8 @@ func (t *Tracker) UseOf(st *state.State, kind command.Kind, body []byte) (use Us
 		}
 	case command.KindTick, command.KindRetain, command.KindExpire, command.KindSweep,
 		command.KindBootstrap, command.KindUpgrade, command.KindRecover, command.KindRebind, command.KindRewind,
-		command.KindGiveUp, command.KindConfirm, command.KindRoster, command.KindContinue, command.KindProtect:
+		command.KindGiveUp, command.KindConfirm, command.KindRoster, command.KindContinue, command.KindProtect,
+		command.KindExclude:
 		use.class = essential
 	case command.KindKeepAlive:
 		// Groups expire even while the disk is full, so their consumers must be able to keep them.

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"queen/broker/protocol"
 	"queen/internal/adminclient"
 	"queen/internal/base/human"
+	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/lake"
 	"queen/internal/cli/terminal"
@@ -32,15 +34,18 @@ A sink is registered when it is first configured, and stays registered while it 
 keeps the records that a registered sink has not mirrored, unless the queue sets a limit. If a limit
 or a delete removes such records, the lake lists them as lost.`
 
-const unregisterHelp = `End the registration of a sink that is gone for good.
+const unregisterHelp = `End the registration of a sink that is gone for good, or stop mirroring one queue.
 
-Retention and deletes then no longer wait for the sink. With --queue, the command unregisters only
-one entry that you have removed from QUEEN_S3_QUEUES: a name or a pattern, as "queen sink list" shows
-it. First restart every node with the new settings, because a node with the old settings would
-register the sink again. The lake stays as it is.
+Retention and deletes then no longer wait for the sink. The lake stays as it is. If the queues have
+records that are not in the lake, the command changes nothing. Add --abandon to leave those records
+out of the lake.
 
-If the queues have records that are not in the lake, the command names the oldest and changes
-nothing. Add --abandon to leave those records out of the lake.
+To stop mirroring a queue without a restart, pause it with sinkEnabled=false, and name it in --queue.
+The queue is then excluded from all sinks. This also works with a tenant's API key, or with --tenant.
+
+Otherwise, --queue unregisters one entry that you have removed from QUEEN_S3_QUEUES: a name or a
+pattern, as "queen sink list" shows it. First restart every node with the new settings, because a
+node with the old settings would register the sink again.
 
 After you have turned QUEEN_S3_ICEBERG off on every node, use --tables. The status then no longer
 expects the Iceberg tables to keep up with the lake. --markers does the same for
@@ -96,12 +101,14 @@ func NewCommand(environ []string) *cobra.Command {
 
 	unregister := cli.WithJSON(&cobra.Command{
 		Use:     "unregister SINK",
-		Short:   "End the registration of a sink that is gone for good",
+		Short:   "End the registration of a sink that is gone for good, or stop mirroring one queue",
 		Long:    unregisterHelp,
 		Example: "  queen sink unregister default\n  queen sink unregister default --queue clicks",
 		Args:    cli.ExactArgs(0, "SINK"),
 	})
-	unregister.Flags().String("queue", "", "end only the registration of this `NAME` or pattern")
+	unregister.Flags().String("queue", "", "exclude the paused queue with this `NAME`, or unregister only this name or pattern")
+	var tenant string
+	cli.AddTenantFlag(unregister, &tenant, "the paused queue belongs to the tenant with this `UUID`")
 	unregister.Flags().Bool("tables", false, "end only the registration of the sink's Iceberg tables")
 	unregister.Flags().Bool("markers", false, "end only the registration of the sink's hour markers")
 	unregister.Flags().Bool("glue", false, "end only the registration of the sink's Glue database")
@@ -122,7 +129,10 @@ func NewCommand(environ []string) *cobra.Command {
 		cli.WithBroker(environ, concurrency, overrideConcurrency),
 		newMoveCommand(environ),
 		newRemirrorCommand(environ),
-		cli.WithBroker(environ, unregister, unregisterSink),
+		cli.WithBroker(environ, unregister,
+			func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
+				return unregisterSink(ctx, cmd, c, sinkstate.UnregisterRequest{Sink: args[0], Tenant: tenant})
+			}),
 		newAcknowledgeCommand(environ),
 	)
 	return parent
@@ -290,23 +300,31 @@ func listSinks(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _
 	return cli.Report(cmd, resp.Sinks, func(w io.Writer) { printSinks(cmd, w, resp) })
 }
 
-func unregisterSink(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
-	req := sinkstate.UnregisterRequest{Sink: args[0], Queue: cmd.Flag("queue").Value.String()}
+func unregisterSink(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, req sinkstate.UnregisterRequest) error {
+	req.Queue = cmd.Flag("queue").Value.String()
 	req.Tables, _ = cmd.Flags().GetBool("tables")
 	req.Markers, _ = cmd.Flags().GetBool("markers")
 	req.Glue, _ = cmd.Flags().GetBool("glue")
 	req.Abandon, _ = cmd.Flags().GetBool("abandon")
-	if len(req.Outputs()) == 0 {
+	if len(req.Outputs()) == 0 && req.Tenant == "" {
 		cli.WarnAboutHistory(cmd, cli.HistoryQueuesOf(ctx, c, req.Sink, req.Queue),
 			"its history ends with this sink, and retention no longer waits for the lake")
 	}
 
 	resp, err := c.Unregister(ctx, req)
+	isAboutQueue := req.Queue != "" && req.Tenant == "" && len(req.Outputs()) == 0
+	if isAboutQueue && brokerhttp.HasStatus(err, http.StatusForbidden) { // a tenant has a route of its own
+		resp, err = c.Exclude(ctx, protocol.ExcludeRequest{Sink: req.Sink, Queue: req.Queue, Abandon: req.Abandon})
+	}
 	if err != nil {
 		return err
 	}
 	return cli.Report(cmd, resp.Sinks, func(w io.Writer) {
-		fmt.Fprintln(w, "unregistered")
+		if resp.Relations[req.Sink][req.Queue] == sinkstate.Excluded {
+			fmt.Fprintf(w, "queue %q is excluded: nothing waits for a sink any more\n", req.Queue)
+		} else {
+			fmt.Fprintln(w, "unregistered")
+		}
 		printSinks(cmd, w, resp)
 	})
 }
@@ -335,25 +353,23 @@ func printSinks(cmd *cobra.Command, w io.Writer, resp protocol.SinksResponse) {
 	}
 	t.Flush()
 
-	var on, off []string
+	var on, paused, off []string
 	for _, queue := range slices.Sorted(maps.Keys(resp.Options)) {
 		o := resp.Options[queue]
+		isPaused := func(r sinkstate.Registration) bool { return resp.Relations[r.Name][queue] == sinkstate.Paused }
 		switch {
+		case slices.ContainsFunc(resp.Sinks, isPaused):
+			paused = append(paused, fmt.Sprintf("queue %q is paused since %s", queue, o.Since.ISO()))
 		case o.Enabled != nil && *o.Enabled:
 			on = append(on, fmt.Sprintf("queue %q has sinkEnabled=true since %s", queue, o.Since.ISO()))
 		case o.Enabled != nil:
-			line := fmt.Sprintf("queue %q has sinkEnabled=false since %s", queue, o.Since.ISO())
-			if o.Excluded {
-				line += " (excluded)"
-			} else if o.PausedAfter != 0 {
-				line += " (paused)"
-			}
-			off = append(off, line)
+			off = append(off, fmt.Sprintf("queue %q has sinkEnabled=false since %s (excluded)", queue, o.Since.ISO()))
 		case o.ByNameOnly:
 			off = append(off, fmt.Sprintf("queue %q was created as a compacted Kafka topic, so no pattern selects it",
 				queue))
 		}
 	}
 	cli.PrintLines(cmd, w, on, "queues with sinkEnabled=true")
-	cli.PrintLines(cmd, w, off, "queues that are paused or excluded, or that no pattern selects")
+	cli.PrintLines(cmd, w, paused, "paused queues")
+	cli.PrintLines(cmd, w, off, "queues that are excluded, or that no pattern selects")
 }
