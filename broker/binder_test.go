@@ -206,6 +206,27 @@ func TestRemirrorStartsAtTheOldestRecordOnceTheSettingsSayEarliest(t *testing.T)
 	}
 }
 
+func TestRemirrorWithAnUnsetStartLeavesOutSkippedRecords(t *testing.T) {
+	f := newBindingFixture(t)
+	f.push(5)
+	binding := f.mustBind("node-1", "s http://a queen")
+	must(t, f.write(binding, "start", fmt.Appendf(nil, `{"start":"latest","t":%d,"wait":0}`, f.b.state.Now())))
+	f.push(2)
+	f.commitWindow(binding, 2)
+
+	spec := specOf("s http://a queen")
+	spec.Start = ""
+	for _, when := range []string{"with the stored selection", "after the sink was unregistered"} {
+		must(t, f.b.RegisterSink(t.Context(), f.tenant, spec))
+		resp, err := f.b.Remirror(t.Context(), f.tenant, protocol.RemirrorRequest{Queue: "q", DryRun: true})
+		if err != nil || resp.Again != 2 {
+			t.Errorf("%s: %+v, %v, want 2 records again", when, resp, err)
+		}
+		_, err = f.b.UnregisterSink(t.Context(), f.tenant, "s", "")
+		must(t, err)
+	}
+}
+
 func TestRemirrorLeavesNoGapAfterTheOpenWindowOfAnotherSink(t *testing.T) {
 	f := newBindingFixture(t)
 	binding := f.mustBind("node-1", "s http://a queen")

@@ -47,6 +47,13 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant record.TenantID, spec 
 		return err
 	}
 
+	// An operator may select more queues in the restart that upgrades the last node.
+	if b.state.ClusterVersion() < command.Version11 {
+		if _, skips := registered.Add(spec, b.state.Now()+1).WithoutDefaults(); skips {
+			b.awaitVersion(ctx, command.Version11)
+		}
+	}
+
 	var refusal error
 	add := func(rs sinkstate.Registrations, now record.Micros) sinkstate.Registrations {
 		if refusal = b.state.Recovery().CheckRegistration(spec); refusal != nil {

@@ -3,10 +3,16 @@ package broker
 import (
 	"context"
 	"time"
+
+	"queen/internal/base/retry"
 )
 
-// upgradeLogInterval is how often a leader logs why it cannot raise the cluster version.
-const upgradeLogInterval = time.Minute
+const (
+	// upgradeLogInterval is how often a leader logs why it cannot raise the cluster version.
+	upgradeLogInterval = time.Minute
+	// upgradeWait is three times the default of Options.UpgradeInterval.
+	upgradeWait = 3 * time.Second
+)
 
 // upgradeLoop raises the cluster version, one step at a time, whenever this node leads and all
 // members support the next version. It returns once the cluster has the highest version of this
@@ -29,6 +35,18 @@ func (b *Broker) upgradeLoop(ctx context.Context) {
 			logged = now
 			b.opts.Log.Info().Int("version", next).AnErr("why", err).
 				Msg("waiting for all members to support the next cluster version")
+		}
+	}
+}
+
+// awaitVersion gives the cluster time to reach a version. It gives up after upgradeWait, because the other
+// nodes may be upgraded only once this one is ready.
+func (b *Broker) awaitVersion(ctx context.Context, version int) {
+	ctx, cancel := context.WithTimeout(ctx, upgradeWait)
+	defer cancel()
+	for b.opts.UpgradeInterval > 0 && b.state.ClusterVersion() < version {
+		if retry.Sleep(ctx, upgradeWait/100) != nil {
+			return
 		}
 	}
 }

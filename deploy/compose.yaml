@@ -33,7 +33,6 @@ services:
       QUEEN_S3_BUCKET: lake
       QUEEN_S3_ACCESS_KEY: queen
       QUEEN_S3_SECRET_KEY: queen-secret-key
-      QUEEN_S3_START: earliest
       QUEEN_S3_MAX_WINDOW_MS: "10000"
       QUEEN_KAFKA_PORT: "9092"
       # The address at which Kafka clients reach the broker. For clients in other containers of

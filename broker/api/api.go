@@ -38,6 +38,8 @@ type Options struct {
 	Members Members
 	// Backup opens a backup of this node as a stream of size bytes. Nil disables the route.
 	Backup func() (stream io.ReadCloser, size int64, err error)
+	// SubscriptionMode applies to a pop that has no subscriptionMode. "" means all.
+	SubscriptionMode string
 	// Version is the program version that /health reports.
 	Version string
 	// Waiting, if not nil, returns what the node waits for besides its peers, or "". /health shows that to anyone.

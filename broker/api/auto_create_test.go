@@ -208,7 +208,8 @@ func TestPopOfAnUnknownQueueWaitsAndEndsEmpty(t *testing.T) {
 }
 
 func TestWaitingPopDeliversOnceItsQueueIsCreated(t *testing.T) {
-	for _, target := range []string{"/queue/q?", "/queue/q?consumerGroup=g", "/queue/q/partition/a?consumerGroup=g"} {
+	const onlyNew = "?consumerGroup=g&subscriptionMode=new"
+	for _, target := range []string{"/queue/q?", "/queue/q" + onlyNew, "/queue/q/partition/a" + onlyNew} {
 		synctest.Test(t, func(t *testing.T) {
 			f, b := newManualFixture(t, command.Version10)
 			start := time.Now()
@@ -235,7 +236,7 @@ func TestNewGroupOnANodeThatIsBehindGetsNoOldMessages(t *testing.T) {
 			f.pushIDs(t, "a", "old")
 			return nil
 		}
-		done := f.startPop(t.Context(), "/queue/q?consumerGroup=g")
+		done := f.startPop(t.Context(), "/queue/q?consumerGroup=g&subscriptionMode=new")
 		f.pushIDs(t, "a", "new")
 		if _, got := poppedMessages(t, <-done); got != "new" {
 			t.Errorf("got %q", got)

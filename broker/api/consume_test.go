@@ -183,7 +183,7 @@ func TestSubscriptionDecidesWhereAGroupStarts(t *testing.T) {
 	f := newFixture(t, nil)
 	f.pushIDs(t, "a", "1") // at 10:00:01
 	f.pushIDs(t, "a", "2")
-	f.pop(t, "?consumerGroup=new", "")
+	f.pop(t, "?consumerGroup=new&subscriptionMode=new", "")
 	f.pop(t, "?consumerGroup=past&subscriptionFrom=2026-10-02T12:00:02+02:00&autoAck=true", "2")
 	f.pop(t, "?consumerGroup=future&subscriptionFrom=2026-10-02T10:00:30Z", "")
 	f.pushIDs(t, "a", "3")
@@ -374,7 +374,7 @@ func TestConflationDeliversTheNewestMessage(t *testing.T) {
 	f.contains(t, 200, "GET resources/queues/q/depth", "", `"pending":3,`, `"effectivePending":1`)
 	f.ack(t, "ok", f.pop(t, query, "3")...)
 	f.contains(t, 200, "GET pop/queue/q?consumerGroup=g&conflation=false", "", `"messages":[]`, `"conflationConflict":true`)
-	f.pop(t, "?consumerGroup=plain", "")
+	f.pop(t, "?consumerGroup=plain&subscriptionMode=new", "")
 	f.contains(t, 200, "GET pop/queue/q?consumerGroup=plain&conflation=true", "", `"conflationConflict":true`)
 }
 
@@ -445,7 +445,8 @@ func TestPopByNamespaceFindsLaterQueues(t *testing.T) {
 	}
 	pop := func(want string) {
 		t.Helper()
-		if _, got := poppedMessages(t, f.do("GET", "/api/v1/pop?namespace=shop&consumerGroup=g", nil)); got != want {
+		w := f.do("GET", "/api/v1/pop?namespace=shop&consumerGroup=g&subscriptionMode=new", nil)
+		if _, got := poppedMessages(t, w); got != want {
 			t.Fatalf("got %q, want %q", got, want)
 		}
 	}

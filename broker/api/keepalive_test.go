@@ -199,7 +199,7 @@ func TestExpiredNamespaceGroupStartsWhenItJoinedTheRemainingQueue(t *testing.T) 
 	f := newExpiryFixture(t, "")
 	pop := func(want string) {
 		t.Helper()
-		w := f.do("GET", "/api/v1/pop?namespace=ns&consumerGroup=g&batch=10&autoAck=true", nil)
+		w := f.do("GET", "/api/v1/pop?namespace=ns&consumerGroup=g&subscriptionMode=new&batch=10&autoAck=true", nil)
 		if _, got := poppedMessages(t, w); got != want {
 			t.Fatalf("the pop got %q, want %q", got, want)
 		}

@@ -160,9 +160,9 @@ func TestTotalQueuesAndPartitionsAreLimited(t *testing.T) {
 func TestEachGroupCountsThePartitionsAgain(t *testing.T) {
 	f := newFixture(t, func(o *options) { o.MaxQueues, o.MaxPartitions = 1, 5 })
 	f.expect(t, 201, "POST", "/api/v1/push", pushTo("a/1", "a/2"))
-	f.expect(t, 204, "GET", "/api/v1/pop/queue/a?consumerGroup=g", "")
-	f.expect(t, 204, "GET", "/api/v1/pop/queue/a?consumerGroup=h", "")
-	f.expect(t, 409, "GET", "/api/v1/pop/queue/a?consumerGroup=i", "")
+	f.expect(t, 204, "GET", "/api/v1/pop/queue/a?consumerGroup=g&subscriptionMode=new", "")
+	f.expect(t, 204, "GET", "/api/v1/pop/queue/a?consumerGroup=h&subscriptionMode=new", "")
+	f.expect(t, 409, "GET", "/api/v1/pop/queue/a?consumerGroup=i&subscriptionMode=new", "")
 	f.expect(t, 409, "GET", "/api/v1/pop/queue/b", "")
 	f.expect(t, 409, "POST", "/api/v1/push", pushTo("a/3"))
 	f.expect(t, 409, "POST", "/api/v1/timers", strings.Replace(operations(scheduleOp("t", 0, "1")), `"q"`, `"a"`, 1))

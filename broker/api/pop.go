@@ -151,7 +151,7 @@ func (s *server) parsePop(r *Request, params []string) (*popRequest, error) {
 	cmd.Key = uint64(s.shared.Key.Fingerprint())
 	cmd.Pop = consume.Pop{
 		Group:      cmp.Or(q.Text("consumerGroup"), consume.DefaultGroup),
-		Start:      parseSubscription(q),
+		Start:      s.parseSubscription(q),
 		Conflation: q.Flag("conflation", false),
 		Batch:      q.Number("batch", defaultBatch, 1, consume.MaxBatch),
 		Partitions: max(q.Number("partitions", 1, 0, consume.MaxPartitions), 1),
@@ -193,12 +193,11 @@ func (s *server) parsePop(r *Request, params []string) (*popRequest, error) {
 }
 
 // parseSubscription returns where a new group starts.
-func parseSubscription(q *Query) record.Micros {
-	start := consume.FromNow
-	switch strings.ToLower(q.Text("subscriptionMode")) {
-	case "all", "from_beginning":
-		start = 0
-	case "", "new", "new-only":
+func (s *server) parseSubscription(q *Query) (start record.Micros) {
+	switch strings.ToLower(cmp.Or(q.Text("subscriptionMode"), s.opts.SubscriptionMode)) {
+	case "", "all", "from_beginning":
+	case "new", "new-only":
+		start = consume.FromNow
 	default:
 		q.Fail("subscriptionMode", "new or all")
 	}

@@ -54,8 +54,8 @@ func TestSeekCountsAllPagesAndQueuesButNotRemovedRecords(t *testing.T) {
 	f.retain(t)
 	f.pushPartitions(t, 600)
 	f.expect(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"other","payload":1}]}`)
-	f.pop(t, "?consumerGroup=g", "")
-	f.expect(t, 204, "GET", "/api/v1/pop/queue/other?consumerGroup=g", "")
+	f.pop(t, "?consumerGroup=g&subscriptionMode=new", "")
+	f.expect(t, 204, "GET", "/api/v1/pop/queue/other?consumerGroup=g&subscriptionMode=new", "")
 	const path = "POST consumer-groups/g/subscription"
 	f.contains(t, 200, path, `{"subscriptionTimestamp":0}`, `"rowsUpdated":2`, `"skipped":0,"repeated":601}`)
 	f.contains(t, 200, path, `{"toEnd":true}`, `"skipped":601,"repeated":0}`)

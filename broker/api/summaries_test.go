@@ -85,7 +85,7 @@ func TestResponsesHaveTheFieldsOfTheRustClient(t *testing.T) {
 	f := newSummaryFixture(t)
 	f.contains(t, 200, "GET messages?queue=shop.bill&offset=3", "", `"segment":{"seq":0,"frameIdx":3}`, `"type":"none"`)
 	f.contains(t, 200, "GET messages", "", `"mode":{"hasQueueMode":true,"busGroupsCount":0,"type":"queue"}`)
-	f.pop(t, "?consumerGroup=g", "")
+	f.pop(t, "?consumerGroup=g&subscriptionMode=new", "")
 	f.contains(t, 200, "GET messages?queue=q", "", `"busGroupsCount":1,"type":"hybrid"`)
 	f.contains(t, 200, "GET messages/1/2", "", `"queuePath":"q/a"`, `"queueConfig":{"leaseTime":60,`,
 		`"txnHash":"d4735e3a265e16eee03f59718b9b5d03"`)

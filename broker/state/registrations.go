@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"queen/broker/command"
 	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -91,6 +92,9 @@ func (r sinkReader) registrationOps(change func(sinkstate.Registrations) sinksta
 		return nil, err
 	}
 	next := change(current.sinks)
+	if r.s.meta.clusterVersion < command.Version11 {
+		next, _ = next.WithoutDefaults()
+	}
 	if reflect.DeepEqual(next, current.sinks) || len(next)+len(current.sinks) == 0 {
 		return nil, nil
 	}

@@ -130,7 +130,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	if err != nil {
 		return before, after, err
 	}
-	if coverage.Start == record.Beginning { // the settings may have changed from latest to earliest
+	if coverage.Widens() { // the settings may have changed from latest to earliest
 		start.Position = record.Beginning
 	}
 

@@ -42,7 +42,6 @@ serviceAccount:
 # Any other setting of `queen docs reference/settings`. A value of null restores the binary's default.
 settings:
   QUEEN_LOG_FORMAT: json
-  QUEEN_S3_START: earliest
   # New queues keep their records for seven days. The size of the volumes fits that.
   QUEEN_DEFAULT_RETENTION_SECONDS: 604800
   # These limits keep a node within its memory. Raise both together.

@@ -2716,8 +2716,10 @@ components:
     subscriptionMode:
       name: subscriptionMode
       in: query
-      description: Where a group starts, at its first pop. The last two are other names for the first two.
-      schema: {type: string, enum: [new, all, new-only, from_beginning], default: new}
+      description: >-
+        Where a group starts, at its first pop. The last two are other names for the first two.
+        `DEFAULT_SUBSCRIPTION_MODE` sets the default.
+      schema: {type: string, enum: [new, all, new-only, from_beginning], default: all}
     subscriptionFrom:
       name: subscriptionFrom
       in: query
@@ -3775,7 +3777,7 @@ components:
         sink: {description: As QUEEN_S3_SINK. The default is "default"., type: [string, "null"]}
         sse: {description: As QUEEN_S3_SSE., type: [string, "null"]}
         sseKmsKeyId: {description: As QUEEN_S3_SSE_KMS_KEY_ID., type: [string, "null"]}
-        start: {description: As QUEEN_S3_START. The default is "latest"., type: [string, "null"]}
+        start: {description: As QUEEN_S3_START. The default is "earliest"., type: [string, "null"]}
         targetMb:
           description: As QUEEN_S3_TARGET_MB. The default is "128".
           type: [integer, string, "null"]
@@ -3828,7 +3830,7 @@ components:
         sink: {description: As QUEEN_S3_SINK. The default is "default"., type: [string, "null"]}
         sse: {description: As QUEEN_S3_SSE., type: [string, "null"]}
         sseKmsKeyId: {description: As QUEEN_S3_SSE_KMS_KEY_ID., type: [string, "null"]}
-        start: {description: As QUEEN_S3_START. The default is "latest"., type: [string, "null"]}
+        start: {description: As QUEEN_S3_START. The default is "earliest"., type: [string, "null"]}
         targetMb:
           description: As QUEEN_S3_TARGET_MB. The default is "128".
           type: [integer, string, "null"]
@@ -6477,6 +6479,9 @@ components:
       required: [start, since]
       properties:
         all: {description: every queue of the tenant, type: boolean}
+        default:
+          description: Default means that the start is earliest only because none was set. A queue that an older selection includes then keeps its start.
+          type: boolean
         queues: {description: selectors (see Selects), type: array, items: {type: string}}
         since:
           description: on the log clock, in microseconds since the epoch

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 const broker = process.env.QUEEN_BROKER ?? "http://127.0.0.1:6632";
-const query = "consumerGroup=billing&subscriptionMode=all&batch=100&partitions=25&wait=true";
+const query = "consumerGroup=billing&batch=100&partitions=25&wait=true";
 
 // Your work. It must tolerate repeats, and finish a batch within the lease of 60 s.
 async function bill(invoice) {

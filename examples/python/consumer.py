@@ -9,7 +9,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 BROKER = os.environ.get("QUEEN_BROKER", "http://127.0.0.1:6632")
-QUERY = "consumerGroup=billing&subscriptionMode=all&batch=100&partitions=25&wait=true"
+QUERY = "consumerGroup=billing&batch=100&partitions=25&wait=true"
 
 
 def bill(invoice):

@@ -51,7 +51,8 @@ type Config struct {
 	MaxClockJump    time.Duration // QUEEN_MAX_CLOCK_JUMP_DAYS, 30 days
 	ConfirmedDate   time.Time     // QUEEN_CONFIRM_CLOCK_DATE, at midnight UTC; zero = none
 
-	AutoCreateQueues bool // QUEEN_AUTO_CREATE_QUEUES, true
+	AutoCreateQueues bool   // QUEEN_AUTO_CREATE_QUEUES, true
+	SubscriptionMode string // DEFAULT_SUBSCRIPTION_MODE, all
 	DefaultRetention Retention
 	EraseDeadline    time.Duration // QUEEN_ERASE_DEADLINE_SECONDS, a day
 	ScrubInterval    time.Duration // QUEEN_SCRUB_INTERVAL_SECONDS, a day
@@ -121,11 +122,12 @@ type Sink struct {
 	ExternalID                       secret.String
 	ExpectedOwner, StorageClass, ACL string
 
-	Format, Compression, ParquetCodec, Layout, Align, Start string
-	CompressionLevel                                        int // 0 = the codec's default
-	Iceberg, HourMarkers, AutoColumns                       bool
-	IcebergSnapshotAge, IcebergInterval                     time.Duration
-	IcebergCompact                                          bool // never set for a tenant's sink
+	Format, Compression, ParquetCodec, Layout, Align string
+	Start                                            string // "" unless QUEEN_S3_START is set: see sinkapi.SinkSpec
+	CompressionLevel                                 int    // 0 = the codec's default
+	Iceberg, HourMarkers, AutoColumns                bool
+	IcebergSnapshotAge, IcebergInterval              time.Duration
+	IcebergCompact                                   bool // never set for a tenant's sink
 
 	GlueDatabase, GlueEndpoint string // never set for a tenant's sink
 

@@ -30,6 +30,7 @@ func defaults() Config {
 	return Config{
 		Port: 6632, Bind: "127.0.0.1", Dir: "./queen-data", NodeID: 1, MaxBody: 32 << 20, LogLevel: zerolog.InfoLevel,
 		AutoCreateQueues: true,
+		SubscriptionMode: "all",
 		UpgradeInterval:  time.Second,
 		MaxClockJump:     30 * 24 * time.Hour,
 		WriteTimeout:     15 * time.Second,
@@ -42,7 +43,6 @@ func defaults() Config {
 			Endpoint: "http://minio:9000", Region: "us-east-1", Bucket: "lake", Prefix: "queen",
 			AccessKey: "queen", SecretKey: "hunter2hunter2",
 			Format: "jsonl", Compression: "zstd", ParquetCodec: "zstd", Layout: "merged", Align: "hour",
-			Start:              "latest",
 			IcebergSnapshotAge: 24 * time.Hour, IcebergInterval: time.Minute,
 
 			TargetBytes: 128 << 20, MaxWindow: 5 * time.Minute, MemoryBytes: 512 << 20, FetchConcurrency: 4,
@@ -106,6 +106,7 @@ func TestEverySetting(t *testing.T) {
 			},
 			"no": func(*Config) {},
 		},
+		"DEFAULT_SUBSCRIPTION_MODE":     {"New-Only": func(c *Config) { c.SubscriptionMode = "new" }},
 		"QUEEN_RAFT_FORCE_RECOVER":      {"2": func(c *Config) { c.ForceRecover = 2 }},
 		"QUEEN_RAFT_CLUSTER_VERSION_MS": {"0": func(c *Config) { c.UpgradeInterval = 0 }},
 		"QUEEN_MAX_CLOCK_JUMP_DAYS":     {"2": func(c *Config) { c.MaxClockJump = 48 * time.Hour }},
@@ -365,7 +366,7 @@ func TestEveryFieldIsFilled(t *testing.T) {
 		"QUEEN_S3_AUTO_COLUMNS=true", "QUEEN_KAFKA_SCHEMA_REGISTRY_URL=http://r", "QUEEN_KAFKA_DECODE_TOPICS=*",
 		"QUEEN_S3_GLUE_DATABASE=db", "QUEEN_S3_GLUE_ENDPOINT=http://glue",
 		"QUEEN_S3_ROLE_ARN="+testRole, "QUEEN_S3_EXTERNAL_ID=id", "QUEEN_S3_EXPECTED_BUCKET_OWNER=123456789012",
-		"QUEEN_S3_STORAGE_CLASS=STANDARD", "QUEEN_S3_ACL=private",
+		"QUEEN_S3_STORAGE_CLASS=STANDARD", "QUEEN_S3_ACL=private", "QUEEN_S3_START=latest",
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
 		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1", "QUEEN_PROXY_EMBEDDED=true",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca",

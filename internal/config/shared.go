@@ -65,6 +65,8 @@ func (c *Config) SharedValues() (values []SharedValue) {
 // uses reports whether the part of the node that a setting configures is on.
 func (c *Config) uses(s *Setting) bool {
 	switch {
+	case s.Env == "QUEEN_S3_START" && c.Sink != nil && c.Sink.Start == "":
+		return false // the node accepts any start that another node has registered
 	case s.Scope == PerSink:
 		return c.Sink != nil && c.Sink.HasQueues()
 	case s.Scope != Broker:

@@ -40,6 +40,9 @@ func TestSharedValuesDifferOnlyIfTheEffectDoes(t *testing.T) {
 		{a: "QUEEN_ENCRYPTION_KEY=" + encryptionKey, b: "QUEEN_ENCRYPTION_KEY=" + strings.ToUpper(encryptionKey)},
 		{a: "PORT=1 QUEEN_RAFT_NODE_ID=2 QUEEN_S3_ACCESS_KEY=k QUEEN_S3_SECRET_KEY=s QUEEN_S3_MEMORY_MB=9"},
 		{a: "QUEEN_S3_ROLE_ARN=" + testRole + " QUEEN_S3_EXTERNAL_ID=id"},
+		{b: "QUEEN_S3_START=latest"}, // what a node of the previous release reports without the variable
+		{a: "QUEEN_S3_START=earliest", b: "QUEEN_S3_START=latest", want: "QUEEN_S3_START=earliest"},
+		{a: "DEFAULT_SUBSCRIPTION_MODE=new", want: "DEFAULT_SUBSCRIPTION_MODE=new"},
 		{a: "QUEEN_S3_EMBEDDED=false QUEEN_S3_FORMAT=parquet"},
 		{a: "JWT_ENABLED=false JWT_ISSUER=x", want: "JWT_ENABLED=false"},
 		{a: "QUEEN_PROXY_EMBEDDED=false QUEEN_PROXY_CP_TOKEN=t", want: "QUEEN_PROXY_EMBEDDED=false"},

@@ -221,6 +221,16 @@ func brokerSettings() []Setting {
 			field: func(c *Config) any { return &c.AutoCreateQueues },
 		},
 		{
+			Env: "DEFAULT_SUBSCRIPTION_MODE", Scope: Broker, Shared: true, Kind: Choice,
+			Default: "all", Noun: "subscription mode",
+			Options: []Option{
+				{Value: "all", Aliases: []string{"from_beginning"}, Description: "at the oldest message"},
+				{Value: "new", Aliases: []string{"new-only"}, Description: "after the existing messages"},
+			},
+			Purpose: "where an HTTP consumer group starts if its first pop has no `subscriptionMode`",
+			field:   func(c *Config) any { return &c.SubscriptionMode },
+		},
+		{
 			Env: "QUEEN_MAX_QUEUES", Scope: Broker, Shared: true, Kind: Number,
 			Default: "20000", Min: 1, Max: math.MaxInt32, Unit: 1,
 			Purpose: "the maximum number of queues; requests that would create more are rejected with 409",
@@ -533,7 +543,7 @@ func outputSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_S3_START", Scope: PerSink, Shared: true, Kind: Choice,
-			Default: "latest", Noun: "start position",
+			Default: "earliest", Noun: "start position",
 			Options: []Option{
 				{
 					Value: "latest", Aliases: []string{"now", "end"},
@@ -546,6 +556,7 @@ func outputSettings() []Setting {
 			},
 			Purpose: "where the sink starts in a queue that it has not mirrored before; it is decided once per queue",
 			field:   func(c *Config) any { return &c.Sink.Start },
+			parse:   parseStart,
 		},
 		{
 			Env: "QUEEN_S3_TARGET_MB", Scope: PerSink, Shared: true, Kind: Number,

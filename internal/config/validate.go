@@ -123,10 +123,17 @@ func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 func checkNoRegexp(env environment) error {
 	v := env["QUEEN_S3_QUEUES"]
 	if err := sinkstate.CheckNoRegexp(splitList(v)); err != nil {
-		return fmt.Errorf("QUEEN_S3_QUEUES=%s %w. To mirror the records that these queues already have, "+
-			"also set QUEEN_S3_START=earliest", oneLine(v), err)
+		return fmt.Errorf("QUEEN_S3_QUEUES=%s %w", oneLine(v), err)
 	}
 	return nil
+}
+
+// parseStart does not store the default, because only an explicit earliest widens a registered start.
+func parseStart(s *Setting, c *Config, env environment, v string) error {
+	if _, isSet := env[s.Env]; !isSet {
+		return nil
+	}
+	return s.store(&c.Sink.Start, v)
 }
 
 func parseEndpoint(s *Setting, c *Config, _ environment, v string) error {

@@ -425,7 +425,8 @@ func checkValues(t *testing.T, c *Config) {
 			n = int64(*v)
 		case *string:
 			known := slices.ContainsFunc(s.Options, func(o Option) bool { return o.Value == *v })
-			if (s.Required && *v == "") || (s.Kind == Choice && !known && *v != s.Default) {
+			unsetStart := v == &c.Sink.Start && *v == ""
+			if (s.Required && *v == "") || (s.Kind == Choice && !known && *v != s.Default && !unsetStart) {
 				t.Fatalf("%s is accepted with %q", s.Env, *v)
 			}
 		}

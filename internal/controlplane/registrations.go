@@ -53,8 +53,8 @@ func (tx *transaction) checkSinkName(tenant record.TenantID, spec sinkapi.SinkSp
 	if committed || current.Lake != spec.Lake || storedLake != spec.Lake {
 		return protocol.ProxyConflict.Errorf(
 			"sink: the tenant's sink is named %q: keep that name, also for a new bucket or "+
-				"prefix; or DELETE the sink, and start one with a new name, a new prefix and start=earliest, because "+
-				"latest would skip what is not mirrored yet (retention does not wait in between)", current.Name)
+				"prefix; or DELETE the sink, and start one with a new name and a new prefix "+
+				"(retention does not wait in between)", current.Name)
 	}
 	return err
 }

@@ -351,9 +351,7 @@ var causes = []causeSpec{
 	{CauseMissingQueue, SeverityWarning, "Missing queue",
 		"A queue name or pattern in the sink's settings matches no queue",
 		"If the queue has not been created yet, there is nothing to do. Otherwise compare the sink's settings with " +
-			"`queen queue list`, and correct them (`*` is the only wildcard). In the same change, set " +
-			"QUEEN_S3_START=earliest (for a tenant's sink, start=earliest). Without that, records pushed before the " +
-			"correction are not copied to the bucket.", "#queue-or-pattern-not-found"},
+			"`queen queue list`, and correct them (`*` is the only wildcard).", "#queue-or-pattern-not-found"},
 	{CauseUndecodedValues, SeverityWarning, "Not decoded", "Kafka values were stored without being decoded",
 		"No record is lost: the typed columns of these records are NULL, and the column `_kafka_value` contains " +
 			"their original bytes. The linked page explains how to fix each reason. This warning clears an hour " +

@@ -24,7 +24,7 @@ func TestLimitIsAProblemFrom80Percent(t *testing.T) {
 
 		n.do("DELETE", "/api/v1/resources/queues/orders", "")
 		for group := range 820 {
-			n.do("GET", fmt.Sprint("/api/v1/pop/queue/clicks?autoAck=true&consumerGroup=g", group), "")
+			n.do("GET", fmt.Sprint("/api/v1/pop/queue/clicks?subscriptionMode=new&consumerGroup=g", group), "")
 		}
 		n.commit("clicks", "billing", 1, 1)
 		n.expectProblems(10*time.Second, "near_limit[]", `Queue "clicks" has 820 of 1024 consumer groups`)

@@ -354,6 +354,7 @@ func (n *Node) newHandler(svc *service.Service, security api.Security) (*api.Han
 	}
 	o.Gatherers = append(o.Gatherers, n.monitor, n.processMetrics(), n.portMetrics)
 	o.Security = security
+	o.SubscriptionMode = n.opts.Config.SubscriptionMode
 	o.Routes = mountedRoutes(sinks, console.New(n.monitor, n.opts.LakeDir))
 	return api.New(o)
 }

@@ -60,15 +60,14 @@ func TestEveryNodeNamesTheNodeWithOtherSettings(t *testing.T) {
 func TestAdviceForAMisspelledPatternCompletesTheLake(t *testing.T) {
 	t.Parallel()
 	f, _ := newHourFixture(t)
-	f.restart(f.sink("QUEEN_S3_QUEUES=odrer*,click*", "QUEEN_S3_START=latest")...)
+	f.restart(f.sink("QUEEN_S3_QUEUES=odrer*,click*", noStart)...)
 	f.await(0, "") // there is no queue yet
 	f.push()
 	p := f.await(time.Second, "missing_queue []").Problems[0]
 	if !strings.HasPrefix(p.Detail, "No queue matches `odrer*`.") {
 		t.Errorf("the detail is %q", p.Detail)
 	}
-	start := regexp.MustCompile(`QUEEN_S3_START=\w+`).FindString(p.Advice)
-	f.restart(f.sink("QUEEN_S3_QUEUES=order*,click*", start, "QUEEN_S3_START=latest")...)
+	f.restart(f.sink("QUEEN_S3_QUEUES=order*,click*", noStart)...)
 	f.awaitComplete("orders")
 	f.expectWindows("orders", "parquet 1")
 	f.await(0, "")

@@ -45,7 +45,6 @@ func (w *fixture) environment(more ...string) *config.Sink {
 		"QUEEN_S3_ENDPOINT="+w.s3.Endpoint(), "QUEEN_S3_REGION=us-east-1",
 		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=key", "QUEEN_S3_SECRET_KEY="+testSecret,
 		"QUEEN_S3_PATH_STYLE=true",
-		"QUEEN_S3_START=earliest",
 		"QUEEN_S3_THREADS=2", "HOSTNAME=h"))
 	if err != nil {
 		w.t.Fatal(err)
@@ -324,8 +323,7 @@ func windowCases() map[string][]settingCase {
 	}
 
 	return map[string][]settingCase{
-		"QUEEN_S3_START": {{[]string{"QUEEN_S3_START="}, "earliest", "7", records},
-			{nil, "latest", "2", records}},
+		"QUEEN_S3_START":         {{nil, "", "7", records}, {nil, "earliest", "7", records}, {nil, "latest", "2", records}},
 		"QUEEN_S3_TARGET_MB":     {{nil, "", "1", windows}, {nil, "1", "3", windows}},
 		"QUEEN_S3_MAX_WINDOW_MS": {{nil, "", "5m0s", age}, {nil, "20000", "20s", age}},
 		"QUEEN_S3_SAFE_GUARD_MS": {{nil, "", "5", behind}, {nil, "30000", "30", behind}},

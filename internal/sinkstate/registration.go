@@ -52,6 +52,9 @@ type Selection struct {
 	Queues []string      `json:"queues,omitempty"` // selectors (see Selects)
 	Start  string        `json:"start"`            // earliest or latest
 	Since  record.Micros `json:"since"`            // on the log clock, in microseconds since the epoch
+	// Default means that the start is earliest only because none was set. A queue that an older selection
+	// includes then keeps its start.
+	Default bool `json:"default,omitempty"`
 }
 
 // Names returns the selected queues as QUEEN_S3_QUEUES spells them.
@@ -74,15 +77,28 @@ func (s Selection) selects(queue string) Selected {
 type Coverage struct {
 	Since record.Micros // when the queue was first selected, or its sinkEnabled last changed
 	Start record.Micros // where mirroring starts: Since, or record.Beginning for earliest
+	// Default means that Start is record.Beginning only because no start was set.
+	Default bool
 }
 
+// Widens reports whether the records that an earlier start has skipped are to be mirrored after all.
+func (c Coverage) Widens() bool { return c.Start == record.Beginning && !c.Default }
+
+// union returns the older coverage. Its start changes only if the newer one is an explicit earliest.
 func (c Coverage) union(other Coverage) Coverage {
-	return Coverage{Since: min(c.Since, other.Since), Start: min(c.Start, other.Start)}
+	older, newer := c, other
+	if cmp.Or(cmp.Compare(other.Since, c.Since), cmp.Compare(other.Start, c.Start)) < 0 {
+		older, newer = other, c
+	}
+	if newer.Widens() {
+		return Coverage{Since: older.Since, Start: record.Beginning}
+	}
+	return older
 }
 
 func (s Selection) coverage() Coverage {
 	if s.Start == "earliest" {
-		return Coverage{Since: s.Since, Start: record.Beginning}
+		return Coverage{Since: s.Since, Start: record.Beginning, Default: s.Default}
 	}
 	return Coverage{Since: s.Since, Start: s.Since}
 }
@@ -102,7 +118,7 @@ func (r Registration) Coverage(queue string, o QueueOptions) (c Coverage, ok boo
 	}
 
 	if o.Enabled != nil {
-		c.Start = record.Beginning
+		c = Coverage{Since: c.Since, Start: record.Beginning}
 	}
 	c.Since = max(c.Since, o.Since)
 	return c, true
@@ -188,7 +204,7 @@ func (rs Registrations) Match(spec sinkapi.SinkSpec) (Registration, bool) {
 
 // Add registers a sink at the time now. Queues that were covered before stay covered, because other
 // nodes may still run with earlier settings. A queue that is covered already keeps its Since, and
-// its start can only change from latest to earliest.
+// its start changes only if spec.Start is earliest.
 //
 // If spec matches a registration, that registration gets the queues, but keeps its name and its
 // lake. So no record is skipped while the two differ, whichever of them turns out to be right.
@@ -235,6 +251,44 @@ func (rs Registrations) configure(spec sinkapi.SinkSpec, now record.Micros) (r R
 	covered = coverageByQueue{}
 	covered.addAll(r)
 	return r, covered
+}
+
+// WithoutDefaults returns the registrations in the form for cluster versions below 11, whose builds
+// would read Selection.Default as an explicit earliest. Such a selection becomes earliest. But a pattern
+// such as * would then widen a stored latest for "orders", so it becomes latest, and skips is true.
+func (rs Registrations) WithoutDefaults() (_ Registrations, skips bool) {
+	for _, r := range rs {
+		if !slices.ContainsFunc(r.Selections, func(s Selection) bool { return s.Default }) {
+			continue
+		}
+
+		covered := coverageByQueue{}
+		covered.addAll(r)
+		for key, c := range covered {
+			if c.Default && IsPattern(key) && r.overlapsLatest(key) {
+				c.Start = c.Since
+				skips = true
+			}
+			c.Default = false
+			covered[key] = c
+		}
+		r.Selections = covered.selections()
+		rs = rs.without(r.Name).with(r)
+	}
+	return rs, skips
+}
+
+// overlapsLatest reports whether a pattern may select a queue that a selection starts at latest.
+func (r Registration) overlapsLatest(pattern string) bool {
+	overlaps := func(key string) bool {
+		if IsPattern(key) {
+			return overlap(WithoutExclusions(pattern), WithoutExclusions(key))
+		}
+		return Selects(pattern, key)
+	}
+	return slices.ContainsFunc(r.Selections, func(s Selection) bool {
+		return s.Start != "earliest" && slices.ContainsFunc(s.Names(), overlaps)
+	})
 }
 
 // Rebind gives a registered sink another name or location. It returns a Refusal if another sink has
@@ -370,13 +424,20 @@ func (m coverageByQueue) selectedBy(spec sinkapi.SinkSpec, now record.Micros) co
 	known := patternsOf(maps.Keys(m))
 	selected := coverageByQueue{}
 	for _, key := range keys {
-		c := m.widen(key, Selection{Start: spec.Start, Since: now}.coverage())
+		if c, stored := m[key]; stored {
+			selected[key] = c
+		}
 		for _, pattern := range known {
 			if Includes(pattern, key) {
-				c = m.widen(pattern, c)
+				selected[key] = selected.widen(key, m[pattern])
 			}
 		}
-		selected[key] = c
+
+		if spec.Start != "" {
+			selected[key] = selected.widen(key, Selection{Start: spec.Start, Since: now}.coverage())
+		} else if _, stored := selected[key]; !stored {
+			selected[key] = Coverage{Since: now, Start: record.Beginning, Default: true}
+		}
 	}
 	return selected
 }
@@ -388,8 +449,9 @@ func (m coverageByQueue) selections() (list []Selection) {
 	})
 
 	for i, key := range keys {
-		if i == 0 || m[key] != m[keys[i-1]] {
-			list = append(list, Selection{Start: sinkapi.StartAt(m[key].Start, 0).Start, Since: m[key].Since})
+		c := m[key]
+		if i == 0 || c != m[keys[i-1]] {
+			list = append(list, Selection{Start: sinkapi.StartAt(c.Start, 0).Start, Since: c.Since, Default: c.Default})
 		}
 		last := &list[len(list)-1]
 		if key == AllQueues {

@@ -1,6 +1,7 @@
 package sinkstate
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
@@ -68,6 +69,81 @@ func TestCoverageIsTheEarlierOfNameAndStar(t *testing.T) {
 	for queue, want := range map[string]Coverage{"a": {Since: 10, Start: 10}, "b": {Since: 20, Start: 20}} {
 		if got, _ := sinks[0].Coverage(queue, QueueOptions{}); got != want {
 			t.Errorf("%s: got %+v, want %+v", queue, got, want)
+		}
+	}
+}
+
+// Each step is "add" or "replace", a start or "unset", and selectors. Step i happens at the time i+1.
+func TestUnsetStartIsEarliestButWidensNoSelection(t *testing.T) {
+	const all, widened = "earliest", "explicitly earliest"
+	for name, c := range map[string]struct {
+		steps          []string
+		orders, clicks string
+		atVersion10    string // the start of clicks, if it differs
+	}{
+		"a new sink":           {steps: []string{"add unset *"}, orders: all, clicks: all},
+		"a restart":            {steps: []string{"add latest *", "add unset *"}, orders: "1", clicks: "1"},
+		"new settings":         {steps: []string{"add latest *", "replace unset *"}, orders: "1", clicks: "1"},
+		"another name":         {steps: []string{"add latest orders", "add unset orders clicks"}, orders: "1", clicks: all},
+		"another pattern":      {steps: []string{"add latest o*", "add unset o* c*"}, orders: "1", clicks: all},
+		"names in a pattern":   {steps: []string{"add latest *", "replace unset orders c*"}, orders: "1", clicks: "1"},
+		"latest after unset":   {steps: []string{"add unset orders", "add latest *"}, orders: all, clicks: "2"},
+		"earliest at last":     {steps: []string{"add latest o*", "add earliest *"}, orders: widened, clicks: widened},
+		"unset after earliest": {steps: []string{"add earliest *", "add unset *"}, orders: widened, clicks: widened},
+		"a star over a name": {
+			steps:  []string{"add latest orders", "add unset *", "replace unset *", "add unset * orders"},
+			orders: "1", clicks: all, atVersion10: "2",
+		},
+		"a pattern across a pattern": {
+			steps:  []string{"add latest o*", "add unset *s", "add unset *s"},
+			orders: "1", clicks: all, atVersion10: "2",
+		},
+		"an exclusion ends": {
+			steps:  []string{"add latest *,!clicks", "add unset *", "replace unset *"},
+			orders: "1", clicks: all, atVersion10: "2",
+		},
+	} {
+		var sinks, old Registrations
+		skipped := false
+		for i, step := range c.steps {
+			args := strings.Fields(step)
+			spec := sinkapi.SinkSpec{Name: "s", Start: strings.TrimPrefix(args[1], "unset"), Queues: args[2:]}
+			change := map[string]func(Registrations, sinkapi.SinkSpec, record.Micros) Registrations{
+				"add": Registrations.Add, "replace": Registrations.Replace,
+			}[args[0]]
+
+			var skips bool
+			sinks = change(sinks, spec, record.Micros(i+1))
+			old, skips = change(old, spec, record.Micros(i+1)).WithoutDefaults()
+			skipped = skipped || skips
+		}
+
+		startOf := func(rs Registrations, queue string) string {
+			coverage, _ := rs[0].Coverage(queue, QueueOptions{})
+			switch {
+			case coverage.Widens():
+				return widened
+			case coverage.Start == record.Beginning:
+				return all
+			}
+			return fmt.Sprint(int64(coverage.Start))
+		}
+		for queue, want := range map[string]string{"orders": c.orders, "clicks": c.clicks} {
+			if got := startOf(sinks, queue); got != want {
+				t.Errorf("%s: %s starts at %s, want %s", name, queue, got, want)
+			}
+			if queue == "clicks" {
+				want = cmp.Or(c.atVersion10, want)
+			}
+			if want == all { // version 10 has only one kind of earliest
+				want = widened
+			}
+			if got := startOf(old, queue); got != want {
+				t.Errorf("%s: at version 10, %s starts at %s, want %s", name, queue, got, want)
+			}
+		}
+		if skipped != (c.atVersion10 != "") {
+			t.Errorf("%s: skips is %t", name, skipped)
 		}
 	}
 }

@@ -14,7 +14,7 @@ type SinkSpec struct {
 	SnapshotAge          record.Micros
 	All                  bool
 	Queues               []string // names, or patterns in which * stands for any text
-	Start                string   // earliest or latest
+	Start                string   // earliest or latest; "" is earliest for the queues that were not selected before
 	Iceberg, Markers     bool
 	Glue                 string
 }

@@ -19,7 +19,7 @@ async def show(message):
 async def main():
     async with Queen(os.environ["QUEEN_URL"]) as client:
         def orders():
-            return client.queue("orders").group("billing").subscription_mode("all").limit(1).each()
+            return client.queue("orders").group("billing").limit(1).each()
 
         await orders().timeout_millis(100).idle_millis(500).consume(show)
         try:

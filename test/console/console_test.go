@@ -530,7 +530,8 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 
 			b.Kill()
 			b = harness.StartBroker(t, dir, env.With("QUEEN_S3_FORMAT", format))
-			call(t, "GET", b.URL+"/api/v1/pop/queue/__proto__?consumerGroup="+url.QueryEscape(markup), "", "", nil)
+			call(t, "GET", b.URL+"/api/v1/pop/queue/__proto__?subscriptionMode=new&consumerGroup="+
+				url.QueryEscape(markup), "", "", nil)
 
 			p := openPage(t, b.URL)
 			p.expect("#queues tbody", "(.*Mirroring){6}")

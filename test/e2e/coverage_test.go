@@ -20,10 +20,11 @@ import (
 // retentionRounds is long enough for a retention of one second to run twice.
 const retentionRounds = 12 * time.Second
 
-// coverEnv returns the settings of a sink that mirrors all queues and starts at "latest", which is
-// the default.
+// coverEnv returns the settings of a sink that mirrors all queues and starts at "latest", so that
+// only its registration keeps it from skipping records.
 func coverEnv(endpoint string) harness.Env {
-	return quickSinkEnv(endpoint).With("QUEEN_S3_START", "", "QUEEN_S3_QUEUES", "*", "QUEEN_S3_LEASE_TTL_MS", "3000")
+	return quickSinkEnv(endpoint).
+		With("QUEEN_S3_START", "latest", "QUEEN_S3_QUEUES", "*", "QUEEN_S3_LEASE_TTL_MS", "3000")
 }
 
 func numberedItems(queue string, n int) (items []harness.Item) {

@@ -107,7 +107,8 @@ func (p *poller) poll(g generator) {
 	}
 
 	sent := time.Now()
-	path := fmt.Sprintf("/api/v1/pop/queue/%s?consumerGroup=poller&timeout=3000&wait=%t", idleQueue, g.oneIn(2))
+	path := fmt.Sprintf("/api/v1/pop/queue/%s?consumerGroup=poller&subscriptionMode=new&timeout=3000&wait=%t",
+		idleQueue, g.oneIn(2))
 	ok := p.sim.getJSON(path, &response)
 	p.excused = p.excused || time.Since(p.lastPoll) >= groupIdle
 	if !ok {

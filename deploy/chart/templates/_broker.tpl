@@ -3,9 +3,6 @@
 {{- $name := include "queen.name" . }}
 {{- $scheme := .Values.tls.clients.existingSecret | empty | ternary "HTTP" "HTTPS" }}
 {{- $settings := mergeOverwrite (dict "GOMEMLIMIT" (include "queen.heapLimit" .)) .Values.settings }}
-{{- if not (or .Values.bucket.name $settings.QUEEN_S3_EMBEDDED) }}
-{{- $settings = omit $settings "QUEEN_S3_START" }}
-{{- end }}
 {{- /* Each Secret is mounted as a directory of /etc/queen. Without subPath, a renewal reaches the pod. */}}
 {{- $secrets := dict "secrets" .Values.existingSecret "bucket" .Values.bucket.existingSecret }}
 {{- $_ := set $secrets "tls" .Values.tls.clients.existingSecret }}

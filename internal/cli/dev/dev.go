@@ -156,7 +156,6 @@ func defaultSettings() []string {
 		"QUEEN_S3_REGION=" + region,
 		"QUEEN_S3_PATH_STYLE=true",
 		"QUEEN_S3_QUEUES=*",
-		"QUEEN_S3_START=earliest",
 		"QUEEN_S3_WAIT_FOR_ROSTER=true",
 		"QUEEN_S3_FORMAT=parquet",
 		"QUEEN_S3_MAX_WINDOW_MS=2000",

@@ -20,7 +20,7 @@ func TestRemovedTimeIsNoPlainSuccess(t *testing.T) {
 	l := clitest.StartLake(t)
 	l.Run(cli.ExitOK, "1\n2\n", "push q")
 	l.Wait(2)
-	clitest.Request(t, l.Broker, "GET", "/api/v1/pop/queue/q?consumerGroup=g", "")
+	clitest.Request(t, l.Broker, "GET", "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=new", "")
 	l.Expect(cli.ExitOK, "group seek g --to 30d --yes", "repeats 2") // older than the queue, but nothing is missing
 
 	l.Expect(cli.ExitOK, "queue configure q retentionEnabled=true retentionSeconds=1")
