@@ -5026,6 +5026,7 @@ components:
         - iceberg
         - glue
         - remirror
+        - queue_paused
         - records_lost
         - missing_queue
         - not_loaded
@@ -5356,6 +5357,16 @@ components:
         tenant: {type: string}
         totals: {$ref: '#/components/schemas/console.Totals'}
         version: {description: the version of the node that responded, type: string}
+    console.Pause:
+      description: Pause describes a paused queue.
+      type: object
+      required: [records, advice]
+      properties:
+        advice:
+          description: how to resume the queue, or stop mirroring it for good
+          type: string
+        estimated: {description: there are too many pushes to count them all, type: boolean}
+        records: {description: how many records wait for the sink, type: integer, format: int64}
     console.Problem:
       description: Problem is something that an operator should know or fix.
       type: object
@@ -5446,6 +5457,9 @@ components:
           type: array
           items: {$ref: '#/components/schemas/console.Notice'}
         options: {type: array, items: {$ref: '#/components/schemas/console.Option'}}
+        pause:
+          $ref: '#/components/schemas/console.Pause'
+          description: Pause is set if the queue is paused.
         queue: {$ref: '#/components/schemas/console.Queue'}
         skippedBefore:
           description: SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the sink started at "latest". Records from before that time are not mirrored.
@@ -5541,7 +5555,7 @@ components:
           description: the tenant's sink is disabled, or its cluster is suspended
           type: boolean
         pausedQueues:
-          description: PausedQueues counts the queues that are paused one by one. They may be further behind than LagSeconds.
+          description: PausedQueues counts the queues that are paused one by one. LagSeconds includes them.
           type: integer
         payloadMBPerSecond:
           description: PayloadMBPerSecond is the sum over all queues; see Mirror.
@@ -6057,16 +6071,14 @@ components:
     sinkapi.Completeness:
       description: Completeness says for which timestamps a lake has all records of a queue. Each record with Since <= timestamp < Through is in the lake and in its table, unless the timestamp is in one of Losses. No record is added to that range later, unless an operator mirrors the queue again. All times are on the log clock, in microseconds since the epoch.
       type: object
-      required: [sink, queue, since, through]
+      required: [sink, queue, since, through, relation]
       properties:
-        disabled:
-          description: Disabled means that the queue is paused by sinkEnabled=false. Any other pause ends when the sink has found the queue's part of the lake empty.
-          type: boolean
+        disabled: {description: Disabled means that Relation is Paused., type: boolean}
         dropDue:
           description: DropDue means that the table has not dropped all days that the option sinkTableDays excludes.
           type: boolean
         excluded:
-          description: Excluded means that no sink mirrors the queue that has the name now. The other fields then describe earlier queues with this name.
+          description: Excluded means that Relation is Excluded, and that a queue has the name now.
           type: boolean
         glueBehind:
           description: GlueBehind means that Through is held back by AWS Glue, which names an older version of the table.
@@ -6082,9 +6094,12 @@ components:
           description: NameTooLong means that the sink selects the queue, but can never mirror it, because its name has more than 249 bytes after percent-encoding. Through is then 0.
           type: boolean
         paused:
-          description: Paused means that the queue is paused by sinkEnabled=false, or waits to be mirrored again.
+          description: Stopped means that the sink writes no window, because the queue is paused or waits to be mirrored again.
           type: boolean
         queue: {type: string}
+        relation:
+          $ref: '#/components/schemas/sinkapi.Relation'
+          description: Relation is never Unregistered. With Excluded, the other fields describe only what the sink has mirrored or lost under this name before.
         since:
           description: Since is 0 if the lake begins with the queue's first record. It is later if the sink has started at latest or after retention had removed records, and after a move, a resume or a remirror. If the table has dropped records, Since is at least the first day that it keeps.
           type: integer
@@ -6384,6 +6399,10 @@ components:
           description: 'Wait is the allowed lag, in microseconds: the status reports an older record that the lake lacks. Retention also waits this long for the sink once a record has reached a queue''s limit.'
           type: integer
           format: int64
+    sinkapi.Relation:
+      description: Relation says what a sink has to do with a queue. Only broker/state/owed.go computes it. Retention, deletes, flushes, the status, the roster and the audit all act on that value, so that they agree.
+      type: string
+      enum: [mirrored, paused, excluded, unregistered]
     sinkapi.RemirrorRequest:
       description: RemirrorRequest stops a queue and its table. Once the operator has emptied the queue's part of the lake, the sink mirrors again what the log still has.
       type: object
@@ -6508,6 +6527,12 @@ components:
           description: RecentlyMirrored has the sorted names of the deleted queues of which a sink has committed a window within the last day. It is set only if the request has recentlyMirrored=true.
           type: array
           items: {type: string}
+        relations:
+          description: Relations has the relation of each sink to each name in Options, by sink and then by queue. Any other name is mirrored if the sink's selections cover it, and otherwise unregistered.
+          type: object
+          additionalProperties:
+            type: object
+            additionalProperties: {$ref: '#/components/schemas/sinkapi.Relation'}
         sinks: {type: array, items: {$ref: '#/components/schemas/sinkapi.Registration'}}
     sinkapi.SkippedRange:
       description: SkippedRange is a range of offsets, both ends included.
@@ -6557,7 +6582,7 @@ components:
         queue: {description: the queue with the oldest record, type: string}
         queues: {description: how many queues have such records, type: integer}
     sinkapi.UnregisterRequest:
-      description: UnregisterRequest ends the registration of a sink of the default tenant.
+      description: UnregisterRequest ends the registration of a sink of the default tenant, or excludes a paused queue.
       type: object
       required: [sink]
       properties:
@@ -6570,11 +6595,16 @@ components:
         markers:
           description: Markers unregisters only the sink's hour markers. Queue must then be empty.
           type: boolean
-        queue: {description: 'if set, unregister only this name or pattern', type: string}
+        queue:
+          description: Queue, if set, unregisters only this name or pattern. A paused queue with this name becomes excluded.
+          type: string
         sink: {type: string}
         tables:
           description: Tables unregisters only the sink's Iceberg tables. Queue must then be empty.
           type: boolean
+        tenant:
+          description: Tenant is the UUID of another tenant than the default one. Queue must then name a paused queue.
+          type: string
     status.Bucket:
       description: Bucket describes the bucket and the result of its last probe.
       type: object

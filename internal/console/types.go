@@ -118,6 +118,8 @@ type QueueDetail struct {
 	// SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the
 	// sink started at "latest". Records from before that time are not mirrored.
 	SkippedBefore string `json:"skippedBefore,omitempty"`
+	// Pause is set if the queue is paused.
+	Pause *health.Pause `json:"pause,omitempty"`
 	// Columns has the queue's typed columns, followed by those that only the lake has.
 	Columns []Column `json:"columns,omitempty"`
 	// Notices has the most serious first. Only the queue's own tenant gets notices and automatic columns.

@@ -17,6 +17,7 @@ import (
 	"queen/broker/state/consume"
 	"queen/commit"
 	"queen/internal/health"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -139,18 +140,23 @@ func (c *Console) listQueue(s *health.Snapshot, config *state.QueueConfig) liste
 // left to do for an earlier queue.
 func (c *Console) mirror(s *health.Snapshot, config *state.QueueConfig) *health.Mirror {
 	m := s.Mirror(config)
-	if m == nil || !config.SinkOptions().IsDisabled() {
-		return m
+	if m == nil {
+		return nil
 	}
 
-	// Ignore the error: if the state has failed, the problems already say so.
+	var relations []sinkstate.Relation
+	// Ignore the errors: if the state has failed, the problems already say so.
 	_ = c.opts.Broker.State().Read(func(rd *state.Reader) error {
-		options, err := rd.SinkOptions(config.Tenant, config.Name)
-		if options.Excluded {
-			m = nil
+		sinks, err := rd.Registrations(config.Tenant)
+		for _, sink := range sinks {
+			relation, _ := rd.Relation(config.Tenant, sink.Name, config.Name)
+			relations = append(relations, relation)
 		}
 		return err
 	})
+	if slices.Contains(relations, sinkstate.Excluded) && !slices.ContainsFunc(relations, sinkstate.Relation.Owes) {
+		return nil
+	}
 	return m
 }
 
@@ -431,6 +437,7 @@ func (c *Console) Queue(ctx context.Context, req Request) (QueueDetail, error) {
 	}
 
 	out := QueueDetail{Queue: q, Groups: []Group{}, Options: listOptions(config), CreatedAt: config.Created.ISO()}
+	out.Pause = c.monitor.Pause(health.QueueKey{Tenant: config.Tenant, Queue: config.Name})
 	if out.Columns, out.Notices, err = c.listColumns(ctx, s, config); err != nil {
 		return QueueDetail{}, err
 	}

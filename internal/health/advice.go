@@ -85,10 +85,9 @@ func unclaimedAdvice(sink, selection string) string {
 }
 
 func recordsLostAdvice(command string) string {
-	return fmt.Sprintf("These records will never reach the bucket. The manifests in the bucket list their offsets "+
-		"under `lost`, except for a paused queue that was deleted. "+
-		"Unless someone deleted them or skipped them as damaged, retention removed them: while the sink "+
-		"was paused or unregistered, or because the queue has a retentionSinkHoldMaxSeconds or a maxWaitTimeSeconds. "+
+	return fmt.Sprintf("These records will never reach the bucket. If the queue is mirrored, a manifest lists "+
+		"their offsets under `lost`. Unless someone deleted them or skipped them as damaged, retention removed them, "+
+		"usually because the queue has a retentionSinkHoldMaxSeconds or a maxWaitTimeSeconds. "+
 		"If it has, clear or raise it. An operator can then clear this problem with `%s`.", command)
 }
 
@@ -178,9 +177,8 @@ func unusedGroupAdvice(queue string, id groups.ID) string {
 }
 
 // keepRecordsAdvice has the remedies for a disk full of unmirrored records that lose none of them.
-const keepRecordsAdvice = "First, repair the sink if the status shows a problem with it, and resume the sink or the " +
-	"queue if it is paused. Once the sink has caught up, the queue's retention can free the space. Second, enlarge " +
-	"the volume."
+const keepRecordsAdvice = "First, repair the sink if the status shows a problem with it, or resume it if it is " +
+	"paused. Once the sink has caught up, the queue's retention can free the space. Second, enlarge the volume."
 
 const openWindowsAdvice = "Only a running sink frees the files of its open windows, even if the queue is deleted. " +
 	"If you have removed that sink, set it up again."

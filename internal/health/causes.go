@@ -70,6 +70,7 @@ const (
 	CauseIceberg              Cause = "iceberg"
 	CauseGlue                 Cause = "glue"
 	CauseRemirror             Cause = "remirror"
+	CauseQueuePaused          Cause = "queue_paused"
 	CauseRecordsLost          Cause = "records_lost"
 	CauseMissingQueue         Cause = "missing_queue"
 	CauseNotLoaded            Cause = "not_loaded"
@@ -114,7 +115,7 @@ const (
 	freeDiskAdvice = "Enlarge the volume, or remove old records from the largest queues. Find them with " +
 		"`queen queue list`, and run `queen queue configure QUEUE retentionEnabled=true retentionSeconds=SECONDS`, " +
 		"which removes the records that are older than SECONDS. Consumers miss those that they have not read. " +
-		"The lake loses none, unless the queue is paused, or has a retentionSinkHoldMaxSeconds or a maxWaitTimeSeconds."
+		"The lake loses none, unless the queue has a retentionSinkHoldMaxSeconds or a maxWaitTimeSeconds."
 	diskFullEffect = "Pushes are rejected until there is free space. No stored data is lost. "
 
 	renewAdvice = "Replace the file with a renewed certificate, and replace the key file too if the key has changed. " +
@@ -263,6 +264,8 @@ var causes = []causeSpec{
 			"`queen lake resume` first.", "#paused-queue"},
 	{CauseRecordsLost, SeverityError, "Records lost", "Records were removed before they were mirrored",
 		computedAdvice, "#records-lost"},
+	{CauseQueuePaused, SeverityWarning, "Paused", "A queue is paused, and its records wait for the sink",
+		computedAdvice, "#paused-queue"},
 	{CauseDataDamaged, SeverityWarning, "Damaged file", "A node is repairing a damaged file",
 		"The node repairs the file by fetching a good copy from another node. Start any nodes that are down, and do " +
 			"not replace any disk until the repair is done.", "#damaged-files"},
@@ -365,7 +368,8 @@ var causes = []causeSpec{
 		"A repartition topic of Kafka Streams grows for ever, or is mirrored",
 		"Kafka Streams cannot delete old records from its repartition topics in Queen. To give the topic a retention " +
 			"and keep it out of the bucket, run `queen queue configure TOPIC retentionEnabled=true " +
-			"retentionSeconds=604800 sinkEnabled=false`.", "#repartition-topic"},
+			"retentionSeconds=604800 sinkEnabled=false`. If that pauses the topic, end the pause for good with " +
+			"`queen sink unregister SINK --queue TOPIC --abandon`, or retention waits.", "#repartition-topic"},
 	{CauseHiddenPartitions, SeverityWarning, "Hidden from Kafka",
 		"A Kafka consumer does not get all records of a queue",
 		"Push to numbered partitions, for example with `queen push QUEUE --partition 0`. This warning then clears " +

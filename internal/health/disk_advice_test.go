@@ -93,10 +93,16 @@ func (m *mirroredNode) fillQueue() (records int64, size float64) {
 	return records, m.segmentBytes() / float64(records)
 }
 
-// emptyQueue runs the first command of the advice, and waits for the space that the advice promises.
+// lastResort returns the commands of the advice's last resort.
+func lastResort(advice string) []string {
+	_, offer, _ := strings.Cut(advice, "As a last resort")
+	return advisedCommands(offer)
+}
+
+// emptyQueue runs the first command of the last resort, and waits for the space that the advice promises.
 func (m *mirroredNode) emptyQueue(advice string) (restore []string) {
 	m.t.Helper()
-	commands := advisedCommands(advice)
+	commands := lastResort(advice)
 	want := m.segmentBytes() - 0.95*m.statedBytes(advice, "free about") // the figure is rounded
 	m.follow(commands[0])
 	m.await("the promised space is free", 4*time.Minute, func() bool { return m.segmentBytes() <= want })
@@ -448,9 +454,9 @@ func TestAdviceForAFullDiskRevivesNoLimit(t *testing.T) {
 
 func TestLastResortStatesWhenAPausedQueueLosesARecord(t *testing.T) {
 	for options, age := range map[string]time.Duration{
-		`"leaseTime":7`:       time.Second,
-		`"sinkHistoryDays":3`: 61 * time.Second,
-		`"retentionEnabled":true,"retentionSeconds":3600,"retentionSinkHold":"default"`: time.Minute,
+		`"leaseTime":7`:       124 * time.Second, // the limit and the allowed lag, as in an outage
+		`"sinkHistoryDays":3`: 125 * time.Second,
+		`"retentionEnabled":true,"retentionSeconds":3600,"retentionSinkHold":"default"`: 124 * time.Second,
 	} {
 		t.Run(options, func(t *testing.T) {
 			runMirrored(t, func(m *mirroredNode) {
@@ -464,13 +470,11 @@ func TestLastResortStatesWhenAPausedQueueLosesARecord(t *testing.T) {
 
 				advice := m.fullDiskProblem().Advice // the records are now 6 s old
 				m.expectTexts(advice, fmt.Sprintf("stays until it is %v old", age))
-				m.follow(advisedCommands(advice)[0])
-				if age > time.Second {
-					m.expectTexts(m.fullDiskProblem().Advice, fmt.Sprintf("when they are %v old", age))
-					time.Sleep(age - 17*time.Second)
-					if m.segmentBytes() < smallDiskRoom/2 {
-						m.t.Error("the records are gone 5 s early")
-					}
+				m.follow(lastResort(advice)[0])
+				m.expectTexts(m.fullDiskProblem().Advice, fmt.Sprintf("when they are %v old", age))
+				time.Sleep(age - 17*time.Second)
+				if m.segmentBytes() < smallDiskRoom/2 {
+					m.t.Error("the records are gone 5 s early")
 				}
 				m.await("the records are gone", 20*time.Second, func() bool { return m.segmentBytes() < 1<<10 })
 			})

@@ -64,13 +64,14 @@ func (mon *Monitor) explainDiskProblems(s *Snapshot) {
 
 	st := mon.opts.Broker.State()
 	queues := queuesBySize(st)
+	paused := mon.pausedDiskAdvice(s, queues)
 	var detail, advice string
 	minBytes := min(mon.opts.Broker.Status().Disk.Used/10, minFillingBytes)
 	if waiting := s.findWaiting(st, queues, minBytes); waiting != nil {
-		detail, advice = mon.describeWaiting(waiting)
+		detail, advice = mon.describeWaiting(waiting, paused)
 	} else {
 		hasNone := func(q queueSize) bool { return q.deleted || q.config.DormantLimits() == "" }
-		advice = freeDiskAdvice + dormantLimitsAdvice(slices.DeleteFunc(queues, hasNone), mon.queueLabel)
+		advice = freeDiskAdvice + dormantLimitsAdvice(slices.DeleteFunc(queues, hasNone), mon.queueLabel) + paused
 	}
 	if st.Recovery().Unconfirmed() {
 		advice = "No sink runs, and retention frees nothing, until the cluster is confirmed. " + advice
@@ -176,9 +177,10 @@ func (s *Snapshot) hasSinkTrouble(queue *state.QueueConfig, sinks []string) bool
 	})
 }
 
-// describeWaiting returns the texts for a disk that is filled by records that wait for a sink.
-func (mon *Monitor) describeWaiting(queues []queueSize) (detail, advice string) {
-	advice = keepRecordsAdvice
+// describeWaiting returns the texts for a disk that is filled by records that wait for a sink. paused is
+// the result of pausedDiskAdvice.
+func (mon *Monitor) describeWaiting(queues []queueSize, paused string) (detail, advice string) {
+	advice = keepRecordsAdvice + paused
 	if sizes := mon.listSizes(queues, func(q queueSize) int64 { return q.unmirrored }); sizes != "" {
 		detail += " These records are not in the bucket yet: " + sizes + "."
 	}

@@ -26,7 +26,7 @@ import (
 //
 // Invariant: if the status has no problem, then at Overview.CheckedAt each record of a registered
 // queue was younger than its sink's allowed lag, was in the lake (and the table), or was part of an
-// acknowledged loss. Paused sinks and queues are exempt from the lag, but not from losses.
+// acknowledged loss. Only a paused sink is exempt from the lag. A paused queue has a problem of its own.
 
 const (
 	// writeAllowance covers the time that it takes to write a table's version, or a marker.
@@ -73,6 +73,8 @@ type sinkCheck struct {
 	losses       []state.LossTally // records that the lake lacks
 	exclusions   []state.LossTally // records that only the tables lack
 	emptied      []state.LossTally // windows that the bucket has lost
+	pauses       []pausedQueue     // the queue whose records have waited longest comes first
+	longestPause Pause             // of pauses[0]
 }
 
 // lakeChecker checks the lakes on demand. It is safe for concurrent use.
@@ -138,6 +140,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 			if sink.backlogs, err = st.Backlogs(tenant, r); err != nil {
 				return nil, err
 			}
+			sink.findPauses(st)
 		}
 	}
 
@@ -253,6 +256,7 @@ func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 	s.CheckedAt = check.at
 	now = max(now, check.at)
 	s.running = map[record.TenantID]*runningSink{}
+	s.pauses = map[QueueKey]pausedQueue{}
 
 	running := runningSinks(reports)
 	shown := map[sinkKey]*Sink{}
@@ -277,6 +281,9 @@ func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 		s.addEmptied(c, problems)
 		s.addLosses(c.sinkKey, CauseRecordsLost, c.losses, problems)
 		s.addLosses(c.sinkKey, CauseTableIncomplete, c.exclusions, problems)
+		if stale == nil { // a pause may be long over
+			s.addPauses(c, now, problems)
+		}
 	}
 
 	for key, p := range problems {
@@ -386,13 +393,18 @@ func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
 		if !b.Deleted {
 			sink.Lake.add(b.Committed)
 		}
-		if !b.Deleted && (b.Relation == sinkstate.Paused || b.Rewound) {
-			sink.PausedQueues++
-		}
-		if b.Deleted || b.Relation == sinkstate.Paused || run.mirror(b.Queue) != nil {
+		isPaused := b.Relation == sinkstate.Paused || b.Rewound
+		isReported := run.mirror(b.Queue) != nil
+		if b.Deleted || (isReported && !isPaused) {
 			continue
 		}
-		sink.Queues++
+
+		if isPaused {
+			sink.PausedQueues++
+		}
+		if !isReported && b.Relation == sinkstate.Mirrored {
+			sink.Queues++
+		}
 		if lag := lagSeconds(b, now); sink.LagSeconds == nil || *lag > *sink.LagSeconds {
 			sink.LagSeconds = lag
 		}
@@ -434,6 +446,9 @@ func (s *Snapshot) addBacklogs(
 		}
 		if stale != nil { // a lag or a pause may be long over, and the advice for a pause would delete new windows
 			continue
+		}
+		if m.State == StatePaused { // no node measures the lag
+			m.LagSeconds = lagSeconds(b, now)
 		}
 
 		if due := run.windowDueSeconds(m, b, now); due != nil {
@@ -593,6 +608,9 @@ func (s *sinkCheck) unclaimedProblem(b state.Backlog, run *runningSink, detail s
 		p := s.advise(s.problem(CauseSinkOff, "%s", detail), sinkOffAdvice(s.name))
 		p.Advice = "This sink's queues are not being copied to the bucket. Retention waits for the sink, so the " +
 			"disk fills up. " + p.Advice
+		if len(s.emptied) > 0 {
+			p.Advice += " First end the error lake_emptied, or you give up its records too."
+		}
 		return p
 	}
 

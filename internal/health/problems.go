@@ -89,9 +89,13 @@ type problemKey struct {
 	sink, subject string
 }
 
+func (p *Problem) key(tenant record.TenantID) problemKey {
+	return problemKey{cause: p.Cause, tenant: tenant, sink: p.Sink, subject: p.subject}
+}
+
 // add adds a problem that affects a node, a queue, or both. Pass 0 for no node and "" for no queue.
 func (s problemSet) add(p *Problem, tenant record.TenantID, node int, queue string) {
-	key := problemKey{cause: p.Cause, tenant: tenant, sink: p.Sink, subject: p.subject}
+	key := p.key(tenant)
 	merged := s[key]
 	if merged == nil {
 		merged = new(*p)

@@ -43,7 +43,8 @@ type Snapshot struct {
 	mirrors  map[record.TenantID]map[string]*Mirror // by tenant and queue
 	running  map[record.TenantID]*runningSink       // by tenant; the registered sinks that a node runs
 	stopped  map[record.TenantID]*Problem           // by tenant; set if a problem stops the tenant's sink on every node
-	Problems []Problem                              // the most urgent first
+	pauses   map[QueueKey]pausedQueue
+	Problems []Problem // the most urgent first
 
 	noLeader  *Problem      // the problem that stops the whole cluster, or nil
 	CheckedAt record.Micros // when the lakes were checked against the log, on the log clock

@@ -106,7 +106,7 @@ type Sink struct {
 	Queues     int       `json:"queues"`
 	LagSeconds *float64  `json:"lagSeconds"` // the largest lake lag of any queue
 	Backfill   *Backfill `json:"backfill"`   // the sum over all queues that have fallen behind
-	// PausedQueues counts the queues that are paused one by one. They may be further behind than LagSeconds.
+	// PausedQueues counts the queues that are paused one by one. LagSeconds includes them.
 	PausedQueues int `json:"pausedQueues,omitempty"`
 	// Links has the links that limit the uploads, one for each such node. That alone is not a problem.
 	Links []Link `json:"links,omitempty"`

@@ -63,7 +63,7 @@ func TestSettingsAlwaysHaveRetentionHistoryAndMirroring(t *testing.T) {
 	p.screenshot("settings-narrow")
 
 	configure(`"sinkEnabled":false`)
-	p.expect("#storage", `Waits for the sink until a record is 7 d old\.`)
+	p.expect("#storage", `Keeps every record until it is in the lake\. .* Mirroring Paused\.$`)
 	configure(`"sinkEnabled":true,"retentionSinkHoldMaxSeconds":7200`)
 	p.expect("#storage", `Waits for the sink until a record is 2 h old\.`)
 
@@ -71,7 +71,7 @@ func TestSettingsAlwaysHaveRetentionHistoryAndMirroring(t *testing.T) {
 	p.expect("#storage", `Retention Off: .* Mirroring Paused\.$`)
 }
 
-func TestLakeLagSaysThatItLeavesOutAPausedQueue(t *testing.T) {
+func TestPausedQueueSaysHowManyRecordsWait(t *testing.T) {
 	_, env := newLake(t, "*")
 	b, p := openOrders(t, env, "")
 	push(t, b, "payments", "1")
@@ -80,8 +80,14 @@ func TestLakeLagSaysThatItLeavesOutAPausedQueue(t *testing.T) {
 
 	harness.RunCommand(t, "queue", "configure", "orders", "sinkEnabled=false", "--broker", b.URL)
 	push(t, b, "orders", "1")
-	p.expect(".tiles", `Lake lag \S+ s at most; leaves out 1 paused queue$`)
+	p.expect(".tiles", `Lake lag \S+ s at most; includes 1 paused queue$`)
+	p.expect("[data-cause=queue_paused]", `records? waits? .*orders sinkEnabled=true.* --queue orders --abandon`)
 	p.screenshot("paused-queue")
+
+	p = openPage(t, b.URL+"/#/lake?queue=orders")
+	p.expect("#mirror", `State paused Waiting \d+ records? `)
+	p.expect("[data-cause=queue_paused]", `orders sinkEnabled=true.* --queue orders --abandon`)
+	p.screenshot("paused-queue-lake")
 }
 
 func TestNamesKeepJoinersButNotChangesOfDirection(t *testing.T) {
@@ -197,7 +203,7 @@ func TestExcludedQueueIsNeitherPausedNorInALake(t *testing.T) {
 
 	p := openPage(t, b.URL)
 	p.expect("#queues tbody", `^orders .* Paused .*private .* Not mirrored –$`)
-	p.expect(".tiles", "leaves out 1 paused queue$")
+	p.expect(".tiles", "includes 1 paused queue$")
 	p.screenshot("excluded-queue")
 	expectStatus(t, b, 0, `private .* not mirrored`)
 

@@ -34,7 +34,7 @@ const (
 // Healthy.
 var unrelatedCauses = []health.Cause{
 	health.CauseMissedMessages, health.CauseDeadLetters, health.CauseStuckGroup, health.CauseQueueOption,
-	health.CauseNodeDown, health.CauseRemirror, health.CauseClockDiffers,
+	health.CauseNodeDown, health.CauseRemirror, health.CauseQueuePaused, health.CauseClockDiffers,
 	health.CauseLearner, health.CauseTwoVoters, health.CauseUnencrypted, health.CauseHistoryUnreadable,
 }
 

@@ -46,8 +46,8 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
   `;
 }
 
-// pausedNote says which queues the lake lag of a sink leaves out. They may be far behind.
-const pausedNote = ({ pausedQueues: n }) => n > 0 && `leaves out ${format.plural(n, "paused queue")}`;
+// pausedNote explains a lake lag that grows although the sink works.
+const pausedNote = ({ pausedQueues: n }) => n > 0 && `includes ${format.plural(n, "paused queue")}`;
 
 const lagNote = (sink) =>
   [sink.queues > 1 && sink.lagSeconds && "at most", pausedNote(sink)].filter(Boolean).join("; ");

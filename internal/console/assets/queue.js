@@ -85,7 +85,7 @@ function LakeTab({ queue, tenant, data, params, overview }) {
   return html`
     ${m && html`<${MirrorState} mirror=${m} ...${{ overview, queue, tenant }} />`}
     <div class="columns">
-      <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} />
+      <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} pause=${data.pause} />
       ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
     </div>
     ${data.sql && html`<${Query} sql=${data.sql} command=${data.ddlCommand} mirror=${m} />`}
@@ -106,13 +106,15 @@ function lakeText({ records, bytes, recordsSince, bytesSince }) {
   return html`<${Prose} text="${counted}, ${format.bytes(bytes)}${since(bytesSince)}${advice}" />`;
 }
 
-const Mirror = ({ mirror: m, skippedBefore }) => html`
+const Mirror = ({ mirror: m, skippedBefore, pause }) => html`
   <${Card} id="mirror" title="Sink">
     ${m
       ? html`<${Facts}
           items=${[
             ["Owner", m.ownerNode ? `${ownerOf(m)} (${m.owner})` : ownerOf(m)],
             ["State", m.state],
+            pause && ["Waiting", (pause.estimated ? "About " : "") + format.plural(pause.records, "record")],
+            pause && m.problem?.cause !== "queue_paused" && ["What to do", html`<${Prose} text=${pause.advice} />`],
             ["Complete through", m.completeThrough ? `${format.time(m.completeThrough)} UTC` : "–"],
             m.lake && ["In the lake", lakeText(m.lake)],
             skippedBefore && ["Not mirrored", `Records before ${format.time(skippedBefore)} UTC (start: latest)`],
@@ -280,7 +282,7 @@ const OPTIONS_NOTE = "Change options with `queen queue configure`. See docs/refe
 
 // The functions below describe a queue's options in words. `set` has the options that differ from their defaults.
 
-function retentionText(set, mirror) {
+function retentionText(set, isAwaited) {
   const enabled = (name) => set.retentionEnabled && set[name] > 0;
   const age = (name) => format.duration(Number(set[name]));
   const removed = [
@@ -290,17 +292,16 @@ function retentionText(set, mirror) {
     set.maxWaitTimeSeconds > 0 && `any record older than ${age("maxWaitTimeSeconds")}, mirrored or not`,
   ].filter(Boolean);
   if (removed.length === 0) return "Off: the broker keeps every record. See docs/operate.md#set-a-retention.";
-  return `Removes ${removed.join(", and ")}.${set.retentionEnabled ? sinkWaitText(set, mirror) : ""}`;
+  return `Removes ${removed.join(", and ")}.${set.retentionEnabled ? sinkWaitText(set, isAwaited) : ""}`;
 }
 
 // sinkWaitText follows the rules of broker/state/exemptions.go.
-function sinkWaitText(set, mirror) {
-  const isMirrored = mirror && set.sinkEnabled !== "false";
-  if (!isMirrored && !set.retentionSinkHold && !set.sinkHistoryDays) return "";
+function sinkWaitText(set, isAwaited) {
+  if (!isAwaited && !set.retentionSinkHold) return "";
 
   const retention = Math.max(set.retentionSeconds ?? 0, set.completedRetentionSeconds ?? 0, 0);
-  const limit = Number(set.retentionSinkHoldMaxSeconds ?? (isMirrored ? Infinity : 7 * 24 * 3600));
-  const exemption = limit + (set.sinkHistoryDays && !(set.retentionBytes > 0) ? retention : 0);
+  const limit = Number(set.retentionSinkHoldMaxSeconds ?? (isAwaited ? Infinity : 7 * 24 * 3600));
+  const exemption = limit + (isAwaited && set.sinkHistoryDays && !(set.retentionBytes > 0) ? retention : 0);
   const wait = set.maxWaitTimeSeconds > 0 ? Math.min(exemption, set.maxWaitTimeSeconds) : exemption;
   if (wait === Infinity) return " Keeps every record until it is in the lake.";
   return ` Waits for the sink until a record is ${format.duration(wait)} old.`;
@@ -322,12 +323,12 @@ function mirroringText(set, mirror, sink) {
   return `To ${lakeURL(sink)}, as ${FORMATS[set.sinkFormat ?? sink.format]}${table}, in windows of up to ${span}.`;
 }
 
-function SettingsTab({ data: { options, queue }, overview }) {
+function SettingsTab({ data: { options, queue, pause }, overview }) {
   const changed = options.filter((o) => o.value !== o.default);
   const set = Object.fromEntries(changed.map((o) => [o.name, o.value]));
   const sink = overview.sinks.find((s) => s.tenant === overview.tenant);
   const storage = [
-    ["Retention", retentionText(set, queue.mirror)],
+    ["Retention", retentionText(set, queue.mirror && (!pause || overview.clusterVersion >= 11))],
     ["History", historyText(set, queue.mirror)],
     ["Mirroring", mirroringText(set, queue.mirror, sink)],
   ];
