@@ -172,6 +172,17 @@ type SinksResponse struct {
 	Protections *Protections `json:"protections,omitempty"`
 }
 
+// Relation returns the relation of one of r.Sinks to a queue name.
+func (r SinksResponse) Relation(sink sinkstate.Registration, queue string) sinkstate.Relation {
+	if _, hasOptions := r.Options[queue]; hasOptions {
+		return r.Relations[sink.Name][queue]
+	}
+	if _, covered := sink.Coverage(queue, sinkstate.QueueOptions{}); covered {
+		return sinkstate.Mirrored
+	}
+	return sinkstate.Unregistered
+}
+
 // Protections say where the records of a queue name must not go. If no queue has the name, they are
 // what the next queue with that name inherits.
 type Protections struct {

@@ -258,18 +258,15 @@ func (q Queue) MirroredBy(ctx context.Context, b Broker, bucket, endpoint string
 
 	var candidates []string
 	for _, r := range registered.Sinks {
-		// A paused queue counts too, because it would be mirrored when it is enabled again.
-		options := registered.Options[q.Name]
-		if options.IsDisabled() {
-			options.Enabled = nil
-		}
-
-		_, covered := r.Coverage(q.Name, options)
+		// A paused queue counts too. So does any queue with options that the sink has mirrored here before,
+		// because sinkEnabled=true would add its records to the same lake.
+		owes := registered.Relation(r, q.Name).Owes()
+		_, hasOptions := registered.Options[q.Name]
 		itsBucket, prefix := r.Location().Split()
 		switch {
-		case !covered && options.Changed == 0:
+		case !owes && !hasOptions:
 		case prefix != q.reader.options.Prefix || itsBucket != cmp.Or(bucket, itsBucket):
-		case covered && bucket != "" && endpoint == r.Endpoint:
+		case owes && bucket != "" && endpoint == r.Endpoint:
 			return r.Name, nil
 		default:
 			candidates = append(candidates, r.Name)

@@ -48,7 +48,7 @@ const verifyHelp = `Audit a lake, and exit with code 1 if it has errors or is em
 With --broker or QUEEN_BROKER, the command also compares each record with the broker's log. It
 reports how many records are not mirrored yet, and how old the oldest of them is. Such records are
 normally not an error. With --wait, the command waits until the lake and its Iceberg tables have the
-records that the broker has now, and fails if they do not arrive in time. To wait without an audit,
+records that the sink owes now, and fails if they do not arrive in time. To wait without an audit,
 use "queen lake wait".`
 
 const ddlHelp = `Print SQL statements that define a view or table for each queue.

@@ -8,6 +8,7 @@ import (
 
 	"queen/internal/base/human"
 	"queen/internal/lake"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -17,7 +18,7 @@ import (
 // its last record, and is one of:
 //   - too old for the lake: written before the sink became responsible for ("covered") the queue,
 //     or before the lake's first window after an expiry or a `queen lake resume`;
-//   - newer than the listed windows, so not mirrored yet or committed during the audit;
+//   - newer than the listed windows, so not mirrored yet, committed during the audit, or owed by no sink;
 //   - missing, which is a problem.
 //
 // A record that is still in the log is classified by its timestamp. If retention has removed the
@@ -48,9 +49,10 @@ type tail struct {
 
 // queueBacklog is the tails of one queue.
 type queueBacklog struct {
-	keys  *queueAudit
-	sink  string // "" for a deleted queue
-	tails []tail
+	keys   *queueAudit
+	sink   string // "" for a deleted queue
+	tails  []tail
+	paused bool
 }
 
 // checkLog runs a logAudit for one queue. h is the history of the queue's windows.
@@ -111,10 +113,17 @@ func (a *audit) checkLog(ctx context.Context, q *queueAudit, h *history, c cover
 	}
 
 	l.warnOfLateStarts()
-	if c.movedAway { // the newer records belong in another lake
+	if c.movedAway || len(l.tails) == 0 { // after a move, the newer records belong in another lake
 		return nil
 	}
-	return a.addBacklog(ctx, queueBacklog{keys: q, sink: c.sink, tails: l.tails})
+
+	q.hasBacklog = true
+	relation := a.relation(q.Queue)
+	if !relation.Owes() {
+		a.Summary.Broker.UncoveredQueues++
+		return nil
+	}
+	return a.addBacklog(ctx, queueBacklog{keys: q, sink: c.sink, tails: l.tails, paused: relation == sinkstate.Paused})
 }
 
 func (l *logAudit) setBounds(ctx context.Context, c coverage) error {
@@ -383,10 +392,6 @@ func (s *search) consume(_ context.Context, page Page) error {
 
 // addBacklog keeps a backlog for countBacklog, and reports it if it has outlasted Options.Wait.
 func (a *audit) addBacklog(ctx context.Context, b queueBacklog) error {
-	if len(b.tails) == 0 {
-		return nil
-	}
-	b.keys.hasBacklog = true
 	a.backlogs = append(a.backlogs, b)
 	if !slices.ContainsFunc(b.tails, func(t tail) bool { return t.oldest <= a.deadline }) {
 		return nil
@@ -395,8 +400,8 @@ func (a *audit) addBacklog(ctx context.Context, b queueBacklog) error {
 	total, err := b.sum(ctx, a.options.Log)
 	switch where := b.keys.String(); {
 	case err != nil || total.Records == 0:
-	case a.queueOptions[total.Queue].IsDisabled():
-		a.reportf(where, "has %s, and is paused: set sinkEnabled=true, or verify without --wait", total)
+	case b.paused:
+		a.reportf(where, "has %s, and is paused: queen status says how to resume it or stop it for good", total)
 	default:
 		a.reportf(where, "has %s after a wait of %v: queen status says why", total, a.options.Wait)
 	}

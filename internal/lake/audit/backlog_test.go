@@ -361,25 +361,35 @@ func TestObjectOfTheNextWindowIsAProblemIfAllIsMirrored(t *testing.T) {
 	}
 }
 
-// pausedLog is a log whose queue "orders" has sinkEnabled=false.
-type pausedLog struct{ *memLog }
+// relatedLog is a log whose queue "orders" has sinkEnabled=false, and a relation to its sink.
+type relatedLog struct {
+	*memLog
+	relation sinkstate.Relation
+}
 
-func (l pausedLog) Sinks(ctx context.Context) (protocol.SinksResponse, error) {
+func (l relatedLog) Sinks(ctx context.Context) (protocol.SinksResponse, error) {
 	resp, err := l.memLog.Sinks(ctx)
 	resp.Options = map[string]sinkstate.QueueOptions{"orders": {Enabled: new(false)}}
+	resp.Relations = map[string]map[string]sinkstate.Relation{"default": {"orders": l.relation}}
 	return resp, err
 }
 
-func TestWaitFailsAtOnceForAPausedQueue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{offsets: []int64{0}})
-		log := pausedLog{newMemLog("latest", &memQueue{times: []int{10, 20}}, 1)}
-		began := time.Now()
-		_, findings := verifyWith(t, m, Options{Log: log, Wait: time.Minute})
-		if !strings.Contains(findings, "is paused") || time.Since(began) != 0 {
-			t.Errorf("after %v: %s", time.Since(began), findings)
+func TestWaitEndsAtOnceForAQueueThatNoSinkMirrors(t *testing.T) {
+	for relation, want := range map[sinkstate.Relation]string{
+		sinkstate.Paused: "is paused", sinkstate.Excluded: "", sinkstate.Unregistered: "",
+	} {
+		for _, windows := range [][]testWindow{nil, {{offsets: []int64{0}}}} {
+			synctest.Test(t, func(t *testing.T) {
+				m := memStore{}.addWindows(t, "orders", "jsonl", "merged", windows...)
+				log := relatedLog{newMemLog("latest", &memQueue{times: []int{10, 20}}, len(windows)), relation}
+				began := time.Now()
+				_, findings := verifyWith(t, m, Options{Log: log, Wait: time.Minute})
+				if !strings.Contains(findings, want) || (findings == "") != (want == "") || time.Since(began) != 0 {
+					t.Errorf("%s, %d windows: after %v: %s", relation, len(windows), time.Since(began), findings)
+				}
+			})
 		}
-	})
+	}
 }
 
 func TestLakeKnowsTheSinkThatWritesToIt(t *testing.T) {

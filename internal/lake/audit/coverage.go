@@ -58,7 +58,7 @@ func (c coverage) belongsElsewhere(k uint64) bool {
 
 // locate compares the audited lake with the lake that the sink is registered to.
 func (a *audit) locate(c *coverage) {
-	r, registered := a.allSinks.Find(c.sink)
+	r, registered := sinkstate.Registrations(a.registered.Sinks).Find(c.sink)
 	switch {
 	case c.pointer != nil && registered:
 		c.series = c.pointer.SeriesIn(r.Location())
@@ -96,20 +96,10 @@ func (a *audit) likeness(l sinkapi.Location) int {
 
 // openLog finds the sinks that write to the lake and, if Options.Wait is set, waits for them to
 // catch up. Sinks are matched by prefix only, not by bucket, because the lake may be a copy.
-func (a *audit) openLog(ctx context.Context) error {
+func (a *audit) openLog(ctx context.Context) (err error) {
 	a.Summary.Broker = &lake.BrokerSummary{NotMirrored: []lake.Backlog{}}
-	registered, err := a.options.Log.Sinks(ctx)
-	if err != nil {
+	if err := a.readSinks(ctx); err != nil {
 		return err
-	}
-
-	a.allSinks = registered.Sinks
-	a.queueOptions = registered.Options
-	for _, r := range registered.Sinks {
-		if a.hasPrefixOf(r.Location()) {
-			a.sinks = append(a.sinks, r)
-			a.addSinkName(r.Name)
-		}
 	}
 
 	here := a.options.Location.Lake
@@ -128,10 +118,45 @@ func (a *audit) openLog(ctx context.Context) error {
 
 	waiting, cancel := context.WithTimeout(ctx, a.options.Wait)
 	defer cancel()
-	if err := a.waitForSinks(waiting); waiting.Err() == nil {
+	// A timeout is no error: the audit reports what is still missing.
+	if err := a.waitForSinks(waiting); err != nil && waiting.Err() == nil {
 		return err
 	}
-	return ctx.Err() // a timeout is no error: the audit reports what is still missing
+	return cmp.Or(ctx.Err(), a.readSinks(ctx)) // a queue may have been paused or excluded meanwhile
+}
+
+// readSinks asks the broker for its sinks.
+func (a *audit) readSinks(ctx context.Context) error {
+	registered, err := a.options.Log.Sinks(ctx)
+	if err != nil {
+		return err
+	}
+
+	a.registered = registered
+	a.sinks = nil
+	for _, r := range registered.Sinks {
+		if a.hasPrefixOf(r.Location()) {
+			a.sinks = append(a.sinks, r)
+			a.addSinkName(r.Name)
+		}
+	}
+	return nil
+}
+
+// relation returns what the broker says about a queue and the lake's sinks: Mirrored if one of them mirrors it,
+// else Paused if one has paused it, and else Unregistered.
+func (a *audit) relation(queue string) sinkstate.Relation {
+	relation := sinkstate.Unregistered
+	for _, r := range a.sinks {
+		switch a.registered.Relation(r, queue) {
+		case sinkstate.Excluded, sinkstate.Unregistered:
+		case sinkstate.Paused:
+			relation = sinkstate.Paused
+		default: // a missing relation must not let an incomplete lake pass
+			return sinkstate.Mirrored
+		}
+	}
+	return relation
 }
 
 func (a *audit) addSinkName(name string) {
@@ -159,7 +184,8 @@ func (a *audit) findCoverage(ctx context.Context, q *queueAudit) (coverage, erro
 	}
 	for _, name := range names {
 		c, registered, err := a.readCoverage(ctx, name, q.Queue)
-		if err != nil || q.Sink != "" || registered || a.IsUnderPrefix(q.QueueKeys, c.pointer) {
+		isPaused := a.registered.Relations[name][q.Queue] == sinkstate.Paused
+		if err != nil || q.Sink != "" || registered || isPaused || a.IsUnderPrefix(q.QueueKeys, c.pointer) {
 			return c, err
 		}
 	}
@@ -171,7 +197,7 @@ func (a *audit) readCoverage(ctx context.Context, sink, queue string) (c coverag
 	c = coverage{sink: sink, start: lake.Never, since: lake.Never}
 	for _, r := range a.sinks {
 		// A renamed sink is registered under its new name, while its manifests have the old name.
-		if covered, ok := r.Coverage(queue, a.queueOptions[queue]); ok && (r.Name == sink || !registered) {
+		if covered, ok := r.Coverage(queue, a.registered.Options[queue]); ok && (r.Name == sink || !registered) {
 			c.start = covered.Start
 			c.since = covered.Since
 			registered = true
@@ -264,20 +290,6 @@ func (a *audit) checkUnlistedQueue(ctx context.Context, q *queueAudit) error {
 // waitForSinks waits until the sinks have committed and published every record up to a.deadline. It
 // ignores an error that concerns a single queue, because the audit will hit the same error and report it.
 func (a *audit) waitForSinks(ctx context.Context) error {
-	if len(a.sinks) == 0 { // no sink is registered, so take the names from the manifests
-		preview := lake.NewReader(a.Store, a.options.Options)
-		listed, err := preview.ListKeys(ctx, func(lake.Problem) {})
-		if err != nil {
-			return err
-		}
-		done := lake.Expect(a.Store, lake.PlanEach(listed, preview.PlanExpiry))
-		for _, q := range listed {
-			_ = preview.DropExpired(ctx, q, 0) // called only to set q.sink
-			a.addSinkName(q.Sink)
-		}
-		done()
-	}
-
 	queues, err := a.brokerQueues(ctx)
 	if err != nil {
 		return err
@@ -356,8 +368,11 @@ func (a *audit) checkDeletedQueues(ctx context.Context) error {
 func (a *audit) waitForQueue(ctx context.Context, q *queueAudit) error {
 	log := a.options.Log
 	queue := q.Queue
+	if a.relation(queue) != sinkstate.Mirrored {
+		return nil
+	}
 	c, err := a.findCoverage(ctx, q)
-	if err != nil || c.sink == "" || c.movedAway || c.otherLake != "" || a.queueOptions[queue].IsDisabled() {
+	if err != nil || c.sink == "" || c.movedAway || c.otherLake != "" {
 		return err
 	}
 

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"queen/broker/protocol"
 	"queen/internal/base/human"
 	"queen/internal/lake"
 	"queen/internal/sinkstate"
@@ -36,8 +37,8 @@ type Options struct {
 	// with the same prefix.
 	Location sinkapi.Location
 	// Wait, if positive, is how long Verify waits for the sink to catch up. The sink must mirror
-	// all records that were in the log when the audit started. Any such record that is still not in
-	// the lake after the wait is a problem.
+	// all records that it owed when the audit started. Any such record that it still owes after the
+	// wait is a problem.
 	Wait time.Duration
 	// From, if positive, makes Verify skip the windows and the tables' compacted files that were
 	// written before this time, except for a queue's last window. It goes by Object.Modified and
@@ -113,12 +114,11 @@ type audit struct {
 	options Options
 	report  func(lake.Problem)
 
-	allSinks     sinkstate.Registrations
-	sinks        []sinkstate.Registration // the sinks that write under the prefix
-	queueOptions map[string]sinkstate.QueueOptions
-	sinkNames    []string      // names of those sinks, and of the sinks in the manifests read so far
-	deadline     record.Micros // records up to this time must be mirrored; see Options.Wait
-	backlogs     []queueBacklog
+	registered protocol.SinksResponse   // all sinks, and their relations to the queues
+	sinks      []sinkstate.Registration // the sinks that write under the prefix
+	sinkNames  []string                 // names of those sinks, and of the sinks in the manifests read so far
+	deadline   record.Micros            // records up to this time must be mirrored; see Options.Wait
+	backlogs   []queueBacklog
 }
 
 // queueAudit is a queue, and what the audit has found out about it.
@@ -127,7 +127,7 @@ type queueAudit struct {
 	skipped    uint64         // the last window that Options.From leaves out, or 0; the maps hold only later windows
 	firstLate  uint64         // the first window that was written after the listing, or 0; set by checkPointer
 	unread     map[string]int // for each unknown format, how many windows could not be read
-	hasBacklog bool           // the broker has records that are not mirrored yet; set by addBacklog
+	hasBacklog bool           // the broker has records that are newer than the lake; set by checkLog
 	columns    columnHistory
 	hours      hourCounts
 }
