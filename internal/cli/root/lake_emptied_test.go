@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"queen/internal/cli"
+	"queen/internal/health"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/rounds"
 )
@@ -48,4 +49,23 @@ func TestAdviceForAnEmptiedLakeEndsTheProblem(t *testing.T) {
 			awaitStatus(l, "no problem", func(text string) bool { return !strings.Contains(text, "lake_emptied") })
 		})
 	}
+}
+
+func TestBucketThatComesBackEmptyDuringAPauseIsAProblem(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	l := clitest.StartLake(t)
+	pushWindows(&l, "1")
+	l.Expect(cli.ExitOK, pauseOrders)
+	l.Run(cli.ExitOK, "2", "push orders")
+	deleteKeys(&l, ".")
+	restartLake(&l)
+
+	advice := awaitProblems(l, "lake_emptied orders", "queue_paused orders")
+	l.Expect(cli.ExitOK, advisedCommand(advice[health.CauseQueuePaused], "queue configure"))
+	l.Wait(1)
+	advice = awaitProblems(l, "lake_emptied orders")
+	l.Expect(cli.ExitFailed, "queue delete orders --yes", "409", "lake_emptied")
+	l.Expect(cli.ExitOK, advisedCommand(advice[health.CauseLakeEmptied], "sink remirror")+" --yes")
+	awaitProblems(l, "remirror orders")
 }

@@ -77,3 +77,21 @@ func TestVerifyPassesOnceTheAdviceHasResumedAPausedQueue(t *testing.T) {
 	l.Expect(cli.ExitOK, "lake verify s3://lake --wait 5m", " 59 records")
 	awaitProblems(l)
 }
+
+func TestVerifyPassesWhenAnAbandonedQueueIsMirroredAgain(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	l := clitest.StartLake(t)
+	pushWindows(&l, "1")
+	l.Expect(cli.ExitOK, pauseOrders+" retentionEnabled=true retentionSeconds=1")
+	l.Run(cli.ExitOK, "2", "push orders")
+	advice := awaitProblems(l, "queue_paused orders")[health.CauseQueuePaused]
+	l.Expect(cli.ExitOK, advisedCommand(advice, "sink unregister"))
+	l.WaitForNoOutput("tail orders --raw")
+	l.Expect(cli.ExitOK, verifyOwed)
+	awaitProblems(l)
+
+	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=true")
+	l.Run(cli.ExitOK, "3", "push orders")
+	l.Expect(cli.ExitOK, "lake verify s3://lake --wait 5m", " 2 records")
+}
