@@ -93,6 +93,8 @@ func (r sinkReader) isExcluded(sink, queue string, o sinkstate.QueueOptions, beg
 		return o.Excluded, nil
 	case o.Enabled != nil:
 		return o.IsDisabled() && (o.Excluded || (!begun && o.PausedAfter == 0)), nil
+	case o.ByNameOnly && o.Excluded && version >= command.Version11:
+		return true, nil
 	case o.ByNameOnly && version >= command.Version10, o.Excluded && version >= command.Version11:
 		hasWindow, err := r.hasWindow(sink, q.config)
 		return !hasWindow, err

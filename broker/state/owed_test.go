@@ -1,9 +1,12 @@
 package state_test
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 
 	"queen/broker/command"
@@ -89,6 +92,34 @@ func (f *guardFixture) remirror() {
 	if refusal := f.apply(0, command.Command{Kind: command.KindRewind, Body: rewind.Append(nil)})[0]; refusal != nil {
 		f.t.Fatal(refusal)
 	}
+}
+
+// exclude makes a pause permanent, and returns the refusal, or "".
+func (f *guardFixture) exclude(abandon bool) string {
+	c := command.Exclude{Tenant: tenantOne, Sink: "s", Queue: "q", Abandon: abandon}
+	refusal, _ := f.apply(0, command.Command{Kind: command.KindExclude, Body: c.Append(nil)})[0].(sinkstate.Refusal)
+	return string(refusal)
+}
+
+func (f *guardFixture) relation() (relation sinkstate.Relation) {
+	f.read(func(r *state.Reader) { relation, _ = r.Relation(tenantOne, "s", "q") })
+	return relation
+}
+
+// flushes reports whether `queen sink flush` would succeed without any further window.
+func (f *guardFixture) flushes() bool {
+	c, found := f.completeness()
+	isRewound := c.Stopped && c.Relation != sinkstate.Paused
+	return !found || (c.Through > f.Now() && !isRewound && (len(c.Losses) == 0 || c.LossesAcknowledged))
+}
+
+// waits reports whether the status says that records wait for the sink.
+func (f *guardFixture) waits() bool {
+	backlogs, err := f.Backlogs(tenantOne, f.registration())
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return state.UnmirroredIn(backlogs) != nil
 }
 
 func (f *guardFixture) acknowledge() {
@@ -213,70 +244,119 @@ func (f *guardFixture) completeness() (sinkstate.Completeness, bool) {
 type guardState struct {
 	name        string
 	setup       func(f *guardFixture)
-	owed        int // records that the sink owes
-	held        int // records that retention keeps for the sink
+	relation    sinkstate.Relation // the default is Mirrored
+	owed        int                // records that the sink owes, and that retention keeps for it
+	inLake      int                // owed records that a forced delete does not lose, because it ends a remirror
 	protections command.Protections
 }
 
 func guardStates() []guardState {
-	const disabled = command.ProtectSinkDisabled
+	const (
+		disabled     = command.ProtectSinkDisabled
+		byNameOnly   = command.ProtectByNameOnly
+		paused       = sinkstate.Paused
+		excluded     = sinkstate.Excluded
+		unregistered = sinkstate.Unregistered
+	)
 	mirrored := func(f *guardFixture) { f.push(); f.mirror() }
 	behind := func(f *guardFixture) { mirrored(f); f.push() }
 	emptied := func(f *guardFixture) { mirrored(f); f.emptyBucket() }
 	chosen := func(f *guardFixture) { f.register("other"); f.enable(true); mirrored(f) }
+	abandoned := func(f *guardFixture) { f.enable(false); f.push(); f.exclude(true) }
 	return []guardState{
 		{name: "mirrored", setup: mirrored},
-		{name: "behind", setup: behind, owed: 1, held: 1},
-		{name: "not begun, or the sink is off", setup: (*guardFixture).push, owed: 1, held: 1},
-		{name: "paused", setup: func(f *guardFixture) { mirrored(f); f.enable(false); f.push() },
-			owed: 1, protections: disabled},
-		{name: "paused and mirrored", setup: func(f *guardFixture) { mirrored(f); f.enable(false) },
-			protections: disabled},
-		{name: "paused before the sink has begun", setup: func(f *guardFixture) { f.push(); f.enable(false) },
-			owed: 1, protections: disabled},
-		{name: "paused after sinkEnabled=true", setup: func(f *guardFixture) { chosen(f); f.enable(false); f.push() },
-			owed: 1, protections: disabled},
-		{name: "paused, and the option is removed", owed: 1,
+		{name: "behind", setup: behind, owed: 1},
+		{name: "not begun, or the sink is off", setup: (*guardFixture).push, owed: 1},
+		{name: "paused", relation: paused, owed: 1, protections: disabled,
+			setup: func(f *guardFixture) { mirrored(f); f.enable(false); f.push() }},
+		{name: "paused and mirrored", relation: paused, protections: disabled,
+			setup: func(f *guardFixture) { mirrored(f); f.enable(false) }},
+		{name: "paused before the sink has begun", relation: paused, owed: 1, protections: disabled,
+			setup: func(f *guardFixture) { f.push(); f.enable(false) }},
+		{name: "paused after sinkEnabled=true", relation: paused, owed: 1, protections: disabled,
+			setup: func(f *guardFixture) { chosen(f); f.enable(false); f.push() }},
+		{name: "paused, and the option is removed", relation: paused, owed: 1,
 			setup: func(f *guardFixture) { chosen(f); f.enable(false); f.push(); f.unsetEnabled() }},
-		{name: "sinkEnabled=true is removed too early", owed: 1,
+		{name: "paused, and no longer selected", relation: paused, owed: 1, protections: disabled,
+			setup: func(f *guardFixture) { behind(f); f.enable(false); f.register("other") }},
+		{name: "sinkEnabled=true is removed too early", relation: paused, owed: 1,
 			setup: func(f *guardFixture) { chosen(f); f.push(); f.unsetEnabled() }},
-		{name: "sinkEnabled=true is removed after a flush",
+		{name: "sinkEnabled=true is removed after a flush", relation: unregistered,
 			setup: func(f *guardFixture) { chosen(f); f.unsetEnabled(); f.push() }},
-		{name: "excluded", setup: func(f *guardFixture) { f.enable(false); f.push() }, protections: disabled},
-		{name: "excluded after the sink has begun", protections: disabled,
+		{name: "excluded", relation: excluded, protections: disabled,
+			setup: func(f *guardFixture) { f.enable(false); f.push() }},
+		{name: "excluded with a history", relation: excluded, protections: disabled, setup: func(f *guardFixture) {
+			f.configure(intOption(command.OptSinkHistoryDays, 1))
+			f.enable(false)
+			f.push()
+		}},
+		{name: "excluded after the sink has begun", relation: excluded, protections: disabled,
 			setup: func(f *guardFixture) { f.configure(); f.begin(); f.enable(false); f.push() }},
-		{name: "excluded before a sink selects it", protections: disabled,
+		{name: "excluded before a sink selects it", relation: excluded, protections: disabled,
 			setup: func(f *guardFixture) { f.register("other"); f.push(); f.enable(false); f.register("q") }},
-		{name: "excluded by a deleted queue", protections: disabled,
+		{name: "excluded by a deleted queue", relation: excluded, protections: disabled,
 			setup: func(f *guardFixture) { mirrored(f); f.enable(false); f.delete(true); f.push() }},
-		{name: "compacted", setup: func(f *guardFixture) { f.createCompacted(); f.push() },
-			protections: command.ProtectByNameOnly},
-		{name: "compacted, after a mirrored queue", protections: command.ProtectByNameOnly,
+		{name: "abandoned", relation: excluded, protections: disabled,
+			setup: func(f *guardFixture) { mirrored(f); abandoned(f); f.push() }},
+		{name: "abandoned, and enabled again", owed: 1,
+			setup: func(f *guardFixture) { mirrored(f); abandoned(f); f.enable(true) }},
+		{name: "abandoned, and the option is removed", relation: unregistered,
+			setup: func(f *guardFixture) { chosen(f); abandoned(f); f.unsetEnabled() }},
+		{name: "abandoned during a remirror", relation: excluded, protections: disabled,
+			setup: func(f *guardFixture) { mirrored(f); f.remirror(); abandoned(f) }},
+		{name: "compacted", relation: excluded, protections: byNameOnly,
+			setup: func(f *guardFixture) { f.createCompacted(); f.push() }},
+		{name: "compacted, after a mirrored queue", relation: excluded, protections: byNameOnly,
 			setup: func(f *guardFixture) { mirrored(f); f.delete(true); f.createCompacted(); f.push() }},
-		{name: "compacted, and mirrored for a time", owed: 1, protections: command.ProtectByNameOnly,
+		{name: "compacted, and mirrored for a time", relation: paused, owed: 1, protections: byNameOnly,
 			setup: func(f *guardFixture) { f.createCompacted(); chosen(f); f.unsetEnabled(); f.push() }},
-		{name: "encrypted", owed: 1, held: 1, protections: command.ProtectEncrypted,
+		{name: "compacted, abandoned, and the option is removed", relation: excluded, protections: byNameOnly,
+			setup: func(f *guardFixture) {
+				f.createCompacted()
+				f.enable(true)
+				mirrored(f)
+				abandoned(f)
+				f.unsetEnabled()
+			}},
+		{name: "encrypted", owed: 1, protections: command.ProtectEncrypted,
 			setup: func(f *guardFixture) { f.configure(boolOption(command.OptEncryptionEnabled, true)); behind(f) }},
-		{name: "emptied", setup: emptied, owed: 1, held: 1},
-		{name: "emptied and paused", setup: func(f *guardFixture) { emptied(f); f.enable(false) },
-			owed: 1, held: 1, protections: disabled},
+		{name: "emptied", setup: emptied, owed: 1},
+		{name: "emptied and paused", relation: paused, owed: 1, protections: disabled,
+			setup: func(f *guardFixture) { emptied(f); f.enable(false) }},
+		{name: "emptied, and sinkEnabled=true is removed", relation: paused, owed: 1,
+			setup: func(f *guardFixture) { chosen(f); f.emptyBucket(); f.unsetEnabled() }},
 		{name: "emptied and acknowledged", setup: func(f *guardFixture) { emptied(f); f.acknowledge() }},
-		{name: "remirroring", setup: func(f *guardFixture) { emptied(f); f.remirror() }, owed: 1, held: 1},
-		{name: "remirroring and paused", setup: func(f *guardFixture) { emptied(f); f.remirror(); f.enable(false) },
-			owed: 1, held: 1, protections: disabled},
-		{name: "unconfirmed", setup: func(f *guardFixture) { behind(f); f.restore() }, owed: 1, held: 2},
-		{name: "unregistered", setup: func(f *guardFixture) { behind(f); f.register() }},
-		{name: "paused and unregistered", setup: func(f *guardFixture) { behind(f); f.enable(false); f.register() },
-			protections: disabled},
+		{name: "emptied, paused and acknowledged", relation: paused, protections: disabled,
+			setup: func(f *guardFixture) { emptied(f); f.enable(false); f.acknowledge() }},
+		{name: "remirroring", setup: func(f *guardFixture) { behind(f); f.remirror() }, owed: 2, inLake: 1},
+		{name: "remirroring after a loss", setup: func(f *guardFixture) { emptied(f); f.remirror() }, owed: 1},
+		{name: "remirroring and paused", relation: paused, owed: 1, protections: disabled,
+			setup: func(f *guardFixture) { emptied(f); f.remirror(); f.enable(false) }},
+		{name: "unconfirmed", setup: func(f *guardFixture) { behind(f); f.restore() }, owed: 1},
+		{name: "unregistered", relation: unregistered, setup: func(f *guardFixture) { behind(f); f.register() }},
+		{name: "paused and unregistered", relation: unregistered, protections: disabled,
+			setup: func(f *guardFixture) { behind(f); f.enable(false); f.register() }},
 	}
+}
+
+// held returns the number of records that retention keeps.
+func (s guardState) held() int {
+	if s.name == "unconfirmed" { // no retention runs
+		return 2
+	}
+	return s.owed
 }
 
 // guardSteps returns the steps that may remove records. Each checks that a record goes only if it is
 // mirrored, owed to nobody, or counted as lost.
 func guardSteps() map[string]func(f *guardFixture, s guardState) {
 	forceDelete := func(f *guardFixture, s guardState) {
-		if f.delete(false); f.stored() > 0 || f.counted() != s.owed {
-			f.t.Errorf("%d records are left, and %d count as lost, want 0 and %d", f.stored(), f.counted(), s.owed)
+		if f.delete(false); f.stored() > 0 || f.counted() != s.owed-s.inLake {
+			f.t.Errorf("%d records are left, and %d count as lost, want 0 and %d",
+				f.stored(), f.counted(), s.owed-s.inLake)
+		}
+		if c, _ := f.completeness(); c.Stopped {
+			f.t.Errorf("a flush still waits: %+v", c)
 		}
 		if listed := f.listed(); len(listed) > 0 && s.protections&^command.ProtectEncrypted != 0 {
 			f.t.Errorf("a manifest would list the partitions %q", listed)
@@ -290,8 +370,8 @@ func guardSteps() map[string]func(f *guardFixture, s guardState) {
 
 	return map[string]func(f *guardFixture, s guardState){
 		"retention": func(f *guardFixture, s guardState) {
-			if f.expire(); f.stored() != s.held {
-				f.t.Errorf("retention has left %d records, want %d", f.stored(), s.held)
+			if f.expire(); f.stored() != s.held() {
+				f.t.Errorf("retention has left %d records, want %d", f.stored(), s.held())
 			}
 		},
 		"retention, and then a delete": func(f *guardFixture, s guardState) {
@@ -306,8 +386,20 @@ func guardSteps() map[string]func(f *guardFixture, s guardState) {
 			if f.stored() > 0 {
 				f.t.Errorf("%d records are left", f.stored())
 			}
-			if f.delete(true); f.counted() != s.owed { // during a pause, a loss does not count yet
-				f.t.Errorf("%d records count as lost, want %d", f.counted(), s.owed)
+			if f.counted() != s.owed || (s.owed > 0 && f.flushes()) {
+				f.t.Errorf("%d records count as lost, want %d, or a flush succeeds", f.counted(), s.owed)
+			}
+			if f.acknowledge(); f.counted() > 0 || f.waits() || !f.delete(true).Existed {
+				f.t.Errorf("after the acknowledgement, %d records count as lost, or some still wait", f.counted())
+			}
+		},
+		"a flush and the status": func(f *guardFixture, s guardState) {
+			if relation := f.relation(); relation != cmp.Or(s.relation, sinkstate.Mirrored) {
+				f.t.Errorf("the relation is %s", relation)
+			}
+			if f.flushes() != (s.owed == 0) || f.waits() != (s.owed > 0) {
+				f.t.Errorf("the sink owes %d records, a flush succeeds: %v, and the status shows records: %v",
+					s.owed, f.flushes(), f.waits())
 			}
 		},
 		"a delete": func(f *guardFixture, s guardState) {
@@ -356,6 +448,82 @@ func TestNoStepLosesAnOwedRecordOrEndsAProtection(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestOnlyAPausedQueueIsExcludedAndOnlyAbandonGivesUpRecords(t *testing.T) {
+	for _, s := range guardStates() {
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			f := newGuardFixture(t, command.MaxClusterVersion)
+			s.setup(f)
+			before := f.relation()
+			if before != sinkstate.Paused && before != sinkstate.Excluded {
+				if f.exclude(true) == "" || f.relation() != before {
+					t.Errorf("the command was not refused, and the queue is now %s", f.relation())
+				}
+				return
+			}
+
+			refusal := f.exclude(false)
+			if strings.Contains(refusal, `lake of sink "s"`) != (s.owed > 0) || f.waits() != (s.owed > 0) {
+				t.Errorf("the sink owes %d records, and the refusal is %q", s.owed, refusal)
+			}
+			if refusal := f.exclude(true); refusal != "" {
+				t.Fatal(refusal)
+			}
+
+			f.node = f.restarted()
+			f.push()
+			f.acknowledge() // what the bucket has lost stays a loss
+			if f.relation() != sinkstate.Excluded || !f.flushes() || f.waits() || !f.mayUnregister() {
+				t.Errorf("the queue is %s, a flush succeeds: %v, and records wait: %v", f.relation(), f.flushes(), f.waits())
+			}
+			if f.expire(); f.stored() > 0 || f.counted() > 0 || !f.delete(true).Existed || len(f.listed()) > 0 {
+				t.Errorf("%d records are left, %d count as lost, and %q are listed", f.stored(), f.counted(), f.listed())
+			}
+			if f.push(); f.relation() != sinkstate.Excluded {
+				t.Errorf("the next queue with the name is %s", f.relation())
+			}
+		})
+	}
+}
+
+func TestDeleteDuringARemirrorKeepsTheWindowThatWasOpen(t *testing.T) {
+	f := newGuardFixture(t, command.MaxClusterVersion)
+	f.push()
+	f.mirror()
+	f.push()
+	commit := f.openWindow()
+	f.remirror()
+	if f.delete(false); f.counted() > 0 || f.flushes() {
+		t.Errorf("%d records count as lost, or a flush does not wait for the window", f.counted())
+	}
+	if commit(); !f.flushes() {
+		t.Error("a flush waits after the commit")
+	}
+}
+
+// A restart replays the commands of version 10, which must have the effect that they had then.
+func TestVersion10KeepsItsRulesForPausedQueues(t *testing.T) {
+	f := newGuardFixture(t, command.Version10)
+	f.push()
+	f.mirror()
+	f.enable(false)
+	f.push()
+	if f.expire(); f.stored() > 0 || f.counted() > 0 {
+		t.Errorf("retention has left %d records, and %d count as lost", f.stored(), f.counted())
+	}
+	if _, refused := errors.AsType[*state.VersionError](f.CheckVersion(command.KindExclude, nil)); !refused {
+		t.Error("a node may propose a command that its peers do not know")
+	}
+
+	f = newGuardFixture(t, command.Version10)
+	f.push()
+	f.mirror()
+	f.remirror()
+	if f.delete(false); f.counted() != 1 {
+		t.Errorf("%d records count as lost after a remirror", f.counted())
 	}
 }
 

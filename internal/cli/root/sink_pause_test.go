@@ -1,0 +1,136 @@
+package root_test
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"queen/internal/cli"
+	"queen/internal/testutil/clitest"
+	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
+)
+
+// pauseWithRecord mirrors one record of a queue, pauses the queue, and pushes another. It returns the two commands
+// that the reply to the pause gives.
+func pauseWithRecord(sh clitest.Shell, queue string) (resume, exclude string) {
+	sh.T.Helper()
+	sh.Run(cli.ExitOK, "1", "push "+queue)
+	sh.Expect(cli.ExitOK, "sink flush --timeout 5m "+queue)
+	stdout, stderr := sh.Run(cli.ExitOK, "", "queue configure "+queue+" sinkEnabled=false")
+	sh.Run(cli.ExitOK, "2", "push "+queue+" --partition ada@example.com")
+
+	reply := stdout + stderr
+	return clitest.Between(reply, "To resume the queue, run `queen ", "`"), clitest.Between(reply, "lake, run `queen ", "`")
+}
+
+func TestReplyToAPauseSaysHowToEndIt(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	for _, selection := range []string{"*", "orders,users"} {
+		t.Run(selection, func(t *testing.T) {
+			t.Parallel()
+			l := clitest.StartSlowLake(t, "QUEEN_S3_QUEUES="+selection)
+			resume, _ := pauseWithRecord(l.Shell, "orders")
+			_, exclude := pauseWithRecord(l.Shell, "users")
+			l.Expect(cli.ExitOK, "sink list", `queue "orders" is paused`, `queue "users" is paused`)
+
+			l.Expect(cli.ExitOK, resume)
+			l.Expect(cli.ExitFailed, strings.Replace(exclude, "users", "orders", 1), "first pause it")
+			l.Expect(cli.ExitFailed, flushAll, `queue "users" is paused`, exclude)
+			l.Expect(cli.ExitFailed, strings.TrimSuffix(exclude, " --abandon"), `sink "default"`, "nothing was changed")
+			l.Expect(cli.ExitFailed, "queue delete users --yes", "409")
+
+			for range 2 {
+				l.Expect(cli.ExitOK, exclude, `queue "users" is excluded`)
+			}
+			l.Expect(cli.ExitOK, flushAll)
+			l.Expect(cli.ExitOK, "queue delete users --yes")
+			l.Run(cli.ExitOK, "3", "push users")
+			l.Expect(cli.ExitOK, flushAll)
+			l.Expect(cli.ExitOK, "lake stats s3://lake --queue users", " 1 record")
+			l.Expect(cli.ExitOK, "lake stats s3://lake --queue orders", " 2 records")
+		})
+	}
+}
+
+func TestTenantOrOperatorMakesATenantsPausePermanent(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	store, bucket := clitest.StartBucket(t)
+	endpoint := clitest.Between(strings.Join(bucket, " "), "QUEEN_S3_ENDPOINT=", " ")
+	sh, operator := startProxyAndBroker(t, "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=10")
+	key, _ := sh.Run(cli.ExitOK, "", "tenant provision acme")
+	tenant := sh.With("QUEEN_TOKEN=" + key)
+	sh.Run(cli.ExitOK, "hunter2", "tenant sink set acme --secret-key-file - endpoint="+endpoint+
+		" region=us-east-1 pathStyle=true bucket=lake queues=* accessKey=key")
+
+	_, exclude := pauseWithRecord(tenant, "orders")
+	tenant.Expect(cli.ExitFailed, "sink unregister default --abandon", "403")
+	tenant.Expect(cli.ExitFailed, strings.TrimSuffix(exclude, " --abandon"), "nothing was changed")
+	tenant.Expect(cli.ExitOK, exclude, "is excluded")
+	tenant.Expect(cli.ExitOK, "queue delete orders --yes")
+
+	_, exclude = pauseWithRecord(tenant, "users")
+	exclude += " --tenant " + clitest.Between(strings.Join(store.Keys(), " "), "tenant=", "/")
+	tenant.Expect(cli.ExitFailed, exclude, "403")
+	operator.Expect(cli.ExitOK, exclude, "is excluded")
+	tenant.Expect(cli.ExitOK, flushAll)
+}
+
+func TestFlushAndDeleteAgreeIfSinkEnabledIsRemovedTooEarly(t *testing.T) {
+	t.Parallel()
+	l := clitest.StartSlowLake(t, "QUEEN_S3_QUEUES=other")
+	l.Expect(cli.ExitOK, "queue create orders sinkEnabled=true")
+	l.Run(cli.ExitOK, "1", "push orders")
+	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=", "the queue is paused")
+	l.Expect(cli.ExitFailed, flushAll, `queue "orders" is paused`)
+	expectRefusedDelete(l.Shell, "1\n", endPause)
+
+	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=true")
+	flushAndDelete(l.Shell, "1")
+}
+
+func TestDeleteRefusesIfTheBucketComesBackEmptyDuringAPause(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	for name, comeBack := range map[string]func(l *clitest.Lake){
+		"restart": func(l *clitest.Lake) { restartLake(l) },
+		"outage": func(l *clitest.Lake) {
+			l.Store.Script(fakes3.Rule{Status: http.StatusServiceUnavailable})
+			l.Run(cli.ExitOK, "1", "push clicks") // a failed request lets the sink notice at once
+			awaitStatus(*l, "an outage", func(text string) bool { return strings.Contains(text, `"bucket_`) })
+			l.Store.ClearRules()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := clitest.StartLake(t)
+			pushWindows(&l, "1")
+			l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
+			l.Expect(cli.ExitOK, flushAll)
+			deleteKeys(&l, ".")
+			comeBack(&l)
+
+			awaitStatus(l, "lake_emptied", func(text string) bool { return strings.Contains(text, `"lake_emptied"`) })
+			l.Expect(cli.ExitFailed, "queue delete orders --yes", "409", "lake_emptied")
+		})
+	}
+}
+
+func TestDeleteEndsTheWaitOfARemirror(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	l := clitest.StartSlowLake(t, withParquet, withIceberg)
+	l.Run(cli.ExitOK, "1\n2\n", "push orders -")
+	l.Expect(cli.ExitOK, flushAll)
+	l.Expect(cli.ExitOK, "sink remirror orders --yes")
+
+	if out, _ := l.Run(cli.ExitOK, "", "queue delete orders --yes --no-wait"); strings.Contains(out, "record(s)") {
+		t.Errorf("the delete counts records as lost that are in the lake: %s", out)
+	}
+	l.Expect(cli.ExitOK, flushAll)
+	l.Expect(cli.ExitOK, "sink acknowledge default", "no unacknowledged losses")
+	l.Expect(cli.ExitOK, "lake verify s3://lake --align none")
+	l.Expect(cli.ExitOK, "lake stats s3://lake", " 2 records")
+}
