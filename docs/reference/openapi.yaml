@@ -463,6 +463,28 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/sinks/exclude:
+    post:
+      operationId: excludeQueue
+      tags: [Queues]
+      summary: Stop mirroring a paused queue for good
+      description: If a lake lacks records of the queue, the request needs `abandon`. It can be repeated.
+      security: [{token: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.ExcludeRequest'}
+            example: {sink: default, queue: users, abandon: true}
+      responses:
+        '200':
+          description: The sinks, and their relations to the queues.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.SinksResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/pop:
     get:
       operationId: popAny
@@ -1732,7 +1754,7 @@ paths:
       summary: End the registration of a sink of the default tenant that is gone for good
       description: >-
         A sink that still runs is rejected. If the lake lacks records of
-        the queues, the request needs `abandon`.
+        the queues, the request needs `abandon`. If `queue` names a paused queue, it acts like `excludeQueue`.
       security: [{operatorToken: [admin]}]
       requestBody:
         required: true

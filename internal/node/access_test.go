@@ -52,7 +52,7 @@ read-write never: POST consumer-groups/:group/subscription, POST consumer-groups
 read-write never: POST consumer-groups/:group/queues/:queue/partitions/:partition/seek, POST dlq/:id/replay
 read-write never: POST unknown, CreateTopics, CreatePartitions, AlterConfigs, IncrementalAlterConfigs
 admin never: DELETE resources/queues/:queue, DELETE dlq, DeleteTopics, DeleteGroups, OffsetDelete
-admin never: DELETE consumer-groups/:group, DELETE consumer-groups/:group/queues/:queue
+admin never: POST sinks/exclude, DELETE consumer-groups/:group, DELETE consumer-groups/:group/queues/:queue
 admin never: GET system/backup, POST system/recovery/confirm, POST system/give-up
 admin never: GET system/raft/membership, POST system/raft/membership/learners, POST system/raft/membership/promote
 admin never: PUT system/raft/membership/voters, DELETE system/raft/membership/members/:id

@@ -205,3 +205,15 @@ func TestRestoreRepeatsAPauseThatFollowedTheBackup(t *testing.T) {
 	}
 	f.call(409, "DELETE", "/api/v1/resources/queues/clicks", "") // the sink still owes the record
 }
+
+func TestRosterNamesNoPartitionOfAnExcludedQueue(t *testing.T) {
+	f := newHistoryFixture(t)
+	f.configure(200, "users", `"sinkEnabled":true,"sinkHistoryDays":1`)
+	f.awaitInRoster("users")
+	f.configure(200, "users", `"sinkEnabled":false`)
+	f.call(201, "POST", protocol.PushPath, `{"items":[{"queue":"users","partition":"ada@example.com","payload":1}]}`)
+	f.stop()
+	if text := f.roster(); strings.Contains(text, "example.com") {
+		t.Errorf("roster: %s", text)
+	}
+}

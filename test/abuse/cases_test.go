@@ -214,6 +214,7 @@ func (a *abuser) deleteCases() []abuseCase {
 		{request: "DELETE /api/v1/resources/queues/wide?wait=false"},
 		{request: "GET /api/v1/sinks", note: "many lost ranges"},
 		{request: "GET /api/v1/sinks/completeness", note: "all queues"},
+		{request: "POST /api/v1/sinks/exclude", body: text(`{"sink":"unknown","queue":"q"}`), status: http.StatusBadRequest},
 		{request: "POST /api/v1/sinks/flush", note: "all queues", body: text(`{}`)},
 	}
 }

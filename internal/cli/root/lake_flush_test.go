@@ -45,9 +45,11 @@ func TestFlushClosesTheOpenWindows(t *testing.T) {
 	l.Expect(cli.ExitFailed, "sink flush order", `queue "order" does not exist`)
 	l.Expect(cli.ExitUsage, "sink flush --from 2999-01-01", "--from must be before")
 	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=false")
-	l.Expect(cli.ExitFailed, "sink flush orders", "paused by sinkEnabled=false")
+	l.Expect(cli.ExitOK, "sink flush orders") // no record waits yet
+	l.Run(cli.ExitOK, "5", "push orders")
+	l.Expect(cli.ExitFailed, "sink flush orders", `queue "orders" is paused`)
 	l.Run(cli.ExitOK, clitest.Numbers(3, 5), "push clicks -")
-	l.Expect(cli.ExitFailed, "sink flush --timeout 1m", "paused by sinkEnabled=false", "1 other queue complete through")
+	l.Expect(cli.ExitFailed, "sink flush --timeout 1m", `queue "orders" is paused`, "1 other queue complete through")
 	l.Expect(cli.ExitOK, "lake stats s3://lake", "4 windows", "10 records")
 }
 

@@ -34,7 +34,7 @@ func TestLakeWaitHasAnExitCodeForEachOutcome(t *testing.T) {
 	l.Expect(cli.ExitOK, "sink list", `queue "orders" has sinkEnabled=false since`)
 	l.Run(cli.ExitOK, clitest.Numbers(3, 4), "push orders -")
 	lost := l.LastTime("orders")
-	l.Expect(cli.ExitFailed, "lake wait --through 0s", "paused by sinkEnabled=false")
+	l.Expect(cli.ExitFailed, "lake wait --through 0s", "is paused")
 	l.Expect(cli.ExitOK, "queue delete orders --yes --no-wait")
 	l.Expect(cli.ExitLoss, "lake wait --through 0s --json", `"outcome": "loss"`, "records between "+lost)
 

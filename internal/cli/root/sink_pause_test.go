@@ -82,13 +82,13 @@ func TestFlushAndDeleteAgreeIfSinkEnabledIsRemovedTooEarly(t *testing.T) {
 	t.Parallel()
 	l := clitest.StartSlowLake(t, "QUEEN_S3_QUEUES=other")
 	l.Expect(cli.ExitOK, "queue create orders sinkEnabled=true")
-	l.Run(cli.ExitOK, "1", "push orders")
+	l.Run(cli.ExitOK, "1\n2\n", "push orders -")
 	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=", "the queue is paused")
 	l.Expect(cli.ExitFailed, flushAll, `queue "orders" is paused`)
-	expectRefusedDelete(l.Shell, "1\n", endPause)
+	expectRefusedDelete(l.Shell, "1\n2\n", endPause)
 
 	l.Expect(cli.ExitOK, "queue configure orders sinkEnabled=true")
-	flushAndDelete(l.Shell, "1")
+	flushAndDelete(l.Shell, "2")
 }
 
 func TestDeleteRefusesIfTheBucketComesBackEmptyDuringAPause(t *testing.T) {
@@ -121,7 +121,7 @@ func TestDeleteRefusesIfTheBucketComesBackEmptyDuringAPause(t *testing.T) {
 func TestDeleteEndsTheWaitOfARemirror(t *testing.T) {
 	rounds.Slow(t)
 	t.Parallel()
-	l := clitest.StartSlowLake(t, withParquet, withIceberg)
+	l := clitest.StartLake(t, withParquet, withIceberg)
 	l.Run(cli.ExitOK, "1\n2\n", "push orders -")
 	l.Expect(cli.ExitOK, flushAll)
 	l.Expect(cli.ExitOK, "sink remirror orders --yes")
@@ -131,6 +131,6 @@ func TestDeleteEndsTheWaitOfARemirror(t *testing.T) {
 	}
 	l.Expect(cli.ExitOK, flushAll)
 	l.Expect(cli.ExitOK, "sink acknowledge default", "no unacknowledged losses")
-	l.Expect(cli.ExitOK, "lake verify s3://lake --align none")
+	l.Expect(cli.ExitOK, "lake verify s3://lake")
 	l.Expect(cli.ExitOK, "lake stats s3://lake", " 2 records")
 }
