@@ -6212,6 +6212,16 @@ components:
         queue: {type: string}
         records: {description: dropped by this request, type: integer, format: int64}
         table: {type: string}
+    sinkapi.ExcludeRequest:
+      description: ExcludeRequest makes the pause of one of the caller's queues permanent.
+      type: object
+      required: [sink, queue]
+      properties:
+        abandon:
+          description: Abandon allows the request although a lake lacks records of the queue.
+          type: boolean
+        queue: {type: string}
+        sink: {type: string}
     sinkapi.FlushRequest:
       description: FlushRequest asks the sinks of a tenant to close their open windows as soon as the guard allows.
       type: object

@@ -33,7 +33,7 @@ func TestReplyToAPauseSaysHowToEndIt(t *testing.T) {
 			l := clitest.StartSlowLake(t, "QUEEN_S3_QUEUES="+selection)
 			resume, _ := pauseWithRecord(l.Shell, "orders")
 			_, exclude := pauseWithRecord(l.Shell, "users")
-			l.Expect(cli.ExitOK, "sink list", `queue "orders" is paused`, `queue "users" is paused`)
+			l.Expect(cli.ExitOK, "sink list", `queue "users" has sinkEnabled=false`, "(paused)")
 
 			l.Expect(cli.ExitOK, resume)
 			l.Expect(cli.ExitFailed, strings.Replace(exclude, "users", "orders", 1), "first pause it")

@@ -359,7 +359,11 @@ func printSinks(cmd *cobra.Command, w io.Writer, resp protocol.SinksResponse) {
 		isPaused := func(r sinkstate.Registration) bool { return resp.Relations[r.Name][queue] == sinkstate.Paused }
 		switch {
 		case slices.ContainsFunc(resp.Sinks, isPaused):
-			paused = append(paused, fmt.Sprintf("queue %q is paused since %s", queue, o.Since.ISO()))
+			option := "sinkEnabled=false"
+			if o.Enabled == nil {
+				option = "no sinkEnabled"
+			}
+			paused = append(paused, fmt.Sprintf("queue %q has %s since %s (paused)", queue, option, o.Since.ISO()))
 		case o.Enabled != nil && *o.Enabled:
 			on = append(on, fmt.Sprintf("queue %q has sinkEnabled=true since %s", queue, o.Since.ISO()))
 		case o.Enabled != nil:
