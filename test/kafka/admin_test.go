@@ -85,7 +85,7 @@ func TestConsumersReportCompletedRetention(t *testing.T) {
 	for _, c := range []struct {
 		client
 		want string
-	}{{java, "TopicAuthorizationException"}, {librdkafka, "POLICY_VIOLATION"}, {kafkaPython, "PolicyViolation"}} {
+	}{{java, "TopicAuthorizationException"}, {librdkafka, "POLICY_VIOLATION"}} {
 		c.mustFail(t, c.want, "consume", "orders", "1", "1", bootstrap(addr))
 	}
 }

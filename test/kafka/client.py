@@ -1,9 +1,11 @@
 """Drives librdkafka or kafka-python, as the first argument says. doc.go describes the rest."""
 
 import functools
+import importlib.metadata
 import os
 import sys
 import threading
+import types
 
 
 def encode(data):
@@ -131,6 +133,8 @@ class Librdkafka:
 
 class KafkaPython:
     def __init__(self, settings):
+        if importlib.metadata.version("kafka-python") == "2.0.2":  # cannot import this module on Python 3.12
+            sys.modules["kafka.vendor.six.moves"] = types.SimpleNamespace(range=range)
         import kafka
 
         self.lib = kafka
@@ -151,6 +155,21 @@ class KafkaPython:
         consumer.seek_to_beginning()
         for _, m in zip(range(count), consumer):
             show(m.partition, m.offset, m.timestamp, m.key, m.value, m.headers)
+        consumer.close()
+
+    def persist(self, topics, count):
+        consumer = self.lib.KafkaConsumer(*topics.split(","), **self.settings)
+        reported = False
+        while count > 0:
+            try:
+                for records in consumer.poll(1000).values():
+                    for m in records:
+                        print(m.value.decode(), flush=True)
+                        count -= 1
+            except self.lib.errors.KafkaError as error:
+                if not reported:
+                    print("error", error, flush=True)
+                reported = True
         consumer.close()
 
     def subscribe(self, topic, count):

@@ -5,7 +5,7 @@
 // commands of docs/kafka.md with the files in examples/kafka, and change only the
 // addresses.
 //
-// Client.java and client.py give three of the clients the same command line:
+// Client.java and client.py give three of the clients the same command line. client.js adds KafkaJS:
 //
 //	create    TOPIC PARTITIONS       [setting=value ...]
 //	produce   TOPIC                  [setting=value ...]
