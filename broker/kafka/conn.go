@@ -70,7 +70,7 @@ type conn struct {
 	room     *semaphore.Weighted // of maxQueuedBytes
 	refusals refusals            // only used by the goroutine that answers
 	clientID string              // of the request that is being answered
-	isJava   bool                // the client is Apache Kafka's own, as its ApiVersions request says
+	library  library             // as the client's ApiVersions request says
 
 	mu         sync.Mutex
 	unanswered int

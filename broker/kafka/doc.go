@@ -27,6 +27,7 @@
 //  5. Only an offset that really does not exist gets OFFSET_OUT_OF_RANGE (service.Call.Fetch).
 //  6. A commit that arrives late, or at a former coordinator, cannot overwrite the offset that the
 //     next owner of the partition has committed (fence.go).
+//  7. The refusal of one topic costs a consumer no record of another topic (refusal.go).
 //
 // Start reading at conn.go, then requests.go and produce.go. Consumer groups start at group.go, and
 // the administration of topics at topic_admin.go.

@@ -73,8 +73,8 @@ func (r *fetchResponse) maxSize() int {
 
 // fetch answers a Fetch. It never opens a fetch session, so each request names all its partitions.
 func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response, error) {
-	resp := &fetchResponse{FetchResponse: req.ResponseKind().(*kmsg.FetchResponse)}
 	if req.SessionID != 0 && req.SessionEpoch > 0 {
+		resp := req.ResponseKind().(*kmsg.FetchResponse)
 		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
 		return resp, nil
 	}
@@ -101,23 +101,44 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 		}
 	}
 
+	wait := time.Duration(req.MaxWaitMillis) * time.Millisecond
+	for i, w := range partitions {
+		if w.failed() {
+			wait = 0
+			continue
+		}
+		// A refused partition waits like an empty one, because clients fetch again without a pause.
+		partitions[i].failure = c.checkFetch(call, topics[w.topic])
+	}
+
+	start := c.server.opts.Now()
+	resp, changed := c.readPartitions(call, req, topics, partitions, wait)
+	if changed && len(resp.buffer) == 0 {
+		// The wait may have ended for a record that the client does not get, such as an encrypted one.
+		resp, _ = c.readPartitions(call, req, topics, partitions, wait-c.server.opts.Now().Sub(start))
+	}
+	return resp, nil
+}
+
+// minEmptyBatchVersion is the first version of Fetch that may get an emptyBatch. kafka-python 2.0 uses the
+// version before it, and handles such a batch as badly as a refusal (refusal.go).
+const minEmptyBatchVersion = 5
+
+// readPartitions reads the partitions that have not failed, and returns the response for all partitions. It
+// changes a partition that turns out to be refused, or whose position the client cannot move past a gap.
+func (c *conn) readPartitions(
+	call *service.Call, req *kmsg.FetchRequest, topics map[string]topic, partitions []wanted, wait time.Duration,
+) (resp *fetchResponse, changed bool) {
 	f := service.Fetch{
-		Wait:     service.Wait{Timeout: time.Duration(req.MaxWaitMillis) * time.Millisecond},
+		Wait:     service.Wait{Timeout: wait},
 		MinBytes: int64(req.MinBytes),
 		MaxBytes: int64(req.MaxBytes),
 		History:  true,
 	}
-	for i := range partitions {
-		w := &partitions[i]
+	for _, w := range partitions {
 		if w.failed() {
-			f.Wait.Timeout = 0
 			continue
 		}
-		// A refused partition waits like an empty one, because Java fetches again without a pause.
-		if w.failure = c.checkFetch(call, topics[w.topic]); w.failed() {
-			continue
-		}
-
 		f.Partitions = append(f.Partitions, service.FetchPartition{
 			Queue:     w.topic,
 			Partition: partitionName(w.partition),
@@ -144,7 +165,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 		batches[i].end = len(writer.buf)
 	})
 	records := writer.finish()
-	resp.buffer = records
+	resp = &fetchResponse{FetchResponse: req.ResponseKind().(*kmsg.FetchResponse), buffer: records}
 
 	codecOf := map[string]string{} // by topic; only for those with records
 	next := 0                      // index into f.Partitions
@@ -170,22 +191,37 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 				}
 				batch := records[batches[next].start:batches[next].end]
 				out.RecordBatches = c.server.compressor.compress(call, codecOf[w.topic], batch)
-			case result.SkippedTo != 0:
+			case result.SkippedTo == 0:
+				w.failure = c.translateRead(call, result.Err)
+			case req.Version >= minEmptyBatchVersion:
 				out.RecordBatches = emptyBatch(result.SkippedTo - 1)
 			default:
-				w.failure = c.translateRead(call, result.Err)
+				partitions[i].position = result.SkippedTo
+				changed = true
+			}
+			if w.isRefusal() {
+				c.server.opts.RefusedFetch(topics[w.topic].queue.ID, w.text)
+				partitions[i].failure = w.failure
+				changed = true
 			}
 			next++
 		}
 
-		out.ErrorCode = w.number()
+		out.ErrorCode = c.fetchCode(call, w.failure)
+		if w.failed() && out.ErrorCode == 0 {
+			// The partition ends at the client's position, so the client has no later offset to move to.
+			out.HighWatermark = w.position
+			out.LastStableOffset = w.position
+			out.LogStartOffset = -1
+		}
+
 		if i == 0 || w.topic != partitions[i-1].topic {
 			resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: w.topic})
 		}
 		t := &resp.Topics[len(resp.Topics)-1]
 		t.Partitions = append(t.Partitions, out)
 	}
-	return resp, nil
+	return resp, changed
 }
 
 // The special timestamps of ListOffsets.

@@ -25,7 +25,7 @@ const (
 // Every topic has the ID zero, which means that it has none. Real IDs would break franz-go, which
 // gives up on a topic whose ID changes, as it would when a queue is deleted and created again.
 func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Response, error) {
-	_ = call.CatchUp() // without a leader, the response says so
+	isCurrent := call.CatchUp() == nil // without a leader, the response says so
 	listsAll := req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0)
 	names, err := topicNames(call, req, listsAll)
 	if err != nil {
@@ -78,6 +78,9 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 			c.server.warn(call.Log(), "metadata "+t.code.Message).Str("topic", name[:min(len(name), 255)]).
 				Str("reason", t.text).Msg("Kafka topic is not available")
 		}
+		if t.code == kerr.UnknownTopicOrPartition && isCurrent && !listsAll && !c.server.opts.Service.AutoCreates() {
+			c.logMissing(call, name)
+		}
 		if t.counts.Hidden > 0 && !listsAll {
 			c.server.warn(call.Log(), "hidden partitions").Str("topic", name).Int("hidden", t.counts.Hidden).
 				Msg("Kafka consumers do not see all partitions of this queue, only those named 0 to 1023")
@@ -85,6 +88,14 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 		resp.Topics = append(resp.Topics, describeTopic(name, t, cluster))
 	}
 	return resp, nil
+}
+
+// logMissing logs that a client has asked for a topic that only an operator can create. librdkafka drops the
+// records for such a topic without sending them, so no refusal of a Produce reaches the log.
+func (c *conn) logMissing(call *service.Call, name string) {
+	c.warnOfTopic(call, "missing topic", name).Str("command", "queen queue create "+commandArgument(name)).
+		Msg("Kafka topic does not exist, and QUEEN_AUTO_CREATE_QUEUES is false, so a producer may drop its records: " +
+			"check the name, or run the command")
 }
 
 // topicNames returns the sorted and distinct names that a request asks for. Listing all topics

@@ -295,7 +295,7 @@ func (l *offsetList) add(topic string, p kmsg.OffsetFetchResponseTopicPartition)
 }
 
 // addNamed adds the partitions that a request names, also those without an offset. A consumer asks for
-// them before it reads, so this is where it learns that its group may not use a topic.
+// them before it reads, so this is where it may learn that its group cannot use a topic (refusal.go).
 func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 	var partitions []wanted
 	var names []string
@@ -334,8 +334,11 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 		for i := 0; i < len(page) && err == nil; i++ {
 			p := newFetchedOffset(page[i].partition, commits[i])
 			t := topics[page[i].topic]
-			p.ErrorCode = c.checkConsumers(l.call, t).number()
-			l.hasRefusal = l.hasRefusal || p.ErrorCode != 0
+			refusal := c.checkConsumers(l.call, t)
+			if refusal.failed() && c.library != otherLibrary {
+				p.ErrorCode = refusal.number()
+				l.hasRefusal = true
+			}
 			if t.code == kerr.TopicAuthorizationFailed {
 				p.ErrorCode = t.number()
 			}

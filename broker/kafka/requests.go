@@ -102,7 +102,7 @@ func (c *conn) apiVersions(_ *service.Call, req *kmsg.ApiVersionsRequest) (kmsg.
 
 // negotiate answers an ApiVersions request, which may come before the login.
 func (c *conn) negotiate(req *kmsg.ApiVersionsRequest) kmsg.Response {
-	c.isJava = req.ClientSoftwareName == "apache-kafka-java"
+	c.library = libraryNamed(req.ClientSoftwareName)
 
 	resp := req.ResponseKind().(*kmsg.ApiVersionsResponse)
 	if req.Version < 0 || req.Version > maxAPIVersionsVersion { // the client then repeats its request (KIP-511)

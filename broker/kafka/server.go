@@ -35,6 +35,9 @@ type Options struct {
 	Schemas *schemaregistry.Registry
 	// PartialFetch is told of each Fetch from a queue that has partitions which Kafka cannot see.
 	PartialFetch func(record.QueueID)
+	// RefusedFetch is told each time that a consumer may not read a queue for another lasting reason. The text
+	// includes the remedy.
+	RefusedFetch func(queue record.QueueID, reason string)
 	// Refused is told of each refused batch of a producer, with one of RefusalCodes.
 	Refused func(code string)
 	// Cluster describes the nodes to the client of a connection.
@@ -101,6 +104,7 @@ type Server struct {
 	requests   map[int16]requestType
 	layouts    map[kmsg.Key]field
 	compressor compressor
+	topicLog   topicLog
 
 	stopping context.Context // ends when connections must read no more requests
 	stop     context.CancelFunc

@@ -56,39 +56,6 @@ func (t topic) check(partition int32) failure {
 	return t.failure
 }
 
-// checkConsumers returns why no consumer may use a topic. completedRetentionSeconds waits only for Queen's
-// own groups, so it would remove records that a Kafka consumer has not read.
-func (c *conn) checkConsumers(call *service.Call, t topic) failure {
-	if t.failed() || t.queue.Int(command.OptCompletedRetentionSeconds) <= 0 {
-		return failure{}
-	}
-	c.server.warn(call.Log(), "completed retention").Str("topic", t.queue.Name).
-		Msg("Kafka consumer rejected, because completedRetentionSeconds would not wait for it: " +
-			"configure completedRetentionSeconds=0 together with a retentionSeconds, or with retentionEnabled=false")
-	return failure{code: kerr.PolicyViolation}
-}
-
-// checkFetch returns why no consumer may fetch from a topic. If all partitions are hidden, an empty
-// response would tell the consumer that the queue has no records.
-func (c *conn) checkFetch(call *service.Call, t topic) failure {
-	// Refusing only the commits would not do: a client that commits by itself reports no error.
-	f := c.checkConsumers(call, t)
-	if !f.failed() && t.counts.AllHidden() {
-		c.server.warn(call.Log(), "all partitions hidden").Str("topic", t.queue.Name).
-			Msg("Kafka consumer rejected, because the queue has no partition named 0 to 1023: " +
-				"push to numbered partitions, for example with `queen push QUEUE --partition 0`. " +
-				"`queen status` says how to get the records that are already hidden")
-		f = failure{code: kerr.PolicyViolation}
-	}
-
-	// After POLICY_VIOLATION, Java's poll throws, and skips the records that it has collected from other
-	// topics. After a failed authorization, it returns those records first.
-	if f.failed() && c.isJava {
-		return failure{code: kerr.TopicAuthorizationFailed}
-	}
-	return f
-}
-
 // isListed reports whether the topic belongs in a list of all topics. A subscriber to a pattern must
 // not fail because of a queue that only HTTP clients use.
 func (t topic) isListed() bool { return !t.failed() && (t.queue.IsTopic() || !t.counts.AllHidden()) }

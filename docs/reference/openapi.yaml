@@ -5064,6 +5064,7 @@ components:
         - undecoded_values
         - repartition_topic
         - hidden_partitions
+        - kafka_fetch_refused
         - clock_differs
         - column_notice
         - history_unreadable

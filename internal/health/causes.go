@@ -86,6 +86,7 @@ const (
 	CauseUndecodedValues      Cause = "undecoded_values"
 	CauseRepartitionTopic     Cause = "repartition_topic"
 	CauseHiddenPartitions     Cause = "hidden_partitions"
+	CauseFetchRefused         Cause = "kafka_fetch_refused"
 	CauseClockDiffers         Cause = "clock_differs"
 	CauseColumnNotice         Cause = "column_notice"
 	CauseHistoryUnreadable    Cause = "history_unreadable"
@@ -375,6 +376,10 @@ var causes = []causeSpec{
 		"Push to numbered partitions, for example with `queen push QUEUE --partition 0`. This warning then clears " +
 			"within an hour. To get the records that are already hidden, consume them over HTTP, or copy them to " +
 			"another queue as the linked page shows.", "#records-hidden-from-kafka"},
+	{CauseFetchRefused, SeverityWarning, "Kafka fetch refused", "A Kafka consumer may not read a queue",
+		"Do what the message above says, and a running consumer continues by itself. Until then, it gets no records " +
+			"of this queue, and perhaps no error. This warning clears a minute after the last refusal.",
+		"#kafka-fetch-refused"},
 	{CauseClockDiffers, SeverityWarning, "Clock differs", "A clock differs from the others",
 		"Compare `date -u` on the machines, and correct any clock that is wrong. No restart is needed. If all of " +
 			"them are right, Queen's internal log clock is ahead. In that case, wait: it runs at half speed until it " +

@@ -36,7 +36,7 @@ type fetchSpan struct{ first, last record.Micros }
 type hiddenPartition struct {
 	QueueKey
 	Name    string
-	Refused bool // the queue has no numbered partition, so consumers get an error
+	Refused bool // the queue has no numbered partition, so consumers get no records
 }
 
 // NotePartialFetch implements kafka.Options.PartialFetch.
@@ -121,7 +121,7 @@ func hiddenProblems(reports []nodeReport) []queueProblems {
 			finding := "Queue %q has records in the partition %q."
 			if h.Refused {
 				list = &refused
-				finding = "Kafka consumers of queue %q get an error, because it has only partitions such as %q."
+				finding = "Kafka consumers of queue %q get no records, because it has only partitions such as %q."
 			}
 			p := newProblem(CauseHiddenPartitions, finding+rule, h.Queue, h.Name)
 			*list = append(*list, queueProblems{key: h.QueueKey, problems: []Problem{*p}})

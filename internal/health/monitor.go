@@ -98,6 +98,7 @@ type Monitor struct {
 
 	consumers *consumerChecker
 	hidden    *hiddenChecker
+	refused   refusedFetches
 	lakes     *lakeChecker
 	limits    atomic.Pointer[limitUsage]     // replaced, never modified
 	exported  atomic.Pointer[exportedStatus] // nil unless this node was the leader at the last refresh

@@ -60,6 +60,8 @@ type nodeReport struct {
 	RosterWait     roster.Wait `json:",omitzero"`
 	// WithoutGroups has the first of the queues whose Kafka groups do not fit into the roster.
 	WithoutGroups []string `json:",omitempty"`
+	// RefusedFetches has the queues whose Kafka consumers the node has recently refused.
+	RefusedFetches []refusedQueue `json:",omitempty"`
 	// OmittedProtections counts the protected names that do not fit into the roster.
 	OmittedProtections int `json:",omitempty"`
 	// Members has the IDs of all members, as far as the node knows them.
@@ -162,6 +164,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 	r.MaxClusterVersion = command.MaxClusterVersion
 	r.Pinned = mon.opts.Pinned
 	r.Hidden = mon.hidden.findings()
+	r.RefusedFetches = mon.refused.findings(mon.opts.Broker.State(), mon.opts.Now())
 	r.WaitsForRoster = mon.opts.WaitsForRoster
 	if mon.opts.RosterWait != nil {
 		r.RosterWait = mon.opts.RosterWait()

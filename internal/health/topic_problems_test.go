@@ -80,11 +80,31 @@ func TestRefusedKafkaConsumerIsAProblemUntilTheQueueHasANumberedPartition(t *tes
 		n.do("POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 		for range 3 {
 			n.monitor.NotePartialFetch(1)
-			n.expectProblems(40*time.Minute, "hidden_partitions[q]", "get an error", "--partition 0")
+			n.expectProblems(40*time.Minute, "hidden_partitions[q]", "get no records", "--partition 0")
 		}
 
 		n.do("POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"0","payload":1}]}`)
 		n.monitor.NotePartialFetch(1)
 		n.expectProblems(time.Minute, "")
+	})
+}
+
+func TestRefusedFetchIsAProblemUntilAMinuteAfterTheLastOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		n.push("q", 1)
+		for range 3 {
+			n.monitor.NoteRefusedFetch(1, "set the key")
+			n.expectProblems(30*time.Second, "kafka_fetch_refused[q]", `consumers of queue "q": set the key.`)
+		}
+
+		var sent nodeReport
+		body, err := n.monitor.handleQuery([]byte("{}"))
+		n.must(err)
+		n.must(json.Unmarshal(body, &sent))
+		if got := refusalProblems([]nodeReport{{}, sent, sent}); len(got) != 1 {
+			t.Errorf("another node finds %+v", got)
+		}
+		n.expectProblems(40*time.Second, "")
 	})
 }

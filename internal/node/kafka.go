@@ -44,6 +44,7 @@ func (n *Node) serveKafka(svc *service.Service, verify func(token string) (servi
 		Log:        logline.Named(n.opts.Log, "kafka"),
 
 		PartialFetch: n.monitor.NotePartialFetch,
+		RefusedFetch: n.monitor.NoteRefusedFetch,
 		Refused:      n.newRefusalCounter(),
 	})
 	p.server = server

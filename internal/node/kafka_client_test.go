@@ -263,6 +263,13 @@ func outcome(code int16, result any) string {
 	return fmt.Sprint(result)
 }
 
+// identify tells the listener which library the client is.
+func (c *rawClient) identify(software string) *rawClient {
+	c.t.Helper()
+	c.roundTrip(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: software, ClientSoftwareVersion: "1"})
+	return c
+}
+
 // login authenticates with SASL/PLAIN. Its result is "ok".
 func (c *rawClient) login(password string) string {
 	c.t.Helper()
