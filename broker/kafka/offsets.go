@@ -230,9 +230,6 @@ func (c *conn) offsetFetch(call *service.Call, req *kmsg.OffsetFetchRequest) (km
 
 	resp.ErrorCode = c.groupCode(call, err)
 	if err == nil {
-		if list.hasRefusal {
-			c.delayRefusal(call)
-		}
 		resp.Topics = list.topics
 		return resp, nil
 	}
@@ -247,17 +244,6 @@ func (c *conn) offsetFetch(call *service.Call, req *kmsg.OffsetFetchRequest) (km
 		resp.Topics = append(resp.Topics, out)
 	}
 	return resp, nil
-}
-
-// refusalDelay is the default retry.backoff.ms of Kafka's clients.
-const refusalDelay = 100 * time.Millisecond
-
-// delayRefusal delays an OffsetFetch that refuses a consumer, because Java asks again without a pause.
-func (c *conn) delayRefusal(call *service.Call) {
-	c.tracker.Waiting()
-	poll := call.NewLongPoll(service.Wait{Timeout: refusalDelay})
-	defer poll.Close()
-	<-poll.Context().Done()
 }
 
 const noOffset = -1
@@ -275,8 +261,6 @@ type offsetList struct {
 	call   *service.Call
 	topics []kmsg.OffsetFetchResponseTopic
 	bytes  int
-	// hasRefusal means that no consumer may use one of the topics.
-	hasRefusal bool
 }
 
 func (l *offsetList) add(topic string, p kmsg.OffsetFetchResponseTopicPartition) error {
@@ -294,8 +278,9 @@ func (l *offsetList) add(topic string, p kmsg.OffsetFetchResponseTopicPartition)
 	return l.call.HoldResponse(l.bytes)
 }
 
-// addNamed adds the partitions that a request names, also those without an offset. A consumer asks for
-// them before it reads, so this is where it may learn that its group cannot use a topic (refusal.go).
+// addNamed adds the partitions that a request names, also those without an offset. A topic that no consumer
+// may read is refused only by Fetch. After an error here, Java reads none of its topics, and librdkafka does
+// not continue after the remedy.
 func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 	var partitions []wanted
 	var names []string
@@ -334,11 +319,6 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 		for i := 0; i < len(page) && err == nil; i++ {
 			p := newFetchedOffset(page[i].partition, commits[i])
 			t := topics[page[i].topic]
-			refusal := c.checkConsumers(l.call, t)
-			if refusal.failed() && c.library != otherLibrary {
-				p.ErrorCode = refusal.number()
-				l.hasRefusal = true
-			}
 			if t.code == kerr.TopicAuthorizationFailed {
 				p.ErrorCode = t.number()
 			}

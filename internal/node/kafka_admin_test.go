@@ -625,7 +625,7 @@ func TestKafkaGroupAndCompletedRetentionAreRefusedInEitherOrder(t *testing.T) {
 
 	configureQueue(t, n, 200, "orders", options)
 	c.expect("produce", c.produce("orders", plainBatch("a")), "offset 0")
-	c.expect("start", start(), refused)
+	c.expect("start", start(), "ok")
 	c.expect("fetch", c.fetch("orders", 0), refused)
 	c.expect("commit", c.commit("g", "orders", 1), refused)
 	c.expect("groups", c.groups(), "")

@@ -56,9 +56,7 @@ func TestOnlyKnownLibrariesGetTheRefusalOfAFetch(t *testing.T) {
 		offsets := c.roundTrip(&kmsg.OffsetFetchRequest{Version: 7, Group: "billing",
 			Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "completed", Partitions: []int32{0}}},
 		}).(*kmsg.OffsetFetchResponse)
-		if refused := offsets.Topics[0].Partitions[0].ErrorCode != 0; refused != (want != "") {
-			t.Errorf("%s: OffsetFetch returns %+v", software, offsets.Topics)
-		}
+		c.expect(software+" asks for offsets", outcome(offsets.Topics[0].Partitions[0].ErrorCode, "ok"), "ok")
 		c.expect(software+" commits", c.commit("billing", "completed", 1), policy)
 	}
 

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"queen/broker/service"
 	"queen/internal/testutil/encryptiontest"
 )
@@ -67,16 +65,6 @@ func TestRefusedKafkaFetchWaitsLikeAnEmptyOne(t *testing.T) {
 		if took := time.Since(start); took >= min(longWait, service.MaxFetchWait) {
 			t.Errorf("%s: the other topic's record came after %v", topic, took)
 		}
-	}
-
-	// A consumer in a group is refused before its first fetch.
-	start := time.Now()
-	offsets := c.roundTrip(&kmsg.OffsetFetchRequest{Version: 7, Group: "billing",
-		Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "completed", Partitions: []int32{0}}},
-	}).(*kmsg.OffsetFetchResponse)
-	c.expect("offsets", outcome(offsets.Topics[0].Partitions[0].ErrorCode, "ok"), "POLICY_VIOLATION")
-	if took := time.Since(start); took < 100*time.Millisecond {
-		t.Errorf("the offsets were refused after %v", took)
 	}
 }
 

@@ -15,6 +15,7 @@ async function persist(topics, count, settings) {
     },
   }));
   await consumer.disconnect();
+  process.exit(0); // after a restart of the broker, KafkaJS keeps the process alive
 }
 
 const [, topics, count, ...settings] = process.argv.slice(2);

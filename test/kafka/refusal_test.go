@@ -13,7 +13,15 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"queen/broker/protocol"
 	"queen/test/harness"
+)
+
+var (
+	middlePython  = []string{bin + "middle-venv/bin/python", "client.py"}
+	kafkaPython20 = client{name: "kafka-python-2.0", command: with(oldPython, "kafka-python")}
+	kafkaPython21 = client{name: "kafka-python-2.1", command: with(middlePython, "kafka-python")}
+	kafkaJS       = client{name: "KafkaJS", command: []string{"node", "client.js"}}
 )
 
 // A refusal is a broker whose queue "m" has a record that Kafka consumers may not read. The healthy
@@ -208,16 +216,15 @@ func (r refusal) fill(t *testing.T, from, to int) {
 
 func TestRefusedTopicCostsAConsumerNoRecord(t *testing.T) {
 	const policy = "POLICY_VIOLATION"
-	middlePython := []string{bin + "middle-venv/bin/python", "client.py"}
 	consumers := []struct {
 		name    string
 		persist persister
 		want    string // in the error; empty if there must be none
 	}{
-		{name: "kafka-python-2.0", persist: client{command: with(oldPython, "kafka-python")}.persist},
-		{name: "kafka-python-2.1", persist: client{command: with(middlePython, "kafka-python")}.persist},
+		{name: kafkaPython20.name, persist: kafkaPython20.persist},
+		{name: kafkaPython21.name, persist: kafkaPython21.persist},
 		{name: "kafka-python-3", persist: kafkaPython.persist},
-		{name: "KafkaJS", persist: client{command: []string{"node", "client.js"}}.persist},
+		{name: "KafkaJS", persist: kafkaJS.persist},
 		{name: "Sarama", persist: persistWithSarama},
 		{name: "Java", persist: java.persist, want: "TopicAuthorizationException"},
 		{name: "franz-go", persist: persistWithFranz, want: policy},
@@ -280,4 +287,38 @@ func TestRefusedKcatContinuesWithoutALoss(t *testing.T) {
 	slices.Sort(got)
 	slices.Sort(want)
 	mustMatch(t, "kcat read", slices.Compact(got), want)
+}
+
+// Other clients get an empty batch for the end of such a partition.
+func TestGivenUpRecordCostsAnOldConsumerNoOtherRecord(t *testing.T) {
+	for _, c := range []client{kafkaPython20, kafkaPython21, kafkaJS} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			addr, env := listener(t, nil)
+			b := harness.StartBroker(t, t.TempDir(), env)
+			pushTo(t, b, "m", "0", `"damaged"`)
+			b.DamagePayload(t, "damaged")
+			harness.Eventually(t, time.Minute, func() (bool, string) {
+				// The node checks the file after a reader has met the damage.
+				_, _, err := b.Do("POST", "/api/v1/fetch", []byte(`{"entries":[{"queue":"m","partition":"0","offset":0}]}`))
+				check(t, err)
+				_, out, err := b.Do("POST", protocol.GiveUpPath, []byte(`{"queue":"m","force":true}`))
+				check(t, err)
+				return strings.Contains(string(out), `"records":1`), string(out)
+			})
+
+			r := refusal{addr: addr, broker: b}
+			r.fill(t, 0, 20)
+			var got transcript
+			wait := c.persist(t, addr, []string{"a", "m", "z"}, 61, got.add)
+			got.waitFor(t, orderValues(0, 20))
+			r.fill(t, 20, 60)
+			got.waitFor(t, orderValues(0, 60))
+			pushTo(t, b, "m", "0", order(60))
+			if firstError := got.waitFor(t, orderValues(0, 61)); firstError != "" {
+				t.Errorf("got %s", firstError)
+			}
+			wait()
+		})
+	}
 }
