@@ -62,7 +62,9 @@ func TestOnlyKnownLibrariesGetTheRefusalOfAFetch(t *testing.T) {
 
 	c := dialKafka(t, n)
 	for topic, remedy := range map[string]string{
-		"hidden": "--partition 0", "completed": "queen queue configure completed", "encrypted": "set QUEEN_ENCRYPTION_KEY",
+		"hidden":    "--partition 0",
+		"completed": "queen queue configure completed",
+		"encrypted": "set QUEEN_ENCRYPTION_KEY",
 	} {
 		const wait = 30 * time.Millisecond
 		start := time.Now()

@@ -199,7 +199,8 @@ func (s *transcript) waitFor(t *testing.T, want []string) (firstError string) {
 
 func (r refusal) committed(t *testing.T) (offsets []int64) {
 	t.Helper()
-	resp, err := newAdmin(t, r.addr).ListConsumerGroupOffsets("billing", map[string][]int32{"a": {0}, "m": {0}, "z": {0}})
+	partitions := map[string][]int32{"a": {0}, "m": {0}, "z": {0}}
+	resp, err := newAdmin(t, r.addr).ListConsumerGroupOffsets("billing", partitions)
 	check(t, err)
 	for _, topic := range []string{"a", "m", "z"} {
 		offsets = append(offsets, resp.GetBlock(topic, 0).Offset)
@@ -243,8 +244,10 @@ func TestRefusedTopicCostsAConsumerNoRecord(t *testing.T) {
 				var got transcript
 				wait := c.persist(t, r.addr, []string{"a", "m", "z"}, 61, got.add)
 				harness.Eventually(t, time.Minute, func() (bool, string) {
-					return r.broker.Count("topic=m")+r.broker.Count("cannot decrypt") > 0, "no refusal in the log"
+					refusals := r.broker.Count("Kafka consumer ") + r.broker.Count("cannot decrypt")
+					return refusals > 0, "no refusal in the log"
 				})
+				got.waitFor(t, orderValues(0, 20))
 
 				r.fill(t, 20, 60)
 				firstError := got.waitFor(t, orderValues(0, 60))
@@ -300,7 +303,8 @@ func TestGivenUpRecordCostsAnOldConsumerNoOtherRecord(t *testing.T) {
 			b.DamagePayload(t, "damaged")
 			harness.Eventually(t, time.Minute, func() (bool, string) {
 				// The node checks the file after a reader has met the damage.
-				_, _, err := b.Do("POST", "/api/v1/fetch", []byte(`{"entries":[{"queue":"m","partition":"0","offset":0}]}`))
+				const fetch = `{"entries":[{"queue":"m","partition":"0","offset":0}]}`
+				_, _, err := b.Do("POST", "/api/v1/fetch", []byte(fetch))
 				check(t, err)
 				_, out, err := b.Do("POST", protocol.GiveUpPath, []byte(`{"queue":"m","force":true}`))
 				check(t, err)
