@@ -13,7 +13,8 @@ import (
 // A rewound queue waits until an operator has emptied its part of the lake. If the queue is deleted
 // meanwhile, nothing is left to mirror again, and the lake may have the only copy of its records. So from
 // cluster version 11, a rewind saves the entries that it replaces, and the delete puts them back. The delete
-// then loses only what it would have lost before the rewind.
+// then loses only what it would have lost before the rewind. If the operator has emptied the lake already, the
+// sink finds that out, and reports the loss (sinkstate.CancelledKey).
 
 // savedPrefix begins the key of a saved entry. The entry's own key follows.
 const savedPrefix = "rewound:"
@@ -97,7 +98,11 @@ func (r sinkReader) restoreOps(sink, queue string) ([]kv.Op, error) {
 	if lost := (&Reader{s: r.s}).Losses(r.tenant, sink, queue); lost.Records > 0 && lost.First < max(p.End, in.End) {
 		return nil, nil
 	}
-	ops := []kv.Op{putSinkEntry(pointerKey, pointer), putOrDelete(intentKey, intent)}
+	ops := []kv.Op{
+		putSinkEntry(pointerKey, pointer),
+		putOrDelete(intentKey, intent),
+		putSinkEntry(sinkstate.CancelledKey(sink, queue), pointer),
+	}
 
 	// If the table's entry has changed during the wait, it stays, and the sink builds the table again.
 	find := func(key string) (kv.Entry, bool, error) {

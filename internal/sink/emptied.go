@@ -26,7 +26,8 @@ import (
 //   - after an outage, before the next commit, whose own manifest would pass the check;
 //   - after an outage, in the background, for the idle queues (checkAfterOutages).
 //
-// That is one request per queue and outage, and none per window. For a paused queue, see emptied_paused.go.
+// That is one request per queue and outage, and none per window. For a queue without an owner, see
+// emptied_unowned.go.
 //
 // A missing manifest is read a second time (package reread). Until then, the queue commits nothing,
 // because a restart would otherwise check only the newer window. The loss is then stored as a
@@ -50,6 +51,8 @@ type windowWatch struct {
 	last    atomic.Pointer[lastWindow] // nil if there is none
 	outages atomic.Uint64              // bucketMonitor.outages, from before the last check
 	misses  reread.Tracker
+	// isRequired means that neither the age of the window nor a delete explains its absence.
+	isRequired bool
 }
 
 // watchWindow makes p the commit pointer whose manifest is checked. After a move, a resume or a
@@ -115,7 +118,7 @@ func (o *queueOutput) mustExist(w *lastWindow) bool {
 	now := max(o.log.SafeTime(), record.Micros(o.now().UnixMicro()))
 	_, isRecent := sinkapi.RecentCommits{w.committed}.First(now)
 	created, exists := o.catalog.Created(o.name)
-	return isRecent && exists && w.series.To > created
+	return o.watch.isRequired || (isRecent && exists && w.series.To > created)
 }
 
 // storeEmptied records that a window is missing, unless that is known or has an explanation by now.

@@ -316,7 +316,7 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 	start(serving, &loops, "list", s.listLoop)
 	start(serving, &loops, "placement", s.placer.run)
 	start(serving, &loops, "lake check", s.checkAfterOutages)
-	start(serving, &loops, "lake check", s.checkPausedQueues)
+	start(serving, &loops, "lake check", s.checkUnownedQueues)
 
 	// These loops continue during the drain, which needs the sink leases and may wait for the
 	// bucket.

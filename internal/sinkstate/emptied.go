@@ -14,6 +14,13 @@ func EmptiedKey(sink, queue string) string {
 	return EmptiedPrefix + sink + ":" + record.EscapeName(queue)
 }
 
+// CancelledKey returns the key of the KV entry that a delete writes when it cancels a remirror. The value is the
+// commit pointer from before the remirror. The sink deletes the entry once it has looked for that window. With an
+// empty queue name, CancelledKey returns the prefix of all such keys of the sink.
+func CancelledKey(sink, queue string) string {
+	return "cancelled:" + sink + ":" + record.EscapeName(queue)
+}
+
 // Emptied is the KV entry that says that a bucket has lost a committed window of a queue, and
 // probably all windows before that one. The queue's owner writes the entry, and an acknowledgement
 // sets Windows to 0. Both use compare-and-set. Until then, retention and deletes keep the records of

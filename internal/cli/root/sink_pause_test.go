@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"queen/internal/cli"
+	"queen/internal/health"
 	"queen/internal/testutil/clitest"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/rounds"
@@ -129,8 +130,24 @@ func TestDeleteEndsTheWaitOfARemirror(t *testing.T) {
 	if out, _ := l.Run(cli.ExitOK, "", "queue delete orders --yes --no-wait"); strings.Contains(out, "record(s)") {
 		t.Errorf("the delete counts records as lost that are in the lake: %s", out)
 	}
+	l.Expect(cli.ExitOK, "queue create clicks") // a flush needs a queue
 	l.Expect(cli.ExitOK, flushAll)
 	l.Expect(cli.ExitOK, "sink acknowledge default", "no unacknowledged losses")
 	l.Expect(cli.ExitOK, "lake verify s3://lake")
 	l.Expect(cli.ExitOK, "lake stats s3://lake", " 2 records")
+}
+
+func TestDeleteDuringARemirrorReportsALakeThatWasEmptiedAlready(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	l := clitest.StartLake(t)
+	pushWindows(&l, "1")
+	l.Expect(cli.ExitOK, "sink remirror orders --yes")
+	deleteKeys(&l, ".")
+	l.Expect(cli.ExitFailed, "queue delete orders --yes", "409", "remirror")
+	l.Expect(cli.ExitOK, "queue delete orders --yes --no-wait")
+
+	advice := awaitProblems(l, "lake_emptied orders")
+	l.Expect(cli.ExitOK, advisedCommand(advice[health.CauseLakeEmptied], "sink acknowledge"))
+	awaitProblems(l)
 }
