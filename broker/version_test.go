@@ -207,6 +207,28 @@ func TestLeaderNamesAPinWithinAMinuteOfAnotherReason(t *testing.T) {
 	})
 }
 
+// The cluster version alone would admit the old node: empty nodes are at the lowest version.
+func TestBuildBeforeThePreviousReleaseIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newVersionCluster(t, map[int]int{3: command.MinPeerVersion - 1})
+		defer c.stopAll()
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		time.Sleep(settleTime)
+		for _, want := range []string{"too old for a rolling upgrade", "supports up to 9: upgrade this node"} {
+			if !strings.Contains(c.logs.String(), want) {
+				t.Errorf("the log lacks %q: %s", want, c.logs.String())
+			}
+		}
+
+		c.stop(3)
+		c.supported[3] = command.MaxClusterVersion
+		c.start(3, false)
+		c.waitReady(1, 2, 3)
+	})
+}
+
 // The node would stop at the first command that it cannot apply, so it must get none.
 func TestMemberBelowTheClusterVersionGetsNoEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

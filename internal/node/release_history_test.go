@@ -18,7 +18,7 @@ import (
 
 var (
 	newHistory    = flag.String("write-history", "", "only write this fixture with a history, such as 0.2.0")
-	historyBinary = flag.String("binary", "", "the queen binary that writes the fixture of -write-history")
+	historyBinary = flag.String("binary", "", "the queen binary that writes the fixture of -write-history or -write-rules")
 )
 
 // historySettings returns the settings of the build that writes a fixture with a history, and of
@@ -67,19 +67,7 @@ func checkHistoryFixture(t *testing.T, path, source string) {
 	release := &releaseFixture{healthFixture: newHealthFixture(t)}
 	f := &historyFixture{healthFixture: release.healthFixture}
 	release.load(archive)
-	switch source {
-	case "directory":
-		unpackData(t, archive, f.dir)
-	case "raft log":
-		unpackData(t, archive, f.dir)
-		must(t, os.RemoveAll(filepath.Join(f.dir, "state")))
-		must(t, os.RemoveAll(filepath.Join(f.dir, "segments")))
-	case "backup":
-		backup, err := fs.ReadFile(archive, "backup")
-		must(t, err)
-		_, err = broker.Restore(t.Context(), f.dir, bytes.NewReader(backup))
-		must(t, err)
-	}
+	unpackSource(t, archive, source, f.dir)
 	f.skipped.Store(int64(time.Until(release.facts.Killed)))
 	f.restart(append(historySettings(f.healthFixture), kafkaOn, "QUEEN_S3_WAIT_FOR_ROSTER=true")...)
 	waitUntil(t, "the node serves clients", func() bool {
@@ -108,5 +96,22 @@ func checkHistoryFixture(t *testing.T, path, source string) {
 	}
 	if fmt.Sprint(got) != "[1 2 3 4 5 6 7]" || records[6].Offset != next {
 		t.Errorf("a consumer reads %v up to offset %d, want 1 to 7 up to offset %d", got, records[6].Offset, next)
+	}
+}
+
+// unpackSource fills a data directory from one part of a fixture. For the roster, it stays empty.
+func unpackSource(t *testing.T, archive fs.FS, source, dir string) {
+	switch source {
+	case "directory":
+		unpackData(t, archive, dir)
+	case "raft log":
+		unpackData(t, archive, dir)
+		must(t, os.RemoveAll(filepath.Join(dir, "state")))
+		must(t, os.RemoveAll(filepath.Join(dir, "segments")))
+	case "backup":
+		backup, err := fs.ReadFile(archive, "backup")
+		must(t, err)
+		_, err = broker.Restore(t.Context(), dir, bytes.NewReader(backup))
+		must(t, err)
 	}
 }

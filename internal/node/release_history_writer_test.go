@@ -17,7 +17,7 @@ import (
 	"queen/internal/testutil/freeport"
 )
 
-// historyWriter runs a queen binary, so that any earlier build can write a fixture with a history.
+// historyWriter runs a queen binary, so that the build of a release can write a fixture.
 // The binary runs on the real clock, and so the writer takes about four minutes.
 type historyWriter struct {
 	*releaseFixture
@@ -27,14 +27,14 @@ type historyWriter struct {
 	kafka   string // the address of the Kafka listener
 }
 
-// writeHistory stores the values 1 to 6 in the topic orders, which has a history. A build with a
-// roster loses its disk after the value 3, and continues from the lake.
+// writeHistory stores the values 1 to 6 in the topic orders, which has a history. The node
+// loses its disk after the value 3, and continues from the lake.
 func writeHistory(t *testing.T, binary, path string) {
 	if _, err := os.Stat(path); err == nil {
 		t.Fatalf("%s exists, and a fixture never changes: choose another name", path)
 	}
 	w := &historyWriter{releaseFixture: &releaseFixture{healthFixture: newHealthFixture(t)}, binary: binary}
-	w.start()
+	w.start(historySettings(w.healthFixture)...)
 	t.Cleanup(w.stop)
 
 	c := w.dialKafka()
@@ -44,14 +44,21 @@ func writeHistory(t *testing.T, binary, path string) {
 	w.mirror("orders", 3)
 	c.expect("commit", c.commit("billing", "orders", 1), "ok")
 
-	commands := []string{"retain"}
-	time.Sleep(time.Minute) // a roster is at most a minute out of date
-	if _, hasRoster := w.store.Object(rosterKey); hasRoster {
-		commands = append(commands, "roster", "continue", "confirm")
-		w.continueFromLake()
-	}
-	w.writeRetention()
+	w.post(200, "/api/v1/configure", `{"queue":"private","options":{"sinkEnabled":false}}`)
 
+	time.Sleep(time.Minute) // a roster is at most a minute out of date
+	w.continueFromLake()
+	w.post(201, "/api/v1/push", `{"items":[{"queue":"private","payload":1}]}`)
+	w.facts.Answers = append(w.facts.Answers, recordedAnswer{
+		Method: "GET", Path: "/api/v1/resources/queues/private", Response: `{"options":{"sinkEnabled":false}}`,
+	})
+	w.writeRetention()
+	w.finish(path, "retain", "roster", "protect", "continue", "confirm")
+}
+
+// finish kills the node, and writes the fixture. Its raft log must have these commands.
+func (w *historyWriter) finish(path string, commands ...string) {
+	t := w.t
 	backup := w.client.expect(t, 200, "GET", "/api/v1/system/backup", "")
 	w.stop()
 	w.facts.Killed = time.Now().UTC()
@@ -74,14 +81,14 @@ func writeHistory(t *testing.T, binary, path string) {
 	writeArchive(t, path, files)
 }
 
-func (w *historyWriter) start() {
+func (w *historyWriter) start(settings ...string) {
 	port, kafkaPort := freeport.Reserve(w.t), freeport.Reserve(w.t)
 	w.client = identity{url: fmt.Sprint("http://127.0.0.1:", port)}
 	w.kafka = fmt.Sprint("127.0.0.1:", kafkaPort)
 	w.process = exec.Command(w.binary)
 	w.process.Stderr = w.t.Output()
 	w.process.Stdout = w.process.Stderr
-	w.process.Env = append(historySettings(w.healthFixture), "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+w.dir,
+	w.process.Env = append(slices.Clone(settings), "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+w.dir,
 		fmt.Sprint("PORT=", port), fmt.Sprint("QUEEN_KAFKA_PORT=", kafkaPort), "AWS_EC2_METADATA_DISABLED=true")
 	slices.Reverse(w.process.Env) // a process gets the last of two values, and the overrides come first
 	must(w.t, w.process.Start())
@@ -133,7 +140,7 @@ func (w *historyWriter) mirror(queue string, values ...int) {
 func (w *historyWriter) continueFromLake() {
 	w.stop()
 	w.dir = w.t.TempDir()
-	w.start()
+	w.start(historySettings(w.healthFixture)...)
 	time.Sleep(quietPeriod)
 	w.post(200, protocol.ConfirmPath, fmt.Sprintf(`{"answer":%q}`, protocol.AnswerOriginalStopped))
 	w.post(200, protocol.ResumePath, `{}`)

@@ -25,18 +25,21 @@ import (
 
 const (
 	// previousCommit is the build from which users upgrade. It supports only previousVersion.
-	previousCommit  = "d4b278780ab2b6e337f9ce9f54f88430629516b0"
-	previousVersion = 9
+	previousCommit  = "d7c79bb447a24bdb0f70ab79259def0f5115efaa"
+	previousVersion = 10
 
 	// refusalOfPrevious is what that build says about a later cluster version.
-	refusalOfPrevious = "cluster version 10, this build supports up to 9: upgrade this node"
+	refusalOfPrevious = "cluster version 11, this build supports up to 10: upgrade this node"
 )
 
 // release is a binary, and the value of QUEEN_RAFT_CLUSTER_VERSION_MS with which it runs.
-type release struct{ binary, pin string }
+type release struct {
+	binary, pin string
+	isPrevious  bool
+}
 
 func releases(t *testing.T) (previous, pinned, current release) {
-	previous.binary = harness.BuildCommit(t, previousCommit)
+	previous = release{binary: harness.BuildCommit(t, previousCommit), isPrevious: true}
 	bins, err := harness.Build()
 	if err != nil {
 		t.Fatal(err)
@@ -218,13 +221,18 @@ func (c *upgradeCluster) requireRosterLoads(r release, lake string, env harness.
 func TestRollingUpgradeAndRollback(t *testing.T) {
 	previous, pinned, current := releases(t)
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	env := quickSinkEnv(g.URL).With("QUEEN_S3_LEASE_TTL_MS", "3000",
-		"QUEEN_S3_QUEUES", "orders,expiring-*,secrets-*,paused-*,private-*,history-*",
+	env := quickSinkEnv(g.URL).With("QUEEN_S3_LEASE_TTL_MS", "3000", "QUEEN_S3_START", "",
+		"QUEEN_S3_QUEUES", "orders,skipped,expiring-*,secrets-*,paused-*,private-*,history-*",
 		"QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true", "QUEEN_S3_MAX_WINDOW_MS", "500",
 		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1",
 		"QUEEN_PROXY_CP_TOKEN", walkthroughToken, "QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32))
 	c := &upgradeCluster{tenantCell: &tenantCell{t: t, Cluster: harness.NewCluster(t, env)}}
 	c.releases = [4]release{1: previous, 2: previous, 3: previous}
+
+	// The previous build's default skips this record, and no later build may go back to it.
+	c.startAll("QUEEN_S3_EMBEDDED", "false")
+	c.pushTo(1, "skipped", "0", 201)
+	c.stopAll()
 	c.startAll()
 	c.provisionDefaultTenant()
 	c.check("before the upgrade", previousVersion)
@@ -268,13 +276,13 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 	c.demote(3)
 	c.check("one node lacks the upgrade", previousVersion)
 	for id := 1; id <= 2; id++ {
-		c.awaitWarning(id, "is at version 9", "supports version 10", "node 3: an older build", "node 1: a pin",
+		c.awaitWarning(id, "is at version 10", "supports version 11", "node 3: an older build", "node 1: a pin",
 			"Restart node 3 with the new binary", "restart node 1 without QUEEN_RAFT_CLUSTER_VERSION_MS=0")
 	}
 	c.Stop(3)
 	c.awaitWarning(2, "node 3: no response")
 	c.launch(3, current).WaitHealthy(t)
-	c.awaitWarning(3, "version 10. Held back by node 1: a pin.")
+	c.awaitWarning(3, "version 11. Held back by node 1: a pin.")
 	c.restart(1, current)
 	for id, b := range c.Nodes {
 		waitForVersion(t, b, command.MaxClusterVersion)
@@ -301,6 +309,8 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 		}
 	}
 	waitForCounts(t, g.Lake("lake"), "orders", c.pushes.Load()+1, 0)
+	c.pushTo(1, "skipped", "0", 201)
+	waitForCounts(t, g.Lake("lake"), "skipped", 1, 0)
 	for _, queue := range expiringQueues() {
 		waitForCounts(t, g.Lake("lake"), queue.name, int64(c.rounds), 0)
 	}

@@ -30,6 +30,7 @@ func (c *upgradeCluster) exercise(id int) {
 	c.exerciseEncryption(id)
 	c.exercisePause(id)
 	c.exerciseExclusion(id)
+	c.exerciseDefaultGroup(id)
 	c.exerciseTopic(id)
 	c.exerciseDeadLetters(id)
 	c.exerciseTenant(id)
@@ -131,12 +132,12 @@ func (c *upgradeCluster) exerciseEncryption(id int) {
 	}
 }
 
-// exercisePause pauses queues that a pattern or sinkEnabled=true selects. It then leaves them paused,
-// resumes them, or deletes them with a record that is not mirrored.
+// exercisePause pauses queues that a pattern or sinkEnabled=true selects. With a record that is not
+// mirrored, it then leaves them paused, gives them a retention, resumes them, excludes them or deletes them.
 func (c *upgradeCluster) exercisePause(id int) {
 	c.t.Helper()
 	for prefix, options := range map[string]string{"paused-": `"leaseTime":60`, "chosen-": `"sinkEnabled":true`} {
-		for _, next := range []string{"nothing", "resume", "delete"} {
+		for _, next := range []string{"nothing", "retention", "resume", "exclude", "delete"} {
 			queue := fmt.Sprint(prefix, next, "-", c.rounds)
 			c.configure(id, queue, options, 200)
 			c.pushTo(id, queue, "0", 201)
@@ -144,6 +145,10 @@ func (c *upgradeCluster) exercisePause(id int) {
 			c.pushTo(id, queue, "0", 201)
 
 			switch next {
+			case "retention": // which removes the record below version 11
+				c.configure(id, queue, `"retentionEnabled":true,"retentionSeconds":1`, 200)
+			case "exclude":
+				c.exclude(id, queue)
 			case "resume":
 				c.configure(id, queue, `"sinkEnabled":true`, 200)
 			case "delete":
@@ -153,8 +158,21 @@ func (c *upgradeCluster) exercisePause(id int) {
 	}
 }
 
-// exerciseExclusion deletes a queue with sinkEnabled=false, and creates it again with a push. The name
-// keeps the option once the version has risen. Before, all nodes must drop it, as the previous build does.
+// exclude tries to make a pause permanent. The previous build would stop at that command.
+func (c *upgradeCluster) exclude(id int, queue string) {
+	c.t.Helper()
+	want := 200
+	switch {
+	case c.releases[id].isPrevious:
+		return
+	case clusterVersion(c.t, c.Nodes[id]) == previousVersion:
+		want = 503
+	}
+	c.send(id, "POST", "sinks/exclude", fmt.Sprintf(`{"sink":"default","queue":%q,"abandon":true}`, queue), want)
+}
+
+// exerciseExclusion deletes a queue with sinkEnabled=false, and creates it again with a push. It also excludes
+// an empty queue with a history, whose retention depends on the cluster version.
 func (c *upgradeCluster) exerciseExclusion(id int) {
 	c.t.Helper()
 	queue := fmt.Sprint("private-", c.rounds)
@@ -162,12 +180,26 @@ func (c *upgradeCluster) exerciseExclusion(id int) {
 	c.pushTo(id, queue, "0", 201)
 	c.send(id, "DELETE", "resources/queues/"+queue+"?wait=false", "", 200)
 	c.pushTo(id, queue, "0", 201)
-
-	out := c.send(id, "GET", "resources/queues/"+queue, "", 200)
-	version := clusterVersion(c.t, c.Nodes[id])
-	if isKept := bytes.Contains(out, []byte(`"sinkEnabled":false`)); isKept != (version > previousVersion) {
-		c.t.Errorf("node %d, cluster version %d: the new queue is %s", id, version, out)
+	if out := c.send(id, "GET", "resources/queues/"+queue, "", 200); !bytes.Contains(out, []byte(`"sinkEnabled":false`)) {
+		c.t.Errorf("node %d: the new queue is %s", id, out)
 	}
+
+	queue = fmt.Sprint("private-history-", c.rounds)
+	c.configure(id, queue, `"sinkHistoryDays":30,"retentionEnabled":true,"retentionSeconds":1`, 200)
+	c.configure(id, queue, `"sinkEnabled":false`, 200)
+	c.pushTo(id, queue, "0", 201)
+}
+
+// exerciseDefaultGroup creates a group without subscriptionMode. The node that gets the pop chooses the default.
+func (c *upgradeCluster) exerciseDefaultGroup(id int) {
+	c.t.Helper()
+	queue := fmt.Sprint("backlog-", c.rounds)
+	c.pushTo(id, queue, "0", 201)
+	want := 200
+	if c.releases[id].isPrevious {
+		want = 204
+	}
+	c.send(id, "GET", "pop/queue/"+queue+"?consumerGroup=billing", "", want)
 }
 
 // exerciseWithoutAutoCreate restarts a node of this build with QUEEN_AUTO_CREATE_QUEUES=false, and sends
