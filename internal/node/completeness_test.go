@@ -402,14 +402,14 @@ func TestDisabledQueueFinishesItsIntentAndLaterListsItsLosses(t *testing.T) {
 			f.store.ClearRules()
 			f.restart(settings...)
 			waitUntil(t, "window 1 is committed", func() bool { return !catalog().HasOpenIntent("orders") })
-			f.await(pastAllowedLag, "")
+			f.await(pastAllowedLag, "queue_paused default[orders]")
 			if c, _ := f.completeness("orders"); !c.Stopped {
 				t.Errorf("%+v", c)
 			}
 
 			f.configure(200, "orders", `"maxWaitTimeSeconds":1`)
 			f.awaitRemoval("orders")
-			f.await(time.Second, "")
+			f.await(time.Second, "records_lost default[orders]")
 			f.expectWindows("orders", "parquet 1")
 
 			f.configure(200, "orders", `"sinkEnabled":true`)
