@@ -135,6 +135,7 @@ type Sink struct {
 	MaxWindow          time.Duration
 	HistoryCacheBytes  int64
 	WaitForRoster      bool // never set for a tenant's sink
+	WaitIsDefault      bool // WaitForRoster is set only because the node has an encryption key
 	MemoryBytes        int64
 	FetchConcurrency   int
 	DiscoveryInterval  time.Duration

@@ -134,6 +134,8 @@ func TestEverySetting(t *testing.T) {
 		},
 		"QUEEN_ENCRYPTION_KEY": {" " + encryptionKey: func(c *Config) {
 			c.EncryptionKey = secret.String(encryptionKey)
+			c.Sink.WaitForRoster = true
+			c.Sink.WaitIsDefault = true
 		}},
 
 		"QUEEN_RAFT_WRITE_TIMEOUT_MS":     {"3000": func(c *Config) { c.WriteTimeout = 3 * time.Second }},
@@ -379,7 +381,7 @@ func TestEveryFieldIsFilled(t *testing.T) {
 	for _, v := range []reflect.Value{reflect.ValueOf(c), reflect.ValueOf(*c.Sink), reflect.ValueOf(*c.Cluster)} {
 		for i := range v.NumField() {
 			if name := v.Type().Field(i).Name; v.Field(i).IsZero() && name != "All" && name != "Ambient" &&
-				name != "KeyFiles" {
+				name != "KeyFiles" && name != "WaitIsDefault" {
 				t.Errorf("%s.%s is not filled", v.Type().Name(), name)
 			}
 		}

@@ -91,6 +91,8 @@ func (s *Setting) computedDefault(c *Config) string {
 		return c.Cluster.Listen
 	case s.Env == "QUEEN_S3_INSTANCE" && c.Sink != nil:
 		return c.Sink.Instance
+	case s.Env == "QUEEN_S3_WAIT_FOR_ROSTER":
+		return strconv.FormatBool(c.Sink != nil && c.Sink.WaitForRoster)
 	}
 	return s.Default
 }

@@ -142,6 +142,11 @@ func (l *loader) loadSink() {
 	l.load(Node)
 	l.checkTableUpkeep()
 	l.checkWaitForRoster()
+	if l.env["QUEEN_S3_WAIT_FOR_ROSTER"] == "" && l.c.EncryptionKey.Set() && sink.HasQueues() {
+		// Until the roster is loaded, a client could create an encrypted queue again without its encryption.
+		sink.WaitForRoster = true
+		sink.WaitIsDefault = true
+	}
 	l.checkProxies()
 	sink.Instance = instanceName(sink.Instance, l.c.NodeID, hostname(l.env))
 }

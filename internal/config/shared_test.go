@@ -30,7 +30,7 @@ func TestSharedValuesDifferOnlyIfTheEffectDoes(t *testing.T) {
 		{a: "QUEEN_S3_QUEUES=*", want: "QUEEN_S3_QUEUES=*"},
 		{a: "JWT_SECRET=other", want: "JWT_SECRET=***"},
 		{a: "QUEEN_PROXY_CP_TOKEN=t", want: "QUEEN_PROXY_CP_TOKEN=***"},
-		{a: "QUEEN_ENCRYPTION_KEY=" + encryptionKey, want: "QUEEN_ENCRYPTION_KEY=***"},
+		{a: "QUEEN_ENCRYPTION_KEY=" + encryptionKey, want: "QUEEN_ENCRYPTION_KEY=*** QUEEN_S3_WAIT_FOR_ROSTER=true"},
 		{a: "JWT_JWKS_URL=https://a:b@h/", b: "JWT_JWKS_URL=https://a:c@h/", want: "JWT_JWKS_URL=https://***@h/"},
 
 		{a: "QUEEN_S3_FORMAT=NDJSON QUEEN_S3_TARGET_MB=0128 QUEEN_S3_PREFIX=/queen/ QUEEN_S3_ICEBERG=off"},

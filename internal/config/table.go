@@ -590,10 +590,11 @@ func nodeSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.HistoryCacheBytes },
 		},
 		{
-			Env: "QUEEN_S3_WAIT_FOR_ROSTER", Scope: Node, Shared: true, Kind: Boolean, Default: "false",
+			Env: "QUEEN_S3_WAIT_FOR_ROSTER", Scope: Node, Shared: true, Kind: Boolean,
+			DefaultDoc: "true with QUEEN_ENCRYPTION_KEY, otherwise false",
 			Purpose: "whether a cluster that is unconfirmed or has no queue serves no client until it has read the " +
-				"roster, or has learned that there is none. Turn it on if a queue has a history; it needs " +
-				"s3:ListBucket",
+				"roster, or has learned that there is none; set it to true if a queue has a history. Unlike the " +
+				"default, an explicit true needs s3:ListBucket",
 			field: func(c *Config) any { return &c.Sink.WaitForRoster },
 		},
 		{

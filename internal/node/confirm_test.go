@@ -95,7 +95,8 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	setTenantSink(409, "acme")
 	setTenantSink(409, "queen")
 	for _, sent := range f.store.Requests()[requests:] {
-		if sent.Op != "get" || sent.Key != rosterKey {
+		isForRoster := (sent.Op == "get" && sent.Key == rosterKey) || sent.Query.Get("prefix") == rosterKey
+		if !isForRoster {
 			t.Fatalf("the copy has sent %s %s to the bucket", sent.Op, sent.Key)
 		}
 	}

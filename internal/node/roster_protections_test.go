@@ -140,10 +140,10 @@ func TestPinnedClusterDoesNotDropTheProtectionsOfARoster(t *testing.T) {
 
 	const pin = "QUEEN_RAFT_CLUSTER_VERSION_MS=0"
 	settings := append(historySettings(f.healthFixture), rosterTestKey)
-	f.restart(append(settings, pin, waitOn)...)
+	f.restart(append(settings, pin)...)
 	expectWaiting(t, f.node, pin)
 
-	f.restart(append(settings, pin)...)
+	f.restart(append(settings, pin, waitOff)...)
 	keys := f.store.Keys()
 	f.confirm(200, protocol.AnswerOriginalStopped)
 	f.send("7")

@@ -11,7 +11,7 @@ import (
 
 // This file implements QUEEN_S3_WAIT_FOR_ROSTER. Without that setting, a node becomes ready even if it cannot read
 // the roster, and the first client may then create a queue of the lost cluster again, at offset 0 or
-// without its protections.
+// without its protections. A node with an encryption key waits by default.
 
 var (
 	// ErrWaiting means that the node must not become ready yet, and has to call Load again.
@@ -21,11 +21,13 @@ var (
 
 	errDenied     = errors.New("exists, but the access key may not read it")
 	errCannotList = errors.New("may not exist, but the access key needs s3:ListBucket to tell")
+	errNotListed  = errors.New("is not in a listing of the bucket")
 )
 
 // WaitAdvice says how to start without the roster.
 const WaitAdvice = "To start without the roster, restart the node with QUEEN_S3_WAIT_FOR_ROSTER=false. " +
-	"If clients then create a queue again, it reuses offsets, and its older records cannot be consumed."
+	"If clients then create a queue again, it is not encrypted, it reuses offsets, and its older records cannot " +
+	"be consumed."
 
 // Wait says why a node waits for the roster. It is zero if the node does not wait.
 type Wait struct {
@@ -52,7 +54,7 @@ func (k *Keeper) loadOrWait(ctx context.Context, v view) error {
 	if k.wait.Load() == nil { // the operator soon learns that the store hangs
 		timeout = startTimeout
 	}
-	stored, err := k.readOnce(ctx, timeout)
+	stored, err := k.readOnce(ctx, v, timeout)
 	if err == nil {
 		err = k.checkStore(v, stored)
 	}
@@ -89,13 +91,16 @@ func (k *Keeper) loadOrWait(ctx context.Context, v view) error {
 }
 
 // readOnce does not retry, so that its error is that of the store, and not the end of the timeout.
-func (k *Keeper) readOnce(ctx context.Context, timeout time.Duration) (*roster, error) {
+func (k *Keeper) readOnce(ctx context.Context, v view, timeout time.Duration) (*roster, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no response within %v", timeout))
 	defer cancel()
 	client := k.opts.Client.ForProbes()
 	defer client.Close()
 	once := Keeper{opts: Options{Sink: k.opts.Sink, Client: client}}
 	stored, err := once.read(ctx)
+	if k.opts.Sink.WaitIsDefault && once.meansNoRoster(ctx, v, err) {
+		return &roster{}, nil
+	}
 	if err != nil || stored.Format != 0 {
 		return stored, err
 	}
@@ -105,6 +110,16 @@ func (k *Keeper) readOnce(ctx context.Context, timeout time.Duration) (*roster, 
 		return nil, err
 	}
 	return stored, nil
+}
+
+// meansNoRoster reports whether an error of read is how the store says that there is no roster, if the access key
+// has no s3:ListBucket or a restricted one. A key whose policy is not in effect yet gets the same error for a roster
+// that exists, so the key has to show that it may write. An unconfirmed cluster must not write, and skips that.
+func (k *Keeper) meansNoRoster(ctx context.Context, v view, err error) bool {
+	if errors.Is(err, errCannotList) {
+		return v.recovery.Unconfirmed() || k.opts.Client.ProbeWrite(ctx, k.opts.Sink.Prefix) == nil
+	}
+	return errors.Is(err, errNotListed)
 }
 
 func (k *Keeper) startWaiting(reason string, err error) {
@@ -162,6 +177,8 @@ func (k *Keeper) explainDenial(ctx context.Context, err error) error {
 		return fmt.Errorf("%s %w: %w", k.key(), errDenied, err)
 	case s3client.IsRejected(listErr):
 		return fmt.Errorf("%s %w: %w", k.key(), errCannotList, err)
+	case listErr == nil:
+		return fmt.Errorf("%s %w: %w", k.key(), errNotListed, err)
 	}
 	return err
 }
