@@ -198,9 +198,8 @@ func (b *Broker) recoverCluster() error {
 // finishes that work even if ctx ends first. The same answer may be repeated. Any other request to a
 // cluster that is not unconfirmed fails with a sinkstate.Refusal, and changes nothing.
 func (b *Broker) Confirm(ctx context.Context, answer protocol.Answer) (resp protocol.ConfirmResponse, _ error) {
-	if answer != protocol.AnswerOriginalStopped && answer != protocol.AnswerCopy {
-		return resp, sinkstate.Refusef("answer %.64q is neither %q nor %q",
-			answer, protocol.AnswerOriginalStopped, protocol.AnswerCopy)
+	if err := answer.Check(); err != nil {
+		return resp, sinkstate.Refusal(err.Error())
 	}
 
 	confirm := command.Confirm{Copy: answer == protocol.AnswerCopy}

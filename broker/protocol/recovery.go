@@ -1,5 +1,7 @@
 package protocol
 
+import "fmt"
+
 // Answer says what has become of the original cluster.
 type Answer string
 
@@ -11,16 +13,28 @@ const (
 	AnswerCopy Answer = "copy"
 )
 
-// ConfirmRequest ends the unconfirmed state of a cluster.
-type ConfirmRequest struct {
-	Answer Answer `json:"answer"`
+// Check fails if a is none of the answers.
+func (a Answer) Check() error {
+	if a != AnswerOriginalStopped && a != AnswerCopy {
+		return fmt.Errorf("answer %.64q is neither %q nor %q", a, AnswerOriginalStopped, AnswerCopy)
+	}
+	return nil
 }
 
-// ConfirmResponse describes the confirmation of a cluster.
+// ConfirmRequest ends the unconfirmed state of a cluster or a sink.
+type ConfirmRequest struct {
+	Answer Answer `json:"answer"`
+	// Tenant is the UUID of the tenant whose sink is confirmed. Empty means the cluster and the default tenant's sink.
+	Tenant string `json:"tenant,omitempty"`
+}
+
+// ConfirmResponse describes the confirmation of a cluster or a sink.
 type ConfirmResponse struct {
 	Answer Answer `json:"answer"`
-	// Repeated means that the cluster had this answer already, so nothing was changed.
+	// Repeated means that the answer was given before, so nothing was changed.
 	Repeated bool `json:"repeated"`
+	// Tenant is set if the answer was only about the sink of the tenant with this UUID.
+	Tenant string `json:"tenant,omitempty"`
 }
 
 // GiveUpRequest gives up the records of a queue that no node can read.

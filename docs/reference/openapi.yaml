@@ -1821,9 +1821,10 @@ paths:
       tags: [Node]
       summary: Say whether a restored or recovered cluster replaces the original, or is a copy
       description: >-
-        The same answer can be repeated. Any other request to a cluster that is not unconfirmed gets 400, and changes
-        nothing. So does `original-stopped` for 90 s after the original has written its roster, if this cluster had
-        begun by then. For a copy, the response comes once the inherited sinks are removed. This route resumes no lake:
+        The same answer can be repeated. Any other request gets 400, and changes nothing, unless the cluster or the
+        tenant's sink is unconfirmed. `original-stopped` also gets 400 for 90 s after the original has written its
+        roster, if this cluster had begun by then. For a copy, the response comes once the inherited sinks are removed.
+        This route resumes no lake:
         `queen cluster confirm --original-stopped` then calls `/api/v1/system/s3/resume` for each sink.
       security: [{operatorToken: [admin]}]
       requestBody:
@@ -1834,7 +1835,7 @@ paths:
             example: {answer: copy}
       responses:
         '200':
-          description: The cluster is confirmed.
+          description: The cluster or the sink is confirmed.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/sinkapi.ConfirmResponse'}
@@ -5028,6 +5029,7 @@ components:
         - wrong_region
         - bucket_unreachable
         - bucket_error
+        - sink_unconfirmed
         - lake_ahead
         - lake_emptied
         - lake_mismatch
@@ -6153,19 +6155,26 @@ components:
           format: int64
         queues: {type: array, items: {$ref: '#/components/schemas/sinkapi.Completeness'}}
     sinkapi.ConfirmRequest:
-      description: ConfirmRequest ends the unconfirmed state of a cluster.
+      description: ConfirmRequest ends the unconfirmed state of a cluster or a sink.
       type: object
       required: [answer]
-      properties: {answer: {$ref: '#/components/schemas/sinkapi.Answer'}}
+      properties:
+        answer: {$ref: '#/components/schemas/sinkapi.Answer'}
+        tenant:
+          description: Tenant is the UUID of the tenant whose sink is confirmed. Empty means the cluster and the default tenant's sink.
+          type: string
     sinkapi.ConfirmResponse:
-      description: ConfirmResponse describes the confirmation of a cluster.
+      description: ConfirmResponse describes the confirmation of a cluster or a sink.
       type: object
       required: [answer, repeated]
       properties:
         answer: {$ref: '#/components/schemas/sinkapi.Answer'}
         repeated:
-          description: Repeated means that the cluster had this answer already, so nothing was changed.
+          description: Repeated means that the answer was given before, so nothing was changed.
           type: boolean
+        tenant:
+          description: Tenant is set if the answer was only about the sink of the tenant with this UUID.
+          type: string
     sinkapi.DeletedQueue:
       description: DeletedQueue counts the records of a deleted queue that are not in the lake, and that no manifest lists as lost yet. If Kept is set, the broker keeps the records for a window that is being uploaded. Otherwise the records are lost, and the count includes any losses of a new queue with the same name.
       type: object

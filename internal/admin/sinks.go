@@ -198,6 +198,9 @@ func (s *server) handleFlush(w http.ResponseWriter, r *api.Request, _ []string) 
 		return api.BadRequestf("through is %d: leave it out, or copy it from the response to an earlier flush",
 			req.Through)
 	}
+	if err := s.checkSinksConfirmed(r, r.Call.Tenant()); err != nil {
+		return err
+	}
 
 	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
 	defer cancel()

@@ -1,6 +1,10 @@
 package health
 
-import "slices"
+import (
+	"slices"
+
+	"queen/stages/record"
+)
 
 // Cause identifies a kind of Problem. Scripts may branch on it.
 type Cause string
@@ -50,6 +54,7 @@ const (
 	CauseWrongRegion          Cause = "wrong_region"
 	CauseBucketUnreachable    Cause = "bucket_unreachable"
 	CauseBucketError          Cause = "bucket_error"
+	CauseSinkUnconfirmed      Cause = "sink_unconfirmed"
 	CauseLakeAhead            Cause = "lake_ahead"
 	CauseLakeEmptied          Cause = "lake_emptied"
 	CauseLakeMismatch         Cause = "lake_mismatch"
@@ -233,6 +238,8 @@ var causes = []causeSpec{
 		"The node serves clients, but copies nothing to the bucket. Give every node the same sink name, endpoint, " +
 			"bucket and prefix. If you are changing the bucket or prefix on purpose, and the sink has already " +
 			"written data, then also run `queen sink move`.", "#another-lake-or-name"},
+	{CauseSinkUnconfirmed, SeverityError, "Sink unconfirmed", "A new sink has found data in its lake",
+		takeoverAdvice(sinkKey{tenant: record.DefaultTenant, name: "SINK"}), "#unconfirmed-sink"},
 	{CauseLakeAhead, SeverityError, "Lake ahead", "The lake is ahead of the broker",
 		"The bucket contains data that this broker has no record of writing, so Queen has stopped copying the queue " +
 			"to avoid overwriting that data. Check that QUEEN_RAFT_DIR is the data directory that wrote to this " +

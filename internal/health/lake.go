@@ -69,6 +69,7 @@ type sinkCheck struct {
 	sinkKey
 	registration *sinkstate.Registration // nil if the sink has only left losses behind
 	paused       bool
+	takeover     sinkstate.Takeover
 	backlogs     []state.Backlog
 	losses       []state.LossTally // records that the lake lacks
 	exclusions   []state.LossTally // records that only the tables lack
@@ -129,7 +130,8 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 
 	for _, tenant := range tenants {
 		registered, err := st.Registrations(tenant)
-		if err != nil {
+		takeovers, takeoversErr := st.Takeovers(tenant)
+		if err := errors.Join(err, takeoversErr); err != nil {
 			return nil, err
 		}
 
@@ -137,6 +139,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 			sink := find(tenant, r.Name)
 			sink.registration = &r
 			sink.paused = paused[sink.tenant]
+			sink.takeover = takeovers[r.Name]
 			if sink.backlogs, err = st.Backlogs(tenant, r); err != nil {
 				return nil, err
 			}
@@ -272,7 +275,9 @@ func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 				s.Sinks = append(s.Sinks, shown[c.sinkKey])
 			}
 			c.describe(shown[c.sinkKey], running[c.sinkKey], now)
-			s.addBacklogs(c, shown[c.sinkKey], running[c.sinkKey], now, stale, problems)
+			takeover := c.takeoverProblem() // it explains every lag
+			s.addBacklogs(c, shown[c.sinkKey], running[c.sinkKey], now, cmp.Or(stale, takeover), problems)
+			s.addTakeover(c, takeover, problems)
 			if running[c.sinkKey] != nil && !c.paused {
 				s.running[c.tenant] = running[c.sinkKey]
 			}

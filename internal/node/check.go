@@ -162,10 +162,11 @@ func checkSink(ctx context.Context, c config.Config, invalid config.Errors, now 
 	}
 	defer client.Close()
 
-	if s.Iceberg || s.WaitForRoster {
+	needsRoster := s.WaitForRoster && !s.WaitIsDefault // the default needs no further permission
+	if s.Iceberg || needsRoster {
 		results = append(results, checkOverwrite(ctx, client, s))
 	}
-	if s.WaitForRoster {
+	if needsRoster {
 		results = append(results, checkRoster(ctx, client, s))
 	}
 	if s.Iceberg {
@@ -321,12 +322,12 @@ func checkLake(ctx context.Context, client *s3client.Client, c config.Config, la
 	found := fmt.Sprintf("%s already holds queue %q, but the data directory %s is new", lake, queue, c.Dir)
 	if c.Cluster != nil { // a node that has lost its disk has the same settings as one of a new cluster
 		return CheckResult{Name: name, Warning: true, Detail: found + ". That is fine if this node returns to the " +
-			"cluster that wrote the lake. A new cluster would refuse to mirror the queue, " +
-			"and needs another QUEEN_S3_PREFIX"}
+			"cluster that wrote the lake. A new cluster would mirror nothing until it is confirmed, " +
+			"or gets another QUEEN_S3_PREFIX"}
 	}
-	return CheckResult{Name: name, Detail: found + ", so the sink would refuse to mirror that queue: " +
+	return CheckResult{Name: name, Detail: found + ", so the sink would mirror nothing: " +
 		"use another QUEEN_S3_PREFIX, or set QUEEN_RAFT_DIR to the directory that wrote the lake. " +
-		`If that directory is lost, start the broker and run "queen lake resume"`}
+		`If that directory is lost, start the broker and follow the advice of "queen status"`}
 }
 
 // describeUnreadRoster says what to do about a new data directory, beside a roster that cannot be read.

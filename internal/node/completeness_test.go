@@ -326,6 +326,7 @@ func TestBrokerThatIsBehindItsLakeWritesNoMarker(t *testing.T) {
 	f.restart(settings...)
 	f.configure(200, "orders", "")
 	f.configure(200, "other", "")
+	f.confirmSink()
 	f.skipHours(2, settings...)
 	f.expectMarkers("other", hour, "0 0 -")
 	f.expectMarkers("orders", hour, "- - -")

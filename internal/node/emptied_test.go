@@ -135,6 +135,8 @@ func TestMissingWindowWithAnExplanationIsNoProblem(t *testing.T) {
 			f.restart(f.sink()...)
 			f.configure(200, "orders", "")
 			f.configure(200, "clicks", "")
+			f.await(0, "sink_unconfirmed default[]")
+			f.confirm(200, protocol.AnswerOriginalStopped)
 			f.await(0, "lake_ahead [clicks orders]")
 			f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`)
 			f.deleteObjects("")

@@ -675,6 +675,9 @@ func TestRosterIsReportedByAClusterThatHasMirroredWithoutIt(t *testing.T) {
 		fault.Key = rosterKey
 		f.store.Script(fault)
 		f.restart(f.settings...)
+		if fault.Status == 403 {
+			f.confirmSink()
+		}
 		pushOverHTTP(t, f.node, "clicks", "0", "1")
 		f.awaitComplete("clicks")
 		closeNode(t, f.node)
@@ -767,6 +770,7 @@ func TestTableOfAResumedQueueThatOnlyTheLakeHasContinues(t *testing.T) {
 
 	f.dir = t.TempDir()
 	f.restart(settings...)
+	f.confirmSink()
 	f.call(200, "POST", protocol.ResumePath, `{"queue":"orders"}`)
 	waitUntil(t, "the table is current", func() bool {
 		c, found := f.completeness("orders")

@@ -455,11 +455,13 @@ func TestRosterThatIsDeniedButListedIsReported(t *testing.T) {
 	logs := f.startEmptyWith(waitOff)
 	const reason = "exists, but the access key may not read it"
 	waitUntil(t, "the log names the roster", func() bool { return strings.Contains(logs.String(), reason) })
-	f.expectDetail("missing_queue [orders], roster []", reason)
+	f.expectDetail(sinkUnconfirmed+", roster []", reason)
 
 	f.store.ClearRules()                // as the status advises
 	_ = f.node.roster.Sync(t.Context()) // as the next retry would; it fails because the cluster becomes unconfirmed
-	f.await(time.Second, "unconfirmed []")
+	f.await(time.Second, sinkUnconfirmed+", unconfirmed []")
+	f.takeOver()
+	f.await(time.Second, "")
 }
 
 // A broker without a history needs neither the roster nor s3:ListBucket.
@@ -473,5 +475,76 @@ func TestRosterThatIsDeniedAndNotListedIsNoProblem(t *testing.T) {
 		if problem := f.node.roster.Problem(); problem != "" {
 			t.Error(problem)
 		}
+	}
+}
+
+// withoutSetting removes a setting from the fixture's settings.
+func (f *historyFixture) withoutSetting(setting string) {
+	f.settings = slices.DeleteFunc(f.settings, func(s string) bool { return s == setting })
+}
+
+func TestNodeWithAnEncryptionKeyWaitsForTheRosterByDefault(t *testing.T) {
+	rounds.Slow(t)
+	for reason, rules := range map[string][]fakes3.Rule{
+		"requests to the store fail":           {storeFails},
+		"exists, but the access key may not":   {denyRoster},
+		"grant s3:ListBucket and s3:GetObject": {{Status: 403, Code: "AccessDenied"}}, // its policy is late
+	} {
+		t.Run(reason, func(t *testing.T) {
+			f := newLostClusterWithProtections(t)
+			f.withoutSetting(waitOn)
+			f.store.Script(rules...)
+			f.startEmpty()
+			expectWaiting(t, f.node, reason)
+			f.call(503, "POST", protocol.PushPath, `{"items":[{"queue":"cards","payload":`+plainPassword+`}]}`)
+
+			f.store.ClearRules()
+			awaitReady(t, f.node)
+			pushOverHTTP(t, f.node, "cards", "0", plainPassword)
+			closeNode(t, f.node)
+			checkNotOnDisk(t, f.dir, "hunter2")
+		})
+	}
+}
+
+func TestDefaultWaitForTheRosterEndsAsItsAdviceSays(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.store.Script(storeFails)
+	f.restart(f.sink(rosterTestKey)...)
+	expectWaiting(t, f.node, "requests to the store fail")
+
+	f.store.ClearRules()
+	f.store.Script(fakes3.Rule{Status: 403, Code: "InvalidAccessKeyId"})
+	f.restart(f.sink(rosterTestKey, waitOff)...)
+	f.push()
+}
+
+func TestDefaultWaitForTheRosterNeedsNoListBucket(t *testing.T) {
+	t.Parallel()
+	for name, rules := range map[string][]fakes3.Rule{
+		"no s3:ListBucket":               {denyRoster, denyList},
+		"s3:ListBucket with a condition": {denyRoster},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newHealthFixture(t)
+			f.store.Script(rules...)
+			c, err := config.FromEnv(f.sink(rosterTestKey, "QUEEN_RAFT_DIR="+f.dir))
+			must(t, err)
+			for _, r := range checkSink(t.Context(), c, nil, time.Now) {
+				if r.Failed() {
+					t.Errorf("queen check: %s: %s", r.Name, r.Detail)
+				}
+			}
+
+			f.restart(f.sink(rosterTestKey)...)
+			f.push()
+			f.awaitComplete("orders")
+			f.expectWindows("orders", "parquet 1")
+
+			f.restore()
+			f.restart(f.sink(rosterTestKey)...)
+			f.push()
+		})
 	}
 }

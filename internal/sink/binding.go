@@ -40,16 +40,25 @@ func newBoundKV(binder sinkstate.Binder) *boundKV {
 }
 
 func (k *boundKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
+	binding, err := k.awaitBinding(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	return k.binder.KV(binding).Batch(ctx, ops)
+}
+
+// awaitBinding returns the binding, or why the cluster refuses one.
+func (k *boundKV) awaitBinding(ctx context.Context) (sinkstate.Binding, error) {
 	select {
 	case <-k.compared: // an operator's request may arrive before the sink runs
 	case <-ctx.Done():
-		return nil, nil, context.Cause(ctx)
+		return sinkstate.Binding{}, context.Cause(ctx)
 	}
 	binding := k.binding.Load()
 	if binding == nil {
-		return nil, nil, *k.refusal.Load()
+		return sinkstate.Binding{}, *k.refusal.Load()
 	}
-	return k.binder.KV(*binding).Batch(ctx, ops)
+	return *binding, nil
 }
 
 // bindInterval is how often a sink compares its settings with the cluster's binding.
@@ -103,8 +112,8 @@ func refusalReason(err error) status.Reason {
 }
 
 // watchBinding keeps this node's settings announced until ctx ends, and aborts the sink if the
-// binding changes. That happens only if the other nodes have taken this node for stopped, or if
-// another cluster has replaced this one.
+// binding changes. That happens only if the other nodes have taken this node for stopped, if
+// another cluster has replaced this one, or if another node has made the sink unconfirmed.
 func (s *Sink) watchBinding(ctx context.Context) {
 	for retry.Sleep(ctx, s.bindInterval()) == nil {
 		binding, err := s.bind(ctx)

@@ -511,6 +511,10 @@ type fixedBinder struct{ kv sinkapi.KV }
 
 func (b fixedBinder) KV(sinkstate.Binding) sinkapi.KV { return b.kv }
 
+func (fixedBinder) IsNew(sinkstate.Binding) (bool, error) { return false, nil }
+
+func (fixedBinder) Unconfirm(context.Context, sinkstate.Binding, string) error { return nil }
+
 func (fixedBinder) Bind(_ context.Context, req sinkstate.BindRequest) (sinkstate.Binding, error) {
 	return sinkstate.Binding{Name: req.Spec.Name, Location: req.Spec.Location()}, nil
 }

@@ -65,15 +65,15 @@ type bucketMonitor struct {
 
 func (m *bucketMonitor) probeDelay() time.Duration { return min(maxProbeDelay, m.renewInterval()) }
 
-// waitForBucket probes until the bucket is reachable, and calls onFailure after each failed probe.
-// It returns false if the sink stops first.
-func (m *bucketMonitor) waitForBucket(ctx context.Context, onFailure func()) bool {
+// waitForBucket probes until the bucket is reachable and check has passed, and calls onFailure after each
+// failure. It returns false if the sink stops first.
+func (m *bucketMonitor) waitForBucket(ctx context.Context, check func(context.Context) error, onFailure func()) bool {
 	stopping := m.lifecycle.isStopping
 	isReachable := false
 	for n := 0; ; n++ {
 		// A further probe would succeed, and clear the error of the roster in the status.
 		isReachable = isReachable || m.probe(ctx, m.client.Probe).err == nil
-		if isReachable && m.mayWrite(ctx) {
+		if isReachable && m.mayWrite(ctx, check) {
 			break
 		}
 
@@ -87,11 +87,17 @@ func (m *bucketMonitor) waitForBucket(ctx context.Context, onFailure func()) boo
 	return !stopping()
 }
 
-// mayWrite reports whether the roster lets the sink begin.
-func (m *bucketMonitor) mayWrite(ctx context.Context) bool {
-	err := m.roster.Sync(ctx)
-	if refusalReason(err) == "" && ctx.Err() == nil { // watchBinding handles a refusal
+// mayWrite reports whether check lets the sink begin.
+func (m *bucketMonitor) mayWrite(ctx context.Context, check func(context.Context) error) bool {
+	err := check(ctx)
+	switch {
+	case refusalReason(err) != "" || ctx.Err() != nil: // watchBinding handles a refusal
+	case isSinkUnconfirmed(err):
+		m.reporter.Probed(nil)
+		m.reporter.Refused(status.ReasonUnconfirmed, err)
+	default:
 		m.reporter.Probed(err)
+		m.reporter.Refused("", nil)
 	}
 	return err == nil
 }

@@ -30,6 +30,7 @@
 //	settings.go             the options with which a queue overrides the sink's settings
 //	lake_ahead.go           blocks a queue whose lake is ahead of the broker (commit.LakeGuard)
 //	resume.go               continues such a queue after the lake's last window
+//	takeover.go             stops a new sink whose lake already has windows, until it is confirmed
 //	output.go               where and how windows are written; payload.go counts their bytes
 //	memory.go, stall.go     the workers and memory of a window, also if its bucket hangs
 //	checkpoint.go           writes the offsets of all partitions after some windows

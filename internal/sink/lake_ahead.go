@@ -80,6 +80,19 @@ func selectedQueues(ctx context.Context, client *s3client.Client, cfg *config.Si
 		if !cfg.All && len(cfg.Patterns) == 0 {
 			return
 		}
+		for queue, err := range queuesInLake(ctx, client, cfg) {
+			isSelected := queue != "" && cfg.MatchesPattern(queue) != sinkstate.NotSelected
+			if (isSelected || err != nil) && !yield(queue, err) {
+				return
+			}
+		}
+	}
+}
+
+// queuesInLake yields the queues that have objects in the tenant's part of the lake, and ends after an error.
+// It may yield a queue twice, and yields "" for a directory with an invalid name.
+func queuesInLake(ctx context.Context, client *s3client.Client, cfg *config.Sink) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
 		for _, root := range []string{
 			sinkapi.MetadataRoot(cfg.Prefix, cfg.Tenant, ""), sinkapi.DataRoot(cfg.Prefix, cfg.Tenant, ""),
 		} {
@@ -91,8 +104,8 @@ func selectedQueues(ctx context.Context, client *s3client.Client, cfg *config.Si
 				}
 
 				escaped, _, _ := strings.Cut(strings.TrimPrefix(dir.Key, root), "/")
-				queue, err := url.PathUnescape(escaped)
-				if err == nil && cfg.MatchesPattern(queue) != sinkstate.NotSelected && !yield(queue, nil) {
+				queue, _ := url.PathUnescape(escaped)
+				if !yield(queue, nil) {
 					return
 				}
 			}

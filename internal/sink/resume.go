@@ -33,7 +33,11 @@ const (
 // does not mirror. If a single queue fails, its error is in the response.
 func (s *Sink) Resume(ctx context.Context, req protocol.ResumeRequest) (protocol.ResumeResponse, error) {
 	// The roster may continue some queues, which then need no resume.
-	if err := s.roster.Sync(ctx); err != nil {
+	check := s.checkOwnsLake
+	if req.DryRun { // it changes nothing, and `queen lake replay` relies on it also in an unconfirmed sink
+		check = s.roster.Sync
+	}
+	if err := check(ctx); err != nil {
 		return protocol.ResumeResponse{}, err
 	}
 

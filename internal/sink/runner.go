@@ -45,6 +45,7 @@ type queueRunner struct {
 	leases    *leaseKeeper
 	discovery *source.Discovery
 	names     *caseIndex
+	takeover  *takeoverCheck
 	table     *table.Runner
 
 	// Used only by Run.
@@ -259,10 +260,10 @@ func isDue(ctx context.Context, cur *cursor, leaving bool) (bool, error) {
 // checkLake fails unless the queue may write to its lake. It checks once after each claim, and then
 // opens the queue's table and hour markers. It checks again after a request has failed: while the
 // bucket was unreachable, another cluster may have replaced this one, and used the open window's
-// number.
+// number. A sink without any window also checks again after a queue was created.
 func (q *queueRunner) checkLake(ctx context.Context, cur *cursor) error {
 	firstCheck := !q.lakeChecked.Load()
-	if !firstCheck && !q.lostBucket {
+	if !firstCheck && !q.lostBucket && !q.takeover.isDue() {
 		return nil
 	}
 
@@ -295,6 +296,9 @@ func (q *queueRunner) compareWithLake(ctx context.Context, cur *cursor) error {
 	}
 	q.mu.Unlock()
 
+	if err := q.takeover.run(ctx, q.name); err != nil {
+		return err
+	}
 	if err := q.out.lakeGuard().CheckPosition(ctx, cur.committed()); err != nil {
 		return err
 	}

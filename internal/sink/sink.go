@@ -105,6 +105,7 @@ type Sink struct {
 	bound     *boundKV
 	reporter  *status.Reporter
 	output    *output
+	takeover  *takeoverCheck
 	pool      *scheduler.Pool
 	discovery *source.Discovery
 	queues    *queueSet
@@ -201,6 +202,7 @@ func newSink(opts Options, carryover status.Carryover) (*Sink, error) {
 	if s.output, err = newOutput(s.env, opts, format, s.reporter, s.contended); err != nil {
 		return nil, err
 	}
+	s.takeover = &takeoverCheck{output: s.output, bound: bound, turn: make(chan struct{}, 1)}
 	s.tables = s.newTables(opts)
 
 	store := &commit.Store{
@@ -279,7 +281,7 @@ func (s *Sink) Run(ctx context.Context) error {
 		watcher.Go(func() { s.lifecycle.abortOnPanic("binding", func() { s.watchBinding(watching) }) })
 		// While the bucket is unreachable, keep adding queues, so that the status and the metrics
 		// show them as waiting.
-		reachable = s.output.bucket.waitForBucket(serving, func() { s.addNewQueues(s.catalog.List()) })
+		reachable = s.output.bucket.waitForBucket(serving, s.checkOwnsLake, func() { s.addNewQueues(s.catalog.List()) })
 	})
 
 	var result status.DrainResult
@@ -296,6 +298,15 @@ func (s *Sink) Run(ctx context.Context) error {
 	}
 	s.reporter.Stopped(result)
 	return nil
+}
+
+// checkOwnsLake fails if the sink must not write yet, because its lake may be that of another cluster. The roster
+// comes first: it brings back the exclusions, and one confirmation then covers all sinks.
+func (s *Sink) checkOwnsLake(ctx context.Context) error {
+	if err := s.roster.Sync(ctx); err != nil {
+		return err
+	}
+	return s.takeover.run(ctx)
 }
 
 // serve runs the queues until serving ends, and then drains them.
@@ -367,6 +378,7 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 		leases:    s.leases,
 		discovery: s.discovery,
 		names:     &s.queues.names,
+		takeover:  s.takeover,
 	}
 
 	q.status = s.reporter.NewQueue(name, q)

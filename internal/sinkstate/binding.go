@@ -38,6 +38,13 @@ type Binder interface {
 	// After a restore or a forced recovery, Bind may also fail with ErrUnconfirmed, ErrRemovingSinks
 	// or an *OriginalLakeError.
 	Bind(ctx context.Context, req BindRequest) (Binding, error)
+	// IsNew reports whether a sink has to look for windows in its lake (see Takeover): it has begun no window,
+	// and an operator has confirmed neither the sink nor the cluster. A node that is behind may wrongly say true.
+	// From Unconfirm until the confirmation, IsNew fails with an *UnconfirmedSinkError.
+	IsNew(Binding) (bool, error)
+	// Unconfirm records that the lake has windows of a queue, fences the sink on all nodes, and returns an
+	// *UnconfirmedSinkError. If the sink is no longer new, Unconfirm changes nothing and returns nil.
+	Unconfirm(ctx context.Context, binding Binding, queue string) error
 	// KV returns a KV whose batches fail once the sink is bound differently.
 	KV(Binding) sinkapi.KV
 }

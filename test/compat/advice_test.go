@@ -69,7 +69,7 @@ func TestDuckDBLTSReadsOldEntriesAfterARebuild(t *testing.T) {
 	l.restart(t, "2026-01-10 13:00:00")
 	l.queen(t, "queue", "create", "events", "--broker", l.broker.URL)
 	old := len(l.expect("events", []sample{{payload: `{}`}, {payload: `{}`}}))
-	l.queen(t, "lake", "resume", "--broker", l.broker.URL)
+	l.takeOver(t)
 	l.push(t, "events", []sample{{payload: `{}`}})
 	l.queen(t, "lake", "verify", "s3://tables")
 

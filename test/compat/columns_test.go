@@ -324,6 +324,14 @@ func (l *typedLake) restart(t *testing.T, dateTime string, settings ...string) {
 	l.broker = l.start(t, settings...)
 }
 
+// takeOver lets a new broker continue the lake that was copied into its bucket.
+func (l *typedLake) takeOver(t *testing.T) {
+	harness.Eventually(t, time.Minute, func() (bool, string) {
+		code, out := harness.RunCommand(t, "cluster", "confirm", "--original-stopped", "--broker", l.broker.URL)
+		return code == 0 && strings.Contains(out, "the lake continues"), out
+	})
+}
+
 func (l *typedLake) addColumns(t *testing.T, queue string, columns ...column) {
 	args := []string{"queue", "columns", "add", queue, "--yes", "--broker", l.broker.URL}
 	for _, c := range columns {

@@ -27,7 +27,7 @@ func TestOldestReadersReadEveryCell(t *testing.T) {
 	l.restart(t, "2026-01-10 13:00:00")
 	l.addColumns(t, "events", eventColumns()...)
 	l.expect("events", strictSamples())
-	l.queen(t, "lake", "resume", "--broker", l.broker.URL)
+	l.takeOver(t)
 	events := l.queues["events"]
 
 	const windowRecords = 7000

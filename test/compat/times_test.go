@@ -121,7 +121,7 @@ func TestColumnOfAnOlderLakeKeepsItsRules(t *testing.T) {
 	l.restart(t, "2026-01-10 13:00:00")
 	l.addColumns(t, "events", append(eventColumns(), column{name: "again", kind: "timestamptz/s", path: "t"})...)
 	l.expect("events", strictSamples())
-	l.queen(t, "lake", "resume", "--broker", l.broker.URL)
+	l.takeOver(t)
 	l.push(t, "events", []sample{{payload: `{"t":"2026-01-12 10:00:00+01"}`}})
 
 	r := typedReaders()[0]

@@ -25,7 +25,7 @@ func TestReadersAgreeOnOldAndNewObjects(t *testing.T) {
 	l.restart(t, "2026-01-10 13:00:00")
 	l.addColumns(t, "events", eventColumns()...)
 	l.expect("events", strictSamples())
-	l.queen(t, "lake", "resume", "--broker", l.broker.URL)
+	l.takeOver(t)
 	// With 9 MB of padding, the new object has two row groups.
 	padding := sample{payload: `{"n":7,"pad":"` + strings.Repeat("x", 900_000) + `"}`, stored: cells{"OrderID": "7"}}
 	l.push(t, "events", slices.Concat(strictSamples(), slices.Repeat([]sample{padding}, 10), strictSamples()))

@@ -374,7 +374,7 @@ func TestCauses(t *testing.T) {
 			"The bucket is in another region", "QUEEN_S3_REGION"},
 		{"disk-full", []string{"QUEEN_DISK_RESERVE_MB", "2000000000", "QUEEN_S3_EMBEDDED", ""},
 			"The disk is full", "remove old records from the largest queues"},
-		{"lake-ahead", nil, "The lake is ahead of the broker", "queen lake resume"},
+		{"sink-unconfirmed", nil, "A new sink has found data in its lake", "queen cluster confirm"},
 	} {
 		b := harness.StartBroker(t, dataDir(t), env.With(c.settings...))
 		// Ignore the error, because the push fails in the case "disk-full".

@@ -74,7 +74,7 @@ func TestTypedColumnsContinueAcrossDeleteAndResume(t *testing.T) {
 	b = harness.StartBroker(t, t.TempDir(), env)
 	queue("columns", "add", "orders", "id:string", "--yes")
 	push()
-	l.resume(b, before, "")
+	l.takeOver(b, before)
 	expectWindow(4, "[{8 total double 0} {9 id string 0}]")
 }
 

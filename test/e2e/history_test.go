@@ -101,6 +101,14 @@ func (l *lakeFixture) resume(b *harness.Broker, before map[string]string, wantSk
 	waitForText(l.t, b, "/metrics/prometheus", "\nqueen_s3_healthy 1")
 }
 
+// takeOver confirms the sink of a broker that has started empty, beside a lake without a roster.
+func (l *lakeFixture) takeOver(b *harness.Broker, before map[string]string) {
+	l.t.Helper()
+	waitForText(l.t, b, "/status", `"reason":"unconfirmed"`, "queen cluster confirm --original-stopped")
+	waitForText(l.t, b, "/metrics/prometheus", "\nqueen_s3_healthy 0")
+	l.confirm(b, before)
+}
+
 // confirm confirms a cluster that is behind the lake, which must also resume the lake. before is as in resume.
 func (l *lakeFixture) confirm(b *harness.Broker, before map[string]string) {
 	l.t.Helper()
@@ -250,7 +258,7 @@ func TestRunbookLostDataDirectory(t *testing.T) {
 			before := harness.Keys(t, l.dir)
 			b = harness.StartBroker(t, t.TempDir(), l.env)
 			l.push(b)
-			l.resume(b, before, "would skip 0 record")
+			l.takeOver(b, before)
 			l.audit(b, before, 3)
 			for _, command := range [][]string{{"ls"}, {"stats"}, {"ddl", "--for", "duckdb"}} {
 				l.run("1 earlier window expired", append(command, l.dir)...)

@@ -230,7 +230,7 @@ func (proc *process) membership() protocol.Membership {
 // resolve does what one problem advises. For most causes, such as an election, the advice is to wait.
 func (s *site) resolve(proc *process, p health.Problem) {
 	switch p.Cause {
-	case health.CauseUnconfirmed:
+	case health.CauseUnconfirmed, health.CauseSinkUnconfirmed:
 		if s.answer != "" {
 			_ = s.confirm(proc) // if a command fails, the status repeats its advice
 		}

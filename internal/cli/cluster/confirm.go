@@ -37,8 +37,11 @@ or a Glue database of the original.
 After either answer, retention removes the expired records that no sink waits for. That may be all
 records of an old backup, so first raise the retention of the queues that you want to keep.
 
-An answer can be repeated, but not changed. Repeating --original-stopped repeats the resume. The
-command changes nothing in a cluster that was never unconfirmed. See
+A single sink is unconfirmed if its lake has windows before it has written any. It copies every
+queue that it selects once you answer --original-stopped, so first follow the advice of
+"queen status". A tenant's sink needs --tenant.
+
+An answer can be repeated, but not changed. Repeating --original-stopped repeats the resume. See
 "queen docs recovery confirm-the-cluster".
 
 ` + cli.AdminHelp
@@ -51,6 +54,7 @@ type confirmReport struct {
 
 func newConfirmCommand(environ []string) *cobra.Command {
 	var originalStopped, isCopy bool
+	var tenant string
 	cmd := cli.WithJSON(&cobra.Command{
 		Use:     "confirm --original-stopped | --copy",
 		Short:   "Say whether a restored cluster replaces the original, or is a copy",
@@ -60,6 +64,7 @@ func newConfirmCommand(environ []string) *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&originalStopped, "original-stopped", false, "the original is stopped, so the sinks continue")
 	cmd.Flags().BoolVar(&isCopy, "copy", false, "this is a copy, so all its sinks are removed")
+	cli.AddTenantFlag(cmd, &tenant, "confirm only the sink of the tenant with this `UUID`")
 
 	do := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _ []string) error {
 		if originalStopped == isCopy {
@@ -67,7 +72,7 @@ func newConfirmCommand(environ []string) *cobra.Command {
 				"or --copy if the original goes on running")
 		}
 
-		req := protocol.ConfirmRequest{Answer: protocol.AnswerOriginalStopped}
+		req := protocol.ConfirmRequest{Answer: protocol.AnswerOriginalStopped, Tenant: tenant}
 		if isCopy {
 			req.Answer = protocol.AnswerCopy
 		}
@@ -77,23 +82,27 @@ func newConfirmCommand(environ []string) *cobra.Command {
 		}
 
 		if !cli.WantsJSON(cmd) { // at once, because the resume may take minutes
-			fmt.Fprintln(cmd.OutOrStdout(), describeConfirmation(req.Answer, resp.Repeated))
+			fmt.Fprintln(cmd.OutOrStdout(), describeConfirmation(resp))
 		}
 		report := confirmReport{ConfirmResponse: resp}
 		if isCopy {
 			return cli.Report(cmd, report, func(io.Writer) {})
 		}
-		report.Sinks = resumeSinks(ctx, cmd, c)
+		report.Sinks = resumeSinks(ctx, cmd, c, resp.Tenant)
 		return cli.Report(cmd, report, func(w io.Writer) { printResumes(w, report.Sinks) })
 	}
 	return cli.WithBroker(environ, cmd, do)
 }
 
-func describeConfirmation(answer protocol.Answer, isRepeated bool) string {
+func describeConfirmation(resp protocol.ConfirmResponse) string {
 	switch {
-	case isRepeated:
-		return "the cluster is already confirmed with --" + string(answer)
-	case answer == protocol.AnswerCopy:
+	case resp.Tenant != "" && resp.Repeated:
+		return "the sink is already confirmed"
+	case resp.Tenant != "":
+		return "confirmed: the sink continues its lake"
+	case resp.Repeated:
+		return "the cluster is already confirmed with --" + string(resp.Answer)
+	case resp.Answer == protocol.AnswerCopy:
 		return "confirmed as a copy: the original's sinks are removed, and retention resumes"
 	}
 	return "confirmed: the sinks continue, and retention resumes"

@@ -43,28 +43,28 @@ type pendingResume struct {
 }
 
 // resumeSinks resumes each queue whose lake is ahead, unless that could lose a record. All failures are in the result.
-func resumeSinks(ctx context.Context, cmd *cobra.Command, c *adminclient.Client) []sinkResume {
+// tenant is a UUID, or "" for the sinks of all tenants.
+func resumeSinks(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, tenant string) []sinkResume {
 	ctx, cancel := context.WithTimeoutCause(ctx, resumeTimeout, fmt.Errorf("no result within %v", resumeTimeout))
 	defer cancel()
 
 	// Unlike GET /status, the overview also lists the sinks that have not started yet.
 	var overview console.Overview
 	if err := c.ConsoleOverview(ctx, nil, &overview); err != nil {
-		return []sinkResume{{Tenant: record.DefaultTenant, Pending: []pendingResume{{
+		id, _ := record.ParseTenantID(cmp.Or(tenant, record.DefaultTenant.String()))
+		return []sinkResume{{Tenant: id, Pending: []pendingResume{{
 			Reason:  fmt.Sprintf("cannot list the sinks: %v", err),
-			Command: cli.CommandLine(cmd, "cluster confirm --original-stopped"),
+			Command: cli.CommandLine(cmd, "cluster confirm --original-stopped") + tenantFlag(id),
 		}}}}
 	}
 	sinks := slices.CompactFunc(overview.Sinks, func(a, b health.Sink) bool { return a.Tenant == b.Tenant })
+	sinks = slices.DeleteFunc(sinks, func(s health.Sink) bool { return tenant != "" && s.Tenant.String() != tenant })
 
 	results := make([]sinkResume, len(sinks))
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentResumes)
 	for i, sink := range sinks {
-		command := cli.CommandLine(cmd, "lake resume")
-		if sink.Tenant != record.DefaultTenant {
-			command += " --tenant " + sink.Tenant.String()
-		}
+		command := cli.CommandLine(cmd, "lake resume") + tenantFlag(sink.Tenant)
 		group.Go(func() error {
 			results[i] = resumeSink(ctx, c, sink, command)
 			return nil
@@ -72,6 +72,13 @@ func resumeSinks(ctx context.Context, cmd *cobra.Command, c *adminclient.Client)
 	}
 	_ = group.Wait() // errors are in the results
 	return results
+}
+
+func tenantFlag(tenant record.TenantID) string {
+	if tenant == record.DefaultTenant {
+		return ""
+	}
+	return " --tenant " + tenant.String()
 }
 
 // resumeSink resumes one sink. command is the command line that does the same.

@@ -166,6 +166,8 @@ func TestResumeNamesTheQueuesThatOnlyTheLakeHas(t *testing.T) {
 	l.Expect(cli.ExitOK, "lake resume", "nothing to resume")
 
 	empty, _ := clitest.StartBroker(t, l.Bucket...)
+	empty.Expect(cli.ExitFailed, "lake resume", "the sink is unconfirmed", confirmStopped)
+	empty.Expect(cli.ExitOK, confirmStopped, `queue "a": NOT resumed`)
 	empty.Expect(cli.ExitOK, "lake resume", `queue "a": is in the lake, but not`, `queue "b": is in the lake, but not`,
 		"queen docs operations start-again-without-the-data-directory")
 	empty.Expect(cli.ExitOK, "docs operations start-again-without-the-data-directory", "replay")

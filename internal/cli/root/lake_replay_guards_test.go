@@ -238,6 +238,7 @@ func TestCopyOfTheBucketIsNotReplayedWhileTheBrokerDoesNotKnowItsLake(t *testing
 	withoutSink.Expect(cli.ExitFailed, replay, refusal)
 
 	withNewDisks, _ := clitest.StartBroker(t, l.Bucket...)
+	withNewDisks.WaitFor("status", "A new sink has found data in its lake")
 	withNewDisks.WaitFor("lake resume --dry-run", "is in the lake, but not in this broker")
 	withNewDisks.Expect(cli.ExitFailed, replay, refusal)
 }

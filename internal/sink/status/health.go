@@ -29,7 +29,7 @@ type Reason string
 
 // The reasons. Those up to ReasonStalled affect a sink as a whole.
 const (
-	ReasonUnconfirmed  Reason = "unconfirmed"   // no operator has confirmed the cluster after a restore
+	ReasonUnconfirmed  Reason = "unconfirmed"   // no operator has confirmed the cluster or the sink
 	ReasonOriginalLake Reason = "original_lake" // the cluster is a copy, and the settings name the original's lake
 
 	ReasonSettings  Reason = "settings"  // PhaseError, or unusable settings that add queues

@@ -241,11 +241,13 @@ func (r *Reporter) Refused(reason Reason, err error) {
 	r.mu.Unlock()
 
 	var message string
-	switch reason {
-	case ReasonMismatch:
+	switch {
+	case reason == ReasonMismatch:
 		message = "the settings of the sink differ from the cluster's"
-	case ReasonOriginalLake:
+	case reason == ReasonOriginalLake:
 		message = "the settings of the sink name the lake of the original cluster"
+	case errors.As(err, new(*sinkstate.UnconfirmedSinkError)):
+		message = "the sink waits for a confirmation"
 	default: // the node logs that the cluster is unconfirmed
 		return
 	}
