@@ -129,6 +129,16 @@ func (s *Sink) watchBinding(ctx context.Context) {
 	}
 }
 
+// isFenced reports whether the cluster has changed the sink's fence since the sink was bound.
+func (s *Sink) isFenced(ctx context.Context) bool {
+	own := s.bound.binding.Load()
+	if own == nil {
+		return false
+	}
+	binding, err := s.bind(ctx)
+	return err == nil && binding.Fence != own.Fence
+}
+
 func (s *Sink) bind(ctx context.Context) (sinkstate.Binding, error) {
 	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
 	defer cancel()

@@ -223,7 +223,7 @@ func (m *Manager) Resume(
 		return protocol.ResumeResponse{},
 			fmt.Errorf("this node runs no sink for tenant %s: GET /status lists the tenants that have one", tenant)
 	}
-	return supervisor.current().Resume(ctx, req)
+	return supervisor.awaitCurrent(ctx).Resume(ctx, req)
 }
 
 // Status returns the `s3` object of GET /status for one tenant. If tenant is zero, it returns the

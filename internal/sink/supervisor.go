@@ -168,6 +168,20 @@ func (v *Supervisor) current() *Sink {
 	return v.sink
 }
 
+// awaitCurrent is like current, but first waits for the successor of a sink that is fenced. Such a sink takes up
+// to a second to notice, and an operator's script can be faster.
+func (v *Supervisor) awaitCurrent(ctx context.Context) *Sink {
+	s := v.current()
+	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
+	defer cancel()
+	for isFenced := s.isFenced(ctx); isFenced && v.current() == s; {
+		if retry.Sleep(ctx, 10*time.Millisecond) != nil {
+			break
+		}
+	}
+	return v.current()
+}
+
 // Status returns the `s3` object of GET /status.
 func (v *Supervisor) Status() status.Report { return v.current().Status() }
 
