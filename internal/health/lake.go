@@ -627,8 +627,11 @@ func (s *sinkCheck) unclaimedProblem(b state.Backlog, run *runningSink, detail s
 	case b.Options.ByNameOnly: // the registration has the name from earlier settings
 		p.Advice = fmt.Sprintf("Wildcard patterns never select a compacted Kafka topic, because it may contain "+
 			"passwords. An administrator must run `queen queue configure %s sinkEnabled=true` to copy it to the "+
-			"bucket, or set sinkEnabled=false to leave it out.",
-			argument(b.Queue, "QUEUE"))
+			"bucket. To leave it out, set sinkEnabled=false, and then run `%s`.",
+			argument(b.Queue, "QUEUE"), sinkstate.ExcludeCommand(argument(s.name, "SINK"), argument(b.Queue, "QUEUE")))
+		if s.tenant != record.DefaultTenant {
+			p.Advice += " Use an API key of the tenant."
+		}
 	default:
 		s.advise(p, unclaimedAdvice(s.name, s.selection(b.Queue)))
 	}

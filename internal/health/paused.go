@@ -58,8 +58,9 @@ func (q pausedQueue) advice() string {
 
 // problem returns the warning for a queue with waiting records. records says how many those are.
 func (q pausedQueue) problem(records string, now record.Micros) *Problem {
-	p := q.sink.problem(CauseQueuePaused, "Queue %.256q is paused since %s, and %s for sink %q. The oldest is %v old.",
-		q.backlog.Queue, q.backlog.Options.Since.ISO(), records, q.sink.name, age(q.backlog.Lake, now).Round(time.Second))
+	b := q.backlog
+	p := q.sink.problem(CauseQueuePaused, "Queue %.256q has been paused since %s, and %s for sink %q. The oldest is "+
+		"%v old.", b.Queue, b.Options.Since.ISO(), records, q.sink.name, age(b.Lake, now).Round(time.Second))
 	p.Advice = q.advice()
 	return p
 }

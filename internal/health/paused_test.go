@@ -13,6 +13,7 @@ import (
 	"queen/broker/state"
 	"queen/broker/state/retention"
 	"queen/internal/sinkstate"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -60,6 +61,25 @@ func TestPausedQueueIsAProblemWhileRecordsWait(t *testing.T) {
 		n.expectProblems(6*time.Second, "queue_paused[a]", "1 record waits")
 		n.follow(advisedCommands(n.overview(operatorRequest()).Problems[0].Advice)[0])
 		n.expectProblems(6*time.Second, "")
+	})
+}
+
+func TestWaitingRecordsOfALongPauseAreEstimated(t *testing.T) {
+	rounds.Slow(t)
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		n.register(testRegistration())
+		n.pause("q")
+		const partitions, records = 500, maxCountedAppends + 5000
+		for range records / partitions {
+			n.push("q", partitions)
+		}
+
+		n.expectProblems(6*time.Second, "queue_paused[q]", "and about 5")
+		p := n.monitor.Pause(QueueKey{Tenant: record.DefaultTenant, Queue: "q"})
+		if !p.Estimated || p.Records < records-500 || p.Records > records+500 {
+			t.Errorf("%+v, want about %d records", p, records)
+		}
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/command"
+	"queen/broker/protocol"
 	"queen/broker/state"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
@@ -602,11 +603,13 @@ func TestCompactedTopicThatIsNoLongerNamedAwaitsAChoice(t *testing.T) {
 	c.expect("produce", c.produce("customers", plainBatch("password")), "offset 0")
 
 	advice := f.await(15*time.Minute, "unclaimed default[customers]").Problems[0].Advice
-	if !strings.Contains(advice, "queen queue configure customers sinkEnabled=true") {
+	if !strings.Contains(advice, "queen queue configure customers sinkEnabled=true") ||
+		!strings.Contains(advice, "queen sink unregister default --queue customers --abandon") {
 		t.Errorf("the advice is %q", advice)
 	}
 	f.expectWindows("customers", "")
 	f.configure(200, "customers", `"sinkEnabled":false`)
+	f.call(200, "POST", protocol.ExcludePath, `{"sink":"default","queue":"customers","abandon":true}`)
 	f.await(0, "")
 }
 

@@ -416,7 +416,8 @@ func (f *historyFixture) expectUnprotected(queues, text string) {
 func TestHistoryIsUnprotectedWithoutTheWaitForTheRoster(t *testing.T) {
 	f := newHistoryFixture(t)
 	f.configure(200, "plain", `"sinkEnabled":true`)
-	f.configure(200, "orders", `"sinkEnabled":false`) // the roster still lists it
+	f.send("1")
+	f.configure(200, "orders", `"sinkEnabled":false`) // the roster still lists a paused queue
 	f.expectUnprotected("warning [orders]", waitOn)
 
 	f.start(waitOn)
