@@ -39,7 +39,8 @@ func TestEveryNodeNamesTheNodeWithOtherSettings(t *testing.T) {
 	f.skipped.Add(int64(3 * time.Minute))
 	const want = `QUEEN_ENCRYPTION_KEY differs between node 2 and nodes 1, 3. ` +
 		`QUEEN_S3_FORMAT is "jsonl" on node 2, and "parquet" on nodes 1, 3. ` +
-		`QUEEN_S3_SSE is "aws:kms" on node 2, and not set on nodes 1, 3.`
+		`QUEEN_S3_SSE is "aws:kms" on node 2, and not set on nodes 1, 3. ` +
+		`QUEEN_S3_WAIT_FOR_ROSTER is "true" on node 2, and "false" on nodes 1, 3.` // by the key's default
 
 	for _, f.node = range nodes {
 		var body string
