@@ -107,7 +107,7 @@ linters:
             - "${base-path}/broker/client/**"
             - "${base-path}/broker/protocol/**"
             - "${base-path}/internal/brokerhttp/**"
-            - "${base-path}/internal/base/{jsontext,retry,secret,textfile}/**"
+            - "${base-path}/internal/base/{jsontext,retry,secret,shell,textfile}/**"
             - "${base-path}/internal/sinkstate/**"
             - "${base-path}/stages/{record,sinkapi,typed}/**"
             - "!$test"
@@ -120,6 +120,7 @@ linters:
             - queen/internal/base/jsontext
             - queen/internal/base/retry
             - queen/internal/base/secret
+            - queen/internal/base/shell
             - queen/internal/base/textfile
             - queen/internal/brokerhttp
             - queen/internal/sinkstate

@@ -477,10 +477,12 @@ func TestOnlyAPausedQueueIsExcludedAndOnlyAbandonGivesUpRecords(t *testing.T) {
 			f.push()
 			f.acknowledge() // what the bucket has lost stays a loss
 			if f.relation() != sinkstate.Excluded || !f.flushes() || f.waits() || !f.mayUnregister() {
-				t.Errorf("the queue is %s, a flush succeeds: %v, and records wait: %v", f.relation(), f.flushes(), f.waits())
+				t.Errorf("the queue is %s, a flush succeeds: %v, and records wait: %v",
+					f.relation(), f.flushes(), f.waits())
 			}
 			if f.expire(); f.stored() > 0 || f.counted() > 0 || !f.delete(true).Existed || len(f.listed()) > 0 {
-				t.Errorf("%d records are left, %d count as lost, and %q are listed", f.stored(), f.counted(), f.listed())
+				t.Errorf("%d records are left, %d count as lost, and %q are listed",
+					f.stored(), f.counted(), f.listed())
 			}
 			if f.push(); f.relation() != sinkstate.Excluded {
 				t.Errorf("the next queue with the name is %s", f.relation())

@@ -181,7 +181,12 @@ func TestSinkThatCannotMirrorIsKeptAtOnce(t *testing.T) {
 			stop(f)
 
 			f.Control("DELETE", sinkPath, "").Expect("409 conflict", advice)
-			f.put("", `,"queues":"other"`).Expect("409 conflict", advice)
+			if advice == "orders sinkEnabled=true" { // a pause outlasts its selection, so this gives up nothing
+				f.put("", `,"queues":"other"`).Expect("200")
+				f.Control("DELETE", sinkPath, "").Expect("409 conflict", advice)
+			} else {
+				f.put("", `,"queues":"other"`).Expect("409 conflict", advice)
+			}
 			f.put("", `,"format":"parquet"`).Expect("200")
 			f.Control("DELETE", sinkPath+"?abandon=true", "").Expect("200", lacksOrders)
 		})

@@ -518,6 +518,7 @@ func TestGapsAreSkippedAndCounted(t *testing.T) {
 	loseInPause := func(values ...string) {
 		f.configure(200, "orders", `"sinkEnabled":false`)
 		f.send(values...)
+		f.call(200, "POST", protocol.ExcludePath, `{"sink":"default","queue":"orders","abandon":true}`)
 		f.removeAll(2)
 		f.configure(200, "orders", `"sinkEnabled":true`)
 	}

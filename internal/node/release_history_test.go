@@ -18,7 +18,7 @@ import (
 
 var (
 	newHistory    = flag.String("write-history", "", "only write this fixture with a history, such as 0.2.0")
-	historyBinary = flag.String("binary", "", "the queen binary that writes the fixture of -write-history or -write-rules")
+	historyBinary = flag.String("binary", "", "the queen binary for -write-history or -write-rules")
 )
 
 // historySettings returns the settings of the build that writes a fixture with a history, and of

@@ -115,7 +115,8 @@ func writeRulesFixture(t *testing.T, binary, path string) {
 	}
 	ask := func(method, path, body string) {
 		response := w.client.expect(t, 200, method, path, body)
-		w.facts.Answers = append(w.facts.Answers, recordedAnswer{Method: method, Path: path, Body: body, Response: response})
+		w.facts.Answers = append(w.facts.Answers,
+			recordedAnswer{Method: method, Path: path, Body: body, Response: response})
 	}
 
 	w.start()

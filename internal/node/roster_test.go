@@ -237,8 +237,8 @@ func TestContinuedQueueHasTheWindowsThatFollowedTheRoster(t *testing.T) {
 
 func TestContinuedQueueWithoutAWindowLosesNoNewRecord(t *testing.T) {
 	f := newHistoryFixture(t, "QUEEN_S3_MAX_WINDOW_MS=3600000")
-	f.configure(200, "orders", `"sinkEnabled":false`)
 	f.send("1", "2")
+	f.configure(200, "orders", `"sinkEnabled":false`)
 	f.stop()
 
 	f.startEmpty()

@@ -198,7 +198,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 			}
 
 			status, text := id.send(t, route.Method, path+query, body)
-			if status >= 300 && status != 404 {
+			if status >= 300 && status != 404 && !strings.Contains(text, "is not registered") {
 				t.Errorf("%s %s: %d %s", route.Method, path, status, text)
 			}
 			if _, rest, ok := strings.Cut(text, "safeTimeDegraded"); ok {

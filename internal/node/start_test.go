@@ -26,7 +26,9 @@ func TestSinkMirrorsEarlierRecordsByDefault(t *testing.T) {
 
 func TestUnsetStartLeavesSkippedRecordsOutOfTheLake(t *testing.T) {
 	rounds.Slow(t)
-	for name, secret := range map[string]string{"the sink has begun": "", "the sink never reached its bucket": "mistyped"} {
+	for name, secret := range map[string]string{
+		"the sink has begun": "", "the sink never reached its bucket": "mistyped",
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f, _ := newHourFixture(t)

@@ -53,6 +53,8 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 				resp.Expect(denial[:3], `"code":`+denial[:3])
 			} else if !allowed && route.Access != service.AccessPublic {
 				resp.Expect(denial)
+			} else if path == protocol.ExcludePath {
+				resp.Expect("400 bad_request", "is not registered")
 			} else if resp.Outcome != "201" && resp.Outcome != "204" && !isMissingResource(resp) {
 				resp.Expect("200")
 			}

@@ -317,10 +317,10 @@ func TestCorrectingTheSettingsSkipsNoRecords(t *testing.T) {
 		tenant.broker.sinks = nil
 		tenant.broker.push("older", "p", 5)
 		elapse(time.Second)
-		n.put(t0, "wrong", "")
+		n.put(t0, "wrong", `,"start":"latest"`)
 		tenant.broker.push("newer", "p", 5)
 		elapse(5 * time.Minute)
-		n.put(t0, testSecret, "")
+		n.put(t0, testSecret, `,"start":"latest"`)
 		if got := n.after(time.Minute, t0).Queues; got[0].Records != 5 || got[1].Records != 0 {
 			n.t.Errorf("mirrored %d records of the newer queue and %d of the older", got[0].Records, got[1].Records)
 		}

@@ -323,7 +323,9 @@ func windowCases() map[string][]settingCase {
 	}
 
 	return map[string][]settingCase{
-		"QUEEN_S3_START":         {{nil, "", "7", records}, {nil, "earliest", "7", records}, {nil, "latest", "2", records}},
+		"QUEEN_S3_START": {
+			{nil, "", "7", records}, {nil, "earliest", "7", records}, {nil, "latest", "2", records},
+		},
 		"QUEEN_S3_TARGET_MB":     {{nil, "", "1", windows}, {nil, "1", "3", windows}},
 		"QUEEN_S3_MAX_WINDOW_MS": {{nil, "", "5m0s", age}, {nil, "20000", "20s", age}},
 		"QUEEN_S3_SAFE_GUARD_MS": {{nil, "", "5", behind}, {nil, "30000", "30", behind}},

@@ -25,6 +25,6 @@ func PauseRemedies(sink, queue string) string {
 
 // RefuseMirrored returns the error for a request to exclude a queue that a sink still mirrors.
 func RefuseMirrored(sink, queue string) Refusal {
-	return Refusef("sink %.64q mirrors queue %.256q: first pause it with `queen queue configure %.300s sinkEnabled=false`",
-		sink, queue, shell.Quote(queue))
+	return Refusef("sink %.64q mirrors queue %.256q: "+
+		"first pause it with `queen queue configure %.300s sinkEnabled=false`", sink, queue, shell.Quote(queue))
 }

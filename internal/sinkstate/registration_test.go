@@ -81,10 +81,12 @@ func TestUnsetStartIsEarliestButWidensNoSelection(t *testing.T) {
 		orders, clicks string
 		atVersion10    string // the start of clicks, if it differs
 	}{
-		"a new sink":           {steps: []string{"add unset *"}, orders: all, clicks: all},
-		"a restart":            {steps: []string{"add latest *", "add unset *"}, orders: "1", clicks: "1"},
-		"new settings":         {steps: []string{"add latest *", "replace unset *"}, orders: "1", clicks: "1"},
-		"another name":         {steps: []string{"add latest orders", "add unset orders clicks"}, orders: "1", clicks: all},
+		"a new sink":   {steps: []string{"add unset *"}, orders: all, clicks: all},
+		"a restart":    {steps: []string{"add latest *", "add unset *"}, orders: "1", clicks: "1"},
+		"new settings": {steps: []string{"add latest *", "replace unset *"}, orders: "1", clicks: "1"},
+		"another name": {
+			steps: []string{"add latest orders", "add unset orders clicks"}, orders: "1", clicks: all,
+		},
 		"another pattern":      {steps: []string{"add latest o*", "add unset o* c*"}, orders: "1", clicks: all},
 		"names in a pattern":   {steps: []string{"add latest *", "replace unset orders c*"}, orders: "1", clicks: "1"},
 		"latest after unset":   {steps: []string{"add unset orders", "add latest *"}, orders: all, clicks: "2"},

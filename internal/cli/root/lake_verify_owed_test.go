@@ -72,7 +72,7 @@ func TestVerifyPassesOnceTheAdviceHasResumedAPausedQueue(t *testing.T) {
 
 	advice := awaitProblems(l, "queue_paused orders")[health.CauseQueuePaused]
 	l.Expect(cli.ExitOK, "status", "Working, with 1 warning", "58 records wait")
-	l.Expect(cli.ExitOK, "sink list", `queue "orders" is paused`)
+	l.Expect(cli.ExitOK, "sink list", "(paused)")
 	l.Expect(cli.ExitOK, advisedCommand(advice, "queue configure"))
 	l.Expect(cli.ExitOK, "lake verify s3://lake --wait 5m", " 59 records")
 	awaitProblems(l)

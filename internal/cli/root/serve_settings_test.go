@@ -46,6 +46,10 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		return clitest.Request(t, r, "POST", "/api/v1/push",
 			`{"items":[{"queue":"a","payload":1},{"queue":"b","payload":1}]}`)[:3]
 	}
+	latePop := func(t *testing.T, r *clitest.Process) string {
+		twoQueues(t, r)
+		return clitest.Request(t, r, "GET", "/api/v1/pop/queue/a?consumerGroup=late", "")[:3]
+	}
 	lines := func(t *testing.T, r *clitest.Process) string { return r.Lines[0][:1] }
 	block := func(t *testing.T, r *clitest.Process) string {
 		return fmt.Sprint(strings.Contains(clitest.Request(t, r, "GET", "/status", ""), `"s3":{`))
@@ -136,6 +140,9 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		"QUEEN_MAX_BODY_BYTES": {{nil, "201", body}, {[]string{"QUEEN_MAX_BODY_BYTES=1000"}, "413", body}},
 		"QUEEN_LOG_FORMAT":     {{nil, "2", lines}, {[]string{"QUEEN_LOG_FORMAT=json"}, "{", lines}},
 		"QUEEN_S3_EMBEDDED":    {{nil, "false", block}, {with(), "true", block}},
+		"DEFAULT_SUBSCRIPTION_MODE": {
+			{nil, "200", latePop}, {[]string{"DEFAULT_SUBSCRIPTION_MODE=new"}, "204", latePop},
+		},
 		"QUEEN_AUTO_CREATE_QUEUES": {
 			{nil, "201", twoQueues}, {[]string{"QUEEN_AUTO_CREATE_QUEUES=false"}, "404", twoQueues},
 		},

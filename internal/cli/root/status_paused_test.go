@@ -28,7 +28,7 @@ func TestTenantFollowsTheAdviceForItsPausedQueues(t *testing.T) {
 	}
 
 	advice := awaitProblems(tenant, "queue_paused users orders")[health.CauseQueuePaused]
-	tenant.Expect(cli.ExitOK, advisedCommand(advice, "sink list"), `"orders" is paused`, `"users" is paused`)
+	tenant.Expect(cli.ExitOK, advisedCommand(advice, "sink list"), `"orders" has`, `"users" has`, "(paused)")
 	tenant.Expect(cli.ExitOK, advisedCommand(advice, "sink unregister"))
 	advice = awaitProblems(tenant, "queue_paused orders")[health.CauseQueuePaused]
 	tenant.Expect(cli.ExitOK, advisedCommand(advice, "queue configure"))

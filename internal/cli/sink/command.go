@@ -106,7 +106,7 @@ func NewCommand(environ []string) *cobra.Command {
 		Example: "  queen sink unregister default\n  queen sink unregister default --queue clicks",
 		Args:    cli.ExactArgs(0, "SINK"),
 	})
-	unregister.Flags().String("queue", "", "exclude the paused queue with this `NAME`, or unregister only this name or pattern")
+	unregister.Flags().String("queue", "", "only this paused queue, or this `NAME` or pattern of the settings")
 	var tenant string
 	cli.AddTenantFlag(unregister, &tenant, "the paused queue belongs to the tenant with this `UUID`")
 	unregister.Flags().Bool("tables", false, "end only the registration of the sink's Iceberg tables")
@@ -300,7 +300,9 @@ func listSinks(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, _
 	return cli.Report(cmd, resp.Sinks, func(w io.Writer) { printSinks(cmd, w, resp) })
 }
 
-func unregisterSink(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, req sinkstate.UnregisterRequest) error {
+func unregisterSink(
+	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, req sinkstate.UnregisterRequest,
+) error {
 	req.Queue = cmd.Flag("queue").Value.String()
 	req.Tables, _ = cmd.Flags().GetBool("tables")
 	req.Markers, _ = cmd.Flags().GetBool("markers")

@@ -142,7 +142,7 @@ func (r Response) Decode(into any) {
 	}
 }
 
-// ConsumerRequest returns the query string and the body that a route for consumers requires.
+// ConsumerRequest returns the query string and the body that a route for consumers or sinks requires.
 func ConsumerRequest(route api.Route, queue string) (query, body string) {
 	const ack = `{"partitionId":"1","transactionId":"1"}`
 	name := route.Pattern[strings.LastIndex(route.Pattern, "/")+1:]
@@ -154,6 +154,7 @@ func ConsumerRequest(route api.Route, queue string) (query, body string) {
 		"batch":        `{"acknowledgments":[` + ack + `]}`,
 		"transaction":  `{"operations":[{"type":"push","queue":"` + queue + `","payload":1}]}`,
 		"locks":        `{"operations":[{"op":"get","name":"l"}]}`,
+		"exclude":      `{"sink":"default","queue":"` + queue + `"}`,
 		"subscription": `{"subscriptionTimestamp":0}`,
 		"timers": `{"operations":[{"op":"schedule","queue":"` + queue +
 			`","timerKey":"k","delayMs":1000000000,"payload":"MQ=="}]}`,
