@@ -110,7 +110,8 @@ func writeRulesFixture(t *testing.T, binary, path string) {
 	}
 	push := func(queue string, values ...int) {
 		for _, value := range values {
-			w.post(201, "/api/v1/push", fmt.Sprintf(`{"items":[{"queue":%q,"partition":"0","payload":%d}]}`, queue, value))
+			item := fmt.Sprintf(`{"queue":%q,"partition":"0","payload":%d}`, queue, value)
+			w.post(201, "/api/v1/push", `{"items":[`+item+`]}`)
 		}
 	}
 	ask := func(method, path, body string) {

@@ -180,7 +180,8 @@ func (c *upgradeCluster) exerciseExclusion(id int) {
 	c.pushTo(id, queue, "0", 201)
 	c.send(id, "DELETE", "resources/queues/"+queue+"?wait=false", "", 200)
 	c.pushTo(id, queue, "0", 201)
-	if out := c.send(id, "GET", "resources/queues/"+queue, "", 200); !bytes.Contains(out, []byte(`"sinkEnabled":false`)) {
+	out := c.send(id, "GET", "resources/queues/"+queue, "", 200)
+	if !bytes.Contains(out, []byte(`"sinkEnabled":false`)) {
 		c.t.Errorf("node %d: the new queue is %s", id, out)
 	}
 
