@@ -19,7 +19,10 @@ import (
 func (b *binder) IsNew(binding sinkstate.Binding) (isNew bool, _ error) {
 	err := b.broker.state.Read(func(r *state.Reader) error {
 		t, err := r.Takeover(b.tenant, binding.Name, binding.Location)
-		if err != nil || t.Lake != "" || b.broker.state.Recovery().Answer != "" {
+		// A backup has the options of all tenants, but a roster has only those of the default tenant.
+		recovery := b.broker.state.Recovery()
+		isRestored := recovery.Answer != "" && (recovery.Cause == "" || b.tenant == record.DefaultTenant)
+		if err != nil || t.Lake != "" || isRestored {
 			return cmp.Or(err, t.Check(b.tenant))
 		}
 		hasBegun, err := r.HasBegun(b.tenant, binding.Name)

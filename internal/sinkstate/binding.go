@@ -39,7 +39,8 @@ type Binder interface {
 	// or an *OriginalLakeError.
 	Bind(ctx context.Context, req BindRequest) (Binding, error)
 	// IsNew reports whether a sink has to look for windows in its lake (see Takeover): it has begun no window,
-	// and an operator has confirmed neither the sink nor the cluster. A node that is behind may wrongly say true.
+	// and an operator has confirmed neither the sink nor a recovery of its tenant. A node that is behind may
+	// wrongly say true.
 	// From Unconfirm until the confirmation, IsNew fails with an *UnconfirmedSinkError.
 	IsNew(Binding) (bool, error)
 	// Unconfirm records that the lake has windows of a queue, fences the sink on all nodes, and returns an

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"queen/internal/cli"
 	"queen/internal/console"
@@ -44,18 +45,43 @@ func followTakeoverAdvice(operator, owner clitest.Shell, tenant string) {
 	}
 }
 
+// addMirroredTenant adds a tenant that mirrors all queues to a bucket, and returns a shell with its API key.
+func addMirroredTenant(proxy clitest.Shell, bucket []string, name, uuid string) clitest.Shell {
+	endpoint := clitest.Between(strings.Join(bucket, " "), "QUEEN_S3_ENDPOINT=", " ")
+	key, _ := proxy.Run(cli.ExitOK, "", "tenant provision "+name+" --uuid "+uuid)
+	proxy.Run(cli.ExitOK, "hunter2", "tenant sink set "+name+" --secret-key-file - endpoint="+endpoint+
+		" region=us-east-1 pathStyle=true bucket=lake queues=* accessKey=key maxWindowMs=100")
+	return proxy.With("QUEEN_TOKEN=" + key)
+}
+
+func TestConfirmedRosterDoesNotConfirmATenantsSink(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	const acme = "00000000-0000-0000-0000-00000000aaaa"
+	l := clitest.StartLake(t)
+	l.Expect(cli.ExitOK, "queue create orders sinkHistoryDays=30")
+	waitForRoster(l, `"orders"`)
+	_ = l.Broker.Process.Kill()
+	l.Broker.Wait(t)
+	setRosterAge(l, time.Hour)
+	proxy, _ := startProxyAndBroker(t, "QUEEN_S3_SAFE_GUARD_MS=0")
+	pushWindow(clitest.Lake{Shell: addMirroredTenant(proxy, l.Bucket, "acme", acme)}, "1", "orders")
+
+	proxy, operator := startProxyAndBroker(t, l.Bucket...)
+	operator.Expect(cli.ExitOK, confirmStopped)
+	owner := addMirroredTenant(proxy, l.Bucket, "acme", acme)
+	owner.Run(cli.ExitOK, "2", "push users")
+	owner.WaitFor("status", "A new sink has found data in its lake")
+}
+
 func TestAdviceAfterTheLossOfAllDisksKeepsAnExcludedQueueOutOfEachLake(t *testing.T) {
 	rounds.Slow(t)
 	t.Parallel()
 	const acme, fresh = "00000000-0000-0000-0000-00000000aaaa", "00000000-0000-0000-0000-00000000bbbb"
 	main := record.DefaultTenant.String()
 	store, bucket := clitest.StartBucket(t)
-	endpoint := clitest.Between(strings.Join(bucket, " "), "QUEEN_S3_ENDPOINT=", " ")
 	addTenant := func(proxy clitest.Shell, name, uuid string) clitest.Shell {
-		key, _ := proxy.Run(cli.ExitOK, "", "tenant provision "+name+" --uuid "+uuid)
-		proxy.Run(cli.ExitOK, "hunter2", "tenant sink set "+name+" --secret-key-file - endpoint="+endpoint+
-			" region=us-east-1 pathStyle=true bucket=lake queues=* accessKey=key start=earliest maxWindowMs=100")
-		return proxy.With("QUEEN_TOKEN=" + key)
+		return addMirroredTenant(proxy, bucket, name, uuid)
 	}
 	push := func(sh clitest.Shell, payload string) {
 		for _, queue := range []string{"users", "orders", "cards"} {
