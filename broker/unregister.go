@@ -69,7 +69,7 @@ func (b *Broker) PrepareUnregister(ctx context.Context, u Unregistration) (left 
 			return state.UnmirroredIn(backlogs), nil
 		}
 
-		steps := b.stepsBeforeMirroring(earlier)
+		steps := b.stepsBeforeMirroring(u.Tenant, earlier)
 		if isLast || len(steps) > 0 {
 			return nil, &UnmirroredError{Backlogs: earlier, Steps: steps}
 		}
@@ -123,12 +123,16 @@ func (b *Broker) abandonedBy(u Unregistration) ([]state.Backlog, error) {
 }
 
 // stepsBeforeMirroring returns UnmirroredError.Steps.
-func (b *Broker) stepsBeforeMirroring(backlogs []state.Backlog) (steps []string) {
+func (b *Broker) stepsBeforeMirroring(tenant record.TenantID, backlogs []state.Backlog) (steps []string) {
 	if b.state.Recovery().Unconfirmed() {
 		steps = append(steps, "confirm the cluster (see `queen cluster confirm --help`)")
 	}
+	if b.CheckSinksConfirmed(tenant) != nil {
+		steps = append(steps, "follow the advice of `queen status` for the error sink_unconfirmed")
+	}
 	if i := slices.IndexFunc(backlogs, func(l state.Backlog) bool { return l.Relation == sinkstate.Paused }); i >= 0 {
-		steps = append(steps, "end the pause of each queue, as in `"+sinkstate.ResumeCommand(backlogs[i].Queue)+"`")
+		steps = append(steps, "end the pause of each queue, as in `"+sinkstate.ResumeCommand(backlogs[i].Queue)+"`"+
+			sinkstate.AsTenant(tenant))
 	}
 	if i := slices.IndexFunc(backlogs, func(l state.Backlog) bool { return l.Rewound }); i >= 0 {
 		steps = append(steps, "finish the remirror of "+shell.Quote(backlogs[i].Queue)+", as `queen status` explains")

@@ -143,7 +143,7 @@ func (s *server) pauseWarning(req *parsedConfigure) (warning protocol.Text) {
 		for _, sink := range sinks {
 			if relation, _ := rd.Relation(req.Tenant, sink.Name, req.Queue); relation == sinkstate.Paused {
 				warning = protocol.Text("the queue is paused: its unmirrored records wait on disk for the sink. " +
-					sinkstate.PauseRemedies(sink.Name, req.Queue))
+					sinkstate.PauseRemedies(req.Tenant, sink.Name, req.Queue))
 			}
 		}
 		return err

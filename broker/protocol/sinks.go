@@ -150,6 +150,8 @@ type RemirrorResponse struct {
 type ExcludeRequest struct {
 	Sink  string `json:"sink"`
 	Queue string `json:"queue"`
+	// Tenant, if set, must be the UUID of the caller's tenant.
+	Tenant string `json:"tenant,omitempty"`
 	// Abandon allows the request although a lake lacks records of the queue.
 	Abandon bool `json:"abandon,omitempty"`
 }

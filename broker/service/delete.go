@@ -115,13 +115,18 @@ func (c *Call) notMirroredError(queue string, kept state.DeleteResult) error {
 	if c.service.opts.Broker.State().Recovery().Unconfirmed() {
 		first = "confirm the cluster (see `queen cluster confirm --help`), because no sink runs until then; "
 	}
+	takeovers, _ := c.service.opts.Broker.State().Takeovers(c.tenantID) // a failed state has failed the delete
+	if takeovers[kept.KeptFor].Check(c.tenantID) != nil {
+		first += "follow the advice of `queen status` for the error sink_unconfirmed; "
+	}
 	if kept.Paused {
 		first += "end its pause with `" + sinkstate.ResumeCommand(queue) + "`; "
 	}
+	reason := "has not mirrored its newest records"
 	if kept.Rewound {
+		reason = "waits to mirror it again, so its lake may be empty by now"
 		first += "finish its remirror, as `queen status` explains; "
 	}
-	reason := "has not mirrored its newest records"
 	if kept.Emptied {
 		reason = "has lost windows in its bucket, and the queue may have the only copy of their records"
 		first += "follow the advice of `queen status` for the error lake_emptied; "
@@ -129,7 +134,7 @@ func (c *Call) notMirroredError(queue string, kept state.DeleteResult) error {
 	return Errorf(protocol.CodeNotMirrored,
 		"queue %q was not deleted, because sink %q %s. To keep them: "+
 			"%sstop its producers and timers; run `queen sink flush %s`; and delete it again. "+
-			"To lose them, run `queen queue delete %[5]s --no-wait` (over HTTP, add ?wait=false)",
+			"To lose those that the lake lacks, run `queen queue delete %[5]s --no-wait` (over HTTP, add ?wait=false)",
 		queue, kept.KeptFor, reason, first, arg)
 }
 

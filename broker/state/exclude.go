@@ -36,7 +36,7 @@ func (c excludeEffect) run(tx *transaction) error {
 	case named.Relation == sinkstate.Unregistered:
 		return sinkstate.Refusef("queue %.256q is not paused: `queen sink list` shows the paused queues", c.Queue)
 	case named.Relation == sinkstate.Mirrored:
-		return sinkstate.RefuseMirrored(c.Sink, c.Queue)
+		return sinkstate.RefuseMirrored(c.Tenant, c.Sink, c.Queue)
 	}
 
 	q := tx.s.findQueue(c.Tenant, c.Queue)
@@ -52,7 +52,7 @@ func (c excludeEffect) checkSinks(r sinkReader, q *queue) error {
 	var owing []string
 	for _, s := range sinks {
 		if s.Relation == sinkstate.Mirrored {
-			return sinkstate.RefuseMirrored(s.Name, c.Queue)
+			return sinkstate.RefuseMirrored(c.Tenant, s.Name, c.Queue)
 		}
 		d, err := r.debtOf(q, s)
 		if err != nil {
@@ -67,7 +67,7 @@ func (c excludeEffect) checkSinks(r sinkReader, q *queue) error {
 		return err
 	}
 	return sinkstate.Refusef("queue %.256q has records that are not in the lake of %s, so nothing was changed. %s",
-		c.Queue, strings.Join(owing, " and "), sinkstate.PauseRemedies(c.Sink, c.Queue))
+		c.Queue, strings.Join(owing, " and "), sinkstate.PauseRemedies(c.Tenant, c.Sink, c.Queue))
 }
 
 // exclude stores that a paused queue is excluded.

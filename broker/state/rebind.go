@@ -20,6 +20,9 @@ import (
 // binding can change nothing.
 func FenceKey(sink string) string { return "binding:" + sink }
 
+// renameHolder is the holder of a sink lease that the rename of its sink has blocked.
+const renameHolder = "rename"
+
 // rebindEffect changes the name or the lake of a sink. It rewrites no commit pointer and no intent:
 // those name their lake, and the next owner of each queue notices the difference.
 type rebindEffect struct{ command.Rebind }
@@ -164,7 +167,7 @@ func (tx *transaction) moveEntries(old sinkID, name string, entries []kv.Entry) 
 		// A manifest has the name of its sink, so the window's manifest must not be written again
 		// while an attempt under the old name may be on its way.
 		if base, ok := strings.CutSuffix(key, ":intent"); ok {
-			block, err := tx.sinkReader(old.tenant).blockLease(strings.TrimSuffix(e.Key, "intent")+"lease", "rename")
+			block, err := tx.sinkReader(old.tenant).blockLease(strings.TrimSuffix(e.Key, "intent")+"lease", renameHolder)
 			if err != nil {
 				return err
 			}

@@ -17,6 +17,9 @@ import (
 // the usual wait.
 const remirrorWait = record.Micros(5 * 60 * 1_000_000)
 
+// remirrorHolder is the holder of a sink lease that a rewind has blocked.
+const remirrorHolder = "remirror"
+
 // rewindEffect prepares a queue for being mirrored again. The queue's next owner waits until the
 // queue's part of the lake is empty, and then continues at the commit pointer as usual. From this
 // command on, retention waits for the sink again, and lists what it removes as lost.
@@ -36,7 +39,7 @@ func (c rewindEffect) run(tx *transaction) error {
 	lease := kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: base + "lease"}
 	if c.Moving {
 		after.Series.Earlier = after.Series.Location
-	} else if lease, err = reader.blockLease(lease.Key, "remirror"); err != nil {
+	} else if lease, err = reader.blockLease(lease.Key, remirrorHolder); err != nil {
 		return err
 	}
 
@@ -101,8 +104,8 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 		return before, after, err
 	}
 	if progress.Relation == sinkstate.Paused {
-		return before, after, sinkstate.Refusef("queue %q is paused: first run `%s`",
-			queue, sinkstate.ResumeCommand(queue))
+		return before, after, sinkstate.Refusef("queue %q is paused: first run `%s`%s",
+			queue, sinkstate.ResumeCommand(queue), sinkstate.AsTenant(r.tenant))
 	}
 	if !covered || q == nil {
 		return before, after, sinkstate.Refusef("queue %q does not exist, or sink %q does not mirror it: "+
@@ -129,6 +132,10 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	start, _, err := r.readStart(sink, queue, options)
 	if err != nil {
 		return before, after, err
+	}
+	selection, isSelected := registration.Coverage(queue, sinkstate.QueueOptions{ByNameOnly: options.ByNameOnly})
+	if isSelected && r.s.meta.clusterVersion >= command.Version11 { // sinkEnabled=true may only have ended a pause
+		coverage = selection
 	}
 	if coverage.Widens() { // the settings may have changed from latest to earliest
 		start.Position = record.Beginning

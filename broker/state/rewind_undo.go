@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"errors"
 
 	"queen/broker/command"
@@ -19,11 +20,20 @@ import (
 // savedPrefix begins the key of a saved entry. The entry's own key follows.
 const savedPrefix = "rewound:"
 
-// rewoundKeys returns the keys of the entries that a rewind replaces.
-func rewoundKeys(sink, queue string) (pointer, intent, table string) {
+// rewoundKeys has the keys of the entries that a rewind replaces.
+type rewoundKeys struct{ pointer, intent, lease, table string }
+
+func rewoundKeysOf(sink, queue string) rewoundKeys {
 	base := sinkKeyPrefix(sink, queue)
-	return base + "committed", base + "intent", sinkstate.TableKey(sink, queue)
+	return rewoundKeys{
+		pointer: base + "committed",
+		intent:  base + "intent",
+		lease:   base + "lease",
+		table:   sinkstate.TableKey(sink, queue),
+	}
 }
+
+func (k rewoundKeys) all() []string { return []string{k.pointer, k.intent, k.lease, k.table} }
 
 // saveOps returns the operations that save the entries of a queue that is about to be rewound.
 func (r sinkReader) saveOps(sink, queue string) (ops []kv.Op, _ error) {
@@ -31,8 +41,7 @@ func (r sinkReader) saveOps(sink, queue string) (ops []kv.Op, _ error) {
 		return nil, nil
 	}
 
-	pointer, intent, table := rewoundKeys(sink, queue)
-	for _, key := range []string{pointer, intent, table} {
+	for _, key := range rewoundKeysOf(sink, queue).all() {
 		value, err := r.get(key)
 		if err != nil {
 			return nil, err
@@ -53,8 +62,8 @@ func putOrDelete(key string, value []byte) kv.Op {
 // whether the progress of a sink has changed.
 func (tx *transaction) undoRewinds(name queueName, sinks []retention.Sink) (changed bool, _ error) {
 	for _, s := range sinks {
-		pointer, intent, table := rewoundKeys(s.Name, name.name)
-		saved, err := tx.sinkReader(name.tenant).get(savedPrefix + pointer)
+		keys := rewoundKeysOf(s.Name, name.name)
+		saved, err := tx.sinkReader(name.tenant).get(savedPrefix + keys.pointer)
 		if err != nil {
 			return false, err
 		}
@@ -67,7 +76,7 @@ func (tx *transaction) undoRewinds(name queueName, sinks []retention.Sink) (chan
 			ops, err = tx.sinkReader(name.tenant).restoreOps(s.Name, name.name)
 			changed = changed || len(ops) > 0
 		}
-		for _, key := range []string{pointer, intent, table} {
+		for _, key := range keys.all() {
 			ops = append(ops, putOrDelete(savedPrefix+key, nil))
 		}
 		if err != nil {
@@ -84,10 +93,12 @@ func (tx *transaction) undoRewinds(name queueName, sinks []retention.Sink) (chan
 
 // restoreOps returns the operations that undo a rewind, or none if it is too late for that.
 func (r sinkReader) restoreOps(sink, queue string) ([]kv.Op, error) {
-	pointerKey, intentKey, tableKey := rewoundKeys(sink, queue)
-	pointer, pointerErr := r.get(savedPrefix + pointerKey)
-	intent, intentErr := r.get(savedPrefix + intentKey)
-	if err := errors.Join(pointerErr, intentErr); err != nil {
+	keys := rewoundKeysOf(sink, queue)
+	pointer, pointerErr := r.get(savedPrefix + keys.pointer)
+	intent, intentErr := r.get(savedPrefix + keys.intent)
+	savedLease, savedLeaseErr := r.get(savedPrefix + keys.lease)
+	lease, leaseErr := r.get(keys.lease)
+	if err := errors.Join(pointerErr, intentErr, savedLeaseErr, leaseErr); err != nil {
 		return nil, err
 	}
 
@@ -99,19 +110,27 @@ func (r sinkReader) restoreOps(sink, queue string) ([]kv.Op, error) {
 		return nil, nil
 	}
 	ops := []kv.Op{
-		putSinkEntry(pointerKey, pointer),
-		putOrDelete(intentKey, intent),
+		putSinkEntry(keys.pointer, pointer),
+		putOrDelete(keys.intent, intent),
 		putSinkEntry(sinkstate.CancelledKey(sink, queue), pointer),
+	}
+
+	// The rewind has blocked the lease, so that no late upload lands in the emptied lake. Now such an upload
+	// repeats a window again, which does no harm. Any other reason for a block still holds.
+	isBlocked := func(lease []byte, holder string) bool { return bytes.Equal(lease, blockedLease(holder)) }
+	wasBlocked := isBlocked(savedLease, giveUpHolder) || isBlocked(savedLease, renameHolder)
+	if isBlocked(lease, remirrorHolder) && !wasBlocked {
+		ops = append(ops, putOrDelete(keys.lease, nil))
 	}
 
 	// If the table's entry has changed during the wait, it stays, and the sink builds the table again.
 	find := func(key string) (kv.Entry, bool, error) {
 		return kv.Find(r.tx, r.tenant, r.s.meta.now, r.s.meta.ttlNow, SinkNamespace, key)
 	}
-	saved, isSaved, savedErr := find(savedPrefix + tableKey)
-	current, _, currentErr := find(tableKey)
+	saved, isSaved, savedErr := find(savedPrefix + keys.table)
+	current, _, currentErr := find(keys.table)
 	if isSaved && saved.Updated == current.Updated {
-		ops = append(ops, putSinkEntry(tableKey, saved.Value))
+		ops = append(ops, putSinkEntry(keys.table, saved.Value))
 	}
 	return ops, errors.Join(savedErr, currentErr)
 }

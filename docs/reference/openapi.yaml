@@ -6232,6 +6232,9 @@ components:
           type: boolean
         queue: {type: string}
         sink: {type: string}
+        tenant:
+          description: Tenant, if set, must be the UUID of the caller's tenant.
+          type: string
     sinkapi.FlushRequest:
       description: FlushRequest asks the sinks of a tenant to close their open windows as soon as the guard allows.
       type: object

@@ -247,8 +247,13 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *api.Request, _ [
 // handleExclude serves POST /api/v1/sinks/exclude.
 func (s *server) handleExclude(w http.ResponseWriter, r *api.Request, _ []string) error {
 	var req protocol.ExcludeRequest
-	if err := r.Decode(w, &req); err != nil {
+	named, err := decodeWithTenant(w, r, &req, &req.Tenant)
+	if err != nil {
 		return err
+	}
+	if req.Tenant != "" && named != r.Call.Tenant() {
+		return service.Errorf(protocol.CodeForbidden, "the caller does not belong to tenant %s: "+
+			"use an API key of that tenant, or an operator's token on the broker's own port", named)
 	}
 	c := command.Exclude{Tenant: r.Call.Tenant(), Sink: req.Sink, Queue: req.Queue, Abandon: req.Abandon}
 	return s.exclude(w, r, c)

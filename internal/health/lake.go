@@ -628,7 +628,8 @@ func (s *sinkCheck) unclaimedProblem(b state.Backlog, run *runningSink, detail s
 		p.Advice = fmt.Sprintf("Wildcard patterns never select a compacted Kafka topic, because it may contain "+
 			"passwords. An administrator must run `queen queue configure %s sinkEnabled=true` to copy it to the "+
 			"bucket. To leave it out, set sinkEnabled=false, and then run `%s`.",
-			argument(b.Queue, "QUEUE"), sinkstate.ExcludeCommand(argument(s.name, "SINK"), argument(b.Queue, "QUEUE")))
+			argument(b.Queue, "QUEUE"),
+			sinkstate.ExcludeCommand(s.tenant, argument(s.name, "SINK"), argument(b.Queue, "QUEUE")))
 		if s.tenant != record.DefaultTenant {
 			p.Advice += " Use an API key of the tenant."
 		}

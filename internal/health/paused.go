@@ -44,16 +44,13 @@ func (q pausedQueue) advice() string {
 	if !q.isKept {
 		advice = "Until the cluster's upgrade is finished, retention may remove the waiting records. "
 	}
-	if q.sink.tenant != record.DefaultTenant {
-		advice += "Run the following commands with an API key of the tenant. "
-	}
 
 	queue := argument(q.backlog.Queue, "QUEUE")
 	if q.backlog.Emptied != retention.Forever { // an exclusion would give up the records of that problem too
-		return advice + fmt.Sprintf("To resume the queue, run `%s`. Before you stop mirroring it for good, end the "+
-			"error lake_emptied.", sinkstate.ResumeCommand(queue))
+		return advice + fmt.Sprintf("To resume the queue, run `%s`%s. Before you stop mirroring it for good, end the "+
+			"error lake_emptied.", sinkstate.ResumeCommand(queue), sinkstate.AsTenant(q.sink.tenant))
 	}
-	return advice + sinkstate.PauseRemedies(argument(q.sink.name, "SINK"), queue) + "."
+	return advice + sinkstate.PauseRemedies(q.sink.tenant, argument(q.sink.name, "SINK"), queue) + "."
 }
 
 // problem returns the warning for a queue with waiting records. records says how many those are.

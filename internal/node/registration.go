@@ -197,10 +197,10 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterReque
 		return nil
 	case req.Queue != "" && !sinkstate.IsPattern(req.Queue):
 		return api.BadRequestf("%v. Or take it out of QUEEN_S3_QUEUES in the settings of this node and all others, "+
-			"and restart them. Then try again", sinkstate.RefuseMirrored(req.Sink, req.Queue))
+			"and restart them. Then try again", sinkstate.RefuseMirrored(record.DefaultTenant, req.Sink, req.Queue))
 	default:
-		return api.BadRequestf("sink %q is in the settings of this node: remove the sink from the "+
-			"settings (or the pattern from QUEEN_S3_QUEUES), restart every node, and try again", req.Sink)
+		return api.BadRequestf("sink %q still selects these queues in the settings of this node: remove the sink from "+
+			"the settings, or narrow QUEEN_S3_QUEUES, restart every node, and try again", req.Sink)
 	}
 
 	if req.Queue == "" {

@@ -142,8 +142,9 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *adminclient
 		failure = errors.New(results[i].advice)
 	case hasOutcome(results, outcomePaused):
 		paused := results[slices.IndexFunc(results, func(r waitResult) bool { return r.Outcome == outcomePaused })]
+		// The reader is the caller, so the commands need not name a tenant.
 		failure = fmt.Errorf("queue %q is paused, so its records do not arrive. %s",
-			paused.Queue, sinkstate.PauseRemedies(paused.Sink, paused.Queue))
+			paused.Queue, sinkstate.PauseRemedies(record.DefaultTenant, paused.Sink, paused.Queue))
 	case hasOutcome(results, outcomeWaiting):
 		err := fmt.Errorf("the lake is not complete after %v: %s", f.timeout, f.explainWait(ctx, cmd, c, results))
 		failure = cli.ExitError{Code: cli.ExitTimeout, Err: err}

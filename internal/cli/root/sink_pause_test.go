@@ -58,13 +58,9 @@ func TestReplyToAPauseSaysHowToEndIt(t *testing.T) {
 func TestTenantOrOperatorMakesATenantsPausePermanent(t *testing.T) {
 	rounds.Slow(t)
 	t.Parallel()
-	store, bucket := clitest.StartBucket(t)
-	endpoint := clitest.Between(strings.Join(bucket, " "), "QUEEN_S3_ENDPOINT=", " ")
-	sh, operator := startProxyAndBroker(t, "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=10")
-	key, _ := sh.Run(cli.ExitOK, "", "tenant provision acme")
-	tenant := sh.With("QUEEN_TOKEN=" + key)
-	sh.Run(cli.ExitOK, "hunter2", "tenant sink set acme --secret-key-file - endpoint="+endpoint+
-		" region=us-east-1 pathStyle=true bucket=lake queues=* accessKey=key")
+	_, bucket := clitest.StartBucket(t)
+	sh, operator := startProxyAndBroker(t, bucket...)
+	tenant := addMirroredTenant(sh, bucket, "acme", "00000000-0000-0000-0000-00000000aaaa")
 
 	_, exclude := pauseWithRecord(tenant, "orders")
 	tenant.Expect(cli.ExitFailed, "sink unregister default --abandon", "403")
@@ -72,11 +68,27 @@ func TestTenantOrOperatorMakesATenantsPausePermanent(t *testing.T) {
 	tenant.Expect(cli.ExitOK, exclude, "is excluded")
 	tenant.Expect(cli.ExitOK, "queue delete orders --yes")
 
+	// The default tenant has a paused queue with the same name, which no printed command may touch.
+	pauseWithRecord(operator, "users")
 	_, exclude = pauseWithRecord(tenant, "users")
-	exclude += " --tenant " + clitest.Between(strings.Join(store.Keys(), " "), "tenant=", "/")
-	tenant.Expect(cli.ExitFailed, exclude, "403")
-	operator.Expect(cli.ExitOK, exclude, "is excluded")
+	other, _ := sh.Run(cli.ExitOK, "", "tenant provision globex")
+	sh.With("QUEEN_TOKEN="+other).Expect(cli.ExitFailed, exclude, "403")
+	_, refusal := operator.Run(cli.ExitFailed, "", strings.TrimSuffix(exclude, " --abandon"))
+	operator.Expect(cli.ExitOK, clitest.Between(refusal, "lake, run `queen ", "`"), "is excluded")
 	tenant.Expect(cli.ExitOK, flushAll)
+	operator.Expect(cli.ExitFailed, "queue delete users --yes", "409")
+}
+
+func TestResumeDoesNotMakeARemirrorCopySkippedRecords(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	l := clitest.StartLake(t, "QUEEN_S3_QUEUES=other", "QUEEN_S3_START=latest")
+	l.Run(cli.ExitOK, clitest.Numbers(0, 20), "push orders -")
+	restartLake(&l, "QUEEN_S3_START=latest")
+	resume, _ := pauseWithRecord(l.Shell, "orders")
+	l.Expect(cli.ExitOK, resume)
+	l.Expect(cli.ExitOK, flushAll)
+	l.Expect(cli.ExitOK, "sink remirror orders --yes", " 2 to be mirrored again")
 }
 
 func TestFlushAndDeleteAgreeIfSinkEnabledIsRemovedTooEarly(t *testing.T) {
@@ -134,7 +146,11 @@ func TestDeleteEndsTheWaitOfARemirror(t *testing.T) {
 	l.Expect(cli.ExitOK, flushAll)
 	l.Expect(cli.ExitOK, "sink acknowledge default", "no unacknowledged losses")
 	l.Expect(cli.ExitOK, "lake verify s3://lake")
-	l.Expect(cli.ExitOK, "lake stats s3://lake", " 2 records")
+
+	l.Run(cli.ExitOK, "3", "push orders") // a running client creates the queue again
+	l.Expect(cli.ExitOK, flushAll)
+	l.Expect(cli.ExitOK, "lake verify s3://lake")
+	l.Expect(cli.ExitOK, "lake stats s3://lake", " 3 records")
 }
 
 func TestDeleteDuringARemirrorReportsALakeThatWasEmptiedAlready(t *testing.T) {

@@ -314,9 +314,11 @@ func unregisterSink(
 	}
 
 	resp, err := c.Unregister(ctx, req)
-	isAboutQueue := req.Queue != "" && req.Tenant == "" && len(req.Outputs()) == 0
+	isAboutQueue := req.Queue != "" && len(req.Outputs()) == 0
 	if isAboutQueue && brokerhttp.HasStatus(err, http.StatusForbidden) { // a tenant has a route of its own
-		resp, err = c.Exclude(ctx, protocol.ExcludeRequest{Sink: req.Sink, Queue: req.Queue, Abandon: req.Abandon})
+		resp, err = c.Exclude(ctx, protocol.ExcludeRequest{
+			Sink: req.Sink, Queue: req.Queue, Tenant: req.Tenant, Abandon: req.Abandon,
+		})
 	}
 	if err != nil {
 		return err
