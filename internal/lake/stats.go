@@ -23,9 +23,23 @@ type QueueStats struct {
 	Bytes   int64  `json:"bytes"` // stored, after compression
 	Lost    int64  `json:"lost"`
 	LastEnd string `json:"lastWindowEnd,omitempty"` // empty if the queue has no window
+	// Mismatches has the total of each typed column with mismatches, by name.
+	Mismatches map[string]int64 `json:"mismatches,omitempty"`
 }
 
-// StatsTable has a row for each queue.
+func (s *QueueStats) addMismatches(m *Manifest) {
+	for _, c := range m.Columns {
+		if c.Mismatches == 0 {
+			continue
+		}
+		if s.Mismatches == nil {
+			s.Mismatches = map[string]int64{}
+		}
+		s.Mismatches[c.Name] += c.Mismatches
+	}
+}
+
+// StatsTable has a row for each queue. Its text also lists the columns with mismatches.
 type StatsTable []QueueStats
 
 func (rows StatsTable) String() string {
@@ -35,6 +49,15 @@ func (rows StatsTable) String() string {
 	for _, s := range rows {
 		fmt.Fprintf(table, "%d\t%d\t%d\t%s\t%d\t%s\t  %s\n", s.Windows, s.Gaps, s.Records,
 			human.Bytes(s.Bytes), s.Lost, cmp.Or(s.LastEnd, "-"), QueuePath(s.Tenant, s.Queue))
+	}
+	table.Flush()
+
+	header := "\nmismatches\tcolumn\t  queue\n"
+	for _, s := range rows {
+		for _, name := range slices.Sorted(maps.Keys(s.Mismatches)) {
+			fmt.Fprintf(table, "%s%d\t%s\t  %s\n", header, s.Mismatches[name], name, QueuePath(s.Tenant, s.Queue))
+			header = ""
+		}
 	}
 	table.Flush()
 	return text.String()
@@ -91,6 +114,7 @@ func (r *Reader) Stats(ctx context.Context, q *QueueKeys, each func(*Manifest)) 
 		s.Records += m.Records
 		s.Bytes += m.Bytes
 		s.Lost += m.LostRecords()
+		s.addMismatches(&m)
 		last = max(last, m.End)
 		s.LastEnd = FormatTime(last)
 		r.Summary.Objects += len(m.Objects)

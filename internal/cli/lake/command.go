@@ -68,7 +68,7 @@ the lake. It exits with code 1 if the lake is empty, or if the engine cannot rea
 Trino cannot read one that has both JSONL and Parquet. Run the command again after a change of the
 sink's alignment, or the views miss the new objects, and after a change from Parquet to JSONL.`
 
-const statsHelp = `Print the windows, records, bytes, gaps and losses of each queue.
+const statsHelp = `Print the windows, records, bytes, gaps and losses of each queue, and the mismatches of each column.
 
 A queue gets no windows while it is idle, so an old last window does not mean that records are
 missing. Only the broker knows how far the lake lags: see "queen status".`
@@ -274,9 +274,11 @@ func lakeStats(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		return err
 	}
 	if !cli.WantsJSON(cmd) && len(queues) > 0 {
-		shown, omitted := cli.Shorten(cmd, queues, func(q lake.QueueStats) bool { return q.Gaps > 0 || q.Lost > 0 })
+		shown, omitted := cli.Shorten(cmd, queues, func(q lake.QueueStats) bool {
+			return q.Gaps > 0 || q.Lost > 0 || len(q.Mismatches) > 0
+		})
 		fmt.Fprint(cmd.OutOrStdout(), lake.StatsTable(shown))
-		cli.PrintOmitted(cmd.OutOrStdout(), omitted, "queues", "with gaps or losses")
+		cli.PrintOmitted(cmd.OutOrStdout(), omitted, "queues", "with gaps, losses or mismatches")
 	}
 	return l.finish(ctx, cmd, summary, map[string]any{"queues": queues}, cmd.OutOrStdout())
 }
