@@ -7,6 +7,7 @@ import (
 
 	"queen/stages"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // CommittedWindow is a window whose commit pointer has been written.
@@ -70,6 +71,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 		Recent:        s.ledger.pointer.Recent.Add(up.Job.Intent.K, s.ledger.store().Log.SafeTime()),
 		Columns:       up.Job.Intent.Columns,
 		Notices:       up.Job.Intent.Notices,
+		ColumnNotices: s.columnNotices(up),
 	}
 	value, err := p.Encode()
 	if err != nil {
@@ -103,4 +105,15 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	s.opts.Memory.Release(p.K)
 	s.opts.WindowLock.unlock()
 	return nil
+}
+
+// columnNotices adds the mismatches and the findings of a window to those of the commit pointer.
+func (s *CommitStage) columnNotices(up *stages.Uploaded) []typed.ColumnNotice {
+	w := typed.EncodedWindow{
+		K:          up.Job.Intent.K,
+		Columns:    up.Job.Intent.Columns,
+		Mismatches: up.Mismatches,
+		Findings:   up.Findings,
+	}
+	return typed.NextColumnNotices(s.ledger.pointer.ColumnNotices, w, s.opts.Columns(), s.ledger.store().Log.SafeTime())
 }

@@ -86,8 +86,9 @@ type Options struct {
 	Ledger     *Ledger
 	WindowLock WindowLock
 	Output     OutputSpec
-	// Columns, if set, returns the queue option `columns` as it is now. It is called once for each
-	// new window. Without Columns, the option is taken from the QueueInfo of the Ledger.
+	// Columns, if set, returns the queue option `columns` as it is now. Both stages call it for
+	// each window, possibly at the same time. Without Columns, the option is taken from the QueueInfo
+	// of the Ledger.
 	Columns func() []typed.Column
 	// InferColumns, if set, appends the automatic columns that a new window needs to the schema. It
 	// is called before the intent, and may use the window's memory. A redo does not call it.

@@ -158,6 +158,8 @@ type Stats struct {
 	// Mismatches counts, for each typed column, the values that became NULL because they had another
 	// type. It is nil if the format has written no typed columns.
 	Mismatches []int64
+	// Findings contains one element for each typed column, or is nil.
+	Findings []typed.Findings
 	// Columns describes the values of each typed column. It is nil if Mismatches is nil.
 	Columns []typed.ColumnStats
 }
@@ -172,6 +174,9 @@ type Uploaded struct {
 	Lost     LossSummary
 	// Mismatches contains one count for each of the intent's columns, as in Stats.
 	Mismatches []int64
+	// Findings is as in Stats. It is nil if there are none, or if an earlier attempt has uploaded the
+	// window, because the manifest lacks them.
+	Findings []typed.Findings
 }
 
 // maxLossExamples is how many ranges a LossSummary keeps.

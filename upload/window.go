@@ -29,10 +29,11 @@ type windowUpload struct {
 	manifest         *Manifest // Objects stays empty; manifestWriter streams that list
 	multiObject      bool      // the layout writes one object per partition
 	limits           objectLimits
-	obj              *objectWriter  // the object being written, or nil
-	offsetRange      *stages.Object // of obj
-	stats            stages.Stats   // of obj, set by its last chunk
-	puts             *requestGroup  // whole objects in flight
+	obj              *objectWriter    // the object being written, or nil
+	offsetRange      *stages.Object   // of obj
+	stats            stages.Stats     // of obj, set by its last chunk
+	findings         []typed.Findings // of all objects
+	puts             *requestGroup    // whole objects in flight
 	manifestWriter   *manifestWriter
 	chunks           int  // received so far
 	started          bool // beforeSend has succeeded
@@ -268,6 +269,15 @@ func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
 	for i, n := range st.Mismatches {
 		w.manifest.Columns[i].Mismatches += n
 	}
+	for i, found := range st.Findings {
+		if found == (typed.Findings{}) {
+			continue
+		}
+		if w.findings == nil {
+			w.findings = make([]typed.Findings, len(w.manifest.Columns))
+		}
+		w.findings[i].Merge(found)
+	}
 	for i, stats := range st.Columns {
 		c := &w.manifest.Columns[i]
 		if c.Stats == nil {
@@ -323,6 +333,7 @@ func (w *windowUpload) finish(ctx context.Context) error {
 		MinTS:      w.manifest.oldest(),
 		Lost:       stages.SummarizeLosses(w.job.Listing.Lost),
 		Mismatches: w.manifest.mismatches(),
+		Findings:   w.findings,
 	}
 	return nil
 }

@@ -5104,7 +5104,7 @@ components:
           description: ID is the field id in Parquet and Iceberg. It is set if Since is.
           type: integer
         mismatches:
-          description: Mismatches is counted since the queue's owner started. It is null if there is no count.
+          description: Mismatches counts the mismatches in the committed windows. It is null unless State is filled or kept.
           type: [integer, "null"]
           format: int64
         name: {type: string}
@@ -6342,7 +6342,7 @@ components:
     sinkapi.NoticeReason:
       description: NoticeReason says what is special about a field.
       type: string
-      enum: [split, rounded, hidden, keys, names, limit, more, value]
+      enum: [split, rounded, hidden, keys, names, limit, more, value, mismatch]
     sinkapi.Output:
       description: Output is something that a sink writes in addition to its lake.
       type: string

@@ -109,6 +109,7 @@ func Read(ctx context.Context, r rows.Rows, write func(arrow.RecordBatch) error)
 	}
 	if len(r.Columns) > 0 {
 		b.stats.Mismatches = make([]int64, len(r.Columns))
+		b.stats.Findings = make([]typed.Findings, len(r.Columns))
 		b.stats.Columns = make([]typed.ColumnStats, len(r.Columns))
 	}
 
@@ -193,6 +194,7 @@ func (b *batcher) flush() error {
 	for i, c := range b.typed.Finish() {
 		arrays = append(arrays, c.Chunks[0].arrayOf(b.schema.Field(len(arrays)).Type))
 		b.stats.Mismatches[i] += c.Mismatches
+		b.stats.Findings[i].Merge(c.Findings)
 		b.stats.Columns[i].Merge(b.columns[i].Type, c.Stats)
 	}
 

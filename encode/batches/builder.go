@@ -40,6 +40,7 @@ type Column struct {
 	Chunks     []Chunk
 	Stats      typed.ColumnStats
 	Mismatches int64 // the values that are NULL because the column does not accept them
+	Findings   typed.Findings
 }
 
 // Chunk is a part of a column, with at least one row.
@@ -97,6 +98,7 @@ func (b *Builder) Finish() []Column {
 	for i := range b.columns {
 		c := &b.columns[i]
 		c.cut(b.rows, &b.limits)
+		c.Findings.IsSplit = b.extractor.TakeSplit(i)
 		columns[i] = c.Column
 		c.Column = Column{}
 		c.firstRow = 0
@@ -120,6 +122,9 @@ func (c *columnBuilder) add(v *extract.Value, row int, limits *Limits) {
 		c.data = setBit(c.data, c.values, byte(v.Bits))
 	default:
 		c.data = binary.NativeEndian.AppendUint64(c.data, v.Bits)
+		if v.NeededScale > 0 {
+			c.Findings.NeededScale = max(c.Findings.NeededScale, int(v.NeededScale))
+		}
 	}
 	c.values++
 }

@@ -1,6 +1,10 @@
 package extract
 
-import "bytes"
+import (
+	"bytes"
+
+	"queen/stages/typed"
+)
 
 // decimal is the precision and the scale of a decimal column. Both are 0 for any other column.
 //
@@ -60,6 +64,63 @@ func (d decimal) parse(number []byte) (unscaled int64, ok bool) {
 		size *= 10
 	}
 	return d.withSign(size, isNegative)
+}
+
+// significantDigits is how many digits of a number count. A double has no more, and a program that computes with
+// doubles prints its error in the digits after them.
+const significantDigits = 15
+
+// neededScale returns the scale that keeps the significant digits of a JSON number, or 0 if the column keeps them.
+// 59.970000000000006 and 59.969999999999999 both need the scale 2. The result is at most typed.MaxPrecision + 1.
+func (d decimal) neededScale(number []byte) uint8 {
+	var places, exponent int64
+	var lastNonZero, lastNonNine int64 // the places up to such a digit
+	digits := 0
+	isFraction, endsInNine, hasMore := false, false, false
+	for i, c := range number {
+		if c|0x20 == 'e' {
+			exponent = parseExponent(number[i:])
+			break
+		}
+
+		switch {
+		case c == '-':
+		case c == '.':
+			isFraction = true
+		case digits == significantDigits:
+			hasMore = hasMore || c != '0'
+			if !isFraction {
+				lastNonZero--
+				lastNonNine--
+			}
+		default:
+			if isFraction {
+				places++
+			} else { // the earlier digits move away from the point
+				lastNonZero--
+				lastNonNine--
+			}
+			if c != '0' {
+				lastNonZero = places
+			}
+			if c != '9' {
+				lastNonNine = places
+			}
+			if c != '0' || digits > 0 {
+				digits++
+			}
+			endsInNine = c == '9'
+		}
+	}
+
+	needed := lastNonZero - exponent
+	if endsInNine && hasMore {
+		needed = lastNonNine - exponent
+	}
+	if digits == 0 || needed <= int64(d.scale) {
+		return 0
+	}
+	return uint8(min(needed, typed.MaxPrecision+1))
 }
 
 // parseExponent returns the value of an exponent such as e-7, or 0 for no text. It stops at a value that is

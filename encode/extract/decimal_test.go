@@ -150,3 +150,31 @@ func TestDatesAgreeWithPackageTime(t *testing.T) {
 		}
 	}
 }
+
+func TestRoundingCountsWithinFifteenSignificantDigits(t *testing.T) {
+	e := newColumns(t, `[{"name":"v","type":"decimal(18,2)"}]`)
+	for value, want := range map[string]uint8{
+		`0.0042`: 4, `-0.0042`: 4, `"0.0042"`: 4, `"0.004\u0032"`: 4, `42e-4`: 4, `4200E-6`: 4, `0.000042e+2`: 4,
+		`1.2300`: 0, `100`: 0, `0.000`: 0, `-0.000`: 0, `0e-9`: 0, `1.234e1`: 0, `1e17`: 0, `true`: 0,
+		`59.970000000000006`: 0, `59.9700000000001`: 13, `59.97000000000009`: 0, `0.004200000000000001`: 4,
+		`59.969999999999999`: 0, `0.7999999999999999`: 0, `99.99999999999999`: 0, `0.999999999999999`: 15,
+		`0.9999999999999990`: 15, `0.0041999999999999997`: 4, `1234567890123.456`: 0, `123456789012.456`: 3,
+		`12345678901234567890e-10`: 5, `1e-18`: 18, `1e-19`: 19, `1e-100000000`: 19,
+	} {
+		if got := extractAll(e, `{"v":`+value+`}`)[0].NeededScale; got != want {
+			t.Errorf("%s needs the scale %d, want %d", value, got, want)
+		}
+	}
+}
+
+func TestValueCountsAsRoundedOnlyInTheFinestColumnThatAcceptsIt(t *testing.T) {
+	e := newColumns(t, `[{"name":"v","type":"double"},{"name":"cents","type":"decimal(9,2)","path":["v"]},
+		{"name":"finer","type":"decimal(5,4)","path":["v"]}]`)
+	for value, want := range map[string][]uint8{"0.0042": {0, 0, 0}, "0.00421": {0, 0, 5}, "10.0042": {0, 4, 0}} {
+		for i, got := range extractAll(e, `{"v":`+value+`}`) {
+			if got.NeededScale != want[i] {
+				t.Errorf("%s: column %d needs the scale %d, want %d", value, i, got.NeededScale, want[i])
+			}
+		}
+	}
+}

@@ -37,7 +37,10 @@ const (
 type Value struct {
 	Column int // the index in the Extractor's columns
 	State  State
-	Text   []byte // of a string column; may be a slice of the payload
+	// NeededScale is above 0 if a decimal column has rounded the value, and no column of the field keeps more places.
+	// It is the scale that would keep the value's first 15 significant digits, up to typed.MaxPrecision + 1.
+	NeededScale uint8
+	Text        []byte // of a string column; may be a slice of the payload
 	// Bits holds a long, the IEEE 754 bits of a double, 0 or 1 for a boolean, the microseconds or the days
 	// since the epoch of a timestamp or a date, or the unscaled value of a decimal.
 	Bits uint64
@@ -51,7 +54,8 @@ type Extractor struct {
 	plain    node // the paths in any other payload
 	walker   shape.Walker[*node]
 	values   []Value
-	count    int // of the last result
+	count    int    // of the last result
+	isSplit  []bool // for each column; see TakeSplit
 }
 
 // node is a field name in the tree of all paths.
@@ -65,6 +69,7 @@ type node struct {
 // New returns an Extractor. The columns must be valid (typed.CheckColumns).
 func New(columns []typed.LakeColumn) *Extractor {
 	e := &Extractor{columns: make([]Converter, len(columns)), values: make([]Value, len(columns))}
+	e.isSplit = make([]bool, len(columns))
 	e.walker.Lookup = lookup
 	e.plain.Owner = &e.plain
 	e.envelope.Owner = &e.envelope
@@ -141,21 +146,44 @@ func (e *Extractor) Extract(payload []byte) []Value {
 }
 
 // withoutHeldMismatches removes the mismatches from the values of one field, if another column accepts the field.
+// Likewise, a value counts as rounded only in the column that keeps the most places.
 //
 // A decimal or a date column usually stands beside an automatic double or string, which accepts every value. The
 // user must still learn that a sum lacks an amount, so such a column yields only to another decimal or date.
 func (e *Extractor) withoutHeldMismatches(values []Value) []Value {
-	var isHeld, isHeldByDecimalOrDate bool
+	var isHeld, isHeldByDecimalOrDate, isHeldByDeclared bool
+	finest := 0
 	for _, v := range values {
 		if v.State == Present {
 			isHeld = true
 			isHeldByDecimalOrDate = isHeldByDecimalOrDate || e.columns[v.Column].isDecimalOrDate
+			isHeldByDeclared = isHeldByDeclared || !e.columns[v.Column].Automatic
+			finest = max(finest, e.columns[v.Column].decimal.scale)
+		}
+	}
+
+	for i := range values {
+		if values[i].NeededScale > 0 && e.columns[values[i].Column].decimal.scale < finest {
+			values[i].NeededScale = 0
 		}
 	}
 
 	return slices.DeleteFunc(values, func(v Value) bool {
-		return v.State == Mismatch && isHeld && (isHeldByDecimalOrDate || !e.columns[v.Column].isDecimalOrDate)
+		c := &e.columns[v.Column]
+		yields := v.State == Mismatch && isHeld && (isHeldByDecimalOrDate || !c.isDecimalOrDate)
+		if yields && !isHeldByDeclared && !c.Automatic {
+			e.isSplit[v.Column] = true
+		}
+		return yields
 	})
+}
+
+// TakeSplit reports whether a declared column was Missing for a value that only automatic columns accept, since the
+// last call for that column. Such a value is no mismatch, but a sum of the user's column lacks it all the same.
+func (e *Extractor) TakeSplit(column int) bool {
+	isSplit := e.isSplit[column]
+	e.isSplit[column] = false
+	return isSplit
 }
 
 // Converter decides what one column holds for a JSON value.
@@ -184,6 +212,7 @@ func (c *Converter) Accepts(value []byte) bool {
 // setField converts a value that is not null. It is faster than convert for the most common values.
 func (out *Value) setField(v *shape.Value[*node], c *Converter) {
 	out.State = Present
+	out.NeededScale = 0
 	switch {
 	case v.Form == shape.PlainString && c.Type == typed.String:
 		out.Text = v.Text[1 : len(v.Text)-1]
@@ -199,6 +228,16 @@ func (out *Value) setField(v *shape.Value[*node], c *Converter) {
 	case v.Form == shape.ShortNumber && c.decimal.precision > 0:
 		unscaled, ok := c.decimal.rescale(v.Digits, int(v.Decimals))
 		out.store(nil, uint64(unscaled), ok)
+		if ok && int(v.Decimals) > c.decimal.scale {
+			out.NeededScale = c.decimal.neededScale(v.Text)
+		}
+	case c.decimal.precision > 0:
+		out.store(convert(v.Text, c))
+		if out.State == Present && v.Form == shape.PlainString {
+			out.NeededScale = c.decimal.neededScale(v.Text[1 : len(v.Text)-1])
+		} else if out.State == Present {
+			out.NeededScale = c.decimal.neededScale(Literal(v.Text))
+		}
 	default:
 		out.store(convert(v.Text, c))
 	}

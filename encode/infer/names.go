@@ -26,6 +26,15 @@ func freeName(name string, taken []string) string {
 	return free
 }
 
+// FreeName returns a name that none of the columns has, such as total_2 for total.
+func FreeName(name string, columns []typed.LakeColumn) string {
+	taken := make([]string, len(columns))
+	for i, c := range columns {
+		taken[i] = c.Name
+	}
+	return freeName(name, taken)
+}
+
 func hasName(names []string, name string) bool {
 	return slices.ContainsFunc(names, func(other string) bool { return typed.IsSameName(other, name) })
 }

@@ -36,6 +36,7 @@ type fileWriter struct {
 	groups     int
 	rows       int64
 	mismatches []int64             // one for each typed column; nil if there is none
+	findings   []typed.Findings    // as mismatches
 	stats      []typed.ColumnStats // as mismatches
 }
 
@@ -63,6 +64,7 @@ func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
 	fw := &fileWriter{spec: spec, metadata: metadata.NewFileMetadataBuilder(spec.schema, spec.props, pairs), w: w}
 	if len(r.Columns) > 0 {
 		fw.mismatches = make([]int64, len(r.Columns))
+		fw.findings = make([]typed.Findings, len(r.Columns))
 		fw.stats = make([]typed.ColumnStats, len(r.Columns))
 	}
 
@@ -103,6 +105,7 @@ func (w *fileWriter) writeGroup(g rowGroup) error {
 	w.rows += int64(g.rows)
 	for i, n := range g.mismatches {
 		w.mismatches[i] += n
+		w.findings[i].Merge(g.findings[i])
 		w.stats[i].Merge(w.spec.columns[i].Type, g.stats[i])
 	}
 	return nil

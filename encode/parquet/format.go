@@ -114,6 +114,7 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 			return err
 		}
 		stats.Mismatches = out.mismatches
+		stats.Findings = out.findings
 		stats.Columns = out.stats
 		return nil
 	})

@@ -18,6 +18,7 @@ type rowGroup struct {
 	rows       int
 	chunks     []*chunk            // one for each column
 	mismatches []int64             // one for each typed column
+	findings   []typed.Findings    // one for each typed column
 	stats      []typed.ColumnStats // one for each typed column
 }
 
@@ -137,6 +138,7 @@ func (b *groupBuilder) finish() (rowGroup, error) {
 	b.columns = b.typed.Finish()
 	for _, c := range b.columns {
 		b.mismatches = append(b.mismatches, c.Mismatches)
+		b.findings = append(b.findings, c.Findings)
 		b.stats = append(b.stats, c.Stats)
 	}
 

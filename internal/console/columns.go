@@ -49,9 +49,7 @@ func (c *Console) listColumns(
 	for _, w := range written.Columns {
 		column := Column{
 			Column: w.Column, State: ColumnFilled, Since: max(w.Since, 0).ISO(), ID: w.ID, Rules: w.Rules(),
-		}
-		if mirror.Mismatches != nil {
-			column.Mismatches = new(mirror.Mismatches[w.Name])
+			Mismatches: new(typed.FindColumnNotice(written.ColumnNotices, w.ID, typed.NoticeMismatch).Count),
 		}
 
 		i := slices.IndexFunc(config.Columns, w.Equal)

@@ -35,7 +35,8 @@ func (c *Console) nameFields(ctx context.Context, tenant record.TenantID, p *hea
 	schema, declared, _ := c.monitor.NextSchema(ctx, health.QueueKey{Tenant: tenant, Queue: queue}, p.Sink)
 	schema.Notices = schema.Warnings()
 	warnings := schema.Notices
-	if len(warnings) == 0 {
+	total := len(warnings) + len(schema.ColumnNotices)
+	if total == 0 {
 		return
 	}
 
@@ -52,8 +53,8 @@ func (c *Console) nameFields(ctx context.Context, tenant record.TenantID, p *hea
 		}
 	}
 
-	if len(warnings) > len(remedies) {
-		p.Detail += fmt.Sprintf(" And %d more.", len(warnings)-len(remedies))
+	if total > len(remedies) {
+		p.Detail += fmt.Sprintf(" And %d more.", total-len(remedies))
 	}
 	p.Advice = strings.Join(append(remedies, p.Advice), " ")
 }
@@ -71,6 +72,11 @@ func DescribeNotices(queue string, schema typed.Schema, declared []typed.Column)
 		w.room -= c.Size()
 	}
 
+	for _, n := range schema.ColumnNotices {
+		if described, ok := w.describeColumn(n); ok {
+			out = append(out, described)
+		}
+	}
 	for _, n := range schema.Notices {
 		if n.IsObsolete() {
 			continue
@@ -199,7 +205,11 @@ func (w noticeWriter) adviseColumn(n typed.Notice, format string) string {
 	if c.Size() > w.room {
 		return queryPayload
 	}
+	return fmt.Sprintf(format, w.addCommand(c))
+}
 
+// addCommand returns the command that adds a column.
+func (w noticeWriter) addCommand(c typed.Column) string {
 	argument := fmt.Sprintf("%s:%s:%s", c.Name, FormatType(c.Type, c.Unit), hints.FormatPath(c.Path))
 	if !plainArgument.MatchString(argument) {
 		argument = "'" + argument + "'"
@@ -207,7 +217,7 @@ func (w noticeWriter) adviseColumn(n typed.Notice, format string) string {
 	if c.From != "" {
 		argument += " --from " + string(c.From)
 	}
-	return fmt.Sprintf(format, "queen queue columns add "+w.queue+" "+argument)
+	return "queen queue columns add " + w.queue + " " + argument
 }
 
 // FormatType returns a type with its unit, if there is one: timestamptz/ms.

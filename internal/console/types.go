@@ -141,7 +141,7 @@ type Column struct {
 	// Since is the start of the first window that has the column. It is set if State is filled or
 	// kept.
 	Since string `json:"since,omitempty"`
-	// Mismatches is counted since the queue's owner started. It is null if there is no count.
+	// Mismatches counts the mismatches in the committed windows. It is null unless State is filled or kept.
 	Mismatches *int64 `json:"mismatches"`
 	// Automatic means that the sink has chosen the column, and that the queue option `columns` lacks it.
 	Automatic bool `json:"automatic,omitempty"`

@@ -60,7 +60,8 @@ func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 }
 
 // NextSchema returns the schema with which a sink's next window of a queue begins, and the queue option
-// `columns`. The schema has those columns, and lacks the notices that they settle.
+// `columns`. The schema has those columns, and lacks the notices that they settle. It has only the
+// ColumnNotices of the last day.
 func (mon *Monitor) NextSchema(
 	ctx context.Context, key QueueKey, sink string,
 ) (next typed.Schema, declared []typed.Column, _ error) {
@@ -78,6 +79,12 @@ func (mon *Monitor) NextSchema(
 
 	next.Columns = typed.NextColumns(last.Columns, declared, last.End)
 	next.Notices = slices.DeleteFunc(last.Notices, next.IsSettled)
+
+	since := max(mon.opts.Broker.State().Now().Add(-noticePeriod), 0)
+	next.ColumnNotices = slices.DeleteFunc(last.ColumnNotices, func(n typed.ColumnNotice) bool {
+		hasID := func(c typed.LakeColumn) bool { return c.ID == n.Column }
+		return n.At <= since || !slices.ContainsFunc(next.Columns, hasID)
+	})
 	return next, declared, err
 }
 

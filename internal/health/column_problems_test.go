@@ -57,3 +57,31 @@ func TestNoticeWarnsForADayOrUntilItIsSettled(t *testing.T) {
 		}
 	})
 }
+
+func TestMismatchAndRoundingWarnForADay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		n.register(testRegistration())
+		n.do("POST", "/api/v1/configure",
+			`{"queue":"bills","options":{"columns":[{"name":"total","type":"decimal(10,2)"}]}}`)
+		total := typed.Column{Name: "total", Type: typed.Decimal(10, 2), Path: []string{"total"}}
+		dayAgo := n.broker.State().Now().Add(-24 * time.Hour)
+		pointer, err := sinkapi.Pointer{
+			K:       9,
+			Columns: typed.NextColumns(nil, []typed.Column{total}, 0),
+			ColumnNotices: []typed.ColumnNotice{
+				{Column: 6, Reason: typed.NoticeMismatch, K: 8, At: dayAgo.Add(40 * time.Second), Count: 3},
+				{Column: 6, Reason: typed.NoticeRounded, K: 7, At: dayAgo.Add(20 * time.Second), Scale: 4},
+			},
+		}.Encode()
+		n.putSinkEntry("s3:s:bills:committed", pointer, err)
+
+		n.expectProblems(6*time.Second, "column_notice[bills]", "column total (decimal(10,2)) is NULL for 3 values",
+			"window 8", "add bills 'total_2:decimal(18,2):total'`", "window 7", "'total_2:decimal(18,4):total'`")
+		n.expectProblems(20*time.Second, "column_notice[bills]", "window 8")
+		if status := fmt.Sprint(n.overview(operatorRequest())); strings.Contains(status, "window 7") {
+			t.Errorf("a notice lasts for more than a day: %s", status)
+		}
+		n.expectProblems(20*time.Second, "")
+	})
+}

@@ -104,11 +104,16 @@ func TestLargestIntentAndPointerFitTheKVStore(t *testing.T) {
 		Columns: schema.Columns, Notices: schema.Notices,
 	}
 	intent, _ := sinkapi.MarshalEntry(in)
+	columnNotices := typed.NextColumnNotices(nil, typed.EncodedWindow{
+		K: k, Columns: in.Columns, Mismatches: slices.Repeat([]int64{most}, len(in.Columns)),
+		Findings: slices.Repeat([]typed.Findings{{NeededScale: 18, IsSplit: true}}, len(in.Columns)),
+	}, nil, now)
 	pointer, _ := sinkapi.Pointer{
 		K: k, End: now, Manifest: upload.ManifestKey(prefix, tenant, "q", k), Records: most, Bytes: most,
 		CommittedAtMs: most, Paused: true, MinTS: now, Columns: in.Columns, Notices: in.Notices,
-		Burst:  sinkapi.Burst{K: k, MinTS: now},
-		Recent: slices.Repeat(sinkapi.RecentCommits{{First: k, Last: 9e9}}, 25),
+		ColumnNotices: columnNotices,
+		Burst:         sinkapi.Burst{K: k, MinTS: now},
+		Recent:        slices.Repeat(sinkapi.RecentCommits{{First: k, Last: 9e9}}, 25),
 		Series: sinkapi.Series{
 			Location: in.Location(), Earlier: in.Location(), Origin: sinkapi.OriginRemirror,
 			First: k, From: now, Records: most, Bytes: most, BytesFirst: k,

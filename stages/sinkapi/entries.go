@@ -39,7 +39,9 @@ type Pointer struct {
 	// Columns are the window's typed columns, which the next window continues (see NextColumns).
 	Columns []typed.LakeColumn
 	Notices []typed.Notice // as in Schema
-	// WarnedAt is the LastWarning of Notices, for readers that do not parse Notices. Encode
+	// ColumnNotices are sorted from the latest. Encode leaves out the oldest if the entry has no room.
+	ColumnNotices []typed.ColumnNotice
+	// WarnedAt is the LastWarning of Notices and ColumnNotices, for readers that parse neither. Encode
 	// computes it.
 	WarnedAt record.Micros
 }
@@ -53,43 +55,60 @@ type Burst struct {
 }
 
 type pointerJSON struct {
-	K             uint64             `json:"k"`
-	TEnd          json.RawMessage    `json:"tEnd"`
-	Manifest      string             `json:"manifest"`
-	Records       int64              `json:"records"`
-	Bytes         int64              `json:"bytes"`
-	CommittedAtMs int64              `json:"committedAtMs"`
-	Series        Series             `json:"series,omitzero"`
-	Recent        RecentCommits      `json:"recent,omitempty"`
-	Paused        bool               `json:"paused,omitempty"`
-	MinTS         record.Micros      `json:"minTs,omitempty"`
-	Burst         Burst              `json:"burst,omitzero"`
-	WarnedAt      record.Micros      `json:"warnedAt,omitempty"`
-	Columns       []typed.LakeColumn `json:"columns,omitempty"` // see cutColumns
-	Notices       []typed.Notice     `json:"leftOut,omitempty"`
+	K              uint64               `json:"k"`
+	TEnd           json.RawMessage      `json:"tEnd"`
+	Manifest       string               `json:"manifest"`
+	Records        int64                `json:"records"`
+	Bytes          int64                `json:"bytes"`
+	CommittedAtMs  int64                `json:"committedAtMs"`
+	Series         Series               `json:"series,omitzero"`
+	Recent         RecentCommits        `json:"recent,omitempty"`
+	Paused         bool                 `json:"paused,omitempty"`
+	MinTS          record.Micros        `json:"minTs,omitempty"`
+	Burst          Burst                `json:"burst,omitzero"`
+	WarnedAt       record.Micros        `json:"warnedAt,omitempty"`
+	ColumnNoticeAt record.Micros        `json:"columnNoticeAt,omitempty"`
+	Columns        []typed.LakeColumn   `json:"columns,omitempty"` // see cutColumns
+	Notices        []typed.Notice       `json:"leftOut,omitempty"`
+	ColumnNotices  []typed.ColumnNotice `json:"columnNotices,omitempty"`
 }
+
+// maxEntryBytes is the size of the largest value that the KV store accepts.
+const maxEntryBytes = 64 << 10
 
 // Encode returns the JSON value of the entry.
 func (p Pointer) Encode() ([]byte, error) {
+	for {
+		value, err := p.encode()
+		if len(value) <= maxEntryBytes || len(p.ColumnNotices) == 0 {
+			return value, err
+		}
+		p.ColumnNotices = p.ColumnNotices[:len(p.ColumnNotices)*3/4] // a refused entry would stop the queue
+	}
+}
+
+func (p Pointer) encode() ([]byte, error) {
 	tEnd, err := json.Marshal(p.End.ISO())
 	if err != nil {
 		return nil, err
 	}
 	return MarshalEntry(pointerJSON{
-		K:             p.K,
-		TEnd:          tEnd,
-		Manifest:      p.Manifest,
-		Records:       p.Records,
-		Bytes:         p.Bytes,
-		CommittedAtMs: p.CommittedAtMs,
-		Series:        p.Series,
-		Recent:        p.Recent,
-		Paused:        p.Paused,
-		MinTS:         p.MinTS,
-		Burst:         p.Burst,
-		WarnedAt:      typed.Schema{Columns: p.Columns, Notices: p.Notices}.LastWarning(),
-		Columns:       p.Columns,
-		Notices:       p.Notices,
+		K:              p.K,
+		TEnd:           tEnd,
+		Manifest:       p.Manifest,
+		Records:        p.Records,
+		Bytes:          p.Bytes,
+		CommittedAtMs:  p.CommittedAtMs,
+		Series:         p.Series,
+		Recent:         p.Recent,
+		Paused:         p.Paused,
+		MinTS:          p.MinTS,
+		Burst:          p.Burst,
+		WarnedAt:       typed.Schema{Columns: p.Columns, Notices: p.Notices}.LastWarning(),
+		ColumnNoticeAt: typed.Schema{ColumnNotices: p.ColumnNotices}.LastWarning(),
+		Columns:        p.Columns,
+		Notices:        p.Notices,
+		ColumnNotices:  p.ColumnNotices,
 	})
 }
 
@@ -133,6 +152,16 @@ func ParsePointer(value []byte) (Pointer, error) {
 				return Pointer{}, fmt.Errorf("%s: %w", f.name, err)
 			}
 		}
+	}
+
+	// Apply parses pointers, and every build must accept the same ones. A build that does not know these two fields
+	// ignores them, so an invalid value counts as absent.
+	var noticeAt record.Micros
+	if text, ok := fields["columnNoticeAt"]; ok && json.Unmarshal(text, &noticeAt) == nil {
+		p.WarnedAt = max(p.WarnedAt, noticeAt)
+	}
+	if text, ok := fields["columnNotices"]; ok && json.Unmarshal(text, &p.ColumnNotices) != nil {
+		p.ColumnNotices = nil
 	}
 	return p, nil
 }
@@ -200,7 +229,7 @@ func ParsePointerWithoutColumns(value []byte) (Pointer, error) {
 // ParseIntentWithoutColumns is like ParseIntent, but does not read the columns.
 func ParseIntentWithoutColumns(value []byte) (Intent, error) { return ParseIntent(cutColumns(value)) }
 
-// cutColumns returns an intent or a pointer without its field `columns`, and `leftOut`, which follows.
+// cutColumns returns an intent or a pointer without its field `columns`, and the notices, which follow.
 //
 // Columns can make an entry 60 KB long. One retain command reads up to three entries for each of 64
 // queues, and even skipping their columns with a JSON scanner would stall the broker for over 20

@@ -187,3 +187,23 @@ func FuzzEntries(f *testing.F) {
 		}
 	})
 }
+
+func TestColumnNoticesLeaveTheOtherFieldsOfAPointerAlone(t *testing.T) {
+	p := sinkapi.Pointer{
+		K:             1,
+		Columns:       []typed.LakeColumn{{ID: 6}},
+		ColumnNotices: []typed.ColumnNotice{{Column: 6, Reason: typed.NoticeMismatch, K: 1, At: 7, Count: 2}},
+	}
+	value, _ := p.Encode()
+	whole, _ := sinkapi.ParsePointer(value)
+	short, _ := sinkapi.ParsePointerWithoutColumns(value)
+	if !reflect.DeepEqual(whole.ColumnNotices, p.ColumnNotices) || short.WarnedAt != 7 || short.ColumnNotices != nil ||
+		strings.Contains(string(value), "warnedAt") {
+		t.Errorf("%s gives %+v and %+v", value, whole, short)
+	}
+
+	invalid, err := sinkapi.ParsePointer([]byte(`{"k":1,"tEnd":5,"columnNoticeAt":"","columnNotices":[{"id":""}]}`))
+	if err != nil || invalid.ColumnNotices != nil {
+		t.Errorf("invalid notices give %+v, %v", invalid, err)
+	}
+}

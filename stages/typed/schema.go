@@ -17,6 +17,8 @@ type Schema struct {
 	// Notices name the fields for which a query on the automatic columns gives a different result
 	// than a query on the payloads. The most serious come first. Notices do not affect objects.
 	Notices []Notice
+	// ColumnNotices come from the commit pointer. An intent has none.
+	ColumnNotices []ColumnNotice
 }
 
 // MaxNoticeBytes limits the JSON of Schema.Notices.
@@ -46,13 +48,15 @@ type NoticeReason string
 // The reasons of a Notice.
 const (
 	NoticeSplit   NoticeReason = "split"   // the field's first column lacks values, or stores numbers as text
-	NoticeRounded NoticeReason = "rounded" // a double column has rounded a value
+	NoticeRounded NoticeReason = "rounded" // a double or a decimal column has rounded a value
 	NoticeHidden  NoticeReason = "hidden"  // the field's name belongs to another column
 	NoticeKeys    NoticeReason = "keys"    // the names look like the keys of a map
 	NoticeNames   NoticeReason = "names"   // the names look like data, are too long, or have control characters
 	NoticeLimit   NoticeReason = "limit"   // the list of columns is full
 	NoticeMore    NoticeReason = "more"    // the list of notices is full, and lacks some of the above
 	NoticeValue   NoticeReason = "value"   // a payload or a Kafka value is not an object, and fills no column
+
+	NoticeMismatch NoticeReason = "mismatch" // a column does not accept a value; only in a ColumnNotice
 )
 
 // IsObsolete reports whether an earlier build wrote the notice for a case that now gets a column.
@@ -70,9 +74,12 @@ func (s Schema) Warnings() []Notice {
 	})
 }
 
-// LastWarning returns the latest At of the warnings, or 0.
+// LastWarning returns the latest At of the warnings and the ColumnNotices, or 0.
 func (s Schema) LastWarning() (at record.Micros) {
 	for _, n := range s.Warnings() {
+		at = max(at, n.At)
+	}
+	for _, n := range s.ColumnNotices {
 		at = max(at, n.At)
 	}
 	return at

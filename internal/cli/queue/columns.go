@@ -45,9 +45,9 @@ A timestamptz column accepts text with an offset. To accept numbers too, state t
 they count from 1970: timestamptz/s, timestamptz/ms, timestamptz/us or timestamptz/ns.
 
 A column cannot be removed or changed. So the command first tries the new columns on up to 2,000
-recent records, warns of a path that matches nothing and of values of another type, and asks. With
---yes, it adds the columns despite any warning. To correct a type, add the same path under a new
-name.`
+recent records, warns of a path that matches nothing and of values that would be NULL or rounded,
+and asks. With --yes, it adds the columns despite any warning. To correct a type, add the same path
+under a new name.`
 
 const listColumnsHelp = `List the typed columns of a queue, and the fields whose values are not all in an automatic
 column with their name.

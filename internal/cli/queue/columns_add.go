@@ -187,6 +187,12 @@ func tryColumns(payloads [][]byte, columns []typed.Column) []columnTrial {
 			warn("no sampled record has a value at %s", path)
 		}
 
+		if t.Type.IsDecimal() {
+			if warning := roundingWarning(payloads, t.Column); warning != "" {
+				warn("%s", warning)
+			}
+		}
+
 		mayMeanValue := t.Filled == 0 || inValue[i].Filled+inValue[i].Mismatches > 0
 		if t.From == "" && record.IsEnvelopeField(t.Path[0]) && mayMeanValue {
 			warn("in a Kafka record, the path %s begins at the envelope. For the field %[1]s of the record's value, "+

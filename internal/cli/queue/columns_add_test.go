@@ -118,3 +118,21 @@ func TestAddKeepsAConcurrentColumn(t *testing.T) {
 		t.Errorf("%+v, %v, %d approvals", result, err, approvals)
 	}
 }
+
+func TestTrialSuggestsOnlyAScaleThatLeavesRoomForTheLargestValue(t *testing.T) {
+	for values, want := range map[string]string{
+		`1.50 59.970000000000006 null`: "",
+		`0.001 "-0.0042" 7`:            "2 of 3 values would be rounded, such as -0.0042 to 0.00: use decimal(18,4)",
+		`0.333333333333333 -123456`:    "use decimal(18,12) to round less, or string",
+		`0.001 1234567890123456`:       "no decimal has room",
+	} {
+		var payloads [][]byte
+		for value := range strings.FieldsSeq(values) {
+			payloads = append(payloads, fmt.Appendf(nil, envelope, `{"fee":`+value+`}`))
+		}
+		got := strings.Join(tryColumns(payloads, mustParse(t, "fee:decimal(18,2)"))[0].Warnings, "\n")
+		if !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%s: got %q, want %q", values, got, want)
+		}
+	}
+}

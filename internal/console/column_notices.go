@@ -1,0 +1,149 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+
+	"queen/encode/infer"
+	"queen/internal/base/human"
+	"queen/internal/hints"
+	"queen/stages/typed"
+)
+
+// This file has the wording of the notices about the values that a declared column lacks or rounds.
+
+// maxAdvisedScale leaves a decimal 6 digits before the point. Values with more places are usually quotients, of which
+// each order of magnitude would need a column of its own.
+const maxAdvisedScale = 12
+
+// describeColumn returns false if the lake no longer has the column, or if a later version has written the notice.
+func (w noticeWriter) describeColumn(n typed.ColumnNotice) (_ Notice, ok bool) {
+	i := slices.IndexFunc(w.columns, func(c typed.LakeColumn) bool { return c.ID == n.Column })
+	if i < 0 {
+		return Notice{}, false
+	}
+
+	c := w.columns[i]
+	described := Notice{Path: c.Path, Reason: n.Reason}
+	column := fmt.Sprintf("The column %s (%s)", c.Name, FormatType(c.Type, c.Unit))
+	window := fmt.Sprintf("window %d (committed at %s)", n.K, n.At.ISO())
+	switch n.Reason {
+	case typed.NoticeMismatch:
+		described.Detail = fmt.Sprintf("%s is NULL for %s that it does not accept, most recently in %s.",
+			column, human.Count(n.Count, "value"), window)
+		described.Advice = w.adviseOnMismatch(c)
+	case typed.NoticeSplit:
+		described.Detail = fmt.Sprintf("%s is NULL for values that only an automatic column accepts, most recently "+
+			"in %s.", column, window)
+		described.Advice = w.adviseOnSplit(c)
+	case typed.NoticeRounded:
+		described.Detail = fmt.Sprintf("%s has rounded values, most recently in %s.", column, window)
+		described.Advice = w.adviseOnRounding(c, n.Scale)
+	default:
+		return Notice{}, false
+	}
+	return described, true
+}
+
+// adviseOnMismatch does not know the values, so it names the most likely cause for the type.
+func (w noticeWriter) adviseOnMismatch(c typed.LakeColumn) string {
+	const inPayload = "The values are in `payload`. If they are wrong, correct the producer. "
+	wider := typed.Column{Type: typed.String}
+	purpose := "To query them as text"
+
+	precision, scale := c.Type.Digits()
+	switch {
+	case precision > 0 && precision < typed.MaxPrecision:
+		wider.Type = typed.Decimal(typed.MaxPrecision, scale)
+		purpose = "If they are larger numbers"
+	case precision > 0 && scale > 2:
+		wider.Type = typed.Decimal(typed.MaxPrecision, 2)
+		purpose = "If they are larger numbers"
+	case c.Type == typed.Long:
+		wider.Type = typed.Double
+		purpose = "If they are other numbers"
+	case c.Type == typed.Timestamp && c.Unit == "":
+		wider = typed.Column{Type: typed.Timestamp, Unit: typed.Milliseconds}
+		purpose = "If they are Unix times in milliseconds"
+	}
+
+	columns, command, ok := w.withColumn(c, wider)
+	if !ok || len(columns) == 1 {
+		return inPayload + "Otherwise read them with your engine's JSON functions."
+	}
+	return inPayload + adviseSteps(purpose, command) + combine(columns)
+}
+
+func (w noticeWriter) adviseOnSplit(c typed.LakeColumn) string {
+	columns := slices.DeleteFunc(slices.Clone(w.columns), func(other typed.LakeColumn) bool {
+		return !c.HasPathOf(other) || (other.Unit != "" && other.ID != c.ID)
+	})
+	if c.Unit != "" || len(columns) == 1 { // no expression joins a time with the numbers that it was made from
+		return "The values are in `payload`. If they are wrong, correct the producer."
+	}
+	return "If the values are wrong, correct the producer. " + combine(columns)
+}
+
+func (w noticeWriter) adviseOnRounding(c typed.LakeColumn, scale int) string {
+	finer := typed.Column{Type: typed.Decimal(typed.MaxPrecision, scale)}
+	if scale > maxAdvisedScale {
+		finer.Type = typed.String
+	}
+
+	columns, command, ok := w.withColumn(c, finer)
+	switch {
+	case !ok:
+		return "The exact digits are in the text of `payload`."
+	case finer.Type == typed.String:
+		i := slices.IndexFunc(columns, func(c typed.LakeColumn) bool { return c.Type == typed.String })
+		return adviseSteps("To keep all digits as text", command) +
+			fmt.Sprintf("Query `%s` for the digits.", columns[i].Name)
+	}
+	return adviseSteps(fmt.Sprintf("To keep %d places", scale), command) + combine(columns)
+}
+
+// adviseSteps returns the sentences that lead to a view with a new column. command is empty if the column exists.
+func adviseSteps(purpose, command string) string {
+	const newView = "generate new views with `queen lake ddl`, which fill a new column for earlier records too. "
+	if command == "" {
+		return purpose + ", " + newView
+	}
+	return fmt.Sprintf("%s, run `%s`. Then %s", purpose, command, newView)
+}
+
+// combine says how to query the columns of a field together. The new column alone may lack values: a larger scale
+// leaves fewer digits before the point.
+func combine(columns []typed.LakeColumn) string {
+	sql := hints.StandardSQL()
+	sql.Code = "`%s`"
+	_, advice := sql.DescribeSplit(columns)
+	return advice
+}
+
+// withColumn returns the columns that the field of c would have with a column of the type and the unit of added, and
+// the command that adds that column. The command is empty if the field has the column already. ok is false if the
+// queue has no room for it.
+func (w noticeWriter) withColumn(
+	c typed.LakeColumn, added typed.Column,
+) (columns []typed.LakeColumn, command string, ok bool) {
+	added.From = c.From
+	added.Path = c.Path
+	added.Name = infer.FreeName(c.Name, w.columns)
+	next := typed.NewLakeColumn(0, added, 0)
+
+	exists := false
+	for _, other := range w.columns {
+		isSame := other.Type == added.Type && other.Unit == added.Unit
+		if other.Duplicates(added) || (isSame && next.HasPathOf(other)) {
+			exists = true
+		} else if other.ID != c.ID && (other.Automatic || !next.HasPathOf(other)) {
+			continue
+		}
+		columns = append(columns, other)
+	}
+
+	if exists {
+		return columns, "", true
+	}
+	return append(columns, next), w.addCommand(added), added.Size() <= w.room && added.Check() == nil
+}
