@@ -5328,7 +5328,7 @@ components:
         version: {type: string}
         voter: {type: boolean}
     console.Notice:
-      description: Notice names a field whose values are not all in an automatic column with the field's name.
+      description: Notice names a field whose values are not all in the column that a query would read.
       type: object
       required: [detail, advice]
       properties:

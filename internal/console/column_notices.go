@@ -128,7 +128,7 @@ func (w noticeWriter) withColumn(
 ) (columns []typed.LakeColumn, command string, ok bool) {
 	added.From = c.From
 	added.Path = c.Path
-	added.Name = infer.FreeName(c.Name, w.columns)
+	added.Name = infer.FreeName(c.Name+"_"+nameOfType(added.Type), w.columns)
 	next := typed.NewLakeColumn(0, added, 0)
 
 	exists := false
@@ -146,4 +146,13 @@ func (w noticeWriter) withColumn(
 		return columns, "", true
 	}
 	return append(columns, next), w.addCommand(added), added.Size() <= w.room && added.Check() == nil
+}
+
+// nameOfType returns a type as a part of a column's name, such as 18_4 for decimal(18,4). Two notices about one
+// column then never advise the same name for different types.
+func nameOfType(t typed.ColumnType) string {
+	if precision, scale := t.Digits(); precision > 0 {
+		return fmt.Sprintf("%d_%d", precision, scale)
+	}
+	return string(t)
 }

@@ -126,7 +126,7 @@ type QueueDetail struct {
 	Notices []Notice `json:"notices,omitempty"`
 }
 
-// Notice names a field whose values are not all in an automatic column with the field's name.
+// Notice names a field whose values are not all in the column that a query would read.
 type Notice struct {
 	Path   []string           `json:"path,omitempty"`   // of the field, or of the object that has the fields
 	Reason typed.NoticeReason `json:"reason,omitempty"` // absent if an earlier version has written the notice

@@ -77,7 +77,8 @@ func TestMismatchAndRoundingWarnForADay(t *testing.T) {
 		n.putSinkEntry("s3:s:bills:committed", pointer, err)
 
 		n.expectProblems(6*time.Second, "column_notice[bills]", "column total (decimal(10,2)) is NULL for 3 values",
-			"window 8", "add bills 'total_2:decimal(18,2):total'`", "window 7", "'total_2:decimal(18,4):total'`")
+			"window 8", "add bills 'total_18_2:decimal(18,2):total'`",
+			"window 7", "'total_18_4:decimal(18,4):total'`")
 		n.expectProblems(20*time.Second, "column_notice[bills]", "window 8")
 		if status := fmt.Sprint(n.overview(operatorRequest())); strings.Contains(status, "window 7") {
 			t.Errorf("a notice lasts for more than a day: %s", status)

@@ -101,11 +101,24 @@ func TestMismatchRaisesANoticeWhoseRemedyGivesTheRightSum(t *testing.T) {
 	}
 
 	l.window("bills", "300000000.01")
-	l.await("queen queue columns list bills", "total decimal(10,2) v 2 20", "total_2 decimal(18,2) v 0 20")
+	l.await("queen queue columns list bills", "total decimal(10,2) v 2 20", "total_18_2 decimal(18,2) v 0 20")
 	if got := l.query("bills", sum); got != "550000010.26" {
 		t.Errorf("after another window, %s is %s", sum, got)
 	}
 	harness.MustBeClean(t, l.Lake.Lake(), l.URL)
+}
+
+func TestRemediesOfTwoNoticesAboutOneColumnCanBothBeFollowed(t *testing.T) {
+	t.Parallel()
+	l := noticeLake{Lake: answers.Start(t), t: t}
+	l.declare("bills", "total:decimal(10,2):v")
+	l.window("bills", "250000000.00 0.0042")
+	mismatch, rounded, _ := strings.Cut(l.await("queen queue columns list bills", "has rounded"), "has rounded")
+	l.follow(mismatch)
+	sum := "sum(" + l.follow(rounded) + ")"
+	if got := l.query("bills", sum); got != "250000000.0042" {
+		t.Errorf("%s is %s", sum, got)
+	}
 }
 
 func TestMismatchOfEachTypeHasARemedy(t *testing.T) {
@@ -216,10 +229,10 @@ func TestRoundingRaisesANoticeWhoseRemedyGivesTheRightSum(t *testing.T) {
 	}
 
 	l.window("fees", "0.333333333333333")
-	list := l.await("queen queue columns list fees", "The column fee_2 (decimal(18,4)) has rounded values")
+	list := l.await("queen queue columns list fees", "The column fee_18_4 (decimal(18,4)) has rounded values")
 	digits := l.follow(list)
 	l.window("fees", "0.666666666666666")
-	l.await("queen queue columns list fees", "fee_2 (decimal(18,4)) has rounded values, most recently in window 5 ")
+	l.await("queen queue columns list fees", "(decimal(18,4)) has rounded values, most recently in window 5 ")
 	if got := l.query("fees", "count(*) FILTER ("+digits+" = '0.333333333333333')"); got != "1" {
 		t.Errorf("%s has the digits of %s records", digits, got)
 	}
