@@ -99,33 +99,51 @@ func startWorker(t *testing.T, port, rest string) (*guide, *harness.Process) {
 	return g, worker
 }
 
-func TestDebeziumFillsDecimalsFromStringsButNoDates(t *testing.T) {
-	config := exampleConnector(t)
+func TestDebeziumFillsDecimalsAndDatesWithTheSettingsOfTheGuide(t *testing.T) {
 	port, rest := fmt.Sprint(freeport.Reserve(t)), freeport.Address(t)
-	startPostgres(t, port, config["database.password"]).run(t, nil, `
+	psql := startPostgres(t, port, exampleConnector(t)["database.password"])
+	psql.run(t, nil, `
 		CREATE TABLE invoices (id int PRIMARY KEY, total numeric(18, 2), due date);
 		INSERT INTO invoices VALUES (1, -1234567890123456.78, '1965-03-01')`)
 	g, worker := startWorker(t, port, rest)
 
-	for _, mode := range []string{"double", "precise", "string"} { // precise is Debezium's default
-		topic := mode + ".public.invoices"
+	advised := map[string]string{}
+	setting := regexp.MustCompile("`((?:decimal|time|column)\\.[\\w.]+)=([\\w.]+)`")
+	for _, match := range setting.FindAllStringSubmatch(g.section, -1) {
+		advised[match[1]] = match[2]
+	}
+
+	for name, settings := range map[string]map[string]string{
+		"example": {},
+		"iso":     {"time.precision.mode": "isostring", "decimal.handling.mode": "precise"}, // precise is the default
+		"advised": advised,
+	} {
+		topic := name + ".public.invoices"
 		declareColumns(t, g.broker, topic, "total:decimal(18,2):after.total", "due:date:after.due")
-		maps.Copy(config, map[string]string{
-			"database.port": port, "decimal.handling.mode": mode, "topic.prefix": mode, "slot.name": "slot_" + mode,
-		})
-		body, err := json.Marshal(map[string]any{"name": mode, "config": config})
+		config := exampleConnector(t)
+		maps.Copy(config, settings)
+		maps.Copy(config, map[string]string{"database.port": port, "topic.prefix": name, "slot.name": "slot_" + name})
+		body, err := json.Marshal(map[string]any{"name": name, "config": config})
 		check(t, err)
 		const post = "curl -fsS -H 'Content-Type: application/json' -d @%s %s/connectors"
 		g.shell().run(t, nil, fmt.Sprintf(post, writeFile(t, string(body)), rest))
 		g.waitForQueue(t, topic, 1)
 	}
+
+	// Debezium reads changes from Postgres's log, with other code than the rows of its snapshot.
+	psql.run(t, nil, "INSERT INTO invoices VALUES (2, 0.01, '1500-03-01'), (3, 0.02, '9999-12-31'), (4, 0.03, NULL)")
+	g.waitForQueue(t, "advised.public.invoices", 4)
 	stop(t, worker)
 
 	mustEqual(t, "the columns, and the date in the payload",
-		g.query(t, "SELECT DISTINCT queue, total, due, payload->>'$.value.after.due' FROM lake ORDER BY queue"),
-		"double.public.invoices -1234567890123456.80 None -1767",
-		"precise.public.invoices None None -1767",
-		"string.public.invoices -1234567890123456.78 None -1767")
+		g.query(t, `SELECT DISTINCT queue, total, due, payload->>'$.value.after.due' FROM lake
+			WHERE op = 'r' OR queue LIKE 'advised%' ORDER BY ALL`),
+		"advised.public.invoices -1234567890123456.78 1965-03-01 1965-03-01",
+		"advised.public.invoices 0.01 1500-03-01 1500-03-01",
+		"advised.public.invoices 0.02 9999-12-31 9999-12-31",
+		"advised.public.invoices 0.03 None None",
+		"example.public.invoices -1234567890123456.80 None -1767",
+		"iso.public.invoices None None 1965-03-01Z")
 	harness.MustBeClean(t, g.lake, g.broker.URL)
 }
 
