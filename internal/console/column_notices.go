@@ -71,7 +71,7 @@ func (w noticeWriter) adviseOnMismatch(c typed.LakeColumn) string {
 	if !ok || len(columns) == 1 {
 		return inPayload + "Otherwise read them with your engine's JSON functions."
 	}
-	return inPayload + adviseSteps(purpose, command) + combine(columns)
+	return inPayload + adviseSteps(purpose, command) + combine(c, columns, w.columns)
 }
 
 func (w noticeWriter) adviseOnSplit(c typed.LakeColumn) string {
@@ -81,7 +81,7 @@ func (w noticeWriter) adviseOnSplit(c typed.LakeColumn) string {
 	if c.Unit != "" || len(columns) == 1 { // no expression joins a time with the numbers that it was made from
 		return "The values are in `payload`. If they are wrong, correct the producer."
 	}
-	return "If the values are wrong, correct the producer. " + combine(columns)
+	return "If the values are wrong, correct the producer. " + combine(c, columns, w.columns)
 }
 
 func (w noticeWriter) adviseOnRounding(c typed.LakeColumn, scale int) string {
@@ -99,7 +99,7 @@ func (w noticeWriter) adviseOnRounding(c typed.LakeColumn, scale int) string {
 		return adviseSteps("To keep all digits as text", command) +
 			fmt.Sprintf("Query `%s` for the digits.", columns[i].Name)
 	}
-	return adviseSteps(fmt.Sprintf("To keep %d places", scale), command) + combine(columns)
+	return adviseSteps(fmt.Sprintf("To keep %d places", scale), command) + combine(c, columns, nil)
 }
 
 // adviseSteps returns the sentences that lead to a view with a new column. command is empty if the column exists.
@@ -112,11 +112,12 @@ func adviseSteps(purpose, command string) string {
 }
 
 // combine says how to query the columns of a field together. The new column alone may lack values: a larger scale
-// leaves fewer digits before the point.
-func combine(columns []typed.LakeColumn) string {
+// leaves fewer digits before the point. all has the columns of all fields, or is nil if the values are known to be
+// numbers.
+func combine(c typed.LakeColumn, columns, all []typed.LakeColumn) string {
 	sql := hints.StandardSQL()
 	sql.Code = "`%s`"
-	_, advice := sql.DescribeSplit(columns)
+	_, advice := sql.DescribeSplit(c.Path, columns, all)
 	return advice
 }
 

@@ -21,7 +21,7 @@ import (
 const maxNoticesInStatus = 3
 
 const (
-	queryPayload  = "Read it from `payload` with your engine's JSON functions."
+	queryPayload  = "Read it from `payload` with your engine's JSON functions. In a Kafka record, it is below `value`."
 	onlyInViews   = " For earlier records, only a new view of `queen lake ddl` fills the new column."
 	onlyInPayload = " For earlier records, the exact digits are in the text of `payload`."
 )
@@ -61,7 +61,7 @@ func (c *Console) nameFields(ctx context.Context, tenant record.TenantID, p *hea
 
 // DescribeNotices puts the notices of a schema into words. declared is the queue option `columns`.
 func DescribeNotices(queue string, schema typed.Schema, declared []typed.Column) (out []Notice) {
-	w := noticeWriter{queue: "QUEUE", columns: schema.Columns}
+	w := noticeWriter{queue: "QUEUE", columns: schema.Columns, declared: declared}
 	if plainArgument.MatchString(queue) {
 		w.queue = queue
 	}
@@ -93,9 +93,10 @@ func DescribeNotices(queue string, schema typed.Schema, declared []typed.Column)
 
 // noticeWriter describes the notices of one queue.
 type noticeWriter struct {
-	queue   string // as an argument of a command
-	columns []typed.LakeColumn
-	room    int // bytes for another declared column
+	queue    string // as an argument of a command
+	columns  []typed.LakeColumn
+	declared []typed.Column
+	room     int // bytes for another declared column
 }
 
 func (w noticeWriter) describe(n typed.Notice) (detail, advice string) {
@@ -161,7 +162,7 @@ func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) 
 	case n.Reason == typed.NoticeHidden && len(names) > 0:
 		return sql.DescribeHidden(columns)
 	case n.Reason == typed.NoticeSplit && len(names) > 1:
-		return sql.DescribeSplit(columns)
+		return sql.DescribeSplit(n.Path, columns, w.columns)
 	case n.Reason == typed.NoticeSplit && len(names) > 0 && len(n.Columns) == 1:
 		return "had arrays or objects before it got the column " + newest,
 			fmt.Sprintf("Query `%s`, because the columns of an object's fields are NULL for an array.", newest) +
@@ -179,7 +180,7 @@ func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) 
 		if byType[typed.Long] != "" {
 			advice += fmt.Sprintf("`%s` is exact for integers of 64 signed bits. ", byType[typed.Long])
 		}
-		return predicate, advice + w.adviseColumn(n, "For all digits, run `%s`."+onlyInPayload)
+		return predicate, advice + w.adviseColumn(n, "For all digits, run `%s`.", onlyInPayload)
 	}
 
 	// Adding a column that differs only in its rules would remove the one that users query.
@@ -196,16 +197,17 @@ func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) 
 	} else if n.Reason == typed.NoticeHidden {
 		predicate += ", and a query by its name reads another column"
 	}
-	return predicate, w.adviseColumn(n, "Run `%s`. That removes an automatic column."+onlyInViews)
+	return predicate, w.adviseColumn(n, "Run `%s`.", onlyInViews)
 }
 
-// adviseColumn puts the command into format that adds a column for the field of a notice.
-func (w noticeWriter) adviseColumn(n typed.Notice, format string) string {
+// adviseColumn puts the command into format that adds a column for the field of a notice. It names the
+// columns that must make room, and ends with note.
+func (w noticeWriter) adviseColumn(n typed.Notice, format, note string) string {
 	c := infer.ColumnFor(n, w.columns)
 	if c.Size() > w.room {
 		return queryPayload
 	}
-	return fmt.Sprintf(format, w.addCommand(c))
+	return fmt.Sprintf(format, w.addCommand(c)) + w.describeRemoval(c) + note
 }
 
 // addCommand returns the command that adds a column.
@@ -218,6 +220,25 @@ func (w noticeWriter) addCommand(c typed.Column) string {
 		argument += " --from " + string(c.From)
 	}
 	return "queen queue columns add " + w.queue + " " + argument
+}
+
+// describeRemoval returns a sentence that names the columns that adding c removes, or "" if there are none.
+func (w noticeWriter) describeRemoval(c typed.Column) string {
+	isKept := map[int]bool{}
+	for _, next := range typed.NextColumns(w.columns, append(slices.Clip(w.declared), c), 0) {
+		isKept[next.ID] = true
+	}
+
+	var removed []string
+	for _, old := range w.columns {
+		if !isKept[old.ID] {
+			removed = append(removed, "`"+old.Name+"`")
+		}
+	}
+	if len(removed) == 0 {
+		return ""
+	}
+	return " To make room, that removes " + strings.Join(removed, " and ") + "."
 }
 
 // FormatType returns a type with its unit, if there is one: timestamptz/ms.

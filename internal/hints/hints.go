@@ -1,6 +1,6 @@
 // Package hints tells a reader of the lake how to query the fields that are split over several typed
 // columns, or hidden by another column. The texts are part of Iceberg schemas, so a change to them
-// changes the bytes of tables (see writer in internal/iceberg).
+// changes the bytes of tables, and needs a new writer in internal/iceberg (see Dialect.FirstEdition).
 package hints
 
 import (
@@ -51,17 +51,20 @@ func NameField(path []string) string {
 	return "The field " + FormatPath(path)
 }
 
-// Dialect contains the format strings for the SQL expressions in a hint's advice. Each contains one
-// %s.
+// Dialect contains the format strings for the SQL expressions in a hint's advice. Each takes one
+// argument.
 type Dialect struct {
 	Code       string // sets an expression apart from the sentence around it
 	Name       string // quotes the name of a column
 	FromLong   string // makes a long comparable with a double
 	FromString string // gives the double in a string, or NULL
 	ToString   string
+	ToDate     string // gives the date in a string that a date column accepts, or NULL
 	// ToDecimal returns the format that rounds the number in a string to a decimal with this scale and 38
 	// digits. Any other string gives NULL.
 	ToDecimal func(scale int) string
+	// FirstEdition selects the texts that stored Iceberg schemas have. They advise only numbers and text.
+	FirstEdition bool
 }
 
 // NumberPattern is an SQL literal that matches the strings that a hint's advice casts to numbers. A
@@ -76,6 +79,7 @@ func StandardSQL() Dialect {
 		FromLong:   "%s",
 		FromString: "try_cast(regexp_extract(%s, " + NumberPattern + ", 0) AS DOUBLE)",
 		ToString:   "cast(%s AS VARCHAR)",
+		ToDate:     "try_cast(CASE WHEN %[1]s LIKE '____-__-__' AND %[1]s > '0001' THEN %[1]s END AS DATE)",
 		ToDecimal:  func(scale int) string { return fmt.Sprintf("try_cast(%%s AS DECIMAL(38,%d))", scale) },
 	}
 }
@@ -102,7 +106,7 @@ func For(columns []typed.LakeColumn, d Dialect) (found []Hint) {
 			found = append(found, f.hint(typed.NoticeHidden, predicate, advice, own))
 		}
 		if len(f.columns) > 1 {
-			predicate, advice := d.DescribeSplit(f.columns)
+			predicate, advice := d.DescribeSplit(f.path, f.columns, columns)
 			found = append(found, f.hint(typed.NoticeSplit, predicate, advice))
 		}
 	}
@@ -166,12 +170,23 @@ func (d Dialect) DescribeHidden(columns []typed.LakeColumn) (predicate, advice s
 }
 
 // DescribeSplit returns the text that follows NameField for a field with several columns, and
-// advice for the user. The expressions in the advice give the same values on the objects, the table
-// and the views.
-func (d Dialect) DescribeSplit(columns []typed.LakeColumn) (predicate, advice string) {
+// advice for the user. all has the columns of all fields. The expressions in the advice give the same
+// values on the objects, the table and the views, unless the advice says otherwise.
+func (d Dialect) DescribeSplit(path []string, columns, all []typed.LakeColumn) (predicate, advice string) {
 	var sentences []string
-	if slices.ContainsFunc(columns, isNumeric) {
+	filled := columns // that are likely to have values
+	inner := innerColumns(path, all)
+	if len(inner) > 0 && !d.FirstEdition {
+		sentences = append(sentences, "For objects, use the columns of their fields, such as "+d.list(inner)+".")
+		// A user may have declared a decimal for {"units":3,"nanos":0}, and advice to use it would give only NULL.
+		filled = slices.DeleteFunc(slices.Clone(columns), func(c typed.LakeColumn) bool { return !c.Automatic })
+	}
+
+	if slices.ContainsFunc(filled, isNumeric) {
 		sentences = append(sentences, "For numbers, use "+d.numbers(columns)+".")
+	}
+	if slices.ContainsFunc(columns, hasType(typed.String)) && !d.FirstEdition {
+		sentences = append(sentences, d.besideString(columns, filled)...)
 	}
 
 	switch {
@@ -186,6 +201,60 @@ func (d Dialect) DescribeSplit(columns []typed.LakeColumn) (predicate, advice st
 		sentences = append(sentences, "For all values, use "+d.coalesce(columns, typed.String, casts)+".")
 	}
 	return "is split over the columns " + strings.Join(namesOf(columns), ", "), strings.Join(sentences, " ")
+}
+
+// innerColumns returns the first columns of the fields inside the object at path.
+func innerColumns(path []string, all []typed.LakeColumn) (inner []typed.LakeColumn) {
+	const examples = 3
+	for _, c := range all {
+		for outer := c.Column; len(path) > 0 && len(outer.Path) > 1 && len(inner) < examples; {
+			outer.Path = outer.Path[:len(outer.Path)-1]
+			if outer.Reads(path) {
+				inner = append(inner, c)
+				break
+			}
+		}
+	}
+	return inner
+}
+
+// list returns the names of columns as a part of a sentence.
+func (d Dialect) list(columns []typed.LakeColumn) string {
+	names := namesOf(columns)
+	for i, name := range names {
+		names[i] = fmt.Sprintf(d.Code, fmt.Sprintf(d.Name, name))
+	}
+	return strings.Join(names, ", ")
+}
+
+// besideString returns a sentence for each of the types date, boolean and timestamptz that filled has. The
+// field's string column accepts such values too, but only as text.
+func (d Dialect) besideString(columns, filled []typed.LakeColumn) (sentences []string) {
+	use := func(t typed.ColumnType, fromString string) string {
+		return d.coalesce(columns, t, map[typed.ColumnType]string{typed.String: fromString})
+	}
+
+	if slices.ContainsFunc(filled, hasType(typed.Date)) {
+		sentences = append(sentences, "For dates, use "+use(typed.Date, d.ToDate)+".")
+	}
+	if slices.ContainsFunc(filled, hasType(typed.Boolean)) {
+		const toBoolean = "CASE %s WHEN 'true' THEN true WHEN 'false' THEN false END"
+		sentences = append(sentences, "For booleans, use "+use(typed.Boolean, toBoolean)+".")
+	}
+
+	if slices.ContainsFunc(filled, hasType(typed.Timestamp)) {
+		sentences = append(sentences, "For times, use "+use(typed.Timestamp, "")+".")
+		// No cast accepts the same forms of text as the column.
+		first := func(t typed.ColumnType) record.Micros { return columns[slices.IndexFunc(columns, hasType(t))].Since }
+		if first(typed.String) < first(typed.Timestamp) {
+			sentences = append(sentences, "Only a generated view fills it for earlier records.")
+		}
+	}
+	return sentences
+}
+
+func hasType(t typed.ColumnType) func(typed.LakeColumn) bool {
+	return func(c typed.LakeColumn) bool { return c.Type == t }
 }
 
 func isNumeric(c typed.LakeColumn) bool {

@@ -26,7 +26,7 @@ func TestHintForAFieldWithADecimalColumnNamesThatColumn(t *testing.T) {
 		for i := range wanted { // each column begins in a window of its own
 			columns = typed.NextColumns(columns, wanted[:i+1], record.Micros(i))
 		}
-		if _, got := StandardSQL().DescribeSplit(columns); err != nil || got != want {
+		if _, got := StandardSQL().DescribeSplit(nil, columns, nil); err != nil || got != want {
 			t.Errorf("%s: %s, %v", list, got, err)
 		}
 	}
@@ -43,7 +43,7 @@ func TestHintReadsARoundedValueLast(t *testing.T) {
 	withoutCasts := Dialect{Code: "%s", Name: "%s", ToString: "%s", ToDecimal: func(int) string { return "%s" }}
 	const want = "For numbers, use coalesce(fine, n, cents, whole). " +
 		"For all values, use coalesce(b, fine, n, cents, whole)."
-	if _, got := withoutCasts.DescribeSplit(typed.NextColumns(nil, columns, 0)); got != want {
+	if _, got := withoutCasts.DescribeSplit(nil, typed.NextColumns(nil, columns, 0), nil); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

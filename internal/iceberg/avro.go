@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/twmb/avro"
+
+	"queen/internal/hints"
 )
 
 // This file defines Iceberg's two kinds of Avro files: manifest files and manifest lists. The
@@ -179,7 +181,7 @@ func appendStrings(b []byte, texts ...string) []byte {
 }
 
 func newManifestContainer(avroSchema string) container {
-	return newContainer(avroSchema, len(schema{}.manifestHeader())/2)
+	return newContainer(avroSchema, len(schema{}.manifestHeader(hints.Dialect{}))/2)
 }
 
 var (

@@ -23,7 +23,7 @@ func (t Table) Columns(file []byte, version int64) (columns []Column, err error)
 	if err != nil {
 		return nil, t.unreadable(t.MetadataKey(version), err)
 	}
-	for _, f := range h.schema.fieldsWithHints() {
+	for _, f := range h.schema.fieldsWithHints(h.hintDialect(writer8)) {
 		columns = append(columns, Column{Name: f.Name, Type: f.Type, Hints: f.hints})
 	}
 	return columns, nil

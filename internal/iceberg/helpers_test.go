@@ -26,6 +26,8 @@ const pointerKey = "s3:default:orders:committed"
 // sent with two different bodies. The exception is the hint (version-hint.text), which is
 // overwritten.
 type fixture struct {
+	hasVersion11 bool // of the cluster
+
 	t       testing.TB
 	table   Table
 	kv      *committest.KV
@@ -156,6 +158,8 @@ func (f *fixture) publisher() *Publisher {
 		WithMemory:  func(ctx context.Context, _ int64, fn func(context.Context) error) error { return fn(ctx) },
 		Hook:        func(string) {},
 		Notice:      func(message string) { f.notices = append(f.notices, message) },
+
+		HasVersion11: func() bool { return f.hasVersion11 },
 	}
 }
 

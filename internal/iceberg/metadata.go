@@ -222,7 +222,7 @@ func (w *versionWriter) encodeMetadata(in sinkstate.TableIntent) ([]byte, error)
 		LastUpdatedMs:   current.TimestampMs,
 		LastColumn:      w.schema.lastColumn(),
 		CurrentSchema:   current.Schema,
-		Schemas:         []json.RawMessage{w.schema.encode()},
+		Schemas:         []json.RawMessage{w.schema.encode(w.hintDialect(w.writer))},
 		Specs:           json.RawMessage(`[{"spec-id":0,"fields":` + partitionFields + `}]`),
 		LastPartition:   1000,
 		Orders:          json.RawMessage(`[{"order-id":0,"fields":[]}]`),

@@ -100,7 +100,7 @@ func TestMetadataFileStaysWithinItsLimits(t *testing.T) {
 			s.Summary.At = in.At
 			w.snapshots = append(w.snapshots, s)
 			if schemaPerSnapshot && version > maxSnapshots-30 {
-				w.schemas[s.Schema] = w.schema.encode()
+				w.schemas[s.Schema] = w.schema.encode(w.hintDialect(writer7))
 				w.schema[len(w.schema)-1].ID++
 			}
 		}

@@ -49,6 +49,8 @@ type Publisher struct {
 	SnapshotAge time.Duration
 	// DropBefore, unless it is "", is the first UTC date that the table keeps. Step drops earlier days.
 	DropBefore string
+	// HasVersion11, which may be nil, reports whether the cluster has reached version 11.
+	HasVersion11 func() bool
 	// WithMemory reserves the given number of bytes, calls fn, and releases the reservation.
 	WithMemory func(ctx context.Context, bytes int64, fn func(context.Context) error) error
 	// Hook is called after each PUT of a version. point names the step, so that a test can simulate
@@ -311,6 +313,9 @@ func (p *Publisher) endOfGap(ctx context.Context, s *state, windows []*Window) (
 // plan resets s and stores no intent. A drop that removes nothing needs no intent either.
 func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err error) {
 	in := sinkstate.TableIntent{Writer: writer7, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
+	if p.HasVersion11 != nil && p.HasVersion11() {
+		in.Writer = writer8
+	}
 
 	switch {
 	case s.dropPending():

@@ -1,6 +1,7 @@
 package iceberg
 
 import (
+	"bytes"
 	"encoding/json"
 	"regexp"
 	"slices"
@@ -88,7 +89,7 @@ func describe(c typed.LakeColumn) string {
 //
 // A schema's id must keep its text, because older manifest files repeat the schema, and a reader may compare
 // the two. So a schema has hints only if a build that writes hints has added its last column.
-func (s schema) fieldsWithHints() []field {
+func (s schema) fieldsWithHints(d hints.Dialect) []field {
 	fields := s.fields()
 	if len(s) == 0 || s[len(s)-1].Rules() < typed.HoldsJSON {
 		return fields
@@ -106,7 +107,7 @@ func (s schema) fieldsWithHints() []field {
 		}
 	}
 
-	all := hints.For(s, hints.StandardSQL())
+	all := hints.For(s, d)
 	for _, h := range all {
 		add(h.Text, h.Columns[:1])
 	}
@@ -123,8 +124,21 @@ func (s schema) fieldsWithHints() []field {
 	return fields
 }
 
+// hintDialect returns the dialect of the current schema's hints. A schema that the table already has keeps its
+// edition, and with that its text. For a new schema, the writer decides.
+func (h *history) hintDialect(writer int) hints.Dialect {
+	d := hints.StandardSQL()
+	stored, exists := h.schemas[h.schema.id()]
+	if exists {
+		d.FirstEdition = !bytes.Equal(stored, h.schema.encode(d))
+	} else {
+		d.FirstEdition = writer < writer8
+	}
+	return d
+}
+
 // encode returns the schema as it appears in metadata files and in the headers of manifest files.
-func (s schema) encode() json.RawMessage { return s.encodeFields(s.fieldsWithHints()) }
+func (s schema) encode(d hints.Dialect) json.RawMessage { return s.encodeFields(s.fieldsWithHints(d)) }
 
 func (s schema) encodeFields(fields []field) json.RawMessage {
 	fields = slices.Clone(fields)
@@ -156,9 +170,9 @@ func (s schema) nameMapping() string {
 //
 // The header must have the current schema. Once the snapshot that added an object has expired,
 // ClickHouse reads only those columns of the object that this header lists.
-func (s schema) manifestHeader() []string {
+func (s schema) manifestHeader(d hints.Dialect) []string {
 	return []string{
-		"schema", string(s.encode()), "schema-id", strconv.Itoa(s.id()),
+		"schema", string(s.encode(d)), "schema-id", strconv.Itoa(s.id()),
 		"partition-spec", partitionFields, "partition-spec-id", "0", "content", "data",
 	}
 }

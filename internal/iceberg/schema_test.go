@@ -2,10 +2,13 @@ package iceberg
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
+	"queen/internal/hints"
 	"queen/stages/typed"
 )
 
@@ -37,9 +40,65 @@ func TestDocsNameSplitAndHiddenFields(t *testing.T) {
 		f.columns[i].Version = 0
 		f.columns[i].ConvertsFlag = true
 	}
-	if text := schema(f.columns).encode(); bytes.Contains(text, []byte("The field")) {
+	if text := schema(f.columns).encode(hints.StandardSQL()); bytes.Contains(text, []byte("The field")) {
 		t.Errorf("an existing schema has changed: %s", text)
 	}
+}
+
+func TestOnlySchemasFromVersion11OnHaveTheSecondEditionOfHints(t *testing.T) {
+	const first = `The field due is split over the columns due, day. For all values, use "due".`
+	f := newFixture(t)
+	expect := func(isFirst bool) {
+		t.Helper()
+		version := f.entry().Published.Version
+		file := f.objects[f.table.MetadataKey(version)]
+		columns, err := f.table.Columns(file, version)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		got := columns[len(fixedFields())].Hints
+		if (got == first) != isFirst || strings.Contains(got, "For dates") == isFirst {
+			t.Errorf("version %d has the hints %s", version, got)
+		}
+
+		h := f.history()
+		text := h.schemas[h.schema.id()]
+		manifest := f.objects[f.table.avroKey(fmt.Sprintf("m-%d-0", version), h.uuid)]
+		if !bytes.Contains(text, mustMarshal(got)[1:]) || !bytes.Contains(manifest, text) {
+			t.Errorf("version %d has different texts for its schema: %s\n%q", version, text, manifest)
+		}
+	}
+
+	// The version rises while an intent is open.
+	f.addColumn("due", typed.String, "due")
+	f.addColumn("day", typed.Date, "due")
+	f.commit("parquet", 24*time.Hour, 1)
+	f.intercept = func(request func()) error {
+		request()
+		if f.entry().Intent != nil {
+			return errCrash
+		}
+		return nil
+	}
+	if _, err := f.publisher().Step(t.Context()); !errors.Is(err, errCrash) {
+		t.Fatal(err)
+	}
+	f.intercept = nil
+	f.hasVersion11 = true
+	f.publish()
+	expect(true)
+
+	f.addDays(1)
+	expect(true)
+
+	f.addColumn("total", typed.Double, "total")
+	f.addDays(1)
+	expect(false)
+
+	f.hasVersion11 = false // as after the restore of an older backup
+	f.addDays(1)
+	expect(false)
 }
 
 func TestHintsKeepASchemaReadable(t *testing.T) {

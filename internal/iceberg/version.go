@@ -24,9 +24,12 @@ const (
 	writer6 = 6
 	// writer7 lists those files as deleted, which Iceberg's specification requires.
 	writer7 = 7
+	// writer8 gives new schemas the second edition of the hints. It waits for cluster version 11, because an
+	// earlier build would give the same schema another text in the table's next version.
+	writer8 = 8
 )
 
-func isKnownWriter(writer int) bool { return writer == writer6 || writer == writer7 }
+func isKnownWriter(writer int) bool { return writer6 <= writer && writer <= writer8 }
 
 // These limits affect the output.
 const (
@@ -73,8 +76,8 @@ type versionWriter struct {
 	table Table
 	lake  Lake
 	hook  func(point string) // called after each PUT
-	// omitsRemoved is set for writer6.
-	omitsRemoved bool
+	// writer is that of the intent, or 0 in a compaction.
+	writer int
 
 	history    // of base; only the schema changes
 	base, next sinkstate.TableVersion
@@ -93,7 +96,7 @@ func (w *versionWriter) write(
 ) (sinkstate.TableVersion, error) {
 	w.next = w.base
 	w.next.Version = version
-	w.omitsRemoved = in.Writer == writer6
+	w.writer = in.Writer
 	w.uuid = w.table.newUUID(version, in) // readBase replaces it, unless this is the first version
 
 	err := w.readBase(ctx)
@@ -321,7 +324,7 @@ func (w *versionWriter) dropDays(ctx context.Context, date string) error {
 // rewriting anything. They have no statistics: no query reads a removed file, and the bounds of a
 // dropped day are values from its records.
 func (w *versionWriter) listAsRemoved(ctx context.Context, e manifestEntry) error {
-	if w.omitsRemoved {
+	if w.writer == writer6 {
 		return nil
 	}
 
@@ -364,7 +367,7 @@ func (w *versionWriter) flush(ctx context.Context, b *manifestBuffer) error {
 	}
 
 	key := w.table.avroKey(fmt.Sprintf("m-%d-%d", w.next.Version, w.written), w.uuid)
-	file := manifestContainer().file(m.files(), b.entries, w.schema.manifestHeader()...)
+	file := manifestContainer().file(m.files(), b.entries, w.schema.manifestHeader(w.hintDialect(w.writer))...)
 	m.Path = w.table.url(key)
 	m.Length = int64(len(file))
 	m.Sequence = w.next.Version

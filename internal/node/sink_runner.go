@@ -7,6 +7,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/command"
 	"queen/internal/admin"
 	"queen/internal/base/fdlimit"
 	"queen/internal/base/logline"
@@ -67,6 +68,7 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 			Shared:  shared,
 
 			TenantPolicy: *n.tenantPolicy(),
+			HasVersion11: func() bool { return b.State().ClusterVersion() >= command.Version11 },
 		}
 		if cfg.Tenant == record.DefaultTenant {
 			opts.Roster = n.roster

@@ -21,6 +21,7 @@ func (s *Sink) newTables(opts Options) *table.Set {
 		KV:           s.kv,
 		Applied:      opts.Applied,
 		Queues:       s.catalog,
+		HasVersion11: opts.HasVersion11,
 		Reporter:     s.reporter,
 		Now:          s.now,
 		Backoff:      s.backoff,

@@ -22,6 +22,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
+	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
@@ -286,6 +287,7 @@ func (proc *process) sinkOptions(cfg *config.Sink) sink.Options {
 
 		Roster:       proc.roster,
 		VersionBurst: 1,
+		HasVersion11: func() bool { return proc.broker.State().ClusterVersion() >= command.Version11 },
 	}
 	proc.machine.scenario.instrument(proc, &o)
 	return o

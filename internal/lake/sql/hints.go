@@ -19,6 +19,8 @@ func hintDialect(engine string) hints.Dialect {
 		d.FromLong = "toFloat64(%s)"
 		d.FromString = "toFloat64OrNull(extract(%s, " + hints.NumberPattern + "))"
 		d.ToString = "toString(%s)"
+		// The parser turns February 30 into a day in March.
+		d.ToDate = "if(toString(toDate32OrNull(%[1]s)) = %[1]s, toDate32OrNull(%[1]s), NULL)"
 		d.ToDecimal = func(scale int) string { // the parser cuts off further places
 			return fmt.Sprintf("toDecimal128(round(toDecimal128OrNull(%%s, %d), %d), %[2]d)", scale+1, scale)
 		}

@@ -75,6 +75,8 @@ type Env struct {
 
 	// VersionBurst is how many versions a table that was quiet may publish before it is paced.
 	VersionBurst int
+	// HasVersion11, which may be nil, reports whether the cluster has reached version 11.
+	HasVersion11 func() bool
 	// AbortOnPanic runs fn, and aborts the sink if fn panics.
 	AbortOnPanic func(component string, fn func())
 }
@@ -304,6 +306,8 @@ func (s *Set) publisher(client *s3client.Client, queue string) *iceberg.Publishe
 		WithMemory:  s.withTableMemory,
 		Hook:        s.env.Upload.Hook,
 		Notice:      func(message string) { s.env.Reporter.TableNotice(queue, message) },
+
+		HasVersion11: s.env.HasVersion11,
 	}
 }
 
