@@ -5471,7 +5471,7 @@ components:
           description: CreatedAt tells the queue from a deleted one with the same name.
           type: string
         ddlCommand:
-          description: DDLCommand is a shell command that prints a DuckDB view of all the queue's objects, whatever their format. It is set if SQL is.
+          description: DDLCommand is a shell command that saves a DuckDB view of all the queue's objects in views.sql. It is set if SQL is.
           type: string
         groups:
           description: the first 50 by name, and then the first 50 Kafka groups
@@ -5490,7 +5490,7 @@ components:
           description: SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the sink started at "latest". Records from before that time are not mirrored.
           type: string
         sql:
-          description: SQL is a DuckDB script that queries the lake. Its keys are placeholders. It is empty unless the node that responded runs a sink for the queue.
+          description: SQL is a script for DuckDB's prompt that queries the view of DDLCommand. The keys in both are placeholders. It is empty unless the node that responded runs a sink for the queue.
           type: string
     console.QueuePage:
       description: QueuePage is the body of GET queues.

@@ -3,14 +3,11 @@ package console
 import (
 	"cmp"
 	"fmt"
-	"strings"
 
-	"queen/broker/state"
 	"queen/internal/base/shell"
 	"queen/internal/config"
 	"queen/internal/lake/sql"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // localDir returns the directory that has the objects of a sink's bucket as files, or "".
@@ -28,25 +25,19 @@ func (c *Console) lakeCommand(name string, cfg *config.Sink, queue string) strin
 		shell.Quote(queue))
 }
 
-// sampleQuery returns a DuckDB script that counts the records of a queue, and shows ten. The script reads
-// objects like those of the newest window, because settings that have changed since then match no object yet.
-func (c *Console) sampleQuery(cfg *config.Sink, queue *state.QueueConfig, newest sinkapi.Intent) string {
+// querySteps returns a shell command that saves the DuckDB view of a queue, and a script for DuckDB's prompt
+// that counts the view's records and shows ten. Only the manifests say which formats, alignments and
+// columns a queue has had, so SQL that is derived from the settings would miss records.
+func (c *Console) querySteps(cfg *config.Sink, queue string) (command, script string) {
+	const file = "views.sql"
+	command = c.lakeCommand("ddl", cfg, queue) + " --for duckdb > " + file
+	if c.localDir(cfg) != "" {
+		return command, sql.SampleQuery(sql.Location{}, file, queue)
+	}
+
 	at := sql.Location{Bucket: cfg.Bucket, Endpoint: cfg.Endpoint, Region: cfg.Region, PathStyle: cfg.UsesPathStyle()}
-	if dir := c.localDir(cfg); dir != "" {
-		at = sql.Location{Dir: dir}
-	}
-	layout := sql.QueueLayout{
-		Prefix: cfg.Prefix,
-		Tenant: cfg.Tenant.String(),
-		Queue:  queue.Name,
-		Format: cmp.Or(newest.Format, queue.SinkOptions().Format, cfg.Format),
-		Align:  cmp.Or(newest.Align, cfg.Align),
-	}
-
-	secret, query, _ := strings.Cut(sql.SampleQuery(at, layout), "SELECT ")
-	return fmt.Sprintf(`%s-- Only the objects with format=%q and align=%q. "queen lake ddl" covers all objects.
-CREATE OR REPLACE TEMP VIEW queen_records AS SELECT %s;
-
-SELECT count(*) FROM queen_records;
-SELECT * FROM queen_records LIMIT 10;`, secret, layout.Format, layout.Align, strings.TrimSuffix(query, "\n  LIMIT 10;"))
+	settings := fmt.Sprintf("QUEEN_S3_ENDPOINT=%s QUEEN_S3_REGION=%s QUEEN_S3_PATH_STYLE=%t \\\n"+
+		"QUEEN_S3_ACCESS_KEY='<ACCESS_KEY>' QUEEN_S3_SECRET_KEY='<SECRET_KEY>' \\\n",
+		shell.Quote(at.Endpoint), shell.Quote(at.Region), at.PathStyle)
+	return settings + command, sql.SampleQuery(at, file, queue)
 }

@@ -109,11 +109,11 @@ type QueueDetail struct {
 	Options []Option `json:"options"`
 	// CreatedAt tells the queue from a deleted one with the same name.
 	CreatedAt string `json:"createdAt"`
-	// SQL is a DuckDB script that queries the lake. Its keys are placeholders. It is empty unless the
-	// node that responded runs a sink for the queue.
+	// SQL is a script for DuckDB's prompt that queries the view of DDLCommand. The keys in both are
+	// placeholders. It is empty unless the node that responded runs a sink for the queue.
 	SQL string `json:"sql"`
-	// DDLCommand is a shell command that prints a DuckDB view of all the queue's objects, whatever their
-	// format. It is set if SQL is.
+	// DDLCommand is a shell command that saves a DuckDB view of all the queue's objects in views.sql. It
+	// is set if SQL is.
 	DDLCommand string `json:"ddlCommand,omitempty"`
 	// SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the
 	// sink started at "latest". Records from before that time are not mirrored.

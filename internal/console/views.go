@@ -459,18 +459,13 @@ func (c *Console) Queue(ctx context.Context, req Request) (QueueDetail, error) {
 	if cfg, _ := c.opts.Sinks.Bucket(req.Tenant); cfg != nil && q.Mirror != nil {
 		keys := commit.NewKeys(cfg.Name, record.EscapeName(req.Queue))
 		// Ignore the error: the reads above have just shown that the state works.
-		entries, _ := c.opts.Broker.LocalKV(req.Tenant).Entries(ctx, []string{keys.Start(), keys.Intent()})
-		values := map[string][]byte{}
+		entries, _ := c.opts.Broker.LocalKV(req.Tenant).Entries(ctx, []string{keys.Start()})
 		for _, entry := range entries {
-			values[entry.Key] = entry.Value
+			if start, err := sinkapi.ParseStart(entry.Value); err == nil && start > config.Created {
+				out.SkippedBefore = start.ISO()
+			}
 		}
-
-		if start, err := sinkapi.ParseStart(values[keys.Start()]); err == nil && start > config.Created {
-			out.SkippedBefore = start.ISO()
-		}
-		newest, _ := sinkapi.ParseIntentWithoutColumns(values[keys.Intent()]) // empty before the first window
-		out.SQL = c.sampleQuery(cfg, config, newest)
-		out.DDLCommand = c.lakeCommand("ddl", cfg, config.Name) + " --for duckdb"
+		out.DDLCommand, out.SQL = c.querySteps(cfg, config.Name)
 	}
 	return out, nil
 }

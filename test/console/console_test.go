@@ -96,18 +96,71 @@ func expectProblem(p *page, b *harness.Broker, title, advice string) {
 	expectStatus(p.t, b, 1, "(?s)^Unhealthy: 1 problem\n\nERROR: "+title+".*What to do:.*"+advice)
 }
 
-// expectQuery runs the SQL of a queue's page in DuckDB, which must return these payloads.
+// followQuerySteps follows the two steps of a queue's page, in a shell without any setting. It returns the
+// results of the two queries: the count, and the rows.
+func followQuerySteps(p *page, gateway *harness.Gateway) (count int, rows []map[string]any) {
+	p.t.Helper()
+	p.expect("#sql", "<SECRET_KEY>.*queen lake ddl.*<SECRET_KEY>.*SELECT")
+	bins, _ := harness.Build()
+	dir := p.t.TempDir()
+	run := func(command, input string) []byte {
+		cmd := exec.Command("sh", "-ec", command)
+		cmd.Dir = dir
+		cmd.Env = []string{"PATH=" + filepath.Dir(bins.Queen) + ":" + filepath.Dir(bins.Python), "HOME=" + dir}
+		cmd.Stdin = strings.NewReader(input)
+		var stderr strings.Builder
+		cmd.Stderr = &stderr
+		out, err := cmd.Output()
+		if err != nil {
+			p.t.Fatalf("%s\n%s\n%v: %.1000s", command, input, err, &stderr)
+		}
+		return out
+	}
+
+	// The page shows invisible characters as escapes, so the test takes what the buttons copy.
+	var steps []string
+	copied := p.eval(`(() => {
+		const texts = [];
+		navigator.clipboard.writeText = async (text) => texts.push(text);
+		document.querySelectorAll("#sql button").forEach((button) => button.click());
+		return JSON.stringify(texts);
+	})()`)
+	if err := json.Unmarshal([]byte(copied), &steps); err != nil || len(steps) != 2 {
+		p.t.Fatalf("the buttons copy %s: %v", copied, err)
+	}
+	run(strings.NewReplacer("<ACCESS_KEY>", harness.AccessKey, "<SECRET_KEY>", harness.SecretKey).Replace(steps[0]), "")
+
+	// The machine may lack DuckDB's extension for S3, so the view reads the S3 server's directory.
+	file := filepath.Join(dir, "views.sql")
+	views, err := os.ReadFile(file)
+	if err == nil {
+		err = os.WriteFile(file, []byte(strings.ReplaceAll(string(views), "s3://lake", gateway.Lake("lake"))), 0o600)
+	}
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	_, script, _ := strings.Cut(steps[1], ";\n")
+
+	var counts []map[string]int
+	script = strings.Replace(script, "SELECT * ", "SELECT * REPLACE (payload::VARCHAR AS payload) ", 1)
+	out := run("duckdb -bail -json", script)
+	results := json.NewDecoder(strings.NewReader(string(out)))
+	if results.Decode(&counts) != nil || len(counts) != 1 || results.Decode(&rows) != nil {
+		p.t.Fatalf("%s\n%.1000s", script, out)
+	}
+	return counts[0]["count_star()"], rows
+}
+
+// expectQuery checks that the steps of a queue's page return these payloads.
 func expectQuery(p *page, gateway *harness.Gateway, payloads ...string) {
 	p.t.Helper()
-	p.expect("#sql pre", "<SECRET_KEY>.*SELECT")
-	// The machine may lack DuckDB's extension for S3, so the query reads the S3 server's directory.
-	_, sql, _ := strings.Cut(p.eval(`document.querySelector("#sql pre").textContent`), ";")
-	bins, _ := harness.Build()
-	out, err := exec.Command(bins.Python, "-c",
-		"import duckdb, sys; [print(row[0]) for row in duckdb.sql(sys.argv[1]).select('payload').fetchall()]",
-		strings.ReplaceAll(sql, "s3://lake", gateway.Lake("lake"))).CombinedOutput()
-	if err != nil || string(out) != strings.Join(payloads, "\n")+"\n" {
-		p.t.Errorf("%s\n%v: %.1000s", sql, err, out)
+	count, rows := followQuerySteps(p, gateway)
+	isSame := func(row map[string]any, payload string) bool {
+		payload = strings.ReplaceAll(payload, `\ud83d`, `\ufffd`) // DuckDB rejects an unpaired surrogate
+		return row["payload"] == payload || (row["payload"] == nil && payload == "null")
+	}
+	if count != len(payloads) || !slices.EqualFunc(rows, payloads, isSame) {
+		p.t.Errorf("the count is %d, and the rows are %.100v", count, rows)
 	}
 }
 

@@ -3,8 +3,6 @@ package console
 import (
 	"fmt"
 	"net/url"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -218,50 +216,45 @@ func TestLakeTabLeadsToTheRecordsOfBothFormats(t *testing.T) {
 	const queue = "-it's $HOME"
 	gateway, env := newLake(t, "*")
 	b := harness.StartBroker(t, dataDir(t), env)
-	bins, _ := harness.Build()
 	p := openPage(t, b.URL+"/#/lake?queue="+url.QueryEscape(queue))
 
-	// expectCount runs the statements of a script. The machine may lack DuckDB's extension for S3, so the
-	// scripts read the S3 server's directory.
-	expectCount := func(script string, want int) {
-		t.Helper()
-		out, err := exec.Command(bins.Python, "-c", `import duckdb, sys
-for s in duckdb.extract_statements(sys.argv[1]):
-    rows = duckdb.execute(s.query).fetchall()
-    if "count(*)" in s.query: print(rows[0][0])`, script).CombinedOutput()
-		if err != nil || string(out) != fmt.Sprintln(want) {
-			t.Fatalf("%s\n%v: got %.1000s, want %d", script, err, out, want)
-		}
-	}
-	code := func(i int) string {
-		text := p.eval(`document.querySelectorAll("#sql pre")[%d].textContent`, i)
-		return strings.ReplaceAll(text, "s3://lake", gateway.Lake("lake"))
-	}
-
+	total := 0
 	for i, c := range []struct {
-		format            string
-		pushed, ofThisOne int
-	}{{"jsonl", 58, 58}, {"parquet", 1, 1}, {"jsonl", 2, 60}} {
+		format string
+		pushed int
+	}{{"jsonl", 63}, {"parquet", 5}, {"jsonl", 2}} {
 		call(t, "POST", b.URL+"/api/v1/configure", "",
 			fmt.Sprintf(`{"queue":%q,"options":{"sinkFormat":%q}}`, queue, c.format), nil)
 		push(t, b, queue, slices.Repeat([]string{`{"n":1}`}, c.pushed)...)
 		b.WaitWindows(t, queue, int64(i+1), patience)
 
-		p.expect("#sql", `Only the objects with format="`+c.format+`" .* misses the earlier records.* queen lake ddl `)
-		_, script, _ := strings.Cut(code(0), ";")
-		expectCount(script, c.ofThisOne)
+		total += c.pushed
+		if count, rows := followQuerySteps(p, gateway); count != total || len(rows) != 10 {
+			t.Errorf("after a window in %s: the count is %d of %d, with %d rows", c.format, count, total, len(rows))
+		}
 	}
-
-	shell := exec.Command("sh", "-c", code(1))
-	shell.Env = []string{"PATH=" + filepath.Dir(bins.Queen)}
-	views, err := shell.Output()
-	name := regexp.MustCompile(`VIEW ("[^"]+")`).FindAllSubmatch(views, -1)
-	if err != nil || name == nil {
-		t.Fatalf("%s: %v\n%s", code(1), err, views)
-	}
-	expectCount(fmt.Sprintf("%s\nSELECT count(*) FROM %s", views, name[len(name)-1][1]), 61)
 
 	p.screenshot("sql")
 	p.do(chromedp.EmulateViewport(390, 800))
 	p.screenshot("sql-390")
+}
+
+func TestTypedColumnsExplainTheirCountsOfMismatches(t *testing.T) {
+	_, env := newLake(t, "*")
+	b := harness.StartBroker(t, dataDir(t), env.With("QUEEN_S3_FORMAT", "parquet"))
+	call(t, "POST", b.URL+"/api/v1/configure", "", `{"queue":"orders","options":{"columns":[
+		{"name":"n","type":"long"}, {"name":"s","type":"string","path":["n"]},
+		{"name":"narrow","type":"decimal(2,0)","path":["n"]}, {"name":"wide","type":"decimal(4,0)","path":["n"]}]}}`,
+		nil)
+	push(t, b, "orders", `{"n":1}`, `{"n":100}`, `{"n":10000}`, `{"n":"n/a"}`) // the string accepts all four
+
+	const rule = "decimal or date column counts (it|such a value) unless another decimal or date column accepts it. " +
+		"Other columns count it only if no column accepts it"
+	p := openPage(t, b.URL+"/#/lake?queue=orders")
+	p.expect("#typed-columns", `n long n .* 0 s string n .* 0 narrow .* 2 wide .* 2 A mismatch .*`+rule)
+
+	_, help := harness.RunCommand(t, "queue", "columns", "list", "--help")
+	if !regexp.MustCompile(rule).MatchString(strings.Join(strings.Fields(help), " ")) {
+		t.Errorf("the help has another rule:\n%s", help)
+	}
 }

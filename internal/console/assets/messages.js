@@ -172,7 +172,7 @@ function typedColumn({ name, type }) {
     const value = m.values.get(name);
     if (!value) return html`<span class="muted" title="The column was added after this row was loaded">–</span>`;
     if (value.mismatch) {
-      return html`<span title="The value is not a ${type}, so the column is NULL">
+      return html`<span title="The value does not fit a ${type}, so the column is NULL">
         <${Badge} tone="warning">Mismatch<//>
       </span>`;
     }

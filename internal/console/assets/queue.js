@@ -148,8 +148,10 @@ function IcebergTable({ table: t }) {
   `;
 }
 
-const COLUMNS_NOTE = "A mismatch is a value that no column of its field accepts. It stays in the payload. " +
-  "Mismatches are counted since the queue's owner started. Add columns with `queen queue columns`.";
+const COLUMNS_NOTE = "A mismatch is a value that a column does not accept. It stays in the payload. " +
+  "A decimal or date column counts it unless another decimal or date column accepts it. " +
+  "Other columns count it only if no column accepts it. " +
+  "The counts begin when the queue's owner starts. Add columns with `queen queue columns`.";
 
 const NOT_FILLED = { pending: "The next window", jsonl: "Only in views (JSONL)", unmirrored: "Not mirrored" };
 
@@ -260,20 +262,20 @@ function Windows({ queue, last, k }) {
   return html`<${Card} id="windows" title="Recent windows">${body}<//>`;
 }
 
-const KEYS_NOTE = "Replace `<ACCESS_KEY>` and `<SECRET_KEY>` with keys that can read the bucket.";
-const QUERY_NOTE = "After a change of the format or the alignment, this SQL misses the earlier records. " +
-  "The command below prints a view of all records. For a bucket, it needs the `QUEEN_S3_` settings. " +
-  "For other engines, see docs/read-the-lake.md#query-with-sql.";
+const KEYS_NOTE = "In both steps, replace `<ACCESS_KEY>` and `<SECRET_KEY>` with keys that can read the bucket.";
+const QUERY_NOTE = "For other engines, see docs/read-the-lake.md#query-with-sql.";
 
 const Query = ({ sql, command, mirror: { lake, problem } }) => html`
   <${Card} id="sql" title="Query the lake with DuckDB">
     <div class="body">
       ${isEmptyLake(lake) && !problem &&
-      html`<p>The lake has no record of this queue yet. Until it has one, DuckDB reports that it finds no files.</p>`}
+      html`<p>The lake has no record of this queue yet. Until it has one, the command saves no view.</p>`}
       ${sql.startsWith("CREATE OR REPLACE SECRET") && html`<p><${Prose} text=${KEYS_NOTE} /></p>`}
+      <p>1. Save a view of the queue's records:</p>
+      <${Code} text=${command} shown=${format.visibleLines(command)} />
+      <p><${Prose} text=${"2. Start `duckdb` in the same directory, and run:"} /></p>
       <${Code} text=${sql} />
       <p><${Prose} text=${QUERY_NOTE} /></p>
-      ${command && html`<${Code} text=${command} shown=${format.visible(command)} />`}
     </div>
   <//>
 `;
