@@ -136,6 +136,8 @@ func TestMismatchOfEachTypeHasARemedy(t *testing.T) {
 		l.declare(queue, "c:"+c.column+":v")
 		l.window(queue, c.values)
 		notice := l.await("queen queue columns list "+queue, "The column c ("+c.column+") is NULL for 1 value")
+		// The rejected value is only in the advice for all values.
+		notice = regexp.MustCompile("For (dates|booleans), use `.*?`").ReplaceAllString(notice, "")
 		expression := c.aggregate + "(" + l.follow(notice) + ")"
 		if got := l.query(queue, expression); got != c.want {
 			t.Errorf("%s: %s is %s, want %s", queue, expression, got, c.want)
