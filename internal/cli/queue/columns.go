@@ -53,9 +53,9 @@ const listColumnsHelp = `List the typed columns of a queue, and the fields whose
 column with their name.
 
 FILLED FROM is the start of the first window that has the column. Earlier objects have NULL there.
-MISMATCHES counts values that the column does not accept, since the node that mirrors the queue
-started. A decimal or date column counts such a value unless another decimal or date column
-accepts it. Other columns count it only if no column accepts it.`
+MISMATCHES counts values that the column does not accept, in the committed windows. A decimal or
+date column counts such a value unless another decimal or date column accepts it. Other columns
+count it only if no column accepts it.`
 
 func newColumnsCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{

@@ -151,7 +151,7 @@ function IcebergTable({ table: t }) {
 const COLUMNS_NOTE = "A mismatch is a value that a column does not accept. It stays in the payload. " +
   "A decimal or date column counts it unless another decimal or date column accepts it. " +
   "Other columns count it only if no column accepts it. " +
-  "The counts begin when the queue's owner starts. Add columns with `queen queue columns`.";
+  "Add columns with `queen queue columns`.";
 
 const NOT_FILLED = { pending: "The next window", jsonl: "Only in views (JSONL)", unmirrored: "Not mirrored" };
 
