@@ -33,9 +33,8 @@ func exactSamples() (samples []sample) {
 		}
 		samples = append(samples, s)
 	}
-	// A number in a string is exact in every engine.
-	number := func(name, text, want string, nullIn ...string) {
-		add(name, text, want, nullIn...)
+	number := func(name, text, want string) {
+		add(name, text, want)
 		add(name, `"`+text+`"`, want)
 	}
 
@@ -65,18 +64,17 @@ func exactSamples() (samples []sample) {
 
 	for _, sign := range []string{"", "-"} {
 		const nines = "999999999999999999"
-		readDoubles := []string{"duckdb", "clickhouse"}
 		number("p10", sign+"99999999.99", sign+"99999999.99")
 		number("p10", sign+"99999999.995", null)
 		number("p18", sign+"9999999999999.99", sign+"9999999999999.99")
-		number("p18", sign+"10000000000000.01", sign+"10000000000000.01", readDoubles...)
-		number("p18", sign+"9999999999999999.99", sign+"9999999999999999.99", readDoubles...)
+		number("p18", sign+"10000000000000.01", sign+"10000000000000.01")
+		number("p18", sign+"9999999999999999.99", sign+"9999999999999999.99")
 		number("p18", sign+"9999999999999999.995", null)
-		number("p18", sign+"1.2345678901234567e15", sign+"1234567890123456.70", append(readDoubles, "spark")...)
+		number("p18", sign+"1.2345678901234567e15", sign+"1234567890123456.70")
 		number("whole", sign+"2.5", sign+"3")
 		number("whole", sign+nines, sign+nines)
 		number("whole", sign+"1000000000000000000", null)
-		number("share", sign+"0."+nines, sign+"0."+nines, readDoubles...)
+		number("share", sign+"0."+nines, sign+"0."+nines)
 		number("share", sign+"0."+nines+"5", null)
 		number("share", sign+"5e-19", sign+"0.000000000000000001")
 		number("share", sign+"1", null)
@@ -145,10 +143,10 @@ func TestReadersAgreeOnDecimalsAndDates(t *testing.T) {
 			r.check(t, wantCells("SELECT sum(price) FROM "+r.inCatalog("prices"), [][]string{{sum}}),
 				followHint(t, statements, r.inCatalog("orders")), followHint(t, statements, "orders"))
 
-			if r.name == "trino" { // Athena cannot run here, but its view for JSONL fits Trino's helper table
-				_, view, _ := strings.Cut(l.ddl(t, "athena", "s3://tables", "--queue", "lines"), `VIEW "lines"`)
-				r.must(t, "execute", "CREATE VIEW athena"+view)
-				r.check(t, r.all("athena", lines, 0, r.inView))
+			if r.name == "trino" {
+				r.createAthenaView(t, l, "lines")
+				r.createAthenaView(t, l, "exact")
+				r.check(t, r.all("lines", lines, 0, r.inView), r.all("exact", exact, 0, r.inView))
 			}
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -114,6 +115,19 @@ func (r *typedReader) createHiveCatalog(t *testing.T, l *typedLake) {
 		"hive.security", "allow-all", "hive.partition-projection-enabled", "true")
 }
 
+// createAthenaView runs Athena's statements for a queue on Trino, because Athena cannot run here. Trino
+// lacks Hive's CREATE EXTERNAL TABLE, so Trino's statement creates the helper table, with Athena's columns.
+func (r *typedReader) createAthenaView(t *testing.T, l *typedLake, queue string) {
+	t.Helper()
+	athena := l.ddl(t, "athena", "s3://tables", "--queue", queue)
+	columns := regexp.MustCompile(`CREATE EXTERNAL TABLE \S+ \((.*)\)\n`).FindStringSubmatch(athena)[1]
+	columns = strings.NewReplacer("`", `"`, " string", " varchar").Replace(columns)
+
+	table, _, _ := strings.Cut(l.ddl(t, "trino", "s3://tables", "--queue", queue), "CREATE OR REPLACE VIEW")
+	table = regexp.MustCompile(`(CREATE TABLE \S+ \().*`).ReplaceAllString(table, "${1}"+columns+",")
+	r.must(t, "execute", table+athena[strings.Index(athena, "CREATE OR REPLACE VIEW"):])
+}
+
 // daysAgo returns a time for typedLake.restart. The dates follow the calendar, because Trino looks for
 // objects in every hour from a queue's first day until today.
 func daysAgo(today time.Time, days int, clock string) string {
@@ -182,10 +196,11 @@ func (r *typedReader) testObjectsAndTables(t *testing.T) {
 	const columns = `SELECT "partition", "offset", transaction_id, ts, payload, dt, hour FROM `
 	r.check(t, wantCells(columns+"lines", l.catRows(t, "lines")), wantCells(columns+"a_b_100_", l.catRows(t, odd)))
 
-	// Athena cannot run here. But its view for JSONL fits Trino's helper table, so Trino can check that view.
-	_, athenaView, _ := strings.Cut(l.ddl(t, "athena", "s3://tables", "--queue", "lines"), `VIEW "lines"`)
-	r.must(t, "execute", "CREATE VIEW athena"+athenaView)
-	r.check(t, check{query: `SELECT 1 FROM athena WHERE "From" = TIMESTAMP '2026-01-12 09:00:00.500'`, count: 2})
+	for queue, count := range map[string]int{"lines": 2, "events": 3} {
+		r.createAthenaView(t, l, queue)
+		query := "SELECT 1 FROM " + queue + ` WHERE "From" = TIMESTAMP '2026-01-12 09:00:00.500'`
+		r.check(t, check{query: query, count: count})
+	}
 
 	// A view that cannot read the new format must not return a part of the records.
 	l.send(t, "lines", eventSamples())
@@ -209,6 +224,34 @@ func (r *typedReader) testObjectsAndTables(t *testing.T) {
 	l.send(t, odd, []sample{{payload: "1"}})
 	l.broker.WaitWindows(t, odd, 3, time.Minute)
 	r.check(t, check{query: "SELECT count(*) FROM a_b_100_", fails: true})
+}
+
+// TestTrinoAndAthenaReadAReplacedColumn reads a queue whose column total was a double earlier in the same
+// hour. Trino fails if it reads that object's column as a decimal.
+func TestTrinoAndAthenaReadAReplacedColumn(t *testing.T) {
+	l := newTypedLake(t)
+	l.restart(t, daysAgo(time.Now(), 1, "12:00:00"))
+	samples := []sample{{payload: `{"total":19.99,"at":"2026-01-12T09:00:00.5Z"}`}}
+	at := column{name: "at", kind: "timestamptz", path: "at"}
+	l.addColumns(t, "orders", at, column{name: "total", kind: "double", path: "total"})
+	l.push(t, "orders", samples)
+
+	if status, text, err := l.broker.Do("DELETE", "/api/v1/resources/queues/orders", nil); status != 200 {
+		t.Fatalf("delete the queue: %d %s %v", status, text, err)
+	}
+	l.addColumns(t, "orders", at, column{name: "total", kind: "decimal(18,2)", path: "total"})
+	l.push(t, "orders", samples)
+
+	r := trinoReader()
+	target := r.start(t, l)
+	r.execute(t, l.ddl(t, r.name, target), "")
+	sum := wantCells("SELECT sum(total) FROM orders", [][]string{{"39.98"}})
+	filter := check{query: "SELECT total FROM orders WHERE total > 19", count: 2}
+	r.check(t, sum, filter)
+
+	r.createAthenaView(t, l, "orders")
+	times := `SELECT "at" FROM orders WHERE date(ts) = DATE '` + l.day + "'"
+	r.check(t, sum, filter, wantCells(times, [][]string{{"2026-01-12 09:00:00.500"}, {"2026-01-12 09:00:00.500"}}))
 }
 
 // catRows returns the records of a queue according to `queen lake cat`, with their day and hour.

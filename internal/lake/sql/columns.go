@@ -160,6 +160,7 @@ type columnDialect struct {
 	// tableTime is the format that converts a time of an Iceberg table for a view. Only Athena has it.
 	tableTime string
 	envelopes envelopeDialect
+	digits    digitsDialect
 	// storedPayload is the column with the stored text of the payload, in the queries over objects.
 	// It is "" if that column is payload itself.
 	storedPayload string
@@ -371,6 +372,7 @@ func duckDBColumns() columnDialect {
 		fromMicros: "make_timestamptz(%s)",
 		timestamp:  "TIMESTAMPTZ '%s+00'",
 		envelopes:  duckDBEnvelopes(),
+		digits:     duckDBDigits(),
 
 		storedPayload: `"#text"`, // see duckDBPayload
 	}
@@ -390,7 +392,6 @@ func duckDBField(json string, path []string) (f jsonField) {
 	f.text = call("json_extract_string")
 	f.anyText = f.text
 	f.isString = call("json_type") + " = 'VARCHAR'"
-	f.isDouble = call("json_type") + " = 'DOUBLE'"
 	f.isScalar = call("json_type") + " NOT IN ('OBJECT', 'ARRAY')"
 	return f
 }
@@ -464,6 +465,7 @@ func clickHouseColumns() columnDialect {
 		fromMicros: "fromUnixTimestamp64Micro(%s, 'UTC')",
 		timestamp:  "toDateTime64('%s', 6, 'UTC')",
 		envelopes:  clickHouseEnvelopes(),
+		digits:     clickHouseDigits(),
 	}
 }
 
@@ -489,7 +491,6 @@ func clickHouseField(json string, path []string) jsonField {
 			kind, arguments, text),
 		numberText: fmt.Sprintf("if(%s = 'Double', "+clickHouseWithFraction+", %[2]s)", kind, text),
 		isString:   kind + " = 'String'",
-		isDouble:   kind + " = 'Double'",
 		isScalar:   kind + " NOT IN ('Object', 'Array', 'Null')",
 	}
 }
@@ -515,6 +516,7 @@ func sparkColumns() columnDialect {
 		fromMicros: "timestamp_micros(%s)",
 		timestamp:  "TIMESTAMP '%sZ'",
 		envelopes:  sparkEnvelopes(),
+		digits:     sparkDigits(),
 	}
 }
 
@@ -537,11 +539,9 @@ func sparkField(json string, path []string) jsonField {
 	kind := "schema_of_variant(" + parse("VARIANT") + ")" // such as STRING or ARRAY<BIGINT>
 	text := parse("STRING")
 	return jsonField{
-		text:        text,
-		anyText:     text,
-		decimalText: "try_cast(" + parse("VARIANT") + " AS STRING)",
-		isString:    kind + " = 'STRING'",
-		isDouble:    kind + " = 'DOUBLE'",
-		isScalar:    kind + " NOT LIKE '%>'",
+		text:     text,
+		anyText:  text,
+		isString: kind + " = 'STRING'",
+		isScalar: kind + " NOT LIKE '%>'",
 	}
 }

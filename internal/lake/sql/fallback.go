@@ -18,14 +18,12 @@ import (
 
 // jsonField has an engine's expressions for one field of a payload.
 type jsonField struct {
-	text        string // the content of a string, or else the JSON of a scalar
-	anyText     string // like text, but also the JSON of an array or an object, and NULL for null
-	numberText  string // replaces text if that would turn 5.0 into 5
-	decimalText string // replaces text if that would lose more digits of a number
-	isString    string
-	isDouble    string   // the engine has rounded the number to a double; "" if it never does
-	isScalar    string   // "" if text is NULL for objects, arrays and null
-	guards      []string // conditions without which the path leads to something else
+	text       string // the content of a string, or else the JSON of a scalar
+	anyText    string // like text, but also the JSON of an array or an object, and NULL for null
+	numberText string // replaces text if that would turn 5.0 into 5
+	isString   string
+	isScalar   string   // "" if text is NULL for objects, arrays and null
+	guards     []string // conditions without which the path leads to something else
 }
 
 // when returns value, or NULL unless the guards and the condition hold. The condition may be "".
@@ -48,6 +46,7 @@ type fallback struct {
 
 	// What the expressions need from withInputs.
 	needsEnvelope bool
+	quotedJSON    []string // the payload or its envelope, with quotes around the numbers
 	numbers       []string // the texts of numbers
 	decimalParts  []string // computed from numbers
 }
@@ -59,7 +58,7 @@ func (f *fallback) withInputs(source string) string {
 			"      ELSE '{%q:' || %[2]s || '}' END AS %[4]s\n  FROM (%s)",
 			f.isEnvelope(), f.json, record.EnvelopeValue, f.helper("envelope"), source)
 	}
-	for _, helpers := range [][]string{f.numbers, f.decimalParts} {
+	for _, helpers := range [][]string{f.quotedJSON, f.numbers, f.decimalParts} {
 		if len(helpers) > 0 {
 			source = "SELECT *,\n    " + strings.Join(helpers, ",\n    ") + "\n  FROM (" + source + ")"
 		}
@@ -69,25 +68,29 @@ func (f *fallback) withInputs(source string) string {
 
 func (f *fallback) isEnvelope() string { return f.json + " LIKE '" + record.EnvelopePrefix + "%'" }
 
-// find returns the field that a column reads.
-func (f *fallback) find(c typed.LakeColumn) jsonField {
+// find returns the field that a column reads. read is columnDialect.field, or a function like it.
+func (f *fallback) find(c typed.LakeColumn, read func(json string, path []string) jsonField) jsonField {
 	path, plainPath := c.PathIn(true), c.PathIn(false)
 	switch {
 	case plainPath == nil:
-		field := f.field(f.json, path)
+		field := read(f.json, path)
 		field.guards = append(field.guards, f.isEnvelope())
 		return field
 	case slices.Equal(path, plainPath):
-		return f.field(f.json, path)
+		return read(f.json, path)
 	}
 
 	f.needsEnvelope = true
-	return f.field(f.helper("envelope"), path)
+	return read(f.helper("envelope"), path)
 }
 
 // compute returns the expression for a column.
 func (f *fallback) compute(c typed.LakeColumn) string {
-	field := f.find(c)
+	if c.Type.IsDecimal() {
+		return f.parseDecimal(f.findDigits(c), c)
+	}
+
+	field := f.find(c, f.field)
 	isText, isLiteral := field.isScalar, ""
 	if c.Rules() < typed.Converts {
 		isText = field.isString
@@ -105,8 +108,6 @@ func (f *fallback) compute(c typed.LakeColumn) string {
 		return f.parseTime(field, c.Rules())
 	case c.Type == typed.Date:
 		return field.when("", fmt.Sprintf(f.toDate, f.matchOf(field.text, datePattern)))
-	case c.Type.IsDecimal():
-		return f.parseDecimal(field, c)
 	}
 
 	number := f.addNumber(c, field.when(isLiteral, f.numberIn(cmp.Or(field.numberText, field.text))))
@@ -138,9 +139,6 @@ func (f *fallback) addNumber(c typed.LakeColumn, text string) string {
 	return number
 }
 
-// doubleDigits is how many digits of any number survive its conversion to a double and back.
-const doubleDigits = 15
-
 // parseDecimal returns the decimal that a field has as a number or as text.
 //
 // The engines' casts differ in how they round, and in what they do with a long text or a huge exponent.
@@ -148,7 +146,7 @@ const doubleDigits = 15
 // are 1275. Three of them are kept, and the fourth rounds 127 up to 128.
 func (f *fallback) parseDecimal(field jsonField, c typed.LakeColumn) string {
 	precision, scale := c.Type.Digits()
-	number := f.addNumber(c, "nullif("+field.when("", f.numberIn(cmp.Or(field.decimalText, field.text)))+", '')")
+	number := f.addNumber(c, "nullif("+field.when("", f.numberIn(field.text))+", '')")
 	part := func(text, pattern, groups string) string {
 		return fmt.Sprintf(f.replace, text, f.literal(pattern), f.literal(strings.ReplaceAll(groups, "$", f.groupSign)))
 	}
@@ -162,9 +160,6 @@ func (f *fallback) parseDecimal(field jsonField, c typed.LakeColumn) string {
 		fmt.Sprintf("length(%s) - length(%s)\n      + %s + %d AS %s", significant, fraction, exponent, scale, kept))
 
 	fits := fmt.Sprintf("%s <= %d", kept, precision)
-	if field.isDouble != "" && precision > doubleDigits {
-		fits += fmt.Sprintf(" AND (%s <= %d OR NOT (%s))", kept, doubleDigits, field.isDouble)
-	}
 	zeros := strings.Repeat("0", precision)
 	truncated := fmt.Sprintf(f.toLong, fmt.Sprintf("substr('0' || %s || '%s', 1, %s + 1)", digits, zeros, kept))
 	unscaled := fmt.Sprintf(`CASE WHEN %[1]s = '' OR %[2]s < 0 THEN 0

@@ -32,22 +32,16 @@ func athena(t *table) string {
 				"'projection.hour.digits' = '2',"
 		}
 
-		columns, format := t.hiveColumns(s, "`", "string", "timestamp")
+		columns, format := t.hiveColumns(s, "`", "string")
 		table := fmt.Sprintf("DROP TABLE IF EXISTS `%[1]s`;\nCREATE EXTERNAL TABLE `%[1]s` (%s)\n"+
 			"PARTITIONED BY (%s string)\nSTORED AS %s\nLOCATION %s\n"+
 			"TBLPROPERTIES (%s\n  'storage.location.template' = %s);\n",
 			t.sourceName(s), columns, strings.Join(s.partitions(), " string, "), format, quoted(t.url("s3")+"/"),
 			projected, quoted(template+"/"))
-
-		// A view of Athena has only Hive's types, so its times are in UTC, without a zone. They have only
-		// milliseconds, which is too coarse to tell the period of a record.
-		compare := compareKey(`regexp_extract("$path", ` + startInKey + ", 1)")
-		return table + t.trinoView(athenaColumns(), "", "%s", compare)
+		return table + t.trinoView(athenaColumns(), "")
 	})
 }
 
-// trino declares the times in Parquet as numbers of microseconds. The precision and the zone of a
-// timestamp column would depend on the server's settings.
 func trino(t *table) string {
 	return t.singleTable(func(s shape) string {
 		partitions := "dt varchar WITH (partition_projection_type = 'date', " +
@@ -58,40 +52,40 @@ func trino(t *table) string {
 				"partition_projection_digits = 2,\n    partition_projection_range = ARRAY['0', '23'])"
 		}
 
-		columns, format := t.hiveColumns(s, `"`, "varchar", "bigint")
+		columns, format := t.hiveColumns(s, `"`, "varchar")
 		table := fmt.Sprintf("DROP TABLE IF EXISTS %[1]s;\nCREATE TABLE %[1]s (%s,\n  %s)\n"+
 			"WITH (external_location = %s,\n  format = '%s', partitioned_by = ARRAY['%s'], "+
 			"partition_projection_enabled = true);\n",
 			trinoSchema+`"`+t.sourceName(s)+`"`, columns, partitions, quoted(t.url("s3")), format,
 			strings.Join(s.partitions(), "', '"))
-
-		d := trinoColumns("%s")
-		compare := func(operator string, bound record.Micros) string {
-			return fmt.Sprintf("ts %s %d", operator, bound)
-		}
-		return table + t.trinoView(d, trinoSchema, d.fromMicros, compare)
+		return table + t.trinoView(trinoColumns("%s"), trinoSchema)
 	})
 }
 
 // hiveColumns returns the columns of a helper table, without those from the path, and the table's format.
-// text and time are the engine's types for strings and for the times in Parquet.
-func (t *table) hiveColumns(s shape, quote, text, time string) (columns, format string) {
+// text is the engine's type for strings.
+//
+// The times in Parquet are declared as numbers of microseconds. Athena's timestamp has only milliseconds,
+// and in Trino, its precision and zone would depend on the server's settings.
+func (t *table) hiveColumns(s shape, quote, text string) (columns, format string) {
 	if s.format == "jsonl" {
 		return "line " + text, "TEXTFILE"
 	}
 	d := columnDialect{quote: quote, types: map[typed.ColumnType]string{
 		typed.String: text, typed.Long: "bigint", typed.Double: "double",
-		typed.Boolean: "boolean", typed.Timestamp: time,
+		typed.Boolean: "boolean", typed.Timestamp: "bigint",
 	}}
-	const fixed = "%[1]spartition%[1]s %[2]s, %[1]soffset%[1]s bigint, transaction_id %[2]s, ts %[3]s, payload %[2]s"
-	return fmt.Sprintf(fixed, quote, text, time) + period{stored: t.typed.written()}.eachStored(d.declared), "PARQUET"
+	const fixed = "%[1]spartition%[1]s %[2]s, %[1]soffset%[1]s bigint, transaction_id %[2]s, ts bigint, payload %[2]s"
+	return fmt.Sprintf(fixed, quote, text) + period{stored: t.typed.written()}.eachStored(d.declared), "PARQUET"
 }
 
-// trinoView returns the view over the helper table. storedTime is the format that converts a time in that
-// table, and compare is a function for period.where.
-func (t *table) trinoView(
-	d columnDialect, schema, storedTime string, compare func(string, record.Micros) string,
-) string {
+// trinoView returns the view over the helper table.
+//
+// A period is a condition on ts, with which the engine skips the row groups of other periods. It must not
+// read them, because a column may have had another type there. A condition on "$path" would skip nothing.
+func (t *table) trinoView(d columnDialect, schema string) string {
+	compare := func(operator string, bound record.Micros) string { return fmt.Sprintf("ts %s %d", operator, bound) }
+
 	return t.view(`VIEW `+schema+`"`+t.name+`"`, d, func(s shape, p period) string {
 		source := schema + `"` + t.sourceName(s) + `"`
 		rest := "payload, dt, " + s.hourOr("CAST(NULL AS varchar)")
@@ -108,10 +102,10 @@ func (t *table) trinoView(
 				fmt.Sprintf(d.toTime, "json_extract_scalar(head, '$.ts')"), rest, cutLine("strpos"), source)
 		}
 
-		rest += p.eachStored(d.converted(typed.Timestamp, storedTime))
+		rest += p.eachStored(d.converted(typed.Timestamp, d.fromMicros))
 		where := p.where(compareDayFirst("'%s'", compare))
 		return fmt.Sprintf("SELECT \"partition\", \"offset\", transaction_id,\n    %s AS ts,\n    %s\n  FROM %s%s",
-			fmt.Sprintf(storedTime, "ts"), rest, source, where)
+			fmt.Sprintf(d.fromMicros, "ts"), rest, source, where)
 	})
 }
 
@@ -139,6 +133,7 @@ func trinoColumns(viewTime string) columnDialect {
 			"CAST(at_timezone(from_unixtime_nanos(CAST(%s AS decimal(19)) * 1000), 'UTC') AS "+trinoTime+")"),
 		timestamp: "TIMESTAMP '%s UTC'",
 		envelopes: trinoEnvelopes(),
+		digits:    digitsDialect{field: trinoField}, // json_extract_scalar gives a number as it is written
 	}
 }
 

@@ -3,7 +3,7 @@
 -- Run the statements one at a time.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 DROP TABLE IF EXISTS `_orders_parquet`;
-CREATE EXTERNAL TABLE `_orders_parquet` (`partition` string, `offset` bigint, transaction_id string, ts timestamp, payload string, `select` string, `n` bigint, `x` double, `b` boolean, `at` timestamp)
+CREATE EXTERNAL TABLE `_orders_parquet` (`partition` string, `offset` bigint, transaction_id string, ts bigint, payload string, `select` string, `n` bigint, `x` double, `b` boolean, `at` bigint)
 PARTITIONED BY (dt string, hour string)
 STORED AS PARQUET
 LOCATION '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/'
@@ -39,10 +39,10 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
   FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
       ELSE '{"value":' || payload || '}' END AS "#envelope"
   FROM (SELECT "partition", "offset", transaction_id,
-      ts AS ts,
+      CAST(CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS timestamp) AS ts,
       payload, dt, hour, "select", "n", "x", "b"
     FROM "_orders_parquet"
-    WHERE dt <= '2026-10-03' AND (dt < '2026-10-03' OR regexp_extract("$path", '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000')))
+    WHERE dt <= '2026-10-03' AND (dt < '2026-10-03' OR ts < 1791007201000000)))
 UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "select",
@@ -51,9 +51,9 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "b",
     "at"
   FROM (SELECT "partition", "offset", transaction_id,
-      ts AS ts,
+      CAST(CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS timestamp) AS ts,
       payload, dt, hour, "select", "n", "x", "b",
-      "at" AS "at"
+      CAST(CAST(at_timezone(from_unixtime_nanos(CAST("at" AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS timestamp) AS "at"
     FROM "_orders_parquet"
-    WHERE dt >= '2026-10-03' AND regexp_extract("$path", '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000')));
+    WHERE dt >= '2026-10-03' AND ts >= 1791007201000000)));
 

@@ -32,7 +32,7 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 DROP TABLE IF EXISTS `_events_parquet`;
-CREATE EXTERNAL TABLE `_events_parquet` (`partition` string, `offset` bigint, transaction_id string, ts timestamp, payload string)
+CREATE EXTERNAL TABLE `_events_parquet` (`partition` string, `offset` bigint, transaction_id string, ts bigint, payload string)
 PARTITIONED BY (dt string, hour string)
 STORED AS PARQUET
 LOCATION 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/'
@@ -50,7 +50,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT "partition", "offset", transaction_id,
-    ts AS ts,
+    CAST(CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS timestamp) AS ts,
     payload, dt, hour
   FROM "_events_parquet"));
 

@@ -20,7 +20,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "amount", "
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     CAST(CAST(CASE WHEN "#digits6" = '' OR "#kept6" < 0 THEN 0
-      WHEN "#kept6" <= 18 AND ("#kept6" <= 15 OR NOT (JSONType("#envelope", 'value', 'amount') = 'Double'))
+      WHEN "#kept6" <= 18
       THEN nullif(accurateCastOrNull(substr('0' || "#digits6" || '000000000000000000', 1, "#kept6" + 1), 'Int64')
         + CASE WHEN substr("#digits6", "#kept6" + 1, 1) >= '5' THEN 1 ELSE 0 END, 1000000000000000000)
         * CASE WHEN "#number6" LIKE '-%' THEN -1 ELSE 1 END END AS Nullable(decimal(18,0)))
@@ -36,14 +36,21 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
       + accurateCastOrNull(replaceRegexpOne("#number6" || 'e0',
         '^[^eE]*[eE][+]?(-?)0*([0-9]{1,9}).*', '\x5c1\x5c2'), 'Int64') + 2 AS "#kept6"
   FROM (SELECT *,
-    nullif(extract(JSONExtractString("#envelope", 'value', 'amount'), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\x5cz'), '') AS "#number6"
+    nullif(extract(if(throwIf(ifNull((position('amount' IN "#quoted_envelope") > 0 OR position('\x5c' IN "#quoted_envelope") > 0)
+      AND NOT isValidJSON("#quoted_envelope"), 0),
+      'cannot compute the column amount, because a payload is too deep or too large for this engine: use queen lake ddl --for duckdb'), NULL,
+      JSONExtractString("#quoted_envelope", 'value', 'amount')), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\x5cz'), '') AS "#number6"
+  FROM (SELECT *,
+    if(match("#envelope", ':\\s*-?[0-9.]{16}') OR NOT isValidJSON("#envelope"),
+      replaceRegexpAll(replaceRegexpAll("#envelope", '"([^"\\\\]*(?:\\\\.[^"\\\\]*)*)"|(-?[0-9][-+.0-9eE]*)', '"\\1\\2"'),
+        '(?i)(\\\\\\\\|\\\\ud[89ab]..\\\\ud[c-f]..)|\\\\(ud[89a-f])', '\\1\\2'), "#envelope") AS "#quoted_envelope"
   FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
       ELSE '{"value":' || payload || '}' END AS "#envelope"
   FROM (SELECT partition, offset, transaction_id, ts, payload,
       extract(_path, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$') AS dt, extract(_path, '/hour=([0-9]+)/[^/]*$') AS hour
     FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*', 'Parquet',
       'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')
-    WHERE extract(_path, '/w-[0-9]+-([0-9]+)-[^/]*$') < '1791007201000000'))))
+    WHERE extract(_path, '/w-[0-9]+-([0-9]+)-[^/]*$') < '1791007201000000')))))
 UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "amount",

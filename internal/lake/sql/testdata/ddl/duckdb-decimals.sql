@@ -14,7 +14,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "amount", "
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
     CAST(CAST(CASE WHEN "#digits6" = '' OR "#kept6" < 0 THEN 0
-      WHEN "#kept6" <= 18 AND ("#kept6" <= 15 OR NOT (json_type("#envelope", '/value/amount') = 'DOUBLE'))
+      WHEN "#kept6" <= 18
       THEN nullif(try_cast(substr('0' || "#digits6" || '000000000000000000', 1, "#kept6" + 1) AS BIGINT)
         + CASE WHEN substr("#digits6", "#kept6" + 1, 1) >= '5' THEN 1 ELSE 0 END, 1000000000000000000)
         * CASE WHEN "#number6" LIKE '-%' THEN -1 ELSE 1 END END AS decimal(18,0))
@@ -29,7 +29,11 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
       + try_cast(regexp_replace("#number6" || 'e0',
         '^[^eE]*[eE][+]?(-?)0*([0-9]{1,9}).*', '\1\2') AS BIGINT) + 2 AS "#kept6"
   FROM (SELECT *,
-    nullif(regexp_extract(json_extract_string("#envelope", '/value/amount'), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\z'), '') AS "#number6"
+    nullif(regexp_extract(json_extract_string("#quoted_envelope", '/value/amount'), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\z'), '') AS "#number6"
+  FROM (SELECT *,
+    CASE WHEN regexp_matches("#envelope", ':\s*-?[0-9.]{16}')
+      THEN regexp_replace("#envelope", '"([^"\\]*(?:\\.[^"\\]*)*)"|(-?[0-9][-+.0-9eE]*)', '"\1\2"', 'g')
+      ELSE "#envelope"::VARCHAR END AS "#quoted_envelope"
   FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
       ELSE '{"value":' || payload || '}' END AS "#envelope"
   FROM (SELECT partition, "offset", transaction_id, ts,
@@ -45,7 +49,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
           'transaction_id': {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
           'ts': {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
           'payload': {name: 'payload', type: 'VARCHAR', default_value: NULL}})
-    WHERE regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000'))))
+    WHERE regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000')))))
 UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
     "amount",

@@ -19,7 +19,7 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `amount`, `
   FROM (
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     CAST(CAST(CASE WHEN `#digits6` = '' OR `#kept6` < 0 THEN 0
-      WHEN `#kept6` <= 18 AND (`#kept6` <= 15 OR NOT (schema_of_variant(from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`amount`: VARIANT>>')['value']['amount']) = 'DOUBLE'))
+      WHEN `#kept6` <= 18
       THEN nullif(try_cast(substr('0' || `#digits6` || '000000000000000000', 1, `#kept6` + 1) AS BIGINT)
         + CASE WHEN substr(`#digits6`, `#kept6` + 1, 1) >= '5' THEN 1 ELSE 0 END, 1000000000000000000)
         * CASE WHEN `#number6` LIKE '-%' THEN -1 ELSE 1 END END AS decimal(18,0))
@@ -34,12 +34,17 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
       + try_cast(regexp_replace(`#number6` || 'e0',
         '^[^eE]*[eE][+]?(-?)0*([0-9]{1,9}).*', '\u00241\u00242') AS BIGINT) + 2 AS `#kept6`
   FROM (SELECT *,
-    nullif(regexp_extract(try_cast(from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`amount`: VARIANT>>')['value']['amount'] AS STRING), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\u005cz', 0), '') AS `#number6`
+    nullif(regexp_extract(if((position('amount' IN `#quoted_envelope`) > 0 OR position('\u005c' IN `#quoted_envelope`) > 0)
+      AND `#quoted_envelope` RLIKE '^\\s*[{]' AND from_json(`#quoted_envelope`, 'MAP<STRING, STRING>') IS NULL,
+      raise_error('cannot compute the column amount, because a payload is too deep or too large for this engine: use queen lake ddl --for duckdb'),
+      substr(from_json(from_json(`#quoted_envelope`, 'MAP<STRING, STRING>')['_value'], 'MAP<STRING, STRING>')['_amount'], 2)), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\u005cz', 0), '') AS `#number6`
+  FROM (SELECT *,
+    regexp_replace(`#envelope`, '"([^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+)"|(-?[0-9][-+.0-9eE]*+)', '"_$1$2"') AS `#quoted_envelope`
   FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
       ELSE '{"value":' || payload || '}' END AS `#envelope`
   FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
     FROM `_orders_parquet`
-    WHERE dt <= DATE '2026-10-03' AND (dt < DATE '2026-10-03' OR ts < TIMESTAMP '2026-10-03 06:00:01.000000Z')))))
+    WHERE dt <= DATE '2026-10-03' AND (dt < DATE '2026-10-03' OR ts < TIMESTAMP '2026-10-03 06:00:01.000000Z'))))))
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     `amount`,
