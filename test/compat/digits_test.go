@@ -106,7 +106,7 @@ func misleadingSamples() (samples []sample) {
 //	lines    the samples as JSONL
 //	numbers  the samples as Parquet, before and after the columns were added
 //	deep     a number behind more levels than ClickHouse and Spark can parse
-//	large    a number behind a longer string than Spark can parse
+//	large    a number behind a longer string than Spark can parse, or Trino can concatenate
 //	other    such levels in a payload that lacks the field
 func TestViewsComputeTheStoredDecimals(t *testing.T) {
 	l, today := newTypedLake(t), time.Now()

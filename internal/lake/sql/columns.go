@@ -145,6 +145,9 @@ type columnDialect struct {
 	// field returns the expressions for a path in the JSON text json. The path comes from a bucket, and
 	// may contain any printable character.
 	field func(json string, path []string) jsonField
+	// toObject is the format of the JSON object with one field, given its name and its JSON. Only Trino has
+	// it, whose operator || fails on a result above 1 MiB.
+	toObject string
 	// literal quotes a string.
 	literal func(string) string
 	// The formats for a regular expression: its match in a text, or else '' or NULL; the text with the

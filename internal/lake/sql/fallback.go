@@ -54,9 +54,9 @@ type fallback struct {
 // withInputs adds helper columns to the query source, for what the results of compute would repeat.
 func (f *fallback) withInputs(source string) string {
 	if f.needsEnvelope { // with an envelope around every payload, one path serves both protocols
-		source = fmt.Sprintf("SELECT *, CASE WHEN %s THEN %s\n"+
-			"      ELSE '{%q:' || %[2]s || '}' END AS %[4]s\n  FROM (%s)",
-			f.isEnvelope(), f.json, record.EnvelopeValue, f.helper("envelope"), source)
+		wrapped := fmt.Sprintf(cmp.Or(f.toObject, "'{%q:' || %s || '}'"), record.EnvelopeValue, f.json)
+		source = fmt.Sprintf("SELECT *, CASE WHEN %s THEN %s\n      ELSE %s END AS %s\n  FROM (%s)",
+			f.isEnvelope(), f.json, wrapped, f.helper("envelope"), source)
 	}
 	for _, helpers := range [][]string{f.quotedJSON, f.numbers, f.decimalParts} {
 		if len(helpers) > 0 {

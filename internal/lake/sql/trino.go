@@ -117,6 +117,7 @@ func trinoColumns(viewTime string) columnDialect {
 		lowersNames: true,
 		maxBytes:    1_000_000, // query.max-length
 		field:       trinoField,
+		toObject:    "format('{%q:%%s}', %s)",
 		literal:     quoted,
 		match:       "regexp_extract(%s, %s)",
 		replace:     "regexp_replace(%s,\n        %s, %s)",

@@ -39,7 +39,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
   FROM (SELECT *,
     nullif(regexp_extract(json_extract_scalar("#envelope", '$["value"]["amount"]'), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\z'), '') AS "#number6"
   FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
-      ELSE '{"value":' || payload || '}' END AS "#envelope"
+      ELSE format('{"value":%s}', payload) END AS "#envelope"
   FROM (SELECT "partition", "offset", transaction_id,
       CAST(CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS timestamp) AS ts,
       payload, dt, hour

@@ -37,7 +37,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         '([+-][0-9]{2})\z', '$1:00'),
         '([+-][0-9]{2})([0-9]{2})\z', '$1:$2')), '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z'), '([.][0-9]{6})[0-9]+', '$1'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS "at"
   FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
-      ELSE '{"value":' || payload || '}' END AS "#envelope"
+      ELSE format('{"value":%s}', payload) END AS "#envelope"
   FROM (SELECT "partition", "offset", transaction_id,
       CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS ts,
       payload, dt, hour, "select", "n", "x", "b"
