@@ -54,7 +54,7 @@ type GroupNames struct {
 type ColumnValue struct {
 	// Text is null for NULL. An ellipsis ends a string after 256 bytes, or after 64 with 256 columns.
 	Text     *Text `json:"text"`
-	Mismatch bool  `json:"mismatch,omitempty"` // the column is NULL because the value has another type
+	Mismatch bool  `json:"mismatch,omitempty"` // the column is NULL because the value does not fit
 }
 
 // Pagination has the limit and the offset that were used for a page.

@@ -3953,9 +3953,7 @@ components:
       type: object
       required: [text]
       properties:
-        mismatch:
-          description: the column is NULL because the value has another type
-          type: boolean
+        mismatch: {description: the column is NULL because the value does not fit, type: boolean}
         text:
           description: Text is null for NULL. An ellipsis ends a string after 256 bytes, or after 64 with 256 columns.
           type: [string, "null"]
@@ -6760,7 +6758,7 @@ components:
         lagSeconds: {description: seconds by which the lake trails the log, type: [number, "null"]}
         lastError: {anyOf: [{$ref: '#/components/schemas/status.LastError'}, {type: "null"}]}
         mismatches:
-          description: Mismatches counts, by typed column, the values that became NULL because they had another type. A column without mismatches is left out. The field is absent if nothing is counted, as with JSONL.
+          description: Mismatches counts, by typed column, the values that became NULL because they did not fit. A column without mismatches is left out. The field is absent if nothing is counted, as with JSONL.
           type: object
           additionalProperties: {type: integer, format: int64}
         name: {type: string}

@@ -113,8 +113,8 @@ type QueueReport struct {
 	K          uint64       `json:"k"`          // the last committed window
 	LagSeconds *float64     `json:"lagSeconds"` // seconds by which the lake trails the log
 	LastError  *LastError   `json:"lastError"`
-	// Mismatches counts, by typed column, the values that became NULL because they had another
-	// type. A column without mismatches is left out. The field is absent if nothing is counted, as
+	// Mismatches counts, by typed column, the values that became NULL because they did not
+	// fit. A column without mismatches is left out. The field is absent if nothing is counted, as
 	// with JSONL.
 	Mismatches map[string]int64 `json:"mismatches,omitzero"`
 
