@@ -11,6 +11,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/protocol"
 	"queen/broker/state"
+	"queen/internal/base/shell"
 )
 
 // commandTimeout is how long a command may wait until it is applied.
@@ -106,11 +107,16 @@ func (c *Call) CheckSkippedRecords(rd *state.Reader, cmd *command.Configure) err
 	if before == 0 {
 		return err
 	}
+
+	var first string
+	if options, _ := rd.SinkOptions(cmd.Tenant, cmd.Queue); options.Resumed || options.IsDisabled() {
+		first = "`queen queue configure " + shell.Quote(cmd.Queue) + " sinkEnabled=`, then "
+	}
 	return badRequestf("the shorter retention would remove the records from before %s, which are not in the "+
 		"bucket, because the sink started later. Keep the retention until they have expired, or mirror them: run "+
-		"`queen queue configure %[2]s sinkEnabled=true` and, once the lake has a record of the queue, "+
+		"%[3]s`queen queue configure %[2]s sinkEnabled=true` and, once the lake has a record of the queue, "+
 		"`queen sink remirror %[2]s`. To discard them, first shorten the retention without a history "+
-		"(sinkHistoryDays=). Nothing was changed", before.ISO(), cmd.Queue)
+		"(sinkHistoryDays=). Nothing was changed", before.ISO(), shell.Quote(cmd.Queue), first)
 }
 
 // checkSinkOptions rejects a change of the options for the sinks, unless the caller is an

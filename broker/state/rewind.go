@@ -134,7 +134,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 		return before, after, err
 	}
 	selection, isSelected := registration.Coverage(queue, sinkstate.QueueOptions{ByNameOnly: options.ByNameOnly})
-	if isSelected && r.s.meta.clusterVersion >= command.Version11 { // sinkEnabled=true may only have ended a pause
+	if isSelected && options.Resumed {
 		coverage = selection
 	}
 	if coverage.Widens() { // the settings may have changed from latest to earliest

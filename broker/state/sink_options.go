@@ -87,6 +87,9 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig, q *queue) error {
 		next.Since = old.Since
 		next.Excluded = old.Excluded
 		next.PausedAfter = old.PausedAfter
+		next.Resumed = old.Resumed
+	case tx.s.meta.clusterVersion >= command.Version11 && config.Bool(command.OptSinkEnabled):
+		next.Resumed = old.IsDisabled()
 	case tx.s.meta.clusterVersion >= command.Version10 && !config.Bool(command.OptSinkEnabled):
 		next.PausedAfter = old.PausedAfter
 		if q != nil {

@@ -6399,6 +6399,9 @@ components:
           description: PausedAfter is set if the options have taken the queue from a sink that had selected it while it had records. It is the timestamp of the newest record at that time.
           type: integer
           format: int64
+        resumed:
+          description: Resumed means that sinkEnabled=true has replaced false. A remirror then keeps the start of the sink's selection, instead of beginning at the oldest record.
+          type: boolean
         since:
           description: Since is when Enabled or ByNameOnly last changed, and Changed is when any field above did. Both are on the log clock, in microseconds since the epoch.
           type: integer

@@ -27,6 +27,9 @@ type QueueOptions struct {
 	// PausedAfter is set if the options have taken the queue from a sink that had selected it while it had
 	// records. It is the timestamp of the newest record at that time.
 	PausedAfter record.Micros `json:"pausedAfter,omitempty"`
+	// Resumed means that sinkEnabled=true has replaced false. A remirror then keeps the start of the sink's
+	// selection, instead of beginning at the oldest record.
+	Resumed bool `json:"resumed,omitempty"`
 	// Since is when Enabled or ByNameOnly last changed, and Changed is when any field above did. Both are
 	// on the log clock, in microseconds since the epoch.
 	Since   record.Micros `json:"since,omitempty"`

@@ -2,6 +2,7 @@ package root_test
 
 import (
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -88,7 +89,15 @@ func TestResumeDoesNotMakeARemirrorCopySkippedRecords(t *testing.T) {
 	resume, _ := pauseWithRecord(l.Shell, "orders")
 	l.Expect(cli.ExitOK, resume)
 	l.Expect(cli.ExitOK, flushAll)
-	l.Expect(cli.ExitOK, "sink remirror orders --yes", " 2 to be mirrored again")
+	l.Expect(cli.ExitOK, "sink remirror orders --dry-run", " 2 to be mirrored again")
+
+	// The advice that asks for those records still works.
+	_, refusal := l.Run(cli.ExitFailed, "", "queue configure orders retentionEnabled=true retentionSeconds=3600 "+
+		"sinkHistoryDays=1")
+	for _, command := range regexp.MustCompile("`queen (queue [^`]+)`").FindAllStringSubmatch(refusal, -1) {
+		l.Expect(cli.ExitOK, command[1])
+	}
+	l.Expect(cli.ExitOK, "sink remirror orders --yes", " 22 to be mirrored again")
 }
 
 func TestFlushAndDeleteAgreeIfSinkEnabledIsRemovedTooEarly(t *testing.T) {

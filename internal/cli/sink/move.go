@@ -35,7 +35,7 @@ their directories in the lake. Empty these directories yourself, because the sin
 
 The sink waits about two and a half minutes for requests that are still on their way. Once the
 directories are empty, it mirrors what the log still has, from the sink's start position on, with
-the current settings. Only an explicit QUEEN_S3_START=earliest adds the records that "latest" skipped.
+the current settings. An explicit QUEEN_S3_START=earliest adds the records that "latest" skipped.
 Window numbers continue. Retention keeps the records until they are mirrored, unless the queue sets a
 limit. See "queen docs operations mirror-a-queue-again".
 
