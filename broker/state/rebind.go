@@ -167,7 +167,8 @@ func (tx *transaction) moveEntries(old sinkID, name string, entries []kv.Entry) 
 		// A manifest has the name of its sink, so the window's manifest must not be written again
 		// while an attempt under the old name may be on its way.
 		if base, ok := strings.CutSuffix(key, ":intent"); ok {
-			block, err := tx.sinkReader(old.tenant).blockLease(strings.TrimSuffix(e.Key, "intent")+"lease", renameHolder)
+			lease := strings.TrimSuffix(e.Key, "intent") + "lease"
+			block, err := tx.sinkReader(old.tenant).blockLease(lease, renameHolder)
 			if err != nil {
 				return err
 			}
