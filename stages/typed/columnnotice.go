@@ -7,6 +7,11 @@ import (
 	"queen/stages/record"
 )
 
+// MaxAdvisedScale is the largest scale for which the remedy for rounding is a decimal. Above it, the remedy is a
+// string. It leaves 6 digits before the point. Values with more places are usually quotients, of which each order of
+// magnitude would need a column of its own.
+const MaxAdvisedScale = 12
+
 // ColumnNotice says that a column has lacked or rounded values, so that its sum differs from that of the
 // payloads. A Notice is found before a window's intent, but these cases show only when the window is encoded. So
 // only the commit pointer stores them, at most one for each column and reason. They do not affect objects.
@@ -93,10 +98,14 @@ func (w EncodedWindow) addRounding(n ColumnNotice, i int, now record.Micros) Col
 		if later.Automatic || !later.HasPathOf(w.Columns[i]) {
 			continue
 		}
-		if later.Type == String { // the user has added it for the digits, and accepts the rounding
+
+		// A string answers only the values for which it is the remedy. The user may have added it for a mismatch.
+		isString := later.Type == String
+		if isString && w.Findings[i].NeededScale > MaxAdvisedScale {
 			return n
 		}
-		if _, scale := later.Type.Digits(); scale >= earlierScale {
+		_, scale := later.Type.Digits()
+		if scale >= earlierScale || (isString && earlierScale > MaxAdvisedScale) {
 			earlierScale = 0
 		}
 	}

@@ -52,6 +52,14 @@ func TestColumnNoticesKeepTheLatestWindowOfEachColumn(t *testing.T) {
 			why: "a later string is an answer", columns: []typed.LakeColumn{cents, finer, laterText},
 			scales: []int{0, 15, 0}, want: "[{8 rounded 6 6 0 3}]",
 		},
+		{
+			why: "too many places for a decimal", columns: []typed.LakeColumn{cents},
+			scales: []int{13}, want: "[{8 rounded 8 8 0 13}]",
+		},
+		{
+			why:     "a string answers those, but not what a decimal can keep",
+			columns: []typed.LakeColumn{cents, laterText}, scales: []int{12, 0}, want: "[{8 rounded 9 9 0 12}]",
+		},
 	} {
 		k := i + 1
 		w := typed.EncodedWindow{K: uint64(k), Columns: step.columns, Mismatches: step.mismatches}
