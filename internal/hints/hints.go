@@ -15,6 +15,8 @@ import (
 	"queen/stages/typed"
 )
 
+const onlyInView = "Only a generated view fills it for earlier records."
+
 var (
 	plainName = regexp.MustCompile(`^[` + typed.NameCharacters + `@-]+$`)
 	// unsafeCharacter is invisible, or ends a quotation in a shell or in an advice.
@@ -63,6 +65,9 @@ type Dialect struct {
 	// ToDecimal returns the format that rounds the number in a string to a decimal with this scale and 38
 	// digits. Any other string gives NULL.
 	ToDecimal func(scale int) string
+	// GuardsTiny replaces a number far below the scale with 0 before ToDecimal. DuckDB 1.4 and 1.5 round such
+	// a text by its first digit, so that '5e-05' becomes 0.01.
+	GuardsTiny bool
 	// FirstEdition selects the texts that stored Iceberg schemas have. They advise only numbers and text.
 	FirstEdition bool
 }
@@ -81,6 +86,7 @@ func StandardSQL() Dialect {
 		ToString:   "cast(%s AS VARCHAR)",
 		ToDate:     "try_cast(CASE WHEN %[1]s LIKE '____-__-__' AND %[1]s > '0001' THEN %[1]s END AS DATE)",
 		ToDecimal:  func(scale int) string { return fmt.Sprintf("try_cast(%%s AS DECIMAL(38,%d))", scale) },
+		GuardsTiny: true,
 	}
 }
 
@@ -175,9 +181,9 @@ func (d Dialect) DescribeHidden(columns []typed.LakeColumn) (predicate, advice s
 func (d Dialect) DescribeSplit(path []string, columns, all []typed.LakeColumn) (predicate, advice string) {
 	var sentences []string
 	filled := columns // that are likely to have values
-	inner := innerColumns(path, all)
-	if len(inner) > 0 && !d.FirstEdition {
-		sentences = append(sentences, "For objects, use the columns of their fields, such as "+d.list(inner)+".")
+	objects := d.DescribeObjects(path, all)
+	if objects != "" && !d.FirstEdition {
+		sentences = append(sentences, objects)
 		// A user may have declared a decimal for {"units":3,"nanos":0}, and advice to use it would give only NULL.
 		filled = slices.DeleteFunc(slices.Clone(columns), func(c typed.LakeColumn) bool { return !c.Automatic })
 	}
@@ -201,6 +207,24 @@ func (d Dialect) DescribeSplit(path []string, columns, all []typed.LakeColumn) (
 		sentences = append(sentences, "For all values, use "+d.coalesce(columns, typed.String, casts)+".")
 	}
 	return "is split over the columns " + strings.Join(namesOf(columns), ", "), strings.Join(sentences, " ")
+}
+
+// DescribeObjects returns a sentence that names the columns inside the object at path, or "" if all has none.
+func (d Dialect) DescribeObjects(path []string, all []typed.LakeColumn) string {
+	inner := innerColumns(path, all)
+	if len(inner) == 0 {
+		return ""
+	}
+	return "For objects, use the columns of their fields, such as " + d.list(inner) + "."
+}
+
+// sqlSentences matches the advice of DescribeSplit or DescribeObjects, if Code puts backticks around the SQL.
+var sqlSentences = regexp.MustCompile("(?:For [a-z ]+, use [a-z ,]*(?:`[^`]*`(?:, )?)+\\. ?|" +
+	regexp.QuoteMeta(onlyInView) + " ?)+")
+
+// ReplaceSQL puts a sentence in place of the sentences of a broker's notice that contain SQL.
+func ReplaceSQL(notice, sentence string) string {
+	return strings.TrimSpace(sqlSentences.ReplaceAllLiteralString(notice, sentence+" "))
 }
 
 // innerColumns returns the first columns of the fields inside the object at path.
@@ -247,7 +271,7 @@ func (d Dialect) besideString(columns, filled []typed.LakeColumn) (sentences []s
 		// No cast accepts the same forms of text as the column.
 		first := func(t typed.ColumnType) record.Micros { return columns[slices.IndexFunc(columns, hasType(t))].Since }
 		if first(typed.String) < first(typed.Timestamp) {
-			sentences = append(sentences, "Only a generated view fills it for earlier records.")
+			sentences = append(sentences, onlyInView)
 		}
 	}
 	return sentences
@@ -273,6 +297,14 @@ func (d Dialect) numbers(columns []typed.LakeColumn) string {
 				casts[c.Type] = fmt.Sprintf(d.ToDecimal(scale), d.ToString)
 			}
 		}
+	}
+
+	if target.IsDecimal() && d.GuardsTiny && !d.FirstEdition { // only doubles and strings have an exponent
+		isTiny := fmt.Sprintf(" < 1e-%d", scale+1)
+		double := "CASE WHEN abs(%[1]s)" + isTiny + " THEN 0 ELSE %[1]s END"
+		text := "CASE WHEN abs(try_cast(%[1]s AS DOUBLE))" + isTiny + " THEN '0' ELSE %[1]s END"
+		casts[typed.Double] = fmt.Sprintf(d.ToDecimal(scale), fmt.Sprintf(d.ToString, double))
+		casts[typed.String] = fmt.Sprintf(d.ToDecimal(scale), text)
 	}
 	return d.coalesce(columns, target, casts)
 }

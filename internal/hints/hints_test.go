@@ -8,10 +8,13 @@ import (
 	"queen/stages/typed"
 )
 
-func TestHintForAFieldWithADecimalColumnNamesThatColumn(t *testing.T) {
+// Stored Iceberg schemas have these texts.
+func TestFirstEditionForAFieldWithADecimalColumnNamesThatColumn(t *testing.T) {
 	const double, text = `{"name":"n","type":"double"}`, `{"name":"s","type":"string","path":["n"]}`
 	const decimal = `{"name":"d","type":"decimal(9,2)","path":["n"]}`
 	const rounded = `try_cast(cast("n" AS VARCHAR) AS DECIMAL(38,2))`
+	d := StandardSQL()
+	d.FirstEdition = true
 	for list, want := range map[string]string{
 		double + "," + decimal:                           `For numbers, use coalesce("d", ` + rounded + `).`,
 		decimal + "," + double:                           `For numbers, use coalesce("d", ` + rounded + `).`,
@@ -26,8 +29,32 @@ func TestHintForAFieldWithADecimalColumnNamesThatColumn(t *testing.T) {
 		for i := range wanted { // each column begins in a window of its own
 			columns = typed.NextColumns(columns, wanted[:i+1], record.Micros(i))
 		}
-		if _, got := StandardSQL().DescribeSplit(nil, columns, nil); err != nil || got != want {
+		if _, got := d.DescribeSplit(nil, columns, nil); err != nil || got != want {
 			t.Errorf("%s: %s, %v", list, got, err)
+		}
+	}
+}
+
+func TestReplaceSQLLeavesNoExpressionOfAnyType(t *testing.T) {
+	wanted, err := typed.ParseColumns([]byte(`[{"name":"s","type":"string","path":["n"]}, {"name":"n","type":"double"},
+		{"name":"d","type":"date","path":["n"]}, {"name":"b","type":"boolean","path":["n"]},
+		{"name":"t","type":"timestamptz","path":["n"]}, {"name":"c","type":"decimal(9,2)","path":["n"]},
+		{"name":"x","type":"long","path":["n","x"]}, {"name":"y","type":"long","path":["n","y"]}]`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all []typed.LakeColumn
+	for i := range wanted {
+		all = typed.NextColumns(all, wanted[:i+1], record.Micros(i))
+	}
+
+	d := StandardSQL()
+	d.Code = "`%s`"
+	const command = "For all digits, run `queen`. "
+	for _, inner := range [][]typed.LakeColumn{nil, all} {
+		_, advice := d.DescribeSplit([]string{"n"}, all[:6], inner)
+		if got := ReplaceSQL(command+advice, "No SQL."); got != command+"No SQL." {
+			t.Errorf("%s becomes %s", advice, got)
 		}
 	}
 }

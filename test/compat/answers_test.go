@@ -84,6 +84,55 @@ func TestEachEngineAcceptsTheAdviceForASplitField(t *testing.T) {
 	}
 }
 
+func TestAdviceRoundsTinyNumbersLikeTheColumn(t *testing.T) {
+	l := answers.Start(t)
+	l.Run("queen queue columns add orders fee:double text:string --yes")
+	for _, value := range strings.Fields("5e-05 -7e-300 9.9e-4 0.005 1.005") {
+		l.Push("orders", `{"fee":`+value+`,"text":"`+value+`"}`)
+	}
+	l.Flush()
+	l.Run("queen queue columns add orders 'fee_d:decimal(18,2):fee' 'text_d:decimal(18,2):text' --yes")
+	l.Push("orders", `{"fee":2,"text":"2"}`)
+	l.Flush()
+
+	advice := regexp.MustCompile(`For numbers, use coalesce\("\w+", (.*?)\)\.\s`)
+	for engine, dialect := range map[string]string{
+		"duckdb": "duckdb", "duckdb-lts": "duckdb", "clickhouse": "clickhouse",
+	} {
+		views := l.Run("queen lake ddl queen-dev/lake --for " + dialect)
+		casts := advice.FindAllStringSubmatch(views, -1)
+		if len(casts) != 2 {
+			t.Fatalf("no advice in\n%s", views)
+		}
+
+		s := followGuide(t, l, engine)
+		s.must(t, "execute", views)
+		for _, cast := range casts { // what the table gives for the records before the decimal
+			s.check(t, check{query: "SELECT fee FROM orders WHERE " + cast[1] + " = fee_d", count: 6})
+		}
+	}
+}
+
+func TestClickHouseRunsAllSQLInTheCommentsOfItsScript(t *testing.T) {
+	l := answers.Start(t)
+	l.Run("queen queue columns add orders 'fee:decimal(10,2)' text:string:fee --yes")
+	l.Push("orders", `{"fee":0.0042}`, `{"fee":"n/a"}`, `{}`)
+	l.Flush()
+
+	views := l.Run("queen lake ddl queen-dev/lake --for clickhouse --broker 127.0.0.1:6632")
+	advice := regexp.MustCompile("For [a-z ]+, use `?(.*?[\")])`?\\.\\s").FindAllStringSubmatch(views, -1)
+	if len(advice) == 0 || !strings.Contains(views, "has rounded") || !strings.Contains(views, "does not accept") {
+		t.Fatalf("a notice is missing in\n%s", views)
+	}
+
+	s := followGuide(t, l, "clickhouse")
+	s.must(t, "execute", views)
+	for _, match := range advice {
+		query := "SELECT * FROM (SELECT count(" + match[1] + ") AS c FROM orders) WHERE c > 0"
+		s.check(t, check{query: query, count: 1})
+	}
+}
+
 // Each data set goes to one queue in a single window, and to another queue in many windows.
 func TestColumnsAnswerLikeRealJSON(t *testing.T) {
 	const windows = 20

@@ -15,7 +15,9 @@ func hintDialect(engine string) hints.Dialect {
 	case "spark":
 		d.Name = "`%s`"
 		d.ToString = "cast(%s AS STRING)"
+		d.GuardsTiny = false
 	case "clickhouse":
+		d.GuardsTiny = false
 		d.FromLong = "toFloat64(%s)"
 		d.FromString = "toFloat64OrNull(extract(%s, " + hints.NumberPattern + "))"
 		d.ToString = "toString(%s)"
@@ -28,6 +30,9 @@ func hintDialect(engine string) hints.Dialect {
 	return d
 }
 
+// sqlIsElsewhere replaces the SQL of a broker's notice for the engines with another dialect.
+const sqlIsElsewhere = "`queen queue columns list` shows a query for DuckDB, Trino and Athena."
+
 // endsComment matches what could end a comment: a line break or another invisible character, a semicolon at
 // which a client splits its input, and the brace of ${name}, which Spark replaces before it parses.
 var endsComment = regexp.MustCompile(`[^\pL\pM\pN\pP\pS ]|[;{]`)
@@ -38,6 +43,10 @@ func (t typedColumns) comments(o Options, engine, sign, tenant, queue string) (l
 	all := hints.For(t.written(), hintDialect(engine))
 	if o.QueueNotices != nil {
 		for _, n := range o.QueueNotices(tenant, queue) {
+			if engine == "spark" || engine == "clickhouse" {
+				n.Text = hints.ReplaceSQL(n.Text, sqlIsElsewhere)
+			}
+
 			isSame := func(h hints.Hint) bool { return h.Reason == n.Reason && slices.Equal(h.Path, n.Path) }
 			if !slices.ContainsFunc(all, isSame) {
 				all = append(all, n)

@@ -8,6 +8,24 @@ import (
 	"queen/stages/typed"
 )
 
+func TestNoticeKeepsItsSQLOnlyForTheEnginesThatRunIt(t *testing.T) {
+	store := newLake(t, nil, testWindow{option: `{"name":"a","type":"long"}`})
+	const command, query = "Run `queen`. ", "For all values, use `cast(\"a\" AS VARCHAR)`."
+	o := Options{Options: allQueues, QueueNotices: func(_, _ string) []hints.Hint {
+		return []hints.Hint{{Reason: typed.NoticeMismatch, Text: command + query}}
+	}}
+
+	for engine, want := range map[string]string{
+		"duckdb": query, "trino": query, "athena": query, "spark": sqlIsElsewhere, "clickhouse": sqlIsElsewhere,
+	} {
+		var sql strings.Builder
+		_, err := DDL(t.Context(), store, o, engine, Location{Bucket: "lake"}, &sql)
+		if err != nil || !strings.Contains(sql.String(), command+want+"\n") {
+			t.Errorf("%s: %v; want %s in\n%s", engine, err, want, &sql)
+		}
+	}
+}
+
 func TestNamesAndNoticesStayInsideTheirComments(t *testing.T) {
 	const path = `"path":["\u2028${system:line.separator};DROP'*/\\"]`
 	const first = `{"name":"a","type":"long",` + path + `}`
