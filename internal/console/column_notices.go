@@ -6,15 +6,10 @@ import (
 
 	"queen/encode/infer"
 	"queen/internal/base/human"
-	"queen/internal/hints"
 	"queen/stages/typed"
 )
 
 // This file has the wording of the notices about the values that a declared column lacks or rounds.
-
-// maxAdvisedScale leaves a decimal 6 digits before the point. Values with more places are usually quotients, of which
-// each order of magnitude would need a column of its own.
-const maxAdvisedScale = 12
 
 // describeColumn returns false if the lake no longer has the column, or if a later version has written the notice.
 func (w noticeWriter) describeColumn(n typed.ColumnNotice) (_ Notice, ok bool) {
@@ -31,7 +26,7 @@ func (w noticeWriter) describeColumn(n typed.ColumnNotice) (_ Notice, ok bool) {
 	case typed.NoticeMismatch:
 		described.Detail = fmt.Sprintf("%s is NULL for %s that it does not accept, most recently in %s.",
 			column, human.Count(n.Count, "value"), window)
-		described.Advice = w.adviseOnMismatch(c)
+		described.Advice = w.adviseOnMismatch(c, n.K)
 	case typed.NoticeSplit:
 		described.Detail = fmt.Sprintf("%s is NULL for values that only an automatic column accepts, most recently "+
 			"in %s.", column, window)
@@ -45,11 +40,47 @@ func (w noticeWriter) describeColumn(n typed.ColumnNotice) (_ Notice, ok bool) {
 	return described, true
 }
 
-// adviseOnMismatch does not know the values, so it names the most likely cause for the type.
-func (w noticeWriter) adviseOnMismatch(c typed.LakeColumn) string {
-	const inPayload = "The values are in `payload`. If they are wrong, correct the producer. "
-	wider := typed.Column{Type: typed.String}
-	purpose := "To query them as text"
+// adviseOnMismatch does not know the values, so it names the likely causes. k is the latest window with a mismatch.
+func (w noticeWriter) adviseOnMismatch(c typed.LakeColumn, k uint64) string {
+	const otherwise = "Otherwise read them with your engine's JSON functions."
+	advice := "The values are in `payload`. If they are wrong, correct the producer. "
+	if objects := noticeSQL().DescribeObjects(c.Path, w.columns); objects != "" {
+		return advice + objects + " " + otherwise
+	}
+	if !c.HoldsJSON() {
+		inner := c.Column
+		inner.Name = "NAME"
+		inner.Path = append(slices.Clip(c.Path), "FIELD")
+		advice += fmt.Sprintf("If they are objects, add only a column for the inner field: `%s`. "+
+			"If they are arrays, expand them in SQL. ", w.addCommand(inner))
+	}
+
+	wider, purpose := widerColumn(c)
+	columns, command, ok := w.withColumn(c, wider)
+	if !ok || len(columns) == 1 || w.hasWideningFailed(c, k) {
+		return advice + otherwise
+	}
+	return advice + adviseSteps(purpose, command) + combine(c, columns, w.columns)
+}
+
+// hasWideningFailed reports whether c is the wider column of an earlier one, or has a wider column that has also
+// rejected values since window k. The guess about the values was then wrong, and a further column would be another.
+func (w noticeWriter) hasWideningFailed(c typed.LakeColumn, k uint64) bool {
+	widens := func(later, earlier typed.LakeColumn) bool {
+		wider, _ := widerColumn(earlier)
+		isWider := later.Type == wider.Type && later.Unit == wider.Unit
+		return isWider && later.ID > earlier.ID && !earlier.Automatic && later.HasPathOf(earlier)
+	}
+	return slices.ContainsFunc(w.columns, func(other typed.LakeColumn) bool {
+		rejects := typed.FindColumnNotice(w.notices, other.ID, typed.NoticeMismatch).K >= k
+		return widens(c, other) || (widens(other, c) && rejects)
+	})
+}
+
+// widerColumn returns the type and the unit that most likely accept the mismatches of c, and when they do.
+func widerColumn(c typed.LakeColumn) (wider typed.Column, purpose string) {
+	wider.Type = typed.String
+	purpose = "To query other values as text"
 
 	precision, scale := c.Type.Digits()
 	switch {
@@ -66,12 +97,7 @@ func (w noticeWriter) adviseOnMismatch(c typed.LakeColumn) string {
 		wider = typed.Column{Type: typed.Timestamp, Unit: typed.Milliseconds}
 		purpose = "If they are Unix times in milliseconds"
 	}
-
-	columns, command, ok := w.withColumn(c, wider)
-	if !ok || len(columns) == 1 {
-		return inPayload + "Otherwise read them with your engine's JSON functions."
-	}
-	return inPayload + adviseSteps(purpose, command) + combine(c, columns, w.columns)
+	return wider, purpose
 }
 
 func (w noticeWriter) adviseOnSplit(c typed.LakeColumn) string {
@@ -86,7 +112,7 @@ func (w noticeWriter) adviseOnSplit(c typed.LakeColumn) string {
 
 func (w noticeWriter) adviseOnRounding(c typed.LakeColumn, scale int) string {
 	finer := typed.Column{Type: typed.Decimal(typed.MaxPrecision, scale)}
-	if scale > maxAdvisedScale {
+	if scale > typed.MaxAdvisedScale {
 		finer.Type = typed.String
 	}
 
@@ -115,9 +141,7 @@ func adviseSteps(purpose, command string) string {
 // leaves fewer digits before the point. all has the columns of all fields, or is nil if the values are known to be
 // numbers.
 func combine(c typed.LakeColumn, columns, all []typed.LakeColumn) string {
-	sql := hints.StandardSQL()
-	sql.Code = "`%s`"
-	_, advice := sql.DescribeSplit(c.Path, columns, all)
+	_, advice := noticeSQL().DescribeSplit(c.Path, columns, all)
 	return advice
 }
 

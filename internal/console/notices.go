@@ -61,7 +61,7 @@ func (c *Console) nameFields(ctx context.Context, tenant record.TenantID, p *hea
 
 // DescribeNotices puts the notices of a schema into words. declared is the queue option `columns`.
 func DescribeNotices(queue string, schema typed.Schema, declared []typed.Column) (out []Notice) {
-	w := noticeWriter{queue: "QUEUE", columns: schema.Columns, declared: declared}
+	w := noticeWriter{queue: "QUEUE", columns: schema.Columns, notices: schema.ColumnNotices, declared: declared}
 	if plainArgument.MatchString(queue) {
 		w.queue = queue
 	}
@@ -95,8 +95,16 @@ func DescribeNotices(queue string, schema typed.Schema, declared []typed.Column)
 type noticeWriter struct {
 	queue    string // as an argument of a command
 	columns  []typed.LakeColumn
+	notices  []typed.ColumnNotice
 	declared []typed.Column
 	room     int // bytes for another declared column
+}
+
+// noticeSQL returns the dialect of the SQL in notices.
+func noticeSQL() hints.Dialect {
+	sql := hints.StandardSQL()
+	sql.Code = "`%s`"
+	return sql
 }
 
 func (w noticeWriter) describe(n typed.Notice) (detail, advice string) {
@@ -140,11 +148,15 @@ func (w noticeWriter) describe(n typed.Notice) (detail, advice string) {
 func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) {
 	var columns []typed.LakeColumn
 	var names []string
+	var times []string // columns with a unit, which no expression joins with the others
 	var newest string
 	byType := map[typed.ColumnType]string{} // of the columns that convert
 	for _, c := range w.columns {
 		mayReadEnvelope := c.From == "" && record.IsEnvelopeField(c.Path[0])
-		if c.Reads(n.Path) && c.Unit == "" && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name)) {
+		reads := c.Reads(n.Path) && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name))
+		if reads && c.Unit != "" {
+			times = append(times, c.Name)
+		} else if reads {
 			columns = append(columns, c)
 			names = append(names, c.Name)
 			newest = c.Name
@@ -155,8 +167,7 @@ func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) 
 	}
 
 	widest := cmp.Or(byType[typed.String], byType[typed.Double], newest)
-	sql := hints.StandardSQL()
-	sql.Code = "`%s`"
+	sql := noticeSQL()
 
 	switch {
 	case n.Reason == typed.NoticeHidden && len(names) > 0:
@@ -167,6 +178,9 @@ func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) 
 		return "had arrays or objects before it got the column " + newest,
 			fmt.Sprintf("Query `%s`, because the columns of an object's fields are NULL for an array.", newest) +
 				onlyInViews
+	case n.Reason == typed.NoticeSplit && len(names) > 0 && len(times) > 0:
+		return "is split over the columns " + strings.Join(append(times, newest), ", "),
+			fmt.Sprintf("Query `%s` for times, and `%s` for other values.", strings.Join(times, "` or `"), newest)
 	case n.Reason == typed.NoticeRounded && len(names) > 0:
 		predicate = "is rounded in the column " + cmp.Or(byType[typed.Double], names[0])
 		for _, c := range columns {
@@ -201,7 +215,7 @@ func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) 
 }
 
 // adviseColumn puts the command into format that adds a column for the field of a notice. It names the
-// columns that must make room, and ends with note.
+// columns that the command removes, and ends with note.
 func (w noticeWriter) adviseColumn(n typed.Notice, format, note string) string {
 	c := infer.ColumnFor(n, w.columns)
 	if c.Size() > w.room {
@@ -238,7 +252,7 @@ func (w noticeWriter) describeRemoval(c typed.Column) string {
 	if len(removed) == 0 {
 		return ""
 	}
-	return " To make room, that removes " + strings.Join(removed, " and ") + "."
+	return " That removes " + strings.Join(removed, " and ") + "."
 }
 
 // FormatType returns a type with its unit, if there is one: timestamptz/ms.
