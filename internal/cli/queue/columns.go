@@ -178,6 +178,9 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 	if result.QueueCreated { // only now does the broker show what the lake has kept from a deleted queue
 		_ = warnOfReplacedColumns(ctx, cmd, c, args[0], nil) // the columns are added, so the command succeeds
 	}
+	if len(result.Added) > 0 {
+		warnOfJSONL(ctx, cmd, c, args[0])
+	}
 	warnAboutOptions(cmd, result.Warnings)
 	return cli.Report(cmd, result, func(w io.Writer) {
 		queue := terminal.Escape(result.Queue)
@@ -197,6 +200,16 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 			human.Count(len(names), "column"), queue, strings.Join(names, ", "))
 		fmt.Fprintln(w, `to query the new columns, run "queen lake ddl" with --broker`)
 	})
+}
+
+// warnOfJSONL warns if the sink writes JSONL. The broker tells that only for a queue that has columns.
+func warnOfJSONL(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string) {
+	detail, _ := readQueueDetail(ctx, c, queue) // the columns are added, so the command succeeds
+	isJSONL := func(column console.Column) bool { return column.State == console.ColumnJSONL }
+	if slices.ContainsFunc(detail.Columns, isJSONL) {
+		cli.Warnf(cmd, "the sink writes JSONL, so only views have the columns, and mismatches and rounding raise no "+
+			`notice: "queen docs columns" says how to find them`)
+	}
 }
 
 // warnOfReplacedColumns names the columns that leave the lake if columns are added to a queue. They are
