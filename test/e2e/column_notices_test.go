@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -239,4 +240,97 @@ func TestRoundingRaisesANoticeWhoseRemedyGivesTheRightSum(t *testing.T) {
 		t.Errorf("%s has the digits of %s records", digits, got)
 	}
 	harness.MustBeClean(t, l.Lake.Lake(), l.URL)
+}
+
+func TestStringThatWasAddedForAMismatchDoesNotHideRounding(t *testing.T) {
+	t.Parallel()
+	l := noticeLake{Lake: answers.Start(t), t: t}
+	l.declare("fees", "fee:decimal(18,2):v")
+	l.window("fees", `"n/a"`)
+	l.follow(l.await("queen queue columns list fees", "fee_string:string"))
+
+	l.window("fees", "0.0042 0.0042")
+	l.await("queen status", "The column fee (decimal(18,2)) has rounded values")
+	_, rounded, _ := strings.Cut(l.await("queen queue columns list fees", "has rounded"), "has rounded")
+	sum := "sum(" + l.follow(rounded) + ")"
+	if got := l.query("fees", sum); got != "0.0084" {
+		t.Errorf("%s is %s", sum, got)
+	}
+}
+
+func TestAdviceForObjectsAndArraysDoesNotEscalate(t *testing.T) {
+	t.Parallel()
+	const values = `{"units":3,"nanos":0} [1]`
+	l := noticeLake{Lake: answers.Start(t), t: t}
+	for queue, column := range map[string]string{"small": "decimal(10,2)", "fine": "decimal(18,9)", "longs": "long"} {
+		list := "queen queue columns list " + queue
+		l.declare(queue, "price:"+column+":v")
+		l.window(queue, values)
+		l.follow(l.await(list, "If they are objects", "If they are arrays")) // the wrong guess
+
+		l.window(queue, values)
+		notices := l.await(list, "is NULL for 4 values")
+		if strings.Contains(notices, "run `") || strings.Contains(notices, "coalesce") {
+			t.Errorf("%s: after a wider column has failed: %s", queue, notices)
+		}
+
+		command := regexp.MustCompile("inner field: `(.*?)`").FindAllStringSubmatch(notices, -1)[1][1]
+		l.Run(strings.NewReplacer("NAME", "units", "FIELD", "units").Replace(command) + " --yes")
+		l.window(queue, values)
+		notices = l.await(list, "is NULL for 6 values", "such as `\"units\"`")
+		if strings.Contains(notices, "columns add") {
+			t.Errorf("%s: after the inner field has a column: %s", queue, notices)
+		}
+		if got := l.query(queue, "sum(units)::DOUBLE"); got != "9.0" {
+			t.Errorf("%s: the sum is %s", queue, got)
+		}
+	}
+}
+
+func TestTextBesideUnixTimesNeedsNoFurtherColumn(t *testing.T) {
+	t.Parallel()
+	l := noticeLake{Lake: answers.Start(t), t: t}
+	l.Run("queen queue columns add events v:timestamptz/s --yes")
+	l.window("events", `"x" 1768208400`)
+	list := l.await("queen queue columns list events", "The field v ")
+
+	match := regexp.MustCompile("Query `(.*?)` for times, and `(.*?)` for other").FindStringSubmatch(list)
+	if match == nil || strings.Contains(list, "no room") || strings.Contains(list, "columns add") {
+		t.Fatalf("the advice is wrong: %s", list)
+	}
+	query := fmt.Sprintf("epoch(max(%s))::BIGINT, max(%s) FILTER (%[1]s IS NULL)", match[1], match[2])
+	if got := l.query("events", query); got != "1768208400|x" {
+		t.Errorf("%s gives %s", query, got)
+	}
+}
+
+func TestGuideFindsWhatAJSONLQueueDoesNotReport(t *testing.T) {
+	t.Parallel()
+	const warning = "the sink writes JSONL"
+	l := noticeLake{Lake: answers.Start(t), t: t}
+	l.Broker.Kill()
+	l.Run("rm -r queen-dev") // its sink has Iceberg tables, which need Parquet
+	l.restart("QUEEN_S3_FORMAT=jsonl")
+	l.Run("queen queue create bills sinkFormat=parquet")
+	l.window("orders", `12.40 "n/a" 0.0042 19.99`)
+	l.window("bills", "1")
+	for queue, warns := range map[string]bool{"orders": true, "bills": false} {
+		out := l.Run("queen queue columns add " + queue + " 'total:decimal(10,2):v' --yes 2>&1")
+		if strings.Contains(out, warning) != warns {
+			t.Errorf("%s: %s", queue, out)
+		}
+	}
+
+	guide, err := os.ReadFile("../../docs/columns.md")
+	filter := regexp.MustCompile("For rounding, filter by `(.*?)`").FindSubmatch(guide)
+	if filter == nil {
+		t.Fatalf("the guide has no filter: %v", err)
+	}
+	mismatches := strings.ReplaceAll(harness.CodeBlock(t, "docs/columns.md", "total IS NULL"), ".total", ".v")
+	rounded, _, _ := strings.Cut(mismatches, "WHERE")
+	views := l.Run("queen lake ddl --for duckdb queen-dev/lake --broker 127.0.0.1:6632 --queue orders")
+	got := duckDB(t, l.Lake)(views + mismatches + rounded + "WHERE " + string(filter[1]))
+	if got != "0|1|n/a\n0|2|0.0042" {
+		t.Errorf("the queries give %s", got)
+	}
 }
