@@ -134,7 +134,7 @@ func TestAdviceForANumberColumnOnAnObjectGivesValues(t *testing.T) {
 	l.Push("mixed", money)
 	l.Flush()
 
-	objects := regexp.MustCompile("For objects, use the columns of their fields, such as (.*?)\\. ")
+	objects := regexp.MustCompile(`For objects, use the columns of their fields, such as (.*?)\. `)
 	others := regexp.MustCompile("For (?:numbers|all values), use `?(.*?[\")])`?\\.")
 	for _, queue := range []string{"declared", "topic", "mixed"} {
 		views, texts := hintTexts(t, l, queue)
