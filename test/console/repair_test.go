@@ -332,7 +332,7 @@ func TestTimeAxisHasSeveralLabels(t *testing.T) {
 		window.fetch = async (url, options) => {
 			if (!url.includes("history")) return fetch(url, options);
 			const series = { times: [minutes * 3600 + 1, minutes * 3660 + 1], values: [1, 2] };
-			return Response.json({ pushed: series, consumed: series, lag: [] });
+			return Response.json({ pushed: series, consumed: series, fetchConcurrency: series, lag: [] });
 		};
 		window.minutes = 1;
 	})()`)
