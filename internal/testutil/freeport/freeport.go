@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"sync/atomic"
+	"syscall"
 	"testing"
 )
 
@@ -35,14 +36,27 @@ func Reserve(t testing.TB) int {
 		}
 		t.Cleanup(func() { reservation.Close() })
 
-		if l, err := net.Listen("tcp", address); err == nil {
-			l.Close()
+		if canBind(port) {
 			return port
 		}
 	}
 
 	t.Fatal("no free port after 100 attempts")
 	return 0
+}
+
+// canBind reports whether a server could listen on a TCP port. It does not listen itself: a process that another
+// test is forking would keep that socket open for a moment, and the server's own attempt would fail.
+func canBind(port int) bool {
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = syscall.Close(fd) }()
+	syscall.CloseOnExec(fd)
+
+	return syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1) == nil &&
+		syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}, Port: port}) == nil
 }
 
 // Address reserves a port, and returns its address, such as "127.0.0.1:12345".
