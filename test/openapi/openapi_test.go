@@ -145,6 +145,15 @@ func startFuzzer(t *testing.T) *fuzzer {
 	}
 	b.WaitTable(t, "mirrored", 1, time.Minute)
 
+	// The example of excludeQueue needs a paused queue.
+	if err := b.Push(harness.Item{Queue: "users", Partition: "p", Payload: `1`}); err != nil {
+		t.Fatal(err)
+	}
+	code, out := harness.RunCommand(t, "queue", "configure", "users", "sinkEnabled=false", "--broker", b.URL)
+	if code != 0 {
+		t.Fatal(out)
+	}
+
 	// Restart with authentication. It was off until now, because the harness sends no token.
 	c.Stop(1)
 	b = c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1), "JWT_ENABLED", "true", "JWT_SECRET", secret,
