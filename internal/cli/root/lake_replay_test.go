@@ -167,11 +167,11 @@ func TestReplayKeepsRecordsWithTheSameTransactionID(t *testing.T) {
 func TestReplayStopsAtWhatItCannotPush(t *testing.T) {
 	rounds.Slow(t)
 	t.Parallel()
-	source := clitest.StartLake(t, "QUEEN_S3_COMPRESSION=none")
+	source := clitest.StartSlowLake(t, "QUEEN_S3_COMPRESSION=none") // a push in two batches stays in one window
 	large := `"` + strings.Repeat("x", 20_000) + "\"\n"
-	for i, lines := range []string{"111\n", "222\n", clitest.Numbers(0, 500) + large + "1\n"} {
+	for _, lines := range []string{"111\n", "222\n", clitest.Numbers(0, 500) + large + "1\n"} {
 		source.Run(cli.ExitOK, "", "push q "+clitest.WriteFile(t, lines))
-		source.Wait([]int64{1, 2, 504}[i])
+		source.Expect(cli.ExitOK, flushAll)
 	}
 
 	target, _ := clitest.StartBroker(t, "QUEEN_MAX_BODY_BYTES=20000")
