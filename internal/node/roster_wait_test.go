@@ -508,6 +508,22 @@ func TestNodeWithAnEncryptionKeyWaitsForTheRosterByDefault(t *testing.T) {
 	}
 }
 
+func TestPolicyThatTakesEffectDuringAReadDoesNotHideTheRoster(t *testing.T) {
+	rounds.Slow(t)
+	f := newLostClusterWithProtections(t)
+	f.withoutSetting(waitOn)
+	deniedRead, deniedList := denyRoster, denyList
+	deniedRead.Times = 1
+	deniedList.Times = 1
+	f.store.Script(deniedRead, deniedList)
+	f.startEmpty()
+
+	awaitReady(t, f.node)
+	pushOverHTTP(t, f.node, "cards", "0", plainPassword)
+	closeNode(t, f.node)
+	checkNotOnDisk(t, f.dir, "hunter2")
+}
+
 func TestDefaultWaitForTheRosterEndsAsItsAdviceSays(t *testing.T) {
 	t.Parallel()
 	f := newHealthFixture(t)

@@ -97,10 +97,11 @@ func (k *Keeper) readOnce(ctx context.Context, v view, timeout time.Duration) (*
 	client := k.opts.Client.ForProbes()
 	defer client.Close()
 	once := Keeper{opts: Options{Sink: k.opts.Sink, Client: client}}
-	stored, err := once.read(ctx)
-	if k.opts.Sink.WaitIsDefault && once.meansNoRoster(ctx, v, err) {
-		return &roster{}, nil
+	read := once.read
+	if k.opts.Sink.WaitIsDefault {
+		read = func(ctx context.Context) (*roster, error) { return once.readWithoutListing(ctx, v) }
 	}
+	stored, err := read(ctx)
 	if err != nil || stored.Format != 0 {
 		return stored, err
 	}
@@ -112,14 +113,21 @@ func (k *Keeper) readOnce(ctx context.Context, v view, timeout time.Duration) (*
 	return stored, nil
 }
 
-// meansNoRoster reports whether an error of read is how the store says that there is no roster, if the access key
-// has no s3:ListBucket or a restricted one. A key whose policy is not in effect yet gets the same error for a roster
-// that exists, so the key has to show that it may write. An unconfirmed cluster must not write, and skips that.
-func (k *Keeper) meansNoRoster(ctx context.Context, v view, err error) bool {
-	if errors.Is(err, errCannotList) {
-		return v.recovery.Unconfirmed() || k.opts.Client.ProbeWrite(ctx, k.opts.Sink.Prefix) == nil
+// readWithoutListing is like read, but takes a denial for a missing roster if the access key has no s3:ListBucket
+// or a restricted one. A key whose policy is not in effect yet gets the same error for a roster that exists. So the
+// denial counts only if it follows a write with that key. An unconfirmed cluster must not write, and skips that.
+func (k *Keeper) readWithoutListing(ctx context.Context, v view) (*roster, error) {
+	stored, err := k.read(ctx)
+	if errors.Is(err, errCannotList) && !v.recovery.Unconfirmed() {
+		if k.opts.Client.ProbeWrite(ctx, k.opts.Sink.Prefix) != nil {
+			return nil, err
+		}
+		stored, err = k.read(ctx)
 	}
-	return errors.Is(err, errNotListed)
+	if errors.Is(err, errCannotList) || errors.Is(err, errNotListed) {
+		return &roster{}, nil
+	}
+	return stored, err
 }
 
 func (k *Keeper) startWaiting(reason string, err error) {

@@ -127,14 +127,24 @@ func (c *takeoverCheck) find(ctx context.Context, queues []string) (found string
 }
 
 // list returns the names of the tenant's queues in the lake, as far as it can.
-func (c *takeoverCheck) list(ctx context.Context) (queues []string, isComplete bool, _ error) {
+func (c *takeoverCheck) list(ctx context.Context) (queues []string, isComplete bool, err error) {
+	if queues, isComplete, err = c.listOnce(ctx); !s3client.IsRejected(err) {
+		return queues, isComplete, err
+	}
+
+	// A key whose policy is not in effect yet would find nothing. So a denial counts only if it follows a write.
+	if err := c.bucket.client.ProbeWrite(ctx, c.cfg.Prefix); err != nil {
+		return nil, false, err
+	}
+	if queues, isComplete, err = c.listOnce(ctx); s3client.IsRejected(err) {
+		return queues, false, nil
+	}
+	return queues, isComplete, err
+}
+
+func (c *takeoverCheck) listOnce(ctx context.Context) (queues []string, isComplete bool, _ error) {
 	for queue, err := range queuesInLake(ctx, c.client, c.cfg) {
-		switch {
-		case s3client.IsRejected(err):
-			// The probes take a denied read for a missing window. A key whose policy is not in effect yet would
-			// therefore find nothing, so the key has to show that it may write.
-			return queues, false, c.bucket.client.ProbeWrite(ctx, c.cfg.Prefix)
-		case err != nil || len(queues) == maxListedQueues:
+		if err != nil || len(queues) == maxListedQueues {
 			return queues, false, err
 		}
 		queues = append(queues, queue)
