@@ -59,6 +59,7 @@ const (
 	SinksPath            = "/api/v1/sinks"
 	CompletenessPath     = "/api/v1/sinks/completeness"
 	FlushPath            = "/api/v1/sinks/flush"
+	FillPath             = "/api/v1/sinks/fill"
 	ExcludePath          = "/api/v1/sinks/exclude" // returns a SinksResponse
 	ResumePath           = "/api/v1/system/s3/resume"
 	UnregisterPath       = "/api/v1/system/s3/unregister" // returns a SinksResponse

@@ -110,16 +110,22 @@ type Table struct {
 	// Compaction starts from zero whenever the table is built again, except for its count of
 	// compacted files.
 	Compaction TableCompaction `json:"compaction,omitzero"`
+	// Fill is nil unless an operator has asked for a fill.
+	Fill *TableFill `json:"fill,omitempty"`
 }
 
-// TableCompaction says how far compaction has come. TS and Key are a cursor in the table's objects,
-// which are ordered by the first timestamp of their window and then by key. Compaction has dealt
-// with all objects up to the cursor, and never returns to them.
+// TableCursor is a position in a table's files, which are ordered by their first timestamp and then by key.
+type TableCursor struct {
+	TS  record.Micros `json:"ts"`
+	Key string        `json:"key,omitempty"`
+}
+
+// TableCompaction says how far the compaction of small objects has come. It has dealt with all objects up
+// to the cursor, and never returns to them.
 type TableCompaction struct {
-	TS             record.Micros `json:"ts"`
-	Key            string        `json:"key,omitempty"`
-	Files          int64         `json:"copies"`         // published so far, including dropped files
-	SkippedObjects int64         `json:"skippedObjects"` // small objects that could not be merged
+	TableCursor
+	Files          int64 `json:"copies"`         // published so far, including dropped files and those of fills
+	SkippedObjects int64 `json:"skippedObjects"` // small objects that could not be merged
 }
 
 // TableVersion describes one version of a table. The counts cover all windows up to K.
@@ -154,7 +160,7 @@ type TableIntent struct {
 	DropBefore string `json:"dropBefore,omitempty"`
 	// Missing has the objects that the version leaves out because the bucket lacked them.
 	Missing []ObjectRange `json:"missing,omitempty"`
-	// Compact means that the version replaces small objects by a compacted file instead. Such an
+	// Compact means that the version replaces some files by a compacted file instead. Such an
 	// intent does not fix the bytes, so its Writer is 0 and it is never repeated.
 	Compact bool `json:"compact,omitempty"`
 	// At is the log's safe time when the intent was recorded. The version keeps the snapshots that
@@ -189,6 +195,7 @@ func (t *Table) Reset() {
 	t.Intent = nil
 	t.Excluded = nil
 	t.Compaction = TableCompaction{Files: t.Compaction.Files} // the old files are still in the bucket
+	t.Fill = t.Fill.afterReset()
 }
 
 // MayHaveRemovedFiles reports whether a drop, a compaction or a reset has followed an earlier entry.

@@ -1,0 +1,32 @@
+package protocol
+
+import "queen/internal/sinkstate"
+
+// FillRequest starts or cancels the fill of a queue's Iceberg table. It can be repeated: a fill that is
+// running, and has the same days and columns, goes on.
+type FillRequest struct {
+	Queue  string `json:"queue"`
+	From   string `json:"from,omitempty"` // the first UTC day to fill, as 2006-01-02; empty means all days
+	Cancel bool   `json:"cancel,omitempty"`
+}
+
+// FillResponse says how far the fill of a queue's table has come.
+type FillResponse struct {
+	Queue    string `json:"queue"`
+	HasTable bool   `json:"hasTable"`
+	// Refusal says why a fill can neither start nor go on, and what to do instead. It is empty if it can.
+	Refusal string `json:"refusal,omitempty"`
+	// Fill is the latest fill, or null if none was requested.
+	Fill *sinkstate.FillProgress `json:"fill"`
+	// Unfilled is set if the queue has a table, and a GET has the parameter count=true.
+	Unfilled *UnfilledFiles `json:"unfilled,omitempty"`
+}
+
+// UnfilledFiles counts the files of a table that lack a column, from the requested day on. The columns are
+// those of the queue's next window.
+type UnfilledFiles struct {
+	Files int64 `json:"files"`
+	Bytes int64 `json:"bytes"`
+	// Columns has the number of files without each column, by the column's name.
+	Columns map[string]int64 `json:"columns"`
+}
