@@ -47,15 +47,19 @@ func decodeColumns(options []command.Option) (columns []typed.Column, err error)
 }
 
 // checkColumnTypes returns a *VersionError if a command would store a decimal or a date column below cluster
-// version 10. An older member could then not mirror the queue. Columns enter the log with a queue's options,
-// or with a commit pointer that was read from a lake.
+// version 10, or a column with the unit utc below version 11. An older member could then not mirror the queue.
+// Columns enter the log with a queue's options, or with a commit pointer that was read from a lake.
 func checkColumnTypes(kind command.Kind, body []byte, version int) error {
-	if version >= command.Version10 {
+	if version >= command.Version11 {
 		return nil
 	}
 
 	for _, c := range columnsIn(kind, body) {
-		if c.Type.IsDecimalOrDate() {
+		switch {
+		case c.Unit == typed.UTC:
+			subject := fmt.Sprintf("the column %q has the unit %s, which", c.Name, c.Unit)
+			return &VersionError{Subject: subject, Needed: command.Version11, Version: version}
+		case c.Type.IsDecimalOrDate() && version < command.Version10:
 			subject := fmt.Sprintf("the column %q has the type %s, which", c.Name, c.Type)
 			return &VersionError{Subject: subject, Needed: command.Version10, Version: version}
 		}

@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,6 +48,26 @@ func TestColumnsCannotBeRemovedAfterARestart(t *testing.T) {
 	config, _ := results[1].(*state.QueueConfig)
 	if conflict == nil || conflict.Column.Name != "c1" || config == nil || len(config.Columns) != 3 {
 		t.Errorf("a shorter list: %+v; a longer list: %+v", results[0], results[1])
+	}
+}
+
+func TestVersion10RefusesOnlyTheUnitUTC(t *testing.T) {
+	f := newGuardFixture(t, command.Version10)
+	for column, isRefused := range map[string]bool{
+		`"type":"timestamptz","unit":"utc"`: true,
+		`"type":"timestamptz","unit":"ms"`:  false,
+		`"type":"date"`:                     false,
+	} {
+		option, err := state.ColumnsOption([]byte(`[{"name":"at",` + column + `}]`))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		c := configureCmd(command.Configure{Tenant: tenantOne, Queue: "q", Options: []command.Option{option}})
+		err = f.CheckVersion(c.Kind, c.Body)
+		if _, refused := errors.AsType[*state.VersionError](err); refused != isRefused {
+			t.Errorf("%s: %v", column, err)
+		}
 	}
 }
 

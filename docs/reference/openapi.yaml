@@ -5120,7 +5120,7 @@ components:
         type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
         unit:
           $ref: '#/components/schemas/sinkapi.TimeUnit'
-          description: Unit lets a timestamptz column accept numbers. Without a unit, a number is a mismatch.
+          description: Unit lets a timestamptz column also accept numbers, or, if it is utc, times without an offset.
     console.ColumnState:
       description: ColumnState says whether the lake's objects have a typed column.
       type: string
@@ -6086,7 +6086,7 @@ components:
         type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
         unit:
           $ref: '#/components/schemas/sinkapi.TimeUnit'
-          description: Unit lets a timestamptz column accept numbers. Without a unit, a number is a mismatch.
+          description: Unit lets a timestamptz column also accept numbers, or, if it is utc, times without an offset.
     sinkapi.ColumnType:
       description: ColumnType is the type of a typed column, spelled as in Iceberg. docs/reference/formats.md 7.4 says which JSON values each type accepts.
       type: string
@@ -6595,9 +6595,9 @@ components:
       required: [from, to]
       properties: {from: {type: integer, format: int64}, to: {type: integer, format: int64}}
     sinkapi.TimeUnit:
-      description: TimeUnit is the unit in which a number counts the time since 1970-01-01T00:00:00Z.
+      description: 'TimeUnit says what a timestamptz column accepts besides text with an offset: numbers that count this unit since 1970-01-01T00:00:00Z, or, for utc, text without an offset.'
       type: string
-      enum: [s, ms, us, ns]
+      enum: [s, ms, us, ns, utc]
     sinkapi.Totals:
       description: Totals is how much a sink has committed to a lake. Objects that were removed from the bucket later, for example by a lifecycle rule, still count.
       type: object

@@ -264,7 +264,7 @@ func convert(value []byte, c *Converter) (text []byte, bits uint64, ok bool) {
 		return text, 0, ok
 	}
 	if isString && c.Type == typed.Timestamp {
-		if micros, ok := parseTime(value, c.Rules()); ok {
+		if micros, ok := parseTime(value, c.Unit, c.Rules()); ok {
 			return nil, uint64(micros), true
 		}
 	}

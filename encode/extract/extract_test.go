@@ -187,6 +187,35 @@ func TestNumbersCountInTheUnitOfTheColumn(t *testing.T) {
 	}
 }
 
+func TestUnitUTCAlsoAcceptsATimeWithoutAnOffset(t *testing.T) {
+	c := column(typed.Timestamp, "v")
+	c.Unit = typed.UTC
+	c.Version = typed.LatestRules
+
+	const three = "2024-09-17T15:00:00.000000Z"
+	for value, want := range map[string]string{
+		`"2024-09-17 15:00:00"`:           three,
+		`"2024-09-17T15:00:00"`:           three,
+		`"2024-09-17\u002015:00"`:         three,
+		`"2024-09-17 15:00:00.123456789"`: "2024-09-17T15:00:00.123456Z",
+		`"2024-09-17 17:00:00+02"`:        three,
+		`"Tue, 17 Sep 2024 15:00:00 GMT"`: three,
+
+		`1726585200`:                  "!",
+		`"1726585200"`:                "!",
+		`"2024-09-17"`:                "!",
+		`"2024-09-17 15:00:00."`:      "!",
+		`"2024-09-17 15:00:00 "`:      "!",
+		`"2024-09-17 15:00:00 CET"`:   "!",
+		`"2024-09-31 15:00:00"`:       "!",
+		`"Tue, 17 Sep 2024 15:00:00"`: "!",
+	} {
+		if got := show(New([]typed.LakeColumn{c}), `{"v":`+value+`}`); got != want {
+			t.Errorf("%s: got %s, want %s", value, got, want)
+		}
+	}
+}
+
 func TestPathsSelectTheFirstFieldOfTheirName(t *testing.T) {
 	e := New([]typed.LakeColumn{
 		column(typed.Long, "a", "b"), column(typed.Long, "a"), column(typed.Long, "a.b"),

@@ -7,15 +7,15 @@ import (
 	"queen/stages/typed"
 )
 
-// IsTime reports whether a new timestamptz column accepts a JSON string as a date and a time.
+// IsTime reports whether a new timestamptz column without a unit accepts a JSON string.
 func IsTime(value []byte) bool {
-	_, ok := parseTime(value, typed.Lenient)
+	_, ok := parseTime(value, "", typed.Lenient)
 	return ok
 }
 
-func parseTime(value []byte, rules typed.Rules) (micros int64, ok bool) {
+func parseTime(value []byte, unit typed.TimeUnit, rules typed.Rules) (micros int64, ok bool) {
 	text, _ := unquote(value) // an empty text is no timestamp either
-	return typed.ParseTime(text, rules)
+	return unit.ParseTime(text, rules)
 }
 
 // parseEpoch converts a JSON number in the given unit to microseconds. An integer is converted
@@ -23,8 +23,8 @@ func parseTime(value []byte, rules typed.Rules) (micros int64, ok bool) {
 // the same value, and query engines keep only that double. The result is then rounded, because the
 // double of a number such as 1768212000.000001 may be slightly below that number.
 func parseEpoch(text []byte, unit typed.TimeUnit) (micros int64, ok bool) {
-	s, valid := unit.Scale()
-	if !valid {
+	s, isNumeric := unit.Scale()
+	if !isNumeric {
 		return 0, false
 	}
 	if n, err := strconv.ParseInt(string(text), 10, 64); err == nil {

@@ -7,10 +7,16 @@ import (
 )
 
 // A value that a user's column accepts needs no automatic column. For most types, the kind of the value decides
-// that. But decimal(5,2) accepts 7 and not 7000, and a date accepts "2026-02-28" and not "2026-02-30". So a survey
-// tries such columns on each value of their field.
+// that. But decimal(5,2) accepts 7 and not 7000, and a date accepts "2026-02-28" and not "2026-02-30". Likewise,
+// a time without an offset is mere text, except to a column with the unit utc. So a survey tries such columns on
+// each value of their field.
 
-// declared has the decimal and date columns that read a field, or a field below it.
+// isTriedOnEachValue reports whether a column accepts only some values of a kind.
+func isTriedOnEachValue(c *typed.LakeColumn) bool {
+	return c.Type.IsDecimalOrDate() || c.Unit == typed.UTC
+}
+
+// declared has the columns that are tried on each value, and that read a field or a field below it.
 type declared struct {
 	readers  []reader
 	accepted [origins]counts // the values of the field that one of the columns accepts
@@ -27,7 +33,7 @@ type reader struct {
 func newDeclared(columns []typed.LakeColumn) *declared {
 	d := &declared{}
 	for _, c := range columns {
-		if !c.Type.IsDecimalOrDate() {
+		if !isTriedOnEachValue(&c) {
 			continue
 		}
 

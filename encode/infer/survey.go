@@ -290,7 +290,7 @@ func (s *survey) attach(c *typed.LakeColumn) {
 
 	// In a topic, the path ["timestamp"] means the envelope's time, and not a field with that name. So it
 	// does in the column kafka_timestamp of an earlier build, the only automatic one with a unit.
-	isForKafka := s.envelopes == s.payloads || (c.Automatic && c.Unit != "")
+	isForKafka := s.envelopes == s.payloads || (c.Automatic && c.Unit.IsNumeric())
 	meansEnvelope := isForKafka && c.From == "" && record.IsEnvelopeField(c.Path[0])
 	if c.PathIn(false) != nil && !meansEnvelope {
 		add(inPayload, c.Path)

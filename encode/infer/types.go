@@ -171,7 +171,7 @@ func (f *field) isNumeric(all *counts) bool {
 
 // fits reports whether each value of f is accepted by one of the given columns.
 func (f *field) fits(columns []*typed.LakeColumn) bool {
-	hasDeclared := slices.ContainsFunc(columns, func(c *typed.LakeColumn) bool { return c.Type.IsDecimalOrDate() })
+	hasDeclared := slices.ContainsFunc(columns, isTriedOnEachValue)
 	for from := range f.counts {
 		for k, n := range f.counts[from] {
 			if hasDeclared && f.declared != nil {

@@ -93,7 +93,7 @@ func widerColumn(c typed.LakeColumn) (wider typed.Column, purpose string) {
 	case c.Type == typed.Long:
 		wider.Type = typed.Double
 		purpose = "If they are other numbers"
-	case c.Type == typed.Timestamp && c.Unit == "":
+	case c.Type == typed.Timestamp && !c.Unit.IsNumeric():
 		wider = typed.Column{Type: typed.Timestamp, Unit: typed.Milliseconds}
 		purpose = "If they are Unix times in milliseconds"
 	}
@@ -102,9 +102,9 @@ func widerColumn(c typed.LakeColumn) (wider typed.Column, purpose string) {
 
 func (w noticeWriter) adviseOnSplit(c typed.LakeColumn) string {
 	columns := slices.DeleteFunc(slices.Clone(w.columns), func(other typed.LakeColumn) bool {
-		return !c.HasPathOf(other) || (other.Unit != "" && other.ID != c.ID)
+		return !c.HasPathOf(other) || (other.Unit.IsNumeric() && other.ID != c.ID)
 	})
-	if c.Unit != "" || len(columns) == 1 { // no expression joins a time with the numbers that it was made from
+	if c.Unit.IsNumeric() || len(columns) == 1 { // no expression joins a time with the numbers that it was made from
 		return "The values are in `payload`. If they are wrong, correct the producer."
 	}
 	return "If the values are wrong, correct the producer. " + combine(c, columns, w.columns)

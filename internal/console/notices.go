@@ -148,13 +148,13 @@ func (w noticeWriter) describe(n typed.Notice) (detail, advice string) {
 func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) {
 	var columns []typed.LakeColumn
 	var names []string
-	var times []string // columns with a unit, which no expression joins with the others
+	var times []string // columns for Unix times, which no expression joins with the others
 	var newest string
 	byType := map[typed.ColumnType]string{} // of the columns that convert
 	for _, c := range w.columns {
 		mayReadEnvelope := c.From == "" && record.IsEnvelopeField(c.Path[0])
 		reads := c.Reads(n.Path) && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name))
-		if reads && c.Unit != "" {
+		if reads && c.Unit.IsNumeric() {
 			times = append(times, c.Name)
 		} else if reads {
 			columns = append(columns, c)

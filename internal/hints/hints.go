@@ -139,7 +139,7 @@ func groupByField(columns []typed.LakeColumn) (fields []fieldColumns) {
 		// Such a path may mean a part of the envelope, so it is not the field of that name in a Kafka value.
 		isAmbiguous := c.From == "" && record.IsEnvelopeField(path[0])
 		readsEnvelope := c.From == typed.FromEnvelope || (isAmbiguous && c.Automatic)
-		if c.Unit != "" || (readsEnvelope && path[0] != record.EnvelopeValue) {
+		if c.Unit.IsNumeric() || (readsEnvelope && path[0] != record.EnvelopeValue) {
 			continue
 		}
 		if readsEnvelope {

@@ -78,9 +78,10 @@ func TestHintReadsARoundedValueLast(t *testing.T) {
 func TestHintsJoinOnlyTheColumnsOfOneField(t *testing.T) {
 	const n, key = `{"name":"n","type":"long"},`, `{"name":"key","type":"string"},`
 	for list, want := range map[string]string{
-		n + `{"name":"N_2","type":"long","path":["N"]}`:                  "[hidden[N N_2]]",
-		n + `{"name":"m","type":"double","from":"value","path":["n"]}`:   "[split[n m]]",
-		n + `{"name":"at","type":"timestamptz","unit":"s","path":["n"]}`: "[]",
+		n + `{"name":"N_2","type":"long","path":["N"]}`:                        "[hidden[N N_2]]",
+		n + `{"name":"m","type":"double","from":"value","path":["n"]}`:         "[split[n m]]",
+		n + `{"name":"at","type":"timestamptz","unit":"s","path":["n"]}`:       "[]",
+		key + `{"name":"at","type":"timestamptz","unit":"utc","path":["key"]}`: "[split[key at]]",
 		// The first column has the key of a Kafka record, and the second a field of its value.
 		key + `{"name":"k","type":"string","from":"value","path":["key"]}`: "[hidden[key k]]",
 	} {

@@ -1,6 +1,10 @@
 package lake
 
-import "regexp"
+import (
+	"regexp"
+
+	"queen/stages/typed"
+)
 
 // The audit and the SQL views both compute typed columns from payloads, with these patterns.
 
@@ -15,12 +19,28 @@ const AfterYearPattern = `-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])` +
 
 const weekdayPattern = `(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)`
 
-// LenientRewrites turn the text that a lenient column accepts into RFC 3339, if they are applied in
-// order. Any other text is still not RFC 3339 afterwards. The views apply the same rewrites.
-var LenientRewrites = []struct {
+// Rewrite replaces the match of a regular expression. To refers to a group as ${1}.
+type Rewrite struct {
 	From *regexp.Regexp
 	To   string
-}{
+}
+
+// TimeRewrites returns the rewrites that turn the text that a timestamptz column accepts into RFC 3339, if
+// they are applied in order. Any other text is still not RFC 3339 afterwards.
+func TimeRewrites(c *typed.LakeColumn) (rewrites []Rewrite) {
+	if c.Unit == typed.UTC {
+		rewrites = append(rewrites, assumeUTC)
+	}
+	if c.Rules() >= typed.Lenient {
+		rewrites = append(rewrites, lenientRewrites...)
+	}
+	return rewrites
+}
+
+// assumeUTC adds the missing offset, so that no engine falls back on the time zone of its session.
+var assumeUTC = Rewrite{From: regexp.MustCompile(`^([-0-9]{10}[Tt ][0-9:.]+)\z`), To: "${1}Z"}
+
+var lenientRewrites = []Rewrite{
 	{From: regexp.MustCompile(`^[0-9]{4}-[A-Z]`), To: "?"}, // would pass for the result of the fourth rewrite
 	{ // JavaScript becomes RFC 2822
 		From: regexp.MustCompile(`^` + weekdayPattern + ` ([A-Z][a-z]{2}) ([0-9]{1,2}) `),

@@ -17,9 +17,19 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// A backup of cluster version 8 is restored twice. The first copy is upgraded, and writes the new types
-// into the lake and the roster. The second copy is pinned, so it must take them from neither.
 func TestDecimalsAndDatesWaitForClusterVersion10(t *testing.T) {
+	checkColumnsWait(t, command.Version10, `"type":"decimal(18,2)"`, `"type":"date"`)
+}
+
+func TestUnitUTCWaitsForClusterVersion11(t *testing.T) {
+	const utc = `"type":"timestamptz","unit":"utc"`
+	checkColumnsWait(t, command.Version11, utc, utc)
+}
+
+// checkColumnsWait restores a backup of cluster version 8 twice. The first copy is upgraded, and writes a column
+// of one type into the lake, and one of another into the roster. The second copy is pinned, so it must take
+// them from neither.
+func checkColumnsWait(t *testing.T, needed int, inLake, inRoster string) {
 	rounds.Slow(t)
 	t.Parallel()
 	archive, err := zip.OpenReader(filepath.Join(releasesDir, "history", "format-14.zip"))
@@ -39,8 +49,9 @@ func TestDecimalsAndDatesWaitForClusterVersion10(t *testing.T) {
 		must(t, err)
 		f.restart(append(settings, "QUEEN_RAFT_CLUSTER_VERSION_MS="+upgradeInterval)...)
 	}
-	const amount = `"columns":[{"name":"amount","type":"decimal(18,2)"}]`
-	const due = `"columns":[{"name":"due","type":"date"}]`
+	amount := `"columns":[{"name":"amount",` + inLake + `}]`
+	due := `"columns":[{"name":"due",` + inRoster + `}]`
+	needs := fmt.Sprint("needs cluster version ", needed)
 
 	restore("10")
 	f.expectMetrics(fmt.Sprint("queen_cluster_version ", command.MaxClusterVersion))
@@ -55,16 +66,16 @@ func TestDecimalsAndDatesWaitForClusterVersion10(t *testing.T) {
 	restore("0")
 	expectRefusal := func(route, answer, column string) {
 		t.Helper()
-		if !strings.Contains(answer, column+", which needs cluster version 10, but the cluster is at version 8") {
+		if !strings.Contains(answer, column) || !strings.Contains(answer, needs+", but the cluster is at version 8") {
 			t.Errorf("%s: %s", route, answer)
 		}
 	}
-	expectRefusal("configure", f.configure(503, "held", amount), "decimal(18,2)")
-	expectRefusal("create", f.configure(503, "new", due), "date")
+	expectRefusal("configure", f.configure(503, "held", amount), "amount")
+	expectRefusal("create", f.configure(503, "new", due), "due")
 	f.confirm(200, protocol.AnswerOriginalStopped)
-	expectRefusal("resume", f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`), "decimal(18,2)")
+	expectRefusal("resume", f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`), "amount")
 	waitUntil(t, "the status says why a queue of the roster is not loaded", func() bool {
-		return strings.Contains(fmt.Sprint(problemsOf(t, f.node, health.CauseNotLoaded)), "needs cluster version 10")
+		return strings.Contains(fmt.Sprint(problemsOf(t, f.node, health.CauseNotLoaded)), needs)
 	})
 
 	// This is what the refusals advise.
@@ -72,8 +83,8 @@ func TestDecimalsAndDatesWaitForClusterVersion10(t *testing.T) {
 	f.expectMetrics(fmt.Sprint("queen_cluster_version ", command.MaxClusterVersion))
 	f.configure(200, "held", amount)
 	if answer := f.call(200, "POST", protocol.ResumePath, `{"acceptLoss":true}`); strings.Contains(answer, `"error"`) {
-		t.Errorf("the resume at version 10: %s", answer)
+		t.Errorf("the resume after the upgrade: %s", answer)
 	}
 	f.windows(`0:{"amount":-1.29}`)
-	f.expectInBody("/api/v1/resources/queues/invoices", `"type":"date"`)
+	f.expectInBody("/api/v1/resources/queues/invoices", inRoster)
 }

@@ -22,7 +22,8 @@ import (
 	"queen/stages/record"
 )
 
-// TimeUnit is the unit in which a number counts the time since 1970-01-01T00:00:00Z.
+// TimeUnit says what a timestamptz column accepts besides text with an offset: numbers that count
+// this unit since 1970-01-01T00:00:00Z, or, for utc, text without an offset.
 type TimeUnit string
 
 // The units of a timestamptz column.
@@ -31,7 +32,15 @@ const (
 	Milliseconds TimeUnit = "ms"
 	Microseconds TimeUnit = "us"
 	Nanoseconds  TimeUnit = "ns"
+	// UTC is the only zone, because the bytes of an object must not depend on a zone database.
+	UTC TimeUnit = "utc"
 )
+
+// IsNumeric reports whether a column with this unit accepts numbers.
+func (u TimeUnit) IsNumeric() bool {
+	_, isNumeric := u.Scale()
+	return isNumeric
+}
 
 // TimeScale converts numbers in a TimeUnit to microseconds.
 type TimeScale struct {
@@ -39,8 +48,8 @@ type TimeScale struct {
 	First, Last         int64 // the integers that have 64 bits and are within the years 1 to 9999
 }
 
-// Scale returns the scale of a unit, and whether the unit is valid.
-func (u TimeUnit) Scale() (_ TimeScale, valid bool) {
+// Scale returns the scale of a unit, and whether the unit is one for numbers.
+func (u TimeUnit) Scale() (_ TimeScale, isNumeric bool) {
 	const year1, year10000 = -62_135_596_800_000_000, 253_402_300_800_000_000 // in microseconds
 	var micros int64
 	switch u {
@@ -88,7 +97,7 @@ const (
 type Column struct {
 	Name string     `json:"name"`
 	Type ColumnType `json:"type"`
-	// Unit lets a timestamptz column accept numbers. Without a unit, a number is a mismatch.
+	// Unit lets a timestamptz column also accept numbers, or, if it is utc, times without an offset.
 	Unit TimeUnit `json:"unit,omitempty"`
 	From Root     `json:"from,omitempty"`
 	// Path lists the names of the fields that lead to the value: ["order","total"] selects the 5 in
@@ -209,7 +218,6 @@ func OwnName(path []string) string {
 
 // Check returns an error that says why a column is invalid, or nil.
 func (c Column) Check() error {
-	_, validUnit := c.Unit.Scale()
 	typeErr := c.Type.check()
 	switch {
 	case len(c.Name) > MaxNameBytes || !columnName.MatchString(c.Name):
@@ -220,8 +228,9 @@ func (c Column) Check() error {
 		return typeErr
 	case c.Unit != "" && c.Type != Timestamp:
 		return fmt.Errorf("only a timestamptz column can have a unit: remove the unit %.30q", c.Unit)
-	case c.Unit != "" && !validUnit:
-		return fmt.Errorf("the unit %.30q is not one of s, ms, us and ns", c.Unit)
+	case c.Unit != "" && c.Unit != UTC && !c.Unit.IsNumeric():
+		return fmt.Errorf("the unit %.30q is not one of s, ms, us and ns, for numbers, and utc, for times "+
+			"without an offset", c.Unit)
 	case c.From != "" && c.From != FromValue && c.From != FromEnvelope:
 		return fmt.Errorf("from is %.30q: use value or envelope, or leave it out", c.From)
 	}

@@ -107,7 +107,7 @@ func TestListIsBoundedInBytes(t *testing.T) {
 	for i := range typed.MaxColumns {
 		wanted = append(wanted, typed.Column{
 			Name: fmt.Sprint(strings.Repeat("я", i%70), i),
-			Type: typed.Timestamp, Unit: typed.Milliseconds, From: typed.FromEnvelope,
+			Type: typed.Timestamp, Unit: typed.UTC, From: typed.FromEnvelope,
 			Path: []string{strings.Repeat("\"\u2028", i%30), fmt.Sprint(i)},
 		})
 		columns = typed.NextColumns(columns, wanted[i:], 1768208400000000)

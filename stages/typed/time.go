@@ -6,10 +6,16 @@ import (
 )
 
 // ParseTime returns the microseconds since the epoch of a time, as a timestamptz column with the given
-// rules reads it from a string. Every accepted form has a zone.
+// rules and no unit reads it from a string. Every accepted form has a zone.
 func ParseTime(text []byte, rules Rules) (micros int64, ok bool) {
+	return TimeUnit("").ParseTime(text, rules)
+}
+
+// ParseTime is like the function ParseTime, for a column with this unit. With the unit UTC,
+// 2026-01-12 10:00:00 means 2026-01-12 10:00:00Z.
+func (u TimeUnit) ParseTime(text []byte, rules Rules) (micros int64, ok bool) {
 	lenient := rules >= Lenient
-	micros, ok = parseTimestamp(text, lenient)
+	micros, ok = parseTimestamp(text, lenient, u == UTC)
 	if !ok && lenient {
 		return parseWithMonthName(text)
 	}
@@ -35,10 +41,10 @@ func ParseDate(text []byte) (days int64, ok bool) {
 // what it accepts could change with the version of Go.
 //
 // If lenient is set, a space may replace the T, the seconds may be missing, and the offset may be
-// as for parseLenientOffset.
-func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
+// as for parseLenientOffset. If assumesUTC is set, the offset may be missing.
+func parseTimestamp(text []byte, lenient, assumesUTC bool) (micros int64, ok bool) {
 	const minuteBytes = len("2026-01-12T10:00")
-	if len(text) <= minuteBytes {
+	if len(text) < minuteBytes {
 		return 0, false
 	}
 
@@ -48,10 +54,10 @@ func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
 		twoDigits(text[11:]), twoDigits(text[14:]),
 	}
 	rest := text[minuteBytes:]
-	if len(rest) > len(":00") && rest[0] == ':' {
+	if len(rest) >= len(":00") && rest[0] == ':' {
 		f[5] = twoDigits(rest[1:])
 		rest = rest[len(":00"):]
-	} else if !lenient || rest[0] == '.' {
+	} else if !lenient || (len(rest) > 0 && rest[0] == '.') {
 		return 0, false
 	}
 
@@ -60,7 +66,7 @@ func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
 		return 0, false
 	}
 
-	if rest[0] == '.' {
+	if len(rest) > 0 && rest[0] == '.' {
 		digits := 0
 		for unit := int64(100_000); 1+digits < len(rest) && isDigit(rest[1+digits]); unit /= 10 {
 			micros += unit * int64(rest[1+digits]-'0')
@@ -73,7 +79,9 @@ func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
 	}
 
 	offset, ok := parseOffset(rest)
-	if !ok && lenient {
+	if len(rest) == 0 {
+		ok = assumesUTC
+	} else if !ok && lenient {
 		offset, ok = parseLenientOffset(rest)
 	}
 	whole, exists := toMicros(f, offset)

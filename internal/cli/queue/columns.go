@@ -43,6 +43,7 @@ valueBase64 mean the parts of the record's envelope, unless you add --from value
 
 A timestamptz column accepts text with an offset. To accept numbers too, state the unit in which
 they count from 1970: timestamptz/s, timestamptz/ms, timestamptz/us or timestamptz/ns.
+timestamptz/utc also accepts a time without an offset, such as 2024-09-17 15:00:00, as UTC.
 
 A column cannot be removed or changed. So the command first tries the new columns on up to 2,000
 recent records, warns of a path that matches nothing and of values that would be NULL or rounded,

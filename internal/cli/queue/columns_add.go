@@ -44,7 +44,7 @@ func parseColumn(arg string) (typed.Column, error) {
 	const asList = `write the path as a JSON list, as in 'total:double:["order","total [EUR]"]'`
 	switch {
 	case hasUnit && unit == "":
-		return c, errors.New("the unit is empty: use s, ms, us or ns, as in timestamptz/ms")
+		return c, errors.New("the unit is empty: use s, ms, us, ns or utc, as in timestamptz/ms")
 	case strings.HasPrefix(path, `["`):
 		c.Path = nil
 		if err := json.Unmarshal([]byte(path), &c.Path); err != nil {

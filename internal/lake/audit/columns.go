@@ -241,14 +241,16 @@ func timestampCell(field json.RawMessage, c *typed.LakeColumn) parquetfile.Cell 
 	}
 
 	text := string(unquote(field))
-	if at, ok := parsePlainTime(text); ok {
+	plain := text
+	if c.Unit == typed.UTC && c.Rules() >= typed.Lenient && !strings.HasSuffix(text, "Z") {
+		plain = strings.Replace(text, " ", "T", 1) + "Z"
+	}
+	if at, ok := parsePlainTime(plain); ok {
 		return parquetfile.Cell{Present: true, Bits: uint64(at.UnixMicro())}
 	}
 
-	if c.Rules() >= typed.Lenient {
-		for _, r := range lake.LenientRewrites {
-			text = r.From.ReplaceAllString(text, r.To)
-		}
+	for _, r := range lake.TimeRewrites(c) {
+		text = r.From.ReplaceAllString(text, r.To)
 	}
 
 	text = strings.ToUpper(text)
@@ -270,9 +272,9 @@ func parsePlainTime(text string) (_ time.Time, ok bool) {
 }
 
 func epochCell(text string, unit typed.TimeUnit) parquetfile.Cell {
-	s, hasUnit := unit.Scale()
+	s, isNumeric := unit.Scale()
 	f, err := strconv.ParseFloat(text, 64)
-	if !hasUnit || err != nil {
+	if !isNumeric || err != nil {
 		return parquetfile.Cell{}
 	}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {

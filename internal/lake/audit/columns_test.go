@@ -182,6 +182,10 @@ func difficultValues() []string {
 		"Mon Jan 2 2026 10:00 UTC", "Mon 12 Jan 2026 10:00:00 GMT", "Mon, Jan 12 2026 10:00:00 GMT",
 		"12 Jan 2026 10:00:00 GMTUT", "12 Jan 2026 10:00:00 GMT ", "12 Jan 2026 10:00:00 GMT (", "12 Foo 2026 10:00 UT",
 		"2026-Jan:010203040506070809101112-12T10:00:00Z", "2026-01-12T10:00:00Z+0100",
+		"2026-01-12 10:00:00", "2026-01-12t10:00:00.1234567891", "2026-01-12 10:00", "2026-01-12 10:00:",
+		"2026-01-12 10:00.5", "2026-01-12 10:00:00.", "2026-01-12 10:00:00 ", "2026-01-12 10", "2026-01-12 1:00:00",
+		"2026-01-12 10:00:00,5", `2026-01-12 10:00:00\n`, "2026-02-30 10:00:00", "0000-12-31 23:59:59",
+		"2016-12-31 23:59:60", "2 Dec 2026 09:00", "2026-01-12 10:00:00[UTC]",
 	} {
 		values = append(values, `"`+at+`"`)
 	}
@@ -222,7 +226,7 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 	} {
 		kinds = append(kinds, typed.LakeColumn{Column: typed.Column{Type: t}})
 	}
-	for _, unit := range []typed.TimeUnit{"", "s", "ms", "us", "ns"} {
+	for _, unit := range []typed.TimeUnit{"", "s", "ms", "us", "ns", "utc"} {
 		c := typed.Column{Type: typed.Timestamp, Unit: unit}
 		kinds = append(kinds, typed.LakeColumn{Column: c, LenientFlag: true})
 	}

@@ -155,7 +155,7 @@ type columnDialect struct {
 	match, replace, groupSign string
 	// The formats that convert text, or give NULL. toLong also takes a double, and toTime takes RFC 3339.
 	toLong, toDouble, toTime, toDate string
-	// The formats for a column with a unit: the quotient of two integers, a double for which toLong gives
+	// The formats for Unix times: the quotient of two integers, a double for which toLong gives
 	// the nearest integer (the even one in a tie), and the time of a number of microseconds.
 	divide, round, fromMicros string
 	// timestamp is the format of a literal, given a time such as 2026-01-12 10:00:00.000000 in UTC.

@@ -104,8 +104,8 @@ func (f *fallback) compute(c typed.LakeColumn) string {
 		return field.when(isText, field.text)
 	case c.Type == typed.Boolean:
 		return field.when(isLiteral, "CASE "+field.text+" WHEN 'true' THEN true WHEN 'false' THEN false END")
-	case c.Type == typed.Timestamp && c.Unit == "":
-		return f.parseTime(field, c.Rules())
+	case c.Type == typed.Timestamp && !c.Unit.IsNumeric():
+		return f.parseTime(field, c)
 	case c.Type == typed.Date:
 		return field.when("", fmt.Sprintf(f.toDate, f.matchOf(field.text, datePattern)))
 	}
@@ -115,7 +115,7 @@ func (f *fallback) compute(c typed.LakeColumn) string {
 
 	switch {
 	case c.Type == typed.Timestamp:
-		return "coalesce(" + f.parseTime(field, c.Rules()) + ",\n      " + f.fromEpoch(long, double, c.Unit) + ")"
+		return "coalesce(" + f.parseTime(field, c) + ",\n      " + f.fromEpoch(long, double, c.Unit) + ")"
 	case c.Type == typed.Double:
 		return fmt.Sprintf("CASE WHEN abs(%s) <= %g THEN %[1]s END", double, math.MaxFloat64)
 	case c.Rules() >= typed.Converts:
@@ -182,13 +182,11 @@ const (
 )
 
 // parseTime returns the time that a field has as text.
-func (f *fallback) parseTime(field jsonField, rules typed.Rules) string {
+func (f *fallback) parseTime(field jsonField, c typed.LakeColumn) string {
 	text := field.when("", field.text)
-	if rules >= typed.Lenient {
-		for _, r := range lake.LenientRewrites {
-			to := strings.NewReplacer("${", f.groupSign, "}", "").Replace(r.To)
-			text = fmt.Sprintf(f.replace, text, f.literal(r.From.String()), f.literal(to))
-		}
+	for _, r := range lake.TimeRewrites(&c) {
+		to := strings.NewReplacer("${", f.groupSign, "}", "").Replace(r.To)
+		text = fmt.Sprintf(f.replace, text, f.literal(r.From.String()), f.literal(to))
 	}
 	return fmt.Sprintf(f.toTime, f.matchOf("upper("+text+")", dateTimePattern))
 }
