@@ -23,6 +23,7 @@ type Options struct {
 	Skip     int64  // lines to leave out at the start
 	JSONL    bool   // the input is lines, even if its only line is an array
 	OneValue bool   // the input counts as one line, even if it has line breaks
+	Wrapped  bool   // each line is an object around a payload, so it may be nested one level deeper
 }
 
 // Position is the place of a line in the input.
@@ -90,7 +91,7 @@ func (o Options) Scan(in io.Reader, each func(Line) error) error {
 			continue
 		}
 
-		l.Value, err = jsontext.Scan(text)
+		l.Value, err = o.scanValue(text)
 		switch {
 		case err != nil && isFirst:
 			return l.Wrap(o.explainFirst(string(text), l.Position, err))
@@ -111,4 +112,21 @@ func (o Options) Scan(in io.Reader, each func(Line) error) error {
 		return l.Wrap(err)
 	}
 	return err
+}
+
+func (o Options) scanValue(text []byte) (jsontext.Value, error) {
+	value, err := jsontext.Scan(text)
+	if err == nil || !o.Wrapped {
+		return value, err
+	}
+
+	c := jsontext.NewCursor(text) // a level that Object enters does not count
+	fieldErr := c.Object(func(jsontext.Name) error {
+		_, err := c.Value()
+		return err
+	})
+	if fieldErr != nil || c.End() != nil {
+		return value, err
+	}
+	return jsontext.Value{Text: bytes.Trim(text, whiteSpace)}, nil
 }

@@ -8,12 +8,10 @@ import (
 	"slices"
 
 	"queen/internal/adminclient"
+	"queen/internal/cli/repush"
 	"queen/internal/lake"
 	"queen/stages/record"
 )
-
-// replayNamespace is the KV namespace of the progress documents (docs/reference/formats.md).
-const replayNamespace = "queen-replay"
 
 // span describes which records of a window a replay has pushed. The replay has read the first Rows
 // records of the window, and has pushed those with From <= ts < To. A replay has one span per
@@ -30,15 +28,10 @@ func (s span) covers(other span) bool {
 	return s.From <= other.From && other.To <= s.To && other.Rows <= s.Rows
 }
 
-// progress is a KV document that says which records of one window the target queue has. The struct
-// holds the document as this process last read or wrote it.
-type progress struct {
-	key     string
-	spans   []span // the records that the target queue has
-	version uint64 // 0 if there is no document
-}
+// spans is the value of a progress entry. It says which records of one window the target queue has.
+type spans []span
 
-// progressKey returns the key of a window's progress document. The key depends on the window's time
+// progressKey returns the key of a window's progress entry. The key depends on the window's time
 // range and record count, not on the lake's location. So a copy of the lake has the same keys,
 // while the lake of another broker has different keys.
 func progressKey(queueID string, q lake.Queue, w lake.Window) string {
@@ -46,47 +39,22 @@ func progressKey(queueID string, q lake.Queue, w lake.Window) string {
 	return fmt.Sprintf("%s:%x", queueID, sum[:16])
 }
 
-func (p *progress) covers(s span) bool {
-	return slices.ContainsFunc(p.spans, func(have span) bool { return have.covers(s) })
+func (p spans) covers(s span) bool {
+	return slices.ContainsFunc(p, func(have span) bool { return have.covers(s) })
 }
 
-// with returns p.spans with s added, and without the spans that s covers.
-func (p *progress) with(s span) []span {
-	return append(slices.DeleteFunc(slices.Clone(p.spans), s.covers), s)
-}
-
-func (p *progress) load(ctx context.Context, broker *adminclient.Client) error {
-	err := broker.Retry(ctx, func() error {
-		doc, err := broker.Entry(ctx, replayNamespace, p.key)
-		p.spans = nil
-		p.version = doc.Version
-		if doc.Value == nil {
-			return err
-		}
-		return json.Unmarshal(doc.Value, &p.spans)
-	})
-	if err != nil {
-		return fmt.Errorf("read the progress: %w", err)
-	}
-	return nil
-}
-
-// put returns the KV operation that stores spans. The operation fails if someone else has changed
-// the document since p was loaded or written.
-func (p *progress) put(spans []span) map[string]any {
-	return map[string]any{
-		"op": "put", "ns": replayNamespace, "key": p.key, "value": spans, "forever": true,
-		"expect": p.version, "required": true,
-	}
+// with returns p with s added, and without the spans that s covers.
+func (p spans) with(s span) spans {
+	return append(slices.DeleteFunc(slices.Clone(p), s.covers), s)
 }
 
 // lastProgress returns the newest span that any replay has pushed to a queue, and the key of that
-// span's document. The key is empty if nothing has been replayed into the queue.
+// span's entry. The key is empty if nothing has been replayed into the queue.
 func lastProgress(ctx context.Context, broker *adminclient.Client, queueID string) (key string, last span, _ error) {
-	err := broker.ScanEntries(ctx, replayNamespace, queueID+":", func(doc adminclient.Entry) error {
-		var spans []span
-		err := json.Unmarshal(doc.Value, &spans)
-		for _, s := range spans {
+	err := broker.ScanEntries(ctx, repush.Namespace, queueID+":", func(doc adminclient.Entry) error {
+		var pushed spans
+		err := json.Unmarshal(doc.Value, &pushed)
+		for _, s := range pushed {
 			if key == "" || s.To >= last.To {
 				key = doc.Key
 				last = s

@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/protocol"
 	"queen/internal/adminclient"
+	"queen/internal/cli/repush"
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
 	"queen/stages/record"
@@ -36,13 +37,8 @@ type replayTarget struct {
 // nothing to replay. All checks come before the first change, so a refused replay leaves nothing behind.
 func (r *replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*replayTarget, error) {
 	t := &replayTarget{name: name, newest: record.Beginning, options: newTargetOptions()}
-	err := r.Broker.Retry(ctx, func() error {
-		existing, err := r.Broker.Queue(ctx, name)
-		if existing != nil {
-			t.id = existing.ID
-		}
-		return err
-	})
+	var err error
+	t.id, err = repush.QueueID(ctx, r.Broker, name)
 	if err == nil && t.id != "" && !r.Append {
 		err = r.checkTarget(ctx, q, t)
 	}
@@ -183,13 +179,13 @@ func hasRecords(ctx context.Context, broker *adminclient.Client, queue string) (
 	return false, nil
 }
 
-// checkOrder fails if pushing r could break the order, because the target may already have a later
-// record.
-func (c *windowCopy) checkOrder(r row) error {
-	later := func(s span) bool { return s.From > r.ts && s.Rows > r.index }
-	if c.Append || (c.window.MaxTS >= c.target.newest && !slices.ContainsFunc(c.progress.spans, later)) {
+// checkOrder fails if pushing the record at p could break the order, because the target may already
+// have a later record.
+func (c *windowCopy) checkOrder(pushed spans, p place) error {
+	later := func(s span) bool { return s.From > p.ts && s.Rows > p.index }
+	if c.Append || (c.window.MaxTS >= c.target.newest && !slices.ContainsFunc(pushed, later)) {
 		return nil
 	}
 	return fmt.Errorf("queue %q already has records later than %s, so the replay would be out of order: "+
-		"name another queue with --into, or accept that with --append", c.target.name, r.ts.ISO())
+		"name another queue with --into, or accept that with --append", c.target.name, p.ts.ISO())
 }

@@ -1,6 +1,7 @@
 package push
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -47,12 +48,20 @@ dedupWindowSeconds (one hour by default).
 
 HASH covers the record's line and all lines before it, so another file with the same ID is stored too.
 A changed line, and every record after it, counts as new. If the input can change between two runs,
-use --id-field.`
+use --id-field.
+
+With --records, the input is what "queen lake cat" or "queen tail --json" prints. Each record keeps
+its partition, order, transaction ID and payload, as in "queen lake replay": an ID that the partition
+already has is replaced, so no record is dropped. The broker stores the progress with the records,
+which needs the role read-write. So you can repeat the command at any time, and it pushes only the
+remaining lines. The progress belongs to the queue and to ID, which is by default a hash of the first
+line. An input that does not begin with the stored lines is refused.`
 
 const pushExamples = `  queen push orders '{"order": 1}' --partition cust-1
   queen push orders orders.jsonl
   queen push orders array.json.gz
-  queen push events events.jsonl.zst --partition-field user.id --id import-1`
+  queen push events events.jsonl.zst --partition-field user.id --id import-1
+  queen lake cat s3://lake --queue orders | queen push orders-copy --records`
 
 // NewCommand returns the command "queen push".
 func NewCommand(environ []string) *cobra.Command {
@@ -69,10 +78,11 @@ func NewCommand(environ []string) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVarP(&opts.Partition, "partition", "p", "", "`name` of the partition (default: Default; in a topic, 0)")
 	flags.StringVar(&opts.PartitionField, "partition-field", "", "JSON `field` with the partition, such as user.id")
-	flags.StringVar(&opts.ID, "id", "", "the `ID` that begins each transaction ID (default: random)")
+	flags.StringVar(&opts.ID, "id", "", "the `ID` that begins each transaction ID (default: random), or names the progress of --records")
 	flags.StringVar(&opts.IDField, "id-field", "", "JSON `field` that holds the transaction ID")
 	flags.Int64Var(&opts.Skip, "skip", 0, "leave out the first `N` lines or elements")
 	flags.BoolVar(&opts.JSONL, "jsonl", false, "push each line as a record, even if the only line is an array")
+	flags.BoolVar(&opts.Records, "records", false, `read the lines of "queen lake cat" or "queen tail --json"`)
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
 	cmd.MarkFlagsMutuallyExclusive("id", "id-field")
 
@@ -80,7 +90,13 @@ func NewCommand(environ []string) *cobra.Command {
 		opts.Queue = args[0]
 		source := append(args, "-")[1]
 		opts.OneValue = isRecord(source)
+		opts.Wrapped = opts.Records
 		switch {
+		case opts.Records && opts.Partition+opts.PartitionField+opts.IDField != "":
+			return cli.Usagef("--records takes partitions and transaction IDs from the lines: " +
+				"leave out --partition, --partition-field and --id-field")
+		case opts.Records && opts.Skip != 0:
+			return cli.Usagef("--records skips the stored lines by itself: leave out --skip")
 		case opts.Skip < 0:
 			return cli.Usagef("--skip must not be negative")
 		case (opts.Skip > 0 || opts.JSONL) && opts.OneValue:
@@ -92,13 +108,19 @@ func NewCommand(environ []string) *cobra.Command {
 				opts.Queue)
 		}
 
-		if opts.ID == "" && opts.IDField == "" {
+		switch {
+		case opts.Records:
+		case opts.ID == "" && opts.IDField == "":
 			opts.ID = strings.ToLower(rand.Text()[:16])
-		} else if window, known, _ := c.DedupWindow(ctx, opts.Queue); known && window == 0 {
-			cli.Warnf(cmd, "queue %q has dedupWindowSeconds=0, so it stores records with the same ID again", opts.Queue)
+		default:
+			if window, known, _ := c.DedupWindow(ctx, opts.Queue); known && window == 0 {
+				cli.Warnf(cmd, "queue %q has dedupWindowSeconds=0, so it stores records with the same ID again",
+					opts.Queue)
+			}
 		}
 
 		result, err := push(ctx, cmd, c, source, opts)
+		result.ID = cmp.Or(result.ID, opts.ID)
 		return errors.Join(reportPush(cmd, opts, result, err), explainPush(ctx, c, opts, result, err))
 	}
 	return cli.WithBroker(environ, cmd, do)
@@ -158,12 +180,16 @@ func push(
 func reportPush(cmd *cobra.Command, opts options, result pushResult, failure error) error {
 	value := struct {
 		Queue string `json:"queue"`
-		ID    string `json:"id,omitempty"`
 		pushResult
 		BadLine int64 `json:"badLine,omitempty"`
-	}{Queue: opts.Queue, ID: opts.ID, pushResult: result}
+	}{Queue: opts.Queue, pushResult: result}
 	if bad, ok := errors.AsType[*jsonlines.LineError](failure); ok {
 		value.BadLine = bad.Number
+	}
+
+	if result.NewIDs > 0 {
+		cli.Warnf(cmd, "%s got a new transaction ID, because the partition already had the original one",
+			human.Count(result.NewIDs, "record"))
 	}
 
 	return cli.Report(cmd, value, func(w io.Writer) {
@@ -174,7 +200,10 @@ func reportPush(cmd *cobra.Command, opts options, result pushResult, failure err
 		if result.Array {
 			fmt.Fprint(w, " from the elements of an array")
 		}
-		if result.Duplicates > 0 {
+		if result.Duplicates > 0 && opts.Records {
+			fmt.Fprintf(w, "; skipped %d more that were pushed before (another --id would store them again)",
+				result.Duplicates)
+		} else if result.Duplicates > 0 {
 			fmt.Fprintf(w, "; skipped %d more, whose transaction IDs the queue already had", result.Duplicates)
 		}
 		fmt.Fprintln(w)

@@ -23,8 +23,8 @@ const (
 // explainPush extends the error of a failed push: it says which lines are stored and how to
 // continue.
 func explainPush(ctx context.Context, broker *adminclient.Client, opts options, result pushResult, err error) error {
-	if err == nil {
-		return nil
+	if err == nil || errors.Is(err, errQueueDeleted) {
+		return err
 	}
 
 	code := cli.ExitFailed
@@ -35,18 +35,25 @@ func explainPush(ctx context.Context, broker *adminclient.Client, opts options, 
 		err = fmt.Errorf("the record is invalid: %w", bad.Err)
 	case isBadLine || errors.Is(err, jsonlines.ErrCompression):
 		code = cli.ExitData
+	case errors.As(err, new(*differentInputError)):
+		return cli.ExitError{Code: cli.ExitData, Err: fmt.Errorf("%w\nTo continue that push, use an input that "+
+			"begins with exactly those lines. To store all of this input as well, give it another --id", err)}
 	case ctx.Err() != nil:
 		err = cli.ErrInterrupted
 	}
 
 	text := describeStored(opts, result)
 	switch {
-	case result.UnknownUntil > 0:
+	case result.UnknownUntil > 0 && !opts.Records:
 		text += "\n" + adviseOnUnknown(ctx, broker, opts, result)
-	case result.LastLine == opts.Skip:
+	case result.LastLine == opts.Skip && result.UnknownUntil == 0:
 		text = "Nothing was stored."
 	case isBadLine && errors.Is(bad.Err, jsonlines.ErrAfterArray):
 		text += "\nThat is the whole first array. To continue, push each further array on its own, without --skip."
+	case opts.Records && code == cli.ExitData:
+		text += "\nTo continue, correct the input after the stored lines, and run the same command again."
+	case opts.Records:
+		text += "\nTo continue, run the same command with the same input. That stores nothing twice."
 	case code == cli.ExitData:
 		text += "\nTo continue, correct the input, and push it with " + continuation(opts, result.LastLine)
 	default:

@@ -3,7 +3,7 @@
 //
 // Batches are sent one at a time. So records keep the order of their lines, and the stored lines
 // are always a prefix of the input. Every record has a transaction ID, so a batch can be sent
-// again.
+// again. With --records, the IDs come from the input, and the package repush prevents duplicates.
 //
 // Tests: go test ./internal/cli/root ./internal/base/jsonlines
 package push
@@ -28,6 +28,7 @@ import (
 	"queen/internal/base/jsontext"
 	"queen/internal/base/retry"
 	"queen/internal/brokerhttp"
+	"queen/internal/cli/repush"
 )
 
 // options say how lines become records.
@@ -38,12 +39,15 @@ type options struct {
 	PartitionField string // if set, the field that holds the partition, such as user.id
 	ID             string // each record gets the transaction ID "ID:LINE:HASH", or "ID:[ELEMENT]:HASH"
 	IDField        string // if set, the field that holds the transaction ID instead
+	Records        bool   // each line has a partition, a transaction ID and a payload; ID names the progress
 }
 
 // pushResult says how far a push got. It is valid even after an error.
 type pushResult struct {
-	Stored     int64 `json:"stored"`     // new records
-	Duplicates int64 `json:"duplicates"` // records whose transaction ID the partition already had
+	ID         string `json:"id,omitempty"`
+	Stored     int64  `json:"stored"`           // new records
+	Duplicates int64  `json:"duplicates"`       // records that the queue already had
+	NewIDs     int64  `json:"newIds,omitempty"` // with --records: stored with a new ID, because theirs was taken
 	// LastLine is the last line known to be stored. The lines after it, up to UnknownUntil, were
 	// sent but not confirmed, so they may or may not be stored.
 	LastLine     int64 `json:"lastLine"`
@@ -57,6 +61,7 @@ type pushResult struct {
 type line struct {
 	jsonlines.Position
 	brokerhttp.Item
+	hash uint64 // see jsonlines.Line
 }
 
 // smallRequest is a request size, in bytes, that fits any usable QUEEN_MAX_BODY_BYTES. If every
@@ -68,12 +73,17 @@ const smallRequest = 4 << 10
 func checkLines(ctx context.Context, broker *adminclient.Client, in io.Reader, opts options) error {
 	var largest line
 	const empty = `{"items":[]}`
+	overhead := len(empty)
+	if opts.Records {
+		overhead = repush.Overhead
+	}
+
 	var request []byte
 	size := smallRequest
 	err := opts.ScanFile(in, opts.asRecords(func(l line) error {
 		request = l.Append(request[:0], opts.Queue)
-		if len(empty)+len(request) > size {
-			size = len(empty) + len(request)
+		if overhead+len(request) > size {
+			size = overhead + len(request)
 			largest = l
 		}
 		return context.Cause(ctx)
@@ -93,41 +103,57 @@ func checkLines(ctx context.Context, broker *adminclient.Client, in io.Reader, o
 }
 
 // pushLines pushes the lines of the input. At a bad line, it stores the earlier lines and returns a
-// LineError. A partial batch is sent whenever reading would block, so lines from a slow pipe are
-// not delayed.
+// LineError.
 func pushLines(ctx context.Context, broker *adminclient.Client, in io.Reader, opts options) (pushResult, error) {
+	if opts.Records {
+		return pushRecords(ctx, broker, in, opts)
+	}
+	p := &pusher{broker: broker, queue: opts.Queue, result: pushResult{LastLine: opts.Skip}}
+	err := scanLines(ctx, in, opts, p)
+	return p.result, err
+}
+
+// batcher collects lines, and sends them when it has enough, or in flush.
+type batcher interface {
+	add(ctx context.Context, l line) error
+	flush(ctx context.Context) error
+}
+
+// scanLines passes the lines of the input to b. It flushes b at the end, and whenever reading would
+// block, so lines from a slow pipe are not delayed.
+func scanLines(ctx context.Context, in io.Reader, opts options, b batcher) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	p := &pusher{broker: broker, queue: opts.Queue, result: pushResult{LastLine: opts.Skip}}
-	in = newReadAhead(ctx, jsonlines.Decompress(in, opts.File), func() error { return p.flush(ctx) })
-	err := opts.Scan(in, opts.asRecords(func(l line) error {
-		p.result.Array = l.InArray
-		l.Payload = bytes.Clone(l.Payload)
-		p.batch = append(p.batch, l)
-		p.size += l.Size()
-		if p.size < adminclient.BatchBytes && len(p.batch) < adminclient.BatchItems {
-			return nil
-		}
-		return p.flush(ctx)
-	}))
-
-	err = cmp.Or(p.flush(ctx), err) // the first error concerns earlier lines, so it takes precedence
-	return p.result, err
+	in = newReadAhead(ctx, jsonlines.Decompress(in, opts.File), func() error { return b.flush(ctx) })
+	err := opts.Scan(in, opts.asRecords(func(l line) error { return b.add(ctx, l) }))
+	return cmp.Or(b.flush(ctx), err) // the first error concerns earlier lines, so it takes precedence
 }
 
 // asRecords returns a function that turns a line into a record, and passes the record to each.
 func (o *options) asRecords(each func(line) error) func(jsonlines.Line) error {
 	return func(l jsonlines.Line) error {
 		item, err := o.newItem(l)
-		if err != nil {
+		if err == nil && len(item.TxID) > service.MaxTransactionID {
+			err = fmt.Errorf("the transaction ID has %d bytes, at most %d are allowed",
+				len(item.TxID), service.MaxTransactionID)
+		}
+		if err := cmp.Or(err, service.CheckNames(o.Queue, item.Partition)); err != nil {
 			return l.Wrap(err)
 		}
-		return each(line{Position: l.Position, Item: item})
+		return each(line{Position: l.Position, Item: item, hash: l.Hash})
 	}
 }
 
 func (o *options) newItem(l jsonlines.Line) (_ brokerhttp.Item, err error) {
+	if o.Records {
+		item, err := parseRecord(l.Value)
+		if err != nil {
+			err = fmt.Errorf(`%w; --records needs the lines of "queen lake cat" or "queen tail --json"`, err)
+		}
+		return item, err
+	}
+
 	place := strconv.FormatInt(l.Number, 10)
 	if l.InArray {
 		place = "[" + place + "]"
@@ -142,12 +168,7 @@ func (o *options) newItem(l jsonlines.Line) (_ brokerhttp.Item, err error) {
 	if o.IDField != "" && err == nil {
 		item.TxID, err = field(l.Value, o.IDField)
 	}
-
-	if err == nil && len(item.TxID) > service.MaxTransactionID {
-		err = fmt.Errorf("the transaction ID has %d bytes, at most %d are allowed",
-			len(item.TxID), service.MaxTransactionID)
-	}
-	return item, cmp.Or(err, service.CheckNames(o.Queue, item.Partition))
+	return item, err
 }
 
 // field returns the string or number at a dotted path in value, such as user.id. A number is
@@ -188,6 +209,17 @@ type pusher struct {
 	result pushResult
 }
 
+func (p *pusher) add(ctx context.Context, l line) error {
+	p.result.Array = l.InArray
+	l.Payload = bytes.Clone(l.Payload)
+	p.batch = append(p.batch, l)
+	p.size += l.Size()
+	if p.size < adminclient.BatchBytes && len(p.batch) < adminclient.BatchItems {
+		return nil
+	}
+	return p.flush(ctx)
+}
+
 func (p *pusher) flush(ctx context.Context) error {
 	batch := p.batch
 	p.batch = p.batch[:0]
@@ -222,18 +254,27 @@ func (p *pusher) store(ctx context.Context, lines []line) error {
 // interruptGrace is how long a batch that is in flight may still take after a signal.
 const interruptGrace = 5 * time.Second
 
-// send pushes one batch, unless ctx has ended. A cancelled request may be stored nevertheless, so a
-// batch that is in flight gets interruptGrace to finish.
+// withGrace returns the context for sending a batch. A cancelled request may be stored nevertheless, so
+// the context ends only interruptGrace after ctx.
+func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
+	inFlight, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		_ = retry.Sleep(inFlight, interruptGrace) // ends early when the batch is done
+		cancel()
+	})
+	return inFlight, func() {
+		stop()
+		cancel()
+	}
+}
+
+// send pushes one batch, unless ctx has ended.
 func (p *pusher) send(ctx context.Context, lines []line) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	inFlight, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	inFlight, cancel := withGrace(ctx)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() {
-		_ = retry.Sleep(inFlight, interruptGrace) // ends early when send returns
-		cancel()
-	})()
 
 	items := make([]client.Item, len(lines))
 	for i, l := range lines {

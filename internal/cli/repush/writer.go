@@ -1,0 +1,248 @@
+// Package repush pushes records that were stored before into a queue, each exactly once. It serves
+// "queen lake replay" and "queen push --records".
+//
+// Such a command may crash, repeat a request, or run twice at the same time. The queue's deduplication
+// cannot help, because it forgets, and because two different records may have the same transaction ID.
+// So the progress is stored in the broker, in a KV entry that says which records the queue has. The
+// invariants are:
+//   - Records are pushed only in a transaction that also updates the entry. The transaction fails if
+//     the entry has changed since the records were selected. So no record is pushed twice, however
+//     much time has passed.
+//   - Batches are sent one at a time, in the source's order, which preserves the order of each partition.
+//   - A batch never has the same transaction ID twice in one partition, because the broker would drop
+//     the second record (see idInPartition). If the partition already has one of the batch's IDs, the
+//     broker rolls the transaction back, and that record gets a new ID. So no record is dropped.
+//
+// Tests: go test ./internal/cli/root -run 'Replay|PushRecords'
+package repush
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"queen/broker/protocol"
+	"queen/internal/adminclient"
+	"queen/internal/brokerhttp"
+)
+
+// Namespace is the KV namespace of the progress entries (docs/reference/formats.md).
+const Namespace = "queen-replay"
+
+// Overhead is at least the number of bytes that a request needs besides its records.
+const Overhead = 1 << 10
+
+// Source relates the places P of its records to the value V of its progress entry. The zero V stands
+// for an entry that does not exist.
+type Source[P, V any] interface {
+	// IsPushed reports whether progress includes the record at a place. It fails if the record is
+	// missing, and must not follow the records that progress includes.
+	IsPushed(progress V, place P) (bool, error)
+	// Extend returns progress with all records up to the place last.
+	Extend(progress V, last P) V
+	// TooLarge explains why the broker has refused a single record with err.
+	TooLarge(r Record[P], err error) error
+}
+
+// Record is a record with its place in the source.
+type Record[P any] struct {
+	brokerhttp.Item
+	Place P
+
+	lostID bool // its transaction ID was taken
+}
+
+// Counts says what has happened to the records.
+type Counts struct {
+	Pushed  int64 `json:"pushed"`
+	Skipped int64 `json:"skipped"` // already pushed, by another run or a request that got no response
+	NewIDs  int64 `json:"newIds"`  // pushed with a new transaction ID, because the original was taken
+}
+
+// Writer collects records in a batch, and pushes those that the queue lacks. Call Load first.
+type Writer[P, V any] struct {
+	Broker *adminclient.Client
+	Queue  string
+	// Key names the progress entry. It must contain the queue's ID, so that a queue that was deleted
+	// and created again starts without progress.
+	Key    string
+	Source Source[P, V]
+	Counts *Counts
+
+	progress V      // the entry as this process last read or wrote it
+	version  uint64 // 0 if there is no entry
+
+	batch []Record[P]
+	size  int                // the size of batch, in bytes
+	ids   map[[2]string]bool // partitions and transaction IDs in batch
+}
+
+// Load reads the progress entry.
+func (w *Writer[P, V]) Load(ctx context.Context) error {
+	err := w.Broker.Retry(ctx, func() error {
+		entry, err := w.Broker.Entry(ctx, Namespace, w.Key)
+		if err != nil {
+			return err
+		}
+		w.progress = *new(V)
+		w.version = entry.Version
+		if entry.Value == nil {
+			return nil
+		}
+		return json.Unmarshal(entry.Value, &w.progress)
+	})
+	if err != nil {
+		return fmt.Errorf("read the progress: %w", err)
+	}
+	return nil
+}
+
+// Progress returns the progress entry as it was last read or written.
+func (w *Writer[P, V]) Progress() V { return w.progress }
+
+// Fits reports whether the batch can take an item. If not, call Flush before Add.
+func (w *Writer[P, V]) Fits(item brokerhttp.Item) bool {
+	return !w.ids[idInPartition(item)] && w.size < adminclient.BatchBytes && len(w.batch) < adminclient.BatchItems
+}
+
+// Add adds a copy of an item to the batch.
+func (w *Writer[P, V]) Add(item brokerhttp.Item, place P) {
+	item.Payload = bytes.Clone(item.Payload)
+	w.batch = append(w.batch, Record[P]{Item: item, Place: place})
+	w.size += item.Size()
+
+	if w.ids == nil {
+		w.ids = map[[2]string]bool{}
+	}
+	w.ids[idInPartition(item)] = true
+}
+
+// idInPartition returns a key that is equal for items which the broker could take for duplicates. In a
+// Kafka topic, "Default" may mean partition 0, and the queue can become a topic at any time.
+func idInPartition(item brokerhttp.Item) [2]string {
+	if item.Partition == protocol.DefaultPartition {
+		return [2]string{protocol.FirstTopicPartition, item.TxID}
+	}
+	return [2]string{item.Partition, item.TxID}
+}
+
+// Flush pushes the batch, and empties it even after an error. last is the place up to which the source has
+// been read.
+func (w *Writer[P, V]) Flush(ctx context.Context, last P) error {
+	batch := w.batch
+	w.batch = w.batch[:0]
+	w.size = 0
+	clear(w.ids)
+	return w.store(ctx, batch, last)
+}
+
+// store pushes the records that the queue lacks. If the request is too large or a transaction ID is
+// already taken, store splits the records in half and recurses. A single record whose ID is taken gets
+// a new ID.
+func (w *Writer[P, V]) store(ctx context.Context, records []Record[P], last P) (err error) {
+	for {
+		if records, err = w.dropPushed(records); err != nil || len(records) == 0 {
+			return err
+		}
+
+		rollback, err := w.commit(ctx, records, last)
+		tooLarge := brokerhttp.HasStatus(err, http.StatusRequestEntityTooLarge)
+		switch {
+		case tooLarge && len(records) == 1:
+			return w.Source.TooLarge(records[0], err)
+		case tooLarge:
+		case err != nil || !rollback:
+			return err
+		default:
+			version := w.version
+			if err := w.Load(ctx); err != nil {
+				return err
+			}
+			if w.version != version {
+				continue
+			}
+			if len(records) == 1 && records[0].TxID == "" {
+				return errors.New("the broker rolls the transaction back, although nothing has changed")
+			}
+		}
+
+		if len(records) == 1 {
+			records[0].TxID = "" // the broker assigns a new ID
+			records[0].lostID = true
+			continue
+		}
+
+		half := len(records) / 2
+		if err := w.store(ctx, records[:half], records[half-1].Place); err != nil {
+			return err
+		}
+		records = records[half:]
+	}
+}
+
+// dropPushed removes and counts the records that the queue has.
+func (w *Writer[P, V]) dropPushed(records []Record[P]) ([]Record[P], error) {
+	missing := records[:0]
+	for _, r := range records {
+		switch isPushed, err := w.Source.IsPushed(w.progress, r.Place); {
+		case err != nil:
+			return nil, err
+		case isPushed:
+			w.Counts.Skipped++
+		default:
+			missing = append(missing, r)
+		}
+	}
+	return missing, nil
+}
+
+// commit sends one transaction. The broker rolls the transaction back if the progress entry has
+// changed, or if a record's transaction ID already exists in its partition.
+func (w *Writer[P, V]) commit(ctx context.Context, records []Record[P], last P) (rollback bool, err error) {
+	progress := w.Source.Extend(w.progress, last)
+	put := map[string]any{
+		"op": "put", "ns": Namespace, "key": w.Key, "value": progress, "forever": true,
+		"expect": w.version, "required": true,
+	}
+	resp, err := transact(ctx, w.Broker, put, w.Queue, records)
+	if err != nil {
+		return false, err
+	}
+	if !resp.Success {
+		return true, nil
+	}
+	if len(resp.Results) != len(records)+1 {
+		return false, fmt.Errorf("the broker returned %d results for %d operations", len(resp.Results), len(records)+1)
+	}
+
+	w.progress = progress
+	w.version = resp.Results[len(records)].Version
+	w.Counts.Pushed += int64(len(records))
+	if records[0].lostID {
+		w.Counts.NewIDs++
+	}
+	return false, nil
+}
+
+// transact sends a KV operation and at least one record in one transaction.
+func transact[P any](
+	ctx context.Context, broker *adminclient.Client, kvOperation map[string]any, queue string, records []Record[P],
+) (adminclient.TransactionResult, error) {
+	operation, err := json.Marshal(kvOperation)
+	if err != nil {
+		return adminclient.TransactionResult{}, err
+	}
+
+	size := Overhead
+	for _, r := range records {
+		size += len(queue) + r.Size()
+	}
+	body := fmt.Appendf(make([]byte, 0, size), `{"kv":[%s],"operations":[{"type":"push","items":[`, operation)
+	for _, r := range records {
+		body = append(r.Append(body, queue), ',')
+	}
+	return broker.Transact(ctx, append(body[:len(body)-1], "]}]}"...))
+}
