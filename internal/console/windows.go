@@ -167,7 +167,7 @@ func (c *Console) Window(ctx context.Context, req Request) (WindowDetail, error)
 		// The browser indents the text. Here, 4 MiB of nested lists could grow to gigabytes.
 		out.Manifest = strings.ToValidUTF8(string(text[:min(len(text), maxManifestShown)]), "")
 		out.ManifestTruncated = len(text) > maxManifestShown
-		// A window without records only lists lost records. Its queue may have been deleted.
+		// A window without records only lists lost records or new columns. Its queue may have been deleted.
 		if manifest.Records == 0 {
 			return out, nil
 		}

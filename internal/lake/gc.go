@@ -224,12 +224,12 @@ func totalSize(files []TableFile) (bytes int64) {
 //
 //   - A compacted file of a day that was dropped before the cutoff. Older snapshots may still list
 //     it. But in an idle table they never expire, and the records must not outlive their originals.
-//   - A compacted file that the table has not listed since the cutoff, because its compaction was
-//     abandoned or the table was built again.
+//   - A compacted file that no snapshot of the remaining versions lists: a fill has replaced the
+//     file, its compaction was abandoned, or the table was built again.
 //
-// A compacted file leaves a table only in these ways. So it is enough to read the current snapshots
-// of a few versions: the newest at the cutoff, the newest now, their parents (see superseded), and
-// the hint's. The sink writes the hint of a drop last, so the catalog has served a drop that the
+// It is enough to read a few versions: the newest at the cutoff, the newest now, their parents (see
+// superseded), and the hint's. Any other remaining version has only their files, and files that were
+// added later. The sink writes the hint of a drop last, so the catalog has served a drop that the
 // hint names.
 func (r TableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time, atCutoff int64) ([]TableFile, error) {
 	compacted := slices.DeleteFunc(slices.Clone(r.Files), func(f TableFile) bool { return f.Kind != CompactedFile })
@@ -254,7 +254,7 @@ func (r TableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time,
 		}
 	}
 
-	listed := map[string]bool{}
+	listed := listedFiles{stems: map[string]bool{}, snapshots: map[int64]bool{}, read: map[string]bool{}}
 	var dates []string
 	for _, version := range []int64{atCutoff, hint, r.NewestVersion()} {
 		current, err := r.addCompactedFiles(ctx, version, listed)
@@ -278,28 +278,45 @@ func (r TableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time,
 		// A restored broker may use the number of another day's abandoned compaction again, so a
 		// new compacted file can have a lower number than begun.
 		mayBeInFlight := f.Version >= begun || f.Modified.After(cutoff)
-		mayHaveBeenCurrent := f.Version >= atCutoff && hasMetadata[f.Version]
-		return !dropped && (mayBeInFlight || mayHaveBeenCurrent || listed[compactedStem(f.Key)])
+		mayHaveBeenCurrent := f.Version >= min(atCutoff, hint) && hasMetadata[f.Version]
+		return !dropped && (mayBeInFlight || mayHaveBeenCurrent || listed.has(f))
 	}), nil
 }
 
-// addCompactedFiles adds to listed the stem of each compacted file in the current snapshot of a
-// version, and returns that snapshot. listed also notes the URLs of the manifest files, so that
-// each file is read once.
-func (r TableReader) addCompactedFiles(ctx context.Context, version int64, listed map[string]bool) (Snapshot, error) {
+// listedFiles holds the compacted files that the snapshots of some versions list.
+//
+// A version has up to 1,000 snapshots, too many to read. But each snapshot builds on the one before it,
+// and a compacted file has the number of the snapshot that added it in its name. So snapshots 7 to 9
+// list the files of snapshot 7, and the files with the numbers 8 and 9.
+type listedFiles struct {
+	stems     map[string]bool // the files of each version's oldest snapshot
+	snapshots map[int64]bool
+	read      map[string]bool // the URLs of manifest files, so that each is read once
+}
+
+func (l listedFiles) has(f TableFile) bool {
+	return l.snapshots[f.Version] || l.stems[compactedStem(f.Key)]
+}
+
+// addCompactedFiles adds to listed the compacted files of all snapshots of a version, and returns the
+// current snapshot.
+func (r TableReader) addCompactedFiles(ctx context.Context, version int64, listed listedFiles) (Snapshot, error) {
 	m, err := r.ReadMetadata(ctx, version)
 	if err != nil {
 		return Snapshot{}, err
 	}
-	list, _, err := ReadAvro[ListEntry](ctx, r, m, m.Current().List)
+	for _, s := range m.Snapshots {
+		listed.snapshots[s.ID] = true
+	}
+
+	list, _, err := ReadAvro[ListEntry](ctx, r, m, m.Snapshots[0].List)
 	if err != nil {
 		return Snapshot{}, err
 	}
-
-	list = slices.DeleteFunc(list, func(file ListEntry) bool { return listed[file.Path] })
+	list = slices.DeleteFunc(list, func(file ListEntry) bool { return listed.read[file.Path] })
 	defer Expect(r.Store, PlanEach(list, func(file ListEntry) []Object { return r.PlanAvro(file.Path) }))()
 	for _, file := range list {
-		listed[file.Path] = true
+		listed.read[file.Path] = true
 		entries, _, err := ReadAvro[FileEntry](ctx, r, m, file.Path)
 		if err != nil {
 			return Snapshot{}, err
@@ -307,7 +324,7 @@ func (r TableReader) addCompactedFiles(ctx context.Context, version int64, liste
 		for _, e := range entries {
 			key := strings.TrimPrefix(e.File.Path, m.BucketURL)
 			if r.IsCompacted(key) && e.Status != StatusDeleted {
-				listed[compactedStem(key)] = true
+				listed.stems[compactedStem(key)] = true
 			}
 		}
 	}

@@ -110,9 +110,8 @@ func (m *Manifest) Check(at Key) []string {
 	_, err := parseISO(m.CommittedAt)
 	want(err == nil, "committedAt %v", err)
 
-	onlyLosses := len(m.Objects) == 0 && len(m.Lost) > 0
-	want(len(m.Objects) == 1 || onlyLosses || m.Layout != "merged",
-		"lists %s; a merged window has one, unless it has only losses", human.Count(len(m.Objects), "object"))
+	want(len(m.Objects) <= 1 || m.Layout != "merged",
+		"lists %s; a merged window has one or none", human.Count(len(m.Objects), "object"))
 	want(len(m.Objects) == m.Partitions || m.Layout != "per-partition", "lists %s for %s",
 		human.Count(len(m.Objects), "object"), human.Count(m.Partitions, "partition"))
 

@@ -396,7 +396,7 @@ class Queue:
         if records != m["records"] or size != m["bytes"] or len(partitions) != m["partitions"]:
             raise Violation("manifest says %d records, %d bytes, %d partitions; the objects hold %d, %d, %d" % (
                 m["records"], m["bytes"], m["partitions"], records, size, len(partitions)))
-        if not records and not m["lost"]:
+        if not records and not m["lost"] and not m.get("columns"):
             raise Violation("window without a record")
         if (m.get("minTs"), m.get("maxTs")) != (min(timestamps, default=None), max(timestamps, default=None)):
             raise Violation("minTs/maxTs differ from the records")

@@ -69,8 +69,8 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	return cli.Report(cmd, document, func(w io.Writer) { fmt.Fprint(w, &text) })
 }
 
-const gcHelp = `Remove the metadata files of Iceberg tables that newer versions have superseded. In a compacted
-table, also remove the compacted files of dropped days, and those that the table does not use.
+const gcHelp = `Remove the metadata files of Iceberg tables that newer versions have superseded. Also remove
+the compacted files of dropped days, and those that no snapshot lists any more, as after a fill.
 
 Without --delete, the command only shows what it would remove. It never removes the data objects or
 the manifest of a window. It can run while the sink publishes, and can be interrupted and repeated.

@@ -79,7 +79,7 @@ func (m memStore) addObject(t *testing.T, manifest *lake.Manifest, offsets []int
 	manifest.MaxTS = &manifest.Start
 }
 
-func TestEveryCommandReadsWindowsWithOnlyLosses(t *testing.T) {
+func TestEveryCommandReadsWindowsWithoutObjects(t *testing.T) {
 	first := testWindow{offsets: []int64{0, 1, 2}}
 	for name, c := range map[string]struct {
 		windows       []testWindow
@@ -87,6 +87,7 @@ func TestEveryCommandReadsWindowsWithOnlyLosses(t *testing.T) {
 	}{
 		"the only window":  {[]testWindow{{lost: [][2]int64{{0, 4}}}}, 0, 5},
 		"the first window": {[]testWindow{{lost: [][2]int64{{0, 4}}}, {offsets: []int64{5}}}, 1, 5},
+		"not even losses":  {[]testWindow{{}, first, {}, {offsets: []int64{3}}, {}}, 4, 0},
 		"several incarnations": {
 			[]testWindow{first, {lost: [][2]int64{{3, 9}, {0, 4}, {0, 0}}}, {offsets: []int64{1, 2}}}, 5, 13,
 		},
@@ -133,10 +134,9 @@ func TestListShowsWhatAWindowWithoutObjectsLost(t *testing.T) {
 func TestLossOfAnotherIncarnationExplainsNoGap(t *testing.T) {
 	first := testWindow{offsets: []int64{0, 1, 2}}
 	for want, windows := range map[string][]testWindow{
-		"4 to 5 are missing":      {first, {offsets: []int64{0, 1, 2, 3, 6}, lost: [][2]int64{{3, 9}}}},
-		"3 to 9 are missing":      {first, {lost: [][2]int64{{3, 9}}}, first, {offsets: []int64{10}}},
-		"again (duplicate)":       {first, {lost: [][2]int64{{3, 9}}}, {offsets: []int64{1}}},
-		"a merged window has one": {first, {}},
+		"4 to 5 are missing": {first, {offsets: []int64{0, 1, 2, 3, 6}, lost: [][2]int64{{3, 9}}}},
+		"3 to 9 are missing": {first, {lost: [][2]int64{{3, 9}}}, first, {offsets: []int64{10}}},
+		"again (duplicate)":  {first, {lost: [][2]int64{{3, 9}}}, {offsets: []int64{1}}},
 	} {
 		_, problems := verify(t, memStore{}.addWindows(t, "orders", "jsonl", "merged", windows...), Options{})
 		if len(problems) != 1 || !strings.Contains(problems[0], want) {

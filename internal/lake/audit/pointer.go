@@ -166,9 +166,9 @@ func (a *audit) newestSnapshot(ctx context.Context, q *queueAudit) (_ lake.Snaps
 // and end is the time at which that window ended. This is no problem, because all windows of a quiet
 // queue can expire.
 func (a *audit) warnIfAllExpired(q *queueAudit, k uint64, end record.Micros) {
-	// The remaining windows may have no objects because they list only lost records. That is worth
-	// reporting only if an earlier manifest names objects that are gone, which is the case when end
-	// is nonzero.
+	// The remaining windows may have no objects because they list only lost records or new columns.
+	// That is worth reporting only if an earlier manifest names objects that are gone, which is the
+	// case when end is nonzero.
 	verified := len(q.Manifests) > 0 && (len(q.Data) > 0 || end == 0)
 	if k > 0 && !verified {
 		a.options.Warnf(q.String(), "has no complete window, so no record was verified: "+
