@@ -256,6 +256,7 @@ func (r TableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time,
 
 	listed := listedFiles{stems: map[string]bool{}, snapshots: map[int64]bool{}, read: map[string]bool{}}
 	var dates []string
+	oldest := min(atCutoff, hint) // this version and all later ones keep their metadata files
 	for _, version := range []int64{atCutoff, hint, r.NewestVersion()} {
 		current, err := r.addCompactedFiles(ctx, version, listed)
 		parent := current
@@ -266,6 +267,9 @@ func (r TableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time,
 			return nil, err
 		}
 
+		if version == atCutoff {
+			oldest = min(oldest, parent.ID)
+		}
 		if version == hint && hintIsNew { // at the cutoff, the hint may still have named the parent
 			current = parent
 		}
@@ -278,8 +282,8 @@ func (r TableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time,
 		// A restored broker may use the number of another day's abandoned compaction again, so a
 		// new compacted file can have a lower number than begun.
 		mayBeInFlight := f.Version >= begun || f.Modified.After(cutoff)
-		mayHaveBeenCurrent := f.Version >= min(atCutoff, hint) && hasMetadata[f.Version]
-		return !dropped && (mayBeInFlight || mayHaveBeenCurrent || listed.has(f))
+		versionRemains := f.Version >= oldest && hasMetadata[f.Version]
+		return !dropped && (mayBeInFlight || versionRemains || listed.has(f))
 	}), nil
 }
 
