@@ -305,6 +305,15 @@ func (f *Feed) Done() {
 	f.d.unread[f] = struct{}{}
 }
 
+// Recheck makes the next poll fill the window of an idle queue, even if the queue has no new appends.
+func (f *Feed) Recheck() {
+	f.d.mu.Lock()
+	defer f.d.mu.Unlock()
+	if !f.closed && !f.running {
+		f.d.open[f] = struct{}{}
+	}
+}
+
 // CompleteThrough returns a time before which every record of an idle queue is either committed or
 // in the open window. ok is false while the queue's pipeline runs.
 //

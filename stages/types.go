@@ -29,7 +29,7 @@ const (
 	Pressure Reason = "pressure"
 	Drain    Reason = "drain"
 	Flush    Reason = "flush" // `queen sink flush` or a delete is waiting for the window
-	Loss     Reason = "loss"  // the window is empty, and only lists lost records
+	Loss     Reason = "loss"  // the window is empty: it only lists lost records, or new columns
 	Redo     Reason = "redo"  // the window is repeated after a failure, and its stored intent fixes the end
 )
 

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"path"
 	"strings"
 
 	"queen/stages"
@@ -94,6 +95,12 @@ func dataStem(in sinkapi.Intent, params KeyParams) (string, error) {
 	}
 	fmt.Fprintf(&b, "w-%010d-%016d-%016d", in.K, max(in.Start, 0), max(in.End, 0))
 	return b.String(), nil
+}
+
+// WindowOf returns the number of the window that a data object belongs to, or 0 for another key.
+func WindowOf(key string) (k uint64) {
+	_, _ = fmt.Sscanf(path.Base(key), "w-%d-", &k)
+	return k
 }
 
 // escapePartition encodes a partition name for use in a key.

@@ -51,6 +51,8 @@ func Routes(opts Options) []api.Route {
 		api.NewRoute("GET", protocol.CompletenessPath, readOnly, api.ScopeQueues, s.handleCompleteness),
 		api.NewRoute("POST", protocol.FlushPath, readWrite, api.ScopeTenant, s.needsSinks(s.handleFlush)),
 		api.NewRoute("POST", protocol.ExcludePath, admin, api.ScopeTenant, s.handleExclude),
+		api.NewRoute("GET", protocol.FillPath, readOnly, api.ScopeTenant, s.handleFillStatus),
+		api.NewRoute("POST", protocol.FillPath, admin, api.ScopeTenant, s.needsSinks(s.handleFill)),
 		api.NewRoute("GET", protocol.IcebergPath+"/v1/config", readOnly, api.ScopeQueues,
 			s.handleIcebergConfig, api.Stateless),
 		api.NewRoute("GET", namespacesPath, readOnly, api.ScopeQueues, s.handleListNamespaces),

@@ -277,9 +277,9 @@ func (l *loader) checkOutput() {
 	}
 }
 
-// minCompactionMemory is the smallest memory budget that has room for a compaction, which takes
+// MinCompactionMemory is the smallest memory budget that has room for a compaction, which takes
 // about 100 MiB, beside two large windows.
-const minCompactionMemory = 256 << 20
+const MinCompactionMemory = 256 << 20
 
 // checkTableUpkeep validates the node-wide settings for Iceberg tables: compaction and AWS Glue.
 func (l *loader) checkTableUpkeep() {
@@ -288,10 +288,10 @@ func (l *loader) checkTableUpkeep() {
 		l.rule(errors.New("QUEEN_S3_ICEBERG_COMPACT=true needs Iceberg tables: set QUEEN_S3_ICEBERG=true"),
 			"QUEEN_S3_ICEBERG_COMPACT", "QUEEN_S3_ICEBERG")
 	}
-	if s.IcebergCompact && s.MemoryBytes < minCompactionMemory {
+	if s.IcebergCompact && s.MemoryBytes < MinCompactionMemory {
 		l.rule(fmt.Errorf("QUEEN_S3_ICEBERG_COMPACT=true needs a larger memory budget than %d MiB: "+
 			"set QUEEN_S3_MEMORY_MB to at least %d, which is the default with %d MiB of memory",
-			s.MemoryBytes>>20, minCompactionMemory>>20, 4*minCompactionMemory>>20),
+			s.MemoryBytes>>20, MinCompactionMemory>>20, 4*MinCompactionMemory>>20),
 			"QUEEN_S3_ICEBERG_COMPACT", "QUEEN_S3_MEMORY_MB")
 	}
 	if s.GlueDatabase != "" && !s.Iceberg {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
@@ -23,31 +24,38 @@ type fakeMerger struct {
 	now     time.Duration // by how much the log's clock is ahead of the last window
 	damaged string        // objects with this text in their key cannot be merged
 	during  func()        // if set, called in each merge
-	batches [][]Original
+	batches [][]Source
+
+	onlyFills bool           // small objects are not merged
+	declared  []typed.Column // the queue's option
 }
 
 func (*fakeMerger) Memory([]typed.LakeColumn) int64 { return 0 }
 
-func (m *fakeMerger) Merge(
-	ctx context.Context, key string, objects []Original, _ []typed.LakeColumn,
-) (CompactedFile, error) {
-	m.batches = append(m.batches, objects)
+func (m *fakeMerger) Merge(ctx context.Context, job MergeJob) (CompactedFile, error) {
+	m.batches = append(m.batches, job.Sources)
 	if m.during != nil {
 		m.during()
 	}
 	data := fmt.Append(nil, "attempt ", len(m.batches))
 	c := CompactedFile{Bytes: int64(len(data)), SHA256: fmt.Sprintf("%x", sha256.Sum256(data))}
-	for _, o := range objects {
-		if m.damaged != "" && strings.Contains(o.Key, m.damaged) {
-			c.Skipped++
+	for _, s := range job.Sources {
+		if s.Problem != nil || (m.damaged != "" && strings.Contains(s.Key, m.damaged)) {
+			c.Skipped = append(c.Skipped, sinkstate.SkippedFile{Key: s.Key, Reason: fmt.Sprint(s.Problem)})
 		} else {
-			c.Originals = append(c.Originals, o)
+			c.Merged = append(c.Merged, s)
 		}
 	}
-	if len(c.Originals) < 2 {
+	if len(c.Merged) < job.MinSources {
 		return c, nil
 	}
-	return c, m.Put(ctx, key, "", data)
+	return c, m.Put(ctx, job.Key, "", data)
+}
+
+func (m *fakeMerger) options() CompactOptions {
+	return CompactOptions{
+		Merger: m, SmallObjects: !m.onlyFills, Fill: true, Columns: func() []typed.Column { return m.declared },
+	}
 }
 
 // tryCompact publishes and compacts in turn, as the sink does, until nothing is left to do.
@@ -58,7 +66,7 @@ func (m *fakeMerger) tryCompact() error {
 		if err := m.tryPublish(); err != nil {
 			return err
 		}
-		if more, err := p.Compact(m.t.Context(), m); !more || err != nil {
+		if more, err := p.Compact(m.t.Context(), m.options()); !more || err != nil {
 			return err
 		}
 	}
@@ -89,7 +97,8 @@ func TestCompactionWorksThroughTheFinishedDays(t *testing.T) {
 	m := &fakeMerger{fixture: newFixture(t)}
 	m.commitHours(8, 8, 8, 24, 12, 12, 1, 1)
 	m.compact(80, 1+1+1+2)
-	if len(m.batches) != 2 || !slices.IsSortedFunc(m.batches[0], Original.compare) {
+	byTime := func(a, b Source) int { return int(a.MinTS - b.MinTS) }
+	if len(m.batches) != 2 || !slices.IsSortedFunc(m.batches[0], byTime) {
 		t.Errorf("merged %+v", m.batches)
 	}
 	metadata := string(m.objects[m.table.MetadataKey(m.entry().Published.Version)])
@@ -100,7 +109,7 @@ func TestCompactionWorksThroughTheFinishedDays(t *testing.T) {
 	}
 
 	m.requests = 0
-	if more, err := m.publisher().Compact(t.Context(), m); more || err != nil || m.requests != 1 {
+	if more, err := m.publisher().Compact(t.Context(), m.options()); more || err != nil || m.requests != 1 {
 		t.Errorf("with nothing to do: %v, %v, %d requests", more, err, m.requests)
 	}
 

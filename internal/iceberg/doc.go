@@ -1,8 +1,8 @@
 // Package iceberg publishes the committed windows of a queue as an Apache Iceberg table (format
 // version 2), so that query engines can read the lake as a table. The table refers to the Parquet
 // objects that the sink has already written. This package itself writes only metadata, and deletes
-// nothing. To compact a table, it has a Merger read small objects and write a compacted file
-// (compact.go).
+// nothing. To compact a table, or to fill in a new column, it has a Merger copy some files into a
+// compacted file (compact.go).
 //
 // A table is a series of versions, and each version adds one snapshot. Publishing a version takes
 // several writes to the bucket. A node may crash between two writes, and another node must then

@@ -60,21 +60,16 @@ func (w *versionWriter) oldestFiles(ctx context.Context) ([]*dataFile, error) {
 		return nil, err
 	}
 
-	slices.SortStableFunc(w.list, func(a, b manifestFile) int {
-		firstA, _ := a.days()
-		firstB, _ := b.days()
-		return cmp.Compare(firstA, firstB)
-	})
-
+	list := w.manifestsFrom(0)
 	var file, object *dataFile
-	for _, m := range w.list[:min(len(w.list), maxSearchedManifests)] {
+	for _, m := range list[:min(len(list), maxSearchedManifests)] {
 		if object != nil && !m.startsBefore(object.Partition.Day+1) {
 			break
 		}
 
 		err := w.readManifest(ctx, m, func(e manifestEntry) error {
 			file = older(file, &e.File)
-			if !strings.HasSuffix(e.File.Path, compactedSuffix) {
+			if !isCompacted(e.File.Path) {
 				object = older(object, &e.File)
 			}
 			return nil

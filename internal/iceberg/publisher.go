@@ -562,21 +562,23 @@ func (p *Publisher) load(ctx context.Context) (*state, error) {
 }
 
 // store writes the table's entry, or returns errChanged if another publisher has changed the entry.
-// If the outcome of the write is unknown, the next step finds out by reading the entry.
-func (p *Publisher) store(ctx context.Context, s *state) error {
+// If the outcome of the write is unknown, the next step finds out by reading the entry. The
+// operations in also take effect together with the write.
+func (p *Publisher) store(ctx context.Context, s *state, also ...sinkapi.Op) error {
 	value, err := sinkapi.MarshalEntry(s.Table)
 	if err != nil {
 		return err
 	}
 
-	results, conflict, err := p.KV.Batch(ctx, []sinkapi.Op{{
+	put := sinkapi.Op{
 		Kind:     sinkapi.OpPut,
 		Key:      p.Table.EntryKey(),
 		Value:    value,
 		Forever:  true,
 		Expect:   new(s.entryVersion),
 		Required: true,
-	}})
+	}
+	results, conflict, err := p.KV.Batch(ctx, append([]sinkapi.Op{put}, also...))
 	switch {
 	case err != nil:
 		return fmt.Errorf("write KV entry %s: %w", p.Table.EntryKey(), err)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"unicode/utf8"
 
-	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 
@@ -33,12 +32,6 @@ type lineParser struct {
 	// The records of a push share a timestamp, so the last one is kept.
 	timestamp string
 	ts        record.Micros
-}
-
-// scansAsJSON is a faster json.Valid. The sink has the same scanner, so an audit must not use it.
-func scansAsJSON(payload []byte) bool {
-	_, err := jsontext.Scan(payload)
-	return err == nil
 }
 
 func (l *lineParser) parse(line []byte) (Row, error) {

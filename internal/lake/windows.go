@@ -16,6 +16,7 @@ import (
 
 	"queen/broker/protocol"
 	"queen/internal/base/human"
+	"queen/internal/base/jsontext"
 	"queen/internal/base/shell"
 	"queen/internal/lake/parquetfile"
 	"queen/stages/record"
@@ -209,13 +210,13 @@ func readVerified(
 
 	if m.Format == "parquet" {
 		rows := func(f *parquetfile.File) iter.Seq2[parquetfile.Row, error] {
-			f.IsJSON = scansAsJSON
+			f.IsJSON = jsontext.Valid
 			return f.Rows()
 		}
 		_, err := readParquetRows(ctx, file, m, rows, row)
 		return err
 	}
-	lines := lineParser{isJSON: scansAsJSON}
+	lines := lineParser{isJSON: jsontext.Valid}
 	return lines.readJSONL(io.NewSectionReader(file, 0, file.Size), m.Compression, func(n int64, r Row) error {
 		return cmp.Or(ctx.Err(), row(n, r))
 	})

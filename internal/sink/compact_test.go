@@ -9,8 +9,6 @@ import (
 
 	"queen/broker/protocol"
 	"queen/internal/config"
-	"queen/internal/lake"
-	"queen/internal/lake/audit"
 	"queen/internal/testutil/fakes3"
 )
 
@@ -47,8 +45,7 @@ func TestCompactionSkipsBadObjectsAndSurvivesACrash(t *testing.T) {
 		l := w.start(func(c *config.Sink) { withIceberg(c); c.ParquetCodec = "zstd" })
 		l.finishDay(4)
 		l.stop()
-		objects := slices.DeleteFunc(w.s3.Keys(), func(key string) bool { return !strings.HasSuffix(key, ".parquet") })
-		slices.Sort(objects)
+		objects := w.dataObjects()
 		missing, _ := w.s3.Object(objects[0])
 		intact, _ := w.s3.Object(objects[2])
 		damaged := slices.Clone(intact)
@@ -67,12 +64,7 @@ func TestCompactionSkipsBadObjectsAndSurvivesACrash(t *testing.T) {
 
 		w.s3.Put(objects[0], missing)
 		w.s3.Put(objects[2], intact)
-		store := lake.Bucket{Client: l.s.output.client}
-		report := func(p lake.Problem) { w.t.Error(p) }
-		options := audit.Options{Options: lake.Options{Prefix: "queen"}}
-		if _, err := audit.Verify(w.t.Context(), store, options, report); err != nil {
-			w.t.Error(err)
-		}
+		l.verifyLake()
 	})
 }
 
@@ -122,7 +114,7 @@ func TestSlowBucketGetsSmallerCompactedFiles(t *testing.T) {
 		l := w.start(withCompaction)
 		defer l.stop()
 		w.s3.Script(fakes3.Rule{Op: "get", Key: "*.parquet", Delay: maxMergeTime})
-		l.finishDay(maxPrefetch + 1)
+		l.finishDay(maxDownloads + 1)
 		l.waitForCompaction()
 		entry, _, err := l.s.tables.LoadTable(w.t.Context(), "orders", nil)
 		if err != nil || entry.Published.Files != 3 {

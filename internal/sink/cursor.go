@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 
@@ -37,6 +38,8 @@ type cursor struct {
 
 	mu       sync.Mutex
 	position commit.Position
+	// windowAfter asks for a window that ends after this time, even one without records (see requestWindow).
+	windowAfter record.Micros
 }
 
 var _ source.OpenWindow = (*cursor)(nil)
@@ -82,9 +85,33 @@ func (c *cursor) Fill(b stages.Batch) (due bool, err error) {
 	if since != 0 && !c.isCurrent() {
 		since = 0 // the next cursor lists the losses
 	}
-	c.cutter.ReportLoss(since)
+	c.cutter.ReportLoss(cmp.Or(since, c.requestedWindow()))
 	c.observeBatch(b)
 	return c.cutter.Fill(b)
+}
+
+// requestWindow closes the open window once the watermark has passed now. If the window is empty, it is
+// committed without an object, like a window that only lists lost records. A request that is still
+// waiting keeps its time, or repeated calls would postpone the window for ever.
+func (c *cursor) requestWindow(now record.Micros) {
+	c.mu.Lock()
+	if c.windowAfter < c.position.At {
+		c.windowAfter = now
+	}
+	c.mu.Unlock()
+
+	c.cutter.FlushThrough(now)
+	c.feed.Recheck()
+}
+
+// requestedWindow returns the time of the request that is waiting, or 0.
+func (c *cursor) requestedWindow() record.Micros {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.windowAfter < c.position.At {
+		return 0
+	}
+	return c.windowAfter
 }
 
 // observeBatch reports the queue's first record, from which its lag is measured.

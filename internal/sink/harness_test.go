@@ -53,7 +53,8 @@ type fixture struct {
 	shared *Shared // shared by all processes; if nil, each process gets its own
 	key    string  // fingerprint of the encryption key of the next process
 
-	maxConns int // see Options.MaxConns
+	maxConns       int // see Options.MaxConns
+	belowVersion11 bool
 }
 
 // withFixture runs a test in simulated time, and checks that the log does not show the secret.
@@ -158,6 +159,7 @@ func (w *fixture) options(l *process, cfg *config.Sink) Options {
 		Applied: processLocalKV{w.broker.kv, l}, Queues: w.broker, Now: now,
 		Rand: w.rand, Logger: zerolog.New(&w.logs),
 		Dial: l.dial, Abort: l.kill, Shared: w.shared, Key: w.key, MaxConns: w.maxConns,
+		HasVersion11: func() bool { return !w.belowVersion11 },
 	}
 }
 

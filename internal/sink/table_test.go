@@ -33,7 +33,7 @@ const (
 	compactionCheckInterval = 20 * time.Millisecond
 	compactionTimeout       = time.Minute
 	maxMergeTime            = 20 * time.Second
-	maxPrefetch             = 8
+	maxDownloads            = 16
 )
 
 var hintKey = sinkstate.TableRoot("queen", record.DefaultTenant, "orders") + "/metadata/version-hint.text"

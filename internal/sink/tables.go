@@ -50,6 +50,15 @@ func (q *queueRunner) HasCommitted(k uint64) bool {
 	return q.cursor != nil && q.cursor.committed().K >= k
 }
 
+// RequestWindow implements table.Owner.
+func (q *queueRunner) RequestWindow() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.cursor.valid() {
+		q.cursor.requestWindow(q.log.SafeTime())
+	}
+}
+
 // Tables returns a tenant's tables that have a published version, sorted by table name. Like
 // LoadTable and DropDays, it may fail with sinkstate.ErrNoIceberg.
 func (m *Manager) Tables(ctx context.Context, tenant record.TenantID) ([]sinkstate.Table, error) {
@@ -83,6 +92,30 @@ func (m *Manager) DropDays(
 		return protocol.DropResponse{}, err
 	}
 	return tables.DropDays(ctx, req)
+}
+
+// FillStatus describes the fill of a queue's table. With count, it also counts the files that lack a
+// column, from a UTC date on. from may be empty.
+func (m *Manager) FillStatus(
+	ctx context.Context, tenant record.TenantID, queue, from string, count bool,
+) (protocol.FillResponse, error) {
+	tables, err := m.tablesOf(tenant)
+	if err != nil {
+		return table.WithoutTables(queue), nil //nolint:nilerr // the response has the reason
+	}
+	return tables.FillStatus(ctx, queue, from, count)
+}
+
+// Fill carries out a request that is valid. It may fail with a sinkstate.Refusal.
+func (m *Manager) Fill(
+	ctx context.Context, tenant record.TenantID, req protocol.FillRequest,
+) (protocol.FillResponse, error) {
+	tables, err := m.tablesOf(tenant)
+	if err != nil {
+		resp := table.WithoutTables(req.Queue)
+		return resp, sinkstate.Refusal(resp.Refusal)
+	}
+	return tables.Fill(ctx, req)
 }
 
 func (m *Manager) tablesOf(tenant record.TenantID) (*table.Set, error) {

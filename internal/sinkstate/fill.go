@@ -38,6 +38,9 @@ type FillProgress struct {
 	Skipped      []SkippedFile `json:"skipped,omitempty"`
 }
 
+// Running reports whether the fill has not ended. p may be nil.
+func (p *FillProgress) Running() bool { return p != nil && p.State == FillRunning }
+
 // SkippedFile is a file of a table that cannot be rewritten.
 type SkippedFile struct {
 	Key    string `json:"key"`
@@ -54,7 +57,15 @@ type TableFill struct {
 }
 
 // Running reports whether the sink has to work on the fill. f may be nil.
-func (f *TableFill) Running() bool { return f != nil && f.State == FillRunning }
+func (f *TableFill) Running() bool { return f.Progress().Running() }
+
+// Progress returns nil if f is nil.
+func (f *TableFill) Progress() *FillProgress {
+	if f == nil {
+		return nil
+	}
+	return &f.FillProgress
+}
 
 // Restart returns a fill of the days from a date on that replaces f, which may be nil. If f is running,
 // the new fill covers its days too.
@@ -76,7 +87,8 @@ func (f *TableFill) Finish() {
 }
 
 // afterReset returns the fill of a table that is built again. Such a table lists the original objects, so
-// the earlier fills must be repeated.
+// the earlier fills must be repeated. Apply calls this method for a remirror, so a change needs a new
+// cluster version.
 func (f *TableFill) afterReset() *TableFill {
 	switch {
 	case f != nil && f.FilledFrom != nil:
@@ -88,7 +100,7 @@ func (f *TableFill) afterReset() *TableFill {
 }
 
 // FillRequestPrefix and the escaped name of a queue together form the KV key of an entry that wakes the
-// queue's owner after a fill was requested or cancelled. The entry expires: the request itself is Table.Fill.
+// queue's owner after a fill was requested. The entry expires: the request itself is Table.Fill.
 func FillRequestPrefix(sink string) string { return "fill:" + sink + ":" }
 
 // FillRequestKey returns the KV key of that entry.

@@ -59,6 +59,12 @@ func Scan(b []byte) (Value, error) {
 	return v, nil
 }
 
+// Valid is a faster json.Valid. The sink has the same scanner, so an audit must not use it.
+func Valid(b []byte) bool {
+	_, err := Scan(b)
+	return err == nil
+}
+
 // Cursor reads a JSON text in one pass. Value consumes a whole value. Object and Array descend one
 // level and invoke a callback for each field or element. The callback must consume that field or
 // element with exactly one call of Value, Object or Array. Everything consumed is validated, so the

@@ -42,6 +42,7 @@ type File struct {
 	Queue, Tenant string
 	Records       int64
 	Columns       []Column // the typed columns, in the order of their ids
+	Groups        []Group
 	// IsJSON checks each payload. Open sets it to json.Valid.
 	IsJSON func(payload []byte) bool
 
@@ -52,6 +53,12 @@ type File struct {
 	typedLimit        int64        // see openTyped
 }
 
+// Group says which bytes of a row group Rows reads: those of the five fixed columns.
+type Group struct {
+	Start, End   int64 // offsets in the file
+	Uncompressed int64 // the size of those columns
+}
+
 // Open reads the footer of an object that is size bytes long. compression is the expected codec of
 // the object's pages: zstd or snappy.
 func Open(r io.ReaderAt, size int64, compression string) (*File, error) {
@@ -60,13 +67,22 @@ func Open(r io.ReaderAt, size int64, compression string) (*File, error) {
 
 // OpenLimited is like Open, but fails if a footer, a page or the typed columns of a row group have
 // more than limit bytes.
-func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f *File, err error) {
+func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (*File, error) {
+	return openFile(r, size, compression, limit, limit)
+}
+
+// OpenWithPageLimit is like OpenLimited, but accepts the same footers as Open.
+func OpenWithPageLimit(r io.ReaderAt, size int64, compression string, limit int64) (*File, error) {
+	return openFile(r, size, compression, maxTyped, limit)
+}
+
+func openFile(r io.ReaderAt, size int64, compression string, footerLimit, limit int64) (f *File, err error) {
 	defer recoverAsError(&err)
-	footer, err := locateFooter(r, size, min(maxFooter, limit))
+	footer, err := locateFooter(r, size, min(maxFooter, footerLimit))
 	if err != nil {
 		return nil, err
 	}
-	meta, err := readFooter(r, footer, size, limit)
+	meta, err := readFooter(r, footer, size, footerLimit)
 	if err != nil {
 		return nil, err
 	}
@@ -250,8 +266,8 @@ func (f *File) readSchema(m *metadata.FileMetaData) error {
 	return nil
 }
 
-// checkGroups checks the sizes of the row groups. It also checks that their column chunks fill the
-// file up to the footer, without gaps.
+// checkGroups checks the sizes of the row groups, and sets f.Groups. It also checks that their column
+// chunks fill the file up to the footer, without gaps.
 func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 	m := f.ids.MetaData()
 	at := int64(4)
@@ -267,6 +283,7 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 		}
 		rows += group.NumRows()
 
+		fixed := Group{Start: at}
 		for c, spec := range f.specs {
 			chunk, err := group.ColumnChunk(c)
 			if err == nil {
@@ -276,7 +293,12 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 				return fmt.Errorf("row group %d, column %s: %w", g, spec.name, err)
 			}
 			at += chunk.TotalCompressedSize()
+			if c < len(columns) {
+				fixed.End = at
+				fixed.Uncompressed += chunk.TotalUncompressedSize()
+			}
 		}
+		f.Groups = append(f.Groups, fixed)
 	}
 
 	if at != footer {

@@ -16,6 +16,7 @@ type TableProgress struct {
 
 	Compaction    sinkstate.TableCompaction
 	CompactionErr error // of the last attempt to compact
+	Fill          *sinkstate.FillProgress
 }
 
 // lag returns for how long a table has at least been behind the lake. The exact time is not always
@@ -33,19 +34,20 @@ func (p *TableProgress) lag(now time.Time) (lag time.Duration) {
 
 // TableReport describes the Iceberg table of a queue. The counts are those of the whole table.
 type TableReport struct {
-	CompactionError NullString `json:"compactionError"` // null again after a success
-	CompactionSkips int64      `json:"compactionSkips"` // small objects that compaction could not merge
-	Compactions     int64      `json:"compactions"`     // compacted files that were added to the table
-	DroppedBefore   NullString `json:"droppedBefore"`   // days before this UTC date were dropped
-	ExcludedRecords int64      `json:"excludedRecords"` // not Parquet, spanning days, or in a missing object
-	K               uint64     `json:"k"`               // the last window in the table
-	LagSeconds      float64    `json:"lagSeconds"`      // at least how long the table has been behind
-	LagWindows      uint64     `json:"lagWindows"`      // windows that are committed but not published
-	LastError       NullString `json:"lastError"`       // null again after a success
-	MissingWindows  int64      `json:"missingWindows"`  // windows whose manifests were not in the bucket
-	Records         int64      `json:"records"`
-	Table           string     `json:"table"`
-	Version         int64      `json:"version"` // 0 until the first version is published
+	CompactionError NullString              `json:"compactionError"` // null again after a success
+	CompactionSkips int64                   `json:"compactionSkips"` // small objects that compaction could not merge
+	Compactions     int64                   `json:"compactions"`     // compacted files that were added to the table
+	DroppedBefore   NullString              `json:"droppedBefore"`   // days before this UTC date were dropped
+	ExcludedRecords int64                   `json:"excludedRecords"` // not Parquet, spanning days, or in a missing object
+	Fill            *sinkstate.FillProgress `json:"fill,omitempty"`  // the latest fill, if there was one
+	K               uint64                  `json:"k"`               // the last window in the table
+	LagSeconds      float64                 `json:"lagSeconds"`      // at least how long the table has been behind
+	LagWindows      uint64                  `json:"lagWindows"`      // windows that are committed but not published
+	LastError       NullString              `json:"lastError"`       // null again after a success
+	MissingWindows  int64                   `json:"missingWindows"`  // windows whose manifests were not in the bucket
+	Records         int64                   `json:"records"`
+	Table           string                  `json:"table"`
+	Version         int64                   `json:"version"` // 0 until the first version is published
 }
 
 // tableReport describes the table if this node publishes it, or if the table is behind while the
@@ -73,6 +75,7 @@ func (q *Queue) tableReport(snapshot queueSnapshot) *TableReport {
 		Compactions:     progress.Compaction.Files,
 		DroppedBefore:   NullString(v.DroppedBefore),
 		ExcludedRecords: v.ExcludedRecords,
+		Fill:            progress.Fill,
 		K:               v.K,
 		LagWindows:      committed - min(committed, v.K),
 		MissingWindows:  v.MissingWindows,
@@ -109,12 +112,11 @@ func (q *Queue) CompactionFailed(err error) {
 	}
 }
 
-// ObjectNotCompacted logs why compaction leaves an object in the table as it is.
-func (q *Queue) ObjectNotCompacted(key string, reason error) {
-	if suppressed, ok := q.reporter.throttle.allow("compaction skip", shortInterval); ok {
-		q.logWarn().Str("key", key).Err(reason).Int("suppressed", suppressed).
-			Msg("cannot compact an object; it stays in the Iceberg table as it is")
-	}
+// FileNotCompacted logs why a compaction leaves a file in the table as it is. Every file gets a line,
+// because the table's entry lists only the first few.
+func (q *Queue) FileNotCompacted(f sinkstate.SkippedFile) {
+	q.logWarn().Str("key", f.Key).Str("error", f.Reason).
+		Msg("cannot compact an object; it stays in the Iceberg table as it is")
 }
 
 // TableNotice logs that a table was built again, or continued from a version that the broker did

@@ -136,7 +136,7 @@ func (s *Set) DropDays(ctx context.Context, req protocol.DropRequest) (protocol.
 		*result = protocol.DroppedTable{Queue: table.Queue, Table: sinkstate.TableName(table.Queue)}
 		// The count leaves out abandoned compacted files, and a restored broker may have an older
 		// count.
-		result.Compacted = s.env.Config.IcebergCompact || table.Compaction.Files > 0
+		result.Compacted = s.env.Config.IcebergCompact || table.Compaction.Files > 0 || table.Fill != nil
 
 		group.Go(func() (err error) {
 			if req.Remove {

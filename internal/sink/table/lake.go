@@ -18,7 +18,10 @@ type tableLake struct{ windows upload.Lake }
 
 func (l tableLake) Get(ctx context.Context, key string, limit int64) ([]byte, bool, error) {
 	data, found, err := l.windows.Client.Get(ctx, key, limit)
-	if s3client.IsAccessDenied(err) {
+	switch {
+	case s3client.IsArchived(err):
+		err = fmt.Errorf("%w: %w", iceberg.ErrArchived, err)
+	case s3client.IsAccessDenied(err):
 		err = fmt.Errorf("%w; Iceberg tables need s3:GetObject, and s3:ListBucket to tell what is missing", err)
 	}
 	return data, found, err

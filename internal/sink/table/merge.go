@@ -1,7 +1,6 @@
 package table
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -9,231 +8,231 @@ import (
 	"errors"
 	"fmt"
 	"hash"
-	"io"
-
-	"golang.org/x/sync/errgroup"
+	"slices"
 
 	"queen/encode/parquet"
+	"queen/internal/base/jsontext"
 	"queen/internal/iceberg"
 	"queen/internal/lake/parquetfile"
+	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/stages/typed"
 	"queen/upload"
-	"queen/upload/s3client"
 )
 
-// This file merges small objects into a compacted file.
+// This file copies the records of some files, the sources, into a compacted file.
+//
+// Each source is read once, so its damage may show only after some of its records were copied. Those
+// cannot be taken back: the compacted file is spoiled. The merge then only checks the remaining sources, and
+// starts again without the bad ones. However many are bad, no source is read more than twice.
 
 const (
-	// maxPrefetch is how many objects are downloaded at once. Together they have at most
-	// iceberg.MaxSmallBytes.
-	maxPrefetch = 8
 	// maxMergePage is the largest page that is read. Only a record above 1 MiB makes a page larger
 	// than 1 MiB.
 	maxMergePage = 2 << 20
-	// readerMemory is what reading one object takes: a page of each of three string columns, both
+	// readerMemory is what decoding one source takes: a page of each of three string columns, both
 	// compressed and decompressed, and the smaller pages of the two integer columns.
 	readerMemory = 7 * maxMergePage
-	// These limit the uncompressed bytes of an object and of a compacted file, and so the time of a
-	// merge. A compacted file ends after the object that reaches maxCompactedWeight.
-	maxObjectWeight    = 64 << 20
-	maxCompactedWeight = 128 << 20
+	// maxCompactedWeight limits the uncompressed bytes of a compacted file with several sources, and so the
+	// time of a merge.
+	maxCompactedWeight = 192 << 20
+	// maxReasonRunes limits the text about a skipped source, which may quote the source.
+	maxReasonRunes = 200
 )
 
-var errTooFewObjects = errors.New("fewer than two objects can be merged")
+var (
+	errTooFewSources = errors.New("too few sources can be merged")
+	errSpoiled       = errors.New("a file changed while it was read")
+)
 
-// merger implements iceberg.Merger.
+// merger implements iceberg.Merger, for one compaction.
 type merger struct {
 	set    *Set
 	queue  Queue
 	format parquet.Format
+	permit *permit
 }
 
 func (m merger) Memory(columns []typed.LakeColumn) int64 {
-	encoder := m.format.CompactedMemory(columns, maxCompactedWeight+maxObjectWeight)
-	return iceberg.MaxSmallBytes + readerMemory + encoder + upload.SidecarMemory
+	return downloadMemory + readerMemory + m.format.CompactedMemory(columns, maxCompactedWeight) + upload.SidecarMemory
 }
 
-func (m merger) Merge(
-	ctx context.Context, key string, objects []iceberg.Original, columns []typed.LakeColumn,
-) (iceberg.CompactedFile, error) {
+func (m merger) Merge(ctx context.Context, job iceberg.MergeJob) (iceberg.CompactedFile, error) {
+	job.Sources = slices.Clone(job.Sources)
+	result, err := m.write(ctx, job)
+	if errors.Is(err, errSpoiled) {
+		job.Sources = job.Sources[:len(result.Merged)+len(result.Skipped)]
+		result, err = m.write(ctx, job)
+	}
+	if err != nil {
+		return result, err
+	}
+
+	for _, skipped := range result.Skipped {
+		m.queue.Status.FileNotCompacted(skipped)
+	}
+	return result, nil
+}
+
+// write makes one attempt at the compacted file. It sets the Problem of each source that it skips.
+func (m merger) write(ctx context.Context, job iceberg.MergeJob) (iceberg.CompactedFile, error) {
 	uploadOptions := m.set.env.Upload
 	// The abort of an upload must be short, because the compaction still holds its memory.
 	uploadOptions.Client = m.queue.Leased.WithAbortTimeout(m.set.env.StallTimeout / 4)
 	w := &compactedWriter{
 		ctx:    ctx,
-		upload: upload.NewSidecar(uploadOptions, key, m.format.ContentType()),
+		upload: upload.NewSidecar(uploadOptions, job.Key, m.format.ContentType()),
 		sum:    sha256.New(),
 	}
 	defer w.upload.Abort()
 
-	result := iceberg.CompactedFile{Compression: m.format.Compression()}
-	options := parquet.CompactedOptions{Tenant: m.set.env.Config.Tenant.String(), Queue: m.queue.Name, Columns: columns}
+	c := &copier{merger: m, job: job}
+	c.result.Compression = m.format.Compression()
+	options := parquet.CompactedOptions{
+		Tenant: m.set.env.Config.Tenant.String(), Queue: m.queue.Name, Columns: job.Columns,
+	}
 	stats, err := m.format.EncodeCompacted(w, options, func(add func(parquet.Row) error) error {
-		return m.addObjects(ctx, objects, &result, add)
+		c.add = add
+		return c.copyAll(ctx)
 	})
 	switch {
-	case errors.Is(err, errTooFewObjects):
-		return result, nil
+	case errors.Is(err, errTooFewSources):
+		return c.result, nil
 	case err != nil:
-		return result, err
+		return c.result, err
 	}
 
-	result.Stats = stats
-	result.Bytes = w.bytes
-	result.SHA256 = hex.EncodeToString(w.sum.Sum(nil))
-	return result, w.upload.Finish(ctx)
+	c.result.Stats = stats
+	c.result.Bytes = w.bytes
+	c.result.SHA256 = hex.EncodeToString(w.sum.Sum(nil))
+	return c.result, w.upload.Finish(ctx)
 }
 
-// addObjects passes the records of the objects to add, and notes each object in result.
-//
-// Records that were added cannot be taken back. So each object is read twice: first to find out
-// whether it is intact, and then to add its records.
-func (m merger) addObjects(
-	ctx context.Context, objects []iceberg.Original, result *iceberg.CompactedFile, add func(parquet.Row) error,
-) error {
-	var ahead []download
-	var total int64
-	began := m.set.env.Now()
-	for i, o := range objects {
-		outOfTime := i >= 2 && len(ahead) == 0 && m.set.env.Now().Sub(began) >= maxMergeTime
-		if total >= maxCompactedWeight || outOfTime {
+// copier passes the records of the sources to the encoder.
+type copier struct {
+	merger
+	job     iceberg.MergeJob
+	add     func(parquet.Row) error
+	result  iceberg.CompactedFile
+	weight  int64 // of the merged sources
+	records int64 // that were read, including those of a source that is then skipped
+	spoiled bool
+}
+
+var errFileFull = errors.New("the compacted file is full")
+
+func (c *copier) copyAll(ctx context.Context) error {
+	downloads := c.startDownloads(ctx, slices.Clone(c.job.Sources))
+	defer downloads.stop()
+
+	for i := range c.job.Sources {
+		source := &c.job.Sources[i]
+		before := c.records
+		err := downloads.next(func(content content) error { return c.copySource(ctx, *source, content) })
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if errors.Is(err, errFileFull) {
 			break
 		}
 
-		if len(ahead) == 0 {
-			var err error
-			if ahead, err = m.prefetch(ctx, objects[i:]); err != nil {
-				return err
-			}
-		}
-		object := ahead[0]
-		ahead[0] = download{} // frees the data before the next prefetch
-		ahead = ahead[1:]
-
-		var weight int64
-		problem := object.problem
-		if problem == nil {
-			weight, problem = m.scan(ctx, o, object.data, parquet.Row.Check)
-		}
-		total += weight
+		problem, isProblem := errors.AsType[sourceProblem](err)
 		switch {
-		case ctx.Err() != nil:
-			return context.Cause(ctx)
-		case problem != nil:
-			m.queue.Status.ObjectNotCompacted(o.Key, problem)
-			result.Skipped++
-			continue
-		}
-
-		if _, err := m.scan(ctx, o, object.data, add); err != nil {
+		case isProblem:
+			source.Problem = problem
+			c.spoiled = c.spoiled || c.records > before
+			reason := fmt.Sprintf("%.*s", maxReasonRunes, problem)
+			c.result.Skipped = append(c.result.Skipped, sinkstate.SkippedFile{Key: source.Key, Reason: reason})
+		case err != nil:
 			return err
+		default:
+			c.result.Merged = append(c.result.Merged, *source)
 		}
-		result.Originals = append(result.Originals, o)
 	}
 
-	if len(result.Originals) < 2 {
-		return errTooFewObjects
+	switch {
+	case len(c.result.Merged) < c.job.MinSources:
+		return errTooFewSources
+	case c.spoiled:
+		return errSpoiled
 	}
 	return nil
 }
 
-// download is the content of an object, or the reason why no retry would get that content.
-type download struct {
-	data    []byte
-	problem error
-}
-
-// prefetch downloads the first few objects, and at least one.
-func (m merger) prefetch(ctx context.Context, objects []iceberg.Original) ([]download, error) {
-	n, size := 1, objects[0].Bytes
-	for n < min(len(objects), maxPrefetch) && size+objects[n].Bytes <= iceberg.MaxSmallBytes {
-		size += objects[n].Bytes
-		n++
-	}
-
-	downloads := make([]download, n)
-	group, ctx := errgroup.WithContext(ctx)
-	for i := range downloads {
-		group.Go(func() (err error) {
-			downloads[i], err = m.download(ctx, objects[i])
-			return err
-		})
-	}
-	return downloads, group.Wait()
-}
-
-func (m merger) download(ctx context.Context, o iceberg.Original) (download, error) {
-	client := m.queue.Leased
-	if !m.set.lake(client, m.queue.Name).OwnsObject(o.Key) {
-		return download{problem: errors.New("it belongs to another queue")}, nil
-	}
-
-	data := make([]byte, o.Bytes+1) // the extra byte reveals an object that is too long
-	var n int
-	found, err := client.Stream(ctx, o.Key, func(body io.Reader) {
-		n, _ = io.ReadFull(body, data) // Stream reports a failed read
-	})
-
-	switch {
-	case s3client.IsArchived(err):
-		return download{problem: errors.New("it is in an archive storage class")}, nil
-	case err != nil:
-		return download{}, err
-	case !found:
-		return download{problem: errors.New("it is not in the bucket")}, nil
-	case int64(n) != o.Bytes:
-		return download{problem: fmt.Errorf("it does not have the %d bytes that the table lists", o.Bytes)}, nil
-	}
-	return download{data: data[:n]}, nil
-}
-
-// scan calls visit with each record of an object, and returns the weight of the visited records. It
-// fails if the object differs from its entry in the table.
-func (m merger) scan(
-	ctx context.Context, o iceberg.Original, data []byte, visit func(parquet.Row) error,
-) (weight int64, err error) {
-	file, err := m.open(data)
+// copySource copies the records of one source. It returns a sourceProblem if the source differs from its
+// entry in the table, and errFileFull if the source must wait for the next compacted file.
+func (c *copier) copySource(ctx context.Context, source iceberg.Source, content content) error {
+	file, err := c.open(content, source.Bytes)
 	switch {
 	case err != nil:
-		return 0, err
-	case file.Tenant != m.set.env.Config.Tenant.String() || file.Queue != m.queue.Name:
-		return 0, errors.New("its footer names another queue")
-	case file.Records != o.Records:
-		return 0, fmt.Errorf("it has %d records, but the table lists %d", file.Records, o.Records)
+		return content.blame(err)
+	case file.Tenant != c.set.env.Config.Tenant.String() || file.Queue != c.queue.Name:
+		return problemf("its footer names another queue")
+	case file.Records != source.Records:
+		return problemf("it has %d records, but the table lists %d", file.Records, source.Records)
+	}
+
+	weight := weightOf(file)
+	if len(c.result.Merged) > 0 && c.weight+weight > maxCompactedWeight {
+		return errFileFull
+	}
+	usual := c.format.CompactedMemory(c.job.Columns, maxCompactedWeight)
+	if err := content.prepare(file.Groups, c.format.CompactedMemory(c.job.Columns, weight)-usual); err != nil {
+		return err
 	}
 
 	for r, err := range file.Rows() {
-		row := parquet.Row{Partition: r.Partition, Offset: r.Offset, TxID: r.TxID, TS: r.TS, Payload: r.Payload}
-		weight += int64(row.Weight())
-		switch {
-		case err != nil || ctx.Err() != nil:
-			err = cmp.Or(context.Cause(ctx), err)
-		case row.TS < o.MinTS || row.TS > o.MaxTS:
-			err = errors.New("a record is outside the time range that the table lists")
-		case weight > maxObjectWeight:
-			err = fmt.Errorf("its records have more than %d MiB", maxObjectWeight>>20)
-		default:
-			err = visit(row)
-		}
 		if err != nil {
-			return weight, err
+			return content.blame(err)
+		}
+		row := parquet.Row{Partition: r.Partition, Offset: r.Offset, TxID: r.TxID, TS: r.TS, Payload: r.Payload}
+		if err := c.copyRow(ctx, source, row); err != nil {
+			return err
 		}
 	}
-	return weight, nil
+
+	c.weight += weight
+	return content.verify()
 }
 
-// open reads the footer of an object. The table does not record the codec, and the sink may have
+func (c *copier) copyRow(ctx context.Context, source iceberg.Source, row parquet.Row) error {
+	if err := row.Check(); err != nil {
+		return sourceProblem{err}
+	}
+	if row.TS < source.MinTS || row.TS > source.MaxTS {
+		return problemf("a record is outside the time range that the table lists")
+	}
+
+	c.records++
+	c.permit.progress.Add(1)
+	if err := ctx.Err(); err != nil || c.spoiled {
+		return err
+	}
+	return c.add(row)
+}
+
+// open reads the footer of a source. The table does not record the codec, and the sink may have
 // used the other codec in the past.
-func (m merger) open(data []byte) (*parquetfile.File, error) {
+func (m merger) open(content content, size int64) (*parquetfile.File, error) {
 	var first error
 	for _, codec := range []string{m.format.Compression(), "zstd", "snappy"} {
-		file, err := parquetfile.OpenLimited(bytes.NewReader(data), int64(len(data)), codec, maxMergePage)
+		file, err := parquetfile.OpenWithPageLimit(content, size, codec, maxMergePage)
 		if err == nil {
+			file.IsJSON = jsontext.Valid
 			return file, nil
 		}
 		first = cmp.Or(first, err)
 	}
 	return nil, first
+}
+
+// weightOf estimates the weight of a file's records from its footer.
+func weightOf(file *parquetfile.File) int64 {
+	weight := file.Records * int64(record.Weight(0, 0, 0))
+	for _, group := range file.Groups {
+		weight += min(max(0, group.Uncompressed), maxCompactedWeight) // a damaged footer may have any number
+	}
+	return weight
 }
 
 // compactedWriter uploads a compacted file, and computes its size and hash.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -50,6 +51,8 @@ type Runner struct {
 	// or shutting down publishes at once, and those extra versions do not delay later ones. So a committed
 	// window waits for at most one interval.
 	pace *rate.Limiter
+	// fillRequested ends the delay after a failed compaction. The next attempt resets it.
+	fillRequested atomic.Bool
 
 	mu       sync.Mutex
 	task     *scheduler.Task // nil in a sink without tables; set once
@@ -329,6 +332,7 @@ func (t *Runner) Progress() *status.TableProgress {
 		entry.Location == table.Location() {
 		progress.Published = entry.Published
 		progress.Compaction = entry.Compaction
+		progress.Fill = entry.Fill.Progress()
 	}
 
 	pointerKey := t.set.kvKeys(t.queue.Name).Committed()

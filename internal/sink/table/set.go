@@ -7,7 +7,9 @@
 // they run, and with how much memory.
 //
 //	runner.go   publishes the versions of one table; lake.go gives it the bucket
-//	compact.go  schedules compactions; merge.go writes their compacted files
+//	compact.go  schedules compactions; permit.go makes them give way to other work
+//	merge.go    writes a compacted file; download.go and largefile.go read the files that it replaces
+//	fill.go     takes the requests of `queen queue columns fill`
 //	days.go     drops the days that a table no longer keeps
 //	missing.go  notices that a table lists a file that was deleted
 //	catalog.go  serves the Iceberg catalog, and `queen lake drop`
@@ -16,7 +18,7 @@
 //
 // The tests need a whole sink:
 //
-//	go test ./internal/sink -run 'Table|Publish|Version|Hint|Owner|Day|Compact|Glue'
+//	go test ./internal/sink -run 'Table|Publish|Version|Hint|Owner|Day|Compact|Fill|Glue'
 //	go test ./internal/node -run 'Table|Catalog|Glue|Marker'
 package table
 
@@ -108,6 +110,8 @@ type Owner interface {
 	LakeChecked() bool
 	// HasCommitted reports whether window k is committed.
 	HasCommitted(k uint64) bool
+	// RequestWindow asks for a window soon, even if the queue has no new records.
+	RequestWindow()
 }
 
 // Set holds the tables and markers of one sink. It is safe for concurrent use.
@@ -117,6 +121,7 @@ type Set struct {
 	pool         *scheduler.Pool
 	memory       *semaphore.Weighted // see tableShare
 	catalogReads *semaphore.Weighted // limits Iceberg catalog reads, which leaves connections for uploads
+	counting     *semaphore.Weighted // lets one request at a time count unfilled files
 	glue         *glueUpdater        // nil without QUEEN_S3_GLUE_DATABASE
 
 	mu      sync.Mutex
@@ -134,6 +139,7 @@ func New(env Env) *Set {
 		pool:         scheduler.NewPool(scheduler.Limits{Workers: workers, NewWorkers: workers}, env.AbortOnPanic),
 		memory:       semaphore.NewWeighted(tableShare(cfg.MemoryBytes)),
 		catalogReads: semaphore.NewWeighted(catalogReadLimit(workers, env.MaxConns)),
+		counting:     semaphore.NewWeighted(1),
 		runners:      map[string]*Runner{},
 	}
 
@@ -196,6 +202,9 @@ func (s *Set) Start(ctx context.Context, start func(component string, loop func(
 		files := &fileChecker{Set: s}
 		start("drop", func(ctx context.Context) { s.everyMinute(ctx, "drop", s.dropOldDays) })
 		start("table check", func(ctx context.Context) { s.everyMinute(ctx, "table check", files.checkTables) })
+	}
+	if s.env.Config.Iceberg && !s.isTenants() {
+		start("fill", s.watchFillRequests)
 	}
 	if s.glue != nil {
 		start("glue", s.glue.run)

@@ -1,0 +1,198 @@
+package iceberg
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"queen/internal/sinkstate"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+	"queen/stages/typed"
+)
+
+// A column that is added to a queue is NULL in the table's earlier files. A fill compacts those files,
+// because a compacted file gets all current columns from the payloads.
+//
+// Every change of a schema adds a column with a higher id. So a file lacks a column exactly if it lacks
+// the last one. A fill keeps to the column that was last when it began, or it might never end in a queue
+// that keeps getting automatic columns.
+
+// fillRequestTTL is longer than any node can be behind the log while it holds a sink lease.
+const fillRequestTTL = 10 * time.Minute
+
+// endOfTime is later than every record, and its day fits an int32.
+const endOfTime = record.Micros(math.MaxInt64)
+
+// ErrNeedsWindow means that a fill cannot begin before the queue's next window, from which the table
+// learns the new columns.
+var ErrNeedsWindow = errors.New("the table lacks a column of the queue")
+
+// RequestFill asks the queue's owner to fill the days from a UTC date on, or all days if from is empty.
+// columns is the queue's option. A fill that is running and covers the request goes on.
+func (p *Publisher) RequestFill(ctx context.Context, from string, columns []typed.Column) (*sinkstate.TableFill, error) {
+	wake := sinkapi.Op{
+		Kind:  sinkapi.OpPut,
+		Key:   sinkstate.FillRequestKey(p.Table.Sink, p.Table.Queue),
+		Value: []byte("{}"),
+		TTL:   fillRequestTTL,
+	}
+
+	return p.changeFill(ctx, func(s *state) error {
+		f := s.Fill
+		last := nextSchema(s.pointer.Columns, columns).lastColumn()
+		if f.Running() && f.From <= from && (f.Column == 0 || f.Column >= last) {
+			_, _, err := p.KV.Batch(ctx, []sinkapi.Op{wake}) // a write of the entry would abandon the current file
+			return err
+		}
+		s.Fill = f.Restart(from)
+		return p.store(ctx, s, wake)
+	})
+}
+
+// CancelFill ends the table's fill, if one is running. No file is replaced afterwards, because a
+// compaction cannot store an entry that has changed. The result is nil if the table never had a fill.
+func (p *Publisher) CancelFill(ctx context.Context) (*sinkstate.TableFill, error) {
+	return p.changeFill(ctx, func(s *state) error {
+		if !s.Fill.Running() {
+			return nil
+		}
+		s.Fill.State = sinkstate.FillCancelled
+		return p.store(ctx, s)
+	})
+}
+
+// changeFill calls change with the current entry, until no other publisher gets in between.
+func (p *Publisher) changeFill(ctx context.Context, change func(*state) error) (*sinkstate.TableFill, error) {
+	for {
+		s, err := p.load(ctx)
+		switch {
+		case err != nil:
+			return nil, err
+		case s.Location != p.Table.Location():
+			return nil, sinkstate.ErrNoTable
+		}
+		if err := change(s); !errors.Is(err, errChanged) {
+			return s.Fill, err
+		}
+	}
+}
+
+// nextSchema returns the schema of the window after one with the given columns.
+func nextSchema(previous []typed.LakeColumn, wanted []typed.Column) schema {
+	return typed.NextColumns(previous, wanted, 0)
+}
+
+// Unfilled counts the files that lack a column of a schema.
+type Unfilled struct {
+	Files, Bytes int64
+	Columns      map[string]int64 // the number of files without each column, by name
+}
+
+// CountUnfilled counts the files that a fill from a UTC date on would rewrite. It reads the manifest files
+// of those days. The arguments are those of RequestFill.
+func (p *Publisher) CountUnfilled(ctx context.Context, from string, columns []typed.Column) (u Unfilled, _ error) {
+	s, err := p.load(ctx)
+	if err != nil {
+		return u, err
+	}
+
+	err = p.WithMemory(ctx, versionMemory(s.Published), func(ctx context.Context) (err error) {
+		w := versionWriter{table: p.Table, lake: p.Lake, base: s.Published}
+		if err = w.readBase(ctx); err == nil {
+			u, err = w.countUnfilled(ctx, from, nextSchema(s.pointer.Columns, columns))
+		}
+		return err
+	})
+	return u, err
+}
+
+func (w *versionWriter) countUnfilled(ctx context.Context, from string, columns schema) (Unfilled, error) {
+	u := Unfilled{Columns: map[string]int64{}}
+	firstDay, err := parseDay(from)
+	if err != nil || len(columns) == 0 {
+		return u, err
+	}
+
+	byLastColumn := map[int]int64{}
+	for _, m := range w.manifestsFrom(firstDay) {
+		err := w.readManifest(ctx, m, func(e manifestEntry) error {
+			if last := e.File.lastColumn(); e.File.Partition.Day >= firstDay && last < columns.lastColumn() {
+				byLastColumn[last]++
+				u.Files++
+				u.Bytes += e.File.Bytes
+			}
+			return nil
+		})
+		if err != nil {
+			return u, err
+		}
+	}
+
+	for _, c := range columns {
+		u.Columns[c.Name] = 0
+		for last, files := range byLastColumn {
+			if last < c.ID {
+				u.Columns[c.Name] += files
+			}
+		}
+	}
+	return u, nil
+}
+
+// lastColumn returns the highest column id of a file. For an entry from before writer 6, the result may be
+// too low, and a fill then rewrites the file although it need not.
+func (f *dataFile) lastColumn() (id int) {
+	for _, count := range f.ValueCounts {
+		id = max(id, int(count.Column))
+	}
+	return id
+}
+
+// beginFill fixes the fill's column and counts its files, once the table has the queue's columns. From
+// then on, every new window has them too.
+func (p *Publisher) beginFill(ctx context.Context, s *state, w *versionWriter, columns []typed.Column) error {
+	if nextSchema(w.schema, columns).id() != w.schema.id() {
+		if s.Published.K < s.pointer.K {
+			return errChanged // the next step may publish a window that has them
+		}
+		return ErrNeedsWindow
+	}
+
+	u, err := w.countUnfilled(ctx, s.Fill.From, w.schema)
+	if err != nil {
+		return err
+	}
+
+	firstDay, _ := parseDay(s.Fill.From) // countUnfilled has checked the date
+	s.Fill.Cursor.TS = startOfDay(max(0, firstDay))
+	s.Fill.Column = w.schema.lastColumn()
+	s.Fill.TotalFiles = u.Files
+	s.Fill.TotalBytes = u.Bytes
+	if u.Files == 0 {
+		s.Fill.Finish()
+	}
+	return p.store(ctx, s)
+}
+
+// unfilledFiles returns the reason to rewrite the files that lack the column of the running fill.
+func (s *state) unfilledFiles() reason {
+	fill := s.Fill
+	return reason{
+		filter:     filter{wants: func(f *dataFile) bool { return f.lastColumn() < fill.Column }, end: endOfTime},
+		cursor:     &fill.Cursor,
+		minSources: 1,
+		record: func(c CompactedFile) {
+			for _, source := range c.Merged {
+				fill.Files++
+				fill.Bytes += source.Bytes
+			}
+			fill.SkippedFiles += int64(len(c.Skipped))
+			fill.Skipped = slices.Concat(fill.Skipped, c.Skipped)
+			fill.Skipped = fill.Skipped[:min(len(fill.Skipped), sinkstate.MaxSkippedFiles)]
+		},
+		finish: fill.Finish,
+	}
+}
