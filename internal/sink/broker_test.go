@@ -126,13 +126,14 @@ func (m *fakeBroker) push(queue, partition string, n int) {
 	m.clock = max(m.safe(), m.clock+1) + 1
 	a := memAppend{h: record.Header{TS: m.clock, Partition: id, Base: q.next[id], Count: int32(n)}}
 	padding := strings.Repeat("0", max(0, m.pad-32))
-	if m.noise {
-		noise := make([]byte, len(padding)/2)
-		_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // never fails
-		padding = hex.EncodeToString(noise)
-	}
+	random := rand.NewChaCha8([32]byte{})
 
 	for i := range n {
+		if m.noise {
+			noise := make([]byte, len(padding)/2)
+			_, _ = random.Read(noise) // never fails
+			padding = hex.EncodeToString(noise)
+		}
 		offset := q.next[id] + int64(i)
 		r := record.Record{Offset: offset, TxID: fmt.Appendf(nil, "tx-%d-%d", id, offset),
 			Payload: fmt.Appendf(nil, `{"queue":%q,"n":%d.50,"text":"%s%032d"}`, queue, offset, padding, offset)}

@@ -101,7 +101,7 @@ func TestFillOfAnIdleQueueReadsEachFileOnce(t *testing.T) {
 		}
 		// The large object takes a request for its end, and one for the rest.
 		if objects := w.dataObjects(); len(objects) != 2 || w.gets(objects[0]) != 1 || w.gets(objects[1]) != 2 {
-			t.Errorf("the requests for %q: %+v", objects, w.s3.Requests())
+			t.Errorf("%d and %d requests for %q", w.gets(objects[0]), w.gets(objects[1]), objects)
 		}
 
 		w.broker.push("orders", "p", 1) // is in the open window, which gets the column
@@ -137,6 +137,9 @@ func TestFillLeavesBadFilesAsTheyAre(t *testing.T) {
 		intact := map[string][]byte{}
 		for _, i := range []int{1, 3, 5} {
 			intact[objects[i]], _ = w.s3.Object(objects[i])
+		}
+		if len(intact[objects[1]]) <= 4<<20 {
+			t.Fatal("the second object is small")
 		}
 		for _, i := range []int{1, 3} { // the payload stays valid JSON
 			w.s3.Put(objects[i], bytes.Replace(intact[objects[i]], []byte(`"n":`), []byte(`"m":`), 1))
@@ -175,7 +178,7 @@ func TestFillLeavesBadFilesAsTheyAre(t *testing.T) {
 func TestFillContinuesOnTheNextOwner(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l := w.start(func(c *config.Sink) { withFills(c); c.CrashAt = "after_iceberg_copy_manifest" })
-		l.finishDay(2)
+		l.mirror(3)
 		l.waitForTable(3)
 		w.broker.declare("rate", typed.Double)
 		l.requestFill(false)
@@ -184,7 +187,7 @@ func TestFillContinuesOnTheNextOwner(t *testing.T) {
 		elapse(time.Hour) // the entry that wakes an owner has expired
 		l = w.start(func(c *config.Sink) { withFills(c); c.Instance = "node-2@h" })
 		defer l.stop()
-		if fill, unfilled := l.waitForFill(time.Minute); fill.Files != 3 || unfilled != 0 {
+		if fill, unfilled := l.waitForFill(time.Minute); fill.Files != 1 || unfilled != 0 {
 			t.Errorf("%+v leaves %d files", fill, unfilled)
 		}
 		w.checkTable(3)

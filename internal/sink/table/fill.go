@@ -90,8 +90,9 @@ func (s *Set) FillStatus(ctx context.Context, queue, from string, count bool) (p
 			"if the queue has records, run `queen sink flush`, and try again")
 	case resp.HasTable && count:
 		resp.Unfilled, err = s.countUnfilled(ctx, queue, from)
+		return resp, err
 	}
-	return resp, err
+	return resp, nil
 }
 
 func (s *Set) countUnfilled(ctx context.Context, queue, from string) (files *protocol.UnfilledFiles, _ error) {
