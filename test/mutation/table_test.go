@@ -317,13 +317,13 @@ var table = []mutation{
 	},
 	{
 		invariant: tables, description: "a compaction keeps an original beside its compacted file",
-		file: "internal/iceberg/compact.go", from: "replaced[w.table.url(o.Key)] = true",
-		to:  "replaced[w.table.url(o.Key)] = o != c.Originals[0]",
+		file: "internal/iceberg/replace.go", from: "replaced[w.table.url(s.Key)] = true",
+		to:  "replaced[w.table.url(s.Key)] = s.Key != c.Merged[0].Key",
 		pkg: "internal/iceberg", test: "TestCompactionWorksThroughTheFinishedDays", wantMessage: "is listed twice",
 	},
 	{
 		invariant: tables, description: "a compaction removes an object that is not in its compacted file",
-		file: "internal/iceberg/compact.go", from: "if replaced[e.File.Path] {",
+		file: "internal/iceberg/replace.go", from: "if replaced[e.File.Path] {",
 		to:  "if e.File.Partition.Day == file.Partition.Day {",
 		pkg: "internal/iceberg", test: "TestObjectThatCannotBeMergedStaysInTheTable", wantMessage: "is not listed",
 	},
