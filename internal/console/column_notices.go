@@ -47,6 +47,7 @@ func (w noticeWriter) adviseOnMismatch(c typed.LakeColumn, k uint64) string {
 	if objects := noticeSQL().DescribeObjects(c.Path, w.columns); objects != "" {
 		return advice + objects + " " + otherwise
 	}
+	advice += w.adviseOnOffset(c)
 	if !c.HoldsJSON() {
 		inner := c.Column
 		inner.Name = "NAME"
@@ -61,6 +62,21 @@ func (w noticeWriter) adviseOnMismatch(c typed.LakeColumn, k uint64) string {
 		return advice + otherwise
 	}
 	return advice + adviseSteps(purpose, command) + combine(c, columns, w.columns)
+}
+
+// adviseOnOffset returns the sentences that suggest the unit utc for a timestamptz column without a unit, or "".
+func (w noticeWriter) adviseOnOffset(c typed.LakeColumn) string {
+	if c.Type != typed.Timestamp || c.Unit != "" {
+		return ""
+	}
+	columns, command, ok := w.withColumn(c, typed.Column{Type: typed.Timestamp, Unit: typed.UTC})
+	if !ok {
+		return ""
+	}
+
+	i := slices.IndexFunc(columns, func(c typed.LakeColumn) bool { return c.Unit == typed.UTC })
+	return adviseSteps("If they are times in UTC without an offset", command) +
+		fmt.Sprintf("Query `%s` for all times. ", columns[i].Name)
 }
 
 // hasWideningFailed reports whether c is the wider column of an earlier one, or has a wider column that has also
@@ -107,7 +123,12 @@ func (w noticeWriter) adviseOnSplit(c typed.LakeColumn) string {
 	if c.Unit.IsNumeric() || len(columns) == 1 { // no expression joins a time with the numbers that it was made from
 		return "The values are in `payload`. If they are wrong, correct the producer."
 	}
-	return "If the values are wrong, correct the producer. " + combine(c, columns, w.columns)
+
+	advice := "If the values are wrong, correct the producer. "
+	if onOffset := w.adviseOnOffset(c); onOffset != "" {
+		advice += onOffset + "Otherwise combine the columns. "
+	}
+	return advice + combine(c, columns, w.columns)
 }
 
 func (w noticeWriter) adviseOnRounding(c typed.LakeColumn, scale int) string {
@@ -153,7 +174,7 @@ func (w noticeWriter) withColumn(
 ) (columns []typed.LakeColumn, command string, ok bool) {
 	added.From = c.From
 	added.Path = c.Path
-	added.Name = infer.FreeName(c.Name+"_"+nameOfType(added.Type), w.columns)
+	added.Name = infer.FreeName(c.Name+"_"+nameOfType(added), w.columns)
 	next := typed.NewLakeColumn(0, added, 0)
 
 	exists := false
@@ -173,11 +194,14 @@ func (w noticeWriter) withColumn(
 	return append(columns, next), w.addCommand(added), added.Size() <= w.room && added.Check() == nil
 }
 
-// nameOfType returns a type as a part of a column's name, such as 18_4 for decimal(18,4). Two notices about one
-// column then never advise the same name for different types.
-func nameOfType(t typed.ColumnType) string {
-	if precision, scale := t.Digits(); precision > 0 {
+// nameOfType returns the type of c as a part of a column's name, such as 18_4 for decimal(18,4). Two remedies for
+// one column then never advise the same name for different types.
+func nameOfType(c typed.Column) string {
+	if precision, scale := c.Type.Digits(); precision > 0 {
 		return fmt.Sprintf("%d_%d", precision, scale)
 	}
-	return string(t)
+	if c.Unit == typed.UTC {
+		return string(c.Unit)
+	}
+	return string(c.Type)
 }

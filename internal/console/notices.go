@@ -226,7 +226,7 @@ func (w noticeWriter) adviseColumn(n typed.Notice, format, note string) string {
 
 // addCommand returns the command that adds a column.
 func (w noticeWriter) addCommand(c typed.Column) string {
-	argument := fmt.Sprintf("%s:%s:%s", c.Name, FormatType(c.Type, c.Unit), hints.FormatPath(c.Path))
+	argument := FormatColumn(c)
 	if !plainArgument.MatchString(argument) {
 		argument = "'" + argument + "'"
 	}
@@ -253,6 +253,11 @@ func (w noticeWriter) describeRemoval(c typed.Column) string {
 		return ""
 	}
 	return " That removes " + strings.Join(removed, " and ") + "."
+}
+
+// FormatColumn returns a column without its root, as `queen queue columns add` takes it: NAME:TYPE:PATH.
+func FormatColumn(c typed.Column) string {
+	return fmt.Sprintf("%s:%s:%s", c.Name, FormatType(c.Type, c.Unit), hints.FormatPath(c.Path))
 }
 
 // FormatType returns a type with its unit, if there is one: timestamptz/ms.

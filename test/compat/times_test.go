@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"fmt"
 	"os"
 	"testing"
 
@@ -10,6 +11,33 @@ import (
 // timeSamples returns the payloads for the columns of TestViewsComputeEventTimesAsTheSinkDoes.
 func timeSamples() (samples []sample) {
 	const nine, andAHalf = "2026-01-12T09:00:00.000000Z", "2026-01-12T09:00:00.500000Z"
+	withoutOffset := map[string]string{ // only the column utc accepts these
+		"2026-01-12 09:00:00":           nine,
+		"2026-01-12T09:00":              nine,
+		"2026-01-12t09:00:00.5":         andAHalf,
+		"2026-01-12 09:00:00.500000999": andAHalf,
+		"2026-03-08 02:30:00":           "2026-03-08T02:30:00.000000Z", // New York skips this hour
+		"0001-01-01 00:00:00":           "0001-01-01T00:00:00.000000Z",
+		"9999-12-31 23:59:59.999999":    "9999-12-31T23:59:59.999999Z",
+		"0000-12-31 23:59:59":           null,
+		"2026-01-12":                    null,
+		"2026-01-12 09":                 null,
+		"2026-01-12 09:00.5":            null,
+		"2026-01-12 09:00:00.":          null,
+		"2026-01-12 09:00:00 ":          null,
+		"2026-01-12 24:00:00":           null,
+		"2026-02-30 09:00:00":           null,
+		`2026-01-12 09:00:00\n`:         null,
+		"2 Dec 2026 09:00":              null,
+	}
+	add := func(text string, stored cells) {
+		payload := fmt.Sprintf(`{"t":"%s","s":"%[1]s","utc":"%[1]s"}`, text)
+		samples = append(samples, sample{payload: payload, stored: stored})
+	}
+	for text, want := range withoutOffset {
+		add(text, cells{"utc": want})
+	}
+
 	for text, want := range map[string]string{
 		"2026-01-12t09:00:00.5z":                         andAHalf,
 		"2026-01-12 10:00:00.500000+01:00":               andAHalf,
@@ -23,8 +51,6 @@ func timeSamples() (samples []sample) {
 		"2026-01-12 10:00:00 +0100":                      nine,
 		"2026-01-12 09:00:00 UTC":                        nine,
 		"0001-01-01 00:00:00 +0000 UTC":                  "0001-01-01T00:00:00.000000Z",
-		"2026-01-12 10:00:00":                            null,
-		"2026-01-12T10:00":                               null,
 		"2026-01-12 10:00:00 CET":                        null,
 		"2026-01-12 10:00:00 UTC +0100":                  null,
 		"2026-01-12T10:00:00[Europe/Paris]":              null,
@@ -41,14 +67,14 @@ func timeSamples() (samples []sample) {
 		"Mon, 30 Feb 2026 10:00:00 +0100":                null,
 		"2026-Jan:010203040506070809101112-12T09:00:00Z": null,
 	} {
-		samples = append(samples, sample{
-			payload: `{"t":"` + text + `","s":"` + text + `"}`, stored: cells{"t": want, "s": want},
-		})
+		add(text, cells{"t": want, "s": want, "utc": want})
 	}
 
 	for _, n := range [][3]string{ // the field and its column, the number, the time
 		{"t", "1768208400", null},
 		{"t", `"1768208400"`, null},
+		{"utc", "1768208400", null},
+		{"utc", `"1768208400"`, null},
 		{"s", "1768208400", nine},
 		{"s", `"1768208400"`, nine},
 		{"s", "1768208400.000001", "2026-01-12T09:00:00.000001Z"},
@@ -82,17 +108,21 @@ func timeSamples() (samples []sample) {
 	return samples
 }
 
-// The samples are pushed before and after the columns are added, so each view computes every value
-// once, and reads it once from a column.
-func TestViewsComputeEventTimesAsTheSinkDoes(t *testing.T) {
-	l := newTypedLake(t)
-	l.restart(t, "2026-01-10 12:00:00")
+// fillTimes writes the queue named times. The samples are pushed before and after the columns are added, so
+// each view computes every value once, and reads it once from a column.
+func (l *typedLake) fillTimes(t *testing.T) {
 	l.push(t, "times", timeSamples())
 	l.addColumns(t, "times", column{name: "t", kind: "timestamptz", path: "t"})
-	for _, unit := range []string{"s", "ms", "us", "ns"} {
+	for _, unit := range []string{"s", "ms", "us", "ns", "utc"} {
 		l.addColumns(t, "times", column{name: unit, kind: "timestamptz/" + unit, path: unit})
 	}
 	l.push(t, "times", timeSamples())
+}
+
+func TestViewsComputeEventTimesAsTheSinkDoes(t *testing.T) {
+	l := newTypedLake(t)
+	l.restart(t, "2026-01-10 12:00:00")
+	l.fillTimes(t)
 	l.queen(t, "lake", "verify", "s3://tables")
 	harness.MustBeClean(t, l.lake, "")
 
@@ -107,8 +137,33 @@ func TestViewsComputeEventTimesAsTheSinkDoes(t *testing.T) {
 			r.session = startSession(t, l.bins, r.name)
 			r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
 			r.checkTables(t, r.inCatalog, q)
+			if r.name != "pyiceberg" {
+				r.checkInOtherZone(t, q)
+				r.execute(t, l.ddl(t, r.name, l.lake), "")
+				r.checkInOtherZone(t, q)
+			}
 		})
 	}
+}
+
+// checkInOtherZone compares the times of a view in a session whose zone is not UTC.
+func (r *typedReader) checkInOtherZone(t *testing.T, q *typedQueue) {
+	t.Helper()
+	dialect := map[string]struct{ setZone, inUTC string }{
+		"duckdb":     {setZone: "SET TimeZone = '%s'", inUTC: "timezone('UTC', %s)"},
+		"clickhouse": {setZone: "SET session_timezone = '%s'", inUTC: "%s"},
+		"spark": {
+			setZone: "SET TIME ZONE '%s'",
+			inUTC: `from_json(to_json(array(%s), map('timeZone', 'UTC', ` + // date_format uses the session's zone
+				`'timestampFormat', "yyyy-MM-dd'T'HH:mm:ss.SSSSSS'Z'")), 'ARRAY<STRING>')[0]`,
+		},
+	}[r.name]
+	r.must(t, "execute", fmt.Sprintf(dialect.setZone, "America/New_York"))
+	defer r.must(t, "execute", fmt.Sprintf(dialect.setZone, "UTC"))
+
+	inUTC := *r
+	inUTC.timeValue = dialect.inUTC
+	r.check(t, inUTC.all(q.name, q, 0, r.inView))
 }
 
 // The column From of oldLake accepts only RFC 3339. That must not change in a new object or a

@@ -163,12 +163,7 @@ func (r *typedReader) testObjectsAndTables(t *testing.T) {
 	l.addColumns(t, "events", eventColumns()...)
 	l.push(t, "events", eventSamples())
 
-	l.push(t, "times", timeSamples())
-	l.addColumns(t, "times", column{name: "t", kind: "timestamptz", path: "t"})
-	for _, unit := range []string{"s", "ms", "us", "ns"} {
-		l.addColumns(t, "times", column{name: unit, kind: "timestamptz/" + unit, path: unit})
-	}
-	l.push(t, "times", timeSamples())
+	l.fillTimes(t)
 
 	l.addColumns(t, "again", column{name: "v", kind: "long", path: "v"}, column{name: "w", kind: "long", path: "a"})
 	l.push(t, "again", againSamples(false))

@@ -138,12 +138,51 @@ func TestMismatchOfEachTypeHasARemedy(t *testing.T) {
 		l.window(queue, c.values)
 		notice := l.await("queen queue columns list "+queue, "The column c ("+c.column+") is NULL for 1 value")
 		// The rejected value is only in the advice for all values.
-		notice = regexp.MustCompile("For (dates|booleans), use `.*?`").ReplaceAllString(notice, "")
+		notice = regexp.MustCompile("For (dates|booleans), use `.*?`|If they are times in UTC.*? for all times").
+			ReplaceAllString(notice, "")
 		expression := c.aggregate + "(" + l.follow(notice) + ")"
 		if got := l.query(queue, expression); got != c.want {
 			t.Errorf("%s: %s is %s, want %s", queue, expression, got, c.want)
 		}
 	}
+}
+
+// Without automatic columns, such a time is a mismatch. With them, it goes into a string column.
+func TestAdviceForTimesWithoutAnOffsetGivesAllTimes(t *testing.T) {
+	t.Parallel()
+	const values = `"2024-09-17T15:00:00" "2024-09-17T18:00:00+02:00"`
+	l := noticeLake{Lake: answers.Start(t), t: t}
+	check := func(queue, column string) {
+		t.Helper()
+		l.window(queue, values)
+		views := l.Run("queen lake ddl --for duckdb queen-dev/lake --broker 127.0.0.1:6632 --queue " + queue)
+		query := fmt.Sprintf("SET TimeZone = 'Asia/Kolkata'; "+
+			"SELECT count(%s), epoch(min(%[1]s))::BIGINT, epoch(max(%[1]s))::BIGINT FROM %s", column, queue)
+		if got := duckDB(t, l.Lake)(views + query); got != "4|1726585200|1726588800" {
+			t.Errorf("%s gives %s", query, got)
+		}
+	}
+
+	l.declare("mismatch", "at:timestamptz:v")
+	l.Run("queen queue columns add split at:timestamptz:v --yes")
+	for _, queue := range []string{"mismatch", "split"} {
+		l.window(queue, values)
+		check(queue, l.follow(l.await("queen queue columns list "+queue, "The column at (timestamptz) is NULL")))
+		if list := l.Run("queen queue columns list " + queue); strings.Contains(list, ":timestamptz/utc:") {
+			t.Errorf("%s: the notice suggests a column that exists: %s", queue, list)
+		}
+	}
+
+	// The user adds the column despite the trial's warning, and follows the warning afterwards.
+	l.window("trial", values)
+	warning := l.Run("queen queue columns add trial at:timestamptz:v at_utc:long:w --yes 2>&1")
+	command := regexp.MustCompile("1 time without an offset.*`(.* (\\w+):timestamptz/utc:v)`").FindStringSubmatch(warning)
+	if command == nil {
+		t.Fatalf("no remedy in %s", warning)
+	}
+	l.Run(command[1] + " --yes")
+	check("trial", command[2])
+	harness.MustBeClean(t, l.Lake.Lake(), l.URL)
 }
 
 func TestMismatchRaisesANoticeBesideAutomaticColumns(t *testing.T) {

@@ -165,6 +165,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 		}
 
 		explainTrial(cmd, payloads, added)
+		suggestUTC(ctx, cmd, c, args[0], payloads, added)
 		if queueExists {
 			if err := warnOfReplacedColumns(ctx, cmd, c, args[0], added); err != nil {
 				return err

@@ -23,8 +23,7 @@ import (
 const noArrays = "a path names fields of objects, and cannot select an element of an array: " +
 	"add a string column for the array, and use your engine's JSON functions"
 
-// parseColumn parses an argument of the form NAME:TYPE or NAME:TYPE:PATH. TYPE and PATH are as
-// console.FormatType and hints.FormatPath return them.
+// parseColumn parses an argument of the form NAME:TYPE or NAME:TYPE:PATH, as console.FormatColumn returns it.
 func parseColumn(arg string) (typed.Column, error) {
 	name, rest, hasType := strings.Cut(arg, ":")
 	columnType, path, hasPath := strings.Cut(rest, ":")
