@@ -176,7 +176,8 @@ func TestAdviceForTimesWithoutAnOffsetGivesAllTimes(t *testing.T) {
 	// The user adds the column despite the trial's warning, and follows the warning afterwards.
 	l.window("trial", values)
 	warning := l.Run("queen queue columns add trial at:timestamptz:v at_utc:long:w --yes 2>&1")
-	command := regexp.MustCompile("1 time without an offset.*`(.* (\\w+):timestamptz/utc:v)`").FindStringSubmatch(warning)
+	remedy := regexp.MustCompile("1 time without an offset.*`(.* (\\w+):timestamptz/utc:v)`")
+	command := remedy.FindStringSubmatch(warning)
 	if command == nil {
 		t.Fatalf("no remedy in %s", warning)
 	}
