@@ -328,6 +328,23 @@ var table = []mutation{
 		pkg: "internal/iceberg", test: "TestObjectThatCannotBeMergedStaysInTheTable", wantMessage: "is not listed",
 	},
 	{
+		invariant: tables, description: "gc forgets the files that only earlier snapshots list",
+		file: "internal/lake/gc.go", from: "m.Snapshots[0].List", to: "m.Current().List",
+		pkg: "internal/lake/audit", test: "TestGCRemovesAReplacedFileWithItsLastSnapshot",
+		wantMessage: "is listed: true, and kept: false",
+	},
+	{
+		invariant: tables, description: "a filled file names a compacted file as its original",
+		file: "internal/iceberg/replace.go", from: "originals = s.originals", to: "_ = s.originals",
+		pkg: "internal/iceberg", test: "TestFillReplacesObjectsOfAnySizeAndCompactedFiles",
+		wantMessage: "is in no such window",
+	},
+	{
+		invariant: tables, description: "a rebuilt table does not repeat its fills",
+		file: "internal/sinkstate/fill.go", from: "return f.Restart(*f.FilledFrom)", to: "return f",
+		pkg: "internal/iceberg", test: "TestRebuildRepeatsTheFillsThatWereDone", wantMessage: "the fill is",
+	},
+	{
 		invariant: tables, description: "a drop expires the earlier snapshots",
 		file: "internal/iceberg/version.go", from: "w.next.DroppedBefore = date",
 		to:  "w.next.DroppedBefore = date; w.snapshots = nil",

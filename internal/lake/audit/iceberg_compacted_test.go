@@ -29,43 +29,50 @@ type compactor struct {
 
 func (compactor) Memory([]typed.LakeColumn) int64 { return 0 }
 
-func (c compactor) Merge(
-	ctx context.Context, key string, objects []iceberg.Original, columns []typed.LakeColumn,
-) (iceberg.CompactedFile, error) {
+func (c compactor) Merge(ctx context.Context, job iceberg.MergeJob) (iceberg.CompactedFile, error) {
 	var rows []parquet.Row
-	for _, o := range objects {
-		k := int64(allQueues.ParseKey(o.Key).K)
-		row := parquet.Row{Partition: "p", Offset: k - 1, TxID: "tx", TS: o.MinTS, Payload: []byte(c.payload)}
-		rows = append(rows, row)
+	for _, w := range c.windows {
+		if job.Sources[0].MinTS <= *w.MinTS && *w.MinTS <= job.Sources[len(job.Sources)-1].MaxTS {
+			row := parquet.Row{Partition: "p", Offset: int64(w.K - 1), TxID: "tx", TS: *w.MinTS}
+			row.Payload = []byte(c.payload)
+			rows = append(rows, row)
+		}
 	}
 	if c.change != nil {
 		c.change(rows)
 	}
 
 	var data bytes.Buffer
-	options := parquet.CompactedOptions{Tenant: tenant, Queue: "orders", Columns: columns}
+	options := parquet.CompactedOptions{Tenant: tenant, Queue: "orders", Columns: job.Columns}
 	stats, err := parquet.List()[0].EncodeCompacted(&data, options, func(add func(parquet.Row) error) error {
-		return errors.Join(add(rows[0]), add(rows[1]))
+		for _, row := range rows {
+			if err := add(row); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 	if c.changeStats != nil {
 		c.changeStats(stats)
 	}
 
 	result := iceberg.CompactedFile{
-		Originals: objects, Bytes: int64(data.Len()), Compression: "zstd", Stats: stats,
+		Merged: job.Sources, Bytes: int64(data.Len()), Compression: "zstd", Stats: stats,
 		SHA256: fmt.Sprintf("%x", sha256.Sum256(data.Bytes())),
 	}
-	return result, errors.Join(err, c.Put(ctx, key, "", data.Bytes()), c.err)
+	return result, errors.Join(err, c.Put(ctx, job.Key, "", data.Bytes()), c.err)
 }
 
-// compact compacts all finished days, or makes one attempt that fails.
+// compact finishes a fill and compacts all finished days, or makes one attempt that fails.
 func (c compactor) compact() {
 	c.t.Helper()
+	o := iceberg.CompactOptions{Merger: c, SmallObjects: true, Fill: true}
+	o.Columns = func() []typed.Column { return nil } // the last window has them
 	for more := true; more; {
 		c.now = c.now.Add(time.Minute)
 		_, err := c.publisher.Step(c.t.Context())
 		if err == nil {
-			more, err = c.publisher.Compact(c.t.Context(), c)
+			more, err = c.publisher.Compact(c.t.Context(), o)
 		}
 		if !errors.Is(err, c.err) {
 			c.t.Fatal(err)

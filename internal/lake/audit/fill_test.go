@@ -1,0 +1,125 @@
+package audit
+
+import (
+	"context"
+	"io"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"queen/internal/lake"
+	"queen/stages/record"
+	"queen/stages/typed"
+)
+
+// newFilledLake returns a lake in which version 4 has added a compacted file, and version 6 has replaced that
+// file. Version 7 has replaced a single object.
+func newFilledLake(t *testing.T) (l *tableLake, replaced string) {
+	l = newTableLake(t)
+	l.payload = `{"n":7}`
+	l.publish(3)
+	compactor{tableLake: l}.compact()
+	replaced = l.compactedFiles()[0]
+
+	l.columns = typed.NextColumns(nil, parseColumns(t, `{"name":"n","type":"long"}`), firstDay+36*hour)
+	l.publish(1)
+	if _, err := l.publisher.RequestFill(t.Context(), "", nil); err != nil {
+		t.Fatal(err)
+	}
+	compactor{tableLake: l}.compact()
+	if files := l.compactedFiles(); len(files) != 3 {
+		t.Fatalf("the fill has left %q", files)
+	}
+	return l, replaced
+}
+
+func TestGCRemovesAReplacedFileWithItsLastSnapshot(t *testing.T) {
+	l, replaced := newFilledLake(t)
+	for version := int64(8); version < 30; version++ {
+		l.publish(1)
+		g := l.gc(0)
+		l.mustBeClean()
+
+		keys := &lake.TableKeys{Root: strings.TrimSuffix(tableDir, "/metadata/")}
+		parent, err := lake.NewTableReader(keys, l).ReadMetadata(t.Context(), version-1)
+		if err != nil || g.Error != "" {
+			t.Fatal(err, g)
+		}
+		listed := parent.Snapshots[0].ID < 6
+		if kept := l.memStore[replaced] != nil; kept != listed {
+			t.Fatalf("version %d: the replaced file is listed: %t, and kept: %t", version, listed, kept)
+		}
+	}
+	if files := l.compactedFiles(); len(files) != 2 {
+		t.Errorf("gc has left %q", files)
+	}
+}
+
+func TestGCKeepsAReplacedFileForOlderVersions(t *testing.T) {
+	for name, hold := range map[string]func(*tableLake) (minAge time.Duration){
+		"the cutoff": func(*tableLake) time.Duration { return 25 * time.Minute },
+		"Glue":       func(l *tableLake) time.Duration { l.pin(12); return 0 },
+		"the hint":   func(l *tableLake) time.Duration { l.replace(lake.HintName, "37", "12"); return 0 },
+		"a version after the hint": func(l *tableLake) time.Duration {
+			l.replace(lake.HintName, "37", "3")
+			return 0
+		},
+	} {
+		l, replaced := newFilledLake(t)
+		l.publish(30)
+		if g := l.gc(hold(l)); g.Error != "" || l.memStore[replaced] == nil {
+			t.Errorf("gc has removed a file that %s needs: %+v", name, g)
+		}
+	}
+}
+
+func TestGCRemovesTheFilledFilesOfADroppedDay(t *testing.T) {
+	l, _ := newFilledLake(t)
+	l.drop("2026-10-04")
+	if l.gc(0); len(l.compactedFiles()) != 1 || !strings.Contains(l.compactedFiles()[0], "/2026-10-04-") {
+		t.Errorf("gc has left %q", l.compactedFiles())
+	}
+	l.mustBeClean()
+}
+
+// manifestFileCounter counts how many manifest files of a table are read.
+type manifestFileCounter struct {
+	lake.Store
+	reads atomic.Int64
+}
+
+func (c *manifestFileCounter) Open(ctx context.Context, key string) (io.ReadCloser, error) {
+	if strings.HasPrefix(key, tableDir+"m-") {
+		c.reads.Add(1)
+	}
+	return c.Store.Open(ctx, key)
+}
+
+func TestGCDoesNotReadTheManifestFilesOfEverySnapshot(t *testing.T) {
+	l, _ := newFilledLake(t)
+	l.publisher.SnapshotAge = 24 * time.Hour
+	l.publish(60)
+	store := &manifestFileCounter{Store: l}
+	results, err := lake.GC(t.Context(), store, allQueues, lake.GCOptions{Cutoff: l.now})
+	if err != nil || results[0].Files == 0 || store.reads.Load() > 10 {
+		t.Errorf("gc has read %d manifest files: %+v, %v", store.reads.Load(), results, err)
+	}
+}
+
+// A fill writes new files for old windows, so the time of the file decides whether it is audited.
+func TestVerifyFromReadsTheFilesOfALaterFill(t *testing.T) {
+	l, _ := newFilledLake(t)
+	from := l.now.Add(24 * time.Hour)
+	filled := l.compactedFiles()[2]
+	l.modified[filled] = from.Add(time.Hour)
+	o := Options{From: record.MicrosOf(from)}
+	if _, problems := verify(t, l, o); len(problems) > 0 {
+		t.Fatal(problems)
+	}
+
+	l.memStore[filled] = l.memStore[l.compactedFiles()[1]]
+	if _, problems := verify(t, l, o); len(problems) == 0 || !strings.Contains(problems[0], filled) {
+		t.Errorf("with the records of another day in %s: %q", filled, problems)
+	}
+}
