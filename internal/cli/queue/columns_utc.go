@@ -48,7 +48,8 @@ func suggestUTC(
 		} else if utc.Check() == nil {
 			advice += ": `" + addCommandLine(cmd, queue, utc) + "`"
 		}
-		cli.Warnf(cmd, "column %s: the sample has %s without an offset. %s", column.Name, human.Count(n, "time"), advice)
+		cli.Warnf(cmd, "column %s: the sample has %s without an offset. %s",
+			column.Name, human.Count(n, "time"), advice)
 	}
 }
 
