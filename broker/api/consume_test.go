@@ -510,7 +510,8 @@ func TestTransactionTakesEffectOnce(t *testing.T) {
 
 	items := `{"operations":[{"type":"push","items":[{"queue":"q","partition":"a","transactionId":"%s","payload":1},
 		{"queue":"q","partition":"a","transactionId":"2","payload":1}]}]}`
-	f.contains(t, 200, "POST transaction", fmt.Sprintf(items, "1"), `"reason":"duplicate","error":"QDUP`)
+	f.contains(t, 200, "POST transaction", fmt.Sprintf(items, "1"), `"reason":"duplicate","error":"QDUP`,
+		`"duplicates":[0]`)
 	f.contains(t, 200, "POST transaction", fmt.Sprintf(items, "2"), `"duplicate":true`)
 	f.pop(t, "/partition/a", "2")
 }

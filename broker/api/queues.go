@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/service"
@@ -158,12 +159,14 @@ func (s *server) queueInfo(r *Request, meta *state.QueueConfig, partitions int) 
 // in creation order.
 func (s *server) handleQueueDetail(w http.ResponseWriter, r *Request, params []string) error {
 	var meta *state.QueueConfig
+	var topic *protocol.TopicInfo
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var ok bool
 		meta, ok = rd.Queue(r.Call.Tenant(), params[0])
 		if !ok {
 			return service.NewError(protocol.CodeNotFound, "Queue not found")
 		}
+		topic = kafkastore.DescribeTopic(rd, meta)
 		return nil
 	})
 	if err != nil {
@@ -186,6 +189,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *Request, params []s
 		NoGroup:           !q.hasGroup(),
 		OldestUncompleted: q.oldest,
 		Warnings:          s.optionWarnings(meta),
+		Topic:             topic,
 	}
 	resp.EffectiveRetryDelay = max(meta.Int(command.OptRetryDelay), 0)
 

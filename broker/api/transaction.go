@@ -359,12 +359,11 @@ func (t *transaction) rollbackResponse(id string, result *state.TransactionResul
 		text += "a required lease is invalid or expired"
 	case state.RollbackDuplicate:
 		resp.Reason = "duplicate"
-		g := t.push.Groups[result.DuplicateAppend]
-		items := slices.DeleteFunc(slices.Clone(t.push.Items), func(it service.PushItem) bool {
-			return int(it.Group) != result.DuplicateAppend
-		})
+		var first *service.PushItem
+		first, resp.Duplicates = t.findDuplicates(result.Refused)
+		g := t.push.Groups[first.Group]
 		text = fmt.Sprintf("QDUP %stransactionId %.256q was already pushed to partition %q of queue %q",
-			text, t.push.Bytes(items[result.DuplicateRecord].TxID), g.Partition, t.push.Queues[g.Queue])
+			text, t.push.Bytes(first.TxID), g.Partition, t.push.Queues[g.Queue])
 	case state.RollbackKV:
 		conflict := result.KV.Conflict
 		resp.Reason = "kv_precondition"
@@ -379,6 +378,21 @@ func (t *transaction) rollbackResponse(id string, result *state.TransactionResul
 
 	resp.Error = protocol.Text(text)
 	return resp
+}
+
+// findDuplicates returns the first duplicate item, and the indexes of all of them among the acks and items.
+func (t *transaction) findDuplicates(refused *state.PushResult) (first *service.PushItem, indexes []int) {
+	outcomes := t.push.Outcomes(refused)
+	for i, isAck := range t.isAck {
+		if isAck {
+			continue
+		}
+		if it, _, _, duplicate := outcomes.Next(); duplicate {
+			first = cmp.Or(first, it)
+			indexes = append(indexes, i)
+		}
+	}
+	return first, indexes
 }
 
 // describeRejectedAck explains the first ack that has no effect. results is nil if some ack could

@@ -111,6 +111,15 @@ type QueueDetailResponse struct {
 	EffectiveRetryDelay int64 `json:"effectiveRetryDelay,omitempty"`
 	// Warnings describe the options that do not do what they say.
 	Warnings []Text `json:"warnings,omitempty"`
+	// Topic is absent unless the queue is a Kafka topic.
+	Topic *TopicInfo `json:"topic,omitempty"`
+}
+
+// TopicInfo is what a Kafka topic has besides the options of its queue.
+type TopicInfo struct {
+	Partitions int `json:"partitions"` // the number that Kafka clients see
+	// Configs are those that clients have set, except for retention and tiered storage, which are options.
+	Configs map[string]string `json:"configs,omitempty"`
 }
 
 // PartitionInfo is one partition of a QueueDetailResponse.

@@ -84,6 +84,8 @@ type RollbackResponse struct {
 	Reason        string `json:"reason"`
 	Error         Text   `json:"error"`
 	Results       []any  `json:"results,omitzero"` // always empty
+	// Duplicates has the index of each item whose transaction ID is taken, if that is the reason.
+	Duplicates []int `json:"duplicates,omitempty"`
 	*FailedPrecondition
 }
 

@@ -32,8 +32,8 @@ const (
 // part, or was rolled back before that part.
 type TransactionResult struct {
 	Rollback Rollback
-	// After RollbackDuplicate, these indexes say which record of the push is the duplicate.
-	DuplicateAppend, DuplicateRecord int
+	// Refused has the duplicates of each append after RollbackDuplicate, and nothing else.
+	Refused *PushResult
 
 	Acks        AckResults
 	Push        *PushResult
@@ -217,11 +217,13 @@ func (t *transactionEffect) checkDeadLetters(tx *transaction, out *TransactionRe
 func (t *transactionEffect) checkDuplicates(tx *transaction, out *TransactionResult) {
 	for i := range t.push.appends {
 		dups := t.push.foundDuplicates(tx.s, &t.push.appends[i])
-		if len(dups) > 0 {
-			out.Rollback = RollbackDuplicate
-			out.DuplicateAppend = i
-			out.DuplicateRecord = dups[0].Index
-			return
+		if len(dups) == 0 {
+			continue
 		}
+		if out.Refused == nil {
+			out.Rollback = RollbackDuplicate
+			out.Refused = &PushResult{Appends: make([]AppendResult, len(t.push.appends))}
+		}
+		out.Refused.Appends[i].Duplicates = dups
 	}
 }

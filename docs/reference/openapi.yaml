@@ -4661,6 +4661,9 @@ components:
         retainedBytes: {description: not tracked, type: [integer, "null"], format: int64}
         segments: {$ref: '#/components/schemas/api.SegmentCounts'}
         task: {type: string}
+        topic:
+          $ref: '#/components/schemas/api.TopicInfo'
+          description: Topic is absent unless the queue is a Kafka topic.
         totals: {$ref: '#/components/schemas/api.MessageStats'}
         warnings:
           description: Warnings describe the options that do not do what they say.
@@ -4812,6 +4815,10 @@ components:
       type: object
       required: [success, reason, error]
       properties:
+        duplicates:
+          description: Duplicates has the index of each item whose transaction ID is taken, if that is the reason.
+          type: array
+          items: {type: integer}
         error: {type: string}
         failedIndex: {type: integer}
         kvReason: {type: string}
@@ -4964,6 +4971,16 @@ components:
         status: {description: 'scheduled, rescheduled, cancelled or absent', type: string}
         timerKey: {type: string}
         txn: {description: the transaction ID of the timer's message, type: [string, "null"]}
+    api.TopicInfo:
+      description: TopicInfo is what a Kafka topic has besides the options of its queue.
+      type: object
+      required: [partitions]
+      properties:
+        configs:
+          description: Configs are those that clients have set, except for retention and tiered storage, which are options.
+          type: object
+          additionalProperties: {type: string}
+        partitions: {description: the number that Kafka clients see, type: integer}
     console.Backfill:
       description: Backfill is the progress of a sink that is behind. Sizes are estimates of the payload, before compression.
       type: object

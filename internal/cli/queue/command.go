@@ -22,6 +22,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/adminclient"
 	"queen/internal/base/human"
+	"queen/internal/base/shell"
 	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
@@ -165,6 +166,9 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Clien
 		t.Row("Queue:", q.Name)
 		t.Row("Created:", q.CreatedAt)
 		t.Row("Partitions:", len(q.Partitions))
+		if q.Topic != nil {
+			t.Row("Kafka topic:", topicFlags(q.Topic))
+		}
 		t.Row("Depth:", q.Totals.Total)
 		t.Row("Pending:", groupCell(q.NoGroup, q.Totals.Pending))
 		t.Row("Leased:", groupCell(q.NoGroup, q.Totals.Processing))
@@ -195,6 +199,15 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Clien
 		t.Flush()
 		cli.PrintOmitted(w, omitted, "partitions", "")
 	})
+}
+
+// topicFlags returns the flags with which "kafka-topics.sh --create" makes such a topic.
+func topicFlags(topic *protocol.TopicInfo) string {
+	flags := fmt.Sprint("--partitions ", topic.Partitions)
+	for _, name := range slices.Sorted(maps.Keys(topic.Configs)) {
+		flags += " --config " + shell.Quote(name+"="+topic.Configs[name])
+	}
+	return flags
 }
 
 func createQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {

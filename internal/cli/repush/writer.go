@@ -139,39 +139,38 @@ func (w *Writer[P, V]) Flush(ctx context.Context, last P) error {
 	return w.store(ctx, batch, last)
 }
 
-// store pushes the records that the queue lacks. If the request is too large or a transaction ID is
-// already taken, store splits the records in half and recurses. A single record whose ID is taken gets
-// a new ID.
+// store pushes the records that the queue lacks, with new IDs for those whose ID is taken. If the request
+// is too large, or an older broker does not say which ID is taken, store splits the records in half and
+// recurses.
 func (w *Writer[P, V]) store(ctx context.Context, records []Record[P], last P) (err error) {
 	for {
 		if records, err = w.dropPushed(records); err != nil || len(records) == 0 {
 			return err
 		}
 
-		rollback, err := w.commit(ctx, records, last)
+		resp, err := w.commit(ctx, records, last)
 		tooLarge := brokerhttp.HasStatus(err, http.StatusRequestEntityTooLarge)
 		switch {
 		case tooLarge && len(records) == 1:
 			return w.Source.TooLarge(records[0], err)
 		case tooLarge:
-		case err != nil || !rollback:
+		case err != nil || resp.Success:
 			return err
 		default:
+			// The duplicates may be these very records, if another run or a repeated request has stored them.
 			version := w.version
 			if err := w.Load(ctx); err != nil {
 				return err
 			}
-			if w.version != version {
+			if w.version != version || dropIDs(records, resp.Duplicates) {
 				continue
-			}
-			if len(records) == 1 && records[0].TxID == "" {
-				return errors.New("the broker rolls the transaction back, although nothing has changed")
 			}
 		}
 
 		if len(records) == 1 {
-			records[0].TxID = "" // the broker assigns a new ID
-			records[0].lostID = true
+			if !dropIDs(records, []int{0}) {
+				return errors.New("the broker rolls the transaction back, although nothing has changed")
+			}
 			continue
 		}
 
@@ -181,6 +180,19 @@ func (w *Writer[P, V]) store(ctx context.Context, records []Record[P], last P) (
 		}
 		records = records[half:]
 	}
+}
+
+// dropIDs removes the transaction IDs of some records, so that the broker assigns new ones. It reports
+// whether a record has changed.
+func dropIDs[P any](records []Record[P], indexes []int) (changed bool) {
+	for _, i := range indexes {
+		if i >= 0 && i < len(records) && records[i].TxID != "" {
+			records[i].TxID = ""
+			records[i].lostID = true
+			changed = true
+		}
+	}
+	return changed
 }
 
 // dropPushed removes and counts the records that the queue has.
@@ -201,30 +213,29 @@ func (w *Writer[P, V]) dropPushed(records []Record[P]) ([]Record[P], error) {
 
 // commit sends one transaction. The broker rolls the transaction back if the progress entry has
 // changed, or if a record's transaction ID already exists in its partition.
-func (w *Writer[P, V]) commit(ctx context.Context, records []Record[P], last P) (rollback bool, err error) {
+func (w *Writer[P, V]) commit(ctx context.Context, records []Record[P], last P) (adminclient.TransactionResult, error) {
 	progress := w.Source.Extend(w.progress, last)
 	put := map[string]any{
 		"op": "put", "ns": Namespace, "key": w.Key, "value": progress, "forever": true,
 		"expect": w.version, "required": true,
 	}
 	resp, err := transact(ctx, w.Broker, put, w.Queue, records)
-	if err != nil {
-		return false, err
-	}
-	if !resp.Success {
-		return true, nil
+	if err != nil || !resp.Success {
+		return resp, err
 	}
 	if len(resp.Results) != len(records)+1 {
-		return false, fmt.Errorf("the broker returned %d results for %d operations", len(resp.Results), len(records)+1)
+		return resp, fmt.Errorf("the broker returned %d results for %d operations", len(resp.Results), len(records)+1)
 	}
 
 	w.progress = progress
 	w.version = resp.Results[len(records)].Version
 	w.Counts.Pushed += int64(len(records))
-	if records[0].lostID {
-		w.Counts.NewIDs++
+	for _, r := range records {
+		if r.lostID {
+			w.Counts.NewIDs++
+		}
 	}
-	return false, nil
+	return resp, nil
 }
 
 // transact sends a KV operation and at least one record in one transaction.

@@ -3,9 +3,11 @@ package root_test
 import (
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"queen/internal/base/jsontext"
@@ -109,12 +111,39 @@ func TestPushRecordsStoresNothingTwice(t *testing.T) {
 
 func TestPushRecordsReplacesTakenIDs(t *testing.T) {
 	t.Parallel()
-	sh, _ := clitest.StartBroker(t)
-	sh.Run(cli.ExitOK, recordLine("p", "a", "0"), "push q --records")
-	file := clitest.WriteFile(t, recordLine("p", "b", "1")+recordLine("p", "a", "2")+recordLine("p", "b", "3")+
-		recordLine("other", "a", "9")+recordLine("p", "c", "4"))
-	sh.Expect(cli.ExitOK, "push q --records --json "+file, `"stored": 5`, `"newIds": 2`, "2 records got a new")
-	sh.ExpectPayloads("q -p p", clitest.Numbers(0, 5))
+	sh, broker := clitest.StartBroker(t)
+	older := sh.Intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
+		response := httptest.NewRecorder()
+		forward(response, r)
+		w.WriteHeader(response.Code)
+		fmt.Fprint(w, strings.Replace(response.Body.String(), `"duplicates":`, `"unknown":`, 1))
+	})
+
+	file := clitest.WriteFile(t, recordLine("p", "b", "1")+recordLine("other", "a", "9")+recordLine("p", "a", "2")+
+		recordLine("p", "b", "3")+recordLine("p", "c", "4"))
+	for queue, sh := range map[string]clitest.Shell{"new": sh, "older": older} {
+		sh.Run(cli.ExitOK, recordLine("p", "a", "0"), "push --records "+queue)
+		sh.Expect(cli.ExitOK, "push --records --json "+queue+" "+file, `"stored": 5`, `"newIds": 2`, "2 records got")
+		sh.ExpectPayloads(queue+" -p p", clitest.Numbers(0, 5))
+		sh.Expect(cli.ExitOK, "tail --json -p other "+queue, `"transactionId":"a"`)
+	}
+}
+
+func TestPushRecordsReplacesAllTakenIDsOfABatchAtOnce(t *testing.T) {
+	t.Parallel()
+	sh, broker := clitest.StartBroker(t)
+	sh.Run(cli.ExitOK, numberedRecords(100, 300), "push q --records")
+
+	var requests atomic.Int64
+	counting := sh.Intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
+		requests.Add(1)
+		forward(w, r)
+	})
+	counting.Expect(cli.ExitOK, "push q --records --json "+clitest.WriteFile(t, numberedRecords(0, 400)),
+		`"stored": 400`, `"newIds": 200`)
+	if n := requests.Load(); n > 20 {
+		t.Errorf("the push took %d requests", n)
+	}
 }
 
 func TestPushRecordsNoticesADeletedQueue(t *testing.T) {
