@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,6 +15,8 @@ func TestWrongImportIsUndone(t *testing.T) {
 	term := harness.NewTerminal(t)
 	b := term.StartDev("queen dev")
 
+	term.WriteReviews("reviews.jsonl")
+
 	// Good records come before and after the wrong ones, and share a partition with them.
 	term.Run(`
 		printf '%s\n' '{"n":1,"total":42.00}' '{"n":2,"id":9007199254740993,"payload":"a\\b"}' > earlier.jsonl
@@ -22,6 +25,7 @@ func TestWrongImportIsUndone(t *testing.T) {
 		queen queue create orders retryLimit=7
 		queen queue columns add orders 'amount:decimal(18,2):total' --yes
 		queen push orders earlier.jsonl
+		queen push orders reviews.jsonl --partition-field shop
 		queen push orders wrong.jsonl --id mistake
 		queen sink flush orders
 		queen push orders '{"n":3}'
@@ -29,9 +33,27 @@ func TestWrongImportIsUndone(t *testing.T) {
 		queen push orders-eu '{"n":7}'
 		queen sink flush orders-eu`)
 
+	const onlyReviews = ` | grep '"review":'`
+	reviews := term.Records("queen tail orders --from start --json" + onlyReviews)
+
+	// Each step runs twice, and step 1 runs once more when the old lake is gone.
 	var printed string
-	for _, step := range harness.ReadSteps(t, "docs/troubleshoot.md", "Undo a wrong import") {
-		printed += term.Run(strings.Replace(step.Commands, "WRONG_ID", "mistake", 1))
+	steps := harness.ReadSteps(t, "docs/troubleshoot.md", "Undo a wrong import")
+	for _, step := range steps {
+		commands := strings.Replace(step.Commands, "WRONG_ID", "mistake", 1)
+		printed += term.Run(commands)
+		term.Repeat(commands)
+		if strings.Contains(commands, " mv ") {
+			term.Repeat(steps[0].Commands)
+			if old := term.Records("queen lake cat undo/lake" + onlyReviews); !slices.Equal(old, reviews) {
+				t.Errorf("the moved lake has %d reviews, which differ from the %d pushed", len(old), len(reviews))
+			}
+		}
+	}
+
+	got := term.Records("queen lake cat queen-dev/lake --queue orders" + onlyReviews)
+	if len(got) != 2000 || !slices.Equal(got, reviews) {
+		t.Errorf("the lake has %d reviews, which differ from the %d pushed", len(got), len(reviews))
 	}
 	if !strings.Contains(strings.Join(strings.Fields(printed), " "), "retryLimit 7") {
 		t.Errorf("the steps do not show the option that differs:\n%s", printed)
@@ -51,12 +73,12 @@ func TestWrongImportIsUndone(t *testing.T) {
 	}
 
 	const query = `duckdb -csv -noheader -c "SELECT n::int FROM read_parquet(
-		'queen-dev/lake/queen/*/queue=orders*/**/*.parquet', union_by_name = true) ORDER BY n"`
+		'queen-dev/lake/queen/*/queue=orders*/**/*.parquet', union_by_name = true) WHERE n NOT NULL ORDER BY n"`
 	if got := strings.Join(strings.Fields(term.Run(query)), " "); got != "1 2 3 4 5 6 7" {
 		t.Errorf("the lake has the records %s, want 1 to 7", got)
 	}
-	if status, err := b.QueueStatus("orders"); err != nil || status.Iceberg.Records != 6 {
-		t.Errorf("want 6 records in the Iceberg table, got %+v, %v", status, err)
+	if status, err := b.QueueStatus("orders"); err != nil || status.Iceberg.Records != 2006 {
+		t.Errorf("want 2006 records in the Iceberg table, got %+v, %v", status, err)
 	}
 
 	// Iceberg's metadata and the Parquet footers name each column in plain text.

@@ -96,6 +96,21 @@ func (term *Terminal) Run(script string) string {
 	return string(out)
 }
 
+// Repeat runs a script again, as a terminal does: it goes on after a failure.
+func (term *Terminal) Repeat(script string) string {
+	term.t.Helper()
+	return term.Run("set +e\n" + script + "\ntrue")
+}
+
+// Install adds a program, which runs a command line with its arguments added.
+func (term *Terminal) Install(name, line string) {
+	term.t.Helper()
+	script := "#!/bin/sh\n" + line + ` "$@"` + "\n"
+	if err := os.WriteFile(filepath.Join(term.Env["HOME"], name), []byte(script), 0o700); err != nil {
+		term.t.Fatal(err)
+	}
+}
+
 // StartDev runs a command line that starts `queen dev`, and waits for the end of the banner.
 func (term *Terminal) StartDev(line string) *Broker {
 	term.t.Helper()

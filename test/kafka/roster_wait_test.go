@@ -16,6 +16,16 @@ import (
 	"queen/test/harness"
 )
 
+// readRoster returns the text of a lake's roster, or why there is none.
+func readRoster(t *testing.T, lake string) string {
+	path := filepath.Join(lake, "queen/_queen/roster/default.json.zst")
+	if _, err := os.Stat(path); err != nil {
+		return err.Error()
+	}
+	const program = `import sys, zstandard; print(zstandard.open(sys.argv[1]).read().decode())`
+	return fmt.Sprint(client{name: "roster", command: []string{binaries(t).Python, "-c", program}}.run(t, nil, path))
+}
+
 // Without the setting, the clients create the topic again, and the new records get the offsets 0 and 1.
 func TestClientsWaitWithTheBrokerForAStoreThatIsLate(t *testing.T) {
 	store := harness.StartGateway(t, t.TempDir(), "lake")
@@ -47,14 +57,8 @@ func TestClientsWaitWithTheBrokerForAStoreThatIsLate(t *testing.T) {
 	send(0)
 	received.waitFor(t, 2)
 	waitForLake(t, store.Lake("lake"), "orders", 2)
-	const program = `import sys, zstandard; print(zstandard.open(sys.argv[1]).read().decode())`
-	readRoster := client{name: "roster", command: []string{binaries(t).Python, "-c", program}}
 	harness.Eventually(t, time.Minute, func() (bool, string) {
-		path := filepath.Join(store.Lake("lake"), "queen/_queen/roster/default.json.zst")
-		if _, err := os.Stat(path); err != nil {
-			return false, err.Error()
-		}
-		text := fmt.Sprint(readRoster.run(t, nil, path))
+		text := readRoster(t, store.Lake("lake"))
 		return strings.Contains(text, `"java":{"0":2}`), text
 	})
 
