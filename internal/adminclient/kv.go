@@ -57,7 +57,7 @@ func (c *Client) ScanEntries(ctx context.Context, namespace, prefix string, visi
 type TransactionResult struct {
 	Success    bool
 	Results    []struct{ Version uint64 } // for each item, and then for each KV operation
-	Duplicates []int                      // after a rollback, the items whose transaction IDs are taken; an older broker lists none
+	Duplicates []int                      // the items whose IDs were taken; an older broker lists none
 }
 
 // Transact sends the encoded body of a transaction, which must be safe to repeat.

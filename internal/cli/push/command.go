@@ -78,7 +78,8 @@ func NewCommand(environ []string) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVarP(&opts.Partition, "partition", "p", "", "`name` of the partition (default: Default; in a topic, 0)")
 	flags.StringVar(&opts.PartitionField, "partition-field", "", "JSON `field` with the partition, such as user.id")
-	flags.StringVar(&opts.ID, "id", "", "the `ID` that begins each transaction ID (default: random), or names the progress of --records")
+	flags.StringVar(&opts.ID, "id", "",
+		"the `ID` that begins each transaction ID (default: random), or names the progress of --records")
 	flags.StringVar(&opts.IDField, "id-field", "", "JSON `field` that holds the transaction ID")
 	flags.Int64Var(&opts.Skip, "skip", 0, "leave out the first `N` lines or elements")
 	flags.BoolVar(&opts.JSONL, "jsonl", false, "push each line as a record, even if the only line is an array")

@@ -23,8 +23,11 @@ import (
 
 // recordFields are the fields of such a line, with their kinds. The payload may be of any kind.
 var (
-	recordFields = fields.Set{Known: []string{"partition", "offset", "transactionId", "ts", "payload"}, NullCounts: true}
-	recordKinds  = [...]jsontext.Kind{jsontext.String, jsontext.Number, jsontext.String, jsontext.String}
+	recordFields = fields.Set{
+		Known:      []string{"partition", "offset", "transactionId", "ts", "payload"},
+		NullCounts: true,
+	}
+	recordKinds = [...]jsontext.Kind{jsontext.String, jsontext.Number, jsontext.String, jsontext.String}
 )
 
 // parseRecord returns the record that a line describes. The payload is a part of the line.
@@ -107,7 +110,12 @@ type recordPusher struct {
 // pushRecords is pushLines for --records.
 func pushRecords(ctx context.Context, broker *adminclient.Client, in io.Reader, opts options) (pushResult, error) {
 	p := &recordPusher{result: pushResult{ID: opts.ID}}
-	p.writer = repush.Writer[place, prefix]{Broker: broker, Queue: opts.Queue, Source: recordSource{}, Counts: &p.counts}
+	p.writer = repush.Writer[place, prefix]{
+		Broker: broker,
+		Queue:  opts.Queue,
+		Source: recordSource{},
+		Counts: &p.counts,
+	}
 	err := scanLines(ctx, in, opts, p)
 	if err == nil && p.queueID != "" {
 		err = p.checkEnd(ctx)
