@@ -463,6 +463,57 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/sinks/fill:
+    get:
+      operationId: getFill
+      tags: [Queues]
+      summary: Say how far the fill of a queue's Iceberg table has come
+      security: [{token: [read-only]}]
+      parameters:
+        - name: queue
+          in: query
+          required: true
+          schema: {type: string}
+          example: orders
+        - name: count
+          in: query
+          description: Also count the files that lack a column. This reads the bucket, and gets 503 if that fails.
+          schema: {type: boolean, default: false}
+        - name: from
+          in: query
+          description: Count only from this UTC day on.
+          schema: {type: string, format: date}
+      responses:
+        '200':
+          description: The latest fill. For a queue without a table, `hasTable` is false.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.FillResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: fillTable
+      tags: [Queues]
+      summary: Start or cancel the rewriting of a table's files that lack a typed column
+      description: The request does not wait, and can be repeated. If a fill is impossible, a 400 says why.
+      security: [{token: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.FillRequest'}
+            example: {queue: orders, from: '2026-01-31'}
+      responses:
+        '200':
+          description: The request is stored.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.FillResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/sinks/exclude:
     post:
       operationId: excludeQueue

@@ -7,6 +7,7 @@ import (
 	"net/url"
 
 	"queen/broker/protocol"
+	"queen/internal/brokerhttp"
 	"queen/internal/sinkstate"
 )
 
@@ -39,6 +40,24 @@ func (c *Client) Completeness(ctx context.Context, queue string) (protocol.Compl
 // Flush asks the sinks to close their open windows, and does not wait for them.
 func (c *Client) Flush(ctx context.Context, req protocol.FlushRequest) (protocol.FlushResponse, error) {
 	return call[protocol.FlushResponse](ctx, c, http.MethodPost, protocol.FlushPath, req)
+}
+
+// FillStatus returns the latest fill of a queue's table.
+func (c *Client) FillStatus(ctx context.Context, queue string) (protocol.FillResponse, error) {
+	return get[protocol.FillResponse](ctx, c, protocol.FillPath+optional("queue", queue))
+}
+
+// CountUnfilled is like FillStatus, and also counts the files that lack a column, from a day on unless that is "".
+// The broker reads the bucket for that.
+func (c *Client) CountUnfilled(ctx context.Context, queue, from string) (protocol.FillResponse, error) {
+	query := url.Values{"queue": {queue}, "count": {"true"}}
+	brokerhttp.SetQuery(query, "from", from)
+	return get[protocol.FillResponse](ctx, c, protocol.FillPath+"?"+query.Encode())
+}
+
+// Fill starts or cancels the fill of a queue's table, and does not wait for it.
+func (c *Client) Fill(ctx context.Context, req protocol.FillRequest) (protocol.FillResponse, error) {
+	return callWithRetry[protocol.FillResponse](ctx, c, http.MethodPost, protocol.FillPath, req)
 }
 
 // AcknowledgeLosses lists a sink's losses, or takes them out of the status.

@@ -22,10 +22,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"queen/internal/base/human"
 	"queen/internal/base/jsonlines"
 	"queen/internal/base/textfile"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/typed"
 )
@@ -391,6 +393,15 @@ func FormatDue(seconds float64) string {
 		return "now"
 	}
 	return "in " + FormatSeconds(new(math.Ceil(seconds)))
+}
+
+// FormatFill describes a running fill, as in "filling: 3 of 20 files, 1.2 MB of 8.0 MB".
+func FormatFill(f *sinkstate.FillProgress) string {
+	if f.Column == 0 {
+		return "filling: waiting for the table to get the queue's columns"
+	}
+	return fmt.Sprintf("filling: %d of %s, %s of %s",
+		f.Files, human.Count(f.TotalFiles, "file"), human.Bytes(f.Bytes), human.Bytes(f.TotalBytes))
 }
 
 // LagCell returns the lag of a group whose lag is unknown in some number of partitions.

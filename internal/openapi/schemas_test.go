@@ -50,6 +50,7 @@ var publishedAs = map[string]string{"health": "console", "sinkstate": "sinkapi",
 // protocolPrefixes has the prefix of the types in each file of package protocol, unless it is "api".
 var protocolPrefixes = map[string]string{
 	"codes.go":    "service",
+	"fill.go":     "sinkapi",
 	"members.go":  "raftnode",
 	"recovery.go": "sinkapi",
 	"sinks.go":    "sinkapi",

@@ -109,8 +109,10 @@ def seeded_values(operation):
         values["tenant_slug"] = next(names)
     if id == "getConsoleGroup":
         values |= {"offset": 0, "tenant": "00000000-0000-0000-0000-000000000001"}
-    elif id == "resumeLake" or operation.path.startswith("/api/v1/console/"):
+    elif id in ("resumeLake", "getFill", "fillTable") or operation.path.startswith("/api/v1/console/"):
         values |= {"queue": "mirrored", "k": 1, "tenant": "00000000-0000-0000-0000-000000000001"}
+    if id in ("getFill", "fillTable"):
+        values["from"] = "2026-01-01"
     if id == "getConsoleFile":
         values["file"] = "app.js"
     if "Iceberg" in id:

@@ -54,6 +54,7 @@ const listColumnsHelp = `List the typed columns of a queue, and the fields whose
 column with their name.
 
 FILLED FROM is the start of the first window that has the column. Earlier objects have NULL there.
+TABLE says whether all files of the queue's Iceberg table have the column: see "queen queue columns fill".
 MISMATCHES counts values that the column does not accept, in the committed windows. A decimal or
 date column counts such a value unless another decimal or date column accepts it. Other columns
 count it only if no column accepts it.`
@@ -61,7 +62,7 @@ count it only if no column accepts it.`
 func newColumnsCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "columns",
-		Short:   "Suggest, add and list the typed columns that the lake has beside the payload",
+		Short:   "Suggest, add, fill and list the typed columns that the lake has beside the payload",
 		Example: "  queen queue columns suggest orders\n  queen queue columns add orders total:double",
 	}
 
@@ -98,6 +99,7 @@ func newColumnsCommand(environ []string) *cobra.Command {
 	parent.AddCommand(
 		cli.WithBroker(environ, suggest, suggestColumns),
 		cli.WithBroker(environ, add, addColumns),
+		newFillCommand(environ),
 		cli.WithBroker(environ, list, listColumns),
 	)
 	return parent
@@ -182,6 +184,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 	}
 	if len(result.Added) > 0 {
 		warnOfJSONL(ctx, cmd, c, args[0])
+		defer adviseFill(ctx, cmd, c, args[0]) // after the report
 	}
 	warnAboutOptions(cmd, result.Warnings)
 	return cli.Report(cmd, result, func(w io.Writer) {
@@ -231,9 +234,9 @@ func warnOfReplacedColumns(
 		if old.Automatic {
 			kind = "automatic"
 		}
-		cli.Warnf(cmd, "the %s column %s (%s) will be removed from the table. Your column is NULL for the earlier "+
-			`records, except in a view. Generate your views again with "queen lake ddl", because an old view may `+
-			"fail, or show NULL or your column's values", kind, old.Name, console.FormatType(old.Type, old.Unit))
+		cli.Warnf(cmd, "the %s column %s (%s) will be removed from the table. There, your column is NULL for the "+
+			`earlier records until you fill it. Generate your views again with "queen lake ddl", because an old view `+
+			"may fail, or show NULL or your column's values", kind, old.Name, console.FormatType(old.Type, old.Unit))
 	}
 	return err
 }
@@ -306,21 +309,23 @@ func listColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client,
 	if cli.WantsJSON(cmd) {
 		printNotices(cmd.ErrOrStderr(), detail.Notices)
 	}
-	return cli.Report(cmd, cli.OrEmpty(detail.Columns), func(w io.Writer) {
-		printColumns(w, detail.Columns)
+	list := checkTable(ctx, c, args[0], detail)
+	return cli.Report(cmd, list, func(w io.Writer) {
+		printColumns(w, list)
+		printFillHint(cmd, w, args[0], list)
 		printNotices(w, detail.Notices)
 	})
 }
 
-func printColumns(w io.Writer, list []console.Column) {
+func printColumns(w io.Writer, list []listedColumn) {
 	if len(list) == 0 {
 		fmt.Fprintln(w, `no typed columns: "queen docs columns" says how to get them`)
 		return
 	}
-	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "MISMATCHES", "FILLED FROM")
+	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "MISMATCHES", "FILLED FROM", "TABLE")
 	for _, column := range list {
-		t.Row(column.Name, console.FormatType(column.Type, column.Unit), formatSource(column.Column),
-			cli.Cell(column.Mismatches), filledFrom(column))
+		t.Row(column.Name, console.FormatType(column.Type, column.Unit), formatSource(column.Column.Column),
+			cli.Cell(column.Mismatches), filledFrom(column.Column), column.tableCell())
 	}
 	t.Flush()
 }

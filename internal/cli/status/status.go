@@ -387,10 +387,24 @@ func writeTables(cmd *cobra.Command, w io.Writer, queues []console.Queue) {
 	cli.PrintOmitted(w, omitted, "table(s) of these queues", "behind or incomplete")
 
 	for _, q := range queues {
-		t := q.Mirror.Iceberg
-		if t.CompactionError != "" {
-			fmt.Fprintf(w, "table %s: compaction failed: %s\n", t.Table, terminal.Escape(string(t.CompactionError)))
-		}
+		writeTableWork(w, q.Mirror.Iceberg)
+	}
+}
+
+// writeTableWork describes a running fill, a failed compaction, and the files that the last fill has skipped.
+func writeTableWork(w io.Writer, t *status.TableReport) {
+	work := "compaction"
+	if t.Fill != nil && t.Fill.State == sinkstate.FillRunning {
+		work = "the last attempt to fill"
+		fmt.Fprintf(w, "table %s: %s\n", t.Table, cli.FormatFill(t.Fill))
+	}
+	if t.CompactionError != "" {
+		fmt.Fprintf(w, "table %s: %s failed: %s\n", t.Table, work, terminal.Escape(string(t.CompactionError)))
+	}
+	if t.Fill != nil && len(t.Fill.Skipped) > 0 {
+		first := t.Fill.Skipped[0]
+		fmt.Fprintf(w, "table %s: the fill has skipped %s, such as %s: %s\n", t.Table,
+			human.Count(t.Fill.SkippedFiles, "file"), terminal.Escape(first.Key), terminal.Escape(first.Reason))
 	}
 }
 

@@ -125,7 +125,25 @@ const Mirror = ({ mirror: m, skippedBefore, pause }) => html`
   <//>
 `;
 
+function fillProgress(f) {
+  if (!f.column) return "Waiting for the table to get the queue's columns";
+  return `${format.count(f.files)} of ${format.plural(f.totalFiles, "file")}, ` +
+    `${format.bytes(f.bytes)} of ${format.bytes(f.totalBytes)}`;
+}
+
+function SkippedFiles({ fill: { skippedFiles, skipped = [] } }) {
+  const more = skippedFiles - skipped.length;
+  return html`
+    <details>
+      <summary>${format.plural(skippedFiles, "file")}</summary>
+      ${skipped.map((file) => html`<p>${format.visible(`${file.key}: ${file.reason}`)}</p>`)}
+      ${more > 0 && html`<p>The owner's log has ${format.count(more)} more.</p>`}
+    </details>
+  `;
+}
+
 function IcebergTable({ table: t }) {
+  const filling = t.fill?.state === "running";
   const behind = `${format.plural(t.lagWindows, "window")}, for ${format.duration(t.lagSeconds)}`;
   const excluded = `${format.plural(t.excludedRecords, "record")}, in JSONL or in windows that span days`;
   return html`
@@ -141,7 +159,9 @@ function IcebergTable({ table: t }) {
           t.droppedBefore && ["Dropped", `The days before ${t.droppedBefore}`],
           t.compactions > 0 && ["Compactions", format.count(t.compactions)],
           t.compactionSkips > 0 && ["Objects that cannot be compacted", format.count(t.compactionSkips)],
-          t.compactionError && ["Last compaction failed", t.compactionError],
+          filling && ["Filling columns", fillProgress(t.fill)],
+          t.compactionError && [filling ? "Last attempt to fill failed" : "Last compaction failed", t.compactionError],
+          t.fill?.skippedFiles > 0 && ["Not filled", html`<${SkippedFiles} fill=${t.fill} />`],
         ]}
       />
     <//>

@@ -1,0 +1,229 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/protocol"
+	"queen/internal/adminclient"
+	"queen/internal/base/human"
+	"queen/internal/base/shell"
+	"queen/internal/brokerhttp"
+	"queen/internal/cli"
+	"queen/internal/cli/terminal"
+	"queen/internal/console"
+	"queen/internal/sinkstate"
+)
+
+const fillHelp = `Give the typed columns their values for earlier records, in the queue's Iceberg table.
+
+The sink rewrites the table's files that lack a column, from their payloads. Queries and mirroring
+go on meanwhile. The original objects stay, so the bucket grows by about as much as the sink reads.
+The command first says how much that is, and asks.
+
+The fill runs in the broker, and survives restarts. Ctrl-C stops only the waiting: repeat the command
+to follow the fill again. After --cancel, the files that were already rewritten stay in the table.
+
+A file that is missing, archived or damaged, or has too large a record, stays as it is. The command
+lists such files, and exits with 1. It also exits with 1 if someone else cancels the fill.
+
+` + cli.AdminHelp
+
+func newFillCommand(environ []string) *cobra.Command {
+	var req protocol.FillRequest
+	cmd := cli.WithConfirmation(cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
+		Use:   "fill QUEUE",
+		Short: "Fill the typed columns for earlier records in the Iceberg table",
+		Long:  fillHelp,
+		Example: "  queen queue columns fill orders\n" +
+			"  queen queue columns fill orders --from 2026-01-31 --yes\n" +
+			"  queen queue columns fill orders --cancel",
+		Args: cli.ExactArgs(0, "QUEUE"),
+	})))
+	cmd.Flags().StringVar(&req.From, "from", "", "first UTC `day` to fill, such as 2026-01-31 (default: all days)")
+	cmd.Flags().BoolVar(&req.Cancel, "cancel", false, "stop the fill that is running")
+	cmd.MarkFlagsMutuallyExclusive("from", "cancel")
+
+	run := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
+		req.Queue = args[0]
+		if _, err := time.Parse(time.DateOnly, req.From); err != nil && req.From != "" {
+			return cli.Usagef("--from is %q: it must be a date such as 2026-01-31", req.From)
+		}
+
+		f := filler{cmd: cmd, broker: c, req: req}
+		do := f.fill
+		if req.Cancel {
+			do = f.cancel
+		}
+		err := do(ctx)
+		if e, ok := errors.AsType[*brokerhttp.Error](err); ok && e.Status == http.StatusNotFound {
+			if q, queueErr := c.Queue(ctx, req.Queue); q == nil && queueErr == nil {
+				return adminclient.QueueNotFound(req.Queue)
+			}
+			return fmt.Errorf("%w: a fill needs an upgraded broker, and its client port", err)
+		}
+		return err
+	}
+	return cli.WithBroker(environ, cmd, run)
+}
+
+// fillCommandLine returns the command that makes a request.
+func fillCommandLine(cmd *cobra.Command, req protocol.FillRequest) string {
+	var flags string
+	if req.Cancel {
+		flags = " --cancel"
+	} else if req.From != "" {
+		flags = " --from " + req.From
+	}
+
+	queue := terminal.Escape(shell.Quote(req.Queue))
+	if strings.HasPrefix(req.Queue, "-") {
+		return cli.CommandLine(cmd, "queue columns fill"+flags) + " -- " + queue
+	}
+	return cli.CommandLine(cmd, "queue columns fill "+queue+flags)
+}
+
+// filler is one run of "columns fill".
+type filler struct {
+	cmd    *cobra.Command
+	broker *adminclient.Client
+	req    protocol.FillRequest
+}
+
+func (f filler) fill(ctx context.Context) error {
+	resp, err := f.broker.FillStatus(ctx, f.req.Queue)
+	if err != nil {
+		return err
+	}
+	if resp.Refusal != "" {
+		return errors.New(resp.Refusal)
+	}
+
+	if f.isRunning(ctx, resp.Fill) {
+		fmt.Fprintln(f.cmd.ErrOrStderr(), "following the fill that is already running")
+	} else {
+		if err := f.confirm(ctx); err != nil {
+			return err
+		}
+		resp, err = f.broker.Fill(ctx, f.req)
+	}
+	if err == nil {
+		resp, err = f.wait(ctx, resp)
+	}
+
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return fmt.Errorf("stopped waiting, but the fill goes on. Follow it with `%s`, or stop it with `%s`",
+			fillCommandLine(f.cmd, f.req),
+			fillCommandLine(f.cmd, protocol.FillRequest{Queue: f.req.Queue, Cancel: true}))
+	case err != nil:
+		return err
+	}
+	return f.report(resp)
+}
+
+// isRunning reports whether a fill is running that covers the requested days, and all columns of the queue.
+func (f filler) isRunning(ctx context.Context, fill *sinkstate.FillProgress) bool {
+	if fill == nil || fill.State != sinkstate.FillRunning || fill.From > f.req.From {
+		return false
+	}
+	if fill.Column == 0 { // the fill has yet to choose its columns
+		return true
+	}
+
+	detail, err := readQueueDetail(ctx, f.broker, f.req.Queue)
+	isNewer := func(c console.Column) bool { return c.State == console.ColumnPending || c.ID > fill.Column }
+	return err == nil && !slices.ContainsFunc(detail.Columns, isNewer)
+}
+
+// confirm says what the fill will cost, and asks. If no file lacks a column, it does neither. The fill is still
+// needed then, because a window without the column may be on its way into the table.
+func (f filler) confirm(ctx context.Context) error {
+	var resp protocol.FillResponse
+	err := f.broker.Retry(ctx, func() (err error) {
+		resp, err = f.broker.CountUnfilled(ctx, f.req.Queue, f.req.From)
+		return err
+	})
+	if err != nil || resp.Unfilled == nil || resp.Unfilled.Files == 0 {
+		return err
+	}
+
+	fmt.Fprintf(f.cmd.ErrOrStderr(), "the fill will read %s (%s), and add about as much to the bucket\n",
+		human.Count(resp.Unfilled.Files, "file"), human.Bytes(resp.Unfilled.Bytes))
+	return cli.Confirm(ctx, f.cmd, fmt.Sprintf("fill the table of queue %q", f.req.Queue))
+}
+
+// report prints the outcome of a fill that has ended.
+func (f filler) report(resp protocol.FillResponse) error {
+	fill := resp.Fill
+	again := fillCommandLine(f.cmd, f.req)
+	// After a cancel, someone may have started a fill of fewer days.
+	isCancelled := fill.State == sinkstate.FillCancelled || fill.From > f.req.From
+
+	err := cli.Report(f.cmd, resp, func(w io.Writer) {
+		if fill.Files == 0 && fill.SkippedFiles == 0 && !isCancelled {
+			fmt.Fprintf(w, "nothing to do: in the table of queue %q, no file%s lacks a column\n",
+				f.req.Queue, fromDay(f.req.From))
+			return
+		}
+		fmt.Fprintf(w, "filled %s (%s)%s in the table of queue %q\n",
+			human.Count(fill.Files, "file"), human.Bytes(fill.Bytes), fromDay(fill.From), f.req.Queue)
+		printSkipped(w, fill)
+	})
+
+	switch {
+	case isCancelled:
+		return fmt.Errorf("the fill was cancelled. To continue it, run `%s`", again)
+	case fill.SkippedFiles > 0:
+		return fmt.Errorf("%s could not be filled. Restore any file that is missing, archived or damaged, and run "+
+			"`%s` again. For a record that is too large, use the views of `queen lake ddl` without --iceberg, "+
+			"which compute the columns from the payload", human.Count(fill.SkippedFiles, "file"), again)
+	}
+	return err
+}
+
+func fromDay(day string) string {
+	if day == "" {
+		return ""
+	}
+	return " from " + day + " on"
+}
+
+func printSkipped(w io.Writer, fill *sinkstate.FillProgress) {
+	for _, file := range fill.Skipped {
+		fmt.Fprintf(w, "skipped %s: %s\n", terminal.Escape(file.Key), terminal.Escape(file.Reason))
+	}
+	if more := fill.SkippedFiles - int64(len(fill.Skipped)); more > 0 {
+		fmt.Fprintf(w, "and %d more, which are in the log of the node that owns the queue\n", more)
+	}
+}
+
+func (f filler) cancel(ctx context.Context) error {
+	before, err := f.broker.FillStatus(ctx, f.req.Queue)
+	if err != nil {
+		return err
+	}
+	resp, err := f.broker.Fill(ctx, f.req)
+	if err != nil {
+		return err
+	}
+
+	return cli.Report(f.cmd, resp, func(w io.Writer) {
+		wasRunning := before.Fill != nil && before.Fill.State == sinkstate.FillRunning
+		if !wasRunning || resp.Fill == nil || resp.Fill.State != sinkstate.FillCancelled {
+			fmt.Fprintf(w, "no fill of queue %q is running: nothing was changed\n", f.req.Queue)
+			return
+		}
+		fmt.Fprintf(w, "cancelled the fill of queue %q after %s. To continue it, run: %s\n",
+			f.req.Queue, human.Count(resp.Fill.Files, "file"),
+			fillCommandLine(f.cmd, protocol.FillRequest{Queue: f.req.Queue, From: resp.Fill.From}))
+	})
+}
