@@ -103,6 +103,8 @@ func (a *abuser) nodeCases() []abuseCase {
 		{request: "GET /iceberg/v1/namespaces/queen"},
 		{request: "GET /iceberg/v1/namespaces/queen/tables"},
 		{request: "GET /iceberg/v1/namespaces/queen/tables/" + mirroredQueue},
+		{request: "GET /api/v1/sinks/fill?count=true&queue=" + mirroredQueue},
+		{request: "POST /api/v1/sinks/fill", body: text(`{"queue":"` + mirroredQueue + `"}`)},
 		{request: "GET /api/v1/system/backup"},
 		{request: "POST /api/v1/system/s3/resume", body: text(`{"dryRun":true}`)},
 		{request: "POST /api/v1/system/s3/iceberg/drop", body: text(`{"before":"2000-01-01"}`)},

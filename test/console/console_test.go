@@ -473,6 +473,28 @@ func TestIcebergTable(t *testing.T) {
 	expectStatus(t, b, 0, `EXCLUDED RECORDS\norders +\d +1 +0 +2\n`)
 }
 
+func TestFillOfATable(t *testing.T) {
+	gateway, env := newLake(t, "orders")
+	proxy := harness.StartProxy(t, gateway.URL)
+	b := harness.StartBroker(t, dataDir(t), env.With("QUEEN_S3_ENDPOINT", proxy.URL, "QUEEN_S3_FORMAT", "parquet",
+		"QUEEN_S3_ICEBERG", "true", "QUEEN_S3_ICEBERG_INTERVAL_MS", "1000", "QUEEN_S3_MEMORY_MB", "256"))
+	push(t, b, "orders", `{"total":1}`)
+	b.WaitTable(t, "orders", 1, patience)
+	harness.RunCommand(t, "queue", "columns", "add", "orders", "total:long", "--yes", "--broker", b.URL)
+
+	proxy.SetFault(harness.OnlyKeysWith(".parquet", harness.Reject(403, "AccessDenied", "Access Denied", nil)))
+	if status, text, err := b.Do("POST", "/api/v1/sinks/fill", []byte(`{"queue":"orders"}`)); status != 200 {
+		t.Fatalf("%d %s: %v", status, text, err)
+	}
+	p := openPage(t, b.URL+"/#/lake?queue=orders")
+	p.expect("#iceberg", "Filling columns 0 of 1 file, .* Last attempt to fill failed .*AccessDenied")
+	p.screenshot("fill-failing")
+
+	proxy.SetFault(harness.OnlyKeysWith(".parquet", harness.Reject(404, "NoSuchKey", "No such key", nil)))
+	p.expect("#iceberg", "Not filled 1 file")
+	p.screenshot("fill-skipped")
+}
+
 func TestLogin(t *testing.T) {
 	const secret, controlToken = "a-secret-of-at-least-thirty-two-bytes", "a-token-for-the-control-plane"
 	gateway, env := newLake(t, "orders")

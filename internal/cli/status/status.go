@@ -27,6 +27,8 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
 	"queen/internal/health"
+	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 

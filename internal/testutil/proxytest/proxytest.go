@@ -147,7 +147,11 @@ func ConsumerRequest(route api.Route, queue string) (query, body string) {
 	const ack = `{"partitionId":"1","transactionId":"1"}`
 	name := route.Pattern[strings.LastIndex(route.Pattern, "/")+1:]
 	if route.Method != "POST" {
-		return map[string]string{"pop": "?namespace=" + queue, "dlq": "?queue=" + queue}[name], ""
+		queries := map[string]string{"pop": "?namespace=", "dlq": "?queue=", "fill": "?count=true&queue="}
+		if queries[name] == "" {
+			return "", ""
+		}
+		return queries[name] + queue, ""
 	}
 	return "", map[string]string{
 		"ack":          ack,
@@ -155,6 +159,7 @@ func ConsumerRequest(route api.Route, queue string) (query, body string) {
 		"transaction":  `{"operations":[{"type":"push","queue":"` + queue + `","payload":1}]}`,
 		"locks":        `{"operations":[{"op":"get","name":"l"}]}`,
 		"exclude":      `{"sink":"default","queue":"` + queue + `"}`,
+		"fill":         `{"queue":"` + queue + `","cancel":true}`,
 		"subscription": `{"subscriptionTimestamp":0}`,
 		"timers": `{"operations":[{"op":"schedule","queue":"` + queue +
 			`","timerKey":"k","delayMs":1000000000,"payload":"MQ=="}]}`,
