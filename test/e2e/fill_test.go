@@ -302,7 +302,7 @@ func TestFillSaysWhyItIsImpossible(t *testing.T) {
 		dir := t.TempDir()
 		b := previous.launch(t, dir, l.env)
 		b.WaitHealthy(t)
-		waitForVersion(t, b, 10)
+		waitForVersion(t, b, previousVersion)
 		b.Kill()
 
 		b = pinned.launch(t, dir, l.env)
