@@ -216,7 +216,7 @@ func TestFillGoesOnAfterCtrlCUntilItIsCancelled(t *testing.T) {
 	l.expect(64, fillOrders, "add --yes")
 
 	l.expect(0, "queue configure orders sinkEnabled=false")
-	expectLine(t, second, "the fill is waiting", "paused")
+	expectLine(t, second, "the fill is waiting", "sinkEnabled=true")
 	l.expect(0, fillOrders+" --cancel", "cancelled the fill")
 	l.expectExit(second, 1, "the fill was cancelled")
 
@@ -280,7 +280,7 @@ func TestFillSaysWhyItIsImpossible(t *testing.T) {
 		want     string
 		hasTable bool
 	}{
-		"no table":      {settings: []string{"QUEEN_S3_ICEBERG", "false"}, want: "QUEEN_S3_ICEBERG"},
+		"no table":      {settings: []string{"QUEEN_S3_ICEBERG", "false"}, want: "only an Iceberg table"},
 		"little memory": {settings: []string{"QUEEN_S3_MEMORY_MB", "128"}, want: "QUEEN_S3_MEMORY_MB", hasTable: true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -104,7 +104,7 @@ func (f filler) fill(ctx context.Context) error {
 		return err
 	}
 	if resp.Refusal != "" {
-		return errors.New(resp.Refusal)
+		return fmt.Errorf("cannot fill the table of queue %q: %s", f.req.Queue, resp.Refusal)
 	}
 
 	if f.isRunning(ctx, resp.Fill) {
