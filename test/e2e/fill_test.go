@@ -117,7 +117,7 @@ func (l *fillLake) expectAnswer(expression, want string) {
 		l.t.Fatal(err)
 	}
 	const script = `import duckdb, sys
-print(*duckdb.read_parquet(sys.argv[2:], union_by_name=True).aggregate(sys.argv[1]).fetchone())`
+print(*duckdb.read_parquet(sys.argv[2:], union_by_name=True).aggregate(sys.argv[1]).fetchall()[0])`
 	harness.Eventually(l.t, 30*time.Second, func() (bool, string) {
 		out, err := exec.Command(bins.Python, append([]string{"-c", script, expression}, l.files()...)...).
 			CombinedOutput()

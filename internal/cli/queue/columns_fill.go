@@ -107,7 +107,7 @@ func (f filler) fill(ctx context.Context) error {
 		return fmt.Errorf("cannot fill the table of queue %q: %s", f.req.Queue, resp.Refusal)
 	}
 
-	if f.isRunning(ctx, resp.Fill) {
+	if f.isCovered(ctx, resp.Fill) {
 		fmt.Fprintln(f.cmd.ErrOrStderr(), "following the fill that is already running")
 	} else {
 		if err := f.confirm(ctx); err != nil {
@@ -115,14 +115,17 @@ func (f filler) fill(ctx context.Context) error {
 		}
 		resp, err = f.broker.Fill(ctx, f.req)
 	}
+
+	outlook := "the fill may have started"
 	if err == nil {
+		outlook = "the fill goes on"
 		resp, err = f.wait(ctx, resp)
 	}
 
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return fmt.Errorf("stopped waiting, but the fill goes on. Follow it with `%s`, or stop it with `%s`",
-			fillCommandLine(f.cmd, f.req),
+		return fmt.Errorf("stopped waiting, but %s. Follow it with `%s`, or stop it with `%s`",
+			outlook, fillCommandLine(f.cmd, f.req),
 			fillCommandLine(f.cmd, protocol.FillRequest{Queue: f.req.Queue, Cancel: true}))
 	case err != nil:
 		return err
@@ -130,9 +133,9 @@ func (f filler) fill(ctx context.Context) error {
 	return f.report(resp)
 }
 
-// isRunning reports whether a fill is running that covers the requested days, and all columns of the queue.
-func (f filler) isRunning(ctx context.Context, fill *sinkstate.FillProgress) bool {
-	if fill == nil || fill.State != sinkstate.FillRunning || fill.From > f.req.From {
+// isCovered reports whether a fill is running that covers the requested days, and all columns of the queue.
+func (f filler) isCovered(ctx context.Context, fill *sinkstate.FillProgress) bool {
+	if !fill.Running() || fill.From > f.req.From {
 		return false
 	}
 	if fill.Column == 0 { // the fill has yet to choose its columns
@@ -217,8 +220,7 @@ func (f filler) cancel(ctx context.Context) error {
 	}
 
 	return cli.Report(f.cmd, resp, func(w io.Writer) {
-		wasRunning := before.Fill != nil && before.Fill.State == sinkstate.FillRunning
-		if !wasRunning || resp.Fill == nil || resp.Fill.State != sinkstate.FillCancelled {
+		if !before.Fill.Running() || resp.Fill == nil || resp.Fill.State != sinkstate.FillCancelled {
 			fmt.Fprintf(w, "no fill of queue %q is running: nothing was changed\n", f.req.Queue)
 			return
 		}

@@ -31,7 +31,7 @@ func (f filler) wait(ctx context.Context, resp protocol.FillResponse) (protocol.
 
 	var warned, ownerError string
 	askedOwner := time.Now()
-	for resp.Fill != nil && resp.Fill.State == sinkstate.FillRunning {
+	for resp.Fill.Running() {
 		progress.show(resp.Fill)
 		if err := retry.Sleep(ctx, fillPollInterval); err != nil {
 			return resp, err

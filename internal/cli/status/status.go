@@ -28,7 +28,6 @@ import (
 	"queen/internal/console"
 	"queen/internal/health"
 	"queen/internal/sink/status"
-	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -396,7 +395,7 @@ func writeTables(cmd *cobra.Command, w io.Writer, queues []console.Queue) {
 // writeTableWork describes a running fill, a failed compaction, and the files that the last fill has skipped.
 func writeTableWork(w io.Writer, t *status.TableReport) {
 	work := "compaction"
-	if t.Fill != nil && t.Fill.State == sinkstate.FillRunning {
+	if t.Fill.Running() {
 		work = "the last attempt to fill"
 		fmt.Fprintf(w, "table %s: %s\n", t.Table, cli.FormatFill(t.Fill))
 	}
