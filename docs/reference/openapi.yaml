@@ -6301,6 +6301,63 @@ components:
         tenant:
           description: Tenant, if set, must be the UUID of the caller's tenant.
           type: string
+    sinkapi.FillProgress:
+      description: FillProgress describes a fill, which rewrites the files of a table that lack one of its typed columns.
+      type: object
+      required: [state, column, totalFiles, totalBytes, files, bytes, skippedFiles]
+      properties:
+        bytes: {type: integer, format: int64}
+        column:
+          description: Column is the highest column id that the table had when the fill began. The fill rewrites the files without that column. Column is 0 while the fill waits for the table to get the queue's columns.
+          type: integer
+        files:
+          description: Files and Bytes are the files that were replaced so far. Dropped days keep them below the totals.
+          type: integer
+          format: int64
+        from:
+          description: From is the first UTC day to fill, formatted as 2006-01-02. It is empty for all days.
+          type: string
+        skipped: {type: array, items: {$ref: '#/components/schemas/sinkapi.SkippedFile'}}
+        skippedFiles:
+          description: SkippedFiles counts the files that stay as they are. Skipped lists the first 32.
+          type: integer
+          format: int64
+        state: {$ref: '#/components/schemas/sinkapi.FillState'}
+        totalBytes: {type: integer, format: int64}
+        totalFiles:
+          description: TotalFiles and TotalBytes are the files that lacked the column when the fill began.
+          type: integer
+          format: int64
+    sinkapi.FillRequest:
+      description: 'FillRequest starts or cancels the fill of a queue''s Iceberg table. It can be repeated: a fill that is running, and has the same days and columns, goes on.'
+      type: object
+      required: [queue]
+      properties:
+        cancel: {type: boolean}
+        from:
+          description: the first UTC day to fill, as 2006-01-02; empty means all days
+          type: string
+        queue: {type: string}
+    sinkapi.FillResponse:
+      description: FillResponse says how far the fill of a queue's table has come.
+      type: object
+      required: [queue, hasTable, fill]
+      properties:
+        fill:
+          description: Fill is the latest fill, or null if none was requested.
+          anyOf: [{$ref: '#/components/schemas/sinkapi.FillProgress'}, {type: "null"}]
+        hasTable: {type: boolean}
+        queue: {type: string}
+        refusal:
+          description: Refusal says why a fill can neither start nor go on, and what to do instead. It is empty if it can.
+          type: string
+        unfilled:
+          $ref: '#/components/schemas/sinkapi.UnfilledFiles'
+          description: Unfilled is set if the queue has a table, and a GET has the parameter count=true.
+    sinkapi.FillState:
+      description: FillState says whether a fill has ended, and how.
+      type: string
+      enum: [running, done, cancelled]
     sinkapi.FlushRequest:
       description: FlushRequest asks the sinks of a tenant to close their open windows as soon as the guard allows.
       type: object
@@ -6648,6 +6705,13 @@ components:
             type: object
             additionalProperties: {$ref: '#/components/schemas/sinkapi.Relation'}
         sinks: {type: array, items: {$ref: '#/components/schemas/sinkapi.Registration'}}
+    sinkapi.SkippedFile:
+      description: SkippedFile is a file of a table that cannot be rewritten.
+      type: object
+      required: [key, reason]
+      properties:
+        key: {type: string}
+        reason: {description: a clause such as "it is not in the bucket", type: string}
     sinkapi.SkippedRange:
       description: SkippedRange is a range of offsets, both ends included.
       type: object
@@ -6684,6 +6748,17 @@ components:
           description: RecordsSince is the first window that Records counts, if the lake may have earlier windows. That is the case after a move or a resume. It is omitted if Records counts the whole lake.
           type: integer
           minimum: 0
+    sinkapi.UnfilledFiles:
+      description: UnfilledFiles counts the files of a table that lack a column, from the requested day on. The columns are those of the queue's next window.
+      type: object
+      required: [files, bytes, columns]
+      properties:
+        bytes: {type: integer, format: int64}
+        columns:
+          description: Columns has the number of files without each column, by the column's name.
+          type: object
+          additionalProperties: {type: integer, format: int64}
+        files: {type: integer, format: int64}
     sinkapi.Unmirrored:
       description: Unmirrored describes the records that a lake lacks when a registration ends.
       type: object
@@ -6995,6 +7070,9 @@ components:
           description: not Parquet, spanning days, or in a missing object
           type: integer
           format: int64
+        fill:
+          $ref: '#/components/schemas/sinkapi.FillProgress'
+          description: the latest fill, if there was one
         k: {description: the last window in the table, type: integer, minimum: 0}
         lagSeconds: {description: at least how long the table has been behind, type: number}
         lagWindows:
