@@ -395,12 +395,12 @@ func FormatDue(seconds float64) string {
 	return "in " + FormatSeconds(new(math.Ceil(seconds)))
 }
 
-// FormatFill describes a running fill, as in "filling: 3 of 20 files, 1.2 MB of 8.0 MB".
+// FormatFill describes a running fill, as in "filling columns: 3 of 20 files, 1.2 MB of 8.0 MB".
 func FormatFill(f *sinkstate.FillProgress) string {
 	if f.Column == 0 {
-		return "filling: waiting for the table to get the queue's columns"
+		return "filling columns: waiting for the table to get them"
 	}
-	return fmt.Sprintf("filling: %d of %s, %s of %s",
+	return fmt.Sprintf("filling columns: %d of %s, %s of %s",
 		f.Files, human.Count(f.TotalFiles, "file"), human.Bytes(f.Bytes), human.Bytes(f.TotalBytes))
 }
 

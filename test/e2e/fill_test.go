@@ -205,7 +205,7 @@ func TestFillGoesOnAfterCtrlCUntilItIsCancelled(t *testing.T) {
 	first.Signal(syscall.SIGINT)
 	l.expectExit(first, 1, "the fill goes on")
 	_, out := harness.RunCommand(t, "status", "--broker", b.URL)
-	if !strings.Contains(out, "filling: 0 of 3 files") || !strings.Contains(out, "the last attempt to fill failed") {
+	if !strings.Contains(out, "filling columns: 0 of 3 files") || !strings.Contains(out, "attempt to fill failed") {
 		t.Errorf("the status does not show the fill:\n%s", out)
 	}
 

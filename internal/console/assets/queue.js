@@ -126,7 +126,7 @@ const Mirror = ({ mirror: m, skippedBefore, pause }) => html`
 `;
 
 function fillProgress(f) {
-  if (!f.column) return "Waiting for the table to get the queue's columns";
+  if (!f.column) return "Waiting for the table to get them";
   return `${format.count(f.files)} of ${format.plural(f.totalFiles, "file")}, ` +
     `${format.bytes(f.bytes)} of ${format.bytes(f.totalBytes)}`;
 }
