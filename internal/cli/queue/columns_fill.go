@@ -187,8 +187,9 @@ func (f filler) report(resp protocol.FillResponse) error {
 		return fmt.Errorf("the fill was cancelled. To continue it, run `%s`", again)
 	case fill.SkippedFiles > 0:
 		return fmt.Errorf("%s could not be filled. Restore any file that is missing, archived or damaged, and run "+
-			"`%s` again. For a record that is too large, query a view from `queen lake ddl --broker`, "+
-			"which computes the columns from the payload", human.Count(fill.SkippedFiles, "file"), again)
+			"`%s` again. If a file is gone for good, see `queen docs lake repair-a-table`. For a record that is too "+
+			"large, query a view from `queen lake ddl --broker`, which computes the columns from the payload",
+			human.Count(fill.SkippedFiles, "file"), again)
 	}
 	return err
 }
