@@ -251,7 +251,6 @@ func (l *typedLake) fillExact(t *testing.T) (sum string) {
 // pushPrices pushes a million prices, and returns their sum, which has too many digits for a double.
 func (l *typedLake) pushPrices(t *testing.T) (sum string) {
 	const batches, batchSize = 100, 10_000
-	format := func(cents int64) string { return fmt.Sprintf("%d.%02d", cents/100, cents%100) }
 	l.addColumns(t, "prices", column{name: "price", kind: "decimal(18,2)", path: "price"})
 
 	var total int64
@@ -262,7 +261,7 @@ func (l *typedLake) pushPrices(t *testing.T) (sum string) {
 			cents := n*n + 99
 			total += cents
 			items[i] = harness.Item{
-				Queue: "prices", Partition: "p", TxID: fmt.Sprint(n), Payload: `{"price":` + format(cents) + `}`,
+				Queue: "prices", Partition: "p", TxID: fmt.Sprint(n), Payload: `{"price":` + formatCents(cents) + `}`,
 			}
 		}
 		if err := l.broker.Push(items...); err != nil {
@@ -274,7 +273,7 @@ func (l *typedLake) pushPrices(t *testing.T) (sum string) {
 		s, err := l.broker.QueueStatus("prices")
 		return s.Iceberg.Records == batches*batchSize, fmt.Sprintf("%+v, %v", s, err)
 	})
-	return format(total)
+	return formatCents(total)
 }
 
 // followHint returns the check of the expression that the statements advise for the field total.

@@ -54,8 +54,7 @@ func TestSparkStreamGetsEveryRecordOnce(t *testing.T) {
 	want := append(beforeDrop.ids(), orders.ids()[len(orders.records)-2:]...)
 	for _, s := range []*stream{first, second} {
 		s.stop(t)
-		spark.check(t, wantCells(fmt.Sprintf("SELECT transaction_id FROM parquet.`%[1]s/orders/old` UNION ALL "+
-			"SELECT transaction_id FROM parquet.`%[1]s/orders/new`", s.dir), want))
+		spark.check(t, s.wantRecords(want))
 	}
 }
 
@@ -134,4 +133,10 @@ func (s *stream) stop(t *testing.T) {
 func (s *stream) restart(t *testing.T) {
 	t.Helper()
 	s.run(t, s.code[strings.Index(s.code, "# 2."):strings.Index(s.code, "# 3.")])
+}
+
+// wantRecords returns the check of the transaction IDs that the example has copied.
+func (s *stream) wantRecords(ids [][]string) check {
+	return wantCells(fmt.Sprintf("SELECT transaction_id FROM parquet.`%[1]s/orders/old` UNION ALL "+
+		"SELECT transaction_id FROM parquet.`%[1]s/orders/new`", s.dir), ids)
 }
