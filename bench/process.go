@@ -266,8 +266,8 @@ type SinkStatus struct {
 	Bucket struct{ Error string }
 	Queues []struct {
 		Iceberg struct {
-			K, MissingWindows, ExcludedRecords int
-			LastError                          string
+			K, Records, MissingWindows, ExcludedRecords int
+			LastError                                   string
 		}
 	}
 }

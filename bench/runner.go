@@ -179,7 +179,7 @@ func (r *Runner) Notes(mb float64) []string {
 	var notes []string
 	if r.opts.Bucket == nil {
 		notes = append(notes, fmt.Sprintf("The bucket is simulated: %v per request and %.0f MB/s per connection.",
-			distantLatency, distantBandwidth/1e6))
+			DistantLatency, distantBandwidth/1e6))
 	}
 	file, isFile := r.Source.(*payloadFile)
 	if isFile && float64(len(file.data)) < 0.9*min(mb, maxPayloadFileMB)*1e6 {

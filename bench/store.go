@@ -14,7 +14,7 @@ import (
 
 // The latency and bandwidth of the distant store, which simulates a cloud bucket.
 const (
-	distantLatency   = 50 * time.Millisecond // per request
+	DistantLatency   = 50 * time.Millisecond // per request
 	distantBandwidth = 50e6                  // bytes per second on each connection
 )
 
@@ -33,7 +33,7 @@ type FakeStore struct {
 
 // newDistantStore returns a store that is as slow as a cloud bucket.
 func newDistantStore() *FakeStore {
-	return &FakeStore{latency: distantLatency, bandwidth: distantBandwidth}
+	return &FakeStore{latency: DistantLatency, bandwidth: distantBandwidth}
 }
 
 // StoreSettings returns the settings that select the simulated store at url.
@@ -91,7 +91,7 @@ func (s *FakeStore) receive(r *http.Request) error {
 
 // SendDistant writes the body of a response, and takes as long as the distant store would.
 func SendDistant(ctx context.Context, w io.Writer, body io.Reader) error {
-	if err := retry.Sleep(ctx, distantLatency); err != nil {
+	if err := retry.Sleep(ctx, DistantLatency); err != nil {
 		return err
 	}
 	return copyAtRate(ctx, w, body, distantBandwidth)

@@ -129,19 +129,19 @@ func (b *suite) hasPyArrow(ctx context.Context) bool {
 // lakeTrials returns the trials that read the lake l from the store s, which must be empty.
 func (b *suite) lakeTrials(ctx context.Context, l smallLake, s *memoryStore) ([]bench.Trial, error) {
 	s.delay.Store(int64(lakeDelay))
-	unused := bench.Shape{Queues: 1, Partitions: 1, PerAppend: 1, Records: 1} // every trial has a backlog
 
 	var trials []bench.Trial
 	if b.hasPyArrow(ctx) {
 		run := func(ctx context.Context, _ bench.Build) (bench.Sample, error) { return b.readWithPyArrow(ctx, l, s) }
-		trials = append(trials, bench.Trial{Name: l.trialName(pyarrowName), Shape: unused, Reference: true, Run: run})
+		trials = append(trials,
+			bench.Trial{Name: l.trialName(pyarrowName), Shape: oneRecord, Reference: true, Run: run})
 	} else {
 		b.Logf("%s cannot import PyArrow, so the lake commands are compared with nothing", b.python)
 	}
 
 	for _, c := range lakeCommands {
 		run := func(ctx context.Context, bin bench.Build) (bench.Sample, error) { return b.runLake(ctx, bin, c, s) }
-		trials = append(trials, bench.Trial{Name: l.trialName("lake " + c.name), Shape: unused, Run: run})
+		trials = append(trials, bench.Trial{Name: l.trialName("lake " + c.name), Shape: oneRecord, Run: run})
 	}
 	return trials, l.write(s)
 }

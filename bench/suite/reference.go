@@ -131,7 +131,7 @@ func (b *suite) checkReferences(ctx context.Context) error {
 	if b.selected("jsonl") && exec.CommandContext(ctx, "zstd", "--version").Run() != nil {
 		return errors.New("-check-speed compares JSONL with the zstd command: install zstd")
 	}
-	if b.selected("parquet") && exec.CommandContext(ctx, b.python, "-c", "import duckdb").Run() != nil {
+	if b.selected("parquet") && !b.hasDuckDB(ctx) {
 		return fmt.Errorf("-check-speed compares Parquet with DuckDB, which %s cannot import: "+
 			"run `make .venv/ready`, or pass -python", b.python)
 	}
@@ -140,6 +140,10 @@ func (b *suite) checkReferences(ctx context.Context) error {
 			"run `make .venv/ready`, or pass -python", b.python)
 	}
 	return nil
+}
+
+func (b *suite) hasDuckDB(ctx context.Context) bool {
+	return exec.CommandContext(ctx, b.python, "-c", "import duckdb").Run() == nil
 }
 
 // zstdLevel returns the level with which the measured build compresses.

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -121,6 +122,18 @@ func (s *memoryStore) size() (size int) {
 		size += len(data)
 	}
 	return size
+}
+
+// snapshot returns a function that brings back the current objects, and removes all others.
+func (s *memoryStore) snapshot() (restore func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	saved := maps.Clone(s.objects)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.objects = maps.Clone(saved)
+	}
 }
 
 // save writes all objects into a directory.

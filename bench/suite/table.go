@@ -13,7 +13,7 @@ import (
 // tableGroups are the parts of the default run, by the names that -only takes.
 var tableGroups = []string{
 	"jsonl", "parquet", "columns", "gzip", "scattered", "queues", "concurrency", "latency", "history",
-	"lake", "lake-queues",
+	"lake", "lake-queues", "fill",
 }
 
 // The names of the table's trials.
@@ -209,6 +209,22 @@ func (b *suite) table(ctx context.Context) error {
 		trials = append(trials, reads...)
 	}
 
+	for _, fill := range []struct {
+		group  string
+		trials func(context.Context, *memoryStore) ([]bench.Trial, error)
+	}{{group: "fill", trials: b.fillTrials}, {group: smallFillGroup, trials: b.smallFillTrials}} {
+		if !b.selected(fill.group) {
+			continue
+		}
+		s := newMemoryStore(everyKey)
+		defer s.Close()
+		fills, err := fill.trials(ctx, s)
+		if err != nil {
+			return err
+		}
+		trials = append(trials, fills...)
+	}
+
 	// Report the rows measured so far, even if the run fails or is interrupted.
 	err := b.RunRounds(ctx, trials, b.builds, b.runs, b.deadline())
 	var rows [][]row
@@ -340,5 +356,5 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 	rows = append(rows, smallWindowsRows(own)...)
 	usual := own.Summary(fewCheckpointsName).MBPerSecond
 	add(throughput(allCheckpointsName, 3).atLeast(0.95, usual, fewCheckpointsName))
-	return append(rows, b.lakeRows(own)...)
+	return slices.Concat(rows, b.lakeRows(own), b.fillRows(own))
 }
