@@ -71,8 +71,13 @@ func TestChaos(t *testing.T) {
 	watchCtx, stopWatching := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
 	watching.Go(func() { c.monitor.run(watchCtx) })
+	fills := newFiller(c, seed)
+	fillCtx, stopFills := context.WithCancel(watchCtx)
+	defer stopFills()
+	watching.Go(func() { fills.run(fillCtx) })
 
 	c.injectFaults(duration, seed)
+	stopFills()
 	c.heal()
 	load.stop()
 	stopWatching()
@@ -83,11 +88,13 @@ func TestChaos(t *testing.T) {
 	if err := c.waitHealthy(); err != nil {
 		run.Fatal(err)
 	}
+	fills.audit(run)
 	c.audit(run, load)
 }
 
 func chaosProfile() profile {
 	return profile{
+		settings:      []string{"QUEEN_S3_MEMORY_MB", "256"}, // the least that allows a fill
 		pushers:       5,
 		kvClients:     kvClients,
 		pushEvery:     25 * time.Millisecond,

@@ -64,6 +64,7 @@ func crashAt(s step) string { return "crash after " + string(s) }
 type ambush struct {
 	situation string // counted when the ambush has succeeded
 	step      step
+	inFill    bool // the step must belong to a fill; otherwise it must not
 	notBefore time.Time
 	rand      generator
 	// strike reports whether the situation has come about. If not, the ambush waits again. For a
@@ -108,6 +109,16 @@ func (a *ambushes) lay() {
 			waiting = append(waiting, ambush{situation: crashAt(s), step: s, strike: a.crash})
 		}
 	}
+	for range 2 {
+		crash := ambush{situation: crashInFill, step: pick(g, compactionSteps...), inFill: true, strike: a.crash}
+		waiting = append(waiting, crash)
+	}
+	unpublished := puts[:len(puts)-1]
+	waiting = append(waiting,
+		ambush{situation: takeoverInFill, step: pick(g, unpublished...), inFill: true, strike: a.stallUntilTakeover},
+		ambush{situation: cancelInFill, step: pick(g, unpublished...), inFill: true, strike: a.cancelFill},
+		ambush{situation: dropInFill, step: pick(g, unpublished...), inFill: true, strike: a.drop})
+
 	for i := range waiting {
 		waiting[i].rand = g.split()
 	}
@@ -128,7 +139,9 @@ func (a *ambushes) stop() {
 // reach runs the first ambush that waits for a step, and reports whether the ambush has succeeded.
 func (a *ambushes) reach(s step, in versionIntent) (succeeded bool) {
 	a.mu.Lock()
-	i := slices.IndexFunc(a.waiting, func(w ambush) bool { return w.step == s && !time.Now().Before(w.notBefore) })
+	i := slices.IndexFunc(a.waiting, func(w ambush) bool {
+		return w.step == s && w.inFill == in.ofFill && !time.Now().Before(w.notBefore)
+	})
 	if i < 0 || a.stopped || in.author.poweredOff.Load() {
 		a.mu.Unlock()
 		return false
@@ -277,6 +290,10 @@ func (a *ambushes) drop(_ generator, in versionIntent) bool {
 
 	a.sim.history.update(in.queue, func(q *queueHistory) { q.dropped = true })
 	return true
+}
+
+func (a *ambushes) cancelFill(_ generator, in versionIntent) bool {
+	return a.sim.fills.cancel(in.queue)
 }
 
 func (a *ambushes) addColumnAndCrash(g generator, in versionIntent) bool {

@@ -47,7 +47,11 @@ func (sim *simulation) check() {
 		}
 	}
 
+	sim.fills.finish()
 	heads := sim.checkTables()
+	for _, table := range sim.gc(0) {
+		sim.fail("gc: %s", table.Error)
+	}
 	sim.checkFinalStates()
 	sim.completeness.check()
 	sim.checkHistory()
@@ -73,7 +77,7 @@ func (sim *simulation) checkLakes(queue string, table tabletest.Head) {
 	o := audit.Options{Options: lake.Options{Prefix: current.prefix, Queue: queue}}
 	o.Log = sim.machines[rand.IntN(nodes)].running().log()
 	o.Location = sinkapi.NewLocation(sim.s3.Endpoint(), current.bucket, current.prefix)
-	sum, err := audit.Verify(sim.t.Context(), current, o, func(f lake.Problem) { sim.fail("%s", f) })
+	sum, err := audit.Verify(sim.t.Context(), sim.collectedLake(), o, func(f lake.Problem) { sim.fail("%s", f) })
 	if err != nil {
 		sim.fail("audit: %v", err)
 	}

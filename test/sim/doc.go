@@ -21,6 +21,10 @@
 // lost response, a takeover and a drop to a compaction. `make sim` prints how often each
 // situation has occurred.
 //
+// In those runs, a client also requests and cancels fills (fills.go), which have ambushes of their own. In
+// the end, each acknowledged fill must be done, and no file may lack its columns. Meanwhile gc runs (gc.go),
+// and the final audit reads only what gc has left.
+//
 // In most runs, an operator makes mistakes (mistakes.go): a node is not started, or some nodes get
 // another prefix, bucket, sink name, queue list or secret, or run without the sink. The operator
 // also moves the sink to other lakes, and mirrors queues again. Every two seconds, the status of

@@ -33,6 +33,7 @@ type versionIntent struct {
 	queue     string
 	version   int64
 	author    *process
+	ofFill    bool // the version is a compaction, and belongs to a fill
 	published bool
 }
 
@@ -87,6 +88,7 @@ func (l *intentLog) observeTable(sim *simulation, proc *process, value []byte) e
 	publishes := known && !in.published && table.Published.Version == id.version
 	if begins {
 		in = versionIntent{TableIntent: *table.Intent, queue: table.Queue, version: id.version, author: proc}
+		in.ofFill = in.Compact && table.Fill.Running()
 	}
 	if begins || publishes {
 		in.published = publishes
@@ -99,7 +101,11 @@ func (l *intentLog) observeTable(sim *simulation, proc *process, value []byte) e
 		sim.count("compaction begun")
 		sim.ambushes.reach(atIntent, in)
 	case in.Compact && publishes:
-		sim.count(compactionPublished)
+		if in.ofFill {
+			sim.count(fillPublished)
+		} else {
+			sim.count(compactionPublished)
+		}
 		proc.awaitingHint.Store(&in)
 		sim.ambushes.reach(atEntry, in)
 	}

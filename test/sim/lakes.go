@@ -60,6 +60,10 @@ func (l lakeStore) hintKey(queue string) string {
 	return l.tableRoot(queue) + "/metadata/version-hint.text"
 }
 
+func (l lakeStore) metadataKey(queue string, version int64) string {
+	return fmt.Sprintf("%s/metadata/v%d.metadata.json", l.tableRoot(queue), version)
+}
+
 // snapshot returns the lake with the keys that it has now.
 func (l lakeStore) snapshot() partialLake { return partialLake{lakeStore: l, keys: l.Keys()} }
 

@@ -30,6 +30,8 @@ const (
 	linkStream
 	historyStream
 	neglectStream
+	fillStream
+	gcStream
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the

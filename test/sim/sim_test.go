@@ -127,6 +127,8 @@ func situations() []string {
 		lakeMoved, queueRewound, queueDisabled, markerChecked, lossExplained, flushChecked, slowQueueFlushed,
 		slowLinkChecked, sickConnChecked, columnsFull, readFromLake, readAfterDelete, skippedOldSeries,
 		skippedLost, keptForSink, lostToLimit, deleteRefused,
+		fillPublished, fillCancelled, fillChecked, idleFillChecked, crashInFill, takeoverInFill, cancelInFill,
+		dropInFill, replacedFileKept, replacedFileRemoved,
 	}
 	for _, s := range compactionSteps {
 		situations = append(situations, crashAt(s))
@@ -238,6 +240,8 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			work.Go(func() { sim.history.runColumnClient(ctx) })
 			work.Go(func() { sim.history.runOptionClients(ctx) })
 			work.Go(func() { sim.runFlushes(ctx) })
+			work.Go(func() { sim.fills.run(ctx) })
+			work.Go(func() { sim.runGC(ctx) })
 			var checkHistoryReaders func()
 			work.Go(func() { checkHistoryReaders = sim.runHistoryClients(ctx) })
 			work.Go(func() { sim.link.slowDown(ctx, runTime) })

@@ -3,6 +3,7 @@ package sim
 import (
 	"math/rand/v2"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -40,6 +41,9 @@ type simulation struct {
 	intents  intentLog
 	ambushes ambushes
 
+	fills     *fills
+	collected sync.Map // the keys that gc has removed, with their bucket
+
 	balances []balance // set by check
 }
 
@@ -52,6 +56,7 @@ func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 	sim.ambushes = ambushes{sim: sim, interrupted: map[string]time.Time{}}
 	sim.completeness = completenessChecker{sim: sim, promises: map[string]promise{}}
 	sim.link.sim = sim
+	sim.fills = newFills(sim)
 
 	sim.setup = sim.chooseSetup()
 	if sim.hasTables() {

@@ -43,7 +43,7 @@ type tableField struct {
 }
 
 func (l lakeStore) readMetadata(queue string, version int64) (m tableMetadata, err error) {
-	key := fmt.Sprintf("%s/metadata/v%d.metadata.json", l.tableRoot(queue), version)
+	key := l.metadataKey(queue, version)
 	text, _ := l.Object(key)
 	if err := json.Unmarshal(text, &m); err != nil {
 		return m, fmt.Errorf("%s: %w", key, err)

@@ -63,7 +63,7 @@ type Head struct {
 // day was dropped. A compacted file counts as the objects that it replaces. If a snapshot lists
 // files as deleted, they must be exactly those files of its parent that it no longer has.
 func Check(b Bucket) (map[string]Head, error) {
-	c := checker{bucket: b, checked: map[string]bool{}, windows: map[string]*window{}, entries: map[string][]entry{}}
+	c := newChecker(b)
 	heads := map[string]Head{}
 	for _, key := range b.Keys() {
 		if !strings.Contains(key, "/_queen/iceberg/") {
@@ -95,6 +95,18 @@ type checker struct {
 	entries map[string][]entry // by the URL of a manifest file
 }
 
+func newChecker(b Bucket) checker {
+	return checker{bucket: b, checked: map[string]bool{}, windows: map[string]*window{}, entries: map[string][]entry{}}
+}
+
+type metadata struct {
+	Properties map[string]string
+	Current    int64 `json:"current-snapshot-id"`
+	Snapshots  []snapshot
+
+	windows string // what precedes the number in the keys of the queue's manifests
+}
+
 type snapshot struct {
 	ID      int64             `json:"snapshot-id"`
 	Parent  int64             `json:"parent-snapshot-id"`
@@ -106,6 +118,7 @@ type window struct {
 	Format       string
 	Records      int64
 	MinTS, MaxTS int64
+	Columns      []column
 	Objects      []struct {
 		Key            string
 		Bytes, Records int64
@@ -146,21 +159,23 @@ type object struct {
 	bytes, records int64
 }
 
-func (c checker) checkMetadata(key string) (queue string, head Head, err error) {
-	var m struct {
-		Properties map[string]string
-		Current    int64 `json:"current-snapshot-id"`
-		Snapshots  []snapshot
-	}
+func (c checker) readMetadata(key string) (m metadata, _ error) {
 	text, _ := c.bucket.Object(key)
 	if err := json.Unmarshal(text, &m); err != nil {
-		return "", head, err
+		return m, err
 	}
 
-	queue = m.Properties["queen.queue"]
 	prefix, _, _ := strings.Cut(key, "/_queen/iceberg/")
-	windows := fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/windows/",
-		prefix, m.Properties["queen.tenant"], record.EscapeName(queue))
+	m.windows = fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/windows/",
+		prefix, m.Properties["queen.tenant"], record.EscapeName(m.Properties["queen.queue"]))
+	return m, nil
+}
+
+func (c checker) checkMetadata(key string) (queue string, head Head, err error) {
+	m, err := c.readMetadata(key)
+	if err != nil {
+		return "", head, err
+	}
 
 	for i, s := range m.Snapshots {
 		if s.ID == m.Current {
@@ -168,7 +183,7 @@ func (c checker) checkMetadata(key string) (queue string, head Head, err error) 
 		}
 		if id := fmt.Sprint(s); !c.checked[id] {
 			c.checked[id] = true
-			err := c.checkSnapshot(s, windows)
+			err := c.checkSnapshot(s, m.windows)
 			if err == nil && i > 0 && m.Snapshots[i-1].ID == s.Parent {
 				err = c.checkDeleted(s, m.Snapshots[i-1])
 			}
@@ -181,7 +196,7 @@ func (c checker) checkMetadata(key string) (queue string, head Head, err error) 
 	if head.Version == 0 {
 		return "", head, errors.New("no current snapshot")
 	}
-	return queue, head, nil
+	return m.Properties["queen.queue"], head, nil
 }
 
 func (s snapshot) number(name string) int64 {
