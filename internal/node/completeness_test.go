@@ -409,7 +409,7 @@ func TestDisabledQueueFinishesItsIntentAndLaterListsItsLosses(t *testing.T) {
 			}
 
 			f.configure(200, "orders", `"maxWaitTimeSeconds":1`)
-			f.awaitRemoval("orders")
+			f.runFor(2 * time.Minute) // retention waits a minute for the sink of a paused queue
 			f.await(time.Second, "records_lost default[orders]")
 			f.expectWindows("orders", "parquet 1")
 

@@ -62,10 +62,7 @@ func TestRemirrorEndsTheProblemOfAnEmptiedLake(t *testing.T) {
 	f.call(200, "POST", protocol.RemirrorPath, `{"queue":"orders","sink":"default"}`)
 	f.await(0, "remirror default[orders]")
 	f.deleteObjects("orders")
-	for range 200 { // the sink waits for late requests, by a clock that advances only in small steps
-		f.skipped.Add(int64(time.Second))
-		f.configure(200, "other", "")
-	}
+	f.runFor(200 * time.Second) // the sink waits for late requests
 	if c := f.awaitComplete("orders"); len(c.Losses) > 0 {
 		t.Errorf("after the remirror: %+v", c)
 	}

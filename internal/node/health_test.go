@@ -98,6 +98,15 @@ func (f *healthFixture) push() {
 	f.call(201, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":1},{"queue":"clicks","payload":2}]}`)
 }
 
+// runFor moves the clock ahead in small steps. A wait for a sink, or for its late requests, leaves out a jump.
+func (f *healthFixture) runFor(d time.Duration) {
+	f.t.Helper()
+	for range d / time.Second {
+		f.skipped.Add(int64(time.Second))
+		f.configure(200, "other", "")
+	}
+}
+
 // await moves the clock ahead, and waits until the status has the wanted problems, such as
 // "lag default[orders]". It returns the status. It skips a status whose advice stops before a loss,
 // because that loss was stored during the check.

@@ -91,10 +91,7 @@ func TestAdviceForSkippedRecordsPutsThemInTheHistory(t *testing.T) {
 			f.store.Delete(key)
 		}
 	}
-	for range 200 { // the sink waits for late requests, by a clock that advances only in small steps
-		f.skipped.Add(int64(time.Second))
-		f.configure(200, "other", "")
-	}
+	f.runFor(200 * time.Second) // the sink waits for late requests
 	f.removeAll(2)
 	f.expectAll("0=1 1=2 2=3")
 }
