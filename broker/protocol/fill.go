@@ -18,7 +18,8 @@ type FillResponse struct {
 	Refusal string `json:"refusal,omitempty"`
 	// Fill is the latest fill, or null if none was requested.
 	Fill *sinkstate.FillProgress `json:"fill"`
-	// Unfilled is set if the queue has a table, and a GET has the parameter count=true.
+	// Unfilled is set if the queue has a table, and a GET has the parameter count=true. It is missing if the
+	// table's metadata was deleted. A fill then builds the table again first.
 	Unfilled *UnfilledFiles `json:"unfilled,omitempty"`
 }
 

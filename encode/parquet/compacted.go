@@ -25,6 +25,8 @@ type Row struct {
 	TxID      string
 	TS        record.Micros
 	Payload   []byte // nil if the producer sent no payload
+	// LastColumn is the highest id of a column that the record has had before. See CompactedOptions.OnLate.
+	LastColumn int
 }
 
 // Weight returns roughly the uncompressed size of the record, in bytes.
@@ -46,6 +48,9 @@ func (r Row) Check() error {
 type CompactedOptions struct {
 	Tenant, Queue string
 	Columns       []typed.LakeColumn
+	// OnLate, which may be nil, gets what a column has found in some records that never had it before. Those are
+	// the values that no window has counted. column is an index of Columns.
+	OnLate func(column int, mismatches int64, findings typed.Findings)
 }
 
 // CompactedMemory is the peak memory of EncodeCompacted in bytes, for records of the given total
@@ -75,7 +80,7 @@ func (f Format) EncodeCompacted(
 			return err
 		}
 
-		e := &compactedEncoder{out: out, limit: compactedGroupWeight(o.Columns)}
+		e := &compactedEncoder{out: out, limit: compactedGroupWeight(o.Columns), onLate: o.OnLate}
 		if err := fill(e.add); err != nil {
 			return err
 		}
@@ -89,13 +94,16 @@ func (f Format) EncodeCompacted(
 	return stats, err
 }
 
-// compactedEncoder ends a row group before the record that would take its weight above the limit.
+// compactedEncoder ends a row group before the record that would take its weight above the limit, and
+// before one with another LastColumn.
 type compactedEncoder struct {
-	out     *fileWriter
-	limit   int64
-	buffers buffers
-	group   *groupBuilder // nil between two row groups
-	weight  int64         // of the group
+	out        *fileWriter
+	limit      int64
+	buffers    buffers
+	group      *groupBuilder // nil between two row groups
+	weight     int64         // of the group
+	lastColumn int           // of the group's records
+	onLate     func(column int, mismatches int64, findings typed.Findings)
 }
 
 func (e *compactedEncoder) add(row Row) (err error) {
@@ -104,7 +112,7 @@ func (e *compactedEncoder) add(row Row) (err error) {
 	}
 
 	weight := int64(row.Weight())
-	if e.weight+weight > e.limit {
+	if e.weight+weight > e.limit || row.LastColumn != e.lastColumn {
 		if err := e.flush(); err != nil {
 			return err
 		}
@@ -116,6 +124,7 @@ func (e *compactedEncoder) add(row Row) (err error) {
 		}
 	}
 	e.weight += weight
+	e.lastColumn = row.LastColumn
 	return e.group.add(row.Partition, row.TS, row.Offset, []byte(row.TxID), row.Payload)
 }
 
@@ -128,6 +137,13 @@ func (e *compactedEncoder) flush() error {
 	if err != nil {
 		return err
 	}
+
+	for i, c := range e.out.spec.columns {
+		if c.ID > e.lastColumn && e.onLate != nil {
+			e.onLate(i, group.mismatches[i], group.findings[i])
+		}
+	}
+
 	e.group = nil
 	e.weight = 0
 	return e.out.writeGroup(group)

@@ -67,10 +67,17 @@ func (s *server) handleFillStatus(w http.ResponseWriter, r *api.Request, _ []str
 		return err
 	}
 
+	// The sinks of an unconfirmed cluster do not run, so a count would wait in vain.
+	b := s.opts.Broker
+	unconfirmed := cmp.Or(b.State().Recovery().CheckConfirmed(), b.CheckSinksConfirmed(r.Call.Tenant()))
 	resp := table.WithoutTables(queue)
 	var err error
 	if s.opts.Sinks != nil {
-		resp, err = s.opts.Sinks.FillStatus(poll.Context(), r.Call.Tenant(), queue, from, count == "true")
+		resp, err = s.opts.Sinks.FillStatus(poll.Context(), r.Call.Tenant(), queue, from,
+			count == "true" && unconfirmed == nil)
+	}
+	if unconfirmed != nil {
+		resp.Refusal = unconfirmed.Error()
 	}
 	if err != nil {
 		return service.Errorf(protocol.CodeTimeout, "cannot read the table of queue %q, see /status: %.1024s",
@@ -92,6 +99,10 @@ func (s *server) handleFill(w http.ResponseWriter, r *api.Request, _ []string) e
 		return api.BadRequestf("cancel excludes from: a cancel ends the whole fill")
 	}
 	if err := s.checkFill(r, req.Queue, req.From); err != nil {
+		return err
+	}
+
+	if err := s.checkSinksConfirmed(r, r.Call.Tenant()); err != nil {
 		return err
 	}
 

@@ -22,6 +22,9 @@ func (w noticeWriter) describeColumn(n typed.ColumnNotice) (_ Notice, ok bool) {
 	described := Notice{Path: c.Path, Reason: n.Reason}
 	column := fmt.Sprintf("The column %s (%s)", c.Name, FormatType(c.Type, c.Unit))
 	window := fmt.Sprintf("window %d (committed at %s)", n.K, n.At.ISO())
+	if n.K == 0 {
+		window = fmt.Sprintf("records from before the column (filled at %s)", n.At.ISO())
+	}
 	switch n.Reason {
 	case typed.NoticeMismatch:
 		described.Detail = fmt.Sprintf("%s is NULL for %s that it does not accept, most recently in %s.",
@@ -151,7 +154,8 @@ func (w noticeWriter) adviseOnRounding(c typed.LakeColumn, scale int) string {
 
 // adviseSteps returns the sentences that lead to a view with a new column. command is empty if the column exists.
 func adviseSteps(purpose, command string) string {
-	const newView = "generate new views with `queen lake ddl`, which fill a new column for earlier records too. "
+	const newView = "generate new views with `queen lake ddl`, which fill a new column for earlier records too. " +
+		"An Iceberg table needs `queen queue columns fill` for that. "
 	if command == "" {
 		return purpose + ", " + newView
 	}

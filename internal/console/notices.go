@@ -21,8 +21,9 @@ import (
 const maxNoticesInStatus = 3
 
 const (
-	queryPayload  = "Read it from `payload` with your engine's JSON functions. In a Kafka record, it is below `value`."
-	onlyInViews   = " For earlier records, only a new view of `queen lake ddl` fills the new column."
+	queryPayload = "Read it from `payload` with your engine's JSON functions. In a Kafka record, it is below `value`."
+	forEarlier   = " For earlier records, the new column needs a new view of `queen lake ddl`, " +
+		"or `queen queue columns fill` in an Iceberg table."
 	onlyInPayload = " For earlier records, the exact digits are in the text of `payload`."
 )
 
@@ -117,7 +118,7 @@ func (w noticeWriter) describe(n typed.Notice) (detail, advice string) {
 	readSome := "Read them from `payload`, or add a column for a name that `queen queue columns add` accepts."
 	i := slices.IndexFunc(w.columns, func(c typed.LakeColumn) bool { return c.HoldsJSON() && c.Reads(n.Path) })
 	if i >= 0 {
-		readSome = fmt.Sprintf("Read them from the JSON in the column `%s`.", w.columns[i].Name) + onlyInViews
+		readSome = fmt.Sprintf("Read them from the JSON in the column `%s`.", w.columns[i].Name) + forEarlier
 		addSome = readSome
 	}
 
@@ -177,7 +178,7 @@ func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) 
 	case n.Reason == typed.NoticeSplit && len(names) > 0 && len(n.Columns) == 1:
 		return "had arrays or objects before it got the column " + newest,
 			fmt.Sprintf("Query `%s`, because the columns of an object's fields are NULL for an array.", newest) +
-				onlyInViews
+				forEarlier
 	case n.Reason == typed.NoticeSplit && len(names) > 0 && len(times) > 0:
 		return "is split over the columns " + strings.Join(append(times, newest), ", "),
 			fmt.Sprintf("Query `%s` for times, and `%s` for other values.", strings.Join(times, "` or `"), newest)
@@ -211,7 +212,7 @@ func (w noticeWriter) describeScalar(n typed.Notice) (predicate, advice string) 
 	} else if n.Reason == typed.NoticeHidden {
 		predicate += ", and a query by its name reads another column"
 	}
-	return predicate, w.adviseColumn(n, "Run `%s`.", onlyInViews)
+	return predicate, w.adviseColumn(n, "Run `%s`.", forEarlier)
 }
 
 // adviseColumn puts the command into format that adds a column for the field of a notice. It names the

@@ -8,6 +8,7 @@ import (
 
 	"queen/broker/state"
 	"queen/commit"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/stages/typed"
@@ -88,12 +89,21 @@ func (mon *Monitor) NextSchema(
 	return next, declared, err
 }
 
-// LastCommit returns a sink's commit pointer for a queue, or the zero value.
+// LastCommit returns a sink's commit pointer for a queue, or the zero value. Its ColumnNotices also cover the
+// earlier records for which the queue's table was filled.
 func (mon *Monitor) LastCommit(ctx context.Context, key QueueKey, sink string) (pointer sinkapi.Pointer, _ error) {
 	name := commit.NewKeys(sink, record.EscapeName(key.Queue)).Committed()
-	entries, err := mon.opts.Broker.LocalKV(key.Tenant).Entries(ctx, []string{name})
-	for _, entry := range entries {
-		pointer, _ = sinkapi.ParsePointer(entry.Value) // the sink reports an invalid pointer
+	keys := []string{name, sinkstate.TableKey(sink, key.Queue)}
+	entries, err := mon.opts.Broker.LocalKV(key.Tenant).Entries(ctx, keys)
+
+	var table sinkstate.Table
+	for _, entry := range entries { // the sink reports an invalid entry
+		if entry.Key == name {
+			pointer, _ = sinkapi.ParsePointer(entry.Value)
+		} else {
+			table, _ = sinkstate.ParseTable(entry.Value)
+		}
 	}
+	pointer.ColumnNotices = typed.WithLateNotices(pointer.ColumnNotices, table.Compaction.Notices)
 	return pointer, err
 }

@@ -60,6 +60,10 @@ type CompactedFile struct {
 	SHA256      string // hex
 	Compression string
 	Stats       []typed.ColumnStats // one for each typed column
+	// Mismatches and Findings have one element for each typed column too, or are nil. They cover only the
+	// records whose source lacked that column.
+	Mismatches []int64
+	Findings   []typed.Findings
 }
 
 // CompactOptions say which compactions are wanted.
@@ -123,11 +127,11 @@ func (p *Publisher) Compact(ctx context.Context, o CompactOptions) (more bool, e
 		switch {
 		case err != nil:
 		case !isFilling():
-			err = p.compact(ctx, s, w, s.smallObjects(s.finishedBefore(p.Now())), o.Merger)
+			err = p.compact(ctx, s, w, s.smallObjects(s.finishedBefore(p.Now())), o)
 		case s.Fill.Column == 0:
 			err = p.beginFill(ctx, s, w, o.Columns())
 		default:
-			err = p.compact(ctx, s, w, s.unfilledFiles(), o.Merger)
+			err = p.compact(ctx, s, w, s.unfilledFiles(), o)
 		}
 
 		if errors.Is(err, errFileMissing) {
@@ -157,7 +161,7 @@ func startOfDay(day int32) record.Micros { return record.Micros(day) * microsPer
 
 // compact moves the cursor past the next files that a reason wants, and replaces them if there are
 // enough. w has read the published version.
-func (p *Publisher) compact(ctx context.Context, s *state, w *versionWriter, why reason, merger Merger) error {
+func (p *Publisher) compact(ctx context.Context, s *state, w *versionWriter, why reason, o CompactOptions) error {
 	batch, err := w.findSources(ctx, *why.cursor, why.filter)
 	switch {
 	case err != nil:
@@ -182,7 +186,7 @@ func (p *Publisher) compact(ctx context.Context, s *state, w *versionWriter, why
 
 	name := w.compactedName(day, s.LastVersion)
 	job := MergeJob{Key: name + compactedSuffix, Sources: batch.sources, Columns: w.schema, MinSources: why.minSources}
-	merged, err := merger.Merge(ctx, job)
+	merged, err := o.Merger.Merge(ctx, job)
 	if err != nil {
 		return err
 	}
@@ -203,6 +207,10 @@ func (p *Publisher) compact(ctx context.Context, s *state, w *versionWriter, why
 		return err
 	}
 
+	late := typed.EncodedWindow{
+		K: s.Published.K, Columns: w.schema, Mismatches: merged.Mismatches, Findings: merged.Findings,
+	}
+	s.Compaction.Notices = typed.NextColumnNotices(s.Compaction.Notices, late, o.Columns(), p.Now())
 	s.Published = w.next
 	s.Compaction.Files++
 	return p.storeThenWriteHint(ctx, s)

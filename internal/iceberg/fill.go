@@ -32,7 +32,9 @@ var ErrNeedsWindow = errors.New("the table lacks a column of the queue")
 
 // RequestFill asks the queue's owner to fill the days from a UTC date on, or all days if from is empty.
 // columns is the queue's option. A fill that is running and covers the request goes on.
-func (p *Publisher) RequestFill(ctx context.Context, from string, columns []typed.Column) (*sinkstate.TableFill, error) {
+func (p *Publisher) RequestFill(
+	ctx context.Context, from string, columns []typed.Column,
+) (*sinkstate.TableFill, error) {
 	wake := sinkapi.Op{
 		Kind:  sinkapi.OpPut,
 		Key:   sinkstate.FillRequestKey(p.Table.Sink, p.Table.Queue),
@@ -92,13 +94,14 @@ type Unfilled struct {
 }
 
 // CountUnfilled counts the files that a fill from a UTC date on would rewrite. It reads the manifest files
-// of those days. The arguments are those of RequestFill.
-func (p *Publisher) CountUnfilled(ctx context.Context, from string, columns []typed.Column) (u Unfilled, _ error) {
+// of those days. The arguments are those of RequestFill. The result is nil if the table must be built again.
+func (p *Publisher) CountUnfilled(ctx context.Context, from string, columns []typed.Column) (*Unfilled, error) {
 	s, err := p.load(ctx)
 	if err != nil {
-		return u, err
+		return nil, err
 	}
 
+	var u Unfilled
 	err = p.WithMemory(ctx, versionMemory(s.Published), func(ctx context.Context) (err error) {
 		w := versionWriter{table: p.Table, lake: p.Lake, base: s.Published}
 		if err = w.readBase(ctx); err == nil {
@@ -106,7 +109,10 @@ func (p *Publisher) CountUnfilled(ctx context.Context, from string, columns []ty
 		}
 		return err
 	})
-	return u, err
+	if errors.Is(err, errFileMissing) {
+		return nil, nil
+	}
+	return &u, err
 }
 
 func (w *versionWriter) countUnfilled(ctx context.Context, from string, columns schema) (Unfilled, error) {

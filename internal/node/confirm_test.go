@@ -72,6 +72,10 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 		}
 	}
 	f.call(400, "GET", "/iceberg/v1/namespaces/queen/tables", "")
+	fill := f.call(200, "GET", protocol.FillPath+"?queue=orders&count=true", "")
+	if !strings.Contains(fill, "queen cluster confirm --copy") {
+		t.Error(fill)
+	}
 
 	f.confirm(400, "yes")
 	f.confirm(200, protocol.AnswerCopy)

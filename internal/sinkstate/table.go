@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"queen/stages/record"
+	"queen/stages/typed"
 )
 
 // TableNamespace is the Iceberg namespace of all tables of a tenant.
@@ -126,6 +127,9 @@ type TableCompaction struct {
 	TableCursor
 	Files          int64 `json:"copies"`         // published so far, including dropped files and those of fills
 	SkippedObjects int64 `json:"skippedObjects"` // small objects that could not be merged
+	// Notices are about the values that compactions have given to records from before a column. Those of the
+	// commit pointer cover the other records.
+	Notices []typed.ColumnNotice `json:"notices,omitempty"`
 }
 
 // TableVersion describes one version of a table. The counts cover all windows up to K.

@@ -116,6 +116,32 @@ func (w EncodedWindow) addRounding(n ColumnNotice, i int, now record.Micros) Col
 	return n
 }
 
+// WithLateNotices returns the notices of the committed windows together with those about records from before
+// a column, the latest first. If the latest value of a notice is in such a record, its K is 0.
+func WithLateNotices(notices, late []ColumnNotice) []ColumnNotice {
+	all := slices.Clone(notices)
+	for _, n := range late {
+		n.K = 0
+		isSame := func(other ColumnNotice) bool { return other.Column == n.Column && other.Reason == n.Reason }
+		i := slices.IndexFunc(all, isSame)
+		if i < 0 {
+			all = append(all, n)
+			continue
+		}
+
+		if all[i].At >= n.At {
+			n.K = all[i].K
+			n.At = all[i].At
+		}
+		n.Count += all[i].Count
+		n.Scale = max(n.Scale, all[i].Scale)
+		all[i] = n
+	}
+
+	slices.SortStableFunc(all, func(a, b ColumnNotice) int { return cmp.Compare(b.At, a.At) })
+	return all
+}
+
 // FindColumnNotice returns the notice with a column id and a reason. If there is none, the other fields of the
 // result are 0.
 func FindColumnNotice(notices []ColumnNotice, id int, reason NoticeReason) ColumnNotice {

@@ -192,6 +192,50 @@ func TestFillListsAMissingFileAndTakesItOnceItIsBack(t *testing.T) {
 	harness.MustBeClean(t, l.dir, b.URL)
 }
 
+func TestFillRepairsATableWhoseFileIsGoneForGood(t *testing.T) {
+	t.Parallel()
+	l := newFillLake(t)
+	l.start()
+	l.expect(0, addAmount)
+	if err := os.Remove(l.files()[0]); err != nil {
+		t.Fatal(err)
+	}
+	l.expect(1, fillOrders+" --yes", "repair-a-table")
+
+	for key := range harness.Keys(t, l.dir) {
+		if strings.HasSuffix(key, ".metadata.json") {
+			if err := os.Remove(filepath.Join(l.dir, key)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	l.expect(0, fillOrders+" --yes", "build the table again", "filled 2 files")
+	l.expectAnswer("count(*), count(amount)", "2 2")
+}
+
+func TestFillReportsTheEarlierValuesThatAColumnRejectsOrRounds(t *testing.T) {
+	t.Parallel()
+	l := newFillLake(t)
+	b := l.start()
+	push := func(total string) {
+		if err := b.Push(harness.Item{Queue: "orders", Partition: "p", Payload: `{"total":` + total + `}`}); err != nil {
+			t.Fatal(err)
+		}
+		l.expect(0, "sink flush orders")
+	}
+	push(`"1,50"`)
+	push("0.125")
+	l.expect(0, addAmount)
+	l.expect(0, fillOrders+" --yes", "NULL for 1 value that it does not accept, most recently in records from before",
+		"has rounded values", "To keep 3 places")
+
+	// Each value counts once: in its window, or in the first fill.
+	push(`"2,50"`)
+	l.expect(0, "queue columns add orders place:string:city --yes")
+	l.expect(0, fillOrders+" --yes", "NULL for 2 values that it does not accept, most recently in window")
+	l.expect(0, "queue columns list orders", "decimal(18,2) total 2 ")
+}
+
 func TestFillGoesOnAfterCtrlCUntilItIsCancelled(t *testing.T) {
 	t.Parallel()
 	l := newFillLake(t)

@@ -55,9 +55,9 @@ column with their name.
 
 FILLED FROM is the start of the first window that has the column. Earlier objects have NULL there.
 TABLE says whether all files of the queue's Iceberg table have the column: see "queen queue columns fill".
-MISMATCHES counts values that the column does not accept, in the committed windows. A decimal or
-date column counts such a value unless another decimal or date column accepts it. Other columns
-count it only if no column accepts it.`
+MISMATCHES counts values that the column does not accept, in the windows and the filled files. A
+decimal or date column counts such a value unless another decimal or date column accepts it. Other
+columns count it only if no column accepts it.`
 
 func newColumnsCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
@@ -309,10 +309,10 @@ func listColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client,
 	if cli.WantsJSON(cmd) {
 		printNotices(cmd.ErrOrStderr(), detail.Notices)
 	}
-	list := checkTable(ctx, c, args[0], detail)
+	list, fill := checkTable(ctx, c, args[0], detail)
 	return cli.Report(cmd, list, func(w io.Writer) {
 		printColumns(w, list)
-		printFillHint(cmd, w, args[0], list)
+		printFillHint(cmd, w, list, fill)
 		printNotices(w, detail.Notices)
 	})
 }

@@ -130,6 +130,10 @@ func (f filler) fill(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
+
+	if resp.Fill.Files > 0 {
+		defer f.warnOfValues(ctx)
+	}
 	return f.report(resp)
 }
 
@@ -155,13 +159,40 @@ func (f filler) confirm(ctx context.Context) error {
 		resp, err = f.broker.CountUnfilled(ctx, f.req.Queue, f.req.From)
 		return err
 	})
-	if err != nil || resp.Unfilled == nil || resp.Unfilled.Files == 0 {
-		return err
-	}
 
-	fmt.Fprintf(f.cmd.ErrOrStderr(), "the fill will read %s (%s), and add about as much to the bucket\n",
-		human.Count(resp.Unfilled.Files, "file"), human.Bytes(resp.Unfilled.Bytes))
+	out := f.cmd.ErrOrStderr()
+	switch {
+	case err != nil || !resp.HasTable:
+		return err
+	case resp.Unfilled == nil:
+		fmt.Fprintln(out, "the table's metadata is missing, so the sink will build the table again, "+
+			"and then copy every file that lacks a column")
+	case resp.Unfilled.Files == 0:
+		return nil
+	default:
+		fmt.Fprintf(out, "the fill will read %s (%s), and add about as much to the bucket\n",
+			human.Count(resp.Unfilled.Files, "file"), human.Bytes(resp.Unfilled.Bytes))
+		f.warnIfOnlyAutomatic(ctx, resp.Unfilled)
+	}
 	return cli.Confirm(ctx, f.cmd, fmt.Sprintf("fill the table of queue %q", f.req.Queue))
+}
+
+func (f filler) warnIfOnlyAutomatic(ctx context.Context, unfilled *protocol.UnfilledFiles) {
+	detail, err := readQueueDetail(ctx, f.broker, f.req.Queue)
+	isLate := func(c console.Column) bool { return !c.Automatic && unfilled.Columns[c.Name] > 0 }
+	if err == nil && !slices.ContainsFunc(detail.Columns, isLate) {
+		cli.Warnf(f.cmd, "these files lack only automatic columns, so their records may not have those fields at all")
+	}
+}
+
+// warnOfValues prints the notices about the queue's columns, which include the values that the fill has rejected
+// or rounded.
+func (f filler) warnOfValues(ctx context.Context) {
+	detail, err := readQueueDetail(ctx, f.broker, f.req.Queue)
+	if err != nil {
+		cli.Warnf(f.cmd, "cannot tell whether the columns accept all values, see `queen queue columns list`: %v", err)
+	}
+	printNotices(f.cmd.ErrOrStderr(), detail.Notices)
 }
 
 // report prints the outcome of a fill that has ended.

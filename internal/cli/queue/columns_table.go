@@ -12,6 +12,7 @@ import (
 	"queen/broker/protocol"
 	"queen/internal/adminclient"
 	"queen/internal/base/human"
+	"queen/internal/cli"
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
 	"queen/stages/typed"
@@ -46,11 +47,13 @@ func (c listedColumn) tableCell() string {
 	return string(c.Table)
 }
 
-// checkTable returns the columns of a queue, each with its state in the table.
-func checkTable(ctx context.Context, c *adminclient.Client, queue string, detail console.QueueDetail) []listedColumn {
+// checkTable returns the columns of a queue, each with its state in the table, and the table's fill.
+func checkTable(
+	ctx context.Context, c *adminclient.Client, queue string, detail console.QueueDetail,
+) ([]listedColumn, protocol.FillResponse) {
 	list := []listedColumn{}
 	if len(detail.Columns) == 0 {
-		return list
+		return list, protocol.FillResponse{}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, asideTimeout)
@@ -73,14 +76,28 @@ func checkTable(ctx context.Context, c *adminclient.Client, queue string, detail
 		}
 		list = append(list, row)
 	}
-	return list
+	return list, resp
 }
 
-func printFillHint(cmd *cobra.Command, w io.Writer, queue string, list []listedColumn) {
-	if slices.ContainsFunc(list, func(c listedColumn) bool { return c.Table == tableUnfilled }) {
-		fmt.Fprintf(w, "\nTo fill the table's earlier files, run: %s\n",
-			fillCommandLine(cmd, protocol.FillRequest{Queue: queue}))
+// printFillHint says how the table gets the values that it lacks. An automatic column is no reason for a fill: it
+// appears with the first value of its field, so earlier records usually have none.
+func printFillHint(cmd *cobra.Command, w io.Writer, list []listedColumn, resp protocol.FillResponse) {
+	lacksValues := func(c listedColumn) bool { return c.Table == tableUnfilled && !c.Automatic }
+	switch {
+	case resp.Fill.Running() && resp.Refusal != "":
+		fmt.Fprintf(w, "\nA fill is waiting: %s\n", terminal.Escape(resp.Refusal))
+	case resp.Fill.Running():
+		fmt.Fprintf(w, "\n%s\n", cli.FormatFill(resp.Fill))
+	case slices.ContainsFunc(list, lacksValues):
+		fmt.Fprintf(w, "\nThe table lacks values of earlier records. %s\n", fillAdvice(cmd, resp))
 	}
+}
+
+func fillAdvice(cmd *cobra.Command, resp protocol.FillResponse) string {
+	if resp.Refusal != "" {
+		return "They cannot be filled in: " + terminal.Escape(resp.Refusal)
+	}
+	return "To fill them in, run: " + fillCommandLine(cmd, protocol.FillRequest{Queue: resp.Queue})
 }
 
 // adviseFill says how the queue's table, if it has one, gets the values of new columns for earlier records.
@@ -88,13 +105,8 @@ func adviseFill(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 	ctx, cancel := context.WithTimeout(ctx, asideTimeout)
 	defer cancel()
 	resp, _ := c.FillStatus(ctx, queue) // the columns are added, so the command succeeds
-	if !resp.HasTable {
-		return
+	if resp.HasTable {
+		fmt.Fprintln(cmd.ErrOrStderr(), "In the Iceberg table, the new columns are NULL for earlier records.",
+			fillAdvice(cmd, resp))
 	}
-
-	advice := "To fill them in, run: " + fillCommandLine(cmd, protocol.FillRequest{Queue: queue})
-	if resp.Refusal != "" {
-		advice = "They cannot be filled in: " + terminal.Escape(resp.Refusal)
-	}
-	fmt.Fprintln(cmd.ErrOrStderr(), "In the Iceberg table, the new columns are NULL for earlier records.", advice)
 }

@@ -103,7 +103,7 @@ func (s *Set) countUnfilled(ctx context.Context, queue, from string) (files *pro
 
 	err := stages.CatchPanic(func() error {
 		u, err := s.publisher(s.env.Client, queue).CountUnfilled(ctx, from, s.declaredColumns(queue))
-		files = &protocol.UnfilledFiles{Files: u.Files, Bytes: u.Bytes, Columns: u.Columns}
+		files = (*protocol.UnfilledFiles)(u)
 		return err
 	})
 	return files, err

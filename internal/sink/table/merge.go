@@ -88,8 +88,14 @@ func (m merger) write(ctx context.Context, job iceberg.MergeJob) (iceberg.Compac
 
 	c := &copier{merger: m, job: job}
 	c.result.Compression = m.format.Compression()
+	c.result.Mismatches = make([]int64, len(job.Columns))
+	c.result.Findings = make([]typed.Findings, len(job.Columns))
 	options := parquet.CompactedOptions{
 		Tenant: m.set.env.Config.Tenant.String(), Queue: m.queue.Name, Columns: job.Columns,
+		OnLate: func(column int, mismatches int64, findings typed.Findings) {
+			c.result.Mismatches[column] += mismatches
+			c.result.Findings[column].Merge(findings)
+		},
 	}
 	stats, err := m.format.EncodeCompacted(w, options, func(add func(parquet.Row) error) error {
 		c.add = add
@@ -181,11 +187,17 @@ func (c *copier) copySource(ctx context.Context, source iceberg.Source, content 
 		return err
 	}
 
+	var lastColumn int
+	if n := len(file.Columns); n > 0 {
+		lastColumn = int(file.Columns[n-1].ID)
+	}
 	for r, err := range file.Rows() {
 		if err != nil {
 			return content.blame(err)
 		}
-		row := parquet.Row{Partition: r.Partition, Offset: r.Offset, TxID: r.TxID, TS: r.TS, Payload: r.Payload}
+		row := parquet.Row{
+			Partition: r.Partition, Offset: r.Offset, TxID: r.TxID, TS: r.TS, Payload: r.Payload, LastColumn: lastColumn,
+		}
 		if err := c.copyRow(ctx, source, row); err != nil {
 			return err
 		}
