@@ -6353,7 +6353,7 @@ components:
           type: string
         unfilled:
           $ref: '#/components/schemas/sinkapi.UnfilledFiles'
-          description: Unfilled is set if the queue has a table, and a GET has the parameter count=true.
+          description: Unfilled is set if the queue has a table, and a GET has the parameter count=true. It is missing if the table's metadata was deleted. A fill then builds the table again first.
     sinkapi.FillState:
       description: FillState says whether a fill has ended, and how.
       type: string
