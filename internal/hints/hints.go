@@ -15,7 +15,7 @@ import (
 	"queen/stages/typed"
 )
 
-const onlyInView = "Only a generated view fills it for earlier records."
+const onlyInView = "Only a generated view or a filled table has it for earlier records."
 
 var (
 	plainName = regexp.MustCompile(`^[` + typed.NameCharacters + `@-]+$`)

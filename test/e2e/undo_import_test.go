@@ -22,7 +22,7 @@ func TestWrongImportIsUndone(t *testing.T) {
 		printf '%s\n' '{"n":1,"total":42.00}' '{"n":2,"id":9007199254740993,"payload":"a\\b"}' > earlier.jsonl
 		printf '%s\n' '{"n":-1,"salary":100}' '{"n":-2,"salary":200}' > wrong.jsonl
 		printf '%s\n' '{"n":5}' '{"n":6}' > right.jsonl
-		queen queue create orders retryLimit=7
+		queen queue create orders retryLimit=7 sinkEnabled=true
 		queen queue columns add orders 'amount:decimal(18,2):total' --yes
 		queen push orders earlier.jsonl
 		queen push orders reviews.jsonl --partition-field shop
@@ -41,11 +41,18 @@ func TestWrongImportIsUndone(t *testing.T) {
 	steps := harness.ReadSteps(t, "docs/troubleshoot.md", "Undo a wrong import")
 	for _, step := range steps {
 		commands := strings.Replace(step.Commands, "WRONG_ID", "mistake", 1)
+		if strings.Contains(commands, "remirror") {
+			// The first try creates the queue, but cannot pause it. The later steps must then push nothing.
+			term.Repeat(strings.Replace(commands, "remirror", "remirror --sink unknown", 1))
+			if out := term.Run(steps[3].Commands + steps[4].Commands); !strings.Contains(out, "Step 3 has failed") {
+				t.Fatalf("the steps went on without a remirror:\n%s", out)
+			}
+		}
 		printed += term.Run(commands)
 		term.Repeat(commands)
-		if strings.Contains(commands, " mv ") {
+		if strings.Contains(commands, "while read") {
 			term.Repeat(steps[0].Commands)
-			if old := term.Records("queen lake cat undo/lake" + onlyReviews); !slices.Equal(old, reviews) {
+			if old := term.Records("queen lake cat undo-orders/lake" + onlyReviews); !slices.Equal(old, reviews) {
 				t.Errorf("the moved lake has %d reviews, which differ from the %d pushed", len(old), len(reviews))
 			}
 		}
@@ -57,6 +64,9 @@ func TestWrongImportIsUndone(t *testing.T) {
 	}
 	if !strings.Contains(strings.Join(strings.Fields(printed), " "), "retryLimit 7") {
 		t.Errorf("the steps do not show the option that differs:\n%s", printed)
+	}
+	if out := term.Run("queen queue describe orders | grep ^sinkEnabled"); !strings.Contains(out, "true") {
+		t.Errorf("the queue has lost its own choice to be mirrored: %s", out)
 	}
 	if out := term.Run("queen queue columns list orders"); !strings.Contains(out, "decimal(18,2)") {
 		t.Errorf("the declared column is gone:\n%s", out)

@@ -37,7 +37,8 @@ func explainPush(ctx context.Context, broker *adminclient.Client, opts options, 
 		code = cli.ExitData
 	case errors.As(err, new(*differentInputError)):
 		return cli.ExitError{Code: cli.ExitData, Err: fmt.Errorf("%w\nTo continue that push, use an input that "+
-			"begins with exactly those lines. To store all of this input as well, give it another --id", err)}
+			"begins with exactly those lines. Another --id stores all of this input, even the records that the "+
+			"queue already has", err)}
 	case ctx.Err() != nil:
 		err = cli.ErrInterrupted
 	}
