@@ -132,6 +132,7 @@ func TestClusterStartsOverAfterEarlyPushes(t *testing.T) {
 	term.Run(save)
 	b.Kill()
 	serve(steps[2].Commands)
+	term.Run(save) // too late: the broker no longer has the records
 	for _, step := range steps[3:] {
 		term.Run(local.Replace(step.Commands))
 		term.Repeat(local.Replace(step.Commands))
