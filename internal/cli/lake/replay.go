@@ -67,6 +67,7 @@ under its current prefix, unless the replay continues an earlier one or has --ap
 ` + cli.TimeHelp + "\n\n" + TargetHelp
 
 const replayExamples = `  queen lake replay s3://lake --broker 10.0.1.1:6632
+  queen queue create orders-again sinkEnabled=false retentionEnabled=false
   queen lake replay s3://lake --queue orders --from 2026-10-01 --to 2026-10-02 --into orders-again
   queen lake replay s3://lake --queue orders --from 6h --dry-run`
 
