@@ -125,7 +125,7 @@ func TestFillLeavesBadFilesAsTheyAre(t *testing.T) {
 		defer l.stop()
 		l.mirror(1)
 		l.mirrorPadded(50, 100_000)
-		l.mirrorPadded(1, 3<<20)
+		l.mirrorPadded(1, 11<<20)
 		l.mirrorPadded(1, 100)
 		l.mirrorPadded(50, 100_000)
 		for range 3 {

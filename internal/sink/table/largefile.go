@@ -71,13 +71,12 @@ func (f *largeFile) readTail(offset int64) error {
 func (f *largeFile) tailStart() int64 { return f.source.Bytes - int64(len(f.tail)) }
 
 func (f *largeFile) prepare(groups []parquetfile.Group, memory int64) error {
+	largest := int64(bufferBytes) // a row group of an early layout may be larger
 	for _, g := range groups {
-		if g.End-g.Start > bufferBytes {
-			return problemf("it has a record of more than %d MiB", maxMergePage>>20)
-		}
+		largest = max(largest, g.End-g.Start)
 	}
 	f.groups = groups
-	return f.permit.extend(memory + footerExpansion*int64(len(f.tail)-tailBytes))
+	return f.permit.extend(max(0, memory) + largest - bufferBytes + footerExpansion*int64(len(f.tail)-tailBytes))
 }
 
 // ReadAt implements io.ReaderAt, but is not safe for concurrent use.
