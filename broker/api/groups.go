@@ -165,7 +165,7 @@ func (s *server) scanSlowest(r *Request, q queueSnapshot, fn func(state.Partitio
 			next = min(next, max(o.next, p.Start))
 		}
 		switch {
-		case len(q.kafka[p.Name]) == 0, q.slowest != "" && progress.Next <= next:
+		case len(q.kafka[p.Name]) == 0, q.slowest.Name != "" && progress.Next <= next:
 			return fn(p, progress)
 		case next == p.Next:
 			return fn(p, consume.Progress{Next: next})
@@ -181,7 +181,7 @@ func (s *server) scanSlowest(r *Request, q queueSnapshot, fn func(state.Partitio
 		}
 		return fn(p, consume.Progress{Next: next, Head: cmp.Or(head.TS, p.Last)})
 	}
-	return s.opts.Broker.State().ScanProgress(r.Context(), r.Call.Tenant(), q.id, q.slowest, visit)
+	return s.opts.Broker.State().ScanProgress(r.Context(), r.Call.Tenant(), q.id, q.slowest.Name, visit)
 }
 
 // age returns the seconds since a timestamp on the log clock, or 0 if ts is 0.
@@ -426,8 +426,12 @@ func (s *server) handleDepth(w http.ResponseWriter, r *Request, params []string)
 		if id.Kafka && len(found.kafka) == 0 {
 			return groupNotInQueue(group, queue.Name)
 		}
-	} else if id.Name, _, err = s.groupReader(r).Slowest(r.Context(), queue.ID); err != nil {
-		return err
+	} else {
+		slowest, err := s.groupReader(r).Slowest(r.Context(), queue.ID)
+		if err != nil {
+			return err
+		}
+		id.Name = slowest.Name
 	}
 
 	if id.Kafka {

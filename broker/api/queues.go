@@ -11,6 +11,7 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/segment"
 	"queen/broker/service"
+	"queen/broker/service/groups"
 	"queen/broker/state"
 	"queen/broker/state/consume"
 	"queen/stages/record"
@@ -66,22 +67,32 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *Request, _ []string)
 type queueSnapshot struct {
 	id          record.QueueID
 	view        segment.View
-	slowest     string        // the Queen group with the largest lag
-	oldestHead  record.Micros // see groups.Reader.Slowest
+	slowest     groups.SlowestGroup
 	kafka       kafkaOffsets
+	kafkaGroups int // including those that kafka leaves out
 	oldest      *protocol.Backlog
 	deadLetters int64
 	diskBytes   int64
 }
 
-func (q queueSnapshot) hasGroup() bool { return q.slowest != "" || len(q.kafka) > 0 }
+func (q queueSnapshot) hasGroup() bool { return q.slowest.Name != "" || len(q.kafka) > 0 }
+
+// isPartial reports whether a group may be further behind in a partition than scanSlowest has found.
+func (q queueSnapshot) isPartial(p state.Partition, progress consume.Progress) bool {
+	_, visible := kafkastore.PartitionNumber(p.Name)
+	lacksOffset := visible && len(q.kafka[p.Name]) < q.kafkaGroups
+	return progress.Next > p.Start && (q.slowest.Partial || lacksOffset)
+}
 
 func (s *server) snapshotQueue(r *Request, id record.QueueID) (q queueSnapshot, err error) {
 	q.id = id
 	if q.kafka, err = s.readKafkaOffsets(r, id); err != nil {
 		return q, err
 	}
-	if q.slowest, q.oldestHead, err = s.groupReader(r).Slowest(r.Context(), id); err != nil {
+	if _, q.kafkaGroups, err = s.groupReader(r).Offsets(r.Call.Tenant()).Groups(r.Context(), id, 0); err != nil {
+		return q, err
+	}
+	if q.slowest, err = s.groupReader(r).Slowest(r.Context(), id); err != nil {
 		return q, err
 	}
 
@@ -123,8 +134,10 @@ func (s *server) queueInfo(r *Request, meta *state.QueueConfig, partitions int) 
 	}
 
 	var l lag
+	var isPartial bool
 	err = s.scanSlowest(r, q, func(p state.Partition, progress consume.Progress) error {
 		l.add(p, progress)
+		isPartial = isPartial || q.isPartial(p, progress)
 		return nil
 	})
 	if err != nil {
@@ -148,10 +161,11 @@ func (s *server) queueInfo(r *Request, meta *state.QueueConfig, partitions int) 
 			Completed:  stats.Completed,
 			DeadLetter: q.deadLetters,
 		},
-		NoGroup:   !q.hasGroup(),
-		DiskBytes: q.diskBytes,
-		Options:   encodeOptions(meta),
-		CreatedAt: meta.Created.ISO(),
+		NoGroup:    !q.hasGroup(),
+		LagPartial: isPartial,
+		DiskBytes:  q.diskBytes,
+		Options:    encodeOptions(meta),
+		CreatedAt:  meta.Created.ISO(),
 	}, nil
 }
 
@@ -210,6 +224,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *Request, params []s
 			if infos[i], err = newPartitionInfo(clusterID, page[i].partition, page[i].progress, q.view); err != nil {
 				return fmt.Errorf("partition %q of queue %q: %w", page[i].partition.Name, meta.Name, err)
 			}
+			infos[i].LagPartial = q.isPartial(page[i].partition, page[i].progress)
 			return nil
 		})
 		for i := 0; i < len(infos) && err == nil; i++ {

@@ -49,7 +49,7 @@ func (s *server) sumQueues(r *Request, queues []*state.QueueConfig) (sum queueTo
 		sum.messages.Completed += stats.Completed
 		sum.messages.DeadLetter += q.deadLetters
 		if q.hasGroup() {
-			sum.lag.Time.Add(max(s.age(l.oldest), s.age(q.oldestHead)))
+			sum.lag.Time.Add(max(s.age(l.oldest), s.age(q.slowest.Oldest)))
 			sum.lag.Offset.Add(float64(l.open))
 		}
 	}

@@ -55,6 +55,9 @@ type QueueInfo struct {
 	CreatedAt     string        `json:"createdAt"`
 	// NoGroup means that the queue has no consumer group, so nobody waits for the pending messages.
 	NoGroup bool `json:"noGroup,omitempty"`
+	// LagPartial means that more messages may be pending: a Kafka group has committed no offset in some
+	// partition, or the queue has too many groups to compare.
+	LagPartial bool `json:"lagPartial,omitempty"`
 }
 
 // SegmentCounts has the number of a queue's segment files, and the number of messages in them.
@@ -134,6 +137,8 @@ type PartitionInfo struct {
 	OldestMessage *string      `json:"oldestMessage"` // null if empty
 	NewestMessage *string      `json:"newestMessage"` // null if empty
 	RetainedBytes *int64       `json:"retainedBytes"` // not tracked
+	// LagPartial means that more messages may be pending, as in QueueInfo.
+	LagPartial bool `json:"lagPartial,omitempty"`
 }
 
 // MessageStats is MessageCounts plus the field "failed", which only the details of a queue have.

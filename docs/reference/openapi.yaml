@@ -4638,6 +4638,9 @@ components:
         createdAt: {type: string}
         cursor: {$ref: '#/components/schemas/api.CursorStats'}
         id: {type: string}
+        lagPartial:
+          description: LagPartial means that more messages may be pending, as in QueueInfo.
+          type: boolean
         lastActivity: {description: null if never written, type: [string, "null"]}
         messages: {type: integer, format: int64}
         name: {type: string}
@@ -4744,6 +4747,9 @@ components:
           type: integer
           format: int64
         id: {type: string}
+        lagPartial:
+          description: 'LagPartial means that more messages may be pending: a Kafka group has committed no offset in some partition, or the queue has too many groups to compare.'
+          type: boolean
         messages: {$ref: '#/components/schemas/api.MessageCounts'}
         name: {type: string}
         namespace: {type: string}
@@ -5507,6 +5513,9 @@ components:
           type: integer
           format: int64
         groupCount: {type: integer}
+        lagPartial:
+          description: 'LagPartial means that a group may be further behind than Slowest says: its lag is unknown in some partition, or the queue has too many groups to compare.'
+          type: boolean
         messages:
           description: 'the queue''s depth: records that the broker has'
           type: integer

@@ -404,9 +404,9 @@ func FormatFill(f *sinkstate.FillProgress) string {
 		f.Files, human.Count(f.TotalFiles, "file"), human.Bytes(f.Bytes), human.Bytes(f.TotalBytes))
 }
 
-// LagCell returns the lag of a group whose lag is unknown in some number of partitions.
-func LagCell(lag int64, unknownPartitions int) string {
-	if unknownPartitions > 0 {
+// LagCell returns a consumer lag. A partial lag leaves out some partitions or groups.
+func LagCell(lag int64, isPartial bool) string {
+	if isPartial {
 		return fmt.Sprint(lag, " + unknown")
 	}
 	return fmt.Sprint(lag)

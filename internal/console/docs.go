@@ -12,6 +12,7 @@ import (
 	"github.com/yuin/goldmark"
 	"github.com/yuin/goldmark/ast"
 	"github.com/yuin/goldmark/extension"
+	extast "github.com/yuin/goldmark/extension/ast"
 	"github.com/yuin/goldmark/parser"
 	"github.com/yuin/goldmark/text"
 
@@ -54,6 +55,7 @@ func renderDoc(docPath string) []byte {
 	)
 	root := markdown.Parser().Parse(text.NewReader(source))
 	rewriteLinks(root, path.Dir(docPath))
+	labelCells(root, source)
 	var content bytes.Buffer
 	_ = markdown.Renderer().Render(&content, source, root) // writing to a buffer cannot fail
 	heading, _, _ := strings.Cut(string(source), "\n")
@@ -95,6 +97,22 @@ func (s *docSearch) render(query string) []byte {
 			docs.FileName(r.Path), r.Anchor, escape(r.Title), escape(r.Before), escape(r.Match), escape(r.After))
 	}
 	return fmt.Appendf(nil, docTemplate, "Search", escape(fmt.Sprintf("%.1000s", query)), content)
+}
+
+// labelCells gives each cell of a table the heading of its column, which a narrow screen shows beside it.
+func labelCells(parent ast.Node, source []byte) {
+	for node := parent.FirstChild(); node != nil; node = node.NextSibling() {
+		if node.Kind() != extast.KindTableRow {
+			labelCells(node, source)
+			continue
+		}
+
+		heading := parent.FirstChild().FirstChild()
+		for cell := node.FirstChild(); cell != nil && heading != nil; cell = cell.NextSibling() {
+			cell.SetAttributeString("data-label", bytes.ReplaceAll(heading.Lines().Value(source), []byte("`"), nil))
+			heading = heading.NextSibling()
+		}
+	}
 }
 
 // rewriteLinks changes a page's links so that they lead to the pages that the console serves. dir

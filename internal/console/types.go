@@ -56,6 +56,9 @@ type Queue struct {
 	Slowest     *Group         `json:"slowest"` // the group with the largest lag; null without groups
 	Mirror      *health.Mirror `json:"mirror"`  // null if no sink mirrors the queue
 
+	// LagPartial means that a group may be further behind than Slowest says: its lag is unknown in some
+	// partition, or the queue has too many groups to compare.
+	LagPartial bool `json:"lagPartial,omitempty"`
 	// DiskBytes is the size of the queue's log, indexes, transaction IDs, dead letters and timers
 	// on the node that responded.
 	DiskBytes int64 `json:"diskBytes"`

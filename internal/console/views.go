@@ -341,11 +341,11 @@ func (c *Console) describeQueue(
 		return q, nil, err
 	}
 
-	slowest, _, err := c.groupReader(config).Slowest(ctx, config.ID)
+	slowest, err := c.groupReader(config).Slowest(ctx, config.ID)
 	if err != nil {
 		return q, nil, err
 	}
-	group, messages, err := c.measureGroup(ctx, config, Group{Name: slowest}, nil)
+	group, messages, err := c.measureGroup(ctx, config, Group{Name: slowest.Name}, nil)
 	if err != nil {
 		return q, nil, err
 	}
@@ -356,13 +356,16 @@ func (c *Console) describeQueue(
 
 	names, total, err := c.groupReader(config).Offsets(config.Tenant).Groups(ctx, config.ID, maxGroups)
 	q.GroupCount += total
+	q.LagPartial = slowest.Partial || total > len(names)
 	for _, name := range names {
 		g, _, err := c.measureGroup(ctx, config, Group{Name: name, Kafka: true}, nil)
 		if err != nil {
 			return q, nil, err
 		}
 		groups = append(groups, g)
-		if q.Slowest == nil || q.Slowest.Lag == 0 || g.Lag > q.Slowest.Lag {
+		isUnknown := g.PartitionsWithUnknownLag > 0
+		q.LagPartial = q.LagPartial || isUnknown
+		if q.Slowest == nil || g.Lag > q.Slowest.Lag || (g.Lag == q.Slowest.Lag && isUnknown) {
 			q.Slowest = &g
 		}
 	}

@@ -2,6 +2,7 @@ package console
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp/kb"
@@ -83,4 +84,74 @@ func TestDeadLettersReloadAfterAReplayWithoutAResponse(t *testing.T) {
 	p.activate("Replay")
 	p.expect("dialog", "The action may have been carried out")
 	p.expect("#dead-letters .payload", `^"stays"$`)
+}
+
+func TestNextPageOfDeadLettersFollowsTheCursor(t *testing.T) {
+	b := harness.StartBroker(t, dataDir(t), nil)
+	for i := range 30 {
+		failMessage(t, b, fmt.Sprint(i))
+	}
+	p := openPage(t, b.URL)
+	// The broker leaves out a dead letter that is replayed while the response is written.
+	p.eval(`(window.realFetch = fetch, window.fetch = async (url, options) => {
+		const response = await realFetch(url, options);
+		if (!url.includes("/dlq?")) return response;
+		const list = await response.json();
+		return Response.json({ ...list, messages: list.messages.filter((m) => m.payload != 20) });
+	})`)
+
+	p.activate("Dead letters")
+	p.expect("#dead-letters .payload", `^29 .* 21 19 .* 5$`)
+	p.activate("Next")
+	p.expect("#dead-letters .payload", `^4 3 2 1 0$`)
+	p.expect("#dead-letters [aria-disabled=true]", "^Next$")
+}
+
+func TestLastPageOfLargeDeadLettersHasNoNextPage(t *testing.T) {
+	b := harness.StartBroker(t, dataDir(t), nil)
+	for i := range 4 { // a response has each payload twice, so these end where the console stops reading
+		failMessage(t, b, fmt.Sprintf(`"%d%s"`, i, strings.Repeat("x", 1_000_000)))
+	}
+	p := openPage(t, b.URL)
+	// One chunk makes the point at which the console stops independent of the network.
+	p.eval(`(window.realFetch = fetch, window.fetch = async (url, options) => {
+		const response = await realFetch(url, options);
+		return new Response(await response.arrayBuffer(), response);
+	})`)
+
+	p.activate("Dead letters")
+	p.expect("#dead-letters .payload", `^"3x+ "2x+ "1x+$`)
+	p.activate("Next")
+	p.expect("#dead-letters .payload", `^"0x+$`)
+	p.expect("#dead-letters [aria-disabled=true]", "^Next$")
+}
+
+func TestErrorsNameTheFieldsOfTheirForm(t *testing.T) {
+	const forms = `a time such as 2026-10-03 06:00, or an age such as 90s, 15m, 2h or 7d\.$`
+	b, p := openOrders(t, nil, "")
+	m := pop(t, b, "?batch=1")[0]
+	call(t, "POST", b.URL+"/api/v1/ack", "", fmt.Sprintf(
+		`{"consumerGroup":"billing","partitionId":%q,"transactionId":%q,"status":"dlq"}`,
+		m.PartitionID, m.TransactionID), nil)
+
+	p.eval(`location.hash = "/group?queue=orders&group=billing"`)
+	for _, text := range []string{"start", "2 h"} {
+		p.fill("to", text+kb.Enter)
+		p.expect("[role=alert]", `^"To" is "`+text+`", but must be "end", `+forms)
+	}
+	p.eval(`location.hash = "/messages?queue=orders&from=start"`)
+	p.expect("#messages .empty", `^"From" is "start", but must be `+forms)
+	p.eval(`location.hash = "/dead-letters?to=2+h"`)
+	p.expect("#dead-letters .empty", `^"Before" is "2 h", but must be `+forms)
+
+	p.eval(`location.hash = "/dead-letters"`)
+	p.expect("#dead-letters .payload", "order")
+	p.activate(p.text("#dead-letters .payload"))
+	p.activate("Replay…")
+	call(t, "DELETE", b.URL+"/api/v1/consumer-groups/billing", "", "", nil)
+	p.activate("Replay")
+	p.expect("dialog [role=alert]", `no longer has this group\..* or select "Deliver to all HTTP groups"\.$`)
+	p.eval(`document.getElementsByName("allGroups")[0].click()`)
+	p.activate("Replay")
+	p.expect(".notice", "^Replayed")
 }

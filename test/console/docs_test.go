@@ -1,6 +1,7 @@
 package console
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -41,4 +42,26 @@ func TestSearchTheDocumentationWithoutAToken(t *testing.T) {
 	p.eval(`document.querySelector("article a").focus()`)
 	enter()
 	p.expect(":target", "^Dead letters$")
+}
+
+func TestTablesOfTheDocumentationFitTheScreen(t *testing.T) {
+	b := harness.StartBroker(t, dataDir(t), nil)
+	p := openPage(t, "about:blank")
+	for _, name := range []string{"settings", "metrics", "queue-options", "status"} {
+		p.do(chromedp.Navigate(b.URL + "/console/reference-" + name + ".html"))
+		p.expect("td", ".")
+		for _, width := range []int64{1280, 941, 390} {
+			p.do(chromedp.EmulateViewport(width, 800))
+			wide := p.eval(`[...document.querySelectorAll("html, table")].filter((e) => e.scrollWidth > e.clientWidth)
+				.map((e) => e.scrollWidth + " px: " + e.innerText.slice(0, 100))`)
+			if wide != "" {
+				t.Errorf("%s scrolls sideways at %d px: %s", name, width, wide)
+			}
+			if name == "settings" {
+				p.screenshot(fmt.Sprint("docs-settings-", width))
+			}
+		}
+		p.waitFor(`getComputedStyle(document.querySelector("td + td"), "::before").content
+			.includes(document.querySelector("th + th").textContent)`)
+	}
 }

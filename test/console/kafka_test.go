@@ -3,11 +3,13 @@ package console
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp/kb"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/internal/testutil/freeport"
 	"queen/test/harness"
@@ -121,4 +123,64 @@ func TestKafkaRecordShowsKeyValueAndHeaders(t *testing.T) {
 		p.waitFor(`new URLSearchParams(location.hash).get("search") == %q`, c[0])
 		p.expect("#messages :is(.payload, footer)", "^"+regexp.QuoteMeta(c[1])+" 1 found in 8 messages")
 	}
+}
+
+func TestLagOfAQueueSaysThatItIsPartial(t *testing.T) {
+	port := fmt.Sprint(freeport.Reserve(t))
+	b := harness.StartBroker(t, dataDir(t), harness.Env{"QUEEN_KAFKA_PORT": port})
+	client, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:" + port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+
+	write := func(queue, partition string, count int) {
+		item := harness.Item{Queue: queue, Partition: partition, Payload: "1"}
+		if err := b.Push(slices.Repeat([]harness.Item{item}, count)...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	commit := func(group, queue string, partition int32, offset int64) {
+		req := kmsg.NewPtrOffsetCommitRequest()
+		req.Group = group
+		req.Topics = []kmsg.OffsetCommitRequestTopic{{
+			Topic: queue, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: partition, Offset: offset}},
+		}}
+		resp, err := req.RequestWith(t.Context(), client)
+		if err != nil || resp.Topics[0].Partitions[0].ErrorCode != 0 {
+			t.Fatalf("%+v: %v", resp, err)
+		}
+	}
+	p := openPage(t, b.URL+"/#/queues")
+	expectLag := func(queue, lag string) {
+		t.Helper()
+		p.eval(`location.hash = "/queues?search=%s"`, queue)
+		p.expect(`#queues :is(td.wide a, [data-label="Consumer lag"])`, "^"+queue+" "+lag+"$")
+		expectStatus(t, b, 0, queue+` .*B +`+lag+` +0 `)
+		for _, command := range [][]string{{"queue", "list"}, {"queue", "describe", queue}} {
+			_, out := harness.RunCommand(t, append(command, "--broker", b.URL)...)
+			if !regexp.MustCompile(`\n(` + queue + ` +\d+|\d) +\d+ +` + lag + ` +0 `).MatchString(out) {
+				t.Errorf("%v lacks the lag %s:\n%s", command, lag, out)
+			}
+		}
+	}
+
+	write("many", "0", 3000)
+	for i := range 50 {
+		commit(fmt.Sprint("group-", i), "many", 0, 2999)
+	}
+	expectLag("many", "1")
+	commit("last", "many", 0, 0)
+	expectLag("many", `1 \+ unknown`)
+
+	write("pair", "0", 5)
+	write("pair", "1", 5)
+	commit("audit", "pair", 0, 5)
+	commit("billing", "pair", 0, 5)
+	commit("billing", "pair", 1, 5)
+	expectLag("pair", `0 \+ unknown`)
+	p.activate("0 + unknown")
+	p.expect("h1", "^Group audit$")
+	commit("audit", "pair", 1, 5)
+	expectLag("pair", "0")
 }

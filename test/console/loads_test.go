@@ -206,3 +206,28 @@ func TestErrorOfAPagerIsBesideItsButton(t *testing.T) {
 		p.screenshot("error-390-" + path.Base(c.route))
 	}
 }
+
+func TestWindowRecoversSoonAfterItsBucketHasHung(t *testing.T) {
+	gateway, env := newLake(t, "orders")
+	proxy := harness.StartProxy(t, gateway.URL)
+	b := harness.StartBroker(t, dataDir(t), env.With("QUEEN_S3_ENDPOINT", proxy.URL))
+	push(t, b, "orders", "7")
+	b.WaitWindows(t, "orders", 1, patience)
+	hang := func(keyPart string) {
+		proxy.SetFault(harness.OnlyKeysWith(keyPart, func(_ http.ResponseWriter, r *http.Request, _ http.Handler) {
+			<-r.Context().Done()
+		}))
+	}
+
+	p := openPage(t, b.URL)
+	// A retry that waits for more than 5 s never runs.
+	p.eval(`(window.realTimeout = setTimeout,
+		window.setTimeout = (f, ms, ...args) => ms > 5000 ? 0 : realTimeout(f, ms, ...args))`)
+	hang("/windows/")
+	p.eval(`location.hash = "/window?queue=orders&k=1"`)
+	p.expect("main", "did not respond")
+	hang("/dt=")
+	p.expect("#records", "The records cannot be shown")
+	proxy.SetFault(nil)
+	p.expect("#records :is(.payload, .empty, [role=alert])", "^7$")
+}

@@ -18,13 +18,20 @@ const (
 	maxComparedGroups = 1000
 )
 
-// Slowest returns the Queen group of a queue that has the most messages left to complete, or "" if the
-// queue has no Queen group. If there are too many groups to compare, it prefers those with the oldest
-// messages.
+// SlowestGroup is the result of Reader.Slowest.
+type SlowestGroup struct {
+	Name string // "" if the queue has no Queen group
+	// Oldest is the timestamp of the oldest message that any group has left. It is 0 unless several groups
+	// have messages left.
+	Oldest  record.Micros
+	Partial bool // a group that was not compared may have a larger lag
+}
+
+// Slowest returns the Queen group of a queue that has the most messages left to complete. If there
+// are too many groups to compare, it prefers those with the oldest messages.
 //
-// oldest is the timestamp of the oldest message that any group has left. It is 0 unless several groups
-// have messages left. Slowest waits for turns, so the caller must not hold one.
-func (r Reader) Slowest(ctx context.Context, queue record.QueueID) (name string, oldest record.Micros, err error) {
+// Slowest waits for turns, so the caller must not hold one.
+func (r Reader) Slowest(ctx context.Context, queue record.QueueID) (slowest SlowestGroup, err error) {
 	var backlogs []consume.Backlog
 	var limit int
 	err = r.State.Read(func(rd *state.Reader) error {
@@ -34,7 +41,7 @@ func (r Reader) Slowest(ctx context.Context, queue record.QueueID) (name string,
 
 		limit = min(max(comparedPositions/max(rd.PartitionCount(queue), 1), minComparedGroups), maxComparedGroups)
 		for _, g := range rd.Consumers(queue).Groups() {
-			name = cmp.Or(name, g.Name)
+			slowest.Name = cmp.Or(slowest.Name, g.Name)
 			if b, ok := g.OldestBacklog(); ok {
 				backlogs = append(backlogs, b)
 			}
@@ -42,10 +49,10 @@ func (r Reader) Slowest(ctx context.Context, queue record.QueueID) (name string,
 		return nil
 	})
 	if len(backlogs) == 0 {
-		return name, 0, err
+		return slowest, err
 	}
 	if len(backlogs) == 1 {
-		return backlogs[0].Group, 0, nil
+		return SlowestGroup{Name: backlogs[0].Group}, nil
 	}
 
 	slices.SortStableFunc(backlogs, func(a, b consume.Backlog) int { return cmp.Compare(a.Since, b.Since) })
@@ -55,18 +62,19 @@ func (r Reader) Slowest(ctx context.Context, queue record.QueueID) (name string,
 		err := r.State.ScanProgress(ctx, r.Turns, queue, b.Group, func(p state.Partition, at consume.Progress) error {
 			if at.Head != 0 {
 				lag += p.Lag(at.Next)
-				oldest = min(cmp.Or(oldest, at.Head), at.Head)
+				slowest.Oldest = min(cmp.Or(slowest.Oldest, at.Head), at.Head)
 			}
 			return nil
 		})
 		if err != nil {
-			return "", 0, err
+			return SlowestGroup{}, err
 		}
 
 		if lag > largest {
-			name = b.Group
+			slowest.Name = b.Group
 			largest = lag
 		}
 	}
-	return name, oldest, nil
+	slowest.Partial = len(backlogs) > limit
+	return slowest, nil
 }

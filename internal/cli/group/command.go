@@ -126,7 +126,7 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 		for _, g := range shown {
 			age := time.Duration(g.MaxTimeLag) * time.Second
 			t.Row(g.Name, g.Protocol, g.QueueName, g.State, leaseCell(g.Protocol, g.Members),
-				cli.LagCell(g.TotalLag, g.PartitionsWithUnknownLag), age, g.MissedMessages)
+				cli.LagCell(g.TotalLag, g.PartitionsWithUnknownLag > 0), age, g.MissedMessages)
 		}
 		t.Flush()
 		cli.PrintOmitted(w, omitted, "groups", "with lag or missed messages")

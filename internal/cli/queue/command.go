@@ -126,8 +126,8 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 		})
 		for _, q := range queues {
 			m := q.Messages
-			t.Row(q.Name, q.Partitions, m.Total, groupCell(q.NoGroup, m.Pending), groupCell(q.NoGroup, m.Processing),
-				m.DeadLetter, human.Bytes(q.DiskBytes))
+			t.Row(q.Name, q.Partitions, m.Total, groupCell(q.NoGroup, cli.LagCell(m.Pending, q.LagPartial)),
+				groupCell(q.NoGroup, m.Processing), m.DeadLetter, human.Bytes(q.DiskBytes))
 		}
 		t.Flush()
 		cli.PrintOmitted(w, omitted, "queues", "with dead letters")
@@ -135,7 +135,7 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 }
 
 // groupCell returns the value for a column that means nothing without a consumer group.
-func groupCell(noGroup bool, messages int64) any {
+func groupCell(noGroup bool, messages any) any {
 	if noGroup {
 		return "-"
 	}
@@ -193,8 +193,8 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Clien
 		t = terminal.NewTable(w, "PARTITION", "DEPTH", "PENDING", "LEASED", "OLDEST", "NEWEST")
 		partitions, omitted := cli.Shorten(cmd, q.Partitions, nil)
 		for _, p := range partitions {
-			t.Row(p.Name, p.Messages, groupCell(q.NoGroup, p.Stats.Pending), groupCell(q.NoGroup, p.Stats.Processing),
-				cli.Cell(p.OldestMessage), cli.Cell(p.NewestMessage))
+			t.Row(p.Name, p.Messages, groupCell(q.NoGroup, cli.LagCell(p.Stats.Pending, p.LagPartial)),
+				groupCell(q.NoGroup, p.Stats.Processing), cli.Cell(p.OldestMessage), cli.Cell(p.NewestMessage))
 		}
 		t.Flush()
 		cli.PrintOmitted(w, omitted, "partitions", "")

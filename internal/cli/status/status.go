@@ -316,7 +316,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 		var consumerLag, window, throughput, lag, owner string
 		state := "not mirrored"
 		if q.Slowest != nil {
-			consumerLag = cli.LagCell(q.Slowest.Lag, q.Slowest.PartitionsWithUnknownLag)
+			consumerLag = cli.LagCell(q.Slowest.Lag, q.LagPartial)
 		}
 
 		if m := q.Mirror; m != nil {

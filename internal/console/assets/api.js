@@ -1,5 +1,6 @@
 // Requests to the broker, the token, and the addresses of the pages.
 
+import { TIME_FORMS } from "./format.js";
 import { parseMessages } from "./payload.js";
 
 const { useEffect, useState } = preactHooks;
@@ -7,13 +8,16 @@ const { useEffect, useState } = preactHooks;
 export const POLL_INTERVAL_MS = 2000;
 const READ_TIMEOUT_MS = 15000;
 const ACTION_TIMEOUT_MS = 45000; // the broker gives up after 30 s
+const MAX_RETRY_DELAY_MS = 5000;
 // A page of 25 messages can have over 1 GB, so the console stops reading after about 8 MB.
 const MAX_LIST_LENGTH = 8e6;
 const MAX_GROUPS_LENGTH = 2e6; // about 5,000 groups, of possibly millions
 
 // restAfter returns how many milliseconds to wait after an expensive poll that began at `started`.
 // A page then keeps the broker busy for a fifth of the time. The limit is for a laptop that slept.
-export const restAfter = (started) => 4 * Math.min(performance.now() - started, READ_TIMEOUT_MS);
+// A poll that has `failed` has usually waited for a timeout, and its error must not stay for a minute.
+export const restAfter = (started, failed) =>
+  Math.min(4 * (performance.now() - started), failed ? MAX_RETRY_DELAY_MS : 4 * READ_TIMEOUT_MS);
 
 // The token lasts as long as the tab. The token is not a cookie, so no other site can make a
 // request with it.
@@ -43,8 +47,13 @@ export function currentRoute() {
 export const docLink = (reference) =>
   `console/${reference.replace("docs/", "").replaceAll("/", "-").replace(".md", ".html")}`;
 
+// inFilterWords words the broker's error about the parameter `from` or `to` as the filters do.
+const inFilterWords = (message = "") =>
+  message.replace(/^(from|to)( is .*, but must be )a time such as \S+$/, (_, name, middle) =>
+    `"${name === "from" ? "From" : "Before"}"${middle}${TIME_FORMS}`);
+
 // request returns the body of a response, as `read` decodes it. On failure it throws an error whose
-// `status` is the HTTP status, or 0 if there was no response.
+// `status` is the HTTP status, or 0 if there was no response, and whose `code` is the broker's.
 async function request(path, options, read = (response) => response.json()) {
   let response, body;
   try {
@@ -59,8 +68,8 @@ async function request(path, options, read = (response) => response.json()) {
     const status = response?.ok === false ? response.status : 0;
     throw Object.assign(new Error(status ? `HTTP ${status}` : "This node does not respond."), { status });
   }
-  if (!response.ok) throw Object.assign(new Error(body.error), { status: response.status });
-  return body;
+  if (response.ok) return body;
+  throw Object.assign(new Error(inFilterWords(body.error)), { status: response.status, code: body.code });
 }
 
 // readMessages reads a list of messages or dead letters. If the response is too long, readMessages
@@ -122,27 +131,30 @@ export const isFinal = (error) => error.status === 400 || error.status === 401;
 // useResource loads a path, and polls the path while the tab is visible. Polling stops once
 // `until(data)` is true. A change of `version` loads the path again. The result keeps the old data
 // until new data arrives, also beside an `error`. `stale` is true while the data belongs to another
-// path or version.
-function useResource(path, { until, expensive = false, version, read }) {
+// path or version. `hasError(data)` tells whether a response reports a failure.
+function useResource(path, { until, hasError, expensive = false, version, read }) {
   const [result, setResult] = useState({});
   useEffect(() => {
     let timer;
     let active = true;
     async function load(first) {
       const started = performance.now();
+      let failed;
       if (first || !document.hidden) {
         try {
           const data = await request(path, {}, read);
           if (active) setResult({ data, at: new Date(), path, version });
-          if (until?.(data)) return;
+          failed = hasError?.(data);
+          if (!failed && until?.(data)) return;
         } catch (error) {
+          failed = true;
           if (active) setResult((last) => ({ ...last, error }));
           if (isFinal(error)) return;
         }
       }
       // All views poll at the same moment, so that they show the same state.
       const tick = POLL_INTERVAL_MS - (Date.now() % POLL_INTERVAL_MS);
-      if (active) timer = setTimeout(load, expensive ? Math.max(tick, restAfter(started)) : tick);
+      if (active) timer = setTimeout(load, expensive ? Math.max(tick, restAfter(started, failed)) : tick);
     }
     load(true);
     return () => {

@@ -88,8 +88,8 @@ export const MissedBadge = ({ group }) =>
   group.missedRecently && html`<${Badge} tone="warning">Missed ${format.plural(group.missed, "message")}<//>`;
 
 // GroupLag shows the largest consumer lag of a queue's groups. Any lag but 0 links to that group.
-export function GroupLag({ queue: { name, slowest }, tenant }) {
-  const text = format.lag(slowest?.lag, slowest);
+export function GroupLag({ queue: { name, slowest, lagPartial }, tenant }) {
+  const text = format.lag(slowest?.lag, { lagPartial });
   if (!slowest?.lag && !slowest?.partitionsWithUnknownLag) return text;
   return html`<${GroupLink} queue=${name} group=${slowest.name} kafka=${slowest.kafka} tenant=${tenant}>${text}<//>`;
 }

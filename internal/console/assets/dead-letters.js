@@ -52,9 +52,14 @@ function NoLetters({ params: { queue, group, from, to } }) {
 // request has failed.
 function ReplayDialog({ letter, onAttempt, onClose, onDone }) {
   const [allGroups, setAllGroups] = useState(false);
+  function explain(error) {
+    if (error.code !== "no_such_group") throw error;
+    throw new Error("Nothing was replayed, because the queue no longer has this group. " +
+      'Start a consumer of the group first, or select "Deliver to all HTTP groups".');
+  }
+  const action = () => post(["dlq", letter.id, "replay"], { groupOnly: !allGroups }).catch(explain).finally(onAttempt);
   return html`
-    <${Confirm} title="Replay this dead letter?" label="Replay" ...${{ onClose, onDone }}
-      action=${() => post(["dlq", letter.id, "replay"], { groupOnly: !allGroups }).finally(onAttempt)}>
+    <${Confirm} title="Replay this dead letter?" label="Replay" ...${{ action, onClose, onDone }}>
       <p>
         The payload of offset ${letter.offset} is pushed again, to the end of partition${" "}
         <b><${Name} text=${letter.partition} /></b> of queue <b><${Name} text=${letter.queue} /></b>. The dead letter
@@ -90,7 +95,7 @@ export function DeadLettersPage({ params }) {
   const browsing = useBrowsing(params);
   // A page begins at an ID, because a replay on an earlier page would shift an offset.
   const { upTo, passed = 0 } = browsing.cursor ?? {};
-  const query = { queue, consumerGroup: parseGroupName(group), ...browsing.times, upTo, limit: PAGE_SIZE + 1 };
+  const query = { queue, consumerGroup: parseGroupName(group), ...browsing.times, upTo, limit: PAGE_SIZE };
   const result = useMessages("dlq", query, `${browsing.search} ${attempts}`);
   const total = !upTo && result.data?.total; // unknown on later pages, and if the list was cut
   const summary = (rows) =>

@@ -4,8 +4,8 @@ const orDash = (format) => (value) => (value == null || value === "" ? "–" : f
 
 export const count = orDash((n) => n.toLocaleString("en-US"));
 
-// lag is the lag of a group. A Kafka group's lag is unknown in partitions without a committed offset.
-export const lag = (n, group) => count(n) + (group?.partitionsWithUnknownLag ? " + unknown" : "");
+// lag is the lag of a group or a queue. A Kafka group's lag is unknown in partitions without a committed offset.
+export const lag = (n, of) => count(n) + (of.partitionsWithUnknownLag || of.lagPartial ? " + unknown" : "");
 
 export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
 
@@ -48,6 +48,7 @@ export const duration = orDash((seconds) => {
 export const time = orDash((iso) => iso.slice(0, 19).replace("T", " "));
 
 export const TIME_EXAMPLE = "2026-10-03 06:00, or 15m";
+export const TIME_FORMS = "a time such as 2026-10-03 06:00, or an age such as 90s, 15m, 2h or 7d";
 
 // parseTime converts a time, or an age such as 15m, to ISO 8601. A time without a zone is in UTC.
 // parseTime returns any other text unchanged, for the broker to reject.

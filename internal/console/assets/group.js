@@ -100,7 +100,8 @@ function Seek({ queue, group, onDone }) {
     try {
       setPlan({ path, body, partition, effect: await post(path, { ...body, dryRun: true }) });
     } catch (failure) {
-      setError(failure);
+      const isBadTime = failure.message.startsWith('send either "toEnd"');
+      setError(isBadTime ? new Error(`"To" is "${to}", but must be "end", ${format.TIME_FORMS}`) : failure);
     }
     setBusy(false);
   }

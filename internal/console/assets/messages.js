@@ -116,13 +116,15 @@ function useLive(query, limit, paused) {
     let active = true;
     async function poll() {
       const started = performance.now();
+      let failed;
       try {
         if (!live || !document.hidden) live = await advance(live, query, limit);
         if (active) setState({ live });
       } catch (error) {
+        failed = true;
         if (active) setState({ live, error });
       }
-      if (active) timer = setTimeout(poll, Math.max(LIVE_INTERVAL_MS, restAfter(started)));
+      if (active) timer = setTimeout(poll, Math.max(LIVE_INTERVAL_MS, restAfter(started, failed)));
     }
 
     if (!paused) poll();

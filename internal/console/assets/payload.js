@@ -27,7 +27,8 @@ export function valueEnd(text, start) {
 }
 
 // parseMessages parses a list of messages or dead letters, and returns each payload as text. If
-// `complete` is false, the text may end in the middle of a message, and that message is left out.
+// `complete` is false, the text may end anywhere. The last message that has begun is then left out,
+// so the list always has a next page.
 export function parseMessages(text, complete) {
   // Each message ends with the fields `data`, `kafka` if it is a Kafka record, and `payload`. The
   // pattern cannot match inside a string, because quotes in a string are escaped.
@@ -39,7 +40,7 @@ export function parseMessages(text, complete) {
   for (let match = field.exec(text); match; match = field.exec(text)) {
     let end = valueEnd(text, field.lastIndex);
     if (end >= 0 && text.startsWith(',"kafka":', end)) end = valueEnd(text, end + 1);
-    if (end < 0) break;
+    if (end < 0 || (!complete && match[1] === "payload" && !text.startsWith("},{", end))) break;
     envelope += text.slice(position, match.index);
     if (match[1] === "payload") {
       payloads.push(text.slice(field.lastIndex, end));

@@ -202,25 +202,24 @@ export function Filters({ page, params, fields, onSubmit }) {
   `;
 }
 
-// RecordPage shows a result of useMessages. The request must ask for PAGE_SIZE + 1 messages,
-// because the extra message shows that there is a next page. `after(rows)` returns the cursor of
-// the next page. `empty` is shown if the whole list is empty.
+// RecordPage shows a result of useMessages. `after(rows)` returns the cursor of the next page.
+// `empty` is shown if the whole list is empty.
 export function RecordPage({ result, browsing, after, summary, empty, ...table }) {
-  const isEmpty = result.data?.messages.length === 0;
+  // The number of rows says nothing about the next page: the broker leaves out rows that are removed meanwhile.
+  const { messages: rows, cut, next } = result.data ?? {};
+  const more = cut || next;
+  const isEmpty = rows?.length === 0;
   // The rows of a later page may be gone, while the earlier pages still have theirs.
   useLayoutEffect(() => {
-    if (isEmpty && !result.stale && browsing.cursor) browsing.back();
+    if (isEmpty && !more && !result.stale && browsing.cursor) browsing.back();
   });
   // If another page fails to load, the rows stay, so that the pager stays where it was clicked.
   const lacksRows = !result.data || (result.error && (isEmpty || !browsing.hasPaged));
-  if (lacksRows || (isEmpty && (result.stale || browsing.cursor))) {
+  if (lacksRows || (isEmpty && (more || result.stale || browsing.cursor))) {
     return html`<${Pending} result=${result} />`;
   }
   if (isEmpty) return empty;
 
-  const { messages, cut } = result.data;
-  const rows = messages.slice(0, PAGE_SIZE);
-  const more = cut || messages.length > PAGE_SIZE;
   const paged = more || browsing.cursor || result.error;
   const text = result.stale ? "Loading…" : `${summary(rows)}. Sorting affects only this page.`;
   return html`

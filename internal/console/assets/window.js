@@ -8,7 +8,8 @@ const COMMAND_NOTE = "This command prints all records of the window. For a bucke
 
 // WindowPage shows window `k`. `newest` names the page of the list of windows that has led here.
 export function WindowPage({ params: { queue = "", k, newest } }) {
-  const result = useView("window", { queue, k }, { until: (data) => !data.recordsError, expensive: true });
+  const hasError = (data) => data.recordsError || data.window.error;
+  const result = useView("window", { queue, k }, { until: () => true, hasError, expensive: true });
   const { data } = result;
   const w = data?.window;
   const neighbor = (label, k) => html`<a class="button" href=${link("window", { queue, k, newest })}>${label}</a>`;
