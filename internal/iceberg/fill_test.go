@@ -52,7 +52,10 @@ func (m *fakeMerger) wantFill(state sinkstate.FillState, files, total, skipped i
 func (f *fixture) commitLarge(bytes int64) {
 	f.commit("parquet", time.Hour, 1)
 	w := f.windows[f.k]
-	for o := range w.Objects {
+	for o, err := range w.Objects {
+		if err != nil {
+			f.t.Fatal(err)
+		}
 		o.Bytes = bytes
 		w.Objects = func(yield func(Object, error) bool) { yield(o, nil) }
 		f.objects[f.manifestKey(f.k)], _ = json.Marshal(map[string]any{

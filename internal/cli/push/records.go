@@ -76,7 +76,8 @@ type place struct {
 type differentInputError struct{ lines int64 }
 
 func (e *differentInputError) Error() string {
-	return fmt.Sprintf("the queue has received lines 1 to %d of another input with the same first line or --id", e.lines)
+	return fmt.Sprintf("the queue has received lines 1 to %d of another input with the same first line or --id",
+		e.lines)
 }
 
 // recordSource is a repush.Source.

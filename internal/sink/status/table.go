@@ -34,20 +34,21 @@ func (p *TableProgress) lag(now time.Time) (lag time.Duration) {
 
 // TableReport describes the Iceberg table of a queue. The counts are those of the whole table.
 type TableReport struct {
-	CompactionError NullString              `json:"compactionError"` // null again after a success
-	CompactionSkips int64                   `json:"compactionSkips"` // small objects that compaction could not merge
-	Compactions     int64                   `json:"compactions"`     // compacted files that were added to the table
-	DroppedBefore   NullString              `json:"droppedBefore"`   // days before this UTC date were dropped
-	ExcludedRecords int64                   `json:"excludedRecords"` // not Parquet, spanning days, or in a missing object
-	Fill            *sinkstate.FillProgress `json:"fill,omitempty"`  // the latest fill, if there was one
-	K               uint64                  `json:"k"`               // the last window in the table
-	LagSeconds      float64                 `json:"lagSeconds"`      // at least how long the table has been behind
-	LagWindows      uint64                  `json:"lagWindows"`      // windows that are committed but not published
-	LastError       NullString              `json:"lastError"`       // null again after a success
-	MissingWindows  int64                   `json:"missingWindows"`  // windows whose manifests were not in the bucket
-	Records         int64                   `json:"records"`
-	Table           string                  `json:"table"`
-	Version         int64                   `json:"version"` // 0 until the first version is published
+	CompactionError NullString `json:"compactionError"` // null again after a success
+	CompactionSkips int64      `json:"compactionSkips"` // small objects that compaction could not merge
+	Compactions     int64      `json:"compactions"`     // compacted files that were added to the table
+	DroppedBefore   NullString `json:"droppedBefore"`   // days before this UTC date were dropped
+	ExcludedRecords int64      `json:"excludedRecords"` // not Parquet, spanning days, or in a missing object
+	K               uint64     `json:"k"`               // the last window in the table
+	LagSeconds      float64    `json:"lagSeconds"`      // at least how long the table has been behind
+	LagWindows      uint64     `json:"lagWindows"`      // windows that are committed but not published
+	LastError       NullString `json:"lastError"`       // null again after a success
+	MissingWindows  int64      `json:"missingWindows"`  // windows whose manifests were not in the bucket
+	Records         int64      `json:"records"`
+	Table           string     `json:"table"`
+	Version         int64      `json:"version"` // 0 until the first version is published
+
+	Fill *sinkstate.FillProgress `json:"fill,omitempty"` // the latest fill, if there was one
 }
 
 // tableReport describes the table if this node publishes it, or if the table is behind while the

@@ -196,7 +196,8 @@ func (c *copier) copySource(ctx context.Context, source iceberg.Source, content 
 			return content.blame(err)
 		}
 		row := parquet.Row{
-			Partition: r.Partition, Offset: r.Offset, TxID: r.TxID, TS: r.TS, Payload: r.Payload, LastColumn: lastColumn,
+			Partition: r.Partition, Offset: r.Offset, TxID: r.TxID, TS: r.TS, Payload: r.Payload,
+			LastColumn: lastColumn,
 		}
 		if err := c.copyRow(ctx, source, row); err != nil {
 			return err
