@@ -148,6 +148,10 @@ func (f *releaseFixture) writeTenants() {
 	f.send("PUT", "/api/cp/clusters/acme/quotas", `{"stored_bytes":1000000,"bytes_per_second":2000000}`)
 	f.send("PUT", "/api/cp/clusters/acme/s3", f.tenantSink("mistake", proxytest.WithSecret))
 	f.send("PUT", "/api/cp/clusters/acme/s3", f.tenantSink("acme", ""))
+	// The node may have read the settings between the two requests, and would then mirror to the first prefix.
+	waitUntil(f.t, "acme's sink runs with the corrected prefix", func() bool {
+		return strings.Contains(f.send("GET", "/status", ""), `"prefix":"acme"`)
+	})
 	f.mirrorAsTenant(1)
 	// The node that opens the fixture must not connect to the port that the bucket has now.
 	f.send("PUT", "/api/cp/clusters/acme/s3", f.tenantSink("acme", `,"enabled":false`))
