@@ -14,6 +14,7 @@ import (
 	"queen/internal/lake/audit"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages/typed"
 )
 
@@ -85,6 +86,7 @@ func (w *fixture) gets(key string) (n int) {
 }
 
 func TestFillOfAnIdleQueueReadsEachFileOnce(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		l := w.start(withFills)
 		defer l.stop()
@@ -120,6 +122,7 @@ func TestFillOfAnIdleQueueReadsEachFileOnce(t *testing.T) {
 }
 
 func TestFillLeavesBadFilesAsTheyAre(t *testing.T) {
+	rounds.Slow(t)
 	withFixture(t, func(w *fixture) {
 		l := w.start(withFills)
 		defer l.stop()
