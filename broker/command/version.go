@@ -17,7 +17,7 @@ const (
 	// MinClusterVersion is the lowest version that this build supports. Lower versions were never
 	// released.
 	MinClusterVersion = 8
-	// Each later version adds the rules that "Cluster versions" in docs/internals/formats.md lists for it.
+	// "Cluster versions" in docs/internals/formats.md says what each later version adds.
 	Version9  = 9
 	Version10 = 10
 	Version11 = 11
