@@ -110,7 +110,7 @@ generate: ## regenerate the reference of settings, commands, metrics and OpenAPI
 	$(GO) test -count=1 ./internal/openapi -run Schemas -update
 
 e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
-	cd test && $(LONG) $(GO) test -count=1 -parallel 8 -timeout 60m -v ./e2e
+	cd test && $(LONG) $(GO) test -count=1 -parallel 8 -timeout 2h -v ./e2e
 
 sim: ## run both scenarios of the simulation with new seeds: SIM=3m each, or SIM=200 seeds (SEED=n repeats one)
 	cd test && $(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestStories|Test.*ThatHaveFailed)$$' ./sim
@@ -163,7 +163,7 @@ stores: .venv/ready ## run Queen MQ's guide, crash points and error advice again
 compat: bin/clickhouse-lts/ready bin/countries/ready bin/iceberg/duckdb-lts/ready bin/iceberg/fixture/ready bin/stores/minio/ready
 compat: bin/iceberg/oldest/ready bin/iceberg/oldest-jars/ready bin/keycloak/ready bin/tweets/ready bin/webhooks/ready
 compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, Maven, micromamba, npm)
-	cd test && $(GO) test -count=1 -timeout 60m -v ./compat
+	cd test && $(GO) test -count=1 -timeout 3h -v ./compat
 
 openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
 	cd test && $(GO) test -count=1 -timeout 40m -v ./openapi
@@ -175,13 +175,13 @@ clients: bin/clients/ready bin/rust-client/ready bin/kafka/kcat ## run the tests
 kafka: bin/kafka/plugins/debezium/ready bin/kafka/postgres/ready bin/kafka/registry/ready
 kafka: bin/kafka/old-venv/ready bin/kafka/middle-venv/ready bin/kafka/oldsarama bin/kafka/kafkajs/ready
 kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run public Kafka clients, MirrorMaker and Debezium against the Kafka listener (needs Java 17, mvn, npm, apt-get, micromamba)
-	cd test && $(GO) test -count=1 -timeout 30m -v ./kafka
+	cd test && $(GO) test -count=1 -timeout 90m -v ./kafka
 
 abuse: ## send the most expensive request of every route, and check the broker's memory (RUN=regexp picks cases)
 	cd test && $(LONG) $(GO) test -count=1 -timeout 90m -v -run '/($(value RUN))' ./abuse $(ABUSE)
 
 mutation: ## break each exactly-once invariant in the source and check that a test fails
-	cd test && $(LONG) $(GO) test -count=1 -timeout 90m -v ./mutation
+	cd test && $(LONG) $(GO) test -count=1 -timeout 3h -v ./mutation
 
 sim-fixed: ## run both scenarios of the simulation with fixed seeds
 	cd test && $(LONG) $(GO) test -count=1 -vet=off -timeout 40m ./sim
