@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -157,6 +158,13 @@ type responseBuffer struct {
 func (d *responseBuffer) Header() http.Header         { return d.header }
 func (d *responseBuffer) WriteHeader(status int)      { d.status = status }
 func (d *responseBuffer) Write(p []byte) (int, error) { return d.body.Write(p) }
+
+// forget drops the recorded bodies of a directory that an operator has emptied, so that its keys may be used again.
+func (b *bucket) forget(dir string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	maps.DeleteFunc(b.bodies, func(key string, _ map[string]bool) bool { return strings.HasPrefix(key, dir) })
+}
 
 // rewritten returns the keys that were sent with more than one body, except for checkpoints and
 // version hints, which may change.

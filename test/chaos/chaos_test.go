@@ -31,7 +31,7 @@ const (
 const (
 	defaultDuration   = 5 * time.Minute
 	maxExtension      = 15 * time.Minute // extra time to inject each kind of fault
-	setupAndAuditTime = 8 * time.Minute  // extra time to start, finish mirroring and audit
+	setupAndAuditTime = 12 * time.Minute // extra time to start, finish mirroring and audit
 	drainLimit        = 2 * time.Minute
 	// noLeaderLimit is the longest time that the cluster may have no leader. No single fault takes
 	// that long to recover from, so a longer time means that the cluster hangs.
@@ -66,6 +66,13 @@ func TestChaos(t *testing.T) {
 	if err := c.createQueues(`{"dedupWindowSeconds":604800}`); err != nil {
 		run.Fatal(err)
 	}
+	if err := c.configure("{}", consumetest.JobsQueue, consumetest.ResultsQueue); err != nil { // see lastingDirs
+		run.Fatal(err)
+	}
+	old, err := newAged(c)
+	if err != nil {
+		run.Fatal(err)
+	}
 
 	load := startLoad(c, seed)
 	watchCtx, stopWatching := context.WithCancel(context.Background())
@@ -75,6 +82,7 @@ func TestChaos(t *testing.T) {
 	fillCtx, stopFills := context.WithCancel(watchCtx)
 	defer stopFills()
 	watching.Go(func() { fills.run(fillCtx) })
+	watching.Go(func() { old.run(fillCtx, seed) })
 
 	c.injectFaults(duration, seed)
 	stopFills()
@@ -88,13 +96,19 @@ func TestChaos(t *testing.T) {
 	if err := c.waitHealthy(); err != nil {
 		run.Fatal(err)
 	}
+	old.audit(run)
 	fills.audit(run)
 	c.audit(run, load)
 }
 
 func chaosProfile() profile {
 	return profile{
-		settings:      []string{"QUEEN_S3_MEMORY_MB", "256"}, // the least that allows a fill
+		settings: []string{
+			"QUEEN_S3_QUEUES", strings.Join(append(mirroredQueues(), agedPrefix+"*"), ","),
+			"QUEEN_S3_ICEBERG_COMPACT", "true",
+			"QUEEN_S3_MEMORY_MB", "256", // the least that allows a compaction or a fill
+		},
+		pastDays:      agedDays,
 		pushers:       5,
 		kvClients:     kvClients,
 		pushEvery:     25 * time.Millisecond,

@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -46,6 +47,7 @@ type cluster struct {
 type profile struct {
 	settings  []string // names and values that replace the usual settings of a node
 	retention bool     // the logs may have lost their oldest records
+	pastDays  int      // how far the clocks are behind at the start
 
 	pushers, kvClients int
 	pushEvery          time.Duration // for each pusher, and for the Kafka clients
@@ -97,6 +99,9 @@ func newCluster(t testing.TB, work string, p profile) *cluster {
 		if id == smallDiskNode {
 			n.disk = newDisk(t, n.dir)
 		}
+		if err := n.setClock(-p.pastDays * 24 * 3600); err != nil {
+			t.Fatal(err)
+		}
 		c.nodes = append(c.nodes, n)
 		n.start()
 	}
@@ -128,6 +133,16 @@ func (c *cluster) configure(options string, queues ...string) error {
 		}
 	}
 	return nil
+}
+
+// postToAny sends req as JSON to a random node, and decodes a response with the status 200 into resp.
+func (c *cluster) postToAny(route string, req, resp any) error {
+	body, _ := json.Marshal(req)
+	status, text, err := post(c.clients.slow, c.nodes[rand.IntN(nodes)].url+route, body)
+	if err != nil || status != http.StatusOK {
+		return errors.Join(err, fmt.Errorf("%s %s: %d %s", route, body, status, text))
+	}
+	return json.Unmarshal(text, resp)
 }
 
 // count records a fault that was injected and healed.

@@ -11,6 +11,7 @@
 //	kafka_test.go      an idempotent Kafka producer and a consumer group (see test/groupaudit)
 //	kv_test.go         KV clients and the linearizability model
 //	fills_test.go      an operator who adds columns, fills the tables and runs gc
+//	aged_test.go       fills of earlier days that meet a compaction, a drop, a remirror or a delete
 //	faults_test.go     node, network and disk faults
 //	sick_test.go       faults that stay on one node until the other two have worked around them
 //	goal_test.go       what must hold meanwhile: pushes, the status and the lake

@@ -21,8 +21,6 @@ import (
 	"queen/test/harness"
 )
 
-const fillPath = "/api/v1/sinks/fill"
-
 // filledQueues get columns, fills and gc. The other tables keep every version for the audit.
 func filledQueues() []string { return queues()[:3] }
 
@@ -91,15 +89,13 @@ func (f *filler) addColumnAndFill(queue string, cancelFirst bool) error {
 
 // send repeats a request until a node accepts it.
 func (f *filler) send(req protocol.FillRequest) (*sinkstate.FillProgress, error) {
-	body, _ := json.Marshal(req)
 	var resp protocol.FillResponse
 	err := poll(drainLimit, func() error {
-		status, text, err := post(f.c.clients.slow, f.c.nodes[rand.IntN(nodes)].url+fillPath, body)
-		if err != nil || status != http.StatusOK {
-			f.mayCancel[req.Queue] = f.mayCancel[req.Queue] || req.Cancel
-			return errors.Join(err, fmt.Errorf("%s: %d %s", body, status, text))
+		err := f.c.postToAny(protocol.FillPath, req, &resp)
+		if err != nil && req.Cancel {
+			f.mayCancel[req.Queue] = true
 		}
-		return json.Unmarshal(text, &resp)
+		return err
 	})
 	if !req.Cancel {
 		f.requested++
@@ -133,7 +129,7 @@ func (f *filler) audit(t testing.TB) {
 	for queue, columns := range f.columns {
 		var resp protocol.FillResponse
 		harness.Eventually(t, drainLimit, func() (bool, string) {
-			_, err := f.c.nodes[0].get(f.c.clients.slow, fillPath+"?queue="+queue, &resp)
+			_, err := f.c.nodes[0].get(f.c.clients.slow, protocol.FillPath+"?queue="+queue, &resp)
 			if err == nil && resp.Fill != nil && resp.Fill.State == sinkstate.FillCancelled && f.mayCancel[queue] {
 				resp.Fill, err = f.send(protocol.FillRequest{Queue: queue})
 			}
@@ -152,13 +148,10 @@ func (f *filler) audit(t testing.TB) {
 			names = append(names, c.Name)
 		}
 		bucket := tabletest.Dir(f.c.lake)
-		root := sinkstate.TableRoot("queen", lakerecord.DefaultTenant, queue)
-		version, _ := bucket.Object(root + "/metadata/" + lake.HintName)
-		err := tabletest.CheckFilled(bucket, fmt.Sprintf("%s/metadata/v%s.metadata.json", root, version), "", names)
-		if err != nil {
+		if err := tabletest.CheckFilled(bucket, currentMetadata(bucket, queue), "", names); err != nil {
 			t.Errorf("the fill of %s is done, but %v", queue, err)
 		}
-		filled, _ := filepath.Glob(filepath.Join(f.c.lake, root, "data", "*.pq")) // the pattern is valid
+		filled, _ := filepath.Glob(filepath.Join(f.c.lake, tableRoot(queue), "data", "*.pq")) // the pattern is valid
 		files += len(filled)
 	}
 
@@ -167,4 +160,14 @@ func (f *filler) audit(t testing.TB) {
 	if f.cancelled == 0 || files == 0 || f.collected == 0 {
 		t.Error("no fill was cancelled, no file was filled, or gc has removed nothing: the run proves nothing")
 	}
+}
+
+func tableRoot(queue string) string {
+	return sinkstate.TableRoot("queen", lakerecord.DefaultTenant, queue)
+}
+
+// currentMetadata returns the key of the metadata file that the table's hint names.
+func currentMetadata(bucket tabletest.Bucket, queue string) string {
+	version, _ := bucket.Object(tableRoot(queue) + "/metadata/" + lake.HintName)
+	return fmt.Sprintf("%s/metadata/v%s.metadata.json", tableRoot(queue), version)
 }

@@ -85,7 +85,7 @@ func (w *monitor) observeQueues(id int, statuses []queueStatus) {
 // takeovers returns how often a node took a queue that another node, or an earlier process, had
 // owned.
 func (c *cluster) takeovers() int {
-	count := -len(mirroredQueues())
+	count := -len(mirroredQueues()) - len(agedQueues())
 	for _, n := range c.nodes {
 		for _, p := range n.processes() {
 			count += p.Count(" this node owns the queue ")

@@ -43,9 +43,6 @@ func newNode(t testing.TB, id, nodes int, work string, env harness.Env) *node {
 		dir: filepath.Join(work, fmt.Sprintf("node-%d", id)),
 	}
 	n.clock = filepath.Join(work, fmt.Sprintf("clock-%d", id))
-	if err := n.setClock(0); err != nil {
-		t.Fatal(err)
-	}
 
 	var peers []string
 	for i := 1; i <= nodes; i++ {

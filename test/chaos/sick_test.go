@@ -168,10 +168,13 @@ func (n *node) startOnNewDisk() error {
 // trimmedDir has the segments of the only queue with retention. TestChaos creates that queue first, so its ID is 1.
 const trimmedDir = "0000000000000001"
 
+// lastingDirs matches the segments of the queues that TestChaos creates next. They are never deleted.
+func lastingDirs() string { return fmt.Sprintf("000000000000000[2-%x]", 1+len(mirroredQueues())) }
+
 // damageSegment flips a bit in the queue with retention, and one in another queue. The node must repair the files
 // by itself. That is usually too quick for the status to show.
 func damageSegment(s *sickNode, r *rand.Rand) error {
-	for _, dir := range []string{trimmedDir, "000000000000000[^1]"} {
+	for _, dir := range []string{trimmedDir, lastingDirs()} {
 		var path string
 		var offset int64
 		var was byte
