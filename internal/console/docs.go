@@ -109,10 +109,21 @@ func labelCells(parent ast.Node, source []byte) {
 
 		heading := parent.FirstChild().FirstChild()
 		for cell := node.FirstChild(); cell != nil && heading != nil; cell = cell.NextSibling() {
-			cell.SetAttributeString("data-label", bytes.ReplaceAll(heading.Lines().Value(source), []byte("`"), nil))
+			cell.SetAttributeString("data-label", plainText(heading, source))
 			heading = heading.NextSibling()
 		}
 	}
+}
+
+// plainText returns the text of an inline node, without its markup and the targets of its links.
+func plainText(node ast.Node, source []byte) (plain []byte) {
+	if leaf, ok := node.(*ast.Text); ok {
+		return leaf.Value(source)
+	}
+	for child := node.FirstChild(); child != nil; child = child.NextSibling() {
+		plain = append(plain, plainText(child, source)...)
+	}
+	return plain
 }
 
 // rewriteLinks changes a page's links so that they lead to the pages that the console serves. dir

@@ -154,4 +154,6 @@ func TestErrorsNameTheFieldsOfTheirForm(t *testing.T) {
 	p.eval(`document.getElementsByName("allGroups")[0].click()`)
 	p.activate("Replay")
 	p.expect(".notice", "^Replayed")
+	p.activate("the queue's groups") // and not the deleted group
+	p.waitFor(`location.hash.startsWith("#/consumers?queue=")`)
 }

@@ -47,8 +47,10 @@ func TestSearchTheDocumentationWithoutAToken(t *testing.T) {
 func TestTablesOfTheDocumentationFitTheScreen(t *testing.T) {
 	b := harness.StartBroker(t, dataDir(t), nil)
 	p := openPage(t, "about:blank")
-	for _, name := range []string{"settings", "metrics", "queue-options", "status"} {
-		p.do(chromedp.Navigate(b.URL + "/console/reference-" + name + ".html"))
+	for _, name := range []string{
+		"reference-settings", "reference-metrics", "reference-queue-options", "reference-status", "kafka", "tenants",
+	} {
+		p.do(chromedp.Navigate(b.URL + "/console/" + name + ".html"))
 		p.expect("td", ".")
 		for _, width := range []int64{1280, 941, 390} {
 			p.do(chromedp.EmulateViewport(width, 800))
@@ -57,11 +59,13 @@ func TestTablesOfTheDocumentationFitTheScreen(t *testing.T) {
 			if wide != "" {
 				t.Errorf("%s scrolls sideways at %d px: %s", name, width, wide)
 			}
-			if name == "settings" {
+			if name == "reference-settings" {
 				p.screenshot(fmt.Sprint("docs-settings-", width))
 			}
 		}
 		p.waitFor(`getComputedStyle(document.querySelector("td + td"), "::before").content
 			.includes(document.querySelector("th + th").textContent)`)
+		p.waitFor(`[...document.querySelectorAll("td")].every((cell) =>
+			cell.dataset.label == cell.closest("table").rows[0].cells[cell.cellIndex].textContent)`)
 	}
 }

@@ -258,3 +258,21 @@ func TestTypedColumnsExplainTheirCountsOfMismatches(t *testing.T) {
 		t.Errorf("the help has another rule:\n%s", help)
 	}
 }
+
+func TestWindowOfAFillReportsNoLoss(t *testing.T) {
+	_, env := newLake(t, "*")
+	b := harness.StartBroker(t, dataDir(t),
+		env.With("QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true", "QUEEN_S3_MEMORY_MB", "256"))
+	push(t, b, "orders", `{"n":1}`)
+	b.WaitWindows(t, "orders", 1, patience)
+	call(t, "POST", b.URL+"/api/v1/configure", "",
+		`{"queue":"orders","options":{"columns":[{"name":"n","type":"long"}]}}`, nil)
+	harness.Eventually(t, patience, func() (bool, string) { // the table follows the window
+		status, body, err := b.Do("POST", "/api/v1/sinks/fill", []byte(`{"queue":"orders"}`))
+		return status == 200, fmt.Sprint(string(body), err)
+	})
+	b.WaitWindows(t, "orders", 2, patience)
+
+	p := openPage(t, b.URL+"/#/window?queue=orders&k=2")
+	p.expect("#records .empty", `^This window has no records\.$`)
+}

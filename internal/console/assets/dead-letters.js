@@ -26,12 +26,14 @@ const facts = (d) => [
   ["Partition", format.visible(d.partition)],
 ];
 
-const Replayed = ({ response: { queue, partition, consumerGroup, replayedAs } }) => html`
+const Replayed = ({ response: { queue, partition, consumerGroup, replayedAs, allGroups } }) => html`
   <${Notice}>
     Replayed as${" "}
     <a href=${messageLink(queue, partition, replayedAs.offset)}>offset ${replayedAs.offset}</a> of partition${" "}
     <${Name} text=${partition} />. Watch the consumer lag of${" "}
-    <${GroupLink} queue=${queue} group=${consumerGroup} />.
+    ${allGroups
+      ? html`<a href=${link("consumers", { queue })}>the queue's groups</a>`
+      : html`<${GroupLink} queue=${queue} group=${consumerGroup} />`}.
   <//>
 `;
 
@@ -59,7 +61,8 @@ function ReplayDialog({ letter, onAttempt, onClose, onDone }) {
   }
   const action = () => post(["dlq", letter.id, "replay"], { groupOnly: !allGroups }).catch(explain).finally(onAttempt);
   return html`
-    <${Confirm} title="Replay this dead letter?" label="Replay" ...${{ action, onClose, onDone }}>
+    <${Confirm} title="Replay this dead letter?" label="Replay" ...${{ action, onClose }}
+      onDone=${(response) => onDone({ ...response, allGroups })}>
       <p>
         The payload of offset ${letter.offset} is pushed again, to the end of partition${" "}
         <b><${Name} text=${letter.partition} /></b> of queue <b><${Name} text=${letter.queue} /></b>. The dead letter

@@ -78,7 +78,8 @@ const Removed = ({ before, oldest, replayCommand }) => html`
     ${oldest ? ` The oldest record is from ${format.time(oldest)} UTC.` : " The queue is empty."}
   </p>
   ${replayCommand
-    ? html`<p>This command copies what the lake has of them into a new queue:</p>
+    ? html`<p>This command copies what the lake has of them into a new queue. If a sink would mirror that queue, it
+          first stops and prints how to create it.</p>
         <${Code} text=${replayCommand} shown=${format.visible(replayCommand)} />`
     : html`<p>No sink mirrors this queue.</p>`}
 `;

@@ -53,7 +53,8 @@ export function WindowPage({ params: { queue = "", k, newest } }) {
           <${Prose} text=${COMMAND_NOTE} /></p>
         <${Code} text=${data.catCommand} shown=${format.visible(data.catCommand)} />
       </div>`}
-      ${w.records === 0 && html`<${Empty}>This window has no records. Its manifest lists what was lost.<//>`}
+      ${w.records === 0 &&
+      html`<${Empty}>This window has no records.${w.lost > 0 && " Its manifest lists what was lost."}<//>`}
     <//>
     <${Card} id="manifest" title="Manifest">
       <div class="body">
