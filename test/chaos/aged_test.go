@@ -27,7 +27,7 @@ import (
 // which makes its last day ready for compaction, a new column, a fill, and a step that interferes with that fill.
 const (
 	agedPrefix    = "aged-"
-	agedDays      = 3
+	agedDays      = 2 // the log clock takes a minute to follow each jump of a day
 	windowsPerDay = 3
 	agedColumn    = "late"
 	agedStartedBy = 4 * time.Minute // each round begins within this time, or when the faults end

@@ -69,10 +69,12 @@ func TestChaos(t *testing.T) {
 	if err := c.configure("{}", consumetest.JobsQueue, consumetest.ResultsQueue); err != nil { // see lastingDirs
 		run.Fatal(err)
 	}
+	begun := time.Now()
 	old, err := newAged(c)
 	if err != nil {
 		run.Fatal(err)
 	}
+	run.Logf("the past days were pushed in %.0f s", time.Since(begun).Seconds())
 
 	load := startLoad(c, seed)
 	watchCtx, stopWatching := context.WithCancel(context.Background())

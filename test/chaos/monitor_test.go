@@ -21,11 +21,15 @@ type monitor struct {
 }
 
 func newMonitor(c *cluster) *monitor {
-	return &monitor{c: c, lastLeaderAt: time.Now(), owners: map[string]int{}}
+	return &monitor{c: c, owners: map[string]int{}}
 }
 
 // run observes the nodes until ctx ends.
 func (w *monitor) run(ctx context.Context) {
+	w.mu.Lock()
+	w.lastLeaderAt = time.Now() // the set-up before this is no time without a leader
+	w.mu.Unlock()
+
 	var group sync.WaitGroup
 	defer group.Wait()
 	for _, n := range w.c.nodes {
