@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -30,7 +29,6 @@ const (
 	agedDays      = 2 // the log clock takes a minute to follow each jump of a day
 	windowsPerDay = 3
 	agedColumn    = "late"
-	agedStartedBy = 4 * time.Minute // each round begins within this time, or when the faults end
 )
 
 // These steps interfere with a fill. A queue's name ends with its step.
@@ -54,16 +52,14 @@ func stepOf(queue string) string { return queue[strings.LastIndex(queue, "-")+1:
 
 // aged runs the rounds of the aged queues.
 type aged struct {
-	c        *cluster
-	firstDay string // the first day that stays after a drop
-
-	mu          sync.Mutex
-	directories map[string][]string // that a remirror wants emptied, by queue
+	c           *cluster
+	firstDay    string   // the first day that stays after a drop
+	directories []string // that the remirrors want emptied
 }
 
 // newAged pushes the records of the past days. The clocks must be agedDays behind, and are right afterwards.
 func newAged(c *cluster) (*aged, error) {
-	a := &aged{c: c, directories: map[string][]string{}}
+	a := &aged{c: c}
 	if err := c.configure(`{"dedupWindowSeconds":604800}`, agedQueues()...); err != nil {
 		return nil, err
 	}
@@ -127,49 +123,49 @@ func (a *aged) waitMirrored(notBefore time.Time, queues ...string) error {
 	})
 }
 
-// run returns when each queue has had its round.
+// run gives one queue after another its round. Once ctx has ended, it no longer pauses between them.
 func (a *aged) run(ctx context.Context, seed uint64) {
-	var group sync.WaitGroup
-	defer group.Wait()
-	for i, queue := range agedQueues() {
-		r := rand.New(rand.NewPCG(seed, 400+uint64(i)))
-		group.Go(func() {
-			wait(ctx, between(r, 0, agedStartedBy))
-			if err := a.round(queue, r); err != nil {
-				a.c.t.Errorf("%s: %v", queue, err)
-			}
-		})
+	r := rand.New(rand.NewPCG(seed, 400))
+	for _, queue := range agedQueues() {
+		wait(ctx, between(r, 2*time.Second, 25*time.Second))
+		if err := a.round(queue, r); err != nil {
+			a.c.t.Errorf("%s: %v", queue, err)
+		}
 	}
 }
 
 func (a *aged) round(queue string, r *rand.Rand) error {
+	a.c.operators.RLock()
+	defer a.c.operators.RUnlock()
+
 	column := fmt.Sprintf(`{"queue":%q,"options":{"columns":[{"name":%q,"type":"decimal(9,2)","path":["total"]}]}}`,
 		queue, agedColumn)
 	err := errors.Join(a.push("today", queue), a.c.call(http.MethodPost, "/api/v1/configure", []byte(column)))
 	if err != nil {
 		return err
 	}
-	if err := a.send(protocol.FillPath, protocol.FillRequest{Queue: queue}, new(any)); err != nil {
+	fill := protocol.FillRequest{Queue: queue}
+	if err := poll(drainLimit, func() error { return a.c.postToAny(protocol.FillPath, fill, new(any)) }); err != nil {
 		return err
 	}
 
 	<-time.After(between(r, 0, 5*time.Second))
+	return poll(drainLimit, func() error { return a.interfere(queue) }) // a drop and a delete wait for the sink
+}
+
+func (a *aged) interfere(queue string) error {
 	switch stepOf(queue) {
 	case stepDrop:
-		return poll(drainLimit, func() error {
-			var resp protocol.DropResponse
-			err := a.c.postToAny(protocol.DropPath, protocol.DropRequest{Queue: queue, Before: a.firstDay}, &resp)
-			if err == nil && (len(resp.Tables) != 1 || resp.Tables[0].Error != "") {
-				err = fmt.Errorf("the drop has ended as %+v", resp)
-			}
-			return err
-		})
+		var resp protocol.DropResponse
+		err := a.c.postToAny(protocol.DropPath, protocol.DropRequest{Queue: queue, Before: a.firstDay}, &resp)
+		if err == nil && (len(resp.Tables) != 1 || resp.Tables[0].Error != "") {
+			err = fmt.Errorf("the drop has ended as %+v", resp)
+		}
+		return err
 	case stepRemirror:
 		var resp protocol.RemirrorResponse
-		err := a.send(protocol.RemirrorPath, protocol.RemirrorRequest{Queue: queue}, &resp)
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.directories[queue] = resp.Directories
+		err := a.c.postToAny(protocol.RemirrorPath, protocol.RemirrorRequest{Queue: queue}, &resp)
+		a.directories = append(a.directories, resp.Directories...)
 		return err
 	case stepDelete:
 		return a.c.call(http.MethodDelete, "/api/v1/resources/queues/"+queue, nil)
@@ -177,23 +173,16 @@ func (a *aged) round(queue string, r *rand.Rand) error {
 	return nil
 }
 
-// send repeats a request until a node accepts it.
-func (a *aged) send(route string, req, resp any) error {
-	return poll(drainLimit, func() error { return a.c.postToAny(route, req, resp) })
-}
-
 // audit finishes the remirrors, and checks that the table of every remaining queue is filled and has the right
 // days. The cluster's audit then checks the records of all snapshots, also those of the deleted queues.
 func (a *aged) audit(t testing.TB) {
 	t.Helper()
 	remaining := slices.DeleteFunc(agedQueues(), func(queue string) bool { return stepOf(queue) == stepDelete })
-	for _, directories := range a.directories {
-		for _, url := range directories {
-			dir := strings.TrimPrefix(url, "s3://lake/")
-			a.c.bucket.forget("/lake/" + dir)
-			if err := os.RemoveAll(filepath.Join(a.c.lake, dir)); err != nil {
-				t.Fatal(err)
-			}
+	for _, url := range a.directories {
+		dir := strings.TrimPrefix(url, "s3://lake/")
+		a.c.bucket.forget("/lake/" + dir)
+		if err := os.RemoveAll(filepath.Join(a.c.lake, dir)); err != nil {
+			t.Fatal(err)
 		}
 	}
 	if err := a.waitMirrored(time.Time{}, remaining...); err != nil {

@@ -38,6 +38,8 @@ type cluster struct {
 	clients *httpClients
 	monitor *monitor
 
+	operators sync.RWMutex // each operator holds a read lock during a round; see slowDownDisk
+
 	mu       sync.Mutex
 	injected map[string]int // how often each kind of fault was injected and healed
 }

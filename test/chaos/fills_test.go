@@ -59,6 +59,9 @@ func (f *filler) run(ctx context.Context) {
 }
 
 func (f *filler) addColumnAndFill(queue string, cancelFirst bool) error {
+	f.c.operators.RLock()
+	defer f.c.operators.RUnlock()
+
 	n := len(f.columns[queue])
 	if n < 40 { // the audit reads every cell
 		unusedType := typed.Decimal(9+n%10, n/10)

@@ -107,12 +107,20 @@ func hangDisk(s *sickNode, _ *rand.Rand) error {
 	return errors.Join(err, s.checkGoal("disk_stalled", "node_behind", "node_down"))
 }
 
+// slowDownDisk checks the goal first, and then lets the operators work on the slow disk too. Each configure,
+// delete or remirror holds back its tenant's other commands for one commit (see fairQueue in broker/raftnode).
+// On a slow leader, writes of the sink then time out and are repeated, so lakeLimit does not cover that part.
 func slowDownDisk(s *sickNode, _ *rand.Rand) error {
+	s.c.operators.Lock()
 	if leader, _ := s.c.leader(); leader == s.node {
 		s.busyQueues = queues() // the Kafka producer gives a request only a second (kafkaClient)
 	}
 	t := s.c.trace(s.node, "delay_enter=2s")
-	return errors.Join(s.checkGoal("disk_slow"), t.detach())
+	err := s.checkGoal("disk_slow")
+	s.c.operators.Unlock()
+
+	<-time.After(minSickTime)
+	return errors.Join(err, t.detach())
 }
 
 // refuseConnections blocks the connections to a node's raft port, or those that the node opens to the
