@@ -117,6 +117,7 @@ func FuzzBodies(f *testing.F) {
 		Cluster: "a",
 		Names:   []command.ProtectedName{{Hash: command.HashName("q"), Protections: command.ProtectEncrypted}},
 	}.Append(nil))
+	f.Add(byte(19), command.Exclude{Sink: "lake", Queue: "q", Abandon: true}.Append(nil))
 
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		again := body
@@ -128,7 +129,7 @@ func FuzzBodies(f *testing.F) {
 				reencode(command.DecodeTransaction), reencode(command.DecodeFire), reencode(command.DecodeExpire),
 				reencode(command.DecodeKeepAlive), reencode(command.DecodeRebind), reencode(command.DecodeRewind),
 				reencode(command.DecodeGiveUp), reencode(command.DecodeRoster), reencode(command.DecodeContinue),
-				reencode(command.DecodeProtect),
+				reencode(command.DecodeProtect), reencode(command.DecodeExclude),
 			}
 			again = decoders[int(kind)%len(decoders)](body)
 		})

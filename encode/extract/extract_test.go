@@ -348,6 +348,24 @@ func FuzzTimestamp(f *testing.F) {
 	})
 }
 
+// FuzzUTC checks that the unit utc changes no time with a zone, and reads any other as if it ended in Z.
+func FuzzUTC(f *testing.F) {
+	for _, text := range []string{"2026-01-12 10:00", "2026-01-12T10:00:00.5", "2026-01-12 10:00:00 +0100"} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		got, ok := typed.UTC.ParseTime([]byte(text), typed.Lenient)
+		want, hasZone := typed.ParseTime([]byte(text), typed.Lenient)
+		isTime := hasZone
+		if ok && !hasZone {
+			want, isTime = typed.ParseTime([]byte(text+"Z"), typed.Lenient)
+		}
+		if ok != isTime || (ok && got != want) {
+			t.Errorf("%q: got %d, %t, want %d, %t", text, got, ok, want, isTime)
+		}
+	})
+}
+
 // FuzzExtract checks that a column's value does not depend on which other columns there are.
 func FuzzExtract(f *testing.F) {
 	f.Add(`{"a":{"b":1,"a":"x"},"b":true}`)
