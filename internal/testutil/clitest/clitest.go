@@ -53,7 +53,8 @@ func Command(t *testing.T, env ...string) *exec.Cmd {
 		t.Fatal(err)
 	}
 	c := exec.CommandContext(t.Context(), self)
-	c.Env = append(env, ActAsQueen, "HOME="+os.Getenv("HOME"))
+	// By default, the race detector makes each process sleep for a second before it exits.
+	c.Env = append(env, ActAsQueen, "HOME="+os.Getenv("HOME"), "GORACE=atexit_sleep_ms=0")
 	return c
 }
 
