@@ -108,14 +108,15 @@ func TestStatusNamesTheQueueWhoseGroupsDoNotFitIntoTheRoster(t *testing.T) {
 	f.awaitComplete("clicks")
 	f.windows("1")
 	long := strings.Repeat("<", 249) // takes 1.5 KB in JSON
-	large, small := f.addGroups("orders", long+"a", 19_000), f.addGroups("clicks", long+"b", 3400)
+	// These are only a few groups too many, because the deletion of each group waits for two fsyncs.
+	large, small := f.addGroups("orders", long+"a", 19_000), f.addGroups("clicks", long+"b", 3220)
 	f.configure(200, "later", `"sinkEnabled":true,"sinkHistoryDays":1`)
 	waitUntil(t, "groups are left out", func() bool { return len(f.node.roster.Omissions().Groups) > 0 })
 	f.awaitInRoster("later")
 	f.expectUnprotected("warning [orders]", "Delete the unused Kafka groups")
 	reduced := f.roster()
 
-	f.client().roundTrip(&kmsg.DeleteGroupsRequest{Version: 2, Groups: large[:400]})
+	f.client().roundTrip(&kmsg.DeleteGroupsRequest{Version: 2, Groups: large[:10]})
 	waitUntil(t, "all groups fit", func() bool { return len(f.node.roster.Omissions().Groups) == 0 })
 	f.expectUnprotected("", "")
 
