@@ -62,6 +62,7 @@ type dataDir struct {
 func smallFileOptions(dir string, log zerolog.Logger, fatal func(error)) Options {
 	return Options{
 		Dir: dir, NodeID: 1, Now: time.Now, Log: log, Fatal: fatal, SealBytes: smallSegmentBytes,
+		NoBallast: true, // it holds no data, and only a slow run would last long enough to create it
 		OpenStore: func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, smallWALFileBytes, log) },
 	}
 }
