@@ -89,7 +89,7 @@ func (sim *simulation) checkLakes(queue string, table tabletest.Head) {
 	if sim.hasTables() && table.Records != sum.Records {
 		sim.fail("the table of %s is %+v, but the lake has %s", queue, table, sum)
 	}
-	sim.checkTotals(queue, o.Location)
+	sim.checkTotals(queue)
 
 	records, lost := sim.checkBalances(queue)
 	if records+lost < q.total || records+lost > q.total+q.unknown {
@@ -185,7 +185,7 @@ func (sim *simulation) isDeleted(proc *process, queue string) bool {
 }
 
 // waitForConvergence waits until every node has applied the log, and every acknowledged record is
-// in the lake or listed as lost.
+// in a committed window or listed as lost.
 func (sim *simulation) waitForConvergence() {
 	var last uint64 // highest applied index after the clients have stopped
 	for _, m := range sim.machines {
@@ -198,7 +198,7 @@ func (sim *simulation) waitForConvergence() {
 	for range 120 {
 		time.Sleep(5 * time.Second)
 		pending = slices.DeleteFunc(pending, sim.isMirrored)
-		if len(pending) == 0 && sim.allApplied(last) {
+		if len(pending) == 0 && sim.allApplied(last) && sim.allCommitted() {
 			return
 		}
 	}

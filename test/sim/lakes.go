@@ -392,25 +392,41 @@ func (sim *simulation) lakeRecords(queue string) (records int64) {
 	return records
 }
 
-// checkTotals compares the totals that each node shows for a queue with the manifests of the current lake.
-func (sim *simulation) checkTotals(queue string, lake sinkapi.Location) {
+// totals returns the totals that a node shows for a queue, and those that the manifests of the current lake give.
+func (sim *simulation) totals(proc *process, queue string) (got, want sinkapi.Totals) {
 	key := "s3:" + sim.lakes.sink + ":" + record.EscapeName(queue) + ":committed"
-	for _, m := range sim.machines {
-		entries, _ := m.running().broker.LocalKV(record.DefaultTenant).Entries(sim.t.Context(), []string{key})
-		var pointer sinkapi.Pointer
-		for _, entry := range entries {
-			pointer, _ = sinkapi.ParsePointer(entry.Value) // readPointers reports an invalid pointer
-		}
+	entries, _ := proc.broker.LocalKV(record.DefaultTenant).Entries(sim.t.Context(), []string{key})
+	var pointer sinkapi.Pointer
+	for _, entry := range entries {
+		pointer, _ = sinkapi.ParsePointer(entry.Value) // readPointers reports an invalid pointer
+	}
 
-		got := pointer.TotalsIn(lake)
-		want := sinkapi.Totals{RecordsSince: got.RecordsSince, BytesSince: got.RecordsSince}
-		for _, w := range sim.lakes.windowsOf(queue) {
-			if w.current && w.K >= got.RecordsSince {
-				want.Records += w.Records
-				want.Bytes += w.Bytes
-			}
+	current := sim.lake()
+	got = pointer.TotalsIn(sinkapi.NewLocation(sim.s3.Endpoint(), current.bucket, current.prefix))
+	want = sinkapi.Totals{RecordsSince: got.RecordsSince, BytesSince: got.RecordsSince}
+	for _, w := range sim.lakes.windowsOf(queue) {
+		if w.current && w.K >= got.RecordsSince {
+			want.Records += w.Records
+			want.Bytes += w.Bytes
 		}
-		if got != want {
+	}
+	return got, want
+}
+
+// allCommitted reports whether the newest node has committed every window of the current lake. KV batches
+// keep failing after the last fault, so a sink's backoff can leave an uploaded window without a commit for long.
+func (sim *simulation) allCommitted() bool {
+	sim.lakes.update()
+	return !slices.ContainsFunc(sim.history.mirroredQueues(), func(queue string) bool {
+		got, want := sim.totals(sim.newestNode(), queue)
+		return got.Records < want.Records
+	})
+}
+
+// checkTotals compares the totals that each node shows for a queue with the manifests of the current lake.
+func (sim *simulation) checkTotals(queue string) {
+	for _, m := range sim.machines {
+		if got, want := sim.totals(m.running(), queue); got != want {
 			sim.fail("node %d has the totals %+v for %s, but the manifests give %+v", m.id, got, queue, want)
 		}
 	}

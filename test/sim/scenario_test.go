@@ -11,6 +11,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/internal/lake/audit"
+	"queen/internal/testutil/fakes3"
 )
 
 // runScenario runs a script against a cluster that has no random faults and no clients.
@@ -71,6 +72,22 @@ func TestDowntimeAndALateNodeLoseNothing(t *testing.T) {
 			if got := sim.lakeRecords(queue); got != 1 {
 				t.Errorf("the lake of %s has %d records, want 1", queue, got)
 			}
+		}
+	})
+}
+
+// The bucket stores the manifest but reports an error, so for a minute the lake has a window without a commit.
+func TestConvergenceIncludesTheCommitOfAnUploadedWindow(t *testing.T) {
+	runScenario(t, 4, 3*time.Second, func(sim *simulation) {
+		sim.history.configure("late", noRetention)
+		sim.s3.Script(fakes3.Rule{Op: "put", Key: "0000000001.json", Status: 500, Code: "InternalError", Apply: true})
+		defer time.AfterFunc(time.Minute, sim.s3.ClearRules).Stop()
+		sim.pushOne("late", 0)
+
+		sim.waitForConvergence()
+		got, _ := sim.totals(sim.newestNode(), "late")
+		if got.Records != 1 {
+			t.Errorf("%d records are committed, want 1", got.Records)
 		}
 	})
 }
