@@ -73,6 +73,7 @@ func toQueueInfo(r *state.Reader, meta *state.QueueConfig) sinkapi.QueueInfo {
 		Partitions: r.PartitionCount(meta.ID),
 		Key:        meta.Key.String(),
 		Columns:    meta.Columns,
+		Dropped:    meta.Dropped,
 	}
 }
 

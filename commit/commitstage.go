@@ -3,6 +3,7 @@ package commit
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"queen/stages"
@@ -69,7 +70,10 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 		MinTS:         up.MinTS,
 		Burst:         burst,
 		Recent:        s.ledger.pointer.Recent.Add(up.Job.Intent.K, s.ledger.store().Log.SafeTime()),
+		Unscanned:     s.unscanned(up),
 		Columns:       up.Job.Intent.Columns,
+		LastID:        up.Job.Intent.LastID,
+		Dropped:       up.Job.Intent.Dropped,
 		Notices:       up.Job.Intent.Notices,
 		ColumnNotices: s.columnNotices(up),
 	}
@@ -116,4 +120,15 @@ func (s *CommitStage) columnNotices(up *stages.Uploaded) []typed.ColumnNotice {
 		Findings:   up.Findings,
 	}
 	return typed.NextColumnNotices(s.ledger.pointer.ColumnNotices, w, s.opts.Columns(), s.ledger.store().Log.SafeTime())
+}
+
+// unscanned returns Pointer.Unscanned after a window. A redo may have been begun while automatic columns were off.
+func (s *CommitStage) unscanned(up *stages.Uploaded) typed.Unscanned {
+	in := up.Job.Intent
+	hasAutomatic := slices.ContainsFunc(in.Columns, func(c typed.LakeColumn) bool { return c.Automatic })
+	isScanned := s.opts.InferColumns != nil && (!up.Job.Redo || hasAutomatic) && !typed.IsFull(in.Notices)
+	if isScanned || up.Records == 0 || in.Format != "parquet" {
+		return s.ledger.pointer.Unscanned
+	}
+	return s.ledger.pointer.Unscanned.Add(in.Start, in.End)
 }

@@ -42,7 +42,8 @@ func NewIntentStage(opts Options) *IntentStage {
 	if opts.Ledger != nil { // otherwise Do fails
 		last = opts.Ledger.pointer
 	}
-	schema := typed.Schema{Columns: last.Columns, Notices: last.Notices}
+	schema := last.Schema()
+	schema.ColumnNotices = nil
 	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger, schema: schema}
 }
 
@@ -59,13 +60,14 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 		Backlog: w.IsBacklog(),
 	}
 	if !job.Redo {
-		wanted := s.opts.Columns()
-		if err := checkNewColumns(s.schema.Columns, wanted); err != nil {
+		wanted := typed.Options{Columns: s.opts.Columns(), Dropped: s.opts.Dropped()}
+		if err := checkNewColumns(s.schema.Columns, wanted.Columns); err != nil {
 			return fatalError("invalid columns for window %d of %s: %w", w.K, s.ledger.queue.Name, err)
 		}
-		s.schema.Columns = typed.NextColumns(s.schema.Columns, wanted, w.KeyStart)
+		s.schema.MaxRules = s.opts.MaxRules()
+		s.schema = s.schema.Next(wanted, w.KeyStart)
 	} else if s.ledger.open != nil { // a redo is the first window of its run, so no commit is changing the ledger
-		s.schema = typed.Schema{Columns: s.ledger.open.Columns, Notices: s.ledger.open.Notices}
+		s.schema = s.ledger.open.Schema()
 	}
 
 	if !s.opts.WindowLock.tryLock() {
@@ -248,7 +250,9 @@ func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkap
 		Writer:      spec.Writer,
 		Encoder:     spec.Encoder,
 		Key:         queue.Key,
+		LastID:      s.schema.LastID,
 		Columns:     s.schema.Columns,
+		Dropped:     s.schema.StoredDropped(),
 		Notices:     s.schema.Notices,
 		OmitEmpty:   w.Reason == stages.Loss,
 	}

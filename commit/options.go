@@ -90,6 +90,10 @@ type Options struct {
 	// each window, possibly at the same time. Without Columns, the option is taken from the QueueInfo
 	// of the Ledger.
 	Columns func() []typed.Column
+	// Dropped is like Columns, for the queue option `droppedColumns`.
+	Dropped func() []typed.Column
+	// MaxRules, if set, returns typed.Schema.MaxRules for a new window.
+	MaxRules func() typed.Rules
 	// InferColumns, if set, appends the automatic columns that a new window needs to the schema. It
 	// is called before the intent, and may use the window's memory. A redo does not call it.
 	InferColumns func(ctx context.Context, w stages.Window, schema typed.Schema) (typed.Schema, error)
@@ -150,6 +154,12 @@ func (o Options) check() error {
 func (o Options) withDefaults() Options {
 	if o.Columns == nil {
 		o.Columns = func() []typed.Column { return o.Ledger.queue.Columns }
+	}
+	if o.Dropped == nil {
+		o.Dropped = func() []typed.Column { return o.Ledger.queue.Dropped }
+	}
+	if o.MaxRules == nil {
+		o.MaxRules = func() typed.Rules { return typed.LatestRules }
 	}
 	if o.Waiting == nil {
 		o.Waiting = func(uint64, time.Duration) {}

@@ -257,6 +257,8 @@ func (l Lake) PointerTo(m *Manifest, now time.Time) sinkapi.Pointer {
 		Bytes:         m.Bytes,
 		CommittedAtMs: now.UnixMilli(),
 		Columns:       m.LakeColumns(),
+		LastID:        m.LastID,
+		Dropped:       m.Dropped,
 	}
 }
 

@@ -32,6 +32,8 @@ type Manifest struct {
 	MaxTS       *record.Micros `json:"maxTs"`
 	Lost        []LostRange    `json:"lost"`
 	Columns     []Column       `json:"columns,omitempty"`
+	LastID      int            `json:"lastColumnId,omitempty"` // as in typed.Schema
+	Dropped     []typed.Column `json:"dropped,omitempty"`
 	Writer      string         `json:"writer"`
 	CommittedAt string         `json:"committedAt"` // the intent's `at`
 }
@@ -192,21 +194,8 @@ func (c Column) append(dst []byte, first bool) []byte {
 	}
 
 	dst = appendIntField(dst, `{"id":`, int64(c.ID))
-	dst = appendStringField(dst, `,"name":`, c.Name)
-	dst = appendStringField(dst, `,"type":`, string(c.Type))
-	if c.Unit != "" {
-		dst = appendStringField(dst, `,"unit":`, string(c.Unit))
-	}
-	if c.From != "" {
-		dst = appendStringField(dst, `,"from":`, string(c.From))
-	}
-
-	separator := `,"path":[`
-	for _, name := range c.Path {
-		dst = appendStringField(dst, separator, name)
-		separator = ","
-	}
-	dst = appendIntField(dst, `],"since":`, int64(c.Since))
+	dst = appendDefinition(append(dst, ','), c.Column)
+	dst = appendIntField(dst, `,"since":`, int64(c.Since))
 
 	if c.Version != 0 {
 		dst = appendIntField(dst, `,"rules":`, int64(c.Version))
@@ -235,6 +224,25 @@ func (c Column) append(dst []byte, first bool) []byte {
 	return append(dst, '}')
 }
 
+// appendDefinition writes the fields of a column that a user declares.
+func appendDefinition(dst []byte, c typed.Column) []byte {
+	dst = appendStringField(dst, `"name":`, c.Name)
+	dst = appendStringField(dst, `,"type":`, string(c.Type))
+	if c.Unit != "" {
+		dst = appendStringField(dst, `,"unit":`, string(c.Unit))
+	}
+	if c.From != "" {
+		dst = appendStringField(dst, `,"from":`, string(c.From))
+	}
+
+	separator := `,"path":[`
+	for _, name := range c.Path {
+		dst = appendStringField(dst, separator, name)
+		separator = ","
+	}
+	return append(dst, ']')
+}
+
 // appendEnd writes the fields after `lost`.
 func (m *Manifest) appendEnd(dst []byte) []byte {
 	dst = append(dst, ']')
@@ -245,6 +253,19 @@ func (m *Manifest) appendEnd(dst []byte) []byte {
 		}
 		dst = append(dst, ']')
 	}
+
+	if m.LastID != 0 {
+		dst = appendIntField(dst, `,"lastColumnId":`, int64(m.LastID))
+	}
+	if len(m.Dropped) > 0 {
+		separator := `,"dropped":[{`
+		for _, c := range m.Dropped {
+			dst = appendDefinition(append(dst, separator...), c)
+			separator = "},{"
+		}
+		dst = append(dst, "}]"...)
+	}
+
 	dst = appendStringField(dst, `,"writer":`, m.Writer)
 	dst = appendStringField(dst, `,"committedAt":`, m.CommittedAt)
 	return append(dst, '}')

@@ -46,25 +46,27 @@ func newManifestParser(r io.Reader) *manifestParser {
 func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostRange)) (*Manifest, error) {
 	m := &Manifest{}
 	missing, err := p.Fields(map[string]func() error{
-		"sink":        p.Into(&m.Sink),
-		"tenant":      p.Into(&m.Tenant),
-		"queue":       p.Into(&m.Queue),
-		"k":           p.Into(&m.K),
-		"tStart":      p.Into(&m.Start),
-		"tEnd":        p.Into(&m.End),
-		"format":      p.Into(&m.Format),
-		"compression": p.Into(&m.Compression),
-		"layout":      p.Into(&m.Layout),
-		"objects":     func() error { return readList(p, p.object, visitObject) },
-		"records":     p.Into(&m.Records),
-		"bytes":       p.Into(&m.Bytes),
-		"partitions":  p.Into(&m.Partitions),
-		"minTs":       p.Into(&m.MinTS),
-		"maxTs":       p.Into(&m.MaxTS),
-		"lost":        func() error { return readList(p, p.lostRange, visitLost) },
-		"columns":     func() error { return p.columns(m) },
-		"writer":      p.Into(&m.Writer),
-		"committedAt": p.Into(&m.CommittedAt),
+		"sink":         p.Into(&m.Sink),
+		"tenant":       p.Into(&m.Tenant),
+		"queue":        p.Into(&m.Queue),
+		"k":            p.Into(&m.K),
+		"tStart":       p.Into(&m.Start),
+		"tEnd":         p.Into(&m.End),
+		"format":       p.Into(&m.Format),
+		"compression":  p.Into(&m.Compression),
+		"layout":       p.Into(&m.Layout),
+		"objects":      func() error { return readList(p, p.object, visitObject) },
+		"records":      p.Into(&m.Records),
+		"bytes":        p.Into(&m.Bytes),
+		"partitions":   p.Into(&m.Partitions),
+		"minTs":        p.Into(&m.MinTS),
+		"maxTs":        p.Into(&m.MaxTS),
+		"lost":         func() error { return readList(p, p.lostRange, visitLost) },
+		"columns":      func() error { return p.columns(m) },
+		"lastColumnId": p.Into(&m.LastID),
+		"dropped":      func() error { return p.dropped(m) },
+		"writer":       p.Into(&m.Writer),
+		"committedAt":  p.Into(&m.CommittedAt),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("manifest is malformed or truncated at byte %d: %w", p.Offset(), err)
@@ -73,13 +75,17 @@ func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostR
 		return nil, fmt.Errorf("manifest is malformed: %w", err)
 	}
 
-	optional := []string{"minTs", "maxTs", "columns"} // a window without records has no timestamps
+	// A window without records has no timestamps.
+	optional := []string{"minTs", "maxTs", "columns", "lastColumnId", "dropped"}
 	missing = slices.DeleteFunc(missing, func(name string) bool { return slices.Contains(optional, name) })
 	if len(missing) > 0 {
 		return nil, fmt.Errorf("manifest is malformed: it has no field %q", missing[0])
 	}
 	if (m.MinTS == nil) != (m.MaxTS == nil) {
 		return nil, errors.New(`manifest is malformed: it has only one of "minTs" and "maxTs"`)
+	}
+	if m.LastID > typed.MaxColumnID {
+		return nil, fmt.Errorf("manifest is malformed: lastColumnId is %d", m.LastID)
 	}
 	return m, nil
 }
@@ -129,6 +135,17 @@ func (p *manifestParser) lostRange() (LostRange, error) {
 		return LostRange{}, errors.New("a lost range needs partition, from and to")
 	}
 	return LostRange{Partition: *v.Partition, From: *v.From, To: *v.To}, nil
+}
+
+// dropped reads the list of dropped columns into m.
+func (p *manifestParser) dropped(m *Manifest) error {
+	return p.List(func(int) (err error) {
+		var c typed.Column
+		if err = p.Decode(&c); err == nil {
+			m.Dropped, err = typed.AppendDropped(m.Dropped, c)
+		}
+		return err
+	})
 }
 
 // columns reads the list of typed columns into m.

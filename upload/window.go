@@ -70,6 +70,8 @@ func (s *SendStage) startWindow(ctx context.Context, job *stages.Job) (*windowUp
 			Format:      in.Format,
 			Compression: in.Compression,
 			Layout:      in.Layout,
+			LastID:      in.LastID,
+			Dropped:     in.Dropped,
 			Writer:      in.Writer,
 			CommittedAt: in.At, // the intent's time, so that every attempt writes the same bytes
 		},

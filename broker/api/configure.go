@@ -349,8 +349,8 @@ func parseOptions(values map[string]jsontext.Value) ([]command.Option, error) {
 
 // parseOption parses a value of the option's type.
 func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) (err error) {
-	if spec.Number == command.OptColumns {
-		if *o, err = state.ColumnsOption(v.Text); err != nil {
+	if spec.IsList() {
+		if *o, err = spec.ParseList(v.Text); err != nil {
 			return service.NewError(protocol.CodeBadRequest, err.Error())
 		}
 		return nil
@@ -437,7 +437,7 @@ func encodeOptions(meta *state.QueueConfig) protocol.QueueOptions {
 
 		b = append(jsontext.AppendQuoted(b, spec.Name), ':')
 		switch o := meta.Option(spec.Number); {
-		case spec.Number == command.OptColumns:
+		case spec.IsList():
 			b = append(b, o.Str...)
 		case spec.Type == command.TypeBool:
 			b = appendBool(b, o.Bool)

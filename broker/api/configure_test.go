@@ -166,12 +166,41 @@ func TestColumnsOnlyGrow(t *testing.T) {
 	configure(200, `"columns":[ {"name":"id", "type":"long"} ]`, `"columns":[`+id+`]`)
 	// A client that has read the list before the first column was added must not drop that column.
 	configure(400, `"leaseTime":7,"columns":[`+total+`]`, `lacks the queue's column {\"name\":\"id\"`)
-	configure(400, `"columns":null`, "cannot be removed")
+	configure(400, `"columns":null`, "queen queue columns drop")
 	configure(400, `"columns":[`+total+`,{"name":"id","type":"string"}]`, `columns[1] (\"id\")`, "a new name")
 	configure(200, `"columns":[`+total+`,`+id+`]`, `"leaseTime":300`)
 	configure(200, `"mode":"replace"`, `"columns":[`+total+`,`+id+`]`)
 	configure(200, `"columns":[`+id+`,`+total+`,{"name":"id2","type":"string","path":["id"]}]`)
 	f.contains(t, 200, "GET resources/queues/q", "", `"columns":[`+id)
+}
+
+func TestDropAddsToTheDroppedColumns(t *testing.T) {
+	f := newFixture(t, nil)
+	configure := func(status int, fields string, parts ...string) {
+		t.Helper()
+		f.contains(t, status, "POST configure", `{"queue":"q",`+fields+"}", parts...)
+	}
+	const a, b = `{"name":"a","type":"long","path":["a"]}`, `{"name":"b","type":"long","path":["b"]}`
+	const automatic = `{"name":"card","type":"string","path":["card"]}`
+	configure(200, `"columns":[`+a+`,`+b+`]`)
+	configure(400, `"droppedColumns":[{"name":"a"}]`, `droppedColumns[0] (\"a\"): the type`)
+	configure(200, `"droppedColumns":[`+a+`]`, `"columns":[`+b+`]`, `"droppedColumns":[`+a+`]`)
+	configure(200, `"droppedColumns":[`+automatic+`]`, `"droppedColumns":[`+a+`,`+automatic+`]`)
+	for _, keeps := range []string{`"mode":"replace"`, `"droppedColumns":[]`} {
+		configure(200, keeps, `"columns":[`+b+`]`, `"droppedColumns":[`+a+`,`+automatic+`]`)
+	}
+
+	// An earlier drop is no licence to leave the column out once it is back.
+	configure(200, `"columns":[`+b+`,`+a+`]`, `"droppedColumns":[`+automatic+`]`)
+	configure(400, `"columns":[`+b+`]`, "lacks the queue's column")
+	configure(200, `"columns":[`+b+`],"droppedColumns":[`+a+`]`, `"columns":[`+b+`]`)
+
+	var many []string
+	for i := range 300 {
+		many = append(many, fmt.Sprintf(`{"name":"c%040d","type":"long"}`, i))
+	}
+	configure(400, `"droppedColumns":[`+strings.Join(many, ",")+`]`, "cannot remember 302 dropped columns")
+	configure(200, `"droppedColumns":null`, `"columns":[`+b+`],"namespace"`)
 }
 
 func TestLongestListOfColumnsIsAccepted(t *testing.T) {

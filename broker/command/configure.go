@@ -45,6 +45,7 @@ const (
 	OptSinkTableDays
 	OptSinkAutoColumns
 	OptSinkHistoryDays
+	OptDroppedColumns // like OptColumns; from cluster version 12 on
 )
 
 // OptionType is the type of an option's value.
@@ -74,10 +75,10 @@ func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	case OptDeadLetterQueue, OptDLQAfterMaxRetries, OptRetentionEnabled, OptEncryptionEnabled,
 		OptRemoveEmptyPartitions, OptSinkEnabled, OptSinkAutoColumns:
 		return TypeBool, true
-	case OptRetentionSinkHold, OptColumns, OptSinkFormat:
+	case OptRetentionSinkHold, OptColumns, OptSinkFormat, OptDroppedColumns:
 		return TypeString, true
 	}
-	return TypeInt, number >= OptLeaseTime && number <= OptSinkHistoryDays
+	return TypeInt, number >= OptLeaseTime && number <= OptDroppedColumns
 }
 
 // AppendOptions appends a list of options, sorted by number. If an option occurs several times, the
@@ -144,7 +145,7 @@ type Mode uint8
 // The modes of a configure command.
 const (
 	Merge   Mode = 0 // unnamed options keep their values
-	Replace Mode = 1 // unnamed options go back to their defaults, except for OptColumns and OptSink*
+	Replace Mode = 1 // unnamed options go back to their defaults, except for columns and OptSink*
 )
 
 // Configure is the body of a configure command. The command creates the queue if necessary.

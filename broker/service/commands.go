@@ -148,7 +148,8 @@ func (c *Call) checkSinkChanges(rd *state.Reader, cmd *command.Configure) error 
 
 	isAdmin := c.client.Allows(AccessAdmin)
 	for _, o := range cmd.Options {
-		if !state.IsSinkOption(o) || o == meta.Option(o.Number) {
+		isForSinks := state.IsSinkOption(o) || o.Number == command.OptDroppedColumns
+		if !isForSinks || o == meta.Option(o.Number) {
 			continue
 		}
 		name := state.OptionSpecs()[o.Number-1].Name
@@ -185,7 +186,7 @@ func NonDefaultOptions(meta *state.QueueConfig) *zerolog.Event {
 	for _, spec := range state.OptionSpecs() {
 		switch o := meta.Option(spec.Number); {
 		case o == spec.Default:
-		case spec.Number == command.OptColumns:
+		case spec.IsList():
 			options.RawJSON(spec.Name, []byte(o.Str))
 		case spec.Type == command.TypeBool:
 			options.Bool(spec.Name, o.Bool)

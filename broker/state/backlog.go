@@ -12,6 +12,7 @@ import (
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 // Backlog says what a registered sink still has to do for one queue name. It depends only on the
@@ -27,7 +28,8 @@ type Backlog struct {
 	Options sinkstate.QueueOptions
 	// Committed is what the lake already has.
 	Committed sinkapi.Totals
-	WarnedAt  record.Micros // see sinkapi.Pointer.WarnedAt
+	WarnedAt  record.Micros // as sinkapi.Pointer.WarnedAt, but including the notices of the table's fills
+	Unfilled  int           // see sinkstate.Table.Unfilled
 	// Lake is the timestamp of the oldest record that no committed window has, or retention.Forever.
 	Lake record.Micros
 	// Emptied is the timestamp of the oldest record that the bucket has lost and the queue still has, or
@@ -235,6 +237,8 @@ func (s *State) backlog(
 			var table sinkstate.Table
 			table, err = reader.readTable(sink, name)
 			b.Table = oldestUnpublished(sink, table.Published, pointer)
+			b.WarnedAt = max(b.WarnedAt, typed.Schema{ColumnNotices: table.Compaction.Notices}.LastWarning())
+			b.Unfilled = table.Unfilled
 			if err == nil && sink.Glue != "" && table.InCatalog() {
 				var confirmed sinkstate.TableVersion
 				confirmed, err = reader.readGlue(sink, table)

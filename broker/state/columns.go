@@ -11,9 +11,9 @@ import (
 	"queen/stages/typed"
 )
 
-// The option `columns` only grows, because the lake's objects and the queries on them rely on each
-// column. Two clients may read the same list and each add a column. So the rule is enforced in
-// apply, where the second command is rejected instead of dropping the first client's column.
+// Only a drop removes a column from the option `columns` (columns_dropped.go), because queries rely on
+// each column. Two clients may read the same list and each add a column. So the rule is enforced in
+// apply, where the second command is rejected instead of removing the first client's column.
 //
 // Apply does not check names, types and limits. ColumnsOption does that before the command is
 // proposed, so a later build can change those rules and still replay the log with the same result.
@@ -21,42 +21,51 @@ import (
 // ColumnsOption checks a list of columns as a user wrote it, and returns the option for a configure
 // command. The error names the invalid entry.
 func ColumnsOption(text []byte) (command.Option, error) {
-	o := command.Option{Number: command.OptColumns}
 	columns, err := typed.ParseColumns(text)
-	if err != nil || len(columns) == 0 {
-		return o, err
-	}
-	text, err = sinkapi.MarshalEntry(columns)
-	o.Type = command.TypeString
-	o.Str = string(text)
-	return o, err
+	return listOption(command.OptColumns, columns), err
 }
 
 func isColumns(o command.Option) bool { return o.Number == command.OptColumns }
 
-// decodeColumns returns the columns in a list of options, or nil if there are none.
-func decodeColumns(options []command.Option) (columns []typed.Column, err error) {
-	i := slices.IndexFunc(options, isColumns)
-	if i < 0 || options[i].Type == command.TypeDefault {
-		return nil, nil
+func isList(o command.Option) bool { return isColumns(o) || o.Number == command.OptDroppedColumns }
+
+// decodeColumns returns the declared and the dropped columns in a list of options.
+func decodeColumns(options []command.Option) (columns, dropped []typed.Column, _ error) {
+	for _, o := range options {
+		if !isList(o) || o.Type == command.TypeDefault {
+			continue
+		}
+
+		list := &dropped
+		if isColumns(o) {
+			list = &columns
+		}
+		if err := json.Unmarshal([]byte(o.Str), list); err != nil {
+			return nil, nil, fmt.Errorf("option %s: %w", specs[o.Number-1].Name, err)
+		}
 	}
-	if err := json.Unmarshal([]byte(options[i].Str), &columns); err != nil {
-		return nil, fmt.Errorf("option columns: %w", err)
-	}
-	return columns, nil
+	return columns, dropped, nil
 }
 
 // checkColumnTypes returns a *VersionError if a command would store a decimal or a date column below cluster
-// version 10, or a column with the unit utc below version 11. An older member could then not mirror the queue.
-// Columns enter the log with a queue's options, or with a commit pointer that was read from a lake.
+// version 10, a column with the unit utc below version 11, or a drop or the latest rules below version 12. An older
+// member could then not mirror the queue. Columns enter the log with a queue's options, or with a commit pointer
+// that was read from a lake.
 func checkColumnTypes(kind command.Kind, body []byte, version int) error {
-	if version >= command.Version11 {
+	if version >= command.Version12 {
 		return nil
 	}
 
-	for _, c := range columnsIn(kind, body) {
+	columns, drops := columnsIn(kind, body)
+	if drops {
+		return &VersionError{Subject: "dropping a column", Needed: command.Version12, Version: version}
+	}
+	for _, c := range columns {
 		switch {
-		case c.Unit == typed.UTC:
+		case c.Version > typed.HoldsJSON:
+			subject := fmt.Sprintf("the lake's column %q has newer rules, and", c.Name)
+			return &VersionError{Subject: subject, Needed: command.Version12, Version: version}
+		case c.Unit == typed.UTC && version < command.Version11:
 			subject := fmt.Sprintf("the column %q has the unit %s, which", c.Name, c.Unit)
 			return &VersionError{Subject: subject, Needed: command.Version11, Version: version}
 		case c.Type.IsDecimalOrDate() && version < command.Version10:
@@ -67,23 +76,31 @@ func checkColumnTypes(kind command.Kind, body []byte, version int) error {
 	return nil
 }
 
-// columnsIn returns the columns that a command would store. It leaves invalid commands to State.Check.
-func columnsIn(kind command.Kind, body []byte) (columns []typed.Column) {
+// columnsIn returns the columns that a command would store, and whether it has anything about dropped columns. It
+// leaves invalid commands to State.Check.
+func columnsIn(kind command.Kind, body []byte) (columns []typed.LakeColumn, drops bool) {
 	if kind != command.KindConfigure && kind != command.KindContinue && kind != command.KindKV {
-		return nil
+		return nil, false
+	}
+	addOptions := func(options []command.Option, declared []typed.Column) {
+		for _, c := range declared {
+			columns = append(columns, typed.LakeColumn{Column: c})
+		}
+		drops = slices.ContainsFunc(options, func(o command.Option) bool {
+			return o.Number == command.OptDroppedColumns
+		})
 	}
 	addPointer := func(p sinkapi.Pointer) {
-		for _, c := range p.Columns {
-			columns = append(columns, c.Column)
-		}
+		columns = append(columns, p.Columns...)
+		drops = drops || p.LastID != 0 || len(p.Dropped) > 0
 	}
 
 	decoded, _ := decodeEffect(command.Command{Kind: kind, Body: body})
 	switch e := decoded.(type) {
 	case configureEffect:
-		columns = e.columns
+		addOptions(e.Options, e.columns)
 	case continueEffect:
-		columns = e.columns
+		addOptions(e.Options, e.columns)
 		addPointer(e.pointer)
 	case kvEffect:
 		for _, op := range e.Ops {
@@ -93,7 +110,7 @@ func columnsIn(kind command.Kind, body []byte) (columns []typed.Column) {
 			}
 		}
 	}
-	return columns
+	return columns, drops
 }
 
 // ColumnConflict is the result of a configure command that would remove or change a column. Such a
@@ -103,12 +120,12 @@ type ColumnConflict struct {
 	Entry  int          // the index of the command's entry with that name, or -1
 }
 
-// findColumnConflict returns the first column of before that after lacks, or nil.
-func findColumnConflict(before, after []typed.Column) *ColumnConflict {
-	for _, c := range before {
-		if !slices.ContainsFunc(after, c.Equal) {
-			entry := slices.IndexFunc(after, func(other typed.Column) bool { return other.Name == c.Name })
-			return &ColumnConflict{Column: c, Entry: entry}
+// findColumnConflict returns the first column of before that after lacks and that the command does not drop, or nil.
+func (c configureEffect) findColumnConflict(before, after []typed.Column) *ColumnConflict {
+	for _, old := range before {
+		if !slices.ContainsFunc(after, old.Equal) && !c.drops(old) {
+			entry := slices.IndexFunc(after, func(other typed.Column) bool { return other.Name == old.Name })
+			return &ColumnConflict{Column: old, Entry: entry}
 		}
 	}
 	return nil
@@ -118,9 +135,10 @@ func findColumnConflict(before, after []typed.Column) *ColumnConflict {
 func (c *ColumnConflict) Message() string {
 	existing, _ := sinkapi.MarshalEntry(c.Column) // encoding strings cannot fail
 	if c.Entry < 0 {
-		return fmt.Sprintf("columns: the list lacks the queue's column %s, and a column cannot be removed: "+
-			"send all existing columns along with the new ones", existing)
+		return fmt.Sprintf("columns: the list lacks the queue's column %s: send all existing columns along "+
+			"with the new ones, or remove it with `queen queue columns drop`", existing)
 	}
 	return fmt.Sprintf("columns[%d] (%q): the queue has this column as %s, and a column cannot be changed: "+
-		"keep it, and add a column with a new name", c.Entry, c.Column.Name, existing)
+		"add a column with a new name, or first remove this one with `queen queue columns drop`",
+		c.Entry, c.Column.Name, existing)
 }

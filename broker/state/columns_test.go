@@ -71,6 +71,25 @@ func TestVersion10RefusesOnlyTheUnitUTC(t *testing.T) {
 	}
 }
 
+func TestDropWaitsForVersion12(t *testing.T) {
+	dropped := command.Option{Number: command.OptDroppedColumns, Type: command.TypeString, Str: "[]"}
+	pointer, _ := sinkapi.Pointer{K: 1, End: 1, LastID: 7}.Encode() // as a resume reads it from a lake
+	put := kv.Op{Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:s:q:committed", Value: pointer, Forever: true}
+
+	for version, isRefused := range map[int]bool{command.Version11: true, command.Version12: false} {
+		f := newGuardFixture(t, version)
+		for _, c := range []command.Command{
+			configureCmd(command.Configure{Tenant: tenantOne, Queue: "q", Options: []command.Option{dropped}}),
+			kvCmd(put),
+		} {
+			err := f.CheckVersion(c.Kind, c.Body)
+			if _, refused := errors.AsType[*state.VersionError](err); refused != isRefused {
+				t.Errorf("command %v at version %d: %v", c.Kind, version, err)
+			}
+		}
+	}
+}
+
 // longestEntries returns an intent and a commit pointer with count columns and a full list of notices.
 func longestEntries(t testing.TB, count int) (intent, pointer []byte) {
 	var columns []typed.LakeColumn

@@ -12,7 +12,7 @@ import (
 // configureEffect changes the options of a queue, and creates the queue if it does not exist.
 type configureEffect struct {
 	command.Configure
-	columns []typed.Column // decoded from Options
+	columns, dropped []typed.Column // decoded from Options
 }
 
 // OptionConflict is the result of a configure command whose options exclude each other, or would break a
@@ -22,8 +22,8 @@ type OptionConflict struct {
 }
 
 func newConfigureEffect(c command.Configure) (configureEffect, error) {
-	columns, err := decodeColumns(c.Options)
-	return configureEffect{Configure: c, columns: columns}, err
+	columns, dropped, err := decodeColumns(c.Options)
+	return configureEffect{Configure: c, columns: columns, dropped: dropped}, err
 }
 
 // apply returns the new *QueueConfig. A command that changes nothing returns a *ColumnConflict, an
@@ -50,7 +50,7 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 		_, err := tx.createQueue(config)
 		return config, err
 	}
-	conflict := findColumnConflict(q.config.Columns, config.Columns)
+	conflict := c.findColumnConflict(q.config.Columns, config.Columns)
 	if conflict != nil {
 		return conflict, nil
 	}
@@ -108,7 +108,9 @@ func (r sinkReader) findOptionConflict(q *queue, next *QueueConfig) (*OptionConf
 		return nil, err
 	}
 	hadHistory := q != nil && q.config.HasHistory()
-	return cmp.Or(next.findTopicConflict(), next.findHistoryConflict(registered.sinks, hadHistory)), nil
+	return cmp.Or(
+		next.findTopicConflict(), next.findHistoryConflict(registered.sinks, hadHistory), next.findDroppedConflict(),
+	), nil
 }
 
 // PreviewConflict returns the conflict that would be the result of a command, or nil.
@@ -145,7 +147,7 @@ func (r *Reader) ReplaceAsMerge(c command.Configure) (command.Configure, error) 
 // survivesReplace reports whether an option keeps its value when a replace leaves it out.
 func (q *QueueConfig) survivesReplace(spec OptionSpec) bool {
 	switch spec.Number {
-	case command.OptEncryptionEnabled, command.OptRetentionSinkHold, command.OptColumns:
+	case command.OptEncryptionEnabled, command.OptRetentionSinkHold, command.OptColumns, command.OptDroppedColumns:
 		return true
 	case command.OptRetentionSinkHoldMaxSeconds: // a limit protects records only if it extends an exemption
 		waitsWhilePaused := q.Option(command.OptRetentionSinkHold).Str != "" || q.HasHistory()
@@ -160,7 +162,7 @@ func (q *QueueConfig) survivesReplace(spec OptionSpec) bool {
 func (c configureEffect) applyTo(config *QueueConfig, inherited DefaultRetention) {
 	options := slices.Clone(config.Options)
 	if c.Mode == command.Replace {
-		options = slices.DeleteFunc(options, func(o command.Option) bool { return !isColumns(o) && !IsSinkOption(o) })
+		options = slices.DeleteFunc(options, func(o command.Option) bool { return !isList(o) && !IsSinkOption(o) })
 		config.Namespace, config.Task = nameParts(config.Name)
 	}
 
@@ -188,4 +190,5 @@ func (c configureEffect) applyTo(config *QueueConfig, inherited DefaultRetention
 	}
 	slices.SortFunc(options, func(a, b command.Option) int { return cmp.Compare(a.Number, b.Number) })
 	config.Options = options
+	c.applyDrops(config)
 }

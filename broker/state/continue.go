@@ -95,6 +95,7 @@ func optionsChecksum(q *QueueConfig) uint32 {
 type continueEffect struct {
 	command.Continue
 	columns []typed.Column
+	dropped []typed.Column
 	pointer sinkapi.Pointer
 }
 
@@ -105,7 +106,7 @@ func decodeContinue(body []byte) (c continueEffect, err error) {
 	if !canMirrorName(c.Queue) || len(c.Pointer) > kv.MaxValue {
 		return c, errors.New("the queue's name or commit pointer is too long")
 	}
-	if c.columns, err = decodeColumns(c.Options); err == nil && len(c.Pointer) > 0 {
+	if c.columns, c.dropped, err = decodeColumns(c.Options); err == nil && len(c.Pointer) > 0 {
 		c.pointer, err = sinkapi.ParsePointer(c.Pointer)
 	}
 	return c, err
@@ -208,6 +209,7 @@ func (c continueEffect) finish(tx *transaction, q *queue, config *QueueConfig, e
 	next.Task = c.Task
 	next.Options = c.Options
 	next.Columns = c.columns
+	next.Dropped = c.dropped
 	next.Topic = c.Topic
 	next.ByNameOnly = c.ByNameOnly
 	next.Loading = ""

@@ -110,6 +110,7 @@ type QueueConfig struct {
 	Version uint64
 	Options []command.Option // only the options that were set, sorted by number; Option adds the defaults
 	Columns []typed.Column   // decoded from Options
+	Dropped []typed.Column   // like Columns
 	Topic   command.Topic
 	// ByNameOnly means that no pattern of a sink selects the queue (sinkstate.QueueOptions.ByNameOnly).
 	ByNameOnly bool
@@ -180,7 +181,7 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 		return nil, err
 	}
 
-	q.Columns, err = decodeColumns(q.Options)
+	q.Columns, q.Dropped, err = decodeColumns(q.Options)
 	return q, err
 }
 

@@ -68,13 +68,14 @@ func allSpecs() []OptionSpec {
 		boolOption(command.OptRemoveEmptyPartitions, "removeEmptyPartitions", false),
 		intOption(command.OptGroupIdleSeconds, "groupIdleSeconds", 0, 0, math.MaxInt64),
 		intOption(command.OptDeadLetterRetentionSeconds, "deadLetterRetentionSeconds", 0, 0, math.MaxInt64),
-		stringOption(command.OptColumns, "columns"), // users see the JSON list that the string holds
+		stringOption(command.OptColumns, "columns"),
 		withoutDefault(boolOption(command.OptSinkEnabled, "sinkEnabled", false)),
 		withoutDefault(stringOption(command.OptSinkFormat, "sinkFormat")),
 		withoutDefault(intOption(command.OptSinkMaxWindowMs, "sinkMaxWindowMs", 0, 100, 86_400_000)),
 		withoutDefault(intOption(command.OptSinkTableDays, "sinkTableDays", 0, 1, 10_000)),
 		withoutDefault(boolOption(command.OptSinkAutoColumns, "sinkAutoColumns", false)),
 		withoutDefault(intOption(command.OptSinkHistoryDays, "sinkHistoryDays", 0, 1, MaxHistoryDays)),
+		withoutDefault(stringOption(command.OptDroppedColumns, "droppedColumns")),
 	}
 
 	ignored := []uint64{command.OptPriority, command.OptMaxSize, command.OptTTL, command.OptMinPopWaitTime}
@@ -117,17 +118,30 @@ func UnsetMeaning(name string) string {
 		return "no limit"
 	case "sinkTableDays":
 		return "all days"
+	case "droppedColumns":
+		return "[]"
 	case "sinkHistoryDays":
 		return "no history"
 	}
 	return "as the sink's settings"
 }
 
+// IsList reports whether the option's string holds a JSON list of columns, which users see as that list.
+func (s OptionSpec) IsList() bool { return isList(s.Default) }
+
+// ParseList checks the value of such an option, and returns the option for a configure command.
+func (s OptionSpec) ParseList(text []byte) (command.Option, error) {
+	if s.Number == command.OptDroppedColumns {
+		return droppedOption(text)
+	}
+	return ColumnsOption(text)
+}
+
 // sinkName matches the values of retentionSinkHold.
 var sinkName = regexp.MustCompile(`^[A-Za-z0-9._-]{0,64}$`)
 
 // Check returns why a value is rejected for this option, or nil. Values that get clamped are not
-// rejected. A list of columns is checked by ColumnsOption instead.
+// rejected. A list of columns is checked by ParseList instead.
 func (s OptionSpec) Check(o command.Option) error {
 	switch {
 	case o.Type == command.TypeDefault:

@@ -141,7 +141,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 		start.Position = record.Beginning
 	}
 
-	after = sinkapi.Pointer{K: before.K, End: before.End, Paused: true}
+	after = sinkapi.Pointer{K: before.K, End: before.End, Paused: true, Dropped: before.Dropped}
 	if progress.Open != (retention.Span{}) {
 		after.K++ // the window may have been uploaded, and no key may get two contents
 	}

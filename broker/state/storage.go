@@ -129,6 +129,7 @@ func (s *State) measure(tenant record.TenantID) (storage Storage, status tenantC
 			storage.DeadLetters += c.letters.bytes + c.letterRecords.bytes
 			storage.Timers += c.timers.bytes
 			storage.Columns += int64(len(q.config.Option(command.OptColumns).Str))
+			storage.Columns += int64(len(q.config.Option(command.OptDroppedColumns).Str))
 			storage.Parts += 1 + ids.Buckets
 			exact = exact && c.letters.exact && c.letterRecords.exact && c.timers.exact
 		})

@@ -495,7 +495,7 @@ paths:
     post:
       operationId: fillTable
       tags: [Queues]
-      summary: Start or cancel the rewriting of a table's files that lack a typed column
+      summary: Start, cancel or decline the rewriting of a table's files that lack a typed column
       description: The request does not wait, and can be repeated. If a fill is impossible, a 400 says why.
       security: [{token: [admin]}]
       requestBody:
@@ -5141,6 +5141,7 @@ components:
         - kafka_fetch_refused
         - clock_differs
         - column_notice
+        - column_unfilled
         - gc_overdue
         - history_unreadable
         - large_packets_lost

@@ -48,6 +48,7 @@ type candidate struct {
 type chooser struct {
 	existing   []typed.LakeColumn
 	earlier    []typed.Notice
+	drops      drops
 	names      []string     // of the existing and the accepted columns
 	candidates []*candidate // in the order in which the payloads have the fields
 	unplaced   map[*field]typed.ColumnType
@@ -57,6 +58,7 @@ type chooser struct {
 // choose adds the columns and the notices that a survey calls for.
 func choose(schema typed.Schema, s *survey, since, now record.Micros) typed.Schema {
 	c := chooser{existing: schema.Columns, earlier: schema.Notices, unplaced: map[*field]typed.ColumnType{}}
+	c.drops = newDrops(schema)
 	for i := range c.existing {
 		s.attach(&c.existing[i])
 		c.names = append(c.names, c.existing[i].Name)
@@ -107,6 +109,8 @@ func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 		childPath := append(slices.Clip(path), child.name)
 		switch {
 		case child.present == 0:
+		case len(child.children) == 0 && c.drops.excludes(childPath):
+			child.present = 0
 		case typed.CheckPath(childPath) != nil:
 			f.hasUnusable = true
 			child.present = 0 // no notice may have its name
@@ -129,7 +133,7 @@ func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 
 // addCandidates adds the columns that the values of f need.
 func (c *chooser) addCandidates(f *field, path []string, limits []*keyLimit) {
-	types := f.missingTypes()
+	types := slices.DeleteFunc(f.missingTypes(), func(t typed.ColumnType) bool { return c.drops.forbids(path, t) })
 	for i, t := range types {
 		next := &candidate{Column: c.column(path, t), field: f, values: f.values()}
 		if !f.isNew() || i > 0 {
@@ -144,7 +148,8 @@ func (c *chooser) addCandidates(f *field, path []string, limits []*keyLimit) {
 		c.candidates = append(c.candidates, next)
 	}
 
-	if len(path) == 0 || slices.Contains(types, typed.String) || f.holdsContainers(f.allColumns()) {
+	if len(path) == 0 || slices.Contains(types, typed.String) || f.holdsContainers(f.allColumns()) ||
+		c.drops.forbids(path, typed.String) {
 		return
 	}
 
@@ -210,7 +215,7 @@ func (c *chooser) addEnvelopeColumn(column typed.Column, values int32) {
 	exists := slices.ContainsFunc(c.existing, func(old typed.LakeColumn) bool {
 		return old.Type == column.Type && old.Unit == column.Unit && slices.Equal(old.PathIn(true), column.Path)
 	})
-	if values > 0 && !exists {
+	if values > 0 && !exists && !c.drops.forbidsInEnvelope(column) {
 		c.candidates = append(c.candidates, &candidate{Column: column, values: values})
 	}
 }
@@ -222,7 +227,7 @@ func (c *chooser) accept() (accepted []*candidate) {
 		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(b.values, a.values))
 	})
 
-	bytes := typed.SizeOfColumns(c.existing)
+	bytes := typed.SizeOfColumns(c.existing) + typed.SizeOfDropped(c.drops.all...)
 	for _, next := range ranked {
 		if next.rank >= rankTopJSON && !next.field.needsJSON() {
 			continue
@@ -294,7 +299,7 @@ func (c *chooser) addNotices(f *field, path []string) {
 	}
 
 	own := typed.OwnName(path)
-	isHidden := !hasName(names, own) && c.isTaken(own)
+	isHidden := !hasName(names, own) && c.isTaken(own) && !c.drops.excludes(path)
 	if len(names) > 0 {
 		firstHasAll := slices.Equal(types, []typed.ColumnType{typed.Double, typed.Long}) &&
 			slices.Equal(f.columns[inPayload], f.columns[inEnvelope])

@@ -4,7 +4,8 @@
 // The intent records the result, and a redo follows the intent. So these rules may change without a new
 // encoder id. The result still does not depend on the number of workers.
 //
-// Read this file, then survey.go and choose.go. types.go, declared.go, names.go and maps.go have one rule each.
+// Read this file, then survey.go and choose.go. types.go, declared.go, dropped.go, names.go and maps.go have one
+// rule each.
 //
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package infer

@@ -13,6 +13,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/sink/table"
 	"queen/internal/sinkstate"
+	"queen/stages/typed"
 )
 
 // countTimeout limits the count of a table's unfilled files, which reads the table's manifest files.
@@ -95,8 +96,14 @@ func (s *server) handleFill(w http.ResponseWriter, r *api.Request, _ []string) e
 	if err := r.Decode(w, &req); err != nil {
 		return err
 	}
-	if req.Cancel && req.From != "" {
-		return api.BadRequestf("cancel excludes from: a cancel ends the whole fill")
+	switch startsFill := req.From != "" || req.Delay; {
+	case req.Cancel && startsFill:
+		return api.BadRequestf("cancel excludes from and delay: a cancel ends the whole fill")
+	case req.Acknowledge != nil && (req.Cancel || startsFill):
+		return api.BadRequestf("acknowledge excludes cancel, from and delay: it neither starts nor ends a fill")
+	case req.Acknowledge != nil && (len(req.Acknowledge) == 0 || len(req.Acknowledge) > typed.MaxColumns):
+		return api.BadRequestf("acknowledge has %d names, but must have 1 to %d",
+			len(req.Acknowledge), typed.MaxColumns)
 	}
 	if err := s.checkFill(r, req.Queue, req.From); err != nil {
 		return err
@@ -120,6 +127,7 @@ func (s *server) handleFill(w http.ResponseWriter, r *api.Request, _ []string) e
 		return err
 	}
 
-	r.LogChange().Str("queue", req.Queue).Str("from", req.From).Bool("cancel", req.Cancel).Msg("fill requested")
+	r.LogChange().Str("queue", req.Queue).Str("from", req.From).Bool("cancel", req.Cancel).
+		Int("acknowledged_columns", len(req.Acknowledge)).Msg("fill requested")
 	return api.WriteJSON(w, http.StatusOK, resp)
 }

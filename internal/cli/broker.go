@@ -339,15 +339,17 @@ func tokenSource(environ []string) (func(context.Context) (secret.String, error)
 	}, nil
 }
 
-// QueueColumns returns the columns of a queue, and whether the queue exists.
+// QueueColumns returns the declared and the dropped columns of a queue, and whether the queue exists.
 func QueueColumns(
 	ctx context.Context, c *adminclient.Client, queue string,
-) (_ []typed.Column, exists bool, err error) {
+) (_ typed.Options, exists bool, err error) {
 	q, err := c.Queue(ctx, queue)
 	if q == nil {
-		return nil, false, err
+		return typed.Options{}, false, err
 	}
-	var options struct{ Columns []typed.Column }
+
+	var options struct{ Columns, DroppedColumns []typed.Column }
 	err = json.Unmarshal(q.Options, &options)
-	return options.Columns, true, cmp.Or(err, typed.CheckColumns(options.Columns)) // the names may go into SQL
+	err = cmp.Or(err, typed.CheckColumns(options.Columns)) // the names may go into SQL
+	return typed.Options{Columns: options.Columns, Dropped: options.DroppedColumns}, true, err
 }

@@ -1,12 +1,10 @@
 package console
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"math"
 	"math/big"
-	"slices"
 	"strconv"
 	"time"
 
@@ -20,58 +18,6 @@ import (
 	"queen/stages/typed"
 )
 
-// listColumns compares the columns of a queue with those of its last committed window.
-func (c *Console) listColumns(
-	ctx context.Context, s *health.Snapshot, config *state.QueueConfig,
-) ([]Column, []Notice, error) {
-	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
-	mirror := c.mirror(s, config)
-	sink := slices.IndexFunc(s.Sinks, func(sink *health.Sink) bool { return sink.Tenant == config.Tenant })
-
-	unwritten := ColumnPending
-	var written sinkapi.Pointer
-	switch {
-	case mirror == nil || sink < 0 || s.Sinks[sink].Format == "": // no node runs the sink
-		unwritten = ColumnUnmirrored
-	case cmp.Or(config.SinkOptions().Format, s.Sinks[sink].Format) != "parquet":
-		unwritten = ColumnJSONL
-	default:
-		var err error
-		if written, err = c.monitor.LastCommit(ctx, key, s.Sinks[sink].Name); err != nil {
-			return nil, nil, err
-		}
-	}
-
-	var columns []Column
-	for _, wanted := range config.Columns {
-		columns = append(columns, Column{Column: wanted, State: unwritten, Rules: typed.LatestRules})
-	}
-	for _, w := range written.Columns {
-		column := Column{
-			Column: w.Column, State: ColumnFilled, Since: max(w.Since, 0).ISO(), ID: w.ID, Rules: w.Rules(),
-			Mismatches: new(typed.FindColumnNotice(written.ColumnNotices, w.ID, typed.NoticeMismatch).Count),
-		}
-
-		i := slices.IndexFunc(config.Columns, w.Equal)
-		if i >= 0 {
-			columns[i] = column
-			continue
-		}
-
-		column.Automatic = w.Automatic
-		if !w.Automatic {
-			column.State = ColumnKept
-		}
-		columns = append(columns, column)
-	}
-	if sink < 0 {
-		return columns, nil, nil
-	}
-
-	next, declared, err := c.monitor.NextSchema(ctx, key, s.Sinks[sink].Name)
-	return columns, DescribeNotices(config.Name, next, declared), err
-}
-
 // typedColumns is an api.ColumnsFunc. Like the sink's next window, it continues the columns of the
 // last window, because a column that the lake already has keeps its rules.
 func (c *Console) typedColumns(
@@ -82,13 +28,13 @@ func (c *Console) typedColumns(
 	var written sinkapi.Pointer
 	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
 	for i := 0; i < len(sinks) && len(written.Columns) == 0 && err == nil; i++ {
-		written, err = c.monitor.LastCommit(ctx, key, sinks[i].Name)
+		written, _, err = c.monitor.LastCommit(ctx, key, sinks[i].Name)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 
-	next := typed.NextColumns(written.Columns, config.Columns, 0)
+	next := written.Schema().Next(config.ColumnOptions(), 0).Columns
 	columns := make([]typed.Column, len(next))
 	for i := range next {
 		columns[i] = next[i].Column

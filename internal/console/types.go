@@ -125,7 +125,15 @@ type QueueDetail struct {
 	Pause *health.Pause `json:"pause,omitempty"`
 	// Columns has the queue's typed columns, followed by those that only the lake has.
 	Columns []Column `json:"columns,omitempty"`
-	// Notices has the most serious first. Only the queue's own tenant gets notices and automatic columns.
+	// Dropped has the columns that were dropped, oldest first.
+	Dropped []typed.Column `json:"droppedColumns,omitempty"`
+	// IsDropping means that a sink mirrors the queue, and that its last window still has a column that was dropped.
+	IsDropping bool `json:"dropping,omitempty"`
+	// FillAdvice says what to do if a column has NeedsFill, and no fill is running.
+	FillAdvice string `json:"fillAdvice,omitempty"`
+	// LakeRecords counts the records of the committed windows in the sink's lake.
+	LakeRecords int64 `json:"lakeRecords,omitempty"`
+	// Notices has the most serious first. Only the queue's own tenant gets notices, and automatic and dropped columns.
 	Notices []Notice `json:"notices,omitempty"`
 }
 
@@ -141,10 +149,9 @@ type Notice struct {
 type Column struct {
 	typed.Column
 	State ColumnState `json:"state"`
-	// Since is the start of the first window that has the column. It is set if State is filled or
-	// kept.
+	// Since is the start of the first window that has the column. It is empty before that window.
 	Since string `json:"since,omitempty"`
-	// Mismatches counts the mismatches in the committed windows. It is null unless State is filled or kept.
+	// Mismatches counts the mismatches in the committed windows. It is null unless Since is set.
 	Mismatches *int64 `json:"mismatches"`
 	// Automatic means that the sink has chosen the column, and that the queue option `columns` lacks it.
 	Automatic bool `json:"automatic,omitempty"`
@@ -153,7 +160,25 @@ type Column struct {
 	// Rules is the version of the rules by which the column reads payloads. A column that an earlier version
 	// of Queen has added accepts fewer values.
 	Rules typed.Rules `json:"rules"`
+	// Table is empty if the queue has no Iceberg table, or if the column is about to be replaced.
+	Table         TableState `json:"table,omitempty"`
+	UnfilledFiles int64      `json:"unfilledFiles,omitempty"` // the table's files without the column
+	// NeedsFill means that those files may have values for the column, and that nobody has acknowledged that.
+	NeedsFill bool `json:"needsFill,omitempty"`
+	// CheckQuery is set for a decimal or a date if the lake has earlier records, which no window or fill has checked.
+	// It is a DuckDB query for the values that the column rejects or rounds.
+	CheckQuery string `json:"checkQuery,omitempty"`
 }
+
+// TableState says whether the files of a table have a column.
+type TableState string
+
+// The states of a column in a table.
+const (
+	TableFilled   TableState = "filled"
+	TableUnfilled TableState = "unfilled"
+	TableUnknown  TableState = "unknown" // the queue's owner has not counted the files yet
+)
 
 // ColumnState says whether the lake's objects have a typed column.
 type ColumnState string

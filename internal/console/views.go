@@ -43,6 +43,9 @@ func (c *Console) Overview(ctx context.Context, req Request) (Overview, error) {
 		if p.Cause == health.CauseColumnNotice && p.Tenant == req.Tenant && req.OwnTenant {
 			c.nameFields(ctx, req.Tenant, &p)
 		}
+		if p.Cause == health.CauseColumnUnfilled && p.Tenant == req.Tenant && req.OwnTenant {
+			c.nameUnfilledColumns(ctx, req.Tenant, &p)
+		}
 		if req.Operator && req.Admin {
 			out.Problems = append(out.Problems, p.ForAdmin())
 		} else if req.Operator {
@@ -441,12 +444,13 @@ func (c *Console) Queue(ctx context.Context, req Request) (QueueDetail, error) {
 
 	out := QueueDetail{Queue: q, Groups: []Group{}, Options: listOptions(config), CreatedAt: config.Created.ISO()}
 	out.Pause = c.monitor.Pause(health.QueueKey{Tenant: config.Tenant, Queue: config.Name})
-	if out.Columns, out.Notices, err = c.listColumns(ctx, s, config); err != nil {
+	if err = c.describeColumns(ctx, s, config, &out); err != nil {
 		return QueueDetail{}, err
 	}
 	if !req.OwnTenant { // these names come from payloads
 		out.Columns = slices.DeleteFunc(out.Columns, func(c Column) bool { return c.Automatic })
 		out.Notices = nil
+		out.Dropped = nil
 	}
 
 	for _, g := range groups {
@@ -474,12 +478,12 @@ func (c *Console) Queue(ctx context.Context, req Request) (QueueDetail, error) {
 }
 
 // listOptions returns the options that have an effect, and any other option that has been changed.
-// The option `columns` is left to listColumns.
+// The lists of columns are left to describeColumns.
 func listOptions(config *state.QueueConfig) []Option {
 	options := []Option{}
 	for _, spec := range state.OptionSpecs() {
 		o := Option{Name: spec.Name, Value: optionText(config.Option(spec.Number)), Default: optionText(spec.Default)}
-		if spec.Number != command.OptColumns && (!spec.Ignored || o.Value != o.Default) {
+		if !spec.IsList() && (!spec.Ignored || o.Value != o.Default) {
 			options = append(options, o)
 		}
 	}

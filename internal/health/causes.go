@@ -94,6 +94,7 @@ const (
 	CauseFetchRefused         Cause = "kafka_fetch_refused"
 	CauseClockDiffers         Cause = "clock_differs"
 	CauseColumnNotice         Cause = "column_notice"
+	CauseColumnUnfilled       Cause = "column_unfilled"
 	CauseGCOverdue            Cause = "gc_overdue"
 	CauseHistoryUnreadable    Cause = "history_unreadable"
 	CausePacketsLost          Cause = "large_packets_lost"
@@ -372,6 +373,8 @@ var causes = []causeSpec{
 		"A consumer is waiting for records that cannot be read from the bucket",
 		"Fix the error shown above, and the consumer continues by itself.", "#history-cannot-be-read"},
 	{CauseColumnNotice, severityInfo, "Check columns", "A query by a field's name may miss values",
+		computedAdvice, "#a-column-lacks-values"},
+	{CauseColumnUnfilled, severityInfo, "Fill columns", "A column of an Iceberg table is NULL for earlier records",
 		computedAdvice, "#a-column-lacks-values"},
 	{CauseGCOverdue, severityInfo, "Cleanup overdue", "Files that have left an Iceberg table are still in the bucket",
 		computedAdvice, "#cleanup-overdue"},

@@ -21,7 +21,7 @@ const (
 	maxSchemaReads = 16
 )
 
-// columnProblems returns the queues whose commit pointers have a recent warning, from the latest.
+// columnProblems returns the queues whose windows or fills have a recent warning, from the latest.
 // The names of fields come from payloads, so a problem names only the queue. The console adds the
 // fields for callers who may read that queue.
 func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
@@ -66,37 +66,40 @@ func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
 func (mon *Monitor) NextSchema(
 	ctx context.Context, key QueueKey, sink string,
 ) (next typed.Schema, declared []typed.Column, _ error) {
-	last, err := mon.LastCommit(ctx, key, sink)
+	last, _, err := mon.LastCommit(ctx, key, sink)
 	if err != nil {
 		return next, nil, err
 	}
+
+	var options typed.Options
 	err = mon.opts.Broker.State().Read(func(rd *state.Reader) error {
 		config, exists := rd.Queue(key.Tenant, key.Queue)
 		if exists {
-			declared = config.Columns
+			options = config.ColumnOptions()
 		}
 		return nil
 	})
 
-	next.Columns = typed.NextColumns(last.Columns, declared, last.End)
-	next.Notices = slices.DeleteFunc(last.Notices, next.IsSettled)
+	next = last.Schema().Next(options, last.End)
+	next.Notices = slices.DeleteFunc(next.Notices, next.IsSettled)
 
 	since := max(mon.opts.Broker.State().Now().Add(-noticePeriod), 0)
 	next.ColumnNotices = slices.DeleteFunc(last.ColumnNotices, func(n typed.ColumnNotice) bool {
 		hasID := func(c typed.LakeColumn) bool { return c.ID == n.Column }
 		return n.At <= since || !slices.ContainsFunc(next.Columns, hasID)
 	})
-	return next, declared, err
+	return next, options.Columns, err
 }
 
-// LastCommit returns a sink's commit pointer for a queue, or the zero value. Its ColumnNotices also cover the
-// earlier records for which the queue's table was filled.
-func (mon *Monitor) LastCommit(ctx context.Context, key QueueKey, sink string) (pointer sinkapi.Pointer, _ error) {
+// LastCommit returns a sink's commit pointer for a queue, and the entry of its table. Either may be the zero value. The
+// pointer's ColumnNotices also cover the earlier records for which the table was filled.
+func (mon *Monitor) LastCommit(
+	ctx context.Context, key QueueKey, sink string,
+) (pointer sinkapi.Pointer, table sinkstate.Table, _ error) {
 	name := commit.NewKeys(sink, record.EscapeName(key.Queue)).Committed()
 	keys := []string{name, sinkstate.TableKey(sink, key.Queue)}
 	entries, err := mon.opts.Broker.LocalKV(key.Tenant).Entries(ctx, keys)
 
-	var table sinkstate.Table
 	for _, entry := range entries { // the sink reports an invalid entry
 		if entry.Key == name {
 			pointer, _ = sinkapi.ParsePointer(entry.Value)
@@ -105,5 +108,5 @@ func (mon *Monitor) LastCommit(ctx context.Context, key QueueKey, sink string) (
 		}
 	}
 	pointer.ColumnNotices = typed.WithLateNotices(pointer.ColumnNotices, table.Compaction.Notices)
-	return pointer, err
+	return pointer, table, err
 }

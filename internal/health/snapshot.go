@@ -113,7 +113,8 @@ func (mon *Monitor) takeSnapshot() *Snapshot {
 	s.addProblems(unprotectedProblems(mon.opts.Broker.State(), reports))
 	s.addProblems(mon.limits.Load().problems())
 	s.addQueueProblems(slices.Concat(
-		mon.consumers.problems(), mon.columnProblems(check), hiddenProblems(reports), refusalProblems(reports)))
+		mon.consumers.problems(), mon.columnProblems(check), unfilledProblems(check), hiddenProblems(reports),
+		refusalProblems(reports)))
 	s.RosterReaders = rosterReaders(mon.opts.Broker.State(), reports)
 	s.taken = mon.opts.Now()
 	return s

@@ -77,9 +77,6 @@ type CompactOptions struct {
 	SmallObjects bool
 	// Fill continues the table's fill, if one is running. Small objects wait until the fill has ended.
 	Fill bool
-	// Columns returns the queue's option of that name. A fill begins once the table has these columns.
-	// Compact calls it after it has read the request, so that no column from before the request is missed.
-	Columns func() []typed.Column
 }
 
 // reason is why files are compacted. Its functions change the table's entry, but do not store it.
@@ -108,7 +105,7 @@ func (s *state) smallObjects(end record.Micros) reason {
 
 // Compact publishes at most one compaction, and reports whether there may be more to compact. Call
 // it after a Step that has caught up. If there is nothing to do, Compact reads only the table's entry.
-// It may fail with ErrNeedsWindow. If it fails at one file, it has published the files before that one.
+// It may fail with ErrNeedsWindow or ErrFillDelayed. If it fails at one file, it has published the files before that.
 func (p *Publisher) Compact(ctx context.Context, o CompactOptions) (more bool, err error) {
 	s, err := p.load(ctx)
 	if err != nil {
@@ -122,6 +119,8 @@ func (p *Publisher) Compact(ctx context.Context, o CompactOptions) (more bool, e
 		return false, nil
 	case s.Intent != nil || s.dropPending():
 		return true, nil // a drop goes first
+	case isFilling() && p.Now() < s.Fill.NotBefore:
+		return true, ErrFillDelayed
 	}
 
 	r := newRewrite(p, s, o)
@@ -134,9 +133,9 @@ func (p *Publisher) Compact(ctx context.Context, o CompactOptions) (more bool, e
 		case !isFilling():
 			return r.run(ctx, limited, w, r.next.smallObjects(s.finishedBefore(p.Now())))
 		case s.Fill.Column == 0:
-			return p.beginFill(limited, s, w, o.Columns())
+			return p.beginFill(limited, s, w)
 		default:
-			return r.run(ctx, limited, w, r.next.unfilledFiles())
+			return r.run(ctx, limited, w, r.next.unfilledFiles(w.schema))
 		}
 	})
 	if r.hasAdvanced && !errors.Is(err, errChanged) {

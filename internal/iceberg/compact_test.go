@@ -26,8 +26,7 @@ type fakeMerger struct {
 	during  func()        // if set, called in each merge
 	batches [][]Source
 
-	onlyFills bool           // small objects are not merged
-	declared  []typed.Column // the queue's option
+	onlyFills bool // small objects are not merged
 }
 
 func (*fakeMerger) Memory([]typed.LakeColumn) int64 { return 0 }
@@ -53,10 +52,7 @@ func (m *fakeMerger) Merge(ctx context.Context, job MergeJob) (CompactedFile, er
 }
 
 func (m *fakeMerger) options() CompactOptions {
-	return CompactOptions{
-		Merger: m, SmallObjects: !m.onlyFills, Fill: true, Columns: func() []typed.Column { return m.declared },
-		WithMemory: m.publisher().WithMemory,
-	}
+	return CompactOptions{Merger: m, SmallObjects: !m.onlyFills, Fill: true, WithMemory: m.publisher().WithMemory}
 }
 
 // tryCompact publishes and compacts in turn, as the sink does, until nothing is left to do.

@@ -52,6 +52,7 @@ type Window struct {
 	Records      int64
 	MinTS, MaxTS record.Micros      // valid if there are records
 	Columns      []typed.LakeColumn // the typed columns, sorted by id
+	LastID       int                // as in typed.Schema
 	// Stats describes each of Columns in all objects together. It is nil if the manifest has no stats.
 	Stats []typed.ColumnStats
 	// Objects yields the data objects in the order of the manifest. It may read from the bucket.

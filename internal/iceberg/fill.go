@@ -16,8 +16,8 @@ import (
 // A column that is added to a queue is NULL in the table's earlier files. A fill compacts those files,
 // because a compacted file gets all current columns from the payloads.
 //
-// Every change of a schema adds a column with a higher id. So a file lacks a column exactly if it lacks
-// the last one. A fill keeps to the column that was last when it began, or it might never end in a queue
+// A new column gets a higher id than all before it. So a file lacks one of the table's columns exactly if it lacks
+// the last one. A fill keeps to the columns that the table had when it began, or it might never end in a queue
 // that keeps getting automatic columns.
 
 // fillRequestTTL is longer than any node can be behind the log while it holds a sink lease.
@@ -30,14 +30,15 @@ const endOfTime = record.Micros(math.MaxInt64)
 // learns the new columns.
 var ErrNeedsWindow = errors.New("the table lacks a column of the queue")
 
+// ErrFillDelayed means that the time at which a fill is to begin has not come yet.
+var ErrFillDelayed = errors.New("the fill waits for further columns")
+
 // RequestFill asks the queue's owner to fill the days from a UTC date on, or all days if from is empty.
-// columns returns the queue's option. A fill that is running and covers the request goes on.
+// The fill begins after delay. A fill that is running and covers the request goes on.
 //
 // A fill that has not chosen its column yet covers nothing. Its owner may be counting the files for the columns
 // that the queue had a moment ago, and the write of the entry makes it count again.
-func (p *Publisher) RequestFill(
-	ctx context.Context, from string, columns func() []typed.Column,
-) (*sinkstate.TableFill, error) {
+func (p *Publisher) RequestFill(ctx context.Context, from string, delay time.Duration) (*sinkstate.TableFill, error) {
 	wake := sinkapi.Op{
 		Kind:  sinkapi.OpPut,
 		Key:   sinkstate.FillRequestKey(p.Table.Sink, p.Table.Queue),
@@ -47,12 +48,16 @@ func (p *Publisher) RequestFill(
 
 	return p.changeFill(ctx, func(s *state) error {
 		f := s.Fill
-		last := nextSchema(s.pointer.Columns, columns()).lastColumn()
+		last := p.nextSchema(s.pointer.Schema()).lastColumn()
 		if f.Running() && f.From <= from && f.Column >= last {
 			_, _, err := p.KV.Batch(ctx, []sinkapi.Op{wake}) // a write of the entry would abandon the compaction
 			return err
 		}
+
 		s.Fill = f.Restart(from)
+		if delay > 0 {
+			s.Fill.NotBefore = p.Now().Add(delay)
+		}
 		return p.store(ctx, s, wake)
 	})
 }
@@ -65,6 +70,7 @@ func (p *Publisher) CancelFill(ctx context.Context) (*sinkstate.TableFill, error
 			return nil
 		}
 		s.Fill.State = sinkstate.FillCancelled
+		s.Fill.NotBefore = 0
 		return p.store(ctx, s)
 	})
 }
@@ -83,11 +89,6 @@ func (p *Publisher) changeFill(ctx context.Context, change func(*state) error) (
 			return s.Fill, err
 		}
 	}
-}
-
-// nextSchema returns the schema of the window after one with the given columns.
-func nextSchema(previous []typed.LakeColumn, wanted []typed.Column) schema {
-	return typed.NextColumns(previous, wanted, 0)
 }
 
 // Unfilled counts the files that lack a column of a schema.
@@ -116,8 +117,8 @@ func (w *versionWriter) earlyExpiries(u Unfilled) int64 {
 }
 
 // CountUnfilled counts the files that a fill from a UTC date on would rewrite. It reads the manifest files
-// of those days. columns is the queue's option. The result is nil if the table must be built again.
-func (p *Publisher) CountUnfilled(ctx context.Context, from string, columns []typed.Column) (*Unfilled, error) {
+// of those days. The result is nil if the table must be built again.
+func (p *Publisher) CountUnfilled(ctx context.Context, from string) (*Unfilled, error) {
 	s, err := p.load(ctx)
 	if err != nil {
 		return nil, err
@@ -127,7 +128,7 @@ func (p *Publisher) CountUnfilled(ctx context.Context, from string, columns []ty
 	err = p.WithMemory(ctx, versionMemory(s.Published), func(ctx context.Context) (err error) {
 		w := versionWriter{table: p.Table, lake: p.Lake, base: s.Published}
 		if err = w.readBase(ctx); err == nil {
-			u, err = w.countUnfilled(ctx, from, nextSchema(s.pointer.Columns, columns))
+			u, err = w.countUnfilled(ctx, from, p.nextSchema(s.pointer.Schema()))
 			u.EarlyExpiries = w.earlyExpiries(u)
 		}
 		return err
@@ -138,17 +139,17 @@ func (p *Publisher) CountUnfilled(ctx context.Context, from string, columns []ty
 	return &u, err
 }
 
-func (w *versionWriter) countUnfilled(ctx context.Context, from string, columns schema) (Unfilled, error) {
+func (w *versionWriter) countUnfilled(ctx context.Context, from string, next schema) (Unfilled, error) {
 	u := Unfilled{Columns: map[string]int64{}}
 	firstDay, err := parseDay(from)
-	if err != nil || len(columns) == 0 {
+	if err != nil || len(next.columns) == 0 {
 		return u, err
 	}
 
-	byLastColumn := map[int]int64{}
+	byLastColumn := sinkstate.FileCounts{}
 	for _, m := range w.manifestsFrom(firstDay) {
 		err := w.readManifest(ctx, m, func(e manifestEntry) error {
-			if last := e.File.lastColumn(); e.File.Partition.Day >= firstDay && last < columns.lastColumn() {
+			if last := e.File.lastColumn(); e.File.Partition.Day >= firstDay && last < next.lastColumn() {
 				byLastColumn[last]++
 				u.Files++
 				u.Bytes += e.File.Bytes
@@ -160,13 +161,8 @@ func (w *versionWriter) countUnfilled(ctx context.Context, from string, columns 
 		}
 	}
 
-	for _, c := range columns {
-		u.Columns[c.Name] = 0
-		for last, files := range byLastColumn {
-			if last < c.ID {
-				u.Columns[c.Name] += files
-			}
-		}
+	for _, c := range next.columns {
+		u.Columns[c.Name] = byLastColumn.Without(c.ID)
 	}
 	return u, nil
 }
@@ -182,8 +178,8 @@ func (f *dataFile) lastColumn() (id int) {
 
 // beginFill fixes the fill's column and counts its files, once the table has the queue's columns. From
 // then on, every new window has them too.
-func (p *Publisher) beginFill(ctx context.Context, s *state, w *versionWriter, columns []typed.Column) error {
-	if nextSchema(w.schema, columns).id() != w.schema.id() {
+func (p *Publisher) beginFill(ctx context.Context, s *state, w *versionWriter) error {
+	if p.nextSchema(typed.Schema{Columns: w.schema.columns, LastID: w.schema.lastID}).id() != w.schema.id() {
 		if s.Published.K < s.pointer.K {
 			return errChanged // the next step may publish a window that has them
 		}
@@ -198,6 +194,7 @@ func (p *Publisher) beginFill(ctx context.Context, s *state, w *versionWriter, c
 	firstDay, _ := parseDay(s.Fill.From) // countUnfilled has checked the date
 	s.Fill.Cursor.TS = startOfDay(max(0, firstDay))
 	s.Fill.Column = w.schema.lastColumn()
+	s.Fill.NotBefore = 0
 	s.Fill.TotalFiles = u.Files
 	s.Fill.TotalBytes = u.Bytes
 	if u.Files == 0 {
@@ -206,11 +203,14 @@ func (p *Publisher) beginFill(ctx context.Context, s *state, w *versionWriter, c
 	return p.markFillThenStore(ctx, s)
 }
 
-// unfilledFiles returns the reason to rewrite the files that lack the column of the running fill.
-func (s *state) unfilledFiles() reason {
+// unfilledFiles returns the reason to rewrite the files that lack a column of the running fill. Some of these
+// columns may have been dropped since it began.
+func (s *state) unfilledFiles(current schema) reason {
 	fill := s.Fill
+	last := sinkstate.LastColumnUpTo(current.columns, fill.Column)
+	lacksColumn := func(f *dataFile) bool { return last >= typed.FirstColumnID && f.lastColumn() < last }
 	return reason{
-		filter:     filter{wants: func(f *dataFile) bool { return f.lastColumn() < fill.Column }, end: endOfTime},
+		filter:     filter{wants: lacksColumn, end: endOfTime},
 		cursor:     &fill.Cursor,
 		minSources: 1,
 		record: func(c CompactedFile) {

@@ -21,14 +21,12 @@ func (m *fakeMerger) declare(name string) {
 	m.declared = append(m.declared, typed.Column{Name: name, Type: typed.Long, Path: []string{name}})
 	m.addColumn(name, typed.Long, name)
 	m.commit("parquet", time.Second, 0)
-	value, _ := sinkapi.Pointer{K: m.k, End: m.clock, Columns: m.columns}.Encode()
-	m.kv.Put(pointerKey, string(value), 0)
 	m.publish()
 }
 
 func (m *fakeMerger) requestFill(from string) {
 	m.t.Helper()
-	if _, err := m.publisher().RequestFill(m.t.Context(), from, m.options().Columns); err != nil {
+	if _, err := m.publisher().RequestFill(m.t.Context(), from, 0); err != nil {
 		m.t.Fatal(err)
 	}
 }
@@ -36,7 +34,7 @@ func (m *fakeMerger) requestFill(from string) {
 // wantUnfilled checks how many files lack each column.
 func (m *fakeMerger) wantUnfilled(want map[string]int64) {
 	m.t.Helper()
-	got, err := m.publisher().CountUnfilled(m.t.Context(), "", m.declared)
+	got, err := m.publisher().CountUnfilled(m.t.Context(), "")
 	if err != nil || !reflect.DeepEqual(got.Columns, want) {
 		m.t.Fatalf("the files without each column are %+v, want %v; %v", got, want, err)
 	}
@@ -265,14 +263,14 @@ func TestRequestMakesAFillThatIsCountingCountAgain(t *testing.T) {
 	m.declare("total")
 	m.requestFill("")
 
-	o := m.options()
-	o.Columns = func() []typed.Column {
-		before := m.declared
-		m.declared = append(slices.Clone(before), typed.Column{Name: "tax", Type: typed.Long, Path: []string{"tax"}})
+	p := m.publisher()
+	before := p.Columns()
+	p.Columns = func() typed.Options {
+		m.declared = append(slices.Clip(before.Columns), typed.Column{Name: "tax", Type: typed.Long, Path: []string{"tax"}})
 		m.requestFill("")
 		return before
 	}
-	if _, err := m.publisher().Compact(t.Context(), o); err != nil {
+	if _, err := p.Compact(t.Context(), m.options()); err != nil {
 		t.Fatal(err)
 	}
 	if err := m.tryCompact(); !errors.Is(err, ErrNeedsWindow) {

@@ -26,6 +26,9 @@ const pointerKey = "s3:default:orders:committed"
 // sent with two different bodies. The exception is the hint (version-hint.text), which is
 // overwritten.
 type fixture struct {
+	declared, dropped []typed.Column // the queue's options
+	lastID            int            // of the next window
+
 	clusterVersion int
 
 	t       testing.TB
@@ -72,6 +75,7 @@ func (f *fixture) commit(format string, length time.Duration, objects int) {
 	f.k++
 	w := &Window{Start: f.clock, End: f.clock.Add(length), Format: format, Records: int64(10 * objects)}
 	w.Columns = f.columns
+	w.LastID = f.lastID
 	w.MinTS, w.MaxTS, f.clock = w.Start+1, w.End-1, w.End
 
 	var list []Object
@@ -101,7 +105,7 @@ func (f *fixture) commit(format string, length time.Duration, objects int) {
 }
 
 func (f *fixture) setPointer() {
-	value, _ := sinkapi.Pointer{K: f.k, End: f.clock}.Encode()
+	value, _ := sinkapi.Pointer{K: f.k, End: f.clock, Columns: f.columns, LastID: f.lastID}.Encode()
 	f.kv.Put(pointerKey, string(value), 0)
 }
 
@@ -162,6 +166,7 @@ func (f *fixture) publisher() *Publisher {
 		Notice:      func(message string) { f.notices = append(f.notices, message) },
 
 		ClusterVersion: func() int { return f.clusterVersion },
+		Columns:        func() typed.Options { return typed.Options{Columns: f.declared, Dropped: f.dropped} },
 	}
 }
 

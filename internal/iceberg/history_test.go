@@ -146,7 +146,7 @@ func TestCountSaysIfAFillMayReachTheLimitOfSnapshots(t *testing.T) {
 		m.publish()
 		m.declare("total")
 
-		if u, err := m.publisher().CountUnfilled(t.Context(), "", m.declared); err != nil || u.EarlyExpiries != want {
+		if u, err := m.publisher().CountUnfilled(t.Context(), ""); err != nil || u.EarlyExpiries != want {
 			t.Errorf("600 files of %d bytes: %+v, %v", bytes, u, err)
 		}
 	}

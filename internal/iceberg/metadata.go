@@ -240,7 +240,7 @@ func (w *versionWriter) encodeMetadata(in sinkstate.TableIntent) ([]byte, error)
 		Location:        w.table.Location(),
 		LastSequence:    current.ID,
 		LastUpdatedMs:   current.TimestampMs,
-		LastColumn:      w.schema.lastColumn(),
+		LastColumn:      w.schema.highestID(),
 		CurrentSchema:   current.Schema,
 		Schemas:         []json.RawMessage{w.schema.encode(w.hintDialect(w.writer))},
 		Specs:           json.RawMessage(`[{"spec-id":0,"fields":` + partitionFields + `}]`),
@@ -260,8 +260,8 @@ func (w *versionWriter) encodeMetadata(in sinkstate.TableIntent) ([]byte, error)
 		"queen.tenant":                w.table.Tenant.String(),
 		"queen.queue":                 w.table.Queue,
 	})
-	if len(w.schema) > 0 {
-		m.Properties[columnsProperty] = string(mustMarshal(w.schema))
+	if len(w.schema.columns) > 0 {
+		m.Properties[columnsProperty] = string(mustMarshal(w.schema.columns))
 	}
 
 	// Add the earlier snapshots and their schemas, newest first.

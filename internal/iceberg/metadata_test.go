@@ -92,7 +92,8 @@ func TestMetadataFileStaysWithinItsLimits(t *testing.T) {
 			f.addColumn(fmt.Sprint("c", i), typed.Long, fmt.Sprint(i)+strings.Repeat(`"`, 125))
 		}
 
-		w := versionWriter{table: f.table, history: history{schema: f.columns, schemas: map[int]json.RawMessage{}}}
+		w := versionWriter{table: f.table}
+		w.history = history{schema: schema{columns: f.columns}, schemas: map[int]json.RawMessage{}}
 		in := sinkstate.TableIntent{At: f.clock, SnapshotAge: 1}
 		for version := range int64(maxSnapshots + 1) {
 			w.next.Version = version + 1
@@ -101,7 +102,7 @@ func TestMetadataFileStaysWithinItsLimits(t *testing.T) {
 			w.snapshots = append(w.snapshots, s)
 			if schemaPerSnapshot && version > maxSnapshots-30 {
 				w.schemas[s.Schema] = w.schema.encode(w.hintDialect(writer7))
-				w.schema[len(w.schema)-1].ID++
+				w.schema.columns[len(w.schema.columns)-1].ID++
 			}
 		}
 

@@ -74,17 +74,18 @@ func (t Table) CheckMetadata(file []byte, version int64) error {
 func parseMetadata(file []byte, version int64) (history, sinkstate.TableVersion, error) {
 	h := history{schemas: map[int]json.RawMessage{}}
 	v := sinkstate.TableVersion{Version: version}
-	parts, err := findFields(file, "location", "table-uuid", "properties", "schemas", "snapshots")
+	parts, err := findFields(file, "location", "table-uuid", "last-column-id", "properties", "schemas", "snapshots")
 	err = errors.Join(err,
 		decodePart(parts["location"], maxPartBytes, &h.location),
 		decodePart(parts["table-uuid"], maxPartBytes, &h.uuid),
+		decodePart(parts["last-column-id"], maxPartBytes, &h.schema.lastID),
 		h.parseColumns(parts["properties"]),
 		h.parseSchemas(parts["schemas"]),
 		decodeList(parts["snapshots"], maxSnapshots, maxPartBytes, func(s storedSnapshot, text []byte) {
 			s.text = text
 			h.snapshots = append(h.snapshots, s)
 		}))
-	if err != nil || len(h.snapshots) == 0 {
+	if err != nil || len(h.snapshots) == 0 || h.schema.lastID > typed.MaxColumnID {
 		return h, v, errForeignFile
 	}
 
@@ -115,9 +116,9 @@ func (h *history) parseColumns(properties []byte) error {
 		return err
 	}
 	err = decodeList([]byte(list), typed.MaxColumns, maxPartBytes, func(c typed.LakeColumn, _ []byte) {
-		h.schema = append(h.schema, c)
+		h.schema.columns = append(h.schema.columns, c)
 	})
-	return errors.Join(err, typed.CheckLakeColumns(h.schema))
+	return errors.Join(err, typed.CheckLakeColumns(h.schema.columns))
 }
 
 func (h *history) parseSchemas(list []byte) error {

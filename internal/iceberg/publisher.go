@@ -12,6 +12,7 @@ import (
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 )
 
 const (
@@ -52,6 +53,9 @@ type Publisher struct {
 	DropBefore string
 	// ClusterVersion, which may be nil, returns the version that the cluster has reached.
 	ClusterVersion func() int
+	// Columns, which may be nil, returns the queue's options. It is called after the table's entry was read, so a
+	// fill misses no column from before its request.
+	Columns func() typed.Options
 	// WithMemory reserves the given number of bytes, calls fn, and releases the reservation.
 	WithMemory func(ctx context.Context, bytes int64, fn func(context.Context) error) error
 	// Hook is called after each PUT of a version. point names the step, so that a test can simulate
@@ -97,10 +101,18 @@ func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
 	}
 	s.DropBefore = max(s.DropBefore, p.DropBefore)
 
-	if err = p.step(ctx, s); errors.Is(err, errChanged) {
+	err = p.step(ctx, s)
+	if err == nil && s.hasCaughtUp() {
+		err = p.refreshUnfilled(ctx, s)
+	}
+	if errors.Is(err, errChanged) {
 		return false, nil
 	}
-	return err == nil && s.Published.K == s.pointer.K && s.Intent == nil && !s.dropPending(), err
+	return err == nil && s.hasCaughtUp(), err
+}
+
+func (s *state) hasCaughtUp() bool {
+	return s.Published.K == s.pointer.K && s.Intent == nil && !s.dropPending()
 }
 
 // DropDays removes the days before a date from the table, and returns how many records they had.
@@ -271,7 +283,7 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 		w.excluded = append(w.excluded, sinkstate.Span{From: s.Published.End, To: end})
 	}
 
-	s.Published = next
+	s.setPublished(&w)
 	s.Excluded = sinkstate.AddSpans(s.Excluded, w.excluded...)
 	s.Intent = nil
 	if isDrop {
@@ -589,6 +601,7 @@ func (p *Publisher) load(ctx context.Context) (*state, error) {
 // operations in also take effect together with the write.
 func (p *Publisher) store(ctx context.Context, s *state, also ...sinkapi.Op) error {
 	p.noteDrop(s)
+	p.noteUnfilled(s)
 	value, err := sinkapi.MarshalEntry(s.Table)
 	if err != nil {
 		return err

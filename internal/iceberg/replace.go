@@ -140,7 +140,7 @@ type replacement struct {
 func (w *versionWriter) describeCompacted(ctx context.Context, name string, c CompactedFile, r *replacement) error {
 	file := dataFile{Path: w.table.url(name + compactedSuffix), Format: "PARQUET", Bytes: c.Bytes}
 	minTS, maxTS := c.Merged[0].MinTS, c.Merged[0].MaxTS
-	manifest := compactedManifest{SHA256: c.SHA256, Compression: c.Compression, Columns: w.schema}
+	manifest := compactedManifest{SHA256: c.SHA256, Compression: c.Compression, Columns: w.schema.columns}
 	for _, s := range c.Merged {
 		originals := []replacedObject{{Key: s.Key, Records: s.Records}}
 		if isCompacted(s.Key) {
@@ -153,7 +153,7 @@ func (w *versionWriter) describeCompacted(ctx context.Context, name string, c Co
 
 	file.Partition.Day = dayOf(minTS)
 	file.addBounds(tsColumn, longBound(int64(minTS)), longBound(int64(maxTS)))
-	file.addStats(w.schema, c.Stats, file.Records)
+	file.addStats(w.schema.columns, c.Stats, file.Records)
 
 	text, err := sinkapi.MarshalEntry(manifest)
 	if err != nil {
@@ -164,7 +164,7 @@ func (w *versionWriter) describeCompacted(ctx context.Context, name string, c Co
 	}
 
 	r.added = append(r.added, file)
-	r.memory += len(file.Path) + (len(w.schema)+2)*bytesPerColumnStats
+	r.memory += len(file.Path) + (len(w.schema.columns)+2)*bytesPerColumnStats
 	for _, s := range c.Merged {
 		url := w.table.url(s.Key)
 		r.replaced[url] = true

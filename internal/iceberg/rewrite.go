@@ -5,7 +5,6 @@ import (
 	"context"
 	"time"
 
-	"queen/internal/sinkstate"
 	"queen/stages/typed"
 )
 
@@ -138,7 +137,9 @@ func (r *rewrite) storeIntent(ctx context.Context) error {
 // writeFile writes one compacted file, and moves the cursor past its sources. If it fails, r is unchanged.
 func (r *rewrite) writeFile(ctx context.Context, w *versionWriter, why reason, sources []Source) error {
 	name := w.compactedName(dayOf(sources[0].MinTS), r.stored.LastVersion, len(r.added))
-	job := MergeJob{Key: name + compactedSuffix, Sources: sources, Columns: w.schema, MinSources: why.minSources}
+	job := MergeJob{
+		Key: name + compactedSuffix, Sources: sources, Columns: w.schema.columns, MinSources: why.minSources,
+	}
 	merged, err := r.options.Merger.Merge(ctx, job)
 	if err != nil {
 		return err
@@ -151,10 +152,10 @@ func (r *rewrite) writeFile(ctx context.Context, w *versionWriter, why reason, s
 		}
 
 		late := typed.EncodedWindow{
-			K: r.next.Published.K, Columns: w.schema, Mismatches: merged.Mismatches, Findings: merged.Findings,
+			K: r.next.Published.K, Columns: w.schema.columns, Mismatches: merged.Mismatches, Findings: merged.Findings,
 		}
 		c := &r.next.Compaction
-		c.Notices = typed.NextColumnNotices(c.Notices, late, r.options.Columns(), r.p.Now())
+		c.Notices = typed.NextColumnNotices(c.Notices, late, r.p.columnOptions().Columns, r.p.Now())
 		c.Files++
 	}
 
@@ -168,7 +169,7 @@ func (r *rewrite) writeFile(ctx context.Context, w *versionWriter, why reason, s
 func (r *rewrite) publish(ctx context.Context) error {
 	p, s := r.p, r.stored
 	if len(r.added) == 0 {
-		r.complete(s.Published)
+		r.complete()
 		return p.markFillThenStore(ctx, s)
 	}
 	if err := r.storeIntent(ctx); err != nil {
@@ -187,16 +188,16 @@ func (r *rewrite) publish(ctx context.Context) error {
 			return err
 		}
 
-		r.complete(w.next)
+		s.setPublished(w)
+		r.complete()
 		p.noteReplaced(s, r.replaced)
 		return p.storeThenWriteHint(ctx, s)
 	})
 }
 
-// complete changes r.stored to the entry after the compaction.
-func (r *rewrite) complete(published sinkstate.TableVersion) {
+// complete gives r.stored the progress of the compaction, and ends its intent.
+func (r *rewrite) complete() {
 	s := r.stored
-	s.Published = published
 	s.Compaction = r.next.Compaction
 	s.Fill = r.next.Fill
 	s.Intent = nil

@@ -24,20 +24,21 @@ const (
 
 const partitionFields = `[{"name":"ts_day","transform":"day","source-id":4,"field-id":1000}]`
 
-// schema is a table's schema: the five columns of every record, and then these typed columns.
-type schema []typed.LakeColumn
-
-// lastColumn returns the highest column id.
-func (s schema) lastColumn() int {
-	if len(s) == 0 {
-		return typed.FirstColumnID - 1
-	}
-	return s[len(s)-1].ID
+// schema is a table's schema: the five columns of every record, and then the typed columns.
+type schema struct {
+	columns []typed.LakeColumn
+	lastID  int // as in typed.Schema, except that it may also be the id of the last column
 }
 
-// id returns the schema's id, which is 0 without typed columns. Every change to a lake's columns
-// assigns a new column id (see typed.NextColumns), so the highest column id identifies a schema.
-func (s schema) id() int { return s.lastColumn() - (typed.FirstColumnID - 1) }
+// lastColumn returns the highest id of the schema's columns.
+func (s schema) lastColumn() int { return typed.HighestID(s.columns, 0) }
+
+// highestID is like lastColumn, but includes the id that a drop has used up.
+func (s schema) highestID() int { return typed.HighestID(s.columns, s.lastID) }
+
+// id returns the schema's id, which is 0 for a lake that never had typed columns. Every change to a lake's columns
+// uses up a column id (see typed.Schema.Next), so the highest of these identifies a schema.
+func (s schema) id() int { return s.highestID() - (typed.FirstColumnID - 1) }
 
 type field struct {
 	ID       int              `json:"id"`
@@ -60,8 +61,8 @@ func fixedFields() []field {
 }
 
 func (s schema) fields() []field {
-	fields := slices.Grow(fixedFields(), len(s))
-	for _, c := range s {
+	fields := slices.Grow(fixedFields(), len(s.columns))
+	for _, c := range s.columns {
 		fields = append(fields, field{ID: c.ID, Name: c.Name, Type: c.Type, Doc: describe(c)})
 	}
 	return fields
@@ -91,7 +92,7 @@ func describe(c typed.LakeColumn) string {
 // the two. So a schema has hints only if a build that writes hints has added its last column.
 func (s schema) fieldsWithHints(d hints.Dialect) []field {
 	fields := s.fields()
-	if len(s) == 0 || s[len(s)-1].Rules() < typed.HoldsJSON {
+	if len(s.columns) == 0 || s.columns[len(s.columns)-1].Rules() < typed.HoldsJSON {
 		return fields
 	}
 
@@ -107,7 +108,7 @@ func (s schema) fieldsWithHints(d hints.Dialect) []field {
 		}
 	}
 
-	all := hints.For(s, d)
+	all := hints.For(s.columns, d)
 	for _, h := range all {
 		add(h.Text, h.Columns[:1])
 	}

@@ -40,7 +40,7 @@ func TestDocsNameSplitAndHiddenFields(t *testing.T) {
 		f.columns[i].Version = 0
 		f.columns[i].ConvertsFlag = true
 	}
-	if text := schema(f.columns).encode(hints.StandardSQL()); bytes.Contains(text, []byte("The field")) {
+	if text := (schema{columns: f.columns}).encode(hints.StandardSQL()); bytes.Contains(text, []byte("The field")) {
 		t.Errorf("an existing schema has changed: %s", text)
 	}
 }

@@ -90,6 +90,8 @@ type versionWriter struct {
 	written    int              // number of manifest files written for this version
 	compacted  []dataFile       // the files that a compaction adds
 	excluded   []sinkstate.Span // the records that this version leaves out
+
+	fileChanges sinkstate.FileCounts // the files that this version adds, minus those that it removes
 }
 
 // write writes the version that the intent in describes, and returns that version. windows must be
@@ -170,8 +172,9 @@ func (w *versionWriter) addWindows(ctx context.Context, windows []*Window, missi
 
 	// Take the newest columns first, because every manifest file of the version names the schema.
 	for _, window := range windows {
-		if schema(window.Columns).id() > w.schema.id() {
-			w.schema = window.Columns
+		next := schema{columns: window.Columns, lastID: window.LastID}
+		if next.id() > w.schema.id() {
+			w.schema = next
 		}
 	}
 
@@ -235,6 +238,7 @@ func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, wi
 func (w *versionWriter) addFile(ctx context.Context, b *manifestBuffer, file dataFile) error {
 	w.next.Files++
 	w.next.Bytes += file.Bytes
+	w.countFile(&file, 1)
 
 	v := w.next.Version
 	return w.addEntry(ctx, b, manifestEntry{Status: statusAdded, Snapshot: v, Sequence: v, FileSequence: v, File: file})
@@ -336,6 +340,7 @@ func (w *versionWriter) dropDays(ctx context.Context, date string) error {
 // rewriting anything. They have no statistics: no query reads a removed file, and the bounds of a
 // dropped day are values from its records.
 func (w *versionWriter) listAsRemoved(ctx context.Context, e manifestEntry) error {
+	w.countFile(&e.File, -1)
 	if w.writer == writer6 {
 		return nil
 	}

@@ -29,6 +29,8 @@ type Manifest struct {
 	MaxTS       *record.Micros `json:"maxTs"`
 	Lost        []LostRange    `json:"lost"`
 	Columns     []Column       `json:"columns,omitempty"`
+	LastID      int            `json:"lastColumnId,omitempty"` // as in typed.Schema
+	Dropped     []typed.Column `json:"dropped,omitempty"`
 	Writer      string         `json:"writer"`
 	CommittedAt string         `json:"committedAt"`
 }
@@ -70,6 +72,9 @@ func (m *Manifest) LakeColumns() (columns []typed.LakeColumn) {
 	}
 	return columns
 }
+
+// HighestID returns the highest column id that the lake had used up by this window.
+func (m *Manifest) HighestID() int { return typed.HighestID(m.LakeColumns(), m.LastID) }
 
 // LostRecords returns how many records the window lists as lost.
 func (m *Manifest) LostRecords() (n int64) {
@@ -132,6 +137,8 @@ func (m *Manifest) Check(at Key) []string {
 
 	err = typed.CheckLakeColumns(m.LakeColumns())
 	want(err == nil, "%v", err)
+	want(m.LastID == 0 || (m.LastID > typed.HighestID(m.LakeColumns(), 0) && m.LastID <= typed.MaxColumnID),
+		"lastColumnId is %d", m.LastID)
 	for _, c := range m.Columns {
 		want(c.Since < m.End, "column %.70q has since %d, which is not before tEnd", c.Name, c.Since)
 		want(c.Mismatches >= 0 && c.Mismatches <= m.Records && (c.Mismatches == 0 || m.Format != "jsonl"),

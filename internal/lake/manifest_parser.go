@@ -108,9 +108,11 @@ func (p *manifestParser) parse(text io.Reader) error {
 			m.Lost = []LostRange{}
 			return r.List(p.readLostRange)
 		},
-		"columns":     func() error { return r.List(p.readColumn) },
-		"writer":      r.Into(&m.Writer),
-		"committedAt": r.Into(&m.CommittedAt),
+		"columns":      func() error { return r.List(p.readColumn) },
+		"lastColumnId": r.Into(&m.LastID),
+		"dropped":      func() error { return r.List(p.readDropped) },
+		"writer":       r.Into(&m.Writer),
+		"committedAt":  r.Into(&m.CommittedAt),
 	})
 	if err == nil {
 		err = r.End()
@@ -186,4 +188,12 @@ func (p *manifestParser) readColumn(i int) error {
 		return invalidError(err.Error())
 	}
 	return nil
+}
+
+func (p *manifestParser) readDropped(int) (err error) {
+	var c typed.Column
+	if err = p.input.Decode(&c); err == nil {
+		p.manifest.Dropped, err = typed.AppendDropped(p.manifest.Dropped, c)
+	}
+	return err
 }

@@ -366,7 +366,7 @@ func (d *deriver) addQueueOptions() {
 	for _, spec := range state.OptionSpecs() {
 		s := schema{Type: "integer", Format: "int64", Default: spec.Default.Int}
 		switch {
-		case spec.Number == command.OptColumns:
+		case spec.IsList():
 			column := schema{Type: "object", Required: []string{"name", "type"}, Properties: map[string]schema{
 				"name": {Type: "string"},
 				"type": ref("sinkapi.ColumnType"),
@@ -374,7 +374,8 @@ func (d *deriver) addQueueOptions() {
 				"unit": ref("sinkapi.TimeUnit"),
 				"path": {Description: "By default, only the name.", Type: "array", Items: &schema{Type: "string"}},
 			}}
-			s = schema{Description: "The list only grows. Absent if empty.", Type: "array", Items: &column}
+			s = schema{Description: "A column leaves only by droppedColumns. Absent if empty.", Type: "array"}
+			s.Items = &column
 		case spec.Type == command.TypeBool:
 			s = schema{Type: "boolean", Default: spec.Default.Bool}
 		case spec.Type == command.TypeString:
@@ -404,6 +405,10 @@ func (d *deriver) addQueueOptions() {
 		if spec.Number == command.OptSinkHistoryDays {
 			s.Description = "For how many days fetches can read removed records from the lake. " +
 				"Only an administrator may change it. Absent if not set."
+		}
+		if spec.Number == command.OptDroppedColumns {
+			s.Description = "A request adds its entries to the list, and removes these columns from the queue. " +
+				"Only an administrator may do that. Absent if empty."
 		}
 		all[spec.Name] = s
 	}

@@ -174,8 +174,8 @@ func decodeOptions(named map[string]json.RawMessage) (options []command.Option, 
 
 		o := command.Option{Number: spec.Number, Type: spec.Type}
 		err := json.Unmarshal(text, valueOf(&o))
-		if err == nil && o.Number == command.OptColumns {
-			_, err = state.ColumnsOption([]byte(o.Str))
+		if err == nil && spec.IsList() {
+			_, err = spec.ParseList([]byte(o.Str))
 		}
 		if err := errors.Join(err, spec.Check(o)); err != nil {
 			return nil, fmt.Errorf("option %s: %w", spec.Name, err)

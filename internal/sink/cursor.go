@@ -12,6 +12,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/window"
 )
 
@@ -35,6 +36,10 @@ type cursor struct {
 	// awaitingFirst is set while the queue has no window and none of its records has been read.
 	// Only the goroutine that fills the cutter uses this field.
 	awaitingFirst bool
+	// columns are those of the last committed window, and hasCheckedDrops means that followColumns has seen them.
+	// The runner's lock protects both.
+	columns         []typed.LakeColumn
+	hasCheckedDrops bool
 
 	mu       sync.Mutex
 	position commit.Position
@@ -67,6 +72,7 @@ func newCursor(
 		settings:      settings,
 		format:        format,
 		cutter:        cutter,
+		columns:       ledger.Pointer().Columns,
 		awaitingFirst: position.K == 0 && position.Redo == nil,
 	}
 	c.advance(position)

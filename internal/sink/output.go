@@ -44,6 +44,8 @@ type output struct {
 	key      string     // see Options.Key
 	abort    func()     // see Options.Abort
 
+	clusterVersion func() int // may be nil
+
 	otherEndpoints atomic.Bool // see sinkstate.Binding.OtherEndpoints
 
 	account *stages.Account // active from the first successful probe of the bucket until Run returns
@@ -75,6 +77,8 @@ func newOutput(
 		plan:     env.shared.planFor(cfg, format, cfg.FetchConcurrency),
 		key:      opts.Key,
 		abort:    opts.Abort,
+
+		clusterVersion: opts.ClusterVersion,
 
 		account:    env.shared.budget.NewAccount(),
 		newWindows: semaphore.NewWeighted(maxNewWaiters),
@@ -313,6 +317,8 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation) commit.Opt
 		Output:             o.spec.WithFormat(cur.format),
 		MaxRequestDuration: sinkapi.RequestDeadline,
 		Columns:            func() []typed.Column { return o.currentInfo(cur).Columns },
+		Dropped:            func() []typed.Column { return o.currentInfo(cur).Dropped },
+		MaxRules:           o.maxRules,
 		Uploads:            o,
 		ResolveIntent:      o.adaptIntent,
 		Moved:              o.reportMoved,

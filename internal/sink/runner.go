@@ -15,6 +15,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload/s3client"
 )
 
@@ -63,6 +64,8 @@ type queueRunner struct {
 	cursor    *cursor   // from the last recovery; nil before the first
 	pipeline  *pipeline // nil unless it is running
 	retries   retryCounts
+	// columnOptions are those that followColumns has seen last.
+	columnOptions typed.Options
 	// cancelCheck cancels the latest check of the lake. It is nil before the first check.
 	cancelCheck context.CancelCauseFunc
 	// awaitsBucket means that the runner sleeps after an error of the bucket.

@@ -25,6 +25,8 @@ func (q *queueRunner) wake() {
 func (q *queueRunner) onCommitted(c commit.CommittedWindow) {
 	q.mu.Lock()
 	q.cursor.advance(commit.Position{K: c.Pointer.K, At: c.Pointer.End})
+	q.cursor.columns = c.Pointer.Columns
+	q.cursor.hasCheckedDrops = false
 	q.retries = retryCounts{}
 	if q.pipeline != nil && q.task.ShouldYield() {
 		q.pipeline.stopReading() // the rest of the backlog waits for this queue's next turn

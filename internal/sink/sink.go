@@ -429,6 +429,10 @@ func (s *Sink) syncQueues(ctx context.Context) {
 	for _, q := range s.queues.all() {
 		info, exists := s.catalog.Find(q.name)
 		q.onQueueInfo(info, exists)
+		if exists {
+			q.followColumns(info)
+		}
+
 		isNeeded := q.out.named || openTables[q.name] || q.status.LostRecently() || (exists && s.needsRunner(q.name))
 		if !isNeeded && q.tryRemove() {
 			s.queues.remove(q.name)

@@ -24,9 +24,11 @@ type FillProgress struct {
 	State FillState `json:"state"`
 	// From is the first UTC day to fill, formatted as 2006-01-02. It is empty for all days.
 	From string `json:"from,omitempty"`
-	// Column is the highest column id that the table had when the fill began. The fill rewrites the files
-	// without that column. Column is 0 while the fill waits for the table to get the queue's columns.
+	// Column is the highest column id that the table had when the fill began. The fill rewrites the files that
+	// lack a column up to it. Column is 0 while the fill waits for the table to get the queue's columns.
 	Column int `json:"column"`
+	// NotBefore is set while a delayed fill has not begun. It is on the log clock.
+	NotBefore record.Micros `json:"notBefore,omitempty"`
 	// TotalFiles and TotalBytes are the files that lacked the column when the fill began.
 	TotalFiles int64 `json:"totalFiles"`
 	TotalBytes int64 `json:"totalBytes"`

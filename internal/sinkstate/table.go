@@ -117,6 +117,12 @@ type Table struct {
 	// when `queen lake gc` has had compacted files to remove. Both are set from cluster version 12 on.
 	Drops    []TableDrop   `json:"drops,omitempty"`
 	Replaced *ReplacedFile `json:"replaced,omitempty"`
+	// FileCounts is valid only if HasFileCounts is true.
+	FileCounts FileCounts `json:"fileCounts,omitempty"`
+	// Unfilled is the length of UnfilledColumns, for readers that cannot afford to parse the queue's columns. Like
+	// Intended, it is set from cluster version 12 on.
+	Unfilled int           `json:"unfilled,omitempty"`
+	Intended IntendedNulls `json:"intendedNulls,omitzero"`
 }
 
 // TableDrop says that the days before a UTC date had left the table by a time of the log clock.
@@ -229,6 +235,8 @@ func (t *Table) Reset() {
 	t.Published = TableVersion{DroppedBefore: max(t.DropBefore, t.Published.DroppedBefore)}
 	t.Intent = nil
 	t.Excluded = nil
+	t.FileCounts = nil
+	t.Unfilled = 0
 	t.Compaction = TableCompaction{Files: t.Compaction.Files} // the old files are still in the bucket
 	t.Fill = t.Fill.afterReset()
 }

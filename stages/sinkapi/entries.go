@@ -36,14 +36,25 @@ type Pointer struct {
 	MinTS record.Micros
 	// Burst is used to compute the lag of an Iceberg table that is several windows behind.
 	Burst Burst
-	// Columns are the window's typed columns, which the next window continues (see NextColumns).
+	// Unscanned covers the windows up to K.
+	Unscanned typed.Unscanned
+	// These four are the window's typed.Schema, which the next window continues.
 	Columns []typed.LakeColumn
-	Notices []typed.Notice // as in Schema
+	LastID  int
+	Dropped []typed.Column
+	Notices []typed.Notice
 	// ColumnNotices are sorted from the latest. Encode leaves out the oldest if the entry has no room.
 	ColumnNotices []typed.ColumnNotice
 	// WarnedAt is the LastWarning of Notices and ColumnNotices, for readers that parse neither. Encode
 	// computes it.
 	WarnedAt record.Micros
+}
+
+// Schema returns the schema of the window.
+func (p Pointer) Schema() typed.Schema {
+	return typed.Schema{
+		Columns: p.Columns, LastID: p.LastID, Dropped: p.Dropped, Notices: p.Notices, ColumnNotices: p.ColumnNotices,
+	}
 }
 
 // Burst describes the last window that began a series, or that followed more than a minute without
@@ -68,7 +79,10 @@ type pointerJSON struct {
 	Burst          Burst                `json:"burst,omitzero"`
 	WarnedAt       record.Micros        `json:"warnedAt,omitempty"`
 	ColumnNoticeAt record.Micros        `json:"columnNoticeAt,omitempty"`
+	Unscanned      typed.Unscanned      `json:"unscanned,omitzero"`
+	LastID         int                  `json:"lastColumnId,omitempty"`
 	Columns        []typed.LakeColumn   `json:"columns,omitempty"` // see cutColumns
+	Dropped        []typed.Column       `json:"dropped,omitempty"`
 	Notices        []typed.Notice       `json:"leftOut,omitempty"`
 	ColumnNotices  []typed.ColumnNotice `json:"columnNotices,omitempty"`
 }
@@ -106,7 +120,10 @@ func (p Pointer) encode() ([]byte, error) {
 		Burst:          p.Burst,
 		WarnedAt:       typed.Schema{Columns: p.Columns, Notices: p.Notices}.LastWarning(),
 		ColumnNoticeAt: typed.Schema{ColumnNotices: p.ColumnNotices}.LastWarning(),
+		Unscanned:      p.Unscanned,
+		LastID:         p.LastID,
 		Columns:        p.Columns,
+		Dropped:        p.Dropped,
 		Notices:        p.Notices,
 		ColumnNotices:  p.ColumnNotices,
 	})
@@ -154,16 +171,26 @@ func ParsePointer(value []byte) (Pointer, error) {
 		}
 	}
 
-	// Apply parses pointers, and every build must accept the same ones. A build that does not know these two fields
+	// Apply parses pointers, and every build must accept the same ones. A build that does not know these fields
 	// ignores them, so an invalid value counts as absent.
-	var noticeAt record.Micros
-	if text, ok := fields["columnNoticeAt"]; ok && json.Unmarshal(text, &noticeAt) == nil {
-		p.WarnedAt = max(p.WarnedAt, noticeAt)
-	}
-	if text, ok := fields["columnNotices"]; ok && json.Unmarshal(text, &p.ColumnNotices) != nil {
-		p.ColumnNotices = nil
-	}
+	p.WarnedAt = max(p.WarnedAt, validOrZero[record.Micros](fields["columnNoticeAt"]))
+	p.ColumnNotices = validOrZero[[]typed.ColumnNotice](fields["columnNotices"])
+	p.Unscanned = validOrZero[typed.Unscanned](fields["unscanned"])
+	p.LastID = validOrZero[int](fields["lastColumnId"])
+	p.Dropped = validOrZero[[]typed.Column](fields["dropped"])
 	return p, nil
+}
+
+// validOrZero decodes a field, or returns the zero value if the field is missing or invalid.
+func validOrZero[T any](text json.RawMessage) (zero T) {
+	if text == nil {
+		return zero
+	}
+	var value T
+	if json.Unmarshal(text, &value) != nil {
+		return zero
+	}
+	return value
 }
 
 // ParseIntent parses an intent. It fails unless the value is an object with k, tStart and tEnd.
@@ -184,26 +211,28 @@ func ParseIntent(value []byte) (Intent, error) {
 	}
 
 	targets := map[string]any{
-		"k":           &in.K,
-		"tStart":      &in.Start,
-		"tEnd":        &in.End,
-		"from":        &in.From,
-		"at":          &in.At,
-		"format":      &in.Format,
-		"compression": &in.Compression,
-		"level":       &in.Level,
-		"layout":      &in.Layout,
-		"align":       &in.Align,
-		"prefix":      &in.Prefix,
-		"bucket":      &in.Bucket,
-		"endpoint":    &in.Endpoint,
-		"writer":      &in.Writer,
-		"encoder":     &in.Encoder,
-		"key":         &in.Key,
-		"columns":     &in.Columns,
-		"leftOut":     &in.Notices,
-		"omitEmpty":   &in.OmitEmpty,
-		"notBefore":   &in.NotBefore,
+		"k":            &in.K,
+		"tStart":       &in.Start,
+		"tEnd":         &in.End,
+		"from":         &in.From,
+		"at":           &in.At,
+		"format":       &in.Format,
+		"compression":  &in.Compression,
+		"level":        &in.Level,
+		"layout":       &in.Layout,
+		"align":        &in.Align,
+		"prefix":       &in.Prefix,
+		"bucket":       &in.Bucket,
+		"endpoint":     &in.Endpoint,
+		"writer":       &in.Writer,
+		"encoder":      &in.Encoder,
+		"key":          &in.Key,
+		"lastColumnId": &in.LastID,
+		"columns":      &in.Columns,
+		"dropped":      &in.Dropped,
+		"leftOut":      &in.Notices,
+		"omitEmpty":    &in.OmitEmpty,
+		"notBefore":    &in.NotBefore,
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
@@ -229,25 +258,26 @@ func ParsePointerWithoutColumns(value []byte) (Pointer, error) {
 // ParseIntentWithoutColumns is like ParseIntent, but does not read the columns.
 func ParseIntentWithoutColumns(value []byte) (Intent, error) { return ParseIntent(cutColumns(value)) }
 
-// cutColumns returns an intent or a pointer without its field `columns`, and the notices, which follow.
+// cutColumns returns an intent or a pointer without its field `columns`, and the lists that follow.
 //
 // Columns can make an entry 60 KB long. One retain command reads up to three entries for each of 64
 // queues, and even skipping their columns with a JSON scanner would stall the broker for over 20
 // ms. So the columns are at the end of both entries, and are cut off unread. The text that
 // marks their start cannot occur inside a string, where quotes are escaped.
 func cutColumns(value []byte) []byte {
-	before, _, found := bytes.Cut(value, []byte(`,"columns":[`))
-	if !found {
-		before, _, found = bytes.Cut(value, []byte(`,"leftOut":[`))
+	for _, start := range []string{`,"columns":[`, `,"dropped":[`, `,"leftOut":[`} {
+		before, _, found := bytes.Cut(value, []byte(start))
+		if !found {
+			continue
+		}
+
+		short := slices.Concat(before, []byte("}"))
+		if !json.Valid(short) { // the field belongs to a nested object that a newer build has written
+			return value
+		}
+		return short
 	}
-	if !found {
-		return value
-	}
-	short := slices.Concat(before, []byte("}"))
-	if !json.Valid(short) { // the field belongs to a nested object that a newer build has written
-		return value
-	}
-	return short
+	return value
 }
 
 // Start is the entry that records where mirroring of a queue starts. The start is decided once, so

@@ -43,14 +43,20 @@ type Intent struct {
 	// NotBefore is set when an intent is rewritten for another encoder. Uploads wait until the safe
 	// time reaches NotBefore, so that the previous owner's in-flight requests finish first.
 	NotBefore record.Micros `json:"notBefore,omitempty"`
-	// Columns are the window's typed columns (see NextColumns). In JSON, only Notices may
-	// follow them (see cutColumns).
+	// These four are the window's typed.Schema. In JSON, no other field may follow them (see cutColumns).
+	LastID  int                `json:"lastColumnId,omitempty"`
 	Columns []typed.LakeColumn `json:"columns,omitempty"`
-	Notices []typed.Notice     `json:"leftOut,omitempty"` // as in Schema
+	Dropped []typed.Column     `json:"dropped,omitempty"`
+	Notices []typed.Notice     `json:"leftOut,omitempty"`
 	// Unknown is empty unless the entry contains a field that this binary does not understand. It
 	// then describes that field, for error messages. The window is left to a node that knows the
 	// field.
 	Unknown string `json:"-"`
+}
+
+// Schema returns the schema of the window.
+func (in Intent) Schema() typed.Schema {
+	return typed.Schema{Columns: in.Columns, LastID: in.LastID, Dropped: in.Dropped, Notices: in.Notices}
 }
 
 // Position is where reading a partition continues.
@@ -76,8 +82,13 @@ type QueueInfo struct {
 	// Key is the fingerprint of the key that encrypts the queue's payloads, or empty if no payload
 	// is encrypted. Once set, Key never changes.
 	Key string
-	// Columns is the queue option `columns`. The caller must not modify the list.
-	Columns []typed.Column
+	// Columns and Dropped are the queue options `columns` and `droppedColumns`. The caller must not modify them.
+	Columns, Dropped []typed.Column
+}
+
+// ColumnOptions returns Columns and Dropped.
+func (q QueueInfo) ColumnOptions() typed.Options {
+	return typed.Options{Columns: q.Columns, Dropped: q.Dropped}
 }
 
 // Log is read-only access to one tenant's records in this node's applied state.

@@ -2,7 +2,7 @@
 // their own (docs/columns.md).
 //
 // A Column is what a user asks for. A LakeColumn is a Column with the id and the start time that it
-// has in the lake, and NextColumns derives those for each window. A Schema adds the notices about
+// has in the lake, and Schema.Next derives those for each window. A Schema adds the notices about
 // automatic columns, and ColumnStats describes the values of a column in one object.
 package typed
 
@@ -82,6 +82,9 @@ const (
 // offset, transaction_id, ts and payload.
 const FirstColumnID = 6
 
+// MaxColumnID limits the ids that are accepted from a bucket. Iceberg reserves the highest 32-bit ids.
+const MaxColumnID = 1 << 30
+
 // Root says where the path of a column begins.
 type Root string
 
@@ -121,8 +124,8 @@ func (c Column) Reads(path []string) bool {
 	return inEnvelope || (c.From != FromEnvelope && slices.Equal(c.Path, path))
 }
 
-// readsInside reports whether the column reads a field at any depth inside the object at path.
-func (c Column) readsInside(path []string) bool {
+// ReadsInside reports whether the column reads a field at any depth inside the object at path.
+func (c Column) ReadsInside(path []string) bool {
 	for len(c.Path) > 0 {
 		c.Path = c.Path[:len(c.Path)-1]
 		if c.Reads(path) {
@@ -278,22 +281,31 @@ func CheckColumns(columns []Column) error {
 // ParseColumns parses and checks the value of the queue option `columns`. A column without a path
 // gets its name as the path, and each type gets its canonical spelling. The error names the invalid entry.
 func ParseColumns(text []byte) ([]Column, error) {
+	columns, err := parseList("columns", text, MaxColumns)
+	if err != nil {
+		return nil, err
+	}
+	return columns, CheckColumns(columns)
+}
+
+// parseList parses the value of a queue option that is a list of at most limit columns.
+func parseList(option string, text []byte, limit int) ([]Column, error) {
 	const example = `{"name":"total","type":"double","path":["order","total"]}`
 	const maxText = 256 << 10 // five times the longest valid list
 	if len(text) > maxText {
-		return nil, fmt.Errorf("columns: the list has %d bytes, the limit is %d", len(text), maxText)
+		return nil, fmt.Errorf("%s: the list has %d bytes, the limit is %d", option, len(text), maxText)
 	}
 
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if token, _ := decoder.Token(); token != json.Delim('[') || !json.Valid(text) {
-		return nil, errors.New("columns: expected a list such as [" + example + "]")
+		return nil, errors.New(option + ": expected a list such as [" + example + "]")
 	}
 
 	var columns []Column
 	for decoder.More() {
-		if len(columns) == MaxColumns {
-			return nil, fmt.Errorf("columns: the list has more than %d entries, which is the limit", MaxColumns)
+		if len(columns) == limit {
+			return nil, fmt.Errorf("%s: the list has more than %d entries, which is the limit", option, limit)
 		}
 
 		var entry struct {
@@ -301,8 +313,8 @@ func ParseColumns(text []byte) ([]Column, error) {
 			Path []*string `json:"path"` // a []string would turn null into the name ""
 		}
 		if decoder.Decode(&entry) != nil || slices.Contains(entry.Path, nil) {
-			return nil, fmt.Errorf("columns[%d] (%.70q): expected only name, type, unit, from and path, as in %s",
-				len(columns), entry.Name, example)
+			return nil, fmt.Errorf("%s[%d] (%.70q): expected only name, type, unit, from and path, as in %s",
+				option, len(columns), entry.Name, example)
 		}
 
 		c := entry.Column
@@ -315,7 +327,7 @@ func ParseColumns(text []byte) ([]Column, error) {
 		}
 		columns = append(columns, c)
 	}
-	return columns, CheckColumns(columns)
+	return columns, nil
 }
 
 // Rules is a version of the rules by which a column reads payloads (docs/reference/formats.md 7.4).
@@ -403,22 +415,15 @@ func NewLakeColumn(id int, c Column, start record.Micros) LakeColumn {
 	return LakeColumn{ID: id, Column: c, Since: start, Version: LatestRules}
 }
 
-func nextID(columns []LakeColumn) int {
-	if len(columns) == 0 {
-		return FirstColumnID
-	}
-	return columns[len(columns)-1].ID + 1
-}
-
 // CheckLakeColumns returns an error unless the columns are valid and their ids ascend. Call it for
 // a list that was read from a bucket.
 func CheckLakeColumns(columns []LakeColumn) error {
-	const maxID = 1 << 30 // Iceberg reserves the highest 32-bit ids
 	definitions := make([]Column, len(columns))
 	last := FirstColumnID - 1
 	for i, c := range columns {
-		if c.ID <= last || c.ID > maxID {
-			return fmt.Errorf("columns[%d] (%.70q): the id %d is not between %d and %d", i, c.Name, c.ID, last+1, maxID)
+		if c.ID <= last || c.ID > MaxColumnID {
+			return fmt.Errorf("columns[%d] (%.70q): the id %d is not between %d and %d",
+				i, c.Name, c.ID, last+1, MaxColumnID)
 		}
 		if c.Version < 0 || c.Version > LatestRules {
 			return fmt.Errorf("columns[%d] (%.70q): the rules have version %d: use a newer version of queen",
@@ -428,48 +433,4 @@ func CheckLakeColumns(columns []LakeColumn) error {
 		definitions[i] = c.Column
 	}
 	return CheckColumns(definitions)
-}
-
-// NextColumns returns the columns of a new window that starts at start. previous lists the columns
-// of the window before it, and wanted is the queue's option. The result is sorted by id.
-//
-// A lake outlives its queue. The queue may be deleted and created again, or restored from a backup
-// with fewer columns. If the ids came from the queue's option, id 6 could then return with another
-// type, and readers would misread the older objects. So each window continues the list of the
-// previous window, and every new column gets the next id.
-//
-// A column leaves the list only if the queue's option lacks it, and a new column of the option conflicts with
-// it or needs its place. The highest id therefore always stays in the list, and no id is used twice.
-func NextColumns(previous []LakeColumn, wanted []Column, start record.Micros) []LakeColumn {
-	id := nextID(previous)
-	next := slices.Clone(previous)
-	for _, c := range wanted {
-		if slices.ContainsFunc(next, func(old LakeColumn) bool { return old.Equal(c) }) {
-			continue
-		}
-
-		next = slices.DeleteFunc(next, func(old LakeColumn) bool { return old.conflictsWith(c) })
-		for len(next) >= MaxColumns || SizeOfColumns(next)+c.Size() > MaxColumnBytes {
-			i := displaced(next, wanted)
-			next = slices.Delete(next, i, i+1)
-		}
-		next = append(next, NewLakeColumn(id, c, start))
-		id++
-	}
-	return next
-}
-
-// displaced returns the index of the column that leaves a full list: the oldest column of an earlier queue,
-// or else the newest automatic column.
-func displaced(columns []LakeColumn, wanted []Column) (index int) {
-	for i, c := range columns {
-		if slices.ContainsFunc(wanted, c.Equal) {
-			continue
-		}
-		if !c.Automatic {
-			return i
-		}
-		index = i
-	}
-	return index
 }

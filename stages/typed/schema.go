@@ -12,8 +12,14 @@ import (
 // Schema contains the columns and notices that a window passes on to the next window of its queue,
 // through its intent and its commit pointer.
 type Schema struct {
-	// Columns are the window's typed columns (see NextColumns).
+	// Columns are the window's typed columns (see Next).
 	Columns []LakeColumn
+	// LastID is the id that a drop has used up, if no column was added after that drop. Otherwise it is 0.
+	LastID int
+	// Dropped lists the columns that were dropped, oldest first.
+	Dropped []Column
+	// MaxRules, unless it is 0, limits the rules of new columns. It is not stored.
+	MaxRules Rules
 	// Notices name the fields for which a query on the automatic columns gives a different result
 	// than a query on the payloads. The most serious come first. Notices do not affect objects.
 	Notices []Notice
@@ -69,7 +75,7 @@ func (n Notice) IsObsolete() bool { return n.Reason == "array" || n.Reason == "d
 // lack a column. But the notice no longer counts as a warning.
 func (s Schema) Warnings() []Notice {
 	return slices.DeleteFunc(slices.Clone(s.Notices), func(n Notice) bool {
-		isAnswer := func(c LakeColumn) bool { return !c.Automatic && c.ID >= n.NextID && c.readsInside(n.Path) }
+		isAnswer := func(c LakeColumn) bool { return !c.Automatic && c.ID >= n.NextID && c.ReadsInside(n.Path) }
 		return n.IsObsolete() || (n.NextID > 0 && slices.ContainsFunc(s.Columns, isAnswer))
 	})
 }
@@ -100,18 +106,6 @@ func (n Notice) rank() int {
 	return 1
 }
 
-// WithAutomatic returns s with further automatic columns, for a window that starts at start. The columns
-// must fit, and must not conflict with those of s.
-func (s Schema) WithAutomatic(columns []Column, start record.Micros) Schema {
-	s.Columns = slices.Clone(s.Columns)
-	for _, c := range columns {
-		column := NewLakeColumn(nextID(s.Columns), c, start)
-		column.Automatic = true
-		s.Columns = append(s.Columns, column)
-	}
-	return s
-}
-
 // WithNotices returns s with the notices that a window found at the time now. A case that s already
 // lists keeps its time and its place, so a full list does not announce the same cases again and
 // again. A notice evicts another notice only if the window added a column for its field.
@@ -126,7 +120,7 @@ func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) S
 	for _, n := range found {
 		n.At = now
 		if n.Reason == NoticeKeys || n.Reason == NoticeNames {
-			n.NextID = nextID(s.Columns)
+			n.NextID = s.nextID()
 		}
 		if n.Reason == NoticeNames && firstNames >= 0 { // below a map, each new key brings such a notice
 			n.At = all[firstNames].At
@@ -195,7 +189,8 @@ func (s Schema) IsSettled(n Notice) bool {
 	}
 
 	return slices.ContainsFunc(s.Columns, func(c LakeColumn) bool {
-		if c.Automatic || slices.Contains(n.Columns, c.Name) {
+		hasGotRoom := n.Reason == NoticeLimit && (n.Type == "" || n.Type == c.Type) // after a drop
+		if (c.Automatic && !hasGotRoom) || slices.Contains(n.Columns, c.Name) {
 			return false
 		}
 		// A notice for a part of the envelope contains the name of the missing column, such as
@@ -211,4 +206,24 @@ func (n Notice) size() int {
 	encoder.SetEscapeHTML(false)
 	_ = encoder.Encode(n) // encoding strings cannot fail
 	return text.Len()     // the final newline counts for the comma
+}
+
+// Unscanned covers the Parquet windows that may have a field without a column: automatic columns were off, or the
+// list was full. Such a field's column, once it is added, lacks values of those windows. The zero value covers none.
+type Unscanned struct {
+	From record.Micros `json:"from"` // the start of the first such window
+	To   record.Micros `json:"to"`   // the end of the last
+}
+
+// Add returns u with another window.
+func (u Unscanned) Add(start, end record.Micros) Unscanned {
+	if u.To != 0 {
+		start = u.From
+	}
+	return Unscanned{From: start, To: end}
+}
+
+// IsFull reports whether a notice says that a field has found no room for its column.
+func IsFull(notices []Notice) bool {
+	return slices.ContainsFunc(notices, func(n Notice) bool { return n.Reason == NoticeLimit })
 }

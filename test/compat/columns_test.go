@@ -333,7 +333,7 @@ func (l *typedLake) takeOver(t *testing.T) {
 }
 
 func (l *typedLake) addColumns(t *testing.T, queue string, columns ...column) {
-	args := []string{"queue", "columns", "add", queue, "--yes", "--broker", l.broker.URL}
+	args := []string{"queue", "columns", "add", queue, "--no-fill", "--yes", "--broker", l.broker.URL}
 	for _, c := range columns {
 		args = append(args, c.name+":"+c.kind+":"+c.path)
 	}

@@ -206,7 +206,7 @@ func TestOrders(t *testing.T) {
 	p.activate("Lake")
 	p.expect("#windows tbody", `^Window 1 [\d: -]+ 3 \d+ B 1 0$`)
 	p.expect("#mirror", "In the lake 3 records, "+p.text(`#windows [data-label="Size"]`)+"$")
-	expectStatus(t, b, 0, `(?s)^Healthy.*\norders +\S+ +3 +\S+ \S*B +2 +1 +1 +(-|\d+ B/s) +\S+ +node 1 +filling`)
+	expectStatus(t, b, 0, `(?s)^Healthy.*\norders +\S+ +3 +\S+ \S*B +2 +1 +1 +(-|\d+ B/s) +\S+ +node 1 +collecting`)
 
 	expectQuery(p, gateway, `{"id":9007199254740993,"total":42.00}`, `{"id":2}`, `{"id":3}`)
 
@@ -480,19 +480,31 @@ func TestFillOfATable(t *testing.T) {
 		"QUEEN_S3_ICEBERG", "true", "QUEEN_S3_ICEBERG_INTERVAL_MS", "1000", "QUEEN_S3_MEMORY_MB", "256"))
 	push(t, b, "orders", `{"total":1}`)
 	b.WaitTable(t, "orders", 1, patience)
-	harness.RunCommand(t, "queue", "columns", "add", "orders", "total:long", "--yes", "--broker", b.URL)
+	call(t, "POST", b.URL+"/api/v1/configure", "", `{"queue":"orders","columns":[{"name":"total","type":"long"}]}`, nil)
+	p := openPage(t, b.URL+"/#/lake?queue=orders")
+	p.expect("#typed-columns", "First window .* The next window .*NULL in 1 file .*queen queue columns fill orders")
+	p.expect("#mirror", "State collecting")
+	p.screenshot("fill-needed")
 
 	proxy.SetFault(harness.OnlyKeysWith(".parquet", harness.Reject(403, "AccessDenied", "Access Denied", nil)))
 	if status, text, err := b.Do("POST", "/api/v1/sinks/fill", []byte(`{"queue":"orders"}`)); status != 200 {
 		t.Fatalf("%d %s: %v", status, text, err)
 	}
-	p := openPage(t, b.URL+"/#/lake?queue=orders")
 	p.expect("#iceberg", "Filling columns 0 of 1 file, .* Last attempt to fill failed .*AccessDenied")
 	p.screenshot("fill-failing")
 
 	proxy.SetFault(harness.OnlyKeysWith(".parquet", harness.Reject(404, "NoSuchKey", "No such key", nil)))
 	p.expect("#iceberg", "Not filled 1 file")
 	p.screenshot("fill-skipped")
+
+	proxy.SetFault(nil)
+	call(t, "POST", b.URL+"/api/v1/sinks/fill", "", `{"queue":"orders","delay":true}`, nil)
+	p.expect("#iceberg", "Filling columns Begins within a minute")
+	call(t, "POST", b.URL+"/api/v1/sinks/fill", "", `{"queue":"orders","cancel":true}`, nil)
+	p.expect("#iceberg", "Last fill Cancelled after 0 of")
+	call(t, "POST", b.URL+"/api/v1/sinks/fill", "", `{"queue":"orders"}`, nil)
+	p.expect("#iceberg", "Last fill Finished: 1 file")
+	p.expect("#typed-columns tbody", "^total long total .* filled$")
 }
 
 func TestLogin(t *testing.T) {

@@ -373,4 +373,9 @@ func TestGuideFindsWhatAJSONLQueueDoesNotReport(t *testing.T) {
 	if got != "0|1|n/a\n0|2|0.0042" {
 		t.Errorf("the queries give %s", got)
 	}
+
+	printed := regexp.MustCompile(`SELECT partition.*`).FindString(l.Run("queen queue columns list orders"))
+	if got := duckDB(t, l.Lake)(views + printed); got != "0|1|NULL|n/a\n0|2|0.00|0.0042" {
+		t.Errorf("%s gives %s", printed, got)
+	}
 }

@@ -60,7 +60,7 @@ func TestTypedColumnsContinueAcrossDeleteAndResume(t *testing.T) {
 
 	waitForText(t, b, "/metrics/prometheus", `queen_s3_column_mismatches_total{column="total",queue="orders"} 1`)
 	waitForText(t, b, "/status", `"mismatches":{"total":1}`)
-	waitForListing("total long total 1 20") // the year of "filled from"
+	waitForListing("total long total 1 20") // the year of the first window
 
 	queue("delete", "orders", "--yes")
 	queue("columns", "add", "orders", "total:double", "--yes")

@@ -13,10 +13,12 @@ func TestFillSaysWhatItMeansForReadersAndForExpiry(t *testing.T) {
 	t.Parallel()
 	l := newFillLake(t)
 	l.start()
-	l.expect(0, addAmount)
+	l.expect(0, addAmount+" --no-fill")
 	l.expect(0, "queue configure orders sinkTableDays=30")
-	l.expect(64, fillOrders, "materialized views and incremental copies of the table need a full refresh",
-		"up to 30 days longer", "queen lake gc --delete")
+	for _, command := range []string{fillOrders, "queue columns add orders city:string"} {
+		l.expect(64, command, "materialized views and incremental copies of the table need a full refresh",
+			"up to 30 days longer", "queen lake gc --delete")
+	}
 }
 
 func TestRepeatedFillSendsItsRequestWithoutAQuestion(t *testing.T) {

@@ -132,7 +132,8 @@ func TestFillGivesAnIdleQueueItsEarlierValues(t *testing.T) {
 	b := l.start()
 	originals := harness.Keys(t, l.dir)
 
-	l.expect(0, addAmount, "NULL for earlier records", "queen "+fillOrders+" --broker "+b.URL)
+	l.expect(0, addAmount, "queen "+fillOrders+" --broker "+b.URL)
+	l.expect(0, fillOrders+" --cancel")
 	l.expect(0, "queue columns list orders", "the next window NULL in 3 files", "queen "+fillOrders)
 	l.expect(0, "queue columns list orders --json", `"table": "unfilled", "unfilledFiles": 3`)
 	l.expect(64, fillOrders, "will read 3 files", "add --yes")
@@ -165,7 +166,7 @@ func TestFillGivesAnIdleQueueItsEarlierValues(t *testing.T) {
 
 	l.proxy.SetFault(harness.Down)
 	l.expect(0, "queue columns add orders total:double --yes")
-	l.expect(0, "queue columns list orders", "the next window unknown")
+	l.expect(0, "queue columns list orders", "the next window NULL in 1 file")
 }
 
 func TestFillListsAMissingFileAndTakesItOnceItIsBack(t *testing.T) {
@@ -197,7 +198,7 @@ func TestFillRepairsATableWhoseFileIsGoneForGood(t *testing.T) {
 	t.Parallel()
 	l := newFillLake(t)
 	l.start()
-	l.expect(0, addAmount)
+	l.expect(0, addAmount+" --no-fill")
 	if err := os.Remove(l.files()[0]); err != nil {
 		t.Fatal(err)
 	}
@@ -241,7 +242,7 @@ func TestFillGoesOnAfterCtrlCUntilItIsCancelled(t *testing.T) {
 	t.Parallel()
 	l := newFillLake(t)
 	b := l.start()
-	l.expect(0, addAmount)
+	l.expect(0, addAmount+" --no-fill")
 	l.expect(0, fillOrders+" --cancel", "nothing was changed")
 
 	l.denyFilledFiles()
@@ -257,7 +258,7 @@ func TestFillGoesOnAfterCtrlCUntilItIsCancelled(t *testing.T) {
 	// Following needs no --yes, but a further column does.
 	second := l.launch(fillOrders)
 	expectLine(t, second, "already running")
-	l.expect(0, "queue columns add orders city:string --yes")
+	l.expect(0, "queue columns add orders city:string --yes --no-fill")
 	l.expect(64, fillOrders, "add --yes")
 
 	l.expect(0, "queue configure orders sinkEnabled=false")

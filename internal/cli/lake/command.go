@@ -533,20 +533,20 @@ func (l *openLake) takeColumnsFrom(ctx context.Context, cmd *cobra.Command, brok
 
 	resolveTenant := sync.OnceValues(func() (string, error) { return c.ResolveTenant(ctx) })
 	failed := false
-	l.sql.QueueColumns = func(tenant, queue string) (list []typed.Column) {
+	l.sql.QueueColumns = func(tenant, queue string) (options typed.Options) {
 		if failed {
-			return nil
+			return options
 		}
 		served, err := resolveTenant()
 		if err == nil && tenant == served { // another tenant may have a queue of the same name
-			list, _, err = cli.QueueColumns(ctx, c, queue)
+			options, _, err = cli.QueueColumns(ctx, c, queue)
 		}
 		if err != nil {
 			failed = true
 			cli.Warnf(cmd, "the views may lack typed columns that were added after a queue's newest window: %v", err)
-			return nil
+			return typed.Options{}
 		}
-		return list
+		return options
 	}
 
 	notices := noticesFrom(ctx, cmd, c)

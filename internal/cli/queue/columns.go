@@ -27,7 +27,7 @@ automatic columns. The command changes nothing, and does not affect consumers.
 Standard output gets a JSON list of the new columns, for "queen queue columns add --file".
 Standard error says how full each column would be, and which fields need care in queries.
 
-A column cannot be removed or changed, so keep only the columns that your queries need.`
+Each column costs storage and CPU time, so keep only the columns that your queries need.`
 
 const addColumnsHelp = `Add typed columns to a queue. The queue is created if it does not exist. A column that the queue
 already has is skipped, so the command can be repeated.
@@ -45,15 +45,17 @@ A timestamptz column accepts text with an offset. To accept numbers too, state t
 they count from 1970: timestamptz/s, timestamptz/ms, timestamptz/us or timestamptz/ns.
 timestamptz/utc also accepts a time without an offset, such as 2024-09-17 15:00:00, as UTC.
 
-A column cannot be removed or changed. So the command first tries the new columns on up to 2,000
-recent records, warns of a path that matches nothing and of values that would be NULL or rounded,
-and asks. With --yes, it adds the columns despite any warning. To correct a type, add the same path
-under a new name.`
+The command first tries the new columns on up to 2,000 recent records, and a decimal or a date on as
+many as it can read in ten seconds. It warns of a path that matches nothing and of values that would
+be NULL or rounded, and asks. With --yes, it adds the columns despite any warning.
+
+If the queue's Iceberg table has records, the command also requests "queen queue columns fill" for
+them. That fill begins a minute after the last add, so that several adds share it.`
 
 const listColumnsHelp = `List the typed columns of a queue, and the fields whose values are not all in an automatic
 column with their name.
 
-FILLED FROM is the start of the first window that has the column. Earlier objects have NULL there.
+FIRST WINDOW is the start of the first window that has the column. Earlier objects have NULL there.
 TABLE says whether all files of the queue's Iceberg table have the column: see "queen queue columns fill".
 MISMATCHES counts values that the column does not accept, in the windows and the filled files. A
 decimal or date column counts such a value unless another decimal or date column accepts it. Other
@@ -62,7 +64,7 @@ columns count it only if no column accepts it.`
 func newColumnsCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "columns",
-		Short:   "Suggest, add, fill and list the typed columns that the lake has beside the payload",
+		Short:   "Suggest, add, fill, drop and list the typed columns that the lake has beside the payload",
 		Example: "  queen queue columns suggest orders\n  queen queue columns add orders total:double",
 	}
 
@@ -85,12 +87,13 @@ func newColumnsCommand(environ []string) *cobra.Command {
 		Args: cli.ExactArgs(cli.AnyNumber, "QUEUE"),
 	})))
 	add.Flags().String("file", "", "read a JSON list of columns from this `file`, or from standard input for -")
+	add.Flags().Bool("no-fill", false, "leave the columns NULL for the earlier records of the Iceberg table")
 	add.Flags().String("from", "", "begin the paths at this `root` of a Kafka record: value or envelope")
 
 	list := cli.WithJSON(cli.WithArg(cli.QueueArg, &cobra.Command{
 		Use:     "list QUEUE",
 		Aliases: []string{"ls"},
-		Short:   "List the typed columns, from when they are filled, and their mismatches",
+		Short:   "List the typed columns, which records have them, and their mismatches",
 		Long:    listColumnsHelp,
 		Example: "  queen queue columns list orders",
 		Args:    cli.ExactArgs(0, "QUEUE"),
@@ -100,6 +103,7 @@ func newColumnsCommand(environ []string) *cobra.Command {
 		cli.WithBroker(environ, suggest, suggestColumns),
 		cli.WithBroker(environ, add, addColumns),
 		newFillCommand(environ),
+		newDropCommand(environ),
 		cli.WithBroker(environ, list, listColumns),
 	)
 	return parent
@@ -141,13 +145,13 @@ func explainSuggestion(w io.Writer, proposed []columnTrial, records int) {
 	}
 
 	fmt.Fprintln(w)
-	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "FILLED")
+	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "VALUES")
 	for _, p := range proposed {
 		t.Row(p.Name, console.FormatType(p.Type, p.Unit), formatSource(p.Column),
 			fmt.Sprintf("%d%%", 100*p.Filled/records))
 	}
 	t.Flush()
-	fmt.Fprintln(w, "\nA column cannot be removed or changed. Keep only the columns that your queries need.")
+	fmt.Fprintln(w, "\nEach column costs storage and CPU time. Keep only the columns that your queries need.")
 }
 
 func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
@@ -156,22 +160,21 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 		return err
 	}
 
-	result, err := storeColumns(ctx, c, args[0], wanted, func(added []typed.Column, queueExists bool) (err error) {
-		var payloads [][]byte
-		change := fmt.Sprintf("add %s that cannot be removed to queue %q",
-			human.Count(len(added), "column"), args[0])
+	earlier := newEarlierRecords(cmd, c, args[0])
+	result, err := storeColumns(ctx, c, args[0], wanted, func(added []typed.Column, queueExists bool) error {
+		change := fmt.Sprintf("add %s to queue %q", human.Count(len(added), "column"), args[0])
 		if !queueExists {
-			change += ", which does not exist yet"
-		} else if payloads, err = samplePayloads(ctx, c, args[0]); err != nil {
-			return err
+			explainTrial(cmd, nil, added, exactScan{})
+			return cli.Confirm(ctx, cmd, change+", which does not exist yet")
 		}
 
-		explainTrial(cmd, payloads, added)
-		suggestUTC(ctx, cmd, c, args[0], payloads, added)
-		if queueExists {
-			if err := warnOfReplacedColumns(ctx, cmd, c, args[0], added); err != nil {
-				return err
-			}
+		detail, scan, err := tryOnQueue(ctx, cmd, c, args[0], added)
+		if err != nil {
+			return err
+		}
+		earlier.noteUnchecked(detail, added, scan)
+		if earlier.announce(ctx, detail, added) {
+			change += ", and fill its table"
 		}
 		return cli.Confirm(ctx, cmd, change)
 	})
@@ -180,11 +183,20 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 	}
 
 	if result.QueueCreated { // only now does the broker show what the lake has kept from a deleted queue
-		_ = warnOfReplacedColumns(ctx, cmd, c, args[0], nil) // the columns are added, so the command succeeds
+		detail, _ := readQueueDetail(ctx, c, args[0]) // the columns are added, so the command succeeds
+		warnOfReplacedColumns(cmd, detail, nil)
 	}
 	if len(result.Added) > 0 {
 		warnOfJSONL(ctx, cmd, c, args[0])
-		defer adviseFill(ctx, cmd, c, args[0]) // after the report
+		result.Fill = earlier.request(ctx)
+	}
+	if earlier.isSkipped {
+		earlier.acknowledge(ctx, wanted)
+	}
+	if result.Fill == nil {
+		for _, warning := range earlier.unchecked {
+			fmt.Fprintln(cmd.ErrOrStderr(), warning)
+		}
 	}
 	warnAboutOptions(cmd, result.Warnings)
 	return cli.Report(cmd, result, func(w io.Writer) {
@@ -204,7 +216,31 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 		fmt.Fprintf(w, "added %s to queue %s: %s\n",
 			human.Count(len(names), "column"), queue, strings.Join(names, ", "))
 		fmt.Fprintln(w, `to query the new columns, run "queen lake ddl" with --broker`)
+		if result.Fill != nil {
+			fmt.Fprintln(w, earlier.describeFill(result.Fill))
+		}
 	})
+}
+
+// tryOnQueue tries new columns on the records of a queue that exists, and prints what the user has to know.
+func tryOnQueue(
+	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string, added []typed.Column,
+) (detail console.QueueDetail, scan exactScan, _ error) {
+	payloads, err := samplePayloads(ctx, c, queue)
+	if err != nil {
+		return detail, scan, err
+	}
+	if detail, err = readQueueDetail(ctx, c, queue); err != nil {
+		return detail, scan, err
+	}
+	if scan, err = scanExactly(ctx, c, queue, added, payloads, exactTrialTime); err != nil {
+		return detail, scan, err
+	}
+
+	explainTrial(cmd, payloads, added, scan)
+	suggestUTC(cmd, detail, payloads, added)
+	warnOfReplacedColumns(cmd, detail, added)
+	return detail, scan, nil
 }
 
 // warnOfJSONL warns if the sink writes JSONL. The broker tells that only for a queue that has columns.
@@ -212,17 +248,13 @@ func warnOfJSONL(ctx context.Context, cmd *cobra.Command, c *adminclient.Client,
 	detail, _ := readQueueDetail(ctx, c, queue) // the columns are added, so the command succeeds
 	isJSONL := func(column console.Column) bool { return column.State == console.ColumnJSONL }
 	if slices.ContainsFunc(detail.Columns, isJSONL) {
-		cli.Warnf(cmd, "the sink writes JSONL, so only views have the columns, and mismatches and rounding raise no "+
-			`notice: "queen docs columns" says how to find them`)
+		cli.Warnf(cmd, "the sink writes JSONL, so only views have the columns")
 	}
 }
 
 // warnOfReplacedColumns names the columns that leave the lake if columns are added to a queue. They are
 // automatic, or the lake has kept them from an earlier queue of that name.
-func warnOfReplacedColumns(
-	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string, added []typed.Column,
-) error {
-	detail, err := readQueueDetail(ctx, c, queue)
+func warnOfReplacedColumns(cmd *cobra.Command, detail console.QueueDetail, added []typed.Column) {
 	before, declared := existingColumns(detail)
 	after := typed.NextColumns(before, slices.Concat(declared, added), 0)
 	for _, old := range detail.Columns {
@@ -235,19 +267,22 @@ func warnOfReplacedColumns(
 			kind = "automatic"
 		}
 		cli.Warnf(cmd, "the %s column %s (%s) will be removed from the table. There, your column is NULL for the "+
-			`earlier records until you fill it. Generate your views again with "queen lake ddl", because an old view `+
+			`earlier records until it is filled. Generate your views again with "queen lake ddl", because an old view `+
 			"may fail, or show NULL or your column's values", kind, old.Name, console.FormatType(old.Type, old.Unit))
 	}
-	return err
 }
 
-// explainTrial says what new columns would hold for a sample of payloads.
-func explainTrial(cmd *cobra.Command, payloads [][]byte, added []typed.Column) {
-	trials := tryColumns(payloads, added)
+// explainTrial says what new columns would hold for a sample of payloads, and for the records of a scan.
+func explainTrial(cmd *cobra.Command, payloads [][]byte, added []typed.Column, scan exactScan) {
+	trials := tryColumns(payloads, added, scan.trials)
 	if len(payloads) == 0 {
 		cli.Warnf(cmd, "the queue has no records, so the paths and types cannot be checked")
 	} else {
-		fmt.Fprintf(cmd.ErrOrStderr(), "sampled %s\n", human.Count(len(payloads), "record"))
+		sampled := "sampled " + human.Count(len(payloads), "record")
+		if scan.records > int64(len(payloads)) {
+			sampled += fmt.Sprintf(", and tried decimals and dates on %d", scan.records)
+		}
+		fmt.Fprintln(cmd.ErrOrStderr(), sampled)
 		t := terminal.NewTable(cmd.ErrOrStderr(), "COLUMN", "TYPE", "PATH", "VALUES", "MISMATCHES")
 		for _, trial := range trials {
 			t.Row(trial.Name, console.FormatType(trial.Type, trial.Unit), formatSource(trial.Column),
@@ -309,23 +344,24 @@ func listColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client,
 	if cli.WantsJSON(cmd) {
 		printNotices(cmd.ErrOrStderr(), detail.Notices)
 	}
-	list, fill := checkTable(ctx, c, args[0], detail)
+	list := append([]console.Column{}, detail.Columns...)
 	return cli.Report(cmd, list, func(w io.Writer) {
 		printColumns(w, list)
-		printFillHint(cmd, w, list, fill)
+		printFillHint(cmd, w, list, askFillStatus(ctx, c, args[0]))
+		printUnchecked(w, list)
 		printNotices(w, detail.Notices)
 	})
 }
 
-func printColumns(w io.Writer, list []listedColumn) {
+func printColumns(w io.Writer, list []console.Column) {
 	if len(list) == 0 {
 		fmt.Fprintln(w, `no typed columns: "queen docs columns" says how to get them`)
 		return
 	}
-	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "MISMATCHES", "FILLED FROM", "TABLE")
+	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "MISMATCHES", "FIRST WINDOW", "TABLE")
 	for _, column := range list {
-		t.Row(column.Name, console.FormatType(column.Type, column.Unit), formatSource(column.Column.Column),
-			cli.Cell(column.Mismatches), filledFrom(column.Column), column.tableCell())
+		t.Row(column.Name, console.FormatType(column.Type, column.Unit), formatSource(column.Column),
+			cli.Cell(column.Mismatches), firstWindow(column), tableCell(column))
 	}
 	t.Flush()
 }
@@ -336,7 +372,7 @@ func printNotices(w io.Writer, notices []console.Notice) {
 	}
 }
 
-func filledFrom(c console.Column) string {
+func firstWindow(c console.Column) string {
 	if c.Automatic {
 		return c.Since + " (automatic)"
 	}

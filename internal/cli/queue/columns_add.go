@@ -16,6 +16,7 @@ import (
 	"queen/internal/cli"
 	"queen/internal/console"
 	"queen/internal/hints"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/typed"
 )
@@ -72,10 +73,12 @@ type addResult struct {
 	Added        []typed.Column  `json:"added"`
 	Columns      []typed.Column  `json:"columns"` // all columns of the queue
 	Warnings     []protocol.Text `json:"warnings,omitempty"`
+	// Fill is set if the command has requested one.
+	Fill *sinkstate.FillProgress `json:"fill,omitempty"`
 }
 
-// addAttempts is enough for any number of concurrent clients. An attempt is repeated only if
-// another client has added a column, which can happen 256 times.
+// addAttempts is enough for any number of clients that add columns. An attempt is repeated only if
+// another client has changed the list.
 const addAttempts = typed.MaxColumns + 1
 
 // storeColumns adds the columns that a queue lacks. If there are any, it creates the queue if
@@ -88,12 +91,13 @@ func storeColumns(
 	var rejection error
 	var previous []typed.Column
 	for range addAttempts {
-		existing, exists, err := cli.QueueColumns(ctx, broker, queue)
+		options, exists, err := cli.QueueColumns(ctx, broker, queue)
 		if err != nil {
 			return addResult{}, err
 		}
-		if rejection != nil && len(existing) == len(previous) { // no other client caused the rejection
-			break
+		existing := options.Columns
+		if rejection != nil && slices.EqualFunc(existing, previous, typed.Column.Equal) {
+			break // no other client caused the rejection
 		}
 
 		all, err := mergeColumns(existing, wanted)
@@ -134,8 +138,8 @@ func mergeColumns(existing, wanted []typed.Column) ([]typed.Column, error) {
 
 		for _, old := range existing {
 			if typed.IsSameName(old.Name, c.Name) {
-				return nil, fmt.Errorf("the queue has the column %s:%s:%s, and a column cannot be changed: "+
-					"choose another name for the new column", old.Name, console.FormatType(old.Type, old.Unit),
+				return nil, fmt.Errorf("the queue has the column %s:%s:%s: choose another name, or first remove "+
+					`that column with "queen queue columns drop"`, old.Name, console.FormatType(old.Type, old.Unit),
 					formatSource(old))
 			}
 			if old.Duplicates(c) {
@@ -155,8 +159,9 @@ type columnTrial struct {
 	Warnings           []string // empty if the column seems right
 }
 
-// tryColumns extracts columns from payloads, as the sink would. The columns must be valid.
-func tryColumns(payloads [][]byte, columns []typed.Column) []columnTrial {
+// tryColumns extracts columns from payloads, as the sink would. The columns must be valid. exact has the
+// trials of those columns that were tried on further records, by name. It may be nil.
+func tryColumns(payloads [][]byte, columns []typed.Column, exact map[string]*exactTrial) []columnTrial {
 	fromValue := slices.Clone(columns)
 	for i := range fromValue {
 		fromValue[i].From = typed.FromValue
@@ -169,16 +174,27 @@ func tryColumns(payloads [][]byte, columns []typed.Column) []columnTrial {
 			trials[i].Warnings = append(trials[i].Warnings, fmt.Sprintf(format, args...))
 		}
 
-		// A value that another column holds is no mismatch, but is NULL in this column all the same.
-		if t.Mismatches > 0 || t.Filled == 0 {
+		var example, rounding string
+		if t.Type.IsDecimalOrDate() {
+			e := exact[t.Name]
+			if e == nil {
+				e = newExactTrial(t.Column, payloads...)
+			}
+			t.Filled = e.filled
+			t.Mismatches = e.mismatches
+			trials[i] = t
+			example = ", such as " + e.rejected
+			rounding = e.roundingWarning()
+		} else if t.Mismatches > 0 || t.Filled == 0 {
+			// A value that another column holds is no mismatch, but is NULL in this column all the same.
 			t = count(payloads, columns[i:i+1])[0]
 		}
 
 		path := formatSource(t.Column)
 		switch {
 		case t.Mismatches > 0:
-			warn("%d of %d values are not a %s, and would be NULL",
-				t.Mismatches, t.Mismatches+t.Filled, console.FormatType(t.Type, t.Unit))
+			warn("%d of %d values are not a %s, and would be NULL%s",
+				t.Mismatches, t.Mismatches+t.Filled, console.FormatType(t.Type, t.Unit), example)
 		case t.Filled > 0 || len(payloads) == 0:
 		case strings.ContainsAny(path, ".["):
 			warn("no sampled record has a value at %s; %s", path, noArrays)
@@ -186,10 +202,8 @@ func tryColumns(payloads [][]byte, columns []typed.Column) []columnTrial {
 			warn("no sampled record has a value at %s", path)
 		}
 
-		if t.Type.IsDecimal() {
-			if warning := roundingWarning(payloads, t.Column); warning != "" {
-				warn("%s", warning)
-			}
+		if rounding != "" {
+			warn("%s", rounding)
 		}
 
 		mayMeanValue := t.Filled == 0 || inValue[i].Filled+inValue[i].Mismatches > 0

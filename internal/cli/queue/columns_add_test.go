@@ -67,7 +67,7 @@ func TestAdvisedCommandHoldsTheValueAndSettlesItsNotice(t *testing.T) {
 				added := mustParse(t, match[1]+match[2])
 				added[0].From = typed.Root(match[3])
 				next := typed.Schema{Columns: typed.NextColumns(schema.Columns, added, 0)}
-				trial := tryColumns(payloads, added)[0]
+				trial := tryColumns(payloads, added, nil)[0]
 				isRounded := n.Reason == typed.NoticeRounded
 				if trial.Filled != 1 || trial.Warnings != nil || !next.IsSettled(schema.Notices[i]) ||
 					(added[0].Type == typed.String) != (isRounded || added[0].Name == "kafka_key") {
@@ -130,7 +130,7 @@ func TestTrialSuggestsOnlyAScaleThatLeavesRoomForTheLargestValue(t *testing.T) {
 		for value := range strings.FieldsSeq(values) {
 			payloads = append(payloads, fmt.Appendf(nil, envelope, `{"fee":`+value+`}`))
 		}
-		got := strings.Join(tryColumns(payloads, mustParse(t, "fee:decimal(18,2)"))[0].Warnings, "\n")
+		got := strings.Join(tryColumns(payloads, mustParse(t, "fee:decimal(18,2)"), nil)[0].Warnings, "\n")
 		if !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("%s: got %q, want %q", values, got, want)
 		}

@@ -32,6 +32,8 @@ The command first says how much that is, and asks.
 The fill runs in the broker, and survives restarts. Ctrl-C stops only the waiting: repeat the command
 to follow the fill again. After --cancel, the files that the table already lists stay in it.
 
+The status reports a column that lacks earlier values. If NULL is intended there, use --acknowledge.
+
 A file that is missing, archived, unreadable or damaged, or has too large a record, stays as it is. The
 command lists such files, and exits with 1. It also exits with 1 if someone else cancels the fill.
 
@@ -54,7 +56,8 @@ func newFillCommand(environ []string) *cobra.Command {
 	})))
 	cmd.Flags().StringVar(&req.From, "from", "", "first UTC `day` to fill, such as 2026-01-31 (default: all days)")
 	cmd.Flags().BoolVar(&req.Cancel, "cancel", false, "stop the fill that is running")
-	cmd.MarkFlagsMutuallyExclusive("from", "cancel")
+	acknowledges := cmd.Flags().Bool("acknowledge", false, "fill nothing, and accept NULL in the earlier rows")
+	cmd.MarkFlagsMutuallyExclusive("from", "cancel", "acknowledge")
 
 	run := func(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, args []string) error {
 		req.Queue = args[0]
@@ -66,6 +69,8 @@ func newFillCommand(environ []string) *cobra.Command {
 		do := f.fill
 		if req.Cancel {
 			do = f.cancel
+		} else if *acknowledges {
+			do = f.acknowledge
 		}
 		err := do(ctx)
 		if e, ok := errors.AsType[*brokerhttp.Error](err); ok && e.Status == http.StatusNotFound {
@@ -174,37 +179,44 @@ func (f filler) confirm(ctx context.Context) error {
 	case resp.Unfilled.Files == 0:
 		return nil
 	default:
-		fmt.Fprintf(out, "the fill will read %s (%s), and add about as much to the bucket\n",
-			human.Count(resp.Unfilled.Files, "file"), human.Bytes(resp.Unfilled.Bytes))
+		f.printCost(resp.Unfilled.Files, resp.Unfilled.Bytes)
 	}
-	f.warnOfEffects(ctx, resp.Unfilled)
+
+	detail, err := readQueueDetail(ctx, f.broker, f.req.Queue)
+	f.warnOfEffects(detail)
+	f.warnOfExpiries(resp.Unfilled)
+	mayHaveValues := func(c console.Column) bool {
+		return c.NeedsFill || (resp.Unfilled != nil && !c.Automatic && resp.Unfilled.Columns[c.Name] > 0)
+	}
+	if err == nil && resp.Unfilled != nil && !slices.ContainsFunc(detail.Columns, mayHaveValues) {
+		cli.Warnf(f.cmd, "these files lack only automatic columns, so their records may not have those fields at all")
+	}
 	return cli.Confirm(ctx, f.cmd, fmt.Sprintf("fill the table of queue %q", f.req.Queue))
 }
 
-// warnOfEffects says what a fill means for the readers of the table, and for expiry. unfilled may be nil.
-func (f filler) warnOfEffects(ctx context.Context, unfilled *protocol.UnfilledFiles) {
-	fmt.Fprintln(f.cmd.ErrOrStderr(), refreshAdvice)
+func (f filler) printCost(files, bytes int64) {
+	fmt.Fprintf(f.cmd.ErrOrStderr(), "the fill will read %s (%s), and add about as much to the bucket\n",
+		human.Count(files, "file"), human.Bytes(bytes))
+}
+
+// warnOfExpiries warns if the fill may shorten the table's history. unfilled may be nil.
+func (f filler) warnOfExpiries(unfilled *protocol.UnfilledFiles) {
 	if unfilled != nil && unfilled.EarlyExpiries > 0 {
 		cli.Warnf(f.cmd, "a table keeps only 1,000 snapshots, so the fill may push out the oldest %s. Time travel "+
 			"to them then fails, and so does a stopped stream that needs them: start such streams first",
 			human.Count(unfilled.EarlyExpiries, "snapshot"))
 	}
+}
 
-	detail, err := readQueueDetail(ctx, f.broker, f.req.Queue)
-	if err != nil {
-		return
-	}
+// warnOfEffects says what a fill means for the readers of the table, and for expiry.
+func (f filler) warnOfEffects(detail console.QueueDetail) {
+	fmt.Fprintln(f.cmd.ErrOrStderr(), refreshAdvice)
 	for _, o := range detail.Options {
 		if o.Name == "sinkTableDays" && o.Value != o.Default {
 			cli.Warnf(f.cmd, "the queue has sinkTableDays=%[1]s, but a lifecycle rule counts from the upload, so it "+
 				"keeps filled records up to %[1]s days longer. To remove them on time, run `queen lake gc --delete` "+
 				"daily", terminal.Escape(o.Value))
 		}
-	}
-
-	isLate := func(c console.Column) bool { return !c.Automatic && unfilled.Columns[c.Name] > 0 }
-	if unfilled != nil && !slices.ContainsFunc(detail.Columns, isLate) {
-		cli.Warnf(f.cmd, "these files lack only automatic columns, so their records may not have those fields at all")
 	}
 }
 
@@ -284,4 +296,31 @@ func (f filler) cancel(ctx context.Context) error {
 			f.req.Queue, human.Count(resp.Fill.Files, "file"),
 			fillCommandLine(f.cmd, protocol.FillRequest{Queue: f.req.Queue, From: resp.Fill.From}))
 	})
+}
+
+// acknowledge ends the problem about the columns that lack values now.
+func (f filler) acknowledge(ctx context.Context) error {
+	detail, err := readQueueDetail(ctx, f.broker, f.req.Queue)
+	if err != nil {
+		return err
+	}
+	for _, c := range detail.Columns {
+		if c.NeedsFill {
+			f.req.Acknowledge = append(f.req.Acknowledge, c.Name)
+		}
+	}
+
+	var resp protocol.FillResponse
+	text := fmt.Sprintf("no column of queue %q needs a fill: nothing was changed", f.req.Queue)
+	if len(f.req.Acknowledge) == 0 {
+		resp, err = f.broker.FillStatus(ctx, f.req.Queue)
+	} else {
+		resp, err = f.broker.Fill(ctx, f.req)
+		text = fmt.Sprintf("acknowledged that the table of queue %q has NULL for earlier records in: %s",
+			f.req.Queue, strings.Join(f.req.Acknowledge, ", "))
+	}
+	if err != nil {
+		return err
+	}
+	return cli.Report(f.cmd, resp, func(w io.Writer) { fmt.Fprintln(w, text) })
 }

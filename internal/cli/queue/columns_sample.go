@@ -77,14 +77,14 @@ func samplePayloads(ctx context.Context, broker *adminclient.Client, queue strin
 // The notices are those that apply once all these columns are added.
 func inferColumns(payloads [][]byte, queue console.QueueDetail) ([]columnTrial, []console.Notice) {
 	existing, declared := existingColumns(queue)
-	schema := infer.FromSample(typed.Schema{Columns: existing}, payloads)
+	schema := infer.FromSample(typed.Schema{Columns: existing, Dropped: queue.Dropped}, payloads)
 
 	var added []typed.Column
 	for _, c := range schema.Columns[len(existing):] {
 		added = append(added, c.Column)
 	}
 	notices := console.DescribeNotices(queue.Queue.Name, schema, slices.Concat(declared, added))
-	return tryColumns(payloads, added), notices
+	return tryColumns(payloads, added, nil), notices
 }
 
 // existingColumns returns the columns with which the next window of a queue begins, and the queue

@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/encode/infer"
-	"queen/internal/adminclient"
 	"queen/internal/base/human"
 	"queen/internal/base/shell"
 	"queen/internal/cli"
@@ -19,22 +17,14 @@ import (
 
 // suggestUTC warns of each new timestamptz column that lacks the unit utc for some times of a sample.
 //
-// The user may still add the column as it is, and can then not change it. So the suggested command uses a name
-// that is free in either case.
-func suggestUTC(
-	ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string, payloads [][]byte,
-	added []typed.Column,
-) {
-	var columns []typed.LakeColumn // that the queue would have
+// The user may still add the column as it is. So the suggested command uses a name that is free in either case.
+func suggestUTC(cmd *cobra.Command, detail console.QueueDetail, payloads [][]byte, added []typed.Column) {
+	existing, declared := existingColumns(detail)
+	columns := typed.NextColumns(existing, slices.Concat(declared, added), 0) // that the queue would have
 	for _, column := range added {
 		n := countTimesWithoutOffset(payloads, column)
 		if n == 0 {
 			continue
-		}
-		if columns == nil {
-			detail, _ := readQueueDetail(ctx, c, queue) // warnOfReplacedColumns reports the error
-			existing, declared := existingColumns(detail)
-			columns = typed.NextColumns(existing, slices.Concat(declared, added), 0)
 		}
 
 		utc := column
@@ -46,7 +36,7 @@ func suggestUTC(
 		if i >= 0 {
 			advice = "The column " + columns[i].Name + " reads such times as UTC"
 		} else if utc.Check() == nil {
-			advice += ": `" + addCommandLine(cmd, queue, utc) + "`"
+			advice += ": `" + addCommandLine(cmd, detail.Queue.Name, utc) + "`"
 		}
 		cli.Warnf(cmd, "column %s: the sample has %s without an offset. %s",
 			column.Name, human.Count(n, "time"), advice)

@@ -227,7 +227,10 @@ func setOptions(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, 
 	}
 
 	if _, hasColumns := options["columns"]; hasColumns && !create {
-		return cli.Usagef(`a column cannot be removed: use "queen queue columns add", which checks the columns first`)
+		return cli.Usagef(`use "queen queue columns add" or "queen queue columns drop", which check the change first`)
+	}
+	if options["droppedColumns"] != nil && !create {
+		return cli.Usagef(`use "queen queue columns drop", which says what a drop breaks`)
 	}
 	switch existing, err := c.Queue(ctx, name); {
 	case err != nil:
@@ -301,9 +304,9 @@ func parseOptions(args []string) (map[string]any, error) {
 			return nil, cli.Usagef("%s is given twice", name)
 		case value == "":
 			options[name] = nil
-		case name == "columns":
+		case name == "columns" || name == "droppedColumns":
 			if !json.Valid([]byte(value)) {
-				return nil, cli.Usagef(`columns must be a JSON list: "queen queue columns add" is easier to use`)
+				return nil, cli.Usagef(`%s must be a JSON list: "queen queue columns" is easier to use`, name)
 			}
 			options[name] = json.RawMessage(value)
 		case kind == command.TypeString:

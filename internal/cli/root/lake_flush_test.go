@@ -36,7 +36,7 @@ func TestFlushClosesTheOpenWindows(t *testing.T) {
 	l.Run(cli.ExitOK, clitest.Numbers(3, 5), "push orders -")
 	l.Expect(cli.ExitTimeout, "lake wait --through 0s --queue orders --timeout 1500ms",
 		"its open window is due in", "`queen sink flush` can close it sooner")
-	l.Expect(cli.ExitOK, "status", "filling, due in", "The next window is due in", "run: queen sink flush")
+	l.Expect(cli.ExitOK, "status", "collecting, due in", "The next window is due in", "run: queen sink flush")
 	l.Expect(cli.ExitOK, "sink flush --timeout 1m", "2 queues complete through")
 	l.Expect(cli.ExitOK, "sink flush --timeout 0")
 	l.Expect(cli.ExitOK, "lake stats s3://lake", "3 windows", "8 records")

@@ -160,3 +160,21 @@ func TestColumnThatReusesANameAsksForNewViews(t *testing.T) {
 	l.Expect(cli.ExitOK, "queue columns add q total:string --yes", "earlier queue's column total (long)", advice)
 	l.Expect(cli.ExitOK, "lake ddl s3://lake --for duckdb", `json_extract_string(`)
 }
+
+func TestTrialOfADecimalFindsAnAmountBeforeTheSample(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	l := clitest.StartLake(t)
+	l.Run(cli.ExitOK, `{"total":250000000.00}`+"\n"+strings.Repeat(`{"total":1.25}`+"\n", 2500), "push q --partition p")
+	l.Expect(cli.ExitOK, "sink flush q")
+
+	const add = "queue columns add q amount:decimal(10,2):total"
+	l.Expect(cli.ExitUsage, add, "decimals and dates on 2501", "1 of 2501 values are not", `such as "250000000.00"`)
+
+	// Now only the lake has the amount.
+	l.Expect(cli.ExitOK, "queue delete q --yes")
+	l.Run(cli.ExitOK, `{"total":1.25}`, "push q")
+	const query = `FROM "q" WHERE "in payload" IS NOT NULL`
+	l.Expect(cli.ExitOK, add+" --yes", "only the lake still has are unchecked", query)
+	l.Expect(cli.ExitOK, "queue columns list q", "has not checked the column amount", query)
+}

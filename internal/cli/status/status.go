@@ -322,7 +322,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 		if m := q.Mirror; m != nil {
 			lag = cli.FormatSeconds(m.LagSeconds)
 			owner = m.Owner
-			state = cmp.Or(formatBackfill(m.Backfill), string(m.State))
+			state = cmp.Or(formatBackfill(m.Backfill), m.State.Label())
 			if m.WindowDueSeconds != nil {
 				state += ", due " + cli.FormatDue(*m.WindowDueSeconds)
 			}

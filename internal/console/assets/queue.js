@@ -93,7 +93,7 @@ function LakeTab({ queue, tenant, data, params, overview }) {
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
     ${m && !tenant && html`<${Windows} queue=${queue} last=${m.k} k=${Number(params.newest) || 0} />`}
-    ${data.columns && html`<${TypedColumns} rows=${data.columns} />`}
+    ${data.columns && html`<${TypedColumns} rows=${data.columns} fillAdvice=${data.fillAdvice} />`}
     ${data.notices && html`<${ColumnNotices} rows=${data.notices} />`}
   `;
 }
@@ -112,7 +112,7 @@ const Mirror = ({ mirror: m, skippedBefore, pause }) => html`
       ? html`<${Facts}
           items=${[
             ["Owner", m.ownerNode ? `${ownerOf(m)} (${m.owner})` : ownerOf(m)],
-            ["State", m.state],
+            ["State", m.state === "filling" ? "collecting" : m.state],
             pause && ["Waiting", (pause.estimated ? "About " : "") + format.plural(pause.records, "record")],
             pause && m.problem?.cause !== "queue_paused" && ["What to do", html`<${Prose} text=${pause.advice} />`],
             ["Complete through", m.completeThrough ? `${format.time(m.completeThrough)} UTC` : "–"],
@@ -126,9 +126,12 @@ const Mirror = ({ mirror: m, skippedBefore, pause }) => html`
 `;
 
 function fillProgress(f) {
+  const files = `${format.count(f.files)} of ${format.plural(f.totalFiles, "file")}`;
+  if (f.state === "cancelled") return `Cancelled after ${files}`;
+  if (f.state === "done") return `Finished: ${format.plural(f.files, "file")}, ${format.bytes(f.bytes)}`;
+  if (f.notBefore) return "Begins within a minute";
   if (!f.column) return "Waiting for the table to get them";
-  return `${format.count(f.files)} of ${format.plural(f.totalFiles, "file")}, ` +
-    `${format.bytes(f.bytes)} of ${format.bytes(f.totalBytes)}`;
+  return `${files}, ${format.bytes(f.bytes)} of ${format.bytes(f.totalBytes)}`;
 }
 
 function SkippedFiles({ fill: { skippedFiles, skipped = [] } }) {
@@ -159,7 +162,7 @@ function IcebergTable({ table: t }) {
           t.droppedBefore && ["Dropped", `The days before ${t.droppedBefore}`],
           t.compactions > 0 && ["Compactions", format.count(t.compactions)],
           t.compactionSkips > 0 && ["Objects that cannot be compacted", format.count(t.compactionSkips)],
-          filling && ["Filling columns", fillProgress(t.fill)],
+          t.fill && [filling ? "Filling columns" : "Last fill", fillProgress(t.fill)],
           t.compactionError && [filling ? "Last attempt to fill failed" : "Last compaction failed", t.compactionError],
           t.fill?.skippedFiles > 0 && ["Not filled", html`<${SkippedFiles} fill=${t.fill} />`],
         ]}
@@ -171,16 +174,22 @@ function IcebergTable({ table: t }) {
 const COLUMNS_NOTE = "A mismatch is a value that a column does not accept. It stays in the payload. " +
   "A decimal or date column counts it unless another decimal or date column accepts it. " +
   "Other columns count it only if no column accepts it. " +
-  "Add columns with `queen queue columns`.";
+  "Add and drop columns with `queen queue columns`.";
 
-const NOT_FILLED = { pending: "The next window", jsonl: "Only in views (JSONL)", unmirrored: "Not mirrored" };
+const NO_WINDOW = { pending: "The next window", jsonl: "Only in views (JSONL)", unmirrored: "Not mirrored" };
 
 function originOf(column) {
   if (column.automatic) return "automatic";
   return column.state === "kept" && "of an earlier queue";
 }
 
-function TypedColumns({ rows }) {
+function inTable(column) {
+  if (column.table !== "unfilled") return column.table ?? "–";
+  const text = `NULL in ${format.plural(column.unfilledFiles, "file")}`;
+  return column.needsFill ? html`<${Badge} tone="warning">${text}<//>` : text;
+}
+
+function TypedColumns({ rows, fillAdvice }) {
   const path = (c) => c.path.join(".") + (c.from ? ` (from ${c.from})` : "");
   const columns = [
     {
@@ -191,12 +200,15 @@ function TypedColumns({ rows }) {
     },
     { label: "Type", value: (c) => (c.unit ? `${c.type}/${c.unit}` : c.type) },
     { label: "Path", value: path, cell: (c) => html`<${Name} text=${path(c)} />` },
-    { label: "Filled from (UTC)", value: (c) => NOT_FILLED[c.state] ?? format.time(c.since) },
+    { label: "First window (UTC)", value: (c) => NO_WINDOW[c.state] ?? format.time(c.since) },
     numberColumn("Mismatches", (c) => c.mismatches),
   ];
+  if (rows.some((c) => c.table)) columns.push({ label: "Table", value: (c) => c.unfilledFiles ?? 0, cell: inTable });
+  const advice = fillAdvice && `The table lacks values of earlier records. ${fillAdvice}`;
   return html`
     <${Card} id="typed-columns" title="Typed columns">
       <${Table} columns=${columns} rows=${rows} rowKey=${(c) => `${c.name} ${c.state}`} pageSize=${16} />
+      ${advice && html`<footer><span><${Prose} text=${advice} /></span></footer>`}
       <footer><span><${Prose} text=${COLUMNS_NOTE} /></span></footer>
     <//>
   `;

@@ -114,11 +114,11 @@ func TestClickHouseIgnoresStatisticsOnlyAfterAColumnWasReplaced(t *testing.T) {
 }
 
 func TestAttachComputesColumnsThatTheTableLacks(t *testing.T) {
-	o := sql.Options{Options: allQueues, QueueColumns: func(id, queue string) []typed.Column {
+	o := sql.Options{Options: allQueues, QueueColumns: func(id, queue string) typed.Options {
 		if id != tenant || queue != "orders" {
 			t.Errorf("asked for queue %q of tenant %q", queue, id)
 		}
-		return parseColumns(t, `{"name":"added","type":"double"}`)
+		return typed.Options{Columns: parseColumns(t, `{"name":"added","type":"double"}`)}
 	}}
 
 	l := newTableLake(t)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"queen/internal/lake"
+	"queen/stages/typed"
 )
 
 // parseCanonicalManifest is the strict parser that Verify uses. The text must be, byte for byte,
@@ -90,14 +91,26 @@ func encodeManifest(m lake.Manifest) []byte {
 		b = append(b, ']')
 	}
 
+	if m.LastID != 0 {
+		appendInt("lastColumnId", int64(m.LastID))
+	}
+	if len(m.Dropped) > 0 {
+		separator := `,"dropped":[{`
+		for _, c := range m.Dropped {
+			b = appendDefinition(append(b, separator...), c)
+			separator = "},{"
+		}
+		b = append(b, "}]"...)
+	}
+
 	text("writer", m.Writer)
 	text("committedAt", m.CommittedAt)
 	return append(b, '}')
 }
 
-// appendColumn writes one element of a manifest's columns.
-func appendColumn(b []byte, c lake.Column) []byte {
-	b = lake.AppendQuoted(fmt.Appendf(b, `{"id":%d,"name":`, c.ID), c.Name)
+// appendDefinition writes the fields of a column that a user declares.
+func appendDefinition(b []byte, c typed.Column) []byte {
+	b = lake.AppendQuoted(append(b, `"name":`...), c.Name)
 	b = lake.AppendQuoted(append(b, `,"type":`...), string(c.Type))
 	if c.Unit != "" {
 		b = lake.AppendQuoted(append(b, `,"unit":`...), string(c.Unit))
@@ -113,7 +126,13 @@ func appendColumn(b []byte, c lake.Column) []byte {
 		}
 		b = lake.AppendQuoted(b, name)
 	}
-	b = fmt.Appendf(b, `],"since":%d`, c.Since)
+	return append(b, ']')
+}
+
+// appendColumn writes one element of a manifest's columns.
+func appendColumn(b []byte, c lake.Column) []byte {
+	b = appendDefinition(fmt.Appendf(b, `{"id":%d,`, c.ID), c.Column)
+	b = fmt.Appendf(b, `,"since":%d`, c.Since)
 
 	if c.Version != 0 {
 		b = fmt.Appendf(b, `,"rules":%d`, c.Version)

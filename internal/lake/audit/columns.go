@@ -25,36 +25,35 @@ import (
 type columnHistory struct {
 	k       uint64 // 0 before the first window
 	columns []typed.LakeColumn
+	highest int // the highest column id so far
 }
 
 // advance moves to the window m, and returns the ways in which m fails to continue the list of
 // columns. Windows in between may have expired or may be missing.
 func (h *columnHistory) advance(m *lake.Manifest) (bad []string) {
 	previous := *h
-	*h = columnHistory{k: m.K, columns: m.LakeColumns()}
+	*h = columnHistory{k: m.K, columns: m.LakeColumns(), highest: m.HighestID()}
 	adjacent := m.K == previous.k+1
-	highest := 0
-	for _, old := range previous.columns {
-		highest = max(highest, old.ID)
-	}
 
-	added := false
 	for _, c := range h.columns {
 		i := slices.IndexFunc(previous.columns, func(old typed.LakeColumn) bool { return old.ID == c.ID })
 		switch {
 		case i >= 0 && reflect.DeepEqual(previous.columns[i], c):
-		case c.ID <= highest:
+		case c.ID <= previous.highest:
 			bad = append(bad, fmt.Sprintf("column %.70q has the id %d, which had another definition up to window %d",
 				c.Name, c.ID, previous.k))
 		case c.Since > m.Start || (adjacent && c.Since != m.Start):
 			bad = append(bad, fmt.Sprintf("the new column %.70q has since %d, but tStart is %d",
 				c.Name, c.Since, m.Start))
 		}
-		added = added || c.ID > highest
 	}
 
-	if !added && len(h.columns) < len(previous.columns) {
+	switch {
+	case h.highest <= previous.highest && len(h.columns) < len(previous.columns):
 		bad = append(bad, fmt.Sprintf("lacks a column of window %d, and has no new column instead", previous.k))
+	case h.highest < previous.highest:
+		bad = append(bad, fmt.Sprintf("forgets that window %d has used up the column id %d",
+			previous.k, previous.highest))
 	}
 	return bad
 }

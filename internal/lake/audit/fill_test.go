@@ -26,7 +26,7 @@ func newFilledLake(t *testing.T, clusterVersion int) (l *tableLake, replaced str
 
 	l.columns = typed.NextColumns(nil, parseColumns(t, `{"name":"n","type":"long"}`), firstDay+36*hour)
 	l.publish(1)
-	if _, err := l.publisher.RequestFill(t.Context(), "", func() []typed.Column { return nil }); err != nil {
+	if _, err := l.publisher.RequestFill(t.Context(), "", 0); err != nil {
 		t.Fatal(err)
 	}
 	compactor{tableLake: l}.compact()

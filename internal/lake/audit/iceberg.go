@@ -71,8 +71,8 @@ type tableAudit struct {
 // tableWindow is a window, and what the audit of the table knows about it.
 type tableWindow struct {
 	*lake.Manifest
-	day    string             // of its records; "" if the window is not Parquet or spans days
-	schema []typed.LakeColumn // the typed columns of a snapshot that ends with this window
+	day    string       // of its records; "" if the window is not Parquet or spans days
+	schema typed.Schema // of a snapshot that ends with this window
 	// checked is set while the window's objects need no new check. They were checked for a snapshot
 	// that had to leave them out for reason, or had to list them if reason is "".
 	checked bool
@@ -164,7 +164,7 @@ func (t *tableAudit) check(ctx context.Context) error {
 }
 
 func (t *tableAudit) readWindows(ctx context.Context) error {
-	var schema []typed.LakeColumn
+	var schema typed.Schema
 	for _, k := range slices.Sorted(maps.Keys(t.Manifests)) {
 		text, err := lake.ReadText(ctx, t.Store, t.Manifests[k].Key)
 		if err != nil {
@@ -175,9 +175,8 @@ func (t *tableAudit) readWindows(ctx context.Context) error {
 			continue // the audit of the queue has reported this manifest
 		}
 
-		columns := m.LakeColumns()
-		if lastColumnID(columns) > lastColumnID(schema) {
-			schema = columns
+		if m.HighestID() > schema.LastID {
+			schema = typed.Schema{Columns: m.LakeColumns(), LastID: m.HighestID()}
 		}
 		w := &tableWindow{Manifest: &m, schema: schema}
 		if m.Records > 0 && m.Format == "parquet" && lake.DayOf(*m.MinTS, false) == lake.DayOf(*m.MaxTS, false) {

@@ -100,14 +100,20 @@ func (t *tableAudit) checkCompacted(ctx context.Context, key string, e lake.File
 	return checked.originals, nil
 }
 
-// checkCompactedColumns checks that a compacted file's columns are those of one of the table's
-// schemas.
+// checkCompactedColumns checks that a compacted file has each column of the last window that is not newer than the
+// file. The file may also have columns that were dropped since.
 func (t *tableAudit) checkCompactedColumns(where string, columns []typed.LakeColumn) {
-	i := slices.IndexFunc(t.windows, func(w *tableWindow) bool {
-		return lastColumnID(w.schema) == lastColumnID(columns)
-	})
-	if i >= 0 && len(columns) > 0 && !reflect.DeepEqual(t.windows[i].schema, columns) {
-		t.reportf(where, "has other typed columns than window %d", t.windows[i].K)
+	if len(t.windows) == 0 {
+		return
+	}
+
+	last := t.windows[len(t.windows)-1]
+	for _, live := range last.schema.Columns {
+		isEqual := func(c typed.LakeColumn) bool { return reflect.DeepEqual(c, live) }
+		if live.ID <= typed.HighestID(columns, 0) && !slices.ContainsFunc(columns, isEqual) {
+			t.reportf(where, "has other typed columns than window %d", last.K)
+			return
+		}
 	}
 }
 

@@ -67,7 +67,6 @@ func (c compactor) Merge(ctx context.Context, job iceberg.MergeJob) (iceberg.Com
 func (c compactor) compact() {
 	c.t.Helper()
 	o := iceberg.CompactOptions{Merger: c, WithMemory: c.publisher.WithMemory, SmallObjects: true, Fill: true}
-	o.Columns = func() []typed.Column { return nil } // the last window has them
 	for more := true; more; {
 		c.now = c.now.Add(time.Minute)
 		_, err := c.publisher.Step(c.t.Context())

@@ -34,30 +34,23 @@ func tableFields(columns []typed.LakeColumn) []lake.TableField {
 	return fields
 }
 
-func lastColumnID(columns []typed.LakeColumn) int {
-	if len(columns) == 0 {
-		return typed.FirstColumnID - 1
-	}
-	return columns[len(columns)-1].ID
-}
-
-// columnsOf returns the typed columns that a snapshot must have. known is false if the manifest of
+// schemaOf returns the schema that a snapshot must have. known is false if the manifest of
 // the snapshot's last window is gone.
-func (t *tableAudit) columnsOf(s lake.Snapshot) (columns []typed.LakeColumn, known bool) {
+func (t *tableAudit) schemaOf(s lake.Snapshot) (schema typed.Schema, known bool) {
 	i, known := slices.BinarySearchFunc(t.windows, s.Number("queen.k"), func(w *tableWindow, k int64) int {
 		return cmp.Compare(int64(w.K), k)
 	})
 	if !known {
-		return nil, false
+		return schema, false
 	}
 	return t.windows[i].schema, true
 }
 
 // checkSchema compares the schema of a snapshot with the manifests.
 func (t *tableAudit) checkSchema(m *lake.TableMetadata, s lake.Snapshot) {
-	columns, known := t.columnsOf(s)
+	schema, known := t.schemaOf(s)
 	if known {
-		t.checkFields(m, s, columns)
+		t.checkFields(m, s, schema.Columns)
 	}
 }
 
@@ -77,8 +70,8 @@ func (t *tableAudit) checkCurrentSchema(m *lake.TableMetadata) {
 	where := t.MetadataKey(m.Version)
 	var columns []typed.LakeColumn
 	err := json.Unmarshal([]byte(cmp.Or(m.Properties["queen.columns"], "null")), &columns)
-	want, known := t.columnsOf(m.Current())
-	if err != nil || (known && !reflect.DeepEqual(columns, want)) {
+	want, known := t.schemaOf(m.Current())
+	if err != nil || (known && !reflect.DeepEqual(columns, want.Columns)) {
 		t.reportf(where, "has a property queen.columns that differs from the columns of its last window")
 		return
 	}
@@ -89,8 +82,9 @@ func (t *tableAudit) checkCurrentSchema(m *lake.TableMetadata) {
 	if m.CurrentSchema != m.Current().Schema {
 		t.reportf(where, "has the current schema %d, not %d", m.CurrentSchema, m.Current().Schema)
 	}
-	if m.LastColumn != lastColumnID(columns) {
-		t.reportf(where, "has the last column id %d, not %d", m.LastColumn, lastColumnID(columns))
+	highest := typed.HighestID(columns, want.LastID)
+	if m.LastColumn < highest || (known && m.LastColumn != highest) {
+		t.reportf(where, "has the last column id %d, not %d", m.LastColumn, highest)
 	}
 
 	type mapping struct {

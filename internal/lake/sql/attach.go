@@ -161,6 +161,7 @@ func Attach(
 		if err != nil {
 			return err
 		}
+		schema.lastID = m.LastColumn
 		schema = schema.withQueueColumns(o, t.Tenant, m.Properties["queen.queue"])
 
 		name := t.Name

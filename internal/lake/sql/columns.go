@@ -27,18 +27,20 @@ import (
 // typedColumns describes the typed columns of a view.
 type typedColumns struct {
 	columns []typed.LakeColumn // Since is lake.Never for a column that no window has yet
+	lastID  int                // as in typed.Schema
 	// first is the start of window 1, or record.Beginning if that is unknown. A later window would
 	// not do, because an object may outlive its manifest.
 	first record.Micros
 }
 
-// withQueueColumns adds the columns that the broker has for a queue, but that no window has yet.
-// The sink writes a window only for new records, so an idle queue could lack them forever. The
-// result is the list that the next window will have. A view computes the added columns from the
-// payload.
+// withQueueColumns applies the changes to a queue's columns that the broker has, but that no window has yet.
+// An added column causes no window, so an idle queue could lack it forever. The result is the list that the next
+// window will have. A view computes the added columns from the payload.
 func (t typedColumns) withQueueColumns(o Options, tenant, queue string) typedColumns {
 	if o.QueueColumns != nil {
-		t.columns = typed.NextColumns(t.columns, o.QueueColumns(tenant, queue), lake.Never)
+		next := typed.Schema{Columns: t.columns, LastID: t.lastID}.Next(o.QueueColumns(tenant, queue), lake.Never)
+		t.columns = next.Columns
+		t.lastID = next.LastID
 	}
 	return t
 }
@@ -49,10 +51,9 @@ func (t typedColumns) written() []typed.LakeColumn {
 }
 
 // hasLostAColumn reports whether the lake once had a further column. A lake gives out its ids in
-// order, so a column that was replaced leaves a gap.
+// order, so a column that was replaced or dropped leaves a gap.
 func (t typedColumns) hasLostAColumn() bool {
-	n := len(t.columns)
-	return n > 0 && t.columns[n-1].ID >= typed.FirstColumnID+n
+	return typed.HighestID(t.columns, t.lastID) >= typed.FirstColumnID+len(t.columns)
 }
 
 // period is the windows that start in [from, to). The first period of a view has no lower bound,

@@ -66,7 +66,7 @@ func TestViewsKeepTheRulesOfAColumnThatIsNotLenient(t *testing.T) {
 	const option = `{"name":"at","type":"timestamptz"}`
 	window := testWindow{option: option, format: "jsonl"}
 	o := Options{Options: allQueues}
-	o.QueueColumns = func(_, _ string) []typed.Column { return parseColumns(t, option) }
+	o.QueueColumns = func(_, _ string) typed.Options { return typed.Options{Columns: parseColumns(t, option)} }
 	for _, engine := range []string{"duckdb", "clickhouse", "spark"} {
 		for _, lenient := range []bool{false, true} {
 			store := newLake(t, func(m *lake.Manifest) {
@@ -87,11 +87,12 @@ func TestViewsKeepTheRulesOfAColumnThatIsNotLenient(t *testing.T) {
 func TestViewsComputeColumnsThatNoWindowHas(t *testing.T) {
 	const kept = `{"name":"kept","type":"long"},`
 	store := newLake(t, nil, testWindow{option: kept + `{"name":"n","type":"long"}`})
-	o := Options{Options: allQueues, QueueColumns: func(id, queue string) []typed.Column {
+	o := Options{Options: allQueues, QueueColumns: func(id, queue string) typed.Options {
 		if id != tenant || queue != "orders" {
 			t.Errorf("asked for queue %q of tenant %q", queue, id)
 		}
-		return parseColumns(t, kept+`{"name":"n","type":"boolean"},{"name":"added","type":"double"}`)
+		columns := parseColumns(t, kept+`{"name":"n","type":"boolean"},{"name":"added","type":"double"}`)
+		return typed.Options{Columns: columns}
 	}}
 	var views strings.Builder
 	for _, engine := range []string{"duckdb", "clickhouse", "spark"} {

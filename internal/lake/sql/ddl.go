@@ -21,9 +21,9 @@ import (
 // Options of DDL and Attach.
 type Options struct {
 	lake.Options
-	// QueueColumns, which may be nil, returns the queue option `columns` as the broker has it now.
-	// The list must be valid (typed.CheckColumns). DDL and Attach add it to their views.
-	QueueColumns func(tenant, queue string) []typed.Column
+	// QueueColumns, which may be nil, returns the queue's options as the broker has them now. The list of
+	// columns must be valid (typed.CheckColumns). DDL and Attach apply the options to their views.
+	QueueColumns func(tenant, queue string) typed.Options
 	// QueueNotices, which may be nil, returns the notices that the broker has for a queue. DDL and Attach
 	// print them as comments.
 	QueueNotices func(tenant, queue string) []hints.Hint
@@ -166,6 +166,7 @@ func readTable(ctx context.Context, r *lake.Reader, o Options, q *lake.QueueKeys
 			t.typed.first = m.Start
 		}
 		t.typed.columns = m.LakeColumns()
+		t.typed.lastID = m.LastID
 		last = max(last, m.End)
 		for _, object := range m.Objects {
 			t.shapes[shape{format: m.Format, hour: o.ParseKey(object.Key).Hour}] = true

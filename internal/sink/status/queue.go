@@ -36,6 +36,14 @@ const (
 	Off       State = "off" // only in the console: no node's settings select the queue
 )
 
+// Label returns the name that people read. To them, a fill is something that happens to a column.
+func (s State) Label() string {
+	if s == Filling {
+		return "collecting"
+	}
+	return string(s)
+}
+
 // Writing reports whether a window has closed and is on its way to the lake.
 func (s State) Writing() bool { return s == Intent || s == Upload || s == Commit }
 

@@ -9,7 +9,6 @@ import (
 	"queen/encode/parquet"
 	"queen/internal/iceberg"
 	"queen/stages"
-	"queen/stages/typed"
 )
 
 // This file schedules the compactions of a table (internal/iceberg/compact.go). Each step of the table
@@ -66,7 +65,6 @@ func (t *Runner) compact(ctx context.Context) (started bool) {
 		},
 		SmallObjects: t.set.env.Config.IcebergCompact,
 		Fill:         p.filling,
-		Columns:      func() []typed.Column { return t.set.declaredColumns(t.queue.Name) },
 	}
 
 	publisher := t.set.publisher(t.queue.Leased, t.queue.Name)
@@ -100,7 +98,7 @@ func (t *Runner) compact(ctx context.Context) (started bool) {
 		state = compactionState{}
 	case err == nil || errors.Is(err, errNotWanted):
 		state = compactionState{next: t.set.env.Now(), refusals: state.refusals}
-	case needsWindow || errors.Is(err, errOtherCompaction):
+	case needsWindow || errors.Is(err, errOtherCompaction) || errors.Is(err, iceberg.ErrFillDelayed):
 		state = t.delayCompaction(state, p.filling, false)
 	default:
 		state = t.delayCompaction(state, p.filling, started)

@@ -15,7 +15,6 @@ import (
 	"queen/internal/sinkstate"
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/typed"
 )
 
 // Any node takes the request for a fill, and stores it in the table's entry (internal/iceberg/fill.go). The
@@ -66,11 +65,6 @@ func (s *Set) refuseFill(queue string) sinkstate.Refusal {
 	return ""
 }
 
-func (s *Set) declaredColumns(queue string) []typed.Column {
-	info, _ := s.env.Queues.Find(queue)
-	return info.Columns
-}
-
 // FillStatus is sink.Manager.FillStatus for this sink. It reads this node's copy of the table's entry.
 func (s *Set) FillStatus(ctx context.Context, queue, from string, count bool) (protocol.FillResponse, error) {
 	resp := protocol.FillResponse{Queue: queue, Refusal: string(s.refuseFill(queue))}
@@ -84,6 +78,11 @@ func (s *Set) FillStatus(ctx context.Context, queue, from string, count bool) (p
 		resp.Fill = entry.FillProgress()
 	}
 	resp.HasTable = isThisTable && entry.InCatalog()
+	if resp.HasTable {
+		resp.TableFiles = entry.Published.Files
+		resp.TableBytes = entry.Published.Bytes
+	}
+
 	switch {
 	case !resp.HasTable && !resp.Fill.Running(): // a table that is being built again repeats its fill
 		resp.Refusal = cmp.Or(resp.Refusal, "the queue has no Iceberg table yet, and gets one with its first window: "+
@@ -102,7 +101,7 @@ func (s *Set) countUnfilled(ctx context.Context, queue, from string) (files *pro
 	defer s.counting.Release(1)
 
 	err := stages.CatchPanic(func() error {
-		u, err := s.publisher(s.env.Client, queue).CountUnfilled(ctx, from, s.declaredColumns(queue))
+		u, err := s.publisher(s.env.Client, queue).CountUnfilled(ctx, from)
 		files = (*protocol.UnfilledFiles)(u)
 		return err
 	})
@@ -123,10 +122,16 @@ func (s *Set) Fill(ctx context.Context, req protocol.FillRequest) (protocol.Fill
 		return resp, nil
 	case req.Cancel:
 		fill, err = publisher.CancelFill(ctx)
+	case len(req.Acknowledge) > 0 && resp.HasTable:
+		fill, err = publisher.AcknowledgeNulls(ctx, req.Acknowledge)
+	case len(req.Acknowledge) > 0:
+		return resp, nil
 	case resp.Refusal != "":
 		return resp, sinkstate.Refusal(resp.Refusal)
+	case req.Delay:
+		fill, err = publisher.RequestFill(ctx, req.From, protocol.FillDelay)
 	default:
-		fill, err = publisher.RequestFill(ctx, req.From, func() []typed.Column { return s.declaredColumns(req.Queue) })
+		fill, err = publisher.RequestFill(ctx, req.From, 0)
 	}
 
 	resp.Fill = fill.Progress()

@@ -67,6 +67,7 @@ func (l tableLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error
 		Format:  m.Format,
 		Records: m.Records,
 		Columns: m.LakeColumns(),
+		LastID:  m.LastID,
 		Stats:   m.ColumnStats(),
 		Memory:  2*m.PageBytes + int64(len(m.Columns))<<10, // the strings, and the structs that hold them
 	}

@@ -46,6 +46,7 @@ import (
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/stages/typed"
 	"queen/upload"
 	"queen/upload/s3client"
 )
@@ -321,6 +322,10 @@ func (s *Set) publisher(client *s3client.Client, queue string) *iceberg.Publishe
 		Notice:      func(message string) { s.env.Reporter.TableNotice(queue, message) },
 
 		ClusterVersion: s.env.ClusterVersion,
+		Columns: func() typed.Options {
+			info, _ := s.env.Queues.Find(queue)
+			return info.ColumnOptions()
+		},
 	}
 }
 
