@@ -114,7 +114,7 @@ func TestColumnOfAnEarlierBuildDoesNotBecomeLenient(t *testing.T) {
 		p := newColumnsProcess(t)
 		startColumnsRun(t, p).begin(1, stages.Size, "a", typed.Timestamp)
 		const key = "s3:default:q:intent"
-		p.fixture.kv.Put(key, strings.Replace(string(p.fixture.kv.Get(key).Value), `,"rules":3`, "", 1), 0)
+		p.fixture.kv.Put(key, strings.Replace(string(p.fixture.kv.Get(key).Value), `,"rules":4`, "", 1), 0)
 
 		r := startColumnsRun(t, p)
 		for i, reason := range []stages.Reason{stages.Redo, stages.Size} {

@@ -274,6 +274,6 @@ func parseTime(v jsontext.Value) (time.Time, bool) {
 			return t, true
 		}
 	}
-	micros, ok := typed.ParseTime(text, typed.Lenient)
+	micros, ok := typed.ParseTime(text, typed.LatestRules)
 	return time.UnixMicro(micros), ok
 }

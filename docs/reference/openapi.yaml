@@ -6672,7 +6672,7 @@ components:
       type: string
       enum: [value, envelope]
     sinkapi.Rules:
-      description: Rules is a version of the rules by which a column reads payloads (docs/reference/formats.md 7.4). Each version includes the earlier versions. A new column gets LatestRules, and keeps them for ever, because a payload must give the same value in all objects, compacted files and views.
+      description: Rules is a version of the rules by which a column reads payloads (docs/reference/formats.md 7.4). Each version includes the earlier versions. A new column gets the latest rules for its type, and keeps them for ever, because a payload must give the same value in all objects, compacted files and views.
       type: integer
     sinkapi.Selection:
       description: Selection is a set of queues that were added to a sink at the same time.

@@ -131,6 +131,9 @@ func (e *Extractor) Extract(payload []byte) []Value {
 
 		field, first := found.Field.Owner, n
 		for _, i := range field.ends {
+			if e.columns[i].skipsNoKafkaTime && string(Literal(found.Text)) == typed.NoKafkaTime {
+				continue
+			}
 			e.values[n].Column = i
 			e.values[n].setField(found, &e.columns[i])
 			n++
@@ -189,17 +192,19 @@ func (e *Extractor) TakeSplit(column int) bool {
 // Converter decides what one column holds for a JSON value.
 type Converter struct {
 	typed.LakeColumn
-	decimal         decimal
-	isDecimalOrDate bool
+	decimal          decimal
+	isDecimalOrDate  bool
+	skipsNoKafkaTime bool
 }
 
 // NewConverter returns the Converter of a valid column.
 func NewConverter(c typed.LakeColumn) Converter {
 	precision, scale := c.Type.Digits()
 	return Converter{
-		LakeColumn:      c,
-		decimal:         decimal{precision: precision, scale: scale},
-		isDecimalOrDate: c.Type.IsDecimalOrDate(),
+		LakeColumn:       c,
+		decimal:          decimal{precision: precision, scale: scale},
+		isDecimalOrDate:  c.Type.IsDecimalOrDate(),
+		skipsNoKafkaTime: c.SkipsNoKafkaTime(),
 	}
 }
 

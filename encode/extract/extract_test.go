@@ -216,6 +216,63 @@ func TestUnitUTCAlsoAcceptsATimeWithoutAnOffset(t *testing.T) {
 	}
 }
 
+func TestOnlyANewColumnAcceptsACommaBeforeTheFraction(t *testing.T) {
+	const andAHalf = "2026-01-12T09:00:00.500000Z"
+	for text, want := range map[string][2]string{ // without a unit, and with the unit utc
+		"2026-01-12T09:00:00,123456789+00:00": {"2026-01-12T09:00:00.123456Z", "2026-01-12T09:00:00.123456Z"},
+		"2026-01-12 09:00:00,123":             {"!", "2026-01-12T09:00:00.123000Z"},
+		"2026-01-12 10:00:00,5 +0100":         {andAHalf, andAHalf},
+		`2026-01-12t09:00:00\u002c5z`:         {andAHalf, andAHalf},
+
+		"2026-01-12T09:00,5Z":       {"!", "!"},
+		"2026-01-12 09:00,5":        {"!", "!"},
+		"2026-01-12T09:00:00,Z":     {"!", "!"},
+		"2026-01-12 09:00:00,":      {"!", "!"},
+		"2026-01-12T09:00:00,5.5Z":  {"!", "!"},
+		"2026-01-12T09:00:00.5,5Z":  {"!", "!"},
+		"2026-01-12T09:00:00,5,5Z":  {"!", "!"},
+		"2 Jan 2026 09:00:00,5 GMT": {"!", "!"},
+	} {
+		for i, unit := range []typed.TimeUnit{"", typed.UTC} {
+			c := typed.NewLakeColumn(0, typed.Column{Type: typed.Timestamp, Unit: unit, Path: []string{"v"}}, 0)
+			payload := `{"v":"` + text + `"}`
+			if got := show(New([]typed.LakeColumn{c}), payload); got != want[i] {
+				t.Errorf("%s in %q: got %s, want %s", text, unit, got, want[i])
+			}
+
+			c.Version = typed.HoldsJSON
+			if got := show(New([]typed.LakeColumn{c}), payload); got != "!" {
+				t.Errorf("%s in %q: an older column has %s", text, unit, got)
+			}
+		}
+	}
+}
+
+func TestKafkaRecordWithoutATimestampIsNullInANewColumn(t *testing.T) {
+	sent := typed.Column{
+		Type: typed.Timestamp, Unit: typed.Milliseconds, From: typed.FromEnvelope, Path: []string{"timestamp"},
+	}
+	older := typed.LakeColumn{Column: sent, Version: typed.HoldsJSON}
+	inValue := sent
+	inValue.From = typed.FromValue
+	e := New([]typed.LakeColumn{typed.NewLakeColumn(0, sent, 0), older, typed.NewLakeColumn(0, inValue, 0)})
+
+	const minusOne, minusTen = "1969-12-31T23:59:59.999000Z", "1969-12-31T23:59:59.990000Z"
+	for rest, want := range map[string]string{
+		`-1,"value":{"timestamp":-1}}`: "- " + minusOne + " " + minusOne,
+		`-10}`:                         minusTen + " " + minusTen + " -",
+	} {
+		if got := show(e, record.EnvelopePrefix+rest); got != want {
+			t.Errorf("%s: got %s, want %s", rest, got, want)
+		}
+	}
+
+	alone := New([]typed.LakeColumn{typed.NewLakeColumn(0, sent, 0)})
+	if got := show(alone, record.EnvelopePrefix+"-1}"); got != "-" {
+		t.Errorf("got %s, want neither a value nor a mismatch", got)
+	}
+}
+
 func TestPathsSelectTheFirstFieldOfTheirName(t *testing.T) {
 	e := New([]typed.LakeColumn{
 		column(typed.Long, "a", "b"), column(typed.Long, "a"), column(typed.Long, "a.b"),
@@ -359,6 +416,23 @@ func FuzzUTC(f *testing.F) {
 		isTime := hasZone
 		if ok && !hasZone {
 			want, isTime = typed.ParseTime([]byte(text+"Z"), typed.Lenient)
+		}
+		if ok != isTime || (ok && got != want) {
+			t.Errorf("%q: got %d, %t, want %d, %t", text, got, ok, want, isTime)
+		}
+	})
+}
+
+// FuzzComma checks that a comma changes no time of an older column, and otherwise counts as a point.
+func FuzzComma(f *testing.F) {
+	for _, text := range []string{"2026-01-12 10:00:00,5", "2026-01-12T10:00,5Z", "Mon, 12 Jan 2026 10:00 GMT"} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		got, ok := typed.UTC.ParseTime([]byte(text), typed.CommaFraction)
+		want, isTime := typed.UTC.ParseTime([]byte(text), typed.HoldsJSON)
+		if !isTime {
+			want, isTime = typed.UTC.ParseTime([]byte(strings.Replace(text, ",", ".", 1)), typed.HoldsJSON)
 		}
 		if ok != isTime || (ok && got != want) {
 			t.Errorf("%q: got %d, %t, want %d, %t", text, got, ok, want, isTime)

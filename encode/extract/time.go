@@ -7,9 +7,9 @@ import (
 	"queen/stages/typed"
 )
 
-// IsTime reports whether a new timestamptz column without a unit accepts a JSON string.
-func IsTime(value []byte) bool {
-	_, ok := parseTime(value, "", typed.Lenient)
+// IsTime reports whether a timestamptz column with these rules and no unit accepts a JSON string.
+func IsTime(value []byte, rules typed.Rules) bool {
+	_, ok := parseTime(value, "", rules)
 	return ok
 }
 

@@ -49,6 +49,7 @@ type chooser struct {
 	existing   []typed.LakeColumn
 	earlier    []typed.Notice
 	drops      drops
+	maxRules   typed.Rules  // of new columns
 	names      []string     // of the existing and the accepted columns
 	candidates []*candidate // in the order in which the payloads have the fields
 	unplaced   map[*field]typed.ColumnType
@@ -59,6 +60,7 @@ type chooser struct {
 func choose(schema typed.Schema, s *survey, since, now record.Micros) typed.Schema {
 	c := chooser{existing: schema.Columns, earlier: schema.Notices, unplaced: map[*field]typed.ColumnType{}}
 	c.drops = newDrops(schema)
+	c.maxRules = cmp.Or(schema.MaxRules, typed.LatestRules)
 	for i := range c.existing {
 		s.attach(&c.existing[i])
 		c.names = append(c.names, c.existing[i].Name)
@@ -104,7 +106,7 @@ func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 	c.addCandidates(f, path, limits)
 
 	lostKeys := func(n typed.Notice) bool { return n.Reason == typed.NoticeKeys && slices.Equal(n.Path, path) }
-	limit := limitKeys(f, len(path), slices.ContainsFunc(c.earlier, lostKeys))
+	limit := limitKeys(f, len(path), slices.ContainsFunc(c.earlier, lostKeys), c.maxRules)
 	for _, child := range f.children {
 		childPath := append(slices.Clip(path), child.name)
 		switch {
@@ -133,7 +135,8 @@ func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 
 // addCandidates adds the columns that the values of f need.
 func (c *chooser) addCandidates(f *field, path []string, limits []*keyLimit) {
-	types := slices.DeleteFunc(f.missingTypes(), func(t typed.ColumnType) bool { return c.drops.forbids(path, t) })
+	isForbidden := func(t typed.ColumnType) bool { return c.drops.forbids(path, t) }
+	types := slices.DeleteFunc(f.missingTypes(c.maxRules), isForbidden)
 	for i, t := range types {
 		next := &candidate{Column: c.column(path, t), field: f, values: f.values()}
 		if !f.isNew() || i > 0 {
@@ -313,7 +316,7 @@ func (c *chooser) addNotices(f *field, path []string) {
 	// The keys of a map have one notice together, unless a key's name leads to another column.
 	missing := c.unplaced[f]
 	if isHidden && len(names) == 0 && f.values() > 0 {
-		missing = f.missingTypes()[0]
+		missing = f.missingTypes(c.maxRules)[0]
 	}
 	if missing != "" {
 		n := typed.Notice{Path: path, Reason: typed.NoticeLimit, Columns: names, Type: missing}

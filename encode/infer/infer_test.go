@@ -194,6 +194,41 @@ func TestNumbersAfterAPlaceholderGetTheirOwnColumn(t *testing.T) {
 	}
 }
 
+func TestTimesWithACommaGetAColumnThatHoldsThem(t *testing.T) {
+	const point, comma = `{"at":"2026-01-12T09:00:00.5Z"}`, `{"at":"2026-01-12T09:00:00,123456789+00:00"}`
+	limited := typed.Schema{MaxRules: typed.HoldsJSON}
+	older := extend(t, limited, point)
+	older.MaxRules = typed.LatestRules
+
+	for name, c := range map[string]struct {
+		schema   typed.Schema
+		payloads []string
+		want     string // the name, the type and the rules of each column, and then the notices
+	}{
+		"a new field":   {payloads: []string{comma}, want: "at timestamptz 4"},
+		"both signs":    {payloads: []string{point, comma}, want: "at timestamptz 4"},
+		"also text":     {payloads: []string{comma, `{"at":"soon"}`}, want: "at string 3"},
+		"no offset":     {payloads: []string{`{"at":"2026-01-12 09:00:00,123"}`}, want: "at string 3"},
+		"limited rules": {schema: limited, payloads: []string{point, comma}, want: "at string 3"},
+		"a new column":  {schema: extend(t, typed.Schema{}, point), payloads: []string{comma}, want: "at timestamptz 4"},
+		"an older column": {
+			schema: older, payloads: []string{comma, point}, want: "at timestamptz 3, at_string string 3, split",
+		},
+	} {
+		schema := extend(t, c.schema, c.payloads...)
+		var got []string
+		for _, column := range schema.Columns {
+			got = append(got, fmt.Sprintf("%s %s %d", column.Name, column.Type, column.Rules()))
+		}
+		for _, n := range schema.Notices {
+			got = append(got, string(n.Reason))
+		}
+		if strings.Join(got, ", ") != c.want {
+			t.Errorf("%s: got %q, want %s", name, got, c.want)
+		}
+	}
+}
+
 func TestCommonFieldsAtTheTopComeFirst(t *testing.T) {
 	schema := extend(t, typed.Schema{}, `{"o":{"x":1}}`, `{"o":{"x":1}}`, object("once", 0, 256), `{"a":1}`, `{"a":1}`)
 	if all := names(schema); len(all) != 256 || !slices.Contains(all, "a") || slices.Contains(all, "o__x") {
@@ -456,7 +491,7 @@ func FuzzExtend(f *testing.F) {
 func TestOneColumnHoldsAllValuesOfAField(t *testing.T) {
 	rounds.Slow(t)
 	values := strings.Fields(`true "true" 7 "7" 7.0 0.5 9007199254740993 18446744073709551615 1e400 "a" ` +
-		`"2026-01-12T10:00:00Z" [1]`)
+		`"2026-01-12T10:00:00Z" "2026-01-12T10:00:00,5Z" [1]`)
 	n := len(values)
 	for i := range 4 * n * n * n {
 		name, cut := []string{"total", "id"}[i%2], 1+i/2%2

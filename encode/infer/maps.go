@@ -28,23 +28,24 @@ type keyLimit struct {
 	// skipsRare is set if there are far too many rare keys. An arbitrary few would be useless, and the
 	// names of columns outlive the records.
 	skipsRare bool
+	maxRules  typed.Rules // of new columns
 }
 
 // limitKeys returns the limit for an object at the given depth, or nil if it does not look like a map.
 //
 // lostKeys says that an earlier window has left keys out. Such an object stays sparse, and a nested map gets no
 // more columns, because they would lack the earlier values of their keys.
-func limitKeys(object *field, depth int, lostKeys bool) *keyLimit {
+func limitKeys(object *field, depth int, lostKeys bool, maxRules typed.Rules) *keyLimit {
 	fields := len(object.children)
 	if fields < minMapKeys && !lostKeys {
 		return nil
 	}
 
-	l := &keyLimit{object: object}
+	l := &keyLimit{object: object, maxRules: maxRules}
 	byType := map[typed.ColumnType]int{}
 	rare := 0
 	for _, f := range object.children {
-		t := f.mainType()
+		t := f.mainType(maxRules)
 		byType[t]++
 		if 10*byType[t] >= 9*fields {
 			l.keyType = t
@@ -80,7 +81,7 @@ func limitKeys(object *field, depth int, lostKeys bool) *keyLimit {
 }
 
 func (l *keyLimit) isKey(f *field) bool {
-	return l != nil && (l.keyType == "" || f.mainType() == l.keyType)
+	return l != nil && (l.keyType == "" || f.mainType(l.maxRules) == l.keyType)
 }
 
 func (l *keyLimit) isRare(f *field) bool { return int(f.present)*rareShare < int(l.object.objects) }
@@ -98,14 +99,14 @@ func (f *field) repeatsNames() bool {
 }
 
 // mainType returns the type of the first column that f has or needs, or "object", or "" if it has no values.
-func (f *field) mainType() typed.ColumnType {
+func (f *field) mainType(maxRules typed.Rules) typed.ColumnType {
 	switch columns := f.allColumns(); {
 	case len(f.children) > 0:
 		return "object"
 	case len(columns) > 0:
 		return columns[0].Type
 	case f.values() > 0:
-		return f.missingTypes()[0]
+		return f.missingTypes(maxRules)[0]
 	case f.needsJSON():
 		return typed.String
 	}

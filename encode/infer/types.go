@@ -27,9 +27,10 @@ const (
 )
 
 const (
-	text     = 2*quoted + iota // only a string column accepts it
-	timeText                   // a string with a date, a time and an offset
-	scalars                    // the number of kinds
+	text      = 2*quoted + iota // only a string column accepts it
+	timeText                    // a string with a date, a time and an offset
+	commaTime                   // a timeText with a comma before the fraction, which older timestamptz columns reject
+	scalars                     // the number of kinds
 )
 
 // fits reports whether a column accepts the values of this kind. It tries an example, so that the rules
@@ -38,6 +39,7 @@ func (k kind) fits(c *typed.LakeColumn) bool {
 	examples := [scalars]string{
 		boolean: "true", integer: "7", largeInteger: "9007199254740993", oversized: "18446744073709551615",
 		wholeFraction: "7.0", fraction: "0.5", text: `"a"`, timeText: `"2026-01-12T10:00:00Z"`,
+		commaTime: `"2026-01-12T10:00:00,5Z"`,
 	}
 	example := examples[k]
 	if example == "" {
@@ -87,9 +89,12 @@ func (f *field) kindOf(v *shape.Value[*field], seen *counts) kind {
 		f.blanks++
 		return text
 	case literal == nil:
-		// Once the field needs a string column, that column also holds its times.
-		if seen[text] == 0 && extract.IsTime(value) {
+		switch {
+		case seen[text] > 0: // the field needs a string column, which also holds its times
+		case extract.IsTime(value, typed.Lenient):
 			return timeText
+		case extract.IsTime(value, typed.CommaFraction):
+			return commaTime
 		}
 		return text
 	case literal[0] != 't' && literal[0] != 'f':
@@ -210,7 +215,8 @@ func (f *field) isSplitByOrigin() bool {
 }
 
 // missingTypes returns the types of the further columns that f needs, so that each value fits a column.
-func (f *field) missingTypes() []typed.ColumnType {
+// maxRules limits the rules of new columns.
+func (f *field) missingTypes(maxRules typed.Rules) []typed.ColumnType {
 	var all counts
 	for k := range all {
 		all[k] = f.counts[inPayload][k] + f.counts[inEnvelope][k]
@@ -222,7 +228,7 @@ func (f *field) missingTypes() []typed.ColumnType {
 		return f.betterTypes(&all)
 	}
 
-	column := typed.NewLakeColumn(0, typed.Column{Type: f.usualType(&all)}, 0)
+	column := typed.NewLakeColumn(0, typed.Column{Type: f.usualType(&all, maxRules)}, 0)
 	holdsAll := true
 	for k, n := range all {
 		holdsAll = holdsAll && (n == 0 || kind(k).fits(&column))
@@ -254,9 +260,15 @@ func (f *field) betterTypes(all *counts) []typed.ColumnType {
 
 // usualType returns the type for most values of f. It is a string if earlier windows had values of another
 // sort, so that one column accepts both.
-func (f *field) usualType(all *counts) typed.ColumnType {
+func (f *field) usualType(all *counts, maxRules typed.Rules) typed.ColumnType {
+	// Two columns may not differ only in their rules. So if a time column rejects commas, a string holds them.
+	times := all[timeText]
+	if f.isNew() && maxRules >= typed.CommaFraction {
+		times += all[commaTime]
+	}
+
 	switch {
-	case all[timeText] == f.values() && f.hasOnly(typed.Timestamp):
+	case times == f.values() && f.hasOnly(typed.Timestamp):
 		return typed.Timestamp
 	case f.isNew() && sum(all[:quoted]) == 0: // "75001" may be followed by "01000"
 		return typed.String

@@ -288,7 +288,7 @@ func (f *TimeFlag) Set(text string) error {
 		}
 	}
 
-	if micros, ok := typed.ParseTime([]byte(text), typed.Lenient); ok {
+	if micros, ok := typed.ParseTime([]byte(text), typed.LatestRules); ok {
 		f.At = new(record.Micros(micros))
 		return nil
 	}

@@ -28,6 +28,9 @@ type Rewrite struct {
 // TimeRewrites returns the rewrites that turn the text that a timestamptz column accepts into RFC 3339, if
 // they are applied in order. Any other text is still not RFC 3339 afterwards.
 func TimeRewrites(c *typed.LakeColumn) (rewrites []Rewrite) {
+	if c.Rules() >= typed.CommaFraction {
+		rewrites = append(rewrites, commaToPoint)
+	}
 	if c.Unit == typed.UTC {
 		rewrites = append(rewrites, assumeUTC)
 	}
@@ -36,6 +39,9 @@ func TimeRewrites(c *typed.LakeColumn) (rewrites []Rewrite) {
 	}
 	return rewrites
 }
+
+// commaToPoint replaces a comma after the seconds. It comes first, because the other rewrites know only the point.
+var commaToPoint = Rewrite{From: regexp.MustCompile(`^([-0-9]{10}[Tt ][0-9:]{8}),`), To: "${1}."}
 
 // assumeUTC adds the missing offset, so that no engine falls back on the time zone of its session.
 var assumeUTC = Rewrite{From: regexp.MustCompile(`^([-0-9]{10}[Tt ][0-9:.]+)\z`), To: "${1}Z"}

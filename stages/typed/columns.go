@@ -331,8 +331,8 @@ func parseList(option string, text []byte, limit int) ([]Column, error) {
 }
 
 // Rules is a version of the rules by which a column reads payloads (docs/reference/formats.md 7.4).
-// Each version includes the earlier versions. A new column gets LatestRules, and keeps them for
-// ever, because a payload must give the same value in all objects, compacted files and views.
+// Each version includes the earlier versions. A new column gets the latest rules for its type, and keeps
+// them for ever, because a payload must give the same value in all objects, compacted files and views.
 type Rules int
 
 // The versions of the rules.
@@ -346,8 +346,11 @@ const (
 	Converts
 	// HoldsJSON means that a string column also accepts an array or an object, and stores its JSON text.
 	HoldsJSON
+	// CommaFraction means that a timestamptz column accepts a comma before the fraction of a second, and
+	// treats NoKafkaTime as null (see LakeColumn.SkipsNoKafkaTime). Other types do not get this version.
+	CommaFraction
 
-	LatestRules = HoldsJSON
+	LatestRules = CommaFraction
 )
 
 // LakeColumn is a typed column as it is stored in the lake: its definition, field id and rules.
@@ -384,6 +387,16 @@ func (c *LakeColumn) Rules() Rules {
 // HoldsJSON reports whether the column accepts arrays and objects.
 func (c *LakeColumn) HoldsJSON() bool { return c.Type == String && c.Rules() >= HoldsJSON }
 
+// NoKafkaTime is the timestamp of a Kafka record that has none.
+const NoKafkaTime = "-1"
+
+// SkipsNoKafkaTime reports whether the column reads the timestamp of Kafka records, and treats NoKafkaTime
+// as null instead of as the last millisecond of 1969.
+func (c *LakeColumn) SkipsNoKafkaTime() bool {
+	return c.Rules() >= CommaFraction && c.Unit == Milliseconds && c.From == FromEnvelope &&
+		slices.Equal(c.Path, []string{"timestamp"})
+}
+
 // HasBounds reports whether manifests and tables store the lowest and the highest value of the
 // column. These bounds outlive the records, and nobody has checked that an automatic string column
 // is free of personal data.
@@ -410,9 +423,14 @@ func SizeOfColumns(columns []LakeColumn) (bytes int) {
 	return bytes
 }
 
-// NewLakeColumn returns a column with the current rules, for the windows from start on.
+// NewLakeColumn returns a column with the latest rules for its type, for the windows from start on. A build
+// refuses rules that it does not know, so a type gets no version that changes nothing for it.
 func NewLakeColumn(id int, c Column, start record.Micros) LakeColumn {
-	return LakeColumn{ID: id, Column: c, Since: start, Version: LatestRules}
+	rules := HoldsJSON
+	if c.Type == Timestamp {
+		rules = CommaFraction
+	}
+	return LakeColumn{ID: id, Column: c, Since: start, Version: rules}
 }
 
 // CheckLakeColumns returns an error unless the columns are valid and their ids ascend. Call it for

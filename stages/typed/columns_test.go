@@ -89,13 +89,14 @@ func TestOnlyNewColumnsFollowTheNewRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	wanted, err := typed.ParseColumns([]byte(`[{"name":"a","type":"timestamptz"},{"name":"b","type":"timestamptz"},
-		{"name":"c","type":"timestamptz","unit":"ms","path":["a"]}]`))
+		{"name":"c","type":"timestamptz","unit":"ms","path":["a"]},{"name":"d","type":"date"}]`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	const want = `[{"id":6,"name":"a","type":"timestamptz","path":["a"],"since":0},` +
-		`{"id":7,"name":"b","type":"timestamptz","path":["b"],"since":1,"rules":3},` +
-		`{"id":8,"name":"c","type":"timestamptz","unit":"ms","path":["a"],"since":1,"rules":3}]`
+		`{"id":7,"name":"b","type":"timestamptz","path":["b"],"since":1,"rules":4},` +
+		`{"id":8,"name":"c","type":"timestamptz","unit":"ms","path":["a"],"since":1,"rules":4},` +
+		`{"id":9,"name":"d","type":"date","path":["d"],"since":1,"rules":3}]`
 	if got, _ := sinkapi.MarshalEntry(typed.NextColumns(old.Columns, wanted, 1)); string(got) != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -122,7 +123,7 @@ func TestListIsBoundedInBytes(t *testing.T) {
 
 func TestUnknownRulesAreLeftToANewerBuild(t *testing.T) {
 	in, err := sinkapi.ParseIntent([]byte(`{"k":1,"tStart":0,"tEnd":1,` +
-		`"columns":[{"id":6,"name":"a","type":"string","path":["a"],"since":0,"rules":4}]}`))
+		`"columns":[{"id":6,"name":"a","type":"string","path":["a"],"since":0,"rules":5}]}`))
 	if err != nil || in.Unknown == "" || typed.CheckLakeColumns(in.Columns) == nil {
 		t.Errorf("got %+v, %v", in, err)
 	}

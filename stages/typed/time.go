@@ -14,9 +14,8 @@ func ParseTime(text []byte, rules Rules) (micros int64, ok bool) {
 // ParseTime is like the function ParseTime, for a column with this unit. With the unit UTC,
 // 2026-01-12 10:00:00 means 2026-01-12 10:00:00Z.
 func (u TimeUnit) ParseTime(text []byte, rules Rules) (micros int64, ok bool) {
-	lenient := rules >= Lenient
-	micros, ok = parseTimestamp(text, lenient, u == UTC)
-	if !ok && lenient {
+	micros, ok = parseTimestamp(text, rules, u == UTC)
+	if !ok && rules >= Lenient {
 		return parseWithMonthName(text)
 	}
 	return micros, ok
@@ -40,9 +39,11 @@ func ParseDate(text []byte) (days int64, ok bool) {
 // which readers cannot represent. time.Parse is not used because it accepts more than the RFC, and
 // what it accepts could change with the version of Go.
 //
-// If lenient is set, a space may replace the T, the seconds may be missing, and the offset may be
-// as for parseLenientOffset. If assumesUTC is set, the offset may be missing.
-func parseTimestamp(text []byte, lenient, assumesUTC bool) (micros int64, ok bool) {
+// From the rules Lenient on, a space may replace the T, the seconds may be missing, and the offset may be
+// as for parseLenientOffset. From CommaFraction on, a comma may replace the point. If assumesUTC is set,
+// the offset may be missing.
+func parseTimestamp(text []byte, rules Rules, assumesUTC bool) (micros int64, ok bool) {
+	lenient := rules >= Lenient
 	const minuteBytes = len("2026-01-12T10:00")
 	if len(text) < minuteBytes {
 		return 0, false
@@ -57,7 +58,7 @@ func parseTimestamp(text []byte, lenient, assumesUTC bool) (micros int64, ok boo
 	if len(rest) >= len(":00") && rest[0] == ':' {
 		f[5] = twoDigits(rest[1:])
 		rest = rest[len(":00"):]
-	} else if !lenient || (len(rest) > 0 && rest[0] == '.') {
+	} else if !lenient || startsFraction(rest, rules) {
 		return 0, false
 	}
 
@@ -66,7 +67,7 @@ func parseTimestamp(text []byte, lenient, assumesUTC bool) (micros int64, ok boo
 		return 0, false
 	}
 
-	if len(rest) > 0 && rest[0] == '.' {
+	if startsFraction(rest, rules) {
 		digits := 0
 		for unit := int64(100_000); 1+digits < len(rest) && isDigit(rest[1+digits]); unit /= 10 {
 			micros += unit * int64(rest[1+digits]-'0')
@@ -86,6 +87,11 @@ func parseTimestamp(text []byte, lenient, assumesUTC bool) (micros int64, ok boo
 	}
 	whole, exists := toMicros(f, offset)
 	return whole + micros, ok && exists
+}
+
+// startsFraction reports whether text starts with the sign before the fraction of a second.
+func startsFraction(text []byte, rules Rules) bool {
+	return len(text) > 0 && (text[0] == '.' || (text[0] == ',' && rules >= CommaFraction))
 }
 
 // twoDigits returns the number at the start of text, or -10,000 if that has no two digits.

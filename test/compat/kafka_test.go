@@ -125,8 +125,11 @@ func TestViewsShowTheValuesOfKafkaRecords(t *testing.T) {
 		return s.Iceberg.Records == int64(len(events)), fmt.Sprintf("%+v %v", s, err)
 	})
 
-	// No window has this column, so the views compute it. One payload with a text "a" is no envelope.
-	option := writeFile(t, []byte(`[{"name":"text","type":"string","from":"envelope"}]`))
+	// No window has these columns, so the views compute them. One payload with a text "a" is no envelope.
+	option := writeFile(t, []byte(`[{"name":"text","type":"string","from":"envelope"},
+		{"name":"sent","type":"timestamptz","unit":"ms","from":"envelope","path":["timestamp"]}]`))
+	// Nine payloads have the timestamp -1, and two are no envelopes.
+	withoutTime := wantCells("SELECT count(*) FROM events WHERE sent IS NULL", [][]string{{"11"}})
 	l.queen(t, "queue", "columns", "add", "events", "--file", option, "--yes", "--broker", l.broker.URL)
 
 	for _, engine := range []struct{ name, version, columns string }{
@@ -144,7 +147,7 @@ func TestViewsShowTheValuesOfKafkaRecords(t *testing.T) {
 			r.check(t, wantCells(selectAll+" FROM lines", lines), wantCells(selectAll+", n FROM events", events))
 
 			r.execute(t, l.ddl(t, engine.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
-			r.check(t, wantCells(selectAll+", n FROM events", events),
+			r.check(t, wantCells(selectAll+", n FROM events", events), withoutTime,
 				wantCells("SELECT text FROM events WHERE text IN ('a', '5')", [][]string{{"5"}}))
 		})
 	}

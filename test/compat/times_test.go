@@ -29,6 +29,12 @@ func timeSamples() (samples []sample) {
 		"2026-02-30 09:00:00":           null,
 		`2026-01-12 09:00:00\n`:         null,
 		"2 Dec 2026 09:00":              null,
+
+		"2026-01-12 09:00:00,123": "2026-01-12T09:00:00.123000Z", // Python's logging
+		"2026-01-12 09:00,5":      null,
+		"2026-01-12 09:00:00,":    null,
+		"2026-01-12 09:00:00,5.5": null,
+		"2026-01-12 09:00:00.5,5": null,
 	}
 	add := func(text string, stored cells) {
 		payload := fmt.Sprintf(`{"t":"%s","s":"%[1]s","utc":"%[1]s"}`, text)
@@ -57,6 +63,16 @@ func timeSamples() (samples []sample) {
 		"2026-02-30 10:00:00+00":                         null,
 		`2026-01-12 10:00:00+00\n`:                       null,
 		"01768208400":                                    null,
+
+		"2026-01-12T09:00:00,123456789+00:00": "2026-01-12T09:00:00.123456Z", // date -Ins
+		"2026-01-12t09:00:00,5z":              andAHalf,
+		"2026-01-12 10:00:00,500 +0100":       andAHalf,
+		"2026-01-12T09:00,5Z":                 null,
+		"2026-01-12T09:00:00,Z":               null,
+		"2026-01-12T09:00:00,5.5Z":            null,
+		"2026-01-12T09:00:00.5,5Z":            null,
+		"2026-01-12T09:00:00,5,5Z":            null,
+		"2 Jan 2026 09:00:00,5 GMT":           null,
 
 		"Mon, 12 Jan 2026 10:00:00 +0100 (CET)":          nine,
 		"Mon, 12 Jan 2026 09:00:00 GMT":                  nine,
@@ -87,6 +103,7 @@ func timeSamples() (samples []sample) {
 		{"s", "1e308", null},
 		{"s", "true", null},
 		{"ms", "1768208400500", andAHalf},
+		{"ms", "-1", "1969-12-31T23:59:59.999000Z"}, // means "none" only as the timestamp of a Kafka record
 		{"ms", "1.7682084005e12", andAHalf},
 		{"ms", "253402300799999", "9999-12-31T23:59:59.999000Z"},
 		{"ms", "253402300800000", null},

@@ -154,6 +154,7 @@ func TestArguments(t *testing.T) {
 		{"lake verify --token t a", cli.ExitUsage, "", "--token needs --broker or QUEEN_BROKER"},
 		{"tail q --from yesterday", cli.ExitUsage, "", "use a date (2026-10-02)"},
 		{"lake replay a --from 1d --to 25h", cli.ExitUsage, "", "--from must be before --to"},
+		{"lake cat a --from 2026-01-12T09:00:00,5Z --to 2026-01-12T09:00:00,4+00", cli.ExitUsage, "", "before --to"},
 		{"lake cat a --from 1d --to 25h", cli.ExitUsage, "", "--from must be before --to"},
 		{"tail q --to 1h --follow", cli.ExitUsage, "", "[follow to] were all set"},
 		{"dlq replay --yes", cli.ExitUsage, "", "select dead letters either by ID, or with --queue"},

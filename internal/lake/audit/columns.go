@@ -116,7 +116,9 @@ func (c *cellChecker) cellsOf(payload []byte) []parquetfile.Cell {
 
 		var isHeld, isHeldByDecimalOrDate, converts bool
 		for _, i := range field.columns {
-			c.want[i] = cellOf(field.text, &c.columns[i])
+			if !isNoKafkaTime(field.text, &c.columns[i]) {
+				c.want[i] = cellOf(field.text, &c.columns[i])
+			}
 			if c.want[i].Present {
 				isHeld = true
 				isHeldByDecimalOrDate = isHeldByDecimalOrDate || c.columns[i].Type.IsDecimalOrDate()
@@ -125,7 +127,7 @@ func (c *cellChecker) cellsOf(payload []byte) []parquetfile.Cell {
 		}
 
 		for _, i := range field.columns {
-			if c.want[i].Present {
+			if c.want[i].Present || isNoKafkaTime(field.text, &c.columns[i]) {
 				continue
 			}
 
@@ -230,6 +232,17 @@ func hasUnpairedSurrogate(text []byte) bool {
 		text = text[match[1]:]
 	}
 	return false
+}
+
+// isNoKafkaTime reports whether a column treats a field as null, because it says that a Kafka record has no time.
+func isNoKafkaTime(field json.RawMessage, c *typed.LakeColumn) bool {
+	if !c.SkipsNoKafkaTime() {
+		return false
+	}
+	if field[0] == '"' {
+		field = unquote(field)
+	}
+	return string(field) == typed.NoKafkaTime
 }
 
 var dateTime = regexp.MustCompile(`^[0-9]{4}` + lake.AfterYearPattern)

@@ -186,6 +186,9 @@ func difficultValues() []string {
 		"2026-01-12 10:00.5", "2026-01-12 10:00:00.", "2026-01-12 10:00:00 ", "2026-01-12 10", "2026-01-12 1:00:00",
 		"2026-01-12 10:00:00,5", `2026-01-12 10:00:00\n`, "2026-02-30 10:00:00", "0000-12-31 23:59:59",
 		"2016-12-31 23:59:60", "2 Dec 2026 09:00", "2026-01-12 10:00:00[UTC]",
+		"2026-01-12T10:00:00,123456789+00:00", "2026-01-12 10:00:00,5 +0100 CET", "2026-01-12T10:00:00,5Z[a,b]",
+		"2026-01-12T10:00,5Z", "2026-01-12 10:00,5", "2026-01-12T10:00:00,Z", "2026-01-12 10:00:00,",
+		"2026-01-12T10:00:00,5.5Z", "2026-01-12T10:00:00.5,5Z", "2026-01-12 10:00:00,5,5", "2 Jan 2026 10:00:00,5 GMT",
 	} {
 		values = append(values, `"`+at+`"`)
 	}
@@ -218,6 +221,10 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 	} {
 		f.Add([]byte(payload))
 	}
+	for _, v := range strings.Fields(`-1 "-1" "-\u0031" -1.0 -10 1 null [-1]`) {
+		f.Add([]byte(record.EnvelopePrefix + v + `,"value":{"timestamp":` + v + `}}`))
+		f.Add([]byte(`{"timestamp":` + v + `}`))
+	}
 
 	var kinds []typed.LakeColumn
 	for _, t := range []typed.ColumnType{
@@ -234,13 +241,13 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 	// The columns of a path affect each other's mismatches. So the lists have each kind alone, all old
 	// kinds, and all new kinds beside an old one.
 	var lists [][]typed.LakeColumn
-	for _, version := range []typed.Rules{0, typed.Converts, typed.HoldsJSON} {
+	for _, version := range []typed.Rules{0, typed.Converts, typed.HoldsJSON, typed.CommaFraction} {
 		var all []typed.LakeColumn
 		for _, c := range kinds {
 			var list []typed.LakeColumn
 			c.Version = version
 			for _, c.From = range []typed.Root{"", typed.FromValue, typed.FromEnvelope} {
-				for _, c.Path = range [][]string{{"a"}, {"b"}, {"b", "a"}, {"b", ""}, {"value", "a"}} {
+				for _, c.Path = range [][]string{{"a"}, {"b"}, {"b", "a"}, {"b", ""}, {"value", "a"}, {"timestamp"}} {
 					list = append(list, c)
 				}
 			}

@@ -82,6 +82,20 @@ func TestViewsKeepTheRulesOfAColumnThatIsNotLenient(t *testing.T) {
 	}
 }
 
+func TestViewsReadCommasAndMissingKafkaTimesOnlyInNewColumns(t *testing.T) {
+	const option = `{"name":"sent","type":"timestamptz","unit":"ms","from":"envelope","path":["timestamp"]}`
+	for _, engine := range Engines() {
+		for _, rules := range []typed.Rules{typed.HoldsJSON, typed.CommaFraction} {
+			setRules := func(m *lake.Manifest) { m.Columns[0].Version = rules }
+			sql := typedDDL(t, newLake(t, setRules, testWindow{option: option, format: "jsonl"}), engine)
+			isNew := rules == typed.CommaFraction
+			if strings.Contains(sql, "[0-9:]{8}),") != isNew || strings.Contains(sql, ", '-1')") != isNew {
+				t.Errorf("%s, with the rules %d:\n%s", engine, rules, sql)
+			}
+		}
+	}
+}
+
 // A view must compute a column that only the broker has. It must not read a stored column of the
 // same name, which belongs to a deleted queue.
 func TestViewsComputeColumnsThatNoWindowHas(t *testing.T) {

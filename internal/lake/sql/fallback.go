@@ -110,7 +110,11 @@ func (f *fallback) compute(c typed.LakeColumn) string {
 		return field.when("", fmt.Sprintf(f.toDate, f.matchOf(field.text, datePattern)))
 	}
 
-	number := f.addNumber(c, field.when(isLiteral, f.numberIn(cmp.Or(field.numberText, field.text))))
+	text := field.when(isLiteral, f.numberIn(cmp.Or(field.numberText, field.text)))
+	if c.SkipsNoKafkaTime() {
+		text = "nullif(" + text + ", '" + typed.NoKafkaTime + "')"
+	}
+	number := f.addNumber(c, text)
 	long, double := fmt.Sprintf(f.toLong, f.matchOf(number, `^[-0-9]+\z`)), fmt.Sprintf(f.toDouble, number)
 
 	switch {
