@@ -58,10 +58,20 @@ var (
 // ColumnMemory is how many bytes a window's typed columns add to the Memory of its format. weight
 // is the window's weight in bytes.
 func ColumnMemory(f Format, columns []typed.LakeColumn, workers int, weight int64) int64 {
-	if _, writesColumns := f.(parquet.Format); !writesColumns {
-		return 0
+	switch f.(type) {
+	case parquet.Format:
+		return parquet.ColumnMemory(columns, workers, weight)
+	case jsonl.Format:
+		return jsonl.ColumnMemory(columns, workers)
 	}
-	return parquet.ColumnMemory(columns, workers, weight)
+	return 0
+}
+
+// OnlyChecks reports whether a format counts the mismatches of these columns without writing the
+// columns. The window's manifest then lacks the counts.
+func OnlyChecks(f Format, columns []typed.LakeColumn) bool {
+	_, isJSONL := f.(jsonl.Format)
+	return isJSONL && jsonl.Checks(columns)
 }
 
 // NewRegistry returns a registry of all formats at all levels, the defaults first.

@@ -156,11 +156,11 @@ type Stats struct {
 	Partitions   int           // distinct names
 	MinTS, MaxTS record.Micros // meaningless when Records is 0
 	// Mismatches counts, for each typed column, the values that became NULL because they had another
-	// type. It is nil if the format has written no typed columns.
+	// type. It is nil if the format has checked no typed columns.
 	Mismatches []int64
 	// Findings contains one element for each typed column, or is nil.
 	Findings []typed.Findings
-	// Columns describes the values of each typed column. It is nil if Mismatches is nil.
+	// Columns describes the values of each typed column. It is nil if the format has written none.
 	Columns []typed.ColumnStats
 }
 
@@ -174,8 +174,8 @@ type Uploaded struct {
 	Lost     LossSummary
 	// Mismatches contains one count for each of the intent's columns, as in Stats.
 	Mismatches []int64
-	// Findings is as in Stats. It is nil if there are none, or if an earlier attempt has uploaded the
-	// window, because the manifest lacks them.
+	// Findings is as in Stats. It is nil if there are none, or if Job.Finished is set, because a
+	// manifest lacks them.
 	Findings []typed.Findings
 }
 

@@ -20,7 +20,7 @@ type Identity struct {
 // FindUploaded checks whether an earlier attempt has uploaded the whole window, so that only the
 // commit remains. It looks for a manifest that matches id and the intent. The window number,
 // bounds, format, compression, layout, writer and Intent.At must all be equal. The result's Job is
-// nil.
+// nil. It has no Findings, and its Mismatches are 0 for JSONL, because the manifest lacks both.
 //
 // A missing, unparsable or different manifest counts as not found, and so does 403 AccessDenied;
 // the window is then uploaded again to the same keys. A manifest with extra fields or white space

@@ -53,7 +53,7 @@ type Object struct {
 type Column struct {
 	typed.LakeColumn
 	// Mismatches counts the values that became NULL because they had another type. It is omitted if
-	// it is 0. A format without typed columns, such as JSONL, counts no mismatches.
+	// it is 0. It is always 0 for JSONL, whose mismatches only the commit pointer stores.
 	Mismatches int64 `json:"mismatches,omitempty"`
 	// Stats describes the values in all objects of the window. With stats for each object, 64
 	// columns would make the manifest of a per-partition window ten times longer. Stats is nil if
@@ -80,11 +80,8 @@ func (m *Manifest) ColumnStats() (stats []typed.ColumnStats) {
 	return stats
 }
 
-// mismatches returns the count of each column, or nil if the format has no typed columns.
+// mismatches returns the count of each column.
 func (m *Manifest) mismatches() (counts []int64) {
-	if m.Format != "parquet" {
-		return nil
-	}
 	for _, c := range m.Columns {
 		counts = append(counts, c.Mismatches)
 	}

@@ -145,7 +145,7 @@ func Finish(ctx context.Context, p Pending) (*stages.Uploaded, error) {
 		p.Release()
 		return nil, windowError(p.job, err)
 	}
-	return p.window.result, nil
+	return p.window.uploaded(), nil
 }
 
 func windowError(job *stages.Job, err error) error {

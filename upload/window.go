@@ -32,6 +32,7 @@ type windowUpload struct {
 	obj              *objectWriter    // the object being written, or nil
 	offsetRange      *stages.Object   // of obj
 	stats            stages.Stats     // of obj, set by its last chunk
+	mismatches       []int64          // of all objects, for each column
 	findings         []typed.Findings // of all objects
 	puts             *requestGroup    // whole objects in flight
 	manifestWriter   *manifestWriter
@@ -81,6 +82,7 @@ func (s *SendStage) startWindow(ctx context.Context, job *stages.Job) (*windowUp
 	}
 	for _, c := range in.Columns {
 		w.manifest.Columns = append(w.manifest.Columns, Column{LakeColumn: c})
+		w.mismatches = append(w.mismatches, 0)
 	}
 
 	w.limits = s.opts.limits(job, !w.multiObject || len(job.Listing.Partitions) == 1)
@@ -93,6 +95,7 @@ func (s *SendStage) startWindow(ctx context.Context, job *stages.Job) (*windowUp
 
 // handleChunk takes ownership of a chunk. The window's last object stays open until finish.
 func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
+	w.addColumnCounts(in.Stats) // even if the window is uploaded already, because its manifest may lack them
 	if w.result != nil {
 		in.Release()
 		return nil
@@ -263,22 +266,31 @@ func (w *windowUpload) startPut(obj *objectWriter) error {
 	})
 }
 
-// addToTotals adds an object to the sums of the manifest.
-func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
-	w.manifest.Bytes += s.bytes
-	w.manifest.Records += st.Records
-	w.manifest.Partitions += st.Partitions
+// addColumnCounts adds the mismatches and the findings of an object to those of the window.
+func (w *windowUpload) addColumnCounts(st stages.Stats) {
 	for i, n := range st.Mismatches {
-		w.manifest.Columns[i].Mismatches += n
+		w.mismatches[i] += n
 	}
 	for i, found := range st.Findings {
 		if found == (typed.Findings{}) {
 			continue
 		}
 		if w.findings == nil {
-			w.findings = make([]typed.Findings, len(w.manifest.Columns))
+			w.findings = make([]typed.Findings, len(w.mismatches))
 		}
 		w.findings[i].Merge(found)
+	}
+}
+
+// addToTotals adds an object to the sums of the manifest.
+func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
+	w.manifest.Bytes += s.bytes
+	w.manifest.Records += st.Records
+	w.manifest.Partitions += st.Partitions
+	if w.manifest.Format != "jsonl" { // readers reject a JSONL manifest with mismatches
+		for i, n := range st.Mismatches {
+			w.manifest.Columns[i].Mismatches += n
+		}
 	}
 	for i, stats := range st.Columns {
 		c := &w.manifest.Columns[i]
@@ -328,16 +340,21 @@ func (w *windowUpload) finish(ctx context.Context) error {
 	w.puts.stop()
 	w.stage.opts.Hook(PointAfterUpload)
 	w.result = &stages.Uploaded{
-		Job:        w.job,
-		Manifest:   w.manifestWriter.sidecar.out.key,
-		Records:    w.manifest.Records,
-		Bytes:      w.manifest.Bytes,
-		MinTS:      w.manifest.oldest(),
-		Lost:       stages.SummarizeLosses(w.job.Listing.Lost),
-		Mismatches: w.manifest.mismatches(),
-		Findings:   w.findings,
+		Job:      w.job,
+		Manifest: w.manifestWriter.sidecar.out.key,
+		Records:  w.manifest.Records,
+		Bytes:    w.manifest.Bytes,
+		MinTS:    w.manifest.oldest(),
+		Lost:     stages.SummarizeLosses(w.job.Listing.Lost),
 	}
 	return nil
+}
+
+// uploaded returns the result of a finished window, with what the encoder has found in its columns.
+func (w *windowUpload) uploaded() *stages.Uploaded {
+	w.result.Mismatches = w.mismatches
+	w.result.Findings = w.findings
+	return w.result
 }
 
 // abort discards all uploads in progress. It is safe at any time.

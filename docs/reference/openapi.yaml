@@ -6919,7 +6919,7 @@ components:
         lagSeconds: {description: seconds by which the lake trails the log, type: [number, "null"]}
         lastError: {anyOf: [{$ref: '#/components/schemas/status.LastError'}, {type: "null"}]}
         mismatches:
-          description: Mismatches counts, by typed column, the values that became NULL because they did not fit. A column without mismatches is left out. The field is absent if nothing is counted, as with JSONL.
+          description: Mismatches counts, by typed column, the values that became NULL because they did not fit. A column without mismatches is left out. The field is absent if the last window has no typed columns.
           type: object
           additionalProperties: {type: integer, format: int64}
         name: {type: string}

@@ -15,6 +15,7 @@ import (
 	"queen/encode/codec"
 	"queen/encode/rows"
 	"queen/stages"
+	"queen/stages/typed"
 )
 
 // version identifies the line format in encoder ids. Increment it when any byte of a line changes.
@@ -72,7 +73,7 @@ func (f Format) Codec() codec.Codec { return f.codec }
 
 // Encode writes the rows to w as one object. If the rows are out of order, Encode fails before
 // writing anything. Writes to w are never concurrent, and end before Encode returns. After an
-// error, the caller must discard the output.
+// error, the caller must discard the output. Typed columns affect only the stats (see Checks).
 func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.Stats, error) {
 	stats, err := r.Check()
 	if err != nil {
@@ -82,9 +83,25 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 	if err != nil {
 		return stages.Stats{}, err
 	}
-	if err := rows.Pump(ctx, z, r, newLineFormatter); err != nil {
+
+	newFormatter := newLineFormatter
+	var checkers []*checker
+	if Checks(r.Columns) {
+		stats.Mismatches = make([]int64, len(r.Columns))
+		stats.Findings = make([]typed.Findings, len(r.Columns))
+		newFormatter = func(reserve rows.ReserveFunc) rows.Formatter {
+			c := &checker{columns: r.Columns}
+			checkers = append(checkers, c)
+			return newCheckingFormatter(reserve, c)
+		}
+	}
+	if err := rows.Pump(ctx, z, r, newFormatter); err != nil {
 		z.Abort()
 		return stages.Stats{}, err
+	}
+
+	for _, c := range checkers {
+		c.addTo(&stats)
 	}
 	return stats, z.Close()
 }

@@ -22,7 +22,8 @@ type lineFormatter struct {
 	day       int64  // the cached date, in days since the epoch
 	date      []byte // YYYY-MM-DDT
 
-	escaped   []byte // scratch space for escaping a transaction id
+	checker   *checker // nil if no column is checked
+	escaped   []byte   // scratch space for escaping a transaction id
 	reserve   rows.ReserveFunc
 	yield     func(record.Record, error) bool // appendRecord, stored here to allocate the method value only once
 	dst       []byte                          // output of the current Append call
@@ -34,7 +35,12 @@ type lineFormatter struct {
 var _ rows.Formatter = (*lineFormatter)(nil)
 
 func newLineFormatter(reserve rows.ReserveFunc) rows.Formatter {
-	l := &lineFormatter{reserve: reserve}
+	return newCheckingFormatter(reserve, nil)
+}
+
+// newCheckingFormatter returns a formatter that also passes each payload to c, unless c is nil.
+func newCheckingFormatter(reserve rows.ReserveFunc, c *checker) rows.Formatter {
+	l := &lineFormatter{reserve: reserve, checker: c}
 	l.yield = l.appendRecord
 	return l
 }
@@ -50,7 +56,7 @@ const (
 )
 
 // Append writes the lines of one append, byte for byte as docs/reference/formats.md 7.2 says. The
-// payload is copied and never parsed, so the lake has the producer's own text.
+// payload is copied and never rewritten, so the lake has the producer's own text.
 func (l *lineFormatter) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
 	if l.prefix == nil || name != l.partition {
 		l.partition = name
@@ -116,6 +122,9 @@ func (l *lineFormatter) appendRecord(rec record.Record, err error) bool {
 		dst = rows.AppendEncrypted(dst, &rec)
 	} else {
 		dst = appendPayload(dst, rec.Payload, l.flags)
+		if l.checker != nil { // after reserve, which admits one large record at a time
+			l.checker.check(rec.Payload)
+		}
 	}
 	l.dst = append(dst, partEnd...)
 	return true

@@ -52,6 +52,7 @@ type Formatter interface {
 //   - Only the caller's goroutine writes to w, in task order. Workers also take tasks in order, so
 //     the task to be written next always has a worker.
 //   - The first error from a worker, w or ctx stops everything and is returned.
+//   - Only the caller's goroutine calls newFormatter, once for each worker.
 //   - When Pump returns, all its goroutines have ended.
 func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(ReserveFunc) Formatter) error {
 	readers := max(r.Workers, 1)

@@ -30,7 +30,7 @@ type Rows struct {
 	Workers int
 	// Queue and Tenant are names, for formats that store them as metadata.
 	Queue, Tenant string
-	// Columns are the typed columns of the window. A format without columns ignores them.
+	// Columns are the typed columns of the window. A format without columns may ignore them.
 	Columns []typed.LakeColumn
 }
 

@@ -23,7 +23,8 @@ type QueueStats struct {
 	Bytes   int64  `json:"bytes"` // stored, after compression
 	Lost    int64  `json:"lost"`
 	LastEnd string `json:"lastWindowEnd,omitempty"` // empty if the queue has no window
-	// Mismatches has the total of each typed column with mismatches, by name.
+	// Mismatches has the total of each typed column with mismatches, by name. The manifests of JSONL
+	// windows have none.
 	Mismatches map[string]int64 `json:"mismatches,omitempty"`
 }
 

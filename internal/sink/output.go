@@ -342,13 +342,22 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation) commit.Opt
 }
 
 // FindUpload implements commit.UploadFinder.
+//
+// The manifest of a JSONL window lacks the mismatches, so a rejected amount would go unreported. A window
+// with declared columns is therefore encoded again, unless that needs another encoder. The upload stage
+// finds the manifest too, and sends nothing.
 func (o *queueOutput) FindUpload(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
 	in := job.Intent
 	up, ok, err := upload.FindUploaded(ctx, o.leased, o.identity(o.name), in)
-	if ok {
-		o.status.UploadFound(in.K)
+	if !ok {
+		return nil, false, err
 	}
-	return up, ok, err
+
+	o.status.UploadFound(in.K)
+	if format, err := o.shared.formats.Check(in); err == nil && encode.OnlyChecks(format, in.Columns) {
+		return nil, false, nil
+	}
+	return up, true, nil
 }
 
 // reportMoved logs that an earlier attempt at a window may have left objects in another lake.

@@ -344,7 +344,7 @@ func TestTextBesideUnixTimesNeedsNoFurtherColumn(t *testing.T) {
 	}
 }
 
-func TestGuideFindsWhatAJSONLQueueDoesNotReport(t *testing.T) {
+func TestGuideFindsMismatchesInEarlierJSONLWindows(t *testing.T) {
 	t.Parallel()
 	const warning = "the sink writes JSONL"
 	l := noticeLake{Lake: answers.Start(t), t: t}

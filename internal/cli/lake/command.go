@@ -71,6 +71,8 @@ sink's alignment, or the views miss the new objects, and after a change from Par
 
 const statsHelp = `Print the windows, records, bytes, gaps and losses of each queue, and the mismatches of each column.
 
+For the mismatches of JSONL windows, see "queen queue columns list".
+
 A queue gets no windows while it is idle, so an old last window does not mean that records are
 missing. Only the broker knows how far the lake lags: see "queen status".`
 

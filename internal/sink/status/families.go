@@ -60,7 +60,7 @@ func Families() []Family {
 		},
 		{
 			Name: "queen_s3_column_mismatches_total", Type: counter, Labels: []string{"queue", "column"},
-			Help: "Values that are NULL in a typed column because it does not accept them, in the Parquet windows " +
+			Help: "Values that are NULL in a typed column because it does not accept them, in the windows " +
 				"that this node has committed. The payload still has them.",
 		},
 		{

@@ -9,7 +9,7 @@ import (
 // mismatchCounts has the mismatches in the windows of a queue that this process has committed.
 type mismatchCounts struct {
 	// byName has the columns with at least one mismatch. It is nil if the last window has no typed
-	// columns, as with JSONL. Reports share the map, so it is never modified.
+	// columns. Reports share the map, so it is never modified.
 	byName map[string]int64
 	lastID int // the highest column id of the last window
 }

@@ -17,7 +17,7 @@ func TestMismatchesAreCountedPerColumn(t *testing.T) {
 		mismatches []int64
 		want       string
 	}{
-		{why: "JSONL counts nothing", idOfB: 7, want: "null"},
+		{why: "a window without counts", idOfB: 7, want: "null"},
 		{why: "no mismatch", idOfB: 7, mismatches: []int64{0, 0}, want: "{}"},
 		{why: "one column", idOfB: 7, mismatches: []int64{0, 2}, want: `{"b":2}`},
 		{why: "the counts add up", idOfB: 7, mismatches: []int64{1, 3}, want: `{"a":1,"b":5}`},

@@ -116,8 +116,8 @@ type QueueReport struct {
 	LagSeconds *float64     `json:"lagSeconds"` // seconds by which the lake trails the log
 	LastError  *LastError   `json:"lastError"`
 	// Mismatches counts, by typed column, the values that became NULL because they did not
-	// fit. A column without mismatches is left out. The field is absent if nothing is counted, as
-	// with JSONL.
+	// fit. A column without mismatches is left out. The field is absent if the last window has
+	// no typed columns.
 	Mismatches map[string]int64 `json:"mismatches,omitzero"`
 
 	Name       string `json:"name"`
