@@ -35,7 +35,8 @@ type Shape struct {
 	PerAppend  int // consecutive records that go to the same partition
 	Records    int // 0 means enough records for a payload of Options.SizeMB
 
-	Name string // tells the datasets of otherwise equal shapes apart
+	Name    string // tells the datasets of otherwise equal shapes apart
+	Columns string // if set, the option `columns` of the first queue, as JSON
 }
 
 // OneQueue is the shape of most backfills.
@@ -217,8 +218,9 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 	if err := producer.pushRange(ctx, d.Records, records); err != nil {
 		return err
 	}
-	if r.opts.Columns != "" {
-		if err := p.Configure(ctx, backlogName+"-0", `{"columns":`+r.opts.Columns+"}"); err != nil {
+	columns := cmp.Or(d.shape.Columns, r.opts.Columns)
+	if columns != "" {
+		if err := p.Configure(ctx, backlogName+"-0", `{"columns":`+columns+"}"); err != nil {
 			return err
 		}
 	}

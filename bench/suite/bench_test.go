@@ -124,6 +124,7 @@ func TestTableVerdicts(t *testing.T) {
 		zstdName:                  thrice(bench.Sample{MBPerSecond: 100}),
 		jsonlName:                 {{MBPerSecond: 10}, {MBPerSecond: 95}, {MBPerSecond: 99}},
 		jsonlName + distantSuffix: thrice(bench.Sample{MBPerSecond: 50}),
+		decimalName:               thrice(bench.Sample{MBPerSecond: 80}),
 		duckdbName:                {{MBPerSecond: 100}, {MBPerSecond: 100}},
 		parquetName:               {{MBPerSecond: 1}, {MBPerSecond: 1}},
 		queuesName:                thrice(bench.Sample{Windows: 1, Seconds: 1}),
@@ -138,6 +139,7 @@ func TestTableVerdicts(t *testing.T) {
 	want := map[string]struct{ byDefault, withCheckSpeed string }{
 		jsonlName:                 {byDefault: "ok", withCheckSpeed: "ok"},
 		jsonlName + distantSuffix: {byDefault: "ok", withCheckSpeed: "MISSED"},
+		decimalName:               {byDefault: "ok", withCheckSpeed: "ok"},
 		parquetName:               {byDefault: "ok", withCheckSpeed: "ok"}, // two runs are too few for a miss
 		queuesName:                {byDefault: "ok", withCheckSpeed: "ok"},
 		concurrencyName(1):        {byDefault: "OVER MEMORY", withCheckSpeed: "OVER MEMORY"},

@@ -19,6 +19,7 @@ var tableGroups = []string{
 // The names of the table's trials.
 const (
 	jsonlName       = "JSONL+zstd"
+	decimalName     = "JSONL+zstd, one decimal column"
 	parquetName     = "Parquet+zstd"
 	columnsName     = "Parquet, automatic columns, Iceberg"
 	gzipName        = "JSONL+gzip"
@@ -47,6 +48,12 @@ var (
 	// ownQueue is like bench.OneQueue, but has a backlog of its own. A queue keeps its automatic
 	// columns, which would slow the other trials.
 	ownQueue = bench.Shape{Name: "columns", Queues: 1, Partitions: 10, PerAppend: bench.PushBatch}
+
+	// decimalQueue is like bench.OneQueue, but declares a column that JSONL windows have to check.
+	decimalQueue = bench.Shape{
+		Queues: 1, Partitions: 10, PerAppend: bench.PushBatch,
+		Columns: `[{"name":"amount","type":"decimal(18,2)","path":["amount"]}]`,
+	}
 
 	jsonlZstd   = bench.Settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "zstd"}
 	jsonlGzip   = bench.Settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "gzip"}
@@ -114,6 +121,7 @@ func (b *suite) table(ctx context.Context) error {
 			trials = append(trials, reference)
 		}
 		addBothStores(jsonlName, jsonlZstd)
+		trials = append(trials, bench.Trial{Name: decimalName, Shape: decimalQueue, Settings: jsonlZstd})
 	}
 
 	if b.selected("parquet") {
@@ -302,6 +310,7 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 		add(throughput(f.name+distantSuffix, f.copies).atLeast(0.85, instant, "instant store"))
 	}
 
+	add(throughput(decimalName, 3).compare(own.Summary(jsonlName).MBPerSecond, jsonlName))
 	add(throughput(columnsName, 8).compare(own.Summary(parquetName).MBPerSecond, parquetName))
 	add(throughput(gzipName, 3).atLeast(1.6, own.Summary(gzipOneName).MBPerSecond, "concurrency 1"))
 
