@@ -162,7 +162,7 @@ func TestOptionTable(t *testing.T) {
 	for i, spec := range OptionSpecs() {
 		want, known := command.OptionTypeOf(spec.Number)
 		if spec.Number != uint64(i+1) || !known || spec.Type != want || spec.Default.Number != spec.Number ||
-			(spec.Default.Type != want && !IsSinkOption(spec.Default) &&
+			(spec.Default.Type != want && !IsSinkOption(spec.Default) && !spec.IsList() &&
 				spec.Number != command.OptRetentionSinkHoldMaxSeconds) {
 			t.Errorf("%s: %+v", spec.Name, spec)
 		}
@@ -175,7 +175,7 @@ func TestOptionTable(t *testing.T) {
 		}
 	}
 
-	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 32 {
+	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 33 {
 		t.Errorf("%d options", len(names))
 	}
 

@@ -3606,7 +3606,7 @@ components:
         - windowBuffer
       properties:
         columns:
-          description: The list only grows. Absent if empty.
+          description: A column leaves only by droppedColumns. Absent if empty.
           type: array
           items:
             type: object
@@ -3624,6 +3624,18 @@ components:
         delayedProcessing: {type: integer, format: int64, default: 0}
         deliveryLimit: {type: integer, format: int64, minimum: 0, maximum: 2147483647, default: 0}
         dlqAfterMaxRetries: {type: boolean, default: true}
+        droppedColumns:
+          description: A request adds its entries to the list, and removes these columns from the queue. Only an administrator may do that. Absent if empty.
+          type: array
+          items:
+            type: object
+            required: [name, type]
+            properties:
+              from: {$ref: '#/components/schemas/sinkapi.Root'}
+              name: {type: string}
+              path: {description: 'By default, only the name.', type: array, items: {type: string}}
+              type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
+              unit: {$ref: '#/components/schemas/sinkapi.TimeUnit'}
         encryptionEnabled: {type: boolean, default: false}
         groupIdleSeconds: {type: integer, format: int64, minimum: 0, default: 0}
         leaseTime: {type: integer, format: int64, default: 300}
@@ -3703,7 +3715,7 @@ components:
       type: object
       properties:
         columns:
-          description: The list only grows. Absent if empty.
+          description: A column leaves only by droppedColumns. Absent if empty.
           type: [array, "null"]
           items:
             type: object
@@ -3726,6 +3738,18 @@ components:
           maximum: 2147483647
           default: 0
         dlqAfterMaxRetries: {type: [boolean, "null"], default: true}
+        droppedColumns:
+          description: A request adds its entries to the list, and removes these columns from the queue. Only an administrator may do that. Absent if empty.
+          type: [array, "null"]
+          items:
+            type: object
+            required: [name, type]
+            properties:
+              from: {$ref: '#/components/schemas/sinkapi.Root'}
+              name: {type: string}
+              path: {description: 'By default, only the name.', type: array, items: {type: string}}
+              type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
+              unit: {$ref: '#/components/schemas/sinkapi.TimeUnit'}
         encryptionEnabled: {type: [boolean, "null"], default: false}
         groupIdleSeconds: {type: [integer, "null"], format: int64, minimum: 0, default: 0}
         leaseTime: {type: [integer, "null"], format: int64, default: 300}
@@ -5173,15 +5197,21 @@ components:
         automatic:
           description: Automatic means that the sink has chosen the column, and that the queue option `columns` lacks it.
           type: boolean
+        checkQuery:
+          description: CheckQuery is set for a decimal or a date if the lake has earlier records, which no window or fill has checked. It is a DuckDB query for the values that the column rejects or rounds.
+          type: string
         from: {$ref: '#/components/schemas/sinkapi.Root'}
         id:
           description: ID is the field id in Parquet and Iceberg. It is set if Since is.
           type: integer
         mismatches:
-          description: Mismatches counts the mismatches in the committed windows. It is null unless State is filled or kept.
+          description: Mismatches counts the mismatches in the committed windows. It is null unless Since is set.
           type: [integer, "null"]
           format: int64
         name: {type: string}
+        needsFill:
+          description: NeedsFill means that those files may have values for the column, and that nobody has acknowledged that.
+          type: boolean
         path:
           description: 'Path lists the names of the fields that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
           type: array
@@ -5190,10 +5220,14 @@ components:
           $ref: '#/components/schemas/sinkapi.Rules'
           description: Rules is the version of the rules by which the column reads payloads. A column that an earlier version of Queen has added accepts fewer values.
         since:
-          description: Since is the start of the first window that has the column. It is set if State is filled or kept.
+          description: Since is the start of the first window that has the column. It is empty before that window.
           type: string
         state: {$ref: '#/components/schemas/console.ColumnState'}
+        table:
+          $ref: '#/components/schemas/console.TableState'
+          description: Table is empty if the queue has no Iceberg table, or if the column is about to be replaced.
         type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
+        unfilledFiles: {description: the table's files without the column, type: integer, format: int64}
         unit:
           $ref: '#/components/schemas/sinkapi.TimeUnit'
           description: Unit lets a timestamptz column also accept numbers, or, if it is utc, times without an offset.
@@ -5550,12 +5584,26 @@ components:
         ddlCommand:
           description: DDLCommand is a shell command that saves a DuckDB view of all the queue's objects in views.sql. It is set if SQL is.
           type: string
+        droppedColumns:
+          description: Dropped has the columns that were dropped, oldest first.
+          type: array
+          items: {$ref: '#/components/schemas/sinkapi.Column'}
+        dropping:
+          description: IsDropping means that a sink mirrors the queue, and that its last window still has a column that was dropped.
+          type: boolean
+        fillAdvice:
+          description: FillAdvice says what to do if a column has NeedsFill, and no fill is running.
+          type: string
         groups:
           description: the first 50 by name, and then the first 50 Kafka groups
           type: array
           items: {$ref: '#/components/schemas/console.Group'}
+        lakeRecords:
+          description: LakeRecords counts the records of the committed windows in the sink's lake.
+          type: integer
+          format: int64
         notices:
-          description: Notices has the most serious first. Only the queue's own tenant gets notices and automatic columns.
+          description: Notices has the most serious first. Only the queue's own tenant gets notices, and automatic and dropped columns.
           type: array
           items: {$ref: '#/components/schemas/console.Notice'}
         options: {type: array, items: {$ref: '#/components/schemas/console.Option'}}
@@ -5672,6 +5720,10 @@ components:
         windowDueSeconds:
           description: WindowDueSeconds is the lowest Mirror.WindowDueSeconds of any queue.
           type: number
+    console.TableState:
+      description: TableState says whether the files of a table have a column.
+      type: string
+      enum: [filled, unfilled, unknown]
     console.Totals:
       description: Totals sums up the queues of one tenant.
       type: object
@@ -6319,7 +6371,7 @@ components:
       properties:
         bytes: {type: integer, format: int64}
         column:
-          description: Column is the highest column id that the table had when the fill began. The fill rewrites the files without that column. Column is 0 while the fill waits for the table to get the queue's columns.
+          description: Column is the highest column id that the table had when the fill began. The fill rewrites the files that lack a column up to it. Column is 0 while the fill waits for the table to get the queue's columns.
           type: integer
         files:
           description: Files and Bytes are the files that were rewritten so far. Dropped days keep them below the totals.
@@ -6328,6 +6380,10 @@ components:
         from:
           description: From is the first UTC day to fill, formatted as 2006-01-02. It is empty for all days.
           type: string
+        notBefore:
+          description: NotBefore is set while a delayed fill has not begun. It is on the log clock.
+          type: integer
+          format: int64
         skipped: {type: array, items: {$ref: '#/components/schemas/sinkapi.SkippedFile'}}
         skippedFiles:
           description: SkippedFiles counts the files that stay as they are. Skipped lists the first 32.
@@ -6344,7 +6400,14 @@ components:
       type: object
       required: [queue]
       properties:
+        acknowledge:
+          description: Acknowledge starts no fill. It names the columns whose NULL in earlier rows is intended.
+          type: array
+          items: {type: string}
         cancel: {type: boolean}
+        delay:
+          description: Delay makes the fill begin after FillDelay, so that it also covers the columns that are added until then.
+          type: boolean
         from:
           description: the first UTC day to fill, as 2006-01-02; empty means all days
           type: string
@@ -6362,6 +6425,11 @@ components:
         refusal:
           description: Refusal says why a fill can neither start nor go on, and what to do instead. It is empty if it can.
           type: string
+        tableBytes: {type: integer, format: int64}
+        tableFiles:
+          description: TableFiles and TableBytes count all data files of the table. A fill of a new column rewrites them all.
+          type: integer
+          format: int64
         unfilled:
           $ref: '#/components/schemas/sinkapi.UnfilledFiles'
           description: Unfilled is set if the queue has a table, and a GET has the parameter count=true. It is missing if the table's metadata was deleted. A fill then builds the table again first.

@@ -12,7 +12,6 @@ import (
 
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/tabletest"
-	"queen/stages/sinkapi"
 	"queen/stages/typed"
 )
 

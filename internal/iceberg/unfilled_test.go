@@ -12,8 +12,8 @@ import (
 	"queen/stages/typed"
 )
 
-// drop drops a column, and publishes a window without records that lacks it.
-func (m *fakeMerger) drop(name string) {
+// dropColumn drops a column, and publishes a window without records that lacks it.
+func (m *fakeMerger) dropColumn(name string) {
 	i := slices.IndexFunc(m.declared, func(c typed.Column) bool { return c.Name == name })
 	m.dropped = append(m.dropped, m.declared[i])
 	m.declared = slices.Delete(m.declared, i, i+1)
@@ -37,7 +37,7 @@ func newFillFixture(t *testing.T) *fakeMerger {
 	m.clusterVersion = 12
 	m.addDays(2)
 	m.declare("total")
-	m.addDays(1)
+	m.commitHours(1)
 	return m
 }
 
@@ -78,7 +78,7 @@ func TestOwnerCountsTheFilesOfAnEarlierBuild(t *testing.T) {
 	value, _ := sinkapi.MarshalEntry(entry)
 	m.kv.Put(m.table.EntryKey(), string(value), 0)
 
-	m.addDays(1)
+	m.commitHours(1)
 	m.wantCounts(1, sinkstate.FileCounts{5: 2, 6: 2})
 }
 
@@ -104,8 +104,8 @@ func TestFillIgnoresAColumnThatIsDroppedMeanwhile(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	m.drop("tax")
-	m.addDays(1)
+	m.dropColumn("tax")
+	m.commitHours(1)
 	m.compact(40, 4)
 	m.wantFill(sinkstate.FillDone, 2, 3, 0)
 	m.wantCounts(0, sinkstate.FileCounts{6: 4})

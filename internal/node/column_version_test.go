@@ -66,6 +66,10 @@ func checkColumnsWait(t *testing.T, needed int, inLake, inRoster string) {
 	restore("0")
 	expectRefusal := func(route, answer, column string) {
 		t.Helper()
+		needs := needs
+		if route == "resume" && strings.Contains(inLake, "timestamptz") { // the lake's column has the latest rules
+			needs = "needs cluster version 12"
+		}
 		if !strings.Contains(answer, column) || !strings.Contains(answer, needs+", but the cluster is at version 8") {
 			t.Errorf("%s: %s", route, answer)
 		}

@@ -72,7 +72,6 @@ func newCursor(
 		settings:      settings,
 		format:        format,
 		cutter:        cutter,
-		columns:       ledger.Pointer().Columns,
 		awaitingFirst: position.K == 0 && position.Redo == nil,
 	}
 	c.advance(position)

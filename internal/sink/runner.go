@@ -239,6 +239,7 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 		q.status.WarnAboutName(inferredType(q.name), q.names.findSimilar(q.name))
 	}
 
+	cur.columns = ledger.Pointer().Columns
 	cur.feed = q.discovery.Watch(info.ID, cur, q.wake)
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"queen/stages/typed"
 )
 
-func longColumn(name string) typed.Column {
+func longField(name string) typed.Column {
 	return typed.Column{Name: name, Type: typed.Long, Path: []string{name}}
 }
 
@@ -24,7 +24,7 @@ func describeIDs(s typed.Schema) string {
 }
 
 func TestDropUsesUpAnIDThatNeverReturns(t *testing.T) {
-	a, b := longColumn("a"), longColumn("b")
+	a, b := longField("a"), longField("b")
 	otherB := typed.Column{Name: "b", Type: typed.Double, Path: b.Path}
 	list := func(columns ...typed.Column) []typed.Column { return columns }
 
@@ -50,7 +50,7 @@ func TestDropUsesUpAnIDThatNeverReturns(t *testing.T) {
 
 func TestDropEndsTheNoticesOfItsColumn(t *testing.T) {
 	text := typed.Column{Name: "a_string", Type: typed.String, Path: []string{"a"}}
-	s := typed.Schema{}.WithAutomatic([]typed.Column{longColumn("a"), text, longColumn("b")}, 0)
+	s := typed.Schema{}.WithAutomatic([]typed.Column{longField("a"), text, longField("b")}, 0)
 	s.Notices = []typed.Notice{
 		{Path: []string{"a"}, Reason: typed.NoticeSplit, Columns: []string{"a", "a_string"}},
 		{Path: []string{"b"}, Reason: typed.NoticeHidden, Columns: []string{"b"}},
@@ -64,8 +64,8 @@ func TestDropEndsTheNoticesOfItsColumn(t *testing.T) {
 func TestStoredColumnsAndDropsShareOneLimit(t *testing.T) {
 	var o typed.Options
 	for i := range 200 {
-		o.Columns = append(o.Columns, longColumn(fmt.Sprintf("c%040d", i)))
-		o.Dropped = append(o.Dropped, longColumn(fmt.Sprintf("d%040d", i)))
+		o.Columns = append(o.Columns, longField(fmt.Sprintf("c%040d", i)))
+		o.Dropped = append(o.Dropped, longField(fmt.Sprintf("d%040d", i)))
 	}
 	s := typed.Schema{}.Next(o, 0)
 
