@@ -12,6 +12,7 @@ import (
 	"queen/commit"
 	"queen/stages"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/stages/typed"
 )
 
@@ -211,4 +212,24 @@ func TestRedoKeepsTheAutomaticColumnsWithoutAScan(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestPointerSaysWhichWindowsWereNotScannedForNewFields(t *testing.T) {
+	for previous, want := range map[string]typed.Unscanned{
+		`"unscanned":{"known":true}`:                 {},
+		`"unscanned":{"from":5,"to":7,"known":true}`: {From: 5, To: 7},
+		// An earlier version has written these two.
+		`"columns":[]`: {From: record.Beginning, To: 2_000_000},
+		`"columns":[{"id":6,"name":"a","type":"long","path":["a"],"automatic":true}]`: {},
+	} {
+		last, err := sinkapi.ParsePointer([]byte(`{"k":1,"tEnd":2000000,"records":1,` + previous + `}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		want.IsKnown = true
+		up := &stages.Uploaded{Job: &stages.Job{Intent: sinkapi.Intent{Format: "parquet"}}, Records: 1}
+		if got := commit.NextUnscanned(last, up, true); got != want {
+			t.Errorf("after %s: %+v, want %+v", previous, got, want)
+		}
+	}
 }

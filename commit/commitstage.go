@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/stages"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/stages/typed"
 )
@@ -70,7 +71,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 		MinTS:         up.MinTS,
 		Burst:         burst,
 		Recent:        s.ledger.pointer.Recent.Add(up.Job.Intent.K, s.ledger.store().Log.SafeTime()),
-		Unscanned:     s.unscanned(up),
+		Unscanned:     nextUnscanned(s.ledger.pointer, up, s.opts.InferColumns != nil),
 		Columns:       up.Job.Intent.Columns,
 		LastID:        up.Job.Intent.LastID,
 		Dropped:       up.Job.Intent.Dropped,
@@ -122,13 +123,27 @@ func (s *CommitStage) columnNotices(up *stages.Uploaded) []typed.ColumnNotice {
 	return typed.NextColumnNotices(s.ledger.pointer.ColumnNotices, w, s.opts.Columns(), s.ledger.store().Log.SafeTime())
 }
 
-// unscanned returns Pointer.Unscanned after a window. A redo may have been begun while automatic columns were off.
-func (s *CommitStage) unscanned(up *stages.Uploaded) typed.Unscanned {
+// nextUnscanned returns Pointer.Unscanned after a window. infers says whether automatic columns are on now.
+//
+// Sometimes nothing says whether automatic columns were on: for a redo, and for the windows before a pointer that lacks
+// the field. They then count as off, unless there is an automatic column.
+func nextUnscanned(last sinkapi.Pointer, up *stages.Uploaded, infers bool) typed.Unscanned {
 	in := up.Job.Intent
-	hasAutomatic := slices.ContainsFunc(in.Columns, func(c typed.LakeColumn) bool { return c.Automatic })
-	isScanned := s.opts.InferColumns != nil && (!up.Job.Redo || hasAutomatic) && !typed.IsFull(in.Notices)
-	if isScanned || up.Records == 0 || in.Format != "parquet" {
-		return s.ledger.pointer.Unscanned
+	u := last.Unscanned
+	u.IsKnown = true
+	if in.Format != "parquet" {
+		return u
 	}
-	return s.ledger.pointer.Unscanned.Add(in.Start, in.End)
+
+	isAutomatic := func(c typed.LakeColumn) bool { return c.Automatic }
+	hadRecords := last.Records > 0 || last.Series.Records > 0
+	if !last.Unscanned.IsKnown && hadRecords && !slices.ContainsFunc(last.Columns, isAutomatic) {
+		u = u.Add(record.Beginning, last.End)
+	}
+
+	wasOn := infers && (!up.Job.Redo || slices.ContainsFunc(in.Columns, isAutomatic))
+	if up.Records > 0 && (!wasOn || typed.IsFull(in.Notices)) {
+		u = u.Add(in.Start, in.End)
+	}
+	return u
 }

@@ -184,6 +184,8 @@ func TestDropAddsToTheDroppedColumns(t *testing.T) {
 	const automatic = `{"name":"card","type":"string","path":["card"]}`
 	configure(200, `"columns":[`+a+`,`+b+`]`)
 	configure(400, `"droppedColumns":[{"name":"a"}]`, `droppedColumns[0] (\"a\"): the type`)
+	configure(200, `"droppedColumns":[{"name":"twin","type":"long","path":["a"]}]`, `"columns":[`+a+`,`+b+`]`)
+	configure(200, `"droppedColumns":null`)
 	configure(200, `"droppedColumns":[`+a+`]`, `"columns":[`+b+`]`, `"droppedColumns":[`+a+`]`)
 	configure(200, `"droppedColumns":[`+automatic+`]`, `"droppedColumns":[`+a+`,`+automatic+`]`)
 	for _, keeps := range []string{`"mode":"replace"`, `"droppedColumns":[]`} {

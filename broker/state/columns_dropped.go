@@ -57,7 +57,7 @@ func (c configureEffect) applyDrops(config *QueueConfig) {
 }
 
 func (c configureEffect) drops(column typed.Column) bool {
-	return slices.ContainsFunc(c.dropped, column.Duplicates)
+	return slices.ContainsFunc(c.dropped, column.Equal)
 }
 
 // findDroppedConflict returns a conflict if the list of dropped columns is too long. Forgetting the oldest entry

@@ -111,7 +111,7 @@ func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 		childPath := append(slices.Clip(path), child.name)
 		switch {
 		case child.present == 0:
-		case len(child.children) == 0 && c.drops.excludes(childPath):
+		case c.drops.excludes(childPath) && !c.hasColumnInside(childPath):
 			child.present = 0
 		case typed.CheckPath(childPath) != nil:
 			f.hasUnusable = true

@@ -9,7 +9,8 @@ import (
 // A user who drops a column does not want it back with the next record:
 //
 //   - No automatic column has the field and the type of a dropped column.
-//   - A field whose last column was dropped gets no automatic column at all.
+//   - A field whose last column was dropped gets no automatic column at all. If it becomes an object, neither do
+//     its fields, unless one of them still has a column.
 //   - No object around such a field gets an automatic string column, which would hold the field in its JSON text.
 
 // drops has the dropped columns of a lake.
@@ -46,4 +47,9 @@ func (d drops) forbidsInEnvelope(column typed.Column) bool {
 	hasPath := func(c typed.Column) bool { return c.From != typed.FromValue && slices.Equal(c.Path, column.Path) }
 	isSame := func(c typed.Column) bool { return c.Type == column.Type && hasPath(c) }
 	return slices.ContainsFunc(d.last, hasPath) || slices.ContainsFunc(d.all, isSame)
+}
+
+// hasColumnInside reports whether the lake has a column for a field of the object at path.
+func (c *chooser) hasColumnInside(path []string) bool {
+	return slices.ContainsFunc(c.existing, func(old typed.LakeColumn) bool { return old.ReadsInside(path) })
 }

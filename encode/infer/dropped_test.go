@@ -27,7 +27,7 @@ func TestDroppedColumnDoesNotReturn(t *testing.T) {
 	}{
 		"in another type": {
 			first: []string{`{"id":1,"cvv":123}`}, drop: "cvv",
-			later: []string{`{"cvv":"n/a","note":"x"}`, `{"cvv":[1]}`, `{"cvv":true}`}, want: "id note",
+			later: []string{`{"cvv":"n/a","note":"x"}`, `{"cvv":[1]}`, `{"cvv":{"v":1}}`}, want: "id note",
 		},
 		"in the text of its parent": {
 			first: []string{`{"payment":{"card":"4111","kind":"visa"}}`}, drop: "payment__card",

@@ -40,7 +40,20 @@ func (w noticeWriter) describeColumn(n typed.ColumnNotice) (_ Notice, ok bool) {
 	default:
 		return Notice{}, false
 	}
+	described.Advice += w.adviseOnDrop(c)
 	return described, true
+}
+
+// adviseOnDrop returns a further sentence for a column that the user may prefer to replace, or "".
+func (w noticeWriter) adviseOnDrop(c typed.LakeColumn) string {
+	drop := fmt.Sprintf("`queen queue columns drop %s %s`", w.queue, c.Name)
+	switch {
+	case c.Type.IsDecimal():
+		return " If the column's type was a mistake, remove it with " + drop + ", and add it again under its name."
+	case c.Type == typed.Timestamp && c.Rules() < typed.CommaFraction:
+		return " If the times have a comma before the fraction, remove the column with " + drop + ", and add it again."
+	}
+	return ""
 }
 
 // adviseOnMismatch does not know the values, so it names the likely causes. k is the latest window with a mismatch.
@@ -154,8 +167,7 @@ func (w noticeWriter) adviseOnRounding(c typed.LakeColumn, scale int) string {
 
 // adviseSteps returns the sentences that lead to a view with a new column. command is empty if the column exists.
 func adviseSteps(purpose, command string) string {
-	const newView = "generate new views with `queen lake ddl`, which fill a new column for earlier records too. " +
-		"An Iceberg table needs `queen queue columns fill` for that. "
+	const newView = "generate new views with `queen lake ddl`, which compute a new column for earlier records too. "
 	if command == "" {
 		return purpose + ", " + newView
 	}

@@ -23,7 +23,7 @@ const maxNoticesInStatus = 3
 const (
 	queryPayload = "Read it from `payload` with your engine's JSON functions. In a Kafka record, it is below `value`."
 	forEarlier   = " For earlier records, the new column needs a new view of `queen lake ddl`, " +
-		"or `queen queue columns fill` in an Iceberg table."
+		"or the fill of an Iceberg table."
 	onlyInPayload = " For earlier records, the exact digits are in the text of `payload`."
 )
 

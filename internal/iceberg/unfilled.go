@@ -26,10 +26,6 @@ func (p *Publisher) columnOptions() typed.Options {
 
 // noteUnfilled updates the entry's count of unfilled columns, and reports whether the entry has changed.
 func (p *Publisher) noteUnfilled(s *state) (hasChanged bool) {
-	if !p.hasVersion(12) {
-		return false
-	}
-
 	before := s.Table
 	columns := p.nextSchema(s.pointer.Schema()).columns
 	s.Intended = s.Intended.Among(columns)

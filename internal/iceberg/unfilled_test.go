@@ -73,6 +73,7 @@ func TestEntryCountsTheColumnsThatNeedAFill(t *testing.T) {
 
 func TestOwnerCountsTheFilesOfAnEarlierBuild(t *testing.T) {
 	m := newFillFixture(t)
+	m.clusterVersion = 11 // nothing wakes an idle table when the version rises
 	entry := m.entry()
 	entry.FileCounts, entry.Unfilled = nil, 0
 	value, _ := sinkapi.MarshalEntry(entry)

@@ -119,9 +119,9 @@ type Table struct {
 	Replaced *ReplacedFile `json:"replaced,omitempty"`
 	// FileCounts is valid only if HasFileCounts is true.
 	FileCounts FileCounts `json:"fileCounts,omitempty"`
-	// Unfilled is the length of UnfilledColumns, for readers that cannot afford to parse the queue's columns. Like
-	// Intended, it is set from cluster version 12 on.
-	Unfilled int           `json:"unfilled,omitempty"`
+	// Unfilled is the length of UnfilledColumns, for readers that cannot afford to parse the queue's columns.
+	Unfilled int `json:"unfilled,omitempty"`
+	// Intended is set from cluster version 12 on, because Reset keeps it.
 	Intended IntendedNulls `json:"intendedNulls,omitzero"`
 }
 

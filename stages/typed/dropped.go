@@ -26,7 +26,7 @@ func SizeOfDropped(dropped ...Column) (bytes int) {
 func MergeDropped(older, newer, declared []Column) (all []Column) {
 	both := slices.Concat(older, newer)
 	for i, c := range both {
-		if !slices.ContainsFunc(both[i+1:], c.Duplicates) && !slices.ContainsFunc(declared, c.Duplicates) {
+		if !slices.ContainsFunc(both[i+1:], c.Equal) && !slices.ContainsFunc(declared, c.Equal) {
 			all = append(all, c)
 		}
 	}

@@ -31,7 +31,7 @@ func (o Options) Equal(other Options) bool {
 // Drops reports whether a column has to leave the lake. If both lists have it, because they were read at different
 // times, it stays.
 func (o Options) Drops(c LakeColumn) bool {
-	return slices.ContainsFunc(o.Dropped, c.Duplicates) && !slices.ContainsFunc(o.Columns, c.Equal)
+	return slices.ContainsFunc(o.Dropped, c.Equal) && !slices.ContainsFunc(o.Columns, c.Equal)
 }
 
 // HighestID returns the highest id that a lake has used up, or FirstColumnID-1. lastID is as in Schema.

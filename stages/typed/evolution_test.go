@@ -75,3 +75,14 @@ func TestStoredColumnsAndDropsShareOneLimit(t *testing.T) {
 		t.Errorf("%d of %d dropped columns are stored, in %d bytes", len(stored), len(s.Dropped), size)
 	}
 }
+
+func TestDropRemovesOnlyTheNamedColumn(t *testing.T) {
+	total := longField("total")
+	renamed := typed.Column{Name: "amount", Type: total.Type, Path: total.Path}
+	s := typed.Schema{}.WithAutomatic([]typed.Column{total}, 0)
+
+	// amount was added and dropped between two windows.
+	if got := describeIDs(s.Next(typed.Options{Dropped: []typed.Column{renamed}}, 0)); got != "total6 -amount up to 6" {
+		t.Error(got)
+	}
+}

@@ -211,16 +211,19 @@ func (n Notice) size() int {
 // Unscanned covers the Parquet windows that may have a field without a column: automatic columns were off, or the
 // list was full. Such a field's column, once it is added, lacks values of those windows. The zero value covers none.
 type Unscanned struct {
-	From record.Micros `json:"from"` // the start of the first such window
-	To   record.Micros `json:"to"`   // the end of the last
+	From record.Micros `json:"from,omitempty"` // the start of the first such window
+	To   record.Micros `json:"to,omitempty"`   // the end of the last
+	// IsKnown is false in a commit pointer that an earlier version of Queen wrote, or that was read from a lake.
+	IsKnown bool `json:"known,omitempty"`
 }
 
 // Add returns u with another window.
 func (u Unscanned) Add(start, end record.Micros) Unscanned {
-	if u.To != 0 {
-		start = u.From
+	if u.To == 0 {
+		u.From = start
 	}
-	return Unscanned{From: start, To: end}
+	u.To = end
+	return u
 }
 
 // IsFull reports whether a notice says that a field has found no room for its column.

@@ -37,7 +37,7 @@ func newEarlierRecords(cmd *cobra.Command, c *adminclient.Client, queue string) 
 }
 
 func (e *earlierRecords) needsFill(resp protocol.FillResponse) bool {
-	return !e.isSkipped && !e.areWhole && resp.TableFiles > 0
+	return !e.isSkipped && !e.areWhole && resp.HasTable
 }
 
 // announce is called before the question. It says what the fill will cost, and reports whether there will be one.
@@ -51,7 +51,9 @@ func (e *earlierRecords) announce(ctx context.Context, detail console.QueueDetai
 	if !e.needsFill(resp) || resp.Refusal != "" {
 		return false
 	}
-	e.printCost(resp.TableFiles, resp.TableBytes)
+	if resp.TableFiles > 0 {
+		e.printCost(resp.TableFiles, resp.TableBytes)
+	}
 	e.warnOfEffects(detail)
 	return true
 }
