@@ -128,9 +128,12 @@ func TestViewsShowTheValuesOfKafkaRecords(t *testing.T) {
 	// No window has these columns, so the views compute them. One payload with a text "a" is no envelope.
 	option := writeFile(t, []byte(`[{"name":"text","type":"string","from":"envelope"},
 		{"name":"sent","type":"timestamptz","unit":"ms","from":"envelope","path":["timestamp"]}]`))
-	// Nine payloads have the timestamp -1, and two are no envelopes.
-	withoutTime := wantCells("SELECT count(*) FROM events WHERE sent IS NULL", [][]string{{"11"}})
-	l.queen(t, "queue", "columns", "add", "events", "--file", option, "--yes", "--broker", l.broker.URL)
+	l.queen(t, "queue", "columns", "add", "events", "--file", option, "--no-fill", "--yes", "--broker", l.broker.URL)
+
+	// Of the pushed payloads, nine have the timestamp -1, and two are no envelopes. Some engines cannot parse all
+	// of the produced ones, whose ids are longer.
+	withoutTime := wantCells("SELECT count(*) FROM events WHERE sent IS NULL AND length(transaction_id) = 2",
+		[][]string{{"11"}})
 
 	for _, engine := range []struct{ name, version, columns string }{
 		{name: "duckdb", columns: `"offset", hex(_kafka_value)`},
