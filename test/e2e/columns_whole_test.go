@@ -92,7 +92,7 @@ func TestOtherRoutesToAColumnRaiseAProblem(t *testing.T) {
 	l.expect(0, "queue columns add orders note:string --yes --no-fill")
 	l.pushAndFlush(b, `{"total":1,"note":"a"}`)
 	l.awaitProblems()
-	l.expect(0, "queue columns list orders", "NULL in 3 files")
+	l.expect(0, "queue columns list orders", "NULL in 1 file") // which the fill has made of three
 }
 
 func TestAutomaticColumnsThatAreTurnedOnLaterRaiseAProblem(t *testing.T) {

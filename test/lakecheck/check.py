@@ -26,7 +26,8 @@ import zlib
 import parquetobject
 
 FIELDS = ["sink", "tenant", "queue", "k", "tStart", "tEnd", "format", "compression", "layout", "objects", "records",
-          "bytes", "partitions", "minTs", "maxTs", "lost", "columns", "writer", "committedAt"]
+          "bytes", "partitions", "minTs", "maxTs", "lost", "columns", "lastColumnId", "dropped", "writer",
+          "committedAt"]
 ISO = re.compile(r"^(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)\.(\d{6})Z$")
 WRITERS = {("jsonl", "zstd"): "queen-s3/2.0.0 jsonl+zstd", ("jsonl", "gzip"): "queen-s3/2.0.0 jsonl+gzip", ("jsonl", "none"): "queen-s3/2.0.0 jsonl",
            ("parquet", "zstd"): "queen-s3/2.0.0 parquet/18 zstd", ("parquet", "snappy"): "queen-s3/2.0.0 parquet/18 snappy"}
@@ -190,7 +191,7 @@ def check_payload(payload):
 def parse_manifest(data):
     pairs = json.loads(data.decode("utf-8"), object_pairs_hook=list)
     names = [n for n, _ in pairs]
-    want = [f for f in FIELDS if f in names or f not in ("minTs", "maxTs", "columns")]
+    want = [f for f in FIELDS if f in names or f not in ("minTs", "maxTs", "columns", "lastColumnId", "dropped")]
     if names != want:
         raise Violation("manifest fields are %s, not %s" % (",".join(names), ",".join(want)))
     m = dict(pairs)
@@ -198,6 +199,8 @@ def parse_manifest(data):
     m["lost"] = [dict(r) for r in m["lost"]]
     if "columns" in m:
         m["columns"] = [{k: dict(v) if k == "stats" else v for k, v in c} for c in m["columns"]]
+    if "dropped" in m:
+        m["dropped"] = [dict(c) for c in m["dropped"]]
     if compact(m) != data.decode("utf-8"):
         raise Violation("manifest is not the compact text of its values")
     return m
@@ -396,7 +399,7 @@ class Queue:
         if records != m["records"] or size != m["bytes"] or len(partitions) != m["partitions"]:
             raise Violation("manifest says %d records, %d bytes, %d partitions; the objects hold %d, %d, %d" % (
                 m["records"], m["bytes"], m["partitions"], records, size, len(partitions)))
-        if not records and not m["lost"] and not m.get("columns"):
+        if not records and not m["lost"] and not m.get("columns") and "lastColumnId" not in m:
             raise Violation("window without a record")
         if (m.get("minTs"), m.get("maxTs")) != (min(timestamps, default=None), max(timestamps, default=None)):
             raise Violation("minTs/maxTs differ from the records")
