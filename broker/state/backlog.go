@@ -29,7 +29,7 @@ type Backlog struct {
 	// Committed is what the lake already has.
 	Committed sinkapi.Totals
 	WarnedAt  record.Micros // as sinkapi.Pointer.WarnedAt, but including the notices of the table's fills
-	Unfilled  int           // see sinkstate.Table.Unfilled
+	Unfilled  int           // see sinkstate.Table.ReportedUnfilled
 	// Lake is the timestamp of the oldest record that no committed window has, or retention.Forever.
 	Lake record.Micros
 	// Emptied is the timestamp of the oldest record that the bucket has lost and the queue still has, or
@@ -238,7 +238,7 @@ func (s *State) backlog(
 			table, err = reader.readTable(sink, name)
 			b.Table = oldestUnpublished(sink, table.Published, pointer)
 			b.WarnedAt = max(b.WarnedAt, typed.Schema{ColumnNotices: table.Compaction.Notices}.LastWarning())
-			b.Unfilled = table.Unfilled
+			b.Unfilled = table.ReportedUnfilled(s.meta.now)
 			if err == nil && sink.Glue != "" && table.InCatalog() {
 				var confirmed sinkstate.TableVersion
 				confirmed, err = reader.readGlue(sink, table)

@@ -210,7 +210,9 @@ func TestTimesWithACommaGetAColumnThatHoldsThem(t *testing.T) {
 		"also text":     {payloads: []string{comma, `{"at":"soon"}`}, want: "at string 3"},
 		"no offset":     {payloads: []string{`{"at":"2026-01-12 09:00:00,123"}`}, want: "at string 3"},
 		"limited rules": {schema: limited, payloads: []string{point, comma}, want: "at string 3"},
-		"a new column":  {schema: extend(t, typed.Schema{}, point), payloads: []string{comma}, want: "at timestamptz 4"},
+		"a new column": {
+			schema: extend(t, typed.Schema{}, point), payloads: []string{comma}, want: "at timestamptz 4",
+		},
 		"an older column": {
 			schema: older, payloads: []string{comma, point}, want: "at timestamptz 3, at_string string 3, split",
 		},

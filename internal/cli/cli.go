@@ -398,7 +398,7 @@ func FormatDue(seconds float64) string {
 // FormatFill describes a running fill, as in "filling columns: 3 of 20 files, 1.2 MB of 8.0 MB".
 func FormatFill(f *sinkstate.FillProgress) string {
 	if f.NotBefore != 0 {
-		return "filling columns: waiting until " + f.NotBefore.Time().UTC().Format(time.TimeOnly) + " UTC for further ones"
+		return "filling columns: begins at " + f.NotBefore.Time().UTC().Format(time.TimeOnly) + " UTC"
 	}
 	if f.Column == 0 {
 		return "filling columns: waiting for the table to get them"

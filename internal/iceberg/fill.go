@@ -55,8 +55,9 @@ func (p *Publisher) RequestFill(ctx context.Context, from string, delay time.Dur
 		}
 
 		s.Fill = f.Restart(from)
+		s.Fill.RequestedAt = p.Now()
 		if delay > 0 {
-			s.Fill.NotBefore = p.Now().Add(delay)
+			s.Fill.NotBefore = s.Fill.RequestedAt.Add(delay)
 		}
 		return p.store(ctx, s, wake)
 	})
@@ -69,8 +70,7 @@ func (p *Publisher) CancelFill(ctx context.Context) (*sinkstate.TableFill, error
 		if !s.Fill.Running() {
 			return nil
 		}
-		s.Fill.State = sinkstate.FillCancelled
-		s.Fill.NotBefore = 0
+		s.Fill.Cancel()
 		return p.store(ctx, s)
 	})
 }

@@ -265,7 +265,8 @@ func TestRequestMakesAFillThatIsCountingCountAgain(t *testing.T) {
 	p := m.publisher()
 	before := p.Columns()
 	p.Columns = func() typed.Options {
-		m.declared = append(slices.Clip(before.Columns), typed.Column{Name: "tax", Type: typed.Long, Path: []string{"tax"}})
+		tax := typed.Column{Name: "tax", Type: typed.Long, Path: []string{"tax"}}
+		m.declared = append(slices.Clip(before.Columns), tax)
 		m.requestFill("")
 		return before
 	}

@@ -26,7 +26,7 @@ func (m *fakeMerger) dropColumn(name string) {
 
 func (m *fakeMerger) wantCounts(unfilled int, want sinkstate.FileCounts) {
 	m.t.Helper()
-	if got := m.entry(); got.Unfilled != unfilled || !maps.Equal(got.FileCounts, want) {
+	if got := m.entry(); got.ReportedUnfilled(m.fixture.now) != unfilled || !maps.Equal(got.FileCounts, want) {
 		m.t.Fatalf("%d columns are unfilled, with the counts %v; want %d and %v",
 			got.Unfilled, got.FileCounts, unfilled, want)
 	}
@@ -47,6 +47,9 @@ func TestEntryCountsTheColumnsThatNeedAFill(t *testing.T) {
 
 	m.requestFill("")
 	m.wantCounts(0, sinkstate.FileCounts{5: 2, 6: 1})
+	if m.entry().ReportedUnfilled(m.fixture.now.Add(sinkstate.FillGrace)) != 1 {
+		t.Error("a fill that makes no progress hides the column for ever")
+	}
 	if _, err := m.publisher().CancelFill(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func (q *queueRunner) followColumns(info sinkapi.QueueInfo) {
 	}
 }
 
-// maxRules implements commit.Options.MaxRules. A node below cluster version 12 could not redo a window with newer rules.
+// maxRules implements commit.Options.MaxRules. Below cluster version 12, another node may not know the latest rules.
 func (o *output) maxRules() typed.Rules {
 	if o.clusterVersion == nil || o.clusterVersion() < 12 {
 		return typed.HoldsJSON

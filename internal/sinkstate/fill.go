@@ -52,6 +52,8 @@ type SkippedFile struct {
 // TableFill is the latest fill of a table. A table has one only from cluster version 11 on.
 type TableFill struct {
 	FillProgress
+	// RequestedAt is on the log clock. It is 0 once the fill has ended, and in the fill that repeats earlier ones.
+	RequestedAt record.Micros `json:"requestedAt,omitempty"`
 	// Cursor is the last file that the fill has replaced or skipped.
 	Cursor TableCursor `json:"cursor"`
 	// FilledFrom is the earliest From of all fills that are done, or nil if there is no such fill.
@@ -85,9 +87,19 @@ func (f *TableFill) Restart(from string) *TableFill {
 	return next
 }
 
+// Cancel ends the fill early.
+func (f *TableFill) Cancel() { f.end(FillCancelled) }
+
+// end clears the times, because Reset keeps a fill that has ended, and an earlier build would leave them out.
+func (f *TableFill) end(state FillState) {
+	f.State = state
+	f.NotBefore = 0
+	f.RequestedAt = 0
+}
+
 // Finish marks the fill as done.
 func (f *TableFill) Finish() {
-	f.State = FillDone
+	f.end(FillDone)
 	f.FilledFrom = new(min(f.From, *cmp.Or(f.FilledFrom, &f.From)))
 	f.Marked = false
 }

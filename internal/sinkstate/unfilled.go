@@ -3,6 +3,7 @@ package sinkstate
 import (
 	"hash/crc32"
 	"slices"
+	"time"
 
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -110,11 +111,20 @@ func (t Table) LacksValues(c typed.LakeColumn, unscanned typed.Unscanned) bool {
 	return isUnchecked && t.HasFileCounts() && t.FileCounts.Without(c.ID) > 0 && !t.Intended.has(c)
 }
 
-// UnfilledColumns returns the columns for which LacksValues is true, unless a fill of all days is about to fix that.
+// UnfilledColumns returns the columns for which LacksValues is true.
 func (t Table) UnfilledColumns(columns []typed.LakeColumn, unscanned typed.Unscanned) []typed.LakeColumn {
-	fillsAllDays := t.Fill.Running() && t.Fill.From <= t.Published.DroppedBefore
-	return slices.DeleteFunc(slices.Clone(columns), func(c typed.LakeColumn) bool {
-		isCovered := fillsAllDays && (t.Fill.Column == 0 || t.Fill.Column >= c.ID)
-		return isCovered || !t.LacksValues(c, unscanned)
-	})
+	isWhole := func(c typed.LakeColumn) bool { return !t.LacksValues(c, unscanned) }
+	return slices.DeleteFunc(slices.Clone(columns), isWhole)
+}
+
+// FillGrace is how long after its request a fill of all days keeps the status from reporting unfilled columns. A fill
+// that takes longer may be failing or waiting, and queries miss values all the while.
+const FillGrace = 5 * time.Minute
+
+// ReportedUnfilled returns the number of unfilled columns that the status reports at a time of the log clock.
+func (t Table) ReportedUnfilled(now record.Micros) int {
+	if t.Fill.Running() && t.Fill.From <= t.Published.DroppedBefore && now < t.Fill.RequestedAt.Add(FillGrace) {
+		return 0
+	}
+	return t.Unfilled
 }

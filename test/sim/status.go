@@ -49,8 +49,8 @@ func (proc *process) status() (status console.Overview, ok bool) {
 		return status, false
 	}
 
-	// A notice depends only on the payloads, and outlasts a run. So do a column that nobody fills, and the warning about
-	// QUEEN_S3_WAIT_FOR_ROSTER, which stays off so that a node may also find the roster late.
+	// A notice depends only on the payloads, and outlasts a run. So do a column that nobody fills, and the
+	// warning about QUEEN_S3_WAIT_FOR_ROSTER, which stays off so that a node may also find the roster late.
 	status.Problems = slices.DeleteFunc(status.Problems, func(p health.Problem) bool {
 		return p.Cause == health.CauseColumnNotice || p.Cause == health.CauseColumnUnfilled ||
 			p.Cause == health.CauseHistoryUnprotected

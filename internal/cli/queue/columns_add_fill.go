@@ -64,8 +64,8 @@ func (e *earlierRecords) noteUnchecked(detail console.QueueDetail, added []typed
 	onlyInLake := detail.LakeRecords > 0 && (scan.hasRemoved || detail.LakeRecords > scan.records)
 	switch {
 	case scan.unread != "":
-		missed = "the trial ran out of time at " + terminal.Escape(scan.unread) + ", so later offsets and partitions, " +
-			"and any records that only the lake has, are unchecked"
+		missed = "the trial ran out of time at " + terminal.Escape(scan.unread) + ", so later offsets and " +
+			"partitions, and any records that only the lake has, are unchecked"
 	case onlyInLake:
 		missed = "the records that only the lake still has are unchecked"
 	default:

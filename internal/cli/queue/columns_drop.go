@@ -135,8 +135,8 @@ func explainDrop(cmd *cobra.Command, detail console.QueueDetail, dropped []typed
 	}
 	t.Flush()
 
-	fmt.Fprintln(out, "Queries on the Iceberg table that name these columns will fail, and a running stream may need a "+
-		"restart.\nA saved view may fail, or show NULL for new records.\n"+
+	fmt.Fprintln(out, "Queries on the Iceberg table that name these columns will fail, and a running stream may "+
+		"need a restart.\nA saved view may fail, or show NULL for new records.\n"+
 		"The values stay in the payloads, and in the files that are already written.")
 
 	for _, other := range detail.Columns {

@@ -164,8 +164,9 @@ func (s *exactScan) scanPartitions(
 		s.hasRemoved = s.hasRemoved || p.LogStart > 0
 	}
 
+	isRead := func(p adminclient.Partition) bool { return p.LogStart > p.LastOffset }
 	for {
-		partitions = slices.DeleteFunc(partitions, func(p adminclient.Partition) bool { return p.LogStart > p.LastOffset })
+		partitions = slices.DeleteFunc(partitions, isRead)
 		if len(partitions) == 0 {
 			return nil
 		}
