@@ -1,7 +1,7 @@
 import { link, useView } from "./api.js";
 import { Charts } from "./charts.js";
 import {
-  BackfillBar, Card, Code, DeadLetterCount, Empty, FORMATS, Facts, GroupLag, GroupLink, Heading, KafkaBadge,
+  BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, FORMATS, Facts, GroupLag, GroupLink, Heading, KafkaBadge,
   MirrorBadge, MissedBadge, Name, Outdated, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName,
   html, isEmptyLake, lakeTile, lakeURL, mirrorRateTile, ownerOf,
 } from "./components.js";
