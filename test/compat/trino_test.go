@@ -44,7 +44,7 @@ func trinoReader() *typedReader {
 		timeValue:    "%s",
 		timeLiteral:  "from_iso8601_timestamp('%sZ')",
 		catalogTable: "lake.queen.%s",
-		timeTravel:   " FOR VERSION AS OF %d",
+		timeTravel:   " FOR VERSION AS OF BIGINT '%d'",
 	}
 }
 

@@ -325,14 +325,14 @@ func duckDBStore(at Location) string {
 }
 
 func duckDBCatalog(at Location, uri string) string {
-	return duckDBStore(at) + fmt.Sprintf(`ATTACH '' AS lake (TYPE iceberg, ENDPOINT %s, TOKEN '<TOKEN>',
-  ACCESS_DELEGATION_MODE 'none');
+	return duckDBStore(at) + fmt.Sprintf(`ATTACH IF NOT EXISTS '' AS lake (TYPE iceberg, ENDPOINT %s,
+  TOKEN '<TOKEN>', ACCESS_DELEGATION_MODE 'none');
 `, quoted(uri))
 }
 
 func clickHouseCatalog(at Location, uri string) string {
 	return fmt.Sprintf(`SET allow_experimental_database_iceberg = 1;
-CREATE DATABASE lake ENGINE = DataLakeCatalog(%s, '%s', '%s')
+CREATE DATABASE IF NOT EXISTS lake ENGINE = DataLakeCatalog(%s, '%s', '%s')
 SETTINGS catalog_type = 'rest', warehouse = 'lake', auth_header = 'Authorization: Bearer <TOKEN>',
   storage_endpoint = %s, vended_credentials = 0;
 `, quoted(uri), at.keys().Access, at.keys().Secret, quoted(at.address()))
