@@ -19,8 +19,8 @@ import (
 	"queen/stages/typed"
 )
 
-const dropColumnsHelp = `Remove typed columns, declared or automatic, from a queue's later windows, its Iceberg table and
-newly generated views. The command says what will break, and asks. It can be repeated.
+const dropColumnsHelp = `Remove typed columns, declared or automatic, from a queue's later windows, its Iceberg table
+and newly generated views. The command says what will break, and asks. It can be repeated.
 
 No file is rewritten, so the payloads and the earlier files keep the values. A field whose last column
 was dropped gets no automatic column again, until you add a column for it.

@@ -80,4 +80,5 @@ func printUnchecked(w io.Writer, columns []console.Column) {
 	}
 }
 
-const checkAdvice = `To find values that it rejects or rounds, run this on the DuckDB view of "queen lake ddl --broker":`
+const checkAdvice = "To find values that it rejects or rounds, run this on the DuckDB view of " +
+	`"queen lake ddl --broker":`
