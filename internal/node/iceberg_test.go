@@ -287,3 +287,29 @@ func TestTenantSeesOnlyItsOwnTables(t *testing.T) {
 	checkIcebergError(t, f.WithKey("wrong", "GET", tablesPath, "").Body, 401, "NotAuthorizedException", "API key")
 	f.WithKey(keys["acme"], "DELETE", tablesPath+"/orders", "").Expect("405", "read-only")
 }
+
+func TestTenantIsToldToUseTheViewsForAnUnfilledColumn(t *testing.T) {
+	rounds.Slow(t)
+	t.Parallel()
+	_, endpoint := openBucket(t, proxytest.S3Secret)
+	f := openProxy(t, t.TempDir(), "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20")
+	key, _ := f.Provision("acme")
+	f.Control("PUT", "clusters/acme/s3", fmt.Sprintf(`{"endpoint":%q,"region":"r","bucket":"lake",`+
+		`"pathStyle":true,"accessKey":"queen","queues":"*","maxWindowMs":100,"format":"parquet","iceberg":true%s}`,
+		endpoint, proxytest.WithSecret)).Expect("200")
+	f.WithKey(key, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":{"n":1}}]}`).Expect("201")
+	waitUntil(t, "the table exists", func() bool {
+		return strings.Contains(f.WithKey(key, "GET", tablesPath, "").Body, `"orders"`)
+	})
+
+	overview := func() proxytest.Response { return f.WithKey(key, "GET", protocol.ConsolePath+"overview", "") }
+	isReported := func() bool { return strings.Contains(overview().Body, "column_unfilled") }
+	f.WithKey(key, "POST", "/api/v1/configure", `{"queue":"orders","columns":[{"name":"n","type":"long"}]}`).
+		Expect("200")
+	waitUntil(t, "the column is reported", isReported)
+	overview().Expect("200", "earlier records: n.", "queen lake ddl --broker", "--acknowledge")
+
+	f.WithKey(key, "POST", protocol.FillPath, `{"queue":"orders"}`).Expect("400 bad_request", "queen lake ddl")
+	f.WithKey(key, "POST", protocol.FillPath, `{"queue":"orders","acknowledge":["n"]}`).Expect("200")
+	waitUntil(t, "the problem has ended", func() bool { return !isReported() })
+}
