@@ -353,14 +353,14 @@ var table = []mutation{
 	{
 		invariant: bytes, description: "a redo takes the queue's current columns",
 		file: "commit/intentstage.go",
-		from: "s.schema = typed.Schema{Columns: s.ledger.open.Columns, Notices: s.ledger.open.Notices}",
+		from: "s.schema = s.ledger.open.Schema()",
 		to: "s.schema.Columns = typed.NextColumns(s.schema.Columns, s.opts.Columns(), w.KeyStart); " +
 			"s.ledger.open.Columns = s.schema.Columns",
 		pkg: "commit", test: "TestRedoKeepsTheColumnsOfItsIntent", wantMessage: "window 1 has the columns",
 	},
 	{
 		invariant: tables, description: "field ids come from the queue's list, not from the previous window",
-		file: "commit/intentstage.go", from: "typed.NextColumns(s.schema.Columns, ", to: "typed.NextColumns(nil, ",
+		file: "commit/intentstage.go", from: "s.schema.Next(wanted, ", to: "typed.Schema{}.Next(wanted, ",
 		pkg: "commit", test: "TestRedoKeepsTheColumnsOfItsIntent", wantMessage: "window 2 has the columns",
 	},
 	{
