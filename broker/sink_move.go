@@ -44,6 +44,9 @@ func (b *Broker) MoveSink(ctx context.Context, req protocol.MoveRequest) (resp p
 	if _, err := registered.Rebind(r.Name, r.Name, target.Location); err != nil {
 		return resp, err
 	}
+	if err := b.state.CheckMovable(r.Name); err != nil {
+		return resp, err
+	}
 
 	resp = protocol.MoveResponse{DryRun: req.DryRun, From: r.Location(), To: target.Location}
 	var rewinds []string

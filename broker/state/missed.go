@@ -15,6 +15,9 @@ const (
 
 // countMissed counts the messages of an append that consumers can no longer get.
 func (r *remover) countMissed(p *partition, h record.Header) error {
+	if h.TS < r.plan.erased {
+		return nil
+	}
 	if r.missed == nil {
 		r.missed = r.q.consumers.NewMissCounter(r.plan.before)
 	}

@@ -436,8 +436,15 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 		return true, nil
 	}
 
+	if q.last < q.removed.Below {
+		return false, nil
+	}
+	if erased, err := r.sinkReader(q.config.Tenant).erasedBefore(q); erased > q.removed.Below || err != nil {
+		return err == nil, err
+	}
+
 	rules := q.retentionRules()
-	if !rules.Enabled() || q.last < q.removed.Below {
+	if !rules.Enabled() {
 		return false, nil
 	}
 

@@ -64,6 +64,8 @@ func (c rebindEffect) run(tx *transaction) error {
 		err = tx.renameSink(sinkID{tenant: c.Tenant, name: c.From.Name}, c.To.Name)
 	case !c.Move:
 		err = reader.scanEntries(sinkEntryPrefix(r.Name), func(e kv.Entry) error { return refuseCommitted(r.Name, e) })
+	default:
+		err = reader.checkNoneErasing(r.Name)
 	}
 	if err != nil {
 		return err

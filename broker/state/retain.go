@@ -86,6 +86,7 @@ type removalPlan struct {
 	before record.Micros // records below this timestamp are removed
 	sinks  []retention.Sink
 	frozen []retention.Span // open windows, whose records stay
+	erased record.Micros    // the cutoff of an erasure (erase_records.go), or 0
 }
 
 // retentionRules returns the retention rules of a queue, including how far its consumer groups have
@@ -106,8 +107,12 @@ func (q *queue) planRemoval(reader sinkReader, flags command.RetainFlags) (p rem
 	if q.hidden {
 		return q.planHidden(reader)
 	}
+	if p.erased, err = reader.erasedBefore(q); err != nil {
+		return p, err
+	}
 	rules := q.retentionRules()
-	if !rules.Enabled() && len(q.removed.Kept) == 0 {
+	isErasing := p.erased > q.removed.Below
+	if !rules.Enabled() && !isErasing && len(q.removed.Kept) == 0 {
 		return p, nil
 	}
 
@@ -128,7 +133,13 @@ func (q *queue) planRemoval(reader sinkReader, flags command.RetainFlags) (p rem
 		return p, err
 	}
 	p.before = max(rules.Cutoff(reader.s.retentionClock(), p.sinks, exemptions), q.removed.Below)
-	return p, nil
+	if !isErasing {
+		return p, nil
+	}
+
+	mirrored, err := reader.mirroredBefore(q, p.sinks)
+	p.before = max(p.before, min(p.erased, mirrored))
+	return p, err
 }
 
 // hasEffect reports whether a retain command carries out a plan. If open windows cover all that has

@@ -112,6 +112,10 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 			"`queen sink list` shows the queues of the sink", queue, sink)
 	}
 
+	if err := r.checkNotErasing(sink, queue); err != nil {
+		return before, after, err
+	}
+
 	value, err := r.get(sinkKeyPrefix(sink, queue) + "committed")
 	if err != nil {
 		return before, after, err

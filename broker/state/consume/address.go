@@ -107,6 +107,27 @@ func (q *Queue) Addressee(store kv.Reader, h record.Header) (string, error) {
 	return a.group, err
 }
 
+// Addressed is a record that only one group gets.
+type Addressed struct {
+	TS        record.Micros
+	Partition record.PartitionID
+	Offset    int64
+	Group     string
+}
+
+// ListAddressed returns up to limit addressed records of a queue, oldest first, from a timestamp on.
+func ListAddressed(store kv.Reader, q record.QueueID, from record.Micros, limit int) (list []Addressed, _ error) {
+	var decodeErr error
+	err := store.Scan(addressKey(kindTime, q, int64(from)), addressKey(kindTime, q+1), func(key, value []byte) bool {
+		var a address
+		a, decodeErr = decodeAddress(value)
+		ts := record.Micros(lastNumber(key))
+		list = append(list, Addressed{TS: ts, Partition: a.partition, Offset: a.offset, Group: a.group})
+		return decodeErr == nil && len(list) < limit
+	})
+	return list, errors.Join(err, decodeErr)
+}
+
 // addAddress stores the address of the record that the current command has appended. A command may
 // append only one addressed record.
 func (q *Queue) addAddress(tx Tx, a address) error {

@@ -117,6 +117,8 @@ type Tx interface {
 	// Record returns the record at an offset. The record must exist, and its timestamp must be at
 	// least from. The call may fail with ErrReadLimit.
 	Record(q record.QueueID, p record.PartitionID, from record.Micros, offset int64) (Record, error)
+	// StartsAtErasure reports whether a queue has removed nothing after the cutoff of its latest erasure.
+	StartsAtErasure(q record.QueueID) (bool, error)
 }
 
 // Coordinator holds the state that all queues share: the leases by ID, and the deadlines.

@@ -12,6 +12,8 @@ import (
 //   - A message that is not leased is counted when retention removes it (MissCounter).
 //   - A leased message may still be completed. If it is not, it is counted when its lease ends
 //     (countMissedInLease).
+//
+// A message that an erasure has removed is not missed.
 
 // recentMissPeriod is how long a miss is reported as a problem. deploy/chart/files/alerts.yaml has
 // the same period.
@@ -67,6 +69,9 @@ func (q *Queue) hasOrdinaryRecord(p Partition) bool {
 func (g *Group) countMissedInLease(tx Tx, p Partition, s *cursorState) error {
 	messages, err := g.deliverable(tx, p, s.next, min(s.lease.end, p.Start))
 	if messages == 0 {
+		return err
+	}
+	if erased, err := tx.StartsAtErasure(g.queue.id); erased || err != nil {
 		return err
 	}
 	return g.addMissed(tx, messages)
