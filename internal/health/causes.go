@@ -95,6 +95,7 @@ const (
 	CauseClockDiffers         Cause = "clock_differs"
 	CauseColumnNotice         Cause = "column_notice"
 	CauseColumnUnfilled       Cause = "column_unfilled"
+	CauseErasureUnfinished    Cause = "erasure_unfinished"
 	CauseGCOverdue            Cause = "gc_overdue"
 	CauseHistoryUnreadable    Cause = "history_unreadable"
 	CausePacketsLost          Cause = "large_packets_lost"
@@ -372,6 +373,9 @@ var causes = []causeSpec{
 	{CauseHistoryUnreadable, SeverityWarning, "History unreadable",
 		"A consumer is waiting for records that cannot be read from the bucket",
 		"Fix the error shown above, and the consumer continues by itself.", "#history-cannot-be-read"},
+	{CauseErasureUnfinished, severityInfo, "Erasing", "An erasure of records is not finished",
+		"There is nothing to do: the erasure continues by itself, and clients are not affected. Until it is done, " +
+			"the named records may still be in the bucket.", "#unfinished-erasure"},
 	{CauseColumnNotice, severityInfo, "Check columns", "A query by a field's name may miss values",
 		computedAdvice, "#a-column-lacks-values"},
 	{CauseColumnUnfilled, severityInfo, "Fill columns", "A column of an Iceberg table is NULL for earlier records",

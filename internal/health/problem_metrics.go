@@ -72,7 +72,7 @@ func (mon *Monitor) registerProblems(registry *prometheus.Registry) {
 // metricSeverity returns the label severity of a problem's series.
 func (p Problem) metricSeverity() Severity {
 	// A node of a later release may report a cause that this node does not know.
-	if i := p.Cause.rank(); i >= 0 && causes[i].severity == severityInfo {
+	if i := p.Cause.rank(); i >= 0 && causes[i].severity == severityInfo && p.Severity != SeverityError {
 		return severityInfo
 	}
 	return p.Severity

@@ -114,7 +114,7 @@ func (mon *Monitor) takeSnapshot() *Snapshot {
 	s.addProblems(mon.limits.Load().problems())
 	s.addQueueProblems(slices.Concat(
 		mon.consumers.problems(), mon.columnProblems(check), unfilledProblems(check), hiddenProblems(reports),
-		refusalProblems(reports)))
+		refusalProblems(reports), erasureProblems(mon.opts.Broker.State())))
 	s.RosterReaders = rosterReaders(mon.opts.Broker.State(), reports)
 	s.taken = mon.opts.Now()
 	return s
