@@ -224,21 +224,26 @@ linters:
             - {pkg: queen/internal/lake, desc: "the sink is independent of the broker and of the audit"}
         sink-iceberg:
           list-mode: lax
-          files: ["${base-path}/internal/sink/**", "!${base-path}/internal/sink/table/**", "!$test"]
+          files:
+            - "${base-path}/internal/sink/**"
+            - "!${base-path}/internal/sink/erase/**"
+            - "!${base-path}/internal/sink/table/**"
+            - "!$test"
           deny:
             - {pkg: queen/internal/iceberg, desc: "use internal/sink/table"}
         sink-parquet:
           list-mode: lax
           files:
             - "${base-path}/internal/sink/**"
+            - "!${base-path}/internal/sink/erase/**"
             - "!${base-path}/internal/sink/resume/**"
             - "!${base-path}/internal/sink/table/**"
             - "!$test"
           deny:
-            - {pkg: queen/internal/lake/parquetfile, desc: "only a compaction and a resume read objects back"}
+            - {pkg: queen/internal/lake/parquetfile, desc: "only a compaction, an erasure and a resume read objects back"}
         below-sink:
           list-mode: lax
-          files: ["${base-path}/internal/sink/resume/**", "${base-path}/internal/sink/table/**"]
+          files: ["${base-path}/internal/sink/{erase,resume,table}/**"]
           deny:
             - {pkg: queen/internal/sink$, desc: "the sink passes in what these packages may use"}
         health:

@@ -27,6 +27,9 @@ type Identity struct {
 // counts as different, because `queen lake verify` would reject it. Any other failure is returned,
 // because the manifest may exist.
 //
+// A window from which records were erased counts as found whatever its encoder, because another upload
+// would bring those records back.
+//
 // Intent.At is compared because it changes when an intent is rewritten for another encoder. This
 // keeps the first encoder's manifest from being mistaken for an upload by the second encoder.
 func FindUploaded(
@@ -37,7 +40,8 @@ func FindUploaded(
 	if err != nil || !found {
 		return nil, false, ignoreAccessDenied(err)
 	}
-	if m == nil || m.hasExtraText || !m.matchesIntent(id, in) {
+	isErased := m != nil && m.hasErased && m.describesWindow(id, in)
+	if !isErased && (m == nil || m.hasExtraText || !m.matchesIntent(id, in)) {
 		return nil, false, nil // the upload will overwrite the manifest
 	}
 
@@ -51,10 +55,11 @@ func FindUploaded(
 	}, true, nil
 }
 
-// manifestSummary is a manifest without its objects and lost ranges.
+// manifestSummary is a manifest without its objects, lost ranges and erased records.
 type manifestSummary struct {
 	Manifest
 	losses       stages.LossSummary
+	hasErased    bool
 	hasExtraText bool // the manifest is longer than Append would write it
 }
 
@@ -64,18 +69,21 @@ func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *mani
 	found, err = c.Stream(ctx, key, func(body io.Reader) {
 		var losses stages.LossSummary
 		var objectBytes, lostBytes int // the lengths of the two lists, as Append writes them
+		var hasErased bool
 		p := newManifestParser(body)
 		parsed, err := p.manifest(func(o Object) {
 			objectBytes += len(o.append(nil, objectBytes == 0))
 		}, func(l LostRange) {
 			lostBytes += len(l.append(nil, lostBytes == 0))
 			losses.Add(record.Range{Partition: l.Partition, From: l.From, To: l.To})
-		})
+		}, func(record.Run) { hasErased = true })
 
 		m = nil // an earlier attempt may have set m
 		if err == nil {
 			length := int64(len(parsed.Append(nil)) + objectBytes + lostBytes)
-			m = &manifestSummary{Manifest: *parsed, losses: losses, hasExtraText: p.BytesRead() > length}
+			m = &manifestSummary{
+				Manifest: *parsed, losses: losses, hasErased: hasErased, hasExtraText: p.BytesRead() > length,
+			}
 		}
 	})
 	return m, found, err

@@ -2,6 +2,7 @@ package upload
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -39,7 +40,8 @@ type Lake struct {
 // Location returns the key prefix and the name of the queue.
 func (l Lake) Location() (prefix, queue string) { return l.Prefix, l.Identity.Queue }
 
-func (l Lake) manifestKey(k uint64) string {
+// ManifestKey returns the key of the manifest of window k.
+func (l Lake) ManifestKey(k uint64) string {
 	return ManifestKey(l.Prefix, l.Identity.Tenant, l.Identity.Queue, k)
 }
 
@@ -55,17 +57,17 @@ func (l Lake) OwnsObject(key string) bool {
 // manifest that describes the same window as own is no conflict. If own is nil, any manifest
 // conflicts.
 func (l Lake) Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (key string, err error) {
-	m, found, err := fetchManifest(ctx, l.Client, l.manifestKey(k))
+	m, found, err := fetchManifest(ctx, l.Client, l.ManifestKey(k))
 	if !found || (own != nil && m != nil && m.describesWindow(l.Identity, *own)) {
 		return "", ignoreAccessDenied(err)
 	}
-	return l.manifestKey(k), nil
+	return l.ManifestKey(k), nil
 }
 
 // HasManifest reports whether the bucket contains the manifest of the window that a commit pointer
 // names.
 func (l Lake) HasManifest(ctx context.Context, p sinkapi.Pointer) (bool, error) {
-	m, _, err := fetchManifest(ctx, l.Client, l.manifestKey(p.K))
+	m, _, err := fetchManifest(ctx, l.Client, l.ManifestKey(p.K))
 	same := m != nil && m.K == p.K && m.Records == p.Records && m.Bytes == p.Bytes && m.End == p.End
 	return same, ignoreAccessDenied(err)
 }
@@ -77,7 +79,7 @@ func (l Lake) AnyAfter(ctx context.Context, k uint64, end record.Micros) (key st
 		if err != nil {
 			return "", err
 		}
-		return l.manifestKey(later), nil
+		return l.ManifestKey(later), nil
 	}
 	return l.DataAfter(ctx, k, end)
 }
@@ -96,7 +98,7 @@ func (l Lake) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 		return nil, nil
 	}
 
-	m, _, err := fetchManifest(ctx, l.Client, l.manifestKey(last))
+	m, _, err := fetchManifest(ctx, l.Client, l.ManifestKey(last))
 	if err != nil {
 		return nil, err
 	}
@@ -106,9 +108,11 @@ func (l Lake) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 	return &m.Manifest, nil
 }
 
+// ErrInvalidManifest follows the key of an object that should be a window's manifest.
+var ErrInvalidManifest = errors.New("is not a valid manifest of that window: restore it, or move it out of the prefix")
+
 func (l Lake) invalidManifest(k uint64) error {
-	return fmt.Errorf("%s is not a valid manifest of that window: restore it, or move it out of the prefix",
-		l.manifestKey(k))
+	return fmt.Errorf("%s %w", l.ManifestKey(k), ErrInvalidManifest)
 }
 
 // FirstEndingAfter finds the first window that ends after ts, and returns its manifest without the
@@ -118,7 +122,7 @@ func (l Lake) invalidManifest(k uint64) error {
 func (l Lake) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint64, last *Manifest) (*Manifest, error) {
 	// This is a binary search that tries the next window first, since that is the usual result.
 	for probe := k + 1; probe > k && probe < last.K; probe = k + (last.K-k)/2 {
-		m, _, err := fetchManifest(ctx, l.Client, l.manifestKey(probe))
+		m, _, err := fetchManifest(ctx, l.Client, l.ManifestKey(probe))
 		switch {
 		case ignoreAccessDenied(err) != nil:
 			return nil, err
@@ -157,7 +161,7 @@ func (l Lake) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64, er
 // NextAfter returns the first window after k that has a manifest, or 0 if there is none. It lists
 // the bucket.
 func (l Lake) NextAfter(ctx context.Context, k uint64) (uint64, error) {
-	return l.nextNumbered(ctx, l.manifestKey, k)
+	return l.nextNumbered(ctx, l.ManifestKey, k)
 }
 
 // nextNumbered returns the first number after k for which the bucket contains key(number), or 0.
@@ -181,7 +185,7 @@ func (l Lake) nextNumbered(ctx context.Context, key func(uint64) string, k uint6
 // the last window unless more than two thirds of the windows after k have expired.
 func (l Lake) probeAfter(ctx context.Context, k uint64, yield func(uint64, error) bool) {
 	exists := func(k uint64) (bool, error) {
-		found, err := l.Client.Stream(ctx, l.manifestKey(k), func(io.Reader) {})
+		found, err := l.Client.Stream(ctx, l.ManifestKey(k), func(io.Reader) {})
 		return found, ignoreAccessDenied(err)
 	}
 
@@ -252,7 +256,7 @@ func (l Lake) PointerTo(m *Manifest, now time.Time) sinkapi.Pointer {
 	return sinkapi.Pointer{
 		K:             m.K,
 		End:           m.End,
-		Manifest:      l.manifestKey(m.K),
+		Manifest:      l.ManifestKey(m.K),
 		Records:       m.Records,
 		Bytes:         m.Bytes,
 		CommittedAtMs: now.UnixMilli(),

@@ -12,7 +12,7 @@ import (
 )
 
 // Manifest lists the contents of a window (docs/reference/formats.md 7.3). It is a pure function of
-// the intent and of the bytes that were sent, so a redo writes the same manifest.
+// the intent and of the bytes that were sent, so a redo writes the same manifest. Only an erasure changes it later.
 type Manifest struct {
 	Sink        string        `json:"sink"`
 	Tenant      string        `json:"tenant"` // text, because a bucket may hold anything
@@ -31,6 +31,7 @@ type Manifest struct {
 	MinTS       *record.Micros `json:"minTs"`
 	MaxTS       *record.Micros `json:"maxTs"`
 	Lost        []LostRange    `json:"lost"`
+	Erased      record.Runs    `json:"erased,omitempty"`
 	Columns     []Column       `json:"columns,omitempty"`
 	LastID      int            `json:"lastColumnId,omitempty"` // as in typed.Schema
 	Dropped     []typed.Column `json:"dropped,omitempty"`
@@ -47,6 +48,10 @@ type Object struct {
 	// Range gives the JSON fields partition, firstOffset and lastOffset. It is nil in the merged
 	// layout, where one object contains all partitions, and these fields are omitted.
 	Range *stages.Object `json:"-"`
+	// Earlier has the contents that erasures have replaced, beginning with the committed one. Next is set while an
+	// erasure replaces the current content.
+	Earlier []Content `json:"earlier,omitempty"`
+	Next    *Content  `json:"next,omitempty"`
 }
 
 // Column is a typed column of a window.
@@ -141,15 +146,13 @@ func (o *Object) append(dst []byte, first bool) []byte {
 		dst = append(dst, ',')
 	}
 	dst = appendStringField(dst, `{"key":`, o.Key)
-	dst = appendIntField(dst, `,"bytes":`, o.Bytes)
-	dst = appendIntField(dst, `,"records":`, o.Records)
-	dst = appendStringField(dst, `,"sha256":`, o.SHA256)
+	dst = o.Current().append(append(dst, ','))
 	if offsetRange := o.Range; offsetRange != nil {
 		dst = appendStringField(dst, `,"partition":`, offsetRange.Partition)
 		dst = appendIntField(dst, `,"firstOffset":`, offsetRange.First)
 		dst = appendIntField(dst, `,"lastOffset":`, offsetRange.Last)
 	}
-	return append(dst, '}')
+	return append(o.appendOtherContents(dst), '}')
 }
 
 // appendTail writes the fields after the objects.
@@ -242,7 +245,7 @@ func appendDefinition(dst []byte, c typed.Column) []byte {
 
 // appendEnd writes the fields after `lost`.
 func (m *Manifest) appendEnd(dst []byte) []byte {
-	dst = append(dst, ']')
+	dst = m.appendErased(append(dst, ']'))
 	if len(m.Columns) > 0 {
 		dst = append(dst, `,"columns":[`...)
 		for i, c := range m.Columns {

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"strings"
 
+	"queen/stages/record"
 	"queen/upload/s3client"
 )
 
@@ -16,10 +17,15 @@ const ManifestPageBytes = 256 << 10
 // ManifestReader reads a manifest of any length in bounded memory. No connection stays open between
 // two objects, so the caller may send other requests meanwhile.
 type ManifestReader struct {
-	// Manifest contains the first page of the objects, and no lost ranges.
+	// Manifest contains the first page of the objects, and neither lost ranges nor erased records.
 	Manifest
 	// PageBytes is the length of the manifest's text up to the end of the first page's last object.
 	PageBytes int64
+	// Size is the length of the whole text.
+	Size int64
+	// HasErased means that the manifest lists erased records. Rewritten means that an erasure has replaced an
+	// object, and Replacing that it has begun to replace one.
+	HasErased, Rewritten, Replacing bool
 
 	client *s3client.Client
 	key    string
@@ -31,23 +37,26 @@ type ManifestReader struct {
 func (l Lake) OpenManifest(ctx context.Context, k uint64) (*ManifestReader, error) {
 	var r *ManifestReader
 	var parseErr error
-	key := l.manifestKey(k)
+	key := l.ManifestKey(k)
 	found, err := l.Client.Stream(ctx, key, func(body io.Reader) {
 		r = &ManifestReader{client: l.Client, key: key}
 		p := newManifestParser(body)
 		var page []Object
 		var m *Manifest
 		m, parseErr = p.manifest(func(o Object) {
+			r.Rewritten = r.Rewritten || len(o.Earlier) > 0
+			r.Replacing = r.Replacing || o.Next != nil
 			if r.PageBytes < ManifestPageBytes {
 				page = append(page, o)
 				r.PageBytes = p.Offset()
 			} else {
 				r.more = true
 			}
-		}, func(LostRange) {})
+		}, func(LostRange) {}, func(record.Run) { r.HasErased = true })
 		if parseErr == nil {
 			r.Manifest = *m
 			r.Objects = page
+			r.Size = p.BytesRead()
 		}
 	})
 

@@ -53,7 +53,7 @@ func (l Lake) MarkHour(ctx context.Context, hour record.Micros, records int64, p
 // Manifest returns the manifest of window k without its objects and lost ranges. It returns nil if
 // the manifest is missing or invalid.
 func (l Lake) Manifest(ctx context.Context, k uint64) (*Manifest, error) {
-	m, _, err := fetchManifest(ctx, l.Client, l.manifestKey(k))
+	m, _, err := fetchManifest(ctx, l.Client, l.ManifestKey(k))
 	if m == nil || err != nil {
 		return nil, err
 	}

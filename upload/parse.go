@@ -10,6 +10,7 @@ import (
 
 	"queen/internal/base/jsonstream"
 	"queen/stages"
+	"queen/stages/record"
 	"queen/stages/typed"
 )
 
@@ -22,15 +23,18 @@ const maxValueBytes = 16 << 10
 // a later version may add. Invalid JSON, a missing field and a value of the wrong type are errors.
 func ParseManifest(text []byte) (*Manifest, error) {
 	var objects []Object
+	var erased []record.Run
 	lost := []LostRange{}
 	m, err := newManifestParser(bytes.NewReader(text)).manifest(
 		func(o Object) { objects = append(objects, o) },
-		func(l LostRange) { lost = append(lost, l) })
+		func(l LostRange) { lost = append(lost, l) },
+		func(r record.Run) { erased = append(erased, r) })
 	if err != nil {
 		return nil, err
 	}
 	m.Objects = objects
 	m.Lost = lost
+	m.Erased = record.NewRuns(erased)
 	return m, nil
 }
 
@@ -41,9 +45,11 @@ func newManifestParser(r io.Reader) *manifestParser {
 	return &manifestParser{Reader: jsonstream.NewReader(r, maxValueBytes)}
 }
 
-// manifest is like ParseManifest, but passes each object and each lost range to a callback instead
-// of keeping them. The totals are not checked.
-func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostRange)) (*Manifest, error) {
+// manifest is like ParseManifest, but passes each object, each lost range and each run of erased
+// records to a callback instead of keeping them. The totals are not checked.
+func (p *manifestParser) manifest(
+	visitObject func(Object), visitLost func(LostRange), visitErased func(record.Run),
+) (*Manifest, error) {
 	m := &Manifest{}
 	missing, err := p.Fields(map[string]func() error{
 		"sink":         p.Into(&m.Sink),
@@ -62,6 +68,7 @@ func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostR
 		"minTs":        p.Into(&m.MinTS),
 		"maxTs":        p.Into(&m.MaxTS),
 		"lost":         func() error { return readList(p, p.lostRange, visitLost) },
+		"erased":       func() error { return readList(p, p.erasedRun, visitErased) },
 		"columns":      func() error { return p.columns(m) },
 		"lastColumnId": p.Into(&m.LastID),
 		"dropped":      func() error { return p.dropped(m) },
@@ -76,7 +83,7 @@ func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostR
 	}
 
 	// A window without records has no timestamps.
-	optional := []string{"minTs", "maxTs", "columns", "lastColumnId", "dropped"}
+	optional := []string{"minTs", "maxTs", "erased", "columns", "lastColumnId", "dropped"}
 	missing = slices.DeleteFunc(missing, func(name string) bool { return slices.Contains(optional, name) })
 	if len(missing) > 0 {
 		return nil, fmt.Errorf("manifest is malformed: it has no field %q", missing[0])
@@ -105,6 +112,8 @@ func (p *manifestParser) object() (Object, error) {
 	var v struct {
 		Key, SHA256, Partition                  *string
 		Bytes, Records, FirstOffset, LastOffset *int64
+		Earlier                                 []Content
+		Next                                    *Content
 	}
 	if err := p.Decode(&v); err != nil {
 		return Object{}, err
@@ -113,7 +122,7 @@ func (p *manifestParser) object() (Object, error) {
 		return Object{}, errors.New("an object needs key, bytes, records and sha256")
 	}
 
-	o := Object{Key: *v.Key, Bytes: *v.Bytes, Records: *v.Records, SHA256: *v.SHA256}
+	o := Object{Key: *v.Key, Bytes: *v.Bytes, Records: *v.Records, SHA256: *v.SHA256, Earlier: v.Earlier, Next: v.Next}
 	if v.Partition != nil {
 		if v.FirstOffset == nil || v.LastOffset == nil {
 			return Object{}, errors.New("the object of a partition needs firstOffset and lastOffset")

@@ -12,11 +12,12 @@ import (
 )
 
 // This file writes a compacted file: one Parquet file with the records of many objects, for the
-// compaction of an Iceberg table. The records come from the bucket, one at a time, and there is no
-// listing to cut row groups from.
+// compaction of an Iceberg table. An erasure writes its objects in the same way. The records come from
+// the bucket, one at a time, and there is no listing to cut row groups from.
 
-// maxCompactedRowWeight is the weight of the largest record that a compacted file takes.
-const maxCompactedRowWeight = 2 << 20
+// MaxCompactedRowWeight is the weight of the largest record that CompactedMemory covers. A larger record
+// needs eight times its weight in addition.
+const MaxCompactedRowWeight = 2 << 20
 
 // Row is a record of a compacted file.
 type Row struct {
@@ -35,11 +36,8 @@ func (r Row) Weight() int { return record.Weight(len(r.TxID), len(r.Partition), 
 // Check returns an error if a compacted file cannot take the record. A compacted file always has
 // statistics of partition names, so it takes no name for which omitNameStats holds.
 func (r Row) Check() error {
-	switch {
-	case r.Partition == "" || len(r.Partition) > statsBytes:
+	if r.Partition == "" || len(r.Partition) > statsBytes {
 		return fmt.Errorf("a partition name has %d bytes, expected 1 to %d", len(r.Partition), statsBytes)
-	case r.Weight() > maxCompactedRowWeight:
-		return fmt.Errorf("a record has %d bytes, the limit is %d", r.Weight(), maxCompactedRowWeight)
 	}
 	return nil
 }
@@ -57,7 +55,7 @@ type CompactedOptions struct {
 // weight. Besides the memory of one worker, it covers the largest record in two page buffers, the
 // arrays of a row group, and the typed columns' part of the footer.
 func (f Format) CompactedMemory(columns []typed.LakeColumn, weight int64) int64 {
-	return f.Memory(1) + pageBufferBytes + 2*maxCompactedRowWeight + arrayMemory(groupWeight, columns, 1) +
+	return f.Memory(1) + pageBufferBytes + 2*MaxCompactedRowWeight + arrayMemory(groupWeight, columns, 1) +
 		typedFooterMemory(columns, weight*groupWeight/compactedGroupWeight(columns))
 }
 

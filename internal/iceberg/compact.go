@@ -1,9 +1,7 @@
 package iceberg
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"queen/internal/sinkstate"
@@ -14,10 +12,11 @@ import (
 // This file compacts a table. A compaction copies the records of some files of one day, its sources,
 // into one new file, the compacted file, and goes on with the next sources (rewrite.go). It then
 // publishes one version that lists the new files in place of their sources (replace.go). The sources
-// stay in the bucket. There are two reasons for a compaction:
+// stay in the bucket. There are three reasons for a compaction:
 //
 //   - A quiet queue writes hundreds of small objects a day, and a query pays for each object.
 //   - A file lacks a typed column, and an operator has asked for a fill (fill.go).
+//   - A file has records that are being erased (erase.go).
 //
 // The bytes of a compacted file depend on the encoder and on which sources can be read, so a
 // compaction cannot be repeated like other versions. Only the publisher that stored the intent
@@ -67,6 +66,12 @@ type CompactedFile struct {
 	Findings   []typed.Findings
 }
 
+// AddLate counts what a column has found in some records whose source lacked it. column is an index of Mismatches.
+func (c *CompactedFile) AddLate(column int, mismatches int64, findings typed.Findings) {
+	c.Mismatches[column] += mismatches
+	c.Findings[column].Merge(findings)
+}
+
 // CompactOptions say which compactions are wanted.
 type CompactOptions struct {
 	Merger Merger
@@ -86,8 +91,10 @@ type reason struct {
 	minSources int
 	// record counts the outcome of a merge.
 	record func(CompactedFile)
-	// finish is called when no file is left.
+	// finish is called when no file is left, and every compacted file is published.
 	finish func()
+	// conclude replaces finish for a reason whose end goes into its last version.
+	conclude func() error
 }
 
 // smallObjects returns the reason to merge the small objects before a time. A compacted file is never
@@ -105,7 +112,7 @@ func (s *state) smallObjects(end record.Micros) reason {
 
 // Compact publishes at most one compaction, and reports whether there may be more to compact. Call
 // it after a Step that has caught up. If there is nothing to do, Compact reads only the table's entry.
-// It may fail with ErrNeedsWindow or ErrFillDelayed. If it fails at one file, it has published the files before that.
+// It may fail with ErrNeedsWindow or ErrDelayed. If it fails at one file, it has published the files before that.
 func (p *Publisher) Compact(ctx context.Context, o CompactOptions) (more bool, err error) {
 	s, err := p.load(ctx)
 	if err != nil {
@@ -119,11 +126,11 @@ func (p *Publisher) Compact(ctx context.Context, o CompactOptions) (more bool, e
 		return false, nil
 	case s.Intent != nil || s.dropPending():
 		return true, nil // a drop goes first
-	case isFilling() && p.Now() < s.Fill.NotBefore:
-		return true, ErrFillDelayed
+	case s.Erasure.Running(), isFilling() && p.Now() < s.Fill.NotBefore:
+		return true, ErrDelayed
 	}
 
-	r := newRewrite(p, s, o)
+	r := newRewrite(p, s, o.Merger)
 	memory := versionMemory(s.Published) + o.Merger.Memory(s.pointer.Columns) // the table has caught up with these
 	err = o.WithMemory(ctx, memory, func(limited context.Context) error {
 		w := p.compactionWriter(s)
@@ -138,17 +145,8 @@ func (p *Publisher) Compact(ctx context.Context, o CompactOptions) (more bool, e
 			return r.run(ctx, limited, w, r.next.unfilledFiles(w.schema))
 		}
 	})
-	if r.hasAdvanced && !errors.Is(err, errChanged) {
-		err = cmp.Or(r.publish(ctx), err)
-	}
-
-	if errors.Is(err, errFileMissing) {
-		err = p.rebuild(ctx, s, err.Error())
-	}
-	if errors.Is(err, errChanged) {
-		return true, nil
-	}
-	return s.Published.Version == 0 || hasWork(), err
+	err = r.end(ctx, err)
+	return r.isOutdated || s.Published.Version == 0 || hasWork(), err
 }
 
 func (p *Publisher) compactionWriter(s *state) *versionWriter {

@@ -2,7 +2,7 @@
 // version 2), so that query engines can read the lake as a table. The table refers to the Parquet
 // objects that the sink has already written. This package itself writes only metadata, and deletes
 // nothing. To compact a table, or to fill in a new column, it has a Merger copy some files into a
-// compacted file (compact.go).
+// compacted file (compact.go). An erasure does the same (erase.go).
 //
 // A table is a series of versions, and each version adds one snapshot. Publishing a version takes
 // several writes to the bucket. A node may crash between two writes, and another node must then
@@ -57,6 +57,8 @@ type Window struct {
 	Stats []typed.ColumnStats
 	// Objects yields the data objects in the order of the manifest. It may read from the bucket.
 	Objects iter.Seq2[Object, error]
+	// Replacing means that an erasure has begun to replace one of the objects.
+	Replacing bool
 	// Memory is the size of this Window in memory, in bytes. It is at most MaxWindowMemory.
 	Memory int64
 }

@@ -30,8 +30,8 @@ const endOfTime = record.Micros(math.MaxInt64)
 // learns the new columns.
 var ErrNeedsWindow = errors.New("the table lacks a column of the queue")
 
-// ErrFillDelayed means that the time at which a fill is to begin has not come yet.
-var ErrFillDelayed = errors.New("the fill waits for further columns")
+// ErrDelayed means that the time at which a fill is to begin has not come yet, or that an erasure goes first.
+var ErrDelayed = errors.New("the compaction waits for further columns, or for an erasure")
 
 // RequestFill asks the queue's owner to fill the days from a UTC date on, or all days if from is empty.
 // The fill begins after delay. A fill that is running and covers the request goes on.

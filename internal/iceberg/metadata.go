@@ -105,6 +105,7 @@ const maxLogEntryBytes = 72
 const (
 	droppedBeforeProperty = "queen.dropped-before"
 	columnsProperty       = "queen.columns"
+	snapshotAgeProperty   = "queen.snapshot-age-ms"
 )
 
 // omittedIfZero lists the counts that a snapshot's summary leaves out while they are 0, as they are
@@ -179,8 +180,11 @@ func (w *versionWriter) newSnapshot(in sinkstate.TableIntent) snapshot {
 	if in.Compact {
 		w.describeReplace(summary)
 	}
-	if w.writer >= writer9 && summary["operation"] != appendOperation { // says how long gc keeps the removed files
-		summary["queen.snapshot-age-ms"] = decimal(int64(in.SnapshotAge) / 1000)
+	switch { // says how long gc keeps the removed files
+	case w.erases:
+		summary[snapshotAgeProperty] = "0"
+	case w.writer >= writer9 && summary["operation"] != appendOperation:
+		summary[snapshotAgeProperty] = decimal(int64(in.SnapshotAge) / 1000)
 	}
 
 	// The last window of an idle queue may have ended hours ago. With that date, a fill would change

@@ -65,6 +65,9 @@ type Overdue struct {
 	before   string // the files of the days before this date
 }
 
+// DroppedBefore returns the UTC date before which all days are overdue, or "".
+func (o Overdue) DroppedBefore() string { return o.before }
+
 // Overdue returns the files that the bucket should no longer have. It sends no request.
 func (p *Publisher) Overdue(entry sinkstate.Table) (o Overdue) {
 	if entry.Replaced != nil && p.Now() >= entry.Replaced.At.Add(p.SnapshotAge+gcMinAge+gcGrace) {

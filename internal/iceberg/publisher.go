@@ -56,6 +56,9 @@ type Publisher struct {
 	// Columns, which may be nil, returns the queue's options. It is called after the table's entry was read, so a
 	// fill misses no column from before its request.
 	Columns func() typed.Options
+	// Erasing, which may be nil, returns the last window whose manifest a running erasure may change, or 0. Only
+	// the queue's owner may add such a window, so DropDays does not.
+	Erasing func() uint64
 	// WithMemory reserves the given number of bytes, calls fn, and releases the reservation.
 	WithMemory func(ctx context.Context, bytes int64, fn func(context.Context) error) error
 	// Hook is called after each PUT of a version. point names the step, so that a test can simulate
@@ -146,6 +149,8 @@ func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (rec
 		case s.DropBefore < date:
 			s.DropBefore = date
 			err = p.store(ctx, s)
+		case p.Erasing != nil && s.Published.K < p.Erasing():
+			return 0, errors.New("the table is catching up during an erasure; the queue's owner drops the days later")
 		default:
 			err = p.step(ctx, s)
 		}
@@ -409,6 +414,9 @@ func (p *Publisher) redo(ctx context.Context, s *state) ([]*Window, error) {
 		return nil, nil
 	}
 	windows, err := p.readWindows(ctx, in.From, in.To)
+	if errors.As(err, new(*ReplacingError)) { // the entry comes from a backup, and the manifest has changed since
+		err = nil
+	}
 	if err != nil || in.From+uint64(len(windows)) > in.To {
 		return windows, err
 	}
@@ -425,6 +433,9 @@ func (p *Publisher) readWindows(ctx context.Context, first, last uint64) ([]*Win
 		window, err := p.Lake.Window(ctx, k)
 		if window == nil || err != nil {
 			return windows, err
+		}
+		if window.Replacing {
+			return nil, &ReplacingError{K: k}
 		}
 		windows = append(windows, window)
 		memory += window.Memory

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/stages/typed"
 )
@@ -38,10 +39,11 @@ type compactedManifest struct {
 	Compression string             `json:"compression"`
 	Columns     []typed.LakeColumn `json:"columns,omitempty"`
 	// Replaces has the originals: the objects of windows whose records the file has, in that order.
-	Replaces []replacedObject `json:"replaces"`
+	Replaces []Original `json:"replaces"`
 }
 
-type replacedObject struct {
+// Original is an object whose records a compacted file has.
+type Original struct {
 	Key     string `json:"key"`
 	Records int64  `json:"records"`
 }
@@ -77,7 +79,8 @@ func (w *versionWriter) readOriginals(ctx context.Context, s *Source) error {
 		s.Problem = errors.New("its JSON file is damaged")
 	}
 	s.SHA256 = m.SHA256
-	s.originals = m.Replaces
+	s.Compression = m.Compression
+	s.Originals = m.Replaces
 	return nil
 }
 
@@ -107,7 +110,7 @@ func beforeHyphen(text string) string {
 	return before
 }
 
-// describeReplace turns the summary of a snapshot into that of a compaction.
+// describeReplace turns the summary of a snapshot into that of a compaction or an erasure.
 func (w *versionWriter) describeReplace(summary map[string]string) {
 	files := int64(len(w.compacted))
 	var records, bytes int64
@@ -116,13 +119,17 @@ func (w *versionWriter) describeReplace(summary map[string]string) {
 		bytes += f.Bytes
 	}
 
+	operation := "replace"
+	if w.erases {
+		operation = "overwrite" // a stream skips a replace without asking, so that must not change the rows
+	}
 	maps.Copy(summary, map[string]string{
-		"operation":          "replace",
+		"operation":          operation,
 		"added-data-files":   decimal(files),
 		"added-records":      decimal(records),
 		"added-files-size":   decimal(bytes),
 		"deleted-data-files": decimal(w.base.Files + files - w.next.Files),
-		"deleted-records":    decimal(records),
+		"deleted-records":    decimal(w.base.Records + records - w.next.Records),
 		"removed-files-size": decimal(w.base.Bytes + bytes - w.next.Bytes),
 	})
 }
@@ -133,6 +140,18 @@ type replacement struct {
 	replaced map[string]bool // the sources, by URL
 	affected map[string]bool // the manifest files that list them, by URL
 	memory   int             // about how many bytes all that takes
+	// affects is nil, or EraseOptions.Affects.
+	affects func(record.Micros) bool
+}
+
+// remove notes that some files leave the table.
+func (r *replacement) remove(t Table, sources []Source) {
+	for _, s := range sources {
+		url := t.url(s.Key)
+		r.replaced[url] = true
+		r.affected[s.manifest] = true
+		r.memory += len(url) + bytesPerMapEntry
+	}
 }
 
 // describeCompacted writes the JSON file of a compacted file, and then adds the compacted file to r. name is
@@ -142,11 +161,7 @@ func (w *versionWriter) describeCompacted(ctx context.Context, name string, c Co
 	minTS, maxTS := c.Merged[0].MinTS, c.Merged[0].MaxTS
 	manifest := compactedManifest{SHA256: c.SHA256, Compression: c.Compression, Columns: w.schema.columns}
 	for _, s := range c.Merged {
-		originals := []replacedObject{{Key: s.Key, Records: s.Records}}
-		if isCompacted(s.Key) {
-			originals = s.originals
-		}
-		manifest.Replaces = append(manifest.Replaces, originals...)
+		manifest.Replaces = append(manifest.Replaces, s.Originals...)
 		file.Records += s.Records
 		maxTS = max(maxTS, s.MaxTS)
 	}
@@ -165,12 +180,6 @@ func (w *versionWriter) describeCompacted(ctx context.Context, name string, c Co
 
 	r.added = append(r.added, file)
 	r.memory += len(file.Path) + (len(w.schema.columns)+2)*bytesPerColumnStats
-	for _, s := range c.Merged {
-		url := w.table.url(s.Key)
-		r.replaced[url] = true
-		r.affected[s.manifest] = true
-		r.memory += len(url) + bytesPerMapEntry
-	}
 	return nil
 }
 
@@ -179,6 +188,7 @@ func (w *versionWriter) replace(ctx context.Context, version int64, r *replaceme
 	w.next = w.base
 	w.next.Version = version
 	w.compacted = r.added
+	w.erases = r.affects != nil
 
 	// The remaining entries of the affected manifest files go into new files, together with the
 	// compacted files.
@@ -189,7 +199,11 @@ func (w *versionWriter) replace(ctx context.Context, version int64, r *replaceme
 		if r.replaced[e.File.Path] {
 			w.next.Files--
 			w.next.Bytes -= e.File.Bytes
+			w.next.Records -= e.File.Records
 			return w.listAsRemoved(ctx, e)
+		}
+		if w.erases {
+			e.File.dropWindowBounds(r.affects)
 		}
 		return w.addEntry(ctx, &rest, e)
 	}

@@ -3,6 +3,7 @@ package iceberg
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"queen/stages/typed"
@@ -27,17 +28,19 @@ const (
 
 // rewrite is a compaction that is under way.
 type rewrite struct {
-	p       *Publisher
-	options CompactOptions
+	p      *Publisher
+	merger Merger
 	// stored is the table's entry, which gets the intent. next is the entry after the compaction. Its cursor
 	// is past the finished files, so it may be stored only together with their version.
 	stored, next *state
 	hasAdvanced  bool // next differs from stored
+	isOutdated   bool // another publisher has changed the entry
+	concludes    bool // the version is the last one of an erasure
 	replacement
 }
 
-func newRewrite(p *Publisher, s *state, o CompactOptions) *rewrite {
-	r := &rewrite{p: p, options: o, stored: s, next: new(*s)}
+func newRewrite(p *Publisher, s *state, m Merger) *rewrite {
+	r := &rewrite{p: p, merger: m, stored: s, next: new(*s)}
 	if s.Fill != nil {
 		r.next.Fill = new(*s.Fill)
 	}
@@ -58,6 +61,8 @@ func (r *rewrite) run(ctx, limited context.Context, w *versionWriter, why reason
 		switch {
 		case err != nil:
 			return err
+		case batch.isLast && why.conclude != nil:
+			return why.conclude()
 		case batch.isLast:
 			// Whoever waits for the end may query the table at once. So the end is stored only after the
 			// hint of the last version, by the next compaction.
@@ -140,12 +145,12 @@ func (r *rewrite) writeFile(ctx context.Context, w *versionWriter, why reason, s
 	job := MergeJob{
 		Key: name + compactedSuffix, Sources: sources, Columns: w.schema.columns, MinSources: why.minSources,
 	}
-	merged, err := r.options.Merger.Merge(ctx, job)
+	merged, err := r.merger.Merge(ctx, job)
 	if err != nil {
 		return err
 	}
 
-	if len(merged.Merged) >= why.minSources {
+	if len(merged.Merged) >= why.minSources && merged.Bytes > 0 {
 		r.p.Hook("after_iceberg_copy")
 		if err := w.describeCompacted(ctx, name, merged, &r.replacement); err != nil {
 			return err
@@ -158,6 +163,9 @@ func (r *rewrite) writeFile(ctx context.Context, w *versionWriter, why reason, s
 		c.Notices = typed.NextColumnNotices(c.Notices, late, r.p.columnOptions().Columns, r.p.Now())
 		c.Files++
 	}
+	if len(merged.Merged) >= why.minSources {
+		r.remove(w.table, merged.Merged)
+	}
 
 	*why.cursor = sources[len(merged.Merged)+len(merged.Skipped)-1].position()
 	why.record(merged)
@@ -165,10 +173,27 @@ func (r *rewrite) writeFile(ctx context.Context, w *versionWriter, why reason, s
 	return nil
 }
 
-// publish stores r.next, after writing the version if there are compacted files.
+// end publishes what the compaction has finished, even if run has failed with err. It returns the error that is
+// left to report.
+func (r *rewrite) end(ctx context.Context, err error) error {
+	if r.hasAdvanced && !errors.Is(err, errChanged) {
+		err = cmp.Or(r.publish(ctx), err)
+	}
+	if errors.Is(err, errFileMissing) {
+		err = r.p.rebuild(ctx, r.stored, err.Error())
+	}
+
+	r.isOutdated = errors.Is(err, errChanged)
+	if r.isOutdated {
+		return nil
+	}
+	return err
+}
+
+// publish stores r.next, after writing the version if the table changes.
 func (r *rewrite) publish(ctx context.Context) error {
 	p, s := r.p, r.stored
-	if len(r.added) == 0 {
+	if len(r.replaced) == 0 && !r.concludes {
 		r.complete()
 		return p.markFillThenStore(ctx, s)
 	}
@@ -188,6 +213,9 @@ func (r *rewrite) publish(ctx context.Context) error {
 			return err
 		}
 
+		if r.concludes {
+			r.next.Erasure.Version = s.LastVersion
+		}
 		s.setPublished(w)
 		r.complete()
 		p.noteReplaced(s, r.replaced)
@@ -200,5 +228,6 @@ func (r *rewrite) complete() {
 	s := r.stored
 	s.Compaction = r.next.Compaction
 	s.Fill = r.next.Fill
+	s.Erasure = r.next.Erasure
 	s.Intent = nil
 }

@@ -28,14 +28,20 @@ type Source struct {
 	Key            string
 	Bytes, Records int64
 	MinTS, MaxTS   record.Micros // of the file's windows
-	// SHA256 is the hash of a compacted file, in hex. The hash of an object is in its window's manifest.
-	SHA256 string
+	// Partition is set if the file is the object of one partition.
+	Partition *string
+	// SHA256 (hex) and Compression are set for a compacted file. Those of an object are in its window's manifest.
+	SHA256, Compression string
+	// Originals has the objects whose records the file has, in that order. An object is its own original.
+	Originals []Original
 	// Problem, unless it is nil, says why the file cannot be merged.
 	Problem error
 
-	manifest  string           // the path of the manifest file that lists the file
-	originals []replacedObject // of a compacted file
+	manifest string // the path of the manifest file that lists the file
 }
+
+// IsCompacted reports whether the source is a compacted file.
+func (s Source) IsCompacted() bool { return isCompacted(s.Key) }
 
 func (s Source) position() sinkstate.TableCursor {
 	return sinkstate.TableCursor{TS: s.MinTS, Key: s.Key}
@@ -73,8 +79,11 @@ func (w *versionWriter) findSources(ctx context.Context, cursor sinkstate.TableC
 		}
 
 		err := w.readManifest(ctx, m, func(e manifestEntry) error {
+			if !f.wants(&e.File) {
+				return nil
+			}
 			source, usable := w.sourceOf(&e.File)
-			if usable && f.wants(&e.File) && source.MinTS < f.end && comparePositions(source.position(), cursor) > 0 {
+			if usable && source.MinTS < f.end && comparePositions(source.position(), cursor) > 0 {
 				source.manifest = m.Path
 				sources = append(sources, source)
 				lastDay = min(lastDay, e.File.Partition.Day)
@@ -131,6 +140,12 @@ func (w *versionWriter) manifestsFrom(day int32) []manifestFile {
 func (w *versionWriter) sourceOf(f *dataFile) (s Source, usable bool) {
 	key, inBucket := strings.CutPrefix(f.Path, w.table.url(""))
 	s = Source{Key: key, Bytes: f.Bytes, Records: f.Records, MinTS: tsBound(f.Lower), MaxTS: tsBound(f.Upper)}
+	s.Originals = []Original{{Key: key, Records: f.Records}} // readOriginals replaces it
+	for _, b := range f.Lower {
+		if b.Column == partitionColumn {
+			s.Partition = new(string(b.Value))
+		}
+	}
 	return s, inBucket && s.Bytes > 0 && dayOf(s.MinTS) == f.Partition.Day
 }
 

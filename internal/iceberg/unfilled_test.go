@@ -91,7 +91,7 @@ func TestDelayedFillWaitsUnlessItIsRequestedAgain(t *testing.T) {
 	if _, err := m.publisher().RequestFill(t.Context(), "", time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.tryCompact(); !errors.Is(err, ErrFillDelayed) {
+	if err := m.tryCompact(); !errors.Is(err, ErrDelayed) {
 		t.Fatalf("%+v, %v", m.entry().Fill, err)
 	}
 

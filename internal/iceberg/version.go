@@ -89,6 +89,7 @@ type versionWriter struct {
 	removals   []manifestFile   // the manifest files of such entries, which end the manifest list
 	written    int              // number of manifest files written for this version
 	compacted  []dataFile       // the files that a compaction adds
+	erases     bool             // the compaction is part of an erasure
 	excluded   []sinkstate.Span // the records that this version leaves out
 
 	fileChanges sinkstate.FileCounts // the files that this version adds, minus those that it removes
@@ -230,7 +231,6 @@ func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, wi
 	}
 	file.addBounds(tsColumn, longBound(int64(window.MinTS)), longBound(int64(window.MaxTS)))
 	file.addStats(window.Columns, window.Stats, window.Records)
-	w.next.Records += o.Records
 	return w.addFile(ctx, added, file)
 }
 
@@ -238,6 +238,7 @@ func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, wi
 func (w *versionWriter) addFile(ctx context.Context, b *manifestBuffer, file dataFile) error {
 	w.next.Files++
 	w.next.Bytes += file.Bytes
+	w.next.Records += file.Records
 	w.countFile(&file, 1)
 
 	v := w.next.Version

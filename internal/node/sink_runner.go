@@ -13,6 +13,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/node/processors"
 	"queen/internal/sink"
+	"queen/internal/sink/table"
 	"queen/stages/record"
 )
 
@@ -71,6 +72,7 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 		}
 		if cfg.Tenant == record.DefaultTenant {
 			opts.Roster = n.roster
+			opts.Erasures = table.Erasures{Log: b.LogEraser(cfg.Name), Dir: n.opts.Config.Dir, Room: b.SpareDisk}
 		}
 		return opts
 	}

@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -18,6 +19,8 @@ import (
 // So a KV entry says that the table is open. The owner writes the entry before it commits a window.
 // A deleted queue with an open table is claimed, handed off and taken over like any other queue.
 // Once the table has settled, the owner deletes the entry and releases the lease.
+//
+// A deleted queue with an unfinished erasure keeps its owner in the same way.
 //
 // An owner that publishes no tables writes the entry too. Its settings may be a mistake, and the
 // queue may be deleted before they are corrected.
@@ -39,11 +42,15 @@ func (e *env) openTable(ctx context.Context, queue string) error {
 // closeTable takes the next step towards closing the table of a deleted or disabled queue, and claims
 // the queue if necessary. closed is true if the queue has no open table any more.
 func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
-	if !q.cfg.Iceberg {
-		return true, nil
+	isErasing, err := q.table.IsErasing(ctx)
+	if err != nil || (!q.cfg.Iceberg && !isErasing) {
+		return err == nil, err
 	}
 
 	q.lakeChecked.Store(false) // so that a new queue of this name opens the table again
+	if isErasing {
+		return false, q.claim(ctx)
+	}
 	entries, err := q.out.applied.Entries(ctx, []string{q.openTableKey(q.name)})
 	if err != nil || len(entries) == 0 {
 		return err == nil, err
@@ -60,24 +67,18 @@ func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
 	return conflict == nil, nil
 }
 
-// addOpenTables starts the missing runners of the queues that have an open table, and that match a
-// pattern or have options for the sink. It returns the names of all such queues.
+// addOpenTables starts the missing runners of the queues that have an open table or an unfinished erasure, and that
+// match a pattern or have options for the sink. It returns the names of all such queues.
 func (s *Sink) addOpenTables(ctx context.Context) map[string]bool {
-	if !s.cfg.Iceberg {
-		return nil
-	}
-
-	prefix := sinkstate.OpenTablePrefix(s.cfg.Name)
-	entries, err := s.output.applied.Prefix(ctx, prefix)
-	if err != nil {
+	open, err := s.openTables(ctx)
+	erasing, erasingErr := s.tables.ErasingQueues(ctx)
+	if err := cmp.Or(err, erasingErr); err != nil {
 		s.reporter.Retrying("list", err)
 	}
 
-	names := make(map[string]bool, len(entries))
-	for _, entry := range entries {
-		name, err := url.PathUnescape(strings.TrimPrefix(entry.Key, prefix))
-		matches := s.cfg.MatchesPattern(name) != sinkstate.NotSelected
-		if err != nil || (!matches && s.catalog.Options(name).Changed == 0) {
+	names := make(map[string]bool, len(open))
+	for _, name := range append(open, erasing...) {
+		if s.cfg.MatchesPattern(name) == sinkstate.NotSelected && s.catalog.Options(name).Changed == 0 {
 			continue
 		}
 
@@ -87,4 +88,20 @@ func (s *Sink) addOpenTables(ctx context.Context) map[string]bool {
 		}
 	}
 	return names
+}
+
+// openTables returns the queues that have an open table.
+func (s *Sink) openTables(ctx context.Context) (queues []string, _ error) {
+	if !s.cfg.Iceberg {
+		return nil, nil
+	}
+
+	prefix := sinkstate.OpenTablePrefix(s.cfg.Name)
+	entries, err := s.output.applied.Prefix(ctx, prefix)
+	for _, entry := range entries {
+		if name, err := url.PathUnescape(strings.TrimPrefix(entry.Key, prefix)); err == nil {
+			queues = append(queues, name)
+		}
+	}
+	return queues, err
 }

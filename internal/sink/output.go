@@ -231,7 +231,8 @@ type queueOutput struct {
 	named      bool               // QUEEN_S3_QUEUES has the name itself
 	selected   sinkstate.Selected // by QUEEN_S3_QUEUES
 	lease      *commit.Lease
-	leased     *s3client.Client // sends requests only while the lease is valid
+	leased     *s3client.Client     // sends requests only while the lease is valid
+	unanswered *s3client.Unanswered // the writes of leased, and those of earlier owners
 	status     *status.Queue
 	partitions atomic.Int64 // the number of partitions when they were last counted
 	slow       atomic.Bool  // see stallWatch

@@ -228,6 +228,10 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 		return nil, fmt.Errorf("recover queue %q: %w", q.name, err)
 	}
 
+	if position.K == 0 && position.Redo == nil { // no owner has begun a window
+		q.out.unanswered.Clear()
+	}
+
 	cur, err := newCursor(q.out, info, ledger, position)
 	if err != nil {
 		return nil, &commit.Error{Kind: commit.Fatal, Err: err}

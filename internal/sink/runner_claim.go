@@ -27,7 +27,10 @@ func (q *queueRunner) claim(ctx context.Context) error {
 	}
 
 	q.status.Enter(status.Claiming)
+	// The earlier owner may send writes until the lease is ours. An erasure can see that before acquire has returned.
+	q.out.unanswered.NoteAll()
 	result, err := q.leases.acquire(ctx, q.lease, !q.claimedBefore)
+	q.out.unanswered.NoteAll()
 	if err != nil {
 		return fmt.Errorf("claim queue %q: %w", q.name, err)
 	}

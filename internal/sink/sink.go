@@ -79,8 +79,9 @@ type Options struct {
 	VersionBurst int
 	// ClusterVersion, which may be nil, returns the version that the cluster has reached.
 	ClusterVersion func() int
-	// Roster is set only for the default tenant.
-	Roster Roster
+	// Roster and Erasures are set only for the default tenant.
+	Roster   Roster
+	Erasures table.Erasures
 	// Shared holds the limits of the process. If it is nil, the sink gets its own.
 	Shared *Shared
 }
@@ -387,9 +388,12 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 	q.out = &queueOutput{output: s.output, name: name, lease: lease, status: q.status}
 	q.out.named = slices.Contains(s.cfg.Queues, name)
 	q.out.selected = s.cfg.Selects(name)
-	q.out.leased = s.output.client.WithPermit(lease.Check)
+	q.out.unanswered = &s3client.Unanswered{Now: s.now, Deadline: sinkapi.RequestDeadline}
+	q.out.leased = s.output.client.WithPermit(lease.Check).WithUnanswered(q.out.unanswered)
 	q.task = s.pool.NewTask(name, q, &q.mu)
-	q.table = s.tables.Add(table.Queue{Name: name, Lease: lease, Leased: q.out.leased, Status: q.status, Owner: q})
+	q.table = s.tables.Add(table.Queue{
+		Name: name, Lease: lease, Leased: q.out.leased, Unanswered: q.out.unanswered, Status: q.status, Owner: q,
+	})
 	s.queues.add(q)
 	return q, nil
 }

@@ -31,6 +31,8 @@ func (s *Sink) newTables(opts Options) *table.Set {
 		MaxConns:       opts.MaxConns,
 		Format:         s.output.format,
 		Upload:         s.output.uploadOptions(nil),
+		Formats:        s.shared.formats,
+		Erasures:       opts.Erasures,
 		Budget:         s.shared.budget,
 		Account:        s.output.account,
 		StallTimeout:   stallTimeout,

@@ -56,7 +56,7 @@ type Erasure struct {
 	// Next is the timestamp from which the check or the step has yet to deal with the records.
 	Next record.Micros `json:"next,omitempty"`
 	// Cutoff, unless it is 0, makes retention remove the records with an earlier timestamp, whatever the queue's
-	// options say. A committed window has all those records.
+	// options say. A committed window has all those records. It carries over to the queue's next erasure.
 	Cutoff record.Micros `json:"cutoff,omitempty"`
 	// Generation rises whenever an erasure has marked its manifests, and carries over to the queue's next erasure.
 	// A node must not serve a window that it has cached under another generation.
@@ -135,7 +135,9 @@ func ParseErasure(value []byte) (Erasure, error) {
 }
 
 // NeedsOwner reports whether the owner of the queue has work to do.
-func (e ErasureProgress) NeedsOwner() bool { return e.State == ErasureChecking || e.State == ErasureRunning }
+func (e ErasureProgress) NeedsOwner() bool {
+	return e.State == ErasureChecking || e.State == ErasureRunning
+}
 
 // HoldsLake reports whether a remirror or a move has to wait for the erasure. One that has failed holds nothing,
 // because another bucket may be the remedy.

@@ -113,6 +113,8 @@ type Table struct {
 	Compaction TableCompaction `json:"compaction,omitzero"`
 	// Fill is nil unless an operator has asked for a fill.
 	Fill *TableFill `json:"fill,omitempty"`
+	// Erasure is the table's part of the latest erasure. It is set from cluster version 12 on.
+	Erasure TableErasure `json:"erasure,omitzero"`
 	// Drops has the recent values of Published.DroppedBefore, oldest first. Together with Replaced, it says since
 	// when `queen lake gc` has had compacted files to remove. Both are set from cluster version 12 on.
 	Drops    []TableDrop   `json:"drops,omitempty"`
@@ -125,13 +127,25 @@ type Table struct {
 	Intended IntendedNulls `json:"intendedNulls,omitzero"`
 }
 
+// TableErasure says how far an erasure has come in a table. A table that is built again may list the erased
+// records again, so it forgets that.
+type TableErasure struct {
+	ID     record.Micros `json:"id"` // as in ErasureProgress
+	Cursor TableCursor   `json:"cursor"`
+	// Version is the first version that lists none of the records, or 0.
+	Version int64 `json:"version,omitempty"`
+}
+
+// Running reports whether the erasure has files left to replace.
+func (e TableErasure) Running() bool { return e.ID != 0 && e.Version == 0 }
+
 // TableDrop says that the days before a UTC date had left the table by a time of the log clock.
 type TableDrop struct {
 	Before string        `json:"before"`
 	At     record.Micros `json:"at"`
 }
 
-// ReplacedFile is a compacted file that a fill has replaced at a time of the log clock.
+// ReplacedFile is a compacted file that a fill or an erasure has replaced at a time of the log clock.
 type ReplacedFile struct {
 	Name string        `json:"name"` // without the directory
 	At   record.Micros `json:"at"`
@@ -239,6 +253,7 @@ func (t *Table) Reset() {
 	t.Unfilled = 0
 	t.Compaction = TableCompaction{Files: t.Compaction.Files} // the old files are still in the bucket
 	t.Fill = t.Fill.afterReset()
+	t.Erasure = TableErasure{}
 }
 
 // MayHaveRemovedFiles reports whether a drop, a compaction or a reset has followed an earlier entry.

@@ -52,6 +52,7 @@ type Client struct {
 	permit  func() error  // see WithPermit; may be nil
 	urgent  bool          // see Put
 
+	unanswered   *Unanswered  // see WithUnanswered; may be nil
 	partsNeedMD5 *atomic.Bool // see UploadPart
 	wakeups      *broadcast   // see RetryNow
 	probes       *probeState

@@ -243,11 +243,13 @@ func (c *Client) attemptOnce(
 	if err == nil {
 		return nil, false, nil
 	}
+
+	e = c.newError(op, key, err)
+	c.unanswered.noteFailure(e)
 	if errors.Is(context.Cause(ctx), errInterrupted) {
 		return c.notSentError(op, key, errInterrupted), false, nil
 	}
 
-	e = c.newError(op, key, err)
 	expired := errors.Is(context.Cause(ctx), errAttemptTimeout)
 	if expired && e.awaitedStore() {
 		e.Retryable = true

@@ -1,19 +1,17 @@
 package resume
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
-	"queen/encode/codec"
+	"queen/encode/jsonl"
 	"queen/internal/lake/parquetfile"
 	"queen/stages/record"
 	"queen/upload"
@@ -25,7 +23,6 @@ import (
 const (
 	maxReadbacks    = 2                // windows that one resume reads at the same time
 	readbackTimeout = 10 * time.Minute // for all windows of one resume
-	lineBuffer      = 64 << 10         // must fit the part of a JSONL line before the payload
 )
 
 var errReadbackTimeout = fmt.Errorf("reading the lake took more than %v: resume this queue alone, with --queue",
@@ -44,12 +41,12 @@ func (c *Comparer) limitReadback(read func(context.Context) error) error {
 	return err
 }
 
-// recordVisitor receives the offset and the timestamp of a record.
-type recordVisitor func(offset int64, ts record.Micros)
+// recordVisitor receives the name of a record.
+type recordVisitor func(partition string, ts record.Micros, offset int64)
 
-// readWindow calls visit for each record of window k. An object is compared with its hash only
-// after its last record is visited, so after an error the caller must discard everything that visit
-// received.
+// readWindow calls visit for each record of window k as it was committed. So a restored log may have the erased
+// records, and the lake does not count as lacking them. An object is compared with its hash only after its
+// last record is visited, so after an error the caller must discard everything that visit received.
 func readWindow(ctx context.Context, lake upload.Lake, k uint64, visit recordVisitor) error {
 	m, err := lake.OpenManifest(ctx, k)
 	switch {
@@ -60,6 +57,10 @@ func readWindow(ctx context.Context, lake upload.Lake, k uint64, visit recordVis
 	case m.Format == "parquet" && lake.Identity.Tenant != record.DefaultTenant:
 		// The Parquet library can allocate gigabytes for a crafted file of a few hundred KB.
 		return errors.New("the broker does not parse Parquet from a tenant's bucket")
+	case m.HasErased && lake.Identity.Tenant == record.DefaultTenant:
+		if visit, err = visitErased(ctx, lake, m, visit); err != nil {
+			return err
+		}
 	}
 
 	for object, err := range m.All(ctx) {
@@ -71,6 +72,28 @@ func readWindow(ctx context.Context, lake upload.Lake, k uint64, visit recordVis
 		}
 	}
 	return nil
+}
+
+// visitErased calls visit for the erased records of a window, and returns a visitor that skips them. An object may still
+// have them.
+func visitErased(
+	ctx context.Context, lake upload.Lake, summary *upload.ManifestReader, visit recordVisitor,
+) (recordVisitor, error) {
+	m, err := lake.ReadManifest(ctx, summary.K, summary.Size)
+	if m == nil || m.Erased.Records() > m.Records {
+		return nil, cmp.Or(err, errors.New("its manifest has changed, or is damaged"))
+	}
+
+	for _, r := range m.Erased {
+		for offset := r.From; offset <= r.To; offset++ {
+			visit(r.Partition, r.TS, offset)
+		}
+	}
+	return func(partition string, ts record.Micros, offset int64) {
+		if !m.Erased.Has(partition, ts, offset) {
+			visit(partition, ts, offset)
+		}
+	}, nil
 }
 
 func readObject(
@@ -86,8 +109,10 @@ func readObject(
 	}
 	defer body.Close()
 
+	contents := object.Contents()
+	largest := slices.MaxFunc(contents, func(a, b upload.Content) int { return cmp.Compare(a.Bytes, b.Bytes) })
 	sum := sha256.New()
-	stored := io.TeeReader(io.LimitReader(body, object.Bytes), sum)
+	stored := io.TeeReader(io.LimitReader(body, largest.Bytes), sum)
 	scan := scanJSONL
 	if m.Format == "parquet" {
 		scan = scanParquet
@@ -95,58 +120,19 @@ func readObject(
 	if err := scan(ctx, stored, m.Compression, visit); err != nil {
 		return err
 	}
-	if hex.EncodeToString(sum.Sum(nil)) != object.SHA256 {
+	hash := hex.EncodeToString(sum.Sum(nil))
+	if !slices.ContainsFunc(contents, func(c upload.Content) bool { return c.SHA256 == hash }) {
 		return errors.New("its SHA-256 does not match the hash in the manifest")
 	}
 	return nil
 }
 
-// scanJSONL reads an object to its end. It parses only the beginning of each line.
+// scanJSONL reads an object to its end.
 func scanJSONL(ctx context.Context, object io.Reader, compression string, visit recordVisitor) error {
-	plain, err := codec.NewReader(compression, object)
-	if err != nil {
-		return err
-	}
-	defer plain.Close()
-
-	in := bufio.NewReaderSize(plain, lineBuffer)
-	for inPayload := false; ctx.Err() == nil; {
-		part, err := in.ReadSlice('\n')
-		if errors.Is(err, io.EOF) && len(part) == 0 && !inPayload {
-			return nil
-		}
-		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
-			return err
-		}
-
-		if !inPayload {
-			if err := scanLine(part, visit); err != nil {
-				return err
-			}
-		}
-		inPayload = err != nil
-	}
-	return ctx.Err()
-}
-
-func scanLine(line []byte, visit recordVisitor) error {
-	// The first match is the real payload field. An earlier string cannot contain this text,
-	// because quotes inside a string are escaped.
-	end := bytes.Index(line, []byte(`,"payload":`))
-	var envelope struct {
-		Offset int64
-		TS     string
-	}
-	if end < 0 || json.Unmarshal(append(line[:end:end], '}'), &envelope) != nil {
-		return errors.New("a line is not a record")
-	}
-
-	ts, err := record.ParseISO(envelope.TS)
-	if err != nil {
-		return errors.New("a line has no valid timestamp")
-	}
-	visit(envelope.Offset, ts)
-	return nil
+	return jsonl.Filter(ctx, io.Discard, object, compression, func(p string, ts record.Micros, o int64) (bool, error) {
+		visit(p, ts, o)
+		return false, nil
+	})
 }
 
 // scanParquet copies an object to a temporary file, because a Parquet reader needs the footer
@@ -166,7 +152,7 @@ func scanParquet(ctx context.Context, object io.Reader, compression string, visi
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
-		visit(row.Offset, row.TS)
+		visit(row.Partition, row.TS, row.Offset)
 	}
 	return nil
 }

@@ -231,7 +231,7 @@ func (c *Comparer) compareWithObjects(
 		}
 	}
 
-	err = readWindow(ctx, lake, k, func(offset int64, ts record.Micros) {
+	err = readWindow(ctx, lake, k, func(_ string, ts record.Micros, offset int64) {
 		i := sort.Search(len(pieces), func(i int) bool { return pieces[i].last >= ts })
 		if i < len(pieces) && pieces[i].first <= ts {
 			pieces[i].lake.add(seed, offset, ts)

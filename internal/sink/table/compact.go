@@ -98,7 +98,7 @@ func (t *Runner) compact(ctx context.Context) (started bool) {
 		state = compactionState{}
 	case err == nil || errors.Is(err, errNotWanted):
 		state = compactionState{next: t.set.env.Now(), refusals: state.refusals}
-	case needsWindow || errors.Is(err, errOtherCompaction) || errors.Is(err, iceberg.ErrFillDelayed):
+	case needsWindow || errors.Is(err, errOtherCompaction) || errors.Is(err, iceberg.ErrDelayed):
 		state = t.delayCompaction(state, p.filling, false)
 	default:
 		state = t.delayCompaction(state, p.filling, started)

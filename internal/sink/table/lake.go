@@ -62,14 +62,15 @@ func (l tableLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error
 	}
 
 	w := &iceberg.Window{
-		Start:   m.Start,
-		End:     m.End,
-		Format:  m.Format,
-		Records: m.Records,
-		Columns: m.LakeColumns(),
-		LastID:  m.LastID,
-		Stats:   m.ColumnStats(),
-		Memory:  2*m.PageBytes + int64(len(m.Columns))<<10, // the strings, and the structs that hold them
+		Start:     m.Start,
+		End:       m.End,
+		Format:    m.Format,
+		Records:   m.Records,
+		Columns:   m.LakeColumns(),
+		LastID:    m.LastID,
+		Stats:     m.ColumnStats(),
+		Replacing: m.Replacing,
+		Memory:    2*m.PageBytes + int64(len(m.Columns))<<10, // the strings, and the structs that hold them
 	}
 	if m.MinTS != nil {
 		w.MinTS = *m.MinTS

@@ -78,12 +78,9 @@ func (m merger) Merge(ctx context.Context, job iceberg.MergeJob) (iceberg.Compac
 
 // write makes one attempt at the compacted file. It sets the Problem of each source that it skips.
 func (m merger) write(ctx context.Context, job iceberg.MergeJob) (iceberg.CompactedFile, error) {
-	uploadOptions := m.set.env.Upload
-	// The abort of an upload must be short, because the compaction still holds its memory.
-	uploadOptions.Client = m.queue.Leased.WithAbortTimeout(m.set.env.StallTimeout / 4)
 	w := &compactedWriter{
 		ctx:    ctx,
-		upload: upload.NewSidecar(uploadOptions, job.Key, m.format.ContentType()),
+		upload: upload.NewSidecar(m.permit.runner.uploadOptions(), job.Key, m.format.ContentType()),
 		sum:    sha256.New(),
 	}
 	defer w.upload.Abort()
@@ -94,10 +91,7 @@ func (m merger) write(ctx context.Context, job iceberg.MergeJob) (iceberg.Compac
 	c.result.Findings = make([]typed.Findings, len(job.Columns))
 	options := parquet.CompactedOptions{
 		Tenant: m.set.env.Config.Tenant.String(), Queue: m.queue.Name, Columns: job.Columns,
-		OnLate: func(column int, mismatches int64, findings typed.Findings) {
-			c.result.Mismatches[column] += mismatches
-			c.result.Findings[column].Merge(findings)
-		},
+		OnLate: c.result.AddLate,
 	}
 	stats, err := m.format.EncodeCompacted(w, options, func(add func(parquet.Row) error) error {
 		c.add = add
@@ -114,6 +108,14 @@ func (m merger) write(ctx context.Context, job iceberg.MergeJob) (iceberg.Compac
 	c.result.Bytes = w.bytes
 	c.result.SHA256 = hex.EncodeToString(w.sum.Sum(nil))
 	return c.result, w.upload.Finish(ctx)
+}
+
+// uploadOptions returns the options for the upload of a file that holds a permit. Its abort must be short, because
+// others may be waiting for the memory.
+func (t *Runner) uploadOptions() upload.StageOptions {
+	options := t.set.env.Upload
+	options.Client = t.queue.Leased.WithAbortTimeout(t.set.env.StallTimeout / 4)
+	return options
 }
 
 // copier passes the records of the sources to the encoder.
@@ -215,12 +217,15 @@ func (c *copier) copyRow(ctx context.Context, source iceberg.Source, row parquet
 	if err := row.Check(); err != nil {
 		return sourceProblem{err}
 	}
+	if row.Weight() > parquet.MaxCompactedRowWeight {
+		return problemf("a record has %d bytes, the limit is %d", row.Weight(), parquet.MaxCompactedRowWeight)
+	}
 	if row.TS < source.MinTS || row.TS > source.MaxTS {
 		return problemf("a record is outside the time range that the table lists")
 	}
 
 	c.records++
-	c.permit.progress.Add(1)
+	c.permit.Progress()
 	if err := ctx.Err(); err != nil || c.spoiled {
 		return err
 	}

@@ -3,10 +3,13 @@ package table
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"queen/internal/iceberg"
 	"queen/internal/sinkstate"
+	"queen/stages/sinkapi"
+	"queen/upload"
 )
 
 // gcChecker finds the tables with a compacted file that `queen lake gc` should have removed
@@ -56,6 +59,9 @@ func (c *gcChecker) checkTables(ctx context.Context, tables []sinkstate.Table) {
 
 func (c *gcChecker) checkTable(ctx context.Context, p *iceberg.Publisher, o iceberg.Overdue, last gcCheck) gcCheck {
 	key, err := p.FindOverdue(ctx, o, c.env.Client.Head)
+	if err == nil && key == "" && o.DroppedBefore() != "" {
+		key, err = c.findRewritten(ctx, p.Table.Queue, o.DroppedBefore())
+	}
 	if err == nil {
 		return gcCheck{covers: o, key: key}
 	}
@@ -65,4 +71,37 @@ func (c *gcChecker) checkTable(ctx context.Context, p *iceberg.Publisher, o iceb
 	}
 	last.retryAt = c.env.Now().Add(fileRecheckInterval)
 	return last
+}
+
+// maxSearchedWindows limits the manifests that findRewritten reads.
+const maxSearchedWindows = 8
+
+// findRewritten returns the key of an object of a day before a date, in a window that an erasure has rewritten, or "".
+// A lifecycle rule counts from that new upload, so gc has to delete the object. Once the rule has deleted the other
+// objects of those days, it is among the queue's first keys.
+func (c *gcChecker) findRewritten(ctx context.Context, queue, date string) (string, error) {
+	if e, err := c.findErasure(ctx, queue); e.Generation == 0 {
+		return "", err
+	}
+
+	lake := c.lake(c.env.Client, queue)
+	root := sinkapi.DataRoot(lake.Prefix, lake.Identity.Tenant, queue)
+	windows := map[uint64]bool{}
+	searched := 0
+	for object, err := range lake.Client.ListPaged(ctx, root, "", tablePageSize) {
+		searched++
+		if err != nil || strings.TrimPrefix(object.Key, root+"dt=") >= date || searched > tablePageSize {
+			return "", err
+		}
+
+		k := upload.WindowOf(object.Key)
+		if windows[k] || len(windows) == maxSearchedWindows {
+			continue
+		}
+		windows[k] = true
+		if m, err := lake.OpenManifest(ctx, k); err != nil || (m != nil && m.Rewritten) {
+			return object.Key, err
+		}
+	}
+	return "", nil
 }

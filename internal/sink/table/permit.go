@@ -36,7 +36,7 @@ var (
 	errNotWanted = errors.New("the compaction is no longer wanted")
 )
 
-// permit is what one compaction may use of its node.
+// permit is what one compaction, or one slice of an erasure, may use of its node.
 type permit struct {
 	runner  *Runner
 	filling bool // the compaction is part of a fill
@@ -48,16 +48,19 @@ type permit struct {
 	base, extra int64 // the bytes that it holds
 }
 
-// run calls fn with bytes of the memory budget, if they are free and no other table of this node is being
-// compacted. It cancels fn when fn has to give way.
+// run is like reserve, but fails while another table of this node is being compacted.
 func (p *permit) run(ctx context.Context, bytes int64, fn func(context.Context) error) error {
 	env := &p.runner.set.env
 	if !env.Compacting.TryLock() {
 		return errOtherCompaction
 	}
 	defer env.Compacting.Unlock()
+	return p.reserve(ctx, bytes, fn)
+}
 
-	p.account = env.Budget.NewAccount()
+// reserve calls fn with bytes of the memory budget, if they are free. It cancels fn when fn has to give way.
+func (p *permit) reserve(ctx context.Context, bytes int64, fn func(context.Context) error) error {
+	p.account = p.runner.set.env.Budget.NewAccount()
 	if !p.account.TryAcquire(bytes) {
 		return errNoFreeMemory
 	}
@@ -70,7 +73,7 @@ func (p *permit) run(ctx context.Context, bytes int64, fn func(context.Context) 
 	defer cancel(nil)
 	watcher.Go(func() { cancel(p.watch(ctx)) })
 
-	if err := fn(s3client.WithWatch(ctx, func() func() { return func() { p.progress.Add(1) } })); err != nil {
+	if err := fn(s3client.WithWatch(ctx, func() func() { return p.Progress })); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil
@@ -91,6 +94,14 @@ func (p *permit) extend(bytes int64) error {
 	p.extra = bytes
 	return nil
 }
+
+// Grow implements erase.Permit. An erasure cannot skip a file, so it takes the whole budget for one that needs more.
+func (p *permit) Grow(bytes int64) error {
+	return p.extend(min(bytes, p.runner.set.env.Budget.Limit()) - p.base)
+}
+
+// Progress notes a finished request or a copied record.
+func (p *permit) Progress() { p.progress.Add(1) }
 
 // watch returns why the compaction must end, or nil once ctx has ended.
 func (p *permit) watch(ctx context.Context) error {

@@ -7,8 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
+	"queen/internal/sink/erase"
 	"queen/internal/sink/reread"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
@@ -53,6 +55,10 @@ type Runner struct {
 	pace *rate.Limiter
 	// fillRequested ends the delay after a failed compaction. The next attempt resets it.
 	fillRequested atomic.Bool
+
+	// turn is held during a step of the table, and during a slice of an erasure. It guards eraser and tableMisses.
+	turn   *semaphore.Weighted
+	eraser *erase.Eraser // nil until it is needed
 
 	mu       sync.Mutex
 	task     *scheduler.Task // nil in a sink without tables; set once
@@ -167,8 +173,7 @@ func (t *Runner) step(ctx context.Context) (again bool) {
 	queueEstablished := t.queue.Owner.Established()
 	t.mu.Unlock()
 
-	o, err := t.publish(ctx)
-	compacted := o.caughtUp && t.compact(ctx)
+	o, compacted, err := t.publishAndCompact(ctx)
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -196,7 +201,16 @@ func (t *Runner) step(ctx context.Context) (again bool) {
 	return t.scheduleLocked(o, recoveriesBefore)
 }
 
-// publish publishes at most one version, if this node holds the lease.
+func (t *Runner) publishAndCompact(ctx context.Context) (o outcome, compacted bool, err error) {
+	if !t.takeTurn(ctx) {
+		return o, false, context.Cause(ctx)
+	}
+	defer t.endTurn()
+	o, err = t.publish(ctx)
+	return o, o.caughtUp && t.compact(ctx), err
+}
+
+// publish publishes at most one version, if this node holds the lease. The caller has the turn.
 func (t *Runner) publish(ctx context.Context) (o outcome, err error) {
 	held := t.queue.Lease.Held()
 	err = t.queue.Lease.Check()
@@ -218,7 +232,7 @@ func (t *Runner) publish(ctx context.Context) (o outcome, err error) {
 				t.set.env.Upload.Hook(point)
 			}
 			o.caughtUp, err = publisher.Step(ctx)
-			return err
+			return t.settleWindow(ctx, err)
 		})
 	}
 

@@ -11,6 +11,7 @@
 //	merge.go    writes a compacted file; download.go and largefile.go read the files that it replaces
 //	refusal.go  decides when to skip a file that the store refuses to return
 //	fill.go     takes the requests of `queen queue columns fill`
+//	erase.go    schedules erasures, which change the table and the windows
 //	days.go     drops the days that a table no longer keeps
 //	missing.go  notices that a table lists a file that was deleted
 //	overdue.go  notices that nobody runs `queen lake gc`
@@ -68,8 +69,10 @@ type Env struct {
 	Bucket   Bucket
 	MaxConns int // of Client, or 0
 	// Format and Upload are those of new windows. A compaction writes its files with them.
-	Format encode.Format
-	Upload upload.StageOptions
+	Format   encode.Format
+	Upload   upload.StageOptions
+	Formats  encode.Registry
+	Erasures Erasures
 
 	Budget  *stages.Budget
 	Account *stages.Account // the sink's
@@ -86,6 +89,14 @@ type Env struct {
 	AbortOnPanic func(component string, fn func())
 }
 
+// Erasures is what erasures need of the node. Log is nil for the sink of a tenant, which has none.
+type Erasures struct {
+	Log sinkstate.LogEraser
+	// Dir and Room are as in erase.Env.
+	Dir  string
+	Room func() int64
+}
+
 // Bucket knows whether the bucket works.
 type Bucket interface {
 	// State returns whether the bucket is down, and how often it has come back.
@@ -100,7 +111,9 @@ type Queue struct {
 	Name   string
 	Lease  *commit.Lease
 	Leased *s3client.Client // sends requests only while the lease is valid
-	Status *status.Queue
+	// Unanswered has the writes of Leased, and those of earlier owners.
+	Unanswered *s3client.Unanswered
+	Status     *status.Queue
 	// Owner is never called with a lock of this package held, except for its method Established.
 	Owner Owner
 }
@@ -154,7 +167,7 @@ func New(env Env) *Set {
 
 // Add returns the runner of a new queue. Runner.TryRemove takes the runner out again.
 func (s *Set) Add(queue Queue) *Runner {
-	t := &Runner{set: s, queue: queue}
+	t := &Runner{set: s, queue: queue, turn: semaphore.NewWeighted(1)}
 	if cfg := s.env.Config; cfg.Iceberg {
 		t.pace = rate.NewLimiter(rate.Every(cfg.IcebergInterval), s.env.VersionBurst)
 		t.task = s.pool.NewTask(queue.Name, t, &t.mu)
@@ -210,6 +223,9 @@ func (s *Set) Start(ctx context.Context, start func(component string, loop func(
 		gc := &gcChecker{Set: s}
 		start("gc check", func(ctx context.Context) { s.everyMinute(ctx, "gc check", gc.checkTables) })
 		start("fill", s.watchFillRequests)
+	}
+	if s.env.Erasures.Log != nil {
+		start("erase", s.eraseLoop)
 	}
 	if s.glue != nil {
 		start("glue", s.glue.run)
@@ -322,6 +338,7 @@ func (s *Set) publisher(client *s3client.Client, queue string) *iceberg.Publishe
 		Notice:      func(message string) { s.env.Reporter.TableNotice(queue, message) },
 
 		ClusterVersion: s.env.ClusterVersion,
+		Erasing:        func() uint64 { return s.lastErasingWindow(queue) },
 		Columns: func() typed.Options {
 			info, _ := s.env.Queues.Find(queue)
 			return info.ColumnOptions()
