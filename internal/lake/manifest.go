@@ -28,6 +28,7 @@ type Manifest struct {
 	MinTS       *record.Micros `json:"minTs"`
 	MaxTS       *record.Micros `json:"maxTs"`
 	Lost        []LostRange    `json:"lost"`
+	Erased      Holes          `json:"erased,omitempty"`
 	Columns     []Column       `json:"columns,omitempty"`
 	LastID      int            `json:"lastColumnId,omitempty"` // as in typed.Schema
 	Dropped     []typed.Column `json:"dropped,omitempty"`
@@ -46,6 +47,10 @@ type DataObject struct {
 	Partition *string `json:"partition"`
 	First     *int64  `json:"firstOffset"`
 	Last      *int64  `json:"lastOffset"`
+	// An erasure sets these two fields. Earlier begins with the committed content, and Next is set while
+	// the object is being replaced.
+	Earlier []Content `json:"earlier,omitempty"`
+	Next    *Content  `json:"next,omitempty"`
 }
 
 // LostRange is a range of offsets whose records were removed before the sink read them. Both ends
@@ -123,8 +128,8 @@ func (m *Manifest) Check(at Key) []string {
 	var records, bytes int64
 	for i, o := range m.Objects {
 		m.checkObject(i, &bad)
-		records += o.Records
-		bytes += o.Bytes
+		records += o.Committed().Records
+		bytes += o.Committed().Bytes
 	}
 	want(records == m.Records && bytes == m.Bytes, "sums are %d records, %d bytes, its objects have %d, %d",
 		m.Records, m.Bytes, records, bytes)
@@ -134,6 +139,7 @@ func (m *Manifest) Check(at Key) []string {
 	for _, l := range m.Lost {
 		l.check(&bad)
 	}
+	m.checkErased(&bad)
 
 	err = typed.CheckLakeColumns(m.LakeColumns())
 	want(err == nil, "%v", err)
@@ -155,13 +161,15 @@ func (m *Manifest) checkObject(i int, bad *findings) {
 		"object %d does not name its partition and offsets as a %s window does", i, m.Layout)
 	if o.Partition != nil {
 		bad.want(0 <= *o.First && *o.First <= *o.Last, "object %d has offsets %d to %d", i, *o.First, *o.Last)
-		bad.want(o.Records > 0, "object %d of partition %q has no record", i, *o.Partition)
+		bad.want(o.Committed().Records > 0, "object %d of partition %q has no record", i, *o.Partition)
 		if i > 0 && m.Objects[i-1].Partition != nil {
 			bad.want(*m.Objects[i-1].Partition < *o.Partition, "object %d of partition %q comes after that of %q",
 				i, *o.Partition, *m.Objects[i-1].Partition)
 		}
 	}
-	bad.want(len(o.SHA256) == 64 && strings.Trim(o.SHA256, "0123456789abcdef") == "", "sha256 is %q", o.SHA256)
+	for _, c := range o.Contents() {
+		bad.want(len(c.SHA256) == 64 && strings.Trim(c.SHA256, "0123456789abcdef") == "", "sha256 is %q", c.SHA256)
+	}
 }
 
 func (l LostRange) check(bad *findings) {

@@ -6,14 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"strings"
 
 	"queen/internal/base/jsonstream"
+	"queen/stages/record"
 	"queen/stages/typed"
 )
 
 // maxManifestValue limits one object, lost range, column or other value of a manifest, in bytes. An
-// object with the longest key and partition name has less than 9 KB, even if every byte is escaped.
+// object with the longest key and partition name has less than 11 KB, even if every byte is escaped.
 const maxManifestValue = 16 << 10
 
 // ParseManifest reads a manifest. It ignores unknown fields, so that a newer sink can add fields
@@ -80,6 +82,7 @@ type manifestParser struct {
 
 	input    *jsonstream.Reader
 	manifest Manifest
+	erased   int64 // records in manifest.Erased
 }
 
 func (p *manifestParser) parse(text io.Reader) error {
@@ -108,6 +111,7 @@ func (p *manifestParser) parse(text io.Reader) error {
 			m.Lost = []LostRange{}
 			return r.List(p.readLostRange)
 		},
+		"erased":       func() error { return r.List(p.readErased) },
 		"columns":      func() error { return r.List(p.readColumn) },
 		"lastColumnId": r.Into(&m.LastID),
 		"dropped":      func() error { return r.List(p.readDropped) },
@@ -139,6 +143,8 @@ func (p *manifestParser) readObject(i int) error {
 		return fmt.Errorf("object %d has no key", i)
 	case (o.Partition == nil) != (o.First == nil) || (o.First == nil) != (o.Last == nil):
 		return fmt.Errorf("object %d needs all or none of partition, firstOffset and lastOffset", i)
+	case len(o.Earlier) > maxEarlier:
+		return fmt.Errorf("object %d has more than %d earlier contents", i, maxEarlier)
 	}
 
 	p.manifest.Objects = append(p.manifest.Objects, o)
@@ -172,6 +178,34 @@ func (p *manifestParser) readLostRange(i int) error {
 		l.check(&bad)
 	}
 	return bad.err()
+}
+
+// readErased is always strict, because a reader that searched a list in the wrong order would return erased records.
+func (p *manifestParser) readErased(i int) error {
+	var v struct {
+		Partition *string
+		TS        *record.Micros
+		From, To  *int64
+	}
+	if err := p.input.Decode(&v); err != nil {
+		return fmt.Errorf("erased range %d: %w", i, err)
+	}
+	if v.Partition == nil || v.TS == nil || v.From == nil || v.To == nil {
+		return fmt.Errorf("erased range %d needs partition, ts, from and to", i)
+	}
+
+	run := record.Run{Partition: *v.Partition, TS: *v.TS, From: *v.From, To: *v.To}
+	if run.From < 0 || run.To < run.From || run.To >= math.MaxInt64-p.erased {
+		return fmt.Errorf("erased range %d has the offsets %d to %d", i, run.From, run.To)
+	}
+	before := Row{Partition: run.Partition, TS: run.TS, Offset: run.From - 1}
+	if i > 0 && compareEnd(p.manifest.Erased[i-1], before) >= 0 {
+		return fmt.Errorf("erased range %d overlaps, adjoins or precedes the range before it", i)
+	}
+
+	p.erased += run.To - run.From + 1
+	p.manifest.Erased = append(p.manifest.Erased, run)
+	return nil
 }
 
 func (p *manifestParser) readColumn(i int) error {

@@ -52,11 +52,22 @@ func encodeManifest(m lake.Manifest) []byte {
 			b = append(b, ',')
 		}
 		b = lake.AppendQuoted(append(b, `{"key":`...), o.Key)
-		b = fmt.Appendf(b, `,"bytes":%d,"records":%d,"sha256":`, o.Bytes, o.Records)
-		b = lake.AppendQuoted(b, o.SHA256)
+		b = appendContent(append(b, ','), o.Current())
 		if o.Partition != nil {
 			b = lake.AppendQuoted(append(b, `,"partition":`...), *o.Partition)
 			b = fmt.Appendf(b, `,"firstOffset":%d,"lastOffset":%d`, *o.First, *o.Last)
+		}
+
+		if len(o.Earlier) > 0 {
+			separator := `,"earlier":[{`
+			for _, c := range o.Earlier {
+				b = appendContent(append(b, separator...), c)
+				separator = "},{"
+			}
+			b = append(b, "}]"...)
+		}
+		if o.Next != nil {
+			b = append(appendContent(append(b, `,"next":{`...), *o.Next), '}')
 		}
 		b = append(b, '}')
 	}
@@ -82,6 +93,16 @@ func encodeManifest(m lake.Manifest) []byte {
 	}
 	b = append(b, ']')
 
+	if len(m.Erased) > 0 {
+		separator := `,"erased":[{"partition":`
+		for _, r := range m.Erased {
+			b = lake.AppendQuoted(append(b, separator...), r.Partition)
+			b = fmt.Appendf(b, `,"ts":%d,"from":%d,"to":%d}`, r.TS, r.From, r.To)
+			separator = `,{"partition":`
+		}
+		b = append(b, ']')
+	}
+
 	if len(m.Columns) > 0 {
 		separator := `,"columns":[`
 		for _, c := range m.Columns {
@@ -106,6 +127,11 @@ func encodeManifest(m lake.Manifest) []byte {
 	text("writer", m.Writer)
 	text("committedAt", m.CommittedAt)
 	return append(b, '}')
+}
+
+// appendContent writes the fields that describe the bytes of an object.
+func appendContent(b []byte, c lake.Content) []byte {
+	return lake.AppendQuoted(fmt.Appendf(b, `"bytes":%d,"records":%d,"sha256":`, c.Bytes, c.Records), c.SHA256)
 }
 
 // appendDefinition writes the fields of a column that a user declares.
