@@ -120,6 +120,7 @@ gc:
   # In cron's format and in UTC, such as "0 4 * * *". Empty means never.
   schedule: ""
   # A Secret with the keys access-key and secret-key. Without it, the job uses the brokers' credentials.
+  # After an erasure, the key needs more permissions: see "Clean up Iceberg tables" in docs/deploy.md.
   existingSecret: ""
   # Longer than your longest query.
   minAge: 24h

@@ -24,7 +24,7 @@ type Filter struct {
 // Cat writes the records of every committed window as JSON lines, queue by queue and in window
 // order. It is like `zstd -dc` for a whole lake, in any format and compression: a Parquet row is
 // printed as the equivalent line. Cat does not open an object if its manifest shows that the filter
-// selects none of its records.
+// selects none of its records. It never writes an erased record.
 //
 // If o selects several queues, each line begins with the fields "queue" and "tenant", so that a
 // reader can tell the queues apart.
@@ -110,7 +110,7 @@ func (p *printer) printQueue(ctx context.Context, q *QueueKeys) (err error) {
 		if err := m.CheckReadable(); err != nil {
 			return fmt.Errorf("%s: %w", key, err)
 		}
-		if err := p.printWindow(ctx, &m); err != nil || m.End >= p.to {
+		if err := p.printWindow(ctx, q, &m); err != nil || m.End >= p.to {
 			return err
 		}
 		if err := p.out.Flush(); err != nil { // the next record may be many windows away
@@ -120,11 +120,21 @@ func (p *printer) printQueue(ctx context.Context, q *QueueKeys) (err error) {
 	return nil
 }
 
-func (p *printer) printWindow(ctx context.Context, m *Manifest) error {
+func (p *printer) printWindow(ctx context.Context, q *QueueKeys, m *Manifest) error {
+	if p.skipIfCollected(ctx, q, m) {
+		return nil
+	}
+
 	p.Summary.Windows++
 	for _, l := range m.Lost {
 		if p.wantsPartition(l.Partition) {
 			p.Summary.Lost += l.To - l.From + 1
+		}
+	}
+
+	for _, run := range m.Erased {
+		if p.wantsRow(Row{Partition: run.Partition, TS: run.TS}) {
+			p.Summary.Erased += run.To - run.From + 1
 		}
 	}
 
@@ -133,15 +143,15 @@ func (p *printer) printWindow(ctx context.Context, m *Manifest) error {
 		return nil
 	}
 
-	for _, o := range m.Objects {
-		if o.Partition != nil && !p.wantsPartition(*o.Partition) {
+	for i, o := range m.Objects {
+		if (o.Partition != nil && !p.wantsPartition(*o.Partition)) || m.isFullyErased(o) {
 			continue
 		}
 
 		wantsAll := p.wantsTime(oldest) && p.wantsTime(newest) && (p.partition == "" || o.Partition != nil)
-		s, err := p.printObject(ctx, o.Key, m, wantsAll)
-		if err == nil && s.SHA256 != o.SHA256 {
-			err = fmt.Errorf("sha256 is %s, its manifest says %s", s.SHA256, o.SHA256)
+		s, err := p.printObject(ctx, o, m, wantsAll)
+		if err == nil {
+			err = m.checkHash(ctx, p.Store, i, s.SHA256)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", o.Key, err)
@@ -153,13 +163,14 @@ func (p *printer) printWindow(ctx context.Context, m *Manifest) error {
 	return nil
 }
 
-// printObject writes the selected records of one object. If wantsAll is set, lines are copied
-// without being parsed.
-func (p *printer) printObject(ctx context.Context, key string, m *Manifest, wantsAll bool) (ObjectStats, error) {
+// printObject writes the selected records of one object. If wantsAll is set and no record is erased,
+// lines are copied without being parsed.
+func (p *printer) printObject(ctx context.Context, o DataObject, m *Manifest, wantsAll bool) (ObjectStats, error) {
+	holes := m.Erased.In(o)
 	if m.Format == "parquet" {
 		var line []byte
-		return ReadParquet(ctx, p.Store, key, m, nil, func(_ int64, row Row) error {
-			if !p.wantsRow(row) {
+		return ReadParquet(ctx, p.Store, o.Key, m, nil, func(_ int64, row Row) error {
+			if !p.wantsRow(row) || holes.Has(row) {
 				return nil
 			}
 			line = appendLine(line[:0], row)
@@ -167,13 +178,13 @@ func (p *printer) printObject(ctx context.Context, key string, m *Manifest, want
 		})
 	}
 
-	return ReadLines(ctx, p.Store, key, m.Compression, func(n int64, line []byte) error {
-		if !wantsAll {
+	return streamLines(ctx, p.Store, o.Key, m.Compression, func(n int64, line []byte) error {
+		if !wantsAll || len(holes) > 0 {
 			row, err := ParseLine(line)
 			if err != nil {
 				return fmt.Errorf("line %d %w", n, err)
 			}
-			if !p.wantsRow(row) {
+			if !p.wantsRow(row) || holes.Has(row) {
 				return nil
 			}
 		}

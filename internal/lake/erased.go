@@ -54,6 +54,12 @@ func (o DataObject) Content(sha256 string) (_ Content, isNamed bool) {
 	return Content{}, false
 }
 
+// IsOutdated reports whether a hash is that of an earlier content only.
+func (o DataObject) IsOutdated(sha256 string) bool {
+	c, isNamed := o.Content(sha256)
+	return isNamed && c != o.Current() && (o.Next == nil || c != *o.Next)
+}
+
 // MaxBytes returns the size of the object's largest content.
 func (o DataObject) MaxBytes() (n int64) {
 	for _, c := range o.Contents() {
@@ -84,15 +90,6 @@ func (h Holes) Has(row Row) bool {
 	return i < len(h) && h[i].Partition == row.Partition && h[i].TS == row.TS && h[i].From <= row.Offset
 }
 
-// TakeBefore removes and returns the runs that end before a row. A reader calls it for each row that is not erased,
-// and so gets rows and holes in the order in which they were committed.
-func (h *Holes) TakeBefore(row Row) Holes {
-	n, _ := slices.BinarySearchFunc(*h, row, compareEnd)
-	taken := (*h)[:n]
-	*h = (*h)[n:]
-	return taken
-}
-
 // In returns the holes of an object of the window.
 func (h Holes) In(o DataObject) Holes {
 	if o.Partition == nil {
@@ -114,6 +111,11 @@ func (m *Manifest) LiveRecords() int64 { return m.Records - m.Erased.Records() }
 // LiveRecordsIn returns how many records of an object are not erased.
 func (m *Manifest) LiveRecordsIn(o DataObject) int64 {
 	return o.Committed().Records - m.Erased.In(o).Records()
+}
+
+// isFullyErased reports whether all records of an object are erased, so that a reader need not download it.
+func (m *Manifest) isFullyErased(o DataObject) bool {
+	return len(m.Erased.In(o)) > 0 && m.LiveRecordsIn(o) == 0
 }
 
 // StoredBytes returns the current size of the window's objects.

@@ -1,8 +1,10 @@
 package lake
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"math"
 	"path"
 	"slices"
 	"strings"
@@ -26,15 +28,18 @@ type GCOptions struct {
 	// until the drop is older than the table's snapshot age.
 	Now time.Time
 	// Delete removes an object. If it is nil, nothing is removed.
-	Delete func(ctx context.Context, key string) error
+	Delete deleteFunc
 }
 
-// Garbage counts the superseded metadata files and the unused compacted files of one table.
+type deleteFunc = func(ctx context.Context, key string) error
+
+// Garbage counts the superseded metadata files, the unused compacted files and the rewritten objects of one table.
 type Garbage struct {
 	Tenant    string `json:"tenant"`
 	Table     string `json:"table"`
 	Files     int    `json:"files"`
 	Bytes     int64  `json:"bytes"`
+	Rewritten int    `json:"rewrittenObjects,omitempty"` // of Files: the data objects
 	KeptFiles int    `json:"keptFiles"`
 	KeptBytes int64  `json:"keptBytes"`
 	// GlueVersion is set if GC keeps this version and all later ones only because AWS Glue may name them.
@@ -46,9 +51,10 @@ type Garbage struct {
 }
 
 // GC removes the files of Iceberg tables that neither the sink nor a reader needs any more. It
-// removes metadata and unused compacted files, but never a window's data objects or manifest. GC
-// may run while the sink publishes, and can be interrupted and repeated. On an error, it also
-// returns the results of the tables that it has finished.
+// removes metadata, unused compacted files, and the objects that an erasure has rewritten on dropped
+// days. It never removes another data object, or a window's manifest. GC may run while the sink publishes,
+// and can be interrupted and repeated. On an error, it also returns the results of the tables that it has
+// finished. If only the rewritten objects are out of its reach, it finishes all tables first.
 func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, error) {
 	tables, err := ListTables(ctx, store, o)
 	if err != nil {
@@ -57,11 +63,27 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 
 	defer Expect(store, PlanEach(tables, func(t *TableKeys) []Object { return t.planGC(t.versionAt(gc.Cutoff)) }))()
 	var results []Garbage
+	var denied error
 	for _, t := range tables {
+		r := NewTableReader(t, store)
 		result := Garbage{Tenant: t.Tenant, Table: t.Name}
-		garbage, err := NewTableReader(t, store).garbage(ctx, gc, &result)
+		garbage, droppedBefore, err := r.garbage(ctx, gc, &result)
+		var rewritten []Object
+		if err == nil && droppedBefore != "" {
+			rewritten, err = r.rewrittenObjects(ctx, o, droppedBefore)
+			if err == nil && gc.Delete != nil {
+				err = deleteRewritten(ctx, o, rewritten, gc.Delete)
+			}
+			if IsAccessDenied(err) {
+				denied = cmp.Or(denied, err)
+				rewritten = nil
+				err = nil
+			}
+		}
+
 		if d, ok := errors.AsType[Damage](err); ok {
 			result.Error = d.Error()
+			garbage = nil
 			err = nil
 		}
 		if err == nil && gc.Delete != nil {
@@ -71,22 +93,30 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 			return results, err
 		}
 
-		result.Files = len(garbage)
-		result.Bytes = totalSize(garbage)
-		result.KeptFiles = len(t.Files) - result.Files
-		result.KeptBytes = totalSize(t.Files) - result.Bytes
+		result.count(t, garbage, rewritten)
 		results = append(results, result)
 	}
-	return results, nil
+	return results, denied
 }
 
-// garbage returns the files that may be removed. If Glue is behind, garbage moves the cutoff back to the
-// oldest version that Glue may name, and notes that in result.
-func (r TableReader) garbage(ctx context.Context, gc GCOptions, result *Garbage) ([]TableFile, error) {
+func (g *Garbage) count(t *TableKeys, garbage []TableFile, rewritten []Object) {
+	g.Files = len(garbage) + len(rewritten)
+	g.Bytes = totalSize(garbage)
+	g.Rewritten = len(rewritten)
+	g.KeptFiles = len(t.Files) - len(garbage)
+	g.KeptBytes = totalSize(t.Files) - g.Bytes
+	for _, o := range rewritten {
+		g.Bytes += o.Size
+	}
+}
+
+// garbage returns the files that may be removed, and the date before which no reader needs a day, or "". If Glue
+// is behind, garbage moves the cutoff back to the oldest version that Glue may name, and notes that in result.
+func (r TableReader) garbage(ctx context.Context, gc GCOptions, result *Garbage) ([]TableFile, string, error) {
 	atCutoff := r.versionAt(gc.Cutoff)
 	pin, err := r.readVersion(ctx, pinName)
 	if err != nil && !IsMissing(err) {
-		return nil, err
+		return nil, "", err
 	}
 	for _, f := range r.Files { // the pinned version itself is gone if the table was repaired
 		if pin > 0 && f.Kind == MetadataFile && pin <= f.Version && f.Version < atCutoff {
@@ -96,18 +126,20 @@ func (r TableReader) garbage(ctx context.Context, gc GCOptions, result *Garbage)
 		}
 	}
 	if atCutoff == 0 {
-		return nil, nil
+		return nil, "", nil
 	}
 
-	metadata, err := r.superseded(ctx, atCutoff)
+	m, err := r.ReadMetadata(ctx, atCutoff)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
-	compacted, err := r.unusedCompactedFiles(ctx, gc, atCutoff)
-	if err != nil {
-		return nil, err
+	metadata, err := r.superseded(ctx, m)
+	hasCompacted := slices.ContainsFunc(r.Files, func(f TableFile) bool { return f.Kind == CompactedFile })
+	if err != nil || (!hasCompacted && m.Current().Summary["queen.dropped-before"] == "") {
+		return metadata, "", err
 	}
-	return append(metadata, compacted...), nil
+	compacted, droppedBefore, err := r.unusedCompactedFiles(ctx, gc, atCutoff)
+	return append(metadata, compacted...), droppedBefore, err
 }
 
 // superseded returns the metadata files that may be removed.
@@ -120,12 +152,8 @@ func (r TableReader) garbage(ctx context.Context, gc GCOptions, result *Garbage)
 //   - the version in version-hint.text, which may be older than the base, refers to the file; or
 //   - the file is newer than the hinted version. A broker that was restored from a backup finds out
 //     from these versions that its state is out of date.
-func (r TableReader) superseded(ctx context.Context, atCutoff int64) ([]TableFile, error) {
-	m, err := r.ReadMetadata(ctx, atCutoff)
-	if err != nil {
-		return nil, err
-	}
-	base := m.Current().Parent
+func (r TableReader) superseded(ctx context.Context, atCutoff *TableMetadata) ([]TableFile, error) {
+	base := atCutoff.Current().Parent
 	if r.newestVersionWith(func(f TableFile) bool { return f.Version == base }) == 0 {
 		return nil, nil // there is no base, or a run with a later cutoff has removed the base
 	}
@@ -179,7 +207,16 @@ func (r TableReader) addReachable(ctx context.Context, version int64, names map[
 // deleteFiles removes metadata files first, then manifest lists, then manifest files, then
 // compacted files. In that order, an interrupted run leaves no superseded file that refers to a
 // removed file.
-func deleteFiles(ctx context.Context, files []TableFile, remove func(context.Context, string) error) error {
+func deleteFiles(ctx context.Context, files []TableFile, remove deleteFunc) error {
+	byKind := make([][]Object, CompactedFile+1)
+	for _, f := range files {
+		byKind[f.Kind] = append(byKind[f.Kind], f.Object)
+	}
+	return deleteInOrder(ctx, remove, byKind[MetadataFile:]...)
+}
+
+// deleteInOrder removes one batch of objects after the other.
+func deleteInOrder(ctx context.Context, remove deleteFunc, batches ...[]Object) error {
 	// A store that throttles may refuse every attempt for one file while it removes others. So a file is
 	// given up only if no other file was removed in the meantime.
 	var removed atomic.Int64
@@ -196,12 +233,12 @@ func deleteFiles(ctx context.Context, files []TableFile, remove func(context.Con
 		}
 	}
 
-	for _, kind := range []TableFileKind{MetadataFile, ListFile, ManifestFile, CompactedFile} {
+	for _, batch := range batches {
 		group, failed := errgroup.WithContext(ctx)
 		group.SetLimit(maxConcurrentDeletes)
-		for _, f := range files {
-			if f.Kind == kind && failed.Err() == nil {
-				group.Go(func() error { return insist(failed, f.Key) })
+		for _, o := range batch {
+			if failed.Err() == nil {
+				group.Go(func() error { return insist(failed, o.Key) })
 			}
 		}
 
@@ -222,28 +259,27 @@ func totalSize(files []TableFile) (bytes int64) {
 	return bytes
 }
 
-// unusedCompactedFiles returns the compacted files that may be removed, and their JSON files. There
-// are two kinds:
+// unusedCompactedFiles returns the compacted files that may be removed, and their JSON files. It also
+// returns the date before which days count as dropped. There are two kinds of such files:
 //
 //   - A compacted file of a day that was dropped before the cutoff. Older snapshots may still list
 //     it. But in an idle table they never expire, and the records must not outlive their originals.
 //   - A compacted file that no snapshot of the remaining versions lists, apart from those that are
-//     older than the snapshot age: a fill has replaced the file, its compaction was abandoned, or
-//     the table was built again.
+//     older than the snapshot age: a fill or an erasure has replaced the file, its compaction was
+//     abandoned, or the table was built again. The snapshot age of an erasure is 0.
 //
 // It is enough to read a few versions: the newest at the cutoff, the newest now, their parents (see
 // superseded), and the hint's. Any other remaining version has only their files, and files that were
 // added later. The sink writes the hint of a drop last, so the catalog has served a drop that the
 // hint names.
-func (r TableReader) unusedCompactedFiles(ctx context.Context, gc GCOptions, atCutoff int64) ([]TableFile, error) {
+func (r TableReader) unusedCompactedFiles(
+	ctx context.Context, gc GCOptions, atCutoff int64,
+) (_ []TableFile, droppedBefore string, _ error) {
 	cutoff := gc.Cutoff
 	compacted := slices.DeleteFunc(slices.Clone(r.Files), func(f TableFile) bool { return f.Kind != CompactedFile })
-	if len(compacted) == 0 {
-		return nil, nil
-	}
 	hint, err := r.ReadHint(ctx)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 
 	hasMetadata := map[int64]bool{}
@@ -259,13 +295,19 @@ func (r TableReader) unusedCompactedFiles(ctx context.Context, gc GCOptions, atC
 		}
 	}
 
-	listed := listedFiles{stems: map[string]bool{}, snapshots: map[int64]bool{}, read: map[string]bool{}}
+	listed := listedFiles{
+		stems: map[string]bool{}, snapshots: map[int64]bool{}, complete: map[int64]bool{}, read: map[string]bool{},
+	}
 	served := min(atCutoff, hint)
 	if hintIsNew {
 		served = min(served, hint-1)
 	}
 	if listed.oldestNeeded, err = r.oldestNeeded(ctx, cutoff, served, atCutoff, hint); err != nil {
-		return nil, err
+		return nil, "", err
+	}
+
+	if len(compacted) == 0 { // only the date is needed, so read no snapshot
+		listed.oldestNeeded = math.MaxInt64
 	}
 
 	var dates []string
@@ -277,7 +319,7 @@ func (r TableReader) unusedCompactedFiles(ctx context.Context, gc GCOptions, atC
 			parent, err = r.addCompactedFiles(ctx, current.Parent, listed)
 		}
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
 
 		if version == atCutoff {
@@ -292,7 +334,7 @@ func (r TableReader) unusedCompactedFiles(ctx context.Context, gc GCOptions, atC
 	if !gc.Now.IsZero() {
 		m, err := r.ReadMetadata(ctx, hint)
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
 		aged := r.OldestNeeded(m.Snapshots, gc.Now)
 		for i, parent := range m.Snapshots[:len(m.Snapshots)-1] {
@@ -303,15 +345,30 @@ func (r TableReader) unusedCompactedFiles(ctx context.Context, gc GCOptions, atC
 		}
 	}
 
-	droppedBefore := slices.Min(dates)
+	var superseding time.Time // when the oldest needed snapshot was written
+	for _, f := range r.Files {
+		if f.Kind == ListFile && f.Version == listed.oldestNeeded {
+			superseding = f.Modified
+		}
+	}
+
+	droppedBefore = slices.Min(dates)
 	return slices.DeleteFunc(compacted, func(f TableFile) bool {
 		dropped := path.Base(f.Key)[:len(time.DateOnly)] < droppedBefore
-		// A restored broker may use the number of another day's abandoned compaction again, so a
-		// new compacted file can have a lower number than begun.
-		mayBeInFlight := f.Version >= begun || f.Modified.After(cutoff)
+		// A restored broker may use the number of an abandoned compaction again. So a new compacted file can
+		// have a lower number than begun, and an abandoned one can have the number of a snapshot, or a higher one.
+		switch {
+		case dropped:
+			return false
+		case f.Modified.After(cutoff) || listed.stems[compactedStem(f.Key)]:
+			return true
+		case f.Version == listed.oldestNeeded && listed.complete[f.Version]:
+			return false
+		}
+		mayBeInFlight := f.Version >= begun && !f.Modified.Before(superseding)
 		versionRemains := f.Version >= max(oldest, listed.oldestNeeded) && hasMetadata[f.Version]
-		return !dropped && (mayBeInFlight || versionRemains || listed.has(f))
-	}), nil
+		return mayBeInFlight || versionRemains || listed.snapshots[f.Version]
+	}), droppedBefore, nil
 }
 
 // oldestNeeded returns the first snapshot that a reader may have used at the cutoff, or 0. Only a snapshot up to
@@ -319,7 +376,16 @@ func (r TableReader) unusedCompactedFiles(ctx context.Context, gc GCOptions, atC
 func (r TableReader) oldestNeeded(
 	ctx context.Context, cutoff time.Time, served, atCutoff, hint int64,
 ) (id int64, _ error) {
-	for _, version := range []int64{atCutoff, hint} {
+	// The version at the cutoff may have left the hint's snapshots. Then only the next version shows that it was
+	// published.
+	next := hint
+	for _, f := range r.Files {
+		if f.Kind == MetadataFile && f.Version > atCutoff {
+			next = min(next, f.Version)
+		}
+	}
+
+	for _, version := range slices.Compact([]int64{atCutoff, next, hint}) {
 		m, err := r.ReadMetadata(ctx, version)
 		if err != nil {
 			return 0, err
@@ -342,11 +408,8 @@ type listedFiles struct {
 
 	stems     map[string]bool // the files of each version's oldest snapshot
 	snapshots map[int64]bool
+	complete  map[int64]bool  // the snapshots whose files are all in stems
 	read      map[string]bool // the URLs of manifest files, so that each is read once
-}
-
-func (l listedFiles) has(f TableFile) bool {
-	return l.snapshots[f.Version] || l.stems[compactedStem(f.Key)]
 }
 
 // addCompactedFiles adds to listed the compacted files of a version's snapshots, and returns the
@@ -364,6 +427,7 @@ func (r TableReader) addCompactedFiles(ctx context.Context, version int64, liste
 		listed.snapshots[s.ID] = true
 	}
 
+	listed.complete[needed[0].ID] = true
 	list, _, err := ReadAvro[ListEntry](ctx, r, m, needed[0].List)
 	if err != nil {
 		return Snapshot{}, err

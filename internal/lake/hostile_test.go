@@ -175,7 +175,7 @@ func TestDamagedObjectGetsAShortError(t *testing.T) {
 	object := DataObject{Key: "object", Bytes: 1 << 20, SHA256: fmt.Sprintf("%x", sha256.Sum256(store["object"]))}
 	m := Manifest{Format: "jsonl", Compression: "none", Objects: []DataObject{object}}
 	expectCheapDamage(t, "line 1", func() error {
-		return ReadObjects(t.Context(), store, &m, t.TempDir(), func(Row) error { return nil })
+		return ReadObjects(t.Context(), store, &m, t.TempDir(), Visitor{Row: func(Row) error { return nil }})
 	})
 }
 

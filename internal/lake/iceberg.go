@@ -75,6 +75,7 @@ type TableKeys struct {
 	// that have partly expired.
 	Manifests map[uint64]Object
 	Data      map[string]Object
+	Expired   uint64 // as in QueueKeys
 
 	byKey map[string]Object // Files, once planFiles has been called
 }
@@ -256,6 +257,9 @@ func (s Snapshot) age() (age time.Duration, isKnown bool) {
 	return time.Duration(ms) * time.Millisecond, err == nil
 }
 
+// isErasure reports whether an erasure has published the snapshot.
+func (s Snapshot) isErasure() bool { return s.Summary["operation"] == "overwrite" }
+
 // OldestNeeded returns the last of some snapshots that had outlived its snapshot age at a time, or 0. Earlier
 // snapshots are in the metadata only for streams, or because the table is idle, and gc may remove the compacted
 // files that only they list.
@@ -407,6 +411,11 @@ func (r TableReader) Read(ctx context.Context, key string) ([]byte, error) {
 // catalog.
 func (r TableReader) ReadHint(ctx context.Context) (int64, error) {
 	return r.readVersion(ctx, HintName)
+}
+
+// RereadHint is like ReadHint, but never returns a hint that was read ahead.
+func (r TableReader) RereadHint(ctx context.Context) (int64, error) {
+	return NewTableReader(r.TableKeys, withoutReadAhead(r.Store)).ReadHint(ctx)
 }
 
 // readVersion returns the version number in the file with this name.

@@ -37,6 +37,9 @@ type Key struct {
 	Day           string        // data keys only: YYYY-MM-DD, with /HH when Hour is set
 }
 
+// date returns the YYYY-MM-DD of a data key.
+func (k Key) date() string { return k.Day[:len(time.DateOnly)] }
+
 // These patterns match the keys that the sink writes (docs/reference/formats.md 7.1). Names stay
 // percent-encoded, and are compared in that form.
 var (

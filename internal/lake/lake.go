@@ -57,9 +57,10 @@ type Summary struct {
 	// under another prefix.
 	Expired int64 `json:"expired"`
 	Skipped int64 `json:"skipped,omitzero"` // windows that audit.Options.From has left out
-	Records int64 `json:"records"`
-	Bytes   int64 `json:"bytes"` // stored, after compression
+	Records int64 `json:"records"`          // without the erased ones
+	Bytes   int64 `json:"bytes"`            // stored, after compression
 	Lost    int64 `json:"lost"`
+	Erased  int64 `json:"erased,omitzero"`
 	// Compared counts the records that were compared with the log. Two kinds of records cannot be
 	// compared. FromDeleted counts the records of deleted queues, and BeforeResume counts the
 	// records that were written before the last `queen lake resume`.
@@ -139,6 +140,9 @@ func (s BrokerSummary) String() string {
 func (s Summary) String() string {
 	text := fmt.Sprintf("%s, %s, %s, %s, %s, %d lost", human.Count(s.Queues, "queue"), human.Count(s.Windows, "window"),
 		human.Count(s.Objects, "data object"), human.Count(s.Records, "record"), human.Bytes(s.Bytes), s.Lost)
+	if s.Erased > 0 {
+		text += fmt.Sprintf(", %d erased", s.Erased)
+	}
 	if s.Checkpoints > 0 {
 		text += ", " + human.Count(s.Checkpoints, "checkpoint")
 	}

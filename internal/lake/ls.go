@@ -26,9 +26,10 @@ type Entry struct {
 	LastWindow uint64 `json:"lastWindow,omitempty"`
 	Start      string `json:"start,omitempty"`
 	End        string `json:"end,omitempty"`
-	Records    int64  `json:"records"`
+	Records    int64  `json:"records"` // without the erased ones
 	Bytes      int64  `json:"bytes"`
 	Lost       int64  `json:"lost,omitempty"` // the window's lost records; set only in its first entry
+	Erased     int64  `json:"erased,omitempty"`
 	Key        string `json:"key,omitempty"`
 	Problem    string `json:"problem,omitempty"`
 }
@@ -54,6 +55,9 @@ func (e Entry) String() string {
 	}
 	if e.Lost > 0 {
 		text += fmt.Sprintf("  %d lost", e.Lost)
+	}
+	if e.Erased > 0 {
+		text += fmt.Sprintf("  %d erased", e.Erased)
 	}
 	if e.Problem != "" {
 		text += " (" + e.Problem + ")"
@@ -117,9 +121,14 @@ func (r *Reader) listWindow(ctx context.Context, q *QueueKeys, k uint64, emit fu
 		return nil
 	}
 
+	if r.skipIfCollected(ctx, q, &m) {
+		return nil
+	}
+
 	r.Summary.Windows++
-	r.Summary.Records += m.Records
-	r.Summary.Bytes += m.Bytes
+	r.Summary.Records += m.LiveRecords()
+	r.Summary.Erased += m.Erased.Records()
+	r.Summary.Bytes += m.StoredBytes()
 	r.Summary.Lost += m.LostRecords()
 
 	window := Entry{Kind: "window", Window: m.K, Start: FormatTime(max(m.Start, 0)), End: FormatTime(m.End)}
@@ -133,10 +142,11 @@ func (r *Reader) listWindow(ctx context.Context, q *QueueKeys, k uint64, emit fu
 		e := window
 		window.Lost = 0
 		e.Kind = "object"
-		e.Records = o.Records
+		e.Records = m.LiveRecordsIn(o)
+		e.Erased = m.Erased.In(o).Records()
 		e.Bytes = o.Bytes
 		e.Key = o.Key
-		if _, ok := q.Data[o.Key]; !ok {
+		if !q.has(o) {
 			r.Summary.Problems++
 			e.Problem = "missing"
 		}

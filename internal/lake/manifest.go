@@ -34,6 +34,8 @@ type Manifest struct {
 	Dropped     []typed.Column `json:"dropped,omitempty"`
 	Writer      string         `json:"writer"`
 	CommittedAt string         `json:"committedAt"`
+
+	hasDamagedObject bool // Download has read the manifest again in vain, and does not do so for each object
 }
 
 // DataObject is one entry of a manifest's objects.

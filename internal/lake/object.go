@@ -37,9 +37,16 @@ type ObjectStats struct {
 	SHA256  string
 }
 
-// ReadLines streams one data object, decompresses it, and passes each line, without its LF, to the
+// ReadLines passes each line of a JSONL object, without its LF, to the callback row, and returns their number.
+func (c Copy) ReadLines(ctx context.Context, compression string, row func(n int64, line []byte) error) (int64, error) {
+	return readLines(io.NewSectionReader(c, 0, c.Size), compression, func(n int64, line []byte) error {
+		return cmp.Or(ctx.Err(), row(n, line))
+	})
+}
+
+// streamLines streams one data object, decompresses it, and passes each line, without its LF, to the
 // callback row.
-func ReadLines(
+func streamLines(
 	ctx context.Context, store Store, key, compression string, row func(n int64, line []byte) error,
 ) (ObjectStats, error) {
 	body, err := store.Open(ctx, key)

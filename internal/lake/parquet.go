@@ -18,21 +18,21 @@ type RowsFunc func(*parquetfile.File) iter.Seq2[parquetfile.Row, error]
 func ReadParquet(
 	ctx context.Context, store Store, key string, m *Manifest, rows RowsFunc, row func(n int64, row Row) error,
 ) (ObjectStats, error) {
-	object, sum, err := spool(ctx, store, key, "", math.MaxInt64)
+	object, err := spool(ctx, store, key, "", math.MaxInt64)
 	if err != nil {
 		return ObjectStats{}, err
 	}
 	defer object.Close()
-	s := ObjectStats{Bytes: object.Size, SHA256: sum}
-	s.Records, err = readParquetRows(ctx, object, m, rows, row)
+	s := ObjectStats{Bytes: object.Size, SHA256: object.SHA256}
+	s.Records, err = object.ReadParquet(ctx, m, rows, row)
 	return s, err
 }
 
-// readParquetRows is like ReadParquet for a local file.
-func readParquetRows(
-	ctx context.Context, object *parquetfile.SpoolFile, m *Manifest, rows RowsFunc, row func(int64, Row) error,
+// ReadParquet is like the function ReadParquet, and returns the number of rows.
+func (c Copy) ReadParquet(
+	ctx context.Context, m *Manifest, rows RowsFunc, row func(int64, Row) error,
 ) (n int64, _ error) {
-	f, err := parquetfile.Open(object, object.Size, m.Compression)
+	f, err := parquetfile.Open(c.SpoolFile, c.Size, m.Compression)
 	if err != nil {
 		return 0, err
 	}

@@ -92,6 +92,14 @@ func Expect(store Store, objects []Object) (done func()) {
 	}
 }
 
+// withoutReadAhead returns a store whose answers are not older than the requests.
+func withoutReadAhead(store Store) Store {
+	if a, ok := store.(*ReadAhead); ok {
+		return a.store
+	}
+	return store
+}
+
 // List implements Store.
 func (a *ReadAhead) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {

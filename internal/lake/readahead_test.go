@@ -79,7 +79,7 @@ func printWindows(ctx context.Context, store Store, o Options, to io.Writer) (Su
 	for _, q := range queues {
 		err = errors.Join(err, q.Err)
 		for _, w := range q.Windows {
-			err = errors.Join(err, ReadWindow(ctx, store, o, w, func(row Row) error {
+			err = errors.Join(err, ReadWindow(ctx, store, o, w, func(_ int64, row Row) error {
 				_, err := to.Write(appendLine(nil, row))
 				return err
 			}))

@@ -40,6 +40,12 @@ type QueueKeys struct {
 	Last          uint64                   // the last window that has a manifest, expired or not
 	Sink          string                   // the sink that the most recently read valid manifest names
 	HasNonParquet bool                     // a data object has another format, even if its window has expired
+	// MayOutliveSuccessors means that an erasure has rewritten the last manifest, and that no original object is
+	// left. Later windows may then have expired with their manifests.
+	MayOutliveSuccessors bool
+
+	counted uint64         // the windows up to this one are in Summary.Expired
+	dropped *record.Micros // the result of NewestSnapshot, once skipIfCollected has needed it
 }
 
 func (q *QueueKeys) String() string { return QueuePath(q.Tenant, q.Queue) }
@@ -167,81 +173,11 @@ func (r *Reader) TableOf(q *QueueKeys) *TableKeys {
 	return r.tables[sinkstate.TableRoot(r.options.Prefix, tenant, q.Queue)]
 }
 
-// DropExpired removes the keys of expired windows from q. A bucket's lifecycle rule deletes objects
-// by age, and may apply to data, to manifests or to both. So all windows before the first window
-// that still has data count as expired. If that first window lacks some objects, it counts as
-// expired too. Anything missing after that point is damage, except in the days before the time
-// dropped, which the table no longer has: a store deletes the objects that expire on one day in any
-// order.
-func (r *Reader) DropExpired(ctx context.Context, q *QueueKeys, dropped record.Micros) error {
-	ks := slices.Sorted(maps.Keys(q.Manifests))
-	if len(ks) > 0 {
-		q.Expired = max(ks[0], 1) - 1
-	}
-	first, err := r.findLastWithoutData(ctx, q, ks)
-	if err != nil {
-		return err
-	}
-
-	for _, k := range ks[first:] {
-		text, err := ReadText(ctx, r.Store, q.Manifests[k].Key)
-		if err != nil {
-			return err
-		}
-		m, err := ParseManifest(text)
-		if err != nil {
-			break // the caller reports the invalid manifest
-		}
-
-		q.Sink = m.Sink
-		missing := q.missingObjects(&m)
-		if missing > 0 {
-			q.Expired = k
-			q.ExpiredEnd = m.End
-		}
-		if missing < len(m.Objects) && m.End > dropped {
-			break
-		}
-	}
-
-	if q.Expired > 0 {
-		r.Summary.Expired += int64(q.Expired)
-		r.ForgetWindows(q, q.Expired)
-	}
-	return nil
-}
-
 // ForgetWindows removes the keys of the windows up to last from q.
 func (r *Reader) ForgetWindows(q *QueueKeys, last uint64) {
 	maps.DeleteFunc(q.Manifests, func(k uint64, _ Object) bool { return k <= last })
 	maps.DeleteFunc(q.Checkpoints, func(k uint64, _ Object) bool { return k <= last })
 	maps.DeleteFunc(q.Data, func(key string, _ Object) bool { return r.options.ParseKey(key).K <= last })
-}
-
-// findLastWithoutData returns the index in ks of the last window that had objects and comes before all
-// data that is left, or 0. The earlier manifests need not be read. They never expire under the rules of
-// `queen lake lifecycle`, so a queue may have millions of them.
-func (r *Reader) findLastWithoutData(ctx context.Context, q *QueueKeys, ks []uint64) (int, error) {
-	for i := r.firstWithData(q, ks) - 1; i > 0; i-- {
-		text, err := ReadText(ctx, r.Store, q.Manifests[ks[i]].Key)
-		if err != nil {
-			return 0, err
-		}
-		if m, err := ParseManifest(text); err == nil && len(m.Objects) > 0 {
-			return i, nil
-		}
-	}
-	return 0, nil
-}
-
-// missingObjects returns how many of the objects that a manifest names do not exist.
-func (q *QueueKeys) missingObjects(m *Manifest) (n int) {
-	for _, o := range m.Objects {
-		if _, ok := q.Data[o.Key]; !ok {
-			n++
-		}
-	}
-	return n
 }
 
 // IsUnderPrefix reports whether p, which may be nil, names a manifest of this lake.

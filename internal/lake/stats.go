@@ -18,10 +18,11 @@ type QueueStats struct {
 	Tenant  string `json:"tenant"`
 	Queue   string `json:"queue"`
 	Windows int    `json:"windows"`
-	Gaps    int    `json:"gaps"` // windows that lack a valid manifest or an object
-	Records int64  `json:"records"`
-	Bytes   int64  `json:"bytes"` // stored, after compression
+	Gaps    int    `json:"gaps"`    // windows that lack a valid manifest or an object
+	Records int64  `json:"records"` // without the erased ones
+	Bytes   int64  `json:"bytes"`   // stored, after compression
 	Lost    int64  `json:"lost"`
+	Erased  int64  `json:"erased"`
 	LastEnd string `json:"lastWindowEnd,omitempty"` // empty if the queue has no window
 	// Mismatches has the total of each typed column with mismatches, by name. The manifests of JSONL
 	// windows have none.
@@ -40,7 +41,7 @@ func (s *QueueStats) addMismatches(m *Manifest) {
 	}
 }
 
-// StatsTable has a row for each queue. Its text also lists the columns with mismatches.
+// StatsTable has a row for each queue. Its text also lists the erased records and the columns with mismatches.
 type StatsTable []QueueStats
 
 func (rows StatsTable) String() string {
@@ -53,7 +54,16 @@ func (rows StatsTable) String() string {
 	}
 	table.Flush()
 
-	header := "\nmismatches\tcolumn\t  queue\n"
+	header := "\nerased\t  queue\n"
+	for _, s := range rows {
+		if s.Erased > 0 {
+			fmt.Fprintf(table, "%s%d\t  %s\n", header, s.Erased, QueuePath(s.Tenant, s.Queue))
+			header = ""
+		}
+	}
+	table.Flush()
+
+	header = "\nmismatches\tcolumn\t  queue\n"
 	for _, s := range rows {
 		for _, name := range slices.Sorted(maps.Keys(s.Mismatches)) {
 			fmt.Fprintf(table, "%s%d\t%s\t  %s\n", header, s.Mismatches[name], name, QueuePath(s.Tenant, s.Queue))
@@ -108,12 +118,16 @@ func (r *Reader) Stats(ctx context.Context, q *QueueKeys, each func(*Manifest)) 
 			continue
 		}
 
+		if r.skipIfCollected(ctx, q, &m) {
+			continue
+		}
 		if q.missingObjects(&m) > 0 {
 			s.Gaps++
 		}
 		s.Windows++
-		s.Records += m.Records
-		s.Bytes += m.Bytes
+		s.Records += m.LiveRecords()
+		s.Erased += m.Erased.Records()
+		s.Bytes += m.StoredBytes()
 		s.Lost += m.LostRecords()
 		s.addMismatches(&m)
 		last = max(last, m.End)
@@ -126,6 +140,7 @@ func (r *Reader) Stats(ctx context.Context, q *QueueKeys, each func(*Manifest)) 
 	r.Summary.Records += s.Records
 	r.Summary.Bytes += s.Bytes
 	r.Summary.Lost += s.Lost
+	r.Summary.Erased += s.Erased
 	r.Summary.Problems += s.Gaps
 	return s, nil
 }

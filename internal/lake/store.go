@@ -24,8 +24,8 @@ type Object struct {
 
 // Store holds a lake. Keys are as in the bucket, with slashes.
 type Store interface {
-	// List yields every object whose key starts with prefix, in any order. Folder keys, such as
-	// "dir/", are not objects.
+	// List yields every object whose key starts with prefix. Folder keys, such as "dir/", are not
+	// objects. The order affects only GC, which misses the objects of an earlier day after those of a later day.
 	List(ctx context.Context, prefix string) iter.Seq2[Object, error]
 	// Open reads one object. The caller closes it.
 	Open(ctx context.Context, key string) (io.ReadCloser, error)

@@ -3,22 +3,14 @@ package lake
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"iter"
 	"maps"
 	"slices"
 	"sort"
 
 	"queen/broker/protocol"
 	"queen/internal/base/human"
-	"queen/internal/base/jsontext"
 	"queen/internal/base/shell"
-	"queen/internal/lake/parquetfile"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -29,7 +21,7 @@ type Queue struct {
 	Tenant, Name string
 	Windows      []Window // the selected windows that have records, in order
 	Lost         int64    // records that retention removed before the sink read them
-	Expired      bool     // the range begins before the oldest window that has not expired
+	Expired      bool     // a window in the range, or just before it, has expired
 	Uncommitted  int      // data objects after the last manifest; 0 if the time range ends earlier
 	Err          error    // why the windows cannot be selected; Windows is then empty
 
@@ -46,13 +38,17 @@ func (q Queue) Select(ctx context.Context, from, to record.Micros) (Queue, error
 	return q.reader.selectWindows(ctx, q.keys, from, to)
 }
 
-// Window describes a window that has records.
+// Window describes a window that was committed with records.
 type Window struct {
 	K            uint64
 	MinTS, MaxTS record.Micros
-	Records      int64
+	Records      int64  // as committed
+	Erased       int64  // of Records
 	manifest     string // key of the window's manifest
 }
+
+// LiveRecords returns how many records of the window are not erased.
+func (w Window) LiveRecords() int64 { return w.Records - w.Erased }
 
 // Windows returns the committed windows that overlap the time range [from, to). It sets Queue.Err
 // if a window in the range is missing or has an invalid manifest. Only manifests are read.
@@ -106,12 +102,17 @@ func (r *Reader) selectWindows(ctx context.Context, q *QueueKeys, from, to recor
 		}
 
 		out.Lost += m.LostRecords()
-		if m.Records > 0 && *m.MaxTS >= from && *m.MinTS < to {
+		switch {
+		case m.Records == 0 || *m.MaxTS < from || *m.MinTS >= to:
+		case r.skipIfCollected(ctx, q, &m):
+			out.Expired = true
+		default:
 			if err := m.CheckReadable(); err != nil {
 				return out, fmt.Errorf("%s: %w", q, err)
 			}
-			w := Window{K: m.K, MinTS: *m.MinTS, MaxTS: *m.MaxTS, Records: m.Records, manifest: key}
-			out.Windows = append(out.Windows, w)
+			out.Windows = append(out.Windows, Window{
+				K: m.K, MinTS: *m.MinTS, MaxTS: *m.MaxTS, Records: m.Records, Erased: m.Erased.Records(), manifest: key,
+			})
 		}
 		if m.End >= to {
 			return out, nil
@@ -137,21 +138,27 @@ func (r *Reader) searchWindows(ctx context.Context, q *QueueKeys, ks []uint64, f
 	return first, err
 }
 
-// ReadWindow passes every record of a window to the callback, ordered by partition and then by
-// time, whatever the format and layout. Every object is first copied to a temporary file and
-// checked against its hash, so no record of a corrupt object is passed on. An error from the
-// callback is returned unwrapped.
-func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func(Row) error) error {
+// ReadWindow passes every record of a window to the callback, as ReadObjects does, but with the JSON value null for
+// a missing payload. index is the record's place in the window as it was committed, so no erasure changes it.
+func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func(index int64, row Row) error) error {
 	m, err := NewReader(store, o).ReadManifest(ctx, w.manifest)
 	if err != nil {
 		return err
 	}
 
-	return ReadObjects(ctx, store, &m, "", func(row Row) error {
-		if len(row.Payload) == 0 {
-			row.Payload = []byte("null")
-		}
-		return each(row)
+	var passed int64
+	return ReadObjects(ctx, store, &m, "", Visitor{
+		Row: func(row Row) error {
+			if len(row.Payload) == 0 {
+				row.Payload = []byte("null")
+			}
+			passed++
+			return each(passed-1, row)
+		},
+		Hole: func(run record.Run) error {
+			passed += run.To - run.From + 1
+			return nil
+		},
 	})
 }
 
@@ -171,70 +178,6 @@ func WindowOf(prefix, key string) uint64 {
 		return parsed.K
 	}
 	return 0
-}
-
-// ReadObjects is like ReadWindow for a valid manifest, but a NULL payload stays nil. The temporary files are
-// in dir, or in the system's directory if dir is "". The error is a Damage if an object was downloaded
-// completely, but is not what the manifest describes.
-func ReadObjects(ctx context.Context, store Store, m *Manifest, dir string, each func(Row) error) error {
-	for _, object := range m.Objects {
-		var eachErr error
-		err := readVerified(ctx, store, m, object, dir, func(_ int64, row Row) error {
-			eachErr = each(row)
-			return eachErr
-		})
-		switch {
-		case err == nil:
-		case eachErr != nil:
-			return eachErr
-		case ctx.Err() != nil || errors.Is(err, ErrStore) || errors.As(err, new(*fs.PathError)): // the temporary file
-			return fmt.Errorf("%s: %w", object.Key, cmp.Or(ctx.Err(), err))
-		default:
-			return Damagef(object.Key, "%.500s", err)
-		}
-	}
-	return nil
-}
-
-func readVerified(
-	ctx context.Context, store Store, m *Manifest, o DataObject, dir string, row func(int64, Row) error,
-) error {
-	file, sum, err := spool(ctx, store, o.Key, dir, o.Bytes+1) // one more byte changes the hash
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	if sum != o.SHA256 {
-		return fmt.Errorf("sha256 is %s, its manifest says %s", sum, o.SHA256)
-	}
-
-	if m.Format == "parquet" {
-		rows := func(f *parquetfile.File) iter.Seq2[parquetfile.Row, error] {
-			f.IsJSON = jsontext.Valid
-			return f.Rows()
-		}
-		_, err := readParquetRows(ctx, file, m, rows, row)
-		return err
-	}
-	lines := lineParser{isJSON: jsontext.Valid}
-	return lines.readJSONL(io.NewSectionReader(file, 0, file.Size), m.Compression, func(n int64, r Row) error {
-		return cmp.Or(ctx.Err(), row(n, r))
-	})
-}
-
-// spool copies up to limit bytes of an object to a temporary file in dir, and returns their SHA-256 too.
-func spool(ctx context.Context, store Store, key, dir string, limit int64) (*parquetfile.SpoolFile, string, error) {
-	body, err := store.Open(ctx, key)
-	if err != nil {
-		return nil, "", fmt.Errorf("%w: %w", ErrStore, err)
-	}
-	defer body.Close()
-	sum := sha256.New()
-	file, err := parquetfile.SpoolIn(dir, io.TeeReader(io.LimitReader(body, limit), sum))
-	if err != nil { // an error of the store or of this machine's disk, not a problem of the lake
-		return nil, "", fmt.Errorf("%w: read %s: %w", ErrStore, key, err)
-	}
-	return file, hex.EncodeToString(sum.Sum(nil)), nil
 }
 
 // Broker says which sinks a broker has, and how far they have come.

@@ -71,7 +71,7 @@ sink's alignment, or the views miss the new objects, and after a change from Par
 
 const statsHelp = `Print the windows, records, bytes, gaps and losses of each queue, and the mismatches of each column.
 
-For the mismatches of JSONL windows, see "queen queue columns list".
+Erased records are counted separately. For the mismatches of JSONL windows, see "queen queue columns list".
 
 A queue gets no windows while it is idle, so an old last window does not mean that records are
 missing. Only the broker knows how far the lake lags: see "queen status".`
@@ -179,7 +179,7 @@ func NewCommand(environ []string) *cobra.Command {
 	broker.Register(cli.WithAll(verify))
 	verify.Flag("broker").Usage = "compare with the broker or proxy at this `address` (default: QUEEN_BROKER)"
 	verify.Flags().Duration("wait", 0, "wait this `long` for the broker's records to be mirrored, and fail otherwise")
-	verify.Flags().Var(&from, "from", "skip the windows that were committed before this time, except the last")
+	verify.Flags().Var(&from, "from", "skip the windows that were last written before this time, except the last")
 	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	cli.CompleteFlag(verify, "align", []string{"none"})
 

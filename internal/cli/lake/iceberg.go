@@ -70,10 +70,13 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 }
 
 const gcHelp = `Remove the metadata files of Iceberg tables that newer versions have superseded. Also remove
-the compacted files of dropped days, and those that no snapshot needs any more, as after a fill.
+the compacted files of dropped days, and those that no snapshot needs any more, as after a fill or an erasure.
 
-Without --delete, the command only shows what it would remove. It never removes the data objects or
-the manifest of a window. It can run while the sink publishes, and can be interrupted and repeated.
+Of the data objects, it removes only those that an erasure has rewritten, once their day is dropped. That
+needs s3:GetObject on PREFIX/_queen/tenant=* and s3:DeleteObject on PREFIX/tenant=*.
+
+Without --delete, the command only shows what it would remove. It never removes the manifest of a
+window. It can run while the sink publishes, and can be interrupted and repeated.
 Every version that was current within --min-age stays readable, with the snapshots that are within
 the table's snapshot age. Below 24h, those snapshots lose the compacted files of dropped days.
 With QUEEN_S3_GLUE_DATABASE in the sink, the version that Glue names stays too, however old it is.
@@ -110,6 +113,7 @@ func newGCCommand(environ []string) *cobra.Command {
 		if minAge >= defaultMinAge { // whoever lowers it wants the dropped records gone
 			opts.Now = time.Now()
 		}
+		l.collectWarnings(cmd)
 		reading := l.showProgress(cmd, 0)
 		var removing terminal.Progress
 		startRemoving := sync.OnceFunc(func() {
@@ -159,6 +163,10 @@ func printGarbage(cmd *cobra.Command, w io.Writer, tables []lake.Garbage, remove
 		if g.Error != "" {
 			fmt.Fprintln(w, terminal.Escape(g.Error))
 		}
+		if g.Rewritten > 0 {
+			fmt.Fprintf(w, "table %s: the files include %s of dropped days that an erasure has rewritten\n",
+				g.Table, human.Count(g.Rewritten, "data object"))
+		}
 		if g.GlueVersion > 0 {
 			fmt.Fprintf(w, "table %s: kept version %d and all later ones, because Glue is behind. "+
 				"If you no longer use Glue, delete %s\n", g.Table, g.GlueVersion, terminal.Escape(g.GlueKey))
@@ -181,7 +189,8 @@ QUEEN_S3_ICEBERG_SNAPSHOT_HOURS between the drop and the deletion.
 The queue option sinkTableDays drops days without this command: see "queen lake lifecycle".
 
 The compacted files of the dropped days stay in the bucket until you run "queen lake gc --delete".
-A lifecycle rule for the data objects does not cover them.
+A lifecycle rule for the data objects does not cover them. gc also deletes the data objects of those
+days that an erasure has rewritten.
 
 With --remove-table, the command takes the whole table of a deleted queue out of the catalog, even if
 the table's files are gone. The table returns if a new queue with that name gets a window.

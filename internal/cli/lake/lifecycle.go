@@ -32,7 +32,7 @@ Each queue with the option sinkTableDays gets a rule for its data objects, and a
 compacted files. Both delete an object some days after the Iceberg table has dropped it. Manifests and
 the table's metadata are never deleted. The command changes nothing. The default bucket is QUEEN_S3_BUCKET.
 
-A rule counts from a file's upload, so it is late for the files that a fill writes for old days.
+A rule counts from a file's upload, so it is late for the files that a fill or an erasure writes for old days.
 "queen lake gc --delete" removes those files once their day is dropped: run it daily.
 
 "aws s3api put-bucket-lifecycle-configuration" replaces all rules of a bucket. So give --merge the output

@@ -30,7 +30,7 @@ const replayHelp = `Push the records of a lake, or of one queue or time range, i
 Records keep their partition, their order within it, their payload and their transaction ID. They
 get new offsets and timestamps. If a record's transaction ID would make it a duplicate, the record
 gets a new ID. In a queue with dedupWindowSeconds=0, all records keep their IDs. In a Kafka topic,
-the partition Default means 0, as in a push.
+the partition Default means 0, as in a push. Erased records are left out.
 
 The broker stores the progress atomically with the records. So the command can be killed and run
 again at any time, from any machine, even concurrently, and adds no duplicate. It pushes only what
@@ -206,7 +206,7 @@ func warnIncomplete(cmd *cobra.Command, q lake.Queue) {
 func countRecords(queues ...lake.Queue) (n int64) {
 	for _, q := range queues {
 		for _, w := range q.Windows {
-			n += w.Records
+			n += w.LiveRecords()
 		}
 	}
 	return n
@@ -317,7 +317,7 @@ func explainReplay(ctx context.Context, r *replayer, queue string, err error) er
 		w := unreadable.Window
 		return fmt.Errorf("%w\nRestore the object, and run the command again. Or give up window %d, with %s: "+
 			"run it with --queue %s --from %s --append",
-			err, w.K, human.Count(w.Records, "record"), shell.Quote(queue), (w.MaxTS + 1).ISO())
+			err, w.K, human.Count(w.LiveRecords(), "record"), shell.Quote(queue), (w.MaxTS + 1).ISO())
 	case strings.Contains(err.Error(), protocol.HiddenPartitionText):
 		return fmt.Errorf("%w\n%s. It cannot get the rest, because a replay keeps the names of partitions.\n"+
 			"For a complete copy, replay into a queue that is not a topic yet, with %s, "+

@@ -15,7 +15,8 @@ import (
 
 // span describes which records of a window a replay has pushed. The replay has read the first Rows
 // records of the window, and has pushed those with From <= ts < To. A replay has one span per
-// window, and Rows grows with each batch.
+// window, and Rows grows with each batch. Rows includes the erased records, so an erasure does not
+// change the meaning of a span.
 type span struct {
 	From record.Micros `json:"from"`
 	To   record.Micros `json:"to"`
@@ -28,11 +29,16 @@ func (s span) covers(other span) bool {
 	return s.From <= other.From && other.To <= s.To && other.Rows <= s.Rows
 }
 
+// hasRecord reports whether the replay has pushed the record at a place.
+func (s span) hasRecord(p place) bool {
+	return s.covers(span{From: p.ts, To: p.ts + 1, Rows: p.index + 1})
+}
+
 // spans is the value of a progress entry. It says which records of one window the target queue has.
 type spans []span
 
 // progressKey returns the key of a window's progress entry. The key depends on the window's time
-// range and record count, not on the lake's location. So a copy of the lake has the same keys,
+// range and committed record count, not on the lake's location. So a copy of the lake has the same keys,
 // while the lake of another broker has different keys.
 func progressKey(queueID string, q lake.Queue, w lake.Window) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%s/%d/%d/%d", q.Tenant, q.Name, w.MinTS, w.MaxTS, w.Records))

@@ -158,13 +158,44 @@ func (r *replayer) checkTarget(ctx context.Context, q lake.Queue, t *replayTarge
 	}
 
 	t.newest = last.From
-	w := since.Windows[0]
-	before := span{From: last.From, To: min(r.From, w.MaxTS+1), Rows: w.Records}
-	if r.From > last.From && (len(since.Windows) > 1 || !last.covers(before)) {
-		return fmt.Errorf("the last replay into queue %q ended before %s, so this one could leave a gap: "+
-			"continue it with --from %s, or accept the gap with --append", t.name, r.From.ISO(), last.From.ISO())
+	if r.From <= last.From {
+		return nil
+	}
+
+	pushed := last
+	for _, w := range since.Windows {
+		lacks, err := r.lacksRecords(ctx, w, pushed, last.From)
+		if err != nil {
+			return fmt.Errorf("cannot check that this replay leaves no gap in queue %q: "+
+				"to replay anyway, add --append. The check has failed: %w", t.name, err)
+		}
+		if lacks {
+			return fmt.Errorf("the last replay into queue %q ended before %s, so this one could leave a gap: "+
+				"continue it with --from %s, or accept the gap with --append", t.name, r.From.ISO(), last.From.ISO())
+		}
+		pushed = span{} // no replay has reached the later windows
 	}
 	return nil
+}
+
+// lacksRecords reports whether a window may have a record with from <= ts < r.From that pushed does not include.
+// Progress is stored only with a record, so it need not include erased records. Whether the rest are all erased
+// shows only in the window's objects.
+func (r *replayer) lacksRecords(ctx context.Context, w lake.Window, pushed span, from record.Micros) (bool, error) {
+	if pushed.covers(span{From: from, To: min(r.From, w.MaxTS+1), Rows: w.Records}) {
+		return false, nil
+	}
+	if w.Erased == 0 {
+		return true, nil
+	}
+
+	var lacks bool
+	err := lake.ReadWindow(ctx, r.Store, r.Lake, w, func(index int64, row lake.Row) error {
+		isNeeded := from <= row.TS && row.TS < r.From
+		lacks = lacks || (isNeeded && !pushed.hasRecord(place{index: index, ts: row.TS}))
+		return nil
+	})
+	return lacks, err
 }
 
 func hasRecords(ctx context.Context, broker *adminclient.Client, queue string) (bool, error) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"queen/internal/adminclient"
 	"queen/internal/brokerhttp"
@@ -121,29 +122,29 @@ func (c *windowCopy) run(ctx context.Context, writer *repush.Writer[place, spans
 
 	w := c.window
 	if c.want.From == w.MinTS && c.want.To > w.MaxTS && writer.Progress().covers(c.want.upTo(w.Records)) {
-		writer.Counts.Skipped += w.Records
-		c.Advance(w.Records)
+		writer.Counts.Skipped += w.LiveRecords()
+		c.Advance(w.LiveRecords())
 		return nil
 	}
 
 	var read, reported int64
 	var pushErr error
-	flush := func() error {
-		pushErr = writer.Flush(ctx, place{index: read - 1})
+	flush := func(before int64) error {
+		pushErr = writer.Flush(ctx, place{index: before - 1})
 		c.Advance(read - reported)
 		reported = read
 		return pushErr
 	}
 
-	err := lake.ReadWindow(ctx, c.Store, c.Lake, w, func(r lake.Row) error {
+	err := lake.ReadWindow(ctx, c.Store, c.Lake, w, func(index int64, r lake.Row) error {
 		if c.want.From <= r.TS && r.TS < c.want.To {
 			item := brokerhttp.Item{Partition: r.Partition, TxID: r.TxID, Payload: r.Payload}
 			if !writer.Fits(item) {
-				if err := flush(); err != nil {
+				if err := flush(index); err != nil {
 					return err
 				}
 			}
-			writer.Add(item, place{index: read, ts: r.TS})
+			writer.Add(item, place{index: index, ts: r.TS})
 		}
 		read++
 		return nil
@@ -151,11 +152,12 @@ func (c *windowCopy) run(ctx context.Context, writer *repush.Writer[place, spans
 	if err != nil {
 		return cmp.Or[error](pushErr, &unreadableError{Window: w, Err: err})
 	}
-	return flush()
+	read = max(read, w.LiveRecords()) // more records may have been erased since the window was selected
+	return flush(w.Records)
 }
 
 func (c *windowCopy) IsPushed(pushed spans, p place) (bool, error) {
-	if pushed.covers(span{From: p.ts, To: p.ts + 1, Rows: p.index + 1}) {
+	if slices.ContainsFunc(pushed, func(s span) bool { return s.hasRecord(p) }) {
 		return true, nil
 	}
 	return false, c.checkOrder(pushed, p)

@@ -19,6 +19,8 @@ type objectChecker struct {
 	limit      int // how many more problems may be reported for this object
 	suppressed int // problems beyond the limit, which are only counted
 
+	live       int64    // the records so far that are not erased
+	isInHole   bool     // the record that is being checked is erased
 	last       lake.Row // the previous record, without its payload
 	hasRecords bool
 	partitions int
@@ -59,36 +61,85 @@ func (r *objectChecker) reportf(n int64, format string, args ...any) {
 	if r.manifest.Format == "parquet" {
 		noun = "row"
 	}
+	if r.isInHole {
+		noun = "an erased record before " + noun
+	}
 	r.audit.reportf(r.key, noun+" %d "+format, append([]any{n}, args...)...)
 }
 
-// read reads the object and checks each of its records.
-func (r *objectChecker) read(ctx context.Context) (lake.ObjectStats, error) {
+// read checks each record of a copy of the object, and each erased record at its place among them.
+func (r *objectChecker) read(ctx context.Context, stored lake.Copy) (s lake.ObjectStats, err error) {
+	var n int64 // the number of the row that is being read
+	merger := lake.NewMerger(r.manifest.Erased.In(r.object), lake.Visitor{
+		Row: func(row lake.Row) error { return r.checkRow(ctx, n, row) },
+		Hole: func(run record.Run) error {
+			r.checkHole(n, run)
+			return nil
+		},
+	})
+	add := func(number int64, row lake.Row) error {
+		n = number
+		return merger.Add(row)
+	}
+
+	s = lake.ObjectStats{Bytes: stored.Size, SHA256: stored.SHA256}
 	if r.manifest.Format == "parquet" {
 		cells := newCellChecker(r.manifest.LakeColumns(), r.reportf)
 		r.mismatches = cells.mismatches
 		r.stats = cells.stats
-		return lake.ReadParquet(ctx, r.audit.Store, r.key, r.manifest, cells.rows, func(n int64, row lake.Row) error {
-			return r.checkRow(ctx, n, row)
+		s.Records, err = stored.ReadParquet(ctx, r.manifest, cells.rows, add)
+	} else {
+		s.Records, err = stored.ReadLines(ctx, r.manifest.Compression, func(number int64, line []byte) error {
+			row, err := lake.ParseLine(line)
+			if err != nil {
+				r.countRecord()
+				r.reportf(number, "%v", err)
+				return nil
+			}
+			return add(number, row)
 		})
 	}
-	return lake.ReadLines(ctx, r.audit.Store, r.key, r.manifest.Compression, func(n int64, line []byte) error {
-		return r.checkLine(ctx, n, line)
-	})
+	if err != nil {
+		return s, err
+	}
+	n++
+	return s, merger.Finish()
 }
 
-func (r *objectChecker) checkLine(ctx context.Context, n int64, text []byte) error {
-	row, err := lake.ParseLine(text)
-	if err != nil {
-		r.audit.Summary.Records++
-		r.reportf(n, "%v", err)
-		return nil
-	}
-	return r.checkRow(ctx, n, row)
+func (r *objectChecker) countRecord() {
+	r.audit.Summary.Records++
+	r.live++
 }
 
 func (r *objectChecker) checkRow(ctx context.Context, n int64, row lake.Row) error {
-	r.audit.Summary.Records++
+	r.countRecord()
+	r.checkPlace(n, row)
+
+	if r.history.compare != nil {
+		return r.history.compare.hold(ctx, r, n, row)
+	}
+	if r.audit.options.Log != nil {
+		r.audit.Summary.BeforeResume++
+	}
+	return nil
+}
+
+// checkHole checks the erased records before row n. The offsets of a run are consecutive, so only the first one
+// can be out of place.
+func (r *objectChecker) checkHole(n int64, run record.Run) {
+	r.isInHole = true
+	r.checkPlace(n, lake.Row{Partition: run.Partition, Offset: run.From, TS: run.TS})
+	r.isInHole = false
+
+	r.last.Offset = run.To
+	r.high = max(r.high, run.To)
+	if at := r.history.partitions[run.Partition]; at.next == run.From+1 {
+		at.next = run.To + 1
+	}
+}
+
+// checkPlace checks the partition, the timestamp and the offset of a record.
+func (r *objectChecker) checkPlace(n int64, row lake.Row) {
 	if row.TS < r.manifest.Start || row.TS >= r.manifest.End {
 		r.reportf(n, "has timestamp %s, outside its window", lake.FormatTime(row.TS))
 	}
@@ -115,14 +166,6 @@ func (r *objectChecker) checkRow(ctx context.Context, n int64, row lake.Row) err
 	r.hasRecords = true
 	r.last = row
 	r.last.Payload = nil
-
-	if r.history.compare != nil {
-		return r.history.compare.hold(ctx, r, n, row)
-	}
-	if r.audit.options.Log != nil {
-		r.audit.Summary.BeforeResume++
-	}
-	return nil
 }
 
 // checkOrder checks the sort order: partition name as bytes, then ts, then offset.
@@ -183,8 +226,8 @@ func (r *objectChecker) checkOffset(n int64, row lake.Row) {
 	at.ts = row.TS
 }
 
-// finish compares what was read with the object's entry in the manifest.
-func (r *objectChecker) finish(s lake.ObjectStats) {
+// finish compares what was read with the object's entry in the manifest, and with one of its contents.
+func (r *objectChecker) finish(s lake.ObjectStats, want lake.Content) {
 	a := r.audit
 	o := r.object
 	a.Summary.Bytes += s.Bytes
@@ -192,11 +235,11 @@ func (r *objectChecker) finish(s lake.ObjectStats) {
 	if r.suppressed > 0 {
 		a.reportf(r.key, "has %s more (not shown)", human.Count(r.suppressed, "problem"))
 	}
-	if s.SHA256 != o.SHA256 {
-		a.reportf(r.key, "has sha256 %s, its manifest says %s", s.SHA256, o.SHA256)
+	if s.SHA256 != want.SHA256 {
+		a.reportf(r.key, "has sha256 %s, its manifest says %s", s.SHA256, want.SHA256)
 	}
-	if s.Records != o.Records {
-		a.reportf(r.key, "has %s, its manifest says %d", human.Count(s.Records, "record"), o.Records)
+	if s.Records != want.Records {
+		a.reportf(r.key, "has %s, its manifest says %d", human.Count(s.Records, "record"), want.Records)
 	}
 	if o.Partition != nil && r.hasRecords && (*o.First != r.low || *o.Last != r.high) {
 		a.reportf(r.key, "has offsets from %d to %d, its manifest says %d to %d", r.low, r.high, *o.First, *o.Last)

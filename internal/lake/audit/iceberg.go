@@ -33,7 +33,8 @@ const (
 // A snapshot's summary has a window number, queen.k. The snapshot must list each non-empty object
 // of the windows up to that number exactly once. The exceptions are windows that are not Parquet,
 // that span days, or whose day was dropped, and objects that were missing when the table was built
-// again. A compacted file counts as the objects that it replaces.
+// again. A compacted file counts as the objects that it replaces. An object whose records are all erased
+// need not be listed, and an older snapshot may list an object as it was before an erasure.
 //
 // Snapshots are audited from newest to oldest. They share most of their files, so the audit stops
 // at the first snapshot with a problem instead of repeating that problem. For the same reason, only
@@ -59,6 +60,9 @@ type tableAudit struct {
 	droppedBefore string
 	queue         string                      // the queue's name, according to the table
 	compacted     map[string]checkedCompacted // by key
+	// isCurrent is set while the snapshot under audit is the current one of the newest version.
+	isCurrent bool
+	erasures  erasureFindings
 	// isExpired is set while the snapshot under audit is older than the table's snapshot age.
 	isExpired bool
 	// unreadCompacted has the days with a compacted file that gc may remove: the day was dropped, or only
@@ -71,6 +75,7 @@ type tableAudit struct {
 // tableWindow is a window, and what the audit of the table knows about it.
 type tableWindow struct {
 	*lake.Manifest
+	erased int64        // of its records
 	day    string       // of its records; "" if the window is not Parquet or spans days
 	schema typed.Schema // of a snapshot that ends with this window
 	// checked is set while the window's objects need no new check. They were checked for a snapshot
@@ -107,6 +112,7 @@ func (a *audit) checkTable(ctx context.Context, keys *lake.TableKeys) error {
 	}
 	a.Summary.Tables++
 	err := t.check(ctx)
+	a.warnOfErasures(t.Root, &t.erasures)
 	if d, ok := errors.AsType[lake.Damage](err); ok {
 		t.reportf(d.Where, "%s", d.What)
 		err = nil
@@ -178,14 +184,14 @@ func (t *tableAudit) readWindows(ctx context.Context) error {
 		if m.HighestID() > schema.LastID {
 			schema = typed.Schema{Columns: m.LakeColumns(), LastID: m.HighestID()}
 		}
-		w := &tableWindow{Manifest: &m, schema: schema}
+		w := &tableWindow{Manifest: &m, erased: m.Erased.Records(), schema: schema}
 		if m.Records > 0 && m.Format == "parquet" && lake.DayOf(*m.MinTS, false) == lake.DayOf(*m.MaxTS, false) {
 			w.day = lake.DayOf(*m.MinTS, false)
 		}
 
 		t.windows = append(t.windows, w)
 		for _, o := range m.Objects {
-			if o.Records > 0 && m.Records > 0 {
+			if o.Committed().Records > 0 && m.Records > 0 {
 				t.objects[o.Key] = windowObject{DataObject: o, window: w}
 				_, exists := t.Data[o.Key]
 				t.lacksObjects = t.lacksObjects || !exists
@@ -242,10 +248,12 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*lake.Tab
 	filesOf := func(s lake.Snapshot) []lake.Object { return append(t.PlanAvro(s.List), written[s.ID]...) }
 	defer lake.Expect(t.Store, lake.PlanEach(newestFirst, filesOf))()
 	oldestNeeded := t.OldestNeeded(m.Snapshots, t.audit.options.Now)
+	newest := t.NewestVersion()
 	for _, s := range newestFirst {
 		if t.problems > 0 {
 			break
 		}
+		t.isCurrent = s.ID == newest
 		t.isExpired = s.ID < oldestNeeded
 		t.checkSchema(m, s)
 		if err := t.checkSnapshot(ctx, m, s); err != nil {
@@ -337,15 +345,17 @@ func (t *tableAudit) setListed(files map[*checkedFile]int) (duplicates []string)
 // of an excluded or dropped window. It also counts the excluded and the dropped records, and stores
 // both counts in totals. It omits the counts if the manifest of any window of the snapshot is gone,
 // or if the snapshot leaves out missing objects: once their day is dropped, nothing says which they were.
+// A count may or may not include the erased records of a window, depending on when the window was left out.
 func (t *tableAudit) checkWindows(s lake.Snapshot, where string, totals map[string]int64) {
 	last, droppedBefore := s.Number("queen.k"), s.Summary["queen.dropped-before"]
-	var windows, excluded, dropped int64
+	var windows int64
+	var excluded, dropped countRange
 	for _, w := range t.windows {
 		if int64(w.K) <= last && w.day == "" {
-			excluded += w.Records
+			excluded.add(w)
 		}
 	}
-	omitsMissing := t.lacksObjects && s.Number("queen.excluded-records") > excluded
+	omitsMissing := t.lacksObjects && s.Number("queen.excluded-records") > excluded.least
 
 	for _, w := range t.windows {
 		if int64(w.K) > last {
@@ -360,7 +370,7 @@ func (t *tableAudit) checkWindows(s lake.Snapshot, where string, totals map[stri
 		case w.day == "":
 			reason = "is not Parquet or spans days"
 		case w.day < droppedBefore:
-			dropped += w.Records
+			dropped.add(w)
 			reason = "is of a day that was dropped"
 		}
 
@@ -377,17 +387,27 @@ func (t *tableAudit) checkWindows(s lake.Snapshot, where string, totals map[stri
 			}
 			if listed && reason != "" {
 				t.reportf(where, "lists %s, which %s", o.Key, reason)
-			} else if !listed && reason == "" && o.Records > 0 && !t.unreadCompacted[w.day] {
-				t.reportf(where, "does not list %s, so readers miss %s", o.Key, human.Count(o.Records, "record"))
+			} else if live := w.LiveRecordsIn(o); !listed && reason == "" && live > 0 && !t.unreadCompacted[w.day] {
+				t.reportf(where, "does not list %s, so readers miss %s", o.Key, human.Count(live, "record"))
 			}
 		}
 	}
 
 	if windows == last && !omitsMissing {
-		totals["queen.excluded-records"] = excluded
-		totals["queen.dropped-records"] = dropped
+		totals["queen.excluded-records"] = excluded.nearest(s.Number("queen.excluded-records"))
+		totals["queen.dropped-records"] = dropped.nearest(s.Number("queen.dropped-records"))
 	}
 }
+
+// countRange is the number of records in some windows, without and with the erased records.
+type countRange struct{ least, most int64 }
+
+func (c *countRange) add(w *tableWindow) {
+	c.least += w.Records - w.erased
+	c.most += w.Records
+}
+
+func (c countRange) nearest(n int64) int64 { return min(max(n, c.least), c.most) }
 
 // checkManifestFile audits a manifest file, and the entry of the manifest list that describes the
 // file.
@@ -437,7 +457,7 @@ func (t *tableAudit) checkManifestFile(
 		}
 
 		file.keys = append(file.keys, key)
-		if problem := t.checkEntry(key, e); problem != "" {
+		if problem := t.checkEntry(ctx, key, e); problem != "" {
 			t.reportf(where, "lists %s, %s", key, problem)
 		}
 	}
@@ -471,20 +491,19 @@ func hasDay(l lake.ListEntry, day int32) bool {
 const microsPerDay = 24 * 60 * 60 * 1e6
 
 // checkEntry returns what is wrong with the entry of a data object, or "".
-func (t *tableAudit) checkEntry(key string, e lake.FileEntry) string {
+func (t *tableAudit) checkEntry(ctx context.Context, key string, e lake.FileEntry) string {
 	object, exists := t.Data[key]
 	o := t.objects[key]
 	w := o.window
-	k := t.audit.options.ParseKey(key).K
 	switch {
 	case !exists && lake.DayOf(record.Micros(e.File.Partition.Day)*microsPerDay, false) < t.droppedBefore:
 		return ""
 	case !exists:
 		return "which is not an object of its queue, so queries fail " +
 			"(if it has expired, drop its day with queen lake drop; otherwise see queen docs lake repair-a-table)"
-	case w == nil && len(t.windows) > 0 && k >= t.windows[0].K:
+	case w == nil && !t.mayHaveLostManifest(key):
 		return "which no manifest names"
-	case object.Size != e.File.Bytes:
+	case object.Size != e.File.Bytes && !t.wasOverwritten(ctx, o, e):
 		return fmt.Sprintf("with %d bytes, but it has %d", e.File.Bytes, object.Size)
 	case w == nil: // the window's manifest has expired
 		return ""
@@ -499,8 +518,12 @@ func (t *tableAudit) checkEntry(key string, e lake.FileEntry) string {
 		upper[offsetColumn] = longBound(*o.Last)
 	}
 
+	if w.erased > 0 {
+		e = t.checkErasedEntry(o, e)
+	}
+
 	switch {
-	case o.Records != e.File.Records:
+	case o.Records != e.File.Records && !o.describes(e):
 		return fmt.Sprintf("with %s, its manifest says %d", human.Count(e.File.Records, "record"), o.Records)
 	case record.Micros(e.File.Partition.Day) != *w.MinTS/microsPerDay:
 		return "under the wrong day, so filters miss its records"
@@ -509,6 +532,51 @@ func (t *tableAudit) checkEntry(key string, e lake.FileEntry) string {
 		return "with other bounds than its manifest, so filters may miss its records"
 	}
 	return ""
+}
+
+// mayHaveLostManifest reports whether the manifest of an object's window may have expired. A manifest that an
+// erasure has rewritten can outlive those of later windows.
+func (t *tableAudit) mayHaveLostManifest(key string) bool {
+	k := t.audit.options.ParseKey(key).K
+	_, hasManifest := t.Manifests[k]
+	return len(t.windows) == 0 || k < t.windows[0].K || (!hasManifest && k <= t.Expired)
+}
+
+// describes reports whether an entry has the size and the records of one of the object's contents.
+func (o windowObject) describes(e lake.FileEntry) bool {
+	return slices.ContainsFunc(o.Contents(), func(c lake.Content) bool {
+		return c.Bytes == e.File.Bytes && c.Records == e.File.Records
+	})
+}
+
+// wasOverwritten reports whether an erasure has replaced an object after the entry's snapshot had ceased to be
+// current. That may have happened while the lake was being listed.
+func (t *tableAudit) wasOverwritten(ctx context.Context, o windowObject, e lake.FileEntry) bool {
+	if !o.IsRewritten() || !o.describes(e) {
+		return false
+	}
+	if t.isCurrent {
+		hint, err := t.RereadHint(ctx)
+		t.isCurrent = err != nil || hint <= t.NewestVersion()
+	}
+	return !t.isCurrent
+}
+
+// checkErasedEntry notes if the current snapshot has erased records or their bounds in an entry. It returns the
+// entry without the counts and bounds of typed columns, because the manifest no longer has the stats to check them.
+func (t *tableAudit) checkErasedEntry(o windowObject, e lake.FileEntry) lake.FileEntry {
+	lower, upper := fixedBounds(e.File.Lower), fixedBounds(e.File.Upper)
+	hasTypedBounds := len(lower) < len(e.File.Lower) || len(upper) < len(e.File.Upper)
+	if t.isCurrent && (hasTypedBounds || e.File.Records > o.window.LiveRecordsIn(o.DataObject)) {
+		t.erasures.addUnfinished(o.Key)
+	}
+
+	e.File.Lower = lower
+	e.File.Upper = upper
+	e.File.Nulls = slices.DeleteFunc(slices.Clone(e.File.Nulls), func(n lake.ValueCount) bool {
+		return n.Column >= typed.FirstColumnID
+	})
+	return e
 }
 
 func longBound(v int64) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(v)) }

@@ -22,7 +22,7 @@ import (
 
 // This file audits the compacted files of a table (docs/reference/formats.md 7.7). A
 // compacted file holds the records of several small objects, its originals, and a snapshot lists it
-// in their place.
+// in their place. An erasure changes the two at different times, so they are compared without the erased records.
 
 // compactedManifest is the JSON file beside a compacted file.
 type compactedManifest struct {
@@ -70,6 +70,11 @@ func (t *tableAudit) checkCompacted(ctx context.Context, key string, e lake.File
 	checked := checkedCompacted{entry: e}
 	for _, o := range m.Replaces {
 		checked.originals = append(checked.originals, o.Key)
+		original, named := t.objects[o.Key]
+		if t.isCurrent && named && original.window.erased > 0 &&
+			o.Records > original.window.LiveRecordsIn(original.DataObject) {
+			t.erasures.addUnfinished(key)
+		}
 	}
 	t.compacted[key] = checked
 	t.checkCompactedColumns(manifestKey, m.Columns)
@@ -125,20 +130,25 @@ func (t *tableAudit) readCompacted(
 	digests := make([]rowDigest, len(m.Replaces))
 	minTS, maxTS := record.Micros(math.MaxInt64), record.Micros(math.MinInt64)
 	var original int
+	var read int64 // the rows of that original so far
 	cells := newCellChecker(m.Columns, func(row int64, format string, args ...any) {
 		t.reportf(key, "row %d: %s", row, fmt.Sprintf(format, args...))
 	})
 
 	window := &lake.Manifest{Tenant: t.Tenant, Queue: t.queue, Compression: m.Compression}
 	stats, err := lake.ReadParquet(ctx, t.Store, key, window, cells.rows, func(_ int64, row lake.Row) error {
-		for original < len(digests) && digests[original].rows >= m.Replaces[original].Records {
+		for original < len(digests) && read >= m.Replaces[original].Records {
 			original++
+			read = 0
 		}
 		if original == len(digests) {
 			return errors.New("it has more records than its originals")
 		}
 
-		digests[original].add(row)
+		read++
+		if w := t.objects[m.Replaces[original].Key].window; w == nil || !w.Erased.Has(row) {
+			digests[original].add(row)
+		}
 		minTS = min(minTS, row.TS)
 		maxTS = max(maxTS, row.TS)
 		return nil
@@ -185,22 +195,33 @@ func (t *tableAudit) checkOriginal(ctx context.Context, compactedKey, key string
 	o, named := t.objects[key]
 	_, exists := t.Data[key]
 	switch {
-	case !named && len(t.windows) > 0 && t.audit.options.ParseKey(key).K >= t.windows[0].K:
+	case !named && !t.mayHaveLostManifest(key):
 		t.reportf(compactedKey, "replaces %s, which no manifest names", key)
-	case named && o.Records != inCompacted.rows:
+	case named && o.window.LiveRecordsIn(o.DataObject) != inCompacted.rows:
 		t.reportf(compactedKey, "has %s of %s, whose manifest says %d",
-			human.Count(inCompacted.rows, "record"), key, o.Records)
+			human.Count(inCompacted.rows, "record"), key, o.window.LiveRecordsIn(o.DataObject))
 	case named && exists:
 		var stored rowDigest
 		_, err := lake.ReadParquet(ctx, t.Store, key, o.window.Manifest, nil, func(_ int64, row lake.Row) error {
-			stored.add(row)
+			if !o.window.Erased.Has(row) {
+				stored.add(row)
+			}
 			return nil
 		})
 		if errors.Is(err, lake.ErrStore) {
 			return err
 		}
 		// The audit of the queue has reported an original that cannot be parsed.
-		if err == nil && !stored.equal(inCompacted) {
+		if err != nil || stored.equal(inCompacted) {
+			return nil
+		}
+
+		now := *o.window.Manifest // an erasure may have begun since the manifest was read
+		now.Objects = []lake.DataObject{o.DataObject}
+		if _, err := now.Refresh(ctx, t.Store); err != nil {
+			return err
+		}
+		if now.LiveRecordsIn(o.DataObject) == inCompacted.rows {
 			t.reportf(compactedKey, "has other records than %s, which it replaces", key)
 		}
 	}

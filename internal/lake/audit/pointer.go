@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"time"
 
 	"queen/internal/lake"
 	"queen/stages/record"
@@ -45,6 +44,24 @@ func (a *audit) checkEnd(ctx context.Context, q *queueAudit, c coverage) error {
 
 	a.warnIfAllExpired(q, q.Expired, q.ExpiredEnd)
 	return nil
+}
+
+// expireSurvivors counts all windows of a queue as expired if an erasure has rewritten them, and the windows that
+// were committed after them are gone. checkPointer then decides whether those windows can have expired.
+func (a *audit) expireSurvivors(ctx context.Context, q *queueAudit) error {
+	if !q.MayOutliveSuccessors {
+		return nil
+	}
+	c, err := a.findCoverage(ctx, q)
+	if err != nil || c.movedAway || !a.IsUnderPrefix(q.QueueKeys, c.pointer) || c.pointer.K <= q.Last {
+		return err
+	}
+
+	listed, err := a.ListManifests(ctx, q.QueueKeys) // the sink may have committed more since the listing
+	if err == nil && !listed[max(q.Last+1, c.firstWindow())] {
+		a.Expire(q.QueueKeys, q.Last)
+	}
+	return err
 }
 
 // noteEarlierWindows notes in the summary where a queue's earlier windows are, if the sink has moved
@@ -140,7 +157,7 @@ func (a *audit) reportMissingEnd(q *queueAudit, first, last uint64) {
 // table, after which the operator may delete them. end is when window k ended, or 0 if its manifest
 // is gone.
 func (a *audit) wasDropped(ctx context.Context, q *queueAudit, k uint64, end record.Micros) bool {
-	s, before := a.newestSnapshot(ctx, q)
+	s, before := a.NewestSnapshot(ctx, q.QueueKeys)
 	switch {
 	case before == 0:
 		return false
@@ -151,24 +168,6 @@ func (a *audit) wasDropped(ctx context.Context, q *queueAudit, k uint64, end rec
 	// reports a listed object that is missing.
 	return s.Number("queen.k") >= int64(k) && s.Number("queen.excluded-records") == 0 &&
 		s.Number("queen.missing-windows") == 0
-}
-
-// newestSnapshot returns the current snapshot of a queue's table, and the time before which the table has
-// dropped all days. That time is 0 if there is no table, or no drop.
-func (a *audit) newestSnapshot(ctx context.Context, q *queueAudit) (_ lake.Snapshot, droppedBefore record.Micros) {
-	table := a.TableOf(q.QueueKeys)
-	if table == nil {
-		return lake.Snapshot{}, 0
-	}
-	m, err := lake.NewTableReader(table, a.Store).ReadMetadata(ctx, table.NewestVersion())
-	if err != nil {
-		return lake.Snapshot{}, 0 // the audit of the table reports the error
-	}
-	before, err := time.Parse(time.DateOnly, m.Current().Summary["queen.dropped-before"])
-	if err != nil {
-		return m.Current(), 0
-	}
-	return m.Current(), record.MicrosOf(before)
 }
 
 // warnIfAllExpired warns of a queue that has no complete window left. k is the last expired window,

@@ -42,7 +42,7 @@ type Options struct {
 	Wait time.Duration
 	// From, if positive, makes Verify skip the windows and the tables' compacted files that were
 	// written before this time, except for a queue's last window. It goes by Object.Modified and
-	// not by the time of the records, so that the windows of a backfill count as new.
+	// not by the time of the records, so that the windows of a backfill or an erasure count as new.
 	From record.Micros
 	// Now, unless it is zero, says which snapshots are older than their table's snapshot age. Verify does
 	// not read the compacted files that only those snapshots list, because gc may have removed them.
@@ -61,6 +61,7 @@ type Options struct {
 //   - Records are well-formed, sorted, and inside their window and the path's hour or day.
 //   - Typed columns continue the previous window's list, and hold the values of the payloads.
 //   - Offsets continue from the previous window, except across lost ranges and after a resume.
+//   - The erased records fill the holes in the objects exactly. Each counts as a record without a payload.
 //   - Checkpoints can be read and belong to their windows.
 //   - Each hour marker has the number of records in the hour's manifests.
 //   - Every data object is named by a manifest.
@@ -133,6 +134,7 @@ type queueAudit struct {
 	hasBacklog bool           // the broker has records that are newer than the lake; set by checkLog
 	columns    columnHistory
 	hours      hourCounts
+	erasures   *erasureFindings
 }
 
 func (a *audit) reportf(where, format string, args ...any) {
@@ -156,15 +158,15 @@ func (a *audit) isBeforeFrom(written time.Time) bool {
 	return !written.IsZero() && a.options.From > 0 && record.MicrosOf(written) < a.options.From
 }
 
-// firstSelected returns the first window that Options.From does not leave out.
+// firstSelected returns the window from which on Options.From leaves none out.
 func (a *audit) firstSelected(q *lake.QueueKeys) uint64 {
-	first := q.Last
+	var lastOld uint64
 	for k, manifest := range q.Manifests {
-		if !a.isBeforeFrom(manifest.Modified) {
-			first = min(first, k)
+		if a.isBeforeFrom(manifest.Modified) {
+			lastOld = max(lastOld, k)
 		}
 	}
-	return first
+	return min(lastOld+1, q.Last)
 }
 
 // planQueue returns the objects that checkQueue reads.
@@ -175,18 +177,37 @@ func (a *audit) planQueue(q *lake.QueueKeys) (objects []lake.Object) {
 	return slices.Concat(objects, a.PlanExpiry(q), a.PlanWindows(q, a.firstSelected(q)))
 }
 
-// skipEarlier removes from q the windows that have expired, and those that Options.From leaves out.
+// skipEarlier removes from q the windows that have expired, and those that Options.From leaves out. If an
+// erasure has changed a window among the latter since Options.From, skipEarlier audits that window on its own.
 func (a *audit) skipEarlier(ctx context.Context, q *queueAudit) error {
 	firstRecent := a.firstSelected(q.QueueKeys)
-	_, dropped := a.newestSnapshot(ctx, q)
+	_, dropped := a.NewestSnapshot(ctx, q.QueueKeys)
 	if err := a.DropExpired(ctx, q.QueueKeys, dropped); err != nil {
 		return err
 	}
 
-	for k := range q.Manifests {
-		if k < firstRecent {
-			q.skipped = max(q.skipped, k)
+	if err := a.expireSurvivors(ctx, q); err != nil {
+		return err
+	}
+
+	for _, k := range slices.Sorted(maps.Keys(q.Manifests)) {
+		if k >= firstRecent {
+			break
+		}
+		q.skipped = k
+		if a.isBeforeFrom(q.Manifests[k].Modified) {
 			a.Summary.Skipped++
+			continue
+		}
+
+		h := newHistory(record.Beginning)
+		if a.options.Log != nil && k > q.lastResume() {
+			h.compare = newComparison(a.options.Log, q.Queue)
+		}
+		alone := *q
+		alone.hours = hourCounts{records: map[record.Micros]int64{}}
+		if err := a.checkWindow(ctx, &alone, k, h, map[string]bool{}); err != nil {
+			return err
 		}
 	}
 	if q.skipped > 0 {
@@ -195,6 +216,9 @@ func (a *audit) skipEarlier(ctx context.Context, q *queueAudit) error {
 	return nil
 }
 
+// lastResume returns the last window after which the lake was resumed, or 0.
+func (q *queueAudit) lastResume() uint64 { return slices.Max(append([]uint64{0}, q.Resumes...)) }
+
 // unaudited returns the last of the windows before the first audited one, or 0.
 func (q *queueAudit) unaudited() uint64 { return max(q.Expired, q.skipped) }
 
@@ -202,16 +226,16 @@ func (a *audit) checkQueue(ctx context.Context, q *queueAudit) error {
 	a.Summary.Queues++
 	q.unread = map[string]int{}
 	q.hours.records = map[record.Micros]int64{}
+	q.erasures = new(erasureFindings)
 	if err := a.skipEarlier(ctx, q); err != nil {
 		return err
 	}
 
 	h := newHistory(record.Beginning)
-	lastResume := slices.Max(append([]uint64{0}, q.Resumes...))
 	named := map[string]bool{}
 	next := q.unaudited() + 1
 	for _, k := range slices.Sorted(maps.Keys(q.Manifests)) {
-		if a.options.Log != nil && h.compare == nil && k > lastResume {
+		if a.options.Log != nil && h.compare == nil && k > q.lastResume() {
 			h.compare = newComparison(a.options.Log, q.Queue)
 		}
 
@@ -241,6 +265,7 @@ func (a *audit) checkQueue(ctx context.Context, q *queueAudit) error {
 		}
 	}
 
+	a.warnOfErasures(q.String(), q.erasures)
 	for _, format := range slices.Sorted(maps.Keys(q.unread)) {
 		a.options.Warnf(q.String(), "has %s in the unknown format %q: sizes and hashes were verified, "+
 			"but not the records", human.Count(q.unread[format], "window"), format)
@@ -342,6 +367,11 @@ func (a *audit) checkWindow(ctx context.Context, q *queueAudit, k uint64, h *his
 		return err
 	}
 
+	a.Summary.Erased += m.Erased.Records()
+	if err := a.findErasedInLog(ctx, q, &m); err != nil {
+		return err
+	}
+
 	h.dropPassedLosses(&m)
 	if !m.HasKnownFormat() && len(m.Objects) > 0 {
 		q.unread[m.Format]++
@@ -363,8 +393,8 @@ func (a *audit) checkObjects(ctx context.Context, q *queueAudit, key string, m *
 	}
 
 	complete := true
-	for _, o := range m.Objects {
-		r, err := a.checkObject(ctx, q, m, o, h)
+	for i := range m.Objects {
+		r, err := a.checkObject(ctx, q, m, i, h)
 		if err != nil {
 			return err
 		}
@@ -381,12 +411,14 @@ func (a *audit) checkObjects(ctx context.Context, q *queueAudit, key string, m *
 	if sum.partitions != m.Partitions {
 		a.reportf(key, "has %s, its manifest says %d", human.Count(sum.partitions, "partition"), m.Partitions)
 	}
+	erased := m.Erased.Records()
 	for i, c := range m.Columns {
-		if sum.mismatches[i] != c.Mismatches {
+		// The count stays as committed, and each erased record may have been a mismatch.
+		if gone := c.Mismatches - sum.mismatches[i]; gone < 0 || gone > erased {
 			a.reportf(key, "has %d mismatches in column %.70q, its manifest says %d",
 				sum.mismatches[i], c.Name, c.Mismatches)
 		}
-		if c.Stats != nil && !reflect.DeepEqual(sum.stats[i], *c.Stats) {
+		if c.Stats != nil && erased == 0 && !reflect.DeepEqual(sum.stats[i], *c.Stats) {
 			a.reportf(key, "has other values in column %.70q than its stats say, so filters may miss records",
 				c.Name)
 		}
@@ -398,11 +430,12 @@ func (a *audit) checkObjects(ctx context.Context, q *queueAudit, key string, m *
 	return nil
 }
 
-// checkObject checks the key and the size of a data object, and then its content. It returns a nil
-// checker if it did not read the object's records.
+// checkObject checks the key and the size of a window's object i, and then its content. It returns a nil
+// checker if it did not read the object's records. It may refresh m.
 func (a *audit) checkObject(
-	ctx context.Context, q *queueAudit, m *lake.Manifest, o lake.DataObject, h *history,
+	ctx context.Context, q *queueAudit, m *lake.Manifest, i int, h *history,
 ) (*objectChecker, error) {
+	o := m.Objects[i]
 	found, ok := q.Data[o.Key]
 	if !ok {
 		a.reportf(o.Key, "is named by the manifest of window %d but does not exist", m.K)
@@ -418,15 +451,26 @@ func (a *audit) checkObject(
 		a.reportf(o.Key, "ends at %s, outside its path (a lake written with QUEEN_S3_ALIGN=none needs --align none)",
 			lake.FormatTime(m.End))
 	}
-	if found.Size != o.Bytes {
-		a.reportf(o.Key, "has %d bytes, its manifest says %d", found.Size, o.Bytes)
-	}
 	if !m.HasKnownFormat() {
+		a.checkSize(o.Key, found.Size, o.Current())
 		return nil, a.checkHash(ctx, o)
 	}
 
+	const anySize = 1 << 50
+	stored, err := m.Download(ctx, a.Store, i, "", anySize)
+	if err != nil {
+		return nil, err
+	}
+	defer stored.Close()
+	o = m.Objects[i]
+	content, isNamed := o.Content(stored.SHA256)
+	if !isNamed {
+		content = o.Current()
+	}
+	a.checkSize(o.Key, stored.Size, content) // the size in the listing may be from before an erasure
+
 	r := &objectChecker{audit: a, manifest: m, object: o, key: o.Key, history: h, limit: maxLineProblems}
-	s, err := r.read(ctx)
+	s, err := r.read(ctx, stored)
 	if err := h.compare.compareHeld(ctx); err != nil { // also the records before a read error
 		return nil, err
 	}
@@ -437,8 +481,15 @@ func (a *audit) checkObject(
 		a.reportf(o.Key, "cannot be read: %v", err)
 		return nil, nil
 	}
-	r.finish(s)
+	r.finish(s, content)
+	a.checkErasure(q, r, s)
 	return r, nil
+}
+
+func (a *audit) checkSize(key string, size int64, want lake.Content) {
+	if size != want.Bytes {
+		a.reportf(key, "has %d bytes, its manifest says %d", size, want.Bytes)
+	}
 }
 
 // checkHash compares an object with the hash in its manifest, without decoding the object.
